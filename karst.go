@@ -81,7 +81,7 @@ func New(c Config) (*Broker, error) {
 	if c.Logger != nil {
 		loaded.LogWarnings(c.Logger)
 	}
-	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: c.Logger, Memory: c.InMemory, Wall: c.Clock})
+	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Logger: c.Logger, InMemory: c.InMemory, Wall: c.Clock})
 	return &Broker{node: n, done: make(chan struct{})}, nil
 }
 
@@ -94,13 +94,13 @@ func (b *Broker) Start(ctx context.Context) error {
 		return errors.New("karst: the broker has already been started")
 	}
 	b.mu.started = true
-	life, cancel := context.WithCancel(context.Background())
+	runCtx, cancel := context.WithCancel(context.Background())
 	b.cancel = cancel
 	b.mu.Unlock()
 	go func() {
 		defer close(b.done)
 		defer cancel()
-		err := b.node.Run(life)
+		err := b.node.Run(runCtx)
 		b.mu.Lock()
 		b.mu.err = err
 		b.mu.Unlock()

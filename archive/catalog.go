@@ -24,38 +24,38 @@ import (
 //  2. Each piece ends above Start, and at or below End. Start may lie inside the first.
 //  3. Epochs rise, and their starts do not fall.
 type Catalog struct {
-	Start, End int64
-	Pieces     []Piece
+	Start, End  int64
+	DataObjects []DataObject
 	// Epochs is the leader epoch history below End. It has the epoch of offset End-1 even if the
 	// catalog has no pieces.
 	Epochs []files.EpochStart
 	// Producers is the producer state at End, from producer.EncodeSnapshot.
 	Producers []byte
-	// Stable is the first offset of the oldest transaction that is open at End, or End.
-	Stable int64
+	// StableOffset is the first offset of the oldest transaction that is open at End, or End.
+	StableOffset int64
 }
 
 // Find returns the index of the first piece that ends above offset, or len(Pieces).
 func (c *Catalog) Find(offset int64) int {
-	return sort.Search(len(c.Pieces), func(i int) bool { return c.Pieces[i].End > offset })
+	return sort.Search(len(c.DataObjects), func(i int) bool { return c.DataObjects[i].End > offset })
 }
 
 // FindTime returns the index of the first piece that ends above the offset from and has a timestamp
 // of at least millis, or len(Pieces). That timestamp may belong to a record below that offset.
 func (c *Catalog) FindTime(from, millis int64) int {
 	i := c.Find(from)
-	for i < len(c.Pieces) && c.Pieces[i].MaxMillis < millis {
+	for i < len(c.DataObjects) && c.DataObjects[i].MaxMillis < millis {
 		i++
 	}
 	return i
 }
 
-// Aborting yields the archived objects (pieces) whose indexes may list an aborted transaction with
+// WithAbortsIn yields the archived objects (pieces) whose indexes may list an aborted transaction with
 // records in [from, end). A transaction that is still open at c.End is in no piece's index. So if
 // end is above c.Stable, the caller must ask the local log too.
-func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
-	return func(yield func(Piece) bool) {
-		for _, p := range c.Pieces[c.Find(from):] {
+func (c *Catalog) WithAbortsIn(from, end int64) iter.Seq[DataObject] {
+	return func(yield func(DataObject) bool) {
+		for _, p := range c.DataObjects[c.Find(from):] {
 			if p.AbortedFrom >= 0 && p.AbortedFrom < end && !yield(p) {
 				return
 			}
@@ -63,26 +63,26 @@ func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 	}
 }
 
-// SetProducers stores ps, the producer state at End, in Producers and Stable.
+// SetProducers stores ps, the producer state at End, in Producers and StableOffset.
 func (c *Catalog) SetProducers(ps *producer.State) {
-	ps.Txns.Replicated(c.End)
-	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
-	if c.Stable < 0 {
-		c.Stable = c.End
+	ps.Txns.AdvanceHighWatermark(c.End)
+	c.Producers, c.StableOffset = producer.EncodeSnapshot(ps), ps.Txns.FirstUnstableOffset()
+	if c.StableOffset < 0 {
+		c.StableOffset = c.End
 	}
 }
 
 // Encode returns the catalog's bytes, and the pointer to commit to the metadata once they are
 // stored. It refuses a catalog that breaks an invariant, because DecodeCatalog would reject it.
-func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.Pointer, error) {
+func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.ArchivePointer, error) {
 	if reason := c.brokenInvariant(); reason != "" {
-		return nil, metadata.Pointer{}, fmt.Errorf("cannot write catalog %s: %s", CatalogKey(id, name), reason)
+		return nil, metadata.ArchivePointer{}, fmt.Errorf("cannot write catalog %s: %s", CatalogKey(id, name), reason)
 	}
 	e := newFrame(magicCatalog, CatalogKey(id, name))
-	e.ints(c.Start, c.End, c.Stable)
-	e.count(len(c.Pieces))
-	var before Piece
-	for _, p := range c.Pieces {
+	e.ints(c.Start, c.End, c.StableOffset)
+	e.count(len(c.DataObjects))
+	var before DataObject
+	for _, p := range c.DataObjects {
 		e.name(p.Name)
 		e.ints(p.Start-before.End, p.End-p.Start, p.Bytes, p.IndexBytes, p.MaxMillis-before.MaxMillis,
 			p.UploadedMillis-before.UploadedMillis, p.AbortedFrom, int64(p.Merges))
@@ -98,37 +98,37 @@ func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]b
 }
 
 // Pointer returns the metadata's summary of the catalog, given the name and size of its object.
-func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.Pointer {
-	p := metadata.Pointer{
+func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.ArchivePointer {
+	p := metadata.ArchivePointer{
 		Catalog: name, CatalogBytes: objectBytes, Start: c.Start, End: c.End,
 		LastEpoch: metadata.LeaderEpoch(files.EpochAt(c.Epochs, c.End-1)), OldestMillis: -1, NewestMillis: -1,
 	}
-	for _, piece := range c.Pieces {
-		p.Bytes, p.NewestMillis = p.Bytes+piece.Bytes, max(p.NewestMillis, piece.MaxMillis)
+	for _, obj := range c.DataObjects {
+		p.Bytes, p.NewestMillis = p.Bytes+obj.Bytes, max(p.NewestMillis, obj.MaxMillis)
 	}
-	if len(c.Pieces) > 0 {
-		p.OldestMillis, p.OldestBytes = c.Pieces[0].AgeMillis(), c.Pieces[0].Bytes
+	if len(c.DataObjects) > 0 {
+		p.OldestMillis, p.OldestBytes = c.DataObjects[0].AgeMillis(), c.DataObjects[0].Bytes
 	}
 	return p
 }
 
-// DecodeCatalog returns a *DamageError unless p is the catalog of this name. The result does not
+// DecodeCatalog returns a *CorruptionError unless p is the catalog of this name. The result does not
 // refer to p.
 func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) (*Catalog, error) {
 	d := openFrame(magicCatalog, CatalogKey(id, name), p)
-	c := &Catalog{Start: d.int(), End: d.int(), Stable: d.int()}
+	c := &Catalog{Start: d.int(), End: d.int(), StableOffset: d.int()}
 	if n := d.count(18); n > 0 {
-		c.Pieces = make([]Piece, n)
+		c.DataObjects = make([]DataObject, n)
 	}
-	var before Piece
-	for i := range c.Pieces {
+	var before DataObject
+	for i := range c.DataObjects {
 		name, start := d.name(), before.End+d.int()
-		before = Piece{
+		before = DataObject{
 			Name: name, Start: start, End: start + d.int(), Bytes: d.int(), IndexBytes: d.int(),
 			MaxMillis: before.MaxMillis + d.int(), UploadedMillis: before.UploadedMillis + d.int(),
 			AbortedFrom: d.int(), Merges: int32(d.int()),
 		}
-		c.Pieces[i] = before
+		c.DataObjects[i] = before
 	}
 	for range d.count(2) {
 		c.Epochs = append(c.Epochs, files.EpochStart{Epoch: int32(d.int()), Start: d.int()})
@@ -147,12 +147,12 @@ func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) 
 
 // brokenInvariant returns the invariant that c breaks, or "".
 func (c *Catalog) brokenInvariant() string {
-	if c.Start < 0 || c.Start > c.End || c.Stable > c.End {
+	if c.Start < 0 || c.Start > c.End || c.StableOffset > c.End {
 		return fmt.Sprintf("its start offset %d or stable offset %d is inconsistent with its end offset %d",
-			c.Start, c.Stable, c.End)
+			c.Start, c.StableOffset, c.End)
 	}
 	var end int64
-	for _, p := range c.Pieces {
+	for _, p := range c.DataObjects {
 		if p.Start < end || p.End <= max(p.Start, c.Start) || p.End > c.End || p.Bytes <= 0 || p.IndexBytes <= 0 {
 			return fmt.Sprintf("the data object with offsets %d to %d is empty, overlaps another "+
 				"or lies outside of %d to %d", p.Start, p.End-1, c.Start, c.End-1)

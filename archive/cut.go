@@ -12,7 +12,7 @@ import (
 // committed offset lies above the cut. The controller gets such a cut without stopping producers.
 // It opens a short window, between two Raft barriers, in which no PrepareTxn and no CompleteTxn
 // takes effect (Undisturbed). In that window each leader picks an offset between its high watermark
-// and its log's end (Position.CutAt), first for the internal topics and then for the others. Why
+// and its log's end (Position.BackupEnd), first for the internal topics and then for the others. Why
 // that is enough:
 //
 //   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
@@ -24,69 +24,69 @@ import (
 //     offset until it has written the marker again.
 //   - A prepared transaction may lack markers. Its producer cannot begin the next one before
 //     CompleteTxn, so the open transaction with that producer id is the prepared one
-//     (Point.Commits).
+//     (Backup.ShouldCommit).
 //   - An offset or a share group's state in an internal topic refers to records that were committed
 //     before it was written, and so before the other topics were cut.
 //   - If a partition's leader epoch is unchanged after the window, it has had no other leader.
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
-// Position is the state of a leader's log at the moment when the leader chooses a backup's end
+// LogPosition is the state of a leader's log at the moment when the leader chooses a backup's end
 // offset.
-type Position struct {
+type LogPosition struct {
 	HighWatermark, End int64
-	// Behind says that this leader is new, and an earlier leader may have had a higher high
+	// HighWatermarkMayLag says that this leader is new, and an earlier leader may have had a higher high
 	// watermark.
-	Behind bool
-	// Kept says that the metadata still keeps the outcome of a completed transaction for this
+	HighWatermarkMayLag bool
+	// HasTxnOutcome says that the metadata still keeps the outcome of a completed transaction for this
 	// partition. The transaction's marker may have been lost and written again, and may then still
 	// be above the high watermark.
-	Kept bool
+	HasTxnOutcome bool
 }
 
-// CutAt returns the offset at which the backup ends in this partition. It prefers the high
+// BackupEnd returns the offset at which the backup ends in this partition. It prefers the high
 // watermark, because the upload must wait until all records below the cut are replicated, and the
 // last records of the log may not be while replicas are missing.
-func (p Position) CutAt() int64 {
-	if p.Behind || p.Kept {
+func (p LogPosition) BackupEnd() int64 {
+	if p.HighWatermarkMayLag || p.HasTxnOutcome {
 		return p.End
 	}
 	return p.HighWatermark
 }
 
-// Undisturbed reports whether no transaction was decided or completed between two metadata images
+// NoTxnEndedBetween reports whether no transaction was decided or completed between two metadata images
 // of one broker. While a backup's offsets are chosen, the controller holds back the commands that
 // end transactions, but a deposed controller can still forward such a command.
-func Undisturbed(before, after *metadata.Image) bool {
-	return metadata.LastEnding(before) == metadata.LastEnding(after)
+func NoTxnEndedBetween(before, after *metadata.Image) bool {
+	return metadata.LastTxnEndIndex(before) == metadata.LastTxnEndIndex(after)
 }
 
-// Target asks a leader to upload a partition exactly up to the offset End.
-type Target struct {
+// UploadTarget asks a leader to upload a partition exactly up to the offset End.
+type UploadTarget struct {
 	metadata.PartitionID
 	Epoch metadata.LeaderEpoch // the epoch of the leader that chose End
 	End   int64
 }
 
-// Report is what a leader tells the controller about one partition, after it has uploaded the
+// UploadReport is what a leader tells the controller about one partition, after it has uploaded the
 // partition up to a backup's end offset.
-type Report struct {
-	Target
+type UploadReport struct {
+	UploadTarget
 	Start   int64 // the log start offset when the backup's end offset was chosen
-	Pointer metadata.Pointer
+	Pointer metadata.ArchivePointer
 	Failure string // why the leader could not choose an offset or upload up to it
 }
 
-// Cut turns a leader's report into the partition's entry in a backup. im is the metadata image
+// ToRange turns a leader's report into the partition's entry in a backup. im is the metadata image
 // taken right after all leaders chose their offsets. If the entry is Lagging, reason says why. For
-// a partition whose leader has not reported, use a Report with only the partition's id and a
+// a partition whose leader has not reported, use a UploadReport with only the partition's id and a
 // Failure.
-func (r Report) Cut(im *metadata.Image) (c Cut, reason string) {
+func (r UploadReport) ToRange(im *metadata.Image) (c BackupRange, reason string) {
 	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
 	if r.Pointer.Committed.Compare(p.Committed) > 0 {
 		p = r.Pointer
 	}
-	c = Cut{PartitionID: r.PartitionID, Start: min(max(r.Start, p.Start), r.End), End: r.End, Pointer: p}
+	c = BackupRange{PartitionID: r.PartitionID, Start: min(max(r.Start, p.Start), r.End), End: r.End, Pointer: p}
 	t, ok := im.TopicByID(r.Topic)
 	switch {
 	case r.Failure != "":
@@ -99,32 +99,32 @@ func (r Report) Cut(im *metadata.Image) (c Cut, reason string) {
 	default:
 		return c, ""
 	}
-	return Cut{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
+	return BackupRange{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
 }
 
-// Commits reports whether a restore must commit the transaction that a producer has open in a
+// ShouldCommit reports whether a restore must commit the transaction that a producer has open in a
 // partition at the backup's end. epoch is the producer epoch of the transaction's records. The
 // restore aborts every other open transaction.
-func (p *Point) Commits(id metadata.PartitionID, producerID int64, epoch int16) bool {
-	if c, ok := p.Cut(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
+func (p *Backup) ShouldCommit(id metadata.PartitionID, producerID int64, epoch int16) bool {
+	if c, ok := p.RangeOf(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
 		return false
 	}
-	for t := range p.Image.BusyTxns() {
+	for t := range p.Image.ActiveTxns() {
 		if t.State == metadata.TxnPrepareCommit && t.ProducerID == producerID && t.Has(metadata.TxnPartition(id)) {
-			return metadata.LedgerOf(p.Image).Prepared(t).Covers(producerID, epoch)
+			return metadata.UnsyncedTxnsOf(p.Image).Prepared(t).Covers(producerID, epoch)
 		}
 	}
 	return false
 }
 
-// ChoosePoint returns the newest backup that was made at or before atMillis, or the newest of all
+// ChooseBackup returns the newest backup that was made at or before atMillis, or the newest of all
 // if atMillis is 0. It skips partial backups unless partial is true.
-func ChoosePoint(points []PointHead, atMillis int64, partial bool) (PointHead, bool) {
-	fit := slices.DeleteFunc(slices.Clone(points), func(h PointHead) bool {
+func ChooseBackup(backups []BackupHeader, atMillis int64, partial bool) (BackupHeader, bool) {
+	fit := slices.DeleteFunc(slices.Clone(backups), func(h BackupHeader) bool {
 		return h.Partial && !partial || atMillis != 0 && h.TimeMillis > atMillis
 	})
 	if len(fit) == 0 {
-		return PointHead{}, false
+		return BackupHeader{}, false
 	}
-	return slices.MaxFunc(fit, ComparePoints), true
+	return slices.MaxFunc(fit, CompareBackups), true
 }

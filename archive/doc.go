@@ -9,12 +9,12 @@
 //   - The image is the cluster's metadata at one index of the Raft log (metadata.Image).
 //   - A piece is an object with consecutive batches of one partition.
 //   - A catalog is an object that lists the pieces of one partition.
-//   - A pointer is the image's entry that names a partition's current catalog (metadata.Pointer).
+//   - A pointer is the image's entry that names a partition's current catalog (metadata.ArchivePointer).
 //   - A cut is the set of offsets, one for each partition, at which a backup ends.
 //   - A point, short for restore point, is the object that makes up one backup. It holds an image,
 //     and for each backed-up partition the offset of the cut and a pointer.
 //   - The owner object names the one cluster that may write to the store. The claim is that
-//     cluster's own record of its ownership (metadata.Claim). The generation is a number that rises
+//     cluster's own record of its ownership (metadata.StoreOwnership). The generation is a number that rises
 //     each time a cluster takes the ownership.
 //   - A stamp is a generation and a Raft index. It is part of the name of every piece, catalog and
 //     point, and orders them without a clock.

@@ -17,44 +17,44 @@ import (
 // than the write of its records.
 
 // UploadTimes is what Expire has learned about the upload times in a partition's catalog. The caller
-// keeps it for the next Leader. Losing it costs one read of the catalog.
+// keeps it for the next LeaderState. Losing it costs one read of the catalog.
 type UploadTimes struct {
 	// oldestMillis is the start of the oldest piece's grace period, or 0. The Pointer lacks it, so
 	// MayExpire would otherwise ask for the catalog at every check during that period.
 	oldestMillis int64
-	bound        grace.Bound
+	bound        grace.WriteTimeBound
 }
 
 // MayExpire reports whether it is time to call Expire, which would raise the log start offset.
 // Unlike Expire, it does not need the partition's catalog from the object store.
-func (l *Leader) MayExpire(now time.Time) bool {
-	if l.resting() {
+func (l *LeaderState) MayExpire(now time.Time) bool {
+	if l.withinMinInterval() {
 		return false
 	}
 	if l.Pointer.Bytes == 0 {
 		return l.Expire(now, nil) > l.Start
 	}
-	first := Span{Bytes: l.Pointer.OldestBytes, Millis: l.Pointer.OldestMillis}
+	first := SegmentSpan{Bytes: l.Pointer.OldestBytes, TimestampMillis: l.Pointer.OldestMillis}
 	if known := l.UploadTimes.oldestMillis; known <= now.UnixMilli() {
 		first.WrittenMillis = known
 	}
-	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Waiting)-first.Bytes)
+	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Pending)-first.Bytes)
 }
 
 // Expire returns the log start offset that retention.ms and retention.bytes call for. pieces are
 // those of the partition's current catalog. It updates UploadTimes.
-func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
+func (l *LeaderState) Expire(now time.Time, dataObjects []DataObject) (start int64) {
 	if !l.appliesRetention() {
 		return l.Start
 	}
-	var all []Span
-	for _, p := range pieces {
+	var all []SegmentSpan
+	for _, p := range dataObjects {
 		if p.End > l.Start {
-			all = append(all, Span{End: p.End, Bytes: p.Bytes, Millis: p.AgeMillis(), WrittenMillis: p.UploadedMillis})
+			all = append(all, SegmentSpan{End: p.End, Bytes: p.Bytes, TimestampMillis: p.AgeMillis(), WrittenMillis: p.UploadedMillis})
 		}
 	}
 	uploaded := len(all)
-	all = append(all, l.Waiting...)
+	all = append(all, l.Pending...)
 	start, rest := l.Start, SpanBytes(all)
 	for i, s := range all {
 		if i < uploaded {
@@ -72,15 +72,15 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 
 // appliesRetention reports whether Expire applies retention to the partition. It does not for a
 // topic that is backed up but not tiered, whose local log applies retention by itself.
-func (l *Leader) appliesRetention() bool {
+func (l *LeaderState) appliesRetention() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }
 
 // expired reports whether retention deletes s, by the same rules as for local segments. rest is the
 // number of bytes in the log after s. Retention by size keeps at least retention.bytes bytes, and
 // never deletes the newest records.
-func (l *Leader) expired(now time.Time, s Span, rest int64) bool {
+func (l *LeaderState) expired(now time.Time, s SegmentSpan, rest int64) bool {
 	r := l.Retention
 	return r.Bytes >= 0 && rest >= max(1, r.Bytes) ||
-		r.Age >= 0 && older(s.Millis, r.Age, now) && grace.HasEnded(s.WrittenMillis, r.Age, now)
+		r.Age >= 0 && older(s.TimestampMillis, r.Age, now) && grace.HasEnded(s.WrittenMillis, r.Age, now)
 }

@@ -47,7 +47,7 @@ import (
 //   - A piece: name, first offset*, number of offsets, size of the batches, size of the index,
 //     largest timestamp*, time of upload*, lowest first offset of its aborted transactions or -1,
 //     number of merges. A field with a star is the difference from the previous piece's end offset,
-//     timestamp or time of upload. An entry with -1 merges names no object; see StandIn.
+//     timestamp or time of upload. An entry with -1 merges names no object; see Placeholder.
 //   - A cut: topic id, partition, start offset, end offset, 1 if it lags, and a pointer.
 //   - A pointer: the catalog's name and size; the start offset, end offset, last leader epoch,
 //     size, and oldest and newest time of the uploaded records; the size of the first piece; the
@@ -57,24 +57,24 @@ const (
 	frameHead     = 8 + 2
 	frameTail     = 4 + 4
 
-	magicIndex     = "KRSTPIEC"
-	magicCatalog   = "KRSTCATL"
-	magicPointHead = "KRSTPNTH"
-	magicPoint     = "KRSTPNTB"
-	magicOwner     = "KRSTOWNR"
-	magicSign      = "KRSTLIVE"
-	magicOrigin    = "KRSTORGN"
+	magicIndex        = "KRSTPIEC"
+	magicCatalog      = "KRSTCATL"
+	magicBackupHeader = "KRSTPNTH"
+	magicBackup       = "KRSTPNTB"
+	magicOwner        = "KRSTOWNR"
+	magicHeartbeat    = "KRSTLIVE"
+	magicOrigin       = "KRSTORGN"
 )
 
-// DamageError means that an object is not what was written, or that a newer release wrote it.
-type DamageError struct{ Key, Reason string }
+// CorruptionError means that an object is not what was written, or that a newer release wrote it.
+type CorruptionError struct{ Key, Reason string }
 
-func (e *DamageError) Error() string {
+func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("object %s cannot be used: %s", e.Key, e.Reason)
 }
 
-func damaged(key, format string, args ...any) error {
-	return &DamageError{key, fmt.Sprintf(format, args...)}
+func corruptionErrorf(key, format string, args ...any) error {
+	return &CorruptionError{key, fmt.Sprintf(format, args...)}
 }
 
 // addChecksum extends a CRC-32C by the bytes p. crc32.MakeTable is cheap after its first call.
@@ -154,7 +154,7 @@ func openFrame(magic, key string, p []byte) *decoder {
 
 func (d *decoder) fail(format string, args ...any) {
 	if d.err == nil {
-		d.err, d.p = damaged(d.key, format, args...), nil
+		d.err, d.p = corruptionErrorf(d.key, format, args...), nil
 	}
 }
 

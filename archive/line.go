@@ -25,33 +25,33 @@ type Origin struct {
 	ExactMillis int64
 	// Adopted has the archive that each partition continues. No other piece of an earlier generation
 	// is known to be on the line. The pieces outlive the backups that show this.
-	Adopted map[metadata.PartitionID]metadata.Pointer
+	Adopted map[metadata.PartitionID]metadata.ArchivePointer
 	// Guessed says that the store does not tell the origin, and Unfinished that it has neither the
 	// origin nor a backup of the generation. They are not stored.
 	Guessed, Unfinished bool
 }
 
-// Continuing returns the origin of a generation that continues all of an earlier one.
-func Continuing(generation, parent uint32) Origin {
-	return Origin{Generation: generation, Last: EndOf(parent)}
+// ContinuationOf returns the origin of a generation that continues all of an earlier one.
+func ContinuationOf(generation, parent uint32) Origin {
+	return Origin{Generation: generation, Last: EndOfGeneration(parent)}
 }
 
 // Adopt records that a partition continues the archive p, if that is an earlier generation's.
-func (o *Origin) Adopt(id metadata.PartitionID, p metadata.Pointer) {
+func (o *Origin) Adopt(id metadata.PartitionID, p metadata.ArchivePointer) {
 	if !p.Exists() || p.Catalog.Generation >= o.Generation {
 		return
 	}
 	if o.Adopted == nil {
-		o.Adopted = map[metadata.PartitionID]metadata.Pointer{}
+		o.Adopted = map[metadata.PartitionID]metadata.ArchivePointer{}
 	}
 	o.Adopted[id] = p
 }
 
-// MayBeClaim reports whether the generation may have begun with logs of its own.
-func (o Origin) MayBeClaim() bool { return o.Last == EndOf(o.Last.Generation) }
+// MayBeFromClaim reports whether the generation may have begun with logs of its own.
+func (o Origin) MayBeFromClaim() bool { return o.Last == EndOfGeneration(o.Last.Generation) }
 
-// EndOf returns a name after all others of a generation.
-func EndOf(generation uint32) metadata.ObjectName {
+// EndOfGeneration returns a name after all others of a generation.
+func EndOfGeneration(generation uint32) metadata.ObjectName {
 	return metadata.ObjectName{Generation: generation, Index: math.MaxInt64}
 }
 
@@ -65,38 +65,38 @@ func (o Origin) Encode() []byte {
 	e.ints(o.LastMillis, o.ExactMillis)
 	e.count(len(o.Adopted))
 	for _, id := range slices.SortedFunc(maps.Keys(o.Adopted), metadata.PartitionID.Compare) {
-		e.cut(Cut{PartitionID: id, Pointer: o.Adopted[id]})
+		e.backupRange(BackupRange{PartitionID: id, Pointer: o.Adopted[id]})
 	}
 	return e.finish()
 }
 
-// DecodeOrigin returns a *DamageError unless p is the origin of this generation.
+// DecodeOrigin returns a *CorruptionError unless p is the origin of this generation.
 func DecodeOrigin(generation uint32, p []byte) (Origin, error) {
 	d := openFrame(magicOrigin, OriginKey(generation), p)
 	o := Origin{Generation: generation, Last: d.name(), LastMillis: d.int(), ExactMillis: d.int()}
 	for range d.count(40) {
-		c := d.cut()
+		c := d.backupRange()
 		o.Adopt(c.PartitionID, c.Pointer)
 	}
 	return o, d.finish()
 }
 
-func (o Origin) last() PointHead { return PointHead{Name: o.Last, TimeMillis: o.LastMillis} }
+func (o Origin) last() BackupHeader { return BackupHeader{Name: o.Last, TimeMillis: o.LastMillis} }
 
-// Line is a line of descent: the origins of a generation and of its ancestors. The empty line
+// Lineage is a line of descent: the origins of a generation and of its ancestors. The empty line
 // abandons nothing.
-type Line []Origin
+type Lineage []Origin
 
-// Abandons reports whether a backup lies beside the line.
-func (l Line) Abandons(h PointHead) bool {
+// IsAbandoned reports whether a backup lies beside the line.
+func (l Lineage) IsAbandoned(h BackupHeader) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool {
-		return h.Name.Generation < o.Generation && ComparePoints(h, o.last()) > 0
+		return h.Name.Generation < o.Generation && CompareBackups(h, o.last()) > 0
 	})
 }
 
-// AbandonsFrom reports whether the name alone shows that a backup is abandoned. All later names of
+// IsAbandonedByName reports whether the name alone shows that a backup is abandoned. All later names of
 // its generation are then abandoned too.
-func (l Line) AbandonsFrom(name metadata.ObjectName) bool {
+func (l Lineage) IsAbandonedByName(name metadata.ObjectName) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool {
 		order := name.Compare(o.Last.Stamp)
 		if o.last().NamedByTime() {
@@ -106,23 +106,23 @@ func (l Line) AbandonsFrom(name metadata.ObjectName) bool {
 	})
 }
 
-// Doubts reports whether it is unknown if a backup is on the line.
-func (l Line) Doubts(h PointHead) bool {
+// IsUncertain reports whether it is unknown if a backup is on the line.
+func (l Lineage) IsUncertain(h BackupHeader) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool { return o.Guessed && h.Name.Generation < o.Generation })
 }
 
-// Finished reports whether the take-over or claim that began a generation is known to have ended.
-func (l Line) Finished(generation uint32) bool {
+// GenerationFinished reports whether the take-over or claim that began a generation is known to have ended.
+func (l Lineage) GenerationFinished(generation uint32) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool { return o.Generation == generation && !o.Unfinished })
 }
 
-// ExactTo returns the line for a restore with --exact. That may read an abandoned backup as far as
+// ForExactRestore returns the line for a restore with --exact. That may read an abandoned backup as far as
 // a take-over has read it.
-func (l Line) ExactTo(millis int64) Line {
+func (l Lineage) ForExactRestore(millis int64) Lineage {
 	l = slices.Clone(l)
 	for i, o := range l {
 		if millis <= o.ExactMillis {
-			l[i] = Continuing(o.Generation, o.Last.Generation)
+			l[i] = ContinuationOf(o.Generation, o.Last.Generation)
 		}
 	}
 	return l

@@ -27,7 +27,7 @@ func AppendRange(ranges []Range, r Range) []Range {
 }
 
 // IndexBytesOf returns the size of a piece's index, given the last bytes of its object. It is for a
-// reader that has no catalog. The result is not verified: DescribePiece does that.
+// reader that has no catalog. The result is not verified: DescribeDataObject does that.
 func IndexBytesOf(tail []byte) int64 {
 	if len(tail) < frameTail {
 		return 0
@@ -35,51 +35,51 @@ func IndexBytesOf(tail []byte) int64 {
 	return int64(binary.BigEndian.Uint32(tail[len(tail)-frameTail:]))
 }
 
-// DescribePiece computes a piece's catalog entry from its index and the size of its object. The
+// DescribeDataObject computes a piece's catalog entry from its index and the size of its object. The
 // index does not say when the piece was uploaded or how often it was merged, so those fields are 0.
-// The error is a *DamageError.
-func DescribePiece(id metadata.PartitionID, name metadata.ObjectName, objectBytes int64, index []byte) (Piece, error) {
-	piece := Piece{Name: name, Bytes: objectBytes - int64(len(index)), IndexBytes: int64(len(index))}
-	x, d := decodeIndex(id, piece, index)
-	if len(x.Blocks) == 0 || x.fillPieceEntry(piece).Bytes != piece.Bytes {
+// The error is a *CorruptionError.
+func DescribeDataObject(id metadata.PartitionID, name metadata.ObjectName, objectBytes int64, index []byte) (DataObject, error) {
+	obj := DataObject{Name: name, Bytes: objectBytes - int64(len(index)), IndexBytes: int64(len(index))}
+	x, d := decodeIndex(id, obj, index)
+	if len(x.Blocks) == 0 || x.fillCatalogEntry(obj).Bytes != obj.Bytes {
 		d.fail("its index does not match its size")
 	}
 	if err := d.finish(); err != nil {
-		return Piece{}, err
+		return DataObject{}, err
 	}
-	return x.fillPieceEntry(piece), nil
+	return x.fillCatalogEntry(obj), nil
 }
 
-// StandIn returns a catalog entry for offsets whose pieces are lost and unknown. It names no
+// Placeholder returns a catalog entry for offsets whose pieces are lost and unknown. It names no
 // object. So readers get an error for these offsets, as for any lost piece, and do not skip them.
-func StandIn(name metadata.ObjectName, r Range, millis, abortedFrom int64) Piece {
-	return Piece{
+func Placeholder(name metadata.ObjectName, r Range, millis, abortedFrom int64) DataObject {
+	return DataObject{
 		Name: name, Start: r.Start, End: r.End, Bytes: 1, IndexBytes: 1, MaxMillis: millis, UploadedMillis: millis,
 		AbortedFrom: abortedFrom, Merges: -1,
 	}
 }
 
-// StandsIn reports whether p was made by StandIn.
-func (p Piece) StandsIn() bool { return p.Merges < 0 }
+// IsPlaceholder reports whether p was made by Placeholder.
+func (p DataObject) IsPlaceholder() bool { return p.Merges < 0 }
 
-// damageSuffix turns a piece's key into that of its damage mark.
-const damageSuffix = ".damaged"
+// corruptionMarkSuffix turns a piece's key into that of its damage mark.
+const corruptionMarkSuffix = ".damaged"
 
-// DamageMarkKey returns the key of the small object which says that a piece was found damaged. A
+// CorruptionMarkKey returns the key of the small object which says that a piece was found damaged. A
 // listing does not show a changed byte, so the next controller would otherwise call the piece good.
-func DamageMarkKey(piece Key) string { return piece.String() + damageSuffix }
+func CorruptionMarkKey(obj Key) string { return obj.String() + corruptionMarkSuffix }
 
-// ParseDamageMark returns the piece that a damage mark is about.
-func ParseDamageMark(s string) (Key, bool) {
-	piece, marked := strings.CutSuffix(s, damageSuffix)
-	k, ok := ParseKey(piece)
-	return k, marked && ok && k.Kind == KindPiece
+// ParseCorruptionMark returns the piece that a damage mark is about.
+func ParseCorruptionMark(s string) (Key, bool) {
+	obj, marked := strings.CutSuffix(s, corruptionMarkSuffix)
+	k, ok := ParseKey(obj)
+	return k, marked && ok && k.Kind == KindDataObject
 }
 
-// Mending asks a replica to upload lost pieces again from its log.
-type Mending struct {
-	Catalog Key // lists the pieces
-	Pieces  []metadata.ObjectName
+// RepairRequest asks a replica to upload lost pieces again from its log.
+type RepairRequest struct {
+	Catalog     Key // lists the pieces
+	DataObjects []metadata.ObjectName
 	// Replace asks the leader for new pieces and a new catalog. Otherwise a piece is uploaded under
 	// its own name, if the log gives the same bytes. Only that mends the existing backups too.
 	Replace bool

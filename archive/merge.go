@@ -7,22 +7,22 @@ import "slices"
 // need a request for each.
 const MergeCount = 16
 
-// Mergeable finds MergeCount consecutive small pieces that should be uploaded again as one piece,
+// FindMergeable finds MergeCount consecutive small pieces that should be uploaded again as one piece,
 // and returns the index of the first.
 //
 // The merged piece is read from the disk and not from the store, so the pieces must lie within one
 // of the given segments, which must be local and uncompacted. A piece is small if it has less than
-// pieceBytes/MergeCount. The pieces must all have been merged equally often. Otherwise one growing
+// dataObjectBytes/MergeCount. The pieces must all have been merged equally often. Otherwise one growing
 // piece would be uploaded again with every few new ones; this way a record is uploaded only a
 // logarithmic number of times.
-func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bool) {
+func (c *Catalog) FindMergeable(segments []SegmentSpan, dataObjectBytes int64) (first int, ok bool) {
 	for _, s := range segments {
 		first = c.Find(s.Start)
-		for i := first; i < len(c.Pieces) && c.Pieces[i].End <= s.End; i++ {
-			switch p := c.Pieces[i]; {
-			case p.Start < s.Start || p.Bytes >= pieceBytes/MergeCount:
+		for i := first; i < len(c.DataObjects) && c.DataObjects[i].End <= s.End; i++ {
+			switch p := c.DataObjects[i]; {
+			case p.Start < s.Start || p.Bytes >= dataObjectBytes/MergeCount:
 				first = i + 1
-			case p.Merges != c.Pieces[first].Merges:
+			case p.Merges != c.DataObjects[first].Merges:
 				first = i
 			case i+1-first == MergeCount:
 				return first, true
@@ -34,9 +34,9 @@ func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bo
 
 // Merge replaces the MergeCount pieces from index first on by merged. It changes nothing and
 // returns false unless merged has exactly their offsets and their total size, and its aborted
-// transactions reach back as far as theirs; see PieceBuilder.Replay.
-func (c *Catalog) Merge(first int, merged Piece) bool {
-	parts := c.Pieces[first : first+MergeCount]
+// transactions reach back as far as theirs; see DataObjectBuilder.Replay.
+func (c *Catalog) Merge(first int, merged DataObject) bool {
+	parts := c.DataObjects[first : first+MergeCount]
 	bytes, last := int64(0), parts[MergeCount-1]
 	for _, p := range parts {
 		bytes += p.Bytes
@@ -48,6 +48,6 @@ func (c *Catalog) Merge(first int, merged Piece) bool {
 		return false
 	}
 	merged.Merges, merged.UploadedMillis = last.Merges+1, last.UploadedMillis
-	c.Pieces = slices.Replace(c.Pieces, first, first+MergeCount, merged)
+	c.DataObjects = slices.Replace(c.DataObjects, first, first+MergeCount, merged)
 	return true
 }

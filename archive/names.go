@@ -12,10 +12,10 @@ import (
 // Object keys are relative to the store's prefix, so all objects can be copied to another bucket or
 // prefix.
 const (
-	OwnerKey     = "owner"
-	SignKey      = "alive"
-	TopicsPrefix = "topics/"
-	PointsPrefix = "points/"
+	OwnerKey      = "owner"
+	HeartbeatKey  = "alive"
+	TopicsPrefix  = "topics/"
+	BackupsPrefix = "points/"
 )
 
 // Kind is the type of an object.
@@ -23,9 +23,9 @@ type Kind string
 
 // The kinds of objects. Each is the file extension of its object keys.
 const (
-	KindPiece   Kind = "piece"
-	KindCatalog Kind = "catalog"
-	KindPoint   Kind = "point"
+	KindDataObject Kind = "piece"
+	KindCatalog    Kind = "catalog"
+	KindBackup     Kind = "point"
 )
 
 // NewName returns the name for a new object. im is the metadata image on which the object's content
@@ -58,9 +58,9 @@ func PartitionPrefix(id metadata.PartitionID) string {
 	return TopicsPrefix + id.Topic.String() + "/" + strconv.Itoa(int(id.Partition)) + "/"
 }
 
-// PieceKey returns the object key of a piece: an object with batches of a partition.
-func PieceKey(id metadata.PartitionID, n metadata.ObjectName) string {
-	return Key{KindPiece, id, n}.String()
+// DataObjectKey returns the object key of a piece: an object with batches of a partition.
+func DataObjectKey(id metadata.PartitionID, n metadata.ObjectName) string {
+	return Key{KindDataObject, id, n}.String()
 }
 
 // CatalogKey returns the object key of a catalog: the list of a partition's pieces.
@@ -68,19 +68,19 @@ func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
 	return Key{KindCatalog, id, n}.String()
 }
 
-// PointKey returns the object key of a backup.
-func PointKey(n metadata.ObjectName) string { return Key{Kind: KindPoint, Name: n}.String() }
+// BackupKey returns the object key of a backup.
+func BackupKey(n metadata.ObjectName) string { return Key{Kind: KindBackup, Name: n}.String() }
 
 // Key is the parsed object key of a piece, a catalog or a backup.
 type Key struct {
 	Kind      Kind
-	Partition metadata.PartitionID // zero if Kind is KindPoint
+	Partition metadata.PartitionID // zero if Kind is KindBackup
 	Name      metadata.ObjectName
 }
 
 func (k Key) String() string {
-	prefix := PointsPrefix
-	if k.Kind != KindPoint {
+	prefix := BackupsPrefix
+	if k.Kind != KindBackup {
 		prefix = PartitionPrefix(k.Partition)
 	}
 	return prefix + FormatName(k.Name) + "." + string(k.Kind)
@@ -94,8 +94,8 @@ func ParseKey(s string) (Key, bool) {
 	n, ok := ParseName(name)
 	k := Key{Kind: Kind(kind), Name: n}
 	switch {
-	case k.Kind == KindPoint:
-	case (k.Kind == KindPiece || k.Kind == KindCatalog) && len(parts) == 4:
+	case k.Kind == KindBackup:
+	case (k.Kind == KindDataObject || k.Kind == KindCatalog) && len(parts) == 4:
 		// Parse errors can be ignored: the result is formatted again and compared with s.
 		topic, _ := uuid.Parse(parts[1])
 		partition, _ := strconv.ParseUint(parts[2], 10, 31)

@@ -9,11 +9,11 @@ import (
 // Next returns the catalog that replaces c after an upload. c is the zero Catalog if the
 // partition's archive starts over. The result covers the offsets [start, end): it has the pieces of
 // c and the uploaded ones, without those below start. epochs is the log's leader epoch history.
-// Producers and Stable are copied from c, so the caller must replace them if the end has moved.
-func (c *Catalog) Next(start, end int64, uploaded []Piece, epochs []files.EpochStart) *Catalog {
-	next := &Catalog{Start: start, End: end, Producers: c.Producers, Stable: c.Stable}
-	next.Pieces = slices.Concat(c.Pieces, uploaded)
-	next.Pieces = next.Pieces[next.Find(start):]
+// Producers and StableOffset are copied from c, so the caller must replace them if the end has moved.
+func (c *Catalog) Next(start, end int64, uploaded []DataObject, epochs []files.EpochStart) *Catalog {
+	next := &Catalog{Start: start, End: end, Producers: c.Producers, StableOffset: c.StableOffset}
+	next.DataObjects = slices.Concat(c.DataObjects, uploaded)
+	next.DataObjects = next.DataObjects[next.Find(start):]
 
 	// The older leader epochs are taken from the previous catalog, because a log that has lost its
 	// epoch file knows only the epochs of its local batches.

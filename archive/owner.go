@@ -6,7 +6,7 @@ import (
 )
 
 // Owner is the content of the owner object, which names the one cluster that may write to a store.
-// Only this object and the Sign are ever overwritten.
+// Only this object and the Heartbeat are ever overwritten.
 type Owner struct {
 	Cluster    uuid.UUID
 	Generation uint32
@@ -15,7 +15,7 @@ type Owner struct {
 // OwnerOf returns what the owner object must say for the cluster with this metadata to use the
 // store.
 func OwnerOf(im *metadata.Image) Owner {
-	return Owner{im.ClusterID(), metadata.ArchivesOf(im).Claim().Generation}
+	return Owner{im.ClusterID(), metadata.ArchivesOf(im).Ownership().Generation}
 }
 
 // Encode returns the object for OwnerKey.
@@ -26,33 +26,33 @@ func (o Owner) Encode() []byte {
 	return e.finish()
 }
 
-// DecodeOwner returns a *DamageError unless p is an owner object.
+// DecodeOwner returns a *CorruptionError unless p is an owner object.
 func DecodeOwner(p []byte) (Owner, error) {
 	d := openFrame(magicOwner, OwnerKey, p)
 	o := Owner{d.id(), uint32(d.int())}
 	return o, d.finish()
 }
 
-// Sign is a sign of life of the store's owner.
-type Sign struct {
+// Heartbeat is a sign of life of the store's owner.
+type Heartbeat struct {
 	Owner
 	TimeMillis int64
 }
 
-// Encode returns the object for SignKey.
-func (s Sign) Encode() []byte {
-	e := newFrame(magicSign, SignKey)
+// Encode returns the object for HeartbeatKey.
+func (s Heartbeat) Encode() []byte {
+	e := newFrame(magicHeartbeat, HeartbeatKey)
 	e.id(s.Cluster)
 	e.ints(int64(s.Generation), s.TimeMillis)
 	return e.finish()
 }
 
-// DecodeSign returns the zero Sign unless p is an intact sign of life.
-func DecodeSign(p []byte) Sign {
-	d := openFrame(magicSign, SignKey, p)
-	s := Sign{Owner{d.id(), uint32(d.int())}, d.int()}
+// DecodeHeartbeat returns the zero Heartbeat unless p is an intact sign of life.
+func DecodeHeartbeat(p []byte) Heartbeat {
+	d := openFrame(magicHeartbeat, HeartbeatKey, p)
+	s := Heartbeat{Owner{d.id(), uint32(d.int())}, d.int()}
 	if d.finish() != nil {
-		return Sign{}
+		return Heartbeat{}
 	}
 	return s
 }

@@ -22,8 +22,8 @@ import (
 // BlockBytes is the largest size of a block, unless the block consists of one larger batch.
 const BlockBytes = 1 << 20
 
-// Piece is a catalog's entry for one object of batches. A piece is never empty.
-type Piece struct {
+// DataObject is a catalog's entry for one object of batches. A piece is never empty.
+type DataObject struct {
 	Name metadata.ObjectName
 	// Start is the first batch's base offset, and End the offset after the last batch. Compaction
 	// may have left gaps in the offsets, also between pieces.
@@ -35,15 +35,15 @@ type Piece struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
-	Merges      int32 // how often these batches were merged and uploaded again; -1: see StandIn
+	Merges      int32 // how often these batches were merged and uploaded again; -1: see Placeholder
 }
 
 // ObjectBytes is the size of the object.
-func (p Piece) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
+func (p DataObject) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
 
 // AgeMillis returns the time from which retention counts the piece's age. That is its largest
 // timestamp, or the time of its upload if it has no timestamp or a later one.
-func (p Piece) AgeMillis() int64 {
+func (p DataObject) AgeMillis() int64 {
 	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
 		return p.UploadedMillis
 	}
@@ -58,11 +58,11 @@ type Block struct {
 	CRC             uint32 // CRC-32C of the block's bytes
 }
 
-// Check returns a *DamageError unless p has the block's size and checksum. key is the object key of
+// Check returns a *CorruptionError unless p has the block's size and checksum. key is the object key of
 // the block's piece, for the error message.
 func (b Block) Check(key string, p []byte) error {
 	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
-		return damaged(key, "the block at byte %d (offsets %d to %d) is corrupt: %d bytes with checksum %08x, "+
+		return corruptionErrorf(key, "the block at byte %d (offsets %d to %d) is corrupt: %d bytes with checksum %08x, "+
 			"expected %d with %08x", b.Position, b.Start, b.End-1, len(p), sum, b.Bytes, b.CRC)
 	}
 	return nil
@@ -80,9 +80,9 @@ func (x *Index) Find(offset int64) int {
 	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
 }
 
-// PieceBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
-// to the object, back to back, and then the index. The zero PieceBuilder is ready.
-type PieceBuilder struct {
+// DataObjectBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
+// to the object, back to back, and then the index. The zero DataObjectBuilder is ready.
+type DataObjectBuilder struct {
 	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
 	blocks     []Block
 	aborted    []files.AbortedTxn // see Replay
@@ -90,7 +90,7 @@ type PieceBuilder struct {
 
 // Add takes the next batch. It verifies the batch's checksum, so that damage on a disk does not
 // reach the archive.
-func (w *PieceBuilder) Add(b batch.Batch) error {
+func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	if err := b.Check(); err != nil {
 		return fmt.Errorf("invalid batch at position %d of the data to upload: %w", w.Bytes(), err)
 	}
@@ -110,9 +110,9 @@ func (w *PieceBuilder) Add(b batch.Batch) error {
 // Replay applies a batch to the archive's producer state, and notes a transaction that it aborts.
 // The log's own index may lack that transaction: compaction may have removed its records there
 // after they were archived, and an index that is rebuilt or copied then has nothing to name.
-func (w *PieceBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64) {
+func (w *DataObjectBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64) {
 	if m, ok := producer.ParseMarker(b); ok {
-		if e, aborts := ps.Aborts(m); aborts {
+		if e, aborts := ps.AbortedTxnEntry(m); aborts {
 			w.aborted = append(w.aborted, files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
 		}
 	}
@@ -120,7 +120,7 @@ func (w *PieceBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64
 }
 
 // Bytes is the size of the batches so far.
-func (w *PieceBuilder) Bytes() int64 {
+func (w *DataObjectBuilder) Bytes() int64 {
 	if len(w.blocks) == 0 {
 		return 0
 	}
@@ -131,9 +131,9 @@ func (w *PieceBuilder) Bytes() int64 {
 // Finish returns the piece's catalog entry and the bytes of its index. At least one batch must have
 // been added. aborted and what Replay has noted become Index.Aborted. The caller fills
 // UploadedMillis and Merges.
-func (w *PieceBuilder) Finish(
+func (w *DataObjectBuilder) Finish(
 	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
-) (Piece, []byte) {
+) (DataObject, []byte) {
 	if len(w.aborted) > 0 { // of two entries for one marker, the one that reaches back further stays
 		aborted = slices.Concat(aborted, w.aborted)
 		slices.SortFunc(aborted, func(a, b files.AbortedTxn) int {
@@ -142,7 +142,7 @@ func (w *PieceBuilder) Finish(
 		aborted = slices.CompactFunc(aborted, func(a, b files.AbortedTxn) bool { return a.Last == b.Last })
 	}
 	x := Index{Blocks: w.blocks, Aborted: aborted}
-	e := newFrame(magicIndex, PieceKey(id, name))
+	e := newFrame(magicIndex, DataObjectKey(id, name))
 	e.count(len(x.Blocks))
 	for _, b := range x.Blocks {
 		e.ints(b.Start, b.End-b.Start, b.Bytes, b.MaxMillis, int64(b.CRC))
@@ -152,12 +152,12 @@ func (w *PieceBuilder) Finish(
 		e.ints(a.ProducerID, a.First, a.Last-a.First)
 	}
 	index := e.finish()
-	return x.fillPieceEntry(Piece{Name: name, IndexBytes: int64(len(index))}), index
+	return x.fillCatalogEntry(DataObject{Name: name, IndexBytes: int64(len(index))}), index
 }
 
-// fillPieceEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from
+// fillCatalogEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from
 // the index.
-func (x *Index) fillPieceEntry(p Piece) Piece {
+func (x *Index) fillCatalogEntry(p DataObject) DataObject {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
 	p.MaxMillis, p.AbortedFrom = -1, -1
@@ -172,11 +172,11 @@ func (x *Index) fillPieceEntry(p Piece) Piece {
 	return p
 }
 
-// DecodeIndex decodes p, the index that follows a piece's batches. It returns a *DamageError unless
+// DecodeIndex decodes p, the index that follows a piece's batches. It returns a *CorruptionError unless
 // the index is intact and agrees with the catalog's entry for the piece.
-func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error) {
-	x, d := decodeIndex(id, piece, p)
-	if len(x.Blocks) == 0 || x.fillPieceEntry(piece) != piece {
+func DecodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, error) {
+	x, d := decodeIndex(id, obj, p)
+	if len(x.Blocks) == 0 || x.fillCatalogEntry(obj) != obj {
 		d.fail("its index differs from its entry in the catalog")
 	}
 	if err := d.finish(); err != nil {
@@ -185,14 +185,14 @@ func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error)
 	return x, nil
 }
 
-func decodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, *decoder) {
-	d := openFrame(magicIndex, PieceKey(id, piece.Name), p)
+func decodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, *decoder) {
+	d := openFrame(magicIndex, DataObjectKey(id, obj.Name), p)
 	x := &Index{Blocks: make([]Block, d.count(5))}
 	var position, end int64
 	for i := range x.Blocks {
 		start := d.int()
 		b := Block{start, start + d.int(), position, d.int(), d.int(), uint32(d.int())}
-		if b.Start < end || b.End <= b.Start || b.Bytes < batch.MinSize || b.Bytes > piece.Bytes-position {
+		if b.Start < end || b.End <= b.Start || b.Bytes < batch.MinSize || b.Bytes > obj.Bytes-position {
 			d.fail("it is corrupt: its index is not sorted at block %d", i)
 		}
 		x.Blocks[i], position, end = b, position+b.Bytes, b.End

@@ -26,22 +26,22 @@ func TestPieceAbortsATransactionThatOnlyTheArchiveStillHas(t *testing.T) {
 	marker.SetBaseOffset(37)
 	want := []files.AbortedTxn{{ProducerID: 5, First: 15, Last: 37}}
 	for _, ofLog := range [][]files.AbortedTxn{nil, want, {{ProducerID: 5, First: 20, Last: 37}}} {
-		var w PieceBuilder
+		var w DataObjectBuilder
 		ps := producer.NewState(10)
 		ps.Replay(archived, 0)
 		w.Replay(ps, marker, 0)
 		if err := w.Add(marker); err != nil {
 			t.Fatal(err)
 		}
-		piece, encoded := w.Finish(metadata.PartitionID{}, metadata.ObjectName{}, ofLog)
-		index, err := DecodeIndex(metadata.PartitionID{}, piece, encoded)
+		obj, encoded := w.Finish(metadata.PartitionID{}, metadata.ObjectName{}, ofLog)
+		index, err := DecodeIndex(metadata.PartitionID{}, obj, encoded)
 		if err != nil || !slices.Equal(index.Aborted, want) {
 			t.Fatalf("with %v in the log, the piece has %+v: %v", ofLog, index, err)
 		}
 	}
 	for abortedFrom, merges := range map[int64]bool{-1: false, 20: false, 15: true} {
-		c := Catalog{Pieces: slices.Repeat([]Piece{{AbortedFrom: 15}}, MergeCount)}
-		if c.Merge(0, Piece{AbortedFrom: abortedFrom}) != merges {
+		c := Catalog{DataObjects: slices.Repeat([]DataObject{{AbortedFrom: 15}}, MergeCount)}
+		if c.Merge(0, DataObject{AbortedFrom: abortedFrom}) != merges {
 			t.Errorf("a piece that aborts from %d on is merged: %v", abortedFrom, !merges)
 		}
 	}

@@ -10,19 +10,19 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// A backup holds no secret setting, and no setting of a mirror. Point.Encode leaves them out, so no
+// A backup holds no secret setting, and no setting of a mirror. Backup.Encode leaves them out, so no
 // writer of backups can forget it. They are not sealed instead, and not kept in an encrypted store
 // either: a restore brings back neither mirrors nor the settings of single brokers, so they would
 // be stored for no use, and would outlast their change by the retention of the backups.
 //
 // The names of the settings stay, so that a restore can say what it lacks. They are keys of
-// Point.Defaults, where every release reads only the names that it knows.
+// Backup.Defaults, where every release reads only the names that it knows.
 
-// leftOutMark begins such a key. It begins with a blank, so it is no setting's name.
-const leftOutMark = " left out "
+// omittedSecretPrefix begins such a key. It begins with a blank, so it is no setting's name.
+const omittedSecretPrefix = " left out "
 
-// leaveOutSecrets replaces the backup's image by one without secrets.
-func (p *Point) leaveOutSecrets() {
+// removeSecrets replaces the backup's image by one without secrets.
+func (p *Backup) removeSecrets() {
 	im, defaults := p.Image.WithoutMirrorSettings(), map[string]string{}
 	maps.Copy(defaults, p.Defaults)
 	for r := range p.Image.ConfigResources() {
@@ -33,7 +33,7 @@ func (p *Point) leaveOutSecrets() {
 		for name, value := range p.Image.Configs(r) {
 			if !metadata.IsLevelSetting(name) && config.MayBeSecret(name, value) {
 				secrets = append(secrets, name)
-				defaults[leftOutMark+name+" of broker "+cmp.Or(r.Name, "default")] = ""
+				defaults[omittedSecretPrefix+name+" of broker "+cmp.Or(r.Name, "default")] = ""
 			}
 		}
 		if len(secrets) > 0 {
@@ -43,11 +43,11 @@ func (p *Point) leaveOutSecrets() {
 	p.Image, p.Defaults = im, defaults
 }
 
-// SecretsLeftOut lists the settings that the backup lacks because they are secret, each as "NAME of
+// OmittedSecrets lists the settings that the backup lacks because they are secret, each as "NAME of
 // broker ID". The id of the settings for all brokers is "default".
-func (p *Point) SecretsLeftOut() (settings []string) {
+func (p *Backup) OmittedSecrets() (settings []string) {
 	for _, key := range slices.Sorted(maps.Keys(p.Defaults)) {
-		if setting, ok := strings.CutPrefix(key, leftOutMark); ok {
+		if setting, ok := strings.CutPrefix(key, omittedSecretPrefix); ok {
 			settings = append(settings, setting)
 		}
 	}

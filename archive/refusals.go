@@ -2,28 +2,28 @@ package archive
 
 import "fmt"
 
-// UnknownError means that a request names something that does not exist: a backup, a topic in a
+// NotFoundError means that a request names something that does not exist: a backup, a topic in a
 // backup, or a restore. Reason is the whole message.
-type UnknownError struct{ Reason string }
+type NotFoundError struct{ Reason string }
 
-func (e *UnknownError) Error() string { return e.Reason }
+func (e *NotFoundError) Error() string { return e.Reason }
 
-// RefusedError refuses a well-formed request because of the state of the cluster or its store.
+// RejectedError refuses a well-formed request because of the state of the cluster or its store.
 // Reason is the whole message, and says what to do.
-type RefusedError struct{ Reason string }
+type RejectedError struct{ Reason string }
 
-func (e *RefusedError) Error() string { return e.Reason }
+func (e *RejectedError) Error() string { return e.Reason }
 
-// Unknownf returns an *UnknownError.
-func Unknownf(format string, args ...any) error { return &UnknownError{fmt.Sprintf(format, args...)} }
+// NotFoundf returns an *NotFoundError.
+func NotFoundf(format string, args ...any) error { return &NotFoundError{fmt.Sprintf(format, args...)} }
 
-// Refusedf returns a *RefusedError.
-func Refusedf(format string, args ...any) error { return &RefusedError{fmt.Sprintf(format, args...)} }
+// Rejectedf returns a *RejectedError.
+func Rejectedf(format string, args ...any) error { return &RejectedError{fmt.Sprintf(format, args...)} }
 
-// LateError means that the store or the metadata log did not answer a request in time. The request
+// TimeoutError means that the store or the metadata log did not answer a request in time. The request
 // may still take effect.
-type LateError struct{ Reason string }
+type TimeoutError struct{ Reason string }
 
-func (e *LateError) Error() string {
+func (e *TimeoutError) Error() string {
 	return "timed out waiting for the object store or the metadata quorum: " + e.Reason
 }

@@ -24,51 +24,51 @@ import (
 // A cluster adopts pointers from another generation only before it writes the first point of its
 // own generation. So any point can be deleted at any time: the next one becomes the horizon.
 
-// SweepPlan says which backups a garbage collection deletes, and which backups it must read to
+// GCPlan says which backups a garbage collection deletes, and which backups it must read to
 // learn which objects are still needed.
-type SweepPlan struct {
+type GCPlan struct {
 	// Expired are the backups to delete. They must be gone from the store before any other object
 	// is deleted.
 	Expired []metadata.ObjectName
 	// Horizons and Roots are the backups whose objects must be kept. Pass Horizons to
-	// Needed.AddHorizon, which also protects all later uploads, and Roots to Needed.AddRoot. If one of
+	// LiveSet.AddHorizon, which also protects all later uploads, and Roots to LiveSet.AddRoot. If one of
 	// these backups cannot be read, no archived object may be deleted.
 	Horizons, Roots []metadata.ObjectName
 }
 
-// fewRoots bounds the points of deleted topics whose catalogs a sweep reads one by one.
-const fewRoots = 16
+// maxDeletionRoots bounds the points of deleted topics whose catalogs a sweep reads one by one.
+const maxDeletionRoots = 16
 
-// PlanSweep plans a garbage collection from the headers of all backups in a store. im is the
+// PlanGC plans a garbage collection from the headers of all backups in a store. im is the
 // controller's metadata image. It must show that the cluster owns the store, and must not be older
-// than the list of backups. PlanSweep fails if another cluster has written a backup in this
+// than the list of backups. PlanGC fails if another cluster has written a backup in this
 // generation, if a backup is newer than im, or if the generation has no backup that can be its
 // horizon; see NeedsInterim. The newest complete backup does not expire, nor do those in spared.
-func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared map[metadata.ObjectName]bool,
-) (SweepPlan, error) {
-	points = slices.SortedFunc(slices.Values(points), ComparePoints)
-	if err := checkPoints(im, points); err != nil {
-		return SweepPlan{}, err
+func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protected map[metadata.ObjectName]bool,
+) (GCPlan, error) {
+	backups = slices.SortedFunc(slices.Values(backups), CompareBackups)
+	if err := checkBackups(im, backups); err != nil {
+		return GCPlan{}, err
 	}
-	var plan SweepPlan
-	var horizon PointHead
+	var plan GCPlan
+	var horizon BackupHeader
 	current := metadata.StampOf(im).Generation
-	complete, _ := ChoosePoint(points, 0, false)
-	expires := credibleExpiries(points, nowMillis)
-	for i, h := range points {
+	complete, _ := ChooseBackup(backups, 0, false)
+	expires := plausibleExpiries(backups, nowMillis)
+	for i, h := range backups {
 		// Many backups may be spared, so the oldest of them becomes a horizon, and not each a root.
-		stale := !h.Kept() && expires[i] <= nowMillis && (h == complete || !spared[h.Name])
+		stale := !h.NeverExpires() && expires[i] <= nowMillis && (h == complete || !protected[h.Name])
 		// A generation's first point says which pieces of the earlier generations it has adopted. If
 		// a catalog and the Origin are lost, nothing else tells those from the abandoned ones.
-		adopts := i > 0 && points[i-1].Name.Generation != h.Name.Generation
+		adopts := i > 0 && backups[i-1].Name.Generation != h.Name.Generation
 		switch {
-		case adopts && !stale && h.replacedBy(points[i+1:]):
+		case adopts && !stale && h.replacedBy(backups[i+1:]):
 			plan.Roots = append(plan.Roots, h.Name)
-		case h != complete && (stale || h.replacedBy(points[i+1:])):
+		case h != complete && (stale || h.replacedBy(backups[i+1:])):
 			plan.Expired = append(plan.Expired, h.Name)
-		case h.Kept() || stale:
+		case h.NeverExpires() || stale:
 			plan.Roots = append(plan.Roots, h.Name)
-		case h.Deletion && h.Name.Generation == current && horizon.Name.Generation != current && len(plan.Roots) < fewRoots:
+		case h.Deletion && h.Name.Generation == current && horizon.Name.Generation != current && len(plan.Roots) < maxDeletionRoots:
 			// As a horizon, it would keep all that the other topics upload until it expires.
 			plan.Roots = append(plan.Roots, h.Name)
 		case h.Name.Generation != horizon.Name.Generation:
@@ -82,30 +82,30 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	// Without a backup by the store's current owner, the objects of a backup in progress would be
 	// unprotected.
 	if horizon.Name.Generation != current {
-		return SweepPlan{}, errors.New("the object store has no recent backup from the cluster that now owns it")
+		return GCPlan{}, errors.New("the object store has no recent backup from the cluster that now owns it")
 	}
 	return plan, nil
 }
 
-// credibleExpiries returns when each of the sorted points expires. Their order does not depend on
+// plausibleExpiries returns when each of the sorted points expires. Their order does not depend on
 // clocks, so it shows wrong dates. A point that a slow clock has dated stays as long as the one before
 // it. One from the future goes with the next: as a horizon, it would keep all garbage until its time.
-func credibleExpiries(points []PointHead, nowMillis int64) []int64 {
+func plausibleExpiries(backups []BackupHeader, nowMillis int64) []int64 {
 	const slackMillis = 60_000
-	expires := make([]int64, len(points))
-	var last PointHead // with a credible date
-	var ahead []int    // the points from the future since then
-	for i, h := range points {
+	expires := make([]int64, len(backups))
+	var last BackupHeader // with a credible date
+	var ahead []int       // the points from the future since then
+	for i, h := range backups {
 		expires[i] = h.ExpiresMillis
 		switch {
-		case h.Kept():
+		case h.NeverExpires():
 		case h.TimeMillis > nowMillis+slackMillis:
 			ahead = append(ahead, i)
 		case h.TimeMillis < last.TimeMillis-slackMillis:
 			expires[i] = max(expires[i], last.ExpiresMillis)
 		default:
 			for _, j := range ahead {
-				if points[j].TimeMillis-nowMillis > nowMillis-h.ExpiresMillis { // or else h is further off
+				if backups[j].TimeMillis-nowMillis > nowMillis-h.ExpiresMillis { // or else h is further off
 					expires[j] = min(expires[j], h.ExpiresMillis)
 				}
 			}
@@ -115,15 +115,15 @@ func credibleExpiries(points []PointHead, nowMillis int64) []int64 {
 	return expires
 }
 
-func checkPoints(im *metadata.Image, points []PointHead) error {
+func checkBackups(im *metadata.Image, backups []BackupHeader) error {
 	now := metadata.StampOf(im)
-	for _, h := range points {
+	for _, h := range backups {
 		switch {
 		case h.Name.Generation == now.Generation && h.Cluster != im.ClusterID():
 			return fmt.Errorf("backup object %s was written by cluster %s, which also uses this object store",
-				PointKey(h.Name), h.Cluster)
+				BackupKey(h.Name), h.Cluster)
 		case h.Name.Compare(now) > 0:
-			return fmt.Errorf("backup object %s is newer than this cluster's metadata", PointKey(h.Name))
+			return fmt.Errorf("backup object %s is newer than this cluster's metadata", BackupKey(h.Name))
 		}
 	}
 	return nil
@@ -132,34 +132,34 @@ func checkPoints(im *metadata.Image, points []PointHead) error {
 // replacedBy reports whether h is an interim point that one of the later points makes unnecessary.
 // The last interim point of a generation is never replaced, and expires like a backup: it may have
 // topics that the next generation lacks.
-func (h PointHead) replacedBy(later []PointHead) bool {
-	return h.Interim && slices.ContainsFunc(later, func(l PointHead) bool {
-		return l.Name.Generation == h.Name.Generation && !l.Kept() && !l.Deletion
+func (h BackupHeader) replacedBy(later []BackupHeader) bool {
+	return h.Interim && slices.ContainsFunc(later, func(l BackupHeader) bool {
+		return l.Name.Generation == h.Name.Generation && !l.NeverExpires() && !l.Deletion
 	})
 }
 
 // NeedsInterim reports whether garbage collection must first write an interim point (see
-// PointHead.Interim). That is so unless the generation has a real backup that is younger than
+// BackupHeader.Interim). That is so unless the generation has a real backup that is younger than
 // maxAgeMillis and will expire in the future.
-func NeedsInterim(generation uint32, points []PointHead, nowMillis, maxAgeMillis int64) bool {
-	return !slices.ContainsFunc(points, func(h PointHead) bool {
+func NeedsInterim(generation uint32, backups []BackupHeader, nowMillis, maxAgeMillis int64) bool {
+	return !slices.ContainsFunc(backups, func(h BackupHeader) bool {
 		age := nowMillis - h.TimeMillis
-		return h.Name.Generation == generation && h.HasCuts() && h.ExpiresMillis > nowMillis &&
+		return h.Name.Generation == generation && h.IsRegular() && h.ExpiresMillis > nowMillis &&
 			age >= 0 && age < maxAgeMillis
 	})
 }
 
-// Needed is the set of pieces and catalogs that garbage collection must keep.
-type Needed struct {
+// LiveSet is the set of pieces and catalogs that garbage collection must keep.
+type LiveSet struct {
 	generation uint32
-	horizons   []*Point
+	horizons   []*Backup
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-// NeededBy returns the objects that the running cluster needs. im must be taken before the backups
+// NewLiveSet returns the objects that the running cluster needs. im must be taken before the backups
 // are listed. Then the objects of a backup that is too new for the list are protected too.
-func NeededBy(im *metadata.Image) *Needed {
-	n := &Needed{
+func NewLiveSet(im *metadata.Image) *LiveSet {
+	n := &LiveSet{
 		generation: metadata.StampOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
 	}
 	n.AddImage(im)
@@ -168,19 +168,19 @@ func NeededBy(im *metadata.Image) *Needed {
 
 // AddImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
 // It is AddHorizon for metadata that is not part of a stored backup.
-func (n *Needed) AddImage(im *metadata.Image) {
-	n.AddHorizon(&Point{Name: NewName(im, 0), Image: im})
+func (n *LiveSet) AddImage(im *metadata.Image) {
+	n.AddHorizon(&Backup{Name: NewName(im, 0), Image: im})
 }
 
 // AddHorizon keeps the objects that a backup needs, and all that later uploads by the same owner of
 // the store have added or will add.
-func (n *Needed) AddHorizon(p *Point) {
+func (n *LiveSet) AddHorizon(p *Backup) {
 	n.horizons = append(n.horizons, p)
 	n.AddRoot(p)
 }
 
 // AddRoot keeps only the catalogs that a backup names, and their pieces.
-func (n *Needed) AddRoot(p *Point) {
+func (n *LiveSet) AddRoot(p *Backup) {
 	for id, pointer := range p.Pointers() {
 		if !slices.Contains(n.catalogs[id], pointer.Catalog) {
 			n.catalogs[id] = append(n.catalogs[id], pointer.Catalog)
@@ -188,11 +188,11 @@ func (n *Needed) AddRoot(p *Point) {
 	}
 }
 
-// Recent reports whether an object must be kept even if no known catalog lists it: it is a backup,
+// IsRecent reports whether an object must be kept even if no known catalog lists it: it is a backup,
 // or so new that a later catalog may list it.
-func (n *Needed) Recent(k Key) bool {
-	return k.Kind == KindPoint || k.Name.Generation > n.generation ||
-		slices.ContainsFunc(n.horizons, func(h *Point) bool {
+func (n *LiveSet) IsRecent(k Key) bool {
+	return k.Kind == KindBackup || k.Name.Generation > n.generation ||
+		slices.ContainsFunc(n.horizons, func(h *Backup) bool {
 			return k.Name.Generation == h.Name.Generation && k.Name.Compare(h.lowestNewStamp(k.Partition)) >= 0
 		})
 }
@@ -201,7 +201,7 @@ func (n *Needed) Recent(k Key) bool {
 // have if it is added to a partition's archive after the backup p. For a partition that p has, the
 // backup's own stamp would be too high: an upload may have begun before the backup, and be
 // committed after it.
-func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
+func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
 		return p.Pointer(id).Committed
 	}
@@ -210,31 +210,31 @@ func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 
 // Catalogs returns the catalogs of a partition that must be kept, with all their pieces. Do not
 // modify the result.
-func (n *Needed) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
+func (n *LiveSet) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
 
 // Garbage returns those of the given objects of a partition that may be deleted. read loads a
 // catalog. If it fails, Garbage returns its error and no objects.
-func (n *Needed) Garbage(
+func (n *LiveSet) Garbage(
 	id metadata.PartitionID, objects []Key, read func(metadata.ObjectName) (*Catalog, error),
 ) ([]Key, error) {
 	listed := map[Key]bool{}
 	// A catalog that was rebuilt with stand-ins may have left out pieces that it could not trust.
 	// They may be the last copy of their records.
-	var doubted metadata.Stamp
+	var untrustedUpTo metadata.Stamp
 	for _, name := range n.catalogs[id] {
 		c, err := read(name)
 		if err != nil {
 			return nil, err
 		}
 		listed[Key{KindCatalog, id, name}] = true
-		for _, p := range c.Pieces {
-			listed[Key{KindPiece, id, p.Name}] = true
-			if p.StandsIn() && p.Name.Compare(doubted) > 0 {
-				doubted = p.Name.Stamp
+		for _, p := range c.DataObjects {
+			listed[Key{KindDataObject, id, p.Name}] = true
+			if p.IsPlaceholder() && p.Name.Compare(untrustedUpTo) > 0 {
+				untrustedUpTo = p.Name.Stamp
 			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(objects), func(k Key) bool {
-		return k.Partition != id || listed[k] || n.Recent(k) || k.Kind == KindPiece && k.Name.Compare(doubted) <= 0
+		return k.Partition != id || listed[k] || n.IsRecent(k) || k.Kind == KindDataObject && k.Name.Compare(untrustedUpTo) <= 0
 	}), nil
 }

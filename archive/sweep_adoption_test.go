@@ -8,36 +8,36 @@ import (
 )
 
 func TestFirstPointOfATakeOverStaysWhileAbandonedPiecesMay(t *testing.T) {
-	claim := metadata.Claim{State: metadata.ClaimHeld, Generation: 2}
-	im, _, err := metadata.Empty().Apply(9, metadata.SetClaim{Claim: claim})
+	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}
+	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
 		t.Fatal(err)
 	}
-	head := func(generation uint32, index uint64, interim bool) PointHead {
+	head := func(generation uint32, index uint64, interim bool) BackupHeader {
 		name := metadata.ObjectName{Generation: generation, Index: index}
-		return PointHead{Name: name, ExpiresMillis: 100, Interim: interim, Partial: interim}
+		return BackupHeader{Name: name, ExpiresMillis: 100, Interim: interim, Partial: interim}
 	}
-	heads := []PointHead{head(1, 5, false), head(2, 1, true), head(2, 2, true), head(2, 3, false)}
+	heads := []BackupHeader{head(1, 5, false), head(2, 1, true), head(2, 2, true), head(2, 3, false)}
 	for from, expired := range [][]metadata.ObjectName{{heads[2].Name}, {heads[1].Name, heads[2].Name}} {
-		if plan, err := PlanSweep(im, heads[from:], 50, nil); err != nil || !slices.Equal(plan.Expired, expired) {
+		if plan, err := PlanGC(im, heads[from:], 50, nil); err != nil || !slices.Equal(plan.Expired, expired) {
 			t.Errorf("from point %d on, the plan is %+v, %v", from, plan, err)
 		}
 	}
 }
 
 func TestPointOfADeletedTopicReplacesNoOtherAndIsNotReplaced(t *testing.T) {
-	claim := metadata.Claim{State: metadata.ClaimHeld, Generation: 1}
-	im, _, err := metadata.Empty().Apply(9, metadata.SetClaim{Claim: claim})
+	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}
+	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var heads []PointHead
+	var heads []BackupHeader
 	for i, deletion := range []bool{true, false, true} {
 		name := metadata.ObjectName{Generation: 1, Index: uint64(i)}
 		heads = append(heads,
-			PointHead{Name: name, ExpiresMillis: 100, Partial: true, Interim: !deletion, Deletion: deletion})
+			BackupHeader{Name: name, ExpiresMillis: 100, Partial: true, Interim: !deletion, Deletion: deletion})
 	}
-	plan, err := PlanSweep(im, heads, 50, nil)
+	plan, err := PlanGC(im, heads, 50, nil)
 	if err != nil || len(plan.Expired) > 0 || plan.Horizons[0] != heads[1].Name || !NeedsInterim(1, heads, 50, 100) {
 		t.Errorf("the plan is %+v, %v", plan, err)
 	}

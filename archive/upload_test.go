@@ -19,38 +19,38 @@ func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
 
 // tieredLeader has archived [0, 100), and 50 fresh bytes wait in its active segment. Pieces have
 // 1,000.
-func tieredLeader() Leader {
-	return Leader{
+func tieredLeader() LeaderState {
+	return LeaderState{
 		Tiered: true, LocalAge: -1, LocalBytes: -1,
-		Retention: config.Retention{Delete: true, Age: -1, Bytes: -1}, PieceBytes: 1000, MaxWait: time.Hour,
-		Pointer: metadata.Pointer{Catalog: metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1}}, End: 100, Bytes: 500},
-		End:     110, Bytes: 550, Waiting: []Span{{Start: 100, End: 110, Bytes: 50, Millis: ago(time.Minute)}},
+		Retention: config.Retention{Delete: true, Age: -1, Bytes: -1}, DataObjectBytes: 1000, MaxWait: time.Hour,
+		Pointer: metadata.ArchivePointer{Catalog: metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1}}, End: 100, Bytes: 500},
+		End:     110, Bytes: 550, Pending: []SegmentSpan{{Start: 100, End: 110, Bytes: 50, TimestampMillis: ago(time.Minute)}},
 	}
 }
 
-func backedUp(l *Leader)  { l.TopicArchive = config.TopicArchive{Backup: true} }
-func compacted(l *Leader) { backedUp(l); l.Retention.Compact = true }
-func turnedOff(l *Leader) { l.TopicArchive = config.TopicArchive{} }
+func backedUp(l *LeaderState)  { l.TopicArchive = config.TopicArchive{Backup: true} }
+func compacted(l *LeaderState) { backedUp(l); l.Retention.Compact = true }
+func turnedOff(l *LeaderState) { l.TopicArchive = config.TopicArchive{} }
 
 // threeSegments makes two closed segments wait, which are three and two hours old.
-func threeSegments(l *Leader) {
-	l.End, l.Waiting = 130, []Span{
+func threeSegments(l *LeaderState) {
+	l.End, l.Pending = 130, []SegmentSpan{
 		{100, 110, 300, ago(3 * time.Hour), true, ago(3 * time.Hour)},
 		{110, 120, 300, ago(2 * time.Hour), true, ago(2 * time.Hour)},
 		{120, 130, 50, ago(0), false, ago(0)},
 	}
 }
 
-func startAt(start int64) func(*Leader) {
-	return func(l *Leader) {
+func startAt(start int64) func(*LeaderState) {
+	return func(l *LeaderState) {
 		l.Start, l.LocalStart = start, start
-		l.Waiting[0].Start = max(start, l.Waiting[0].Start)
+		l.Pending[0].Start = max(start, l.Pending[0].Start)
 	}
 }
 
-type changes []func(*Leader)
+type changes []func(*LeaderState)
 
-func (cs changes) leader() *Leader {
+func (cs changes) leader() *LeaderState {
 	l := tieredLeader()
 	for _, c := range cs {
 		c(&l)
@@ -58,7 +58,7 @@ func (cs changes) leader() *Leader {
 	return &l
 }
 
-func checkPlan(t *testing.T, name string, got Plan, err error, want Plan, wantErr string) {
+func checkPlan(t *testing.T, name string, got UploadPlan, err error, want UploadPlan, wantErr string) {
 	t.Helper()
 	if got != want || (err == nil) != (wantErr == "") || err != nil && !strings.Contains(err.Error(), wantErr) {
 		t.Errorf("%s: got %+v, %v; want %+v, %q", name, got, err, want, wantErr)
@@ -66,101 +66,101 @@ func checkPlan(t *testing.T, name string, got Plan, err error, want Plan, wantEr
 }
 
 func TestDecideUploads(t *testing.T) {
-	waited := func(l *Leader) { l.Waited = time.Hour }
-	never := func(l *Leader) { l.Pointer, l.Waiting[0].Start = metadata.Pointer{}, 0 }
-	rest, closed := Plan{Write: true, From: 100, Due: 110, End: 110}, Plan{Write: true, From: 100, Due: 120, End: 130}
-	first, whole := rest, Plan{Write: true, Due: 110, End: 110, Anew: true, Whole: true}
+	waited := func(l *LeaderState) { l.PendingFor = time.Hour }
+	never := func(l *LeaderState) { l.Pointer, l.Pending[0].Start = metadata.ArchivePointer{}, 0 }
+	rest, closed := UploadPlan{Write: true, From: 100, Due: 110, End: 110}, UploadPlan{Write: true, From: 100, Due: 120, End: 130}
+	first, whole := rest, UploadPlan{Write: true, Due: 110, End: 110, Reset: true, FullLog: true}
 	for _, c := range []struct {
 		name string
 		changes
-		want Plan
+		want UploadPlan
 		err  string
 	}{
 		{name: "a few fresh records wait"},
 		{"they have waited long enough", changes{waited}, rest, ""},
-		{"local retention asks", changes{func(l *Leader) { l.LocalAge = time.Second }}, rest, ""},
+		{"local retention asks", changes{func(l *LeaderState) { l.LocalAge = time.Second }}, rest, ""},
 		{
 			"a piece is full",
-			changes{func(l *Leader) { l.Waiting[0].Bytes = 1000 }},
-			Plan{Write: true, From: 100, Due: 101, End: 110},
+			changes{func(l *LeaderState) { l.Pending[0].Bytes = 1000 }},
+			UploadPlan{Write: true, From: 100, Due: 101, End: 110},
 			"",
 		},
 		{"segments have closed", changes{threeSegments}, closed, ""},
-		{"the first upload", changes{never, waited}, Plan{Write: true, Due: 110, End: 110, Anew: true}, ""},
-		{"a new leader's high watermark is behind", changes{waited, func(l *Leader) { l.End, l.Start = 90, 5 }}, Plan{}, ""},
+		{"the first upload", changes{never, waited}, UploadPlan{Write: true, Due: 110, End: 110, Reset: true}, ""},
+		{"a new leader's high watermark is behind", changes{waited, func(l *LeaderState) { l.End, l.Start = 90, 5 }}, UploadPlan{}, ""},
 
-		{"a lag in time", changes{threeSegments, waited, func(l *Leader) { l.CopyLag = 150 * time.Minute }}, first, ""},
-		{"a lag in bytes", changes{threeSegments, func(l *Leader) { l.CopyLagBytes = 350 }}, first, ""},
+		{"a lag in time", changes{threeSegments, waited, func(l *LeaderState) { l.CopyLag = 150 * time.Minute }}, first, ""},
+		{"a lag in bytes", changes{threeSegments, func(l *LeaderState) { l.CopyLagBytes = 350 }}, first, ""},
 		{"neither lag is reached", changes{
 			threeSegments, waited,
-			func(l *Leader) { l.CopyLag, l.CopyLagBytes = 4*time.Hour, 351 },
-		}, Plan{}, ""},
+			func(l *LeaderState) { l.CopyLag, l.CopyLagBytes = 4*time.Hour, 351 },
+		}, UploadPlan{}, ""},
 		{"a backup is not delayed", changes{
 			threeSegments,
-			func(l *Leader) { l.CopyLag, l.Backup = 4*time.Hour, true },
+			func(l *LeaderState) { l.CopyLag, l.Backup = 4*time.Hour, true },
 		}, closed, ""},
-		{"copies are disabled", changes{threeSegments, func(l *Leader) { l.CopyDisabled = true }}, Plan{}, ""},
+		{"copies are disabled", changes{threeSegments, func(l *LeaderState) { l.CopyDisabled = true }}, UploadPlan{}, ""},
 		{"a backup overrides that", changes{
 			threeSegments,
-			func(l *Leader) { l.CopyDisabled, l.Backup = true, true },
+			func(l *LeaderState) { l.CopyDisabled, l.Backup = true, true },
 		}, closed, ""},
 
-		{"the start has moved", changes{startAt(40)}, Plan{Write: true, From: 100, Due: 100, End: 110}, ""},
+		{"the start has moved", changes{startAt(40)}, UploadPlan{Write: true, From: 100, Due: 100, End: 110}, ""},
 		{
 			"also without copies",
-			changes{startAt(40), func(l *Leader) { l.CopyDisabled = true }},
-			Plan{Write: true, From: 100, Due: 100, End: 100},
+			changes{startAt(40), func(l *LeaderState) { l.CopyDisabled = true }},
+			UploadPlan{Write: true, From: 100, Due: 100, End: 100},
 			"",
 		},
 		{
 			"retention has passed the archive",
 			changes{backedUp, startAt(105)},
-			Plan{Write: true, From: 105, Due: 105, End: 110, Anew: true},
+			UploadPlan{Write: true, From: 105, Due: 105, End: 110, Reset: true},
 			"",
 		},
 		{
 			"the pointer is older than the disk",
-			changes{waited, func(l *Leader) { l.LocalStart = 105 }},
-			Plan{},
+			changes{waited, func(l *LeaderState) { l.LocalStart = 105 }},
+			UploadPlan{},
 			"offsets 100 to 104 are neither",
 		},
 
-		{"turned off", changes{turnedOff}, Plan{Clear: true}, ""},
-		{"turned off and cleared", changes{turnedOff, never}, Plan{}, ""},
-		{"the archive has the only copy", changes{turnedOff, func(l *Leader) { l.LocalStart = 50 }}, Plan{}, ""},
+		{"turned off", changes{turnedOff}, UploadPlan{Clear: true}, ""},
+		{"turned off and cleared", changes{turnedOff, never}, UploadPlan{}, ""},
+		{"the archive has the only copy", changes{turnedOff, func(l *LeaderState) { l.LocalStart = 50 }}, UploadPlan{}, ""},
 
-		{"the log has diverged", changes{func(l *Leader) { l.Diverged = true }}, Plan{Clear: true}, ""},
+		{"the log has diverged", changes{func(l *LeaderState) { l.Diverged = true }}, UploadPlan{Clear: true}, ""},
 		{
 			"and lacks archived records",
-			changes{waited, func(l *Leader) { l.Diverged, l.LocalStart = true, 50 }},
-			Plan{},
+			changes{waited, func(l *LeaderState) { l.Diverged, l.LocalStart = true, 50 }},
+			UploadPlan{},
 			"has diverged",
 		},
 
 		{"a compacted log goes at once and whole", changes{compacted, never}, whole, ""},
-		{"then in pieces", changes{compacted, waited, func(l *Leader) { l.Reach = 100 }}, rest, ""},
-		{"until they are twice its size", changes{compacted, func(l *Leader) { l.Bytes = 249 }}, whole, ""},
-		{"compaction has passed the pointer", changes{compacted, func(l *Leader) { l.Reach = 101 }}, whole, ""},
+		{"then in pieces", changes{compacted, waited, func(l *LeaderState) { l.CompactedUpTo = 100 }}, rest, ""},
+		{"until they are twice its size", changes{compacted, func(l *LeaderState) { l.Bytes = 249 }}, whole, ""},
+		{"compaction has passed the pointer", changes{compacted, func(l *LeaderState) { l.CompactedUpTo = 101 }}, whole, ""},
 		{
 			"failures hold compaction back",
-			changes{compacted, waited, func(l *Leader) { l.Failing = 5 * time.Hour }},
+			changes{compacted, waited, func(l *LeaderState) { l.FailingFor = 5 * time.Hour }},
 			rest, "",
 		},
-		{"for six hours", changes{compacted, func(l *Leader) { l.Failing = 6 * time.Hour }}, Plan{Clear: true}, ""},
+		{"for six hours", changes{compacted, func(l *LeaderState) { l.FailingFor = 6 * time.Hour }}, UploadPlan{Clear: true}, ""},
 		{
 			"or until the disk is full",
-			changes{compacted, func(l *Leader) { l.Failing, l.DiskFull = 1, true }},
-			Plan{Clear: true},
+			changes{compacted, func(l *LeaderState) { l.FailingFor, l.DiskFull = 1, true }},
+			UploadPlan{Clear: true},
 			"",
 		},
-		{"a full disk alone clears nothing", changes{compacted, waited, func(l *Leader) { l.DiskFull = true }}, rest, ""},
+		{"a full disk alone clears nothing", changes{compacted, waited, func(l *LeaderState) { l.DiskFull = true }}, rest, ""},
 		{
 			"only compacted logs give up",
-			changes{waited, func(l *Leader) { l.Failing, l.DiskFull = 7*time.Hour, true }},
+			changes{waited, func(l *LeaderState) { l.FailingFor, l.DiskFull = 7*time.Hour, true }},
 			rest, "",
 		},
 	} {
-		got, err := c.leader().Decide(uploadNow)
+		got, err := c.leader().PlanPeriodicUpload(uploadNow)
 		checkPlan(t, c.name, got, err, c.want, c.err)
 	}
 }
@@ -169,43 +169,43 @@ func TestDecideCut(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		changes
-		cut  int64
-		want Plan
-		err  string
+		backupEnd int64
+		want      UploadPlan
+		err       string
 	}{
-		{"exactly to the cut", changes{backedUp, threeSegments}, 115, Plan{Write: true, From: 100, Due: 115, End: 115}, ""},
-		{"it is there", changes{backedUp}, 100, Plan{}, ""},
+		{"exactly to the cut", changes{backedUp, threeSegments}, 115, UploadPlan{Write: true, From: 100, Due: 115, End: 115}, ""},
+		{"it is there", changes{backedUp}, 100, UploadPlan{}, ""},
 		{
 			"deleted records are trimmed",
 			changes{backedUp, startAt(7)},
 			100,
-			Plan{Write: true, From: 100, Due: 100, End: 100},
+			UploadPlan{Write: true, From: 100, Due: 100, End: 100},
 			"",
 		},
 		{
 			"retention has passed it",
 			changes{backedUp, startAt(108)},
 			105,
-			Plan{Write: true, From: 108, Due: 108, End: 108, Anew: true},
+			UploadPlan{Write: true, From: 108, Due: 108, End: 108, Reset: true},
 			"",
 		},
-		{"the archive has passed it", changes{backedUp}, 99, Plan{}, "must end at offset 99 to be consistent"},
-		{"compaction has passed it", changes{compacted, func(l *Leader) { l.Reach = 106 }}, 105, Plan{}, "already compacted"},
-		{"it is not committed", changes{backedUp}, 111, Plan{}, "but the backup ends at offset 111"},
-		{"no backup", nil, 105, Plan{}, "no longer backed up"},
+		{"the archive has passed it", changes{backedUp}, 99, UploadPlan{}, "must end at offset 99 to be consistent"},
+		{"compaction has passed it", changes{compacted, func(l *LeaderState) { l.CompactedUpTo = 106 }}, 105, UploadPlan{}, "already compacted"},
+		{"it is not committed", changes{backedUp}, 111, UploadPlan{}, "but the backup ends at offset 111"},
+		{"no backup", nil, 105, UploadPlan{}, "no longer backed up"},
 	} {
-		got, err := c.leader().DecideCut(c.cut)
+		got, err := c.leader().PlanBackupUpload(c.backupEnd)
 		checkPlan(t, c.name, got, err, c.want, c.err)
 	}
 }
 
 func TestRetentionCountsEachOffsetOnce(t *testing.T) {
-	pieces := []Piece{
+	dataObjects := []DataObject{
 		{End: 40, Bytes: 200, MaxMillis: ago(5 * time.Hour), UploadedMillis: ago(290 * time.Minute)},
 		{Start: 40, End: 100, Bytes: 300, MaxMillis: ago(-time.Hour), UploadedMillis: ago(4 * time.Hour)},
 	}
-	bytes := func(n int64) func(*Leader) { return func(l *Leader) { l.Retention.Bytes = n } }
-	age := func(d time.Duration) func(*Leader) { return func(l *Leader) { l.Retention.Age = d } }
+	bytes := func(n int64) func(*LeaderState) { return func(l *LeaderState) { l.Retention.Bytes = n } }
+	age := func(d time.Duration) func(*LeaderState) { return func(l *LeaderState) { l.Retention.Age = d } }
 	for _, c := range []struct {
 		name string
 		changes
@@ -221,15 +221,15 @@ func TestRetentionCountsEachOffsetOnce(t *testing.T) {
 		{"a future timestamp counts from the upload", changes{age(210 * time.Minute)}, 100},
 		{"a young piece keeps those after it", changes{
 			age(270 * time.Minute),
-			func(l *Leader) { l.Waiting[0].Millis = 0 },
+			func(l *LeaderState) { l.Pending[0].TimestampMillis = 0 },
 		}, 40},
-		{"a restore holds it", changes{age(0), func(l *Leader) { l.Hold = true }}, 0},
-		{"no policy", changes{age(0), func(l *Leader) { l.Retention.Delete = false }}, 0},
+		{"a restore holds it", changes{age(0), func(l *LeaderState) { l.Hold = true }}, 0},
+		{"no policy", changes{age(0), func(l *LeaderState) { l.Retention.Delete = false }}, 0},
 		{"the log's own business", changes{age(0), backedUp}, 0},
 	} {
 		l := append(changes{threeSegments}, c.changes...).leader()
-		l.Pointer = (&Catalog{End: 100, Pieces: pieces}).Pointer(l.Pointer.Catalog, 1)
-		if may, got := l.MayExpire(uploadNow), l.Expire(uploadNow, pieces); got != c.want || may != (c.want > 0) {
+		l.Pointer = (&Catalog{End: 100, DataObjects: dataObjects}).Pointer(l.Pointer.Catalog, 1)
+		if may, got := l.MayExpire(uploadNow), l.Expire(uploadNow, dataObjects); got != c.want || may != (c.want > 0) {
 			t.Errorf("%s: the start is %d, and MayExpire is %t; want %d", c.name, got, may, c.want)
 		}
 	}
@@ -251,20 +251,20 @@ func TestTieredRecordsWithOldTimestampsHaveAGracePeriod(t *testing.T) {
 		"retention.bytes":          {0, 0, 50, []check{{0, 100}}},
 		"uploaded by a fast clock": {-12 * month, day, -1, []check{{0, 0}, {day - time.Second, 0}, {day, 110}}},
 	} {
-		pieces := []Piece{
+		dataObjects := []DataObject{
 			{End: 40, Bytes: 200, MaxMillis: ago(month), UploadedMillis: ago(c.uploaded)},
 			{Start: 40, End: 100, Bytes: 300, MaxMillis: ago(month), UploadedMillis: ago(c.uploaded)},
 		}
 		l := tieredLeader()
 		l.Retention.Age, l.Retention.Bytes = 7*day, c.bytes
-		l.Pointer = (&Catalog{End: 100, Pieces: pieces}).Pointer(l.Pointer.Catalog, 1)
-		l.Waiting[0].Millis, l.Waiting[0].WrittenMillis = ago(month), ago(c.written)
+		l.Pointer = (&Catalog{End: 100, DataObjects: dataObjects}).Pointer(l.Pointer.Catalog, 1)
+		l.Pending[0].TimestampMillis, l.Pending[0].WrittenMillis = ago(month), ago(c.written)
 		for i, want := range c.checks {
 			now := uploadNow.Add(want.after)
 			if may := l.MayExpire(now); may != (i == 0 || want.start > 0) { // the first check needs the catalog
 				t.Errorf("%s: MayExpire is %t after %v", name, may, want.after)
 			}
-			if got := l.Expire(now, pieces); got != want.start {
+			if got := l.Expire(now, dataObjects); got != want.start {
 				t.Errorf("%s: the start is %d after %v, want %d", name, got, want.after, want.start)
 			}
 		}
@@ -273,29 +273,29 @@ func TestTieredRecordsWithOldTimestampsHaveAGracePeriod(t *testing.T) {
 
 func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
 	c, uploads := &Catalog{}, 0
-	segments := []Span{{Start: 5, End: 20}, {Start: 20, End: 1000}}
+	segments := []SegmentSpan{{Start: 5, End: 20}, {Start: 20, End: 1000}}
 	for offset := range int64(20 + 256 + 16 + 3) {
-		c.Pieces = append(c.Pieces, Piece{Start: offset, End: offset + 1, Bytes: 1})
-		for first, ok := c.Mergeable(segments, 16*17); ok; first, ok = c.Mergeable(segments, 16*17) {
-			start, end := c.Pieces[first].Start, c.Pieces[first+MergeCount-1].End
-			if c.Merge(first, Piece{Start: start, End: end, Bytes: end - start - 1}) {
+		c.DataObjects = append(c.DataObjects, DataObject{Start: offset, End: offset + 1, Bytes: 1})
+		for first, ok := c.FindMergeable(segments, 16*17); ok; first, ok = c.FindMergeable(segments, 16*17) {
+			start, end := c.DataObjects[first].Start, c.DataObjects[first+MergeCount-1].End
+			if c.Merge(first, DataObject{Start: start, End: end, Bytes: end - start - 1}) {
 				t.Fatal("a piece that lacks a byte has replaced its parts")
 			}
 			uploads++
-			if !c.Merge(first, Piece{Start: start, End: end, Bytes: end - start}) {
+			if !c.Merge(first, DataObject{Start: start, End: end, Bytes: end - start}) {
 				t.Fatalf("the merge at offset %d is refused", start)
 			}
 		}
 	}
 	var sizes []int64
-	for _, p := range c.Pieces {
+	for _, p := range c.DataObjects {
 		sizes = append(sizes, p.Bytes)
 	}
 	// The first 20 are not local, or too few in their segment.
 	if want := append(slices.Repeat([]int64{1}, 20), 256, 16, 1, 1, 1); !slices.Equal(sizes, want) || uploads != 18 {
 		t.Errorf("after %d merges the pieces have %v bytes, want 18 and %v", uploads, sizes, want)
 	}
-	if _, ok := c.Mergeable([]Span{{End: 20}}, 16); ok {
+	if _, ok := c.FindMergeable([]SegmentSpan{{End: 20}}, 16); ok {
 		t.Error("pieces that are not small are merged")
 	}
 }
@@ -303,45 +303,45 @@ func TestSmallPiecesAreMergedALogarithmicNumberOfTimes(t *testing.T) {
 func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
 	type epochs = []files.EpochStart
 	e := func(epoch int32, start int64) files.EpochStart { return files.EpochStart{Epoch: epoch, Start: start} }
-	a, b, c := Piece{End: 40}, Piece{Start: 40, End: 100}, Piece{Start: 100, End: 150}
-	old := &Catalog{0, 100, []Piece{a, b}, epochs{e(0, 0), e(2, 30), e(3, 60)}, []byte("p"), 90}
+	a, b, c := DataObject{End: 40}, DataObject{Start: 40, End: 100}, DataObject{Start: 100, End: 150}
+	old := &Catalog{0, 100, []DataObject{a, b}, epochs{e(0, 0), e(2, 30), e(3, 60)}, []byte("p"), 90}
 
 	// The log knows only the epochs of its own batches, and the last one is not uploaded.
-	got := old.Next(45, 150, []Piece{c}, epochs{e(3, 100), e(5, 120), e(6, 150)})
-	want := &Catalog{45, 150, []Piece{b, c}, epochs{e(2, 30), e(3, 60), e(5, 120)}, []byte("p"), 90}
+	got := old.Next(45, 150, []DataObject{c}, epochs{e(3, 100), e(5, 120), e(6, 150)})
+	want := &Catalog{45, 150, []DataObject{b, c}, epochs{e(2, 30), e(3, 60), e(5, 120)}, []byte("p"), 90}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
 	empty := got.Next(150, 150, nil, epochs{e(6, 150)})
-	if p := empty.Pointer(metadata.ObjectName{}, 1); p.Bytes != 0 || p.LastEpoch != 5 || len(old.Pieces) != 2 {
-		t.Errorf("the empty catalog has the pointer %+v, and the first has %d pieces", p, len(old.Pieces))
+	if p := empty.Pointer(metadata.ObjectName{}, 1); p.Bytes != 0 || p.LastEpoch != 5 || len(old.DataObjects) != 2 {
+		t.Errorf("the empty catalog has the pointer %+v, and the first has %d pieces", p, len(old.DataObjects))
 	}
 }
 
 func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
-	l := Leader{
-		Tiered: true, MinPause: time.Hour, PieceBytes: 1,
-		Pointer: metadata.Pointer{End: 10}, LocalStart: 15, End: 15, GaveUp: true,
+	l := LeaderState{
+		Tiered: true, MinInterval: time.Hour, DataObjectBytes: 1,
+		Pointer: metadata.ArchivePointer{End: 10}, LocalStart: 15, End: 15, LossAccepted: true,
 	}
-	if plan, err := l.Decide(time.Unix(0, 0)); err != nil || !plan.Write {
+	if plan, err := l.PlanPeriodicUpload(time.Unix(0, 0)); err != nil || !plan.Write {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }
 
 func TestArchiveIsNotReplacedByALogThatLacksItsRecords(t *testing.T) {
-	for name, cause := range map[string]func(*Leader){
-		"a smaller log": func(l *Leader) { l.Bytes = 1 },
-		"erasure":       func(l *Leader) { l.Removed, l.EraseWithin, l.SinceAnew = true, 1, 1 },
-		"other epochs":  func(l *Leader) { l.Diverged = true },
-		"compaction":    func(l *Leader) { l.Reach, l.End = 20, 20 },
+	for name, cause := range map[string]func(*LeaderState){
+		"a smaller log": func(l *LeaderState) { l.Bytes = 1 },
+		"erasure":       func(l *LeaderState) { l.ArchiveHasRemoved, l.EraseWithin, l.SinceReset = true, 1, 1 },
+		"other epochs":  func(l *LeaderState) { l.Diverged = true },
+		"compaction":    func(l *LeaderState) { l.CompactedUpTo, l.End = 20, 20 },
 	} {
-		for _, lacks := range []bool{false, true} {
-			l := Leader{Pointer: metadata.Pointer{End: 10, Bytes: 100}}
+		for _, missing := range []bool{false, true} {
+			l := LeaderState{Pointer: metadata.ArchivePointer{End: 10, Bytes: 100}}
 			l.Pointer.Catalog.Generation = 1
-			l.Backup, l.Retention.Compact, l.End, l.Bytes, l.Lacks = true, true, 10, 100, lacks
+			l.Backup, l.Retention.Compact, l.End, l.Bytes, l.MissingRecords = true, true, 10, 100, missing
 			cause(&l)
-			if plan, err := l.Decide(time.Unix(0, 0)); (plan.Anew || plan.Clear) == lacks {
-				t.Errorf("%s, lacks %v: %+v, %v", name, lacks, plan, err)
+			if plan, err := l.PlanPeriodicUpload(time.Unix(0, 0)); (plan.Reset || plan.Clear) == missing {
+				t.Errorf("%s, lacks %v: %+v, %v", name, missing, plan, err)
 			}
 		}
 	}

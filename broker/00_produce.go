@@ -39,7 +39,7 @@ type produceAPI struct {
 	hint    leaderHint
 	metrics *metrics
 	txns    txnVerifier
-	guard   *Guard
+	authz   *Authorizer
 	schemas validation.Registry
 	pool    *sync.Pool
 	slow    atomic.Int32 // goroutines that work on slow requests
@@ -71,7 +71,7 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	default:
 		timeout := r.Timeout
 		c.ReleaseRequest()
-		c.Hold(resultBytes * cap(p.all))
+		c.ChargeMemory(resultBytes * cap(p.all))
 		p.awaitReplication(timeout)
 	}
 }
@@ -88,15 +88,15 @@ type produce struct {
 	denied error // the caller may not use the transactional id
 
 	rules     batch.Rules
-	rebuilt   memory.Claim // memory for a recompressed or converted batch, until it is stored
+	rebuilt   memory.Reservation // memory for a recompressed or converted batch, until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
 	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
-	taken   atomic.Int32   // how many entries of waits have been given to a goroutine
-	helpers sync.WaitGroup // see produce_helpers.go
+	nextWait atomic.Int32   // how many entries of waits have been given to a goroutine
+	helpers  sync.WaitGroup // see produce_helpers.go
 
 	waits   []produceWait // the writable partitions; after the appends, the uncommitted ones
 	waiting atomic.Int32  // pending waits, plus one while they are being registered
@@ -117,8 +117,8 @@ type produceWait struct {
 
 func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}} }
 
-// maxKeptResults bounds the partition results that a pooled request retains.
-const maxKeptResults = 4096
+// maxPooledResults bounds the partition results that a pooled request retains.
+const maxPooledResults = 4096
 
 // resultBytes is about the memory that one partition takes while its request waits.
 const resultBytes = 256
@@ -134,7 +134,7 @@ func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 	p.resp.Endpoints = p.resp.Endpoints[:0]
 	p.all = resize(p.all, n)
 	p.firstErr, p.denied = nil, nil
-	p.access = topicAccess{guard: p.api.guard, set: p.api.set, op: acl.Write}
+	p.access = topicAccess{authz: p.api.authz, set: p.api.set, op: acl.Write}
 	p.opts = replica.AppendOptions{
 		Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.Received().Add(r.Timeout), Wakes: &p.wakes,
 	}
@@ -144,12 +144,12 @@ func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 // that the response must wait for.
 func (p *produce) appendAllPartitions(r *protocol.ProduceRequest) {
 	p.findPartitions(r)
-	p.appendWithHelpers(r)
+	p.appendInParallel(r)
 	left, appended := p.waits[:0], 0
 	for i := range p.waits {
 		appended += int(p.waits[i].bytes)
 		if w := &p.waits[i]; w.err != nil {
-			p.refuse(w.err, w.partition, w.result)
+			p.setPartitionError(w.err, w.partition, w.result)
 		} else if w.End > 0 {
 			left = append(left, *w)
 		} else {
@@ -177,7 +177,7 @@ func (p *produce) findPartitions(r *protocol.ProduceRequest) {
 				err = p.checkDuplicate(part)
 			}
 			if err != nil {
-				p.refuse(err, part, out)
+				p.setPartitionError(err, part, out)
 				continue
 			}
 			p.waits = append(p.waits, produceWait{produce: p, partition: part, records: in.Records, result: out})
@@ -250,7 +250,7 @@ func (p *produce) endWithoutReply() {
 
 // countWrite counts a batch that has succeeded for the topic's list of writers.
 func (p *produce) countWrite(w *produceWait) {
-	p.call.Wrote(refusal.Write{
+	p.call.CountWrite(refusal.Write{
 		At: p.opts.Now, Topic: w.partition.TopicID(), Partition: w.partition.Index(),
 		Records: int64(w.count), Bytes: int64(w.bytes), Acks: p.opts.Acks,
 	})
@@ -261,7 +261,7 @@ func (p *produce) reply() {
 	for i := range p.waits {
 		if w := &p.waits[i]; w.err != nil {
 			base := w.result.BaseOffset
-			p.refuse(w.err, w.partition, w.result)
+			p.setPartitionError(w.err, w.partition, w.result)
 			if !appendedDespiteError(w.err) {
 				base = -1
 			}
@@ -284,7 +284,7 @@ func appendedDespiteError(err error) bool {
 }
 
 func (p *produce) recycle() {
-	if cap(p.all) > maxKeptResults {
+	if cap(p.all) > maxPooledResults {
 		return
 	}
 	clear(p.all)
@@ -309,8 +309,8 @@ func (p *produce) awaitReplication(timeout time.Duration) {
 	}
 	for i := range p.waits {
 		w := &p.waits[i]
-		w.Done, w.EndsAtLapse = w, true
-		w.partition.Await(&w.CommitWait)
+		w.Done, w.FailOnExpiredLeadership = w, true
+		w.partition.AwaitCommit(&w.CommitWait)
 	}
 	if p.expired.Load() { // the timeout passed while the waits were being registered
 		p.cancelWaits()
@@ -326,7 +326,7 @@ func (p *produce) onTimeout() {
 func (p *produce) cancelWaits() {
 	waits := p.waits
 	for i := range waits {
-		if w := &waits[i]; w.partition.Forget(&w.CommitWait) {
+		if w := &waits[i]; w.partition.CancelWait(&w.CommitWait) {
 			w.err = errTimedOut
 			p.countCompletedWait()
 		}

@@ -35,14 +35,14 @@ type fetchAPI struct {
 	hint     leaderHint
 	sessions *sessionCache
 	metrics  *metrics
-	guard    *Guard
+	authz    *Authorizer
 	quotas   *Quotas
 	maxBytes int // fetch.max.bytes: caps a response, whatever the client requests
 
-	converting *conversionMemoryGauge
-	parked     atomic.Int64  // partitions of all parked fetches
-	check      time.Duration // how often a parked fetch checks that its connection is open
-	pool       *sync.Pool
+	converting    *conversionMemoryGauge
+	parked        atomic.Int64  // partitions of all parked fetches
+	checkInterval time.Duration // how often a parked fetch checks that its connection is open
+	pool          *sync.Pool
 }
 
 func (h *fetchAPI) apis() []protocol.API {
@@ -64,33 +64,33 @@ func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 // fetch is a Fetch request in flight. It is reused once it is answered and its timer can no longer
 // fire.
 type fetch struct {
-	api       *fetchAPI
-	call      *protocol.Call
-	version   int16
-	minBytes  int
-	maxBytes  int
-	deadline  time.Time
-	committed bool // isolation level read_committed
-	follower  bool // the client says that it is a broker
-	anywhere  bool // the client can fetch from followers
-	throttled bool // over its quota: gets no records
-	rack      string
-	session   *session
-	full      bool // all partitions are in the answer, not only those that changed
+	api            *fetchAPI
+	call           *protocol.Call
+	version        int16
+	minBytes       int
+	maxBytes       int
+	deadline       time.Time
+	committed      bool // isolation level read_committed
+	follower       bool // the client says that it is a broker
+	allowFollowers bool // the client can fetch from followers
+	throttled      bool // over its quota: gets no records
+	rack           string
+	session        *session
+	full           bool // all partitions are in the answer, not only those that changed
 
-	mu     sync.Mutex // serializes the attempts to read and answer
-	over   bool       // the fetch is answered, or its connection is gone
-	topics []fetchTopic
-	items  []fetchItem
-	reads  []fetchRead // backing array of the items' reads in this attempt
-	wait   replica.Waiter
-	timer  *time.Timer
-	timed  bool // the timer was started for this request
-	holds  int  // how many partitions this fetch has added to fetchAPI.parked
-	out    fetchAnswer
-	// paused is set once the fetch has had to wait for no other reason than the limit on reads from
+	mu               sync.Mutex // serializes the attempts to read and answer
+	finished         bool       // the fetch is answered, or its connection is gone
+	topics           []fetchTopic
+	items            []fetchItem
+	reads            []fetchRead // backing array of the items' reads in this attempt
+	wait             replica.Waiter
+	timer            *time.Timer
+	timerStarted     bool // the timer was started for this request
+	parkedPartitions int  // how many partitions this fetch has added to fetchAPI.parked
+	out              fetchResponse
+	// replayThrottled is set once the fetch has had to wait for no other reason than the limit on reads from
 	// the disk, karst.replay.bytes.per.second.
-	paused bool
+	replayThrottled bool
 
 	converting conversionReservation
 }
@@ -141,20 +141,20 @@ func (f *fetch) beginRead(it *fetchItem) {
 	}
 }
 
-// noteState comes before each read, so that waitForMoreBytes misses nothing that happens after it.
-func (it *fetchItem) noteState() {
-	it.seen = it.part.Readable()
+// snapshotState comes before each read, so that waitForMoreBytes misses nothing that happens after it.
+func (it *fetchItem) snapshotState() {
+	it.seen = it.part.ReadableBytes()
 	_, it.epoch = it.part.Leader()
 }
 
 func newFetch() any {
 	f := &fetch{}
-	f.wait.Wake = func() { f.call.Later(f.resume) }
+	f.wait.Wake = func() { f.call.Schedule(f.resume) }
 	return f
 }
 
-// connectionCheck is the default of fetchAPI.check. Tests use other intervals.
-const connectionCheck = 5 * time.Second
+// connectionCheckInterval is the default of fetchAPI.checkInterval. Tests use other intervals.
+const connectionCheckInterval = 5 * time.Second
 
 func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.api, f.call, f.version = h, c, c.Version()
@@ -164,59 +164,59 @@ func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.Fetch
 	if throttled || f.version >= 3 { // older versions would get stuck at a batch above the limit
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
-	if f.version <= lastConverted {
+	if f.version <= lastDownConvertedVersion {
 		f.maxBytes = min(f.maxBytes, maxInMemoryResponseBytes(c.Memory()))
 	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
 	f.committed = r.Isolation == 1
 	f.follower = r.ReplicaID >= 0
-	f.anywhere, f.rack = f.version >= 11, r.Rack
-	f.wait.Anywhere = f.anywhere
-	f.session, f.full, f.over, f.timed, f.paused = nil, true, false, false, false
+	f.allowFollowers, f.rack = f.version >= 11, r.Rack
+	f.wait.AllowFollower = f.allowFollowers
+	f.session, f.full, f.finished, f.timerStarted, f.replayThrottled = nil, true, false, false, false
 }
 
 // resume reads the partitions, and then answers the fetch or makes it wait again. It runs on the
 // connection's goroutines: first from the handler, and then after every wake-up.
 func (f *fetch) resume() {
 	f.mu.Lock()
-	reuse := !f.over && f.readAndAnswerOrPark()
+	reuse := !f.finished && f.readAndRespondOrPark()
 	f.mu.Unlock()
 	if reuse {
 		f.recycle()
 	}
 }
 
-// readAndAnswerOrPark reads the partitions once, and then answers or parks. It reports whether f
+// readAndRespondOrPark reads the partitions once, and then answers or parks. It reports whether f
 // was answered and may be reused.
-func (f *fetch) readAndAnswerOrPark() (reuse bool) {
+func (f *fetch) readAndRespondOrPark() (reuse bool) {
 	f.wait.Unpark()
 	bytes, due, replay := f.readUnderReplayQuota()
-	if !f.timed && !replay.held && f.awaitPendingWrites() {
+	if !f.timerStarted && !replay.held && f.awaitPendingWrites() {
 		bytes, due, replay = f.readUnderReplayQuota()
 	}
 	if replay.held {
-		f.answerWithin(replay.pause)
+		f.respondWithin(replay.maxDelay)
 	}
 	missing := f.missingBytes(bytes)
 	if !due && missing > 0 && len(f.items) > 0 && time.Now().Before(f.deadline) && f.mayPark() {
-		f.paused = replay.held && replay.alone
+		f.replayThrottled = replay.held && replay.onlyReplays
 		f.waitForMoreBytes(missing)
 		return false
 	}
 	f.markFinished()
 	f.api.quotas.chargeFetchedBytes(f.call, bytes)
 	f.call.CountConsumed(bytes)
-	if f.version <= lastConverted && bytes > 0 {
-		f.beginConversion(bytes, usualRecordBytes)
+	if f.version <= lastDownConvertedVersion && bytes > 0 {
+		f.beginConversion(bytes, typicalRecordBytes)
 		defer f.endConversion()
 	}
-	resp := f.answer()
-	if f.paused && replay.alone {
-		resp.ThrottleTime = min(time.Since(f.call.Received()), replayPause)
+	resp := f.buildResponse()
+	if f.replayThrottled && replay.onlyReplays {
+		resp.ThrottleTime = min(time.Since(f.call.Received()), maxReplayDelay)
 	}
 	f.call.ReplyFetch(resp)
-	return !f.timed || f.timer.Stop()
+	return !f.timerStarted || f.timer.Stop()
 }
 
 // missingBytes returns how many bytes must arrive before another attempt can reach min bytes, after
@@ -246,7 +246,7 @@ func (f *fetch) missingBytes(read int) int {
 // readUnderReplayQuota calls readPartitions under the rate limit for replays (reads from the disk),
 // if there is one.
 func (f *fetch) readUnderReplayQuota() (bytes int, due bool, replay replayOutcome) {
-	r := f.api.quotas.replayer(f.call)
+	r := f.api.quotas.replayLimiter(f.call)
 	if r == nil {
 		f.readIdlePartitions()
 		bytes, due = f.readPartitions(nil)
@@ -264,27 +264,27 @@ func (f *fetch) readUnderReplayQuota() (bytes int, due bool, replay replayOutcom
 	return bytes, due || replay.served, replay
 }
 
-// answerWithin moves the deadline to at most d from now.
-func (f *fetch) answerWithin(d time.Duration) {
+// respondWithin moves the deadline to at most d from now.
+func (f *fetch) respondWithin(d time.Duration) {
 	if at := time.Now().Add(d); at.Before(f.deadline) {
 		f.deadline = at
-		if f.timed && f.timer.Stop() { // otherwise onTimer is about to run, and sets the timer
+		if f.timerStarted && f.timer.Stop() { // otherwise onTimer is about to run, and sets the timer
 			f.timer.Reset(d)
 		}
 	}
 }
 
-// idleGroup is how many partitions readIdlePartitions takes at a time. What it loads for them must
+// idleChunkSize is how many partitions readIdlePartitions takes at a time. What it loads for them must
 // stay in the processor's first cache until it is used.
-const idleGroup = 32
+const idleChunkSize = 32
 
 // readIdlePartitions finds the partitions that have nothing new, so that readPartitions need only
 // authorize them. Most of their cost is waiting for memory. The first two loops over a group are
 // short and take no lock, so that the processor loads many partitions at once.
 func (f *fetch) readIdlePartitions() {
-	idle := f.api.set.IdleReader(replica.ReadRequest{Committed: f.committed, Anywhere: f.anywhere, Rack: f.rack})
+	idle := f.api.set.IdleReader(replica.ReadRequest{ReadCommitted: f.committed, AllowFollower: f.allowFollowers, Rack: f.rack})
 	var found *fetchItem // the last item whose topic was looked up
-	for group := range slices.Chunk(f.items, idleGroup) {
+	for group := range slices.Chunk(f.items, idleChunkSize) {
 		for i := range group {
 			switch it := &group[i]; {
 			case it.part != nil:
@@ -296,7 +296,7 @@ func (f *fetch) readIdlePartitions() {
 		}
 		for i := range group {
 			if it := &group[i]; it.part != nil {
-				it.noteState()
+				it.snapshotState()
 				it.part.Prefetch()
 			}
 		}
@@ -312,12 +312,12 @@ func (f *fetch) readIdlePartitions() {
 
 // readPartitions reads each partition in order, within the remaining byte limits. due means that
 // the response must not wait.
-func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
+func (f *fetch) readPartitions(replays *replayLimiter) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked permission also stops a session and a
 	// parked fetch.
-	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
+	access := topicAccess{authz: f.api.authz, set: f.api.set, op: acl.Read}
 	allowed := int32(-1) // the last topic that was authorized
 	for i := range f.items {
 		it := &f.items[i]
@@ -338,18 +338,18 @@ func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
 			due = true
 			continue
 		}
-		it.noteState()
+		it.snapshotState()
 		it.res, it.err = replays.read(it, replica.ReadRequest{
-			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), Committed: f.committed,
+			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), ReadCommitted: f.committed,
 			WholeFirst:   whole || bytes == 0 && f.oldClientExceedsBrokerLimit(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
-			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(), Reader: f.call.Conn().ID,
+			AllowFollower: f.allowFollowers, Rack: f.rack, ArrivedAt: f.call.Received(), Reader: f.call.Conn().ID,
 			LocalOnly: held > 0 && held >= maxInMemoryResponseBytes(f.call.Memory()),
 		})
 		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred
 		if n := it.res.Slice.Len(); n > 0 {
 			whole = false
-			bytes, held = bytes+n, held+it.res.Slice.Held()
+			bytes, held = bytes+n, held+it.res.Slice.HeapBytes()
 			left = max(left-n, 0)
 		}
 	}
@@ -361,7 +361,7 @@ func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 	switch {
 	case !f.follower:
 		return access.check(f.call, it.part, f.topics[it.topic].name, f.topics[it.topic].id)
-	case f.api.guard.checkCluster(f.call, acl.ClusterAction) != nil:
+	case f.api.authz.checkCluster(f.call, acl.ClusterAction) != nil:
 		return errTopicDenied
 	}
 	return nil
@@ -371,7 +371,7 @@ func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 func (f *fetch) findPartition(it *fetchItem) (err error) {
 	t := &f.topics[it.topic]
 	switch {
-	case it.part != nil && !it.part.Gone():
+	case it.part != nil && !it.part.IsRemoved():
 	case f.version >= 13:
 		err = it.findPartitionByTopicID(f.api.set, t.id)
 	default:
@@ -413,13 +413,13 @@ const (
 // maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
 func (f *fetch) mayPark() bool {
 	n := len(f.items)
-	if f.holds > 0 {
+	if f.parkedPartitions > 0 {
 		return true
 	}
 	if n > f.api.set.Image().PartitionCount() {
 		return false
 	}
-	bound := min(maxParked, f.call.Memory().ParkedBytes/parkedBytes)
+	bound := min(maxParked, f.call.Memory().ParkedFetchBytes/parkedBytes)
 	if n > smallFetchPartitions {
 		bound -= bound / 4
 	}
@@ -427,18 +427,18 @@ func (f *fetch) mayPark() bool {
 		f.api.parked.Add(-int64(n))
 		return false
 	}
-	f.holds = n
+	f.parkedPartitions = n
 	if cap(f.items) > 2*n+smallFetchPartitions { // the capacity is left from a larger fetch, and is not counted
-		f.topics, f.items, f.reads, f.out = slices.Clone(f.topics), slices.Clone(f.items), nil, fetchAnswer{}
+		f.topics, f.items, f.reads, f.out = slices.Clone(f.topics), slices.Clone(f.items), nil, fetchResponse{}
 	}
 	return true
 }
 
 // markFinished marks the request as finished and releases its share of maxParked.
 func (f *fetch) markFinished() {
-	f.over = true
-	f.api.parked.Add(-int64(f.holds))
-	f.holds = 0
+	f.finished = true
+	f.api.parked.Add(-int64(f.parkedPartitions))
+	f.parkedPartitions = 0
 }
 
 // waitForMoreBytes waits for the missing bytes. It releases the records read so far, because the
@@ -456,13 +456,13 @@ func (f *fetch) waitForMoreBytes(missing int) {
 			f.wait.Fire()
 		}
 	}
-	f.reads = emptied(f.reads)
-	if f.timed {
+	f.reads = clearSlice(f.reads)
+	if f.timerStarted {
 		return
 	}
-	f.timed = true
+	f.timerStarted = true
 	f.call.MayWaitUntil(f.deadline)
-	after := min(time.Until(f.deadline), f.api.check)
+	after := min(time.Until(f.deadline), f.api.checkInterval)
 	if f.timer == nil {
 		f.timer = time.AfterFunc(after, f.onTimer)
 	} else {
@@ -475,7 +475,7 @@ func (f *fetch) waitForMoreBytes(missing int) {
 func (f *fetch) onTimer() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.over {
+	if f.finished {
 		return
 	}
 	if f.call.Ctx().Err() != nil {
@@ -487,16 +487,16 @@ func (f *fetch) onTimer() {
 	left := time.Until(f.deadline)
 	if left <= 0 {
 		f.wait.Fire()
-		left = f.api.check
+		left = f.api.checkInterval
 	}
-	f.timer.Reset(min(left, f.api.check))
+	f.timer.Reset(min(left, f.api.checkInterval))
 }
 
 func (f *fetch) recycle() {
-	if cap(f.items) > maxKeptResults {
+	if cap(f.items) > maxPooledResults {
 		return
 	}
-	f.topics, f.items, f.reads = emptied(f.topics), emptied(f.items), emptied(f.reads)
+	f.topics, f.items, f.reads = clearSlice(f.topics), clearSlice(f.items), clearSlice(f.reads)
 	f.out.reset()
 	pool := f.api.pool
 	f.api, f.call, f.session = nil, nil, nil

@@ -49,16 +49,16 @@ const (
 type offsetsAPI struct {
 	set         *replica.Set
 	admin       Admin
-	guard       *Guard
+	authz       *Authorizer
 	afterBackup func(*replica.Partition, func())
 }
 
 func (h *offsetsAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 11, h.listOffsets).InTurn(),
+		protocol.Route(0, 11, h.listOffsets).Sequential(),
 		protocol.Route(0, 2, h.deleteRecords),
-		protocol.Route(0, 4, h.offsetForLeaderEpoch).InTurn(),
-		protocol.Route(0, 0, h.describeProducers).InTurn(),
+		protocol.Route(0, 4, h.offsetForLeaderEpoch).Sequential(),
+		protocol.Route(0, 0, h.describeProducers).Sequential(),
 	}
 }
 
@@ -81,7 +81,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 		t := &r.Topics[i]
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic, out.Partitions = t.Topic, make([]listedOffset, len(t.Partitions))
-		denied := h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
+		denied := h.authz.check(c, acl.Describe, acl.Topic, t.Topic)
 		for j := range t.Partitions {
 			q := &t.Partitions[j]
 			l := offsetLookup{version: r.Version, index: q.Partition, timestamp: q.Timestamp, out: &out.Partitions[j]}
@@ -99,7 +99,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			case l.searchesArchive():
 				slow = append(slow, l)
 			default:
-				*l.out = l.answer(c.Ctx(), c.Memory())
+				*l.out = l.lookUp(c.Ctx(), c.Memory())
 			}
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -112,7 +112,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 	if r.Version >= 10 && r.TimeoutMillis > 0 {
 		timeout = time.Duration(r.TimeoutMillis) * time.Millisecond
 	}
-	c.Hold(len(twice) * lookupBytes)
+	c.ChargeMemory(len(twice) * lookupBytes)
 	replyAfterSearches(c, resp, slow, timeout)
 }
 
@@ -128,7 +128,7 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	budget := c.Memory()
 	for i, l := range lookups {
 		l.out = nil // a search may stay queued long after the reply, and must not hold the response
-		if err := replica.QueueSearch(l.part, func() { s.recordResult(ctx, i, l.answer(ctx, budget)) }); err != nil {
+		if err := replica.QueueSearch(l.part, func() { s.recordResult(ctx, i, l.lookUp(ctx, budget)) }); err != nil {
 			s.recordResult(ctx, i, l.errorResult(err))
 		}
 	}
@@ -196,7 +196,7 @@ func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsReq
 // searchesArchive reports whether the lookup is likely to read from the object store.
 func (l *offsetLookup) searchesArchive() bool {
 	return l.ends.Start < l.ends.LocalStart &&
-		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.PointerOf(l.part).NewestMillis)
+		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.ArchivePointer(l.part).NewestMillis)
 }
 
 func (l *offsetLookup) emptyResult() listedOffset {
@@ -207,16 +207,16 @@ func (l *offsetLookup) emptyResult() listedOffset {
 
 func (l *offsetLookup) errorResult(err error) listedOffset {
 	a := l.emptyResult()
-	a.ErrorCode = l.call.Explain(l.topic, listOffsetsCode(err, l.version), err)
+	a.ErrorCode = l.call.ExplainError(l.topic, listOffsetsCode(err, l.version), err)
 	return a
 }
 
-// answer looks up the offset for version 1 and later. Fields stay -1 if no offset is found.
-func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listedOffset {
+// lookUp looks up the offset for version 1 and later. Fields stay -1 if no offset is found.
+func (l *offsetLookup) lookUp(ctx context.Context, budget *memory.Budget) listedOffset {
 	if l.timestamp < 0 && l.timestamp != tsMax {
-		return l.answerSpecialTimestamp()
+		return l.lookUpSpecialTimestamp()
 	}
-	var at commitlog.TimeOffset
+	var at commitlog.TimestampOffset
 	var found bool
 	var err error
 	if l.timestamp == tsMax {
@@ -232,20 +232,20 @@ func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listed
 		return l.errorResult(err)
 	case found && at.Offset < l.visible:
 		a.Offset, a.Timestamp, a.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
-	case l.ends.Behind != nil:
-		return l.errorResult(l.ends.Behind)
+	case l.ends.HighWatermarkErr != nil:
+		return l.errorResult(l.ends.HighWatermarkErr)
 	}
 	return a
 }
 
-// answerSpecialTimestamp answers the special timestamps that need no search, as Kafka's UnifiedLog
+// lookUpSpecialTimestamp answers the special timestamps that need no search, as Kafka's UnifiedLog
 // does.
-func (l *offsetLookup) answerSpecialTimestamp() listedOffset {
+func (l *offsetLookup) lookUpSpecialTimestamp() listedOffset {
 	a := l.emptyResult()
 	tiered := l.part.Settings().Topic.Archive.Tiered // a backup without tiering is invisible to clients
-	switch pointer := replica.PointerOf(l.part); {
-	case l.timestamp == tsLatest && l.ends.Behind != nil:
-		return l.errorResult(l.ends.Behind)
+	switch pointer := replica.ArchivePointer(l.part); {
+	case l.timestamp == tsLatest && l.ends.HighWatermarkErr != nil:
+		return l.errorResult(l.ends.HighWatermarkErr)
 	case l.timestamp == tsLatest:
 		a.Offset, a.LeaderEpoch = l.visible, int32(l.ends.Epoch)
 		return a

@@ -30,7 +30,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	clusterID := im.ClusterID().String()
 	resp.ClusterID = &clusterID
 	resp.ControllerID = a.controllerID()
-	resp.AuthorizedOperations = a.guard.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster,
+	resp.AuthorizedOperations = a.authz.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster,
 		acl.ClusterName)
 	for _, b := range im.Brokers() {
 		if e, ok := endpoint(b, c.Conn().Listener); ok && !b.Fenced {
@@ -43,8 +43,8 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	switch {
 	case all:
 		for t := range im.Topics() {
-			if a.guard.allows(c, acl.Describe, acl.Topic, t.Name) {
-				operations := a.guard.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)
+			if a.authz.allows(c, acl.Describe, acl.Topic, t.Name) {
+				operations := a.authz.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)
 				resp.Topics = append(resp.Topics, topicMetadata(im, t, operations))
 			}
 		}
@@ -55,8 +55,8 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	default:
 		resp.Topics = a.requestedTopics(c, im, req)
 	}
-	outdated := a.set.Deserted() && namesLeaders(resp.Topics)
-	a.dismissals.replyOrDisconnect(c, resp, hideLapsedLeaderships(a.set, a.id, resp.Topics) || outdated)
+	outdated := a.set.IsolatedWithoutLeadership() && hasPartitions(resp.Topics)
+	a.leaderless.replyOrDisconnect(c, resp, hideExpiredLeaderships(a.set, a.id, resp.Topics) || outdated)
 }
 
 // usesTopicIDBeforeV12 reports a lookup by topic id in version 10 or 11, which have the field but
@@ -98,7 +98,7 @@ func (a *adminAPI) requestedTopics(
 		case !w.id.IsZero():
 			t = a.topicByID(c, im, req, w.id)
 		case r.Topic == nil:
-			t = unknownTopic(nil, w.id, refuse(c, errNoTopicName))
+			t = unknownTopic(nil, w.id, responseCode(c, errNoTopicName))
 		default:
 			t = a.topicByName(c, im, req, w.name)
 			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.View().Defaults.NumPartitions) {
@@ -112,7 +112,7 @@ func (a *adminAPI) requestedTopics(
 		EnsureGroupTopic(a.admin, a.groups)
 	}
 	if create = slices.DeleteFunc(create, metadata.IsInternal); len(create) > 0 {
-		a.admin.AutoCreate(create, a.changes.onAutoCreate(c))
+		a.admin.AutoCreate(create, a.events.onAutoCreate(c))
 	}
 	return out
 }
@@ -134,19 +134,19 @@ func (a *adminAPI) topicByID(c *protocol.Call, im *metadata.Image, req *kmsg.Met
 func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, name string) kmsg.MetadataResponseTopic {
 	t, exists := im.Topic(name)
 	code := codeUnknownTopic
-	switch denied := a.guard.check(c, acl.Describe, acl.Topic, name); {
+	switch denied := a.authz.check(c, acl.Describe, acl.Topic, name); {
 	case denied != nil:
-		code = refuseIn(c, name, denied)
+		code = topicResponseCode(c, name, denied)
 	case exists:
-		return topicMetadata(im, t, a.guard.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
+		return topicMetadata(im, t, a.authz.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
 	case metadata.CheckTopicName(name) != nil:
 		code = codeInvalidTopic
 	case a.mayAutoCreateTopics(req):
-		err := a.guard.checkCreateTopic(c, name, "auto-creation")
+		err := a.authz.checkCreateTopic(c, name, "auto-creation")
 		if err == nil { // the topic is created in the background, where no client would see this error
 			_, err = a.admin.View().AdmitTopic(controller.DefaultTopic(name))
 		}
-		code = cmp.Or(refuseIn(c, name, err), code)
+		code = cmp.Or(topicResponseCode(c, name, err), code)
 	}
 	return unknownTopic(&name, uuid.UUID{}, code)
 }

@@ -24,10 +24,10 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		return
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
-	o.set.guard, o.set.denied = h.guard, h.guard.checkCommit(c, req, o.set.im)
+	o.set.authz, o.set.denied = h.authz, h.authz.checkCommit(c, req, o.set.im)
 	r := &group.Commit{
-		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
-		Reset: req.Generation < 0 && isKctl(c), ClientID: c.ClientID(), Committer: principalHash(c),
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, SupportsMemberEpoch: req.Version >= 9,
+		Reset: req.Generation < 0 && isKctlClient(c), ClientID: c.ClientID(), Committer: principalHash(c),
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {
 		r.Retention = time.Duration(min(req.RetentionTimeMillis, maxRetentionMillis)) * time.Millisecond
@@ -39,7 +39,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		c.Reply(o.resp)
 		return
 	}
-	h.sendToCoordinator(req.Group, r, h.changes.watchCommit(c, req.Group, r, o.sendResponse))
+	h.sendToCoordinator(req.Group, r, h.events.watchCommit(c, req.Group, r, o.sendResponse))
 }
 
 // principalHash returns the group.Offset.Committer of a commit.
@@ -82,10 +82,10 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 }
 
 // sendResponse sends the response.
-func (o *offsetCommit) sendResponse(a group.Answer, err error) {
+func (o *offsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]
-		t.Partitions[at.partition].ErrorCode = o.call.Explain(t.Topic, codeForVersion(err, o.call.Version(), 9), err)
+		t.Partitions[at.partition].ErrorCode = o.call.ExplainError(t.Topic, codeForVersion(err, o.call.Version(), 9), err)
 	})
 	o.call.Reply(o.resp)
 }

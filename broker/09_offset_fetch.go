@@ -37,7 +37,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 		return
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
-	var whole repeatLimiter[string]
+	var whole duplicateLimiter[string]
 	f := h.newOffsetFetch(c, im)
 	for i := range req.Groups {
 		q := &req.Groups[i]
@@ -50,7 +50,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 		g := h.fetchGroupOffsets(f, req, q)
 		resp.Groups = append(resp.Groups, g)
 		if q.Topics == nil {
-			whole.countAnswerSize(offsetResponseSize(&g))
+			whole.countResultSize(offsetResponseSize(&g))
 		}
 	}
 	c.Reply(resp)
@@ -101,7 +101,7 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 	c, version := f.call, req.Version
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
-	f.guard, f.version, f.out = h.guard, version, &out
+	f.authz, f.version, f.out = h.authz, version, &out
 	var fenced error
 	err := h.visitGroupIfAuthorized(c, q.Group, func(g *group.Group) {
 		if version >= 9 {
@@ -123,19 +123,19 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 		}
 	})
 	err = cmp.Or(err, fenced)
-	if err == nil && f.lacking != nil {
-		err = h.confirmSizes(f.sync, f.lacking)
+	if err == nil && f.missingPartitions != nil {
+		err = h.checkPartitionCounts(f.sync, f.missingPartitions)
 	}
 	if err == nil && f.reset != nil {
 		read := slices.Collect(maps.Keys(f.reset))
-		_, err = h.groups.Await(q.Group, &group.FetchReset{ClientID: c.ClientID(), Partitions: read})
+		_, err = h.groups.CallAndWait(q.Group, &group.MarkResetFetched{ClientID: c.ClientID(), Partitions: read})
 	}
 	if err == nil {
 		f.adjustForLostRecords(h.groups)
 		return out
 	}
 	out.Topics = nil
-	out.ErrorCode = c.Explain("", offsetFetchCode(err), err)
+	out.ErrorCode = c.ExplainError("", offsetFetchCode(err), err)
 	if !errors.Is(err, errGroupDenied) {
 		h.ensureOffsetsTopic()
 	}
@@ -150,71 +150,71 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 
 // offsetFetch builds the OffsetFetch response for one group.
 type offsetFetch struct {
-	call    *protocol.Call
-	guard   *Guard
-	image   *metadata.Image
-	version int16
-	out     *kmsg.OffsetFetchResponseGroup
-	again   *repeatLimiter[groupOffset] // tracks repeated partitions across the whole request
-	sync    func() error                // brings the metadata up to date, once in a request
-	failed  int16                       // if not 0, the error code for every partition
+	call       *protocol.Call
+	authz      *Authorizer
+	image      *metadata.Image
+	version    int16
+	out        *kmsg.OffsetFetchResponseGroup
+	duplicates *duplicateLimiter[groupOffset] // tracks repeated partitions across the whole request
+	sync       func() error                   // brings the metadata up to date, once in a request
+	failed     int16                          // if not 0, the error code for every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
-	// noted holds the offsets in the answer that may point past records which the partition has
+	// afterLoss holds the offsets in the answer that may point past records which the partition has
 	// lost.
-	noted map[group.TopicPartition]group.Offset
+	afterLoss map[group.TopicPartition]group.Offset
 
 	// The rest is about partitions that the request names, as a consumer's does.
 
-	owed    map[*metadata.Topic][]group.CommittedOffset
-	lacking map[*metadata.Topic]bool              // followed topics that lack one of the partitions
-	starts  map[group.TopicPartition]group.Offset // those that stand for the log start
-	reset   map[group.TopicPartition]bool         // see group.Offset.AwaitsFetch
+	newPartitionOffsets map[*metadata.Topic][]group.CommittedOffset
+	missingPartitions   map[*metadata.Topic]bool              // followed topics that lack one of the partitions
+	starts              map[group.TopicPartition]group.Offset // those that stand for the log start
+	reset               map[group.TopicPartition]bool         // see group.Offset.AwaitsFetch
 }
 
 func (h *groupAPI) newOffsetFetch(c *protocol.Call, im *metadata.Image) offsetFetch {
 	once := sync.OnceValue(func() error { return h.groups.SyncImage(c.Ctx()) })
-	return offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset]), sync: once}
+	return offsetFetch{call: c, image: im, duplicates: new(duplicateLimiter[groupOffset]), sync: once}
 }
 
 // offsetOf finds the offset of a partition that the request names. t is nil for an unknown topic.
 func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p int32) (group.Offset, bool) {
 	o, ok := g.Offset(name, p)
-	ok = ok && coordinator.Current(t, &o)
-	if !ok && t != nil && g.Follows(t) {
+	ok = ok && coordinator.OffsetBelongsTo(t, &o)
+	if !ok && t != nil && g.TracksTopic(t) {
 		if int(p) >= len(t.Partitions) {
-			putNew(&f.lacking, t, true)
+			putLazy(&f.missingPartitions, t, true)
 		}
-		if _, known := f.owed[t]; !known {
-			putNew(&f.owed, t, g.OwedOffsets(t, 0))
+		if _, known := f.newPartitionOffsets[t]; !known {
+			putLazy(&f.newPartitionOffsets, t, g.NewPartitionOffsets(t, 0))
 		}
 		byIndex := func(o group.CommittedOffset, p int32) int { return cmp.Compare(o.Partition, p) }
-		if i, found := slices.BinarySearchFunc(f.owed[t], p, byIndex); found {
-			o, ok = f.owed[t][i].Offset, true
+		if i, found := slices.BinarySearchFunc(f.newPartitionOffsets[t], p, byIndex); found {
+			o, ok = f.newPartitionOffsets[t][i].Offset, true
 		}
 	}
 	tp := group.TopicPartition{Topic: name, Partition: p}
 	switch {
-	case ok && o.Origin == group.NewPartition:
-		putNew(&f.starts, tp, o)
+	case ok && o.Origin == group.OriginNewPartition:
+		putLazy(&f.starts, tp, o)
 	case ok && o.AwaitsFetch():
-		putNew(&f.reset, tp, true)
+		putLazy(&f.reset, tp, true)
 	}
 	return o, ok
 }
 
-// putNew sets an entry of a map that is made on first use.
-func putNew[K comparable, V any](m *map[K]V, key K, value V) {
+// putLazy sets an entry of a map that is made on first use.
+func putLazy[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
 	}
 	(*m)[key] = value
 }
 
-// confirmSizes makes the client ask again if one of the topics has grown. It may have heard of a
+// checkPartitionCounts makes the client ask again if one of the topics has grown. It may have heard of a
 // new partition before this broker, and would take "no offset" as a reason to begin at the end.
-func (h *groupAPI) confirmSizes(syncImage func() error, topics map[*metadata.Topic]bool) error {
+func (h *groupAPI) checkPartitionCounts(syncImage func() error, topics map[*metadata.Topic]bool) error {
 	err := syncImage()
 	for t := range topics {
 		if now, ok := h.set.Image().TopicByID(t.ID); ok && len(now.Partitions) > len(t.Partitions) {
@@ -239,8 +239,8 @@ func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
 			if start, ok := starts[tp]; ok && p.ErrorCode == codeNone {
 				p.Offset = start
 			}
-			if o, ok := f.noted[tp]; ok {
-				p.Offset = groups.Resume(p.Partition, &o)
+			if o, ok := f.afterLoss[tp]; ok {
+				p.Offset = groups.ResumeOffset(p.Partition, &o)
 			}
 		}
 	}
@@ -259,17 +259,17 @@ func (f *offsetFetch) listAllOffsets(g *group.Group) {
 		}
 		for len(offsets) > 0 && offsets[0].Topic == name {
 			o := &offsets[0]
-			if coordinator.Current(now, &o.Offset) {
+			if coordinator.OffsetBelongsTo(now, &o.Offset) {
 				t.Partitions = append(t.Partitions, f.resultIfStable(name, o.Partition, &o.Offset))
 			}
 			offsets = offsets[1:]
 		}
 		if exists {
-			for _, o := range g.OwedOffsets(now, 0) {
+			for _, o := range g.NewPartitionOffsets(now, 0) {
 				t.Partitions = append(t.Partitions, f.resultIfStable(name, o.Partition, &o.Offset))
 			}
 		}
-		if len(t.Partitions) > 0 && (exists || f.version < 10) && f.guard.allows(f.call, acl.Describe, acl.Topic, name) {
+		if len(t.Partitions) > 0 && (exists || f.version < 10) && f.authz.allows(f.call, acl.Describe, acl.Topic, name) {
 			f.out.Topics = append(f.out.Topics, t)
 		}
 	}
@@ -292,7 +292,7 @@ func (f *offsetFetch) addTopicResults(
 		}
 	}
 	if failed == codeNone {
-		failed = refuseIn(f.call, t.Topic, f.guard.check(f.call, acl.Describe, acl.Topic, t.Topic))
+		failed = topicResponseCode(f.call, t.Topic, f.authz.check(f.call, acl.Describe, acl.Topic, t.Topic))
 	}
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(q.Partitions))
 	for _, p := range q.Partitions {
@@ -313,10 +313,10 @@ func (f *offsetFetch) addTopicResults(
 }
 
 // omitsRepeatedOffset reports whether to omit an offset because the request has named it too often;
-// see repeatLimiter.
+// see duplicateLimiter.
 func (f *offsetFetch) omitsRepeatedOffset(topic string, partition int32, metadata string) bool {
-	omit := f.again.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
-	f.again.countAnswerSize(0, len(metadata))
+	omit := f.duplicates.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
+	f.duplicates.countResultSize(0, len(metadata))
 	return omit
 }
 
@@ -331,7 +331,7 @@ func (f *offsetFetch) resultIfStable(
 		return a
 	}
 	if o != nil && o.UnseenEpoch != 0 {
-		putNew(&f.noted, group.TopicPartition{Topic: topic, Partition: index}, *o)
+		putLazy(&f.afterLoss, group.TopicPartition{Topic: topic, Partition: index}, *o)
 	}
 	return f.partitionResult(index, o)
 }

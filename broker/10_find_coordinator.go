@@ -40,19 +40,19 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 			none := "NONE"
 			resp.ErrorMessage = &none
 		}
-		h.dismissals.replyOrDisconnect(c, resp, h.withholdsCoordinator(k))
+		h.leaderless.replyOrDisconnect(c, resp, h.withholdsCoordinator(k))
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
 		resp.Coordinators = append(resp.Coordinators, h.locateCoordinator(c, req.CoordinatorType, key))
 	}
-	h.dismissals.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
+	h.leaderless.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
 }
 
 // withholdsCoordinator reports whether the result k names no coordinator or an outdated one,
 // although another broker may well know the coordinator.
 func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
-	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated() || h.set.Deserted()
+	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated() || h.set.IsolatedWithoutLeadership()
 }
 
 func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
@@ -61,12 +61,12 @@ func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) km
 	none := ""
 	k.ErrorMessage = &none
 	if err := h.authorizeLookup(c, kind, key); err != nil {
-		k.ErrorCode, k.ErrorMessage = refuse(c, err), errorMessage(err)
+		k.ErrorCode, k.ErrorMessage = responseCode(c, err), errorMessage(err)
 		return k
 	}
 	id, at, err := h.coordinatorOf(c.Conn().Listener, kind, key)
 	if err != nil {
-		k.ErrorCode, k.ErrorMessage = refuse(c, err), errorMessage(err)
+		k.ErrorCode, k.ErrorMessage = responseCode(c, err), errorMessage(err)
 		return k
 	}
 	k.NodeID, k.Host, k.Port = int32(id), at.Host, at.Port
@@ -76,11 +76,11 @@ func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) km
 func (h *groupAPI) authorizeLookup(c *protocol.Call, kind int8, key string) error {
 	switch kind {
 	case keyGroup:
-		return h.guard.check(c, acl.Describe, acl.Group, key)
+		return h.authz.check(c, acl.Describe, acl.Group, key)
 	case keyTxn:
-		return h.guard.check(c, acl.Describe, acl.TransactionalID, key)
+		return h.authz.check(c, acl.Describe, acl.TransactionalID, key)
 	}
-	return h.guard.checkCluster(c, acl.ClusterAction)
+	return h.authz.checkCluster(c, acl.ClusterAction)
 }
 
 func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metadata.BrokerID, metadata.Endpoint, error) {
@@ -106,7 +106,7 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
 	partition := group.PartitionFor(key, int32(len(t.Partitions)))
-	if h.set.Lapsed(t.ID, partition) {
+	if h.set.LeadershipExpired(t.ID, partition) {
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
 	return coordinatorEndpoint(im, t.Partitions[partition].Leader, listener)

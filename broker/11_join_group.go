@@ -30,12 +30,12 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 	}
 	r := &group.Join{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
-		ProtocolType: req.ProtocolType, Session: millis(req.SessionTimeoutMillis), Rebalance: millis(req.RebalanceTimeoutMillis),
-		Fresh: uuid.New().String(), TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9,
+		ProtocolType: req.ProtocolType, SessionTimeout: millis(req.SessionTimeoutMillis), RebalanceTimeout: millis(req.RebalanceTimeoutMillis),
+		MemberIDSuffix: uuid.New().String(), RequireKnownMemberID: req.Version >= 4, SkipAssignment: req.Version >= 9,
 		Reason: orEmpty(req.Reason), Protocols: make([]group.Protocol, len(req.Protocols)),
 	}
 	if req.Version == 0 {
-		r.Rebalance = 0
+		r.RebalanceTimeout = 0
 	}
 	size := 0
 	for i, p := range req.Protocols {
@@ -50,12 +50,12 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		return
 	}
 	c.MayWaitIndefinitely() // for the other members to join
-	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Response, err error) {
 		if err != nil {
 			h.replyJoinError(c, req, err)
 			return
 		}
-		c.Reply(joinAnswer(a.(*group.JoinAnswer)))
+		c.Reply(joinResponse(a.(*group.JoinResponse)))
 	})
 }
 
@@ -69,7 +69,7 @@ func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond 
 // client sent, or the new id with which it must join again.
 func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.ErrorCode, resp.Generation, resp.MemberID = refuse(c, err), -1, req.MemberID
+	resp.ErrorCode, resp.Generation, resp.MemberID = responseCode(c, err), -1, req.MemberID
 	if required, ok := errors.AsType[*group.MemberIDRequiredError](err); ok {
 		resp.MemberID = required.MemberID
 	}
@@ -79,7 +79,7 @@ func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, 
 	c.Reply(resp)
 }
 
-func joinAnswer(a *group.JoinAnswer) *kmsg.JoinGroupResponse {
+func joinResponse(a *group.JoinResponse) *kmsg.JoinGroupResponse {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.Generation, resp.ProtocolType, resp.Protocol = a.Generation, &a.ProtocolType, &a.Protocol
 	resp.LeaderID, resp.SkipAssignment, resp.MemberID = a.Leader, a.SkipAssignment, a.MemberID

@@ -13,15 +13,15 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID)) {
 		return
 	}
-	answer := func(_ group.Answer, err error) {
+	respond := func(_ group.Response, err error) {
 		resp := kmsg.NewPtrHeartbeatResponse()
-		resp.ErrorCode = c.Explain("", heartbeatCode(err), err)
+		resp.ErrorCode = c.ExplainError("", heartbeatCode(err), err)
 		c.Reply(resp)
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
-		answer(nil, err)
+		respond(nil, err)
 		return
 	}
 	r := &group.Heartbeat{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
-	h.sendToCoordinator(req.Group, r, answer)
+	h.sendToCoordinator(req.Group, r, respond)
 }

@@ -16,7 +16,7 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID) {
 		return
 	}
-	var list detailList
+	var list auditDetails
 	for _, m := range req.Members {
 		if isRemoval(req, m) {
 			list.add("remove %.249s", cmp.Or(orEmpty(m.InstanceID), m.MemberID))
@@ -24,34 +24,34 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	}
 	if err := h.admitMember(c, req.Group, list.lines()...); err != nil {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		resp.ErrorCode = refuse(c, err)
+		resp.ErrorCode = responseCode(c, err)
 		c.Reply(resp)
 		return
 	}
 	r := &group.Leave{}
 	if req.Version < 3 {
-		r.Members = []group.Leaver{{MemberID: req.MemberID}}
+		r.Members = []group.LeavingMember{{MemberID: req.MemberID}}
 	}
 	for _, m := range req.Members {
 		if !checkNameLengths(c, m.MemberID, orEmpty(m.InstanceID)) {
 			return
 		}
-		r.Members = append(r.Members, group.Leaver{MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), Reason: orEmpty(m.Reason)})
+		r.Members = append(r.Members, group.LeavingMember{MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), Reason: orEmpty(m.Reason)})
 	}
-	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Response, err error) {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		resp.ErrorCode = refuse(c, err)
+		resp.ErrorCode = responseCode(c, err)
 		if err != nil {
 			c.Reply(resp)
 			return
 		}
-		for _, l := range a.(*group.LeaveAnswer).Results {
+		for _, l := range a.(*group.LeaveResponse).Results {
 			if req.Version < 3 {
-				resp.ErrorCode = refuse(c, l.Err)
+				resp.ErrorCode = responseCode(c, l.Err)
 				continue
 			}
 			m := kmsg.NewLeaveGroupResponseMember()
-			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, nilIfEmpty(l.InstanceID), refuse(c, l.Err)
+			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, nilIfEmpty(l.InstanceID), responseCode(c, l.Err)
 			resp.Members = append(resp.Members, m)
 		}
 		c.Reply(resp)

@@ -22,23 +22,23 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 	for i, a := range req.GroupAssignment {
 		r.Assignments[i] = group.Assignment{MemberID: a.MemberID, Data: a.MemberAssignment}
 	}
-	answer := func(a group.Answer, err error) {
+	respond := func(a group.Response, err error) {
 		resp := kmsg.NewPtrSyncGroupResponse()
-		resp.ErrorCode, resp.MemberAssignment = refuse(c, err), []byte{}
+		resp.ErrorCode, resp.MemberAssignment = responseCode(c, err), []byte{}
 		if err == nil {
-			s := a.(*group.SyncAnswer)
+			s := a.(*group.SyncResponse)
 			resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &s.ProtocolType, &s.Protocol, s.Assignment
 		}
 		c.Reply(resp)
 	}
 	if req.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
-		answer(nil, group.ErrInconsistentProtocol)
+		respond(nil, group.ErrInconsistentProtocol)
 		return
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
-		answer(nil, err)
+		respond(nil, err)
 		return
 	}
 	c.MayWaitIndefinitely() // for the leader's assignments
-	h.sendToCoordinator(req.Group, r, answer)
+	h.sendToCoordinator(req.Group, r, respond)
 }

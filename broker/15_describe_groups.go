@@ -20,17 +20,17 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, 0, len(req.Groups))
-	var again repeatLimiter[string]
+	var again duplicateLimiter[string]
 	for _, id := range req.Groups {
 		if again.omit(id) {
 			continue
 		}
 		g := kmsg.NewDescribeGroupsResponseGroup()
-		g.Group, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
+		g.Group, g.AuthorizedOperations = id, h.authz.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 		d := group.Description{State: group.Dead}
 		var missing error
 		err := h.visitGroupIfAuthorized(c, id, func(x *group.Group) {
-			if _, missing = x.As(group.Classic); missing == nil {
+			if _, missing = x.MembershipAs(group.Classic); missing == nil {
 				d = x.Describe()
 			}
 		})
@@ -40,17 +40,17 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 		if err != nil {
 			g.ErrorCode, g.ErrorMessage, g.State = codeOf(err), errorMessage(err), group.Dead.String()
 			if errors.Is(err, errGroupDenied) {
-				g.State, g.AuthorizedOperations = "", notAsked
+				g.State, g.AuthorizedOperations = "", operationsOmitted
 			}
 			resp.Groups = append(resp.Groups, g)
 			continue
 		}
 		g.State, g.ProtocolType, g.Protocol = d.State.String(), d.ProtocolType, d.Protocol
-		again.countAnswerSize(0, len(g.ProtocolType)+len(g.Protocol))
+		again.countResultSize(0, len(g.ProtocolType)+len(g.Protocol))
 		for i := range d.Members {
 			m := &d.Members[i]
 			g.Members = append(g.Members, describedMember(m))
-			again.countAnswerSize(0, len(m.MemberID)+len(m.InstanceID)+len(m.ClientID)+len(m.Metadata)+len(m.Assignment))
+			again.countResultSize(0, len(m.MemberID)+len(m.InstanceID)+len(m.ClientID)+len(m.Metadata)+len(m.Assignment))
 		}
 		resp.Groups = append(resp.Groups, g)
 	}

@@ -18,7 +18,7 @@ import (
 func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	resp := kmsg.NewPtrListGroupsResponse()
 	wantsState, wantsType := groupFilter(req.StatesFilter), groupFilter(req.TypesFilter)
-	err := h.groups.Each(func(g *group.Group) {
+	err := h.groups.EachGroup(func(g *group.Group) {
 		state, typ := g.State().String(), g.Type().String()
 		if !wantsState(state) || !wantsType(typ) {
 			return
@@ -27,12 +27,12 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 		out.Group, out.ProtocolType, out.GroupState, out.GroupType = g.ID(), g.ProtocolType(), state, typ
 		resp.Groups = append(resp.Groups, out)
 	})
-	if !h.guard.allows(c, acl.Describe, acl.Cluster, acl.ClusterName) {
-		visible := h.guard.filter(c, acl.Describe, acl.Group)
+	if !h.authz.allows(c, acl.Describe, acl.Cluster, acl.ClusterName) {
+		visible := h.authz.filter(c, acl.Describe, acl.Group)
 		resp.Groups = slices.DeleteFunc(resp.Groups, func(g kmsg.ListGroupsResponseGroup) bool { return !visible(g.Group) })
 	}
 	slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return cmp.Compare(a.Group, b.Group) })
-	resp.ErrorCode = refuse(c, err)
+	resp.ErrorCode = responseCode(c, err)
 	c.Reply(resp)
 }
 

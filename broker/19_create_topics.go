@@ -37,7 +37,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		case n == 1:
 			detail := fmt.Sprintf("%d partitions, replication factor %d", t.NumPartitions, t.ReplicationFactor)
 			detail += settingsOfNewTopic(t)
-			err := a.guard.checkCreateTopic(c, t.Topic, markIfDryRun(req.ValidateOnly, detail))
+			err := a.authz.checkCreateTopic(c, t.Topic, markIfDryRun(req.ValidateOnly, detail))
 			if err == nil {
 				err = quota.reserve(t.Topic, a.partitionsToCreate(t))
 			}
@@ -102,7 +102,7 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 	if !validateOnly {
 		out.TopicID = t.ID
 	}
-	if !a.guard.allows(c, acl.DescribeConfigs, acl.Topic, asked.Name) {
+	if !a.authz.allows(c, acl.DescribeConfigs, acl.Topic, asked.Name) {
 		out.ConfigErrorCode, out.Configs = codeTopicNotAuthorized, []kmsg.CreateTopicsResponseTopicConfig{}
 		return
 	}

@@ -23,7 +23,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &req.TopicNames[i]})
 	}
 	quota := a.quotas.mutations(c, 5, false)
-	var doomed []uuid.UUID
+	var toDelete []uuid.UUID
 	var rows []int // for each doomed topic, its index in resp.Topics
 	seen := map[uuid.UUID]int{}
 	for _, t := range req.Topics {
@@ -31,7 +31,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
 		topic, err := a.findDeletableTopic(c, im, t)
-		if topic != nil && errors.Is(err, errTopicDenied) && a.guard.allows(c, acl.Describe, acl.Topic, topic.Name) {
+		if topic != nil && errors.Is(err, errTopicDenied) && a.authz.allows(c, acl.Describe, acl.Topic, topic.Name) {
 			rt.Topic = &topic.Name
 		}
 		if err == nil && metadata.IsInternal(topic.Name) {
@@ -45,12 +45,12 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 			seen[topic.ID] = row
 			err = quota.reserve(topic.ID.String(), len(topic.Partitions))
 			rt.Topic, rt.TopicID = &topic.Name, topic.ID
-			doomed, rows = append(doomed, topic.ID), append(rows, row)
+			toDelete, rows = append(toDelete, topic.ID), append(rows, row)
 		}
 		setDeleteTopicError(&rt, err)
 		resp.Topics = append(resp.Topics, rt)
 	}
-	a.deleteAll(doomed, rows, resp, func(ids []uuid.UUID) []error {
+	a.deleteAll(toDelete, rows, resp, func(ids []uuid.UUID) []error {
 		errs := a.admin.DeleteTopics(ctx, ids)
 		for i, err := range errs {
 			quota.recordOutcome(ids[i].String(), err)
@@ -63,12 +63,12 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 }
 
 // deleteAll deletes the topics whose rows have no error yet, and records the results.
-func (a *adminAPI) deleteAll(doomed []uuid.UUID, rows []int, resp *kmsg.DeleteTopicsResponse, del func([]uuid.UUID) []error) {
+func (a *adminAPI) deleteAll(toDelete []uuid.UUID, rows []int, resp *kmsg.DeleteTopicsResponse, del func([]uuid.UUID) []error) {
 	var ids []uuid.UUID
 	var at []int
 	for i, row := range rows {
 		if resp.Topics[row].ErrorCode == codeNone {
-			ids, at = append(ids, doomed[i]), append(at, row)
+			ids, at = append(ids, toDelete[i]), append(at, row)
 		}
 	}
 	if len(ids) == 0 {
@@ -96,14 +96,14 @@ func (a *adminAPI) findDeletableTopic(c *protocol.Call, im *metadata.Image, t km
 		if !ok {
 			return nil, &metadata.UnknownTopicIDError{ID: id}
 		}
-		return topic, a.guard.check(c, acl.Delete, acl.Topic, topic.Name)
+		return topic, a.authz.check(c, acl.Delete, acl.Topic, topic.Name)
 	}
-	if err := a.guard.check(c, acl.Describe, acl.Topic, *t.Topic); err != nil {
+	if err := a.authz.check(c, acl.Describe, acl.Topic, *t.Topic); err != nil {
 		return nil, err
 	}
 	topic, ok := im.Topic(*t.Topic)
 	if !ok {
 		return nil, &metadata.UnknownTopicError{Name: *t.Topic}
 	}
-	return topic, a.guard.check(c, acl.Delete, acl.Topic, topic.Name)
+	return topic, a.authz.check(c, acl.Delete, acl.Topic, topic.Name)
 }

@@ -45,15 +45,15 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			a := &out.Partitions[j]
 			a.Partition = t.Partitions[j].Partition
 			detail := fmt.Sprintf("partition %d before offset %d", a.Partition, t.Partitions[j].Offset)
-			h.guard.auditEntry(c, entryOfPartition(t.Topic, a.Partition))
-			if err := h.guard.checkChange(c, acl.Delete, acl.Topic, t.Topic, detail); err != nil {
-				a.LowWatermark, a.ErrorCode = -1, refuseIn(c, t.Topic, err)
+			h.authz.setAuditEntry(c, entryOfPartition(t.Topic, a.Partition))
+			if err := h.authz.checkChange(c, acl.Delete, acl.Topic, t.Topic, detail); err != nil {
+				a.LowWatermark, a.ErrorCode = -1, topicResponseCode(c, t.Topic, err)
 				continue
 			}
 			left.Add(1)
 			h.deleteRecordsBefore(c, t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
 				protection, func(low int64, err error) {
-					a.LowWatermark, a.ErrorCode = low, refuseIn(c, t.Topic, err)
+					a.LowWatermark, a.ErrorCode = low, topicResponseCode(c, t.Topic, err)
 					done()
 				})
 		}
@@ -64,7 +64,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 // deleteRecordsBefore advances the log start offset of one partition, and calls done exactly once
 // with the result.
 func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg.DeleteRecordsRequestTopicPartition,
-	timeout time.Duration, protection controller.Protection, done func(lowWatermark int64, err error),
+	timeout time.Duration, protection controller.TopicProtection, done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
 	if err == nil {
@@ -79,7 +79,7 @@ func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg
 		if start, err := p.DeleteRecords(offset); err != nil {
 			done(-1, err)
 		} else {
-			p.AwaitStarts(start, timeout, done)
+			p.AwaitLowWatermark(start, timeout, done)
 		}
 	}
 	if h.afterBackup == nil || offset < 0 { // later, the high watermark would cover newer records

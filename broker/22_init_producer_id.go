@@ -35,7 +35,7 @@ func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
-	resp.ErrorCode = c.Explain("", codeForVersion(err, r.Version, 4), err)
+	resp.ErrorCode = c.ExplainError("", codeForVersion(err, r.Version, 4), err)
 	resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 	c.Reply(resp)
 }
@@ -51,12 +51,12 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	case (r.ProducerID < 0) != (r.ProducerEpoch < 0):
 		return txn.Producer{}, errInvalidRequest
 	case r.TransactionalID != nil && (timeout <= 0 || timeout > h.conf.MaxTimeout):
-		h.logRefusedTimeout(c, r)
+		h.logRejectedTimeout(c, r)
 		return txn.Producer{}, errTxnTimeout
 	case r.TransactionalID != nil:
 		ctx, cancel := txnContext(c)
 		defer cancel()
-		return h.txns.Init(ctx, txn.Init{
+		return h.txns.Init(ctx, txn.InitRequest{
 			ID: *r.TransactionalID, TimeoutMillis: r.TransactionTimeoutMillis, Producer: txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch},
 		})
 	}
@@ -71,17 +71,17 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 
 func (h *txnAPI) authorizeInitProducer(c *protocol.Call, txnID *string) error {
 	if txnID == nil {
-		return h.guard.checkIdempotentWrite(c)
+		return h.authz.checkIdempotentWrite(c)
 	}
 	if isAdminTool(c) {
-		return h.guard.checkOrder(c, acl.Write, acl.TransactionalID, *txnID, "fence its earlier producers")
+		return h.authz.checkAppChange(c, acl.Write, acl.TransactionalID, *txnID, "fence its earlier producers")
 	}
-	return h.guard.check(c, acl.Write, acl.TransactionalID, *txnID)
+	return h.authz.check(c, acl.Write, acl.TransactionalID, *txnID)
 }
 
-// logRefusedTimeout logs the requested and the maximum transaction timeout, because the response
+// logRejectedTimeout logs the requested and the maximum transaction timeout, because the response
 // has no field for them. It logs at most once a second.
-func (h *txnAPI) logRefusedTimeout(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
+func (h *txnAPI) logRejectedTimeout(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
 	if now := c.Received().Unix(); h.loggedAt.Swap(now) != now {
 		h.logger.Warn("rejected a producer because its transaction timeout is out of range",
 			"client", c.ClientID(), "txn", *r.TransactionalID,

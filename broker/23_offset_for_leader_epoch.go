@@ -16,14 +16,14 @@ import (
 // v2 current leader epoch (KIP-320)
 func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLeaderEpochRequest) {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
-	isBroker := h.guard.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName)
+	isBroker := h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName)
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
 		var denied error
 		if !isBroker {
-			denied = h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
+			denied = h.authz.check(c, acl.Describe, acl.Topic, t.Topic)
 		}
 		for _, q := range t.Partitions {
 			e, err := commitlog.EpochEnd{Epoch: -1, End: -1}, denied
@@ -31,7 +31,7 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 				e, err = h.leaderEpochEnd(t.Topic, q)
 			}
 			a := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-			a.Partition, a.ErrorCode = q.Partition, refuseIn(c, t.Topic, err)
+			a.Partition, a.ErrorCode = q.Partition, topicResponseCode(c, t.Topic, err)
 			a.LeaderEpoch, a.EndOffset = e.Epoch, e.End
 			out.Partitions = append(out.Partitions, a)
 		}
@@ -58,7 +58,7 @@ func (h *offsetsAPI) leaderEpochEnd(
 	// An epoch that is older than all records ends where the log begins. A client that got -1 would
 	// consider its position lost and apply auto.offset.reset.
 	if e.Epoch < 0 && q.LeaderEpoch >= 0 {
-		if first, ok := replica.FirstAfter(p, metadata.LeaderEpoch(q.LeaderEpoch)); ok {
+		if first, ok := replica.FirstOffsetAfterEpoch(p, metadata.LeaderEpoch(q.LeaderEpoch)); ok {
 			return commitlog.EpochEnd{Epoch: q.LeaderEpoch, End: first}, nil
 		}
 	}

@@ -19,8 +19,8 @@ import (
 func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) {
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {
-		if err := h.guard.checkCluster(c, acl.ClusterAction); err != nil {
-			resp.ErrorCode = refuse(c, err)
+		if err := h.authz.checkCluster(c, acl.ClusterAction); err != nil {
+			resp.ErrorCode = responseCode(c, err)
 			c.Reply(resp)
 			return
 		}
@@ -43,7 +43,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		out.Topic = t.Topic
 		for j, p := range t.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTopicPartition()
-			each.Partition, each.ErrorCode = p, c.Explain(t.Topic, codeForVersion(a.errs[i][j], req.Version, 2), a.errs[i][j])
+			each.Partition, each.ErrorCode = p, c.ExplainError(t.Topic, codeForVersion(a.errs[i][j], req.Version, 2), a.errs[i][j])
 			out.Partitions = append(out.Partitions, each)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -55,19 +55,19 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 // permission, it adds no partition and reveals nothing about the producer.
 func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnPartitionsToAdd {
 	a := newTxnAdd(h.set.Image())
-	idDenied := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)
+	idDenied := h.authz.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)
 	allowed := idDenied == nil
 	for _, t := range req.Topics {
 		denied := idDenied
 		if denied == nil {
-			denied = h.guard.check(c, acl.Write, acl.Topic, t.Topic)
+			denied = h.authz.check(c, acl.Write, acl.Topic, t.Topic)
 		}
 		switch {
 		case denied != nil:
 			allowed = false
-			a.refuseTopic(len(t.Partitions), denied)
+			a.rejectTopic(len(t.Partitions), denied)
 		case metadata.IsInternal(t.Topic): // internal topics are added only by AddOffsetsToTxn
-			a.refuseTopic(len(t.Partitions), errInternalInTxn)
+			a.rejectTopic(len(t.Partitions), errInternalInTxn)
 		default:
 			a.addTopic(t.Topic, t.Partitions)
 		}
@@ -100,7 +100,7 @@ func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitio
 		to.Topic = topic.Topic
 		for j, partition := range topic.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTransactionTopicPartition()
-			each.Partition, each.ErrorCode = partition, refuseIn(c, topic.Topic, a.errs[i][j])
+			each.Partition, each.ErrorCode = partition, topicResponseCode(c, topic.Topic, a.errs[i][j])
 			if version < 5 && errors.Is(a.errs[i][j], txn.ErrNotInTxn) {
 				each.ErrorCode = codeInvalidTxnState
 			}
@@ -130,8 +130,8 @@ func (a *txnPartitionsToAdd) addTopic(name string, partitions []int32) {
 	a.errs = append(a.errs, errs)
 }
 
-// refuseTopic notes a topic of which no partition can be added.
-func (a *txnPartitionsToAdd) refuseTopic(partitions int, err error) {
+// rejectTopic notes a topic of which no partition can be added.
+func (a *txnPartitionsToAdd) rejectTopic(partitions int, err error) {
 	a.bad = true
 	a.errs = append(a.errs, slices.Repeat([]error{err}, partitions))
 }

@@ -18,7 +18,7 @@ func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequ
 	}
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
 	err := h.addOffsets(c, req)
-	resp.ErrorCode = c.Explain("", codeForVersion(err, req.Version, 2), err)
+	resp.ErrorCode = c.ExplainError("", codeForVersion(err, req.Version, 2), err)
 	c.Reply(resp)
 }
 

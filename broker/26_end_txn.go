@@ -19,7 +19,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
 	p, err := h.commitOrAbort(c, req)
-	resp.ErrorCode = c.Explain("", endTxnCode(err, req.Version), err)
+	resp.ErrorCode = c.ExplainError("", endTxnCode(err, req.Version), err)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
@@ -28,7 +28,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 }
 
 func (h *txnAPI) commitOrAbort(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.Producer, error) {
-	if err := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID); err != nil {
+	if err := h.authz.check(c, acl.Write, acl.TransactionalID, req.TransactionalID); err != nil {
 		return txn.Producer{}, err
 	}
 	if req.TransactionalID == "" {
@@ -36,7 +36,7 @@ func (h *txnAPI) commitOrAbort(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.P
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	return h.txns.End(ctx, req.TransactionalID, txn.End{
-		Producer: txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, Commit: req.Commit, Bump: req.Version >= 5,
+	return h.txns.End(ctx, req.TransactionalID, txn.EndRequest{
+		Producer: txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, Commit: req.Commit, BumpEpoch: req.Version >= 5,
 	})
 }

@@ -26,7 +26,7 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 	}
 	w.open.Store(n)
 	op := acl.Alter
-	if h.guard.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName) {
+	if h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName) {
 		op = acl.ClusterAction
 	}
 	for i := range req.Markers {
@@ -35,16 +35,16 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 			for k, p := range t.Partitions {
 				at := &w.resp.Markers[i].Topics[j].Partitions[k]
 				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
-				h.guard.auditEntry(c, entryOfPartition(t.Topic, p))
-				if err := h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
-					at.ErrorCode = refuseIn(c, t.Topic, err)
+				h.authz.setAuditEntry(c, entryOfPartition(t.Topic, p))
+				if err := h.authz.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
+					at.ErrorCode = topicResponseCode(c, t.Topic, err)
 					w.countMarkerDone()
 					continue
 				}
-				h.txns.Write(t.Topic, p, batch.Marker{
+				h.txns.WriteAdminMarker(t.Topic, p, batch.Marker{
 					ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 				}, func(err error) {
-					at.ErrorCode = refuseIn(c, t.Topic, err)
+					at.ErrorCode = topicResponseCode(c, t.Topic, err)
 					w.countMarkerDone()
 				})
 			}

@@ -23,7 +23,7 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 		return
 	}
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
-	o.set.guard, o.set.denied = h.guard, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
+	o.set.authz, o.set.denied = h.authz, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
 	r.Committer = principalHash(c)
@@ -55,13 +55,13 @@ func (h *txnAPI) ensureGroupInTxn(c *protocol.Call, req *kmsg.TxnOffsetCommitReq
 		return producer.TxnGuard{}, err
 	}
 	guard, err := h.groups.TxnGuard(req.Group, p.ID)
-	gate := txnVerifier{txns: h.txns, verify: h.verify}
-	if err != nil || gate.isOpen(req.TransactionalID, p, at, guard) {
+	verifier := txnVerifier{txns: h.txns, verify: h.verify}
+	if err != nil || verifier.isOpen(req.TransactionalID, p, at, guard) {
 		return guard, err
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	err = gate.addOrVerify(ctx, req.TransactionalID, p, []metadata.TxnPartition{at}, req.Version >= 5)[0]
+	err = verifier.addOrVerify(ctx, req.TransactionalID, p, []metadata.TxnPartition{at}, req.Version >= 5)[0]
 	switch {
 	case errors.Is(err, txn.ErrFenced):
 		err = errFencedProducer
@@ -98,10 +98,10 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 }
 
 // sendResponse sends the response.
-func (o *txnOffsetCommit) sendResponse(a group.Answer, err error) {
+func (o *txnOffsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]
-		t.Partitions[at.partition].ErrorCode = o.call.Explain(t.Topic, txnOffsetCommitCode(err, o.call.Version()), err)
+		t.Partitions[at.partition].ErrorCode = o.call.ExplainError(t.Topic, txnOffsetCommitCode(err, o.call.Version()), err)
 	})
 	o.call.Reply(o.resp)
 }

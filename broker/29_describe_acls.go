@@ -20,7 +20,7 @@ type ACLStore interface {
 }
 
 // aclAPI lists and changes ACLs. A change is in force when it is answered.
-type aclAPI struct{ guard *Guard }
+type aclAPI struct{ authz *Authorizer }
 
 var errNoAuthorizer = errors.New("no authorizer is configured on the broker")
 
@@ -35,16 +35,16 @@ func (h aclAPI) syncMetadata(c *protocol.Call) {
 	const timeoutMillis = 3000
 	ctx, cancel := adminContext(c, timeoutMillis)
 	defer cancel()
-	_ = h.guard.Store.Sync(ctx)
+	_ = h.authz.Store.Sync(ctx)
 }
 
 // authorizeACLRequest checks that there is an authorizer and that the caller has the given
 // permission on the cluster.
 func (h aclAPI) authorizeACLRequest(c *protocol.Call, op acl.Operation, detail string) error {
-	if !h.guard.hasAuthorizer() {
+	if !h.authz.enforcesACLs() {
 		return errNoAuthorizer
 	}
-	return h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
+	return h.authz.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
 }
 
 // DescribeAcls, key 29, versions 0-3 (KIP-140).
@@ -64,7 +64,7 @@ func (h aclAPI) describeACLs(c *protocol.Call, req *kmsg.DescribeACLsRequest) {
 	}
 	h.syncMetadata(c)
 	var last acl.Binding
-	for b := range h.guard.ACLs().Find(f) {
+	for b := range h.authz.ACLs().Find(f) {
 		if b.Type != last.Type || b.Name != last.Name || b.Pattern != last.Pattern {
 			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
 				ResourceType: kmsg.ACLResourceType(b.Type), ResourceName: b.Name,

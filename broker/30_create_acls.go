@@ -24,7 +24,7 @@ func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
 		}
 	}
 	if len(valid) > 0 {
-		failure = h.guard.Store.CreateACLs(ctx, valid)
+		failure = h.authz.Store.CreateACLs(ctx, valid)
 		h.audit(c, valid, failure)
 	}
 	resp := kmsg.NewPtrCreateACLsResponse()
@@ -43,7 +43,7 @@ func (h aclAPI) audit(c *protocol.Call, changed []acl.Binding, err error) {
 		outcome = "; error: " + err.Error()
 	}
 	for _, b := range changed {
-		h.guard.auditResult(c, b.Type, b.Name, b.String()+outcome, err)
+		h.authz.auditResult(c, b.Type, b.Name, b.String()+outcome, err)
 	}
 }
 

@@ -28,7 +28,7 @@ func (h aclAPI) deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
 	}
 	failure := h.authorizeACLRequest(c, acl.Alter, fmt.Sprintf("%d filters", len(req.Filters)))
 	if failure == nil {
-		failure = h.guard.Store.Alter(ctx, d.buildDeleteCommand)
+		failure = h.authz.Store.Alter(ctx, d.buildDeleteCommand)
 		h.audit(c, d.deleted, failure)
 	}
 	resp := kmsg.NewPtrDeleteACLsResponse()

@@ -23,7 +23,7 @@ import (
 // v3 type and documentation (KIP-569)
 func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRequest) {
 	resp := &encodedConfigsResponse{DescribeConfigsResponse: &kmsg.DescribeConfigsResponse{Version: req.Version}}
-	var again repeatLimiter[metadata.Resource]
+	var again duplicateLimiter[metadata.Resource]
 	for _, r := range req.Resources {
 		resource := resourceOf(r.ResourceType, r.ResourceName)
 		if again.omit(resource) {
@@ -32,7 +32,7 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 		out := kmsg.NewDescribeConfigsResponseResource()
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
 		kind, name := aclResourceOfConfig(resource)
-		err := a.guard.check(c, acl.DescribeConfigs, kind, name)
+		err := a.authz.check(c, acl.DescribeConfigs, kind, name)
 		defaults := hasOnlyDefaultConfigs(a.admin.Image(), resource)
 		if err == nil && defaults && resp.defaults >= maxDefaultsBytes {
 			err = errManyDefaults
@@ -46,7 +46,7 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 			c.Fail(err)
 			return
 		}
-		again.countAnswerSize(0, size)
+		again.countResultSize(0, size)
 		if defaults {
 			resp.defaults += size
 		}
@@ -95,7 +95,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, err
 		}
 		layers.Static = a.withDerivedSettings(layers.Static, view.Image)
-		return configEntries(layers.BrokerOptions(), r.ConfigNames, req, layers.ShownBrokerValue), nil
+		return configEntries(layers.BrokerOptions(), r.ConfigNames, req, layers.RedactedBrokerValue), nil
 	case resourceBrokerLogger:
 		return a.describeLoggers(r.ConfigNames), a.checkIsThisBroker(r.ResourceName)
 	case resourceGroup:

@@ -26,7 +26,7 @@ func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest)
 	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
-		r.ErrorCode, r.ErrorMessage = refuse(c, err), errorMessage(err)
+		r.ErrorCode, r.ErrorMessage = responseCode(c, err), errorMessage(err)
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)
@@ -75,31 +75,31 @@ func isPublicSetting(t metadata.ResourceType, name, value string) bool {
 		metadata.ResourceGroup: config.ScopeGroup, metadata.ResourceClientMetrics: config.ScopeClientMetrics,
 	}[t]
 	o, known := config.Lookup(scope, name)
-	return hasScope && known && !o.Hides(value) && !properties.HoldsSecret(value)
+	return hasScope && known && !o.IsSecretValue(value) && !properties.ContainsSecret(value)
 }
 
-// checkRelease requires Alter on the cluster for a change that takes the schema registry's topic
+// checkRegistryRelease requires Alter on the cluster for a change that takes the schema registry's topic
 // from it, as `kctl schema release` does. It sets c.MayRelease for the controller, which has the
 // last word because its metadata may be newer.
-func (a *adminAPI) checkRelease(call *protocol.Call, c *controller.ConfigChange, detail string) error {
+func (a *adminAPI) checkRegistryRelease(call *protocol.Call, c *controller.ConfigChange, detail string) error {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return nil
 	}
-	c.MayRelease = a.guard.allows(call, acl.Alter, acl.Cluster, acl.ClusterName)
+	c.MayRelease = a.authz.allows(call, acl.Alter, acl.Cluster, acl.ClusterName)
 	if !controller.ReleasesRegistryTopic(a.admin.View(), *c) {
 		return nil
 	}
-	return a.guard.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
+	return a.authz.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
 }
 
-// checkDeadLetters requires of a user who orders dead letters the permissions that writing them
+// checkDeadLetterTopic requires of a user who orders dead letters the permissions that writing them
 // would take, because the broker writes them with none.
-func (a *adminAPI) checkDeadLetters(call *protocol.Call, topic string, created bool, detail string) error {
-	err := a.guard.checkChange(call, acl.Write, acl.Topic, topic, detail)
+func (a *adminAPI) checkDeadLetterTopic(call *protocol.Call, topic string, created bool, detail string) error {
+	err := a.authz.checkChange(call, acl.Write, acl.Topic, topic, detail)
 	// Only a refusal is audited, since nothing is created now.
-	if err == nil && created && !a.guard.allows(call, acl.Create, acl.Cluster, acl.ClusterName) &&
-		!a.guard.allows(call, acl.Create, acl.Topic, topic) {
-		err = a.guard.checkCreateTopic(call, topic, detail)
+	if err == nil && created && !a.authz.allows(call, acl.Create, acl.Cluster, acl.ClusterName) &&
+		!a.authz.allows(call, acl.Create, acl.Topic, topic) {
+		err = a.authz.checkCreateTopic(call, topic, detail)
 	}
 	if err != nil {
 		return fmt.Errorf("%w on the dead-letter topic %.256q", err, topic)
@@ -135,16 +135,16 @@ func (a *adminAPI) applyConfigChanges(
 	var once []controller.ConfigChange
 	var rows []int
 	for i, c := range changes {
-		a.guard.auditEntry(call, entryAt(i))
+		a.authz.setAuditEntry(call, entryAt(i))
 		kind, name := aclResourceOfConfig(c.Resource)
 		detail := markIfDryRun(validateOnly, changedSettings(c))
-		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, detail); errs[i] != nil {
+		if errs[i] = a.authz.checkChange(call, acl.AlterConfigs, kind, name, detail); errs[i] != nil {
 			continue
 		}
-		if errs[i] = a.checkRelease(call, &c, detail); errs[i] != nil {
+		if errs[i] = a.checkRegistryRelease(call, &c, detail); errs[i] != nil {
 			continue
 		}
-		c.PermitLetters = func(topic string, created bool) error { return a.checkDeadLetters(call, topic, created, detail) }
+		c.AuthorizeDLQ = func(topic string, created bool) error { return a.checkDeadLetterTopic(call, topic, created, detail) }
 		if times[c.Resource] > 1 {
 			errs[i] = &controller.RequestError{Reason: "Each resource must appear at most once."}
 			continue

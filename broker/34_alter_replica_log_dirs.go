@@ -28,7 +28,7 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 			for _, n := range t.Partitions {
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = n
-				p.ErrorCode = refuseIn(c, t.Topic, h.move(c, t.Topic, n, d.Dir))
+				p.ErrorCode = topicResponseCode(c, t.Topic, h.moveLog(c, t.Topic, n, d.Dir))
 				resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 			}
 		}
@@ -36,11 +36,11 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 	c.Reply(resp)
 }
 
-// move starts to move one log to another directory. Its error distinguishes a partition that does
+// moveLog starts to move one log to another directory. Its error distinguishes a partition that does
 // not exist from one without a replica on this broker.
-func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir string) error {
-	h.guard.auditEntry(c, entryOfPartition(topic, partition))
-	if err := h.guard.checkAlterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
+func (h *logDirsAPI) moveLog(c *protocol.Call, topic string, partition int32, dir string) error {
+	h.authz.setAuditEntry(c, entryOfPartition(topic, partition))
+	if err := h.authz.checkAlterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err
 	}
 	err := h.dirs.Move(files.TopicPartition{Topic: topic, Partition: partition}, dir)

@@ -26,7 +26,7 @@ type LogDirs interface {
 
 type logDirsAPI struct {
 	dirs  LogDirs
-	guard *Guard
+	authz *Authorizer
 	set   *replica.Set
 }
 
@@ -37,14 +37,14 @@ func (h *logDirsAPI) apis() []protocol.API {
 func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRequest) {
 	wanted := wantedPartitions(r)
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
-	if err := h.guard.checkCluster(c, acl.Describe); err != nil {
-		resp.ErrorCode = refuse(c, err)
+	if err := h.authz.checkCluster(c, acl.Describe); err != nil {
+		resp.ErrorCode = responseCode(c, err)
 		c.Reply(resp)
 		return
 	}
 	for _, d := range h.dirs.Describe() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
-		out.Dir, out.IsCordoned = storage.Absolute(d.Path), d.Cordoned
+		out.Dir, out.IsCordoned = storage.AbsolutePath(d.Path), d.Cordoned
 		if d.Err != nil {
 			out.ErrorCode = codeStorage
 		} else {

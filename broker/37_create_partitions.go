@@ -22,10 +22,10 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 		names[t.Topic]++
 	}
 	quota := a.quotas.mutations(c, 3, req.ValidateOnly)
-	var more []controller.MorePartitions
+	var more []controller.NewPartitions
 	for _, t := range req.Topics {
 		if names[t.Topic] == 1 {
-			err := a.guard.checkChange(c, acl.Alter, acl.Topic, t.Topic, markIfDryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
+			err := a.authz.checkChange(c, acl.Alter, acl.Topic, t.Topic, markIfDryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
 			if topic, ok := a.admin.Image().Topic(t.Topic); ok && err == nil {
 				err = quota.reserve(t.Topic, int(t.Count)-len(topic.Partitions))
 			}
@@ -55,8 +55,8 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	c.Reply(resp)
 }
 
-func morePartitions(t kmsg.CreatePartitionsRequestTopic) controller.MorePartitions {
-	m := controller.MorePartitions{Name: t.Topic, Count: t.Count}
+func morePartitions(t kmsg.CreatePartitionsRequestTopic) controller.NewPartitions {
+	m := controller.NewPartitions{Name: t.Topic, Count: t.Count}
 	if t.Assignment != nil {
 		m.Assignment = [][]metadata.BrokerID{}
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	errNoTokens        = errors.New("delegation tokens are disabled; set delegation.token.secret.key")
-	errTokenNeedsLogin = errors.New("delegation token requests require an authenticated connection that does not " +
+	errNoTokens       = errors.New("delegation tokens are disabled; set delegation.token.secret.key")
+	errTokenNeedsAuth = errors.New("delegation token requests require an authenticated connection that does not " +
 		"itself use a delegation token")
 	// A delegation token has no groups, so it would escape their Deny rules.
 	errTokenWithGroups = errors.New("a principal that authenticated with group claims cannot create or renew a " +
@@ -37,7 +37,7 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 		t.Renewers = append(t.Renewers, r.PrincipalType+":"+r.PrincipalName)
 	}
 	err := h.issueToken(c, &t, req.MaxLifetimeMillis)
-	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: refuse(c, err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
+	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: responseCode(c, err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
 	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(t.Owner, ":")
 	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName, _ = strings.Cut(t.Requester, ":")
 	if err == nil {
@@ -53,11 +53,11 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 		return err
 	}
 	if c.Identity().Groups != nil {
-		h.guard.auditChange(c, acl.DelegationToken, "", errTokenWithGroups.Error(), false)
+		h.authz.auditChange(c, acl.DelegationToken, "", errTokenWithGroups.Error(), false)
 		return errTokenWithGroups
 	}
 	if t.Owner != t.Requester {
-		if err := h.guard.check(c, acl.CreateTokens, acl.User, t.Owner); err != nil {
+		if err := h.authz.check(c, acl.CreateTokens, acl.User, t.Owner); err != nil {
 			return err
 		}
 	}
@@ -70,22 +70,22 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 		if err = h.checkNotRevoked(c, *t); err == nil {
 			*t, err = h.tokens.Create(s.AllTokens(), *t, h.wall().UnixMilli(), lifetime)
 		}
-		h.guard.auditChange(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
-		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
+		h.authz.auditChange(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
+		cmd.Put = []metadata.SecurityRecord{metadata.DelegationToken(*t)}
 		return err
 	})
 	// If the user was revoked just before the token was committed, that revocation did not delete
 	// the token. So check for a revocation again.
-	refusal := h.checkNotRevoked(c, *t)
-	if refusal != nil && t.IssuedMillis != 0 {
+	rejection := h.checkNotRevoked(c, *t)
+	if rejection != nil && t.IssuedMillis != 0 {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout) // the connection is closing
 		defer cancel()
 		err = h.store.Alter(ctx, func(*metadata.Security) (metadata.AlterSecurity, error) {
-			return metadata.AlterSecurity{Delete: []metadata.Record{metadata.DelegationToken{ID: t.ID}}}, nil
+			return metadata.AlterSecurity{Delete: []metadata.SecurityRecord{metadata.DelegationToken{ID: t.ID}}}, nil
 		})
-		h.guard.auditResult(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), err)
+		h.authz.auditResult(c, acl.DelegationToken, t.ID, "withdraw the token: "+rejection.Error(), err)
 	}
-	return cmp.Or(refusal, err)
+	return cmp.Or(rejection, err)
 }
 
 // checkNotRevoked refuses a token for a caller whose login has ended, or for another owner who was
@@ -94,7 +94,7 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 	if err := c.Revoked(); err != nil {
 		return fmt.Errorf("%w: %w", errTokenDenied, err)
 	}
-	if l := h.store.Logins(); t.Owner != t.Requester && l.DeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
+	if l := h.store.Revocations(); t.Owner != t.Requester && l.DeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
 		return fmt.Errorf("%w: the requested token owner is a deleted user", errTokenDenied)
 	}
 	return nil
@@ -105,9 +105,9 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {
-	case (who.Mechanism == "" || who.ViaToken) && (enabled || h.guard.hasAuthorizer()):
-		h.guard.auditChange(c, acl.DelegationToken, "", errTokenNeedsLogin.Error(), false)
-		return errTokenNeedsLogin
+	case (who.Mechanism == "" || who.ViaToken) && (enabled || h.authz.enforcesACLs()):
+		h.authz.auditChange(c, acl.DelegationToken, "", errTokenNeedsAuth.Error(), false)
+		return errTokenNeedsAuth
 	case !enabled:
 		return errNoTokens
 	}

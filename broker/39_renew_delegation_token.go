@@ -22,7 +22,7 @@ func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationToke
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
 	}
-	resp.ErrorCode = refuse(c, h.changeToken(c, req.HMAC, "renew", renew))
+	resp.ErrorCode = responseCode(c, h.changeToken(c, req.HMAC, "renew", renew))
 	c.Reply(resp)
 }
 
@@ -30,8 +30,8 @@ func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationToke
 // that was deleted in the meantime.
 func replaceToken(t delegation.Token) metadata.AlterSecurity {
 	return metadata.AlterSecurity{
-		Put:       []metadata.Record{metadata.DelegationToken(t)},
-		IfPresent: []metadata.Record{metadata.DelegationToken{ID: t.ID}},
+		Put:       []metadata.SecurityRecord{metadata.DelegationToken(t)},
+		IfPresent: []metadata.SecurityRecord{metadata.DelegationToken{ID: t.ID}},
 	}
 }
 
@@ -50,7 +50,7 @@ func (h *accountsAPI) changeToken(c *protocol.Call, mac []byte, verb string,
 		if err == nil {
 			err = fill(t, cmd)
 		}
-		h.guard.auditChange(c, acl.DelegationToken, t.ID, verb, err == nil)
+		h.authz.auditChange(c, acl.DelegationToken, t.ID, verb, err == nil)
 		return err
 	})
 }

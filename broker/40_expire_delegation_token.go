@@ -16,7 +16,7 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 	expire := func(t delegation.Token, cmd *metadata.AlterSecurity) error {
 		now := h.wall().UnixMilli()
 		if req.ExpiryPeriodMillis < 0 {
-			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
+			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.SecurityRecord{metadata.DelegationToken(t)}
 			return nil
 		}
 		// An administrator, or a login with groups, can only shorten the token's life, permanently.
@@ -27,9 +27,9 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
 	}
-	resp.ErrorCode = refuse(c, h.changeToken(c, req.HMAC, "expire", expire))
+	resp.ErrorCode = responseCode(c, h.changeToken(c, req.HMAC, "expire", expire))
 	if resp.ErrorCode == codeNone && req.ExpiryPeriodMillis <= 0 {
-		c.EndRevoked()
+		c.CloseRevoked()
 		h.store.ConfirmRevocations(c.Ctx())
 	}
 	c.Reply(resp)
@@ -38,6 +38,6 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 // mayExpireAnyToken reports whether the caller may expire the tokens of others. Without an
 // authorizer nobody may.
 func (h *accountsAPI) mayExpireAnyToken(c *protocol.Call) bool {
-	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.guard.hasAuthorizer() &&
-		h.guard.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)
+	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.authz.enforcesACLs() &&
+		h.authz.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)
 }

@@ -14,7 +14,7 @@ import (
 // DescribeDelegationToken, key 41, versions 0-3. Null owners select every visible token, and an empty list selects none.
 // v3 requesters (KIP-373)
 func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegationTokenRequest) {
-	resp := &kmsg.DescribeDelegationTokenResponse{ErrorCode: refuse(c, h.tokensAllowed(c))}
+	resp := &kmsg.DescribeDelegationTokenResponse{ErrorCode: responseCode(c, h.tokensAllowed(c))}
 	if resp.ErrorCode != codeNone {
 		c.Reply(resp)
 		return
@@ -34,7 +34,7 @@ func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegat
 
 func (h *accountsAPI) mayDescribeToken(c *protocol.Call, t delegation.Token) bool {
 	return slices.Contains(delegation.Principals(t), c.Identity().Principal) ||
-		h.guard.allows(c, acl.Describe, acl.DelegationToken, t.ID) || h.guard.allows(c, acl.DescribeTokens, acl.User, t.Owner)
+		h.authz.allows(c, acl.Describe, acl.DelegationToken, t.ID) || h.authz.allows(c, acl.DescribeTokens, acl.User, t.Owner)
 }
 
 func (h *accountsAPI) tokenDetail(t delegation.Token) kmsg.DescribeDelegationTokenResponseTokenDetail {

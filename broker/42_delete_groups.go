@@ -35,12 +35,12 @@ func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest)
 	}
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
-		if err := h.guard.check(c, acl.Delete, acl.Group, g.Group); err != nil {
+		if err := h.authz.check(c, acl.Delete, acl.Group, g.Group); err != nil {
 			g.ErrorCode, g.ErrorMessage = codeOf(err), errorMessage(err)
 			ended()
 			continue
 		}
-		h.deleteGroup(c, g.Group, func(_ group.Answer, err error) {
+		h.deleteGroup(c, g.Group, func(_ group.Response, err error) {
 			g.ErrorCode, g.ErrorMessage = codeOf(err), errorMessage(err)
 			ended()
 		})

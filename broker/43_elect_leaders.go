@@ -23,25 +23,25 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
 	if req.ElectionType != electPreferred && req.ElectionType != electUnclean {
-		resp.ErrorCode = refuse(c, errElectionType)
+		resp.ErrorCode = responseCode(c, errElectionType)
 		c.Reply(resp)
 		return
 	}
-	var of []controller.Partition
+	var of []controller.TopicPartition
 	if req.Topics != nil {
-		of = []controller.Partition{}
+		of = []controller.TopicPartition{}
 	}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			of = append(of, controller.Partition{Topic: t.Topic, Partition: p})
+			of = append(of, controller.TopicPartition{Topic: t.Topic, Partition: p})
 		}
 	}
-	var elections []cluster.Election
-	if err := a.guard.checkAlterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean,
+	var elections []cluster.ElectionResult
+	if err := a.authz.checkAlterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean,
 		partitionList(of)); err != nil {
-		resp.ErrorCode = refuse(c, err)
+		resp.ErrorCode = responseCode(c, err)
 		for _, p := range of {
-			elections = append(elections, cluster.Election{Partition: p, Err: err})
+			elections = append(elections, cluster.ElectionResult{TopicPartition: p, Err: err})
 		}
 	} else {
 		elections = a.admin.ElectLeaders(ctx, of, req.ElectionType == electUnclean)
@@ -54,14 +54,14 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		}
 		t := &resp.Topics[at[e.Topic]]
 		rp := kmsg.NewElectLeadersResponseTopicPartition()
-		rp.Partition, rp.ErrorCode, rp.ErrorMessage = e.Partition.Partition, codeOf(e.Err), errorMessage(e.Err)
+		rp.Partition, rp.ErrorCode, rp.ErrorMessage = e.TopicPartition.Partition, codeOf(e.Err), errorMessage(e.Err)
 		t.Partitions = append(t.Partitions, rp)
 	}
 	c.Reply(resp)
 }
 
 // partitionList describes the scope of an election for the audit log.
-func partitionList(of []controller.Partition) string {
+func partitionList(of []controller.TopicPartition) string {
 	if of == nil {
 		return "all partitions"
 	}

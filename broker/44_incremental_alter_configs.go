@@ -16,7 +16,7 @@ func (a *adminAPI) incrementalAlterConfigs(c *protocol.Call, req *kmsg.Increment
 	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewIncrementalAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
-		r.ErrorCode, r.ErrorMessage = refuse(c, err), errorMessage(err)
+		r.ErrorCode, r.ErrorMessage = responseCode(c, err), errorMessage(err)
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)

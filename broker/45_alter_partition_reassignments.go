@@ -24,8 +24,8 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			r := controller.Reassignment{
-				Partition:  controller.Partition{Topic: t.Topic, Partition: p.Partition},
-				KeepFactor: req.Version >= 1 && !req.AllowReplicationFactorChange,
+				TopicPartition: controller.TopicPartition{Topic: t.Topic, Partition: p.Partition},
+				KeepFactor:     req.Version >= 1 && !req.AllowReplicationFactorChange,
 			}
 			if p.Replicas != nil {
 				r.Replicas = brokerIDs(p.Replicas)
@@ -33,7 +33,7 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rs = append(rs, r)
 		}
 	}
-	denied := a.guard.checkAlterCluster(c, "%d partitions", len(rs))
+	denied := a.authz.checkAlterCluster(c, "%d partitions", len(rs))
 	resp.ErrorCode, resp.ErrorMessage = codeOf(denied), errorMessage(denied)
 	errs := slices.Repeat([]error{denied}, len(rs))
 	if denied == nil {
@@ -50,7 +50,7 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rt.Partitions = append(rt.Partitions, rp)
 			if denied == nil {
 				detail := fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas)
-				a.guard.auditResult(c, acl.Topic, rt.Topic, detail, errs[i])
+				a.authz.auditResult(c, acl.Topic, rt.Topic, detail, errs[i])
 			}
 			i++
 		}

@@ -15,7 +15,7 @@ import (
 // and unknown ones, are left out.
 func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionReassignmentsRequest) {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
-	if err := a.guard.checkCluster(c, acl.Describe); err != nil {
+	if err := a.authz.checkCluster(c, acl.Describe); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
@@ -25,7 +25,7 @@ func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionRe
 		rt := kmsg.NewListPartitionReassignmentsResponseTopic()
 		rt.Topic = t.Name
 		for _, i := range wanted {
-			if i < 0 || int(i) >= len(t.Partitions) || !controller.Reassigning(&t.Partitions[i]) {
+			if i < 0 || int(i) >= len(t.Partitions) || !controller.IsReassigning(&t.Partitions[i]) {
 				continue
 			}
 			p := &t.Partitions[i]

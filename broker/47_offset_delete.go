@@ -17,14 +17,14 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	}
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	var list detailList
+	var list auditDetails
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			list.add("delete %.249s-%d", t.Topic, p.Partition)
 		}
 	}
-	if err := h.guard.checkOrder(c, acl.Delete, acl.Group, req.Group, list.lines()...); err != nil {
-		resp.ErrorCode = refuse(c, err)
+	if err := h.authz.checkAppChange(c, acl.Delete, acl.Group, req.Group, list.lines()...); err != nil {
+		resp.ErrorCode = responseCode(c, err)
 		c.Reply(resp)
 		return
 	}
@@ -34,12 +34,12 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	for i, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic
-		denied := h.guard.check(c, acl.Read, acl.Topic, t.Topic)
+		denied := h.authz.check(c, acl.Read, acl.Topic, t.Topic)
 		for j, p := range t.Partitions {
 			a := kmsg.NewOffsetDeleteResponseTopicPartition()
 			a.Partition = p.Partition
 			_, err := topicIDOfPartition(im, t.Topic, p.Partition)
-			if a.ErrorCode = refuseIn(c, t.Topic, cmp.Or(denied, err)); a.ErrorCode == codeNone {
+			if a.ErrorCode = topicResponseCode(c, t.Topic, cmp.Or(denied, err)); a.ErrorCode == codeNone {
 				r.Partitions = append(r.Partitions, group.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				at = append(at, place{i, j})
 			}
@@ -47,13 +47,13 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Response, err error) {
 		if err != nil { // Kafka lists no topics then
-			resp.ErrorCode, resp.Topics = refuse(c, err), nil
+			resp.ErrorCode, resp.Topics = responseCode(c, err), nil
 			c.Reply(resp)
 			return
 		}
-		for i, err := range a.(*group.DeleteOffsetsAnswer).Errs {
+		for i, err := range a.(*group.DeleteOffsetsResponse).Errs {
 			resp.Topics[at[i].topic].Partitions[at[i].partition].ErrorCode = codeOf(err)
 		}
 		c.Reply(resp)

@@ -38,7 +38,7 @@ func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQ
 }
 
 func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuotasRequest) (func(metadata.QuotaEntity) bool, error) {
-	if err := h.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
+	if err := h.authz.checkCluster(c, acl.DescribeConfigs); err != nil {
 		return nil, err
 	}
 	var components []quota.Component

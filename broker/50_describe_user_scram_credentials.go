@@ -20,7 +20,7 @@ var (
 
 // DescribeUserScramCredentials, key 50, version 0 (KIP-554). Without names it lists all users. Salts and keys are never sent.
 func (h *accountsAPI) describeUsers(c *protocol.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) {
-	if err := h.guard.checkCluster(c, acl.Describe); err != nil {
+	if err := h.authz.checkCluster(c, acl.Describe); err != nil {
 		c.Reply(&kmsg.DescribeUserSCRAMCredentialsResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		return
 	}

@@ -32,7 +32,7 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 				}
 			}
 			if slices.Contains(gone, c.Identity().Principal) {
-				c.Last()
+				c.CloseAfterResponse()
 			}
 			if len(gone) > 0 {
 				cmd.Delete = append(cmd.Delete, s.TokensOf(gone...)...)
@@ -61,15 +61,15 @@ func (h *accountsAPI) revokeDeletedUsers(c *protocol.Call, changes []*userChange
 	defer cancel()
 	var gone []string
 	for _, ch := range changes {
-		if ch.remove && ch.err == nil && !h.store.Logins().HasUser(ch.principal()) {
+		if ch.remove && ch.err == nil && !h.store.Revocations().HasUser(ch.principal()) {
 			gone = append(gone, ch.principal())
 		}
 	}
 	if len(gone) == 0 {
 		return nil
 	}
-	err := h.store.UsersDeleted(ctx, h.wall(), gone...)
-	c.EndRevoked()
+	err := h.store.RevokeDeletedUsers(ctx, h.wall(), gone...)
+	c.CloseRevoked()
 	h.store.ConfirmRevocations(ctx)
 	return err
 }
@@ -104,8 +104,8 @@ func (h *accountsAPI) readUserChanges(c *protocol.Call, req *kmsg.AlterUserSCRAM
 	byUser := map[string]*userChange{}
 	add := func(verb, user string, m scram.Mechanism) *userChange {
 		ch := &userChange{record: metadata.CredentialKey(user, m)}
-		h.guard.auditEntry(c, entry{of: acl.User, name: user})
-		ch.err = cmp.Or(h.guard.checkAlterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
+		h.authz.setAuditEntry(c, responseEntry{resourceType: acl.User, name: user})
+		ch.err = cmp.Or(h.authz.checkAlterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
 		if earlier := byUser[user]; earlier == nil {
 			byUser[user], changes = ch, append(changes, ch)
 		} else if !errors.Is(earlier.err, errClusterDenied) {

@@ -24,7 +24,7 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.DescribeQuorumResponse)
-	if err := a.guard.checkCluster(c, acl.Describe); err != nil {
+	if err := a.authz.checkCluster(c, acl.Describe); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return

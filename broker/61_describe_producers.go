@@ -13,19 +13,19 @@ import (
 // DescribeProducers, key 61, version 0 (KIP-664): the producers that this broker's replica remembers.
 func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProducersRequest) {
 	resp := kmsg.NewPtrDescribeProducersResponse()
-	var again repeatLimiter[fetchKey]
+	var again duplicateLimiter[fetchKey]
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
-		denied := h.guard.check(c, acl.Read, acl.Topic, t.Topic)
+		denied := h.authz.check(c, acl.Read, acl.Topic, t.Topic)
 		for _, partition := range t.Partitions {
 			if again.omit(fetchKey{name: t.Topic, partition: partition}) {
 				continue
 			}
 			p := h.producers(t.Topic, partition, denied)
 			out.Partitions = append(out.Partitions, p)
-			again.countAnswerSize(len(p.ActiveProducers), 0)
+			again.countResultSize(len(p.ActiveProducers), 0)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -12,7 +12,7 @@ func (a *adminAPI) unregisterBroker(c *protocol.Call, req *kmsg.UnregisterBroker
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
-	if err := a.guard.checkAlterCluster(c, "broker %d", req.BrokerID); err != nil {
+	if err := a.authz.checkAlterCluster(c, "broker %d", req.BrokerID); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return

@@ -14,25 +14,25 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	im, unavailable := h.txns.Current(ctx)
-	var again repeatLimiter[string]
+	im, unavailable := h.txns.CurrentImage(ctx)
+	var again duplicateLimiter[string]
 	for _, id := range req.TransactionalIDs {
 		if again.omit(id) {
 			continue
 		}
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID, out.ProducerID, out.ProducerEpoch, out.StartTimestamp = id, -1, -1, -1
-		switch denied := h.guard.check(c, acl.Describe, acl.TransactionalID, id); {
+		switch denied := h.authz.check(c, acl.Describe, acl.TransactionalID, id); {
 		case denied != nil:
-			out.ErrorCode = refuse(c, denied)
+			out.ErrorCode = responseCode(c, denied)
 		case id == "":
 			out.ErrorCode = codeOf(errInvalidRequest)
 		case unavailable != nil:
-			out.ErrorCode = refuse(c, unavailable)
+			out.ErrorCode = responseCode(c, unavailable)
 		default:
-			describeTxn(im, &out, h.guard.filter(c, acl.Describe, acl.Topic))
+			describeTxn(im, &out, h.authz.filter(c, acl.Describe, acl.Topic))
 			if t, ok := im.Txn(id); ok {
-				again.countAnswerSize(len(t.Partitions), 0)
+				again.countResultSize(len(t.Partitions), 0)
 			}
 		}
 		resp.TransactionStates = append(resp.TransactionStates, out)

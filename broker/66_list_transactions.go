@@ -28,16 +28,16 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 	resp.UnknownStateFilters = f.unknown
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	im, err := h.txns.Current(ctx)
+	im, err := h.txns.CurrentImage(ctx)
 	if err != nil {
 		if code := codeOf(err); code != codeNotCoordinator { // clients ask every broker
-			resp.ErrorCode = c.Explain("", code, err)
+			resp.ErrorCode = c.ExplainError("", code, err)
 		}
 		c.Reply(resp)
 		return
 	}
 	for t := range im.Txns() {
-		if !h.guard.allows(c, acl.Describe, acl.TransactionalID, t.ID) || !f.matches(t) {
+		if !h.authz.allows(c, acl.Describe, acl.TransactionalID, t.ID) || !f.matches(t) {
 			continue
 		}
 		out := kmsg.NewListTransactionsResponseTransactionState()
@@ -76,7 +76,7 @@ func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter,
 	f.none = len(req.StateFilters) > 0 && len(f.states) == 0
 	if req.Version >= 2 && orEmpty(req.TransactionalIDPattern) != "" {
 		var err error
-		if f.pattern, err = pattern.Compile("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
+		if f.pattern, err = pattern.CompileBounded("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
 			return nil, err
 		}
 	}

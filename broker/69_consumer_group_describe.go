@@ -30,14 +30,14 @@ func (h *groupAPI) consumerGroupDescribe(c *protocol.Call, req *kmsg.ConsumerGro
 		if err != nil {
 			g = kmsg.ConsumerGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		}
-		g.Group, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
+		g.Group, g.AuthorizedOperations = id, h.authz.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
 		resp.Groups = append(resp.Groups, g)
 	}
 	c.Reply(resp)
 }
 
 func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.ConsumerGroupDescribeResponseGroup, err error) {
-	if err := cmp.Or(h.guard.check(c, acl.Describe, acl.Group, id), h.servesConsumerGroups()); err != nil {
+	if err := cmp.Or(h.authz.check(c, acl.Describe, acl.Group, id), h.servesConsumerGroups()); err != nil {
 		return out, err
 	}
 	if id == "" {
@@ -46,7 +46,7 @@ func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.
 	var members []consumer.MemberDescription
 	unavailable := h.groups.View(id, func(g *group.Group) {
 		var m group.Membership
-		if m, err = g.As(group.Consumer); err == nil {
+		if m, err = g.MembershipAs(group.Consumer); err == nil {
 			cg := m.(*consumer.Group)
 			out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = cg.State().String(), cg.Epoch, cg.TargetEpoch, cg.Assignor()
 			members = cg.Describe()
@@ -56,7 +56,7 @@ func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.
 	for i := range members {
 		m := describedConsumer(im, &members[i])
 		for _, t := range slices.Concat(m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions) {
-			if err := h.guard.check(c, acl.Describe, acl.Topic, t.Topic); err != nil {
+			if err := h.authz.check(c, acl.Describe, acl.Topic, t.Topic); err != nil {
 				return out, err
 			}
 		}

@@ -35,7 +35,7 @@ func (h telemetryAPI) getSubscriptions(c *protocol.Call, req *kmsg.GetTelemetryS
 	}
 	s := h.receiver.Subscription(telemetryClient(c, instance))
 	c.Reply(&kmsg.GetTelemetrySubscriptionsResponse{
-		ErrorCode: refuse(c, err), ClientInstanceID: instance, SubscriptionID: s.ID, RequestedMetrics: s.Metrics,
+		ErrorCode: responseCode(c, err), ClientInstanceID: instance, SubscriptionID: s.ID, RequestedMetrics: s.Metrics,
 		PushIntervalMillis: int32(s.Interval.Milliseconds()), TelemetryMaxBytes: h.receiver.MaxBytes,
 		AcceptedCompressionTypes: []int8{int8(batch.Zstd), int8(batch.LZ4), int8(batch.Gzip), int8(batch.Snappy)},
 	})

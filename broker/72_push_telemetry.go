@@ -12,7 +12,7 @@ import (
 func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
 	if req.CompressionType != 0 {
 		need := batch.StoredDecodeBytes + c.Memory().RecordBytes
-		reservation, err := c.Memory().Validation.WaitToWork(c.Ctx(), need, len(req.Metrics))
+		reservation, err := c.Memory().Validation.WaitWeighted(c.Ctx(), need, len(req.Metrics))
 		if err != nil {
 			c.Fail(err)
 			return
@@ -22,5 +22,5 @@ func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
 	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
 		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,
 	})
-	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: refuse(c, err)})
+	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: responseCode(c, err)})
 }

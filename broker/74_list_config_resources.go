@@ -24,8 +24,8 @@ const (
 // v1 any types, none given means all
 func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigResourcesRequest) {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
-	if err := a.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
-		resp.ErrorCode = refuse(c, err)
+	if err := a.authz.checkCluster(c, acl.DescribeConfigs); err != nil {
+		resp.ErrorCode = responseCode(c, err)
 		c.Reply(resp)
 		return
 	}

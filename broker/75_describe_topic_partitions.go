@@ -36,7 +36,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 				from = req.Cursor.Partition
 			}
 		}
-		if len(req.Topics) == 0 && !a.guard.allows(c, acl.Describe, acl.Topic, name) {
+		if len(req.Topics) == 0 && !a.authz.allows(c, acl.Describe, acl.Topic, name) {
 			continue // skip it here, so that no cursor reveals its name
 		}
 		if left <= 0 {
@@ -44,11 +44,11 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 			break
 		}
 		t := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), a.guard.authorizedOperations(c, true, acl.Topic, name)
+		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), a.authz.authorizedOperations(c, true, acl.Topic, name)
 		topic, ok := im.Topic(name)
 		switch {
-		case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
-			t.ErrorCode, t.AuthorizedOperations = codeTopicNotAuthorized, notAsked
+		case a.authz.check(c, acl.Describe, acl.Topic, name) != nil:
+			t.ErrorCode, t.AuthorizedOperations = codeTopicNotAuthorized, operationsOmitted
 		case metadata.CheckTopicName(name) != nil:
 			t.ErrorCode = codeInvalidTopic
 		case !ok:

@@ -25,7 +25,7 @@ func (h *shareAPI) shareGroupDescribe(c *protocol.Call, req *kmsg.ShareGroupDesc
 		if err != nil {
 			g = kmsg.ShareGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		}
-		g.GroupID, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
+		g.GroupID, g.AuthorizedOperations = id, h.authz.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
 		resp.Groups = append(resp.Groups, g)
 	}
 	c.Reply(resp)
@@ -38,7 +38,7 @@ func (h *shareAPI) describeShareGroup(c *protocol.Call, id string) (out kmsg.Sha
 	var topics []string
 	viewErr := h.groups.View(id, func(v *group.Group) {
 		var members group.Membership
-		if members, err = v.As(group.Share); err != nil {
+		if members, err = v.MembershipAs(group.Share); err != nil {
 			return
 		}
 		g := members.(*share.Group)
@@ -49,7 +49,7 @@ func (h *shareAPI) describeShareGroup(c *protocol.Call, id string) (out kmsg.Sha
 		}
 	})
 	for _, topic := range topics {
-		if !h.guard.allows(c, acl.Describe, acl.Topic, topic) {
+		if !h.authz.allows(c, acl.Describe, acl.Topic, topic) {
 			return out, errTopicDenied
 		}
 	}

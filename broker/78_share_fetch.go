@@ -25,7 +25,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 		Fetch: &delivery.Fetch{
 			Deadline: c.Received().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
 			MinBytes: min(int(req.MinBytes), maxBytes), MaxBytes: maxBytes,
-			MaxRecords: int64(req.MaxRecords), BatchSize: int64(req.BatchSize), Exact: req.ShareAcquireMode == 1,
+			MaxRecords: int64(req.MaxRecords), BatchSize: int64(req.BatchSize), HardLimit: req.ShareAcquireMode == 1,
 			Memory: c.Memory().Reading,
 		},
 	}
@@ -54,7 +54,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	switch {
 	case req.IsRenewAck && req.MaxBytes|req.MinBytes|req.MaxRecords|req.MaxWaitMillis != 0:
 		fault = "a fetch that renews locks must set max_bytes, min_bytes, max_records and max_wait_ms to 0"
-	case req.ShareAcquireMode != 0 && !r.Fetch.Exact:
+	case req.ShareAcquireMode != 0 && !r.Fetch.HardLimit:
 		fault = "unknown acquire mode"
 	}
 	err := h.serveSession(c, r, fault, func(done delivery.Response) {
@@ -85,7 +85,7 @@ func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault stri
 	}
 	c.ReleaseBody()
 	r.Conn = c.Ctx()
-	r.Authorize = func(topic string) error { return h.guard.check(c, acl.Read, acl.Topic, topic) }
+	r.Authorize = func(topic string) error { return h.authz.check(c, acl.Read, acl.Topic, topic) }
 	return h.share.Delivery.Serve(r, reply)
 }
 
@@ -97,7 +97,7 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 	records := make([][]protocol.FileRange, len(done.Results))
 	for i, r := range done.Results {
 		p := kmsg.ShareFetchResponseTopicPartition{
-			Partition: r.Partition, ErrorCode: c.Explain("", shareFetchCode(r.Err), r.Err),
+			Partition: r.Partition, ErrorCode: c.ExplainError("", shareFetchCode(r.Err), r.Err),
 			ErrorMessage:         errorMessage(r.Err),
 			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: errorMessage(r.AckErr),
 		}

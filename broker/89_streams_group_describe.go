@@ -35,7 +35,7 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 		if err == nil {
 			g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName = d.State.String(), d.Epoch, d.TargetEpoch, new(streams.Assignor)
 			g.Topology, g.Members = wireTopology(&d.Topology), convertAll(d.Members, wireStreamsMember)
-			g.AuthorizedOperations = h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
+			g.AuthorizedOperations = h.authz.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 			if req.IncludeTopologyDescription {
 				g.TopologyDescriptionStatus = descriptionNotStored
 			}
@@ -50,11 +50,11 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 func (h streamsAPI) describe(c *protocol.Call, id string) (d streams.Description, err error) {
 	viewErr := h.visitGroupIfAuthorized(c, id, func(g *group.Group) {
 		var m group.Membership
-		if m, err = g.As(group.Streams); err == nil {
+		if m, err = g.MembershipAs(group.Streams); err == nil {
 			d = m.(*streams.Group).Describe()
 		}
 	})
-	if slices.ContainsFunc(d.Topology.Topics(), func(name string) bool { return h.guard.check(c, acl.Describe, acl.Topic, name) != nil }) {
+	if slices.ContainsFunc(d.Topology.Topics(), func(name string) bool { return h.authz.check(c, acl.Describe, acl.Topic, name) != nil }) {
 		return d, errTopicDenied
 	}
 	return d, cmp.Or(viewErr, err)
@@ -64,7 +64,7 @@ func wireTopology(t *streams.Topology) *kmsg.StreamsGroupDescribeResponseGroupTo
 	topic := func(t streams.InternalTopic) kmsg.TopicInfo {
 		return kmsg.TopicInfo{
 			Topic: t.Name, NumPartitions: t.Partitions, ReplicationFactor: t.ReplicationFactor,
-			Configs: convertAll(t.Configs, func(p streams.Pair) kmsg.TopicInfoConfig { return kmsg.TopicInfoConfig{Key: p.Key, Value: p.Value} }),
+			Configs: convertAll(t.Configs, func(p streams.KeyValue) kmsg.TopicInfoConfig { return kmsg.TopicInfoConfig{Key: p.Key, Value: p.Value} }),
 		}
 	}
 	type subtopology = kmsg.StreamsGroupDescribeResponseGroupTopologySubtopology

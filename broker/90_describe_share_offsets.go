@@ -37,39 +37,39 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 	if err := h.authorizeShareGroup(c, acl.Describe, id); err != nil {
 		return nil, err
 	}
-	var stored []share.Position
+	var stored []share.PartitionOffset
 	if err := h.groups.View(id, func(g *group.Group) { stored = coordinator.SharePartitions(g) }); err != nil {
 		return nil, err
 	}
-	stored = slices.DeleteFunc(stored, func(p share.Position) bool { return !h.guard.allows(c, acl.Describe, acl.Topic, p.Name) })
+	stored = slices.DeleteFunc(stored, func(p share.PartitionOffset) bool { return !h.authz.allows(c, acl.Describe, acl.Topic, p.Name) })
 	lags, err := h.groups.ShareLags(c.Ctx(), id, stored)
 	if err != nil {
 		return nil, err
 	}
-	h.groups.MeasureAll(c.Ctx(), lags)
+	h.groups.MeasureLags(c.Ctx(), lags)
 	byPartition := map[group.TopicPartition]coordinator.Lag{}
 	for _, l := range lags {
 		byPartition[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 	}
 	if asked == nil {
 		stored = append(stored, h.groups.AddedPartitions(stored)...)
-		slices.SortStableFunc(stored, func(a, b share.Position) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortStableFunc(stored, func(a, b share.PartitionOffset) int { return cmp.Compare(a.Name, b.Name) })
 		asked = requestForAllPartitions(stored)
 	}
 	for _, t := range asked {
-		topic, denied := kmsg.DescribeShareGroupOffsetsResponseGroupTopic{Topic: t.Topic}, h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
+		topic, denied := kmsg.DescribeShareGroupOffsetsResponseGroupTopic{Topic: t.Topic}, h.authz.check(c, acl.Describe, acl.Topic, t.Topic)
 		if meta, ok := h.set.Image().Topic(t.Topic); ok && denied == nil {
 			topic.TopicID = meta.ID
 		}
 		for _, partition := range t.Partitions {
 			p := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{
-				Partition: partition, StartOffset: share.NoStart, Lag: -1, ErrorCode: codeOf(denied),
+				Partition: partition, StartOffset: share.NoStartOffset, Lag: -1, ErrorCode: codeOf(denied),
 				ErrorMessage: errorMessage(denied),
 			}
 			if l, ok := byPartition[group.TopicPartition{Topic: t.Topic, Partition: partition}]; ok {
 				p.StartOffset, p.LeaderEpoch = l.Offset, l.LeaderEpoch
 				if l.Known {
-					p.Lag = l.Position().Offsets()
+					p.Lag = l.Position().OffsetLag()
 				}
 			}
 			topic.Partitions = append(topic.Partitions, p)
@@ -79,7 +79,7 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 	return topics, nil
 }
 
-func requestForAllPartitions(stored []share.Position) (asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic) {
+func requestForAllPartitions(stored []share.PartitionOffset) (asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic) {
 	for i, p := range stored {
 		if i == 0 || p.Name != stored[i-1].Name {
 			asked = append(asked, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: p.Name})

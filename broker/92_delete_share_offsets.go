@@ -19,7 +19,7 @@ func (h *shareAPI) deleteShareOffsets(c *protocol.Call, req *kmsg.DeleteShareGro
 
 func (h *shareAPI) deleteTopicOffsets(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest,
 ) (topics []kmsg.DeleteShareGroupOffsetsResponseTopic, err error) {
-	var list detailList
+	var list auditDetails
 	for _, t := range req.Topics {
 		list.add("delete %.249s", t.Topic)
 	}
@@ -28,7 +28,7 @@ func (h *shareAPI) deleteTopicOffsets(c *protocol.Call, req *kmsg.DeleteShareGro
 	}
 	var allowed []string
 	for _, t := range req.Topics {
-		if err := h.guard.check(c, acl.Read, acl.Topic, t.Topic); err != nil {
+		if err := h.authz.check(c, acl.Read, acl.Topic, t.Topic); err != nil {
 			topics = append(topics, kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		} else {
 			allowed = append(allowed, t.Topic)

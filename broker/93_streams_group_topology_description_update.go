@@ -14,7 +14,7 @@ import (
 // one, the broker never asks for a description and refuses it with UNSUPPORTED_VERSION.
 func (h streamsAPI) updateTopologyDescription(c *protocol.Call, req *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) {
 	resp := kmsg.NewPtrStreamsGroupTopologyDescriptionUpdateResponse()
-	err := cmp.Or(h.guard.check(c, acl.Read, acl.Group, req.Group), fmt.Errorf("%w: topology descriptions are not stored", errVersionTooOld))
+	err := cmp.Or(h.authz.check(c, acl.Read, acl.Group, req.Group), fmt.Errorf("%w: topology descriptions are not stored", errVersionTooOld))
 	resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 	c.Reply(resp)
 }

@@ -13,13 +13,13 @@ import (
 // accountsAPI serves SCRAM users, delegation tokens and the definitions of quotas.
 type accountsAPI struct {
 	store  cluster.Security
-	guard  *Guard
+	authz  *Authorizer
 	tokens delegation.Issuer
 	wall   func() time.Time
 }
 
 func newAccountsAPI(o Options) *accountsAPI {
-	return &accountsAPI{store: o.Admin.Security(), guard: o.Guard, tokens: delegation.Issuer(o.Tokens), wall: o.Wall}
+	return &accountsAPI{store: o.Admin.Security(), authz: o.Authorizer, tokens: delegation.Issuer(o.Tokens), wall: o.Wall}
 }
 
 func (h *accountsAPI) apis() []protocol.API {

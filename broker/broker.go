@@ -36,11 +36,11 @@ type Options struct {
 	Share  *Share
 	Txns   *txncoordinator.Coordinator
 
-	Guard        *Guard  // nil: everything is allowed and nothing is audited
-	Quotas       *Quotas // nil: nobody is throttled
-	Tokens       config.Tokens
-	Changes      *Changes      // nil: resets and auto-created topics are not recorded
-	Topics       config.Topics // rules for creating, deleting and describing topics
+	Authorizer   *Authorizer // nil: everything is allowed and nothing is audited
+	Quotas       *Quotas     // nil: nobody is throttled
+	Tokens       config.DelegationTokens
+	Events       *EventRecorder // nil: resets and auto-created topics are not recorded
+	Topics       config.Topics  // rules for creating, deleting and describing topics
 	Transactions config.Transactions
 	GroupConfig  config.Groups
 	Wall         func() time.Time // record timestamps; time.Now unless a test says otherwise
@@ -56,9 +56,9 @@ type Options struct {
 	// CheckSettings refuses a change of this broker's own settings that it could not apply. It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
-	// AfterCut runs a deletion of records as soon as no running backup needs those records. A cut
-	// is the moment at which a backup fixes its offsets. AfterCut may be nil.
-	AfterCut func(*replica.Partition, func())
+	// AfterBackup runs a deletion of records as soon as no running backup needs those records. A cut
+	// is the moment at which a backup fixes its offsets. AfterBackup may be nil.
+	AfterBackup func(*replica.Partition, func())
 
 	// Schemas is the schema registry that is used for topics which validate their records' schemas.
 	Schemas validation.Registry
@@ -68,10 +68,10 @@ type Options struct {
 
 // Broker holds the handlers of all APIs.
 type Broker struct {
-	set    *replica.Set
-	admin  Admin
-	groups []handlers
-	verify *atomic.Bool // shared by the handlers that verify transactions
+	set      *replica.Set
+	admin    Admin
+	handlers []handlers
+	verify   *atomic.Bool // shared by the handlers that verify transactions
 
 	telemetry *telemetry.Receiver
 }
@@ -87,25 +87,25 @@ func New(o Options) *Broker {
 	m := newMetrics(o.Registry)
 	hint := leaderHint{set: o.Set}
 	fetches := &fetchAPI{
-		set: o.Set, hint: hint, metrics: m, guard: o.Guard,
+		set: o.Set, hint: hint, metrics: m, authz: o.Authorizer,
 		sessions: newSessionCache(o.SessionSlots, sessionPartitionLimit(o.SessionBytes)),
-		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
+		maxBytes: o.FetchMaxBytes, converting: newConversions(), checkInterval: connectionCheckInterval, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
 	}
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)
 	verify.Store(o.Transactions.Verify)
-	return &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
+	return &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, handlers: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
-			txns: txnVerifier{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
+			txns: txnVerifier{txns: o.Txns, verify: verify}, authz: o.Authorizer, schemas: o.Schemas,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set, admin: o.Admin, guard: o.Guard, afterBackup: o.AfterCut},
+		&offsetsAPI{set: o.Set, admin: o.Admin, authz: o.Authorizer, afterBackup: o.AfterBackup},
 		newTxnAPI(o, verify),
-		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
+		&logDirsAPI{dirs: o.Dirs, set: o.Set, authz: o.Authorizer},
 		saslAPI{},
 		telemetryAPI{o.Telemetry},
-		aclAPI{o.Guard},
+		aclAPI{o.Authorizer},
 		newAdminAPI(o),
 		newAccountsAPI(o),
 		newGroupAPI(o),
@@ -150,7 +150,7 @@ func (b *Broker) SetVerification(on bool) { b.verify.Store(on) }
 // APIs returns the routes of all handlers, for protocol.NewServer.
 func (b *Broker) APIs() []protocol.API {
 	var all []protocol.API
-	for _, g := range b.groups {
+	for _, g := range b.handlers {
 		all = append(all, g.apis()...)
 	}
 	for _, api := range all {

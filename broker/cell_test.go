@@ -27,23 +27,23 @@ import (
 	"github.com/karstlog/karst/test/logkit"
 )
 
-// cell is several brokers that replicate over loopback sockets. Their metadata is one image that the test, and their
+// testCluster is several brokers that replicate over loopback sockets. Their metadata is one image that the test, and their
 // proposals, change; there is no quorum, and nobody is fenced or elected but by the test.
-type cell struct {
+type testCluster struct {
 	t     testing.TB
-	o     cellOptions
-	nodes map[metadata.BrokerID]*cellNode
+	o     clusterOptions
+	nodes map[metadata.BrokerID]*testNode
 	mu    struct {
 		sync.Mutex
-		im    *metadata.Image
-		subs  []*cellSub
-		cut   map[metadata.BrokerID]bool // cannot be reached
-		conns map[net.Conn]metadata.BrokerID
-		holds bool // proposals get no answer
+		im             *metadata.Image
+		subs           []*imageSubscription
+		unreachable    map[metadata.BrokerID]bool // cannot be reached
+		conns          map[net.Conn]metadata.BrokerID
+		dropsProposals bool // proposals get no answer
 	}
 }
 
-type cellOptions struct {
+type clusterOptions struct {
 	maxLag time.Duration
 	disk   bool
 	racks  bool          // each broker has its own, and clients are sent to them
@@ -51,8 +51,8 @@ type cellOptions struct {
 	fetch  replica.FetchSettings
 }
 
-type cellNode struct {
-	c      *cell
+type testNode struct {
+	c      *testCluster
 	id     metadata.BrokerID
 	inc    uuid.UUID
 	starts []uuid.UUID
@@ -66,10 +66,10 @@ type cellNode struct {
 	done   sync.WaitGroup
 }
 
-func newCell(t testing.TB, n int, o cellOptions) *cell {
+func newTestCluster(t testing.TB, n int, o clusterOptions) *testCluster {
 	t.Helper()
-	c := &cell{t: t, o: o, nodes: map[metadata.BrokerID]*cellNode{}}
-	c.mu.im, c.mu.cut, c.mu.conns = metadata.Empty(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
+	c := &testCluster{t: t, o: o, nodes: map[metadata.BrokerID]*testNode{}}
+	c.mu.im, c.mu.unreachable, c.mu.conns = metadata.Empty(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
 	if o.disk {
 		t.TempDir() // the first call arranges the removal, which must come after the stop
 	}
@@ -79,7 +79,7 @@ func newCell(t testing.TB, n int, o cellOptions) *cell {
 		}
 	})
 	for id := metadata.BrokerID(1); int(id) <= n; id++ {
-		node := &cellNode{c: c, id: id, fs: vfs.NewMem(uint64(id)), path: "/log"}
+		node := &testNode{c: c, id: id, fs: vfs.NewMem(uint64(id)), path: "/log"}
 		if o.disk {
 			node.fs, node.path = vfs.OS(), t.TempDir()
 		}
@@ -90,15 +90,15 @@ func newCell(t testing.TB, n int, o cellOptions) *cell {
 }
 
 // start starts a node in a new incarnation on the disk it has.
-func (n *cellNode) start() {
+func (n *testNode) start() {
 	t := n.c.t
 	t.Helper()
 	var err error
 	n.inc = newID()
 	n.dirs = logkit.OpenDirs(t, storage.DirsOptions{
 		FS: n.fs, Paths: []string{n.path}, NodeID: int32(n.id),
-		OnSynced:  func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
-		OnDamaged: func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,
+		OnSynced:     func(l *commitlog.Log, _ int64) { n.set.OnLogSynced(l) },
+		OnCorruption: func(l *commitlog.Log, d commitlog.Corruption) { n.set.OnCorruption(l, d) }, HighWatermarkInterval: 50 * time.Millisecond,
 	})
 	inc := n.inc
 	n.counts = prometheus.NewRegistry()
@@ -112,7 +112,7 @@ func (n *cellNode) start() {
 		Subscribe:   func() replica.Subscription { return n.c.subscribe() },
 		Incarnation: func() uuid.UUID { return inc }, Dial: n.c.dial, MaxLag: n.c.o.maxLag, RackAware: n.c.o.racks,
 		ChangeISR: func(ctx context.Context, cs []controller.ISRChange) []error { return n.c.changeISR(n.id, inc, cs) },
-		Resign:    func(_ context.Context, of []controller.Partition) error { return n.c.giveUp(n.id, of) },
+		Resign:    func(_ context.Context, of []controller.TopicPartition) error { return n.c.resign(n.id, of) },
 	})
 	n.srv, err = protocol.NewServer(protocol.ServerOptions{
 		APIs:      InternalAPIs(InternalOptions{Set: n.set}),
@@ -132,12 +132,12 @@ func (n *cellNode) start() {
 	}
 	n.starts = append(n.starts, inc)
 	n.c.apply(metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)}, Starts: n.starts, Proof: metadata.ProofFull,
+		Broker: metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)}, KnownIncarnations: n.starts, Completeness: metadata.CompletenessFull,
 	})
 }
 
 // stop stops a node cleanly.
-func (n *cellNode) stop() {
+func (n *testNode) stop() {
 	if n.cancel == nil {
 		return
 	}
@@ -149,18 +149,18 @@ func (n *cellNode) stop() {
 	}
 }
 
-func (c *cell) dial(ctx context.Context, id metadata.BrokerID) (net.Conn, error) {
+func (c *testCluster) dial(ctx context.Context, id metadata.BrokerID) (net.Conn, error) {
 	c.mu.Lock()
-	cut, node := c.mu.cut[id], c.nodes[id]
+	unreachable, node := c.mu.unreachable[id], c.nodes[id]
 	c.mu.Unlock()
-	if cut || node == nil {
+	if unreachable || node == nil {
 		return nil, errors.New("unreachable")
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", node.srv.Addr("CLUSTER").String())
 	if err == nil {
 		c.mu.Lock()
 		c.mu.conns[conn] = id
-		if c.mu.cut[id] { // isolated during the dial
+		if c.mu.unreachable[id] { // isolated during the dial
 			conn.Close()
 		}
 		c.mu.Unlock()
@@ -169,23 +169,23 @@ func (c *cell) dial(ctx context.Context, id metadata.BrokerID) (net.Conn, error)
 }
 
 // isolate makes a node unreachable for its followers, or reachable again.
-func (c *cell) isolate(id metadata.BrokerID, cut bool) {
+func (c *testCluster) isolate(id metadata.BrokerID, unreachable bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.cut[id] = cut
+	c.mu.unreachable[id] = unreachable
 	for conn, to := range c.mu.conns {
-		if cut && to == id {
+		if unreachable && to == id {
 			conn.Close()
 			delete(c.mu.conns, conn)
 		}
 	}
 }
 
-func (c *cell) changeISR(self metadata.BrokerID, inc uuid.UUID, changes []controller.ISRChange) []error {
+func (c *testCluster) changeISR(self metadata.BrokerID, inc uuid.UUID, changes []controller.ISRChange) []error {
 	errs := make([]error, len(changes))
 	for i, ch := range changes {
 		c.mu.Lock()
-		if c.mu.holds {
+		if c.mu.dropsProposals {
 			c.mu.Unlock()
 			errs[i] = context.DeadlineExceeded
 			continue
@@ -200,7 +200,7 @@ func (c *cell) changeISR(self metadata.BrokerID, inc uuid.UUID, changes []contro
 	return errs
 }
 
-func (c *cell) giveUp(self metadata.BrokerID, of []controller.Partition) error {
+func (c *testCluster) resign(self metadata.BrokerID, of []controller.TopicPartition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range of {
@@ -215,7 +215,7 @@ func (c *cell) giveUp(self metadata.BrokerID, of []controller.Partition) error {
 	return nil
 }
 
-func (c *cell) apply(cmd metadata.Command) {
+func (c *testCluster) apply(cmd metadata.Command) {
 	c.t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,7 +224,7 @@ func (c *cell) apply(cmd metadata.Command) {
 	}
 }
 
-func (c *cell) applyLocked(cmd metadata.Command) error {
+func (c *testCluster) applyLocked(cmd metadata.Command) error {
 	im, delta, err := c.mu.im.Apply(c.mu.im.Index()+1, cmd)
 	if err != nil {
 		return err
@@ -236,25 +236,25 @@ func (c *cell) applyLocked(cmd metadata.Command) error {
 	return nil
 }
 
-func (c *cell) image() *metadata.Image {
+func (c *testCluster) image() *metadata.Image {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.im
 }
 
-// cellSub is a node's subscription to the image.
-type cellSub struct {
+// imageSubscription is a node's subscription to the image.
+type imageSubscription struct {
 	mu struct {
 		sync.Mutex
 		im     *metadata.Image
-		merger metadata.Merger
+		merger metadata.DeltaMerger
 		dirty  bool
 	}
 	more chan struct{}
 }
 
-func (c *cell) subscribe() *cellSub {
-	s := &cellSub{more: make(chan struct{}, 1)}
+func (c *testCluster) subscribe() *imageSubscription {
+	s := &imageSubscription{more: make(chan struct{}, 1)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.subs = append(c.mu.subs, s)
@@ -262,7 +262,7 @@ func (c *cell) subscribe() *cellSub {
 	return s
 }
 
-func (s *cellSub) add(im *metadata.Image, d metadata.Delta) {
+func (s *imageSubscription) add(im *metadata.Image, d metadata.Delta) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.im, s.mu.dirty = im, true
@@ -273,7 +273,7 @@ func (s *cellSub) add(im *metadata.Image, d metadata.Delta) {
 	}
 }
 
-func (s *cellSub) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
+func (s *imageSubscription) Next(ctx context.Context) (*metadata.Image, metadata.Delta, error) {
 	for {
 		s.mu.Lock()
 		if s.mu.dirty {
@@ -291,12 +291,12 @@ func (s *cellSub) Next(ctx context.Context) (*metadata.Image, metadata.Delta, er
 }
 
 // topic creates a topic of one partition on the given brokers, the leader first.
-func (c *cell) topic(name string, configs map[string]string, replicas ...metadata.BrokerID) uuid.UUID {
+func (c *testCluster) topic(name string, configs map[string]string, replicas ...metadata.BrokerID) uuid.UUID {
 	c.t.Helper()
 	return c.topics(name, 1, configs, replicas...)
 }
 
-func (c *cell) topics(name string, partitions int, configs map[string]string, replicas ...metadata.BrokerID) uuid.UUID {
+func (c *testCluster) topics(name string, partitions int, configs map[string]string, replicas ...metadata.BrokerID) uuid.UUID {
 	c.t.Helper()
 	cmd := metadata.CreateTopic{ID: newID(), Name: name, Configs: configs}
 	for range partitions {
@@ -304,13 +304,13 @@ func (c *cell) topics(name string, partitions int, configs map[string]string, re
 	}
 	c.apply(cmd)
 	for _, id := range replicas {
-		c.settle(id)
+		c.awaitApplied(id)
 	}
 	return cmd.ID
 }
 
-// settle waits until a node has applied the newest image.
-func (c *cell) settle(id metadata.BrokerID) {
+// awaitApplied waits until a node has applied the newest image.
+func (c *testCluster) awaitApplied(id metadata.BrokerID) {
 	c.t.Helper()
 	if n := c.nodes[id]; n.cancel != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -322,7 +322,7 @@ func (c *cell) settle(id metadata.BrokerID) {
 }
 
 // change changes partition 0 of a topic.
-func (c *cell) change(topic string, f func(*metadata.PartitionChange)) {
+func (c *testCluster) change(topic string, f func(*metadata.PartitionChange)) {
 	c.t.Helper()
 	t, _ := c.image().Topic(topic)
 	p := t.Partitions[0]
@@ -336,17 +336,17 @@ func (c *cell) change(topic string, f func(*metadata.PartitionChange)) {
 	f(&ch)
 	c.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{ch}})
 	for id := range c.nodes {
-		c.settle(id)
+		c.awaitApplied(id)
 	}
 }
 
 // elect makes a member of the in-sync set the leader.
-func (c *cell) elect(topic string, id metadata.BrokerID) {
+func (c *testCluster) elect(topic string, id metadata.BrokerID) {
 	c.t.Helper()
 	c.change(topic, func(ch *metadata.PartitionChange) { ch.Leader, ch.NewEpoch = id, true })
 }
 
-func (c *cell) part(id metadata.BrokerID, topic string) *replica.Partition {
+func (c *testCluster) part(id metadata.BrokerID, topic string) *replica.Partition {
 	c.t.Helper()
 	p, err := c.nodes[id].set.Get(topic, 0)
 	if err != nil {
@@ -355,37 +355,37 @@ func (c *cell) part(id metadata.BrokerID, topic string) *replica.Partition {
 	return p
 }
 
-func (c *cell) meta(topic string) metadata.Partition {
+func (c *testCluster) meta(topic string) metadata.Partition {
 	t, _ := c.image().Topic(topic)
 	return t.Partitions[0]
 }
 
-// commit is how an acks=all append ended.
-type commit struct {
+// commitResult is how an acks=all append ended.
+type commitResult struct {
 	wait replica.CommitWait
 	done chan error
 }
 
-func (c *commit) Committed(_ *replica.CommitWait, err error) { c.done <- err }
+func (c *commitResult) Committed(_ *replica.CommitWait, err error) { c.done <- err }
 
 // append appends n records with acks=all and does not wait.
-func (c *cell) append(id metadata.BrokerID, topic string, n int) (*commit, error) {
+func (c *testCluster) append(id metadata.BrokerID, topic string, n int) (*commitResult, error) {
 	c.t.Helper()
-	return appendTo(c.part(id, topic), cellRecords(c.t, n))
+	return appendTo(c.part(id, topic), testBatch(c.t, n))
 }
 
-func appendTo(p *replica.Partition, set batch.Batch) (*commit, error) {
+func appendTo(p *replica.Partition, set batch.Batch) (*commitResult, error) {
 	a, err := p.Append(set, replica.AppendOptions{Acks: -1, Now: testTime, Records: 1})
 	if err != nil {
 		return nil, err
 	}
-	w := &commit{done: make(chan error, 1)}
+	w := &commitResult{done: make(chan error, 1)}
 	w.wait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w}
-	p.Await(&w.wait)
+	p.AwaitCommit(&w.wait)
 	return w, nil
 }
 
-func cellRecords(t testing.TB, n int) batch.Batch {
+func testBatch(t testing.TB, n int) batch.Batch {
 	t.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{})
 	for range n {
@@ -406,7 +406,7 @@ func newIDBytes() []byte {
 }
 
 // mustCommit appends and waits for the answer.
-func (c *cell) mustCommit(id metadata.BrokerID, topic string, n int) {
+func (c *testCluster) mustCommit(id metadata.BrokerID, topic string, n int) {
 	c.t.Helper()
 	w, err := c.append(id, topic, n)
 	if err != nil {
@@ -415,7 +415,7 @@ func (c *cell) mustCommit(id metadata.BrokerID, topic string, n int) {
 	c.wait(w)
 }
 
-func (c *cell) wait(w *commit) {
+func (c *testCluster) wait(w *commitResult) {
 	c.t.Helper()
 	select {
 	case err := <-w.done:
@@ -428,22 +428,22 @@ func (c *cell) wait(w *commit) {
 }
 
 // until waits for a condition.
-func (c *cell) until(what string, ok func() bool) {
+func (c *testCluster) until(what string, ok func() bool) {
 	c.t.Helper()
 	testkit.Eventually(c.t, what, ok)
 }
 
 // untilISR waits for an in-sync set.
-func (c *cell) untilISR(topic string, isr ...metadata.BrokerID) {
+func (c *testCluster) untilISR(topic string, isr ...metadata.BrokerID) {
 	c.t.Helper()
 	c.until(fmt.Sprintf("in-sync set %v", isr), func() bool { return slices.Equal(c.meta(topic).ISR, isr) })
 	for id := range c.nodes {
-		c.settle(id)
+		c.awaitApplied(id)
 	}
 }
 
 // contents is a replica's whole log.
-func (c *cell) contents(id metadata.BrokerID, topic string) []byte {
+func (c *testCluster) contents(id metadata.BrokerID, topic string) []byte {
 	c.t.Helper()
 	p, ok := c.nodes[id].dirs.Get(files.TopicPartition{Topic: topic})
 	if !ok {
@@ -473,7 +473,7 @@ func (c *cell) contents(id metadata.BrokerID, topic string) []byte {
 }
 
 // untilEqual waits until all replicas have the same log and know the same high watermark.
-func (c *cell) untilEqual(topic string) {
+func (c *testCluster) untilEqual(topic string) {
 	c.t.Helper()
 	m := c.meta(topic)
 	c.until("equal logs", func() bool {

@@ -19,13 +19,13 @@ import (
 const httpClientID = "karst-http"
 
 // resetIf says when a commit counts as a reset.
-func (ch *Changes) resetIf(c *protocol.Call, id string, r *group.Commit) group.ResetIf {
+func (ch *EventRecorder) resetIf(c *protocol.Call, id string, r *group.Commit) group.ResetCondition {
 	switch {
 	case ch == nil || r.Generation >= 0 || r.MemberID != "" || c.ClientID() == httpClientID:
 		return group.NoReset
 	case r.Reset:
 		return group.AlwaysReset
-	case ch.commits.repeats(c, id):
+	case ch.commits.continuesSeries(c, id):
 		return group.NoReset
 	case isAdminTool(c):
 		return group.AlwaysReset
@@ -34,14 +34,14 @@ func (ch *Changes) resetIf(c *protocol.Call, id string, r *group.Commit) group.R
 }
 
 // watchCommit returns the function that takes the coordinator's answer in place of reply.
-func (ch *Changes) watchCommit(c *protocol.Call, id string, r *group.Commit, reply func(group.Answer, error),
-) func(group.Answer, error) {
+func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.Commit, reply func(group.Response, error),
+) func(group.Response, error) {
 	if r.ResetIf = ch.resetIf(c, id, r); r.ResetIf == group.NoReset {
 		return reply
 	}
-	return func(answer group.Answer, err error) {
-		l := changeList{call: c}
-		a, _ := answer.(*group.CommitAnswer)
+	return func(result group.Response, err error) {
+		l := eventList{call: c}
+		a, _ := result.(*group.CommitResponse)
 		for i, o := range r.Offsets {
 			code, from := codeOf(err), int64(-1)
 			if err == nil && a.Replaced != nil {
@@ -49,25 +49,25 @@ func (ch *Changes) watchCommit(c *protocol.Call, id string, r *group.Commit, rep
 			} else if r.ResetIf != group.AlwaysReset {
 				break
 			}
-			l.add(code, ofGroup("group-reset", id, o.Topic, "got new offsets"), describeMove(o.Partition, from, o.Offset))
+			l.add(code, groupEvent("group-reset", id, o.Topic, "got new offsets"), describeOffsetChange(o.Partition, from, o.Offset))
 		}
 		if err == nil {
 			ch.commits.add(c, id)
 		}
 		ch.record(&l)
-		reply(answer, err)
+		reply(result, err)
 	}
 }
 
-func resetLive(l *changeList, q private.ResetGroupRequest, a private.GroupReset) {
-	for i, from := range a.Replaced {
+func liveResetEvents(l *eventList, q private.ResetGroupRequest, a private.ResetGroupResponse) {
+	for i, from := range a.Previous {
 		o := q.Offsets[i]
-		l.add(codeNone, ofGroup("group-reset", q.Group, o.Topic, "got new offsets by a live reset"),
-			describeMove(o.Partition, from, o.Offset))
+		l.add(codeNone, groupEvent("group-reset", q.Group, o.Topic, "got new offsets by a live reset"),
+			describeOffsetChange(o.Partition, from, o.Offset))
 	}
 }
 
-func describeMove(partition int32, from, to int64) string {
+func describeOffsetChange(partition int32, from, to int64) string {
 	if from < 0 {
 		return fmt.Sprintf("partition %d to %d", partition, to)
 	}
@@ -98,13 +98,13 @@ func (r *recentCommits) add(c *protocol.Call, group string) {
 	r.last[committerOf(c, group)] = c.Received()
 }
 
-// repeats reports whether a commit continues a series, and then prolongs that.
-func (r *recentCommits) repeats(c *protocol.Call, group string) bool {
-	const pause = 10 * time.Minute
+// continuesSeries reports whether a commit continues a series, and then prolongs that.
+func (r *recentCommits) continuesSeries(c *protocol.Call, group string) bool {
+	const maxGap = 10 * time.Minute
 	key := committerOf(c, group)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last, ok := r.last[key]; !ok || c.Received().Sub(last) > pause {
+	if last, ok := r.last[key]; !ok || c.Received().Sub(last) > maxGap {
 		return false
 	}
 	r.last[key] = c.Received()

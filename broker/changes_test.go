@@ -13,7 +13,7 @@ func TestEveryAPIThatChangesSomethingIsInTheHistory(t *testing.T) {
 	changesNothing := []string{
 		"UpdateFeatures", "KarstCheckStore", "KarstVerifyBackup", "KarstNotifyTest", "KarstCheckPassword",
 	}
-	all := describers()
+	all := eventBuilders()
 	for key, row := range permissions {
 		for _, op := range row.needs {
 			changes := isAdminChange(key, acl.Request{Operation: op}) && !slices.Contains(changesNothing, row.name)
@@ -33,8 +33,8 @@ func TestEachEntryOfAChangeHasItsOwnOutcome(t *testing.T) {
 		a.Topics[0].Partitions = append(a.Topics[0].Partitions,
 			kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: int32(i), ErrorCode: code})
 	}
-	var l changeList
-	reassigned(&l, q, a)
+	var l eventList
+	reassignmentEvents(&l, q, a)
 	const done = "topic t began to move: partition 0 to brokers 7; partition 2 to brokers 7"
 	if len(l.events) != 2 || l.events[0].Text != done || l.events[0].Unconfirmed || !l.events[1].Unconfirmed {
 		t.Errorf("%+v", l.events)

@@ -14,7 +14,7 @@ import (
 type commitSet struct {
 	im      *metadata.Image
 	byID    bool // topics have ids instead of names
-	guard   *Guard
+	authz   *Authorizer
 	denied  error // the caller may not use the group or the transactional id
 	at      []commitIndex
 	offsets []group.CommitOffset
@@ -32,7 +32,7 @@ func (s *commitSet) authorizedTopicName(c *protocol.Call, topic string, id [16]b
 	if err != nil {
 		return topic, err
 	}
-	return topic, s.guard.check(c, acl.Read, acl.Topic, topic)
+	return topic, s.authz.check(c, acl.Read, acl.Topic, topic)
 }
 
 // reserve makes room for n more offsets, within a bound, since they may all be refused.
@@ -51,16 +51,16 @@ func (s *commitSet) add(c *protocol.Call, missing error, at commitIndex, o group
 	if err == nil {
 		s.at, s.offsets = append(s.at, at), append(s.offsets, o)
 	}
-	return refuseIn(c, o.Topic, err)
+	return topicResponseCode(c, o.Topic, err)
 }
 
 // setOffsetErrors sets the error of each offset. An error of the whole request applies to all of
 // them.
-func (s *commitSet) setOffsetErrors(a group.Answer, err error, put func(at commitIndex, err error)) {
+func (s *commitSet) setOffsetErrors(a group.Response, err error, put func(at commitIndex, err error)) {
 	for i, at := range s.at {
 		each := err
 		if err == nil {
-			each = a.(*group.CommitAnswer).Errs[i]
+			each = a.(*group.CommitResponse).Errs[i]
 		}
 		put(at, each)
 	}

@@ -12,52 +12,52 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// cellLease is a lease whose broker hears a controller unless it is deaf. The controller
+// fakeLease is a lease whose broker hears a controller unless it is deaf. The controller
 // confirms it only if told to.
-type cellLease struct {
+type fakeLease struct {
 	mu                 sync.Mutex
 	resumed, confirmed time.Time
-	answers, deaf      bool
+	confirms, isolated bool
 }
 
-func (l *cellLease) with(f func()) {
+func (l *fakeLease) with(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f()
 }
 
-func (l *cellLease) Heard() (t time.Time) {
+func (l *fakeLease) LastControllerContact() (t time.Time) {
 	l.with(func() {
-		if !l.deaf {
+		if !l.isolated {
 			t = time.Now()
 		}
 	})
 	return t
 }
 
-func (l *cellLease) Resumed() (t time.Time) {
+func (l *fakeLease) Resumed() (t time.Time) {
 	l.with(func() { t = l.resumed })
 	return t
 }
 
-func (l *cellLease) Confirmed() (t time.Time) {
+func (l *fakeLease) Confirmed() (t time.Time) {
 	l.with(func() { t = l.confirmed })
 	return t
 }
 
-func (l *cellLease) Renew(time.Time) {
+func (l *fakeLease) Renew(time.Time) {
 	l.with(func() {
-		if l.answers {
+		if l.confirms {
 			l.resumed, l.confirmed = time.Time{}, time.Now()
 		}
 	})
 }
 
-// pausedCell has a leader of topic t that has just been paused, and that no follower reaches.
-func pausedCell(t *testing.T) *cell {
+// clusterWithPausedLeader has a leader of topic t that has just been paused, and that no follower reaches.
+func clusterWithPausedLeader(t *testing.T) *testCluster {
 	t.Helper()
-	lease := &cellLease{}
-	c := newCell(t, 2, cellOptions{maxLag: time.Hour, lease: lease})
+	lease := &fakeLease{}
+	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour, lease: lease})
 	c.topic("t", nil, 1, 2)
 	c.topic(coordinator.Topic, nil, 1, 2)
 	c.mustCommit(1, "t", 1)
@@ -67,7 +67,7 @@ func pausedCell(t *testing.T) *cell {
 	return c
 }
 
-func (c *cell) untilWaiting(requests float64) {
+func (c *testCluster) untilWaiting(requests float64) {
 	c.t.Helper()
 	c.until("the requests wait", func() bool { return c.counter(1, "karst_replica_confirmation_waits_total") >= requests })
 }
@@ -78,11 +78,11 @@ func produced(resp kmsg.Response) kmsg.ProduceResponseTopicPartition {
 
 // The controller never answers, as if the quorum were lost.
 func TestRequestsWaitInOrderForAPausedLeader(t *testing.T) {
-	c := pausedCell(t)
+	c := clusterWithPausedLeader(t)
 	producer, consumer, member := c.nodes[1].serveClients(), c.nodes[1].serveClients(), c.nodes[1].serveClients()
 	var appends []kmsg.Request
 	for n := range 3 {
-		appends = append(appends, produceReq(9, 1, part{"t", 0, plain(t, n+1)}))
+		appends = append(appends, produceReq(9, 1, part{"t", 0, plainBatch(t, n+1)}))
 		producer.send(appends[n])
 	}
 	fetch := fetchReq(11, 0, 0, from{topic: "t", offset: 1})
@@ -104,9 +104,9 @@ func TestRequestsWaitInOrderForAPausedLeader(t *testing.T) {
 }
 
 func TestWaitForAPausedLeaderEndsWithTheTimeoutOrTheLeadership(t *testing.T) {
-	c := pausedCell(t)
+	c := clusterWithPausedLeader(t)
 	cl := c.nodes[1].serveClients()
-	req := produceReq(9, 1, part{"t", 0, plain(t, 1)})
+	req := produceReq(9, 1, part{"t", 0, plainBatch(t, 1)})
 	req.TimeoutMillis = 20
 	if got := produced(cl.ask(req)); got.ErrorCode != codeNotLeader {
 		t.Errorf("after the timeout: code %d", got.ErrorCode)
@@ -129,8 +129,8 @@ func TestWaitForAPausedLeaderEndsWithTheTimeoutOrTheLeadership(t *testing.T) {
 
 func TestControllerConfirmsALeaderWithoutFollowers(t *testing.T) {
 	testkit.Slow(t)
-	lease := &cellLease{}
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour, lease: lease})
+	lease := &fakeLease{}
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, lease: lease})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
 	c.nodes[3].stop()
@@ -143,7 +143,7 @@ func TestControllerConfirmsALeaderWithoutFollowers(t *testing.T) {
 	}}
 	cl.send(req)
 	c.untilWaiting(1)
-	lease.with(func() { lease.answers = true })
+	lease.with(func() { lease.confirms = true })
 	if got := cl.receive(req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]; got.ErrorCode != codeNone || got.Offset != 1 {
 		t.Errorf("code %d, offset %d", got.ErrorCode, got.Offset)
 	}

@@ -29,15 +29,15 @@ func TestOrderingDeadLettersNeedsWrite(t *testing.T) {
 		return ask[*kmsg.AlterConfigsResponse](s.alice, 2, req).Resources[0].ErrorCode
 	}
 	own, write := allow(acl.AlterConfigs, acl.Group, "g"), allow(acl.Write, acl.Topic, "*")
-	refused := kerr.TopicAuthorizationFailed.Code
+	rejected := kerr.TopicAuthorizationFailed.Code
 	s.grantOnly(own, write, deny(acl.Write, acl.Topic, "dlq.jobs"))
-	s.expect("naming", set(s.alice, config.DeadLetterTopic, " dlq.jobs "), refused)
-	s.expect("replacing", replace(false), refused)
-	s.expect("a dry run", replace(true), refused)
-	s.expect("without Create", set(s.alice, config.DeadLetterTopic, "dlq.new"), refused)
+	s.expect("naming", set(s.alice, config.DeadLetterTopic, " dlq.jobs "), rejected)
+	s.expect("replacing", replace(false), rejected)
+	s.expect("a dry run", replace(true), rejected)
+	s.expect("without Create", set(s.alice, config.DeadLetterTopic, "dlq.new"), rejected)
 	s.expect("the administrator", set(s.admin, config.DeadLetterTopic, "dlq.jobs"), 0)
 	s.expect("writing back what is stored", replace(false), 0)
-	s.expect("copying", set(s.alice, copying, "TRUE"), refused)
+	s.expect("copying", set(s.alice, copying, "TRUE"), rejected)
 	s.expect("the administrator's copying", set(s.admin, copying, "true"), 0)
 	s.expect("another setting", set(s.alice, "share.delivery.count.limit", "3"), 0)
 	s.expect("no more copying", set(s.alice, copying, "false"), 0)

@@ -26,8 +26,8 @@ func TestGroupWithAnEmptyNameCanBeDeleted(t *testing.T) {
 
 func TestSyncGroupV5MustNameTheProtocol(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "sync")
-	m := alone(w, 9, "sync", nil)
+	awaitCoordinator(w, "sync")
+	m := joinAlone(w, 9, "sync", nil)
 	req := &kmsg.SyncGroupRequest{Group: m.group, MemberID: m.id, Generation: m.resp.Generation}
 	want(t, "v4", ask[*kmsg.SyncGroupResponse](w, 4, req).ErrorCode, 0)
 	want(t, "v5", ask[*kmsg.SyncGroupResponse](w, 5, req).ErrorCode, 23)
@@ -36,7 +36,7 @@ func TestSyncGroupV5MustNameTheProtocol(t *testing.T) {
 // Kafka takes "" for an instance id, so that all clients that send it in place of null fence each other.
 func TestEmptyInstanceIDMeansADynamicMember(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "dynamic")
+	awaitCoordinator(w, "dynamic")
 	first := ask[*kmsg.JoinGroupResponse](w, 5, joinReq("dynamic", "", new("")))
 	want(t, "first join", first.ErrorCode, 79)
 	want(t, "second join", ask[*kmsg.JoinGroupResponse](w, 5, joinReq("dynamic", first.MemberID, new(""))).ErrorCode, 0)
@@ -44,7 +44,7 @@ func TestEmptyInstanceIDMeansADynamicMember(t *testing.T) {
 
 func TestCommitsToAnUnknownGroup(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "unknown")
+	awaitCoordinator(w, "unknown")
 	req := commitReq(w, 9, "unknown", 1, 0)
 	req.MemberID, req.Generation = "m", 5
 	want(t, "OffsetCommit v8", codes(ask[*kmsg.OffsetCommitResponse](w, 8, req))[0], 22)

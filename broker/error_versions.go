@@ -52,7 +52,7 @@ func offsetFetchCode(err error) int16 {
 }
 
 func txnOffsetCommitCode(err error, version int16) int16 {
-	if errors.Is(err, group.ErrGenerationOfNoGroup) || errors.Is(err, group.ErrStaleEpoch) {
+	if errors.Is(err, group.ErrGenerationWithoutGroup) || errors.Is(err, group.ErrStaleEpoch) {
 		return codeForVersion(err, version, 6)
 	}
 	code := codeOf(err)

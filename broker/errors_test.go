@@ -24,8 +24,8 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// domains are the packages whose errors may reach a handler.
-var domains = []string{
+// errorPackages are the packages whose errors may reach a handler.
+var errorPackages = []string{
 	"../storage", "../storage/commitlog", "../storage/files", "../storage/producer", "../protocol/batch", "../config",
 	"../cluster", "../cluster/metadata", "../cluster/controller", "../cluster/quorum", "../cluster/replica",
 	"../group", "../group/coordinator", "../group/streams", "../txn", "../txn/coordinator",
@@ -34,7 +34,7 @@ var domains = []string{
 
 func TestEveryDomainErrorHasACode(t *testing.T) {
 	known := errorsInTable(t)
-	for _, dir := range domains {
+	for _, dir := range errorPackages {
 		for _, name := range exportedErrors(t, dir) {
 			if !known[name] {
 				t.Errorf("%s is not in the table of errors", name)

@@ -29,7 +29,7 @@ var features = []feature{
 // stays connected across an upgrade accepts new levels only with a higher epoch.
 func (b *Broker) Features() protocol.Features {
 	all := protocol.Features{FinalizedEpoch: int64(b.set.Image().Index())}
-	all.Telemetry = b.telemetry.Wanted()
+	all.Telemetry = b.telemetry.HasSubscriptions()
 	for _, f := range features {
 		all.Supported = append(all.Supported, protocol.Feature{Name: f.name, Min: f.min, Max: f.max})
 		if f.finalized > 0 {

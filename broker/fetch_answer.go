@@ -9,27 +9,27 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// fetchAnswer holds the buffers of a response. It is reused with its fetch.
-type fetchAnswer struct {
-	resp  protocol.FetchResponse
-	parts []protocol.FetchPartitionResult // backing array of the partitions in resp
-	idle  []protocol.IdlePartition        // and of the idle ones
-	spent int                             // bytes produced by down-conversion
+// fetchResponse holds the buffers of a response. It is reused with its fetch.
+type fetchResponse struct {
+	resp           protocol.FetchResponse
+	parts          []protocol.FetchPartitionResult // backing array of the partitions in resp
+	idle           []protocol.IdlePartition        // and of the idle ones
+	convertedBytes int                             // bytes produced by down-conversion
 }
 
-func (a *fetchAnswer) reset() {
+func (a *fetchResponse) reset() {
 	clear(a.parts)
 	clear(a.resp.Topics)
 	a.resp.Topics, a.resp.Endpoints = a.resp.Topics[:0], a.resp.Endpoints[:0]
 }
 
-// answer builds the response from the items. In an incremental session it omits unchanged partitions, and moves those that
+// buildResponse builds the response from the items. In an incremental session it omits unchanged partitions, and moves those that
 // returned records to the end of the read order.
-func (f *fetch) answer() *protocol.FetchResponse {
+func (f *fetch) buildResponse() *protocol.FetchResponse {
 	a := &f.out
 	a.parts, a.idle = slices.Grow(a.parts[:0], len(f.reads)), slices.Grow(a.idle[:0], len(f.items))
 	a.resp = protocol.FetchResponse{Committed: f.committed, Topics: a.resp.Topics[:0], Endpoints: a.resp.Endpoints[:0]}
-	a.spent = 0
+	a.convertedBytes = 0
 	if s := f.session; s != nil {
 		a.resp.SessionID = s.id
 		s.mu.Lock()
@@ -119,11 +119,11 @@ func wireAbortedTxns(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 
 func (f *fetch) fillPartitionError(it *fetchItem, out *protocol.FetchPartitionResult) {
 	out.ErrorCode, out.HighWatermark, out.StableOffset, out.LogStart = codeOf(it.err), -1, -1, -1
-	countRefusal(f.api.metrics.fetchErrors, it.part, out.ErrorCode)
+	countError(f.api.metrics.fetchErrors, it.part, out.ErrorCode)
 	if f.version < 6 {
 		out.ErrorCode = codeForOldClients(it.err)
 	}
-	f.call.Explain(f.topicName(it), out.ErrorCode, it.err)
+	f.call.ExplainError(f.topicName(it), out.ErrorCode, it.err)
 	if f.version < 16 {
 		return
 	}
@@ -138,8 +138,8 @@ func (f *fetch) fillPartitionError(it *fetchItem, out *protocol.FetchPartitionRe
 func (f *fetch) fillRecords(it *fetchItem, out *protocol.FetchPartitionResult) {
 	slice := it.res.Slice // escapes to the heap until the response is sent
 	it.res.Slice = commitlog.Slice{}
-	it.part.Sent(int64(slice.Len()))
-	if f.version > lastConverted {
+	it.part.CountBytesOut(int64(slice.Len()))
+	if f.version > lastDownConvertedVersion {
 		out.Records = &slice
 		return
 	}

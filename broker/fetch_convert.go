@@ -16,13 +16,13 @@ import (
 // records, and the client asks again.
 
 const (
-	// lastConverted is the last Fetch version that needs down-conversion.
-	lastConverted = 3
+	// lastDownConvertedVersion is the last Fetch version that needs down-conversion.
+	lastDownConvertedVersion = 3
 	// smallConversionBytes is the size up to which a response's batches are down-converted even
 	// while memory is short.
 	smallConversionBytes = 32 << 10
-	// usualRecordBytes is the largest record that a conversion expects at first.
-	usualRecordBytes = 1 << 20
+	// typicalRecordBytes is the largest record that a conversion expects at first.
+	typicalRecordBytes = 1 << 20
 	// codecBytes covers a decoder and an encoder. A Snappy block needs up to snappyRatio times its size.
 	codecBytes  = 6 << 20
 	snappyRatio = 22
@@ -35,7 +35,7 @@ func newConversions() *conversionMemoryGauge { return &conversionMemoryGauge{} }
 
 // conversionReservation is the memory that one response has reserved for down-conversion.
 type conversionReservation struct {
-	reservation   memory.Claim
+	reservation   memory.Reservation
 	reservedBytes int
 	raw           int // bytes of batches that the reservation covers; 0: nothing may be converted
 	recordBytes   int // the largest record that the reservation covers
@@ -56,8 +56,8 @@ func (f *fetch) beginConversion(raw, recordBytes int) {
 	if short() {
 		return
 	}
-	need := raw + 2*max(raw, f.maxBytes) + 3*recordBytes + max(codecBytes, snappyRatio*min(raw, usualRecordBytes))
-	reservation, err := budget.Reading.WaitToWork(f.call.Ctx(), need, raw)
+	need := raw + 2*max(raw, f.maxBytes) + 3*recordBytes + max(codecBytes, snappyRatio*min(raw, typicalRecordBytes))
+	reservation, err := budget.Reading.WaitWeighted(f.call.Ctx(), need, raw)
 	if err != nil || short() {
 		reservation.Release()
 		return
@@ -95,8 +95,8 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 		}
 		*slice, it.res.Slice = it.res.Slice, commitlog.Slice{}
 		f.api.quotas.chargeFetchedBytes(f.call, slice.Len())
-		if slice.Len() > f.converting.raw && f.out.spent == 0 { // it must not wait while it holds message sets
-			f.beginConversion(slice.Len(), usualRecordBytes)
+		if slice.Len() > f.converting.raw && f.out.convertedBytes == 0 { // it must not wait while it holds message sets
+			f.beginConversion(slice.Len(), typicalRecordBytes)
 		}
 	}
 }
@@ -105,11 +105,11 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 // next has the same meaning as in batch.DownConvert.
 func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	set, next, err = f.convertWithinReservation(it, slice)
-	largest := max(f.call.Memory().RecordBytes, it.part.Rules().MaxBytes)
+	largest := max(f.call.Memory().RecordBytes, it.part.BatchRules().MaxBytes)
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
 		return set, next, err
 	}
-	if f.out.spent > 0 { // it must not wait while it holds message sets
+	if f.out.convertedBytes > 0 { // it must not wait while it holds message sets
 		return nil, it.from, nil
 	}
 	f.beginConversion(f.converting.raw, largest)
@@ -120,7 +120,7 @@ func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte,
 // the client's size limits, except for the first batch. The topic's decompression limit also
 // applies.
 func (f *fetch) convertWithinReservation(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
-	if slice.Len() > f.converting.raw || f.out.spent > 0 && f.out.spent >= f.maxBytes {
+	if slice.Len() > f.converting.raw || f.out.convertedBytes > 0 && f.out.convertedBytes >= f.maxBytes {
 		return nil, it.from, nil
 	}
 	batches, err := slice.Append(make([]byte, 0, slice.Len()))
@@ -132,18 +132,18 @@ func (f *fetch) convertWithinReservation(it *fetchItem, slice *commitlog.Slice) 
 		magic = 0
 	}
 	f.api.metrics.fetchConverted(magic)
-	set, next, err = batch.DownConvert(nil, batches, magic, batch.DownOptions{
-		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.spent, int(it.maxBytes))),
+	set, next, err = batch.DownConvert(nil, batches, magic, batch.DownConvertOptions{
+		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.convertedBytes, int(it.maxBytes))),
 		WholeFirst: f.firstBatchMayExceedLimit(it), MaxRecordBytes: f.converting.recordBytes,
 	})
-	f.out.spent += len(set)
+	f.out.convertedBytes += len(set)
 	return set, next, err
 }
 
 // firstBatchMayExceedLimit reports whether a partition's first batch may exceed the size limits of
 // the fetch.
 func (f *fetch) firstBatchMayExceedLimit(it *fetchItem) bool {
-	return f.version == 3 || f.out.spent == 0 && f.oldClientExceedsBrokerLimit(it)
+	return f.version == 3 || f.out.convertedBytes == 0 && f.oldClientExceedsBrokerLimit(it)
 }
 
 // oldClientExceedsBrokerLimit reports whether a client below Fetch version 3 accepts more bytes

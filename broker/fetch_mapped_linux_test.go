@@ -10,7 +10,7 @@ import (
 )
 
 func TestSegmentIsCutUnderAConsumer(t *testing.T) {
-	r := newRig(t, rigOptions{disk: true})
+	r := newTestBroker(t, brokerOptions{disk: true})
 	r.topic("cut", 1, nil)
 	r.topic("other", 1, nil)
 	c := r.dial()
@@ -19,7 +19,7 @@ func TestSegmentIsCutUnderAConsumer(t *testing.T) {
 	for range 3 {
 		c.put("cut", 0, 100)
 		got := c.fetch(11, 0, 1, from{topic: "cut", offset: end})[0]
-		if !bytes.HasSuffix(got.RecordBatches, plain(t, 100)[16:]) {
+		if !bytes.HasSuffix(got.RecordBatches, plainBatch(t, 100)[16:]) {
 			t.Fatalf("%d bytes, error %d", len(got.RecordBatches), got.ErrorCode)
 		}
 		end += 100
@@ -45,7 +45,7 @@ func TestSegmentIsCutUnderAConsumer(t *testing.T) {
 }
 
 func TestFollowersReadNoMapping(t *testing.T) {
-	c := newCell(t, 2, cellOptions{disk: true})
+	c := newTestCluster(t, 2, clusterOptions{disk: true})
 	c.topic("copied", map[string]string{"min.insync.replicas": "2"}, 1, 2)
 	for range 5 {
 		c.mustCommit(1, "copied", 100)

@@ -26,7 +26,7 @@ func (f *fetch) awaitPendingWrites() bool {
 	for i := range f.items {
 		f.items[i].dropRead()
 	}
-	f.reads = emptied(f.reads)
+	f.reads = clearSlice(f.reads)
 	pending.Wait(f.call.Ctx())
 	return true
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// madeUpLog is a partition with batches of one size, and a reader's place in it.
-type madeUpLog struct {
+// fakeLog is a partition with batches of one size, and a reader's place in it.
+type fakeLog struct {
 	part             *replica.Partition
 	batch            int64
 	size, read       int64 // bytes
@@ -18,14 +18,14 @@ type madeUpLog struct {
 	longestWait, got time.Duration // got: when it last got records
 }
 
-// madeUpReader is a connection that fetches 1 MiB of each log, always in the same order.
-type madeUpReader struct {
-	*replayer
-	logs []*madeUpLog
+// fakeReader is a connection that fetches 1 MiB of each log, always in the same order.
+type fakeReader struct {
+	*replayLimiter
+	logs []*fakeLog
 	last replayOutcome
 }
 
-func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
+func (r *fakeReader) fetch(began time.Time, at time.Duration) {
 	items := make([]fetchItem, len(r.logs))
 	for i, l := range r.logs {
 		items[i] = fetchItem{part: l.part, seen: l.growth * at.Milliseconds() / 1000}
@@ -52,11 +52,11 @@ func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
 }
 
 // replayFor lets each reader fetch every 10 ms, and returns the bytes that all have read.
-func replayFor(d time.Duration, rate int64, readers ...*madeUpReader) (read int64) {
+func replayFor(d time.Duration, rate int64, readers ...*fakeReader) (read int64) {
 	all, began := newReplayQuota(), time.Unix(1e9, 0)
 	all.setRate(rate)
 	for _, r := range readers {
-		r.replayer = all.newReplayer(began)
+		r.replayLimiter = all.newReplayLimiter(began)
 	}
 	for at := time.Duration(0); at < d; at += 10 * time.Millisecond {
 		for _, r := range readers {
@@ -71,8 +71,8 @@ func replayFor(d time.Duration, rate int64, readers ...*madeUpReader) (read int6
 	return read
 }
 
-func readerOf(n int, like madeUpLog) *madeUpReader {
-	r := &madeUpReader{}
+func readerOf(n int, like fakeLog) *fakeReader {
+	r := &fakeReader{}
 	for range n {
 		l := like
 		l.part = new(replica.Partition)
@@ -85,8 +85,8 @@ func TestReplaysShareTheRateAndAllProgress(t *testing.T) {
 	testkit.Slow(t)
 	const rate, span = 1 << 20, 200 * time.Second
 	for _, batch := range []int64{1 << 10, 300 << 10, 2 << 20} {
-		old := madeUpLog{batch: batch, size: 1 << 40}
-		readers := []*madeUpReader{readerOf(24, old), readerOf(1, old)}
+		old := fakeLog{batch: batch, size: 1 << 40}
+		readers := []*fakeReader{readerOf(24, old), readerOf(1, old)}
 		if read := replayFor(span, rate, readers...); read < 195*rate || read > 205*rate {
 			t.Errorf("batches of %d: %d bytes a second", batch, read/200)
 		}
@@ -101,9 +101,9 @@ func TestReplaysShareTheRateAndAllProgress(t *testing.T) {
 
 func TestReplayCatchesUpWithAGrowingPartition(t *testing.T) {
 	for _, batch := range []int64{16 << 10, 900 << 10} {
-		readers := []*madeUpReader{readerOf(1, madeUpLog{batch: batch, size: 60 << 20, growth: 3 << 20})}
+		readers := []*fakeReader{readerOf(1, fakeLog{batch: batch, size: 60 << 20, growth: 3 << 20})}
 		for range 50 {
-			readers = append(readers, readerOf(1, madeUpLog{batch: batch, size: 1 << 40}))
+			readers = append(readers, readerOf(1, fakeLog{batch: batch, size: 1 << 40}))
 		}
 		replayFor(25*time.Second, 1<<20, readers...)
 		if l := readers[0].logs[0]; l.size+25*l.growth-l.read > 2<<20 {
@@ -113,21 +113,21 @@ func TestReplayCatchesUpWithAGrowingPartition(t *testing.T) {
 }
 
 func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
-	r := readerOf(5, madeUpLog{batch: 1 << 20, size: 1 << 40})
+	r := readerOf(5, fakeLog{batch: 1 << 20, size: 1 << 40})
 	warm := r.logs[4]
 	warm.cached = true
 	replayFor(10*time.Second, 1000, r)
-	if warm.longestWait > 10*time.Millisecond || !r.last.held || r.last.alone {
+	if warm.longestWait > 10*time.Millisecond || !r.last.held || r.last.onlyReplays {
 		t.Errorf("cached records have waited for %v; %+v", warm.longestWait, r.last)
 	}
 	// The client leaves the cached partition out, first for a moment and then for good.
 	r.logs = r.logs[:4]
 	r.fetch(r.now, time.Millisecond)
-	if r.last.alone || r.last.pause != shortReplayPause {
+	if r.last.onlyReplays || r.last.maxDelay != shortReplayDelay {
 		t.Errorf("after a moment: %+v", r.last)
 	}
 	r.fetch(r.now, recentFetchWindow)
-	if !r.last.alone || r.last.pause != replayPause {
+	if !r.last.onlyReplays || r.last.maxDelay != maxReplayDelay {
 		t.Errorf("later: %+v", r.last)
 	}
 }

@@ -53,9 +53,9 @@ type sessionPartition struct {
 
 // session is an incremental fetch session: the partitions that a client would otherwise repeat in every request.
 type session struct {
-	id    int32
-	byIDs bool
-	born  time.Time
+	id      int32
+	byIDs   bool
+	created time.Time
 
 	mu struct {
 		sync.Mutex
@@ -67,7 +67,7 @@ type session struct {
 }
 
 func newSession(id int32, byIDs bool, now time.Time) *session {
-	s := &session{id: id, byIDs: byIDs, born: now}
+	s := &session{id: id, byIDs: byIDs, created: now}
 	s.mu.epoch = 1
 	s.mu.lastUsed = now
 	s.mu.parts = map[fetchKey]*sessionPartition{}
@@ -127,10 +127,10 @@ func (s *session) eachLocked(visit func(*sessionPartition)) {
 }
 
 const (
-	// sessionIdle protects a fetch session from being evicted by a new one. Any new session may
+	// sessionEvictionAge protects a fetch session from being evicted by a new one. Any new session may
 	// evict a session that has been idle this long. It may also evict a smaller session that was
 	// created this long ago (Kafka: FetchSessionCache, EVICTION_MS).
-	sessionIdle = 2 * time.Minute
+	sessionEvictionAge = 2 * time.Minute
 	// maxSessionPartitions bounds the memory of all sessions together; at about 300 bytes each.
 	maxSessionPartitions = 250_000
 )
@@ -203,7 +203,7 @@ func (c *sessionCache) freeIDLocked() int32 {
 }
 
 // makeRoomLocked evicts at most one session for a new one of size partitions. It picks the least recently used if that has
-// been idle for sessionIdle. Otherwise it picks the smallest that is older than sessionIdle and smaller than the new one.
+// been idle for sessionEvictionAge. Otherwise it picks the smallest that is older than sessionEvictionAge and smaller than the new one.
 func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	if len(c.mu.byID) < c.slots && c.mu.partitions+size <= c.maxPartitions {
 		return true
@@ -213,10 +213,10 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	smallest := size
 	for _, s := range c.mu.byID {
 		used, n := s.lastUseAndSize()
-		if now.Sub(used) > sessionIdle && (idle == nil || used.Before(idleSince)) {
+		if now.Sub(used) > sessionEvictionAge && (idle == nil || used.Before(idleSince)) {
 			idle, idleSince = s, used
 		}
-		if now.Sub(s.born) > sessionIdle && n < smallest {
+		if now.Sub(s.created) > sessionEvictionAge && n < smallest {
 			small, smallest = s, n
 		}
 	}

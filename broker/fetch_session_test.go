@@ -103,9 +103,9 @@ func TestSessionCacheIsBounded(t *testing.T) {
 		t.Fatal("a young session was replaced")
 	}
 	for _, s := range c.mu.byID { // all in use
-		s.mu.lastUsed = start.Add(sessionIdle)
+		s.mu.lastUsed = start.Add(sessionEvictionAge)
 	}
-	later := start.Add(sessionIdle + time.Second)
+	later := start.Add(sessionEvictionAge + time.Second)
 	if c.create(targets("x"), false, later) != nil {
 		t.Error("an old session was replaced by one of the same size")
 	}
@@ -118,7 +118,7 @@ func TestSessionCacheIsBounded(t *testing.T) {
 	if c.create(targets("v", "w", "x", "y"), false, later) != nil {
 		t.Error("the bound on partitions was passed")
 	}
-	idle := later.Add(2 * sessionIdle)
+	idle := later.Add(2 * sessionEvictionAge)
 	if c.create(targets("q"), false, idle) == nil {
 		t.Error("an idle session kept its place")
 	}

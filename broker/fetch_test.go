@@ -17,16 +17,16 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// long is a max wait that no test sits out.
-const long = 60_000
+// longWait is a max wait that no test sits out.
+const longWait = 60_000
 
 func TestFetchGivesWhatWasProduced(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
 	var want []byte
 	for range 3 {
-		want = append(want, plain(t, 2)...)
+		want = append(want, plainBatch(t, 2)...)
 		c.put("t", 0, 2)
 	}
 	for version := int16(4); version <= 18; version++ {
@@ -55,7 +55,7 @@ func TestFetchGivesWhatWasProduced(t *testing.T) {
 }
 
 func TestFetchFromTheMiddleAndTheEnd(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	for range 3 {
@@ -77,7 +77,7 @@ func TestFetchFromTheMiddleAndTheEnd(t *testing.T) {
 }
 
 func TestFetchLimits(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	c := r.dial()
 	for i := range int32(3) {
@@ -85,7 +85,7 @@ func TestFetchLimits(t *testing.T) {
 			c.put("t", i, 5)
 		}
 	}
-	size := int32(len(plain(t, 5)))
+	size := int32(len(plainBatch(t, 5)))
 	whole := func(index, limit int32) from { return from{topic: "t", index: index, max: limit} }
 	for _, q := range []struct {
 		name  string
@@ -94,7 +94,7 @@ func TestFetchLimits(t *testing.T) {
 		want  []int32 // bytes by partition in the order of the request
 	}{
 		{"the first batch is whole, the others obey", 1, []from{whole(0, 1), whole(1, 1), whole(2, 1)}, []int32{size, 0, 0}},
-		{"cut without regard to batches", long, []from{whole(0, size+9)}, []int32{size + 9}},
+		{"cut without regard to batches", longWait, []from{whole(0, size+9)}, []int32{size + 9}},
 		{"total over partitions", 3 * size, []from{whole(2, 1000), whole(0, 1000)}, []int32{2 * size, size}},
 		{"partition limit below its first batch", 1000, []from{whole(0, 1000), whole(1, 5)}, []int32{2 * size, 0}},
 		{"total of zero", 0, []from{whole(1, 1000)}, []int32{size}},
@@ -115,7 +115,7 @@ func TestFetchLimits(t *testing.T) {
 }
 
 func TestFetchMaxBytesOfTheBroker(t *testing.T) {
-	r := newRig(t, rigOptions{max: 200})
+	r := newTestBroker(t, brokerOptions{max: 200})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	for range 10 {
@@ -127,12 +127,12 @@ func TestFetchMaxBytesOfTheBroker(t *testing.T) {
 }
 
 func TestFetchWaitsForRecords(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	c, p := r.dial(), r.dial()
-	size := int32(len(plain(t, 1)))
+	size := int32(len(plainBatch(t, 1)))
 	for round := range int64(5) {
-		req := fetchReq(11, long, 3*size, from{topic: "t", offset: 2 * round}, from{topic: "t", index: 1, offset: round})
+		req := fetchReq(11, longWait, 3*size, from{topic: "t", offset: 2 * round}, from{topic: "t", index: 1, offset: round})
 		c.send(req)
 		p.put("t", 0, 1)
 		p.put("t", 1, 1)
@@ -146,7 +146,7 @@ func TestFetchWaitsForRecords(t *testing.T) {
 
 func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
 	const never = 1 << 30
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, map[string]string{"segment.bytes": "1048576"})
 	c := r.dial()
 	large := func(index int32) {
@@ -166,11 +166,11 @@ func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
 		}
 	}
 	c.send(fetchReq(11, never, 700_000, from{topic: "t", offset: 1, max: 2 << 20}))
-	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).Parked() == 1 })
+	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).ParkedFetches() == 1 })
 }
 
 func TestFetchGivesWhatThereIsAfterMaxWait(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 1)
@@ -180,23 +180,23 @@ func TestFetchGivesWhatThereIsAfterMaxWait(t *testing.T) {
 	if got := c.fetch(11, 30, 1, from{topic: "t", offset: 1})[0]; len(got.RecordBatches) != 0 || got.ErrorCode != 0 {
 		t.Errorf("%d bytes, error %d at the end", len(got.RecordBatches), got.ErrorCode)
 	}
-	if got := c.fetch(11, long, 0, from{topic: "t", offset: 1})[0]; got.ErrorCode != 0 { // min bytes 0
+	if got := c.fetch(11, longWait, 0, from{topic: "t", offset: 1})[0]; got.ErrorCode != 0 { // min bytes 0
 		t.Errorf("error %d", got.ErrorCode)
 	}
-	if got := c.fetch(11, long, 1); len(got) != 0 { // no partitions
+	if got := c.fetch(11, longWait, 1); len(got) != 0 { // no partitions
 		t.Errorf("%v", got)
 	}
 }
 
 func TestFetchAnswersErrorsAtOnce(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
-	got := c.fetch(11, long, 1, from{topic: "t"}, from{topic: "nobody"}, from{topic: "t", index: 5})
+	got := c.fetch(11, longWait, 1, from{topic: "t"}, from{topic: "nobody"}, from{topic: "t", index: 5})
 	if len(got) != 3 || got[0].ErrorCode != 0 || got[1].ErrorCode != codeUnknownTopic || got[2].ErrorCode != codeUnknownTopic {
 		t.Errorf("by name: %+v", got)
 	}
-	req := fetchReq(13, long, 1, from{}, from{})
+	req := fetchReq(13, longWait, 1, from{}, from{})
 	req.Topics[0].TopicID = id
 	req.Topics = append(req.Topics, req.Topics[0], req.Topics[0])
 	req.Topics[1].TopicID = newID()
@@ -211,7 +211,7 @@ func TestFetchAnswersErrorsAtOnce(t *testing.T) {
 }
 
 func TestFetchChecksLeaderEpochs(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 3)
@@ -257,7 +257,7 @@ func TestFetchChecksLeaderEpochs(t *testing.T) {
 // An idle partition changes after the fetch has looked at it, and before the fetch waits.
 func TestFetchSeesAChangeWhileItReadsAnotherPartition(t *testing.T) {
 	const maxWait = 15 * time.Second
-	large, one := plain(t, 100), []metadata.BrokerID{1}
+	large, one := plainBatch(t, 100), []metadata.BrokerID{1}
 	for code, change := range map[int16]func(*replica.Partition){
 		0: func(p *replica.Partition) {
 			if _, err := p.Append(large, replica.AppendOptions{Acks: 1, Now: testTime}); err != nil {
@@ -265,10 +265,10 @@ func TestFetchSeesAChangeWhileItReadsAnotherPartition(t *testing.T) {
 			}
 		},
 		codeFencedLeaderEpoch: func(p *replica.Partition) {
-			p.Become(metadata.Partition{Replicas: one, ISR: one, Leader: 1, LeaderEpoch: 1})
+			p.ApplyRole(metadata.Partition{Replicas: one, ISR: one, Leader: 1, LeaderEpoch: 1})
 		},
 	} {
-		r := newRig(t, rigOptions{faulty: true})
+		r := newTestBroker(t, brokerOptions{faulty: true})
 		r.topic("t", 2, nil)
 		c, idle := r.dial(), r.mustGet("t", 0)
 		c.put("t", 1, 2)
@@ -295,15 +295,15 @@ func TestFetchSeesAChangeWhileItReadsAnotherPartition(t *testing.T) {
 
 func TestIdlePartitionsReportTheirOwnLatestOffsets(t *testing.T) {
 	for _, version := range []int16{11, 13} {
-		r := newRig(t, rigOptions{})
-		req := fetchReq(version, long, 1, from{topic: "a"}, from{topic: "a", index: 1, offset: 2},
+		r := newTestBroker(t, brokerOptions{})
+		req := fetchReq(version, longWait, 1, from{topic: "a"}, from{topic: "a", index: 1, offset: 2},
 			from{topic: "b", index: 1, offset: 3}, from{topic: "b"})
 		req.Topics[0].TopicID, req.Topics[1].TopicID = r.topic("a", 2, nil), r.topic("b", 2, nil)
 		c, producer := r.dial(), r.dial()
 		producer.put("a", 1, 2)
 		producer.put("b", 1, 3)
 		c.send(req)
-		r.parked("b", 0, 1)
+		r.awaitParked("b", 0, 1)
 		if _, err := r.mustGet("a", 1).DeleteRecords(1); err != nil {
 			t.Fatal(err)
 		}
@@ -319,8 +319,8 @@ func TestIdlePartitionsReportTheirOwnLatestOffsets(t *testing.T) {
 }
 
 func TestIdlePartitionsKeepTheirPlacesAmongOthers(t *testing.T) {
-	const n = 3*idleGroup + 1
-	r := newRig(t, rigOptions{})
+	const n = 3*idleChunkSize + 1
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", n, nil)
 	c := r.dial()
 	var parts []from
@@ -334,25 +334,25 @@ func TestIdlePartitionsKeepTheirPlacesAmongOthers(t *testing.T) {
 			parts[i].offset++
 		}
 	}
-	got := flatten(c.ask(fetchReq(11, long, 1, parts...)).(*kmsg.FetchResponse))
+	got := flatten(c.ask(fetchReq(11, longWait, 1, parts...)).(*kmsg.FetchResponse))
 	if len(got) != n {
 		t.Fatalf("%d partitions, want %d", len(got), n)
 	}
 	for i, p := range got {
-		refused := p.ErrorCode != 0
-		if int(p.Partition) != i || refused != (i%7 == 4) || len(p.RecordBatches) > 0 != (i%7 == 1) ||
-			!refused && p.HighWatermark != int64(1+i) {
+		rejected := p.ErrorCode != 0
+		if int(p.Partition) != i || rejected != (i%7 == 4) || len(p.RecordBatches) > 0 != (i%7 == 1) ||
+			!rejected && p.HighWatermark != int64(1+i) {
 			t.Errorf("in place %d: %+v", i, p)
 		}
 	}
 }
 
 func TestClaimedFollowerIsRefused(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 1)
-	req := fetchReq(11, long, 1, from{topic: "t"}, from{topic: "t", offset: 1})
+	req := fetchReq(11, longWait, 1, from{topic: "t"}, from{topic: "t", offset: 1})
 	req.ReplicaID = 2
 	got := flatten(c.ask(req).(*kmsg.FetchResponse))
 	if got[0].ErrorCode != codeNotLeader || got[1].ErrorCode != codeNotLeader || len(got[0].RecordBatches) != 0 {
@@ -361,15 +361,15 @@ func TestClaimedFollowerIsRefused(t *testing.T) {
 }
 
 func TestDeletionEndsWaitingFetches(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	byName, byID := r.dial(), r.dial()
 	byName.put("t", 0, 1)
-	nameReq, idReq := fetchReq(11, long, 1, from{topic: "t", offset: 1}), fetchReq(13, long, 1, from{offset: 1})
+	nameReq, idReq := fetchReq(11, longWait, 1, from{topic: "t", offset: 1}), fetchReq(13, longWait, 1, from{offset: 1})
 	idReq.Topics[0].TopicID = id
 	byName.send(nameReq)
 	byID.send(idReq)
-	r.parked("t", 0, 2)
+	r.awaitParked("t", 0, 2)
 	r.apply(metadata.DeleteTopic{ID: id})
 	if got := flatten(byName.receive(nameReq).(*kmsg.FetchResponse))[0].ErrorCode; got != codeUnknownTopic {
 		t.Errorf("by name: error %d", got)
@@ -388,7 +388,7 @@ func TestDeletionEndsWaitingFetches(t *testing.T) {
 
 // A session must not go on reading a deleted topic's partition under a name that is another topic now.
 func TestSessionFindsTheRecreatedTopic(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 3)
@@ -406,42 +406,42 @@ func TestSessionFindsTheRecreatedTopic(t *testing.T) {
 	}
 }
 
-// parked waits until n fetches are parked on a partition.
-func (r *rig) parked(topic string, index int32, n int) {
+// awaitParked waits until n fetches are parked on a partition.
+func (r *testBroker) awaitParked(topic string, index int32, n int) {
 	r.t.Helper()
 	p, err := r.set.Get(topic, index)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); p.Parked() != n; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); p.ParkedFetches() != n; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			r.t.Fatalf("%d fetches are parked, want %d", p.Parked(), n)
+			r.t.Fatalf("%d fetches are parked, want %d", p.ParkedFetches(), n)
 		}
 	}
 }
 
 func TestParkedFetchesOfClosedConnectionsGoAway(t *testing.T) {
-	r := newRig(t, rigOptions{check: 10 * time.Millisecond})
+	r := newTestBroker(t, brokerOptions{check: 10 * time.Millisecond})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.send(fetchReq(11, 2_000_000_000, 1, from{topic: "t"}))
-	r.parked("t", 0, 1)
+	r.awaitParked("t", 0, 1)
 	c.conn.Close()
-	r.parked("t", 0, 0)
+	r.awaitParked("t", 0, 0)
 	for r.fetch.parked.Load() != 0 { // given back right after
 		time.Sleep(time.Millisecond)
 	}
 }
 
 func TestParkedFetchesAreBounded(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	c := r.dial()
-	if got := c.fetch(11, long, 1, from{topic: "t"}, from{topic: "t"}, from{topic: "t"}); len(got) != 3 {
+	if got := c.fetch(11, longWait, 1, from{topic: "t"}, from{topic: "t"}, from{topic: "t"}); len(got) != 3 {
 		t.Errorf("more partitions than there are: %+v", got) // not parked, or this would wait
 	}
 	r.fetch.parked.Store(maxParked - 1)
-	if got := c.fetch(11, long, 1, from{topic: "t"}, from{topic: "t", index: 1}); len(got) != 2 {
+	if got := c.fetch(11, longWait, 1, from{topic: "t"}, from{topic: "t", index: 1}); len(got) != 2 {
 		t.Errorf("without room: %+v", got)
 	}
 	if got := c.fetch(11, 20, 1, from{topic: "t"}); len(got) != 1 {
@@ -453,7 +453,7 @@ func TestParkedFetchesAreBounded(t *testing.T) {
 }
 
 func TestFetchSessions(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	c := r.dial()
 	c.put("t", 1, 1)
@@ -519,7 +519,7 @@ func TestFetchSessions(t *testing.T) {
 }
 
 func TestSessionRotatesPartitions(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	c := r.dial()
 	for i := range int32(3) {
@@ -527,7 +527,7 @@ func TestSessionRotatesPartitions(t *testing.T) {
 			c.put("t", i, 1)
 		}
 	}
-	size := int32(len(plain(t, 1)))
+	size := int32(len(plainBatch(t, 1)))
 	req := fetchReq(11, 0, 0, from{topic: "t"}, from{topic: "t", index: 1}, from{topic: "t", index: 2})
 	req.SessionID, req.SessionEpoch, req.MaxBytes = 0, 0, size
 	var served []int32
@@ -547,7 +547,7 @@ func TestSessionRotatesPartitions(t *testing.T) {
 }
 
 func TestSessionMixingNamesAndIDs(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	req := fetchReq(11, 0, 0, from{topic: "t"})
@@ -561,7 +561,7 @@ func TestSessionMixingNamesAndIDs(t *testing.T) {
 }
 
 func TestManyClientsWithoutRoomForSessions(t *testing.T) {
-	r := newRig(t, rigOptions{slots: 5})
+	r := newTestBroker(t, brokerOptions{slots: 5})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	req := fetchReq(11, 0, 0, from{topic: "t"})
@@ -588,7 +588,7 @@ func TestManyClientsWithoutRoomForSessions(t *testing.T) {
 
 // A fetch in a session is parked on all its partitions, and answers with the one that got records.
 func TestSessionFetchWaits(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 50, nil)
 	c, p := r.dial(), r.dial()
 	var parts []from
@@ -599,27 +599,27 @@ func TestSessionFetchWaits(t *testing.T) {
 	req.SessionID, req.SessionEpoch = 0, 0
 	id := c.ask(req).(*kmsg.FetchResponse).SessionID
 	for epoch := int32(1); epoch < 20; epoch++ {
-		req = fetchReq(11, long, 1)
+		req = fetchReq(11, longWait, 1)
 		if epoch > 1 { // go on behind what the last answer gave
-			req = fetchReq(11, long, 1, from{topic: "t", index: epoch - 1, offset: 1})
+			req = fetchReq(11, longWait, 1, from{topic: "t", index: epoch - 1, offset: 1})
 		}
 		req.SessionID, req.SessionEpoch = id, epoch
 		c.send(req)
-		r.parked("t", 49, 1)
+		r.awaitParked("t", 49, 1)
 		p.put("t", epoch, 1)
 		got := flatten(c.receive(req).(*kmsg.FetchResponse))
 		if len(got) != 1 || got[0].index != epoch || len(got[0].RecordBatches) == 0 {
 			t.Fatalf("epoch %d: %+v", epoch, got)
 		}
 	}
-	r.parked("t", 49, 0)
+	r.awaitParked("t", 49, 0)
 }
 
 func TestRequestBehindAParkedFetchWaitsForItsAnswerOnly(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
-	fetch, produce := fetchReq(11, long, 1, from{topic: "t"}), produceReq(9, -1, part{"t", 0, plain(t, 1)})
+	fetch, produce := fetchReq(11, longWait, 1, from{topic: "t"}), produceReq(9, -1, part{"t", 0, plainBatch(t, 1)})
 	c.send(fetch)
 	c.send(produce) // on the same connection: it is what the fetch waits for
 	if got := flatten(c.receive(fetch).(*kmsg.FetchResponse)); len(got[0].RecordBatches) == 0 {
@@ -633,7 +633,7 @@ func TestRequestBehindAParkedFetchWaitsForItsAnswerOnly(t *testing.T) {
 // Producers and consumers at the same time: every consumer sees every byte once, in order.
 func TestConsumersFollowProducers(t *testing.T) {
 	const producers, consumers, rounds = 3, 3, 150
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	done := make(chan []byte, consumers)
 	for range consumers {
@@ -641,7 +641,7 @@ func TestConsumersFollowProducers(t *testing.T) {
 		go func() {
 			var log []byte
 			for next := int64(0); next < producers*rounds; {
-				p := c.fetch(11, long, 1, from{topic: "t", offset: next})[0]
+				p := c.fetch(11, longWait, 1, from{topic: "t", offset: next})[0]
 				for _, base := range offsets(t, p.RecordBatches) {
 					if base != next {
 						t.Errorf("batch at %d, want %d", base, next)
@@ -672,7 +672,7 @@ func TestConsumersFollowProducers(t *testing.T) {
 }
 
 func TestFetchDoesNotWaitForMoreThanMaxBytes(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	for range 20 {

@@ -28,8 +28,8 @@ func withGroups(t *testing.T, opts ...karsttest.Option) *karsttest.Broker {
 	}, opts...)...)
 }
 
-// coordinated asks for a group's coordinator until it is there and loaded.
-func coordinated(w *wire, id string) {
+// awaitCoordinator asks for a group's coordinator until it is there and loaded.
+func awaitCoordinator(w *wire, id string) {
 	w.t.Helper()
 	find := kmsg.NewPtrFindCoordinatorRequest()
 	find.CoordinatorKey = id
@@ -47,7 +47,7 @@ func TestFirstSearchForACoordinatorMakesTheTopic(t *testing.T) {
 	if first := ask[*kmsg.FindCoordinatorResponse](w, 1, find); first.ErrorCode != 15 || first.NodeID != -1 {
 		t.Errorf("before there is a topic: %+v", first)
 	}
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	for v := int16(0); v <= 6; v++ {
 		got := ask[*kmsg.FindCoordinatorResponse](w, v, find)
 		if v < 4 {
@@ -99,7 +99,7 @@ func metadata(w *wire, topic string) kmsg.MetadataResponseTopic {
 
 func TestOtherKindsOfCoordinators(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	const shareKey = "g:AAAAAAAAAAAAAAAAAAAAAQ:0"
 	testkit.Eventually(t, "the first search creates the topic of share states", func() bool {
 		return ask[*kmsg.FindCoordinatorResponse](w, 3, &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKey: shareKey}).ErrorCode == 0
@@ -160,8 +160,8 @@ func codes(r *kmsg.OffsetCommitResponse) []int16 {
 	return out
 }
 
-// fetched asks for offsets of t and returns partition:offset:epoch:metadata:code; no partitions asks for all topics.
-func fetched(w *wire, v int16, id string, partitions ...int32) string {
+// fetchOffsets asks for offsets of t and returns partition:offset:epoch:metadata:code; no partitions asks for all topics.
+func fetchOffsets(w *wire, v int16, id string, partitions ...int32) string {
 	w.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Group = id
@@ -204,7 +204,7 @@ func fetched(w *wire, v int16, id string, partitions ...int32) string {
 // the log start offset.
 func TestOffsetsInEveryVersion(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	for v := int16(0); v <= 10; v++ {
 		id := fmt.Sprint("g", v)
 		got := ask[*kmsg.OffsetCommitResponse](w, v, commitReq(w, v, id, 100+int64(v), 0, 1, 99))
@@ -217,19 +217,19 @@ func TestOffsetsInEveryVersion(t *testing.T) {
 				epoch = -1
 			}
 			want := fmt.Sprintf("0:%d:%d:v%d:0", 100+v, epoch, v)
-			if got := fetched(w, fv, id, 0, 2); got != want+" 2:-1:-1::0" {
+			if got := fetchOffsets(w, fv, id, 0, 2); got != want+" 2:-1:-1::0" {
 				t.Errorf("commit v%d, fetch v%d: %s", v, fv, got)
 			}
 			if fv < 2 {
 				continue
 			}
-			if got := fetched(w, fv, id); got != want+" "+strings.Replace(want, "0:", "1:", 1) {
+			if got := fetchOffsets(w, fv, id); got != want+" "+strings.Replace(want, "0:", "1:", 1) {
 				t.Errorf("commit v%d, fetch of all v%d: %s", v, fv, got)
 			}
 		}
 	}
 	for fv := int16(0); fv <= 10; fv++ {
-		if got := fetched(w, fv, "no such group", 0, 1); got != "0:-1:-1::0 1:-1:-1::0" {
+		if got := fetchOffsets(w, fv, "no such group", 0, 1); got != "0:-1:-1::0 1:-1:-1::0" {
 			t.Errorf("unknown group, fetch v%d: %s", fv, got)
 		}
 	}
@@ -253,7 +253,7 @@ func TestOffsetsInEveryVersion(t *testing.T) {
 func TestTopicMadeAgainHasNoOffsets(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	ask[*kmsg.OffsetCommitResponse](w, 9, commitReq(w, 9, "g", 50, 0))
 	adm := kadm.NewClient(connect(t, b))
 	ctx := context.Background()
@@ -263,13 +263,13 @@ func TestTopicMadeAgainHasNoOffsets(t *testing.T) {
 	if _, err := adm.CreateTopic(ctx, 4, 1, nil, "t"); err != nil {
 		t.Fatal(err)
 	}
-	if got := fetched(w, 8, "g", 0); got != "0:-1:-1::0" {
+	if got := fetchOffsets(w, 8, "g", 0); got != "0:-1:-1::0" {
 		t.Errorf("offsets of the old topic: %s", got)
 	}
 }
 
-// joined is a member of a group over the wire.
-type joined struct {
+// groupMember is a member of a group over the wire.
+type groupMember struct {
 	w        *wire
 	group    string
 	id       string
@@ -287,10 +287,10 @@ func joinReq(id, member string, instance *string) *kmsg.JoinGroupRequest {
 	return req
 }
 
-// alone makes a group with one member, who has its assignment.
-func alone(w *wire, v int16, id string, instance *string) *joined {
+// joinAlone makes a group with one member, who has its assignment.
+func joinAlone(w *wire, v int16, id string, instance *string) *groupMember {
 	w.t.Helper()
-	m := &joined{w: w, group: id, instance: instance}
+	m := &groupMember{w: w, group: id, instance: instance}
 	m.resp = ask[*kmsg.JoinGroupResponse](w, v, joinReq(id, "", instance))
 	if v >= 4 && instance == nil {
 		if m.resp.ErrorCode != 79 || m.resp.Generation != -1 || !strings.HasPrefix(m.resp.MemberID, "wire-") {
@@ -308,7 +308,7 @@ func alone(w *wire, v int16, id string, instance *string) *joined {
 	return m
 }
 
-func (m *joined) sync(v int16, assignment string) *kmsg.SyncGroupResponse {
+func (m *groupMember) sync(v int16, assignment string) *kmsg.SyncGroupResponse {
 	m.w.t.Helper()
 	req := kmsg.NewPtrSyncGroupRequest()
 	kind, protocol := "consumer", "range"
@@ -320,7 +320,7 @@ func (m *joined) sync(v int16, assignment string) *kmsg.SyncGroupResponse {
 	return ask[*kmsg.SyncGroupResponse](m.w, v, req)
 }
 
-func (m *joined) heartbeat(v int16) int16 {
+func (m *groupMember) heartbeat(v int16) int16 {
 	m.w.t.Helper()
 	req := kmsg.NewPtrHeartbeatRequest()
 	req.Group, req.MemberID, req.InstanceID, req.Generation = m.group, m.id, m.instance, m.resp.Generation
@@ -329,9 +329,9 @@ func (m *joined) heartbeat(v int16) int16 {
 
 func TestMembershipInEveryVersion(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	for v := int16(0); v <= 9; v++ {
-		m := alone(w, v, fmt.Sprint("g", v), nil)
+		m := joinAlone(w, v, fmt.Sprint("g", v), nil)
 		if got := m.heartbeat(min(v, 4)); got != 0 {
 			t.Errorf("heartbeat v%d: %d", min(v, 4), got)
 		}
@@ -351,9 +351,9 @@ func TestMembershipInEveryVersion(t *testing.T) {
 
 func TestStaticMemberComesBackToItsAssignment(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	inst := "i1"
-	m := alone(w, 9, "g", &inst)
+	m := joinAlone(w, 9, "g", &inst)
 	old := *m
 	again := ask[*kmsg.JoinGroupResponse](w, 9, joinReq("g", "", &inst))
 	if again.ErrorCode != 0 || again.Generation != m.resp.Generation || again.MemberID == m.id || !again.SkipAssignment {
@@ -375,8 +375,8 @@ func TestStaticMemberComesBackToItsAssignment(t *testing.T) {
 
 func TestGroupsAreDescribedListedAndDeleted(t *testing.T) {
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
-	alone(w, 5, "busy", nil)
+	awaitCoordinator(w, "g")
+	joinAlone(w, 5, "busy", nil)
 	ask[*kmsg.OffsetCommitResponse](w, 9, commitReq(w, 9, "idle", 5, 0, 1))
 	list := func(v int16, states, types []string) (ids []string) {
 		req := kmsg.NewPtrListGroupsRequest()
@@ -419,7 +419,7 @@ func TestGroupsAreDescribedListedAndDeleted(t *testing.T) {
 	if r := ask[*kmsg.OffsetDeleteResponse](w, 0, od); r.ErrorCode != 0 || r.Topics[0].Partitions[0].ErrorCode != 0 || r.Topics[0].Partitions[1].ErrorCode != 3 {
 		t.Errorf("offset delete: %+v", r)
 	}
-	if got := fetched(w, 9, "idle"); got != "0:5:3:v9:0" {
+	if got := fetchOffsets(w, 9, "idle"); got != "0:5:3:v9:0" {
 		t.Errorf("left: %s", got)
 	}
 	od.Group = "busy"
@@ -467,7 +467,7 @@ func TestGroupWithoutANameIsRefusedEverywhere(t *testing.T) {
 func TestLargeJoinIsRefusedAndLongNamesEndTheConnection(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	req := joinReq("g", "", nil)
 	req.Protocols[0].Metadata = make([]byte, 10<<20)
 	if got := ask[*kmsg.JoinGroupResponse](w, 5, req); got.ErrorCode != 10 {
@@ -567,13 +567,13 @@ func TestGroupGoesOnAfterARestart(t *testing.T) {
 	produce(0, 50)
 	consume(50)
 	w := dial(t, b)
-	before := fetched(w, 9, "g")
+	before := fetchOffsets(w, 9, "g")
 	static := "static"
-	m := alone(w, 5, "members", &static)
+	m := joinAlone(w, 5, "members", &static)
 	b.Restart()
 	w = dial(t, b)
-	coordinated(w, "g")
-	if after := fetched(w, 9, "g"); after != before {
+	awaitCoordinator(w, "g")
+	if after := fetchOffsets(w, 9, "g"); after != before {
 		t.Errorf("offsets %s, before the restart %s", after, before)
 	}
 	m.w = w

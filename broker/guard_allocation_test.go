@@ -40,9 +40,9 @@ func TestAllowedTopicAccessDoesNotAllocate(t *testing.T) {
 		Type: acl.Topic, Name: "a", Pattern: acl.Prefixed, Principal: acl.Everyone, Host: "127.0.0.0/8",
 		Operation: acl.All, Permission: acl.Allow,
 	})
-	guard := &Guard{Policy: &acl.Policy{}, ACLs: func() *acl.Set { return acls }, Audit: audit.New(io.Discard, nil, time.Now)}
+	guard := &Authorizer{Policy: &acl.Policy{}, ACLs: func() *acl.Set { return acls }, Audit: audit.New(io.Discard, nil, time.Now)}
 	n := testing.AllocsPerRun(1000, func() {
-		access := topicAccess{guard: guard, op: acl.Write}
+		access := topicAccess{authz: guard, op: acl.Write}
 		err = access.check(call, nil, "app", uuid.UUID{})
 	})
 	if n != 0 || err != nil {

@@ -12,67 +12,67 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// order holds the audit lines of a request's allowed changes until the request is answered. Each
+// pendingAudit holds the audit lines of a request's allowed changes until the request is answered. Each
 // then gets its outcome from the response, so that no handler can forget to report a failure.
-type order struct {
+type pendingAudit struct {
 	log    *audit.Logger
 	call   *protocol.Call
-	intent private.Intent
-	next   entry // see Guard.auditEntry
-	lines  []heldLine
+	intent private.RequestEffect
+	next   responseEntry // see Guard.setAuditEntry
+	lines  []pendingLine
 }
 
-type heldLine struct {
+type pendingLine struct {
 	audit.Event
-	entry entry
-	// routine is set for what may be an application's routine, of which only samples are logged. It
+	entry responseEntry
+	// sampleDetails is set for what may be an application's routine, of which only samples are logged. It
 	// returns the details.
-	routine func() []string
+	sampleDetails func() []string
 }
 
-func (g *Guard) audits() bool { return g != nil && g.Audit != nil }
+func (g *Authorizer) audits() bool { return g != nil && g.Audit != nil }
 
-func (g *Guard) orderOf(c *protocol.Call) *order {
-	return c.Witness(func() protocol.Witness { return &order{log: g.Audit, call: c} }).(*order)
+func (g *Authorizer) pendingAuditOf(c *protocol.Call) *pendingAudit {
+	return c.Observer(func() protocol.CallObserver { return &pendingAudit{log: g.Audit, call: c} }).(*pendingAudit)
 }
 
-// auditEntry says which entry of the response has the outcome of the changes that are checked next.
+// setAuditEntry says which entry of the response has the outcome of the changes that are checked next.
 // Without it, that is the entry of their topic or group, or else the whole response.
-func (g *Guard) auditEntry(c *protocol.Call, e entry) {
+func (g *Authorizer) setAuditEntry(c *protocol.Call, e responseEntry) {
 	if g.audits() {
-		g.orderOf(c).next = e
+		g.pendingAuditOf(c).next = e
 	}
 }
 
 // auditDecision audits a refusal, and the use of a permission for a change.
-func (g *Guard) auditDecision(c *protocol.Call, q acl.Request, d acl.Decision, change bool, detail string) {
+func (g *Authorizer) auditDecision(c *protocol.Call, q acl.Request, d acl.Decision, change bool, detail string) {
 	if g.Audit == nil || d.Allowed && !change {
 		return
 	}
 	e := decisionEvent(c, q, d, detail)
-	if !change || e.Trial {
+	if !change || e.ValidateOnly {
 		e.Kind = audit.Access
 	}
 	g.record(c, e, q.Type)
 }
 
 // auditChange writes a change to the audit log. It checks no ACL.
-func (g *Guard) auditChange(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
+func (g *Authorizer) auditChange(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
 	if g.audits() {
 		g.record(c, auditEvent(c, t, name, detail, allowed), t)
 	}
 }
 
 // auditResult is auditChange for an allowed change that has no entry of its own in the response.
-func (g *Guard) auditResult(c *protocol.Call, t acl.ResourceType, name, detail string, err error) {
+func (g *Authorizer) auditResult(c *protocol.Call, t acl.ResourceType, name, detail string, err error) {
 	if g.audits() {
-		e, o := auditEvent(c, t, name, detail, true), g.orderOf(c)
-		o.conclude(&e, tally{}.with(&protocol.Refusal{Code: codeOf(err), Reason: orEmpty(errorMessage(err))}))
-		o.lines = append(o.lines, heldLine{Event: e})
+		e, o := auditEvent(c, t, name, detail, true), g.pendingAuditOf(c)
+		o.setOutcome(&e, resultSummary{}.with(&protocol.ResponseError{Code: codeOf(err), Reason: orEmpty(errorMessage(err))}))
+		o.lines = append(o.lines, pendingLine{Event: e})
 	}
 }
 
-func (g *Guard) record(c *protocol.Call, e audit.Event, t acl.ResourceType) {
+func (g *Authorizer) record(c *protocol.Call, e audit.Event, t acl.ResourceType) {
 	switch key := kmsg.Key(c.Key()); {
 	case e.Kind != audit.Change || !e.Allowed:
 		g.Audit.Log(e)
@@ -80,8 +80,8 @@ func (g *Guard) record(c *protocol.Call, e audit.Event, t acl.ResourceType) {
 		e.Outcome = audit.Started
 		g.Audit.Log(e)
 	default:
-		o := g.orderOf(c)
-		o.lines = append(o.lines, heldLine{Event: e, entry: cmp.Or(o.next, entry{of: t, name: e.Resource})})
+		o := g.pendingAuditOf(c)
+		o.lines = append(o.lines, pendingLine{Event: e, entry: cmp.Or(o.next, responseEntry{resourceType: t, name: e.Resource})})
 	}
 }
 
@@ -97,31 +97,31 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
 		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: permissions[c.Key()].name,
 		ResourceType: t.String(), Resource: name,
-		Detail: detail, Trial: strings.HasPrefix(detail, validateOnlyMark),
+		Detail: detail, ValidateOnly: strings.HasPrefix(detail, validateOnlyMark),
 		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
 	}
 }
 
-// Answered implements protocol.Witness.
-func (o *order) Answered(req kmsg.Request, resp kmsg.Response, results []protocol.Refusal) {
-	goesOn := false
+// OnComplete implements protocol.CallObserver.
+func (o *pendingAudit) OnComplete(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError) {
+	inProgress := false
 	if req == nil || resp == nil {
-		results = []protocol.Refusal{{Code: protocol.CodeClosed}}
+		results = []protocol.ResponseError{{Code: protocol.CodeClosed}}
 	} else {
-		results, goesOn = privateResults(req, resp, results)
+		results, inProgress = kctlResults(req, resp, results)
 	}
-	o.intent.Starts = o.intent.Starts || goesOn
-	tallies := tallyFor(o.lines, results)
+	o.intent.Async = o.intent.Async || inProgress
+	summaries := summarizeResults(o.lines, results)
 	for _, l := range o.lines {
 		if l.Outcome == "" {
-			o.conclude(&l.Event, cmp.Or(tallies[l.entry], tallies[entry{}]))
+			o.setOutcome(&l.Event, cmp.Or(summaries[l.entry], summaries[responseEntry{}]))
 		}
 		switch {
-		case l.routine != nil:
+		case l.sampleDetails != nil:
 			o.logSample(l)
-		case goesOn || o.intent.Continues != nil:
+		case inProgress || o.intent.FirstRequest != nil:
 			o.log.LogRecurring(l.Event)
-		case o.intent.Starts:
+		case o.intent.Async:
 			o.log.LogFirst(l.Event)
 		default:
 			o.log.Log(l.Event)
@@ -129,9 +129,9 @@ func (o *order) Answered(req kmsg.Request, resp kmsg.Response, results []protoco
 	}
 }
 
-func (o *order) logSample(l heldLine) {
-	if o.log.Samples(l.Event) {
-		for _, l.Detail = range l.routine() {
+func (o *pendingAudit) logSample(l pendingLine) {
+	if o.log.ShouldSample(l.Event) {
+		for _, l.Detail = range l.sampleDetails() {
 			o.log.Log(l.Event)
 		}
 	}

@@ -9,17 +9,17 @@ import (
 // sending the request. The handler uses the Caller to leave out of its answer what the related
 // Kafka request would hide. A Caller is valid until the reply.
 type Caller struct {
-	guard *Guard
+	authz *Authorizer
 	call  *protocol.Call
 }
 
 // Caller returns the sender of a call.
-func (g *Guard) Caller(c *protocol.Call) Caller { return Caller{g, c} }
+func (g *Authorizer) Caller(c *protocol.Call) Caller { return Caller{g, c} }
 
 // May reports whether the caller has a permission, without writing to the audit log. It is for
 // resources that the request does not name.
 func (c Caller) May(op acl.Operation, t acl.ResourceType, name string) bool {
-	return c.guard.allows(c.call, op, t, name)
+	return c.authz.allows(c.call, op, t, name)
 }
 
 // Sees reports whether the caller may describe a resource.
@@ -34,22 +34,22 @@ func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
 // Require returns an error, and audits the refusal, unless the caller has a permission. It is for a
 // resource that the request names.
 func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error {
-	return c.guard.check(c.call, op, t, name)
+	return c.authz.check(c.call, op, t, name)
 }
 
 // RequireForChange is Require for a change, which the audit log gets with one line for each detail.
 func (c Caller) RequireForChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
-	return c.guard.checkOrder(c.call, op, t, name, details...)
+	return c.authz.checkAppChange(c.call, op, t, name, details...)
 }
 
-// DecideForReader implements health.Reader: it is Decide, but an empty name stands for all names.
+// DecideForReader implements health.AuthorizeFunc: it is Decide, but an empty name stands for all names.
 func (c Caller) DecideForReader(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	q := aclRequestOf(c.call.Identity(), op, t, name)
 	q.AllNames = name == ""
-	return c.guard.Decide(q)
+	return c.authz.Decide(q)
 }
 
 // Decide is May with the reason.
 func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
-	return c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))
+	return c.authz.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 }

@@ -18,7 +18,7 @@ func (c Caller) RequireUndelete(q private.UndeleteRequest) error {
 	if q.Status && (c.May(acl.Create, acl.Cluster, acl.ClusterName) || c.May(acl.Create, acl.Topic, name)) {
 		return nil
 	}
-	if err := c.guard.checkCreateTopic(c.call, name, markIfDryRun(q.DryRun, "undelete of "+q.Topic.Name)); err != nil {
+	if err := c.authz.checkCreateTopic(c.call, name, markIfDryRun(q.DryRun, "undelete of "+q.Topic.Name)); err != nil {
 		return fmt.Errorf("topic %.249s: %w", name, err)
 	}
 	return nil
@@ -26,5 +26,5 @@ func (c Caller) RequireUndelete(q private.UndeleteRequest) error {
 
 // RequirePurge authorizes the erasure of a deleted topic.
 func (c Caller) RequirePurge(t private.TopicRef, dryRun bool) error {
-	return c.guard.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
+	return c.authz.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
 }

@@ -12,54 +12,54 @@ import (
 // sent a topic id must not learn it.
 type deniedError struct {
 	principal string
-	lacks     refusal.Permission
+	missing   refusal.Permission
 }
 
 func (e *deniedError) Error() string {
-	return fmt.Sprintf("%v: %.256s lacks the %s permission", e.Unwrap(), e.principal, acl.Operation(e.lacks.Operation))
+	return fmt.Sprintf("%v: %.256s lacks the %s permission", e.Unwrap(), e.principal, acl.Operation(e.missing.Operation))
 }
 
-func (e *deniedError) Unwrap() error { return refusals[e.lacks.ResourceType] }
+func (e *deniedError) Unwrap() error { return authorizationErrors[e.missing.ResourceType] }
 
 // concerns reports whether the error is about the resource of f. A call keeps only one reason for
 // all of its groups, and one for all of its transactional ids.
-func (e *deniedError) concerns(f protocol.Refusal) bool {
+func (e *deniedError) concerns(f protocol.ResponseError) bool {
 	name := ""
-	switch acl.ResourceType(e.lacks.ResourceType) {
+	switch acl.ResourceType(e.missing.ResourceType) {
 	case acl.Group:
 		name = f.Group
 	case acl.TransactionalID:
 		name = f.TxnID
 	}
-	return name == "" || name == e.lacks.Resource
+	return name == "" || name == e.missing.Resource
 }
 
-func lacking(q acl.Request, d acl.Decision) refusal.Permission {
+func missingPermission(q acl.Request, d acl.Decision) refusal.Permission {
 	return refusal.Permission{Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name, DenyACL: d.DenyRule()}
 }
 
-// refusalOf turns a negative decision into an error, and records it for `kctl doctor`.
-func (g *Guard) refusalOf(c *protocol.Call, q acl.Request, d acl.Decision) error {
+// denialError turns a negative decision into an error, and records it for `kctl doctor`.
+func (g *Authorizer) denialError(c *protocol.Call, q acl.Request, d acl.Decision) error {
 	if d.Allowed {
 		return nil
 	}
-	err, topic := &deniedError{q.Principal, lacking(q, d)}, ""
+	err, topic := &deniedError{q.Principal, missingPermission(q, d)}, ""
 	if q.Type == acl.Topic {
 		topic = q.Name
 	}
-	refuseIn(c, topic, err)
-	if request := permissions[c.Key()].name; q.Principal != Examiner && !isOwnProbe(c, request) {
-		g.Ledger.Deny(refusal.Denial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.lacks})
+	topicResponseCode(c, topic, err)
+	if request := permissions[c.Key()].name; q.Principal != HealthCheckPrincipal && !isToolProbe(c, request) {
+		g.ErrorStats.AddDenial(refusal.Denial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.missing})
 	}
 	return err
 }
 
 // Denials lists the recent authorization failures that the current ACLs would cause again.
-func (g *Guard) Denials() (open []refusal.Denial) {
-	if !g.hasAuthorizer() {
+func (g *Authorizer) Denials() (open []refusal.Denial) {
+	if !g.enforcesACLs() {
 		return nil
 	}
-	for _, denial := range g.Ledger.Denials() {
+	for _, denial := range g.ErrorStats.Denials() {
 		q := acl.Request{
 			Principal: denial.Principal, Groups: denial.Groups, Host: denial.Host,
 			Operation: acl.Operation(denial.Operation), Type: acl.ResourceType(denial.ResourceType), Name: denial.Resource,
@@ -72,7 +72,7 @@ func (g *Guard) Denials() (open []refusal.Denial) {
 			continue
 		}
 		if !d.Allowed {
-			denial.Permission = lacking(q, d)
+			denial.Permission = missingPermission(q, d)
 			open = append(open, denial)
 		}
 	}

@@ -7,10 +7,10 @@ import (
 )
 
 func TestExaminerMayOnlyDescribe(t *testing.T) {
-	g := &Guard{Policy: &acl.Policy{AllowIfNoACL: true}}
+	g := &Authorizer{Policy: &acl.Policy{AllowIfNoACL: true}}
 	for kind, operations := range operationsOf {
 		for _, op := range operations {
-			d := g.Decide(acl.Request{Principal: Examiner, Operation: op, Type: acl.ResourceType(kind), Name: "a"})
+			d := g.Decide(acl.Request{Principal: HealthCheckPrincipal, Operation: op, Type: acl.ResourceType(kind), Name: "a"})
 			if d.Allowed != (op == acl.Describe || op == acl.DescribeConfigs) {
 				t.Errorf("%v on %v: %+v", op, acl.ResourceType(kind), d)
 			}

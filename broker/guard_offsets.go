@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// detailList lists what a request changes in a group, for the audit log. That cuts long texts, so
+// auditDetails lists what a request changes in a group, for the audit log. That cuts long texts, so
 // the list continues in further lines.
-type detailList struct {
+type auditDetails struct {
 	full []string
 	last []byte
 }
 
-func (d *detailList) add(format string, args ...any) {
+func (d *auditDetails) add(format string, args ...any) {
 	const lineBytes, maxLines = 700, 1000 // a line has room for one more item
 	if len(d.last) > lineBytes {
 		d.full, d.last = append(d.full, string(d.last)), d.last[:0]
@@ -33,11 +33,11 @@ func (d *detailList) add(format string, args ...any) {
 	d.last = fmt.Appendf(d.last, format, args...)
 }
 
-func (d *detailList) addOffset(topic string, partition int32, offset int64) {
+func (d *auditDetails) addOffset(topic string, partition int32, offset int64) {
 	d.add("set %.249s-%d to %d", topic, partition, offset)
 }
 
-func (d *detailList) lines() []string {
+func (d *auditDetails) lines() []string {
 	if len(d.last) == 0 {
 		return nil
 	}
@@ -46,24 +46,24 @@ func (d *detailList) lines() []string {
 
 // checkCommit authorizes a commit for a group. One that comes from no member may be a reset. The
 // audit log gets all of those from known tools, and samples from other clients.
-func (g *Guard) checkCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest, im *metadata.Image) error {
+func (g *Authorizer) checkCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest, im *metadata.Image) error {
 	if !g.audits() || req.Generation >= 0 {
 		return g.check(c, acl.Read, acl.Group, req.Group)
 	}
 	if isAdminTool(c) {
-		return g.checkOrder(c, acl.Read, acl.Group, req.Group, committedOffsets(req, im)...)
+		return g.checkAppChange(c, acl.Read, acl.Group, req.Group, committedOffsets(req, im)...)
 	}
 	q := aclRequestOf(c.Identity(), acl.Read, acl.Group, req.Group)
 	d := g.Decide(q)
 	if d.Allowed {
 		details := func() []string { return committedOffsets(req, im) }
-		g.orderOf(c).lines = []heldLine{{Event: decisionEvent(c, q, d, ""), routine: details}}
+		g.pendingAuditOf(c).lines = []pendingLine{{Event: decisionEvent(c, q, d, ""), sampleDetails: details}}
 	}
 	return g.enforce(c, q, d, "")
 }
 
 func committedOffsets(req *kmsg.OffsetCommitRequest, im *metadata.Image) []string {
-	var list detailList
+	var list auditDetails
 	for _, t := range req.Topics {
 		if known, ok := im.TopicByID(t.TopicID); ok {
 			t.Topic = known.Name
@@ -77,7 +77,7 @@ func committedOffsets(req *kmsg.OffsetCommitRequest, im *metadata.Image) []strin
 
 // RequireReset authorizes a live reset on its group, and audits it.
 func (c Caller) RequireReset(q private.ResetGroupRequest) error {
-	var list detailList
+	var list auditDetails
 	for _, o := range q.Offsets {
 		list.addOffset(o.Topic, o.Partition, o.Offset)
 	}

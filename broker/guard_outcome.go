@@ -13,27 +13,27 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// entry selects entries of a response. The zero value selects all.
-type entry struct {
-	of       acl.ResourceType
-	name     string
-	numbered bool
-	number   int // a partition of the topic, or else a position in the response
+// responseEntry selects entries of a response. The zero value selects all.
+type responseEntry struct {
+	resourceType acl.ResourceType
+	name         string
+	numbered     bool
+	number       int // a partition of the topic, or else a position in the response
 }
 
-func entryAt(position int) entry { return entry{numbered: true, number: position} }
+func entryAt(position int) responseEntry { return responseEntry{numbered: true, number: position} }
 
-func entryOfPartition(topic string, partition int32) entry {
-	return entry{acl.Topic, topic, true, int(partition)}
+func entryOfPartition(topic string, partition int32) responseEntry {
+	return responseEntry{acl.Topic, topic, true, int(partition)}
 }
 
-// tally sums up the results of some entries.
-type tally struct {
-	succeeded bool              // at least one has
-	failure   *protocol.Refusal // a timeout, or else the first
+// resultSummary sums up the results of some entries.
+type resultSummary struct {
+	succeeded bool                    // at least one has
+	failure   *protocol.ResponseError // a timeout, or else the first
 }
 
-func (t tally) with(r *protocol.Refusal) tally {
+func (t resultSummary) with(r *protocol.ResponseError) resultSummary {
 	if r.Code == codeNone || r.Code == kerr.ElectionNotNeeded.Code {
 		t.succeeded = true
 	} else if t.failure == nil || r.Code == codeRequestTimedOut {
@@ -42,35 +42,35 @@ func (t tally) with(r *protocol.Refusal) tally {
 	return t
 }
 
-// tallyFor sums up the results for the entry of each line, and for the whole response.
-func tallyFor(lines []heldLine, results []protocol.Refusal) map[entry]tally {
-	tallies := map[entry]tally{{}: {}}
+// summarizeResults sums up the results for the entry of each line, and for the whole response.
+func summarizeResults(lines []pendingLine, results []protocol.ResponseError) map[responseEntry]resultSummary {
+	summaries := map[responseEntry]resultSummary{{}: {}}
 	for i := range lines {
-		tallies[lines[i].entry] = tally{}
+		summaries[lines[i].entry] = resultSummary{}
 	}
 	for i := range results {
 		r := &results[i]
-		for _, e := range [...]entry{
+		for _, e := range [...]responseEntry{
 			{},
 			entryAt(i), entryOfPartition(r.Topic, r.Partition),
-			{of: acl.Topic, name: r.Topic},
-			{of: acl.Group, name: r.Group},
-			{of: acl.User, name: r.Name},
+			{resourceType: acl.Topic, name: r.Topic},
+			{resourceType: acl.Group, name: r.Group},
+			{resourceType: acl.User, name: r.Name},
 		} {
-			if t, wanted := tallies[e]; wanted {
-				tallies[e] = t.with(r)
+			if t, wanted := summaries[e]; wanted {
+				summaries[e] = t.with(r)
 			}
 		}
 	}
-	return tallies
+	return summaries
 }
 
-// conclude gives a line its outcome.
-func (o *order) conclude(e *audit.Event, t tally) {
+// setOutcome gives a line its outcome.
+func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 	key := o.call.Key()
-	moves := key == int16(kmsg.AlterPartitionAssignments) || key == int16(kmsg.AlterReplicaLogDirs)
+	asynchronous := key == int16(kmsg.AlterPartitionAssignments) || key == int16(kmsg.AlterReplicaLogDirs)
 	switch {
-	case t.failure == nil && (moves || o.intent.Starts):
+	case t.failure == nil && (asynchronous || o.intent.Async):
 		e.Outcome = audit.Started
 	case t.failure == nil:
 		e.Outcome = audit.Done
@@ -86,42 +86,42 @@ func (o *order) conclude(e *audit.Event, t tally) {
 	}
 	e.Error = kerr.TypedErrorForCode(t.failure.Code).Message
 	// A reason may quote a value that the detail hides.
-	hides := key == private.CreateMirrorKey || key == private.ChangeMirrorKey || strings.Contains(e.Detail, private.Hidden)
+	hides := key == private.CreateMirrorKey || key == private.ChangeMirrorKey || strings.Contains(e.Detail, private.HiddenName)
 	if t.failure.Reason != "" && !hides {
 		e.Error += ": " + t.failure.Reason
 	}
 }
 
 // mayStillTakeEffect reports whether an error only says that the work has run out of time.
-// PrivateFailure blames a missing controller for that.
+// KctlFailure blames a missing controller for that.
 func mayStillTakeEffect(c *protocol.Call, code int16) bool {
 	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= private.Timeout
 }
 
-// privateResults adds what the answers to kctl's requests tell in other ways than by their Failure.
-// goesOn says that kctl will repeat the request to learn the outcome.
-func privateResults(req kmsg.Request, resp kmsg.Response, results []protocol.Refusal,
-) (_ []protocol.Refusal, goesOn bool) {
+// kctlResults adds what the answers to kctl's requests tell in other ways than by their Failure.
+// inProgress says that kctl will repeat the request to learn the outcome.
+func kctlResults(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError,
+) (_ []protocol.ResponseError, inProgress bool) {
 	switch req.Key() {
-	case private.StartMoves.Key():
-		_, a, _ := private.StartMoves.Bodies(req, resp)
-		for _, f := range a.Moves {
-			results = append(results, protocol.Refusal{Code: f.Code, Reason: f.Reason})
+	case private.StartReassignments.Key():
+		_, a, _ := private.StartReassignments.Bodies(req, resp)
+		for _, f := range a.Reassignments {
+			results = append(results, protocol.ResponseError{Code: f.Code, Reason: f.Reason})
 		}
 	case private.Remove.Key():
-		if _, a, _ := private.Remove.Bodies(req, resp); a.Undone {
-			return []protocol.Refusal{{Code: kerr.InvalidRequest.Code, Reason: "the decommission was cancelled"}}, false
+		if _, a, _ := private.Remove.Bodies(req, resp); a.Cancelled {
+			return []protocol.ResponseError{{Code: kerr.InvalidRequest.Code, Reason: "the decommission was cancelled"}}, false
 		}
 	case private.Prune.Key():
 		if _, a, _ := private.Prune.Bodies(req, resp); len(a.Strays) > 0 {
-			results = append(results, protocol.Refusal{})
+			results = append(results, protocol.ResponseError{})
 		}
 	case private.CreateBackup.Key():
 		_, a, _ := private.CreateBackup.Bodies(req, resp)
-		if a.Point != nil && a.Point.Partial {
-			return []protocol.Refusal{{}, {Code: codeUnknown, Reason: "the backup is partial"}}, false
+		if a.Backup != nil && a.Backup.Partial {
+			return []protocol.ResponseError{{}, {Code: codeUnknown, Reason: "the backup is partial"}}, false
 		}
-		return results, a.Point == nil && len(results) == 0
+		return results, a.Backup == nil && len(results) == 0
 	case private.StartRestore.Key():
 		if _, a, _ := private.StartRestore.Bodies(req, resp); a.Busy() {
 			return nil, true

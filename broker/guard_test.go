@@ -27,14 +27,14 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// secured is a broker with an authorizer, and connections of its super user and of alice.
-type secured struct {
+// securedBroker is a broker with an authorizer, and connections of its super user and of alice.
+type securedBroker struct {
 	t            *testing.T
 	broker       *karsttest.Broker
 	admin, alice *wire
 }
 
-func startSecured(t *testing.T, opts ...karsttest.Option) *secured {
+func startSecured(t *testing.T, opts ...karsttest.Option) *securedBroker {
 	t.Helper()
 	for name, value := range map[string]string{
 		"listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
@@ -51,9 +51,9 @@ func startSecured(t *testing.T, opts ...karsttest.Option) *secured {
 	return s
 }
 
-func connectSecured(t *testing.T, addr string) *secured {
+func connectSecured(t *testing.T, addr string) *securedBroker {
 	t.Helper()
-	login := func(user string) *wire {
+	dialAs := func(user string) *wire {
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
@@ -68,7 +68,7 @@ func connectSecured(t *testing.T, addr string) *secured {
 		}
 		return w
 	}
-	return &secured{t: t, admin: login("admin"), alice: login("alice")}
+	return &securedBroker{t: t, admin: dialAs("admin"), alice: dialAs("alice")}
 }
 
 func allow(op acl.Operation, t acl.ResourceType, name string) acl.Binding {
@@ -83,7 +83,7 @@ func deny(op acl.Operation, t acl.ResourceType, name string) acl.Binding {
 
 var everyACL = kmsg.DeleteACLsRequestFilter{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1}
 
-func (s *secured) createACLs(version int16, bindings ...acl.Binding) (codes []int16) {
+func (s *securedBroker) createACLs(version int16, bindings ...acl.Binding) (codes []int16) {
 	req := kmsg.NewPtrCreateACLsRequest()
 	for _, b := range bindings {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -98,35 +98,35 @@ func (s *secured) createACLs(version int16, bindings ...acl.Binding) (codes []in
 	return codes
 }
 
-func (s *secured) deleteACLs(version int16, filters ...kmsg.DeleteACLsRequestFilter) []kmsg.DeleteACLsResponseResult {
+func (s *securedBroker) deleteACLs(version int16, filters ...kmsg.DeleteACLsRequestFilter) []kmsg.DeleteACLsResponseResult {
 	return ask[*kmsg.DeleteACLsResponse](s.admin, version, &kmsg.DeleteACLsRequest{Filters: filters}).Results
 }
 
 // grantOnly replaces all ACLs.
-func (s *secured) grantOnly(bindings ...acl.Binding) {
+func (s *securedBroker) grantOnly(bindings ...acl.Binding) {
 	s.t.Helper()
 	s.expect("DeleteAcls", s.deleteACLs(3, everyACL)[0].ErrorCode, 0)
 	s.expect("CreateAcls", s.createACLs(3, bindings...), make([]int16, len(bindings)))
-	s.settle()
+	s.awaitACLs()
 }
 
 // expect compares two values by their text.
-func (s *secured) expect(what string, got, want any) {
+func (s *securedBroker) expect(what string, got, want any) {
 	s.t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		s.t.Errorf("%s: got %v, want %v", what, got, want)
 	}
 }
 
-func (s *secured) ensureTopic(name string) [16]byte {
+func (s *securedBroker) ensureTopic(name string) [16]byte {
 	if t := metadataOf(s.admin, 12, name).Topics[0]; t.ErrorCode == 0 {
 		return t.TopicID
 	}
-	defer s.settle()
+	defer s.awaitACLs()
 	return create(s.admin, 7, nil, name)[0].TopicID
 }
 
-func (s *secured) produce(w *wire, topics ...string) (codes []int16) {
+func (s *securedBroker) produce(w *wire, topics ...string) (codes []int16) {
 	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 60_000}
 	for _, name := range topics {
 		partitions := []kmsg.ProduceRequestTopicPartition{{Records: sampleBatch(s.t, batch.BuilderOptions{})}}
@@ -166,19 +166,19 @@ func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
 		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
-	s := &secured{t: t, admin: dial(t, c.Broker(1))}
+	s := &securedBroker{t: t, admin: dial(t, c.Broker(1))}
 	brokers := []*wire{s.admin, dial(t, c.Broker(2)), dial(t, c.Broker(3))}
-	inForceAtOnce := func(topic string) bool {
+	appliesImmediately := func(topic string) bool {
 		return s.createACLs(3, allow(acl.Read, acl.Topic, topic))[0] == 0 &&
 			!slices.ContainsFunc(brokers, func(w *wire) bool { return metadataOf(w, 12, topic).Topics[0].ErrorCode != 29 })
 	}
 	n, streak := 0, 0
 	testkit.Eventually(t, "20 ACLs in a row in force everywhere when answered", func() bool { // a broker that stalls may miss one
 		n, streak = n+1, streak+1
-		if !inForceAtOnce(fmt.Sprint("t", n)) {
+		if !appliesImmediately(fmt.Sprint("t", n)) {
 			streak = 0
 		}
-		return streak >= 20 && inForceAtOnce("t")
+		return streak >= 20 && appliesImmediately("t")
 	})
 	c.Broker(3).Restart()
 	s.expect("the first request after a restart", s.produce(dial(t, c.Broker(3)), "t"), "[29]")
@@ -267,7 +267,7 @@ func TestIdempotentProducerNeedsWriteSomewhere(t *testing.T) {
 // Lists and lookups by id do not name what the caller may not describe.
 func TestAnswersDoNotNameHiddenResources(t *testing.T) {
 	s := startSecured(t)
-	coordinated(s.admin, "allowed")
+	awaitCoordinator(s.admin, "allowed")
 	for _, owner := range []string{"allowed", "hidden"} {
 		p := newTxnProducer(s.admin, owner)
 		for _, topic := range []string{"allowed", "hidden"} {
@@ -304,7 +304,7 @@ func TestAnswersDoNotNameHiddenResources(t *testing.T) {
 func TestAuthorizedOperationsFollowACLs(t *testing.T) {
 	s := startSecured(t)
 	s.ensureTopic("t")
-	coordinated(s.admin, "g")
+	awaitCoordinator(s.admin, "g")
 	s.grantOnly(allow(acl.Write, acl.Topic, "t"), allow(acl.Read, acl.Group, "g"), allow(acl.Alter, acl.Cluster, acl.ClusterName))
 	m := ask[*kmsg.MetadataResponse](s.alice, 9,
 		&kmsg.MetadataRequest{IncludeClusterAuthorizedOperations: true, IncludeTopicAuthorizedOperations: true})
@@ -322,7 +322,7 @@ func (w wireRequester) Request(_ context.Context, req kmsg.Request) (kmsg.Respon
 	return ask[kmsg.Response](w.wire, 0, req), nil
 }
 
-func deniedToAlice[Q, A any](s *secured, m private.Method[Q, A], q Q) bool {
+func deniedToAlice[Q, A any](s *securedBroker, m private.Method[Q, A], q Q) bool {
 	_, err := m.Call(s.t.Context(), wireRequester{s.alice}, q)
 	return errors.Is(err, kerr.ClusterAuthorizationFailed)
 }
@@ -334,7 +334,7 @@ func TestPrivateCallsNeedClusterRights(t *testing.T) {
 		reads := []bool{
 			deniedToAlice(s, private.DescribeCluster, private.Empty{}), deniedToAlice(s, private.DescribeNode, private.Empty{}),
 			deniedToAlice(s, private.DescribeLogs, private.Empty{}),
-			deniedToAlice(s, private.CheckACL, private.ACLQuestion{}),
+			deniedToAlice(s, private.CheckACL, private.CheckACLRequest{}),
 			deniedToAlice(s, private.Decommission, private.DecommissionRequest{Status: true}),
 		}
 		changes := []bool{
@@ -355,7 +355,7 @@ func TestAPIWithoutRightsCannotBeRegistered(t *testing.T) {
 			t.Errorf("recovered %v", r)
 		}
 	}()
-	new(broker.Guard).PrivateAPIs([]protocol.API{{Key: 19999}})
+	new(broker.Authorizer).KctlAPIs([]protocol.API{{Key: 19999}})
 }
 
 func TestCheckACLNamesTheRule(t *testing.T) {
@@ -371,7 +371,7 @@ func TestCheckACLNamesTheRule(t *testing.T) {
 		{"alice", "", "false   42"},
 		{"User:alice", "laptop", "false   42"},
 	} {
-		q := private.ACLQuestion{Principal: c[0], Host: c[1], Operation: int8(acl.Write), ResourceType: int8(acl.Topic), Resource: "t"}
+		q := private.CheckACLRequest{Principal: c[0], Host: c[1], Operation: int8(acl.Write), ResourceType: int8(acl.Topic), Resource: "t"}
 		d, err := private.CheckACL.Call(t.Context(), wireRequester{s.admin}, q)
 		s.expect(c[0]+" "+c[1], []any{err, d.Allowed, d.Basis, d.ACL, d.Code}, "[<nil> "+c[2]+"]")
 	}

@@ -12,8 +12,8 @@ import (
 
 const offsetsTopic = "__consumer_offsets"
 
-// empty deletes all records of a partition and returns the error code.
-func empty(w *wire, topic string, partition int32) int16 {
+// deleteAllRecords deletes all records of a partition and returns the error code.
+func deleteAllRecords(w *wire, topic string, partition int32) int16 {
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.Topics = []kmsg.DeleteRecordsRequestTopic{{
 		Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: partition, Offset: -1}},
@@ -32,18 +32,18 @@ func TestDeleteRecordsFollowsTheCleanupPolicy(t *testing.T) {
 	for policy, code := range map[string]int16{"compact": 44, "compact,delete": 0, "delete": 0, "": 0} {
 		topic := fmt.Sprint("policy-", len(policy))
 		want(t, "CreateTopics", create(w, 7, withConfig("cleanup.policy", policy), topic)[0].ErrorCode, 0)
-		want(t, "DeleteRecords with policy "+policy, empty(w, topic, 0), code)
+		want(t, "DeleteRecords with policy "+policy, deleteAllRecords(w, topic, 0), code)
 	}
 }
 
 func TestClientsCannotDestroyCommittedOffsets(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	ask[*kmsg.OffsetCommitResponse](w, 9, commitReq(w, 9, "g", 42, 0, 1))
 
 	for p := range int32(3) {
-		want(t, "DeleteRecords", empty(w, offsetsTopic, p), 17)
+		want(t, "DeleteRecords", deleteAllRecords(w, offsetsTopic, p), 17)
 	}
 	for kind, value := range map[kmsg.IncrementalAlterConfigOp]string{
 		kmsg.IncrementalAlterConfigOpSet: "delete", kmsg.IncrementalAlterConfigOpAppend: "delete",
@@ -72,7 +72,7 @@ func TestClientsCannotDestroyCommittedOffsets(t *testing.T) {
 
 	b.Restart()
 	w = dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	if got, _ := seenOffsets(w, "g", false); got[0] != 42 {
 		t.Errorf("the offset is %d after a restart, want 42", got[0])
 	}

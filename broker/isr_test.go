@@ -29,7 +29,7 @@ func TestClientsAreToldWhoIsThere(t *testing.T) {
 		{"the last has no proof", []metadata.BrokerID{3}, nil, true, []int32{}, []int32{}, []int32{2, 3, 4}},
 		{"it was removed", []metadata.BrokerID{4}, nil, false, []int32{}, []int32{4}, []int32{2, 3, 4}},
 	} {
-		p.ISR, p.ELR, p.Unproven = c.isr, c.elr, c.unproven
+		p.ISR, p.ELR, p.Unverified = c.isr, c.elr, c.unproven
 		if got := reportedISR(im, p); !slices.Equal(got, c.seen) {
 			t.Errorf("%s: ISR %v, want %v", c.name, got, c.seen)
 		}

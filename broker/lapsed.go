@@ -20,9 +20,9 @@ import (
 // connection of a client that keeps asking. That client then tries another broker. A deserted
 // broker closes such connections whichever leader they ask for, since any may be outdated.
 
-// dismissAfter is how long a connection may get responses that withhold a leader before it is
+// disconnectAfter is how long a connection may get responses that withhold a leader before it is
 // closed. A tool that asks once is not affected.
-const dismissAfter = time.Second
+const disconnectAfter = time.Second
 
 // leaderlessConnections remembers when each connection first got a response that withheld a leader.
 type leaderlessConnections struct{ since sync.Map } // by protocol.ConnInfo.ID
@@ -31,7 +31,7 @@ type leaderlessConnections struct{ since sync.Map } // by protocol.ConnInfo.ID
 // instead.
 func (d *leaderlessConnections) replyOrDisconnect(c *protocol.Call, resp kmsg.Response, withholds bool) {
 	if withholds && d.isDueToClose(c) {
-		c.Fail(errCutOff)
+		c.Fail(errLeaderUnknown)
 		return
 	}
 	c.Reply(resp)
@@ -43,15 +43,15 @@ func (d *leaderlessConnections) isDueToClose(c *protocol.Call) bool {
 	if !known {
 		context.AfterFunc(c.Ctx(), func() { d.since.Delete(id) })
 	}
-	return c.Received().Sub(first.(time.Time)) >= dismissAfter
+	return c.Received().Sub(first.(time.Time)) >= disconnectAfter
 }
 
-// hideLapsedLeaderships removes this broker as leader from a Metadata response, for partitions
+// hideExpiredLeaderships removes this broker as leader from a Metadata response, for partitions
 // where it can no longer be sure that it leads. It reports whether there were any.
-func hideLapsedLeaderships(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
+func hideExpiredLeaderships(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
 	for i := range topics {
 		for j := range topics[i].Partitions {
-			if p := &topics[i].Partitions[j]; p.Leader == int32(self) && set.Lapsed(topics[i].TopicID, p.Partition) {
+			if p := &topics[i].Partitions[j]; p.Leader == int32(self) && set.LeadershipExpired(topics[i].TopicID, p.Partition) {
 				p.Leader, p.ErrorCode, found = int32(metadata.NoBroker), codeLeaderNotAvailable, true
 			}
 		}
@@ -59,7 +59,7 @@ func hideLapsedLeaderships(set *replica.Set, self metadata.BrokerID, topics []km
 	return found
 }
 
-// namesLeaders tells a client that looks for leaders from a tool that asks about the cluster.
-func namesLeaders(topics []kmsg.MetadataResponseTopic) bool {
+// hasPartitions tells a client that looks for leaders from a tool that asks about the cluster.
+func hasPartitions(topics []kmsg.MetadataResponseTopic) bool {
 	return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return len(t.Partitions) > 0 })
 }

@@ -10,7 +10,7 @@ import (
 
 // A move is accepted when directory and partition are there; the log's own directory calls a move off.
 func TestAlterReplicaLogDirs(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
 		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}, {2}}})
 	c := r.dial()

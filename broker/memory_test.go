@@ -11,7 +11,7 @@ import (
 )
 
 // occupy claims all of a pool, in place of other clients.
-func occupy(t *testing.T, p *memory.Pool) *memory.Claim {
+func occupy(t *testing.T, p *memory.Pool) *memory.Reservation {
 	reservation := p.Force(int(p.Size()))
 	t.Cleanup(reservation.Release)
 	return &reservation
@@ -31,7 +31,7 @@ func zeros(t *testing.T, codec batch.Codec, n int) []byte {
 }
 
 func TestLargeDecompressionsWaitAndSmallOnesPass(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.topic("recompressed", 1, map[string]string{"compression.type": "zstd"})
 	budget := r.srv.Memory()
@@ -69,7 +69,7 @@ func TestLargeDecompressionsWaitAndSmallOnesPass(t *testing.T) {
 }
 
 func TestReadsIntoMemoryWaitForTheBudget(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.dial().produce(9, 1, part{"t", 0, zeros(t, batch.Gzip, 2<<20)}) // more than a conversion expects
 	pool := r.srv.Memory().Reading
@@ -96,7 +96,7 @@ func TestReadsIntoMemoryWaitForTheBudget(t *testing.T) {
 }
 
 func TestOldConsumersGetLessWhileResponsesAreUnread(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	c := r.dial()
 	c.produce(9, 1, part{"t", 0, zeros(t, batch.None, 100)})
@@ -115,7 +115,7 @@ func TestOldConsumersGetLessWhileResponsesAreUnread(t *testing.T) {
 }
 
 func TestOldConsumerGetsABatchAboveTheBrokersLimit(t *testing.T) {
-	r := newRig(t, rigOptions{max: 10_000})
+	r := newTestBroker(t, brokerOptions{max: 10_000})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.produce(9, 1, part{"t", 0, zeros(t, batch.None, 20_000)})
@@ -125,7 +125,7 @@ func TestOldConsumerGetsABatchAboveTheBrokersLimit(t *testing.T) {
 }
 
 func TestSessionKeepsNoImpossibleName(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	req := fetchReq(11, 0, 1, from{topic: string(make([]byte, 30_000))})
 	req.SessionEpoch = 0
 	if resp := r.dial().ask(req).(*kmsg.FetchResponse); resp.SessionID != 0 || flatten(resp)[0].ErrorCode == 0 {

@@ -78,13 +78,13 @@ func (m *metrics) watchFetches(f *fetchAPI) {
 }
 
 func (m *metrics) produceFailed(p *replica.Partition, code int16) {
-	countRefusal(m.produceErrors, p, code)
+	countError(m.produceErrors, p, code)
 }
 
-// countRefusal counts a refused request for a partition. A topic that does not exist gets no time
+// countError counts a refused request for a partition. A topic that does not exist gets no time
 // series of its own, because clients could then create any number of series.
-func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code int16) {
-	refusals.WithLabelValues(topicOf(p), strconv.Itoa(int(code))).Inc()
+func countError(counter *prometheus.CounterVec, p *replica.Partition, code int16) {
+	counter.WithLabelValues(topicOf(p), strconv.Itoa(int(code))).Inc()
 }
 
 // topicOf returns "" for a partition that was not found.

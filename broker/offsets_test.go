@@ -26,7 +26,7 @@ func (c *client) listOffset(version int16, isolation int8, topic string, index i
 }
 
 func TestListOffsets(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.topic("empty", 1, nil)
 	c := r.dial()
@@ -86,7 +86,7 @@ func TestListOffsets(t *testing.T) {
 }
 
 func TestListOffsetsTellsTheEpochOfTheRecord(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 1)
@@ -101,7 +101,7 @@ func TestListOffsetsTellsTheEpochOfTheRecord(t *testing.T) {
 }
 
 func TestListOffsetsOldStyle(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 3)
@@ -119,7 +119,7 @@ func TestListOffsetsOldStyle(t *testing.T) {
 }
 
 func TestListOffsetsTwiceTheSame(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.Version, req.ReplicaID = 5, -1
@@ -141,7 +141,7 @@ func TestListOffsetsTwiceTheSame(t *testing.T) {
 }
 
 func TestDeleteRecordsAPI(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	c.put("t", 0, 10)
@@ -179,7 +179,7 @@ func TestDeleteRecordsAPI(t *testing.T) {
 }
 
 func TestOffsetForLeaderEpochAPI(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	reborn := func() {
@@ -227,7 +227,7 @@ func TestOffsetForLeaderEpochAPI(t *testing.T) {
 }
 
 func TestInitProducerID(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	c := r.dial()
 	ask := func(version int16, change func(*kmsg.InitProducerIDRequest)) *kmsg.InitProducerIDResponse {
 		req := kmsg.NewPtrInitProducerIDRequest()
@@ -269,7 +269,7 @@ func TestInitProducerID(t *testing.T) {
 }
 
 func TestDescribeLogDirs(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("b", 2, nil)
 	r.topic("a", 1, nil)
 	c := r.dial()
@@ -285,7 +285,7 @@ func TestDescribeLogDirs(t *testing.T) {
 		for _, topic := range resp.Dirs[0].Topics {
 			for _, p := range topic.Partitions {
 				names = append(names, topic.Topic+string(rune('0'+p.Partition)))
-				if topic.Topic == "a" && p.Size != int64(len(plain(t, 1))) {
+				if topic.Topic == "a" && p.Size != int64(len(plainBatch(t, 1))) {
 					t.Errorf("size %d", p.Size)
 				}
 			}
@@ -306,7 +306,7 @@ func TestDescribeLogDirs(t *testing.T) {
 }
 
 func TestDescribeProducers(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	if p := c.produce(9, -1, part{"t", 0, makeBatch(t, batch.BuilderOptions{
@@ -330,7 +330,7 @@ func TestDescribeProducers(t *testing.T) {
 }
 
 func TestSASLOnAListenerWithoutIt(t *testing.T) {
-	c := newRig(t, rigOptions{}).dial()
+	c := newTestBroker(t, brokerOptions{}).dial()
 	for version := int16(0); version <= 1; version++ {
 		req := kmsg.NewPtrSASLHandshakeRequest()
 		req.Version, req.Mechanism = version, "PLAIN"
@@ -357,7 +357,7 @@ func (w lineWriter) Write(p []byte) (int, error) {
 
 func TestRefusedTransactionTimeoutIsLogged(t *testing.T) {
 	lines := make(lineWriter, 1)
-	c := newRig(t, rigOptions{logger: slog.New(slog.NewTextHandler(lines, nil))}).dial()
+	c := newTestBroker(t, brokerOptions{logger: slog.New(slog.NewTextHandler(lines, nil))}).dial()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = new("flink"), 3_600_000
 	if code := c.ask(req).(*kmsg.InitProducerIDResponse).ErrorCode; code != codeTxnTimeout || len(lines) == 0 {

@@ -17,7 +17,7 @@ type permissionSet map[acl.ResourceType]acl.Operation
 
 // permissions has a row for every API on a client listener. Each handler enforces its own row,
 // because every API reports a refusal in its own way; TestRights verifies that at every version.
-// From 10000 on, Guard.PrivateAPIs enforces the permission on the cluster. A comment amends the row
+// From 10000 on, Guard.KctlAPIs enforces the permission on the cluster. A comment amends the row
 // below it.
 var permissions = map[int16]apiPermissions{
 	0: {"Produce", permissionSet{acl.Topic: acl.Write, acl.TransactionalID: acl.Write}},

@@ -2,8 +2,8 @@ package broker
 
 import "github.com/karstlog/karst/security/acl"
 
-// RightsOf gives the external tests a row of the permissions table. The name is empty if there is
+// PermissionsOf gives the external tests a row of the permissions table. The name is empty if there is
 // none.
-func RightsOf(key int16) (name string, needs map[acl.ResourceType]acl.Operation) {
+func PermissionsOf(key int16) (name string, needs map[acl.ResourceType]acl.Operation) {
 	return permissions[key].name, permissions[key].needs
 }

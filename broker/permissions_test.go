@@ -19,10 +19,10 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-var recordRights = flag.String("record-rights", "",
-	"rewrite "+refusalsFile+" from the Apache Kafka at this address, which has the settings of startSecured")
+var recordKafkaCodes = flag.String("record-rights", "",
+	"rewrite "+kafkaCodesFile+" from the Apache Kafka at this address, which has the settings of startSecured")
 
-const refusalsFile = "testdata/kafka-refusals.tsv"
+const kafkaCodesFile = "testdata/kafka-refusals.tsv"
 
 // kafkaDefects are recorded in place of the cases that Kafka 4.4 answers with an internal error or not at all.
 var kafkaDefects = map[string]string{
@@ -37,26 +37,26 @@ var authorizationCode = regexp.MustCompile(`ErrorCode=(29|30|31|53|65)\b`)
 // TestRights sends every advertised API at every version. With no rights, with a missing topic, and with all rights of
 // the API's row but one, the error codes must be where Apache Kafka puts them. With the row's rights nothing is refused.
 func TestRights(t *testing.T) {
-	var s *secured
+	var s *securedBroker
 	kafka := map[string]string{}
-	if *recordRights != "" {
-		s = connectSecured(t, *recordRights)
-		defer writeRefusals(t, kafka)
+	if *recordKafkaCodes != "" {
+		s = connectSecured(t, *recordKafkaCodes)
+		defer writeKafkaCodes(t, kafka)
 	} else {
-		s, kafka = startSecured(t), readRefusals(t)
+		s, kafka = startSecured(t), readKafkaCodes(t)
 	}
-	coordinated(s.admin, "g")
+	awaitCoordinator(s.admin, "g")
 	for _, api := range ask[*kmsg.ApiVersionsResponse](s.admin, 0, kmsg.NewPtrApiVersionsRequest()).ApiKeys {
-		name, needs := broker.RightsOf(api.ApiKey)
+		name, needs := broker.PermissionsOf(api.ApiKey)
 		if name == "" || strings.HasPrefix(name, "Sasl") { // ApiVersions and the login precede authorization
 			continue
 		}
-		for _, c := range rightsCases(needs) {
+		for _, c := range permissionCases(needs) {
 			s.grantOnly(c.granted...)
 			want := ""
 			for v := min(api.MaxVersion, kmsg.RequestForKey(api.ApiKey).MaxVersion()); v >= api.MinVersion; v-- {
 				id := fmt.Sprintf("%s\t%s\t%d", name, c.name, v)
-				if codes, ok := kafkaDefects[name+", "+c.name]; ok && *recordRights != "" {
+				if codes, ok := kafkaDefects[name+", "+c.name]; ok && *recordKafkaCodes != "" {
 					kafka[id] = codes
 					continue
 				}
@@ -70,7 +70,7 @@ func TestRights(t *testing.T) {
 						t.Errorf("%s: refused: %s", id, got)
 					}
 				case got == want:
-				case *recordRights != "":
+				case *recordKafkaCodes != "":
 					kafka[id], want = got, got
 				default:
 					t.Errorf("%s: %s; Kafka: %s", id, got, want)
@@ -80,38 +80,38 @@ func TestRights(t *testing.T) {
 	}
 }
 
-type rightsCase struct {
+type permissionCase struct {
 	name, topic string
 	granted     []acl.Binding
 	complete    bool
 }
 
-func rightsCases(needs map[acl.ResourceType]acl.Operation) []rightsCase {
+func permissionCases(needs map[acl.ResourceType]acl.Operation) []permissionCase {
 	names := map[acl.ResourceType]string{acl.Topic: "t", acl.Group: "*", acl.TransactionalID: "x", acl.Cluster: acl.ClusterName}
 	var needed, everything []acl.Binding
 	for _, kind := range slices.Sorted(maps.Keys(needs)) {
 		needed, everything = append(needed, allow(needs[kind], kind, names[kind])), append(everything, allow(acl.All, kind, names[kind]))
 	}
-	cases := []rightsCase{{name: "no rights", topic: "t"}}
+	cases := []permissionCase{{name: "no rights", topic: "t"}}
 	for _, b := range needed {
 		b.Permission = acl.Deny
 		granted := append(slices.Clone(everything), b, deny(acl.ClusterAction, acl.Cluster, acl.ClusterName))
-		cases = append(cases, rightsCase{name: fmt.Sprintf("no %s %s", b.Operation, b.Type), topic: "t", granted: granted})
+		cases = append(cases, permissionCase{name: fmt.Sprintf("no %s %s", b.Operation, b.Type), topic: "t", granted: granted})
 		if b.Type == acl.Topic {
-			cases = append(cases, rightsCase{name: "missing topic", topic: "missing", granted: needed})
+			cases = append(cases, permissionCase{name: "missing topic", topic: "missing", granted: needed})
 		}
 	}
-	return append(cases, rightsCase{name: "its rights", topic: "t", granted: needed, complete: true})
+	return append(cases, permissionCase{name: "its rights", topic: "t", granted: needed, complete: true})
 }
 
 // codes sends a sample request as alice and lists the answer's error codes with their paths.
-func (s *secured) codes(key, version int16, topic string) string {
+func (s *securedBroker) codes(key, version int16, topic string) string {
 	id := s.ensureTopic("t")
 	if topic != "t" {
 		id = [16]byte{1}
 	}
 	req := sampleRequest(s.t, key, version, topic, id)
-	if *recordRights != "" && key == int16(kmsg.Produce) { // Kafka 4 advertises older versions but does not serve them
+	if *recordKafkaCodes != "" && key == int16(kmsg.Produce) { // Kafka 4 advertises older versions but does not serve them
 		version = max(version, 3)
 	}
 	if ack, ok := req.(*kmsg.ShareAcknowledgeRequest); ok { // it needs a session
@@ -120,7 +120,7 @@ func (s *secured) codes(key, version int16, topic string) string {
 	}
 	found := errorCodes("", reflect.ValueOf(ask[kmsg.Response](s.alice, version, req)).Elem())
 	if key == int16(kmsg.DeleteTopics) {
-		s.settle()
+		s.awaitACLs()
 	}
 	if len(found) == 0 {
 		return "none"
@@ -128,9 +128,9 @@ func (s *secured) codes(key, version int16, topic string) string {
 	return strings.Join(found, " ")
 }
 
-// settle waits for Apache Kafka, which answers a change before it is in force.
-func (s *secured) settle() {
-	if *recordRights != "" {
+// awaitACLs waits for Apache Kafka, which answers a change before it is in force.
+func (s *securedBroker) awaitACLs() {
+	if *recordKafkaCodes != "" {
 		time.Sleep(200 * time.Millisecond)
 	}
 }
@@ -236,8 +236,8 @@ func fillSample(v reflect.Value, field string, values map[string]any) {
 	}
 }
 
-func readRefusals(t *testing.T) map[string]string {
-	text, err := os.ReadFile(refusalsFile)
+func readKafkaCodes(t *testing.T) map[string]string {
+	text, err := os.ReadFile(kafkaCodesFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,12 +250,12 @@ func readRefusals(t *testing.T) map[string]string {
 	return out
 }
 
-func writeRefusals(t *testing.T, refusals map[string]string) {
+func writeKafkaCodes(t *testing.T, codesByCase map[string]string) {
 	text := []byte("# Recorded from Apache Kafka by TestRights -record-rights. Columns: API, case, highest version, error codes.\n")
-	for _, id := range slices.Sorted(maps.Keys(refusals)) {
-		text = fmt.Appendf(text, "%s\t%s\n", id, refusals[id])
+	for _, id := range slices.Sorted(maps.Keys(codesByCase)) {
+		text = fmt.Appendf(text, "%s\t%s\n", id, codesByCase[id])
 	}
-	if err := os.WriteFile(refusalsFile, text, 0o644); err != nil {
+	if err := os.WriteFile(kafkaCodesFile, text, 0o644); err != nil {
 		t.Error(err)
 	}
 }

@@ -59,10 +59,10 @@ func TestProtectedTopicKeepsItsRecords(t *testing.T) {
 			t.Fatalf("DeleteTopics v%d: %+v", version, got)
 		}
 	}
-	want(t, "DeleteRecords", empty(w, "orders", 0), violation)
-	want(t, "DeleteRecords by Kafka Streams", empty(w, "orders-app-repartition", 0), 0)
-	want(t, "DeleteRecords in another topic", empty(w, "scratch", 0), 0)
-	want(t, "DeleteRecords in a missing topic", empty(w, "orders-eu", 0), kerr.UnknownTopicOrPartition.Code)
+	want(t, "DeleteRecords", deleteAllRecords(w, "orders", 0), violation)
+	want(t, "DeleteRecords by Kafka Streams", deleteAllRecords(w, "orders-app-repartition", 0), 0)
+	want(t, "DeleteRecords in another topic", deleteAllRecords(w, "scratch", 0), 0)
+	want(t, "DeleteRecords in a missing topic", deleteAllRecords(w, "orders-eu", 0), kerr.UnknownTopicOrPartition.Code)
 	replace := &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{
 		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "orders"},
 	}}
@@ -116,5 +116,5 @@ func TestTopicLimitsApplyToEveryRequest(t *testing.T) {
 	want(t, "grow beyond the limit", grow("narrow", 3), violation)
 	want(t, "grow a topic with one replica to the limit", grow("narrow", 2), 0)
 	want(t, "keep the count", grow("wide", 5), kerr.InvalidPartitions.Code)
-	coordinated(w, "g") // the internal topic violates both limits
+	awaitCoordinator(w, "g") // the internal topic violates both limits
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// PrivateFailure translates an error for a private request, by the same table as for Kafka's requests.
-func PrivateFailure(err error) private.Failure {
+// KctlFailure translates an error for a private request, by the same table as for Kafka's requests.
+func KctlFailure(err error) private.Failure {
 	switch {
 	case err == nil:
 		return private.Failure{}

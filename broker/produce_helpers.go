@@ -19,9 +19,9 @@ const (
 	maxHelpers = 3
 )
 
-// appendWithHelpers appends the records of all p.waits.
-func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
-	p.taken.Store(0)
+// appendInParallel appends the records of all p.waits.
+func (p *produce) appendInParallel(r *protocol.ProduceRequest) {
+	p.nextWait.Store(0)
 	// A transactional request gets no helpers, because only one goroutine may use its
 	// verifications.
 	if len(p.waits) < 3 || r.HasTransactionalID || p.call.Timed() {
@@ -35,7 +35,7 @@ func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
 			return
 		}
 	}
-	done := int(p.taken.Load())
+	done := int(p.nextWait.Load())
 	left := len(p.waits) - done
 	wanted := min(maxHelpers, left-1, int(took/time.Duration(done)*time.Duration(left)/helperWork))
 	p.api.slow.Add(1)
@@ -71,7 +71,7 @@ func (p *produce) appendRemainingPartitions(r *protocol.ProduceRequest, of *prod
 
 // appendNextPartition takes the next partition of a request, if there is one.
 func (p *produce) appendNextPartition(r *protocol.ProduceRequest, of *produce) bool {
-	i := int(of.taken.Add(1)) - 1
+	i := int(of.nextWait.Add(1)) - 1
 	if i >= len(of.waits) {
 		return false
 	}

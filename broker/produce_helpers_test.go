@@ -18,7 +18,7 @@ func TestSlowRequestsShareTheirPartitionsAndKeepTheirOrder(t *testing.T) {
 	if runtime.GOMAXPROCS(0) < 2 {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	}
-	r := newRig(t, rigOptions{faulty: true, sync: true})
+	r := newTestBroker(t, brokerOptions{faulty: true, sync: true})
 	r.topic("t", 8, nil)
 	r.topic("synced", 2, map[string]string{"karst.durability": "fsync"})
 	meet := make(chan struct{})
@@ -37,7 +37,7 @@ func TestSlowRequestsShareTheirPartitionsAndKeepTheirOrder(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		return nil
 	})
-	broken := plain(t, 1)
+	broken := plainBatch(t, 1)
 	broken[len(broken)-1]++
 	c := r.dial()
 	var reqs []*kmsg.ProduceRequest

@@ -23,7 +23,7 @@ type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
 func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.Admitted, error) {
 	budget := p.call.Memory()
 	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
-	need := batch.AdmitBytes(records, &p.rules)
+	need := batch.AdmitMemory(records, &p.rules)
 	if need == 0 {
 		return admit(records, &p.rules)
 	}
@@ -46,7 +46,7 @@ func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.A
 func (p *produce) waitForMemoryAndValidate(
 	pool *memory.Pool, records []byte, admit admitFunc,
 ) (a batch.Admitted, err error) {
-	if p.rebuilt, err = pool.WaitToWork(p.call.Ctx(), batch.AdmitBytes(records, &p.rules), len(records)); err != nil {
+	if p.rebuilt, err = pool.WaitWeighted(p.call.Ctx(), batch.AdmitMemory(records, &p.rules), len(records)); err != nil {
 		return a, errTimedOut // the connection or the broker has ended; a client may retry
 	}
 	return p.validateInReservedMemory(records, admit)

@@ -38,10 +38,10 @@ func (p *produce) writablePartition(t *protocol.ProduceTopic, partition int32) (
 		return nil, errInternalTopic
 	}
 	if err == nil && part.Settings().Topic.Schemas.Owner {
-		return nil, &controller.OwnedError{Topic: part.Topic(), Refused: "clients cannot write to it"}
+		return nil, &controller.RegistryOwnedError{Topic: part.Topic(), Restriction: "clients cannot write to it"}
 	}
 	if err == nil {
-		err = replica.CopierOf(part).Refusal()
+		err = replica.AsIngester(part).ProduceError()
 	}
 	return part, err
 }
@@ -64,7 +64,7 @@ func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Part
 	if err := checkTransaction(r, records); err != nil {
 		return batch.Admitted{}, err
 	}
-	p.rules = *part.Rules()
+	p.rules = *part.BatchRules()
 	p.rules.Now = p.opts.Now.UnixMilli()
 	p.rules.NoZstd = version < 7
 	if version < firstBatchVersion {
@@ -95,14 +95,14 @@ func transactional(records []byte) bool {
 	return len(b) >= batch.HeaderSize && b.Magic() == 2 && b.Transactional()
 }
 
-// refuse writes an error into a result. part is nil when the partition was not found.
-func (p *produce) refuse(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
+// setPartitionError writes an error into a result. part is nil when the partition was not found.
+func (p *produce) setPartitionError(err error, part *replica.Partition, out *protocol.ProducePartitionResult) {
 	code := produceCode(err, p.call.Version())
 	p.api.metrics.produceFailed(part, code)
 	if p.firstErr == nil {
 		p.firstErr = err
 	}
-	out.ErrorCode = p.call.Explain(topicOf(part), code, err)
+	out.ErrorCode = p.call.ExplainError(topicOf(part), code, err)
 	out.ErrorMessage, out.RecordErrors = produceErrorDetails(err)
 	if out.Leader = p.api.hint.leader(err); out.Leader != nil {
 		p.resp.Endpoints = p.api.hint.addEndpoint(p.resp.Endpoints, out.Leader, p.call.Conn().Listener)

@@ -18,13 +18,13 @@ import (
 )
 
 func TestProduceAssignsOffsets(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	c := r.dial()
 	for version := int16(3); version <= 12; version++ {
 		for _, acks := range []int16{1, -1} {
 			want := 6*int64(version-3) + 3*int64(max(-acks, 0))
-			p := c.produce(version, acks, part{"t", 1, plain(t, 3)})
+			p := c.produce(version, acks, part{"t", 1, plainBatch(t, 3)})
 			if p.ErrorCode != 0 || p.BaseOffset != want || p.LogAppendTime != -1 {
 				t.Errorf("v%d acks %d: error %d base offset %d, want %d", version, acks, p.ErrorCode, p.BaseOffset, want)
 			}
@@ -36,7 +36,7 @@ func TestProduceAssignsOffsets(t *testing.T) {
 }
 
 func TestProduceByTopicID(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	id := r.topic("t", 1, nil)
 	c := r.dial()
 	for _, q := range []struct {
@@ -44,7 +44,7 @@ func TestProduceByTopicID(t *testing.T) {
 		index int32
 		want  int16
 	}{{id, 0, 0}, {newID(), 0, codeUnknownTopicID}, {id, 7, codeUnknownTopic}} {
-		req := produceReq(13, -1, part{"", q.index, plain(t, 1)})
+		req := produceReq(13, -1, part{"", q.index, plainBatch(t, 1)})
 		req.Topics[0].TopicID = q.id
 		resp := c.ask(req).(*kmsg.ProduceResponse)
 		if p := resp.Topics[0].Partitions[0]; p.ErrorCode != q.want || resp.Topics[0].TopicID != [16]byte(q.id) {
@@ -54,23 +54,23 @@ func TestProduceByTopicID(t *testing.T) {
 }
 
 func TestOversizedBatchIsRecordedWithItsCause(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
-	r.dial().produce(9, -1, part{"t", 0, plain(t, 100)})
+	r.dial().produce(9, -1, part{"t", 0, plainBatch(t, 100)})
 	testkit.Eventually(t, "the ledger has the cause", func() bool {
-		streaks := r.ledger.Begun()
+		streaks := r.errorStats.Pending()
 		return len(streaks) > 0 && streaks[0].BatchTooLarge
 	})
 }
 
 func TestProduceRefusals(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
 	r.topic("__consumer_offsets", 1, nil)
 	r.topic("compacted", 1, map[string]string{"cleanup.policy": "compact"})
 	c := r.dial()
 	ms := testTime.UnixMilli()
-	broken := plain(t, 1)
+	broken := plainBatch(t, 1)
 	broken[len(broken)-1]++
 	txn := makeBatch(t, batch.BuilderOptions{HasProducer: true, ProducerID: 7, Transactional: true}, rec{value: "v"})
 	zstd := makeBatch(t, batch.BuilderOptions{Codec: batch.Zstd}, rec{value: "v"})
@@ -81,17 +81,17 @@ func TestProduceRefusals(t *testing.T) {
 		p       part
 		want    int16
 	}{
-		{"unknown topic", 9, -1, part{"nobody", 0, plain(t, 1)}, codeUnknownTopic},
-		{"invalid topic", 9, -1, part{"", 0, plain(t, 1)}, codeUnknownTopic},
-		{"unknown partition", 9, -1, part{"t", 1, plain(t, 1)}, codeUnknownTopic},
-		{"internal topic", 9, -1, part{"__consumer_offsets", 0, plain(t, 1)}, codeInvalidTopic},
-		{"negative partition", 9, -1, part{"t", -1, plain(t, 1)}, codeUnknownTopic},
-		{"acks 2", 9, 2, part{"t", 0, plain(t, 1)}, codeInvalidAcks},
+		{"unknown topic", 9, -1, part{"nobody", 0, plainBatch(t, 1)}, codeUnknownTopic},
+		{"invalid topic", 9, -1, part{"", 0, plainBatch(t, 1)}, codeUnknownTopic},
+		{"unknown partition", 9, -1, part{"t", 1, plainBatch(t, 1)}, codeUnknownTopic},
+		{"internal topic", 9, -1, part{"__consumer_offsets", 0, plainBatch(t, 1)}, codeInvalidTopic},
+		{"negative partition", 9, -1, part{"t", -1, plainBatch(t, 1)}, codeUnknownTopic},
+		{"acks 2", 9, 2, part{"t", 0, plainBatch(t, 1)}, codeInvalidAcks},
 		{"wrong CRC", 9, -1, part{"t", 0, broken}, codeCorruptMessage},
 		{"no records", 9, -1, part{"t", 0, nil}, codeInvalidRecord},
 		{"zero bytes", 9, -1, part{"t", 0, []byte{}}, codeInvalidRecord},
-		{"two batches", 9, -1, part{"t", 0, append(plain(t, 1), plain(t, 1)...)}, codeInvalidRecord},
-		{"too large", 9, -1, part{"t", 0, plain(t, 100)}, codeMessageTooLarge},
+		{"two batches", 9, -1, part{"t", 0, append(plainBatch(t, 1), plainBatch(t, 1)...)}, codeInvalidRecord},
+		{"too large", 9, -1, part{"t", 0, plainBatch(t, 100)}, codeMessageTooLarge},
 		{"too young", 9, -1, part{"t", 0, makeBatch(t, batch.BuilderOptions{}, rec{ts: ms + 3_700_000})}, codeInvalidTimestamp},
 		{"null key", 9, -1, part{"compacted", 0, nullKey(t)}, codeInvalidRecord},
 		{"zstd before v7", 6, -1, part{"t", 0, zstd}, codeUnsupportedCodec},
@@ -134,12 +134,12 @@ func nullKey(t testing.TB) []byte {
 }
 
 func TestProduceSeveralPartitions(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	r.topic("u", 1, nil)
 	c := r.dial()
 	req := produceReq(9, -1,
-		part{"t", 0, plain(t, 1)}, part{"t", 2, plain(t, 1)}, part{"t", 9, plain(t, 1)}, part{"u", 0, plain(t, 2)}, part{"t", 0, plain(t, 1)})
+		part{"t", 0, plainBatch(t, 1)}, part{"t", 2, plainBatch(t, 1)}, part{"t", 9, plainBatch(t, 1)}, part{"u", 0, plainBatch(t, 2)}, part{"t", 0, plainBatch(t, 1)})
 	resp := c.ask(req).(*kmsg.ProduceResponse)
 	var codes []int16
 	for _, topic := range resp.Topics {
@@ -165,14 +165,14 @@ func TestProduceSeveralPartitions(t *testing.T) {
 }
 
 func TestAcksZeroIsNotAnswered(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
-	c.send(produceReq(9, 0, part{"t", 0, plain(t, 1)}))
+	c.send(produceReq(9, 0, part{"t", 0, plainBatch(t, 1)}))
 	if n := c.put("t", 0, 1); n != 1 { // the next answer belongs to the next request
 		t.Errorf("base offset %d, want 1", n)
 	}
-	c.send(produceReq(9, 0, part{"nobody", 0, plain(t, 1)}))
+	c.send(produceReq(9, 0, part{"nobody", 0, plainBatch(t, 1)}))
 	if _, err := c.tryReceive(kmsg.NewPtrProduceRequest()); !errors.Is(err, io.EOF) {
 		t.Errorf("after a failed acks=0: %v, want the end of the connection", err)
 	}
@@ -189,7 +189,7 @@ func TestAcksZeroIsNotAnswered(t *testing.T) {
 }
 
 func TestIdempotentProducer(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	send := func(epoch int16, seq int32, n int) kmsg.ProduceResponseTopicPartition {
@@ -226,7 +226,7 @@ func TestIdempotentProducer(t *testing.T) {
 }
 
 func TestLogAppendTime(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
 	c := r.dial()
 	p := c.produce(9, -1, part{"t", 0, makeBatch(t, batch.BuilderOptions{}, rec{ts: 5, value: "v"})})
@@ -242,12 +242,12 @@ func TestLogAppendTime(t *testing.T) {
 // With karst.durability=fsync an answer waits for the sync; requests behind it are appended meanwhile, and all answers
 // leave in order.
 func TestFsyncAnswersAfterTheSync(t *testing.T) {
-	r := newRig(t, rigOptions{sync: true})
+	r := newTestBroker(t, brokerOptions{sync: true})
 	r.topic("t", 1, map[string]string{"karst.durability": "fsync"})
 	c := r.dial()
 	var reqs []*kmsg.ProduceRequest
 	for range 20 {
-		reqs = append(reqs, produceReq(9, -1, part{"t", 0, plain(t, 1)}))
+		reqs = append(reqs, produceReq(9, -1, part{"t", 0, plainBatch(t, 1)}))
 		c.send(reqs[len(reqs)-1])
 	}
 	for i, req := range reqs {
@@ -259,13 +259,13 @@ func TestFsyncAnswersAfterTheSync(t *testing.T) {
 }
 
 func TestProduceTimesOutWithItsOffset(t *testing.T) {
-	r := newRig(t, rigOptions{}) // nobody syncs
+	r := newTestBroker(t, brokerOptions{}) // nobody syncs
 	r.topic("t", 2, map[string]string{"karst.durability": "fsync"})
 	r.topic("fast", 1, nil)
 	c := r.dial()
 	c.put("fast", 0, 1)
 	for range 3 { // the reused request must not remember
-		req := produceReq(9, -1, part{"t", 0, plain(t, 1)}, part{"t", 1, plain(t, 1)}, part{"fast", 0, plain(t, 1)})
+		req := produceReq(9, -1, part{"t", 0, plainBatch(t, 1)}, part{"t", 1, plainBatch(t, 1)}, part{"fast", 0, plainBatch(t, 1)})
 		req.TimeoutMillis = 20
 		resp := c.ask(req).(*kmsg.ProduceResponse)
 		for _, p := range resp.Topics[0].Partitions {
@@ -283,7 +283,7 @@ func TestProduceTimesOutWithItsOffset(t *testing.T) {
 }
 
 func TestLeaderElsewhereIsNamed(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.apply(
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(), Rack: "r", Endpoints: []metadata.Endpoint{
 			{Name: "OTHER", Host: "wrong", Port: 1}, {Name: "PLAINTEXT", Host: "right", Port: 7},
@@ -291,7 +291,7 @@ func TestLeaderElsewhereIsNamed(t *testing.T) {
 		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{2}, {2}}},
 	)
 	c := r.dial()
-	req := produceReq(10, -1, part{"t", 0, plain(t, 1)}, part{"t", 1, plain(t, 1)})
+	req := produceReq(10, -1, part{"t", 0, plainBatch(t, 1)}, part{"t", 1, plainBatch(t, 1)})
 	resp := c.ask(req).(*kmsg.ProduceResponse)
 	for _, p := range resp.Topics[0].Partitions {
 		if p.ErrorCode != codeNotLeader || p.BaseOffset != -1 || p.CurrentLeader.LeaderID != 2 {
@@ -301,7 +301,7 @@ func TestLeaderElsewhereIsNamed(t *testing.T) {
 	if b := resp.Brokers; len(b) != 1 || b[0].NodeID != 2 || b[0].Host != "right" || b[0].Port != 7 || b[0].Rack == nil {
 		t.Errorf("endpoints %+v", b)
 	}
-	fetch := fetchReq(11, long, 1, from{topic: "t"})
+	fetch := fetchReq(11, longWait, 1, from{topic: "t"})
 	if got := flatten(c.ask(fetch).(*kmsg.FetchResponse)); got[0].ErrorCode != codeNotLeader {
 		t.Errorf("fetch: error %d", got[0].ErrorCode)
 	}
@@ -312,24 +312,24 @@ func TestLeaderElsewhereIsNamed(t *testing.T) {
 
 // A failed sync takes the directory, and all that is in it, offline: a retriable error, and nothing acknowledged.
 func TestFailedSyncIsAStorageError(t *testing.T) {
-	r := newRig(t, rigOptions{sync: true, faulty: true})
+	r := newTestBroker(t, brokerOptions{sync: true, faulty: true})
 	r.topic("t", 2, map[string]string{"karst.durability": "fsync"})
 	c, other := r.dial(), r.dial()
 	c.put("t", 0, 1)
-	wait := fetchReq(11, long, 1, from{topic: "t", index: 1})
+	wait := fetchReq(11, longWait, 1, from{topic: "t", index: 1})
 	other.send(wait)
-	r.parked("t", 1, 1)
+	r.awaitParked("t", 1, 1)
 	r.faults.FailNth(1, syscall.EIO, vfs.Sync)
-	if p := c.produce(9, -1, part{"t", 0, plain(t, 1)}); p.ErrorCode != codeStorage {
+	if p := c.produce(9, -1, part{"t", 0, plainBatch(t, 1)}); p.ErrorCode != codeStorage {
 		t.Errorf("the produce whose sync failed: error %d", p.ErrorCode)
 	}
 	if got := flatten(other.receive(wait).(*kmsg.FetchResponse)); got[0].ErrorCode != codeStorage {
 		t.Errorf("the parked fetch: error %d", got[0].ErrorCode)
 	}
-	if p := c.produce(9, 1, part{"t", 1, plain(t, 1)}); p.ErrorCode != codeStorage {
+	if p := c.produce(9, 1, part{"t", 1, plainBatch(t, 1)}); p.ErrorCode != codeStorage {
 		t.Errorf("a produce to the same directory: error %d", p.ErrorCode)
 	}
-	if p := c.produce(3, 1, part{"t", 1, plain(t, 1)}); p.ErrorCode != codeNotLeader {
+	if p := c.produce(3, 1, part{"t", 1, plainBatch(t, 1)}); p.ErrorCode != codeNotLeader {
 		t.Errorf("an old client: error %d", p.ErrorCode)
 	}
 	if p := c.listOffset(5, 0, "t", 0, -1, tsLatest); p.ErrorCode != codeStorage {
@@ -343,7 +343,7 @@ func TestFailedSyncIsAStorageError(t *testing.T) {
 }
 
 func TestOldMessageSets(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	set := append(oldMessage(1, 77, "a"), oldMessage(1, 78, "b")...)
@@ -392,13 +392,13 @@ func oldMessage(magic byte, ts int64, value string) []byte {
 }
 
 func TestRequestsOnOneConnectionAreOrdered(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	c := r.dial()
 	var reqs []kmsg.Request
 	for i := range 200 {
 		acks := -int16(1 - i%2) // -1 and 0 in turn
-		req := produceReq(9, acks, part{"t", 0, plain(t, 1)})
+		req := produceReq(9, acks, part{"t", 0, plainBatch(t, 1)})
 		c.send(req)
 		if acks != 0 {
 			reqs = append(reqs, req)

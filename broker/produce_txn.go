@@ -22,7 +22,7 @@ const maxTxnChecks = 3
 // txnCheck verifies that a partition belongs to the producer's transaction, before the
 // transaction's first batch is appended there.
 type txnCheck struct {
-	gate     txnVerifier
+	verifier txnVerifier
 	id       string // transactional id
 	part     *replica.Partition
 	producer txn.Producer
@@ -38,7 +38,7 @@ func (a *txnCheck) txnPartition() metadata.TxnPartition {
 func (p *produce) checkTxnID(r *protocol.ProduceRequest) error {
 	for i := range r.Topics {
 		if slices.ContainsFunc(r.Topics[i].Partitions, func(in protocol.ProducePartition) bool { return transactional(in.Records) }) {
-			return p.api.guard.check(p.call, acl.Write, acl.TransactionalID, r.TransactionalID)
+			return p.api.authz.check(p.call, acl.Write, acl.TransactionalID, r.TransactionalID)
 		}
 	}
 	return nil
@@ -58,7 +58,7 @@ func (p *produce) verifyTxns(r *protocol.ProduceRequest) {
 			if err != nil { // appendAll repeats the lookup and reports the error
 				continue
 			}
-			p.addTxnCheck(txnCheck{gate: p.api.txns, id: r.TransactionalID, part: part, producer: producerOf(records)})
+			p.addTxnCheck(txnCheck{verifier: p.api.txns, id: r.TransactionalID, part: part, producer: producerOf(records)})
 		}
 	}
 	p.runTxnChecks(r, p.txnChecks)
@@ -74,7 +74,7 @@ func producerOf(records []byte) txn.Producer {
 // open.
 func (p *produce) addTxnCheck(a txnCheck) {
 	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
-	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
+	if a.err == nil && a.verifier.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
 		return
 	}
 	p.txnChecks = append(p.txnChecks, a)
@@ -111,7 +111,7 @@ func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 			continue
 		}
 		if errs[0] != nil {
-			list[i].err = txnRefusal(errs[0], p.call.Version())
+			list[i].err = txnVerifyError(errs[0], p.call.Version())
 		}
 		errs = errs[1:]
 	}

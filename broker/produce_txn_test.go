@@ -13,7 +13,7 @@ import (
 // TestAskingAgainForgetsNoOtherPartition: of a request for two partitions, one is asked about again, since its log went on.
 // What the other is written with stays as it was.
 func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	var parts [2]*replica.Partition
 	for i := range parts {
@@ -34,10 +34,10 @@ func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &produce{}
-	gate := txnVerifier{txns: txncoordinator.New(txncoordinator.Options{Quorum: fixedQuorum{im: r.im}, Set: r.set})}
+	verifier := txnVerifier{txns: txncoordinator.New(txncoordinator.Options{Quorum: fixedQuorum{im: r.im}, Set: r.set})}
 	for _, part := range parts {
 		p.txnChecks = append(p.txnChecks, txnCheck{
-			gate: gate, part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3},
+			verifier: verifier, part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3},
 		})
 	}
 	p.reverifyTxn(nil, parts[0], txn.Producer{ID: 7})

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// maxRefusalDelay is how long a connection over its address's quota is held before the reset, which slows reconnects.
-	maxRefusalDelay = time.Second
+	// maxRejectionDelay is how long a connection over its address's quota is held before the reset, which slows reconnects.
+	maxRejectionDelay = time.Second
 	// maxAdmissionDelay bounds the queue behind max.connection.creation.rate; clients give up after this long.
 	maxAdmissionDelay = 30 * time.Second
 	// maxControlCharge caps the handler time of requests that may wait for the metadata log, since waiting costs no CPU.
@@ -45,7 +45,7 @@ type Quotas struct {
 }
 
 type quotaIndex struct {
-	source metadata.Table[metadata.Quota]
+	source metadata.SecurityTable[metadata.Quota]
 	rules  *quota.Rules
 }
 
@@ -126,13 +126,13 @@ func (q *Quotas) admitConnection(ctx context.Context, limit quota.Limit, maxWait
 	if delay == 0 {
 		return true
 	}
-	refused := delay > maxWait
-	if refused {
+	rejected := delay > maxWait
+	if rejected {
 		q.limiter.Charge(now, limit, -1)
-		delay = min(delay, maxRefusalDelay)
+		delay = min(delay, maxRejectionDelay)
 	}
 	q.throttled.WithLabelValues(limit.Kind.String()).Add(delay.Seconds())
-	return tick.Sleep(ctx.Done(), delay) && !refused
+	return tick.Sleep(ctx.Done(), delay) && !rejected
 }
 
 // Begin charges the bytes of a Produce, whatever its outcome, and throttles a client that has used up its handler time.
@@ -152,8 +152,8 @@ func (q *Quotas) Begin(c *protocol.Call) (timed bool) {
 	return timed
 }
 
-// Spent charges handler time, which delays the client's next request.
-func (q *Quotas) Spent(c *protocol.Call, d time.Duration) {
+// RecordHandlerTime charges handler time, which delays the client's next request.
+func (q *Quotas) RecordHandlerTime(c *protocol.Call, d time.Duration) {
 	switch kmsg.Key(c.Key()) {
 	case kmsg.Produce, kmsg.Fetch, kmsg.ListOffsets, kmsg.Metadata:
 	default:
@@ -169,7 +169,7 @@ func (q *Quotas) fetchAllowance(c *protocol.Call, maxBytes int) (allowed int, th
 	if !ok {
 		return maxBytes, false
 	}
-	allowed, delay := q.limiter.Allowance(time.Now(), limit, c.Conn().ID)
+	allowed, delay := q.limiter.FetchAllowance(time.Now(), limit, c.Conn().ID)
 	q.throttle(c, quota.Fetch, delay)
 	return min(allowed, maxBytes), delay > 0
 }
@@ -185,7 +185,7 @@ type mutationQuota struct {
 	quotas   *Quotas
 	call     *protocol.Call
 	strict   bool // the version can report a refusal; older ones are served and then throttled
-	refused  bool
+	rejected bool
 	reserved map[string]float64 // by topic
 }
 
@@ -204,7 +204,7 @@ func (m *mutationQuota) reserve(topic string, partitions int) error {
 	case !applies || partitions <= 0:
 		return nil
 	case delay > 0 && m.strict:
-		m.refused = true
+		m.rejected = true
 		return errMutationQuota
 	}
 	m.reserved[topic] = float64(min(partitions, controller.MaxPartitionsPerRequest))
@@ -228,7 +228,7 @@ func (m *mutationQuota) finish() {
 		refund += partitions
 	}
 	delay, _ := m.quotas.charge(m.call, quota.Mutation, -refund)
-	if m.refused || !m.strict {
+	if m.rejected || !m.strict {
 		m.quotas.throttle(m.call, quota.Mutation, delay)
 	}
 }

@@ -173,7 +173,7 @@ func TestMutationQuotaCoversTheTopicsOfStreamsGroups(t *testing.T) {
 	w, req := withStreams(t), streamsJoin("a")
 	setQuota(w, "client-id", "controller_mutation_rate", 0.001)
 	req.Topology.Subtopologies[0].StateChangelogTopics = []kmsg.TopicInfo{{Topic: "app-first"}, {Topic: "app-second"}}
-	if status := fmt.Sprint(ask[streamsAnswer](w, 1, req).Status); !strings.Contains(status, "controller_mutation_rate") {
+	if status := fmt.Sprint(ask[streamsResponse](w, 1, req).Status); !strings.Contains(status, "controller_mutation_rate") {
 		t.Errorf("status %s", status)
 	}
 }

@@ -14,7 +14,7 @@ func TestOnlyTheseCodesBlameTheCluster(t *testing.T) {
 		codeShrunkAfterAppend, codeNotController, codeStorage, codeOffsetNotAvailable,
 	}
 	for _, row := range errorTable {
-		if name := errorName(row.code); refusal.ClassOf("", name).BlamesCluster() != slices.Contains(want, row.code) {
+		if name := errorName(row.code); refusal.ClassOf("", name).IsClusterFault() != slices.Contains(want, row.code) {
 			t.Errorf("%s has the class %v", name, refusal.ClassOf("", name))
 		}
 	}

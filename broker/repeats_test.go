@@ -13,12 +13,12 @@ import (
 func TestRepeatedNamesDoNotMultiplyAnAnswer(t *testing.T) {
 	const times = 5000
 	w := dial(t, withGroups(t))
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	commit := commitReq(w, 8, "g", 5, 0)
 	commit.Topics[0].Partitions[0].Metadata = new(strings.Repeat("m", 4000))
 	want(t, "commit", codes(ask[*kmsg.OffsetCommitResponse](w, 8, commit))[0], 0)
-	coordinated(w, "joined")
-	alone(w, 5, "joined", new(strings.Repeat("i", 200)))
+	awaitCoordinator(w, "joined")
+	joinAlone(w, 5, "joined", new(strings.Repeat("i", 200)))
 
 	topic := kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}
 	for name, c := range map[string]struct {

@@ -10,18 +10,18 @@ import (
 
 func TestPaceSlowsOnlyTheMoveThatItNames(t *testing.T) {
 	// The first fetch is never delayed, so it must not be able to bring everything.
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
-	pace := func(topic string, target ...metadata.BrokerID) {
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
+	throttle := func(topic string, target ...metadata.BrokerID) {
 		meta, _ := c.image().Topic(topic)
-		c.apply(metadata.SetConfigs{Resource: metadata.Paces, Set: map[string]string{
-			metadata.PaceKey(metadata.PartitionID{Topic: meta.ID}): metadata.Pace{BytesPerSecond: 1, Target: target}.String(),
+		c.apply(metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Set: map[string]string{
+			metadata.ThrottleKey(metadata.PartitionID{Topic: meta.ID}): metadata.ReassignmentThrottle{BytesPerSecond: 1, Target: target}.String(),
 		}})
 	}
 	c.topic("t", nil, 1, 2)
 	for range 20 {
 		c.mustCommit(1, "t", 10)
 	}
-	pace("t", 1, 2, 3)
+	throttle("t", 1, 2, 3)
 	c.change("t", func(ch *metadata.PartitionChange) {
 		ch.Replicas, ch.Adding = []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{3}
 	})
@@ -31,7 +31,7 @@ func TestPaceSlowsOnlyTheMoveThatItNames(t *testing.T) {
 	if l, _ := c.nodes[3].dirs.Get(tp("t")); l.End() >= 200 {
 		t.Error("the paced replica has caught up")
 	}
-	pace("t", 3, 2, 1) // as if the move had been replaced
+	throttle("t", 3, 2, 1) // as if the move had been replaced
 	c.untilISR("t", 1, 2, 3)
 	c.untilEqual("t")
 }

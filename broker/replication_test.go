@@ -15,7 +15,7 @@ import (
 )
 
 func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
-	c := newCell(t, 3, cellOptions{})
+	c := newTestCluster(t, 3, clusterOptions{})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	for range 50 {
 		c.mustCommit(1, "t", 3)
@@ -30,7 +30,7 @@ func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
 }
 
 func TestFollowerWhoseSessionIsLostBeginsAnother(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, Timeout: time.Hour}})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, Timeout: time.Hour}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
 	for range 5 {
@@ -44,7 +44,7 @@ func TestFollowerWhoseSessionIsLostBeginsAnother(t *testing.T) {
 
 // Small and large batches change lanes all the time, and the connections break with records in flight.
 func TestRecordsInFlightArriveInOrderAcrossCuts(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, MaxBytes: 100_000}})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, MaxBytes: 100_000}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
 	for i := range 300 {
 		if _, err := c.append(1, "t", []int{1, 1, 6000, 40, 1, 300, 1}[i%7]); err != nil {
@@ -63,7 +63,7 @@ func TestRecordsInFlightArriveInOrderAcrossCuts(t *testing.T) {
 }
 
 // gauge reads a metric of a broker about another one; -1: there is none.
-func (n *cellNode) gauge(name string, of metadata.BrokerID) float64 {
+func (n *testNode) gauge(name string, of metadata.BrokerID) float64 {
 	n.c.t.Helper()
 	families, err := n.counts.Gather()
 	if err != nil {
@@ -80,7 +80,7 @@ func (n *cellNode) gauge(name string, of metadata.BrokerID) float64 {
 }
 
 func TestLagOfFollowersIsShown(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.until("nobody lags", func() bool {
@@ -101,7 +101,7 @@ func TestLagOfFollowersIsShown(t *testing.T) {
 }
 
 func TestLagOfAFollowerThatNeverFetchedCountsFromTheElection(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: 200 * time.Millisecond})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: 200 * time.Millisecond})
 	c.topic("t", nil, 1, 2, 3)
 	c.nodes[3].stop()
 	c.mustCommit(1, "t", 10) // so broker 3 has left the ISR
@@ -114,7 +114,7 @@ func TestLagOfAFollowerThatNeverFetchedCountsFromTheElection(t *testing.T) {
 }
 
 func TestFollowerCutsWhatTheNewLeaderNeverHad(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
@@ -140,7 +140,7 @@ func TestFollowerCutsWhatTheNewLeaderNeverHad(t *testing.T) {
 }
 
 func TestLaggingFollowerLeavesAndJoinsTheInSyncSet(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: 200 * time.Millisecond})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: 200 * time.Millisecond})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
 	c.nodes[3].stop()
@@ -174,7 +174,7 @@ func TestLaggingFollowerLeavesAndJoinsTheInSyncSet(t *testing.T) {
 }
 
 func TestDeleteRecordsWaitsForAllLiveReplicas(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.isolate(1, true)
@@ -183,20 +183,20 @@ func TestDeleteRecordsWaitsForAllLiveReplicas(t *testing.T) {
 	if err != nil || low != 6 {
 		t.Fatal(low, err)
 	}
-	type answer struct {
+	type result struct {
 		low int64
 		err error
 	}
-	answers := make(chan answer, 2)
-	done := func(low int64, err error) { answers <- answer{low, err} }
-	p.AwaitStarts(6, time.Millisecond, done)
+	results := make(chan result, 2)
+	done := func(low int64, err error) { results <- result{low, err} }
+	p.AwaitLowWatermark(6, time.Millisecond, done)
 	var late *replica.DeleteRecordsTimeoutError
-	if a := <-answers; !errors.As(a.err, &late) {
+	if a := <-results; !errors.As(a.err, &late) {
 		t.Errorf("without the followers: %+v", a)
 	}
-	p.AwaitStarts(6, time.Minute, done)
+	p.AwaitLowWatermark(6, time.Minute, done)
 	c.isolate(1, false)
-	if a := <-answers; a != (answer{6, nil}) {
+	if a := <-results; a != (result{6, nil}) {
 		t.Errorf("with the followers: %+v", a)
 	}
 	for id := range c.nodes {
@@ -207,7 +207,7 @@ func TestDeleteRecordsWaitsForAllLiveReplicas(t *testing.T) {
 }
 
 func TestFollowerBeforeTheLeadersStartBeginsAnewThere(t *testing.T) {
-	c := newCell(t, 2, cellOptions{maxLag: 50 * time.Millisecond})
+	c := newTestCluster(t, 2, clusterOptions{maxLag: 50 * time.Millisecond})
 	c.topic("t", nil, 1, 2)
 	c.mustCommit(1, "t", 10)
 	c.nodes[2].stop()
@@ -230,7 +230,7 @@ func TestFollowerBeforeTheLeadersStartBeginsAnewThere(t *testing.T) {
 
 // With karst.durability=fsync nothing is committed that is not on the disks of all in sync.
 func TestFsyncIsAwaitedOnEveryReplica(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", map[string]string{"karst.durability": "fsync"}, 1, 2, 3)
 	for range 20 {
 		c.mustCommit(1, "t", 1)
@@ -248,7 +248,7 @@ func TestFsyncIsAwaitedOnEveryReplica(t *testing.T) {
 }
 
 func TestReplicaMovesToAnotherBroker(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2)
 	c.mustCommit(1, "t", 10)
 	c.change("t", func(ch *metadata.PartitionChange) {
@@ -261,7 +261,7 @@ func TestReplicaMovesToAnotherBroker(t *testing.T) {
 		ch.Replicas, ch.Adding, ch.Removing = []metadata.BrokerID{1, 3}, nil, nil
 		ch.ISR = []metadata.Member{{Broker: 1}, {Broker: 3}}
 	})
-	if !old.Gone() {
+	if !old.IsRemoved() {
 		t.Error("the removed replica is still there")
 	}
 	if _, err := c.nodes[2].set.Get("t", 0); !errors.As(err, new(*replica.NotLeaderError)) {
@@ -281,7 +281,7 @@ func TestReplicaMovesToAnotherBroker(t *testing.T) {
 
 // What a follower fetches for a topic must not come from, or go to, another topic that had the same name.
 func TestTopicMadeAnewUnderTheSameNameSharesNothing(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	for i := range 10 {
 		id := c.topic("t", nil, 1, 2, 3)
 		c.mustCommit(1, "t", 1+i)
@@ -300,7 +300,7 @@ func TestTopicMadeAnewUnderTheSameNameSharesNothing(t *testing.T) {
 
 // A follower that comes back has its log up to the checkpointed high watermark and beyond, and the cluster goes on.
 func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
@@ -310,7 +310,7 @@ func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
 	})
 	c.nodes[2].stop()
 	c.nodes[2].start()
-	c.settle(2)
+	c.awaitApplied(2)
 	if l, _ := c.nodes[2].dirs.Get(tp("t")); l.HighWatermark() != 10 || l.End() < 10 {
 		t.Errorf("high watermark %d, end %d", l.HighWatermark(), l.End())
 	}
@@ -320,7 +320,7 @@ func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
 
 // ListOffsets never shows a high watermark going back (KIP-207).
 func TestNewLeaderHidesItsHighWatermarkUntilItReachesTheEpoch(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
@@ -335,19 +335,19 @@ func TestNewLeaderHidesItsHighWatermarkUntilItReachesTheEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if known := ends.HighWatermark == 10; known != (ends.Behind == nil) {
+	if known := ends.HighWatermark == 10; known != (ends.HighWatermarkErr == nil) {
 		t.Errorf("%+v", ends)
 	}
 	c.isolate(2, false)
 	c.until("high watermark", func() bool {
 		ends, err := p.Ends(-1)
-		return err == nil && ends.Behind == nil && ends.HighWatermark == 10
+		return err == nil && ends.HighWatermarkErr == nil && ends.HighWatermark == 10
 	})
 }
 
 // A leader that finds its log damaged leaves the lead to one that is not, and gets what it lacks from there.
 func TestDamagedLeaderGivesUpAndIsMadeAnew(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	for range 5 {
 		c.mustCommit(1, "t", 2)
@@ -369,7 +369,7 @@ func TestDamagedLeaderGivesUpAndIsMadeAnew(t *testing.T) {
 	}
 	c.until("another leader", func() bool { return c.meta("t").Leader > 1 })
 	c.until("in-sync set", func() bool { return len(c.meta("t").ISR) == 3 })
-	c.settle(1)
+	c.awaitApplied(1)
 	if got := c.contents(1, "t"); !bytes.Equal(got, want) {
 		t.Errorf("%d bytes were copied, not %d", len(got), len(want))
 	}
@@ -382,7 +382,7 @@ func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 	testkit.Slow(t)
 	for _, side := range []string{"leader", "follower"} {
 		// The first fetch is never delayed, so it must not be able to bring everything.
-		c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
+		c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
 		c.topic("t", map[string]string{side + ".replication.throttled.replicas": "*"}, 1, 2)
 		for range 20 {
 			c.mustCommit(1, "t", 10)
@@ -406,13 +406,13 @@ func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
 
 // Consumers are sent to a follower in their rack, which answers up to what it knows to be committed.
 func TestConsumersReadInTheirRack(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour, racks: true})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, racks: true})
 	c.topic("t", nil, 1, 2, 3)
 	c.mustCommit(1, "t", 10)
 	c.untilEqual("t")
 	read := func(id metadata.BrokerID, rack string, from int64) (replica.ReadResult, error) {
 		r, err := c.part(id, "t").Read(replica.ReadRequest{
-			From: from, MaxBytes: 1 << 20, CurrentEpoch: -1, FetchedEpoch: -1, Anywhere: true, Rack: rack,
+			From: from, MaxBytes: 1 << 20, CurrentEpoch: -1, FetchedEpoch: -1, AllowFollower: true, Rack: rack,
 		})
 		r.Slice.Release()
 		return r, err
@@ -435,13 +435,13 @@ func TestConsumersReadInTheirRack(t *testing.T) {
 	}
 	woken := make(chan struct{}, 1)
 	p := c.part(3, "t")
-	w := &replica.Waiter{Wake: func() { woken <- struct{}{} }, Anywhere: true}
+	w := &replica.Waiter{Wake: func() { woken <- struct{}{} }, AllowFollower: true}
 	c.until("high watermark on the follower", func() bool {
 		r, err := read(3, "rack-3", 10)
 		return err == nil && r.HighWatermark == 10
 	})
 	w.Arm(1, 1)
-	p.Park(w, p.Readable())
+	p.Park(w, p.ReadableBytes())
 	c.mustCommit(1, "t", 1)
 	select {
 	case <-woken:
@@ -453,7 +453,7 @@ func TestConsumersReadInTheirRack(t *testing.T) {
 
 // Records that are not committed go to registered replicas in their present start, and to nobody else.
 func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	id := c.topic("t", nil, 1, 2)
 	c.isolate(1, true)
 	if _, err := c.append(1, "t", 5); err != nil {

@@ -14,22 +14,22 @@ import (
 // The handlers of Produce and Fetch copy a request into pooled state, and answer from there.
 
 func TestReusedProduceKeepsNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 2, nil)
 	r.topic("stamped", 1, map[string]string{"message.timestamp.type": "LogAppendTime"})
-	c, records := r.dial(), plain(t, 2)
+	c, records := r.dial(), plainBatch(t, 2)
 	parts := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) part {
 		topic := rapid.SampledFrom([]string{"t", "stamped", "missing"}).Draw(t, "topic")
-		return part{topic, rapid.Int32Range(0, 2).Draw(t, "partition"), reuse.Damage(t, records)}
+		return part{topic, rapid.Int32Range(0, 2).Draw(t, "partition"), reuse.MaybeCorrupt(t, records)}
 	}), 0, 4)
 	reuse.Check(t, func(t *rapid.T) kmsg.Request {
 		acks := rapid.SampledFrom([]int16{1, -1, 5}).Draw(t, "acks")
 		return produceReq(rapid.Int16Range(3, 12).Draw(t, "version"), acks, parts.Draw(t, "parts")...)
-	}, c.asking)
+	}, c.jsonRequester)
 }
 
 func TestReusedFetchKeepsNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 3, nil)
 	c := r.dial()
 	for _, partition := range []int32{0, 0, 1} {
@@ -47,11 +47,11 @@ func TestReusedFetchKeepsNothing(t *testing.T) {
 		req.SessionEpoch = rapid.Int32Range(-1, 1).Draw(t, "session epoch")
 		req.MaxBytes = rapid.Int32Range(0, 999).Draw(t, "bytes")
 		return req
-	}, c.asking)
+	}, c.jsonRequester)
 }
 
-// asking gives each response as JSON, in which a null list differs from an empty one.
-func (c *client) asking() func(kmsg.Request) (string, error) {
+// jsonRequester gives each response as JSON, in which a null list differs from an empty one.
+func (c *client) jsonRequester() func(kmsg.Request) (string, error) {
 	reuse.EmptyPools()
 	return func(req kmsg.Request) (string, error) {
 		text, err := json.Marshal(c.ask(req))

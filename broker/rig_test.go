@@ -34,20 +34,20 @@ import (
 // testTime is what the broker's wall clock says.
 var testTime = time.UnixMilli(1_700_000_000_000)
 
-// rig is a broker over a disk in memory, served on a socket, whose metadata a test changes by hand.
-type rig struct {
-	t      testing.TB
-	dirs   *storage.Dirs
-	fetch  *fetchAPI
-	set    *replica.Set
-	im     *metadata.Image
-	srv    *protocol.Server
-	ledger *refusal.Ledger
-	faults *vfs.Faulty
-	ids    atomic.Int64
+// testBroker is a broker over a disk in memory, served on a socket, whose metadata a test changes by hand.
+type testBroker struct {
+	t          testing.TB
+	dirs       *storage.Dirs
+	fetch      *fetchAPI
+	set        *replica.Set
+	im         *metadata.Image
+	srv        *protocol.Server
+	errorStats *refusal.Counters
+	faults     *vfs.Faulty
+	ids        atomic.Int64
 }
 
-type rigOptions struct {
+type brokerOptions struct {
 	sync   bool // run the sync workers, and use the default karst.durability
 	slots  int
 	logger *slog.Logger
@@ -58,9 +58,9 @@ type rigOptions struct {
 	faulty bool
 }
 
-func newRig(t testing.TB, o rigOptions) *rig {
+func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 	t.Helper()
-	r := &rig{t: t, im: metadata.Empty()}
+	r := &testBroker{t: t, im: metadata.Empty()}
 	var fs vfs.FS = vfs.NewMem(1)
 	path := "/log"
 	if o.faulty {
@@ -73,9 +73,9 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	var err error
 	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
 		FS: fs, Paths: []string{path},
-		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { r.set.OnLogSynced(l) },
 	})
-	static := logkit.Cached()
+	static := logkit.CacheDurabilitySettings()
 	if o.sync {
 		static = nil
 	}
@@ -88,18 +88,18 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		Logger: o.logger, Dirs: r.dirs, Wall: func() time.Time { return testTime },
 		SessionSlots: o.slots, FetchMaxBytes: o.max, Transactions: config.Transactions{MaxTimeout: 15 * time.Minute, Verify: true},
 	})
-	for _, g := range b.groups {
+	for _, g := range b.handlers {
 		if f, ok := g.(*fetchAPI); ok {
 			r.fetch = f
 		}
 	}
 	if o.check > 0 {
-		r.fetch.check = o.check
+		r.fetch.checkInterval = o.check
 	}
-	counts := Refusals{refusal.NewLedger(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
-	r.ledger = counts.Ledger
+	counts := ErrorRecorder{refusal.NewCounters(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
+	r.errorStats = counts.ErrorStats
 	r.srv, err = protocol.NewServer(protocol.ServerOptions{
-		Ledger: counts.Ledger, Refused: counts.Count, TopicName: counts.TopicName,
+		ErrorStats: counts.ErrorStats, OnErrors: counts.Record, TopicName: counts.TopicName,
 		APIs: b.APIs(), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}}, NodeID: 1, Poison: !o.disk,
 	})
 	if err != nil {
@@ -141,14 +141,14 @@ func (q fixedQuorum) Image() *metadata.Image { return q.im }
 const noIDs = -5
 
 // ProducerID counts up.
-func (r *rig) ProducerID(context.Context) (int64, error) {
+func (r *testBroker) ProducerID(context.Context) (int64, error) {
 	if r.ids.Load() == noIDs {
 		return 0, context.DeadlineExceeded
 	}
 	return r.ids.Add(1), nil
 }
 
-func (r *rig) apply(cs ...metadata.Command) {
+func (r *testBroker) apply(cs ...metadata.Command) {
 	r.t.Helper()
 	for _, c := range cs {
 		r.im = logkit.Apply(r.t, r.im, r.set, c).Image
@@ -156,7 +156,7 @@ func (r *rig) apply(cs ...metadata.Command) {
 }
 
 // topic creates a topic and returns its id.
-func (r *rig) topic(name string, partitions int, configs map[string]string) uuid.UUID {
+func (r *testBroker) topic(name string, partitions int, configs map[string]string) uuid.UUID {
 	r.t.Helper()
 	c := metadata.CreateTopic{ID: newID(), Name: name, Configs: configs}
 	for range partitions {
@@ -173,7 +173,7 @@ type client struct {
 	corr int32
 }
 
-func (r *rig) dial() *client {
+func (r *testBroker) dial() *client {
 	r.t.Helper()
 	conn, err := net.Dial("tcp", r.srv.Addr("PLAINTEXT").String())
 	if err != nil {
@@ -252,8 +252,8 @@ func makeBatch(t testing.TB, o batch.BuilderOptions, recs ...rec) []byte {
 	return b
 }
 
-// plain is a batch of n small records.
-func plain(t testing.TB, n int) []byte {
+// plainBatch is a batch of n small records.
+func plainBatch(t testing.TB, n int) []byte {
 	t.Helper()
 	recs := make([]rec, n)
 	for i := range recs {
@@ -298,7 +298,7 @@ func (c *client) produce(version, acks int16, p part) kmsg.ProduceResponseTopicP
 // put appends n records with acks=all and fails the test if that fails.
 func (c *client) put(topic string, index int32, n int) int64 {
 	c.t.Helper()
-	p := c.produce(9, -1, part{topic, index, plain(c.t, n)})
+	p := c.produce(9, -1, part{topic, index, plainBatch(c.t, n)})
 	if p.ErrorCode != 0 {
 		c.t.Fatalf("produce to %s/%d: error %d", topic, index, p.ErrorCode)
 	}
@@ -333,24 +333,24 @@ func fetchReq(version int16, maxWait, minBytes int32, parts ...from) *kmsg.Fetch
 	return req
 }
 
-// got flattens a fetch answer.
-type got struct {
+// fetchedPartition flattens a fetch answer.
+type fetchedPartition struct {
 	topic string
 	index int32
 	kmsg.FetchResponseTopicPartition
 }
 
-func flatten(resp *kmsg.FetchResponse) []got {
-	var all []got
+func flatten(resp *kmsg.FetchResponse) []fetchedPartition {
+	var all []fetchedPartition
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			all = append(all, got{t.Topic, p.Partition, p})
+			all = append(all, fetchedPartition{t.Topic, p.Partition, p})
 		}
 	}
 	return all
 }
 
-func (c *client) fetch(version int16, maxWait, minBytes int32, parts ...from) []got {
+func (c *client) fetch(version int16, maxWait, minBytes int32, parts ...from) []fetchedPartition {
 	c.t.Helper()
 	return flatten(c.ask(fetchReq(version, maxWait, minBytes, parts...)).(*kmsg.FetchResponse))
 }
@@ -371,7 +371,7 @@ func offsets(t testing.TB, p []byte) []int64 {
 	}
 }
 
-func (r *rig) mustGet(topic string, index int32) *replica.Partition {
+func (r *testBroker) mustGet(topic string, index int32) *replica.Partition {
 	r.t.Helper()
 	p, err := r.set.Get(topic, index)
 	if err != nil {

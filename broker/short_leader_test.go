@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-// shortLeader commits ten records on three brokers. Then, while nobody leads, broker 1 loses six of them and stays in the ISR.
-func shortLeader(t *testing.T) (c *cell, committed []byte) {
-	c = newCell(t, 3, cellOptions{})
+// clusterWithTruncatedLeader commits ten records on three brokers. Then, while nobody leads, broker 1 loses six of them and stays in the ISR.
+func clusterWithTruncatedLeader(t *testing.T) (c *testCluster, committed []byte) {
+	c = newTestCluster(t, 3, clusterOptions{})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	for range 5 {
 		c.mustCommit(1, "t", 2)
@@ -29,11 +29,11 @@ func shortLeader(t *testing.T) (c *cell, committed []byte) {
 }
 
 func TestLeaderBelowAFollowersHighWatermarkHandsOver(t *testing.T) {
-	c, committed := shortLeader(t)
+	c, committed := clusterWithTruncatedLeader(t)
 	hold := func(on bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.mu.holds = on
+		c.mu.dropsProposals = on
 	}
 	hold(true)
 	c.elect("t", 1)
@@ -52,7 +52,7 @@ func TestLeaderBelowAFollowersHighWatermarkHandsOver(t *testing.T) {
 }
 
 func TestFollowersOfAnUncleanLeaderTruncateAndCountIt(t *testing.T) {
-	c, _ := shortLeader(t)
+	c, _ := clusterWithTruncatedLeader(t)
 	c.change("t", func(ch *metadata.PartitionChange) {
 		ch.Kind, ch.Leader, ch.ISR = metadata.ChangeUnclean, 1, []metadata.Member{{Broker: 1}}
 	})
@@ -64,7 +64,7 @@ func TestFollowersOfAnUncleanLeaderTruncateAndCountIt(t *testing.T) {
 }
 
 func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
-	c, committed := shortLeader(t)
+	c, committed := clusterWithTruncatedLeader(t)
 	l, _ := c.nodes[1].dirs.Get(tp("t"))
 	if err := l.TruncateFully(int32(c.meta("t").LeaderEpoch), 50); err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
 	c.elect("t", 1)
 	c.until("the follower's report", func() bool {
 		troubles := c.nodes[2].set.Problems()
-		return len(troubles) == 1 && troubles[0].Ahead != nil && *troubles[0].Ahead == replica.Difference{From: 0, To: 10, Leader: 1}
+		return len(troubles) == 1 && troubles[0].AheadOfLeader != nil && *troubles[0].AheadOfLeader == replica.Difference{From: 0, To: 10, Leader: 1}
 	})
 	if got := c.contents(2, "t"); !bytes.Equal(got, committed) {
 		t.Errorf("the follower has %d of %d bytes", len(got), len(committed))
@@ -80,7 +80,7 @@ func TestInSyncFollowerKeepsItsLogFromALeaderThatBeginsBehindIt(t *testing.T) {
 }
 
 // counter is the sum of all series of a broker's counter.
-func (c *cell) counter(id metadata.BrokerID, name string) (sum float64) {
+func (c *testCluster) counter(id metadata.BrokerID, name string) (sum float64) {
 	c.t.Helper()
 	families, err := c.nodes[id].counts.Gather()
 	if err != nil {

@@ -8,8 +8,8 @@ func resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// emptied returns s without elements, for reuse. Its array no longer holds on to what they did.
-func emptied[T any](s []T) []T {
+// clearSlice returns s without elements, for reuse. Its array no longer holds on to what they did.
+func clearSlice[T any](s []T) []T {
 	clear(s)
 	return s[:0]
 }

@@ -22,10 +22,10 @@ import (
 )
 
 // serveClients gives a node of a cell a group coordinator and a port for clients, and connects to it.
-func (n *cellNode) serveClients() *client { return n.serveClientsWith(nil) }
+func (n *testNode) serveClients() *client { return n.serveClientsWith(nil) }
 
 // serveClientsWith also gives new partitions offsets, unless syncImage is nil.
-func (n *cellNode) serveClientsWith(syncImage func(context.Context) error) *client {
+func (n *testNode) serveClientsWith(syncImage func(context.Context) error) *client {
 	t := n.c.t
 	sub, im := n.c.subscribe(), n.c.image()
 	for topic := range im.Topics() {
@@ -37,7 +37,7 @@ func (n *cellNode) serveClientsWith(syncImage func(context.Context) error) *clie
 			RetentionCheck: time.Hour, CommitTimeout: time.Minute, LoadBufferBytes: 1 << 16,
 			NewPartitionsFromStart: syncImage != nil,
 		},
-		Sync: syncImage,
+		SyncMetadata: syncImage,
 	})
 	o := Options{ID: n.id, Set: n.set, Dirs: n.dirs, Groups: groups, Admin: noAdmin{}}
 	srv, err := protocol.NewServer(protocol.ServerOptions{
@@ -72,7 +72,7 @@ func (c *client) heartbeatCode() int16 {
 }
 
 func TestOffsetFetchDoesNotMissAPartitionThatTheCoordinatorLacks(t *testing.T) {
-	c := newCell(t, 1, cellOptions{})
+	c := newTestCluster(t, 1, clusterOptions{})
 	c.topic(coordinator.Topic, nil, 1)
 	c.topic("t", nil, 1)
 	topic, _ := c.image().Topic("t")
@@ -105,7 +105,7 @@ func TestOffsetFetchDoesNotMissAPartitionThatTheCoordinatorLacks(t *testing.T) {
 
 func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {
 	testkit.Slow(t)
-	c := newCell(t, 2, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour})
 	c.topic(coordinator.Topic, nil, 1, 2)
 	cl := c.nodes[1].serveClients()
 	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
@@ -137,7 +137,7 @@ func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {
 }
 
 func TestHeartbeatSucceedsWhileTheCoordinatorLoads(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
 	c.topic(coordinator.Topic, map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
 	c.mustCommit(1, coordinator.Topic, 1)
 	c.nodes[3].stop() // holds back the high watermark, and with it the load
@@ -151,8 +151,8 @@ func TestHeartbeatSucceedsWhileTheCoordinatorLoads(t *testing.T) {
 }
 
 func TestBrokerZeroCanBeThePreferredReplica(t *testing.T) {
-	c := newCell(t, 1, cellOptions{racks: true})
-	zero := &cellNode{c: c, id: 0, fs: vfs.NewMem(0), path: "/log"}
+	c := newTestCluster(t, 1, clusterOptions{racks: true})
+	zero := &testNode{c: c, id: 0, fs: vfs.NewMem(0), path: "/log"}
 	c.nodes[0] = zero
 	zero.start()
 	c.topic("t", nil, 1, 0)
@@ -165,9 +165,9 @@ func TestBrokerZeroCanBeThePreferredReplica(t *testing.T) {
 }
 
 func TestCoordinatorTakesUpALogThatIsOpenedLater(t *testing.T) {
-	c := newCell(t, 0, cellOptions{})
+	c := newTestCluster(t, 0, clusterOptions{})
 	disk := vfs.NewFaulty(vfs.NewMem(1))
-	c.nodes[1] = &cellNode{c: c, id: 1, fs: disk, path: "/log"}
+	c.nodes[1] = &testNode{c: c, id: 1, fs: disk, path: "/log"}
 	c.nodes[1].start()
 	cl := c.nodes[1].serveClients()
 	var attempts atomic.Int32

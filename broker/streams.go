@@ -30,8 +30,8 @@ func streamsHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) 
 	offset := func(o kmsg.TaskOffset) streams.TaskOffset {
 		return streams.TaskOffset{Subtopology: o.SubtopologyID, Partition: o.Partition, Offset: o.Offset}
 	}
-	tag := func(t kmsg.StreamsGroupHeartbeatRequestClientTag) streams.Pair {
-		return streams.Pair{Key: t.Key, Value: t.Value}
+	tag := func(t kmsg.StreamsGroupHeartbeatRequestClientTag) streams.KeyValue {
+		return streams.KeyValue{Key: t.Key, Value: t.Value}
 	}
 	h := &streams.Heartbeat{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch,
@@ -56,7 +56,7 @@ func subtopologyOf(s kmsg.StreamsGroupHeartbeatRequestTopologySubtopology) strea
 	topic := func(t kmsg.TopicInfo) streams.InternalTopic {
 		return streams.InternalTopic{
 			Name: t.Topic, Partitions: t.NumPartitions, ReplicationFactor: t.ReplicationFactor,
-			Configs: convertAll(t.Configs, func(c kmsg.TopicInfoConfig) streams.Pair { return streams.Pair{Key: c.Key, Value: c.Value} }),
+			Configs: convertAll(t.Configs, func(c kmsg.TopicInfoConfig) streams.KeyValue { return streams.KeyValue{Key: c.Key, Value: c.Value} }),
 		}
 	}
 	out := streams.Subtopology{

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-type streamsAnswer = *kmsg.StreamsGroupHeartbeatResponse
+type streamsResponse = *kmsg.StreamsGroupHeartbeatResponse
 
 // streamsJoin joins the group "app" with one stateful subtopology that reads the topic "t".
 func streamsJoin(member string) *kmsg.StreamsGroupHeartbeatRequest {
@@ -30,7 +30,7 @@ func streamsJoin(member string) *kmsg.StreamsGroupHeartbeatRequest {
 
 func withStreams(t *testing.T, opts ...karsttest.Option) *wire {
 	w := dial(t, withGroups(t, append([]karsttest.Option{karsttest.Setting("group.streams.initial.rebalance.delay.ms", "0")}, opts...)...))
-	coordinated(w, "app")
+	awaitCoordinator(w, "app")
 	return w
 }
 
@@ -41,8 +41,8 @@ func describeStreams(w *wire, version int16) kmsg.StreamsGroupDescribeResponseGr
 func TestStreamsGroupCreatesItsTopicsAndFencesCommits(t *testing.T) {
 	for version := range int16(2) {
 		w := withStreams(t)
-		var a streamsAnswer
-		testkit.Eventually(t, "tasks", func() bool { a = ask[streamsAnswer](w, version, streamsJoin("a")); return len(a.ActiveTasks) > 0 })
+		var a streamsResponse
+		testkit.Eventually(t, "tasks", func() bool { a = ask[streamsResponse](w, version, streamsJoin("a")); return len(a.ActiveTasks) > 0 })
 		if len(a.ActiveTasks[0].Partitions) != 4 || a.StandbyTasks == nil || a.WarmupTasks == nil || a.Status == nil || len(a.Status) > 0 {
 			t.Errorf("v%d: %+v", version, a)
 		}
@@ -83,13 +83,13 @@ func TestStreamsHeartbeatNamesWhatIsWrong(t *testing.T) {
 	} {
 		req := streamsJoin("a")
 		c.spoil(req)
-		a := ask[streamsAnswer](w, 1, req)
-		said := fmt.Sprint(a.Status)
+		a := ask[streamsResponse](w, 1, req)
+		message := fmt.Sprint(a.Status)
 		if a.ErrorMessage != nil {
-			said = *a.ErrorMessage
+			message = *a.ErrorMessage
 		}
-		if a.ErrorCode != c.code || !strings.Contains(said, c.cause) {
-			t.Errorf("code %d: %s; want %d: %s", a.ErrorCode, said, c.code, c.cause)
+		if a.ErrorCode != c.code || !strings.Contains(message, c.cause) {
+			t.Errorf("code %d: %s; want %d: %s", a.ErrorCode, message, c.code, c.cause)
 		}
 	}
 	update := &kmsg.StreamsGroupTopologyDescriptionUpdateRequest{Group: "app", MemberID: "a"}
@@ -107,18 +107,18 @@ func alterConfig(w *wire, kind kmsg.ConfigResourceType, resource, name, value st
 
 // TestStreamsSettingsTakeEffect shows each setting in what the second member of a group gets.
 func TestStreamsSettingsTakeEffect(t *testing.T) {
-	status := func(text string) func(*wire, streamsAnswer) bool {
-		return func(_ *wire, a streamsAnswer) bool { return strings.Contains(fmt.Sprint(a.Status), text) }
+	status := func(text string) func(*wire, streamsResponse) bool {
+		return func(_ *wire, a streamsResponse) bool { return strings.Contains(fmt.Sprint(a.Status), text) }
 	}
-	for setting, shown := range map[string]func(*wire, streamsAnswer) bool{
-		"group.streams.max.size=1":                      func(_ *wire, a streamsAnswer) bool { return a.ErrorCode == 81 },
-		"group.coordinator.rebalance.protocols=classic": func(_ *wire, a streamsAnswer) bool { return a.ErrorCode == 35 },
-		"streams.num.standby.replicas=1":                func(_ *wire, a streamsAnswer) bool { return len(a.StandbyTasks) == 1 },
-		"streams.heartbeat.interval.ms=7":               func(_ *wire, a streamsAnswer) bool { return a.HeartbeatIntervalMillis == 7 },
+	for setting, shown := range map[string]func(*wire, streamsResponse) bool{
+		"group.streams.max.size=1":                      func(_ *wire, a streamsResponse) bool { return a.ErrorCode == 81 },
+		"group.coordinator.rebalance.protocols=classic": func(_ *wire, a streamsResponse) bool { return a.ErrorCode == 35 },
+		"streams.num.standby.replicas=1":                func(_ *wire, a streamsResponse) bool { return len(a.StandbyTasks) == 1 },
+		"streams.heartbeat.interval.ms=7":               func(_ *wire, a streamsResponse) bool { return a.HeartbeatIntervalMillis == 7 },
 		"streams.assignment.interval.ms=1h":             status("assignment is pending"),
 		"streams.initial.rebalance.delay.ms=1h":         status("wait for more members"),
 		"streams.rack.aware.assignment.tags=zone":       status("client tags: zone"),
-		"streams.session.timeout.ms=20": func(w *wire, _ streamsAnswer) bool {
+		"streams.session.timeout.ms=20": func(w *wire, _ streamsResponse) bool {
 			testkit.Eventually(t, "the sessions to end", func() bool { return describeStreams(w, 1).State == "Empty" })
 			return true
 		},
@@ -131,16 +131,16 @@ func TestStreamsSettingsTakeEffect(t *testing.T) {
 			opts = append(opts, karsttest.Setting("group.streams."+name, value))
 		}
 		name, value, _ := strings.Cut(setting, "=")
-		ofBroker := strings.HasPrefix(name, "group.")
-		if ofBroker {
+		brokerEvent := strings.HasPrefix(name, "group.")
+		if brokerEvent {
 			opts = append(opts, karsttest.Setting(name, value))
 		}
 		w := withStreams(t, opts...)
-		if !ofBroker && alterConfig(w, kmsg.ConfigResourceTypeGroupConfig, "app", name, value) != 0 {
+		if !brokerEvent && alterConfig(w, kmsg.ConfigResourceTypeGroupConfig, "app", name, value) != 0 {
 			t.Fatalf("%s is refused", setting)
 		}
-		ask[streamsAnswer](w, 1, streamsJoin("a"))
-		if a := ask[streamsAnswer](w, 1, streamsJoin("b")); !shown(w, a) {
+		ask[streamsResponse](w, 1, streamsJoin("a"))
+		if a := ask[streamsResponse](w, 1, streamsJoin("b")); !shown(w, a) {
 			t.Errorf("%s: %+v", setting, a)
 		}
 	}
@@ -148,10 +148,10 @@ func TestStreamsSettingsTakeEffect(t *testing.T) {
 
 func TestGroupDefaultsChangeAtRunTime(t *testing.T) {
 	w := withStreams(t, karsttest.Topic("app-changelog", 4))
-	ask[streamsAnswer](w, 1, streamsJoin("a"))
+	ask[streamsResponse](w, 1, streamsJoin("a"))
 	for i, interval := range []string{"1h", "0"} {
 		code := alterConfig(w, kmsg.ConfigResourceTypeBroker, "", "group.streams.assignment.interval.ms", interval)
-		if a := ask[streamsAnswer](w, 1, streamsJoin("b")); code != 0 || a.MemberEpoch != int32(2+i) {
+		if a := ask[streamsResponse](w, 1, streamsJoin("b")); code != 0 || a.MemberEpoch != int32(2+i) {
 			t.Errorf("interval %s: code %d, %+v", interval, code, a)
 		}
 	}
@@ -160,11 +160,11 @@ func TestGroupDefaultsChangeAtRunTime(t *testing.T) {
 func TestStreamsGroupNeedsRightsOnItsTopics(t *testing.T) {
 	s := startSecured(t)
 	s.ensureTopic("t")
-	coordinated(s.admin, "app")
+	awaitCoordinator(s.admin, "app")
 	group, topics := allow(acl.Read, acl.Group, "app"), allow(acl.Describe, acl.Topic, "*")
-	join := func() int16 { return ask[streamsAnswer](s.alice, 1, streamsJoin("a")).ErrorCode }
+	join := func() int16 { return ask[streamsResponse](s.alice, 1, streamsJoin("a")).ErrorCode }
 	s.grantOnly(group, topics)
-	a := ask[streamsAnswer](s.alice, 1, streamsJoin("a"))
+	a := ask[streamsResponse](s.alice, 1, streamsJoin("a"))
 	if a.ErrorCode != 0 || len(a.Status) == 0 || a.Status[0].StatusCode != 3 ||
 		!strings.Contains(a.Status[0].StatusDetail, "not authorized to create app-changelog") {
 		t.Errorf("join without Create: %+v", a)

@@ -25,14 +25,14 @@ import (
 // later requests of its connection. That is harmless: they come from the same producer, and depend
 // on the call's result.
 type txnAPI struct {
-	txns   *txncoordinator.Coordinator
-	ids    ProducerIDs
-	guard  *Guard
-	set    *replica.Set
-	groups *coordinator.Coordinator
-	conf   config.Transactions
-	verify *atomic.Bool // shared with txnVerifier.verify
-	ensure func()       // starts creating __consumer_offsets
+	txns               *txncoordinator.Coordinator
+	ids                ProducerIDs
+	authz              *Authorizer
+	set                *replica.Set
+	groups             *coordinator.Coordinator
+	conf               config.Transactions
+	verify             *atomic.Bool // shared with txnVerifier.verify
+	ensureOffsetsTopic func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
 	loggedAt atomic.Int64 // Unix second in which a refused timeout was last logged
@@ -41,23 +41,23 @@ type txnAPI struct {
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
 	return &txnAPI{
 		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify,
-		ensure: func() { EnsureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, guard: o.Guard,
+		ensureOffsetsTopic: func() { EnsureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, authz: o.Authorizer,
 	}
 }
 
 // mayCommitOffsets checks the permissions to commit a group's offsets in a transaction.
 func (h *txnAPI) mayCommitOffsets(c *protocol.Call, txnID, group string) error {
-	if err := h.guard.check(c, acl.Write, acl.TransactionalID, txnID); err != nil {
+	if err := h.authz.check(c, acl.Write, acl.TransactionalID, txnID); err != nil {
 		return err
 	}
-	return h.guard.check(c, acl.Read, acl.Group, group)
+	return h.authz.check(c, acl.Read, acl.Group, group)
 }
 
 // groupPartition returns the partition that stores a group's offsets. A producer may be the first client to need that topic.
 func (h *txnAPI) groupPartition(group string) (metadata.TxnPartition, error) {
 	at, err := h.groups.TxnPartition(group)
 	if errors.Is(err, coordinator.ErrNotAvailable) {
-		h.ensure()
+		h.ensureOffsetsTopic()
 	}
 	return at, err
 }
@@ -114,7 +114,7 @@ func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer,
 	}
 	for i := range errs {
 		if errs[i] == nil {
-			errs[i] = g.txns.EndEarlier(ctx, id, p, at[i])
+			errs[i] = g.txns.WriteMarkersBeforeBatch(ctx, id, p, at[i])
 		}
 	}
 	return errs
@@ -123,12 +123,12 @@ func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer,
 // isOpen reports whether the log already has the producer's current transaction open, so that no
 // verification is needed. The caller must get guard from the partition before this call.
 func (g txnVerifier) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
-	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.Continues(id, p, at, guard)
+	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.ContinuesOpenTxn(id, p, at, guard)
 }
 
-// txnRefusal translates a failed verification for the producer. Versions that predate an error get one that makes the client
+// txnVerifyError translates a failed verification for the producer. Versions that predate an error get one that makes the client
 // retry or abort (KIP-890, ReplicaManager.maybeSendPartitionsToTransactionCoordinator).
-func txnRefusal(err error, version int16) error {
+func txnVerifyError(err error, version int16) error {
 	switch {
 	case errors.Is(err, txn.ErrFenced):
 		return errFencedProducer

@@ -56,7 +56,7 @@ func seenOffsets(w *wire, group string, stable bool) ([]int64, int16) {
 func TestOffsetsOfATransaction(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	ask[*kmsg.OffsetCommitResponse](w, 9, commitReq(w, 9, "g", 50, 0, 1))
 	before := []int64{50, 50}
 	for i, c := range []struct {
@@ -76,7 +76,7 @@ func TestOffsetsOfATransaction(t *testing.T) {
 			b.Restart()
 			w = dial(t, b)
 			p.wire = w
-			coordinated(w, "g")
+			awaitCoordinator(w, "g")
 		}
 		if got, code := seenOffsets(w, "g", false); code != 0 || !slices.Equal(got, before) {
 			t.Errorf("%+v: before the decision %v, code %d", c, got, code)
@@ -108,8 +108,8 @@ func TestOffsetsOfATransaction(t *testing.T) {
 func TestZombieCommitsNothingInATransaction(t *testing.T) {
 	b := withGroups(t)
 	w := dial(t, b)
-	coordinated(w, "g")
-	m := alone(w, 9, "g", nil)
+	awaitCoordinator(w, "g")
+	m := joinAlone(w, 9, "g", nil)
 	as := func(member string, generation int32) func(*kmsg.TxnOffsetCommitRequest) {
 		return func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = member, generation }
 	}
@@ -138,7 +138,7 @@ func TestZombieCommitsNothingInATransaction(t *testing.T) {
 func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	w := dial(t, b)
-	coordinated(w, "g")
+	awaitCoordinator(w, "g")
 	first, second := newTxnProducer(w, "first"), newTxnProducer(w, "second")
 	stage := func(p *producer, offset int64) { // the previous transaction may still be completing
 		testkit.Eventually(t, "TxnOffsetCommit", func() bool { return p.offsets(5, "g", offset, nil) == 0 })
@@ -146,7 +146,7 @@ func TestLaterCommitWinsOverAnEarlierTransaction(t *testing.T) {
 	restart := func() {
 		b.Restart()
 		*w = *dial(t, b)
-		coordinated(w, "g")
+		awaitCoordinator(w, "g")
 	}
 	check := func(what string, offsets ...int64) {
 		t.Helper()

@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	checkPause   = time.Second
-	checkTimeout = 5 * time.Second
+	checkInterval = time.Second
+	checkTimeout  = 5 * time.Second
 )
 
-// checker finds out why partitions are unavailable. It must be a hook of the client, because
+// clusterChecker finds out why partitions are unavailable. It must be a hook of the client, because
 // franz-go retries a request after a connection failure without returning the error.
-type checker struct {
+type clusterChecker struct {
 	lastFailure atomic.Pointer[connectionFailure]
 }
 
@@ -35,7 +35,7 @@ type connectionFailure struct {
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (c *checker) OnBrokerConnect(b kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+func (c *clusterChecker) OnBrokerConnect(b kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		c.record(b, err)
 	}
@@ -43,7 +43,7 @@ func (c *checker) OnBrokerConnect(b kgo.BrokerMetadata, _ time.Duration, _ net.C
 
 // OnBrokerRead is franz-go's hook for responses. A listener that requires SASL closes the
 // connection only at the first request.
-func (c *checker) OnBrokerRead(b kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
+func (c *clusterChecker) OnBrokerRead(b kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
 	if isClosed(err) {
 		c.record(b, err)
 	}
@@ -51,7 +51,7 @@ func (c *checker) OnBrokerRead(b kgo.BrokerMetadata, _ int16, _ int, _, _ time.D
 
 func isClosed(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
 
-func (c *checker) record(b kgo.BrokerMetadata, err error) {
+func (c *clusterChecker) record(b kgo.BrokerMetadata, err error) {
 	format := "cannot connect to %s: %w"
 	if isClosed(err) {
 		format = "%s closed the connection (%w); if the broker is running, check the client's TLS or SASL settings"
@@ -61,7 +61,7 @@ func (c *checker) record(b kgo.BrokerMetadata, err error) {
 
 func address(host string, port int32) string { return net.JoinHostPort(host, fmt.Sprint(port)) }
 
-func (c *checker) connectionErrorSince(t time.Time) error {
+func (c *clusterChecker) connectionErrorSince(t time.Time) error {
 	if f := c.lastFailure.Load(); f != nil && !f.at.Before(t) {
 		return f.err
 	}
@@ -84,7 +84,7 @@ type partitionStatus struct {
 // check loads the metadata of topics, and contacts the leaders of their partitions. If chosen lists
 // partitions for a topic, it checks only those. It ignores a stopped broker that leads none of them,
 // as during a rolling restart.
-func (c *checker) check(ctx context.Context, cl *kgo.Client, topics []string, chosen map[string][]int32) clusterStatus {
+func (c *clusterChecker) check(ctx context.Context, cl *kgo.Client, topics []string, chosen map[string][]int32) clusterStatus {
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -97,7 +97,7 @@ func (c *checker) check(ctx context.Context, cl *kgo.Client, topics []string, ch
 	if err != nil {
 		return clusterStatus{err: fmt.Errorf("no broker is reachable: %w", cmp.Or(c.connectionErrorSince(start), err))}
 	}
-	status, leaders := statusIn(resp, chosen)
+	status, leaders := statusFromMetadata(resp, chosen)
 	errs := make([]error, len(resp.Brokers))
 	var wg sync.WaitGroup // concurrently, so that one unresponsive leader does not use up the timeout
 	for i, b := range resp.Brokers {
@@ -120,8 +120,8 @@ func (c *checker) check(ctx context.Context, cl *kgo.Client, topics []string, ch
 	return status
 }
 
-// statusIn returns what the metadata reports about the checked partitions, and their leaders.
-func statusIn(resp *kmsg.MetadataResponse, chosen map[string][]int32) (_ clusterStatus, leaders map[int32]bool) {
+// statusFromMetadata returns what the metadata reports about the checked partitions, and their leaders.
+func statusFromMetadata(resp *kmsg.MetadataResponse, chosen map[string][]int32) (_ clusterStatus, leaders map[int32]bool) {
 	s := clusterStatus{topics: map[string]error{}, partitions: map[topicPartition]partitionStatus{}}
 	leaders = map[int32]bool{}
 	for _, t := range resp.Topics {

@@ -18,10 +18,10 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// atOnce has groups begin without waiting for more members.
-var atOnce = karsttest.Setting("group.initial.rebalance.delay.ms", "0")
+// noRebalanceDelay has groups begin without waiting for more members.
+var noRebalanceDelay = karsttest.Setting("group.initial.rebalance.delay.ms", "0")
 
-func limited(t *testing.T) context.Context {
+func contextWithTimeout(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
@@ -50,7 +50,7 @@ func consumer(t *testing.T, o client.ConsumerOptions) *client.Consumer {
 // poll reads until n records came.
 func poll(t *testing.T, c *client.Consumer, n int) []string {
 	t.Helper()
-	ctx := limited(t)
+	ctx := contextWithTimeout(t)
 	var values []string
 	for len(values) < n {
 		records, err := c.Poll(ctx, n-len(values))
@@ -81,17 +81,17 @@ func texts(from, to int) []string {
 }
 
 func TestAcksRetriesAndAsynchronousSends(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	for i, acks := range []client.Acks{client.AcksAll, client.AcksLeader, client.AcksNone} {
 		p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Acks: acks, Retries: i})
-		if err := p.Send(limited(t), numbers("t", i*20, i*20+10)...); err != nil {
+		if err := p.Send(contextWithTimeout(t), numbers("t", i*20, i*20+10)...); err != nil {
 			t.Fatal(err)
 		}
 		done := make(chan error, 10)
 		for _, r := range numbers("t", i*20+10, i*20+20) {
-			p.SendAsync(limited(t), r, func(r *client.Record, err error) { done <- err })
+			p.SendAsync(contextWithTimeout(t), r, func(r *client.Record, err error) { done <- err })
 		}
-		if err := p.Flush(limited(t)); err != nil {
+		if err := p.Flush(contextWithTimeout(t)); err != nil {
 			t.Fatal(err)
 		}
 		for range 10 {
@@ -109,7 +109,7 @@ func TestAcksRetriesAndAsynchronousSends(t *testing.T) {
 func TestSendTellsWhatWentWrong(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("auto.create.topics.enable", "false"))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), DeliveryTimeout: 500 * time.Millisecond, Retries: -1})
-	if err := p.Send(limited(t), &client.Record{Topic: "missing", Value: []byte("v")}); err == nil {
+	if err := p.Send(contextWithTimeout(t), &client.Record{Topic: "missing", Value: []byte("v")}); err == nil {
 		t.Error("a record for a topic that does not exist counts as sent")
 	}
 	if _, err := client.NewProducer(client.ProducerOptions{}); err == nil {
@@ -118,9 +118,9 @@ func TestSendTellsWhatWentWrong(t *testing.T) {
 }
 
 func TestPartitioners(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 4))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 4))
 	where := func(p client.Partitioner, records ...*client.Record) []int32 {
-		if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: p}).Send(limited(t), records...); err != nil {
+		if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: p}).Send(contextWithTimeout(t), records...); err != nil {
 			t.Fatal(err)
 		}
 		var out []int32
@@ -159,7 +159,7 @@ func TestOnlyCompressedTopicsAreCompressed(t *testing.T) {
 		p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Compression: c.codec, CompressedTopics: []string{"packed"}})
 		value := []byte(strings.Repeat("x", 1000))
 		a, z := &client.Record{Topic: "packed", Value: value}, &client.Record{Topic: "plain", Value: value}
-		if err := p.Send(limited(t), a, z); err != nil {
+		if err := p.Send(contextWithTimeout(t), a, z); err != nil {
 			t.Fatal(err)
 		}
 		if got := storedCodec(t, b, a); got != c.attrs {
@@ -177,7 +177,7 @@ func storedCodec(t *testing.T, b *karsttest.Broker, r *client.Record) int8 {
 	c := consumer(t, client.ConsumerOptions{
 		Bootstrap: b.Bootstrap(), Partitions: map[string][]int32{r.Topic: {r.Partition}}, Start: client.Offset(r.Offset),
 	})
-	records, err := c.Poll(limited(t), 1)
+	records, err := c.Poll(contextWithTimeout(t), 1)
 	if err != nil || len(records) == 0 {
 		t.Fatal(records, err)
 	}
@@ -185,9 +185,9 @@ func storedCodec(t *testing.T, b *karsttest.Broker, r *client.Record) int8 {
 }
 
 func TestReadingByOffset(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})
-	if err := p.Send(limited(t), numbers("t", 0, 20)...); err != nil {
+	if err := p.Send(contextWithTimeout(t), numbers("t", 0, 20)...); err != nil {
 		t.Fatal(err)
 	}
 	c := consumer(t, client.ConsumerOptions{Bootstrap: b.Bootstrap(), Partitions: map[string][]int32{"t": {0}}, Start: client.Offset(15)})
@@ -198,7 +198,7 @@ func TestReadingByOffset(t *testing.T) {
 	if got := poll(t, c, 17); !slices.Equal(got, texts(3, 20)) {
 		t.Error("after Seek:", got)
 	}
-	if err := c.Commit(limited(t)); !errors.Is(err, client.ErrNoGroup) {
+	if err := c.Commit(contextWithTimeout(t)); !errors.Is(err, client.ErrNoGroup) {
 		t.Error(err)
 	}
 }
@@ -210,14 +210,14 @@ func TestRewindByTimeAndToTheEnds(t *testing.T) {
 }
 
 func rewind(t *testing.T, group string) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})
 	noon := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	records := numbers("t", 0, 10)
 	for i, r := range records {
 		r.Timestamp = noon.Add(time.Duration(i) * time.Minute)
 	}
-	if err := p.Send(limited(t), records...); err != nil {
+	if err := p.Send(contextWithTimeout(t), records...); err != nil {
 		t.Fatal(err)
 	}
 	c := consumer(t, client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: group})
@@ -226,17 +226,17 @@ func rewind(t *testing.T, group string) {
 		to   client.Position
 		want int
 	}{{client.At(noon.Add(4*time.Minute - time.Second)), 4}, {client.Earliest(), 0}, {client.Offset(7), 7}} {
-		if err := c.Rewind(limited(t), step.to); err != nil {
+		if err := c.Rewind(contextWithTimeout(t), step.to); err != nil {
 			t.Fatal(err)
 		}
 		if got := poll(t, c, 10-step.want); !slices.Equal(got, texts(step.want, 10)) {
 			t.Errorf("group %q, from %d: %v", group, step.want, got)
 		}
 	}
-	if err := c.Rewind(limited(t), client.Latest()); err != nil {
+	if err := c.Rewind(contextWithTimeout(t), client.Latest()); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Send(limited(t), &client.Record{Topic: "t", Value: []byte("new")}); err != nil {
+	if err := p.Send(contextWithTimeout(t), &client.Record{Topic: "t", Value: []byte("new")}); err != nil {
 		t.Fatal(err)
 	}
 	if got := poll(t, c, 1); got[0] != "new" {
@@ -252,7 +252,7 @@ func committed(t *testing.T, b *karsttest.Broker, group string) int64 {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	offsets, err := kadm.NewClient(cl).FetchOffsets(limited(t), group)
+	offsets, err := kadm.NewClient(cl).FetchOffsets(contextWithTimeout(t), group)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -263,8 +263,8 @@ func committed(t *testing.T, b *karsttest.Broker, group string) int64 {
 }
 
 func TestWhenOffsetsAreCommitted(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
-	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(limited(t), numbers("t", 0, 10)...); err != nil {
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
+	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(contextWithTimeout(t), numbers("t", 0, 10)...); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -287,11 +287,11 @@ func TestWhenOffsetsAreCommitted(t *testing.T) {
 			}
 			poll(t, g, 4)
 			for got := int64(-2); got != c.polledMore; { // commits at intervals
-				if got = committed(t, b, group); got > c.polledMore || limited(t).Err() != nil {
+				if got = committed(t, b, group); got > c.polledMore || contextWithTimeout(t).Err() != nil {
 					t.Fatalf("after more records: %d, want %d", got, c.polledMore)
 				}
 			}
-			if err := g.Commit(limited(t)); err != nil {
+			if err := g.Commit(contextWithTimeout(t)); err != nil {
 				t.Fatal(err)
 			}
 			if got := committed(t, b, group); got != c.commit {
@@ -303,18 +303,18 @@ func TestWhenOffsetsAreCommitted(t *testing.T) {
 
 // A handler that fails leaves its records to whoever comes next; one that is stopped has them committed.
 func TestRunHandlesAtLeastOnce(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
-	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(limited(t), numbers("t", 0, 10)...); err != nil {
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
+	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(contextWithTimeout(t), numbers("t", 0, 10)...); err != nil {
 		t.Fatal(err)
 	}
 	options := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: "g"}
 	first := consumer(t, options)
 	broken := errors.New("broken")
-	if err := first.Run(limited(t), func(context.Context, []*client.Record) error { return broken }); !errors.Is(err, broken) {
+	if err := first.Run(contextWithTimeout(t), func(context.Context, []*client.Record) error { return broken }); !errors.Is(err, broken) {
 		t.Fatal(err)
 	}
 	first.Close()
-	ctx, stop := context.WithCancel(limited(t))
+	ctx, stop := context.WithCancel(contextWithTimeout(t))
 	var seen []string
 	if err := consumer(t, options).Run(ctx, func(_ context.Context, records []*client.Record) error {
 		for _, r := range records {
@@ -337,7 +337,7 @@ func TestRunHandlesAtLeastOnce(t *testing.T) {
 
 // The members of a group share the partitions, and one that leaves hands over without a record lost or seen twice.
 func TestMembersShareAGroup(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 4))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 4))
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: client.RoundRobin()})
 	seen := make(chan string, 400)
 	member := func() func() {
@@ -366,19 +366,19 @@ func TestMembersShareAGroup(t *testing.T) {
 			select {
 			case v := <-seen:
 				out = append(out, v)
-			case <-limited(t).Done():
+			case <-contextWithTimeout(t).Done():
 				t.Fatalf("%d of %d", len(out), n)
 			}
 		}
 		return out
 	}
 	stopA, stopB := member(), member()
-	if err := p.Send(limited(t), numbers("t", 0, 200)...); err != nil {
+	if err := p.Send(contextWithTimeout(t), numbers("t", 0, 200)...); err != nil {
 		t.Fatal(err)
 	}
 	got := collect(200)
 	stopA()
-	if err := p.Send(limited(t), numbers("t", 200, 400)...); err != nil {
+	if err := p.Send(contextWithTimeout(t), numbers("t", 200, 400)...); err != nil {
 		t.Fatal(err)
 	}
 	got = append(got, collect(200)...)
@@ -393,14 +393,14 @@ func TestMembersShareAGroup(t *testing.T) {
 
 // A poll with MaxWait is one request that the broker holds, not many.
 func TestLongPoll(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 	fetches := &counter{}
 	c := consumer(t, client.ConsumerOptions{
 		Bootstrap: b.Bootstrap(), Topics: []string{"t"}, MaxWait: 20 * time.Second, MinBytes: 1, Extra: []kgo.Opt{kgo.WithHooks(fetches)},
 	})
 	p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})
 	for i := range 3 {
-		if err := p.Send(limited(t), numbers("t", i, i+1)...); err != nil {
+		if err := p.Send(contextWithTimeout(t), numbers("t", i, i+1)...); err != nil {
 			t.Fatal(err)
 		}
 		if got := poll(t, c, 1); got[0] != fmt.Sprint(i) {
@@ -437,14 +437,14 @@ func (c *counter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ tim
 }
 
 func TestGroupThatStartsAtTheEndSkipsNothingAfterARestart(t *testing.T) {
-	b := karsttest.Start(t, karsttest.Topic("t", 1), atOnce)
+	b := karsttest.Start(t, karsttest.Topic("t", 1), noRebalanceDelay)
 	other, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.DefaultProduceTopic("t"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
 	for _, delivery := range []client.Delivery{client.AtLeastOnce, client.AtMostOnce, client.Manual} {
-		ctx, group := limited(t), fmt.Sprint("g", delivery)
+		ctx, group := contextWithTimeout(t), fmt.Sprint("g", delivery)
 		o := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: group, Start: client.Latest(), Delivery: delivery}
 		c := consumer(t, o)
 		for stored := false; !stored; time.Sleep(10 * time.Millisecond) {

@@ -18,9 +18,9 @@ import (
 )
 
 var (
-	errNoBootstrap = errors.New("at least one bootstrap server is required")
-	errNoTopics    = errors.New("either topics or partitions must be specified")
-	errBoth        = errors.New("a consumer group assigns its own partitions; set either Topics with Group, or " +
+	errNoBootstrap         = errors.New("at least one bootstrap server is required")
+	errNoTopics            = errors.New("either topics or partitions must be specified")
+	errTopicsAndPartitions = errors.New("a consumer group assigns its own partitions; set either Topics with Group, or " +
 		"Partitions without Group")
 	errNoResetStart = errors.New("the start offset in Extra is AtCommitted or NoResetOffset, so set FailOutOfRange; " +
 		"to resume at the start of the log instead, add kgo.ConsumeResetOffset(kgo.NewOffset().At(0))")
@@ -118,7 +118,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	case len(o.Topics) == 0 && len(o.Partitions) == 0:
 		return nil, errNoTopics
 	case o.Group != "" && len(o.Partitions) > 0 || len(o.Topics) > 0 && len(o.Partitions) > 0:
-		return nil, errBoth
+		return nil, errTopicsAndPartitions
 	}
 	c := &Consumer{group: o.Group, delivery: o.Delivery, report: o.Report}
 	if c.report == nil {
@@ -299,7 +299,7 @@ func (c *Consumer) poll(ctx context.Context, limit int) (records []*Record, errs
 	if c.group != "" && c.delivery == AtMostOnce && len(records) > 0 {
 		c.held = records // not delivered yet: the next Poll retries if the commit fails
 		if err := c.cl.CommitRecords(ctx, records...); err != nil {
-			if transient.Commit(err) { // another member may handle them before the partition returns
+			if transient.CommitError(err) { // another member may handle them before the partition returns
 				c.held = nil
 				c.redeliver(records)
 			}
@@ -329,7 +329,7 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 		}
 		c.mu.Unlock()
 		for _, e := range fetches.Errors() {
-			if transient.Metadata(e) {
+			if transient.MetadataError(e) {
 				c.report(e.Err)
 			} else if interrupted == nil || !errors.Is(e.Err, interrupted) {
 				errs = append(errs, fmt.Errorf("%s-%d: %w", e.Topic, e.Partition, e.Err))
@@ -346,8 +346,8 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 // be repeated, or when an outage may have to be reported.
 func (c *Consumer) pollContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	limit, limited := c.untilSeeksRepeat()
-	if c.outages != nil && (!limited || limit > checkPause) {
-		limit, limited = checkPause, true
+	if c.outages != nil && (!limited || limit > checkInterval) {
+		limit, limited = checkInterval, true
 	}
 	if !limited {
 		return ctx, func() {}
@@ -364,9 +364,9 @@ func (c *Consumer) reportOutage() {
 	}
 }
 
-// rejoinPause is how long a member that the group has dropped waits between failed commits. It
+// rejoinBackoff is how long a member that the group has dropped waits between failed commits. It
 // would otherwise repeat them in a tight loop until a heartbeat makes it rejoin.
-const rejoinPause = 100 * time.Millisecond
+const rejoinBackoff = 100 * time.Millisecond
 
 // Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of
 // Poll or handle. The errors that ConsumerOptions.Report describes do not end Run. Records that
@@ -395,7 +395,7 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 			return errors.Join(pollErr, c.commitAtEnd(ctx))
 		}
 		if len(records) == 0 && len(errs) > 0 {
-			tick.Sleep(ctx.Done(), rejoinPause)
+			tick.Sleep(ctx.Done(), rejoinBackoff)
 		}
 		if ctx.Err() != nil {
 			return c.commitAtEnd(ctx)
@@ -409,7 +409,7 @@ func (c *Consumer) fatalErrors(ctx context.Context, errs []error) (lasting error
 		return nil
 	}
 	for _, err := range errs {
-		if transient.Poll(err) || transient.Commit(err) {
+		if transient.PollError(err) || transient.CommitError(err) {
 			c.report(err)
 		} else {
 			lasting = errors.Join(lasting, err)

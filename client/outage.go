@@ -23,7 +23,7 @@ const (
 // The watch sends requests only after franz-go has failed to connect or has reloaded the metadata,
 // as it does after every failed fetch, and only until a check succeeds.
 type outageWatch struct {
-	checker
+	clusterChecker
 	partitions map[string][]int32    // ConsumerOptions.Partitions
 	suspect    chan struct{}         // wakes run
 	pending    atomic.Pointer[error] // for the next poll to report
@@ -31,7 +31,7 @@ type outageWatch struct {
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
 func (w *outageWatch) OnBrokerConnect(b kgo.BrokerMetadata, took time.Duration, conn net.Conn, err error) {
-	w.checker.OnBrokerConnect(b, took, conn, err)
+	w.clusterChecker.OnBrokerConnect(b, took, conn, err)
 	if err != nil {
 		tick.Wake(w.suspect)
 	}
@@ -51,15 +51,15 @@ func (w *outageWatch) run(cl *kgo.Client) {
 		case <-cl.Context().Done():
 			return
 		case <-w.suspect:
-			w.follow(cl)
+			w.checkUntilHealthy(cl)
 		}
 	}
 }
 
-// follow repeats the check until it succeeds.
-func (w *outageWatch) follow(cl *kgo.Client) {
+// checkUntilHealthy repeats the check until it succeeds.
+func (w *outageWatch) checkUntilHealthy(cl *kgo.Client) {
 	var o outage
-	for tick.Sleep(cl.Context().Done(), checkPause) {
+	for tick.Sleep(cl.Context().Done(), checkInterval) {
 		var topics []string
 		// With a regular expression, no particular topic has to exist.
 		if regex, _ := cl.OptValue(kgo.ConsumeRegex).(bool); !regex {

@@ -27,10 +27,10 @@ func TestOnlyConsumedPartitionsNeedALeader(t *testing.T) {
 	resp := &kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{
 		Topic: new("t"), Partitions: []kmsg.MetadataResponseTopicPartition{{Partition: 0, Leader: 1}, {Partition: 1, Leader: -1}},
 	}}}
-	if all, _ := statusIn(resp, nil); !errors.Is(all.problem(), kerr.LeaderNotAvailable) {
+	if all, _ := statusFromMetadata(resp, nil); !errors.Is(all.problem(), kerr.LeaderNotAvailable) {
 		t.Errorf("with all partitions: %v", all.problem())
 	}
-	if first, leaders := statusIn(resp, map[string][]int32{"t": {0}}); first.problem() != nil || !leaders[1] {
+	if first, leaders := statusFromMetadata(resp, map[string][]int32{"t": {0}}); first.problem() != nil || !leaders[1] {
 		t.Errorf("with partition 0: %v, %v", leaders, first.problem())
 	}
 }

@@ -51,18 +51,18 @@ func TestHeldRecordsOfARevokedPartitionAreNotDelivered(t *testing.T) {
 // groupBeyondTheEnd starts a broker whose topic t has three records, and whose group g has committed offset 100.
 func groupBeyondTheEnd(t *testing.T) (bootstrap []string) {
 	t.Helper()
-	b := karsttest.Start(t, karsttest.Topic("t", 1), atOnce)
+	b := karsttest.Start(t, karsttest.Topic("t", 1), noRebalanceDelay)
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if err := cl.ProduceSync(limited(t), numbers("t", 0, 3)...).FirstErr(); err != nil {
+	if err := cl.ProduceSync(contextWithTimeout(t), numbers("t", 0, 3)...).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	beyond := kadm.Offsets{}
 	beyond.AddOffset("t", 0, 100, -1)
-	if err := kadm.NewClient(cl).CommitAllOffsets(limited(t), "g", beyond); err != nil {
+	if err := kadm.NewClient(cl).CommitAllOffsets(contextWithTimeout(t), "g", beyond); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bootstrap()
@@ -91,7 +91,7 @@ func TestAnOffsetOutOfRangeCanBeAnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			o.Bootstrap, o.Topics, o.Group = groupBeyondTheEnd(t), []string{"t"}, "g"
-			if got, err := consumer(t, o).Poll(limited(t), 0); len(got) > 0 || !errors.Is(err, kerr.OffsetOutOfRange) {
+			if got, err := consumer(t, o).Poll(contextWithTimeout(t), 0); len(got) > 0 || !errors.Is(err, kerr.OffsetOutOfRange) {
 				t.Errorf("polled %d records and %v; want OFFSET_OUT_OF_RANGE", len(got), err)
 			}
 		})

@@ -61,11 +61,11 @@ type ProducerOptions struct {
 // Producer writes records. It may be used from many goroutines at once. The records of one goroutine to one partition
 // stay in order.
 type Producer struct {
-	packed *kgo.Client
-	plain  *kgo.Client // for topics that are not in compressed.topics; nil: there are none
-	topics []string    // compressed.topics
-	limit  time.Duration
-	stalls *stallWatch
+	compressing     *kgo.Client
+	uncompressed    *kgo.Client // for topics that are not in compressed.topics; nil: there are none
+	topics          []string    // compressed.topics
+	deliveryTimeout time.Duration
+	stalls          *stallWatch
 }
 
 // NewProducer makes a producer. It does not wait for a broker: the first Send finds out whether one answers.
@@ -74,20 +74,20 @@ func NewProducer(o ProducerOptions) (*Producer, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Producer{topics: slices.Clone(o.CompressedTopics), limit: cmp.Or(o.DeliveryTimeout, 2*time.Minute)}
-	checker := new(checker)
+	p := &Producer{topics: slices.Clone(o.CompressedTopics), deliveryTimeout: cmp.Or(o.DeliveryTimeout, 2*time.Minute)}
+	checker := new(clusterChecker)
 	opts = append(opts, kgo.WithHooks(checker))
 	codec := slices.Concat(opts, []kgo.Opt{kgo.ProducerBatchCompression(o.Compression.codec())}, o.Extra)
-	if p.packed, err = kgo.NewClient(codec...); err != nil {
+	if p.compressing, err = kgo.NewClient(codec...); err != nil {
 		return nil, err
 	}
-	p.stalls = newStallWatch(p.packed, checker)
+	p.stalls = newStallWatch(p.compressing, checker)
 	if len(p.topics) == 0 || o.Compression == Uncompressed {
 		return p, nil
 	}
 	raw := slices.Concat(opts, o.Extra, []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())})
-	if p.plain, err = kgo.NewClient(raw...); err != nil {
-		p.packed.Close()
+	if p.uncompressed, err = kgo.NewClient(raw...); err != nil {
+		p.compressing.Close()
 		return nil, err
 	}
 	return p, nil
@@ -150,12 +150,12 @@ func (c Compression) codec() kgo.CompressionCodec {
 // an unavailable leader, or a shrunken ISR (NOT_ENOUGH_REPLICAS). A wrong TLS or SASL setting can
 // look like a broker that is restarting, so it too may be reported only at the deadline.
 func (p *Producer) Send(ctx context.Context, records ...*Record) error {
-	ctx, cancel := context.WithTimeout(ctx, p.limit) // franz-go's own limit counts from the record's timestamp, which may be old
+	ctx, cancel := context.WithTimeout(ctx, p.deliveryTimeout) // franz-go's own limit counts from the record's timestamp, which may be old
 	defer cancel()
 	call := p.stalls.begin(ctx, records...)
 	defer call.end()
-	if p.plain == nil {
-		for _, result := range p.packed.ProduceSync(ctx, records...) {
+	if p.uncompressed == nil {
+		for _, result := range p.compressing.ProduceSync(ctx, records...) {
 			if result.Err != nil {
 				return call.explain(result.Record, result.Err)
 			}
@@ -178,7 +178,7 @@ func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 // SendAsync queues a record and returns. It blocks only while BufferMax records are buffered. done is called once, when the
 // record is acknowledged or fails; it may be nil and must not block. ctx cancels a record that is not sent yet.
 func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, error)) {
-	ctx, cancel := context.WithTimeout(ctx, p.limit)
+	ctx, cancel := context.WithTimeout(ctx, p.deliveryTimeout)
 	call := p.stalls.begin(ctx, r)
 	p.clientFor(r).Produce(ctx, r, func(r *Record, err error) {
 		cancel()
@@ -192,17 +192,17 @@ func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, 
 
 // clientFor returns the client with the right compression for a record's topic.
 func (p *Producer) clientFor(r *Record) *kgo.Client {
-	if p.plain == nil || slices.Contains(p.topics, r.Topic) {
-		return p.packed
+	if p.uncompressed == nil || slices.Contains(p.topics, r.Topic) {
+		return p.compressing
 	}
-	return p.plain
+	return p.uncompressed
 }
 
 // Flush waits until every queued record is acknowledged or has failed.
 func (p *Producer) Flush(ctx context.Context) error {
-	err := p.packed.Flush(ctx)
-	if p.plain != nil {
-		err = errors.Join(err, p.plain.Flush(ctx))
+	err := p.compressing.Flush(ctx)
+	if p.uncompressed != nil {
+		err = errors.Join(err, p.uncompressed.Flush(ctx))
 	}
 	return err
 }
@@ -210,9 +210,9 @@ func (p *Producer) Flush(ctx context.Context) error {
 // Close flushes the queued records until ctx ends, and stops the producer.
 func (p *Producer) Close(ctx context.Context) error {
 	err := p.Flush(ctx)
-	p.packed.Close()
-	if p.plain != nil {
-		p.plain.Close()
+	p.compressing.Close()
+	if p.uncompressed != nil {
+		p.uncompressed.Close()
 	}
 	p.stalls.wait()
 	return err

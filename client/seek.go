@@ -30,7 +30,7 @@ type pendingSeeks struct {
 	repeats int       // so far; the pauses double, since each repetition cancels the fetches in flight
 }
 
-const firstSeekPause = 50 * time.Millisecond
+const firstSeekRepeatDelay = 50 * time.Millisecond
 
 // Seek makes Poll continue at an offset of one assigned partition, and drops the records already
 // fetched. With a group, commits continue from there, even if that moves the offset back; a member
@@ -44,15 +44,15 @@ func (c *Consumer) Seek(topic string, partition int32, o int64) {
 // seek moves partitions to new offsets. It does not allow a rebalance, because partitions must not
 // be revoked while SetOffsets runs. The next Poll allows rebalances again.
 func (c *Consumer) seek(offsets map[topicPartition]int64) {
-	moves := func(r *Record) bool {
+	isSeekTarget := func(r *Record) bool {
 		_, ok := offsets[partitionOf(r)]
 		return ok
 	}
-	c.handled = slices.DeleteFunc(slices.Clone(c.handled), moves) // the caller still reads its slice
-	c.held = slices.DeleteFunc(c.held, moves)
+	c.handled = slices.DeleteFunc(slices.Clone(c.handled), isSeekTarget) // the caller still reads its slice
+	c.held = slices.DeleteFunc(c.held, isSeekTarget)
 	c.mu.Lock()
 	maps.Copy(c.mu.seeks.to, offsets)
-	c.mu.seeks.repeats, c.mu.seeks.due = 0, time.Now().Add(firstSeekPause)
+	c.mu.seeks.repeats, c.mu.seeks.due = 0, time.Now().Add(firstSeekRepeatDelay)
 	c.dropForeignSeeksLocked()
 	c.mu.Unlock()
 	c.setOffsets(offsets)
@@ -83,7 +83,7 @@ func (c *Consumer) untilSeeksRepeat() (_ time.Duration, pending bool) {
 	defer c.mu.Unlock()
 	// The timeout is never zero or negative, because a poll with an expired context does not return
 	// the buffered records.
-	return max(time.Until(c.mu.seeks.due), firstSeekPause), len(c.mu.seeks.to) > 0
+	return max(time.Until(c.mu.seeks.due), firstSeekRepeatDelay), len(c.mu.seeks.to) > 0
 }
 
 // confirmSeeks ends the pending seeks of the partitions that have delivered records. If a
@@ -103,7 +103,7 @@ func (c *Consumer) confirmSeeks(records []*Record) []*Record {
 	due := len(seeks.to) > 0 && !time.Now().Before(seeks.due)
 	if due {
 		seeks.repeats++
-		seeks.due = time.Now().Add(tick.Backoff{First: firstSeekPause}.Pause(seeks.repeats))
+		seeks.due = time.Now().Add(tick.Backoff{First: firstSeekRepeatDelay}.Delay(seeks.repeats))
 	}
 	c.mu.Unlock()
 	if due {

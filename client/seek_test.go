@@ -16,8 +16,8 @@ import (
 )
 
 func TestSeekAndRewindWorkBeforeTheFirstPoll(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
-	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(limited(t), numbers("t", 0, 10)...); err != nil {
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
+	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(contextWithTimeout(t), numbers("t", 0, 10)...); err != nil {
 		t.Fatal(err)
 	}
 	for name, o := range map[string]client.ConsumerOptions{
@@ -31,7 +31,7 @@ func TestSeekAndRewindWorkBeforeTheFirstPoll(t *testing.T) {
 				c := consumer(t, o)
 				if !rewind {
 					c.Seek("t", 0, 7)
-				} else if err := c.Rewind(limited(t), client.Offset(7)); err != nil {
+				} else if err := c.Rewind(contextWithTimeout(t), client.Offset(7)); err != nil {
 					t.Fatal(err)
 				}
 				if got := poll(t, c, 3); !slices.Equal(got, texts(7, 10)) {
@@ -45,7 +45,7 @@ func TestSeekAndRewindWorkBeforeTheFirstPoll(t *testing.T) {
 
 func TestRewindToTheEndKeepsAnOpenTransactionWhole(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
-	ctx := limited(t)
+	ctx := contextWithTimeout(t)
 	tx, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.TransactionalID("tx"))
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestRewindToTheEndKeepsAnOpenTransactionWhole(t *testing.T) {
 
 func TestConsumerSkipsAbortedRecordsByDefault(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Topic("t", 1))
-	ctx := limited(t)
+	ctx := contextWithTimeout(t)
 	tx, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.TransactionalID("tx"))
 	if err != nil {
 		t.Fatal(err)
@@ -97,9 +97,9 @@ func TestConsumerSkipsAbortedRecordsByDefault(t *testing.T) {
 
 func TestRunOutlivesBeingDropped(t *testing.T) {
 	for _, delivery := range []client.Delivery{client.AtLeastOnce, client.AtMostOnce} {
-		b := karsttest.Start(t, atOnce, karsttest.Topic("t", 1))
+		b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 1))
 		p := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()})
-		ctx, cancel := context.WithCancel(limited(t))
+		ctx, cancel := context.WithCancel(contextWithTimeout(t))
 		defer cancel()
 		send := func(i int) error { return p.Send(ctx, numbers("t", i, i+1)...) }
 		reports, last := 0, int64(-1)

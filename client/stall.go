@@ -18,12 +18,12 @@ import (
 // stallWatch finds out why a producer's records are not acknowledged, because franz-go fails a
 // record that times out with only the context's error.
 //
-// A call of Send or SendAsync is stalled once it has waited for checkPause, or for half of its time.
+// A call of Send or SendAsync is stalled once it has waited for checkInterval, or for half of its time.
 // The watch checks the cluster only while calls are stalled, and discards the result when the last
 // one ends. A timeout therefore never names a problem that ended before the stall.
 type stallWatch struct {
 	cl           *kgo.Client
-	checker      *checker
+	checker      *clusterChecker
 	linger       time.Duration
 	defaultTopic string
 	checking     sync.WaitGroup
@@ -34,7 +34,7 @@ type stallWatch struct {
 	status  clusterStatus      // the result of the last check
 }
 
-func newStallWatch(cl *kgo.Client, c *checker) *stallWatch {
+func newStallWatch(cl *kgo.Client, c *clusterChecker) *stallWatch {
 	w := &stallWatch{cl: cl, checker: c, stalled: map[string]int{}}
 	w.linger, _ = cl.OptValue(kgo.ProducerLinger).(time.Duration)
 	w.defaultTopic, _ = cl.OptValue(kgo.DefaultProduceTopic).(string)
@@ -60,7 +60,7 @@ func (w *stallWatch) begin(ctx context.Context, records ...*Record) *sendCall {
 		}
 	}
 	deadline, _ := ctx.Deadline()
-	c.timer = time.AfterFunc(min(w.linger+checkPause, deadline.Sub(c.start)/2), func() { w.count(c.topics, 1) })
+	c.timer = time.AfterFunc(min(w.linger+checkInterval, deadline.Sub(c.start)/2), func() { w.count(c.topics, 1) })
 	return c
 }
 
@@ -93,7 +93,7 @@ func (w *stallWatch) count(topics []string, change int) {
 }
 
 func (w *stallWatch) run(ctx context.Context) {
-	for again := true; again; again = tick.Sleep(ctx.Done(), checkPause) {
+	for again := true; again; again = tick.Sleep(ctx.Done(), checkInterval) {
 		w.mu.Lock()
 		topics := slices.Collect(maps.Keys(w.stalled))
 		w.mu.Unlock()

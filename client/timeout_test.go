@@ -47,7 +47,7 @@ func TestSendWaitsForABrokerBehindAProxy(t *testing.T) {
 	p := producer(t, client.ProducerOptions{
 		Bootstrap: b.Bootstrap(), Extra: append([]kgo.Opt{closingProxy(15)}, quickRetries...),
 	})
-	if err := p.Send(limited(t), &client.Record{Topic: "t"}); err != nil {
+	if err := p.Send(contextWithTimeout(t), &client.Record{Topic: "t"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -59,7 +59,7 @@ func TestATimeoutNamesClosedConnections(t *testing.T) {
 		InMemory: true, Listen: "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
 		Settings: map[string]string{"ssl.keystore.location": certstest.File(t, pair.KeyPEM+pair.CertPEM)},
 	}))
-	if err := b.Start(limited(t)); err != nil {
+	if err := b.Start(contextWithTimeout(t)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Shutdown(context.Background()) })
@@ -74,7 +74,7 @@ func TestATimeoutNamesClosedConnections(t *testing.T) {
 		o.DeliveryTimeout, o.Extra = 200*time.Millisecond, append(o.Extra, quickRetries...)
 		p := producer(t, o)
 		testkit.Await(t, func() error {
-			err := p.Send(limited(t), &client.Record{Topic: "t"})
+			err := p.Send(contextWithTimeout(t), &client.Record{Topic: "t"})
 			t.Log(name, err)
 			if errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "TLS or SASL settings") {
 				return nil
@@ -118,8 +118,8 @@ func TestATimeoutDoesNotNameAResolvedError(t *testing.T) {
 	testkit.Eventually(t, missing, func() bool { return strings.Contains(sendBriefly().Error(), missing) })
 	admin := certstest.Must(kadm.NewOptClient(kgo.SeedBrokers(b.Bootstrap()...)))
 	defer admin.Close()
-	certstest.Must(admin.CreateTopic(limited(t), 1, 1, nil, "t"))
-	if err := p.Send(limited(t), &client.Record{Topic: "t"}); err != nil {
+	certstest.Must(admin.CreateTopic(contextWithTimeout(t), 1, 1, nil, "t"))
+	if err := p.Send(contextWithTimeout(t), &client.Record{Topic: "t"}); err != nil {
 		t.Fatal(err)
 	}
 	muted.Store(true)

@@ -21,11 +21,11 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// refusing makes all connections to the given addresses fail, and returns a function that ends this.
-func refusing(addrs ...string) (_ kgo.Opt, end func()) {
-	refusal, end := context.WithCancel(context.Background())
+// failingDialer makes all connections to the given addresses fail, and returns a function that ends this.
+func failingDialer(addrs ...string) (_ kgo.Opt, end func()) {
+	failingCtx, end := context.WithCancel(context.Background())
 	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if slices.Contains(addrs, addr) && refusal.Err() == nil {
+		if slices.Contains(addrs, addr) && failingCtx.Err() == nil {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
@@ -53,7 +53,7 @@ func TestRunReportsAnOutageAndKeepsRetrying(t *testing.T) {
 		o.Extra = append(o.Extra, kgo.MetadataMinAge(100*time.Millisecond))
 		c := consumer(t, o)
 		wg.Go(func() {
-			err := c.Run(limited(t), func(context.Context, []*client.Record) error { return errHandler })
+			err := c.Run(contextWithTimeout(t), func(context.Context, []*client.Record) error { return errHandler })
 			if !fixed || !errors.Is(err, errHandler) {
 				t.Errorf("%s, group %q: reported: %v; Run returned %v", text, o.Group, fixed, err)
 			}
@@ -61,14 +61,14 @@ func TestRunReportsAnOutageAndKeepsRetrying(t *testing.T) {
 	}
 	send := func(p *client.Producer, topic string, partitions ...int32) {
 		for _, partition := range partitions {
-			if err := p.Send(limited(t), &client.Record{Topic: topic, Partition: partition}); err != nil {
+			if err := p.Send(contextWithTimeout(t), &client.Record{Topic: topic, Partition: partition}); err != nil {
 				t.Error(err)
 			}
 		}
 	}
 	creating := client.ProducerOptions{Bootstrap: b.Bootstrap(), AutoCreateTopics: true, Partitioner: client.Explicit()}
 	for _, group := range []string{"", "g"} {
-		dialer, end := refusing(b.Bootstrap()...)
+		dialer, end := failingDialer(b.Bootstrap()...)
 		o := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Group: group, Extra: []kgo.Opt{dialer}}
 		expect("no broker is reachable", syscall.ECONNREFUSED, o, end)
 
@@ -78,12 +78,12 @@ func TestRunReportsAnOutageAndKeepsRetrying(t *testing.T) {
 	}
 	o := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Partitions: map[string][]int32{"narrow": {1}}}
 	expect("narrow-1", kerr.UnknownTopicOrPartition, o, func() {
-		if _, err := admin.CreatePartitions(limited(t), 1, "narrow"); err != nil {
+		if _, err := admin.CreatePartitions(contextWithTimeout(t), 1, "narrow"); err != nil {
 			t.Error(err)
 		}
 		send(producer(t, creating), "narrow", 1)
 	})
-	dialer, end := refusing(cluster.Broker(2).Bootstrap()...)
+	dialer, end := failingDialer(cluster.Broker(2).Bootstrap()...)
 	o = client.ConsumerOptions{Bootstrap: cluster.Bootstrap(), Topics: []string{"t"}, Extra: []kgo.Opt{dialer}}
 	expect("partition leader 2 at "+cluster.Broker(2).Bootstrap()[0], syscall.ECONNREFUSED, o, func() {
 		end()
@@ -109,7 +109,7 @@ func TestARollingRestartIsNotReported(t *testing.T) {
 	for id := 1; id <= 3; id++ {
 		cluster.Broker(id).Stop()
 		// The consumer of a missing topic shows when an outage that began now would have been reported.
-		down, reported := context.WithCancel(limited(t))
+		down, reported := context.WithCancel(contextWithTimeout(t))
 		control := consumer(t, client.ConsumerOptions{
 			Bootstrap: cluster.Bootstrap(), Topics: []string{"missing"}, Report: func(error) { reported() },
 		})
@@ -121,7 +121,7 @@ func TestARollingRestartIsNotReported(t *testing.T) {
 		wg.Wait()
 		cluster.Broker(id).Restart()
 		testkit.Await(t, func() error {
-			topics, err := kadm.NewClient(reading.Client()).ListTopics(limited(t), "t")
+			topics, err := kadm.NewClient(reading.Client()).ListTopics(contextWithTimeout(t), "t")
 			for _, p := range topics["t"].Partitions {
 				if len(p.ISR) < 3 {
 					return errors.New("a replica is out of sync")
@@ -139,7 +139,7 @@ func TestSendNamesTheCauseOfATimeout(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("auto.create.topics.enable", "false"))
 	cluster := karsttest.StartCluster(t, 3, karsttest.Topic("t", 1, "min.insync.replicas=3"))
 	cluster.Broker(3).Stop()
-	dialer, _ := refusing(b.Bootstrap()...)
+	dialer, _ := failingDialer(b.Bootstrap()...)
 	ownLogger := kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil))
 	for want, o := range map[string]client.ProducerOptions{
 		"connection refused":         {Bootstrap: b.Bootstrap(), Extra: []kgo.Opt{dialer}},
@@ -156,9 +156,9 @@ func TestSendNamesTheCauseOfATimeout(t *testing.T) {
 			return errors.Join(errors.New("want a timeout with "+want), err)
 		}
 		// On a busy machine, the first records can time out before any attempt has failed.
-		testkit.Await(t, func() error { return explained(p.Send(limited(t), &client.Record{Topic: "t"})) })
+		testkit.Await(t, func() error { return explained(p.Send(contextWithTimeout(t), &client.Record{Topic: "t"})) })
 		testkit.Await(t, func() error {
-			p.SendAsync(limited(t), &client.Record{Topic: "t"}, func(_ *client.Record, err error) { async <- err })
+			p.SendAsync(contextWithTimeout(t), &client.Record{Topic: "t"}, func(_ *client.Record, err error) { async <- err })
 			return explained(<-async)
 		})
 	}

@@ -33,37 +33,37 @@ func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
 }
 
 // randomPlacement generates the random inputs for placing a new topic: its id and the first broker.
-func (a *Admin) randomPlacement() (controller.Draw, error) {
+func (a *Admin) randomPlacement() (controller.RandomInputs, error) {
 	id, err := uuid.New(a.random)
 	if err != nil {
-		return controller.Draw{}, err
+		return controller.RandomInputs{}, err
 	}
 	var b [8]byte
 	_, err = io.ReadFull(a.random, b[:])
-	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
+	return controller.RandomInputs{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }
 
-// AllotID assigns a broker id to a node that wants to join: the id that the parameter want names,
+// AssignBrokerID assigns a broker id to a node that wants to join: the id that the parameter want names,
 // or the next free id if want is NoBroker. Repeating a request returns the same id. Errors:
 // *metadata.BrokerInUseError and those of package quorum.
-func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
-	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
+func (a *Admin) AssignBrokerID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
+	if err := a.log.propose(ctx, []metadata.Command{metadata.ReserveBrokerID{Request: request, Want: want}})[0]; err != nil {
 		return metadata.NoBroker, err
 	}
-	id, _ := a.log.quorum.Image().Allotted(request)
+	id, _ := a.log.quorum.Image().ReservedBrokerID(request)
 	return id, nil
 }
 
 // Drain moves the leaderships off a broker; see controller.View.Drain. If on is false, it cancels
 // the draining. The result stuck lists the partitions that the broker still leads. Errors:
 // *metadata.UnknownBrokerError and those of package quorum.
-func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
+func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.TopicPartition, err error) {
 	return a.log.drain(ctx, id, on)
 }
 
-// DrainAgain moves further leaderships off a broker, and reports whether it is still draining. It
+// ContinueDrain moves further leaderships off a broker, and reports whether it is still draining. It
 // never marks the broker as draining, so it cannot overwrite an undo that is made at the same time.
-func (a *Admin) DrainAgain(ctx context.Context, id metadata.BrokerID) (draining bool, err error) {
+func (a *Admin) ContinueDrain(ctx context.Context, id metadata.BrokerID) (draining bool, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
 	}

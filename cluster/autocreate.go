@@ -40,7 +40,7 @@ func newAutoCreator() *autoCreator {
 func (a *Admin) AutoCreate(names []string, created func(name string)) {
 	im := a.log.quorum.Image()
 	for _, name := range names {
-		if _, exists := im.NearTopic(name); exists || metadata.CheckTopicName(name) != nil {
+		if _, exists := im.CollidingTopic(name); exists || metadata.CheckTopicName(name) != nil {
 			continue
 		}
 		a.createLater(controller.DefaultTopic(name), created)
@@ -79,7 +79,7 @@ func (a *autoCreator) takeQueued() []controller.NewTopic {
 	return topics
 }
 
-func (a *autoCreator) tellCreated(name string) {
+func (a *autoCreator) notifyCreated(name string) {
 	a.mu.Lock()
 	created := a.mu.known[name]
 	a.mu.Unlock()
@@ -115,7 +115,7 @@ func (a *Admin) autoCreate(ctx context.Context, topics []controller.NewTopic) {
 	for i, r := range a.CreateTopics(ctx, topics, CreateOptions{}) {
 		switch {
 		case r.Err == nil:
-			a.auto.tellCreated(topics[i].Name)
+			a.auto.notifyCreated(topics[i].Name)
 			a.logger.Info("topic created on first use", "topic", topics[i].Name)
 		case !errors.As(r.Err, new(*metadata.TopicExistsError)):
 			a.logger.Debug("topic not created on first use", "topic", topics[i].Name, "err", r.Err)

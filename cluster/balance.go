@@ -16,14 +16,14 @@ type Balancer interface {
 	Step(ctx context.Context, first bool)
 }
 
-// UseBalancer sets the Balancer that the controller calls. It must be called before Run.
-func (c *Cluster) UseBalancer(b Balancer) { c.loop.balancer = b }
+// SetBalancer sets the Balancer that the controller calls. It must be called before Run.
+func (c *Cluster) SetBalancer(b Balancer) { c.loop.balancer = b }
 
 // runBalancer deletes the throttles of reassignments that have ended, and calls Balancer.Step.
 func (t *controllerTerm) runBalancer(ctx context.Context) {
 	v := t.log.view()
-	t.proposeInTerm(ctx, controller.EndedPaces(v))
-	if t.balancer == nil || !balance.IsOn(v.Layers()) {
+	t.proposeInTerm(ctx, controller.DeleteEndedThrottles(v))
+	if t.balancer == nil || !balance.Enabled(v.Layers()) {
 		t.balanced = false
 		return
 	}

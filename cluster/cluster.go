@@ -51,43 +51,43 @@ type Options struct {
 	// Peers connects this broker to the others. If it is nil, the broker runs alone and is its own
 	// controller.
 	Peers Peers
-	// Start holds the ids of this start of the process and of earlier starts, as the log directories
+	// Startup holds the ids of this start of the process and of earlier starts, as the log directories
 	// record them. With the zero value, the broker cannot prove that its logs have lost no records.
-	Start Start
-	// Proof returns the log directories' evidence that their logs have lost no records since the last
-	// run. Register calls it, after log recovery. If it is nil, Start.Proof is used.
-	Proof func() metadata.Proof
+	Startup Startup
+	// Completeness returns the log directories' evidence that their logs have lost no records since the last
+	// run. Register calls it, after log recovery. If it is nil, Start.Completeness is used.
+	Completeness func() metadata.LogCompleteness
 	// CannotWrite reports that a log directory is full or stalled. It must not block. If it is nil,
 	// the directories always count as writable.
 	CannotWrite func() bool
 	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
 	// Quorum.WriteProblem is used.
 	MetadataProblem func() error
-	// TimeSync returns how long a small write takes to reach the slowest disk, and Load the bytes
+	// MeasureSync returns how long a small write takes to reach the slowest disk, and Load the bytes
 	// of records that this broker has handled. Either may be nil.
-	TimeSync func() time.Duration
-	Load     func() impair.Load
+	MeasureSync func() time.Duration
+	Load        func() impair.Load
 	// SyncOverdue reports whether a disk is behind with the syncs of its logs. It may be nil.
 	SyncOverdue func() bool
-	// Others returns the other brokers' defaults, and WrongClocks is agree.State.WrongClocks. Both
+	// PeerDefaults returns the other brokers' defaults, and WrongClocks is agree.State.WrongClocks. Both
 	// may be nil.
-	Others      agree.Source
-	WrongClocks func() map[metadata.BrokerID]time.Duration
-	// Lacks reports, after log recovery, whether a log lacks records that another replica may have.
+	PeerDefaults agree.DefaultsSource
+	WrongClocks  func() map[metadata.BrokerID]time.Duration
+	// MissingRecords reports, after log recovery, whether a log lacks records that another replica may have.
 	// MarkBehind is replica.Set.MarkBehind. Either may be nil.
-	Lacks      func() bool
-	MarkBehind func(topic uuid.UUID, partition int32) error
-	// Confirm records in the log directories that this start of the process is registered in the
+	MissingRecords func() bool
+	MarkBehind     func(topic uuid.UUID, partition int32) error
+	// ConfirmStartup records in the log directories that this start of the process is registered in the
 	// metadata log. It may be nil.
-	Confirm func() error
+	ConfirmStartup func() error
 	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
 	// nil, this broker reports no logs.
 	LogEnd LogEnd
 	// HandOver precedes planned changes of leader. If it is nil, they do not wait.
 	HandOver HandOverFunc
-	// Applied waits until this broker's partitions have taken the roles that the image with the
+	// AwaitApplied waits until this broker's partitions have taken the roles that the image with the
 	// given index assigns.
-	Applied func(ctx context.Context, index uint64) error
+	AwaitApplied func(ctx context.Context, index uint64) error
 	// Mono is the monotonic clock that detects process pauses; nil: time.Now.
 	Mono func() time.Time
 }
@@ -167,6 +167,6 @@ func (c *Cluster) Run(ctx context.Context) error {
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
 		wire.Heartbeat.Route(c.serveHeartbeat), wire.LogEnds.Route(c.serveLogEnds), wire.Probe.Route(c.serveProbe),
-		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveQuorumRemoval),
+		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.RemoveFromQuorum.Route(c.loop.serveQuorumRemoval),
 	}
 }

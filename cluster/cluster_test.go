@@ -22,14 +22,14 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a cluster of one with everything running.
-type rig struct {
+// singleBroker is a cluster of one with everything running.
+type singleBroker struct {
 	*Cluster
 	quorum *quorum.Quorum
 	stop   func()
 }
 
-func start(t testing.TB, dir string, o Options) *rig {
+func start(t testing.TB, dir string, o Options) *singleBroker {
 	t.Helper()
 	q, err := quorum.Open(quorum.Options{Dir: dir, LocalID: 1})
 	if err != nil {
@@ -63,10 +63,10 @@ func start(t testing.TB, dir string, o Options) *rig {
 		}
 	})
 	t.Cleanup(stop)
-	return &rig{c, q, stop}
+	return &singleBroker{c, q, stop}
 }
 
-func registered(t testing.TB, dir string, o Options) *rig {
+func registered(t testing.TB, dir string, o Options) *singleBroker {
 	t.Helper()
 	r := start(t, dir, o)
 	if err := r.Register(context.Background(), metadata.Broker{}); err != nil {
@@ -76,10 +76,10 @@ func registered(t testing.TB, dir string, o Options) *rig {
 }
 
 func newTopic(name string) controller.NewTopic {
-	return controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default}
+	return controller.NewTopic{Name: name, Partitions: controller.UseDefault, ReplicationFactor: controller.UseDefault}
 }
 
-func (r *rig) create(t testing.TB, names ...string) []*metadata.Topic {
+func (r *singleBroker) create(t testing.TB, names ...string) []*metadata.Topic {
 	t.Helper()
 	topics := make([]controller.NewTopic, len(names))
 	for i, name := range names {
@@ -190,7 +190,7 @@ func TestDeleteTopicsAnswersEach(t *testing.T) {
 func TestCreatePartitionsAnswersEach(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "a", "b", "c")
-	ask := []controller.MorePartitions{
+	ask := []controller.NewPartitions{
 		{Name: "a", Count: 5}, {Name: "b", Count: 3}, {Name: "nope", Count: 3},
 	}
 	for _, validateOnly := range []bool{true, false} {
@@ -205,7 +205,7 @@ func TestCreatePartitionsAnswersEach(t *testing.T) {
 		}
 	}
 	for _, validateOnly := range []bool{true, false} {
-		errs := r.CreatePartitions(context.Background(), []controller.MorePartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, validateOnly)
+		errs := r.CreatePartitions(context.Background(), []controller.NewPartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, validateOnly)
 		if errs[0] != nil || !errors.As(errs[1], new(*controller.TooManyPartitionsError)) {
 			t.Errorf("two times 9,000, validate only %v: %v", validateOnly, errs)
 		}

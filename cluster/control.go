@@ -31,18 +31,18 @@ const (
 // brokers, elects leaders and changes the quorum. It exists on every broker, since any broker may
 // become the controller. What must not outlive one term is in controllerTerm.
 type controllerLoop struct {
-	log      *metadataLog
-	quorum   *quorum.Quorum
-	member   *Member
-	liveness *liveness // Member updates it from heartbeats and gossip
-	peers    Peers
-	expelled quorumRemovalQueue
-	config   *config.Broker
-	mono     func() time.Time
-	logger   *slog.Logger
-	failures *failing.Tracker
-	metrics  *metrics
-	balancer Balancer // may be nil
+	log            *metadataLog
+	quorum         *quorum.Quorum
+	member         *Member
+	liveness       *liveness // Member updates it from heartbeats and gossip
+	peers          Peers
+	quorumRemovals quorumRemovalQueue
+	config         *config.Broker
+	mono           func() time.Time
+	logger         *slog.Logger
+	failures       *failing.Tracker
+	metrics        *metrics
+	balancer       Balancer // may be nil
 }
 
 func newControllerLoop(o Options, m *Member, counts *metrics) *controllerLoop {
@@ -86,7 +86,7 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 	changes := make(chan metadata.Delta)
 	wg.Go(func() { c.forwardMetadataChanges(ctx, changes) })
 	t := newControllerTerm(c, term, &wg)
-	wg.Go(func() { t.runJudge(ctx) })
+	wg.Go(func() { t.runImpairmentDetector(ctx) })
 	wg.Go(func() { t.runFailureDetector(ctx) })
 	wg.Go(func() { t.runPlannedChanges(ctx) })
 	level, tidy := time.NewTimer(suspectCheckInterval), time.NewTicker(maintenanceInterval)
@@ -104,7 +104,7 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 		case <-c.log.impairments.changed:
 			t.avoidImpaired(ctx)
 		case <-level.C:
-			level.Reset(tick.Until(time.Now(), tickInterval))
+			level.Reset(tick.UntilTick(time.Now(), tickInterval))
 			t.storeMinLevel(ctx)
 		case <-tidy.C:
 			t.runMaintenance(ctx)
@@ -147,25 +147,25 @@ func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes cha
 
 // controllerTerm is one term as controller. The goroutine of runTerm calls its methods, and owns
 // the fields that are not synchronized. It never waits for a single broker, so electLongestLogs
-// runs in the background. runFailureDetector, runJudge and runPlannedChanges have their own
+// runs in the background. runFailureDetector, runImpairmentDetector and runPlannedChanges have their own
 // goroutines.
 type controllerTerm struct {
 	*controllerLoop
-	term                     uint64
-	work                     *sync.WaitGroup                 // background goroutines
-	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
-	rebalanced               time.Time
-	moreElections            bool   // the last round of preferred elections reached its limit
-	raisedAt                 uint64 // image index at which raiseReplication found nothing to do
-	offsetsSize, shareSize   replicaRemovalTracker
-	registrySize             replicaRemovalTracker
-	warned                   time.Time // last warning about metadata lag
-	leaderless               bool      // some partition may need an election by the logs
-	recoverableSince         map[controller.Partition]time.Time
-	recovering, balancing    atomic.Bool
-	repairFailed             bool            // the changes of a repair may not have been applied
-	avoided                  controller.View // the last view in which avoidImpaired had nothing to do
-	balanced                 bool            // the balancer has taken a step since balancing was switched on
+	term                           uint64
+	work                           *sync.WaitGroup                 // background goroutines
+	activeSince, fencedSince       map[metadata.BrokerID]time.Time // see trackBrokerStates
+	lastRebalance                  time.Time
+	moreElections                  bool   // the last round of preferred elections reached its limit
+	raisedAt                       uint64 // image index at which raiseReplication found nothing to do
+	offsetsRemovals, shareRemovals replicaRemovalTracker
+	registryRemovals               replicaRemovalTracker
+	lastLagWarning                 time.Time // last warning about metadata lag
+	leaderless                     bool      // some partition may need an election by the logs
+	recoverableSince               map[controller.TopicPartition]time.Time
+	recovering, balancing          atomic.Bool
+	repairFailed                   bool            // the changes of a repair may not have been applied
+	avoided                        controller.View // the last view in which avoidImpaired had nothing to do
+	balanced                       bool            // the balancer has taken a step since balancing was switched on
 
 	// fencing is nil unless fence is running. The channel is closed when it has finished.
 	fencing atomic.Pointer[chan struct{}]
@@ -178,7 +178,7 @@ type controllerTerm struct {
 
 	pings struct {
 		sync.Mutex
-		under map[metadata.BrokerID]bool // brokers with a ping in flight
+		inFlight map[metadata.BrokerID]bool // brokers with a ping in flight
 	}
 }
 
@@ -186,11 +186,11 @@ func newControllerTerm(c *controllerLoop, term uint64, work *sync.WaitGroup) *co
 	t := &controllerTerm{
 		controllerLoop: c, term: term, work: work,
 		activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
-		rebalanced: c.mono(), leaderless: true,
+		lastRebalance: c.mono(), leaderless: true,
 		plannedRepairs: make(chan struct{}, 1), preferredElections: make(chan []metadata.PartitionChange, 1),
 		electionsApplied: make(chan struct{}, 1),
 	}
-	t.pings.under = map[metadata.BrokerID]bool{}
+	t.pings.inFlight = map[metadata.BrokerID]bool{}
 	return t
 }
 
@@ -239,8 +239,8 @@ func (t *controllerTerm) proposeAndReport(ctx context.Context, cmds []metadata.C
 // reportOutcome passes the outcome of a change that the controller made on its own initiative to
 // the failure tracker. A failed change is not necessarily tried again.
 func (t *controllerTerm) reportOutcome(change string, err error) {
-	t.failures.Report(failing.Work{
-		Part: failing.Controller, Name: change, Owner: t, Grace: failing.Failover, Expiry: failing.Recent,
+	t.failures.Report(failing.Task{
+		Kind: failing.Controller, Name: change, Owner: t, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
 	}, err)
 }
 
@@ -266,12 +266,12 @@ func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta)
 	var changes []metadata.PartitionChange
 	if len(d.Brokers) > 0 || t.repairFailed {
 		for topic := range v.Image.Topics() {
-			changes = append(changes, v.Repair(topic)...)
+			changes = append(changes, v.RepairTopic(topic)...)
 		}
 	} else {
 		for _, ch := range d.Topics {
 			if topic, ok := v.Image.TopicByID(ch.ID); ok {
-				changes = append(changes, v.Repair(topic)...)
+				changes = append(changes, v.RepairTopic(topic)...)
 			}
 		}
 	}

@@ -24,7 +24,7 @@ func TestCommandThatKeepsFailingIsReported(t *testing.T) {
 		if propose(uuid.UUID{1}) != 0 {
 			t.Error("one failure is reported")
 		}
-		time.Sleep(failing.Failover)
+		time.Sleep(failing.FailoverGrace)
 		if propose(uuid.UUID{1}) != 1 {
 			t.Error("a lasting failure is not reported")
 		}

@@ -33,11 +33,11 @@ func (t *controllerTerm) runFailureDetector(ctx context.Context) {
 		if !t.leadsInTerm(t.term) {
 			return
 		}
-		pause := tick.Until(time.Now(), idleCheckInterval)
+		interval := tick.UntilTick(time.Now(), idleCheckInterval)
 		if t.checkLiveness(ctx) {
-			pause = suspectCheckInterval
+			interval = suspectCheckInterval
 		}
-		timer.Reset(pause)
+		timer.Reset(interval)
 	}
 }
 
@@ -65,15 +65,15 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 
 // fence fences brokers that have failed together, and moves their partitions. repairPartitions
 // makes up for changes that conflict with concurrent ones or fail.
-func (t *controllerTerm) fence(ctx context.Context, dead []controller.Verdict) {
+func (t *controllerTerm) fence(ctx context.Context, dead []controller.FenceDecision) {
 	fences, rest := t.log.view().FenceAll(dead)
 	var cmds []metadata.Command
 	var details [][]any // for the log, as of the time of the decision
 	for _, c := range fences {
-		verdict := dead[slices.IndexFunc(dead, func(v controller.Verdict) bool { return v.Member.Broker == c.ID })]
+		decision := dead[slices.IndexFunc(dead, func(v controller.FenceDecision) bool { return v.Member.Broker == c.ID })]
 		cmds, details = append(cmds, c), append(details, []any{
-			"broker", c.ID, "reason", string(verdict.Reason),
-			"silence", t.liveness.silentFor(verdict.Member, t.mono()).String(), "partitions", len(c.Changes) + len(rest),
+			"broker", c.ID, "reason", string(decision.Reason),
+			"silence", t.liveness.silentFor(decision.Member, t.mono()).String(), "partitions", len(c.Changes) + len(rest),
 		})
 	}
 	submit := func(ctx context.Context, cmds []metadata.Command) []error {
@@ -105,7 +105,7 @@ func (t *controllerTerm) awaitFencing(ctx context.Context) {
 func (t *controllerTerm) pingSilent(ctx context.Context, brokers []*metadata.Broker, now time.Time) (silent bool) {
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		if b.Fenced || b.ID == t.log.self || t.liveness.silentFor(m, now) < maxPause {
+		if b.Fenced || b.ID == t.log.self || t.liveness.silentFor(m, now) < maxProcessPause {
 			continue
 		}
 		silent = true
@@ -123,17 +123,17 @@ func (t *controllerTerm) pingSilent(ctx context.Context, brokers []*metadata.Bro
 func (t *controllerTerm) beginPing(id metadata.BrokerID) bool {
 	t.pings.Lock()
 	defer t.pings.Unlock()
-	if t.pings.under[id] {
+	if t.pings.inFlight[id] {
 		return false
 	}
-	t.pings.under[id] = true
+	t.pings.inFlight[id] = true
 	return true
 }
 
 func (t *controllerTerm) endPing(id metadata.BrokerID) {
 	t.pings.Lock()
 	defer t.pings.Unlock()
-	delete(t.pings.under, id)
+	delete(t.pings.inFlight, id)
 }
 
 // ping sends a heartbeat from the controller to a silent broker. It first checks whether the
@@ -141,7 +141,7 @@ func (t *controllerTerm) endPing(id metadata.BrokerID) {
 func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	probe, cancel := context.WithTimeout(ctx, controller.ProbeTimeout)
 	defer cancel()
-	if t.peers.Listens(probe, m.Broker) {
+	if t.peers.IsListening(probe, m.Broker) {
 		t.liveness.recordOpenPort(m, t.mono())
 	}
 	a, err := t.member.sendHeartbeat(ctx, m.Broker)

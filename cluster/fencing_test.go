@@ -36,20 +36,20 @@ func (hungPeers) Probe(context.Context, metadata.BrokerID, kmsg.Request) (kmsg.R
 	return nil, false, errHung
 }
 
-func (hungPeers) Listens(context.Context, metadata.BrokerID) bool         { return true }
-func (hungPeers) Keep([]metadata.BrokerID)                                {}
-func (hungPeers) OnGone(func(metadata.BrokerID, uuid.UUID))               {}
-func (hungPeers) Disconnect(metadata.Member)                              {}
-func (hungPeers) LevelOf(metadata.Member) metadata.Level                  { return metadata.UnknownLevel }
-func (hungPeers) CheckLevels(func(metadata.Member, metadata.Level) error) {}
+func (hungPeers) IsListening(context.Context, metadata.BrokerID) bool       { return true }
+func (hungPeers) KeepConnected([]metadata.BrokerID)                         {}
+func (hungPeers) OnProcessExit(func(metadata.BrokerID, uuid.UUID))          {}
+func (hungPeers) Disconnect(metadata.Member)                                {}
+func (hungPeers) LevelOf(metadata.Member) metadata.Level                    { return metadata.UnknownLevel }
+func (hungPeers) SetLevelCheck(func(metadata.Member, metadata.Level) error) {}
 
 // withFollowers registers a broker for each letter of racks, from id 2 on, and creates the topic t.
-func (r *rig) withFollowers(t *testing.T, racks string, partitions ...[]metadata.BrokerID) *rig {
+func (r *singleBroker) withFollowers(t *testing.T, racks string, partitions ...[]metadata.BrokerID) *singleBroker {
 	t.Helper()
 	var cmds []metadata.Command
 	for i, rack := range racks {
 		id := metadata.BrokerID(i + 2)
-		b := metadata.Broker{ID: id, Incarnation: life(id, 1), Rack: string(rack)}
+		b := metadata.Broker{ID: id, Incarnation: incarnationOf(id, 1), Rack: string(rack)}
 		cmds = append(cmds, metadata.RegisterBroker{Broker: b})
 	}
 	cmds = append(cmds, metadata.CreateTopic{Name: "t", ID: uuid.UUID{1}, Partitions: partitions})
@@ -59,26 +59,26 @@ func (r *rig) withFollowers(t *testing.T, racks string, partitions ...[]metadata
 	return r
 }
 
-// hear lets virtual time pass, during which only the given brokers send heartbeats.
-func (r *rig) hear(span time.Duration, ids ...metadata.BrokerID) {
+// runWithHeartbeats lets virtual time pass, during which only the given brokers send heartbeats.
+func (r *singleBroker) runWithHeartbeats(span time.Duration, ids ...metadata.BrokerID) {
 	for range span / heartbeatInterval {
 		time.Sleep(heartbeatInterval)
 		for _, id := range ids {
-			r.liveness.recordHeartbeat(metadata.Member{Broker: id, Incarnation: life(id, 1)}, r.Member.o.Mono())
+			r.liveness.recordHeartbeat(metadata.Member{Broker: id, Incarnation: incarnationOf(id, 1)}, r.Member.o.Mono())
 		}
 	}
 	synctest.Wait()
 }
 
-// slowPasses is a log handler that makes each pass of avoidImpaired take a minute.
-type slowPasses struct {
+// slowAvoidanceHandler is a log handler that makes each pass of avoidImpaired take a minute.
+type slowAvoidanceHandler struct {
 	slog.Handler
 	begun *atomic.Int32
 }
 
-func (slowPasses) Enabled(context.Context, slog.Level) bool { return true }
+func (slowAvoidanceHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (h slowPasses) Handle(_ context.Context, r slog.Record) error {
+func (h slowAvoidanceHandler) Handle(_ context.Context, r slog.Record) error {
 	if strings.HasPrefix(r.Message, "moving partition leadership") {
 		h.begun.Add(1)
 		time.Sleep(time.Minute)
@@ -88,14 +88,14 @@ func (h slowPasses) Handle(_ context.Context, r slog.Record) error {
 
 func TestHungBrokerIsFencedDuringLongMaintenance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		passes := slowPasses{slog.DiscardHandler, new(atomic.Int32)}
+		passes := slowAvoidanceHandler{slog.DiscardHandler, new(atomic.Int32)}
 		o := Options{Peers: hungPeers{}, Logger: slog.New(passes), CannotWrite: func() bool { return true }}
 		r := registered(t, "", o).withFollowers(t, "ab", all...)
-		r.hear(5*time.Second, 2, 3)
+		r.runWithHeartbeats(5*time.Second, 2, 3)
 		if passes.begun.Load() != 1 {
 			t.Fatal("the controller is not busy with the impaired broker")
 		}
-		r.hear(3*time.Second, 2)
+		r.runWithHeartbeats(3*time.Second, 2)
 		if im := r.Image(); !fenced(im, 3) || fenced(im, 2) || partition(im, 2).Leader != 2 {
 			t.Errorf("want only broker 3 fenced, and replaced by broker 2: %s", cmpString(partition(im, 2)))
 		}
@@ -107,25 +107,25 @@ func TestPausedControllerFencesNoBroker(t *testing.T) {
 		var paused atomic.Int64
 		o := Options{Peers: hungPeers{}, Mono: func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }}
 		r := registered(t, "", o).withFollowers(t, "ab", all...)
-		r.hear(3*time.Second, 2, 3)
+		r.runWithHeartbeats(3*time.Second, 2, 3)
 		paused.Store(int64(time.Minute))
-		r.hear(time.Second)
-		r.hear(5*time.Second, 2, 3)
+		r.runWithHeartbeats(time.Second)
+		r.runWithHeartbeats(5*time.Second, 2, 3)
 		if fenced(r.Image(), 2) || fenced(r.Image(), 3) {
 			t.Error("a healthy broker is fenced")
 		}
 	})
 }
 
-// fenceLines is a log handler that counts the lines which report a fenced broker.
-type fenceLines struct {
+// fenceLogCounter is a log handler that counts the lines which report a fenced broker.
+type fenceLogCounter struct {
 	slog.Handler
 	count *atomic.Int32
 }
 
-func (fenceLines) Enabled(context.Context, slog.Level) bool { return true }
+func (fenceLogCounter) Enabled(context.Context, slog.Level) bool { return true }
 
-func (h fenceLines) Handle(_ context.Context, r slog.Record) error {
+func (h fenceLogCounter) Handle(_ context.Context, r slog.Record) error {
 	if r.Message == "broker is fenced" {
 		h.count.Add(1)
 	}
@@ -134,9 +134,9 @@ func (h fenceLines) Handle(_ context.Context, r slog.Record) error {
 
 func TestOnlyAnAppliedFenceIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lines := fenceLines{slog.DiscardHandler, new(atomic.Int32)}
+		lines := fenceLogCounter{slog.DiscardHandler, new(atomic.Int32)}
 		r := registered(t, "", Options{Peers: hungPeers{}, Logger: slog.New(lines)}).withFollowers(t, "ab", all...)
-		dead := []controller.Verdict{{Member: metadata.Member{Broker: 3, Incarnation: life(3, 1)}}}
+		dead := []controller.FenceDecision{{Member: metadata.Member{Broker: 3, Incarnation: incarnationOf(3, 1)}}}
 		for want, term := range []uint64{r.quorum.Term() - 1, r.quorum.Term()} { // the first term has ended
 			newControllerTerm(r.loop, term, new(sync.WaitGroup)).fence(t.Context(), dead)
 			if got := int(lines.count.Load()); got != want || fenced(r.Image(), 3) != (want == 1) {
@@ -152,9 +152,9 @@ func TestLostRackIsFencedInOneEntry(t *testing.T) {
 		r := registered(t, "", Options{Peers: hungPeers{}})
 		synctest.Wait() // a new controller appends entries of its own, which must not be counted below
 		r.withFollowers(t, "abbb", partitions...)
-		r.hear(3*time.Second, 2, 3, 4, 5)
+		r.runWithHeartbeats(3*time.Second, 2, 3, 4, 5)
 		before := r.Image().Index()
-		r.hear(5*time.Second, 2)
+		r.runWithHeartbeats(5*time.Second, 2)
 		im := r.Image()
 		if n := im.Index() - before; n != 1 || !fenced(im, 3) || !fenced(im, 4) || !fenced(im, 5) {
 			t.Errorf("%d entries, want one that fences the whole rack", n)
@@ -169,7 +169,7 @@ func TestLostRackIsFencedInOneEntry(t *testing.T) {
 
 func TestFailedRepairIsRetried(t *testing.T) {
 	r := registered(t, "", Options{}).withFollowers(t, "a", []metadata.BrokerID{2, 1})
-	if err := r.quorum.Propose(t.Context(), metadata.FenceBroker{ID: 2, Incarnation: life(2, 1)}); err != nil {
+	if err := r.quorum.Propose(t.Context(), metadata.FenceBroker{ID: 2, Incarnation: incarnationOf(2, 1)}); err != nil {
 		t.Fatal(err)
 	}
 	var work sync.WaitGroup

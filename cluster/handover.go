@@ -80,7 +80,7 @@ func (p *changeProposer) propose(ctx context.Context, cmds []metadata.Command) [
 			"with acks=1", "partitions", len(failed), "reason", err)
 	}
 	p.omitted = failed
-	return p.submitWhileHeld(ctx, cmds, began.Add(replication.HoldLimit))
+	return p.submitWhileHeld(ctx, cmds, began.Add(replication.MaxWriteHold))
 }
 
 // handOver asks the leaders to hold writes with acks=1, and waits until the successors have caught
@@ -135,7 +135,7 @@ func (p *changeProposer) submitWhileHeld(ctx context.Context, cmds []metadata.Co
 	held, cancel := context.WithDeadline(ctx, holdsEnd)
 	defer cancel()
 	for n, err := range p.submit(held, kept) {
-		if held.Err() != nil && ctx.Err() == nil && (retriable(err) || errors.Is(err, held.Err())) {
+		if held.Err() != nil && ctx.Err() == nil && (isRetriable(err) || errors.Is(err, held.Err())) {
 			err = fmt.Errorf("%w: %w", errHoldExpired, err)
 		}
 		errs[at[n]] = err

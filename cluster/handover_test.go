@@ -14,14 +14,14 @@ import (
 
 // ledByBroker1 returns the controller of a cluster in which broker 1 leads three partitions whose
 // preferred leader is broker 2.
-func ledByBroker1(t *testing.T, handOver HandOverFunc) (*several, *member) {
+func ledByBroker1(t *testing.T, handOver HandOverFunc) (*testCluster, *member) {
 	s := startWith(t, 3, map[string]string{"auto.leader.rebalance.enable": "false"})
 	m := s.leader()
 	m.Member.log.handOver = handOver
 	s.topic(m, []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{1, 2, 3})
 	var rs []controller.Reassignment
 	for i := range int32(3) {
-		rs = append(rs, controller.MoveTo("t", i, []int32{2, 1, 3}))
+		rs = append(rs, controller.NewReassignment("t", i, []int32{2, 1, 3}))
 	}
 	if err := errors.Join(m.Reassign(s.within(), rs)...); err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestAutomaticChangeIsNotRetriedDuringItsBackoff(t *testing.T) {
 		return []int{1}, nil
 	})
 	elections := func() []metadata.PartitionChange {
-		return m.View().PreferredLeaders(10, func(metadata.BrokerID) bool { return true })
+		return m.View().ElectPreferredLeaders(10, func(metadata.BrokerID) bool { return true })
 	}
 	failed := map[controller.Handover]error{controller.HandoverOf(elections()[1]): nil}
 	if _, err := m.ProposeOptional(s.within(), alterCommands(elections())[0]); err != nil {

@@ -46,18 +46,18 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// markSuccessors gives mark.Behind to the successors that were not in sync. It returns the indexes
+// markSuccessors gives mark.ElectedOutOfSync to the successors that were not in sync. It returns the indexes
 // of the changes for which that has failed.
 func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
 	self := metadata.Member{Broker: m.o.BrokerID}
-	behind, index := map[controller.Partition]metadata.BrokerID{}, map[controller.Partition]int{}
+	behind, index := map[controller.TopicPartition]metadata.BrokerID{}, map[controller.TopicPartition]int{}
 	for i, ch := range changes {
-		if ch.Successor == nil || ch.LossTold {
+		if ch.Successor == nil || ch.LossReported {
 			continue
 		}
 		if cmd, err := v.ChangeISR(self, ch); err == nil && cmd.Changes[0].Kind == metadata.ChangeUnclean {
 			t, _ := v.Image.TopicByID(ch.TopicID)
-			name := controller.Partition{Topic: t.Name, Partition: ch.Partition}
+			name := controller.TopicPartition{Topic: t.Name, Partition: ch.Partition}
 			behind[name], index[name] = ch.Successor.Broker, i
 		}
 	}
@@ -83,7 +83,7 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 
 // Resign gives up this broker's ISR membership and leadership of partitions whose logs it cannot
 // serve any more, if another replica can take over.
-func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) error {
+func (m *Member) Resign(ctx context.Context, partitions []controller.TopicPartition) error {
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
@@ -97,7 +97,7 @@ func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) 
 
 // LeaveISR takes this broker out of the ISRs of partitions that it follows, if those ISRs are large
 // enough without it.
-func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
+func (m *Member) LeaveISR(ctx context.Context, partitions []controller.TopicPartition) error {
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		return alterCommands(v.LeaveISR(m.o.BrokerID, partitions))
 	})
@@ -105,7 +105,7 @@ func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition
 
 // TakeOver makes this broker the leader of partitions whose leaders, in the given epochs, lack
 // records that it has.
-func (m *Member) TakeOver(ctx context.Context, epochs map[controller.Partition]metadata.LeaderEpoch) error {
+func (m *Member) TakeOver(ctx context.Context, epochs map[controller.TopicPartition]metadata.LeaderEpoch) error {
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for p, epoch := range epochs {

@@ -12,9 +12,9 @@ import (
 const (
 	// tickInterval is how often the lease records that the process runs.
 	tickInterval = 100 * time.Millisecond
-	// maxPause is the longest process pause that keeps the lease. After a longer one the broker may
+	// maxProcessPause is the longest process pause that keeps the lease. After a longer one the broker may
 	// have been fenced, and appends would make its logs diverge.
-	maxPause = 500 * time.Millisecond
+	maxProcessPause = 500 * time.Millisecond
 	// renewTimeout bounds one attempt to get the controller's confirmation.
 	renewTimeout = 5 * time.Second
 	// pauseLogInterval is the shortest time between two log lines about pauses.
@@ -33,7 +33,7 @@ type Lease struct {
 	resumed   atomic.Int64 // when the last pause was detected
 	confirmed atomic.Int64 // when the last successful barrier began
 	wanted    atomic.Int64 // a renewal must begin at or after this time
-	heard     atomic.Int64 // see Heard
+	heard     atomic.Int64 // see LastControllerContact
 
 	pauses    atomic.Int64  // number of pauses detected
 	pausedFor atomic.Int64  // total length of the pauses in nanoseconds
@@ -62,8 +62,8 @@ func (l *Lease) Resumed() time.Time {
 // everything that the controller decided before that time. It is zero before the first renewal.
 func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 
-// Heard returns when this broker was last in touch with a controller, and followed its log.
-func (l *Lease) Heard() time.Time { return l.timeOf(l.heard.Load()) }
+// LastControllerContact returns when this broker was last in touch with a controller, and followed its log.
+func (l *Lease) LastControllerContact() time.Time { return l.timeOf(l.heard.Load()) }
 
 // Renew asks the controller to confirm this broker's leaderships, unless the last confirmation
 // began at the given time or later.
@@ -86,7 +86,7 @@ func (l *Lease) timeOf(at int64) time.Time {
 	return l.begin.Add(time.Duration(at))
 }
 
-// recordPeerContact sets Heard to the present.
+// recordPeerContact sets LastControllerContact to the present.
 func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
 
 // detectPause revokes the lease if the process was paused, and returns the time that it read. Only
@@ -109,7 +109,7 @@ func (l *Lease) detectPause() (now int64) {
 
 // pauseBefore returns the length of the pause that ended at now, or 0.
 func (l *Lease) pauseBefore(now int64) int64 {
-	if last := l.lastTick.Load(); last != 0 && now-last > int64(maxPause) {
+	if last := l.lastTick.Load(); last != 0 && now-last > int64(maxProcessPause) {
 		return now - last
 	}
 	return 0
@@ -118,7 +118,7 @@ func (l *Lease) pauseBefore(now int64) int64 {
 // run records the time every tickInterval, so that a longer gap shows a pause, until ctx ends.
 func (l *Lease) run(ctx context.Context) {
 	l.lastTick.CompareAndSwap(0, l.now())
-	timer := time.NewTimer(tick.Until(time.Now(), tickInterval))
+	timer := time.NewTimer(tick.UntilTick(time.Now(), tickInterval))
 	defer timer.Stop()
 	for {
 		select {
@@ -128,7 +128,7 @@ func (l *Lease) run(ctx context.Context) {
 			return
 		}
 		l.recordTick()
-		timer.Reset(tick.Until(time.Now(), tickInterval))
+		timer.Reset(tick.UntilTick(time.Now(), tickInterval))
 	}
 }
 
@@ -141,7 +141,7 @@ func (l *Lease) recordTick() { l.lastTick.Store(l.detectPause()) }
 // lease's ticks must not.
 func (m *Member) runLease(ctx context.Context) {
 	l := m.lease
-	var logged pauseReport
+	var logged pauseStats
 	for {
 		select {
 		case <-l.wake:
@@ -153,7 +153,7 @@ func (m *Member) runLease(ctx context.Context) {
 			if m.confirmWithController(ctx) {
 				l.confirmed.Store(began)
 			} else {
-				tick.Sleep(ctx.Done(), retryPause)
+				tick.Sleep(ctx.Done(), retryInterval)
 			}
 			if now := l.pauseTotals(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
 				m.o.Logger.Warn("this process was paused: it was starved of CPU time or suspended",
@@ -164,15 +164,15 @@ func (m *Member) runLease(ctx context.Context) {
 	}
 }
 
-// pauseReport holds the number and total length of the process's pauses so far.
-type pauseReport struct {
+// pauseStats holds the number and total length of the process's pauses so far.
+type pauseStats struct {
 	at     time.Time
 	pauses int64
 	total  time.Duration
 }
 
-func (l *Lease) pauseTotals() pauseReport {
-	return pauseReport{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
+func (l *Lease) pauseTotals() pauseStats {
+	return pauseStats{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
 }
 
 // confirmWithController runs a barrier through the metadata log, and waits until this broker's
@@ -190,5 +190,5 @@ func (m *Member) confirmWithController(ctx context.Context) bool {
 	if !ok || me.Fenced || me.Incarnation != m.Incarnation() {
 		return false // runMembership registers again
 	}
-	return m.o.Applied == nil || m.o.Applied(ctx, im.Index()) == nil
+	return m.o.AwaitApplied == nil || m.o.AwaitApplied(ctx, im.Index()) == nil
 }

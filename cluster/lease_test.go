@@ -12,15 +12,15 @@ import (
 
 func cmpString(p metadata.Partition) string { return fmt.Sprintf("%+v", p) }
 
-// hands is a clock that a test moves.
-type hands struct{ now atomic.Int64 }
+// fakeClock is a clock that a test moves.
+type fakeClock struct{ now atomic.Int64 }
 
-func (h *hands) mono() time.Time      { return time.Unix(0, h.now.Load()) }
-func (h *hands) move(d time.Duration) { h.now.Add(int64(d)) }
-func (h *hands) lease(beat bool) *Lease {
+func (h *fakeClock) mono() time.Time         { return time.Unix(0, h.now.Load()) }
+func (h *fakeClock) advance(d time.Duration) { h.now.Add(int64(d)) }
+func (h *fakeClock) lease(beat bool) *Lease {
 	l := newLease(h.mono)
 	if beat {
-		h.move(time.Millisecond)
+		h.advance(time.Millisecond)
 		l.lastTick.Store(int64(time.Millisecond))
 	}
 	return l
@@ -29,17 +29,17 @@ func (h *hands) lease(beat bool) *Lease {
 func valid(l *Lease) bool { return l.Resumed().IsZero() }
 
 func TestStandstillEndsTheLease(t *testing.T) {
-	var h hands
+	var h fakeClock
 	h.now.Store(1)
 	l := h.lease(true)
 	for range 20 { // a process that runs
-		h.move(tickInterval)
+		h.advance(tickInterval)
 		if !valid(l) {
 			t.Fatal("not valid while the process runs")
 		}
 		l.lastTick.Store(int64(h.mono().Sub(l.begin)))
 	}
-	h.move(maxPause + time.Millisecond)
+	h.advance(maxProcessPause + time.Millisecond)
 	if first, second := valid(l), valid(l); first || second {
 		t.Fatal("valid after a standstill")
 	}
@@ -59,16 +59,16 @@ func TestStandstillEndsTheLease(t *testing.T) {
 
 // TestStandstillWhileTheTimeIsNoted: the process stops after it has looked at the clock and before it has written that down.
 func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
-	var h hands
+	var h fakeClock
 	h.now.Store(1)
 	l := h.lease(true)
-	h.move(tickInterval)
+	h.advance(tickInterval)
 	looked := false
 	l.mono = func() time.Time {
 		now := h.mono()
 		if !looked {
 			looked = true
-			h.move(30 * time.Second)
+			h.advance(30 * time.Second)
 		}
 		return now
 	}
@@ -80,9 +80,9 @@ func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
 
 // TestStandstillIsNoticedByWhoeverLooksFirst: also by the beat, when nothing is appended at that moment.
 func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
-	var h hands
+	var h fakeClock
 	l := h.lease(true)
-	h.move(30 * time.Second)
+	h.advance(30 * time.Second)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { l.run(ctx); close(done) }()
@@ -92,7 +92,7 @@ func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
 	if valid(l) {
 		t.Error("the lease goes on")
 	}
-	h.move(time.Hour)
+	h.advance(time.Hour)
 	if before := l.pauses.Load(); !valid(l) && l.pauses.Load() != before {
 		t.Error("a standstill was counted after the end")
 	}
@@ -100,7 +100,7 @@ func TestStandstillIsNoticedByWhoeverLooksFirst(t *testing.T) {
 
 // TestLeaseIsRenewedByTheController: with a quorum that answers, and not before the partitions have their roles.
 func TestLeaseIsRenewedByTheController(t *testing.T) {
-	s := startSeveral(t, 3)
+	s := startCluster(t, 3)
 	m := s.other(s.leader())
 	l, asked, applied := m.Lease(), make(chan struct{}, 1), make(chan struct{})
 	m.applies.Store(new(func() {
@@ -129,11 +129,11 @@ func TestLeaseIsRenewedByTheController(t *testing.T) {
 }
 
 func TestPauseDuringTheBarrierNeedsAnother(t *testing.T) {
-	var h hands
+	var h fakeClock
 	l := h.lease(true)
-	h.move(time.Second)
+	h.advance(time.Second)
 	began := l.detectPause()
-	h.move(time.Second)
+	h.advance(time.Second)
 	l.confirmed.Store(began)
 	if valid(l) || l.wanted.Load() <= began {
 		t.Error("a barrier from before the pause has renewed the lease")

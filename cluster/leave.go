@@ -40,7 +40,7 @@ func (m *Member) Leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err := quorum.HandOver(ctx, m.o.Quorum); err != nil {
+	if err := quorum.TransferLeadershipWithRetry(ctx, m.o.Quorum); err != nil {
 		m.o.Logger.Warn("failed to transfer the controller role", "err", err)
 	}
 }
@@ -74,14 +74,14 @@ func (m *Member) Deregister(ctx context.Context) {
 // drain moves the leaderships off a broker, for Admin.Drain and Member.Leave.
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	on bool,
-) (stuck []controller.Partition, err error) {
+) (stuck []controller.TopicPartition, err error) {
 	if err := l.awaitLatestImage(ctx); err != nil {
 		return nil, err
 	}
-	var refused error
+	var rejected error
 	err = l.proposeUntilDone(ctx, required, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
-		if cmd, stuck, refused = v.Drain(id, on); refused != nil {
+		if cmd, stuck, rejected = v.Drain(id, on); rejected != nil {
 			return nil
 		}
 		b, _ := v.Image.Broker(id)
@@ -90,8 +90,8 @@ func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 		}
 		return []metadata.Command{cmd}
 	})
-	if refused != nil {
-		return nil, refused
+	if rejected != nil {
+		return nil, rejected
 	}
 	return stuck, err
 }

@@ -43,32 +43,32 @@ func newLiveness(now time.Time) *liveness {
 func (s *liveness) beginTerm(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Begin(now)
+	s.mu.live.BeginTerm(now)
 	clear(s.mu.differ)
 }
 
 func (s *liveness) recordHeartbeat(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Heard(m, now)
+	s.mu.live.RecordHeartbeat(m, now)
 }
 
 func (s *liveness) recordHeartbeatResponse(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Answered(m, now)
+	s.mu.live.RecordResponse(m, now)
 }
 
 func (s *liveness) recordHeartbeatSent(id metadata.BrokerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Polling(id, now)
+	s.mu.live.RecordPoll(id, now)
 }
 
 func (s *liveness) recordOpenPort(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Listening(m, now)
+	s.mu.live.RecordListening(m, now)
 }
 
 // recordProgress records a broker's progress. It is called only for registered brokers, which
@@ -97,17 +97,17 @@ func (s *liveness) progress(id metadata.BrokerID) brokerProgress {
 func (s *liveness) recordGossipState(m metadata.Member, alive bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.Gossip(m, alive, now)
+	s.mu.live.RecordGossip(m, alive, now)
 }
 
 func (s *liveness) recordProcessExit(m metadata.Member, now time.Time) {
 	s.mu.Lock()
-	s.mu.live.Gone(m, now)
+	s.mu.live.RecordExit(m, now)
 	s.mu.Unlock()
 	tick.Wake(s.wake)
 }
 
-func (s *liveness) checkBrokers(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {
+func (s *liveness) checkBrokers(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.FenceDecision {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.live.Tick(now, brokers, self)

@@ -12,15 +12,15 @@ import (
 
 const (
 	// rebalanceInterval is how often the controller looks for leaderships to return to their
-	// preferred brokers. It moves them in rounds of maxMoves, or of 1/moveShare of the partitions in
+	// preferred brokers. It moves them in rounds of maxElectionsPerRound, or of 1/electionRoundDivisor of the partitions in
 	// a large cluster. Each round starts when the previous one has been applied.
-	rebalanceInterval = 5 * time.Second
-	maxMoves          = 500
-	moveShare         = 10
-	// maxRaises is how many partitions of an internal topic get more replicas at a time.
-	maxRaises = 50
-	// shrinkGrace is how long internal topics get no more replicas after a replica was removed.
-	shrinkGrace = 10 * time.Second
+	rebalanceInterval    = 5 * time.Second
+	maxElectionsPerRound = 500
+	electionRoundDivisor = 10
+	// maxReplicaIncreases is how many partitions of an internal topic get more replicas at a time.
+	maxReplicaIncreases = 50
+	// replicaRemovalGrace is how long internal topics get no more replicas after a replica was removed.
+	replicaRemovalGrace = 10 * time.Second
 	// warnInterval is the minimum time between repeated warnings.
 	warnInterval = time.Minute
 )
@@ -40,7 +40,7 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	t.removeQueuedServers(ctx)
 	t.adjustVoters(ctx, now)
 	t.reportMetadataLag(now)
-	if pause, _ := leaderRebalanceSettings(t.log.view().Layers()); now.Sub(t.rebalanced) >= pause {
+	if rebalanceEvery, _ := leaderRebalanceSettings(t.log.view().Layers()); now.Sub(t.lastRebalance) >= rebalanceEvery {
 		t.rebalanceLeaders(now)
 	}
 }
@@ -52,7 +52,7 @@ func (t *controllerTerm) rebalanceLeaders(now time.Time) {
 	if _, on := leaderRebalanceSettings(layers); !on {
 		return
 	}
-	t.rebalanced = now
+	t.lastRebalance = now
 	t.trackBrokerStates(now)
 	delay := layers.BrokerDuration("karst.leader.return.delay.ms")
 	settled := func(id metadata.BrokerID) bool {
@@ -60,8 +60,8 @@ func (t *controllerTerm) rebalanceLeaders(now time.Time) {
 		return ok && now.Sub(since) >= delay
 	}
 	// Postponed changes do not count towards the limit, or they could fill every round.
-	limit, postponed := max(maxMoves, v.Image.PartitionCount()/moveShare), &t.member.postponed
-	changes := postponed.due(v.Image, v.PreferredLeaders(limit+postponed.count(), settled), now)
+	limit, postponed := max(maxElectionsPerRound, v.Image.PartitionCount()/electionRoundDivisor), &t.member.postponed
+	changes := postponed.due(v.Image, v.ElectPreferredLeaders(limit+postponed.count(), settled), now)
 	t.moreElections = len(changes) >= limit
 	changes = changes[:min(len(changes), limit)]
 	if len(changes) == 0 {
@@ -77,13 +77,13 @@ func (t *controllerTerm) rebalanceLeaders(now time.Time) {
 // leaderRebalanceSettings returns leader.imbalance.check.interval.seconds and
 // auto.leader.rebalance.enable. Unless the interval is set explicitly, it is rebalanceInterval and
 // not Kafka's five minutes.
-func leaderRebalanceSettings(l config.Layers) (pause time.Duration, on bool) {
+func leaderRebalanceSettings(l config.Layers) (rebalanceEvery time.Duration, on bool) {
 	const interval = "leader.imbalance.check.interval.seconds"
-	pause = rebalanceInterval
+	rebalanceEvery = rebalanceInterval
 	if v, _ := l.BrokerValue(interval); v.Source != config.SourceDefault {
-		pause = l.BrokerDuration(interval)
+		rebalanceEvery = l.BrokerDuration(interval)
 	}
-	return pause, l.BrokerBool("auto.leader.rebalance.enable")
+	return rebalanceEvery, l.BrokerBool("auto.leader.rebalance.enable")
 }
 
 // trackBrokerStates records since when each broker has been active or fenced.
@@ -115,7 +115,7 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 	}
 	t.raisedAt = im.Index()
 	t.addRegistryTopicReplicas(ctx, now)
-	offsets, share := t.offsetsSize.recentlyLostReplica(im, metadata.OffsetsTopic, now), t.shareSize.recentlyLostReplica(im, metadata.ShareStateTopic, now)
+	offsets, share := t.offsetsRemovals.recentlyLostReplica(im, metadata.OffsetsTopic, now), t.shareRemovals.recentlyLostReplica(im, metadata.ShareStateTopic, now)
 	if offsets || share {
 		t.raisedAt = 0
 		return
@@ -133,12 +133,12 @@ type replicaRemovalTracker struct {
 	until time.Time
 }
 
-// recentlyLostReplica reports whether a replica was removed within shrinkGrace.
+// recentlyLostReplica reports whether a replica was removed within replicaRemovalGrace.
 func (w *replicaRemovalTracker) recentlyLostReplica(im *metadata.Image, topic string, now time.Time) bool {
 	if t, ok := im.Topic(topic); ok && t != w.seen {
 		for i := 0; w.seen != nil && i < min(len(w.seen.Partitions), len(t.Partitions)); i++ {
 			if len(t.Partitions[i].Replicas) < len(w.seen.Partitions[i].Replicas) {
-				w.until = now.Add(shrinkGrace)
+				w.until = now.Add(replicaRemovalGrace)
 			}
 		}
 		w.seen = t
@@ -148,13 +148,13 @@ func (w *replicaRemovalTracker) recentlyLostReplica(im *metadata.Image, topic st
 
 func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, factor int) {
 	v := t.log.view()
-	changes := v.RaiseReplication(topic, factor, maxRaises)
+	changes := v.RaiseReplicationFactor(topic, factor, maxReplicaIncreases)
 	if len(changes) > 0 {
 		t.raisedAt = 0 // check the topics again next time, in case the proposal fails
 		t.logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
 		t.alterPartitions(ctx, unplanned, changes)
 	}
-	if cmd, ok := v.Safeguard(topic); ok {
+	if cmd, ok := v.EnforceCompaction(topic); ok {
 		t.raisedAt = 0
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
@@ -165,13 +165,13 @@ func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, fac
 func (t *controllerTerm) reportMetadataLag(now time.Time) {
 	id, behind := farthestBehind(t.quorum.Image(), t.log.self, t.liveness.progress)
 	t.metrics.behind.Set(float64(behind))
-	switch late := behind > quorum.KeptEntries/2; {
-	case late && now.Sub(t.warned) >= warnInterval:
-		t.warned = now
+	switch late := behind > quorum.TrailingEntries/2; {
+	case late && now.Sub(t.lastLagWarning) >= warnInterval:
+		t.lastLagWarning = now
 		t.logger.Warn("a broker is lagging far behind in applying the metadata log",
-			"broker", id, "entries", behind, "kept", quorum.KeptEntries)
+			"broker", id, "entries", behind, "kept", quorum.TrailingEntries)
 	case !late:
-		t.warned = time.Time{}
+		t.lastLagWarning = time.Time{}
 	}
 }
 

@@ -50,40 +50,40 @@ func newMember(o Options, lease *Lease, counts *metrics) *Member {
 		diverged: make(chan error, 1), joined: make(chan struct{}, 1), metrics: counts,
 	}
 	if o.Peers != nil {
-		o.Peers.OnGone(m.recordProcessExit)
-		o.Peers.CheckLevels(m.checkPeerLevel)
+		o.Peers.OnProcessExit(m.recordProcessExit)
+		o.Peers.SetLevelCheck(m.checkPeerLevel)
 	}
-	o.Quorum.SetSupport(m.Support)
+	o.Quorum.SetSupportedLevels(m.SupportedLevels)
 	return m
 }
 
-// Peers calls the other brokers' cluster ports. *link.Link implements it.
+// Peers calls the other brokers' cluster ports. *link.Transport implements it.
 type Peers interface {
 	wire.Caller
 	// CallUrgent is Call on a connection of its own. Listens reports whether a broker's port accepts
 	// connections, whether or not its process runs.
 	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
-	Listens(ctx context.Context, id metadata.BrokerID) bool
+	IsListening(ctx context.Context, id metadata.BrokerID) bool
 	// Probe is Call on yet another connection. resent reports that a packet had to be sent again.
 	Probe(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (a kmsg.Response, resent bool, err error)
-	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
-	Keep(ids []metadata.BrokerID)
-	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
+	// KeepConnected sets the brokers to stay connected to. OnProcessExit adds a callback for processes that have exited.
+	KeepConnected(ids []metadata.BrokerID)
+	OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID))
 	// Disconnect ends all connections with a process that another one has replaced.
 	Disconnect(old metadata.Member)
-	// LevelOf returns the cluster level that a process reported in its handshake. CheckLevels sets
+	// LevelOf returns the cluster level that a process reported in its handshake. SetLevelCheck sets
 	// the function that refuses peers by their level.
 	LevelOf(m metadata.Member) metadata.Level
-	CheckLevels(admit func(peer metadata.Member, supports metadata.Level) error)
+	SetLevelCheck(admit func(peer metadata.Member, supports metadata.Level) error)
 }
 
-// Start describes this start of the process and earlier ones, as recorded in the log directories.
-type Start struct {
-	Incarnation uuid.UUID   // the start id written into the directories for this start
-	Known       []uuid.UUID // the id of the last registered start and of all later starts, including this one
-	Proof       metadata.Proof
-	IntactSince uint64            // Member.IntactSince of the last start
-	Synced      durability.Topics // the topics that the last registered start stored as synced
+// Startup describes this start of the process and earlier ones, as recorded in the log directories.
+type Startup struct {
+	Incarnation  uuid.UUID   // the start id written into the directories for this start
+	StartupIDs   []uuid.UUID // the id of the last registered start and of all later starts, including this one
+	Completeness metadata.LogCompleteness
+	IntactSince  uint64            // Member.IntactSince of the last start
+	Synced       durability.Topics // the topics that the last registered start stored as synced
 }
 
 // LogEnd describes the log of a local replica; false if nothing is known about it yet.
@@ -123,7 +123,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	}
 	var complete bool
 	for begin := m.o.Mono(); ; {
-		cmd, complete = durability.Claim(m.Image(), cmd, m.o.Start.Synced)
+		cmd, complete = durability.RestrictRegistration(m.Image(), cmd, m.o.Startup.Synced)
 		err := m.register(ctx, cmd)
 		if err == nil {
 			break
@@ -146,8 +146,8 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
 		m.ids.addBlock(me.ProducerIDs)
 	}
-	if m.o.Confirm != nil {
-		return m.o.Confirm()
+	if m.o.ConfirmStartup != nil {
+		return m.o.ConfirmStartup()
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (m *Member) recordRegistration(cmd metadata.RegisterBroker, complete bool) 
 	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
 	m.mu.intactSince = m.Image().Index()
 	if complete {
-		m.mu.intactSince = min(m.mu.intactSince, m.o.Start.IntactSince)
+		m.mu.intactSince = min(m.mu.intactSince, m.o.Startup.IntactSince)
 	}
 	m.mu.Unlock()
 	tick.Wake(m.joined)
@@ -168,7 +168,7 @@ func (m *Member) recordRegistration(cmd metadata.RegisterBroker, complete bool) 
 func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error) {
 	b.ID, b.RaftServer = m.o.BrokerID, m.o.Quorum.ServerID()
 	if b.Incarnation.IsZero() {
-		b.Incarnation = m.o.Start.Incarnation
+		b.Incarnation = m.o.Startup.Incarnation
 	}
 	if b.Incarnation.IsZero() {
 		var err error
@@ -176,13 +176,13 @@ func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error
 			return metadata.RegisterBroker{}, err
 		}
 	}
-	proof := m.o.Start.Proof
-	if m.o.Proof != nil {
-		proof = m.o.Proof()
+	completeness := m.o.Startup.Completeness
+	if m.o.Completeness != nil {
+		completeness = m.o.Completeness()
 	}
 	return metadata.RegisterBroker{
-		Broker: b, Proof: proof,
-		Starts: m.View().StartsToRegister(m.o.Start.Known, m.o.Lacks != nil && m.o.Lacks()),
+		Broker: b, Completeness: completeness,
+		KnownIncarnations: m.View().IncarnationsToRegister(m.o.Startup.StartupIDs, m.o.MissingRecords != nil && m.o.MissingRecords()),
 	}, nil
 }
 

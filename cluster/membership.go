@@ -31,7 +31,7 @@ func (m *Member) runPeers(ctx context.Context) error {
 		}
 		before = im.Brokers()
 		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
-		m.o.Peers.Keep(m.otherBrokers(im))
+		m.o.Peers.KeepConnected(m.otherBrokers(im))
 		return nil
 	})
 }
@@ -67,7 +67,7 @@ func (m *Member) otherBrokers(im *metadata.Image) []metadata.BrokerID {
 
 // stayRegistered registers this broker again for as long as it is fenced and is not shutting down.
 func (m *Member) stayRegistered(ctx context.Context) error {
-	backoff := tick.Backoff{First: retryPause, Max: time.Second}
+	backoff := tick.Backoff{First: retryInterval, Max: time.Second}
 	for n := 0; ; n++ {
 		m.mu.Lock()
 		last, leaving := m.mu.registered, m.mu.leaving
@@ -83,13 +83,13 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 		}
 		m.o.Logger.Warn("this broker was fenced; registering again", "broker", m.o.BrokerID)
 		again := *last
-		again.Starts = nil // the process has not restarted, so its logs cannot have lost records
+		again.KnownIncarnations = nil // the process has not restarted, so its logs cannot have lost records
 		err := m.log.propose(ctx, []metadata.Command{again})[0]
 		if err == nil || ctx.Err() != nil {
 			return nil
 		}
 		m.o.Logger.Debug("not registered", "err", err)
-		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
+		if !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return nil
 		}
 	}

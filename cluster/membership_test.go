@@ -9,7 +9,7 @@ import (
 
 // The test takes Register's steps itself, with a fence between the command and its record.
 func TestAFenceThatOvertakesTheRegistrationIsAnswered(t *testing.T) {
-	s := startSeveral(t, 3)
+	s := startCluster(t, 3)
 	leader := s.leader()
 	old := s.other(leader)
 	old.kill()

@@ -47,7 +47,7 @@ func (t *controllerTerm) makePlannedRepairs(ctx context.Context) (retry bool) {
 	v := t.log.view()
 	var draining, reassigned []metadata.PartitionChange
 	for topic := range v.Image.Topics() {
-		for _, c := range v.Repair(topic) {
+		for _, c := range v.RepairTopic(topic) {
 			switch leader, _ := v.Image.Broker(topic.Partitions[c.Partition].Leader); {
 			case !v.NeedsHandover(c):
 			case leader.Draining:
@@ -111,7 +111,7 @@ func (p *postponedChanges) add(failed map[controller.Handover]error, now time.Ti
 	}
 	for h := range failed {
 		n := p.retries[h].failures
-		p.retries[h] = handoverRetry{failures: n + 1, at: now.Add(handoverBackoff.Pause(n))}
+		p.retries[h] = handoverRetry{failures: n + 1, at: now.Add(handoverBackoff.Delay(n))}
 	}
 }
 

@@ -18,10 +18,10 @@ const (
 	// producerIDsLow is the number of remaining ids at which the next block is requested.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
-	// ProducerIDDistance is how far this cluster's producer id counter is moved beyond the ids that
+	// ProducerIDGap is how far this cluster's producer id counter is moved beyond the ids that
 	// another cluster has assigned. The other cluster can then go on assigning ids without a
 	// collision.
-	ProducerIDDistance = 1_000_000_000
+	ProducerIDGap = 1_000_000_000
 )
 
 // producerIDs hands out the producer ids of the current block. The next block is loaded before the
@@ -48,7 +48,7 @@ func newProducerIDs() *producerIDs {
 // registered, *quorum.StoppedError once Run has ended, and the error of ctx.
 func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	for {
-		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDDistance)
+		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDGap)
 		id, wait := m.ids.nextID()
 		if wait == nil {
 			return id, nil

@@ -10,11 +10,11 @@ func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const next = 2*ProducerIDDistance + 1
+	const next = 2*ProducerIDGap + 1
 	if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
 		t.Fatal(err)
 	}
-	if id, err := r.ProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDDistance/100 {
+	if id, err := r.ProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDGap/100 {
 		t.Errorf("id %d, %v", id, err)
 	}
 }
@@ -23,7 +23,7 @@ func TestSkippedProducerIDsAreNotGivenOut(t *testing.T) {
 // from there.
 func TestASecondSkipDropsTheBlockOfTheFirst(t *testing.T) {
 	r := registered(t, "", Options{})
-	for _, next := range []int64{ProducerIDDistance / 2, ProducerIDDistance} {
+	for _, next := range []int64{ProducerIDGap / 2, ProducerIDGap} {
 		if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
 			t.Fatal(err)
 		}

@@ -17,37 +17,37 @@ import (
 )
 
 const (
-	retryPause = 20 * time.Millisecond
-	// maxDecisions bounds the retries after conflicts with concurrent changes.
-	maxDecisions = 10
+	retryInterval = 20 * time.Millisecond
+	// maxConflictRetries bounds the retries after conflicts with concurrent changes.
+	maxConflictRetries = 10
 )
 
 // metadataLog wraps the quorum for Member, the controller loop and Admin. It provides the input for
 // a decision, proposes the resulting commands, and retries.
 type metadataLog struct {
-	quorum      *quorum.Quorum
-	self        metadata.BrokerID
-	alone       bool // there is no other broker that could be ahead
-	static      map[string]string
-	defaults    config.Topics
-	others      agree.Source
-	impairments *impairments
-	handOver    HandOverFunc
-	logger      *slog.Logger
+	quorum       *quorum.Quorum
+	self         metadata.BrokerID
+	alone        bool // there is no other broker that could be ahead
+	static       map[string]string
+	defaults     config.Topics
+	peerDefaults agree.DefaultsSource
+	impairments  *impairments
+	handOver     HandOverFunc
+	logger       *slog.Logger
 }
 
 func newMetadataLog(o Options) *metadataLog {
 	return &metadataLog{
 		quorum: o.Quorum, self: o.BrokerID, alone: o.Peers == nil, static: o.Static, defaults: o.Config.Topics,
-		impairments: newImpairments(), others: o.Others, handOver: o.HandOver, logger: o.Logger,
+		impairments: newImpairments(), peerDefaults: o.PeerDefaults, handOver: o.HandOver, logger: o.Logger,
 	}
 }
 
 // view returns the current input for the decisions of package controller.
 func (l *metadataLog) view() controller.View {
 	return controller.View{
-		Image: l.quorum.Image(), Self: l.self, Static: l.static, Defaults: l.defaults,
-		Impaired: *l.impairments.state.Load(), Others: l.others.Get(),
+		Image: l.quorum.Image(), Self: l.self, StaticConfig: l.static, Defaults: l.defaults,
+		Impaired: *l.impairments.state.Load(), PeerDefaults: l.peerDefaults.Get(),
 	}
 }
 
@@ -58,11 +58,11 @@ func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []erro
 	for {
 		var again []int
 		for i, err := range errs {
-			if retriable(err) {
+			if isRetriable(err) {
 				again = append(again, i)
 			}
 		}
-		if len(again) == 0 || !tick.Sleep(ctx.Done(), retryPause) {
+		if len(again) == 0 || !tick.Sleep(ctx.Done(), retryInterval) {
 			return errs
 		}
 		part := make([]metadata.Command, len(again))
@@ -82,7 +82,7 @@ func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []erro
 	}
 }
 
-func retriable(err error) bool {
+func isRetriable(err error) bool {
 	var unknown *quorum.UnknownOutcomeError
 	var follower *quorum.NotLeaderError
 	switch {
@@ -96,7 +96,7 @@ func retriable(err error) bool {
 
 // alreadyApplied reports whether a retry was refused because an earlier attempt succeeded.
 func alreadyApplied(im *metadata.Image, cmd metadata.Command, err error) bool {
-	if err == nil || retriable(err) {
+	if err == nil || isRetriable(err) {
 		return false
 	}
 	switch cmd := cmd.(type) {
@@ -147,20 +147,20 @@ func (l *metadataLog) decideAndPropose(ctx context.Context, decision func(contro
 			return err
 		}
 		err = l.propose(ctx, []metadata.Command{cmd})[0]
-		if n == maxDecisions || !controller.IsConflict(err) {
+		if n == maxConflictRetries || !controller.IsConflict(err) {
 			return err
 		}
 	}
 }
 
-// proposeUntilDone decides and proposes until nothing is left to do, at most maxDecisions times.
+// proposeUntilDone decides and proposes until nothing is left to do, at most maxConflictRetries times.
 // The kind is unplanned or required.
 func (l *metadataLog) proposeUntilDone(ctx context.Context, kind changeKind,
 	decision func(controller.View) []metadata.Command,
 ) error {
 	var last error
 	p := l.proposer(kind, l.propose)
-	for range maxDecisions {
+	for range maxConflictRetries {
 		cmds := decision(l.view())
 		if len(cmds) == 0 {
 			return nil
@@ -205,14 +205,14 @@ func (l *metadataLog) changePartitions(ctx context.Context, kind changeKind, n i
 				changes = append(changes, ch)
 			}
 		}
-		var paces []metadata.Command
+		var throttles []metadata.Command
 		if bytesPerSecond > 0 {
-			paces = controller.SetPaces(changes, bytesPerSecond, false)
+			throttles = controller.SetThrottles(changes, bytesPerSecond, false)
 		} else {
-			paces = controller.ClearPaces(v, changes)
+			throttles = controller.ClearThrottles(v, changes)
 		}
-		if len(paces) > 0 {
-			if err := cmp.Or(l.propose(ctx, paces)...); err != nil {
+		if len(throttles) > 0 {
+			if err := cmp.Or(l.propose(ctx, throttles)...); err != nil {
 				for _, i := range at {
 					errs[i] = err
 				}
@@ -223,7 +223,7 @@ func (l *metadataLog) changePartitions(ctx context.Context, kind changeKind, n i
 		expired := false
 		for k, err := range p.propose(ctx, cmds) {
 			errs[at[k]], expired = err, expired || errors.Is(err, errHoldExpired)
-			if try < maxDecisions && needsNewDecision(err) {
+			if try < maxConflictRetries && needsNewDecision(err) {
 				open = append(open, at[k])
 			}
 		}

@@ -41,15 +41,15 @@ func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 	case a.log.alone:
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: leader}
 	}
-	answer, err := wire.DescribeQuorum.Call(ctx, a.peers, leader, &wire.PbDescribeQuorum{})
+	resp, err := wire.DescribeQuorum.Call(ctx, a.peers, leader, &wire.PbDescribeQuorum{})
 	if err != nil {
 		return QuorumInfo{}, err
 	}
-	if !answer.GetLeads() {
+	if !resp.GetLeads() {
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: metadata.NoBroker}
 	}
-	info := QuorumInfo{Leader: leader, Term: uint64(answer.GetTerm()), CommitIndex: uint64(answer.GetCommitIndex())}
-	for _, s := range answer.GetServers() {
+	info := QuorumInfo{Leader: leader, Term: uint64(resp.GetTerm()), CommitIndex: uint64(resp.GetCommitIndex())}
+	for _, s := range resp.GetServers() {
 		server := quorum.Server{ID: s.GetId(), Broker: metadata.BrokerID(s.GetBroker()), Suffrage: quorum.Nonvoter}
 		if s.GetVoter() {
 			server.Suffrage = quorum.Voter
@@ -116,10 +116,10 @@ func (c *controllerLoop) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuor
 	wire.DescribeQuorum.Reply(call, a)
 }
 
-// ExpelError says why the leader of the metadata log did not take a server out of the quorum.
-type ExpelError struct{ Reason string }
+// QuorumRemovalError says why the leader of the metadata log did not take a server out of the quorum.
+type QuorumRemovalError struct{ Reason string }
 
-func (e *ExpelError) Error() string {
+func (e *QuorumRemovalError) Error() string {
 	return "cannot remove the broker from the metadata quorum: " + e.Reason
 }
 
@@ -134,28 +134,28 @@ func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 		leader, ok := a.log.quorum.Leader()
 		switch {
 		case ok && leader == id:
-			return &ExpelError{"the broker is the controller; first move that role to another broker with " +
+			return &QuorumRemovalError{"the broker is the controller; first move that role to another broker with " +
 				"`kctl cluster raft transfer`"}
 		case ok && leader == a.log.self:
-			a.loop.expelled.add(id)
+			a.loop.quorumRemovals.add(id)
 		case ok && !a.log.alone:
-			answer, err := wire.Expel.Call(ctx, a.peers, leader, &wire.PbExpel{Broker: int32(id)})
-			if err == nil && answer.GetFailure() != "" {
-				return &ExpelError{answer.GetFailure()}
+			resp, err := wire.RemoveFromQuorum.Call(ctx, a.peers, leader, &wire.PbExpel{Broker: int32(id)})
+			if err == nil && resp.GetFailure() != "" {
+				return &QuorumRemovalError{resp.GetFailure()}
 			}
 		}
 		if !tick.Sleep(ctx.Done(), tickInterval) {
-			return &ExpelError{"timed out waiting for the quorum to commit the change"}
+			return &QuorumRemovalError{"timed out waiting for the quorum to commit the change"}
 		}
 	}
 }
 
 func (c *controllerLoop) serveQuorumRemoval(call *protocol.Call, q *wire.PbExpel) {
 	a := &wire.PbExpelled{Leads: c.quorum.IsLeader()}
-	if a.GetLeads() && !c.expelled.add(metadata.BrokerID(q.GetBroker())) {
+	if a.GetLeads() && !c.quorumRemovals.add(metadata.BrokerID(q.GetBroker())) {
 		a.Failure = "too many quorum members are already being removed"
 	}
-	wire.Expel.Reply(call, a)
+	wire.RemoveFromQuorum.Reply(call, a)
 }
 
 // quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from

@@ -18,12 +18,12 @@ import (
 // returns when the reassignments have begun. Errors: those of controller.View.Reassign and of
 // package quorum.
 func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []error {
-	return a.Move(ctx, rs, 0)
+	return a.ReassignThrottled(ctx, rs, 0)
 }
 
-// Move is Reassign with a throttle that is removed when the moves end. A rate of 0 means no
-// throttle. See metadata.Pace.
-func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
+// ReassignThrottled is Reassign with a throttle that is removed when the moves end. A rate of 0 means no
+// throttle. See metadata.ReassignmentThrottle.
+func (a *Admin) ReassignThrottled(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
 	errs := a.log.changePartitions(ctx, optional, len(rs), bytesPerSecond, decision)
 	var omitted []int
@@ -39,7 +39,7 @@ func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPer
 	// controller complete them. Only one that drops an added replica which leads cannot wait.
 	decision = func(v controller.View, n int) (metadata.PartitionChange, error) {
 		r := rs[omitted[n]]
-		r.BeginOnly = true
+		r.StartOnly = true
 		return v.Reassign(r)
 	}
 	for n, err := range a.log.changePartitions(ctx, required, len(omitted), bytesPerSecond, decision) {
@@ -48,9 +48,9 @@ func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPer
 	return errs
 }
 
-// Election is the result of ElectLeaders for one partition.
-type Election struct {
-	controller.Partition
+// ElectionResult is the result of ElectLeaders for one partition.
+type ElectionResult struct {
+	controller.TopicPartition
 	Err error
 }
 
@@ -58,7 +58,7 @@ type Election struct {
 // it instead elects the replica with the longest log for partitions without a leader. If the list
 // of partitions is nil, it considers all partitions, and leaves those that need no election out of
 // the result. A preferred election fails with *controller.HandoverError if it could lose records.
-func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
+func (a *Admin) ElectLeaders(ctx context.Context, of []controller.TopicPartition, unclean bool) []ElectionResult {
 	all := of == nil
 	if all {
 		if err := a.log.awaitLatestImage(ctx); err != nil {
@@ -67,40 +67,40 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 		im := a.log.quorum.Image()
 		for t := range im.Topics() {
 			for i := range t.Partitions {
-				of = append(of, controller.Partition{Topic: t.Name, Partition: int32(i)})
+				of = append(of, controller.TopicPartition{Topic: t.Name, Partition: int32(i)})
 			}
 		}
 	}
-	var ends map[controller.Partition][]controller.LogEnd
+	var ends map[controller.TopicPartition][]controller.LogEnd
 	kind := optional
 	if unclean {
 		kind, ends = unplanned, a.prepareUnclean(ctx, of)
 	}
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {
-			return v.ElectLongest(of[i], ends[of[i]])
+			return v.ElectLongestLog(of[i], ends[of[i]])
 		}
 		return v.ElectLeader(of[i], false)
 	}
 	errs := a.log.changePartitions(ctx, kind, len(of), 0, decision)
-	var out []Election
+	var out []ElectionResult
 	for i, err := range errs {
 		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint // it is never wrapped
 			continue
 		}
-		out = append(out, Election{of[i], err})
+		out = append(out, ElectionResult{of[i], err})
 	}
 	return out
 }
 
 // prepareUnclean returns the log ends for unclean elections, and marks the logs that will win. The
 // elections are a person's last resort, so they take place even if that fails.
-func (a *Admin) prepareUnclean(ctx context.Context, of []controller.Partition,
-) map[controller.Partition][]controller.LogEnd {
+func (a *Admin) prepareUnclean(ctx context.Context, of []controller.TopicPartition,
+) map[controller.TopicPartition][]controller.LogEnd {
 	v := a.log.view()
-	ends, leaders := a.member.collectLogEnds(ctx, v.Image, of), map[controller.Partition]metadata.BrokerID{}
+	ends, leaders := a.member.collectLogEnds(ctx, v.Image, of), map[controller.TopicPartition]metadata.BrokerID{}
 	for p, logs := range ends {
-		if c, err := v.ElectLongest(p, logs); err == nil && c.Kind == metadata.ChangeUnclean {
+		if c, err := v.ElectLongestLog(p, logs); err == nil && c.Kind == metadata.ChangeUnclean {
 			leaders[p] = c.Leader
 		}
 	}
@@ -108,13 +108,13 @@ func (a *Admin) prepareUnclean(ctx context.Context, of []controller.Partition,
 	return ends
 }
 
-// NotEmptyError refuses to remove a broker that is alive and has replicas.
-type NotEmptyError struct {
+// BrokerNotEmptyError refuses to remove a broker that is alive and has replicas.
+type BrokerNotEmptyError struct {
 	Broker     metadata.BrokerID
 	Partitions int
 }
 
-func (e *NotEmptyError) Error() string {
+func (e *BrokerNotEmptyError) Error() string {
 	return fmt.Sprintf("broker %d still has replicas of %d partitions; decommission it first, or stop it",
 		e.Broker, e.Partitions)
 }
@@ -125,13 +125,13 @@ const maxEvacuating = 500
 // Evacuation holds the parameters for moving all replicas off a broker that is decommissioned.
 type Evacuation struct {
 	Broker   metadata.BrokerID
-	Throttle int64                      // bytes per second; 0: none
-	Measure  func() controller.Measures // called only to plan; nil: sizes are unknown
-	Since    *private.Progress          // see private.DecommissionRequest; nil: begin or resume
+	Throttle int64                         // bytes per second; 0: none
+	Measure  func() controller.Usage       // called only to plan; nil: sizes are unknown
+	Since    *private.DecommissionProgress // see private.DecommissionRequest; nil: begin or resume
 }
 
 func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) {
-	var m controller.Measures
+	var m controller.Usage
 	if e.Measure != nil {
 		m = e.Measure()
 	}
@@ -142,7 +142,7 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 
 // Decommission drains a broker and reassigns its replicas to other brokers, a few hundred at a
 // time. The result left is how many partitions still have a replica on it. Call Decommission again
-// until only replicas that cannot be moved remain (controller.Stranded), then call GiveUp and
+// until only replicas that cannot be moved remain (controller.StrandedReplica), then call AbandonReplicas and
 // RemoveBroker. If CheckDecommission refuses, or the decommission was cancelled after e.Since,
 // nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
@@ -151,9 +151,9 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	}
 	var plan planner.Plan
 	v := a.log.view()
-	expected := v.Progress(e.Broker)
+	expected := v.DecommissionProgress(e.Broker)
 	left = expected.Left
-	if e.Since != nil && expected.Reverses(*e.Since) {
+	if e.Since != nil && expected.CancelledSince(*e.Since) {
 		return left, nil
 	}
 	moving := len(reassignmentsOffBroker(v, e.Broker, func(_ metadata.PartitionID, p *metadata.Partition) bool {
@@ -161,7 +161,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	}))
 	if moving == 0 {
 		plan, err = a.CheckDecommission(e)
-	} else if left > moving+len(v.Stranded(e.Broker)) && moving <= maxEvacuating/2 {
+	} else if left > moving+len(v.StrandedReplicas(e.Broker)) && moving <= maxEvacuating/2 {
 		_, plan, err = e.plan(a.log)
 	}
 	if err != nil {
@@ -174,10 +174,10 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 		expected.Draining = true
 	}
 	var rs []controller.Reassignment
-	for _, m := range plan.Moves[:min(len(plan.Moves), max(0, maxEvacuating-moving))] {
-		rs = append(rs, controller.MoveTo(m.Topic, m.Index, m.To))
+	for _, m := range plan.Reassignments[:min(len(plan.Reassignments), max(0, maxEvacuating-moving))] {
+		rs = append(rs, controller.NewReassignment(m.Topic, m.Index, m.To))
 		if slices.Contains(m.From, int32(e.Broker)) {
-			expected.Moving++
+			expected.Reassigning++
 		}
 	}
 	if e.Since != nil {
@@ -185,43 +185,43 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	}
 	if e.Throttle > 0 { // the command may be run again with another rate
 		v := a.log.view()
-		paces := metadata.PacesOf(v.Image)
+		throttles := metadata.ThrottlesOf(v.Image)
 		rs = append(rs, reassignmentsOffBroker(v, e.Broker, func(of metadata.PartitionID, p *metadata.Partition) bool {
-			return len(p.Adding) > 0 && paces[of].BytesPerSecond != e.Throttle
+			return len(p.Adding) > 0 && throttles[of].BytesPerSecond != e.Throttle
 		})...)
 	}
-	return left, cmp.Or(a.Move(ctx, rs, e.Throttle)...)
+	return left, cmp.Or(a.ReassignThrottled(ctx, rs, e.Throttle)...)
 }
 
 // continueEvacuation starts further moves, and takes them back if the decommission was cancelled
 // while they were planned. It looks after it has written, and so does CancelDecommission, so at
 // least one of them sees the other's change.
-func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected private.Progress,
+func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected private.DecommissionProgress,
 	rs []controller.Reassignment,
 ) error {
 	if len(rs) == 0 {
 		return nil
 	}
-	if err := cmp.Or(a.Move(ctx, rs, e.Throttle)...); err != nil {
+	if err := cmp.Or(a.ReassignThrottled(ctx, rs, e.Throttle)...); err != nil {
 		return err
 	}
 	if cancelled, err := a.DecommissionCancelled(ctx, e.Broker, expected); err != nil || !cancelled {
 		return err
 	}
-	return a.cancelMoves(ctx, rs)
+	return a.cancelReassignments(ctx, rs)
 }
 
 // DecommissionCancelled reports whether a decommission was cancelled after it had come as far as
 // since.
-func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since private.Progress) (bool, error) {
+func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since private.DecommissionProgress) (bool, error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
 	}
-	return a.log.view().Progress(id).Reverses(since), nil
+	return a.log.view().DecommissionProgress(id).CancelledSince(since), nil
 }
 
-// cancelMoves cancels those of the given moves that are still running.
-func (a *Admin) cancelMoves(ctx context.Context, rs []controller.Reassignment) error {
+// cancelReassignments cancels those of the given moves that are still running.
+func (a *Admin) cancelReassignments(ctx context.Context, rs []controller.Reassignment) error {
 	for i := range rs {
 		rs[i].Replicas = nil
 	}
@@ -230,29 +230,29 @@ func (a *Admin) cancelMoves(ctx context.Context, rs []controller.Reassignment) e
 }
 
 // LiveLogEnds asks the live replicas of leaderless partitions where their logs end.
-func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded,
-) map[controller.Partition][]controller.LogEnd {
-	partitions := make([]controller.Partition, len(of))
+func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.StrandedReplica,
+) map[controller.TopicPartition][]controller.LogEnd {
+	partitions := make([]controller.TopicPartition, len(of))
 	for i, s := range of {
-		partitions[i] = s.Partition
+		partitions[i] = s.TopicPartition
 	}
 	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions)
 }
 
-// GiveUp abandons the replicas of a dead broker that cannot be moved and that the operator has
-// agreed to lose; see controller.View.GiveUp.
-func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []controller.Stranded) error {
+// AbandonReplicas abandons the replicas of a dead broker that cannot be moved and that the operator has
+// agreed to lose; see controller.View.AbandonReplicas.
+func (a *Admin) AbandonReplicas(ctx context.Context, id metadata.BrokerID, agreed []controller.StrandedReplica) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
 	ends := a.LiveLogEnds(ctx, agreed)
-	var refusal error
+	var rejection error
 	err := a.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
-		changes, refusal = v.GiveUp(id, agreed, ends)
+		changes, rejection = v.AbandonReplicas(id, agreed, ends)
 		return alterCommands(changes)
 	})
-	if err = cmp.Or(refusal, err); err == nil {
+	if err = cmp.Or(rejection, err); err == nil {
 		a.logger.Warn("decommissioning with --give-up: abandoned the dead broker's replicas that could not be moved",
 			"broker", id, "partitions", len(agreed))
 	}
@@ -268,7 +268,7 @@ func reassignmentsOffBroker(v controller.View, id metadata.BrokerID,
 		for i := range t.Partitions {
 			p, of := &t.Partitions[i], metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 			if slices.Contains(p.Removing, id) && chosen(of, p) {
-				rs = append(rs, controller.MoveTo(t.Name, int32(i), controller.Target(p)))
+				rs = append(rs, controller.NewReassignment(t.Name, int32(i), controller.TargetReplicas(p)))
 			}
 		}
 	}
@@ -282,14 +282,14 @@ func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) er
 		return err
 	}
 	all := func(metadata.PartitionID, *metadata.Partition) bool { return true }
-	return a.cancelMoves(ctx, reassignmentsOffBroker(a.log.view(), id, all))
+	return a.cancelReassignments(ctx, reassignmentsOffBroker(a.log.view(), id, all))
 }
 
 // CheckDecommission returns the plan for the replicas that are not moving yet, or the reason why a
 // decommission could not be completed.
 func (a *Admin) CheckDecommission(e Evacuation) (planner.Plan, error) {
 	v, plan, err := e.plan(a.log)
-	return plan, cmp.Or(err, controller.CheckMoves(v, plan.Moves), a.checkOtherVoter(e.Broker))
+	return plan, cmp.Or(err, controller.CheckReassignments(v, plan.Reassignments), a.checkOtherVoter(e.Broker))
 }
 
 // CheckRemove returns the reason why a broker cannot be removed, if there is one.
@@ -299,8 +299,8 @@ func (a *Admin) CheckRemove(id metadata.BrokerID) error {
 	if !ok {
 		return &metadata.UnknownBrokerError{Broker: id}
 	}
-	if left, _ := v.Leaving(id); left > 0 && !b.Fenced {
-		return &NotEmptyError{id, left}
+	if left, _ := v.ReplicaCounts(id); left > 0 && !b.Fenced {
+		return &BrokerNotEmptyError{id, left}
 	}
 	return a.checkOtherVoter(id)
 }
@@ -310,7 +310,7 @@ func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Broker != id && s.Suffrage == quorum.Voter }) {
 		return a.checkMajorityWithout(id)
 	}
-	return &ExpelError{fmt.Sprintf("broker %d is the only voter of the metadata log; expand the cluster to three "+
+	return &QuorumRemovalError{fmt.Sprintf("broker %d is the only voter of the metadata log; expand the cluster to three "+
 		"brokers first", id)}
 }
 
@@ -328,7 +328,7 @@ func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
 }
 
 // RemoveBroker removes a broker from the quorum and then from the image. A live broker must have no
-// replicas (*NotEmptyError). A dead broker is removed although it has replicas, and they are lost.
+// replicas (*BrokerNotEmptyError). A dead broker is removed although it has replicas, and they are lost.
 func (a *Admin) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err

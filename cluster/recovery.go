@@ -24,11 +24,11 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	}
 	t.leaderless = false
 	v, now := t.log.view(), t.mono()
-	var lost []controller.Partition
-	since := map[controller.Partition]time.Time{}
+	var lost []controller.TopicPartition
+	since := map[controller.TopicPartition]time.Time{}
 	for topic := range v.Image.Topics() {
 		for i := range topic.Partitions {
-			p, name := &topic.Partitions[i], controller.Partition{Topic: topic.Name, Partition: int32(i)}
+			p, name := &topic.Partitions[i], controller.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 			t.leaderless = t.leaderless || p.Leader == metadata.NoBroker
 			if v.NeedsRecovery(topic, p) {
 				lost, since[name] = append(lost, name), cmp.Or(t.recoverableSince[name], now)
@@ -47,11 +47,11 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 }
 
 // electLongestLogs elects the replicas with the best logs, where controller.View.Recover can.
-func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.Partition,
-	since map[controller.Partition]time.Time,
+func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.TopicPartition,
+	since map[controller.TopicPartition]time.Time,
 ) {
 	ends := t.member.collectLogEnds(ctx, v.Image, lost)
-	decided, behind := map[controller.Partition]controller.Recovery{}, map[controller.Partition]metadata.BrokerID{}
+	decided, behind := map[controller.TopicPartition]controller.RecoveryElection{}, map[controller.TopicPartition]metadata.BrokerID{}
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)
 		if r, ok := v.Recover(topic, l.Partition, ends[l], t.mono().Sub(since[l])); ok {
@@ -81,14 +81,14 @@ func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View
 	t.alterPartitions(ctx, unplanned, changes)
 }
 
-// CountLoss counts a partition that this broker leads although its log lacks records.
-func (m *Member) CountLoss() { m.metrics.unclean.Inc() }
+// CountDataLoss counts a partition that this broker leads although its log lacks records.
+func (m *Member) CountDataLoss() { m.metrics.unclean.Inc() }
 
 // collectLogEnds asks the replicas of partitions where their logs end, unless a leader has a
 // follower in sync.
-func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.Partition,
-) map[controller.Partition][]controller.LogEnd {
-	return m.askReplicas(ctx, im, of, false, func(_ controller.Partition, p *metadata.Partition) []metadata.BrokerID {
+func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.TopicPartition,
+) map[controller.TopicPartition][]controller.LogEnd {
+	return m.queryReplicas(ctx, im, of, false, func(_ controller.TopicPartition, p *metadata.Partition) []metadata.BrokerID {
 		if p.Leader != metadata.NoBroker && len(p.ISR) > 1 {
 			return nil
 		}
@@ -96,22 +96,22 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	})
 }
 
-// markBehind gives mark.Behind to the logs that are about to be elected. It returns those that have
+// markBehind gives mark.ElectedOutOfSync to the logs that are about to be elected. It returns those that have
 // the mark.
-func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.Partition]metadata.BrokerID,
-) map[controller.Partition][]controller.LogEnd {
-	leader := func(of controller.Partition, _ *metadata.Partition) []metadata.BrokerID {
+func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.TopicPartition]metadata.BrokerID,
+) map[controller.TopicPartition][]controller.LogEnd {
+	leader := func(of controller.TopicPartition, _ *metadata.Partition) []metadata.BrokerID {
 		return []metadata.BrokerID{leaders[of]}
 	}
-	return m.askReplicas(ctx, im, slices.Collect(maps.Keys(leaders)), true, leader)
+	return m.queryReplicas(ctx, im, slices.Collect(maps.Keys(leaders)), true, leader)
 }
 
-// askReplicas asks some replicas of each partition for their log ends, with one request for each
+// queryReplicas asks some replicas of each partition for their log ends, with one request for each
 // broker.
-func (m *Member) askReplicas(ctx context.Context, im *metadata.Image, of []controller.Partition, behind bool,
-	chosen func(controller.Partition, *metadata.Partition) []metadata.BrokerID,
-) map[controller.Partition][]controller.LogEnd {
-	replicas, names := map[metadata.BrokerID][]*wire.PbReplica{}, map[metadata.BrokerID][]controller.Partition{}
+func (m *Member) queryReplicas(ctx context.Context, im *metadata.Image, of []controller.TopicPartition, behind bool,
+	chosen func(controller.TopicPartition, *metadata.Partition) []metadata.BrokerID,
+) map[controller.TopicPartition][]controller.LogEnd {
+	replicas, names := map[metadata.BrokerID][]*wire.PbReplica{}, map[metadata.BrokerID][]controller.TopicPartition{}
 	for _, p := range of {
 		t, ok := im.Topic(p.Topic)
 		if !ok || p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
@@ -122,23 +122,23 @@ func (m *Member) askReplicas(ctx context.Context, im *metadata.Image, of []contr
 			names[id] = append(names[id], p)
 		}
 	}
-	ends := map[controller.Partition][]controller.LogEnd{}
+	ends := map[controller.TopicPartition][]controller.LogEnd{}
 	for _, b := range im.Brokers() {
 		if b.Fenced || len(replicas[b.ID]) == 0 {
 			continue
 		}
-		from, answers, err := m.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID], Behind: behind})
+		from, reported, err := m.queryLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID], Behind: behind})
 		if err != nil {
 			m.o.Logger.Debug("a broker did not report its log end offsets", "broker", b.ID, "err", err)
 		}
-		for i, e := range answers {
+		for i, e := range reported {
 			p := names[b.ID][i]
 			if e.GetKnown() || e.GetUnservable() {
 				ends[p] = append(ends[p], controller.LogEnd{
 					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(),
 					HighWatermark: e.GetHighWatermark(), Causes: mark.Causes(e.GetCauses()),
 					FirstHole:  e.GetFirstHole(),
-					Unservable: e.GetUnservable(), Former: e.GetFormer(),
+					Unservable: e.GetUnservable(), BeforeCorruption: e.GetFormer(),
 				})
 			}
 		}
@@ -146,9 +146,9 @@ func (m *Member) askReplicas(ctx context.Context, im *metadata.Image, of []contr
 	return ends
 }
 
-// askLogEnds asks one broker, which may be this one, where its replicas' logs end. The log ends are
+// queryLogEnds asks one broker, which may be this one, where its replicas' logs end. The log ends are
 // in the order of the request.
-func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
+func (m *Member) queryLogEnds(ctx context.Context, of metadata.BrokerID,
 	q *wire.PbLogEnds,
 ) (metadata.Member, []*wire.PbLogEnd, error) {
 	if of == m.o.BrokerID {
@@ -202,6 +202,6 @@ func (m *Member) ownLogEnd(r *wire.PbReplica, behind bool) *wire.PbLogEnd {
 	e, ok := m.o.LogEnd(topic, r.GetPartition())
 	return &wire.PbLogEnd{
 		Known: ok && !e.Unservable, Epoch: int32(e.Epoch), End: e.End, HighWatermark: e.HighWatermark,
-		Causes: uint32(e.Causes), FirstHole: e.FirstHole, Unservable: e.Unservable, Former: e.Former,
+		Causes: uint32(e.Causes), FirstHole: e.FirstHole, Unservable: e.Unservable, Former: e.BeforeCorruption,
 	}
 }

@@ -21,7 +21,7 @@ func RegistryTopicOf(a *Admin) RegistryTopic { return RegistryTopic{a, a.loop.co
 // Create creates the topic and marks it as owned by the registry, unless a topic of that name
 // exists.
 func (r RegistryTopic) Create(ctx context.Context) error {
-	draw, err := r.admin.randomPlacement()
+	inputs, err := r.admin.randomPlacement()
 	if err != nil {
 		return err
 	}
@@ -31,13 +31,13 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 			return nil, nil
 		}
 		factor := r.config.Groups.Replicas(len(v.Image.Brokers()))
-		return controller.CreateRegistryTopic(v, r.config.RegistryTopic, factor, draw)
+		return controller.CreateRegistryTopic(v, r.config.RegistryTopic, factor, inputs)
 	})
 }
 
-// Mark sets or removes the setting that marks the topic as owned by the registry. Errors: those of
+// SetOwned sets or removes the setting that marks the topic as owned by the registry. Errors: those of
 // controller.MarkRegistryTopic and of package quorum.
-func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
+func (r RegistryTopic) SetOwned(ctx context.Context, owned, dryRun bool) error {
 	if err := r.admin.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (t *controllerTerm) addRegistryTopicReplicas(ctx context.Context, now time.
 	if !controller.OwnedByRegistry(v.Image, name) {
 		return
 	}
-	if t.registrySize.recentlyLostReplica(v.Image, name, now) {
+	if t.registryRemovals.recentlyLostReplica(v.Image, name, now) {
 		t.raisedAt = 0
 		return
 	}

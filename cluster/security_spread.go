@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	spreadLimit = time.Second // the longest that a slow broker delays the answer to a change
-	spreadPoll  = 3 * time.Millisecond
+	propagationTimeout      = time.Second // the longest that a slow broker delays the answer to a change
+	propagationPollInterval = 3 * time.Millisecond
 )
 
 // API returns the cluster port's handler for wire.AppliedIndex, which reports the index of this
@@ -33,7 +33,7 @@ func (s Security) awaitPeers(ctx context.Context) {
 	if s.admin.peers == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), spreadLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), propagationTimeout)
 	defer cancel()
 	im := s.admin.member.Image()
 	var peers sync.WaitGroup
@@ -50,7 +50,7 @@ func (s Security) awaitPeers(ctx context.Context) {
 func (s Security) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
 	for {
 		applied, err := wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{})
-		if err != nil || applied.GetValue() >= index || !tick.Sleep(ctx.Done(), spreadPoll) {
+		if err != nil || applied.GetValue() >= index || !tick.Sleep(ctx.Done(), propagationPollInterval) {
 			return
 		}
 	}

@@ -10,14 +10,14 @@ import (
 
 // TestLongestLogLeadsWhenNobodyHasProof: power failed everywhere.
 func TestLongestLogLeadsWhenNobodyHasProof(t *testing.T) {
-	s := startSeveral(t, 3)
+	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	for _, m := range s.members { // before any of them is asked
 		for i := range all {
 			m.ends[int32(i)] = int64(10 + 5*((i+int(m.id))%3))
 		}
 	}
-	s.loseProof()
+	s.registerUnverified()
 	for i := range all {
 		var want metadata.BrokerID
 		for _, m := range s.members {
@@ -32,19 +32,19 @@ func TestLongestLogLeadsWhenNobodyHasProof(t *testing.T) {
 	}
 }
 
-// loseProof registers each broker without proof, as if it had been started again; the processes go on.
-func (s *several) loseProof() {
+// registerUnverified registers each broker without proof, as if it had been started again; the processes go on.
+func (s *testCluster) registerUnverified() {
 	s.t.Helper()
 	var cmds []metadata.Command
 	for id := metadata.BrokerID(1); id <= 3; id++ {
 		b, _ := s.leader().Image().Broker(id)
 		again := *b
-		again.Incarnation = life(id, 9)
-		cmds = append(cmds, metadata.RegisterBroker{Broker: again, Starts: []uuid.UUID{life(id, 1), life(id, 9)}, Proof: metadata.ProofSynced})
+		again.Incarnation = incarnationOf(id, 9)
+		cmds = append(cmds, metadata.RegisterBroker{Broker: again, KnownIncarnations: []uuid.UUID{incarnationOf(id, 1), incarnationOf(id, 9)}, Completeness: metadata.CompletenessSynced})
 	}
 	for _, m := range s.members {
 		m.mu.Lock()
-		m.mu.incarnation, m.mu.registered = life(m.id, 9), nil
+		m.mu.incarnation, m.mu.registered = incarnationOf(m.id, 9), nil
 		m.mu.Unlock()
 	}
 	if err := s.leader().quorum.Propose(s.within(), cmds...); err != nil {
@@ -55,13 +55,13 @@ func (s *several) loseProof() {
 // TestBrokerThatHangsIsFencedWhileItIsAsked: after a power cut, one hangs that is to say how long its logs are. The
 // controller goes on looking who lives meanwhile.
 func TestBrokerThatHangsIsFencedWhileItIsAsked(t *testing.T) {
-	s := startSeveral(t, 3)
+	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	victim := s.other(s.leader())
 	end := make(chan struct{})
 	t.Cleanup(func() { close(end) })
 	victim.hangs.Store(&end)
-	s.loseProof()
+	s.registerUnverified()
 	victim.mu.Lock()
 	victim.mu.incarnation = uuid.UUID{} // so that it says nothing
 	victim.mu.Unlock()
@@ -69,13 +69,13 @@ func TestBrokerThatHangsIsFencedWhileItIsAsked(t *testing.T) {
 }
 
 func TestDamagedLogDoesNotHoldUpTheElection(t *testing.T) {
-	s := startSeveral(t, 3)
+	s := startCluster(t, 3)
 	s.topic(s.members[0], all[0])
-	damaged := s.other(s.leader())
-	longest := s.other(damaged)
-	damaged.ends[0], longest.ends[0] = 30, 20
-	damaged.damaged.Store(true)
-	s.loseProof()
+	corrupt := s.other(s.leader())
+	longest := s.other(corrupt)
+	corrupt.ends[0], longest.ends[0] = 30, 20
+	corrupt.corrupt.Store(true)
+	s.registerUnverified()
 	s.until(longest, "the longest sound log leading", func(im *metadata.Image) bool {
 		p := partition(im, 0)
 		return p.Leader == longest.id && len(p.ISR) == 1

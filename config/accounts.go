@@ -14,8 +14,8 @@ type FirstUser struct {
 	Admin          bool // it gets ACLs that allow everything
 }
 
-// Tokens are the settings of delegation tokens.
-type Tokens struct {
+// DelegationTokens are the settings of delegation tokens.
+type DelegationTokens struct {
 	SecretKey     string        // delegation.token.secret.key; empty: tokens are disabled
 	Expiry        time.Duration // delegation.token.expiry.time.ms
 	MaxLifetime   time.Duration // delegation.token.max.lifetime.ms
@@ -32,11 +32,11 @@ type Quotas struct {
 	ConnectionRates map[string]int32
 }
 
-// accounts reads the first users and the settings of delegation tokens and quotas into b.
+// usersAndQuotas reads the first users and the settings of delegation tokens and quotas into b.
 // b.Listeners must have been read before.
-func (p *brokerParser) accounts(b *Broker) {
+func (p *brokerParser) usersAndQuotas(b *Broker) {
 	b.FirstUsers = p.firstUsers(b.Listeners)
-	b.Tokens = Tokens{
+	b.DelegationTokens = DelegationTokens{
 		SecretKey:     p.string("delegation.token.secret.key"),
 		Expiry:        p.duration("delegation.token.expiry.time.ms"),
 		MaxLifetime:   p.duration("delegation.token.max.lifetime.ms"),

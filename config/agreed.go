@@ -10,19 +10,19 @@ import (
 // decides what is deleted, Layers gives the value of the broker that keeps most. One forgotten line
 // then deletes nothing.
 
-// Compared is a default that should be the same on all brokers.
-type Compared struct {
+// ComparedDefault is a default that should be the same on all brokers.
+type ComparedDefault struct {
 	Scope Scope
 	Name  string
-	// Deletes says that the value decides what is deleted, so that the longest life is in force.
+	// ControlsDeletion says that the value decides what is deleted, so that the longest life is in force.
 	// It is also set for the topic policy, of which the strictest values apply. Otherwise the value
 	// decides what is promised, and each broker uses its own.
-	Deletes bool
+	ControlsDeletion bool
 }
 
 const policyOption = "cleanup.policy"
 
-var compared = []Compared{
+var compared = []ComparedDefault{
 	{ScopeTopic, policyOption, true},
 	{ScopeTopic, "retention.ms", true},
 	{ScopeTopic, "retention.bytes", true},
@@ -64,11 +64,11 @@ var compared = []Compared{
 }
 
 // ComparedDefaults lists the defaults that should be the same on all brokers.
-func ComparedDefaults() []Compared { return slices.Clone(compared) }
+func ComparedDefaults() []ComparedDefault { return slices.Clone(compared) }
 
 // BrokerNames returns the names under which a broker can set the default. The first has the unit
 // of Value.
-func (c Compared) BrokerNames() []string {
+func (c ComparedDefault) BrokerNames() []string {
 	if c.Scope == ScopeBroker {
 		return []string{c.Name}
 	}
@@ -76,20 +76,20 @@ func (c Compared) BrokerNames() []string {
 }
 
 // Value returns the value that l gives the default, in one spelling for each meaning, and its layer.
-func (c Compared) Value(l Layers) (string, Source) {
+func (c ComparedDefault) Value(l Layers) (string, Source) {
 	o := mustFind(c.Scope, c.Name)
 	value, _, source := l.effectiveValue(o)
 	switch {
 	case o.Type == TypeList:
 		value = sortedList(value)
-	case c.Deletes && l.life(o) == endless:
+	case c.ControlsDeletion && l.retentionRank(o) == unlimitedRank:
 		value = "-1"
 	}
 	return value, source
 }
 
-// ComparedOf returns the part of a broker's static settings that the other brokers need.
-func ComparedOf(static map[string]string) map[string]string {
+// ComparedSettings returns the part of a broker's static settings that the other brokers need.
+func ComparedSettings(static map[string]string) map[string]string {
 	part := map[string]string{}
 	for _, c := range compared {
 		for _, name := range c.BrokerNames() {
@@ -104,9 +104,9 @@ func ComparedOf(static map[string]string) map[string]string {
 // Peer holds the layers that another broker does not share with this one.
 type Peer struct{ Broker, Static map[string]string }
 
-// longerAtPeer returns the value that is in force if another broker would keep more than this one.
-func (l *Layers) longerAtPeer(o *Option) (value string, src Source, found bool) {
-	if l.Peers == nil || !slices.ContainsFunc(compared, func(c Compared) bool { return c.Deletes && c.Name == o.Name }) {
+// longerRetentionAtPeer returns the value that is in force if another broker would keep more than this one.
+func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, found bool) {
+	if l.Peers == nil || !slices.ContainsFunc(compared, func(c ComparedDefault) bool { return c.ControlsDeletion && c.Name == o.Name }) {
 		return "", 0, false
 	}
 	if o.Name == ProtectedTopics {
@@ -122,9 +122,9 @@ func (l *Layers) longerAtPeer(o *Option) (value string, src Source, found bool) 
 			if its, _, source := other.effectiveValue(o); sortedList(its) != sortedList(own) {
 				return "", min(source, ownSource), true // each policy removes what the other keeps
 			}
-		} else if other.life(o) > best.life(o) {
+		} else if other.retentionRank(o) > best.retentionRank(o) {
 			best, found = other, true
-			value, src = Compared{o.Scope, o.Name, true}.Value(other)
+			value, src = ComparedDefault{o.Scope, o.Name, true}.Value(other)
 		}
 	}
 	return value, src, found
@@ -142,11 +142,11 @@ func (l *Layers) SetOnAllBrokers(name string) bool {
 	return !isDefault(Peer{l.Broker, l.Static}) && (l.Peers == nil || !slices.ContainsFunc(l.Peers(), isDefault))
 }
 
-// endless is the life of a setting without a limit.
-const endless = math.MaxUint64
+// unlimitedRank is the life of a setting without a limit.
+const unlimitedRank = math.MaxUint64
 
-// life returns a number that is larger the more an option's value keeps.
-func (l *Layers) life(o *Option) uint64 {
+// retentionRank returns a number that is larger the more an option's value keeps.
+func (l *Layers) retentionRank(o *Option) uint64 {
 	p := parser{layers: l, scope: o.Scope}
 	if o.Type == TypeBoolean { // backups keep more if they are on, the cleaner if it is off
 		if p.bool(o.Name) == (o.Name == backupOption) {
@@ -159,7 +159,7 @@ func (l *Layers) life(o *Option) uint64 {
 		n = math.MaxInt64 - n
 	}
 	if n < 0 || n == 0 && strings.HasPrefix(o.Name, "retention.") && p.hasLegacyZeros() {
-		return endless
+		return unlimitedRank
 	}
 	return uint64(n)
 }

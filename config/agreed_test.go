@@ -37,7 +37,7 @@ func TestTheLongestLifeIsInForceOnBothBrokers(t *testing.T) {
 		for _, statics := range [][2]string{{c.a, c.b}, {c.b, c.a}} {
 			l := Layers{
 				Topic: pairs(c.topic), ClusterDefault: pairs(c.cluster), Static: pairs(statics[0]),
-				Peers: func() []Peer { return []Peer{{Static: ComparedOf(pairs(statics[1]))}} },
+				Peers: func() []Peer { return []Peer{{Static: ComparedSettings(pairs(statics[1]))}} },
 			}
 			wanted := pairs(c.want)
 			for _, setting := range ComparedDefaults() {

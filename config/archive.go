@@ -18,19 +18,19 @@ type Store struct {
 	Key                  string // the keys that encrypt objects, or their file; empty: no encryption
 	// Timeout is how long a request may make no progress.
 	Timeout time.Duration
-	// Marker is a file that the node must create, so that later starts find the same store. Package
+	// MarkerFile is a file that the node must create, so that later starts find the same store. Package
 	// node/settings sets it for a store that comes from rsm.config.*.
-	Marker string
+	MarkerFile string
 }
 
 // Archive holds a broker's settings for tiering and backup.
 type Archive struct {
-	CacheBytes     int64         // karst.store.cache.bytes
-	PieceBytes     int64         // karst.store.piece.bytes
-	BlockBytes     int64         // karst.store.block.bytes
-	UploadInterval time.Duration // karst.store.upload.interval.ms: the longest that a record waits
-	TaskInterval   time.Duration // remote.log.manager.task.interval.ms
-	SweepInterval  time.Duration // karst.store.sweep.interval.ms
+	CacheBytes      int64         // karst.store.cache.bytes
+	DataObjectBytes int64         // karst.store.readDataObject.bytes
+	BlockBytes      int64         // karst.store.block.bytes
+	UploadInterval  time.Duration // karst.store.upload.interval.ms: the longest that a record waits
+	TaskInterval    time.Duration // remote.log.manager.task.interval.ms
+	GCInterval      time.Duration // karst.store.sweep.interval.ms
 
 	// The following fields may change at run time; see ArchiveOf.
 	CopyBytesPerSecond  int64         // remote.log.manager.copy.max.bytes.per.second; MaxInt64: no limit
@@ -69,11 +69,11 @@ func StoreOf(static map[string]string) (Store, error) {
 func (p *parser) archive() Archive {
 	return Archive{
 		CacheBytes:          p.int64("karst.store.cache.bytes"),
-		PieceBytes:          p.int64("karst.store.piece.bytes"),
+		DataObjectBytes:     p.int64("karst.store.piece.bytes"),
 		BlockBytes:          p.int64("karst.store.block.bytes"),
 		UploadInterval:      p.duration("karst.store.upload.interval.ms"),
 		TaskInterval:        p.duration("remote.log.manager.task.interval.ms"),
-		SweepInterval:       p.duration("karst.store.sweep.interval.ms"),
+		GCInterval:          p.duration("karst.store.sweep.interval.ms"),
 		CopyBytesPerSecond:  p.int64("remote.log.manager.copy.max.bytes.per.second"),
 		FetchBytesPerSecond: p.int64("remote.log.manager.fetch.max.bytes.per.second"),
 		BackupInterval:      p.duration("karst.backup.interval.ms"),
@@ -105,33 +105,33 @@ func (p *parser) store() Store {
 	return s
 }
 
-// Location is a parsed Store.URL.
-type Location struct {
+// StoreLocation is a parsed Store.URL.
+type StoreLocation struct {
 	Bucket string // empty: a directory
 	Path   string // the directory, or the prefix without slashes around it
 }
 
-// ParseLocation reads s3://bucket/prefix and file:///directory. The path is taken as it is written,
+// ParseStoreLocation reads s3://bucket/prefix and file:///directory. The path is taken as it is written,
 // without percent escapes, as the tools of S3 take it.
-func ParseLocation(text string) (Location, error) {
+func ParseStoreLocation(text string) (StoreLocation, error) {
 	l, reason := parseLocation(text)
 	if reason != "" {
-		return l, &ValueError{Name: storeOption, Value: text, Reason: reason, Sensitive: hasLogin(text)}
+		return l, &ValueError{Name: storeOption, Value: text, Reason: reason, Sensitive: mayHaveCredentials(text)}
 	}
 	return l, nil
 }
 
-// hasLogin reports whether a URL may hold a password.
-func hasLogin(text string) bool {
+// mayHaveCredentials reports whether a URL may hold a password.
+func mayHaveCredentials(text string) bool {
 	return strings.ContainsAny(text, "@?") && !strings.HasPrefix(text, "file:///")
 }
 
-// Hides reports whether a value must not be shown: it is a secret, or a URL that may hold one.
-func (o Option) Hides(value string) bool {
-	return o.Sensitive || (o.Valid == storeURL || o.Valid == endpointURL) && hasLogin(value)
+// IsSecretValue reports whether a value must not be shown: it is a secret, or a URL that may hold one.
+func (o Option) IsSecretValue(value string) bool {
+	return o.Sensitive || (o.Valid == storeURL || o.Valid == endpointURL) && mayHaveCredentials(value)
 }
 
-func parseLocation(text string) (l Location, reason string) {
+func parseLocation(text string) (l StoreLocation, reason string) {
 	scheme, rest, _ := strings.Cut(text, "://")
 	bucket, prefix, _ := strings.Cut(rest, "/")
 	prefix = strings.Trim(prefix, "/")
@@ -141,12 +141,12 @@ func parseLocation(text string) (l Location, reason string) {
 	case scheme == "file" && !strings.HasPrefix(rest, "/"):
 		return l, "A directory must be an absolute path, such as file:///mnt/karst"
 	case scheme == "file":
-		return Location{Path: path.Clean(rest)}, ""
+		return StoreLocation{Path: path.Clean(rest)}, ""
 	case scheme == "http" || scheme == "https":
 		return l, "Expected s3://BUCKET/PREFIX; set the address of the S3 server with karst.store.endpoint"
 	case scheme != "s3":
 		return l, "Expected s3://BUCKET/PREFIX or file:///DIRECTORY"
-	case hasLogin(rest) || strings.Contains(bucket, ":"):
+	case mayHaveCredentials(rest) || strings.Contains(bucket, ":"):
 		return l, "The URL must not contain credentials, a server address or query parameters; use " +
 			"karst.store.access.key, karst.store.secret.key and karst.store.endpoint instead"
 	case len(bucket) < 3 || len(bucket) > 63 || strings.ContainsFunc(bucket, notInBucketName):
@@ -154,7 +154,7 @@ func parseLocation(text string) (l Location, reason string) {
 	case prefix != "" && path.Clean("/"+prefix) != "/"+prefix:
 		return l, "The prefix must not contain consecutive slashes or the path segments \".\" and \"..\""
 	}
-	return Location{Bucket: bucket, Path: prefix}, ""
+	return StoreLocation{Bucket: bucket, Path: prefix}, ""
 }
 
 func notInBucketName(r rune) bool {
@@ -175,7 +175,7 @@ func checkLocation(v string) string {
 func checkEndpoint(v string) string {
 	u, err := url.Parse(v)
 	if v == "" || err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
-		!hasLogin(v) && strings.Trim(u.Path, "/") == "" {
+		!mayHaveCredentials(v) && strings.Trim(u.Path, "/") == "" {
 		return ""
 	}
 	return "Expected https://HOST[:PORT] or http://HOST[:PORT], without a bucket name or credentials"

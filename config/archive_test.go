@@ -91,7 +91,7 @@ func TestLocationsOfStores(t *testing.T) {
 		"https://s3.example.org/acme": "karst.store.endpoint", "s3://host:9000/acme": ".endpoint",
 		"s3://acme/a/../b": "must not contain", "s3://id:hunter2@acme/a": "[hidden]", "s3://acme?secret=hunter2": "[hidden]",
 	} {
-		l, err := ParseLocation(text)
+		l, err := ParseStoreLocation(text)
 		got := fmt.Sprint(l)
 		if err != nil {
 			got = err.Error()

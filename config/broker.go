@@ -39,7 +39,7 @@ type Broker struct {
 	// ExtraHosts maps the address of a port to further IP addresses on which that port listens.
 	// settings.Load fills it in for a host name that resolves to a loopback address.
 	ExtraHosts map[string][]string
-	Logins     map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
+	Security   map[string]ListenerSecurity // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
@@ -54,7 +54,7 @@ type Broker struct {
 	Topics       Topics
 	Storage      Storage
 	Fetch        Fetch
-	Follow       Follow
+	ReplicaFetch ReplicaFetch
 	Groups       Groups
 	Share        Share
 	Transactions Transactions
@@ -63,19 +63,19 @@ type Broker struct {
 	Notify       Notify
 	Cluster      Cluster
 
-	Authorization Authorization
-	FirstUsers    []FirstUser // karst.admin.user, karst.client.users
-	Tokens        Tokens
-	Quotas        Quotas
-	Mirror        Mirror
-	Store         Store
-	Archive       Archive
+	Authorization    Authorization
+	FirstUsers       []FirstUser // karst.admin.user, karst.client.users
+	DelegationTokens DelegationTokens
+	Quotas           Quotas
+	Mirror           Mirror
+	Store            Store
+	Archive          Archive
 
 	// Outdated lists the static settings that are still interpreted as an earlier release did.
-	// Package node/settings fills it in, and sets FoundingError if a new cluster must not be
+	// Package node/settings fills it in, and sets BootstrapError if a new cluster must not be
 	// created with those settings.
-	Outdated      []Outdated
-	FoundingError error
+	Outdated       []Outdated
+	BootstrapError error
 	// Ephemeral says which of the broker's directories will not outlast its container, and why.
 	// Package node/settings fills it in.
 	Ephemeral string
@@ -124,7 +124,7 @@ type Storage struct {
 	RecoveryThreads        int           // num.recovery.threads.per.data.dir
 	DiskStall              time.Duration // karst.disk.stall.ms: a slower write stalls its directory; 0: never
 	MetadataStall          time.Duration // karst.metadata.stall.ms: a slower write to the metadata log ends the process
-	DiskReserve            Reserve       // karst.disk.reserve
+	DiskReserve            DiskReserve   // karst.disk.reserve
 	PageWindow             int64         // karst.page.cache.window.bytes; -1: by the size of the memory
 	ReplayBytesPerSecond   int64         // karst.replay.bytes.per.second; 0: no limit; -1: by the number of cores
 	Cordoned               []string      // cordoned.log.dirs
@@ -150,8 +150,8 @@ type Fetch struct {
 	SessionSlots int   // max.incremental.fetch.session.cache.slots (KIP-227); -1: none
 }
 
-// Follow configures replication.
-type Follow struct {
+// ReplicaFetch configures replication.
+type ReplicaFetch struct {
 	MaxLag           time.Duration // replica.lag.time.max.ms
 	MaxWait          time.Duration // replica.fetch.wait.max.ms
 	MinBytes         int32         // replica.fetch.min.bytes

@@ -17,7 +17,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	if p.err != nil { // continuing would report follow-up errors
 		return nil, nil, errors.Join(p.errs...)
 	}
-	p.refuseJavaPlugins()
+	p.rejectJavaPlugins()
 	b := &Broker{
 		NodeID:        p.nodeID(),
 		Rack:          p.string("broker.rack"),
@@ -39,7 +39,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Topics:       p.topics(),
 		Storage:      p.storage(),
 		Fetch:        p.fetch(),
-		Follow:       p.follow(),
+		ReplicaFetch: p.replicaFetch(),
 		Groups:       p.groups(),
 		Share:        p.share(),
 		Transactions: p.transactions(),
@@ -52,9 +52,9 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	b.Authorization = p.authorization()
 	p.directories(b)
 	p.listeners(b)
-	p.logins(b)
+	p.listenerSecurity(b)
 	p.http(b)
-	p.accounts(b)
+	p.usersAndQuotas(b)
 	b.Mirror = p.mirror()
 	b.Store, b.Archive = p.store(), p.archive()
 	b.Cluster = p.cluster(b.Listeners)
@@ -107,9 +107,9 @@ var kafkaAuthorizers = []string{
 	"kafka.security.auth.SimpleAclAuthorizer",
 }
 
-// refuseJavaPlugins refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
+// rejectJavaPlugins refuses settings that name a Java plug-in, such as an authorizer. Karst cannot
 // run the class, and ignoring it would silently drop the rules that it enforces.
-func (p *brokerParser) refuseJavaPlugins() {
+func (p *brokerParser) rejectJavaPlugins() {
 	authorizer := p.string("authorizer.class.name")
 	if !slices.Contains(kafkaAuthorizers, authorizer) {
 		p.conflict("authorizer.class.name: Karst cannot run the Java class "+authorizer+", so its rules would "+
@@ -223,7 +223,7 @@ func (p *brokerParser) storage() Storage {
 		Backoff:        p.duration("log.cleaner.backoff.ms"),
 	}
 	s.ScrubInterval, s.ScrubBytesPerSecond = p.duration("karst.scrub.interval.ms"), p.int64("karst.scrub.bytes.per.second")
-	s.DiskReserve, _ = ParseReserve(p.string("karst.disk.reserve")) // checked already
+	s.DiskReserve, _ = ParseDiskReserve(p.string("karst.disk.reserve")) // checked already
 	return s
 }
 
@@ -234,8 +234,8 @@ func (p *brokerParser) fetch() Fetch {
 	}
 }
 
-func (p *brokerParser) follow() Follow {
-	return Follow{
+func (p *brokerParser) replicaFetch() ReplicaFetch {
+	return ReplicaFetch{
 		MaxLag:           p.duration("replica.lag.time.max.ms"),
 		MaxWait:          p.duration("replica.fetch.wait.max.ms"),
 		MinBytes:         p.int32("replica.fetch.min.bytes"),

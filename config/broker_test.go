@@ -31,21 +31,21 @@ func TestParseBrokerDefaults(t *testing.T) {
 		Storage: Storage{
 			RetentionCheckInterval: 5 * time.Minute, FlushInterval: time.Second,
 			RecoveryPointInterval: time.Minute, HighWatermarkInterval: 5 * time.Second, RecoveryThreads: 2,
-			DiskStall: 10 * time.Second, MetadataStall: time.Minute, DiskReserve: Reserve{Percent: 5},
+			DiskStall: 10 * time.Second, MetadataStall: time.Minute, DiskReserve: DiskReserve{Percent: 5},
 			PageWindow:         -1,
 			MoveBytesPerSecond: math.MaxInt64,
 			Cleaner:            Cleaner{Enable: true, Threads: 1, DedupeBytes: 128 << 20, LoadFactor: 0.9, BytesPerSecond: math.MaxFloat64, Backoff: 15 * time.Second},
 			ScrubInterval:      7 * 24 * time.Hour, ScrubBytesPerSecond: 10 << 20,
 		},
-		Follow: Follow{
+		ReplicaFetch: ReplicaFetch{
 			MaxLag: 30 * time.Second, MaxWait: 500 * time.Millisecond, MinBytes: 1, MaxBytes: 1 << 20,
 			MaxResponseBytes: 10 << 20, Backoff: time.Second, Timeout: 30 * time.Second,
 		},
-		Tokens: Tokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
-		Store:  Store{Timeout: 20 * time.Second},
+		DelegationTokens: DelegationTokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
+		Store:            Store{Timeout: 20 * time.Second},
 		Archive: Archive{
-			CacheBytes: 128 << 20, PieceBytes: 64 << 20, BlockBytes: 1 << 20, UploadInterval: time.Hour,
-			TaskInterval: 5 * time.Second, SweepInterval: time.Hour, CopyBytesPerSecond: 1<<63 - 1,
+			CacheBytes: 128 << 20, DataObjectBytes: 64 << 20, BlockBytes: 1 << 20, UploadInterval: time.Hour,
+			TaskInterval: 5 * time.Second, GCInterval: time.Hour, CopyBytesPerSecond: 1<<63 - 1,
 			FetchBytesPerSecond: 1<<63 - 1, BackupInterval: 15 * time.Minute, BackupRetention: 7 * 24 * time.Hour,
 		},
 		Mirror: Mirror{Refresh: 10 * time.Second, DeleteDelay: 24 * time.Hour, Fetchers: 2, ThrottledRate: 1<<63 - 1},

@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// checker returns why a canonical value is invalid, or "" if it is valid.
-type checker func(value string) string
+// validator returns why a canonical value is invalid, or "" if it is valid.
+type validator func(value string) string
 
 // parseValidValues makes the checker for a description in the form of Kafka's documentation:
 // "[0,...]", "[1,...,9] or -1", "[compact, delete]", "non-empty string".
-func parseValidValues(t Type, valid string) (checker, error) {
+func parseValidValues(t Type, valid string) (validator, error) {
 	switch valid {
 	case "":
 		return nil, nil
@@ -75,7 +75,7 @@ func nonEmpty(v string) string {
 }
 
 // checkRange reads "[lo,...]" and "[lo,...,hi]".
-func checkRange(parts []string, alternative string) (checker, error) {
+func checkRange(parts []string, alternative string) (validator, error) {
 	lo, err := strconv.ParseFloat(parts[0], 64)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func checkRange(parts []string, alternative string) (checker, error) {
 	}, nil
 }
 
-func checkOneOf(allowed []string, anyCase bool) checker {
+func checkOneOf(allowed []string, anyCase bool) validator {
 	return func(v string) string {
 		for _, a := range allowed {
 			if v == a || anyCase && strings.EqualFold(v, a) {
@@ -118,7 +118,7 @@ func checkOneOf(allowed []string, anyCase bool) checker {
 	}
 }
 
-func checkElements(allowed []string) checker {
+func checkElements(allowed []string) validator {
 	return func(v string) string {
 		for _, e := range SplitList(v) {
 			if !slices.Contains(allowed, e) {
@@ -152,7 +152,7 @@ func isID(s string) bool {
 
 // offsetResetForm is stricter than timetext.ISODuration, as Kafka and earlier releases are: the
 // units come in order, and only seconds have a fraction.
-var offsetResetForm = pattern.Lazy(`^(latest|earliest|by_duration:P(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
+var offsetResetForm = pattern.New(`^(latest|earliest|by_duration:P(\d+D)?(T(\d+H)?(\d+M)?(\d+(\.\d+)?S)?)?)$`)
 
 // checkOffsetReset checks share.auto.offset.reset, whose third form is an ISO 8601 duration
 // (KIP-1106). A P or T must be followed by a number.
@@ -207,8 +207,8 @@ func plausibleRegexp(pattern string) bool {
 	return true
 }
 
-// Reserve is how much of a volume stays free (karst.disk.reserve): a percentage, at most 10 GiB, or a number of bytes.
-type Reserve struct {
+// DiskReserve is how much of a volume stays free (karst.disk.reserve): a percentage, at most 10 GiB, or a number of bytes.
+type DiskReserve struct {
 	Percent float64
 	Bytes   int64 // used when Percent is 0
 }
@@ -217,24 +217,24 @@ type Reserve struct {
 const maxReserveBytes = 10 << 30
 
 // Of returns the bytes to keep free on a volume of total bytes.
-func (r Reserve) Of(total int64) int64 {
+func (r DiskReserve) Of(total int64) int64 {
 	if r.Percent == 0 {
 		return r.Bytes
 	}
 	return min(int64(float64(total)*r.Percent/100), maxReserveBytes)
 }
 
-// ParseReserve reads "5%", "1073741824" or "1GiB".
-func ParseReserve(v string) (Reserve, error) {
+// ParseDiskReserve reads "5%", "1073741824" or "1GiB".
+func ParseDiskReserve(v string) (DiskReserve, error) {
 	if p, ok := strings.CutSuffix(v, "%"); ok {
 		f, err := strconv.ParseFloat(strings.TrimSpace(p), 64)
 		if err != nil || !(f >= 0 && f < 100) {
-			return Reserve{}, errUnit
+			return DiskReserve{}, errUnit
 		}
-		return Reserve{Percent: f}, nil
+		return DiskReserve{Percent: f}, nil
 	}
 	n, err := ParseBytes(v)
-	return Reserve{Bytes: n}, err
+	return DiskReserve{Bytes: n}, err
 }
 
 // ParseBytes reads a number of bytes, bare or with a unit: "512MiB".
@@ -246,7 +246,7 @@ func ParseBytes(v string) (int64, error) {
 }
 
 func checkReserve(v string) string {
-	if _, err := ParseReserve(v); err != nil {
+	if _, err := ParseDiskReserve(v); err != nil {
 		return "Expected a percentage of the volume such as 5%, or a number of bytes such as 10GiB"
 	}
 	return ""

@@ -8,8 +8,8 @@ import (
 
 const cordonOption = "cordoned.log.dirs"
 
-// absolute returns the path of a log directory in a form that can be compared.
-func absolute(dir string) string {
+// absolutePath returns the path of a log directory in a form that can be compared.
+func absolutePath(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		return abs
 	}
@@ -21,20 +21,20 @@ func absolute(dir string) string {
 func CheckCordon(l Layers, before, after map[string]string) error {
 	value := after[cordonOption]
 	l.Broker = after
-	if problem, idle := l.IdleCordon(); idle && value != "" && value != before[cordonOption] {
+	if problem, idle := l.IneffectiveCordon(); idle && value != "" && value != before[cordonOption] {
 		return problem
 	}
 	return nil
 }
 
-// IdleCordon reports a cordoned.log.dirs that does not do what it says: it names an unknown
+// IneffectiveCordon reports a cordoned.log.dirs that does not do what it says: it names an unknown
 // directory, or all of them. The controller places replicas without regard to this setting, so the
 // broker must keep a directory for them.
-func (l *Layers) IdleCordon() (problem Outdated, found bool) {
+func (l *Layers) IneffectiveCordon() (problem Outdated, found bool) {
 	_, dirs := Directories(l.Static)
 	open, p := slices.Clone(dirs), parser{layers: l, scope: ScopeBroker}
 	for _, path := range p.list(cordonOption) {
-		named := func(dir string) bool { return path == "*" || absolute(path) == absolute(dir) }
+		named := func(dir string) bool { return path == "*" || absolutePath(path) == absolutePath(dir) }
 		if !slices.ContainsFunc(dirs, named) {
 			return Outdated{
 				Name: cordonOption, Reason: path + " is not in log.dirs (" + strings.Join(dirs, ",") + ")",

@@ -47,7 +47,7 @@ func docs() string {
 			own = append(own, o)
 		case o.Treatment == Honour:
 			kafka = append(kafka, o)
-		case o.Treatment == Later:
+		case o.Treatment == NotImplemented:
 			later = append(later, o)
 		default:
 			none = append(none, o)
@@ -103,7 +103,7 @@ func section(b *strings.Builder, title, text string, list []Option) {
 		}
 		doc := o.Doc
 		switch {
-		case o.Treatment == Later:
+		case o.Treatment == NotImplemented:
 			doc += " *Not implemented yet: " + o.Reason + ".*"
 		case o.Sensitive:
 			doc += " Secret."

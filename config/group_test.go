@@ -68,8 +68,8 @@ func isGroupBound(name string) bool {
 	return false
 }
 
-// shownForGroups names the test of a bound. A group's option and its default fill the same field, so a test may name either.
-func shownForGroups(o Option, named map[string]bool) string {
+// testOfGroupOption names the test of a bound. A group's option and its default fill the same field, so a test may name either.
+func testOfGroupOption(o Option, named map[string]bool) string {
 	own := strings.TrimPrefix(o.Name, "group.")
 	if _, ofGroup := find(ScopeGroup, own); ofGroup && (named[own] || named["group."+own]) {
 		return "TestHonouredGroupSettingsAreParsed"
@@ -94,7 +94,7 @@ func TestHonouredGroupSettingsAreParsed(t *testing.T) {
 			_, hi := new(Layers).bounds(o.Name)
 			value = strconv.FormatInt(hi, 10)
 		} else if value == "" {
-			value = other(t, &o)
+			value = nonDefaultValue(t, &o)
 		}
 		l := Layers{Group: map[string]string{o.Name: value}}
 		if o.Scope == ScopeBroker {

@@ -17,8 +17,8 @@ import (
 	"unicode"
 )
 
-// others are values that differ from the default, where none can be made up.
-var others = map[string]string{
+// nonDefaultValues are values that differ from the default, where none can be made up.
+var nonDefaultValues = map[string]string{
 	"authorizer.class.name": "karst", "super.users": "User:admin", "karst.audit.log": "off",
 	"cleanup.policy": "compact", "log.cleanup.policy": "compact", "compression.type": "zstd", "message.timestamp.type": "LogAppendTime",
 	"log.message.timestamp.type": "LogAppendTime", "karst.durability": "cache", "karst.record.validation": "header",
@@ -55,8 +55,8 @@ var others = map[string]string{
 	"log.remote.copy.lag.bytes": "5", "remote.copy.lag.ms": "5", "log.remote.copy.lag.ms": "5",
 }
 
-// together are settings without which a value is refused or has no meaning.
-var together = map[string]map[string]string{
+// requiredCompanions are settings without which a value is refused or has no meaning.
+var requiredCompanions = map[string]map[string]string{
 	"listener.security.protocol.map": {"listeners": "OTHER://127.0.0.1:1"},
 	"advertised.listeners":           {"listeners": "PLAINTEXT://127.0.0.1:1234"},
 	"karst.admin.user":               {"karst.admin.password": "p"},
@@ -77,9 +77,9 @@ var together = map[string]map[string]string{
 	"karst.console.oidc.scopes":        {"karst.console.oidc.client.id": "c"},
 }
 
-// other is a value that an option takes and that is not its default.
-func other(t *testing.T, o *Option) string {
-	if v, ok := others[o.Name]; ok {
+// nonDefaultValue is a value that an option takes and that is not its default.
+func nonDefaultValue(t *testing.T, o *Option) string {
+	if v, ok := nonDefaultValues[o.Name]; ok {
 		return v
 	}
 	candidates := []string{"true", "false", "/some/file", "0.7"}
@@ -129,7 +129,7 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 		if o.Treatment != Honour || readElsewhere[o.Name] != "" {
 			continue
 		}
-		v := other(t, &o)
+		v := nonDefaultValue(t, &o)
 		differs(o.Name, Layers{Topic: map[string]string{o.Name: v}})
 		for _, s := range o.Synonyms {
 			b, ok := Lookup(ScopeBroker, s)
@@ -139,7 +139,7 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 			if strings.HasSuffix(s, ".hours") || strings.HasSuffix(s, ".minutes") {
 				v = "5"
 			} else {
-				v = other(t, &b)
+				v = nonDefaultValue(t, &b)
 			}
 			differs("the broker's "+s, Layers{Static: map[string]string{s: v}})
 			if b.Update != ReadOnly {
@@ -165,12 +165,12 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 		if perListener(o.Name) || strings.Contains(o.Name, "authentication") {
 			static["listeners"] = "SSL://:1,SASL_PLAINTEXT://:2"
 		}
-		maps.Copy(static, together[o.Name])
+		maps.Copy(static, requiredCompanions[o.Name])
 		plain, _, err := ParseBroker(static)
 		if err != nil && len(static) == 0 {
 			t.Fatal(err)
 		}
-		static[o.Name] = other(t, &o)
+		static[o.Name] = nonDefaultValue(t, &o)
 		c, _, err := ParseBroker(static)
 		if err != nil {
 			t.Errorf("%s=%s: %v", o.Name, static[o.Name], err)
@@ -206,9 +206,9 @@ var readElsewhere = map[string]string{
 	"karst.balance.interval.ms": "cluster/balance", "karst.balance.throttle.bytes": "cluster/balance",
 }
 
-// shownElsewhere are honoured settings whose effect is shown by a test that does not name them: it uses the typed setting, or
+// testedElsewhere are honoured settings whose effect is shown by a test that does not name them: it uses the typed setting, or
 // a flag of kctl serve.
-var shownElsewhere = map[string]string{
+var testedElsewhere = map[string]string{
 	"cordoned.log.dirs":                             "TestCordonedDirectoriesGetNoNewLogs",
 	"karst.bootstrap":                               "TestBootstrapAndJoin",
 	"karst.bootstrap.expect":                        "TestBootstrapAndJoin",
@@ -252,9 +252,9 @@ var shownElsewhere = map[string]string{
 	"replica.socket.timeout.ms":                     "TestFollowersFetchAsTheyAreSet",
 }
 
-// changedBy are the settings of a broker that may be changed while it runs, save the defaults of topics, and the test in
+// dynamicUpdateTests are the settings of a broker that may be changed while it runs, save the defaults of topics, and the test in
 // which that takes effect.
-var changedBy = map[string]string{
+var dynamicUpdateTests = map[string]string{
 	"cordoned.log.dirs":                              "TestDirectoriesAreCordonedAtRunTime",
 	"follower.replication.throttled.rate":            "TestThrottledReplicaWaitsAndTheOthersDoNot",
 	"karst.delete.grace":                             "TestDeletedTopicExpires",
@@ -323,9 +323,9 @@ func TestSettingsThatMayChangeAreSeenToChange(t *testing.T) {
 			ofTopics[s] = true
 		}
 	}
-	all, _ := testsOfTheTree(t)
+	all, _ := allTestSources(t)
 	for _, o := range Options(ScopeBroker) {
-		by := changedBy[o.Name]
+		by := dynamicUpdateTests[o.Name]
 		if configuresGroups(o.Name) && o.Treatment == Honour && o.Update != ReadOnly {
 			by = "TestGroupDefaultsChangeAtRunTime" // all take the same way, through ParseGroup
 		}
@@ -340,7 +340,7 @@ func TestSettingsThatMayChangeAreSeenToChange(t *testing.T) {
 
 // TestEveryHonouredSettingIsShown: a test outside of this package names it, or is known to show its effect.
 func TestEveryHonouredSettingIsShown(t *testing.T) {
-	all, outside := testsOfTheTree(t)
+	all, outside := allTestSources(t)
 	words := map[string]bool{}
 	for _, w := range strings.FieldsFunc(outside, func(r rune) bool {
 		return !strings.ContainsRune(".-_", r) && !unicode.IsLetter(r) && !unicode.IsDigit(r)
@@ -351,7 +351,7 @@ func TestEveryHonouredSettingIsShown(t *testing.T) {
 		if o.Treatment != Honour {
 			continue
 		}
-		by := cmp.Or(shownElsewhere[o.Name], shownForGroups(o, words))
+		by := cmp.Or(testedElsewhere[o.Name], testOfGroupOption(o, words))
 		switch {
 		case by != "" && !strings.Contains(all, "\nfunc "+by+"("):
 			t.Errorf("%s was shown by %s, which is not there any more", o.Name, by)
@@ -361,8 +361,8 @@ func TestEveryHonouredSettingIsShown(t *testing.T) {
 	}
 }
 
-// testsOfTheTree is what all tests and their scripts say, and those outside of this package.
-func testsOfTheTree(t *testing.T) (all, outside string) {
+// allTestSources is what all tests and their scripts say, and those outside of this package.
+func allTestSources(t *testing.T) (all, outside string) {
 	t.Helper()
 	var own, others strings.Builder
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {

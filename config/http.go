@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// HTTPListener is the HTTP port's key in Broker.Logins, and its name in settings, logs and metrics.
+// HTTPListener is the HTTP port's key in Broker.Security, and its name in settings, logs and metrics.
 // The names of client listeners are in upper case, so it cannot collide with one of them.
 const HTTPListener = "http"
 
@@ -58,19 +58,19 @@ func checkOrigins(value string) string {
 }
 
 // HTTPS reports whether the HTTP port uses TLS.
-func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil && !b.HTTPPlain }
+func (b *Broker) HTTPS() bool { return b.Security[HTTPListener].TLS != nil && !b.HTTPPlain }
 
 // http reads the addresses and the security settings of the HTTP ports. b.Listeners must have been
 // read before.
 func (p *brokerParser) http(b *Broker) {
 	s := prefixedOptions{p, []string{ListenerPrefix(HTTPListener)}}
-	var login Login
+	var sec ListenerSecurity
 	var secure bool
 	b.HTTPAddr, secure = CutHTTPScheme(p.string("karst.http.addr"))
 	b.RESTPort.Addr, b.RESTPort.TLS = CutHTTPScheme(p.string("karst.rest.addr"))
 	b.RegistryPort.Addr, b.RegistryPort.TLS = CutHTTPScheme(p.string("karst.registry.addr"))
 	if secure || b.RESTPort.TLS || b.RegistryPort.TLS {
-		login.TLS, b.HTTPPlain = s.httpTLS(b), !secure
+		sec.TLS, b.HTTPPlain = s.httpTLS(b), !secure
 	}
 	for _, written := range p.list("karst.http.origins") {
 		b.HTTPOrigins = append(b.HTTPOrigins, origin(written))
@@ -78,23 +78,23 @@ func (p *brokerParser) http(b *Broker) {
 	b.SingleSignOn = p.singleSignOn(b)
 	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||
 		b.SingleSignOn != nil && !b.acceptsTokens() {
-		login.SASL = s.httpTokens()
+		sec.SASL = s.httpTokens()
 	} else if !b.hasListener(HTTPListener) {
-		p.warnOfIdleTokenSettings()
+		p.warnOfUnusedTokenSettings()
 	}
-	if login.TLS != nil || login.SASL != nil {
-		putInMap(&b.Logins, HTTPListener, login)
+	if sec.TLS != nil || sec.SASL != nil {
+		putInMap(&b.Security, HTTPListener, sec)
 	}
 	b.NoHTTPPasswords = !p.bool("karst.http.passwords")
-	if b.NoHTTPPasswords && !b.acceptsTokens() && (login.TLS == nil || login.TLS.ClientAuth == "none") {
+	if b.NoHTTPPasswords && !b.acceptsTokens() && (sec.TLS == nil || sec.TLS.ClientAuth == "none") {
 		p.warn("no one can authenticate over HTTP, because passwords are disabled, and single sign-on, tokens and "+
 			"client certificates are not configured",
 			"karst.http.passwords")
 	}
 }
 
-// warnOfIdleTokenSettings is for an HTTP port that checks tokens as the listeners do.
-func (p *brokerParser) warnOfIdleTokenSettings() {
+// warnOfUnusedTokenSettings is for an HTTP port that checks tokens as the listeners do.
+func (p *brokerParser) warnOfUnusedTokenSettings() {
 	prefix := ListenerPrefix(HTTPListener)
 	for _, o := range p.layers.BrokerOptions() {
 		if strings.HasPrefix(o.Name, prefix) && strings.Contains(o.Name, "sasl.oauthbearer.") {
@@ -129,7 +129,9 @@ func (b *Broker) hasListener(name string) bool {
 
 func (b *Broker) acceptsTokens() bool {
 	isBearer := func(m Mechanism) bool { return m.Name == oauthBearer }
-	return b.anyLogin(func(l Login) bool { return l.SASL != nil && slices.ContainsFunc(l.SASL.Mechanisms, isBearer) })
+	return b.anySecureListener(func(l ListenerSecurity) bool {
+		return l.SASL != nil && slices.ContainsFunc(l.SASL.Mechanisms, isBearer)
+	})
 }
 
 // httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its
@@ -148,7 +150,7 @@ func (s prefixedOptions) httpTokens() *SASL {
 // principals.
 func (s prefixedOptions) httpTLS(b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
-	t := s.stores()
+	t := s.tlsSettings()
 	trusts := t.TrustStore != "" || t.TrustPEM != ""
 	if s.overrides(clientAuth) {
 		if t.ClientAuth != "none" && !trusts {
@@ -160,7 +162,7 @@ func (s prefixedOptions) httpTLS(b *Broker) *TLS {
 	}
 	asked := t.ClientAuth != "none" && trusts
 	t.ClientAuth = "none"
-	for _, l := range b.Logins {
+	for _, l := range b.Security {
 		if asked && l.SASL == nil && l.TLS.ClientAuth != "none" && l.TLS.PrincipalRules == t.PrincipalRules &&
 			l.TLS.TrustStore == t.TrustStore && l.TLS.TrustPEM == t.TrustPEM {
 			t.ClientAuth = "requested"

@@ -30,8 +30,8 @@ func TestWhenHTTPSAsksForCertificates(t *testing.T) {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", sets, err)
 			}
-		case b.HTTPAddr != "k1:9644" || b.Logins[HTTPListener].TLS.ClientAuth != want:
-			t.Errorf("%s: %s with %+v, want %s", sets, b.HTTPAddr, b.Logins[HTTPListener].TLS, want)
+		case b.HTTPAddr != "k1:9644" || b.Security[HTTPListener].TLS.ClientAuth != want:
+			t.Errorf("%s: %s with %+v, want %s", sets, b.HTTPAddr, b.Security[HTTPListener].TLS, want)
 		}
 	}
 }

@@ -73,8 +73,8 @@ func static(rows map[string]described) map[string]string {
 	return out
 }
 
-// differs names the broker options for which Karst answers otherwise on purpose.
-var differs = map[string]string{
+// intendedDifferences names the broker options for which Karst answers otherwise on purpose.
+var intendedDifferences = map[string]string{
 	"listeners":                      "default is the loopback interface; cannot be changed at run time",
 	"listener.security.protocol.map": "cannot be changed at run time",
 	"principal.builder.class":        "cannot be changed at run time",
@@ -96,7 +96,7 @@ func compareBroker(t *testing.T, file string, l Layers, more map[string]string) 
 	for _, v := range l.DescribeBroker() {
 		name := v.Option.Name
 		want, ok := kafka[name]
-		_, on1 := differs[name]
+		_, on1 := intendedDifferences[name]
 		_, on2 := more[name]
 		if !ok || on1 || on2 {
 			continue

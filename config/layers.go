@@ -36,7 +36,7 @@ type Layers struct {
 	// DefaultMinISR is the default of min.insync.replicas, which depends on the replication factor
 	// of the topic asked about. If it is 0, the default is 1.
 	DefaultMinISR int
-	// Peers returns the other brokers' layers; see Compared. It may be nil.
+	// Peers returns the other brokers' layers; see ComparedDefault. It may be nil.
 	Peers func() []Peer
 }
 
@@ -100,7 +100,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	v.Value, v.Null, v.Source = l.effectiveValue(o)
 	v.Text = v.Value
 	if own, set := l.resourceLayer(s)[name]; set {
-		v.Text = o.shownText(own)
+		v.Text = o.displayText(own)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
 	behind := l.brokerSynonyms(o.Synonyms)
@@ -108,8 +108,8 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 		behind = nil
 	}
 	v.Synonyms = append(v.Synonyms, behind...)
-	if as := ParseStored(l.resourceLayer(s)[name]).As; !as.Chosen() {
-		v.Synonyms = append(v.Synonyms, Synonym{Name: SetterSynonym, Value: string(as), Source: ownSource(s)})
+	if as := ParseStored(l.resourceLayer(s)[name]).Origin; !as.ChosenByUser() {
+		v.Synonyms = append(v.Synonyms, Synonym{Name: OriginSynonym, Value: string(as), Source: ownSource(s)})
 	}
 	if s != ScopeTopic && len(o.Synonyms) == 0 {
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: o.Default, Source: SourceDefault})
@@ -196,7 +196,7 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	if !ok || o.Sensitive {
 		return Synonym{Name: name, Null: true, Source: src}
 	}
-	return Synonym{Name: name, Value: o.shownText(raw), Source: src}
+	return Synonym{Name: name, Value: o.displayText(raw), Source: src}
 }
 
 // effectiveValue returns the effective value without building the list of synonyms.
@@ -206,7 +206,7 @@ func (l *Layers) effectiveValue(o *Option) (value string, null bool, src Source)
 			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)
 		}
 	}
-	if longer, source, found := l.longerAtPeer(o); found {
+	if longer, source, found := l.longerRetentionAtPeer(o); found {
 		return longer, false, source
 	}
 	return l.inheritedValue(o)
@@ -282,7 +282,7 @@ func ownSource(s Scope) Source {
 // defaultOf returns the option's default. Default replication factors follow the number of brokers, so that topics are
 // replicated without configuration.
 func (l *Layers) defaultOf(o *Option) string {
-	if o.Name == ConfluentJSON && l.ClusterDefault[FoundedLevel] == "" {
+	if o.Name == ConfluentJSON && l.ClusterDefault[InitialLevelKey] == "" {
 		return "false"
 	}
 	if o.Name == MinInsyncReplicas && l.DefaultMinISR > 0 {

@@ -73,7 +73,7 @@ func (p *brokerParser) listeners(b *Broker) {
 		return // incomplete lists cannot be compared
 	}
 	if !p.isSet("listeners") && len(advertised) > 0 {
-		b.Listeners = isWildcardHost(advertised) // as the images of Kafka do
+		b.Listeners = withWildcardHost(advertised) // as the images of Kafka do
 	}
 	if len(b.Listeners) == 0 {
 		p.conflict("listeners: at least one client listener is required", "listeners")
@@ -129,7 +129,7 @@ func (p *brokerParser) parseListeners(option string, skip []string) []Listener {
 	return out
 }
 
-func isWildcardHost(advertised []Listener) []Listener {
+func withWildcardHost(advertised []Listener) []Listener {
 	var out []Listener
 	for _, a := range advertised {
 		a.Host = ""
@@ -182,26 +182,26 @@ func (p *brokerParser) protocol(name string, m map[string]string) string {
 // setAdvertised chooses the advertised address of each listener.
 func (p *brokerParser) setAdvertised(b *Broker, given []Listener) {
 	for _, l := range b.Listeners {
-		told := l
-		if told.Host == "0.0.0.0" || told.Host == "::" {
-			told.Host = ""
+		advertised := l
+		if advertised.Host == "0.0.0.0" || advertised.Host == "::" {
+			advertised.Host = ""
 		}
 		for _, a := range given {
 			if a.Name == l.Name {
-				told = Listener{Name: a.Name, Host: a.Host, Port: a.Port, Protocol: l.Protocol}
+				advertised = Listener{Name: a.Name, Host: a.Host, Port: a.Port, Protocol: l.Protocol}
 			}
 		}
-		if told.Host == "0.0.0.0" || told.Host == "::" {
-			p.conflict("advertised.listeners: clients cannot connect to "+told.Host+"; specify a host that "+
+		if advertised.Host == "0.0.0.0" || advertised.Host == "::" {
+			p.conflict("advertised.listeners: clients cannot connect to "+advertised.Host+"; specify a host that "+
 				"clients can reach",
 				"advertised.listeners")
 		}
-		b.Advertised = append(b.Advertised, told)
+		b.Advertised = append(b.Advertised, advertised)
 	}
 	for _, a := range given {
 		if !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return l.Name == a.Name }) {
 			p.conflict("advertised.listeners: listener "+a.Name+" is not defined; add "+
-				isWildcardHost([]Listener{a})[0].String()+" to listeners",
+				withWildcardHost([]Listener{a})[0].String()+" to listeners",
 				"advertised.listeners", "listeners")
 		}
 	}

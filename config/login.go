@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Login is the security settings of one listener. Package node/login checks that they fit together.
-type Login struct {
+// ListenerSecurity is the security settings of one listener. Package node/login checks that they fit together.
+type ListenerSecurity struct {
 	TLS     *TLS              // nil: plain text
 	SASL    *SASL             // nil: no SASL
 	Classes map[string]string // the Java classes that are set for this listener, by option
@@ -67,11 +67,11 @@ type OAuth struct {
 
 // Authenticates reports whether a client can log in on any listener, by SASL or with a certificate.
 func (b *Broker) Authenticates() bool {
-	return b.anyLogin(func(l Login) bool { return l.SASL != nil || l.TLS.ClientAuth != "none" })
+	return b.anySecureListener(func(l ListenerSecurity) bool { return l.SASL != nil || l.TLS.ClientAuth != "none" })
 }
 
-func (b *Broker) anyLogin(holds func(Login) bool) bool {
-	for _, l := range b.Logins {
+func (b *Broker) anySecureListener(holds func(ListenerSecurity) bool) bool {
+	for _, l := range b.Security {
 		if holds(l) {
 			return true
 		}
@@ -162,30 +162,30 @@ func (s prefixedOptions) unlessOverridden(option string, alternatives ...string)
 	return s.string(option)
 }
 
-// logins reads the settings of each listener into b.
-func (p *brokerParser) logins(b *Broker) {
+// listenerSecurity reads the settings of each listener into b.
+func (p *brokerParser) listenerSecurity(b *Broker) {
 	for _, l := range b.Listeners {
 		s := prefixedOptions{p, []string{ListenerPrefix(l.Name)}}
 		if s.overrides("max.connections") {
 			putInMap(&b.Network.PerListener, l.Name, s.int("max.connections"))
 		}
-		var login Login
+		var sec ListenerSecurity
 		class := func(s prefixedOptions, option string) {
 			if value, name := s.lookup(option); value != "" && value != p.option(option).Default {
-				putInMap(&login.Classes, name, value)
+				putInMap(&sec.Classes, name, value)
 			}
 		}
 		if strings.HasPrefix(l.Protocol, "SASL_") {
-			login.SASL = s.sasl()
+			sec.SASL = s.sasl()
 			class(s.mechanism("OAUTHBEARER"), "sasl.oauthbearer.jwt.validator.class")
 		}
 		if strings.HasSuffix(l.Protocol, "SSL") {
-			login.TLS = s.tls(login.SASL != nil)
+			sec.TLS = s.tls(sec.SASL != nil)
 			class(s, "ssl.engine.factory.class")
 		}
-		if login.TLS != nil || login.SASL != nil {
+		if sec.TLS != nil || sec.SASL != nil {
 			class(s, "principal.builder.class")
-			putInMap(&b.Logins, l.Name, login)
+			putInMap(&b.Security, l.Name, sec)
 		}
 	}
 }
@@ -197,8 +197,8 @@ func putInMap[V any](m *map[string]V, key string, value V) {
 	(*m)[key] = value
 }
 
-// stores reads a listener's ssl.* settings. It opens no key store or trust store.
-func (s prefixedOptions) stores() *TLS {
+// tlsSettings reads a listener's ssl.* settings. It opens no key store or trust store.
+func (s prefixedOptions) tlsSettings() *TLS {
 	const store, chain = "ssl.keystore.location", "ssl.keystore.certificate.chain"
 	const keyFile, key = "karst.ssl.key.location", "ssl.keystore.key"
 	const trustStore, trusted, clientAuth = "ssl.truststore.location", "ssl.truststore.certificates", "ssl.client.auth"
@@ -224,7 +224,7 @@ func (s prefixedOptions) stores() *TLS {
 
 func (s prefixedOptions) tls(withSASL bool) *TLS {
 	const clientAuth = "ssl.client.auth"
-	t := s.stores()
+	t := s.tlsSettings()
 	if withSASL && t.ClientAuth != "none" && !s.overrides(clientAuth) { // KIP-684
 		s.p.warn("does not apply to SASL_SSL listeners (as in Kafka); to request client certificates, set "+
 			s.prefixes[0]+clientAuth+"="+t.ClientAuth, clientAuth)
@@ -288,7 +288,7 @@ const noTrustStore = "no trust store is set, so client certificates signed by an
 // user on the listener, unless karst.allow.empty permits that. With SASL, a certificate identifies
 // no user.
 func (b *Broker) CheckTrustStore(listener string) error {
-	l, prefix := b.Logins[listener], ListenerPrefix(listener)
+	l, prefix := b.Security[listener], ListenerPrefix(listener)
 	allowed := slices.ContainsFunc(b.AllowEmpty, func(name string) bool {
 		name = strings.TrimPrefix(name, prefix)
 		return name == "ssl.truststore.location" || name == "ssl.truststore.certificates"

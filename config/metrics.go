@@ -9,8 +9,8 @@ type Metrics struct {
 	HistoryBytes      int64    // karst.console.history.bytes
 	TelemetryMaxBytes int32    // telemetry.max.bytes
 
-	FindingsInterval time.Duration // karst.findings.interval.ms
-	FindingsTimed    bool          // that setting is given
+	FindingsInterval    time.Duration // karst.findings.interval.ms
+	FindingsIntervalSet bool          // that setting is given
 }
 
 func (p *parser) metrics() Metrics {

@@ -68,9 +68,9 @@ type Treatment int8
 const (
 	// Honour: the option has the same effect as in Kafka.
 	Honour Treatment = iota + 1
-	// Later: the option is validated, stored and shown, but takes effect only once Karst implements
+	// NotImplemented: the option is validated, stored and shown, but takes effect only once Karst implements
 	// the feature that Option.Reason names.
-	Later
+	NotImplemented
 	// Ignore: the option is validated, stored and shown, but has no effect; Option.Reason says why.
 	Ignore
 	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
@@ -115,10 +115,10 @@ type Option struct {
 	// Sensitive values never leave the process: not in DescribeConfigs, logs or reports.
 	Sensitive bool
 	Treatment Treatment
-	Reason    string // with Later: what it waits for; with Ignore and Hidden: why it has no effect
+	Reason    string // with NotImplemented: what it waits for; with Ignore and Hidden: why it has no effect
 	Doc       string // one sentence
 
-	check  checker
-	carry  Carry  // see CarryOf
-	weaker string // see Option.Weaker
+	check  validator
+	carry  CarryPolicy // see CarryPolicyOf
+	weaker string      // see Option.WeakeningEffect
 }

@@ -151,10 +151,10 @@ func CheckConnectionLimits(l Layers, before, after map[string]string) error {
 	return nil
 }
 
-// KeepOldZeros keeps the meaning that earlier releases gave to a stored 0 when a request replaces
+// PreserveLegacyZeros keeps the meaning that earlier releases gave to a stored 0 when a request replaces
 // all settings of a resource. A tool sends back the values that it does not change, so such a 0
 // must not become a literal zero.
-func KeepOldZeros(before, after map[string]string) {
+func PreserveLegacyZeros(before, after map[string]string) {
 	for name, value := range after {
 		if old := strings.TrimSpace(before[name]); value == exactZero && old != "" && strings.Trim(old, "+-0") == "" {
 			after[name] = before[name]

@@ -10,7 +10,7 @@ import (
 func stored(t *testing.T, s Scope, name, value string) string {
 	t.Helper()
 	o, _ := Lookup(s, name)
-	text, err := o.Spelling(value)
+	text, err := o.StoredText(value)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestZeroOfACommandIsLiteralAndThatOfAReleaseIsNoLimit(t *testing.T) {
 
 func TestReplacingAllSettingsKeepsTheZeroOfARelease(t *testing.T) {
 	after := map[string]string{"max.message.bytes": exactZero, "retention.ms": exactZero, "retention.bytes": exactZero}
-	KeepOldZeros(map[string]string{"max.message.bytes": "0", "retention.ms": "100"}, after)
+	PreserveLegacyZeros(map[string]string{"max.message.bytes": "0", "retention.ms": "100"}, after)
 	if after["max.message.bytes"] != "0" || after["retention.ms"] != exactZero || after["retention.bytes"] != exactZero {
 		t.Error(after)
 	}
@@ -98,7 +98,7 @@ func TestCapitalMIsRefusedInEveryDuration(t *testing.T) {
 		for _, o := range Options(s) {
 			for _, value := range []string{"60M", " 60 M ", "60.0M"} {
 				err := o.Check(value)
-				if refused := err != nil && strings.Contains(err.Error(), "1800d for months"); refused != (o.Unit > Bytes) {
+				if rejected := err != nil && strings.Contains(err.Error(), "1800d for months"); rejected != (o.Unit > Bytes) {
 					t.Errorf("%s=%s: %v", o.Name, value, err)
 				}
 			}

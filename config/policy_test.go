@@ -38,7 +38,7 @@ func TestOneBrokerCannotWeakenTheTopicPolicy(t *testing.T) {
 	}
 	peers := func() (all []Peer) {
 		for _, static := range files {
-			all = append(all, Peer{Static: ComparedOf(static)})
+			all = append(all, Peer{Static: ComparedSettings(static)})
 		}
 		return all
 	}

@@ -16,11 +16,11 @@ import (
 // empty value turns anything off, and because an empty variable never becomes a setting. Settings
 // that are missing here either allow less when they are empty, or are refused for another reason.
 //
-// A protection also ends if its setting is removed. Commands ask Weakening before they do that.
+// A protection also ends if its setting is removed. Commands ask DescribeWeakening before they do that.
 
 // protection is what an empty value or a removal can turn off.
 type protection struct {
-	// effect is what follows. It is empty where the option has degrees, and Option.Weaker says it.
+	// effect is what follows. It is empty where the option has degrees, and Option.WeakeningEffect says it.
 	effect string
 	// isOff reports whether it follows from an empty value with these settings. It is nil where
 	// only a removal counts.
@@ -28,13 +28,13 @@ type protection struct {
 }
 
 var (
-	trustedAuthorities = protection{
+	trustedCAs = protection{
 		"client certificates signed by any CA that the system trusts are accepted",
 		anyTLS((*TLS).AcceptsAnyCA),
 	}
 	securedListeners = protection{
 		"clients connect without TLS or authentication",
-		func(b *Broker) bool { return len(b.Logins) == 0 },
+		func(b *Broker) bool { return len(b.Security) == 0 },
 	}
 	providerAllowList = protection{
 		"the config provider can read any file or environment variable",
@@ -59,8 +59,8 @@ var protections = map[string]protection{
 	},
 	"sasl.enabled.mechanisms":     {"PLAIN and SCRAM are enabled", anySASL},
 	"connections.max.reauth.ms":   {"connections never have to re-authenticate", anySASL},
-	"ssl.truststore.location":     trustedAuthorities,
-	"ssl.truststore.certificates": trustedAuthorities,
+	"ssl.truststore.location":     trustedCAs,
+	"ssl.truststore.certificates": trustedCAs,
 	"karst.ssl.crl.location": {
 		"revoked client certificates are accepted",
 		anyTLS(func(t *TLS) bool { return t.ClientAuth != "none" && t.CRL == "" }),
@@ -119,11 +119,13 @@ func always(*Broker) bool { return true }
 
 func hasStore(b *Broker) bool { return b.Store.URL != "" }
 
-func anySASL(b *Broker) bool { return b.anyLogin(func(l Login) bool { return l.SASL != nil }) }
+func anySASL(b *Broker) bool {
+	return b.anySecureListener(func(l ListenerSecurity) bool { return l.SASL != nil })
+}
 
 func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 	return func(b *Broker) bool {
-		return b.anyLogin(func(l Login) bool { return l.TLS != nil && holds(l.TLS) })
+		return b.anySecureListener(func(l ListenerSecurity) bool { return l.TLS != nil && holds(l.TLS) })
 	}
 }
 
@@ -132,10 +134,10 @@ func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) {
 	option, concerned := name, *b
 	if prefix, base, ok := CutListenerPrefix(name); ok {
-		option, concerned.Logins = base, nil
-		for listener, login := range b.Logins {
+		option, concerned.Security = base, nil
+		for listener, sec := range b.Security {
 			if ListenerPrefix(listener) == prefix {
-				putInMap(&concerned.Logins, listener, login)
+				putInMap(&concerned.Security, listener, sec)
 			}
 		}
 	} else if ofProvider, ok := strings.CutPrefix(name, "config.providers."); ok {
@@ -178,9 +180,9 @@ func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) 
 	return p, o, known && protects
 }
 
-// Weakening compares a setting before and after its removal. It returns a clause such as "changes it
+// DescribeWeakening compares a setting before and after its removal. It returns a clause such as "changes it
 // from 2 to 1, so ...", or "" if no protection gets weaker.
-func Weakening(s Scope, name string, was, is Layers) string {
+func DescribeWeakening(s Scope, name string, was, is Layers) string {
 	p, o, protects := protectionOf(s, name)
 	if !protects {
 		return ""
@@ -190,7 +192,7 @@ func Weakening(s Scope, name string, was, is Layers) string {
 	weaker := after != before && after == o.Default
 	switch {
 	case p.effect == "":
-		p.effect = o.Weaker(after, before)
+		p.effect = o.WeakeningEffect(after, before)
 		weaker = p.effect != ""
 	case o.Name == "cleanup.policy":
 		weaker = strings.Contains(after, "delete") && !strings.Contains(before, "delete")

@@ -13,9 +13,9 @@ func MarkProvided(static map[string]string, name string) { static[providedMark+n
 
 func isProvidedMark(name string) bool { return strings.HasPrefix(name, providedMark) }
 
-// ShownBrokerValue is BrokerValue for printing: it also hides values that came from a config
+// RedactedBrokerValue is BrokerValue for printing: it also hides values that came from a config
 // provider, because they may be secrets.
-func (l *Layers) ShownBrokerValue(name string) (Value, bool) {
+func (l *Layers) RedactedBrokerValue(name string) (Value, bool) {
 	v, ok := l.BrokerValue(name)
 	for i, s := range v.Synonyms {
 		if _, provided := l.Static[providedMark+s.Name]; !provided || s.Source != SourceStatic {

@@ -8,18 +8,18 @@ import (
 // RegistryOwner is the topic option that marks the topic of the built-in schema registry.
 const RegistryOwner = "karst.registry.owner"
 
-// UsualSchemasTopic is where any schema registry keeps its state, unless it is told otherwise.
-const UsualSchemasTopic = "_schemas"
+// DefaultSchemasTopic is where any schema registry keeps its state, unless it is told otherwise.
+const DefaultSchemasTopic = "_schemas"
 
 // ConfluentJSON is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
 // as Confluent does, and not as releases before 0.4.0 did.
 const ConfluentJSON = "karst.json.confluent"
 
-// FoundedLevel stores, among the defaults for all brokers, the cluster level of the release that
+// InitialLevelKey stores, among the defaults for all brokers, the cluster level of the release that
 // founded the cluster. It is absent in clusters founded before 0.4.0. It is no option, so that a
 // tool which replaces all settings does not change the default of ConfluentJSON, and with it the
 // partitions of keys.
-const FoundedLevel = "karst.cluster.founded"
+const InitialLevelKey = "karst.cluster.founded"
 
 // TopicSchemas holds a topic's settings about schemas. The zero value is the default.
 type TopicSchemas struct {

@@ -7,5 +7,5 @@ import "github.com/karstlog/karst/internal/properties"
 // do not describe: it may be a plug-in's password, or a misspelt one.
 func MayBeSecret(name, value string) bool {
 	o, known := Lookup(ScopeBroker, name)
-	return !known || o.Treatment == Hidden || o.Hides(value) || properties.HoldsSecret(value)
+	return !known || o.Treatment == Hidden || o.IsSecretValue(value) || properties.ContainsSecret(value)
 }

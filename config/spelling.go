@@ -23,9 +23,9 @@ func isDecimal(v string) bool {
 	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""
 }
 
-// Spelling validates a value and returns the text to store. That is the result of Text, except that
+// StoredText validates a value and returns the text to store. That is the result of Text, except that
 // a 0 becomes exactZero for the options in which earlier releases gave 0 another meaning.
-func (o Option) Spelling(value string) (string, error) {
+func (o Option) StoredText(value string) (string, error) {
 	text, err := o.Text(value)
 	if text == "0" && hasExactZero(o.Name) {
 		return exactZero, err
@@ -33,8 +33,8 @@ func (o Option) Spelling(value string) (string, error) {
 	return text, err
 }
 
-// shownText is Option.Text for a value that was checked when it was set.
-func (o *Option) shownText(raw string) string {
+// displayText is Option.Text for a value that was checked when it was set.
+func (o *Option) displayText(raw string) string {
 	if v, err := o.Text(raw); err == nil {
 		return v
 	}

@@ -36,12 +36,12 @@ func (o Option) Check(value string) error {
 }
 
 // Canonical checks a value and returns it in the form to parse and compare: trimmed, numbers bare and in the option's unit,
-// lists joined by a comma alone. Text is the form to show, Spelling the one to store.
+// lists joined by a comma alone. Text is the form to show, StoredText the one to store.
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
 	if o.IsAmbiguous(v) {
-		reason = "The unit M is ambiguous in a duration; " + UnitAdvice(v)
+		reason = "The unit M is ambiguous in a duration; " + AmbiguousUnitHint(v)
 	}
 	if reason == "" && o.check != nil {
 		reason = o.check(out)
@@ -51,7 +51,7 @@ func (o Option) Canonical(value string) (string, error) {
 		if bounded && strings.HasPrefix(o.Name, "karst.") { // Kafka's own options keep Kafka's words
 			reason += "; the valid range is " + lo + " to " + hi
 		}
-		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.Hides(v)}
+		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.IsSecretValue(v)}
 	}
 	return out, nil
 }
@@ -153,9 +153,9 @@ func CheckAmbiguous(name, value string) error {
 	return nil
 }
 
-// UnitAdvice says what to write in place of an ambiguous duration.
-func UnitAdvice(value string) string {
-	return timetext.MonthsOrMinutes(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
+// AmbiguousUnitHint says what to write in place of an ambiguous duration.
+func AmbiguousUnitHint(value string) string {
+	return timetext.MonthsOrMinutesHint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "M")))
 }
 
 var errUnit = errors.New("not a number with a unit")
@@ -165,7 +165,7 @@ var errUnit = errors.New("not a number with a unit")
 func parseUnit(v string, u Unit) (n int64, err error) {
 	var ok bool
 	if u != Bytes {
-		n, ok = timetext.Count(v, time.Duration(unitSize[u])*time.Millisecond)
+		n, ok = timetext.DurationIn(v, time.Duration(unitSize[u])*time.Millisecond)
 	} else if suffix := strings.TrimLeft(v, "0123456789."); suffix != "" && suffix != v {
 		n, ok, _ = humanize.ParseSize(v)
 	}

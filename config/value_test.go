@@ -125,7 +125,7 @@ func TestCanonical(t *testing.T) {
 func TestDurationsAreStoredAsBareNumbers(t *testing.T) {
 	for _, s := range Scopes() {
 		for _, o := range Options(s) {
-			if text, err := o.Spelling("1h60m"); o.Unit > Bytes && err == nil && !isDecimal(text) {
+			if text, err := o.StoredText("1h60m"); o.Unit > Bytes && err == nil && !isDecimal(text) {
 				t.Errorf("%s is stored as %q", o.Name, text)
 			}
 		}
@@ -172,7 +172,7 @@ func TestReserve(t *testing.T) {
 		{"1GiB", 100 << 30, 1 << 30},
 		{"20GiB", 10 << 40, 20 << 30},
 	} {
-		r, err := ParseReserve(c.value)
+		r, err := ParseDiskReserve(c.value)
 		if got := r.Of(c.total); err != nil || got != c.want {
 			t.Errorf("%s of %d: %d, %v; want %d", c.value, c.total, got, err, c.want)
 		}

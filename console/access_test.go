@@ -33,7 +33,7 @@ func startSecured(t *testing.T) (b *karsttest.Broker, ops user, client *kgo.Clie
 func (u user) addUser(b *karsttest.Broker, name, fields string) user {
 	u.t.Helper()
 	var added struct{ Password string }
-	body := u.answers(201, "/users?format=json", "do=Add user&user="+name+fields, "was added")
+	body := u.expectResult(201, "/users?format=json", "do=Add user&user="+name+fields, "was added")
 	if err := json.Unmarshal([]byte(body), &added); err != nil {
 		u.t.Fatal(err, body)
 	}
@@ -104,11 +104,11 @@ func TestNoPageCausesADenialOrShowsItsErrorCode(t *testing.T) {
 
 func TestAccessFormsDoNotSurprise(t *testing.T) {
 	b, ops, client := startSecured(t)
-	ops.answers(400, "/users", "do=Add user&user=*&role=consumer&topic=t", "cannot be named *")
+	ops.expectResult(400, "/users", "do=Add user&user=*&role=consumer&topic=t", "cannot be named *")
 	ops.addUser(b, "shop", "&role=producer&topic=shop-orders, shop-pay")
-	ops.answers(404, "/users", "do=Set password&user=shop+&password=p", "there is no user 'shop '")
+	ops.expectResult(404, "/users", "do=Set password&user=shop+&password=p", "there is no user 'shop '")
 	ops.post(200, "/users", "do=Delete user&user=shop&confirm=delete")
-	ops.answers(428, "/users", "do=Add user&user=shop&role=none yet", "will inherit the existing ACL", "shop-pay")
+	ops.expectResult(428, "/users", "do=Add user&user=shop&role=none yet", "will inherit the existing ACL", "shop-pay")
 	ops.post(201, "/users", "do=Add user&user=shop&role=none yet&confirm=shop")
 
 	// Another tool has stored a name as a literal. Only the button in its row removes that ACL.
@@ -126,7 +126,7 @@ func TestAccessFormsDoNotSurprise(t *testing.T) {
 func TestAWarningAboutANewACLIsShownOnce(t *testing.T) {
 	_, ops, _ := startSecured(t)
 	const warning = `"User:a,b" is treated as a single principal`
-	added := ops.answers(200, "/acls", "do=Add ACL&principal=a,b&operation=READ&type=TOPIC&resource=t", "Added: ")
+	added := ops.expectResult(200, "/acls", "do=Add ACL&principal=a,b&operation=READ&type=TOPIC&resource=t", "Added: ")
 	for _, body := range []string{added, ops.await(200, "/acls", "User:a,b")} {
 		if n := strings.Count(body, warning); n != 1 {
 			t.Errorf("the warning is shown %d times: %s", n, body)
@@ -141,5 +141,5 @@ func TestAUserWhoRemovesTheirOwnAccessSeesTheResult(t *testing.T) {
 	ops.post(200, "/acls", "do=Add ACL&principal=admin&permission=ALLOW&operation=ALL&type=CLUSTER")
 	admin.await(200, "/acls", "User:admin")
 	const deny = "do=Add ACL&principal=admin&permission=DENY&operation=ALL&type=CLUSTER"
-	admin.answers(403, "/acls", deny, "Added: Deny User:admin")
+	admin.expectResult(403, "/acls", deny, "Added: Deny User:admin")
 }

@@ -12,23 +12,23 @@ import (
 )
 
 var (
-	pointTones   = map[string]page.Tone{"complete": page.Good, "partial": page.Warn, "unreadable": page.Bad}
+	backupTones  = map[string]page.Tone{"complete": page.Good, "partial": page.Warn, "unreadable": page.Bad}
 	restoreTones = map[string]page.Tone{private.RestoreDone: page.Good, private.RestoreFailed: page.Bad}
 )
 
 // archiveStatus asks the brokers for the status that `kctl store status` shows. It sends no
 // request if the cluster has no object store.
-func (v *visit) archiveStatus() health.Archive {
+func (v *request) archiveStatus() health.ArchiveReports {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	status, gaps := v.ops().ArchiveOf(ctx, v.healthCluster())
 	for _, g := range gaps {
-		v.Incomplete("Status is unavailable for " + g.What + ": " + g.Why)
+		v.MarkIncomplete("Status is unavailable for " + g.What + ": " + g.Why)
 	}
 	return status
 }
 
-func backupsPage(v *visit) error {
+func backupsPage(v *request) error {
 	status, now := v.archiveStatus(), time.Now()
 	if status.Store() == "" && status.Restore() == nil {
 		v.Note(page.Info, "This cluster has no object store. Tiered storage and backups require a bucket or a shared "+
@@ -40,16 +40,16 @@ func backupsPage(v *visit) error {
 	backupTabs(v, "Status")
 	archived, upload := status.Total()
 	v.Tile("Last good backup", health.LastBackupText(status.Backups(), now))
-	v.Tile("Backups", archiveops.Schedule(status.Backups()))
+	v.Tile("Backups", archiveops.ScheduleText(status.Backups()))
 	v.Tile("Local", page.Bytes(upload.LocalBytes))
 	uploadTiles(v, archived, upload)
-	showFindingsAbout(v, health.Store, func(f health.Finding) bool { return f.Inputs()&health.Store != 0 })
+	showFindingsAbout(v, health.PartStore, func(f health.Finding) bool { return f.Inputs()&health.PartStore != 0 })
 	showRestore(v, status.Restore(), now)
 	var topics [][]any
 	for _, t := range status.Topics() {
 		if v.seesTopic(t.Name) {
 			topics = append(topics, []any{
-				topicLink(t.Name), archiveops.Use(t), page.Bytes(t.LocalBytes), page.Bytes(t.ArchivedBytes),
+				topicLink(t.Name), archiveops.ArchiveReason(t), page.Bytes(t.LocalBytes), page.Bytes(t.ArchivedBytes),
 				page.Bytes(t.LagBytes), page.Millis(t.LagMs), t.Error,
 			})
 		}
@@ -62,20 +62,20 @@ func backupsPage(v *visit) error {
 	return nil
 }
 
-func uploadTiles(v *visit, archivedBytes int64, u private.Upload) {
+func uploadTiles(v *request, archivedBytes int64, u private.UploadStatus) {
 	v.Tile("Archived", page.Bytes(archivedBytes))
 	v.Tile("To upload", page.Bytes(u.LagBytes))
 }
 
-func showRestore(v *visit, r *private.Restore, now time.Time) {
+func showRestore(v *request, r *private.RestoreStatus, now time.Time) {
 	var rows [][]any
 	if r != nil {
 		shown := *r
 		if shown.Topic != "" && !v.seesTopic(shown.Topic) {
-			shown.Topic = private.Hidden
+			shown.Topic = private.HiddenName
 		}
 		row := []any{
-			archiveops.Subject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Point,
+			archiveops.RestoreSubject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Backup,
 			time.UnixMilli(r.StartedMs), page.Bytes(r.Bytes), nil, nil, nil,
 		}
 		p := archiveops.RestoreProgress(*r, now)
@@ -89,18 +89,18 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 
 // showBackups adds the table of backups. It is the only part of the page that waits for the
 // object store.
-func showBackups(v *visit) {
+func showBackups(v *request) {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.ListBackupsRequest{Newest: true})
 	if err = cmp.Or(err, list.Err()); err != nil {
-		v.Incomplete("The backups could not be listed: " + err.Error())
+		v.MarkIncomplete("The backups could not be listed: " + err.Error())
 		return
 	}
 	var rows [][]any
-	for _, p := range slices.Backward(list.Points) {
-		state := archiveops.PointLabel(p)
-		row := []any{p.Name, badge(pointTones[state], state), nil, nil, nil, nil, p.Error}
+	for _, p := range slices.Backward(list.Backups) {
+		state := archiveops.BackupLabel(p)
+		row := []any{p.Name, badge(backupTones[state], state), nil, nil, nil, nil, p.Error}
 		if p.Error == "" {
 			row[2], row[3], row[4], row[5] = time.UnixMilli(p.TimeMs), p.Topics, page.Bytes(p.Bytes), "never"
 		}
@@ -118,17 +118,17 @@ func showBackups(v *visit) {
 
 // showArchivedTopic adds the status of tiering and backup to a topic's page, if the user may
 // describe the cluster.
-func showArchivedTopic(v *visit, name string) {
+func showArchivedTopic(v *request, name string) {
 	if !v.healthCluster().HasArchive() || !v.mayDescribeCluster() {
 		return
 	}
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	t := archiveops.Topic(ctx, v.ops(), name)
+	t := archiveops.TopicStatus(ctx, v.ops(), name)
 	if t == nil {
 		return
 	}
-	uploadTiles(v, t.ArchivedBytes, t.Upload)
+	uploadTiles(v, t.ArchivedBytes, t.UploadStatus)
 	if t.Error != "" {
 		v.Note(page.Warn, "Uploads are failing: "+t.Error)
 	}

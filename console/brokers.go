@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func (v *visit) addressesOf(id int32) (all []string) {
+func (v *request) addressesOf(id int32) (all []string) {
 	if registered, ok := v.view.Image.Broker(metadata.BrokerID(id)); ok {
 		for _, e := range registered.Endpoints {
 			all = append(all, address(e))
@@ -29,14 +29,14 @@ func (v *visit) addressesOf(id int32) (all []string) {
 	return all
 }
 
-// brokerState returns the cell for a broker's state. The page shows the word that kctl uses,
+// brokerStateCell returns the cell for a broker's state. The page shows the word that kctl uses,
 // and exports have the state as the metadata records it.
-func brokerState(v *visit, id int32, state string) page.Shown {
+func brokerStateCell(v *request, id int32, state string) page.DisplayValue {
 	c := health.Cluster{
 		Nodes:   map[int32]private.Node{},
 		Brokers: []private.Broker{{ID: id, State: state}},
 	}
-	if !slices.Contains(v.view.Silent, id) {
+	if !slices.Contains(v.view.Unreported, id) {
 		c.Nodes[id] = private.Node{}
 	}
 	shown := badge(page.Bad, c.Members()[0].State)
@@ -49,42 +49,42 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	if b, ok := v.impairment(id); ok {
 		shown = badge(page.Bad, "impaired: "+b.Cause)
 	}
-	return page.Shown{As: shown, Export: state}
+	return page.DisplayValue{As: shown, Export: state}
 }
 
-func (v *visit) impairment(id int32) (private.ImpairedBroker, bool) {
+func (v *request) impairment(id int32) (private.ImpairedBroker, bool) {
 	if v.impairments == nil {
-		verdict, _ := v.healthCluster().Impairments()
-		v.impairments = verdict.Broker
+		report, _ := v.healthCluster().Impairments()
+		v.impairments = report.Broker
 	}
 	return v.impairments(id)
 }
 
-// warnOfAbsentBrokers warns on every page if there is no controller or if brokers do not answer. It
+// warnOfUnavailableBrokers warns on every page if there is no controller or if brokers do not answer. It
 // runs after the page's handler, and keeps a lead sentence that the handler has set.
-func warnOfAbsentBrokers(v *visit) {
+func warnOfUnavailableBrokers(v *request) {
 	if v.view == nil { // a stream drops its view
 		return
 	}
 	if controller := v.view.KnownController; controller < 0 {
-		v.Incomplete(noControllerNote(v.view.LastContact))
+		v.MarkIncomplete(noControllerNote(v.view.LastContact))
 	} else if v.view.Controller < 0 {
-		v.Incomplete(fmt.Sprintf("The controller (broker %d) cannot reach the broker that serves this console. The "+
+		v.MarkIncomplete(fmt.Sprintf("The controller (broker %d) cannot reach the broker that serves this console. The "+
 			"leaders and in-sync replicas shown here may be out of date. Use the console of another broker.",
 			controller))
 	}
-	if len(v.view.Silent) == 0 {
+	if len(v.view.Unreported) == 0 {
 		return
 	}
 	if v.Leading == nil && v.mayDescribeCluster() {
-		v.Lead(page.Bad, health.Headline(v.healthCluster(), v.firstLeaderlessPartition(), time.Now()))
+		v.Headline(page.Bad, health.Headline(v.healthCluster(), v.firstLeaderlessPartition(), time.Now()))
 	}
-	missing := "No report from " + health.BrokerList(v.view.Silent) +
+	missing := "No report from " + health.BrokerList(v.view.Unreported) +
 		", so the sizes, rates, groups and clients shown here may be incomplete."
 	if v.Format() == "" && v.Leading != nil && strings.HasPrefix(v.Leading.Text, "Broker") {
 		v.Leading.Details = append(v.Leading.Details, missing)
 	} else {
-		v.Incomplete(missing)
+		v.MarkIncomplete(missing)
 	}
 }
 
@@ -97,7 +97,7 @@ func noControllerNote(lastContact time.Duration) string {
 		"may be out of date" + age + "."
 }
 
-func brokersPage(v *visit) error {
+func brokersPage(v *request) error {
 	var largest int64
 	for _, b := range v.view.Brokers {
 		largest = max(largest, int64(b.Size))
@@ -110,29 +110,29 @@ func brokersPage(v *visit) error {
 		}
 		impaired, _ := v.impairment(b.ID)
 		rows = append(rows, []any{
-			name, brokerState(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnownCell(v, b.Leaders), b.Replicas,
+			name, brokerStateCell(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnownCell(v, b.Leaders), b.Replicas,
 			page.Bar{Value: page.Bytes(b.Size), Of: largest},
 			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections, impaired.Cause,
 		})
 	}
 	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections, Impaired",
 		rows)
-	t.Hide("Impaired") // the page shows it as the state
+	t.HideColumns("Impaired") // the page shows it as the state
 	if !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.Rack != "" }) {
-		t.Hide("Rack")
+		t.HideColumns("Rack")
 	}
 	certificatesTable(v, v.view.Brokers...)
 	return nil
 }
 
-func brokerPage(v *visit) error {
+func brokerPage(v *request) error {
 	i := slices.IndexFunc(v.view.Brokers, func(b readmodel.Broker) bool { return fmt.Sprint(b.ID) == v.param("id") })
 	if i < 0 {
-		return refuse(http.StatusNotFound, "Broker %q does not exist.", v.param("id"))
+		return httpErrorf(http.StatusNotFound, "Broker %q does not exist.", v.param("id"))
 	}
 	b := v.view.Brokers[i]
 	v.Title = fmt.Sprint("Broker ", b.ID)
-	v.Tile("State", brokerState(v, b.ID, b.State))
+	v.Tile("State", brokerStateCell(v, b.ID, b.State))
 	v.Tile("Address", v.addressesOf(b.ID))
 	if b.Rack != "" {
 		v.Tile("Rack", b.Rack)
@@ -140,7 +140,7 @@ func brokerPage(v *visit) error {
 	v.Tile("Leaders", lastKnownCell(v, b.Leaders))
 	v.Tile("Replicas", b.Replicas)
 	if b.Node == nil {
-		showAbsentBroker(v, b)
+		showUnavailableBroker(v, b)
 		return nil
 	}
 	if _, ok := v.impairment(b.ID); ok {
@@ -173,17 +173,17 @@ func brokerPage(v *visit) error {
 
 // drainForms adds the forms that start, repeat and end a drain. A drain moves leadership only while it
 // is being requested, so it must be repeated when its obstacles are gone.
-func drainForms(v *visit, b readmodel.Broker) {
+func drainForms(v *request, b readmodel.Broker) {
 	draining := b.State == "draining"
 	if !draining || b.Leaders > 0 {
-		v.action(page.Form{
+		v.addAction(page.Form{
 			Title: "Drain", Danger: true,
 			Help: "Moves partition leadership to other brokers until this broker is restarted or undrained. Meanwhile " +
 				"its replicas are not in sync, so their partitions are under-replicated, and reassignments to it wait.",
 		}, func() (ops.Change, error) {
 			d := &brokerops.Drain{Broker: b.ID}
 			ch := d.Change(v.ops(), v.controller())
-			ch.Apply = ch.Apply.Then(ops.Tell(func() { v.setSuccessMessage("%s", drainState(b.ID, d.Leaders)) }))
+			ch.Apply = ch.Apply.Then(ops.ProgressStep(func() { v.setSuccessMessage("%s", drainState(b.ID, d.Leaders)) }))
 			ch.Confirm = nil // the broker's page shows what the drain waits for
 			return ch, nil
 		})
@@ -191,7 +191,7 @@ func drainForms(v *visit, b readmodel.Broker) {
 	if !draining {
 		return
 	}
-	v.action(page.Form{Title: "Undrain", Help: "Allows this broker to lead partitions again.", Main: true},
+	v.addAction(page.Form{Title: "Undrain", Help: "Allows this broker to lead partitions again.", Primary: true},
 		func() (ops.Change, error) {
 			v.setSuccessMessage("Broker %d can lead partitions again.", b.ID)
 			return (&brokerops.Drain{Broker: b.ID, Undo: true}).Change(v.ops(), v.controller()), nil
@@ -205,7 +205,7 @@ func drainForms(v *visit, b readmodel.Broker) {
 	for _, obstacle := range brokerops.DrainObstacles(ctx, v.ops(), b.ID) {
 		details = append(details, asSentence(obstacle))
 	}
-	v.Lead(page.Warn, drainState(b.ID, b.Leaders),
+	v.Headline(page.Warn, drainState(b.ID, b.Leaders),
 		append(details, "When each of its partitions has another in-sync replica, select Drain again.")...)
 }
 
@@ -216,15 +216,15 @@ func drainState(id int32, leaders int) string {
 	return fmt.Sprintf("Broker %d is draining, but still leads %s.", id, humanize.Count(leaders, "partition"))
 }
 
-func showFindingsOfBroker(v *visit, id int32) {
-	showFindingsAbout(v, health.Logs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
+func showFindingsOfBroker(v *request, id int32) {
+	showFindingsAbout(v, health.PartLogs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
 }
 
-// showAbsentBroker fills the page of a broker that does not report, from what the other brokers
+// showUnavailableBroker fills the page of a broker that does not report, from what the other brokers
 // know: the findings about it, and the partitions that have a replica on it.
-func showAbsentBroker(v *visit, b readmodel.Broker) {
+func showUnavailableBroker(v *request, b readmodel.Broker) {
 	if b.State != "fenced" {
-		v.Note(page.Warn, "This broker did not report its status: "+fault.Plain(b.Silent))
+		v.Note(page.Warn, "This broker did not report its status: "+fault.Reword(b.ReportError))
 	}
 	showFindingsOfBroker(v, b.ID)
 	var offline, others, internal [][]any

@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	scanBytes       = 64 << 20
-	usualBatchBytes = 16 << 20
-	schemaBytes     = 8 << 20 // of parsed schemas, for one page or tail
-	scanTime        = 5 * time.Second
-	enoughTime      = time.Second // for a search that has something to show
-	maxFilter       = 1000
-	maxColumns      = 8
-	allPartitions   = "all"
+	scanBytes         = 64 << 20
+	typicalBatchBytes = 16 << 20
+	schemaBytes       = 8 << 20 // of parsed schemas, for one page or tail
+	scanTime          = 5 * time.Second
+	shortScanTime     = time.Second // for a search that has something to show
+	maxFilter         = 1000
+	maxColumns        = 8
+	allPartitions     = "all"
 )
 
-// browser reads the records of a topic with the filter, codec and display style that the
+// recordBrowser reads the records of a topic with the filter, codec and display style that the
 // page's query parameters choose.
-type browser struct {
-	records.Topic
-	v      *visit
+type recordBrowser struct {
+	records.Reader
+	v      *request
 	codec  *recordops.Codec
 	filter *recordops.Filter
 	style  recordview.Style
@@ -40,7 +40,7 @@ type browser struct {
 	protoMessages []string // of the chosen Protobuf subject
 }
 
-func partitionOf(t *metadata.Topic, text string) (int32, error) {
+func parsePartition(t *metadata.Topic, text string) (int32, error) {
 	p, err := parseNumber[int32]("Partition", text)
 	if int(p) >= len(t.Partitions) {
 		return 0, invalid("Topic %s only has partitions 0 to %d.", t.Name, len(t.Partitions)-1)
@@ -48,15 +48,15 @@ func partitionOf(t *metadata.Topic, text string) (int32, error) {
 	return p, err
 }
 
-func newCodec(v *visit) *recordops.Codec {
+func newCodec(v *request) *recordops.Codec {
 	return recordops.NewCodec(schemaops.New(v.ops()).LimitCache(schemaBytes))
 }
 
-// mayBrowse returns an error unless the console shows records and the user has the permission
+// requireRecordAccess returns an error unless the console shows records and the user has the permission
 // to read the topic.
-func (v *visit) mayBrowse(t *metadata.Topic) error {
+func (v *request) requireRecordAccess(t *metadata.Topic) error {
 	if !v.featureAllowed(v.site.Records) {
-		return refuse(http.StatusForbidden,
+		return httpErrorf(http.StatusForbidden,
 			"Viewing records is disabled in this console. To allow it, enable security or set karst.console.records=true")
 	}
 	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
@@ -66,20 +66,20 @@ func (v *visit) mayBrowse(t *metadata.Topic) error {
 	return nil
 }
 
-// newBrowser builds a browser from the query parameters. The caller must have called
-// mayBrowse.
-func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
-	b = browser{
-		v: v, codec: newCodec(v), style: recordview.Style{As: v.param("as")},
-		Topic: records.Topic{Topic: t, Client: v.client, Only: -1, Committed: v.param("isolation") == "committed"},
+// newRecordBrowser builds a browser from the query parameters. The caller must have called
+// requireRecordAccess.
+func newRecordBrowser(v *request, t *metadata.Topic) (b recordBrowser, err error) {
+	b = recordBrowser{
+		v: v, codec: newCodec(v), style: recordview.Style{Format: v.param("as")},
+		Reader: records.Reader{Topic: t, Client: v.client, OnlyPartition: -1, ReadCommitted: v.param("isolation") == "committed"},
 	}
 	b.Failover = &records.Failover{Lookup: func() (*metadata.Topic, bool) { return v.Image().TopicByID(t.ID) }}
 	if b.filter, err = parseFilter(v); err != nil {
 		return b, err
 	}
-	b.style.Mark = b.filter.Regex
+	b.style.Highlight = b.filter.Regex
 	if b.filter.Text != nil {
-		b.style.Mark = b.filter.Text.Regex
+		b.style.Highlight = b.filter.Text.Regex
 	}
 	if b.style.Columns, err = recordops.ParsePaths(v.param("columns")); err != nil {
 		return b, invalid("Columns: %v", err)
@@ -87,7 +87,7 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 		return b, invalid("Columns: at most %d columns are allowed.", maxColumns)
 	}
 	if text := v.param("partition"); text != allPartitions {
-		if b.Only, err = partitionOf(t, text); err != nil {
+		if b.OnlyPartition, err = parsePartition(t, text); err != nil {
 			return b, err
 		}
 	}
@@ -95,18 +95,18 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 	return b, err
 }
 
-func parseFilter(v *visit) (f *recordops.Filter, err error) {
+func parseFilter(v *request) (f *recordops.Filter, err error) {
 	for _, name := range []string{"filter", "text", "where", "columns"} {
 		if len(v.param(name)) > maxFilter {
 			return nil, invalid("The %q parameter is longer than %d bytes.", name, maxFilter)
 		}
 	}
-	f = &recordops.Filter{Text: recordops.NewText(v.param("text")), Invert: v.param("invert") == "1"}
+	f = &recordops.Filter{Text: recordops.NewTextQuery(v.param("text")), Invert: v.param("invert") == "1"}
 	if key := v.param("key"); key != "" {
-		f.Key = recordops.NewKey(key)
+		f.Key = recordops.NewKeyQuery(key)
 	}
 	if expr := v.param("filter"); expr != "" {
-		if f.Regex, err = pattern.Compile(expr); err != nil {
+		if f.Regex, err = pattern.CompileBounded(expr); err != nil {
 			return nil, invalid("Regular expression: %v", err)
 		}
 	}
@@ -129,7 +129,7 @@ var errBusy = errors.New("too many searches are running; try again later")
 // reserveScan waits until fewer scans than the limit are running, and then for memory from the
 // pool. It returns how many bytes of records the scan may keep, and a function that releases
 // both.
-func (b *browser) reserveScan(bytes int) (granted int, release func(), _ error) {
+func (b *recordBrowser) reserveScan(bytes int) (granted int, release func(), _ error) {
 	scans := b.v.site.scans
 	select {
 	case scans <- struct{}{}:
@@ -142,16 +142,16 @@ func (b *browser) reserveScan(bytes int) (granted int, release func(), _ error) 
 	}
 	b.MaxBatchBytes = int(pool.Size() / 2) // half of it for the page, half for the batch that is being read
 	bytes = min(bytes, b.MaxBatchBytes)
-	claim, err := pool.WaitToWork(b.v.ctx, bytes+min(b.MaxBatchBytes, usualBatchBytes), bytes)
+	reservation, err := pool.WaitWeighted(b.v.ctx, bytes+min(b.MaxBatchBytes, typicalBatchBytes), bytes)
 	if err != nil {
 		<-scans
 		return 0, nil, errBusy
 	}
-	return bytes, func() { claim.Release(); <-scans }, nil
+	return bytes, func() { reservation.Release(); <-scans }, nil
 }
 
 // scan reads records with the browser's filter.
-func (b browser) scan(c records.Cursor, s scanLimits) ([]*records.Record, records.Cursor, error) {
+func (b recordBrowser) scan(c records.Cursor, s scanLimits) ([]*records.Record, records.Cursor, error) {
 	bytes, release, err := b.reserveScan(scanBytes)
 	if err != nil {
 		return nil, c, err
@@ -165,18 +165,18 @@ type scanLimits struct {
 	backward bool
 	records  int
 	time     time.Duration
-	eager    bool // a search ends after enoughTime if it has found a record
+	eager    bool // a search ends after shortScanTime if it has found a record
 }
 
 // newScan prepares a scan with the browser's filter. The caller must have called reserveScan.
-func (b browser) newScan(l scanLimits, bytes int) records.Scan {
-	s := records.Scan{Backward: l.backward, Limit: l.records, Bytes: bytes, Until: time.Now().Add(l.time)}
+func (b recordBrowser) newScan(l scanLimits, bytes int) records.Scan {
+	s := records.Scan{Backward: l.backward, Limit: l.records, Bytes: bytes, Deadline: time.Now().Add(l.time)}
 	if b.filter.IsSet() {
-		if b.Wants == nil {
-			b.Wants = b.filter.Wants(b.v.ctx, b.codec)
+		if b.Match == nil {
+			b.Match = b.filter.Matcher(b.v.ctx, b.codec)
 		}
 		if l.eager {
-			s.Enough = time.Now().Add(enoughTime)
+			s.DeadlineAfterMatch = time.Now().Add(shortScanTime)
 		}
 	}
 	if b.filter.Key != nil && !b.filter.Invert && b.codec.UnframedKey == nil {
@@ -188,10 +188,10 @@ func (b browser) newScan(l scanLimits, bytes int) records.Scan {
 
 // keyPartitions finds the partitions to which producers would have written the key that the user
 // searches for. bounds has the first and last offsets of each whole partition.
-func (b browser) keyPartitions(bounds records.Cursor) recordops.Place {
+func (b recordBrowser) keyPartitions(bounds records.Cursor) recordops.KeyLocation {
 	_, release, err := b.reserveScan(0)
 	if err != nil {
-		return recordops.Place{}
+		return recordops.KeyLocation{}
 	}
 	defer release()
 	var logs []ops.PartitionLog
@@ -202,10 +202,10 @@ func (b browser) keyPartitions(bounds records.Cursor) recordops.Place {
 			Leader: int32(p.Leader), Start: r.From, End: r.To,
 		})
 	}
-	return b.filter.Key.Place(b.v.ctx, b.v.ops(), b.codec, logs)
+	return b.filter.Key.Locate(b.v.ctx, b.v.ops(), b.codec, logs)
 }
 
-func (b browser) lines(found []*records.Record) (lines []recordview.Record) {
+func (b recordBrowser) lines(found []*records.Record) (lines []recordview.Record) {
 	for _, r := range found {
 		lines = append(lines, b.style.Record(r, b.codec.View(b.v.ctx, &r.Record)))
 	}

@@ -20,7 +20,7 @@ import (
 
 // reportingBrokers lists the brokers that have sent a report and are not fenced, and so can be
 // expected to answer a request.
-func (v *visit) reportingBrokers() (ids []int32) {
+func (v *request) reportingBrokers() (ids []int32) {
 	for _, b := range v.view.Brokers {
 		if b.Node != nil && b.State != "fenced" {
 			ids = append(ids, b.ID)
@@ -29,7 +29,7 @@ func (v *visit) reportingBrokers() (ids []int32) {
 	return ids
 }
 
-func (v *visit) visiblePartitions() iter.Seq2[string, readmodel.Partition] {
+func (v *request) visiblePartitions() iter.Seq2[string, readmodel.Partition] {
 	return func(yield func(string, readmodel.Partition) bool) {
 		for _, t := range v.view.Topics {
 			if !v.seesTopic(t.Name) {
@@ -55,7 +55,7 @@ func latencyCell(d time.Duration) any {
 	return page.Micros(d.Microseconds())
 }
 
-func (v *visit) requester(id int32) *kgo.Broker {
+func (v *request) brokerHandle(id int32) *kgo.Broker {
 	if id == v.ID {
 		return v.client.SeedBrokers()[0]
 	}
@@ -64,16 +64,16 @@ func (v *visit) requester(id int32) *kgo.Broker {
 
 // controller returns the client's handle for the controller, or for this broker if the
 // controller is not expected to answer.
-func (v *visit) controller() *kgo.Broker {
+func (v *request) controller() *kgo.Broker {
 	if slices.Contains(v.reportingBrokers(), v.view.Controller) {
-		return v.requester(v.view.Controller)
+		return v.brokerHandle(v.view.Controller)
 	}
-	return v.requester(v.ID)
+	return v.brokerHandle(v.ID)
 }
 
 // certificatesTable adds the table of the brokers' TLS certificates. An HTML page leaves the
 // table out if there are no certificates.
-func certificatesTable(v *visit, brokers ...readmodel.Broker) {
+func certificatesTable(v *request, brokers ...readmodel.Broker) {
 	var rows [][]any
 	for _, b := range brokers {
 		for _, c := range b.Security.Certificates {
@@ -85,7 +85,7 @@ func certificatesTable(v *visit, brokers ...readmodel.Broker) {
 	}
 }
 
-func directoriesTable(v *visit, brokers ...readmodel.Broker) {
+func directoriesTable(v *request, brokers ...readmodel.Broker) {
 	var rows [][]any
 	for _, b := range brokers {
 		if b.Node == nil {
@@ -107,7 +107,7 @@ func directoriesTable(v *visit, brokers ...readmodel.Broker) {
 	v.Table("Log directories", "Broker, Path, State, Used, Free, Capacity", rows)
 }
 
-func storagePage(v *visit) error {
+func storagePage(v *request) error {
 	directoriesTable(v, v.view.Brokers...)
 	var rows [][]any
 	bySize := func(a, b readmodel.Topic) int { return cmp.Compare(b.DiskSize, a.DiskSize) }
@@ -115,7 +115,7 @@ func storagePage(v *visit) error {
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
 			largest = max(largest, int64(t.DiskSize))
-			onDisks := page.Shown{As: page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
+			onDisks := page.DisplayValue{As: page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
 			if !t.Size.Known() { // a whole partition is missing from the sum
 				onDisks.As = readmodel.Unknown
 			}
@@ -126,19 +126,19 @@ func storagePage(v *visit) error {
 	return nil
 }
 
-func quorumPage(v *visit) error {
+func quorumPage(v *request) error {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	c, err := private.DescribeCluster.Call(ctx, v.controller(), private.Empty{})
 	if err != nil {
 		v.warnIfIncomplete(fmt.Errorf("the controller did not respond: %w", err))
-		c, err = private.DescribeCluster.Call(v.ctx, v.requester(v.ID), private.Empty{})
+		c, err = private.DescribeCluster.Call(v.ctx, v.brokerHandle(v.ID), private.Empty{})
 	}
 	if err != nil {
 		return err
 	}
 	if c.Controller < 0 {
-		v.Lead(page.Bad, "The cluster has no controller. A majority of the voters below must be running and able to "+
+		v.Headline(page.Bad, "The cluster has no controller. A majority of the voters below must be running and able to "+
 			"reach each other.")
 	}
 	v.Tile("Controller", toneIf(c.Controller < 0, page.Bad, brokerLink(c.Controller)))
@@ -153,13 +153,13 @@ func quorumPage(v *visit) error {
 		} else if s.Voter {
 			role.Text = "voter"
 		}
-		contact := toneIf(slices.Contains(v.view.Silent, s.Broker), page.Bad, page.Millis(s.ContactMs))
+		contact := toneIf(slices.Contains(v.view.Unreported, s.Broker), page.Bad, page.Millis(s.ContactMs))
 		servers = append(servers, []any{brokerLink(s.Broker), role, s.Addr, s.Match, s.Lag, contact})
 	}
 	for _, b := range c.Brokers {
 		members = append(members, []any{
-			brokerLink(b.ID), stateBadge(b.Gossip), brokerState(v, b.ID, b.State), b.ClusterAddr,
-			troubleCell(v, b.OutOfSync, page.Warn),
+			brokerLink(b.ID), stateBadge(b.Gossip), brokerStateCell(v, b.ID, b.State), b.ClusterAddr,
+			problemCountCell(v, b.OutOfSync, page.Warn),
 		})
 	}
 	v.Table("Raft", "Broker, Role, Address, Match index, Lag, Last contact", servers)
@@ -167,15 +167,15 @@ func quorumPage(v *visit) error {
 	return nil
 }
 
-func clientsPage(v *visit) error {
+func clientsPage(v *request) error {
 	list, err := v.Model.Clients(v.ctx)
 	if err != nil {
 		return err
 	}
 	v.Measured = list.At
-	// warnOfAbsentBrokers covers the brokers that are also missing from the view.
-	if slices.ContainsFunc(list.Silent, func(id int32) bool { return !slices.Contains(v.view.Silent, id) }) {
-		v.Incomplete("No report from " + health.BrokerList(list.Silent) + ", so the list may be incomplete.")
+	// warnOfUnavailableBrokers covers the brokers that are also missing from the view.
+	if slices.ContainsFunc(list.Unreported, func(id int32) bool { return !slices.Contains(v.view.Unreported, id) }) {
+		v.MarkIncomplete("No report from " + health.BrokerList(list.Unreported) + ", so the list may be incomplete.")
 	}
 	var clients, metrics, versions [][]any
 	for _, c := range list.Clients {

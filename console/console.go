@@ -31,7 +31,7 @@ type Options struct {
 	// Authorize authenticates a request and checks the user's permission for an operation on
 	// the cluster. It returns the request to serve, its login and an HTTP status. It is nil if
 	// security is off.
-	Authorize func(*http.Request, acl.Operation) (*http.Request, Login, int)
+	Authorize func(*http.Request, acl.Operation) (*http.Request, AuthInfo, int)
 	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
 	PublicMetrics bool
 	// NoPasswords says that Authorize refuses every password.
@@ -88,8 +88,8 @@ func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		case len(reasons) == 0:
 		case o.isMisdirected(r):
 			return []string{"details are hidden under this host name; see karst.http.hosts"}
-		case o.needsLogin(r) && (!isLocalRequest(r) || o.mayBeRebinding(r)):
-			if _, _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
+		case o.needsAuth(r) && (!isLocalRequest(r) || o.mayBeRebinding(r)):
+			if _, _, status := o.Authorize(r, acl.Describe); status != http.StatusOK {
 				return []string{"details are hidden; authenticate as a user with the Describe permission on the cluster"}
 			}
 		}
@@ -99,11 +99,11 @@ func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusServiceUnavailable, readiness{Reasons: shown(reasons)})
 		return
 	}
-	answer := readiness{Ready: true}
+	resp := readiness{Ready: true}
 	if o.Critical != nil {
-		answer.Critical = shown(o.Critical())
+		resp.Critical = shown(o.Critical())
 	}
-	writeJSON(w, http.StatusOK, answer)
+	writeJSON(w, http.StatusOK, resp)
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
@@ -112,10 +112,10 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 			hostName(r.Host), http.StatusMisdirectedRequest)
 		return
 	}
-	var login Login
-	if o.needsLogin(r) {
+	var auth AuthInfo
+	if o.needsAuth(r) {
 		var status int
-		if r, login, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
+		if r, auth, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
 			o.deny(w, status, "authenticate as a user with the Describe permission on the cluster, or set "+
 				"karst.metrics.public=true")
 			return
@@ -123,16 +123,16 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 		lobby.Admit(r.Context())
 	} else if o.Authorize != nil && hasCredentials(r) { // a login adds security findings and user metrics
 		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
-			r, login = compat.Unhidden(as), its
+			r, auth = compat.ClearHidden(as), its
 		}
 	}
-	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: o.refuseInText})
+	auth.serve(w, r, o.Metrics.ServeHTTP, authEndResponder{writeError: o.writeTextError})
 }
 
 // isMisdirected applies the rule of Gate.checksHost to browsers that need not authenticate.
 // Scrapers and probes may use any host name.
 func (o Options) isMisdirected(r *http.Request) bool {
-	return (o.Loopback || o.Authorize == nil) && !o.needsLogin(r) && o.mayBeRebinding(r)
+	return (o.Loopback || o.Authorize == nil) && !o.needsAuth(r) && o.mayBeRebinding(r)
 }
 
 // mayBeRebinding reports whether a browser has sent a request under an unknown host name, as a web
@@ -145,10 +145,10 @@ func hasCredentials(r *http.Request) bool {
 	return r.Header.Get("Authorization") != "" || r.TLS != nil && len(r.TLS.VerifiedChains) > 0
 }
 
-// needsLogin reports whether a request for the metrics must be authenticated. On a loopback
+// needsAuth reports whether a request for the metrics must be authenticated. On a loopback
 // port, a scraper on this machine need not be. A request through a proxy must, and so must one
 // with an unknown Host header, which a web page may have sent through DNS rebinding.
-func (o Options) needsLogin(r *http.Request) bool {
+func (o Options) needsAuth(r *http.Request) bool {
 	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !isLocalRequest(r) || !knownHost(r, nil))
 }
 
@@ -156,14 +156,14 @@ func (o Options) needsLogin(r *http.Request) bool {
 // profile shows the inside of the process and slows it.
 func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		login, status := Login{}, http.StatusOK
+		auth, status := AuthInfo{}, http.StatusOK
 		switch {
 		case !knownHost(r, o.Hosts):
 			http.Error(w, "pprof profiles are not served under this host name; see karst.http.hosts",
 				http.StatusMisdirectedRequest)
 			return
 		case o.Authorize != nil:
-			r, login, status = o.Authorize(r, acl.Alter)
+			r, auth, status = o.Authorize(r, acl.Alter)
 		case !isLocalRequest(r):
 			http.Error(w, "pprof profiles are not served through a proxy while security is disabled", http.StatusForbidden)
 			return
@@ -177,7 +177,7 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 			http.Error(w, "the request must have a Content-Length of at most 256 KiB", http.StatusRequestEntityTooLarge)
 			return
 		}
-		login.serve(w, r, serve, ending{refuse: o.refuseInText})
+		auth.serve(w, r, serve, authEndResponder{writeError: o.writeTextError})
 	}
 }
 
@@ -193,7 +193,7 @@ func challenge(passwords bool) string {
 // memory.
 const maxSymbolBytes = 256 << 10
 
-func (o Options) refuseInText(w http.ResponseWriter, _ *http.Request, status int, message string) {
+func (o Options) writeTextError(w http.ResponseWriter, _ *http.Request, status int, message string) {
 	o.deny(w, status, message)
 }
 

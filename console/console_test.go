@@ -47,13 +47,13 @@ func TestMetricsComeFromTheGivenRegistry(t *testing.T) {
 	}
 }
 
-func stranger(r *http.Request, _ acl.Operation) (*http.Request, Login, int) {
-	return r, Login{}, http.StatusUnauthorized
+func denyAll(r *http.Request, _ acl.Operation) (*http.Request, AuthInfo, int) {
+	return r, AuthInfo{}, http.StatusUnauthorized
 }
 
 func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
 	const browser, scraper = "Mozilla/5.0", "Prometheus/3.0"
-	public := Options{Loopback: true, Authorize: stranger, PublicMetrics: true}
+	public := Options{Loopback: true, Authorize: denyAll, PublicMetrics: true}
 	brokers := func() []string { return []string{"k1"} }
 	for _, c := range []struct {
 		name        string
@@ -65,7 +65,7 @@ func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
 		{"unknown host", Options{Loopback: true}, "other.example", browser, 421, false},
 		{"container", Options{}, "other.example", browser, 421, false},
 		{"public", public, "other.example", browser, 421, false},
-		{"secured", Options{Authorize: stranger}, "other.example", browser, 401, false},
+		{"secured", Options{Authorize: denyAll}, "other.example", browser, 401, false},
 		{"scraper", Options{Loopback: true}, "other.example", scraper, 200, true},
 		{"localhost", Options{Loopback: true}, "localhost:9644", browser, 200, true},
 		{"listed host", Options{Hosts: []string{"ours.example"}}, "ours.example", browser, 200, true},
@@ -100,11 +100,11 @@ func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
 		{"open, proxy", Options{Loopback: true}, "localhost", "Via", 200, 403, true},
 		{"open, foreign name", Options{Loopback: true}, "other.example", "", 200, 421, true},
 		{"open, listed name", Options{Loopback: true, Hosts: []string{"Ours.example"}}, "ours.example", "", 200, 200, true},
-		{"secured", Options{Loopback: true, Authorize: stranger}, "127.0.0.1:9644", "", 200, 401, true},
-		{"secured, beyond loopback", Options{Authorize: stranger}, "localhost", "", 401, 404, true},
-		{"secured, proxy", Options{Loopback: true, Authorize: stranger}, "localhost", "X-Forwarded-For", 401, 401, false},
-		{"secured, foreign name", Options{Loopback: true, Authorize: stranger}, "other.example", "", 401, 421, true},
-		{"public", Options{Loopback: true, Authorize: stranger, PublicMetrics: true}, "localhost", "Via", 200, 401, true},
+		{"secured", Options{Loopback: true, Authorize: denyAll}, "127.0.0.1:9644", "", 200, 401, true},
+		{"secured, beyond loopback", Options{Authorize: denyAll}, "localhost", "", 401, 404, true},
+		{"secured, proxy", Options{Loopback: true, Authorize: denyAll}, "localhost", "X-Forwarded-For", 401, 401, false},
+		{"secured, foreign name", Options{Loopback: true, Authorize: denyAll}, "other.example", "", 401, 421, true},
+		{"public", Options{Loopback: true, Authorize: denyAll, PublicMetrics: true}, "localhost", "Via", 200, 401, true},
 	} {
 		c.o.Metrics = promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{})
 		c.o.NotReady = func() []string { return []string{"salaries-0 is offline"} }
@@ -123,7 +123,7 @@ func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
 func TestReasonsNeedALogin(t *testing.T) {
 	h := Handler(Options{
 		NotReady:  func() []string { return []string{"salaries-0 is offline"} },
-		Authorize: stranger,
+		Authorize: denyAll,
 	})
 	if code, body := get(t, h, "/readyz"); code != 503 || strings.Contains(body, "salaries") {
 		t.Errorf("%d %s", code, body)
@@ -132,7 +132,7 @@ func TestReasonsNeedALogin(t *testing.T) {
 
 // Patterns lists the routes of a port with everything switched on.
 func Patterns() []string {
-	all := (&site{Logins: struct{ Logins }{}, SignOn: true}).endpoints()
+	all := (&site{Authenticator: struct{ Authenticator }{}, SignOn: true}).endpoints()
 	maps.Copy(all, Options{Loopback: true}.endpoints())
 	return slices.Sorted(maps.Keys(all))
 }

@@ -20,13 +20,13 @@ const (
 )
 
 // events reads the history, as far as the user may see it.
-func (v *visit) events(since, until time.Time, maxPages int) private.Events {
+func (v *request) events(since, until time.Time, maxPages int) private.Events {
 	read := func(q private.EventQuery) (private.Events, error) { return v.Events(v.ctx, q, v.decideForReader), nil }
 	history, _ := ops.ReadEvents(since, until, maxPages, read) // read has no errors, only gaps
 	return history
 }
 
-func eventsPage(v *visit) error {
+func eventsPage(v *request) error {
 	v.addQueryForm("Show",
 		page.Field{Name: "since", Label: "Since", Hint: "30d, or 2026-01-31 14:30", Time: true},
 		page.Field{Name: "until", Label: "Until", Hint: "now", Time: true})
@@ -45,19 +45,19 @@ func eventsPage(v *visit) error {
 		return err
 	}
 	history := v.events(since, until, maxEventPages)
-	for _, n := range health.GapNotes(history.Gaps) {
+	for _, n := range health.HistoryGapNotes(history.Gaps) {
 		if n.Expected {
 			v.Note(page.Info, asSentence(n.Text))
 		} else {
-			v.Incomplete(asSentence(n.Text))
+			v.MarkIncomplete(asSentence(n.Text))
 		}
 	}
 	if history.Next != nil {
-		v.Incomplete("There are too many events for one page. To see older events, enter " +
+		v.MarkIncomplete("There are too many events for one page. To see older events, enter " +
 			history.Next.Time.Add(time.Second).Format(time.RFC3339) + " in the Until field.")
 	}
 	v.Table("Events", eventColumns, eventRows(v, history.Events)).Empty = "No events were found in this time range."
-	v.Command = "kctl events --since " + humanize.ShellWord(since.UTC().Format(time.RFC3339))
+	v.Command = "kctl events --since " + humanize.ShellQuote(since.UTC().Format(time.RFC3339))
 	if !until.IsZero() {
 		v.Command += " --until " + until.UTC().Format(time.RFC3339)
 	}
@@ -66,11 +66,11 @@ func eventsPage(v *visit) error {
 
 // eventsTable adds the overview's table of recent events. Brokers whose part is unknown get a row,
 // because a banner would put the whole page in doubt.
-func eventsTable(v *visit) {
+func eventsTable(v *request) {
 	history := v.events(time.Time{}, time.Time{}, 1)
 	var rows [][]any
-	unknown := slices.DeleteFunc(history.Gaps, func(g private.EventGap) bool { return !g.Reason.IsWhole() })
-	for _, n := range health.GapNotes(unknown) {
+	unknown := slices.DeleteFunc(history.Gaps, func(g private.EventGap) bool { return !g.Reason.CoversAllEvents() })
+	for _, n := range health.HistoryGapNotes(unknown) {
 		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), asSentence(n.Text), nil})
 	}
 	rows = append(rows, eventRows(v, history.Events)...)
@@ -82,11 +82,11 @@ func eventsTable(v *visit) {
 }
 
 // eventRows folds findings and puts effects under their cause, except in exports.
-func eventRows(v *visit, events []private.Event) (rows [][]any) {
+func eventRows(v *request, events []private.Event) (rows [][]any) {
 	add := func(e private.Event, text any) {
 		var by any
 		if e.User != "" {
-			by = health.OrderedBy(e)
+			by = health.RequestedBy(e)
 		}
 		rows = append(rows, []any{e.Time, badge(eventTone(e), eventKind(e)), text, by})
 	}
@@ -96,7 +96,7 @@ func eventRows(v *visit, events []private.Event) (rows [][]any) {
 		}
 		return rows
 	}
-	for _, in := range health.FoldEvents(events) {
+	for _, in := range health.MergeEvents(events) {
 		var effects []string
 		for _, e := range slices.Backward(in.Effects) {
 			effects = append(effects, e.Name+" ("+e.Subject+")")
@@ -104,9 +104,9 @@ func eventRows(v *visit, events []private.Event) (rows [][]any) {
 		text := health.EventText(in.Event)
 		cell := page.Hinted{Value: text}
 		if len(effects) > 0 {
-			cell.Hint = page.Clip("Related events: "+strings.Join(effects, "; "), 1000)
+			cell.Hint = page.Truncate("Related events: "+strings.Join(effects, "; "), 1000)
 		}
-		add(in.Event, page.Shown{As: cell, Export: text + " " + cell.Hint}) // a search also finds effects
+		add(in.Event, page.DisplayValue{As: cell, Export: text + " " + cell.Hint}) // a search also finds effects
 	}
 	return rows
 }
@@ -122,7 +122,7 @@ func eventKind(e private.Event) string {
 
 func eventTone(e private.Event) page.Tone {
 	switch {
-	case e.Kind == private.EventEnded:
+	case e.Kind == private.EventFindingEnded:
 		return page.Good
 	case e.Severity == string(health.Critical):
 		return page.Bad
@@ -134,15 +134,15 @@ func eventTone(e private.Event) page.Tone {
 
 // chartMarks returns the events to mark on the chart of a series, because they may explain its
 // shape.
-func chartMarks(v *visit, of readmodel.Series, start time.Time) (all []page.Mark) {
+func chartMarks(v *request, of readmodel.Series, start time.Time) (all []page.EventMark) {
 	if !v.mayDescribeCluster() {
 		return nil
 	}
 	events := slices.DeleteFunc(v.events(start, time.Time{}, 1).Events, func(e private.Event) bool {
 		return !mayExplain(e, of)
 	})
-	for _, in := range health.FoldEvents(events) {
-		all = append(all, page.Mark{At: in.Time, Tone: eventTone(in.Event), Text: health.EventText(in.Event)})
+	for _, in := range health.MergeEvents(events) {
+		all = append(all, page.EventMark{At: in.Time, Tone: eventTone(in.Event), Text: health.EventText(in.Event)})
 	}
 	return all
 }

@@ -56,7 +56,7 @@ func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
 		t.Helper()
 		testkit.Await(t, func() error {
 			got := changesIn(t, b.Bootstrap())[seen:]
-			return testkit.Unless(slices.Equal(got, want), "got %q, want %q", got, want)
+			return testkit.ErrorUnless(slices.Equal(got, want), "got %q, want %q", got, want)
 		})
 		seen += len(want)
 	}
@@ -86,11 +86,11 @@ func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
 	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("t", 99, 0)))
 	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("t", -1, 0)))
 	added("topic t was trimmed: partition 0 before offset 2")
-	u.answers(200, "/topic/settings?name=t", "do=Change setting&setting=retention.ms&value=9d", "is now 9 days")
+	u.expectResult(200, "/topic/settings?name=t", "do=Change setting&setting=retention.ms&value=9d", "is now 9 days")
 	added("topic t got new settings: retention.ms=777600000")
-	u.matches("/events", "group billing got new", "ANONYMOUS at 127.0.0.1 with karst-console")
-	u.matches("/?format=csv&table=recent_events", "^time,kind,event,by\n.*,config,topic t got new settings")
-	u.matches("/topic?name=t", `class="mark[^>]*><title>topic t was trimmed`)
+	u.awaitMatch("/events", "group billing got new", "ANONYMOUS at 127.0.0.1 with karst-console")
+	u.awaitMatch("/?format=csv&table=recent_events", "^time,kind,event,by\n.*,config,topic t got new settings")
+	u.awaitMatch("/topic?name=t", `class="mark[^>]*><title>topic t was trimmed`)
 	u.expect(400, "/events?since=soon", "")
 }
 

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// answers sends a form once, and expects texts on the page that follows.
-func (u user) answers(want int, path, form string, texts ...string) string {
+// expectResult sends a form once, and expects texts on the page that follows.
+func (u user) expectResult(want int, path, form string, texts ...string) string {
 	u.t.Helper()
 	status, body := u.send(path, u.signed(form))
 	for _, text := range texts {
@@ -32,8 +32,8 @@ func (u user) answers(want int, path, form string, texts ...string) string {
 	return body
 }
 
-// matches waits until a page matches all patterns at once.
-func (u user) matches(path string, patterns ...string) (body string) {
+// awaitMatch waits until a page matches all patterns at once.
+func (u user) awaitMatch(path string, patterns ...string) (body string) {
 	u.t.Helper()
 	retry(u.t, func() error {
 		_, body = u.send(path, "")
@@ -66,19 +66,19 @@ func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 	u.await(200, "/", "bootstrap.servers="+b.Bootstrap()[0])
 	u.await(200, "/users", "Security is disabled")
 	u.expect(404, "/users?format=json", "")
-	u.answers(400, "/topics", "do=Create topic&topic="+strings.Repeat("t", 40_000), "limit of 32767 bytes")
-	u.answers(400, "/topics", "do=Create topic&topic=t&retention=7", "such as 7 days")
-	u.answers(400, "/topics", "do=Create topic&topic=t&retention=1h&settings=retention.ms=5", "specified more than once")
-	u.answers(200, "/", "do=Create topic&topic=t&retention=30 days&compact=1", "Topic t was created.", "<bdi>t</bdi>")
+	u.expectResult(400, "/topics", "do=Create topic&topic="+strings.Repeat("t", 40_000), "limit of 32767 bytes")
+	u.expectResult(400, "/topics", "do=Create topic&topic=t&retention=7", "such as 7 days")
+	u.expectResult(400, "/topics", "do=Create topic&topic=t&retention=1h&settings=retention.ms=5", "specified more than once")
+	u.expectResult(200, "/", "do=Create topic&topic=t&retention=30 days&compact=1", "Topic t was created.", "<bdi>t</bdi>")
 	stored("retention.ms", "2592000000")
 	stored("cleanup.policy", "compact,delete")
 	const first, page = "/topic?name=t", "/topic/settings?name=t"
-	u.matches(first, `Retention</dt>\s*<dd>30 days`)
-	u.matches(page, `How long records are retained, measured.*?>30 days <small>2592000000<.*?value="30 days"`, ">never <")
-	u.answers(200, page, "do=Change setting&setting=retention.ms&value=7", "is now 7 milliseconds; it was 30 days.")
-	u.answers(200, first, "do=Change retention&retention=forever", "retention.ms of topic t is now forever")
+	u.awaitMatch(first, `Retention</dt>\s*<dd>30 days`)
+	u.awaitMatch(page, `How long records are retained, measured.*?>30 days <small>2592000000<.*?value="30 days"`, ">never <")
+	u.expectResult(200, page, "do=Change setting&setting=retention.ms&value=7", "is now 7 milliseconds; it was 30 days.")
+	u.expectResult(200, first, "do=Change retention&retention=forever", "retention.ms of topic t is now forever")
 	stored("retention.ms", "-1")
-	u.answers(200, page, "do=Change setting&setting=retention.ms&value=", "was reset to its default")
+	u.expectResult(200, page, "do=Change setting&setting=retention.ms&value=", "was reset to its default")
 	stored("retention.ms", "604800000")
 	if body := u.await(200, "/topics?done=1&said=Call+this+number&seal=00", "Done."); strings.Contains(body, ">Call") {
 		t.Error("a link has written the console's answer")
@@ -90,7 +90,7 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 	examined := settings(on, loopback, "karst.findings.interval.ms=200")
 	c := karsttest.StartCluster(t, 3, append(examined, karsttest.Topic("t", 3))...)
 	u := newUser(t, c.Broker(1))
-	u.matches("/quorum?format=json", `"voter".*"voter"`)
+	u.awaitMatch("/quorum?format=json", `"voter".*"voter"`)
 	retry(t, func() error {
 		_, err := kadm.NewClient(connect(t, c.Bootstrap())).CreateTopic(t.Context(), 3, 1, nil, "scratch")
 		if errors.Is(err, kerr.TopicAlreadyExists) {
@@ -98,20 +98,20 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 		}
 		return err
 	})
-	u.matches("/", `<dd>3 of 3<`, "Busiest topics.*>scratch<")
+	u.awaitMatch("/", `<dd>3 of 3<`, "Busiest topics.*>scratch<")
 	address := c.Broker(3).Bootstrap()[0]
 	c.Broker(3).Stop()
 	const sentence = `Broker 3 has been down since \d\d:\d\d UTC( or earlier)?; scratch/\d is offline\.`
-	u.matches("/", `class="lead bad".*`+sentence, `card bad"><dt>Brokers`, `card bad"><dt>Leaderless`,
+	u.awaitMatch("/", `class="lead bad".*`+sentence, `card bad"><dt>Brokers`, `card bad"><dt>Leaderless`,
 		`id="findings".*id="charts"`, `class="mark bad"[^>]*><title>broker-down began \(broker 3\)`,
 		`broker-down began \(broker 3\)[^<]*<small>Related events: [^<]*leaderless \(scratch`, "history of broker 3 is unavailable")
 	u.await(200, "/?format=json&table=recent_events", "leaderless began (scratch")
-	u.matches("/broker?id=3", sentence, regexp.QuoteMeta(address), `pill bad">dead<`, "Affected partitions.*>scratch<")
+	u.awaitMatch("/broker?id=3", sentence, regexp.QuoteMeta(address), `pill bad">dead<`, "Affected partitions.*>scratch<")
 	u.await(200, "/brokers?format=csv", "\n3,fenced,")
-	u.matches("/topic?name=t", "3 partitions are under-replicated", `pill bad">broker 3 down<`)
+	u.awaitMatch("/topic?name=t", "3 partitions are under-replicated", `pill bad">broker 3 down<`)
 	c.Broker(2).Stop()
-	u.matches("/?format=json", `"leaderless":[1-9]`, `"under_replicated":[1-9]`, "has no controller")
-	u.matches("/", `<dt>Leaderless</dt>\s*<dd>.{0,80}unknown.{0,40}was [1-9]`, "may be out of date .last updated .* ago")
+	u.awaitMatch("/?format=json", `"leaderless":[1-9]`, `"under_replicated":[1-9]`, "has no controller")
+	u.awaitMatch("/", `<dt>Leaderless</dt>\s*<dd>.{0,80}unknown.{0,40}was [1-9]`, "may be out of date .last updated .* ago")
 	u.await(200, "/topics?format=csv", "\nt,unknown,")
 }
 
@@ -123,7 +123,7 @@ func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
 	if err := client.ProduceSync(t.Context(), old).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	newUser(t, b).matches("/", `lead (warn|bad).*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
+	newUser(t, b).awaitMatch("/", `lead (warn|bad).*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
 }
 
 // The console's overview, events and Ctrl-K name nothing that the user may not describe.
@@ -137,19 +137,19 @@ func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
 	ops.post(200, "/", "do=Log in&user=ops&password=one")
 	ops.post(200, "/topics", "do=Create topic&topic=t")
 	ops.post(200, "/topics", "do=Create topic&topic=salaries")
-	add := func(name, form string) (password string, login kgo.Opt) {
+	add := func(name, form string) (password string, auth kgo.Opt) {
 		var added struct{ Password string }
-		body := ops.answers(201, "/users?format=json", "do=Add user&user="+name+form, "was added")
+		body := ops.expectResult(201, "/users?format=json", "do=Add user&user="+name+form, "was added")
 		if err := json.Unmarshal([]byte(body), &added); err != nil || len(added.Password) < 20 {
 			t.Fatal(err, body)
 		}
 		return added.Password, kgo.SASL(scram.Auth{User: name, Pass: added.Password}.AsSha512Mechanism())
 	}
-	ops.answers(400, "/users", "do=Add user&user=writer&role=producer", "requires a topic")
+	ops.expectResult(400, "/users", "do=Add user&user=writer&role=producer", "requires a topic")
 	_, asWriter := add("writer", "&role=producer&topic=t*")
 	password, asReader := add("reader", "&role=consumer&topic=t")
-	ops.answers(409, "/users", "do=Add user&user=reader", "exists")
-	ops.matches("/users", `SCRAM users <span class="count">2<`, "group reader: Read; topic t: Describe, Read")
+	ops.expectResult(409, "/users", "do=Add user&user=reader", "exists")
+	ops.awaitMatch("/users", `SCRAM users <span class="count">2<`, "group reader: Read; topic t: Describe, Read")
 	ops.await(200, "/users?format=csv", "reader,SCRAM-SHA-256,4096\nreader,SCRAM-SHA-512,4096\n")
 
 	writer := connect(t, b.Bootstrap(), asWriter)
@@ -172,8 +172,8 @@ func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
 		return cmp.Or(err, kadm.NewClient(root).CommitAllOffsets(t.Context(), "salaries", offsets))
 	})
 	ops.post(200, "/acls", "do=Add ACL&principal=User:reader&operation=DESCRIBE&type=CLUSTER")
-	ops.matches("/", "Slowest groups.*>salaries<.*Busiest topics.*>salaries<")
-	ops.matches("/jump?q=SALA&format=json", `"address":"/topic\?name=salaries".*"address":"/group\?name=salaries"`)
+	ops.awaitMatch("/", "Slowest groups.*>salaries<.*Busiest topics.*>salaries<")
+	ops.awaitMatch("/jump?q=SALA&format=json", `"address":"/topic\?name=salaries".*"address":"/group\?name=salaries"`)
 	app := newUser(t, b)
 	app.post(200, "/", "do=Log in&user=reader&password="+password)
 	for _, path := range []string{"/", "/jump", "/topic?name=t"} {
@@ -191,37 +191,37 @@ func TestASettingThatDeletesRecordsAsksFirst(t *testing.T) {
 	}
 	const page, set, lost = "/topic/settings?name=t", "do=Change setting&setting=", "up to 1 record"
 	u.await(200, page, "retention.ms")
-	u.answers(428, page, set+"retention.ms&value=30", "older than 30 milliseconds", lost, "Type t to confirm")
-	u.answers(428, page, set+"retention.ms&value=30&confirm=yes", lost, "You are connected to cluster")
-	u.answers(428, "/topic?name=t", "do=Change retention&retention=1 minute", lost)
-	u.answers(428, "/config", set+"log.retention.bytes&value=1", lost, "Type delete to confirm")
-	u.answers(200, page, set+`cleanup.policy&value=""`, "is now empty")
-	u.answers(200, page, set+"retention.ms&value=30", "it was 7 days")
-	u.answers(428, page, set+"cleanup.policy&value=", lost)
-	u.answers(200, page, set+"cleanup.policy&value=&confirm=t", "was reset to its default")
+	u.expectResult(428, page, set+"retention.ms&value=30", "older than 30 milliseconds", lost, "Type t to confirm")
+	u.expectResult(428, page, set+"retention.ms&value=30&confirm=yes", lost, "You are connected to cluster")
+	u.expectResult(428, "/topic?name=t", "do=Change retention&retention=1 minute", lost)
+	u.expectResult(428, "/config", set+"log.retention.bytes&value=1", lost, "Type delete to confirm")
+	u.expectResult(200, page, set+`cleanup.policy&value=""`, "is now empty")
+	u.expectResult(200, page, set+"retention.ms&value=30", "it was 7 days")
+	u.expectResult(428, page, set+"cleanup.policy&value=", lost)
+	u.expectResult(200, page, set+"cleanup.policy&value=&confirm=t", "was reset to its default")
 }
 
 func TestTopicPageShowsTheEffectiveMinISR(t *testing.T) {
 	u := newUser(t, karsttest.StartCluster(t, 3, settings(on, loopback)...).Broker(1))
-	u.matches("/topics", `name="min-isr" value="" placeholder="default"`)
+	u.awaitMatch("/topics", `name="min-isr" value="" placeholder="default"`)
 	for _, c := range []struct{ topic, form, minimum, source string }{
 		{"three", "replicas=3", "2", "default"},
 		{"two", "replicas=2", "1", "default"},
 		{"set", "replicas=3&min-isr=1", "1", "dynamic topic"},
 	} {
-		body := u.answers(200, "/topics", "do=Create topic&topic="+c.topic+"&"+c.form, "was created")
+		body := u.expectResult(200, "/topics", "do=Create topic&topic="+c.topic+"&"+c.form, "was created")
 		if strings.Contains(body, "Note:") {
 			t.Errorf("topic %s was created with a warning: %s", c.topic, body)
 		}
 		u.await(200, "/topic?name="+c.topic, "min. in sync: "+c.minimum)
-		u.matches("/topic/settings?format=csv&name="+c.topic, `\nmin.insync.replicas,`+c.minimum+","+c.source)
+		u.awaitMatch("/topic/settings?format=csv&name="+c.topic, `\nmin.insync.replicas,`+c.minimum+","+c.source)
 	}
-	u.answers(400, "/topics", "do=Create topic&topic=x&min-isr=two", "not a whole number")
+	u.expectResult(400, "/topics", "do=Create topic&topic=x&min-isr=two", "not a whole number")
 }
 
 func TestQuotasAreShownWithoutSecurity(t *testing.T) {
 	u := newUser(t, karsttest.Start(t, settings(on, loopback)...))
-	u.matches("/users", "so users, ACLs and tokens cannot", `href="/quotas"`)
+	u.awaitMatch("/users", "so users, ACLs and tokens cannot", `href="/quotas"`)
 	u.post(200, "/quotas", "do=Set quota&type=client-id&entity=app&quota=producer_byte_rate&value=123456789")
 	u.await(200, "/quotas", "123456789")
 }

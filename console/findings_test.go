@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-const examineOften = "karst.findings.interval.ms=100"
+const frequentHealthChecks = "karst.findings.interval.ms=100"
 
 func TestNoPageIsHealthyBeforeTheFirstExamination(t *testing.T) {
 	t.Parallel()
@@ -46,19 +46,19 @@ func TestAFirstExportHasTheFindingsAndKeepsThemApart(t *testing.T) {
 func TestPagesShowEachUserTheFindingsOfDoctor(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(secured...), append(
-		settings(examineOften, "transaction.partition.verification.enable=false", "unclean.leader.election.enable=true"),
+		settings(frequentHealthChecks, "transaction.partition.verification.enable=false", "unclean.leader.election.enable=true"),
 		karsttest.Topic("salaries", 1), karsttest.Topic("public", 1))...)...)
-	hang(t, b, "salaries")
-	hang(t, b, "public")
+	startHangingTxn(t, b, "salaries")
+	startHangingTxn(t, b, "public")
 	admin := kadm.NewClient(connect(t, b.Bootstrap()))
-	logIn := func(name string, rights *kadm.ACLBuilder) user {
+	logIn := func(name string, permissions *kadm.ACLBuilder) user {
 		retry(t, func() error {
-			login := kadm.UpsertSCRAM{User: name, Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
-			r, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{login})
+			auth := kadm.UpsertSCRAM{User: name, Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
+			r, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{auth})
 			return cmp.Or(err, r.Error())
 		})
-		rights.Allow("User:" + name).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)
-		if _, err := admin.CreateACLs(t.Context(), rights); err != nil {
+		permissions.Allow("User:" + name).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)
+		if _, err := admin.CreateACLs(t.Context(), permissions); err != nil {
 			t.Fatal(err)
 		}
 		u := newUser(t, b)

@@ -22,12 +22,12 @@ const (
 	maxFormBytes  = 8 << 20
 	maxFieldBytes = 64 << 10 // of a form without that permission, and of any field but the long ones
 	maxFields     = 100
-	// formCopies is how many copies of a large form exist at once: as it was read, as text, without
+	// formMemoryFactor is how many copies of a large form exist at once: as it was read, as text, without
 	// escapes, as a record, as a batch and as a request.
-	formCopies = 6
+	formMemoryFactor = 6
 )
 
-var errExpired = refuse(http.StatusForbidden, "Nothing was changed, because the form has expired. Submit it again. "+
+var errExpired = httpErrorf(http.StatusForbidden, "Nothing was changed, because the form has expired. Submit it again. "+
 	"If this message returns, make sure that cookies are enabled.")
 
 // longFieldLines returns the most lines of a field that may be long, or 0 for any other field. The
@@ -41,7 +41,7 @@ func longFieldLines(name string) int {
 
 // largeFormPermission returns the permission for a large form on the requested page. It reports
 // false if the page has no such form.
-func (v *visit) largeFormPermission() (_ acl.Operation, _ acl.ResourceType, name string, ok bool) {
+func (v *request) largeFormPermission() (_ acl.Operation, _ acl.ResourceType, name string, ok bool) {
 	switch v.URL.Path {
 	case "/topic/messages":
 		return acl.Write, acl.Topic, v.param("name"), true
@@ -57,10 +57,10 @@ func (v *visit) largeFormPermission() (_ acl.Operation, _ acl.ResourceType, name
 	return 0, 0, "", false
 }
 
-// readUsersForm reads the form of a user who is logged in.
-func (v *visit) readUsersForm() error {
+// readAuthenticatedForm reads the form of a user who is logged in.
+func (v *request) readAuthenticatedForm() error {
 	op, kind, name, hasLarge := v.largeFormPermission()
-	anyName := acl.Request{Principal: v.principal, Groups: v.login.Groups, Host: v.host, Operation: op, Type: kind}
+	anyName := acl.Request{Principal: v.principal, Groups: v.auth.Groups, Host: v.host, Operation: op, Type: kind}
 	switch {
 	case !hasLarge:
 	case name == "" && v.AllowsAny(anyName), v.may(op, kind, name):
@@ -73,18 +73,18 @@ func (v *visit) readUsersForm() error {
 
 // readForm reads a posted form, and checks its origin and its CSRF token. The handler releases
 // v.form.
-func (v *visit) readForm(maxBytes int) error {
+func (v *request) readForm(maxBytes int) error {
 	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
-		return refuse(http.StatusForbidden, "The form was rejected because it was submitted from another site.")
+		return httpErrorf(http.StatusForbidden, "The form was rejected because it was submitted from another site.")
 	}
 	_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(pageTimeout))
-	v.form = stall.Body{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formCopies}
+	v.form = stall.Body{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formMemoryFactor}
 	text, err := v.form.Read(v.w, v.r)
 	switch {
 	case errors.Is(err, stall.ErrTooLarge):
-		return refuse(http.StatusRequestEntityTooLarge, "The form is larger than %d KiB.", maxBytes>>10)
+		return httpErrorf(http.StatusRequestEntityTooLarge, "The form is larger than %d KiB.", maxBytes>>10)
 	case errors.Is(err, stall.ErrNoMemory):
-		return refuse(http.StatusServiceUnavailable, "The broker does not have enough free memory to process this "+
+		return httpErrorf(http.StatusServiceUnavailable, "The broker does not have enough free memory to process this "+
 			"form. Try again later.")
 	case err != nil:
 		return invalid("The form cannot be read: %v", err)
@@ -102,7 +102,7 @@ func (v *visit) readForm(maxBytes int) error {
 func decodeForm(text []byte) (url.Values, error) {
 	const tooLarge = http.StatusRequestEntityTooLarge
 	if bytes.Count(text, []byte("&")) >= maxFields {
-		return nil, refuse(tooLarge, "The form has more than %d fields.", maxFields)
+		return nil, httpErrorf(tooLarge, "The form has more than %d fields.", maxFields)
 	}
 	form, err := url.ParseQuery(string(text))
 	if err != nil {
@@ -111,9 +111,9 @@ func decodeForm(text []byte) (url.Values, error) {
 	for name := range form {
 		switch value, lines := form.Get(name), longFieldLines(name); {
 		case lines == 0 && len(value) > maxFieldBytes:
-			return nil, refuse(tooLarge, "The field %.40q is larger than %d KiB.", name, maxFieldBytes>>10)
+			return nil, httpErrorf(tooLarge, "The field %.40q is larger than %d KiB.", name, maxFieldBytes>>10)
 		case lines > 0 && strings.Count(value, "\n") > lines:
-			return nil, refuse(tooLarge, "The field %q has more than %d lines.", name, lines)
+			return nil, httpErrorf(tooLarge, "The field %q has more than %d lines.", name, lines)
 		}
 	}
 	return form, nil

@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// hiddenIn returns the hidden fields of a form in a page, as a browser sends them.
-func (u user) hiddenIn(page, title string) string {
+// hiddenFields returns the hidden fields of a form in a page, as a browser sends them.
+func (u user) hiddenFields(page, title string) string {
 	u.t.Helper()
 	forms, values := submatches(`(?s)<form [^>]*aria-label="`+title+`">(.*?)</form>`, page), url.Values{}
 	if len(forms) == 0 {
@@ -31,13 +31,13 @@ func (u user) hiddenIn(page, title string) string {
 	return values.Encode()
 }
 
-func (u user) opened(path, title string) string {
+func (u user) openForm(path, title string) string {
 	u.t.Helper()
-	return u.hiddenIn(u.await(200, path, `aria-label="`+title+`"`), title)
+	return u.hiddenFields(u.await(200, path, `aria-label="`+title+`"`), title)
 }
 
-// gets sends a form as it is. A text that begins with ! must not be in the response.
-func (u user) gets(want int, path, form string, texts ...string) string {
+// expectRaw sends a form as it is. A text that begins with ! must not be in the response.
+func (u user) expectRaw(want int, path, form string, texts ...string) string {
 	u.t.Helper()
 	status, body := u.send(path, form)
 	for _, text := range texts {
@@ -48,7 +48,7 @@ func (u user) gets(want int, path, form string, texts ...string) string {
 	return body
 }
 
-func (g skipRig) expectEnd(want int64) {
+func (g skipFixture) expectEnd(want int64) {
 	g.t.Helper()
 	if got := certstest.Must(kadm.NewClient(g.client).ListEndOffsets(g.t.Context(), "t"))["t"][0].Offset; got != want {
 		g.t.Fatalf("the topic ends at %d, want %d", got, want)
@@ -57,8 +57,8 @@ func (g skipRig) expectEnd(want int64) {
 
 func TestAFormIsAppliedOnce(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
-	form := g.opened(messages, "Produce")
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
+	form := g.openForm(messages, "Produce")
 	var clicks sync.WaitGroup
 	for range 4 {
 		clicks.Go(func() {
@@ -68,82 +68,82 @@ func TestAFormIsAppliedOnce(t *testing.T) {
 		})
 	}
 	clicks.Wait()
-	g.gets(200, messages, form+"&value=a", "at offset 0 in", "applied only once")
-	g.gets(200, messages, form+"&value=b", "at offset 1 in", "!applied only once")
-	g.gets(200, messages, g.opened(messages, "Produce")+"&value=a", "at offset 2 in")
+	g.expectRaw(200, messages, form+"&value=a", "at offset 0 in", "applied only once")
+	g.expectRaw(200, messages, form+"&value=b", "at offset 1 in", "!applied only once")
+	g.expectRaw(200, messages, g.openForm(messages, "Produce")+"&value=a", "at offset 2 in")
 	const record = "/topic/record?name=t&partition=0&offset=0"
-	form = g.opened(record, "Resend") + "&topic=t"
+	form = g.openForm(record, "Resend") + "&topic=t"
 	for range 2 {
-		g.gets(200, record, form, "at offset 3 in")
+		g.expectRaw(200, record, form, "at offset 3 in")
 	}
 	g.expectEnd(4)
 
 	const page = "/topic?name=t"
-	form = g.hiddenIn(g.gets(428, page, g.opened(page, "Delete topic"), "4 records"), "Delete topic") + "&confirm=t"
+	form = g.hiddenFields(g.expectRaw(428, page, g.openForm(page, "Delete topic"), "4 records"), "Delete topic") + "&confirm=t"
 	send(t, g.client, 0, "a busy topic can be deleted")
 	for range 2 {
-		g.gets(200, page, form, "Topic t was deleted")
+		g.expectRaw(200, page, form, "Topic t was deleted")
 	}
 }
 
 func TestAnExpiredFormKeepsItsInput(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
-	stale := newUser(t, g.broker).opened(messages, "Produce")
-	page := g.gets(403, messages, stale+"&value=typed", "has expired", "typed</textarea>")
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
+	stale := newUser(t, g.broker).openForm(messages, "Produce")
+	page := g.expectRaw(403, messages, stale+"&value=typed", "has expired", "typed</textarea>")
 	g.expectEnd(0)
-	g.gets(200, messages, g.hiddenIn(page, "Produce")+"&value=typed", "at offset 0 in")
+	g.expectRaw(200, messages, g.hiddenFields(page, "Produce")+"&value=typed", "at offset 0 in")
 }
 
 func TestAConfirmationAppliesOnlyToWhatWasReviewed(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	admin := kadm.NewClient(g.client)
 	const topic, group, reset = "/topic?name=t", "/group?name=g", "/group/reset?name=g&to=newest"
 	review := func(path, title, fields string) string {
-		return g.hiddenIn(g.gets(428, path, g.opened(path, title)+fields, "to confirm"), title)
+		return g.hiddenFields(g.expectRaw(428, path, g.openForm(path, title)+fields, "to confirm"), title)
 	}
 	send(t, g.client, 0, "old")
 	g.commit(0)
 	deletion, trim := review(topic, "Delete topic", ""), review(topic, "Delete records", "&partition=0&before=1")
-	move := g.opened(reset, "Apply reset")
+	move := g.openForm(reset, "Apply reset")
 	g.post(200, topic, "do=Delete topic&confirm=t")
 	g.post(200, "/topics", "do=Create topic&topic=t&partitions=2")
 	g.post(200, messages, "do=Produce&partition=0&value=new")
 	g.client = connect(t, g.broker.Bootstrap())
 	g.commit(0)
-	g.gets(409, topic, deletion+"&confirm=t", "was recreated")
-	g.gets(409, topic, trim+"&confirm=t", "was recreated")
-	g.gets(409, reset, move, "was recreated")
+	g.expectRaw(409, topic, deletion+"&confirm=t", "was recreated")
+	g.expectRaw(409, topic, trim+"&confirm=t", "was recreated")
+	g.expectRaw(409, reset, move, "was recreated")
 	g.await(200, messages, ">new<")
 
-	move = g.opened(reset, "Apply reset")
+	move = g.openForm(reset, "Apply reset")
 	send(t, g.client, 0, "written after the preview")
-	g.gets(200, reset, move, "skip 1 record")
+	g.expectRaw(200, reset, move, "skip 1 record")
 	g.expectOffset(1)
 
 	deletion = review(group, "Delete group", "")
 	retry(t, func() error { return admin.CommitAllOffsets(t.Context(), "g", offsetsAt("t", 0, 1)) })
-	deletion = g.hiddenIn(g.gets(409, group, deletion+"&confirm=delete", "2 partitions", "Review them again"), "Delete group")
+	deletion = g.hiddenFields(g.expectRaw(409, group, deletion+"&confirm=delete", "2 partitions", "Review them again"), "Delete group")
 	g.commit(2)
-	g.gets(200, group, deletion+"&confirm=delete", "Group g was deleted")
+	g.expectRaw(200, group, deletion+"&confirm=delete", "Group g was deleted")
 }
 
 func TestAMissingPermissionComesBeforeTheQuestion(t *testing.T) {
 	t.Parallel()
-	row := rightsRow{rights: []kmsg.CreateACLsRequestCreation{
-		right("Describe", "topic", "public"), right("Describe", "group", "public"),
+	row := permissionRow{permissions: []kmsg.CreateACLsRequestCreation{
+		aclEntry("Describe", "topic", "public"), aclEntry("Describe", "group", "public"),
 	}}
-	g := startGuarded(t, []rightsRow{row})
-	name, _ := row.cast()
+	g := startACLFixture(t, []permissionRow{row})
+	name, _ := row.testUsers()
 	g.post(http.StatusSeeOther, "/topics", "do=Log in&password=secret&user="+name)
-	g.answers(403, "/topic?name=public", "do=Delete topic", "Delete permission")
-	g.answers(403, "/topic?name=public", "do=Delete records&partition=0&before=1", "Delete permission")
-	g.answers(403, "/group?name=public", "do=Delete group", "Delete permission")
-	g.gets(200, "/group/reset?name=public&to=newest", "", "Read permission on group public", "!Apply reset")
+	g.expectResult(403, "/topic?name=public", "do=Delete topic", "Delete permission")
+	g.expectResult(403, "/topic?name=public", "do=Delete records&partition=0&before=1", "Delete permission")
+	g.expectResult(403, "/group?name=public", "do=Delete group", "Delete permission")
+	g.expectRaw(200, "/group/reset?name=public&to=newest", "", "Read permission on group public", "!Apply reset")
 
-	stranger := user{t, g.base, &http.Client{}}
-	if status, body := stranger.send("/topics", "do=Create topic&token=old", "Accept", "text/html"); status != 401 ||
+	anonymous := user{t, g.base, &http.Client{}}
+	if status, body := anonymous.send("/topics", "do=Create topic&token=old", "Accept", "text/html"); status != 401 ||
 		!strings.Contains(body, "session has expired") || !strings.Contains(body, `name="password"`) {
 		t.Errorf("a form from before a restart: %d %s", status, body)
 	}
@@ -151,7 +151,7 @@ func TestAMissingPermissionComesBeforeTheQuestion(t *testing.T) {
 
 func TestTimesAreReadInTheBrowsersZone(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	for hour := range 12 {
 		r := &kgo.Record{Topic: "t", Timestamp: time.Date(2024, 1, 8, hour, 30, 0, 0, time.UTC)}
 		retry(t, func() error { return g.client.ProduceSync(t.Context(), r).FirstErr() })
@@ -163,23 +163,23 @@ func TestTimesAreReadInTheBrowsersZone(t *testing.T) {
 		"2024-01-08 10:30", "@2024-01-08t10:30:00,000", "2024-01-08  1:30Z", "2024-01-08 2:30 Europe/Paris", "1704677400000",
 	} {
 		at := url.QueryEscape(text) + "&zone=Asia/Tokyo"
-		g.gets(200, reset+at, "", understood, `value="t 0 1`)
-		g.gets(200, messages+"&from=time&at="+at, "", understood, "--start 0:1 ")
-		g.gets(200, events+at, "", understood, "--since 2024-01-08T01:30:00Z")
+		g.expectRaw(200, reset+at, "", understood, `value="t 0 1`)
+		g.expectRaw(200, messages+"&from=time&at="+at, "", understood, "--start 0:1 ")
+		g.expectRaw(200, events+at, "", understood, "--since 2024-01-08T01:30:00Z")
 	}
 	for _, path := range []string{reset, events, messages + "&from=time&at="} {
-		g.gets(200, path+"2024-01-08+9:30&zone=Asia/Tokyo", "", `value="2024-01-08 09:30:00 +09:00"`, "data-time")
-		g.gets(400, path+"2024-03-10+2:30&zone=America/New_York", "", "daylight saving", `value="2024-03-10 2:30"`)
-		g.gets(400, path+"2024-01-08&zone=Local", "", "is unknown")
-		g.gets(200, path+"-2h&zone=Mars/Gale", "", "is interpreted as")
-		g.gets(400, path+"-100", "", "not a valid time")
+		g.expectRaw(200, path+"2024-01-08+9:30&zone=Asia/Tokyo", "", `value="2024-01-08 09:30:00 +09:00"`, "data-time")
+		g.expectRaw(400, path+"2024-03-10+2:30&zone=America/New_York", "", "daylight saving", `value="2024-03-10 2:30"`)
+		g.expectRaw(400, path+"2024-01-08&zone=Local", "", "is unknown")
+		g.expectRaw(200, path+"-2h&zone=Mars/Gale", "", "is interpreted as")
+		g.expectRaw(400, path+"-100", "", "not a valid time")
 	}
-	g.gets(200, messages+"&zone=Asia/Tokyo&where="+url.QueryEscape("at > 2024-01-08T09:30"), "", "is interpreted as UTC")
+	g.expectRaw(200, messages+"&zone=Asia/Tokyo&where="+url.QueryEscape("at > 2024-01-08T09:30"), "", "is interpreted as UTC")
 }
 
 func TestResetPreviewShowsWhatKctlShows(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 2), karsttest.Topic("small", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 2), karsttest.Topic("small", 1))
 	for range 3 {
 		send(t, g.client, 0, "x")
 	}
@@ -190,19 +190,19 @@ func TestResetPreviewShowsWhatKctlShows(t *testing.T) {
 		return kadm.NewClient(g.client).CommitAllOffsets(t.Context(), "g", offsets)
 	})
 	const reset = "/group/reset?name=g&to="
-	g.matches(reset+"offset&at=99", `skip 2 records.*99 is beyond the end offset.*>Apply reset</button>`)
-	g.gets(200, reset+"oldest&partition=1", "", `value="t 1 0`, "in 1 partition.")
-	g.gets(409, reset+"oldest&partition=2", "", "partition 2 of any topic")
+	g.awaitMatch(reset+"offset&at=99", `skip 2 records.*99 is beyond the end offset.*>Apply reset</button>`)
+	g.expectRaw(200, reset+"oldest&partition=1", "", `value="t 1 0`, "in 1 partition.")
+	g.expectRaw(409, reset+"oldest&partition=2", "", "partition 2 of any topic")
 
 	member := connect(t, g.broker.Bootstrap(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
 		kgo.HeartbeatInterval(100*time.Millisecond))
 	member.PollFetches(t.Context())
-	g.gets(200, reset+"oldest", g.opened(reset+"oldest", "Reset while running"), "read 1 record again", "!has no members")
+	g.expectRaw(200, reset+"oldest", g.openForm(reset+"oldest", "Reset while running"), "read 1 record again", "!has no members")
 }
 
 func TestAShareGroupNamesItsDeadLetterTopic(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1), karsttest.Topic("dlq.t", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 1), karsttest.Topic("dlq.t", 1))
 	retry(t, func() error {
 		_, err := kadm.NewClient(g.client).AlterShareGroupOffsets(t.Context(), "s", offsetsAt("t", 0, 0))
 		return err
@@ -220,5 +220,5 @@ func TestAShareGroupNamesItsDeadLetterTopic(t *testing.T) {
 		}
 		return nil
 	})
-	g.matches("/group?name=s", `Dead-letter topic</dt>\s*<dd><a href="/topic\?name=dlq.t"`)
+	g.awaitMatch("/group?name=s", `Dead-letter topic</dt>\s*<dd><a href="/topic\?name=dlq.t"`)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // menu lists the sections that the user may open.
-func menu(v *visit) (groups []page.MenuGroup) {
+func menu(v *request) (groups []page.MenuGroup) {
 	all, operator := routes(), v.mayDescribeCluster()
 	for _, names := range [][]string{
 		{"", "Overview"},
@@ -44,7 +44,7 @@ func autoRefreshes(path string) bool {
 	}, path)
 }
 
-func ownVersion(v *visit) string {
+func localBrokerVersion(v *request) string {
 	for _, b := range v.view.Brokers {
 		if b.ID == v.ID && b.Node != nil && b.Node.Version != "unknown" {
 			return b.Node.Version
@@ -57,7 +57,7 @@ const maxMatches = 12
 
 // jumpPage finds pages, topics, groups and brokers by a part of their name. It lists exact matches
 // first, then matches at the start of a name, and shorter names before longer ones.
-func jumpPage(v *visit) error {
+func jumpPage(v *request) error {
 	v.addQueryForm("Find", page.Field{Name: "q", Label: "Name", Type: "search", Hint: "topic, group, broker or page"})
 	type match struct {
 		name, kind string
@@ -83,12 +83,12 @@ func jumpPage(v *visit) error {
 	}
 	for _, group := range v.Menu {
 		for _, section := range group.Sections {
-			try(page.Text(section), "page", func(string) page.Link { return section })
+			try(page.ExportText(section), "page", func(string) page.Link { return section })
 		}
 	}
 	for _, b := range v.view.Brokers {
 		if v.mayDescribeCluster() {
-			try(fmt.Sprint("Broker ", b.ID), "broker", func(name string) page.Link { return link(name, brokerAddress(b.ID)) })
+			try(fmt.Sprint("Broker ", b.ID), "broker", func(name string) page.Link { return link(name, brokerURL(b.ID)) })
 		}
 	}
 	if wanted != "" {
@@ -97,10 +97,10 @@ func jumpPage(v *visit) error {
 	var rows [][]any
 	for _, m := range found[:min(len(found), maxMatches)] {
 		to := m.link(m.name)
-		rows = append(rows, []any{link(page.Visible(page.Clip(m.name, 200)), to.Href), m.kind, to.Href})
+		rows = append(rows, []any{link(page.EscapeControls(page.Truncate(m.name, 200)), to.Href), m.kind, to.Href})
 	}
 	t := v.Table("Matches", "Name, Kind, Address", rows)
-	t.Hide("Address")
+	t.HideColumns("Address")
 	t.Empty = "Nothing matches."
 	return nil
 }

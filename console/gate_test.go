@@ -3,7 +3,7 @@ package console_test
 import "testing"
 
 func TestAPIsTakeTokensButNoCookies(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	u := c.browser()
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
 	for _, path := range []string{"/v1/topics", "/registry/schemas/types"} {

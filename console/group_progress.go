@@ -21,15 +21,15 @@ import (
 )
 
 // visibleProgress returns a group's progress without the topics and transactions that the user
-// may not describe. It is the input of health.Explain.
-func (v *visit) visibleProgress(g readmodel.Group) private.GroupProgress {
+// may not describe. It is the input of health.DiagnoseGroup.
+func (v *request) visibleProgress(g readmodel.Group) private.GroupProgress {
 	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
-	return health.Visible(g.Progress, v.seesTopic, seesTxn)
+	return health.RedactProgress(g.Progress, v.seesTopic, seesTxn)
 }
 
-func sentenceTone(s health.Sentence) page.Tone {
+func sentenceTone(s health.Diagnosis) page.Tone {
 	switch {
-	case s.Reason == health.Lost || s.Reason == health.GaveUp:
+	case s.Reason == health.ReasonLost || s.Reason == health.ReasonDiscarded:
 		return page.Bad
 	case s.Severity == "":
 		return page.Good
@@ -37,7 +37,7 @@ func sentenceTone(s health.Sentence) page.Tone {
 	return tones[s.Severity]
 }
 
-func leadWith(v *visit, why []health.Sentence) {
+func setProgressHeadline(v *request, why []health.Diagnosis) {
 	var lines []string
 	for _, s := range why {
 		lines = append(lines, s.Text)
@@ -45,21 +45,21 @@ func leadWith(v *visit, why []health.Sentence) {
 			lines = append(lines, "Recommendation: "+s.Advice+".")
 		}
 	}
-	v.Lead(sentenceTone(why[0]), lines[0], lines[1:]...)
+	v.Headline(sentenceTone(why[0]), lines[0], lines[1:]...)
 }
 
-func rateTiles(v *visit, p private.GroupProgress) {
+func rateTiles(v *request, p private.GroupProgress) {
 	var read, arrive, left any = readmodel.Unknown, readmodel.Unknown, readmodel.Unknown
-	if pace, ok := health.PaceOf(p); ok {
-		read = page.Shown{As: health.Rate(pace.Read), Export: pace.Read}
-		arrive = page.Shown{As: health.Rate(pace.Arrive), Export: pace.Arrive}
-		left = page.Millis(pace.Left.Milliseconds())
-		if pace.Left == 0 {
-			left = page.Shown{As: "keeping up", Export: 0}
-		} else if pace.Left < 0 {
-			left = page.Shown{As: "never"}
+	if rates, ok := health.GroupRatesOf(p); ok {
+		read = page.DisplayValue{As: health.FormatRate(rates.ConsumeRate), Export: rates.ConsumeRate}
+		arrive = page.DisplayValue{As: health.FormatRate(rates.ProduceRate), Export: rates.ProduceRate}
+		left = page.Millis(rates.TimeToCatchUp.Milliseconds())
+		if rates.TimeToCatchUp == 0 {
+			left = page.DisplayValue{As: "keeping up", Export: 0}
+		} else if rates.TimeToCatchUp < 0 {
+			left = page.DisplayValue{As: "never"}
 		}
-		if pace.Read > 0 && !hasConsumers(p) { // a reset moves the offsets too
+		if rates.ConsumeRate > 0 && !hasConsumers(p) { // a reset moves the offsets too
 			read, left = readmodel.Unknown, readmodel.Unknown
 		}
 	}
@@ -75,45 +75,45 @@ func hasConsumers(p private.GroupProgress) bool {
 	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > private.CommitGapMs
 }
 
-// queueTiles adds how many records of a share group wait, and how many it has given up.
-func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
-	var waiting, givenUp lag.Total
+// shareGroupTiles adds how many records of a share group wait, and how many it has given up.
+func shareGroupTiles(v *request, g readmodel.Group, p private.GroupProgress) {
+	var waiting, discarded lag.Total
 	unmeasured, atMost := 0, false
 	for _, t := range g.Topics {
 		unmeasured += len(t.Positions)
 	}
 	for _, t := range p.Topics {
 		waiting.Add(t.Queue.Paused + t.Queue.Delayed + t.Queue.Kept)
-		givenUp.Add(t.Queue.GivenUp)
+		discarded.Add(t.Queue.GivenUp)
 		atMost = atMost || t.Queue.AtMost
 		unmeasured -= t.Queue.Measured
 	}
 	if unmeasured > 0 {
 		waiting.Add(lag.Unknown)
-		givenUp.Add(lag.Unknown)
+		discarded.Add(lag.Unknown)
 	}
 	v.Tile("Waiting", readmodel.Count(waiting.Sum()))
-	n := givenUp.Sum()
+	n := discarded.Sum()
 	count := page.Hinted{Value: readmodel.Count(n)}
 	if atMost {
-		count.Value = page.Shown{As: "at most " + humanize.Number(n), Export: n}
+		count.Value = page.DisplayValue{As: "at most " + humanize.Number(n), Export: n}
 	}
 	topic, known := deadLetterTopic(v, g.ID)
 	if n > 0 {
-		count.Hint = fateOfGivenUp(p, topic, known)
+		count.Hint = discardedRecordsHint(p, topic, known)
 	}
 	v.Tile("Given up", count)
 	switch {
 	case !known:
 		v.Tile("Dead-letter topic", readmodel.Unknown)
 	case topic == "":
-		v.Tile("Dead-letter topic", page.Shown{As: page.Hinted{Value: "none", Hint: "failed records are dropped"}, Export: ""})
+		v.Tile("Dead-letter topic", page.DisplayValue{As: page.Hinted{Value: "none", Hint: "failed records are dropped"}, Export: ""})
 	default:
 		v.Tile("Dead-letter topic", topicLink(topic))
 	}
 }
 
-func deadLetterTopic(v *visit, group string) (topic string, known bool) {
+func deadLetterTopic(v *request, group string) (topic string, known bool) {
 	if !v.may(acl.DescribeConfigs, acl.Group, group) {
 		return "", false
 	}
@@ -127,9 +127,9 @@ func deadLetterTopic(v *visit, group string) (topic string, known bool) {
 	return topic, err == nil
 }
 
-// fateOfGivenUp says whether the records that a share group gives up are saved. The brokers count
+// discardedRecordsHint says whether the records that a share group gives up are saved. The brokers count
 // dropped records only while no hour passes without one, so it cannot speak for older ones.
-func fateOfGivenUp(p private.GroupProgress, topic string, known bool) string {
+func discardedRecordsHint(p private.GroupProgress, topic string, known bool) string {
 	var dropped, deleted int64
 	for _, t := range p.Topics {
 		deleted += t.Queue.Deleted
@@ -152,7 +152,7 @@ func fateOfGivenUp(p private.GroupProgress, topic string, known bool) string {
 
 // offsetsTable adds the table of a group's offsets and lag by partition. For a share group it
 // names no owning member, because the members share the partitions.
-func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
+func offsetsTable(v *request, g readmodel.Group, members []readmodel.Member) {
 	owners := map[ops.TopicPartition]any{}
 	for _, m := range members {
 		for topic, partitions := range m.Assignment {
@@ -180,7 +180,7 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 			committed, bar := offsetCell(int64(p.Committed)), page.Bar{Value: p.Lag, Of: int64(most)}
 			if reads && p.Committed.Known() && p.Committed < p.End {
 				query := fmt.Sprintf("&partition=%d&offset=%d", i, p.Committed)
-				committed = link(committed, addressByName("/topic/record", t.Topic)+query)
+				committed = link(committed, urlByName("/topic/record", t.Topic)+query)
 			}
 			if marks[at] != "" {
 				committed, bar.Tone = page.Hinted{Value: committed, Hint: string(marks[at])}, page.Warn
@@ -193,14 +193,14 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 		}
 	}
 	table := v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows)
-	table.Top = true
+	table.AboveCharts = true
 	if v.maySkip(g) && suggestsBadRecord(progress, marks) {
-		table.Add("Skip", func(row []any) any {
-			at := ops.TopicPartition{Topic: page.Text(row[0]), Partition: int32(row[1].(page.ID))}
-			if marks[at] != health.Stuck {
+		table.AddColumn("Skip", func(row []any) any {
+			at := ops.TopicPartition{Topic: page.ExportText(row[0]), Partition: int32(row[1].(page.ID))}
+			if marks[at] != health.ReasonStuck {
 				return ""
 			}
-			return link("Skip this record…", skipAddress(g.ID, at))
+			return link("Skip this record…", skipURL(g.ID, at))
 		})
 	}
 }
@@ -209,28 +209,28 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 func memberCell(m readmodel.Member) any {
 	own := strings.TrimPrefix(m.ID, m.ClientID+"-")
 	name := cmp.Or(m.InstanceID, m.ClientID+"-"+strings.ToValidUTF8(own[:min(len(own), 8)], ""))
-	return page.Shown{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
+	return page.DisplayValue{As: name + " at " + strings.TrimPrefix(m.Host, "/"), Export: m.ID}
 }
 
-// stalledPartitions returns the partitions on which health.Explain finds the group held or stuck,
+// stalledPartitions returns the partitions on which health.DiagnoseGroup finds the group held or stuck,
 // each with that reason. Explain names only one topic for each reason and only one of its partitions,
 // so each topic is explained separately, and its Positions supply the other partitions.
-func stalledPartitions(g readmodel.Group, p private.GroupProgress) map[ops.TopicPartition]health.Reason {
+func stalledPartitions(g readmodel.Group, p private.GroupProgress) map[ops.TopicPartition]health.DiagnosisReason {
 	positions := map[string][]readmodel.Position{}
 	for _, t := range g.Topics {
 		positions[t.Topic] = t.Positions
 	}
-	marks := map[ops.TopicPartition]health.Reason{}
+	marks := map[ops.TopicPartition]health.DiagnosisReason{}
 	for _, t := range p.Topics {
 		one := p
 		one.Topics = []private.TopicProgress{t}
-		for _, s := range health.Explain(one) {
-			if s.Reason != health.Held && s.Reason != health.Stuck {
+		for _, s := range health.DiagnoseGroup(one) {
+			if s.Reason != health.ReasonBlockedByTxn && s.Reason != health.ReasonStuck {
 				continue
 			}
 			for i, at := range positions[t.Topic] {
 				stuck := at.Stuck || at.Waiting && t.Stuck.Partitions == 0 // a stall outlasts a change of members
-				if int32(i) == s.Partition || s.Reason == health.Held && at.Held || s.Reason == health.Stuck && stuck {
+				if int32(i) == s.Partition || s.Reason == health.ReasonBlockedByTxn && at.Held || s.Reason == health.ReasonStuck && stuck {
 					marks[ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}] = s.Reason
 				}
 			}
@@ -241,10 +241,10 @@ func stalledPartitions(g readmodel.Group, p private.GroupProgress) map[ops.Topic
 
 // suggestsBadRecord reports whether skipping a record is likely to help. If a group is stuck on several
 // partitions and consumes nothing at all, its consumers have probably stopped.
-func suggestsBadRecord(p private.GroupProgress, marks map[ops.TopicPartition]health.Reason) bool {
+func suggestsBadRecord(p private.GroupProgress, marks map[ops.TopicPartition]health.DiagnosisReason) bool {
 	stuck := 0
 	for _, reason := range marks {
-		if reason == health.Stuck {
+		if reason == health.ReasonStuck {
 			stuck++
 		}
 	}

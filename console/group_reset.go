@@ -20,7 +20,7 @@ import (
 const allTopics = "all topics"
 
 // resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
-func resetPage(v *visit, detail *readmodel.GroupDetail) error {
+func resetPage(v *request, detail *readmodel.GroupDetail) error {
 	g, _ := v.withVisibleTopics(detail.Group)
 	topics := []string{allTopics}
 	for _, t := range g.Topics {
@@ -34,16 +34,16 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	if v.param("to") == "" {
 		return nil
 	}
-	r, err := resetOf(v, g.ID)
+	r, err := resetFromParams(v, g.ID)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	moves, err := r.Plan(v.ctx, v.ops())
 	if f, ok := errors.AsType[*fault.Error](err); ok && f.Kind == fault.Precondition && !r.AllowNew {
 		v.Note(page.Info, "Select other partitions, or include the partitions without an offset.")
 	}
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	previewReset(v, g, moves)
 	if v.posted() || v.may(acl.Read, acl.Group, g.ID) { // otherwise the plan has said why it would fail
@@ -52,8 +52,8 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	return nil
 }
 
-// resetOf translates the page's parameters into the request that kctl makes from its flags.
-func resetOf(v *visit, group string) (groupops.Reset, error) {
+// resetFromParams translates the page's parameters into the request that kctl makes from its flags.
+func resetFromParams(v *request, group string) (groupops.Reset, error) {
 	target, badTarget := resetTarget(v)
 	partition, badPartition := parseNumber[int32]("Partition", v.param("partition"))
 	r := groupops.Reset{Group: group, Target: target, Only: map[string][]int32{}, AllowNew: v.param("new") != ""}
@@ -73,7 +73,7 @@ func resetOf(v *visit, group string) (groupops.Reset, error) {
 			}
 		}
 		if len(r.Only) == 0 { // that would select all partitions
-			return r, cmp.Or(err, refuse(http.StatusConflict,
+			return r, cmp.Or(err, httpErrorf(http.StatusConflict,
 				"The group has no committed offset for partition %d of any topic.", partition))
 		}
 	}
@@ -81,7 +81,7 @@ func resetOf(v *visit, group string) (groupops.Reset, error) {
 }
 
 // resetTarget translates the form into groupops.TargetGrammar.
-func resetTarget(v *visit) (string, error) {
+func resetTarget(v *request) (string, error) {
 	switch to, at := v.param("to"), strings.TrimSpace(v.param("at")); {
 	case at != "" && (to == "newest" || to == "oldest"):
 		return "", invalid("To reset to the %s offset, leave the \"Offset, time or shift\" field empty. To use "+
@@ -107,7 +107,7 @@ func resetTarget(v *visit) (string, error) {
 	}
 }
 
-func previewReset(v *visit, g readmodel.Group, moves []groupops.OffsetMove) {
+func previewReset(v *request, g readmodel.Group, moves []groupops.OffsetChange) {
 	lags := map[ops.TopicPartition]readmodel.Count{}
 	for _, t := range g.Topics {
 		for i, p := range t.Positions {
@@ -120,7 +120,7 @@ func previewReset(v *visit, g readmodel.Group, moves []groupops.OffsetMove) {
 		from := offsetCell(*cmp.Or(m.From, new(int64(-1))))
 		rows = append(rows, []any{
 			m.Topic, page.ID(m.Partition), from, page.ID(m.To), lags[m.TopicPartition], m.End - m.To,
-			m.ReadAgain(), m.Skipped(),
+			m.Replayed(), m.Skipped(),
 			page.Toned{Tone: page.Warn, Value: m.Note},
 		})
 		if m.Note != "" {
@@ -135,20 +135,20 @@ func previewReset(v *visit, g readmodel.Group, moves []groupops.OffsetMove) {
 		details = append(details, fmt.Sprintf("In %s, the requested offset is outside the log, so the group moves "+
 			"to the start or the end instead.", humanize.Count(adjusted, "partition")))
 	}
-	v.Lead(tone, "After this reset, the group "+resetEffect(moves)+".", details...)
+	v.Headline(tone, "After this reset, the group "+resetEffect(moves)+".", details...)
 	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag, Read again, Skipped, Note", rows)
 }
 
-func resetEffect(moves []groupops.OffsetMove) string {
+func resetEffect(moves []groupops.OffsetChange) string {
 	var again, skipped int64
 	for _, m := range moves {
-		again, skipped = again+m.ReadAgain(), skipped+m.Skipped()
+		again, skipped = again+m.Replayed(), skipped+m.Skipped()
 	}
 	return fmt.Sprintf("will read %s again and skip %s, in %s", humanize.Count(again, "record"),
 		humanize.Count(skipped, "record"), humanize.Count(len(moves), "partition"))
 }
 
-func resetForm(v *visit, g readmodel.Group, moves []groupops.OffsetMove) {
+func resetForm(v *request, g readmodel.Group, moves []groupops.OffsetChange) {
 	var plan strings.Builder
 	for _, m := range moves {
 		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
@@ -161,20 +161,20 @@ func resetForm(v *visit, g readmodel.Group, moves []groupops.OffsetMove) {
 	}
 	v.Subject = digest(ids...)
 	f := page.Form{
-		Title: "Apply reset", Last: true, Danger: true, Fields: []page.Field{hiddenField("plan", plan.String())},
+		Title: "Apply reset", AtBottom: true, Danger: true, Fields: []page.Field{hiddenField("plan", plan.String())},
 		Help: "Nothing has changed yet. Submitting this form commits all the new offsets shown in the preview.",
 	}
 	live := v.wantsLive(g, liveReset)
-	if live && !v.offerLive(&f, liveReset, groupops.CommitLive(v.ops(), g.ID, moves)) {
+	if live && !v.prepareLiveForm(&f, liveReset, groupops.CommitLive(v.ops(), g.ID, moves)) {
 		return
 	}
 	if !live && !v.posted() {
-		v.warnIfIncomplete(groupops.Commit(v.ops(), moves).Rehearse(v.ctx))
+		v.warnIfIncomplete(groupops.Commit(v.ops(), moves).DryRun(v.ctx))
 	}
-	v.action(f, func() (ops.Change, error) { return applyReset(v, g.ID, moves, live) })
+	v.addAction(f, func() (ops.Change, error) { return applyReset(v, g.ID, moves, live) })
 }
 
-func applyReset(v *visit, group string, planned []groupops.OffsetMove, live bool) (ops.Change, error) {
+func applyReset(v *request, group string, planned []groupops.OffsetChange, live bool) (ops.Change, error) {
 	reviewed := map[ops.TopicPartition]int64{}
 	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
 		var tp ops.TopicPartition
@@ -184,16 +184,16 @@ func applyReset(v *visit, group string, planned []groupops.OffsetMove, live bool
 		}
 		reviewed[tp] = offset
 	}
-	moves, err := groupops.AsReviewed(planned, reviewed)
+	moves, err := groupops.WithReviewedOffsets(planned, reviewed)
 	if err != nil {
 		return ops.Change{}, err
 	}
 	ch := groupops.Commit(v.ops(), moves)
 	if live {
-		ch = v.awaitingRejoin(group, groupops.CommitLive(v.ops(), group, moves))
+		ch = v.withRejoinWait(group, groupops.CommitLive(v.ops(), group, moves))
 	}
-	v.redirect = addressByID("/group", group)
-	ch.Apply = ch.Apply.Then(ops.Tell(func() { // a live reset learns what the members have committed last
+	v.redirect = urlByID("/group", group)
+	ch.Apply = ch.Apply.Then(ops.ProgressStep(func() { // a live reset learns what the members have committed last
 		v.setSuccessMessage("Group %s was reset. It %s.", group, resetEffect(moves))
 	}))
 	return ch, nil
@@ -202,8 +202,8 @@ func applyReset(v *visit, group string, planned []groupops.OffsetMove, live bool
 // The titles of the forms that move a group while it has members.
 const liveReset, liveSkip = "Reset while running", "Skip while running"
 
-// noteMembers neither offers nor denies a live change, because only offerLive knows which applies.
-func noteMembers(v *visit, g readmodel.Group) {
+// noteMembers neither offers nor denies a live change, because only prepareLiveForm knows which applies.
+func noteMembers(v *request, g readmodel.Group) {
 	if g.Members > 0 {
 		v.Note(page.Info, fmt.Sprintf("The group has %s, so its consumers are running.", humanize.Count(g.Members, "member")))
 	}
@@ -211,27 +211,27 @@ func noteMembers(v *visit, g readmodel.Group) {
 
 // wantsLive reports whether a page shows its live form. That stays valid if the members have just
 // left, as those do that crash on a record.
-func (v *visit) wantsLive(g readmodel.Group, title string) bool {
+func (v *request) wantsLive(g readmodel.Group, title string) bool {
 	return g.Members > 0 || v.input("do") == title
 }
 
-// offerLive turns f into the form of a live change, or says why the coordinator would reject that.
-func (v *visit) offerLive(f *page.Form, title string, ch ops.Change) bool {
+// prepareLiveForm turns f into the form of a live change, or says why the coordinator would reject that.
+func (v *request) prepareLiveForm(f *page.Form, title string, ch ops.Change) bool {
 	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
 	if v.input("do") == title { // the change itself reports a rejection
 		return true
 	}
-	err := ch.Rehearse(v.ctx)
+	err := ch.DryRun(v.ctx)
 	if err != nil {
-		v.Note(page.Warn, "The offsets cannot be changed while the group is running: "+httpErrorOf(err).Error()+
+		v.Note(page.Warn, "The offsets cannot be changed while the group is running: "+toHTTPError(err).Error()+
 			". Stop the consumers, then reload this page.")
 	}
 	return err == nil
 }
 
-// awaitingRejoin keeps the next page from showing the group without the members that ch removes.
-func (v *visit) awaitingRejoin(group string, ch ops.Change) ops.Change {
+// withRejoinWait keeps the next page from showing the group without the members that ch removes.
+func (v *request) withRejoinWait(group string, ch ops.Change) ops.Change {
 	c := v.ops()
-	c.Timeout = outcomeWait
-	return groupops.AwaitingRejoin(v.ctx, c, group, ch)
+	c.Timeout = outcomeTimeout
+	return groupops.WithRejoinWait(v.ctx, c, group, ch)
 }

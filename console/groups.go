@@ -32,7 +32,7 @@ func stateBadge(state string) page.Badge {
 
 // withVisibleTopics returns a group without the topics that the user may not describe, and without
 // the lag in those topics.
-func (v *visit) withVisibleTopics(g readmodel.Group) (_ readmodel.Group, whole bool) {
+func (v *request) withVisibleTopics(g readmodel.Group) (_ readmodel.Group, whole bool) {
 	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
 	if !slices.ContainsFunc(g.Topics, hidden) {
 		return g, true
@@ -44,15 +44,15 @@ func (v *visit) withVisibleTopics(g readmodel.Group) (_ readmodel.Group, whole b
 	return g, false
 }
 
-func noteMissingGroups(v *visit) {
+func noteMissingGroups(v *request) {
 	if !v.view.GroupsComplete {
-		v.Incomplete("Some groups may be missing: a coordinator is loading or cannot be reached.")
+		v.MarkIncomplete("Some groups may be missing: a coordinator is loading or cannot be reached.")
 	}
 }
 
-func groupsPage(v *visit) error {
+func groupsPage(v *request) error {
 	noteMissingGroups(v)
-	if v.view.GroupsLeftOut > 0 {
+	if v.view.UnmeasuredGroups > 0 {
 		v.Note(page.Info, "Lag is missing for some groups, because the cluster has too many groups to measure. "+
 			"The totals exclude those groups. Open a group to measure its lag.")
 	}
@@ -68,7 +68,7 @@ func groupsPage(v *visit) error {
 		if state == "" || state == g.State {
 			g, whole := v.withVisibleTopics(g)
 			partly[g.ID] = !whole
-			why := health.Explain(v.visibleProgress(g))[0]
+			why := health.DiagnoseGroup(v.visibleProgress(g))[0]
 			var topics any = len(g.Topics)
 			if g.Progress.LeftOut {
 				topics = readmodel.Unknown
@@ -83,8 +83,8 @@ func groupsPage(v *visit) error {
 		v.Tabs = append(v.Tabs, link(s, "/groups?state="+s))
 	}
 	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag, Progress, Why", rows)
-	t.Hide("Why")
-	t.Empty = unlessGroupsMissing(v, "None.")
+	t.HideColumns("Why")
+	t.Empty = emptyGroupsText(v, "None.")
 	if v.Format() != "" {
 		return nil
 	}
@@ -93,7 +93,7 @@ func groupsPage(v *visit) error {
 		series = append(series, readmodel.Series{Of: readmodel.Lag, Name: row[0].(page.Link).Value.(string)})
 	}
 	_, trends := v.history(30*time.Minute, series...)
-	t.Heads = append(t.Heads, page.Head{Title: "Last 30 minutes"})
+	t.Heads = append(t.Heads, page.ColumnHeader{Title: "Last 30 minutes"})
 	for i, trend := range trends {
 		if partly[series[i].Name] {
 			trend = nil
@@ -103,31 +103,31 @@ func groupsPage(v *visit) error {
 	return nil
 }
 
-func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(*visit) error {
-	return func(v *visit) error {
+func groupTab(tab string, show func(*request, *readmodel.GroupDetail) error) func(*request) error {
+	return func(v *request) error {
 		id := v.idParam()
 		if err := v.require(acl.Describe, acl.Group, id); err != nil {
 			return err
 		}
 		g, err := v.Model.Group(v.ctx, id)
 		if errors.Is(err, group.ErrNotFound) {
-			return refuse(http.StatusNotFound, "Group %q does not exist.", id)
+			return httpErrorf(http.StatusNotFound, "Group %q does not exist.", id)
 		} else if err != nil {
 			return err
 		}
-		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", addressByID("/group", id)), link("Reset offsets", addressByID("/group/reset", id))}
+		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", urlByID("/group", id)), link("Reset offsets", urlByID("/group/reset", id))}
 		if v.maySkip(g.Group) {
-			v.Tabs = append(v.Tabs, link(skipTab, addressByID("/group/skip", id)))
+			v.Tabs = append(v.Tabs, link(skipTab, urlByID("/group/skip", id)))
 		}
 		return show(v, g)
 	}
 }
 
-func groupPage(v *visit, detail *readmodel.GroupDetail) error {
+func groupPage(v *request, detail *readmodel.GroupDetail) error {
 	g, whole := v.withVisibleTopics(detail.Group)
 	progress := v.visibleProgress(g)
-	why := health.Explain(progress)
-	leadWith(v, why)
+	why := health.DiagnoseGroup(progress)
+	setProgressHeadline(v, why)
 	state := stateBadge(g.State)
 	if why[0].Severity == health.Warning && state.Tone == page.Good {
 		state.Tone = page.Info // the members are stable, but that is no good news
@@ -142,7 +142,7 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 		v.Tile("Coordinator", brokerLink(g.Coordinator))
 	}
 	if g.Type == groupops.Share {
-		queueTiles(v, g, progress)
+		shareGroupTiles(v, g, progress)
 	}
 	if whole {
 		v.addCharts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
@@ -168,8 +168,8 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	}
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
-	showFindingsAbout(v, health.Groups, func(f health.Finding) bool { return f.Group == g.ID })
-	deletion := page.Form{Title: "Delete group", Danger: true, Button: review, Help: "The group's committed offsets " +
+	showFindingsAbout(v, health.PartGroups, func(f health.Finding) bool { return f.Group == g.ID })
+	deletion := page.Form{Title: "Delete group", Danger: true, Button: reviewButton, Help: "The group's committed offsets " +
 		"will be deleted."}
 	// A group has no id. Its last rebalance shows whether consumers have used it since the review.
 	var lastUse int64
@@ -179,14 +179,14 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	if g.Members == 0 { // otherwise the deletion says why it is impossible
 		v.Subject = digest(g.Type, lastUse)
 	}
-	v.action(deletion, func() (ops.Change, error) {
+	v.addAction(deletion, func() (ops.Change, error) {
 		if err := v.require(acl.Delete, acl.Group, g.ID); err != nil {
 			return ops.Change{}, err
 		}
 		v.redirect = "/groups"
 		v.setSuccessMessage("Group %s was deleted.", g.ID)
 		ch := groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {})
-		ch.Word = "delete" // not every id can be typed
+		ch.ApprovalWord = "delete" // not every id can be typed
 		return ch, nil
 	})
 	return nil

@@ -39,7 +39,7 @@ func TestARelayedConnectionEndsAtALaterRevocation(t *testing.T) {
 		serves    bool
 	}{{20, true}, {10, true}, {0, true}, {30, false}} { // the serving broker may be behind
 		revokedAt.Store(step.revokedAt)
-		server.EndRevoked()
+		server.CloseRevoked()
 		var size uint32
 		_, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ApiVersionsRequest{}, 1))
 		err = cmp.Or(err, binary.Read(conn, binary.BigEndian, &size))
@@ -51,7 +51,7 @@ func TestARelayedConnectionEndsAtALaterRevocation(t *testing.T) {
 }
 
 func TestUsersCanEndTheirOwnLoginInTheConsole(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	u := c.browser()
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
 	u.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -62,11 +62,11 @@ func TestUsersCanEndTheirOwnLoginInTheConsole(t *testing.T) {
 		return nil
 	})
 	u.expect(401, "/topics", "")
-	c.audited(`"event":"login","allowed":false,"principal":"User:ann".*"/users".*connection ended`)
+	c.awaitAuditLines(`"event":"login","allowed":false,"principal":"User:ann".*"/users".*connection ended`)
 }
 
 func TestOneUsersLiveTailsLeaveAShareForOthers(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	ann := c.browser(c.ca.Issue("ann"))
 	for range 16 {
 		ann.tail()
@@ -78,7 +78,7 @@ func TestOneUsersLiveTailsLeaveAShareForOthers(t *testing.T) {
 }
 
 func TestForgettingARevocationBringsNoSessionBack(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	admin := connect(t, c.broker.Bootstrap(), kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil))
 	byPassword, bySignOn := c.browser(), c.browser()
 	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary")

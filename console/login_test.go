@@ -25,8 +25,8 @@ import (
 	"github.com/karstlog/karst/security/sso/ssotest"
 )
 
-// company is a broker with HTTPS and every way to log in. The users ann and ops may do everything.
-type company struct {
+// authFixture is a broker with HTTPS and every way to log in. The users ann and ops may do everything.
+type authFixture struct {
 	t        *testing.T
 	broker   *karsttest.Broker
 	provider *ssotest.Provider
@@ -35,13 +35,13 @@ type company struct {
 	audit, crl string // paths
 }
 
-func startCompany(t *testing.T, more ...string) *company {
+func startAuthFixture(t *testing.T, more ...string) *authFixture {
 	t.Parallel()
-	c := &company{t: t, provider: ssotest.Start(t), audit: certstest.File(t, "")}
+	c := &authFixture{t: t, provider: ssotest.Start(t), audit: certstest.File(t, "")}
 	c.ca = c.ca.Issue("ca", func(root *x509.Certificate) {
 		root.IsCA, root.BasicConstraintsValid, root.KeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageCRLSign
 	})
-	c.crl = certstest.File(t, c.revoking())
+	c.crl = certstest.File(t, c.revocationList())
 	server := c.ca.Issue("broker")
 	c.broker = karsttest.Start(t, append(settings(slices.Concat(secured, c.provider.Settings(t), []string{
 		"karst.http.addr=https://127.0.0.1:0", "karst.metrics.public=false", "karst.audit.log=" + c.audit,
@@ -55,7 +55,7 @@ func startCompany(t *testing.T, more ...string) *company {
 }
 
 // browser trusts the broker and the provider, and presents a certificate if it has one.
-func (c *company) browser(own ...*certstest.Pair) user {
+func (c *authFixture) browser(own ...*certstest.Pair) user {
 	config := &tls.Config{RootCAs: c.ca.Pool()}
 	config.RootCAs.AddCert(c.provider.Certificate())
 	for _, p := range own {
@@ -68,8 +68,8 @@ func (c *company) browser(own ...*certstest.Pair) user {
 	return user{c.t, "https://" + c.broker.Broker().HTTPAddr(), client}
 }
 
-// audited waits for a line of the audit log, and returns how many match.
-func (c *company) audited(pattern string) (lines int) {
+// awaitAuditLines waits for a line of the audit log, and returns how many match.
+func (c *authFixture) awaitAuditLines(pattern string) (lines int) {
 	c.t.Helper()
 	testkit.Eventually(c.t, "the audit log has "+pattern, func() bool {
 		text := certstest.Must(os.ReadFile(c.audit))
@@ -102,7 +102,7 @@ func (u user) signOn(next, form string) string {
 }
 
 func TestSingleSignOn(t *testing.T) {
-	c := startCompany(t, "karst.console.oidc.scopes=email", "karst.console.oidc.client.id=console")
+	c := startAuthFixture(t, "karst.console.oidc.scopes=email", "karst.console.oidc.client.id=console")
 	ann, other := c.browser(), c.browser()
 	ann.await(401, "/topic?name=t", `href="/login/sso?next=%2Ftopic%3Fname%3Dt"`)
 	before := ann.client.Jar.Cookies(certstest.Must(url.Parse(ann.base)))[0]
@@ -112,7 +112,7 @@ func TestSingleSignOn(t *testing.T) {
 	other.expect(401, "/topics", "")
 	stolen := regexp.MustCompile(`code=\w+`).FindString(back)
 	other.expect(401, regexp.MustCompile(`code=\w+`).ReplaceAllString(other.signOn("/", "name=bob"), stolen), "")
-	c.audited(`"allowed":false.*"mechanism":"OIDC".*invalid_grant`)
+	c.awaitAuditLines(`"allowed":false.*"mechanism":"OIDC".*invalid_grant`)
 
 	back = ann.signOn("/topic?name=t", "name=ann")
 	ann.expect(400, strings.Replace(back, "state=", "state=X", 1), "")
@@ -120,7 +120,7 @@ func TestSingleSignOn(t *testing.T) {
 		t.Errorf("the login leads to %s", next)
 	}
 	ann.await(200, "/users", "<bdi>ann</bdi>")
-	c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"OIDC"`)
+	c.awaitAuditLines(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"OIDC"`)
 	c.browser().expect(401, "/topics", "", "Cookie", before.String())
 	ann.expect(400, back, "")
 	ann.post(200, "/topics", "do=Create topic&topic=new")
@@ -135,7 +135,7 @@ func TestSingleSignOn(t *testing.T) {
 }
 
 func TestSingleSignOnChecksTheIDToken(t *testing.T) {
-	u := startCompany(t).browser()
+	u := startAuthFixture(t).browser()
 	for claims, reason := range map[string]string{
 		`{"nonce":"other"}`:           "a different login attempt",
 		`{"nonce":null}`:              "a different login attempt",
@@ -155,12 +155,12 @@ func TestSingleSignOnChecksTheIDToken(t *testing.T) {
 }
 
 func TestSingleSignOnWithAWrongSecret(t *testing.T) {
-	u := startCompany(t, "karst.console.oidc.client.secret=wrong").browser()
+	u := startAuthFixture(t, "karst.console.oidc.client.secret=wrong").browser()
 	u.await(401, u.signOn("/", "name=ann"), "the identity provider rejected the authorization code: 400 Bad Request invalid_grant")
 }
 
 func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
-	c := startCompany(t, "karst.console.oidc.redirect.url=https://proxy.example/login/callback")
+	c := startAuthFixture(t, "karst.console.oidc.redirect.url=https://proxy.example/login/callback")
 	u := c.browser()
 	if to := u.location(u.base + "/login/sso"); !strings.Contains(to, "redirect_uri=https%3A%2F%2Fproxy.example%2Flogin") {
 		t.Error(to)
@@ -173,13 +173,13 @@ func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
 
 // A certificate logs in, and another site cannot send a form with it.
 func TestLoginByCertificate(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	own := c.ca.Issue("ann")
 	ann, bob := c.browser(own), c.browser(c.ca.Issue("bob"))
 	if strings.Contains(ann.await(200, "/users", "<bdi>ann</bdi>"), "Log out") {
 		t.Error("the page offers a logout that cannot work")
 	}
-	c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"SSL"`)
+	c.awaitAuditLines(`"event":"login","allowed":true,"principal":"User:ann".*"mechanism":"SSL"`)
 	ann.expect(200, "/metrics", "", "Via", "proxy")
 	bob.expect(403, "/metrics", "", "Via", "proxy")
 	c.browser(c.ca.Issue("No Rule")).expect(401, "/topics", "")
@@ -208,7 +208,7 @@ func TestLoginByCertificate(t *testing.T) {
 }
 
 func TestLoginByToken(t *testing.T) {
-	c := startCompany(t, "karst.sasl.oauthbearer.max.lifetime.ms=7200000")
+	c := startAuthFixture(t, "karst.sasl.oauthbearer.max.lifetime.ms=7200000")
 	u, token := c.browser(), c.provider.Token
 	for _, typ := range []string{"JWT", "at+jwt", "application/okta-internal-at+jwt", ""} {
 		u.expect(200, "/users?format=json", "", "Authorization", "bearer "+token(typ, "ann", nil))
@@ -229,7 +229,7 @@ func TestLoginByToken(t *testing.T) {
 
 func TestLiveTailEndsWithItsToken(t *testing.T) {
 	testkit.Slow(t)
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	u := c.browser()
 	u.client.Timeout = 2 * time.Minute
 	testkit.Eventually(t, "a tail begins before its token expires", func() bool {
@@ -255,7 +255,7 @@ func (u user) tail() io.Reader {
 }
 
 // awaitEnd reads a tail until the broker ends it. It is cut off if an event is just being written.
-func (c *company) awaitEnd(tail io.Reader) string {
+func (c *authFixture) awaitEnd(tail io.Reader) string {
 	text, err := io.ReadAll(tail)
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
 		c.t.Error(err)
@@ -264,7 +264,7 @@ func (c *company) awaitEnd(tail io.Reader) string {
 }
 
 func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	byProvider, byPassword, byCertificate := c.browser(), c.browser(), c.browser(c.ca.Issue("ann"))
 	byProvider.expect(200, byProvider.signOn("/topics", "name=ann"), "")
 	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary")
@@ -292,12 +292,12 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 
 func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	testkit.Slow(t)
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	own := c.ca.Issue("ann")
 	reading, idle := c.browser(own), c.browser(own)
 	idle.expect(200, "/topics", "")
 	tail := reading.tail()
-	certstest.Swap(t, c.crl, c.revoking(own))
+	certstest.Swap(t, c.crl, c.revocationList(own))
 	c.awaitEnd(tail)
 	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection is refused altogether
 		_ = resp.Body.Close()
@@ -310,8 +310,8 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	}
 }
 
-// revoking returns a revocation list.
-func (c *company) revoking(all ...*certstest.Pair) string {
+// revocationList returns a revocation list.
+func (c *authFixture) revocationList(all ...*certstest.Pair) string {
 	list := &x509.RevocationList{
 		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute),
 		NextUpdate: time.Now().Add(time.Hour),
@@ -325,17 +325,17 @@ func (c *company) revoking(all ...*certstest.Pair) string {
 }
 
 func TestReadsAndLoginsLeaveAnAuditLine(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	u := c.browser()
 	u.base = strings.Replace(u.base, "//", "//ann:canary@", 1)
 	u.await(200, messages+"&format=json", "messages")
 	u.expect(200, "/metrics", "", "Via", "proxy")
 	u.send("/topic/record?name=t&partition=0&offset=0", "")
 	for _, path := range []string{"messages", "record"} {
-		c.audited(`"event":"access","allowed":true,"principal":"User:ann".*"/topic/` + path +
+		c.awaitAuditLines(`"event":"access","allowed":true,"principal":"User:ann".*"/topic/` + path +
 			`","operation":"Read".*"resource":"t"`)
 	}
-	if lines := c.audited(`"event":"login","allowed":true,"principal":"User:ann".*"listener":"http"`); lines != 1 {
+	if lines := c.awaitAuditLines(`"event":"login","allowed":true,"principal":"User:ann".*"listener":"http"`); lines != 1 {
 		t.Errorf("three requests left %d logins", lines)
 	}
 }

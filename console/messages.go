@@ -25,17 +25,17 @@ var (
 	partitionField = page.Field{Name: "partition", Label: "Partition", Hint: "all"}
 )
 
-func messagesPage(v *visit, t *metadata.Topic) error {
+func messagesPage(v *request, t *metadata.Topic) error {
 	v.pinTime("at")
 	produceForm(v, t)
 	if v.redirect != "" {
 		return nil
 	}
-	if err := v.mayBrowse(t); err != nil {
+	if err := v.requireRecordAccess(t); err != nil {
 		return err
 	}
-	b, err := newBrowser(v, t)
-	if err := cmp.Or(recordview.Search(v.Page, b.protoMessages), err); err != nil { // the form also accompanies an error
+	b, err := newRecordBrowser(v, t)
+	if err := cmp.Or(recordview.AddSearchForm(v.Page, b.protoMessages), err); err != nil { // the form also accompanies an error
 		return err
 	}
 	s, err := b.planSearch()
@@ -47,8 +47,8 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 		v.warnIfIncomplete(err)
 		err = nil
 	}
-	if doubt := b.filter.Doubt(); doubt != "" {
-		v.warnIfIncomplete(errors.New(doubt))
+	if warning := b.filter.Uncertainty(); warning != "" {
+		v.warnIfIncomplete(errors.New(warning))
 	}
 	if missing := b.filter.MissingFields(); missing != "" {
 		v.Note(page.Warn, "Fields: "+missing+".")
@@ -58,21 +58,21 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 
 // search is the state and the result of reading one page of records.
 type search struct {
-	browser
+	recordBrowser
 	newestFirst bool
-	mode        string          // the parameter read
-	start       string          // the parameter at, with a relative time resolved
-	bounds      records.Cursor  // the logs as they are now
-	list        records.Cursor  // the offsets of all pages
-	cursor      records.Cursor  // what is to be read
-	place       recordops.Place // of the key that is searched for
+	mode        string                // the parameter read
+	start       string                // the parameter at, with a relative time resolved
+	bounds      records.Cursor        // the logs as they are now
+	list        records.Cursor        // the offsets of all pages
+	cursor      records.Cursor        // what is to be read
+	place       recordops.KeyLocation // of the key that is searched for
 
 	found      []*records.Record
 	page       records.Cursor // the offsets that this page covers, in every partition of the list
 	next, prev records.Cursor
 }
 
-func (b browser) planSearch() (s *search, err error) {
+func (b recordBrowser) planSearch() (s *search, err error) {
 	v := b.v
 	from := cmp.Or(v.param("from"), "newest")
 	if v.param("at") != "" && (from == "newest" || from == "oldest") {
@@ -80,11 +80,11 @@ func (b browser) planSearch() (s *search, err error) {
 	}
 	bounds, missing := b.Bounds(v.ctx)
 	s = &search{
-		browser: b, newestFirst: from == "newest", mode: v.param("read"), start: v.param("at"),
+		recordBrowser: b, newestFirst: from == "newest", mode: v.param("read"), start: v.param("at"),
 		bounds: bounds, list: maps.Clone(bounds),
 	}
 	if !s.newestFirst && v.param("range") == "" {
-		if err = s.seek(from, v.param("at")); errors.As(err, new(refusal)) {
+		if err = s.seek(from, v.param("at")); errors.As(err, new(httpError)) {
 			return nil, err
 		}
 		missing = cmp.Or(missing, err)
@@ -106,12 +106,12 @@ func (b browser) planSearch() (s *search, err error) {
 // fills the page from the other partitions.
 func (s *search) run() (err error) {
 	if s.filter.IsSet() {
-		s.Direct = &records.Direct{ClientID: relay.ClientID, Dial: s.dial}
+		s.Direct = &records.DirectFetcher{ClientID: relay.ClientID, Dial: s.dial}
 		defer s.Direct.Close()
 	}
-	limits := scanLimits{backward: s.readsBackward(), records: page.Size, time: scanTime, eager: true}
+	limits := scanLimits{backward: s.readsBackward(), records: page.RowsPerPage, time: scanTime, eager: true}
 	if s.mode == readPage { // the limits must not end the scan sooner than they did the first time
-		limits.records, limits.time, limits.eager = 2*page.Size, 3*scanTime, false
+		limits.records, limits.time, limits.eager = 2*page.RowsPerPage, 3*scanTime, false
 	}
 	first, others := maps.Clone(s.cursor), records.Cursor{}
 	for p, r := range s.cursor.NonEmpty() {
@@ -121,9 +121,9 @@ func (s *search) run() (err error) {
 		}
 	}
 	found, rest, err := s.scan(first, limits)
-	if len(others) > 0 && len(found) < page.Size && (len(rest) == 0 || err != nil) {
+	if len(others) > 0 && len(found) < page.RowsPerPage && (len(rest) == 0 || err != nil) {
 		if len(found) > 0 {
-			limits.records, limits.time = page.Size-len(found), enoughTime
+			limits.records, limits.time = page.RowsPerPage-len(found), shortScanTime
 		}
 		more, unread, failure := s.scan(others, limits)
 		found, others, err = append(found, more...), unread, cmp.Or(err, failure)
@@ -145,15 +145,15 @@ func (s *search) summary() string {
 	if !s.filter.IsSet() {
 		return ""
 	}
-	all := s.list.Offsets()
-	count := page.Count
+	all := s.list.OffsetCount()
+	count := page.FormatCount
 	if s.v.Format() != "" {
 		count = func(n int64) string { return fmt.Sprint(n) }
 	}
-	text := fmt.Sprintf("Searched %s of %s offsets. Matching records: %d.", count(all-s.next.Offsets()), count(all),
+	text := fmt.Sprintf("Searched %s of %s offsets. Matching records: %d.", count(all-s.next.OffsetCount()), count(all),
 		len(s.found))
-	if s.place.Why != "" {
-		text += " The search reads " + s.place.Why + "."
+	if s.place.Reason != "" {
+		text += " The search reads " + s.place.Reason + "."
 	}
 	return text
 }
@@ -164,8 +164,8 @@ func (s *search) show(failed bool) error {
 		v.Command = s.kctlCommand(rangeFlags(shown), s.wantsUncommitted())
 	}
 	latest := v.With("range", "", "cursor", "", "read", "")
-	defer s.pinAddress()()
-	v.More = s.address("", s.next)
+	defer s.pinURL()()
+	v.More = s.cursorURL("", s.next)
 	if v.Format() != "" {
 		if s.filter.IsSet() {
 			v.Note(page.Info, s.summary())
@@ -174,9 +174,9 @@ func (s *search) show(failed bool) error {
 		return nil
 	}
 	l := recordview.List{
-		Records: s.lines(s.found), Summary: s.summary(), Empty: s.whyEmpty(failed),
+		Records: s.lines(s.found), Summary: s.summary(), Empty: s.emptyText(failed),
 		Address: v.With(), JSON: v.With("format", "json"), CSV: v.With("format", "csv"),
-		Pager: recordview.Pager{Older: s.address(readBack, s.prev), Newer: v.More},
+		Pager: recordview.Pager{Older: s.cursorURL(readBack, s.prev), Newer: v.More},
 	}
 	if s.newestFirst {
 		l.Pager.Older, l.Pager.Newer = l.Pager.Newer, l.Pager.Older
@@ -188,14 +188,14 @@ func (s *search) show(failed bool) error {
 	var newest []byte
 	if i := slices.IndexFunc(s.found, func(r *records.Record) bool { return r.Value != nil }); i >= 0 {
 		view := s.codec.View(v.ctx, &s.found[i].Record)
-		newest = view.Value().Shown()
+		newest = view.Value().DisplayValue()
 		suggestSchemas(v, view)
 	}
-	l.OfferColumns(v.Page, s.style.Columns, newest)
-	return l.Add(v.Page)
+	l.SuggestColumns(v.Page, s.style.Columns, newest)
+	return l.AddTo(v.Page)
 }
 
-func (s *search) whyEmpty(failed bool) string {
+func (s *search) emptyText(failed bool) string {
 	switch {
 	case failed:
 		return "The records could not be read."
@@ -203,7 +203,7 @@ func (s *search) whyEmpty(failed bool) string {
 		return "No records found yet. Continue in the same direction to search the remaining offsets."
 	case len(s.next) > 0:
 		return "No records found yet. Click Continue to search the remaining offsets."
-	case !s.newestFirst && s.list.Offsets() == 0 && len(s.prev) > 0:
+	case !s.newestFirst && s.list.OffsetCount() == 0 && len(s.prev) > 0:
 		return "The start position is after the last record. Click Older to see the records before it."
 	case s.filter.IsSet():
 		return "No matching records in the searched range."
@@ -244,8 +244,8 @@ func (s *search) seek(kind, at string) (err error) {
 	return err
 }
 
-func recordPage(v *visit, t *metadata.Topic) error {
-	if err := v.mayBrowse(t); err != nil {
+func recordPage(v *request, t *metadata.Topic) error {
+	if err := v.requireRecordAccess(t); err != nil {
 		return err
 	}
 	v.addQueryForm("Show", nameField,
@@ -256,7 +256,7 @@ func recordPage(v *visit, t *metadata.Topic) error {
 		page.Field{Name: recordview.KeyProtoSubject, Label: "Key Protobuf subject", Hint: "none", Folded: true},
 		page.Field{Name: recordview.KeyProtoMessage, Label: "Key Protobuf message", Folded: true})
 	v.Query.Fold = "Decode Protobuf without a schema id"
-	b, err := newBrowser(v, t)
+	b, err := newRecordBrowser(v, t)
 	_, badPartition := requiredNumber[int32]("Partition", v.param("partition"))
 	offset, badOffset := requiredNumber[int64]("Offset", v.param("offset"))
 	if err := cmp.Or(err, badPartition, badOffset); err != nil {
@@ -266,18 +266,18 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	log := bounds[b.Only]
+	log := bounds[b.OnlyPartition]
 	var found []*records.Record
 	if log.From <= offset && offset < log.To {
-		found, _, err = b.scan(records.Cursor{b.Only: {From: offset, To: offset + 1}},
+		found, _, err = b.scan(records.Cursor{b.OnlyPartition: {From: offset, To: offset + 1}},
 			scanLimits{records: 1, time: scanTime})
 	}
 	if err == nil && v.Format() == "" {
 		pager := recordview.Pager{Older: b.neighbour(bounds, offset, true), Newer: b.neighbour(bounds, offset, false)}
-		err = pager.Add(v.Page)
+		err = pager.AddTo(v.Page)
 	}
 	if len(found) == 0 || err != nil {
-		return cmp.Or(err, noRecordError(b.Only, offset, log))
+		return cmp.Or(err, noRecordError(b.OnlyPartition, offset, log))
 	}
 	r := found[0]
 	resendForm(v, t, &r.Record)
@@ -289,21 +289,21 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if r.State != "" {
 		v.Tile("State", badge(page.Warn, string(r.State)))
 	}
-	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1 --partitions %d", offset, b.Only), r.State != "")
+	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1 --partitions %d", offset, b.OnlyPartition), r.State != "")
 	view := b.codec.View(v.ctx, &r.Record)
 	if v.Format() != "" {
 		b.exportRecord(view)
 		return nil
 	}
 	b.style.Whole = true
-	return b.style.Record(r, view).Add(v.Page)
+	return b.style.Record(r, view).AddTo(v.Page)
 }
 
 // neighbour returns the address of the record before or after an offset, or "" if there is none. If
 // the scan does not finish, it returns the address of the first offset that it has not read.
-func (b browser) neighbour(log records.Cursor, offset int64, backward bool) string {
-	passed := records.Cursor{b.Only: {From: offset, To: min(offset, log[b.Only].To) + 1}}
-	limits := scanLimits{backward: backward, records: 1, time: enoughTime}
+func (b recordBrowser) neighbour(log records.Cursor, offset int64, backward bool) string {
+	passed := records.Cursor{b.OnlyPartition: {From: offset, To: min(offset, log[b.OnlyPartition].To) + 1}}
+	limits := scanLimits{backward: backward, records: 1, time: shortScanTime}
 	found, rest, _ := b.scan(log.Beyond(passed, backward), limits) // the linked page reports a failure
 	switch {
 	case len(found) > 0:
@@ -311,9 +311,9 @@ func (b browser) neighbour(log records.Cursor, offset int64, backward bool) stri
 	case len(rest) == 0:
 		return ""
 	case backward:
-		offset = rest[b.Only].To - 1
+		offset = rest[b.OnlyPartition].To - 1
 	default:
-		offset = rest[b.Only].From
+		offset = rest[b.OnlyPartition].From
 	}
 	return b.v.With("offset", fmt.Sprint(offset), "resend", "")
 }
@@ -328,5 +328,5 @@ func noRecordError(partition int32, offset int64, log records.Range) error {
 	case offset < log.From:
 		reason = fmt.Sprintf("The records before offset %d in partition %d have been deleted.", log.From, partition)
 	}
-	return refuse(http.StatusNotFound, "There is no record at offset %d. %s", offset, reason)
+	return httpErrorf(http.StatusNotFound, "There is no record at offset %d. %s", offset, reason)
 }

@@ -13,28 +13,28 @@ import (
 )
 
 // kctlCommand returns the kctl command line that reads the records which the page shows.
-func (b browser) kctlCommand(position string, uncommitted bool) string {
+func (b recordBrowser) kctlCommand(position string, uncommitted bool) string {
 	words := []string{"kctl consume", position}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
-		words = append(words, "-b", humanize.ShellWord(address(self.Endpoints[0])))
+		words = append(words, "-b", humanize.ShellQuote(address(self.Endpoints[0])))
 	}
 	for _, name := range []string{"key", "text", "where"} {
 		if text := b.v.param(name); text != "" && b.filter.IsSet() {
-			words = append(words, "--"+name, humanize.ShellWord(text))
+			words = append(words, "--"+name, humanize.ShellQuote(text))
 		}
 	}
 	if b.filter.Regex != nil {
-		words = append(words, "--grep", humanize.ShellWord(printablePattern(b.filter.Regex.String())))
+		words = append(words, "--grep", humanize.ShellQuote(printablePattern(b.filter.Regex.String())))
 	}
 	if b.filter.Invert {
 		words = append(words, "--invert")
 	}
 	for _, p := range protoParts {
 		if subject := b.style.Proto.Get(p.subject); subject != "" {
-			words = append(words, p.subjectFlag, humanize.ShellWord(subject))
+			words = append(words, p.subjectFlag, humanize.ShellQuote(subject))
 		}
 		if message := b.style.Proto.Get(p.message); message != "" {
-			words = append(words, p.messageFlag, humanize.ShellWord(message))
+			words = append(words, p.messageFlag, humanize.ShellQuote(message))
 		}
 	}
 	if uncommitted {
@@ -43,7 +43,7 @@ func (b browser) kctlCommand(position string, uncommitted bool) string {
 	if strings.HasPrefix(b.Name, "-") {
 		words = append(words, "--")
 	}
-	return strings.Join(append(words, humanize.ShellWord(b.Name)), " ")
+	return strings.Join(append(words, humanize.ShellQuote(b.Name)), " ")
 }
 
 // rangeFlags returns the flags with which kctl consume reads exactly the offsets of a cursor.

@@ -17,15 +17,15 @@ import (
 // exportMessages adds the table of records for the JSON and CSV exports. Its columns Key and Value
 // always hold the stored bytes, and not the decoded ones. Programs read exports, so records that
 // the page labels as aborted or pending are exported only on request.
-func (b browser) exportMessages(found []*records.Record) {
+func (b recordBrowser) exportMessages(found []*records.Record) {
 	if !b.wantsUncommitted() {
 		if slices.ContainsFunc(found, func(r *records.Record) bool { return r.State == records.Pending }) {
-			b.v.Incomplete("Records that may belong to an open transaction are omitted. To include them, add " +
+			b.v.MarkIncomplete("Records that may belong to an open transaction are omitted. To include them, add " +
 				"isolation=uncommitted.")
 		}
 		found = slices.DeleteFunc(slices.Clone(found), func(r *records.Record) bool { return r.State != "" })
 	}
-	asHex := b.style.As == "hex"
+	asHex := b.style.Format == "hex"
 	var rows [][]any
 	for _, r := range found {
 		view := b.codec.View(b.v.ctx, &r.Record)
@@ -36,7 +36,7 @@ func (b browser) exportMessages(found []*records.Record) {
 			encodingName(hexValue), absentIfEmpty(string(r.State)),
 		}, exportDecoded(view.Key()), exportDecoded(view.Value()), []any{encodingName(hexKey)})
 		for _, path := range b.style.Columns {
-			row = append(row, encode(recordview.ColumnText(path.In(view)), false))
+			row = append(row, encode(recordview.ColumnText(path.Select(view)), false))
 		}
 		rows = append(rows, row)
 	}
@@ -45,15 +45,15 @@ func (b browser) exportMessages(found []*records.Record) {
 		chosen = append(chosen, "column."+path.String())
 	}
 	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, Key schema id, "+
-		"Key decoded, Key error, Value schema id, Value decoded, Value error, Key encoding", rows).ExportAlso(chosen)
+		"Key decoded, Key error, Value schema id, Value decoded, Value error, Key encoding", rows).SetExtraExportKeys(chosen)
 }
 
-func (b browser) wantsUncommitted() bool { return b.v.param("isolation") == "uncommitted" }
+func (b recordBrowser) wantsUncommitted() bool { return b.v.param("isolation") == "uncommitted" }
 
-func (b browser) exportRecord(view *recordops.View) {
+func (b recordBrowser) exportRecord(view *recordops.View) {
 	var rows [][]any
 	add := func(part string, f *recordops.Field) {
-		binary := b.style.As == "hex" || !utf8.Valid(f.Raw)
+		binary := b.style.Format == "hex" || !utf8.Valid(f.Raw)
 		row := []any{part, page.Bytes(len(f.Raw)), encodingName(binary), encode(f.Raw, binary)}
 		rows = append(rows, append(row, exportDecoded(f)...))
 	}

@@ -19,19 +19,19 @@ const (
 	readPage = "page" // all records of the cursor, which an earlier request has shown as one page
 )
 
-// longAddress is the length from which common proxies reject a URL.
-const longAddress = 8000
+// maxURLBytes is the length from which common proxies reject a URL.
+const maxURLBytes = 8000
 
-// cursorTopic stands between the ranges of a cursor and its topic's id. Links that users saved from
+// cursorTopicSep stands between the ranges of a cursor and its topic's id. Links that users saved from
 // earlier releases have only the ranges.
-const cursorTopic = "~"
+const cursorTopicSep = "~"
 
-func (b browser) formatCursor(c records.Cursor) string {
-	return c.String() + cursorTopic + b.ID.String()
+func (b recordBrowser) formatCursor(c records.Cursor) string {
+	return c.String() + cursorTopicSep + b.ID.String()
 }
 
-func (b browser) parseCursor(text string) (records.Cursor, error) {
-	ranges, id, named := strings.Cut(text, cursorTopic)
+func (b recordBrowser) parseCursor(text string) (records.Cursor, error) {
+	ranges, id, named := strings.Cut(text, cursorTopicSep)
 	if named && id != b.ID.String() {
 		return nil, invalid("The topic was recreated after these records were loaded. Start again from the first page.")
 	}
@@ -87,7 +87,7 @@ func (s *search) resume() (err error) {
 func (s *search) locatePage(unread records.Cursor) {
 	// A link to the next page omits the partitions that have been read to the end of the list. The
 	// other links omit those that are at its beginning.
-	s.page = s.list.Edge(s.newestFirst == (s.mode == readBack || s.mode == readPage))
+	s.page = s.list.ScanStart(s.newestFirst == (s.mode == readBack || s.mode == readPage))
 	maps.Copy(s.page, s.cursor.Scanned(unread, s.readsBackward()))
 	s.list.Include(s.page)
 	if s.mode != readBack {
@@ -96,11 +96,11 @@ func (s *search) locatePage(unread records.Cursor) {
 	s.next, s.prev = s.list.Beyond(s.page, s.newestFirst), s.bounds.Beyond(s.page, !s.newestFirst)
 }
 
-// pinAddress replaces the page's address by one that always shows the same records. All links that
+// pinURL replaces the page's address by one that always shows the same records. All links that
 // are derived from it do so too, until restore is called for the page's forms.
-func (s *search) pinAddress() (restore func()) {
+func (s *search) pinURL() (restore func()) {
 	requested := s.v.URL
-	shown, edge := maps.Clone(s.page), s.list.Edge(s.newestFirst)
+	shown, edge := maps.Clone(s.page), s.list.ScanStart(s.newestFirst)
 	maps.DeleteFunc(shown, func(p int32, r records.Range) bool { return r == edge[p] })
 	address := s.v.With("at", s.start, "range", s.formatCursor(s.list), "read", readPage, "cursor", s.formatCursor(shown))
 	if pinned, err := url.Parse(address); err == nil {
@@ -109,13 +109,13 @@ func (s *search) pinAddress() (restore func()) {
 	return func() { s.v.URL = requested }
 }
 
-// address returns the link that reads a cursor, or "" if it is empty. Call pinAddress first.
-func (s *search) address(mode string, c records.Cursor) string {
+// cursorURL returns the link that reads a cursor, or "" if it is empty. Call pinURL first.
+func (s *search) cursorURL(mode string, c records.Cursor) string {
 	if len(c) == 0 {
 		return ""
 	}
 	address := s.v.With("read", mode, "cursor", s.formatCursor(c))
-	if mode == "" && len(address) > longAddress { // the next page needs the range only for its total
+	if mode == "" && len(address) > maxURLBytes { // the next page needs the range only for its total
 		return s.v.With("read", "", "cursor", s.formatCursor(c), "range", "")
 	}
 	return address

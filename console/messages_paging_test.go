@@ -17,21 +17,21 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// numbered writes records to the topic t. Record i is in partition i%3, i minutes after a time five
+// numberedTopic writes records to the topic t. Record i is in partition i%3, i minutes after a time five
 // hours ago. Every fifth record has the text "fifth".
-type numbered struct {
+type numberedTopic struct {
 	user
 	producer *kgo.Client
 	epoch    time.Time
 	count    int
 }
 
-func startNumbered(t *testing.T) *numbered {
+func startNumberedTopic(t *testing.T) *numberedTopic {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 3))...)
-	return &numbered{user: newUser(t, b), producer: connect(t, b.Bootstrap()), epoch: time.Now().Add(-5 * time.Hour)}
+	return &numberedTopic{user: newUser(t, b), producer: connect(t, b.Bootstrap()), epoch: time.Now().Add(-5 * time.Hour)}
 }
 
-func (n *numbered) write(count int) {
+func (n *numberedTopic) write(count int) {
 	var records []*kgo.Record
 	for range count {
 		r := &kgo.Record{Topic: "t", Partition: int32(n.count % 3), Value: fmt.Appendf(nil, "r%04d.", n.count)}
@@ -46,7 +46,7 @@ func (n *numbered) write(count int) {
 	}
 }
 
-func (n *numbered) trim(offset int64) {
+func (n *numberedTopic) trim(offset int64) {
 	var before kadm.Offsets
 	before.AddOffset("t", 0, offset, -1)
 	if _, err := kadm.NewClient(n.producer).DeleteRecords(n.t.Context(), before); err != nil {
@@ -68,7 +68,7 @@ func linkIn(body, text string) string {
 
 func TestListsArePinnedAndPageInBothDirections(t *testing.T) {
 	t.Parallel()
-	n := startNumbered(t)
+	n := startNumberedTopic(t)
 	n.write(290)
 	for _, query := range []string{
 		"", "&from=oldest", "&from=time&at=-3h", "&from=offset&at=9999", "&text=fifth", "&key=fifth&from=offset&at=90",
@@ -106,7 +106,7 @@ func TestListsArePinnedAndPageInBothDirections(t *testing.T) {
 
 func TestLaterPagesKeepTheTotalAndHaveTheirOwnCommand(t *testing.T) {
 	t.Parallel()
-	n := startNumbered(t)
+	n := startNumberedTopic(t)
 	n.write(150)
 	first := n.await(200, messages+"&text=r0", " of 150 offsets")
 	n.write(3)
@@ -137,7 +137,7 @@ func TestExportsKeepTextReadableAndHaveTheChosenColumns(t *testing.T) {
 	u.showsRecords(messages+"&format=json&columns=Id", `"column.Id":"7"`, `"column.Id":null`, `[["h",{"b64":"/g=="}]]`)
 	u.showsRecords(messages+"&format=json&as=hex", `"key":"6b"`, `[["h","fe"]]`)
 
-	u.answers(400, messages, "do=Produce&key=k&kind=null (tombstone)&value=typed", "A tombstone has no value", "typed</textarea>")
+	u.expectResult(400, messages, "do=Produce&key=k&kind=null (tombstone)&value=typed", "A tombstone has no value", "typed</textarea>")
 }
 
 type tailEvent struct {
@@ -162,7 +162,7 @@ func (u user) firstEvent(query string) (e tailEvent) {
 
 func TestLiveTailResumesAndCountsWhatItOmits(t *testing.T) {
 	t.Parallel()
-	n := startNumbered(t)
+	n := startNumberedTopic(t)
 	n.write(3)
 	position := n.firstEvent("").Resume
 	n.write(600)

@@ -37,13 +37,13 @@ var (
 
 // choose returns nil without a subject. It returns the subject's messages even if the chosen one is
 // missing or wrong.
-func (p protoPart) choose(v *visit, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
+func (p protoPart) choose(v *request, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
 	if subject == "" {
 		return nil, nil, nil
 	}
 	chosen, err := recordops.LatestProtobuf(v.ctx, schemaops.New(v.ops()), subject)
 	if err != nil {
-		return nil, nil, httpErrorOf(fault.About(p.label+" subject", err))
+		return nil, nil, toHTTPError(fault.Wrap(p.label+" subject", err))
 	}
 	unframed, err := chosen.Message(message)
 	if err != nil {
@@ -53,7 +53,7 @@ func (p protoPart) choose(v *visit, subject, message string) (_ *recordops.Unfra
 }
 
 // protoParams returns the query parameters that choose plain Protobuf.
-func protoParams(v *visit) url.Values {
+func protoParams(v *request) url.Values {
 	params := url.Values{}
 	for _, p := range protoParts {
 		for _, name := range []string{p.subject, p.message} {
@@ -67,7 +67,7 @@ func protoParams(v *visit) url.Values {
 
 // chooseProtobuf applies the subjects and messages that the query parameters choose for keys and
 // values without a schema id.
-func (b *browser) chooseProtobuf() error {
+func (b *recordBrowser) chooseProtobuf() error {
 	b.style.Proto = protoParams(b.v)
 	for i, to := range []**recordops.Unframed{&b.codec.Unframed, &b.codec.UnframedKey} {
 		p := protoParts[i]
@@ -86,7 +86,7 @@ func (b *browser) chooseProtobuf() error {
 
 // suggestSubjects returns the subjects that the user may choose, if any of the listed values could
 // be Protobuf without a schema id.
-func (b browser) suggestSubjects(lines []recordview.Record) []string {
+func (b recordBrowser) suggestSubjects(lines []recordview.Record) []string {
 	if len(b.style.Proto) == 0 && !slices.ContainsFunc(lines, recordview.Record.HasBinaryValue) {
 		return nil
 	}

@@ -164,7 +164,7 @@ func TestNextPageRefusesAnotherTopicOfTheSameName(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
 	fill := func() {
-		records := make([]*kgo.Record, page.Size+1)
+		records := make([]*kgo.Record, page.RowsPerPage+1)
 		for i := range records {
 			records[i] = &kgo.Record{Topic: "t"}
 		}
@@ -191,7 +191,7 @@ func TestNextPageRefusesAnotherTopicOfTheSameName(t *testing.T) {
 func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
 	v := state.Version{Subject: subject, Type: schema.Type(x.Type), Text: x.Schema}
 	retry(t, func() error {
-		registered, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), v, false)
+		registered, err := schemaops.NewHTTP(u.base+"/registry", http.DefaultClient).Register(t.Context(), v, false)
 		id = registered.ID
 		return err
 	})
@@ -256,7 +256,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 		Type:    schema.Protobuf, Text: recordtest.OrderProto,
 		References: []schema.Reference{{Name: "shop/money.proto", Subject: "money", Version: 1}},
 	}
-	if _, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), orders, false); err != nil {
+	if _, err := schemaops.NewHTTP(u.base+"/registry", http.DefaultClient).Register(t.Context(), orders, false); err != nil {
 		t.Fatal(err)
 	}
 	b.Produce(t, "t", kgo.StringRecord("not Protobuf"), kgo.StringRecord(recordtest.UnframedOrder))
@@ -278,7 +278,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	const keys = "&key_proto_subject=my+orders&key_proto_message=Money" // of an imported file
 	u.showsRecords(messages+choice+keys, `name="value_subject" value="my orders"`, `name="key_message" value="Money"`)
 	const form = `do=Produce&value_subject=my orders&message=Order&key_subject=my orders&key_message=Money&key={"cents":7}`
-	u.answers(200, messages+choice+keys, form+"&value="+recordtest.OrderJSON, "Wrote the record", "Protobuf shop.Money")
+	u.expectResult(200, messages+choice+keys, form+"&value="+recordtest.OrderJSON, "Wrote the record", "Protobuf shop.Money")
 	if r := b.WaitForRecords(t, "t", 3)[2]; string(r.Key) != "\x08\x07" || string(r.Value) != recordtest.UnframedOrder {
 		t.Errorf("the record has the key %q and the value %q", r.Key, r.Value)
 	}
@@ -286,7 +286,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 }
 
 func TestResendingNeedsTheRightsToReadAndToWrite(t *testing.T) {
-	c := startCompany(t)
+	c := startAuthFixture(t)
 	ops, reader, writer := c.browser(c.ca.Issue("ops")), c.browser(c.ca.Issue("reader")), c.browser(c.ca.Issue("writer"))
 	ops.post(200, messages, "do=Produce&value=secret")
 	ops.post(200, "/acls", "do=Add ACL&type=TOPIC&resource=t&principal=User:reader&operation=READ")

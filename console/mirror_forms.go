@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func mirrorTabs(v *visit, name, current string) {
+func mirrorTabs(v *request, name, current string) {
 	v.Title = name
 	if v.mayAlterCluster() {
 		query := "?mirror=" + url.QueryEscape(name)
@@ -39,7 +39,7 @@ type mirrorChange struct {
 	details             []string
 }
 
-func pausePage(v *visit) error {
+func pausePage(v *request) error {
 	return mirrorChange{
 		action: private.MirrorPause, state: metadata.MirrorPaused, tab: "Pause",
 		will: "will stop copying", already: "is already paused", done: "is paused",
@@ -50,7 +50,7 @@ func pausePage(v *visit) error {
 	}.show(v)
 }
 
-func resumePage(v *visit) error {
+func resumePage(v *request) error {
 	return mirrorChange{
 		action: private.MirrorResume, state: metadata.MirrorMirroring, tab: "Resume",
 		will: "will resume copying", already: "has nothing to resume", done: "was resumed",
@@ -61,7 +61,7 @@ func resumePage(v *visit) error {
 	}.show(v)
 }
 
-func (c mirrorChange) show(v *visit) error {
+func (c mirrorChange) show(v *request) error {
 	name := v.param("mirror")
 	if err := v.requireAlterCluster(); err != nil {
 		return err
@@ -71,20 +71,20 @@ func (c mirrorChange) show(v *visit) error {
 		return nil
 	}
 	if _, ok := metadata.MirrorsOf(v.Image()).Get(name); !ok {
-		return refuse(http.StatusNotFound, "Mirror %.200q does not exist.", name)
+		return httpErrorf(http.StatusNotFound, "Mirror %.200q does not exist.", name)
 	}
 	mirrorTabs(v, name, c.tab)
 	q := private.ChangeMirrorRequest{Name: name, Action: c.action, DryRun: true}
 	plan, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
-	if len(plan.Topics) == 0 && c.holds(v.Image(), name, nil) {
-		v.Lead(page.Info, fmt.Sprintf("Mirror %s %s.", name, c.already), noteTexts(v, plan.Notes)...)
+	if len(plan.Topics) == 0 && c.isApplied(v.Image(), name, nil) {
+		v.Headline(page.Info, fmt.Sprintf("Mirror %s %s.", name, c.already), noteTexts(v, plan.Notes)...)
 		return nil
 	}
-	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellWord(name))
-	v.Lead(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
+	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellQuote(name))
+	v.Headline(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
 		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
 	if c.action == private.MirrorResume {
 		showPendingDeletions(v, mirrorops.Client{Client: v.ops()}.WarnOfPendingDeletions(v.ctx, name))
@@ -96,24 +96,24 @@ func (c mirrorChange) show(v *visit) error {
 		}
 	}
 	tableIfAny(v, "Topics", "Topic", rows)
-	v.plannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() (ops.Change, error) {
+	v.addPlannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() (ops.Change, error) {
 		return c.change(v, q), nil
 	})
 	return nil
 }
 
-func (c mirrorChange) change(v *visit, q private.ChangeMirrorRequest) ops.Change {
+func (c mirrorChange) change(v *request, q private.ChangeMirrorRequest) ops.Change {
 	v.redirect = mirrorLink(q.Name, q.Name).Href
 	v.setSuccessMessage("Mirror %s %s.", q.Name, c.done)
-	var changed private.MirrorChanged
-	ch := mirrorops.Client{Client: v.ops()}.Action(q, &changed)
+	var changed private.ChangeMirrorResponse
+	ch := mirrorops.Client{Client: v.ops()}.ActionChange(q, &changed)
 	ch.Confirm = func(ctx context.Context) error {
 		if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
 			v.ops().Warn("%s", strings.Join(notes, "; "))
 		}
 		err := v.ops().WaitForMetadata(ctx)
 		// The console reads the metadata that the replicas have applied, which trails the metadata log.
-		for err == nil && !c.holds(v.Image(), q.Name, changed.Topics) {
+		for err == nil && !c.isApplied(v.Image(), q.Name, changed.Topics) {
 			if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
 				return errors.New("the new state of the mirror does not appear in this broker's metadata")
 			}
@@ -123,10 +123,10 @@ func (c mirrorChange) change(v *visit, q private.ChangeMirrorRequest) ops.Change
 	return ch
 }
 
-// holds reports whether a mirror and some of its topics are as the change leaves them. It reads the
+// isApplied reports whether a mirror and some of its topics are as the change leaves them. It reads the
 // metadata, because the status of a mirror with a failed partition does not say whether it is
 // paused.
-func (c mirrorChange) holds(im *metadata.Image, name string, topics []string) bool {
+func (c mirrorChange) isApplied(im *metadata.Image, name string, topics []string) bool {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok || (m.State == metadata.MirrorPaused) != (c.state == metadata.MirrorPaused) {
 		return false

@@ -20,29 +20,29 @@ import (
 )
 
 var mirrorTones = map[string]page.Tone{
-	private.Mirroring: page.Good, private.Paused: page.Warn, private.Stopping: page.Warn, private.Failed: page.Bad,
+	private.StateMirroring: page.Good, private.StatePaused: page.Warn, private.StateStopping: page.Warn, private.StateFailed: page.Bad,
 }
 
-// copyProgress is how far a mirror, a topic or a partition has got.
-type copyProgress struct {
+// progressInfo is how far a mirror, a topic or a partition has got.
+type progressInfo struct {
 	private.MirrorLag
 	state     string
 	ended     bool
 	obstacles []mirror.Obstacle
 }
 
-func mirrorProgress(m private.Mirror) copyProgress {
-	return copyProgress{m.MirrorLag, m.State, mirror.HasEnded(m.State), mirror.Obstacles(m, 0)}
+func mirrorProgress(m private.Mirror) progressInfo {
+	return progressInfo{m.MirrorLag, m.State, mirror.HasEnded(m.State), mirror.Obstacles(m, 0)}
 }
 
-func partProgress(state string, l private.MirrorLag, ended bool) copyProgress {
-	return copyProgress{l, state, ended, mirror.LagObstacles(l, 0)}
+func partProgress(state string, l private.MirrorLag, ended bool) progressInfo {
+	return progressInfo{l, state, ended, mirror.LagObstacles(l, 0)}
 }
 
 // badge shows the state. A running copy gets the colour of a warning while it is unknown how much
 // is missing, as when its source cluster does not answer.
-func (p copyProgress) badge() page.Badge {
-	if p.state == private.Mirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
+func (p progressInfo) badge() page.Badge {
+	if p.state == private.StateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
 		return badge(page.Warn, p.state)
 	}
 	return badge(cmp.Or(mirrorTones[p.state], page.Info), p.state)
@@ -53,7 +53,7 @@ func lagCell(l private.MirrorLag) any {
 		return l.LagRecords
 	}
 	unknown := page.Hinted{Value: toneIf(true, page.Warn, readmodel.Unknown), Hint: mirrorops.LastLagText(*l.Last)}
-	return page.Shown{As: unknown, Export: l.LagRecords}
+	return page.DisplayValue{As: unknown, Export: l.LagRecords}
 }
 
 func mirrorLink(text, name string) page.Link {
@@ -62,7 +62,7 @@ func mirrorLink(text, name string) page.Link {
 
 // mirrorStatus asks for the status that `kctl mirror status` shows. It sends no request if the
 // cluster has no mirrors.
-func (v *visit) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error) {
+func (v *request) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error) {
 	all := metadata.MirrorsOf(v.Image())
 	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
 		return nil, nil
@@ -73,14 +73,14 @@ func (v *visit) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error)
 	return status.Mirrors, cmp.Or(err, status.Err())
 }
 
-func mirrorsPage(v *visit) error {
+func mirrorsPage(v *request) error {
 	name := v.param("mirror")
 	mirrors, err := v.mirrorStatus(private.MirrorsRequest{Name: name, Partitions: name != ""})
 	switch {
 	case err != nil:
 		return err
 	case name != "" && len(mirrors) == 0:
-		return refuse(http.StatusNotFound, "Mirror %.200q does not exist.", name)
+		return httpErrorf(http.StatusNotFound, "Mirror %.200q does not exist.", name)
 	case name != "":
 		showMirror(v, mirrors[0])
 		return nil
@@ -96,7 +96,7 @@ func mirrorsPage(v *visit) error {
 		p := mirrorProgress(m)
 		rows = append(rows, slices.Concat(
 			[]any{mirrorLink(m.Name, m.Name), p.badge(), m.Settings["bootstrap.servers"], len(m.Topics)},
-			p.cells(), []any{p.verdict()}))
+			p.cells(), []any{p.caughtUpCell()}))
 	}
 	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns+", Caught up", rows)
 	showMirrorFindings(v, mirrors)
@@ -107,7 +107,7 @@ const progressColumns = "Copied, Lag, Time lag, Rate, Time left"
 
 // cells returns the five cells of progressColumns. They are empty once the mirroring has ended:
 // after a failover, "100%" would be untrue.
-func (p copyProgress) cells() []any {
+func (p progressInfo) cells() []any {
 	if p.ended {
 		return make([]any, 5)
 	}
@@ -117,34 +117,34 @@ func (p copyProgress) cells() []any {
 	}
 }
 
-func (p copyProgress) verdict() any {
+func (p progressInfo) caughtUpCell() any {
 	switch {
 	case p.ended:
 		return nil
 	case len(p.obstacles) > 0:
-		return page.Shown{As: page.Prose("no: " + p.obstacles[0].Reason), Export: false}
+		return page.DisplayValue{As: page.Prose("no: " + p.obstacles[0].Reason), Export: false}
 	}
-	return page.Shown{As: "yes", Export: true}
+	return page.DisplayValue{As: "yes", Export: true}
 }
 
-func showMirrorFindings(v *visit, mirrors []private.Mirror) {
-	showFindingsAbout(v, health.Mirrors, func(f health.Finding) bool {
+func showMirrorFindings(v *request, mirrors []private.Mirror) {
+	showFindingsAbout(v, health.PartMirrors, func(f health.Finding) bool {
 		return slices.ContainsFunc(mirrors, func(m private.Mirror) bool { return m.Name == f.Mirror }) &&
 			(f.Severity != health.Info || v.param("mirror") == "") // a mirror's page has the whole lists
 	})
 }
 
 // tableIfAny leaves an empty table out of the page, but not out of an export.
-func tableIfAny(v *visit, title, columns string, rows [][]any) *page.Table {
+func tableIfAny(v *request, title, columns string, rows [][]any) *page.Table {
 	if len(rows) == 0 && v.Format() == "" {
 		return &page.Table{}
 	}
 	return v.Table(title, columns, rows)
 }
 
-func showMirror(v *visit, m private.Mirror) {
+func showMirror(v *request, m private.Mirror) {
 	mirrorTabs(v, m.Name, "Status")
-	v.Command = "kctl mirror status " + humanize.ShellWord(m.Name)
+	v.Command = "kctl mirror status " + humanize.ShellQuote(m.Name)
 	p := mirrorProgress(m)
 	progress := p.cells()
 	v.Tile("State", p.badge())
@@ -165,7 +165,7 @@ func showMirror(v *visit, m private.Mirror) {
 	}
 	showMirrorTopics(v, m)
 	// Exports know the table as "missing_rights".
-	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingRights)).Title = "Missing permissions"
+	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingPermissions)).Title = "Missing permissions"
 	tableIfAny(v, "Not copied", "Reason", noteRows(v, m.Skipped))
 	var users, settings [][]any
 	for _, name := range m.UsersToCreate {
@@ -178,10 +178,10 @@ func showMirror(v *visit, m private.Mirror) {
 	v.Table("Settings", "Setting, Value", settings)
 }
 
-func showMirrorTopics(v *visit, m private.Mirror) {
+func showMirrorTopics(v *request, m private.Mirror) {
 	var topics, partitions [][]any
 	for _, t := range m.Topics {
-		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
+		if t.Name == private.HiddenName || !v.seesTopic(t.Name) {
 			continue
 		}
 		progress := partProgress(t.State, t.MirrorLag, t.Ended())
@@ -202,10 +202,10 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 	showPendingDeletions(v, m)
 }
 
-func showPendingDeletions(v *visit, m private.Mirror) {
+func showPendingDeletions(v *request, m private.Mirror) {
 	var pending [][]any
 	for _, t := range m.Topics {
-		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
+		if t.Name == private.HiddenName || !v.seesTopic(t.Name) {
 			continue
 		}
 		for _, p := range t.Pending {
@@ -220,7 +220,7 @@ func showPendingDeletions(v *visit, m private.Mirror) {
 	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
 }
 
-func noteRows(v *visit, notes []private.MirrorNote) (rows [][]any) {
+func noteRows(v *request, notes []private.MirrorNote) (rows [][]any) {
 	for _, text := range noteTexts(v, notes) {
 		rows = append(rows, []any{text})
 	}
@@ -228,7 +228,7 @@ func noteRows(v *visit, notes []private.MirrorNote) (rows [][]any) {
 }
 
 // noteTexts leaves out the notes about topics and groups that the user may not describe.
-func noteTexts(v *visit, notes []private.MirrorNote) (texts []string) {
+func noteTexts(v *request, notes []private.MirrorNote) (texts []string) {
 	for _, n := range notes {
 		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
 			texts = append(texts, n.Text)

@@ -15,8 +15,8 @@ import (
 
 const exampleThrottle = "50MiB/s"
 
-func movesPage(v *visit) error {
-	movesTabs(v, "Running")
+func reassignmentsPage(v *request) error {
+	reassignmentTabs(v, "Running")
 	noteBalance(v)
 	if v.view.NotPreferred > 0 {
 		v.Note(page.Info, "Some partitions are not on their preferred leader. Leadership returns automatically when "+
@@ -24,13 +24,13 @@ func movesPage(v *visit) error {
 			"not return, run `kctl partition elect --all`, which shows the reason for each failure.")
 	}
 	which := []page.Field{{Name: "topic", Label: "Topic"}, {Name: "partition", Label: "Partition"}}
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Move partition", Help: "List all brokers that should hold a replica. The first broker becomes the " +
 			"preferred leader.",
 		Fields: append(which, page.Field{Name: "brokers", Label: "Brokers", Hint: "1, 2, 3"},
 			page.Field{Name: "throttle", Label: "Throttle per broker", Hint: "none, or a rate such as " + exampleThrottle}),
-	}, func() (ops.Change, error) { return movePartition(v) })
-	v.action(page.Form{Title: "Cancel move", Fields: which}, func() (ops.Change, error) {
+	}, func() (ops.Change, error) { return reassignPartition(v) })
+	v.addAction(page.Form{Title: "Cancel move", Fields: which}, func() (ops.Change, error) {
 		partition, err := requiredNumber[int32]("Partition", v.input("partition"))
 		if err != nil {
 			return ops.Change{}, err
@@ -42,19 +42,19 @@ func movesPage(v *visit) error {
 	})
 	throttleForms(v)
 	if v.redirect == "" {
-		showRunningMoves(v)
+		showRunningReassignments(v)
 	}
 	v.Command = "kctl partition reassign --status"
 	return nil
 }
 
-func showRunningMoves(v *visit) {
-	var moves []partitionops.ReplicaMove
+func showRunningReassignments(v *request) {
+	var moves []partitionops.PartitionReassignment
 	var rows [][]any
 	for topic, p := range v.visiblePartitions() {
-		if controller.Reassigning(p.Partition) {
-			moves = append(moves, partitionops.ReplicaMove{
-				Topic: topic, Partition: p.Index, To: controller.Target(p.Partition),
+		if controller.IsReassigning(p.Partition) {
+			moves = append(moves, partitionops.PartitionReassignment{
+				Topic: topic, Partition: p.Index, To: controller.TargetReplicas(p.Partition),
 				From: partitionops.Without(brokerIDs(p.Replicas), brokerIDs(p.Adding)),
 			})
 			rows = append(rows, []any{
@@ -64,7 +64,7 @@ func showRunningMoves(v *visit) {
 	}
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	progress := v.site.moves.Measure(ctx, v.ops(), moves)
+	progress := v.site.reassignmentMeter.Measure(ctx, v.ops(), moves)
 	var stalled []string
 	for i, m := range moves {
 		p, state := progress[m.TopicPartition], badge(page.Info, "running")
@@ -74,12 +74,12 @@ func showRunningMoves(v *visit) {
 		rows[i] = append(rows[i], state, copiedCell(p), rateCell(p), throttleCell(p), page.Millis(p.LeftMs), p.Stalled)
 	}
 	if len(stalled) > 0 {
-		v.Lead(page.Bad, fmt.Sprintf("Stalled: %d of %s.", len(stalled), humanize.Count(len(moves), "reassignment")),
+		v.Headline(page.Bad, fmt.Sprintf("Stalled: %d of %s.", len(stalled), humanize.Count(len(moves), "reassignment")),
 			stalled[:min(len(stalled), excerptRows)]...)
 	}
 	v.Tile("Moving partitions", v.view.Moving)
 	if len(moves) > 0 {
-		total := partitionops.Total(progress)
+		total := partitionops.TotalProgress(progress)
 		if len(stalled) == len(moves) {
 			total.Stalled = stalled[0]
 		}
@@ -93,7 +93,7 @@ func showRunningMoves(v *visit) {
 		"Throttle, Time left, Stalled", rows)
 	t.Empty = "No reassignments are in progress."
 	for _, shownElsewhere := range []string{"Size", "Stalled"} {
-		t.Hide(shownElsewhere)
+		t.HideColumns(shownElsewhere)
 	}
 }
 
@@ -111,14 +111,16 @@ func copiedCell(p partitionops.Progress) any {
 	return page.Hinted{Value: page.Bar{Value: page.Bytes(p.Copied), Of: p.Bytes}, Hint: "of " + humanize.Size(p.Bytes)}
 }
 
-func rateCell(p partitionops.Progress) any { return page.Shown{As: p.RateText(), Export: p.Rate} }
-
-func throttleCell(p partitionops.Progress) any {
-	return page.Shown{As: partitionops.ThrottleText(p.Throttle), Export: p.Throttle}
+func rateCell(p partitionops.Progress) any {
+	return page.DisplayValue{As: p.RateText(), Export: p.Rate}
 }
 
-func movePartition(v *visit) (ch ops.Change, _ error) {
-	want := partitionops.ReassignmentPartition{Topic: strings.TrimSpace(v.input("topic"))}
+func throttleCell(p partitionops.Progress) any {
+	return page.DisplayValue{As: partitionops.ThrottleText(p.Throttle), Export: p.Throttle}
+}
+
+func reassignPartition(v *request) (ch ops.Change, _ error) {
+	want := partitionops.ReassignmentFileEntry{Topic: strings.TrimSpace(v.input("topic"))}
 	throttle, badThrottle := partitionops.ParseThrottle(v.input("throttle"))
 	var err error
 	want.Partition, err = requiredNumber[int32]("Partition", v.input("partition"))
@@ -129,24 +131,24 @@ func movePartition(v *visit) (ch ops.Change, _ error) {
 		}
 		want.Replicas = append(want.Replicas, id)
 	}
-	file := partitionops.ReassignmentFile{Partitions: []partitionops.ReassignmentPartition{want}}
+	file := partitionops.ReassignmentFile{Partitions: []partitionops.ReassignmentFileEntry{want}}
 	plan, err := partitionops.PlanExact(v.ctx, v.ops(), file.Plan())
-	if len(plan.Moves) == 0 {
+	if len(plan.Reassignments) == 0 {
 		return ch, err
 	}
-	v.setSuccessMessage("The reassignment of %s has started.", plan.Moves[0])
+	v.setSuccessMessage("The reassignment of %s has started.", plan.Reassignments[0])
 	ch = plan.Change(v.ops(), throttle, nil)
 	ch.Confirm = nil // the page shows the move run
 	return ch, nil
 }
 
-func throttleForms(v *visit) {
+func throttleForms(v *request) {
 	change := func(throttle int64) (ops.Change, error) {
 		moves, ch, err := partitionops.ThrottleChange(v.ctx, v.ops(), throttle)
 		v.setSuccessMessage("%s", asSentence(partitionops.ThrottleResult(moves, throttle)))
 		return ch, err
 	}
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Set throttle", Help: "Limits the rate at which each broker sends and fetches data for the running " +
 			"reassignments. The throttle ends with them.",
 		Fields: []page.Field{{Name: "rate", Label: "Throttle per broker", Hint: exampleThrottle}},
@@ -160,6 +162,6 @@ func throttleForms(v *visit) {
 		}
 		return change(throttle)
 	})
-	v.action(page.Form{Title: "Remove throttle", Help: "Lets the running reassignments copy at full speed."},
+	v.addAction(page.Form{Title: "Remove throttle", Help: "Lets the running reassignments copy at full speed."},
 		func() (ops.Change, error) { return change(0) })
 }

@@ -30,8 +30,8 @@ func TestThrottleFormsChangeTheRunningReassignment(t *testing.T) {
 		}
 		return nil
 	})
-	u.matches("/moves?format=json", `"copied":[1-9]`, `"state":"running","throttle":1024,"time_left":[1-9]`)
-	u.answers(200, "/moves", "do=Set throttle&rate=2KiB/s", "The throttle of 1 reassignment was set to 2.0 KiB/s.")
+	u.awaitMatch("/moves?format=json", `"copied":[1-9]`, `"state":"running","throttle":1024,"time_left":[1-9]`)
+	u.expectResult(200, "/moves", "do=Set throttle&rate=2KiB/s", "The throttle of 1 reassignment was set to 2.0 KiB/s.")
 	u.await(200, "/moves?format=json", `"throttle":2048`)
 
 	// Kafka's own throttle is not the console's to remove, but it is the one in effect.
@@ -43,9 +43,9 @@ func TestThrottleFormsChangeTheRunningReassignment(t *testing.T) {
 		t.Fatal(err)
 	}
 	u.await(200, "/moves?format=json", `"throttle":1500`)
-	u.answers(200, "/moves", "do=Set throttle&rate=3KiB/s", "the rate is still limited to 1.5 KiB/s")
+	u.expectResult(200, "/moves", "do=Set throttle&rate=3KiB/s", "the rate is still limited to 1.5 KiB/s")
 	u.post(200, "/config", "do=Change setting&setting=leader.replication.throttled.rate&value=")
-	u.answers(200, "/moves", "do=Remove throttle", "The throttle of 1 reassignment was removed.")
+	u.expectResult(200, "/moves", "do=Remove throttle", "The throttle of 1 reassignment was removed.")
 	u.await(200, "/moves", "No reassignments are in progress.")
 }
 
@@ -57,10 +57,10 @@ func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 	u.post(200, "/topics", "do=Create topic&topic=orders&partitions=1&replicas=3")
 	const waits = "drain cannot finish while broker 3 has the only replica of solo-"
 	u.await(200, "/broker?id=3", "Drain")
-	u.answers(200, "/broker?id=3", "do=Drain", "Broker 3 is draining, but still leads 1 partition.", waits)
+	u.expectResult(200, "/broker?id=3", "do=Drain", "Broker 3 is draining, but still leads 1 partition.", waits)
 	u.await(200, "/broker?id=3", waits)
 	u.await(200, "/", "Broker 3 is draining; 1 partition is under-replicated.")
-	u.answers(200, "/broker?id=3", "do=Undrain", "Broker 3 can lead partitions again.")
+	u.expectResult(200, "/broker?id=3", "do=Undrain", "Broker 3 can lead partitions again.")
 	if _, body := u.send("/", ""); strings.Contains(body, "is draining") {
 		t.Errorf("the overview reports a drain that has ended: %s", body)
 	}

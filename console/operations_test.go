@@ -68,7 +68,7 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	u.await(200, "/topic/producers?name=t", "no leader for 1 of 3 partitions")
 	u.await(200, "/transactions", "None found, but some partitions cannot be reached.")
 	u.await(200, "/topic/producers?name=t&format=json", `"partition":0`)
-	u.answers(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t", "Deleted the records before offset 1 in partition 0 of t")
+	u.expectResult(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t", "Deleted the records before offset 1 in partition 0 of t")
 
 	// A move to the stopped broker cannot finish.
 	change := func(form string) {
@@ -100,8 +100,8 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	change("do=Cancel move&topic=t&partition=1")
 	u.await(200, "/moves", "No reassignments are in progress")
 	u.await(200, "/topic?name=t&format=csv", "\n0,1,1,1,")
-	u.answers(200, "/moves", "do=Cancel move&topic=t&partition=0", "nothing to change")
-	u.answers(409, "/moves", "do=Set throttle&rate=2MiB/s", "no reassignment is copying data")
+	u.expectResult(200, "/moves", "do=Cancel move&topic=t&partition=0", "nothing to change")
+	u.expectResult(409, "/moves", "do=Set throttle&rate=2MiB/s", "no reassignment is copying data")
 	u.await(200, "/moves?format=json", `"not_on_the_preferred_leader":1}`)
 }
 
@@ -127,8 +127,8 @@ func TestConsoleResetsAShareGroup(t *testing.T) {
 	}
 }
 
-// hang writes a transactional record of a producer that no coordinator knows.
-func hang(t *testing.T, b *karsttest.Broker, topic string) {
+// startHangingTxn writes a transactional record of a producer that no coordinator knows.
+func startHangingTxn(t *testing.T, b *karsttest.Broker, topic string) {
 	const transactional, lengthEnd, crcEnd = 0x10, 12, 21
 	batch := kmsg.RecordBatch{
 		Magic: 2, Attributes: transactional, ProducerID: 7777, FirstTimestamp: -1, MaxTimestamp: -1,
@@ -149,17 +149,17 @@ func hang(t *testing.T, b *karsttest.Broker, topic string) {
 func TestDoctorPageHidesTopicsThatTheUserMayNotDescribe(t *testing.T) {
 	b := karsttest.Start(t, append(settings(append(secured, "transaction.partition.verification.enable=false")...),
 		karsttest.Topic("salaries", 1), karsttest.Topic("public", 1))...)
-	hang(t, b, "salaries")
-	hang(t, b, "public")
+	startHangingTxn(t, b, "salaries")
+	startHangingTxn(t, b, "public")
 	admin := kadm.NewClient(connect(t, b.Bootstrap()))
 	retry(t, func() error {
 		app := kadm.UpsertSCRAM{User: "app", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "one"}
 		r, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{app})
 		return cmp.Or(err, r.Error())
 	})
-	rights := kadm.NewACLs().Allow("User:app").Clusters().Topics("public").
+	permissions := kadm.NewACLs().Allow("User:app").Clusters().Topics("public").
 		ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpDescribe)
-	if _, err := admin.CreateACLs(t.Context(), rights); err != nil {
+	if _, err := admin.CreateACLs(t.Context(), permissions); err != nil {
 		t.Fatal(err)
 	}
 	u := newUser(t, b)
@@ -176,7 +176,7 @@ func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
 	open := connect(t, b.Bootstrap(), kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	retry(t, open.BeginTransaction)
 	send(t, open, 0, "x")
-	hang(t, b, "t")
+	startHangingTxn(t, b, "t")
 	u := newUser(t, b)
 	if got := u.await(200, "/transactions?format=csv&table=hanging_transactions", "t,0,7777,1,"); strings.Count(got, "\n") != 2 {
 		t.Error(got)
@@ -200,7 +200,7 @@ func TestConsoleMeasuresManyWideGroups(t *testing.T) {
 		const withinBudget = 40
 		list := newUser(t, b).await(200, "/groups?format=json", "")
 		right, unknown := strings.Count(list, `"lag":1,`), strings.Count(list, `"lag":null,`)
-		return testkit.Unless(right == withinBudget && right+unknown == groups,
+		return testkit.ErrorUnless(right == withinBudget && right+unknown == groups,
 			"%d groups have the right lag, and %d an unknown one", right, unknown)
 	})
 	newUser(t, b).await(200, "/group?name=0&format=json", `"lag":1,`) // the oldest is measured on request
@@ -218,8 +218,8 @@ func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="first-secret" user_app="second-secret";`,
 	)...)...)
 	as := func(password string) *kgo.Client {
-		login := plain.Auth{User: "ops", Pass: password}.AsMechanism()
-		return connect(t, b.Bootstrap(), kgo.SASL(login), kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool()}))
+		auth := plain.Auth{User: "ops", Pass: password}.AsMechanism()
+		return connect(t, b.Bootstrap(), kgo.SASL(auth), kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool()}))
 	}
 	if as("wrong-secret").Ping(t.Context()) == nil {
 		t.Fatal("a wrong password was accepted")

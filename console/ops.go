@@ -19,7 +19,7 @@ import (
 
 // ops returns the client for package ops, whose operations the console shares with kctl. The client
 // has the permissions of the logged-in user.
-func (v *visit) ops() ops.Client {
+func (v *request) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
 		Derive: v.connect, Warn: v.warn,
@@ -28,7 +28,7 @@ func (v *visit) ops() ops.Client {
 
 // warn adds a warning, unless the page already shows it in the message of the action that led here.
 // The warnings of a posted form are all kept, because they become that message.
-func (v *visit) warn(format string, args ...any) {
+func (v *request) warn(format string, args ...any) {
 	text := fault.WithoutCodes(fmt.Sprintf(format, args...))
 	if v.posted() || !slices.ContainsFunc(v.Notes, func(n page.Note) bool { return strings.Contains(n.Text, text) }) {
 		v.Note(page.Warn, text)
@@ -37,21 +37,21 @@ func (v *visit) warn(format string, args ...any) {
 
 // connect returns a Kafka client with the user's permissions. Package relay says why the check of
 // the login comes second.
-func (v *visit) connect(more ...kgo.Opt) (*kgo.Client, error) {
+func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	client, err := v.Relay.Client(v.identity(), more...)
-	if err != nil || v.login.Revoked == nil {
+	if err != nil || v.auth.Revoked == nil {
 		return client, err
 	}
-	if err := v.login.Revoked(); err != nil {
+	if err := v.auth.Revoked(); err != nil {
 		client.Close()
 		return nil, err
 	}
 	return client, nil
 }
 
-// outlastLogin wraps a step that may end the user's own login, and must not be left half done by
+// detachFromSession wraps a step that may end the user's own login, and must not be left half done by
 // that. A revocation by somebody else still closes the step's connections.
-func outlastLogin(step ops.Step) ops.Step {
+func detachFromSession(step ops.Step) ops.Step {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pageTimeout)
 		defer cancel()
@@ -59,19 +59,19 @@ func outlastLogin(step ops.Step) ops.Step {
 	}
 }
 
-var faultStatuses = map[fault.Kind]int{
+var statusByErrorKind = map[fault.Kind]int{
 	fault.Invalid: http.StatusBadRequest, fault.NotFound: http.StatusNotFound, fault.Conflict: http.StatusConflict,
 	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
 }
 
-// httpErrorOf turns the error of an operation into an error with an HTTP status and a text for the
+// toHTTPError turns the error of an operation into an error with an HTTP status and a text for the
 // page. It returns nil for nil.
-func httpErrorOf(err error) error {
-	if several, ok := errors.AsType[*fault.Several](err); ok {
-		return refusal{statusOf(httpErrorOf(several.First())), err.Error()}
+func toHTTPError(err error) error {
+	if several, ok := errors.AsType[*fault.MultiError](err); ok {
+		return httpError{statusOf(toHTTPError(several.First())), err.Error()}
 	}
 	if errors.Is(err, fault.ErrDenied) {
-		return refusal{http.StatusForbidden, err.Error()}
+		return httpError{http.StatusForbidden, err.Error()}
 	}
 	for e := err; e != nil; {
 		f, ok := errors.AsType[*fault.Error](e)
@@ -79,12 +79,12 @@ func httpErrorOf(err error) error {
 			break
 		}
 		if f.Kind != 0 {
-			return refusal{faultStatuses[f.Kind], err.Error()}
+			return httpError{statusByErrorKind[f.Kind], err.Error()}
 		}
 		e = f.Err
 	}
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		return refusal{http.StatusNotFound, err.Error()}
+		return httpError{http.StatusNotFound, err.Error()}
 	}
 	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
 		return withBrokerMessage(err, b.Message)

@@ -14,17 +14,17 @@ func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
 	busy := &fault.Error{Kind: fault.Precondition, Text: "busy"}
 	denied := fault.WithMessage(kerr.TopicAuthorizationFailed, "not you")
 	for want, err := range map[string]error{
-		"409 group g: busy":               fault.About("group g", busy),
+		"409 group g: busy":               fault.Wrap("group g", busy),
 		"400 no":                          fault.Invalidf("no"),
-		"403 not you":                     fault.About("topic t", denied),
-		"409 2 errors:\n  busy\n  closed": fault.All(busy, errors.New("closed")),
+		"403 not you":                     fault.Wrap("topic t", denied),
+		"409 2 errors:\n  busy\n  closed": fault.Join(busy, errors.New("closed")),
 		"503 closed":                      errors.New("closed"),
 	} {
-		if got := fmt.Sprint(statusOf(httpErrorOf(err)), " ", httpErrorOf(err)); got != want {
+		if got := fmt.Sprint(statusOf(toHTTPError(err)), " ", toHTTPError(err)); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	if err := httpErrorOf(nil); err != nil {
+	if err := toHTTPError(nil); err != nil {
 		t.Error(err)
 	}
 }

@@ -17,22 +17,22 @@ import (
 
 const (
 	excerptRows = 5
-	// farBehind is the time lag from which the overview highlights a consumer group.
-	farBehind = readmodel.Count(10 * time.Minute / time.Millisecond)
+	// highTimeLag is the time lag from which the overview highlights a consumer group.
+	highTimeLag = readmodel.Count(10 * time.Minute / time.Millisecond)
 )
 
 // toneIf colours a value with the tone if the condition is true.
-func toneIf(trouble bool, tone page.Tone, value any) any {
-	if trouble {
+func toneIf(cond bool, tone page.Tone, value any) any {
+	if cond {
 		return page.Toned{Tone: tone, Value: value}
 	}
 	return value
 }
 
-// troubleCell returns the cell for a number of partitions that should be 0. The number is
+// problemCountCell returns the cell for a number of partitions that should be 0. The number is
 // shown as unknown while there is no controller, and so is a 0 while a broker is silent and
 // not yet fenced: the metadata is out of date then.
-func troubleCell(v *visit, n int, tone page.Tone) any {
+func problemCountCell(v *request, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
 		return lastKnownCell(v, n)
 	}
@@ -42,12 +42,12 @@ func troubleCell(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
-// leaderlessCell is troubleCell for leaderless partitions. Their number is known as long as the
+// leaderlessCell is problemCountCell for leaderless partitions. Their number is known as long as the
 // silent brokers lead none.
-func leaderlessCell(v *visit) any {
+func leaderlessCell(v *request) any {
 	leadsSilently := func(b readmodel.Broker) bool { return b.Node == nil && b.Leaders > 0 }
 	if v.view.Controller < 0 || slices.ContainsFunc(v.view.Brokers, leadsSilently) {
-		return troubleCell(v, v.view.Leaderless, page.Bad)
+		return problemCountCell(v, v.view.Leaderless, page.Bad)
 	}
 	return toneIf(v.view.Leaderless > 0, page.Bad, v.view.Leaderless)
 }
@@ -55,7 +55,7 @@ func leaderlessCell(v *visit) any {
 // lastKnownCell returns the cell for a count that comes from the metadata. Without a controller
 // the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
 // kctl does.
-func lastKnownCell(v *visit, n int) any {
+func lastKnownCell(v *request, n int) any {
 	if v.view.Controller >= 0 {
 		return n
 	}
@@ -63,28 +63,28 @@ func lastKnownCell(v *visit, n int) any {
 	if n == 0 {
 		return shown
 	}
-	return page.Shown{As: shown, Export: n}
+	return page.DisplayValue{As: shown, Export: n}
 }
 
 // totalSizeCell returns the cell for a size that is summed over all brokers. While brokers do not
 // answer, a hint says that their share is missing.
-func totalSizeCell(v *visit, size readmodel.Count) any {
-	if size.Known() && len(v.view.Silent) > 0 {
+func totalSizeCell(v *request, size readmodel.Count) any {
+	if size.Known() && len(v.view.Unreported) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
 	}
 	return page.Bytes(size)
 }
 
-func overviewPage(v *visit) error {
+func overviewPage(v *request) error {
 	view := v.view
-	r := v.examination()
-	r.Findings = append(r.Findings, v.hiddenFromUser()...)
+	r := v.healthResult()
+	r.Findings = append(r.Findings, v.hiddenResourceFindings()...)
 	showFindings(v, v.healthCluster(), r)
 	up, all := len(v.reportingBrokers()), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)
 	v.Tile("Leaderless", leaderlessCell(v))
-	v.Tile("Under-replicated", troubleCell(v, view.UnderReplicated, page.Warn))
+	v.Tile("Under-replicated", problemCountCell(v, view.UnderReplicated, page.Warn))
 	groups := readmodel.Unknown
 	if view.GroupsComplete {
 		groups = readmodel.Count(len(view.Groups))
@@ -110,20 +110,20 @@ func overviewPage(v *visit) error {
 	return nil
 }
 
-// leadWithHealth sets the page's lead sentence to the health of the cluster.
-func leadWithHealth(v *visit, c health.Cluster, r health.Result) {
-	const sound = "brokers are responding, every partition has a leader, and all replicas are in sync"
-	first, bad := health.Worst(r.Findings)
+// setHealthHeadline sets the page's lead sentence to the health of the cluster.
+func setHealthHeadline(v *request, c health.Cluster, r health.Result) {
+	const healthyText = "brokers are responding, every partition has a leader, and all replicas are in sync"
+	first, bad := health.MostSevere(r.Findings)
 	if !bad {
-		isGap := func(f health.Finding) bool { return f.ID == health.NotChecked }
-		if r.Known() && !slices.ContainsFunc(r.Findings, isGap) {
-			v.Lead(page.Good, "Healthy: all "+sound+".")
+		isGap := func(f health.Finding) bool { return f.ID == health.NotCheckedID }
+		if r.Succeeded() && !slices.ContainsFunc(r.Findings, isGap) {
+			v.Headline(page.Good, "Healthy: all "+healthyText+".")
 		} else {
-			v.Lead(page.Info, "All "+sound+", but some health checks have not run or could not be completed.")
+			v.Headline(page.Info, "All "+healthyText+", but some health checks have not run or could not be completed.")
 		}
 		return
 	}
-	v.Lead(tones[first.Severity], cmp.Or(health.Headline(c, v.firstLeaderlessPartition(), time.Now()), lookAt(first)))
+	v.Headline(tones[first.Severity], cmp.Or(health.Headline(c, v.firstLeaderlessPartition(), time.Now()), findingHeadline(first)))
 	switch { // the notes that scripts know
 	case v.Format() == "":
 	case first.Severity == health.Critical:
@@ -135,13 +135,13 @@ func leadWithHealth(v *visit, c health.Cluster, r health.Result) {
 
 // firstLeaderlessPartition names a partition without a leader. It prefers a partition of a topic
 // that is not internal.
-func (v *visit) firstLeaderlessPartition() (name string) {
+func (v *request) firstLeaderlessPartition() (name string) {
 	for _, t := range v.view.Topics {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
 			continue
 		}
-		lacksLeader := func(p readmodel.Partition) bool { return p.Leader == metadata.NoBroker }
-		name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), lacksLeader))
+		isLeaderless := func(p readmodel.Partition) bool { return p.Leader == metadata.NoBroker }
+		name = fmt.Sprint(t.Name, "/", slices.IndexFunc(v.view.Partitions(t.Name), isLeaderless))
 		if !t.Internal {
 			break
 		}
@@ -151,8 +151,8 @@ func (v *visit) firstLeaderlessPartition() (name string) {
 
 func showAsExcerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
 
-func unlessGroupsMissing(v *visit, sentence string) string {
-	if v.view.GroupsComplete && v.view.GroupsLeftOut > 0 {
+func emptyGroupsText(v *request, sentence string) string {
+	if v.view.GroupsComplete && v.view.UnmeasuredGroups > 0 {
 		return sentence + " The lag of some groups was not measured, because the cluster has too many groups."
 	}
 	if v.view.GroupsComplete {
@@ -161,27 +161,27 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 	return "Some groups could not be listed: a group coordinator is loading or cannot be reached."
 }
 
-// leadWithGroup points out a lagging group at the top of the page. It replaces a lead sentence
+// setGroupHeadline points out a lagging group at the top of the page. It replaces a lead sentence
 // that says that all is well, and is added below any other lead sentence.
-func leadWithGroup(v *visit, g readmodel.Group) {
-	behind := fmt.Sprintf("%s is %s behind.", page.Clip(g.ID, 200), page.Words(page.Millis(g.TimeLagMs)))
+func setGroupHeadline(v *request, g readmodel.Group) {
+	behind := fmt.Sprintf("%s is %s behind.", page.Truncate(g.ID, 200), page.DisplayText(page.Millis(g.TimeLagMs)))
 	if g.TimeLagMs <= 0 {
-		behind = page.Clip(g.ID, 200) + " needs attention."
+		behind = page.Truncate(g.ID, 200) + " needs attention."
 	}
 	if v.Leading.Tone == page.Good {
-		v.Lead(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
+		v.Headline(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
 	} else if v.Leading.Tone == page.Info {
-		v.Lead(page.Warn, "The group "+behind, groupSentence(v, g).Text, v.Leading.Text)
+		v.Headline(page.Warn, "The group "+behind, groupSentence(v, g).Text, v.Leading.Text)
 	} else {
 		v.Leading.Details = append(v.Leading.Details, "The group "+behind)
 	}
 }
 
-func groupSentence(v *visit, g readmodel.Group) health.Sentence {
-	return health.Explain(v.visibleProgress(g))[0]
+func groupSentence(v *request, g readmodel.Group) health.Diagnosis {
+	return health.DiagnoseGroup(v.visibleProgress(g))[0]
 }
 
-func slowestGroups(v *visit) {
+func slowestGroups(v *request) {
 	var groups []*readmodel.Group
 	for i := range v.view.Groups {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
@@ -191,7 +191,7 @@ func slowestGroups(v *visit) {
 			if g.Progress.LeftOut && g.Members == 0 {
 				continue
 			}
-			if g.Lag != 0 && (g.TimeLagMs != 0 || !health.CaughtUp(v.visibleProgress(*g))) {
+			if g.Lag != 0 && (g.TimeLagMs != 0 || !health.IsCaughtUp(v.visibleProgress(*g))) {
 				groups = append(groups, g)
 			}
 		}
@@ -204,8 +204,8 @@ func slowestGroups(v *visit) {
 	})
 	for i, g := range groups {
 		warned := i < excerptRows && groupSentence(v, *g).Severity == health.Warning
-		if warned || g.Members > 0 && g.TimeLagMs >= farBehind {
-			leadWithGroup(v, *g)
+		if warned || g.Members > 0 && g.TimeLagMs >= highTimeLag {
+			setGroupHeadline(v, *g)
 			break
 		}
 	}
@@ -216,15 +216,15 @@ func slowestGroups(v *visit) {
 	}
 	var rows [][]any
 	for _, g := range groups {
-		behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
+		behind := toneIf(g.TimeLagMs >= highTimeLag, page.Warn, page.Millis(g.TimeLagMs))
 		name := page.Hinted{Value: groupLink(g.ID), Hint: groupSentence(v, *g).Text}
 		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
-	empty := unlessGroupsMissing(v, "No consumer group is lagging.")
+	empty := emptyGroupsText(v, "No consumer group is lagging.")
 	showAsExcerpt(v.Table("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
 }
 
-func busiestTopics(v *visit) {
+func busiestTopics(v *request) {
 	var topics []*readmodel.Topic
 	for i, t := range v.view.Topics {
 		if !t.Internal && v.seesTopic(t.Name) {
@@ -245,7 +245,7 @@ func busiestTopics(v *visit) {
 
 // findListener returns this broker's first listener whose protocol begins with prefix, and the
 // addresses that the brokers have on it.
-func findListener(v *visit, prefix string) (protocol, addresses string) {
+func findListener(v *request, prefix string) (protocol, addresses string) {
 	self, ok := v.Image().Broker(metadata.BrokerID(v.ID))
 	if !ok {
 		return "", ""
@@ -267,24 +267,24 @@ func findListener(v *visit, prefix string) (protocol, addresses string) {
 
 // showGettingStarted shows how to create a topic and connect a client. A cluster without topics
 // shows this in place of the charts.
-func showGettingStarted(v *visit) {
+func showGettingStarted(v *request) {
 	if v.Leading.Tone == page.Good && v.Format() == "" {
-		v.Lead(page.Good, "The cluster is ready and has no topics yet. Create a topic, or connect a client.")
+		v.Headline(page.Good, "The cluster is ready and has no topics yet. Create a topic, or connect a client.")
 	} else if v.Format() == "" {
 		v.Leading.Details = append(v.Leading.Details, "The cluster has no topics yet. Create a topic, or connect a client.")
 	}
 	createTopicForm(v)
-	howToConnect(v)
+	showConnectInstructions(v)
 }
 
-func (v *visit) hasNoTopics() bool {
+func (v *request) hasNoTopics() bool {
 	return !slices.ContainsFunc(v.view.Topics, func(t readmodel.Topic) bool { return !t.Internal })
 }
 
-func howToConnect(v *visit) {
+func showConnectInstructions(v *request) {
 	protocol, addresses := findListener(v, "")
 	first, _, _ := strings.Cut(addresses, ",")
-	target := humanize.ShellWord(first)
+	target := humanize.ShellQuote(first)
 	if protocol == "PLAINTEXT" {
 		target += " --profile -" // a selected profile would add its TLS and login
 	}

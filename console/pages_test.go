@@ -145,14 +145,14 @@ func TestConsolesTombstoneFindsItsKey(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 6))...)
 	u := newUser(t, b)
 	u.post(200, messages, "do=Produce&partition=2&key=u1&value=v")
-	u.answers(200, messages, "do=Produce&key=u1&kind=null (tombstone)", "partition 4", "stored key in partition 2",
+	u.expectResult(200, messages, "do=Produce&key=u1&kind=null (tombstone)", "partition 4", "stored key in partition 2",
 		"deletes nothing")
 	u.await(200, messages+"&format=csv", "2,1,")
 
 	b.Produce(t, "t", &kgo.Record{Key: []byte("\x00\x00\x00\x00\x00\x00\x00\x2a"), Value: []byte("v")})
-	u.answers(200, messages, "do=Produce&key=42&kind=null (tombstone)", "Wrote a tombstone for the stored key")
+	u.expectResult(200, messages, "do=Produce&key=42&kind=null (tombstone)", "Wrote a tombstone for the stored key")
 	u.await(200, messages+"&format=csv&as=hex", ",000000000000002a,,")
-	u.answers(200, messages, "do=Produce&key=43&kind=null (tombstone)", "No record was written", "nothing to erase")
+	u.expectResult(200, messages, "do=Produce&key=43&kind=null (tombstone)", "No record was written", "nothing to erase")
 }
 
 func TestCSVHasHeadersAsJSONPairs(t *testing.T) {

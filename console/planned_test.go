@@ -21,15 +21,15 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// planned waits until a page shows a plan with a text, and returns the form that carries it out.
-func (u user) planned(path, text string) string {
+// awaitPlan waits until a page shows a plan with a text, and returns the form that carries it out.
+func (u user) awaitPlan(path, text string) string {
 	u.t.Helper()
-	body := u.matches(path, regexp.QuoteMeta(text), `name="seen"`)
+	body := u.awaitMatch(path, regexp.QuoteMeta(text), `name="seen"`)
 	return "do=" + submatches(`name="do" value="(.*?)"`, body)[0] + "&seen=" + submatches(`"seen" value="(\w+)"`, body)[0]
 }
 
-// skipRig is a broker with the topic t, and the group g that reads it.
-type skipRig struct {
+// skipFixture is a broker with the topic t, and the group g that reads it.
+type skipFixture struct {
 	user
 	broker *karsttest.Broker
 	client *kgo.Client
@@ -37,19 +37,19 @@ type skipRig struct {
 
 const skipping = "/group/skip?name=g&topic=t&partition=0"
 
-func startSkipRig(t *testing.T, more ...karsttest.Option) skipRig {
+func startSkipFixture(t *testing.T, more ...karsttest.Option) skipFixture {
 	fast := settings(on, loopback, "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1")
 	b := karsttest.Start(t, append(fast, more...)...)
-	return skipRig{newUser(t, b), b, connect(t, b.Bootstrap())}
+	return skipFixture{newUser(t, b), b, connect(t, b.Bootstrap())}
 }
 
-func (g skipRig) commit(offset int64) {
+func (g skipFixture) commit(offset int64) {
 	var offsets kadm.Offsets
 	offsets.AddOffset("t", 0, offset, -1)
 	retry(g.t, func() error { return kadm.NewClient(g.client).CommitAllOffsets(g.t.Context(), "g", offsets) })
 }
 
-func (g skipRig) expectOffset(want int64) {
+func (g skipFixture) expectOffset(want int64) {
 	g.t.Helper()
 	if got := certstest.Must(kadm.NewClient(g.client).FetchOffsets(g.t.Context(), "g"))["t"][0].At; got != want {
 		g.t.Fatalf("the group's offset is %d, want %d", got, want)
@@ -58,7 +58,7 @@ func (g skipRig) expectOffset(want int64) {
 
 func TestSkipPassesExactlyOneRecord(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	writer := connect(t, g.broker.Bootstrap(), kgo.TransactionalID("w"))
 	for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit} { // offsets 0, 2 and 4
 		retry(t, writer.BeginTransaction)
@@ -76,9 +76,9 @@ func TestSkipPassesExactlyOneRecord(t *testing.T) {
 		{3, 4, "&level=not+known", "committed: true"},
 	} {
 		g.commit(c.from)
-		form := g.planned(skipping+c.more, c.value)
+		form := g.awaitPlan(skipping+c.more, c.value)
 		g.expectOffset(c.from)
-		g.answers(200, skipping+c.more, form, fmt.Sprintf("offset %d in partition 0 of t was skipped", c.record))
+		g.expectResult(200, skipping+c.more, form, fmt.Sprintf("offset %d in partition 0 of t was skipped", c.record))
 		g.expectOffset(c.record + 1)
 		g.post(409, skipping+c.more, form) // a second click
 		g.expectOffset(c.record + 1)
@@ -99,7 +99,7 @@ func TestSkipPassesExactlyOneRecord(t *testing.T) {
 
 func TestSkipPassesTheGapsOfCompaction(t *testing.T) {
 	testkit.SlowParallel(t)
-	g := startSkipRig(t, karsttest.Setting("log.cleaner.backoff.ms", "50"),
+	g := startSkipFixture(t, karsttest.Setting("log.cleaner.backoff.ms", "50"),
 		karsttest.Topic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"))
 	write := func(key string) error {
 		return g.client.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr()
@@ -112,20 +112,20 @@ func TestSkipPassesTheGapsOfCompaction(t *testing.T) {
 		_, body := g.send(skipping, "")
 		return write("closes the segment") == nil && strings.Contains(body, "record at offset 2")
 	})
-	g.post(200, skipping, g.planned(skipping, "offsets from 0 up to this record"))
+	g.post(200, skipping, g.awaitPlan(skipping, "offsets from 0 up to this record"))
 	g.expectOffset(3)
 }
 
 func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	t.Parallel()
-	g := startSkipRig(t, karsttest.Topic("t", 1))
+	g := startSkipFixture(t, karsttest.Topic("t", 1))
 	for range 4 {
 		send(t, g.client, 0, "x")
 	}
 	g.commit(1)
-	form := g.planned(skipping, "record at offset 1")
+	form := g.awaitPlan(skipping, "record at offset 1")
 	g.commit(2)
-	g.answers(409, skipping, form, "has changed since you viewed it", "record at offset 2")
+	g.expectResult(409, skipping, form, "has changed since you viewed it", "record at offset 2")
 	g.expectOffset(2)
 
 	// The offset may also move between the page's plan and the commit.
@@ -136,7 +136,7 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	}
 	g.expectOffset(2)
 
-	form = g.planned(skipping, "record at offset 2")
+	form = g.awaitPlan(skipping, "record at offset 2")
 	g.expect(403, skipping, form) // without a token
 	g.expect(403, skipping, g.signed(form), "X-Forwarded-For", "192.0.2.1")
 	_, body := g.send(skipping, "", "X-Forwarded-For", "192.0.2.1")
@@ -146,10 +146,10 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	member := connect(t, g.broker.Bootstrap(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
 		kgo.HeartbeatInterval(100*time.Millisecond))
 	member.PollFetches(t.Context())
-	g.answers(409, skipping, form, "The group has 1 member", "Nothing was changed")
+	g.expectResult(409, skipping, form, "The group has 1 member", "Nothing was changed")
 	g.expectOffset(2)
 
-	g.answers(200, skipping, g.planned(skipping, "Skip while running"), "offset 2 in partition 0 of t was skipped")
+	g.expectResult(200, skipping, g.awaitPlan(skipping, "Skip while running"), "offset 2 in partition 0 of t was skipped")
 	g.expectOffset(3)
 	const reset = "/group/reset?name=g&to=offset&at=2"
 	g.await(200, reset, "In-flight records may be processed again") // once the member is back
@@ -163,7 +163,7 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 func TestAStuckPartitionLinksToItsSkip(t *testing.T) {
 	testkit.SlowParallel(t)
 	var ahead atomic.Int64
-	g := startSkipRig(t, karsttest.Topic("t", 1),
+	g := startSkipFixture(t, karsttest.Topic("t", 1),
 		karsttest.Clock(func() time.Time { return time.Now().Add(time.Duration(ahead.Load()) * time.Minute) }))
 	send(t, g.client, 0, "x")
 	g.commit(0)
@@ -184,14 +184,14 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 	const create, restore = "/backups/create", "/backups/restore?topic=t&as=again"
 	backUp := func(value string) string {
 		send(t, client, 0, value)
-		body := u.answers(200, create, u.planned(create, "will back up"), "is complete")
+		body := u.expectResult(200, create, u.awaitPlan(create, "will back up"), "is complete")
 		return submatches(`Backup (\S+) is complete`, body)[0]
 	}
-	form := u.planned(restore, backUp("first"))
+	form := u.awaitPlan(restore, backUp("first"))
 	second := backUp("second")
-	u.answers(409, restore, form, "has changed since you viewed it", second)
+	u.expectResult(409, restore, form, "has changed since you viewed it", second)
 	u.expect(404, "/topic?name=again", "")
-	u.answers(200, restore, u.planned(restore, second), "The topic t was restored as again.", "DONE")
+	u.expectResult(200, restore, u.awaitPlan(restore, second), "The topic t was restored as again.", "DONE")
 	u.await(200, "/topic/messages?name=again", ">second<")
 
 	u.expect(409, restore, "") // the name is taken
@@ -207,7 +207,7 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 	}
 	u.await(200, "/backups/restore", `<option value="t">`)
 	chosen := "/backups/restore?topic=t&partial=1&point=" + url.QueryEscape(second)
-	u.answers(200, chosen, u.planned(chosen, second+" --partial"), "The topic t was restored as t.")
+	u.expectResult(200, chosen, u.awaitPlan(chosen, second+" --partial"), "The topic t was restored as t.")
 	u.await(200, messages, ">second<")
 }
 
@@ -218,15 +218,15 @@ func TestABackupWithAWarningIsNotGreen(t *testing.T) {
 	u := newUser(t, b)
 	send(t, connect(t, b.Bootstrap()), 0, "v")
 	const create = "/backups/create"
-	u.gets(200, create, u.opened(create, "Start backup"), "is complete", "note good")
+	u.expectRaw(200, create, u.openForm(create, "Start backup"), "is complete", "note good")
 	user := kadm.UpsertSCRAM{User: "app", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "secret"}
 	admin := kadm.NewClient(connect(t, b.Bootstrap()))
 	if _, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user}); err != nil {
 		t.Fatal(err)
 	}
-	u.gets(200, create, u.opened(create, "Start backup"), "is complete", "However, backups contain", "!note good")
+	u.expectRaw(200, create, u.openForm(create, "Start backup"), "is complete", "However, backups contain", "!note good")
 	const topic = "/topic?name=t"
-	u.gets(428, topic, u.opened(topic, "Delete topic"), "Note: the uploaded records of t remain")
+	u.expectRaw(428, topic, u.openForm(topic, "Delete topic"), "Note: the uploaded records of t remain")
 }
 
 func TestATopicDeletionSaysWhereToRestoreIt(t *testing.T) {
@@ -234,7 +234,7 @@ func TestATopicDeletionSaysWhereToRestoreIt(t *testing.T) {
 	u := newUser(t, karsttest.Start(t, append(settings(on, loopback, "karst.delete.grace=1h"),
 		karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1))...))
 	const page = "/topic?name=t"
-	u.gets(428, page, u.opened(page, "Delete topic"), "Topics > Deleted", "<code>kctl topic undelete</code>", "!`")
+	u.expectRaw(428, page, u.openForm(page, "Delete topic"), "Topics > Deleted", "<code>kctl topic undelete</code>", "!`")
 }
 
 func TestPauseAndResumeAMirror(t *testing.T) {
@@ -249,24 +249,24 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 	})
 	const pause, resume = "/mirrors/pause?mirror=old", "/mirrors/resume?mirror=old"
 	u.await(200, resume, "has nothing to resume")
-	u.answers(409, messages, "do=Produce&value=x", `read-only while mirror "old" copies it`)
-	form := u.planned(pause, "will stop copying 1 topic")
-	u.answers(200, pause, form, "Mirror old is paused.", "PAUSED")
-	u.answers(409, pause, form, "is already paused")
+	u.expectResult(409, messages, "do=Produce&value=x", `read-only while mirror "old" copies it`)
+	form := u.awaitPlan(pause, "will stop copying 1 topic")
+	u.expectResult(200, pause, form, "Mirror old is paused.", "PAUSED")
+	u.expectResult(409, pause, form, "is already paused")
 
 	send(t, connect(t, source.Bootstrap()), 0, "meanwhile")
-	u.answers(200, resume, u.planned(resume, "will resume copying 1 topic"), "Mirror old was resumed.")
+	u.expectResult(200, resume, u.awaitPlan(resume, "will resume copying 1 topic"), "Mirror old was resumed.")
 	u.await(200, messages, ">meanwhile<")
 	u.expect(404, "/mirrors/pause?mirror=other", "")
 
 	for range 100 { // the console's metadata sometimes trails the change, which is no reason for doubt
-		u.answers(200, pause, form, "note good")
-		u.answers(200, resume, u.planned(resume, "will resume"), "note good")
+		u.expectResult(200, pause, form, "note good")
+		u.expectResult(200, resume, u.awaitPlan(resume, "will resume"), "note good")
 	}
 
 	u.post(200, pause, form)
 	source.Stop()
-	body := u.answers(200, resume, u.planned(resume, "will resume"), "was resumed. Note: cannot reach the source")
+	body := u.expectResult(200, resume, u.awaitPlan(resume, "will resume"), "was resumed. Note: cannot reach the source")
 	if strings.Contains(body, "note good") {
 		t.Error("a resume without its source looks like a success")
 	}
@@ -284,7 +284,7 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 func TestCreateTopicShowsTheBrokersDefaults(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, karsttest.Start(t, settings(on, loopback, "num.partitions=5", "log.retention.hours=48")...))
-	u.matches("/topics", `"2 days \(default\)".*"5 \(default\)".*"1 \(default\)"`)
+	u.awaitMatch("/topics", `"2 days \(default\)".*"5 \(default\)".*"1 \(default\)"`)
 	u.post(200, "/config", "do=Change setting&setting=log.retention.ms&value=forever")
 	u.await(200, "/topics", `"forever (default)"`)
 }

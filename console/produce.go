@@ -21,13 +21,13 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func produceForm(v *visit, t *metadata.Topic) {
-	if metadata.CopyOf(t) != nil { // topicTab says why
+func produceForm(v *request, t *metadata.Topic) {
+	if metadata.IngestOf(t) != nil { // topicTab says why
 		return
 	}
 	shown := protoParams(v) // new records get the encoding in which the page shows the others
 	const plainHelp = "Encodes the JSON as Protobuf without a schema id."
-	v.action(page.Form{Title: "Produce", Fold: "Encode with a schema", Fields: []page.Field{
+	v.addAction(page.Form{Title: "Produce", Fold: "Encode with a schema", Fields: []page.Field{
 		{Name: "key", Label: "Key", Hint: "null"},
 		{Name: "partition", Label: "Partition", Hint: "by key"},
 		{Name: "kind", Label: "Value format", Options: []string{"text", "hex", "null (tombstone)"}},
@@ -35,7 +35,7 @@ func produceForm(v *visit, t *metadata.Topic) {
 		{Name: "headers", Label: "Headers, one per line", Type: "textarea", Hint: "name=value"},
 		{
 			Name: "value_schema", Label: "Value schema", Hint: "none", Folded: true,
-			Help: "Encodes the JSON value with a registered schema. Enter " + recordops.ChoiceGrammar + ".",
+			Help: "Encodes the JSON value with a registered schema. Enter " + recordops.SchemaChoiceGrammar + ".",
 		},
 		{
 			Name: "value_subject", Label: "Plain Protobuf subject", Hint: "none", Help: plainHelp, Folded: true,
@@ -61,7 +61,7 @@ func produceForm(v *visit, t *metadata.Topic) {
 
 // suggestSchemas fills the form with the schemas of a record, so that nobody sends plain text by
 // mistake to consumers who expect Avro.
-func suggestSchemas(v *visit, like *recordops.View) {
+func suggestSchemas(v *request, like *recordops.View) {
 	values := map[string]string{}
 	if f := like.Value(); f.JSON != nil && v.param(protoValues.subject) == "" {
 		id, _, message := f.Schema()
@@ -80,8 +80,8 @@ func suggestSchemas(v *visit, like *recordops.View) {
 	}
 }
 
-func produce(v *visit, t *metadata.Topic) error {
-	partition, badPartition := partitionOf(t, v.input("partition"))
+func produce(v *request, t *metadata.Topic) error {
+	partition, badPartition := parsePartition(t, v.input("partition"))
 	headers, err := parsePairs(v.input("headers"))
 	if err := cmp.Or(badPartition, err); err != nil {
 		return err
@@ -108,9 +108,9 @@ func produce(v *visit, t *metadata.Topic) error {
 	codec := newCodec(v)
 	encodedKey, err := encodeBySchemas(v, codec, r)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
-	return sendRecord(v, r, codec, recordops.Origin{Placed: r.Partition >= 0, Encoded: encodedKey})
+	return sendRecord(v, r, codec, recordops.RecordOrigin{ExplicitPartition: r.Partition >= 0, Encoded: encodedKey})
 }
 
 func dropSpace(r rune) rune {
@@ -120,9 +120,9 @@ func dropSpace(r rune) rune {
 	return r
 }
 
-func encodeBySchemas(v *visit, codec *recordops.Codec, r *kgo.Record) (encodedKey bool, err error) {
+func encodeBySchemas(v *request, codec *recordops.Codec, r *kgo.Record) (encodedKey bool, err error) {
 	input := func(name string) string { return strings.TrimSpace(v.input(name)) }
-	choice := recordops.Choice{
+	choice := recordops.SchemaChoice{
 		Key: input("key_schema"), KeyMessage: input("key_message"), Value: input("value_schema"), Message: input("message"),
 	}
 	if input("kind") == "hex" && (choice.Value != "" || input("value_subject") != "") {
@@ -135,7 +135,7 @@ func encodeBySchemas(v *visit, codec *recordops.Codec, r *kgo.Record) (encodedKe
 	if codec.UnframedKey, _, err = protoKeys.choose(v, input("key_subject"), choice.KeyMessage); err != nil {
 		return false, err
 	}
-	codec.Claim = func(bytes int) (memory.Claim, error) { return v.HTTP.Reading.Wait(v.ctx, bytes) }
+	codec.Reserve = func(bytes int) (memory.Reservation, error) { return v.HTTP.Reading.Wait(v.ctx, bytes) }
 	e, err := codec.Encoder(v.ctx, r.Topic, choice)
 	if err != nil {
 		return false, err
@@ -144,13 +144,13 @@ func encodeBySchemas(v *visit, codec *recordops.Codec, r *kgo.Record) (encodedKe
 }
 
 // resendForm offers to write a record's key, value and headers again, byte for byte.
-func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
+func resendForm(v *request, t *metadata.Topic, old *kgo.Record) {
 	to := t.Name
-	if metadata.CopyOf(t) != nil {
+	if metadata.IngestOf(t) != nil {
 		to = ""
 	}
-	v.action(page.Form{
-		Title: "Resend", Open: v.param("resend") != "",
+	v.addAction(page.Form{
+		Title: "Resend", Expanded: v.param("resend") != "",
 		Help: "Produces a copy of this record with the same key, value and headers. Consumers will process it as a new record.",
 		Fields: []page.Field{
 			{Name: "topic", Label: "To topic", Value: to},
@@ -163,15 +163,15 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 		}
 		target, ok := v.Image().Topic(r.Topic)
 		if !ok {
-			return ch, refuse(http.StatusNotFound, "Topic %q does not exist.", r.Topic)
+			return ch, httpErrorf(http.StatusNotFound, "Topic %q does not exist.", r.Topic)
 		}
-		if r.Partition, err = partitionOf(target, v.input("partition")); err != nil {
+		if r.Partition, err = parsePartition(target, v.input("partition")); err != nil {
 			return ch, err
 		}
 		if r.Partition < 0 && r.Topic == t.Name { // whatever partitioner its producer used
 			r.Partition = old.Partition
 		}
-		from := recordops.Origin{Placed: r.Partition >= 0, Copied: true}
+		from := recordops.RecordOrigin{ExplicitPartition: r.Partition >= 0, Copied: true}
 		return ops.Change{Apply: func(context.Context) error { return sendRecord(v, r, nil, from) }}, nil
 	})
 }
@@ -182,23 +182,23 @@ const keySearchTime = 15 * time.Second
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,
 // its key chooses the partition. A tombstone also erases the other stored forms of its key, unless
 // it is an exact copy.
-func sendRecord(v *visit, r *kgo.Record, codec *recordops.Codec, from recordops.Origin) error {
-	erasure := recordops.Erasure{Client: v.ops(), Codec: codec, Topic: r.Topic}
+func sendRecord(v *request, r *kgo.Record, codec *recordops.Codec, from recordops.RecordOrigin) error {
+	erasure := recordops.KeyEraser{Client: v.ops(), Codec: codec, Topic: r.Topic}
 	search, cancel := context.WithTimeout(v.ctx, keySearchTime)
 	defer cancel()
-	var keys recordops.WrittenKeys
-	var said []string
+	var keys recordops.WriteChecker
+	var results []string
 	began := time.Now()
-	if from.Placed && from.Copied || erasure.Add(search, r, from) {
+	if from.ExplicitPartition && from.Copied || erasure.Add(search, r, from) {
 		if err := writeRecord(v, r); err != nil {
 			return err
 		}
-		if from.Placed {
-			keys.AddPlaced(r)
+		if from.ExplicitPartition {
+			keys.AddExplicitPartition(r)
 		} else {
 			keys.Add(r)
 		}
-		said = append(said, fmt.Sprintf("Wrote the record at offset %d in partition %d of %s.", r.Offset, r.Partition,
+		results = append(results, fmt.Sprintf("Wrote the record at offset %d in partition %d of %s.", r.Offset, r.Partition,
 			r.Topic))
 	}
 	more, warnings, err := erasure.Search(search)
@@ -207,17 +207,17 @@ func sendRecord(v *visit, r *kgo.Record, codec *recordops.Codec, from recordops.
 			err = fmt.Errorf("writing the tombstone to partition %d failed: %w", tombstone.Partition, failure)
 			break
 		}
-		keys.AddPlaced(tombstone)
-		said = append(said, fmt.Sprintf("Wrote a tombstone for the stored key in partition %d.", tombstone.Partition))
+		keys.AddExplicitPartition(tombstone)
+		results = append(results, fmt.Sprintf("Wrote a tombstone for the stored key in partition %d.", tombstone.Partition))
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w; use kctl produce --tombstone, which has no time limit", err)
 	}
-	message := cmp.Or(strings.Join(said, " "), "No record was written.")
+	message := cmp.Or(strings.Join(results, " "), "No record was written.")
 	if err != nil {
 		return fmt.Errorf("%s The key may not be erased: %w", message, err)
 	}
-	v.redirect = addressByName("/topic/messages", r.Topic)
+	v.redirect = urlByName("/topic/messages", r.Topic)
 	if shown := protoParams(v); len(shown) > 0 && r.Topic == v.param("name") {
 		v.redirect += "&" + shown.Encode()
 	}
@@ -232,7 +232,7 @@ func sendRecord(v *visit, r *kgo.Record, codec *recordops.Codec, from recordops.
 	return nil
 }
 
-func writeRecord(v *visit, r *kgo.Record) error {
+func writeRecord(v *request, r *kgo.Record) error {
 	opts := []kgo.Opt{kgo.ProducerBatchMaxBytes(2 * maxFormBytes), kgo.ProducerBatchCompression(kgo.NoCompression())}
 	if r.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))

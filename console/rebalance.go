@@ -14,7 +14,7 @@ import (
 )
 
 // noteBalance says what the balancer does, or that a rebalance would help.
-func noteBalance(v *visit) {
+func noteBalance(v *request) {
 	for _, b := range v.view.Brokers {
 		if b.ID != v.view.Controller || b.Node == nil || len(v.view.Brokers) < 2 {
 			continue
@@ -32,27 +32,27 @@ func noteBalance(v *visit) {
 // quickly.
 const adviceTimeout = 500 * time.Millisecond
 
-// movesTabs links the two pages about moves.
-func movesTabs(v *visit, current string) {
+// reassignmentTabs links the two pages about moves.
+func reassignmentTabs(v *request, current string) {
 	v.Tab, v.Tabs = current, []page.Link{link("Running", "/moves"), link("Rebalance", "/moves/rebalance")}
 }
 
-// leadWithPlan sets the page's lead sentence to a summary of the plan. An empty plan is a
+// setRebalanceHeadline sets the page's lead sentence to a summary of the plan. An empty plan is a
 // warning while a broker does not answer, because the plan leaves that broker's replicas
 // alone.
-func leadWithPlan(v *visit, moves int, description string) {
+func setRebalanceHeadline(v *request, moves int, description string) {
 	switch {
 	case moves > 0:
-		v.Lead(page.Info, description+".")
-	case len(v.view.Silent) > 0:
-		v.Lead(page.Warn, "No moves are planned. Some brokers are not responding and were not considered.")
+		v.Headline(page.Info, description+".")
+	case len(v.view.Unreported) > 0:
+		v.Headline(page.Warn, "No moves are planned. Some brokers are not responding and were not considered.")
 	default:
-		v.Lead(page.Good, "Nothing to move.")
+		v.Headline(page.Good, "Nothing to move.")
 	}
 }
 
-func describeRebalance(v *visit, plan partitionops.Plan, throttle int64) string {
-	text := partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle))
+func describeRebalance(v *request, plan partitionops.Plan, throttle int64) string {
+	text := partitionops.DescribePlan(plan.RebalancePlan, plan.EffectiveThrottle(v.ctx, v.ops(), throttle))
 	if len(plan.DirMoves) > 0 {
 		text += "; " + partitionops.DescribeDirMoves(plan.DirMoves) + ", without the throttle"
 	}
@@ -60,17 +60,17 @@ func describeRebalance(v *visit, plan partitionops.Plan, throttle int64) string 
 }
 
 // rebalancePage shows the plan of `kctl partition rebalance`, and starts it.
-func rebalancePage(v *visit) error {
+func rebalancePage(v *request) error {
 	v.Live, v.Command = false, "kctl partition rebalance"
-	movesTabs(v, "Rebalance")
+	reassignmentTabs(v, "Rebalance")
 	rate := cmp.Or(v.param("throttle"), exampleThrottle)
 	throttle, err := partitionops.ParseThrottle(rate)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	plan, err := partitionops.PlanRebalance(v.ctx, v.ops())
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	var brokers, moves, dirs [][]any
 	for _, b := range plan.Brokers {
@@ -79,13 +79,13 @@ func rebalancePage(v *visit) error {
 			page.Bytes(b.Before.Bytes), page.Bytes(b.After.Bytes), page.Bytes(b.In),
 		})
 	}
-	for _, m := range plan.Moves {
+	for _, m := range plan.Reassignments {
 		moves = append(moves, []any{topicLink(m.Topic), page.ID(m.Partition), m.From, m.To})
 	}
 	for _, m := range plan.DirMoves {
 		dirs = append(dirs, []any{topicLink(m.Topic), page.ID(m.Partition), page.ID(m.Broker), m.To})
 	}
-	leadWithPlan(v, len(moves)+len(dirs), describeRebalance(v, plan, throttle))
+	setRebalanceHeadline(v, len(moves)+len(dirs), describeRebalance(v, plan, throttle))
 	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
 	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
 	if len(dirs) > 0 {
@@ -94,8 +94,8 @@ func rebalancePage(v *visit) error {
 	if len(moves)+len(dirs) == 0 && v.input("do") == "" {
 		return nil
 	}
-	v.action(page.Form{
-		Title: "Start rebalance", Main: true, Help: "The throttle is removed when the reassignments finish. Without " +
+	v.addAction(page.Form{
+		Title: "Start rebalance", Primary: true, Help: "The throttle is removed when the reassignments finish. Without " +
 			"a throttle, they run at full speed.",
 		Fields: []page.Field{
 			{Name: "throttle", Label: "Throttle per broker", Value: rate},
@@ -107,14 +107,14 @@ func rebalancePage(v *visit) error {
 
 // startRebalance starts a plan that was made for this request. Logs grow, so it may differ a little
 // from the one that the user saw. It must not copy much more.
-func startRebalance(v *visit, plan partitionops.Plan) (ch ops.Change, _ error) {
+func startRebalance(v *request, plan partitionops.Plan) (ch ops.Change, _ error) {
 	throttle, badThrottle := partitionops.ParseThrottle(v.input("throttle"))
 	seen, err := requiredNumber[int64]("copies", v.input("copies"))
 	if err := cmp.Or(badThrottle, err); err != nil {
 		return ch, err
 	}
 	if plan.Bytes-seen > max(seen/5, 1<<20) {
-		return ch, refuse(http.StatusConflict, "The plan has changed because the cluster has changed. Review the "+
+		return ch, httpErrorf(http.StatusConflict, "The plan has changed because the cluster has changed. Review the "+
 			"updated plan, then start again.")
 	}
 	v.setSuccessMessage("Started: %s.", describeRebalance(v, plan, throttle))

@@ -36,12 +36,12 @@ const (
 	requestsPage = "protocol/private/permissions.md"
 )
 
-// rightsRow is a row of a table of permissions.
-type rightsRow struct {
+// permissionRow is a row of a table of permissions.
+type permissionRow struct {
 	methods, paths []string
 	keys           []string
 	needs          string
-	rights         []kmsg.CreateACLsRequestCreation // without principal and permission
+	permissions    []kmsg.CreateACLsRequestCreation // without principal and permission
 }
 
 func submatches(pattern, text string) (found []string) {
@@ -58,20 +58,20 @@ func permissionsIn(page string) string {
 	return section
 }
 
-func readRights() (rows []rightsRow) {
+func readPermissionRows() (rows []permissionRow) {
 	methods := map[string][]string{"GET": {"GET"}, "POST": {"POST"}, "page": {"GET", "POST"}, "any": {""}}
 	for line := range strings.Lines(permissionsIn(routesPage) + permissionsIn(requestsPage)) {
 		cells := strings.Split(line, " | ")
 		if len(cells) < 3 || cells[1] == "needs" {
 			continue
 		}
-		row := rightsRow{
+		row := permissionRow{
 			methods: methods[strings.Fields(cells[0])[1]], paths: submatches("`(/.*?)`", cells[0]),
 			keys: submatches(`(\d{5})`, cells[0]), needs: cells[1],
 		}
 		for text := range strings.SplitSeq(row.needs, ", ") {
 			if op, kind, ok := strings.Cut(text, " on the "); ok {
-				row.rights = append(row.rights, right(op, kind, "public"))
+				row.permissions = append(row.permissions, aclEntry(op, kind, "public"))
 			}
 		}
 		rows = append(rows, row)
@@ -79,7 +79,7 @@ func readRights() (rows []rightsRow) {
 	return rows
 }
 
-func right(op, kind, name string) kmsg.CreateACLsRequestCreation {
+func aclEntry(op, kind, name string) kmsg.CreateACLsRequestCreation {
 	if kind == "cluster" {
 		name = "kafka-cluster"
 	}
@@ -94,7 +94,7 @@ func right(op, kind, name string) kmsg.CreateACLsRequestCreation {
 // and needs that permission.
 func TestRightsTableIsComplete(t *testing.T) {
 	var listed []string
-	for _, row := range readRights() {
+	for _, row := range readPermissionRows() {
 		listed = append(listed, row.keys...)
 		for _, method := range row.methods {
 			for _, path := range row.paths {
@@ -132,54 +132,54 @@ func TestRightsTableIsComplete(t *testing.T) {
 	}
 }
 
-// guarded is a broker with a topic, a group and a transaction called public, and the same called
+// aclFixture is a broker with a topic, a group and a transaction called public, and the same called
 // salaries. Beside the users of cast, "nobody" has no rights, and "mon" has all but for salaries.
-type guarded struct {
+type aclFixture struct {
 	user
 	kafka string
 }
 
-// cast is the users of a row: one with exactly its rights, and for each right one who has
+// testUsers is the users of a row: one with exactly its rights, and for each right one who has
 // everything, but a Deny of it.
-func (row rightsRow) cast() (exact string, denied []string) {
-	for _, r := range row.rights {
+func (row permissionRow) testUsers() (exact string, denied []string) {
+	for _, r := range row.permissions {
 		denied = append(denied, fmt.Sprintf("deny%dof%d", r.Operation, r.ResourceType))
 	}
 	return "only" + strings.Join(denied, ""), denied
 }
 
-func grants(rows []rightsRow) map[string][]kmsg.CreateACLsRequestCreation {
+func grants(rows []permissionRow) map[string][]kmsg.CreateACLsRequestCreation {
 	var everything, salaries []kmsg.CreateACLsRequestCreation
 	with := func(p kmsg.ACLPermissionType, r kmsg.CreateACLsRequestCreation) kmsg.CreateACLsRequestCreation {
 		r.PermissionType = p
 		return r
 	}
 	for _, kind := range []string{"topic", "group", "transactional id", "cluster"} {
-		everything = append(everything, with(kmsg.ACLPermissionTypeAllow, right("All", kind, "*")))
-		salaries = append(salaries, with(kmsg.ACLPermissionTypeDeny, right("All", kind, "salaries")))
+		everything = append(everything, with(kmsg.ACLPermissionTypeAllow, aclEntry("All", kind, "*")))
+		salaries = append(salaries, with(kmsg.ACLPermissionTypeDeny, aclEntry("All", kind, "salaries")))
 	}
 	all := map[string][]kmsg.CreateACLsRequestCreation{
 		"nobody": nil, "ops": nil, "mon": slices.Concat(everything, salaries[:3]),
 	}
 	for _, row := range rows {
-		exact, denied := row.cast()
+		exact, denied := row.testUsers()
 		all[exact] = nil
-		for i, r := range row.rights {
+		for i, r := range row.permissions {
 			all[exact] = append(all[exact], with(kmsg.ACLPermissionTypeAllow, r))
 			all[denied[i]] = append(slices.Clone(everything), with(kmsg.ACLPermissionTypeDeny, r))
 			if r.Operation == kmsg.ACLOperationCreate { // Create on the cluster would cover every topic
-				all[denied[i]] = append(all[denied[i]], with(kmsg.ACLPermissionTypeDeny, right("Create", "cluster", "")))
+				all[denied[i]] = append(all[denied[i]], with(kmsg.ACLPermissionTypeDeny, aclEntry("Create", "cluster", "")))
 			}
 		}
 	}
 	return all
 }
 
-func startGuarded(t *testing.T, rows []rightsRow) guarded {
+func startACLFixture(t *testing.T, rows []permissionRow) aclFixture {
 	jaas, acls := "", kmsg.CreateACLsRequest{}
-	for name, rights := range grants(rows) {
+	for name, permissions := range grants(rows) {
 		jaas += " user_" + name + `="secret"`
-		for _, r := range rights {
+		for _, r := range permissions {
 			r.Principal = "User:" + name
 			acls.Creations = append(acls.Creations, r)
 		}
@@ -213,10 +213,10 @@ func startGuarded(t *testing.T, rows []rightsRow) guarded {
 		})
 		retry(t, func() error { return kadm.NewClient(client).CommitAllOffsets(t.Context(), name, offsets) })
 	}
-	g := guarded{newUser(t, b), b.Broker().Addr()}
+	g := aclFixture{newUser(t, b), b.Broker().Addr()}
 	g.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	retry(t, func() error {
-		status, body := g.visit("ops", "GET", "/metrics")
+		status, body := g.httpCall("ops", "GET", "/metrics")
 		if !strings.Contains(body, `group="salaries"`) || !strings.Contains(body, `group="public"`) {
 			return fmt.Errorf("the groups are not measured: %d %.200s %q", status, body, submatches(`(.*salaries.*)`, body))
 		}
@@ -225,9 +225,9 @@ func startGuarded(t *testing.T, rows []rightsRow) guarded {
 	return g
 }
 
-// visit comes through a proxy, so that the loopback address opens nothing. A POST carries a valid
+// httpCall comes through a proxy, so that the loopback address opens nothing. A POST carries a valid
 // token and no action.
-func (g guarded) visit(name, method, path string) (int, string) {
+func (g aclFixture) httpCall(name, method, path string) (int, string) {
 	const query = "?name=public&id=1&partition=0&offset=0&to=oldest"
 	path = strings.Replace(path, "{file}", "console.css", 1)
 	form := ""
@@ -253,7 +253,7 @@ func (g guarded) visit(name, method, path string) (int, string) {
 
 // call sends a private request on a new connection. Like visit it returns 401 if the broker closes
 // the connection, and 403 if it refuses.
-func (g guarded) call(name, key, body string) (int, string) {
+func (g aclFixture) call(name, key, body string) (int, string) {
 	c := certstest.Must(net.Dial("tcp", g.kafka))
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(time.Minute)) // it is open
@@ -273,15 +273,15 @@ func (g guarded) call(name, key, body string) (int, string) {
 	const header = "\x00\x00" + "\x00\x00\x00\x03" + "\x00\x00" + "\x00" // version, correlation id, client id, tags
 	frame := binary.BigEndian.AppendUint32(nil, uint32(2+len(header)+len(body)))
 	frame = binary.BigEndian.AppendUint16(frame, uint16(certstest.Must(strconv.Atoi(key))))
-	answer := exchange(append(frame, header+body...))
-	if len(answer) < 5 {
+	reply := exchange(append(frame, header+body...))
+	if len(reply) < 5 {
 		return http.StatusUnauthorized, ""
 	}
 	var failure struct {
 		Code   int16 `json:"error_code"`
 		Status int   `json:"status"` // of the schema registry
 	}
-	_ = json.Unmarshal(answer[5:], &failure) // another answer is no refusal
+	_ = json.Unmarshal(reply[5:], &failure) // another answer is no refusal
 	denials := []int16{kerr.ClusterAuthorizationFailed.Code}
 	if slices.Contains([]string{"10086", "10088", "10089"}, key) {
 		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
@@ -289,14 +289,14 @@ func (g guarded) call(name, key, body string) (int, string) {
 	if slices.Contains(denials, failure.Code) || failure.Status == http.StatusForbidden {
 		return http.StatusForbidden, ""
 	}
-	return http.StatusOK, string(answer[5:])
+	return http.StatusOK, string(reply[5:])
 }
 
 func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	rows := readRights()
-	g := startGuarded(t, rows)
+	rows := readPermissionRows()
+	g := startACLFixture(t, rows)
 	for _, row := range rows {
 		for _, key := range row.keys {
 			const deleted = `{"name":"public","id":"AQIDBAUGBwgJCgsMDQ4PEA"}`
@@ -310,15 +310,15 @@ func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 		}
 		for _, method := range row.methods {
 			for _, path := range row.paths {
-				row.try(t, method+" "+path, func(name string) (int, string) { return g.visit(name, method, path) })
+				row.try(t, method+" "+path, func(name string) (int, string) { return g.httpCall(name, method, path) })
 			}
 		}
 	}
 }
 
-func (row rightsRow) try(t *testing.T, what string, as func(user string) (int, string)) {
+func (row permissionRow) try(t *testing.T, what string, as func(user string) (int, string)) {
 	const admitted = 0
-	exact, denied := row.cast()
+	exact, denied := row.testUsers()
 	want := map[string]int{"": 401, "nobody": 403, exact: admitted, "mon": admitted}
 	if strings.HasSuffix(what, "/profile") || strings.HasSuffix(what, "/trace") {
 		want = map[string]int{"": 401, "nobody": 403} // a process has one profiler, which `go test` may be using
@@ -352,7 +352,7 @@ func (row rightsRow) try(t *testing.T, what string, as func(user string) (int, s
 
 func TestPrivateRequestsAndMetricsStopAtADeny(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, []rightsRow{{rights: []kmsg.CreateACLsRequestCreation{right("Describe", "cluster", "")}}})
+	g := startACLFixture(t, []permissionRow{{permissions: []kmsg.CreateACLsRequestCreation{aclEntry("Describe", "cluster", "")}}})
 	const describer = "onlydeny8of4"
 	const both = `{"groups":["public","salaries","public"]}`
 	if _, body := g.call("ops", "10020", both); strings.Count(body, `"topic":`) != 4 {
@@ -379,11 +379,11 @@ func TestPrivateRequestsAndMetricsStopAtADeny(t *testing.T) {
 			t.Errorf("request %s shows a user without permissions %s", key, body)
 		}
 	}
-	_, body = g.visit("mon", "GET", "/metrics")
+	_, body = g.httpCall("mon", "GET", "/metrics")
 	if strings.Contains(body, "salaries") || !strings.Contains(body, `topic="public"`) {
 		t.Errorf("metrics: %q", submatches(`(.*salaries.*)`, body))
 	}
-	if _, body = g.visit(describer, "GET", "/metrics"); !strings.Contains(body, `topic="salaries"`) {
+	if _, body = g.httpCall(describer, "GET", "/metrics"); !strings.Contains(body, `topic="salaries"`) {
 		t.Error("a scraper without ACLs on topics sees none")
 	}
 	if status, _ := g.call(describer, "10003", `{"status":true,"dry_run":true}`); status != 403 {

@@ -42,25 +42,25 @@ type routeCase struct {
 
 	body     string // a sound one; "" if the route reads none
 	maxBytes int
-	// crowds are the bodies with most entries. The part between < and > is repeated, with a
+	// denseBodies are the bodies with most entries. The part between < and > is repeated, with a
 	// counter for #.
-	crowds []string
+	denseBodies []string
 }
 
 const formType = "Content-Type: application/x-www-form-urlencoded"
 
 // routeCases has the cases by their routers' patterns. "form" stands for every page of the console.
 func routeCases() map[string][]routeCase {
-	version := routeCase{body: `{"schema":"\"int\""}`, maxBytes: routes.MaxBodyBytes, crowds: []string{
+	version := routeCase{body: `{"schema":"\"int\""}`, maxBytes: routes.MaxBodyBytes, denseBodies: []string{
 		`{"schema":"\"int\"","ruleSet":{"domainRules":[<{},>{}]}}`, `{"schema":"\"int\"","references":[<{},>{}]}`,
 		`{"schema":"\"int\"","metadata":{"tags":{<"#":[],>"":[]}}}`,
 	}}
 	setting := func(body string) []routeCase {
-		return []routeCase{{body: body, maxBytes: routes.MaxBodyBytes, crowds: []string{`{"defaultRuleSet":[<0,>0]}`}}}
+		return []routeCase{{body: body, maxBytes: routes.MaxBodyBytes, denseBodies: []string{`{"defaultRuleSet":[<0,>0]}`}}}
 	}
 	v2 := routeCase{
 		header: "Content-Type: application/vnd.kafka.json.v2+json", body: `{"records":[{"value":1}]}`,
-		maxBytes: 8 << 20, crowds: []string{
+		maxBytes: 8 << 20, denseBodies: []string{
 			`{"records":[{"headers":[<{},>{}]}]}`, `{<"#":0,>"records":[]}`,
 			`{"records":[{<"headers":[{},{},{},{},{},{},{},{},{},{},{},{},{},{},{},{}],>"value":1}]}`,
 		},
@@ -68,7 +68,7 @@ func routeCases() map[string][]routeCase {
 	all := map[string][]routeCase{
 		"POST /v1/topics/{topic}/records": {{
 			header: "Content-Type: application/x-ndjson", body: `{"value":1}`, maxBytes: 8 << 20,
-			crowds: []string{
+			denseBodies: []string{
 				`{"value":1,"headers":[<["",""],>["",""]]}`, `[{"value":1,"headers":[[<0,>0]]}]`,
 				`{"value":{<"#":0,>"b64":""}}`,
 			},
@@ -78,14 +78,14 @@ func routeCases() map[string][]routeCase {
 			{header: "Accept: text/event-stream", waitsIn: "awaitRecords"},
 		},
 		"PUT /v1/groups/{group}/offsets": {
-			{body: `{"topic":"t"}`, maxBytes: 256 << 10, crowds: []string{`{<"#":0,>"":0}`}},
+			{body: `{"topic":"t"}`, maxBytes: 256 << 10, denseBodies: []string{`{<"#":0,>"":0}`}},
 		},
 
 		"POST /topics/{topic}":                        {v2},
 		"POST /topics/{topic}/partitions/{partition}": {v2},
 		"POST /v3/clusters/{cluster}/topics/{topic}/records": {{
 			body: `{"value":{"type":"JSON","data":1}}`, maxBytes: 8 << 20,
-			crowds: []string{`{"headers":[<{},>{}]}`, `{"value":{<"type":"",>"data":1}}`},
+			denseBodies: []string{`{"headers":[<{},>{}]}`, `{"value":{<"type":"",>"data":1}}`},
 		}},
 
 		"POST /registry/":                                                    {{}},
@@ -99,25 +99,25 @@ func routeCases() map[string][]routeCase {
 		"PUT /registry/mode/{subject}":                                       setting(`{"mode":"READONLY"}`),
 
 		"form": {{
-			query: "?name=t", header: formType, body: "do=Produce&value=v", maxBytes: 8 << 20, crowds: []string{"<a&>"},
+			query: "?name=t", header: formType, body: "do=Produce&value=v", maxBytes: 8 << 20, denseBodies: []string{"<a&>"},
 		}},
 		"POST /topic/messages": {{
 			query: "?name=t", header: formType, body: "do=Produce&value=v", maxBytes: 8 << 20,
-			crowds: []string{"<a&>", "do=Produce&headers=<=\n>", "do=Produce&kind=hex&value=<0+>x"},
+			denseBodies: []string{"<a&>", "do=Produce&headers=<=\n>", "do=Produce&kind=hex&value=<0+>x"},
 		}},
 		"POST /schemas": {{
 			header: formType, body: `do=Register a schema&subject=t-value&schema="int"`, maxBytes: 8 << 20,
-			crowds: []string{`do=Register a schema&subject=t-value&schema="int"&references=<a` + "\n>"},
+			denseBodies: []string{`do=Register a schema&subject=t-value&schema="int"&references=<a` + "\n>"},
 		}},
 		"POST /moves": {{
 			header: formType, body: "do=Cancel move", maxBytes: 8 << 20,
-			crowds: []string{"do=Move partition&brokers=<1,>1"},
+			denseBodies: []string{"do=Move partition&brokers=<1,>1"},
 		}},
 		"GET /topic/tail":      {{query: "?name=t", waitsIn: "tailStream"}},
 		"/debug/pprof/":        {{query: "mutex?seconds=600", waitsIn: "serveDeltaProfile"}},
 		"/debug/pprof/profile": {{query: "?seconds=600", waitsIn: "pprof.Profile("}},
 		"/debug/pprof/trace":   {{query: "?seconds=600", waitsIn: "pprof.Trace("}},
-		"/debug/pprof/symbol":  {{body: "1+", maxBytes: 8 << 20, crowds: []string{"<0+>"}}},
+		"/debug/pprof/symbol":  {{body: "1+", maxBytes: 8 << 20, denseBodies: []string{"<0+>"}}},
 	}
 	for path := range strings.FieldsSeq("/healthz /readyz /metrics /assets/{file} /login/sso /login/callback") {
 		all["GET "+path] = []routeCase{{public: true}}
@@ -125,8 +125,8 @@ func routeCases() map[string][]routeCase {
 	return all
 }
 
-// routeRig is a broker on which every user but "nobody" may do everything.
-type routeRig struct {
+// routeFixture is a broker on which every user but "nobody" may do everything.
+type routeFixture struct {
 	t        *testing.T
 	client   *kgo.Client
 	provider *ssotest.Provider
@@ -137,8 +137,8 @@ type routeRig struct {
 	written  int64 // records of the test itself
 }
 
-func startRouteRig(t *testing.T) *routeRig {
-	g := &routeRig{t: t, provider: ssotest.Start(t)}
+func startRouteFixture(t *testing.T) *routeFixture {
+	g := &routeFixture{t: t, provider: ssotest.Start(t)}
 	b := karsttest.Start(t, append(settings(slices.Concat(secured, g.provider.Settings(t), []string{
 		"karst.rest.addr=127.0.0.1:0", "karst.memory.limit=256MiB",
 	})...), karsttest.Topic("t", 1))...)
@@ -147,7 +147,7 @@ func startRouteRig(t *testing.T) *routeRig {
 	g.restAddr, _ = b.Broker().APIAddrs()
 	var acls kmsg.CreateACLsRequest
 	for _, kind := range []string{"topic", "group", "cluster"} {
-		allow, deny := right("All", kind, "*"), right("All", kind, "*")
+		allow, deny := aclEntry("All", kind, "*"), aclEntry("All", kind, "*")
 		allow.Principal, allow.PermissionType = "User:*", kmsg.ACLPermissionTypeAllow
 		deny.Principal, deny.PermissionType = "User:nobody", kmsg.ACLPermissionTypeDeny
 		acls.Creations = append(acls.Creations, allow, deny)
@@ -163,12 +163,12 @@ func startRouteRig(t *testing.T) *routeRig {
 type routeCall struct {
 	t          *testing.T
 	conn       net.Conn
-	answers    *bufio.Reader
+	responses  *bufio.Reader
 	head, body string
 }
 
 // prepare connects. It sends nothing yet.
-func (g *routeRig) prepare(c routeCase, user, body string) *routeCall {
+func (g *routeFixture) prepare(c routeCase, user, body string) *routeCall {
 	method, path, found := strings.Cut(c.pattern, " ")
 	if !found {
 		method, path = http.MethodGet, c.pattern
@@ -196,10 +196,10 @@ func (g *routeRig) prepare(c routeCase, user, body string) *routeCall {
 // send ignores errors, because a broker that has answered may close the connection.
 func (c *routeCall) send(text string) { _, _ = io.WriteString(c.conn, text) }
 
-// answer returns the next status, and the beginning of its body. The body may be cut off. The
+// readResponse returns the next status, and the beginning of its body. The body may be cut off. The
 // status is 0 if the broker has closed the connection before it.
-func (c *routeCall) answer() (status int, text string) {
-	resp, err := http.ReadResponse(c.answers, nil)
+func (c *routeCall) readResponse() (status int, text string) {
+	resp, err := http.ReadResponse(c.responses, nil)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return 0, ""
 	} else if err != nil {
@@ -212,7 +212,7 @@ func (c *routeCall) answer() (status int, text string) {
 	return resp.StatusCode, string(start)
 }
 
-func (g *routeRig) revoke(user string) {
+func (g *routeFixture) revoke(user string) {
 	retry(g.t, func() error { // until the cluster's level has risen
 		done, err := private.Revoke.Call(g.t.Context(), g.client, private.RevokeRequest{Principal: "User:" + user})
 		return cmp.Or(err, done.Err())
@@ -226,7 +226,7 @@ func someGoroutineIsIn(function string) bool {
 
 // revokeInTheMiddle revokes the login while the route reads its body or waits. A route that does
 // neither is still reading the header.
-func (g *routeRig) revokeInTheMiddle(c routeCase) {
+func (g *routeFixture) revokeInTheMiddle(c routeCase) {
 	g.users++
 	user := fmt.Sprint("user", g.users)
 	call := g.prepare(c, user, c.body)
@@ -236,7 +236,7 @@ func (g *routeRig) revokeInTheMiddle(c routeCase) {
 	switch {
 	case c.body != "":
 		call.send("\r\n")
-		if status, text := call.answer(); status != http.StatusContinue {
+		if status, text := call.readResponse(); status != http.StatusContinue {
 			g.t.Fatalf("%s does not read its body: %d %.200s", c.pattern, status, text)
 		}
 		call.send(call.body[:1])
@@ -253,7 +253,7 @@ func (g *routeRig) revokeInTheMiddle(c routeCase) {
 		retry(g.t, func() error { return g.client.ProduceSync(g.t.Context(), secret).FirstErr() })
 		g.written++
 	}
-	status, text := call.answer()
+	status, text := call.readResponse()
 	begun := c.waitsIn != "" && status <= http.StatusOK // a stream, which is cut off
 	if (status == http.StatusUnauthorized || begun) == c.public || strings.Contains(text, "canary") {
 		g.t.Errorf("%s%s after the revocation: %d %.200s", c.pattern, c.query, status, text)
@@ -263,8 +263,8 @@ func (g *routeRig) revokeInTheMiddle(c routeCase) {
 	}
 }
 
-// crowded returns a body of nearly size bytes.
-func crowded(shape string, size int) string {
+// denseBody returns a body of nearly size bytes.
+func denseBody(shape string, size int) string {
 	parts := regexp.MustCompile(`(?s)^(.*)<(.*)>(.*)$`).FindStringSubmatch(shape)
 	room := size - len(shape) - 200 // for a form's token
 	before, after, counts := strings.Cut(parts[2], "#")
@@ -278,19 +278,19 @@ func crowded(shape string, size int) string {
 	return string(text) + parts[3]
 }
 
-// sendCrowd sends a body with as many entries as fit. A user without a permission must be refused
+// sendDenseBody sends a body with as many entries as fit. A user without a permission must be refused
 // before the body is read. For another, the broker may allocate only a few copies of it: an entry
 // that is decoded takes ten to a hundred times its text.
-func (g *routeRig) sendCrowd(c routeCase, shape string) {
+func (g *routeFixture) sendDenseBody(c routeCase, shape string) {
 	const copies, others = 8, 8 << 20
 	if raceEnabled {
 		c.maxBytes = min(c.maxBytes, 512<<10)
 	}
-	body := crowded(shape, c.maxBytes)
-	refused := g.prepare(c, "nobody", body)
-	defer func() { _ = refused.conn.Close() }()
-	refused.send(refused.head + "\r\n")
-	if status, text := refused.answer(); status != http.StatusForbidden && status != http.StatusRequestEntityTooLarge &&
+	body := denseBody(shape, c.maxBytes)
+	unauthorized := g.prepare(c, "nobody", body)
+	defer func() { _ = unauthorized.conn.Close() }()
+	unauthorized.send(unauthorized.head + "\r\n")
+	if status, text := unauthorized.readResponse(); status != http.StatusForbidden && status != http.StatusRequestEntityTooLarge &&
 		status != http.StatusSeeOther {
 		g.t.Errorf("%s without a permission: %d %.200s", c.pattern, status, text)
 	}
@@ -301,10 +301,10 @@ func (g *routeRig) sendCrowd(c routeCase, shape string) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	call.send(call.head + "\r\n")
-	status, text := call.answer()
+	status, text := call.readResponse()
 	if status == http.StatusContinue {
 		_, _ = call.conn.Write(bytes) // as in send
-		status, text = call.answer()
+		status, text = call.readResponse()
 	}
 	runtime.ReadMemStats(&after)
 	used := int(after.TotalAlloc - before.TotalAlloc)
@@ -315,7 +315,7 @@ func (g *routeRig) sendCrowd(c routeCase, shape string) {
 }
 
 // allRoutes returns the cases of every route that the routers have.
-func (g *routeRig) allRoutes() (all []routeCase) {
+func (g *routeFixture) allRoutes() (all []routeCase) {
 	cases := routeCases()
 	unused := maps.Clone(cases)
 	add := func(addr, prefix string, patterns []string, fallback string) {
@@ -351,7 +351,7 @@ func (g *routeRig) allRoutes() (all []routeCase) {
 // The test is not parallel, because it counts the allocations of the process and uses its profiler.
 func TestEveryRouteEndsWithItsLoginAndBoundsItsBody(t *testing.T) {
 	testkit.Slow(t)
-	g := startRouteRig(t)
+	g := startRouteFixture(t)
 	all := g.allRoutes()
 	for _, c := range all {
 		g.revokeInTheMiddle(c)
@@ -363,8 +363,8 @@ func TestEveryRouteEndsWithItsLoginAndBoundsItsBody(t *testing.T) {
 		t.Errorf("revoked users have written %d records, and there are the topics %q", end-g.written, topics)
 	}
 	for _, c := range all {
-		for _, shape := range c.crowds {
-			g.sendCrowd(c, shape)
+		for _, shape := range c.denseBodies {
+			g.sendDenseBody(c, shape)
 		}
 	}
 }

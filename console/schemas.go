@@ -26,34 +26,34 @@ func schemaRoutes() []route {
 	}
 }
 
-// schemaVisit is a request for a page about schemas, with a registry client that has the user's
+// schemaRequest is a request for a page about schemas, with a registry client that has the user's
 // permissions.
-type schemaVisit struct {
-	*visit
+type schemaRequest struct {
+	*request
 	registry *schemaops.Client
 }
 
-func schemaPage(show func(schemaVisit) error) func(*visit) error {
-	return func(v *visit) error {
+func schemaPage(show func(schemaRequest) error) func(*request) error {
+	return func(v *request) error {
 		v.Live = false
-		return httpErrorOf(show(schemaVisit{v, schemaops.New(v.ops())}))
+		return toHTTPError(show(schemaRequest{v, schemaops.New(v.ops())}))
 	}
 }
 
-func subjectAddress(subject string, version int32) string {
+func subjectURL(subject string, version int32) string {
 	if version <= 0 {
-		return addressByID("/schemas/subject", subject)
+		return urlByID("/schemas/subject", subject)
 	}
-	return fmt.Sprint(addressByID("/schemas/subject", subject), "&version=", version)
+	return fmt.Sprint(urlByID("/schemas/subject", subject), "&version=", version)
 }
 
-func subjectsPage(v schemaVisit) error {
+func subjectsPage(v schemaRequest) error {
 	if v.param("id") != "" && !v.posted() {
 		err := v.redirectToSchemaByID()
 		if err == nil {
 			return nil
 		}
-		v.Note(page.Warn, page.Clip(err.Error(), 1000))
+		v.Note(page.Warn, page.Truncate(err.Error(), 1000))
 	}
 	names, err := v.registry.Subjects(v.ctx, state.Filter{Prefix: state.AllContexts})
 	if err != nil {
@@ -77,7 +77,7 @@ func subjectsPage(v schemaVisit) error {
 }
 
 // redirectToSchemaByID redirects to the subject and version that a schema id belongs to.
-func (v schemaVisit) redirectToSchemaByID() error {
+func (v schemaRequest) redirectToSchemaByID() error {
 	id, err := requiredNumber[int32]("Schema id", v.param("id"))
 	if err != nil {
 		return err
@@ -88,12 +88,12 @@ func (v schemaVisit) redirectToSchemaByID() error {
 	}
 	found, err := v.registry.ByID(v.ctx, id, hint)
 	if err == nil {
-		v.redirect = subjectAddress(found.Subject, found.Version)
+		v.redirect = subjectURL(found.Subject, found.Version)
 	}
 	return err
 }
 
-func (v schemaVisit) warnOfUnownedTopic() {
+func (v schemaRequest) warnOfUnownedTopic() {
 	if !v.mayDescribeCluster() { // the denial would be audited
 		return
 	}
@@ -105,10 +105,10 @@ func (v schemaVisit) warnOfUnownedTopic() {
 
 // subjectsTable adds a table of subjects. It asks the registry for details only of the rows that
 // are shown, because a registry may have many thousands of subjects.
-func (v schemaVisit) subjectsTable(title string, names []string, deleted bool) *page.Table {
+func (v schemaRequest) subjectsTable(title string, names []string, deleted bool) *page.Table {
 	rows := make([][]any, len(names))
 	for i, name := range names {
-		rows[i] = []any{link(name, subjectAddress(name, 0))}
+		rows[i] = []any{link(name, subjectURL(name, 0))}
 	}
 	nameOf := func(row []any) string { return row[0].(page.Link).Value.(string) }
 	latest := map[string]state.Version{}
@@ -127,10 +127,10 @@ func (v schemaVisit) subjectsTable(title string, names []string, deleted bool) *
 		}
 	}
 	t := v.Table(title, "Subject", rows)
-	t.Add("Type", column(func(s state.Version) any { return string(s.Type) }))
-	t.Add("Latest version", column(func(s state.Version) any { return page.ID(s.Version) }))
-	t.Add("Id", column(func(s state.Version) any { return page.ID(s.ID) }))
-	t.Add("Compatibility", func(row []any) any {
+	t.AddColumn("Type", column(func(s state.Version) any { return string(s.Type) }))
+	t.AddColumn("Latest version", column(func(s state.Version) any { return page.ID(s.Version) }))
+	t.AddColumn("Id", column(func(s state.Version) any { return page.ID(s.ID) }))
+	t.AddColumn("Compatibility", func(row []any) any {
 		config, err := v.registry.Config(v.ctx, nameOf(row), true)
 		if err != nil {
 			return -1
@@ -140,7 +140,7 @@ func (v schemaVisit) subjectsTable(title string, names []string, deleted bool) *
 	return t
 }
 
-func subjectPage(v schemaVisit) error {
+func subjectPage(v schemaRequest) error {
 	subject := v.idParam()
 	number, badNumber := schemaops.ParseVersion(v.param("version"))
 	against, badAgainst := schemaops.ParseVersion(v.param("against"))
@@ -195,7 +195,7 @@ func getCommand(s state.Version) string {
 	return humanize.Command("kctl schema get %s --version %d", s.Subject, s.Version)
 }
 
-func (v schemaVisit) versionTiles(s state.Version) {
+func (v schemaRequest) versionTiles(s state.Version) {
 	v.Tile("Version", page.ID(s.Version))
 	v.Tile("Id", page.ID(s.ID))
 	v.Tile("Type", string(s.Type))
@@ -206,7 +206,7 @@ func (v schemaVisit) versionTiles(s state.Version) {
 		}
 	}
 	if s.Deleted {
-		v.Note(page.Warn, "This version is deleted. "+schemaops.Consequence(false))
+		v.Note(page.Warn, "This version is deleted. "+schemaops.DeletionWarning(false))
 	}
 }
 
@@ -227,7 +227,7 @@ func comparedText(s state.Version) string {
 	return strings.ReplaceAll(text, ",\n", "\n")
 }
 
-func (v schemaVisit) showChanges(s state.Version, against int32) error {
+func (v schemaRequest) showChanges(s state.Version, against int32) error {
 	other, err := v.registry.Version(v.ctx, s.Subject, against, true)
 	if err == nil {
 		title := fmt.Sprintf("Changes from version %d to %d", other.Version, s.Version)
@@ -236,19 +236,19 @@ func (v schemaVisit) showChanges(s state.Version, against int32) error {
 	return err
 }
 
-func (v schemaVisit) showReferences(s state.Version) error {
+func (v schemaRequest) showReferences(s state.Version) error {
 	var uses, users [][]any
 	for _, r := range s.References {
-		address := subjectAddress(schemaops.Beside(s.Subject, r.Subject), r.Version)
+		address := subjectURL(schemaops.QualifySubject(s.Subject, r.Subject), r.Version)
 		uses = append(uses, []any{r.Name, link(r.Subject, address), page.ID(r.Version)})
 	}
-	tableIfAny(v.visit, "References", "Name, Subject, Version", uses)
+	tableIfAny(v.request, "References", "Name, Subject, Version", uses)
 	ids, err := v.registry.ReferencedBy(v.ctx, s, false)
 	for _, id := range ids {
 		address := fmt.Sprint("/schemas?id=", id, "&subject=", url.QueryEscape(s.Subject))
 		users = append(users, []any{link(page.ID(id), address)})
 	}
-	tableIfAny(v.visit, "Referenced by", "Schema id", users)
+	tableIfAny(v.request, "Referenced by", "Schema id", users)
 	if s.Metadata != nil {
 		v.Code("Metadata", formats.Indent(string(state.JSON(s.Metadata))))
 	}
@@ -258,29 +258,29 @@ func (v schemaVisit) showReferences(s state.Version) error {
 	return err
 }
 
-func (v schemaVisit) versionsTable(shown state.Version, all, live []int32) {
+func (v schemaRequest) versionsTable(shown state.Version, all, live []int32) {
 	var rows [][]any
 	for _, n := range slices.Backward(all) {
 		status := badge(page.Good, "live")
 		if _, ok := slices.BinarySearch(live, n); !ok {
 			status = badge(page.Warn, "deleted")
 		}
-		rows = append(rows, []any{link(page.ID(n), subjectAddress(shown.Subject, n)), status})
+		rows = append(rows, []any{link(page.ID(n), subjectURL(shown.Subject, n)), status})
 	}
 	numberOf := func(row []any) int32 { return int32(row[0].(page.Link).Value.(page.ID)) }
 	t := v.Table("Versions", "Version, State", rows)
-	t.Add("Id", func(row []any) any {
+	t.AddColumn("Id", func(row []any) any {
 		s, err := v.registry.Version(v.ctx, shown.Subject, numberOf(row), true)
 		if err != nil {
 			return -1
 		}
 		return page.ID(s.ID)
 	})
-	t.Add("Compare", func(row []any) any {
+	t.AddColumn("Compare", func(row []any) any {
 		if numberOf(row) == shown.Version {
 			return "shown"
 		}
 		return link(fmt.Sprint("with version ", shown.Version),
-			subjectAddress(shown.Subject, shown.Version)+"&against="+strconv.Itoa(int(numberOf(row))))
+			subjectURL(shown.Subject, shown.Version)+"&against="+strconv.Itoa(int(numberOf(row))))
 	})
 }

@@ -24,12 +24,12 @@ const (
 
 // addSchemaForm adds the form that registers or compares a schema. The form is filled in from the
 // schema version that the page shows, if any.
-func (v schemaVisit) addSchemaForm(from state.Version) {
+func (v schemaRequest) addSchemaForm(from state.Version) {
 	var references []string
 	for _, r := range from.References {
 		references = append(references, schemaops.ReferenceText(r))
 	}
-	f := page.Form{Title: "New version", Button: "Submit", Main: true, Fields: []page.Field{
+	f := page.Form{Title: "New version", Button: "Submit", Primary: true, Fields: []page.Field{
 		{Name: "schema", Label: "Schema", Type: "textarea", Value: formats.Indent(from.Text)},
 		{Name: "type", Label: "Type", Options: []string{detectType, "AVRO", "PROTOBUF", "JSON"}},
 		{
@@ -46,13 +46,13 @@ func (v schemaVisit) addSchemaForm(from state.Version) {
 		}}, f.Fields...)
 	}
 	if v.input("do") == f.Title {
-		f = v.visit.withSubmittedValues(f) // after a comparison, the user goes on with the same text
+		f = v.request.withSubmittedValues(f) // after a comparison, the user goes on with the same text
 	}
 	subject := cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))
-	v.action(f, func() (ops.Change, error) { return v.submitSchema(subject) })
+	v.addAction(f, func() (ops.Change, error) { return v.submitSchema(subject) })
 }
 
-func (v schemaVisit) submitSchema(subject string) (ch ops.Change, _ error) {
+func (v schemaRequest) submitSchema(subject string) (ch ops.Change, _ error) {
 	if subject == "" {
 		return ch, invalid("Subject: a name is required.")
 	}
@@ -65,7 +65,7 @@ func (v schemaVisit) submitSchema(subject string) (ch ops.Change, _ error) {
 			d.References = append(d.References, line)
 		}
 	}
-	candidate, err := v.registry.Complete(v.ctx, d)
+	candidate, err := v.registry.ResolveDraft(v.ctx, d)
 	if err != nil {
 		return ch, err
 	}
@@ -73,8 +73,8 @@ func (v schemaVisit) submitSchema(subject string) (ch ops.Change, _ error) {
 	if v.input(onlyCompare) != "" {
 		return ch, v.compareSchema(draft)
 	}
-	var outcome schemaops.Registered
-	ch = v.registry.Registration(draft, false, v.ops().Warn, &outcome)
+	var outcome schemaops.RegisterResult
+	ch = v.registry.RegisterChange(draft, false, v.ops().Warn, &outcome)
 	register, made := ch.Apply, &outcome.Version
 	ch.Apply = func(ctx context.Context) error {
 		err := register(ctx)
@@ -87,45 +87,45 @@ func (v schemaVisit) submitSchema(subject string) (ch ops.Change, _ error) {
 			v.setSuccessMessage("Nothing was changed: this schema is already registered as version %d of %s.",
 				made.Version, made.Subject)
 		}
-		v.redirect = subjectAddress(made.Subject, made.Version)
+		v.redirect = subjectURL(made.Subject, made.Version)
 		return err
 	}
 	return ch, nil
 }
 
-func (v schemaVisit) compareSchema(draft state.Version) error {
-	verdict, err := v.registry.Compare(v.ctx, draft.Subject, 0, draft.Schema)
+func (v schemaRequest) compareSchema(draft state.Version) error {
+	result, err := v.registry.Compare(v.ctx, draft.Subject, 0, draft.Schema)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
 		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that spelling makes no difference
-			draft.Text = parsed.Text(schema.Stored)
+			draft.Text = parsed.Text(schema.FormStored)
 		}
 		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)
 		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), comparedText(latest), comparedText(draft))
 	}
-	if verdict.Err() != nil {
-		v.Lead(page.Bad, "T"+verdict.Text[1:]+".", verdict.Reasons...)
-		return refuse(http.StatusConflict, "Nothing was registered.")
+	if result.Err() != nil {
+		v.Headline(page.Bad, "T"+result.Text[1:]+".", result.Reasons...)
+		return httpErrorf(http.StatusConflict, "Nothing was registered.")
 	}
 	tone := page.Good
-	if len(verdict.Warnings) > 0 {
+	if len(result.Warnings) > 0 {
 		tone = page.Warn
 	}
-	v.Lead(tone, "T"+verdict.Text[1:]+".", verdict.Warnings...)
+	v.Headline(tone, "T"+result.Text[1:]+".", result.Warnings...)
 	v.Status = http.StatusAccepted
 	return nil
 }
 
 // showSubjectSettings shows the settings of a subject, or of the whole registry if subject is "",
 // and adds the forms that change them.
-func (v schemaVisit) showSubjectSettings(subject string) error {
+func (v schemaRequest) showSubjectSettings(subject string) error {
 	config, err := v.registry.Settings(v.ctx, subject)
 	if err != nil {
 		return err
 	}
-	mode, ownMode, err := v.registry.ModeInForce(v.ctx, subject)
+	mode, ownMode, err := v.registry.EffectiveMode(v.ctx, subject)
 	if err != nil {
 		return err
 	}
@@ -141,21 +141,21 @@ func (v schemaVisit) showSubjectSettings(subject string) error {
 		}
 		return page.Field{Name: name, Label: label, Value: value, Options: options}
 	}
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Set compatibility", Button: "Save",
 		Help: "With BACKWARD, the new schema must be able to read data written with the latest version. With " +
 			"FORWARD, the latest version must be able to read data written with the new schema. FULL requires both. " +
 			"The TRANSITIVE levels check against all versions. Inherit removes all compatibility settings from the " +
 			"subject.",
 		Fields: []page.Field{
-			field("level", "Compatibility", string(config.Level), config.Own, schemaops.Names(state.Levels())),
+			field("level", "Compatibility", string(config.Level), config.Own, schemaops.Names(state.CompatibilityLevels())),
 			{
 				Name: "policy", Label: "Policy", Value: string(config.Policy), Options: schemaops.Names(schemaops.Policies()),
 				Help: "Applies only to JSON Schema. LENIENT allows adding and removing optional properties.",
 			},
 		},
 	}, func() (ops.Change, error) { return v.setCompatibility(subject, config) })
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Set mode", Button: "Save",
 		Help: "READONLY rejects changes. IMPORT accepts schemas with explicit ids, and is meant for a " +
 			"subject or registry that contains no schemas.",
@@ -167,31 +167,31 @@ func (v schemaVisit) showSubjectSettings(subject string) error {
 	return nil
 }
 
-func (v schemaVisit) setCompatibility(subject string, now schemaops.Settings) (ch ops.Change, err error) {
+func (v schemaRequest) setCompatibility(subject string, now schemaops.Settings) (ch ops.Change, err error) {
 	var set state.Config
-	policy, badPolicy := schemaops.OneOf("policy", v.input("policy"), schemaops.Policies())
+	policy, badPolicy := schemaops.ParseEnum("policy", v.input("policy"), schemaops.Policies())
 	if policy != now.Policy {
 		set.Policy = policy
 	}
 	reset := v.input("level") == inherit
 	if !reset {
-		set.Level, err = schemaops.OneOf("compatibility", v.input("level"), state.Levels())
+		set.Level, err = schemaops.ParseEnum("compatibility", v.input("level"), state.CompatibilityLevels())
 	}
 	ch = v.registry.ConfigChange(subject, reset, set, &now)
-	ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
+	ch.Confirm = ch.Confirm.Then(ops.ProgressStep(func() {
 		v.setSuccessMessage("The compatibility of %s is now %s, with the %s policy.",
 			cmp.Or(subject, "the registry"), now.Level, now.Policy)
 	}))
 	return ch, cmp.Or(badPolicy, err)
 }
 
-func (v schemaVisit) setMode(subject string, now state.Mode, own bool) (ch ops.Change, err error) {
+func (v schemaRequest) setMode(subject string, now state.Mode, own bool) (ch ops.Change, err error) {
 	var mode state.Mode
 	if v.input("mode") != inherit {
-		mode, err = schemaops.OneOf("mode", v.input("mode"), schemaops.Modes())
+		mode, err = schemaops.ParseEnum("mode", v.input("mode"), schemaops.Modes())
 	}
 	ch = v.registry.ModeChange(subject, mode, v.input("force") != "", &now, &own)
-	ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
+	ch.Confirm = ch.Confirm.Then(ops.ProgressStep(func() {
 		v.setSuccessMessage("The mode of %s is now %s.", cmp.Or(subject, "the registry"), now)
 	}))
 	return ch, err
@@ -200,21 +200,21 @@ func (v schemaVisit) setMode(subject string, now state.Mode, own bool) (ch ops.C
 // addDeletionForms adds the forms that delete a schema version and its subject: a soft deletion
 // first, then a permanent one. Each title names the version and the kind of deletion, so a form
 // from an older page cannot delete something else.
-func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
+func (v schemaRequest) addDeletionForms(s state.Version, subjectDeleted bool) {
 	offer := func(what string, version int32, permanent bool) {
 		title, verb := "Delete "+what, "Deleted"
 		if permanent {
 			title, verb = title+" permanently", "Permanently deleted"
 		}
-		f := page.Form{Title: title, Danger: true, Button: review, Help: schemaops.Consequence(permanent)}
-		v.action(f, func() (ops.Change, error) {
+		f := page.Form{Title: title, Danger: true, Button: reviewButton, Help: schemaops.DeletionWarning(permanent)}
+		v.addAction(f, func() (ops.Change, error) {
 			if topic := state.TopicOf(s.Subject); topic != "" {
 				if err := v.require(acl.Delete, acl.Topic, topic); err != nil {
 					return ops.Change{}, err
 				}
 			}
 			d, err := v.registry.PlanDeletion(v.ctx, s.Subject, version, permanent)
-			v.redirect = subjectAddress(s.Subject, version)
+			v.redirect = subjectURL(s.Subject, version)
 			if permanent {
 				v.redirect = "/schemas"
 			}
@@ -222,7 +222,7 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 			if version == 0 {
 				v.setSuccessMessage("%s %s.", verb, s.Subject)
 			}
-			return v.registry.Removal(&d), err
+			return v.registry.DeletionChange(&d), err
 		})
 	}
 	offer(fmt.Sprint("version ", s.Version), s.Version, s.Deleted)

@@ -111,9 +111,9 @@ func TestTheRegistrysTopicIsInternal(t *testing.T) {
 
 func TestConsoleShowsAndChangesOnlyTheUsersSchemas(t *testing.T) {
 	t.Parallel()
-	row := rightsRow{rights: []kmsg.CreateACLsRequestCreation{right("Describe", "topic", "public")}}
-	g := startGuarded(t, []rightsRow{row})
-	reader, _ := row.cast()
+	row := permissionRow{permissions: []kmsg.CreateACLsRequestCreation{aclEntry("Describe", "topic", "public")}}
+	g := startACLFixture(t, []permissionRow{row})
+	reader, _ := row.testUsers()
 	as := func(name string, want int, path, form string) string {
 		t.Helper()
 		if form != "" {

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func securityTab(tab string, show func(*visit) error) func(*visit) error {
-	return func(v *visit) error {
+func securityTab(tab string, show func(*request) error) func(*request) error {
+	return func(v *request) error {
 		v.Tab, v.Tabs = tab, []page.Link{link("Users", "/users"), link("ACLs", "/acls"), link("Quotas", "/quotas"), link("Tokens", "/tokens")}
 		if !v.site.secured() && tab != "Quotas" { // quotas also apply to client IDs and addresses
 			return explainSecurity(v)
@@ -32,12 +32,12 @@ func securityTab(tab string, show func(*visit) error) func(*visit) error {
 
 // explainSecurity replaces the pages about users, ACLs and tokens while security is
 // off. It tells people how to turn security on. Exports and posted forms get status 404.
-func explainSecurity(v *visit) error {
+func explainSecurity(v *request) error {
 	v.Live = false
 	if v.Format() != "" || v.posted() {
 		v.Status = http.StatusNotFound
 	}
-	v.Lead(page.Info, "Security is disabled, so users, ACLs and tokens cannot be managed here.",
+	v.Headline(page.Info, "Security is disabled, so users, ACLs and tokens cannot be managed here.",
 		"Anyone who can connect to a broker can read, write and delete all data.",
 		"See docs/security.md to set up TLS, authentication and ACLs.")
 	steps := v.Code("Enable security", "kctl user create admin --data karst-data --admin --generate --password-file admin.pw\n"+
@@ -49,7 +49,7 @@ func explainSecurity(v *visit) error {
 }
 
 // tokensPage shows the tokens that DescribeDelegationToken would. It reads the metadata, which does not hold their secrets.
-func tokensPage(v *visit) error {
+func tokensPage(v *request) error {
 	var rows [][]any
 	for t := range v.Image().Security().Tokens.All() {
 		if t.Owner == v.principal || t.Requester == v.principal || slices.Contains(t.Renewers, v.principal) ||
@@ -88,8 +88,8 @@ func readResourceType(get func(string) string) (acl.ResourceType, error) {
 
 // readRules reads an ACL form as `kctl acl` reads its flags. The form of a table row is exact, because
 // it must also select an ACL that those flags cannot express, such as a literal name that ends in *.
-func readRules(v *visit) (aclrules.Rules, error) {
-	is, get := aclrules.Switches{Exact: v.input("exact") != "", Prefix: v.input("pattern") == "PREFIXED"}, v.input
+func readRules(v *request) (aclrules.Rules, error) {
+	is, get := aclrules.BoolFlags{Exact: v.input("exact") != "", Prefix: v.input("pattern") == "PREFIXED"}, v.input
 	if !is.Exact {
 		get = func(name string) string { return strings.TrimSpace(v.input(name)) }
 	}
@@ -116,14 +116,14 @@ func readRules(v *visit) (aclrules.Rules, error) {
 	return rules, err
 }
 
-func aclsPage(v *visit) error {
+func aclsPage(v *request) error {
 	all, err := v.ops().ACLs(v.ctx)
 	if errors.Is(err, kerr.SecurityDisabled) {
 		v.Note(page.Info, "Authorization is disabled because authorizer.class.name is not set. Every user has full access.")
 		return nil
 	}
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	var rows [][]any
 	for _, b := range all.Sorted() { // in Kafka's words, as the forms take them
@@ -133,16 +133,16 @@ func aclsPage(v *visit) error {
 		}
 		rows = append(rows, []any{
 			b.Principal, permission, kmsg.ACLOperation(b.Operation), kmsg.ACLResourceType(b.Type),
-			page.Hinted{Value: b.Name, Hint: patternCaveat(b)},
+			page.Hinted{Value: b.Name, Hint: patternWarning(b)},
 			kmsg.ACLResourcePatternType(b.Pattern), b.Host,
 		})
 	}
 	t := v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
 	t.Empty = "No ACLs yet."
-	t.Add("Remove", func(row []any) any {
-		f := page.Form{Title: "Remove ACL", Danger: true, Button: review, Fields: []page.Field{hiddenField("exact", "1")}}
+	t.AddColumn("Remove", func(row []any) any {
+		f := page.Form{Title: "Remove ACL", Danger: true, Button: reviewButton, Fields: []page.Field{hiddenField("exact", "1")}}
 		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
-			f.Fields = append(f.Fields, hiddenField(name, page.Text(row[i])))
+			f.Fields = append(f.Fields, hiddenField(name, page.ExportText(row[i])))
 		}
 		return v.rowFormCell("Remove", f)
 	})
@@ -151,11 +151,11 @@ func aclsPage(v *visit) error {
 	fields := append(accessFields(resource),
 		page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
-	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACLs(v, all) })
-	v.action(page.Form{
-		Title: "Remove ACL", Fields: append(slices.Clip(fields), hiddenField("exact", "")), Danger: true, Button: review,
+	v.addAction(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACLs(v, all) })
+	v.addAction(page.Form{
+		Title: "Remove ACL", Fields: append(slices.Clip(fields), hiddenField("exact", "")), Danger: true, Button: reviewButton,
 	}, func() (ops.Change, error) { return removeACLs(v, all) })
-	v.ops().WarnOfIdleACLs(v.ctx, all.Sorted())
+	v.ops().WarnOfIneffectiveACLs(v.ctx, all.Sorted())
 	memberOf := page.Field{Name: "groups", Label: "Member of", Hint: "sales; contractors"}
 	v.addQueryForm("Check access", slices.Insert(accessFields(page.Field{Name: "resource", Label: "Resource"}), 1,
 		memberOf)...)
@@ -165,14 +165,14 @@ func aclsPage(v *visit) error {
 	return checkAccess(v)
 }
 
-func checkAccess(v *visit) error {
+func checkAccess(v *request) error {
 	get := func(name string) string { return strings.TrimSpace(v.param(name)) }
 	t, badType := readResourceType(get)
 	op, err := aclrules.ParseEnum("operation", get("operation"), acl.All, acl.TwoPhaseCommit)
 	if err := cmp.Or(badType, err); err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
-	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.ACLQuestion{
+	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.CheckACLRequest{
 		Principal: aclrules.Principal(get("principal")), Host: get("host"),
 		Groups:    ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
 		Operation: int8(op), ResourceType: int8(t), Resource: cmp.Or(get("resource"), acl.ClusterName),
@@ -188,10 +188,10 @@ func checkAccess(v *visit) error {
 	return nil
 }
 
-// patternCaveat says why an ACL does not match what it seems to, or is empty.
-func patternCaveat(b acl.Binding) string {
+// patternWarning says why an ACL does not match what it seems to, or is empty.
+func patternWarning(b acl.Binding) string {
 	switch {
-	case metadata.ACL(b).NamesNoTopic():
+	case metadata.ACL(b).HasInvalidTopicName():
 		return "matches no topic"
 	case strings.Contains(b.Name, acl.Wildcard) && (b.Name != acl.Wildcard || b.Pattern != acl.Literal):
 		return "this * is not a wildcard"
@@ -199,27 +199,27 @@ func patternCaveat(b acl.Binding) string {
 	return ""
 }
 
-// resourceInWords writes the resource of an ACL as the forms read it.
-func resourceInWords(b acl.Binding) string {
+// formatResource writes the resource of an ACL as the forms read it.
+func formatResource(b acl.Binding) string {
 	text := strings.ToLower(b.Type.String()) + " " + b.Name
 	if b.Pattern == acl.Prefixed {
 		text += acl.Wildcard
 	}
-	if caveat := patternCaveat(b); caveat != "" {
+	if caveat := patternWarning(b); caveat != "" {
 		text += " (" + caveat + ")"
 	}
 	return text
 }
 
-func aclsInWords(bindings []acl.Binding) string {
+func formatACLs(bindings []acl.Binding) string {
 	var texts []string
 	for _, b := range bindings {
-		texts = append(texts, fmt.Sprintf("%s %s to %s %s", b.Permission, b.Principal, b.Operation, resourceInWords(b)))
+		texts = append(texts, fmt.Sprintf("%s %s to %s %s", b.Permission, b.Principal, b.Operation, formatResource(b)))
 	}
 	return strings.Join(texts, "; ")
 }
 
-func addACLs(v *visit, have ops.ACLs) (ch ops.Change, _ error) {
+func addACLs(v *request, have ops.ACLs) (ch ops.Change, _ error) {
 	rules, err := readRules(v)
 	if err != nil {
 		return ch, err
@@ -228,33 +228,33 @@ func addACLs(v *visit, have ops.ACLs) (ch ops.Change, _ error) {
 	if err != nil {
 		return ch, err
 	}
-	v.setSuccessMessage("Added: %s.", aclsInWords(bindings))
+	v.setSuccessMessage("Added: %s.", formatACLs(bindings))
 	if !slices.ContainsFunc(bindings, func(b acl.Binding) bool { return !have[b] }) {
-		v.setNeutralMessage("Already present: %s.", aclsInWords(bindings))
+		v.setNeutralMessage("Already present: %s.", formatACLs(bindings))
 	}
 	return v.confirmLockout(v.ops().ACLChange(bindings, true, nil), ops.AccessChange{Add: bindings}), nil
 }
 
-func removeACLs(v *visit, have ops.ACLs) (ch ops.Change, _ error) {
+func removeACLs(v *request, have ops.ACLs) (ch ops.Change, _ error) {
 	rules, err := readRules(v)
 	if err != nil {
 		return ch, err
 	}
 	found, err := have.ToDelete(rules.Selects)
-	v.setSuccessMessage("Removed: %s.", aclsInWords(found))
+	v.setSuccessMessage("Removed: %s.", formatACLs(found))
 	return v.confirmLockout(v.ops().ACLChange(found, false, nil), ops.AccessChange{Remove: found}), err
 }
 
 // confirmLockout returns ch, with the question about a lockout if it removes the last administrator.
-func (v *visit) confirmLockout(ch ops.Change, change ops.AccessChange) ops.Change {
-	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *private.Asker { return &private.Asker{Principal: v.principal} })
+func (v *request) confirmLockout(ch ops.Change, change ops.AccessChange) ops.Change {
+	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *private.Caller { return &private.Caller{Principal: v.principal} })
 	return ch
 }
 
-func quotasPage(v *visit) error {
+func quotasPage(v *request) error {
 	quotas, err := v.ops().Quotas(v.ctx, nil)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	var rows [][]any
 	for _, q := range quotas {
@@ -264,7 +264,7 @@ func quotasPage(v *visit) error {
 	}
 	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	v.Table("Quotas", "Entity, Quota, Value", rows).Empty = "No quotas are set, so no clients are throttled."
-	v.action(page.Form{Title: "Set quota", Help: "An empty value removes the quota.", Fields: []page.Field{
+	v.addAction(page.Form{Title: "Set quota", Help: "An empty value removes the quota.", Fields: []page.Field{
 		{Name: "type", Label: "For", Options: []string{"user", "client-id", "ip"}},
 		{Name: "entity", Label: "Name", Hint: "empty for the default quota"},
 		{Name: "quota", Label: "Quota", Options: strings.Fields(
@@ -274,7 +274,7 @@ func quotasPage(v *visit) error {
 	return nil
 }
 
-func setQuota(v *visit) (ch ops.Change, _ error) {
+func setQuota(v *request) (ch ops.Change, _ error) {
 	entity, name := ops.QuotaEntity{v.input("type"): nil}, strings.TrimSpace(v.input("entity"))
 	if name != "" {
 		entity.Set(v.input("type"), name)

@@ -16,7 +16,7 @@ const (
 )
 
 type session struct {
-	Login
+	AuthInfo
 	expires time.Time
 	unwatch func() // stops OnRevoked
 }
@@ -40,13 +40,13 @@ func (s *sessions) sign(parts ...string) string {
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
-func (s *sessions) start(cookie string, login Login) {
-	unwatch := login.OnRevoked(func(error) { s.end(cookie) })
+func (s *sessions) start(cookie string, auth AuthInfo) {
+	unwatch := auth.OnRevoked(func(error) { s.end(cookie) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, own := time.Now(), 0
 	for oldCookie, old := range s.byCookie {
-		same := old.Principal == login.Principal
+		same := old.Principal == auth.Principal
 		if same {
 			own++
 		}
@@ -54,14 +54,14 @@ func (s *sessions) start(cookie string, login Login) {
 			s.endLocked(oldCookie)
 		}
 	}
-	s.byCookie[cookie] = session{login, now.Add(sessionLifetime), unwatch}
+	s.byCookie[cookie] = session{auth, now.Add(sessionLifetime), unwatch}
 }
 
-func (s *sessions) find(cookie string) (Login, bool) {
+func (s *sessions) find(cookie string) (AuthInfo, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	found := s.byCookie[cookie]
-	return found.Login, time.Now().Before(found.expires)
+	return found.AuthInfo, time.Now().Before(found.expires)
 }
 
 func (s *sessions) end(cookie string) {

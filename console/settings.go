@@ -24,14 +24,14 @@ func settingValue(c kadm.Config) string {
 	return c.MaybeValue()
 }
 
-// usualSettings come first on a page.
-var usualSettings = []string{
+// commonSettings come first on a page.
+var commonSettings = []string{
 	retentionTime, retentionSize, cleanupPolicy, "min.insync.replicas", "max.message.bytes", "compression.type",
 }
 
 // settingsTable lists the settings of one resource, with the defaults last. The form in each row
 // changes that setting on the resource target.
-func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs) error {
+func settingsTable(v *request, target ops.Resource, described kadm.ResourceConfigs) error {
 	var set, defaults [][]any
 	for _, r := range described {
 		if r.Err != nil {
@@ -39,17 +39,17 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 		}
 		slices.SortFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(a.Key, b.Key) })
 		if v.Format() == "" {
-			rank := func(c kadm.Config) uint { return uint(slices.Index(usualSettings, strings.TrimPrefix(c.Key, "log."))) }
+			rank := func(c kadm.Config) uint { return uint(slices.Index(commonSettings, strings.TrimPrefix(c.Key, "log."))) }
 			slices.SortStableFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(rank(a), rank(b)) })
 		}
 		for _, c := range r.Configs {
 			source := strings.ToLower(strings.ReplaceAll(strings.TrimSuffix(c.Source.String(), "_CONFIG"), "_", " "))
 			e := target.Explain(c.Key, settingValue(c))
-			value := page.Hinted{Value: e.Words}
-			if e.Words != settingValue(c) {
+			value := page.Hinted{Value: e.Display}
+			if e.Display != settingValue(c) {
 				value.Hint = settingValue(c)
 			}
-			row := []any{page.Hinted{Value: c.Key, Hint: e.Doc}, page.Shown{As: value, Export: settingValue(c)}}
+			row := []any{page.Hinted{Value: c.Key, Hint: e.Doc}, page.DisplayValue{As: value, Export: settingValue(c)}}
 			if c.Source == kmsg.ConfigSourceDefaultConfig {
 				defaults = append(defaults, append(row, badge(page.Info, source)))
 			} else {
@@ -57,13 +57,13 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 			}
 		}
 	}
-	v.Table("Settings", "Name, Value, Source", append(set, defaults...)).Add("Edit", func(row []any) any {
-		name := page.Text(row[0])
-		e := target.Explain(name, page.Text(row[1]))
+	v.Table("Settings", "Name, Value, Source", append(set, defaults...)).AddColumn("Edit", func(row []any) any {
+		name := page.ExportText(row[0])
+		e := target.Explain(name, page.ExportText(row[1]))
 		if !e.Changeable {
 			return ""
 		}
-		value := page.Field{Name: "value", Label: "New value", Value: e.Typed, Suggestions: e.Choices, Help: emptyValue}
+		value := page.Field{Name: "value", Label: "New value", Value: e.Input, Suggestions: e.Choices, Help: emptyValue}
 		if strings.HasSuffix(name, cleanupPolicy) {
 			value.Value = cmp.Or(value.Value, noPolicy)
 			value.Help = "To disable cleanup and keep all records, type " + noPolicy + ". Leaving the field blank " +
@@ -85,7 +85,7 @@ const (
 	noPolicy      = `""` // what a user types for the empty cleanup.policy
 )
 
-func settingForm(v *visit, scope string, r ops.Resource) {
+func settingForm(v *request, scope string, r ops.Resource) {
 	key := strings.TrimSpace(v.input("setting"))
 	value := page.Field{Name: "value", Label: "Value", Help: "Units are accepted, such as 7 days or 512 MiB."}
 	if v.posted() && ops.LooksSecret(key) {
@@ -93,14 +93,14 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 	}
 	f := page.Form{Title: changeSetting, Help: scope + emptyValue}
 	f.Fields = []page.Field{{Name: "setting", Label: "Name"}, value}
-	v.action(f, func() (ops.Change, error) {
+	v.addAction(f, func() (ops.Change, error) {
 		return settingChange(v, r, key, strings.TrimSpace(v.input("value"))), nil
 	})
 }
 
-// ownSettings reads a resource's settings from this broker, which answers even if other brokers do
+// localSettings reads a resource's settings from this broker, which answers even if other brokers do
 // not. It returns nothing if the user may not describe the settings.
-func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
+func (v *request) localSettings(r ops.Resource, keys ...string) map[string]string {
 	kind, name := acl.Cluster, acl.ClusterName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {
 		kind, name = acl.Topic, r.Name
@@ -108,11 +108,11 @@ func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 	if !v.may(acl.DescribeConfigs, kind, name) {
 		return nil
 	}
-	resp, err := r.Describe(keys).RequestWith(v.ctx, v.requester(v.ID))
+	resp, err := r.Describe(keys).RequestWith(v.ctx, v.brokerHandle(v.ID))
 	if err != nil {
 		return nil
 	}
-	rows, _ := ops.RowsOf(resp) // none after an error
+	rows, _ := ops.ConfigRowsOf(resp) // none after an error
 	values := map[string]string{}
 	for _, row := range rows {
 		if row.Value != nil {
@@ -124,7 +124,7 @@ func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 
 // settingChange sets a setting, or resets it if text is empty. The success message gives the new
 // value with a readable unit.
-func settingChange(v *visit, r ops.Resource, key, text string) ops.Change {
+func settingChange(v *request, r ops.Resource, key, text string) ops.Change {
 	whose := r.String()
 	if r == ops.BrokerDefaults() {
 		whose = "all brokers"
@@ -137,25 +137,25 @@ func settingChange(v *visit, r ops.Resource, key, text string) ops.Change {
 	if text == noPolicy && strings.HasSuffix(key, cleanupPolicy) {
 		value = ""
 	}
-	old, known := v.ownSettings(r, key)[key]
+	old, known := v.localSettings(r, key)[key]
 	switch now, before := r.Explain(key, value), r.Explain(key, old); {
 	case now.Secret || before.Secret:
 		v.setSuccessMessage("%s of %s was changed.", key, whose)
 	case known && old != "" && old != value:
-		v.setSuccessMessage("%s of %s is now %s; it was %s.", key, whose, cmp.Or(now.Words, "empty"), before.Words)
+		v.setSuccessMessage("%s of %s is now %s; it was %s.", key, whose, cmp.Or(now.Display, "empty"), before.Display)
 	default:
-		v.setSuccessMessage("%s of %s is now %s.", key, whose, cmp.Or(now.Words, "empty"))
+		v.setSuccessMessage("%s of %s is now %s.", key, whose, cmp.Or(now.Display, "empty"))
 	}
 	return configops.Change(v.ops(), r.Set(value, key), func([]ops.Alteration) {})
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
-func logLevel(ctx context.Context, v *visit, id int32) error {
+func logLevel(ctx context.Context, v *request, id int32) error {
 	const kind = kmsg.ConfigResourceTypeBrokerLogger
 	describe := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kind, ResourceName: fmt.Sprint(id),
 	}}}
-	resp, err := describe.RequestWith(ctx, v.requester(id))
+	resp, err := describe.RequestWith(ctx, v.brokerHandle(id))
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	}
 	root := loggers.Configs[0]
 	v.Tile("Log level", *root.Value)
-	v.action(page.Form{Title: "Set log level", Help: "The log level applies until the broker restarts.", Fields: []page.Field{
+	v.addAction(page.Form{Title: "Set log level", Help: "The log level applies until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
 	}}, func() (ops.Change, error) {
 		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
@@ -177,7 +177,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	return nil
 }
 
-func configPage(v *visit) error {
+func configPage(v *request) error {
 	settingForm(v, "The change applies to all brokers. ", ops.BrokerDefaults())
 	ctx, cancel := v.shortContext()
 	defer cancel()

@@ -36,32 +36,32 @@ func signOnLink(next string) string { return signOnPath + "?next=" + url.QueryEs
 
 // signOn runs one step of single sign-on. After a failure, the page shows the error and offers to
 // try again.
-func signOn(v *visit, rt route) error {
+func signOn(v *request, rt route) error {
 	if err := rt.show(v); err != nil {
 		v.fail(err)
 		v.SignOn = signOnLink("/")
 	}
-	return errLogin
+	return errLoginRequired
 }
 
-func startSignOn(v *visit) (err error) {
+func startSignOn(v *request) (err error) {
 	deadline := strconv.FormatInt(time.Now().Add(signOnLifetime).Unix(), 10)
-	next := base64.RawURLEncoding.EncodeToString([]byte(safeReturnAddress(v.param("next"))))
-	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), v.attemptOf(rand.Text(), deadline, next))
+	next := base64.RawURLEncoding.EncodeToString([]byte(safeReturnURL(v.param("next"))))
+	v.redirect, err = v.site.Authenticator.StartSignOn(v.r.WithContext(v.ctx), v.newSignOnAttempt(rand.Text(), deadline, next))
 	if err != nil {
-		return refuse(http.StatusBadGateway, "Single sign-on is not available: %v", err)
+		return httpErrorf(http.StatusBadGateway, "Single sign-on is not available: %v", err)
 	}
 	return nil
 }
 
-func finishSignOn(v *visit) error {
+func finishSignOn(v *request) error {
 	expired := invalid("This login attempt has expired, or was started in another browser or on another broker. Make " +
 		"sure that cookies are enabled.")
 	parts := strings.SplitN(v.param("state"), ".", 4)
 	if len(parts) != 4 {
 		return expired
 	}
-	attempt := v.attemptOf(parts[:3]...)
+	attempt := v.newSignOnAttempt(parts[:3]...)
 	deadline, _ := strconv.ParseInt(parts[1], 10, 64) // it counts only if it is signed
 	next, _ := base64.RawURLEncoding.DecodeString(parts[2])
 	if !hmac.Equal([]byte(attempt.State), []byte(v.param("state"))) || time.Now().Unix() > deadline {
@@ -69,17 +69,17 @@ func finishSignOn(v *visit) error {
 	}
 	if code := v.param("error"); code != "" {
 		reason := cmp.Or(v.param("error_description"), code)
-		return refuse(http.StatusUnauthorized, "The identity provider rejected the login: %s", page.Clip(reason, 300))
+		return httpErrorf(http.StatusUnauthorized, "The identity provider rejected the login: %s", page.Truncate(reason, 300))
 	}
-	login, err := v.site.Logins.FinishSignOn(v.r.WithContext(v.ctx), attempt, v.param("code"))
+	auth, err := v.site.Authenticator.FinishSignOn(v.r.WithContext(v.ctx), attempt, v.param("code"))
 	if err != nil {
-		return refuse(http.StatusUnauthorized, "The login failed: %v", err)
+		return httpErrorf(http.StatusUnauthorized, "The login failed: %v", err)
 	}
-	v.startSession(login, safeReturnAddress(string(next)))
+	v.startSession(auth, safeReturnURL(string(next)))
 	return nil
 }
 
-func (v *visit) attemptOf(parts ...string) sso.Attempt {
+func (v *request) newSignOnAttempt(parts ...string) sso.Attempt {
 	text, sign := strings.Join(parts, "."), v.site.sessions.sign
 	back := url.URL{Scheme: "http", Host: v.r.Host, Path: callbackPath}
 	if overTLS(v.r) {
@@ -91,9 +91,9 @@ func (v *visit) attemptOf(parts ...string) sso.Attempt {
 	}
 }
 
-// safeReturnAddress returns an address if it is a page of the console, so that a login never leads
+// safeReturnURL returns an address if it is a page of the console, so that a login never leads
 // elsewhere.
-func safeReturnAddress(address string) string {
+func safeReturnURL(address string) string {
 	path, _, _ := strings.Cut(address, "?")
 	if len(address) <= maxReturnBytes && slices.ContainsFunc(routes(), func(rt route) bool { return rt.path == path }) {
 		return address

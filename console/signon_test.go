@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/security/sso/ssotest"
 )
 
-// refuses checks the status and the text of one answer.
-func (u user) refuses(want int, text, path, form string, header ...string) {
+// expectError checks the status and the text of one answer.
+func (u user) expectError(want int, text, path, form string, header ...string) {
 	u.t.Helper()
 	if status, body := u.send(path, form, header...); status != want || !strings.Contains(body, text) {
 		u.t.Errorf("%s %s: status %d, want %d and %q: %s", path, form, status, want, text, body)
@@ -27,17 +27,17 @@ func (u user) refuses(want int, text, path, form string, header ...string) {
 }
 
 func TestStrangerCannotSignOnAsAnotherUser(t *testing.T) {
-	c := startCompany(t, "karst.sasl.oauthbearer.shared.users=")
+	c := startAuthFixture(t, "karst.sasl.oauthbearer.shared.users=")
 	u := c.browser()
-	u.refuses(401, "a user with a password", u.signOn("/", "name=ann"), "")
-	u.refuses(401, "a super user", u.signOn("/", "name=ops"), "")
+	u.expectError(401, "a user with a password", u.signOn("/", "name=ann"), "")
+	u.expectError(401, "a super user", u.signOn("/", "name=ops"), "")
 	u.expect(401, "/topics", "", "Authorization", "Bearer "+c.provider.Token("JWT", "ann", nil))
-	c.audited(`"allowed":false,"principal":"User:ann".*"mechanism":"OIDC".*shared.users`)
+	c.awaitAuditLines(`"allowed":false,"principal":"User:ann".*"mechanism":"OIDC".*shared.users`)
 	unverified := url.QueryEscape(`{"email":"a@x","email_verified":false}`)
-	u.refuses(401, "not verified", u.signOn("/", "name=a@x&claims="+unverified), "")
+	u.expectError(401, "not verified", u.signOn("/", "name=a@x&claims="+unverified), "")
 
 	byUserInfo := "name=x&claims=" + url.QueryEscape(`{"name":null}`) + "&userinfo="
-	u.refuses(401, "a user with a password", u.signOn("/", byUserInfo+url.QueryEscape(`{"name":"ann"}`)), "")
+	u.expectError(401, "a user with a password", u.signOn("/", byUserInfo+url.QueryEscape(`{"name":"ann"}`)), "")
 	u.await(200, u.signOn("/topics", byUserInfo+url.QueryEscape(`{"name":"app"}`)), "<bdi>app</bdi>")
 	admin := c.browser(c.ca.Issue("ops"))
 	admin.post(201, "/users", "do=Add user&user=app")
@@ -47,12 +47,12 @@ func TestStrangerCannotSignOnAsAnotherUser(t *testing.T) {
 
 func TestUntrustedProviderNamesTheSetting(t *testing.T) {
 	const setting = "karst.sasl.oauthbearer.truststore.location"
-	c := startCompany(t, setting+"="+certstest.File(t, certstest.NewCA("other").CertPEM))
-	c.browser().refuses(502, setting, "/login/sso", "")
+	c := startAuthFixture(t, setting+"="+certstest.File(t, certstest.NewCA("other").CertPEM))
+	c.browser().expectError(502, setting, "/login/sso", "")
 }
 
 func TestPasswordsCanBeSwitchedOff(t *testing.T) {
-	c := startCompany(t, "karst.http.passwords=false")
+	c := startAuthFixture(t, "karst.http.passwords=false")
 	u := c.browser()
 	if _, body := u.send("/topics", "", "Accept", "text/html"); strings.Contains(body, `type="password"`) ||
 		!strings.Contains(body, "Log in with single sign-on") {
@@ -71,12 +71,12 @@ func TestPasswordsCanBeSwitchedOff(t *testing.T) {
 		}
 		u.expect(200, path, "", "Authorization", token)
 	}
-	c.audited(`"allowed":false,"principal":"User:ann".*karst.http.passwords`)
+	c.awaitAuditLines(`"allowed":false,"principal":"User:ann".*karst.http.passwords`)
 
 	// A page for a bearer token has the form token of this browser's cookie.
 	_, page := u.send("/topics", "", "Authorization", token)
 	form := "do=Log in&user=ann&password=canary&token=" + submatches(`name="token" value="(\w+)"`, page)[0]
-	u.refuses(401, "Password authentication is disabled", "/topics", form)
+	u.expectError(401, "Password authentication is disabled", "/topics", form)
 	u.expect(200, u.signOn("/topics", "name=ann"), "")
 }
 
@@ -127,7 +127,7 @@ func TestGroupsApplyOnEveryRouteAndBroker(t *testing.T) {
 
 	u := newUser(t, c.Broker(1))
 	u.client.Transport = provider.Client().Transport
-	u.refuses(401, "no groups claim", u.signOn("/topics", "name=ann"), "")
+	u.expectError(401, "no groups claim", u.signOn("/topics", "name=ann"), "")
 	groups := url.QueryEscape(`{"groups":["staff","contractors"]}`)
 	u.await(200, u.signOn("/topics", "name=ann&userinfo="+groups), `title="Group:contractors, Group:staff"`)
 	u.await(403, "/topic?name=payroll", "User:ann is a member of Group:contractors, which is denied the Describe permission")

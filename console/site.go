@@ -41,19 +41,19 @@ const (
 type Backend struct {
 	ID     int32
 	Name   string // of the cluster
-	Model  *readmodel.Model
+	Model  *readmodel.Service
 	Relay  *relay.Relay
 	Image  func() *metadata.Image
 	Decide func(acl.Request) acl.Decision
 	Audit  *audit.Logger
-	Memory *memory.Pool // for reading records; nil: not counted
-	HTTP   memory.HTTP  // for forms
+	Memory *memory.Pool     // for reading records; nil: not counted
+	HTTP   memory.HTTPPools // for forms
 	// AllowsAny reports whether Decide allows a request for some name.
 	AllowsAny func(acl.Request) bool
 	// Findings is the examination behind the pages.
-	Findings Examiner
+	Findings HealthChecker
 	// Events reads a page of the history.
-	Events func(context.Context, private.EventQuery, health.Reader) private.Events
+	Events func(context.Context, private.EventQuery, health.AuthorizeFunc) private.Events
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns what people call the API that metrics know by this label.
@@ -64,8 +64,8 @@ type Backend struct {
 type PageOptions struct {
 	// Backend returns nil while the broker starts.
 	Backend func() *Backend
-	// Logins is nil if security is off.
-	Logins Logins
+	// Authenticator is nil if security is off.
+	Authenticator Authenticator
 	// SignOn enables single sign-on. The identity provider sends the browser back to RedirectURL
 	// or, if that is empty, to the address that the browser has used.
 	SignOn      bool
@@ -78,17 +78,17 @@ type PageOptions struct {
 
 type site struct {
 	PageOptions
-	sessions       *sessions
-	submissions    submissions
-	scans, exports chan struct{}
-	tails          *fair.Slots
-	moves          partitionops.Meter
+	sessions          *sessions
+	submissions       submissions
+	scans, exports    chan struct{}
+	tails             *fair.Slots
+	reassignmentMeter partitionops.ProgressMeter
 }
 
 type route struct {
 	path, section string
 	cluster       bool // needs the permission to describe the cluster
-	show          func(*visit) error
+	show          func(*request) error
 }
 
 // routes lists the pages. The first page of each section is in the menu. Names of topics and groups
@@ -119,7 +119,7 @@ func routes() []route {
 		{"/backups", "Backups", true, backupsPage},
 		{"/backups/create", "Backups", true, backupTab("Back up now", createBackupPage)},
 		{"/backups/restore", "Backups", true, backupTab("Restore a topic", restorePage)},
-		{"/moves", "Moves", true, movesPage},
+		{"/moves", "Moves", true, reassignmentsPage},
 		{"/moves/rebalance", "Moves", true, rebalancePage},
 		{"/mirrors", "Mirrors", true, mirrorsPage},
 		{"/mirrors/pause", "Mirrors", true, pausePage},
@@ -163,7 +163,7 @@ func (s *site) endpoints() endpoints {
 	return all
 }
 
-func (s *site) secured() bool { return s.Logins != nil }
+func (s *site) secured() bool { return s.Authenticator != nil }
 
 func (s *site) handler(rt route) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -171,60 +171,60 @@ func (s *site) handler(rt route) http.HandlerFunc {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Referrer-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-store")
-		v := &visit{
+		v := &request{
 			Page:    &page.Page{URL: r.URL, Status: http.StatusOK, Section: rt.section, Title: rt.section},
 			Backend: s.Backend(), site: s, host: remoteHost(r),
 		}
 		defer v.form.Release() // also after a panic
-		defer v.use(w, r)()
+		defer v.bindHTTP(w, r)()
 		if err := v.admit(rt); err != nil {
-			v.answer(err)
+			v.respond(err)
 			return
 		}
 		lobby.Admit(r.Context())
 		if v.posted() {
 			var end func()
-			r, end = outlastBrowser(r)
+			r, end = detachFromClient(r)
 			defer end()
 		}
-		v.login.serve(w, r, func(w http.ResponseWriter, r *http.Request) {
-			defer v.use(w, r)()
+		v.auth.serve(w, r, func(w http.ResponseWriter, r *http.Request) {
+			defer v.bindHTTP(w, r)()
 			v.serve(rt)
-		}, ending{v.answerEndedLogin, isTail})
+		}, authEndResponder{v.respondSessionEnded, isTail})
 	}
 }
 
-// use sets the request that the visit answers, and starts its timeout.
-func (v *visit) use(w http.ResponseWriter, r *http.Request) (cancel context.CancelFunc) {
+// bindHTTP sets the request that the visit answers, and starts its timeout.
+func (v *request) bindHTTP(w http.ResponseWriter, r *http.Request) (cancel context.CancelFunc) {
 	v.w, v.r = w, r
 	v.ctx, cancel = context.WithTimeout(r.Context(), pageTimeout)
 	return cancel
 }
 
 // serve answers a user who is logged in.
-func (v *visit) serve(rt route) {
+func (v *request) serve(rt route) {
 	if v.Format() != "" {
 		select {
 		case v.site.exports <- struct{}{}:
 			defer func() { <-v.site.exports }()
 		case <-v.ctx.Done():
-			v.answer(refuse(http.StatusTooManyRequests, "This broker has reached its limit of %d concurrent exports.",
+			v.respond(httpErrorf(http.StatusTooManyRequests, "This broker has reached its limit of %d concurrent exports.",
 				maxExports))
 			return
 		}
 	}
-	v.answer(servePage(v, rt))
+	v.respond(servePage(v, rt))
 }
 
-// answer writes the response, with the error if there is one.
-func (v *visit) answer(err error) {
+// respond writes the response, with the error if there is one.
+func (v *request) respond(err error) {
 	v.form.Release() // a browser that does not read must not keep the memory
 	switch {
 	case errors.Is(err, errStreamed):
 	case v.redirect != "":
 		http.Redirect(v.w, v.r, v.redirect, http.StatusSeeOther)
 	default:
-		if !errors.Is(err, errLogin) {
+		if !errors.Is(err, errLoginRequired) {
 			v.fail(err)
 		}
 		v.Live = v.Live && v.Status == http.StatusOK
@@ -233,23 +233,23 @@ func (v *visit) answer(err error) {
 	}
 }
 
-// answerEndedLogin drops the page. The redirect of an action that has succeeded stays, because
+// respondSessionEnded drops the page. The redirect of an action that has succeeded stays, because
 // users may revoke themselves.
-func (v *visit) answerEndedLogin(w http.ResponseWriter, r *http.Request, status int, _ string) {
+func (v *request) respondSessionEnded(w http.ResponseWriter, r *http.Request, status int, _ string) {
 	v.w, v.r, v.Page = w, r, &page.Page{URL: r.URL, Title: loginTitle}
-	v.answer(refuse(status, "Your session has ended. A change that was in progress may have taken effect."))
+	v.respond(httpErrorf(status, "Your session has ended. A change that was in progress may have taken effect."))
 }
 
 // mayDescribeCluster reports whether the user may describe the cluster.
-func (v *visit) mayDescribeCluster() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
+func (v *request) mayDescribeCluster() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
 
-func (v *visit) mayAlterCluster() bool { return v.may(acl.Alter, acl.Cluster, acl.ClusterName) }
+func (v *request) mayAlterCluster() bool { return v.may(acl.Alter, acl.Cluster, acl.ClusterName) }
 
-func (v *visit) requireAlterCluster() error {
+func (v *request) requireAlterCluster() error {
 	return v.require(acl.Alter, acl.Cluster, acl.ClusterName)
 }
 
-func servePage(v *visit, rt route) (err error) {
+func servePage(v *request, rt route) (err error) {
 	v.Menu, v.Cluster = menu(v), v.Name
 	v.showSuccessMessage(time.Now()) // the action may have removed the user's access to this page
 	if rt.cluster && !v.mayDescribeCluster() {
@@ -260,7 +260,7 @@ func servePage(v *visit, rt route) (err error) {
 		return v.require(acl.Describe, acl.Cluster, acl.ClusterName)
 	}
 	if v.posted() && !v.featureAllowed(v.site.Write) {
-		return refuse(http.StatusForbidden, readOnly)
+		return httpErrorf(http.StatusForbidden, readOnly)
 	}
 	if v.posted() {
 		end, err := v.beginSubmission()
@@ -273,19 +273,19 @@ func servePage(v *visit, rt route) (err error) {
 	if v.view, err = v.Model.View(v.ctx); err != nil {
 		return err
 	}
-	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, ownVersion(v), !v.posted() && autoRefreshes(v.URL.Path)
+	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, localBrokerVersion(v), !v.posted() && autoRefreshes(v.URL.Path)
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
-	defer warnOfAbsentBrokers(v)
+	defer warnOfUnavailableBrokers(v)
 	if v.client, err = v.connect(); err != nil {
 		return err
 	}
 	defer v.client.Close()
 	v.admin = kadm.NewClient(v.client)
 	if err = rt.show(v); err == nil && v.posted() && v.redirect == "" && v.Status == http.StatusOK {
-		return cmp.Or(v.withheld,
-			refuse(http.StatusConflict, "Nothing was changed: this action is not currently available."))
+		return cmp.Or(v.cannotApply,
+			httpErrorf(http.StatusConflict, "Nothing was changed: this action is not currently available."))
 	}
 	return err
 }

@@ -29,11 +29,11 @@ const (
 // forgotten, the forms of all pages that are no newer than its own expire, so that it cannot be
 // applied again. A restart expires all forms, because their tokens become invalid.
 type submissions struct {
-	mu        sync.Mutex
-	issued    uint64 // the latest serial number
-	forgotten uint64 // the highest one that has expired
-	known     map[submissionKey]*submission
-	applied   []*submission // oldest first
+	mu          sync.Mutex
+	issued      uint64 // the latest serial number
+	expiredUpTo uint64 // the highest one that has expired
+	known       map[submissionKey]*submission
+	applied     []*submission // oldest first
 }
 
 type submissionKey [sha256.Size]byte
@@ -53,7 +53,7 @@ type outcome struct {
 }
 
 // errRepeated is the outcome of a success whose response cannot be given again.
-var errRepeated = refuse(http.StatusConflict, "This form was already submitted, and was not applied again.")
+var errRepeated = httpErrorf(http.StatusConflict, "This form was already submitted, and was not applied again.")
 
 func (s *submissions) nextSerial() string {
 	s.mu.Lock()
@@ -65,7 +65,7 @@ func (s *submissions) nextSerial() string {
 // begin returns a submission, which the caller must end, or else the outcome with which to respond.
 func (s *submissions) begin(ctx context.Context, key submissionKey, serial uint64) (*submission, outcome) {
 	for {
-		sub, first := s.claim(key, serial)
+		sub, first := s.acquire(key, serial)
 		if sub == nil {
 			return nil, outcome{err: errExpired}
 		} else if first {
@@ -82,11 +82,11 @@ func (s *submissions) begin(ctx context.Context, key submissionKey, serial uint6
 	}
 }
 
-// claim returns nil for a form that has expired.
-func (s *submissions) claim(key submissionKey, serial uint64) (_ *submission, first bool) {
+// acquire returns nil for a form that has expired.
+func (s *submissions) acquire(key submissionKey, serial uint64) (_ *submission, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if sub := s.known[key]; sub != nil || serial <= s.forgotten || serial > s.issued {
+	if sub := s.known[key]; sub != nil || serial <= s.expiredUpTo || serial > s.issued {
 		return sub, false
 	}
 	s.known[key] = &submission{key: key, serial: serial, done: make(chan struct{})}
@@ -105,18 +105,18 @@ func (s *submissions) end(sub *submission, o outcome) {
 	s.applied = append(s.applied, sub)
 	if len(s.applied) > maxSubmissions {
 		oldest := s.applied[0]
-		s.applied[0], s.applied, s.forgotten = nil, s.applied[1:], max(s.forgotten, oldest.serial)
+		s.applied[0], s.applied, s.expiredUpTo = nil, s.applied[1:], max(s.expiredUpTo, oldest.serial)
 		delete(s.known, oldest.key)
 	}
 }
 
 // beginSubmission reads the posted form, and decides whether it may be applied. If not, it sets
 // v.redirect or v.withheld. The caller runs end when the page is complete.
-func (v *visit) beginSubmission() (end func(), _ error) {
+func (v *request) beginSubmission() (end func(), _ error) {
 	end = func() {}
-	switch err := v.readUsersForm(); {
+	switch err := v.readAuthenticatedForm(); {
 	case errors.Is(err, errExpired) && v.input("do") != "":
-		v.withheld = err
+		v.cannotApply = err
 		return end, nil
 	case err != nil || v.input("serial") == "": // a program may post without loading a page
 		return end, err
@@ -126,14 +126,14 @@ func (v *visit) beginSubmission() (end func(), _ error) {
 	if sub != nil {
 		return func() { v.site.submissions.end(sub, v.outcome()) }, nil
 	}
-	v.withheld = earlier.err
+	v.cannotApply = earlier.err
 	if earlier.redirect != "" {
 		v.redirect = earlier.redirect + "&again=1"
 	}
 	return end, nil
 }
 
-func (v *visit) submissionKey() submissionKey {
+func (v *request) submissionKey() submissionKey {
 	h := sha256.New()
 	_, _ = fmt.Fprintf(h, "%q %q", v.principal, v.URL.RequestURI()) // a hash does not fail
 	for _, name := range slices.Sorted(maps.Keys(v.r.PostForm)) {
@@ -143,21 +143,21 @@ func (v *visit) submissionKey() submissionKey {
 	return submissionKey(h.Sum(nil))
 }
 
-func (v *visit) outcome() outcome {
+func (v *request) outcome() outcome {
 	switch {
 	case !v.applying:
 		return outcome{}
 	case v.failure != nil: // the change may have taken effect nevertheless
-		return outcome{err: refusal{statusOf(v.failure), page.Clip(v.failure.Error(), 1000)}}
+		return outcome{err: httpError{statusOf(v.failure), page.Truncate(v.failure.Error(), 1000)}}
 	case v.redirect == "" || len(v.redirect) > maxRedirectBytes:
 		return outcome{err: errRepeated}
 	}
 	return outcome{redirect: v.redirect}
 }
 
-// outlastBrowser returns a request that does not end when the browser closes the connection, as it
+// detachFromClient returns a request that does not end when the browser closes the connection, as it
 // does at a second click. That would cancel a change halfway. The request still ends with the server.
-func outlastBrowser(r *http.Request) (_ *http.Request, end func()) {
+func detachFromClient(r *http.Request) (_ *http.Request, end func()) {
 	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if server == nil || server.BaseContext == nil {
 		return r, func() {}

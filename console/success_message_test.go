@@ -9,7 +9,7 @@ import (
 )
 
 func TestAnOldSuccessMessageIsNotShownAsCurrent(t *testing.T) {
-	v, sent := &visit{site: &site{sessions: newSessions()}, said: "Drained."}, time.Unix(1e9, 0)
+	v, sent := &request{site: &site{sessions: newSessions()}, resultMessage: "Drained."}, time.Unix(1e9, 0)
 	address, err := url.Parse(v.withSuccessMessage("/broker?id=3", sent))
 	if err != nil {
 		t.Fatal(err)

@@ -37,14 +37,14 @@ var errStreamed = errors.New("the response was already sent as a stream")
 
 // tailStream sends a topic's newest records at intervals, as server-sent events. If too many
 // records arrive, it skips the older ones instead of falling behind, and reports the gap.
-func tailStream(v *visit, t *metadata.Topic) error {
+func tailStream(v *request, t *metadata.Topic) error {
 	if v.Format() != "" {
 		return invalid("A live tail cannot be exported.")
 	}
-	if err := v.mayBrowse(t); err != nil {
+	if err := v.requireRecordAccess(t); err != nil {
 		return err
 	}
-	b, err := newBrowser(v, t)
+	b, err := newRecordBrowser(v, t)
 	if err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func tailStream(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	if !v.site.tails.Take(v.principal) {
-		return refuse(http.StatusTooManyRequests, "This broker has reached its limit of %d live tails.", maxTails)
+	if !v.site.tails.TryAcquire(v.principal) {
+		return httpErrorf(http.StatusTooManyRequests, "This broker has reached its limit of %d live tails.", maxTails)
 	}
 	defer v.site.tails.Release(v.principal)
 	v.ctx, v.view = v.r.Context(), nil // a stream has no time limit and must not keep an old view alive
@@ -65,7 +65,7 @@ func tailStream(v *visit, t *metadata.Topic) error {
 		if !ok || !v.may(acl.Read, acl.Topic, t.Name) {
 			break
 		}
-		state.Topic.Topic = current
+		state.Reader.Topic = current
 		update := state.poll(time.Now())
 		if v.loggedOut() || sendEvent(v.w, update) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
 			break
@@ -80,22 +80,22 @@ func isTail(w http.ResponseWriter, _ *http.Request, _ int, _ string) bool {
 }
 
 // loggedOut reports whether the session of the request has ended.
-func (v *visit) loggedOut() bool {
+func (v *request) loggedOut() bool {
 	_, ok := v.site.sessions.find(v.cookie)
 	return v.hasSession && !ok
 }
 
 // tail is the state of a live tail. The browser keeps its position, and sends it back to resume.
 type tail struct {
-	browser
+	recordBrowser
 	// read has an empty range at the next offset of each partition whose position is known.
 	read records.Cursor
 	// partitions is the partition count when the tail began. Later ones are read from their start.
 	partitions int32
 	resume     string // the position that the browser has
 
-	second    time.Time // when the current period of tailRate began
-	displayed int       // in that period
+	periodStart time.Time // when the current period of tailRate began
+	displayed   int       // in that period
 }
 
 // tailUpdate is one event of a live tail.
@@ -117,8 +117,8 @@ func (u *tailUpdate) addGap(n int64, unit, format string, args ...any) {
 	}
 }
 
-func newTail(b browser) (t *tail, err error) {
-	t = &tail{browser: b, partitions: int32(len(b.Partitions)), resume: b.v.param("cursor")}
+func newTail(b recordBrowser) (t *tail, err error) {
+	t = &tail{recordBrowser: b, partitions: int32(len(b.Partitions)), resume: b.v.param("cursor")}
 	if t.read, err = b.parseCursor(b.v.param("cursor")); err == nil && b.v.param("partitions") != "" {
 		t.partitions, err = requiredNumber[int32]("Partitions", b.v.param("partitions"))
 	}
@@ -127,8 +127,8 @@ func newTail(b browser) (t *tail, err error) {
 
 func (t *tail) poll(now time.Time) *tailUpdate {
 	u := &tailUpdate{Status: "Live"}
-	if now.Sub(t.second) >= time.Second {
-		t.second, t.displayed = now, 0
+	if now.Sub(t.periodStart) >= time.Second {
+		t.periodStart, t.displayed = now, 0
 	}
 	ends, failure := t.Offsets(t.v.ctx, records.End)
 	if unread := t.unreadUntil(ends, u); len(unread) > 0 {
@@ -138,8 +138,8 @@ func (t *tail) poll(now time.Time) *tailUpdate {
 		u.Status = fmt.Sprintf("Not live: waiting for partition %d", p.Partition)
 	} else if failure != nil {
 		u.Status = "Not live: " + failure.Error()
-	} else if doubt := cmp.Or(t.filter.Doubt(), t.filter.MissingFields()); doubt != "" {
-		u.Status = "Live, but " + doubt
+	} else if warning := cmp.Or(t.filter.Uncertainty(), t.filter.MissingFields()); warning != "" {
+		u.Status = "Live, but " + warning
 	}
 	position := url.Values{"cursor": {t.formatCursor(t.read)}, "partitions": {fmt.Sprint(t.partitions)}}.Encode()
 	if position != t.resume {
@@ -148,7 +148,7 @@ func (t *tail) poll(now time.Time) *tailUpdate {
 	return u
 }
 
-func (t *tail) moveTo(partition int32, offset int64) {
+func (t *tail) seekTo(partition int32, offset int64) {
 	t.read[partition] = records.Range{From: offset, To: offset}
 }
 
@@ -158,13 +158,13 @@ func (t *tail) unreadUntil(ends map[int32]int64, u *tailUpdate) records.Cursor {
 	for _, p := range slices.Sorted(maps.Keys(ends)) {
 		switch at, known := t.read[p]; {
 		case !known && p < t.partitions:
-			t.moveTo(p, ends[p])
+			t.seekTo(p, ends[p])
 			if t.resume != "" {
 				u.gaps = append(u.gaps, fmt.Sprintf(
 					"Partition %d was unavailable when the tail started. It is displayed from offset %d.", p, ends[p]))
 			}
 		case at.To > ends[p]:
-			t.moveTo(p, ends[p])
+			t.seekTo(p, ends[p])
 			u.gaps = append(u.gaps, fmt.Sprintf("Partition %d was truncated by %s. The tail continues at offset %d.",
 				p, humanize.Count(at.To-ends[p], "offset"), ends[p]))
 		case at.To < ends[p]:
@@ -177,7 +177,7 @@ func (t *tail) unreadUntil(ends map[int32]int64, u *tailUpdate) records.Cursor {
 // readNewest displays as many of the newest records as the rate allows, and counts the others. A
 // partition that is unavailable keeps its position.
 func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) {
-	b := t.browser
+	b := t.recordBrowser
 	bytes, release, err := b.reserveScan(tailBytes)
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 	for p, err := range failed {
 		if errors.As(err, new(records.DecodeError)) {
 			u.addGap(rest[p].To-rest[p].From, "offset", "Skipped %s of partition %d: %s.", p,
-				page.Clip(fault.Plain(err.Error()), 1000))
+				page.Truncate(fault.Reword(err.Error()), 1000))
 		} else {
 			found = slices.DeleteFunc(found, func(r *records.Record) bool { return r.Partition == p })
 			delete(unread, p)
@@ -207,7 +207,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 		}
 		delete(rest, p)
 	}
-	maps.Copy(t.read, unread.Edge(true))
+	maps.Copy(t.read, unread.ScanStart(true))
 	t.displayed, u.lines = t.displayed+len(found), t.lines(found)
 	b.countExcess(rest, u)
 	return failure
@@ -215,41 +215,41 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 
 // skipDeleted moves a partition's position to its first offset, and reports whether that is later.
 func (t *tail) skipDeleted(p int32, u *tailUpdate) bool {
-	log := t.Topic
-	log.Only = p
+	log := t.Reader
+	log.OnlyPartition = p
 	starts, _ := log.Offsets(t.v.ctx, logread.Start) // after a failure, the position stays
 	deleted := starts[p] - t.read[p].To
 	if deleted > 0 {
 		u.addGap(deleted, "offset", "Skipped %s of partition %d, deleted before the tail could read them.", p)
-		t.moveTo(p, starts[p])
+		t.seekTo(p, starts[p])
 	}
 	return deleted > 0
 }
 
 // countExcess reports the offsets that a tail passes over. With a filter, it counts their matches
 // for a limited time. The caller must have called reserveScan.
-func (b browser) countExcess(rest records.Cursor, u *tailUpdate) {
+func (b recordBrowser) countExcess(rest records.Cursor, u *tailUpdate) {
 	const reason = "more records arrived than a live tail can display"
 	if b.filter.IsSet() {
 		var matches int64
-		wants := b.filter.Wants(b.v.ctx, b.codec)
-		b.Wants = func(r *kgo.Record) bool {
+		wants := b.filter.Matcher(b.v.ctx, b.codec)
+		b.Match = func(r *kgo.Record) bool {
 			if wants(r) {
 				matches++
 			}
 			return false
 		}
 		// The offsets of a partition that fails stay in rest.
-		_, rest, _ = b.newScan(scanLimits{records: 1, time: enoughTime}, 1).Run(b.v.ctx, rest)
+		_, rest, _ = b.newScan(scanLimits{records: 1, time: shortScanTime}, 1).Run(b.v.ctx, rest)
 		u.addGap(matches, "matching record", "Skipped %s: "+reason+".")
-		u.addGap(rest.Offsets(), "offset", "Skipped %s without searching them: "+reason+".")
+		u.addGap(rest.OffsetCount(), "offset", "Skipped %s without searching them: "+reason+".")
 		return
 	}
-	u.addGap(rest.Offsets(), "offset", "Skipped %s: "+reason+".")
+	u.addGap(rest.OffsetCount(), "offset", "Skipped %s: "+reason+".")
 }
 
 func sendEvent(w http.ResponseWriter, u *tailUpdate) (err error) {
-	if u.Rows, err = recordview.Lines(u.lines, u.gaps); err != nil {
+	if u.Rows, err = recordview.RenderLines(u.lines, u.gaps); err != nil {
 		return err
 	}
 	data, _ := json.Marshal(u) // strings and numbers always encode

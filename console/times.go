@@ -13,13 +13,13 @@ import (
 // A form with a time sends the browser's zone in the parameter zone, so that its address means the
 // same instant in every browser. Without scripts, times are both shown and read in UTC.
 
-// timeOf reads a time as kctl does, but in the browser's zone unless the text names another.
-func (v *visit) timeOf(text string) (time.Time, error) {
+// parseTime reads a time as kctl does, but in the browser's zone unless the text names another.
+func (v *request) parseTime(text string) (time.Time, error) {
 	text = strings.TrimPrefix(strings.TrimSpace(text), "@")
 	zone, err := time.LoadLocation(v.param("zone"))
 	if err != nil || zone == time.Local {
 		zone = time.UTC
-		if timetext.IsLocal(text) {
+		if timetext.HasNoZone(text) {
 			return time.Time{}, invalid("Your time zone %.60q is unknown. Add a UTC offset such as +01:00 to the time.",
 				v.param("zone"))
 		}
@@ -42,9 +42,9 @@ func (v *visit) timeOf(text string) (time.Time, error) {
 }
 
 // timeParam reads a time from the page's address, and shows how it was interpreted.
-func (v *visit) timeParam(name string) (time.Time, error) {
+func (v *request) timeParam(name string) (time.Time, error) {
 	text := strings.TrimSpace(v.param(name))
-	t, err := v.timeOf(text)
+	t, err := v.parseTime(text)
 	if err != nil || v.Format() != "" {
 		return t, err
 	}
@@ -53,16 +53,16 @@ func (v *visit) timeParam(name string) (time.Time, error) {
 		understood += t.UTC().Format(" (2006-01-02 15:04:05 UTC)")
 	}
 	v.Note(page.Info, fmt.Sprintf("%.60q is interpreted as %s.", text, understood))
-	if timetext.MayBeOtherUnit(text) {
-		v.Note(page.Warn, fmt.Sprintf(timetext.OtherUnitWarning+".", text))
+	if timetext.MayBeSecondsOrYear(text) {
+		v.Note(page.Warn, fmt.Sprintf(timetext.WrongUnitWarning+".", text))
 	}
 	return t, nil
 }
 
 // pinTime adds its UTC offset to a local time in the page's address, before a form shows it. The
 // time then keeps its meaning if somebody in another zone opens the address and submits the form.
-func (v *visit) pinTime(name string) {
-	if t, err := v.timeOf(v.param(name)); err == nil && timetext.IsLocal(strings.TrimSpace(v.param(name))) {
+func (v *request) pinTime(name string) {
+	if t, err := v.parseTime(v.param(name)); err == nil && timetext.HasNoZone(strings.TrimSpace(v.param(name))) {
 		address, q := *v.URL, v.URL.Query()
 		q.Set(name, t.Format("2006-01-02 15:04:05.999999999 -07:00"))
 		address.RawQuery = q.Encode()

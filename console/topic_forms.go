@@ -31,13 +31,13 @@ func retention(r ops.Resource, settings map[string]string) page.Hinted {
 	case !deletes:
 		return page.Hinted{Value: "forever"}
 	case compacts:
-		return page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Words, Hint: "and compacted"}
+		return page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Display, Hint: "and compacted"}
 	}
-	kept := page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Words}
+	period := page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Display}
 	if size := settings[retentionSize]; !strings.HasPrefix(size, "-") {
-		kept.Hint = "up to " + r.Explain(retentionSize, size).Words + " per partition"
+		period.Hint = "up to " + r.Explain(retentionSize, size).Display + " per partition"
 	}
-	return kept
+	return period
 }
 
 func retentionField(value, hint string) page.Field {
@@ -49,7 +49,7 @@ func retentionField(value, hint string) page.Field {
 
 // typedRetention returns the retention time that the user has typed. It refuses a number without a
 // unit: whoever types 7 does not mean milliseconds.
-func typedRetention(v *visit) (string, error) {
+func typedRetention(v *request) (string, error) {
 	text := strings.TrimSpace(v.input("retention"))
 	if text != "" && strings.Trim(text, "0123456789.") == "" {
 		return "", invalid("The retention time requires a unit, such as %s days or %s hours.", text, text)
@@ -57,9 +57,9 @@ func typedRetention(v *visit) (string, error) {
 	return text, nil
 }
 
-func retentionForm(v *visit, topic string, settings map[string]string) {
+func retentionForm(v *request, topic string, settings map[string]string) {
 	r := ops.TopicResource(topic)
-	now := r.Explain(retentionTime, settings[retentionTime]).Typed
+	now := r.Explain(retentionTime, settings[retentionTime]).Input
 	if now != "" && now == settings[retentionTime] {
 		now += " ms"
 	}
@@ -68,7 +68,7 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 	if len(settings) > 0 && !strings.Contains(settings[cleanupPolicy], "delete") {
 		f.Help = "This has no effect until the topic's cleanup.policy includes delete."
 	}
-	v.action(f, func() (ops.Change, error) {
+	v.addAction(f, func() (ops.Change, error) {
 		text, err := typedRetention(v)
 		return settingChange(v, r, retentionTime, text), err
 	})
@@ -76,24 +76,24 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 
 // topicDefaults returns the hints for the empty fields of a new topic. They have the values only
 // for a user who may read the broker's settings.
-func topicDefaults(v *visit) (kept, partitions, replicas string) {
+func topicDefaults(v *request) (period, partitions, replicas string) {
 	const numPartitions, factor = "num.partitions", "default.replication.factor"
-	broker := v.ownSettings(ops.BrokerResource(v.ID), numPartitions, factor,
+	broker := v.localSettings(ops.BrokerResource(v.ID), numPartitions, factor,
 		"log.retention.ms", "log.retention.minutes", "log.retention.hours")
 	if len(broker) == 0 {
 		return "default", "default", "default"
 	}
 	ms, _ := (&config.Layers{Static: broker}).TopicValue(retentionTime) // the setting exists
 	const suffix = " (default)"
-	kept = ops.TopicResource("").Explain(retentionTime, ms.Value).Words
-	return kept + suffix, broker[numPartitions] + suffix, broker[factor] + suffix
+	period = ops.TopicResource("").Explain(retentionTime, ms.Value).Display
+	return period + suffix, broker[numPartitions] + suffix, broker[factor] + suffix
 }
 
-func createTopicForm(v *visit) {
-	kept, partitions, replicas := topicDefaults(v)
-	v.action(page.Form{Title: "Create topic", Fields: []page.Field{
+func createTopicForm(v *request) {
+	period, partitions, replicas := topicDefaults(v)
+	v.addAction(page.Form{Title: "Create topic", Fields: []page.Field{
 		{Name: "topic", Label: "Name"},
-		retentionField("", kept),
+		retentionField("", period),
 		{Name: "partitions", Label: "Partitions", Hint: partitions},
 		{Name: "replicas", Label: "Replicas", Hint: replicas},
 		{
@@ -105,12 +105,12 @@ func createTopicForm(v *visit) {
 	}}, func() (ops.Change, error) { return createTopic(v) })
 }
 
-func createTopic(v *visit) (ops.Change, error) {
+func createTopic(v *request) (ops.Change, error) {
 	partitions, badPartitions := parseNumber[int32]("Partitions", v.input("partitions"))
 	replicas, badReplicas := parseNumber[int16]("Replicas", v.input("replicas"))
 	minISR, badMinISR := parseNumber[int32]("Minimum in-sync replicas", v.input("min-isr"))
 	settings, badSettings := parsePairs(v.input("settings"))
-	kept, badRetention := typedRetention(v)
+	period, badRetention := typedRetention(v)
 	if err := cmp.Or(badPartitions, badReplicas, badMinISR, badSettings, badRetention); err != nil {
 		return ops.Change{}, err
 	}
@@ -118,8 +118,8 @@ func createTopic(v *visit) (ops.Change, error) {
 		settings = append(settings, [2]string{minInSync, fmt.Sprint(minISR)})
 	}
 	policy := "compact"
-	if kept != "" {
-		settings, policy = append(settings, [2]string{retentionTime, kept}), "compact,delete"
+	if period != "" {
+		settings, policy = append(settings, [2]string{retentionTime, period}), "compact,delete"
 	}
 	if v.input("compact") != "" {
 		settings = append(settings, [2]string{cleanupPolicy, policy})
@@ -138,10 +138,10 @@ func createTopic(v *visit) (ops.Change, error) {
 
 // createTopicFromForm creates the topic t under the name that the form gives, and redirects to its
 // page.
-func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) (ops.Change, error) {
+func createTopicFromForm(v *request, t kmsg.CreateTopicsRequestTopic) (ops.Change, error) {
 	t.Topic = strings.TrimSpace(v.input("topic"))
 	v.setSuccessMessage("Topic %s was created.", t.Topic)
-	v.redirect = addressByName("/topic", t.Topic)
+	v.redirect = urlByName("/topic", t.Topic)
 	ch := v.ops().TopicCreation([]kmsg.CreateTopicsRequestTopic{t}, ops.TopicOutcome.Failure)
 	if !v.seesTopic(t.Topic) {
 		v.redirect, ch.Confirm = "/topics", v.ops().WaitForMetadata
@@ -149,10 +149,10 @@ func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) (ops.Change,
 	return ch, nil
 }
 
-func cloneTopic(v *visit, t *metadata.Topic) (ops.Change, error) {
+func cloneTopic(v *request, t *metadata.Topic) (ops.Change, error) {
 	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
 	if err != nil {
-		return ops.Change{}, httpErrorOf(err)
+		return ops.Change{}, toHTTPError(err)
 	}
 	first := t.Partitions[0]
 	clone := kmsg.CreateTopicsRequestTopic{
@@ -167,8 +167,8 @@ func cloneTopic(v *visit, t *metadata.Topic) (ops.Change, error) {
 }
 
 // topicForms are the actions in a topic's menu.
-func topicForms(v *visit, t *metadata.Topic) {
-	v.action(page.Form{
+func topicForms(v *request, t *metadata.Topic) {
+	v.addAction(page.Form{
 		Title: "Add partitions", Help: "Adding partitions changes which partition most keys map to. Partitions " +
 			"cannot be removed later.",
 		Fields: []page.Field{{Name: "total", Label: "New total", Hint: fmt.Sprint("currently ", len(t.Partitions))}},
@@ -176,13 +176,13 @@ func topicForms(v *visit, t *metadata.Topic) {
 		total, err := requiredNumber[int32]("New total", v.input("total"))
 		v.setSuccessMessage("%s now has %d partitions (previously %d).", t.Name, total, len(t.Partitions))
 		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
-		return v.ops().TopicGrowth([]kmsg.CreatePartitionsRequestTopic{grown}, ops.TopicOutcome.Failure), err
+		return v.ops().PartitionAddition([]kmsg.CreatePartitionsRequestTopic{grown}, ops.TopicOutcome.Failure), err
 	})
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Clone topic", Help: "Creates an empty topic with the same settings, partition count and replication factor.",
 		Fields: []page.Field{{Name: "topic", Label: "New name"}},
 	}, func() (ops.Change, error) { return cloneTopic(v, t) })
-	v.action(page.Form{Title: "Delete records", Danger: true, Button: review, Fields: []page.Field{
+	v.addAction(page.Form{Title: "Delete records", Danger: true, Button: reviewButton, Fields: []page.Field{
 		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
 	}}, func() (ops.Change, error) {
 		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
@@ -195,8 +195,8 @@ func topicForms(v *visit, t *metadata.Topic) {
 		_, ch, err := configops.Trim(v.ctx, v.ops(), t.Name, where)
 		return ch, err
 	})
-	v.action(page.Form{
-		Title: "Delete topic", Danger: true, Button: review, Help: "All records in the topic will be deleted. The " +
+	v.addAction(page.Form{
+		Title: "Delete topic", Danger: true, Button: reviewButton, Help: "All records in the topic will be deleted. The " +
 			"next step shows how many, and for how long you can restore them.",
 	}, func() (ops.Change, error) {
 		topics, err := v.ops().Topics(v.ctx, []string{t.Name}, true)

@@ -19,7 +19,7 @@ const (
 
 // topicsTable adds the list of topics, and fills in the usage columns of its rows. The brokers
 // examine every partition for that, so it asks only about the displayed rows if it can.
-func topicsTable(v *visit, rows [][]any) *page.Table {
+func topicsTable(v *request, rows [][]any) *page.Table {
 	if by := strings.TrimPrefix(v.param("topics.sort"), "-"); by == "groups" || by == "last_write" {
 		fillUsage(v, rows)
 		return v.Table("Topics", topicColumns, rows)
@@ -29,18 +29,18 @@ func topicsTable(v *visit, rows [][]any) *page.Table {
 	return t
 }
 
-func fillUsage(v *visit, rows [][]any) {
+func fillUsage(v *request, rows [][]any) {
 	if len(rows) == 0 {
 		return
 	}
 	q := ops.UsageQuery{Partitions: map[string]int{}}
 	for _, b := range v.view.Brokers {
-		if b.Silent == "" {
+		if b.ReportError == "" {
 			q.Brokers = append(q.Brokers, b.ID)
 		}
 	}
 	for _, row := range rows {
-		t, _ := v.view.Topic(page.Text(row[0])) // the rows come from this view
+		t, _ := v.view.Topic(page.ExportText(row[0])) // the rows come from this view
 		q.Partitions[t.Name] = t.Partitions
 	}
 	// A broker that has just stalled must not hold up a page of ordinary length.
@@ -49,7 +49,7 @@ func fillUsage(v *visit, rows [][]any) {
 	usage, _ := v.ops().Usage(ctx, q) // GroupsMissing also covers a broker of an older version
 	var missing []string
 	for _, row := range rows {
-		u := usage[page.Text(row[0])]
+		u := usage[page.ExportText(row[0])]
 		row[groupsColumn], row[lastWriteColumn] = groupCountCell(u), lastWriteCell(u)
 		for _, why := range u.GroupsMissing {
 			if !slices.Contains(missing, why) {
@@ -65,7 +65,7 @@ func fillUsage(v *visit, rows [][]any) {
 func groupCountCell(u *ops.Usage) any {
 	n := readmodel.Count(u.KnownGroups())
 	if n.Known() && len(u.GroupsMissing) > 0 {
-		return page.Shown{As: u.GroupCountText(), Export: n}
+		return page.DisplayValue{As: u.GroupCountText(), Export: n}
 	}
 	return n
 }
@@ -75,7 +75,7 @@ func lastWriteCell(u *ops.Usage) any {
 	case u.LastWriteMissing != "":
 		return readmodel.Unknown
 	case u.LastWrite.IsZero():
-		return page.Shown{As: u.LastWriteText(time.Now())}
+		return page.DisplayValue{As: u.LastWriteText(time.Now())}
 	}
-	return page.Shown{As: u.LastWriteText(time.Now()), Export: u.LastWrite}
+	return page.DisplayValue{As: u.LastWriteText(time.Now()), Export: u.LastWrite}
 }

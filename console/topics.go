@@ -20,23 +20,23 @@ import (
 )
 
 // healthCell says the worst that is known of a topic, given the findings about it.
-func healthCell(v *visit, t *readmodel.Topic, r health.Result, found []health.Finding) any {
+func healthCell(v *request, t *readmodel.Topic, r health.Result, found []health.Finding) any {
 	state := replicationBadge(v, t)
-	switch worst, bad := health.Worst(found); {
+	switch worst, bad := health.MostSevere(found); {
 	case v.view.Controller < 0, state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
 	case bad:
 		return badge(tones[worst.Severity], worst.ID)
 	case state.Tone != page.Good:
 	case !v.mayDescribeCluster(): // all that this user can learn; scripts know it by the other word
-		return page.Shown{As: badge(page.Good, "in sync"), Export: state.Text}
-	case !r.CheckedTopic(t.Name):
-		return page.Shown{As: badge(page.Info, "not checked"), Export: "unknown"}
+		return page.DisplayValue{As: badge(page.Good, "in sync"), Export: state.Text}
+	case !r.TopicWasChecked(t.Name):
+		return page.DisplayValue{As: badge(page.Info, "not checked"), Export: "unknown"}
 	}
 	return state
 }
 
 // replicationBadge is what the metadata alone says of a topic.
-func replicationBadge(v *visit, t *readmodel.Topic) page.Badge {
+func replicationBadge(v *request, t *readmodel.Topic) page.Badge {
 	switch h := t.Health; {
 	case h.Leaderless > 0:
 		return badge(page.Bad, "leaderless")
@@ -52,14 +52,14 @@ func replicationBadge(v *visit, t *readmodel.Topic) page.Badge {
 	return badge(page.Good, "healthy")
 }
 
-func topicsPage(v *visit) error {
+func topicsPage(v *request) error {
 	noteMissingGroups(v)
 	internal := v.param("internal") != ""
 	topicsTabs(v, "Application")
 	if internal {
 		v.Tab = "Internal"
 	}
-	r := v.examination()
+	r := v.healthResult()
 	found := findingsByTopic(r)
 	var rows [][]any
 	for _, t := range v.view.Topics {
@@ -72,7 +72,7 @@ func topicsPage(v *visit) error {
 		}
 		for _, g := range t.Groups {
 			if v.may(acl.Describe, acl.Group, g.Group) {
-				slowest, lag = groupLink(g.Group), toneIf(g.TimeLagMs >= farBehind, page.Warn, g.Lag)
+				slowest, lag = groupLink(g.Group), toneIf(g.TimeLagMs >= highTimeLag, page.Warn, g.Lag)
 				break
 			}
 		}
@@ -85,47 +85,47 @@ func topicsPage(v *visit) error {
 	topicsTable(v, rows).Empty = "No topics yet."
 	createTopicForm(v)
 	if v.hasNoTopics() && v.mayDescribeCluster() {
-		howToConnect(v)
+		showConnectInstructions(v)
 	}
 	return nil
 }
 
 // topicCell links a topic, and marks it if a mirror or a restore keeps it read-only.
-func topicCell(v *visit, name string) any {
+func topicCell(v *request, name string) any {
 	if t, ok := v.Image().Topic(name); ok {
-		if c := metadata.CopyOf(t); c != nil {
+		if c := metadata.IngestOf(t); c != nil {
 			return page.Hinted{Value: topicLink(name), Hint: "read-only: " + c.Owner}
 		}
 	}
 	return topicLink(name)
 }
 
-func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit) error {
-	return func(v *visit) error {
+func topicTab(tab string, show func(*request, *metadata.Topic) error) func(*request) error {
+	return func(v *request) error {
 		name := v.param("name")
 		if err := v.require(acl.Describe, acl.Topic, name); err != nil {
 			return err
 		}
 		t, ok := v.Image().Topic(name)
 		if !ok {
-			return refuse(http.StatusNotFound, "Topic %q does not exist.", name)
+			return httpErrorf(http.StatusNotFound, "Topic %q does not exist.", name)
 		}
-		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", addressByName("/topic", name))}
-		v.Tabs = append(v.Tabs, link("Records", addressByName("/topic/messages", name)))
+		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", urlByName("/topic", name))}
+		v.Tabs = append(v.Tabs, link("Records", urlByName("/topic/messages", name)))
 		for _, other := range []string{"Producers", "Settings"} {
-			v.Tabs = append(v.Tabs, link(other, addressByName("/topic/"+strings.ToLower(other), name)))
+			v.Tabs = append(v.Tabs, link(other, urlByName("/topic/"+strings.ToLower(other), name)))
 		}
 		v.Subject = t.ID.String()
-		if c := metadata.CopyOf(t); c != nil {
-			v.Note(page.Info, fmt.Sprintf("The %v.", &metadata.CopyingError{Topic: name, Copy: *c}))
+		if c := metadata.IngestOf(t); c != nil {
+			v.Note(page.Info, fmt.Sprintf("The %v.", &metadata.IngestingError{Topic: name, Ingest: *c}))
 		}
 		return show(v, t)
 	}
 }
 
-func topicPage(v *visit, topic *metadata.Topic) error {
-	kept := v.ownSettings(ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy, minInSync)
-	retentionForm(v, topic.Name, kept)
+func topicPage(v *request, topic *metadata.Topic) error {
+	topicConfig := v.localSettings(ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy, minInSync)
+	retentionForm(v, topic.Name, topicConfig)
 	topicForms(v, topic)
 	if v.redirect != "" {
 		return nil
@@ -136,11 +136,11 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 		return nil
 	}
 	noteMissingGroups(v)
-	leadWithTrouble(v, t)
-	r := v.examination()
+	setUnhealthyTopicHeadline(v, t)
+	r := v.healthResult()
 	found := findingsByTopic(r)[t.Name]
 	v.Tile("Health", healthCell(v, t, r, found))
-	m, mt, mirrored := metadata.MirrorsOf(v.Image()).Of(topic)
+	m, mt, mirrored := metadata.MirrorsOf(v.Image()).ForTopic(topic)
 	if mirrored && mt.State != metadata.MirrorStopped && v.mayDescribeCluster() {
 		tile := page.Hinted{Value: mirrorLink(m.Name, m.Name)}
 		if mt.State == metadata.MirrorPaused {
@@ -150,15 +150,15 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	}
 	v.Tile("Partitions", t.Partitions)
 	replicas := page.Hinted{Value: t.ReplicationFactor}
-	if minimum, known := kept[minInSync]; known {
+	if minimum, known := topicConfig[minInSync]; known {
 		replicas.Hint = "min. in sync: " + minimum
 	}
 	v.Tile("Replicas", replicas)
 	v.Tile("Records", t.Records)
 	v.Tile("Size", page.Bytes(t.Size))
 	v.Tile("On all disks", totalSizeCell(v, t.DiskSize))
-	if len(kept) > 0 {
-		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
+	if len(topicConfig) > 0 {
+		v.Tile("Retention", retention(ops.TopicResource(t.Name), topicConfig))
 	}
 	v.addCharts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
 		t.BytesIn, t.BytesOut)
@@ -166,21 +166,21 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	var groups [][]any
 	for _, g := range t.Groups {
 		if v.may(acl.Describe, acl.Group, g.Group) {
-			behind := toneIf(g.TimeLagMs >= farBehind, page.Warn, page.Millis(g.TimeLagMs))
+			behind := toneIf(g.TimeLagMs >= highTimeLag, page.Warn, page.Millis(g.TimeLagMs))
 			groups = append(groups, []any{groupLink(g.Group), g.Members, g.Lag, behind})
 		}
 	}
-	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = unlessGroupsMissing(v, "No consumer groups were found for this topic.")
+	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = emptyGroupsText(v, "No consumer groups were found for this topic.")
 	showArchivedTopic(v, t.Name)
 	showSomeFindings(v, append(found, slices.DeleteFunc(r.Findings, func(f health.Finding) bool {
-		return r.CheckedTopic(t.Name) || !f.LeavesUnchecked(health.Topics|health.Logs|health.Transactions)
+		return r.TopicWasChecked(t.Name) || !f.LeavesUnchecked(health.PartTopics|health.PartLogs|health.PartTransactions)
 	})...))
 	return nil
 }
 
-// leadWithTrouble sets the lead sentence of an unhealthy topic's page. The sentence names only
+// setUnhealthyTopicHeadline sets the lead sentence of an unhealthy topic's page. The sentence names only
 // brokers that have replicas of the topic.
-func leadWithTrouble(v *visit, t *readmodel.Topic) {
+func setUnhealthyTopicHeadline(v *request, t *readmodel.Topic) {
 	state := replicationBadge(v, t)
 	if state.Tone != page.Bad && state.Tone != page.Warn {
 		return
@@ -198,23 +198,23 @@ func leadWithTrouble(v *visit, t *readmodel.Topic) {
 		}
 	}
 	c.Brokers = slices.DeleteFunc(c.Brokers, func(b private.Broker) bool { return !holds[metadata.BrokerID(b.ID)] })
-	c.Partitions = private.Partitions{
+	c.Partitions = private.PartitionCounts{
 		Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated,
 	}
 	if text := health.Headline(c, offline, time.Now()); text != "" {
-		v.Lead(state.Tone, text)
+		v.Headline(state.Tone, text)
 	}
 }
 
-func leaderOf(v *visit, p readmodel.Partition) any {
+func leaderOf(v *request, p readmodel.Partition) any {
 	if p.Leader == metadata.NoBroker {
-		return page.Shown{As: page.Toned{Tone: page.Bad, Value: "none"}}
+		return page.DisplayValue{As: page.Toned{Tone: page.Bad, Value: "none"}}
 	}
-	return toneIf(slices.Contains(v.view.Silent, int32(p.Leader)), page.Bad, brokerLink(int32(p.Leader)))
+	return toneIf(slices.Contains(v.view.Unreported, int32(p.Leader)), page.Bad, brokerLink(int32(p.Leader)))
 }
 
 // replicasOf marks the replicas that are not in sync, in words as well as in colour.
-func replicasOf(v *visit, p readmodel.Partition) page.Shown {
+func replicasOf(v *request, p readmodel.Partition) page.DisplayValue {
 	var list page.List
 	for _, id := range p.Replicas {
 		b, registered := v.view.Image.Broker(id)
@@ -222,7 +222,7 @@ func replicasOf(v *visit, p readmodel.Partition) page.Shown {
 		switch {
 		case !registered || b.Fenced:
 			list = append(list, badge(page.Bad, name+" down"))
-		case slices.Contains(v.view.Silent, int32(id)):
+		case slices.Contains(v.view.Unreported, int32(id)):
 			list = append(list, badge(page.Bad, name+" unresponsive"))
 		case slices.Contains(p.Adding, id):
 			list = append(list, badge(page.Info, name+" joining"))
@@ -232,10 +232,10 @@ func replicasOf(v *visit, p readmodel.Partition) page.Shown {
 			list = append(list, badge(page.Good, fmt.Sprint(id)))
 		}
 	}
-	return page.Shown{As: list, Export: p.Replicas}
+	return page.DisplayValue{As: list, Export: p.Replicas}
 }
 
-func partitionsTable(v *visit, topic string) {
+func partitionsTable(v *request, topic string) {
 	all := v.view.Partitions(topic)
 	var largest int64
 	for _, p := range all {
@@ -244,20 +244,20 @@ func partitionsTable(v *visit, topic string) {
 	var rows [][]any
 	for _, p := range all {
 		rows = append(rows, []any{
-			link(page.ID(p.Index), fmt.Sprint(addressByName("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
+			link(page.ID(p.Index), fmt.Sprint(urlByName("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
 			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.Warn, page.ID(p.Stable)),
 			page.ID(p.HighWatermark),
 			page.Bar{Value: page.Bytes(p.Size), Of: largest},
 		})
 	}
 	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
-	t.Hide("ISR")
+	t.HideColumns("ISR")
 	if !slices.ContainsFunc(all, func(p readmodel.Partition) bool { return len(p.ELR) > 0 }) {
-		t.Hide("ELR")
+		t.HideColumns("ELR")
 	}
 }
 
-func producersPage(v *visit, t *metadata.Topic) error {
+func producersPage(v *request, t *metadata.Topic) error {
 	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
 		return err
 	}
@@ -279,12 +279,12 @@ func producersPage(v *visit, t *metadata.Topic) error {
 	}
 	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
 		Empty = "No idempotent or transactional producer has written to this topic recently."
-	writersTable(v, t)
+	producerClientsTable(v, t)
 	return nil
 }
 
 // producersOf returns the producers of the partitions whose leaders answer.
-func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
+func producersOf(v *request, set kadm.TopicsSet) []kadm.DescribedProducer {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	producers, err := v.ops().Producers(ctx, set)
@@ -292,7 +292,7 @@ func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
 	return producers
 }
 
-func topicSettingsPage(v *visit, t *metadata.Topic) error {
+func topicSettingsPage(v *request, t *metadata.Topic) error {
 	settingForm(v, "", ops.TopicResource(t.Name))
 	topicForms(v, t)
 	if v.redirect != "" {

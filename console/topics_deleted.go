@@ -12,14 +12,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func topicsTabs(v *visit, tab string) {
+func topicsTabs(v *request, tab string) {
 	v.Tab, v.Tabs = tab, []page.Link{
 		link("Application", "/topics"), link("Internal", "/topics?internal=1"), link("Deleted", "/topics/deleted"),
 	}
 }
 
 // deletedTopicsPage lists the deleted topics, or shows the one with the id in the address.
-func deletedTopicsPage(v *visit) error {
+func deletedTopicsPage(v *request) error {
 	topicsTabs(v, "Deleted")
 	v.Command = "kctl topic list --deleted"
 	cluster, err := archiveops.Open(v.ops())
@@ -32,8 +32,8 @@ func deletedTopicsPage(v *visit) error {
 	if err != nil {
 		return err
 	}
-	if len(list.Silent) > 0 {
-		v.Incomplete("The list may be incomplete: " + strings.Join(list.Silent, "; "))
+	if len(list.Unresponsive) > 0 {
+		v.MarkIncomplete("The list may be incomplete: " + strings.Join(list.Unresponsive, "; "))
 	}
 	var rows [][]any
 	for _, t := range list.Topics {
@@ -52,16 +52,16 @@ func deletedTopicsPage(v *visit) error {
 	case id == "" && len(rows) > 0:
 		v.Note(page.Info, "Select a topic to restore it. A topic expires early if a disk is filling up.")
 	case id != "" && len(rows) != 1:
-		return refuse(http.StatusNotFound, "No broker retains a deleted topic with the id %q.", id)
+		return httpErrorf(http.StatusNotFound, "No broker retains a deleted topic with the id %q.", id)
 	case id != "":
 		undeleteForm(v, cluster, list.Topics[0])
 	}
 	return nil
 }
 
-func undeleteForm(v *visit, cluster *archiveops.Client, t private.DeletedTopic) {
-	v.action(page.Form{
-		Title: "Restore topic", Open: true,
+func undeleteForm(v *request, cluster *archiveops.Client, t private.DeletedTopic) {
+	v.addAction(page.Form{
+		Title: "Restore topic", Expanded: true,
 		Help: "Restores the records, the settings and the committed offsets of groups. Clients can use the topic " +
 			"when all records have been copied.",
 		Fields: []page.Field{
@@ -69,7 +69,7 @@ func undeleteForm(v *visit, cluster *archiveops.Client, t private.DeletedTopic) 
 			{Name: "partial", Label: "Restore what is left if data is missing (--partial)", Type: "checkbox"},
 		},
 	}, func() (ops.Change, error) {
-		job := archiveops.Undeletion{
+		job := archiveops.UndeleteJob{
 			Topic: t.TopicRef, As: v.input("as"), Partial: v.input("partial") != "", Progress: func(archiveops.Progress) {},
 		}
 		ch, err := job.Change(v.ctx, cluster)
@@ -77,9 +77,9 @@ func undeleteForm(v *visit, cluster *archiveops.Client, t private.DeletedTopic) 
 			v.Note(page.Warn, strings.TrimSuffix(n.Text, "."))
 		}
 		name := cmp.Or(job.As, t.Name)
-		v.redirect = addressByName("/topic", name)
+		v.redirect = urlByName("/topic", name)
 		v.setSuccessMessage("The restore of %s has started.", name)
-		ch.Confirm = ch.Confirm.Then(ops.Tell(func() { v.setSuccessMessage("Topic %s was restored.", name) }))
+		ch.Confirm = ch.Confirm.Then(ops.ProgressStep(func() { v.setSuccessMessage("Topic %s was restored.", name) }))
 		return ch, err
 	})
 }

@@ -26,13 +26,13 @@ func ageCell(startMillis int64) any {
 	return page.Millis(max(0, time.Now().UnixMilli()-startMillis))
 }
 
-func transactionsPage(v *visit) error {
+func transactionsPage(v *request) error {
 	var open, held [][]any
-	var waiting []waitingPartition
-	for t := range v.Image().BusyTxns() {
+	var waiting []blockedPartition
+	for t := range v.Image().ActiveTxns() {
 		if v.may(acl.Describe, acl.TransactionalID, t.ID) {
 			open = append(open, []any{
-				link(t.ID, addressByID("/transaction", t.ID)), stateBadge(t.State.String()), page.ID(t.ProducerID),
+				link(t.ID, urlByID("/transaction", t.ID)), stateBadge(t.State.String()), page.ID(t.ProducerID),
 				len(t.Partitions),
 				ageCell(t.StartedMillis), page.Millis(t.TimeoutMillis),
 			})
@@ -44,8 +44,8 @@ func transactionsPage(v *visit) error {
 			empty = "None found, but some partitions cannot be reached."
 		}
 		if p.Stable.Known() && p.Stable < p.HighWatermark {
-			waiting = append(waiting, waitingPartition{topic, p})
-			producers := link(topic, addressByName("/topic/producers", topic))
+			waiting = append(waiting, blockedPartition{topic, p})
+			producers := link(topic, urlByName("/topic/producers", topic))
 			held = append(held, []any{producers, page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
 		}
 	}
@@ -60,10 +60,10 @@ func transactionsPage(v *visit) error {
 	return nil
 }
 
-// maxSearched bounds the partitions that one page searches for hanging transactions.
-const maxSearched = 1000
+// maxSearchedPartitions bounds the partitions that one page searches for hanging transactions.
+const maxSearchedPartitions = 1000
 
-type waitingPartition struct {
+type blockedPartition struct {
 	topic string
 	readmodel.Partition
 }
@@ -71,22 +71,22 @@ type waitingPartition struct {
 // hangingRows lists the transactions that are open in a partition although no coordinator will end
 // them. This broker's metadata may be behind, so a transaction counts only if it began below the
 // high watermark that the read model had already reported.
-func hangingRows(v *visit, waiting []waitingPartition) (rows [][]any) {
-	slices.SortFunc(waiting, func(a, b waitingPartition) int {
+func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
+	slices.SortFunc(waiting, func(a, b blockedPartition) int {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)
 	})
 	var set kadm.TopicsSet
 	ends := map[group.TopicPartition]readmodel.Count{}
 	for _, p := range waiting {
-		if len(ends) < maxSearched && v.may(acl.Read, acl.Topic, p.topic) {
+		if len(ends) < maxSearchedPartitions && v.may(acl.Read, acl.Topic, p.topic) {
 			set.Add(p.topic, p.Index)
 			ends[group.TopicPartition{Topic: p.topic, Partition: p.Index}] = p.HighWatermark
 		}
 	}
 	if len(ends) < len(waiting) {
-		v.Incomplete(fmt.Sprintf("Only %d of %d partitions with open transactions were searched for hanging "+
+		v.MarkIncomplete(fmt.Sprintf("Only %d of %d partitions with open transactions were searched for hanging "+
 			"transactions. The search covers at most %d partitions, and only topics that you have permission to read.",
-			len(ends), len(waiting), maxSearched))
+			len(ends), len(waiting), maxSearchedPartitions))
 	}
 	written := map[private.OpenTxn]time.Time{}
 	found, err := ops.HangingSearch{
@@ -99,11 +99,13 @@ func hangingRows(v *visit, waiting []waitingPartition) (rows [][]any) {
 			}
 			return inView, nil
 		},
-		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) { return health.Consult(v.Image(), open), nil },
+		QueryCoordinators: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+			return health.WithCoordinatorState(v.Image(), open), nil
+		},
 	}.Run(set)
 	v.warnIfIncomplete(err)
 	for _, t := range found {
-		outcome := string(health.OutcomeOf(t))
+		outcome := string(health.TxnOutcomeOf(t))
 		t.Coordinator = nil
 		rows = append(rows, []any{
 			topicLink(t.Topic), page.ID(t.Partition), page.ID(t.ProducerID), page.ID(t.Start), written[t], outcome,
@@ -116,7 +118,7 @@ func hangingRows(v *visit, waiting []waitingPartition) (rows [][]any) {
 	return rows
 }
 
-func transactionPage(v *visit) error {
+func transactionPage(v *request) error {
 	id := v.idParam()
 	described, err := v.admin.DescribeTransactions(v.ctx, id)
 	t := described[id]
@@ -137,12 +139,12 @@ func transactionPage(v *visit) error {
 		return nil
 	}
 	started := fmt.Sprint(t.StartTimestamp)
-	v.action(page.Form{
+	v.addAction(page.Form{
 		Title: "Abort transaction", Help: "Aborts the transaction in the partitions below and fences its producer.",
-		Danger: true, Button: review, Fields: []page.Field{hiddenField("started", started)},
+		Danger: true, Button: reviewButton, Fields: []page.Field{hiddenField("started", started)},
 	}, func() (ops.Change, error) {
 		if v.input("started") != started {
-			return ops.Change{}, refuse(http.StatusConflict, "The transaction that you selected has already ended, "+
+			return ops.Change{}, httpErrorf(http.StatusConflict, "The transaction that you selected has already ended, "+
 				"and a new transaction has started.")
 		}
 		if err := v.require(acl.Write, acl.TransactionalID, id); err != nil {
@@ -150,7 +152,7 @@ func transactionPage(v *visit) error {
 		}
 		v.setSuccessMessage("The transaction of %s was aborted, and its producer was fenced.", id)
 		ch := txnops.Abort(v.ops(), txnops.NewTransaction(t))
-		ch.Word = "abort" // not every id can be typed
+		ch.ApprovalWord = "abort" // not every id can be typed
 		return ch, nil
 	})
 	return nil

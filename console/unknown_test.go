@@ -13,7 +13,7 @@ import (
 )
 
 func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
-	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
+	v := &request{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
 	g, _ := v.withVisibleTopics(readmodel.Group{Topics: []readmodel.TopicLag{
 		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: readmodel.Unknown, TimeLagMs: readmodel.Unknown},
 	}})
@@ -23,13 +23,13 @@ func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 }
 
 func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
-	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision {
+	v := &request{Backend: &Backend{Decide: func(r acl.Request) acl.Decision {
 		return acl.Decision{Allowed: r.Type != acl.TransactionalID && r.Name != "hidden"}
 	}}}
 	p := v.visibleProgress(readmodel.Group{Progress: private.GroupProgress{Topics: []private.TopicProgress{
-		{Topic: "hidden"}, {Topic: "read", Held: private.Standing{Partitions: 1, Txn: "secret"}},
+		{Topic: "hidden"}, {Topic: "read", Held: private.WaitingPartition{Partitions: 1, Txn: "secret"}},
 	}}})
-	if len(p.Topics) != 1 || p.Topics[0].Held != (private.Standing{Partitions: 1}) {
+	if len(p.Topics) != 1 || p.Topics[0].Held != (private.WaitingPartition{Partitions: 1}) {
 		t.Errorf("%+v", p)
 	}
 }
@@ -38,7 +38,7 @@ func TestExportsSayWhatIsMissing(t *testing.T) {
 	for format, want := range map[string]string{"json": `[{"idle":null}]`, "csv": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=" + format}, Status: 200}, httptest.NewRecorder()
 		p.Table("Values", "Idle", [][]any{{latencyCell(0)}})
-		p.Incomplete("A broker is away.")
+		p.MarkIncomplete("A broker is away.")
 		p.Write(w)
 		if got := w.Header().Get("Content-Disposition") + w.Body.String(); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s", got, want)
@@ -58,12 +58,12 @@ func TestAnExportThatIsCutShortSaysSo(t *testing.T) {
 }
 
 func TestPagesClaimNothingAboutAbsentBrokers(t *testing.T) {
-	v := &visit{Page: new(page.Page), view: &readmodel.View{Silent: []int32{3}}}
+	v := &request{Page: new(page.Page), view: &readmodel.View{Unreported: []int32{3}}}
 	v.URL = &url.URL{RawQuery: "format=json"}
 	if err := groupsPage(v); err != nil || !strings.HasPrefix(v.Tables[0].Empty, "Some groups could not be listed") {
 		t.Errorf("groups: %q, %v", v.Tables[0].Empty, err)
 	}
-	leadWithPlan(v, 0, "")
+	setRebalanceHeadline(v, 0, "")
 	if v.Leading.Tone != page.Warn {
 		t.Errorf("rebalance: %+v", v.Leading)
 	}

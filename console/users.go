@@ -22,21 +22,21 @@ import (
 )
 
 const (
-	noRole     = "none yet"
-	endsLogins = "Closes the user's connections, ends their console sessions and invalidates their tokens on all brokers. "
+	noRole         = "none yet"
+	revocationHelp = "Closes the user's connections, ends their console sessions and invalidates their tokens on all brokers. "
 )
 
-func usersPage(v *visit) error {
+func usersPage(v *request) error {
 	users, err := v.ops().Users(v.ctx)
 	if err != nil {
-		return httpErrorOf(err)
+		return toHTTPError(err)
 	}
 	acls, err := v.ops().ACLs(v.ctx)
 	open := errors.Is(err, kerr.SecurityDisabled)
 	if !open {
 		v.warnIfIncomplete(err)
 	}
-	v.action(addUserForm(open), func() (ops.Change, error) { return addUser(v, users, acls) })
+	v.addAction(addUserForm(open), func() (ops.Change, error) { return addUser(v, users, acls) })
 	userForms(v, users)
 	usersTable(v, users, func(name string) any {
 		switch {
@@ -50,53 +50,53 @@ func usersPage(v *visit) error {
 	return nil
 }
 
-func userForms(v *visit, users map[string]ops.Credentials) {
+func userForms(v *request, users map[string]ops.Credentials) {
 	field := page.Field{Name: "user", Label: "User"}
 	user, badName := ops.UserName(v.input("user"))
 	if users[v.input("user")] != nil { // a row's name is exact
 		user, badName = v.input("user"), nil
 	}
-	v.action(passwordForm(field), func() (ops.Change, error) {
+	v.addAction(passwordForm(field), func() (ops.Change, error) {
 		v.setSuccessMessage("The password of %s was changed.", user)
 		if users[user] == nil {
 			return ops.Change{}, cmp.Or(badName, ops.MissingUser(user))
 		}
 		password := func() (string, error) { return v.input("password"), nil }
-		ch := v.ops().PasswordChange(user, users[user], users[user].Renewed(), password)
-		ch.Apply = outlastLogin(ch.Apply)
+		ch := v.ops().PasswordChange(user, users[user], users[user].ForNewPassword(), password)
+		ch.Apply = detachFromSession(ch.Apply)
 		return ch, nil
 	})
-	var answer ops.Revocation
+	var revocation ops.Revocation
 	complete := func(context.Context) error {
-		if answer.Complete() {
+		if revocation.Complete() {
 			return nil
 		}
-		return refuse(http.StatusGatewayTimeout, "The change was saved, but some brokers may still accept requests "+
+		return httpErrorf(http.StatusGatewayTimeout, "The change was saved, but some brokers may still accept requests "+
 			"from the user.")
 	}
-	v.action(deleteUserForm(field), func() (ops.Change, error) {
+	v.addAction(deleteUserForm(field), func() (ops.Change, error) {
 		v.setSuccessMessage("User %s was deleted. The user's ACLs were kept.", user)
-		ch, err := v.ops().UserDeletion(user, users[user], &answer)
-		ch.Word, ch.Apply = "delete", outlastLogin(ch.Apply.Then(complete))
+		ch, err := v.ops().UserDeletion(user, users[user], &revocation)
+		ch.ApprovalWord, ch.Apply = "delete", detachFromSession(ch.Apply.Then(complete))
 		if err := cmp.Or(badName, err); err != nil {
 			return ch, err
 		}
 		return v.confirmLockout(ch, ops.AccessChange{DeletedUsers: []string{user}}), nil
 	})
-	v.action(page.Form{
-		Title: "Revoke user", Danger: true, Button: review, Fields: []page.Field{field},
-		Help: endsLogins + "The user can authenticate again with a valid password or certificate, or a new OAuth token.",
+	v.addAction(page.Form{
+		Title: "Revoke user", Danger: true, Button: reviewButton, Fields: []page.Field{field},
+		Help: revocationHelp + "The user can authenticate again with a valid password or certificate, or a new OAuth token.",
 	}, func() (ops.Change, error) {
 		q, err := ops.RevokeRequest(v.input("user"), false)
-		ch := v.ops().RevocationChange(q, &answer)
-		v.setSuccessMessage("The connections, sessions and tokens of %s were revoked.", ch.Word)
-		ch.Word, ch.Apply = "revoke", outlastLogin(ch.Apply.Then(complete))
+		ch := v.ops().RevocationChange(q, &revocation)
+		v.setSuccessMessage("The connections, sessions and tokens of %s were revoked.", ch.ApprovalWord)
+		ch.ApprovalWord, ch.Apply = "revoke", detachFromSession(ch.Apply.Then(complete))
 		return ch, err
 	})
 }
 
 // usersTable has a row for each user, and in exports one for each credential.
-func usersTable(v *visit, users map[string]ops.Credentials, rights func(name string) any) {
+func usersTable(v *request, users map[string]ops.Credentials, aclsCell func(name string) any) {
 	var rows [][]any
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		mechanisms := slices.Sorted(maps.Keys(users[name]))
@@ -110,11 +110,11 @@ func usersTable(v *visit, users map[string]ops.Credentials, rights func(name str
 	}
 	t := v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
 	t.Empty = "The cluster has no SCRAM users yet."
-	t.Hide("Iterations")
-	user := func(row []any) page.Field { return hiddenField("user", page.Text(row[0])) }
-	t.Add("Direct ACLs", func(row []any) any { return rights(page.Text(row[0])) })
-	t.Add("Password", func(row []any) any { return v.rowFormCell("Change", passwordForm(user(row))) })
-	t.Add("Delete", func(row []any) any { return v.rowFormCell("Delete", deleteUserForm(user(row))) })
+	t.HideColumns("Iterations")
+	user := func(row []any) page.Field { return hiddenField("user", page.ExportText(row[0])) }
+	t.AddColumn("Direct ACLs", func(row []any) any { return aclsCell(page.ExportText(row[0])) })
+	t.AddColumn("Password", func(row []any) any { return v.rowFormCell("Change", passwordForm(user(row))) })
+	t.AddColumn("Delete", func(row []any) any { return v.rowFormCell("Delete", deleteUserForm(user(row))) })
 }
 
 // permissionsOf sums up a principal's ACLs by resource.
@@ -124,7 +124,7 @@ func permissionsOf(acls ops.ACLs, principal string) any {
 		if b.Principal != principal {
 			continue
 		}
-		resource := resourceInWords(b)
+		resource := formatResource(b)
 		if b.Permission != acl.Allow {
 			resource += " denied"
 		}
@@ -150,8 +150,8 @@ func passwordForm(user page.Field) page.Form {
 
 func deleteUserForm(user page.Field) page.Form {
 	return page.Form{
-		Title: "Delete user", Danger: true, Button: review, Fields: []page.Field{user},
-		Help: endsLogins + "The user's ACLs are kept.",
+		Title: "Delete user", Danger: true, Button: reviewButton, Fields: []page.Field{user},
+		Help: revocationHelp + "The user's ACLs are kept.",
 	}
 }
 
@@ -175,18 +175,18 @@ func addUserForm(open bool) page.Form {
 
 // addUser creates a user. It responds with a page instead of a redirect, so that the password
 // appears in no URL.
-func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) (ops.Change, error) {
+func addUser(v *request, users map[string]ops.Credentials, acls ops.ACLs) (ops.Change, error) {
 	name, badName := ops.UserName(v.input("user"))
 	bindings, badRole := roleBindings(name, v.input("role"), v.input("topic"), v.input("group"))
-	password, want := rand.Text(), users[name].Renewed()
+	password, want := rand.Text(), users[name].ForNewPassword()
 	ch, err := v.ops().UserCreation(name, users[name], want, func() (string, error) { return password, nil })
-	ch.Apply = outlastLogin(ch.Apply).Then(func(ctx context.Context) error {
+	ch.Apply = detachFromSession(ch.Apply).Then(func(ctx context.Context) error {
 		users[name], v.Status = want, http.StatusCreated
-		v.Lead(page.Good, fmt.Sprintf("User %s was added. Copy the password now: it will not be shown again.", name))
+		v.Headline(page.Good, fmt.Sprintf("User %s was added. Copy the password now: it will not be shown again.", name))
 		showPassword(v, name, password)
 		if err := v.ops().ACLChange(bindings, true, nil).Apply(ctx); err != nil {
 			v.Note(page.Bad, "Some of the user's permissions could not be granted. Add them on the ACLs tab. "+
-				httpErrorOf(err).Error())
+				toHTTPError(err).Error())
 		} else if acls != nil {
 			for _, b := range bindings {
 				acls[b] = true
@@ -197,7 +197,7 @@ func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) (ops.Cha
 	return ch, cmp.Or(badName, err, badRole)
 }
 
-func showPassword(v *visit, name, password string) {
+func showPassword(v *request, name, password string) {
 	shown := v.Code("Password", password)
 	shown.Key, shown.Half = "password", true
 	if protocol, addresses := findListener(v, "SASL"); protocol != "" {
@@ -220,7 +220,7 @@ func roleBindings(user, roles, topics, group string) ([]acl.Binding, error) {
 	if group = strings.TrimSpace(group); group != "" || slices.Contains(flags["role"], "consumer") {
 		flags["group"] = []string{cmp.Or(group, user)}
 	}
-	rules, err := aclrules.Parse(func(flag string) []string { return flags[flag] }, aclrules.Switches{})
+	rules, err := aclrules.Parse(func(flag string) []string { return flags[flag] }, aclrules.BoolFlags{})
 	if err != nil {
 		return nil, err
 	}

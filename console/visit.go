@@ -27,8 +27,8 @@ import (
 
 const readOnly = "The console is read-only. To allow changes, enable security or set karst.console.write=true"
 
-// visit is one request and the page that answers it.
-type visit struct {
+// request is one request and the page that answers it.
+type request struct {
 	*page.Page
 	*Backend
 	site *site
@@ -37,7 +37,7 @@ type visit struct {
 	r    *http.Request
 
 	cookie, principal string
-	login             Login
+	auth              AuthInfo
 	hasSession        bool
 	form              stall.Body
 	host              netip.Addr
@@ -45,26 +45,28 @@ type visit struct {
 	client            *kgo.Client     // acts as the principal
 	admin             *kadm.Client
 	redirect          string
-	said              string // what an action has changed
-	saidNeutrally     bool
-	withheld          error                                      // why the posted form must not be applied
+	resultMessage     string // what an action has changed
+	neutralResult     bool
+	cannotApply       error                                      // why the posted form must not be applied
 	applying          bool                                       // its change has begun
 	failure           error                                      // of its action
 	impairments       func(int32) (private.ImpairedBroker, bool) // set by the first call of impairment
 }
 
-type refusal struct {
+type httpError struct {
 	status int
 	text   string
 }
 
-func (r refusal) Error() string { return r.text }
+func (r httpError) Error() string { return r.text }
 
-func refuse(status int, format string, args ...any) error {
-	return refusal{status, fmt.Sprintf(format, args...)}
+func httpErrorf(status int, format string, args ...any) error {
+	return httpError{status, fmt.Sprintf(format, args...)}
 }
 
-func invalid(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
+func invalid(format string, args ...any) error {
+	return httpErrorf(http.StatusBadRequest, format, args...)
+}
 
 // withBrokerMessage replaces the text of a Kafka error by the broker's message, if there is one.
 // The HTTP status stays that of the error.
@@ -72,11 +74,11 @@ func withBrokerMessage(err error, message string) error {
 	if err == nil || message == "" {
 		return err
 	}
-	return refusal{statusOf(err), message}
+	return httpError{statusOf(err), message}
 }
 
 func statusOf(err error) int {
-	if r, ok := errors.AsType[refusal](err); ok {
+	if r, ok := errors.AsType[httpError](err); ok {
 		return r.status
 	}
 	switch k, ok := errors.AsType[*kerr.Error](err); {
@@ -90,90 +92,90 @@ func statusOf(err error) int {
 	return http.StatusBadRequest
 }
 
-func (v *visit) fail(err error) {
+func (v *request) fail(err error) {
 	if err != nil {
 		v.Status = statusOf(err)
-		v.Note(page.Bad, page.Clip(fault.WithoutCodes(err.Error()), 1000))
+		v.Note(page.Bad, page.Truncate(fault.WithoutCodes(err.Error()), 1000))
 	}
 }
 
 // warnIfIncomplete shows a non-nil error as a warning that the page is incomplete. The rest of the
 // page is still shown.
-func (v *visit) warnIfIncomplete(err error) {
+func (v *request) warnIfIncomplete(err error) {
 	if err != nil {
-		v.Incomplete("This page is incomplete: " + page.Clip(fault.WithoutCodes(err.Error()), 1000))
+		v.MarkIncomplete("This page is incomplete: " + page.Truncate(fault.WithoutCodes(err.Error()), 1000))
 	}
 }
 
 // shortContext returns a context with a short timeout for one part of a page, so that a stalled
 // broker does not use up the time of the other parts.
-func (v *visit) shortContext() (context.Context, context.CancelFunc) {
+func (v *request) shortContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(v.ctx, partTimeout)
 }
 
-func (v *visit) posted() bool { return v.r.Method == http.MethodPost }
+func (v *request) posted() bool { return v.r.Method == http.MethodPost }
 
-func (v *visit) param(name string) string { return v.URL.Query().Get(name) }
+func (v *request) param(name string) string { return v.URL.Query().Get(name) }
 
-func (v *visit) input(name string) string { return v.r.PostForm.Get(name) }
+func (v *request) input(name string) string { return v.r.PostForm.Get(name) }
 
-func (v *visit) identity() protocol.Identity {
-	return protocol.Identity{Principal: v.principal, Groups: v.login.Groups, Host: v.host}
+func (v *request) identity() protocol.Identity {
+	return protocol.Identity{Principal: v.principal, Groups: v.auth.Groups, Host: v.host}
 }
 
-func (v *visit) decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+func (v *request) decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	return v.Decide(v.aclRequest(op, t, name))
 }
 
-// decideForReader implements health.Reader: it is decide, but an empty name stands for all names.
-func (v *visit) decideForReader(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+// decideForReader implements health.AuthorizeFunc: it is decide, but an empty name stands for all names.
+func (v *request) decideForReader(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	q := v.aclRequest(op, t, name)
 	q.AllNames = name == ""
 	return v.Decide(q)
 }
 
-func (v *visit) aclRequest(op acl.Operation, t acl.ResourceType, name string) acl.Request {
-	return acl.Request{Principal: v.principal, Groups: v.login.Groups, Host: v.host, Operation: op, Type: t, Name: name}
+func (v *request) aclRequest(op acl.Operation, t acl.ResourceType, name string) acl.Request {
+	return acl.Request{Principal: v.principal, Groups: v.auth.Groups, Host: v.host, Operation: op, Type: t, Name: name}
 }
 
-func (v *visit) may(op acl.Operation, t acl.ResourceType, name string) bool {
+func (v *request) may(op acl.Operation, t acl.ResourceType, name string) bool {
 	return v.decide(op, t, name).Allowed
 }
 
-func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
+func (v *request) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
 
 // require returns an error unless the user may perform op on the resource. Unlike may, it
 // writes a refusal to the audit log, so it is for resources that the request itself names.
-func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error {
+func (v *request) require(op acl.Operation, t acl.ResourceType, name string) error {
 	d := v.decide(op, t, name)
 	if d.Allowed {
 		return nil
 	}
 	v.auditAccess(op, t, name, false)
 	if group := d.Group(); group != "" {
-		return refuse(http.StatusForbidden, "%s is a member of %s, which is denied the %s permission on %s %q.",
+		return httpErrorf(http.StatusForbidden, "%s is a member of %s, which is denied the %s permission on %s %q.",
 			v.principal, group, op, t, name)
 	}
-	return refuse(http.StatusForbidden, "%s does not have the %s permission on %s %q.", v.principal, op, t, name)
+	return httpErrorf(http.StatusForbidden, "%s does not have the %s permission on %s %q.", v.principal, op, t, name)
 }
 
 // auditAccess writes an access to the audit log.
-func (v *visit) auditAccess(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
+func (v *request) auditAccess(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
 	v.Audit.Log(audit.Event{
 		Kind: audit.Access, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
-		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
+		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Truncate(name, 1000),
 		Rule: v.decide(op, t, name).Rule(),
 	})
 }
 
 // featureAllowed reports whether a guarded feature, such as reading records, is available: its
 // setting is on, security is on, or the port is on loopback and the request has passed no proxy.
-func (v *visit) featureAllowed(setting bool) bool {
+func (v *request) featureAllowed(setting bool) bool {
 	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
 }
 
 // addQueryForm adds the form that chooses what the page shows.
-func (v *visit) addQueryForm(title string, fields ...page.Field) {
+func (v *request) addQueryForm(title string, fields ...page.Field) {
 	for i, f := range fields {
 		if f.Time {
 			v.pinTime(f.Name)
@@ -183,9 +185,9 @@ func (v *visit) addQueryForm(title string, fields ...page.Field) {
 	v.Query = &page.Form{Title: title, Fields: fields}
 }
 
-func (v *visit) history(span time.Duration, series ...readmodel.Series) (time.Time, []page.Trend) {
+func (v *request) history(span time.Duration, series ...readmodel.Series) (time.Time, []page.Sparkline) {
 	h := v.Model.History(v.ctx, span, series...)
-	trends := make([]page.Trend, len(series))
+	trends := make([]page.Sparkline, len(series))
 	for i, points := range h.Points {
 		for _, p := range points {
 			trends[i] = append(trends[i], int64(p))
@@ -196,7 +198,7 @@ func (v *visit) history(span time.Duration, series ...readmodel.Series) (time.Ti
 
 // addCharts adds a chart of each series over the time span that the user chose. The parameter now
 // holds the current value of each series.
-func (v *visit) addCharts(series []readmodel.Series, now ...readmodel.Count) {
+func (v *request) addCharts(series []readmodel.Series, now ...readmodel.Count) {
 	span := 15 * time.Minute
 	v.Span = "15m"
 	for _, choice := range []string{"15m", "1h", "6h", "24h"} {
@@ -256,31 +258,31 @@ func link(value any, href string) page.Link { return page.Link{Value: value, Hre
 
 func badge(tone page.Tone, text string) page.Badge { return page.Badge{Tone: tone, Text: text} }
 
-func addressByName(path, name string) string { return path + "?name=" + url.QueryEscape(name) }
+func urlByName(path, name string) string { return path + "?name=" + url.QueryEscape(name) }
 
-func topicLink(name string) page.Link { return link(name, addressByName("/topic", name)) }
+func topicLink(name string) page.Link { return link(name, urlByName("/topic", name)) }
 
-// addressByID is the address of a group or transaction. The id is escaped twice, because browsers
+// urlByID is the address of a group or transaction. The id is escaped twice, because browsers
 // rewrite line breaks and invalid UTF-8 in the hidden fields of forms.
-func addressByID(path, id string) string { return addressByName(path, url.PathEscape(id)) }
+func urlByID(path, id string) string { return urlByName(path, url.PathEscape(id)) }
 
-func (v *visit) idParam() string {
+func (v *request) idParam() string {
 	if id, err := url.PathUnescape(v.param("name")); err == nil {
 		return id
 	}
 	return v.param("name")
 }
 
-func groupLink(id string) page.Link { return link(id, addressByID("/group", id)) }
+func groupLink(id string) page.Link { return link(id, urlByID("/group", id)) }
 
 func brokerLink(id int32) any {
 	if id < 0 {
 		return nil
 	}
-	return link(page.ID(id), brokerAddress(id))
+	return link(page.ID(id), brokerURL(id))
 }
 
-func brokerAddress(id int32) string { return fmt.Sprint("/broker?id=", id) }
+func brokerURL(id int32) string { return fmt.Sprint("/broker?id=", id) }
 
 // offsetCell returns the cell for an offset. A negative offset gives an empty cell, not
 // "unknown".

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// writersTable shows which clients write to a topic, and which of them are refused.
-func writersTable(v *visit, t *metadata.Topic) {
+// producerClientsTable shows which clients write to a topic, and which of them are refused.
+func producerClientsTable(v *request, t *metadata.Topic) {
 	var brokers []int32
 	for _, p := range t.Partitions {
 		for _, id := range p.Replicas {
@@ -24,7 +24,7 @@ func writersTable(v *visit, t *metadata.Topic) {
 	writers, now := v.ops().Writers(ctx, brokers, t.Name), time.Now()
 	at := func(agoMs int64) any {
 		if agoMs < 0 {
-			return page.Shown{As: "never"}
+			return page.DisplayValue{As: "never"}
 		}
 		return now.Add(-time.Duration(agoMs) * time.Millisecond)
 	}
@@ -32,14 +32,14 @@ func writersTable(v *visit, t *metadata.Topic) {
 	for _, w := range writers.ByTopic[t.Name] {
 		rows = append(rows, []any{
 			w.ClientID, cmp.Or(w.User, protocol.Anonymous), w.Host, math.Round(10*w.RecordRate) / 10, page.Rate(w.ByteRate),
-			at(w.WroteAgoMs), toneIf(w.Refusals > 0, page.Warn, w.Refusals), at(w.RefusedAgoMs), w.Error,
+			at(w.WroteAgoMs), toneIf(w.ErrorCount > 0, page.Warn, w.ErrorCount), at(w.ErrorAgoMs), w.Error,
 			toneIf(w.Throttles > 0, page.Warn, w.Throttles), w.AcksText(),
 		})
 	}
 	table := v.Table("Writers",
 		"Client, User, Host, Records per second, Rate, Last write, Refusals, Last refusal, Error, Throttled, Acks", rows)
 	table.Title = "Producer clients" // exports know the table as "writers"
-	table.Top, table.Empty = true, "No client has produced to this topic in the last week. This list is reset when "+
+	table.AboveCharts, table.Empty = true, "No client has produced to this topic in the last week. This list is reset when "+
 		"the brokers restart."
 	if len(writers.Missing) > 0 {
 		table.Empty = "Unknown."

@@ -17,30 +17,30 @@ import (
 // TagActivity is the tag of that field. Kafka skips it.
 const TagActivity = 102
 
-// A run of a periodic job lasts less than longestJob, and less than pausesPerRun of its pauses.
-const longestJob, pausesPerRun = 12 * time.Hour, 4
+// A run of a periodic job lasts less than longestJob, and less than maxRunToIdleRatio of its pauses.
+const longestJob, maxRunToIdleRatio = 12 * time.Hour, 4
 
-// attendance keeps an Activity up to date.
-type attendance struct {
+// activityTracker keeps an Activity up to date.
+type activityTracker struct {
 	private.Activity
-	present  bool  // the group had members at the last look
-	joinedMs int64 // when it last got its first member
-	pausedMs int64 // the length of the last pause
+	hasMembers bool  // the group had members at the last look
+	joinedMs   int64 // when it last got its first member
+	lastIdleMs int64 // the length of the last pause
 }
 
 // observe notes whether the group has members.
-func (a *attendance) observe(nowMs int64, members bool) {
-	if members && !a.present {
+func (a *activityTracker) observe(nowMs int64, members bool) {
+	if members && !a.hasMembers {
 		a.resume(nowMs)
 		a.Joined, a.joinedMs = true, nowMs
 	} else if members {
 		a.extend(nowMs)
 	}
-	a.present = members
+	a.hasMembers = members
 }
 
 // commit notes a commit in a group without members.
-func (a *attendance) commit(nowMs int64) {
+func (a *activityTracker) commit(nowMs int64) {
 	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > private.CommitGapMs {
 		a.resume(nowMs)
 	} else {
@@ -49,42 +49,42 @@ func (a *attendance) commit(nowMs int64) {
 	a.Joined = false
 }
 
-// move notes a commit that changes an offset. It has not ended a wait that is older than the last one.
-func (a *attendance) move(nowMs int64) {
+// noteProgress notes a commit that changes an offset. It has not ended a wait that is older than the last one.
+func (a *activityTracker) noteProgress(nowMs int64) {
 	a.Habit.WaitMs = max(a.Habit.WaitMs, min(a.Habit.OpenMs, nowMs-a.MovedMs))
 	a.MovedMs = nowMs
 }
 
-func (a *attendance) extend(nowMs int64) {
+func (a *activityTracker) extend(nowMs int64) {
 	a.RanMs, a.LastMs = max(0, a.RanMs+nowMs-a.LastMs), nowMs
-	if a.RanMs >= min(pausesPerRun*a.PauseMs, longestJob.Milliseconds()) {
+	if a.RanMs >= min(maxRunToIdleRatio*a.PauseMs, longestJob.Milliseconds()) {
 		a.PauseMs = 0
 	}
 }
 
 // resume ends a pause, and takes its length off the time that the consumers have run. So a service
 // is still a service after a deployment, while the short runs of a job never add up.
-func (a *attendance) resume(nowMs int64) {
-	if pause := nowMs - a.LastMs; a.LastMs != 0 && pause > 0 {
+func (a *activityTracker) resume(nowMs int64) {
+	if idle := nowMs - a.LastMs; a.LastMs != 0 && idle > 0 {
 		a.OnceLong = a.RanLong()
-		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - pause
-		regular := max(pause, a.pausedMs) < 2*min(pause, a.pausedMs) && a.LastMs-a.BackMs < pausesPerRun*pause
+		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - idle
+		regular := max(idle, a.lastIdleMs) < 2*min(idle, a.lastIdleMs) && a.LastMs-a.BackMs < maxRunToIdleRatio*idle
 		if a.RanMs < 0 || regular {
-			a.RanMs, a.PauseMs = 0, max(a.PauseMs, pause)
+			a.RanMs, a.PauseMs = 0, max(a.PauseMs, idle)
 		}
-		a.pausedMs, a.Returns = pause, min(a.Returns+1, private.SeveralReturns)
+		a.lastIdleMs, a.Returns = idle, min(a.Returns+1, private.MinRegularReturns)
 	}
 	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
 
-// timeOut notes that a member has vanished without leaving. If the group had been at work for a
+// noteSessionTimeout notes that a member has vanished without leaving. If the group had been at work for a
 // minute, that is no end of an experiment, however young it is.
-func (a *attendance) timeOut() {
+func (a *activityTracker) noteSessionTimeout() {
 	a.OnceLong = a.OnceLong || a.MovedMs-a.BackMs >= time.Minute.Milliseconds()
 }
 
 // toStore returns the Activity for a record, or nothing while it is a single moment.
-func (a *attendance) toStore() private.Activity {
+func (a *activityTracker) toStore() private.Activity {
 	if a.FirstMs == a.LastMs && a.DismissedMs == 0 {
 		return private.Activity{}
 	}
@@ -92,20 +92,20 @@ func (a *attendance) toStore() private.Activity {
 }
 
 // replay takes the Activity from a committed record.
-func (a *attendance) replay(r Record) {
+func (a *activityTracker) replay(r Record) {
 	var stored private.Activity
 	switch r := r.(type) {
 	case *OffsetRecord:
 		stored = r.Activity
-		if r.Offset != nil && r.Offset.Copied {
-			*a = attendance{}
+		if r.Offset != nil && r.Offset.Mirrored {
+			*a = activityTracker{}
 		}
 	case *MetadataRecord:
 		if m := r.Metadata; m != nil && m.StateTime >= 0 {
 			a.observe(m.StateTime, len(m.Members) > 0)
 			stored = m.Activity
 		}
-	case *KindRecord:
+	case *MembershipRecord:
 		if recordTypes[r.Type].rank == rankAssignmentEpoch && r.Value != nil {
 			stored = activityOfAssignment(r.Value)
 		}
@@ -115,37 +115,37 @@ func (a *attendance) replay(r Record) {
 	}
 }
 
-// attend brings the Activity up to date. It runs before and after whatever can change the members.
-func (g *Group) attend(now Now) { g.active.observe(now.Wall, g.Members() > 0) }
+// updateActivity brings the Activity up to date. It runs before and after whatever can change the members.
+func (g *Group) updateActivity(now Now) { g.activity.observe(now.Wall, g.MemberCount() > 0) }
 
 // Activity says how the group's consumers have come and gone.
-func (g *Group) Activity() private.Activity { return g.active.Activity }
+func (g *Group) Activity() private.Activity { return g.activity.Activity }
 
-// Learn replaces the group's habit, which is stored with its next record. Only a measurement of the
+// SetTypicalCommitDelay replaces the group's habit, which is stored with its next record. Only a measurement of the
 // logs can show it.
-func (g *Group) Learn(h private.Habit) { g.active.Habit = h }
+func (g *Group) SetTypicalCommitDelay(h private.TypicalCommitDelay) { g.activity.Habit = h }
 
-// moves reports whether a commit changes the group's offset.
-func (g *Group) moves(o CommitOffset) bool {
+// changesOffset reports whether a commit changes the group's offset.
+func (g *Group) changesOffset(o CommitOffset) bool {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	return !ok || old.Offset != o.Offset
 }
 
 // LastUsedMs is when the group last had a member or a commit, also one of a tool or a mirror.
-func (g *Group) LastUsedMs() int64 { return max(g.active.LastMs, g.commit.lastMs) }
+func (g *Group) LastUsedMs() int64 { return max(g.activity.LastMs, g.committed.lastMs) }
 
-// Activity returns the field that a Membership stores with its assignment epoch, under TagActivity.
-func (s *Step) Activity() codec.Writer {
-	g := s.kind.g
-	g.attend(s.Now)
-	if a := g.active.toStore(); a != (private.Activity{}) {
+// EncodedActivity returns the field that a Membership stores with its assignment epoch, under TagActivity.
+func (s *Step) EncodedActivity() codec.Writer {
+	g := s.runner.g
+	g.updateActivity(s.Now)
+	if a := g.activity.toStore(); a != (private.Activity{}) {
 		return appendActivity(nil, a)
 	}
 	return nil
 }
 
-// TimeOut notes for the Activity that the session of a member has expired.
-func (s *Step) TimeOut() { s.kind.g.active.timeOut() }
+// NoteSessionTimeout notes for the Activity that the session of a member has expired.
+func (s *Step) NoteSessionTimeout() { s.runner.g.activity.noteSessionTimeout() }
 
 const activitySize = 8*8 + 3
 
@@ -173,7 +173,7 @@ func decodeActivity(data []byte) private.Activity {
 	a.Joined, a.OnceLong = flags&flagJoined != 0, flags&flagOnceLong != 0
 	if len(r.Rest) > 0 {
 		a.Returns, a.BackMs, a.MovedMs = r.Int8(), r.Int64(), r.Int64()
-		a.Habit = private.Habit{WaitMs: r.Int64(), Rounds: r.Int8()}
+		a.Habit = private.TypicalCommitDelay{WaitMs: r.Int64(), Rounds: r.Int8()}
 	}
 	return a
 }

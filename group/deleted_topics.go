@@ -19,7 +19,7 @@ func (g *Group) OffsetsIn(name string, id uuid.UUID) (offsets []CommittedOffset,
 		o, ok := r.(*OffsetRecord)
 		return ok && o.Offset != nil && o.Topic == name && o.Offset.TopicID == id
 	}
-	for producer, records := range g.pend.byProducer {
+	for producer, records := range g.txnOffsets.byProducer {
 		if slices.ContainsFunc(records, func(r pendingRecord) bool { return inTopic(r.OffsetRecord) }) {
 			producers = append(producers, producer)
 		}
@@ -34,7 +34,7 @@ func (g *Group) OffsetsIn(name string, id uuid.UUID) (offsets []CommittedOffset,
 // they would appear to belong to any topic of that name.
 func (g *Group) OffsetsStoredByName(t *metadata.Topic) (offsets []CommittedOffset) {
 	for _, tp := range g.AppendCommitted(nil, t.Name) {
-		if o, _ := g.Offset(t.Name, tp.Partition); o.IsOf(t) && !o.storesTopicID() {
+		if o, _ := g.Offset(t.Name, tp.Partition); o.BelongsTo(t) && !o.storesTopicID() {
 			offsets = append(offsets, CommittedOffset{tp, o})
 		}
 	}
@@ -49,8 +49,8 @@ type RestoreOffsets struct{ Offsets []CommittedOffset }
 func (*RestoreOffsets) isRequest() {}
 
 func (g *Group) restoreOffsets(s *step, r *RestoreOffsets) {
-	if g.kind.typ == Share { // the id has been reused, and the offsets mean nothing to this group
-		s.answer(s.ticket, nil)
+	if g.runner.typ == Share { // the id has been reused, and the offsets mean nothing to this group
+		s.respond(s.ticket, nil)
 		return
 	}
 	g.writeOffsets(s, r.Offsets)
@@ -60,8 +60,8 @@ func (g *Group) restoreOffsets(s *step, r *RestoreOffsets) {
 // knows the topic only by its name, and may keep its positions when another topic gets that name.
 func (g *Group) IsAssigned(topic string) bool {
 	inTopic := func(tp TopicPartition) bool { return tp.Topic == topic }
-	for _, m := range g.class.members {
-		if g.class.protocolType == consumerType && slices.ContainsFunc(assignedPartitions(m.assignment), inTopic) {
+	for _, m := range g.classic.members {
+		if g.classic.protocolType == consumerType && slices.ContainsFunc(assignedPartitions(m.assignment), inTopic) {
 			return true
 		}
 	}

@@ -2,10 +2,10 @@ package group
 
 // ProtocolType is what kind of members the group has or had last: "consumer" for consumers, empty if it never had any.
 func (g *Group) ProtocolType() string {
-	if g.kind.members != nil {
-		return g.kind.typ.String()
+	if g.runner.members != nil {
+		return g.runner.typ.String()
 	}
-	return g.class.protocolType
+	return g.classic.protocolType
 }
 
 // Description is a group in a DescribeGroups response.
@@ -30,7 +30,7 @@ type MemberDescription struct {
 
 // Describe describes the group as it stands.
 func (g *Group) Describe() Description {
-	c := &g.class
+	c := &g.classic
 	d := Description{State: g.State(), ProtocolType: c.protocolType, Generation: c.generation, Leader: c.leader}
 	if c.state == Stable {
 		d.Protocol = c.protocol

@@ -14,7 +14,7 @@ func TestDropOffsetsSparesWhatHasChangedAndDeletesAnEmptyGroup(t *testing.T) {
 			g.Apply(record)
 		}
 		if d.Write != 0 {
-			d = g.Committed(Now{Wall: 9}, d.Write)
+			d = g.WriteCommitted(Now{Wall: 9}, d.Write)
 		}
 		for _, reply := range d.Replies {
 			err = errors.Join(err, reply.Err)
@@ -39,12 +39,12 @@ func TestDropOffsetsSparesWhatHasChangedAndDeletesAnEmptyGroup(t *testing.T) {
 		t.Fatalf("the offsets %+v are left, want only the one that has changed", left)
 	}
 	must(&DropOffsets{Offsets: g.Offsets()})
-	if !g.Vacant() {
+	if !g.IsRemovable() {
 		t.Fatalf("the group without offsets is %s", g.State())
 	}
 
 	commit("a", 1)
-	must(&Join{ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}}, Session: time.Minute, Fresh: "m"})
+	must(&Join{ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}}, SessionTimeout: time.Minute, MemberIDSuffix: "m"})
 	if err := decide(&DropOffsets{Offsets: g.Offsets()}); !errors.Is(err, ErrNonEmpty) || len(g.Offsets()) != 1 {
 		t.Errorf("with a member, got %v and the offsets %+v", err, g.Offsets())
 	}

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Term says how old offsets may get. Its times are in milliseconds since 1970.
-type Term struct {
-	// Oldest is the time since which the cluster has run for offsets.retention.minutes.
-	Oldest int64
-	// Cutoff gives that time for an offset with a retention of its own.
-	Cutoff func(time.Duration) time.Time
-	// Restored is when offsets were last restored from a backup. No retention counts from earlier,
+// RetentionPolicy says how old offsets may get. Its times are in milliseconds since 1970.
+type RetentionPolicy struct {
+	// CutoffMs is the time since which the cluster has run for offsets.retention.minutes.
+	CutoffMs int64
+	// CutoffFor gives that time for an offset with a retention of its own.
+	CutoffFor func(time.Duration) time.Time
+	// RestoredMs is when offsets were last restored from a backup. No retention counts from earlier,
 	// because no group could commit while its cluster was gone.
-	Restored int64
+	RestoredMs int64
 	// KeepLongLived exempts the offsets of long-lived groups from expiration.
 	KeepLongLived bool
 	// OutOfLog reports whether an offset is known to be outside its log, which ends that exemption.
@@ -29,21 +29,21 @@ type Term struct {
 //   - an offset with a retention of its own: at its time, under the same conditions.
 //
 // Offsets with a write in flight or a pending transactional commit do not expire, nor do those that
-// a long-lived group keeps. If the decision has a write, t gets an *ExpireAnswer once that is
+// a long-lived group keeps. If the decision has a write, t gets an *ExpireResponse once that is
 // committed.
-func (g *Group) Expire(now Now, t Ticket, term Term) Decision {
+func (g *Group) Expire(now Now, t Ticket, policy RetentionPolicy) Decision {
 	s := &step{now: now}
-	if !g.exists() || g.writes.deleting != 0 || g.kind.typ == Share {
+	if !g.exists() || g.writes.deleting != 0 || g.runner.typ == Share {
 		return s.out
 	}
-	a := &ExpireAnswer{}
+	a := &ExpireResponse{}
 	f := &pendingWrite{}
 	if t != 0 {
-		f.held = []Reply{{Ticket: t, Answer: a}}
+		f.held = []Reply{{Ticket: t, Response: a}}
 	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if margin, ok := g.Margin(&o, term); ok && margin <= 0 && !inFlight[o.TopicPartition] {
+		if margin, ok := g.ExpiryMarginMs(&o, policy); ok && margin <= 0 && !inFlight[o.TopicPartition] {
 			f.offsets, a.Offsets = append(f.offsets, o.TopicPartition), append(a.Offsets, o)
 		}
 	}
@@ -51,41 +51,41 @@ func (g *Group) Expire(now Now, t Ticket, term Term) Decision {
 	return s.out
 }
 
-// ExpireAnswer lists the offsets that have expired.
-type ExpireAnswer struct{ Offsets []CommittedOffset }
+// ExpireResponse lists the offsets that have expired.
+type ExpireResponse struct{ Offsets []CommittedOffset }
 
 // removeOffsets writes the tombstones of the stored offsets in f, and of the group if nothing else
 // is left of it.
 func (g *Group) removeOffsets(s *step, f *pendingWrite) {
-	if g.State() == Empty && len(g.class.reserved) == 0 && len(f.offsets) == g.commit.count && len(g.writes.open) == 0 {
+	if g.State() == Empty && len(g.classic.reserved) == 0 && len(f.offsets) == g.committed.count && len(g.writes.open) == 0 {
 		g.writeTombstones(s, f)
 	} else if len(f.offsets) > 0 {
 		g.write(s, f, g.tombstones(f.offsets)...)
 	}
 }
 
-// Margin returns by how many milliseconds an offset is newer than the oldest that may stay. It returns
+// ExpiryMarginMs returns by how many milliseconds an offset is newer than the oldest that may stay. It returns
 // false while the offset cannot expire.
-func (g *Group) Margin(o *CommittedOffset, term Term) (int64, bool) {
+func (g *Group) ExpiryMarginMs(o *CommittedOffset, policy RetentionPolicy) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
 		return 0, false
 	}
-	if g.keeps(o, term) && (term.OutOfLog == nil || !term.OutOfLog(*o)) {
+	if g.isExempt(o, policy) && (policy.OutOfLog == nil || !policy.OutOfLog(*o)) {
 		return 0, false
 	}
 	if o.ExpireTime >= 0 {
 		own := time.Duration(min(o.ExpireTime-o.CommitTime, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
-		since, term.Oldest = o.CommitTime, term.Cutoff(own).UnixMilli()
+		since, policy.CutoffMs = o.CommitTime, policy.CutoffFor(own).UnixMilli()
 	}
-	return max(since, term.Restored) - term.Oldest, true
+	return max(since, policy.RestoredMs) - policy.CutoffMs, true
 }
 
 // unusedSince returns the time from which an offset's retention counts. It returns false while the
 // offset cannot expire.
 func (g *Group) unusedSince(o *CommittedOffset) (int64, bool) {
-	c := &g.class
-	switch m := g.kind.members; {
+	c := &g.classic
+	switch m := g.runner.members; {
 	case m != nil && m.Len() > 0:
 		return o.CommitTime, true
 	case m != nil:

@@ -69,7 +69,7 @@ type Config struct {
 	InitialDelay      time.Duration   // group.initial.rebalance.delay.ms
 	MaxSize           int             // group.max.size, in members
 	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
-	Kinds             map[Type]Loader // the types that are served besides Classic
+	Loaders           map[Type]Loader // the types that are served besides Classic
 	// Image returns the current metadata without blocking. nil: new partitions get no offsets.
 	Image func() *metadata.Image
 }
@@ -86,28 +86,28 @@ func DefaultConfig() Config {
 // coordinator chooses it. It is not zero, and is unique among the unanswered calls.
 type Ticket uint64
 
-// Write identifies the records of one decision until they are committed or refused. Zero means that
+// WriteID identifies the records of one decision until they are committed or refused. Zero means that
 // there is no write.
-type Write uint64
+type WriteID uint64
 
 // Decision is what the coordinator must do after a call to a Group.
 type Decision struct {
 	Replies []Reply  // send now. Calls of other members that were parked may be among them
-	Write   Write    // not zero: append Records, then call Committed or Refused with it, exactly once
+	Write   WriteID  // not zero: append Records, then call WriteCommitted or Refused with it, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
 	// Producer is set when Records belong to a transaction. The batch then carries that producer's
 	// id. Once the batch is committed, the coordinator passes each record to ApplyTxn instead of
 	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
-	Job      *Job   // not nil: call its Run outside the lock, then Finish
+	Job      *Job   // not nil: call its Run outside the lock, then FinishJob
 	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
 }
 
 // Reply is the answer to one call: Answer, or Err when the call as a whole is refused.
 type Reply struct {
-	Ticket Ticket
-	Answer Answer
-	Err    error
+	Ticket   Ticket
+	Response Response
+	Err      error
 }
 
 // Group is one group id: its committed offsets and its members under the classic protocol (KIP-62, KIP-345, KIP-394).
@@ -118,18 +118,18 @@ type Reply struct {
 //  3. Offset and Offsets show what Apply was given, never what is in flight.
 //  4. a member has at most one parked call; every ticket is answered once.
 type Group struct {
-	id     string
-	conf   *Config
-	commit offsets           // the committed offsets
-	stored storedMembership  // the committed records about the membership
-	class  classic           // the classic protocol's state in memory
-	writes writesInFlight    // decided but not yet applied
-	pend   pendingTxnOffsets // offsets of open transactions
-	kind   membershipRunner  // the members, if the group is not classic
-	active attendance        // up to date
-	logged attendance        // according to the committed records
-	topics followedTopics
-	reset  resetState
+	id             string
+	conf           *Config
+	committed      offsetTable       // the committed offsets
+	stored         storedMembership  // the committed records about the membership
+	classic        classic           // the classic protocol's state in memory
+	writes         writesInFlight    // decided but not yet applied
+	txnOffsets     pendingTxnOffsets // offsets of open transactions
+	runner         membershipRunner  // the members, if the group is not classic
+	activity       activityTracker   // up to date
+	loggedActivity activityTracker   // according to the committed records
+	tracked        trackedTopics
+	reset          resetState
 }
 
 // storedMembership is the group's membership according to the committed records.
@@ -137,7 +137,7 @@ type storedMembership struct {
 	exists  bool
 	typ     Type      // of the newest record that is no tombstone
 	meta    *Metadata // nil unless it exists
-	records keptRecords
+	records compactRecords
 }
 
 func (s *storedMembership) apply(r Record) {
@@ -147,18 +147,18 @@ func (s *storedMembership) apply(r Record) {
 		if r.Metadata != nil {
 			s.exists, s.meta, s.typ = true, r.Metadata, Classic
 		}
-	case *KindRecord:
+	case *MembershipRecord:
 		s.records.set(r.Key, r.Value)
 		if r.Value != nil {
-			s.typ = recordTypes[r.Type].kind
+			s.typ = recordTypes[r.Type].groupType
 		}
 	}
 }
 
 // New returns a group that does not exist yet: calls are answered as for an unknown group until one creates it.
 func New(id string, c *Config) *Group {
-	g := &Group{id: id, conf: c, class: newClassic()}
-	g.kind.g = g
+	g := &Group{id: id, conf: c, classic: newClassic()}
+	g.runner.g = g
 	return g
 }
 
@@ -171,14 +171,14 @@ func (g *Group) Apply(r Record) {
 	switch r := r.(type) {
 	case *OffsetRecord:
 		tp := TopicPartition{r.Topic, r.Partition}
-		g.commit.set(tp, r.Offset)
-		g.pend.supersede(tp)
+		g.committed.set(tp, r.Offset)
+		g.txnOffsets.supersede(tp)
 	default:
 		g.stored.apply(r)
 	}
-	g.logged.replay(r)
-	if g.commit.count == 0 && !g.stored.exists && g.stored.records.Len() == 0 { // the group is deleted
-		g.logged = attendance{}
+	g.loggedActivity.replay(r)
+	if g.committed.count == 0 && !g.stored.exists && g.stored.records.Len() == 0 { // the group is deleted
+		g.loggedActivity = activityTracker{}
 	}
 }
 
@@ -186,17 +186,17 @@ func (g *Group) Apply(r Record) {
 // the log when the broker became the leader. The sessions of the stored members start now, so the
 // time of the failover does not make them expire.
 func (g *Group) Resume(now Now) {
-	g.kind.load(now, &g.stored)
+	g.runner.load(now, &g.stored)
 	if g.conf.Image != nil {
-		g.topics = followedTopics{counts: g.loggedCounts(), stale: true}
+		g.tracked = trackedTopics{counts: g.loggedCounts(), stale: true}
 	}
-	g.active = attendance{Activity: g.logged.Activity, present: g.logged.Joined}
-	g.attend(now)
+	g.activity = activityTracker{Activity: g.loggedActivity.Activity, hasMembers: g.loggedActivity.Joined}
+	g.updateActivity(now)
 }
 
 // resumeClassic starts the classic protocol at a stored generation.
 func (g *Group) resumeClassic(now Now, m *Metadata) {
-	c := &g.class
+	c := &g.classic
 	c.protocolType, c.protocol, c.leader, c.generation, c.since = m.ProtocolType, m.Protocol, m.Leader, m.Generation, m.StateTime
 	for i := range m.Members {
 		c.insert(memberFromRecord(&m.Members[i], m.Protocol, now))
@@ -214,14 +214,14 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 // Decide handles a request. The Decision holds the records to write and the answer, unless the
 // request has to wait.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
-	g.attend(now)
-	defer g.attend(now)
+	g.updateActivity(now)
+	defer g.updateActivity(now)
 	s := &step{now: now, ticket: t}
 	if sync, ok := r.(*Sync); ok && g.keepsOldPosition(now, sync.MemberID) {
-		s.refuse(t, ErrIllegalGeneration)
+		s.reject(t, ErrIllegalGeneration)
 		return s.out
 	}
-	if g.kind.decide(s, r) {
+	if g.runner.decide(s, r) {
 		return s.out
 	}
 	var err error
@@ -248,46 +248,46 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 		err = g.dismissLosses(s, r)
 	case *LiveReset:
 		err = g.liveReset(s, r)
-	case *FetchReset:
-		err = g.fetchReset(s, r)
+	case *MarkResetFetched:
+		err = g.markResetFetched(s, r)
 	case *Delete:
 		err = g.delete(s)
 	}
 	if err != nil {
-		s.refuse(t, err)
+		s.reject(t, err)
 	}
 	return s.out
 }
 
-// Committed answers the calls that waited for write w. The coordinator calls it after Apply of
+// WriteCommitted answers the calls that waited for write w. The coordinator calls it after Apply of
 // every record of w.
-func (g *Group) Committed(now Now, w Write) Decision {
+func (g *Group) WriteCommitted(now Now, w WriteID) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		s.out.Replies = f.held
-		g.writeCommitted(s, w, f)
+		g.completeWrite(s, w, f)
 	}
 	return s.out
 }
 
-// Refused says that the log did not take the records of w: the calls that waited for them fail with
-// err. Later writes that build on w fail too: the coordinator must drop those for which Writing has
+// WriteRejected says that the log did not take the records of w: the calls that waited for them fail with
+// err. Later writes that build on w fail too: the coordinator must drop those for which WriteInFlight has
 // become false.
-func (g *Group) Refused(now Now, w Write, err error) Decision {
+func (g *Group) WriteRejected(now Now, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		g.failWrite(s, w, f, err)
-		g.topics.stale, g.topics.resumeAt = true, now.Mono+followPause
-		if f.kind {
-			g.kind.rollBack(s, w, err)
+		g.tracked.stale, g.tracked.resumeAt = true, now.Mono+countsRetryBackoff
+		if f.fromMembership {
+			g.runner.rollBack(s, w, err)
 		}
 	}
 	return s.out
 }
 
-// Overdue says that the records of w are in the log but were not committed in time (offsets.commit.timeout.ms). The calls
-// that waited fail with err. Apply and Committed follow if the records are committed after all.
-func (g *Group) Overdue(now Now, w Write, err error) Decision {
+// WriteTimedOut says that the records of w are in the log but were not committed in time (offsets.commit.timeout.ms). The calls
+// that waited fail with err. Apply and WriteCommitted follow if the records are committed after all.
+func (g *Group) WriteTimedOut(now Now, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.writes.open[w]; f != nil {
 		g.failWrite(s, w, f, err)
@@ -299,23 +299,23 @@ func (g *Group) Overdue(now Now, w Write, err error) Decision {
 // longer coordinates the group. The Group must not be used afterwards.
 func (g *Group) Close(err error) []Reply {
 	s := &step{}
-	for _, t := range g.unansweredTickets() {
-		s.refuse(t, err)
+	for _, t := range g.pendingTickets() {
+		s.reject(t, err)
 	}
 	return s.out.Replies
 }
 
-// Vacant reports whether the group has no stored state, no members and no writes in flight.
-func (g *Group) Vacant() bool {
-	return !g.exists() && !g.stored.exists && len(g.writes.open) == 0 && len(g.pend.byProducer) == 0
+// IsRemovable reports whether the group has no stored state, no members and no writes in flight.
+func (g *Group) IsRemovable() bool {
+	return !g.exists() && !g.stored.exists && len(g.writes.open) == 0 && len(g.txnOffsets.byProducer) == 0
 }
 
 // exists reports whether clients can see the group. It is false while the group's tombstone is being written.
 func (g *Group) exists() bool {
-	if g.kind.members != nil || len(g.class.members) > 0 || len(g.class.reserved) > 0 || g.class.state != Empty {
+	if g.runner.members != nil || len(g.classic.members) > 0 || len(g.classic.reserved) > 0 || g.classic.state != Empty {
 		return true
 	}
-	return g.writes.deleting == 0 && (g.stored.exists && !g.stored.meta.onlyCounts() || g.commit.count > 0)
+	return g.writes.deleting == 0 && (g.stored.exists && !g.stored.meta.onlyCounts() || g.committed.count > 0)
 }
 
 // step holds the time, the ticket and the output of one call to the state machine.
@@ -325,13 +325,13 @@ type step struct {
 	out    Decision
 }
 
-func (s *step) answer(t Ticket, a Answer) {
+func (s *step) respond(t Ticket, a Response) {
 	if t != 0 {
-		s.out.Replies = append(s.out.Replies, Reply{Ticket: t, Answer: a})
+		s.out.Replies = append(s.out.Replies, Reply{Ticket: t, Response: a})
 	}
 }
 
-func (s *step) refuse(t Ticket, err error) {
+func (s *step) reject(t Ticket, err error) {
 	if t != 0 {
 		s.out.Replies = append(s.out.Replies, Reply{Ticket: t, Err: err})
 	}

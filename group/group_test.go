@@ -8,19 +8,19 @@ import (
 	"time"
 )
 
-// crowd is a group with many members, driven by hand.
-type crowd struct {
-	*shell
-	ids     []string
-	joins   map[Ticket]int // -> member
-	answers []*JoinAnswer  // latest of each member
-	leader  int
-	rounds  map[int32]int // generation -> answers
+// largeGroup is a group with many members, driven by hand.
+type largeGroup struct {
+	*testDriver
+	ids       []string
+	joins     map[Ticket]int  // -> member
+	responses []*JoinResponse // latest of each member
+	leader    int
+	rounds    map[int32]int // generation -> answers
 }
 
-func newCrowd(t *testing.T, n int) *crowd {
-	c := &crowd{shell: newShell(t), ids: make([]string, n), joins: map[Ticket]int{}, answers: make([]*JoinAnswer, n), rounds: map[int32]int{}}
-	c.shell.answer = func(r Reply) {
+func newLargeGroup(t *testing.T, n int) *largeGroup {
+	c := &largeGroup{testDriver: newTestDriver(t), ids: make([]string, n), joins: map[Ticket]int{}, responses: make([]*JoinResponse, n), rounds: map[int32]int{}}
+	c.testDriver.onReply = func(r Reply) {
 		i, ok := c.joins[r.Ticket]
 		if !ok {
 			return
@@ -29,8 +29,8 @@ func newCrowd(t *testing.T, n int) *crowd {
 			c.ids[i] = e.MemberID
 			return
 		}
-		if a, ok := r.Answer.(*JoinAnswer); ok {
-			c.answers[i] = a
+		if a, ok := r.Response.(*JoinResponse); ok {
+			c.responses[i] = a
 			c.rounds[a.Generation]++
 			if a.Leader == a.MemberID {
 				c.leader = i
@@ -41,13 +41,13 @@ func newCrowd(t *testing.T, n int) *crowd {
 }
 
 // join makes member i call, twice if it has no id.
-func (c *crowd) join(i int) {
+func (c *largeGroup) join(i int) {
 	for range 2 {
 		had := c.ids[i] != ""
 		c.joins[c.tickets+1] = i
 		c.decide(&Join{
 			MemberID: c.ids[i], ClientID: "client", ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}},
-			Session: 45 * time.Second, Rebalance: 5 * time.Minute, Fresh: fmt.Sprintf("%04d", i), TwoStep: true,
+			SessionTimeout: 45 * time.Second, RebalanceTimeout: 5 * time.Minute, MemberIDSuffix: fmt.Sprintf("%04d", i), RequireKnownMemberID: true,
 		})
 		if had {
 			return
@@ -56,13 +56,13 @@ func (c *crowd) join(i int) {
 }
 
 // sync makes all members sync.
-func (c *crowd) sync() {
+func (c *largeGroup) sync() {
 	var as []Assignment
-	for _, m := range c.answers[c.leader].Members {
+	for _, m := range c.responses[c.leader].Members {
 		as = append(as, Assignment{m.MemberID, []byte(m.MemberID)})
 	}
 	for i, id := range c.ids {
-		r := &Sync{MemberID: id, Generation: c.answers[i].Generation}
+		r := &Sync{MemberID: id, Generation: c.responses[i].Generation}
 		if i == c.leader {
 			r.Assignments = as
 		}
@@ -73,12 +73,12 @@ func (c *crowd) sync() {
 // A thousand members that start within seconds are one rebalance, not a thousand; another when half of them leave.
 func TestManyMembersJoinInOneRound(t *testing.T) {
 	const n = 1000
-	c := newCrowd(t, n)
+	c := newLargeGroup(t, n)
 	for i := range n {
 		c.join(i)
-		c.pass(5 * time.Millisecond)
+		c.advance(5 * time.Millisecond)
 	}
-	c.pass(4 * time.Second) // three delays, for somebody came in the second
+	c.advance(4 * time.Second) // three delays, for somebody came in the second
 	if c.rounds[1] != n {
 		t.Fatalf("members by generation: %v", c.rounds)
 	}
@@ -87,7 +87,7 @@ func TestManyMembersJoinInOneRound(t *testing.T) {
 		t.Fatalf("%s with %d members", d.State, len(d.Members))
 	}
 	for i := range n / 2 {
-		c.decide(&Leave{Members: []Leaver{{MemberID: c.ids[i]}}})
+		c.decide(&Leave{Members: []LeavingMember{{MemberID: c.ids[i]}}})
 	}
 	for i := n / 2; i < n; i++ {
 		c.join(i)
@@ -101,18 +101,18 @@ func TestManyMembersJoinInOneRound(t *testing.T) {
 }
 
 func TestDeadlinesMoveWithHeartbeats(t *testing.T) {
-	c := newCrowd(t, 100)
+	c := newLargeGroup(t, 100)
 	for i := range c.ids {
 		c.join(i)
 	}
-	c.pass(6 * time.Second)
+	c.advance(6 * time.Second)
 	c.sync()
 	ticks := 0
 	for end := c.now.Mono + 10*time.Minute; c.now.Mono < end; {
 		for _, id := range c.ids {
 			c.decide(&Heartbeat{MemberID: id, Generation: 1})
 		}
-		c.to(c.now.Mono + 3*time.Second)
+		c.advanceTo(c.now.Mono + 3*time.Second)
 		if at, ok := c.g.NextDeadline(); !ok {
 			t.Fatal("nothing ends")
 		} else if at <= c.now.Mono {
@@ -129,36 +129,36 @@ func TestDeadlinesMoveWithHeartbeats(t *testing.T) {
 }
 
 func TestReservedIDsAreBounded(t *testing.T) {
-	s := newShell(t)
+	s := newTestDriver(t)
 	for i := range maxReserved + 10 {
 		s.decide(&Join{
-			ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, Session: 10 * time.Second, TwoStep: true, Fresh: fmt.Sprintf("%06d", i),
+			ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, RequireKnownMemberID: true, MemberIDSuffix: fmt.Sprintf("%06d", i),
 		})
 	}
-	if n := len(s.g.class.reserved); n != maxReserved {
+	if n := len(s.g.classic.reserved); n != maxReserved {
 		t.Errorf("%d ids", n)
 	}
-	if _, ok := s.g.class.reserved["x-000009"]; ok {
+	if _, ok := s.g.classic.reserved["x-000009"]; ok {
 		t.Error("the first ones are still there")
 	}
-	if _, ok := s.g.class.reserved["x-000010"]; !ok {
+	if _, ok := s.g.classic.reserved["x-000010"]; !ok {
 		t.Error("more than necessary were dropped")
 	}
-	s.pass(10 * time.Second)
-	if !s.g.Vacant() {
+	s.advance(10 * time.Second)
+	if !s.g.IsRemovable() {
 		t.Errorf("group is %s after the ids were dropped", s.g.State())
 	}
 }
 
 func TestHistoryIsBounded(t *testing.T) {
-	s := newShell(t)
+	s := newTestDriver(t)
 	s.conf.InitialDelay = 0
 	join := &Join{
-		ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, Session: 10 * time.Second, Fresh: "1",
+		ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "1",
 		Reason: strings.Repeat("é", 200),
 	}
 	s.decide(join)
-	s.pass(0)
+	s.advance(0)
 	for i := range 2 * maxHistory {
 		join.MemberID = "x-1"
 		again := *join
@@ -178,7 +178,7 @@ func TestHistoryIsBounded(t *testing.T) {
 func TestNamesThatCannotBeStoredAreRefused(t *testing.T) {
 	long := strings.Repeat("x", maxString+1)
 	join := func(change func(*Join)) *Join {
-		r := &Join{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, Session: 10 * time.Second, Fresh: "f"}
+		r := &Join{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "f"}
 		change(r)
 		return r
 	}
@@ -202,10 +202,10 @@ func TestNamesThatCannotBeStoredAreRefused(t *testing.T) {
 		{"protocol type", "g", join(func(r *Join) { r.ProtocolType = long }), ErrTooLong},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newShell(t)
+			s := newTestDriver(t)
 			s.g = New(tt.group, &s.conf)
 			var got error
-			s.answer = func(r Reply) { got = r.Err }
+			s.onReply = func(r Reply) { got = r.Err }
 			s.decide(tt.req)
 			if !errors.Is(got, tt.want) {
 				t.Errorf("%v, want %v", got, tt.want)
@@ -238,7 +238,7 @@ func BenchmarkCommit(b *testing.B) {
 		for _, rec := range d.Records {
 			g.Apply(rec)
 		}
-		g.Committed(now, d.Write)
+		g.WriteCommitted(now, d.Write)
 	}
 }
 
@@ -246,7 +246,7 @@ func BenchmarkRound(b *testing.B) {
 	g, now := stableGroup(1000)
 	b.ReportAllocs()
 	for b.Loop() {
-		playRound(g, now, 1000, g.class.generation)
+		runRebalance(g, now, 1000, g.classic.generation)
 	}
 }
 
@@ -256,8 +256,8 @@ func stableGroup(n int) (*Group, Now) {
 	g, now := New("g", &conf), Now{Mono: time.Hour, Wall: 1}
 	for i := range n {
 		g.Decide(now, Ticket(i+1), &Join{
-			ClientID: "client", ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, Session: 45 * time.Second,
-			Rebalance: time.Minute, Fresh: fmt.Sprintf("%04d", i),
+			ClientID: "client", ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 45 * time.Second,
+			RebalanceTimeout: time.Minute, MemberIDSuffix: fmt.Sprintf("%04d", i),
 		})
 	}
 	for g.State() != CompletingRebalance {
@@ -268,12 +268,12 @@ func stableGroup(n int) (*Group, Now) {
 	return g, now
 }
 
-// playRound lets everybody join again and sync.
-func playRound(g *Group, now Now, n int, generation int32) {
+// runRebalance lets everybody join again and sync.
+func runRebalance(g *Group, now Now, n int, generation int32) {
 	for i := range n {
 		g.Decide(now, Ticket(i+1), &Join{
 			MemberID: fmt.Sprintf("client-%04d", i), ClientID: "client", ProtocolType: "consumer",
-			Protocols: []Protocol{{"range", subscription("t", fmt.Sprint(generation))}}, Session: 45 * time.Second, Rebalance: time.Minute,
+			Protocols: []Protocol{{"range", subscription("t", fmt.Sprint(generation))}}, SessionTimeout: 45 * time.Second, RebalanceTimeout: time.Minute,
 		})
 	}
 	syncAll(g, now, n)
@@ -281,8 +281,8 @@ func playRound(g *Group, now Now, n int, generation int32) {
 
 func syncAll(g *Group, now Now, n int) {
 	for i := range n {
-		r := &Sync{MemberID: fmt.Sprintf("client-%04d", i), Generation: g.class.generation}
-		if r.MemberID == g.class.leader {
+		r := &Sync{MemberID: fmt.Sprintf("client-%04d", i), Generation: g.classic.generation}
+		if r.MemberID == g.classic.leader {
 			for j := range n {
 				r.Assignments = append(r.Assignments, Assignment{fmt.Sprintf("client-%04d", j), []byte("a")})
 			}
@@ -291,7 +291,7 @@ func syncAll(g *Group, now Now, n int) {
 		for _, rec := range d.Records {
 			g.Apply(rec)
 		}
-		g.Committed(now, d.Write)
+		g.WriteCommitted(now, d.Write)
 	}
 	if g.State() != Stable {
 		panic(g.State().String())

@@ -11,7 +11,7 @@ func (g *Group) checkJoin(r *Join) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	if r.Session < g.conf.MinSession || r.Session > g.conf.MaxSession {
+	if r.SessionTimeout < g.conf.MinSession || r.SessionTimeout > g.conf.MaxSession {
 		return ErrInvalidSession
 	}
 	if r.tooLong() {
@@ -29,11 +29,11 @@ func (g *Group) join(s *step, r *Join) error {
 		return ErrUnknownMember
 	}
 	if !g.hasRoomForMember(r) {
-		delete(g.class.reserved, r.MemberID)
+		delete(g.classic.reserved, r.MemberID)
 		g.maybeEndJoinPhase(s)
 		return ErrMaxSize
 	}
-	if !g.class.admitsProtocols(r.ProtocolType, r.Protocols) {
+	if !g.classic.admitsProtocols(r.ProtocolType, r.Protocols) {
 		return ErrInconsistentProtocol
 	}
 	if r.MemberID == "" {
@@ -54,7 +54,7 @@ func (g *Group) checkID() error {
 // more than the 32767 bytes of a stored string.
 func (r *Join) tooLong() bool {
 	// A new member's id is built from these strings, so leave room for it.
-	if len(r.ClientID)+len(r.Fresh) >= maxString || len(r.InstanceID)+len(r.Fresh) >= maxString {
+	if len(r.ClientID)+len(r.MemberIDSuffix) >= maxString || len(r.InstanceID)+len(r.MemberIDSuffix) >= maxString {
 		return true
 	}
 	return len(r.MemberID) > maxString || len(r.ProtocolType) > maxString || len(r.ClientHost) > maxString ||
@@ -65,7 +65,7 @@ func (r *Join) tooLong() bool {
 // have joined count. In other states existing members may always rejoin, including static ones
 // without their member id.
 func (g *Group) hasRoomForMember(r *Join) bool {
-	c := &g.class
+	c := &g.classic
 	m := c.members[r.MemberID]
 	if r.MemberID == "" && r.InstanceID != "" {
 		m = c.members[c.instances[r.InstanceID]]
@@ -82,9 +82,9 @@ func (g *Group) hasRoomForMember(r *Join) bool {
 
 // joinNew handles a JoinGroup without a member id.
 func (g *Group) joinNew(s *step, r *Join) error {
-	c := &g.class
+	c := &g.classic
 	if r.InstanceID != "" {
-		id := r.InstanceID + "-" + r.Fresh
+		id := r.InstanceID + "-" + r.MemberIDSuffix
 		if old := c.members[c.instances[r.InstanceID]]; old != nil {
 			g.replaceStaticMember(s, r, old, id)
 			return nil
@@ -92,12 +92,12 @@ func (g *Group) joinNew(s *step, r *Join) error {
 		g.addMember(s, r, id)
 		return nil
 	}
-	id := r.ClientID + "-" + r.Fresh
-	if !r.TwoStep {
+	id := r.ClientID + "-" + r.MemberIDSuffix
+	if !r.RequireKnownMemberID {
 		g.addMember(s, r, id)
 		return nil
 	}
-	until := s.now.Mono + r.Session
+	until := s.now.Mono + r.SessionTimeout
 	c.reserved.add(id, until)
 	c.noteDeadline(until)
 	return &MemberIDRequiredError{MemberID: id}
@@ -106,7 +106,7 @@ func (g *Group) joinNew(s *step, r *Join) error {
 // rejoin handles a JoinGroup with a member id: that of an existing member, or one that a new member
 // got with MEMBER_ID_REQUIRED.
 func (g *Group) rejoin(s *step, r *Join) error {
-	c := &g.class
+	c := &g.classic
 	if _, ok := c.reserved[r.MemberID]; ok && r.InstanceID == "" {
 		delete(c.reserved, r.MemberID)
 		g.addMember(s, r, r.MemberID)
@@ -120,9 +120,9 @@ func (g *Group) rejoin(s *step, r *Join) error {
 	switch {
 	case c.state == CompletingRebalance && same:
 		// The member missed the response. Repeat it without another rebalance.
-		g.repeatJoinAnswer(s, m, m.id == c.leader)
+		g.repeatJoinResponse(s, m, m.id == c.leader)
 	case c.state == Stable && same && m.id != c.leader:
-		g.repeatJoinAnswer(s, m, false)
+		g.repeatJoinResponse(s, m, false)
 	default:
 		g.parkJoin(s, m, r)
 		g.rebalance(s, rebalanceCause{g.rejoinCause(m, same), m.id, r.Reason})
@@ -132,25 +132,25 @@ func (g *Group) rejoin(s *step, r *Join) error {
 
 // rejoinCause returns the rebalance cause for a member that rejoins.
 func (g *Group) rejoinCause(m *member, same bool) Cause {
-	if same && m.id == g.class.leader {
-		return CauseLeader
+	if same && m.id == g.classic.leader {
+		return CauseLeaderRejoined
 	}
-	return CauseChanged
+	return CauseMemberChanged
 }
 
-// repeatJoinAnswer responds with the current generation.
-func (g *Group) repeatJoinAnswer(s *step, m *member, withMembers bool) {
-	s.answer(s.ticket, g.joinAnswer(m, withMembers))
-	g.class.renewSession(m, s.now)
+// repeatJoinResponse responds with the current generation.
+func (g *Group) repeatJoinResponse(s *step, m *member, withMembers bool) {
+	s.respond(s.ticket, g.joinResponse(m, withMembers))
+	g.classic.renewSession(m, s.now)
 }
 
 // addMember creates a member and starts a rebalance.
 func (g *Group) addMember(s *step, r *Join, id string) {
-	c := &g.class
+	c := &g.classic
 	m := &member{
 		id: id, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
-		session: r.Session, rebalance: r.rebalanceTimeout(), protocols: distinct(r.Protocols),
-		deadline: s.now.Mono + newMemberTimeout, join: s.ticket, fresh: true,
+		session: r.SessionTimeout, rebalance: r.rebalanceTimeout(), protocols: distinct(r.Protocols),
+		deadline: s.now.Mono + newMemberTimeout, join: s.ticket, isNew: true,
 	}
 	if len(c.members) == 0 {
 		c.protocolType = r.ProtocolType
@@ -168,10 +168,10 @@ func (g *Group) addMember(s *step, r *Join, id string) {
 // parkJoin holds the member's JoinGroup until the join phase ends. An earlier JoinGroup of that
 // member, presumably from a lost connection, gets a retriable error.
 func (g *Group) parkJoin(s *step, m *member, r *Join) {
-	c := &g.class
+	c := &g.classic
 	g.updateFromJoin(m, r)
 	if m.join != 0 {
-		s.refuse(m.join, ErrRebalanceInProgress)
+		s.reject(m.join, ErrRebalanceInProgress)
 		c.joining--
 	}
 	m.join = s.ticket
@@ -180,18 +180,18 @@ func (g *Group) parkJoin(s *step, m *member, r *Join) {
 
 // updateFromJoin updates the member from its JoinGroup request.
 func (g *Group) updateFromJoin(m *member, r *Join) {
-	g.class.countProtocols(m.protocols, -1)
+	g.classic.countProtocols(m.protocols, -1)
 	m.client = client{r.ClientID, r.ClientHost}
-	m.session, m.rebalance, m.protocols = r.Session, r.rebalanceTimeout(), distinct(r.Protocols)
-	g.class.countProtocols(m.protocols, 1)
+	m.session, m.rebalance, m.protocols = r.SessionTimeout, r.rebalanceTimeout(), distinct(r.Protocols)
+	g.classic.countProtocols(m.protocols, 1)
 }
 
 // rebalanceTimeout is how long the member may take to rejoin. Version 0 has only the session timeout.
 func (r *Join) rebalanceTimeout() time.Duration {
-	if r.Rebalance <= 0 {
-		return r.Session
+	if r.RebalanceTimeout <= 0 {
+		return r.SessionTimeout
 	}
-	return min(r.Rebalance, math.MaxInt32*time.Millisecond)
+	return min(r.RebalanceTimeout, math.MaxInt32*time.Millisecond)
 }
 
 // distinct returns the list without duplicates.
@@ -209,13 +209,13 @@ func distinct(ps []Protocol) []Protocol {
 // old member, whose waiting calls are fenced (KIP-345). A Stable group does not rebalance if the
 // subscription is unchanged and the old member was not revoking partitions.
 func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
-	c := &g.class
+	c := &g.classic
 	wasLeader, leaderBefore := c.leader == old.id, c.leader
-	s.refuse(old.join, ErrFencedInstance)
-	s.refuse(old.sync, ErrFencedInstance)
+	s.reject(old.join, ErrFencedInstance)
+	s.reject(old.sync, ErrFencedInstance)
 	c.remove(old)
 	m := *old
-	m.id, m.join, m.sync, m.fresh, m.syncPending = id, 0, 0, false, false
+	m.id, m.join, m.sync, m.isNew, m.syncPending = id, 0, 0, false, false
 	c.insert(&m)
 	g.updateFromJoin(&m, r)
 	if wasLeader {
@@ -228,20 +228,20 @@ func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
 		g.rebalance(s, rebalanceCause{g.staticRejoinCause(same), id, r.Reason})
 		return
 	}
-	a := g.joinAnswer(&m, wasLeader && r.SkipAssignment)
+	a := g.joinResponse(&m, wasLeader && r.SkipAssignment)
 	a.SkipAssignment = wasLeader && r.SkipAssignment
 	if !r.SkipAssignment {
 		// A client without SkipAssignment must not see itself as the leader, or it would compute new assignments.
 		a.Leader = leaderBefore
 	}
-	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}}, g.metadataRecord(nil, s.now))
+	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Response: a}}}, g.metadataRecord(nil, s.now))
 }
 
 func (g *Group) staticRejoinCause(same bool) Cause {
 	if same {
-		return CauseReturned
+		return CauseStaticRejoined
 	}
-	return CauseChanged
+	return CauseMemberChanged
 }
 
 // isRevoking reports whether a cooperative member joined with partitions that it was not assigned.

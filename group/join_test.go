@@ -26,17 +26,17 @@ func TestStaticRestartRebalancesOnlyDuringRevocation(t *testing.T) {
 		{"not a consumer", "connect", partitions{"t": {0, 1}}, partitions{"t": {0}}, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newShell(t)
-			var joined *JoinAnswer
-			s.answer = func(r Reply) {
+			s := newTestDriver(t)
+			var joined *JoinResponse
+			s.onReply = func(r Reply) {
 				if r.Err != nil {
 					t.Fatal(r.Err)
 				}
-				if a, ok := r.Answer.(*JoinAnswer); ok {
+				if a, ok := r.Response.(*JoinResponse); ok {
 					joined = a
 				}
 			}
-			start := func(owned partitions) JoinAnswer {
+			start := func(owned partitions) JoinResponse {
 				sub := kmsg.ConsumerMemberMetadata{Version: 3, Topics: []string{"t", "u"}}
 				for topic, ps := range owned {
 					sub.OwnedPartitions = append(sub.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: topic, Partitions: ps})
@@ -44,9 +44,9 @@ func TestStaticRestartRebalancesOnlyDuringRevocation(t *testing.T) {
 				joined = nil
 				s.decide(&Join{
 					InstanceID: "i", ProtocolType: tt.protocolType, Protocols: []Protocol{{"cooperative-sticky", sub.AppendTo(nil)}},
-					Session: time.Minute, Rebalance: time.Minute, Fresh: strconv.Itoa(len(s.log)),
+					SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, MemberIDSuffix: strconv.Itoa(len(s.log)),
 				})
-				s.pass(10 * time.Second)
+				s.advance(10 * time.Second)
 				if joined == nil {
 					t.Fatal("JoinGroup got no response")
 				}

@@ -8,13 +8,13 @@ import (
 // membershipRunner drives the Membership of a consumer, share or streams group, and converts the
 // group from one type to another.
 type membershipRunner struct {
-	g       *Group
-	typ     Type
-	members Membership  // nil: Classic
-	ahead   keptRecords // the stored records, with the writes in flight applied
-	last    Write       // the newest write that changed them
-	jobs    []*Job
-	dropped uint64 // see Step.Dropped
+	g         *Group
+	typ       Type
+	members   Membership     // nil: Classic
+	latest    compactRecords // the stored records, with the writes in flight applied
+	lastWrite WriteID        // the newest write that changed them
+	jobs      []*Job
+	dropped   uint64 // see Step.DroppedResponses
 }
 
 // load builds the group's members from its stored records. The newest record decides the group's
@@ -22,10 +22,10 @@ type membershipRunner struct {
 // imported consumer group.
 func (k *membershipRunner) load(now Now, st *storedMembership) {
 	g := k.g
-	g.class = newClassic()
-	k.typ, k.members, k.ahead = Classic, nil, st.records.clone()
-	k.ahead.shareIfEqual(&st.records)
-	if load := g.conf.Kinds[st.typ]; load != nil && st.records.Len() > 0 {
+	g.classic = newClassic()
+	k.typ, k.members, k.latest = Classic, nil, st.records.clone()
+	k.latest.shareIfEqual(&st.records)
+	if load := g.conf.Loaders[st.typ]; load != nil && st.records.Len() > 0 {
 		k.typ, k.members = st.typ, load(g.id, now, st.records.records())
 	} else if st.exists {
 		g.resumeClassic(now, st.meta)
@@ -37,12 +37,12 @@ func (k *membershipRunner) load(now Now, st *storedMembership) {
 func (k *membershipRunner) decide(s *step, r Request) bool {
 	var body any = r
 	var err error
-	_, mixed := k.members.(Mixed)
+	_, mixed := k.members.(ClassicCompatible)
 	switch r := r.(type) {
-	case *KindRequest:
+	case *MembershipRequest:
 		body = r.Body
-		_, err = k.g.As(r.Type)
-		if err != nil && r.Create && k.typ == Classic && k.g.conf.Kinds[r.Type] != nil {
+		_, err = k.g.MembershipAs(r.Type)
+		if err != nil && r.Create && k.typ == Classic && k.g.conf.Loaders[r.Type] != nil {
 			if err = k.createMembership(s, r, err); err == nil {
 				return true
 			}
@@ -70,7 +70,7 @@ func (k *membershipRunner) decide(s *step, r Request) bool {
 		return false
 	}
 	if err != nil {
-		s.refuse(s.ticket, err)
+		s.reject(s.ticket, err)
 	} else {
 		k.runStep(s, func(s *Step) error { return k.members.Decide(s, body) })
 	}
@@ -78,7 +78,7 @@ func (k *membershipRunner) decide(s *step, r Request) bool {
 }
 
 func (k *membershipRunner) runStep(s *step, decide func(*Step) error) {
-	st := &Step{Now: s.now, kind: k, ticket: s.ticket}
+	st := &Step{Now: s.now, runner: k, ticket: s.ticket}
 	if err := decide(st); err != nil {
 		st.reply(nil, err)
 	}
@@ -100,7 +100,7 @@ func (k *membershipRunner) finishStep(s *step, st *Step) {
 	if len(st.records) > 0 {
 		k.write(s, &pendingWrite{}, st.records)
 	}
-	switch f := g.writes.open[k.last]; {
+	switch f := g.writes.open[k.lastWrite]; {
 	case f == nil:
 		s.out.Replies = append(s.out.Replies, st.replies...)
 	case f.failed == nil:
@@ -108,54 +108,54 @@ func (k *membershipRunner) finishStep(s *step, st *Step) {
 	default:
 		k.dropped++
 		for _, r := range st.replies {
-			s.refuse(r.Ticket, f.failed)
+			s.reject(r.Ticket, f.failed)
 		}
 	}
 }
 
 func (k *membershipRunner) write(s *step, f *pendingWrite, rs []Record) {
-	f.kind = true
+	f.fromMembership = true
 	k.g.write(s, f, rs...)
-	k.last, s.out.Caller = s.out.Write, s.ticket
+	k.lastWrite, s.out.Caller = s.out.Write, s.ticket
 }
 
 // discardMembership discards the Membership and returns the tombstones of its records.
 func (k *membershipRunner) discardMembership() (tombstones []Record) {
-	for _, key := range k.ahead.records().keys() {
-		tombstones = append(tombstones, &KindRecord{Group: k.g.id, Key: key})
+	for _, key := range k.latest.records().keys() {
+		tombstones = append(tombstones, &MembershipRecord{Group: k.g.id, Key: key})
 	}
-	k.typ, k.members, k.ahead = Classic, nil, keptRecords{}
+	k.typ, k.members, k.latest = Classic, nil, compactRecords{}
 	return tombstones
 }
 
 // createMembership handles the first request of a new Membership. It returns the error mismatch if
 // a classic group already has the id.
-func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch error) error {
+func (k *membershipRunner) createMembership(s *step, r *MembershipRequest, mismatch error) error {
 	g := k.g
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	members := g.conf.Kinds[r.Type](g.id, s.now, nil)
-	mixed, ok := members.(Mixed)
-	if r.Type == Share && g.exists() || len(g.class.members) > 0 && !ok {
+	members := g.conf.Loaders[r.Type](g.id, s.now, nil)
+	mixed, ok := members.(ClassicCompatible)
+	if r.Type == Share && g.exists() || len(g.classic.members) > 0 && !ok {
 		return mismatch
 	}
 	before := *k
-	st := &Step{Now: s.now, kind: k, ticket: s.ticket, records: k.discardMembership()}
+	st := &Step{Now: s.now, runner: k, ticket: s.ticket, records: k.discardMembership()}
 	if g.exists() || g.stored.exists || len(g.writes.open) > 0 {
 		st.records = append(st.records, &MetadataRecord{Group: g.id})
 	}
 	k.typ, k.members = r.Type, members
 	var err error
-	if len(g.class.members) > 0 {
+	if len(g.classic.members) > 0 {
 		protocols := map[string][]Protocol{}
-		for id, m := range g.class.members {
+		for id, m := range g.classic.members {
 			protocols[id] = m.protocols
 		}
 		// A member in its first rebalance owns no partitions and may not know its id. It joins
 		// again as a new member.
 		old := g.metadataRecord(nil, s.now).Metadata
-		old.Members = slices.DeleteFunc(old.Members, func(m MemberRecord) bool { return g.class.members[m.ID].fresh })
+		old.Members = slices.DeleteFunc(old.Members, func(m MemberRecord) bool { return g.classic.members[m.ID].isNew })
 		err = mixed.Upgrade(st, old, protocols)
 	}
 	if err == nil {
@@ -165,7 +165,7 @@ func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch er
 		*k = before
 		return err
 	}
-	if k.ahead.Len() == 0 {
+	if k.latest.Len() == 0 {
 		*k, st.records = before, nil
 	} else {
 		k.endClassic(s, ErrRebalanceInProgress)
@@ -176,11 +176,11 @@ func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch er
 
 // endClassic fails the parked calls of the classic protocol and forgets its members.
 func (k *membershipRunner) endClassic(s *step, err error) {
-	for _, m := range k.g.class.sortedMembers() {
-		s.refuse(m.join, err)
-		s.refuse(m.sync, err)
+	for _, m := range k.g.classic.sortedMembers() {
+		s.reject(m.join, err)
+		s.reject(m.sync, err)
 	}
-	k.g.class = newClassic()
+	k.g.classic = newClassic()
 }
 
 // convertEmptyToClassic makes a group without members a classic one, for a member that is about to
@@ -189,7 +189,7 @@ func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
 	switch {
 	case r.MemberID != "":
 		return ErrUnknownMember
-	case !k.g.class.admitsProtocols(r.ProtocolType, r.Protocols):
+	case !k.g.classic.admitsProtocols(r.ProtocolType, r.Protocols):
 		return ErrInconsistentProtocol
 	}
 	k.write(s, &pendingWrite{}, append(k.discardMembership(), k.g.metadataRecord(nil, s.now)))
@@ -198,21 +198,21 @@ func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
 
 // rollBack returns the group to its state before a write that the log refused. Earlier writes are
 // in the log; later writes are cancelled.
-func (k *membershipRunner) rollBack(s *step, refused Write, err error) {
+func (k *membershipRunner) rollBack(s *step, rejected WriteID, err error) {
 	g := k.g
 	k.endClassic(s, err)
 	for _, j := range k.jobs {
-		s.refuse(j.ticket, err)
+		s.reject(j.ticket, err)
 		j.ticket = 0
 	}
 	st := g.stored
 	st.records = st.records.clone()
 	for _, w := range slices.Sorted(maps.Keys(g.writes.open)) {
-		if w > refused {
+		if w > rejected {
 			g.failWrite(s, w, g.endWrite(w), err)
 			continue
 		}
-		k.last = w
+		k.lastWrite = w
 		for _, r := range g.writes.open[w].records {
 			st.apply(r)
 		}
@@ -223,10 +223,10 @@ func (k *membershipRunner) rollBack(s *step, refused Write, err error) {
 // mayCommit checks an offset commit. The Membership decides about commits of members. Tools may
 // commit while the group is empty.
 func (k *membershipRunner) mayCommit(r *Commit) error {
-	c, ok := k.members.(Committer)
+	c, ok := k.members.(CommitValidator)
 	switch {
 	case !ok:
-		_, err := k.g.As(Consumer)
+		_, err := k.g.MembershipAs(Consumer)
 		return err
 	case r.Generation < 0 && k.members.Len() == 0:
 		return nil
@@ -239,6 +239,6 @@ func (k *membershipRunner) mayCommitInTxn(r *TxnCommit) error {
 		return nil
 	}
 	return k.mayCommit(&Commit{
-		MemberID: r.MemberID, InstanceID: r.InstanceID, Generation: r.Generation, KnowsEpochs: true, Offsets: r.Offsets,
+		MemberID: r.MemberID, InstanceID: r.InstanceID, Generation: r.Generation, SupportsMemberEpoch: true, Offsets: r.Offsets,
 	})
 }

@@ -12,9 +12,9 @@ import (
 
 // recordTypes describes the records of consumer, share and streams groups.
 var recordTypes = map[int16]struct {
-	kind  Type
-	named bool // the key ends with a member id or a regular expression
-	rank  int  // Kafka replays the tombstones of a group only in this order
+	groupType Type
+	named     bool // the key ends with a member id or a regular expression
+	rank      int  // Kafka replays the tombstones of a group only in this order
 }{
 	8: {Consumer, true, 0}, 14: {Share, true, 0}, 22: {Streams, true, 0}, // current assignment
 	7: {Consumer, true, 1}, 13: {Share, true, 1}, 21: {Streams, true, 1}, // target assignment
@@ -33,20 +33,20 @@ type Key struct {
 	Name string // member id or regular expression; empty for records about the whole group
 }
 
-// KindRecord is a record of a consumer, share or streams group. Only the group's Membership decodes the value.
-type KindRecord struct {
+// MembershipRecord is a record of a consumer, share or streams group. Only the group's Membership decodes the value.
+type MembershipRecord struct {
 	Group string
 	Key
 	Value []byte // begins with its version; nil: a tombstone
 }
 
 // GroupID is the group that the record is about.
-func (r *KindRecord) GroupID() string { return r.Group }
+func (r *MembershipRecord) GroupID() string { return r.Group }
 
 // Tombstone reports whether the record removes its key.
-func (r *KindRecord) Tombstone() bool { return r.Value == nil }
+func (r *MembershipRecord) Tombstone() bool { return r.Value == nil }
 
-func (r *KindRecord) appendKey(dst []byte) []byte {
+func (r *MembershipRecord) appendKey(dst []byte) []byte {
 	dst = appendString(appendInt16(dst, r.Type), r.Group)
 	if recordTypes[r.Type].named {
 		dst = appendString(dst, r.Name)
@@ -54,12 +54,12 @@ func (r *KindRecord) appendKey(dst []byte) []byte {
 	return dst
 }
 
-func decodeKindRecord(typ int16, key *codec.Reader, value []byte) (Record, error) {
+func decodeMembershipRecord(typ int16, key *codec.Reader, value []byte) (Record, error) {
 	t, ok := recordTypes[typ]
 	if !ok {
 		return nil, &UnknownTypeError{Type: typ, Version: -1}
 	}
-	r := &KindRecord{Group: key.String(), Type: typ, Value: bytes.Clone(value)}
+	r := &MembershipRecord{Group: key.String(), Type: typ, Value: bytes.Clone(value)}
 	if t.named {
 		r.Name = key.String()
 	}
@@ -93,10 +93,10 @@ func (rs Records) keys() []Key {
 	})
 }
 
-// keptRecords holds the same data as Records, in the compact form in which a Group stores it.
-type keptRecords struct{ SmallMap[Key, []byte] }
+// compactRecords holds the same data as Records, in the compact form in which a Group stores it.
+type compactRecords struct{ SmallMap[Key, []byte] }
 
-func (rs *keptRecords) set(k Key, value []byte) {
+func (rs *compactRecords) set(k Key, value []byte) {
 	rs.few = slices.Clone(rs.few) // the slice may be shared; see share
 	if value == nil {
 		rs.Delete(k)
@@ -107,13 +107,13 @@ func (rs *keptRecords) set(k Key, value []byte) {
 
 // shareIfEqual saves memory: if other holds the same few records, as it does when no write is in
 // flight, both use one copy.
-func (rs *keptRecords) shareIfEqual(other *keptRecords) {
+func (rs *compactRecords) shareIfEqual(other *compactRecords) {
 	same := func(a, b mapEntry[Key, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
 	if slices.EqualFunc(rs.few, other.few, same) {
 		rs.few = other.few
 	}
 }
 
-func (rs *keptRecords) clone() keptRecords { return keptRecords{rs.Clone()} }
+func (rs *compactRecords) clone() compactRecords { return compactRecords{rs.Clone()} }
 
-func (rs *keptRecords) records() Records { return maps.Collect(rs.All()) }
+func (rs *compactRecords) records() Records { return maps.Collect(rs.All()) }

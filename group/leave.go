@@ -5,15 +5,15 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	m, err := g.class.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
+	m, err := g.classic.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
-	g.class.renewSession(m, s.now)
-	if g.class.state == PreparingRebalance {
+	g.classic.renewSession(m, s.now)
+	if g.classic.state == PreparingRebalance {
 		return ErrRebalanceInProgress
 	}
-	s.answer(s.ticket, &HeartbeatAnswer{})
+	s.respond(s.ticket, &HeartbeatResponse{})
 	return nil
 }
 
@@ -23,7 +23,7 @@ func (g *Group) leave(s *step, r *Leave) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	a := &LeaveAnswer{}
+	a := &LeaveResponse{}
 	why, gone := rebalanceCause{}, false
 	for _, l := range r.Members {
 		id, err := g.leaveOne(s, l)
@@ -32,7 +32,7 @@ func (g *Group) leave(s *step, r *Leave) error {
 			why, gone = rebalanceCause{CauseLeft, id, l.Reason}, true
 		}
 	}
-	s.answer(s.ticket, a)
+	s.respond(s.ticket, a)
 	if gone {
 		g.rebalance(s, why)
 	} else {
@@ -43,8 +43,8 @@ func (g *Group) leave(s *step, r *Leave) error {
 
 // leaveOne removes one member, or withdraws an id that a new member was given but has not joined
 // with yet. It returns that id.
-func (g *Group) leaveOne(s *step, l Leaver) (id string, err error) {
-	c := &g.class
+func (g *Group) leaveOne(s *step, l LeavingMember) (id string, err error) {
+	c := &g.classic
 	if _, ok := c.reserved[l.MemberID]; ok && l.InstanceID == "" {
 		delete(c.reserved, l.MemberID)
 		return "", nil
@@ -63,7 +63,7 @@ func (g *Group) leaveOne(s *step, l Leaver) (id string, err error) {
 
 // removeMember removes a member and fails its parked calls, so that a client that is still running rejoins.
 func (g *Group) removeMember(s *step, m *member) {
-	g.class.remove(m)
-	s.refuse(m.join, ErrUnknownMember)
-	s.refuse(m.sync, ErrUnknownMember)
+	g.classic.remove(m)
+	s.reject(m.join, ErrUnknownMember)
+	s.reject(m.sync, ErrUnknownMember)
 }

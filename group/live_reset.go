@@ -19,12 +19,12 @@ import (
 // two stages are stored as the offset's Origin, and thus hold on a new coordinator.
 
 const (
-	// resetFence ends both stages, for consumers that seek to positions of their own. It is the
+	// resetFenceTimeout ends both stages, for consumers that seek to positions of their own. It is the
 	// default of max.poll.interval.ms, within which work in flight has ended.
-	resetFence = 5 * time.Minute
-	// txnHold is how long after an attempt at a reset new transactions must wait to commit offsets.
+	resetFenceTimeout = 5 * time.Minute
+	// txnHoldDuration is how long after an attempt at a reset new transactions must wait to commit offsets.
 	// Otherwise a busy application would always have some pending.
-	txnHold = 2 * time.Second
+	txnHoldDuration = 2 * time.Second
 	// rejoinWait is how long the next assignment waits for the removed members, which is above the
 	// default heartbeat intervals. Otherwise the first one to return would get partitions that the
 	// others still read, and a late commit could decide where their next owner begins.
@@ -33,14 +33,14 @@ const (
 
 // The errors of a live reset.
 var (
-	ErrNoLiveReset = errors.New("the group cannot be reset while it is active")
-	ErrResetWaits  = errors.New("an open transaction has pending offset commits for the group")
-	ErrResetting   = errors.New("the group's offsets are being reset")
-	ErrOffsetMoved = errors.New("cannot reset the committed offset, because it has changed")
+	ErrLiveResetUnsupported = errors.New("the group cannot be reset while it is active")
+	ErrResetBlockedByTxn    = errors.New("an open transaction has pending offset commits for the group")
+	ErrResetting            = errors.New("the group's offsets are being reset")
+	ErrOffsetChanged        = errors.New("cannot reset the committed offset, because it has changed")
 )
 
-// LiveReset removes all members and commits offsets. The answer is a *CommitAnswer. The caller
-// repeats it after ErrResetWaits, so a reset that was given up does not happen later.
+// LiveReset removes all members and commits offsets. The answer is a *CommitResponse. The caller
+// repeats it after ErrResetBlockedByTxn, so a reset that was given up does not happen later.
 type LiveReset struct {
 	Offsets []CommitOffset
 	// Expected has the offsets that must still be the committed ones. It may be nil.
@@ -48,15 +48,15 @@ type LiveReset struct {
 	DryRun   bool
 }
 
-// FetchReset says that a client is about to get offsets for which AwaitsFetch holds. The answer is
+// MarkResetFetched says that a client is about to get offsets for which AwaitsFetch holds. The answer is
 // nil.
-type FetchReset struct {
+type MarkResetFetched struct {
 	ClientID   string
 	Partitions []TopicPartition
 }
 
-func (*LiveReset) isRequest()  {}
-func (*FetchReset) isRequest() {}
+func (*LiveReset) isRequest()        {}
+func (*MarkResetFetched) isRequest() {}
 
 // Resettable is a Membership that allows a LiveReset.
 type Resettable interface {
@@ -69,8 +69,8 @@ type Resettable interface {
 
 // resetState is what a coordinator knows of live resets beyond the log.
 type resetState struct {
-	holdUntil  time.Duration // see txnHold
-	write      Write         // of the last reset
+	holdUntil  time.Duration // see txnHoldDuration
+	write      WriteID       // of the last reset
 	generation int32         // no member that it removed had a higher one
 	removed    int32         // their number
 	waitUntil  time.Duration // see rejoinWait
@@ -82,47 +82,47 @@ func (r *resetState) noteClients(now Now, ids []string) {
 	if r.clients == nil {
 		r.clients = map[string]time.Duration{}
 	}
-	maps.DeleteFunc(r.clients, func(_ string, at time.Duration) bool { return now.Mono-at > resetFence })
+	maps.DeleteFunc(r.clients, func(_ string, at time.Duration) bool { return now.Mono-at > resetFenceTimeout })
 	for _, id := range ids {
 		r.clients[id] = now.Mono
 	}
 }
 
 func (g *Group) awaitsMembers(now Now) bool {
-	return now.Mono < g.reset.waitUntil && g.Members() < int(g.reset.removed)
+	return now.Mono < g.reset.waitUntil && g.MemberCount() < int(g.reset.removed)
 }
 
 // AwaitsMembers reports whether the next assignment waits for members that a LiveReset has removed.
-func (s *Step) AwaitsMembers() bool { return s.kind.g.awaitsMembers(s.Now) }
+func (s *Step) AwaitsMembers() bool { return s.runner.g.awaitsMembers(s.Now) }
 
 func (g *Group) liveReset(s *step, r *LiveReset) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	if why := g.whyNoLiveReset(); why != "" {
-		return fmt.Errorf("%w: %s", ErrNoLiveReset, why)
+	if why := g.liveResetObstacle(); why != "" {
+		return fmt.Errorf("%w: %s", ErrLiveResetUnsupported, why)
 	}
 	if r.DryRun || len(r.Offsets) == 0 {
-		s.answer(s.ticket, &CommitAnswer{})
+		s.respond(s.ticket, &CommitResponse{})
 		return nil
 	}
-	fence := g.Members() > 0 || g.Writing(g.reset.write)
+	fence := g.MemberCount() > 0 || g.WriteInFlight(g.reset.write)
 	for _, o := range r.Offsets {
 		if g.Unstable(o.Topic, o.Partition) {
-			g.reset.holdUntil = s.now.Mono + txnHold
-			return ErrResetWaits
+			g.reset.holdUntil = s.now.Mono + txnHoldDuration
+			return ErrResetBlockedByTxn
 		}
 		old, _ := g.Offset(o.Topic, o.Partition)
 		want, expected := r.Expected[TopicPartition{o.Topic, o.Partition}]
 		if expected && old.Offset != want && old.Offset != o.Offset { // the latter: a repeated request
-			return fmt.Errorf("%w from %d to %d in %s-%d", ErrOffsetMoved, want, old.Offset, o.Topic, o.Partition)
+			return fmt.Errorf("%w from %d to %d in %s-%d", ErrOffsetChanged, want, old.Offset, o.Topic, o.Partition)
 		}
 		fence = fence || old.fenced(s.now) // the members of an earlier reset are not back yet
 	}
 	g.removeAllMembers(s)
 	commit := &Commit{Offsets: r.Offsets, Retention: -1, Reset: true, ResetIf: AlwaysReset}
 	if fence {
-		commit.origin = ResetUnread
+		commit.origin = OriginResetUnfetched
 	}
 	f, rs := g.commitRecords(s, commit)
 	g.addToWrite(s, f, rs)
@@ -130,23 +130,23 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 	return nil
 }
 
-// whyNoLiveReset says why removing the members would not move the group, or would do harm.
-func (g *Group) whyNoLiveReset() string {
+// liveResetObstacle says why removing the members would not move the group, or would do harm.
+func (g *Group) liveResetObstacle() string {
 	isConnector := func(id string) bool { return strings.HasPrefix(id, "connector-consumer-") }
 	switch protocol := g.ProtocolType(); {
-	case g.kind.typ == Share:
+	case g.runner.typ == Share:
 		return "share group members do not use committed offsets"
-	case g.kind.typ == Streams || g.class.supported["stream"] > 0:
+	case g.runner.typ == Streams || g.classic.supported["stream"] > 0:
 		return "it is a Kafka Streams application, whose state stores would not match the new offsets"
 	case protocol == "connect" || slices.ContainsFunc(g.clientIDs(), isConnector):
 		return "it belongs to Kafka Connect, whose connectors track their own positions"
 	case protocol != "" && protocol != consumerType:
 		return fmt.Sprintf("its members are not consumers (their protocol type is %.100q)", protocol)
-	case g.Members() == 0 && g.active.LastMs != 0 && !g.active.Joined:
+	case g.MemberCount() == 0 && g.activity.LastMs != 0 && !g.activity.Joined:
 		return "its consumers commit offsets without joining the group, so they cannot be made to fetch the new offsets"
 	}
-	for _, o := range g.commit.all() {
-		if o.origin == UnnamedMember && g.commit.lastMs-o.commitTime < resetFence.Milliseconds() {
+	for _, o := range g.committed.all() {
+		if o.origin == OriginAnonymousTxn && g.committed.lastMs-o.commitTime < resetFenceTimeout.Milliseconds() {
 			return "its transactions commit offsets without a member id, so a late commit could undo the reset"
 		}
 	}
@@ -155,11 +155,11 @@ func (g *Group) whyNoLiveReset() string {
 
 // clientIDs lists the client ids of the members that can have partitions.
 func (g *Group) clientIDs() (ids []string) {
-	if m, ok := g.kind.members.(Resettable); ok {
+	if m, ok := g.runner.members.(Resettable); ok {
 		return m.ClientIDs()
 	}
-	for _, m := range g.class.members {
-		if !m.fresh {
+	for _, m := range g.classic.members {
+		if !m.isNew {
 			ids = append(ids, m.client.id)
 		}
 	}
@@ -167,16 +167,16 @@ func (g *Group) clientIDs() (ids []string) {
 }
 
 func (g *Group) removeAllMembers(s *step) {
-	if g.Members() == 0 {
+	if g.MemberCount() == 0 {
 		return
 	}
 	g.reset.noteClients(s.now, g.clientIDs())
-	g.reset.removed, g.reset.waitUntil = int32(g.Members()), s.now.Mono+rejoinWait
-	if m, ok := g.kind.members.(Resettable); ok {
-		g.kind.runStep(s, func(s *Step) error { g.reset.generation = m.RemoveAll(s); return nil })
+	g.reset.removed, g.reset.waitUntil = int32(g.MemberCount()), s.now.Mono+rejoinWait
+	if m, ok := g.runner.members.(Resettable); ok {
+		g.runner.runStep(s, func(s *Step) error { g.reset.generation = m.RemoveAll(s); return nil })
 		return
 	}
-	c := &g.class
+	c := &g.classic
 	g.reset.generation = c.generation
 	clear(c.reserved) // a running rebalance must wait for nobody
 	c.round.initial, c.round.cause = false, rebalanceCause{kind: CauseReset}
@@ -186,14 +186,14 @@ func (g *Group) removeAllMembers(s *step) {
 // fenced reports whether the offset is still guarded by the live reset that has written it.
 func (o *Offset) fenced(now Now) bool {
 	age := now.Wall - o.CommitTime
-	return (o.Origin == ResetUnread || o.Origin == ResetRead) && max(age, -age) < resetFence.Milliseconds()
+	return (o.Origin == OriginResetUnfetched || o.Origin == OriginResetFetched) && max(age, -age) < resetFenceTimeout.Milliseconds()
 }
 
-// AwaitsFetch reports whether a FetchReset must succeed before a consumer gets the offset.
-func (o *Offset) AwaitsFetch() bool { return o.Origin == ResetUnread }
+// AwaitsFetch reports whether a MarkResetFetched must succeed before a consumer gets the offset.
+func (o *Offset) AwaitsFetch() bool { return o.Origin == OriginResetUnfetched }
 
-// fetchReset tells members from tools by the client id: a classic OffsetFetch names no member.
-func (g *Group) fetchReset(s *step, r *FetchReset) error {
+// markResetFetched tells members from tools by the client id: a classic OffsetFetch names no member.
+func (g *Group) markResetFetched(s *step, r *MarkResetFetched) error {
 	var read []CommittedOffset
 	member, inFlight := slices.Contains(g.clientIDs(), r.ClientID), g.writes.partitionsInFlight()
 	for _, tp := range r.Partitions {
@@ -204,11 +204,11 @@ func (g *Group) fetchReset(s *step, r *FetchReset) error {
 		if inFlight[tp] {
 			return ErrResetting
 		}
-		o.Origin = ResetRead
+		o.Origin = OriginResetFetched
 		read = append(read, CommittedOffset{tp, o})
 	}
 	if len(read) == 0 {
-		s.answer(s.ticket, nil)
+		s.respond(s.ticket, nil)
 	} else {
 		g.writeOffsets(s, read)
 	}
@@ -219,14 +219,14 @@ func (g *Group) fetchReset(s *step, r *FetchReset) error {
 // offset nobody has fetched. With a cooperative assignor, franz-go does so if a commit tells it of
 // its removal, and would just read on. A failed SyncGroup makes every client drop its partitions.
 func (g *Group) keepsOldPosition(now Now, memberID string) bool {
-	if !g.commit.wasReset {
+	if !g.committed.wasReset {
 		return false
 	}
 	var subscription []byte
-	if m, ok := g.kind.members.(Resettable); ok {
+	if m, ok := g.runner.members.(Resettable); ok {
 		subscription = m.ClassicSubscription(memberID)
-	} else if m := g.class.members[memberID]; m != nil {
-		subscription = m.metadata(g.class.protocol)
+	} else if m := g.classic.members[memberID]; m != nil {
+		subscription = m.metadata(g.classic.protocol)
 	}
 	return slices.ContainsFunc(ownedPartitions(subscription), func(tp TopicPartition) bool {
 		o, _ := g.Offset(tp.Topic, tp.Partition)
@@ -234,17 +234,17 @@ func (g *Group) keepsOldPosition(now Now, memberID string) bool {
 	})
 }
 
-// guardReset refuses a commit that may hold a position from before a live reset. refusal is the
+// rejectPreResetCommit refuses a commit that may hold a position from before a live reset. refusal is the
 // result of checking the commit's member.
-func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
-	if refusal != nil {
+func (g *Group) rejectPreResetCommit(now Now, r *Commit, memberErr error) error {
+	if memberErr != nil {
 		// The first error would end a static member that has rejoined, and after the second one
 		// clients repeat the commit with their new epoch.
-		misleads := errors.Is(refusal, ErrFencedInstance) || errors.Is(refusal, ErrStaleEpoch)
+		misleads := errors.Is(memberErr, ErrFencedInstance) || errors.Is(memberErr, ErrStaleEpoch)
 		if misleads && r.Generation > 0 && r.Generation <= g.reset.generation {
 			return g.lateCommitError(r.MemberID)
 		}
-		return refusal
+		return memberErr
 	}
 	if r.Reset || r.ResetIf == AlwaysReset || g.isOtherTool(r) {
 		return nil
@@ -253,7 +253,7 @@ func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
 		old, _ := g.Offset(o.Topic, o.Partition)
 		return old.fenced(now) && (old.AwaitsFetch() || r.Generation < 0 || o.Offset < old.Offset)
 	}
-	if g.Writing(g.reset.write) || g.commit.wasReset && slices.ContainsFunc(r.Offsets, late) {
+	if g.WriteInFlight(g.reset.write) || g.committed.wasReset && slices.ContainsFunc(r.Offsets, late) {
 		return g.lateCommitError(r.MemberID)
 	}
 	return nil
@@ -263,13 +263,13 @@ func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
 // An empty group alone does not show that, because a slow member commits before it rejoins.
 func (g *Group) isOtherTool(r *Commit) bool {
 	_, removed := g.reset.clients[r.ClientID]
-	return len(g.reset.clients) > 0 && !removed && r.ClientID != "" && g.Members() == 0
+	return len(g.reset.clients) > 0 && !removed && r.ClientID != "" && g.MemberCount() == 0
 }
 
 // lateCommitError returns the error with which a client drops a commit, and keeps its member id.
 func (g *Group) lateCommitError(memberID string) error {
 	err := ErrIllegalGeneration
-	if m, ok := g.kind.members.(Resettable); ok && m.ClassicSubscription(memberID) == nil {
+	if m, ok := g.runner.members.(Resettable); ok && m.ClassicSubscription(memberID) == nil {
 		err = ErrUnknownMember
 	}
 	return fmt.Errorf("%w: the group's offsets were reset", err)

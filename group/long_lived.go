@@ -7,7 +7,7 @@ import (
 
 // A consumer whose offset has expired starts at auto.offset.reset, and by default skips all that it
 // has not read. So a long-lived group keeps its offsets beyond their retention; see
-// Term.KeepLongLived. A group is long-lived once it has been in use for more than a day. So is a
+// RetentionPolicy.KeepLongLived. A group is long-lived once it has been in use for more than a day. So is a
 // group with an offset from a mirror or a restore, because its history is unknown.
 //
 // The Activity and the commit times show how long a group has been in use, but compaction and the
@@ -18,8 +18,8 @@ const longLivedAfter = 24 * time.Hour
 
 // longLivedAt reports whether the group is long-lived if it was last used at the given time.
 func (g *Group) longLivedAt(usedMs int64) bool {
-	firstMs := earliest(g.active.FirstMs, g.commit.firstMs)
-	return g.commit.longLived || firstMs > 0 && usedMs-firstMs > longLivedAfter.Milliseconds()
+	firstMs := earliest(g.activity.FirstMs, g.committed.firstMs)
+	return g.committed.longLived || firstMs > 0 && usedMs-firstMs > longLivedAfter.Milliseconds()
 }
 
 // earliest returns the earlier of two times. A time that is not positive is unknown.
@@ -30,28 +30,28 @@ func earliest(aMs, bMs int64) int64 {
 	return aMs
 }
 
-func (g *Group) keepsOffsets(term Term) bool {
-	return term.KeepLongLived && g.longLivedAt(g.LastUsedMs())
+func (g *Group) exemptsOffsets(policy RetentionPolicy) bool {
+	return policy.KeepLongLived && g.longLivedAt(g.LastUsedMs())
 }
 
-// keeps reports whether an offset is exempt from expiration. A client that asks for a retention of
+// isExempt reports whether an offset is exempt from expiration. A client that asks for a retention of
 // its own gets that retention.
-func (g *Group) keeps(o *CommittedOffset, term Term) bool {
-	return g.keepsOffsets(term) && o.ExpireTime < 0 && o.Offset.Offset >= 0
+func (g *Group) isExempt(o *CommittedOffset, policy RetentionPolicy) bool {
+	return g.exemptsOffsets(policy) && o.ExpireTime < 0 && o.Offset.Offset >= 0
 }
 
 // MarkLongLived rewrites the offsets that a long-lived group committed before it became long-lived.
 // Their commit times do not change.
-func (g *Group) MarkLongLived(now Now, term Term) Decision {
+func (g *Group) MarkLongLived(now Now, policy RetentionPolicy) Decision {
 	s := &step{now: now}
-	if !g.keepsOffsets(term) || g.writes.deleting != 0 {
+	if !g.exemptsOffsets(policy) || g.writes.deleting != 0 {
 		return s.out
 	}
 	var unmarked []CommittedOffset
 	inFlight := g.writes.partitionsInFlight()
-	for tp, packed := range g.commit.all() {
+	for tp, packed := range g.committed.all() {
 		o := CommittedOffset{tp, packed.unpack()}
-		if o.LongLived || o.Copied || !o.storesTopicID() { // tagged fields need a topic id
+		if o.LongLived || o.Mirrored || !o.storesTopicID() { // tagged fields need a topic id
 			continue
 		}
 		if !inFlight[tp] && !g.Unstable(tp.Topic, tp.Partition) { // otherwise it would undo a commit
@@ -63,38 +63,38 @@ func (g *Group) MarkLongLived(now Now, term Term) Decision {
 		slices.SortFunc(unmarked, func(a, b CommittedOffset) int {
 			return comparePartitions(a.TopicPartition, b.TopicPartition)
 		})
-		g.writeOffsets(s, unmarked[:min(len(unmarked), maxStarts)])
+		g.writeOffsets(s, unmarked[:min(len(unmarked), maxOffsetsPerWrite)])
 	}
 	return s.out
 }
 
-// overdue reports whether an offset is past its retention, and stays only because the group is
+// isPastRetention reports whether an offset is past its retention, and stays only because the group is
 // long-lived.
-func (g *Group) overdue(o *CommittedOffset, term Term) bool {
+func (g *Group) isPastRetention(o *CommittedOffset, policy RetentionPolicy) bool {
 	since, ok := g.unusedSince(o)
 	if !ok { // a rebalance does not bring a topic back into use
 		since = o.CommitTime
 	}
-	return max(since, term.Restored) <= term.Oldest && g.keeps(o, term) && !g.Subscribed(o.Topic) &&
+	return max(since, policy.RestoredMs) <= policy.CutoffMs && g.isExempt(o, policy) && !g.Subscribed(o.Topic) &&
 		!g.Unstable(o.Topic, o.Partition) && (ok || len(g.Subscriptions()) > 0)
 }
 
-// OverdueOffsets visits, in no order, the offsets that are past their retention and stay only
+// OffsetsPastRetention visits, in no order, the offsets that are past their retention and stay only
 // because the group is long-lived.
-func (g *Group) OverdueOffsets(term Term, visit func(CommittedOffset)) {
-	if !g.keepsOffsets(term) {
+func (g *Group) OffsetsPastRetention(policy RetentionPolicy, visit func(CommittedOffset)) {
+	if !g.exemptsOffsets(policy) {
 		return
 	}
-	for tp, packed := range g.commit.all() {
-		if o := (CommittedOffset{tp, packed.unpack()}); g.overdue(&o, term) {
+	for tp, packed := range g.committed.all() {
+		if o := (CommittedOffset{tp, packed.unpack()}); g.isPastRetention(&o, policy) {
 			visit(o)
 		}
 	}
 }
 
-func (g *Group) allOverdue(topic string, offsets *topicOffsets, term Term) bool {
+func (g *Group) allPastRetention(topic string, offsets *topicOffsets, policy RetentionPolicy) bool {
 	for partition, packed := range offsets.byPartition.All() {
-		if !g.overdue(&CommittedOffset{TopicPartition{topic, partition}, packed.unpack()}, term) {
+		if !g.isPastRetention(&CommittedOffset{TopicPartition{topic, partition}, packed.unpack()}, policy) {
 			return false
 		}
 	}
@@ -103,12 +103,12 @@ func (g *Group) allOverdue(topic string, offsets *topicOffsets, term Term) bool 
 
 // Dormant reports whether the group exists only because it is long-lived: it has no members, and
 // all of its offsets are past their retention. A dormant group raises no alerts.
-func (g *Group) Dormant(term Term) bool {
-	if g.Members() > 0 || g.commit.count == 0 || !g.keepsOffsets(term) {
+func (g *Group) Dormant(policy RetentionPolicy) bool {
+	if g.MemberCount() > 0 || g.committed.count == 0 || !g.exemptsOffsets(policy) {
 		return false
 	}
-	for topic, offsets := range g.commit.byTopic.All() {
-		if !g.allOverdue(topic, offsets, term) {
+	for topic, offsets := range g.committed.byTopic.All() {
+		if !g.allPastRetention(topic, offsets, policy) {
 			return false
 		}
 	}
@@ -117,12 +117,12 @@ func (g *Group) Dormant(term Term) bool {
 
 // FormerTopics returns the topics that a group which is still in use has stopped consuming: all of
 // its offsets in them are past their retention. They do not count towards the group's lag.
-func (g *Group) FormerTopics(term Term) (topics []string) {
-	if !g.keepsOffsets(term) || g.Dormant(term) {
+func (g *Group) FormerTopics(policy RetentionPolicy) (topics []string) {
+	if !g.exemptsOffsets(policy) || g.Dormant(policy) {
 		return nil
 	}
-	for topic, offsets := range g.commit.byTopic.All() {
-		if g.allOverdue(topic, offsets, term) {
+	for topic, offsets := range g.committed.byTopic.All() {
+		if g.allPastRetention(topic, offsets, policy) {
 			topics = append(topics, topic)
 		}
 	}
@@ -130,4 +130,4 @@ func (g *Group) FormerTopics(term Term) (topics []string) {
 }
 
 // Committer identifies the user who last committed an offset, or is 0; see Offset.Committer.
-func (g *Group) Committer() uint32 { return g.commit.committer }
+func (g *Group) Committer() uint32 { return g.committed.committer }

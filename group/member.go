@@ -24,7 +24,7 @@ type member struct {
 	deadline    time.Duration // when the session ends, unless a call is parked
 	join        Ticket        // the parked JoinGroup, 0: none
 	sync        Ticket        // the parked SyncGroup, 0: none
-	fresh       bool          // first rebalance: the session can expire even while a call is parked
+	isNew       bool          // first rebalance: the session can expire even while a call is parked
 	syncPending bool          // got a JoinGroup response and has not sent SyncGroup yet
 }
 
@@ -33,13 +33,13 @@ type client struct {
 	id, host string
 }
 
-// awaitsAnswer reports whether the member waits for the coordinator. It cannot send heartbeats
+// awaitsResponse reports whether the member waits for the coordinator. It cannot send heartbeats
 // then, so its session is suspended.
-func (m *member) awaitsAnswer() bool { return m.join != 0 || m.sync != 0 }
+func (m *member) awaitsResponse() bool { return m.join != 0 || m.sync != 0 }
 
 // expired reports whether the session is over.
 func (m *member) expired(mono time.Duration) bool {
-	return mono >= m.deadline && (m.fresh || !m.awaitsAnswer())
+	return mono >= m.deadline && (m.isNew || !m.awaitsResponse())
 }
 
 // metadata is what the member sent for a protocol.
@@ -206,7 +206,7 @@ func (c *classic) checkGeneration(memberID, instanceID string, generation int32)
 	if err != nil {
 		return nil, err
 	}
-	if m.fresh || generation != c.generation {
+	if m.isNew || generation != c.generation {
 		return nil, ErrIllegalGeneration
 	}
 	return m, nil
@@ -251,10 +251,10 @@ func (c *classic) collectSubscriptions() {
 // Subscribed reports whether members read the topic, as far as the coordinator can tell: consumers whose subscription does
 // not parse may read anything; groups that are not consumers subscribe to nothing.
 func (g *Group) Subscribed(topic string) bool {
-	if m := g.kind.members; m != nil {
+	if m := g.runner.members; m != nil {
 		return m.Subscribed(topic)
 	}
-	c := &g.class
+	c := &g.classic
 	if !c.topics.known {
 		return c.protocolType == consumerType
 	}

@@ -26,7 +26,7 @@ func (t Type) String() string { return [...]string{"classic", "consumer", "share
 // far are committed. If the log refuses a write, the Group discards the Membership and loads a new
 // one, as after a failover.
 type Membership interface {
-	// Decide handles the Body of a KindRequest. It calls Step.Answer or Step.Offload, or returns an error.
+	// Decide handles the Body of a MembershipRequest. It calls Step.Respond or Step.Offload, or returns an error.
 	Decide(s *Step, request any) error
 	Tick(s *Step)
 	NextDeadline() (time.Duration, bool)
@@ -39,14 +39,14 @@ type Membership interface {
 	Subscribed(topic string) bool
 }
 
-// Committer is a Membership whose group has committed offsets.
-type Committer interface {
+// CommitValidator is a Membership whose group has committed offsets.
+type CommitValidator interface {
 	MayCommit(r *Commit) error
 	MayFetch(memberID string, epoch int32) error
 }
 
-// Mixed is a Membership that also serves classic members: its Decide gets *Join, *Sync, *Heartbeat and *Leave.
-type Mixed interface {
+// ClassicCompatible is a Membership that also serves classic members: its Decide gets *Join, *Sync, *Heartbeat and *Leave.
+type ClassicCompatible interface {
 	// Upgrade takes over the members of a classic group. protocols maps each member id to the
 	// protocols that the member supports.
 	Upgrade(s *Step, m *Metadata, protocols map[string][]Protocol) error
@@ -56,8 +56,8 @@ type Mixed interface {
 // has no records. The members' sessions start now.
 type Loader func(id string, now Now, rs Records) Membership
 
-// KindRequest is a request to a Membership. A group of another type refuses it with ErrNotFound.
-type KindRequest struct {
+// MembershipRequest is a request to a Membership. A group of another type refuses it with ErrNotFound.
+type MembershipRequest struct {
 	Type Type
 	// Create allows the request to create the group, or to convert a classic group. That does not
 	// happen if the request fails or writes no record.
@@ -65,25 +65,25 @@ type KindRequest struct {
 	Body   any
 }
 
-func (*KindRequest) isRequest() {}
+func (*MembershipRequest) isRequest() {}
 
 // Type is the group's type; Classic if it does not exist.
-func (g *Group) Type() Type { return g.kind.typ }
+func (g *Group) Type() Type { return g.runner.typ }
 
-// As returns the group's Membership for reading, which is nil for Classic. It fails with ErrNotFound unless the group has type t.
-func (g *Group) As(t Type) (Membership, error) {
+// MembershipAs returns the group's Membership for reading, which is nil for Classic. It fails with ErrNotFound unless the group has type t.
+func (g *Group) MembershipAs(t Type) (Membership, error) {
 	switch {
 	case !g.exists():
 		return nil, NotFoundError(fmt.Sprintf("Group %s not found.", g.id))
-	case g.kind.typ != t:
+	case g.runner.typ != t:
 		return nil, NotFoundError(fmt.Sprintf("Group %s is not a %s group.", g.id, t))
 	}
-	return g.kind.members, nil
+	return g.runner.members, nil
 }
 
 // MayFetch checks the member that an OffsetFetch names, if it names one.
 func (g *Group) MayFetch(memberID string, epoch int32) error {
-	if c, ok := g.kind.members.(Committer); ok && (memberID != "" || epoch >= 0) {
+	if c, ok := g.runner.members.(CommitValidator); ok && (memberID != "" || epoch >= 0) {
 		return c.MayFetch(memberID, epoch)
 	}
 	return nil
@@ -93,7 +93,7 @@ func (g *Group) MayFetch(memberID string, epoch int32) error {
 type Step struct {
 	Now Now
 
-	kind      *membershipRunner
+	runner    *membershipRunner
 	ticket    Ticket // zero once answered
 	replies   []Reply
 	records   []Record
@@ -101,28 +101,28 @@ type Step struct {
 	downgrade *Metadata
 }
 
-// Answer answers the request.
-func (s *Step) Answer(a Answer) { s.reply(a, nil) }
+// Respond answers the request.
+func (s *Step) Respond(a Response) { s.reply(a, nil) }
 
-func (s *Step) reply(a Answer, err error) {
+func (s *Step) reply(a Response, err error) {
 	if s.ticket != 0 {
-		s.replies = append(s.replies, Reply{Ticket: s.ticket, Answer: a, Err: err})
+		s.replies = append(s.replies, Reply{Ticket: s.ticket, Response: a, Err: err})
 	}
 	s.ticket = 0
 }
 
-// Dropped returns a counter that rises whenever answers are replaced by errors because a write
+// DroppedResponses returns a counter that rises whenever answers are replaced by errors because a write
 // timed out. The Membership keeps its state in that case, so it must repeat whatever it normally
 // tells a member only once.
-func (s *Step) Dropped() uint64 { return s.kind.dropped }
+func (s *Step) DroppedResponses() uint64 { return s.runner.dropped }
 
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
 func (s *Step) Put(typ int16, name string, value []byte) {
 	k := Key{typ, name}
-	if !bytes.Equal(s.kind.ahead.Get(k), value) {
+	if !bytes.Equal(s.runner.latest.Get(k), value) {
 		value = bytes.Clone(value) // the value is kept, so drop the writer's spare capacity
-		s.kind.ahead.set(k, value)
-		s.records = append(s.records, &KindRecord{Group: s.kind.g.id, Key: k, Value: value})
+		s.runner.latest.set(k, value)
+		s.records = append(s.records, &MembershipRecord{Group: s.runner.g.id, Key: k, Value: value})
 	}
 }
 
@@ -130,7 +130,7 @@ func (s *Step) Put(typ int16, name string, value []byte) {
 // Other requests are handled meanwhile. Afterwards the function then continues the request, unless
 // the Membership was discarded.
 func (s *Step) Offload(work func(), then func(*Step) error) {
-	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.kind.members}
+	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.runner.members}
 	s.ticket = 0
 }
 
@@ -138,8 +138,8 @@ func (s *Step) Offload(work func(), then func(*Step) error) {
 // later one that the assignments are incomplete and the members must rejoin.
 func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
 
-// Rebalanced adds a finished rebalance to the group's History.
-func (s *Step) Rebalanced(r Rebalance) { s.kind.g.class.addToHistory(r) }
+// RecordRebalance adds a finished rebalance to the group's History.
+func (s *Step) RecordRebalance(r Rebalance) { s.runner.g.classic.addToHistory(r) }
 
 // Job is a long computation, such as an assignment.
 type Job struct {
@@ -150,14 +150,14 @@ type Job struct {
 	of     Membership
 }
 
-// Finish continues the request that waited for a job.
-func (g *Group) Finish(now Now, j *Job) Decision {
-	s, k := &step{now: now, ticket: j.ticket}, &g.kind
+// FinishJob continues the request that waited for a job.
+func (g *Group) FinishJob(now Now, j *Job) Decision {
+	s, k := &step{now: now, ticket: j.ticket}, &g.runner
 	k.jobs = slices.DeleteFunc(k.jobs, func(other *Job) bool { return other == j })
 	if j.of == k.members {
 		k.runStep(s, j.then)
 	} else {
-		s.refuse(j.ticket, ErrUnknownMember)
+		s.reject(j.ticket, ErrUnknownMember)
 	}
 	return s.out
 }

@@ -11,36 +11,36 @@ import (
 // records. The next commit destroys that evidence. So this commit stores the loss with the new
 // offset, and later ones carry it on until a user dismisses it.
 
-// missedAfter returns the loss to store with a new offset.
+// lostRecordsAfter returns the loss to store with a new offset.
 //
 // That the old offset lies below the log start is not enough: a running consumer may have read the
 // records just before they were deleted, and a tool may skip them on purpose. So the loss is what
 // the leader has refused on the way. A leader that is new or silent has no such count. Then all up
 // to the log start is lost, if there was a refusal, or if the group has been without members since
 // its last commit.
-func (g *Group) missedAfter(o *CommitOffset, nowMs int64) (missed private.Missed) {
+func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost private.MissedRecords) {
 	old, ok := g.Offset(o.Topic, o.Partition)
-	if !ok || o.Copied || !old.TopicID.IsZero() && old.TopicID != o.TopicID {
-		return missed
+	if !ok || o.Mirrored || !old.TopicID.IsZero() && old.TopicID != o.TopicID {
+		return lost
 	}
-	missed.Add(old.Missed, g.active.DismissedMs)
-	lost := o.Refused
-	if lost == 0 && o.Offset >= o.LogStart && (o.RefusedBelow > old.Offset || g.ReturnedSince(&old)) {
-		lost = lag.At(old.Offset, o.LogStart, o.Offset).Lost()
+	lost.Add(old.Lost, g.activity.DismissedMs)
+	skipped := o.Skipped
+	if skipped == 0 && o.Offset >= o.LogStart && (o.OutOfRangeBelow > old.Offset || g.MembersJoinedAfter(&old)) {
+		skipped = lag.At(old.Offset, o.LogStart, o.Offset).Lost()
 	}
-	if lost > 0 {
-		missed.Records += lost
-		missed.LastMs = max(nowMs, missed.LastMs+1, g.active.DismissedMs+1)
+	if skipped > 0 {
+		lost.Records += skipped
+		lost.LastMs = max(nowMs, lost.LastMs+1, g.activity.DismissedMs+1)
 	}
-	return missed
+	return lost
 }
 
-// HasMissed reports whether a loss was stored with one of the offsets, and is not dismissed.
-func (g *Group) HasMissed() bool { return g.commit.missedMs > g.active.DismissedMs }
+// HasLostRecords reports whether a loss was stored with one of the offsets, and is not dismissed.
+func (g *Group) HasLostRecords() bool { return g.committed.lastLossMs > g.activity.DismissedMs }
 
-// ReturnedSince reports whether the group has members, all of whom came after a commit.
-func (g *Group) ReturnedSince(o *Offset) bool {
-	return g.active.present && o.CommitTime <= g.active.joinedMs
+// MembersJoinedAfter reports whether the group has members, all of whom came after a commit.
+func (g *Group) MembersJoinedAfter(o *Offset) bool {
+	return g.activity.hasMembers && o.CommitTime <= g.activity.joinedMs
 }
 
 // DismissLosses ends the telling of the losses that were noticed up to a time. The group may have
@@ -59,17 +59,17 @@ func (g *Group) dismissLosses(s *step, r *DismissLosses) error {
 	if !g.exists() {
 		return ErrNotFound
 	}
-	g.active.DismissedMs = max(g.active.DismissedMs, r.ThroughMs)
-	if m, ok := g.kind.members.(activitySaver); ok {
-		g.kind.runStep(s, func(s *Step) error {
+	g.activity.DismissedMs = max(g.activity.DismissedMs, r.ThroughMs)
+	if m, ok := g.runner.members.(activitySaver); ok {
+		g.runner.runStep(s, func(s *Step) error {
 			m.SaveActivity(s)
-			s.Answer(nil)
+			s.Respond(nil)
 			return nil
 		})
 		return nil
 	}
-	if g.logged.DismissedMs >= r.ThroughMs || g.commit.count == 0 {
-		s.answer(s.ticket, nil)
+	if g.loggedActivity.DismissedMs >= r.ThroughMs || g.committed.count == 0 {
+		s.respond(s.ticket, nil)
 		return nil
 	}
 	inFlight := g.writes.partitionsInFlight()

@@ -23,13 +23,13 @@ import (
 // at the group's first commit in it. It passes a partition only after that has a committed offset,
 // so a lost write is repeated, and an offset that is deleted later does not come back.
 
-// TagCounts is the tagged field that holds the counts, in a classic group's record or in the
+// TagPartitionCounts is the tagged field that holds the counts, in a classic group's record or in the
 // assignment epoch of the other types. Kafka skips it.
-const TagCounts = 104
+const TagPartitionCounts = 104
 
 const (
-	maxStarts   = 1000             // offsets in one write
-	followPause = 10 * time.Second // after the log has refused a write
+	maxOffsetsPerWrite = 1000             // offsets in one write
+	countsRetryBackoff = 10 * time.Second // after the log has refused a write
 )
 
 // PartitionCounts is sorted by topic id. A list is shared, and never changed.
@@ -66,31 +66,33 @@ func decodeCounts(data []byte) (cs PartitionCounts) {
 	return cs
 }
 
-// Counts returns the field that a Membership stores with its assignment epoch, under TagCounts.
-func (s *Step) Counts() codec.Writer { return s.kind.g.topics.counts.encode() }
+// EncodedPartitionCounts returns the field that a Membership stores with its assignment epoch, under TagPartitionCounts.
+func (s *Step) EncodedPartitionCounts() codec.Writer { return s.runner.g.tracked.counts.encode() }
 
-// followedTopics is the state of FollowTopics.
-type followedTopics struct {
+// trackedTopics is the state of SyncPartitionCounts.
+type trackedTopics struct {
 	counts   PartitionCounts // may be ahead of the log
 	stale    bool
 	resumeAt time.Duration // on Now.Mono; until then nothing is written. 0: no pause
 }
 
-// MustFollowTopics reports whether the driver must call FollowTopics. It asks after each decision.
-func (g *Group) MustFollowTopics() bool { return g.topics.stale && g.conf.Image != nil }
+// PartitionCountsStale reports whether the driver must call SyncPartitionCounts. It asks after each decision.
+func (g *Group) PartitionCountsStale() bool { return g.tracked.stale && g.conf.Image != nil }
 
-// TopicGrew says that partitions were added to a topic.
-func (g *Group) TopicGrew(t *metadata.Topic) { g.topics.stale = g.topics.stale || g.Follows(t) }
+// NotePartitionsAdded says that partitions were added to a topic.
+func (g *Group) NotePartitionsAdded(t *metadata.Topic) {
+	g.tracked.stale = g.tracked.stale || g.TracksTopic(t)
+}
 
-// Follows reports whether the group gets offsets in the partitions that are added to a topic.
-func (g *Group) Follows(t *metadata.Topic) bool {
-	_, counted := g.topics.counts.of(t)
+// TracksTopic reports whether the group gets offsets in the partitions that are added to a topic.
+func (g *Group) TracksTopic(t *metadata.Topic) bool {
+	_, counted := g.tracked.counts.of(t)
 	return counted
 }
 
-// FollowTopics brings the counts up to date, and writes them or the offsets of new partitions.
-func (g *Group) FollowTopics(now Now) Decision {
-	s, f := &step{now: now}, &g.topics
+// SyncPartitionCounts brings the counts up to date, and writes them or the offsets of new partitions.
+func (g *Group) SyncPartitionCounts(now Now) Decision {
+	s, f := &step{now: now}, &g.tracked
 	if now.Mono >= f.resumeAt {
 		f.resumeAt = 0
 	}
@@ -99,8 +101,8 @@ func (g *Group) FollowTopics(now Now) Decision {
 	}
 	var counts PartitionCounts
 	var owed []CommittedOffset
-	for _, t := range g.readTopics() {
-		count, starts := int32(len(t.Partitions)), g.OwedOffsets(t, now.Wall)
+	for _, t := range g.consumedTopics() {
+		count, starts := int32(len(t.Partitions)), g.NewPartitionOffsets(t, now.Wall)
 		if len(starts) > 0 {
 			count = starts[0].Partition
 		}
@@ -113,14 +115,14 @@ func (g *Group) FollowTopics(now Now) Decision {
 	f.stale = len(owed) > 0 || f.resumeAt != 0
 	if f.resumeAt == 0 {
 		g.writeCounts(s)
-		g.writeOwed(s, owed)
+		g.writeNewPartitionOffsets(s, owed)
 	}
 	return s.out
 }
 
-// readTopics lists the topics in which the group has committed an offset, or is committing one.
-func (g *Group) readTopics() (topics []*metadata.Topic) {
-	if g.kind.typ == Share { // its start offsets follow a rule of their own
+// consumedTopics lists the topics in which the group has committed an offset, or is committing one.
+func (g *Group) consumedTopics() (topics []*metadata.Topic) {
+	if g.runner.typ == Share { // its start offsets follow a rule of their own
 		return nil
 	}
 	names := map[string]bool{} // false: by committed offsets only, which may be a deleted topic's
@@ -130,64 +132,64 @@ func (g *Group) readTopics() (topics []*metadata.Topic) {
 	for tp := range g.writes.partitionsInFlight() {
 		names[tp.Topic] = true
 	}
-	for tp := range g.pend.unstable {
+	for tp := range g.txnOffsets.unstable {
 		names[tp.Topic] = true
 	}
 	im := g.conf.Image()
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if t, ok := im.Topic(name); ok && (names[name] || g.commit.newestIn(t) != nil) {
+		if t, ok := im.Topic(name); ok && (names[name] || g.committed.newestIn(t) != nil) {
 			topics = append(topics, t)
 		}
 	}
 	return topics
 }
 
-// OwedOffsets lists, in order, the offsets of a topic's new partitions that are not committed yet.
+// NewPartitionOffsets lists, in order, the offsets of a topic's new partitions that are not committed yet.
 // Every coordinator would write them, so a consumer may be given them at once.
-func (g *Group) OwedOffsets(t *metadata.Topic, nowMs int64) (owed []CommittedOffset) {
-	from, _ := g.topics.counts.of(t)
+func (g *Group) NewPartitionOffsets(t *metadata.Topic, nowMs int64) (owed []CommittedOffset) {
+	from, _ := g.tracked.counts.of(t)
 	if int(from) == len(t.Partitions) {
 		return nil
 	}
-	start := Offset{LeaderEpoch: -1, CommitTime: nowMs, ExpireTime: -1, TopicID: t.ID, Origin: NewPartition}
-	if newest := g.commit.newestIn(t); newest != nil && !g.Subscribed(t.Name) { // both expire together
-		start.CommitTime, start.ExpireTime, start.Copied = newest.CommitTime, newest.ExpireTime, newest.Copied
+	start := Offset{LeaderEpoch: -1, CommitTime: nowMs, ExpireTime: -1, TopicID: t.ID, Origin: OriginNewPartition}
+	if newest := g.committed.newestIn(t); newest != nil && !g.Subscribed(t.Name) { // both expire together
+		start.CommitTime, start.ExpireTime, start.Mirrored = newest.CommitTime, newest.ExpireTime, newest.Mirrored
 	}
-	if start.Copied && t.Partitions[0].Copying != nil { // the mirror's source decides
+	if start.Mirrored && t.Partitions[0].Ingest != nil { // the mirror's source decides
 		return nil
 	}
 	for p := from; int(p) < len(t.Partitions); p++ {
-		if o, ok := g.Offset(t.Name, p); !ok || !o.IsOf(t) {
+		if o, ok := g.Offset(t.Name, p); !ok || !o.BelongsTo(t) {
 			owed = append(owed, CommittedOffset{TopicPartition{t.Name, p}, start})
 		}
 	}
 	return owed
 }
 
-func (g *Group) writeOwed(s *step, owed []CommittedOffset) {
+func (g *Group) writeNewPartitionOffsets(s *step, owed []CommittedOffset) {
 	inFlight := g.writes.partitionsInFlight()
 	owed = slices.DeleteFunc(owed, func(o CommittedOffset) bool { // it would undo such a commit
 		return inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition)
 	})
 	if len(owed) > 0 {
-		g.writeOffsets(s, owed[:min(len(owed), maxStarts)])
+		g.writeOffsets(s, owed[:min(len(owed), maxOffsetsPerWrite)])
 	}
 }
 
 // writeCounts writes the record that holds the counts again, unless it has them.
 func (g *Group) writeCounts(s *step) {
-	if slices.Equal(g.loggedCounts(), g.topics.counts) {
+	if slices.Equal(g.loggedCounts(), g.tracked.counts) {
 		return
 	}
-	if m, ok := g.kind.members.(activitySaver); ok {
-		g.kind.runStep(s, func(s *Step) error { m.SaveActivity(s); return nil })
+	if m, ok := g.runner.members.(activitySaver); ok {
+		g.runner.runStep(s, func(s *Step) error { m.SaveActivity(s); return nil })
 		return
 	}
 	meta := g.loggedMetadata()
-	if meta.onlyCounts() && len(g.topics.counts) == 0 {
+	if meta.onlyCounts() && len(g.tracked.counts) == 0 {
 		meta = nil
 	} else if len(meta.Members) == 0 && meta.StateTime >= 0 {
-		meta.Activity = g.active.Activity
+		meta.Activity = g.activity.Activity
 	}
 	g.write(s, &pendingWrite{}, &MetadataRecord{Group: g.id, Metadata: meta})
 }
@@ -214,15 +216,15 @@ func (g *Group) loggedMetadata() *Metadata {
 
 // loggedCounts returns the counts as the writes in flight will leave them.
 func (g *Group) loggedCounts() (counts PartitionCounts) {
-	if g.kind.members == nil {
+	if g.runner.members == nil {
 		return g.loggedMetadata().Counts
 	}
 	for typ, t := range recordTypes {
-		if t.kind == g.kind.typ && t.rank == rankAssignmentEpoch {
-			v := codec.ReadValue(g.kind.ahead.Get(Key{Type: typ}))
+		if t.groupType == g.runner.typ && t.rank == rankAssignmentEpoch {
+			v := codec.ReadValue(g.runner.latest.Get(Key{Type: typ}))
 			v.Int32()
 			v.Tags(func(tag uint64, data []byte) {
-				if tag == TagCounts {
+				if tag == TagPartitionCounts {
 					counts = decodeCounts(data)
 				}
 			})
@@ -237,7 +239,7 @@ func (g *Group) noteTopics(rs []Record) {
 	if g.conf.Image == nil {
 		return
 	}
-	f, checked := &g.topics, ""
+	f, checked := &g.tracked, ""
 	for _, r := range rs {
 		switch r := r.(type) {
 		case *MetadataRecord:
@@ -245,12 +247,12 @@ func (g *Group) noteTopics(rs []Record) {
 			if r.Metadata != nil {
 				r.Metadata.Counts = f.counts
 			}
-		case *KindRecord:
+		case *MembershipRecord:
 			f.stale = f.stale || recordTypes[r.Type].rank == rankGroupEpoch
 		case *OffsetRecord:
 			if r.Topic != checked {
 				t, ok := g.conf.Image().Topic(r.Topic)
-				f.stale, checked = f.stale || r.Tombstone() || ok && !g.Follows(t), r.Topic
+				f.stale, checked = f.stale || r.Tombstone() || ok && !g.TracksTopic(t), r.Topic
 			}
 		}
 	}

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// offsets holds a group's committed offsets, by topic and partition.
-type offsets struct {
-	count    int
-	commits  int64
-	lastMs   int64 // the newest commit time
-	missedMs int64 // the newest time of a loss
-	byTopic  SmallMap[string, *topicOffsets]
-	wasReset bool // one has come from a live reset
+// offsetTable holds a group's committed offsets, by topic and partition.
+type offsetTable struct {
+	count      int
+	commits    int64
+	lastMs     int64 // the newest commit time
+	lastLossMs int64 // the newest time of a loss
+	byTopic    SmallMap[string, *topicOffsets]
+	wasReset   bool // one has come from a live reset
 
 	// These sum up the offsets that the group has had since it last had none.
 	longLived bool
@@ -41,15 +41,15 @@ type offsetDetails struct {
 	metadata   string
 	expireTime int64
 	topicID    uuid.UUID
-	copied     bool
+	mirrored   bool
 	origin     Origin
 	longLived  bool
 	committer  uint32
-	missed     private.Missed
+	lost       private.MissedRecords
 }
 
 func (t *topicOffsets) pack(o *Offset) packedOffset {
-	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Origin, o.LongLived, o.Committer, o.Missed}
+	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Mirrored, o.Origin, o.LongLived, o.Committer, o.Lost}
 	if t.usual == nil || *t.usual != details {
 		t.usual = new(details)
 	}
@@ -59,13 +59,13 @@ func (t *topicOffsets) pack(o *Offset) packedOffset {
 func (p packedOffset) unpack() Offset {
 	return Offset{
 		Offset: p.offset, LeaderEpoch: p.leaderEpoch, Metadata: p.metadata, CommitTime: p.commitTime,
-		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied, Missed: p.missed,
+		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Mirrored: p.mirrored, Lost: p.lost,
 		Origin: p.origin, LongLived: p.longLived, Committer: p.committer,
 	}
 }
 
 // set stores an offset, or removes it when it is nil.
-func (o *offsets) set(tp TopicPartition, v *Offset) {
+func (o *offsetTable) set(tp TopicPartition, v *Offset) {
 	t := o.byTopic.Get(tp.Topic)
 	if t == nil {
 		t = &topicOffsets{}
@@ -74,13 +74,13 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 	o.count -= t.byPartition.Len()
 	if v != nil {
 		t.byPartition.Set(tp.Partition, t.pack(v))
-		if v.Origin != NewPartition && v.Origin != ResetRead {
+		if v.Origin != OriginNewPartition && v.Origin != OriginResetFetched {
 			o.commits++
 		}
-		o.wasReset = o.wasReset || v.Origin == ResetUnread || v.Origin == ResetRead
-		o.lastMs, o.missedMs = max(o.lastMs, v.CommitTime), max(o.missedMs, v.Missed.LastMs)
+		o.wasReset = o.wasReset || v.Origin == OriginResetUnfetched || v.Origin == OriginResetFetched
+		o.lastMs, o.lastLossMs = max(o.lastMs, v.CommitTime), max(o.lastLossMs, v.Lost.LastMs)
 		o.firstMs, o.committer = earliest(o.firstMs, v.CommitTime), cmp.Or(v.Committer, o.committer)
-		o.longLived = o.longLived || v.LongLived || v.Copied
+		o.longLived = o.longLived || v.LongLived || v.Mirrored
 	} else {
 		t.byPartition.Delete(tp.Partition)
 		if t.byPartition.Len() == 0 {
@@ -92,7 +92,7 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 	}
 }
 
-func (o *offsets) get(topic string, partition int32) (Offset, bool) {
+func (o *offsetTable) get(topic string, partition int32) (Offset, bool) {
 	if t := o.byTopic.Get(topic); t != nil {
 		if p, ok := t.byPartition.Lookup(partition); ok {
 			return p.unpack(), true
@@ -103,11 +103,11 @@ func (o *offsets) get(topic string, partition int32) (Offset, bool) {
 
 // newestIn returns the offset in a topic that was committed last, or nil. The start of a new
 // partition is no commit.
-func (o *offsets) newestIn(t *metadata.Topic) (newest *Offset) {
+func (o *offsetTable) newestIn(t *metadata.Topic) (newest *Offset) {
 	if in := o.byTopic.Get(t.Name); in != nil {
 		for _, p := range in.byPartition.All() {
 			v := p.unpack()
-			if v.IsOf(t) && v.Origin != NewPartition && (newest == nil || v.CommitTime > newest.CommitTime) {
+			if v.BelongsTo(t) && v.Origin != OriginNewPartition && (newest == nil || v.CommitTime > newest.CommitTime) {
 				newest = new(v)
 			}
 		}
@@ -116,7 +116,7 @@ func (o *offsets) newestIn(t *metadata.Topic) (newest *Offset) {
 }
 
 // all yields the offsets in no order.
-func (o *offsets) all() iter.Seq2[TopicPartition, packedOffset] {
+func (o *offsetTable) all() iter.Seq2[TopicPartition, packedOffset] {
 	return func(yield func(TopicPartition, packedOffset) bool) {
 		for topic, t := range o.byTopic.All() {
 			for partition, p := range t.byPartition.All() {

@@ -23,11 +23,11 @@ type Offset struct {
 	// UnseenEpoch is set when LeaderEpoch is missing or may be too low. It is a leader epoch from
 	// which on the group has read no record, or 0 if that is unknown. Kafka has no such field.
 	UnseenEpoch int32
-	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
+	// Mirrored says that a mirror, not a client of this cluster, wrote the offset. It needs a
 	// TopicID. Kafka has no such field.
-	Copied bool
-	// Missed is what the group has lost of the partition. It is stored only with a TopicID.
-	Missed private.Missed
+	Mirrored bool
+	// Lost is what the group has lost of the partition. It is stored only with a TopicID.
+	Lost private.MissedRecords
 	// Origin is stored only with a TopicID.
 	Origin Origin
 	// LongLived says that the group is long-lived. It is stored only with a TopicID.
@@ -37,9 +37,9 @@ type Offset struct {
 	Committer uint32
 }
 
-// IsOf reports whether the offset was committed for t, and not for a deleted topic of the same
+// BelongsTo reports whether the offset was committed for t, and not for a deleted topic of the same
 // name. t is nil if no topic has that name.
-func (o *Offset) IsOf(t *metadata.Topic) bool {
+func (o *Offset) BelongsTo(t *metadata.Topic) bool {
 	return o.TopicID.IsZero() || t != nil && o.TopicID == t.ID
 }
 
@@ -53,10 +53,10 @@ type Origin int8
 
 // The origins of offsets.
 const (
-	NewPartition  Origin = iota + 1 // it stands for the log start of a partition that was added
-	ResetUnread                     // a LiveReset, which no member has fetched yet
-	ResetRead                       // a LiveReset that a member has fetched
-	UnnamedMember                   // a transaction that named no member, in a group with members
+	OriginNewPartition   Origin = iota + 1 // it stands for the log start of a partition that was added
+	OriginResetUnfetched                   // a LiveReset, which no member has fetched yet
+	OriginResetFetched                     // a LiveReset that a member has fetched
+	OriginAnonymousTxn                     // a transaction that named no member, in a group with members
 )
 
 // CommittedOffset is an Offset with its partition.
@@ -67,25 +67,25 @@ type CommittedOffset struct {
 
 // Offset is the committed offset of a partition.
 func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
-	return g.commit.get(topic, partition)
+	return g.committed.get(topic, partition)
 }
 
-// Progress visits the committed offsets in no order. It returns how many offset commits were
+// VisitOffsets visits the committed offsets in no order. It returns how many offset commits were
 // applied so far, including those replayed from the log.
-func (g *Group) Progress(visit func(CommittedOffset)) (commits int64) {
-	for tp, o := range g.commit.all() {
+func (g *Group) VisitOffsets(visit func(CommittedOffset)) (commits int64) {
+	for tp, o := range g.committed.all() {
 		visit(CommittedOffset{tp, o.unpack()})
 	}
-	return g.commit.commits
+	return g.committed.commits
 }
 
-// Commits is the number that Progress returns.
-func (g *Group) Commits() int64 { return g.commit.commits }
+// CommitCount is the number that VisitOffsets returns.
+func (g *Group) CommitCount() int64 { return g.committed.commits }
 
 // CommittedTopics yields the topics in which the group has an offset, in no order.
 func (g *Group) CommittedTopics() iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for topic := range g.commit.byTopic.All() {
+		for topic := range g.committed.byTopic.All() {
 			if !yield(topic) {
 				return
 			}
@@ -95,7 +95,7 @@ func (g *Group) CommittedTopics() iter.Seq[string] {
 
 // AppendCommitted appends the partitions of a topic in which the group has an offset, in no order.
 func (g *Group) AppendCommitted(to []TopicPartition, topic string) []TopicPartition {
-	if t := g.commit.byTopic.Get(topic); t != nil {
+	if t := g.committed.byTopic.Get(topic); t != nil {
 		for partition := range t.byPartition.All() {
 			to = append(to, TopicPartition{topic, partition})
 		}
@@ -105,8 +105,8 @@ func (g *Group) AppendCommitted(to []TopicPartition, topic string) []TopicPartit
 
 // Offsets are all committed offsets, by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {
-	out := make([]CommittedOffset, 0, g.commit.count)
-	for tp, o := range g.commit.all() {
+	out := make([]CommittedOffset, 0, g.committed.count)
+	for tp, o := range g.committed.all() {
 		out = append(out, CommittedOffset{tp, o.unpack()})
 	}
 	slices.SortFunc(out, func(a, b CommittedOffset) int { return comparePartitions(a.TopicPartition, b.TopicPartition) })
@@ -122,7 +122,7 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
-	if err := g.guardReset(s.now, r, g.mayCommit(s, r)); err != nil {
+	if err := g.rejectPreResetCommit(s.now, r, g.mayCommit(s, r)); err != nil {
 		return err
 	}
 	f, rs := g.commitRecords(s, r)
@@ -148,16 +148,16 @@ func (g *Group) offsetsBefore(offsets []CommitOffset) []int64 {
 // whose metadata is too large are left out, and refused one by one.
 func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	offsets, retention := r.Offsets, r.Retention
-	a := &CommitAnswer{Errs: make([]error, len(offsets))}
+	a := &CommitResponse{Errs: make([]error, len(offsets))}
 	if r.ResetIf == AlwaysReset || r.ResetIf == ResetIfHadMembers && g.ProtocolType() != "" {
 		a.Replaced = g.offsetsBefore(offsets)
 	}
 	f := &pendingWrite{}
 	if s.ticket != 0 {
-		f.held = []Reply{{Ticket: s.ticket, Answer: a}}
+		f.held = []Reply{{Ticket: s.ticket, Response: a}}
 	}
 	var rs []Record
-	longLived, committer := g.longLivedAt(s.now.Wall), cmp.Or(r.Committer, g.commit.committer)
+	longLived, committer := g.longLivedAt(s.now.Wall), cmp.Or(r.Committer, g.committed.committer)
 	for i := range offsets {
 		o := &offsets[i]
 		if n := utf16Length(o.Metadata); n > g.conf.MaxMetadataLength || len(o.Metadata) > maxString {
@@ -166,8 +166,8 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		}
 		v := &Offset{
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, ExpireTime: -1, TopicID: o.TopicID,
-			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
-			Missed: g.missedAfter(o, s.now.Wall), Origin: r.origin, LongLived: longLived, Committer: committer,
+			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Mirrored: o.Mirrored,
+			Lost: g.lostRecordsAfter(o, s.now.Wall), Origin: r.origin, LongLived: longLived, Committer: committer,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch. Clients that set an expiry send none.
@@ -179,19 +179,19 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	if len(rs) == 0 {
 		return f, nil
 	}
-	if slices.ContainsFunc(offsets, g.moves) {
-		g.active.move(s.now.Wall)
+	if slices.ContainsFunc(offsets, g.changesOffset) {
+		g.activity.noteProgress(s.now.Wall)
 	}
-	if offsets[0].Copied { // the consumers are in another cluster
-		g.active = attendance{}
-	} else if !r.Reset && !g.active.present {
-		if g.active.LastMs == 0 && !g.commit.longLived { // a first commit is stored without an Activity
-			g.active.FirstMs = g.commit.firstMs
+	if offsets[0].Mirrored { // the consumers are in another cluster
+		g.activity = activityTracker{}
+	} else if !r.Reset && !g.activity.hasMembers {
+		if g.activity.LastMs == 0 && !g.committed.longLived { // a first commit is stored without an Activity
+			g.activity.FirstMs = g.committed.firstMs
 		}
-		g.active.commit(s.now.Wall)
+		g.activity.commit(s.now.Wall)
 	}
 	if first := rs[0].(*OffsetRecord); first.Offset.storesTopicID() {
-		first.Activity = g.active.toStore()
+		first.Activity = g.activity.toStore()
 	}
 	return f, rs
 }
@@ -200,13 +200,13 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 // as tools and consumers with manual assignment. Commits are allowed during the join phase, when members commit the
 // partitions they are about to lose. They are refused between join and sync, when no member owns a partition.
 func (g *Group) mayCommit(s *step, r *Commit) error {
-	if g.kind.members != nil {
-		return g.kind.mayCommit(r)
+	if g.runner.members != nil {
+		return g.runner.mayCommit(r)
 	}
-	c := &g.class
+	c := &g.classic
 	if !g.exists() {
 		if r.Generation >= 0 {
-			return ErrGenerationOfNoGroup
+			return ErrGenerationWithoutGroup
 		}
 		return nil
 	}
@@ -243,7 +243,7 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	if err := g.mayDeleteOffsets(); err != nil {
 		return err
 	}
-	a := &DeleteOffsetsAnswer{Errs: make([]error, len(r.Partitions))}
+	a := &DeleteOffsetsResponse{Errs: make([]error, len(r.Partitions))}
 	var tps []TopicPartition
 	inFlight := g.writes.partitionsInFlight()
 	for i, tp := range r.Partitions {
@@ -256,10 +256,10 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 		}
 	}
 	if len(tps) == 0 {
-		s.answer(s.ticket, a)
+		s.respond(s.ticket, a)
 		return nil
 	}
-	f := &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}, offsets: tps}
+	f := &pendingWrite{held: []Reply{{Ticket: s.ticket, Response: a}}, offsets: tps}
 	g.write(s, f, g.tombstones(tps)...)
 	return nil
 }
@@ -269,9 +269,9 @@ func (g *Group) mayDeleteOffsets() error {
 	switch {
 	case g.id == "":
 		return ErrInvalidGroupID
-	case !g.exists() || g.kind.typ == Share:
+	case !g.exists() || g.runner.typ == Share:
 		return ErrNotFound
-	case g.class.state != Empty && g.class.protocolType != consumerType:
+	case g.classic.state != Empty && g.classic.protocolType != consumerType:
 		return ErrNonEmpty
 	}
 	return nil
@@ -295,8 +295,8 @@ func (g *Group) delete(s *step) error {
 	if g.State() != Empty {
 		return ErrNonEmpty
 	}
-	clear(g.class.reserved)
-	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitionsWithOffsets()})
+	clear(g.classic.reserved)
+	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Response: &DeleteResponse{}}}, offsets: g.partitionsWithOffsets()})
 	return nil
 }
 
@@ -304,20 +304,20 @@ func (g *Group) delete(s *step) error {
 func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	f.delete = true
 	rs := g.tombstones(f.offsets)
-	if g.kind.typ == Classic {
+	if g.runner.typ == Classic {
 		rs = append(rs, &MetadataRecord{Group: g.id})
 	}
-	if g.kind.ahead.Len() == 0 {
+	if g.runner.latest.Len() == 0 {
 		g.write(s, f, rs...)
 		return
 	}
-	g.kind.write(s, f, append(rs, g.kind.discardMembership()...))
+	g.runner.write(s, f, append(rs, g.runner.discardMembership()...))
 }
 
 // partitionsWithOffsets lists, in order, the partitions with an offset that is stored or in flight.
 func (g *Group) partitionsWithOffsets() []TopicPartition {
 	tps := g.writes.partitionsInFlight()
-	for tp := range g.commit.all() {
+	for tp := range g.committed.all() {
 		tps[tp] = true
 	}
 	return slices.SortedFunc(maps.Keys(tps), comparePartitions)

@@ -18,20 +18,20 @@ const (
 
 // Tagged fields of an offset. Kafka skips all but the first. They need version 4 of the value.
 // tagUnseenEpoch is an int32: one more than the leader epoch of the record before the offset.
-// tagCopied is empty, and marks an offset that a mirror has written. tagMissed is two int64: the
+// tagMirrored is empty, and marks an offset that a mirror has written. tagLostRecords is two int64: the
 // number of lost records, and a time. tagOrigin is an int8. tagLongLived is empty, and tagCommitter
-// is an int32. See also TagActivity and TagCounts.
+// is an int32. See also TagActivity and TagPartitionCounts.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
-	tagCopied      = 101
-	tagMissed      = 103
+	tagMirrored    = 101
+	tagLostRecords = 103
 	tagOrigin      = 105
 	tagLongLived   = 106
 	tagCommitter   = 107
 )
 
-// Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
+// Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *MembershipRecord.
 type Record interface {
 	GroupID() string
 	Tombstone() bool // the value is null, which deletes the key
@@ -66,14 +66,14 @@ type Metadata struct {
 
 // MemberRecord is a member in Metadata.
 type MemberRecord struct {
-	ID           string
-	InstanceID   string // empty: null
-	ClientID     string
-	ClientHost   string
-	Rebalance    time.Duration // zero: not known (version 0)
-	Session      time.Duration
-	Subscription []byte
-	Assignment   []byte
+	ID               string
+	InstanceID       string // empty: null
+	ClientID         string
+	ClientHost       string
+	RebalanceTimeout time.Duration // zero: not known (version 0)
+	SessionTimeout   time.Duration
+	Subscription     []byte
+	Assignment       []byte
 }
 
 // GroupID is the group that the record is about.
@@ -102,7 +102,7 @@ func AppendKey(dst []byte, r Record) []byte {
 	case *MetadataRecord:
 		dst = appendInt16(dst, typeGroup)
 		return appendString(dst, r.Group)
-	case *KindRecord:
+	case *MembershipRecord:
 		return r.appendKey(dst)
 	}
 	return dst
@@ -119,7 +119,7 @@ func AppendValue(dst []byte, r Record) []byte {
 		return appendOffset(dst, r.Offset, r.Activity)
 	case *MetadataRecord:
 		return appendMetadata(dst, r.Metadata)
-	case *KindRecord:
+	case *MembershipRecord:
 		return append(dst, r.Value...)
 	}
 	return dst
@@ -154,17 +154,17 @@ func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 		dst[tags]++
 		dst = appendInt32(append(dst, tagUnseenEpoch, 4), o.UnseenEpoch)
 	}
-	if o.Copied {
+	if o.Mirrored {
 		dst[tags]++
-		dst = append(dst, tagCopied, 0)
+		dst = append(dst, tagMirrored, 0)
 	}
 	if a != (private.Activity{}) {
 		dst[tags]++
 		dst = appendActivity(append(dst, TagActivity, activitySize), a)
 	}
-	if o.Missed != (private.Missed{}) {
+	if o.Lost != (private.MissedRecords{}) {
 		dst[tags]++
-		dst = appendInt64(appendInt64(append(dst, tagMissed, 16), o.Missed.Records), o.Missed.LastMs)
+		dst = appendInt64(appendInt64(append(dst, tagLostRecords, 16), o.Lost.Records), o.Lost.LastMs)
 	}
 	if o.Origin != 0 {
 		dst[tags]++
@@ -184,12 +184,12 @@ func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 // appendTaggedMetadata writes version 4.
 func appendTaggedMetadata(dst []byte, m *Metadata) []byte {
 	w := codec.Writer(dst).Int16(4).String(m.ProtocolType).Int32(m.Generation)
-	w = w.Nullable(m.Protocol).Nullable(m.Leader).Int64(m.StateTime).Count(len(m.Members))
+	w = w.NullableString(m.Protocol).NullableString(m.Leader).Int64(m.StateTime).ArrayLen(len(m.Members))
 	for _, r := range m.Members {
-		w = w.String(r.ID).Nullable(r.InstanceID).String(r.ClientID).String(r.ClientHost)
-		w = w.Millis(r.Rebalance).Millis(r.Session).Bytes(r.Subscription).Bytes(r.Assignment).Tags()
+		w = w.String(r.ID).NullableString(r.InstanceID).String(r.ClientID).String(r.ClientHost)
+		w = w.Millis(r.RebalanceTimeout).Millis(r.SessionTimeout).Bytes(r.Subscription).Bytes(r.Assignment).Tags()
 	}
-	tags := [...]codec.Writer{TagCounts: m.Counts.encode()}
+	tags := [...]codec.Writer{TagPartitionCounts: m.Counts.encode()}
 	if m.storesActivity() {
 		tags[TagActivity] = appendActivity(nil, m.Activity)
 	}
@@ -218,8 +218,8 @@ func appendMetadata(dst []byte, m *Metadata) []byte {
 		dst = appendNullable(dst, r.InstanceID)
 		dst = appendString(dst, r.ClientID)
 		dst = appendString(dst, r.ClientHost)
-		dst = appendInt32(dst, int32(r.Rebalance.Milliseconds()))
-		dst = appendInt32(dst, int32(r.Session.Milliseconds()))
+		dst = appendInt32(dst, int32(r.RebalanceTimeout.Milliseconds()))
+		dst = appendInt32(dst, int32(r.SessionTimeout.Milliseconds()))
 		dst = appendBytes(dst, r.Subscription)
 		dst = appendBytes(dst, r.Assignment)
 	}

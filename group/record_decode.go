@@ -38,7 +38,7 @@ func DecodeRecord(key, value []byte) (Record, error) {
 		r.Metadata, err = decodeMetadata(value)
 		return orNil(r, err)
 	default:
-		return decodeKindRecord(t, &k, value)
+		return decodeMembershipRecord(t, &k, value)
 	}
 }
 
@@ -74,8 +74,8 @@ func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset,
 			o.TopicID = uuid.UUID(data)
 		case tag == tagUnseenEpoch && len(data) == 4 && !o.TopicID.IsZero():
 			o.UnseenEpoch = int32(binary.BigEndian.Uint32(data))
-		case tag == tagCopied && !o.TopicID.IsZero():
-			o.Copied = true
+		case tag == tagMirrored && !o.TopicID.IsZero():
+			o.Mirrored = true
 		case tag == TagActivity && !o.TopicID.IsZero():
 			*activity = decodeActivity(data)
 		case tag == tagOrigin && len(data) == 1 && !o.TopicID.IsZero():
@@ -84,9 +84,9 @@ func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset,
 			o.LongLived = true
 		case tag == tagCommitter && len(data) == 4 && !o.TopicID.IsZero():
 			o.Committer = binary.BigEndian.Uint32(data)
-		case tag == tagMissed && !o.TopicID.IsZero():
+		case tag == tagLostRecords && !o.TopicID.IsZero():
 			fields := codec.ReadTag(data)
-			o.Missed = private.Missed{Records: fields.Int64(), LastMs: fields.Int64()}
+			o.Lost = private.MissedRecords{Records: fields.Int64(), LastMs: fields.Int64()}
 		}
 	})
 	if v.Err != nil {
@@ -108,7 +108,7 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 		m.StateTime = v.Int64()
 	}
 	const smallest = 14 // bytes of a member in the tersest version
-	n := v.Count(smallest)
+	n := v.ArrayLen(smallest)
 	for range n {
 		r := MemberRecord{ID: v.String()}
 		if version >= 3 {
@@ -116,9 +116,9 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 		}
 		r.ClientID, r.ClientHost = v.String(), v.String()
 		if version >= 1 {
-			r.Rebalance = v.Millis()
+			r.RebalanceTimeout = v.Millis()
 		}
-		r.Session = v.Millis()
+		r.SessionTimeout = v.Millis()
 		r.Subscription, r.Assignment = v.Bytes(), v.Bytes()
 		v.Tags(nil)
 		if v.Err != nil {
@@ -129,7 +129,7 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 	v.Tags(func(tag uint64, data []byte) {
 		if tag == TagActivity && n == 0 {
 			m.Activity = decodeActivity(data)
-		} else if tag == TagCounts {
+		} else if tag == TagPartitionCounts {
 			m.Counts = decodeCounts(data)
 		}
 	})

@@ -46,11 +46,11 @@ func vectors(t testing.TB) []vector {
 	goldenKey := "0002000c676f6c64656e2d67726f7570"
 	members := []MemberRecord{
 		{
-			ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second, Subscription: sub,
+			ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1", RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second, Subscription: sub,
 			Assignment: []byte("for b"),
 		},
 		{
-			ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1", Rebalance: 10 * time.Second, Session: 10 * time.Second,
+			ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1", RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second,
 			Subscription: sub, Assignment: []byte("for a"),
 		},
 	}
@@ -169,7 +169,7 @@ func vectors(t testing.TB) []vector {
 				Group: "g", Topic: "t", Partition: 1,
 				Offset: &Offset{
 					Offset: 5, LeaderEpoch: -1, CommitTime: 7,
-					ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true,
+					ExpireTime: -1, TopicID: uuid.UUID{1}, Mirrored: true,
 				},
 			},
 		},
@@ -177,7 +177,7 @@ func vectors(t testing.TB) []vector {
 			name: "group v0", rewritten: true,
 			key: "0002000167", value: "00000001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: -1, Members: []MemberRecord{
-				{ID: "m", ClientID: "id", ClientHost: "h", Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{ID: "m", ClientID: "id", ClientHost: "h", SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
 			}}},
 		},
 		{
@@ -185,7 +185,7 @@ func vectors(t testing.TB) []vector {
 			key:   "0002000167",
 			value: "00010001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" + "00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: -1, Members: []MemberRecord{
-				{ID: "m", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
 			}}},
 		},
 		{
@@ -194,7 +194,7 @@ func vectors(t testing.TB) []vector {
 			value: "0002000163000000030001720001" + "6d" + "0000000000000009" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" +
 				"00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
-				{ID: "m", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
 			}}},
 		},
 		{
@@ -204,7 +204,7 @@ func vectors(t testing.TB) []vector {
 				"00001388" + "0201" + "0202" + "00" + "00",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
 				{
-					ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", Rebalance: time.Second, Session: 5 * time.Second, Subscription: []byte{1},
+					ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1},
 					Assignment: []byte{2},
 				},
 			}}},
@@ -242,7 +242,7 @@ func TestRecordsAreKafkas(t *testing.T) {
 				t.Fatalf("decoded (-want +got):\n%s", d)
 			}
 			if v.rewritten {
-				throughBytes(t, got)
+				roundTrip(t, got)
 				return
 			}
 			if b := AppendKey(nil, got); !bytes.Equal(b, key) {
@@ -301,7 +301,7 @@ func TestRecordsSurviveTheirBytes(t *testing.T) {
 		if o.ExpireTime >= 0 {
 			o.LeaderEpoch, o.TopicID = -1, uuid.UUID{}
 		}
-		throughBytes(t, &OffsetRecord{
+		roundTrip(t, &OffsetRecord{
 			Group: name.Draw(rt, "group"), Topic: name.Draw(rt, "topic"),
 			Partition: rapid.Int32().Draw(rt, "partition"), Offset: o,
 		})
@@ -312,11 +312,11 @@ func TestRecordsSurviveTheirBytes(t *testing.T) {
 		for range rapid.IntRange(0, 4).Draw(rt, "members") {
 			m.Members = append(m.Members, MemberRecord{
 				ID: name.Draw(rt, "id"), InstanceID: name.Draw(rt, "instance"), ClientID: name.Draw(rt, "client"), ClientHost: name.Draw(rt, "host"),
-				Rebalance: millis.Draw(rt, "rebalance"), Session: millis.Draw(rt, "session"), Subscription: data.Draw(rt, "subscription"),
+				RebalanceTimeout: millis.Draw(rt, "rebalance"), SessionTimeout: millis.Draw(rt, "session"), Subscription: data.Draw(rt, "subscription"),
 				Assignment: data.Draw(rt, "assignment"),
 			})
 		}
-		throughBytes(t, &MetadataRecord{name.Draw(rt, "group"), m})
+		roundTrip(t, &MetadataRecord{name.Draw(rt, "group"), m})
 	})
 }
 
@@ -338,7 +338,7 @@ func FuzzDecodeRecord(f *testing.F) {
 			return
 		}
 		if storable(r) {
-			throughBytes(t, r)
+			roundTrip(t, r)
 		}
 	})
 }

@@ -15,18 +15,18 @@ type Request interface{ isRequest() }
 
 // Join is a JoinGroup request (key 11).
 type Join struct {
-	MemberID       string // empty for a new member
-	InstanceID     string // KIP-345
-	ClientID       string
-	ClientHost     string
-	ProtocolType   string
-	Protocols      []Protocol // in the order of the member's preference
-	Session        time.Duration
-	Rebalance      time.Duration // how long the member may take to rejoin; zero or less: as long as Session (version 0)
-	Fresh          string        // the random part of the id that a new member gets, a UUID as text
-	TwoStep        bool          // version 4 and up: a new dynamic member must call again with the id it gets (KIP-394)
-	SkipAssignment bool          // version 9 and up: a returning static leader can be told to keep the assignment (KIP-814)
-	Reason         string        // KIP-800, for people
+	MemberID             string // empty for a new member
+	InstanceID           string // KIP-345
+	ClientID             string
+	ClientHost           string
+	ProtocolType         string
+	Protocols            []Protocol // in the order of the member's preference
+	SessionTimeout       time.Duration
+	RebalanceTimeout     time.Duration // how long the member may take to rejoin; zero or less: as long as SessionTimeout (version 0)
+	MemberIDSuffix       string        // the random part of the id that a new member gets, a UUID as text
+	RequireKnownMemberID bool          // version 4 and up: a new dynamic member must call again with the id it gets (KIP-394)
+	SkipAssignment       bool          // version 9 and up: a returning static leader can be told to keep the assignment (KIP-814)
+	Reason               string        // KIP-800, for people
 }
 
 // Protocol is an assignor that a member supports, with its metadata for the leader.
@@ -61,12 +61,12 @@ type Heartbeat struct {
 
 // Leave is LeaveGroup (13): one member up to version 2, several from version 3 on.
 type Leave struct {
-	Members []Leaver
+	Members []LeavingMember
 }
 
-// Leaver identifies a leaving member: by member id, by instance id alone (an administrator removes a static member), or by
+// LeavingMember identifies a leaving member: by member id, by instance id alone (an administrator removes a static member), or by
 // both.
-type Leaver struct {
+type LeavingMember struct {
 	MemberID   string
 	InstanceID string
 	Reason     string // KIP-800
@@ -75,26 +75,26 @@ type Leaver struct {
 // Commit is an OffsetCommit request (key 8). The caller has already refused and removed the topics
 // and partitions that do not exist.
 type Commit struct {
-	MemberID    string // empty with Generation -1: a consumer that assigns itself, or a tool
-	InstanceID  string
-	ClientID    string // empty in a transaction
-	Generation  int32
-	KnowsEpochs bool // version 9 and up: Generation may be a member epoch
-	ResetIf     ResetIf
-	Retention   time.Duration // versions 2 to 4; negative: the broker's
-	Offsets     []CommitOffset
-	Reset       bool   // it is known to come from a tool, and not from a consumer
-	Committer   uint32 // see Offset
+	MemberID            string // empty with Generation -1: a consumer that assigns itself, or a tool
+	InstanceID          string
+	ClientID            string // empty in a transaction
+	Generation          int32
+	SupportsMemberEpoch bool // version 9 and up: Generation may be a member epoch
+	ResetIf             ResetCondition
+	Retention           time.Duration // versions 2 to 4; negative: the broker's
+	Offsets             []CommitOffset
+	Reset               bool   // it is known to come from a tool, and not from a consumer
+	Committer           uint32 // see Offset
 
 	origin Origin
 }
 
-// ResetIf says when a commit is a reset, whose answer has the offsets that it replaces.
-type ResetIf int8
+// ResetCondition says when a commit is a reset, whose answer has the offsets that it replaces.
+type ResetCondition int8
 
 // The conditions of a reset.
 const (
-	NoReset ResetIf = iota
+	NoReset ResetCondition = iota
 	ResetIfHadMembers
 	AlwaysReset
 )
@@ -107,11 +107,11 @@ type CommitOffset struct {
 	Offset      int64
 	LeaderEpoch int32 // -1: not known
 	UnseenEpoch int32 // see Offset
-	Copied      bool  // see Offset
+	Mirrored    bool  // see Offset
 	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
-	// The coordinator sets these if the commit may pass deleted records; see private.Distance.
-	LogStart, RefusedBelow, Refused int64
+	// The coordinator sets these if the commit may pass deleted records; see private.LagResult.
+	LogStart, OutOfRangeBelow, Skipped int64
 }
 
 // TopicPartition names a partition.
@@ -136,13 +136,13 @@ func (*Commit) isRequest()        {}
 func (*DeleteOffsets) isRequest() {}
 func (*Delete) isRequest()        {}
 
-// Answer is the response to a request that is not refused as a whole: *JoinAnswer, *SyncAnswer,
-// *HeartbeatAnswer, *LeaveAnswer, *CommitAnswer, *DeleteOffsetsAnswer, *DeleteAnswer, or a type
+// Response is the response to a request that is not refused as a whole: *JoinResponse, *SyncResponse,
+// *HeartbeatResponse, *LeaveResponse, *CommitResponse, *DeleteOffsetsResponse, *DeleteResponse, or a type
 // that a Membership defines. Answers share byte slices with the group, so they must not be changed.
-type Answer any
+type Response any
 
-// JoinAnswer answers Join. Members is empty for all but the leader.
-type JoinAnswer struct {
+// JoinResponse answers Join. Members is empty for all but the leader.
+type JoinResponse struct {
 	MemberID       string
 	Generation     int32
 	ProtocolType   string
@@ -159,38 +159,38 @@ type JoinMember struct {
 	Metadata   []byte // of the protocol that was chosen
 }
 
-// SyncAnswer answers Sync.
-type SyncAnswer struct {
+// SyncResponse answers Sync.
+type SyncResponse struct {
 	ProtocolType string
 	Protocol     string
 	Assignment   []byte
 }
 
-// HeartbeatAnswer answers Heartbeat.
-type HeartbeatAnswer struct{}
+// HeartbeatResponse answers Heartbeat.
+type HeartbeatResponse struct{}
 
-// LeaveAnswer answers Leave, in the order of the request.
-type LeaveAnswer struct {
+// LeaveResponse answers Leave, in the order of the request.
+type LeaveResponse struct {
 	Results []LeaveResult
 }
 
-// LeaveResult is the result for one Leaver.
+// LeaveResult is the result for one LeavingMember.
 type LeaveResult struct {
 	MemberID   string
 	InstanceID string
 	Err        error
 }
 
-// CommitAnswer answers Commit: an error, or nil, for each of its offsets.
-type CommitAnswer struct {
+// CommitResponse answers Commit: an error, or nil, for each of its offsets.
+type CommitResponse struct {
 	Errs     []error
 	Replaced []int64 // only for a reset; -1: the partition had no offset
 }
 
-// DeleteOffsetsAnswer answers DeleteOffsets: an error, or nil, for each of its partitions.
-type DeleteOffsetsAnswer struct {
+// DeleteOffsetsResponse answers DeleteOffsets: an error, or nil, for each of its partitions.
+type DeleteOffsetsResponse struct {
 	Errs []error
 }
 
-// DeleteAnswer answers Delete.
-type DeleteAnswer struct{}
+// DeleteResponse answers Delete.
+type DeleteResponse struct{}

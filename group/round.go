@@ -16,7 +16,7 @@ type runningRebalance struct {
 	initial   bool          // started in an Empty group: it waits out the initial delay
 	newcomer  bool          // a member joined during the current delay
 	remaining time.Duration // by how much the delay can still be extended
-	assign    Write         // the leader's assignments are being written
+	assign    WriteID       // the leader's assignments are being written
 	started   Now
 	removed   int    // members that were removed for being late
 	late      string // id of the first removed member
@@ -35,19 +35,19 @@ type Cause string
 
 // The causes of a rebalance.
 const (
-	CauseJoined    Cause = "member joined"
-	CauseChanged   Cause = "member changed its protocols or subscription"
-	CauseLeader    Cause = "leader joined again"
-	CauseReturned  Cause = "static member returned before the assignment"
-	CauseLeft      Cause = "member left"
-	CauseSession   Cause = "session timed out"
-	CauseUnsynced  Cause = "member did not ask for its assignment in time"
-	CauseUnwritten Cause = "assignment could not be written"
-	CauseDowngrade Cause = "last member of the consumer protocol left"
-	CauseTopics    Cause = "subscriptions or topics changed"
-	CauseReset     Cause = "offsets were reset"
-	maxHistory           = 16
-	maxReasonBytes       = 255
+	CauseJoined         Cause = "member joined"
+	CauseMemberChanged  Cause = "member changed its protocols or subscription"
+	CauseLeaderRejoined Cause = "leader joined again"
+	CauseStaticRejoined Cause = "static member returned before the assignment"
+	CauseLeft           Cause = "member left"
+	CauseSessionTimeout Cause = "session timed out"
+	CauseSyncTimeout    Cause = "member did not ask for its assignment in time"
+	CauseWriteFailed    Cause = "assignment could not be written"
+	CauseDowngrade      Cause = "last member of the consumer protocol left"
+	CauseTopicsChanged  Cause = "subscriptions or topics changed"
+	CauseReset          Cause = "offsets were reset"
+	maxHistory                = 16
+	maxReasonBytes            = 255
 )
 
 // Rebalance describes a finished rebalance, for operators.
@@ -65,16 +65,16 @@ type Rebalance struct {
 
 // History is the last rebalances that this coordinator has seen, oldest first, at most 16.
 func (g *Group) History() []Rebalance {
-	return append([]Rebalance(nil), g.class.history...)
+	return append([]Rebalance(nil), g.classic.history...)
 }
 
 // rebalance starts a rebalance, or continues the running one.
 func (g *Group) rebalance(s *step, why rebalanceCause) {
-	if g.class.state == PreparingRebalance {
+	if g.classic.state == PreparingRebalance {
 		g.maybeEndJoinPhase(s)
 		return
 	}
-	c := &g.class
+	c := &g.classic
 	g.failParkedSyncs(s, ErrRebalanceInProgress)
 	initial := c.state == Empty
 	c.round = runningRebalance{started: s.now, cause: why, initial: initial}
@@ -98,14 +98,14 @@ func (g *Group) rebalance(s *step, why rebalanceCause) {
 
 // failParkedSyncs answers every parked SyncGroup with an error.
 func (g *Group) failParkedSyncs(s *step, err error) {
-	if g.class.state != CompletingRebalance {
+	if g.classic.state != CompletingRebalance {
 		return
 	}
-	for _, m := range g.class.sortedMembers() {
+	for _, m := range g.classic.sortedMembers() {
 		if m.sync != 0 {
-			s.refuse(m.sync, err)
+			s.reject(m.sync, err)
 			m.sync = 0
-			g.class.renewSession(m, s.now)
+			g.classic.renewSession(m, s.now)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func (g *Group) failParkedSyncs(s *step, err error) {
 // maybeEndJoinPhase ends the join phase once all members have joined, and no new member has yet to
 // join with the id that it was given (KIP-394).
 func (g *Group) maybeEndJoinPhase(s *step) {
-	c := &g.class
+	c := &g.classic
 	if c.state == PreparingRebalance && !c.round.initial && c.joining == len(c.members) && len(c.reserved) == 0 {
 		g.endJoinPhase(s)
 	}
@@ -122,13 +122,13 @@ func (g *Group) maybeEndJoinPhase(s *step) {
 // joinTimedOut handles the deadline of the join phase. The initial delay is extended while new members arrive, up to the
 // rebalance timeout.
 func (g *Group) joinTimedOut(s *step) {
-	r := &g.class.round
+	r := &g.classic.round
 	if r.initial && (r.newcomer || g.awaitsMembers(s.now)) && r.remaining > 0 {
 		wait := min(g.conf.InitialDelay, r.remaining)
 		r.newcomer = false
 		r.remaining -= wait
 		r.deadline = s.now.Mono + wait
-		g.class.noteDeadline(r.deadline)
+		g.classic.noteDeadline(r.deadline)
 		return
 	}
 	g.endJoinPhase(s)
@@ -138,7 +138,7 @@ func (g *Group) joinTimedOut(s *step) {
 // generation and leader to those that have. Absent static members stay until their session expires;
 // Kafka removes them when they fail to sync.
 func (g *Group) endJoinPhase(s *step) {
-	c := &g.class
+	c := &g.classic
 	for _, m := range c.sortedMembers() {
 		if m.join == 0 && m.instanceID == "" {
 			c.remove(m)
@@ -164,13 +164,13 @@ func (g *Group) endJoinPhase(s *step) {
 	c.protocol = c.chooseProtocol()
 	c.collectSubscriptions()
 	c.enterState(CompletingRebalance, s.now)
-	g.answerJoins(s)
+	g.respondToJoins(s)
 }
 
 // electLeader keeps the group's leader if that member has rejoined. Otherwise the first member that
 // has joined becomes the leader.
 func (g *Group) electLeader() {
-	c := &g.class
+	c := &g.classic
 	if m := c.members[c.leader]; m != nil && m.join != 0 {
 		return
 	}
@@ -182,27 +182,27 @@ func (g *Group) electLeader() {
 	}
 }
 
-// answerJoins responds to all parked JoinGroup calls. Each of those members must now send SyncGroup.
-func (g *Group) answerJoins(s *step) {
-	c := &g.class
+// respondToJoins responds to all parked JoinGroup calls. Each of those members must now send SyncGroup.
+func (g *Group) respondToJoins(s *step) {
+	c := &g.classic
 	c.round.deadline = s.now.Mono + c.maxRebalanceTimeout()
 	c.noteDeadline(c.round.deadline)
 	for _, m := range c.sortedMembers() {
 		if m.join == 0 {
 			continue
 		}
-		s.answer(m.join, g.joinAnswer(m, m.id == c.leader))
+		s.respond(m.join, g.joinResponse(m, m.id == c.leader))
 		m.join = 0
-		m.fresh, m.syncPending = false, true
+		m.isNew, m.syncPending = false, true
 		c.renewSession(m, s.now)
 	}
 	c.joining = 0
 }
 
-// joinAnswer builds a member's JoinGroup answer for the current generation.
-func (g *Group) joinAnswer(m *member, withMembers bool) *JoinAnswer {
-	c := &g.class
-	a := &JoinAnswer{
+// joinResponse builds a member's JoinGroup answer for the current generation.
+func (g *Group) joinResponse(m *member, withMembers bool) *JoinResponse {
+	c := &g.classic
+	a := &JoinResponse{
 		MemberID: m.id, Generation: c.generation, ProtocolType: c.protocolType, Protocol: c.protocol, Leader: c.leader,
 	}
 	if withMembers {
@@ -215,7 +215,7 @@ func (g *Group) joinAnswer(m *member, withMembers bool) *JoinAnswer {
 
 // recordRebalance adds the rebalance to the group's history.
 func (g *Group) recordRebalance(now Now) {
-	c := &g.class
+	c := &g.classic
 	c.addToHistory(Rebalance{
 		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: truncateReason(c.round.cause.reason),
 		Started: c.round.started.Wall, Took: now.Mono - c.round.started.Mono, Members: len(c.members), Removed: c.round.removed,

@@ -40,7 +40,7 @@ func TestScripts(t *testing.T) {
 
 type script struct {
 	retention time.Duration
-	*shell
+	*testDriver
 	out    strings.Builder
 	who    map[Ticket]string // the call that a ticket names
 	ids    map[string]string // member name -> its id
@@ -51,12 +51,12 @@ type script struct {
 }
 
 func newScript(t *testing.T) *script {
-	s := &script{shell: newShell(t), who: map[Ticket]string{}, ids: map[string]string{}, gens: map[string]int32{}}
-	s.shell.answer, s.shell.wrote = s.replied, s.written
+	s := &script{testDriver: newTestDriver(t), who: map[Ticket]string{}, ids: map[string]string{}, gens: map[string]int32{}}
+	s.testDriver.onReply, s.testDriver.onWrite = s.printReply, s.printRecords
 	return s
 }
 
-func (s *script) say(format string, args ...any) {
+func (s *script) printf(format string, args ...any) {
 	if s.inPass {
 		fmt.Fprintf(&s.out, "[+%s] ", s.now.Mono-s.start)
 	}
@@ -118,7 +118,7 @@ func (s *script) line(line string) {
 			s.t.Fatal(err)
 		}
 		s.start, s.inPass = s.now.Mono, true
-		s.pass(d)
+		s.advance(d)
 		s.inPass = false
 	case "wall":
 		d, err := time.ParseDuration(a.words[0])
@@ -130,11 +130,11 @@ func (s *script) line(line string) {
 		s.hold = true
 	case "land":
 		if a.has("one") {
-			s.land()
+			s.commitOldest()
 			break
 		}
 		for s.hold = false; len(s.open) > 0; {
-			s.land()
+			s.commitOldest()
 		}
 	case "refuse", "overdue":
 		s.fail(words[0])
@@ -142,14 +142,14 @@ func (s *script) line(line string) {
 		s.failover()
 	case "close":
 		for _, r := range s.g.Close(errors.New("not the coordinator")) {
-			s.replied(r)
+			s.printReply(r)
 		}
 	case "tick":
 		s.handle(s.g.Tick(s.now))
 	case "expire":
-		s.handle(s.g.Expire(s.now, 0, termAt(s.now, cmp.Or(s.retention, 7*24*time.Hour))))
+		s.handle(s.g.Expire(s.now, 0, policyAt(s.now, cmp.Or(s.retention, 7*24*time.Hour))))
 	default:
-		if !s.look(words[0], a) {
+		if !s.inspect(words[0], a) {
 			s.call(words[0], a)
 		}
 	}
@@ -161,31 +161,31 @@ func (s *script) fail(how string) {
 		s.t.Fatal("nothing to fail")
 	}
 	if how == "overdue" {
-		s.handle(s.g.Overdue(s.now, s.open[0].w, errors.New("not committed in time")))
+		s.handle(s.g.WriteTimedOut(s.now, s.open[0].w, errors.New("not committed in time")))
 		return
 	}
 	w := s.open[0].w
 	s.open = s.open[1:]
-	s.handle(s.g.Refused(s.now, w, errors.New("not enough replicas")))
+	s.handle(s.g.WriteRejected(s.now, w, errors.New("not enough replicas")))
 }
 
-// look answers questions about the group.
-func (s *script) look(cmd string, a args) bool {
+// inspect answers questions about the group.
+func (s *script) inspect(cmd string, a args) bool {
 	switch cmd {
 	case "state":
-		s.say("%s generation=%d type=%q%s", s.g.State(), s.g.class.generation, s.g.ProtocolType(), map[bool]string{true: " vacant"}[s.g.Vacant()])
+		s.printf("%s generation=%d type=%q%s", s.g.State(), s.g.classic.generation, s.g.ProtocolType(), map[bool]string{true: " vacant"}[s.g.IsRemovable()])
 	case "describe":
 		d := s.g.Describe()
-		s.say("%s type=%q protocol=%q", d.State, d.ProtocolType, d.Protocol)
+		s.printf("%s type=%q protocol=%q", d.State, d.ProtocolType, d.Protocol)
 		for _, m := range d.Members {
-			s.say("  %s instance=%q client=%s host=%s metadata=%d bytes assignment=%q", m.MemberID, m.InstanceID, m.ClientID, m.ClientHost,
+			s.printf("  %s instance=%q client=%s host=%s metadata=%d bytes assignment=%q", m.MemberID, m.InstanceID, m.ClientID, m.ClientHost,
 				len(m.Metadata), m.Assignment)
 		}
 	case "history":
 		for _, r := range s.g.History() {
-			s.say("generation %d: %s: %s %q, took %s, %d members, %d removed", r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
+			s.printf("generation %d: %s: %s %q, took %s, %d members, %d removed", r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
 			if r.Late != "" {
-				s.say("late: %s", r.Late)
+				s.printf("late: %s", r.Late)
 			}
 		}
 	case "fetch":
@@ -193,14 +193,14 @@ func (s *script) look(cmd string, a args) bool {
 			tp := partition(w)
 			o, ok := s.g.Offset(tp.Topic, tp.Partition)
 			if !ok {
-				s.say("%s none", w)
+				s.printf("%s none", w)
 				continue
 			}
-			s.say("%s offset=%d epoch=%d metadata=%q", w, o.Offset, o.LeaderEpoch, o.Metadata)
+			s.printf("%s offset=%d epoch=%d metadata=%q", w, o.Offset, o.LeaderEpoch, o.Metadata)
 		}
 	case "offsets":
 		for _, o := range s.g.Offsets() {
-			s.say("%s/%d offset=%d", o.Topic, o.Partition, o.Offset.Offset)
+			s.printf("%s/%d offset=%d", o.Topic, o.Partition, o.Offset.Offset)
 		}
 	default:
 		return false
@@ -240,10 +240,10 @@ func (s *script) call(cmd string, a args) {
 	case "leave":
 		q := &Leave{}
 		for _, w := range a.words {
-			q.Members = append(q.Members, Leaver{MemberID: s.idOf(w), Reason: a.str("reason", "")})
+			q.Members = append(q.Members, LeavingMember{MemberID: s.idOf(w), Reason: a.str("reason", "")})
 		}
 		if i := a.str("instance", ""); i != "" {
-			q.Members = append(q.Members, Leaver{MemberID: a.str("id", ""), InstanceID: i})
+			q.Members = append(q.Members, LeavingMember{MemberID: a.str("id", ""), InstanceID: i})
 		}
 		r = q
 	case "commit":
@@ -284,8 +284,8 @@ func (s *script) joinRequest(name, id string, a args) *Join {
 	s.fresh++
 	r := &Join{
 		MemberID: id, InstanceID: a.str("instance", ""), ClientID: name, ClientHost: "/10.0.0.1",
-		ProtocolType: a.str("type", "consumer"), Session: a.dur("session", "10s"), Rebalance: a.dur("rebalance", "30s"),
-		Fresh: strconv.Itoa(s.fresh), TwoStep: a.has("two-step"), SkipAssignment: a.has("skip"), Reason: a.str("reason", ""),
+		ProtocolType: a.str("type", "consumer"), SessionTimeout: a.dur("session", "10s"), RebalanceTimeout: a.dur("rebalance", "30s"),
+		MemberIDSuffix: strconv.Itoa(s.fresh), RequireKnownMemberID: a.has("two-step"), SkipAssignment: a.has("skip"), Reason: a.str("reason", ""),
 	}
 	for _, p := range strings.FieldsFunc(a.str("protocols", "range"), func(r rune) bool { return r == ',' }) {
 		metadata := subscription(strings.Split(a.str("topics", "t"), ",")...)
@@ -326,8 +326,8 @@ func (s *script) commitRequest(name, id string, gen int32, a args) *Commit {
 	return r
 }
 
-// replied prints an answer.
-func (s *script) replied(r Reply) {
+// printReply prints an answer.
+func (s *script) printReply(r Reply) {
 	call := s.who[r.Ticket]
 	if call == "" {
 		s.t.Fatalf("ticket %d is answered twice, or was never given", r.Ticket)
@@ -338,11 +338,11 @@ func (s *script) replied(r Reply) {
 		if e, ok := errors.AsType[*MemberIDRequiredError](r.Err); ok {
 			s.ids[name] = e.MemberID
 		}
-		s.say("%s: %v", call, r.Err)
+		s.printf("%s: %v", call, r.Err)
 		return
 	}
-	switch a := r.Answer.(type) {
-	case *JoinAnswer:
+	switch a := r.Response.(type) {
+	case *JoinResponse:
 		s.ids[name], s.gens[name] = a.MemberID, a.Generation
 		line := fmt.Sprintf("%s: member=%s generation=%d leader=%s protocol=%s", call, a.MemberID, a.Generation, a.Leader, a.Protocol)
 		if a.SkipAssignment {
@@ -351,17 +351,17 @@ func (s *script) replied(r Reply) {
 		for _, m := range a.Members {
 			line += " " + m.MemberID
 		}
-		s.say("%s", line)
-	case *SyncAnswer:
-		s.say("%s: %s %s assignment=%q", call, a.ProtocolType, a.Protocol, a.Assignment)
-	case *LeaveAnswer:
-		s.say("%s: %s", call, errorList(len(a.Results), func(i int) error { return a.Results[i].Err }))
-	case *CommitAnswer:
-		s.say("%s: %s", call, errorList(len(a.Errs), func(i int) error { return a.Errs[i] }))
-	case *DeleteOffsetsAnswer:
-		s.say("%s: %s", call, errorList(len(a.Errs), func(i int) error { return a.Errs[i] }))
+		s.printf("%s", line)
+	case *SyncResponse:
+		s.printf("%s: %s %s assignment=%q", call, a.ProtocolType, a.Protocol, a.Assignment)
+	case *LeaveResponse:
+		s.printf("%s: %s", call, errorList(len(a.Results), func(i int) error { return a.Results[i].Err }))
+	case *CommitResponse:
+		s.printf("%s: %s", call, errorList(len(a.Errs), func(i int) error { return a.Errs[i] }))
+	case *DeleteOffsetsResponse:
+		s.printf("%s: %s", call, errorList(len(a.Errs), func(i int) error { return a.Errs[i] }))
 	default:
-		s.say("%s: ok", call)
+		s.printf("%s: ok", call)
 	}
 }
 
@@ -377,8 +377,8 @@ func errorList(n int, err func(int) error) string {
 	return strings.Join(out, ", ")
 }
 
-// written prints what a decision writes.
-func (s *script) written(rs []Record) {
+// printRecords prints what a decision writes.
+func (s *script) printRecords(rs []Record) {
 	var out []string
 	for _, r := range rs {
 		switch r := r.(type) {
@@ -400,11 +400,11 @@ func (s *script) written(rs []Record) {
 			out = append(out, line)
 		}
 	}
-	s.say("write %s", strings.Join(out, "; "))
+	s.printf("write %s", strings.Join(out, "; "))
 }
 
-// termAt is the Term of a cluster that has always run.
-func termAt(now Now, retention time.Duration) Term {
+// policyAt is the RetentionPolicy of a cluster that has always run.
+func policyAt(now Now, retention time.Duration) RetentionPolicy {
 	cutoff := func(d time.Duration) time.Time { return time.UnixMilli(now.Wall).Add(-d) }
-	return Term{Oldest: cutoff(retention).UnixMilli(), Cutoff: cutoff}
+	return RetentionPolicy{CutoffMs: cutoff(retention).UnixMilli(), CutoffFor: cutoff}
 }

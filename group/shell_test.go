@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// shell drives one group as group/coordinator does, with a log in memory. Records go through their bytes on the way.
-type shell struct {
+// testDriver drives one group as group/coordinator does, with a log in memory. Records go through their bytes on the way.
+type testDriver struct {
 	t    *testing.T
 	conf Config
 	g    *Group
@@ -20,34 +20,34 @@ type shell struct {
 	log     []Record
 	open    []openWrite
 	tickets Ticket
-	answer  func(Reply)
-	wrote   func([]Record)
+	onReply func(Reply)
+	onWrite func([]Record)
 }
 
 type openWrite struct {
-	w  Write
+	w  WriteID
 	rs []Record
 }
 
-func newShell(t *testing.T) *shell {
-	s := &shell{t: t, conf: DefaultConfig(), now: Now{Mono: time.Hour, Wall: 1_700_000_000_000}}
+func newTestDriver(t *testing.T) *testDriver {
+	s := &testDriver{t: t, conf: DefaultConfig(), now: Now{Mono: time.Hour, Wall: 1_700_000_000_000}}
 	s.g = New("g", &s.conf)
-	s.answer, s.wrote = func(Reply) {}, func([]Record) {}
+	s.onReply, s.onWrite = func(Reply) {}, func([]Record) {}
 	return s
 }
 
-func (s *shell) ticket() Ticket { s.tickets++; return s.tickets }
+func (s *testDriver) ticket() Ticket { s.tickets++; return s.tickets }
 
-func (s *shell) decide(r Request) Ticket {
+func (s *testDriver) decide(r Request) Ticket {
 	t := s.ticket()
 	s.handle(s.g.Decide(s.now, t, r))
 	return t
 }
 
 // handle does what a decision asks for.
-func (s *shell) handle(d Decision) {
+func (s *testDriver) handle(d Decision) {
 	for _, r := range d.Replies {
-		s.answer(r)
+		s.onReply(r)
 	}
 	if (d.Write != 0) != (len(d.Records) > 0) {
 		s.t.Fatalf("write %d with %d records", d.Write, len(d.Records))
@@ -55,15 +55,15 @@ func (s *shell) handle(d Decision) {
 	if d.Write == 0 {
 		return
 	}
-	s.wrote(d.Records)
+	s.onWrite(d.Records)
 	s.open = append(s.open, openWrite{d.Write, d.Records})
 	if !s.hold {
-		s.land()
+		s.commitOldest()
 	}
 }
 
-// land commits the oldest write.
-func (s *shell) land() {
+// commitOldest commits the oldest write.
+func (s *testDriver) commitOldest() {
 	if len(s.open) == 0 {
 		return
 	}
@@ -72,17 +72,17 @@ func (s *shell) land() {
 	for _, r := range w.rs {
 		s.apply(r)
 	}
-	s.handle(s.g.Committed(s.now, w.w))
+	s.handle(s.g.WriteCommitted(s.now, w.w))
 }
 
-func (s *shell) apply(r Record) {
-	back := throughBytes(s.t, r)
+func (s *testDriver) apply(r Record) {
+	back := roundTrip(s.t, r)
 	s.log = append(s.log, back)
 	s.g.Apply(back)
 }
 
-// throughBytes encodes and decodes a record.
-func throughBytes(t *testing.T, r Record) Record {
+// roundTrip encodes and decodes a record.
+func roundTrip(t *testing.T, r Record) Record {
 	t.Helper()
 	value := AppendValue(nil, r)
 	if r.Tombstone() != (value == nil) {
@@ -103,28 +103,28 @@ func throughBytes(t *testing.T, r Record) Record {
 	return back
 }
 
-// pass lets time go by, from deadline to deadline.
-func (s *shell) pass(d time.Duration) {
+// advance lets time go by, from deadline to deadline.
+func (s *testDriver) advance(d time.Duration) {
 	end := s.now.Mono + d
 	for range 10_000 {
 		at, ok := s.g.NextDeadline()
 		if !ok || at > end {
-			s.to(end)
+			s.advanceTo(end)
 			return
 		}
-		s.to(max(at, s.now.Mono))
+		s.advanceTo(max(at, s.now.Mono))
 		s.handle(s.g.Tick(s.now))
 	}
 	s.t.Fatal("deadlines without end")
 }
 
-func (s *shell) to(mono time.Duration) {
+func (s *testDriver) advanceTo(mono time.Duration) {
 	s.now.Wall += (mono - s.now.Mono).Milliseconds()
 	s.now.Mono = mono
 }
 
 // failover drops the group with everything that is not committed, and loads it from the log.
-func (s *shell) failover() {
+func (s *testDriver) failover() {
 	s.open = nil
 	s.g = New("g", &s.conf)
 	for _, r := range s.log {

@@ -27,17 +27,17 @@ type simClient struct {
 	topics   string
 	rebal    time.Duration
 
-	alive      bool
-	lives      int
-	stalled    time.Duration // it does nothing until then
-	phase      phase
-	id         string
-	generation int32
-	lead       []JoinMember
-	skipped    bool
-	owned      []int32
-	at         map[int32]int64 // next offset to commit
-	atGen      string          // of which coordinator's life and generation they are
+	alive       bool
+	incarnation int
+	stalled     time.Duration // it does nothing until then
+	phase       phase
+	id          string
+	generation  int32
+	lead        []JoinMember
+	skipped     bool
+	owned       []int32
+	at          map[int32]int64 // next offset to commit
+	atGen       string          // of which coordinator's life and generation they are
 
 	call    int           // the one whose answer it waits for
 	arrival time.Duration // of its latest request
@@ -52,24 +52,24 @@ func (s *sim) newClient(i int) *simClient {
 	return c
 }
 
-// born starts the consumer, anew perhaps: it remembers nothing.
-func (c *simClient) born() {
-	c.lives++
+// start starts the consumer, anew perhaps: it remembers nothing.
+func (c *simClient) start() {
+	c.incarnation++
 	c.alive, c.phase, c.id, c.generation, c.owned, c.at, c.atGen = true, phaseJoin, "", -1, nil, map[int32]int64{}, ""
-	c.next(c.lives)
+	c.next(c.incarnation)
 }
 
-// trouble is what can happen to a consumer.
-func (c *simClient) trouble() {
+// injectFault is what can happen to a consumer.
+func (c *simClient) injectFault() {
 	s := c.s
 	switch s.rng.IntN(4) {
 	case 0:
-		c.die()
+		c.crash()
 	case 1:
 		if c.id != "" && c.alive && c.instance == "" {
-			c.send(&Leave{Members: []Leaver{{MemberID: c.id}}})
+			c.send(&Leave{Members: []LeavingMember{{MemberID: c.id}}})
 		}
-		c.die()
+		c.crash()
 	case 2:
 		c.stalled = s.now + s.between(0, 25*time.Second)
 	case 3:
@@ -80,27 +80,27 @@ func (c *simClient) trouble() {
 	}
 }
 
-// die ends the consumer without a word. It may come back.
-func (c *simClient) die() {
+// crash ends the consumer without a word. It may come back.
+func (c *simClient) crash() {
 	c.alive = false
-	lives := c.lives
+	incarnation := c.incarnation
 	if c.s.rng.IntN(4) > 0 {
 		c.s.after(c.s.between(0, 15*time.Second), func() {
-			if !c.alive && c.lives == lives {
-				c.born()
+			if !c.alive && c.incarnation == incarnation {
+				c.start()
 			}
 		})
 	}
 }
 
 // next makes the next call, unless the consumer has died since that was planned.
-func (c *simClient) next(lives int) {
+func (c *simClient) next(incarnation int) {
 	s := c.s
-	if !c.alive || c.lives != lives {
+	if !c.alive || c.incarnation != incarnation {
 		return
 	}
 	if c.stalled > s.now {
-		s.after(c.stalled-s.now, func() { c.next(lives) })
+		s.after(c.stalled-s.now, func() { c.next(incarnation) })
 		return
 	}
 	if c.phase == phaseJoin && c.generation >= 0 && c.id != "" && s.chance(0.3) {
@@ -110,12 +110,12 @@ func (c *simClient) next(lives int) {
 	switch c.phase {
 	case phaseJoin:
 		c.send(&Join{
-			MemberID: c.id, InstanceID: c.instance, ClientID: c.name, ProtocolType: "consumer", TwoStep: c.twoStep, SkipAssignment: c.skip,
-			Protocols: []Protocol{{"range", subscription(strings.Split(c.topics, ",")...)}},
-			Session:   6 * time.Second, Rebalance: c.rebal,
+			MemberID: c.id, InstanceID: c.instance, ClientID: c.name, ProtocolType: "consumer", RequireKnownMemberID: c.twoStep, SkipAssignment: c.skip,
+			Protocols:      []Protocol{{"range", subscription(strings.Split(c.topics, ",")...)}},
+			SessionTimeout: 6 * time.Second, RebalanceTimeout: c.rebal,
 		})
 		if len(c.owned) > 0 && s.chance(0.3) {
-			c.straggle()
+			c.sendLateCommit()
 		}
 	case phaseSync:
 		c.send(&Sync{MemberID: c.id, InstanceID: c.instance, Generation: c.generation, Assignments: c.assignments()})
@@ -158,7 +158,7 @@ func (c *simClient) commit() *Commit {
 func (c *simClient) send(r Request) {
 	s := c.s
 	c.call++
-	call, lives := &simCall{c: c, n: c.call, req: r}, c.lives
+	call, incarnation := &simCall{c: c, n: c.call, req: r}, c.incarnation
 	c.arrival = max(c.arrival, s.now+s.between(time.Millisecond, 50*time.Millisecond))
 	at := c.arrival - s.now
 	if !s.chance(0.05) {
@@ -172,45 +172,45 @@ func (c *simClient) send(r Request) {
 		patience += c.rebal
 	}
 	s.after(patience, func() {
-		if c.call == call.n && c.lives == lives {
+		if c.call == call.n && c.incarnation == incarnation {
 			c.call++
-			c.next(lives)
+			c.next(incarnation)
 		}
 	})
 }
 
-// straggle is a commit on another connection while the consumer joins: it may come too late.
-func (c *simClient) straggle() {
+// sendLateCommit is a commit on another connection while the consumer joins: it may come too late.
+func (c *simClient) sendLateCommit() {
 	c.arrival += c.s.between(0, 3*time.Second)
 	call := &simCall{c: c, n: -1, req: c.commit()}
 	c.s.after(c.arrival-c.s.now, func() { c.s.arrive(call) })
 }
 
-// answered takes an answer.
-func (c *simClient) answered(call *simCall, r Reply) {
+// handleReply takes an answer.
+func (c *simClient) handleReply(call *simCall, r Reply) {
 	if !c.alive || call.n != c.call {
 		return
 	}
 	c.call++
-	pause := c.s.between(50*time.Millisecond, 1500*time.Millisecond)
+	delay := c.s.between(50*time.Millisecond, 1500*time.Millisecond)
 	if r.Err != nil {
-		c.refused(r.Err)
+		c.handleError(r.Err)
 	} else {
-		pause = c.took(r.Answer, pause)
+		delay = c.handleResponse(r.Response, delay)
 	}
-	lives := c.lives
-	c.s.after(pause, func() { c.next(lives) })
+	incarnation := c.incarnation
+	c.s.after(delay, func() { c.next(incarnation) })
 }
 
-// refused finds out what to do after an error.
-func (c *simClient) refused(err error) {
+// handleError finds out what to do after an error.
+func (c *simClient) handleError(err error) {
 	var reserved *MemberIDRequiredError
 	switch {
 	case errors.As(err, &reserved):
 		c.id = reserved.MemberID
 	case errors.Is(err, ErrUnknownMember):
 		c.id, c.generation, c.phase, c.owned = "", -1, phaseJoin, nil
-	case errors.Is(err, ErrIllegalGeneration), errors.Is(err, ErrGenerationOfNoGroup), errors.Is(err, ErrRebalanceInProgress):
+	case errors.Is(err, ErrIllegalGeneration), errors.Is(err, ErrGenerationWithoutGroup), errors.Is(err, ErrRebalanceInProgress):
 		c.phase = phaseJoin
 	case errors.Is(err, ErrFencedInstance):
 		// Its own next life, or a request of its own that came twice, has taken its place: begin anew.
@@ -221,10 +221,10 @@ func (c *simClient) refused(err error) {
 	}
 }
 
-// took goes on after an answer.
-func (c *simClient) took(a Answer, pause time.Duration) time.Duration {
+// handleResponse goes on after an answer.
+func (c *simClient) handleResponse(a Response, delay time.Duration) time.Duration {
 	switch a := a.(type) {
-	case *JoinAnswer:
+	case *JoinResponse:
 		if c.generation != a.Generation {
 			c.owned = nil // of the generation before
 		}
@@ -233,11 +233,11 @@ func (c *simClient) took(a Answer, pause time.Duration) time.Duration {
 			c.lead = a.Members
 		}
 		return time.Millisecond
-	case *SyncAnswer:
+	case *SyncResponse:
 		c.phase = phaseStable
 		c.own(a.Assignment)
 	}
-	return pause
+	return delay
 }
 
 // own takes partitions over: from what is committed, and not from before what the consumer itself has sent in this

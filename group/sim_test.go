@@ -88,21 +88,21 @@ type sim struct {
 	broken bool // a fault has been reported
 	faulty bool
 
-	conf    Config
-	g       *Group
-	life    int // of the coordinator
-	log     []simRecord
-	applied int                      // records of log that are committed
-	pending []simWrite               // writes in the log that are not committed
-	state   map[TopicPartition]int64 // what the applied records say
-	meta    *Metadata
+	conf        Config
+	g           *Group
+	incarnation int // of the coordinator
+	log         []simRecord
+	applied     int                      // records of log that are committed
+	pending     []simWrite               // writes in the log that are not committed
+	state       map[TopicPartition]int64 // what the applied records say
+	meta        *Metadata
 
 	ticket  Ticket
 	calls   map[Ticket]*simCall // not answered
 	clients []*simClient
 
 	generation int32           // newest that this coordinator told anybody
-	told       map[string]bool // who belongs to it
+	notified   map[string]bool // who belongs to it
 }
 
 type simRecord struct {
@@ -111,7 +111,7 @@ type simRecord struct {
 }
 
 type simWrite struct {
-	w   Write
+	w   WriteID
 	end int // of its records in the log
 }
 
@@ -175,7 +175,7 @@ func (s *sim) note(format string, args ...any) {
 func runSim(t *testing.T, seed uint64) *sim {
 	s := &sim{
 		t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), trace: fnv.New64a(), stats: map[string]int{}, faulty: true,
-		conf: DefaultConfig(), state: map[TopicPartition]int64{}, calls: map[Ticket]*simCall{}, told: map[string]bool{}, now: time.Hour,
+		conf: DefaultConfig(), state: map[TopicPartition]int64{}, calls: map[Ticket]*simCall{}, notified: map[string]bool{}, now: time.Hour,
 	}
 	s.conf.InitialDelay = s.between(0, 3*time.Second)
 	s.g = New("g", &s.conf)
@@ -183,9 +183,9 @@ func runSim(t *testing.T, seed uint64) *sim {
 		s.clients = append(s.clients, s.newClient(i))
 	}
 	for _, c := range s.clients {
-		s.after(s.between(0, 5*time.Second), c.born)
+		s.after(s.between(0, 5*time.Second), c.start)
 	}
-	s.after(time.Second, s.mischief)
+	s.after(time.Second, s.injectFault)
 	s.after(time.Second, s.tick)
 	end := s.now + simFaults + simHealing
 	s.after(simFaults, s.heal)
@@ -209,20 +209,20 @@ func (s *sim) tick() {
 	s.after(wait, s.tick)
 }
 
-// mischief is what happens now and then beside the consumers.
-func (s *sim) mischief() {
+// injectFault is what happens now and then beside the consumers.
+func (s *sim) injectFault() {
 	if !s.faulty {
 		return
 	}
-	s.after(s.between(100*time.Millisecond, 4*time.Second), s.mischief)
+	s.after(s.between(100*time.Millisecond, 4*time.Second), s.injectFault)
 	tool := func(r Request) { s.arrive(&simCall{req: r}) }
 	switch s.rng.IntN(10) {
 	case 0:
 		s.failover()
 	case 1:
-		d := s.g.Expire(s.clock(), 0, termAt(s.clock(), 20*time.Second))
-		if d.Write != 0 && s.g.class.state != Empty {
-			s.failf("offsets expire while the group is %s", s.g.class.state)
+		d := s.g.Expire(s.clock(), 0, policyAt(s.clock(), 20*time.Second))
+		if d.Write != 0 && s.g.classic.state != Empty {
+			s.failf("offsets expire while the group is %s", s.g.classic.state)
 		}
 		s.handle(d, nil)
 	case 2:
@@ -232,13 +232,13 @@ func (s *sim) mischief() {
 	case 4:
 		tool(&DeleteOffsets{Partitions: []TopicPartition{{"t", 1}}})
 	case 5:
-		tool(&Leave{Members: []Leaver{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
+		tool(&Leave{Members: []LeavingMember{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
 	case 6:
 		// Somebody asks for an id and is never seen again.
-		tool(&Join{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, Session: 6 * time.Second, TwoStep: true, ClientID: "ghost"})
+		tool(&Join{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost"})
 		s.stats["reserved dropped"]++
 	default:
-		s.clients[s.rng.IntN(len(s.clients))].trouble()
+		s.clients[s.rng.IntN(len(s.clients))].injectFault()
 	}
 }
 
@@ -251,7 +251,7 @@ func (s *sim) arrive(c *simCall) {
 	}
 	if q, ok := c.req.(*Join); ok {
 		again := *q // the random part is made where the request arrives
-		again.Fresh = s.fresh()
+		again.MemberIDSuffix = s.fresh()
 		c.req = &again
 	}
 	s.ticket++
@@ -266,7 +266,7 @@ func (s *sim) arrive(c *simCall) {
 
 // mayAct checks that somebody whom the group heard belongs to the newest generation that anybody was told of.
 func (s *sim) mayAct(what, id string, generation int32) {
-	if generation != s.generation || !s.told[id] {
+	if generation != s.generation || !s.notified[id] {
 		s.failf("%s of %s in generation %d was accepted, the newest is %d", what, id, generation, s.generation)
 	}
 }
@@ -281,21 +281,21 @@ func (s *sim) handle(d Decision, req Request) {
 	}
 	if s.chance(0.05) {
 		s.stats["refused write"]++
-		s.handle(s.g.Refused(s.clock(), d.Write, errUnavailable), nil)
+		s.handle(s.g.WriteRejected(s.clock(), d.Write, errUnavailable), nil)
 		return
 	}
 	q, _ := req.(*Commit)
 	for _, r := range d.Records {
-		s.log = append(s.log, simRecord{throughBytes(s.t, r), q != nil && q.Generation < 0})
+		s.log = append(s.log, simRecord{roundTrip(s.t, r), q != nil && q.Generation < 0})
 	}
 	w := simWrite{d.Write, len(s.log)}
 	s.pending = append(s.pending, w)
-	life := s.life
+	life := s.incarnation
 	if s.chance(0.05) {
 		s.after(s.between(0, 3*time.Second), func() {
-			if s.life == life && slices.Contains(s.pending, w) {
+			if s.incarnation == life && slices.Contains(s.pending, w) {
 				s.stats["overdue"]++
-				s.handle(s.g.Overdue(s.clock(), w.w, errUnavailable), nil)
+				s.handle(s.g.WriteTimedOut(s.clock(), w.w, errUnavailable), nil)
 			}
 		})
 	}
@@ -304,7 +304,7 @@ func (s *sim) handle(d Decision, req Request) {
 		wait = s.between(0, 5*time.Second)
 	}
 	s.after(wait, func() {
-		if s.life == life {
+		if s.incarnation == life {
 			s.commitUpTo(w.end)
 		}
 	})
@@ -319,7 +319,7 @@ func (s *sim) commitUpTo(end int) {
 			s.g.Apply(s.log[s.applied].r)
 			s.model(s.log[s.applied])
 		}
-		s.handle(s.g.Committed(s.clock(), w.w), nil)
+		s.handle(s.g.WriteCommitted(s.clock(), w.w), nil)
 	}
 }
 
@@ -341,7 +341,7 @@ func (s *sim) model(r simRecord) {
 		s.meta = q.Metadata
 		if q.Metadata == nil {
 			s.stats["deleted"]++
-			if s.g.class.state == Empty {
+			if s.g.classic.state == Empty {
 				s.generation = 0 // whoever comes next finds a new group
 			}
 		} else if len(q.Metadata.Members) == 0 {
@@ -368,15 +368,15 @@ func (s *sim) failover() {
 		s.pending = s.pending[1:]
 	}
 	s.log, s.pending = s.log[:s.applied], nil
-	s.life++
+	s.incarnation++
 	s.g = New("g", &s.conf)
 	for _, r := range s.log {
 		s.g.Apply(r.r)
 	}
 	s.g.Resume(s.clock())
-	s.generation, s.told = s.g.class.generation, map[string]bool{}
-	for id := range s.g.class.members {
-		s.told[id] = true
+	s.generation, s.notified = s.g.classic.generation, map[string]bool{}
+	for id := range s.g.classic.members {
+		s.notified[id] = true
 	}
 	s.note("failover, generation %d", s.generation)
 }
@@ -389,12 +389,12 @@ func (s *sim) reply(r Reply) {
 		return
 	}
 	delete(s.calls, r.Ticket)
-	s.note("< %d %+v %v", r.Ticket, r.Answer, r.Err)
+	s.note("< %d %+v %v", r.Ticket, r.Response, r.Err)
 	s.checkReply(c, r)
 	if c.c == nil || s.chance(0.05) {
 		return
 	}
-	s.after(s.between(time.Millisecond, 50*time.Millisecond), func() { c.c.answered(c, r) })
+	s.after(s.between(time.Millisecond, 50*time.Millisecond), func() { c.c.handleReply(c, r) })
 }
 
 func (s *sim) checkReply(c *simCall, r Reply) {
@@ -410,11 +410,11 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 		}
 		return
 	}
-	switch a := r.Answer.(type) {
-	case *JoinAnswer:
+	switch a := r.Response.(type) {
+	case *JoinResponse:
 		s.stats["joined"]++
 		s.checkJoin(c.req.(*Join), a)
-	case *SyncAnswer:
+	case *SyncResponse:
 		s.stats["synced"]++
 		q := c.req.(*Sync)
 		s.mayAct("sync", q.MemberID, q.Generation)
@@ -423,10 +423,10 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 			// A replaced static member syncs before its new id is committed at the earliest by guessing it.
 			s.failf("assignment %q of %s is not the stored one", a.Assignment, q.MemberID)
 		}
-	case *HeartbeatAnswer:
+	case *HeartbeatResponse:
 		q := c.req.(*Heartbeat)
 		s.mayAct("heartbeat", q.MemberID, q.Generation)
-	case *CommitAnswer:
+	case *CommitResponse:
 		s.stats["committed"]++
 		if c.c == nil {
 			s.stats["tool commit"]++
@@ -440,25 +440,25 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 }
 
 // checkJoin follows the generations that members are told.
-func (s *sim) checkJoin(q *Join, a *JoinAnswer) {
+func (s *sim) checkJoin(q *Join, a *JoinResponse) {
 	if a.Generation < s.generation {
 		s.failf("generation goes back from %d to %d", s.generation, a.Generation)
 	}
 	if a.Generation != s.generation {
-		s.generation, s.told = a.Generation, map[string]bool{}
-		for id := range s.g.class.members {
-			s.told[id] = true // static members that are away belong to it without having been told
+		s.generation, s.notified = a.Generation, map[string]bool{}
+		for id := range s.g.classic.members {
+			s.notified[id] = true // static members that are away belong to it without having been told
 		}
 	}
-	if q.InstanceID != "" && q.MemberID == "" && s.g.class.state == Stable {
+	if q.InstanceID != "" && q.MemberID == "" && s.g.classic.state == Stable {
 		s.stats["static replaced"]++
 	}
-	s.told[a.MemberID] = true
+	s.notified[a.MemberID] = true
 }
 
 // check looks into the group after every step.
 func (s *sim) check() {
-	c := &s.g.class
+	c := &s.g.classic
 	joining, supported := 0, map[string]int{}
 	for id, m := range c.members {
 		if m.id != id || m.instanceID != "" && c.instances[m.instanceID] != id {
@@ -491,7 +491,7 @@ func (s *sim) check() {
 		s.failf("offsets are %v, applied were %v", got, s.state)
 	}
 	held := 0
-	for _, t := range s.g.unansweredTickets() {
+	for _, t := range s.g.pendingTickets() {
 		held++
 		if s.calls[t] == nil {
 			s.failf("ticket %d waits and is answered", t)
@@ -509,7 +509,7 @@ func (s *sim) heal() {
 	for _, c := range s.clients {
 		c.stalled = 0
 		if !c.alive {
-			c.born()
+			c.start()
 		}
 	}
 }

@@ -39,19 +39,19 @@ func (s State) String() string {
 
 // State is the group's state as clients are told.
 func (g *Group) State() State {
-	if m := g.kind.members; m != nil {
+	if m := g.runner.members; m != nil {
 		return m.State()
 	}
 	if !g.exists() {
 		return Dead
 	}
-	return g.class.state
+	return g.classic.state
 }
 
-// Members is how many members the group has.
-func (g *Group) Members() int {
-	if m := g.kind.members; m != nil {
+// MemberCount is how many members the group has.
+func (g *Group) MemberCount() int {
+	if m := g.runner.members; m != nil {
 		return m.Len()
 	}
-	return len(g.class.members)
+	return len(g.classic.members)
 }

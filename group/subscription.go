@@ -19,7 +19,7 @@ func SubscribedTopics(metadata []byte) ([]string, error) {
 	if version := r.Int16(); version < 0 {
 		return nil, errSubscription
 	}
-	n := r.Count(2)
+	n := r.ArrayLen(2)
 	topics := make([]string, 0, n)
 	for range n {
 		topics = append(topics, r.String())
@@ -50,7 +50,7 @@ func assignedPartitions(assignment []byte) []TopicPartition {
 
 // readPartitions reads a list of topic names with their partitions.
 func readPartitions(r *codec.Reader) (partitions []TopicPartition) {
-	for range r.Count(6) {
+	for range r.ArrayLen(6) {
 		topic := r.String()
 		for _, p := range r.Int32s() {
 			partitions = append(partitions, TopicPartition{topic, p})

@@ -5,7 +5,7 @@ func (g *Group) sync(s *step, r *Sync) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	c := &g.class
+	c := &g.classic
 	m, err := c.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
@@ -17,7 +17,7 @@ func (g *Group) sync(s *step, r *Sync) error {
 	case PreparingRebalance:
 		return ErrRebalanceInProgress
 	case CompletingRebalance:
-		s.refuse(m.sync, ErrRebalanceInProgress) // an earlier SyncGroup, from a lost connection
+		s.reject(m.sync, ErrRebalanceInProgress) // an earlier SyncGroup, from a lost connection
 		m.sync, m.syncPending = s.ticket, false
 		if m.id == c.leader && c.round.assign == 0 {
 			g.writeAssignments(s, r.Assignments)
@@ -25,14 +25,14 @@ func (g *Group) sync(s *step, r *Sync) error {
 	default:
 		m.syncPending = false
 		c.renewSession(m, s.now)
-		s.answer(s.ticket, g.syncAnswer(m))
+		s.respond(s.ticket, g.syncResponse(m))
 	}
 	return nil
 }
 
-// syncAnswer builds a member's SyncGroup answer.
-func (g *Group) syncAnswer(m *member) *SyncAnswer {
-	return &SyncAnswer{ProtocolType: g.class.protocolType, Protocol: g.class.protocol, Assignment: m.assignment}
+// syncResponse builds a member's SyncGroup answer.
+func (g *Group) syncResponse(m *member) *SyncResponse {
+	return &SyncResponse{ProtocolType: g.classic.protocolType, Protocol: g.classic.protocol, Assignment: m.assignment}
 }
 
 // writeAssignments writes the generation with the leader's assignments. Assignments for unknown
@@ -44,12 +44,12 @@ func (g *Group) writeAssignments(s *step, as []Assignment) {
 	}
 	f := &pendingWrite{assign: true}
 	g.write(s, f, g.metadataRecord(data, s.now))
-	g.class.round.assign = s.out.Write
+	g.classic.round.assign = s.out.Write
 }
 
 // becomeStable makes the group Stable: the assignments are committed.
 func (g *Group) becomeStable(s *step) {
-	c := &g.class
+	c := &g.classic
 	for i := range g.stored.meta.Members {
 		r := &g.stored.meta.Members[i]
 		if m := c.members[r.ID]; m != nil {
@@ -62,7 +62,7 @@ func (g *Group) becomeStable(s *step) {
 		if m.sync == 0 {
 			continue
 		}
-		s.answer(m.sync, g.syncAnswer(m))
+		s.respond(m.sync, g.syncResponse(m))
 		m.sync = 0
 		c.renewSession(m, s.now)
 	}
@@ -71,12 +71,12 @@ func (g *Group) becomeStable(s *step) {
 // metadataRecord builds the group's stored form. If data is not nil, it replaces the members'
 // assignments.
 func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord {
-	c := &g.class
+	c := &g.classic
 	meta := &Metadata{
 		ProtocolType: c.protocolType, Generation: c.generation, Protocol: c.protocol, Leader: c.leader, StateTime: now.Wall,
 	}
 	if len(c.members) == 0 {
-		meta.Activity = g.active.Activity
+		meta.Activity = g.activity.Activity
 	}
 	for _, m := range c.sortedMembers() {
 		assignment := m.assignment
@@ -85,7 +85,7 @@ func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord 
 		}
 		meta.Members = append(meta.Members, MemberRecord{
 			ID: m.id, InstanceID: m.instanceID, ClientID: m.client.id, ClientHost: m.client.host,
-			Rebalance: m.rebalance, Session: m.session, Subscription: m.metadata(c.protocol), Assignment: assignment,
+			RebalanceTimeout: m.rebalance, SessionTimeout: m.session, Subscription: m.metadata(c.protocol), Assignment: assignment,
 		})
 	}
 	return &MetadataRecord{Group: g.id, Metadata: meta}
@@ -93,13 +93,13 @@ func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord 
 
 // memberFromRecord restores a stored member on a new coordinator. Only its chosen protocol was stored.
 func memberFromRecord(r *MemberRecord, protocol string, now Now) *member {
-	rebalance := r.Rebalance
+	rebalance := r.RebalanceTimeout
 	if rebalance <= 0 {
-		rebalance = r.Session
+		rebalance = r.SessionTimeout
 	}
 	return &member{
 		id: r.ID, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
-		session: r.Session, rebalance: rebalance, protocols: []Protocol{{protocol, r.Subscription}},
-		assignment: r.Assignment, deadline: now.Mono + r.Session,
+		session: r.SessionTimeout, rebalance: rebalance, protocols: []Protocol{{protocol, r.Subscription}},
+		assignment: r.Assignment, deadline: now.Mono + r.SessionTimeout,
 	}
 }

@@ -8,11 +8,11 @@ import (
 // NextDeadline returns when to call Tick, on Now.Mono, or false if there is no deadline. The time may be early; Tick then
 // does nothing and the next deadline is exact.
 func (g *Group) NextDeadline() (time.Duration, bool) {
-	next, ok := g.class.wake, g.class.wake != never
-	if m := g.kind.members; m != nil {
+	next, ok := g.classic.wake, g.classic.wake != never
+	if m := g.runner.members; m != nil {
 		next, ok = m.NextDeadline()
 	}
-	if at := g.topics.resumeAt; at != 0 && g.MustFollowTopics() && (!ok || at < next) {
+	if at := g.tracked.resumeAt; at != 0 && g.PartitionCountsStale() && (!ok || at < next) {
 		return at, true
 	}
 	return next, ok
@@ -21,19 +21,19 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 // Tick handles expired deadlines: of member ids handed to new members, of sessions, and of the sync
 // and join phases.
 func (g *Group) Tick(now Now) Decision {
-	g.attend(now)
+	g.updateActivity(now)
 	s := &step{now: now}
-	if m := g.kind.members; m != nil {
-		g.kind.runStep(s, func(s *Step) error { m.Tick(s); return nil })
+	if m := g.runner.members; m != nil {
+		g.runner.runStep(s, func(s *Step) error { m.Tick(s); return nil })
 		return s.out
 	}
-	if now.Mono < g.class.wake {
+	if now.Mono < g.classic.wake {
 		return s.out
 	}
 	g.expirePendingIDs(now)
 	g.expireSessions(s)
 	g.removeUnsyncedMembers(s)
-	c := &g.class
+	c := &g.classic
 	if c.state == PreparingRebalance && now.Mono >= c.round.deadline {
 		g.joinTimedOut(s)
 	} else {
@@ -46,39 +46,39 @@ func (g *Group) Tick(now Now) Decision {
 // expirePendingIDs withdraws the member ids that were handed to new members who did not join with
 // them in time.
 func (g *Group) expirePendingIDs(now Now) {
-	for id, until := range g.class.reserved {
+	for id, until := range g.classic.reserved {
 		if now.Mono >= until {
-			delete(g.class.reserved, id)
+			delete(g.classic.reserved, id)
 		}
 	}
 }
 
 // expireSessions removes the members whose session has expired.
 func (g *Group) expireSessions(s *step) {
-	g.removeAndRebalance(s, CauseSession, func(m *member) bool { return m.expired(s.now.Mono) })
+	g.removeAndRebalance(s, CauseSessionTimeout, func(m *member) bool { return m.expired(s.now.Mono) })
 }
 
 // removeUnsyncedMembers removes the members that joined and did not ask for their assignments.
 func (g *Group) removeUnsyncedMembers(s *step) {
-	c := &g.class
+	c := &g.classic
 	if s.now.Mono < c.round.deadline || c.state != CompletingRebalance && c.state != Stable {
 		return
 	}
-	g.removeAndRebalance(s, CauseUnsynced, func(m *member) bool { return m.syncPending })
+	g.removeAndRebalance(s, CauseSyncTimeout, func(m *member) bool { return m.syncPending })
 }
 
 // removeAndRebalance removes the selected members and starts a rebalance.
 func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) {
 	var gone []string
-	for _, m := range g.class.sortedMembers() {
+	for _, m := range g.classic.sortedMembers() {
 		if out(m) {
 			g.removeMember(s, m)
 			gone = append(gone, m.id)
 		}
 	}
 	if len(gone) > 0 {
-		if kind == CauseSession {
-			g.active.timeOut()
+		if kind == CauseSessionTimeout {
+			g.activity.noteSessionTimeout()
 		}
 		g.rebalance(s, rebalanceCause{kind: kind, member: gone[0]})
 	}
@@ -86,11 +86,11 @@ func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) 
 
 // updateDeadline recomputes the earliest deadline.
 func (g *Group) updateDeadline() {
-	c := &g.class
+	c := &g.classic
 	c.wake = never
 	owing := false
 	for _, m := range c.members {
-		if m.fresh || !m.awaitsAnswer() {
+		if m.isNew || !m.awaitsResponse() {
 			c.noteDeadline(m.deadline)
 		}
 		owing = owing || m.syncPending
@@ -103,10 +103,10 @@ func (g *Group) updateDeadline() {
 	}
 }
 
-// unansweredTickets lists the tickets of all calls that have not been answered.
-func (g *Group) unansweredTickets() []Ticket {
+// pendingTickets lists the tickets of all calls that have not been answered.
+func (g *Group) pendingTickets() []Ticket {
 	var ts []Ticket
-	for _, m := range g.class.members {
+	for _, m := range g.classic.members {
 		ts = append(ts, m.join, m.sync)
 	}
 	for _, f := range g.writes.open {
@@ -114,7 +114,7 @@ func (g *Group) unansweredTickets() []Ticket {
 			ts = append(ts, r.Ticket)
 		}
 	}
-	for _, j := range g.kind.jobs {
+	for _, j := range g.runner.jobs {
 		ts = append(ts, j.ticket)
 	}
 	slices.Sort(ts)

@@ -31,10 +31,10 @@ type Producer struct {
 
 // pendingTxnOffsets holds the offsets of open transactions.
 type pendingTxnOffsets struct {
-	byProducer map[int64][]pendingRecord
-	unstable   map[TopicPartition]int    // number of pending or in-flight records
-	seq        uint64                    // numbers offset records in the order of the log
-	inForce    map[TopicPartition]uint64 // per unstable partition, the seq of the effective record
+	byProducer   map[int64][]pendingRecord
+	unstable     map[TopicPartition]int    // number of pending or in-flight records
+	seq          uint64                    // numbers offset records in the order of the log
+	effectiveSeq map[TopicPartition]uint64 // per unstable partition, the seq of the effective record
 }
 
 type pendingRecord struct {
@@ -46,7 +46,7 @@ type pendingRecord struct {
 func (p *pendingTxnOffsets) initMaps() {
 	if p.unstable == nil {
 		p.byProducer = map[int64][]pendingRecord{}
-		p.unstable, p.inForce = map[TopicPartition]int{}, map[TopicPartition]uint64{}
+		p.unstable, p.effectiveSeq = map[TopicPartition]int{}, map[TopicPartition]uint64{}
 	}
 }
 
@@ -55,7 +55,7 @@ func (p *pendingTxnOffsets) initMaps() {
 func (p *pendingTxnOffsets) supersede(tp TopicPartition) {
 	if p.unstable[tp] > 0 {
 		p.seq++
-		p.inForce[tp] = p.seq
+		p.effectiveSeq[tp] = p.seq
 	}
 }
 
@@ -66,7 +66,7 @@ func (p *pendingTxnOffsets) countUnstable(tps []TopicPartition, n int) {
 	for _, tp := range tps {
 		if p.unstable[tp] += n; p.unstable[tp] <= 0 {
 			delete(p.unstable, tp)
-			delete(p.inForce, tp)
+			delete(p.effectiveSeq, tp)
 		}
 	}
 }
@@ -79,14 +79,14 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	commit := &Commit{
 		MemberID: r.MemberID, Generation: r.Generation, Offsets: r.Offsets, Retention: -1, Committer: r.Committer,
 	}
-	if err := g.guardReset(s.now, commit, g.mayCommitInTxn(s, r)); err != nil {
+	if err := g.rejectPreResetCommit(s.now, commit, g.mayCommitInTxn(s, r)); err != nil {
 		return err
 	}
-	if s.now.Mono < g.reset.holdUntil && g.pend.byProducer[r.Producer.ID] == nil {
+	if s.now.Mono < g.reset.holdUntil && g.txnOffsets.byProducer[r.Producer.ID] == nil {
 		return ErrResetting
 	}
-	if r.Generation < 0 && g.Members() > 0 {
-		commit.origin = UnnamedMember
+	if r.Generation < 0 && g.MemberCount() > 0 {
+		commit.origin = OriginAnonymousTxn
 	}
 	f, rs := g.commitRecords(s, commit)
 	if len(rs) == 0 {
@@ -94,7 +94,7 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 		return nil
 	}
 	f.txn = true
-	g.pend.countUnstable(f.offsets, 1)
+	g.txnOffsets.countUnstable(f.offsets, 1)
 	g.write(s, f, rs...)
 	s.out.Producer = &r.Producer
 	return nil
@@ -103,55 +103,55 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 // mayCommitInTxn fences members of old generations, if the client identifies itself. Their partitions may belong to another
 // member, which resumes from the last committed offset (KIP-447).
 func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
-	if g.kind.members != nil {
-		return g.kind.mayCommitInTxn(r)
+	if g.runner.members != nil {
+		return g.runner.mayCommitInTxn(r)
 	}
-	if r.Generation < 0 && (g.class.state == Empty || r.MemberID == "" && r.InstanceID == "") {
+	if r.Generation < 0 && (g.classic.state == Empty || r.MemberID == "" && r.InstanceID == "") {
 		return nil
 	}
-	if !g.exists() && len(g.pend.byProducer) == 0 {
-		return ErrGenerationOfNoGroup
+	if !g.exists() && len(g.txnOffsets.byProducer) == 0 {
+		return ErrGenerationWithoutGroup
 	}
-	m, err := g.class.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
+	m, err := g.classic.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
-	g.class.renewSession(m, s.now)
+	g.classic.renewSession(m, s.now)
 	return nil
 }
 
 // ApplyTxn applies a replicated record of an open transaction. The offset stays pending until EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
-		g.logged.replay(r)
-		g.pend.initMaps()
-		g.pend.seq++
-		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], pendingRecord{o, g.pend.seq})
-		g.pend.countUnstable([]TopicPartition{{o.Topic, o.Partition}}, 1)
+		g.loggedActivity.replay(r)
+		g.txnOffsets.initMaps()
+		g.txnOffsets.seq++
+		g.txnOffsets.byProducer[producer] = append(g.txnOffsets.byProducer[producer], pendingRecord{o, g.txnOffsets.seq})
+		g.txnOffsets.countUnstable([]TopicPartition{{o.Topic, o.Partition}}, 1)
 	}
 }
 
 // EndTxn handles a replicated marker: it applies or discards the producer's pending offsets.
 func (g *Group) EndTxn(producer int64, commit bool) {
-	for _, r := range g.pend.byProducer[producer] {
+	for _, r := range g.txnOffsets.byProducer[producer] {
 		tp := TopicPartition{r.Topic, r.Partition}
-		if commit && r.seq > g.pend.inForce[tp] {
-			g.commit.set(tp, r.Offset)
-			g.pend.inForce[tp] = r.seq
+		if commit && r.seq > g.txnOffsets.effectiveSeq[tp] {
+			g.committed.set(tp, r.Offset)
+			g.txnOffsets.effectiveSeq[tp] = r.seq
 		}
-		g.pend.countUnstable([]TopicPartition{tp}, -1)
+		g.txnOffsets.countUnstable([]TopicPartition{tp}, -1)
 	}
-	delete(g.pend.byProducer, producer)
-	g.topics.stale = g.topics.stale || !commit
+	delete(g.txnOffsets.byProducer, producer)
+	g.tracked.stale = g.tracked.stale || !commit
 }
 
 // PendingProducers lists the producers whose open transaction has pending offsets in the group.
-func (g *Group) PendingProducers() []int64 { return slices.Sorted(maps.Keys(g.pend.byProducer)) }
+func (g *Group) PendingProducers() []int64 { return slices.Sorted(maps.Keys(g.txnOffsets.byProducer)) }
 
 // PendingOffsets lists the offsets that open transactions have written.
 func (g *Group) PendingOffsets() (all []CommittedOffset) {
 	for _, producer := range g.PendingProducers() {
-		for _, r := range g.pend.byProducer[producer] {
+		for _, r := range g.txnOffsets.byProducer[producer] {
 			if r.Offset != nil {
 				all = append(all, CommittedOffset{TopicPartition{r.Topic, r.Partition}, *r.Offset})
 			}
@@ -162,5 +162,5 @@ func (g *Group) PendingOffsets() (all []CommittedOffset) {
 
 // Unstable reports whether an open transaction has a pending offset for the partition.
 func (g *Group) Unstable(topic string, partition int32) bool {
-	return g.pend.unstable[TopicPartition{topic, partition}] > 0
+	return g.txnOffsets.unstable[TopicPartition{topic, partition}] > 0
 }

@@ -2,9 +2,9 @@ package group
 
 // writesInFlight tracks the writes that are decided but not yet committed.
 type writesInFlight struct {
-	last     Write
-	open     map[Write]*pendingWrite // nil while no write is in flight
-	deleting Write                   // the write with the group's tombstone, if any
+	last     WriteID
+	open     map[WriteID]*pendingWrite // nil while no write is in flight
+	deleting WriteID                   // the write with the group's tombstone, if any
 }
 
 // partitionsInFlight returns the partitions with an offset in flight.
@@ -30,14 +30,14 @@ func (w *writesInFlight) removesOffsets() bool {
 
 // pendingWrite tracks the records of one decision until they are committed.
 type pendingWrite struct {
-	held    []Reply          // replies to send when the records are committed
-	assign  bool             // the records hold the leader's assignments
-	delete  bool             // the records include the group's tombstone
-	offsets []TopicPartition // the partitions whose offsets the records change
-	records []Record
-	kind    bool  // the records describe a change that a Membership has already made
-	failed  error // set when the write is overdue
-	txn     bool  // the write is transactional: its offsets are unstable until the marker
+	held           []Reply          // replies to send when the records are committed
+	assign         bool             // the records hold the leader's assignments
+	delete         bool             // the records include the group's tombstone
+	offsets        []TopicPartition // the partitions whose offsets the records change
+	records        []Record
+	fromMembership bool  // the records describe a change that a Membership has already made
+	failed         error // set when the write is overdue
+	txn            bool  // the write is transactional: its offsets are unstable until the marker
 }
 
 // write adds records to the step's Decision. A decision has at most one write.
@@ -50,7 +50,7 @@ func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 	f.records = rs
 	w.last++
 	if w.open == nil {
-		w.open = map[Write]*pendingWrite{}
+		w.open = map[WriteID]*pendingWrite{}
 	}
 	w.open[w.last] = f
 	if f.delete {
@@ -83,24 +83,24 @@ func (g *Group) writeOffsets(s *step, offsets []CommittedOffset) {
 		f.offsets = append(f.offsets, o.TopicPartition)
 		rs = append(rs, &OffsetRecord{Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: &o.Offset})
 	}
-	rs[0].(*OffsetRecord).Activity = g.active.toStore()
+	rs[0].(*OffsetRecord).Activity = g.activity.toStore()
 	g.addToWrite(s, f, rs)
 }
 
-// Writing reports whether the group still waits for write w. See Refused.
-func (g *Group) Writing(w Write) bool { return g.writes.open[w] != nil }
+// WriteInFlight reports whether the group still waits for write w. See Refused.
+func (g *Group) WriteInFlight(w WriteID) bool { return g.writes.open[w] != nil }
 
 // endWrite removes a write from those in flight, and returns it.
-func (g *Group) endWrite(id Write) *pendingWrite {
+func (g *Group) endWrite(id WriteID) *pendingWrite {
 	f := g.writes.end(id)
 	if f != nil && f.txn {
-		g.pend.countUnstable(f.offsets, -1)
+		g.txnOffsets.countUnstable(f.offsets, -1)
 	}
 	return f
 }
 
 // end removes a write from those in flight, and returns it.
-func (w *writesInFlight) end(id Write) *pendingWrite {
+func (w *writesInFlight) end(id WriteID) *pendingWrite {
 	f := w.open[id]
 	if f == nil {
 		return nil
@@ -115,11 +115,11 @@ func (w *writesInFlight) end(id Write) *pendingWrite {
 	return f
 }
 
-// writeCommitted completes the work that waited for the records to be committed.
-func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
-	c := &g.class
-	if f.kind {
-		g.kind.ahead.shareIfEqual(&g.stored.records)
+// completeWrite completes the work that waited for the records to be committed.
+func (g *Group) completeWrite(s *step, id WriteID, f *pendingWrite) {
+	c := &g.classic
+	if f.fromMembership {
+		g.runner.latest.shareIfEqual(&g.stored.records)
 	}
 	if f.assign && c.round.assign == id {
 		g.becomeStable(s)
@@ -133,16 +133,16 @@ func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 
 // failWrite fails the calls that wait for a write. If the write held assignments, the group
 // rebalances again.
-func (g *Group) failWrite(s *step, id Write, f *pendingWrite, err error) {
+func (g *Group) failWrite(s *step, id WriteID, f *pendingWrite, err error) {
 	for _, r := range f.held {
-		s.refuse(r.Ticket, err)
+		s.reject(r.Ticket, err)
 	}
 	f.held, f.failed = nil, err
-	if f.kind {
-		g.kind.dropped++
+	if f.fromMembership {
+		g.runner.dropped++
 	}
-	if f.assign && g.class.round.assign == id {
+	if f.assign && g.classic.round.assign == id {
 		g.failParkedSyncs(s, err)
-		g.rebalance(s, rebalanceCause{kind: CauseUnwritten, member: g.class.leader})
+		g.rebalance(s, rebalanceCause{kind: CauseWriteFailed, member: g.classic.leader})
 	}
 }

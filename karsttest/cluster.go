@@ -48,31 +48,31 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 		c.startTogether()
 	} else {
 		for i, b := range c.brokers {
-			b.joinThrough(c.running()[:min(i, 1)])
+			b.setJoinAddrs(c.runningGossipAddrs()[:min(i, 1)])
 			b.start()
 		}
 	}
-	c.complete()
+	c.finishSetup()
 	return c
 }
 
-// complete waits until the brokers know each other, and creates the topics.
-func (c *Cluster) complete() {
+// finishSetup waits until the brokers know each other, and creates the topics.
+func (c *Cluster) finishSetup() {
 	c.t.Helper()
 	n := len(c.brokers)
-	c.await(lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n }))
-	c.await(hasVoters(metadata.Voters(n)))
+	c.await(metadataMatches(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n }))
+	c.await(hasVoters(metadata.VoterCount(n)))
 	last := c.brokers[n-1]
 	last.createTopics()
-	c.await(lists(func(m *kmsg.MetadataResponse) bool {
+	c.await(metadataMatches(func(m *kmsg.MetadataResponse) bool {
 		failed := func(t kmsg.MetadataResponseTopic) bool { return t.ErrorCode != 0 }
 		return len(slices.DeleteFunc(m.Topics, failed)) >= len(last.topics)
 	}))
 	c.isNew = false
 }
 
-// running returns the gossip addresses of the brokers that run.
-func (c *Cluster) running() (addrs []string) {
+// runningGossipAddrs returns the gossip addresses of the brokers that run.
+func (c *Cluster) runningGossipAddrs() (addrs []string) {
 	for _, b := range c.brokers {
 		if !b.stopped() {
 			addrs = append(addrs, b.Broker().GossipAddr())
@@ -81,9 +81,9 @@ func (c *Cluster) running() (addrs []string) {
 	return addrs
 }
 
-// joinThrough sets up the next start. Each start has other ports for the brokers' own traffic. A
+// setJoinAddrs sets up the next start. Each start has other ports for the brokers' own traffic. A
 // broker without data and without gossip addresses begins a cluster.
-func (b *Broker) joinThrough(gossip []string) {
+func (b *Broker) setJoinAddrs(gossip []string) {
 	s := b.config.Settings
 	s["karst.cluster.addr"], s["karst.gossip.addr"] = "127.0.0.1:0", "127.0.0.1:0"
 	if len(gossip) == 0 {
@@ -103,12 +103,12 @@ func (c *Cluster) startTogether() {
 	if err != nil {
 		c.t.Fatalf("karsttest: %v", err)
 	}
-	c.brokers[0].joinThrough(nil)
+	c.brokers[0].setJoinAddrs(nil)
 	c.brokers[0].config.Settings["karst.gossip.addr"] = meeting
 	for _, b := range c.brokers[1:] {
-		b.joinThrough([]string{meeting})
+		b.setJoinAddrs([]string{meeting})
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	errs := make([]error, len(c.brokers))
 	var wg sync.WaitGroup
@@ -129,13 +129,13 @@ func (c *Cluster) startTogether() {
 // rejoin starts a stopped broker.
 func (c *Cluster) rejoin(b *Broker) {
 	c.t.Helper()
-	n, others := len(c.brokers), c.running()
-	onlyVoter := metadata.Voters(n) == 1 && b == c.brokers[0]
+	n, others := len(c.brokers), c.runningGossipAddrs()
+	onlyVoter := metadata.VoterCount(n) == 1 && b == c.brokers[0]
 	if len(others) == 0 && !b.config.InMemory && !onlyVoter {
 		c.Restart()
 		return
 	}
-	b.joinThrough(others)
+	b.setJoinAddrs(others)
 	b.start()
 	if !b.config.InMemory {
 		return
@@ -145,10 +145,10 @@ func (c *Cluster) rejoin(b *Broker) {
 	}
 	if len(others) == n-1 {
 		if c.isNew {
-			c.complete()
+			c.finishSetup()
 		}
-		c.await(hasVoters(metadata.Voters(n)))
-		c.await(servedBy(n, int32(slices.Index(c.brokers, b)+1)))
+		c.await(hasVoters(metadata.VoterCount(n)))
+		c.await(brokerCaughtUp(n, int32(slices.Index(c.brokers, b)+1)))
 	}
 }
 
@@ -161,7 +161,7 @@ func (c *Cluster) Restart() {
 	if len(c.brokers) > 0 && !c.brokers[0].config.InMemory {
 		c.startTogether()
 		for i := range c.brokers {
-			c.await(servedBy(len(c.brokers), int32(i+1)))
+			c.await(brokerCaughtUp(len(c.brokers), int32(i+1)))
 		}
 		return
 	}
@@ -170,9 +170,9 @@ func (c *Cluster) Restart() {
 	}
 }
 
-// servedBy is met once n brokers are alive, and the one with the id has caught up.
-func servedBy(n int, id int32) condition {
-	return lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n && inSync(m, id) })
+// brokerCaughtUp is met once n brokers are alive, and the one with the id has caught up.
+func brokerCaughtUp(n int, id int32) condition {
+	return metadataMatches(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n && inSync(m, id) })
 }
 
 // inSync reports whether a broker has caught up in all of its partitions that have a leader.
@@ -193,7 +193,7 @@ type condition func(context.Context, *kgo.Broker) (bool, error)
 // await waits until every broker meets the condition.
 func (c *Cluster) await(met condition) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	for _, b := range c.brokers {
 		client, err := kgo.NewClient(kgo.SeedBrokers(requireAddrs(c.t, b.Bootstrap())...))
@@ -207,7 +207,7 @@ func (c *Cluster) await(met condition) {
 				break
 			}
 			if ctx.Err() != nil {
-				c.t.Fatalf("karsttest: the cluster was not ready after %s: %v", startLimit, err)
+				c.t.Fatalf("karsttest: the cluster was not ready after %s: %v", startTimeout, err)
 			}
 			time.Sleep(2 * time.Millisecond)
 		}
@@ -215,7 +215,7 @@ func (c *Cluster) await(met condition) {
 	}
 }
 
-func lists(ok func(*kmsg.MetadataResponse) bool) condition {
+func metadataMatches(ok func(*kmsg.MetadataResponse) bool) condition {
 	return func(ctx context.Context, b *kgo.Broker) (bool, error) {
 		resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, b)
 		return err == nil && ok(resp), err

@@ -126,7 +126,7 @@ func TestWholeOutage(t *testing.T) {
 					t.Errorf("the addresses were %v and are %v", seeds, c.Bootstrap())
 				}
 				c.Broker(1).Stop() // the others are a majority, and have the topic's replicas
-				demandRecords(t, seeds[1:], kept...)
+				requireRecords(t, seeds[1:], kept...)
 			})
 		}
 	}
@@ -138,5 +138,5 @@ func TestClusterStartsAgainFromItsDirectory(t *testing.T) {
 	first := karsttest.StartCluster(t, 3, options...)
 	write(t, first.Bootstrap(), "before")
 	first.Stop()
-	demandRecords(t, karsttest.StartCluster(t, 3, options...).Bootstrap(), "before")
+	requireRecords(t, karsttest.StartCluster(t, 3, options...).Bootstrap(), "before")
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// rot is a cluster with a topic of closed segments on disk, whose files a test spoils behind the brokers' backs.
-type rot struct {
+// corruptionCluster is a cluster with a topic of closed segments on disk, whose files a test spoils behind the brokers' backs.
+type corruptionCluster struct {
 	*testing.T
 	dir    string
 	c      *karsttest.Cluster
@@ -27,8 +27,8 @@ type rot struct {
 	values []string
 }
 
-func newRot(t *testing.T) *rot {
-	r := &rot{T: t, dir: t.TempDir()}
+func newCorruptionCluster(t *testing.T) *corruptionCluster {
+	r := &corruptionCluster{T: t, dir: t.TempDir()}
 	r.c = karsttest.StartCluster(t, 3, karsttest.OnDisk(r.dir), karsttest.Topic("t", 1, "segment.bytes", "1048576", "min.insync.replicas", "2"),
 		karsttest.Setting("karst.scrub.interval.ms", "1000"), karsttest.Setting("karst.scrub.bytes.per.second", "1000000000"))
 	var err error
@@ -54,7 +54,7 @@ func newRot(t *testing.T) *rot {
 	return r
 }
 
-func (r *rot) until(what string, ok func() bool) {
+func (r *corruptionCluster) until(what string, ok func() bool) {
 	r.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -64,7 +64,7 @@ func (r *rot) until(what string, ok func() bool) {
 }
 
 // partition is asked of a broker, since the client would answer from memory.
-func (r *rot) partition() kmsg.MetadataResponseTopicPartition {
+func (r *corruptionCluster) partition() kmsg.MetadataResponseTopicPartition {
 	req := kmsg.NewPtrMetadataRequest()
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = new("t")
@@ -77,11 +77,11 @@ func (r *rot) partition() kmsg.MetadataResponseTopicPartition {
 }
 
 // segment is the first one's file, which is closed.
-func (r *rot) segment(broker int32) string {
+func (r *corruptionCluster) segment(broker int32) string {
 	return filepath.Join(r.dir, fmt.Sprint(broker), "log", "t-0", "00000000000000000000.log")
 }
 
-func (r *rot) sameFiles() bool {
+func (r *corruptionCluster) sameFiles() bool {
 	var first []byte
 	for b := int32(1); b <= 3; b++ {
 		p, err := os.ReadFile(r.segment(b))
@@ -93,8 +93,8 @@ func (r *rot) sameFiles() bool {
 	return true
 }
 
-// spoil changes the bytes of a broker's first segment.
-func (r *rot) spoil(broker int32, how func(p []byte)) {
+// corrupt changes the bytes of a broker's first segment.
+func (r *corruptionCluster) corrupt(broker int32, how func(p []byte)) {
 	f, err := os.OpenFile(r.segment(broker), os.O_RDWR, 0)
 	if err != nil {
 		r.Fatal(err)
@@ -110,8 +110,8 @@ func (r *rot) spoil(broker int32, how func(p []byte)) {
 	}
 }
 
-// served reads the topic from its beginning.
-func (r *rot) served() {
+// checkReadable reads the topic from its beginning.
+func (r *corruptionCluster) checkReadable() {
 	r.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(r.c.Bootstrap()...), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
@@ -132,7 +132,7 @@ func (r *rot) served() {
 	}
 }
 
-func (r *rot) trouble(broker int32) []private.Log {
+func (r *corruptionCluster) reportedLogs(broker int32) []private.LogProblem {
 	a, err := private.DescribeLogs.Call(r.Context(), r.client.Broker(int(broker)), private.Empty{})
 	if err != nil {
 		r.Fatal(err)
@@ -141,7 +141,7 @@ func (r *rot) trouble(broker int32) []private.Log {
 }
 
 // metric adds up a gauge of a broker.
-func (r *rot) metric(broker int32, name string) (sum float64) {
+func (r *corruptionCluster) metric(broker int32, name string) (sum float64) {
 	all, err := r.c.Broker(int(broker)).Broker().Metrics().Gather()
 	if err != nil {
 		r.Fatal(err)
@@ -169,14 +169,14 @@ func other(p kmsg.MetadataResponseTopicPartition) int32 {
 // anew from the leader.
 func TestFlippedBitsHeal(t *testing.T) {
 	testkit.Slow(t)
-	r := newRot(t)
+	r := newCorruptionCluster(t)
 	for _, who := range []string{"follower", "leader"} {
 		before := r.partition()
 		victim := before.Leader
 		if who == "follower" {
 			victim = other(before)
 		}
-		r.spoil(victim, func(p []byte) { p[40_000] ^= 4 })
+		r.corrupt(victim, func(p []byte) { p[40_000] ^= 4 })
 		if r.sameFiles() {
 			t.Fatal("nothing is spoilt")
 		}
@@ -185,8 +185,8 @@ func TestFlippedBitsHeal(t *testing.T) {
 		if after := r.partition(); (who == "leader") != (after.LeaderEpoch != before.LeaderEpoch) {
 			t.Errorf("%s %d was damaged: before %+v, after %+v", who, victim, before, after)
 		}
-		r.served()
-		if got := r.trouble(victim); len(got) > 0 || r.metric(victim, "karst_storage_damaged_logs") != 0 {
+		r.checkReadable()
+		if got := r.reportedLogs(victim); len(got) > 0 || r.metric(victim, "karst_storage_damaged_logs") != 0 {
 			t.Errorf("%s healed, and has %+v", who, got)
 		}
 	}
@@ -195,26 +195,26 @@ func TestFlippedBitsHeal(t *testing.T) {
 // A follower whose bytes are sound and not its leader's is reported, with the place, for as long as that is so.
 func TestReplicasAreCompared(t *testing.T) {
 	testkit.Slow(t)
-	r := newRot(t)
+	r := newCorruptionCluster(t)
 	follower := other(r.partition())
 	var whole []byte
-	r.spoil(follower, func(p []byte) {
+	r.corrupt(follower, func(p []byte) {
 		whole = bytes.Clone(p)
 		size := 12 + binary.BigEndian.Uint32(p[8:])
 		p[size-10] ^= 1 // in the last value
 		binary.BigEndian.PutUint32(p[17:], crc32.Checksum(p[21:size], crc32.MakeTable(crc32.Castagnoli)))
 	})
-	r.until("the difference is reported", func() bool { return len(r.trouble(follower)) > 0 })
-	if got := r.trouble(follower)[0]; got.Kind != private.LogDiffers || got.Topic != "t" || got.From != 0 || got.To <= 0 || got.Reason == "" {
+	r.until("the difference is reported", func() bool { return len(r.reportedLogs(follower)) > 0 })
+	if got := r.reportedLogs(follower)[0]; got.Kind != private.LogDiffers || got.Topic != "t" || got.From != 0 || got.To <= 0 || got.Reason == "" {
 		t.Errorf("%+v", got)
 	}
 	if n := r.metric(follower, "karst_partitions_differing"); n != 1 {
 		t.Errorf("the metric says %v", n)
 	}
-	if got := r.trouble(r.partition().Leader); len(got) > 0 {
+	if got := r.reportedLogs(r.partition().Leader); len(got) > 0 {
 		t.Errorf("the leader has %+v", got)
 	}
-	r.spoil(follower, func(p []byte) { copy(p, whole) })
-	r.until("the difference is gone", func() bool { return len(r.trouble(follower)) == 0 })
-	r.served()
+	r.corrupt(follower, func(p []byte) { copy(p, whole) })
+	r.until("the difference is gone", func() bool { return len(r.reportedLogs(follower)) == 0 })
+	r.checkReadable()
 }

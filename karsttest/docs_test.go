@@ -18,10 +18,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	archivegauges "github.com/karstlog/karst/archive/gauges"
+	archivemetrics "github.com/karstlog/karst/archive/gauges"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
-	mirrorgauges "github.com/karstlog/karst/mirror/link/gauges"
+	mirrormetrics "github.com/karstlog/karst/mirror/link/gauges"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/certs/certstest"
@@ -115,16 +115,16 @@ func runningCluster(t *testing.T) (registries []*prometheus.Registry) {
 // after a mirror's cut-over and so on. A cluster would take long to reach all those states.
 func rareStates(t *testing.T) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(archivegauges.Collector(func() private.Archive {
-		return private.Archive{
+	r.MustRegister(archivemetrics.Collector(func() private.ArchiveStatus {
+		return private.ArchiveStatus{
 			Store:   "s3://bucket",
-			Topics:  []private.ArchivedTopic{{Name: "t", Led: 1}},
+			Topics:  []private.ArchivedTopic{{Name: "t", LedPartitions: 1}},
 			Backups: &private.BackupStatus{CheckedMs: 1, Enabled: true},
-			Restore: &private.Restore{State: private.RestoreRunning},
+			Restore: &private.RestoreStatus{State: private.RestoreRunning},
 		}
-	}), mirrorgauges.Collector(func(context.Context) []private.Mirror {
-		return []private.Mirror{{Name: "m", State: private.Mirroring, Topics: []private.MirrorTopic{
-			{Name: "copying", State: private.Mirroring}, {Name: "moved", State: private.Stopped},
+	}), mirrormetrics.Collector(func(context.Context) []private.Mirror {
+		return []private.Mirror{{Name: "m", State: private.StateMirroring, Topics: []private.MirrorTopic{
+			{Name: "copying", State: private.StateMirroring}, {Name: "moved", State: private.StateStopped},
 		}}}
 	}))
 	pair := certstest.NewCA("ca").Issue("broker")

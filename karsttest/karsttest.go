@@ -36,8 +36,8 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
-// startLimit is how long a start or a stop may take before the test fails. It is generous, for overloaded machines.
-const startLimit = time.Minute
+// startTimeout is how long a start or a stop may take before the test fails. It is generous, for overloaded machines.
+const startTimeout = time.Minute
 
 // Broker is a running broker.
 type Broker struct {
@@ -140,7 +140,7 @@ func newBroker(t testing.TB, opts []Option, logAttributes ...any) *Broker {
 
 func (b *Broker) start() {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if err := b.tryStart(ctx); err != nil {
 		b.t.Fatalf("karsttest: %v", err)
@@ -186,7 +186,7 @@ func (b *Broker) Broker() *karst.Broker { return b.broker.Load() }
 // Stop stops the broker before the test ends. It may be called more than once.
 func (b *Broker) Stop() {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	// A decommissioned broker stops by itself, which may coincide with this call.
 	if err := b.Broker().Shutdown(ctx); err != nil && !errors.As(err, new(*quorum.RemovedError)) {

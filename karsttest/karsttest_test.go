@@ -134,12 +134,12 @@ func TestTopicExistsAfterEachStart(t *testing.T) {
 	first := karsttest.Start(t, topic, disk)
 	write(t, first.Bootstrap(), "before")
 	first.Stop()
-	demandRecords(t, karsttest.Start(t, topic, disk).Bootstrap(), "before")
+	requireRecords(t, karsttest.Start(t, topic, disk).Bootstrap(), "before")
 
 	b := karsttest.Start(t, topic)
 	write(t, b.Bootstrap(), "lost")
 	b.Restart()
-	demandRecords(t, b.Bootstrap())
+	requireRecords(t, b.Bootstrap())
 }
 
 func TestDeletedTopicStaysDeletedOnDisk(t *testing.T) {
@@ -191,8 +191,8 @@ func write(t *testing.T, seeds []string, value string) {
 	produce(t, c, "t", value)
 }
 
-// demandRecords checks that the topic t takes a record, and had exactly these before.
-func demandRecords(t *testing.T, seeds []string, want ...string) {
+// requireRecords checks that the topic t takes a record, and had exactly these before.
+func requireRecords(t *testing.T, seeds []string, want ...string) {
 	t.Helper()
 	write(t, seeds, "last")
 	c, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.ConsumeTopics("t"))

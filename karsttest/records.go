@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// recordLimit is how long Produce and WaitForRecords may take before the test fails.
-	recordLimit = 30 * time.Second
-	// metadataPause makes clients notice a new topic or leader quickly.
-	metadataPause = 50 * time.Millisecond
+	// recordTimeout is how long Produce and WaitForRecords may take before the test fails.
+	recordTimeout = 30 * time.Second
+	// metadataMinAge makes clients notice a new topic or leader quickly.
+	metadataMinAge = 50 * time.Millisecond
 )
 
 // Produce writes records to a topic and waits until they are acknowledged. It fails t after an error
@@ -44,13 +44,13 @@ func (c *Cluster) Produce(t testing.TB, topic string, records ...*kgo.Record) {
 // returned, and no consumer group is used.
 func (b *Broker) WaitForRecords(t testing.TB, topic string, n int) []*kgo.Record {
 	t.Helper()
-	return waitForRecords(t, b.Bootstrap(), topic, n, recordLimit)
+	return waitForRecords(t, b.Bootstrap(), topic, n, recordTimeout)
 }
 
 // WaitForRecords is [Broker.WaitForRecords] for a cluster.
 func (c *Cluster) WaitForRecords(t testing.TB, topic string, n int) []*kgo.Record {
 	t.Helper()
-	return waitForRecords(t, c.Bootstrap(), topic, n, recordLimit)
+	return waitForRecords(t, c.Bootstrap(), topic, n, recordTimeout)
 }
 
 // requireAddrs fails the test for an empty address, which franz-go would replace with port 9092.
@@ -65,8 +65,8 @@ func requireAddrs(t testing.TB, bootstrap []string) []string {
 func produce(t testing.TB, bootstrap []string, topic string, records []*kgo.Record) {
 	t.Helper()
 	p, err := client.NewProducer(client.ProducerOptions{
-		Bootstrap: requireAddrs(t, bootstrap), AutoCreateTopics: true, DeliveryTimeout: recordLimit,
-		Extra: []kgo.Opt{kgo.MetadataMinAge(metadataPause)},
+		Bootstrap: requireAddrs(t, bootstrap), AutoCreateTopics: true, DeliveryTimeout: recordTimeout,
+		Extra: []kgo.Opt{kgo.MetadataMinAge(metadataMinAge)},
 	})
 	if err != nil {
 		t.Fatalf("karsttest: %v", err)
@@ -87,7 +87,7 @@ func waitForRecords(t testing.TB, bootstrap []string, topic string, n int, limit
 	var problem error
 	c, err := client.NewConsumer(client.ConsumerOptions{
 		Bootstrap: requireAddrs(t, bootstrap), Topics: []string{topic},
-		Report: func(err error) { problem = err }, Extra: []kgo.Opt{kgo.MetadataMinAge(metadataPause)},
+		Report: func(err error) { problem = err }, Extra: []kgo.Opt{kgo.MetadataMinAge(metadataMinAge)},
 	})
 	if err != nil {
 		t.Fatalf("karsttest: %v", err)

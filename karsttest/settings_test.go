@@ -24,7 +24,7 @@ type setting struct {
 	name, value string
 	dynamic     bool // changed at run time, for all brokers
 	more        []karsttest.Option
-	see         func(t *testing.T, b *karsttest.Broker, c *kgo.Client)
+	check       func(t *testing.T, b *karsttest.Broker, c *kgo.Client)
 }
 
 // TestSettingsOfTheBrokerTakeEffect shows of each setting that it does something: what is seen is not seen without it.
@@ -33,83 +33,83 @@ func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
 	topic := karsttest.Topic("t", 1)
 	recompressed := karsttest.Topic("t", 1, "compression.type", "zstd")
 	for _, s := range []setting{
-		{name: "max.connections", value: "3", dynamic: true, see: refusesConnections},
-		{name: "max.connections.per.ip", value: "3", dynamic: true, see: refusesConnections},
-		{name: "max.connections.per.ip.overrides", value: "127.0.0.1:3", dynamic: true, see: refusesConnections},
+		{name: "max.connections", value: "3", dynamic: true, check: rejectsConnections},
+		{name: "max.connections.per.ip", value: "3", dynamic: true, check: rejectsConnections},
+		{name: "max.connections.per.ip.overrides", value: "127.0.0.1:3", dynamic: true, check: rejectsConnections},
 		{
 			name: "message.max.bytes", value: "2000", dynamic: true, more: []karsttest.Option{topic},
-			see: refusesRecord(kgo.StringRecord(strings.Repeat("x", 3000)), "MESSAGE_TOO_LARGE"),
+			check: rejectsRecord(kgo.StringRecord(strings.Repeat("x", 3000)), "MESSAGE_TOO_LARGE"),
 		},
 		{
 			name: "log.message.timestamp.before.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic},
-			see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(-time.Hour)}, "INVALID_TIMESTAMP"),
+			check: rejectsRecord(&kgo.Record{Timestamp: time.Now().Add(-time.Hour)}, "INVALID_TIMESTAMP"),
 		},
 		{
 			name: "log.message.timestamp.after.max.ms", value: "1000", dynamic: true, more: []karsttest.Option{topic},
-			see: refusesRecord(&kgo.Record{Timestamp: time.Now().Add(30 * time.Minute)}, "INVALID_TIMESTAMP"),
+			check: rejectsRecord(&kgo.Record{Timestamp: time.Now().Add(30 * time.Minute)}, "INVALID_TIMESTAMP"),
 		},
-		{name: "log.message.timestamp.type", value: "LogAppendTime", dynamic: true, more: []karsttest.Option{topic}, see: stampsItself},
-		{name: "compression.type", value: "zstd", dynamic: true, more: []karsttest.Option{topic}, see: compresses},
-		{name: "min.insync.replicas", value: "2", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("min.insync.replicas", "2")},
-		{name: "log.segment.bytes", value: "1048576", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("segment.bytes", "1048576")},
-		{name: "log.retention.ms", value: "5000", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("retention.ms", "5000")},
-		{name: "log.retention.minutes", value: "7", more: []karsttest.Option{topic}, see: topicHas("retention.ms", "420000")},
-		{name: "log.retention.hours", value: "3", more: []karsttest.Option{topic}, see: topicHas("retention.ms", "10800000")},
-		{name: "log.roll.hours", value: "2", more: []karsttest.Option{topic}, see: topicHas("segment.ms", "7200000")},
-		{name: "log.cleanup.policy", value: "compact", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("cleanup.policy", "compact")},
-		{name: "log.cleaner.min.compaction.lag.ms", value: "4000", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("min.compaction.lag.ms", "4000")},
-		{name: "log.cleaner.max.compaction.lag.ms", value: "4000", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("max.compaction.lag.ms", "4000")},
-		{name: "log.flush.interval.messages", value: "4", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("flush.messages", "4")},
-		{name: "log.flush.interval.ms", value: "400", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("flush.ms", "400")},
-		{name: "log.flush.scheduler.interval.ms", value: "400", more: []karsttest.Option{topic}, see: topicHas("flush.ms", "400")},
-		{name: "log.index.interval.bytes", value: "400", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("index.interval.bytes", "400")},
-		{name: "log.index.size.max.bytes", value: "400", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("segment.index.bytes", "400")},
-		{name: "log.preallocate", value: "true", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("preallocate", "true")},
-		{name: "log.roll.jitter.ms", value: "400", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("segment.jitter.ms", "400")},
-		{name: "log.roll.jitter.hours", value: "2", more: []karsttest.Option{topic}, see: topicHas("segment.jitter.ms", "7200000")},
-		{name: "compression.gzip.level", value: "9", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("compression.gzip.level", "9")},
-		{name: "compression.lz4.level", value: "12", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("compression.lz4.level", "12")},
-		{name: "compression.zstd.level", value: "19", dynamic: true, more: []karsttest.Option{topic}, see: topicHas("compression.zstd.level", "19")},
-		{name: "max.decompressed.message.bytes", value: "20000", dynamic: true, more: []karsttest.Option{recompressed}, see: refusesWhatUnpacksTo(100_000)},
-		{name: "num.partitions", value: "5", see: makesTopics(5)},
-		{name: "default.replication.factor", value: "2", see: makesNoTopicOfOneReplica},
-		{name: "auto.create.topics.enable", value: "false", see: makesNoTopics},
-		{name: "delete.topic.enable", value: "false", more: []karsttest.Option{topic}, see: keepsTopics},
-		{name: "socket.request.max.bytes", value: "100000", more: []karsttest.Option{topic}, see: cutsOff(200_000)},
-		{name: "max.request.partition.size.limit", value: "2", more: []karsttest.Option{karsttest.Topic("t", 6)}, see: describesInParts(2)},
-		{name: "group.min.session.timeout.ms", value: "20000", more: []karsttest.Option{topic}, see: refusesSession(10 * time.Second)},
-		{name: "group.max.session.timeout.ms", value: "10000", more: []karsttest.Option{topic}, see: refusesSession(20 * time.Second)},
-		{name: "group.max.size", value: "1", more: []karsttest.Option{topic}, see: refusesSecondMember},
-		{name: "offset.metadata.max.bytes", value: "10", more: []karsttest.Option{topic}, see: refusesMetadata},
-		{name: "offsets.topic.num.partitions", value: "3", more: []karsttest.Option{topic}, see: offsetsTopicHas(3, "")},
-		{name: "offsets.topic.segment.bytes", value: "2097152", more: []karsttest.Option{topic}, see: offsetsTopicHas(0, "2097152")},
-		{name: "offsets.topic.segment.bytes", value: "1", more: []karsttest.Option{topic}, see: offsetsTopicHas(0, "1048576")},
-		{name: "offsets.topic.compression.codec", value: "4", more: []karsttest.Option{topic}, see: packsOffsets(4)},
+		{name: "log.message.timestamp.type", value: "LogAppendTime", dynamic: true, more: []karsttest.Option{topic}, check: usesLogAppendTime},
+		{name: "compression.type", value: "zstd", dynamic: true, more: []karsttest.Option{topic}, check: compresses},
+		{name: "min.insync.replicas", value: "2", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("min.insync.replicas", "2")},
+		{name: "log.segment.bytes", value: "1048576", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("segment.bytes", "1048576")},
+		{name: "log.retention.ms", value: "5000", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("retention.ms", "5000")},
+		{name: "log.retention.minutes", value: "7", more: []karsttest.Option{topic}, check: topicHas("retention.ms", "420000")},
+		{name: "log.retention.hours", value: "3", more: []karsttest.Option{topic}, check: topicHas("retention.ms", "10800000")},
+		{name: "log.roll.hours", value: "2", more: []karsttest.Option{topic}, check: topicHas("segment.ms", "7200000")},
+		{name: "log.cleanup.policy", value: "compact", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("cleanup.policy", "compact")},
+		{name: "log.cleaner.min.compaction.lag.ms", value: "4000", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("min.compaction.lag.ms", "4000")},
+		{name: "log.cleaner.max.compaction.lag.ms", value: "4000", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("max.compaction.lag.ms", "4000")},
+		{name: "log.flush.interval.messages", value: "4", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("flush.messages", "4")},
+		{name: "log.flush.interval.ms", value: "400", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("flush.ms", "400")},
+		{name: "log.flush.scheduler.interval.ms", value: "400", more: []karsttest.Option{topic}, check: topicHas("flush.ms", "400")},
+		{name: "log.index.interval.bytes", value: "400", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("index.interval.bytes", "400")},
+		{name: "log.index.size.max.bytes", value: "400", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("segment.index.bytes", "400")},
+		{name: "log.preallocate", value: "true", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("preallocate", "true")},
+		{name: "log.roll.jitter.ms", value: "400", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("segment.jitter.ms", "400")},
+		{name: "log.roll.jitter.hours", value: "2", more: []karsttest.Option{topic}, check: topicHas("segment.jitter.ms", "7200000")},
+		{name: "compression.gzip.level", value: "9", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("compression.gzip.level", "9")},
+		{name: "compression.lz4.level", value: "12", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("compression.lz4.level", "12")},
+		{name: "compression.zstd.level", value: "19", dynamic: true, more: []karsttest.Option{topic}, check: topicHas("compression.zstd.level", "19")},
+		{name: "max.decompressed.message.bytes", value: "20000", dynamic: true, more: []karsttest.Option{recompressed}, check: rejectsDecompressedSizeAbove(100_000)},
+		{name: "num.partitions", value: "5", check: autoCreatesTopics(5)},
+		{name: "default.replication.factor", value: "2", check: rejectsDefaultReplicationFactor},
+		{name: "auto.create.topics.enable", value: "false", check: autoCreatesNoTopics},
+		{name: "delete.topic.enable", value: "false", more: []karsttest.Option{topic}, check: rejectsTopicDeletion},
+		{name: "socket.request.max.bytes", value: "100000", more: []karsttest.Option{topic}, check: closesOnRequestAbove(200_000)},
+		{name: "max.request.partition.size.limit", value: "2", more: []karsttest.Option{karsttest.Topic("t", 6)}, check: paginatesDescribe(2)},
+		{name: "group.min.session.timeout.ms", value: "20000", more: []karsttest.Option{topic}, check: rejectsSessionTimeout(10 * time.Second)},
+		{name: "group.max.session.timeout.ms", value: "10000", more: []karsttest.Option{topic}, check: rejectsSessionTimeout(20 * time.Second)},
+		{name: "group.max.size", value: "1", more: []karsttest.Option{topic}, check: rejectsSecondMember},
+		{name: "offset.metadata.max.bytes", value: "10", more: []karsttest.Option{topic}, check: rejectsOffsetMetadata},
+		{name: "offsets.topic.num.partitions", value: "3", more: []karsttest.Option{topic}, check: offsetsTopicHas(3, "")},
+		{name: "offsets.topic.segment.bytes", value: "2097152", more: []karsttest.Option{topic}, check: offsetsTopicHas(0, "2097152")},
+		{name: "offsets.topic.segment.bytes", value: "1", more: []karsttest.Option{topic}, check: offsetsTopicHas(0, "1048576")},
+		{name: "offsets.topic.compression.codec", value: "4", more: []karsttest.Option{topic}, check: compressesOffsets(4)},
 		{
 			name: "transactional.id.expiration.ms", value: "1",
-			more: []karsttest.Option{karsttest.Setting("transaction.remove.expired.transaction.cleanup.interval.ms", "20")}, see: forgetsTransactionalIDs,
+			more: []karsttest.Option{karsttest.Setting("transaction.remove.expired.transaction.cleanup.interval.ms", "20")}, check: expiresTransactionalIDs,
 		},
 		{
 			name: "transaction.remove.expired.transaction.cleanup.interval.ms", value: "20",
-			more: []karsttest.Option{karsttest.Setting("transactional.id.expiration.ms", "1")}, see: forgetsTransactionalIDs,
+			more: []karsttest.Option{karsttest.Setting("transactional.id.expiration.ms", "1")}, check: expiresTransactionalIDs,
 		},
-		{name: "broker.rack", value: "r7", see: hasRack("r7")},
-		{name: "node.id", value: "7", see: hasID(7)},
-		{name: "broker.id", value: "8", see: hasID(8)},
-		{name: "connections.max.idle.ms", value: "200", see: closesIdle},
-		{name: "fetch.max.bytes", value: "2000", more: []karsttest.Option{topic}, see: answersWithAtMost(2000)},
-		{name: "karst.http.addr", value: "127.0.0.1:0", see: tellsItsHealth},
+		{name: "broker.rack", value: "r7", check: hasRack("r7")},
+		{name: "node.id", value: "7", check: hasID(7)},
+		{name: "broker.id", value: "8", check: hasID(8)},
+		{name: "connections.max.idle.ms", value: "200", check: closesIdle},
+		{name: "fetch.max.bytes", value: "2000", more: []karsttest.Option{topic}, check: limitsFetchResponseTo(2000)},
+		{name: "karst.http.addr", value: "127.0.0.1:0", check: servesHealthAndMetrics},
 		{
 			name: "karst.disk.reserve", value: "2199023255552", dynamic: true, more: []karsttest.Option{topic},
-			see: refusesRecord(kgo.StringRecord("x"), "KAFKA_STORAGE_ERROR"),
+			check: rejectsRecord(kgo.StringRecord("x"), "KAFKA_STORAGE_ERROR"),
 		},
 		{
 			name: "producer.id.expiration.ms", value: "1", dynamic: true,
-			more: []karsttest.Option{topic, karsttest.Setting("log.retention.check.interval.ms", "20")}, see: forgetsProducers,
+			more: []karsttest.Option{topic, karsttest.Setting("log.retention.check.interval.ms", "20")}, check: expiresProducers,
 		},
 		{
 			name: "log.retention.check.interval.ms", value: "20",
-			more: []karsttest.Option{topic, karsttest.Setting("producer.id.expiration.ms", "1")}, see: forgetsProducers,
+			more: []karsttest.Option{topic, karsttest.Setting("producer.id.expiration.ms", "1")}, check: expiresProducers,
 		},
 	} {
 		t.Run(s.name, func(t *testing.T) {
@@ -124,12 +124,12 @@ func TestSettingsOfTheBrokerTakeEffect(t *testing.T) {
 			if s.dynamic {
 				alterAllBrokers(t, c, s.name, s.value)
 			}
-			s.see(t, b, c)
+			s.check(t, b, c)
 		})
 	}
 }
 
-func soon(t *testing.T) context.Context {
+func shortContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
@@ -137,7 +137,7 @@ func soon(t *testing.T) context.Context {
 
 func alterAllBrokers(t *testing.T, c *kgo.Client, name, value string) {
 	t.Helper()
-	resp, err := kadm.NewClient(c).AlterBrokerConfigs(soon(t), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: name, Value: &value}})
+	resp, err := kadm.NewClient(c).AlterBrokerConfigs(shortContext(t), []kadm.AlterConfig{{Op: kadm.SetConfig, Name: name, Value: &value}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,8 +148,8 @@ func alterAllBrokers(t *testing.T, c *kgo.Client, name, value string) {
 	}
 }
 
-// refusesConnections: with a limit of three, some of six are closed at once.
-func refusesConnections(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
+// rejectsConnections: with a limit of three, some of six are closed at once.
+func rejectsConnections(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	testkit.Eventually(t, "a connection that is refused", func() bool {
 		var open []net.Conn
 		defer func() {
@@ -176,27 +176,27 @@ func refusesConnections(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	})
 }
 
-func refusesRecord(r *kgo.Record, code string) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+func rejectsRecord(r *kgo.Record, code string) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c := client(t, b, kgo.DefaultProduceTopic("t"), kgo.RecordRetries(1), kgo.ProducerBatchCompression(kgo.NoCompression()))
 		defer c.Close()
 		testkit.Eventually(t, code, func() bool {
 			again := *r
-			err := c.ProduceSync(soon(t), &again).FirstErr()
+			err := c.ProduceSync(shortContext(t), &again).FirstErr()
 			return err != nil && strings.Contains(err.Error(), code)
 		})
 	}
 }
 
-// refusesWhatUnpacksTo: a packed record that is larger than the limit when it is unpacked; a small one is taken.
-func refusesWhatUnpacksTo(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+// rejectsDecompressedSizeAbove: a packed record that is larger than the limit when it is unpacked; a small one is taken.
+func rejectsDecompressedSizeAbove(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c := client(t, b, kgo.DefaultProduceTopic("t"), kgo.RecordRetries(1), kgo.ProducerBatchCompression(kgo.GzipCompression()))
 		defer c.Close()
 		testkit.Eventually(t, "a refusal of what unpacks to much", func() bool {
-			return c.ProduceSync(soon(t), kgo.StringRecord(strings.Repeat("x", bytes))).FirstErr() != nil
+			return c.ProduceSync(shortContext(t), kgo.StringRecord(strings.Repeat("x", bytes))).FirstErr() != nil
 		})
-		if err := c.ProduceSync(soon(t), kgo.StringRecord(strings.Repeat("x", 500))).FirstErr(); err != nil {
+		if err := c.ProduceSync(shortContext(t), kgo.StringRecord(strings.Repeat("x", 500))).FirstErr(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -219,12 +219,12 @@ func TestCompressionLevelsTakeEffect(t *testing.T) {
 	}
 	for codec := range levels {
 		for i := range 2 {
-			if err := c.ProduceSync(soon(t), &kgo.Record{Topic: fmt.Sprint(codec, i), Value: []byte(text.String())}).FirstErr(); err != nil {
+			if err := c.ProduceSync(shortContext(t), &kgo.Record{Topic: fmt.Sprint(codec, i), Value: []byte(text.String())}).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	dirs, err := kadm.NewClient(c).DescribeAllLogDirs(soon(t), nil)
+	dirs, err := kadm.NewClient(c).DescribeAllLogDirs(shortContext(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,19 +243,19 @@ func TestCompressionLevelsTakeEffect(t *testing.T) {
 func roundTrip(t *testing.T, b *karsttest.Broker, c *kgo.Client, r *kgo.Record) *kgo.Record {
 	t.Helper()
 	r.Topic = "t"
-	if err := c.ProduceSync(soon(t), r).FirstErr(); err != nil {
+	if err := c.ProduceSync(shortContext(t), r).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	reader := client(t, b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"t": {r.Partition: kgo.NewOffset().At(r.Offset)}}))
 	defer reader.Close()
-	fetches := reader.PollRecords(soon(t), 1)
+	fetches := reader.PollRecords(shortContext(t), 1)
 	if fetches.NumRecords() == 0 {
 		t.Fatal(fetches.Errors())
 	}
 	return fetches.Records()[0]
 }
 
-func stampsItself(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
+func usesLogAppendTime(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 	testkit.Eventually(t, "a record stamped by the broker", func() bool {
 		return roundTrip(t, b, c, kgo.StringRecord("x")).Attrs.TimestampType() == 1
 	})
@@ -277,7 +277,7 @@ func topicHas(name, value string) func(*testing.T, *karsttest.Broker, *kgo.Clien
 
 func topicConfig(t *testing.T, c *kgo.Client, topic, name string) string {
 	t.Helper()
-	configs, err := kadm.NewClient(c).DescribeTopicConfigs(soon(t), topic)
+	configs, err := kadm.NewClient(c).DescribeTopicConfigs(shortContext(t), topic)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -289,34 +289,34 @@ func topicConfig(t *testing.T, c *kgo.Client, topic, name string) string {
 	return ""
 }
 
-func makesTopics(partitions int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+func autoCreatesTopics(partitions int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-		if _, err := kadm.NewClient(c).CreateTopic(soon(t), -1, -1, nil, "new"); err != nil {
+		if _, err := kadm.NewClient(c).CreateTopic(shortContext(t), -1, -1, nil, "new"); err != nil {
 			t.Fatal(err)
 		}
-		topics, err := kadm.NewClient(c).ListTopics(soon(t), "new")
+		topics, err := kadm.NewClient(c).ListTopics(shortContext(t), "new")
 		if err != nil || len(topics["new"].Partitions) != partitions {
 			t.Error(topics, err)
 		}
 	}
 }
 
-func makesNoTopics(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
+func autoCreatesNoTopics(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	c := client(t, b, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(1))
 	defer c.Close()
-	if err := c.ProduceSync(soon(t), &kgo.Record{Topic: "new"}).FirstErr(); err == nil {
+	if err := c.ProduceSync(shortContext(t), &kgo.Record{Topic: "new"}).FirstErr(); err == nil {
 		t.Error("the topic was made")
 	}
 }
 
-func keepsTopics(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-	if _, err := kadm.NewClient(c).DeleteTopic(soon(t), "t"); err == nil || !strings.Contains(err.Error(), "TOPIC_DELETION_DISABLED") {
+func rejectsTopicDeletion(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
+	if _, err := kadm.NewClient(c).DeleteTopic(shortContext(t), "t"); err == nil || !strings.Contains(err.Error(), "TOPIC_DELETION_DISABLED") {
 		t.Error(err)
 	}
 }
 
-// cutsOff: a frame that announces more than the limit ends the connection.
-func cutsOff(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+// closesOnRequestAbove: a frame that announces more than the limit ends the connection.
+func closesOnRequestAbove(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 		c, err := net.Dial("tcp", b.Bootstrap()[0])
 		if err != nil {
@@ -332,13 +332,13 @@ func cutsOff(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	}
 }
 
-func describesInParts(limit int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+func paginatesDescribe(limit int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 		req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 		topic := kmsg.NewDescribeTopicPartitionsRequestTopic()
 		topic.Topic = "t"
 		req.Topics = append(req.Topics, topic)
-		resp, err := req.RequestWith(soon(t), c)
+		resp, err := req.RequestWith(shortContext(t), c)
 		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != limit || resp.NextCursor == nil {
 			t.Errorf("%+v, %v", resp, err)
 		}
@@ -354,7 +354,7 @@ func joinError(t *testing.T, c *kgo.Client, group string, session time.Duration)
 	p.Name, p.Metadata = "range", []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
 	req.Protocols = append(req.Protocols, p)
 	for {
-		resp, err := req.RequestWith(soon(t), c)
+		resp, err := req.RequestWith(shortContext(t), c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -368,7 +368,7 @@ func joinError(t *testing.T, c *kgo.Client, group string, session time.Duration)
 	}
 }
 
-func refusesSession(session time.Duration) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+func rejectsSessionTimeout(session time.Duration) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 		if got := joinError(t, c, "g", session); got != "26" {
 			t.Error("INVALID_SESSION_TIMEOUT expected, got", got)
@@ -376,7 +376,7 @@ func refusesSession(session time.Duration) func(*testing.T, *karsttest.Broker, *
 	}
 }
 
-func refusesSecondMember(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
+func rejectsSecondMember(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 	if got := joinError(t, c, "g", 20*time.Second); got != "0" {
 		t.Fatal(got)
 	}
@@ -392,7 +392,7 @@ func commitWith(t *testing.T, c *kgo.Client, metadata string) error {
 	offsets := kadm.Offsets{}
 	offsets.Add(kadm.Offset{Topic: "t", At: 0, LeaderEpoch: -1, Metadata: metadata})
 	for {
-		resp, err := kadm.NewClient(c).CommitOffsets(soon(t), "g", offsets)
+		resp, err := kadm.NewClient(c).CommitOffsets(shortContext(t), "g", offsets)
 		if err == nil {
 			err = resp.Error()
 		}
@@ -402,7 +402,7 @@ func commitWith(t *testing.T, c *kgo.Client, metadata string) error {
 	}
 }
 
-func refusesMetadata(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
+func rejectsOffsetMetadata(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	if err := commitWith(t, c, "short"); err != nil {
 		t.Error(err)
 	}
@@ -416,7 +416,7 @@ func offsetsTopicHas(partitions int, segment string) func(*testing.T, *karsttest
 		if err := commitWith(t, c, ""); err != nil {
 			t.Fatal(err)
 		}
-		topics, err := kadm.NewClient(c).ListTopicsWithInternal(soon(t), "__consumer_offsets")
+		topics, err := kadm.NewClient(c).ListTopicsWithInternal(shortContext(t), "__consumer_offsets")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -429,23 +429,23 @@ func offsetsTopicHas(partitions int, segment string) func(*testing.T, *karsttest
 	}
 }
 
-// makesNoTopicOfOneReplica: two replicas do not fit on one broker.
-func makesNoTopicOfOneReplica(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-	_, err := kadm.NewClient(c).CreateTopic(soon(t), 1, -1, nil, "new")
+// rejectsDefaultReplicationFactor: two replicas do not fit on one broker.
+func rejectsDefaultReplicationFactor(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
+	_, err := kadm.NewClient(c).CreateTopic(shortContext(t), 1, -1, nil, "new")
 	if !errors.Is(err, kerr.InvalidReplicationFactor) {
 		t.Error(err)
 	}
 }
 
-// packsOffsets: the records of committed offsets are in batches of a codec.
-func packsOffsets(codec uint8) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+// compressesOffsets: the records of committed offsets are in batches of a codec.
+func compressesOffsets(codec uint8) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 		if err := commitWith(t, c, ""); err != nil {
 			t.Fatal(err)
 		}
 		reader := client(t, b, kgo.ConsumeTopics("__consumer_offsets"))
 		defer reader.Close()
-		fetches := reader.PollRecords(soon(t), 1)
+		fetches := reader.PollRecords(shortContext(t), 1)
 		if fetches.NumRecords() == 0 {
 			t.Fatal(fetches.Errors())
 		}
@@ -455,11 +455,11 @@ func packsOffsets(codec uint8) func(*testing.T, *karsttest.Broker, *kgo.Client) 
 	}
 }
 
-// forgetsTransactionalIDs: an id that nobody uses any more is soon not there.
-func forgetsTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
+// expiresTransactionalIDs: an id that nobody uses any more is soon not there.
+func expiresTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	adm := kadm.NewClient(c)
 	known := func() int {
-		listed, err := adm.ListTransactions(soon(t), nil, nil)
+		listed, err := adm.ListTransactions(shortContext(t), nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -469,24 +469,24 @@ func forgetsTransactionalIDs(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &id, 60_000
 	testkit.Eventually(t, "a producer", func() bool {
-		resp, err := req.RequestWith(soon(t), c)
+		resp, err := req.RequestWith(shortContext(t), c)
 		return err == nil && resp.ErrorCode == 0
 	})
 	testkit.Eventually(t, "no transactional id", func() bool { return known() == 0 })
 }
 
-// answersWithAtMost: a fetch that asks for everything gets some of the batches.
-func answersWithAtMost(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
+// limitsFetchResponseTo: a fetch that asks for everything gets some of the batches.
+func limitsFetchResponseTo(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, b *karsttest.Broker, c *kgo.Client) {
 		const records, size = 10, 500
 		writer := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 		defer writer.Close()
 		for range records {
-			if err := writer.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: make([]byte, size)}).FirstErr(); err != nil {
+			if err := writer.ProduceSync(shortContext(t), &kgo.Record{Topic: "t", Value: make([]byte, size)}).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		topics, err := kadm.NewClient(c).ListTopics(soon(t), "t")
+		topics, err := kadm.NewClient(c).ListTopics(shortContext(t), "t")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -498,33 +498,33 @@ func answersWithAtMost(bytes int) func(*testing.T, *karsttest.Broker, *kgo.Clien
 		rp.PartitionMaxBytes = 1 << 30
 		rt.Partitions = append(rt.Partitions, rp)
 		req.Topics = append(req.Topics, rt)
-		resp, err := c.Broker(int(topics["t"].Partitions[0].Leader)).Request(soon(t), req)
+		resp, err := c.Broker(int(topics["t"].Partitions[0].Leader)).Request(shortContext(t), req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer := resp.(*kmsg.FetchResponse)
-		if len(answer.Topics) != 1 || answer.Topics[0].Partitions[0].ErrorCode != 0 {
-			t.Fatalf("%+v", answer)
+		fetched := resp.(*kmsg.FetchResponse)
+		if len(fetched.Topics) != 1 || fetched.Topics[0].Partitions[0].ErrorCode != 0 {
+			t.Fatalf("%+v", fetched)
 		}
-		if got := len(answer.Topics[0].Partitions[0].RecordBatches); got < size || got > bytes {
+		if got := len(fetched.Topics[0].Partitions[0].RecordBatches); got < size || got > bytes {
 			t.Errorf("%d bytes in one answer", got)
 		}
 	}
 }
 
-// forgetsProducers: a partition soon knows nothing of an idempotent producer that has written to it.
-func forgetsProducers(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-	if err := c.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr(); err != nil {
+// expiresProducers: a partition soon knows nothing of an idempotent producer that has written to it.
+func expiresProducers(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
+	if err := c.ProduceSync(shortContext(t), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "no producer", func() bool {
-		described, err := kadm.NewClient(c).DescribeProducers(soon(t), kadm.TopicsSet{"t": {0: {}}})
+		described, err := kadm.NewClient(c).DescribeProducers(shortContext(t), kadm.TopicsSet{"t": {0: {}}})
 		return err == nil && described["t"].Partitions[0].Err == nil && len(described["t"].Partitions[0].ActiveProducers) == 0
 	})
 }
 
-// tellsItsHealth: there is a port that says whether the broker is ready, and shows its metrics.
-func tellsItsHealth(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
+// servesHealthAndMetrics: there is a port that says whether the broker is ready, and shows its metrics.
+func servesHealthAndMetrics(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 	if plain := karsttest.Start(t).Broker().HTTPAddr(); plain != "" {
 		t.Errorf("without the setting there is %s", plain)
 	}
@@ -546,7 +546,7 @@ func tellsItsHealth(t *testing.T, b *karsttest.Broker, _ *kgo.Client) {
 
 func hasRack(rack string) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-		brokers, err := kadm.NewClient(c).ListBrokers(soon(t))
+		brokers, err := kadm.NewClient(c).ListBrokers(shortContext(t))
 		if err != nil || brokers[0].Rack == nil || *brokers[0].Rack != rack {
 			t.Error(brokers, err)
 		}
@@ -555,7 +555,7 @@ func hasRack(rack string) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 
 func hasID(id int32) func(*testing.T, *karsttest.Broker, *kgo.Client) {
 	return func(t *testing.T, _ *karsttest.Broker, c *kgo.Client) {
-		brokers, err := kadm.NewClient(c).ListBrokers(soon(t))
+		brokers, err := kadm.NewClient(c).ListBrokers(shortContext(t))
 		if err != nil || brokers[0].NodeID != id {
 			t.Error(brokers, err)
 		}

@@ -19,7 +19,7 @@ import (
 
 // SourceAccess is what the source says about its ACLs and quotas.
 type SourceAccess struct {
-	ACLs, Quotas Fact[[]metadata.Record]
+	ACLs, Quotas Fact[[]metadata.SecurityRecord]
 	Origins      Origins // what the source has copied from this cluster
 }
 
@@ -29,7 +29,7 @@ type AccessPlan struct {
 	// Command applies Change, and stores what the mirror must remember. It is empty if nothing
 	// differs.
 	Command metadata.AlterMirror
-	Made    []metadata.Record // the mirror's own rules after the change
+	Managed []metadata.SecurityRecord // the mirror's own rules after the change
 
 	ACLs, Quotas int      // how many rules exist here for the source's, after the change
 	Users        []string // the users in those ACLs that have no SCRAM credential here, sorted
@@ -44,24 +44,24 @@ type AccessPlan struct {
 func PlanAccess(source SourceAccess, scope AccessScope, m *metadata.Mirror, here *metadata.Security) AccessPlan {
 	p := newAccessPlanner(source, scope, m, here)
 	p.planOrigins(ruleKind{
-		is: isACL, known: source.ACLs.IsPresent(), adopting: scope.AdoptACLs,
-		holds: func(r metadata.Record) bool { return p.reach.holds(acl.Binding(r.(metadata.ACL))) },
+		matches: isACL, known: source.ACLs.IsPresent(), adopting: scope.AdoptACLs,
+		inScope: func(r metadata.SecurityRecord) bool { return p.filter.inScope(acl.Binding(r.(metadata.ACL))) },
 	})
 	p.planACLs()
 	p.findQuotaUsers()
 	p.planOrigins(ruleKind{
-		is: isQuota, known: source.Quotas.IsPresent(), adopting: scope.AdoptQuotas,
-		holds: func(r metadata.Record) bool { return p.holdsQuota(r.(metadata.Quota)) },
+		matches: isQuota, known: source.Quotas.IsPresent(), adopting: scope.AdoptQuotas,
+		inScope: func(r metadata.SecurityRecord) bool { return p.quotaInScope(r.(metadata.Quota)) },
 	})
 	p.planQuotas()
 	if scope.Adopted {
-		p.noteOnlyHere()
+		p.noteLocalOnlyRules()
 	}
 	for _, r := range p.Change.Delete {
 		p.noteEffect(r, "is removed from this cluster, because it no longer exists on the source")
 	}
 	maps.DeleteFunc(p.users, func(name string, _ bool) bool { return p.usersHere[name] })
-	p.Users, p.Made, p.Command = slices.Sorted(maps.Keys(p.users)), p.kept.list, p.command()
+	p.Users, p.Managed, p.Command = slices.Sorted(maps.Keys(p.users)), p.nextManaged.list, p.command()
 	return p.AccessPlan
 }
 
@@ -71,15 +71,15 @@ type accessPlanner struct {
 	scope  AccessScope
 	mirror *metadata.Mirror
 	here   *metadata.Security
-	reach  reach
+	filter ruleFilter
 
 	atSource  ruleSet
-	quotaKeys map[metadata.Quota]bool  // the keys of the source's valid quotas
-	echoes    map[metadata.Record]bool // see echoesOf
+	quotaKeys map[metadata.Quota]bool          // the keys of the source's valid quotas
+	fromHere  map[metadata.SecurityRecord]bool // see rulesMirroredFromHere
 
-	made, kept ruleSet           // the mirror's own rules before and after the change
-	withheld   ruleSet           // as in metadata.MirrorHead, after the change
-	past       []metadata.Record // the rules of deleted mirrors that this one does not inherit
+	managed, nextManaged ruleSet                   // the mirror's own rules before and after the change
+	withheld             ruleSet                   // as in metadata.MirrorHeader, after the change
+	inheritable          []metadata.SecurityRecord // the rules of deleted mirrors that this one does not inherit
 
 	users, usersHere map[string]bool // the users in copied ACLs, and those with a SCRAM credential here
 	allowed          map[string]bool // the principals of the mirror's Allow rules
@@ -94,26 +94,26 @@ func newAccessPlanner(source SourceAccess, scope AccessScope, m *metadata.Mirror
 		}
 	}
 	p := &accessPlanner{
-		source: source, scope: scope, mirror: m, here: here, reach: newReach(m, scope),
-		quotaKeys: map[metadata.Quota]bool{}, echoes: echoesOf(source.Origins), past: slices.Clone(scope.Past.Made),
+		source: source, scope: scope, mirror: m, here: here, filter: newRuleFilter(m, scope),
+		quotaKeys: map[metadata.Quota]bool{}, fromHere: rulesMirroredFromHere(source.Origins), inheritable: slices.Clone(scope.Past.Managed),
 		users: map[string]bool{}, usersHere: SCRAMUsers(here), allowed: map[string]bool{},
 	}
 	for _, r := range slices.Concat(source.ACLs.Value(), source.Quotas.Value()) {
 		p.atSource.add(r)
 		if q, ok := r.(metadata.Quota); ok {
-			p.quotaKeys[keyOf(q)] = quota.Check(quota.Rule(q)) == nil
+			p.quotaKeys[quotaKey(q)] = quota.Check(quota.Rule(q)) == nil
 		}
 	}
-	for _, r := range m.Made {
-		p.made.add(r)
+	for _, r := range m.Managed {
+		p.managed.add(r)
 	}
 	return p
 }
 
 // sourceRule returns whether the source has an ACL, or a quota with any valid value.
-func (p *accessPlanner) sourceRule(r metadata.Record) Fact[metadata.Record] {
+func (p *accessPlanner) sourceRule(r metadata.SecurityRecord) Fact[metadata.SecurityRecord] {
 	if q, ok := r.(metadata.Quota); ok {
-		return entryOf(p.source.Quotas, r, p.quotaKeys[keyOf(q)])
+		return entryOf(p.source.Quotas, r, p.quotaKeys[quotaKey(q)])
 	}
 	return entryOf(p.source.ACLs, r, p.atSource.has[r])
 }
@@ -133,18 +133,18 @@ func (p *accessPlanner) command() metadata.AlterMirror {
 	if len(p.Change.Put)+len(p.Change.Delete) > 0 {
 		c.With = []metadata.Command{p.Change}
 	}
-	if !p.kept.equals(p.mirror.Made) || !p.withheld.equals(p.mirror.Withheld) {
-		head := p.mirror.MirrorHead
-		head.Made, head.Withheld, c.Head = p.kept.list, p.withheld.list, &head
+	if !p.nextManaged.equals(p.mirror.Managed) || !p.withheld.equals(p.mirror.Withheld) {
+		head := p.mirror.MirrorHeader
+		head.Managed, head.Withheld, c.Header = p.nextManaged.list, p.withheld.list, &head
 	}
-	if len(p.past) < len(p.scope.Past.Made) {
+	if len(p.inheritable) < len(p.scope.Past.Managed) {
 		past := p.scope.Past
-		past.Made, c.Past = p.past, &past
+		past.Managed, c.History = p.inheritable, &past
 	}
 	for mt := range p.mirror.Topics() {
 		acls := p.source.ACLs.IsPresent() && !mt.Adopted.ACLsCompared
 		quotas := p.source.Quotas.IsPresent() && !mt.Adopted.QuotasCompared
-		if followsAdopted(mt) && (acls || quotas) {
+		if isActiveAdoption(mt) && (acls || quotas) {
 			next := *mt
 			next.Adopted.ACLsCompared = acls || mt.Adopted.ACLsCompared
 			next.Adopted.QuotasCompared = quotas || mt.Adopted.QuotasCompared
@@ -155,24 +155,24 @@ func (p *accessPlanner) command() metadata.AlterMirror {
 }
 
 // addRule creates an ACL or quota in this cluster.
-func (p *accessPlanner) addRule(r metadata.Record) {
+func (p *accessPlanner) addRule(r metadata.SecurityRecord) {
 	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
-	p.kept.add(r)
+	p.nextManaged.add(r)
 }
 
 const withheldText = "is not copied back, because it originated in this cluster and was later removed here; recreate " +
 	"it here if it should apply"
 
-func (p *accessPlanner) skip(r metadata.Record, text string) {
+func (p *accessPlanner) skip(r metadata.SecurityRecord, text string) {
 	p.Skipped = append(p.Skipped, fmt.Sprintf("The %s %s.", describeRule(r), text))
 }
 
-func (p *accessPlanner) noteEffect(r metadata.Record, text string) {
+func (p *accessPlanner) noteEffect(r metadata.SecurityRecord, text string) {
 	p.Effects = append(p.Effects, fmt.Sprintf("The %s %s.", describeRule(r), text))
 }
 
 // describeRule names an ACL or a quota, without an article.
-func describeRule(r metadata.Record) string {
+func describeRule(r metadata.SecurityRecord) string {
 	if q, ok := r.(metadata.Quota); ok {
 		return fmt.Sprintf("quota %.100s for %.200s", q.Key, quota.Describe(quota.Parts(q.Entity)))
 	}
@@ -181,13 +181,13 @@ func describeRule(r metadata.Record) string {
 
 // ruleSet is a set of ACLs and quotas that keeps their order. The zero value is empty.
 type ruleSet struct {
-	list []metadata.Record
-	has  map[metadata.Record]bool
+	list []metadata.SecurityRecord
+	has  map[metadata.SecurityRecord]bool
 }
 
-func (s *ruleSet) add(r metadata.Record) {
+func (s *ruleSet) add(r metadata.SecurityRecord) {
 	if s.has == nil {
-		s.has = map[metadata.Record]bool{}
+		s.has = map[metadata.SecurityRecord]bool{}
 	}
 	if !s.has[r] {
 		s.list, s.has[r] = append(s.list, r), true
@@ -195,24 +195,24 @@ func (s *ruleSet) add(r metadata.Record) {
 }
 
 // equals reports whether the set has exactly these rules, in any order.
-func (s *ruleSet) equals(rules []metadata.Record) bool {
-	return len(rules) == len(s.list) && !slices.ContainsFunc(rules, func(r metadata.Record) bool { return !s.has[r] })
+func (s *ruleSet) equals(rules []metadata.SecurityRecord) bool {
+	return len(rules) == len(s.list) && !slices.ContainsFunc(rules, func(r metadata.SecurityRecord) bool { return !s.has[r] })
 }
 
-func isACL(r metadata.Record) bool {
+func isACL(r metadata.SecurityRecord) bool {
 	_, ok := r.(metadata.ACL)
 	return ok
 }
 
-func isDeny(r metadata.Record) bool {
+func isDeny(r metadata.SecurityRecord) bool {
 	a, ok := r.(metadata.ACL)
 	return ok && a.Permission == acl.Deny
 }
 
-func isQuota(r metadata.Record) bool { return !isACL(r) }
+func isQuota(r metadata.SecurityRecord) bool { return !isACL(r) }
 
-// ACLsAmong returns those of the rules that are ACLs.
-func ACLsAmong(rules []metadata.Record) (acls []acl.Binding) {
+// FilterACLs returns those of the rules that are ACLs.
+func FilterACLs(rules []metadata.SecurityRecord) (acls []acl.Binding) {
 	for _, r := range rules {
 		if a, ok := r.(metadata.ACL); ok {
 			acls = append(acls, acl.Binding(a))
@@ -222,7 +222,7 @@ func ACLsAmong(rules []metadata.Record) (acls []acl.Binding) {
 }
 
 // hasRule reports whether a cluster has an ACL, or a quota with the same value.
-func hasRule(s *metadata.Security, r metadata.Record) bool {
+func hasRule(s *metadata.Security, r metadata.SecurityRecord) bool {
 	if q, ok := r.(metadata.Quota); ok {
 		now, _ := s.Quotas.Get(q)
 		return now == q
@@ -231,7 +231,7 @@ func hasRule(s *metadata.Security, r metadata.Record) bool {
 }
 
 // hasKey reports whether a cluster has an ACL, or a quota with any value.
-func hasKey(s *metadata.Security, r metadata.Record) bool {
+func hasKey(s *metadata.Security, r metadata.SecurityRecord) bool {
 	if q, ok := r.(metadata.Quota); ok {
 		_, exists := s.Quotas.Get(q)
 		return exists

@@ -14,8 +14,8 @@ import (
 // is still copied where it meets an Allow that is. If the Deny cannot be stored, that Allow is not
 // copied.
 
-// leftOut is an ACL of the source that is not copied as it is.
-type leftOut struct {
+// skippedACL is an ACL of the source that is not copied as it is.
+type skippedACL struct {
 	acl.Binding
 	why string // the end of the note about it; empty if it needs none
 }
@@ -24,33 +24,33 @@ func (p *accessPlanner) planACLs() {
 	wanted, left := p.chooseACLs()
 	for _, l := range left {
 		if l.Permission == acl.Deny {
-			p.keepDenied(l.Binding, &wanted)
+			p.preserveDeny(l.Binding, &wanted)
 		}
 	}
 	for _, l := range left {
 		switch a := metadata.ACL(l.Binding); {
 		case wanted.has[a]:
 			l.why = "would normally be skipped, but is copied anyway, because it restricts another copied ACL"
-		case l.why != "" && p.made.has[a] && p.here.ACLs.Has(l.Binding):
+		case l.why != "" && p.managed.has[a] && p.here.ACLs.Has(l.Binding):
 			l.why = "was copied earlier and remains in effect, although it covers more than the mirror's topics and groups"
 		}
 		if l.why != "" {
 			p.skip(metadata.ACL(l.Binding), l.why)
 		}
 	}
-	for _, b := range ACLsAmong(p.made.list) {
+	for _, b := range FilterACLs(p.managed.list) {
 		switch a := metadata.ACL(b); {
 		case wanted.has[a] || p.sourceRule(a).Err() != nil || isCutOver(p.mirror, b):
-			p.kept.add(a)
+			p.nextManaged.add(a)
 		case !p.here.ACLs.Has(b):
-		case p.atSource.has[a] && p.reach.settings.ACLs.Match(b.Name): // clients may depend on it
-			p.kept.add(a)
+		case p.atSource.has[a] && p.filter.settings.ACLs.Match(b.Name): // clients may depend on it
+			p.nextManaged.add(a)
 			p.ACLs++
 		default:
 			p.Change.Delete = append(p.Change.Delete, a)
 		}
 	}
-	for _, b := range ACLsAmong(wanted.list) {
+	for _, b := range FilterACLs(wanted.list) {
 		if !wanted.has[metadata.ACL(b)] {
 			continue
 		}
@@ -67,19 +67,19 @@ func (p *accessPlanner) planACLs() {
 }
 
 // chooseACLs returns the ACLs that this cluster should have for the source's.
-func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []leftOut) {
+func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []skippedACL) {
 	unrelated := 0
-	for _, b := range ACLsAmong(p.atSource.list) {
+	for _, b := range FilterACLs(p.atSource.list) {
 		a, why := metadata.ACL(b), ""
 		switch err := b.Check(); {
-		case p.echoes[a] || isCutOver(p.mirror, b) || p.withheld.has[a] && p.hasWider(b):
+		case p.fromHere[a] || isCutOver(p.mirror, b) || p.withheld.has[a] && p.hasWiderACL(b):
 			continue
-		case !p.reach.settings.ACLs.Match(b.Name):
+		case !p.filter.settings.ACLs.Match(b.Name):
 		case err != nil:
 			why = "is not copied: " + err.Error()
 		case p.withheld.has[a]:
 			why = withheldText
-		case p.reach.holds(b):
+		case p.filter.inScope(b):
 			wanted.add(a)
 			continue
 		default:
@@ -87,7 +87,7 @@ func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []leftOut) {
 				unrelated++
 			}
 		}
-		left = append(left, leftOut{b, why})
+		left = append(left, skippedACL{b, why})
 	}
 	if unrelated > 0 {
 		p.Skipped = append(p.Skipped, fmt.Sprintf("The mirror skips %s for topics and groups that are not mirrored.",
@@ -100,7 +100,7 @@ func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []leftOut) {
 // the note about the ACL, or "" if the ACL is only about names that the filters do not select.
 func (p *accessPlanner) narrow(b acl.Binding, wanted *ruleSet) string {
 	const advice = "; to copy the ACL unchanged, add its resource name to " + ACLsInclude
-	literal := p.reach.narrowed(b)
+	literal := p.filter.narrowed(b)
 	for _, n := range literal {
 		if !isCutOver(p.mirror, n) {
 			wanted.add(metadata.ACL(n))
@@ -110,9 +110,9 @@ func (p *accessPlanner) narrow(b acl.Binding, wanted *ruleSet) string {
 	case len(literal) > 0:
 		return "is copied only for " +
 			humanize.Count(len(literal), "mirrored "+strings.ToLower(b.Type.String())) + advice
-	case p.reach.coversLocalTopic(b):
+	case p.filter.coversLocalTopic(b):
 		return "is not copied, because it covers a local topic of this cluster" + advice
-	case b.Type == acl.Group && !isWide(b) && p.reach.settings.Groups.Match(b.Name):
+	case b.Type == acl.Group && !isWide(b) && p.filter.settings.Groups.Match(b.Name):
 		return "is not copied, because the group has no offsets in the mirror's topics; add the group to " + GroupsInclude
 	case !isWide(b) && (b.Type == acl.Topic || b.Type == acl.Group):
 		return ""
@@ -120,15 +120,15 @@ func (p *accessPlanner) narrow(b acl.Binding, wanted *ruleSet) string {
 	return "is not copied, because it covers more than the mirror's topics and groups" + advice
 }
 
-// keepDenied changes wanted so that none of its Allow rules permits what deny forbids.
-func (p *accessPlanner) keepDenied(deny acl.Binding, wanted *ruleSet) {
+// preserveDeny changes wanted so that none of its Allow rules permits what deny forbids.
+func (p *accessPlanner) preserveDeny(deny acl.Binding, wanted *ruleSet) {
 	storable := deny.Check() == nil
 	for _, r := range wanted.list {
 		allow, _ := r.(metadata.ACL) // wanted has only ACLs
 		if allow.Permission != acl.Allow || !wanted.has[r] {
 			continue
 		}
-		switch limit, meets := whereMeets(deny, acl.Binding(allow)); {
+		switch limit, meets := intersectDeny(deny, acl.Binding(allow)); {
 		case !meets || isCutOver(p.mirror, limit):
 		case storable:
 			wanted.add(metadata.ACL(limit))
@@ -139,9 +139,9 @@ func (p *accessPlanner) keepDenied(deny acl.Binding, wanted *ruleSet) {
 	}
 }
 
-// whereMeets returns deny with the pattern for the names that both ACLs cover. It returns false if
+// intersectDeny returns deny with the pattern for the names that both ACLs cover. It returns false if
 // they have no name or no user in common.
-func whereMeets(deny, allow acl.Binding) (acl.Binding, bool) {
+func intersectDeny(deny, allow acl.Binding) (acl.Binding, bool) {
 	isOneUser := func(principal string) bool { return principal != acl.Everyone && strings.HasPrefix(principal, "User:") }
 	switch {
 	case deny.Type != allow.Type,
@@ -162,8 +162,8 @@ func includes(outer, inner acl.Binding) bool {
 	return isAll(outer) || !isAll(inner) && outer.Covers(inner.Name) && (isWide(outer) || !isWide(inner))
 }
 
-// hasWider reports whether this cluster has an ACL of which b is a narrowed copy.
-func (p *accessPlanner) hasWider(b acl.Binding) bool {
+// hasWiderACL reports whether this cluster has an ACL of which b is a narrowed copy.
+func (p *accessPlanner) hasWiderACL(b acl.Binding) bool {
 	for wider := range p.here.ACLs.Find(acl.Filter{
 		Type: b.Type, Name: &b.Name, Pattern: acl.Match, Principal: &b.Principal, Host: &b.Host,
 		Operation: b.Operation, Permission: b.Permission,
@@ -197,8 +197,8 @@ func (p *accessPlanner) noteEffectOfACL(b acl.Binding) {
 	switch {
 	case b.Type == acl.Cluster:
 		p.noteEffect(a, "is copied, and applies to this entire cluster")
-	case p.reach.coversLocalTopic(b):
-		p.noteEffect(a, "is copied, and covers this cluster's own topic "+covered(b, p.reach.localTopics)[0])
+	case p.filter.coversLocalTopic(b):
+		p.noteEffect(a, "is copied, and covers this cluster's own topic "+covered(b, p.filter.localTopics)[0])
 	case b.Pattern == acl.Literal && b.Name == acl.Wildcard:
 		p.noteEffect(a, "is copied, and matches every resource name in this cluster")
 	case b.Principal == acl.Everyone:

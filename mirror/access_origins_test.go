@@ -14,14 +14,14 @@ import (
 
 // accessSite is a cluster that mirrors the other site. Its methods are about the mirror m.
 type accessSite struct {
-	*accessRig
+	*accessFixture
 	id    string
 	other *accessSite
 }
 
 func newAccessSites(t *testing.T) (a, b *accessSite) {
-	a = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty(), name: "m"}, id: "a"}
-	b = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty(), name: "m"}, id: "b", other: a}
+	a = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.Empty(), name: "m"}, id: "a"}
+	b = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.Empty(), name: "m"}, id: "b", other: a}
 	a.other = b
 	return a, b
 }
@@ -33,14 +33,14 @@ func (s *accessSite) createMirror(adopts bool) {
 		topic.Adopted.Millis = 1
 	}
 	s.apply(metadata.AlterMirror{
-		Name: s.name, Head: &metadata.MirrorHead{SourceID: s.other.id}, Put: []metadata.MirrorTopic{topic},
+		Name: s.name, Header: &metadata.MirrorHeader{SourceID: s.other.id}, Put: []metadata.MirrorTopic{topic},
 		KeepOrigins: true,
 	})
 }
 
 func (s *accessSite) endMirror() {
 	m := s.mirror()
-	c := Edit(s.im, m, slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) { mt.State = metadata.MirrorStopped })
+	c := EditTopics(s.im, m, slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) { mt.State = metadata.MirrorStopped })
 	s.apply(withState(c, m, metadata.MirrorStopped))
 }
 
@@ -48,14 +48,14 @@ func (s *accessSite) deleteMirror() {
 	if s.mirror() == nil {
 		return
 	}
-	a, err := Target{Image: s.im, Mirror: s.mirror(), Whole: true}.Delete()
+	a, err := Target{Image: s.im, Mirror: s.mirror(), WholeMirror: true}.Delete()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.apply(a.Change)
 }
 
-func (s *accessSite) rules() (all []metadata.Record) {
+func (s *accessSite) rules() (all []metadata.SecurityRecord) {
 	for b := range s.im.Security().ACLs.All() {
 		all = append(all, metadata.ACL(b))
 	}
@@ -68,7 +68,7 @@ func (s *accessSite) rules() (all []metadata.Record) {
 // read returns what a mirror reads at the other site. Each call of between stands for the time
 // between two of its requests.
 func (s *accessSite) read(between func()) (source SourceAccess) {
-	origins, err := OriginsAround(func() (Origins, error) { return OriginsOf(s.other.im, s.id), nil }, func() {
+	origins, err := ReadRulesWithOrigins(func() (Origins, error) { return OriginsOf(s.other.im, s.id), nil }, func() {
 		between()
 		source = sourceWith(s.other.rules()...)
 		between()
@@ -81,7 +81,7 @@ func (s *accessSite) read(between func()) (source SourceAccess) {
 }
 
 func (s *accessSite) follow(source SourceAccess) AccessPlan {
-	p := PlanAccess(source, ScopeOf(s.im, s.mirror()), s.mirror(), s.im.Security())
+	p := PlanAccess(source, AccessScopeOf(s.im, s.mirror()), s.mirror(), s.im.Security())
 	if !p.Command.IsEmpty() {
 		s.apply(p.Command)
 	}
@@ -90,13 +90,13 @@ func (s *accessSite) follow(source SourceAccess) AccessPlan {
 
 func (s *accessSite) poll() AccessPlan { return s.follow(s.read(func() {})) }
 
-func (s *accessSite) has(r metadata.Record) bool { return hasRule(s.im.Security(), r) }
+func (s *accessSite) has(r metadata.SecurityRecord) bool { return hasRule(s.im.Security(), r) }
 
-func (s *accessSite) grant(r ...metadata.Record) { s.apply(metadata.AlterSecurity{Put: r}) }
+func (s *accessSite) grant(r ...metadata.SecurityRecord) { s.apply(metadata.AlterSecurity{Put: r}) }
 
-func (s *accessSite) revoke(r ...metadata.Record) { s.apply(metadata.AlterSecurity{Delete: r}) }
+func (s *accessSite) revoke(r ...metadata.SecurityRecord) { s.apply(metadata.AlterSecurity{Delete: r}) }
 
-func (s *accessSite) toggle(r metadata.Record) {
+func (s *accessSite) toggle(r metadata.SecurityRecord) {
 	if s.has(r) {
 		s.revoke(r)
 	} else {
@@ -104,35 +104,35 @@ func (s *accessSite) toggle(r metadata.Record) {
 	}
 }
 
-func (s *accessSite) want(rules ...metadata.Record) {
+func (s *accessSite) want(rules ...metadata.SecurityRecord) {
 	s.t.Helper()
 	if got := s.rules(); !slices.Equal(got, rules) {
 		s.t.Fatalf("site %s has %v, want %v", s.id, got, rules)
 	}
 }
 
-var someRules = []metadata.Record{
+var someRules = []metadata.SecurityRecord{
 	mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "*"), mayNotRead("d", "t"),
 	readRule(acl.Allow, "a", acl.Group, "g"), rateOf("a", 1), rateOf("b", 2),
 }
 
-// switches models a live site and its standby. The standby must have exactly the live site's rules,
+// failoverModel models a live site and its standby. The standby must have exactly the live site's rules,
 // except for those that it changed itself before it was lost, which its mirror must list.
-type switches struct {
+type failoverModel struct {
 	*testing.T
 	random        *rand.Rand
 	live, standby *accessSite
 	// grantedLate and revokedLate are the standby's changes that never reached the live site.
-	grantedLate, revokedLate map[metadata.Record]bool
+	grantedLate, revokedLate map[metadata.SecurityRecord]bool
 }
 
-func (w *switches) changeRules() {
+func (w *failoverModel) changeRules() {
 	for range w.random.IntN(4) {
 		w.live.toggle(someRules[w.random.IntN(len(someRules))])
 	}
 }
 
-func (w *switches) pollAndCheck() {
+func (w *failoverModel) pollAndCheck() {
 	notes, before := strings.Join(w.standby.poll().Skipped, "\n"), w.live.rules()
 	for _, r := range someRules {
 		if w.live.has(r) {
@@ -153,18 +153,18 @@ func (w *switches) pollAndCheck() {
 	}
 }
 
-func (w *switches) switchSites() {
+func (w *failoverModel) switchSites() {
 	if w.random.IntN(2) == 0 { // the live site is lost with changes that were not copied
 		w.changeRules()
 	}
 	// A rule that the lost site had once copied from the other one follows that site again.
 	copied := OriginsOf(w.live.im, w.standby.id).Rules
-	w.revokedLate = map[metadata.Record]bool{}
+	w.revokedLate = map[metadata.SecurityRecord]bool{}
 	for _, r := range someRules {
 		w.revokedLate[r] = w.standby.has(r) && !w.live.has(r)
-		w.grantedLate[r] = w.live.has(r) && !w.standby.has(r) && !slices.Contains(copied, OriginRule{Record: r})
+		w.grantedLate[r] = w.live.has(r) && !w.standby.has(r) && !slices.Contains(copied, OriginRule{SecurityRecord: r})
 	}
-	maps.DeleteFunc(w.grantedLate, func(_ metadata.Record, late bool) bool { return !late })
+	maps.DeleteFunc(w.grantedLate, func(_ metadata.SecurityRecord, late bool) bool { return !late })
 	w.standby.endMirror()
 	w.live, w.standby = w.standby, w.live
 	w.changeRules()
@@ -181,7 +181,7 @@ func (w *switches) switchSites() {
 func TestRevocationsHoldThroughEverySwitchOfSites(t *testing.T) {
 	for seed := range uint64(150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := switches{T: t, random: rand.New(rand.NewPCG(seed, 0)), grantedLate: map[metadata.Record]bool{}}
+			w := failoverModel{T: t, random: rand.New(rand.NewPCG(seed, 0)), grantedLate: map[metadata.SecurityRecord]bool{}}
 			w.live, w.standby = newAccessSites(t)
 			w.standby.createMirror(false)
 			for range 5 {
@@ -198,7 +198,7 @@ func TestRevocationsHoldThroughEverySwitchOfSites(t *testing.T) {
 // Each rule is granted and revoked at one site, while both mirrors poll at any moment.
 func TestTwoActiveSitesCopyNoRuleBack(t *testing.T) {
 	for seed := range uint64(200) {
-		random, granted := rand.New(rand.NewPCG(seed, 0)), map[metadata.Record]bool{}
+		random, granted := rand.New(rand.NewPCG(seed, 0)), map[metadata.SecurityRecord]bool{}
 		east, west := newAccessSites(t)
 		sites := []*accessSite{east, west}
 		east.createMirror(false)
@@ -257,8 +257,8 @@ func TestARuleThatBothActiveSitesCountAsACopyCanBeRevoked(t *testing.T) {
 	east, west := newAccessSites(t)
 	for _, s := range []*accessSite{east, west} {
 		s.createMirror(false)
-		c, head := s.mirror().Alter(), s.mirror().MirrorHead
-		head.Made, c.Head = someRules[:1], &head
+		c, head := s.mirror().Alter(), s.mirror().MirrorHeader
+		head.Managed, c.Header = someRules[:1], &head
 		s.apply(c)
 		s.grant(someRules[0])
 	}
@@ -310,7 +310,7 @@ func TestANewMirrorInheritsRulesExceptThoseOfAMovedTopic(t *testing.T) {
 	here.poll()
 	here.endMirror()
 	here.createMirror(false)
-	scope := ScopeOf(here.im, here.mirror())
+	scope := AccessScopeOf(here.im, here.mirror())
 	scope.LocalTopics = []string{"moved"}
 	p := PlanAccess(sourceWith(), scope, here.mirror(), here.im.Security())
 	wantSentences(t, p.Effects, `Topic:LITERAL:t" is removed from this cluster`)
@@ -351,24 +351,24 @@ func TestAfterTheReturnOfAnActiveSiteARevocationHoldsAtBoth(t *testing.T) {
 }
 
 func TestAReturnNamesAWideACLWhoseCopyWasRevoked(t *testing.T) {
-	r := newAccessRig(t, mayRead("a", "*"), mayRead("b", "*"))
+	r := newAccessFixture(t, mayRead("a", "*"), mayRead("b", "*"))
 	r.set(TopicsInclude, "t")
 	r.scope = AccessScope{Topics: []string{"t"}, Adopted: true, AdoptACLs: true}
 	source := sourceWith(mayRead("b", "t"))
-	source.Origins = Origins{Known: true, Rules: []OriginRule{{Record: mayRead("a", "t")}, {Record: mayRead("b", "t")}}}
+	source.Origins = Origins{Known: true, Rules: []OriginRule{{SecurityRecord: mayRead("a", "t")}, {SecurityRecord: mayRead("b", "t")}}}
 	wantSentences(t, r.plan(source).Skipped, `still applies to "t"`, "exists only in this cluster")
 }
 
 func TestAnACLThatIsInForceIsNotCalledLeftOut(t *testing.T) {
-	r, later := newAccessRig(t), mayRead("a", "shop.later")
+	r, later := newAccessFixture(t), mayRead("a", "shop.later")
 	r.set(TopicsInclude, `shop\..*`)
 	r.round(sourceWith(later), later)
 	r.scope.LocalTopics = []string{"shop.later"}
 	wantSentences(t, r.round(sourceWith(later), later).Skipped, "remains in effect")
 }
 
-// named runs a function on another mirror of the site than m.
-func (s *accessSite) named(name string, do func()) {
+// withMirror runs a function on another mirror of the site than m.
+func (s *accessSite) withMirror(name string, do func()) {
 	s.name = name
 	do()
 	s.name = "m"
@@ -383,7 +383,7 @@ func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
 		pollSome := func() {
 			for range random.IntN(3) {
 				s := []*accessSite{east, west}[random.IntN(2)]
-				s.named([]string{"m", "return"}[random.IntN(2)], func() {
+				s.withMirror([]string{"m", "return"}[random.IntN(2)], func() {
 					if m := s.mirror(); m != nil && !m.State.Ended() {
 						s.poll()
 					}
@@ -395,9 +395,9 @@ func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
 		west.endMirror()
 		steps := []func(){
 			func() { west.grant(someRules...) },
-			func() { east.named("return", func() { east.createMirror(true) }) },
-			func() { east.named("return", func() { east.poll(); east.endMirror() }) },
-			func() { east.named("return", east.deleteMirror) },
+			func() { east.withMirror("return", func() { east.createMirror(true) }) },
+			func() { east.withMirror("return", func() { east.poll(); east.endMirror() }) },
+			func() { east.withMirror("return", east.deleteMirror) },
 			func() { west.createMirror(true) },
 			func() { west.poll() },
 		}

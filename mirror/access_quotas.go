@@ -13,19 +13,19 @@ import (
 // with a filter copies only the quotas of users whom its ACLs name, and who have no other
 // permission here.
 
-// keyOf returns a quota without its value.
-func keyOf(q metadata.Quota) metadata.Quota { return metadata.Quota{Entity: q.Entity, Key: q.Key} }
+// quotaKey returns a quota without its value.
+func quotaKey(q metadata.Quota) metadata.Quota { return metadata.Quota{Entity: q.Entity, Key: q.Key} }
 
 // findQuotaUsers leaves in p.allowed the principals whose quotas are within the mirror's reach. The
 // ACLs must have been planned.
 func (p *accessPlanner) findQuotaUsers() {
-	for _, b := range ACLsAmong(p.made.list) {
+	for _, b := range FilterACLs(p.managed.list) {
 		if b.Permission == acl.Allow {
 			p.allowed[b.Principal] = true
 		}
 	}
 	for b := range p.here.ACLs.All() {
-		if b.Permission == acl.Allow && !p.made.has[metadata.ACL(b)] && !p.reach.holds(b) {
+		if b.Permission == acl.Allow && !p.managed.has[metadata.ACL(b)] && !p.filter.inScope(b) {
 			delete(p.allowed, b.Principal)
 		}
 	}
@@ -34,48 +34,48 @@ func (p *accessPlanner) findQuotaUsers() {
 	}
 }
 
-func (p *accessPlanner) holdsQuota(q metadata.Quota) bool {
+func (p *accessPlanner) quotaInScope(q metadata.Quota) bool {
 	user := q.Entity.User
-	return p.reach.allQuotas || user.Scope == quota.Exact && p.allowed["User:"+user.Name]
+	return p.filter.allQuotas || user.Scope == quota.Exact && p.allowed["User:"+user.Name]
 }
 
 func (p *accessPlanner) planQuotas() {
-	made := map[metadata.Quota]bool{} // by key
-	for _, r := range p.made.list {
+	managed := map[metadata.Quota]bool{} // by key
+	for _, r := range p.managed.list {
 		switch q, ok := r.(metadata.Quota); {
 		case !ok || !hasRule(p.here, q): // not a quota, or somebody has changed or removed it here
 		case p.sourceRule(q).IsAbsent():
 			p.Change.Delete = append(p.Change.Delete, q)
 		case p.sourceRule(q).IsPresent():
-			made[keyOf(q)] = true
+			managed[quotaKey(q)] = true
 		default:
-			p.kept.add(q)
+			p.nextManaged.add(q)
 		}
 	}
 	for _, r := range p.atSource.list {
 		if q, ok := r.(metadata.Quota); ok {
-			p.planQuota(q, made[keyOf(q)])
+			p.planQuota(q, managed[quotaKey(q)])
 		}
 	}
 }
 
-func (p *accessPlanner) planQuota(q metadata.Quota, made bool) {
+func (p *accessPlanner) planQuota(q metadata.Quota, managed bool) {
 	now, exists := p.here.Quotas.Get(q)
 	why := ""
 	switch err := quota.Check(quota.Rule(q)); {
 	case err != nil:
 		why = "is not copied: " + err.Error()
-	case made:
-		p.kept.add(q)
+	case managed:
+		p.nextManaged.add(q)
 		if now != q {
 			p.Change.Put = append(p.Change.Put, q)
 		}
 	case now == q:
-	case p.echoes[q]:
+	case p.fromHere[q]:
 		return
 	case p.withheld.has[q]:
 		why = withheldText
-	case !p.holdsQuota(q):
+	case !p.quotaInScope(q):
 		why = "is not copied, because it may throttle clients of other topics; set " + ACLsInclude + "=.* to copy " +
 			"all ACLs and quotas"
 	case exists:

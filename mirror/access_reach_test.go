@@ -24,9 +24,9 @@ func readRule(permission acl.Permission, user string, t acl.ResourceType, name s
 
 func mayNotRead(user, topic string) metadata.ACL { return readRule(acl.Deny, user, acl.Topic, topic) }
 
-// newPricesRig has a mirror of the topic prices, and the local topic payroll.
-func newPricesRig(t *testing.T, local ...metadata.Record) *accessRig {
-	r := newAccessRig(t, local...)
+// newPricesFixture has a mirror of the topic prices, and the local topic payroll.
+func newPricesFixture(t *testing.T, local ...metadata.SecurityRecord) *accessFixture {
+	r := newAccessFixture(t, local...)
 	r.set(TopicsInclude, "prices")
 	r.scope = AccessScope{Topics: []string{"prices"}, LocalTopics: []string{"payroll"}, Groups: []string{"shop"}}
 	return r
@@ -40,12 +40,12 @@ func wantSentences(t *testing.T, got []string, texts ...string) {
 }
 
 func TestAFilteredMirrorNarrowsOrListsWiderACLs(t *testing.T) {
-	r := newPricesRig(t)
+	r := newPricesFixture(t)
 	onCluster := readRule(acl.Allow, "a", acl.Cluster, acl.ClusterName)
 	source := sourceWith(mayRead("*", "*"), mayNotRead("b", "p*"), readRule(acl.Allow, "a", acl.Group, "*"), onCluster,
 		readRule(acl.Allow, "a", acl.TransactionalID, "prices"), mayNotRead("admin", "payroll"),
 		readRule(acl.Allow, "b", acl.Group, "payroll-app"), mayRead("a", "other"))
-	narrowed := []metadata.Record{
+	narrowed := []metadata.SecurityRecord{
 		mayRead("*", "prices"), mayNotRead("b", "prices"), readRule(acl.Allow, "a", acl.Group, "shop"),
 	}
 	wantSentences(t, r.round(source, narrowed...).Skipped, "skips 1 ACL", "copied only for 1 mirrored topic",
@@ -69,7 +69,7 @@ func TestAPrefixIsCopiedOnlyIfAllItsNamesAreMirrored(t *testing.T) {
 		{`shop\.[a-z]`, "", "payroll", false},
 		{`shop\..*`, "", "shop.local", false},
 	} {
-		r := newAccessRig(t)
+		r := newAccessFixture(t)
 		r.set(TopicsInclude, c.include, TopicsExclude, c.exclude)
 		r.scope = AccessScope{Topics: []string{"shop.a"}, LocalTopics: []string{c.local}}
 		prefixed, want := readRule(acl.Allow, "a", acl.Topic, "shop.*"), mayRead("a", "shop.a")
@@ -93,7 +93,7 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 	}
 	for seed := range uint64(1000) {
 		random, filter := rand.New(rand.NewPCG(seed, 0)), filters[seed%5]
-		r, source := newPricesRig(t), sourceWith()
+		r, source := newPricesFixture(t), sourceWith()
 		r.set(filter...)
 		for range 5 {
 			permission := acl.Deny + acl.Permission(random.IntN(2))
@@ -103,7 +103,7 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 		r.apply(r.plan(source).Command)
 		for _, topic := range []string{"prices", "prices.eu", "payroll", "x"} {
 			q, policy := acl.Request{Principal: "User:a", Operation: acl.Read, Type: acl.Topic, Name: topic}, acl.Policy{}
-			there := policy.Decide(new(acl.Set).With(ACLsAmong(source.ACLs.Value())...), q)
+			there := policy.Decide(new(acl.Set).With(FilterACLs(source.ACLs.Value())...), q)
 			here := policy.Decide(r.im.Security().ACLs, q)
 			if here.Allowed && !there.Allowed ||
 				filter[0] == TopicsInclude && topic == "payroll" && here.Reason == acl.MatchingACL ||
@@ -118,12 +118,12 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 func TestAnAllowIsNotCopiedWithoutADenyThatCannotBeStored(t *testing.T) {
 	deny := mayNotRead("a", "t")
 	deny.Pattern = 99
-	p := newAccessRig(t).round(sourceWith(mayRead("a", "t"), mayRead("b", "t"), deny), mayRead("b", "t"))
+	p := newAccessFixture(t).round(sourceWith(mayRead("a", "t"), mayRead("b", "t"), deny), mayRead("b", "t"))
 	wantSentences(t, p.Skipped, "a Deny ACL that restricts it cannot be stored", "pattern type")
 }
 
 func TestAFilteredMirrorCopiesOnlyTheQuotasOfItsOwnUsers(t *testing.T) {
-	r := newPricesRig(t, mayRead("clerk", "payroll"))
+	r := newPricesFixture(t, mayRead("clerk", "payroll"))
 	r.scope.SuperUsers = []string{"User:root"}
 	everyone := rateOf("", 1)
 	everyone.Entity.User.Scope = quota.Default
@@ -137,12 +137,12 @@ func TestAFilteredMirrorCopiesOnlyTheQuotasOfItsOwnUsers(t *testing.T) {
 func TestAllRulesAreCopiedWithoutAFilterOrOnRequest(t *testing.T) {
 	everyone := rateOf("", 1)
 	everyone.Entity.User.Scope = quota.Default
-	all := []metadata.Record{
+	all := []metadata.SecurityRecord{
 		mayRead("a", "payroll"), mayRead("a", "prices"), readRule(acl.Allow, "a", acl.Group, "*"),
 		readRule(acl.Allow, "a", acl.Cluster, acl.ClusterName), everyone,
 	}
 	for _, settings := range [][]string{nil, {TopicsInclude, "prices", ACLsInclude, ".*"}} {
-		r := newPricesRig(t)
+		r := newPricesFixture(t)
 		r.set(settings...)
 		wantSentences(t, r.round(sourceWith(all...), all...).Effects,
 			"own topic payroll", "every resource name", "this entire cluster", "any user")
@@ -153,7 +153,7 @@ func TestAllRulesAreCopiedWithoutAFilterOrOnRequest(t *testing.T) {
 }
 
 func TestACLsThatWereCopiedTooWidelyStayUntilTheyAreRevoked(t *testing.T) {
-	r, allow, deny := newPricesRig(t), mayRead("a", "*"), mayNotRead("b", "*")
+	r, allow, deny := newPricesFixture(t), mayRead("a", "*"), mayNotRead("b", "*")
 	r.set()
 	r.round(sourceWith(deny, allow), allow, deny)
 	r.set(TopicsInclude, "prices")
@@ -163,11 +163,11 @@ func TestACLsThatWereCopiedTooWidelyStayUntilTheyAreRevoked(t *testing.T) {
 	if len(wide) != 2 || wide[0].Text != acl.Binding(allow).String() || wide[1].Text != acl.Binding(deny).String() {
 		t.Errorf("the wide ACLs are %+v", wide)
 	}
-	deleted, err := Target{Image: r.im, Mirror: r.mirror(), Whole: true}.Delete()
-	if said := fmt.Sprint(deleted.Answer.Notes); err != nil || !strings.Contains(said, "5 ACLs and 0 quotas") ||
-		!strings.Contains(said, acl.Binding(allow).String()) {
-		t.Errorf("the deletion says %s, %v", said, err)
+	deleted, err := Target{Image: r.im, Mirror: r.mirror(), WholeMirror: true}.Delete()
+	if notesText := fmt.Sprint(deleted.Response.Notes); err != nil || !strings.Contains(notesText, "5 ACLs and 0 quotas") ||
+		!strings.Contains(notesText, acl.Binding(allow).String()) {
+		t.Errorf("the deletion says %s, %v", notesText, err)
 	}
-	r.apply(metadata.AlterSecurity{Delete: []metadata.Record{allow}})
+	r.apply(metadata.AlterSecurity{Delete: []metadata.SecurityRecord{allow}})
 	r.round(sourceWith(allow), mayRead("a", "prices"))
 }

@@ -13,22 +13,22 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// accessRig is a cluster with one mirror.
-type accessRig struct {
+// accessFixture is a cluster with one mirror.
+type accessFixture struct {
 	name  string // of the mirror
 	t     *testing.T
 	im    *metadata.Image
 	scope AccessScope
 }
 
-func newAccessRig(t *testing.T, local ...metadata.Record) *accessRig {
-	r := &accessRig{t: t, im: metadata.Empty(), name: "m"}
-	r.apply(metadata.AlterMirror{Name: "m", Head: &metadata.MirrorHead{}})
+func newAccessFixture(t *testing.T, local ...metadata.SecurityRecord) *accessFixture {
+	r := &accessFixture{t: t, im: metadata.Empty(), name: "m"}
+	r.apply(metadata.AlterMirror{Name: "m", Header: &metadata.MirrorHeader{}})
 	r.apply(metadata.AlterSecurity{Put: local})
 	return r
 }
 
-func (r *accessRig) apply(c metadata.Command) {
+func (r *accessFixture) apply(c metadata.Command) {
 	r.t.Helper()
 	var err error
 	if r.im, _, err = r.im.Apply(r.im.Index()+1, c); err != nil {
@@ -36,31 +36,31 @@ func (r *accessRig) apply(c metadata.Command) {
 	}
 }
 
-func (r *accessRig) mirror() *metadata.Mirror {
+func (r *accessFixture) mirror() *metadata.Mirror {
 	m, _ := metadata.MirrorsOf(r.im).Get(r.name)
 	return m
 }
 
 // set replaces the mirror's settings by pairs of names and values.
-func (r *accessRig) set(pairs ...string) {
-	c, head := r.mirror().Alter(), r.mirror().MirrorHead
-	head.Settings, c.Head = map[string]string{}, &head
+func (r *accessFixture) set(pairs ...string) {
+	c, head := r.mirror().Alter(), r.mirror().MirrorHeader
+	head.Settings, c.Header = map[string]string{}, &head
 	for pair := range slices.Chunk(pairs, 2) {
 		head.Settings[pair[0]] = pair[1]
 	}
 	r.apply(c)
 }
 
-func (r *accessRig) plan(source SourceAccess) AccessPlan {
+func (r *accessFixture) plan(source SourceAccess) AccessPlan {
 	return PlanAccess(source, r.scope, r.mirror(), r.im.Security())
 }
 
 // round applies a plan. It checks the cluster's rules, and that a second plan changes nothing.
-func (r *accessRig) round(source SourceAccess, want ...metadata.Record) AccessPlan {
+func (r *accessFixture) round(source SourceAccess, want ...metadata.SecurityRecord) AccessPlan {
 	r.t.Helper()
 	p := r.plan(source)
 	r.apply(p.Command)
-	var got []metadata.Record
+	var got []metadata.SecurityRecord
 	for b := range r.im.Security().ACLs.All() {
 		got = append(got, metadata.ACL(b))
 	}
@@ -88,7 +88,7 @@ func rateOf(user string, bytes float64) metadata.Quota {
 	return metadata.Quota{Entity: who, Key: "producer_byte_rate", Value: bytes}
 }
 
-func sourceWith(records ...metadata.Record) SourceAccess {
+func sourceWith(records ...metadata.SecurityRecord) SourceAccess {
 	return SourceAccess{
 		ACLs:   Present(slices.DeleteFunc(slices.Clone(records), isQuota)),
 		Quotas: Present(slices.DeleteFunc(slices.Clone(records), isACL)),
@@ -97,7 +97,7 @@ func sourceWith(records ...metadata.Record) SourceAccess {
 
 func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {
 	ours, both, theirs := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
-	r := newAccessRig(t, ours, both, rateOf("a", 1), rateOf("b", 2))
+	r := newAccessFixture(t, ours, both, rateOf("a", 1), rateOf("b", 2))
 	p := r.round(sourceWith(both, theirs, theirs, rateOf("a", 5), rateOf("b", 2), rateOf("c", 3)),
 		ours, both, theirs, rateOf("a", 1), rateOf("b", 2), rateOf("c", 3))
 	if p.ACLs != 2 || p.Quotas != 2 || len(p.Skipped) != 1 || !strings.Contains(p.Skipped[0], "set to 1 in this cluster") {
@@ -108,24 +108,24 @@ func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {
 }
 
 func TestWhatTheSourceDoesNotRevealStays(t *testing.T) {
-	r := newAccessRig(t)
+	r := newAccessFixture(t)
 	r.round(sourceWith(mayRead("a", "t"), rateOf("a", 1)), mayRead("a", "t"), rateOf("a", 1))
 	r.round(SourceAccess{}, mayRead("a", "t"), rateOf("a", 1))
 	r.round(sourceWith())
 }
 
 func TestLocalChangesOfCopiedRules(t *testing.T) {
-	r, source := newAccessRig(t), sourceWith(mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
+	r, source := newAccessFixture(t), sourceWith(mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
 	r.round(source, mayRead("a", "t"), rateOf("a", 1), rateOf("b", 1))
 	r.apply(metadata.AlterSecurity{
-		Delete: []metadata.Record{mayRead("a", "t"), rateOf("b", 1)}, Put: []metadata.Record{rateOf("a", 9)},
+		Delete: []metadata.SecurityRecord{mayRead("a", "t"), rateOf("b", 1)}, Put: []metadata.SecurityRecord{rateOf("a", 9)},
 	})
 	r.round(source, mayRead("a", "t"), rateOf("a", 9), rateOf("b", 1))
 	r.round(sourceWith(), rateOf("a", 9))
 }
 
 func TestACLsOfAMovedTopicStay(t *testing.T) {
-	r := newAccessRig(t)
+	r := newAccessFixture(t)
 	r.round(sourceWith(mayRead("a", "moved"), mayRead("a", "t")), mayRead("a", "moved"), mayRead("a", "t"))
 	c := r.mirror().Alter()
 	c.Put = []metadata.MirrorTopic{{Name: "moved", State: metadata.MirrorStopped}, {Name: "t"}}
@@ -136,7 +136,7 @@ func TestACLsOfAMovedTopicStay(t *testing.T) {
 func TestFilteredAndInvalidRulesAreNotCopied(t *testing.T) {
 	foreign := mayRead("a", "shop")
 	foreign.Type = 99
-	r, source := newAccessRig(t), sourceWith(mayRead("a", "other"), mayRead("a", "shop"), foreign, rateOf("a", -1))
+	r, source := newAccessFixture(t), sourceWith(mayRead("a", "other"), mayRead("a", "shop"), foreign, rateOf("a", -1))
 	r.round(source, mayRead("a", "other"), mayRead("a", "shop"))
 	r.set(ACLsInclude, "shop")
 	if p := r.round(source, mayRead("a", "shop")); len(p.Skipped) != 2 {
@@ -145,7 +145,7 @@ func TestFilteredAndInvalidRulesAreNotCopied(t *testing.T) {
 }
 
 func TestUsersToCreate(t *testing.T) {
-	r := newAccessRig(t, metadata.CredentialKey("here", scram.SHA256))
+	r := newAccessFixture(t, metadata.CredentialKey("here", scram.SHA256))
 	source := sourceWith(mayRead("plain", "t"), mayRead("*", "t"), mayRead("CN=app", "t"), mayRead("ANONYMOUS", "t"),
 		mayRead("here", "t"))
 	got := r.plan(source).Users

@@ -21,37 +21,37 @@ import (
 
 // Target is a mirror together with those of its topics that a request is about.
 type Target struct {
-	Image  *metadata.Image
-	Mirror *metadata.Mirror
-	Topics []*metadata.MirrorTopic
-	Whole  bool // the request named no topics, so it is about the whole mirror
+	Image       *metadata.Image
+	Mirror      *metadata.Mirror
+	Topics      []*metadata.MirrorTopic
+	WholeMirror bool // the request named no topics, so it is about the whole mirror
 	// Defaults are the settings of this cluster's brokers. If they are nil, the end of a copy keeps
 	// all inherited values.
 	Defaults *config.Layers
 
-	settings Settings // the mirror's filters; only TargetOf sets them
+	settings Settings // the mirror's filters; only ResolveTarget sets them
 }
 
 // Action is the result of deciding a request: the change to propose, and the answer for the user.
 type Action struct {
-	Change metadata.AlterMirror
-	Answer private.MirrorChanged
-	// Replace lists the local topics that a recovery must delete, because the source has another
+	Change   metadata.AlterMirror
+	Response private.ChangeMirrorResponse
+	// ToReplace lists the local topics that a recovery must delete, because the source has another
 	// topic of that name now. Deleting a topic cannot be part of Change.
-	Replace []*metadata.Topic
+	ToReplace []*metadata.Topic
 	// Truncations are what a recovery needs before it can make its change.
 	Truncations []Truncation
 }
 
-// TargetOf finds a mirror and those of its topics that the patterns match. A pattern that matches
+// ResolveTarget finds a mirror and those of its topics that the patterns match. A pattern that matches
 // nothing is an error, because a topic with a misspelt name would otherwise be left out unnoticed.
-func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error) {
+func ResolveTarget(im *metadata.Image, name string, patterns []string) (Target, error) {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok {
-		return Target{}, &UnknownError{Name: name}
+		return Target{}, &NotFoundError{Name: name}
 	}
 	all := slices.Collect(m.Topics())
-	t := Target{Image: im, Mirror: m, Topics: all, Whole: len(patterns) == 0}
+	t := Target{Image: im, Mirror: m, Topics: all, WholeMirror: len(patterns) == 0}
 	t.settings, _ = ParseSettings(m.Settings) // the settings were validated before they were stored
 	for _, list := range patterns {
 		if len(SplitPatterns(list)) == 0 {
@@ -92,8 +92,8 @@ func (t Target) isDeletedLocally(mt *metadata.MirrorTopic) bool {
 	return !exists
 }
 
-// Names lists the names of topics.
-func Names(topics []*metadata.MirrorTopic) []string {
+// TopicNames lists the names of topics.
+func TopicNames(topics []*metadata.MirrorTopic) []string {
 	names := make([]string, len(topics))
 	for i, t := range topics {
 		names[i] = t.Name
@@ -105,36 +105,36 @@ func Names(topics []*metadata.MirrorTopic) []string {
 // about them. Only the note that a topic is frozen stays, until the controller has lifted the
 // freeze.
 func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
-	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
-	return Action{Change: c, Answer: private.MirrorChanged{Topics: Names(topics)}}
+	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
+	return Action{Change: c, Response: private.ChangeMirrorResponse{Topics: TopicNames(topics)}}
 }
 
 func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
 	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
-	mt.EndedMillis, mt.Ends, mt.Marks, mt.Deletions = 0, nil, nil, metadata.DeleteAll
+	mt.EndedMillis, mt.Ends, mt.FailbackMarks, mt.Deletions = 0, nil, nil, metadata.DeleteAll
 }
 
 func (a *Action) note(topic, format string, args ...any) {
-	a.Answer.Notes = append(a.Answer.Notes, private.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
+	a.Response.Notes = append(a.Response.Notes, private.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
 }
 
-func (t Target) refuseDuringCutover() error {
+func (t Target) rejectDuringCutover() error {
 	if stopping := t.topicsInState(metadata.MirrorStopping); len(stopping) > 0 {
-		return refused("a cutover of topic %s is in progress; wait for it to finish, or cancel it", stopping[0].Name)
+		return rejected("a cutover of topic %s is in progress; wait for it to finish, or cancel it", stopping[0].Name)
 	}
 	return nil
 }
 
 // Pause stops the copying. The topics stay read-only.
 func (t Target) Pause() (Action, error) {
-	if err := t.refuseDuringCutover(); err != nil {
+	if err := t.rejectDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	if len(t.topicsNotEnded()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
-		return Action{}, refused("mirroring has ended, so there is nothing to pause")
+	if len(t.topicsNotEnded()) == 0 && (!t.WholeMirror || t.Mirror.State.Ended()) {
+		return Action{}, rejected("mirroring has ended, so there is nothing to pause")
 	}
 	a := t.setState(t.topicsInState(metadata.MirrorMirroring), metadata.MirrorPaused)
-	if t.Whole {
+	if t.WholeMirror {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
 	}
 	return a, nil
@@ -149,8 +149,8 @@ func (t Target) Resume() (Action, error) {
 			t.settings.Selects(mt.Name)
 	}), metadata.MirrorMirroring)
 	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.isDeletedLocally(mt) })
-	if len(open) == len(t.Topics) && (!t.Whole || t.Mirror.State.Ended()) {
-		return Action{}, refused("mirroring has ended; to mirror a topic again, delete it from this cluster and " +
+	if len(open) == len(t.Topics) && (!t.WholeMirror || t.Mirror.State.Ended()) {
+		return Action{}, rejected("mirroring has ended; to mirror a topic again, delete it from this cluster and " +
 			"resume the mirror")
 	}
 	for _, mt := range open {
@@ -169,14 +169,14 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	if err != nil {
 		return Action{}, badRequest("%v", err)
 	}
-	if err := t.refuseDuringCutover(); err != nil {
+	if err := t.rejectDuringCutover(); err != nil {
 		return Action{}, err
 	}
 	changed := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
 	})
-	a := Action{Answer: private.MirrorChanged{Topics: Names(changed)}}
-	a.Change = Edit(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
+	a := Action{Response: private.ChangeMirrorResponse{Topics: TopicNames(changed)}}
+	a.Change = EditTopics(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
 		mt.State = t.Mirror.State
 		if !after.Selects(mt.Name) {
 			mt.State = metadata.MirrorPaused
@@ -184,14 +184,14 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 				mt.Name)
 		}
 	})
-	t.noteLateFilters(&a, values)
-	head := t.Mirror.MirrorHead
-	head.Settings, a.Change.Head = values, &head
+	t.noteIneffectiveFilters(&a, values)
+	head := t.Mirror.MirrorHeader
+	head.Settings, a.Change.Header = values, &head
 	return a, nil
 }
 
-// noteLateFilters says where new filters have no effect, because the copy has ended.
-func (t Target) noteLateFilters(a *Action, values map[string]string) {
+// noteIneffectiveFilters says where new filters have no effect, because the copy has ended.
+func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
 	changes := func(name string) bool { return values[name] != t.Mirror.Settings[name] }
 	switch ended := len(t.Topics) - len(t.topicsNotEnded()); {
 	case t.Mirror.State.Ended() && slices.ContainsFunc(slices.Collect(maps.Keys(filterDefaults)), changes):
@@ -202,41 +202,41 @@ func (t Target) noteLateFilters(a *Action, values map[string]string) {
 	}
 }
 
-// Cutover starts a cut-over: it stores the deadline, whether to freeze the source, and which
+// StartCutover starts a cut-over: it stores the deadline, whether to freeze the source, and which
 // deletions to apply. The controller then waits for the source to stop growing, and ends the copy.
-func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
+func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
+		return mt.State.IsFetching() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
 	})
 	for _, mt := range topics {
 		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
-			return Action{}, refused("topic %s no longer matches the mirror's filters; delete it from this cluster, "+
+			return Action{}, rejected("topic %s no longer matches the mirror's filters; delete it from this cluster, "+
 				"or fail it over", mt.Name)
 		} else if mt.State == metadata.MirrorPaused {
-			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first",
-				mt.Name, humanize.ShellWord(t.Mirror.Name))
+			return Action{}, rejected("topic %s is paused; run `kctl mirror resume %s` first",
+				mt.Name, humanize.ShellQuote(t.Mirror.Name))
 		}
 		for _, p := range mt.Partitions {
 			if p.Cause != 0 && !t.isDeletedLocally(mt) {
-				return Action{}, refused("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
-					mt.Name, p.Partition, p.Reason, humanize.ShellWord(t.Mirror.Name))
+				return Action{}, rejected("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
+					mt.Name, p.Partition, p.Reason, humanize.ShellQuote(t.Mirror.Name))
 			}
 		}
 	}
 	if len(t.Topics) == 0 {
-		return Action{}, refused("mirror %s has no topics", t.Mirror.Name)
+		return Action{}, rejected("mirror %s has no topics", t.Mirror.Name)
 	}
-	a := Action{Answer: private.MirrorChanged{
-		Topics: Names(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
+	a := Action{Response: private.ChangeMirrorResponse{
+		Topics: TopicNames(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
 	}}
-	slices.Sort(a.Answer.Topics)
+	slices.Sort(a.Response.Topics)
 	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
 		if mt.Ends == nil && !t.isDeletedLocally(mt) {
 			a.note(mt.Name, "topic %s was already failed over, so the cutover does not copy its records or group offsets",
 				mt.Name)
 		}
 	}
-	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+	a.Change = EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
 		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
 	})
@@ -244,18 +244,18 @@ func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.Cuto
 	if deletions == metadata.DeleteNothing {
 		t.noteKeptSettings(&a, topics)
 	}
-	if t.Whole && len(topics) > 0 {
+	if t.WholeMirror && len(topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
-	} else if t.Whole {
+	} else if t.WholeMirror {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
 	}
 	return a, nil
 }
 
-// Cancel gives up a cut-over that is still waiting. Its topics are mirrored as before.
-func (t Target) Cancel() Action {
+// CancelCutover gives up a cut-over that is still waiting. Its topics are mirrored as before.
+func (t Target) CancelCutover() Action {
 	a := t.setState(t.topicsInState(metadata.MirrorStopping), metadata.MirrorMirroring)
-	if t.Mirror.State == metadata.MirrorStopping && len(a.Answer.Topics) > 0 {
+	if t.Mirror.State == metadata.MirrorStopping && len(a.Response.Topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
 	}
 	return a
@@ -263,17 +263,17 @@ func (t Target) Cancel() Action {
 
 // Failover ends the copy at once, without the source. Deletions that are waiting for the delete
 // delay are dropped, because a mistaken deletion may be the reason for the failover.
-func (t Target) Failover(now time.Time, progress Progresses) Action {
-	a := Action{Change: t.endCopy(t.topicsNotEnded(), now, nil)}
+func (t Target) Failover(now time.Time, progress ProgressMap) Action {
+	a := Action{Change: t.endMirroring(t.topicsNotEnded(), now, nil)}
 	for i, mt := range a.Change.Put {
 		a.Change.Put[i].Partitions = t.failoverEnds(mt.Name, progress)
 	}
 	a.Change = t.withEndOfSettings(a.Change, false)
 	t.noteKeptSettings(&a, t.topicsNotEnded())
-	a.Answer.Topics = Names(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
+	a.Response.Topics = TopicNames(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State <= metadata.MirrorStopped
 	}))
-	if t.Whole || t.Mirror.State == metadata.MirrorStopping && !t.hasOtherCutover() {
+	if t.WholeMirror || t.Mirror.State == metadata.MirrorStopping && !t.hasOtherCutover() {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
 	}
 	return a
@@ -285,15 +285,15 @@ func (t Target) hasOtherCutover() bool {
 	return len(all.topicsInState(metadata.MirrorStopping)) > len(t.topicsInState(metadata.MirrorStopping))
 }
 
-// endCopy returns the change that ends the copy of topics. ends has the source's end offsets at a
+// endMirroring returns the change that ends the copy of topics. ends has the source's end offsets at a
 // cut-over, and is nil for a failover.
-func (t Target) endCopy(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
+func (t Target) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
 ) metadata.AlterMirror {
-	var steps []metadata.CopyChange
-	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+	var steps []metadata.IngestChange
+	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		resetTopicState(mt, metadata.MirrorStopped)
 		mt.EndedMillis, mt.Partitions, mt.Pending = now.UnixMilli(), nil, nil
-		step := metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
+		step := metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest}
 		for _, end := range ends[mt.Name] {
 			mt.Ends = append(mt.Ends, end.HighWatermark)
 			step.SourceEpoch = max(step.SourceEpoch, metadata.LeaderEpoch(end.Epoch))
@@ -302,7 +302,7 @@ func (t Target) endCopy(topics []*metadata.MirrorTopic, now time.Time, ends map[
 			steps = append(steps, step)
 		}
 	})
-	return withCopyChanges(c, steps)
+	return withIngestChanges(c, steps)
 }
 
 func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
@@ -313,30 +313,30 @@ func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
 // Delete removes a mirror whose copies have all ended. The topics, ACLs and quotas that it has
 // created stay. lifted are the topics that the source shows as no longer frozen.
 func (t Target) Delete(lifted ...string) (Action, error) {
-	if !t.Whole {
+	if !t.WholeMirror {
 		return Action{}, badRequest("a mirror can only be deleted as a whole, not per topic")
 	}
 	kept := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !t.isDeletedLocally(mt) })
-	a := Action{Change: t.Mirror.Alter(), Answer: private.MirrorChanged{Topics: Names(kept)}}
-	var reopen []metadata.CopyChange
+	a := Action{Change: t.Mirror.Alter(), Response: private.ChangeMirrorResponse{Topics: TopicNames(kept)}}
+	var reopen []metadata.IngestChange
 	for _, mt := range t.Topics {
 		switch {
 		case !mt.State.Ended() && t.ownsLocalTopic(mt):
-			return Action{}, refused("topic %s is still being mirrored; first end mirroring with `kctl mirror "+
-				"cutover %s` or `kctl mirror failover %[2]s`", mt.Name, humanize.ShellWord(t.Mirror.Name))
+			return Action{}, rejected("topic %s is still being mirrored; first end mirroring with `kctl mirror "+
+				"cutover %s` or `kctl mirror failover %[2]s`", mt.Name, humanize.ShellQuote(t.Mirror.Name))
 		case mt.State > metadata.MirrorStopped && t.ownsLocalTopic(mt):
 			reopen = append(reopen,
-				metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy})
+				metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest})
 			a.note(mt.Name, "topic %s accepts writes again", mt.Name)
 		}
-		if frozen := mt.Frozen && !slices.Contains(lifted, mt.Name); frozen && mt.ThawTo == "" {
+		if frozen := mt.Frozen && !slices.Contains(lifted, mt.Name); frozen && mt.UnfreezeTo == "" {
 			a.note(mt.Name, "topic %s remains frozen on the source until you delete its %s setting", mt.Name, MaxMessageBytes)
 		} else if frozen {
-			a.note(mt.Name, "topic %s remains frozen on the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.ThawTo)
+			a.note(mt.Name, "topic %s remains frozen on the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.UnfreezeTo)
 		}
 	}
-	a.Answer.Notes = append(a.Answer.Notes, t.remainingAccess()...)
-	a.Change.Delete, a.Change.Past = true, t.pastAfterDeletion()
-	a.Change = withCopyChanges(a.Change, reopen)
+	a.Response.Notes = append(a.Response.Notes, t.remainingAccess()...)
+	a.Change.Delete, a.Change.History = true, t.pastAfterDeletion()
+	a.Change = withIngestChanges(a.Change, reopen)
 	return a, nil
 }

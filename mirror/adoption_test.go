@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// own creates a local topic with one partition and the id of sourceTopic.
-func (c *controlled) own(name string, settings map[string]string) {
+// createLocalTopic creates a local topic with one partition and the id of sourceTopic.
+func (c *fakeCluster) createLocalTopic(name string, settings map[string]string) {
 	c.t.Helper()
 	c.apply(metadata.CreateTopic{
 		Name: name, ID: uuid.UUID{name[0]}, Partitions: [][]metadata.BrokerID{{1}}, Configs: settings,
@@ -19,10 +19,10 @@ func (c *controlled) own(name string, settings map[string]string) {
 }
 
 func TestAdoptedTopicKeepsItsLongerRetentionUntilTheSourceLowersIt(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "retention.ms=500", "retention.bytes=900"),
+	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=500", "retention.bytes=900"),
 		sourceTopic("b", 1, "cleanup.policy=delete", "retention.ms=999999999999"))
-	c.own("a", map[string]string{"retention.ms": "-1", "retention.bytes": "100"})
-	c.own("b", map[string]string{"cleanup.policy": "compact"})
+	c.createLocalTopic("a", map[string]string{"retention.ms": "-1", "retention.bytes": "100"})
+	c.createLocalTopic("b", map[string]string{"cleanup.policy": "compact"})
 	d := c.differences(true)
 	c.apply(d.Change)
 	wantNotes(t, d.Skipped, "retention.ms=500 is not copied", "retention.ms=999999999999 is not copied")
@@ -42,9 +42,9 @@ func TestAdoptedTopicKeepsItsLongerRetentionUntilTheSourceLowersIt(t *testing.T)
 }
 
 func TestAdoptionWarnsOfOlderRecordsIfTheForkIsUnknown(t *testing.T) {
-	c := newControlled(t, sourceTopic("trimmed", 1), sourceTopic("whole", 1))
+	c := newFakeCluster(t, sourceTopic("trimmed", 1), sourceTopic("whole", 1))
 	for _, s := range c.source {
-		c.own(s.Name, nil)
+		c.createLocalTopic(s.Name, nil)
 		s.Epochs[0] = int32(metadata.EpochGap)
 	}
 	c.source[0].Starts = []int64{5}
@@ -52,12 +52,12 @@ func TestAdoptionWarnsOfOlderRecordsIfTheForkIsUnknown(t *testing.T) {
 }
 
 func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
-	c := newControlled(t, sourceTopic("foreign", 1), sourceTopic("replaced", 1), sourceTopic("translated", 1))
+	c := newFakeCluster(t, sourceTopic("foreign", 1), sourceTopic("replaced", 1), sourceTopic("translated", 1))
 	for i := range c.source {
 		c.source[i].ID[1] = 1
 	}
 	for _, name := range []string{"deleted", "foreign", "never", "replaced", "translated"} {
-		c.own(name, nil)
+		c.createLocalTopic(name, nil)
 	}
 	origin := func(name string, id uuid.UUID, deleted bool) private.OriginTopic {
 		return private.OriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
@@ -66,18 +66,18 @@ func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
 		origin("deleted", uuid.UUID{'d'}, true), origin("replaced", uuid.UUID{'r'}, true),
 		origin("translated", c.source[2].ID, false),
 	}}
-	if d := c.differences(false); !d.Change.IsEmpty() || len(d.Refused) != 4 {
+	if d := c.differences(false); !d.Change.IsEmpty() || len(d.Rejected) != 4 {
 		t.Fatalf("a poll: %+v", d)
 	}
 	d := c.differences(true)
 	c.apply(d.Change)
-	wantNotes(t, d.Refused, "a different topic with this name")
+	wantNotes(t, d.Rejected, "a different topic with this name")
 	for name, fails := range map[string]bool{"deleted": true, "replaced": true, "translated": false} {
-		if p := c.partitions(name)[0]; hasFailed(c.record(name).Partition(0)) != fails || p.Copying.Hold != fails {
+		if p := c.partitions(name)[0]; hasFailed(c.record(name).Partition(0)) != fails || p.Ingest.HoldRetention != fails {
 			t.Errorf("%s: %+v", name, c.record(name))
 		}
 	}
-	if c.partitions("never")[0].Copying != nil {
+	if c.partitions("never")[0].Ingest != nil {
 		t.Error("a topic that the source has never had is read-only")
 	}
 }
@@ -104,11 +104,11 @@ func TestUnexpiredTellsATrimFromRetention(t *testing.T) {
 }
 
 func TestOnlyConsentEmptiesAPartition(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
+	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
 	c.poll()
 	check := func(choice private.DeletionsChoice, topic string, start int64) error {
 		p := Progress{End: 9, SourceEnd: 9, PendingStart: start, Unexpired: start}
-		_, err := c.target().CheckDeletions(choice, c.target().Deletions(Progresses{{topic, 0}: p}, nil))
+		_, err := c.target().CheckDeletions(choice, c.target().Deletions(ProgressMap{{topic, 0}: p}, nil))
 		return err
 	}
 	if check(private.DeleteUnlessEmpty, "a", 9) == nil || check(private.DeleteAfterAsking, "a", 8) == nil ||

@@ -16,31 +16,31 @@ import (
 // one stopped. A mark is replaced only by a request that names the stored mark, so two runs at once
 // cannot both advance a partition.
 
-// Back returns the command for one step of `kctl mirror back`. The command is empty if the step was
+// FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the step was
 // already taken, or if the request replaces another mark than the stored one.
-func (t Target) Back(q private.BackRequest, now time.Time) (metadata.AlterMirror, error) {
+func (t Target) FailbackStep(q private.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
-	var copies []metadata.CopyChange
+	var changes []metadata.IngestChange
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
 			return cmd, err
 		}
-		next, changed, err := applyBackStep(*stored, local, q)
+		next, changed, err := applyFailbackStep(*stored, local, q)
 		if err != nil {
 			return cmd, err
 		}
-		if changed && next.State == metadata.MirrorStopped { // the source is watched for LateWatch again
+		if changed && next.State == metadata.MirrorStopped { // the source is watched for LateWriteWindow again
 			next.EndedMillis = now.UnixMilli()
 		}
 		if changed {
 			cmd.Put = append(cmd.Put, next)
 		}
 		if next.State != stored.State {
-			copies = append(copies, backCopyChange(t.Mirror, next))
+			changes = append(changes, failbackIngestChange(t.Mirror, next))
 		}
 	}
-	return withCopyChanges(cmd, copies), nil
+	return withIngestChanges(cmd, changes), nil
 }
 
 // topicToSendBack returns the mirror's entry for a topic and the local topic, if the copy has
@@ -53,74 +53,74 @@ func topicToSendBack(im *metadata.Image, m *metadata.Mirror, name string,
 	}
 	local, ok := im.Topic(name)
 	if !ok || local.ID != stored.ID {
-		return nil, nil, refused("topic %s was deleted from this cluster", name)
+		return nil, nil, rejected("topic %s was deleted from this cluster", name)
 	}
 	if !stored.State.Ended() || slices.ContainsFunc(local.Partitions, func(p metadata.Partition) bool {
-		return p.Copying.Foreign()
+		return p.Ingest.SourceOwnsLog()
 	}) {
-		return nil, nil, refused("topic %s is still being mirrored", name)
+		return nil, nil, rejected("topic %s is still being mirrored", name)
 	}
 	return stored, local, nil
 }
 
-// applyBackStep returns the mirror's entry for a topic after one step of `kctl mirror back`.
-func applyBackStep(t metadata.MirrorTopic, local *metadata.Topic, q private.BackRequest,
+// applyFailbackStep returns the mirror's entry for a topic after one step of `kctl mirror back`.
+func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q private.FailbackRequest,
 ) (_ metadata.MirrorTopic, changed bool, _ error) {
 	before := t
 	switch {
-	case q.Step == private.BackRead:
-	case q.Step == private.BackBegin:
-		t.State = max(t.State, metadata.MirrorReturning)
-	case q.Step == private.BackCancel:
+	case q.Step == private.FailbackRead:
+	case q.Step == private.FailbackBegin:
+		t.State = max(t.State, metadata.MirrorRollingBack)
+	case q.Step == private.FailbackCancel:
 		t.State = metadata.MirrorStopped
-	case q.Step == private.BackStore && q.Prev == q.Next: // the request only reads the stored mark
+	case q.Step == private.FailbackSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
 	case t.State == metadata.MirrorStopped:
-		return t, false, refused("topic %s is writable, because the failback was cancelled or has not started", t.Name)
-	case q.Step == private.BackThaw:
-		t.Frozen, t.ThawTo = false, ""
-	case q.Step == private.BackDone:
-		t.State = metadata.MirrorReturned
-	case q.Step != private.BackStore:
+		return t, false, rejected("topic %s is writable, because the failback was cancelled or has not started", t.Name)
+	case q.Step == private.FailbackUnfreeze:
+		t.Frozen, t.UnfreezeTo = false, ""
+	case q.Step == private.FailbackDone:
+		t.State = metadata.MirrorRolledBack
+	case q.Step != private.FailbackSaveCheckpoint:
 		return t, false, badRequest("unknown `kctl mirror back` step %q", q.Step)
 	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
 		return t, false, badRequest("a request to save failback progress must specify one topic and an existing partition")
-	case backMarkOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
-		at, found := findBackMark(&t, q.Next.Partition)
-		t.Marks = slices.Clone(t.Marks)
+	case failbackMarkOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorRollingBack:
+		at, found := findFailbackMark(&t, q.Next.Partition)
+		t.FailbackMarks = slices.Clone(t.FailbackMarks)
 		if !found {
-			t.Marks = slices.Insert(t.Marks, at, metadata.BackMark{})
+			t.FailbackMarks = slices.Insert(t.FailbackMarks, at, metadata.FailbackMark{})
 		}
-		t.Marks[at] = metadata.BackMark(q.Next)
+		t.FailbackMarks[at] = metadata.FailbackMark(q.Next)
 		return t, true, nil
 	}
 	return t, t.State != before.State || t.Frozen != before.Frozen, nil
 }
 
-// backCopyChange makes a topic's partitions read-only or writable, as the topic's state requires.
+// failbackIngestChange makes a topic's partitions read-only or writable, as the topic's state requires.
 // Retention and compaction are suspended until the source has received the records.
-func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyChange {
-	change := metadata.CopyChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
+func failbackIngestChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.IngestChange {
+	change := metadata.IngestChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest}
 	if t.State != metadata.MirrorStopped {
-		change.Step, change.Copy = metadata.BeginCopy, metadata.Copy{
-			Phase: metadata.CopyReadOnly, Owner: Owner(m.Name), Hold: t.State == metadata.MirrorReturning,
+		change.Step, change.Ingest = metadata.BeginIngest, metadata.Ingest{
+			Phase: metadata.IngestReadOnly, Owner: OwnerName(m.Name), HoldRetention: t.State == metadata.MirrorRollingBack,
 		}
 	}
 	return change
 }
 
-// BackState returns the response to a step of `kctl mirror back`. For each requested partition it
+// FailbackState returns the response to a step of `kctl mirror back`. For each requested partition it
 // has the leader epoch, and the batch that is being sent back to the source.
-func (t Target) BackState(q private.BackRequest) (state private.BackState, err error) {
+func (t Target) FailbackState(q private.FailbackRequest) (state private.FailbackState, err error) {
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
-			return private.BackState{}, err
+			return private.FailbackState{}, err
 		}
-		var topic private.BackTopic
+		var topic private.FailbackTopic
 		for i, p := range local.Partitions {
-			if q.Step != private.BackStore || int32(i) == q.Next.Partition {
+			if q.Step != private.FailbackSaveCheckpoint || int32(i) == q.Next.Partition {
 				topic.Partitions = append(topic.Partitions,
-					private.BackPartition{LeaderEpoch: int32(p.LeaderEpoch), Mark: backMarkOf(stored, int32(i))})
+					private.FailbackPartition{LeaderEpoch: int32(p.LeaderEpoch), Checkpoint: failbackMarkOf(stored, int32(i))})
 			}
 		}
 		state.Topics = append(state.Topics, topic)
@@ -128,23 +128,23 @@ func (t Target) BackState(q private.BackRequest) (state private.BackState, err e
 	return state, nil
 }
 
-// sentBackTo returns the highest offset at which the records that `kctl mirror back` has sent can
+// sentBackEnd returns the highest offset at which the records that `kctl mirror back` has sent can
 // end at the source, or 0 if it has sent none. It is exact once the partition's records are all
 // sent.
-func sentBackTo(t *metadata.MirrorTopic, partition int32) int64 {
-	m := backMarkOf(t, partition)
+func sentBackEnd(t *metadata.MirrorTopic, partition int32) int64 {
+	m := failbackMarkOf(t, partition)
 	return m.Source + m.To - m.From
 }
 
-func backMarkOf(t *metadata.MirrorTopic, partition int32) private.BackMark {
-	if at, found := findBackMark(t, partition); found {
-		return private.BackMark(t.Marks[at])
+func failbackMarkOf(t *metadata.MirrorTopic, partition int32) private.FailbackCheckpoint {
+	if at, found := findFailbackMark(t, partition); found {
+		return private.FailbackCheckpoint(t.FailbackMarks[at])
 	}
-	return private.BackMark{Partition: partition}
+	return private.FailbackCheckpoint{Partition: partition}
 }
 
-func findBackMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
-	return slices.BinarySearchFunc(t.Marks, partition, func(m metadata.BackMark, p int32) int {
+func findFailbackMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
+	return slices.BinarySearchFunc(t.FailbackMarks, partition, func(m metadata.FailbackMark, p int32) int {
 		return cmp.Compare(m.Partition, p)
 	})
 }

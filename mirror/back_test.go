@@ -10,13 +10,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-var backTime = time.UnixMilli(1e12)
+var failbackTime = time.UnixMilli(1e12)
 
-// backRig is a mirror whose topic t has two partitions, and was cut over with a freeze.
-type backRig struct{ *accessRig }
+// failbackFixture is a mirror whose topic t has two partitions, and was cut over with a freeze.
+type failbackFixture struct{ *accessFixture }
 
-func newBackRig(t *testing.T, state metadata.MirrorState) backRig {
-	r, id := backRig{newAccessRig(t)}, uuid.UUID{1}
+func newFailbackFixture(t *testing.T, state metadata.MirrorState) failbackFixture {
+	r, id := failbackFixture{newAccessFixture(t)}, uuid.UUID{1}
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: id}})
 	c := r.mirror().Alter()
 	c.With = []metadata.Command{metadata.CreateTopic{ID: id, Name: "t", Partitions: [][]metadata.BrokerID{{1}, {1}}}}
@@ -25,19 +25,19 @@ func newBackRig(t *testing.T, state metadata.MirrorState) backRig {
 	return r
 }
 
-func (r backRig) try(q private.BackRequest) (private.BackState, error) {
+func (r failbackFixture) try(q private.FailbackRequest) (private.FailbackState, error) {
 	q.Name, q.Topics = "m", []string{"t"}
-	c, err := Target{Image: r.im, Mirror: r.mirror()}.Back(q, backTime)
+	c, err := Target{Image: r.im, Mirror: r.mirror()}.FailbackStep(q, failbackTime)
 	if err != nil {
-		return private.BackState{}, err
+		return private.FailbackState{}, err
 	}
 	if !c.IsEmpty() {
 		r.apply(c)
 	}
-	return Target{Image: r.im, Mirror: r.mirror()}.BackState(q)
+	return Target{Image: r.im, Mirror: r.mirror()}.FailbackState(q)
 }
 
-func (r backRig) step(q private.BackRequest) private.BackPartition {
+func (r failbackFixture) step(q private.FailbackRequest) private.FailbackPartition {
 	r.t.Helper()
 	state, err := r.try(q)
 	if err != nil {
@@ -47,61 +47,61 @@ func (r backRig) step(q private.BackRequest) private.BackPartition {
 	return partitions[len(partitions)-1]
 }
 
-func (r backRig) refuses(q private.BackRequest, why string) {
+func (r failbackFixture) wantRejected(q private.FailbackRequest, why string) {
 	r.t.Helper()
 	if _, err := r.try(q); err == nil || !strings.Contains(err.Error(), why) {
 		r.t.Errorf("%s: %v, want %s", q.Step, err, why)
 	}
 }
 
-func (r backRig) role() *metadata.Copy {
+func (r failbackFixture) ingest() *metadata.Ingest {
 	t, _ := r.im.Topic("t")
-	return t.Partitions[1].Copying
+	return t.Partitions[1].Ingest
 }
 
 func TestBackHoldsTheTopicStillUntilItIsDone(t *testing.T) {
-	newBackRig(t, metadata.MirrorMirroring).refuses(private.BackRequest{Step: private.BackBegin}, "still being mirrored")
-	r := newBackRig(t, metadata.MirrorStopped)
-	for _, step := range []private.BackStep{private.BackThaw, private.BackDone} {
-		r.refuses(private.BackRequest{Step: step}, "is writable")
+	newFailbackFixture(t, metadata.MirrorMirroring).wantRejected(private.FailbackRequest{Step: private.FailbackBegin}, "still being mirrored")
+	r := newFailbackFixture(t, metadata.MirrorStopped)
+	for _, step := range []private.FailbackStep{private.FailbackUnfreeze, private.FailbackDone} {
+		r.wantRejected(private.FailbackRequest{Step: step}, "is writable")
 	}
-	before := r.step(private.BackRequest{Step: private.BackRead}).LeaderEpoch
+	before := r.step(private.FailbackRequest{Step: private.FailbackRead}).LeaderEpoch
 	for range 2 {
-		epoch := r.step(private.BackRequest{Step: private.BackBegin}).LeaderEpoch
-		if c := r.role(); epoch != before+1 || c == nil || c.Phase != metadata.CopyReadOnly || !c.Hold {
+		epoch := r.step(private.FailbackRequest{Step: private.FailbackBegin}).LeaderEpoch
+		if c := r.ingest(); epoch != before+1 || c == nil || c.Phase != metadata.IngestReadOnly || !c.HoldRetention {
 			t.Fatalf("epoch %d after %d, role %+v", epoch, before, c)
 		}
 	}
-	r.refuses(private.BackRequest{Step: "sideways"}, "unknown `kctl mirror back` step")
-	for _, step := range []private.BackStep{private.BackThaw, private.BackDone, private.BackBegin} {
-		r.step(private.BackRequest{Step: step})
+	r.wantRejected(private.FailbackRequest{Step: "sideways"}, "unknown `kctl mirror back` step")
+	for _, step := range []private.FailbackStep{private.FailbackUnfreeze, private.FailbackDone, private.FailbackBegin} {
+		r.step(private.FailbackRequest{Step: step})
 	}
 	stored, _ := r.mirror().Topic("t")
-	if c := r.role(); stored.State != metadata.MirrorReturned || stored.Frozen || c == nil || c.Hold {
+	if c := r.ingest(); stored.State != metadata.MirrorRolledBack || stored.Frozen || c == nil || c.HoldRetention {
 		t.Fatalf("%+v, role %+v", stored, c)
 	}
-	r.step(private.BackRequest{Step: private.BackCancel})
-	if r.role() != nil {
-		t.Fatalf("role %+v", r.role())
+	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	if r.ingest() != nil {
+		t.Fatalf("role %+v", r.ingest())
 	}
 }
 
 func TestBackReplacesOnlyTheMarkThatARunKnows(t *testing.T) {
-	r := newBackRig(t, metadata.MirrorStopped)
-	none := r.step(private.BackRequest{Step: private.BackBegin}).Mark
-	first, second := private.BackMark{Partition: 1, Source: 5, From: 5, To: 7}, private.BackMark{Partition: 1, To: 9}
-	store := func(prev, next private.BackMark) private.BackRequest {
-		return private.BackRequest{Step: private.BackStore, Prev: prev, Next: next}
+	r := newFailbackFixture(t, metadata.MirrorStopped)
+	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint
+	first, second := private.FailbackCheckpoint{Partition: 1, Source: 5, From: 5, To: 7}, private.FailbackCheckpoint{Partition: 1, To: 9}
+	store := func(prev, next private.FailbackCheckpoint) private.FailbackRequest {
+		return private.FailbackRequest{Step: private.FailbackSaveCheckpoint, Prev: prev, Next: next}
 	}
-	for i, q := range []private.BackRequest{store(none, first), store(none, first), store(none, second)} {
-		if got := r.step(q).Mark; got != first {
+	for i, q := range []private.FailbackRequest{store(none, first), store(none, first), store(none, second)} {
+		if got := r.step(q).Checkpoint; got != first {
 			t.Errorf("request %d leaves %+v", i, got)
 		}
 	}
-	r.refuses(store(none, private.BackMark{Partition: 2}), "an existing partition")
-	r.step(private.BackRequest{Step: private.BackCancel})
-	r.refuses(store(first, second), "cancelled")
-	if got := r.step(private.BackRequest{Step: private.BackBegin}).Mark; got != first {
+	r.wantRejected(store(none, private.FailbackCheckpoint{Partition: 2}), "an existing partition")
+	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	r.wantRejected(store(first, second), "cancelled")
+	if got := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint; got != first {
 		t.Errorf("a later run finds %+v", got)
 	}
 }

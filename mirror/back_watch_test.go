@@ -9,18 +9,18 @@ import (
 )
 
 func TestTheSourceIsWatchedAgainAfterTheWayBackIsCancelled(t *testing.T) {
-	r := newBackRig(t, metadata.MirrorStopped) // it was cut over at the offsets 5, long before backTime
+	r := newFailbackFixture(t, metadata.MirrorStopped) // it was cut over at the offsets 5, long before failbackTime
 	r.apply(withState(r.mirror().Alter(), r.mirror(), metadata.MirrorStopped))
-	none := r.step(private.BackRequest{Step: private.BackBegin}).Mark
-	sent := private.BackMark{Partition: 1, Source: 5, From: 6, To: 9}
-	r.step(private.BackRequest{Step: private.BackStore, Prev: none, Next: sent})
-	r.step(private.BackRequest{Step: private.BackDone})
-	if len(Watched(r.mirror(), backTime)) != 0 {
+	none := r.step(private.FailbackRequest{Step: private.FailbackBegin}).Checkpoint
+	sent := private.FailbackCheckpoint{Partition: 1, Source: 5, From: 6, To: 9}
+	r.step(private.FailbackRequest{Step: private.FailbackSaveCheckpoint, Prev: none, Next: sent})
+	r.step(private.FailbackRequest{Step: private.FailbackDone})
+	if len(WatchedForLateWrites(r.mirror(), failbackTime)) != 0 {
 		t.Error("the source is watched while its clients use it")
 	}
-	r.step(private.BackRequest{Step: private.BackCancel})
-	watched := Watched(r.mirror(), backTime.Add(LateWatch))
-	if len(watched) != 1 || len(Watched(r.mirror(), backTime.Add(LateWatch+time.Second))) != 0 {
+	r.step(private.FailbackRequest{Step: private.FailbackCancel})
+	watched := WatchedForLateWrites(r.mirror(), failbackTime.Add(LateWriteWindow))
+	if len(watched) != 1 || len(WatchedForLateWrites(r.mirror(), failbackTime.Add(LateWriteWindow+time.Second))) != 0 {
 		t.Fatal("the source is not watched for a day")
 	}
 	const kafkaEpoch = -maxStaleEpochs // far below this cluster's, as after a real cut-over

@@ -16,12 +16,12 @@ import (
 // are harmless, and a list of them all would hide the few that are not. So the preview names only
 // those with which this cluster keeps less than the source, or refuses what the source takes.
 
-// weakerCopies has the names of the copies that promise clients less than their sources, or have
+// weakerTopics has the names of the copies that promise clients less than their sources, or have
 // only the nearest value, by a text about the setting. One default can cause that for thousands, so
 // they share a note.
-type weakerCopies map[string][]string
+type weakerTopics map[string][]string
 
-func (w weakerCopies) add(s *SourceTopic, names Filter, local config.Layers) {
+func (w weakerTopics) add(s *SourceTopic, names Filter, local config.Layers) {
 	for name, there := range s.Settings {
 		here, known := local.TopicValue(name)
 		if !known || here.Value == there.Value || !names.Match(name) {
@@ -31,14 +31,14 @@ func (w weakerCopies) add(s *SourceTopic, names Filter, local config.Layers) {
 			text := fmt.Sprintf("%s=%s in this cluster, the closest valid value to the source's %s",
 				name, here.Value, there.Value)
 			w[text] = append(w[text], s.Name)
-		} else if harm := here.Option.Weaker(here.Value, there.Value); harm != "" {
+		} else if harm := here.Option.WeakeningEffect(here.Value, there.Value); harm != "" {
 			text := weakerText(name, here.Value, there.Value, harm)
 			w[text] = append(w[text], s.Name)
 		}
 	}
 }
 
-func (w weakerCopies) notes() (notes []private.MirrorNote) {
+func (w weakerTopics) notes() (notes []private.MirrorNote) {
 	for _, text := range slices.Sorted(maps.Keys(w)) {
 		first, have := w[text][0], " has "
 		if more := len(w[text]) - 1; more > 0 {
@@ -66,7 +66,7 @@ func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (
 		if o.Name == "offsets.retention.minutes" && !local.SetOnAllBrokers(o.Name) {
 			continue // copied offsets are kept while they are within the log
 		}
-		if harm := o.Weaker(here.Value, source[o.Name].Value); harm != "" {
+		if harm := o.WeakeningEffect(here.Value, source[o.Name].Value); harm != "" {
 			warn(o.Name, here.Value, source[o.Name].Value, harm)
 		}
 	}

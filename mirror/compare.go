@@ -50,12 +50,12 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 	for _, name := range slices.Sorted(maps.Keys(source)) {
 		s := source[name]
 		have, known := local.TopicValue(name)
-		if !known || isFreeze(name, s.Value) || local.TopicHas(name, s.Value) {
+		if !known || isFreeze(name, s.Value) || local.TopicValueEquals(name, s.Value) {
 			continue
 		}
 		_, isPending := findSetting(plan.pending, name)
-		isDue := !plan.after.TopicHas(name, have.Value)
-		carry, harm := config.CarryOf(config.ScopeTopic, name), have.Option.Weaker(have.Value, s.Value)
+		isDue := !plan.after.TopicValueEquals(name, have.Value)
+		carry, harm := config.CarryPolicyOf(config.ScopeTopic, name), have.Option.WeakeningEffect(have.Value, s.Value)
 		unequal := fmt.Sprintf("%s is %s on the source and %s in this cluster", name, s.Value, cmp.Or(have.Value, "not set"))
 		switch {
 		case mt.State.Ended() && (isDue || isPending):
@@ -67,7 +67,7 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 				"%s; the mirror applies the change after karst.mirror.delete.delay.ms", unequal))
 		case harm != "":
 			found = append(found, private.FindingIntended.Finding("%s, so %s", unequal, harm))
-		case s.Own || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
+		case s.Explicit || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
 			found = append(found, private.FindingIntended.Finding("%s, and the mirror does not change it", unequal))
 		}
 	}
@@ -76,7 +76,7 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 
 func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []private.MirrorFinding) {
 	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.Change(p.View)
-	kind := p.unfollowed()
+	kind := p.unappliedKind()
 	if !g.Follows {
 		kind = private.FindingIntended
 	}
@@ -93,8 +93,8 @@ func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []priva
 	return found
 }
 
-// unfollowed returns the kind of finding about a change that the whole mirror has not made.
-func (p Poll) unfollowed() private.FindingKind {
+// unappliedKind returns the kind of finding about a change that the whole mirror has not made.
+func (p Poll) unappliedKind() private.FindingKind {
 	if p.Mirror.State.Ended() {
 		return private.FindingChanged
 	}
@@ -104,8 +104,8 @@ func (p Poll) unfollowed() private.FindingKind {
 func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
 	var source SourceAccess
 	var atSource, managed ruleSet
-	for _, r := range OriginsFrom(private.Origins{Rules: q.Rules}).Rules {
-		atSource.add(r.Record)
+	for _, r := range DecodeOrigins(private.Origins{Rules: q.Rules}).Rules {
+		atSource.add(r.SecurityRecord)
 	}
 	if q.ACLsKnown {
 		source.ACLs = Present(slices.DeleteFunc(slices.Clone(atSource.list), isQuota))
@@ -114,21 +114,21 @@ func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (foun
 		source.Quotas = Present(slices.DeleteFunc(slices.Clone(atSource.list), isACL))
 	}
 	if q.Origins != nil {
-		source.Origins = OriginsFrom(*q.Origins)
+		source.Origins = DecodeOrigins(*q.Origins)
 	}
-	scope, here := ScopeOf(p.View.Image, p.Mirror), p.View.Image.Security()
+	scope, here := AccessScopeOf(p.View.Image, p.Mirror), p.View.Image.Security()
 	scope.Groups, scope.SuperUsers = q.Readers, superUsers
 	plan := PlanAccess(source, scope, p.Mirror, here)
 	for _, r := range plan.Change.Put {
 		managed.add(r)
-		found = append(found, p.unfollowed().Finding("%s exists on the source, but not in this cluster", ruleWithValue(r)))
+		found = append(found, p.unappliedKind().Finding("%s exists on the source, but not in this cluster", ruleWithValue(r)))
 	}
 	for _, r := range plan.Change.Delete {
 		managed.add(r)
-		found = append(found, p.unfollowed().Finding("%s still exists in this cluster, but not on the source",
+		found = append(found, p.unappliedKind().Finding("%s still exists in this cluster, but not on the source",
 			ruleWithValue(r)))
 	}
-	for _, r := range plan.Made {
+	for _, r := range plan.Managed {
 		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // it was revoked after its topic's cut-over
 			found = append(found, private.FindingChanged.Finding("%s exists on the source, but not in this cluster",
 				ruleWithValue(r)))
@@ -146,11 +146,13 @@ func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (foun
 	return found
 }
 
-// RequestRule returns an ACL or a quota as private.CompareRequest carries it.
-func RequestRule(r metadata.Record) private.OriginRule { return OriginRule{Record: r}.Encode() }
+// EncodeRule returns an ACL or a quota as private.CompareRequest carries it.
+func EncodeRule(r metadata.SecurityRecord) private.OriginRule {
+	return OriginRule{SecurityRecord: r}.Encode()
+}
 
 // localRules returns this cluster's rules of the kinds that q compares.
-func localRules(here *metadata.Security, q private.CompareRequest) (rules []metadata.Record) {
+func localRules(here *metadata.Security, q private.CompareRequest) (rules []metadata.SecurityRecord) {
 	if q.ACLsKnown {
 		for b := range here.ACLs.All() {
 			rules = append(rules, metadata.ACL(b))
@@ -164,12 +166,12 @@ func localRules(here *metadata.Security, q private.CompareRequest) (rules []meta
 	return rules
 }
 
-func ruleWithValue(r metadata.Record) string {
+func ruleWithValue(r metadata.SecurityRecord) string {
 	if q, ok := r.(metadata.Quota); ok {
 		return fmt.Sprintf("the %s with the value %.15g", describeRule(r), q.Value)
 	}
 	return "the " + describeRule(r)
 }
 
-// FillsGap reports whether a mirror has put the batch in place of offsets that it could not copy.
-func FillsGap(b batch.Batch) bool { return b.IsFiller() }
+// IsGapFiller reports whether a mirror has put the batch in place of offsets that it could not copy.
+func IsGapFiller(b batch.Batch) bool { return b.IsFiller() }

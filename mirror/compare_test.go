@@ -10,7 +10,7 @@ import (
 
 // wantComparison checks the findings about the settings of the first topic, as "kind: start of
 // text".
-func (c *controlled) wantComparison(want ...string) {
+func (c *fakeCluster) wantComparison(want ...string) {
 	c.t.Helper()
 	source := private.SourceSettings{Name: c.source[0].Name, Settings: map[string]private.SourceSetting{}}
 	for name, s := range c.source[0].Settings {
@@ -31,7 +31,7 @@ func (c *controlled) wantComparison(want ...string) {
 }
 
 func TestComparisonOfSettingsFollowsTheMirrorsRules(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "*retention.ms=5000", "segment.ms=7000"))
+	c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5000", "segment.ms=7000"))
 	c.poll()
 	c.wantComparison()
 

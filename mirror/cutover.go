@@ -15,30 +15,30 @@ import (
 // no record, so it ends the copy only when the source has stopped growing and the copy has all of
 // it; otherwise it waits, and gives up at its deadline. Equal end offsets at one moment would not
 // prove that, because a producer may still be running. So the source's ends must not move for
-// StillFor, no transaction may be open there, and the copy must be on the disks here. The request
+// QuietPeriod, no transaction may be open there, and the copy must be on the disks here. The request
 // for a cut-over is stored in the image. What the controller has seen of the source is not stored,
 // so a new controller observes the source from the beginning.
 
 const (
-	// StillFor is how long the source's end offsets must stay the same before a cut-over goes on.
-	StillFor = 2 * time.Second
-	// FreezeSettles is how long a cut-over waits after one source broker reports that writes are
+	// QuietPeriod is how long the source's end offsets must stay the same before a cut-over goes on.
+	QuietPeriod = 2 * time.Second
+	// FreezePropagationDelay is how long a cut-over waits after one source broker reports that writes are
 	// blocked, so that the setting reaches the source's other brokers too.
-	FreezeSettles = 500 * time.Millisecond
-	// LateWatch is how long after a cut-over the controller checks the source for records that a
+	FreezePropagationDelay = 500 * time.Millisecond
+	// LateWriteWindow is how long after a cut-over the controller checks the source for records that a
 	// forgotten producer has written there.
-	LateWatch = 24 * time.Hour
+	LateWriteWindow = 24 * time.Hour
 )
 
-// PartitionName identifies a partition, which has the same topic name and number in both clusters.
-type PartitionName struct {
+// TopicPartition identifies a partition, which has the same topic name and number in both clusters.
+type TopicPartition struct {
 	Topic     string
 	Partition int32
 }
 
-// Progresses has each partition's progress as its local leader reported it. A partition is missing
+// ProgressMap has each partition's progress as its local leader reported it. A partition is missing
 // if its leader did not answer.
-type Progresses map[PartitionName]Progress
+type ProgressMap map[TopicPartition]Progress
 
 // SourceEnd has the log start, the end offsets and the leader epoch of a partition at the source.
 type SourceEnd struct {
@@ -52,10 +52,10 @@ type SourceEnd struct {
 	Epoch int32
 }
 
-// Stillness remembers since when the end offset of each partition at the source has stayed the
+// CutoverChecker remembers since when the end offset of each partition at the source has stayed the
 // same. The zero value is ready to use.
-type Stillness struct {
-	seen map[PartitionName]unchangedEndOffset
+type CutoverChecker struct {
+	seen map[TopicPartition]unchangedEndOffset
 }
 
 type unchangedEndOffset struct {
@@ -65,39 +65,39 @@ type unchangedEndOffset struct {
 
 // unchangedFor notes a partition's end offset, and returns the time for which that offset has
 // certainly stayed the same.
-func (s *Stillness) unchangedFor(at PartitionName, offset int64, observed Look) time.Duration {
+func (s *CutoverChecker) unchangedFor(at TopicPartition, offset int64, observed CutoverInput) time.Duration {
 	if s.seen == nil {
-		s.seen = map[PartitionName]unchangedEndOffset{}
+		s.seen = map[TopicPartition]unchangedEndOffset{}
 	}
 	last, ok := s.seen[at]
 	if !ok || last.offset != offset {
-		last = unchangedEndOffset{offset, observed.Answered}
+		last = unchangedEndOffset{offset, observed.RespondedAt}
 		s.seen[at] = last
 	}
-	return observed.Asked.Sub(last.since)
+	return observed.RequestedAt.Sub(last.since)
 }
 
-// Look is one observation of both clusters: the source's end offsets and the local leaders'
+// CutoverInput is one observation of both clusters: the source's end offsets and the local leaders'
 // reports.
-type Look struct {
-	// The source's end offsets were read at some moment between Asked and Answered.
-	Asked, Answered time.Time
-	Ends            map[string][]SourceEnd // by topic and partition
-	Source          []SourceTopic          // sorted by name
-	Gathered
+type CutoverInput struct {
+	// The source's end offsets were read at some moment between RequestedAt and RespondedAt.
+	RequestedAt, RespondedAt time.Time
+	Ends                     map[string][]SourceEnd // by topic and partition
+	Source                   []SourceTopic          // sorted by name
+	BrokerReports
 }
 
-// Verdict says whether a cut-over may go on.
-type Verdict struct {
+// Readiness says whether a cut-over may go on.
+type Readiness struct {
 	Waiting []private.MirrorNote // empty if the source has stopped growing and the copy is complete
-	// Untrimmed says that some partition still has records below the source's log start, whose
+	// TrimPending says that some partition still has records below the source's log start, whose
 	// deletion is waiting for the delete delay.
-	Untrimmed bool
+	TrimPending bool
 }
 
-// Judge checks the conditions of a cut-over for the target's topics. It names one reason for each
+// Check checks the conditions of a cut-over for the target's topics. It names one reason for each
 // topic that is not ready.
-func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
+func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
 	for _, mt := range t.Topics {
 		local, exists := t.Image.TopicByID(mt.ID)
 		ends, reason := observed.Ends[mt.Name], ""
@@ -111,34 +111,34 @@ func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 				mt.Name, len(ends))
 		}
 		for i, end := range ends {
-			at := PartitionName{mt.Name, int32(i)}
-			if why := s.waitsFor(at, mt, end, observed); why != "" && reason == "" {
+			at := TopicPartition{mt.Name, int32(i)}
+			if why := s.waitReason(at, mt, end, observed); why != "" && reason == "" {
 				reason = fmt.Sprintf("%s-%d: %s", mt.Name, i, why)
 			}
 			p := observed.Progress[at]
-			v.Untrimmed = v.Untrimmed || p.PendingStart > p.Start && mt.Deletions != metadata.DeleteNothing
+			v.TrimPending = v.TrimPending || p.PendingStart > p.Start && mt.Deletions != metadata.DeleteNothing
 		}
 		if reason != "" {
 			v.Waiting = append(v.Waiting, private.MirrorNote{Topic: mt.Name, Text: reason})
 		}
 	}
-	v.Waiting = append(v.Waiting, t.Outdated(observed.Source, observed.Ends)...)
+	v.Waiting = append(v.Waiting, t.OutdatedNotes(observed.Source, observed.Ends)...)
 	return v
 }
 
-// waitsFor returns why one partition is not ready for the cut-over, or "" if it is ready.
-func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end SourceEnd, observed Look) string {
+// waitReason returns why one partition is not ready for the cut-over, or "" if it is ready.
+func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, end SourceEnd, observed CutoverInput) string {
 	if !end.Known {
 		return "the source did not report its end offset"
 	}
-	still := s.unchangedFor(at, end.HighWatermark, observed)
+	idleFor := s.unchangedFor(at, end.HighWatermark, observed)
 	p, reported := observed.Progress[at]
 	switch record := t.Partition(at.Partition); {
 	case hasFailed(record):
 		return "mirroring has failed: " + record.Reason
 	case end.Stable < end.HighWatermark:
 		return fmt.Sprintf("a transaction that started at offset %d is still open on the source", end.Stable)
-	case still < StillFor:
+	case idleFor < QuietPeriod:
 		return "the source has not been idle for 2 s yet; stop its producers"
 	case end.End > end.HighWatermark:
 		return "the source has records that are not fully replicated yet"
@@ -149,15 +149,15 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 			p.problemSuffix()
 	case !p.Verified:
 		return "the mirror partition has not been verified against the source's leader yet" + p.problemSuffix()
-	case p.Lacking > 0:
+	case p.MissingOldest > 0:
 		return p.Problem
 	case !p.hasSeenStart(end.Start):
 		return "the partition leader in this cluster has not seen the source's latest log start offset yet"
-	case t.Deletions == metadata.DeleteUnlessEmpty && p.empties() && !IsRepartitionTopic(t.Name):
+	case t.Deletions == metadata.DeleteUnlessEmpty && p.emptiesLog() && !IsRepartitionTopic(t.Name):
 		return wouldEmpty
-	case p.KeysUnchecked || SuspicionOf(record).Unchecked:
+	case p.KeysUnchecked || StaleKeyRiskOf(record).Unchecked:
 		return uncheckedKeys + p.problemSuffix()
-	case t.Deletions == metadata.DeleteNothing && SuspicionOf(record).At > p.Start:
+	case t.Deletions == metadata.DeleteNothing && StaleKeyRiskOf(record).At > p.Start:
 		return record.Reason + "; cut over without --keep-records"
 	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
 		// after the cut-over, nothing lost to a power cut is copied again
@@ -173,10 +173,10 @@ func (p Progress) problemSuffix() string {
 	return ": " + p.Problem
 }
 
-// Cutovers returns a Target for each cut-over that is under way. The topics of one request are
+// ActiveCutovers returns a Target for each cut-over that is under way. The topics of one request are
 // recognised by their common deadline, and their copies end together or not at all. Whole is set if
 // the mirror itself stops with those topics.
-func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
+func ActiveCutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
 		if t.State == metadata.MirrorStopping {
@@ -185,14 +185,14 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	}
 	for _, deadline := range slices.Sorted(maps.Keys(byDeadline)) {
 		whole := m.State == metadata.MirrorStopping && len(byDeadline) == 1
-		all = append(all, Target{Image: im, Mirror: m, Topics: byDeadline[deadline], Whole: whole})
+		all = append(all, Target{Image: im, Mirror: m, Topics: byDeadline[deadline], WholeMirror: whole})
 	}
 	return all
 }
 
-// OwnSizeLimit returns the max.message.bytes that is set on the topic itself, or "".
-func (s *SourceTopic) OwnSizeLimit() string {
-	if limit := s.Settings[MaxMessageBytes]; limit.Own {
+// SizeLimitOverride returns the max.message.bytes that is set on the topic itself, or "".
+func (s *SourceTopic) SizeLimitOverride() string {
+	if limit := s.Settings[MaxMessageBytes]; limit.Explicit {
 		return limit.Value
 	}
 	return ""
@@ -204,34 +204,34 @@ func (s *SourceTopic) OwnSizeLimit() string {
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
-		own[s.Name] = s.OwnSizeLimit()
+		own[s.Name] = s.SizeLimitOverride()
 	}
 	unrecorded := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		_, read := own[mt.Name]
 		return read && mt.Freeze && !mt.Frozen
 	})
-	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
-		mt.Frozen, mt.ThawTo = true, own[mt.Name]
-		if mt.ThawTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
-			mt.ThawTo = config.ParseStored(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
+	return EditTopics(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
+		mt.Frozen, mt.UnfreezeTo = true, own[mt.Name]
+		if mt.UnfreezeTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
+			mt.UnfreezeTo = config.ParseStored(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
 		}
 	})
 }
 
-// Stop returns the change that completes a cut-over whose Verdict has nothing to wait for. It also
+// CompleteCutover returns the change that completes a cut-over whose Readiness has nothing to wait for. It also
 // applies the settings that were waiting for the delete delay, because the copy is to be like the
 // source as it is now, unless the user keeps the records.
-func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
-	c := t.withEndOfSettings(t.endCopy(t.Topics, now, ends), true)
-	if t.Whole {
+func (t Target) CompleteCutover(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
+	c := t.withEndOfSettings(t.endMirroring(t.Topics, now, ends), true)
+	if t.WholeMirror {
 		c = withState(c, t.Mirror, metadata.MirrorStopped)
 	}
 	return c
 }
 
-// ToThaw lists the topics whose writes are still blocked at the source although their cut-over was
+// TopicsToUnfreeze lists the topics whose writes are still blocked at the source although their cut-over was
 // cancelled or has timed out.
-func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
+func TopicsToUnfreeze(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return !t.Frozen || t.Freeze || t.State.Ended()
 	})

@@ -21,7 +21,7 @@ func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-rep
 
 // Deletions lists what a cut-over of the target would delete beyond the topics' retention. polled
 // has the entries that a poll of the source would change now; their pending settings are newer.
-func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (all []private.MirrorDeletion) {
+func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []private.MirrorDeletion) {
 	newer := map[string][]metadata.PendingSetting{}
 	for _, mt := range polled {
 		newer[mt.Name] = mt.Pending
@@ -40,9 +40,9 @@ func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (a
 			all = append(all, private.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
 		}
 		for i := range local.Partitions {
-			if p := progress[PartitionName{mt.Name, int32(i)}]; p.Unexpired > 0 {
+			if p := progress[TopicPartition{mt.Name, int32(i)}]; p.Unexpired > 0 {
 				all = append(all, private.MirrorDeletion{
-					Topic: mt.Name, Partition: int32(i), From: p.Start, To: p.PendingStart, Empties: p.empties(),
+					Topic: mt.Name, Partition: int32(i), From: p.Start, To: p.PendingStart, Empties: p.emptiesLog(),
 				})
 			}
 		}
@@ -55,19 +55,19 @@ func (p Progress) hasSeenStart(start int64) bool {
 	return p.SourceStart >= start && !p.Unassessed
 }
 
-// StartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
+// LogStartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
 // after a cut-over.
-func (t Target) StartNotes(progress Progresses) (notes []private.MirrorNote) {
+func (t Target) LogStartNotes(progress ProgressMap) (notes []private.MirrorNote) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
-			p, text := progress[PartitionName{mt.Name, int32(i)}], ""
+			p, text := progress[TopicPartition{mt.Name, int32(i)}], ""
 			switch {
 			case !p.Known:
 			case p.Start < p.SourceStart && p.PendingStart == 0 && mt.Adopted.Millis != 0:
 				text = fmt.Sprintf("retains offsets from %d up to %d, which the source has deleted", p.Start, p.SourceStart)
-			case p.Start > p.SourceStart && p.Lacking == 0 &&
-				(!t.settings.FollowsStart() || len(mt.Adopted.Declined) > 0):
+			case p.Start > p.SourceStart && p.MissingOldest == 0 &&
+				(!t.settings.FollowsLogStart() || len(mt.Adopted.Declined) > 0):
 				text = fmt.Sprintf("is missing the source's offsets from %d up to %d, because retention in this "+
 					"cluster has deleted them",
 					p.SourceStart, p.Start)

@@ -15,8 +15,8 @@ import (
 
 const testDelay = 24 * time.Hour
 
-// controlled is an image with one broker and the mirror "old", and a source that tests edit.
-type controlled struct {
+// fakeCluster is an image with one broker and the mirror "old", and a source that tests edit.
+type fakeCluster struct {
 	t       *testing.T
 	im      *metadata.Image
 	source  []SourceTopic
@@ -25,10 +25,10 @@ type controlled struct {
 	drawn   byte
 }
 
-func newControlled(t *testing.T, source ...SourceTopic) *controlled {
-	c := &controlled{t: t, im: metadata.Empty(), source: source, now: time.UnixMilli(1e12)}
+func newFakeCluster(t *testing.T, source ...SourceTopic) *fakeCluster {
+	c := &fakeCluster{t: t, im: metadata.Empty(), source: source, now: time.UnixMilli(1e12)}
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
-	c.apply(metadata.AlterMirror{Name: "old", Head: &metadata.MirrorHead{}})
+	c.apply(metadata.AlterMirror{Name: "old", Header: &metadata.MirrorHeader{}})
 	return c
 }
 
@@ -40,12 +40,12 @@ func sourceTopic(name string, partitions int, settings ...string) SourceTopic {
 	for _, pair := range settings {
 		pair, inherited := strings.CutPrefix(pair, "*")
 		name, value, _ := strings.Cut(pair, "=")
-		s.Settings[name] = SourceSetting{Value: value, Own: !inherited}
+		s.Settings[name] = SourceSetting{Value: value, Explicit: !inherited}
 	}
 	return s
 }
 
-func (c *controlled) apply(cmd metadata.Command) {
+func (c *fakeCluster) apply(cmd metadata.Command) {
 	c.t.Helper()
 	var err error
 	if c.im, _, err = c.im.Apply(c.im.Index()+1, cmd); err != nil {
@@ -53,37 +53,37 @@ func (c *controlled) apply(cmd metadata.Command) {
 	}
 }
 
-func (c *controlled) target(topics ...string) Target {
+func (c *fakeCluster) target(topics ...string) Target {
 	c.t.Helper()
-	t, err := TargetOf(c.im, "old", topics)
+	t, err := ResolveTarget(c.im, "old", topics)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	return t
 }
 
-func (c *controlled) do(a Action, err error) private.MirrorChanged {
+func (c *fakeCluster) do(a Action, err error) private.ChangeMirrorResponse {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.apply(a.Change)
-	return a.Answer
+	return a.Response
 }
 
-func (c *controlled) differences(adopt bool) Differences {
+func (c *fakeCluster) differences(adopt bool) TopicDiff {
 	t := c.target()
 	return Poll{
 		View: controller.View{Image: c.im, Self: 1}, Mirror: t.Mirror, Settings: t.settings, Source: c.source,
 		Now: c.now, Delay: testDelay, Adopt: adopt, Origins: c.origins,
-		Draw: func() controller.Draw { c.drawn++; return controller.Draw{ID: uuid.UUID{1: c.drawn}} },
-	}.Differences()
+		RandomInputs: func() controller.RandomInputs { c.drawn++; return controller.RandomInputs{ID: uuid.UUID{1: c.drawn}} },
+	}.DiffTopics()
 }
 
 // poll applies the differences, and checks that a second poll finds none.
-func (c *controlled) poll() (d Differences) {
+func (c *fakeCluster) poll() (d TopicDiff) {
 	c.t.Helper()
-	for d.More = true; d.More; c.apply(d.Change) {
+	for d.HasMore = true; d.HasMore; c.apply(d.Change) {
 		d = c.differences(false)
 	}
 	if again := c.differences(false).Change; !again.IsEmpty() {
@@ -92,9 +92,9 @@ func (c *controlled) poll() (d Differences) {
 	return d
 }
 
-func (c *controlled) record(topic string) *metadata.MirrorTopic { return c.target(topic).Topics[0] }
+func (c *fakeCluster) record(topic string) *metadata.MirrorTopic { return c.target(topic).Topics[0] }
 
-func (c *controlled) partitions(topic string) []metadata.Partition {
+func (c *fakeCluster) partitions(topic string) []metadata.Partition {
 	if t, ok := c.im.Topic(topic); ok {
 		return t.Partitions
 	}
@@ -102,7 +102,7 @@ func (c *controlled) partitions(topic string) []metadata.Partition {
 }
 
 // wantSettings checks name=value pairs. An empty value means that the topic has none of its own.
-func (c *controlled) wantSettings(topic string, pairs ...string) {
+func (c *fakeCluster) wantSettings(topic string, pairs ...string) {
 	c.t.Helper()
 	own := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	for _, pair := range pairs {
@@ -122,7 +122,7 @@ func wantNotes(t *testing.T, notes []private.MirrorNote, texts ...string) {
 }
 
 func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
-	c := newControlled(t,
+	c := newFakeCluster(t,
 		sourceTopic("a", 1, "*retention.ms=-1", "*retention.bytes=5000", "*cleanup.policy=compact", "*flush.ms=7",
 			"flush.messages=9", "min.insync.replicas=3", "remote.storage.enable=true", "*local.retention.ms=5",
 			"message.format.version=0.10.0", "*message.downconversion.enable=true", "*segment.bytes=100",
@@ -143,11 +143,11 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 }
 
 func TestUnreadSettingsChangeNothing(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "retention.ms=5"))
+	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=5"))
 	c.poll()
 	c.source = []SourceTopic{sourceTopic("a", 2), sourceTopic("b", 1)}
 	c.source[0].Settings, c.source[1].Settings = nil, nil
-	wantNotes(t, c.poll().Refused)
+	wantNotes(t, c.poll().Rejected)
 	c.wantSettings("a", "retention.ms=5")
 	if len(c.partitions("a")) != 2 || c.partitions("b") != nil {
 		t.Errorf("a: %v, b: %v", c.partitions("a"), c.partitions("b"))
@@ -155,7 +155,7 @@ func TestUnreadSettingsChangeNothing(t *testing.T) {
 }
 
 func TestExcludedSettingsStayLocal(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "segment.ms=7"))
+	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=5", "segment.ms=7"))
 	c.do(c.target().Alter(map[string]string{PropertiesExclude: "retention.*"}))
 	c.poll()
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", "segment.ms=7")
@@ -163,7 +163,7 @@ func TestExcludedSettingsStayLocal(t *testing.T) {
 
 // A shorter retention or another policy waits; a cut-over applies it, a failover does not.
 func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
+	c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
 	c.poll()
 	change := func(after time.Duration, settings ...string) {
 		c.now, c.source[0] = c.now.Add(after), sourceTopic("a", 1, settings...)
@@ -172,7 +172,7 @@ func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
 	change(0, "retention.ms=1", "retention.bytes=200", "cleanup.policy=compact,delete")
 	change(testDelay-time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=compact,delete")
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=200", "cleanup.policy=delete")
-	status := Status(c.im, c.target().Mirror, Gathered{}, StatusOptions{Delay: testDelay})
+	status := Status(c.im, c.target().Mirror, BrokerReports{}, StatusOptions{Delay: testDelay})
 	if p := status.Topics[0].Pending; len(p) != 2 || p[0].DueAtMs != c.now.Add(time.Second).UnixMilli() {
 		t.Errorf("pending: %+v", p)
 	}
@@ -186,11 +186,11 @@ func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
 }
 
 func TestTopicsKeepNameAndID(t *testing.T) {
-	c := newControlled(t, sourceTopic("__consumer_offsets", 1), sourceTopic("a", 1), sourceTopic("noid", 1))
+	c := newFakeCluster(t, sourceTopic("__consumer_offsets", 1), sourceTopic("a", 1), sourceTopic("noid", 1))
 	c.source[1].Epochs[0], c.source[2].ID = 500, uuid.UUID{}
 	c.poll()
 	a := c.partitions("a")[0]
-	if c.record("a").ID != (uuid.UUID{'a'}) || a.LeaderEpoch <= 500 || !a.Copying.TakesBatches() {
+	if c.record("a").ID != (uuid.UUID{'a'}) || a.LeaderEpoch <= 500 || !a.Ingest.AcceptsBatches() {
 		t.Errorf("a: %+v, %+v", c.record("a"), a)
 	}
 	if r := c.record("noid"); r.ID.IsZero() || !r.SourceID.IsZero() || c.im.TopicCount() != 2 {
@@ -200,7 +200,7 @@ func TestTopicsKeepNameAndID(t *testing.T) {
 	c.source[1].ID[1] = 1                                                                  // another topic
 	c.poll()
 	c.wantSettings("a", "segment.ms=")
-	if len(c.partitions("a")) != 1 || !c.partitions("noid")[1].Copying.TakesBatches() {
+	if len(c.partitions("a")) != 1 || !c.partitions("noid")[1].Ingest.AcceptsBatches() {
 		t.Errorf("a: %+v, noid: %+v", c.partitions("a"), c.partitions("noid"))
 	}
 	c.source = nil
@@ -212,7 +212,7 @@ func TestTopicsKeepNameAndID(t *testing.T) {
 
 func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
 	const most = controller.MaxPartitionsPerRequest
-	c := newControlled(t, sourceTopic("a", 2), sourceTopic("b", most+1))
+	c := newFakeCluster(t, sourceTopic("a", 2), sourceTopic("b", most+1))
 	c.poll()
 	if c.im.PartitionCount() != most+3 {
 		t.Errorf("%d partitions", c.im.PartitionCount())
@@ -221,28 +221,28 @@ func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
 
 // Only a request makes a local topic a copy, and only one that was copied between the two clusters.
 func TestLocalTopicsAreNotTakenOver(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 2, "retention.ms=1"), sourceTopic("b", 1), sourceTopic("c", 1),
+	c := newFakeCluster(t, sourceTopic("a", 2, "retention.ms=1"), sourceTopic("b", 1), sourceTopic("c", 1),
 		sourceTopic("d", 1), sourceTopic("e", 1))
 	c.source[4].Problem = "no right"
 	for name, id := range map[string]byte{"a": 'a', "b": 'x', "renamed": 'c'} {
 		c.apply(metadata.CreateTopic{Name: name, ID: uuid.UUID{id}, Partitions: [][]metadata.BrokerID{{1}}})
 	}
 	c.apply(metadata.CreateTopic{Name: "d", ID: uuid.UUID{'d'}, Partitions: [][]metadata.BrokerID{{1}, {1}}})
-	wantNotes(t, c.poll().Refused, "also exists in this cluster", "a different topic", "used by topic renamed",
+	wantNotes(t, c.poll().Rejected, "also exists in this cluster", "a different topic", "used by topic renamed",
 		"2 partitions in this cluster", "no right")
-	if c.partitions("a")[0].Copying != nil || c.partitions("e") != nil {
+	if c.partitions("a")[0].Ingest != nil || c.partitions("e") != nil {
 		t.Fatal("a poll has taken a topic over, or created one whose settings are unknown")
 	}
 	d := c.differences(true)
 	c.apply(d.Change)
-	if a := c.partitions("a"); !slices.Equal(d.Adopted, []string{"a"}) || len(a) != 2 || !a[0].Copying.TakesBatches() {
+	if a := c.partitions("a"); !slices.Equal(d.Adopted, []string{"a"}) || len(a) != 2 || !a[0].Ingest.AcceptsBatches() {
 		t.Errorf("adopted %v: %+v", d.Adopted, a)
 	}
 	c.wantSettings("a", "retention.ms=") // an adopted topic has records, so it keeps its longer retention
 }
 
 func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b", 1))
+	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
 	c.do(c.target("b").Failover(c.now, nil), nil)
 	c.apply(metadata.DeleteTopic{ID: uuid.UUID{'a'}})
@@ -259,13 +259,13 @@ func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
 }
 
 func TestTopicDeletedInBothClustersLeavesTheLagKnown(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1))
+	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
 	c.source = nil
 	c.poll()
 	c.apply(metadata.DeleteTopic{ID: c.record("a").ID})
 	c.poll()
-	if s := Status(c.im, c.target().Mirror, Gathered{}, StatusOptions{}); s.LagRecords != 0 || len(s.Topics) > 0 {
+	if s := Status(c.im, c.target().Mirror, BrokerReports{}, StatusOptions{}); s.LagRecords != 0 || len(s.Topics) > 0 {
 		t.Fatalf("the mirror has the lag %d and the topics %+v", s.LagRecords, s.Topics)
 	}
 }

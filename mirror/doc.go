@@ -14,8 +14,8 @@
 //
 //   - What the source has is a Fact: present, confirmed absent, or unknown (link/remote). Only a
 //     confirmed absence removes anything here.
-//   - A setting's row says how it travels (config.CarryOf), and a stored value says who has set it
-//     (config.Stored). So the end of a copy and a return can keep what users have chosen.
+//   - A setting's row says how it travels (config.CarryPolicyOf), and a stored value says who has set it
+//     (config.StoredValue). So the end of a copy and a return can keep what users have chosen.
 //   - A copy discards no record that the source cannot give again, unless the source's users have
 //     ordered that, or a plan has counted the record and the user has agreed (discard.go).
 //   - Each cluster remembers what it has copied from which other cluster (origins.go). The state of

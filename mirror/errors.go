@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// UnknownError means that no mirror has this name.
-type UnknownError struct{ Name string }
+// NotFoundError means that no mirror has this name.
+type NotFoundError struct{ Name string }
 
-func (e *UnknownError) Error() string {
+func (e *NotFoundError) Error() string {
 	return fmt.Sprintf("mirror %q does not exist", e.Name)
 }
 
@@ -18,17 +18,17 @@ func (e *UnknownError) Error() string {
 type ExistsError struct{ Name string }
 
 func (e *ExistsError) Error() string {
-	return fmt.Sprintf("mirror %s already exists; see `kctl mirror status %[1]s`", humanize.ShellWord(e.Name))
+	return fmt.Sprintf("mirror %s already exists; see `kctl mirror status %[1]s`", humanize.ShellQuote(e.Name))
 }
 
-// RefusedError means that a valid request cannot be served in the present state of the mirror or
+// RejectedError means that a valid request cannot be served in the present state of the mirror or
 // its source.
-type RefusedError struct{ Reason string }
+type RejectedError struct{ Reason string }
 
-func (e *RefusedError) Error() string { return e.Reason }
+func (e *RejectedError) Error() string { return e.Reason }
 
-func refused(format string, args ...any) error {
-	return &RefusedError{Reason: fmt.Sprintf(format, args...)}
+func rejected(format string, args ...any) error {
+	return &RejectedError{Reason: fmt.Sprintf(format, args...)}
 }
 
 func badRequest(format string, args ...any) error {

@@ -36,15 +36,15 @@ func (f Fact[T]) IsPresent() bool { return f.present }
 // IsAbsent reports whether the source has confirmed that it lacks the thing.
 func (f Fact[T]) IsAbsent() bool { return f.absent }
 
-// ErrLeftOut is the reason of the zero Fact.
-var ErrLeftOut = errors.New("the source's response does not include this information")
+// ErrNotInResponse is the reason of the zero Fact.
+var ErrNotInResponse = errors.New("the source's response does not include this information")
 
 // Err returns why the thing is unknown, or nil if it is present or absent.
 func (f Fact[T]) Err() error {
 	if f.present || f.absent {
 		return nil
 	}
-	return cmp.Or(f.reason, ErrLeftOut)
+	return cmp.Or(f.reason, ErrNotInResponse)
 }
 
 // entryOf returns the fact about one entry of a list, given whether the list has it.

@@ -15,11 +15,11 @@ import (
 // left empty or unresolved must not make the copy wider. Such a value is refused when it is given.
 // ParseSettings does not refuse it, because a mirror that has stored one must go on as it is.
 
-// NoName is a pattern that matches no name.
-const NoName = "^$"
+// MatchNone is a pattern that matches no name.
+const MatchNone = "^$"
 
 // placeholder finds $NAME, ${NAME} and {{NAME}}. As patterns they are valid, and match no name.
-var placeholder = pattern.Lazy(`^\$.|[^\\]\$\{|\{\{`)
+var placeholder = pattern.New(`^\$.|[^\\]\$\{|\{\{`)
 
 // IsExclusion reports whether a setting is a filter that leaves names out.
 func IsExclusion(setting string) bool { return strings.HasSuffix(setting, ".exclude") }
@@ -35,29 +35,29 @@ func CheckFilterChanges(stored, changes map[string]string) error {
 		}
 		return value == "" && stored[name] == ".*"
 	})
-	if faults := FilterFaults(changes); len(faults) > 0 {
-		return fmt.Errorf("%s; specify the patterns, or use .* for all names or %s for none", faults[0].Text, NoName)
+	if faults := InvalidFilters(changes); len(faults) > 0 {
+		return fmt.Errorf("%s; specify the patterns, or use .* for all names or %s for none", faults[0].Text, MatchNone)
 	}
 	return nil
 }
 
-// FilterFault is a filter that is empty or unresolved.
-type FilterFault struct{ Setting, Text string }
+// InvalidFilter is a filter that is empty or unresolved.
+type InvalidFilter struct{ Setting, Text string }
 
-// FilterFaults finds the empty and unresolved filters among a mirror's settings.
-func FilterFaults(settings map[string]string) (faults []FilterFault) {
+// InvalidFilters finds the empty and unresolved filters among a mirror's settings.
+func InvalidFilters(settings map[string]string) (faults []InvalidFilter) {
 	for _, name := range slices.Sorted(maps.Keys(filterDefaults)) {
 		value, given := settings[name]
 		patterns := SplitPatterns(value)
 		switch i := slices.IndexFunc(patterns, placeholder().MatchString); {
 		case given && len(patterns) == 0:
-			faults = append(faults, FilterFault{name, name + " is empty"})
+			faults = append(faults, InvalidFilter{name, name + " is empty"})
 		case i >= 0:
 			text := fmt.Sprintf("%s contains the unresolved variable %.100q", name, patterns[i])
 			if !strings.Contains(patterns[i], "{") && strings.HasPrefix(name, "groups.") { // such as $Default of Event Hubs
-				text += fmt.Sprintf(" (to match a group with that name, use %.100s)", humanize.ShellWord(`\`+patterns[i]))
+				text += fmt.Sprintf(" (to match a group with that name, use %.100s)", humanize.ShellQuote(`\`+patterns[i]))
 			}
-			faults = append(faults, FilterFault{name, text})
+			faults = append(faults, InvalidFilter{name, text})
 		}
 	}
 	return faults
@@ -70,10 +70,10 @@ const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 // those writers, so a copy of them would hold up a cut-over, or have late writes after it.
 const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
 
-// BrokerTopicsAmong returns the source's topics for which a new mirror adds BrokerTopics to its
+// BrokerTopicsToExclude returns the source's topics for which a new mirror adds BrokerTopics to its
 // topics.exclude. There are none if the user has chosen the topics. The pattern is no part of the
 // default, which existing mirrors use too. It is stored only where it is needed.
-func BrokerTopicsAmong(topics []string, settings map[string]string) []string {
+func BrokerTopicsToExclude(topics []string, settings map[string]string) []string {
 	exclude := settings[TopicsExclude]
 	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {
 		return nil
@@ -82,23 +82,23 @@ func BrokerTopicsAmong(topics []string, settings map[string]string) []string {
 	return slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !f.Match(name) })
 }
 
-// ChosenExclusions returns the patterns of an exclusion that are meant for particular names. The
+// CustomExclusions returns the patterns of an exclusion that are meant for particular names. The
 // others are defaults, or stand for all names or for none.
-func ChosenExclusions(list string) []string {
-	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", NoName, BrokerTopics)
+func CustomExclusions(list string) []string {
+	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", MatchNone, BrokerTopics)
 	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
 }
 
-// Unmatched returns those of some valid patterns that match none of the names.
-func Unmatched(patterns, names []string) []string {
+// UnmatchedPatterns returns those of some valid patterns that match none of the names.
+func UnmatchedPatterns(patterns, names []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
 		f, _ := NewFilter(p) // the pattern is valid
 		return slices.ContainsFunc(names, f.Match)
 	})
 }
 
-// Excluding returns the topics.exclude of a mirror's settings, or its default, with one more
+// WithExclusion returns the topics.exclude of a mirror's settings, or its default, with one more
 // pattern.
-func Excluding(settings map[string]string, added string) string {
+func WithExclusion(settings map[string]string, added string) string {
 	return cmp.Or(settings[TopicsExclude], filterDefaults[TopicsExclude]) + "," + added
 }

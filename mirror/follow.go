@@ -36,12 +36,12 @@ type LogState struct {
 	CompactedTo               int64         // how far an earlier policy may have compacted it; see CompactedTo
 	DeleteRetention           time.Duration // delete.retention.ms
 	Retention                 Retention
-	Bytes                     int64     // the log's size; the largest number if a part of it is only in the object store
-	Stable                    int64     // the last stable offset, read after HighWatermark
-	Suspicion                 Suspicion // as the metadata stores it
-	Fork                      metadata.Fork
+	Bytes                     int64        // the log's size; the largest number if a part of it is only in the object store
+	Stable                    int64        // the last stable offset, read after HighWatermark
+	StaleKeyRisk              StaleKeyRisk // as the metadata stores it
+	Fork                      metadata.DivergencePoint
 	Holes                     mark.Range // spans the offsets that repairs have given up
-	Damaged                   bool       // it has unreadable records, which a repair will turn into a hole
+	Corrupt                   bool       // it has unreadable records, which a repair will turn into a hole
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every
@@ -64,7 +64,7 @@ type LocalLog interface {
 }
 
 // Follower decides which request one partition sends to the source next, and what is done with each
-// response. It lives for one leader epoch of the local partition. Only its Suspicion needs to be
+// response. It lives for one leader epoch of the local partition. Only its StaleKeyRisk needs to be
 // stored, because a new Follower resumes from the end of the local log.
 type Follower struct {
 	// grace is how long the source may report a leader epoch that is too old before that counts as a
@@ -80,19 +80,19 @@ type Follower struct {
 	// checkedStart is the source's log start at the last check. If the local log ends below that
 	// offset, fetches begin at checkedStart.
 	checkedStart int64
-	// firstStart is the source's log start at the first check if nothing had been copied by then, and
+	// initialStart is the source's log start at the first check if nothing had been copied by then, and
 	// else 0. Records below it were gone before the mirror began, so they do not count as missed.
-	firstStart int64
+	initialStart int64
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
 	// filledFrom is where the unproven fillers at the local log's end begin, or noFillers.
-	filledFrom  int64
-	holes       *HoleCheck // nil until it has begun
-	holesProven bool
-	gaps        gapState
-	source      sourceEnds
-	oldest      oldestRecords
+	filledFrom    int64
+	holes         *HoleCheck // nil until it has begun
+	holesVerified bool
+	gaps          gapState
+	source        sourceEnds
+	oldest        oldestRecords
 }
 
 // commonEpochSearch is the state of the search for the last leader epoch that the local log and the
@@ -145,8 +145,8 @@ type Request struct {
 	SourceEpoch int32 // the source's current leader epoch, sent with every request
 }
 
-// Next returns the request to send.
-func (f *Follower) Next(log LogState) Request {
+// NextRequest returns the request to send.
+func (f *Follower) NextRequest(log LogState) Request {
 	q := Request{Epoch: -1, SourceEpoch: f.sourceEpoch}
 	switch f.phase {
 	case checking:
@@ -208,23 +208,23 @@ type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
 	At int64
-	// Anew says that no part of the local log can be kept, so everything must be copied again.
-	Anew bool
-	Text string // the reason in words, for the status and the log
+	// FromScratch says that no part of the local log can be kept, so everything must be copied again.
+	FromScratch bool
+	Text        string // the reason in words, for the status and the log
 }
 
 // CheckResponse has the source's epoch end offset, log start and high watermark, with which the
 // local log is checked for divergence.
 type CheckResponse struct {
-	To    Request
-	Epoch int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
+	Request Request
+	Epoch   int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
 	// EpochEnd is the offset at which Epoch ends at the source.
 	EpochEnd   int64
 	Start, End int64 // the source's log start and high watermark, read after EpochEnd
-	// FirstKept answers KeptSince: it is the source's first offset with at least that
+	// FirstRetained answers RetentionCutoff: it is the source's first offset with at least that
 	// timestamp. It is nil if the question was not asked, or if the source has no such record.
-	FirstKept *int64
-	KeptOf    *LogState // what KeptSince was given, if the log may have changed since
+	FirstRetained *int64
+	LogAtRequest  *LogState // what RetentionCutoff was given, if the log may have changed since
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
@@ -235,11 +235,11 @@ var errSourceBehind = errors.New("the source's leader epoch is older than that o
 // (metadata.EpochGap).
 const maxStaleEpochs = 5000
 
-// Checked decides what follows from the source's answer to a check. It ignores the answer to a
+// HandleCheck decides what follows from the source's answer to a check. It ignores the answer to a
 // request that is out of date.
-func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step {
+func (f *Follower) HandleCheck(now time.Time, r CheckResponse, local LocalLog) Step {
 	log := local.State()
-	if r.To != f.Next(log) {
+	if r.Request != f.NextRequest(log) {
 		return Step{}
 	}
 	if f.waitsForStaleLeader(now, log) {
@@ -258,7 +258,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	case err != nil:
 		return Step{Wait: err}
 	case shared < log.End:
-		return f.oldest.after(r, log).addTo(withHole(divergedWithin(shared, local, replacedFrom, shared), r, local))
+		return f.oldest.updated(r, log).addTo(withHole(divergedWithin(shared, local, replacedFrom, shared), r, local))
 	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return divergedWithin(r.End, local, "the source ends at offset %d, and this copy at %d", r.End, log.End)
 	}
@@ -266,20 +266,20 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		return Step{Wait: err}
 	}
 	if !f.source.known && log.End == 0 {
-		f.firstStart = r.Start
+		f.initialStart = r.Start
 	}
 	f.phase, f.outOfRangeAt, f.checkedStart = comparing, -1, r.Start
 	if log.Start == log.End || log.End <= r.Start { // the logs do not overlap, so nothing can be compared
 		f.phase = copying
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
-	f.oldest, f.gaps.resumedAt = f.oldest.after(r, log), now
+	f.oldest, f.gaps.resumedAt = f.oldest.updated(r, log), now
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}
 	a := f.newFetchedBatches(log, r.End) // the source has no records, so only an empty batch can reach its start
 	a.fill(r.Start)
-	return f.deliver(now, &a, log, local)
+	return f.appendStep(now, &a, log, local)
 }
 
 // waitsForStaleLeader reports whether the follower should wait because the source's leader epoch is
@@ -303,9 +303,9 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil
-	case r.Epoch < 0 && r.To.Epoch >= 0 && r.To.Epoch < log.LastEpoch:
+	case r.Epoch < 0 && r.Request.Epoch >= 0 && r.Request.Epoch < log.LastEpoch:
 		return log.Start, false, nil
-	case r.Epoch < 0 || r.To.Epoch < 0: // no epochs to go by: the last records are compared instead
+	case r.Epoch < 0 || r.Request.Epoch < 0: // no epochs to go by: the last records are compared instead
 		return log.End, false, nil
 	case r.Epoch >= log.LastEpoch && (r.EpochEnd >= log.End || log.End <= r.Start):
 		return log.End, false, nil
@@ -315,14 +315,14 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 		switch {
 		case err != nil:
 			return 0, false, err
-		case log.Compacted && r.To.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
+		case log.Compacted && r.Request.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
 			// The source may merely have forgotten the last epoch: a replica that copied a compacted log
 			// knows only the epochs that still had records. The comparison of records decides.
 			f.search.suspectedAt = max(end, log.Start)
 			return log.End, false, nil
 		case found < 0:
 			return log.Start, false, nil
-		case found < min(r.Epoch, r.To.Epoch):
+		case found < min(r.Epoch, r.Request.Epoch):
 			f.search.below = found
 			return 0, true, nil
 		}
@@ -362,5 +362,5 @@ func diverged(at int64, log LogState, format string, args ...any) Step {
 	// may have dropped earlier records because of later values or markers that are lost now. That
 	// stays so after a change of the cleanup policy.
 	anew := at == log.Start || log.Compacted || at < log.CompactedTo
-	return Step{Failure: &Failure{Reason: Diverged, At: at, Anew: anew, Text: fmt.Sprintf(format, args...)}}
+	return Step{Failure: &Failure{Reason: Diverged, At: at, FromScratch: anew, Text: fmt.Sprintf(format, args...)}}
 }

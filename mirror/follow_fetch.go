@@ -11,39 +11,39 @@ import (
 )
 
 // FetchResponse is the source's answer to a fetch, for one partition. After any error other than
-// OFFSET_OUT_OF_RANGE, the caller calls Recheck instead of Fetched.
+// OFFSET_OUT_OF_RANGE, the caller calls Recheck instead of HandleFetch.
 type FetchResponse struct {
-	To         Request
+	Request    Request
 	OutOfRange bool
 	Start, End int64  // the source's log start and high watermark
 	Records    []byte // the last batch may be incomplete
-	// Alone says that the fetch named no other partition, was not throttled and needed no tiered
+	// Conclusive says that the fetch named no other partition, was not throttled and needed no tiered
 	// storage, and that the source gives the partition's earlier records. A broker then sends at least
 	// one batch if it has one (KIP-74), so a response without records says that there are none.
-	Alone bool
+	Conclusive bool
 }
 
-// Fetched decides what follows from the source's answer to a fetch. It ignores the answer to a
+// HandleFetch decides what follows from the source's answer to a fetch. It ignores the answer to a
 // request that is out of date.
-func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step {
+func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) Step {
 	log := local.State()
-	if r.To != f.Next(log) {
+	if r.Request != f.NextRequest(log) {
 		return Step{}
 	}
 	if r.OutOfRange { // the next check finds out whether the offset was too low or too high
 		f.Recheck()
-		f.outOfRangeAt = r.To.From
+		f.outOfRangeAt = r.Request.From
 		return Step{}
 	}
 	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076), so the source
 	// may have no batch from the fetch offset up to emptyTo. An empty response proves that only for a
 	// compacted log: in a tiered log, a remote read may have timed out instead.
-	emptyTo := r.To.From
-	if r.Alone && log.Compacted && len(r.Records) == 0 {
+	emptyTo := r.Request.From
+	if r.Conclusive && log.Compacted && len(r.Records) == 0 {
 		emptyTo = min(f.source.end, r.End)
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
-	if s := f.proveFillers(r, log, local); s.Failure != nil || s.Wait != nil {
+	if s := f.verifyFillers(r, log, local); s.Failure != nil || s.Wait != nil {
 		return s
 	}
 	if f.phase == comparing {
@@ -54,11 +54,11 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	}
 	a := f.newFetchedBatches(log, r.End)
 	err := a.addBatches(r.Records)
-	if emptyTo > max(r.To.From, log.End) {
+	if emptyTo > max(r.Request.From, log.End) {
 		a.fill(emptyTo)
 		f.filledFrom = min(f.filledFrom, log.End)
 	}
-	s := f.deliver(now, &a, log, local)
+	s := f.appendStep(now, &a, log, local)
 	if err != nil {
 		f.Recheck()
 		s.Wait = fmt.Errorf("cannot copy the source's records starting at offset %d: %w", a.next, err)
@@ -66,19 +66,19 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	return s
 }
 
-// deliver returns the step that appends the collected batches. A gap among them needs more; see
+// appendStep returns the step that appends the collected batches. A gap among them needs more; see
 // follow_gaps.go and follow_txns.go.
-func (f *Follower) deliver(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
+func (f *Follower) appendStep(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
 	if len(a.out) == 0 {
 		return Step{}
 	}
-	s := Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.firstStart))}
+	s := Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.initialStart))}
 	if log.Start == log.End {
 		f.gaps.emptyAt = now
 	}
 	if a.gaps {
-		if !f.onlyHidden(now, a, log) && !f.noteGap(now, a.trimmed, log, local) {
-			return Step{Wait: errSuspicionNotStored}
+		if !f.onlyHiddenOffsets(now, a, log) && !f.noteGap(now, a.trimmed, log, local) {
+			return Step{Wait: errRiskNotStored}
 		}
 		var err error
 		if s.OpenTxns, err = f.checkOpenTxns(now, a.out, a.trimmed, log, local); err != nil {
@@ -141,7 +141,7 @@ func (a *fetchedBatches) addBatches(p []byte) error {
 // of formats 0 and 1 are converted into a batch, without those below the offset from.
 func nextBatch(p []byte, from int64) (b batch.Batch, rest []byte, converted bool, err error) {
 	if batch.IsLegacy(p) {
-		b, rest, err = batch.Upgrade(p, from)
+		b, rest, err = batch.UpConvert(p, from)
 		return b, rest, true, err
 	}
 	if b, rest, err = batch.Next(p); err == nil {
@@ -196,14 +196,14 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 // offset to. The source no longer has records at those offsets.
 func (a *fetchedBatches) fill(to int64) {
 	a.trimmed = a.next < a.sourceStart
-	a.out, a.owned, a.next, a.gaps = batch.Empty(a.next, to, a.epoch), true, to, true
+	a.out, a.owned, a.next, a.gaps = batch.NewFiller(a.next, to, a.epoch), true, to, true
 }
 
 // compareLastRecord checks the local log's last record against the record at the same offset in the
 // response. If they differ, the partition fails. If the source has sent nothing yet, the comparison
 // is repeated with the next response. Otherwise copying begins.
 func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogState, local LocalLog) Step {
-	at := r.To.From
+	at := r.Request.From
 	theirs, _, _, err := nextBatch(r.Records, at)
 	if errors.Is(err, batch.ErrShort) {
 		if emptyTo > at {
@@ -262,7 +262,7 @@ func fingerprintAt(b batch.Batch, offset int64) (*fingerprint, error) {
 	}
 	for r.NextWithin(batch.WholeRecordBytes) {
 		if rec := r.Record(); rec.Offset == offset {
-			return &fingerprint{rec.Timestamp, string(rec.Key), r.ValueSum()}, nil
+			return &fingerprint{rec.Timestamp, string(rec.Key), r.ValueCRC()}, nil
 		}
 	}
 	return nil, r.Err()

@@ -18,7 +18,7 @@ import (
 // The obvious way is to trust a copy that is less than delete.retention.ms behind. But the source
 // may have had another value at any time, as when an operator lowers it for an hour to get rid of
 // tombstones. So time decides only what the source can no longer show: the keys below its log start
-// (see Suspicion), and the markers of transactions without records there (see OpenTxnCheck).
+// (see StaleKeyRisk), and the markers of transactions without records there (see OpenTxnCheck).
 // The one exception is for offsets that never had a record; see follow_hidden.go.
 
 // SourceCleanup has the settings of the source's topic that decide what its cleaner removes. The
@@ -54,14 +54,14 @@ func CleanupOf(settings map[string]string) SourceCleanup {
 }
 
 // SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked,
-// and with new values before a call of Fetched for which SkipsOffsets holds.
+// and with new values before a call of HandleFetch for which SkipsOffsets holds.
 func (f *Follower) SetSourceCleanup(c SourceCleanup) {
-	f.gaps.earlier, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
+	f.gaps.prevCleanup, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
 }
 
-// Suspicion says that a partition may have keys that the source has deleted. The zero value says
+// StaleKeyRisk says that a partition may have keys that the source has deleted. The zero value says
 // that it has none.
-type Suspicion struct {
+type StaleKeyRisk struct {
 	// Unchecked says that the keys have yet to be compared. At is then the local log's end before
 	// the first gap. It tells this suspicion from an earlier one, whose end may not be stored yet.
 	//
@@ -76,11 +76,11 @@ const uncheckedKeys = "the source removed records before they were copied, and t
 
 // gapState is what a follower knows about the gaps in the local log.
 type gapState struct {
-	cleanup, earlier SourceCleanup // the last two readings
-	suspicion        Suspicion
-	// late says that a gap of this suspicion can have held a tombstone even if the source's
+	cleanup, prevCleanup SourceCleanup // the last two readings
+	risk                 StaleKeyRisk
+	// pastRetention says that a gap of this suspicion can have held a tombstone even if the source's
 	// settings have never changed.
-	late bool
+	pastRetention bool
 	// compareAt is the source's end at the last gap. A comparison before the copy has got there
 	// would be wasted, because further gaps are likely.
 	compareAt int64
@@ -94,45 +94,45 @@ type gapState struct {
 	// resumedAt is when the source last answered a check, or answered after a silence.
 	resumedAt time.Time
 	// gapAt is the time of the last suspect gap. comparisons counts those that have begun since the
-	// partition last went for calmFor without one.
+	// partition last went for backoffResetAfter without one.
 	gapAt       time.Time
 	comparisons int
 }
 
-// Inherit gives a new follower the suspicion that an earlier leader has stored.
-func (f *Follower) Inherit(s Suspicion) {
-	f.gaps.suspicion, f.gaps.late, f.gaps.compareAt = s, s.Unchecked, unknownEnd
+// SetStaleKeyRisk gives a new follower the suspicion that an earlier leader has stored.
+func (f *Follower) SetStaleKeyRisk(s StaleKeyRisk) {
+	f.gaps.risk, f.gaps.pastRetention, f.gaps.compareAt = s, s.Unchecked, unknownEnd
 }
 
 // unknownEnd stands for the end of a log or a range while it is not known.
 const unknownEnd = -1
 
-// suspect makes the keys unchecked, because of a gap after the local log's end.
-func (g *gapState) suspect(logEnd, sourceEnd int64, late bool) {
-	g.late = g.late || late || !g.suspicion.Unchecked && g.suspicion.At > 0
-	if !g.suspicion.Unchecked {
-		g.suspicion = Suspicion{Unchecked: true, At: logEnd}
+// markUnchecked makes the keys unchecked, because of a gap after the local log's end.
+func (g *gapState) markUnchecked(logEnd, sourceEnd int64, pastRetention bool) {
+	g.pastRetention = g.pastRetention || pastRetention || !g.risk.Unchecked && g.risk.At > 0
+	if !g.risk.Unchecked {
+		g.risk = StaleKeyRisk{Unchecked: true, At: logEnd}
 	}
 	g.lastGap, g.compareAt, g.comparison = logEnd, sourceEnd, nil
 }
 
-// Suspicion returns what the metadata should say about the partition's keys.
-func (f *Follower) Suspicion(rules StartRules, log LogState) Suspicion {
+// StaleKeyRisk returns what the metadata should say about the partition's keys.
+func (f *Follower) StaleKeyRisk(rules LogStartPolicy, log LogState) StaleKeyRisk {
 	switch g := &f.gaps; {
-	case g.suspicion.Unchecked || g.suspicion.At == 0:
-	case log.Start >= g.suspicion.At:
-		g.suspicion = Suspicion{}
-	case f.Verified() && !f.TrimsLater(rules, log): // the records are to stay after all
-		g.suspect(log.End, f.source.end, true)
+	case g.risk.Unchecked || g.risk.At == 0:
+	case log.Start >= g.risk.At:
+		g.risk = StaleKeyRisk{}
+	case f.Verified() && !f.HasPendingTrim(rules, log): // the records are to stay after all
+		g.markUnchecked(log.End, f.source.end, true)
 	}
-	return f.gaps.suspicion
+	return f.gaps.risk
 }
 
 // KeysUnchecked reports whether the partition's keys have yet to be compared with the source's.
-func (f *Follower) KeysUnchecked() bool { return f.gaps.suspicion.Unchecked }
+func (f *Follower) KeysUnchecked() bool { return f.gaps.risk.Unchecked }
 
-// errSuspicionNotStored is the reason to wait before a gap is appended.
-var errSuspicionNotStored = errors.New(
+// errRiskNotStored is the reason to wait before a gap is appended.
+var errRiskNotStored = errors.New(
 	"the source removed records before they were copied; waiting for the gap to be recorded in the metadata log")
 
 // noteGap notes that the batches which are about to be appended have a gap. trimmed says that the
@@ -145,14 +145,14 @@ func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local Loca
 	if log.Start == log.End || trimmed && !keyed {
 		return true
 	}
-	late := keyed && (trimmed ||
+	pastRetention := keyed && (trimmed ||
 		f.mayHaveExpired(now, g.emptyAt, log) && f.mayHaveExpired(now, f.writtenAfter(local), log))
-	g.suspect(log.End, f.source.end, late)
-	if now.Sub(g.gapAt) >= calmFor {
+	g.markUnchecked(log.End, f.source.end, pastRetention)
+	if now.Sub(g.gapAt) >= backoffResetAfter {
 		g.comparisons = 0
 	}
 	g.gapAt = now
-	return log.Suspicion == g.suspicion
+	return log.StaleKeyRisk == g.risk
 }
 
 // writtenAfter returns a time after which the source has written all that the local log lacks. It

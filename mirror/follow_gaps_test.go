@@ -70,24 +70,24 @@ type memSource struct {
 
 func (s memSource) OpenTxns() []OpenTxn { return s.open }
 
-// keyed is a following of a compacted topic, which also runs the checks that gaps need.
-type keyed struct {
-	*following
-	rules     StartRules
+// compactedFixture is a following of a compacted topic, which also runs the checks that gaps need.
+type compactedFixture struct {
+	*followerFixture
+	rules     LogStartPolicy
 	retention time.Duration // the source's delete.retention.ms
 	compacts  bool          // the source does, even if the copy does not
 	stillOpen []OpenTxn     // what the source says about its producers
 }
 
-func newKeyed(t *testing.T) *keyed {
-	c := &keyed{following: newFollowing(t), rules: StartRules{Follows: true, Delay: time.Hour}, retention: time.Hour}
+func newCompactedFixture(t *testing.T) *compactedFixture {
+	c := &compactedFixture{followerFixture: newFollowerFixture(t), rules: LogStartPolicy{Follows: true, Delay: time.Hour}, retention: time.Hour}
 	c.local.compacted = true
 	return c
 }
 
 // put writes a batch for each text at the source: "k=v" is a value and "k" a tombstone, with a
 // prefix such as "7:" in a transaction of that producer. "7:commit" and "7:abort" are markers.
-func (c *keyed) put(texts ...string) {
+func (c *compactedFixture) put(texts ...string) {
 	for _, text := range texts {
 		o := batch.BuilderOptions{}
 		if id, rest, inTxn := strings.Cut(text, ":"); inTxn {
@@ -112,32 +112,32 @@ func (c *keyed) put(texts ...string) {
 	}
 }
 
-func (c *keyed) clean(offsets ...int64) {
+func (c *compactedFixture) clean(offsets ...int64) {
 	for _, offset := range offsets {
 		c.source.remove(offset, offset+1)
 	}
 }
 
-func (c *keyed) sourceLog() SourceLog { return memSource{&c.source, c.stillOpen} }
+func (c *compactedFixture) sourceLog() SourceLog { return memSource{&c.source, c.stillOpen} }
 
 // copyTo copies the source's batches below an offset.
-func (c *keyed) copyTo(end int64) *Failure {
+func (c *compactedFixture) copyTo(end int64) *Failure {
 	c.t.Helper()
 	for range 8 {
 		compacts := c.local.compacted || c.compacts
 		c.SetSourceCleanup(SourceCleanup{Known: true, Compacts: compacts, DeleteRetention: c.retention})
-		q := c.Next(c.local.State())
+		q := c.NextRequest(c.local.State())
 		var s Step
 		if q.Check {
-			s = c.Checked(c.now, CheckResponse{To: q, Epoch: -1, Start: c.source.start, End: c.source.end}, &c.local)
+			s = c.HandleCheck(c.now, CheckResponse{Request: q, Epoch: -1, Start: c.source.start, End: c.source.end}, &c.local)
 		} else {
-			r := FetchResponse{To: q, Start: c.source.start, End: c.source.end, OutOfRange: q.From < c.source.start}
+			r := FetchResponse{Request: q, Start: c.source.start, End: c.source.end, OutOfRange: q.From < c.source.start}
 			for _, b := range c.source.batches {
 				if b.NextOffset() > q.From && b.BaseOffset() < end {
 					r.Records = append(r.Records, b...)
 				}
 			}
-			s = c.Fetched(c.now, r, &c.local)
+			s = c.HandleFetch(c.now, r, &c.local)
 		}
 		if s.OpenTxns != nil {
 			var err error
@@ -153,24 +153,24 @@ func (c *keyed) copyTo(end int64) *Failure {
 	return nil
 }
 
-func (c *keyed) copyAll() {
+func (c *compactedFixture) copyAll() {
 	c.t.Helper()
 	if f := c.copyTo(c.source.end); f != nil || c.local.end != c.source.end {
 		c.t.Fatalf("copied to %d of %d: %+v", c.local.end, c.source.end, f)
 	}
 }
 
-func (c *keyed) comparison() *KeyComparison {
+func (c *compactedFixture) comparison() *KeyComparison {
 	c.t.Helper()
 	k := c.KeyComparison(c.local.State())
 	if k == nil || !c.Progress(c.now, c.local.State()).KeysUnchecked {
-		c.t.Fatalf("no comparison is due, with %+v", c.local.suspicion)
+		c.t.Fatalf("no comparison is due, with %+v", c.local.risk)
 	}
 	return k
 }
 
 // stepUntil takes steps of a comparison until it has reached a phase.
-func (c *keyed) stepUntil(k *KeyComparison, phase comparisonPhase) error {
+func (c *compactedFixture) stepUntil(k *KeyComparison, phase comparisonPhase) error {
 	for k.phase != phase {
 		if _, err := k.Step(&c.local, c.sourceLog()); err != nil {
 			return err
@@ -179,16 +179,16 @@ func (c *keyed) stepUntil(k *KeyComparison, phase comparisonPhase) error {
 	return nil
 }
 
-// wantVerdict finishes the comparison. failure is a part of the expected reason, or "" for none.
-func (c *keyed) wantVerdict(failure string) {
+// wantResult finishes the comparison. failure is a part of the expected reason, or "" for none.
+func (c *compactedFixture) wantResult(failure string) {
 	c.t.Helper()
 	k := c.comparison()
 	if err := c.stepUntil(k, compared); err != nil {
 		c.t.Fatal(err)
 	}
-	f := c.Compared(k, c.rules, c.local.State())
+	f := c.FinishComparison(k, c.rules, c.local.State())
 	if (f != nil) != (failure != "") || c.KeysUnchecked() != (f != nil) ||
-		f != nil && (f.Reason != TombstonesMissed || !f.Anew || !strings.Contains(f.Text, failure)) {
+		f != nil && (f.Reason != TombstonesMissed || !f.FromScratch || !strings.Contains(f.Text, failure)) {
 		c.t.Fatalf("got %+v, want the failure %q", f, failure)
 	}
 }
@@ -213,7 +213,7 @@ func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 	} {
 		for _, variant := range []string{"at once", "new leader", "policy not copied", "little memory"} {
 			t.Run(name+", "+variant, func(t *testing.T) {
-				c := newKeyed(t)
+				c := newCompactedFixture(t)
 				c.local.compacted = variant != "policy not copied"
 				c.put(strings.Fields(test.copied)...)
 				c.copyAll()
@@ -227,7 +227,7 @@ func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 				case "little memory":
 					c.comparison().maxKeys = 1
 				}
-				c.wantVerdict(test.failure)
+				c.wantResult(test.failure)
 			})
 		}
 	}
@@ -235,7 +235,7 @@ func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 
 // A copy whose keys are not compared yet has not caught up and is not cut over, under any leader.
 func TestGapIsAppendedOnlyAfterItsSuspicionIsStored(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1", "a=2", "b=1")
 	c.clean(0)
 	c.copyAll()
@@ -245,17 +245,17 @@ func TestGapIsAppendedOnlyAfterItsSuspicionIsStored(t *testing.T) {
 	for range 2 { // the second time, the metadata still has the first suspicion
 		c.put("c=1", "c=2")
 		c.clean(c.source.end - 2)
-		r := FetchResponse{To: c.Next(c.local.State()), End: c.source.end, Records: c.source.batches[len(c.source.batches)-1]}
-		if s := c.Fetched(c.now, r, &c.local); len(s.Batches) > 0 || s.Wait == nil {
-			t.Fatalf("with %+v stored, the step is %+v", c.local.suspicion, s)
+		r := FetchResponse{Request: c.NextRequest(c.local.State()), End: c.source.end, Records: c.source.batches[len(c.source.batches)-1]}
+		if s := c.HandleFetch(c.now, r, &c.local); len(s.Batches) > 0 || s.Wait == nil {
+			t.Fatalf("with %+v stored, the step is %+v", c.local.risk, s)
 		}
 		c.copyAll()
-		c.wantVerdict("")
+		c.wantResult("")
 	}
 }
 
 func TestComparisonWaitsForTheRecordsThatReplacedAValue(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
 	c.put("b=1", "b=2")
@@ -267,12 +267,12 @@ func TestComparisonWaitsForTheRecordsThatReplacedAValue(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.copyAll()
-	c.wantVerdict("")
+	c.wantResult("")
 }
 
 // The source's cleaner stops at an open transaction, but a truncation there can reopen one.
 func TestComparisonWaitsForATransactionThatBeganBeforeTheGap(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1", "7:b=1")
 	c.copyAll()
 	c.put("c=1", "c=2")
@@ -283,11 +283,11 @@ func TestComparisonWaitsForATransactionThatBeganBeforeTheGap(t *testing.T) {
 	}
 	c.put("7:abort")
 	c.copyAll()
-	c.wantVerdict("")
+	c.wantResult("")
 }
 
 func TestGapDuringAComparisonBeginsItAnew(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
 	c.put("b=1", "b=2")
@@ -300,27 +300,27 @@ func TestGapDuringAComparisonBeginsItAnew(t *testing.T) {
 	c.put("a", "c=1")
 	c.clean(0, 3)
 	c.copyAll()
-	c.Compared(first, c.rules, c.local.State())
-	c.wantVerdict("deleted the key of offset 0")
+	c.FinishComparison(first, c.rules, c.local.State())
+	c.wantResult("deleted the key of offset 0")
 }
 
 func TestComparisonAllowsForTheLocalCleaner(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1", "b=1", "a")
 	c.copyAll()
 	c.put("c=1", "c=2")
 	c.clean(0, 2, 3)
 	c.copyAll()
-	if _, err := c.comparison().Step(&c.local, c.sourceLog()); err != nil || len(c.comparison().doubts) != 1 {
-		t.Fatal(err, c.comparison().doubts)
+	if _, err := c.comparison().Step(&c.local, c.sourceLog()); err != nil || len(c.comparison().suspects) != 1 {
+		t.Fatal(err, c.comparison().suspects)
 	}
 	c.local.remove(0, 1)
 	c.local.remove(2, 3)
-	c.wantVerdict("")
+	c.wantResult("")
 }
 
 func TestComparisonWithAReplicaThatStillHasTheTombstone(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1")
 	c.copyAll()
 	c.put("a", "b=1")
@@ -328,13 +328,13 @@ func TestComparisonWithAReplicaThatStillHasTheTombstone(t *testing.T) {
 	c.clean(0, 1)
 	c.copyAll()
 	c.source.batches = uncleaned
-	c.wantVerdict("deleted the key of offset 1")
+	c.wantResult("deleted the key of offset 1")
 }
 
 func TestKeysBelowTheSourcesStart(t *testing.T) {
 	const unknown = "unknown whether that key was deleted"
-	missTrim := func(follows bool) *keyed {
-		c := newKeyed(t)
+	missTrim := func(follows bool) *compactedFixture {
+		c := newCompactedFixture(t)
 		c.rules.Follows = follows
 		c.put("a=1", "b=1")
 		c.copyAll()
@@ -343,42 +343,42 @@ func TestKeysBelowTheSourcesStart(t *testing.T) {
 		c.copyAll()
 		return c
 	}
-	missTrim(false).wantVerdict(unknown)
+	missTrim(false).wantResult(unknown)
 
 	c := missTrim(true)
-	c.wantVerdict("")
-	stored := c.Suspicion(c.rules, c.local.State()).StoreIn(metadata.MirrorPartition{})
-	if c.local.suspicion = SuspicionOf(stored); c.local.suspicion != (Suspicion{At: 1}) {
+	c.wantResult("")
+	stored := c.StaleKeyRisk(c.rules, c.local.State()).StoreIn(metadata.MirrorPartition{})
+	if c.local.risk = StaleKeyRiskOf(stored); c.local.risk != (StaleKeyRisk{At: 1}) {
 		t.Fatalf("the metadata gets %+v", stored)
 	}
 	trimmed := c.local.State()
 	trimmed.Start = 3
-	if c.Suspicion(c.rules, trimmed) != (Suspicion{}) {
+	if c.StaleKeyRisk(c.rules, trimmed) != (StaleKeyRisk{}) {
 		t.Error("the suspicion outlives its records")
 	}
 	c.restart(0)
 	c.rules.Follows = false
 	c.copyAll()
-	c.Suspicion(c.rules, c.local.State())
-	c.wantVerdict(unknown)
+	c.StaleKeyRisk(c.rules, c.local.State())
+	c.wantResult(unknown)
 
-	for pause, failure := range map[time.Duration]string{time.Minute: "", time.Hour: unknown} {
-		c := newKeyed(t)
+	for outage, failure := range map[time.Duration]string{time.Minute: "", time.Hour: unknown} {
+		c := newCompactedFixture(t)
 		c.rules.Follows = false
 		c.put("a=1", "b=1")
 		c.copyAll()
 		c.source.trim(1)
 		c.put("c=1", "c=2")
 		c.clean(2)
-		c.now = c.now.Add(pause)
+		c.now = c.now.Add(outage)
 		c.restart(0)
 		c.copyAll()
-		c.wantVerdict(failure)
+		c.wantResult(failure)
 	}
 }
 
 func TestTrimOfATopicWithoutCompactionRaisesNoSuspicion(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.local.compacted = false
 	c.put("a=1")
 	c.copyAll()
@@ -392,22 +392,22 @@ func TestTrimOfATopicWithoutCompactionRaisesNoSuspicion(t *testing.T) {
 
 func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
 	const passes, anew = -1, 0
-	trim := func(to int64) func(*keyed) {
-		return func(c *keyed) { c.local.compacted = false; c.source.trim(to) }
+	trim := func(to int64) func(*compactedFixture) {
+		return func(c *compactedFixture) { c.local.compacted = false; c.source.trim(to) }
 	}
-	away := func(d time.Duration, cleaned ...int64) func(*keyed) {
-		return func(c *keyed) { c.now = c.now.Add(d); c.restart(0); c.clean(cleaned...) }
+	away := func(d time.Duration, cleaned ...int64) func(*compactedFixture) {
+		return func(c *compactedFixture) { c.now = c.now.Add(d); c.restart(0); c.clean(cleaned...) }
 	}
 	for name, test := range map[string]struct {
 		copied, later string
-		remove        func(*keyed)
+		remove        func(*compactedFixture)
 		at            int64
 	}{
 		"trimmed, and the producer goes on": {"x=1 7:a=1", "7:abort 7:b=1 7:commit", trim(3), 1},
 		"trimmed, and the producer is gone": {"x=1 7:a=1", "7:commit", trim(3), 1},
 		"trimmed, with two transactions":    {"x=1 8:b=1 7:a=1 8:commit", "7:abort x=2", trim(5), anew},
 		"trimmed, with none open":           {"7:a=1 7:commit", "7:b=1 7:abort x=1", trim(4), passes},
-		"trimmed, and still open": {"x=1 7:a=1", "x=2 x=3", func(c *keyed) {
+		"trimmed, and still open": {"x=1 7:a=1", "x=2 x=3", func(c *compactedFixture) {
 			trim(3)(c)
 			c.stillOpen = []OpenTxn{{7, 1}}
 		}, passes},
@@ -415,17 +415,17 @@ func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
 		"cleaned, with a batch left": {"7:a=1 7:b=1", "a=2 7:commit a=3", away(time.Hour, 0, 2), passes},
 		"cleaned after the marker":   {"x=1 7:a=1", "7:abort x=2 x=3", away(time.Hour, 1, 3), passes},
 		"cleaned in a short pause":   {"x=1 7:a=1", "x=2 7:abort x=3", away(time.Minute, 1, 2), passes},
-		"cleaned with a lowered setting": {"x=1 7:a=1", "7:abort x=2", func(c *keyed) {
+		"cleaned with a lowered setting": {"x=1 7:a=1", "7:abort x=2", func(c *compactedFixture) {
 			away(time.Minute, 1, 2)(c)
 			c.retention = time.Second
 		}, anew},
-		"emptied": {"x=1 7:a=1", "7:abort x=2", func(c *keyed) {
+		"emptied": {"x=1 7:a=1", "7:abort x=2", func(c *compactedFixture) {
 			c.source.batches[2] = batch.WithoutRecords(c.source.batches[2])
 			c.clean(1)
 		}, anew},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newKeyed(t)
+			c := newCompactedFixture(t)
 			c.put(strings.Fields(test.copied)...)
 			c.copyAll()
 			c.put(strings.Fields(test.later)...)
@@ -433,7 +433,7 @@ func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
 			if test.at != passes {
 				end := c.local.end
 				f := c.copyTo(c.source.end)
-				if f == nil || f.At != test.at && !f.Anew || f.Anew != (test.at == anew) || c.local.end != end ||
+				if f == nil || f.At != test.at && !f.FromScratch || f.FromScratch != (test.at == anew) || c.local.end != end ||
 					!strings.Contains(f.Text, "producer 7") {
 					t.Fatalf("%+v, with the log at %d", f, c.local.end)
 				}
@@ -446,7 +446,7 @@ func TestGapThatMayHaveHeldAMarkerFailsThePartition(t *testing.T) {
 }
 
 func TestSlowFirstCopyOutlivesTheCleanerInsideTransactions(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	for i := range 10 {
 		c.put(fmt.Sprint("7:a=", i), fmt.Sprint("b=", i), "7:commit")
 	}
@@ -459,52 +459,52 @@ func TestSlowFirstCopyOutlivesTheCleanerInsideTransactions(t *testing.T) {
 		c.now = c.now.Add(30 * time.Minute)
 	}
 	c.copyAll()
-	c.wantVerdict("")
+	c.wantResult("")
 }
 
 func TestFailureKeepsASuspicionByCopyingAnew(t *testing.T) {
 	failed := metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7, Reason: "why"}
-	got := Suspicion{Unchecked: true, At: 3}.StoreIn(failed)
-	failed.Anew = true
-	if got != failed || SuspicionOf(got) != (Suspicion{}) {
+	got := StaleKeyRisk{Unchecked: true, At: 3}.StoreIn(failed)
+	failed.FromScratch = true
+	if got != failed || StaleKeyRiskOf(got) != (StaleKeyRisk{}) {
 		t.Errorf("the metadata gets %+v", got)
 	}
 }
 
 func TestSuspectPartitionHoldsUpACutoverAndIsListed(t *testing.T) {
 	for _, stored := range []bool{false, true} { // the leader's report and the image may each be the newer
-		c := newControlled(t, sourceTopic("a", 1))
+		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
-		look := quietLook(c.now.Add(StillFor))
+		look := idleInput(c.now.Add(QuietPeriod))
 		if stored {
-			c.fail("a", Suspicion{Unchecked: true, At: 3}.StoreIn(metadata.MirrorPartition{}))
+			c.fail("a", StaleKeyRisk{Unchecked: true, At: 3}.StoreIn(metadata.MirrorPartition{}))
 		} else {
 			p := look.Progress[a0]
 			p.KeysUnchecked = true
 			look.Progress[a0] = p
 		}
-		if s := Status(c.im, c.target().Mirror, look.Gathered, StatusOptions{}); s.UncheckedPartitions != 1 {
+		if s := Status(c.im, c.target().Mirror, look.BrokerReports, StatusOptions{}); s.UncheckedPartitions != 1 {
 			t.Errorf("the status is %+v", s)
 		}
-		if losses := c.target().FailoverLosses(Gathered{}); stored && losses[0].Reason != uncheckedKeys {
+		if losses := c.target().FailoverLosses(BrokerReports{}); stored && losses[0].Reason != uncheckedKeys {
 			t.Errorf("a failover lists %+v", losses)
 		}
-		var still Stillness
+		var checker CutoverChecker
 		target := c.cutover(false)
-		still.Judge(target, quietLook(c.now))
-		wantNotes(t, still.Judge(target, look).Waiting, "deleted keys may still be here")
+		checker.Check(target, idleInput(c.now))
+		wantNotes(t, checker.Check(target, look).Waiting, "deleted keys may still be here")
 	}
 }
 
 func TestCutoverKeepsNoTrimmedKeysThatMayHaveBeenDeleted(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1))
+	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
-	c.fail("a", Suspicion{At: 3}.StoreIn(metadata.MirrorPartition{}))
-	var still Stillness
+	c.fail("a", StaleKeyRisk{At: 3}.StoreIn(metadata.MirrorPartition{}))
+	var checker CutoverChecker
 	target := c.cutover(false)
-	still.Judge(target, quietLook(c.now))
-	wantNotes(t, still.Judge(target, quietLook(c.now.Add(StillFor))).Waiting)
+	checker.Check(target, idleInput(c.now))
+	wantNotes(t, checker.Check(target, idleInput(c.now.Add(QuietPeriod))).Waiting)
 	keeping := *target.Topics[0]
 	keeping.Deletions, target.Topics = metadata.DeleteNothing, []*metadata.MirrorTopic{&keeping}
-	wantNotes(t, still.Judge(target, quietLook(c.now.Add(StillFor))).Waiting, "keys below offset 3")
+	wantNotes(t, checker.Check(target, idleInput(c.now.Add(QuietPeriod))).Waiting, "keys below offset 3")
 }

@@ -35,12 +35,12 @@ func fillersAtEnd(start, end int64, local LocalLog) (int64, error) {
 	return from, nil
 }
 
-// proveFillers compares a response with the fillers at the local log's end.
-func (f *Follower) proveFillers(r FetchResponse, log LogState, local LocalLog) Step {
+// verifyFillers compares a response with the fillers at the local log's end.
+func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) Step {
 	if f.filledFrom == noFillers {
 		return Step{}
 	}
-	found, next, err := firstRecordIn(Page{Records: r.Records}, mark.Range{From: r.To.From, To: log.End})
+	found, next, err := firstRecordIn(Page{Records: r.Records}, mark.Range{From: r.Request.From, To: log.End})
 	switch {
 	case errors.Is(err, ErrNothingYet):
 	case err != nil:
@@ -116,7 +116,7 @@ const sourceHasHole = "; this copy may also have records that a repair of the so
 func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 	log := local.State()
 	replaced, repaired := mark.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
-	if f.Anew || log.Suspicion.Unchecked {
+	if f.FromScratch || log.StaleKeyRisk.Unchecked {
 		replaced.From = log.Start
 	} else if !repaired {
 		return
@@ -159,27 +159,27 @@ type HoleCheck struct {
 	unread mark.Range   // of the local log
 	holes  []mark.Range // found there, and not proven yet
 
-	// Mended says that the local log has shown no hole, as after a recovery.
-	Mended  bool
+	// NoHoles says that the local log has shown no hole, as after a recovery.
+	NoHoles bool
 	Failure *Failure
 }
 
-// HolesUnproven reports whether the local log may have a hole that the source can fill.
-func (f *Follower) HolesUnproven(log LogState) bool { return !f.holesProven && !log.Holes.Empty() }
+// HolesUnverified reports whether the local log may have a hole that the source can fill.
+func (f *Follower) HolesUnverified(log LogState) bool { return !f.holesVerified && !log.Holes.Empty() }
 
 // HoleCheck returns the check that is to run now, or nil.
 func (f *Follower) HoleCheck(log LogState) *HoleCheck {
-	if !f.HolesUnproven(log) || !f.Verified() {
+	if !f.HolesUnverified(log) || !f.Verified() {
 		return nil
 	}
 	if f.holes == nil {
-		f.holes = &HoleCheck{unread: mark.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, Mended: true}
+		f.holes = &HoleCheck{unread: mark.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, NoHoles: true}
 	}
 	return f.holes
 }
 
-// HolesChecked takes the result of the HoleCheck, which is done.
-func (f *Follower) HolesChecked() { f.holesProven = f.holes.Failure == nil }
+// FinishHoleCheck takes the result of the HoleCheck, which is done.
+func (f *Follower) FinishHoleCheck() { f.holesVerified = f.holes.Failure == nil }
 
 // Step reads one page of either log. After an error, such as ErrNothingYet, the caller tries again
 // later.
@@ -188,7 +188,7 @@ func (c *HoleCheck) Step(local LocalLog, source SourceLog) (done bool, err error
 	c.unread.From = max(c.unread.From, log.Start)
 	switch {
 	case len(c.holes) > 0:
-		err = c.askSource(local, source)
+		err = c.checkSource(local, source)
 	case !c.unread.Empty():
 		err = c.findHoles(log, local)
 	}
@@ -209,7 +209,7 @@ func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
 			hole.To = b.NextOffset()
 		}
 		if !hole.Empty() && hole.From < c.unread.To {
-			c.holes, c.Mended = append(c.holes, hole), false
+			c.holes, c.NoHoles = append(c.holes, hole), false
 		}
 		c.unread.From = b.NextOffset()
 		return nil
@@ -218,7 +218,7 @@ func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
 	return err
 }
 
-func (c *HoleCheck) askSource(local LocalLog, source SourceLog) error {
+func (c *HoleCheck) checkSource(local LocalLog, source SourceLog) error {
 	hole := &c.holes[0]
 	page, err := source.Read(hole.From, false)
 	if err != nil {

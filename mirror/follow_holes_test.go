@@ -12,12 +12,12 @@ import (
 // repair gives up records of a log that has one batch for each offset.
 func (l *memLog) repair(offsets ...int64) {
 	for _, at := range offsets {
-		l.batches[at], l.holes = batch.Empty(at, at+1, 0), l.holes.Span(mark.Range{From: at, To: at + 1})
+		l.batches[at], l.holes = batch.NewFiller(at, at+1, 0), l.holes.Span(mark.Range{From: at, To: at + 1})
 	}
 }
 
-func newRepairedCopy(t *testing.T) *following {
-	c := newFollowing(t)
+func newRepairedFixture(t *testing.T) *followerFixture {
+	c := newFollowerFixture(t)
 	c.source.write(0, 1, "a", "b", "c", "d", "e", "f")
 	c.catchUp()
 	c.local.repair(1, 3)
@@ -27,21 +27,21 @@ func newRepairedCopy(t *testing.T) *following {
 
 func TestHoleFailsTheCopyOnlyIfTheSourceCanFillIt(t *testing.T) {
 	for name, test := range map[string]struct {
-		change func(*following)
+		change func(*followerFixture)
 		at     int64 // 0: no failure
 	}{
-		"intact":             {func(*following) {}, 1},
-		"a gap for a filler": {func(c *following) { c.local.remove(1, 2) }, 1},
-		"one is trimmed":     {func(c *following) { c.source.trim(2) }, 3},
-		"one is lost":        {func(c *following) { c.source.repair(1) }, 3},
-		"both are gone":      {func(c *following) { c.source.repair(1); c.source.remove(3, 4) }, 0},
-		"compacted only here": {func(c *following) {
+		"intact":             {func(*followerFixture) {}, 1},
+		"a gap for a filler": {func(c *followerFixture) { c.local.remove(1, 2) }, 1},
+		"one is trimmed":     {func(c *followerFixture) { c.source.trim(2) }, 3},
+		"one is lost":        {func(c *followerFixture) { c.source.repair(1) }, 3},
+		"both are gone":      {func(c *followerFixture) { c.source.repair(1); c.source.remove(3, 4) }, 0},
+		"compacted only here": {func(c *followerFixture) {
 			c.source.repair(1, 3)
 			c.local.remove(2, 3)
 			c.local.compacted = true
 		}, 0},
 	} {
-		c := newRepairedCopy(t)
+		c := newRepairedFixture(t)
 		test.change(c)
 		c.catchUp()
 		wantProven := func(want bool) {
@@ -57,16 +57,16 @@ func TestHoleFailsTheCopyOnlyIfTheSourceCanFillIt(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.HolesChecked()
+		c.FinishHoleCheck()
 		wantProven(test.at == 0)
-		if f := check.Failure; check.Mended || f != nil && (f.At != test.at || f.Anew) {
-			t.Errorf("%s: %+v, mended %v", name, f, check.Mended)
+		if f := check.Failure; check.NoHoles || f != nil && (f.At != test.at || f.FromScratch) {
+			t.Errorf("%s: %+v, mended %v", name, f, check.NoHoles)
 		}
 	}
 }
 
 func TestOneRecoveryMendsAForkAndAHole(t *testing.T) {
-	c := newRepairedCopy(t)
+	c := newRepairedFixture(t)
 	c.source.truncate(5)
 	c.source.write(1, 1, "x")
 	c.SetSourceEpoch(1)
@@ -76,7 +76,7 @@ func TestOneRecoveryMendsAForkAndAHole(t *testing.T) {
 func TestFilledOffsetsAreAskedForAgain(t *testing.T) {
 	for _, restarts := range []bool{false, true} {
 		for _, withheld := range []bool{false, true} {
-			c := newFollowing(t)
+			c := newFollowerFixture(t)
 			c.local.compacted = true
 			c.source.write(0, 1, "a")
 			c.catchUp()
@@ -99,7 +99,7 @@ func TestFilledOffsetsAreAskedForAgain(t *testing.T) {
 				continue
 			}
 			c.catchUp()
-			if q := c.Next(c.local.State()); q.From != c.local.end {
+			if q := c.NextRequest(c.local.State()); q.From != c.local.end {
 				t.Errorf("proven offsets are fetched again: %+v", q)
 			}
 		}
@@ -107,26 +107,26 @@ func TestFilledOffsetsAreAskedForAgain(t *testing.T) {
 }
 
 func TestHoleAtTheSourceIsNoDeletedKey(t *testing.T) {
-	c := newKeyed(t)
+	c := newCompactedFixture(t)
 	c.put("a=1", "b=1")
 	c.copyAll()
 	c.source.repair(0)
 	c.put("c=1", "c=2")
 	c.clean(2)
 	c.copyAll()
-	c.wantVerdict("")
+	c.wantResult("")
 }
 
 func TestRecordsThatTheSourceHasLostAreDiscardedOnlyWithConsent(t *testing.T) {
 	for _, lost := range [][]int64{nil, {0}, {5}} {
-		c := newRepairedCopy(t)
+		c := newRepairedFixture(t)
 		c.source.repair(lost...)
-		f, topic := &Failure{Reason: Diverged, At: 1, Anew: slices.Contains(lost, 0)}, &metadata.MirrorTopic{Name: "t"}
+		f, topic := &Failure{Reason: Diverged, At: 1, FromScratch: slices.Contains(lost, 0)}, &metadata.MirrorTopic{Name: "t"}
 		f.NoteSourceHole(&c.local, memSource{memLog: &c.source})
 		topic.SetPartition(f.StoreIn(metadata.MirrorPartition{}))
 		for _, consent := range []bool{false, true} {
-			r := Recovery{Progress: Progresses{{"t", 0}: {End: 6}}, DiscardOlder: consent}
-			if _, err := r.discards(topic, 0, &SourceTopic{Starts: []int64{0}}); (err == nil) != (consent || lost == nil) {
+			r := Recovery{Progress: ProgressMap{{"t", 0}: {End: 6}}, DiscardOlder: consent}
+			if _, err := r.lossOf(topic, 0, &SourceTopic{Starts: []int64{0}}); (err == nil) != (consent || lost == nil) {
 				t.Errorf("lost %v, consent %v: %v", lost, consent, err)
 			}
 		}

@@ -32,26 +32,26 @@ type KeyComparison struct {
 	merged, end int64
 	next, until int64
 
-	source  sourceRecords
-	doubts  map[keyDigest]doubt
-	maxKeys int
-	trimmed bool // the values below the source's log start are in doubt too
+	source   sourceRecords
+	suspects map[keyDigest]suspectKey
+	maxKeys  int
+	trimmed  bool // the values below the source's log start are in doubt too
 
-	deleted  int64 // the offset of a record whose key the source has deleted; -1 for none
-	unproven int64 // the offset after the last trimmed record whose key is still in doubt
+	deleted      int64 // the offset of a record whose key the source has deleted; -1 for none
+	unverifiedTo int64 // the offset after the last trimmed record whose key is still in doubt
 }
 
 type comparisonPhase int8
 
 const (
 	merging comparisonPhase = iota
-	followingCopy
+	catchingUp
 	confirming
 	compared
 )
 
-// maxKeysInDoubt bounds the memory of a comparison to about 30 MB.
-const maxKeysInDoubt = 400_000
+// maxSuspectKeys bounds the memory of a comparison to about 30 MB.
+const maxSuspectKeys = 400_000
 
 // keyDigest stands for a key. Nobody can craft keys with the same digest.
 type keyDigest [16]byte
@@ -61,8 +61,8 @@ func digestOf(key []byte) keyDigest {
 	return keyDigest(sum[:len(keyDigest{})])
 }
 
-// doubt says why the source may have deleted a key.
-type doubt struct {
+// suspectKey says why the source may have deleted a key.
+type suspectKey struct {
 	offset  int64 // of the record that only one log has
 	trimmed bool  // it lies below the source's log start, which proves nothing
 	live    bool  // the confirmation has found a local value of the key, and no tombstone after it
@@ -71,30 +71,30 @@ type doubt struct {
 // Each comparison reads the whole partition, and the next gap makes it worthless. So a repeated one
 // waits for a time without gaps, which doubles with each repetition.
 const (
-	firstRest    = 3 * time.Second
-	maxDoublings = 8
-	calmFor      = time.Hour
+	minComparisonBackoff = 3 * time.Second
+	maxDoublings         = 8
+	backoffResetAfter    = time.Hour
 )
 
-// ComparisonRests reports whether it is too early to call KeyComparison. A cut-over waits no longer
+// InComparisonBackoff reports whether it is too early to call KeyComparison. A cut-over waits no longer
 // than it does for the source to stand still.
-func (f *Follower) ComparisonRests(now time.Time, cutover bool) bool {
+func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 	g := &f.gaps
 	if g.comparison != nil || g.comparisons == 0 {
 		return false
 	}
-	rest := firstRest << min(g.comparisons-1, maxDoublings)
+	backoff := minComparisonBackoff << min(g.comparisons-1, maxDoublings)
 	if cutover {
-		rest = StillFor
+		backoff = QuietPeriod
 	}
-	return now.Sub(g.gapAt) < rest
+	return now.Sub(g.gapAt) < backoff
 }
 
 // KeyComparison returns the comparison that is to run now, or nil. Call it before each step,
 // because a new gap ends a comparison, and a later one begins anew.
 func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	g := &f.gaps
-	if !g.suspicion.Unchecked || !f.Verified() {
+	if !g.risk.Unchecked || !f.Verified() {
 		return nil
 	}
 	if g.compareAt == unknownEnd {
@@ -105,15 +105,15 @@ func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	if g.comparison == nil && log.HighWatermark >= min(g.compareAt, f.source.end) && log.Stable >= g.lastGap {
 		g.comparisons++
 		g.comparison = &KeyComparison{
-			end: unknownEnd, doubts: map[keyDigest]doubt{}, maxKeys: maxKeysInDoubt, trimmed: g.late, deleted: -1,
+			end: unknownEnd, suspects: map[keyDigest]suspectKey{}, maxKeys: maxSuspectKeys, trimmed: g.pastRetention, deleted: -1,
 		}
 	}
 	return g.comparison
 }
 
-// Compared takes the result of a comparison that is done. It returns the failure of the partition,
+// FinishComparison takes the result of a comparison that is done. It returns the failure of the partition,
 // or nil. It ignores a comparison that a gap has ended.
-func (f *Follower) Compared(c *KeyComparison, rules StartRules, log LogState) *Failure {
+func (f *Follower) FinishComparison(c *KeyComparison, rules LogStartPolicy, log LogState) *Failure {
 	g := &f.gaps
 	var text string
 	switch {
@@ -122,15 +122,15 @@ func (f *Follower) Compared(c *KeyComparison, rules StartRules, log LogState) *F
 	case c.deleted >= 0:
 		text = fmt.Sprintf("the source deleted the key of offset %d, and removed the tombstone before it was "+
 			"copied; raise delete.retention.ms at the source or stop its producers, then recover", c.deleted)
-	case c.unproven > log.Start && !f.TrimsLater(rules, log):
+	case c.unverifiedTo > log.Start && !f.HasPendingTrim(rules, log):
 		text = fmt.Sprintf("the source removed records before they were copied, and has trimmed offset %d, which "+
 			"stays here, so it is unknown whether that key was deleted; raise delete.retention.ms and the "+
-			"retention at the source or stop its producers, then recover", c.unproven-1)
+			"retention at the source or stop its producers, then recover", c.unverifiedTo-1)
 	default:
-		g.suspicion, g.late, g.comparison = Suspicion{At: c.unproven}, false, nil
+		g.risk, g.pastRetention, g.comparison = StaleKeyRisk{At: c.unverifiedTo}, false, nil
 		return nil
 	}
-	return &Failure{Reason: TombstonesMissed, At: log.Start, Anew: true, Text: text}
+	return &Failure{Reason: TombstonesMissed, At: log.Start, FromScratch: true, Text: text}
 }
 
 // Step reads one page of the local log, and what it needs of the source. After an error, such as
@@ -140,8 +140,8 @@ func (c *KeyComparison) Step(local LocalLog, source SourceLog) (done bool, err e
 	switch c.phase {
 	case merging:
 		err = c.merge(log, local, source)
-	case followingCopy:
-		err = c.follow(log, local)
+	case catchingUp:
+		err = c.catchUp(log, local)
 	case confirming:
 		err = c.confirm(log, local)
 	}
@@ -152,15 +152,15 @@ func (c *KeyComparison) merge(log LogState, local LocalLog, source SourceLog) er
 	if c.end == unknownEnd {
 		c.end, c.merged, c.source.next = log.Stable, log.Start, log.Start
 	}
-	if c.merged = max(c.merged, log.Start); c.merged >= c.end || len(c.doubts) >= c.maxKeys {
-		if err := c.passSourceBelow(min(c.merged, c.end), source); err != nil {
+	if c.merged = max(c.merged, log.Start); c.merged >= c.end || len(c.suspects) >= c.maxKeys {
+		if err := c.skipSourceBelow(min(c.merged, c.end), source); err != nil {
 			return err
 		}
-		c.phase, c.next, c.until = followingCopy, c.merged, unknownEnd
+		c.phase, c.next, c.until = catchingUp, c.merged, unknownEnd
 		return nil
 	}
 	return readKeys(local, &c.merged, c.end, func(r *batch.Record) error {
-		if err := c.passSourceBelow(r.Offset, source); err != nil {
+		if err := c.skipSourceBelow(r.Offset, source); err != nil {
 			return err
 		}
 		shared, err := c.source.take(r.Offset, source)
@@ -170,73 +170,73 @@ func (c *KeyComparison) merge(log LogState, local LocalLog, source SourceLog) er
 		shared = shared || c.source.hasLost(r.Offset) // a loss is not a deletion
 		trimmed := !shared && r.Offset < c.source.start
 		if shared || r.Value == nil || trimmed && !c.trimmed {
-			c.endDoubt(r.Key)
+			c.clearSuspect(r.Key)
 		} else {
-			c.doubts[digestOf(r.Key)] = doubt{offset: r.Offset, trimmed: trimmed}
+			c.suspects[digestOf(r.Key)] = suspectKey{offset: r.Offset, trimmed: trimmed}
 		}
 		return nil
 	})
 }
 
-// passSourceBelow passes the source's records below an offset, which the local log lacks. A
+// skipSourceBelow passes the source's records below an offset, which the local log lacks. A
 // tombstone among them was missed, if another replica of the source removed it first.
-func (c *KeyComparison) passSourceBelow(offset int64, source SourceLog) error {
+func (c *KeyComparison) skipSourceBelow(offset int64, source SourceLog) error {
 	for {
 		r, err := c.source.peek(offset-1, source)
 		if r == nil {
 			return err
 		}
 		if r.tombstone {
-			c.doubts[r.key] = doubt{offset: r.offset}
+			c.suspects[r.key] = suspectKey{offset: r.offset}
 		}
 		c.source.records = c.source.records[1:]
 	}
 }
 
-func (c *KeyComparison) endDoubt(key []byte) {
-	if len(c.doubts) > 0 {
-		delete(c.doubts, digestOf(key))
+func (c *KeyComparison) clearSuspect(key []byte) {
+	if len(c.suspects) > 0 {
+		delete(c.suspects, digestOf(key))
 	}
 }
 
-func (c *KeyComparison) follow(log LogState, local LocalLog) error {
+func (c *KeyComparison) catchUp(log LogState, local LocalLog) error {
 	if c.until == unknownEnd && log.HighWatermark >= c.source.end {
 		c.until = log.Stable // the source compacts nothing because of a record above its stable offset
 	}
 	c.next = max(c.next, log.Start)
 	switch {
-	case len(c.doubts) == 0 || c.until != unknownEnd && c.next >= c.until:
+	case len(c.suspects) == 0 || c.until != unknownEnd && c.next >= c.until:
 		c.phase, c.next = confirming, log.Start
 		return nil
 	case c.next >= log.Stable:
 		return ErrNothingYet
 	}
 	return readKeys(local, &c.next, log.Stable, func(r *batch.Record) error {
-		c.endDoubt(r.Key)
+		c.clearSuspect(r.Key)
 		return nil
 	})
 }
 
 func (c *KeyComparison) confirm(log LogState, local LocalLog) error {
-	if c.next = max(c.next, log.Start); len(c.doubts) > 0 && c.next < c.merged {
+	if c.next = max(c.next, log.Start); len(c.suspects) > 0 && c.next < c.merged {
 		return readKeys(local, &c.next, c.merged, func(r *batch.Record) error {
 			key := digestOf(r.Key)
-			if d, ok := c.doubts[key]; ok {
+			if d, ok := c.suspects[key]; ok {
 				d.live = r.Value != nil
-				c.doubts[key] = d
+				c.suspects[key] = d
 			}
 			return nil
 		})
 	}
-	for _, d := range c.doubts {
+	for _, d := range c.suspects {
 		switch {
 		case d.live && d.trimmed:
-			c.unproven = max(c.unproven, d.offset+1)
+			c.unverifiedTo = max(c.unverifiedTo, d.offset+1)
 		case d.live:
 			c.deleted = max(c.deleted, d.offset)
 		}
 	}
-	clear(c.doubts)
+	clear(c.suspects)
 	c.phase = merging
 	if c.merged >= c.end || c.deleted >= 0 {
 		c.phase = compared

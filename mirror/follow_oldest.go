@@ -24,19 +24,19 @@ type oldestRecords struct {
 	early, outdated bool
 }
 
-// KeptSince returns the timestamp for CheckResponse.FirstKept, if a check must ask for that offset.
+// RetentionCutoff returns the timestamp for CheckResponse.FirstRetained, if a check must ask for that offset.
 // sourceStart is the log start that the source has just reported.
-func KeptSince(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
-	millis, ask = log.Retention.KeepsSince(now, log)
+func RetentionCutoff(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
+	millis, ask = log.Retention.RetainsSince(now, log)
 	return millis, ask && sourceStart < log.Start
 }
 
-func (o oldestRecords) after(r CheckResponse, log LogState) oldestRecords {
-	asked := cmp.Or(r.KeptOf, &log)
+func (o oldestRecords) updated(r CheckResponse, log LogState) oldestRecords {
+	asked := cmp.Or(r.LogAtRequest, &log)
 	early := o.outdated || o.retention != asked.Retention || o.early && o.start == asked.Start
 	o = oldestRecords{retention: asked.Retention, start: asked.Start, early: early}
-	if r.FirstKept != nil {
-		o.from, o.to = *r.FirstKept, log.Start
+	if r.FirstRetained != nil {
+		o.from, o.to = *r.FirstRetained, log.Start
 	}
 	return o
 }
@@ -45,29 +45,31 @@ func (o oldestRecords) after(r CheckResponse, log LogState) oldestRecords {
 // not recover twice.
 func (o oldestRecords) addTo(s Step) Step {
 	if f := s.Failure; f != nil && o.from < o.to {
-		f.Anew, f.Text = true, f.Text+"; it also has older records, so all are copied again"
+		f.FromScratch, f.Text = true, f.Text+"; it also has older records, so all are copied again"
 	}
 	return s
 }
 
-// lacking counts the offsets below the local log start that the copy should have, as far as the
+// missingOldest counts the offsets below the local log start that the copy should have, as far as the
 // source still has them.
-func (f *Follower) lacking() int64 { return max(0, f.oldest.to-max(f.oldest.from, f.source.start)) }
+func (f *Follower) missingOldest() int64 {
+	return max(0, f.oldest.to-max(f.oldest.from, f.source.start))
+}
 
 // OldestUnchecked reports whether the log must be checked again, because it starts above the
 // source's and the last check does not cover a change of its retention.
-func (f *Follower) OldestUnchecked(log LogState) bool { return f.doubtsOldest(log) && f.Verified() }
+func (f *Follower) OldestUnchecked(log LogState) bool { return f.oldestUnverified(log) && f.Verified() }
 
-// doubtsOldest is OldestUnchecked, but also holds while that check is under way.
-func (f *Follower) doubtsOldest(log LogState) bool {
+// oldestUnverified is OldestUnchecked, but also holds while that check is under way.
+func (f *Follower) oldestUnverified(log LogState) bool {
 	o := &f.oldest
 	o.outdated = o.outdated || o.retention != log.Retention
 	return f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
 }
 
-// LacksOldest explains Progress.Lacking to the user of the named mirror.
-func LacksOldest(p Progress, mirror string) string {
+// ExplainMissingOldest explains Progress.MissingOldest to the user of the named mirror.
+func ExplainMissingOldest(p Progress, mirror string) string {
 	return fmt.Sprintf("the mirror partition starts at offset %d, but the source still has %d earlier offsets that "+
 		"are within this cluster's retention limits; run `kctl mirror recover %s` to copy the partition again",
-		p.Start, p.Lacking, humanize.ShellWord(mirror))
+		p.Start, p.MissingOldest, humanize.ShellQuote(mirror))
 }

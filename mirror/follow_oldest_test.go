@@ -8,7 +8,9 @@ import (
 func TestDeletionByAnEarlierRetentionIsChecked(t *testing.T) {
 	short, long := Retention{time.Second, -1}, Retention{-1, -1}
 	log := func(r Retention, start int64) LogState { return LogState{Start: start, End: 9, Retention: r} }
-	check := func(f *Follower, asked, now LogState) { f.oldest = f.oldest.after(CheckResponse{KeptOf: &asked}, now) }
+	check := func(f *Follower, asked, now LogState) {
+		f.oldest = f.oldest.updated(CheckResponse{LogAtRequest: &asked}, now)
+	}
 	for name, history := range map[string]func(*Follower){
 		"the deletion follows the check":     func(f *Follower) { check(f, log(long, 0), log(long, 0)) },
 		"the retention changes in the check": func(f *Follower) { check(f, log(short, 5), log(long, 5)) },

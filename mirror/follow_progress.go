@@ -14,9 +14,9 @@ import (
 // known to be complete up to that time, and the source's end becomes the next goal. This also works
 // for a copy of a busy topic, which never quite reaches the source's end.
 type sourceEnds struct {
-	known      bool
-	start, end int64
-	answeredAt time.Time
+	known       bool
+	start, end  int64
+	respondedAt time.Time
 	// listedEnd is the source's end at listedAt, learned outside a fetch. It counts only for the lag.
 	listedEnd int64
 	listedAt  time.Time
@@ -33,8 +33,8 @@ type sourceEnds struct {
 func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	switch {
 	case !s.known:
-	case logEnd >= s.end && s.answeredAt.After(s.completeAt):
-		s.completeAt = s.answeredAt
+	case logEnd >= s.end && s.respondedAt.After(s.completeAt):
+		s.completeAt = s.respondedAt
 	case logEnd >= s.goal && s.goalAt.After(s.completeAt):
 		s.completeAt = s.goalAt
 	}
@@ -44,30 +44,30 @@ func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogState) {
 	s := &f.source
 	s.updateCompleteAt(log.End)
-	if now.Sub(s.answeredAt) >= closely { // the response may have been under way for all that time
+	if now.Sub(s.respondedAt) >= inSyncWindow { // the response may have been under way for all that time
 		f.gaps.resumedAt = now
 	}
 	if !s.known || log.End >= s.goal {
 		s.goal, s.goalAt = end, now
 	}
-	s.known, s.start, s.end, s.answeredAt = true, max(start, 0), end, now
+	s.known, s.start, s.end, s.respondedAt = true, max(start, 0), end, now
 	if log.Start == log.End {
 		f.startWhileEmpty = max(f.startWhileEmpty, s.start)
 	}
 }
 
-// Unchanged tells the follower that the source answered a fetch at the given time and left this
+// NoteUnchanged tells the follower that the source answered a fetch at the given time and left this
 // partition out. In a fetch session (KIP-227), that means that the partition has not changed.
-func (f *Follower) Unchanged(at time.Time) {
-	if f.source.known && at.After(f.source.answeredAt) {
-		f.source.answeredAt = at
+func (f *Follower) NoteUnchanged(at time.Time) {
+	if f.source.known && at.After(f.source.respondedAt) {
+		f.source.respondedAt = at
 	}
 }
 
-// Listed tells the follower the source's high watermark at the given time, which the caller has
+// NoteEndOffset tells the follower the source's high watermark at the given time, which the caller has
 // asked for because it cannot fetch. An offset below the known one is ignored: only a check can say
 // what that means.
-func (f *Follower) Listed(at time.Time, end int64, log LogState) {
+func (f *Follower) NoteEndOffset(at time.Time, end int64, log LogState) {
 	s := &f.source
 	if !s.known || end < s.end {
 		return
@@ -83,7 +83,7 @@ func (f *Follower) Behind(log LogState) bool {
 	if f.phase == copying { // the fetch may begin earlier, at fillers
 		return f.source.end > max(log.End, f.checkedStart)
 	}
-	return f.phase != checking && f.source.end > f.Next(log).From
+	return f.phase != checking && f.source.end > f.NextRequest(log).From
 }
 
 // Progress says how far one partition has been copied, as its local leader knows it.
@@ -98,7 +98,7 @@ type Progress struct {
 	// BytesLeft mean nothing.
 	Known                  bool
 	SourceStart, SourceEnd int64
-	AnsweredAt             time.Time
+	RespondedAt            time.Time
 	LagRecords             int64         // in offsets, with markers and compacted records; -1: unknown
 	Lag                    time.Duration // for how long the source may have had uncopied records; -1 unknown
 	BytesLeft              int64         // an estimate; -1 unknown
@@ -107,15 +107,15 @@ type Progress struct {
 	// current leader epoch.
 	Verified bool
 	// KeysUnchecked says that the local log may have keys that the source has deleted; see
-	// Suspicion.
+	// StaleKeyRisk.
 	KeysUnchecked                    bool
 	BytesCopied                      int64 // since this broker became the leader
 	BytesPerSecond, RecordsPerSecond float64
 	Missed                           int64 // offsets that the source deleted before they were copied
 
-	// Lacking counts the source's offsets below the local log start that the local retention would
+	// MissingOldest counts the source's offsets below the local log start that the local retention would
 	// keep. They are part of LagRecords, and only copying the partition again brings them.
-	Lacking int64
+	MissingOldest int64
 
 	// Unexpired counts the offsets below PendingStart that the topic's retention would still keep.
 	// Unassessed says that it has yet to be counted for the source's newest log start.
@@ -128,9 +128,9 @@ type Progress struct {
 	Problem      string // why the partition is not being copied; "" if all is well
 }
 
-// silentAfter is how long the source may give no answer before a copy that was complete no longer
+// sourceSilenceTimeout is how long the source may give no answer before a copy that was complete no longer
 // reports a lag of zero.
-const silentAfter = 15 * time.Second
+const sourceSilenceTimeout = 15 * time.Second
 
 // Progress returns the offsets of the local log and the source, and the lag between them.
 func (f *Follower) Progress(now time.Time, log LogState) Progress {
@@ -140,14 +140,14 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
 		Verified: f.Verified() && !f.OldestUnchecked(log), KeysUnchecked: f.KeysUnchecked(),
 	}
-	unproven := log.Damaged || f.HolesUnproven(log) || f.phase == comparing && f.filledFrom < log.End
-	p.Verified = p.Verified && !unproven
+	unverified := log.Corrupt || f.HolesUnverified(log) || f.phase == comparing && f.filledFrom < log.End
+	p.Verified = p.Verified && !unverified
 	if !s.known {
 		return p
 	}
-	p.SourceStart, p.SourceEnd, p.AnsweredAt = s.start, s.end, s.answeredAt
-	if s.listedAt.After(s.answeredAt) {
-		p.SourceEnd, p.AnsweredAt = s.listedEnd, s.listedAt
+	p.SourceStart, p.SourceEnd, p.RespondedAt = s.start, s.end, s.respondedAt
+	if s.listedAt.After(s.respondedAt) {
+		p.SourceEnd, p.RespondedAt = s.listedEnd, s.listedAt
 	}
 	p.LagRecords = max(0, p.SourceEnd-max(log.HighWatermark, s.start))
 	if !s.completeAt.IsZero() {
@@ -155,29 +155,29 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	}
 	switch age := now.Sub(time.UnixMilli(s.newest)); {
 	case log.End >= p.SourceEnd || p.LagRecords == 0:
-		if now.Sub(p.AnsweredAt) < silentAfter {
+		if now.Sub(p.RespondedAt) < sourceSilenceTimeout {
 			p.Lag = 0
 		}
 	case s.newest > 0 && age > 0 && (p.Lag < 0 || age < p.Lag):
 		p.Lag = age
 	}
-	if p.Lacking = f.lacking(); p.Lacking > 0 {
-		p.LagRecords, p.Lag = p.LagRecords+p.Lacking, -1
-	} else if f.doubtsOldest(log) {
+	if p.MissingOldest = f.missingOldest(); p.MissingOldest > 0 {
+		p.LagRecords, p.Lag = p.LagRecords+p.MissingOldest, -1
+	} else if f.oldestUnverified(log) {
 		p.LagRecords, p.Lag = -1, -1
 	}
-	if unproven {
+	if unverified {
 		p.LagRecords, p.Lag = -1, -1
 	}
 	return p
 }
 
-// meterWindow is the time over which a Meter takes its rates.
+// meterWindow is the time over which a RateMeter takes its rates.
 const meterWindow = 5 * time.Second
 
-// Meter measures how many bytes and records a partition copies per second. It averages over the
+// RateMeter measures how many bytes and records a partition copies per second. It averages over the
 // current window of time and the one before it.
-type Meter struct {
+type RateMeter struct {
 	total, current, previous amount
 	since, before            time.Time // when the current and the previous window began
 }
@@ -185,7 +185,7 @@ type Meter struct {
 type amount struct{ bytes, records int64 }
 
 // Add counts the bytes and records of one append.
-func (m *Meter) Add(now time.Time, bytes, records int64) {
+func (m *RateMeter) Add(now time.Time, bytes, records int64) {
 	m.rotate(now)
 	for _, a := range []*amount{&m.total, &m.current} {
 		a.bytes, a.records = a.bytes+bytes, a.records+records
@@ -193,7 +193,7 @@ func (m *Meter) Add(now time.Time, bytes, records int64) {
 }
 
 // rotate begins a new window if the current one is over.
-func (m *Meter) rotate(now time.Time) {
+func (m *RateMeter) rotate(now time.Time) {
 	switch age := now.Sub(m.since); {
 	case m.since.IsZero(), m.current == amount{} && age >= meterWindow:
 		m.previous, m.before, m.since = amount{}, now, now
@@ -202,9 +202,9 @@ func (m *Meter) rotate(now time.Time) {
 	}
 }
 
-// Describe fills in the rates of p. It estimates the bytes that are left to copy from the average
+// FillRates fills in the rates of p. It estimates the bytes that are left to copy from the average
 // size of the records copied so far.
-func (m *Meter) Describe(now time.Time, p *Progress) {
+func (m *RateMeter) FillRates(now time.Time, p *Progress) {
 	m.rotate(now)
 	seconds := max(now.Sub(m.before).Seconds(), 1)
 	p.BytesCopied = m.total.bytes

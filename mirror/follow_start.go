@@ -9,10 +9,10 @@ import "time"
 // pending start at a time, so a log start that moves all day costs one metadata write per delay.
 // Records are thus deleted here between one and two delays after the source has deleted them.
 
-// DelayAt returns how long before now a deletion must have been seen for it to be due. The delay
+// EffectiveDelay returns how long before now a deletion must have been seen for it to be due. The delay
 // gives a person time to notice a mistake, so only time in which this cluster has run counts. cutoff
 // returns the time since which it has run for a duration.
-func DelayAt(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
+func EffectiveDelay(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	if delay <= 0 {
 		return 0
 	}
@@ -26,13 +26,13 @@ type PendingStart struct {
 	Since  time.Time
 }
 
-// Trim returns the offset to which the local log start may rise now, and the pending start that the
+// NextLogStart returns the offset to which the local log start may rise now, and the pending start that the
 // caller should store in place of pending. The delay counts only for a start that was stored.
-func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, log LogState) (int64, PendingStart) {
+func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending PendingStart, log LogState) (int64, PendingStart) {
 	if f.phase != copying {
 		return log.Start, pending
 	}
-	start, follows := f.source.start, rules.Apply(log)
+	start, follows := f.source.start, rules.AppliesTo(log)
 	pending.Offset = min(pending.Offset, start) // after an election, the source's start can be lower again
 	to := min(f.startWhileEmpty, start)
 	switch {
@@ -54,10 +54,10 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 	return max(log.Start, min(to, log.HighWatermark)), pending
 }
 
-// TrimsLater reports whether a later call of Trim may move the log start even if nothing changes at
+// HasPendingTrim reports whether a later call of Trim may move the log start even if nothing changes at
 // the source.
-func (f *Follower) TrimsLater(rules StartRules, log LogState) bool {
-	return f.source.start > log.Start && (rules.Apply(log) || f.startWhileEmpty > log.Start)
+func (f *Follower) HasPendingTrim(rules LogStartPolicy, log LogState) bool {
+	return f.source.start > log.Start && (rules.AppliesTo(log) || f.startWhileEmpty > log.Start)
 }
 
 // SourceStart returns the log start that the source has last reported.

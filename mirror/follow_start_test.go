@@ -6,11 +6,11 @@ import (
 )
 
 func TestDeleteDelayLeavesOutAPause(t *testing.T) {
-	const pause = 48 * time.Hour
+	const downtime = 48 * time.Hour
 	now := time.UnixMilli(1e12)
-	cutoff := func(term time.Duration) time.Time { return now.Add(-term - pause) }
-	for delay, want := range map[time.Duration]time.Duration{0: 0, time.Hour: time.Hour + pause} {
-		if got := DelayAt(now, delay, cutoff); got != want {
+	cutoff := func(term time.Duration) time.Time { return now.Add(-term - downtime) }
+	for delay, want := range map[time.Duration]time.Duration{0: 0, time.Hour: time.Hour + downtime} {
+		if got := EffectiveDelay(now, delay, cutoff); got != want {
 			t.Errorf("a delay of %v takes %v, want %v", delay, got, want)
 		}
 	}

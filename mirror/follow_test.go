@@ -20,14 +20,14 @@ type memLog struct {
 	batches    []batch.Batch
 	compacted  bool
 	appendedAt time.Time
-	suspicion  Suspicion // as stored
+	risk       StaleKeyRisk // as stored
 	holes      mark.Range
 }
 
 func (l *memLog) State() LogState {
 	s := LogState{
 		Start: l.start, End: l.end, HighWatermark: l.end, LastEpoch: -1, Compacted: l.compacted,
-		DeleteRetention: time.Hour, Stable: l.stable(), Suspicion: l.suspicion, Holes: l.holes,
+		DeleteRetention: time.Hour, Stable: l.stable(), StaleKeyRisk: l.risk, Holes: l.holes,
 	}
 	if len(l.batches) > 0 {
 		s.LastEpoch = l.batches[len(l.batches)-1].LeaderEpoch()
@@ -76,50 +76,50 @@ func (l *memLog) remove(from, to int64) {
 func (l *memLog) truncate(to int64) { l.remove(to, l.end); l.end = to }
 func (l *memLog) trim(to int64)     { l.remove(0, to); l.start = to }
 
-// following is a Follower under test, with the source's log and the local log.
-type following struct {
+// followerFixture is a Follower under test, with the source's log and the local log.
+type followerFixture struct {
 	*Follower
-	t             *testing.T
-	source, local memLog
-	now           time.Time
-	missed        int64
-	noEpochs      bool // the source answers as one with old message formats
-	crowded       bool // every fetch names other partitions too, so Alone is false
+	t              *testing.T
+	source, local  memLog
+	now            time.Time
+	missed         int64
+	noEpochs       bool // the source answers as one with old message formats
+	multiPartition bool // every fetch names other partitions too, so Conclusive is false
 }
 
-func newFollowing(t *testing.T) *following {
-	c := &following{t: t, now: time.UnixMilli(1_700_000_000_000)}
+func newFollowerFixture(t *testing.T) *followerFixture {
+	c := &followerFixture{t: t, now: time.UnixMilli(1_700_000_000_000)}
 	c.restart(0)
 	return c
 }
 
-func (c *following) restart(sourceEpoch int32) {
+func (c *followerFixture) restart(sourceEpoch int32) {
 	c.Follower = NewFollower(10 * time.Second)
 	c.SetSourceEpoch(sourceEpoch)
-	c.Inherit(c.local.suspicion)
+	c.SetStaleKeyRisk(c.local.risk)
 }
 
-func (c *following) step() Step {
-	q := c.Next(c.local.State())
+func (c *followerFixture) step() Step {
+	q := c.NextRequest(c.local.State())
 	if q.Check {
-		r := CheckResponse{To: q, Epoch: -1, EpochEnd: -1, Start: c.source.start, End: c.source.end}
+		r := CheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: c.source.start, End: c.source.end}
 		if !c.noEpochs {
 			r.Epoch, r.EpochEnd, _ = c.source.EndOf(q.Epoch)
 		}
-		return c.apply(c.Checked(c.now, r, &c.local))
+		return c.apply(c.HandleCheck(c.now, r, &c.local))
 	}
-	r := FetchResponse{To: q, Start: c.source.start, End: c.source.end, Alone: !c.crowded}
+	r := FetchResponse{Request: q, Start: c.source.start, End: c.source.end, Conclusive: !c.multiPartition}
 	r.OutOfRange = q.From < r.Start || q.From > r.End
 	for _, b := range c.source.batches {
 		if b.NextOffset() > q.From && !r.OutOfRange {
 			r.Records = append(r.Records, b...)
 		}
 	}
-	return c.apply(c.Fetched(c.now, r, &c.local))
+	return c.apply(c.HandleFetch(c.now, r, &c.local))
 }
 
-func (c *following) apply(s Step) Step {
-	c.local.suspicion = c.gaps.suspicion
+func (c *followerFixture) apply(s Step) Step {
+	c.local.risk = c.gaps.risk
 	for p := s.Batches; len(p) > 0; {
 		b, rest, err := batch.Next(p)
 		if err != nil || b.Check() != nil || b.BaseOffset() < c.local.end || b.LeaderEpoch() > s.Epoch {
@@ -132,7 +132,7 @@ func (c *following) apply(s Step) Step {
 }
 
 // run takes enough steps for any check, and returns the failure that ends them.
-func (c *following) run() *Failure {
+func (c *followerFixture) run() *Failure {
 	for range 8 {
 		if s := c.step(); s.Failure != nil {
 			return s.Failure
@@ -141,24 +141,24 @@ func (c *following) run() *Failure {
 	return nil
 }
 
-func (c *following) catchUp() {
+func (c *followerFixture) catchUp() {
 	c.t.Helper()
 	if f := c.run(); f != nil || c.local.end != c.source.end || !c.Verified() {
 		c.t.Fatalf("copied to %d of %d, verified %v: %+v", c.local.end, c.source.end, c.Verified(), f)
 	}
 }
 
-func (c *following) wantFailure(reason FailureReason, at int64) {
+func (c *followerFixture) wantFailure(reason FailureReason, at int64) {
 	c.t.Helper()
 	end := c.local.end
 	anew := at == 0 || c.local.State().Compacted
-	if f := c.run(); f == nil || f.Reason != reason || f.At != at || f.Anew != anew || c.local.end != end {
+	if f := c.run(); f == nil || f.Reason != reason || f.At != at || f.FromScratch != anew || c.local.end != end {
 		c.t.Fatalf("%+v with the log at %d, want %s at %d and the log at %d", f, c.local.end, reason, at, end)
 	}
 }
 
 func TestFollowerCopiesBatchesAsTheyAre(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	if p := c.Progress(c.now, c.local.State()); p.Known || p.Lag >= 0 || p.BytesLeft >= 0 {
 		t.Errorf("before any answer: %+v", p)
 	}
@@ -174,42 +174,42 @@ func TestFollowerCopiesBatchesAsTheyAre(t *testing.T) {
 
 func TestFollowerFailsWhenTheSourceLosesRecords(t *testing.T) {
 	for name, test := range map[string]struct {
-		lose func(*following)
+		lose func(*followerFixture)
 		at   int64
 	}{
-		"unclean election": {func(c *following) {
+		"unclean election": {func(c *followerFixture) {
 			c.source.truncate(5)
 			c.SetSourceEpoch(5)
 		}, 5},
-		"and the source has grown": {func(c *following) {
+		"and the source has grown": {func(c *followerFixture) {
 			c.source.truncate(5)
 			c.source.write(5, 9, "x")
 			c.SetSourceEpoch(5)
 		}, 5},
-		"epochs that only one has": {func(c *following) {
+		"epochs that only one has": {func(c *followerFixture) {
 			c.source.truncate(1)
 			c.source.write(1, 9, "x")
 			c.source.write(3, 1, "x")
 			c.SetSourceEpoch(5)
 		}, 1},
-		"without an election": {func(c *following) { c.source.truncate(5) }, 5},
-		"rewritten in one epoch": {func(c *following) {
+		"without an election": {func(c *followerFixture) { c.source.truncate(5) }, 5},
+		"rewritten in one epoch": {func(c *followerFixture) {
 			c.source.truncate(5)
 			c.source.write(4, 9, "x")
 			c.Recheck()
 		}, 0},
-		"old formats, shorter": {func(c *following) {
+		"old formats, shorter": {func(c *followerFixture) {
 			c.noEpochs = true
 			c.source.truncate(3)
 		}, 3},
-		"all in a later epoch": {func(c *following) {
+		"all in a later epoch": {func(c *followerFixture) {
 			c.source.truncate(0)
 			c.source.write(5, 9, "c")
 			c.SetSourceEpoch(5)
 		}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newFollowing(t)
+			c := newFollowerFixture(t)
 			c.source.write(0, 1, "a", "a")
 			c.source.write(2, 1, "b", "b")
 			c.source.write(4, 1, "c", "c")
@@ -225,7 +225,7 @@ func TestFollowerFailsWhenTheSourceLosesRecords(t *testing.T) {
 }
 
 func TestFollowerGivesAStaleLeaderTime(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(1, 1, "a")
 	c.source.write(2, 1, "b")
 	c.SetSourceEpoch(2)
@@ -245,7 +245,7 @@ func TestFollowerGivesAStaleLeaderTime(t *testing.T) {
 
 func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
 	for epoch, diverges := range map[int32]bool{0: true, 2: false} {
-		c := newFollowing(t)
+		c := newFollowerFixture(t)
 		c.local.compacted = true
 		c.source.write(0, 1, "a")
 		c.source.write(1, 1, "b")
@@ -264,11 +264,11 @@ func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
 
 func TestFollowerCoversAnEmptySource(t *testing.T) {
 	for _, at := range []int64{1000, 1 << 40} {
-		c := newFollowing(t)
+		c := newFollowerFixture(t)
 		c.source.start, c.source.end = at, at
 		c.SetSourceEpoch(7)
 		c.catchUp()
-		to, pending := c.Trim(c.now, StartRules{Follows: true, Delay: time.Hour}, PendingStart{}, c.local.State())
+		to, pending := c.NextLogStart(c.now, LogStartPolicy{Follows: true, Delay: time.Hour}, PendingStart{}, c.local.State())
 		if p := c.Progress(c.now, c.local.State()); to != at || pending.Offset != 0 || c.missed != 0 ||
 			!p.Known || p.LagRecords != 0 || p.Lag != 0 {
 			t.Errorf("start %d, pending %v, missed %d, %+v", to, pending, c.missed, p)
@@ -280,7 +280,7 @@ func TestFollowerCoversAnEmptySource(t *testing.T) {
 }
 
 func TestFollowerCountsRecordsDeletedBeforeTheCopy(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.catchUp()
 	c.source.write(0, 10, "b", "c", "d")
@@ -292,7 +292,7 @@ func TestFollowerCountsRecordsDeletedBeforeTheCopy(t *testing.T) {
 }
 
 func TestFollowerCopiesNoRecordThatItCountsAsMissed(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.catchUp()
 	c.source.write(0, 10, "b")
@@ -305,7 +305,7 @@ func TestFollowerCopiesNoRecordThatItCountsAsMissed(t *testing.T) {
 
 // The log start does not hide such records for good, because a crash or an election can lose it.
 func TestFirstBatchOfACopyHasNoRecordThatTheSourceHasDeleted(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.source.trim(7)
 	c.catchUp()
@@ -315,7 +315,7 @@ func TestFirstBatchOfACopyHasNoRecordThatTheSourceHasDeleted(t *testing.T) {
 }
 
 func TestFollowerFailsAtTheStartOfTheBatchThatDiverges(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a", "b", "c")
 	c.catchUp()
 	c.source.truncate(10)
@@ -324,26 +324,26 @@ func TestFollowerFailsAtTheStartOfTheBatchThatDiverges(t *testing.T) {
 }
 
 func TestFollowerCoversACompactedEndOnlyWithProof(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 1, "a")
 	c.source.write(1, 1, "b", "c")
 	c.source.remove(1, 3)
 	c.SetSourceEpoch(1)
-	for _, c.crowded = range []bool{false, true} {
-		c.local.compacted = c.crowded
+	for _, c.multiPartition = range []bool{false, true} {
+		c.local.compacted = c.multiPartition
 		if c.run() != nil || c.local.end != 1 || !c.Behind(c.local.State()) {
 			t.Fatalf("the log ends at %d", c.local.end)
 		}
 	}
-	c.crowded = false
+	c.multiPartition = false
 	c.catchUp()
-	c.source.batches = append(c.source.batches, batch.Empty(1, 3, 1)) // the source remembers the epoch
+	c.source.batches = append(c.source.batches, batch.NewFiller(1, 3, 1)) // the source remembers the epoch
 	c.restart(2)
 	c.catchUp()
 }
 
 func TestFollowerTakesTheRestOfABatchAcrossItsEnd(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 2, "a")
 	c.catchUp()
 	c.source.truncate(0)
@@ -356,15 +356,15 @@ func TestFollowerTakesTheRestOfABatchAcrossItsEnd(t *testing.T) {
 }
 
 func TestFollowerStopsAtADamagedBatch(t *testing.T) {
-	for name, damage := range map[string]func(batch.Batch){
+	for name, corrupt := range map[string]func(batch.Batch){
 		"records": func(b batch.Batch) { b[len(b)-2]++ },
 		"offset":  func(b batch.Batch) { b.SetBaseOffset(1 << 30) },
 		"epoch":   func(b batch.Batch) { b.SetLeaderEpoch(1 << 30) },
 	} {
-		c := newFollowing(t)
+		c := newFollowerFixture(t)
 		c.source.write(0, 1, "a", "b", "c")
 		c.step()
-		damage(c.source.batches[1])
+		corrupt(c.source.batches[1])
 		if s := c.step(); c.local.end != 1 || s.Wait == nil || !strings.Contains(s.Wait.Error(), "offset 1:") {
 			t.Errorf("%s: the log ends at %d: %v", name, c.local.end, s.Wait)
 		}
@@ -381,12 +381,12 @@ func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, name := newFollowing(t), filepath.Base(path)
+		c, name := newFollowerFixture(t), filepath.Base(path)
 		c.source.end, c.noEpochs = 6, true
 		for range 2 { // the second follower compares the last record
 			c.restart(100)
 			c.step()
-			c.apply(c.Fetched(c.now, FetchResponse{To: c.Next(c.local.State()), End: 6, Records: set}, &c.local))
+			c.apply(c.HandleFetch(c.now, FetchResponse{Request: c.NextRequest(c.local.State()), End: 6, Records: set}, &c.local))
 		}
 		i, r := int64(0), batch.NewReader(0)
 		for _, b := range c.local.batches {
@@ -411,17 +411,17 @@ func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
 }
 
 func TestLogStartFollowsAfterTheDelay(t *testing.T) {
-	c, day := newFollowing(t), StartRules{Follows: true, Delay: 24 * time.Hour}
+	c, day := newFollowerFixture(t), LogStartPolicy{Follows: true, Delay: 24 * time.Hour}
 	c.source.write(0, 10, "a", "b", "c")
 	c.catchUp()
 	var pending PendingStart
-	after := func(d time.Duration, rules StartRules, start, next int64) {
+	after := func(d time.Duration, rules LogStartPolicy, start, next int64) {
 		t.Helper()
 		c.now = c.now.Add(d)
 		c.restart(0) // only the stored pending start may count
 		c.catchUp()
 		for range 2 {
-			c.local.start, pending = c.Trim(c.now, rules, pending, c.local.State())
+			c.local.start, pending = c.NextLogStart(c.now, rules, pending, c.local.State())
 		}
 		if c.local.start != start || pending.Offset != next {
 			t.Fatalf("start %d and %d pending, want %d and %d", c.local.start, pending.Offset, start, next)
@@ -436,25 +436,25 @@ func TestLogStartFollowsAfterTheDelay(t *testing.T) {
 	after(24*time.Hour, day, 15, 0)
 	c.source.trim(30)
 	after(0, day, 15, 30)
-	after(48*time.Hour, StartRules{}, 15, 0)
+	after(48*time.Hour, LogStartPolicy{}, 15, 0)
 	c.restart(0)
-	if to, _ := c.Trim(c.now, day, PendingStart{Offset: 30}, c.local.State()); to != 15 {
+	if to, _ := c.NextLogStart(c.now, day, PendingStart{Offset: 30}, c.local.State()); to != 15 {
 		t.Error("trimmed before a check, to", to)
 	}
-	after(0, StartRules{Follows: true}, 30, 0)
+	after(0, LogStartPolicy{Follows: true}, 30, 0)
 }
 
 func TestLagGrowsWhileBehindOrUnanswered(t *testing.T) {
-	c := newFollowing(t)
+	c := newFollowerFixture(t)
 	c.source.write(0, 10, "a")
 	c.catchUp()
-	var m Meter
+	var m RateMeter
 	m.Add(c.now, 1000, 10)
 	after := func(d time.Duration, records int64, lag time.Duration, rate float64) {
 		t.Helper()
 		c.now = c.now.Add(d)
 		p := c.Progress(c.now, c.local.State())
-		m.Describe(c.now, &p)
+		m.FillRates(c.now, &p)
 		if p.LagRecords != records || p.Lag != lag || p.BytesLeft != 100*records ||
 			p.BytesPerSecond != rate {
 			t.Fatalf("%+v", p)

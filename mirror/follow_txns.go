@@ -65,10 +65,10 @@ func (f *Follower) checkOpenTxns(now time.Time, p []byte, trimmed bool, log LogS
 		case emptied:
 			c.lost = &t
 		case gap && (trimmed || mayHaveExpired && !recent):
-			c.inDoubt = append(c.inDoubt, t)
+			c.uncertain = append(c.uncertain, t)
 		}
 	}
-	if c.lost == nil && len(c.inDoubt) == 0 {
+	if c.lost == nil && len(c.uncertain) == 0 {
 		return nil, nil
 	}
 	return c, nil
@@ -91,10 +91,10 @@ func beforeMarker(p []byte, next, producerID int64) (gap, emptied bool) {
 
 // OpenTxnCheck finds out whether a gap may have held the marker of an open transaction.
 type OpenTxnCheck struct {
-	log     LogState
-	first   int64     // the first offset of the oldest open transaction
-	inDoubt []OpenTxn // those for which the source must be asked
-	lost    *OpenTxn  // one whose marker is known to be gone
+	log       LogState
+	first     int64     // the first offset of the oldest open transaction
+	uncertain []OpenTxn // those for which the source must be asked
+	lost      *OpenTxn  // one whose marker is known to be gone
 }
 
 // Run asks the source, and returns the failure of the partition, or nil if the gap may be appended.
@@ -104,7 +104,7 @@ func (c *OpenTxnCheck) Run(local LocalLog, source SourceLog) (*Failure, error) {
 		return c.failure(*c.lost, local), nil
 	}
 	stillOpen := source.OpenTxns()
-	for _, t := range c.inDoubt {
+	for _, t := range c.uncertain {
 		if slices.Contains(stillOpen, t) {
 			continue
 		}

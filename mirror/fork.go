@@ -24,13 +24,13 @@ func endAt(ends []int64, partition int) int64 {
 }
 
 // failoverEnds returns what a failover stores for copiedTo.
-func (t Target) failoverEnds(topic string, progress Progresses) (ends []metadata.MirrorPartition) {
+func (t Target) failoverEnds(topic string, progress ProgressMap) (ends []metadata.MirrorPartition) {
 	mt, _ := t.Mirror.Topic(topic)
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := int32(0); exists && int(i) < len(local.Partitions); i++ {
 		end := int64(unknownEnd)
-		if p, reported := progress[PartitionName{topic, i}]; reported {
-			end = forkOf(mt.Partition(i), p.HighWatermark)
+		if p, reported := progress[TopicPartition{topic, i}]; reported {
+			end = divergenceOffset(mt.Partition(i), p.HighWatermark)
 		}
 		ends = append(ends, endedAt(i, end))
 	}
@@ -39,18 +39,18 @@ func (t Target) failoverEnds(topic string, progress Progresses) (ends []metadata
 
 // forks returns the forks of a topic that is being adopted, and warns if it lacks one that it
 // needs. It needs none if the local copy has ended last, because the local epochs then show it.
-func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.Fork {
+func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.DivergencePoint {
 	var ends []int64
-	if id, copied := d.copyAtSource(t); copied && id == s.ID {
+	if id, copied := d.mirrorTopicAtSource(t); copied && id == s.ID {
 		o, _ := d.Origins.Topic(t.Name)
 		ends = o.Ends
 	}
-	forks, unknown := make([]metadata.Fork, len(t.Partitions)), false
+	forks, unknown := make([]metadata.DivergencePoint, len(t.Partitions)), false
 	for i, p := range t.Partitions {
 		switch at := endAt(ends, i); {
 		case s.Epochs[i]-int32(p.LeaderEpoch) <= maxStaleEpochs:
 		case at != unknownEnd:
-			forks[i] = metadata.Fork{At: at, Epoch: p.LeaderEpoch + 1}
+			forks[i] = metadata.DivergencePoint{At: at, Epoch: p.LeaderEpoch + 1}
 		case s.Starts[i] > 0:
 			unknown = true
 		}

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// FreezeRefusals has, by topic, why the source does not let it be frozen.
-type FreezeRefusals map[string]string
+// FreezeRejections has, by topic, why the source does not let it be frozen.
+type FreezeRejections map[string]string
 
-// LacksAlterConfigs is the one reason in FreezeRefusals that a permission removes.
-const LacksAlterConfigs = "the mirror's user needs AlterConfigs"
+// NeedsAlterConfigs is the one reason in FreezeRejections that a permission removes.
+const NeedsAlterConfigs = "the mirror's user needs AlterConfigs"
 
 // First returns the topic that stands for all in a message. r must not be empty.
-func (r FreezeRefusals) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
+func (r FreezeRejections) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
 
 // Topics names the refused topics.
-func (r FreezeRefusals) Topics() string {
+func (r FreezeRejections) Topics() string {
 	if len(r) == 1 {
 		return "topic " + r.First()
 	}
@@ -30,10 +30,10 @@ func (r FreezeRefusals) Topics() string {
 }
 
 // Explain says why a cut-over cannot freeze the topics that were tried, and what to do instead.
-func (r FreezeRefusals) Explain(m *metadata.Mirror, tried []string) string {
+func (r FreezeRejections) Explain(m *metadata.Mirror, tried []string) string {
 	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.Topics(), r[r.First()])
-	if r[r.First()] == LacksAlterConfigs {
-		text = fmt.Sprintf("%s on %s in the source cluster; grant the permission, or ", LacksAlterConfigs, r.Topics())
+	if r[r.First()] == NeedsAlterConfigs {
+		text = fmt.Sprintf("%s on %s in the source cluster; grant the permission, or ", NeedsAlterConfigs, r.Topics())
 	}
 	others := slices.DeleteFunc(slices.Sorted(slices.Values(tried)), func(name string) bool { return r[name] != "" })
 	if len(others) == 0 {
@@ -45,7 +45,7 @@ func (r FreezeRefusals) Explain(m *metadata.Mirror, tried []string) string {
 			avoided = append(avoided, mt.Name)
 		}
 	}
-	patterns := humanize.ShellWord(strings.Join(patternsFor(others, avoided), ","))
+	patterns := humanize.ShellQuote(strings.Join(patternsFor(others, avoided), ","))
 	return text + "first run " + humanize.Command("`kctl mirror cutover %s --freeze --topics "+patterns+"`", m.Name) +
 		", and then cut over the remaining topics without --freeze"
 }
@@ -73,7 +73,7 @@ func patternsFor(names, avoided []string) (patterns []string) {
 func (t Target) CheckFrozen(lifted []string) error {
 	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
 		if !t.isDeletedLocally(mt) && (!mt.Frozen || slices.Contains(lifted, mt.Name)) {
-			return refused("topic %s is not frozen on the source, and cannot be frozen because its mirroring has "+
+			return rejected("topic %s is not frozen on the source, and cannot be frozen because its mirroring has "+
 				"already ended; exclude it with --topics. To block writes manually, set %s=%s on the source topic",
 				mt.Name, MaxMessageBytes, FrozenBytes)
 		}
@@ -81,8 +81,8 @@ func (t Target) CheckFrozen(lifted []string) error {
 	return nil
 }
 
-// hiddenLimits names the topics that were frozen before this mirror could copy their size limit.
-func (o Observed) hiddenLimits() []private.Missing {
+// overwrittenLimits names the topics that were frozen before this mirror could copy their size limit.
+func (o Observed) overwrittenLimits() []private.MissingItem {
 	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
 		mt, known := o.Mirror.Topic(name)
 		return !o.Frozen[name] || known && (mt.Freeze || mt.Frozen) ||
@@ -91,9 +91,9 @@ func (o Observed) hiddenLimits() []private.Missing {
 	if len(names) == 0 {
 		return nil
 	}
-	return []private.Missing{{
+	return []private.MissingItem{{
 		Kind: private.MissingSettings, Topics: names, Unknown: true,
-		Text: "the original " + MaxMessageBytes + " of " + named("topic", names) + " is unknown, because a " +
+		Text: "the original " + MaxMessageBytes + " of " + listNames("topic", names) + " is unknown, because a " +
 			"previous mirror overwrote it on the source to block writes (--freeze), so this cluster uses its default",
 		Advice: "restore the original value on the source, or set it in this cluster after the cutover; " +
 			"`kctl mirror delete` printed the value when the previous mirror was deleted",

@@ -14,8 +14,8 @@ import (
 // cluster with other schemas it is decoded by a wrong one, without any error. The others are topics
 // that were deleted here after a rehearsal, which the next failover would lack.
 
-// usualSchemasTopic is where a schema registry keeps its state, unless it is told otherwise.
-const usualSchemasTopic = "_schemas"
+// defaultSchemasTopic is where a schema registry keeps its state, unless it is told otherwise.
+const defaultSchemasTopic = "_schemas"
 
 func schemasTopic(v controller.View) string {
 	layers := v.Layers()
@@ -38,23 +38,23 @@ func deletedAfterFailover(im *metadata.Image, mt *metadata.MirrorTopic) bool {
 	return !exists && mt.State == metadata.MirrorStopped && mt.Ends == nil
 }
 
-func noCopyNote(m *metadata.Mirror, topic string) private.MirrorNote {
-	return private.MirrorNote{Kind: private.NoteUncopied, Topic: topic, Text: fmt.Sprintf(
+func notMirroredNote(m *metadata.Mirror, topic string) private.MirrorNote {
+	return private.MirrorNote{Kind: private.NoteNotMirrored, Topic: topic, Text: fmt.Sprintf(
 		"topic %s is not mirrored, because it was deleted from this cluster after a failover; run `kctl mirror "+
 			"resume %s` to copy it again",
-		topic, humanize.ShellWord(m.Name))}
+		topic, humanize.ShellQuote(m.Name))}
 }
 
-// NotResumed returns notes about the selected topics that were deleted here after a failover.
+// NotResumedNotes returns notes about the selected topics that were deleted here after a failover.
 // atSource has the names of the source's topics, and is nil if they are not known yet.
-func NotResumed(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []private.MirrorNote) {
+func NotResumedNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []private.MirrorNote) {
 	if m.State.Ended() {
 		return nil
 	}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
 		if deletedAfterFailover(im, mt) && settings.Selects(mt.Name) && (atSource == nil || atSource[mt.Name]) {
-			notes = append(notes, noCopyNote(m, mt.Name))
+			notes = append(notes, notMirroredNote(m, mt.Name))
 		}
 	}
 	return notes

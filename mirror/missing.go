@@ -30,9 +30,9 @@ type Observed struct {
 	Mirror *metadata.Mirror // a planned one has only its name and its settings
 	Err    error            // why the source could not be asked at all
 
-	Topics []string      // those that are asked about, sorted
-	Whole  bool          // they are all of the mirror's
-	Others []SourceTopic // the source's topics that the mirror neither has nor selects
+	Topics      []string      // those that are asked about, sorted
+	WholeMirror bool          // they are all of the mirror's
+	Others      []SourceTopic // the source's topics that the mirror neither has nor selects
 	// Hidden has what the mirror selects, the source's ACLs name, and its user may not describe.
 	Hidden    []HiddenTopic
 	HiddenErr error
@@ -47,21 +47,21 @@ type Observed struct {
 	SchemasErr error
 }
 
-// Missing lists what the source's clients will miss here, first what holds up a cut-over.
-func Missing(o Observed) (all []private.Missing) {
+// FindMissing lists what the source's clients will miss here, first what holds up a cut-over.
+func FindMissing(o Observed) (all []private.MissingItem) {
 	switch {
 	case o.Err != nil:
-		return []private.Missing{unchecked(private.MissingAnswer,
+		return []private.MissingItem{uncheckedEntry(private.MissingUnchecked,
 			"whether this cluster is ready for the source cluster's clients", o.Err)}
 	case o.Mirror == nil:
 		return nil
 	}
-	for _, some := range [][]private.Missing{
-		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(),
-		o.hiddenTopics(), o.droppedTopics(), o.hiddenLimits(),
+	for _, some := range [][]private.MissingItem{
+		o.missingGroups(), o.redeliveries(), o.missingPermissions(), o.ineffectiveACLs(), o.missingSchemas(),
+		o.hiddenTopics(), o.excludedByDefault(), o.overwrittenLimits(),
 	} {
 		if more := len(some) - maxMissing; more > 0 {
-			some = append(some[:maxMissing], private.Missing{
+			some = append(some[:maxMissing], private.MissingItem{
 				Kind: some[0].Kind, Text: fmt.Sprintf("%d more similar items are omitted",
 					more), Advice: "fix the listed items first",
 			})
@@ -71,8 +71,8 @@ func Missing(o Observed) (all []private.Missing) {
 	return all
 }
 
-func unchecked(kind private.MissingKind, what string, err error) private.Missing {
-	return private.Missing{
+func uncheckedEntry(kind private.MissingKind, what string, err error) private.MissingItem {
+	return private.MissingItem{
 		Kind: kind, Unknown: true, Text: fmt.Sprintf("cannot determine %s: %v", what, err),
 		Advice: "try again, and if the check times out, select fewer topics with --topics",
 	}
@@ -84,13 +84,13 @@ type HiddenTopic struct {
 	Prefixed bool
 }
 
-// Missing returns the entry about it.
-func (h HiddenTopic) Missing() private.Missing {
+// MissingEntry returns the entry about it.
+func (h HiddenTopic) MissingEntry() private.MissingItem {
 	what, otherwise := "a topic named ", "exclude the topic if no client needs it"
 	if h.Prefixed { // to exclude the prefix would also stop the copies of the topics that are not hidden
 		what, otherwise = "topics whose names begin with ", "remove those topics from "+TopicsInclude
 	}
-	return private.Missing{
+	return private.MissingItem{
 		Kind: private.MissingTopics, Topics: []string{h.Name}, Unknown: true,
 		Text: "the source may have " + what + h.Name + ", which cannot be copied because the mirror's user " +
 			"does not have the Describe permission",
@@ -98,35 +98,35 @@ func (h HiddenTopic) Missing() private.Missing {
 	}
 }
 
-func (o Observed) hiddenTopics() (all []private.Missing) {
+func (o Observed) hiddenTopics() (all []private.MissingItem) {
 	if o.HiddenErr != nil {
-		all = append(all, unchecked(private.MissingTopics,
+		all = append(all, uncheckedEntry(private.MissingTopics,
 			"whether an ACL hides source topics from the mirror's user", o.HiddenErr))
 	}
 	for _, h := range o.Hidden {
-		m := h.Missing()
+		m := h.MissingEntry()
 		if !h.Prefixed {
-			m.Command = o.alterFilter(TopicsExclude, SplitPatterns(Excluding(o.Mirror.Settings, spelled(m.Topics)[0])))
+			m.Command = o.alterFilter(TopicsExclude, SplitPatterns(WithExclusion(o.Mirror.Settings, literalPatterns(m.Topics)[0])))
 		}
 		all = append(all, m)
 	}
 	return all
 }
 
-// droppedByDefault is the default exclusion that is meant for the brokers' own topics. Kafka
+// defaultExclusion is the default exclusion that is meant for the brokers' own topics. Kafka
 // Connect and other applications use such names too.
-const droppedByDefault = "__.*"
+const defaultExclusion = "__.*"
 
 // tieringTopic has the state of Apache Kafka's tiered storage, which no client reads.
 const tieringTopic = "__remote_log_metadata"
 
-// droppedTopics names the topics that only droppedByDefault leaves out.
-func (o Observed) droppedTopics() []private.Missing {
-	if !o.Whole || o.Mirror.State.Ended() {
+// excludedByDefault names the topics that only defaultExclusion leaves out.
+func (o Observed) excludedByDefault() []private.MissingItem {
+	if !o.WholeMirror || o.Mirror.State.Ended() {
 		return nil
 	}
-	excluded := SplitPatterns(Excluding(o.Mirror.Settings, ""))
-	excluded = slices.DeleteFunc(excluded, func(p string) bool { return p == droppedByDefault })
+	excluded := SplitPatterns(WithExclusion(o.Mirror.Settings, ""))
+	excluded = slices.DeleteFunc(excluded, func(p string) bool { return p == defaultExclusion })
 	excluded = append(excluded, tieringTopic)
 	wider, _ := ParseSettings(map[string]string{ // the patterns were validated before they were stored
 		TopicsInclude: o.Mirror.Settings[TopicsInclude], TopicsExclude: strings.Join(excluded, ","),
@@ -145,10 +145,10 @@ func (o Observed) droppedTopics() []private.Missing {
 	if o.filterNarrowsACLs() {
 		advice += ", and set " + ACLsInclude + " to keep copying all ACLs"
 	}
-	return []private.Missing{{
+	return []private.MissingItem{{
 		Kind: private.MissingTopics, Topics: names,
-		Text: "the default exclusion pattern " + droppedByDefault + " prevents mirroring of " +
-			named("topic", names),
+		Text: "the default exclusion pattern " + defaultExclusion + " prevents mirroring of " +
+			listNames("topic", names),
 		Advice:  advice,
 		Command: o.alterFilter(TopicsExclude, excluded),
 	}}
@@ -157,9 +157,9 @@ func (o Observed) droppedTopics() []private.Missing {
 // alterFilter returns the command that sets a filter of topics or groups. A mirror's first such
 // filter would also narrow the ACLs that it copies, which the command prevents.
 func (o Observed) alterFilter(setting string, patterns []string) string {
-	flags := humanize.ShellWord(setting + "=" + strings.Join(patterns, ","))
+	flags := humanize.ShellQuote(setting + "=" + strings.Join(patterns, ","))
 	if o.filterNarrowsACLs() {
-		flags += " -c " + humanize.ShellWord(ACLsInclude+"=.*")
+		flags += " -c " + humanize.ShellQuote(ACLsInclude+"=.*")
 	}
 	return humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, flags)
 }
@@ -168,8 +168,8 @@ func (o Observed) filterNarrowsACLs() bool {
 	return !hasFilter(o.Mirror.Settings) && o.Mirror.Settings[ACLsInclude] == ""
 }
 
-// spelled returns patterns for exactly these names, which SplitPatterns leaves as they are.
-func spelled(names []string) (patterns []string) {
+// literalPatterns returns patterns for exactly these names, which SplitPatterns leaves as they are.
+func literalPatterns(names []string) (patterns []string) {
 	escape := strings.NewReplacer(",", `\x2c`, " ", `\x20`, `\*`, `\x2a`, `\+`, `\x2b`, `\{`, `\x7b`)
 	for _, name := range names {
 		patterns = append(patterns, escape.Replace(regexp.QuoteMeta(name)))
@@ -177,8 +177,8 @@ func spelled(names []string) (patterns []string) {
 	return patterns
 }
 
-// named returns a phrase such as "the topics a, b".
-func named(noun string, names []string) string {
+// listNames returns a phrase such as "the topics a, b".
+func listNames(noun string, names []string) string {
 	if len(names) > 1 {
 		noun += "s"
 	}

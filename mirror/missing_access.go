@@ -18,14 +18,14 @@ const (
 	AllowIfNoACLSetting = "allow.everyone.if.no.acl.found"
 )
 
-// ACLAnswer is how the source has answered the request for its ACLs.
-type ACLAnswer int
+// ACLListResult is how the source has answered the request for its ACLs.
+type ACLListResult int
 
-// The values of ACLAnswer.
+// The values of ACLListResult.
 const (
-	ACLsListed      ACLAnswer = iota
-	ACLsDisabled              // it has no authorizer
-	ACLsUnsupported           // it lacks the request
+	ACLsListed      ACLListResult = iota
+	ACLsDisabled                  // it has no authorizer
+	ACLsUnsupported               // it lacks the request
 	ACLsDenied
 	ACLsExcluded // the mirror copies none, so it has not asked
 )
@@ -33,7 +33,7 @@ const (
 // ObservedAccess is what was seen of the permissions in both clusters.
 type ObservedAccess struct {
 	Err    error // why the rest is unknown
-	Answer ACLAnswer
+	Result ACLListResult
 	Source []acl.Binding
 	// Settings has those of the two settings above that the source shows. Apache Kafka shows
 	// AllowIfNoACLSetting only if it is set, and then with an empty value.
@@ -43,24 +43,24 @@ type ObservedAccess struct {
 	TransactionalIDs []string
 	TransactionsErr  error
 
-	Config  config.Authorization
-	Here    *acl.Set // with the changes that the mirror is about to make
-	Copied  []acl.Binding
-	NoLogin []string // the users in Copied who have no password here, sorted
+	Config        config.Authorization
+	Local         *acl.Set // with the changes that the mirror is about to make
+	Copied        []acl.Binding
+	NoCredentials []string // the users in Copied who have no password here, sorted
 }
 
-// UnreadACLs is the entry about ACLs that the mirror's user may not list.
-func UnreadACLs() private.Missing {
-	return private.Missing{
+// UnreadableACLsEntry is the entry about ACLs that the mirror's user may not list.
+func UnreadableACLsEntry() private.MissingItem {
+	return private.MissingItem{
 		Kind: private.MissingPermissions, Unknown: true,
 		Text:   "ACLs are not copied, because they cannot be read from the source",
 		Advice: "grant Describe on the source cluster",
 	}
 }
 
-// UnenforcedACLs is the entry about ACLs that are copied into a cluster without an authorizer.
-func UnenforcedACLs() private.Missing {
-	return private.Missing{
+// UnenforcedACLsEntry is the entry about ACLs that are copied into a cluster without an authorizer.
+func UnenforcedACLsEntry() private.MissingItem {
+	return private.MissingItem{
 		Kind:   private.MissingPermissions,
 		Text:   "the source's ACLs are stored but not enforced, because this cluster has no authorizer",
 		Advice: "set " + AuthorizerSetting + " before you move the clients",
@@ -73,25 +73,25 @@ func (a *ObservedAccess) hasOnlyACLs() bool {
 	return class == "karst" || strings.HasPrefix(strings.TrimPrefix(class, "org.apache."), "kafka.")
 }
 
-func (o Observed) missingPermissions() (all []private.Missing) {
+func (o Observed) missingPermissions() (all []private.MissingItem) {
 	a := o.Access
 	switch {
 	case a == nil:
 		return nil
 	case a.Err != nil:
-		return append(all, unchecked(private.MissingPermissions, "whether all permissions are copied", a.Err))
-	case a.Answer == ACLsDenied:
-		all = append(all, UnreadACLs())
-	case a.Answer == ACLsUnsupported, a.Answer == ACLsListed && len(a.Source) == 0 && !a.hasOnlyACLs():
-		all = append(all, private.Missing{
+		return append(all, uncheckedEntry(private.MissingPermissions, "whether all permissions are copied", a.Err))
+	case a.Result == ACLsDenied:
+		all = append(all, UnreadableACLsEntry())
+	case a.Result == ACLsUnsupported, a.Result == ACLsListed && len(a.Source) == 0 && !a.hasOnlyACLs():
+		all = append(all, private.MissingItem{
 			Kind: private.MissingPermissions, Unknown: true,
 			Text: "the source lists no ACLs; if it stores permissions elsewhere, such as in roles, they are " +
 				"not copied",
 			Advice:  "grant the clients their permissions in this cluster, and then exclude all ACLs from the mirror",
-			Command: humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, humanize.ShellWord(ACLsExclude+"=.*")),
+			Command: humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, humanize.ShellQuote(ACLsExclude+"=.*")),
 		})
 	case len(a.Copied) > 0 && !a.Config.Enabled:
-		all = append(all, UnenforcedACLs())
+		all = append(all, UnenforcedACLsEntry())
 	}
 	if !a.Config.Enabled {
 		return all
@@ -107,15 +107,15 @@ func (o Observed) missingPermissions() (all []private.Missing) {
 	source := a.sourceSet()
 	settings, _ := ParseSettings(o.Mirror.Settings) // they were validated before they were stored
 	ids := slices.DeleteFunc(slices.Clone(a.TransactionalIDs), func(id string) bool {
-		// An id with an ACL is left to idleACLs, which knows whether its user writes to these topics.
+		// An id with an ACL is left to ineffectiveACLs, which knows whether its user writes to these topics.
 		return slices.ContainsFunc(covering(source, acl.TransactionalID, id), allows) ||
-			a.Answer != ACLsExcluded && settings.ACLs.Excludes(id)
+			a.Result != ACLsExcluded && settings.ACLs.Excludes(id)
 	})
-	if a.TransactionsErr != nil && a.whyOpen(nil).text != "" {
-		all = append(all, unchecked(private.MissingPermissions, "which transactional IDs are in use", a.TransactionsErr))
+	if a.TransactionsErr != nil && a.grantAtSource(nil).text != "" {
+		all = append(all, uncheckedEntry(private.MissingPermissions, "which transactional IDs are in use", a.TransactionsErr))
 	}
-	return slices.Concat(all, a.closed(source, acl.Topic, topics, acl.Read, acl.Write),
-		a.closed(source, acl.Group, groups, acl.Read), a.closed(source, acl.TransactionalID, ids, acl.Write))
+	return slices.Concat(all, a.inaccessible(source, acl.Topic, topics, acl.Read, acl.Write),
+		a.inaccessible(source, acl.Group, groups, acl.Read), a.inaccessible(source, acl.TransactionalID, ids, acl.Write))
 }
 
 func (a *ObservedAccess) sourceSet() *acl.Set {
@@ -130,77 +130,77 @@ func (a *ObservedAccess) isForAdmin(source *acl.Set, b acl.Binding) bool {
 	onCluster := b
 	onCluster.Type, onCluster.Name, onCluster.Pattern = acl.Cluster, acl.ClusterName, acl.Literal
 	return allows(b) && b.Principal != acl.Everyone && (slices.Contains(a.Config.SuperUsers, b.Principal) ||
-		b.Operation == acl.All && (a.Here.Has(onCluster) || source.Has(onCluster)))
+		b.Operation == acl.All && (a.Local.Has(onCluster) || source.Has(onCluster)))
 }
 
-// letsClient reports whether an ACL allows an operation to somebody other than an administrator.
-func (a *ObservedAccess) letsClient(source *acl.Set, b acl.Binding, op acl.Operation) bool {
-	return allows(b) && isAbout(b, op) && !a.isForAdmin(source, b)
+// allowsClient reports whether an ACL allows an operation to somebody other than an administrator.
+func (a *ObservedAccess) allowsClient(source *acl.Set, b acl.Binding, op acl.Operation) bool {
+	return allows(b) && coversOperation(b, op) && !a.isForAdmin(source, b)
 }
 
-func isAbout(b acl.Binding, op acl.Operation) bool {
+func coversOperation(b acl.Binding, op acl.Operation) bool {
 	return b.Operation == op || b.Operation == acl.All
 }
 
 // namesPerCommand keeps a printed command short enough to be read.
 const namesPerCommand = 20
 
-// closure says what clients cannot do here with a resource.
-type closure struct {
+// accessGap says what clients cannot do here with a resource.
+type accessGap struct {
 	operations string // as for --op
-	openAtSource
+	sourceGrant
 }
 
-// closed names the resources on which only administrators may do one of the operations here, unless
+// inaccessible names the resources on which only administrators may do one of the operations here, unless
 // the source is known to treat them so too. Where the source has Allow ACLs, they say what is needed.
-func (a *ObservedAccess) closed(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
-) (all []private.Missing) {
-	var reasons []closure
-	byReason := map[closure][]string{}
+func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
+) (all []private.MissingItem) {
+	var reasons []accessGap
+	byReason := map[accessGap][]string{}
 	for _, name := range names {
-		here, there := covering(a.Here, t, name), covering(source, t, name)
+		here, there := covering(a.Local, t, name), covering(source, t, name)
 		if len(here) == 0 && a.Config.AllowIfNoACL {
 			continue
 		}
-		here = slices.DeleteFunc(here, func(b acl.Binding) bool { return a.whyIdle(b) != "" })
-		var lacking []string
+		here = slices.DeleteFunc(here, func(b acl.Binding) bool { return a.matchProblem(b) != "" })
+		var missingOps []string
 		for _, op := range needs {
-			lets := func(b acl.Binding) bool { return a.letsClient(source, b, op) }
+			lets := func(b acl.Binding) bool { return a.allowsClient(source, b, op) }
 			needed := slices.ContainsFunc(there, lets) || !slices.ContainsFunc(there, allows)
 			if needed && !slices.ContainsFunc(here, lets) {
-				lacking = append(lacking, strings.ToLower(op.String()))
+				missingOps = append(missingOps, strings.ToLower(op.String()))
 			}
 		}
-		why := closure{strings.Join(lacking, ","), a.whyOpen(there)}
-		if len(lacking) > 0 && why.text != "" && byReason[why] == nil {
+		why := accessGap{strings.Join(missingOps, ","), a.grantAtSource(there)}
+		if len(missingOps) > 0 && why.text != "" && byReason[why] == nil {
 			reasons = append(reasons, why)
 		}
 		byReason[why] = append(byReason[why], name)
 	}
 	for _, why := range reasons {
 		for some := range slices.Chunk(byReason[why], namesPerCommand) {
-			all = append(all, closedEntry(t, some, why))
+			all = append(all, inaccessibleEntry(t, some, why))
 		}
 	}
 	return all
 }
 
-func closedEntry(t acl.ResourceType, names []string, why closure) private.Missing {
-	m := private.Missing{
+func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) private.MissingItem {
+	m := private.MissingItem{
 		Kind: private.MissingPermissions, Unknown: why.unknown,
 		Advice: "grant each user the permissions that it needs", Command: "kctl acl create --allow USER --op " + why.operations,
 	}
 	var what string
 	switch t {
 	case acl.Topic:
-		m.Topics, what = names, strings.ReplaceAll(why.operations, ",", " or ")+" "+named("topic", names)
+		m.Topics, what = names, strings.ReplaceAll(why.operations, ",", " or ")+" "+listNames("topic", names)
 		if why.operations != "read" { // not every source lists its transactional ids
 			m.Advice += ", including permissions on the transactional IDs that it uses"
 		}
 	case acl.Group:
-		m.Groups, what = names, "use "+named("group", names)
+		m.Groups, what = names, "use "+listNames("group", names)
 	default:
-		m.TransactionalIDs, what = names, "use "+named("transactional ID", names)
+		m.TransactionalIDs, what = names, "use "+listNames("transactional ID", names)
 		m.Advice += "; use --prefix if a user's transactional IDs vary"
 	}
 	m.Text = "no ACL in this cluster allows a client to " + what + ", whereas " + why.text
@@ -210,30 +210,30 @@ func closedEntry(t acl.ResourceType, names []string, why closure) private.Missin
 	return m
 }
 
-// openAtSource says why clients can use a resource at the source, or may be able to.
-type openAtSource struct {
+// sourceGrant says why clients can use a resource at the source, or may be able to.
+type sourceGrant struct {
 	text    string
 	unknown bool
 }
 
-// whyOpen returns the zero value if only super users can use a resource with these ACLs.
-func (a *ObservedAccess) whyOpen(acls []acl.Binding) openAtSource {
+// grantAtSource returns the zero value if only super users can use a resource with these ACLs.
+func (a *ObservedAccess) grantAtSource(acls []acl.Binding) sourceGrant {
 	switch allowAll, isSet := a.Settings[AllowIfNoACLSetting]; {
-	case a.Answer == ACLsDisabled:
-		return openAtSource{text: "the source has no authorizer"}
-	case a.Answer != ACLsListed:
-		return openAtSource{"the source may allow access (its permissions are not copied)", true}
+	case a.Result == ACLsDisabled:
+		return sourceGrant{text: "the source has no authorizer"}
+	case a.Result != ACLsListed:
+		return sourceGrant{"the source may allow access (its permissions are not copied)", true}
 	case slices.ContainsFunc(acls, allows):
-		return openAtSource{text: "an ACL on the source allows it"}
+		return sourceGrant{text: "an ACL on the source allows it"}
 	case len(acls) == 0 && strings.EqualFold(allowAll, "true"):
-		return openAtSource{text: "the source has " + AllowIfNoACLSetting + "=true"}
+		return sourceGrant{text: "the source has " + AllowIfNoACLSetting + "=true"}
 	case len(acls) == 0 && isSet && allowAll == "":
-		return openAtSource{"the source may allow access: it sets " + AllowIfNoACLSetting +
+		return sourceGrant{"the source may allow access: it sets " + AllowIfNoACLSetting +
 			" to a value that it does not disclose", true}
 	case !a.hasOnlyACLs():
-		return openAtSource{"the source may use roles or " + AllowIfNoACLSetting + "=true to allow access", true}
+		return sourceGrant{"the source may use roles or " + AllowIfNoACLSetting + "=true to allow access", true}
 	}
-	return openAtSource{}
+	return sourceGrant{}
 }
 
 func allows(b acl.Binding) bool { return b.Permission == acl.Allow }
@@ -253,89 +253,89 @@ func resourceFlag(t acl.ResourceType, name string) string {
 		acl.Topic: "topic", acl.Group: "group", acl.TransactionalID: "txn-id", acl.DelegationToken: "token",
 		acl.User: "token-owner",
 	}
-	return " --" + flags[t] + " " + humanize.ShellWord(name)
+	return " --" + flags[t] + " " + humanize.ShellQuote(name)
 }
 
-// Unescaped returns a name without the backslashes that it needs in a regular expression.
-var Unescaped = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
+// Unescape returns a name without the backslashes that it needs in a regular expression.
+var Unescape = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
 
-// whyNobody says why no login here has the principal of an ACL, or returns "".
-func (a *ObservedAccess) whyNobody(b acl.Binding) string {
+// principalProblem says why no login here has the principal of an ACL, or returns "".
+func (a *ObservedAccess) principalProblem(b acl.Binding) string {
 	user := strings.TrimPrefix(b.Principal, "User:")
-	switch _, noLogin := slices.BinarySearch(a.NoLogin, user); {
+	switch _, noCredentials := slices.BinarySearch(a.NoCredentials, user); {
 	case !b.HasKnownPrincipal():
 		return "its principal does not have the form User:NAME or Group:NAME"
 	case b.ForGroup() && !a.Config.Groups:
 		return "Group: principals require karst.sasl.oauthbearer.groups.claim.name, which is not set"
-	case noLogin && Unescaped(user) != user:
+	case noCredentials && Unescape(user) != user:
 		return "the backslash in its user name is not treated as an escape character"
-	case noLogin && strings.Trim(user, "0123456789") == "":
+	case noCredentials && strings.Trim(user, "0123456789") == "":
 		return "no user has that numeric name"
 	}
 	return ""
 }
 
-// whyIdle says why an ACL never matches here, or returns "".
-func (a *ObservedAccess) whyIdle(b acl.Binding) string {
-	if metadata.ACL(b).NamesNoTopic() {
+// matchProblem says why an ACL never matches here, or returns "".
+func (a *ObservedAccess) matchProblem(b acl.Binding) string {
+	if metadata.ACL(b).HasInvalidTopicName() {
 		return "its resource name is not a valid topic name"
 	}
-	return a.whyNobody(b)
+	return a.principalProblem(b)
 }
 
-// idleACLs names the copied ACLs that match nothing here, and the uncopied ones that producers need,
+// ineffectiveACLs names the copied ACLs that match nothing here, and the uncopied ones that producers need,
 // until an ACL of this cluster's own stands in for each. To delete the copies is no cure: the
 // source's clients need them, and the mirror would copy them again.
-func (o Observed) idleACLs() (all []private.Missing) {
+func (o Observed) ineffectiveACLs() (all []private.MissingItem) {
 	a := o.Access
 	if a == nil {
 		return nil
 	}
 	source := a.sourceSet()
 	idle := slices.DeleteFunc(slices.Clone(a.Copied), func(b acl.Binding) bool {
-		return a.whyIdle(b) == "" || !a.Here.Has(b)
+		return a.matchProblem(b) == "" || !a.Local.Has(b)
 	})
-	own := a.Here.Without(a.Copied...)
-	standsFor := map[acl.Binding]string{} // one ACL stands in for only one principal
+	own := a.Local.Without(a.Copied...)
+	replaces := map[acl.Binding]string{} // one ACL stands in for only one principal
 	for _, b := range append(idle, o.uncopiedTransactionACLs(source)...) {
-		meant, among := a.standIn(b), own
+		meant, among := a.replacementFilter(b), own
 		if meant.Name != nil && meant.Principal != nil {
-			among = a.Here
+			among = a.Local
 		}
 		fitting := slices.DeleteFunc(slices.Collect(among.Find(meant)), func(s acl.Binding) bool {
-			return a.whyIdle(s) != "" || s.Operation != b.Operation && (s.Operation != acl.All || a.isForAdmin(source, s))
+			return a.matchProblem(s) != "" || s.Operation != b.Operation && (s.Operation != acl.All || a.isForAdmin(source, s))
 		})
-		if claimStandIn(standsFor, fitting, b, meant) {
+		if assignReplacement(replaces, fitting, b, meant) {
 			continue
 		}
-		m := private.Missing{
+		m := private.MissingItem{
 			Kind: private.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches in this cluster, because %s",
-				b, a.whyIdle(b)),
-			Advice: "create an ACL with the correct principal and resource name", Command: createACL(b, meant),
+				b, a.matchProblem(b)),
+			Advice: "create an ACL with the correct principal and resource name", Command: createACLCommand(b, meant),
 		}
-		if !a.Here.Has(b) {
+		if !a.Local.Has(b) {
 			m.Kind, m.Advice = private.MissingPermissions, "create the ACL in this cluster"
 			m.Text = fmt.Sprintf("the ACL '%.300s' is not copied, but applies to a producer of the mirror's topics", b)
 		}
 		if len(fitting) > 0 { // only the operator knows whose it really is
 			m.Advice += fmt.Sprintf("; the existing ACL for %.100s can replace the source's ACL for either %.100s "+
 				"or %.100s, but not both",
-				fitting[0].Principal, standsFor[fitting[0]], b.Principal)
+				fitting[0].Principal, replaces[fitting[0]], b.Principal)
 		}
 		all = append(all, m)
 	}
 	return all
 }
 
-// claimStandIn reports whether one of the fitting ACLs stands in for no other principal than b's,
+// assignReplacement reports whether one of the fitting ACLs stands in for no other principal than b's,
 // and notes that it now does for b's. An ACL for everybody, or for the very user, always counts.
-func claimStandIn(standsFor map[acl.Binding]string, fitting []acl.Binding, b acl.Binding, meant acl.Filter) bool {
+func assignReplacement(replaces map[acl.Binding]string, fitting []acl.Binding, b acl.Binding, meant acl.Filter) bool {
 	// An ACL for all operations is taken last, because another principal may need just that.
 	slices.SortStableFunc(fitting, func(x, y acl.Binding) int { return int(y.Operation - x.Operation) })
 	for _, holder := range []string{b.Principal, ""} {
 		for _, s := range fitting {
-			if standsFor[s] == holder || s.Principal == acl.Everyone || meant.Principal != nil {
-				standsFor[s] = b.Principal
+			if replaces[s] == holder || s.Principal == acl.Everyone || meant.Principal != nil {
+				replaces[s] = b.Principal
 				return true
 			}
 		}
@@ -353,11 +353,11 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	producers := map[string]bool{}
 	for _, topic := range o.Topics {
 		there := covering(source, acl.Topic, topic)
-		if len(there) == 0 && a.whyOpen(nil).text != "" {
+		if len(there) == 0 && a.grantAtSource(nil).text != "" {
 			producers[acl.Everyone] = true
 		}
 		for _, b := range there {
-			if a.letsClient(source, b, acl.Write) {
+			if a.allowsClient(source, b, acl.Write) {
 				producers[b.Principal] = true
 			}
 		}
@@ -366,7 +366,7 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	var denied, allowed []acl.Binding
 	for b := range source.All() {
 		switch {
-		case b.Type != acl.TransactionalID || !isAbout(b, acl.Write) || a.isForAdmin(source, b):
+		case b.Type != acl.TransactionalID || !coversOperation(b, acl.Write) || a.isForAdmin(source, b):
 		case !allows(b):
 			denied = append(denied, b)
 		case settings.ACLs.Excludes(b.Name):
@@ -375,34 +375,34 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 		}
 	}
 	denied = slices.DeleteFunc(denied, func(deny acl.Binding) bool {
-		return !slices.ContainsFunc(allowed, func(b acl.Binding) bool { _, meets := whereMeets(deny, b); return meets })
+		return !slices.ContainsFunc(allowed, func(b acl.Binding) bool { _, meets := intersectDeny(deny, b); return meets })
 	})
 	return slices.DeleteFunc(append(denied, allowed...), func(b acl.Binding) bool {
-		return slices.ContainsFunc(covering(a.Here, b.Type, b.Name), func(s acl.Binding) bool {
-			return s.Permission == b.Permission && isAbout(s, acl.Write) && includes(s, b) &&
+		return slices.ContainsFunc(covering(a.Local, b.Type, b.Name), func(s acl.Binding) bool {
+			return s.Permission == b.Permission && coversOperation(s, acl.Write) && includes(s, b) &&
 				(s.Principal == b.Principal || s.Principal == acl.Everyone)
 		})
 	})
 }
 
-// standIn selects the ACLs that can mean here what b means at the source. It leaves open a name or
+// replacementFilter selects the ACLs that can mean here what b means at the source. It leaves open a name or
 // a principal that only the operator knows.
-func (a *ObservedAccess) standIn(b acl.Binding) acl.Filter {
+func (a *ObservedAccess) replacementFilter(b acl.Binding) acl.Filter {
 	f := acl.Filter{Type: b.Type, Pattern: acl.AnyPattern, Operation: acl.AnyOperation, Permission: b.Permission}
-	b.Name, b.Principal = Unescaped(b.Name), Unescaped(b.Principal)
-	if !metadata.ACL(b).NamesNoTopic() {
+	b.Name, b.Principal = Unescape(b.Name), Unescape(b.Principal)
+	if !metadata.ACL(b).HasInvalidTopicName() {
 		f.Name, f.Pattern = &b.Name, b.Pattern
 	}
-	if a.whyNobody(b) == "" {
+	if a.principalProblem(b) == "" {
 		f.Principal = &b.Principal
 	}
 	return f
 }
 
-func createACL(b acl.Binding, meant acl.Filter) string {
+func createACLCommand(b acl.Binding, meant acl.Filter) string {
 	principal, name := "USER", "TOPIC"
 	if meant.Principal != nil {
-		principal = humanize.ShellWord(*meant.Principal)
+		principal = humanize.ShellQuote(*meant.Principal)
 	}
 	if meant.Name != nil {
 		name = *meant.Name
@@ -413,7 +413,7 @@ func createACL(b acl.Binding, meant acl.Filter) string {
 		command += " --prefix"
 	}
 	if b.Host != acl.Wildcard {
-		command += " --host " + humanize.ShellWord(b.Host)
+		command += " --host " + humanize.ShellQuote(b.Host)
 	}
 	return command
 }

@@ -15,9 +15,9 @@ type ObservedGroups struct {
 	Err error           // why some could not be read
 	// Hidden says that the source's ACLs may keep selected groups out of its list.
 	Hidden bool
-	// OnlyRunning says that the source may list only groups with members, and that groups.include
+	// OnlyActive says that the source may list only groups with members, and that groups.include
 	// does not make up for that.
-	OnlyRunning bool
+	OnlyActive bool
 }
 
 // ObservedGroup is a group that exists at the source.
@@ -30,67 +30,67 @@ type ObservedGroup struct {
 	Finished map[string]int64
 }
 
-// MayHaveJobs reports whether a share group reads one of the topics, or that is unknown.
-func (o Observed) MayHaveJobs() bool {
+// MayHaveShareGroups reports whether a share group reads one of the topics, or that is unknown.
+func (o Observed) MayHaveShareGroups() bool {
 	return o.Err != nil || o.Groups.Err != nil ||
 		slices.ContainsFunc(o.Groups.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
 }
 
-// DeniedGroup is the entry about a group that the mirror's user may not describe.
-func DeniedGroup(id string) private.Missing {
-	return private.Missing{
-		Kind: private.MissingGroups, Groups: []string{id}, Waits: true,
+// DeniedGroupEntry is the entry about a group that the mirror's user may not describe.
+func DeniedGroupEntry(id string) private.MissingItem {
+	return private.MissingItem{
+		Kind: private.MissingGroups, Groups: []string{id}, BlocksCutover: true,
 		Text: fmt.Sprintf("group %.200q is not copied, because the mirror's user is not authorized to describe it",
 			id),
 		Advice: "grant Describe on the group in the source cluster, or add the group to " + GroupsExclude,
 	}
 }
 
-// HiddenGroups is the entry about the groups that the source may hide.
-func HiddenGroups() private.Missing {
-	return private.Missing{
-		Kind: private.MissingGroups, Unknown: true, Waits: true,
+// HiddenGroupsEntry is the entry about the groups that the source may hide.
+func HiddenGroupsEntry() private.MissingItem {
+	return private.MissingItem{
+		Kind: private.MissingGroups, Unknown: true, BlocksCutover: true,
 		Text: "groups that the mirror's user is not authorized to describe are not copied, and they block a cutover",
 		Advice: "grant Describe on group * in the source cluster, or list all groups to migrate in " + GroupsInclude +
 			" (--groups)",
 	}
 }
 
-func (o Observed) missingGroups() (all []private.Missing) {
+func (o Observed) missingGroups() (all []private.MissingItem) {
 	var seen []string
 	read := map[string]bool{}
 	for _, g := range o.Groups.All {
 		if g.Denied {
-			all = append(all, DeniedGroup(g.ID))
+			all = append(all, DeniedGroupEntry(g.ID))
 		}
 		seen = append(seen, g.ID)
 		for _, topic := range g.Topics {
 			read[topic] = true
 		}
 	}
-	var m private.Missing
+	var m private.MissingItem
 	switch {
 	case o.Groups.Err != nil:
-		return append(all, unchecked(private.MissingGroups,
+		return append(all, uncheckedEntry(private.MissingGroups,
 			"whether all groups and share group acknowledgements are copied", o.Groups.Err))
 	case o.Groups.Hidden:
-		m = HiddenGroups()
-	case o.Groups.OnlyRunning:
-		m = private.Missing{
+		m = HiddenGroupsEntry()
+	case o.Groups.OnlyActive:
+		m = private.MissingItem{
 			Kind: private.MissingGroups, Unknown: true,
 			Topics: slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return read[topic] }),
 			Text:   "the source lists only groups that have members, so the offsets of inactive groups may not be copied",
 			Advice: "list all groups, both active and inactive, in " + GroupsInclude + " (--groups)",
 		}
 		if len(m.Topics) > 0 {
-			m.Text += ", and no known group consumes " + named("topic", m.Topics)
+			m.Text += ", and no known group consumes " + listNames("topic", m.Topics)
 		}
 	default:
 		return all
 	}
-	seen = append(seen, SpelledNames(o.Mirror.Settings[GroupsInclude])...)
+	seen = append(seen, LiteralNames(o.Mirror.Settings[GroupsInclude])...)
 	m.Groups = slices.Compact(slices.Sorted(slices.Values(seen)))
-	patterns := spelled(m.Groups)
+	patterns := literalPatterns(m.Groups)
 	if !o.Groups.Hidden || len(patterns) == 0 { // the known groups are hardly all that move
 		patterns = append(patterns, "GROUPS")
 	}
@@ -98,21 +98,21 @@ func (o Observed) missingGroups() (all []private.Missing) {
 	return slices.Insert(all, 0, m)
 }
 
-func (o Observed) repeatedJobs() (all []private.Missing) {
+func (o Observed) redeliveries() (all []private.MissingItem) {
 	for _, g := range o.Groups.All {
-		all = append(all, RepeatedJobs(g.ID, g.Finished)...)
+		all = append(all, Redeliveries(g.ID, g.Finished)...)
 	}
-	return slices.DeleteFunc(all, func(m private.Missing) bool {
+	return slices.DeleteFunc(all, func(m private.MissingItem) bool {
 		mt, known := o.Mirror.Topic(m.Topics[0])
 		return known && mt.State.Ended()
 	})
 }
 
-// RepeatedJobs returns the entries about one share group, one for each topic. finished is
+// Redeliveries returns the entries about one share group, one for each topic. finished is
 // ObservedGroup.Finished.
-func RepeatedJobs(id string, finished map[string]int64) (all []private.Missing) {
+func Redeliveries(id string, finished map[string]int64) (all []private.MissingItem) {
 	for _, topic := range slices.Sorted(maps.Keys(finished)) {
-		m := private.Missing{
+		m := private.MissingItem{
 			Kind: private.MissingJobs, Topics: []string{topic}, Groups: []string{id},
 			Advice: "let the group's consumers process the remaining records on the source",
 		}
@@ -124,7 +124,7 @@ func RepeatedJobs(id string, finished map[string]int64) (all []private.Missing) 
 			m.Text = fmt.Sprintf("already processed records of topic %s may be redelivered to share group %.200q in "+
 				"this cluster; the source does not report how many", topic, id)
 		default:
-			m.Count, m.Waits = n, true
+			m.Count, m.BlocksCutover = n, true
 			m.Text = fmt.Sprintf("share group %.200q would receive about %s of topic %s again in this cluster",
 				id, humanize.Count(n, "already processed record"), topic)
 			m.Advice += ", or run the cutover with --yes"

@@ -22,13 +22,13 @@ type SchemaUse struct {
 	Owners []string
 }
 
-// CopiesSchemas reports whether the registry here serves one of the source's topics.
-func CopiesSchemas(v controller.View, selected []SourceTopic) bool {
+// MirrorsSchemas reports whether the registry here serves one of the source's topics.
+func MirrorsSchemas(v controller.View, selected []SourceTopic) bool {
 	_, ok := FindTopic(selected, schemasTopic(v))
 	return ok
 }
 
-func (o Observed) missingSchemas() (all []private.Missing) {
+func (o Observed) missingSchemas() (all []private.MissingItem) {
 	var unread []string
 	used := false
 	for _, topic := range o.Topics {
@@ -39,17 +39,17 @@ func (o Observed) missingSchemas() (all []private.Missing) {
 		used, all = used || len(uses) > 0, append(all, o.missingSchemasOf(topic, uses)...)
 	}
 	if o.SchemasErr != nil && len(unread) > 0 {
-		m := unchecked(private.MissingSchemas, "which schemas are used in "+named("topic", unread), o.SchemasErr)
+		m := uncheckedEntry(private.MissingSchemas, "which schemas are used in "+listNames("topic", unread), o.SchemasErr)
 		m.Topics = unread
 		all = append(all, m)
 	}
-	if m, kind := o.leftOutSchemas(); kind != "" && (len(all) > 0 || !used) { // else they were copied in another way
+	if m, kind := o.excludedSchemasTopic(); kind != "" && (len(all) > 0 || !used) { // else they were copied in another way
 		all = slices.Insert(all, 0, m)
 	}
 	return all
 }
 
-func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []private.Missing) {
+func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []private.MissingItem) {
 	var absent, other, foreign []string
 	for _, u := range uses {
 		switch {
@@ -57,7 +57,7 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []privat
 			absent = append(absent, u.ID)
 		case !u.Decodes:
 			other = append(other, u.ID)
-		case len(u.Owners) > 0 && !slices.ContainsFunc(u.Owners, o.mayLendSchemas):
+		case len(u.Owners) > 0 && !slices.ContainsFunc(u.Owners, o.mayShareSchemas):
 			foreign = append(foreign, u.ID)
 		}
 	}
@@ -65,10 +65,10 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []privat
 		if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 {
 			return
 		}
-		all = append(all, private.Missing{
+		all = append(all, private.MissingItem{
 			Kind: private.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
 			Text: fmt.Sprintf("records in topic %s use %s, which this cluster's schema registry %s",
-				topic, named("schema ID", ids), fault),
+				topic, listNames("schema ID", ids), fault),
 			Advice:  "unless the clients will keep using the source's schema registry, " + first + "copy that registry",
 			Command: "kctl schema copy --from URL",
 		})
@@ -80,9 +80,9 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []privat
 	return all
 }
 
-// mayLendSchemas reports whether records with a topic's schemas can have come into other topics at
+// mayShareSchemas reports whether records with a topic's schemas can have come into other topics at
 // the source, as dead letters do.
-func (o Observed) mayLendSchemas(topic string) bool {
+func (o Observed) mayShareSchemas(topic string) bool {
 	if uses, sampled := o.Schemas[topic]; sampled {
 		return slices.ContainsFunc(uses, func(u SchemaUse) bool { return u.Decodes && len(u.Owners) == 0 })
 	}
@@ -91,16 +91,16 @@ func (o Observed) mayLendSchemas(topic string) bool {
 	return mirrored || other
 }
 
-// leftOutSchemas returns the entry about a registry's topic that the mirror does not select, and
+// excludedSchemasTopic returns the entry about a registry's topic that the mirror does not select, and
 // the kind of its note. The kind is empty if there is no such entry.
-func (o Observed) leftOutSchemas() (m private.Missing, kind string) {
+func (o Observed) excludedSchemasTopic() (m private.MissingItem, kind string) {
 	own := schemasTopic(o.View)
-	i := slices.IndexFunc(o.Others, func(s SourceTopic) bool { return s.Name == own || s.Name == usualSchemasTopic })
+	i := slices.IndexFunc(o.Others, func(s SourceTopic) bool { return s.Name == own || s.Name == defaultSchemasTopic })
 	if i < 0 {
 		return m, ""
 	}
 	theirs := o.Others[i]
-	m = private.Missing{
+	m = private.MissingItem{
 		Kind: private.MissingSchemas, Topics: []string{theirs.Name},
 		Text:   "the mirror does not copy the source's schemas topic " + theirs.Name,
 		Advice: "unless the clients will keep using the source's schema registry, ",
@@ -109,7 +109,7 @@ func (o Observed) leftOutSchemas() (m private.Missing, kind string) {
 	case !exists:
 		kind = private.NoteWarning
 		m.Text += ", so only the source's registry can decode mirrored records that use a schema"
-	case local.ID == theirs.ID || metadata.CopyOf(local) != nil && theirs.ID.IsZero():
+	case local.ID == theirs.ID || metadata.IngestOf(local) != nil && theirs.ID.IsZero():
 		return m, "" // another mirror copies the schemas, or has done so
 	default:
 		kind, m.Topics = private.NoteOtherSchemas, []string{own}
@@ -123,7 +123,7 @@ func (o Observed) leftOutSchemas() (m private.Missing, kind string) {
 
 // SchemaNotes returns what the status says about schemas. It needs only View and Others.
 func (o Observed) SchemaNotes() []private.MirrorNote {
-	if m, kind := o.leftOutSchemas(); kind != "" {
+	if m, kind := o.excludedSchemasTopic(); kind != "" {
 		return []private.MirrorNote{m.Note(kind)}
 	}
 	return nil

@@ -21,15 +21,15 @@ func topicRule(p acl.Permission, principal, topic string) acl.Binding {
 }
 
 func (a *ObservedAccess) copyRule(b acl.Binding) {
-	a.Source, a.Copied, a.Here = append(a.Source, b), append(a.Copied, b), a.Here.With(b)
+	a.Source, a.Copied, a.Local = append(a.Source, b), append(a.Copied, b), a.Local.With(b)
 }
 
-// plainMove is a complete move from Apache Kafka. Only super users use the topic "admin".
-func plainMove() Observed {
+// completeMigration is a complete move from Apache Kafka. Only super users use the topic "admin".
+func completeMigration() Observed {
 	o := Observed{
 		View:   controller.View{Image: metadata.Empty()},
 		Mirror: &metadata.Mirror{Name: "old", Settings: map[string]string{}},
-		Topics: []string{"admin", "t"}, Whole: true,
+		Topics: []string{"admin", "t"}, WholeMirror: true,
 		Others: []SourceTopic{{Name: metadata.OffsetsTopic}, {Name: tieringTopic}},
 		Access: &ObservedAccess{
 			Config:   config.Authorization{Enabled: true},
@@ -41,22 +41,22 @@ func plainMove() Observed {
 	return o
 }
 
-// missingCase makes one entry appear in the list of a plainMove, and then cures it.
+// missingCase makes one entry appear in the list of a completeMigration, and then cures it.
 type missingCase struct {
-	want        string
-	cause, cure func(*Observed)
+	want       string
+	cause, fix func(*Observed)
 }
 
 func checkMissing(t *testing.T, cases []missingCase) {
 	t.Helper()
 	for _, c := range cases {
-		o := plainMove()
+		o := completeMigration()
 		c.cause(&o)
-		if got := Missing(o); len(got) != 1 || !strings.Contains(got[0].String(), c.want) {
+		if got := FindMissing(o); len(got) != 1 || !strings.Contains(got[0].String(), c.want) {
 			t.Errorf("want one entry with %q, got %s", c.want, got)
 		}
-		c.cure(&o)
-		if got := Missing(o); len(got) > 0 {
+		c.fix(&o)
+		if got := FindMissing(o); len(got) > 0 {
 			t.Errorf("after the cure of %q: %s", c.want, got)
 		}
 	}
@@ -64,12 +64,12 @@ func checkMissing(t *testing.T, cases []missingCase) {
 
 func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
 	own := func(p acl.Permission, principal, topic string) func(*Observed) {
-		return func(o *Observed) { o.Access.Here = o.Access.Here.With(topicRule(p, principal, topic)) }
+		return func(o *Observed) { o.Access.Local = o.Access.Local.With(topicRule(p, principal, topic)) }
 	}
 	copied := func(p acl.Permission, principal, topic string) func(*Observed) {
 		return func(o *Observed) {
 			o.Access.copyRule(topicRule(p, principal, topic))
-			o.Access.NoLogin = []string{strings.TrimPrefix(principal, "User:")}
+			o.Access.NoCredentials = []string{strings.TrimPrefix(principal, "User:")}
 		}
 	}
 	allowAll := func(v string) func(*Observed) {
@@ -80,10 +80,10 @@ func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
 		{"topic admin, whereas the source has allow.everyone", allowAll("true"), open},
 		{"that it does not disclose", allowAll(""), func(o *Observed) { o.Access.Config.AllowIfNoACL = true }},
 		{"may use roles", func(o *Observed) { o.Access.Settings = nil }, open},
-		{"has no authorizer", func(o *Observed) { o.Access.Answer = ACLsDisabled }, open},
+		{"has no authorizer", func(o *Observed) { o.Access.Result = ACLsDisabled }, open},
 		{
 			"lists no ACLs", func(o *Observed) { o.Access = &ObservedAccess{} },
-			func(o *Observed) { o.Access.Answer = ACLsExcluded },
+			func(o *Observed) { o.Access.Result = ACLsExcluded },
 		},
 		{"--deny USER --op Read --topic t", copied(acl.Deny, "RedpandaRole:interns", "t"), own(acl.Deny, "User:ian", "t")},
 		{"--allow User:a-b --op Read --topic c.d", copied(acl.Allow, `User:a\-b`, `c\.d`), own(acl.Allow, "User:a-b", "c.d")},
@@ -106,13 +106,13 @@ func adminRules() []acl.Binding {
 }
 
 func grant(rules ...acl.Binding) func(*Observed) {
-	return func(o *Observed) { o.Access.Here = o.Access.Here.With(rules...) }
+	return func(o *Observed) { o.Access.Local = o.Access.Local.With(rules...) }
 }
 
 func TestMissingACLsNeedAStandInForEachPrincipal(t *testing.T) {
 	for _, p := range []acl.Permission{acl.Allow, acl.Deny} {
 		oneOfTwo := func(o *Observed) {
-			o.Access.NoLogin = []string{"1", "2"}
+			o.Access.NoCredentials = []string{"1", "2"}
 			o.Access.copyRule(topicRule(p, "User:1", "t"))
 			o.Access.copyRule(topicRule(p, "User:2", "t"))
 			grant(topicRule(p, "User:ann", "t"))(o)
@@ -126,7 +126,7 @@ func TestMissingACLsNeedAStandInForEachPrincipal(t *testing.T) {
 func TestMissingPermissionsAreThoseOfClientsForEachOperation(t *testing.T) {
 	only := func(rules ...acl.Binding) func(*Observed) {
 		return func(o *Observed) {
-			o.Access = &ObservedAccess{Answer: ACLsDisabled, Config: o.Access.Config}
+			o.Access = &ObservedAccess{Result: ACLsDisabled, Config: o.Access.Config}
 			grant(rules...)(o)
 		}
 	}
@@ -153,7 +153,7 @@ func TestMissingTransactionalIDs(t *testing.T) {
 	}
 	limited := func(o *Observed) {
 		uncopied(o)
-		o.Access.Source, o.Access.Here = append(o.Access.Source, deny), o.Access.Here.With(id)
+		o.Access.Source, o.Access.Local = append(o.Access.Source, deny), o.Access.Local.With(id)
 	}
 	exclude := func(o *Observed) { o.Mirror.Settings[ACLsExclude] = "tx" }
 	checkMissing(t, []missingCase{
@@ -166,7 +166,7 @@ func TestMissingTransactionalIDs(t *testing.T) {
 }
 
 func TestMissingIsEmptyWithALeastPrivilegeLogin(t *testing.T) {
-	o := plainMove()
+	o := completeMigration()
 	o.Access.Settings, o.Groups.All = nil, []ObservedGroup{{ID: "g", Topics: []string{"t"}}}
 	for _, b := range append(adminRules(),
 		allowRule("User:mirror", acl.Read, acl.Topic, "*"), allowRule("User:mirror", acl.Describe, acl.Group, "*"),
@@ -174,15 +174,15 @@ func TestMissingIsEmptyWithALeastPrivilegeLogin(t *testing.T) {
 	) {
 		o.Access.copyRule(b)
 	}
-	if got := Missing(o); len(got) > 0 {
+	if got := FindMissing(o); len(got) > 0 {
 		t.Error(got)
 	}
 }
 
 func TestMissingHiddenTopicDoesNotWait(t *testing.T) {
-	o := plainMove()
+	o := completeMigration()
 	o.Hidden = []HiddenTopic{{Name: "pay"}}
-	if got := Missing(o); len(got) != 1 || got[0].Waits || !strings.Contains(got[0].Command, "exclude=__.*,pay") {
+	if got := FindMissing(o); len(got) != 1 || got[0].BlocksCutover || !strings.Contains(got[0].Command, "exclude=__.*,pay") {
 		t.Error(got)
 	}
 }
@@ -199,8 +199,8 @@ func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
 	checkMissing(t, []missingCase{
 		{"about 99 already processed records of topic t", jobs(99), jobs(0)},
 		{
-			"groups.include=GROUPS", func(o *Observed) { o.Groups.OnlyRunning = true },
-			func(o *Observed) { o.Groups.OnlyRunning = false },
+			"groups.include=GROUPS", func(o *Observed) { o.Groups.OnlyActive = true },
+			func(o *Observed) { o.Groups.OnlyActive = false },
 		},
 		{"does not report how many", jobs(-1), jobs(0)},
 		{"ID 1, which this cluster's schema registry does not have", uses("t", SchemaUse{ID: "1"}), uses("t", fine)},
@@ -225,12 +225,12 @@ func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
 
 func TestAdviceOnHiddenGroupsKeepsTheKnownGroupsAndTheACLs(t *testing.T) {
 	names := []string{" a,b", `c\*`, "d.e+{"}
-	if got := SpelledNames(strings.Join(spelled(names), ",")); !slices.Equal(got, names) {
+	if got := LiteralNames(strings.Join(literalPatterns(names), ",")); !slices.Equal(got, names) {
 		t.Errorf("the patterns spell %q", got)
 	}
-	o := plainMove()
+	o := completeMigration()
 	o.Groups = ObservedGroups{Hidden: true, All: []ObservedGroup{{ID: "a"}, {ID: "b"}}}
-	got := fmt.Sprint(Missing(o))
+	got := fmt.Sprint(FindMissing(o))
 	if !strings.Contains(got, "groups.include=a,b") || !strings.Contains(got, "acls.include") {
 		t.Error(got)
 	}

@@ -14,8 +14,8 @@ type Obstacle struct {
 	Notes  []private.MirrorNote // the details, if any
 	// Advice is what the operator must do. It is empty if waiting may help.
 	Advice string
-	// Polled says that the last poll of the source has shown the obstacle, which may be gone since.
-	Polled bool
+	// FromLastPoll says that the last poll of the source has shown the obstacle, which may be gone since.
+	FromLastPoll bool
 }
 
 // Obstacles lists what keeps a mirror from being at most maxLag records behind its source, first
@@ -26,19 +26,19 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 			all = append(all, o)
 		}
 	}
-	runs, uncopied := !HasEnded(m.State), m.Uncopied()
+	runs, uncopied := !HasEnded(m.State), m.NotMirrored()
 	add(len(uncopied) > 0, Obstacle{
-		Reason: "the mirror is not copying all topics that match its filters", Notes: uncopied, Polled: true,
+		Reason: "the mirror is not copying all topics that match its filters", Notes: uncopied, FromLastPoll: true,
 		Advice: "fix the cause, or add those topics to the mirror's " + TopicsExclude,
 	})
 	add(runs && len(uncopied)+len(m.Topics) == 0, Obstacle{
-		Reason: "the mirror has no topics", Polled: m.State != private.Paused,
+		Reason: "the mirror has no topics", FromLastPoll: m.State != private.StatePaused,
 		Advice: "check the mirror's " + TopicsInclude + ", and that the mirror's user has Describe on the source topics",
 	})
-	if topic, ok := firstTopicIn(m, private.Failed); ok {
-		all = append(all, FailedCopy(m.Name, topic))
+	if topic, ok := firstTopicIn(m, private.StateFailed); ok {
+		all = append(all, FailedTopicObstacle(m.Name, topic))
 	}
-	topic, paused := firstTopicIn(m, private.Paused)
+	topic, paused := firstTopicIn(m, private.StatePaused)
 	add(paused, Obstacle{
 		Reason: "mirroring of " + topic + " is paused",
 		Advice: "run " + humanize.Command("`kctl mirror resume %s`", m.Name) + " to continue",
@@ -49,20 +49,20 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 	add(m.OutdatedTopics > 0, Obstacle{
 		Reason: "the source has newer records in " + humanize.Count(m.OutdatedTopics, "stopped topic"),
 		Advice: "to copy these topics again (for example, after a failover drill), delete them from this cluster " +
-			"and run `kctl mirror resume " + humanize.ShellWord(m.Name) + "`; to keep them unchanged, add them to " +
+			"and run `kctl mirror resume " + humanize.ShellQuote(m.Name) + "`; to keep them unchanged, add them to " +
 			"the mirror's " + TopicsExclude,
 	})
-	older := lackedOldest(m)
+	older := missingOldestOffsets(m)
 	add(older > maxLag, Obstacle{
 		Reason: "this cluster is missing " + humanize.Count(older, "older record") + " that the source still has",
 		Advice: "run " + humanize.Command("`kctl mirror recover %s`", m.Name) + " to empty the affected partitions " +
 			"in this cluster and copy them again",
 	})
-	add(m.State == private.Stopping && !m.Copies(), Obstacle{Reason: "the topics are not writable yet"})
+	add(m.State == private.StateStopping && !m.IsMirroring(), Obstacle{Reason: "the topics are not writable yet"})
 	add(m.SourceError != "", Obstacle{Reason: "the source is not responding"})
 	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
 	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
-	denied := slices.ContainsFunc(m.MissingRights, func(n private.MirrorNote) bool {
+	denied := slices.ContainsFunc(m.MissingPermissions, func(n private.MirrorNote) bool {
 		return n.Kind == private.NoteDeniedGroups
 	})
 	add(denied, Obstacle{Reason: "the mirror's user does not have Describe on groups in the source cluster, so group " +
@@ -72,8 +72,8 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 	return all
 }
 
-// lackedOldest returns the part of the lag that lies below the copy's start; see Progress.Lacking.
-func lackedOldest(m private.Mirror) (offsets int64) {
+// missingOldestOffsets returns the part of the lag that lies below the copy's start; see Progress.MissingOldest.
+func missingOldestOffsets(m private.Mirror) (offsets int64) {
 	for _, t := range m.Topics {
 		for _, p := range t.Partitions {
 			if p.Error != "" {
@@ -98,8 +98,8 @@ func LagObstacles(l private.MirrorLag, maxLag int64) (all []Obstacle) {
 	return all
 }
 
-// FailedCopy is the obstacle of a topic that is FAILED.
-func FailedCopy(name, topic string) Obstacle {
+// FailedTopicObstacle is the obstacle of a topic that is FAILED.
+func FailedTopicObstacle(name, topic string) Obstacle {
 	return Obstacle{
 		Reason: "mirroring of " + topic + " has failed",
 		Advice: "run " + humanize.Command("`kctl mirror recover %s --dry-run`", name) + " to see the cause and which " +
@@ -130,5 +130,5 @@ func PercentCopied(l private.MirrorLag, obstacles []Obstacle) float64 {
 // HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
 // as after a cut-over or a failover.
 func HasEnded(state string) bool {
-	return state == private.Stopped || state == private.Returning || state == private.Returned
+	return state == private.StateStopped || state == private.StateReturning || state == private.StateReturned
 }

@@ -37,18 +37,18 @@ func (s SourceOffset) Next(read Position) SourceOffset {
 // LocalOffset is a group's position in this cluster.
 type LocalOffset struct {
 	Position
-	Exists bool
-	Copied bool // the mirror wrote the offset, not a client
-	Aging  bool // half of the offset's retention time has passed, so a copied one is renewed
-	// Inherited says that the offset is from before the mirror adopted the topic, or refers to
+	Exists       bool
+	Copied       bool // the mirror wrote the offset, not a client
+	NeedsRenewal bool // half of the offset's retention time has passed, so a copied one is renewed
+	// Stale says that the offset is from before the mirror adopted the topic, or refers to
 	// records that a recovery has given up.
-	Inherited bool
-	Unread    bool // as in OffsetHistory
-	Rewound   bool // the log was truncated during this copy, so a copied offset may be past its end
+	Stale   bool
+	Unread  bool // as in OffsetHistory
+	Rewound bool // the log was truncated during this copy, so a copied offset may be past its end
 }
 
-// Own reports whether a client has committed the offset here, in the copy as it is now.
-func (l LocalOffset) Own() bool { return l.Exists && !l.Copied && !l.Inherited && !l.Unread }
+// CommittedLocally reports whether a client has committed the offset here, in the copy as it is now.
+func (l LocalOffset) CommittedLocally() bool { return l.Exists && !l.Copied && !l.Stale && !l.Unread }
 
 // OffsetHistory is what a coordinator knows about who wrote an offset.
 type OffsetHistory struct {
@@ -62,15 +62,15 @@ type OffsetHistory struct {
 	PastLostRecords bool // the client had read records that a recovery has given up
 }
 
-// At returns the local offset with this history at a position. The times come from the clocks of
+// Classify returns the local offset with this history at a position. The times come from the clocks of
 // two brokers, so they do not decide about an offset that the mirror is known to have copied.
-func (h OffsetHistory) At(p Position) LocalOffset {
+func (h OffsetHistory) Classify(p Position) LocalOffset {
 	adopted := h.AdoptedMillis != 0
 	older := adopted && h.WrittenMillis < h.AdoptedMillis
 	copied := h.ByMirror && !older || (h.ByMirror || h.Unread) && h.CopiedBefore
 	return LocalOffset{
 		Position: p, Exists: true, Copied: copied, Unread: h.Unread,
-		Inherited: !copied && (older || adopted && h.Unread || h.PastLostRecords),
+		Stale: !copied && (older || adopted && h.Unread || h.PastLostRecords),
 	}
 }
 
@@ -84,35 +84,35 @@ type OffsetRange struct {
 // caller need not ask the partition's leader for an OffsetRange.
 func MayWrite(source SourceOffset, local LocalOffset) bool {
 	switch {
-	case !local.Exists, local.Inherited:
+	case !local.Exists, local.Stale:
 		return true
 	case local.Copied:
-		return local.Position != source.Position || local.Aging || local.Rewound
+		return local.Position != source.Position || local.NeedsRenewal || local.Rewound
 	}
 	return source.Offset > local.Offset || source.Changed && source.Position != local.Position
 }
 
-// LeftBehind reports whether a group would skip or repeat records if the source's offset were never
+// WouldLosePosition reports whether a group would skip or repeat records if the source's offset were never
 // copied. It is false once the group has committed here, because the group then chose its position.
-func LeftBehind(source SourceOffset, local LocalOffset) bool {
-	return !local.Exists || (local.Copied || local.Inherited) && local.Offset != source.Offset
+func WouldLosePosition(source SourceOffset, local LocalOffset) bool {
+	return !local.Exists || (local.Copied || local.Stale) && local.Offset != source.Offset
 }
 
-// Skips reports whether a group without members would skip records that it has not read at the
+// WouldSkipRecords reports whether a group without members would skip records that it has not read at the
 // source, because a client has moved it further here. That client may have been a test, or a
 // consumer that has moved. Only the user knows, so a cut-over waits and verify reports it. source
 // is the zero value if the group has offsets at the source only in other partitions of the topic.
-func Skips(source SourceOffset, local LocalOffset) bool {
+func WouldSkipRecords(source SourceOffset, local LocalOffset) bool {
 	return !MayWrite(source, local) && local.Offset > source.Offset
 }
 
-// SkipAdvice says what to do about a group that Skips.
+// SkipAdvice says what to do about a group that WouldSkipRecords.
 func SkipAdvice(group, topic string, share bool) string {
 	noun := "group"
 	if share {
 		noun = "share-group"
 	}
-	command := humanize.Command("`kctl "+noun+" delete-offsets %s --topic %s --yes`", group, humanize.ShellWord(topic))
+	command := humanize.Command("`kctl "+noun+" delete-offsets %s --topic %s --yes`", group, humanize.ShellQuote(topic))
 	return "if a test committed these offsets, you must run " + command + " against this cluster, or the group " +
 		"will skip records. If the group's consumers have moved to this cluster, either start them or delete the " +
 		"group's offsets from the source"
@@ -124,7 +124,7 @@ func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Po
 	switch {
 	case !MayWrite(source, local):
 		return p, false
-	case !local.Exists, local.Inherited, local.Copied && local.Aging:
+	case !local.Exists, local.Stale, local.Copied && local.NeedsRenewal:
 		return p, true
 	case local.Copied, source.Changed:
 		return p, p != local.Position

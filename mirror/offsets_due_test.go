@@ -6,7 +6,7 @@ import (
 )
 
 func TestOffsetsAreDueAgainAfterALag(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1))
+	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
 	m := c.target().Mirror
 	level, behind := Progress{}, Progress{Lag: time.Minute, LagRecords: 9}
@@ -19,10 +19,10 @@ func TestOffsetsAreDueAgainAfterALag(t *testing.T) {
 		"a steady lag":              {behind, behind, false},
 		"a lag that is over":        {behind, level, true},
 		"the same, of unknown age":  {Progress{Lag: -1, LagRecords: 9}, level, true},
-		"only older records lacked": {Progress{Lag: -1, LagRecords: 9, Lacking: 9}, level, false},
+		"only older records lacked": {Progress{Lag: -1, LagRecords: 9, MissingOldest: 9}, level, false},
 	} {
-		found := &Findings{OffsetsCut: CutsOffsets(c.im, m, Progresses{a0: x.atLastRound})}
-		s := Status(c.im, m, Gathered{Progress: Progresses{a0: x.now}, Findings: found}, StatusOptions{})
+		found := &PollerReport{OffsetsCapped: CapsOffsets(c.im, m, ProgressMap{a0: x.atLastRound})}
+		s := Status(c.im, m, BrokerReports{Progress: ProgressMap{a0: x.now}, PollerReport: found}, StatusOptions{})
 		if s.OffsetsDue != x.due {
 			t.Errorf("%s: due is %t", what, s.OffsetsDue)
 		}

@@ -9,23 +9,23 @@ import (
 // error. Only a request that names a group is refused. So the mirror asks for each name that
 // groups.include spells out.
 
-// maxSpelledNames is the most names that one pattern may stand for and still count as spelled out.
-const maxSpelledNames = 100
+// maxLiteralNames is the most names that one pattern may stand for and still count as spelled out.
+const maxLiteralNames = 100
 
-// SpelledNames returns the names that a list of patterns spells out, such as those of "billing",
+// LiteralNames returns the names that a list of patterns spells out, such as those of "billing",
 // "(eu|us)-orders" and "shop.web". A single dot counts as a dot. A pattern that repeats something,
 // such as "shop.*", spells out no name.
-func SpelledNames(list string) (names []string) {
+func LiteralNames(list string) (names []string) {
 	for _, p := range SplitPatterns(list) {
 		if re, err := syntax.Parse(p, syntax.Perl); err == nil {
-			names = append(names, spell(re)...)
+			names = append(names, expandLiterals(re)...)
 		}
 	}
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" })
 }
 
-func spell(re *syntax.Regexp) (names []string) {
+func expandLiterals(re *syntax.Regexp) (names []string) {
 	switch re.Op {
 	case syntax.OpLiteral:
 		names = []string{string(re.Rune)}
@@ -34,27 +34,27 @@ func spell(re *syntax.Regexp) (names []string) {
 	case syntax.OpEmptyMatch, syntax.OpBeginText, syntax.OpEndText:
 		names = []string{""}
 	case syntax.OpQuest:
-		names = append(spell(re.Sub[0]), "")
+		names = append(expandLiterals(re.Sub[0]), "")
 	case syntax.OpCharClass:
 		for bounds := range slices.Chunk(re.Rune, 2) {
-			for r := bounds[0]; r <= bounds[1] && len(names) <= maxSpelledNames; r++ {
+			for r := bounds[0]; r <= bounds[1] && len(names) <= maxLiteralNames; r++ {
 				names = append(names, string(r))
 			}
 		}
 	case syntax.OpCapture, syntax.OpAlternate:
 		for _, sub := range re.Sub {
-			names = append(names, spell(sub)...)
+			names = append(names, expandLiterals(sub)...)
 		}
 		return names // the user has written each of them out
 	case syntax.OpConcat:
 		names = []string{""}
 		for _, sub := range re.Sub {
-			if names = concatenations(names, spell(sub)); len(names) > maxSpelledNames {
+			if names = concatenations(names, expandLiterals(sub)); len(names) > maxLiteralNames {
 				break
 			}
 		}
 	}
-	if len(names) > maxSpelledNames {
+	if len(names) > maxLiteralNames {
 		return nil
 	}
 	return names

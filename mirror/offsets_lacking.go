@@ -10,8 +10,8 @@ import "github.com/karstlog/karst/cluster/metadata"
 // point past records that a recovery has given up, whose offsets other records have taken since, so
 // it moves back to where the log was cut.
 
-// LackingOffset says what is known about an offset that the source does not supply.
-type LackingOffset struct {
+// LocalOnlyOffset says what is known about an offset that the source does not supply.
+type LocalOnlyOffset struct {
 	// Confirmed says that the source has the topic, shows it and the group to the mirror's user,
 	// and has no offset. It is false for a group that the filters leave out, or that could not be
 	// read.
@@ -21,30 +21,30 @@ type LackingOffset struct {
 	CopiedFromHere bool
 }
 
-// Removes reports whether the local offset goes. movedHere says that a client has committed another
+// ShouldRemove reports whether the local offset goes. movedHere says that a client has committed another
 // offset of the group in the same topic here. The group's consumers have then left the source,
 // where its offsets expire, and still need the copied ones for the partitions without new records.
-func (l LackingOffset) Removes(local LocalOffset, movedHere bool) bool {
-	return l.Confirmed && !movedHere && (local.Copied || local.Inherited && l.CopiedFromHere)
+func (l LocalOnlyOffset) ShouldRemove(local LocalOffset, movedHere bool) bool {
+	return l.Confirmed && !movedHere && (local.Copied || local.Stale && l.CopiedFromHere)
 }
 
-// CutOf returns the offset at which a copying partition was last truncated in order to copy again.
+// TruncationOffset returns the offset at which a copying partition was last truncated in order to copy again.
 // It returns false if only an earlier copy did that. The partition's record of the truncation
 // outlives the copy, but the end of a copy raises the leader epoch by metadata.EpochGap.
 //
 // A recovery of either cluster raises the epoch further, and hides that. A truncation then still
 // counts, unless it only began the log: a group had better repeat records than skip them.
-func CutOf(p *metadata.Partition) (offset int64, ok bool) {
+func TruncationOffset(p *metadata.Partition) (offset int64, ok bool) {
 	r, rise := p.Rewind, p.LeaderEpoch-p.Rewind.Epoch
-	hidden := rise >= metadata.RecoveryGap && (r.To > 0 || r.Previous != 0)
+	hidden := rise >= metadata.MinRecoveryEpochJump && (r.To > 0 || r.Previous != 0)
 	return r.To, r.Epoch != 0 && (rise < metadata.EpochGap || hidden)
 }
 
-// AfterCut returns where a group with an offset from before the adoption goes on, in a log that was
+// OffsetAfterTruncation returns where a group with an offset from before the adoption goes on, in a log that was
 // cut and now begins at start. An offset below the start would reset the group, perhaps to the end.
-func AfterCut(offset, cut, start int64) int64 {
-	if offset < cut {
+func OffsetAfterTruncation(offset, truncatedAt, start int64) int64 {
+	if offset < truncatedAt {
 		return offset
 	}
-	return max(cut, start)
+	return max(truncatedAt, start)
 }

@@ -25,23 +25,23 @@ func TestWhoseOffsetWinsAndWhichGoes(t *testing.T) {
 		{"a copied share group", OffsetHistory{Unread: true, CopiedBefore: true}, true, always},
 		{"a share group of unknown origin", OffsetHistory{Unread: true}, false, never},
 	} {
-		local := tt.history.At(Position{Offset: 150})
+		local := tt.history.Classify(Position{Offset: 150})
 		source := SourceOffset{Offset: 120}
 		p, write := DecideOffset(source, local, OffsetRange{HighWatermark: 300})
-		if write != tt.sourceWins || p.Offset != 120 || LeftBehind(source, local) != tt.sourceWins {
+		if write != tt.sourceWins || p.Offset != 120 || WouldLosePosition(source, local) != tt.sourceWins {
 			t.Errorf("%s: got %v, write %v", tt.name, p, write)
 		}
 		goes := never
-		if (LackingOffset{Confirmed: true}).Removes(local, false) {
+		if (LocalOnlyOffset{Confirmed: true}).ShouldRemove(local, false) {
 			goes = always
-		} else if (LackingOffset{Confirmed: true, CopiedFromHere: true}).Removes(local, false) {
+		} else if (LocalOnlyOffset{Confirmed: true, CopiedFromHere: true}).ShouldRemove(local, false) {
 			goes = ifCopiedFromHere
 		}
 		if goes != tt.goes {
 			t.Errorf("%s: it goes %s, want %s", tt.name, goes, tt.goes)
 		}
-		if (LackingOffset{CopiedFromHere: true}).Removes(local, false) ||
-			(LackingOffset{Confirmed: true, CopiedFromHere: true}).Removes(local, true) {
+		if (LocalOnlyOffset{CopiedFromHere: true}).ShouldRemove(local, false) ||
+			(LocalOnlyOffset{Confirmed: true, CopiedFromHere: true}).ShouldRemove(local, true) {
 			t.Errorf("%s: it goes without the source's word, or although the group has moved here", tt.name)
 		}
 	}
@@ -49,18 +49,18 @@ func TestWhoseOffsetWinsAndWhichGoes(t *testing.T) {
 
 func TestOnlyTheCutOfTheRunningCopyMovesAnOffset(t *testing.T) {
 	p := metadata.Partition{LeaderEpoch: 207, Rewind: metadata.Rewind{Epoch: 200, To: 100}}
-	if cut, ok := CutOf(&p); !ok || cut != 100 {
+	if cut, ok := TruncationOffset(&p); !ok || cut != 100 {
 		t.Errorf("got the cut %d, %v", cut, ok)
 	}
 	p.LeaderEpoch += metadata.EpochGap
-	if _, ok := CutOf(&p); ok {
+	if _, ok := TruncationOffset(&p); ok {
 		t.Error("the cut of a copy that has ended still counts")
 	}
-	p.LeaderEpoch = 207 + metadata.RecoveryGap
-	if _, ok := CutOf(&p); !ok {
+	p.LeaderEpoch = 207 + metadata.MinRecoveryEpochJump
+	if _, ok := TruncationOffset(&p); !ok {
 		t.Error("a recovery is taken for the end of the copy")
 	}
-	if got := []int64{AfterCut(90, 100, 0), AfterCut(150, 100, 0), AfterCut(150, 0, 30)}; !slices.Equal(got,
+	if got := []int64{OffsetAfterTruncation(90, 100, 0), OffsetAfterTruncation(150, 100, 0), OffsetAfterTruncation(150, 0, 30)}; !slices.Equal(got,
 		[]int64{90, 100, 30}) {
 		t.Errorf("the groups go on at %v", got)
 	}
@@ -75,7 +75,7 @@ func TestSpelledNames(t *testing.T) {
 		"^(eu|us)-orders$":     {"eu-orders", "us-orders"},
 		"app1|app2|other.*|ab": {"ab", "app1", "app2"},
 	} {
-		if got := SpelledNames(list); !slices.Equal(got, want) {
+		if got := LiteralNames(list); !slices.Equal(got, want) {
 			t.Errorf("%q spells %q, want %q", list, got, want)
 		}
 	}

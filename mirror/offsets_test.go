@@ -9,7 +9,7 @@ func TestWhichOffsetsAreWritten(t *testing.T) {
 	moved := func(p Position) SourceOffset { return still(at(11)).Next(p) }
 	own := func(p Position) LocalOffset { return LocalOffset{Position: p, Exists: true} }
 	copied := func(p Position) LocalOffset { return LocalOffset{Position: p, Exists: true, Copied: true} }
-	aging := func(l LocalOffset) LocalOffset { l.Aging = true; return l }
+	aging := func(l LocalOffset) LocalOffset { l.NeedsRenewal = true; return l }
 	var none Position
 	for _, tt := range []struct {
 		name   string

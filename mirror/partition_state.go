@@ -9,8 +9,8 @@ import (
 // The stored form of metadata.MirrorPartition is fixed, and has one offset, At, for three purposes.
 // Only this file uses that field, and it gives each purpose a name:
 //
-//	the partition has failed   where it differs from the source   Failure.StoreIn, forkOf
-//	it is being copied         below where its keys are in doubt  Suspicion.StoreIn, SuspicionOf
+//	the partition has failed   where it differs from the source   Failure.StoreIn, divergenceOffset
+//	it is being copied         below where its keys are in doubt  StaleKeyRisk.StoreIn, StaleKeyRiskOf
 //	a failover has ended it    how far it had been copied         endedAt, copiedTo
 
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
@@ -20,7 +20,7 @@ func (f *Failure) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
 	if f == nil {
 		return p
 	}
-	p.At, p.Anew, p.Reason = f.At, f.Anew, f.Text
+	p.At, p.FromScratch, p.Reason = f.At, f.FromScratch, f.Text
 	switch f.Reason {
 	case Diverged:
 		p.Cause = metadata.MirrorDiverged
@@ -32,26 +32,26 @@ func (f *Failure) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
 	return p
 }
 
-// forkOf returns the offset from which a log that ends at end has other records than the source.
-func forkOf(p metadata.MirrorPartition, end int64) int64 {
+// divergenceOffset returns the offset from which a log that ends at end has other records than the source.
+func divergenceOffset(p metadata.MirrorPartition, end int64) int64 {
 	if p.Cause != metadata.MirrorDiverged {
 		return end
 	}
 	return min(p.At, end)
 }
 
-// SuspicionOf returns the suspicion that the metadata stores for a partition.
-func SuspicionOf(p metadata.MirrorPartition) Suspicion {
+// StaleKeyRiskOf returns the suspicion that the metadata stores for a partition.
+func StaleKeyRiskOf(p metadata.MirrorPartition) StaleKeyRisk {
 	if hasFailed(p) || p.Reason == "" {
-		return Suspicion{}
+		return StaleKeyRisk{}
 	}
-	return Suspicion{Unchecked: p.Anew, At: p.At}
+	return StaleKeyRisk{Unchecked: p.FromScratch, At: p.At}
 }
 
 // StoreIn returns the state of a partition with the suspicion added. A failure leaves no room for
 // it, so the recovery of a partition whose keys are unchecked must copy all of it again.
-func (s Suspicion) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
-	p.Anew = p.Anew || s.Unchecked
+func (s StaleKeyRisk) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
+	p.FromScratch = p.FromScratch || s.Unchecked
 	switch {
 	case hasFailed(p):
 	case s.Unchecked:

@@ -24,7 +24,7 @@ func TestEmptyOrUnresolvedFiltersAreRefused(t *testing.T) {
 		{GroupsExclude, "", ""}, // it replaces nothing
 		{ACLsInclude, "", ""},
 		{GroupsInclude, `\$Default,^a{1,2}$,[$]x,a\$\{`, ""},
-		{TopicsInclude, NoName, ""},
+		{TopicsInclude, MatchNone, ""},
 	} {
 		err := CheckFilterChanges(stored, map[string]string{c.name: c.value})
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
@@ -35,8 +35,8 @@ func TestEmptyOrUnresolvedFiltersAreRefused(t *testing.T) {
 
 func TestStoredEmptyFilterKeepsItsMeaning(t *testing.T) {
 	stored := map[string]string{TopicsInclude: ",", TopicsExclude: "${env:X}"}
-	if s, err := ParseSettings(stored); err != nil || !s.Selects("pii") || len(FilterFaults(stored)) != 2 {
-		t.Errorf("%v, %v", FilterFaults(stored), err)
+	if s, err := ParseSettings(stored); err != nil || !s.Selects("pii") || len(InvalidFilters(stored)) != 2 {
+		t.Errorf("%v, %v", InvalidFilters(stored), err)
 	}
 	if err := CheckFilterChanges(stored, map[string]string{GroupsInclude: "a"}); err != nil {
 		t.Errorf("a change of another filter: %v", err)
@@ -73,7 +73,7 @@ func TestOnlyRiskyBrokerSettingsAreNamed(t *testing.T) {
 
 // The controller may learn of a dead source only seconds after the leaders, or never.
 func TestFailingFetchIsNotCaughtUp(t *testing.T) {
-	s := private.Mirror{State: private.Mirroring, Topics: []private.MirrorTopic{
+	s := private.Mirror{State: private.StateMirroring, Topics: []private.MirrorTopic{
 		{Partitions: []private.MirrorPartition{{Error: "connection refused"}}}, {},
 	}}
 	markStale(&s)

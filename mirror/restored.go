@@ -31,7 +31,7 @@ func OriginsRequest(im *metadata.Image) private.OriginsRequest {
 	q := private.OriginsRequest{ClusterID: im.ClusterID().String()}
 	if wasRestored(im) {
 		for t := range im.Topics() {
-			if _, mt, mirrored := metadata.MirrorsOf(im).Of(t); !mirrored || mt.Adopted.Millis != 0 {
+			if _, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t); !mirrored || mt.Adopted.Millis != 0 {
 				q.RestoredTopics = append(q.RestoredTopics, t.ID.String())
 			}
 		}
@@ -39,9 +39,9 @@ func OriginsRequest(im *metadata.Image) private.OriginsRequest {
 	return q
 }
 
-// OriginsFor answers a cluster's question. Until topics are copied from a restored cluster itself,
+// OriginsForRequest answers a cluster's question. Until topics are copied from a restored cluster itself,
 // it gets the ended copies from those that it replaces.
-func OriginsFor(im *metadata.Image, q private.OriginsRequest) Origins {
+func OriginsForRequest(im *metadata.Image, q private.OriginsRequest) Origins {
 	o := OriginsOf(im, q.ClusterID)
 	if len(o.Topics) > 0 || len(q.RestoredTopics) == 0 {
 		return o
@@ -77,7 +77,7 @@ func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) 
 			ended[source] = max(ended[source], t.EndedMillis)
 		}
 	}
-	for past := range metadata.MirrorsOf(im).Pasts() {
+	for past := range metadata.MirrorsOf(im).Histories() {
 		for i := range past.Topics {
 			add(past.SourceID, &past.Topics[i])
 		}
@@ -95,9 +95,9 @@ func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) 
 // restoredRules returns this cluster's rules of one kind that the source's mirrors would have
 // copied from the cluster that it replaces. If they have copied none of the kind, they may have
 // lacked the permission. A Deny is left out, because a wrong guess about it would open the cluster.
-func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.Record) {
+func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityRecord) {
 	o := p.source.Origins
-	if !slices.ContainsFunc(o.Rules, func(r OriginRule) bool { return k.is(r.Record) }) {
+	if !slices.ContainsFunc(o.Rules, func(r OriginRule) bool { return k.matches(r.SecurityRecord) }) {
 		return nil
 	}
 	var scope AccessScope
@@ -108,9 +108,9 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.Record) {
 		if _, err := ParseSettings(filters); err != nil {
 			continue // they are those of a later release
 		}
-		reach := newReach(&metadata.Mirror{Settings: filters}, scope)
-		for _, r := range localRules(p.here, private.CompareRequest{ACLsKnown: true, QuotasKnown: reach.allQuotas}) {
-			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && reach.holds(acl.Binding(a)) {
+		filter := newRuleFilter(&metadata.Mirror{Settings: filters}, scope)
+		for _, r := range localRules(p.here, private.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
+			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && filter.inScope(acl.Binding(a)) {
 				rules = append(rules, r)
 			}
 		}
@@ -127,10 +127,10 @@ func (d *differ) warnOfRestoredTopics() {
 	}
 	for t := range d.View.Image.Topics() {
 		_, listed := FindTopic(d.Source, t.Name)
-		_, copied := d.copyAtSource(t)
-		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.CopyOf(t).Foreign() {
+		_, copied := d.mirrorTopicAtSource(t)
+		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.IngestOf(t).SourceOwnsLog() {
 			text := fmt.Sprintf("topic %s exists in this restored cluster, but not on the source; if it was deleted "+
-				"after the backup, run `kctl topic delete %[1]s` against this cluster", humanize.ShellWord(t.Name))
+				"after the backup, run `kctl topic delete %[1]s` against this cluster", humanize.ShellQuote(t.Name))
 			d.Skipped = append(d.Skipped, private.MirrorNote{Kind: private.NoteWarning, Topic: t.Name, Text: text})
 		}
 	}

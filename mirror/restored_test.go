@@ -16,14 +16,14 @@ func TestRestoredClusterLosesOnlyRulesThatTheStandbyWouldHave(t *testing.T) {
 	restored, standby := newAccessSites(t)
 	restored.grant(shared, revoked, deny, excluded, unreadKind)
 	standby.apply(metadata.AlterMirror{
-		Name: standby.name, Put: []metadata.MirrorTopic{topic}, KeepOrigins: true, Head: &metadata.MirrorHead{
-			SourceID: "lost", State: metadata.MirrorStopped, Made: []metadata.Record{shared},
+		Name: standby.name, Put: []metadata.MirrorTopic{topic}, KeepOrigins: true, Header: &metadata.MirrorHeader{
+			SourceID: "lost", State: metadata.MirrorStopped, Managed: []metadata.SecurityRecord{shared},
 			Settings: map[string]string{ACLsExclude: "private", "sasl.password": "sealed"},
 		},
 	})
 	ask := func(id uuid.UUID) Origins {
 		q := private.OriginsRequest{ClusterID: restored.id, RestoredTopics: []string{id.String()}}
-		return OriginsFrom(OriginsFor(standby.im, q).Answer())
+		return DecodeOrigins(OriginsForRequest(standby.im, q).Encode())
 	}
 	source := sourceWith(shared)
 	source.Origins = ask(topic.SourceID)
@@ -31,7 +31,7 @@ func TestRestoredClusterLosesOnlyRulesThatTheStandbyWouldHave(t *testing.T) {
 		t.Fatalf("another cluster gets %+v, and the restored one %+v", other, source.Origins)
 	}
 	restored.createMirror(true)
-	if gone := restored.follow(source).Change.Delete; !slices.Equal(gone, []metadata.Record{revoked}) {
+	if gone := restored.follow(source).Change.Delete; !slices.Equal(gone, []metadata.SecurityRecord{revoked}) {
 		t.Errorf("the return removes %v", gone)
 	}
 	standby.deleteMirror()

@@ -18,9 +18,9 @@ type Retention struct {
 	Bytes int64
 }
 
-// KeepsSince returns the timestamp from which on the retention keeps every record of the log. ok is
+// RetainsSince returns the timestamp from which on the retention keeps every record of the log. ok is
 // false if the log is so large that retention.bytes may delete newer records too.
-func (r Retention) KeepsSince(now time.Time, log LogState) (millis int64, ok bool) {
+func (r Retention) RetainsSince(now time.Time, log LogState) (millis int64, ok bool) {
 	if r.Age >= 0 {
 		millis = max(0, now.Add(-r.Age).UnixMilli())
 	}
@@ -33,7 +33,7 @@ func (r Retention) Unexpired(now time.Time, log LogState, start int64, firstSinc
 	if start = min(start, log.End); start <= log.Start {
 		return 0
 	}
-	since, ok := r.KeepsSince(now, log)
+	since, ok := r.RetainsSince(now, log)
 	// Retention by size leaves at least retention.bytes. Half of that allows for uneven records.
 	left := float64(log.Bytes) * float64(log.End-start) / float64(log.End-log.Start)
 	if !ok && start < log.End && left >= float64(r.Bytes)/2 {

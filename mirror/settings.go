@@ -75,10 +75,10 @@ func checkNonFilterSetting(name string) error {
 	return fmt.Errorf("unknown mirror setting %q; valid settings are %s, sasl.* and ssl.*", name, strings.Join(names, ", "))
 }
 
-// FollowsStart reports whether the local log start follows the source's. It does not if the user
+// FollowsLogStart reports whether the local log start follows the source's. It does not if the user
 // has excluded a retention setting from copying, because the copy is then meant to keep records for
 // longer than the source.
-func (s Settings) FollowsStart() bool {
+func (s Settings) FollowsLogStart() bool {
 	return s.Properties.Match("retention.ms") && s.Properties.Match("retention.bytes")
 }
 
@@ -121,7 +121,7 @@ func SplitPatterns(list string) (patterns []string) {
 	return slices.DeleteFunc(patterns, func(p string) bool { return p == "" })
 }
 
-var lookAround = pattern.Lazy(`\(\?<?[=!]`)
+var lookAround = pattern.New(`\(\?<?[=!]`)
 
 // compile joins patterns into one regular expression for whole names. It returns nil for none.
 func compile(patterns []string) (*regexp.Regexp, error) {
@@ -129,12 +129,12 @@ func compile(patterns []string) (*regexp.Regexp, error) {
 		return nil, nil
 	}
 	for _, p := range patterns {
-		if _, err := pattern.Compile(p); err != nil && lookAround().MatchString(p) {
+		if _, err := pattern.CompileBounded(p); err != nil && lookAround().MatchString(p) {
 			return nil, fmt.Errorf("%q uses look-ahead or look-behind, which is not supported; list the names to "+
 				"exclude in a setting such as %s", p, TopicsExclude)
 		} else if err != nil {
 			return nil, fmt.Errorf("%q is not a valid regular expression (use .* to match any text): %w", p, err)
 		}
 	}
-	return pattern.Compile("^(?:(?:" + strings.Join(patterns, ")|(?:") + "))$")
+	return pattern.CompileBounded("^(?:(?:" + strings.Join(patterns, ")|(?:") + "))$")
 }

@@ -21,10 +21,10 @@ func TestFiltersMatchWholeNames(t *testing.T) {
 			t.Errorf("%q without %q: %v, %v", c.include, c.exclude, got, err)
 		}
 	}
-	if s, _ := ParseSettings(nil); s.Selects("__x") || !s.Groups.Match("g") || !s.FollowsStart() {
+	if s, _ := ParseSettings(nil); s.Selects("__x") || !s.Groups.Match("g") || !s.FollowsLogStart() {
 		t.Error("the defaults")
 	}
-	if s, _ := ParseSettings(map[string]string{PropertiesExclude: "retention.*"}); s.FollowsStart() {
+	if s, _ := ParseSettings(map[string]string{PropertiesExclude: "retention.*"}); s.FollowsLogStart() {
 		t.Error("the log start follows although retention is local")
 	}
 }

@@ -14,9 +14,9 @@ import (
 // has saved the records. Equal end offsets do not show that. So a cut-over names each topic that
 // keeps less than its source, and needs the user's consent if that may have cost records already.
 
-// Shortfalls names the adopted topics that keep fewer records than the source. The error says that
+// CheckAdoptedRetention names the adopted topics that keep fewer records than the source. The error says that
 // the user's choice does not cover that.
-func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
+func (t Target) CheckAdoptedRetention(choice private.DeletionsChoice, progress ProgressMap,
 ) (notes []private.MirrorNote, _ error) {
 	var unconfirmed []string
 	for _, mt := range t.topicsNotEnded() {
@@ -26,14 +26,14 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 		local := t.layersOf(mt)
 		policy, _ := local.TopicValue(cleanupPolicy)
 		theirs, noted := findSetting(mt.Adopted.Declined, cleanupPolicy)
-		compacted := tellsOfCompaction(theirs) || noted && !compacts(theirs.Value) && compacts(policy.Value)
+		compacted := indicatesCompaction(theirs) || noted && !compacts(theirs.Value) && compacts(policy.Value)
 		var text string
 		var loses bool
 		switch kept, flags := stricterSettings(mt.Adopted.Declined, local); {
 		case len(kept) > 0:
 			text = fmt.Sprintf("topic %s still has %s, so it deletes records that the source retains; to retain "+
 				"them, run `kctl topic alter %[1]s %[3]s` against this cluster before the cutover",
-				humanize.ShellWord(mt.Name), strings.Join(kept, " and "), strings.Join(flags, " "))
+				humanize.ShellQuote(mt.Name), strings.Join(kept, " and "), strings.Join(flags, " "))
 			if compacted {
 				text += "; compaction in this cluster may already have removed some records"
 			}
@@ -43,7 +43,7 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 				"still has. Check with `kctl mirror verify %s --topics %[1]s`. If records are missing, the topic "+
 				"must be copied again before the cutover: save any records that exist only in this cluster, then "+
 				"run `kctl topic delete %[1]s` against this cluster",
-				humanize.ShellWord(mt.Name), humanize.ShellWord(t.Mirror.Name))
+				humanize.ShellQuote(mt.Name), humanize.ShellQuote(t.Mirror.Name))
 			loses = choice != private.DeleteNothing // no setting ends this doubt, and one choice excludes the other
 		default:
 			continue
@@ -56,7 +56,7 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 	if len(unconfirmed) == 0 {
 		return notes, nil
 	}
-	return notes, refused("%s. Use --dry-run to list all affected topics, or use --yes without --keep-records to "+
+	return notes, rejected("%s. Use --dry-run to list all affected topics, or use --yes without --keep-records to "+
 		"cut over anyway", unconfirmed[0])
 }
 
@@ -83,18 +83,18 @@ func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (
 			stricter = (hasRetention(policy.Value) || len(kept) > 0) && keepsMore(s.Name, value, have.Value)
 		}
 		if stricter {
-			kept, flags = append(kept, s.Name+"="+have.Value), append(flags, "-c "+s.Name+"="+humanize.ShellWord(value))
+			kept, flags = append(kept, s.Name+"="+have.Value), append(flags, "-c "+s.Name+"="+humanize.ShellQuote(value))
 		}
 	}
 	return kept, flags
 }
 
 // hasExpiredMore reports whether the local retention has deleted offsets that the source still has.
-func (t Target) hasExpiredMore(mt *metadata.MirrorTopic, progress Progresses) bool {
+func (t Target) hasExpiredMore(mt *metadata.MirrorTopic, progress ProgressMap) bool {
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := 0; exists && i < len(local.Partitions); i++ {
-		p := progress[PartitionName{mt.Name, int32(i)}]
-		if p.Known && p.Verified && p.Start > p.SourceStart && p.Lacking == 0 {
+		p := progress[TopicPartition{mt.Name, int32(i)}]
+		if p.Known && p.Verified && p.Start > p.SourceStart && p.MissingOldest == 0 {
 			return true
 		}
 	}

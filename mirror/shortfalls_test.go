@@ -7,29 +7,29 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// returned returns a main site that has adopted the topic a. Its change mistake was pending at the
+// failedBackPrimary returns a main site that has adopted the topic a. Its change mistake was pending at the
 // failover. Then the standby got the change late, and the main site the change corrected.
-func returned(t *testing.T, first, mistake, late, corrected string) *controlled {
+func failedBackPrimary(t *testing.T, first, mistake, late, corrected string) *fakeCluster {
 	main, standby := twoSites(t, first)
-	standby.copyFrom(main, "")
+	standby.mirrorFrom(main, "")
 	main.alter(mistake)
 	standby.read(main)
 	standby.poll()
 	standby.end(false)
 	standby.alter(late)
 	main.alter(corrected)
-	main.copyFrom(standby, "")
+	main.mirrorFrom(standby, "")
 	return main
 }
 
-func (c *controlled) wantShortfalls(start int64, refuses bool, want ...string) {
+func (c *fakeCluster) wantRetentionNotes(start int64, rejects bool, want ...string) {
 	c.t.Helper()
 	c.poll()
-	progress := Progresses{a0: {Known: true, Verified: true, Epoch: 1, Start: start}}
+	progress := ProgressMap{a0: {Known: true, Verified: true, Epoch: 1, Start: start}}
 	for _, choice := range []private.DeletionsChoice{private.DeleteUnlessEmpty, private.DeleteAll} {
-		notes, err := c.target().Shortfalls(choice, progress)
+		notes, err := c.target().CheckAdoptedRetention(choice, progress)
 		wantNotes(c.t, notes, want...)
-		if (err != nil) != (refuses && choice != private.DeleteAll) {
+		if (err != nil) != (rejects && choice != private.DeleteAll) {
 			c.t.Errorf("with the choice %q: %v", choice, err)
 		}
 	}
@@ -37,40 +37,40 @@ func (c *controlled) wantShortfalls(start int64, refuses bool, want ...string) {
 
 func TestReturnThatKeepsLessNeedsConsent(t *testing.T) {
 	const compact, plain, doubt = "cleanup.policy=compact", "cleanup.policy=delete", "compaction in this cluster may have removed"
-	returned(t, plain, "", "", "").wantShortfalls(3, false)
-	returned(t, compact, "retention.ms=5", "", "").wantShortfalls(3, false)
-	returned(t, "", compact, plain, "").wantShortfalls(0, true, doubt)
+	failedBackPrimary(t, plain, "", "", "").wantRetentionNotes(3, false)
+	failedBackPrimary(t, compact, "retention.ms=5", "", "").wantRetentionNotes(3, false)
+	failedBackPrimary(t, "", compact, plain, "").wantRetentionNotes(0, true, doubt)
 
 	for _, corrected := range []string{"", plain} {
-		main := returned(t, "", compact, "", corrected)
-		main.wantShortfalls(0, true, "-c retention.ms=-1` against this cluster before the cutover; compaction in this cluster may already have removed")
+		main := failedBackPrimary(t, "", compact, "", corrected)
+		main.wantRetentionNotes(0, true, "-c retention.ms=-1` against this cluster before the cutover; compaction in this cluster may already have removed")
 		main.alter(plain + " retention.ms=-1")
-		main.wantShortfalls(0, true, doubt)
+		main.wantRetentionNotes(0, true, doubt)
 	}
-	returned(t, plain+" retention.ms=-1", compact, "", plain).wantShortfalls(0, true, doubt)
+	failedBackPrimary(t, plain+" retention.ms=-1", compact, "", plain).wantRetentionNotes(0, true, doubt)
 
 	for mistake, advice := range map[string]string{
 		"retention.ms=5": "retention.ms=604800000", "retention.bytes=1": "retention.bytes=-1",
 	} {
-		main := returned(t, "", mistake, "", "")
-		main.wantShortfalls(0, false, "still has "+mistake)
-		main.wantShortfalls(3, true, "`kctl topic alter a -c "+advice+"`")
+		main := failedBackPrimary(t, "", mistake, "", "")
+		main.wantRetentionNotes(0, false, "still has "+mistake)
+		main.wantRetentionNotes(3, true, "`kctl topic alter a -c "+advice+"`")
 		main.alter(advice)
-		main.wantShortfalls(0, false)
+		main.wantRetentionNotes(0, false)
 	}
 }
 
 func TestCutoverNamesTheGuardsThatStay(t *testing.T) {
 	const compact, plain = "cleanup.policy=compact", "cleanup.policy=delete"
-	for _, c := range []*controlled{returned(t, "", compact, plain, ""), returned(t, compact, "", plain, "")} {
-		wantNotes(t, c.do(c.target().Cutover(c.now, false, 0)).Notes, "keeps retention.ms=-1, which a mirror set automatically")
+	for _, c := range []*fakeCluster{failedBackPrimary(t, "", compact, plain, ""), failedBackPrimary(t, compact, "", plain, "")} {
+		wantNotes(t, c.do(c.target().StartCutover(c.now, false, 0)).Notes, "keeps retention.ms=-1, which a mirror set automatically")
 	}
 }
 
 func TestReturnMakesNoForbiddenCombination(t *testing.T) {
 	const tiered = "local.retention.ms=50 remote.storage.enable=true"
 	for late, want := range map[string]string{"cleanup.policy=compact": "-1", "retention.ms=5": "100"} {
-		main := returned(t, "retention.ms=100", "", late, tiered)
+		main := failedBackPrimary(t, "retention.ms=100", "", late, tiered)
 		main.end(true)
 		main.wantSettings("a", "cleanup.policy=", "retention.ms="+want)
 	}

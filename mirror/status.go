@@ -11,29 +11,29 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Gathered is what the brokers have reported about a mirror: the state that is not in the image.
-type Gathered struct {
-	Progress Progresses
+// BrokerReports is what the brokers have reported about a mirror: the state that is not in the image.
+type BrokerReports struct {
+	Progress ProgressMap
 	// Synced has, for each partition, the offset up to which all in-sync replicas have the log on
 	// their disks. It is reported during a cut-over or with OpenTxns, and is -1 otherwise.
-	Synced   map[PartitionName]int64
-	OpenTxns map[PartitionName][]private.OpenTxn // open transactions, if they were asked for
-	// Findings is nil if the controller did not answer, or has not begun to poll.
-	Findings *Findings
-	Stale    bool // see private.MirrorsRequest.WithinMs
+	Synced   map[TopicPartition]int64
+	OpenTxns map[TopicPartition][]private.OpenTxn // open transactions, if they were asked for
+	// PollerReport is nil if the controller did not answer, or has not begun to poll.
+	PollerReport *PollerReport
+	Stale        bool // see private.MirrorsRequest.WithinMs
 }
 
-// Findings are what the controller has seen at the source.
-type Findings struct {
-	SourceError string
-	PolledMs    int64 // milliseconds since the last poll that succeeded; -1 if none has
-	Extras      private.MirrorExtras
-	OffsetsDue  bool // see OffsetsDue
-	OffsetsCut  bool // see CutsOffsets
-	Waiting     []private.MirrorNote
-	// Late has the offsets that the source has gained since the cut-over, by topic. It also names
+// PollerReport are what the controller has seen at the source.
+type PollerReport struct {
+	SourceError   string
+	PolledMs      int64 // milliseconds since the last poll that succeeded; -1 if none has
+	Extras        private.MirrorMetadata
+	OffsetsDue    bool // see OffsetsDue
+	OffsetsCapped bool // see CapsOffsets
+	Waiting       []private.MirrorNote
+	// LateWrites has the offsets that the source has gained since the cut-over, by topic. It also names
 	// the topics that were created there since.
-	Late map[string]int64
+	LateWrites map[string]int64
 }
 
 // StatusOptions say how Status shows a mirror.
@@ -43,32 +43,32 @@ type StatusOptions struct {
 }
 
 var stateNames = [...]string{
-	metadata.MirrorMirroring: private.Mirroring, metadata.MirrorPaused: private.Paused,
-	metadata.MirrorStopping: private.Stopping, metadata.MirrorStopped: private.Stopped,
-	metadata.MirrorReturning: private.Returning, metadata.MirrorReturned: private.Returned,
+	metadata.MirrorMirroring: private.StateMirroring, metadata.MirrorPaused: private.StatePaused,
+	metadata.MirrorStopping: private.StateStopping, metadata.MirrorStopped: private.StateStopped,
+	metadata.MirrorRollingBack: private.StateReturning, metadata.MirrorRolledBack: private.StateReturned,
 }
 
 // Status builds a mirror's status from the image and the brokers' reports. The caller adds the
 // mirror's settings and this cluster's address.
-func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions) private.Mirror {
+func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOptions) private.Mirror {
 	s := private.Mirror{
 		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
 		Restored: wasRestored(im), Stale: g.Stale,
 	}
-	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
+	found := cmp.Or(g.PollerReport, &PollerReport{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
-	s.MirrorExtras, s.OffsetsDue = found.Extras, found.OffsetsDue || found.OffsetsCut && !CutsOffsets(im, m, g.Progress)
-	for _, name := range slices.Sorted(maps.Keys(found.Late)) {
+	s.MirrorMetadata, s.OffsetsDue = found.Extras, found.OffsetsDue || found.OffsetsCapped && !CapsOffsets(im, m, g.Progress)
+	for _, name := range slices.Sorted(maps.Keys(found.LateWrites)) {
 		if _, known := m.Topic(name); !known {
 			s.LateTopics = append(s.LateTopics, name)
 		}
 	}
-	s.WideACLs = WideACLs(im, m)
+	s.BroadACLs = WideACLs(im, m)
 	states := map[string]int{}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
 		t := topicStatus(im, m, mt, g, o)
-		t.LateRecords = found.Late[mt.Name]
+		t.LateRecords = found.LateWrites[mt.Name]
 		if t.LateRecords > 0 && settings.Selects(mt.Name) {
 			s.OutdatedTopics++
 		}
@@ -77,16 +77,16 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 		addLag(&s.MirrorLag, t.MirrorLag)
 		states[t.State]++
 	}
-	for _, state := range []string{private.Returning, private.Stopping, private.Failed} {
+	for _, state := range []string{private.StateReturning, private.StateStopping, private.StateFailed} {
 		if states[state] > 0 {
 			s.State = state
 		}
 	}
-	if n := states[private.Returned]; n > 0 && n == len(s.Topics) {
-		s.State = private.Returned
+	if n := states[private.StateReturned]; n > 0 && n == len(s.Topics) {
+		s.State = private.StateReturned
 	}
-	if m.State.Fetches() && len(s.SkippedOfKind(private.NoteUncopied)) > 0 {
-		s.State = private.Failed
+	if m.State.IsFetching() && len(s.SkippedOfKind(private.NoteNotMirrored)) > 0 {
+		s.State = private.StateFailed
 		addLag(&s.MirrorLag, unknownLag)
 	}
 	markStale(&s)
@@ -106,7 +106,7 @@ func markStale(s *private.Mirror) {
 		switch {
 		case l.LagRecords < 0:
 			return
-		case l.LagRecords == 0 && l.LagMs > 0: // the source has not answered a leader for silentAfter
+		case l.LagRecords == 0 && l.LagMs > 0: // the source has not answered a leader for sourceSilenceTimeout
 			age = l.LagMs
 		case s.SourceError != "":
 		case l.LagRecords == 0 && fetchFails:
@@ -135,34 +135,34 @@ func markStale(s *private.Mirror) {
 		mark(&t.MirrorLag, fails)
 		anyFails = anyFails || fails
 	}
-	if s.Copies() {
+	if s.IsMirroring() {
 		mark(&s.MirrorLag, anyFails)
 	}
 }
 
-func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g Gathered, o StatusOptions,
+func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g BrokerReports, o StatusOptions,
 ) private.MirrorTopic {
 	t := private.MirrorTopic{
 		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, g, o.Delay),
-		Frozen: mt.Frozen && mt.Ends != nil, // a cut-over ends only if the source shows its freeze
-		ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
+		Frozen:               mt.Frozen && mt.Ends != nil, // a cut-over ends only if the source shows its freeze
+		MaxBytesBeforeFreeze: mt.UnfreezeTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
 	}
 	if !mt.SourceID.IsZero() {
 		t.SourceID = mt.SourceID.String()
 	}
 	local, exists := im.TopicByID(mt.ID)
 	if t.Deleted = !exists; t.Deleted {
-		if mt.State.Fetches() {
+		if mt.State.IsFetching() {
 			t.MirrorLag = unknownLag
 		}
 		return t
 	}
 	t.PartitionCount = len(local.Partitions)
 	for i := range local.Partitions {
-		p := partitionStatus(mt, PartitionName{mt.Name, int32(i)}, g)
+		p := partitionStatus(mt, TopicPartition{mt.Name, int32(i)}, g)
 		p.Leader = int32(local.Partitions[i].Leader)
-		if now := local.Partitions[i].Copying; mt.State.Ended() && now.Ending() && now.Owner == Owner(m.Name) {
-			p.State = private.Stopping
+		if now := local.Partitions[i].Ingest; mt.State.Ended() && now.Ending() && now.Owner == OwnerName(m.Name) {
+			p.State = private.StateStopping
 		}
 		if p.State != stateNames[mt.State] {
 			t.State = p.State
@@ -177,7 +177,7 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 
 var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
-func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) private.MirrorPartition {
+func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReports) private.MirrorPartition {
 	record := mt.Partition(at.Partition)
 	s := private.MirrorPartition{
 		Partition: at.Partition, State: stateNames[mt.State], Start: -1, HighWatermark: -1, SourceEnd: -1,
@@ -192,14 +192,14 @@ func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) pri
 	s.MirrorLag = unknownLag
 	if p, reported := g.Progress[at]; reported {
 		s.Start, s.HighWatermark, s.Error, s.Missed = p.Start, p.HighWatermark, p.Problem, max(s.Missed, p.Missed)
-		if p.Known && mt.State.Fetches() && !hasFailed(record) { // otherwise the last known lag is stale
+		if p.Known && mt.State.IsFetching() && !hasFailed(record) { // otherwise the last known lag is stale
 			s.SourceEnd, s.MirrorLag = p.SourceEnd, p.statusLag()
 		}
 		s.Records = p.HighWatermark - p.Start
 	}
 	if hasFailed(record) {
-		s.State, s.Error = private.Failed, record.Reason
-	} else if g.Progress[at].KeysUnchecked || SuspicionOf(record).Unchecked {
+		s.State, s.Error = private.StateFailed, record.Reason
+	} else if g.Progress[at].KeysUnchecked || StaleKeyRiskOf(record).Unchecked {
 		s.UncheckedPartitions = 1
 	}
 	return s
@@ -248,19 +248,19 @@ func timeLeft(lag private.MirrorLag) int64 {
 }
 
 // pendingDeletions lists a topic's settings and log starts that are waiting for the delete delay.
-func pendingDeletions(mt *metadata.MirrorTopic, g Gathered, delay time.Duration) (pending []private.MirrorPending) {
+func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Duration) (pending []private.MirrorPendingDeletion) {
 	for _, p := range mt.Pending {
-		pending = append(pending, private.MirrorPending{
+		pending = append(pending, private.MirrorPendingDeletion{
 			Setting: p.Name, Value: config.ParseStored(p.Value).Value, Partition: -1,
 			DueAtMs: p.SeenMillis + delay.Milliseconds(),
 		})
 	}
 	for _, p := range mt.Partitions {
 		if p.PendingStart > 0 && !hasFailed(p) {
-			pending = append(pending, private.MirrorPending{
+			pending = append(pending, private.MirrorPendingDeletion{
 				Partition: p.Partition, Start: p.PendingStart, DueAtMs: p.PendingSinceMillis + delay.Milliseconds(),
 			})
-			if reported := g.Progress[PartitionName{mt.Name, p.Partition}]; reported.Epoch != 0 {
+			if reported := g.Progress[TopicPartition{mt.Name, p.Partition}]; reported.Epoch != 0 {
 				pending[len(pending)-1].Unexpired = reported.Unexpired
 			}
 		}
@@ -270,8 +270,8 @@ func pendingDeletions(mt *metadata.MirrorTopic, g Gathered, delay time.Duration)
 
 // PendingTrims returns a topic's pending log starts that may be a mistake. It leaves out those that
 // retention or Kafka Streams has made, which they do all the time.
-func PendingTrims(t private.MirrorTopic) []private.MirrorPending {
-	return slices.DeleteFunc(slices.Clone(t.Pending), func(p private.MirrorPending) bool {
+func PendingTrims(t private.MirrorTopic) []private.MirrorPendingDeletion {
+	return slices.DeleteFunc(slices.Clone(t.Pending), func(p private.MirrorPendingDeletion) bool {
 		return p.Unexpired == 0 || IsRepartitionTopic(t.Name)
 	})
 }
@@ -279,11 +279,11 @@ func PendingTrims(t private.MirrorTopic) []private.MirrorPending {
 // FailoverLosses lists what a failover would lose in each partition that is still being copied: the
 // last known lag, the open transactions, which are aborted, and why the copy has failed or is
 // suspect.
-func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
+func (t Target) FailoverLosses(g BrokerReports) (losses []private.MirrorLoss) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
-			at := PartitionName{mt.Name, int32(i)}
+			at := TopicPartition{mt.Name, int32(i)}
 			loss := private.MirrorLoss{Topic: mt.Name, Partition: at.Partition, LagRecords: -1}
 			if p := g.Progress[at]; p.Known {
 				loss.LagRecords = p.LagRecords

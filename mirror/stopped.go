@@ -14,15 +14,15 @@ import (
 // take writes: from a forgotten producer, or from all of them if the failover was a rehearsal. So
 // the controller counts what the source gains, and no later cut-over calls such a topic done.
 
-// Watched lists the stopped topics that the controller checks for late writes at the source. A
-// topic is watched for LateWatch after it was cut over, or opened again by `kctl mirror back
+// WatchedForLateWrites lists the stopped topics that the controller checks for late writes at the source. A
+// topic is watched for LateWriteWindow after it was cut over, or opened again by `kctl mirror back
 // --cancel`. All selected topics are watched while any is, or while the mirror still copies.
-func Watched(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
+func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 	stopped := Target{Topics: slices.Collect(m.Topics())}.topicsInState(metadata.MirrorStopped)
 	recent := func(t *metadata.MirrorTopic) bool {
-		return t.Ends != nil && now.Sub(time.UnixMilli(t.EndedMillis)) <= LateWatch
+		return t.Ends != nil && now.Sub(time.UnixMilli(t.EndedMillis)) <= LateWriteWindow
 	}
-	all := m.State.Fetches() || slices.ContainsFunc(stopped, recent)
+	all := m.State.IsFetching() || slices.ContainsFunc(stopped, recent)
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	return slices.DeleteFunc(stopped, func(t *metadata.MirrorTopic) bool {
 		return !recent(t) && (!all || !settings.Selects(t.Name))
@@ -47,7 +47,7 @@ func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (l
 			return 0, true
 		}
 		if then := endAt(copied, i); then != unknownEnd {
-			late += max(0, end.HighWatermark-max(then, sentBackTo(t, int32(i))))
+			late += max(0, end.HighWatermark-max(then, sentBackEnd(t, int32(i))))
 		} else if end.HighWatermark > end.Start {
 			complete = false
 		}
@@ -55,10 +55,10 @@ func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (l
 	return late, complete
 }
 
-// StoppedBefore returns the selected topics that a cut-over of the target covers, and whose copy
+// AlreadyStopped returns the selected topics that a cut-over of the target covers, and whose copy
 // has already ended.
-func (t Target) StoppedBefore() []*metadata.MirrorTopic {
-	if t.Whole {
+func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
+	if t.WholeMirror {
 		t.Topics = slices.Collect(t.Mirror.Topics())
 	}
 	settings, _ := ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
@@ -67,9 +67,9 @@ func (t Target) StoppedBefore() []*metadata.MirrorTopic {
 	})
 }
 
-// Outdated returns a note for each topic of StoppedBefore that may lack records of the source.
-func (t Target) Outdated(source []SourceTopic, ends map[string][]SourceEnd) (notes []private.MirrorNote) {
-	for _, mt := range t.StoppedBefore() {
+// OutdatedNotes returns a note for each topic of AlreadyStopped that may lack records of the source.
+func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []private.MirrorNote) {
+	for _, mt := range t.AlreadyStopped() {
 		s, listed := FindTopic(source, mt.Name)
 		late, complete := countLate(t.Image, mt, ends[mt.Name])
 		var why string
@@ -77,7 +77,7 @@ func (t Target) Outdated(source []SourceTopic, ends map[string][]SourceEnd) (not
 		case !listed:
 			continue
 		case deletedAfterFailover(t.Image, mt):
-			notes = append(notes, noCopyNote(t.Mirror, mt.Name))
+			notes = append(notes, notMirroredNote(t.Mirror, mt.Name))
 			continue
 		case s.Replaces(mt):
 			why = "the topic was deleted and recreated on the source"
@@ -97,7 +97,7 @@ func (t Target) Outdated(source []SourceTopic, ends map[string][]SourceEnd) (not
 		notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf(
 			"mirroring of topic %s ended earlier, and %s. To keep the topic unchanged in this cluster, add it to %s. "+
 				"To discard it and copy it again, delete it from this cluster and run `kctl mirror resume %s`",
-			mt.Name, why, TopicsExclude, humanize.ShellWord(t.Mirror.Name))})
+			mt.Name, why, TopicsExclude, humanize.ShellQuote(t.Mirror.Name))})
 	}
 	return notes
 }

@@ -23,7 +23,7 @@ import (
 // number that is out of range here becomes the nearest one, and another invalid value is skipped.
 // Both are reported, and do not stop the copy.
 //
-// config.CarryOf says which settings travel. Each value is stored with its config.Setter, so that
+// config.CarryPolicyOf says which settings travel. Each value is stored with its config.ValueOrigin, so that
 // the end of the copy and a return can tell what users have chosen. The maps of settings in this
 // package hold such stored texts.
 
@@ -37,29 +37,29 @@ const (
 	cleanupPolicy  = "cleanup.policy"
 	retentionMs    = "retention.ms"
 	retentionBytes = "retention.bytes"
-	// oldDifference is the setting that Kafka before 4.0 has in place of timestampAfter and
+	// timestampDifference is the setting that Kafka before 4.0 has in place of timestampAfter and
 	// timestampBefore.
-	oldDifference   = "message.timestamp.difference.max.ms"
-	timestampAfter  = "message.timestamp.after.max.ms"
-	timestampBefore = "message.timestamp.before.max.ms"
+	timestampDifference = "message.timestamp.difference.max.ms"
+	timestampAfter      = "message.timestamp.after.max.ms"
+	timestampBefore     = "message.timestamp.before.max.ms"
 )
 
-// keepAll has the values with which a topic keeps all its records. A copy gets them if the source
+// retainAll has the values with which a topic keeps all its records. A copy gets them if the source
 // does not report one of these settings, or reports a value that is not valid here.
-var keepAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
+var retainAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
 
-func guard(name string) string { return storedAs(config.Guard, keepAll[name]) }
+func guard(name string) string { return storedAs(config.OriginMirrorGuard, retainAll[name]) }
 
 // storedAs returns a value, which may be a stored text, with the mark of a setter.
-func storedAs(as config.Setter, value string) string {
-	return config.Stored{Value: config.ParseStored(value).Value, As: as}.Text()
+func storedAs(as config.ValueOrigin, value string) string {
+	return config.StoredValue{Value: config.ParseStored(value).Value, Origin: as}.Text()
 }
 
 func isFreeze(name, value string) bool { return name == MaxMessageBytes && value == FrozenBytes }
 
-// firstSettings returns the settings with which a new copy begins, before the source's are added.
+// initialSettings returns the settings with which a new copy begins, before the source's are added.
 // With them it has no retention limit if the source's retention is excluded from copying.
-func firstSettings(chosen map[string]string) map[string]string {
+func initialSettings(chosen map[string]string) map[string]string {
 	settings := map[string]string{retentionMs: guard(retentionMs), retentionBytes: guard(retentionBytes)}
 	maps.Copy(settings, chosen)
 	return settings
@@ -69,24 +69,24 @@ func firstSettings(chosen map[string]string) map[string]string {
 type SourceSetting = private.SourceSetting
 
 // setterOf returns how a copy stores a value of its source.
-func setterOf(s SourceSetting) config.Setter {
-	switch as := config.Setter(s.As); {
-	case as == config.Guard:
+func setterOf(s SourceSetting) config.ValueOrigin {
+	switch as := config.ValueOrigin(s.SynonymValue); {
+	case as == config.OriginMirrorGuard:
 		return as
-	case s.Own && as.Chosen():
-		return config.Copied
+	case s.Explicit && as.ChosenByUser():
+		return config.OriginMirrorSource
 	}
-	return config.Inherited
+	return config.OriginInherited
 }
 
 func (s Settings) copiesSetting(name string) bool {
-	return s.Properties.Match(name) && config.CarryOf(config.ScopeTopic, name).Mirrored()
+	return s.Properties.Match(name) && config.CarryPolicyOf(config.ScopeTopic, name).Mirrored()
 }
 
 // Overwrites reports whether the mirror undoes a change that somebody makes to the named setting
 // of a copy, whatever the source has.
 func (s Settings) Overwrites(name string) bool {
-	return s.copiesSetting(name) && config.CarryOf(config.ScopeTopic, name) != config.CarryChoice
+	return s.copiesSetting(name) && config.CarryPolicyOf(config.ScopeTopic, name) != config.CarryOverridable
 }
 
 // settingsPlan is what a poll makes of the settings of an existing copy.
@@ -148,22 +148,22 @@ func settingsChange(im *metadata.Image, topic string, after map[string]string) [
 func wantedSettings(source map[string]SourceSetting, mirror Settings, local config.Layers,
 ) (want map[string]string, skipped []string) {
 	want = map[string]string{}
-	for name, value := range keepAll {
+	for name, value := range retainAll {
 		if mirror.copiesSetting(name) {
-			want[name] = storedAs(config.Inherited, value)
+			want[name] = storedAs(config.OriginInherited, value)
 		}
 	}
 	source = withTimestampLimits(source)
 	for _, name := range slices.Sorted(maps.Keys(source)) {
-		s, carry := source[name], config.CarryOf(config.ScopeTopic, name)
-		if carry == config.CarryStore && s.Own && mirror.Properties.Match(name) && !local.TopicHas(name, s.Value) {
+		s, carry := source[name], config.CarryPolicyOf(config.ScopeTopic, name)
+		if carry == config.CarryOnRestoreWithStore && s.Explicit && mirror.Properties.Match(name) && !local.TopicValueEquals(name, s.Value) {
 			skipped = append(skipped,
 				fmt.Sprintf("%s=%s is not copied: tiered storage and backups are configured separately in each cluster",
 					name, s.Value))
 		}
 		own, setHere := local.Topic[name]
-		setHere = setHere && (carry != config.CarryChoice || config.ParseStored(own).As != config.ByUser)
-		if !mirror.copiesSetting(name) || isFreeze(name, s.Value) || !s.Own && !setHere && !carry.WithDefault() {
+		setHere = setHere && (carry != config.CarryOverridable || config.ParseStored(own).Origin != config.OriginUser)
+		if !mirror.copiesSetting(name) || isFreeze(name, s.Value) || !s.Explicit && !setHere && !carry.WithDefault() {
 			continue
 		}
 		value, err := localValue(name, s.Value)
@@ -173,7 +173,7 @@ func wantedSettings(source map[string]SourceSetting, mirror Settings, local conf
 		}
 		want[name] = storedAs(setterOf(s), value)
 	}
-	if compacts(want[cleanupPolicy]) && local.TopicHas("remote.storage.enable", "true") {
+	if compacts(want[cleanupPolicy]) && local.TopicValueEquals("remote.storage.enable", "true") {
 		skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: the topic uses tiered storage in this cluster, "+
 			"so it cannot be compacted", cleanupPolicy, source[cleanupPolicy].Value))
 		delete(want, cleanupPolicy)
@@ -191,7 +191,7 @@ func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetti
 		have, _ := local.TopicValue(cleanupPolicy)
 		policy = have.Value
 	}
-	if theirs, told := source[cleanupPolicy]; !told || hasRetention(theirs.Value) || !hasRetention(policy) {
+	if theirs, reported := source[cleanupPolicy]; !reported || hasRetention(theirs.Value) || !hasRetention(policy) {
 		return nil
 	}
 	for _, name := range []string{retentionBytes, retentionMs} {
@@ -229,15 +229,15 @@ func canonicalLimit(name, value string) int64 {
 	return retentionLimit(value)
 }
 
-// withTimestampLimits replaces oldDifference by the two newer settings that limit timestamps. Like
+// withTimestampLimits replaces timestampDifference by the two newer settings that limit timestamps. Like
 // Kafka 3.6 to 3.9, it uses the old value where a newer setting is missing or unlimited.
 func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetting {
-	old, ok := source[oldDifference]
+	old, ok := source[timestampDifference]
 	if !ok {
 		return source
 	}
 	source = maps.Clone(source)
-	delete(source, oldDifference)
+	delete(source, timestampDifference)
 	for _, name := range []string{timestampAfter, timestampBefore} {
 		if s, ok := source[name]; !ok || s.Value == strconv.FormatInt(math.MaxInt64, 10) {
 			source[name] = old
@@ -252,7 +252,7 @@ func localValue(name, value string) (string, error) {
 	if !ok || o.Treatment == config.Hidden {
 		return "", errors.New("this cluster has no such topic setting")
 	}
-	return o.Spelling(nearestValue(o, value))
+	return o.StoredText(nearestValue(o, value))
 }
 
 // unlimitedIfNegative are the limits that some sources turn off with -1, unlike Kafka.
@@ -270,7 +270,7 @@ func nearestValue(o config.Option, value string) string {
 	if errors.Is(err, strconv.ErrSyntax) || noRange != nil || o.Type != config.TypeInt && o.Type != config.TypeLong {
 		return value
 	}
-	if _, err := o.Spelling(value); err == nil {
+	if _, err := o.StoredText(value); err == nil {
 		return value
 	}
 	highest := int64(math.MaxInt64)
@@ -299,7 +299,7 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		tried := maps.Clone(set)
 		tried[name] = want[name]
-		if _, keeps := keepAll[name]; name == cleanupPolicy || keeps && !deletesMore(name, want[name], local) {
+		if _, keeps := retainAll[name]; name == cleanupPolicy || keeps && !deletesMore(name, want[name], local) {
 			set = tried
 		} else if err := config.CheckTopic(local, tried); err != nil {
 			skipped = append(skipped,
@@ -329,7 +329,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
 		text, set := local.Topic[name]
 		own, value := config.ParseStored(text), config.ParseStored(want[name])
-		notTheMirrors := set && (own.As == config.ByUser || own.As == config.Raised)
+		notTheMirrors := set && (own.Origin == config.OriginUser || own.Origin == config.OriginRaisedByRestore)
 		p := pendingSetting(name, value, before, now)
 		switch {
 		case (suspendLimits || limitsAreNew && delay > 0) && isRetentionLimit(name, value.Value):
@@ -338,13 +338,13 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 			pending = append(pending, p)
 			have, _ := local.TopicValue(name)
 			if !notTheMirrors {
-				after[name] = storedAs(config.Guard, have.Value)
+				after[name] = storedAs(config.OriginMirrorGuard, have.Value)
 			}
 			if name == cleanupPolicy {
 				suspendLimits = hasRetention(have.Value) && !hasRetention(value.Value)
 			}
-		case notTheMirrors && !value.As.Chosen() && own.Value == value.Value: // it stays the topic's own
-		case !value.As.Chosen() && !config.CarryOf(config.ScopeTopic, name).WithDefault():
+		case notTheMirrors && !value.Origin.ChosenByUser() && own.Value == value.Value: // it stays the topic's own
+		case !value.Origin.ChosenByUser() && !config.CarryPolicyOf(config.ScopeTopic, name).WithDefault():
 			delete(after, name)
 		default:
 			after[name] = want[name]
@@ -355,10 +355,10 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 
 // pendingSetting returns the entry for a value that waits. A user's value is stored there without a
 // mark.
-func pendingSetting(name string, value config.Stored, before []metadata.PendingSetting, now time.Time,
+func pendingSetting(name string, value config.StoredValue, before []metadata.PendingSetting, now time.Time,
 ) metadata.PendingSetting {
 	p := metadata.PendingSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}
-	if !value.As.Chosen() {
+	if !value.Origin.ChosenByUser() {
 		p.Value = value.Text()
 	}
 	if old, ok := findSetting(before, name); ok && config.ParseStored(old.Value).Value == value.Value {
@@ -379,7 +379,7 @@ func findSetting(settings []metadata.PendingSetting, name string) (metadata.Pend
 // deletesMore reports whether a new value may delete records that the local one keeps: it is a
 // shorter or smaller retention, or another cleanup policy that has compaction.
 func deletesMore(name, value string, local config.Layers) bool {
-	if _, policy := keepAll[name]; !policy {
+	if _, policy := retainAll[name]; !policy {
 		return false
 	}
 	have, _ := local.TopicValue(name)

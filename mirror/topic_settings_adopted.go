@@ -28,7 +28,7 @@ type adoption struct {
 
 func (d *differ) adoptionOf(t *metadata.Topic) *adoption {
 	o, _ := d.Origins.Topic(t.Name)
-	if _, copied := d.copyAtSource(t); !copied || o.Settings == nil {
+	if _, copied := d.mirrorTopicAtSource(t); !copied || o.Settings == nil {
 		return &adoption{}
 	}
 	return &adoption{*o.Settings, d.Origins.Restored}
@@ -40,13 +40,13 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 	defaults := local
 	defaults.Topic = nil
 	for name := range a.Stored {
-		now, told := source[name]
+		now, reported := source[name]
 		own, set := local.Topic[name]
-		if !told || now.Own || !set || !s.copiesSetting(name) || config.ParseStored(own).As == config.Raised {
+		if !reported || now.Explicit || !set || !s.copiesSetting(name) || config.ParseStored(own).Origin == config.OriginRaisedByRestore {
 			continue
 		}
 		if then, _ := defaults.TopicValue(name); keepsMore(name, own, then.Value) {
-			local.Topic[name] = storedAs(config.Copied, own)
+			local.Topic[name] = storedAs(config.OriginMirrorSource, own)
 		} else {
 			delete(local.Topic, name)
 		}
@@ -58,21 +58,21 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 func (a *adoption) declines(name, wanted string, source SourceSetting, local config.Layers) bool {
 	text, set := local.Topic[name]
 	own, want := config.ParseStored(text), config.ParseStored(wanted)
-	chosen := set && own.As.Chosen()
+	chosen := set && own.Origin.ChosenByUser()
 	switch then, had := a.Stored[name]; {
-	case isFreeze(name, own.Value), had && set && !source.Own: // the latter was unset at the source
+	case isFreeze(name, own.Value), had && set && !source.Explicit: // the latter was unset at the source
 		return false
-	case config.Setter(source.As) == config.Guard:
+	case config.ValueOrigin(source.SynonymValue) == config.OriginMirrorGuard:
 		return true
-	case want.As == config.Guard: // the local retention would delete what the source's policy keeps
+	case want.Origin == config.OriginMirrorGuard: // the local retention would delete what the source's policy keeps
 		return false
-	case !a.FailedOver || local.TopicHas(name, wanted) && chosen == want.As.Chosen():
+	case !a.FailedOver || local.TopicValueEquals(name, wanted) && chosen == want.Origin.ChosenByUser():
 		return false
-	case a.restored && (source.Own || chosen):
+	case a.restored && (source.Explicit || chosen):
 		return false
-	case want.As.Chosen():
-		return had && config.ParseStored(then).As.Chosen() && config.ParseStored(then).Value == want.Value
-	case source.Own || chosen:
+	case want.Origin.ChosenByUser():
+		return had && config.ParseStored(then).Origin.ChosenByUser() && config.ParseStored(then).Value == want.Value
+	case source.Explicit || chosen:
 		return true
 	default: // each site has its own defaults, but the return must not delete what the source's keeps
 		have, _ := local.TopicValue(name)
@@ -85,7 +85,7 @@ func keepsMore(name, value, other string) bool {
 	if name == cleanupPolicy {
 		return !slices.Equal(policies(value), policies(other))
 	}
-	return config.CarryOf(config.ScopeTopic, name) == config.CarryRecords &&
+	return config.CarryPolicyOf(config.ScopeTopic, name) == config.CarryRetention &&
 		canonicalLimit(name, value) > canonicalLimit(name, other)
 }
 
@@ -98,25 +98,25 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 	for _, name := range slices.Sorted(maps.Keys(source)) { // cleanup.policy sorts before retention.*
 		value, wanted := want[name]
 		then, was := findSetting(before, name)
-		isNew := a != nil && config.ParseStored(local.Topic[name]).As != config.Guard
+		isNew := a != nil && config.ParseStored(local.Topic[name]).Origin != config.OriginMirrorGuard
 		// A local limit that has had no effect must not get one from a new policy.
-		wakes := (name == retentionMs || name == retentionBytes) && gainsRetention(want, local)
+		activates := (name == retentionMs || name == retentionBytes) && gainsRetention(want, local)
 		switch {
 		case was && isFreeze(name, source[name].Value):
 			value = then.Value
 		case !wanted:
 			continue
-		case isRetentionLimit(name, value) && (wakes || deletesMore(name, value, local)) &&
+		case isRetentionLimit(name, value) && (activates || deletesMore(name, value, local)) &&
 			(isNew || was && canonicalLimit(name, value) >= canonicalLimit(name, then.Value)):
-			value = storedAs(config.ByUser, value)
-		case name == cleanupPolicy && was && then.Value == storedAs(config.ByUser, value):
+			value = storedAs(config.OriginUser, value)
+		case name == cleanupPolicy && was && then.Value == storedAs(config.OriginUser, value):
 			value = then.Value
-		case !wakes && (value == then.Value || isNew && a.declines(name, value, source[name], local)):
-			if isNew && name == cleanupPolicy && local.TopicHas(name, value) && setterOf(source[name]) != config.Guard {
-				value = storedAs(config.ByUser, value)
+		case !activates && (value == then.Value || isNew && a.declines(name, value, source[name], local)):
+			if isNew && name == cleanupPolicy && local.TopicValueEquals(name, value) && setterOf(source[name]) != config.OriginMirrorGuard {
+				value = storedAs(config.OriginUser, value)
 			}
 		case name == cleanupPolicy && !compacts(value) &&
-			(tellsOfCompaction(then) || a != nil && compacts(policy.Value)):
+			(indicatesCompaction(then) || a != nil && compacts(policy.Value)):
 			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
 			continue
 		default:
@@ -124,27 +124,27 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 		}
 		declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
 		delete(want, name)
-		if wakes { // a standby of this topic would decline a guard
-			want[name] = storedAs(config.Inherited, keepAll[name])
+		if activates { // a standby of this topic would decline a guard
+			want[name] = storedAs(config.OriginInherited, retainAll[name])
 		}
 	}
 	return declined
 }
 
-// tellsOfCompaction reports whether a declined cleanup policy says that only this site may have
+// indicatesCompaction reports whether a declined cleanup policy says that only this site may have
 // compacted. One that both sites had at the adoption has no mark: only its setter is declined.
-func tellsOfCompaction(policy metadata.PendingSetting) bool {
-	return config.ParseStored(policy.Value).As != config.ByUser && !compacts(policy.Value)
+func indicatesCompaction(policy metadata.PendingSetting) bool {
+	return config.ParseStored(policy.Value).Origin != config.OriginUser && !compacts(policy.Value)
 }
 
 // CompactedTo returns the offset below which records may have replaced earlier ones, in a partition
 // whose leader has compacted up to reach. If the adoption has ended the compaction, another replica
 // may have come further.
-func CompactedTo(reach int64, adopted metadata.Adoption) int64 {
-	if policy, noted := findSetting(adopted.Declined, cleanupPolicy); noted && tellsOfCompaction(policy) {
+func CompactedTo(cleanedTo int64, adopted metadata.Adoption) int64 {
+	if policy, noted := findSetting(adopted.Declined, cleanupPolicy); noted && indicatesCompaction(policy) {
 		return math.MaxInt64
 	}
-	return reach
+	return cleanedTo
 }
 
 // declinedReasons explains the declined values that differ from the local ones.
@@ -153,13 +153,13 @@ func declinedReasons(declined []metadata.PendingSetting, local config.Layers) (r
 		have, _ := local.TopicValue(s.Name)
 		value := config.ParseStored(s.Value)
 		why := "the topic keeps the longer retention that it already had in this cluster"
-		if value.As != config.ByUser || s.Name == cleanupPolicy {
+		if value.Origin != config.OriginUser || s.Name == cleanupPolicy {
 			why = "the setting was not changed by a user on the source, so the topic keeps " + s.Name + "=" + have.Text
-		} else if local.Topic[s.Name] == storedAs(config.Inherited, keepAll[s.Name]) {
+		} else if local.Topic[s.Name] == storedAs(config.OriginInherited, retainAll[s.Name]) {
 			why = "the limit could delete records that this cluster has retained so far, so the setting remains " +
 				"unlimited"
 		}
-		if !local.TopicHas(s.Name, s.Value) {
+		if !local.TopicValueEquals(s.Name, s.Value) {
 			reasons = append(reasons, fmt.Sprintf("%s=%s is not copied: %s", s.Name, value.Value, why))
 		}
 	}

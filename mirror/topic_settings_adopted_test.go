@@ -11,19 +11,19 @@ import (
 )
 
 // twoSites returns a main site with the topic a, and a standby with other defaults.
-func twoSites(t *testing.T, settings string) (main, standby *controlled) {
-	main, standby = newControlled(t), newControlled(t)
+func twoSites(t *testing.T, settings string) (main, standby *fakeCluster) {
+	main, standby = newFakeCluster(t), newFakeCluster(t)
 	standby.apply(metadata.SetConfigs{
 		Resource: metadata.Resource{Type: metadata.ResourceBroker},
 		Set:      map[string]string{"log.roll.ms": "1000", "log.cleaner.delete.retention.ms": "5"},
 	})
-	main.own("a", nil)
+	main.createLocalTopic("a", nil)
 	main.alter(settings)
 	return main, standby
 }
 
 // alter sets each NAME=VALUE on the topic a as a user would, and unsets each bare NAME.
-func (c *controlled) alter(words string) {
+func (c *fakeCluster) alter(words string) {
 	change := metadata.SetConfigs{Resource: topicResource("a"), Set: map[string]string{}}
 	for word := range strings.FieldsSeq(words) {
 		if name, value, sets := strings.Cut(word, "="); sets {
@@ -35,63 +35,63 @@ func (c *controlled) alter(words string) {
 	c.apply(change)
 }
 
-func (c *controlled) defaults() *config.Layers {
+func (c *fakeCluster) defaults() *config.Layers {
 	return &config.Layers{ClusterDefault: c.im.Configs(metadata.Resource{Type: metadata.ResourceBroker})}
 }
 
 // read makes the other site the source, as it is now.
-func (c *controlled) read(other *controlled) {
+func (c *fakeCluster) read(other *fakeCluster) {
 	c.source, c.origins = []SourceTopic{sourceTopic("a", 1)}, OriginsOf(other.im, "")
 	l := other.defaults()
 	l.Topic = storedSettings(other.im, "a")
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := l.TopicValue(o.Name)
-		s := SourceSetting{Value: v.Text, Own: v.Source == config.SourceTopic}
-		if as := config.ParseStored(l.Topic[o.Name]).As; !as.Chosen() {
-			s.As = string(as)
+		s := SourceSetting{Value: v.Text, Explicit: v.Source == config.SourceTopic}
+		if as := config.ParseStored(l.Topic[o.Name]).Origin; !as.ChosenByUser() {
+			s.SynonymValue = string(as)
 		}
 		c.source[0].Settings[o.Name] = s
 	}
 }
 
-// copyFrom replaces the site's mirror by a new one of the other site.
-func (c *controlled) copyFrom(other *controlled, exclude string) {
+// mirrorFrom replaces the site's mirror by a new one of the other site.
+func (c *fakeCluster) mirrorFrom(other *fakeCluster, exclude string) {
 	c.t.Helper()
 	c.do(c.target().Delete())
-	head := &metadata.MirrorHead{Settings: map[string]string{PropertiesExclude: exclude}}
-	c.apply(metadata.AlterMirror{Name: "old", Head: head, KeepOrigins: true})
+	head := &metadata.MirrorHeader{Settings: map[string]string{PropertiesExclude: exclude}}
+	c.apply(metadata.AlterMirror{Name: "old", Header: head, KeepOrigins: true})
 	c.read(other)
 	d := c.differences(true)
-	wantNotes(c.t, d.Refused)
+	wantNotes(c.t, d.Rejected)
 	c.apply(d.Change)
 	c.poll()
 }
 
 // end cuts over or fails over, and opens the topic a as its leader would.
-func (c *controlled) end(cutover bool) (a Action) {
-	c.now = c.now.Add(StillFor)
+func (c *fakeCluster) end(cutover bool) (a Action) {
+	c.now = c.now.Add(QuietPeriod)
 	t := c.target()
 	t.Defaults = c.defaults()
 	if cutover {
-		a.Change = t.Stop(c.now, quietLook(c.now).Ends)
+		a.Change = t.CompleteCutover(c.now, idleInput(c.now).Ends)
 	} else {
 		a = t.Failover(c.now, nil)
 	}
 	c.apply(a.Change)
 	settings := storedSettings(c.im, "a")
 	c.apply(metadata.DeleteTopic{ID: c.record("a").ID})
-	c.own("a", settings)
+	c.createLocalTopic("a", settings)
 	return a
 }
 
 // wantStored checks all settings of the topic a. A * marks those that no user has chosen.
-func (c *controlled) wantStored(want string) {
+func (c *fakeCluster) wantStored(want string) {
 	c.t.Helper()
 	var got []string
 	stored := storedSettings(c.im, "a")
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		s := config.ParseStored(stored[name])
-		if !s.As.Chosen() {
+		if !s.Origin.ChosenByUser() {
 			name = "*" + name
 		}
 		got = append(got, name+"="+s.Value)
@@ -135,7 +135,7 @@ func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			main, standby := twoSites(t, c.first)
 			for range 2 {
-				standby.copyFrom(main, c.exclude)
+				standby.mirrorFrom(main, c.exclude)
 				main.alter(c.copied)
 				standby.alter(c.early)
 				standby.read(main)
@@ -143,7 +143,7 @@ func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
 				main.alter(c.lost)
 				standby.end(false)
 				standby.alter(c.late)
-				main.copyFrom(standby, "")
+				main.mirrorFrom(standby, "")
 				main.end(true)
 				main.wantStored(c.want)
 			}
@@ -154,17 +154,17 @@ func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
 func TestGuardsOfAFailoverAreNamedAndEndAfterTheReturn(t *testing.T) {
 	const inherited = "*delete.retention.ms=86400000 *segment.ms=604800000"
 	main, standby := twoSites(t, "")
-	standby.copyFrom(main, "")
+	standby.mirrorFrom(main, "")
 	main.alter("cleanup.policy=compact")
 	standby.read(main)
 	standby.poll()
-	notes := standby.end(false).Answer.Notes
+	notes := standby.end(false).Response.Notes
 	wantNotes(t, notes, "keeps cleanup.policy=delete and retention.ms=-1")
 	wantNotes(t, notes, "`kctl topic alter a -c cleanup.policy=compact --unset retention.ms`")
-	main.copyFrom(standby, "")
+	main.mirrorFrom(standby, "")
 	wantNotes(t, main.poll().Skipped, "keeps cleanup.policy=compact", "retention.ms=-1 is not copied")
 	main.end(true)
-	standby.copyFrom(main, "")
+	standby.mirrorFrom(main, "")
 	standby.wantSettings("a", "cleanup.policy=delete", "retention.ms=-1")
 	standby.now = standby.now.Add(testDelay)
 	standby.poll()
@@ -174,7 +174,7 @@ func TestGuardsOfAFailoverAreNamedAndEndAfterTheReturn(t *testing.T) {
 
 func TestUnmarkedSettingsStayTheTopicsOwn(t *testing.T) {
 	main, standby := twoSites(t, "")
-	standby.copyFrom(main, "")
+	standby.mirrorFrom(main, "")
 	standby.alter("retention.ms=604800000 karst.durability=fsync") // as cluster level 4 has stored them
 	standby.poll()
 	standby.end(true)
@@ -184,7 +184,7 @@ func TestUnmarkedSettingsStayTheTopicsOwn(t *testing.T) {
 
 func TestWeakerDurabilityOfCopiesIsNamed(t *testing.T) {
 	const fsync = "*karst.durability=fsync"
-	c := newControlled(t, sourceTopic("a", 1, fsync), sourceTopic("b", 1, fsync))
+	c := newFakeCluster(t, sourceTopic("a", 1, fsync), sourceTopic("b", 1, fsync))
 	c.apply(metadata.SetConfigs{
 		Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{"karst.durability": "cache"},
 	})
@@ -196,7 +196,7 @@ func TestWeakerDurabilityOfCopiesIsNamed(t *testing.T) {
 
 func TestRestoredMainSiteTakesTheStandbysNewerSettings(t *testing.T) {
 	main, standby := twoSites(t, "retention.ms=9")
-	standby.copyFrom(main, "segment.*")
+	standby.mirrorFrom(main, "segment.*")
 	standby.end(false)
 	main.alter("retention.ms=5 flush.ms=1") // as in the backup
 	main.read(standby)

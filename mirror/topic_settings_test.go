@@ -8,7 +8,7 @@ import (
 func TestRetentionStopsWhileAPolicyWithoutItWaits(t *testing.T) {
 	for _, before := range []string{"cleanup.policy=delete", "cleanup.policy=compact,delete"} {
 		const policy = "cleanup.policy=compact"
-		c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", before))
+		c := newFakeCluster(t, sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", before))
 		c.poll()
 		c.source[0] = sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", policy)
 		for _, after := range []time.Duration{0, testDelay - time.Second} {
@@ -23,7 +23,7 @@ func TestRetentionStopsWhileAPolicyWithoutItWaits(t *testing.T) {
 }
 
 func TestIdleRetentionDoesNotActUnderAnotherPolicy(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy=archive"))
+	c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy=archive"))
 	wantNotes(t, c.poll().Skipped, "cleanup.policy=archive", "retention.ms=5 is not copied")
 	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete")
 
@@ -39,7 +39,7 @@ func TestIdleRetentionDoesNotActUnderAnotherPolicy(t *testing.T) {
 
 func TestCompactionEndsAtOnceAndANewRetentionWaits(t *testing.T) {
 	for policy, limit := range map[string]string{"compact": "-1", "compact,delete": "5"} {
-		c := newControlled(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy="+policy))
+		c := newFakeCluster(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy="+policy))
 		c.poll()
 		c.source[0] = sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy=delete")
 		c.poll()
@@ -58,7 +58,7 @@ func TestNumberOutOfRangeBecomesTheNearestWithOneNote(t *testing.T) {
 		"retention.ms=-5":          "retention.ms=-1",
 		"min.compaction.lag.ms=-1": "min.compaction.lag.ms=0",
 	} {
-		c := newControlled(t, sourceTopic("a", 1, given), sourceTopic("b", 1, given))
+		c := newFakeCluster(t, sourceTopic("a", 1, given), sourceTopic("b", 1, given))
 		for range 2 {
 			wantNotes(t, c.poll().Skipped, "topic a and 1 more have "+want)
 			c.wantSettings("b", want)

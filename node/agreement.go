@@ -11,34 +11,34 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// agreementTimeout limits how long a starting broker keeps its clients waiting until it has heard
+// expiryServiceTimeout limits how long a starting broker keeps its clients waiting until it has heard
 // the others' clocks and defaults. Deletions wait for as long as that takes.
-const agreementTimeout = 500 * time.Millisecond
+const expiryServiceTimeout = 500 * time.Millisecond
 
-// openAgreement builds the part that compares the brokers' clocks and defaults.
-func (n *Node) openAgreement(context.Context, *stages) error {
-	n.agreement = agreement.Open(agreement.Options{
+// openExpiryService builds the part that compares the brokers' clocks and defaults.
+func (n *Node) openExpiryService(context.Context, *components) error {
+	n.expiry = agreement.Open(agreement.Options{
 		Self: metadata.Member{Broker: n.id, Incarnation: n.incarnation}, Static: n.o.Static,
-		FS: n.o.FS, Dir: n.o.Config.Data, LogDirs: n.o.Config.LogDirs, Wall: n.o.Wall, Uptime: storage.Uptime,
-		Image: n.quorum.Image, Cluster: n.agreeingCluster, Link: n.newPool(),
-		Changed: n.applyAgreedSettings, Reported: func() { n.set.DefaultsReported() },
+		FS: n.o.FS, Dir: n.o.Config.Data, LogDirs: n.o.Config.LogDirs, Wall: n.o.Wall, Uptime: storage.NowIncludingSuspend,
+		Image: n.quorum.Image, Cluster: n.clusterForExpiry, Link: n.newPool(),
+		Changed: n.applyClusterDefaults, Reported: func() { n.set.DefaultsReported() },
 		Failures: n.failures, Logger: n.log,
 	})
 	return nil
 }
 
-func (n *Node) awaitAgreement(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, agreementTimeout)
+func (n *Node) awaitExpiryService(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, expiryServiceTimeout)
 	defer cancel()
-	n.agreement.Await(ctx)
+	n.expiry.WaitReady(ctx)
 }
 
-func (n *Node) applyAgreedSettings() {
+func (n *Node) applyClusterDefaults() {
 	n.applySettings() // first, since it may turn the cleaner off
 	n.set.ReloadSettings()
 }
 
-func (n *Node) agreeingCluster() agree.Cluster {
+func (n *Node) clusterForExpiry() agree.Cluster {
 	if n.member == nil {
 		return agree.Cluster{IsVoter: true, HasController: true}
 	}

@@ -11,12 +11,12 @@ import (
 
 // The quorum is nil, so a proposal that passes the gate panics.
 func TestNoTransactionEndsWhileABackupHoldsTheGate(t *testing.T) {
-	q := gatedQuorum{gate: &backup.Gate{}}
+	q := gatedQuorum{gate: &backup.TxnGate{}}
 	if err := q.gate.HoldTxnEnds(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	impatient, giveUp := context.WithCancel(t.Context())
-	giveUp()
+	impatient, cancelWait := context.WithCancel(t.Context())
+	cancelWait()
 	end := metadata.CompleteTxn{ID: "x"}
 	if err := q.ProposeEach(impatient, []metadata.Command{end})[0]; !errors.Is(err, context.Canceled) {
 		t.Errorf("alone, it is answered with %v", err)

@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// archiveGauges exports as metrics the archive status that the broker reports to kctl.
-func (n *Node) archiveGauges(kctl *kctlapi.Handlers) gauges.Collector {
-	return func() private.Archive {
+// archiveMetrics exports as metrics the archive status that the broker reports to kctl.
+func (n *Node) archiveMetrics(kctl *kctlapi.Handlers) gauges.Collector {
+	return func() private.ArchiveStatus {
 		if n.phase.Load() != nil {
-			return private.Archive{} // the node is starting or stopping
+			return private.ArchiveStatus{} // the node is starting or stopping
 		}
 		return kctl.DescribeArchive(private.ArchiveRequest{})
 	}

@@ -30,12 +30,12 @@ func (n *Node) openStore() (*nodeStore, error) {
 	if c.URL == "" {
 		return nil, nil
 	}
-	client, err := open.Store(c, objects.Options{Metrics: objects.NewMetrics(n.registry), Warn: n.warnOfStore})
+	client, err := open.Open(c, objects.Options{Metrics: objects.NewMetrics(n.registry), Warn: n.logStoreWarning})
 	if err != nil {
 		return nil, err
 	}
-	if c.Marker != "" {
-		f, err := n.o.FS.OpenFile(c.Marker, os.O_WRONLY|os.O_CREATE, 0o644)
+	if c.MarkerFile != "" {
+		f, err := n.o.FS.OpenFile(c.MarkerFile, os.O_WRONLY|os.O_CREATE, 0o644)
 		if err == nil {
 			err = errors.Join(f.Close(), n.o.FS.SyncDir(n.o.Config.Data))
 		}
@@ -55,17 +55,17 @@ func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
 		return []private.StoreStep{{Operation: "check", Error: "another object store check is already running on this broker"}}
 	}
 	defer s.checking.Unlock()
-	im, answers := s.n.quorum.Image(), false
+	im, reachable := s.n.quorum.Image(), false
 	for _, step := range s.Check(ctx, fmt.Sprintf("%s-%d", im.ClusterID(), s.n.id)) {
 		steps = append(steps, s.describe(string(step.Op), step))
-		answers = answers || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objects.ErrDenied))
+		reachable = reachable || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objects.ErrDenied))
 	}
 	for _, read := range []struct {
 		name string
 		try  func(context.Context, *metadata.Image) error
 	}{{"owner", s.checkOwner}, {"catalog", s.checkCatalog}} {
-		step, began := objects.Step{Op: objects.Get, Skipped: !answers}, time.Now()
-		if answers {
+		step, began := objects.CheckStep{Op: objects.Get, Skipped: !reachable}, time.Now()
+		if reachable {
 			step.Err, step.Took = read.try(ctx, im), time.Since(began)
 		}
 		steps = append(steps, s.describe(read.name, step))
@@ -73,7 +73,7 @@ func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
 	return steps
 }
 
-func (s *nodeStore) describe(name string, step objects.Step) private.StoreStep {
+func (s *nodeStore) describe(name string, step objects.CheckStep) private.StoreStep {
 	out := private.StoreStep{Operation: name, Ms: step.Took.Milliseconds(), Skipped: step.Skipped}
 	if step.Err != nil {
 		out.Error = step.Err.Error()
@@ -100,12 +100,12 @@ func permissionFor(op objects.Op, inBucket bool) string {
 // checkOwner returns an error unless this cluster owns the object store or can still take ownership
 // of it.
 func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
-	if metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld {
+	if metadata.ArchivesOf(im).Ownership().State == metadata.OwnershipHeld {
 		return stored.CheckOwner(ctx, s, im)
 	}
 	owner, err := stored.ReadOwner(ctx, s)
 	if err == nil && !owner.Cluster.IsZero() && owner.Cluster != im.ClusterID() {
-		return stored.Foreign(owner, im)
+		return stored.ForeignOwnerError(owner, im)
 	}
 	return err
 }
@@ -115,4 +115,4 @@ func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error 
 	return err
 }
 
-func (n *Node) warnOfStore(text string) { n.log.Warn("object store: " + text) }
+func (n *Node) logStoreWarning(text string) { n.log.Warn("object store: " + text) }

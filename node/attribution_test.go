@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// attributionRig is a secured broker with the topic t. Every user but nobody is a super user.
-type attributionRig struct {
+// securedBroker is a secured broker with the topic t. Every user but nobody is a super user.
+type securedBroker struct {
 	*Node
 	t *testing.T
 
@@ -30,12 +30,12 @@ type attributionRig struct {
 	log strings.Builder
 }
 
-func newAttributionRig(t *testing.T, fs vfs.FS, sets ...string) *attributionRig {
+func newSecuredBroker(t *testing.T, fs vfs.FS, sets ...string) *securedBroker {
 	jaas, super := ` user_nobody="secret"`, "super.users="
 	for _, user := range []string{"ops", "producer", "consumer", "worker", "web"} {
 		jaas, super = jaas+" user_"+user+`="secret"`, super+"User:"+user+";"
 	}
-	r := &attributionRig{t: t}
+	r := &securedBroker{t: t}
 	r.Node = startNodeWith(t, Options{FS: fs, Logger: slog.New(slog.NewTextHandler(r, nil))}, append(sets,
 		"karst.http.addr=127.0.0.1:0", "authorizer.class.name=karst", super,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
@@ -47,31 +47,31 @@ func newAttributionRig(t *testing.T, fs vfs.FS, sets ...string) *attributionRig 
 }
 
 // Write receives the broker's log.
-func (r *attributionRig) Write(line []byte) (int, error) {
+func (r *securedBroker) Write(line []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.log.Write(line)
 }
 
-func (r *attributionRig) logged(pattern string) []string {
+func (r *securedBroker) logged(pattern string) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return regexp.MustCompile(pattern).FindAllString(r.log.String(), -1)
 }
 
-func (r *attributionRig) as(user string, opts ...kgo.Opt) *kgo.Client {
+func (r *securedBroker) as(user string, opts ...kgo.Opt) *kgo.Client {
 	cl := certstest.Must(kgo.NewClient(append(opts, kgo.SeedBrokers(r.Addr("PLAINTEXT").String()), kgo.ClientID("app"),
 		kgo.SASL(plain.Auth{User: user, Pass: "secret"}.AsMechanism()))...))
 	r.t.Cleanup(cl.Close)
 	return cl
 }
 
-func (r *attributionRig) produce(user string) error {
+func (r *securedBroker) produce(user string) error {
 	return r.as(user).ProduceSync(r.t.Context(), &kgo.Record{Topic: "t", Value: []byte("value")}).FirstErr()
 }
 
 // call sends an HTTP request, without credentials if user is empty.
-func (r *attributionRig) call(user, method, path, body string) string {
+func (r *securedBroker) call(user, method, path, body string) string {
 	req := certstest.Must(http.NewRequest(method, fmt.Sprint("http://", r.HTTPAddr(), path), strings.NewReader(body)))
 	if user != "" {
 		req.SetBasicAuth(user, "secret")
@@ -86,7 +86,7 @@ func (r *attributionRig) call(user, method, path, body string) string {
 }
 
 func TestBytesAreCountedByUserForAuthorizedScrapers(t *testing.T) {
-	r := newAttributionRig(t, nil)
+	r := newSecuredBroker(t, nil)
 	value := func(series string) string {
 		_, rest, _ := strings.Cut(r.call("ops", "GET", "/metrics", ""), "\n"+series+" ")
 		number, _, _ := strings.Cut(rest, "\n")
@@ -138,7 +138,7 @@ func TestASlowSyncIsLoggedAndIntendedWaitsAreNot(t *testing.T) {
 	testkit.SlowParallel(t)
 	const long = 2200 * time.Millisecond // above the threshold for slow requests
 	disk := vfs.NewFaulty(vfs.NewMem(1))
-	r := newAttributionRig(t, disk, "karst.durability=fsync",
+	r := newSecuredBroker(t, disk, "karst.durability=fsync",
 		fmt.Sprint("group.initial.rebalance.delay.ms=", long.Milliseconds()))
 	r.as("consumer", kgo.ConsumeTopics("t"), kgo.ConsumerGroup("g"), kgo.FetchMaxWait(long))
 	r.as("worker", kgo.ConsumeTopics("t"), kgo.ShareGroup("jobs"), kgo.FetchMaxWait(long))
@@ -158,7 +158,7 @@ func TestASlowSyncIsLoggedAndIntendedWaitsAreNot(t *testing.T) {
 		}
 		return nil
 	})
-	defer disk.Heal()
+	defer disk.ClearFaults()
 	if err := r.produce("producer"); err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ const storeProbeTimeout = 3 * time.Second
 func (n *Node) wireBalancer(kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{
 		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log, Failures: n.failures,
-		StoreAnswers: func(ctx context.Context) bool {
+		StoreReachable: func(ctx context.Context) bool {
 			if n.archive.store == nil {
 				return false
 			}
@@ -29,6 +29,6 @@ func (n *Node) wireBalancer(kctl *kctlapi.Handlers) []protocol.API {
 			return err == nil
 		},
 	})
-	n.cluster.UseBalancer(b)
-	return b.APIs(kctl.Workers, n.guard)
+	n.cluster.SetBalancer(b)
+	return b.APIs(kctl.Workers, n.authorizer)
 }

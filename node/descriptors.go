@@ -2,14 +2,14 @@ package node
 
 import "github.com/karstlog/karst/internal/vfs"
 
-// assuredLogFiles is the number of descriptors below which connections cannot push the logs.
-const assuredLogFiles = 10_000
+// minLogFiles is the number of descriptors below which connections cannot push the logs.
+const minLogFiles = 10_000
 
 // logFileLimit returns how many files the logs may keep open: half of the descriptors, or fewer
 // while connections need them.
 func logFileLimit(connections int, descriptors uint64) int {
 	left := descriptors - min(descriptors, descriptorReserve(descriptors)+uint64(connections))
-	return int(min(descriptors/2, 1<<29, max(left, assuredLogFiles)))
+	return int(min(descriptors/2, 1<<29, max(left, minLogFiles)))
 }
 
 func descriptorReserve(descriptors uint64) uint64 { return max(descriptors/8, 32) }
@@ -17,7 +17,7 @@ func descriptorReserve(descriptors uint64) uint64 { return max(descriptors/8, 32
 // connectionLimit returns max.connections, lowered to leave file descriptors for the logs, checkpoints, snapshots and new
 // segments. Without descriptors, syncs and segment rolls fail; a refused client can reconnect.
 func connectionLimit(configured int, descriptors uint64) int {
-	logs := min(descriptors/2, assuredLogFiles)
+	logs := min(descriptors/2, minLogFiles)
 	reserve := descriptorReserve(descriptors)
 	if descriptors < logs+reserve {
 		return min(configured, 1)

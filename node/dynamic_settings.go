@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// followSettings applies changes of dynamic broker settings. Partitions apply topic settings themselves.
+// watchSettings applies changes of dynamic broker settings. Partitions apply topic settings themselves.
 // It also wakes the restores, which then need no subscription of their own.
-func (n *Node) followSettings(ctx context.Context) error {
+func (n *Node) watchSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
 	for _, o := range controller.OutdatedSettings(n.cluster.View()) {
@@ -47,8 +47,8 @@ func (n *Node) applySettings() {
 	n.applying.Lock()
 	defer n.applying.Unlock()
 	im := n.quorum.Image()
-	if b, err := n.loginSettings(im); err == nil { // an error is met again, and reported, below
-		n.logins.Apply(b)
+	if b, err := n.authSettings(im); err == nil { // an error is met again, and reported, below
+		n.authn.Apply(b)
 	}
 	b, conflicts := n.effectiveSettings(im)
 	for name, err := range conflicts {
@@ -68,8 +68,8 @@ func (n *Node) applySettings() {
 	n.archive.applySettings(b.Archive)
 }
 
-// settingsAtStart returns the settings for opening the logs, including dynamic ones.
-func (n *Node) settingsAtStart() *config.Broker {
+// startupSettings returns the settings for opening the logs, including dynamic ones.
+func (n *Node) startupSettings() *config.Broker {
 	b, _ := n.effectiveSettings(n.quorum.Image()) // applySettings reports the conflicts
 	return b
 }
@@ -114,7 +114,7 @@ func connectionLimits(c config.Network) protocol.ConnectionLimits {
 		PerListener: c.PerListener,
 	}
 	if limits.Max < int(c.MaxConnections) {
-		limits.Descriptors = openFileLimit()
+		limits.OpenFileLimit = openFileLimit()
 	}
 	return limits
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// patience is for machines that do nothing else than something else.
-const patience = time.Minute
+// testTimeout is for machines that do nothing else than something else.
+const testTimeout = time.Minute
 
 // startNode runs a node in memory until the test ends. settings are name=value.
 func startNode(t testing.TB, fs vfs.FS, sets ...string) *Node {
@@ -36,7 +36,7 @@ func startNodeWith(t testing.TB, o Options, sets ...string) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Config, o.Static, o.Memory = loaded.Broker, loaded.Static, true
+	o.Config, o.Static, o.InMemory = loaded.Broker, loaded.Static, true
 	n := New(o)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -47,7 +47,7 @@ func startNodeWith(t testing.TB, o Options, sets ...string) *Node {
 	})
 	select {
 	case <-n.Ready():
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("not ready")
 	}
 	return n
@@ -66,7 +66,7 @@ func (n *Node) admin(t *testing.T) *kadm.Client {
 // set changes a setting of one broker, or of all when none is named, at run time.
 func set(t *testing.T, adm *kadm.Client, name, value string, brokers ...int32) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	resp, err := adm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: name, Value: &value}}, brokers...)
 	if err == nil {
@@ -97,10 +97,10 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	l := dirsLimits(b.Storage)
-	if l.PageWindow != 4096 || replayRate(b.Storage) != 77 {
+	if l.PageCacheWindow != 4096 || replayRate(b.Storage) != 77 {
 		t.Errorf("%+v", l)
 	}
-	if l.FlushInterval != 250*time.Millisecond || l.Stall != 3*time.Second || l.Reserve.MaxBytes != 123456 || !reflect.DeepEqual(l.Cordoned, []string{"/a"}) {
+	if l.FlushInterval != 250*time.Millisecond || l.StallTimeout != 3*time.Second || l.Reserve.MaxBytes != 123456 || !reflect.DeepEqual(l.Cordoned, []string{"/a"}) {
 		t.Errorf("%+v", l)
 	}
 }
@@ -108,14 +108,14 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 // What was set at run time counts when the logs are opened at the next start.
 func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
 	n := startNode(t, nil, "num.recovery.threads.per.data.dir=3")
-	if got := n.settingsAtStart().Storage.RecoveryThreads; got != 3 {
+	if got := n.startupSettings().Storage.RecoveryThreads; got != 3 {
 		t.Errorf("%d threads", got)
 	}
 	adm := n.admin(t)
 	set(t, adm, "num.recovery.threads.per.data.dir", "5")
-	testkit.Eventually(t, "five threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 5 })
+	testkit.Eventually(t, "five threads", func() bool { return n.startupSettings().Storage.RecoveryThreads == 5 })
 	set(t, adm, "num.recovery.threads.per.data.dir", "7", n.ID())
-	testkit.Eventually(t, "seven threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 7 })
+	testkit.Eventually(t, "seven threads", func() bool { return n.startupSettings().Storage.RecoveryThreads == 7 })
 }
 
 func TestSettingThatConflictsWithTheFileCancelsNoOther(t *testing.T) {
@@ -123,7 +123,7 @@ func TestSettingThatConflictsWithTheFileCancelsNoOther(t *testing.T) {
 	adm := n.admin(t)
 	set(t, adm, "log.cleaner.min.compaction.lag.ms", "20")
 	set(t, adm, "karst.disk.reserve", "1234")
-	testkit.Eventually(t, "the new reserve", func() bool { return n.dirs.Space()[0].Reserve == 1234 })
+	testkit.Eventually(t, "the new reserve", func() bool { return n.dirs.DescribeSpace()[0].Reserve == 1234 })
 	if _, conflicts := n.effectiveSettings(n.quorum.Image()); len(conflicts) != 1 {
 		t.Errorf("conflicts: %v", conflicts)
 	}
@@ -137,7 +137,7 @@ func TestStallLimitIsChangedAtRunTime(t *testing.T) {
 	f := vfs.NewFaulty(vfs.NewMem(1))
 	n := startNode(t, f, "log.dirs=/a,/b", "karst.disk.stall.ms=0", "karst.flush.interval.ms=1000")
 	adm := n.admin(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if _, err := adm.CreateTopic(ctx, 2, 1, nil, "t"); err != nil {
 		t.Fatal(err)
@@ -178,7 +178,7 @@ func TestStallLimitIsChangedAtRunTime(t *testing.T) {
 func TestCleanerIsSetAtRunTime(t *testing.T) {
 	n := startNode(t, nil, "log.cleaner.threads=0", "log.cleaner.backoff.ms=3600000", "log.segment.bytes=1048576")
 	adm := n.admin(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	compact, ratio, age := "compact", "0.01", "1"
 	if _, err := adm.CreateTopic(ctx, 1, 1,

@@ -18,46 +18,46 @@ import (
 // securityFacts gathers the facts behind doctor's security findings. DescribeConfigs would not do:
 // it lacks what the broker derives, such as an open cluster port, and cannot see the modes of
 // files.
-func (n *Node) securityFacts() *private.Security {
+func (n *Node) securityFacts() *private.SecurityFacts {
 	c, im := n.o.Config, n.quorum.Image()
-	current, err := n.loginSettings(im)
+	current, err := n.authSettings(im)
 	if err != nil { // then the changes at run time were not applied
 		current = c
 	}
 	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
-	s := &private.Security{
+	s := &private.SecurityFacts{
 		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL,
 		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
 		ACLs:           acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
-		GroupACLs: countGroupACLs(acls), ReadsGroups: a.Groups,
+		GroupACLs: countGroupACLs(acls), HasGroupClaims: a.Groups,
 		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
 	}
 	for _, l := range c.Listeners {
-		p := listenerPort(l, current.Logins[l.Name])
+		p := listenerPort(l, current.Security[l.Name])
 		p.Exposed = p.Exposed && !onLoopback(n.server.Addr(l.Name))
 		s.Listeners = append(s.Listeners, p)
 	}
 	if c.HTTPAddr != "" {
-		s.HTTP = private.Port{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), Login: secured, Cleartext: secured}
+		s.HTTP = private.PortSecurity{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), RequiresAuth: secured, Cleartext: secured}
 		s.HTTP.Exposed = s.HTTP.Exposed && !onLoopback(n.HTTPAddr())
 	}
 	for _, p := range apiPorts(c) {
-		s.Listeners = append(s.Listeners, private.Port{
-			Name: p.option, Exposed: exposed(p.Addr), Encrypted: p.TLS, Login: secured,
+		s.Listeners = append(s.Listeners, private.PortSecurity{
+			Name: p.option, Exposed: exposed(p.Addr), Encrypted: p.TLS, RequiresAuth: secured,
 		})
 	}
 	if n.member != nil {
 		mutual, keyed := c.Cluster.TLS == config.TLSRequire, c.Cluster.GossipKeyFile != ""
-		s.Cluster = private.Port{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, Login: mutual}
-		s.Gossip = private.Port{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, Login: keyed}
+		s.Cluster = private.PortSecurity{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, RequiresAuth: mutual}
+		s.Gossip = private.PortSecurity{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, RequiresAuth: keyed}
 	}
-	if !n.o.Memory {
+	if !n.o.InMemory {
 		failing := n.dirs.Problems() // their disks may never answer
 		s.ReadableData = slices.DeleteFunc(slices.Clone(c.LogDirs), func(dir string) bool {
 			return slices.ContainsFunc(failing, func(p storage.DirProblem) bool { return p.Path == dir }) ||
 				!vfs.OthersCanRead(dir, "*-*", "*.log")
 		})
-		s.ReadableSecrets = slices.DeleteFunc(secretFiles(c, current.Logins), func(file string) bool {
+		s.ReadableSecrets = slices.DeleteFunc(secretFiles(c, current.Security), func(file string) bool {
 			return file == "" || !vfs.OthersCanRead(file)
 		})
 		makeAbsolute(s.ReadableData)
@@ -85,15 +85,15 @@ func exposed(addr string) bool {
 // host name, which Debian's hosts file may resolve to 127.0.1.1.
 func onLoopback(bound net.Addr) bool { return bound != nil && !exposed(bound.String()) }
 
-func listenerPort(l config.Listener, login config.Login) private.Port {
-	p := private.Port{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: login.TLS != nil}
-	p.Login = login.SASL != nil || p.Encrypted && login.TLS.ClientAuth == "required"
-	p.AnyCA = p.Encrypted && login.TLS.AcceptsAnyCA()
-	if login.SASL == nil {
+func listenerPort(l config.Listener, auth config.ListenerSecurity) private.PortSecurity {
+	p := private.PortSecurity{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: auth.TLS != nil}
+	p.RequiresAuth = auth.SASL != nil || p.Encrypted && auth.TLS.ClientAuth == "required"
+	p.AnyCA = p.Encrypted && auth.TLS.AcceptsAnyCA()
+	if auth.SASL == nil {
 		return p
 	}
-	for _, m := range login.SASL.Mechanisms {
-		o, bearer := login.SASL.OAuth, m.Name == "OAUTHBEARER"
+	for _, m := range auth.SASL.Mechanisms {
+		o, bearer := auth.SASL.OAuth, m.Name == "OAUTHBEARER"
 		p.Cleartext = p.Cleartext || bearer || m.Name == "PLAIN"
 		p.AnyToken = p.AnyToken || bearer && (o.KeySetURL == "" || o.Issuer == "" || len(o.Audiences) == 0)
 	}
@@ -121,9 +121,9 @@ func countGroupACLs(acls *acl.Set) (n int) {
 }
 
 // secretFiles lists the files with keys and passwords. The list may hold the empty name.
-func secretFiles(c *config.Broker, logins map[string]config.Login) []string {
+func secretFiles(c *config.Broker, listeners map[string]config.ListenerSecurity) []string {
 	files := append([]string{c.Cluster.TLSKey, c.Cluster.GossipKeyFile}, c.SecretFiles...)
-	for _, l := range logins {
+	for _, l := range listeners {
 		if l.TLS != nil {
 			files = append(files, cmp.Or(l.TLS.KeyFile, l.TLS.KeyStore))
 		}

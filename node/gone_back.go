@@ -27,47 +27,47 @@ import (
 // command does not know the log directories, in which losses are stored.
 const recoveredFile = "recovered"
 
-// past is what the disks remember of the metadata.
-type past struct {
-	last     applied.Note             // zero if nothing is known
-	ahead    metadata.LeaderEpoch     // applied.Note.Ahead of this start
-	changed  map[string]chan struct{} // wakes the applied.Keeper of each directory
-	refusers chan metadata.BrokerID   // see quorum.Options.OnGoneBack
+// rollbackState is what the disks remember of the metadata.
+type rollbackState struct {
+	last       applied.Checkpoint       // zero if nothing is known
+	ahead      metadata.LeaderEpoch     // applied.Checkpoint.Ahead of this start
+	changed    map[string]chan struct{} // wakes the applied.Writer of each directory
+	rejectedBy chan metadata.BrokerID   // see quorum.Options.OnRollback
 }
 
 func (n *Node) watchApplied(o *quorum.Options) {
-	if n.o.Memory {
+	if n.o.InMemory {
 		return
 	}
 	c := n.o.Config
-	p := past{
-		last:    applied.Newest(n.o.FS, c.Data, c.LogDirs),
-		changed: map[string]chan struct{}{}, refusers: make(chan metadata.BrokerID, 1),
+	p := rollbackState{
+		last:    applied.ReadNewest(n.o.FS, c.Data, c.LogDirs),
+		changed: map[string]chan struct{}{}, rejectedBy: make(chan metadata.BrokerID, 1),
 	}
 	for _, dir := range append([]string{c.Data}, c.LogDirs...) {
 		p.changed[dir] = make(chan struct{}, 1)
 	}
-	n.past, o.Applied = p, p.last.Position
+	n.rollback, o.Applied = p, p.last.Position
 	o.OnApplied = func() {
 		for _, c := range p.changed {
 			tick.Wake(c)
 		}
 	}
-	o.OnGoneBack = func(id metadata.BrokerID) {
+	o.OnRollback = func(id metadata.BrokerID) {
 		select {
-		case p.refusers <- id:
+		case p.rejectedBy <- id:
 		default:
 		}
 	}
 }
 
-// forgetPast removes the notes of another metadata log, when a new one takes the directories over.
-func (n *Node) forgetPast() (err error) {
-	if n.past.last == (applied.Note{}) {
+// removeAppliedCheckpoints removes the notes of another metadata log, when a new one takes the directories over.
+func (n *Node) removeAppliedCheckpoints() (err error) {
+	if n.rollback.last == (applied.Checkpoint{}) {
 		return nil
 	}
-	n.past.last = applied.Note{}
-	for dir := range n.past.changed {
+	n.rollback.last = applied.Checkpoint{}
+	for dir := range n.rollback.changed {
 		err = errors.Join(err, applied.Remove(n.o.FS, dir))
 	}
 	return err
@@ -75,47 +75,47 @@ func (n *Node) forgetPast() (err error) {
 
 // mayBeRecoveredSince reports whether the cluster may have been recovered since the last run.
 func (n *Node) mayBeRecoveredSince() bool {
-	return n.quorum.Generation() > max(1, n.past.last.Generation)
+	return n.quorum.Generation() > max(1, n.rollback.last.Generation)
 }
 
-// refuseOlderMetadata is called with current metadata, before a log directory is opened.
-func (n *Node) refuseOlderMetadata() error {
-	if n.past.last.Refused && !n.mayBeRecoveredSince() {
+// checkMetadataRollback is called with current metadata, before a log directory is opened.
+func (n *Node) checkMetadataRollback() error {
+	if n.rollback.last.RollbackDetected && !n.mayBeRecoveredSince() {
 		return errUnknownEpoch("a partition log")
 	}
 	return n.quorum.CheckApplied()
 }
 
 func errUnknownEpoch(log string) error {
-	return &quorum.GoneBackError{Proof: log + " on this broker has a leader epoch that the cluster metadata never assigned"}
+	return &quorum.RollbackError{Evidence: log + " on this broker has a leader epoch that the cluster metadata never assigned"}
 }
 
 // recoverLogs opens the logs, and refuses those whose leader epochs prove that the metadata has gone
 // back. Logs with which the broker has run before, or of which it has no note, only go offline.
 func (n *Node) recoverLogs(ctx context.Context) error {
-	im, last := n.quorum.Image(), n.past.last
+	im, last := n.quorum.Image(), n.rollback.last
 	if last.Generation > 0 && n.mayBeRecoveredSince() {
-		if err := n.dirs.Stray(n.addedAgain(im)...); err != nil {
+		if err := n.dirs.Quarantine(n.recreatedPartitions(im)...); err != nil {
 			return err
 		}
 	}
 	if err := n.set.Recover(ctx, im); err != nil {
 		return err
 	}
-	var proof files.TopicPartition
+	var evidence files.TopicPartition
 	for t := range im.Topics() {
 		for i := range t.Partitions {
 			tp, epoch := files.TopicPartition{Topic: t.Name, Partition: int32(i)}, t.Partitions[i].LeaderEpoch
 			if log, open := n.dirs.Get(tp); open && isAheadOf(log, int32(epoch)) {
-				proof, n.past.ahead = tp, max(n.past.ahead, metadata.LeaderEpoch(log.LastEpoch())-epoch)
+				evidence, n.rollback.ahead = tp, max(n.rollback.ahead, metadata.LeaderEpoch(log.LastEpoch())-epoch)
 			}
 		}
 	}
-	if n.past.ahead == 0 || last.Ahead > 0 || last.Generation != n.quorum.Generation() {
+	if n.rollback.ahead == 0 || last.Ahead > 0 || last.Generation != n.quorum.Generation() {
 		return nil
 	}
-	last.Ahead, last.Refused = n.past.ahead, true
-	return errors.Join(errUnknownEpoch(fmt.Sprintf("the log of %s-%d", proof.Topic, proof.Partition)),
+	last.Ahead, last.RollbackDetected = n.rollback.ahead, true
+	return errors.Join(errUnknownEpoch(fmt.Sprintf("the log of %s-%d", evidence.Topic, evidence.Partition)),
 		last.Store(n.o.FS, n.o.Config.Data))
 }
 
@@ -124,27 +124,27 @@ func isAheadOf(log *commitlog.Log, epoch int32) bool {
 	if log.LastEpoch() <= epoch {
 		return false
 	}
-	ahead, ok := errors.AsType[*commitlog.EpochAheadError](log.DisputeEpoch(epoch))
-	return ok && ahead.Damage == nil
+	ahead, ok := errors.AsType[*commitlog.EpochAheadError](log.ReportEpochAhead(epoch))
+	return ok && ahead.Corruption == nil
 }
 
-// addedAgain lists the logs from before a recovery whose partitions were added to their topics
+// recreatedPartitions lists the logs from before a recovery whose partitions were added to their topics
 // after it. Such a partition has the same name, topic id and leader epochs as a forgotten one.
-func (n *Node) addedAgain(im *metadata.Image) (logs []files.TopicPartition) {
-	for _, f := range n.dirs.Found() {
+func (n *Node) recreatedPartitions(im *metadata.Image) (logs []files.TopicPartition) {
+	for _, f := range n.dirs.FoundLogs() {
 		t, ok := im.TopicByID(f.TopicID)
-		if ok && int(f.Partition) < len(t.Partitions) && t.Partitions[0].LeaderEpoch >= metadata.RecoveryGap &&
-			t.Partitions[f.Partition].LeaderEpoch < metadata.RecoveryGap {
+		if ok && int(f.Partition) < len(t.Partitions) && t.Partitions[0].LeaderEpoch >= metadata.MinRecoveryEpochJump &&
+			t.Partitions[f.Partition].LeaderEpoch < metadata.MinRecoveryEpochJump {
 			logs = append(logs, f.TopicPartition)
 		}
 	}
 	return logs
 }
 
-// notePresent ends the comparison, once the unknown logs are set aside. Only then do the notes
+// finishRollbackCheck ends the comparison, once the unknown logs are set aside. Only then do the notes
 // move on, so that a start which is interrupted is repeated.
-func (n *Node) notePresent(parts *stages) {
-	if n.o.Memory {
+func (n *Node) finishRollbackCheck(parts *components) {
+	if n.o.InMemory {
 		return
 	}
 	if n.mayBeRecoveredSince() {
@@ -154,20 +154,20 @@ func (n *Node) notePresent(parts *stages) {
 			return
 		}
 	}
-	note := func() applied.Note {
-		return applied.Note{Run: n.incarnation, Position: n.quorum.Applied(), Ahead: n.past.ahead}
+	checkpoint := func() applied.Checkpoint {
+		return applied.Checkpoint{Run: n.incarnation, Position: n.quorum.Applied(), Ahead: n.rollback.ahead}
 	}
 	problems := n.dirs.Problems()
-	for dir, changed := range n.past.changed {
+	for dir, changed := range n.rollback.changed {
 		if !slices.ContainsFunc(problems, func(p storage.DirProblem) bool {
 			return p.Kind == storage.DirOffline && filepath.Clean(p.Path) == filepath.Clean(dir)
 		}) {
 			parts.start("applied metadata checkpoint",
-				applied.Keeper{FS: n.o.FS, Dir: dir, Note: note, Changed: changed, Logger: n.log}.Run, nil)
+				applied.Writer{FS: n.o.FS, Dir: dir, Current: checkpoint, Changed: changed, Logger: n.log}.Run, nil)
 		}
 	}
 	if n.member != nil {
-		parts.start("metadata rollback reports", n.tellRefusers, nil)
+		parts.start("metadata rollback reports", n.reportRollbacks, nil)
 	}
 }
 
@@ -175,8 +175,8 @@ func (n *Node) notePresent(parts *stages) {
 // place of those that any broker has told before.
 func (n *Node) finishRecovery() (err error) {
 	for _, s := range n.dirs.Strays() {
-		if !s.Kept {
-			err = errors.Join(err, n.dirs.KeepStrays(s.TopicID, s.Partition))
+		if !s.HasKeepFile {
+			err = errors.Join(err, n.dirs.ProtectStrays(s.TopicID, s.Partition))
 		}
 	}
 	path := filepath.Join(n.raftDir(), recoveredFile)
@@ -184,13 +184,13 @@ func (n *Node) finishRecovery() (err error) {
 	why, own := strings.CutPrefix(string(report), fmt.Sprintln(n.quorum.Generation()))
 	switch {
 	case own:
-		if err := errors.Join(err, n.dirs.TellLossOf(metadata.QuorumTopic, why)); err != nil {
+		if err := errors.Join(err, n.dirs.ReportNamedLoss(metadata.QuorumTopic, why)); err != nil {
 			return err
 		}
 		return n.o.FS.Remove(path)
 	case unread != nil:
 		return errors.Join(err, unread)
-	case n.past.last.Generation > 0:
+	case n.rollback.last.Generation > 0:
 		return errors.Join(err, n.dirs.DismissLosses([]string{metadata.QuorumTopic}))
 	}
 	return err
@@ -199,8 +199,8 @@ func (n *Node) finishRecovery() (err error) {
 // recoveryReport returns the content of recoveredFile.
 func recoveryReport(r quorum.Recovery) []byte {
 	changed := ""
-	if !r.Changed.IsZero() {
-		changed = ", as of " + r.Changed.UTC().Format(time.RFC3339)
+	if !r.LastChange.IsZero() {
+		changed = ", as of " + r.LastChange.UTC().Format(time.RFC3339)
 	}
 	return fmt.Appendf(nil, "%d\nit was recovered from the metadata of broker %d%s. Any records that were not on a "+
 		"surviving disk are lost. Topics, settings, users and ACLs may also be out of date, so a revoked permission "+
@@ -208,18 +208,18 @@ func recoveryReport(r quorum.Recovery) []byte {
 		r.Generation, r.Server.Broker, changed)
 }
 
-// tellRefusers reports a broker that has stopped because this controller lacks its metadata. To the
+// reportRollbacks reports a broker that has stopped because this controller lacks its metadata. To the
 // other brokers it would merely be down.
-func (n *Node) tellRefusers(ctx context.Context) error {
+func (n *Node) reportRollbacks(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case id := <-n.past.refusers:
+		case id := <-n.rollback.rejectedBy:
 			why := fmt.Sprintf("its metadata has reverted to an earlier state, and broker %d refuses to start because "+
 				"it has applied later changes. New records may also be lost until the cluster is recovered", id)
-			n.log.Error("the cluster may have lost records", "cause", why, "steps", quorum.GoneBackSteps)
-			if err := n.dirs.TellLossOf(metadata.QuorumTopic, why); err != nil {
+			n.log.Error("the cluster may have lost records", "cause", why, "steps", quorum.RollbackAdvice)
+			if err := n.dirs.ReportNamedLoss(metadata.QuorumTopic, why); err != nil {
 				n.log.Warn("cannot save the report of possible data loss, so `kctl doctor` may not show it", "err", err)
 			}
 			tick.Sleep(ctx.Done(), time.Minute) // that broker may be restarted again and again

@@ -19,160 +19,160 @@ import (
 	"github.com/karstlog/karst/security/sso"
 )
 
-// failedLoginDelay slows down the guessing of passwords on the HTTP port.
-const failedLoginDelay = 100 * time.Millisecond
+// failedAuthDelay slows down the guessing of passwords on the HTTP port.
+const failedAuthDelay = 100 * time.Millisecond
 
 var (
 	errPassword    = errors.New("wrong user or password")
 	errNoPasswords = errors.New("password authentication is disabled (karst.http.passwords)")
 )
 
-// httpLogins implements console.Logins for a node. It accepts the credentials that the listeners
-// accept. Every kind of login ends in finishLogin, so each one reaches the audit log.
-type httpLogins struct {
+// httpAuthenticator implements console.Authenticator for a node. It accepts the credentials that the listeners
+// accept. Every kind of login ends in finishAuth, so each one reaches the audit log.
+type httpAuthenticator struct {
 	n *Node
 	// ownPort is false when another program mounts the handler in its own server. That server has
 	// then verified the client certificates, against authorities that the node does not know.
 	ownPort bool
 }
 
-// loginAttempt is an HTTP login whose credentials have been checked.
-type loginAttempt struct {
-	sasl.Holder // only the principal is set, unless the login used a token
+// authAttempt is an HTTP login whose credentials have been checked.
+type authAttempt struct {
+	sasl.Identity // only the principal is set, unless the login used a token
 
 	mechanism string
 	session   bool                      // the login starts a session; otherwise every request logs in again
-	valid     func(*http.Request) error // checks a session's credentials again; nil: they stay valid
-	// outdated returns the check of the credentials while a request is in progress; nil: none.
-	outdated func(*http.Request) protocol.Ended
+	recheck   func(*http.Request) error // checks a session's credentials again; nil: they stay valid
+	// inFlightCheck returns the check of the credentials while a request is in progress; nil: none.
+	inFlightCheck func(*http.Request) protocol.RevocationCheck
 }
 
-// Request is part of console.Logins. A header takes precedence over a certificate.
-func (h *httpLogins) Request(r *http.Request) (console.Login, error) {
+// AuthenticateRequest is part of console.Authenticator. A header takes precedence over a certificate.
+func (h *httpAuthenticator) AuthenticateRequest(r *http.Request) (console.AuthInfo, error) {
 	if user, password, ok := r.BasicAuth(); ok {
-		return h.loginByPassword(r, user, password, false)
+		return h.authByPassword(r, user, password, false)
 	}
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		return h.loginByToken(r, strings.TrimSpace(token))
+		return h.authByToken(r, strings.TrimSpace(token))
 	}
 	if h.ownPort && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
-		return h.loginByCertificate(r)
+		return h.authByCertificate(r)
 	}
-	return console.Login{}, console.ErrNoCredentials
+	return console.AuthInfo{}, console.ErrNoCredentials
 }
 
-// Password is part of console.Logins.
-func (h *httpLogins) Password(r *http.Request, user, password string) (console.Login, error) {
-	return h.loginByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
+// AuthenticatePassword is part of console.Authenticator.
+func (h *httpAuthenticator) AuthenticatePassword(r *http.Request, user, password string) (console.AuthInfo, error) {
+	return h.authByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
 }
 
-// TakesPasswords is part of console.Logins.
-func (h *httpLogins) TakesPasswords() bool { return !h.n.o.Config.NoHTTPPasswords }
+// AcceptsPasswords is part of console.Authenticator.
+func (h *httpAuthenticator) AcceptsPasswords() bool { return !h.n.o.Config.NoHTTPPasswords }
 
-// StartSignOn is part of console.Logins.
-func (h *httpLogins) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
-	return h.n.logins.StartSignOn(r.Context(), a)
+// StartSignOn is part of console.Authenticator.
+func (h *httpAuthenticator) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
+	return h.n.authn.StartSignOn(r.Context(), a)
 }
 
-// FinishSignOn is part of console.Logins.
-func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.Login, error) {
-	who, err := h.n.logins.FinishSignOn(r.Context(), a, code)
-	return h.finishLogin(r, loginAttempt{Holder: who, mechanism: "OIDC", session: true}, err)
+// FinishSignOn is part of console.Authenticator.
+func (h *httpAuthenticator) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.AuthInfo, error) {
+	who, err := h.n.authn.FinishSignOn(r.Context(), a, code)
+	return h.finishAuth(r, authAttempt{Identity: who, mechanism: "OIDC", session: true}, err)
 }
 
-// loginByPassword logs a user in by password. It keeps the password and checks it at every request,
+// authByPassword logs a user in by password. It keeps the password and checks it at every request,
 // so that a changed password or a deleted user ends the session.
-func (h *httpLogins) loginByPassword(r *http.Request, user, password string, session bool) (console.Login, error) {
-	a := loginAttempt{Principal: "User:" + user, mechanism: "PLAIN", session: session}
-	if !h.TakesPasswords() {
-		return h.finishLogin(r, a, errNoPasswords)
+func (h *httpAuthenticator) authByPassword(r *http.Request, user, password string, session bool) (console.AuthInfo, error) {
+	a := authAttempt{Principal: "User:" + user, mechanism: "PLAIN", session: session}
+	if !h.AcceptsPasswords() {
+		return h.finishAuth(r, a, errNoPasswords)
 	}
-	a.valid = func(r *http.Request) error {
-		if !h.n.logins.CheckPassword(r.Context(), user, password) {
+	a.recheck = func(r *http.Request) error {
+		if !h.n.authn.CheckPassword(r.Context(), user, password) {
 			return errPassword
 		}
 		return nil
 	}
 	// The watch begins before the check, which may wait while the user is deleted. A session checks
 	// its password again for each request.
-	changed := h.n.logins.WatchPassword(user)
-	a.outdated = func(*http.Request) protocol.Ended {
+	changed := h.n.authn.WatchPassword(user)
+	a.inFlightCheck = func(*http.Request) protocol.RevocationCheck {
 		if session {
-			return h.n.logins.WatchPassword(user)
+			return h.n.authn.WatchPassword(user)
 		}
 		return changed
 	}
-	return h.finishLogin(r, a, a.valid(r))
+	return h.finishAuth(r, a, a.recheck(r))
 }
 
-func (h *httpLogins) loginByToken(r *http.Request, token string) (console.Login, error) {
-	who, err := h.n.logins.CheckToken(r.Context(), token)
+func (h *httpAuthenticator) authByToken(r *http.Request, token string) (console.AuthInfo, error) {
+	who, err := h.n.authn.CheckToken(r.Context(), token)
 	expired := func() error {
 		if time.Now().After(who.Expires) {
 			return errors.New("the token has expired")
 		}
 		return nil
 	}
-	return h.finishLogin(r, loginAttempt{
-		Holder: who, mechanism: "OAUTHBEARER", outdated: func(*http.Request) protocol.Ended { return expired },
+	return h.finishAuth(r, authAttempt{
+		Identity: who, mechanism: "OAUTHBEARER", inFlightCheck: func(*http.Request) protocol.RevocationCheck { return expired },
 	}, err)
 }
 
-func (h *httpLogins) loginByCertificate(r *http.Request) (console.Login, error) {
-	principal, err := h.n.logins.CheckCertificate(r.TLS)
-	a := loginAttempt{Principal: principal, mechanism: "SSL"}
-	a.outdated = func(r *http.Request) protocol.Ended { return h.n.logins.WatchCertificate(r.TLS) }
-	result, err := h.finishLogin(r, a, err)
-	result.Automatic = true
+func (h *httpAuthenticator) authByCertificate(r *http.Request) (console.AuthInfo, error) {
+	principal, err := h.n.authn.CheckCertificate(r.TLS)
+	a := authAttempt{Principal: principal, mechanism: "SSL"}
+	a.inFlightCheck = func(r *http.Request) protocol.RevocationCheck { return h.n.authn.WatchCertificate(r.TLS) }
+	result, err := h.finishAuth(r, a, err)
+	result.SentByBrowser = true
 	return result, err
 }
 
-// finishLogin completes a login attempt: it checks for a revocation, writes the audit log, and
+// finishAuth completes a login attempt: it checks for a revocation, writes the audit log, and
 // delays a failure.
-func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error) (console.Login, error) {
+func (h *httpAuthenticator) finishAuth(r *http.Request, a authAttempt, failure error) (console.AuthInfo, error) {
 	var ended func() error
 	if failure == nil {
-		ended, failure = h.n.logins.Admit(login.Proof{
+		ended, failure = h.n.authn.CheckRevocation(login.Credential{
 			Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued, Ended: a.Ended,
 		})
 	}
 	event := audit.Event{
-		Kind: audit.Login, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
+		Kind: audit.Authentication, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
 		Listener: config.HTTPListener, Mechanism: a.mechanism, Request: r.URL.Path, Detail: strings.Join(a.Groups, ", "),
 	}
 	if failure != nil {
 		event.Detail = failure.Error()
 		h.n.audit.Log(event)
-		h.n.refusals.TurnedAway(refusal.Caller{Principal: a.Principal, Host: remoteHost(r)}, refusal.LoginFailed,
+		h.n.errorStats.AddRejectedConn(refusal.Caller{Principal: a.Principal, Host: remoteHost(r)}, refusal.AuthFailed,
 			"HTTP: "+failure.Error())
-		h.n.logins.CountHTTPFailure(a.mechanism)
-		tick.Sleep(r.Context().Done(), failedLoginDelay)
-		return console.Login{}, failure
+		h.n.authn.CountHTTPFailure(a.mechanism)
+		tick.Sleep(r.Context().Done(), failedAuthDelay)
+		return console.AuthInfo{}, failure
 	}
 	if a.session {
 		h.n.audit.Log(event)
 	} else { // a metrics scraper logs in with every request
 		h.n.audit.LogRecurring(event)
 	}
-	return console.Login{
+	return console.AuthInfo{
 		Principal: a.Principal, Groups: a.Groups, Revoked: ended, Watch: h.watch(a, ended, event),
-		Holds:     func(r *http.Request) bool { return ended() == nil && (a.valid == nil || a.valid(r) == nil) },
-		OnRevoked: func(end func(error)) func() { return h.n.server.Watch(ended, end) },
+		IsValid:   func(r *http.Request) bool { return ended() == nil && (a.recheck == nil || a.recheck(r) == nil) },
+		OnRevoked: func(end func(error)) func() { return h.n.server.WatchSession(ended, end) },
 	}, nil
 }
 
 // watch returns the Watch of a login. login is its line of the audit log.
-func (h *httpLogins) watch(a loginAttempt, revoked protocol.Ended, login audit.Event) console.Watch {
+func (h *httpAuthenticator) watch(a authAttempt, revoked protocol.RevocationCheck, authEvent audit.Event) console.WatchFunc {
 	return func(r *http.Request, end func(error)) (stop func(error)) {
 		outdated := func() error { return nil }
-		if a.outdated != nil {
-			outdated = a.outdated(r)
+		if a.inFlightCheck != nil {
+			outdated = a.inFlightCheck(r)
 		}
-		forget := h.n.server.Watch(func() error { return cmp.Or(revoked(), outdated()) }, end)
+		unwatch := h.n.server.WatchSession(func() error { return cmp.Or(revoked(), outdated()) }, end)
 		return func(cause error) {
-			forget()
+			unwatch()
 			if cause != nil {
-				e := login
+				e := authEvent
 				e.Allowed, e.Request, e.Detail = false, r.URL.Path, "connection ended: "+cause.Error()
 				h.n.audit.Log(e)
 			}

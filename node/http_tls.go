@@ -9,13 +9,13 @@ import (
 // openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port before
 // all others.
 func (n *Node) openHTTPS() (err error) {
-	n.https, err = login.OpenPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
+	n.https, err = login.OpenHTTPSPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
 	return err
 }
 
 // withTLS adds TLS to the HTTP port, or warns if logins would cross the network without it.
 func (n *Node) withTLS(l net.Listener) net.Listener {
-	if c := n.o.Config; n.httpNeedsLogin() && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
+	if c := n.o.Config; n.httpRequiresAuth() && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
 		n.log.Warn("passwords are sent unencrypted to the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
 			"addr", l.Addr().String())
 	}
@@ -25,7 +25,7 @@ func (n *Node) withTLS(l net.Listener) net.Listener {
 	return n.https.Listen(l)
 }
 
-// httpNeedsLogin reports whether security is on.
-func (n *Node) httpNeedsLogin() bool {
+// httpRequiresAuth reports whether security is on.
+func (n *Node) httpRequiresAuth() bool {
 	return n.o.Config.Authenticates() || n.o.Config.Authorization.Enabled
 }

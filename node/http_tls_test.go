@@ -84,8 +84,8 @@ func TestHTTPSAnswersWhileTheBrokerWaitsForItsCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, parts := New(Options{Config: b}), &stages{fail: func(error) {}}
-	n.lobby = lobby.New(lobby.Options{})
+	n, parts := New(Options{Config: b}), &components{fail: func(error) {}}
+	n.preauth = lobby.New(lobby.Options{})
 	n.certs = certs.NewWatcher(n.log, nil) // openMember has no other part either
 	if err := cmp.Or(n.openHTTPS(), n.openConsole(t.Context(), parts)); err != nil {
 		t.Fatal(err)

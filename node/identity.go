@@ -29,7 +29,7 @@ func (n *Node) resolveNodeID() error {
 		return nil
 	}
 	n.id = firstNodeID
-	if _, meta, ok := files.FirstOwned(n.o.FS, n.o.Config.LogDirs); ok {
+	if _, meta, ok := files.FirstDirWithNodeID(n.o.FS, n.o.Config.LogDirs); ok {
 		n.id = metadata.BrokerID(meta.NodeID)
 	}
 	return nil
@@ -43,9 +43,9 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return cmp.Or(n.importOptions().RefuseOutdated(), n.refuseOlderMetadata())
+		return cmp.Or(n.importOptions().CheckNotOutdated(), n.checkMetadataRollback())
 	}
-	found, err := inspect.ImportScan(n.o.FS, n.o.Config.LogDirs)
+	found, err := inspect.ScanForImport(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
 		return err
 	}
@@ -63,11 +63,11 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := n.forgetPast(); err != nil {
+	if err := n.removeAppliedCheckpoints(); err != nil {
 		return err
 	}
 	// The id is written last, so an interrupted start repeats the import and skips what exists.
-	founding := []metadata.Command{metadata.MarkFounded(), metadata.SetClusterID{ID: id}}
+	founding := []metadata.Command{metadata.SetInitialLevels(), metadata.SetClusterID{ID: id}}
 	if err := cmp.Or(n.quorum.ProposeEach(ctx, founding)...); err != nil {
 		return fmt.Errorf("failed to form the cluster: %w", err)
 	}
@@ -75,15 +75,15 @@ func (n *Node) formCluster(ctx context.Context) error {
 	return nil
 }
 
-// refuseJointImport stops a broker that has logs from forming a new cluster together with other
+// rejectMultiBrokerImport stops a broker that has logs from forming a new cluster together with other
 // brokers. The fastest broker would decide which partitions exist, and the others would set their
 // logs aside as strays.
-func (n *Node) refuseJointImport(r forming.Record) error {
-	if r.Settled || r.Promise == nil || len(r.Promise.Members) == 1 {
+func (n *Node) rejectMultiBrokerImport(r forming.Membership) error {
+	if r.HasSeenLog || r.Promise == nil || len(r.Promise.Members) == 1 {
 		return nil
 	}
 	c := n.o.Config
-	found, err := inspect.ImportScan(n.o.FS, c.LogDirs)
+	found, err := inspect.ScanForImport(n.o.FS, c.LogDirs)
 	if err != nil || len(found.Topics) == 0 {
 		return err
 	}
@@ -93,7 +93,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, settings.ImportAdvice)
 }
 
-func unknownTopicsError(dirs []string, found inspect.Import) error {
+func unknownTopicsError(dirs []string, found inspect.ImportSource) error {
 	names := make([]string, 0, len(found.Topics))
 	for _, t := range found.Topics {
 		names = append(names, t.Name)
@@ -109,7 +109,7 @@ func unknownTopicsError(dirs []string, found inspect.Import) error {
 
 // newClusterID chooses the id of a new cluster. An imported cluster keeps its id, which clients and
 // directories already know. Otherwise the configured id is used, if there is one.
-func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
+func (n *Node) newClusterID(found inspect.ImportSource) (uuid.UUID, error) {
 	text := found.ClusterID
 	if text == "" {
 		text = n.o.Config.ClusterID

@@ -12,7 +12,7 @@ func (n *Node) importOptions() migrate.Options {
 
 // finishImport completes an import from Kafka. It runs at every start, once the broker is
 // registered and before it gives out a producer id.
-func (n *Node) finishImport(ctx context.Context, parts *stages, last migrate.LastRun) error {
+func (n *Node) finishImport(ctx context.Context, parts *components, last migrate.LastRun) error {
 	o := n.importOptions()
 	release, err := o.Finish(ctx, n.cluster, n.dirs, last)
 	if release {

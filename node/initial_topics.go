@@ -22,7 +22,7 @@ const (
 
 // createInitialTopics creates the topics of karst.create.topics before clients are served, who might auto-create them with
 // other settings. A topic that cannot be created yet, such as one that needs more brokers, is retried in the background.
-func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
+func (n *Node) createInitialTopics(ctx context.Context, parts *components) error {
 	pending := slices.Clone(n.o.Config.InitialTopics)
 	if len(pending) == 0 {
 		return nil
@@ -41,7 +41,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 	})
 	parts.start("initial topics", func(ctx context.Context) error {
 		backoff := tick.Backoff{First: initialTopicsRetry, Max: 10 * initialTopicsRetry}
-		for round := 0; len(pending) > 0 && tick.Sleep(ctx.Done(), backoff.Pause(round)); round++ {
+		for round := 0; len(pending) > 0 && tick.Sleep(ctx.Done(), backoff.Delay(round)); round++ {
 			pending = slices.DeleteFunc(pending, func(t config.InitialTopic) bool { return n.ensureTopic(ctx, t) == nil })
 		}
 		return nil
@@ -53,7 +53,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 }
 
 func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) (err error) {
-	work := failing.Work{Part: failing.Setup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
+	work := failing.Task{Kind: failing.InitialSetup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
 	defer func() { n.failures.Report(work, err) }()
 	if _, exists := n.quorum.Image().Topic(t.Name); exists {
 		return nil

@@ -14,41 +14,41 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// openLogins loads the certificates and users of the client listeners.
-func (n *Node) openLogins(_ context.Context, parts *stages) error {
-	effective, err := n.loginSettings(n.quorum.Image())
+// openAuthn loads the certificates and users of the client listeners.
+func (n *Node) openAuthn(_ context.Context, parts *components) error {
+	effective, err := n.authSettings(n.quorum.Image())
 	if err != nil {
 		return err
 	}
-	n.logins, err = login.Open(n.o.Config, effective, login.Options{
-		Audit: n.audit, Port: n.https, Failures: n.failures,
-		Revocations: func() login.Revocations { return metadata.LoginsOf(n.quorum.Image()) },
+	n.authn, err = login.Open(n.o.Config, effective, login.Options{
+		Audit: n.audit, HTTPSPort: n.https, Failures: n.failures,
+		Revocations: func() login.Revocations { return metadata.AuthStateOf(n.quorum.Image()) },
 		Store:       &storedAccounts{n: n}, ClusterID: n.ClusterID(), Certs: n.certs, Logger: n.log, Registry: n.registry,
 	})
 	if err == nil {
-		parts.onStop("logins", n.logins.Close)
+		parts.onStop("logins", n.authn.Close)
 	}
 	return err
 }
 
-// loginSettings returns settings whose Logins include the changes made at run time.
-func (n *Node) loginSettings(im *metadata.Image) (*config.Broker, error) {
-	if len(n.o.Config.Logins) == 0 {
+// authSettings returns settings whose Logins include the changes made at run time.
+func (n *Node) authSettings(im *metadata.Image) (*config.Broker, error) {
+	if len(n.o.Config.Security) == 0 {
 		return n.o.Config, nil
 	}
-	return login.Effective(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
+	return login.EffectiveConfig(n.o.Static, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
 }
 
-// checkLoginChange refuses a change of this broker's TLS and SASL settings that it could not apply.
+// checkAuthChange refuses a change of this broker's TLS and SASL settings that it could not apply.
 // It serves as broker.Options.CheckSettings.
-func (n *Node) checkLoginChange(im *metadata.Image, change metadata.SetConfigs) error {
+func (n *Node) checkAuthChange(im *metadata.Image, change metadata.SetConfigs) error {
 	before, after := im.Configs(change.Resource), map[string]string{}
 	maps.Copy(after, before)
 	maps.Copy(after, change.Set)
 	for _, name := range change.Delete {
 		delete(after, name)
 	}
-	return n.logins.CheckChange(n.o.Static, before, after)
+	return n.authn.CheckChange(n.o.Static, before, after)
 }
 
 // storedAccounts reads users and delegation tokens from the newest metadata image.
@@ -56,7 +56,7 @@ type storedAccounts struct {
 	n *Node
 
 	mu     sync.Mutex
-	users  metadata.Table[metadata.SCRAMCredential] // the users from which decoys was built
+	users  metadata.SecurityTable[metadata.SCRAMCredential] // the users from which decoys was built
 	decoys *scram.Decoys
 }
 
@@ -80,7 +80,7 @@ func (s *storedAccounts) Credential(user string, m scram.Mechanism) (scram.Crede
 }
 
 func (s *storedAccounts) Token(id string) (sasl.Token, bool) {
-	secret := s.n.o.Config.Tokens.SecretKey
+	secret := s.n.o.Config.DelegationTokens.SecretKey
 	t, ok := s.n.quorum.Image().Security().Token(id)
 	if !ok || secret == "" {
 		return sasl.Token{}, false

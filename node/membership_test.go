@@ -10,18 +10,18 @@ import (
 func TestAnyDoubtVoidsTheProof(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		start storage.Start
-		want  metadata.Proof
+		start storage.RunHistory
+		want  metadata.LogCompleteness
 	}{
-		{"clean stop", storage.Start{Clean: true}, metadata.ProofFull},
-		{"kill", storage.Start{SameBoot: true}, metadata.ProofFull},
-		{"power cut", storage.Start{}, metadata.ProofSynced},
+		{"clean stop", storage.RunHistory{Clean: true}, metadata.CompletenessFull},
+		{"kill", storage.RunHistory{SameBoot: true}, metadata.CompletenessFull},
+		{"power cut", storage.RunHistory{}, metadata.CompletenessSynced},
 	} {
-		if got := proofOf(c.start); got != c.want {
+		if got := completenessOf(c.start); got != c.want {
 			t.Errorf("%s: proof %v, want %v", c.name, got, c.want)
 		}
-		c.start.Doubts = []string{"a segment is missing"}
-		if got := proofOf(c.start); got != metadata.ProofNone {
+		c.start.SuspectedLosses = []string{"a segment is missing"}
+		if got := completenessOf(c.start); got != metadata.CompletenessUnknown {
 			t.Errorf("%s with a doubt: proof %v", c.name, got)
 		}
 	}

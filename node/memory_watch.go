@@ -37,8 +37,8 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		return nil
 	}
 	limit := humanize.Size(cmp.Or(n.o.Config.Process.MemoryLimit, collectorLimit))
-	work, owner := failing.Work{Part: failing.Memory}, memoryOwner{}
-	for above := 0; tick.Sleep(ctx.Done(), tick.Until(time.Now(), memoryInterval)); {
+	work, owner := failing.Task{Kind: failing.Memory}, memoryOwner{}
+	for above := 0; tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), memoryInterval)); {
 		live := memory.LiveHeap()
 		if live <= collectorLimit {
 			above = 0
@@ -74,8 +74,8 @@ func (n *Node) largestMemoryOwner() memoryOwner {
 	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
 	const perTxn, perReplica, perConnection = 600, 5 << 10, 30 << 10
 	var groups, replicas, producers, connections int
-	_ = n.groups.Each(func(g *group.Group) { // groups that are still loading are left out
-		groups += perGroup + perMember*g.Members()
+	_ = n.groups.EachGroup(func(g *group.Group) { // groups that are still loading are left out
+		groups += perGroup + perMember*g.MemberCount()
 		for _, o := range g.Offsets() {
 			groups += perOffset + len(o.Metadata)
 		}
@@ -90,7 +90,7 @@ func (n *Node) largestMemoryOwner() memoryOwner {
 	n.server.EachConn(func(protocol.ConnUsage) { connections++ })
 	return slices.MaxFunc([]memoryOwner{
 		{"groups and their offsets", int64(groups)},
-		{"producers", int64(producers) * producer.Bytes},
+		{"producers", int64(producers) * producer.BytesPerProducer},
 		{"transactional ids", int64(n.quorum.Image().TxnCount()) * perTxn},
 		{"partitions", int64(replicas) * perReplica},
 		{"connections", int64(connections) * perConnection},

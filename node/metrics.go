@@ -44,11 +44,11 @@ func failureMetrics(failures *failing.Tracker) prometheus.Collector {
 	seconds := prometheus.NewDesc("karst_background_failing_seconds",
 		"How long background work has been failing, by `part`, such as `compaction`.", []string{"part"}, nil)
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		byPart := map[failing.Part]failing.Summary{}
+		byPart := map[failing.Kind]failing.Summary{}
 		for _, s := range failures.Summaries() {
-			byPart[s.Part] = s
+			byPart[s.Kind] = s
 		}
-		for _, part := range failing.Parts() {
+		for _, part := range failing.Kinds() {
 			s := byPart[part]
 			to <- prometheus.MustNewConstMetric(count, prometheus.GaugeValue, float64(s.Count), string(part))
 			to <- prometheus.MustNewConstMetric(seconds, prometheus.GaugeValue, s.For.Seconds(), string(part))

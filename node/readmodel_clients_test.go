@@ -37,11 +37,11 @@ func startNodes(t testing.TB, brokers int) (all []*Node) {
 func awaitView(t testing.TB, n *Node, holds func(*readmodel.View) bool) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
-		v, err := n.model.Fresh(t.Context())
+		v, err := n.model.FreshView(t.Context())
 		if err != nil {
 			return err
 		}
-		return testkit.Unless(len(v.Silent) == 0 && holds(v), "the brokers are %+v", v.Brokers)
+		return testkit.ErrorUnless(len(v.Unreported) == 0 && holds(v), "the brokers are %+v", v.Brokers)
 	})
 }
 

@@ -19,20 +19,20 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// modelRig is a broker whose clock stands still, with a topic t of two partitions. Each has records that are 30, 20 and
+// viewFixture is a broker whose clock stands still, with a topic t of two partitions. Each has records that are 30, 20 and
 // 10 seconds old.
-type modelRig struct {
+type viewFixture struct {
 	*Node
 	t     *testing.T
 	admin *kadm.Client
 }
 
-func newModelRig(t *testing.T, sets ...string) *modelRig {
+func newViewFixture(t *testing.T, sets ...string) *viewFixture {
 	flags := map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": "", "karst.create.topics": "t:2"}
-	r, now := &modelRig{t: t}, time.Now()
+	r, now := &viewFixture{t: t}, time.Now()
 	loaded, err := settings.Load(settings.Options{Flags: flags, Sets: append(sets, "group.initial.rebalance.delay.ms=0"), Embedded: true})
 	r.must(nil, err)
-	r.Node = New(Options{Config: loaded.Broker, Static: loaded.Static, Memory: true, Wall: func() time.Time { return now }})
+	r.Node = New(Options{Config: loaded.Broker, Static: loaded.Static, InMemory: true, Wall: func() time.Time { return now }})
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
@@ -55,21 +55,21 @@ func newModelRig(t *testing.T, sets ...string) *modelRig {
 	return r
 }
 
-func (r *modelRig) must(_ any, err error) {
+func (r *viewFixture) must(_ any, err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *modelRig) client(opts ...kgo.Opt) *kgo.Client {
+func (r *viewFixture) client(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(r.Addr("PLAINTEXT").String()), kgo.FetchMaxWait(100*time.Millisecond))...)
 	r.must(nil, err)
 	r.t.Cleanup(cl.Close)
 	return cl
 }
 
-func (r *modelRig) await(holds func(*readmodel.View) bool) {
+func (r *viewFixture) await(holds func(*readmodel.View) bool) {
 	r.t.Helper()
 	last := &readmodel.View{}
 	defer func() {
@@ -78,7 +78,7 @@ func (r *modelRig) await(holds func(*readmodel.View) bool) {
 		}
 	}()
 	testkit.Eventually(r.t, "the view meets the condition", func() bool {
-		v, err := r.model.Fresh(r.t.Context())
+		v, err := r.model.FreshView(r.t.Context())
 		r.must(nil, err)
 		last = v
 		return holds(v)
@@ -87,7 +87,7 @@ func (r *modelRig) await(holds func(*readmodel.View) bool) {
 
 func TestModelMeasuresLag(t *testing.T) {
 	const id = "g\xff"
-	r := newModelRig(t, "karst.metrics.compat=exporter")
+	r := newViewFixture(t, "karst.metrics.compat=exporter")
 	at := func(partition int32, offset int64) (o kadm.Offsets) {
 		o.AddOffset("t", partition, offset, -1)
 		return o
@@ -120,7 +120,7 @@ func TestModelMeasuresLag(t *testing.T) {
 }
 
 func TestModelShowsMembersOfEachType(t *testing.T) {
-	r := newModelRig(t, "group.streams.initial.rebalance.delay.ms=0")
+	r := newViewFixture(t, "group.streams.initial.rebalance.delay.ms=0")
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("classic"))
 	r.client(kgo.ConsumeTopics("t"), kgo.ConsumerGroup("consumer"), kgo.ServerSideBalancer())
 	r.client(kgo.ConsumeTopics("t"), kgo.ShareGroup("share"))
@@ -142,7 +142,7 @@ func TestModelShowsMembersOfEachType(t *testing.T) {
 }
 
 func TestModelShowsClientTelemetry(t *testing.T) {
-	r := newModelRig(t, "telemetry.max.bytes=9000")
+	r := newViewFixture(t, "telemetry.max.bytes=9000")
 	r.must(r.client().Request(t.Context(), &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeClientMetrics, ResourceName: "all",
 		Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "metrics", Value: new("*")}, {Name: "interval.ms", Value: new("100")}},
@@ -165,9 +165,9 @@ func TestModelShowsClientTelemetry(t *testing.T) {
 
 func TestModelKeepsHistoryWithinItsLimit(t *testing.T) {
 	for limit, kept := range map[string]bool{"0": false, "100000": true} {
-		r := newModelRig(t, "karst.console.history.bytes="+limit)
+		r := newViewFixture(t, "karst.console.history.bytes="+limit)
 		r.await(func(v *readmodel.View) bool {
-			r.model.Record(v.At, v)
+			r.model.RecordHistory(v.At, v)
 			h := r.model.History(t.Context(), time.Hour, readmodel.Series{Of: readmodel.BytesIn, Name: "t"})
 			return len(h.Points[0]) == 60 && slices.ContainsFunc(h.Points[0], readmodel.Count.Known) == kept
 		})

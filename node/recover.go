@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/node/applied"
 )
 
-// Recover makes the broker with the given data directory the only voter of its cluster; see
+// RecoverQuorum makes the broker with the given data directory the only voter of its cluster; see
 // quorum.Recover. The broker must be stopped.
-func Recover(data string, dry bool) (quorum.Recovery, error) {
+func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
 	lock, err := lockOffline(data, dry)
 	if err != nil {
 		return quorum.Recovery{}, err
 	}
 	defer lock()
-	known := applied.In(vfs.OS(), data)
+	known := applied.Read(vfs.OS(), data)
 	dir, o := filepath.Join(data, "raft"), quorum.RecoverOptions{
-		Dry: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, Ahead: known.Ahead,
+		DryRun: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, EpochLead: known.Ahead,
 	}
 	plan, err := quorum.Recover(dir, o)
 	if err == nil && plan.ClusterID.IsZero() {
@@ -36,13 +36,13 @@ func Recover(data string, dry bool) (quorum.Recovery, error) {
 	if err := vfs.WriteAtomic(vfs.OS(), filepath.Join(dir, recoveredFile), recoveryReport(plan)); err != nil {
 		return plan, err
 	}
-	o.Dry = false
+	o.DryRun = false
 	return quorum.Recover(dir, o)
 }
 
-// ForgetPromise withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that
+// CancelBootstrap withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that
 // cluster's id. The broker must not run.
-func ForgetPromise(data string, dry bool) (string, error) {
+func CancelBootstrap(data string, dry bool) (string, error) {
 	lock, err := lockOffline(data, dry)
 	if err != nil {
 		return "", err

@@ -16,25 +16,25 @@ import (
 
 // countEviction counts a connection that was closed to make room for other logins.
 func (n *Node) countEviction(port string, host netip.Addr) {
-	n.refusals.TurnedAway(refusal.Caller{Host: host}, refusal.CrowdedOut,
+	n.errorStats.AddRejectedConn(refusal.Caller{Host: host}, refusal.PreauthEvicted,
 		"listener "+port+": too many unauthenticated connections")
 }
 
-// countAtGate counts a request that console.Gate refuses.
-func (n *Node) countAtGate(r *http.Request, status int, reason string) {
+// countGateRejection counts a request that console.Gate refuses.
+func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
 	switch {
 	case r.URL.Path == "/" || r.URL.Path == "": // a port check
 	case status == http.StatusServiceUnavailable: // the broker is starting, and says so itself
-	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishLogin has the cause
+	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishAuth has the cause
 	default:
-		n.refusals.TurnedAway(refusal.Caller{Host: remoteHost(r)}, refusal.HTTPError(status), reason)
+		n.errorStats.AddRejectedConn(refusal.Caller{Host: remoteHost(r)}, refusal.HTTPError(status), reason)
 	}
 }
 
-// guardHTTP is lobby.Guard, and also counts the TLS handshakes that are refused. It leaves out the
+// limitUnauthenticated is lobby.Guard, and also counts the TLS handshakes that are refused. It leaves out the
 // peers that speak no TLS, and those that leave, as port checks and distrustful browsers do.
-func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
-	guarded := n.lobby.Guard(server, tcp, hasTLS)
+func (n *Node) limitUnauthenticated(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
+	guarded := n.preauth.ConfigureHTTP(server, tcp, hasTLS)
 	if !hasTLS {
 		return plainListener{guarded, n.countTLSOnPlain}
 	}
@@ -50,7 +50,7 @@ func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net
 			errors.As(err, new(tls.RecordHeaderError)) {
 			return
 		}
-		n.refusals.FailedHandshake(callerAt(nc), "HTTPS: "+err.Error())
+		n.errorStats.AddFailedHandshake(callerAt(nc), "HTTPS: "+err.Error())
 	}
 	return guarded
 }
@@ -61,27 +61,27 @@ func callerAt(nc net.Conn) refusal.Caller {
 }
 
 func (n *Node) countTLSOnPlain(nc net.Conn) {
-	n.refusals.TurnedAway(callerAt(nc), refusal.LoginFailed, "HTTPS: TLS is not enabled on this port")
+	n.errorStats.AddRejectedConn(callerAt(nc), refusal.AuthFailed, "HTTPS: TLS is not enabled on this port")
 }
 
 // plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
 // them away without calling any hook.
 type plainListener struct {
 	net.Listener
-	refused func(net.Conn)
+	onHandshake func(net.Conn)
 }
 
 func (l plainListener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()
 	if c, ok := nc.(*lobby.Conn); ok {
-		return &plainConn{Conn: c, refused: l.refused}, nil
+		return &plainConn{Conn: c, onHandshake: l.onHandshake}, nil
 	}
 	return nc, err
 }
 
 type plainConn struct {
 	*lobby.Conn
-	refused func(net.Conn) // nil after the first bytes
+	onHandshake func(net.Conn) // nil after the first bytes
 }
 
 // NetConn lets the lobby find its connection.
@@ -90,11 +90,11 @@ func (c *plainConn) NetConn() net.Conn { return c.Conn }
 func (c *plainConn) Read(b []byte) (int, error) {
 	const handshakeRecord = 22
 	n, err := c.Conn.Read(b)
-	if n > 0 && c.refused != nil {
+	if n > 0 && c.onHandshake != nil {
 		if b[0] == handshakeRecord {
-			c.refused(c)
+			c.onHandshake(c)
 		}
-		c.refused = nil
+		c.onHandshake = nil
 	}
 	return n, err
 }

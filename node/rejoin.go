@@ -14,13 +14,13 @@ import (
 
 // rejoin gives a member whose metadata is stale a new Raft server, and leaves its partitions as
 // they are. Package member explains the steps. The parts from firstPart on are the old server's.
-func (n *Node) rejoin(ctx context.Context, why member.Stale, parts *stages, firstPart int) error {
+func (n *Node) rejoin(ctx context.Context, why member.StaleLogError, parts *components, firstPart int) error {
 	directory, err := uuid.New(rand.Reader)
 	if err != nil {
 		return err
 	}
-	switch err := n.member.Replace(ctx, why, directory); {
-	case errors.Is(err, member.ErrNeeded):
+	switch err := n.member.ReplaceRaftServer(ctx, why, directory); {
+	case errors.Is(err, member.ErrVoterNeeded):
 		n.log.Warn("this broker started from an outdated copy of its metadata log and may have lost its record of "+
 			"earlier Raft votes. It has caught up and remains a voter instead of leaving and rejoining the quorum, "+
 			"because the quorum would lose its majority without this broker", "reason", err)
@@ -32,28 +32,28 @@ func (n *Node) rejoin(ctx context.Context, why member.Stale, parts *stages, firs
 	if err := parts.stopAfter(firstPart, nil); err != nil {
 		return err
 	}
-	aside := asidePrefix + directory.String() + asideSuffix
+	subdir := quarantinePrefix + directory.String() + quarantineSuffix
 	n.log.Warn("this broker is moving its old metadata aside and rejoining the cluster with its existing partitions",
-		"reason", why, "dir", filepath.Join(n.raftDir(), aside))
-	if err := setMetadataAside(n.raftDir(), aside); err != nil {
+		"reason", why, "dir", filepath.Join(n.raftDir(), subdir))
+	if err := quarantineMetadata(n.raftDir(), subdir); err != nil {
 		return err
 	}
-	if err := n.member.Renew(directory); err != nil {
+	if err := n.member.SetDirectoryID(directory); err != nil {
 		return err
 	}
 	return n.awaitMetadataLog(ctx, parts)
 }
 
-// setMetadataAside moves the files of a metadata log into a subdirectory, because dir may be a
+// quarantineMetadata moves the files of a metadata log into a subdirectory, because dir may be a
 // mount point. They move one by one in the order of their names, raft.db before snapshots, so a
 // crash leaves a log that is whole or gone.
-func setMetadataAside(dir, aside string) error {
-	m, err := planMove(dir, aside, nil)
+func quarantineMetadata(dir, subdir string) error {
+	m, err := planMove(dir, subdir, nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for i := 0; err == nil && i < len(m.names); i++ {
-		err = move{from: m.from, to: m.to, names: m.names[i : i+1]}.run()
+		err = dirMove{from: m.from, to: m.to, names: m.names[i : i+1]}.run()
 	}
 	return err
 }

@@ -13,10 +13,10 @@ import (
 func TestMetadataIsSetAsideInPartsAndTwice(t *testing.T) {
 	dir := t.TempDir()
 	left := fstest.MapFS{"cluster.a.old/raft.db": {}, "server-id": {}, "snapshots/1/meta.json": {}}
-	if err := os.CopyFS(dir, left); err != nil || !quorum.Gone(dir) {
+	if err := os.CopyFS(dir, left); err != nil || !quorum.FilesMissing(dir) {
 		t.Fatalf("the log is not gone: %v", err)
 	}
-	if err := setMetadataAside(dir, "cluster.b.old"); err != nil {
+	if err := quarantineMetadata(dir, "cluster.b.old"); err != nil {
 		t.Fatal(err)
 	}
 	entries, err := os.ReadDir(dir)

@@ -11,12 +11,12 @@ import (
 // newRetained builds the service that retains deleted topics. The log directories and the cluster
 // membership must exist first. synced has the topics that the previous run has synced.
 func (n *Node) newRetained(synced durability.Topics) *retained.Service {
-	start := n.dirs.Start()
+	start := n.dirs.RunHistory()
 	return retained.New(retained.Options{
-		Observer: n.deletions, Dirs: n.dirs, Peers: n.newPool(), Image: n.quorum.Image, Levels: n.cluster.Support,
+		Observer: n.deletions, Dirs: n.dirs, Peers: n.newPool(), Image: n.quorum.Image, Levels: n.cluster.SupportedLevels,
 		Grace: n.deleteGrace, Logger: n.log,
-		Intact: func(topic string) bool {
-			return len(start.Doubts) == 0 && (start.Clean || start.SameBoot || synced.Contains(topic))
+		LogsIntact: func(topic string) bool {
+			return len(start.SuspectedLosses) == 0 && (start.Clean || start.SameBoot || synced.Contains(topic))
 		},
 	})
 }

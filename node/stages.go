@@ -7,26 +7,26 @@ import (
 	"sync"
 )
 
-// stages runs the components of a node and stops them in reverse order. The first component that
+// components runs the components of a node and stops them in reverse order. The first component that
 // ends by itself with an error stops the node.
-type stages struct {
+type components struct {
 	fail context.CancelCauseFunc
-	list []*stage
+	list []*component
 }
 
-type stage struct {
-	name   string
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error
-	last   func() error // runs after the component has ended; may be nil
+type component struct {
+	name    string
+	cancel  context.CancelFunc
+	done    chan struct{}
+	err     error
+	cleanup func() error // runs after the component has ended; may be nil
 }
 
 // start runs a component until the stages stop. The function last is called once the component has
 // ended.
-func (s *stages) start(name string, run func(context.Context) error, last func() error) {
+func (s *components) start(name string, run func(context.Context) error, cleanup func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	st := &stage{name: name, cancel: cancel, done: make(chan struct{}), last: last}
+	st := &component{name: name, cancel: cancel, done: make(chan struct{}), cleanup: cleanup}
 	s.list = append(s.list, st)
 	go func() {
 		defer close(st.done)
@@ -37,18 +37,18 @@ func (s *stages) start(name string, run func(context.Context) error, last func()
 }
 
 // onStop registers a function that runs at shutdown.
-func (s *stages) onStop(name string, last func() error) {
+func (s *components) onStop(name string, cleanup func() error) {
 	done := make(chan struct{})
 	close(done)
-	s.list = append(s.list, &stage{name: name, cancel: func() {}, done: done, last: last})
+	s.list = append(s.list, &component{name: name, cancel: func() {}, done: done, cleanup: cleanup})
 }
 
 // stop ends the components, the newest first, and waits for each. It returns cause joined with any
 // other errors.
-func (s *stages) stop(cause error) error { return s.stopAfter(0, cause) }
+func (s *components) stop(cause error) error { return s.stopAfter(0, cause) }
 
 // stopAfter is stop, but the first n components go on.
-func (s *stages) stopAfter(n int, cause error) error {
+func (s *components) stopAfter(n int, cause error) error {
 	errs := []error{cause}
 	for i := len(s.list) - 1; i >= n; i-- {
 		st := s.list[i]
@@ -57,8 +57,8 @@ func (s *stages) stopAfter(n int, cause error) error {
 		if !errors.Is(cause, st.err) {
 			errs = append(errs, wrapWithName(st.name, st.err))
 		}
-		if st.last != nil {
-			errs = append(errs, wrapWithName(st.name, st.last()))
+		if st.cleanup != nil {
+			errs = append(errs, wrapWithName(st.name, st.cleanup()))
 		}
 	}
 	s.list = s.list[:n]

@@ -14,8 +14,8 @@ import (
 const (
 	firstProgressReport = 3 * time.Second
 	progressInterval    = 30 * time.Second
-	// startBytes is enough free space for the metadata log and the checkpoints that a start writes.
-	startBytes = 16 << 20
+	// startupFreeBytes is enough free space for the metadata log and the checkpoints that a start writes.
+	startupFreeBytes = 16 << 20
 
 	// FullDiskAdvice says what to do if a start finds no space.
 	FullDiskAdvice = "free 16 MiB: enlarge the volume, delete other programs' files, or delete directories whose " +
@@ -36,7 +36,7 @@ func (n *Node) reportProgress(ctx context.Context) error {
 			n.log.Warn("broker is not ready yet", "reason", *phase, "after", time.Since(n.started).Round(time.Second).String())
 		}
 		for _, dir := range slices.Concat([]string{n.o.Config.Data}, n.o.Config.LogDirs) {
-			if total, free, err := n.o.FS.Space(dir); err == nil && total > 0 && free < startBytes {
+			if total, free, err := n.o.FS.Space(dir); err == nil && total > 0 && free < startupFreeBytes {
 				n.log.Error("the broker needs free disk space to start, but the disk is full; "+FullDiskAdvice,
 					"dir", dir, "free_bytes", free)
 				break
@@ -46,8 +46,8 @@ func (n *Node) reportProgress(ctx context.Context) error {
 	return nil
 }
 
-// withAdvice adds the remedy to an error that ended the start.
-func withAdvice(err error) error {
+// withDiskFullAdvice adds the remedy to an error that ended the start.
+func withDiskFullAdvice(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w; %s", err, FullDiskAdvice)
 	}

@@ -14,9 +14,9 @@ import (
 // probeFile is rewritten to time a disk's syncs. Its content means nothing.
 const probeFile = "karst.probe"
 
-// timeSync returns how long a small write takes to reach the slowest disk of this broker, or 0. It
+// measureSyncLatency returns how long a small write takes to reach the slowest disk of this broker, or 0. It
 // leaves directories that fail to package storage, which reports them.
-func (n *Node) timeSync() (slowest time.Duration) {
+func (n *Node) measureSyncLatency() (slowest time.Duration) {
 	problems, timed := n.dirs.Problems(), map[string]bool{}
 	for _, dir := range append([]string{n.o.Config.Data}, n.o.Config.LogDirs...) {
 		if slices.ContainsFunc(problems, func(p storage.DirProblem) bool { return p.Path == dir }) {

@@ -30,7 +30,7 @@ func (n *Node) loadSyncedTopics() durability.Topics {
 	var r syncedTopicsRecord
 	text, _, err := vfs.ReadFile(n.o.FS, filepath.Join(n.o.Config.Data, syncedTopicsFile))
 	if err != nil || json.Unmarshal(text, &r) != nil ||
-		!slices.ContainsFunc(n.dirs.Start().Known, func(run uuid.UUID) bool { return run.String() == r.Run }) {
+		!slices.ContainsFunc(n.dirs.RunHistory().KnownRuns, func(run uuid.UUID) bool { return run.String() == r.Run }) {
 		return durability.Topics{}
 	}
 	return r.Topics
@@ -40,7 +40,7 @@ func (n *Node) loadSyncedTopics() durability.Topics {
 // needs no disk space.
 func (n *Node) saveSyncedTopics(topics durability.Topics) (err error) {
 	defer func() { // a full disk has its own finding
-		n.failures.Report(failing.Work{Part: failing.Checkpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
+		n.failures.Report(failing.Task{Kind: failing.Checkpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
 	}()
 	path := filepath.Join(n.o.Config.Data, syncedTopicsFile)
 	if (durability.Topics{}).Includes(topics) {

@@ -19,7 +19,7 @@ import (
 // way in. Its "done" would then mislead, so the change warns of both. It asks before it acts, because
 // it may end the caller's own access, and only briefly, because it may be urgent.
 
-func (c Client) briefly(ctx context.Context) (context.Context, context.CancelFunc) {
+func (c Client) withShortTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	const limit = 2 * time.Second
 	return context.WithTimeout(ctx, min(limit, cmp.Or(c.Timeout/4, limit)))
 }
@@ -27,16 +27,16 @@ func (c Client) briefly(ctx context.Context) (context.Context, context.CancelFun
 // askAuthorizers asks each broker about a principal, since each has its own settings. The answer of
 // a broker that gives none is nil.
 func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*private.ACLDecision {
-	q := private.ACLQuestion{
+	q := private.CheckACLRequest{
 		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
 	}
-	answers := make([]*private.ACLDecision, len(ids))
+	responses := make([]*private.ACLDecision, len(ids))
 	tasks.Each(len(ids), len(ids), func(i int) {
 		if d, err := private.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q); err == nil && d.Err() == nil {
-			answers[i] = &d
+			responses[i] = &d
 		}
 	})
-	return answers
+	return responses
 }
 
 // SuperUsers returns those of the principals that a broker has in super.users. Every live broker
@@ -47,28 +47,28 @@ func (c Client) SuperUsers(ctx context.Context, principals []string) (found []st
 		if !strings.HasPrefix(principal, "User:") {
 			continue
 		}
-		answers := c.askAuthorizers(ctx, ids, principal)
-		if slices.Contains(answers, nil) {
-			return nil, fault.ErrNoAnswer
+		responses := c.askAuthorizers(ctx, ids, principal)
+		if slices.Contains(responses, nil) {
+			return nil, fault.ErrNoResult
 		}
-		if slices.ContainsFunc(answers, func(d *private.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
+		if slices.ContainsFunc(responses, func(d *private.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
 			found = append(found, principal)
 		}
 	}
 	return found, err
 }
 
-// standing is what the brokers together know of a user.
-type standing struct {
-	principal string
-	logins    []string // the kinds that some broker accepts under this name
-	unknown   bool     // some broker has not told its kinds
-	superUser bool
+// userStatus is what the brokers together know of a user.
+type userStatus struct {
+	principal   string
+	authMethods []string // the kinds that some broker accepts under this name
+	unknown     bool     // some broker has not told its kinds
+	superUser   bool
 }
 
-// standings describes those of the principals that are single users. It leaves out a user of whom no
+// userStatuses describes those of the principals that are single users. It leaves out a user of whom no
 // broker can tell, as with Apache Kafka.
-func (c Client) standings(ctx context.Context, principals ...string) []standing {
+func (c Client) userStatuses(ctx context.Context, principals ...string) []userStatus {
 	principals = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(principals))), func(p string) bool {
 		return p == acl.Everyone || !strings.HasPrefix(p, "User:")
 	})
@@ -76,27 +76,27 @@ func (c Client) standings(ctx context.Context, principals ...string) []standing 
 		return nil
 	}
 	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
-	all := make([]standing, len(principals))
+	all := make([]userStatus, len(principals))
 	tasks.Each(8, len(all), func(i int) {
 		s := &all[i]
 		for _, d := range c.askAuthorizers(ctx, ids, principals[i]) {
-			s.unknown = s.unknown || d == nil || d.Logins == nil
+			s.unknown = s.unknown || d == nil || d.AuthMethods == nil
 			if d != nil {
-				s.principal, s.logins = principals[i], append(s.logins, d.Logins...)
+				s.principal, s.authMethods = principals[i], append(s.authMethods, d.AuthMethods...)
 				s.superUser = s.superUser || d.Basis == string(acl.SuperUser)
 			}
 		}
 		if s.principal == "" && ctx.Err() != nil {
 			s.principal, s.unknown = principals[i], true
 		}
-		s.logins = slices.Compact(slices.Sorted(slices.Values(s.logins)))
+		s.authMethods = slices.Compact(slices.Sorted(slices.Values(s.authMethods)))
 	})
-	return slices.DeleteFunc(all, func(s standing) bool { return s.principal == "" })
+	return slices.DeleteFunc(all, func(s userStatus) bool { return s.principal == "" })
 }
 
-func (c Client) warnIfNobody(s standing) {
+func (c Client) warnIfNoSuchUser(s userStatus) {
 	switch {
-	case len(s.logins) > 0:
+	case len(s.authMethods) > 0:
 	case s.unknown:
 		c.Warn("cannot determine whether %q matches a user, because not every broker reports its authentication methods",
 			s.principal)
@@ -105,7 +105,7 @@ func (c Client) warnIfNobody(s standing) {
 	}
 }
 
-func (c Client) warnIfSuperUser(s standing) {
+func (c Client) warnIfSuperUser(s userStatus) {
 	if s.superUser {
 		c.Warn("%q still has all permissions, because it is in super.users", s.principal)
 	}
@@ -120,28 +120,28 @@ func principalsOf(bindings []acl.Binding, p acl.Permission) (principals []string
 	return principals
 }
 
-// WarnOfNewACLs is WarnOfIdleACLs for bindings that are about to be created. It also warns of a Deny
+// WarnOfNewACLs is WarnOfIneffectiveACLs for bindings that are about to be created. It also warns of a Deny
 // that stops nobody. newUsers are the names of users who are created together with the bindings.
 func (c Client) WarnOfNewACLs(ctx context.Context, bindings []acl.Binding, newUsers ...string) {
-	c.WarnOfIdleACLs(ctx, bindings)
-	ctx, cancel := c.briefly(ctx)
+	c.WarnOfIneffectiveACLs(ctx, bindings)
+	ctx, cancel := c.withShortTimeout(ctx)
 	defer cancel()
-	for _, s := range c.standings(ctx, principalsOf(bindings, acl.Deny)...) {
+	for _, s := range c.userStatuses(ctx, principalsOf(bindings, acl.Deny)...) {
 		c.warnIfSuperUser(s)
 		if !slices.Contains(newUsers, strings.TrimPrefix(s.principal, "User:")) {
-			c.warnIfNobody(s)
+			c.warnIfNoSuchUser(s)
 		}
 	}
 }
 
-// WarnOfPermissionsLeft says what goes on allowing that which the bindings allow, once they are
+// WarnOfRemainingPermissions says what goes on allowing that which the bindings allow, once they are
 // deleted.
-func (c Client) WarnOfPermissionsLeft(ctx context.Context, deleted []acl.Binding) {
+func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Binding) {
 	principals := principalsOf(deleted, acl.Allow)
 	if len(principals) == 0 {
 		return
 	}
-	ctx, cancel := c.briefly(ctx)
+	ctx, cancel := c.withShortTimeout(ctx)
 	defer cancel()
 	have, err := c.ACLs(ctx)
 	if err != nil {
@@ -150,7 +150,7 @@ func (c Client) WarnOfPermissionsLeft(ctx context.Context, deleted []acl.Binding
 	}
 	const shown = 10
 	r := ACLReplacement{Have: have, Remove: deleted}
-	left := append(r.opened(c.Caller(ctx)), r.stillAllowed()...)
+	left := append(r.openedResources(c.Caller(ctx)), r.stillAllowed()...)
 	for _, line := range left[:min(len(left), shown)] {
 		c.Warn("%s", line)
 	}
@@ -158,19 +158,19 @@ func (c Client) WarnOfPermissionsLeft(ctx context.Context, deleted []acl.Binding
 		c.Warn("%s about remaining access not shown; `kctl acl list` shows the ACLs",
 			humanize.Count(len(left)-shown, "more warning"))
 	}
-	for _, s := range c.standings(ctx, principals...) {
+	for _, s := range c.userStatuses(ctx, principals...) {
 		c.warnIfSuperUser(s)
 	}
 }
 
-// WarnOfAccessLeft says what a user keeps after a revocation or a deletion. removed are the ACLs
+// WarnOfRemainingAccess says what a user keeps after a revocation or a deletion. removed are the ACLs
 // that the same command deletes.
-func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest, removed ...acl.Binding) {
-	c.WarnOfSlips(q.Principal)
+func (c Client) WarnOfRemainingAccess(ctx context.Context, q private.RevokeRequest, removed ...acl.Binding) {
+	c.WarnOfPrincipalTypos(q.Principal)
 	if q.Undo {
 		return
 	}
-	ctx, cancel := c.briefly(ctx)
+	ctx, cancel := c.withShortTimeout(ctx)
 	defer cancel()
 	if q.Delete {
 		have, _ := c.ACLs(ctx) // there are none without an authorizer
@@ -179,34 +179,34 @@ func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest, r
 		}
 		if own := have.Select(func(b acl.Binding) bool { return b.Principal == q.Principal }); len(own) > 0 {
 			c.Warn("%q still has %s, which would also apply to a new user with that name; see `kctl acl list --principal %s`",
-				q.Principal, humanize.Count(len(own), "ACL"), humanize.ShellWord(q.Principal))
+				q.Principal, humanize.Count(len(own), "ACL"), humanize.ShellQuote(q.Principal))
 		}
 	}
-	for _, s := range c.standings(ctx, q.Principal) {
+	for _, s := range c.userStatuses(ctx, q.Principal) {
 		if q.Delete {
-			s.logins = slices.DeleteFunc(s.logins, func(kind string) bool { return kind == private.ByPassword })
+			s.authMethods = slices.DeleteFunc(s.authMethods, func(kind string) bool { return kind == private.AuthByPassword })
 			c.warnIfSuperUser(s)
 		} else {
-			c.warnIfNobody(s)
+			c.warnIfNoSuchUser(s)
 		}
 		switch {
-		case len(s.logins) == 0:
-		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.logins, private.ProvesUser):
+		case len(s.authMethods) == 0:
+		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.authMethods, private.ImpliesUserExists):
 			c.Warn("%q has no password and may not exist; however, a client can still authenticate as this user "+
-				"with %s issued for exactly this name", s.principal, strings.Join(s.logins, " or "))
+				"with %s issued for exactly this name", s.principal, strings.Join(s.authMethods, " or "))
 		default:
-			c.Warn("%q can still authenticate with %s", s.principal, strings.Join(s.logins, " or "))
+			c.Warn("%q can still authenticate with %s", s.principal, strings.Join(s.authMethods, " or "))
 		}
-		if s.unknown && (q.Delete || len(s.logins) > 0) {
+		if s.unknown && (q.Delete || len(s.authMethods) > 0) {
 			c.Warn("cannot determine whether %q has other credentials, because not every broker reports its "+
 				"authentication methods", s.principal)
 		}
 	}
 }
 
-// WarnOfCredentialsLeft says what a user keeps if only some credentials are changed, as Kafka's tools
+// WarnOfRemainingCredentials says what a user keeps if only some credentials are changed, as Kafka's tools
 // do it. In changed, 0 stands for a deletion.
-func (c Client) WarnOfCredentialsLeft(ctx context.Context, user string, changed Credentials) {
+func (c Client) WarnOfRemainingCredentials(ctx context.Context, user string, changed Credentials) {
 	users, _ := c.Users(ctx, user) // the change itself reports a refusal
 	deleted, replaced := 0, false
 	for _, m := range slices.Sorted(maps.Keys(users[user])) {
@@ -222,14 +222,14 @@ func (c Client) WarnOfCredentialsLeft(ctx context.Context, user string, changed 
 		}
 	}
 	if replaced {
-		c.warnOfSessionsLeft(user)
+		c.warnOfRemainingSessions(user)
 	}
 	if deleted == len(users[user]) && deleted == len(changed) {
-		c.WarnOfAccessLeft(ctx, private.RevokeRequest{Principal: "User:" + user, Delete: true})
+		c.WarnOfRemainingAccess(ctx, private.RevokeRequest{Principal: "User:" + user, Delete: true})
 	}
 }
 
-func (c Client) warnOfSessionsLeft(user string) {
+func (c Client) warnOfRemainingSessions(user string) {
 	c.Warn("changing the password does not close open connections or expire delegation tokens; to do that, run %s",
 		humanize.Command("`kctl user revoke %s`", user))
 }

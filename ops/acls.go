@@ -45,7 +45,9 @@ func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
 const aclsPerRequest = 1000
 
 // ACLs returns all ACLs of the cluster.
-func (c Client) ACLs(ctx context.Context) (ACLs, error) { return describeACLs(ctx, c.Via(c.Kafka)) }
+func (c Client) ACLs(ctx context.Context) (ACLs, error) {
+	return describeACLs(ctx, c.RequestorFor(c.Kafka))
+}
 
 func describeACLs(ctx context.Context, from kmsg.Requestor) (ACLs, error) {
 	req := kmsg.NewPtrDescribeACLsRequest()
@@ -65,7 +67,7 @@ func describeACLs(ctx context.Context, from kmsg.Requestor) (ACLs, error) {
 			all[b] = true
 		}
 	}
-	return all, fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	return all, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // CreateACLs adds bindings and returns the outcome of each.
@@ -84,7 +86,7 @@ func (c Client) CreateACLs(ctx context.Context, bindings []acl.Binding) []error 
 			return nil, err
 		}
 		for _, r := range resp.Results {
-			outcomes = append(outcomes, fault.Kafka(r.ErrorCode, r.ErrorMessage))
+			outcomes = append(outcomes, fault.FromCode(r.ErrorCode, r.ErrorMessage))
 		}
 		return outcomes, nil
 	})
@@ -107,9 +109,9 @@ func (c Client) DeleteACLs(ctx context.Context, bindings []acl.Binding) []error 
 			return nil, err
 		}
 		for _, r := range resp.Results {
-			outcome := fault.Kafka(r.ErrorCode, r.ErrorMessage)
+			outcome := fault.FromCode(r.ErrorCode, r.ErrorMessage)
 			for _, m := range r.MatchingACLs {
-				outcome = cmp.Or(outcome, fault.Kafka(m.ErrorCode, m.ErrorMessage))
+				outcome = cmp.Or(outcome, fault.FromCode(m.ErrorCode, m.ErrorMessage))
 			}
 			outcomes = append(outcomes, outcome)
 		}
@@ -122,7 +124,7 @@ func sendACLsInChunks(bindings []acl.Binding, send func([]acl.Binding) ([]error,
 	for chunk := range slices.Chunk(bindings, aclsPerRequest) {
 		outcomes, err := send(chunk)
 		if len(outcomes) != len(chunk) {
-			outcomes = slices.Repeat([]error{cmp.Or(err, fault.ErrNoAnswer)}, len(chunk))
+			outcomes = slices.Repeat([]error{cmp.Or(err, fault.ErrNoResult)}, len(chunk))
 		}
 		all = append(all, outcomes...)
 	}
@@ -145,7 +147,7 @@ func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error,
 		if create {
 			c.WarnOfNewACLs(ctx, bindings, newUsers...)
 		} else {
-			c.WarnOfPermissionsLeft(ctx, bindings)
+			c.WarnOfRemainingPermissions(ctx, bindings)
 		}
 		return nil
 	}
@@ -162,7 +164,7 @@ func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error,
 	}
 	var accepted []acl.Binding
 	return Change{
-		Losses: Loses(losses...), Word: "delete", Rehearse: warn,
+		Losses: KnownLosses(losses...), ApprovalWord: "delete", DryRun: warn,
 		Apply: warn.Then(func(ctx context.Context) error {
 			errs := send(ctx, bindings)
 			copy(outcomes, errs)
@@ -171,7 +173,7 @@ func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error,
 					accepted = append(accepted, bindings[i])
 				}
 			}
-			return Partly(len(accepted), cmp.Or(errs...))
+			return PartialFailure(len(accepted), cmp.Or(errs...))
 		}),
 		Confirm: func(ctx context.Context) error { return c.WaitForACLs(ctx, accepted, create) },
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// BrokerWith asks all brokers at once, and returns the first that answers and supports the request
+// BrokerSupporting asks all brokers at once, and returns the first that answers and supports the request
 // with the given API key. A suspended broker thus delays nothing. If the brokers do not support the
 // request, it returns the error passed as missing.
-func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.Broker, error) {
+func (c Client) BrokerSupporting(ctx context.Context, key int16, missing error) (*kgo.Broker, error) {
 	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, c.Kafka)
 	if err != nil {
 		return nil, err
@@ -21,23 +21,23 @@ func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.
 	defer asking.Wait()
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		broker *kgo.Broker
 		err    error
 	}
-	answers := make(chan answer, len(cluster.Brokers))
+	results := make(chan result, len(cluster.Brokers))
 	for _, listed := range cluster.Brokers {
 		asking.Go(func() {
 			keys, err := apiKeys(ctx, c.Broker(listed.NodeID))
 			if err == nil && !slices.Contains(keys, key) {
 				err = missing
 			}
-			answers <- answer{c.Kafka.Broker(int(listed.NodeID)), err}
+			results <- result{c.Kafka.Broker(int(listed.NodeID)), err}
 		})
 	}
 	var errs []error
 	for range cluster.Brokers {
-		a := <-answers
+		a := <-results
 		if a.err == nil {
 			return a.broker, nil
 		}

@@ -18,7 +18,7 @@ import (
 // file of the broker, no log and no heap profile.
 type Bundle struct {
 	Parts   []BundlePart
-	Missing []health.Gap
+	Missing []health.DataGap
 }
 
 // BundlePart is one JSON file of a Bundle.
@@ -32,7 +32,7 @@ type BundlePart struct {
 func AddPart[T any](b *Bundle, name, doc string, value T, err error) {
 	text, encodeErr := json.MarshalIndent(value, "", "  ")
 	if err = errors.Join(err, encodeErr); err != nil {
-		b.Missing = append(b.Missing, health.Gap{What: name, Why: strings.ReplaceAll(err.Error(), "\n", "; ")})
+		b.Missing = append(b.Missing, health.DataGap{What: name, Why: strings.ReplaceAll(err.Error(), "\n", "; ")})
 	}
 	if empty := len(text) == 0 || string(text) == "null" || string(text) == "{}"; err == nil || !empty {
 		b.Parts = append(b.Parts, BundlePart{name, doc, append(text, '\n')})

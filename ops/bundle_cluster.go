@@ -30,9 +30,9 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	for _, m := range s.Members() {
 		why, silent := s.Silent[m.ID]
 		if !m.Responded {
-			b.Missing = append(b.Missing, health.Gap{What: health.BrokerSubject(m.ID), Why: m.State})
+			b.Missing = append(b.Missing, health.DataGap{What: health.BrokerSubject(m.ID), Why: m.State})
 		} else if silent {
-			b.Missing = append(b.Missing, health.Gap{What: "logs of " + health.BrokerSubject(m.ID), Why: why})
+			b.Missing = append(b.Missing, health.DataGap{What: "logs of " + health.BrokerSubject(m.ID), Why: why})
 		}
 	}
 	settings, err := c.bundleSettings(ctx, s)
@@ -47,7 +47,7 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 
 // plainText matches the names of the settings whose text values a bundle may show. The value of any
 // other setting may be a URL with a password, a user's name, or a secret under the wrong name.
-var plainText = pattern.Lazy(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
+var plainText = pattern.New(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
 	`broker\.rack|.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|` +
 	`sasl\.enabled\.mechanisms|throttled\.replicas)|` +
 	`karst\.(data|join|durability|record\.validation|disk\.reserve|memory\.limit|cluster\.tls|` +
@@ -66,7 +66,7 @@ func bundledValue(s kmsg.DescribeConfigsResponseResourceConfig) string {
 // bundleSettings returns values by resource and name.
 func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[string]map[string]string, error) {
 	ids := responsiveBrokers(s)
-	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeConfigsResponse, error) {
+	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeConfigsResponse, error) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		req.Resources = []kmsg.DescribeConfigsRequestResource{
 			{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(id)},
@@ -77,10 +77,10 @@ func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[str
 					kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name})
 			}
 		}
-		return req.RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
+		return req.RequestWith(ctx, Chunked(c.Kafka.Broker(int(id))))
 	})
 	all := map[string]map[string]string{}
-	for i, a := range answers {
+	for i, a := range responses {
 		if errs[i] != nil {
 			continue
 		}
@@ -112,11 +112,11 @@ type bundledReplica struct {
 }
 
 func (c Client) bundleReplicas(ctx context.Context, s *health.Snapshot) (all []bundledReplica, _ error) {
-	answers, errs := askEach(ctx, responsiveBrokers(s),
+	responses, errs := queryEach(ctx, responsiveBrokers(s),
 		func(ctx context.Context, id int32) (kadm.DescribedLogDirs, error) {
 			return kadm.NewClient(c.Kafka).DescribeBrokerLogDirs(ctx, id, nil)
 		})
-	for _, dirs := range answers {
+	for _, dirs := range responses {
 		errs = append(errs, dirs.Error())
 		for _, p := range dirs.SortedPartitions() {
 			all = append(all, bundledReplica{p.Broker, p.Dir, p.Topic, p.Partition, p.Size, p.OffsetLag})

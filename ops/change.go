@@ -32,10 +32,10 @@ func (s Step) Then(next Step) Step {
 	}
 }
 
-// Tell returns a step in which a command or a page prints how far a change has come.
-func Tell(say func()) Step {
+// ProgressStep returns a step in which a command or a page prints how far a change has come.
+func ProgressStep(report func()) Step {
 	return func(context.Context) error {
-		say()
+		report()
 		return nil
 	}
 }
@@ -46,23 +46,23 @@ type Change struct {
 	// Losses says what the change would destroy, a line for each thing. The user is asked if there is
 	// any, and agrees by typing Word. It is a function because it may be slow, and is not always
 	// needed.
-	Losses func(context.Context) ([]string, error)
-	Word   string
+	Losses       func(context.Context) ([]string, error)
+	ApprovalWord string
 	// Reversible says that the losses include how to undo the change.
 	Reversible bool
-	// Ordered says that the command itself spells the loss out, as a shorter retention does. A script
+	// Explicit says that the command itself spells the loss out, as a shorter retention does. A script
 	// is then warned, and needs no agreement.
-	Ordered bool
-	// Implied returns the losses of an ordered change that the command does not spell out. A script
+	Explicit bool
+	// ImpliedLosses returns the losses of an ordered change that the command does not spell out. A script
 	// must agree to those. It may be nil.
-	Implied func(context.Context) []string
-	// Counted says that the losses count records, which the user is told even after agreeing.
-	Counted bool
-	// Check fails if the change is certain to fail, so that the user is not asked about it. It changes
+	ImpliedLosses func(context.Context) []string
+	// AlwaysShowLosses says that the losses count records, which the user is told even after agreeing.
+	AlwaysShowLosses bool
+	// Precheck fails if the change is certain to fail, so that the user is not asked about it. It changes
 	// nothing, and runs only before a question.
-	Check Step
-	// Rehearse takes the place of Apply in a dry run, and fails where Apply would.
-	Rehearse Step
+	Precheck Step
+	// DryRun takes the place of Apply in a dry run, and fails where Apply would.
+	DryRun Step
 	// Apply makes the change. It is nil if there is nothing to do.
 	Apply Step
 	// Confirm waits until a new client would see the effect. It is nil if Apply's answer came from the
@@ -70,53 +70,53 @@ type Change struct {
 	Confirm Step
 	// Running reports whether the brokers are still at work after Apply, as when they move replicas.
 	Running func() bool
-	// Unbounded says that the steps may take hours, and limit their requests themselves.
-	Unbounded bool
+	// NoTimeout says that the steps may take hours, and limit their requests themselves.
+	NoTimeout bool
 }
 
-// Finality returns the warning with which a question about the change begins, if it needs one.
-func (ch Change) Finality() string {
+// IrreversibleWarning returns the warning with which a question about the change begins, if it needs one.
+func (ch Change) IrreversibleWarning() string {
 	if ch.Reversible {
 		return ""
 	}
 	return "This cannot be undone. "
 }
 
-// Loses returns Change.Losses for losses that are known already.
-func Loses(lines ...string) func(context.Context) ([]string, error) {
+// KnownLosses returns Change.Losses for losses that are known already.
+func KnownLosses(lines ...string) func(context.Context) ([]string, error) {
 	return func(context.Context) ([]string, error) { return lines, nil }
 }
 
-// UntilConfirmed is Change.Running for work that only Confirm sees the end of.
-func UntilConfirmed() bool { return true }
+// RunningUntilConfirmed is Change.Running for work that only Confirm sees the end of.
+func RunningUntilConfirmed() bool { return true }
 
-// Validated makes a change of a request that the brokers can also just validate.
-func Validated(send func(ctx context.Context, dry bool) error, confirm Step) Change {
+// ValidatedChange makes a change of a request that the brokers can also just validate.
+func ValidatedChange(send func(ctx context.Context, dry bool) error, confirm Step) Change {
 	return Change{
-		Rehearse: func(ctx context.Context) error { return send(ctx, true) },
-		Apply:    func(ctx context.Context) error { return send(ctx, false) },
-		Confirm:  confirm,
+		DryRun:  func(ctx context.Context) error { return send(ctx, true) },
+		Apply:   func(ctx context.Context) error { return send(ctx, false) },
+		Confirm: confirm,
 	}
 }
 
-// Partly marks the error of a step that has succeeded for some of its items, so that those are
+// PartialFailure marks the error of a step that has succeeded for some of its items, so that those are
 // still confirmed. The status is then theirs. It returns err itself if none has succeeded.
-func Partly(succeeded int, err error) error {
+func PartialFailure(succeeded int, err error) error {
 	if err == nil || succeeded == 0 {
 		return err
 	}
-	return partial{err}
+	return partialError{err}
 }
 
-type partial struct{ error }
+type partialError struct{ error }
 
-func (p partial) Unwrap() error { return p.error }
+func (p partialError) Unwrap() error { return p.error }
 
-// Foreseen is the result of Change.Check for a change of several items, of which some will be
+// PrecheckResult is the result of Change.Precheck for a change of several items, of which some will be
 // rejected. It only warns if the change can succeed for the others.
-func (c Client) Foreseen(items int, rejections []error) error {
+func (c Client) PrecheckResult(items int, rejections []error) error {
 	if len(rejections) == items {
-		return fault.All(rejections...)
+		return fault.Join(rejections...)
 	}
 	for _, err := range rejections {
 		c.Warn("%s", fault.Text(err))
@@ -124,18 +124,18 @@ func (c Client) Foreseen(items int, rejections []error) error {
 	return nil
 }
 
-// ErrNotAgreed is in the error of a change that the user has not agreed to.
-var ErrNotAgreed = errors.New("nothing was changed")
+// ErrNotApproved is in the error of a change that the user has not agreed to.
+var ErrNotApproved = errors.New("nothing was changed")
 
 // Runner carries changes out. kctl makes one from a command's flags, and the console from a form.
 type Runner struct {
-	DryRun, Agreed, NoWait bool
+	DryRun, Approved, NoWait bool
 	// Timeout limits the plan, and again the rest, so that the time at a question does not count.
 	// 0 is no limit.
 	Timeout time.Duration
-	// Ask returns nil if the change may go on. Show gets the losses that it is not asked about.
-	Ask  func(losses []string) error
-	Show func(losses []string)
+	// Prompt returns nil if the change may go on. Show gets the losses that it is not asked about.
+	Prompt     func(losses []string) error
+	ShowLosses func(losses []string)
 }
 
 // Run shows the plan, stops at a dry run, asks, applies and waits. It returns the status.
@@ -146,14 +146,14 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 	if err := r.review(ctx, ch); err != nil {
 		return Failed, err
 	}
-	ctx, cancel := r.limit(ctx, ch)
+	ctx, cancel := r.withTimeout(ctx, ch)
 	defer cancel()
 	step := ch.Apply
 	if r.DryRun {
-		step = ch.Rehearse
+		step = ch.DryRun
 	}
 	err := step.run(ctx)
-	some, partly := err.(partial)
+	some, partly := err.(partialError)
 	switch {
 	case err != nil && !partly:
 		return Failed, err
@@ -174,27 +174,27 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 
 // review puts the losses of a change before the user.
 func (r Runner) review(ctx context.Context, ch Change) error {
-	if ch.Losses == nil || r.Agreed && !r.DryRun && !ch.Ordered && !ch.Counted {
+	if ch.Losses == nil || r.Approved && !r.DryRun && !ch.Explicit && !ch.AlwaysShowLosses {
 		return nil
 	}
-	ctx, cancel := r.limit(ctx, ch)
+	ctx, cancel := r.withTimeout(ctx, ch)
 	defer cancel()
 	losses, err := ch.Losses(ctx)
 	switch {
 	case err != nil || len(losses) == 0:
 		return err
-	case r.DryRun || r.Agreed:
-		r.Show(losses)
+	case r.DryRun || r.Approved:
+		r.ShowLosses(losses)
 		return nil
 	}
-	if err := ch.Check.run(ctx); err != nil {
+	if err := ch.Precheck.run(ctx); err != nil {
 		return err
 	}
-	return r.Ask(losses)
+	return r.Prompt(losses)
 }
 
-func (r Runner) limit(ctx context.Context, ch Change) (context.Context, context.CancelFunc) {
-	if r.Timeout == 0 || ch.Unbounded {
+func (r Runner) withTimeout(ctx context.Context, ch Change) (context.Context, context.CancelFunc) {
+	if r.Timeout == 0 || ch.NoTimeout {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, r.Timeout)

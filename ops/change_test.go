@@ -36,21 +36,21 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 				if !has("bad-" + name) {
 					return nil
 				}
-				return Partly(strings.Count(c.given, "partly"), io.EOF)
+				return PartialFailure(strings.Count(c.given, "partly"), io.EOF)
 			}
 		}
 		ch := Change{
-			Losses: Loses("all"), Ordered: has("ordered"), Counted: has("counted"),
-			Running:  func() bool { return has("running") },
-			Rehearse: step("rehearse"), Apply: step("apply"), Confirm: step("confirm"),
+			Losses: KnownLosses("all"), Explicit: has("ordered"), AlwaysShowLosses: has("counted"),
+			Running: func() bool { return has("running") },
+			DryRun:  step("rehearse"), Apply: step("apply"), Confirm: step("confirm"),
 		}
 		if has("harmless") {
-			ch.Losses = Loses()
+			ch.Losses = KnownLosses()
 		}
 		status, err := Runner{
-			DryRun: has("dry"), Agreed: has("yes"), NoWait: has("no-wait"),
-			Ask:  func([]string) error { return step("ask")(t.Context()) },
-			Show: func([]string) { got = append(got, "show") },
+			DryRun: has("dry"), Approved: has("yes"), NoWait: has("no-wait"),
+			Prompt:     func([]string) error { return step("ask")(t.Context()) },
+			ShowLosses: func([]string) { got = append(got, "show") },
 		}.Run(t.Context(), ch)
 		if strings.Join(append(got, status), " ") != c.want || (err != nil) != strings.Contains(c.given, "bad-") {
 			t.Errorf("%s: %v, %s, %v; want %s", c.given, got, status, err, c.want)
@@ -60,8 +60,8 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 
 func TestTimeAtAQuestionDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := Runner{Timeout: time.Second, Ask: func([]string) error { time.Sleep(time.Hour); return nil }}
-		if status, err := r.Run(t.Context(), Change{Losses: Loses("all"), Apply: context.Cause}); status != Done {
+		r := Runner{Timeout: time.Second, Prompt: func([]string) error { time.Sleep(time.Hour); return nil }}
+		if status, err := r.Run(t.Context(), Change{Losses: KnownLosses("all"), Apply: context.Cause}); status != Done {
 			t.Error(status, err)
 		}
 	})

@@ -134,13 +134,13 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 		resp = kresp.(*kmsg.DescribeConfigsResponse)
 	} else {
 		var err error
-		if resp, err = req.RequestWith(ctx, c.Via(c.Kafka)); err != nil {
+		if resp, err = req.RequestWith(ctx, c.RequestorFor(c.Kafka)); err != nil {
 			return nil, err
 		}
 	}
-	out, err := RowsOf(resp)
+	out, err := ConfigRowsOf(resp)
 	if err != nil {
-		return nil, fault.About(r.String(), err)
+		return nil, fault.Wrap(r.String(), err)
 	}
 	out = append(out, unsetThrottles(r, keys, out)...)
 	slices.SortFunc(out, func(a, b ConfigRow) int { return strings.Compare(a.Key, b.Key) })
@@ -162,11 +162,11 @@ func unsetThrottles(r Resource, keys []string, rows []ConfigRow) (unset []Config
 	return unset
 }
 
-// RowsOf converts a DescribeConfigs response into one row for each setting.
-func RowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
+// ConfigRowsOf converts a DescribeConfigs response into one row for each setting.
+func ConfigRowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
 	var out []ConfigRow
 	for _, res := range resp.Resources {
-		if err := fault.Kafka(res.ErrorCode, res.ErrorMessage); err != nil {
+		if err := fault.FromCode(res.ErrorCode, res.ErrorMessage); err != nil {
 			return nil, err
 		}
 		for _, c := range res.Configs {
@@ -194,8 +194,8 @@ func Canonical(scope config.Scope, name, value string) string {
 // Hidden is printed in place of a value that is secret, or that the brokers withhold.
 const Hidden = "[hidden]"
 
-// Shown returns a setting's value for printing, with secrets hidden.
-func (r Resource) Shown(key string, value *string) *string {
+// DisplayValue returns a setting's value for printing, with secrets hidden.
+func (r Resource) DisplayValue(key string, value *string) *string {
 	o, known := config.Lookup(r.Scope(), key)
 	if value != nil && *value != "" && (known && o.Sensitive || !known && LooksSecret(key)) {
 		return new(Hidden)

@@ -13,16 +13,16 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// Explained is a setting's value for people.
-type Explained struct {
-	// Words is the value in a unit that suits it, such as "7 days" or "no limit", or else the value
+// ConfigExplanation is a setting's value for people.
+type ConfigExplanation struct {
+	// Display is the value in a unit that suits it, such as "7 days" or "no limit", or else the value
 	// itself. Typed is what a user would type: Words if ConfigText reads that back exactly, and
 	// otherwise the value.
-	Words, Typed string
-	Doc          string
-	Choices      []string // the allowed values, if there are only a few
-	Changeable   bool     // the setting can change for this resource at run time
-	Secret       bool     // the setting is a secret, or is unknown and may be one
+	Display, Input string
+	Doc            string
+	Choices        []string // the allowed values, if there are only a few
+	Changeable     bool     // the setting can change for this resource at run time
+	Secret         bool     // the setting is a secret, or is unknown and may be one
 }
 
 type unit struct {
@@ -61,9 +61,9 @@ func unlimitedValue(o config.Option) (value, word string) {
 }
 
 // Explain describes a value of one of the resource's settings.
-func (r Resource) Explain(name, value string) Explained {
+func (r Resource) Explain(name, value string) ConfigExplanation {
 	o, known := config.Lookup(r.Scope(), name)
-	e := Explained{Words: value, Typed: value, Doc: o.Doc, Secret: !known || o.Sensitive || o.Hides(value)}
+	e := ConfigExplanation{Display: value, Input: value, Doc: o.Doc, Secret: !known || o.Sensitive || o.IsSecretValue(value)}
 	e.Changeable = known && o.Update != config.ReadOnly && (o.Update != config.PerBroker || r.Name != "")
 	list := strings.Trim(o.Valid, "[]")
 	if o.Type == config.TypeBoolean {
@@ -74,28 +74,28 @@ func (r Resource) Explain(name, value string) Explained {
 	n, err := strconv.ParseInt(value, 10, 64)
 	switch without, word := unlimitedValue(o); {
 	case word != "" && value == without:
-		e.Words, e.Typed = word, word
+		e.Display, e.Input = word, word
 	case err != nil || n <= 0 || o.Unit == config.NoUnit:
 	case o.Unit == config.Bytes:
-		e.Words = "about " + humanize.Size(n)
+		e.Display = "about " + humanize.Size(n)
 		if i := slices.IndexFunc(sizeUnits, func(u unit) bool { return n >= u.size }); i < 0 {
-			e.Words = humanize.Size(n)
+			e.Display = humanize.Size(n)
 		} else if u := sizeUnits[i]; n%u.size == 0 {
-			e.Words = fmt.Sprint(n/u.size, " ", u.word)
-			e.Typed = e.Words
+			e.Display = fmt.Sprint(n/u.size, " ", u.word)
+			e.Input = e.Display
 		}
 	case n > math.MaxInt64/2/unitMillis[o.Unit]:
-		e.Words = "practically forever"
+		e.Display = "practically forever"
 	default:
 		var exact bool
-		if e.Words, exact = timeInWords(n * unitMillis[o.Unit]); exact {
-			e.Typed = e.Words
+		if e.Display, exact = formatDuration(n * unitMillis[o.Unit]); exact {
+			e.Input = e.Display
 		}
 	}
 	return e
 }
 
-func timeInWords(ms int64) (words string, exact bool) {
+func formatDuration(ms int64) (words string, exact bool) {
 	for _, u := range timeUnits {
 		switch n := ms / u.size; {
 		case ms == u.size:
@@ -109,8 +109,8 @@ func timeInWords(ms int64) (words string, exact bool) {
 	return "", false
 }
 
-// timeWords matches a number with a unit of time that is spelled out.
-var timeWords = pattern.Lazy(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
+// durationTerm matches a number with a unit of time that is spelled out.
+var durationTerm = pattern.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
 
 // ConfigText converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
 // text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as
@@ -125,7 +125,7 @@ func ConfigText(scope config.Scope, name, value string) string {
 	if slices.Contains([]string{"forever", "never", "no limit"}, strings.ToLower(text)) {
 		text = cmp.Or(without, text)
 	} else if o.Unit > config.Bytes {
-		text = timeWords().ReplaceAllStringFunc(text, withSymbol)
+		text = durationTerm().ReplaceAllStringFunc(text, withSymbol)
 	}
 	if text, err := o.Text(text); err == nil {
 		return text
@@ -133,9 +133,9 @@ func ConfigText(scope config.Scope, name, value string) string {
 	return value
 }
 
-// withSymbol rewrites a match of timeWords with the symbol of its unit. A year is 365 days.
+// withSymbol rewrites a match of durationTerm with the symbol of its unit. A year is 365 days.
 func withSymbol(term string) string {
-	m := timeWords().FindStringSubmatch(strings.ToLower(term))
+	m := durationTerm().FindStringSubmatch(strings.ToLower(term))
 	switch n, err := strconv.ParseFloat(m[1], 64); {
 	case err != nil:
 		return term

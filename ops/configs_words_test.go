@@ -21,11 +21,11 @@ func TestSettingsInWords(t *testing.T) {
 		{"max.message.bytes", "1048588", "about 1.0 MiB"},
 		{"min.insync.replicas", "2", "2"},
 	} {
-		if got := TopicResource("t").Explain(c[0], c[1]); got.Words != c[2] || got.Doc == "" {
+		if got := TopicResource("t").Explain(c[0], c[1]); got.Display != c[2] || got.Doc == "" {
 			t.Errorf("%v: %+v", c, got)
 		}
 	}
-	if got := BrokerDefaults().Explain("log.retention.hours", "168"); got.Words != "7 days" || got.Changeable {
+	if got := BrokerDefaults().Explain("log.retention.hours", "168"); got.Display != "7 days" || got.Changeable {
 		t.Errorf("%+v", got)
 	}
 	if got := ConfigText(config.ScopeTopic, "segment.ms", "forever"); got != "forever" {
@@ -38,7 +38,7 @@ func TestWordsAreReadBackExactly(t *testing.T) {
 	for _, r := range []Resource{TopicResource("t"), BrokerResource(1)} {
 		for _, o := range config.Options(r.Scope()) {
 			for _, value := range []string{o.Default, "-1", "1", "1000", "1536", "60000", "86400001", "1073741824"} {
-				typed := r.Explain(o.Name, value).Typed
+				typed := r.Explain(o.Name, value).Input
 				read := Canonical(r.Scope(), o.Name, ConfigText(r.Scope(), o.Name, typed))
 				if want, err := o.Canonical(value); err == nil && read != want {
 					t.Errorf("%s=%s is shown as %q and read as %s", o.Name, value, typed, read)

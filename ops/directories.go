@@ -16,7 +16,7 @@ import (
 // several is also asked by Karst's own request. If that fails, the result comes from the response
 // alone.
 func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
-) []private.Directory {
+) []private.LogDir {
 	if len(described.Dirs) > 1 {
 		if dirs := c.configuredDirs(ctx, id); len(dirs) == len(described.Dirs) {
 			for i, d := range described.Dirs {
@@ -25,9 +25,9 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 			return dirs
 		}
 	}
-	dirs := make([]private.Directory, len(described.Dirs))
+	dirs := make([]private.LogDir, len(described.Dirs))
 	for i, d := range described.Dirs {
-		dirs[i] = private.Directory{Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes}
+		dirs[i] = private.LogDir{Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes}
 		if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
 			dirs[i].Error = err.Error()
 		}
@@ -37,7 +37,7 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 
 // configuredDirs returns a broker's log directories in the order of DescribeLogDirs, but with the
 // paths of its log.dirs, which may be relative. It returns none if the broker does not tell.
-func (c Client) configuredDirs(ctx context.Context, id int32) []private.Directory {
+func (c Client) configuredDirs(ctx context.Context, id int32) []private.LogDir {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 	node, _ := private.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
@@ -50,7 +50,7 @@ func (c Client) DescribedPath(ctx context.Context, id int32, dir string) string 
 	if path.IsAbs(dir) {
 		return dir
 	}
-	i := slices.IndexFunc(c.configuredDirs(ctx, id), func(d private.Directory) bool {
+	i := slices.IndexFunc(c.configuredDirs(ctx, id), func(d private.LogDir) bool {
 		return path.Clean(d.Path) == path.Clean(dir)
 	})
 	req := kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}

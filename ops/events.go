@@ -16,7 +16,7 @@ import (
 func (c Client) Events(ctx context.Context, since, until time.Time) (private.Events, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	b, err := c.BrokerWith(limited, private.ListEvents.Key(), &fault.Error{
+	b, err := c.BrokerSupporting(limited, private.ListEvents.Key(), &fault.Error{
 		Kind: fault.Precondition, Text: "these brokers do not record an event history",
 		Advice: "only Karst records one; check that -b does not specify an Apache Kafka cluster",
 	})
@@ -37,7 +37,7 @@ func ReadEvents(since, until time.Time, maxPages int, read func(private.EventQue
 ) (private.Events, error) {
 	q := private.EventQuery{Since: since}
 	if !until.IsZero() {
-		q.Before = &private.EventPlace{Time: until}
+		q.Before = &private.EventCursor{Time: until}
 	}
 	var pages []private.Events
 	for {

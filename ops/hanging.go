@@ -17,16 +17,16 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Hanging finds the hanging transactions in partitions. With an error, it still returns those that
+// FindHangingTxns finds the hanging transactions in partitions. With an error, it still returns those that
 // it is sure of. Karst's leaders search their own partitions. Apache Kafka cannot, and no broker
 // does so for a user who may not describe the cluster; in those cases Hanging searches with Kafka's
 // requests.
-func (c Client) Hanging(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+func (c Client) FindHangingTxns(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
 	first, err := c.searchHangingOnce(ctx, topics)
 	if len(first) == 0 {
 		return nil, err
 	}
-	if !tick.Sleep(ctx.Done(), health.Settle) { // after a start, a coordinator writes lost markers again
+	if !tick.Sleep(ctx.Done(), health.SettleTime) { // after a start, a coordinator writes lost markers again
 		return first, err
 	}
 	second, err := c.searchHangingOnce(ctx, topics)
@@ -45,7 +45,7 @@ func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails)
 		}
 	}
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
-	reports, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
+	reports, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (private.DescribeLogsResponse, error) {
 		return private.DescribeLogs.Call(ctx, Optional(c.Kafka.Broker(int(id))), private.Empty{})
 	})
 	found, err := c.findRemainingHanging(ctx, led, reports)
@@ -64,7 +64,7 @@ func addToLeader(led map[int32]kadm.TopicsSet, leader int32, topic string, parti
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	led := map[int32]kadm.TopicsSet{}
 	ids := slices.DeleteFunc(responsiveBrokers(s), func(id int32) bool {
-		return slices.ContainsFunc(s.Logs, func(l private.Logs) bool { return l.Broker == id && l.TxnsSearched })
+		return slices.ContainsFunc(s.Logs, func(l private.DescribeLogsResponse) bool { return l.Broker == id && l.TxnsSearched })
 	})
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
@@ -77,7 +77,7 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	var err error
 	if s.Hanging, err = c.findRemainingHanging(ctx, led, s.Logs); err != nil {
-		gap := GapOf(health.HangingGap, err)
+		gap := GapOf(health.HangingTxnsGap, err)
 		gap.Names = []health.Resource{{Type: acl.Topic}} // the error may name any
 		s.Gaps = append(s.Gaps, gap)
 	}
@@ -86,7 +86,7 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 // findRemainingHanging returns the hanging transactions that the leaders have found themselves, and
 // searches the remaining partitions with Kafka's requests.
 func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.TopicsSet,
-	reports []private.Logs,
+	reports []private.DescribeLogsResponse,
 ) (found []private.OpenTxn, err error) {
 	for _, r := range reports {
 		if r.TxnsSearched {
@@ -114,32 +114,32 @@ func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.Top
 type HangingSearch struct {
 	// Producers is as Client.Producers.
 	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
-	// Consult returns the transactions with their Coordinator set.
-	Consult func([]private.OpenTxn) ([]private.OpenTxn, error)
+	// QueryCoordinators returns the transactions with their Coordinator set.
+	QueryCoordinators func([]private.OpenTxn) ([]private.OpenTxn, error)
 }
 
 func (c Client) searchByRequests(ctx context.Context) HangingSearch {
 	return HangingSearch{
 		Producers: func(set kadm.TopicsSet) ([]kadm.DescribedProducer, error) { return c.Producers(ctx, set) },
-		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
-			return open, consultCoordinators(ctx, kadm.NewClient(c.Kafka), open)
+		QueryCoordinators: func(open []private.OpenTxn) ([]private.OpenTxn, error) {
+			return open, queryCoordinators(ctx, kadm.NewClient(c.Kafka), open)
 		},
 	}
 }
 
 // Run returns the hanging transactions. It reads producers and coordinators in the order that
-// health.Hangs requires.
+// health.IsHanging requires.
 func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
 	open, incomplete := s.openTransactions(partitions)
 	if len(open) == 0 {
 		return nil, incomplete
 	}
-	open, err := s.Consult(open)
+	open, err := s.QueryCoordinators(open)
 	if err != nil {
 		return nil, err
 	}
 	var again kadm.TopicsSet
-	open = slices.DeleteFunc(open, func(t private.OpenTxn) bool { return !health.Hangs(t) })
+	open = slices.DeleteFunc(open, func(t private.OpenTxn) bool { return !health.IsHanging(t) })
 	for _, t := range open {
 		again.Add(t.Topic, t.Partition)
 	}
@@ -174,7 +174,7 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 	if len(partitions) == 0 { // an empty set would ask for all topics
 		return nil, nil
 	}
-	described, err := SetInPieces(ctx, kadm.NewClient(c.Kafka).DescribeProducers, partitions)
+	described, err := PartitionsInChunks(ctx, kadm.NewClient(c.Kafka).DescribeProducers, partitions)
 	for _, p := range described.SortedPartitions() {
 		if err == nil && p.Err != nil {
 			err = fmt.Errorf("cannot describe the producers of %s-%d: %w", p.Topic, p.Partition, p.Err)
@@ -187,8 +187,8 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 // the permission for all ids.
 const probeID = "kctl-find-hanging-probe"
 
-// consultCoordinators sets the Coordinator of each open transaction.
-func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.OpenTxn) error {
+// queryCoordinators sets the Coordinator of each open transaction.
+func queryCoordinators(ctx context.Context, adm *kadm.Client, open []private.OpenTxn) error {
 	var producers []int64
 	for _, t := range open {
 		producers = append(producers, t.ProducerID)
@@ -204,7 +204,7 @@ func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.O
 	if len(ids) < len(producers) {
 		ids = append(ids, probeID)
 	}
-	described, err := InPieces(ctx, adm.DescribeTransactions, ids)
+	described, err := InChunks(ctx, adm.DescribeTransactions, ids)
 	if err != nil {
 		return fmt.Errorf("describe transactions: %w", err)
 	}
@@ -218,7 +218,7 @@ func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.O
 	}
 	for i, t := range open {
 		if d, ok := known[t.ProducerID]; ok {
-			open[i].Coordinator = &private.TxnKnowledge{
+			open[i].Coordinator = &private.CoordinatorTxnState{
 				State: d.State, Epoch: d.ProducerEpoch, Includes: d.Topics.Lookup(t.Topic, t.Partition), Version: -1,
 			}
 		}

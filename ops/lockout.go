@@ -27,26 +27,26 @@ type AccessChange struct {
 //
 // self returns the caller, or nil. It is called only without an authorizer, because brokers then do
 // not report who the caller is. With Apache Kafka's authorizer, no lockout is detected.
-func (c Client) ConfirmLockout(ctx context.Context, ch *Change, change AccessChange, self func() *private.Asker,
+func (c Client) ConfirmLockout(ctx context.Context, ch *Change, change AccessChange, self func() *private.Caller,
 ) string {
 	lockout := c.findLockout(ctx, change, self)
 	if lockout == "" {
 		return ""
 	}
 	others := ch.Losses
-	ch.Word, ch.Losses = "lockout", func(ctx context.Context) ([]string, error) {
+	ch.ApprovalWord, ch.Losses = "lockout", func(ctx context.Context) ([]string, error) {
 		lines, err := others(ctx)
 		return append([]string{lockout}, lines...), err
 	}
 	return lockout
 }
 
-func (c Client) findLockout(ctx context.Context, change AccessChange, self func() *private.Asker) string {
+func (c Client) findLockout(ctx context.Context, change AccessChange, self func() *private.Caller) string {
 	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }
 	if len(change.DeletedUsers) == 0 && !slices.ContainsFunc(slices.Concat(change.Add, change.Remove), ofCluster) {
 		return ""
 	}
-	a := administration{AccessChange: change, caller: c.Caller(ctx)}
+	a := adminAccess{AccessChange: change, caller: c.Caller(ctx)}
 	var err error
 	if a.acls, err = c.Optionally().ACLs(ctx); errors.Is(err, kerr.SecurityDisabled) {
 		a.caller, err = self(), nil
@@ -66,12 +66,12 @@ func (c Client) findLockout(ctx context.Context, change AccessChange, self func(
 	}
 	users, _ := c.Users(ctx) // an unknown user does not count as a remaining administrator
 	for name := range users {
-		a.methods["User:"+name] = []string{private.ByPassword}
+		a.methods["User:"+name] = []string{private.AuthByPassword}
 	}
-	ctx, cancel := c.briefly(ctx)
+	ctx, cancel := c.withShortTimeout(ctx)
 	defer cancel()
-	for _, s := range c.standings(ctx, asked...) {
-		a.methods[s.principal] = append(a.methods[s.principal], s.logins...)
+	for _, s := range c.userStatuses(ctx, asked...) {
+		a.methods[s.principal] = append(a.methods[s.principal], s.authMethods...)
 		if s.superUser {
 			a.superUsers = append(a.superUsers, s.principal)
 		}
@@ -93,11 +93,11 @@ func (c Client) configuredSuperUsers(ctx context.Context) (principals []string) 
 	return principals
 }
 
-// administration has what decides who can manage users and ACLs before and after a change.
-type administration struct {
+// adminAccess has what decides who can manage users and ACLs before and after a change.
+type adminAccess struct {
 	AccessChange
 	acls       ACLs // of the cluster resource
-	caller     *private.Asker
+	caller     *private.Caller
 	superUsers []string
 	methods    map[string][]string // how each principal can authenticate
 }
@@ -105,7 +105,7 @@ type administration struct {
 // lockout describes the loss of the last administrator, or is empty. Brokers do not know for which
 // names certificates and tokens are issued, so a principal that has only those is named, but does not
 // prevent the question.
-func (a administration) lockout() string {
+func (a adminAccess) lockout() string {
 	before, after := ACLReplacement{Have: a.acls, Add: a.Add, Remove: a.Remove}.sets()
 	candidates := slices.AppendSeq([]string{a.caller.Principal}, maps.Keys(a.methods))
 	for b := range after.All() {
@@ -119,13 +119,13 @@ func (a administration) lockout() string {
 	var lost, possible []string
 	for _, p := range slices.Compact(slices.Sorted(slices.Values(candidates))) {
 		name, methods := strings.TrimPrefix(p, "User:"), slices.Clone(a.methods[p])
-		exists := p == a.caller.Principal || slices.ContainsFunc(methods, private.ProvesUser)
+		exists := p == a.caller.Principal || slices.ContainsFunc(methods, private.ImpliesUserExists)
 		if exists && a.administers(before, p) {
 			lost = append(lost, p)
 		}
 		if slices.Contains(a.DeletedUsers, name) {
-			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == private.ByPassword })
-			exists = slices.ContainsFunc(methods, private.ProvesUser)
+			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == private.AuthByPassword })
+			exists = slices.ContainsFunc(methods, private.ImpliesUserExists)
 		}
 		switch {
 		case !a.administers(after, p):
@@ -147,7 +147,7 @@ func (a administration) lockout() string {
 }
 
 // administers reports whether a principal may alter the cluster from some host.
-func (a administration) administers(set *acl.Set, principal string) bool {
+func (a adminAccess) administers(set *acl.Set, principal string) bool {
 	q := acl.Request{Principal: principal, Operation: acl.Alter, Type: acl.Cluster, Name: acl.ClusterName}
 	if strings.HasPrefix(principal, acl.GroupPrefix) {
 		q.Groups = []string{principal}

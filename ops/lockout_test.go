@@ -39,11 +39,11 @@ func TestLockoutIsTheLossOfTheLastAdministrator(t *testing.T) {
 			Remove: []acl.Binding{own}, Add: []acl.Binding{grant("User:new")}, NewUsers: []string{"new"},
 		}},
 	} {
-		got := administration{
+		got := adminAccess{
 			AccessChange: c.change, acls: ACLs{own: true, c.other: true}, superUsers: c.superUsers,
-			caller: &private.Asker{Principal: "User:root"},
+			caller: &private.Caller{Principal: "User:root"},
 			methods: map[string][]string{
-				"User:root": {private.ByPassword}, "User:bob": {private.ByPassword}, "User:gone": {},
+				"User:root": {private.AuthByPassword}, "User:bob": {private.AuthByPassword}, "User:gone": {},
 			},
 		}.lockout()
 		if (got == "") != (c.want == open) || !strings.HasSuffix(got, c.want) {

@@ -21,8 +21,8 @@ type Client struct {
 	// Seeds are the bootstrap addresses that the user gave. It is nil if the seeds of the client
 	// Kafka are not addresses that brokers advertise.
 	Seeds []string
-	// Where names the cluster in a question to the user.
-	Where string
+	// ClusterLabel names the cluster in a question to the user.
+	ClusterLabel string
 	// Derive makes another client of the same user, with more options. The caller closes it.
 	Derive func(...kgo.Opt) (*kgo.Client, error)
 	// Now is the time that ages and relative times count from.

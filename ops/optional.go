@@ -29,8 +29,8 @@ func (c Client) Optionally() Client {
 	return c
 }
 
-// Via returns the receiver for the questions of such an operation.
-func (c Client) Via(to kmsg.Requestor) kmsg.Requestor {
+// RequestorFor returns the receiver for the questions of such an operation.
+func (c Client) RequestorFor(to kmsg.Requestor) kmsg.Requestor {
 	if c.optional {
 		return Optional(to)
 	}
@@ -59,7 +59,7 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 // apiKeys.
 func (o optional) needsCluster(ctx context.Context, key int16) bool {
 	switch key {
-	case private.DescribeGroups.Key(), private.GroupLags.Key(), private.DescribeWriters.Key():
+	case private.DescribeGroups.Key(), private.GroupLags.Key(), private.DescribeProducerStats.Key():
 		keys, _ := apiKeys(ctx, o.to) // after an error, the request itself reports the cause
 		return slices.Contains(keys, key) && !slices.Contains(keys, private.DescribeTopics.Key())
 	}
@@ -70,35 +70,35 @@ func (o optional) needsCluster(ctx context.Context, key int16) bool {
 func (o optional) describeConfigs(ctx context.Context, req kmsg.DescribeConfigsRequest) (kmsg.Response, error) {
 	names, forbidden := map[acl.ResourceType][]string{}, map[acl.ResourceType]map[string]bool{}
 	for _, r := range req.Resources {
-		t, name, _ := guardOfConfig(r)
+		t, name, _ := aclResourceOfConfig(r)
 		names[t] = append(names[t], name)
 	}
 	for t := range names {
 		forbidden[t] = Forbidden(ctx, o.to, acl.DescribeConfigs, t, names[t]...)
 	}
-	var refused []kmsg.DescribeConfigsResponseResource
+	var denied []kmsg.DescribeConfigsResponseResource
 	req.Resources = slices.DeleteFunc(slices.Clone(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
-		t, name, code := guardOfConfig(r)
+		t, name, code := aclResourceOfConfig(r)
 		if forbidden[t][name] {
-			refused = append(refused, kmsg.DescribeConfigsResponseResource{
+			denied = append(denied, kmsg.DescribeConfigsResponseResource{
 				ErrorCode: code, ResourceType: r.ResourceType, ResourceName: r.ResourceName,
 			})
 		}
 		return forbidden[t][name]
 	})
-	if len(req.Resources) == 0 && len(refused) > 0 {
-		return &kmsg.DescribeConfigsResponse{Resources: refused}, nil
+	if len(req.Resources) == 0 && len(denied) > 0 {
+		return &kmsg.DescribeConfigsResponse{Resources: denied}, nil
 	}
 	resp, err := req.RequestWith(ctx, o.to)
 	if err != nil {
 		return nil, err
 	}
-	resp.Resources = append(resp.Resources, refused...)
+	resp.Resources = append(resp.Resources, denied...)
 	return resp, nil
 }
 
-// guardOfConfig returns the resource whose ACLs guard some settings, and the code of a refusal.
-func guardOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceType, name string, code int16) {
+// aclResourceOfConfig returns the resource whose ACLs guard some settings, and the code of a refusal.
+func aclResourceOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceType, name string, code int16) {
 	switch r.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
 		return acl.Topic, r.ResourceName, kerr.TopicAuthorizationFailed.Code
@@ -115,15 +115,15 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 ) map[string]bool {
 	forbidden := map[string]bool{}
 	note := func(name string, operations int32) {
-		told := operations > 0 || operations == 0 && t == acl.Cluster
-		forbidden[name] = told && operations&(1<<op) == 0
+		reported := operations > 0 || operations == 0 && t == acl.Cluster
+		forbidden[name] = reported && operations&(1<<op) == 0
 	}
 	switch {
 	case len(names) == 0:
 	case t == acl.Topic:
 		req := MetadataRequest(names)
 		req.IncludeTopicAuthorizedOperations = true
-		if resp, err := req.RequestWith(ctx, Piecewise(to)); err == nil {
+		if resp, err := req.RequestWith(ctx, Chunked(to)); err == nil {
 			for _, topic := range resp.Topics {
 				if topic.Topic != nil {
 					note(*topic.Topic, topic.AuthorizedOperations)
@@ -132,7 +132,7 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 		}
 	case t == acl.Group:
 		req := kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}
-		if resp, err := req.RequestWith(ctx, Piecewise(to)); err == nil {
+		if resp, err := req.RequestWith(ctx, Chunked(to)); err == nil {
 			for _, g := range resp.Groups {
 				note(g.Group, g.AuthorizedOperations)
 			}

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// permitting is a broker that shows these authorized operations on the cluster.
-type permitting int32
+// brokerWithPermissions is a broker that shows these authorized operations on the cluster.
+type brokerWithPermissions int32
 
-func (p permitting) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (p brokerWithPermissions) Request(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if _, ok := req.(*kmsg.DescribeClusterRequest); ok {
 		return &kmsg.DescribeClusterResponse{ClusterAuthorizedOperations: int32(p)}, nil
 	}
@@ -23,7 +23,7 @@ func (p permitting) Request(_ context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 func TestOptionalQuestionIsAskedUnlessForbidden(t *testing.T) {
-	for broker, forbidden := range map[permitting]bool{0: true, 1 << acl.Describe: false, math.MinInt32: false} {
+	for broker, forbidden := range map[brokerWithPermissions]bool{0: true, 1 << acl.Describe: false, math.MinInt32: false} {
 		_, err := kmsg.NewPtrDescribeLogDirsRequest().RequestWith(t.Context(), Optional(broker))
 		if fault.IsDenied(err) != forbidden {
 			t.Errorf("with the operations %b: %v", broker, err)
@@ -31,12 +31,12 @@ func TestOptionalQuestionIsAskedUnlessForbidden(t *testing.T) {
 	}
 }
 
-// supporting is a broker that supports these requests, and grants nothing on the cluster.
-type supporting []int16
+// brokerWithAPIs is a broker that supports these requests, and grants nothing on the cluster.
+type brokerWithAPIs []int16
 
-func (s supporting) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (s brokerWithAPIs) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	if _, ok := req.(*kmsg.ApiVersionsRequest); !ok {
-		return permitting(0).Request(ctx, req)
+		return brokerWithPermissions(0).Request(ctx, req)
 	}
 	resp := &kmsg.ApiVersionsResponse{}
 	for _, key := range s {
@@ -47,7 +47,7 @@ func (s supporting) Request(ctx context.Context, req kmsg.Request) (kmsg.Respons
 
 // A broker of 0.8.0 would deny the request, and write that to its audit log.
 func TestGroupReportNeedsTheClusterPermissionOnlyOnOlderBrokers(t *testing.T) {
-	older := supporting{private.GroupLags.Key()}
+	older := brokerWithAPIs{private.GroupLags.Key()}
 	if _, err := private.GroupLags.Call(t.Context(), Optional(older), private.LagsRequest{}); !fault.IsDenied(err) {
 		t.Errorf("an older broker: %v", err)
 	}

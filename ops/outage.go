@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// outageCheck is how long a request may run before UnlessQuorumLost checks that most voters are
+// quorumCheckInterval is how long a request may run before UnlessQuorumLost checks that most voters are
 // alive.
-const outageCheck = time.Second
+const quorumCheckInterval = time.Second
 
 // UnlessQuorumLost calls ask, and cancels it once most voters are gone. Their partitions then get
 // no new leaders, so ask would wait for its timeout. The parameter what is the start of the error's
@@ -27,7 +27,7 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	lost := make(chan error, 1)
 	go func() { // its result is received below
 		defer close(lost)
-		for tick.Sleep(ctx.Done(), outageCheck) {
+		for tick.Sleep(ctx.Done(), quorumCheckInterval) {
 			sn, err := c.Optionally().Survey(ctx)
 			if err != nil || ctx.Err() != nil {
 				return // Apache Kafka, or the user may not ask
@@ -50,26 +50,26 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	return err
 }
 
-// Stale returns a warning if the brokers' metadata may be out of date, because the cluster has no
+// StaleWarning returns a warning if the brokers' metadata may be out of date, because the cluster has no
 // controller. It returns "" if the seeds know a controller, or if none answers. It needs no
 // permission, and costs one small request to each seed while all is well.
-func (c Client) Stale(ctx context.Context) string {
-	brief, cancel := context.WithTimeout(ctx, outageCheck)
+func (c Client) StaleWarning(ctx context.Context) string {
+	brief, cancel := context.WithTimeout(ctx, quorumCheckInterval)
 	defer cancel()
-	lacksController := func(m *kmsg.MetadataResponse) bool { return m != nil && m.Version > 0 && m.ControllerID < 0 }
-	if !slices.ContainsFunc(askSeeds(brief, c.Kafka), lacksController) {
+	hasNoController := func(m *kmsg.MetadataResponse) bool { return m != nil && m.Version > 0 && m.ControllerID < 0 }
+	if !slices.ContainsFunc(askSeeds(brief, c.Kafka), hasNoController) {
 		return ""
 	}
 	sn, err := c.Optionally().Survey(ctx)
 	if err != nil || sn.Controller >= 0 { // the user may not ask, or that seed is cut off from the others
 		return "a broker cannot reach a controller, so its information may be stale and it cannot make changes"
 	}
-	return sn.Stale()
+	return sn.StaleWarning()
 }
 
-// Split asks each seed for its cluster id, and returns nil if they agree. It needs no permission,
+// DetectSplit asks each seed for its cluster id, and returns nil if they agree. It needs no permission,
 // and works with Apache Kafka too.
-func (c Client) Split(ctx context.Context) health.Split {
+func (c Client) DetectSplit(ctx context.Context) health.SplitCluster {
 	if len(c.Seeds) < 2 {
 		return nil
 	}
@@ -78,13 +78,13 @@ func (c Client) Split(ctx context.Context) health.Split {
 		return nil // the caller's own client fails in the same way
 	}
 	defer all.Close()
-	var contacts []health.Contact
+	var contacts []health.ContactedBroker
 	for i, m := range askSeeds(ctx, all) {
 		if m != nil && m.ClusterID != nil {
-			contacts = append(contacts, health.Contact{Addr: c.Seeds[i], ClusterID: *m.ClusterID})
+			contacts = append(contacts, health.ContactedBroker{Addr: c.Seeds[i], ClusterID: *m.ClusterID})
 		}
 	}
-	return health.SplitOf(contacts)
+	return health.DetectSplit(contacts)
 }
 
 // askSeeds returns each seed's metadata without topics; nil for one that did not answer. A
@@ -92,7 +92,7 @@ func (c Client) Split(ctx context.Context) health.Split {
 func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, _ := askEach(ctx, cl.SeedBrokers(), func(ctx context.Context, b *kgo.Broker) (*kmsg.MetadataResponse, error) {
+	responses, _ := queryEach(ctx, cl.SeedBrokers(), func(ctx context.Context, b *kgo.Broker) (*kmsg.MetadataResponse, error) {
 		resp, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, b)
 		if err != nil {
 			return nil, err
@@ -100,5 +100,5 @@ func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
 		time.AfterFunc(stragglerTimeout, cancel)
 		return resp, nil
 	})
-	return answers
+	return responses
 }

@@ -24,7 +24,7 @@ func manyNames(n, length int) (names []string) {
 }
 
 func TestLongListsFitTheBrokersLimit(t *testing.T) {
-	broker := piecewise(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+	broker := chunkedRequestor(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 		if len(req.AppendTo(nil)) > 4<<20 {
 			return nil, io.EOF
 		}
@@ -45,7 +45,7 @@ func TestLongListsFitTheBrokersLimit(t *testing.T) {
 
 func TestLongListsTellAFailedRequestOnce(t *testing.T) {
 	names := manyNames(20_000, 100) // four pieces
-	got, failure := InPieces(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
+	got, failure := InChunks(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
 		if some[0] == names[0] {
 			return nil, &kadm.ShardErrors{Errs: slices.Repeat([]kadm.ShardError{{Err: io.EOF}}, len(some))}
 		}
@@ -59,9 +59,9 @@ func TestLongListsTellAFailedRequestOnce(t *testing.T) {
 	if parts, _ := errors.AsType[*kadm.ShardErrors](failure); len(got) != 15_000 || len(parts.Errs) != 1 {
 		t.Fatalf("%d results, %v", len(got), failure)
 	}
-	text := fault.Text(fault.Each(names, func(name string) error {
+	text := fault.Text(fault.ForEach(names, func(name string) error {
 		own, found := got[name]
-		return fault.About(name, fault.Item(found, own, failure))
+		return fault.Wrap(name, fault.ItemError(found, own, failure))
 	}))
 	if strings.Count(text, "EOF") != 1 || !strings.Contains(text, "and 4999 more") || !strings.HasPrefix(text, "4 errors") {
 		t.Errorf("%.1000s", text)
@@ -69,7 +69,7 @@ func TestLongListsTellAFailedRequestOnce(t *testing.T) {
 }
 
 func TestAChangeInPiecesKeepsItsEarlierOutcomes(t *testing.T) {
-	got, err := alterInPieces([][]string{{"a"}, {"b"}, {"c"}}, strings.Clone, func(some []string) ([]TopicOutcome, error) {
+	got, err := alterInChunks([][]string{{"a"}, {"b"}, {"c"}}, strings.Clone, func(some []string) ([]TopicOutcome, error) {
 		if some[0] == "b" {
 			return nil, io.EOF
 		}
@@ -85,14 +85,14 @@ func TestSettingsOfManyTopicsChangeInPieces(t *testing.T) {
 	for _, name := range manyNames(40_000, 200) {
 		req.Resources = append(req.Resources, AlterResource(TopicResource(name), TopicResource(name).Set("1", "k")))
 	}
-	broker := piecewise(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+	broker := chunkedRequestor(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 		if len(req.AppendTo(nil)) > 4<<20 {
 			return nil, io.EOF
 		}
 		n := len(req.(*kmsg.IncrementalAlterConfigsRequest).Resources)
 		return &kmsg.IncrementalAlterConfigsResponse{Resources: make([]kmsg.IncrementalAlterConfigsResponseResource, n)}, nil
 	})
-	if answers, err := alterConfigsInPieces(t.Context(), broker, req); err != nil || len(answers) != 40_000 {
-		t.Errorf("%d answers: %v", len(answers), err)
+	if responses, err := alterConfigsInChunks(t.Context(), broker, req); err != nil || len(responses) != 40_000 {
+		t.Errorf("%d answers: %v", len(responses), err)
 	}
 }

@@ -50,7 +50,7 @@ type Position struct {
 }
 
 // timeForm matches the beginning of an age with a unit, an ISO date or an HTTP date.
-var timeForm = pattern.Lazy(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
+var timeForm = pattern.New(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
 
 // IsTime reports whether a position is written as a time, valid or not. The @ is required only
 // before a number of milliseconds, which would otherwise be an offset.
@@ -131,13 +131,13 @@ func (c Client) Logs(ctx context.Context, topics []string,
 func retryFailover(ctx context.Context, timeout time.Duration, ask func() error) error {
 	changing := func(err error) bool {
 		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) ||
-			errors.Is(err, kerr.OffsetNotAvailable) || LostBroker(err)
+			errors.Is(err, kerr.OffsetNotAvailable) || IsBrokerLost(err)
 	}
-	return Retry{Retriable: changing, Pause: 20 * time.Millisecond, maxPause: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
+	return Retry{Retriable: changing, Backoff: 20 * time.Millisecond, maxBackoff: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }
 
-// LostBroker reports whether a request failed because its broker is gone. The metadata lists a killed broker for a moment.
-func LostBroker(err error) bool {
+// IsBrokerLost reports whether a request failed because its broker is gone. The metadata lists a killed broker for a moment.
+func IsBrokerLost(err error) bool {
 	if errors.As(err, new(*net.DNSError)) {
 		return false // a wrong advertised name, which waiting does not fix
 	}
@@ -147,13 +147,13 @@ func LostBroker(err error) bool {
 
 // RetryLostBroker repeats a request that goes to several brokers until a dead broker has left the
 // metadata. It leaves half of --timeout for the rest of the command.
-func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)) (answer T, err error) {
-	failover := Retry{Retriable: LostBroker, Pause: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
+func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)) (result T, err error) {
+	failover := Retry{Retriable: IsBrokerLost, Backoff: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
 	err = failover.Do(ctx, func() error {
-		answer, err = ask()
+		result, err = ask()
 		return err
 	})
-	return answer, err
+	return result, err
 }
 
 func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.IsolationLevel) ([]PartitionLog, error) {
@@ -161,7 +161,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	if err != nil {
 		return nil, err
 	}
-	starts, err := InPieces(ctx, c.Admin.ListStartOffsets, topics)
+	starts, err := InChunks(ctx, c.Admin.ListStartOffsets, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	if isolation == kgo.ReadCommitted() {
 		list = c.Admin.ListCommittedOffsets
 	}
-	ends, err := InPieces(ctx, list, topics)
+	ends, err := InChunks(ctx, list, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 		for _, p := range t.Partitions {
 			g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, p.Partition}, Leader: p.Leader, Epoch: p.LeaderEpoch}
 			if p.Leader < 0 {
-				return nil, fault.About(g.String(), kerr.LeaderNotAvailable)
+				return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
 			}
 			for _, side := range []struct {
 				from kadm.ListedOffsets
@@ -186,10 +186,10 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 			}{{starts, &g.Start}, {ends, &g.End}} {
 				o, ok := side.from.Lookup(g.Topic, g.Partition)
 				if !ok {
-					return nil, fault.About(g.String(), kerr.LeaderNotAvailable)
+					return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
 				}
 				if o.Err != nil {
-					return nil, fault.About(g.String(), o.Err)
+					return nil, fault.Wrap(g.String(), o.Err)
 				}
 				*side.to = o.Offset
 			}
@@ -219,7 +219,7 @@ func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (m
 		case beforeEnd:
 			out[g.TopicPartition] = max(g.Start, g.End-p.N)
 		case AfterStart:
-			out[g.TopicPartition] = Shifted(g.Start, p.N)
+			out[g.TopicPartition] = ShiftOffset(g.Start, p.N)
 		case PerPartition:
 			if n, ok := p.partitions[g.Partition]; ok {
 				out[g.TopicPartition] = n
@@ -241,8 +241,8 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 		return nil, fault.Invalidf("%s", err)
 	}
 	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
-	if timetext.MayBeOtherUnit(text) {
-		c.Warn(timetext.OtherUnitWarning, "@"+text)
+	if timetext.MayBeSecondsOrYear(text) {
+		c.Warn(timetext.WrongUnitWarning, "@"+text)
 	}
 	var topics []string
 	for _, g := range logs {
@@ -259,10 +259,10 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	for _, g := range logs {
 		o, ok := listed.Lookup(g.Topic, g.Partition)
 		if !ok {
-			return nil, fault.About(g.String(), kerr.LeaderNotAvailable)
+			return nil, fault.Wrap(g.String(), kerr.LeaderNotAvailable)
 		}
 		if o.Err != nil {
-			return nil, fault.About(g.String(), o.Err)
+			return nil, fault.Wrap(g.String(), o.Err)
 		}
 		out[g.TopicPartition] = min(o.Offset, g.End)
 		if o.Offset < 0 {
@@ -274,14 +274,14 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 
 // OffsetsAfter is kadm's ListOffsetsAfterMilli for any number of topics.
 func (c Client) OffsetsAfter(ctx context.Context, ms int64, topics []string) (kadm.ListedOffsets, error) {
-	return InPieces(ctx, func(ctx context.Context, some ...string) (kadm.ListedOffsets, error) {
+	return InChunks(ctx, func(ctx context.Context, some ...string) (kadm.ListedOffsets, error) {
 		return c.Admin.ListOffsetsAfterMilli(ctx, ms, some...)
 	}, topics)
 }
 
-// OfPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. A partition
+// SelectPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. A partition
 // that no topic has is an error.
-func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
+func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 	if wanted == nil {
 		return logs, nil
 	}
@@ -294,11 +294,11 @@ func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 	return kept, nil
 }
 
-// LatestRecords returns the largest timestamp of each partition (KIP-734). Partitions whose broker
+// MaxTimestamps returns the largest timestamp of each partition (KIP-734). Partitions whose broker
 // does not answer are missing from the result.
-func (c Client) LatestRecords(ctx context.Context, topics ...string) map[TopicPartition]int64 {
+func (c Client) MaxTimestamps(ctx context.Context, topics ...string) map[TopicPartition]int64 {
 	out := map[TopicPartition]int64{}
-	listed, err := InPieces(ctx, c.Admin.ListMaxTimestampOffsets, topics)
+	listed, err := InChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
 	if err != nil {
 		return out
 	}
@@ -313,7 +313,7 @@ func (c Client) LatestRecords(ctx context.Context, topics ...string) map[TopicPa
 // EligibleLeaders returns the eligible leader replicas (KIP-966), or nil if they are unavailable.
 func (c Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicPartition][]int32 {
 	out := map[TopicPartition][]int32{}
-	for _, some := range Pieces(topics, NameSize) {
+	for _, some := range Chunks(topics, NameSize) {
 		if c.addEligibleLeaders(ctx, out, some) != nil {
 			return nil
 		}
@@ -348,8 +348,8 @@ func (c Client) addEligibleLeaders(ctx context.Context, out map[TopicPartition][
 	}
 }
 
-// Shifted adds to an offset, saturating at the largest int64.
-func Shifted(offset, by int64) int64 {
+// ShiftOffset adds to an offset, saturating at the largest int64.
+func ShiftOffset(offset, by int64) int64 {
 	if by > 0 && offset > math.MaxInt64-by {
 		return math.MaxInt64
 	}

@@ -47,7 +47,7 @@ type Quota struct {
 
 // Quotas returns the quotas of the entities that include filter, sorted by entity.
 func (c Client) Quotas(ctx context.Context, filter QuotaEntity) ([]Quota, error) {
-	return describeQuotas(ctx, c.Via(c.Kafka), filter)
+	return describeQuotas(ctx, c.RequestorFor(c.Kafka), filter)
 }
 
 func describeQuotas(ctx context.Context, from kmsg.Requestor, filter QuotaEntity) ([]Quota, error) {
@@ -75,7 +75,7 @@ func describeQuotas(ctx context.Context, from kmsg.Requestor, filter QuotaEntity
 		quotas = append(quotas, q)
 	}
 	slices.SortFunc(quotas, func(a, b Quota) int { return cmp.Compare(a.Entity.String(), b.Entity.String()) })
-	return quotas, fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	return quotas, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // QuotaOf returns the limits that are set for exactly this entity.
@@ -106,9 +106,9 @@ func (c Client) AlterQuota(ctx context.Context, q Quota, validateOnly bool) erro
 	req.Entries, req.ValidateOnly = append(req.Entries, entry), validateOnly
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Entries) == 0 {
-		return cmp.Or(err, fault.ErrNoAnswer)
+		return cmp.Or(err, fault.ErrNoResult)
 	}
-	return fault.Kafka(resp.Entries[0].ErrorCode, resp.Entries[0].ErrorMessage)
+	return fault.FromCode(resp.Entries[0].ErrorCode, resp.Entries[0].ErrorMessage)
 }
 
 // WaitForQuota waits until every broker shows a change that AlterQuota made.
@@ -136,7 +136,7 @@ func (c Client) QuotaChange(q Quota) Change {
 	if caveat := q.Caveat(); caveat != "" {
 		c.Warn("%s", caveat)
 	}
-	return Validated(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
+	return ValidatedChange(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
 		func(ctx context.Context) error { return c.WaitForQuota(ctx, q) })
 }
 

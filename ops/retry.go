@@ -9,9 +9,9 @@ import (
 
 // Retry repeats a request with exponential backoff.
 type Retry struct {
-	Retriable       func(error) bool
-	Pause, maxPause time.Duration // the first pause; each is twice the one before, up to maxPause
-	Timeout         time.Duration // 0: until the context ends
+	Retriable           func(error) bool
+	Backoff, maxBackoff time.Duration // the first pause; each is twice the one before, up to maxBackoff
+	Timeout             time.Duration // 0: until the context ends
 }
 
 // Do calls f until it returns nil or an error that is not retriable, or the timeout or the context ends. It returns the last error of f.
@@ -20,7 +20,7 @@ func (a Retry) Do(ctx context.Context, f func() error) error {
 	if a.Timeout > 0 {
 		end = time.After(a.Timeout)
 	}
-	backoff := tick.Backoff{First: a.Pause, Max: max(a.Pause, a.maxPause)}
+	backoff := tick.Backoff{First: a.Backoff, Max: max(a.Backoff, a.maxBackoff)}
 	for n := 0; ; n++ {
 		err := f()
 		if err == nil || !a.Retriable(err) {
@@ -31,7 +31,7 @@ func (a Retry) Do(ctx context.Context, f func() error) error {
 			return err
 		case <-end:
 			return err
-		case <-time.After(backoff.Pause(n)):
+		case <-time.After(backoff.Delay(n)):
 		}
 	}
 }

@@ -2,11 +2,11 @@ package ops
 
 import "github.com/karstlog/karst/security/acl"
 
-// Rights lists the permitted operations by resource type.
-type Rights map[acl.ResourceType][]acl.Operation
+// Permissions lists the permitted operations by resource type.
+type Permissions map[acl.ResourceType][]acl.Operation
 
 // Roles are bundles of operations. The producer and the consumer are those of kafka-acls.
-var Roles = map[string]Rights{
+var Roles = map[string]Permissions{
 	"producer": {acl.Topic: {acl.Write, acl.Describe, acl.Create}, acl.TransactionalID: {acl.Write, acl.Describe}},
 	"consumer": {acl.Topic: {acl.Read, acl.Describe}, acl.Group: {acl.Read}},
 	"admin": {

@@ -34,12 +34,12 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 		}
 	}
 	ids := slices.Compact(slices.Sorted(maps.Values(leaders)))
-	answers, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Segments, error) {
+	responses, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (private.Segments, error) {
 		leader := Optional(c.Kafka.Broker(int(id)))
 		return private.DescribeSegments.Call(ctx, leader, private.SegmentsRequest{Topic: topic})
 	})
 	logs := map[int32]private.LogSegments{}
-	for i, a := range answers {
+	for i, a := range responses {
 		for _, l := range a.Logs {
 			if leader, ok := leaders[l.Partition]; ok && leader == ids[i] {
 				logs[l.Partition] = l
@@ -49,17 +49,17 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 	return logs
 }
 
-// gatherLargest fetches what the advice for nearly full disks needs. A failure is no health.Gap:
+// gatherLargest fetches what the advice for nearly full disks needs. A failure is no health.DataGap:
 // the findings stand, with general advice.
 func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []health.Check) {
-	disks := health.CrowdedDisks(s, checks)
+	disks := health.LowSpaceDisks(s, checks)
 	if len(disks) == 0 {
 		return
 	}
-	answers, _ := askEach(ctx, disks, func(ctx context.Context, d health.Crowded) (private.Segments, error) {
+	responses, _ := queryEach(ctx, disks, func(ctx context.Context, d health.LowSpaceDisk) (private.Segments, error) {
 		return private.DescribeSegments.Call(ctx, c.Kafka.Broker(int(d.Broker)), private.SegmentsRequest{Dirs: d.Paths})
 	})
-	for i, a := range answers {
+	for i, a := range responses {
 		disks[i].Largest = a.Logs
 	}
 	s.Crowded = disks

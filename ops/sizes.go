@@ -14,8 +14,8 @@ import (
 
 // Sizes holds the local sizes of leader replicas.
 type Sizes struct {
-	Bytes  map[TopicPartition]int64 // a missing size is unknown
-	Silent []int32                  // the brokers that did not respond
+	Bytes        map[TopicPartition]int64 // a missing size is unknown
+	Unresponsive []int32                  // the brokers that did not respond
 	// Denied means that a broker reports sizes only to users who may describe the cluster.
 	Denied bool
 	// Partial has the tiered topics whose size in the object store the user may not see.
@@ -39,7 +39,7 @@ func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 		names, asked = append(names, *t.Topic), append(asked, one)
 	}
 	ids, _ := c.Brokers(ctx) // without them all sizes are unknown
-	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) ([]replicaSize, error) {
+	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) ([]replicaSize, error) {
 		replicas, err := c.sizesInLogDirs(ctx, id, asked)
 		if errors.Is(err, kerr.ClusterAuthorizationFailed) {
 			return c.sizesOfTopics(ctx, id, names)
@@ -51,9 +51,9 @@ func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 		if fault.IsUnsupported(errs[i]) {
 			sizes.Denied = true
 		} else if errs[i] != nil {
-			sizes.Silent = append(sizes.Silent, id)
+			sizes.Unresponsive = append(sizes.Unresponsive, id)
 		}
-		for _, r := range answers[i] {
+		for _, r := range responses[i] {
 			if leaders[r.TopicPartition] == id {
 				sizes.Bytes[r.TopicPartition] = r.bytes
 			}
@@ -74,7 +74,7 @@ type replicaSize struct {
 func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.DescribeLogDirsRequestTopic,
 ) (replicas []replicaSize, _ error) {
 	req := kmsg.DescribeLogDirsRequest{Topics: topics}
-	resp, err := req.RequestWith(ctx, Optional(Piecewise(c.Kafka.Broker(int(broker)))))
+	resp, err := req.RequestWith(ctx, Optional(Chunked(c.Kafka.Broker(int(broker)))))
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.
 
 func (c Client) sizesOfTopics(ctx context.Context, broker int32, topics []string,
 ) (replicas []replicaSize, first error) {
-	for _, some := range Pieces(topics, NameSize) {
+	for _, some := range Chunks(topics, NameSize) {
 		a, err := c.describeTopics(ctx, broker, private.TopicsRequest{Topics: some})
 		first = cmp.Or(first, err)
 		for _, t := range a.Topics {

@@ -17,31 +17,31 @@ import (
 // stragglerTimeout is how long after the last answer a survey still waits for fenced brokers.
 const stragglerTimeout = 300 * time.Millisecond
 
-// NoAnswerError means that no broker described the cluster. Apache Kafka never does.
-type NoAnswerError struct{ Causes []error }
+// NoResponseError means that no broker described the cluster. Apache Kafka never does.
+type NoResponseError struct{ Causes []error }
 
-func (e *NoAnswerError) Error() string {
+func (e *NoResponseError) Error() string {
 	return fmt.Sprint("no broker returned a cluster description: ", errors.Join(e.Causes...))
 }
 
-func (e *NoAnswerError) Unwrap() []error { return e.Causes }
+func (e *NoResponseError) Unwrap() []error { return e.Causes }
 
 // Survey asks all brokers at once and keeps the newest description of the cluster. A silent broker
 // delays it until the cluster has fenced that broker, and by ResponseTimeout at most. If several
 // clusters answer, it describes that of the first seed, and sets Split.
 func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
-	sv := &survey{c: c, answers: make(chan surveyAnswer)}
+	sv := &survey{c: c, responses: make(chan surveyResponse)}
 	defer sv.close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if err := sv.askSeeds(ctx); err != nil {
 		return sv.sn, err
 	}
-	if err := sv.collectAnswers(ctx); err != nil {
+	if err := sv.collectResponses(ctx); err != nil {
 		return sv.sn, err
 	}
 	if len(sv.sn.Nodes) == 0 {
-		return sv.sn, &NoAnswerError{sv.errs}
+		return sv.sn, &NoResponseError{sv.errs}
 	}
 	slices.SortFunc(sv.sn.Brokers, func(a, b private.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return sv.sn, nil
@@ -49,15 +49,15 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 
 // survey is the state of one Survey call.
 type survey struct {
-	c       Client
-	sn      health.Cluster
-	source  target         // the broker whose answer is in sn.Cluster
-	asked   []string       // addresses, the seeds first
-	got     []surveyAnswer // without errors, in the order of asked
-	clients []*kgo.Client
-	answers chan surveyAnswer
-	pending int
-	errs    []error
+	c         Client
+	sn        health.Cluster
+	source    target           // the broker whose answer is in sn.Cluster
+	asked     []string         // addresses, the seeds first
+	got       []surveyResponse // without errors, in the order of asked
+	clients   []*kgo.Client
+	responses chan surveyResponse
+	pending   int
+	errs      []error
 }
 
 // target is a broker that is asked. addr is empty for a seed that has no advertised address.
@@ -66,7 +66,7 @@ type target struct {
 	addr   string
 }
 
-type surveyAnswer struct {
+type surveyResponse struct {
 	from    target
 	node    private.Node
 	cluster private.Cluster
@@ -112,30 +112,30 @@ func (sv *survey) ask(ctx context.Context, to target) {
 	go func() { // collect or close receives the answer
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
-		a := surveyAnswer{from: to}
-		if a.node, a.err = private.DescribeNode.Call(ctx, sv.c.Via(to.broker), private.Empty{}); a.err == nil {
+		a := surveyResponse{from: to}
+		if a.node, a.err = private.DescribeNode.Call(ctx, sv.c.RequestorFor(to.broker), private.Empty{}); a.err == nil {
 			a.cluster, a.err = private.DescribeCluster.Call(ctx, to.broker, private.Empty{})
 		}
-		sv.answers <- a
+		sv.responses <- a
 	}()
 }
 
-func (sv *survey) collectAnswers(ctx context.Context) error {
+func (sv *survey) collectResponses(ctx context.Context) error {
 	var stragglers <-chan time.Time
 	for began := time.Now(); sv.pending > 0; {
 		select {
-		case a := <-sv.answers:
+		case a := <-sv.responses:
 			sv.pending--
 			if a.err != nil {
 				sv.errs = append(sv.errs, a.err)
 				continue
 			}
 			stragglers = time.After(stragglerTimeout)
-			if err := sv.addAnswer(ctx, a); err != nil {
+			if err := sv.addResponse(ctx, a); err != nil {
 				return err
 			}
 		case <-stragglers:
-			if sv.sn.Controller >= 0 && sv.sn.Count("no answer") == 0 {
+			if sv.sn.Controller >= 0 && sv.sn.CountInState("no answer") == 0 {
 				return nil
 			}
 			if time.Since(began) < ResponseTimeout {
@@ -146,16 +146,16 @@ func (sv *survey) collectAnswers(ctx context.Context) error {
 	return nil
 }
 
-// addAnswer records a broker's answer, and asks those brokers in the answer that have not been
+// addResponse records a broker's answer, and asks those brokers in the answer that have not been
 // asked yet.
-func (sv *survey) addAnswer(ctx context.Context, a surveyAnswer) error {
-	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyAnswer) bool {
+func (sv *survey) addResponse(ctx context.Context, a surveyResponse) error {
+	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyResponse) bool {
 		return old.from == a.from && a.cluster.ClusterID != ""
 	}), a)
-	slices.SortStableFunc(sv.got, func(a, b surveyAnswer) int {
+	slices.SortStableFunc(sv.got, func(a, b surveyResponse) int {
 		return slices.Index(sv.asked, a.from.addr) - slices.Index(sv.asked, b.from.addr)
 	})
-	sv.mergeAnswers()
+	sv.mergeResponses()
 	for _, b := range sv.sn.Brokers {
 		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" {
 			continue
@@ -167,15 +167,15 @@ func (sv *survey) addAnswer(ctx context.Context, a surveyAnswer) error {
 	return nil
 }
 
-// mergeAnswers builds the result from the answers of the first seed's cluster. Brokers of other
+// mergeResponses builds the result from the answers of the first seed's cluster. Brokers of other
 // clusters use the same ids, and must not be mistaken for its members. The answer of a broker that
 // was too busy has no cluster id.
-func (sv *survey) mergeAnswers() {
+func (sv *survey) mergeResponses() {
 	sv.sn = health.Cluster{Nodes: map[int32]private.Node{}}
-	var contacts []health.Contact
+	var contacts []health.ContactedBroker
 	for _, a := range sv.got {
 		if id := a.cluster.ClusterID; id != "" {
-			contacts = append(contacts, health.Contact{Addr: cmp.Or(a.from.addr, "this broker"), ClusterID: id})
+			contacts = append(contacts, health.ContactedBroker{Addr: cmp.Or(a.from.addr, "this broker"), ClusterID: id})
 			if id != contacts[0].ClusterID {
 				continue
 			}
@@ -185,13 +185,13 @@ func (sv *survey) mergeAnswers() {
 			sv.sn.Cluster, sv.sn.Source, sv.source = a.cluster, a.from.addr, a.from
 		}
 	}
-	sv.sn.Split = health.SplitOf(contacts)
+	sv.sn.Split = health.DetectSplit(contacts)
 }
 
 // close waits for the outstanding requests to return. Their context must have ended.
 func (sv *survey) close() {
 	for range sv.pending {
-		<-sv.answers
+		<-sv.responses
 	}
 	for _, cl := range sv.clients {
 		cl.Close()
@@ -203,7 +203,7 @@ func (sv *survey) close() {
 func isNewerView(a, b private.Cluster) bool {
 	rank := func(c private.Cluster) int {
 		switch {
-		case c.Controller == c.AnsweredBy:
+		case c.Controller == c.RespondingBroker:
 			return 2
 		case c.Controller >= 0:
 			return 1

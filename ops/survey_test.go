@@ -14,12 +14,12 @@ import (
 // Broker 2 is suspended: it neither answers nor refuses.
 func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sv := &survey{asked: []string{"a", "b"}, answers: make(chan surveyAnswer, 1), pending: 2}
-		sv.answers <- surveyAnswer{node: private.Node{ID: 1}, cluster: private.Cluster{
+		sv := &survey{asked: []string{"a", "b"}, responses: make(chan surveyResponse, 1), pending: 2}
+		sv.responses <- surveyResponse{node: private.Node{ID: 1}, cluster: private.Cluster{
 			ClusterID: "c", Controller: 1, Brokers: []private.Broker{{ID: 1, Addr: "a", State: "alive"}, {ID: 2, Addr: "b", State: "fenced"}},
 		}}
-		timeout := time.AfterFunc(ResponseTimeout, func() { sv.answers <- surveyAnswer{err: context.DeadlineExceeded} })
-		if err := sv.collectAnswers(t.Context()); err != nil || !timeout.Stop() || sv.sn.Count("dead") != 1 {
+		timeout := time.AfterFunc(ResponseTimeout, func() { sv.responses <- surveyResponse{err: context.DeadlineExceeded} })
+		if err := sv.collectResponses(t.Context()); err != nil || !timeout.Stop() || sv.sn.CountInState("dead") != 1 {
 			t.Errorf("waited for the timeout, or: %v, %+v", err, sv.sn.Members())
 		}
 	})
@@ -28,15 +28,15 @@ func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 // The second seed answers first, with the same broker id and a higher term.
 func TestSurveyDescribesTheClusterOfTheFirstSeed(t *testing.T) {
 	sv := &survey{asked: []string{"a", "b"}}
-	for _, a := range []surveyAnswer{
+	for _, a := range []surveyResponse{
 		{from: target{addr: "b"}, node: private.Node{ID: 1, Version: "b"}, cluster: private.Cluster{ClusterID: "B", Term: 9}},
 		{from: target{addr: "a"}, node: private.Node{ID: 1, Version: "a"}, cluster: private.Cluster{ClusterID: "A"}},
 	} {
-		if err := sv.addAnswer(t.Context(), a); err != nil {
+		if err := sv.addResponse(t.Context(), a); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want := health.Split{{Addr: "a", ClusterID: "A"}, {Addr: "b", ClusterID: "B"}}
+	want := health.SplitCluster{{Addr: "a", ClusterID: "A"}, {Addr: "b", ClusterID: "B"}}
 	if sv.sn.ClusterID != "A" || sv.sn.Nodes[1].Version != "a" || !slices.Equal(sv.sn.Split, want) {
 		t.Errorf("%+v", sv.sn)
 	}

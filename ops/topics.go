@@ -53,7 +53,7 @@ func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]km
 			continue
 		}
 		if len(names) > 0 && t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code {
-			return nil, fault.About("topic "+*t.Topic, fault.Kafka(t.ErrorCode, nil))
+			return nil, fault.Wrap("topic "+*t.Topic, fault.FromCode(t.ErrorCode, nil))
 		}
 		if len(names) == 0 && t.IsInternal && !internal {
 			continue
@@ -67,7 +67,7 @@ func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]km
 
 // Metadata queries any broker, bypassing the client's cache. Without names it requests all topics.
 func (c Client) Metadata(ctx context.Context, names []string) (*kmsg.MetadataResponse, error) {
-	return MetadataRequest(names).RequestWith(ctx, Piecewise(c.Kafka))
+	return MetadataRequest(names).RequestWith(ctx, Chunked(c.Kafka))
 }
 
 func MetadataRequest(names []string) *kmsg.MetadataRequest {
@@ -84,13 +84,13 @@ func MetadataRequest(names []string) *kmsg.MetadataRequest {
 // TopicID writes an id as Kafka does.
 func TopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
-func MissingTopic(name string) error { return fault.About("topic "+name, kerr.UnknownTopicOrPartition) }
+func MissingTopic(name string) error { return fault.Wrap("topic "+name, kerr.UnknownTopicOrPartition) }
 
 func MissingPartition(tp TopicPartition) error {
-	return fault.About(tp.String(), kerr.UnknownTopicOrPartition)
+	return fault.Wrap(tp.String(), kerr.UnknownTopicOrPartition)
 }
 
-func SortedPlaces[V any](m map[TopicPartition]V) []TopicPartition {
+func SortedPartitions[V any](m map[TopicPartition]V) []TopicPartition {
 	var out []TopicPartition
 	for tp := range m {
 		out = append(out, tp)

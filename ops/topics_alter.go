@@ -19,7 +19,7 @@ type TopicOutcome struct {
 }
 
 // Failure is Err with the topic's name in front, or nil.
-func (o TopicOutcome) Failure() error { return fault.About("topic "+o.Topic, o.Err) }
+func (o TopicOutcome) Failure() error { return fault.Wrap("topic "+o.Topic, o.Err) }
 
 // CreateTopics returns an outcome for each topic, or the error of the whole request. With dry, the
 // controller only validates. Other brokers may not know the topics yet: see WaitForTopics.
@@ -33,7 +33,7 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 	size := func(t topic) int {
 		return TopicSize(t.Topic, int(t.NumPartitions)+len(t.ReplicaAssignment)+len(t.Configs))
 	}
-	return alterInPieces(Pieces(topics, size), func(t topic) string { return t.Topic },
+	return alterInChunks(Chunks(topics, size), func(t topic) string { return t.Topic },
 		func(some []topic) ([]TopicOutcome, error) { return c.createTopics(ctx, dry, some) })
 }
 
@@ -46,18 +46,18 @@ func settingsOf(topics ...kmsg.CreateTopicsRequestTopic) (settings []Alteration)
 	return settings
 }
 
-// alterInPieces stops at the first request that fails. If earlier ones have changed something, the
+// alterInChunks stops at the first request that fails. If earlier ones have changed something, the
 // failure becomes the outcome of the remaining topics.
-func alterInPieces[T any](pieces [][]T, name func(T) string, send func([]T) ([]TopicOutcome, error),
+func alterInChunks[T any](chunks [][]T, name func(T) string, send func([]T) ([]TopicOutcome, error),
 ) (all []TopicOutcome, _ error) {
-	for i, some := range pieces {
+	for i, some := range chunks {
 		outcomes, err := send(some)
 		if err != nil && i == 0 {
 			return nil, err
 		}
 		if err != nil {
-			for _, t := range slices.Concat(pieces[i:]...) {
-				all = append(all, TopicOutcome{Topic: name(t), Err: fault.Item(false, nil, err)})
+			for _, t := range slices.Concat(chunks[i:]...) {
+				all = append(all, TopicOutcome{Topic: name(t), Err: fault.ItemError(false, nil, err)})
 			}
 			break
 		}
@@ -76,7 +76,7 @@ func (c Client) createTopics(ctx context.Context, dry bool, topics []kmsg.Create
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		out = append(out, TopicOutcome{t.Topic, fault.Kafka(t.ErrorCode, t.ErrorMessage), t})
+		out = append(out, TopicOutcome{t.Topic, fault.FromCode(t.ErrorCode, t.ErrorMessage), t})
 	}
 	return out, nil
 }
@@ -88,7 +88,7 @@ func (c Client) AddPartitions(ctx context.Context, dry bool,
 ) ([]TopicOutcome, error) {
 	type topic = kmsg.CreatePartitionsRequestTopic
 	size := func(t topic) int { return TopicSize(t.Topic, int(t.Count)) }
-	return alterInPieces(Pieces(topics, size), func(t topic) string { return t.Topic },
+	return alterInChunks(Chunks(topics, size), func(t topic) string { return t.Topic },
 		func(some []topic) ([]TopicOutcome, error) { return c.addPartitions(ctx, dry, some) })
 }
 
@@ -102,22 +102,22 @@ func (c Client) addPartitions(ctx context.Context, dry bool, topics []kmsg.Creat
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		out = append(out, TopicOutcome{Topic: t.Topic, Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)})
+		out = append(out, TopicOutcome{Topic: t.Topic, Err: fault.FromCode(t.ErrorCode, t.ErrorMessage)})
 	}
 	return out, nil
 }
 
 // DeleteTopics deletes topics, and returns the outcomes as CreateTopics does. Other brokers may
-// still list the topics: see WaitForAbsence.
+// still list the topics: see WaitForTopicDeletion.
 func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutcome, error) {
-	return c.deleteIdentified(ctx, names, nil)
+	return c.deleteByID(ctx, names, nil)
 }
 
-// deleteIdentified deletes a topic by its id if ids has one, so that a newer topic of the same name
+// deleteByID deletes a topic by its id if ids has one, so that a newer topic of the same name
 // is safe.
-func (c Client) deleteIdentified(ctx context.Context, names []string, ids map[string][16]byte,
+func (c Client) deleteByID(ctx context.Context, names []string, ids map[string][16]byte,
 ) ([]TopicOutcome, error) {
-	return alterInPieces(Pieces(names, NameSize), func(name string) string { return name },
+	return alterInChunks(Chunks(names, NameSize), func(name string) string { return name },
 		func(some []string) ([]TopicOutcome, error) { return c.deleteTopics(ctx, some, ids) })
 }
 
@@ -138,7 +138,7 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)}
+		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: fault.FromCode(t.ErrorCode, t.ErrorMessage)}
 		if t.ErrorCode == kerr.UnknownTopicID.Code {
 			o.Err = ErrRecreated
 		}
@@ -147,12 +147,12 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 	return out, nil
 }
 
-// AllTopics reduces the result of CreateTopics, AddPartitions or DeleteTopics to its failures.
-func AllTopics(outcomes []TopicOutcome, err error) error {
+// TopicErrors reduces the result of CreateTopics, AddPartitions or DeleteTopics to its failures.
+func TopicErrors(outcomes []TopicOutcome, err error) error {
 	if err == nil && len(outcomes) == 0 {
-		return fault.ErrNoAnswer
+		return fault.ErrNoResult
 	}
-	return cmp.Or(err, fault.Each(outcomes, TopicOutcome.Failure))
+	return cmp.Or(err, fault.ForEach(outcomes, TopicOutcome.Failure))
 }
 
 func (c Client) timeoutMillis() int32 { return int32(c.Timeout.Milliseconds()) }

@@ -16,17 +16,17 @@ import (
 // TopicOutcome.Failure does.
 
 // TopicCreation creates topics, and waits for them with WaitForNewTopics.
-func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
-	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, onOutcome func(TopicOutcome) error) Change {
+	return topicChange(onOutcome, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		outcomes, err := c.CreateTopics(ctx, dry, topics...)
 		c.warnOfIneffective(settingsOf(topics...), createdTraits(outcomes))
 		return outcomes, err
 	}, c.WaitForNewTopics)
 }
 
-// TopicGrowth adds partitions.
-func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge func(TopicOutcome) error) Change {
-	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+// PartitionAddition adds partitions.
+func (c Client) PartitionAddition(topics []kmsg.CreatePartitionsRequestTopic, onOutcome func(TopicOutcome) error) Change {
+	return topicChange(onOutcome, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		outcomes, err := c.AddPartitions(ctx, dry, topics...)
 		if slices.ContainsFunc(outcomes, func(o TopicOutcome) bool { return o.Err == nil }) {
 			c.Warn("records with a key may be assigned to different partitions than before")
@@ -45,51 +45,51 @@ func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge fu
 // TopicDeletion has the steps of configops.Deletion, which also knows what is lost. undeletable
 // returns the result of Undeletable for the topics.
 func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, undeletable func() ([]TopicOutcome, error),
-	judge func(TopicOutcome) error,
+	onOutcome func(TopicOutcome) error,
 ) Change {
 	ids := map[string][16]byte{}
 	for _, t := range topics {
 		ids[*t.Topic] = t.TopicID
 	}
-	ch := topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+	ch := topicChange(onOutcome, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		names := slices.Sorted(maps.Keys(ids))
 		if !dry {
-			return c.deleteIdentified(ctx, names, ids)
+			return c.deleteByID(ctx, names, ids)
 		}
-		refused, err := undeletable()
+		rejected, err := undeletable()
 		var outcomes []TopicOutcome
 		for _, name := range names {
-			if !slices.ContainsFunc(refused, func(o TopicOutcome) bool { return o.Topic == name }) {
+			if !slices.ContainsFunc(rejected, func(o TopicOutcome) bool { return o.Topic == name }) {
 				outcomes = append(outcomes, TopicOutcome{Topic: name})
 			}
 		}
-		return append(outcomes, refused...), err
+		return append(outcomes, rejected...), err
 	}, func(ctx context.Context, names []string) error {
 		maps.DeleteFunc(ids, func(name string, _ [16]byte) bool { return !slices.Contains(names, name) })
-		return c.WaitForAbsence(ctx, ids)
+		return c.WaitForTopicDeletion(ctx, ids)
 	})
-	ch.Check = func(ctx context.Context) error {
-		refused, _ := undeletable() // after an error, the brokers decide
-		return c.checkDeletion(ctx, topics, refused)
+	ch.Precheck = func(ctx context.Context) error {
+		rejected, _ := undeletable() // after an error, the brokers decide
+		return c.checkDeletion(ctx, topics, rejected)
 	}
 	return ch
 }
 
-func topicChange(judge func(TopicOutcome) error, send func(context.Context, bool) ([]TopicOutcome, error),
+func topicChange(onOutcome func(TopicOutcome) error, send func(context.Context, bool) ([]TopicOutcome, error),
 	wait func(context.Context, []string) error,
 ) Change {
 	var accepted []string
-	return Validated(func(ctx context.Context, dry bool) error {
+	return ValidatedChange(func(ctx context.Context, dry bool) error {
 		outcomes, err := send(ctx, dry)
 		if err != nil || len(outcomes) == 0 {
-			return cmp.Or(err, fault.ErrNoAnswer)
+			return cmp.Or(err, fault.ErrNoResult)
 		}
 		for _, o := range outcomes {
 			if o.Err == nil {
 				accepted = append(accepted, o.Topic)
 			}
 		}
-		return Partly(len(accepted), fault.Each(outcomes, judge))
+		return PartialFailure(len(accepted), fault.ForEach(outcomes, onOutcome))
 	}, func(ctx context.Context) error {
 		if len(accepted) == 0 {
 			return nil

@@ -20,7 +20,7 @@ func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataRespon
 ) ([]kmsg.MetadataResponseTopic, error) {
 	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
-		return t.IsInternal || *t.Topic == config.UsualSchemasTopic || owned[*t.Topic] == "true"
+		return t.IsInternal || *t.Topic == config.DefaultSchemasTopic || owned[*t.Topic] == "true"
 	}), err
 }
 
@@ -35,7 +35,7 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 	if err != nil {
 		return nil, err
 	}
-	var refused []TopicOutcome
+	var rejected []TopicOutcome
 	for _, t := range topics {
 		o := TopicOutcome{Topic: *t.Topic}
 		switch {
@@ -48,13 +48,13 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 			o.Err = PolicyViolation(protection.CheckDeletion(o.Topic))
 		}
 		if o.Err != nil {
-			refused = append(refused, o)
+			rejected = append(rejected, o)
 		}
 	}
-	return refused, nil
+	return rejected, nil
 }
 
-// checkDeletion is Change.Check for topics. Unlike a dry run, which a reviewer with read-only access
+// checkDeletion is Change.Precheck for topics. Unlike a dry run, which a reviewer with read-only access
 // may use, it also requires the permission.
 func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataResponseTopic, undeletable []TopicOutcome,
 ) error {
@@ -67,14 +67,14 @@ func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataRespons
 	// Apache Kafka also accepts Delete on the cluster, which it does not report.
 	if len(forbidden) > 0 && c.isKarst(ctx) {
 		for name := range forbidden {
-			rejections[name] = fault.About("topic "+name, MissingPermission(acl.Delete, acl.Topic))
+			rejections[name] = fault.Wrap("topic "+name, MissingPermission(acl.Delete, acl.Topic))
 		}
 	}
 	var sorted []error
 	for _, name := range slices.Sorted(maps.Keys(rejections)) {
 		sorted = append(sorted, rejections[name])
 	}
-	return c.Foreseen(len(topics), sorted)
+	return c.PrecheckResult(len(topics), sorted)
 }
 
 // isKarst reports whether the brokers offer Karst's own requests to this client.

@@ -21,7 +21,7 @@ func (c Client) TopicValues(ctx context.Context, setting string, topics ...strin
 	for _, name := range topics {
 		req.Resources = append(req.Resources, TopicResource(name).Describe([]string{setting}).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, Optional(Piecewise(c.Kafka)))
+	resp, err := req.RequestWith(ctx, Optional(Chunked(c.Kafka)))
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (c Client) TopicValues(ctx context.Context, setting string, topics ...strin
 
 // Protection asks which of the topics are protected. It is for the requests that have no dry run or
 // no error message. A topic counts as unprotected if the brokers do not tell, also after an error.
-func (c Client) Protection(ctx context.Context, topics ...string) (controller.Protection, error) {
+func (c Client) Protection(ctx context.Context, topics ...string) (controller.TopicProtection, error) {
 	values, err := c.TopicValues(ctx, config.ProtectedTopics, topics...)
 	return func(topic string) bool { return values[topic] == "true" }, err
 }

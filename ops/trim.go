@@ -11,26 +11,26 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// Trimmed is the outcome of DeleteRecords for one partition.
-type Trimmed struct {
+// TrimResult is the outcome of DeleteRecords for one partition.
+type TrimResult struct {
 	Start int64 // the first offset that is left
 	Err   error
 }
 
 // DeleteRecords deletes the records before the offsets. Every partition has an outcome, also when
 // the error says that a request failed.
-func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]Trimmed, error) {
-	resp, err := SetInPieces(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
-		piece := kadm.Offsets{}
+func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]TrimResult, error) {
+	resp, err := PartitionsInChunks(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
+		chunk := kadm.Offsets{}
 		for t := range topics {
-			piece[t] = before[t]
+			chunk[t] = before[t]
 		}
-		return c.Admin.DeleteRecords(ctx, piece)
+		return c.Admin.DeleteRecords(ctx, chunk)
 	}, before.TopicsSet())
-	out := map[TopicPartition]Trimmed{}
+	out := map[TopicPartition]TrimResult{}
 	before.Each(func(o kadm.Offset) {
 		r, found := resp.Lookup(o.Topic, o.Partition)
-		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = Trimmed{r.LowWatermark, fault.Item(found, r.Err, err)}
+		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = TrimResult{r.LowWatermark, fault.ItemError(found, r.Err, err)}
 	})
 	return out, err
 }
@@ -54,7 +54,7 @@ func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Pos
 			return err
 		})
 		if err != nil {
-			return nil, fault.About(g.String(), err)
+			return nil, fault.Wrap(g.String(), err)
 		}
 		logs = append(logs, g)
 	}
@@ -67,8 +67,8 @@ func (c Client) listOffset(ctx context.Context, tp TopicPartition, timestamp int
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: tp.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
-		return 0, cmp.Or(err, fault.ErrNoAnswer)
+		return 0, cmp.Or(err, fault.ErrNoResult)
 	}
-	answer := resp.Topics[0].Partitions[0]
-	return answer.Offset, fault.Kafka(answer.ErrorCode, nil)
+	result := resp.Topics[0].Partitions[0]
+	return result.Offset, fault.FromCode(result.ErrorCode, nil)
 }

@@ -83,8 +83,8 @@ func GroupText(g private.TopicGroup) string {
 	return fmt.Sprintf("%s (%s, %s)", g.Group, g.Type, humanize.Count(g.Members, "member"))
 }
 
-// WhyUnavailable says why a broker has not answered one of Karst's own requests.
-func WhyUnavailable(broker int32, err error) string {
+// UnavailableReason says why a broker has not answered one of Karst's own requests.
+func UnavailableReason(broker int32, err error) string {
 	switch {
 	case fault.IsUnsupported(err):
 		return "a broker runs Apache Kafka or an older version of Karst, which does not report this"
@@ -107,7 +107,7 @@ type UsageQuery struct {
 func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage, supported bool) {
 	all, supported = make(map[string]*Usage, len(q.Partitions)), true
 	var undated []string
-	for _, some := range Pieces(slices.Collect(maps.Keys(q.Partitions)), NameSize) {
+	for _, some := range Chunks(slices.Collect(maps.Keys(q.Partitions)), NameSize) {
 		r := c.askUsage(ctx, q.Brokers, private.TopicsRequest{Topics: some, Usage: true, GroupNames: q.GroupNames})
 		supported = supported && !slices.ContainsFunc(r.errs, fault.IsUnsupported)
 		undated = append(undated, r.addTo(all, some, q.Partitions)...)
@@ -120,9 +120,9 @@ func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage,
 
 // topicResponses holds the outcome of a DescribeTopics request for each broker.
 type topicResponses struct {
-	brokers []int32
-	answers []private.Topics
-	errs    []error
+	brokers   []int32
+	responses []private.Topics
+	errs      []error
 }
 
 func (c Client) describeTopics(ctx context.Context, broker int32, q private.TopicsRequest) (private.Topics, error) {
@@ -131,14 +131,14 @@ func (c Client) describeTopics(ctx context.Context, broker int32, q private.Topi
 }
 
 func (c Client) askUsage(ctx context.Context, brokers []int32, q private.TopicsRequest) topicResponses {
-	const attempts, pause = 10, 100 * time.Millisecond
+	const attempts, delay = 10, 100 * time.Millisecond
 	r := topicResponses{brokers: brokers}
 	for attempt := 1; ; attempt++ {
-		r.answers, r.errs = askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Topics, error) {
+		r.responses, r.errs = queryEach(ctx, brokers, func(ctx context.Context, id int32) (private.Topics, error) {
 			return c.describeTopics(ctx, id, q)
 		})
 		loading := !r.coverAllGroups() && errors.Join(r.errs...) == nil
-		if !loading || !q.GroupNames || attempt == attempts || !tick.Sleep(ctx.Done(), pause) {
+		if !loading || !q.GroupNames || attempt == attempts || !tick.Sleep(ctx.Done(), delay) {
 			return r
 		}
 	}
@@ -148,7 +148,7 @@ func (c Client) askUsage(ctx context.Context, brokers []int32, q private.TopicsR
 func (r topicResponses) coverAllGroups() bool {
 	var covered []int32
 	total := 0
-	for _, a := range r.answers {
+	for _, a := range r.responses {
 		covered, total = append(covered, a.Coordinated...), max(total, a.OffsetsPartitions)
 	}
 	slices.Sort(covered)
@@ -159,7 +159,7 @@ func (r topicResponses) coverAllGroups() bool {
 func (r topicResponses) firstFailure() string {
 	for i, err := range r.errs {
 		if err != nil {
-			return WhyUnavailable(r.brokers[i], err)
+			return UnavailableReason(r.brokers[i], err)
 		}
 	}
 	return ""
@@ -169,7 +169,7 @@ func (r topicResponses) groupsMissing() (reasons []string) {
 	if !r.coverAllGroups() {
 		reasons = append(reasons, cmp.Or(r.firstFailure(), "a group coordinator is loading or unavailable"))
 	}
-	for i, a := range r.answers {
+	for i, a := range r.responses {
 		if r.errs[i] == nil && !a.SeesAllGroups {
 			return append(reasons, HiddenGroups)
 		}
@@ -182,7 +182,7 @@ func (r topicResponses) groupsMissing() (reasons []string) {
 // in the object store.
 func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions map[string]int) (undated []string) {
 	parts := make(map[string][]private.Topic, len(topics))
-	for _, a := range r.answers {
+	for _, a := range r.responses {
 		for _, t := range a.Topics {
 			parts[t.Name] = append(parts[t.Name], t)
 		}
@@ -220,7 +220,7 @@ func (c Client) addRecordTimestamps(ctx context.Context, all map[string]*Usage, 
 ) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	listed, err := InPieces(ctx, c.Admin.ListMaxTimestampOffsets, topics)
+	listed, err := InChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
 	for _, topic := range topics {
 		ms, failure := largestTimestamp(listed[topic], partitions[topic])
 		u := all[topic]
@@ -238,7 +238,7 @@ func largestTimestamp(listed map[int32]kadm.ListedOffset, partitions int) (int64
 	largest := int64(-1)
 	for p := range int32(partitions) {
 		o, ok := listed[p]
-		if err := fault.Item(ok, o.Err, nil); err != nil {
+		if err := fault.ItemError(ok, o.Err, nil); err != nil {
 			return 0, err
 		}
 		largest = max(largest, o.Timestamp)

@@ -17,7 +17,7 @@ type Credentials map[scram.Mechanism]int32
 
 // Users returns those of the named users that exist, or all users if none is named.
 func (c Client) Users(ctx context.Context, names ...string) (map[string]Credentials, error) {
-	return describeUsers(ctx, c.Via(c.Kafka), names...)
+	return describeUsers(ctx, c.RequestorFor(c.Kafka), names...)
 }
 
 func describeUsers(ctx context.Context, from kmsg.Requestor, names ...string) (map[string]Credentials, error) {
@@ -35,14 +35,14 @@ func describeUsers(ctx context.Context, from kmsg.Requestor, names ...string) (m
 			continue
 		}
 		if r.ErrorCode != 0 {
-			return nil, fault.Kafka(r.ErrorCode, r.ErrorMessage)
+			return nil, fault.FromCode(r.ErrorCode, r.ErrorMessage)
 		}
 		users[r.User] = Credentials{}
 		for _, c := range r.CredentialInfos {
 			users[r.User][scram.Mechanism(c.Mechanism)] = c.Iterations
 		}
 	}
-	return users, fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	return users, fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 }
 
 // SetPassword stores one credential. The protocol allows only one change per user in a request.
@@ -63,7 +63,7 @@ func (c Client) alterUser(ctx context.Context, user string, deletions []kadm.Del
 ) error {
 	results, err := c.Admin.AlterUserSCRAMs(ctx, deletions, upserts)
 	r, found := results[user]
-	return fault.Item(found, fault.WithMessage(r.Err, r.ErrMessage), err)
+	return fault.ItemError(found, fault.WithMessage(r.Err, r.ErrMessage), err)
 }
 
 // WaitForUser waits until every broker shows the iteration counts; 0 stands for a deleted credential.
@@ -88,6 +88,6 @@ func (c Client) WaitForToken(ctx context.Context, t kadm.DelegationToken, change
 				return !changed || shown.ExpiryTimestamp == t.ExpiryTimestamp.UnixMilli(), nil
 			}
 		}
-		return changed || t.ExpiryTimestamp.Before(c.Now()), fault.Kafka(resp.ErrorCode, nil)
+		return changed || t.ExpiryTimestamp.Before(c.Now()), fault.FromCode(resp.ErrorCode, nil)
 	})
 }

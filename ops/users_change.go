@@ -41,14 +41,14 @@ func CheckNewUser(name string) error {
 // MissingUser is the error for a name that has no credentials.
 func MissingUser(name string) error {
 	return &fault.Error{
-		Kind: fault.NotFound, Text: "there is no user " + humanize.ShellWord(name),
+		Kind: fault.NotFound, Text: "there is no user " + humanize.ShellQuote(name),
 		Advice: "`kctl user list` shows the existing users",
 	}
 }
 
-// Renewed returns the credentials that a new password gets: all that the user has, so that none
+// ForNewPassword returns the credentials that a new password gets: all that the user has, so that none
 // keeps the old password, or every mechanism for a new user.
-func (have Credentials) Renewed() Credentials {
+func (have Credentials) ForNewPassword() Credentials {
 	want := Credentials{}
 	for _, m := range scram.Mechanisms {
 		if have[m] != 0 || len(have) == 0 {
@@ -63,7 +63,7 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 	mechanisms := slices.Sorted(maps.Keys(have))
 	for i, m := range mechanisms {
 		if err := change(m); err != nil && i > 0 {
-			return fault.About(fmt.Sprintf("changed %s but not %s", mechanisms[0], m), err)
+			return fault.Wrap(fmt.Sprintf("changed %s but not %s", mechanisms[0], m), err)
 		} else if err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ func (c Client) UserCreation(user string, have, want Credentials, password func(
 		}
 	}
 	ch := c.PasswordChange(user, have, want, password)
-	ch.Word, ch.Ordered, ch.Reversible = user, true, true
+	ch.ApprovalWord, ch.Explicit, ch.Reversible = user, true, true
 	ch.Losses = func(ctx context.Context) ([]string, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
@@ -110,14 +110,14 @@ func (a ACLs) InheritedBy(user string) (lines []string) {
 		lines = append(lines, fmt.Sprintf("user %s will inherit %s", user, humanize.Count(len(own)-shown, "more ACL")))
 	}
 	return append(lines, "if these ACLs were meant for an earlier user, delete them with `kctl acl delete --principal "+
-		humanize.ShellWord(principal)+"`")
+		humanize.ShellQuote(principal)+"`")
 }
 
 // PasswordChange stores a user's credentials. A dry run does not call password. That function may
 // ask a person, so the timeout begins when it has returned.
 func (c Client) PasswordChange(user string, have, want Credentials, password func() (string, error)) Change {
 	return Change{
-		Unbounded: true,
+		NoTimeout: true,
 		Apply: func(ctx context.Context) error {
 			text, err := password()
 			if err != nil || text == "" {
@@ -127,7 +127,7 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 			defer cancel()
 			err = want.each(func(m scram.Mechanism) error { return c.SetPassword(ctx, user, m, want[m], text) })
 			if err == nil && len(have) > 0 {
-				c.warnOfSessionsLeft(user)
+				c.warnOfRemainingSessions(user)
 			}
 			return err
 		},
@@ -143,16 +143,16 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 }
 
 // UserDeletion deletes a user and ends its logins, and stores the brokers' answer. Brokers that
-// cannot end logins only delete the credentials. removed is as for WarnOfAccessLeft.
-func (c Client) UserDeletion(user string, have Credentials, answer *Revocation, removed ...acl.Binding,
+// cannot end logins only delete the credentials. removed is as for WarnOfRemainingAccess.
+func (c Client) UserDeletion(user string, have Credentials, result *Revocation, removed ...acl.Binding,
 ) (Change, error) {
 	if len(have) == 0 {
 		return Change{}, MissingUser(user)
 	}
-	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, answer, removed...)
+	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, result, removed...)
 	onlyCredentials := false
 	return Change{
-		Losses: Loses("user " + user + " will no longer be able to log in"), Word: user, Rehearse: revoke.Rehearse,
+		Losses: KnownLosses("user " + user + " will no longer be able to log in"), ApprovalWord: user, DryRun: revoke.DryRun,
 		Apply: func(ctx context.Context) error {
 			err := revoke.Apply(ctx)
 			if onlyCredentials = errors.Is(err, ErrCannotRevoke); !onlyCredentials {
@@ -180,7 +180,7 @@ func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
 	if kind, rest, typed := strings.Cut(name, ":"); typed && strings.EqualFold(strings.TrimSpace(kind), "User") {
 		bare = rest
 	}
-	switch meant := strings.TrimPrefix(acl.LikelyMeant("User:"+bare), "User:"); {
+	switch meant := strings.TrimPrefix(acl.NormalizePrincipal("User:"+bare), "User:"); {
 	case err != nil || undo:
 	case name == acl.Wildcard || strings.HasPrefix(given, acl.GroupPrefix): // only ACLs have these spellings
 		err = fault.Invalidf("%s is not a single user; revoke each user separately, or block them all with `kctl acl "+
@@ -193,38 +193,38 @@ func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
 }
 
 // RevocationChange is Revoke as a change, which stores the brokers' answer.
-func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation, removed ...acl.Binding) Change {
+func (c Client) RevocationChange(q private.RevokeRequest, result *Revocation, removed ...acl.Binding) Change {
 	ch := Change{
-		Word: strings.TrimPrefix(q.Principal, "User:"), Ordered: true,
-		Rehearse: func(ctx context.Context) error {
-			c.WarnOfAccessLeft(ctx, q, removed...)
+		ApprovalWord: strings.TrimPrefix(q.Principal, "User:"), Explicit: true,
+		DryRun: func(ctx context.Context) error {
+			c.WarnOfRemainingAccess(ctx, q, removed...)
 			return nil
 		},
 		Apply: func(ctx context.Context) (err error) {
-			c.WarnOfAccessLeft(ctx, q, removed...)
-			if *answer, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
+			c.WarnOfRemainingAccess(ctx, q, removed...)
+			if *result, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
 				return &fault.Error{
 					Kind: fault.Precondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
 				}
 			}
-			if remarks := answer.Remarks(); remarks != "" {
+			if remarks := result.Warning(); remarks != "" {
 				c.Warn("%s", remarks)
 			}
 			return err
 		},
 		Confirm: func(context.Context) error {
-			if len(answer.Unreached) == 0 {
+			if len(result.Unreachable) == 0 {
 				return nil
 			}
 			return &fault.Error{
 				Kind: fault.Timeout, Text: "the change was saved, but has not been confirmed by " +
-					health.BrokerList(answer.Unreached),
+					health.BrokerList(result.Unreachable),
 				Advice: "`kctl cluster status` shows the brokers",
 			}
 		},
 	}
 	if !q.Undo {
-		ch.Losses = Loses(ch.Word + " will lose its connections, console sessions and tokens, but can authenticate " +
+		ch.Losses = KnownLosses(ch.ApprovalWord + " will lose its connections, console sessions and tokens, but can authenticate " +
 			"again with a valid password or certificate, or with a newly issued OAuth token")
 	}
 	return ch

@@ -12,7 +12,7 @@ import (
 // cluster, and fails on Apache Kafka.
 func (c Client) HasPassword(ctx context.Context, user string, have Credentials, password string) (bool, error) {
 	for m, iterations := range have {
-		q := private.PasswordQuestion{User: user, Mechanism: int8(m)}
+		q := private.CheckPasswordRequest{User: user, Mechanism: int8(m)}
 		a, err := private.CheckPassword.Call(ctx, c.Kafka, q)
 		if err = cmp.Or(err, a.Err()); err != nil {
 			return false, err

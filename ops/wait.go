@@ -25,30 +25,30 @@ func (c Client) WaitForMetadata(ctx context.Context) error {
 	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not tell
 	want := sn.Applied
 	lags := func(b private.Broker) bool {
-		n, answers := sn.Nodes[b.ID]
-		return answers && n.Applied < want && (b.State == "alive" || b.State == "draining")
+		n, responded := sn.Nodes[b.ID]
+		return responded && n.Applied < want && (b.State == "alive" || b.State == "draining")
 	}
 	for slices.ContainsFunc(sn.Brokers, lags) || len(sn.Nodes) == 0 && ctx.Err() != nil {
 		if tick.Sleep(ctx.Done(), 25*time.Millisecond) {
 			sn, _ = c.Optionally().Survey(ctx) // likewise
 		}
 		if ctx.Err() != nil { // the broker that lags may only seem silent now
-			return fault.About("the change was made, but is not yet visible on every broker", ctx.Err())
+			return fault.Wrap("the change was made, but is not yet visible on every broker", ctx.Err())
 		}
 	}
 	return nil
 }
 
-// WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
+// WaitOnAllBrokers polls every live broker until seen returns true or the command times out. The next command then sees the change on any
 // broker.
-func (c Client) WaitEverywhere(ctx context.Context, what string,
+func (c Client) WaitOnAllBrokers(ctx context.Context, what string,
 	seen func(context.Context, int32, *kgo.Broker) (bool, error),
 ) error {
 	brokers, err := c.Brokers(ctx)
 	if err != nil {
 		return err
 	}
-	backoff, pauses := tick.Backoff{First: 5 * time.Millisecond, Max: 250 * time.Millisecond}, 0
+	backoff, attempts := tick.Backoff{First: 5 * time.Millisecond, Max: 250 * time.Millisecond}, 0
 	for _, id := range brokers {
 		for {
 			ok, err := seen(ctx, id, c.Kafka.Broker(int(id)))
@@ -60,10 +60,10 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 					break // the broker has died since; it catches up before it serves again
 				}
 			}
-			if err != nil && !kerr.IsRetriable(err) && !LostBroker(err) && ctx.Err() == nil {
+			if err != nil && !kerr.IsRetriable(err) && !IsBrokerLost(err) && ctx.Err() == nil {
 				return err
 			}
-			if !tick.Sleep(ctx.Done(), backoff.Pause(pauses)) {
+			if !tick.Sleep(ctx.Done(), backoff.Delay(attempts)) {
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return ctx.Err()
 				}
@@ -75,7 +75,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 						"use --no-wait",
 				}
 			}
-			pauses++
+			attempts++
 		}
 	}
 	return nil
@@ -85,7 +85,7 @@ func (c Client) WaitEverywhere(ctx context.Context, what string,
 // partitions, all with a leader.
 func (c Client) WaitForTopics(ctx context.Context, names []string, partitions int) error {
 	const what = "the topic and its partition leaders"
-	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	return c.WaitOnAllBrokers(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := MetadataOf(ctx, b, names)
 		if err != nil {
 			return false, err
@@ -111,7 +111,7 @@ func (c Client) WaitForNewTopics(ctx context.Context, names []string) error {
 	}
 	open := false
 	const what = "that the partition leaders have opened their logs"
-	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (_ bool, err error) {
+	return c.WaitOnAllBrokers(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (_ bool, err error) {
 		if !open {
 			open, err = c.leadersHaveLogs(ctx, b, names)
 		}
@@ -145,7 +145,7 @@ func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []stri
 		}
 	}
 	for id, req := range requests {
-		resp, err := req.RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
+		resp, err := req.RequestWith(ctx, Chunked(c.Kafka.Broker(int(id))))
 		if err != nil {
 			return false, err
 		}
@@ -177,16 +177,16 @@ func (c Client) WaitForLeaders(ctx context.Context, names []string) error {
 		return t.ErrorCode != 0 && t.ErrorCode != kerr.TopicAuthorizationFailed.Code ||
 			slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 })
 	}
-	return c.WaitEverywhere(ctx, "the topics", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	return c.WaitOnAllBrokers(ctx, "the topics", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := MetadataOf(ctx, b, names)
 		return err == nil && !slices.ContainsFunc(resp.Topics, missing), err
 	})
 }
 
-// WaitForAbsence waits until no broker knows the topics. A topic made anew under the same name counts as gone.
-func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) error {
+// WaitForTopicDeletion waits until no broker knows the topics. A topic made anew under the same name counts as gone.
+func (c Client) WaitForTopicDeletion(ctx context.Context, ids map[string][16]byte) error {
 	const what = "that the topic was deleted"
-	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	return c.WaitOnAllBrokers(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := MetadataOf(ctx, b, slices.Sorted(maps.Keys(ids)))
 		if err != nil {
 			return false, err
@@ -201,14 +201,14 @@ func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) err
 }
 
 func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.MetadataResponse, error) {
-	return MetadataRequest(names).RequestWith(ctx, piecewise(b.RetriableRequest))
+	return MetadataRequest(names).RequestWith(ctx, chunkedRequestor(b.RetriableRequest))
 }
 
 // WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.
 func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]*string) error {
 	// A broker omits a cluster default that it has not applied yet, but also one that it does not know.
-	isDefault, patience := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
-	return c.WaitEverywhere(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
+	isDefault, graceEnd := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
+	return c.WaitOnAllBrokers(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
 		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
 			return true, nil // only the broker itself answers for its settings
 		}
@@ -217,7 +217,7 @@ func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]
 			return false, err
 		}
 		for _, res := range resp.(*kmsg.DescribeConfigsResponse).Resources {
-			if res.ErrorCode != 0 || isDefault && omitsAny(res.Configs, want) && time.Now().Before(patience) {
+			if res.ErrorCode != 0 || isDefault && omitsAny(res.Configs, want) && time.Now().Before(graceEnd) {
 				return false, nil
 			}
 			for _, c := range res.Configs {
@@ -246,10 +246,10 @@ func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r
 	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
 }
 
-// waitWhileAllowed is WaitEverywhere for changes that may revoke the caller's login or Describe
+// waitWhileAllowed is WaitOnAllBrokers for changes that may revoke the caller's login or Describe
 // permission.
 func (c Client) waitWhileAllowed(ctx context.Context, what string, seen func(*kgo.Broker) (bool, error)) error {
-	return c.WaitEverywhere(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	return c.WaitOnAllBrokers(ctx, what, func(_ context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		ok, err := seen(b)
 		return ok && err == nil || fault.IsDenied(err), err
 	})

@@ -15,7 +15,7 @@ import (
 // started.
 type Writers struct {
 	// ByTopic has the writers that were last active first. It is nil if no broker has answered.
-	ByTopic map[string][]private.Writer
+	ByTopic map[string][]private.ProducerStats
 	// Missing has a sentence for each reason why writers may be missing.
 	Missing []string
 }
@@ -24,19 +24,19 @@ type Writers struct {
 // may have been a leader.
 func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
-	answers, errs := askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Writers, error) {
+	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (private.ProducerStatsResponse, error) {
 		b := Optional(c.Broker(id))
-		var sum private.Writers
-		for _, some := range Pieces(topics, NameSize) {
-			a, err := private.DescribeWriters.Call(ctx, b, private.WritersRequest{Topics: some})
+		var sum private.ProducerStatsResponse
+		for _, some := range Chunks(topics, NameSize) {
+			a, err := private.DescribeProducerStats.Call(ctx, b, private.ProducerStatsRequest{Topics: some})
 			if err = cmp.Or(err, a.Err()); err != nil {
 				return sum, err
 			}
-			sum.Writers, sum.Partial, sum.OwnOnly = append(sum.Writers, a.Writers...), a.Partial, a.OwnOnly
+			sum.Producers, sum.Partial, sum.OwnOnly = append(sum.Producers, a.Producers...), a.Partial, a.OwnOnly
 		}
 		return sum, nil
 	})
-	var all []private.Writer
+	var all []private.ProducerStats
 	for i, id := range brokers {
 		switch err := errs[i]; {
 		case fault.IsDenied(err):
@@ -45,12 +45,12 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d does not track producers", id))
 		case err != nil:
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d did not respond", id))
-		case answers[i].Partial:
+		case responses[i].Partial:
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d has more producers than it can track", id))
 		}
-		all = append(all, answers[i].Writers...)
+		all = append(all, responses[i].Producers...)
 	}
-	if slices.ContainsFunc(answers, func(a private.Writers) bool { return a.OwnOnly }) {
+	if slices.ContainsFunc(responses, func(a private.ProducerStatsResponse) bool { return a.OwnOnly }) {
 		out.Missing = append(out.Missing,
 			"listing the producers of other users requires the Describe permission on the cluster")
 	}
@@ -70,15 +70,15 @@ func ClientText(c private.Client) string {
 }
 
 // sumWriters adds up what several brokers report of one client and topic.
-func sumWriters(all []private.Writer) map[string][]private.Writer {
+func sumWriters(all []private.ProducerStats) map[string][]private.ProducerStats {
 	type key struct {
 		private.Client
 		topic string
 	}
-	sums := map[key]private.Writer{}
+	sums := map[key]private.ProducerStats{}
 	for _, w := range all {
 		if old, ok := sums[key{w.Client, w.Topic}]; ok {
-			w.Records, w.Bytes, w.Refusals = w.Records+old.Records, w.Bytes+old.Bytes, w.Refusals+old.Refusals
+			w.Records, w.Bytes, w.ErrorCount = w.Records+old.Records, w.Bytes+old.Bytes, w.ErrorCount+old.ErrorCount
 			w.RecordRate, w.ByteRate = w.RecordRate+old.RecordRate, w.ByteRate+old.ByteRate
 			if w.Throttles == 0 || old.Throttles > 0 && old.ThrottledAgoMs < w.ThrottledAgoMs {
 				w.ThrottledAgoMs = old.ThrottledAgoMs
@@ -87,21 +87,21 @@ func sumWriters(all []private.Writer) map[string][]private.Writer {
 			if newerAge(w.WroteAgoMs, old.WroteAgoMs) == old.WroteAgoMs {
 				w.WroteAgoMs, w.Acks = old.WroteAgoMs, old.Acks
 			}
-			if newerAge(w.RefusedAgoMs, old.RefusedAgoMs) == old.RefusedAgoMs {
-				w.RefusedAgoMs, w.Error = old.RefusedAgoMs, old.Error
+			if newerAge(w.ErrorAgoMs, old.ErrorAgoMs) == old.ErrorAgoMs {
+				w.ErrorAgoMs, w.Error = old.ErrorAgoMs, old.Error
 			}
 		}
 		sums[key{w.Client, w.Topic}] = w
 	}
-	byTopic := map[string][]private.Writer{}
+	byTopic := map[string][]private.ProducerStats{}
 	for _, w := range sums {
 		byTopic[w.Topic] = append(byTopic[w.Topic], w)
 	}
 	// Whole minutes keep the order of the active writers from changing at each look.
-	idle := func(w private.Writer) int64 { return newerAge(w.WroteAgoMs, w.RefusedAgoMs) / 60_000 }
+	idle := func(w private.ProducerStats) int64 { return newerAge(w.WroteAgoMs, w.ErrorAgoMs) / 60_000 }
 	for _, list := range byTopic {
-		slices.SortFunc(list, func(a, b private.Writer) int {
-			return cmp.Or(cmp.Compare(idle(a), idle(b)), cmp.Compare(b.Refusals, a.Refusals), cmp.Compare(b.Bytes, a.Bytes),
+		slices.SortFunc(list, func(a, b private.ProducerStats) int {
+			return cmp.Or(cmp.Compare(idle(a), idle(b)), cmp.Compare(b.ErrorCount, a.ErrorCount), cmp.Compare(b.Bytes, a.Bytes),
 				cmp.Compare(a.ClientID, b.ClientID), cmp.Compare(a.User, b.User), cmp.Compare(a.Host, b.Host))
 		})
 	}

@@ -27,8 +27,8 @@ func renderSecured(t *testing.T, flags ...string) *release {
 	return r
 }
 
-// login returns kcat's options for the administrator, to follow the brokers' addresses.
-func (r *release) login(t *testing.T) string {
+// adminAuthOptions returns kcat's options for the administrator, to follow the brokers' addresses.
+func (r *release) adminAuthOptions(t *testing.T) string {
 	ca := filepath.Join(t.TempDir(), "ca.crt")
 	write(t, ca, r.secrets[r.set.Name+"-0-tls"]["ca.crt"])
 	return fmt.Sprintf(" -X security.protocol=SASL_SSL -X ssl.ca.location=%s"+
@@ -48,9 +48,9 @@ func TestSecuredChartServesDrainsAndRecovers(t *testing.T) {
 		})
 	}
 	healthy(first)
-	brokers := r.host(0) + ":9092" + r.login(t)
+	brokers := r.host(0) + ":9092" + r.adminAuthOptions(t)
 	p.client.produce(brokers, "secured")
-	p.client.reads(brokers, "secured")
+	p.client.requireRecords(brokers, "secured")
 
 	if out, err := try(p.client.shell("kcat -L -m 1 -b " + r.host(0) + ":9092")...); err == nil {
 		t.Errorf("a plain client is served:\n%s", out)
@@ -70,7 +70,7 @@ func TestSecuredChartServesDrainsAndRecovers(t *testing.T) {
 
 	run(t, last.exec(spec.Lifecycle.PreStop.Exec.Command...)...)
 	last.signalAll(syscall.SIGTERM)
-	last.succeeds()
+	last.requireSuccess()
 	p.client.produce(brokers, "drained")
 	last.process = nil
 	p.up()
@@ -88,7 +88,7 @@ func TestSecuredChartServesDrainsAndRecovers(t *testing.T) {
 	p.runJob(renderSecured(t, "--set", "maintenance.broker=2,maintenance.args={cluster,recover,--data,/data,--yes}"))
 	p.up()
 	healthy(first)
-	p.client.reads(brokers, "secured", "drained")
+	p.client.requireRecords(brokers, "secured", "drained")
 }
 
 // runJob runs the release's maintenance Job on the project's volumes.

@@ -237,7 +237,7 @@ func TestChartRunsAndRestartsPodByPod(t *testing.T) {
 	r := render(t, "chart", "--values", "testdata/values.yaml")
 	p := newProject(t, r.pods(t)).up()
 	const outside = "172.18.0.1:30090,172.18.0.1:30091,172.18.0.1:30092"
-	p.serves(outside, fmt.Sprintf("%s:9092,%s:9092,%s:9092", r.host(0), r.host(1), r.host(2)))
+	p.requireServing(outside, fmt.Sprintf("%s:9092,%s:9092,%s:9092", r.host(0), r.host(1), r.host(2)))
 	spec := r.container()
 	for i := range 3 {
 		c := p.containers[r.host(i)]
@@ -245,7 +245,7 @@ func TestChartRunsAndRestartsPodByPod(t *testing.T) {
 		contains(t, settings, "log.retention.ms=604800000", fmt.Sprint("node.id=", i))
 		run(t, c.exec(spec.Lifecycle.PreStop.Exec.Command...)...)
 		c.signalAll(syscall.SIGTERM)
-		c.succeeds()
+		c.requireSuccess()
 		p.host.produce(outside, fmt.Sprint("without-", i))
 		c.process = nil
 		p.up()
@@ -261,7 +261,7 @@ func TestChartRunsAndRestartsPodByPod(t *testing.T) {
 		_, err := try(p.host.shell(subjects)...)
 		return err
 	})
-	p.host.reads(outside, "outside", "inside", "without-0", "without-1", "without-2")
+	p.host.requireRecords(outside, "outside", "inside", "without-0", "without-1", "without-2")
 }
 
 // New pods start while the first one still runs with its old settings.
@@ -273,6 +273,6 @@ func TestChartGrowsFromOneBroker(t *testing.T) {
 	p := newProject(t, pods)
 	p.start(first).waitHealthy()
 	p.client.produce(first+":9092", "alone")
-	p.up().client.sees(first+":9092", three.host(1)+":9092", three.host(2)+":9092")
-	p.client.reads(three.host(2)+":9092", "alone")
+	p.up().client.awaitBrokers(first+":9092", three.host(1)+":9092", three.host(2)+":9092")
+	p.client.requireRecords(three.host(2)+":9092", "alone")
 }

@@ -65,7 +65,7 @@ func (p *project) start(name string) *container {
 		case "service_healthy":
 			dependency.waitHealthy()
 		case "service_completed_successfully":
-			dependency.succeeds()
+			dependency.requireSuccess()
 		}
 	}
 	p.create(c)
@@ -130,7 +130,7 @@ func (p *project) down() *project {
 		c.signalAll(syscall.SIGTERM)
 	}
 	for _, c := range p.containers {
-		c.succeeds()
+		c.requireSuccess()
 		c.process = nil
 	}
 	return p
@@ -156,7 +156,7 @@ func (c *container) signalAll(sig syscall.Signal) {
 	}
 }
 
-func (c *container) succeeds() {
+func (c *container) requireSuccess() {
 	c.t.Helper()
 	if status := c.wait(); status != 0 {
 		c.t.Fatalf("%s ended with status %d", c.name, status)

@@ -112,9 +112,9 @@ func testArchive(t *testing.T, dist, platform string) {
 	if platform == "linux/"+runtime.GOARCH || platform == "linux/386" && runtime.GOARCH == "amd64" {
 		// The plain image has no C library, so only a static binary runs in it.
 		p, c := single(t, service{Image: plainImage, Ports: []string{"9092:9092"}, Volumes: []string{"data:/data", binary + ":/kctl:ro"}})
-		p.serves("localhost:9092", c.Hostname+":19092")
+		p.requireServing("localhost:9092", c.Hostname+":19092")
 		contains(t, run(t, c.exec("/kctl", "version")...), " 1.2.3\n", platform)
-		p.keepsData("localhost:9092")
+		p.requireDataPersists("localhost:9092")
 	}
 }
 
@@ -127,8 +127,8 @@ func testDeb(t *testing.T, deb string) {
 	contains(t, read(t, root+"/DEBIAN/conffiles"), "/etc/karst/server.properties")
 	contains(t, run(t, "dpkg-deb", "--contents", deb), "/man1/kctl.1.gz", "/bash-completion/completions/kctl",
 		"/usr/sbin/karst-configure")
-	if said := run(t, "sh", "-c", `systemd-analyze verify --recursive-errors=no --root "$0" karst.service 2>&1`, root); said != "" {
-		t.Error(said)
+	if printed := run(t, "sh", "-c", `systemd-analyze verify --recursive-errors=no --root "$0" karst.service 2>&1`, root); printed != "" {
+		t.Error(printed)
 	}
 	unit := splitVariables(regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(read(t, root+"/usr/lib/systemd/system/karst.service"), -1))
 	contains(t, unit["Type"], "notify")
@@ -154,7 +154,7 @@ func testDeb(t *testing.T, deb string) {
 		return nil
 	})
 	c.produce("localhost:9092", "hello")
-	c.reads("localhost:9092", "hello")
+	c.requireRecords("localhost:9092", "hello")
 	p.down()
 }
 

@@ -56,8 +56,8 @@ func (p *project) addClient(network string) {
 	p.client = p.machineOf(p.host.sh("docker inspect -f {{.State.Pid}} " + id))
 }
 
-// prints waits until a script succeeds with a text in its output.
-func (m *machine) prints(script, text string) {
+// awaitOutput waits until a script succeeds with a text in its output.
+func (m *machine) awaitOutput(script, text string) {
 	m.net.t.Helper()
 	eventually(m.net.t, func() error {
 		out, err := try(m.shell(script)...)
@@ -83,20 +83,20 @@ func composeFileWorks(t *testing.T) {
 	p := onDocker(t)
 	run(t, p.host.shell(compose+"up -d --wait")...) // without a deadline, since it builds
 	p.addClient("karst_default")
-	p.serves(outside, "k1:19092,k2:19092,k3:19092")
-	p.host.prints("curl -fsS 'localhost:9644/topic/messages?name=orders&format=json'", "inside")
-	p.host.prints("curl -fsS localhost:9644/topics", "Create topic")
-	p.host.prints("curl -fsS localhost:8081/subjects localhost:8082/v1/topics/orders/records", "inside")
+	p.requireServing(outside, "k1:19092,k2:19092,k3:19092")
+	p.host.awaitOutput("curl -fsS 'localhost:9644/topic/messages?name=orders&format=json'", "inside")
+	p.host.awaitOutput("curl -fsS localhost:9644/topics", "Create topic")
+	p.host.awaitOutput("curl -fsS localhost:8081/subjects localhost:8082/v1/topics/orders/records", "inside")
 
 	p.host.sh(compose + "up -d --wait --force-recreate")
-	p.host.sh(compose + "exec -T k1 /kctl cluster health --wait --timeout " + patience.String())
+	p.host.sh(compose + "exec -T k1 /kctl cluster health --wait --timeout " + waitTimeout.String())
 	p.host.sh(compose + "kill k1")
-	p.host.sees("localhost:9093", "localhost:9094")
+	p.host.awaitBrokers("localhost:9093", "localhost:9094")
 	p.host.produce("localhost:9093", "without-k1")
-	p.client.reads("k3:19092", "outside", "inside", "without-k1")
+	p.client.requireRecords("k3:19092", "outside", "inside", "without-k1")
 	for _, ports := range [][2]string{{"18081", "18082"}, {"28081", "28082"}} {
-		p.host.prints("curl -fsS localhost:"+ports[0]+"/subjects", "[]")
-		p.host.prints("curl -fsS localhost:"+ports[1]+"/v1/topics/orders/records", "without-k1")
+		p.host.awaitOutput("curl -fsS localhost:"+ports[0]+"/subjects", "[]")
+		p.host.awaitOutput("curl -fsS localhost:"+ports[1]+"/v1/topics/orders/records", "without-k1")
 	}
 	p.host.sh(compose + "exec -T k2 /kctl cluster status")
 }
@@ -105,15 +105,15 @@ func manualWorks(t *testing.T, start, uid string) {
 	p := onDocker(t)
 	p.host.sh(start)
 	p.addClient("karst")
-	p.serves("localhost:9092", "karst:19092")
-	p.host.prints("curl -fsS localhost:9644/", "Overview")
-	p.host.prints("docker inspect -f ={{.State.Health.Status}} karst", "=healthy")
+	p.requireServing("localhost:9092", "karst:19092")
+	p.host.awaitOutput("curl -fsS localhost:9644/", "Overview")
+	p.host.awaitOutput("docker inspect -f ={{.State.Health.Status}} karst", "=healthy")
 	contains(t, p.host.sh("cat /proc/$(docker inspect -f {{.State.Pid}} karst)/status"), "Uid:\t"+uid)
 
 	p.host.sh(`docker stop karst; test "$(docker wait karst)" = 0; docker rm karst`)
 	_, withoutNetwork, _ := strings.Cut(start, "\n")
 	p.host.sh(withoutNetwork)
-	p.host.reads("localhost:9092", "outside", "inside")
+	p.host.requireRecords("localhost:9092", "outside", "inside")
 }
 
 // Kafka's tools wait for a broker, and only a container that is meant to have one needs it for its health.
@@ -128,11 +128,11 @@ func toolsWorkBesideBrokers(t *testing.T) {
 	host.sh("docker run -d --name late -v " + script + ":/late.sh " + compatImage + " /late.sh")
 	host.sh(compose + "up -d kafka-1 kafka-2 kafka-3")
 	for _, starting := range []string{"late", "t-kafka-1-1"} {
-		host.prints("docker inspect -f '{{range .State.Health.Log}}{{.ExitCode}}{{end}}' "+starting, "11")
+		host.awaitOutput("docker inspect -f '{{range .State.Health.Log}}{{.ExitCode}}{{end}}' "+starting, "11")
 	}
 
 	host.sh(compose + "up -d setup")
-	host.prints(compose+"logs setup", "no broker is responding")
+	host.awaitOutput(compose+"logs setup", "no broker is responding")
 	contains(t, host.sh("! ../bin/kctl topic list -b localhost:29092 --profile - 2>&1"), "cluster health --wait")
 	host.sh(compose + "exec -T kafka-1 touch /tmp/go")
 	contains(t, host.sh("docker logs -f t-setup-1"), "Created topic orders")

@@ -23,9 +23,9 @@ func single(t *testing.T, s service) (*project, *container) {
 	return p, p.start("kafka")
 }
 
-// serves checks with kcat that the brokers have these addresses on the host and on the containers' network, and that
+// requireServing checks with kcat that the brokers have these addresses on the host and on the containers' network, and that
 // each side reads what the other wrote.
-func (p *project) serves(outside, inside string) {
+func (p *project) requireServing(outside, inside string) {
 	p.t.Helper()
 	for _, c := range p.containers {
 		if len(c.Ports) > 0 {
@@ -33,23 +33,23 @@ func (p *project) serves(outside, inside string) {
 		}
 	}
 	out, in := strings.Split(outside, ","), strings.Split(inside, ",")
-	p.host.sees(out...)
-	p.client.sees(in...)
+	p.host.awaitBrokers(out...)
+	p.client.awaitBrokers(in...)
 	p.host.produce(out[0], "outside")
 	p.client.produce(in[len(in)-1], "inside")
-	p.host.reads(out[len(out)-1], "outside", "inside")
-	p.client.reads(in[0], "outside", "inside")
+	p.host.requireRecords(out[len(out)-1], "outside", "inside")
+	p.client.requireRecords(in[0], "outside", "inside")
 }
 
-// keepsData replaces all containers, and reads the records that serves wrote.
-func (p *project) keepsData(outside string) {
+// requireDataPersists replaces all containers, and reads the records that serves wrote.
+func (p *project) requireDataPersists(outside string) {
 	p.t.Helper()
 	p.down().up()
-	p.host.sees(strings.Split(outside, ",")...)
-	p.host.reads(outside, "outside", "inside")
+	p.host.awaitBrokers(strings.Split(outside, ",")...)
+	p.host.requireRecords(outside, "outside", "inside")
 }
 
-func (c *container) runsAs(uid string) {
+func (c *container) requireUID(uid string) {
 	c.t.Helper()
 	contains(c.t, read(c.t, fmt.Sprintf("/proc/%d/status", c.programs()[0])), "Uid:"+strings.Repeat("\t"+uid, 4))
 }
@@ -72,7 +72,7 @@ func TestVolumesOfTheReleasedImage(t *testing.T) {
 			c.Command, c.Volumes = nil, c.Volumes[:1]
 			p.down().up()
 			c.waitHealthy()
-			p.host.reads("localhost:9092", "old")
+			p.host.requireRecords("localhost:9092", "old")
 		})
 	}
 }
@@ -81,9 +81,9 @@ func TestApacheCluster(t *testing.T) {
 	withInputs(t, "compose-apache-3-nodes.yml", func(t *testing.T, path string) {
 		const outside = "localhost:29092,localhost:39092,localhost:49092"
 		p := newProject(t, readCompose(t, path)).up()
-		p.serves(outside, "kafka-1:19092,kafka-2:19092,kafka-3:19092")
+		p.requireServing(outside, "kafka-1:19092,kafka-2:19092,kafka-3:19092")
 		if len(p.containers["kafka-1"].Volumes) > 0 {
-			p.keepsData(outside)
+			p.requireDataPersists(outside)
 		}
 	})
 }
@@ -91,10 +91,10 @@ func TestApacheCluster(t *testing.T) {
 func TestBitnami(t *testing.T) {
 	withInputs(t, "compose-bitnami.yml", func(t *testing.T, path string) {
 		p := newProject(t, readCompose(t, path)).up()
-		p.containers["setup"].succeeds()
+		p.containers["setup"].requireSuccess()
 		contains(t, p.host.sh("kcat -L -b localhost:9094"), `"orders" with 6 partitions`)
-		p.serves("localhost:9094", "kafka:9092")
-		p.keepsData("localhost:9094")
+		p.requireServing("localhost:9094", "kafka:9092")
+		p.requireDataPersists("localhost:9094")
 	})
 }
 
@@ -102,8 +102,8 @@ func TestBitnami(t *testing.T) {
 func TestBitnamiInitContainer(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, readCompose(t, "testdata/compose-bitnami-init.yml")).up()
-	p.serves("localhost:9094", "kafka:9092")
-	p.keepsData("localhost:9094")
+	p.requireServing("localhost:9094", "kafka:9092")
+	p.requireDataPersists("localhost:9094")
 	contains(t, p.containers["init"].output(), "node.id=100", "directory.id=")
 	contains(t, run(t, "ps", "-o", "args=", fmt.Sprint(p.containers["kafka"].programs()[0])), "kafka") // its liveness probe
 }
@@ -111,8 +111,8 @@ func TestBitnamiInitContainer(t *testing.T) {
 func TestConfluent(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, readCompose(t, "testdata/compose-confluent.yml")).up()
-	p.serves("localhost:9092", "broker:29092")
-	p.keepsData("localhost:9092")
+	p.requireServing("localhost:9092", "broker:29092")
+	p.requireDataPersists("localhost:9092")
 }
 
 func TestWurstmeister(t *testing.T) {
@@ -122,23 +122,23 @@ func TestWurstmeister(t *testing.T) {
 			Ports: []string{"9094:9094"}, Volumes: []string{"data:/kafka"},
 		})
 		if strings.HasPrefix(c.Environment["HOSTNAME_COMMAND"], "docker ") { // the image has no Docker client
-			c.refuses(2, "HOSTNAME_COMMAND")
+			c.requireExit(2, "HOSTNAME_COMMAND")
 			c.Environment["HOSTNAME_COMMAND"] = "echo " + p.host.ip
 			p.up()
 		}
 		c.waitForOutput("Kafka Server started")
 		outside := p.host.ip + ":9094"
-		p.serves(outside, c.Hostname+":9092")
+		p.requireServing(outside, c.Hostname+":9092")
 		contains(t, p.host.sh("kcat -L -b "+outside), `"orders" with 6 partitions`, `"prices" with 1 partitions`, `"clicks"`)
 		contains(t, run(t, c.exec("sh", "-c", "$KAFKA_HOME/bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe --topic prices")...),
 			"cleanup.policy=compact")
 		c.Hostname = "kafka" // a new container has a new name
-		p.keepsData(outside)
+		p.requireDataPersists(outside)
 	})
 }
 
-// refuses checks that the container ends with this status and names the cause.
-func (c *container) refuses(status int, cause ...string) {
+// requireExit checks that the container ends with this status and names the cause.
+func (c *container) requireExit(status int, cause ...string) {
 	c.t.Helper()
 	if got := c.wait(); got != status {
 		c.t.Errorf("status %d, want %d", got, status)
@@ -152,19 +152,19 @@ func TestVolumeOfAnotherUser(t *testing.T) {
 	p := newProject(t, services{"kafka": {Image: compatImage, Ports: []string{"9092:9092"}, Volumes: []string{"data:/bitnami/kafka"}}})
 	run(t, "install", "-d", "-m", "700", "-o", "1000", "-g", "1000", p.volume("data"))
 	c := p.start("kafka")
-	c.refuses(1, "/bitnami/kafka", "user: root")
+	c.requireExit(1, "/bitnami/kafka", "user: root")
 	c.User = "root"
-	p.up().serves("localhost:9092", c.Hostname+":19092")
-	c.runsAs("1001")
+	p.up().requireServing("localhost:9092", c.Hostname+":19092")
+	c.requireUID("1001")
 	c.User = ""
-	p.keepsData("localhost:9092")
+	p.requireDataPersists("localhost:9092")
 }
 
 func TestBindMountOfRoot(t *testing.T) {
 	t.Parallel()
 	p := newProject(t, services{"kafka": {Image: plainImage, Volumes: []string{"data:/data"}}})
 	run(t, "install", "-d", "-m", "755", p.volume("data"))
-	p.start("kafka").refuses(1, "/data", "chown -R 65532:65532")
+	p.start("kafka").requireExit(1, "/data", "chown -R 65532:65532")
 }
 
 func TestHealthChecks(t *testing.T) {

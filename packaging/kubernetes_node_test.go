@@ -106,7 +106,7 @@ func (k kubernetes) sh(script string) string {
 	return run(k.t, append([]string{"timeout", "10m"}, k.shell(script)...)...)
 }
 
-func (k kubernetes) prints(script, want string) {
+func (k kubernetes) requireOutput(script, want string) {
 	k.t.Helper()
 	if got := k.sh(script); got != want {
 		k.t.Errorf("%s printed %q, want %q", script, got, want)

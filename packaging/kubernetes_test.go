@@ -42,14 +42,14 @@ func sections(t *testing.T) (all []section) {
 	return all
 }
 
-// asks matches the commands that ask before they destroy something.
-var asks = regexp.MustCompile(`(?m)^.*(decommission \d+|--interactive)$`)
+// promptingCommands matches the commands that ask before they destroy something.
+var promptingCommands = regexp.MustCompile(`(?m)^.*(decommission \d+|--interactive)$`)
 
-// typed runs blocks as printed, and answers their questions with yes.
-func (k kubernetes) typed(blocks ...string) (out string) {
+// runBlocks runs blocks as printed, and answers their questions with yes.
+func (k kubernetes) runBlocks(blocks ...string) (out string) {
 	k.t.Helper()
 	for _, block := range blocks {
-		out += k.sh(asks.ReplaceAllStringFunc(block, func(line string) string {
+		out += k.sh(promptingCommands.ReplaceAllStringFunc(block, func(line string) string {
 			if strings.Contains(line, "/kctl") {
 				return line + " --yes" // kctl asks only on a terminal
 			}
@@ -63,7 +63,7 @@ func (k kubernetes) followPage() {
 	var l load
 	steps := map[string]func(blocks ...string){
 		"Install": func(blocks ...string) {
-			k.typed(blocks...)
+			k.runBlocks(blocks...)
 			k.hasRacks("east", "east", "east")
 			l = k.startLoad()
 			k.restartBehindStaleName()
@@ -71,8 +71,8 @@ func (k kubernetes) followPage() {
 		"Availability zones": k.zones,
 		"Open the console":   k.console,
 		"Metrics and alerts": func(blocks ...string) {
-			k.keepsPods(func() { k.typed(blocks...) })
-			k.prints("kubectl get podmonitors,prometheusrules -l release=prometheus -o name | wc -l", "2")
+			k.keepsPods(func() { k.runBlocks(blocks...) })
+			k.requireOutput("kubectl get podmonitors,prometheusrules -l release=prometheus -o name | wc -l", "2")
 		},
 		"Add a broker":          k.grow,
 		"Remove a broker":       k.shrink,
@@ -80,14 +80,14 @@ func (k kubernetes) followPage() {
 		"Replace a lost volume": k.replaceVolume,
 		"Run a command on a stopped broker": func(blocks ...string) {
 			k.loseBroker()
-			k.stopsWithoutHealth(func() { contains(k.t, k.typed(blocks[0]), "broker 2 becomes the only voter") })
-			k.typed(blocks[1:]...)
+			k.stopsWithoutHealth(func() { contains(k.t, k.runBlocks(blocks[0]), "broker 2 becomes the only voter") })
+			k.runBlocks(blocks[1:]...)
 			k.healthy(3)
 		},
 		"Uninstall": func(blocks ...string) {
 			l.verify()
 			k.loseBroker()
-			k.stopsWithoutHealth(func() { k.typed(blocks...) })
+			k.stopsWithoutHealth(func() { k.runBlocks(blocks...) })
 			k.wipe()
 		},
 		"Install a secure cluster": k.secure,
@@ -98,7 +98,7 @@ func (k kubernetes) followPage() {
 			step(s.blocks...)
 			delete(steps, s.heading)
 		} else {
-			k.typed(s.blocks...)
+			k.runBlocks(s.blocks...)
 		}
 		k.t.Logf("%s: %.0f s", s.heading, time.Since(began).Seconds())
 	}
@@ -119,10 +119,10 @@ func (k kubernetes) upgradeFromRelease() {
 	l := k.startLoad()
 	k.sh("helm upgrade karst packaging/chart --reuse-values; kubectl rollout status statefulset/karst")
 	all := sections(k.t)
-	k.typed(all[slices.IndexFunc(all, func(s section) bool { return s.heading == "Upgrade" })].blocks...)
+	k.runBlocks(all[slices.IndexFunc(all, func(s section) bool { return s.heading == "Upgrade" })].blocks...)
 	k.await("kubectl exec karst-0 -- /kctl cluster status | grep 'cluster level 6'")
 	k.hasRacks("east", "east", "east")
-	k.prints("kubectl get events --field-selector reason=FailedPreStopHook -o name", "")
+	k.requireOutput("kubectl get events --field-selector reason=FailedPreStopHook -o name", "")
 	l.verify()
 }
 
@@ -156,11 +156,11 @@ func (k kubernetes) keepsPods(f func()) {
 	before := k.sh(list)
 	f()
 	k.sh("kubectl rollout status statefulset/karst")
-	k.prints(list, before)
+	k.requireOutput(list, before)
 }
 
-// refuses checks that an upgrade fails for this reason and changes nothing.
-func (k kubernetes) refuses(flags, reason string) {
+// requireRejected checks that an upgrade fails for this reason and changes nothing.
+func (k kubernetes) requireRejected(flags, reason string) {
 	k.t.Helper()
 	const state = "kubectl get configmap/karst service/karst -o jsonpath={..resourceVersion}"
 	before := k.sh(state)
@@ -168,7 +168,7 @@ func (k kubernetes) refuses(flags, reason string) {
 		_, err := try(k.shell(upgrade + flags)...)
 		contains(k.t, fmt.Sprint(err), reason)
 	})
-	k.prints(state, before)
+	k.requireOutput(state, before)
 }
 
 // restartBehindStaleName restarts a pod while the name server keeps its old address.
@@ -178,7 +178,7 @@ func (k kubernetes) restartBehindStaleName() {
 	k.resetNames(old + " " + name)
 	k.sh("kubectl delete pod karst-1")
 	k.await("kubectl wait --for condition=Ready pod/karst-1")
-	k.prints("getent ahostsv4 "+name+" | cut -d' ' -f1 | uniq", old)
+	k.requireOutput("getent ahostsv4 "+name+" | cut -d' ' -f1 | uniq", old)
 	pod := k.pod("karst-1")
 	i := slices.IndexFunc(pod.Status.Conditions, func(c core.PodCondition) bool { return c.Type == core.PodReady })
 	took := pod.Status.Conditions[i].LastTransitionTime.Sub(startOf(pod))
@@ -197,7 +197,7 @@ func startOf(pod core.Pod) time.Time {
 // zones gives the node another zone, which only the restarted brokers can have.
 func (k kubernetes) zones(blocks ...string) {
 	k.sh("kubectl label node node1 --overwrite topology.kubernetes.io/zone=west")
-	k.typed(blocks...)
+	k.runBlocks(blocks...)
 	k.hasRacks("west", "west", "west")
 	k.sh("kubectl label node node1 --overwrite topology.kubernetes.io/zone=east")
 	k.spreads()
@@ -215,7 +215,7 @@ func (k kubernetes) spreads() {
 	k.sh(`helm install spread packaging/chart --set nodeSelector.pool=idle,storage.persistent=false \
 		--set tolerations[0].operator=Exists`)
 	k.await(pods + "-L topology.kubernetes.io/zone | grep -c ' [abc]$' | grep -x 3")
-	k.prints(pods+"--no-headers -o custom-columns=:spec.nodeName | cut -c1 | sort | xargs", "a b c")
+	k.requireOutput(pods+"--no-headers -o custom-columns=:spec.nodeName | cut -c1 | sort | xargs", "a b c")
 	k.sh("helm uninstall spread; kubectl delete nodes -l pool=idle")
 	k.sh(pods + "-o name | xargs -r kubectl delete --force")
 }
@@ -231,7 +231,7 @@ func (k kubernetes) console(blocks ...string) {
 	}
 	const hidden = "Viewing records is disabled"
 	contains(k.t, records(), hidden)
-	k.typed(blocks[1:]...)
+	k.runBlocks(blocks[1:]...)
 	k.healthy(3)
 	if page := records(); strings.Contains(page, hidden) || !strings.Contains(page, "orders") {
 		k.t.Errorf("no records in:\n%s", page)
@@ -239,35 +239,35 @@ func (k kubernetes) console(blocks ...string) {
 }
 
 func (k kubernetes) grow(blocks ...string) {
-	k.typed(blocks...)
+	k.runBlocks(blocks...)
 	if all := k.members(); len(all) != 4 || all[3].Replicas == 0 {
 		k.t.Fatalf("the members are %v", all)
 	}
 }
 
 func (k kubernetes) shrink(blocks ...string) {
-	k.refuses("--set replicas=3", "karst-decommission-first")
+	k.requireRejected("--set replicas=3", "karst-decommission-first")
 	contains(k.t, k.sh("kubectl logs job/karst-decommission-first"), "kctl cluster decommission 3")
-	k.typed(blocks...)
+	k.runBlocks(blocks...)
 	k.healthy(3)
 	k.hasRacks("east", "east", "east")
-	k.prints("kubectl get pvc -o jsonpath={..metadata.name}", "data-karst-0 data-karst-1 data-karst-2")
+	k.requireOutput("kubectl get pvc -o jsonpath={..metadata.name}", "data-karst-0 data-karst-1 data-karst-2")
 }
 
 func (k kubernetes) growVolumes(blocks ...string) {
-	k.refuses("--set storage.size=200Gi", "grow-the-volumes")
-	k.keepsPods(func() { k.typed(blocks...) })
-	k.prints("kubectl get pvc -o jsonpath={..spec.resources.requests.storage}", "200Gi 200Gi 200Gi")
+	k.requireRejected("--set storage.size=200Gi", "grow-the-volumes")
+	k.keepsPods(func() { k.runBlocks(blocks...) })
+	k.requireOutput("kubectl get pvc -o jsonpath={..spec.resources.requests.storage}", "200Gi 200Gi 200Gi")
 }
 
 func (k kubernetes) replaceVolume(blocks ...string) {
 	const claim = "kubectl get pvc data-karst-1 -o jsonpath="
 	before := k.sh(claim + "{.spec.volumeName}")
-	k.typed(blocks...)
+	k.runBlocks(blocks...)
 	if k.sh(claim+"{.spec.volumeName}") == before {
 		k.t.Error("the broker still has its volume")
 	}
-	k.prints(claim+"{.spec.resources.requests.storage}", "200Gi")
+	k.requireOutput(claim+"{.spec.resources.requests.storage}", "200Gi")
 	// The records are read from the leaders, so broker 1 must lead again to show its copy.
 	eventually(k.t, func() error {
 		if k.members()[1].Leaders == 0 {
@@ -293,13 +293,13 @@ func (k kubernetes) stopsWithoutHealth(stop func()) {
 	before := len(read(k.t, k.dir+"/kubelet.log"))
 	stop()
 	k.await(`[ -z "$(kubectl get pods -o name -l ` + brokerLabel + `)" ]`)
-	said := read(k.t, k.dir+"/kubelet.log")[before:]
-	if strings.Contains(said, "timed out waiting for the cluster to become healthy") {
+	printed := read(k.t, k.dir+"/kubelet.log")[before:]
+	if strings.Contains(printed, "timed out waiting for the cluster to become healthy") {
 		k.t.Error("a hook has waited for all of drainTimeoutSeconds")
 	}
 	for _, pod := range []string{"karst-0", "karst-1"} {
-		if !regexp.MustCompile(`no longer resolves\s+> pod="default/` + pod).MatchString(said) {
-			k.t.Errorf("the hook of %s has not given up:\n%s", pod, said)
+		if !regexp.MustCompile(`no longer resolves\s+> pod="default/` + pod).MatchString(printed) {
+			k.t.Errorf("the hook of %s has not given up:\n%s", pod, printed)
 		}
 	}
 }
@@ -314,10 +314,10 @@ func (k kubernetes) secure(blocks ...string) {
 		}
 		k.sh(fmt.Sprintf("kubectl create secret generic %s --from-file secrets/%[1]s", name))
 	}
-	k.typed(blocks...)
+	k.runBlocks(blocks...)
 	contains(k.t, k.sh(`kcat -L -b karst:9092 -X security.protocol=SASL_SSL -X ssl.ca.location=ca.pem \
 		-X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin \
 		-X sasl.password=$(kubectl get secret karst-keys -o jsonpath={.data.password} | base64 -d)`), "3 brokers")
-	k.refuses("--set replicas=2", "karst-decommission-first")
+	k.requireRejected("--set replicas=2", "karst-decommission-first")
 	contains(k.t, k.sh("kubectl logs job/karst-decommission-first"), "kctl cluster decommission 2")
 }

@@ -66,5 +66,5 @@ func TestPackagePreparesItsUserAndKeepsOldPaths(t *testing.T) {
 	plain, host := p.containers["plain"], p.containers["host"]
 	p.create(plain)
 	host.Volumes = append(host.Volumes, plain.root+"/kctl:/kctl:ro")
-	p.start("host").succeeds()
+	p.start("host").requireSuccess()
 }

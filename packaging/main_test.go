@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// patience bounds every wait. It is far more than needed, because the machine may be busy.
-const patience = 2 * time.Minute
+// waitTimeout bounds every wait. It is far more than needed, because the machine may be busy.
+const waitTimeout = 2 * time.Minute
 
 // scratch holds what all tests share: the image store and the build context.
 var scratch string
@@ -82,7 +82,7 @@ func contains(t *testing.T, text string, wanted ...string) {
 // eventually calls f until it returns nil.
 func eventually(t *testing.T, f func() error) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(200 * time.Millisecond) {
 		err := f()
 		if err == nil {
 			return
@@ -153,7 +153,7 @@ func (p *process) wait() int {
 	p.t.Helper()
 	select {
 	case <-p.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		p.t.Fatalf("%s does not end", p.cmd)
 	}
 	return p.cmd.ProcessState.ExitCode()

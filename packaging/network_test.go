@@ -102,11 +102,11 @@ func (m *machine) shell(script string) []string {
 
 func (m *machine) sh(script string) string {
 	m.net.t.Helper()
-	return run(m.net.t, append([]string{"timeout", fmt.Sprint(patience.Seconds())}, m.shell(script)...)...)
+	return run(m.net.t, append([]string{"timeout", fmt.Sprint(waitTimeout.Seconds())}, m.shell(script)...)...)
 }
 
-// sees waits until kcat, given any one of the addresses, lists exactly these brokers.
-func (m *machine) sees(brokers ...string) {
+// awaitBrokers waits until kcat, given any one of the addresses, lists exactly these brokers.
+func (m *machine) awaitBrokers(brokers ...string) {
 	m.net.t.Helper()
 	for _, bootstrap := range brokers {
 		eventually(m.net.t, func() error {
@@ -126,8 +126,8 @@ func (m *machine) produce(bootstrap, value string) {
 	m.sh("echo " + value + " | kcat -P -X enable.idempotence=true -t orders -p 0 -b " + bootstrap)
 }
 
-// reads checks that the records that produce wrote are these.
-func (m *machine) reads(bootstrap string, values ...string) {
+// requireRecords checks that the records that produce wrote are these.
+func (m *machine) requireRecords(bootstrap string, values ...string) {
 	m.net.t.Helper()
 	got := m.sh(fmt.Sprintf("kcat -C -q -t orders -p 0 -o beginning -c %d -b %s", len(values), bootstrap))
 	if got != strings.Join(values, "\n") {

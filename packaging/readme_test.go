@@ -22,7 +22,7 @@ func newClone(t *testing.T) clone {
 	return clone{machine: newNetwork(t).host, dir: copyTree(t)}
 }
 
-func (c clone) typed(line string) string {
+func (c clone) runLine(line string) string {
 	c.net.t.Helper()
 	return c.sh("cd " + c.dir + "; " + c.env + line)
 }
@@ -62,8 +62,8 @@ func TestMakeRunAdvice(t *testing.T) {
 	if out := p.output(); !strings.Contains(out, "some minutes") || !strings.HasSuffix(out, consoleLine) {
 		t.Errorf("want a word on the first build, and the console's address at the end:\n%s", out)
 	}
-	contains(t, c.typed(strings.Join(lines, "\n")), "hello")
-	c.sees("127.0.0.1:9092")
+	contains(t, c.runLine(strings.Join(lines, "\n")), "hello")
+	c.awaitBrokers("127.0.0.1:9092")
 	c.interrupt(p)
 }
 
@@ -71,11 +71,11 @@ func TestMakeClusterAdvice(t *testing.T) {
 	t.Parallel()
 	c := newClone(t)
 	p, lines := c.serve("make cluster", "no record is lost:", "Ctrl-C")
-	c.sees("127.0.0.1:9092", "127.0.0.1:9192", "127.0.0.1:9292")
+	c.awaitBrokers("127.0.0.1:9092", "127.0.0.1:9192", "127.0.0.1:9292")
 	c.showsConsole(p.output())
 	var counts []string
 	for _, line := range lines {
-		out := c.typed(line)
+		out := c.runLine(line)
 		if strings.Contains(line, "wc -l") {
 			counts = append(counts, out)
 		}
@@ -83,7 +83,7 @@ func TestMakeClusterAdvice(t *testing.T) {
 	if fmt.Sprint(counts) != "[1000 1000]" {
 		t.Errorf("records before and after the kill: %v", counts)
 	}
-	c.sees("127.0.0.1:9092", "127.0.0.1:9292")
+	c.awaitBrokers("127.0.0.1:9092", "127.0.0.1:9292")
 	c.interrupt(p)
 }
 
@@ -107,7 +107,7 @@ func TestReadme(t *testing.T) {
 	c := newClone(t)
 	c.env = fmt.Sprintf("export GOMODCACHE=%s GOPATH=%s; unset GOBIN; ", run(t, "go", "env", "GOMODCACHE"), t.TempDir())
 	var broker *process
-	var said strings.Builder
+	var printed strings.Builder
 	machines := map[string]string{}
 	readme, host := read(t, "../README.md"), regexp.MustCompile(`--listen (k\d):`)
 	for _, block := range codeBlock.FindAllStringSubmatch(readme, -1) {
@@ -125,14 +125,14 @@ func TestReadme(t *testing.T) {
 				broker.waitForOutput("ready in")
 				c.showsConsole(below)
 			case command == "make test": // `.ci/long laptop` runs it
-				c.typed(command + " --dry-run")
+				c.runLine(command + " --dry-run")
 			default:
-				said.WriteString(c.typed(line) + "\n")
+				printed.WriteString(c.runLine(line) + "\n")
 			}
 		}
 	}
-	if want := "\nhello\nhello\n"; said.String() != want {
-		t.Errorf("the first record's commands printed %q, want %q", &said, want)
+	if want := "\nhello\nhello\n"; printed.String() != want {
+		t.Errorf("the first record's commands printed %q, want %q", &printed, want)
 	}
 	c.interrupt(broker)
 	c.formsCluster(machines)
@@ -166,7 +166,7 @@ func (c clone) formsCluster(lines map[string]string) {
 		background(t, name, m.shell("cd "+dir+"; mount --bind hosts /etc/hosts; "+c.env+lines[name])...)
 	}
 	client := c.net.attach("client")
-	client.sees("k1:9092", "k2:9092", "k3:9092")
+	client.awaitBrokers("k1:9092", "k2:9092", "k3:9092")
 	client.produce("k1:9092", "one")
-	client.reads("k3:9092", "one")
+	client.requireRecords("k3:9092", "one")
 }

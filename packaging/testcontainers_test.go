@@ -27,6 +27,6 @@ func TestTestcontainersForApacheImage(t *testing.T) {
 		p, c := startLikeTestcontainers(t, readEnvFile(t, filepath.Join(filepath.Dir(path), "testcontainers.env")), read(t, path))
 		c.waitForOutput("Transitioning from RECOVERY to RUNNING")
 		p.host.sh("nc -z 127.0.0.1 49173")
-		p.serves("localhost:49173", c.Hostname+":9093")
+		p.requireServing("localhost:49173", c.Hostname+":9093")
 	})
 }

@@ -15,7 +15,7 @@ func TestTutorial(t *testing.T) {
 	const endOfBlock = "-- end of block --\n"
 	shows := map[string]string{"": "broker 2", "topic/messages?name=payments": "paid", "doctor": "broker-down"}
 
-	script := readersShell(t)
+	script := manualShellPrelude(t)
 	var expected []string
 	steps := regexp.MustCompile(codeBlock.String() + `|<(http://[^/]+/)(.*?)>`)
 	// TestClientsPage in test/interop runs the programs.
@@ -59,7 +59,7 @@ func TestTutorial(t *testing.T) {
 // TestConcepts types the shell blocks of docs/concepts.md into one shell.
 func TestConcepts(t *testing.T) {
 	t.Parallel()
-	script := readersShell(t)
+	script := manualShellPrelude(t)
 	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../docs/concepts.md"), -1) {
 		if block[1] == "sh" {
 			script += block[2] + "\n"
@@ -76,9 +76,9 @@ func TestConcepts(t *testing.T) {
 	}
 }
 
-// readersShell begins a script for a reader who has selected the profile of another cluster. Each
+// manualShellPrelude begins a script for a reader who has selected the profile of another cluster. Each
 // command that fails prints a line with FAILED.
-func readersShell(t *testing.T) string {
+func manualShellPrelude(t *testing.T) string {
 	t.Helper()
 	bin := t.TempDir()
 	if other := os.Getenv("TUTORIAL_KCTL"); other != "" { // such as an emulated one

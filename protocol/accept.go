@@ -17,8 +17,8 @@ import (
 
 // Pauses of the accept loop while the process has no descriptors left, or the system no memory.
 const (
-	minAcceptPause = 5 * time.Millisecond
-	maxAcceptPause = time.Second
+	minAcceptBackoff = 5 * time.Millisecond
+	maxAcceptBackoff = time.Second
 )
 
 // stopGrace is how long a stopping server keeps sending completed responses.
@@ -26,13 +26,13 @@ const stopGrace = 250 * time.Millisecond
 
 // accept takes connections until ctx ends.
 func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) error {
-	backoff, failures := tick.Backoff{First: minAcceptPause, Max: maxAcceptPause}, 0
+	backoff, failures := tick.Backoff{First: minAcceptBackoff, Max: maxAcceptBackoff}, 0
 	for {
 		nc, err := l.Listener.Accept()
 		switch {
 		case err == nil:
 			failures = 0
-			if c := s.admitWithLoginSlot(ctx, l, nc); c != nil {
+			if c := s.admitWithPreauthSlot(ctx, l, nc); c != nil {
 				g.Go(c.run)
 			}
 		case ctx.Err() != nil:
@@ -44,8 +44,8 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 				s.log.Warn("cannot accept connections", "listener", l.Name, "err", err)
 			}
 			l.metrics.failed.Inc()
-			s.opts.Ledger.TurnedAway(refusal.Caller{}, refusal.NoDescriptors, err.Error())
-			tick.Sleep(ctx.Done(), backoff.Pause(failures))
+			s.opts.ErrorStats.AddRejectedConn(refusal.Caller{}, refusal.NoFileDescriptors, err.Error())
+			tick.Sleep(ctx.Done(), backoff.Delay(failures))
 			failures++
 		}
 	}
@@ -74,7 +74,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	name, why := s.describeLimitLocked(reached, l, ip)
 	s.mu.Unlock()
 	if reached != noLimit {
-		s.opts.Ledger.TurnedAway(refusal.Caller{Host: ip}, name, why)
+		s.opts.ErrorStats.AddRejectedConn(refusal.Caller{Host: ip}, name, why)
 		if s.limitLines.allow(s.now(), 1) { // at once, since kctl cannot connect to ask
 			s.log.Warn("rejecting connections because a connection limit was reached", "listener", l.Name, "reason", why)
 		}
@@ -85,7 +85,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		s.metrics.rejected.WithLabelValues(reason).Inc()
 		l.metrics.rejected.Inc()
 	}
-	lobby.Reset(nc)
+	lobby.ResetConn(nc)
 	return nil
 }
 
@@ -195,6 +195,6 @@ func (s *Server) enforceTimeouts(ctx context.Context) {
 		for _, c := range s.connections() {
 			c.closeIfTimedOutOrGone(now, allow)
 		}
-		s.endWatched()
+		s.checkWatchedSessions()
 	}
 }

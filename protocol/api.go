@@ -26,18 +26,18 @@ type API struct {
 	// request carries opaque client data. A larger one closes the connection.
 	MaxBodyBytes int
 
-	// burst delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
+	// nonBlocking delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
 	// never block.
-	burst bool
+	nonBlocking bool
 
-	inTurn bool // see InTurn
+	sequential bool // see Sequential
 }
 
-// InTurn returns the API with requests that begin only when the connection's earlier ones are
+// Sequential returns the API with requests that begin only when the connection's earlier ones are
 // answered, as all requests do in Kafka. It is for requests that read offsets: behind a waiting
 // fetch or commit, they would otherwise report older offsets than the response before theirs.
-func (a API) InTurn() API {
-	a.inTurn = true
+func (a API) Sequential() API {
+	a.sequential = true
 	return a
 }
 
@@ -80,9 +80,9 @@ type apiEntry struct {
 // apiTable finds an API by its key. Kafka's keys are below 128 and index an array. The few private
 // keys are in a short list.
 type apiTable struct {
-	low     [128]*apiEntry
-	private []*apiEntry // keys of 10000 and more, by key
-	sorted  []*apiEntry // all, by key, with ApiVersions
+	low       [128]*apiEntry
+	karstAPIs []*apiEntry // keys of 10000 and more, by key
+	sorted    []*apiEntry // all, by key, with ApiVersions
 }
 
 var kafkaSpelling = strings.NewReplacer(
@@ -91,8 +91,8 @@ var kafkaSpelling = strings.NewReplacer(
 // KafkaName turns kmsg's name of an API, which Karst's own metrics use, into Apache Kafka's.
 func KafkaName(api string) string { return kafkaSpelling.Replace(api) }
 
-// firstPrivateKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
-const firstPrivateKey = 10000
+// firstKarstKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
+const firstKarstKey = 10000
 
 func newTable(apis []API) (*apiTable, error) {
 	t := &apiTable{}
@@ -116,8 +116,8 @@ func (t *apiTable) add(e *apiEntry) error {
 		return fmt.Errorf("internal error: API key %d is registered twice", e.Key)
 	case int(e.Key) < len(t.low):
 		t.low[e.Key] = e
-	case e.Key >= firstPrivateKey:
-		t.private = append(t.private, e)
+	case e.Key >= firstKarstKey:
+		t.karstAPIs = append(t.karstAPIs, e)
 		if e.name == "" || e.name == "Unknown" {
 			e.name = fmt.Sprintf("Private%d", e.Key)
 		}
@@ -133,7 +133,7 @@ func (t *apiTable) find(key int16) *apiEntry {
 	if key >= 0 && int(key) < len(t.low) {
 		return t.low[key]
 	}
-	for _, e := range t.private {
+	for _, e := range t.karstAPIs {
 		if e.Key == key {
 			return e
 		}

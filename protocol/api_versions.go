@@ -21,8 +21,8 @@ const (
 	codeRebootstrap        = 129
 )
 
-// privateClient is the only client software name whose ApiVersions response lists the private APIs.
-const privateClient = "kctl"
+// kctlClientName is the only client software name whose ApiVersions response lists the private APIs.
+const kctlClientName = "kctl"
 
 // apiVersions serves ApiVersions, key 18, versions 0-5, from the table.
 // v3 flexible, client software (KIP-511), features (KIP-584)
@@ -30,7 +30,7 @@ const privateClient = "kctl"
 // v5 cluster and node that the client thinks it talks to (KIP-1242)
 func (s *Server) apiVersions() API {
 	a := Route(0, 5, s.serveAPIVersions)
-	a.burst = true
+	a.nonBlocking = true
 	return a
 }
 
@@ -128,9 +128,9 @@ func (f Features) enablesAPI(key int16) bool {
 }
 
 func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsRequest, features Features) {
-	private := req.Version >= 3 && req.ClientSoftwareName == privateClient
+	isKctl := req.Version >= 3 && req.ClientSoftwareName == kctlClientName
 	for _, e := range s.table.sorted {
-		if e.Key >= firstPrivateKey && !private || !features.enablesAPI(e.Key) {
+		if e.Key >= firstKarstKey && !isKctl || !features.enablesAPI(e.Key) {
 			continue
 		}
 		resp.ApiKeys = append(resp.ApiKeys, e.versionRange())

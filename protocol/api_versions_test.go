@@ -15,18 +15,18 @@ func apiVersions(version int16, name, software string) *kmsg.ApiVersionsRequest 
 	return r
 }
 
-// ask sends ApiVersions and reads the answer in the version it is in. The header never has tags.
-func ask(c *peer, req *kmsg.ApiVersionsRequest, answerVersion int16) *kmsg.ApiVersionsResponse {
+// requestAPIVersions sends ApiVersions and reads the answer in the version it is in. The header never has tags.
+func requestAPIVersions(c *peer, req *kmsg.ApiVersionsRequest, responseVersion int16) *kmsg.ApiVersionsResponse {
 	c.t.Helper()
 	c.send(request(1, req))
-	_, body := c.answer()
+	_, body := c.readResponse()
 	resp := kmsg.NewPtrApiVersionsResponse()
-	resp.Version = answerVersion
+	resp.Version = responseVersion
 	if err := resp.ReadFrom(body); err != nil {
 		c.t.Fatal(err)
 	}
 	if again := resp.AppendTo(nil); !bytes.Equal(again, body) {
-		c.t.Fatalf("version %d: answer %x, reads as %x", answerVersion, body, again)
+		c.t.Fatalf("version %d: answer %x, reads as %x", responseVersion, body, again)
 	}
 	return resp
 }
@@ -41,18 +41,18 @@ func ranges(r *kmsg.ApiVersionsResponse) (out []keyRange) {
 }
 
 func TestApiVersionsListsTheTable(t *testing.T) {
-	private := metadataRoute()
-	private.Key, private.Min, private.Max = 10001, 0, 0
-	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), private, RouteProduce(0, 13, nil)}})
+	isKctl := metadataRoute()
+	isKctl.Key, isKctl.Min, isKctl.Max = 10001, 0, 0
+	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), isKctl, RouteProduce(0, 13, nil)}})
 	c := dial(t, addr)
 	public := []keyRange{{0, 0, 13}, {3, 0, 13}, {18, 0, 5}}
 	for v := int16(0); v <= 5; v++ {
-		resp := ask(c, apiVersions(v, "librdkafka", "2.3.0"), v)
+		resp := requestAPIVersions(c, apiVersions(v, "librdkafka", "2.3.0"), v)
 		if diff := cmp.Diff(public, ranges(resp)); diff != "" || resp.ErrorCode != 0 {
 			t.Errorf("version %d: error %d %s", v, resp.ErrorCode, diff)
 		}
 	}
-	if diff := cmp.Diff(append(public, keyRange{10001, 0, 0}), ranges(ask(c, apiVersions(3, "kctl", "1.0"), 3))); diff != "" {
+	if diff := cmp.Diff(append(public, keyRange{10001, 0, 0}), ranges(requestAPIVersions(c, apiVersions(3, "kctl", "1.0"), 3))); diff != "" {
 		t.Errorf("kctl: %s", diff)
 	}
 }
@@ -63,14 +63,14 @@ func TestApiVersionsTooNewIsAnsweredInVersionZero(t *testing.T) {
 	c := dial(t, addr)
 	for _, rest := range [][]byte{{0}, {0, 2, 'x', 2, '1', 0}, {}} {
 		c.send(rawFrame(append([][]byte{be16(18), be16(99), be32(5), be16(1), []byte("x")}, rest)...))
-		corr, body := c.answer()
+		corr, body := c.readResponse()
 		want := []byte{0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5}
 		if diff := cmp.Diff(want, body); diff != "" || corr != 5 {
 			t.Errorf("correlation %d: %s", corr, diff)
 		}
 	}
 	for _, v := range []int16{3, 4} {
-		if resp := ask(c, apiVersions(v, "x", "1"), v); resp.ErrorCode != 0 || len(resp.ApiKeys) != 2 {
+		if resp := requestAPIVersions(c, apiVersions(v, "x", "1"), v); resp.ErrorCode != 0 || len(resp.ApiKeys) != 2 {
 			t.Errorf("version %d after it: %+v", v, resp)
 		}
 	}
@@ -85,20 +85,20 @@ func TestApiVersionsChecksTheClientSoftware(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
 	c := dial(t, addr)
 	for _, bad := range [][2]string{{"", ""}, {"a", ""}, {"", "1"}, {"bad name", "1"}, {"-a", "1"}, {"a.", "1"}, {"a", "1\n"}, {"ä", "1"}} {
-		if resp := ask(c, apiVersions(3, bad[0], bad[1]), 3); resp.ErrorCode != codeInvalidRequest || len(resp.ApiKeys) != 0 {
+		if resp := requestAPIVersions(c, apiVersions(3, bad[0], bad[1]), 3); resp.ErrorCode != codeInvalidRequest || len(resp.ApiKeys) != 0 {
 			t.Errorf("%q: error %d, %d keys", bad, resp.ErrorCode, len(resp.ApiKeys))
 		}
 	}
 	c.send(request(2, metadata()))
-	c.answer()
+	c.readResponse()
 	if info := <-infos; info.ClientName != "" {
 		t.Errorf("refused name is kept: %+v", info)
 	}
-	if resp := ask(c, apiVersions(4, "apache-kafka-java", "4.1.0"), 4); resp.ErrorCode != 0 {
+	if resp := requestAPIVersions(c, apiVersions(4, "apache-kafka-java", "4.1.0"), 4); resp.ErrorCode != 0 {
 		t.Errorf("error %d", resp.ErrorCode)
 	}
 	c.send(request(3, metadata()))
-	c.answer()
+	c.readResponse()
 	info := <-infos
 	if info.ClientName != "apache-kafka-java" || info.ClientVersion != "4.1.0" || info.Listener != "PLAINTEXT" {
 		t.Errorf("info %+v", info)
@@ -127,7 +127,7 @@ func TestApiVersionsChecksClusterAndNode(t *testing.T) {
 	for _, tt := range tests {
 		req := apiVersions(5, "x", "1")
 		req.ClusterID, req.NodeID = tt.cluster, tt.node
-		resp := ask(c, req, 5)
+		resp := requestAPIVersions(c, req, 5)
 		if resp.ErrorCode != tt.want || (len(resp.ApiKeys) == 0) != (tt.want != 0) {
 			t.Errorf("node %d: error %d, want %d; %d keys", tt.node, resp.ErrorCode, tt.want, len(resp.ApiKeys))
 		}
@@ -144,7 +144,7 @@ func TestApiVersionsListsFeatures(t *testing.T) {
 	}
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}, Features: features})
 	c := dial(t, addr)
-	old, now := ask(c, apiVersions(3, "x", "1"), 3), ask(c, apiVersions(4, "x", "1"), 4)
+	old, now := requestAPIVersions(c, apiVersions(3, "x", "1"), 3), requestAPIVersions(c, apiVersions(4, "x", "1"), 4)
 	if len(old.SupportedFeatures) != 1 || old.SupportedFeatures[0].Name != "z.version" {
 		t.Errorf("v3 supported: %+v", old.SupportedFeatures)
 	}

@@ -16,9 +16,9 @@ import (
 // responses are closed at once.
 
 const (
-	// freeBytes is how many bytes of waiting requests, and again of responses, a connection may
+	// unchargedBytes is how many bytes of waiting requests, and again of responses, a connection may
 	// hold without being charged. That covers the five requests that a client has in flight.
-	freeBytes = 16 << 10
+	unchargedBytes = 16 << 10
 	// callBytes is what a waiting request costs at least: the call, its handler's state and a timer.
 	callBytes = 2 << 10
 	// responseBytes is what an answered call costs beside its body, and rangeBytes one file range.
@@ -32,17 +32,17 @@ type backlog struct {
 	since            time.Duration // when responses were first charged, or the last write ended
 }
 
-func newBacklog(pools *memory.Connections) backlog {
+func newBacklog(pools *memory.ServerPools) backlog {
 	return backlog{
-		calls:     memory.Account{Pool: pools.Calls, Free: freeBytes},
-		responses: memory.Account{Pool: pools.Responses, Free: freeBytes},
+		calls:     memory.Account{Pool: pools.Calls, Free: unchargedBytes},
+		responses: memory.Account{Pool: pools.Responses, Free: unchargedBytes},
 	}
 }
 
 // chargeWaitingCall charges the connection for a call whose handler has returned without answering
 // it.
 func (b *backlog) chargeWaitingCall(c *Call) {
-	c.charged = callBytes + len(c.clientID) + c.holds
+	c.charged = callBytes + len(c.clientID) + c.heldBytes
 	b.calls.Add(c.charged)
 }
 
@@ -62,14 +62,14 @@ func (b *backlog) chargeResponse(c *Call, now func() time.Duration) {
 
 // memoryIsLow reports whether memory is so low that the connection must not add to its backlog.
 func (b *backlog) memoryIsLow() bool {
-	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.Ample()
+	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.UnderHalfFull()
 }
 
 // Memory is the budget from which a handler reserves memory for its own buffers.
 func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
 
-// Hold says that the handler keeps about n bytes until it answers. Call it within API.Serve.
-func (c *Call) Hold(n int) { c.holds += n }
+// ChargeMemory says that the handler keeps about n bytes until it answers. Call it within API.Serve.
+func (c *Call) ChargeMemory(n int) { c.heldBytes += n }
 
 // unreadBytes returns the bytes charged for the connection's unsent responses, and since when they
 // have waited.

@@ -101,7 +101,7 @@ func load(b *testing.B, addr string, frame []byte, inFlight int, left *atomic.In
 			return
 		}
 		for {
-			if _, _, err := readAnswer(r); err != nil {
+			if _, _, err := readResponseFrom(r); err != nil {
 				b.Error(err)
 				return
 			}
@@ -157,7 +157,7 @@ func BenchmarkEncodeFetch(b *testing.B) {
 	r := &FetchResponse{Topics: []FetchTopicResult{{Name: "topic", Partitions: make([]FetchPartitionResult, 6)}}}
 	b.ReportAllocs()
 	for b.Loop() {
-		p := NewParts()
+		p := NewResponseBody()
 		EncodeFetch(12, r, p)
 		p.Discard()
 	}

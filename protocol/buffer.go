@@ -41,7 +41,7 @@ type buffer struct {
 	owner       *buffers
 	bytes       []byte
 	refs        atomic.Int32
-	reservation memory.Claim
+	reservation memory.Reservation
 	small       *atomic.Bool // set if this is the connection's small buffer outside the budget
 }
 
@@ -76,13 +76,13 @@ func (p *buffers) unbudgetedBuffer(taken *atomic.Bool) *buffer {
 	if !taken.CompareAndSwap(false, true) {
 		return nil
 	}
-	b := p.make(smallBytes, memory.Claim{})
+	b := p.make(smallBytes, memory.Reservation{})
 	b.small = taken
 	return b
 }
 
 // make returns a buffer of size(n) bytes, which takes over the memory reservation.
-func (p *buffers) make(n int, reservation memory.Claim) *buffer {
+func (p *buffers) make(n int, reservation memory.Reservation) *buffer {
 	var b *buffer
 	if c := sizeClass(n); c > maxClass {
 		b = p.allocateHuge(bufferCapacity(n))
@@ -128,7 +128,7 @@ func (b *buffer) release() {
 		panic("protocol: frame released twice")
 	}
 	p, reservation, small := b.owner, b.reservation, b.small
-	b.reservation, b.small = memory.Claim{}, nil
+	b.reservation, b.small = memory.Reservation{}, nil
 	if p.poison {
 		for i := range b.bytes {
 			b.bytes[i] = poison

@@ -25,25 +25,25 @@ type Call struct {
 	received       time.Time
 	size           int // of the request's frame, in bytes
 
-	body    []byte
-	frame   atomic.Pointer[buffer] // held until the body is released
-	request any                    // as decoded; a recycler goes back to its pool
-	notes   atomic.Pointer[callNotes]
+	body        []byte
+	frame       atomic.Pointer[buffer] // held until the body is released
+	request     any                    // as decoded; a recycler goes back to its pool
+	annotations atomic.Pointer[callAnnotations]
 
-	throttle time.Duration
-	holds    int // bytes that the handler keeps until it answers; see Hold
+	throttle  time.Duration
+	heldBytes int // bytes that the handler keeps until it answers; see ChargeMemory
 
 	intendedWait atomic.Int64 // a time.Duration; see MayWaitUntil
 
-	answered atomic.Bool
-	done     bool   // the call is answered; guarded by replies.mu
-	next     *Call  // the next call in the connection's replies queue
-	out      *Parts // nil: nothing is sent
-	charged  int    // bytes charged to the connection's backlog, under the same lock
+	responded atomic.Bool
+	done      bool          // the call is answered; guarded by replies.mu
+	next      *Call         // the next call in the connection's replies queue
+	out       *ResponseBody // nil: nothing is sent
+	charged   int           // bytes charged to the connection's backlog, under the same lock
 }
 
 // recycler is a pooled decoded request.
-type recycler interface{ giveBack() }
+type recycler interface{ recycle() }
 
 // ConnInfo describes a connection. It is immutable, and is replaced when the client reports its software.
 type ConnInfo struct {
@@ -85,8 +85,8 @@ func (c *Call) Reply(resp kmsg.Response) {
 			r.SetThrottle(millis(c.throttle))
 		}
 	}
-	c.report(refusalsIn(resp))
-	c.tellWitness(resp)
+	c.reportErrors(errorsIn(resp))
+	c.notifyObserver(resp)
 	if c.api.Observe != nil && c.request != nil {
 		c.api.Observe(c, c.request.(kmsg.Request), resp)
 	}
@@ -95,7 +95,7 @@ func (c *Call) Reply(resp kmsg.Response) {
 
 // replyEncoded answers with r in r's own version.
 func (c *Call) replyEncoded(r kmsg.Response) {
-	p := NewParts()
+	p := NewResponseBody()
 	body, err := AppendResponse(p.buf, r)
 	if err != nil {
 		p.Discard()
@@ -103,62 +103,62 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 		return
 	}
 	p.buf = body
-	c.answer(r, p)
+	c.respond(r, p)
 }
 
 // ReplyProduce answers a Produce request. The response may be used again when it returns.
 func (c *Call) ReplyProduce(r *ProduceResponse) {
-	c.report(r.refusals())
-	p := NewParts()
+	c.reportErrors(r.responseErrors())
+	p := NewResponseBody()
 	if c.throttle > 0 {
 		throttled := *r // the caller reuses r
 		throttled.ThrottleTime, r = c.throttle, &throttled
 	}
 	p.buf = AppendProduceResponse(p.buf, c.version, r)
-	c.answer(r, p)
+	c.respond(r, p)
 }
 
 // ReplyFetch answers a Fetch request; the response's file ranges belong to the answer from here on. The rest of the
 // response may be used again when it returns.
 func (c *Call) ReplyFetch(r *FetchResponse) {
-	c.report(r.refusals())
-	p := NewParts()
+	c.reportErrors(r.responseErrors())
+	p := NewResponseBody()
 	if c.throttle > 0 {
 		throttled := *r // the caller reuses r
 		throttled.ThrottleTime, r = c.throttle, &throttled
 	}
 	EncodeFetch(c.version, r, p)
-	c.answer(r, p)
+	c.respond(r, p)
 }
 
 // NoReply ends a call that gets no answer: Produce with acks=0.
-func (c *Call) NoReply() { c.answer(nil, nil) }
+func (c *Call) NoReply() { c.respond(nil, nil) }
 
-// answer completes the call with the body p, which is the encoding of resp, and takes ownership of
+// respond completes the call with the body p, which is the encoding of resp, and takes ownership of
 // p. File ranges are read and sent on a goroutine of the connection, never on the caller's.
-func (c *Call) answer(resp any, p *Parts) {
-	c.markAnswered(resp)
+func (c *Call) respond(resp any, p *ResponseBody) {
+	c.markResponded(resp)
 	c.conn.finish(c, p)
 }
 
 // Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
 func (c *Call) Fail(reason error) {
-	c.report([]Refusal{{Code: CodeClosed, Err: reason}})
-	c.markAnswered(nil)
+	c.reportErrors([]ResponseError{{Code: CodeClosed, Err: reason}})
+	c.markResponded(nil)
 	c.conn.fail(c, reason)
 }
 
 // FailProduce is Fail for a Produce request with acks=0. r is the response that is not sent.
 func (c *Call) FailProduce(r *ProduceResponse, reason error) {
-	c.report(r.refusals())
-	c.markAnswered(nil)
+	c.reportErrors(r.responseErrors())
+	c.markResponded(nil)
 	c.conn.fail(c, reason)
 }
 
-// Later runs f soon on the connection's own second goroutine, without locks held. It never waits, so it may be called under
+// Schedule runs f soon on the connection's own second goroutine, without locks held. It never waits, so it may be called under
 // any lock. f does not run if the connection has ended or ends first: use Ctx for cleanup. Functions of one connection run
 // one after the other, but concurrently with the handler of a newer request.
-func (c *Call) Later(f func()) { c.conn.later(f) }
+func (c *Call) Schedule(f func()) { c.conn.schedule(f) }
 
 // ReleaseBody says that the frame is no longer needed: every byte slice of the request is invalid from here on. A call
 // that is answered releases its body by itself.
@@ -174,17 +174,17 @@ func (c *Call) ReleaseBody() {
 func (c *Call) ReleaseRequest() {
 	c.ReleaseBody()
 	if pooled, ok := c.request.(recycler); ok {
-		pooled.giveBack()
+		pooled.recycle()
 	}
 	c.request = nil
 }
 
-func (c *Call) markAnswered(resp any) {
-	if c.answered.Swap(true) {
+func (c *Call) markResponded(resp any) {
+	if c.responded.Swap(true) {
 		panic(fmt.Sprintf("protocol: %s call answered twice", c.api.name))
 	}
 	c.logIfSlow(resp)
-	c.tellWitness(nil)
+	c.notifyObserver(nil)
 	c.ReleaseRequest()
 }
 

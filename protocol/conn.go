@@ -27,27 +27,27 @@ const (
 
 // conn is one connection of a server. Its reading goroutine executes conn.run.
 type conn struct {
-	srv      *Server
-	l        *listener
-	nc       net.Conn
-	ctx      context.Context // what Call.Ctx gives
-	cancel   context.CancelFunc
-	info     atomic.Pointer[ConnInfo]
-	frames   frameReader
-	replies  replies
-	activity activity
-	names    interner
-	usage    usage
-	writer   refusal.Cache
+	srv           *Server
+	l             *listener
+	nc            net.Conn
+	ctx           context.Context // what Call.Ctx gives
+	cancel        context.CancelFunc
+	info          atomic.Pointer[ConnInfo]
+	frames        frameReader
+	replies       replies
+	activity      activity
+	names         interner
+	usage         usage
+	producerCache refusal.ProducerCache
 
-	tls     atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
-	sasl    *saslSession              // nil: the listener has no SASL
-	loginBy atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
+	tls          atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
+	sasl         *saslSession              // nil: the listener has no SASL
+	authDeadline atomic.Int64              // deadline for the TLS handshake and the first login, in the time of Server.now; 0: none
 
-	identity   atomic.Pointer[Identity]
-	ended      atomic.Pointer[Ended] // reports whether the login has been revoked
-	lastCall   atomic.Bool           // see Call.Last
-	mutedUntil atomic.Int64          // in the time of Server.now; 0: not throttled
+	identity           atomic.Pointer[Identity]
+	checkRevoked       atomic.Pointer[RevocationCheck] // reports whether the login has been revoked
+	closeAfterResponse atomic.Bool                     // see Call.CloseAfterResponse
+	mutedUntil         atomic.Int64                    // in the time of Server.now; 0: not throttled
 
 	late    sync.WaitGroup // tracks the goroutine that writes late responses
 	hasLate bool
@@ -69,18 +69,18 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 		busy: c.activity.recordReaderResumed,
 	}
 	c.frames.open(nc)
-	c.names.account = memory.Account{Pool: s.memory.Buffers, Free: freeNameBytes}
+	c.names.account = memory.Account{Pool: s.memory.Buffers, Free: unchargedNameBytes}
 	c.replies.open(c)
 	return c
 }
 
 func (r *replies) open(c *conn) {
-	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
+	r.writer = responseWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
 	r.heavyQueue = c.srv.heavyQueue
 	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.closeSlowReaders, newBacklog(c.srv.memory)
 	if c.srv.opts.Internal { // the fetches that a follower keeps waiting must never stop its connection
-		r.mu.backlog.calls.Free += 2 * FetchesAhead * callBytes
+		r.mu.backlog.calls.Free += 2 * MaxPipelinedFetches * callBytes
 	}
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
@@ -101,17 +101,17 @@ func (c *conn) run() {
 	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
-	c.moveBytesToUser()
+	c.flushUserBytes()
 	c.frames.releaseBuffer()
-	c.names.forget()
-	c.loginSlot().Leave()
+	c.names.reset()
+	c.preauthSlot().Release()
 }
 
 // serve handles requests until a request cannot be read or served, and returns the reason.
 func (c *conn) serve() (reason error) {
 	if q := c.srv.opts.Quotas; q != nil && !c.l.exempt && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
-		c.srv.opts.Ledger.TurnedAway(c.identity.Load().Caller(""), refusal.ConnectionLimit,
+		c.srv.opts.ErrorStats.AddRejectedConn(c.identity.Load().Caller(""), refusal.ConnectionLimit,
 			"the client address exceeds its connection_creation_rate quota")
 		c.reset()
 		return errNotAdmitted
@@ -138,7 +138,7 @@ func (c *conn) serve() (reason error) {
 // the connection has just waited in the cpuHeavyQueue.
 func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
-	var crowdedAt time.Duration
+	var contendedAt time.Duration
 	sent := c.replies.sent.Load()
 	moved := func() int { return bytes + int(c.replies.sent.Load()-sent) }
 	for ; requests < turnRequests && moved() < turnBytes; requests++ {
@@ -153,16 +153,16 @@ func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 			return false, err
 		}
 		bytes += len(f.bytes)
-		if crowdedAt == 0 && c.srv.heavyQueue.isFull() {
+		if contendedAt == 0 && c.srv.heavyQueue.isFull() {
 			if !queued && c.looksCPUHeavy(f) {
 				c.srv.heavyQueue.waitForTurn()
 			}
-			crowdedAt = c.srv.now()
+			contendedAt = c.srv.now()
 		}
 		if err := c.dispatch(f); err != nil {
 			return false, err
 		}
-		if crowdedAt != 0 && c.frames.w > c.frames.r && c.srv.now()-crowdedAt > crowdedTurn {
+		if contendedAt != 0 && c.frames.w > c.frames.r && c.srv.now()-contendedAt > contendedTurnLimit {
 			break
 		}
 		if bytes-flushed >= flushBytes {
@@ -180,7 +180,7 @@ func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 // ahead of a small request. A Produce request's size does not count, since that is mostly records.
 func (c *conn) looksCPUHeavy(f frame) bool {
 	isProduce := len(f.bytes) >= 2 && binary.BigEndian.Uint16(f.bytes) == keyProduce
-	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
+	return !isProduce && (len(f.bytes) > wideRequestBytes || c.frames.w > c.frames.r)
 }
 
 // flushBeforeBlocking runs before the reader blocks. It sends the responses that are complete.
@@ -210,7 +210,7 @@ func (c *conn) waitForInFlightSlot() error {
 }
 
 func (c *conn) waitForSentResponse() error {
-	c.activity.recordWait(c.srv.now(), readingRoom, 0)
+	c.activity.recordWait(c.srv.now(), waitingOffSocket, 0)
 	select {
 	case <-c.replies.room:
 		c.activity.recordReaderResumed()
@@ -222,11 +222,11 @@ func (c *conn) waitForSentResponse() error {
 
 // sendEarlierResponses writes the responses that must leave before the call begins.
 func (c *conn) sendEarlierResponses(call *Call) error {
-	if call.api.burst {
+	if call.api.nonBlocking {
 		return nil
 	}
 	err := c.replies.flush()
-	for err == nil && call.api.inTurn && c.replies.busy() {
+	for err == nil && call.api.sequential && c.replies.busy() {
 		err = c.waitForSentResponse()
 	}
 	call.MayWaitUntil(time.Now()) // an earlier request that was slow is logged itself
@@ -269,7 +269,7 @@ func (c *conn) afterHandlerReturned(call *Call) error {
 	if failed != nil {
 		return failed
 	}
-	if c.lastCall.Load() {
+	if c.closeAfterResponse.Load() {
 		return errRevoked
 	}
 	if late && !c.hasLate {
@@ -281,7 +281,7 @@ func (c *conn) afterHandlerReturned(call *Call) error {
 
 // acquireBigBodySlot waits until no other request with a big body is being handled.
 func (c *conn) acquireBigBodySlot(call *Call) error {
-	if err := c.flushBeforeBlocking(readingNothing, 0); err != nil {
+	if err := c.flushBeforeBlocking(notWaiting, 0); err != nil {
 		return err
 	}
 	select {
@@ -301,8 +301,8 @@ func (c *conn) releaseBigBodySlot(call *Call) {
 }
 
 // finish, fail and later are the callbacks of a Call.
-func (c *conn) finish(call *Call, p *Parts) { c.replies.finish(call, p) }
-func (c *conn) later(f func())              { c.replies.later(f) }
+func (c *conn) finish(call *Call, p *ResponseBody) { c.replies.finish(call, p) }
+func (c *conn) schedule(f func())                  { c.replies.schedule(f) }
 func (c *conn) fail(call *Call, reason error) {
 	c.replies.fail(fmt.Errorf("%s v%d: %w", call.api.name, call.version, reason))
 }
@@ -312,7 +312,7 @@ func (c *conn) end(reason error) {
 	c.ending.Do(func() {
 		c.reason = reason
 		c.cancel()
-		if answered := c.replies.discardUnsent(); !answered && c.stopped() {
+		if responded := c.replies.discardUnsent(); !responded && c.stopped() {
 			c.reset()
 		} else if s := c.tls.Load(); s != nil {
 			s.notifyClose()
@@ -347,13 +347,13 @@ func (c *conn) closeIfTimedOutOrGone(now time.Duration, allow timeouts) {
 	if ask && c.closedByPeer() {
 		end = errors.New("peer hung up")
 	}
-	if by := c.loginBy.Load(); by != 0 && now > time.Duration(by) {
+	if by := c.authDeadline.Load(); by != 0 && now > time.Duration(by) {
 		end = ErrStalled
 	}
 	if end != nil {
 		c.end(end)
 	}
-	c.endIfRevoked()
+	c.closeIfRevoked()
 }
 
 // closedByPeer polls the socket for a close by the peer, which a connection misses while it is not reading.

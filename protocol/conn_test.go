@@ -41,7 +41,7 @@ func TestAnswersLeaveInRequestOrder(t *testing.T) {
 	}
 	g.Wait()
 	for i := range int32(n) {
-		if corr, _ := c.answer(); corr != i {
+		if corr, _ := c.readResponse(); corr != i {
 			t.Fatalf("answer %d came at place %d", corr, i)
 		}
 	}
@@ -57,7 +57,7 @@ func TestSecondAnswerPanics(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{meta}})
 	c := dial(t, addr)
 	c.send(request(1, metadata()))
-	c.answer()
+	c.readResponse()
 	if r := <-got; r == nil {
 		t.Fatal("no panic")
 	}
@@ -79,7 +79,7 @@ func TestProduceWithoutAcksHasNoAnswer(t *testing.T) {
 	c := dial(t, addr)
 	c.send(request(1, produce(7, 0, "t", []byte("x"))), request(2, metadata()), request(3, produce(7, 1, "t", []byte("x"))))
 	for _, want := range []int32{2, 3} {
-		if corr, _ := c.answer(); corr != want {
+		if corr, _ := c.readResponse(); corr != want {
 			t.Fatalf("answer %d, want %d", corr, want)
 		}
 	}
@@ -117,14 +117,14 @@ func TestParkedRequestKeepsItsBytes(t *testing.T) {
 			for i := range 20 {
 				c.send(request(2, produce(7, 1, "t", bytes.Repeat([]byte{byte(i)}, size))))
 				other.send(request(3, produce(7, 1, "t", bytes.Repeat([]byte{byte(i)}, size))))
-				other.answer()
+				other.readResponse()
 			}
 			if got := crc32.ChecksumIEEE(h.req.Topics[0].Partitions[0].Records); got != h.sum || h.sum != crc32.ChecksumIEEE(records) {
 				t.Errorf("checksum of a parked request went from %x to %x", h.sum, got)
 			}
 			h.call.ReplyProduce(&ProduceResponse{})
 			for range 21 {
-				c.answer()
+				c.readResponse()
 			}
 		})
 	}
@@ -144,7 +144,7 @@ func TestReleasedBodyIsPoisoned(t *testing.T) {
 	if records := <-got; records[50_000] != poison {
 		t.Errorf("released bytes are %x", records[50_000])
 	}
-	c.answer()
+	c.readResponse()
 }
 
 func TestLaterRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
@@ -158,13 +158,13 @@ func TestLaterRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
 	call := p.wait(t, 1)[0]
 	var mu sync.Mutex
 	mu.Lock()
-	call.Later(func() {
+	call.Schedule(func() {
 		mu.Lock()
 		defer mu.Unlock()
 		call.ReplyFetch(&FetchResponse{SessionID: 5})
 	})
 	mu.Unlock()
-	if corr, body := c.answer(); corr != 7 || binary.BigEndian.Uint32(body[6:]) != 5 {
+	if corr, body := c.readResponse(); corr != 7 || binary.BigEndian.Uint32(body[6:]) != 5 {
 		t.Errorf("answer %d %x", corr, body)
 	}
 }
@@ -185,7 +185,7 @@ func TestContextEndsWithTheConnection(t *testing.T) {
 			for _, call := range calls {
 				select {
 				case <-call.Ctx().Done():
-				case <-time.After(patienceOfTests):
+				case <-time.After(testTimeout):
 					t.Fatal("context does not end")
 				}
 				call.ReplyFetch(&FetchResponse{Topics: []FetchTopicResult{{Partitions: []FetchPartitionResult{{Records: newRange(10)}}}}})
@@ -207,7 +207,7 @@ func TestInFlightLimitStopsReading(t *testing.T) {
 		for _, c := range s.connections() {
 			c.activity.mu.Lock()
 			defer c.activity.mu.Unlock()
-			return c.activity.mu.reading == readingRoom
+			return c.activity.mu.reading == waitingOffSocket
 		}
 		return false
 	})
@@ -217,7 +217,7 @@ func TestInFlightLimitStopsReading(t *testing.T) {
 			t.Fatalf("%d requests in flight", len(calls)-i)
 		}
 		calls[i].Reply(kmsg.NewPtrHeartbeatResponse())
-		if corr, _ := c.answer(); corr != int32(i) {
+		if corr, _ := c.readResponse(); corr != int32(i) {
 			t.Fatalf("answer %d at place %d", corr, i)
 		}
 	}
@@ -241,9 +241,9 @@ func TestHeaderVariants(t *testing.T) {
 		rawFrame(head(4), be16(2), []byte("me"), []byte{1, 99, 3, 'a', 'b', 'c'}, body, []byte("trailing")),
 	)
 	for i, want := range []string{"", "", "me", "me"} {
-		corr, answer := c.answer()
-		if corr != int32(i+1) || answer[0] != 0 {
-			t.Errorf("answer %d has id %d, tags %x", i, corr, answer[0])
+		corr, response := c.readResponse()
+		if corr != int32(i+1) || response[0] != 0 {
+			t.Errorf("answer %d has id %d, tags %x", i, corr, response[0])
 		}
 		if id := <-ids; id != want {
 			t.Errorf("client id %q, want %q", id, want)
@@ -289,7 +289,7 @@ func TestWhatCannotBeServedClosesTheConnection(t *testing.T) {
 			c.send(tt.send)
 			c.closed()
 			healthy.send(request(1, metadata()))
-			healthy.answer()
+			healthy.readResponse()
 		})
 	}
 }
@@ -298,8 +298,8 @@ func TestGoodRequestsBeforeABadOneAreAnswered(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}})
 	c := dial(t, addr)
 	c.send(request(1, metadata()), request(2, metadata()), rawFrame(be16(9999), be16(0), be32(3), be16(-1)))
-	c.answer()
-	c.answer()
+	c.readResponse()
+	c.readResponse()
 	c.closed()
 }
 
@@ -313,7 +313,7 @@ func TestRequestByteByByte(t *testing.T) {
 		for _, b := range request(9, produce(7, 1, "t", []byte("records"))) {
 			c.send([]byte{b})
 		}
-		if _, body := c.answer(); !bytes.Contains(body, []byte("records")) {
+		if _, body := c.readResponse(); !bytes.Contains(body, []byte("records")) {
 			t.Fatalf("answer %q", body)
 		}
 	}
@@ -357,7 +357,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 			}()
 			var got []uint32
 			for i := range want {
-				if corr, _ := c.answer(); corr != int32(i+1) {
+				if corr, _ := c.readResponse(); corr != int32(i+1) {
 					t.Fatalf("answer %d at place %d", corr, i+1)
 				}
 				got = append(got, <-sums)
@@ -377,19 +377,19 @@ func TestLargeAnswersLeaveBeforeTheBurstIsServed(t *testing.T) {
 		if r.Topics[0].Name == "last" {
 			select {
 			case <-read:
-			case <-time.After(patienceOfTests):
+			case <-time.After(testTimeout):
 				t.Error("the first answer did not leave")
 			}
 		}
-		p := NewParts()
+		p := NewResponseBody()
 		p.File(newRange(700_000))
-		c.answer(nil, p)
+		c.respond(nil, p)
 	})
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
 	c := dial(t, addr)
 	c.send(request(1, produce(7, 1, "first", nil)), request(2, produce(7, 1, "second", nil)), request(3, produce(7, 1, "last", nil)))
 	for corr := range int32(3) {
-		if got, _ := c.answer(); got != corr+1 {
+		if got, _ := c.readResponse(); got != corr+1 {
 			t.Fatalf("answer %d, want %d", got, corr+1)
 		}
 		if corr == 0 {

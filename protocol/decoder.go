@@ -25,9 +25,9 @@ const (
 	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
 	maxEntries = 1 << 17
-	// maxKept is how many topics or partitions a pooled request keeps allocated for reuse. The
+	// maxPooledEntries is how many topics or partitions a pooled request keeps allocated for reuse. The
 	// server handles only one request at a time that names more than that.
-	maxKept = 4096
+	maxPooledEntries = 4096
 )
 
 // bodyDecoder is a request type with a hand-written decoder.
@@ -47,14 +47,14 @@ func (c *Call) decode(req kmsg.Request) error {
 	if err != nil {
 		return err
 	}
-	if len(c.body) > bigBodyBytes || entries > maxKept {
+	if len(c.body) > bigBodyBytes || entries > maxPooledEntries {
 		if err := c.conn.acquireBigBodySlot(c); err != nil {
 			return err
 		}
 	}
 	body := append([]byte(nil), c.body...)
 	c.ReleaseBody()
-	c.Hold(max(decodedFactor*len(body), entryBytes*entries))
+	c.ChargeMemory(max(decodedFactor*len(body), entryBytes*entries))
 	req.SetVersion(c.version)
 	if err := recoverPanic(func() error { return req.ReadFrom(body) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
@@ -76,7 +76,7 @@ func (c *Call) countListEntries() (int, error) {
 // entries of a few bytes become results of a few hundred. A follower never waits for the slot.
 func (c *Call) decodeProduceOrFetch(req bodyDecoder) error {
 	if !c.conn.srv.opts.Internal {
-		err := recoverPanic(func() error { return req.decodeUpTo(maxKept, c.version, c.body, &c.conn.names) })
+		err := recoverPanic(func() error { return req.decodeUpTo(maxPooledEntries, c.version, c.body, &c.conn.names) })
 		if !errors.Is(err, errManyEntries) {
 			return err
 		}

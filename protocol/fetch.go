@@ -23,7 +23,7 @@ type FetchRequest struct {
 	Rack         string           // v11+
 	ClusterID    string           // v12+, tag
 	HasClusterID bool
-	Ahead        FetchAhead // Karst's own tag
+	Pipelining   RequestPipelining // Karst's own tag
 
 	partitions []FetchPartition // backing array of the partitions in Topics
 	indexes    []int32          // backing array of the partitions in Forgotten
@@ -60,7 +60,7 @@ type ForgottenTopic struct {
 
 // RouteFetch returns the API for Fetch, which uses the hand-written decoder.
 func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
-	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
+	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, nonBlocking: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
 		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {
@@ -79,8 +79,8 @@ type FetchResponse struct {
 	SessionID    int32 // v7+; 0: no session
 	Committed    bool  // idle partitions have an empty list of aborted transactions, not a null one
 	Topics       []FetchTopicResult
-	Endpoints    []Endpoint  // v16+: addresses of the leaders that the results name
-	Ahead        AnswerAhead // Karst's own tag, sent instead of Endpoints if it is set
+	Endpoints    []Endpoint         // v16+: addresses of the leaders that the results name
+	Pipelining   ResponsePipelining // Karst's own tag, sent instead of Endpoints if it is set
 }
 
 // FetchTopicResult holds the results of a topic, which is identified by name or id, as in the
@@ -120,24 +120,24 @@ type FetchPartitionResult struct {
 	// RemovedBelow and RemovalVersion tell a follower what compaction has removed. They are sent
 	// unless the version is 0.
 	RemovedBelow, RemovalVersion int64
-	// ForgottenBelow tells a follower whose producers the leader has forgotten. It is sent unless it is 0.
-	ForgottenBelow int64
+	// ProducersDroppedBelow tells a follower whose producers the leader has forgotten. It is sent unless it is 0.
+	ProducersDroppedBelow int64
 	// SyncNow asks a follower to sync its log and to report that at once.
 	SyncNow bool
-	// HasTail tells a follower, with Diverging, that the leader has the offsets which it must drop.
-	HasTail bool
-	// Lacks is sent to a follower unless it is nil.
-	Lacks *LeaderLacks
-	// AgreedStart and Refill are sent to a follower if the start is reported.
+	// LeaderHasTail tells a follower, with Diverging, that the leader has the offsets which it must drop.
+	LeaderHasTail bool
+	// LossPoint is sent to a follower unless it is nil.
+	LossPoint *LeaderLossPoint
+	// AgreedStart and MustRebuild are sent to a follower if the start is reported.
 	AgreedStart AgreedStart
-	Refill      bool
+	MustRebuild bool
 	// Position is sent to a follower unless its run is 0.
 	Position FetchPosition
 }
 
-// LeaderLacks tells a follower that its leader may lack committed records. The numbers are those of
-// a mark.Break.
-type LeaderLacks struct {
+// LeaderLossPoint tells a follower that its leader may lack committed records. The numbers are those of
+// a mark.LossPoint.
+type LeaderLossPoint struct {
 	Epoch                      int32
 	Offset, HolesFrom, HolesTo int64
 	Unverified                 bool

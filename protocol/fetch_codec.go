@@ -165,8 +165,8 @@ func (r *FetchRequest) decodeTag(tag uint32, f decoder, version int16) bool {
 			r.ReplicaID, r.ReplicaEpoch = id, epoch
 		}
 		f.skipTags()
-	case tag == aheadTag:
-		r.Ahead = FetchAhead{true, f.int8() != 0, f.int64()}
+	case tag == pipeliningTag:
+		r.Pipelining = RequestPipelining{true, f.int8() != 0, f.int64()}
 	}
 	return !f.bad
 }
@@ -180,8 +180,8 @@ func (r *FetchRequest) reset() {
 	}
 }
 
-func (r *FetchRequest) giveBack() {
-	if max(cap(r.Topics), cap(r.partitions), cap(r.Forgotten), cap(r.indexes)) <= maxKept {
+func (r *FetchRequest) recycle() {
+	if max(cap(r.Topics), cap(r.partitions), cap(r.Forgotten), cap(r.indexes)) <= maxPooledEntries {
 		r.reset()
 		fetchRequests.Put(r)
 	}
@@ -196,7 +196,7 @@ func (r *FetchRequest) giveBack() {
 // v12 flexible, diverging epoch, leader hint
 // v13 topic ids
 // v16 endpoints (KIP-951)
-func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
+func EncodeFetch(version int16, r *FetchResponse, p *ResponseBody) {
 	flexible := version >= 12
 	if version >= 1 {
 		p.buf = appendInt32(p.buf, millis(r.ThrottleTime))
@@ -219,8 +219,8 @@ func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 		p.buf = appendNoTags(p.buf, flexible)
 	}
 	switch {
-	case r.Ahead.Set:
-		p.buf = appendOffsetTag(append(p.buf, 1), aheadTag, r.Ahead.After)
+	case r.Pipelining.Set:
+		p.buf = appendOffsetTag(append(p.buf, 1), pipeliningTag, r.Pipelining.After)
 	case version >= 16:
 		p.buf = appendEndpointsTag(p.buf, r.Endpoints)
 	case flexible:
@@ -230,7 +230,7 @@ func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 
 // encodeIdle writes the idle partitions that follow so many others, and returns the rest. They
 // differ only in their leading numbers, so it encodes one result and fills in copies of it.
-func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, p *Parts) []IdlePartition {
+func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, p *ResponseBody) []IdlePartition {
 	n := 0
 	for n < len(idle) && int(idle[n].After) == after {
 		n++
@@ -264,7 +264,7 @@ func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, 
 	return idle[n:]
 }
 
-func encodeFetchResult(version int16, r *FetchPartitionResult, p *Parts) {
+func encodeFetchResult(version int16, r *FetchPartitionResult, p *ResponseBody) {
 	flexible := version >= 12
 	b := appendInt32(p.buf, r.Index)
 	b = appendInt16(b, r.ErrorCode)
@@ -309,7 +309,7 @@ func appendAborted(dst []byte, aborted []AbortedTransaction, flexible bool) []by
 	return dst
 }
 
-func encodeRecords(r *FetchPartitionResult, p *Parts, flexible bool) {
+func encodeRecords(r *FetchPartitionResult, p *ResponseBody, flexible bool) {
 	n := len(r.Bytes)
 	if r.Records != nil {
 		n = r.Records.Len()
@@ -329,18 +329,18 @@ func encodeRecords(r *FetchPartitionResult, p *Parts, flexible bool) {
 
 // Karst's own tagged fields in the answer to a follower.
 const (
-	removalsTag = 10002 // RemovedBelow and RemovalVersion
-	syncNowTag  = 10003 // has no content
-	lacksTag    = 10004 // LeaderLacks
+	removalsTag  = 10002 // RemovedBelow and RemovalVersion
+	syncNowTag   = 10003 // has no content
+	lossPointTag = 10004 // LeaderLossPoint
 
-	forgottenBelowTag = 10008
-	hasTailTag        = 10009 // has no content
+	producersDroppedTag = 10008
+	leaderHasTailTag    = 10009 // has no content
 )
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	dst = append(dst, oneIf(r.Diverging != nil)+oneIf(r.Leader != nil)+oneIf(r.RemovalVersion != 0)+oneIf(r.SyncNow)+
-		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported)+oneIf(r.ForgottenBelow != 0)+
-		oneIf(r.HasTail))
+		oneIf(r.LossPoint != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported)+oneIf(r.ProducersDroppedBelow != 0)+
+		oneIf(r.LeaderHasTail))
 	if d := r.Diverging; d != nil {
 		dst = append(dst, 0, 4+8+1)
 		dst = appendInt32(dst, d.Epoch)
@@ -357,8 +357,8 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	if r.SyncNow {
 		dst = append(appendUvarint(dst, syncNowTag), 0)
 	}
-	if l := r.Lacks; l != nil {
-		dst = appendInt32(append(appendUvarint(dst, lacksTag), 4+3*8+1), l.Epoch)
+	if l := r.LossPoint; l != nil {
+		dst = appendInt32(append(appendUvarint(dst, lossPointTag), 4+3*8+1), l.Epoch)
 		dst = append(appendInt64(appendInt64(appendInt64(dst, l.Offset), l.HolesFrom), l.HolesTo), 0)
 		if l.Unverified {
 			dst[len(dst)-1] = 1
@@ -368,13 +368,13 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 		dst = appendInt64(appendInt64(append(appendUvarint(dst, runTag), 8+8), at.Run), at.From)
 	}
 	if s := r.AgreedStart; s.Reported {
-		dst = append(appendInt64(append(appendUvarint(dst, agreedStartTag), 8+1), s.Offset), oneIf(r.Refill))
+		dst = append(appendInt64(append(appendUvarint(dst, agreedStartTag), 8+1), s.Offset), oneIf(r.MustRebuild))
 	}
-	if r.ForgottenBelow != 0 {
-		dst = appendOffsetTag(dst, forgottenBelowTag, r.ForgottenBelow)
+	if r.ProducersDroppedBelow != 0 {
+		dst = appendOffsetTag(dst, producersDroppedTag, r.ProducersDroppedBelow)
 	}
-	if r.HasTail {
-		dst = append(appendUvarint(dst, hasTailTag), 0)
+	if r.LeaderHasTail {
+		dst = append(appendUvarint(dst, leaderHasTailTag), 0)
 	}
 	return dst
 }

@@ -20,8 +20,8 @@ const highWatermarkTag = 10001
 
 // The tagged fields with which records flow ahead of their acknowledgements.
 const (
-	aheadTag = 10005 // FetchAhead in a request, AnswerAhead in its response
-	runTag   = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
+	pipeliningTag = 10005 // RequestPipelining in a request, ResponsePipelining in its response
+	runTag        = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
 )
 
 // agreedStartTag has an AgreedStart. In a response, a flag follows that has the follower copy the
@@ -34,29 +34,29 @@ type AgreedStart struct {
 	Reported bool
 }
 
-// FetchesAhead is how many fetches of one connection wait at a leader.
-const FetchesAhead = 32
+// MaxPipelinedFetches is how many fetches of one connection wait at a leader.
+const MaxPipelinedFetches = 32
 
-// FetchAhead is part of every follower's fetch.
-type FetchAhead struct {
+// RequestPipelining is part of every follower's fetch.
+type RequestPipelining struct {
 	Set     bool
 	Bulk    bool  // this is the session's second connection
 	Handled int64 // responses on this connection that the follower had handled before it sent this
 }
 
-// AnswerAhead is part of every response to a follower.
-type AnswerAhead struct {
+// ResponsePipelining is part of every response to a follower.
+type ResponsePipelining struct {
 	Set   bool
 	After int64 // responses on the session's first connection that must be handled before this one
 }
 
-// FetchGrant is a partition.Grant.
+// FetchGrant is a partition.SendGrant.
 type FetchGrant struct {
 	Run, Received int64
 	Ahead         int32
 }
 
-// FetchPosition is a partition.Position.
+// FetchPosition is a partition.RunPosition.
 type FetchPosition struct{ Run, From int64 }
 
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more
@@ -95,11 +95,11 @@ func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte 
 		dst = append(dst, 0)
 	}
 	dst = appendString(dst, r.Rack, true)
-	dst = append(dst, 1+oneIf(r.Ahead.Set), 1, 4+8+1) // the number of tagged fields; replica state
+	dst = append(dst, 1+oneIf(r.Pipelining.Set), 1, 4+8+1) // the number of tagged fields; replica state
 	dst = appendInt32(dst, r.ReplicaID)
 	dst = append(appendInt64(dst, r.ReplicaEpoch), 0)
-	if r.Ahead.Set {
-		dst = appendInt64(append(appendUvarint(dst, aheadTag), 1+8, oneIf(r.Ahead.Bulk)), r.Ahead.Handled)
+	if r.Pipelining.Set {
+		dst = appendInt64(append(appendUvarint(dst, pipeliningTag), 1+8, oneIf(r.Pipelining.Bulk)), r.Pipelining.Handled)
 	}
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
 	return dst
@@ -138,16 +138,16 @@ func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
 	return appendInt64(append(appendUvarint(dst, tag), 8), offset)
 }
 
-// FollowerAnswer is the answer to a follower's fetch. Decode reuses its memory.
-type FollowerAnswer struct {
+// FollowerFetchResponse is the answer to a follower's fetch. Decode reuses its memory.
+type FollowerFetchResponse struct {
 	ErrorCode  int16
 	SessionID  int32
-	Ahead      AnswerAhead
-	Partitions []FollowedPartition
+	Pipelining ResponsePipelining
+	Partitions []FollowerFetchResult
 }
 
-// FollowedPartition is what a leader says about one partition.
-type FollowedPartition struct {
+// FollowerFetchResult is what a leader says about one partition.
+type FollowerFetchResult struct {
 	TopicID       uuid.UUID
 	Index         int32
 	ErrorCode     int16
@@ -159,18 +159,18 @@ type FollowedPartition struct {
 	Diverging    EpochEnd
 	Records      []byte // points into the decoded frame
 
-	RemovedBelow, RemovalVersion int64
-	ForgottenBelow               int64
-	SyncNow, Refill, HasTail     bool
-	AgreedStart                  AgreedStart
-	Lacks                        LeaderLacks
-	Position                     FetchPosition
+	RemovedBelow, RemovalVersion        int64
+	ProducersDroppedBelow               int64
+	SyncNow, MustRebuild, LeaderHasTail bool
+	AgreedStart                         AgreedStart
+	LossPoint                           LeaderLossPoint
+	Position                            FetchPosition
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
-func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
+func (a *FollowerFetchResponse) Decode(frame []byte) (correlation int32, err error) {
 	clear(a.Partitions)
-	*a = FollowerAnswer{Partitions: a.Partitions[:0]}
+	*a = FollowerFetchResponse{Partitions: a.Partitions[:0]}
 	d := decoder{b: frame}
 	correlation = d.int32()
 	d.skipTags()
@@ -179,23 +179,23 @@ func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
 	for n := d.arrayLen(true, 16+2); n > 0 && !d.bad; n-- {
 		id := d.uuid()
 		for m := d.arrayLen(true, 37); m > 0 && !d.bad; m-- {
-			p := d.followedPartition()
+			p := d.followerFetchResult()
 			p.TopicID = id
 			a.Partitions = append(a.Partitions, p)
 		}
 		d.skipTags()
 	}
 	d.tags(func(tag uint32, f decoder) {
-		if tag == aheadTag {
-			a.Ahead = AnswerAhead{true, f.int64()}
+		if tag == pipeliningTag {
+			a.Pipelining = ResponsePipelining{true, f.int64()}
 		}
 		d.bad = d.bad || f.bad
 	})
 	return correlation, d.err()
 }
 
-func (d *decoder) followedPartition() FollowedPartition {
-	p := FollowedPartition{Index: d.int32(), ErrorCode: d.int16()}
+func (d *decoder) followerFetchResult() FollowerFetchResult {
+	p := FollowerFetchResult{Index: d.int32(), ErrorCode: d.int16()}
 	p.HighWatermark, p.StableOffset, p.LogStart = d.int64(), d.int64(), d.int64()
 	if n := d.uvarint(); n > 0 { // aborted transactions, null to a follower
 		d.fail()
@@ -210,14 +210,14 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
 		case syncNowTag:
 			p.SyncNow = true
-		case hasTailTag:
-			p.HasTail = true
-		case forgottenBelowTag:
-			p.ForgottenBelow = f.int64()
-		case lacksTag:
-			p.Lacks = LeaderLacks{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
+		case leaderHasTailTag:
+			p.LeaderHasTail = true
+		case producersDroppedTag:
+			p.ProducersDroppedBelow = f.int64()
+		case lossPointTag:
+			p.LossPoint = LeaderLossPoint{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
 		case agreedStartTag:
-			p.AgreedStart, p.Refill = AgreedStart{f.int64(), true}, f.int8() != 0
+			p.AgreedStart, p.MustRebuild = AgreedStart{f.int64(), true}, f.int8() != 0
 		case runTag:
 			p.Position = FetchPosition{f.int64(), f.int64()}
 		}

@@ -16,7 +16,7 @@ import (
 func followerFetch() *FetchRequest {
 	return &FetchRequest{
 		ReplicaID: 3, ReplicaEpoch: 77, MaxWait: 500 * time.Millisecond, MinBytes: 1, MaxBytes: 10 << 20,
-		SessionID: 9, SessionEpoch: 4, Ahead: FetchAhead{Set: true, Bulk: true, Handled: 3},
+		SessionID: 9, SessionEpoch: 4, Pipelining: RequestPipelining{Set: true, Bulk: true, Handled: 3},
 		Topics: []FetchTopic{
 			{ID: uuid.UUID{1}, Partitions: []FetchPartition{
 				{Index: 0, CurrentEpoch: 5, Offset: 100, LastFetchedEpoch: 4, LogStart: 7, MaxBytes: 1 << 20, SyncedEnd: 90, HighWatermark: 80},
@@ -72,38 +72,38 @@ func TestFollowerFetchIsWhatTheLeaderDecodes(t *testing.T) {
 	}
 }
 
-func followerAnswer() *FetchResponse {
-	return &FetchResponse{SessionID: 9, Ahead: AnswerAhead{true, 8}, Topics: []FetchTopicResult{
+func followerResponse() *FetchResponse {
+	return &FetchResponse{SessionID: 9, Pipelining: ResponsePipelining{true, 8}, Topics: []FetchTopicResult{
 		{ID: uuid.UUID{1}, Partitions: []FetchPartitionResult{
 			{Index: 0, HighWatermark: 100, StableOffset: 99, LogStart: 3, Bytes: realBatch, Position: FetchPosition{4, 97}},
 			{Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 		}},
 		{ID: uuid.UUID{2}, Partitions: []FetchPartitionResult{
-			{Index: 1, HighWatermark: 7, StableOffset: 7, Diverging: &EpochEnd{Epoch: 3, End: 5}, HasTail: true},
+			{Index: 1, HighWatermark: 7, StableOffset: 7, Diverging: &EpochEnd{Epoch: 3, End: 5}, LeaderHasTail: true},
 		}},
 	}}
 }
 
-// encodedAnswer is a frame without its size.
-func encodedAnswer(r *FetchResponse) []byte {
-	p := NewParts()
+// encodedFollowerResponse is a frame without its size.
+func encodedFollowerResponse(r *FetchResponse) []byte {
+	p := NewResponseBody()
 	EncodeFetch(FollowerFetchVersion, r, p)
 	return p.buf[p.writeFrameHeader(42, true)+4:]
 }
 
 func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
-	var got FollowerAnswer
+	var got FollowerFetchResponse
 	for range 2 { // into the same memory
-		corr, err := got.Decode(encodedAnswer(followerAnswer()))
+		corr, err := got.Decode(encodedFollowerResponse(followerResponse()))
 		if err != nil || corr != 42 {
 			t.Fatal(corr, err)
 		}
-		want := FollowerAnswer{SessionID: 9, Ahead: AnswerAhead{true, 8}, Partitions: []FollowedPartition{
+		want := FollowerFetchResponse{SessionID: 9, Pipelining: ResponsePipelining{true, 8}, Partitions: []FollowerFetchResult{
 			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch, Position: FetchPosition{4, 97}},
 			{TopicID: uuid.UUID{1}, Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 			{
 				TopicID: uuid.UUID{2}, Index: 1, HighWatermark: 7, StableOffset: 7,
-				HasDiverging: true, Diverging: EpochEnd{3, 5}, HasTail: true,
+				HasDiverging: true, Diverging: EpochEnd{3, 5}, LeaderHasTail: true,
 			},
 		}}
 		if d := cmp.Diff(want, got, cmpopts.EquateEmpty()); d != "" {
@@ -113,10 +113,10 @@ func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
 }
 
 func FuzzFollowerAnswer(f *testing.F) {
-	f.Add(encodedAnswer(followerAnswer()))
-	f.Add(encodedAnswer(&FetchResponse{ErrorCode: 71}))
+	f.Add(encodedFollowerResponse(followerResponse()))
+	f.Add(encodedFollowerResponse(&FetchResponse{ErrorCode: 71}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var a FollowerAnswer
+		var a FollowerFetchResponse
 		if _, err := a.Decode(b); err != nil {
 			return
 		}
@@ -131,8 +131,8 @@ func FuzzFollowerAnswer(f *testing.F) {
 }
 
 func BenchmarkFollowerFetch(b *testing.B) {
-	r, frame, buf := followerFetch(), encodedAnswer(followerAnswer()), []byte(nil)
-	var a FollowerAnswer
+	r, frame, buf := followerFetch(), encodedFollowerResponse(followerResponse()), []byte(nil)
+	var a FollowerFetchResponse
 	b.ReportAllocs()
 	for b.Loop() {
 		buf = AppendFollowerFetch(buf[:0], 1, r)

@@ -54,46 +54,46 @@ func genFetchRequestPartition(t *rapid.T, version int16) kmsg.FetchRequestTopicP
 	return p
 }
 
-// fetchPlain is what the decoder should make of a message.
-func fetchPlain(r *kmsg.FetchRequest) *FetchRequest {
+// wantFetchRequest is what the decoder should make of a message.
+func wantFetchRequest(r *kmsg.FetchRequest) *FetchRequest {
 	v := r.Version
 	want := &FetchRequest{
 		ReplicaID: -1, ReplicaEpoch: -1, MaxBytes: math.MaxInt32, SessionEpoch: -1,
 		MaxWait: time.Duration(r.MaxWaitMillis) * time.Millisecond, MinBytes: r.MinBytes,
 	}
-	since(v <= 14, &want.ReplicaID, r.ReplicaID)
-	since(v >= 15, &want.ReplicaID, r.ReplicaState.ID)
-	since(v >= 15, &want.ReplicaEpoch, r.ReplicaState.Epoch)
-	since(v >= 3, &want.MaxBytes, r.MaxBytes)
-	since(v >= 4, &want.Isolation, r.IsolationLevel)
-	since(v >= 7, &want.SessionID, r.SessionID)
-	since(v >= 7, &want.SessionEpoch, r.SessionEpoch)
-	since(v >= 11, &want.Rack, r.Rack)
+	setIf(v <= 14, &want.ReplicaID, r.ReplicaID)
+	setIf(v >= 15, &want.ReplicaID, r.ReplicaState.ID)
+	setIf(v >= 15, &want.ReplicaEpoch, r.ReplicaState.Epoch)
+	setIf(v >= 3, &want.MaxBytes, r.MaxBytes)
+	setIf(v >= 4, &want.Isolation, r.IsolationLevel)
+	setIf(v >= 7, &want.SessionID, r.SessionID)
+	setIf(v >= 7, &want.SessionEpoch, r.SessionEpoch)
+	setIf(v >= 11, &want.Rack, r.Rack)
 	if v >= 12 && r.ClusterID != nil {
 		want.ClusterID, want.HasClusterID = *r.ClusterID, true
 	}
 	for _, rt := range r.Topics {
 		var t FetchTopic
-		since(v <= 12, &t.Name, rt.Topic)
-		since(v >= 13, &t.ID, rt.TopicID)
+		setIf(v <= 12, &t.Name, rt.Topic)
+		setIf(v >= 13, &t.ID, rt.TopicID)
 		for _, rp := range rt.Partitions {
 			p := FetchPartition{
 				Index: rp.Partition, Offset: rp.FetchOffset, MaxBytes: rp.PartitionMaxBytes,
 				CurrentEpoch: -1, LastFetchedEpoch: -1, LogStart: -1, HighWatermark: math.MaxInt64, SyncedEnd: -1,
 			}
-			since(v >= 9, &p.CurrentEpoch, rp.CurrentLeaderEpoch)
-			since(v >= 12, &p.LastFetchedEpoch, rp.LastFetchedEpoch)
-			since(v >= 5, &p.LogStart, rp.LogStartOffset)
-			since(v >= 17, &p.DirectoryID, rp.ReplicaDirectoryID)
-			since(v >= 18, &p.HighWatermark, rp.HighWatermark)
+			setIf(v >= 9, &p.CurrentEpoch, rp.CurrentLeaderEpoch)
+			setIf(v >= 12, &p.LastFetchedEpoch, rp.LastFetchedEpoch)
+			setIf(v >= 5, &p.LogStart, rp.LogStartOffset)
+			setIf(v >= 17, &p.DirectoryID, rp.ReplicaDirectoryID)
+			setIf(v >= 18, &p.HighWatermark, rp.HighWatermark)
 			t.Partitions = append(t.Partitions, p)
 		}
 		want.Topics = append(want.Topics, t)
 	}
 	for _, ft := range r.ForgottenTopics {
 		t := ForgottenTopic{Partitions: ft.Partitions}
-		since(v <= 12, &t.Name, ft.Topic)
-		since(v >= 13, &t.ID, ft.TopicID)
+		setIf(v <= 12, &t.Name, ft.Topic)
+		setIf(v >= 13, &t.ID, ft.TopicID)
 		if v >= 7 {
 			want.Forgotten = append(want.Forgotten, t)
 		}
@@ -101,8 +101,8 @@ func fetchPlain(r *kmsg.FetchRequest) *FetchRequest {
 	return want
 }
 
-// since sets a field that the version has.
-func since[T any](has bool, field *T, value T) {
+// setIf sets a field that the version has.
+func setIf[T any](has bool, field *T, value T) {
 	if has {
 		*field = value
 	}
@@ -116,7 +116,7 @@ func TestFetchRequestIsWhatKmsgWrites(t *testing.T) {
 		if err := got.decodeBody(version, append(msg.AppendTo(nil), "trailing"...), &interner{}); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(fetchPlain(msg), got, sameRequest()); diff != "" {
+		if diff := cmp.Diff(wantFetchRequest(msg), got, sameRequest()); diff != "" {
 			t.Fatalf("version %d: %s", version, diff)
 		}
 	})
@@ -212,20 +212,20 @@ func TestFetchResponseIsWhatKmsgWrites(t *testing.T) {
 				msg.Brokers = append(msg.Brokers, b)
 			}
 		}
-		p := NewParts()
+		p := NewResponseBody()
 		EncodeFetch(version, r, p)
 		want := msg.AppendTo(nil)
 		if p.Len() != len(want) {
 			t.Errorf("version %d: size %d, want %d", version, p.Len(), len(want))
 		}
-		if diff := cmp.Diff(want, flat(t, p)); diff != "" {
+		if diff := cmp.Diff(want, flattenBody(t, p)); diff != "" {
 			t.Fatalf("version %d: %s", version, diff)
 		}
 	})
 }
 
-// flat is the body of p in one piece.
-func flat(t interface{ Fatal(...any) }, p *Parts) (body []byte) {
+// flattenBody is the body of p in one piece.
+func flattenBody(t interface{ Fatal(...any) }, p *ResponseBody) (body []byte) {
 	from := headRoom
 	for _, f := range p.files {
 		body = append(body, p.buf[from:f.at]...)

@@ -29,18 +29,18 @@ var errNoBuffer = errors.New("no buffer memory is available to read the request"
 // buffer of its own size, and a large request waits while holding only the connection's small
 // allowance buffer. So waiting requests never hold memory that a small request needs.
 type frameReader struct {
-	ctx       context.Context
-	nc        net.Conn
-	raw       syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
-	buffers   *buffers
-	loginSlot *lobby.Seat // charged for each frame; nil once the client has logged in
-	minBytes  int
-	maxBytes  int
-	idle      func(readerWait, int) error // called before the socket, or memory, is waited for; must not close the socket
-	busy      func()                      // called after a wait for the socket has ended
+	ctx         context.Context
+	nc          net.Conn
+	raw         syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
+	buffers     *buffers
+	preauthSlot *lobby.Slot // charged for each frame; nil once the client has logged in
+	minBytes    int
+	maxBytes    int
+	idle        func(readerWait, int) error // called before the socket, or memory, is waited for; must not close the socket
+	busy        func()                      // called after a wait for the socket has ended
 
-	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
-	unseen     int                                       // bytes that TLS may have taken from the kernel
+	readSocket  func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
+	tlsBuffered int                                       // bytes that TLS may have taken from the kernel
 
 	buf   *buffer // nil between requests
 	r, w  int     // buf.bytes[r:w] has been received and not yet consumed
@@ -82,7 +82,7 @@ func (f *frameReader) next() (frame, error) {
 		return frame{}, &FrameSizeError{Size: n, MaxBytes: f.maxBytes}
 	}
 	total := 4 + int(n)
-	if err := f.loginSlot.Receive(total + loginResponseBytes); err != nil {
+	if err := f.preauthSlot.ChargeReceived(total + preauthResponseBytes); err != nil {
 		return frame{}, err
 	}
 	f.large = total > chunkBytes
@@ -155,7 +155,7 @@ func (f *frameReader) makeRoom(n int) error {
 
 // mayKeepBuffer reports whether the empty buffer may be used for the next requests.
 func (f *frameReader) mayKeepBuffer() bool {
-	return f.buf.small != nil || len(f.buf.bytes) == chunkBytes && f.buffers.Small.Ample()
+	return f.buf.small != nil || len(f.buf.bytes) == chunkBytes && f.buffers.Small.UnderHalfFull()
 }
 
 // replaceBuffer moves the buffered bytes to a buffer for n bytes. Before it waits, it sends the
@@ -172,7 +172,7 @@ func (f *frameReader) replaceBuffer(n int) error {
 	case f.buf != nil && f.buf.small == nil: // the old buffer must be released before waiting for a new one
 		reservation = pool.Force(bufferCapacity(n))
 	default:
-		err := f.idle(readingMemory, 0)
+		err := f.idle(waitingForMemory, 0)
 		if err == nil {
 			reservation, err = pool.Wait(f.ctx, bufferCapacity(n))
 		}
@@ -187,7 +187,7 @@ func (f *frameReader) replaceBuffer(n int) error {
 // tryTakeBuffer returns a buffer for n bytes or more without waiting: a chunk, or else the
 // connection's small allowance buffer. It returns nil if neither is available.
 func (f *frameReader) tryTakeBuffer(n int) *buffer {
-	if pool := f.buffers.Small; f.loginSlot == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
+	if pool := f.buffers.Small; f.preauthSlot == nil && pool.UnderHalfFull() && pool.Size() >= 2*chunkBytes {
 		if b := f.buffers.tryAllocate(pool, chunkBytes); b != nil {
 			return b
 		}
@@ -289,9 +289,9 @@ func (f *frameReader) beforeWait() error {
 
 func (f *frameReader) waitsFor() readerWait {
 	if f.attempt.got == 0 {
-		return readingRequest
+		return waitingForRequest
 	}
-	return readingRest
+	return waitingForRestOfFrame
 }
 
 // shrinkBuffer releases a chunk that is empty or whose bytes fit in the allowance.

@@ -27,8 +27,8 @@ const (
 	tlsBytes = 64 << 10
 
 	// While a frame waits for memory, its socket is polled after a pause that doubles each time.
-	minArrivalPause = time.Millisecond
-	maxArrivalPause = 256 * time.Millisecond
+	minArrivalBackoff = time.Millisecond
+	maxArrivalBackoff = 256 * time.Millisecond
 )
 
 // readLargeFrame reads a frame that is larger than a chunk. It moves the bytes received so far into
@@ -66,7 +66,7 @@ func (f *frameReader) awaitFirstBytes(total, got int) error {
 	if total > mediumBytes {
 		missing += firstBytes
 	} else {
-		missing -= f.unseen
+		missing -= f.tlsBuffered
 	}
 	if missing <= 0 || f.raw == nil {
 		return nil
@@ -110,15 +110,15 @@ func (f *frameReader) tryPeek(fd uintptr) bool {
 }
 
 // awaitLargeFrameMemory sends the completed responses and then waits for a large frame's memory.
-func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Claim, error) {
+func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Reservation, error) {
 	f.shrinkBuffer()
-	if err := f.idle(readingMemory, 0); err != nil {
-		return memory.Claim{}, err
+	if err := f.idle(waitingForMemory, 0); err != nil {
+		return memory.Reservation{}, err
 	}
 	if f.raw == nil || total > mediumBytes {
 		return f.buffers.Large.Wait(f.ctx, bufferCapacity(total))
 	}
-	missing := total - got - f.unseen
+	missing := total - got - f.tlsBuffered
 	if !f.hasArrived(missing) {
 		_ = f.raw.Control(func(fd uintptr) { makeRoomFor(fd, total) }) // the next read reports a closed socket
 		if reservation, ok, err := f.awaitMemoryOrArrival(total, missing); ok || err != nil {
@@ -130,29 +130,29 @@ func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Claim, error
 
 // awaitMemoryOrArrival waits for the frame's memory. It returns without a reservation if the
 // frame's missing bytes arrive in the kernel first.
-func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memory.Claim, ok bool, err error) {
+func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memory.Reservation, ok bool, err error) {
 	ticket := f.buffers.Large.Queue(bufferCapacity(total))
-	backoff := tick.Backoff{First: minArrivalPause, Max: maxArrivalPause}
+	backoff := tick.Backoff{First: minArrivalBackoff, Max: maxArrivalBackoff}
 	timer := time.NewTimer(backoff.First)
 	defer timer.Stop()
 	for n := 1; ; n++ {
 		select {
 		case <-ticket.Granted():
-			return ticket.Claim(), true, nil
+			return ticket.Reservation(), true, nil
 		case <-timer.C:
 		case <-f.ctx.Done():
 		}
 		if f.ctx.Err() != nil || f.hasArrived(missing) {
 			ticket.Cancel()
-			return memory.Claim{}, false, f.ctx.Err()
+			return memory.Reservation{}, false, f.ctx.Err()
 		}
-		timer.Reset(backoff.Pause(n))
+		timer.Reset(backoff.Delay(n))
 	}
 }
 
 // awaitMemoryForArrivedFrame reserves memory for a frame that the kernel has received completely.
 // It uses whichever of the two pools for large frames has room first.
-func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Claim, error) {
+func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Reservation, error) {
 	if reservation, ok := f.buffers.Arrived.Try(bufferCapacity(total)); ok {
 		return reservation, nil
 	}
@@ -160,14 +160,14 @@ func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Claim, error
 	select {
 	case <-arrived.Granted():
 		large.Cancel()
-		return arrived.Claim(), nil
+		return arrived.Reservation(), nil
 	case <-large.Granted():
 		arrived.Cancel()
-		return large.Claim(), nil
+		return large.Reservation(), nil
 	case <-f.ctx.Done():
 		arrived.Cancel()
 		large.Cancel()
-		return memory.Claim{}, f.ctx.Err()
+		return memory.Reservation{}, f.ctx.Err()
 	}
 }
 

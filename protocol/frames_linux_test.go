@@ -39,7 +39,7 @@ func TestLargeFrameBehindAShutWindowIsRead(t *testing.T) {
 		_ = c.SetWriteDeadline(time.Time{})
 		c.send(stream[sent:])
 		for range 3 {
-			c.answer()
+			c.readResponse()
 		}
 		_ = c.Close()
 	}

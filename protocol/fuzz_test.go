@@ -66,12 +66,12 @@ func FuzzProduce(f *testing.F) {
 				}
 			}
 		}
-		agrees(t, version, body, kmsg.NewPtrProduceRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.ProduceRequest).Topics) - len(r.Topics) })
+		checkMatchesKmsg(t, version, body, kmsg.NewPtrProduceRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.ProduceRequest).Topics) - len(r.Topics) })
 	})
 }
 
-// agrees checks that kmsg reads what our decoder reads, and the same number of topics.
-func agrees(t *testing.T, version int16, body []byte, msg kmsg.Request, more func(kmsg.Request) int) {
+// checkMatchesKmsg checks that kmsg reads what our decoder reads, and the same number of topics.
+func checkMatchesKmsg(t *testing.T, version int16, body []byte, msg kmsg.Request, more func(kmsg.Request) int) {
 	t.Helper()
 	msg.SetVersion(version)
 	if err := msg.ReadFrom(body); err != nil || more(msg) != 0 {
@@ -105,7 +105,7 @@ func FuzzFetch(f *testing.F) {
 		}
 		var r FetchRequest
 		if r.decodeBody(version, body, &interner{}) == nil {
-			agrees(t, version, body, kmsg.NewPtrFetchRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.FetchRequest).Topics) - len(r.Topics) })
+			checkMatchesKmsg(t, version, body, kmsg.NewPtrFetchRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.FetchRequest).Topics) - len(r.Topics) })
 		}
 	})
 }
@@ -146,7 +146,7 @@ func decodeCapped(t *testing.T, key, version int16, body []byte) {
 
 // FuzzRequest gives bytes to the decoder of any request.
 func FuzzRequest(f *testing.F) {
-	for _, fact := range Facts() {
+	for _, fact := range APISpecs() {
 		for v := max(fact.Min, 0); v <= fact.Max; v++ {
 			msg := kmsg.RequestForKey(fact.Key)
 			msg.SetVersion(v)
@@ -174,7 +174,7 @@ func TestHostileBodiesDoNotAllocate(t *testing.T) {
 		random[i] = byte(rng.Uint32())
 	}
 	fills["random"] = random
-	for _, fact := range Facts() {
+	for _, fact := range APISpecs() {
 		msg := kmsg.RequestForKey(fact.Key)
 		if msg == nil {
 			continue

@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// crowdedTurn is how long a connection serves pipelined requests while others wait in the
+// contendedTurnLimit is how long a connection serves pipelined requests while others wait in the
 // cpuHeavyQueue.
-const crowdedTurn = 200 * time.Microsecond
+const contendedTurnLimit = 200 * time.Microsecond
 
-// wideBytes is the size from which a request without records names many topics or partitions.
-const wideBytes = 2 << 10
+// wideRequestBytes is the size from which a request without records names many topics or partitions.
+const wideRequestBytes = 2 << 10
 
 // cpuHeavyQueue keeps small requests ahead of connections that use much CPU. Go's scheduler runs
 // goroutines in turn, so a thousand connections with a millisecond of work each would delay a

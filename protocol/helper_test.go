@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// patienceOfTests is how long a test waits for what must happen.
-const patienceOfTests = 2 * time.Minute
+// testTimeout is how long a test waits for what must happen.
+const testTimeout = 2 * time.Minute
 
 // serve runs a server on loopback and returns it with its address. It stops when the test ends.
 func serve(t testing.TB, o ServerOptions) (*Server, string) {
@@ -39,7 +39,7 @@ func serve(t testing.TB, o ServerOptions) (*Server, string) {
 			if err != nil {
 				t.Errorf("Run: %v", err)
 			}
-		case <-time.After(patienceOfTests):
+		case <-time.After(testTimeout):
 			t.Error("Run does not return")
 		}
 		for _, pool := range s.opts.Memory.Usage() {
@@ -64,7 +64,7 @@ func dial(t testing.TB, addr string) *peer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { nc.Close() })
-	nc.SetDeadline(time.Now().Add(patienceOfTests))
+	nc.SetDeadline(time.Now().Add(testTimeout))
 	return &peer{t, nc}
 }
 
@@ -75,17 +75,17 @@ func (p *peer) send(b ...[]byte) {
 	}
 }
 
-// answer reads one answer: its correlation id and what follows.
-func (p *peer) answer() (int32, []byte) {
+// readResponse reads one answer: its correlation id and what follows.
+func (p *peer) readResponse() (int32, []byte) {
 	p.t.Helper()
-	corr, body, err := readAnswer(p)
+	corr, body, err := readResponseFrom(p)
 	if err != nil {
 		p.t.Fatalf("no answer: %v", err)
 	}
 	return corr, body
 }
 
-func readAnswer(r io.Reader) (int32, []byte, error) {
+func readResponseFrom(r io.Reader) (int32, []byte, error) {
 	var head [8]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, nil, err
@@ -162,7 +162,7 @@ func (p *parked) park(c *Call) {
 // wait returns the calls when there are n.
 func (p *parked) wait(t testing.TB, n int) []*Call {
 	t.Helper()
-	deadline := time.After(patienceOfTests)
+	deadline := time.After(testTimeout)
 	for {
 		p.mu.Lock()
 		calls := p.calls

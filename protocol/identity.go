@@ -9,8 +9,8 @@ import (
 // Anonymous is the principal of a connection that has not logged in.
 const Anonymous = "User:ANONYMOUS"
 
-// Examiner is the principal as which brokers examine their own cluster.
-const Examiner = "karst-findings"
+// HealthCheckPrincipal is the principal as which brokers examine their own cluster.
+const HealthCheckPrincipal = "karst-findings"
 
 // Identity is the client of a connection. It is immutable: a login replaces the whole value.
 type Identity struct {
@@ -27,7 +27,7 @@ type Identity struct {
 // Identity returns who sent the call.
 func (c *Call) Identity() *Identity { return c.conn.identity.Load() }
 
-// Caller is the client with a client id, as the refusal.Ledger knows it.
+// Caller is the client with a client id, as the refusal.Counters knows it.
 func (i *Identity) Caller(clientID string) refusal.Caller {
 	if i.Principal == Anonymous {
 		return refusal.Caller{Host: i.Host, ClientID: clientID}

@@ -7,9 +7,9 @@ import "github.com/karstlog/karst/internal/memory"
 const (
 	maxInterned      = 1024
 	maxInternedBytes = 249
-	// freeNameBytes are not charged to the budget. nameBytes is what a name costs beside its text.
-	freeNameBytes = 8 << 10
-	nameBytes     = 64
+	// unchargedNameBytes are not charged to the budget. nameBytes is what a name costs beside its text.
+	unchargedNameBytes = 8 << 10
+	nameBytes          = 64
 )
 
 // interner turns the same bytes into the same string, so that a client that names the same topics in every request
@@ -31,8 +31,8 @@ func (in *interner) intern(b []byte) string {
 		return s
 	}
 	pool := in.account.Pool
-	if in.names == nil || len(in.names) >= maxInterned || in.account.Charged() > 0 && !pool.Ample() {
-		in.forget()
+	if in.names == nil || len(in.names) >= maxInterned || in.account.Charged() > 0 && !pool.UnderHalfFull() {
+		in.reset()
 		in.names = map[string]string{}
 	}
 	if pool != nil {
@@ -42,7 +42,7 @@ func (in *interner) intern(b []byte) string {
 	return s
 }
 
-func (in *interner) forget() {
+func (in *interner) reset() {
 	in.names = nil
 	in.account.Clear()
 }

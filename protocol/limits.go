@@ -18,8 +18,8 @@ type ConnectionLimits struct {
 
 	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)
 
-	// Descriptors is the limit on open files if Max follows from that, and not from the setting.
-	Descriptors uint64
+	// OpenFileLimit is the limit on open files if Max follows from that, and not from the setting.
+	OpenFileLimit uint64
 }
 
 // SetConnectionLimits changes the limits while the server runs. Connections that are open stay, also above a limit.
@@ -27,10 +27,10 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.opts.MaxConnections, s.opts.MaxConnectionsPerIP, s.opts.ConnectionsPerIP = l.Max, l.MaxPerIP, l.PerIP
-	s.mu.perListener, s.opts.Descriptors = l.PerListener, l.Descriptors
+	s.mu.perListener, s.opts.OpenFileLimit = l.PerListener, l.OpenFileLimit
 }
 
-// describeLimitLocked returns the name and the reason with which the refusal.Ledger counts a
+// describeLimitLocked returns the name and the reason with which the refusal.Counters counts a
 // connection that a limit refuses.
 func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip netip.Addr) (name, reason string) {
 	name, reason = refusal.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
@@ -43,9 +43,9 @@ func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip ne
 	case reached == listenerLimit:
 		reason = fmt.Sprintf("listener.name.%s.max.connections allows %d connections",
 			strings.ToLower(l.Name), s.mu.perListener[l.Name])
-	case s.opts.Descriptors != 0:
-		name, reason = refusal.NoDescriptors, fmt.Sprintf(
-			"the limit of %d open files lowers max.connections to %d", s.opts.Descriptors, s.opts.MaxConnections)
+	case s.opts.OpenFileLimit != 0:
+		name, reason = refusal.NoFileDescriptors, fmt.Sprintf(
+			"the limit of %d open files lowers max.connections to %d", s.opts.OpenFileLimit, s.opts.MaxConnections)
 	}
 	if most := s.busiestLocked(); s.mu.perIP[most] > 0 {
 		reason += fmt.Sprintf(", and the address with the most connections is %s (%d)", most, s.mu.perIP[most])

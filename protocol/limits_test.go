@@ -39,7 +39,7 @@ func TestIdleConnectionIsClosedBusyOneIsNot(t *testing.T) {
 	late := dial(t, addr)
 	late.closed() // a whole timeout later
 	call.Reply(kmsg.NewPtrHeartbeatResponse())
-	busy.answer()
+	busy.readResponse()
 	busy.closed()
 }
 
@@ -54,7 +54,7 @@ func TestConnectionIsNotIdleJustBeforeItsResponseIsWritten(t *testing.T) {
 	testkit.Eventually(t, "the connection waits for the next request", func() bool {
 		c.activity.mu.Lock()
 		defer c.activity.mu.Unlock()
-		return c.activity.mu.reading == readingRequest
+		return c.activity.mu.reading == waitingForRequest
 	})
 	checkMuchLater := sync.OnceFunc(func() { c.closeIfTimedOutOrGone(s.now()+time.Hour, s.opts.timeouts(false)) })
 	c.replies.now = func() time.Duration {
@@ -64,7 +64,7 @@ func TestConnectionIsNotIdleJustBeforeItsResponseIsWritten(t *testing.T) {
 		return s.now()
 	}
 	call.Reply(kmsg.NewPtrHeartbeatResponse())
-	client.answer()
+	client.readResponse()
 }
 
 // A client that asks and never reads is cut off; until then it costs its requests in flight and no one else anything.
@@ -123,7 +123,7 @@ func TestGreedyConnectionsStayUnderTheBudget(t *testing.T) {
 	healthy := dial(t, addr)
 	for i := range 50 {
 		healthy.send(request(int32(i), metadata()))
-		healthy.answer()
+		healthy.readResponse()
 		if used := s.buffers.Used(); used > budget+2<<20 {
 			t.Fatalf("%d bytes in use, budget is %d", used, budget)
 		}
@@ -143,7 +143,7 @@ func TestOnlyListedAddressesConnect(t *testing.T) {
 	s.SetConnectionLimits(ConnectionLimits{MaxPerIP: -1, PerIP: map[netip.Addr]int{netip.MustParseAddr("127.0.0.1"): 1}})
 	listed := dial(t, addr)
 	listed.send(request(1, metadata()))
-	listed.answer()
+	listed.readResponse()
 }
 
 func TestConnectionLimitsResetTheNewOne(t *testing.T) {
@@ -160,9 +160,9 @@ func TestConnectionLimitsResetTheNewOne(t *testing.T) {
 			s, addr := serve(t, tt.opts)
 			a, b := dial(t, addr), dial(t, addr)
 			a.send(request(1, metadata()))
-			a.answer()
+			a.readResponse()
 			b.send(request(1, metadata()))
-			b.answer()
+			b.readResponse()
 			if over, err := net.Dial("tcp", addr); err == nil { // else it was reset that early
 				(&peer{t, over}).closed()
 				over.Close()
@@ -171,7 +171,7 @@ func TestConnectionLimitsResetTheNewOne(t *testing.T) {
 			testkit.Eventually(t, "one has ended", func() bool { return len(s.connections()) == 1 })
 			again := dial(t, addr)
 			again.send(request(1, metadata()))
-			again.answer()
+			again.readResponse()
 		})
 	}
 }
@@ -203,7 +203,7 @@ func TestStopEndsParkedAndWaitingCalls(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(patienceOfTests):
+	case <-time.After(testTimeout):
 		t.Fatal("Run does not return")
 	}
 	for _, call := range calls {
@@ -227,9 +227,9 @@ func TestStopResetsWhoHadNoAnswer(t *testing.T) {
 	go func() { done <- s.Run(ctx) }()
 	fresh, known := dial(t, s.Addr("A").String()), dial(t, s.Addr("A").String())
 	known.send(request(1, metadata()))
-	known.answer()
+	known.readResponse()
 	fresh.send(request(1, kmsg.NewPtrApiVersionsRequest())) // does not count
-	fresh.answer()
+	fresh.readResponse()
 	fresh.send(request(2, kmsg.NewPtrHeartbeatRequest()))
 	known.send(request(2, kmsg.NewPtrHeartbeatRequest()))
 	p.wait(t, 2)
@@ -281,7 +281,7 @@ func TestBurstOfAnswersLeavesWithOneWrite(t *testing.T) {
 	}
 	c.send(burst)
 	for range 20 {
-		c.answer()
+		c.readResponse()
 	}
 	if n := l.writes.Load(); n != 1 {
 		t.Errorf("%d writes for a burst of 20", n)
@@ -311,7 +311,7 @@ func TestAcceptGoesOnAfterRunningOutOfDescriptors(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute()}, Listeners: []ListenerOptions{{Name: "X", Listener: l}}})
 	c := dial(t, addr)
 	c.send(request(1, metadata()))
-	c.answer()
+	c.readResponse()
 }
 
 // One that sends without end does not starve another.
@@ -335,14 +335,14 @@ func TestFloodLeavesOthersTheirTurn(t *testing.T) {
 	})
 	g.Go(func() {
 		for {
-			if _, _, err := readAnswer(flood); err != nil {
+			if _, _, err := readResponseFrom(flood); err != nil {
 				return
 			}
 		}
 	})
 	for i := range 100 {
 		other.send(request(int32(i), metadata()))
-		other.answer()
+		other.readResponse()
 	}
 	close(stop)
 	flood.Close()

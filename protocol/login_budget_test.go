@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/internal/testkit/longstring"
 )
 
-// anybody serves a listener on which a handshake v0 and one message log in.
-func anybody(t *testing.T, o ServerOptions) (*Server, string) {
-	accept := func(context.Context, []byte) Step { return Step{Principal: "User:a", Done: true} }
-	o.Listeners = secured(Security{SASL: map[string]Mechanism{"": {Start: func() Exchange { return accept }}}})
+// serveWithOpenSASL serves a listener on which a handshake v0 and one message log in.
+func serveWithOpenSASL(t *testing.T, o ServerOptions) (*Server, string) {
+	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
+	o.Listeners = secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}})
 	o.StallTimeout = time.Hour
 	o.APIs = []API{Route(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
 		_, _ = c.SASLHandshake("") // the mechanism exists
@@ -26,23 +26,23 @@ func anybody(t *testing.T, o ServerOptions) (*Server, string) {
 	return serve(t, o)
 }
 
-func seats(s *Server) int { n, _ := s.opts.Lobby.Used(); return n }
+func usedPreauthSlots(s *Server) int { n, _ := s.opts.Preauth.Used(); return n }
 
 func TestSilentConnectionGivesWayAtEveryLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 8
 	for name, o := range map[string]ServerOptions{
-		"lobby":           {Lobby: lobby.New(lobby.Options{Seats: limit})},
+		"lobby":           {Preauth: lobby.New(lobby.Options{Slots: limit})},
 		"max.connections": {MaxConnections: limit},
 		"per address":     {MaxConnectionsPerIP: limit},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, addr := anybody(t, o)
+			s, addr := serveWithOpenSASL(t, o)
 			for range limit {
 				dial(t, addr)
 			}
-			testkit.Eventually(t, "all have a seat", func() bool { return seats(s) == limit })
+			testkit.Eventually(t, "all have a seat", func() bool { return usedPreauthSlots(s) == limit })
 			testkit.Eventually(t, "a newcomer logs in", func() bool { // at the limit of an address it must retry
 				nc, err := net.Dial("tcp", addr)
 				if err != nil {
@@ -53,26 +53,26 @@ func TestSilentConnectionGivesWayAtEveryLimit(t *testing.T) {
 				_, err = nc.Read(make([]byte, 1))
 				return err == nil
 			})
-			testkit.Eventually(t, "one has gone", func() bool { return seats(s) < limit })
+			testkit.Eventually(t, "one has gone", func() bool { return usedPreauthSlots(s) < limit })
 		})
 	}
 }
 
 func TestWhatAConnectionKeepsCountsUntilItsLogin(t *testing.T) {
 	t.Parallel()
-	s, addr := anybody(t, ServerOptions{})
+	s, addr := serveWithOpenSASL(t, ServerOptions{})
 	p, name := dial(t, addr), strings.Repeat("x", 100<<10)
 	hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: longstring.Placeholder, ClientSoftwareVersion: "1"}
 	p.send(longstring.Insert(request(1, hello), name))
 	if _, err := p.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	if _, bytes := s.opts.Lobby.Used(); bytes < len(name) {
+	if _, bytes := s.opts.Preauth.Used(); bytes < len(name) {
 		t.Fatalf("%d bytes are charged after a request of %d", bytes, len(name))
 	}
 	if kept := s.connections()[0].info.Load().ClientName; kept != name[:maxInternedBytes] {
 		t.Errorf("the connection keeps a name of %d bytes", len(kept))
 	}
 	p.send(request(2, &kmsg.SASLHandshakeRequest{}), be32(0))
-	testkit.Eventually(t, "the login ends the charge", func() bool { return seats(s) == 0 })
+	testkit.Eventually(t, "the login ends the charge", func() bool { return usedPreauthSlots(s) == 0 })
 }

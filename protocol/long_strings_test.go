@@ -28,7 +28,7 @@ func TestReplyTruncatesOnlyStringsThatAreTooLong(t *testing.T) {
 		})}})
 		p := dial(t, addr)
 		p.send(request(1, &kmsg.CreateTopicsRequest{Version: version}))
-		_, body := p.answer()
+		_, body := p.readResponse()
 		got := kmsg.CreateTopicsResponse{Version: version}
 		if got.IsFlexible() {
 			body = body[1:] // the header's tagged fields

@@ -25,7 +25,7 @@ func produceRoute() API {
 func smallBudget() *memory.Budget { return memory.New(memory.Options{Limit: 128 << 20}) }
 
 // exhaust claims all of a pool until the test ends. Call it after serve.
-func exhaust(t *testing.T, p *memory.Pool) *memory.Claim {
+func exhaust(t *testing.T, p *memory.Pool) *memory.Reservation {
 	reservation := p.Force(int(p.Size()))
 	t.Cleanup(reservation.Release)
 	return &reservation
@@ -51,7 +51,7 @@ func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
 	for _, n := range sizes {
 		c := dial(t, addr)
 		c.send(request(1, produce(7, 1, "t", make([]byte, n))))
-		c.answer()
+		c.readResponse()
 	}
 	for _, c := range s.connections() {
 		c.end(ErrStalled)
@@ -59,7 +59,7 @@ func TestRequestsThatHaveArrivedPassThoseThatTrickle(t *testing.T) {
 	slow.Release()
 	c := dial(t, addr)
 	c.send(huge)
-	c.answer()
+	c.readResponse()
 }
 
 // The context has ended, so any wait is an error.
@@ -101,9 +101,9 @@ func TestCompleteLargeRequestSurvivesACloseWhileItWaits(t *testing.T) {
 func TestUnreadResponsesAreBounded(t *testing.T) {
 	const bodyBytes = 8 << 20 // more than the pool, and than a socket takes
 	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
-		p := NewParts()
+		p := NewResponseBody()
 		p.Bytes(make([]byte, bodyBytes))
-		c.answer(nil, p)
+		c.respond(nil, p)
 	})
 	s, addr := serve(t, ServerOptions{APIs: []API{route, metadataRoute()}, Memory: smallBudget(), SendBufferBytes: 64 << 10})
 	healthy := dial(t, addr)
@@ -117,10 +117,10 @@ func TestUnreadResponsesAreBounded(t *testing.T) {
 			t.Fatalf("after %d unread responses, %d connections are open", i+1, n)
 		}
 		healthy.send(request(1, metadata()))
-		healthy.answer()
+		healthy.readResponse()
 	}
 	healthy.send(request(1, kmsg.NewPtrHeartbeatRequest()))
-	if _, body := healthy.answer(); len(body) != bodyBytes {
+	if _, body := healthy.readResponse(); len(body) != bodyBytes {
 		t.Errorf("a client that reads got %d bytes", len(body))
 	}
 }
@@ -136,7 +136,7 @@ func TestParkedRequestsStopAConnectionWhileMemoryIsShort(t *testing.T) {
 	testkit.Eventually(t, "the connection is not read", func() bool {
 		conn.activity.mu.Lock()
 		defer conn.activity.mu.Unlock()
-		return conn.activity.mu.reading == readingRoom
+		return conn.activity.mu.reading == waitingOffSocket
 	})
 	calls := p.wait(t, 5)
 	if len(calls) > 10 {
@@ -162,20 +162,20 @@ func (m readerRange) Append(dst []byte) ([]byte, error) {
 }
 
 func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
-	var pieces [][]byte
-	for i, n := range []int{1, 5000, 5000, leanBytes - 1, leanBytes, 3 * leanBytes, 20_000, 100_001} {
-		pieces = append(pieces, bytes.Repeat([]byte{byte(i), 1, 2}, n)[:n])
+	var chunks [][]byte
+	for i, n := range []int{1, 5000, 5000, smallWriteBytes - 1, smallWriteBytes, 3 * smallWriteBytes, 20_000, 100_001} {
+		chunks = append(chunks, bytes.Repeat([]byte{byte(i), 1, 2}, n)[:n])
 	}
 	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
-		p := NewParts()
-		for _, b := range pieces {
+		p := NewResponseBody()
+		for _, b := range chunks {
 			p.File(rangeOf(b))
 			p.Bytes(b)
 		}
-		c.answer(nil, p)
+		c.respond(nil, p)
 	})
 	var want []byte
-	for _, b := range pieces {
+	for _, b := range chunks {
 		want = slices.Concat(want, b, b)
 	}
 	security, client := testTLS()
@@ -187,7 +187,7 @@ func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
 			c = &peer{t, tls.Client(c, client)}
 		}
 		c.send(request(1, kmsg.NewPtrHeartbeatRequest()))
-		if _, got := c.answer(); !bytes.Equal(got, want) {
+		if _, got := c.readResponse(); !bytes.Equal(got, want) {
 			t.Errorf("TLS %v: %d bytes differ from the %d sent", listeners != nil, len(got), len(want))
 		}
 	}
@@ -195,7 +195,7 @@ func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
 
 func TestCachedNamesAreCharged(t *testing.T) {
 	pool := memory.NewPool("", 20<<10)
-	in := interner{account: memory.Account{Pool: pool, Free: freeNameBytes}}
+	in := interner{account: memory.Account{Pool: pool, Free: unchargedNameBytes}}
 	for i := range maxInterned {
 		in.intern(append(make([]byte, 200), byte(i), byte(i>>8)))
 		if len(in.names) > 100 {
@@ -214,13 +214,13 @@ func TestRequestWithManyPartitionsWaitsForItsTurn(t *testing.T) {
 	})
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
 	c := dial(t, addr)
-	for _, n := range []int{maxKept, maxKept + 1} {
+	for _, n := range []int{maxPooledEntries, maxPooledEntries + 1} {
 		req := produce(7, 1, "t", nil)
 		req.Topics[0].Partitions = make([]kmsg.ProduceRequestTopicPartition, n)
 		c.send(request(1, req))
-		c.answer()
+		c.readResponse()
 	}
-	if len(got) != 1 || <-got != maxKept+1 {
+	if len(got) != 1 || <-got != maxPooledEntries+1 {
 		t.Error("the larger request alone must have had the turn, with all its partitions")
 	}
 }
@@ -249,7 +249,7 @@ func TestShareFetchIsEncodedLikeKmsg(t *testing.T) {
 		want := *resp
 		want.Version = version
 		c.send(request(1, &kmsg.ShareFetchRequest{Version: version}))
-		if _, got := c.answer(); !bytes.Equal(got, want.AppendTo([]byte{0})) {
+		if _, got := c.readResponse(); !bytes.Equal(got, want.AppendTo([]byte{0})) {
 			t.Errorf("version %d:\n got %x\nwant %x", version, got, want.AppendTo([]byte{0}))
 		}
 	}

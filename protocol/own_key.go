@@ -1,20 +1,20 @@
 package protocol
 
-// OwnKey is the key of one of Karst's own APIs, which have a single version and a flexible header.
+// KarstAPIKey is the key of one of Karst's own APIs, which have a single version and a flexible header.
 // A type that embeds it needs only a body to implement kmsg.Request or kmsg.Response.
-type OwnKey int16
+type KarstAPIKey int16
 
 // Key is part of kmsg.Request and kmsg.Response.
-func (k OwnKey) Key() int16 { return int16(k) }
+func (k KarstAPIKey) Key() int16 { return int16(k) }
 
 // MaxVersion is part of kmsg.Request and kmsg.Response.
-func (OwnKey) MaxVersion() int16 { return 0 }
+func (KarstAPIKey) MaxVersion() int16 { return 0 }
 
 // SetVersion is part of kmsg.Request and kmsg.Response.
-func (OwnKey) SetVersion(int16) {}
+func (KarstAPIKey) SetVersion(int16) {}
 
 // GetVersion is part of kmsg.Request and kmsg.Response.
-func (OwnKey) GetVersion() int16 { return 0 }
+func (KarstAPIKey) GetVersion() int16 { return 0 }
 
 // IsFlexible is part of kmsg.Request and kmsg.Response.
-func (OwnKey) IsFlexible() bool { return true }
+func (KarstAPIKey) IsFlexible() bool { return true }

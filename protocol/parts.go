@@ -19,17 +19,17 @@ type FileRange interface {
 }
 
 // heldRange is a FileRange that may hold memory, for which its connection is charged.
-type heldRange interface{ Held() int }
+type heldRange interface{ HeapBytes() int }
 
 // headRoom is the space reserved before the body of an answer: size, correlation id, and one byte for no tagged fields.
 const headRoom = 4 + 4 + 1
 
-// maxKeptParts is the capacity up to which an answer's buffer is kept for the next one.
-const maxKeptParts = 64 << 10
+// maxPooledBodyBytes is the capacity up to which an answer's buffer is kept for the next one.
+const maxPooledBodyBytes = 64 << 10
 
-// Parts is the body of an answer: bytes and file ranges in the order in which they were added. Its size is known when
-// it is handed over. Make one with NewParts; Call.answer takes it over.
-type Parts struct {
+// ResponseBody is the body of an answer: bytes and file ranges in the order in which they were added. Its size is known when
+// it is handed over. Make one with NewResponseBody; Call.respond takes it over.
+type ResponseBody struct {
 	buf       []byte // headRoom, then all bytes that are not in files
 	files     []filePart
 	fileBytes int
@@ -42,45 +42,45 @@ type filePart struct {
 	file FileRange
 }
 
-var partsPool = sync.Pool{New: func() any { return &Parts{buf: make([]byte, 0, 512)} }}
+var responseBodyPool = sync.Pool{New: func() any { return &ResponseBody{buf: make([]byte, 0, 512)} }}
 
-// NewParts returns an empty body.
-func NewParts() *Parts {
-	p := partsPool.Get().(*Parts)
+// NewResponseBody returns an empty body.
+func NewResponseBody() *ResponseBody {
+	p := responseBodyPool.Get().(*ResponseBody)
 	p.buf = append(p.buf[:0], make([]byte, headRoom)...)
 	return p
 }
 
 // Bytes adds a copy of b.
-func (p *Parts) Bytes(b []byte) { p.buf = append(p.buf, b...) }
+func (p *ResponseBody) Bytes(b []byte) { p.buf = append(p.buf, b...) }
 
 // File adds a range, which the body owns from here on.
-func (p *Parts) File(f FileRange) {
+func (p *ResponseBody) File(f FileRange) {
 	p.files = append(p.files, filePart{at: len(p.buf), file: f})
 	p.fileBytes += f.Len()
 	if m, ok := f.(heldRange); ok {
-		p.held += m.Held()
+		p.held += m.HeapBytes()
 	}
 }
 
 // Len is the size of the body.
-func (p *Parts) Len() int { return len(p.buf) - headRoom + p.fileBytes }
+func (p *ResponseBody) Len() int { return len(p.buf) - headRoom + p.fileBytes }
 
 // Discard releases the ranges of a body that is not sent.
-func (p *Parts) Discard() {
+func (p *ResponseBody) Discard() {
 	for i := range p.files {
 		p.files[i].file.Release()
 		p.files[i].file = nil
 	}
 	p.files, p.fileBytes, p.held = p.files[:0], 0, 0
-	if cap(p.buf) <= maxKeptParts {
-		partsPool.Put(p)
+	if cap(p.buf) <= maxPooledBodyBytes {
+		responseBodyPool.Put(p)
 	}
 }
 
 // writeFrameHeader writes size and correlation id before the body and returns where in buf the
 // frame begins.
-func (p *Parts) writeFrameHeader(correlation int32, tags bool) int {
+func (p *ResponseBody) writeFrameHeader(correlation int32, tags bool) int {
 	start := 1
 	if tags {
 		start = 0

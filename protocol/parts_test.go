@@ -59,12 +59,12 @@ func (r *osRange) Append(dst []byte) ([]byte, error) {
 	return append(dst, b...), err
 }
 
-// partsRoute answers Metadata v0 with the parts that make returns.
-func partsRoute(make func(n int) *Parts) API {
+// responseBodyRoute answers Metadata v0 with the parts that make returns.
+func responseBodyRoute(make func(n int) *ResponseBody) API {
 	n := 0
 	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		n++
-		c.answer(nil, make(n))
+		c.respond(nil, make(n))
 	})
 }
 
@@ -93,8 +93,8 @@ func TestPartsOfBytesAndFiles(t *testing.T) {
 		want = append(want, append(body, bytes.Repeat([]byte("tail"), 5000)...))
 	}
 	next := 0
-	_, addr := serve(t, ServerOptions{APIs: []API{partsRoute(func(n int) *Parts {
-		p := NewParts()
+	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(n int) *ResponseBody {
+		p := NewResponseBody()
 		for i := range []int{1, 1, 1, 1, 5, 0, 3}[n-1] {
 			p.Bytes([]byte(fmt.Sprint("head", i)))
 			p.File(ranges[next])
@@ -106,7 +106,7 @@ func TestPartsOfBytesAndFiles(t *testing.T) {
 	c := dial(t, addr)
 	c.send(bytes.Repeat(request(4, metadata()), len(want)))
 	for i, w := range want {
-		if _, got := c.answer(); !bytes.Equal(got, w) {
+		if _, got := c.readResponse(); !bytes.Equal(got, w) {
 			t.Fatalf("answer %d differs: %d bytes, want %d", i, len(got), len(w))
 		}
 	}
@@ -120,14 +120,14 @@ func TestPartsOfBytesAndFiles(t *testing.T) {
 // A bare TCP connection is what WriteTo gets: anything around it would lose sendfile without a word.
 func TestLargeRangesAreWrittenToTheBareConnection(t *testing.T) {
 	r := newRange(sendfileBytes)
-	_, addr := serve(t, ServerOptions{APIs: []API{partsRoute(func(int) *Parts {
-		p := NewParts()
+	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(int) *ResponseBody {
+		p := NewResponseBody()
 		p.File(r)
 		return p
 	})}})
 	c := dial(t, addr)
 	c.send(request(1, metadata()))
-	c.answer()
+	c.readResponse()
 	if !r.toTCP.Load() {
 		t.Error("not written to a *net.TCPConn")
 	}
@@ -137,8 +137,8 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 	for _, size := range []int{1000, 1 << 20} {
 		short := newRange(size)
 		short.missing = 100
-		_, addr := serve(t, ServerOptions{APIs: []API{partsRoute(func(n int) *Parts {
-			p := NewParts()
+		_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(n int) *ResponseBody {
+			p := NewResponseBody()
 			p.Bytes([]byte("whole"))
 			if n == 2 {
 				p.File(short)
@@ -147,7 +147,7 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 		})}})
 		c := dial(t, addr)
 		c.send(request(1, metadata()), request(2, metadata()), request(3, metadata()))
-		if _, body := c.answer(); string(body) != "whole" {
+		if _, body := c.readResponse(); string(body) != "whole" {
 			t.Errorf("first answer is %q", body)
 		}
 		rest, _ := io.ReadAll(c)
@@ -161,7 +161,7 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 }
 
 func TestPartsSize(t *testing.T) {
-	p := NewParts()
+	p := NewResponseBody()
 	p.Bytes([]byte("abc"))
 	p.File(newRange(7))
 	p.Bytes([]byte("d"))

@@ -33,7 +33,7 @@ type ProducePartition struct {
 
 // RouteProduce returns the API for Produce, which uses the hand-written decoder.
 func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
-	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
+	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, nonBlocking: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
 		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {

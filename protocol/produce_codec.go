@@ -62,8 +62,8 @@ func (r *ProduceRequest) reset() {
 	*r = ProduceRequest{Topics: r.Topics[:0], partitions: r.partitions[:0]}
 }
 
-func (r *ProduceRequest) giveBack() {
-	if cap(r.Topics) <= maxKept && cap(r.partitions) <= maxKept {
+func (r *ProduceRequest) recycle() {
+	if cap(r.Topics) <= maxPooledEntries && cap(r.partitions) <= maxPooledEntries {
 		r.reset()
 		produceRequests.Put(r)
 	}

@@ -74,8 +74,8 @@ func genProduceRequest(t *rapid.T, version int16) *kmsg.ProduceRequest {
 	return r
 }
 
-// producePlain is what the decoder should make of a message.
-func producePlain(r *kmsg.ProduceRequest) *ProduceRequest {
+// wantProduceRequest is what the decoder should make of a message.
+func wantProduceRequest(r *kmsg.ProduceRequest) *ProduceRequest {
 	want := &ProduceRequest{Acks: r.Acks, Timeout: time.Duration(r.TimeoutMillis) * time.Millisecond}
 	if r.TransactionID != nil && r.Version >= 3 {
 		want.TransactionalID, want.HasTransactionalID = *r.TransactionID, true
@@ -112,7 +112,7 @@ func TestProduceRequestIsWhatKmsgWrites(t *testing.T) {
 		if err := got.decodeBody(version, append(msg.AppendTo(nil), "trailing"...), &interner{}); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(producePlain(msg), got, sameRequest()); diff != "" {
+		if diff := cmp.Diff(wantProduceRequest(msg), got, sameRequest()); diff != "" {
 			t.Fatal(diff)
 		}
 	})

@@ -3,7 +3,7 @@
 //
 // A connection has two goroutines. The first reads frames, orders them and runs their handlers inline; before it would
 // wait for the socket, it writes every answer that is ready with one system call. The second starts when a handler
-// returns without an answer; it runs what Call.Later was given and writes the answers that come late. Nobody else
+// returns without an answer; it runs what Call.Schedule was given and writes the answers that come late. Nobody else
 // touches the socket, so a handler may be answered from any goroutine, under any lock.
 //
 // Responses are sent in request order. When a handler returns, the next request of that connection may start, but the call

@@ -67,8 +67,8 @@ func describesState(t reflect.Type) bool {
 		t == reflect.TypeFor[kmsg.DescribeLogDirsResponseDir]()
 }
 
-// OwnResponse is a response that kmsg does not define, and that can carry an error.
-type OwnResponse interface {
+// KarstResponse is a response that kmsg does not define, and that can carry an error.
+type KarstResponse interface {
 	Failure() (code int16, reason string)
 }
 
@@ -78,7 +78,7 @@ type EncodedResponse interface {
 	Failed() kmsg.Response
 }
 
-func refusalsIn(resp kmsg.Response) []Refusal {
+func errorsIn(resp kmsg.Response) []ResponseError {
 	if encoded, ok := resp.(EncodedResponse); ok {
 		resp = encoded.Failed()
 	}
@@ -87,24 +87,24 @@ func refusalsIn(resp kmsg.Response) []Refusal {
 
 // resultsIn returns the errors in a response. With all, it keeps repeated errors, and also returns
 // the innermost entries that have succeeded.
-func resultsIn(resp kmsg.Response, all bool) []Refusal {
-	if own, ok := resp.(OwnResponse); ok {
+func resultsIn(resp kmsg.Response, all bool) []ResponseError {
+	if own, ok := resp.(KarstResponse); ok {
 		if code, reason := own.Failure(); code != 0 {
-			return []Refusal{{Code: code, Reason: reason}}
+			return []ResponseError{{Code: code, Reason: reason}}
 		}
 	}
-	if resp.Key() >= firstPrivateKey {
+	if resp.Key() >= firstKarstKey {
 		return nil
 	}
 	v := reflect.Indirect(reflect.ValueOf(resp))
 	return layoutOf(v.Type()).scan(v, nil, all)
 }
 
-func (l *layout) scan(v reflect.Value, found []Refusal, all bool) []Refusal {
+func (l *layout) scan(v reflect.Value, found []ResponseError, all bool) []ResponseError {
 	first := len(found)
 	for _, f := range l.codes {
 		if code := int16(v.Field(f.code).Int()); code != 0 || all && len(l.lists) == 0 {
-			found = append(found, Refusal{Code: code})
+			found = append(found, ResponseError{Code: code})
 			if f.message >= 0 {
 				found[len(found)-1].Reason = textOf(v.Field(f.message))
 			}
@@ -127,7 +127,7 @@ func (l *layout) scan(v reflect.Value, found []Refusal, all bool) []Refusal {
 
 // withoutRepeat drops the last refusal if it differs from the one before only in its partition.
 // Those before the index from do not count.
-func withoutRepeat(found []Refusal, from int) []Refusal {
+func withoutRepeat(found []ResponseError, from int) []ResponseError {
 	last := len(found) - 1
 	if last <= from {
 		return found
@@ -141,7 +141,7 @@ func withoutRepeat(found []Refusal, from int) []Refusal {
 }
 
 // addNames gives r those names in v that it lacks.
-func (l *layout) addNames(v reflect.Value, r *Refusal) {
+func (l *layout) addNames(v reflect.Value, r *ResponseError) {
 	for _, f := range l.names {
 		field, to := v.Field(f.index), &r.Name
 		switch f.name {
@@ -178,7 +178,7 @@ func textOf(v reflect.Value) string {
 }
 
 // addNamesOfRequest gives r the group and the transactional id, which most responses do not repeat.
-func addNamesOfRequest(request any, r *Refusal) {
+func addNamesOfRequest(request any, r *ResponseError) {
 	switch req := request.(type) {
 	case *kmsg.FindCoordinatorRequest:
 		r.Name = cmp.Or(r.Name, req.CoordinatorKey)
@@ -194,12 +194,12 @@ func addNamesOfRequest(request any, r *Refusal) {
 	}
 }
 
-func (r *ProduceResponse) refusals() (found []Refusal) {
+func (r *ProduceResponse) responseErrors() (found []ResponseError) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
 			if p := &t.Partitions[j]; p.ErrorCode != 0 {
-				found = withoutRepeat(append(found, Refusal{
+				found = withoutRepeat(append(found, ResponseError{
 					Code: p.ErrorCode, Reason: p.ErrorMessage, Topic: t.Name, TopicID: t.ID, Partition: p.Index,
 					TxnID: r.TxnID,
 				}), 0)
@@ -209,15 +209,15 @@ func (r *ProduceResponse) refusals() (found []Refusal) {
 	return found
 }
 
-func (r *FetchResponse) refusals() (found []Refusal) {
+func (r *FetchResponse) responseErrors() (found []ResponseError) {
 	if r.ErrorCode != 0 {
-		found = append(found, Refusal{Code: r.ErrorCode})
+		found = append(found, ResponseError{Code: r.ErrorCode})
 	}
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
 			if p := &t.Partitions[j]; p.ErrorCode != 0 {
-				found = append(found, Refusal{Code: p.ErrorCode, Topic: t.Name, TopicID: t.ID, Partition: p.Index})
+				found = append(found, ResponseError{Code: p.ErrorCode, Topic: t.Name, TopicID: t.ID, Partition: p.Index})
 				found = withoutRepeat(found, 0)
 			}
 		}

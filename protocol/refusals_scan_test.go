@@ -17,14 +17,14 @@ func TestErrorsOfAResponseAreFoundWithTheirNames(t *testing.T) {
 			{TopicID: [16]byte{7}, Partitions: partitions{{ErrorCode: 29}}},
 		}},
 	}}
-	want := []Refusal{
+	want := []ResponseError{
 		{Code: 30, Group: "a"}, {Code: 29, Group: "b", Topic: "t", Partition: 1}, {Code: 29, Group: "b", TopicID: [16]byte{7}},
 	}
-	if got := refusalsIn(resp); !slices.Equal(got, want) {
+	if got := errorsIn(resp); !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	resp.Groups = resp.Groups[:1]
-	if n := testing.AllocsPerRun(10, func() { refusalsIn(resp) }); n != 0 {
+	if n := testing.AllocsPerRun(10, func() { errorsIn(resp) }); n != 0 {
 		t.Errorf("a response without errors costs %v allocations", n)
 	}
 }

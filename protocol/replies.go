@@ -16,7 +16,7 @@ const maxPendingBytes = 1 << 20
 // second goroutine (writeLateResponses) when an answer comes from elsewhere. Only one writes at a
 // time.
 type replies struct {
-	writer      answerWriter
+	writer      responseWriter
 	activity    *activity
 	now         func() time.Duration
 	maxInFlight int
@@ -35,9 +35,9 @@ type replies struct {
 		bytes      int   // size of the responses that are complete but not yet written
 		serving    *Call // the call whose Serve is running; the reader writes its response
 		backlog    backlog
-		laters     []func()
+		scheduled  []func()
 		writing    bool
-		answered   bool // a response other than those to ApiVersions and the login has been written
+		responded  bool // a response other than those to ApiVersions and the login has been written
 		ended      bool
 		failed     error // the first reason to close the connection
 	}
@@ -67,11 +67,11 @@ func (r *replies) markHandlerReturned(c *Call) (late bool, failed error) {
 	if !c.done && !r.mu.ended {
 		r.mu.backlog.chargeWaitingCall(c)
 	}
-	return !c.done || len(r.mu.laters) > 0, r.mu.failed
+	return !c.done || len(r.mu.scheduled) > 0, r.mu.failed
 }
 
 // finish stores a call's response, or nil for none. It never blocks.
-func (r *replies) finish(c *Call, p *Parts) {
+func (r *replies) finish(c *Call, p *ResponseBody) {
 	r.mu.Lock()
 	if r.mu.ended {
 		r.mu.Unlock()
@@ -102,10 +102,10 @@ func (r *replies) fail(reason error) {
 	tick.Wake(r.wake)
 }
 
-func (r *replies) later(f func()) {
+func (r *replies) schedule(f func()) {
 	r.mu.Lock()
 	if !r.mu.ended {
-		r.mu.laters = append(r.mu.laters, f)
+		r.mu.scheduled = append(r.mu.scheduled, f)
 	}
 	r.mu.Unlock()
 	tick.Wake(r.wake)
@@ -152,7 +152,7 @@ func (r *replies) takeFinishedLocked() (batch *Call, bytes int) {
 		if c.out != nil {
 			bytes += c.out.Len()
 			r.mu.bytes -= c.out.Len()
-			r.mu.answered = r.mu.answered || c.Key() != keyAPIVersions && c.Key() != keySASLHandshake && c.Key() != keySASLAuthenticate
+			r.mu.responded = r.mu.responded || c.Key() != keyAPIVersions && c.Key() != keySASLHandshake && c.Key() != keySASLAuthenticate
 		}
 	}
 	if last == nil {
@@ -243,8 +243,8 @@ func (r *replies) writeLateResponses(ctx context.Context) error {
 func (r *replies) takeDeferredCallbacks() []func() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	fs := r.mu.laters
-	r.mu.laters = nil
+	fs := r.mu.scheduled
+	r.mu.scheduled = nil
 	return fs
 }
 
@@ -256,11 +256,11 @@ func (r *replies) failure() error {
 
 // discardUnsent drops the unsent responses and reports whether any request was answered. Later
 // responses are discarded.
-func (r *replies) discardUnsent() (answered bool) {
+func (r *replies) discardUnsent() (responded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.ended {
-		return r.mu.answered
+		return r.mu.responded
 	}
 	r.mu.ended = true
 	r.mu.backlog.calls.Clear()
@@ -272,6 +272,6 @@ func (r *replies) discardUnsent() (answered bool) {
 		}
 	}
 	r.metrics.inFlight.Sub(float64(r.mu.count))
-	r.mu.head, r.mu.tail, r.mu.count, r.mu.laters = nil, nil, 0, nil
-	return r.mu.answered
+	r.mu.head, r.mu.tail, r.mu.count, r.mu.scheduled = nil, nil, 0, nil
+	return r.mu.responded
 }

@@ -17,8 +17,8 @@ type encodedBody struct {
 }
 
 func genBody(t *rapid.T, version int16, body []byte) encodedBody {
-	entries := rapid.SampledFrom([]int{maxKept, maxEntries, 2}).Draw(t, "entries")
-	return encodedBody{version, reuse.Damage(t, body), entries}
+	entries := rapid.SampledFrom([]int{maxPooledEntries, maxEntries, 2}).Draw(t, "entries")
+	return encodedBody{version, reuse.MaybeCorrupt(t, body), entries}
 }
 
 func decodingInto(r bodyDecoder) func(encodedBody) (bodyDecoder, error) {
@@ -44,7 +44,7 @@ func TestReusedFetchRequestKeepsNothing(t *testing.T) {
 			return genBody(t, version, genFetchRequest(t, version).AppendTo(nil))
 		}
 		r := followerFetch() // only followers send Karst's own tags
-		r.Ahead = rapid.Make[FetchAhead]().Draw(t, "ahead")
+		r.Pipelining = rapid.Make[RequestPipelining]().Draw(t, "ahead")
 		r.Topics = rapid.SliceOfN(rapid.Make[FetchTopic](), 0, 2).Draw(t, "topics")
 		return genBody(t, FollowerFetchVersion, AppendFollowerFetch(nil, 42, r)[4+11:])
 	}, func() func(encodedBody) (bodyDecoder, error) {
@@ -53,15 +53,15 @@ func TestReusedFetchRequestKeepsNothing(t *testing.T) {
 }
 
 func genFollowerResult(t *rapid.T) FetchPartitionResult {
-	p := rapid.Make[FollowedPartition]().Draw(t, "partition")
+	p := rapid.Make[FollowerFetchResult]().Draw(t, "partition")
 	r := FetchPartitionResult{
 		Index: p.Index, ErrorCode: p.ErrorCode, HighWatermark: p.HighWatermark, StableOffset: p.StableOffset,
 		LogStart: p.LogStart, Bytes: p.Records,
 	}
 	if rapid.Bool().Draw(t, "has tags") {
-		r.RemovedBelow, r.RemovalVersion, r.ForgottenBelow = p.RemovedBelow, p.RemovalVersion, p.ForgottenBelow
-		r.SyncNow, r.Refill, r.HasTail = p.SyncNow, p.Refill, p.HasTail
-		r.Diverging, r.Lacks, r.AgreedStart, r.Position = &p.Diverging, &p.Lacks, p.AgreedStart, p.Position
+		r.RemovedBelow, r.RemovalVersion, r.ProducersDroppedBelow = p.RemovedBelow, p.RemovalVersion, p.ProducersDroppedBelow
+		r.SyncNow, r.MustRebuild, r.LeaderHasTail = p.SyncNow, p.MustRebuild, p.LeaderHasTail
+		r.Diverging, r.LossPoint, r.AgreedStart, r.Position = &p.Diverging, &p.LossPoint, p.AgreedStart, p.Position
 	}
 	return r
 }
@@ -70,16 +70,16 @@ func TestReusedFollowerAnswerKeepsNothing(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		r := FetchResponse{
 			ErrorCode: rapid.Int16().Draw(t, "error"), SessionID: rapid.Int32().Draw(t, "session"),
-			Ahead: rapid.Make[AnswerAhead]().Draw(t, "ahead"),
+			Pipelining: rapid.Make[ResponsePipelining]().Draw(t, "ahead"),
 		}
 		for _, id := range rapid.SliceOfN(genID(), 0, 2).Draw(t, "topics") {
 			results := rapid.SliceOfN(rapid.Custom(genFollowerResult), 0, 3).Draw(t, "results")
 			r.Topics = append(r.Topics, FetchTopicResult{ID: id, Partitions: results})
 		}
-		return reuse.Damage(t, encodedAnswer(&r))
-	}, func() func([]byte) (FollowerAnswer, error) {
-		var a FollowerAnswer
-		return func(frame []byte) (FollowerAnswer, error) {
+		return reuse.MaybeCorrupt(t, encodedFollowerResponse(&r))
+	}, func() func([]byte) (FollowerFetchResponse, error) {
+		var a FollowerFetchResponse
+		return func(frame []byte) (FollowerFetchResponse, error) {
 			_, err := a.Decode(frame)
 			return a, err
 		}

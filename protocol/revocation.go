@@ -7,38 +7,38 @@ import (
 )
 
 // A login can be revoked while its connection is open. Requests do not check for that. Instead, the
-// timer that checks for timeouts also checks each login, and EndRevoked checks all logins at once.
+// timer that checks for timeouts also checks each login, and CloseRevoked checks all logins at once.
 // Both also check the logins of Watch, so a confirmed revocation holds on every port.
 
 var errRevoked = errors.New("the connection's credentials were revoked")
 
-// Ended returns the reason why a login is no longer valid, or nil while it is valid. It takes no
+// RevocationCheck returns the reason why a login is no longer valid, or nil while it is valid. It takes no
 // lock and does not wait.
-type Ended func() error
+type RevocationCheck func() error
 
-// EndRevoked closes the connections whose login has ended, with their waiting requests.
-func (s *Server) EndRevoked() {
+// CloseRevoked closes the connections whose login has ended, with their waiting requests.
+func (s *Server) CloseRevoked() {
 	for _, c := range s.connections() {
-		c.endIfRevoked()
+		c.closeIfRevoked()
 	}
-	s.endWatched()
+	s.checkWatchedSessions()
 }
 
-// watchedLogin is a login without a connection of the server.
-type watchedLogin struct {
-	ended Ended
-	end   func(cause error)
+// watchedSession is a login without a connection of the server.
+type watchedSession struct {
+	checkRevoked RevocationCheck
+	end          func(cause error)
 }
 
-// Watch treats a login of another protocol, such as that of an HTTP request, like those of the
+// WatchSession treats a login of another protocol, such as that of an HTTP request, like those of the
 // server's connections, until stop is called. Once the login has ended, each check calls end,
 // which must not wait. A check that is under way may call it after stop.
-func (s *Server) Watch(ended Ended, end func(cause error)) (stop func()) {
-	w := &watchedLogin{ended, end}
+func (s *Server) WatchSession(checkRevoked RevocationCheck, end func(cause error)) (stop func()) {
+	w := &watchedSession{checkRevoked, end}
 	s.mu.Lock()
 	s.mu.watched[w] = struct{}{}
 	s.mu.Unlock()
-	w.check() // EndRevoked may have run since the login
+	w.check() // CloseRevoked may have run since the login
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -46,7 +46,7 @@ func (s *Server) Watch(ended Ended, end func(cause error)) (stop func()) {
 	}
 }
 
-func (s *Server) endWatched() {
+func (s *Server) checkWatchedSessions() {
 	s.mu.Lock()
 	all := slices.Collect(maps.Keys(s.mu.watched))
 	s.mu.Unlock()
@@ -55,25 +55,25 @@ func (s *Server) endWatched() {
 	}
 }
 
-func (w *watchedLogin) check() {
-	if cause := w.ended(); cause != nil {
+func (w *watchedSession) check() {
+	if cause := w.checkRevoked(); cause != nil {
 		w.end(cause)
 	}
 }
 
-// EndRevoked is Server.EndRevoked on the server of the call.
-func (c *Call) EndRevoked() { c.conn.srv.EndRevoked() }
+// CloseRevoked is Server.CloseRevoked on the server of the call.
+func (c *Call) CloseRevoked() { c.conn.srv.CloseRevoked() }
 
 // Revoked returns an error if the caller's login has ended.
 func (c *Call) Revoked() error { return c.conn.revoked() }
 
-// Last keeps the connection open until API.Serve returns, and closes it once the response is
+// CloseAfterResponse keeps the connection open until API.Serve returns, and closes it once the response is
 // written. It is for a request that revokes its own sender.
-func (c *Call) Last() { c.conn.lastCall.Store(true) }
+func (c *Call) CloseAfterResponse() { c.conn.closeAfterResponse.Store(true) }
 
 func (c *conn) revoked() error {
-	if ended := c.ended.Load(); ended != nil && *ended != nil {
-		if err := (*ended)(); err != nil {
+	if checkRevoked := c.checkRevoked.Load(); checkRevoked != nil && *checkRevoked != nil {
+		if err := (*checkRevoked)(); err != nil {
 			return err
 		}
 	}
@@ -85,13 +85,13 @@ func (c *conn) revoked() error {
 	return nil
 }
 
-func (c *conn) endIfRevoked() {
+func (c *conn) closeIfRevoked() {
 	cause := c.revoked()
-	if cause == nil || c.lastCall.Load() || c.ctx.Err() != nil {
+	if cause == nil || c.closeAfterResponse.Load() || c.ctx.Err() != nil {
 		return
 	}
 	if !c.relayed { // otherwise the broker that has the login reports its end
-		if report := c.l.Security().ReportEnd; report != nil {
+		if report := c.l.Security().ReportRevoked; report != nil {
 			report(*c.identity.Load(), cause)
 		}
 	}

@@ -23,7 +23,7 @@ const minReauthInterval = time.Second
 // closeLinger is how long a client has to close its connection after a failed login.
 const closeLinger = time.Second
 
-// Errors of SASLHandshake and SASLAuthenticate, besides *LoginError.
+// Errors of SASLHandshake and SASLAuthenticate, besides *AuthError.
 var (
 	ErrNoSASL        = errors.New("SASL is not enabled on this listener")
 	ErrSASLState     = errors.New("SASL request received after successful authentication")
@@ -34,18 +34,18 @@ var errSessionExpired = errors.New("SASL session expired")
 
 // saslSession is the login state of a connection (KIP-43, KIP-152, KIP-368). Only the reading goroutine uses it.
 type saslSession struct {
-	conn       *conn
-	loggedIn   bool
-	expires    time.Time // zero: never, and re-authentication is off
-	lastReauth time.Time
+	conn          *conn
+	authenticated bool
+	expires       time.Time // zero: never, and re-authentication is off
+	lastReauth    time.Time
 
 	// The login in progress.
-	exchange    Exchange // nil: none
+	exchange    SASLExchange // nil: none
 	mechanism   string
 	maxLifetime time.Duration
 	clientID    string
-	bare        bool        // handshake v0: messages come without request headers
-	failure     *LoginError // reported; the client learns of it with its next message
+	headerless  bool       // handshake v0: messages come without request headers
+	failure     *AuthError // reported; the client learns of it with its next message
 
 	closing bool // close the connection after the next response
 }
@@ -59,20 +59,20 @@ func (s *saslSession) admit(h header, now time.Time) error {
 		}
 	case key == keySASLHandshake:
 		return nil
-	case s.loggedIn && !s.expires.IsZero() && now.After(s.expires):
+	case s.authenticated && !s.expires.IsZero() && now.After(s.expires):
 		return errSessionExpired
-	case s.loggedIn || key == keyAPIVersions:
+	case s.authenticated || key == keyAPIVersions:
 		return nil
 	}
-	return s.conn.loginFailed(s.identity(""), h.clientID,
+	return s.conn.authFailed(s.identity(""), h.clientID,
 		fmt.Errorf("unexpected %s request before SASL authentication", h.api.name))
 }
 
 // runBetweenRequests does the SASL work between two requests: it runs a login without request
 // headers, closes after a failed login, and switches to the shared buffers after a successful one.
 func (s *saslSession) runBetweenRequests() error {
-	if s.bare {
-		if err := s.loginWithoutHeaders(); err != nil {
+	if s.headerless {
+		if err := s.authenticateWithoutHeaders(); err != nil {
 			return err
 		}
 	}
@@ -80,12 +80,12 @@ func (s *saslSession) runBetweenRequests() error {
 		// kafka-python discards a response that arrives together with the end of the stream, so the client closes first.
 		s.conn.nc.SetReadDeadline(time.Now().Add(closeLinger))
 		_ = s.conn.frames.bufferAtLeast(1) // writes the response before it waits
-		return errLogin
+		return errAuthFailed
 	}
-	if s.loggedIn {
+	if s.authenticated {
 		s.conn.frames.buffers = s.conn.srv.buffers
 	}
-	s.conn.loginSlot().Answered()
+	s.conn.preauthSlot().MarkResponded()
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
 	if s == nil {
 		return nil, ErrNoSASL
 	}
-	if s.loggedIn {
+	if s.authenticated {
 		if s.expires.IsZero() || c.version == 0 || c.received.Sub(s.lastReauth) < minReauthInterval {
 			return nil, ErrSASLState
 		}
@@ -106,13 +106,13 @@ func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
 	names := slices.Sorted(maps.Keys(enabled))
 	m, ok := enabled[mechanism]
 	if !ok {
-		_ = c.conn.loginFailed(s.identity(""), c.clientID, fmt.Errorf("%w %.40q", ErrSASLMechanism, mechanism))
+		_ = c.conn.authFailed(s.identity(""), c.clientID, fmt.Errorf("%w %.40q", ErrSASLMechanism, mechanism))
 		s.closing = true
 		return names, ErrSASLMechanism
 	}
-	s.exchange, s.mechanism, s.maxLifetime, s.clientID, s.bare = m.Start(), mechanism, m.MaxLifetime, c.clientID, c.version == 0
-	if before := c.Identity(); s.loggedIn && mechanism != before.Mechanism {
-		s.fail(before.Principal, &LoginError{
+	s.exchange, s.mechanism, s.maxLifetime, s.clientID, s.headerless = m.Start(), mechanism, m.MaxLifetime, c.clientID, c.version == 0
+	if before := c.Identity(); s.authenticated && mechanism != before.Mechanism {
+		s.fail(before.Principal, &AuthError{
 			Message: fmt.Sprintf("Cannot change the SASL mechanism during re-authentication from %s to %s", before.Mechanism, mechanism),
 		})
 	}
@@ -120,7 +120,7 @@ func (c *Call) SASLHandshake(mechanism string) ([]string, error) {
 }
 
 // SASLAuthenticate takes the client's next message. Call it within API.Serve. The lifetime is 0 unless a session that
-// expires has begun. After a *LoginError the connection closes once the response is written.
+// expires has begun. After a *AuthError the connection closes once the response is written.
 func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Duration, err error) {
 	switch s := c.conn.sasl; {
 	case s == nil:
@@ -141,15 +141,15 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 	c := s.conn
 	if s.failure == nil {
 		// A client that hangs up leaves the queue of password checks.
-		c.activity.recordWait(c.srv.now(), readingRoom, 0)
-		c.loginSlot().Work()
+		c.activity.recordWait(c.srv.now(), waitingOffSocket, 0)
+		c.preauthSlot().MarkProcessing()
 		step := s.exchange(c.ctx, message)
-		c.loginSlot().Wait()
+		c.preauthSlot().MarkWaiting()
 		c.activity.recordReaderResumed()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
 			if !c.stopped() { // otherwise password guesses that hang up early would leave no trace
-				s.fail(step.Principal, &LoginError{Message: "the connection was closed during authentication"})
+				s.fail(step.Principal, &AuthError{Message: "the connection was closed during authentication"})
 			}
 			return nil, 0, c.ctx.Err()
 		case step.Failure != nil:
@@ -159,8 +159,8 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 			}
 		case !step.Done:
 			return step.Reply, 0, nil
-		case s.loggedIn && step.Principal != before:
-			s.fail(step.Principal, &LoginError{
+		case s.authenticated && step.Principal != before:
+			s.fail(step.Principal, &AuthError{
 				Message: fmt.Sprintf("Cannot change principals during re-authentication from %s: %s", before, step.Principal),
 			})
 		default:
@@ -177,38 +177,38 @@ func (s *saslSession) identity(principal string) Identity {
 	return Identity{Principal: principal, Host: s.conn.identity.Load().Host, Listener: s.conn.l.Name, Mechanism: s.mechanism}
 }
 
-func (s *saslSession) fail(principal string, failure *LoginError) {
+func (s *saslSession) fail(principal string, failure *AuthError) {
 	s.failure = failure
-	_ = s.conn.loginFailed(s.identity(principal), s.clientID, errors.New(cmp.Or(failure.Cause, failure.Message)))
+	_ = s.conn.authFailed(s.identity(principal), s.clientID, errors.New(cmp.Or(failure.Cause, failure.Message)))
 }
 
-func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
+func (s *saslSession) succeed(step SASLStep) (lifetime time.Duration) {
 	c, now := s.conn, time.Now()
 	lifetime = s.maxLifetime
 	if left := step.Expires.Sub(now); !step.Expires.IsZero() && (lifetime == 0 || left < lifetime) {
 		lifetime = max(left, time.Millisecond)
 	}
-	s.loggedIn, s.exchange, s.bare, s.expires = true, nil, false, time.Time{}
+	s.authenticated, s.exchange, s.headerless, s.expires = true, nil, false, time.Time{}
 	if lifetime > 0 {
 		s.expires = now.Add(lifetime)
 	}
-	c.releaseLoginSlot()
+	c.releasePreauthSlot()
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
 	who.ViaToken, who.Groups = step.ViaToken, step.Groups
-	c.ended.Store(new(step.Ended))
-	c.loggedIn(who, s.clientID)
+	c.checkRevoked.Store(new(step.CheckRevoked))
+	c.markAuthenticated(who, s.clientID)
 	return lifetime
 }
 
-// loginWithoutHeaders runs the login after a handshake v0. A failure closes the connection without
+// authenticateWithoutHeaders runs the login after a handshake v0. A failure closes the connection without
 // a response.
-func (s *saslSession) loginWithoutHeaders() error {
+func (s *saslSession) authenticateWithoutHeaders() error {
 	c := s.conn
 	if err := c.replies.flush(); err != nil {
 		return err
 	}
-	for c.frames.minBytes = 0; s.bare; {
+	for c.frames.minBytes = 0; s.headerless; {
 		f, err := c.frames.next()
 		if err != nil {
 			return err
@@ -217,9 +217,9 @@ func (s *saslSession) loginWithoutHeaders() error {
 		reply, _, err := s.step(f.bytes)
 		f.buf.release()
 		if err != nil {
-			return errLogin
+			return errAuthFailed
 		}
-		c.loginSlot().Answered()
+		c.preauthSlot().MarkResponded()
 		if _, err := c.replies.writer.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(reply))), reply...)); err != nil {
 			return err
 		}

@@ -12,60 +12,60 @@ import (
 	"github.com/karstlog/karst/protocol/refusal"
 )
 
-var errLogin = errors.New("login failed")
+var errAuthFailed = errors.New("login failed")
 
 // Security is how a listener encrypts and authenticates. It is immutable.
 type Security struct {
 	TLS       func() *tls.Config                      // nil: plain text
 	Principal func(*x509.Certificate) (string, error) // maps a verified client certificate to a principal
 
-	SASL          map[string]Mechanism // by name; nil: no SASL
-	MaxLoginBytes int                  // the largest frame that is accepted before the SASL login
-	FailureDelay  time.Duration        // before a failed SASL login is answered
+	SASL            map[string]SASLMechanism // by name; nil: no SASL
+	MaxPreauthBytes int                      // the largest frame that is accepted before the SASL login
+	FailureDelay    time.Duration            // before a failed SASL login is answered
 
 	// Report receives every login. After a failure the principal is the claimed one, or empty.
 	Report func(who Identity, clientID string, failure error)
 
 	// These checks close connections that are already open. Each may be nil.
-	Watch            func(principal string) Ended    // for a login by certificate
-	CheckCertificate func(tls.ConnectionState) error // the client's certificate has been revoked
-	ReportEnd        func(who Identity, cause error)
+	WatchPrincipal   func(principal string) RevocationCheck // for a login by certificate
+	CheckCertificate func(tls.ConnectionState) error        // the client's certificate has been revoked
+	ReportRevoked    func(who Identity, cause error)
 }
 
-// Mechanism is a SASL mechanism of one listener.
-type Mechanism struct {
-	Start       func() Exchange
+// SASLMechanism is a SASL mechanism of one listener.
+type SASLMechanism struct {
+	Start       func() SASLExchange
 	MaxLifetime time.Duration // of a session; 0: unlimited
 }
 
-// Exchange takes the messages of one login in order. It may wait, and must not keep the message.
-type Exchange func(ctx context.Context, message []byte) Step
+// SASLExchange takes the messages of one login in order. It may wait, and must not keep the message.
+type SASLExchange func(ctx context.Context, message []byte) SASLStep
 
-// Step is the result of one SASL message.
-type Step struct {
+// SASLStep is the result of one SASL message.
+type SASLStep struct {
 	Reply     []byte
 	Principal string // the name that the client gave; verified only if Done
 	Done      bool
 	ViaToken  bool
 	Expires   time.Time // of the credential; zero: never
 
-	TokenID string    // with ViaToken
-	Bearer  bool      // the credential is an OAuth token
-	Issued  time.Time // of that token; zero: not known
-	Groups  []string  // of that token; see Identity
-	Ended   Ended     // nil: the login cannot be revoked
+	TokenID      string          // with ViaToken
+	Bearer       bool            // the credential is an OAuth token
+	Issued       time.Time       // of that token; zero: not known
+	Groups       []string        // of that token; see Identity
+	CheckRevoked RevocationCheck // nil: the login cannot be revoked
 
 	// Failure ends the login. With a Reply, the client receives that first and fails at its next message (RFC 7628).
-	Failure *LoginError
+	Failure *AuthError
 }
 
-// LoginError is a failed SASL login.
-type LoginError struct {
+// AuthError is a failed SASL login.
+type AuthError struct {
 	Message string // for the client
 	Cause   string // for the logs only; may be empty
 }
 
-func (e *LoginError) Error() string { return e.Message }
+func (e *AuthError) Error() string { return e.Message }
 
 // setUpTLSAndSASL runs the TLS handshake and prepares the SASL login, if the listener uses them.
 // The client has StallTimeout to complete both.
@@ -74,51 +74,51 @@ func (c *conn) setUpTLSAndSASL() error {
 		return nil
 	}
 	security := c.l.Security()
-	c.loginBy.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
-	c.loginSlot().Wait()
+	c.authDeadline.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
+	c.preauthSlot().MarkWaiting()
 	if security.TLS != nil {
 		if err := c.startTLS(security); err != nil {
 			return err
 		}
 	}
 	if security.SASL == nil {
-		c.releaseLoginSlot()
+		c.releasePreauthSlot()
 		return nil
 	}
 	c.sasl = &saslSession{conn: c}
-	c.frames.buffers, c.frames.maxBytes = c.srv.loginBuffers, security.MaxLoginBytes
+	c.frames.buffers, c.frames.maxBytes = c.srv.preauthBuffers, security.MaxPreauthBytes
 	return nil
 }
 
-func (c *conn) loggedIn(who Identity, clientID string) {
+func (c *conn) markAuthenticated(who Identity, clientID string) {
 	security := c.l.Security()
-	if c.sasl == nil && security.Watch != nil {
-		c.ended.Store(new(security.Watch(who.Principal)))
+	if c.sasl == nil && security.WatchPrincipal != nil {
+		c.checkRevoked.Store(new(security.WatchPrincipal(who.Principal)))
 	}
 	c.identity.Store(&who)
 	security.Report(who, clientID, nil)
-	c.endIfRevoked() // EndRevoked may have passed this connection during the login
+	c.closeIfRevoked() // CloseRevoked may have passed this connection during the login
 }
 
 var errHandshake = errors.New("TLS handshake")
 
-// loginFailed reports a failure and returns the reason to close the connection.
-func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
+// authFailed reports a failure and returns the reason to close the connection.
+func (c *conn) authFailed(who Identity, clientID string, cause error) error {
 	if c.l.Security != nil {
 		c.l.Security().Report(who, clientID, cause)
 	}
 	reason := "listener " + c.l.Name + ": " + cause.Error()
 	switch {
 	case errors.Is(cause, errHandshake):
-		c.srv.opts.Ledger.FailedHandshake(who.Caller(clientID), reason)
+		c.srv.opts.ErrorStats.AddFailedHandshake(who.Caller(clientID), reason)
 	case !errors.Is(cause, errNoKafkaClient):
-		c.srv.opts.Ledger.TurnedAway(who.Caller(clientID), refusal.LoginFailed, reason)
+		c.srv.opts.ErrorStats.AddRejectedConn(who.Caller(clientID), refusal.AuthFailed, reason)
 	}
 	if c.srv.failureLines.allow(c.srv.now(), 20) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,
 			"principal", fmt.Sprintf("%.200s", who.Principal), "err", fmt.Sprintf("%.500s", cause))
 	}
-	return errLogin
+	return errAuthFailed
 }
 
 // logTLSOnPlainListener logs a TLS client on a plain listener, whose first bytes read as an
@@ -126,7 +126,7 @@ func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 func (c *conn) logTLSOnPlainListener(reason error) {
 	const tlsHandshakeRecord = 0x1603
 	if size, ok := errors.AsType[*FrameSizeError](reason); ok && size.Size>>16 == tlsHandshakeRecord && c.tls.Load() == nil {
-		_ = c.loginFailed(*c.identity.Load(), "", errTLSOnPlain)
+		_ = c.authFailed(*c.identity.Load(), "", errTLSOnPlain)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 func secured(s Security) []ListenerOptions {
-	s.Report, s.MaxLoginBytes = func(Identity, string, error) {}, 512<<10
+	s.Report, s.MaxPreauthBytes = func(Identity, string, error) {}, 512<<10
 	return []ListenerOptions{{Name: "SECURE", Addr: "127.0.0.1:0", Security: func() *Security { return &s }}}
 }
 
@@ -25,16 +25,16 @@ func testTLS() (Security, *tls.Config) {
 
 func TestLoginHasADeadline(t *testing.T) {
 	withTLS, _ := testTLS()
-	for _, security := range []Security{withTLS, {SASL: map[string]Mechanism{}}} {
+	for _, security := range []Security{withTLS, {SASL: map[string]SASLMechanism{}}} {
 		_, addr := serve(t, ServerOptions{Listeners: secured(security), StallTimeout: 20 * time.Millisecond})
 		dial(t, addr).closed()
 	}
 }
 
 func TestFramesBeforeTheLoginHaveTheirOwnBudget(t *testing.T) {
-	accept := func(context.Context, []byte) Step { return Step{Principal: "User:a", Done: true} }
+	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
 	s, addr := serve(t, ServerOptions{
-		Listeners: secured(Security{SASL: map[string]Mechanism{"": {Start: func() Exchange { return accept }}}}),
+		Listeners: secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}}),
 		APIs: []API{metadataRoute(), Route(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
 			_, _ = c.SASLHandshake("")
 			c.Reply(req.ResponseKind())
@@ -42,8 +42,8 @@ func TestFramesBeforeTheLoginHaveTheirOwnBudget(t *testing.T) {
 	})
 	dial(t, addr).send(be32(500<<10), make([]byte, chunkBytes))
 	testkit.Eventually(t, "the lobby is charged", func() bool {
-		_, bytes := s.opts.Lobby.Used()
-		return bytes > 500<<10 && s.loginBuffers.Large.Used() > 0
+		_, bytes := s.opts.Preauth.Used()
+		return bytes > 500<<10 && s.preauthBuffers.Large.Used() > 0
 	})
 	if used := s.buffers.Used(); used != 0 {
 		t.Errorf("%d bytes of the main budget are in use", used)
@@ -64,9 +64,9 @@ func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
 	call := calls.wait(t, 1)[0]
 	testkit.Eventually(t, "the buffer is returned", func() bool { return s.buffers.Used() == 0 })
 
-	large := NewParts()
+	large := NewResponseBody()
 	large.Bytes(make([]byte, 32<<20))
-	call.answer(nil, large)
+	call.respond(nil, large)
 	certstest.Must(p.Read(make([]byte, 1)))
 	call.conn.end(ErrStalled) // must not wait for the peer to read
 	if n := len(s.connections()); n != 0 {

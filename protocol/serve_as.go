@@ -8,17 +8,17 @@ import (
 // ServeAs serves a connection whose client has logged in elsewhere, until it or ctx ends, and closes it. The client gets the
 // addresses of the named listener, whose TLS and SASL do not apply. The connection is closed when
 // its login has ended.
-func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, ended Ended) {
+func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, checkRevoked RevocationCheck) {
 	defer nc.Close()
 	l := &listener{Name: listenerName, metrics: s.metrics.listener(who.Listener)}
-	if who.Principal == Examiner { // it must be able to report that a limit is reached
+	if who.Principal == HealthCheckPrincipal { // it must be able to report that a limit is reached
 		l.exempt, l.Unlimited = true, true
 	}
 	if c := s.admit(ctx, l, nc); c != nil {
 		c.identity.Store(&who)
 		c.relayed = true
-		c.ended.Store(&ended)
-		c.endIfRevoked() // EndRevoked may have run while the connection was under way
+		c.checkRevoked.Store(&checkRevoked)
+		c.closeIfRevoked() // CloseRevoked may have run while the connection was under way
 		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
 		c.run()
 	}

@@ -47,11 +47,11 @@ type ServerOptions struct {
 	IdleTimeout   time.Duration // without a request, none in flight
 	StallTimeout  time.Duration // for progress on a partial frame, and on a response while memory is short
 
-	Memory *memory.Budget // shared with the broker's other parts; nil: one of its own
-	Lobby  *lobby.Lobby   // shared like Memory; limits the unauthenticated connections
+	Memory  *memory.Budget // shared with the broker's other parts; nil: one of its own
+	Preauth *lobby.Limiter // shared like Memory; limits the unauthenticated connections
 
 	MaxConnections      int
-	Descriptors         uint64 // see ConnectionLimits
+	OpenFileLimit       uint64 // see ConnectionLimits
 	MaxConnectionsPerIP int
 	ConnectionsPerIP    map[netip.Addr]int // overrides MaxConnectionsPerIP for these addresses
 
@@ -60,15 +60,15 @@ type ServerOptions struct {
 	// OnConnections, if set, gets the number of open connections after each change, without a lock.
 	OnConnections func(open int)
 
-	// Ledger counts writes, and the connections and logins that are refused. Refused gets the errors
+	// ErrorStats counts writes, and the connections and logins that are refused. Refused gets the errors
 	// of each response that has any, with the names from TopicName. Each may be nil.
-	Ledger    *refusal.Ledger
-	Refused   func(*Call, []Refusal)
-	TopicName func(uuid.UUID) string
+	ErrorStats *refusal.Counters
+	OnErrors   func(*Call, []ResponseError)
+	TopicName  func(uuid.UUID) string
 
 	SendBufferBytes, ReceiveBufferBytes int // of sockets; 0: the system decides and adapts
 
-	// Internal says that brokers are served, not clients: the table is not checked against Facts. The metrics of such a
+	// Internal says that brokers are served, not clients: the table is not checked against APISpecs. The metrics of such a
 	// server have names of their own; pass the same Registry.
 	Internal bool
 
@@ -112,19 +112,19 @@ type Server struct {
 	log       *slog.Logger
 	table     *apiTable
 	listeners []*listener
-	memory    *memory.Connections
+	memory    *memory.ServerPools
 	buffers   *buffers
 	metrics   *metrics
 	started   time.Time
 	nextID    atomic.Uint64
 
-	loginBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
-	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
-	heavyQueue   *cpuHeavyQueue
-	failureLines logRateLimit
-	limitLines   logRateLimit
-	slowLines    logRateLimit
-	users        userTable
+	preauthBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
+	handshakes     chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
+	heavyQueue     *cpuHeavyQueue
+	failureLines   logRateLimit
+	limitLines     logRateLimit
+	slowLines      logRateLimit
+	users          userTable
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
 	versionFallback *apiEntry     // answers ApiVersions requests that are too new
@@ -132,7 +132,7 @@ type Server struct {
 	mu struct {
 		sync.Mutex
 		conns        map[*conn]struct{}
-		watched      map[*watchedLogin]struct{}
+		watched      map[*watchedSession]struct{}
 		perIP        map[netip.Addr]int
 		perListener  map[string]int // see ConnectionLimits
 		busiest      netip.Addr     // see busiestLocked
@@ -155,7 +155,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	o.setDefaults()
 	s := &Server{opts: o, log: o.Logger, started: time.Now()}
 	s.mu.conns = map[*conn]struct{}{}
-	s.mu.watched = map[*watchedLogin]struct{}{}
+	s.mu.watched = map[*watchedSession]struct{}{}
 	s.users.byLabel = map[string]userTotals{}
 	s.mu.perIP = map[netip.Addr]int{}
 	s.bigBodies = make(chan struct{}, 1)
@@ -164,7 +164,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 		s.memory = o.Memory.Brokers
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)
-	s.loginBuffers = newLoginBuffers(o.Poison)
+	s.preauthBuffers = newPreauthBuffers(o.Poison)
 	s.heavyQueue = newCPUHeavyQueue()
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
@@ -197,8 +197,8 @@ func (o *ServerOptions) setDefaults() {
 	if o.Memory == nil {
 		o.Memory = memory.New(memory.Options{Requests: o.MemoryBudget})
 	}
-	if o.Lobby == nil {
-		o.Lobby = lobby.New(lobby.Options{Logger: o.Logger})
+	if o.Preauth == nil {
+		o.Preauth = lobby.New(lobby.Options{Logger: o.Logger})
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)

@@ -39,26 +39,26 @@ func TestTableRefusesWhatDoesNotExist(t *testing.T) {
 
 func TestCompareFacts(t *testing.T) {
 	var all []API
-	for _, f := range Facts() {
-		if f.Intent == "serve" && f.Key != keyAPIVersions {
+	for _, f := range APISpecs() {
+		if f.Support == "serve" && f.Key != keyAPIVersions {
 			all = append(all, API{Key: f.Key, Min: f.Min, Max: f.Max})
 		}
 	}
-	if diff := CompareFacts(all); diff != nil {
+	if diff := DiffAPISpecs(all); diff != nil {
 		t.Errorf("whole table: %v", diff)
 	}
 	all[0].Max--
 	all[1].Key = 56
 	want := []string{"0 Produce: versions 0-12, want 0-13", "1 Fetch: missing, want 0-18", "56 AlterPartition: served, want refused"}
-	if diff := cmp.Diff(want, CompareFacts(all)); diff != "" {
+	if diff := cmp.Diff(want, DiffAPISpecs(all)); diff != "" {
 		t.Error(diff)
 	}
 }
 
 // The codec of messages knows every version that is to be served, but for what is listed here.
 func TestCodecKnowsTheFacts(t *testing.T) {
-	for _, f := range Facts() {
-		if f.Intent != "serve" {
+	for _, f := range APISpecs() {
+		if f.Support != "serve" {
 			continue
 		}
 		if msg := kmsg.RequestForKey(f.Key); msg == nil || msg.MaxVersion() < f.Max {
@@ -82,15 +82,15 @@ func TestMetricsCount(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), park}, Registry: reg, MaxConnectionsPerIP: 1})
 	c := dial(t, addr)
 	c.send(request(1, metadata()), request(2, metadata()))
-	c.answer()
-	c.answer()
+	c.readResponse()
+	c.readResponse()
 	c.send(request(3, kmsg.NewPtrHeartbeatRequest()))
 	call := p.wait(t, 1)[0]
 	if n := value(t, reg, "karst_requests_inflight"); n != 1 {
 		t.Errorf("%v in flight", n)
 	}
 	call.Reply(kmsg.NewPtrHeartbeatResponse())
-	c.answer()
+	c.readResponse()
 	testkit.Eventually(t, "three requests are counted", func() bool {
 		return value(t, reg, "karst_requests_total", "Heartbeat", "0") == 1
 	})
@@ -143,20 +143,20 @@ func TestPulse(t *testing.T) {
 		ask      bool
 	}{
 		{
-			"quiet", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) }, 100 * s,
+			"quiet", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, waitingForRequest, 0) }, 100 * s,
 			false, allow, nil, false,
 		},
 		{
-			"idle", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
+			"idle", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, waitingForRequest, 0) },
 			102 * s, false, allow, ErrIdle, false,
 		},
 		{
-			"a request is parked", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
+			"a request is parked", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, waitingForRequest, 0) },
 			102 * s, true, allow, nil, false,
 		},
 		{
 			"idle since the last answer", func(p *activity) {
-				p.recordWait(2*s, readingRequest, 0)
+				p.recordWait(2*s, waitingForRequest, 0)
 				p.recordWrite(50*s, 9)
 				p.recordWrite(51*s, 0)
 			},
@@ -164,44 +164,44 @@ func TestPulse(t *testing.T) {
 		},
 		{"works for long", func(p *activity) {
 			p.recordFrameComplete(1 * s)
-			p.recordWait(2*s, readingRequest, 0)
+			p.recordWait(2*s, waitingForRequest, 0)
 			p.recordReaderResumed()
 		}, 500 * s, false, allow, nil, false},
-		{"half a frame", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 12 * s, false, allow, nil, false},
+		{"half a frame", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 12 * s, false, allow, nil, false},
 		{
-			"half a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 13 * s, false, allow,
+			"half a frame for too long", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 13 * s, false, allow,
 			ErrStalled, false,
 		},
 		{
 			"half a frame drop by drop", func(p *activity) {
-				p.recordWait(2*s, readingRest, 100)
+				p.recordWait(2*s, waitingForRestOfFrame, 100)
 				p.recordReaderResumed()
-				p.recordWait(11*s, readingRest, 101)
+				p.recordWait(11*s, waitingForRestOfFrame, 101)
 			},
 			13 * s, false, allow, ErrStalled, false,
 		},
 		{"much of a frame", func(p *activity) {
-			p.recordWait(2*s, readingRest, 100)
-			p.recordWait(11*s, readingRest, 5*minRate)
+			p.recordWait(2*s, waitingForRestOfFrame, 100)
+			p.recordWait(11*s, waitingForRestOfFrame, 5*minRate)
 		}, 16 * s, false, allow, nil, false},
 		{
-			"much of a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 5*minRate) }, 18 * s, false,
+			"much of a frame for too long", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 5*minRate) }, 18 * s, false,
 			allow, ErrStalled, false,
 		},
 		{
 			"a new frame", func(p *activity) {
-				p.recordWait(2*s, readingRest, 1)
+				p.recordWait(2*s, waitingForRestOfFrame, 1)
 				p.recordFrameComplete(9 * s)
-				p.recordWait(10*s, readingRest, 1)
+				p.recordWait(10*s, waitingForRestOfFrame, 1)
 			},
 			19 * s, false, allow, nil, false,
 		},
 		{
-			"holds memory that others want", func(p *activity) { p.recordWait(2*s, readingRest, smallBytes+1) },
+			"holds memory that others want", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, smallBytes+1) },
 			5 * s, false, lowMemory, ErrStalled, false,
 		},
 		{
-			"holds next to nothing", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 5 * s, false, lowMemory, nil,
+			"holds next to nothing", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 5 * s, false, lowMemory, nil,
 			false,
 		},
 		{"an answer is not taken", func(p *activity) { p.recordWrite(2*s, 100) }, 13 * s, true, allow, ErrStalled, false},
@@ -209,7 +209,7 @@ func TestPulse(t *testing.T) {
 			"a large answer is taken slowly", func(p *activity) { p.recordWrite(2*s, 10*minRate) }, 21 * s, true, allow, nil,
 			false,
 		},
-		{"full", func(p *activity) { p.recordWait(2*s, readingRoom, 0) }, 500 * s, true, allow, nil, true},
+		{"full", func(p *activity) { p.recordWait(2*s, waitingOffSocket, 0) }, 500 * s, true, allow, nil, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

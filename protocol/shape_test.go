@@ -33,8 +33,8 @@ func populate(v reflect.Value) {
 }
 
 func TestShapesAreThoseOfKmsg(t *testing.T) {
-	for _, f := range Facts() {
-		if f.Intent == "refuse" || f.Key == keyProduce || f.Key == keyFetch {
+	for _, f := range APISpecs() {
+		if f.Support == "refuse" || f.Key == keyProduce || f.Key == keyFetch {
 			continue
 		}
 		shapes := requestLayoutsOf(f.Key, f.Max)

@@ -9,14 +9,14 @@ func (c *Call) ReplyShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange
 	if c.throttle > 0 {
 		r.ThrottleMillis = millis(c.throttle)
 	}
-	c.report(refusalsIn(r))
-	p := NewParts()
+	c.reportErrors(errorsIn(r))
+	p := NewResponseBody()
 	encodeShareFetch(r, records, p)
-	c.answer(r, p)
+	c.respond(r, p)
 }
 
 // encodeShareFetch writes the body in versions 1 and 2, which are alike.
-func encodeShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange, p *Parts) {
+func encodeShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange, p *ResponseBody) {
 	p.buf = appendInt32(p.buf, r.ThrottleMillis)
 	p.buf = appendError(p.buf, r.ErrorCode, r.ErrorMessage)
 	p.buf = appendInt32(p.buf, r.AcquisitionLockTimeoutMillis)
@@ -38,7 +38,7 @@ func encodeShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange, p *Part
 	p.buf = appendNoTags(p.buf, true)
 }
 
-func encodeShareResult(r *kmsg.ShareFetchResponseTopicPartition, records []FileRange, p *Parts) {
+func encodeShareResult(r *kmsg.ShareFetchResponseTopicPartition, records []FileRange, p *ResponseBody) {
 	p.buf = appendInt32(p.buf, r.Partition)
 	p.buf = appendError(p.buf, r.ErrorCode, r.ErrorMessage)
 	p.buf = appendError(p.buf, r.AcknowledgeErrorCode, r.AcknowledgeErrorMessage)

@@ -35,7 +35,7 @@ func (c *Call) MayWaitIndefinitely() { c.intendedWait.Store(math.MaxInt64) }
 // Karst's own requests are exempt; many of the latter run a long operation, such as a backup.
 func (c *Call) logIfSlow(resp any) {
 	s, took, wait := c.conn.srv, time.Since(c.received), time.Duration(c.intendedWait.Load())
-	if took-wait < slowRequestThreshold || s.opts.Internal || c.api.Key >= firstPrivateKey {
+	if took-wait < slowRequestThreshold || s.opts.Internal || c.api.Key >= firstKarstKey {
 		return
 	}
 	omitted, allowed := s.slowLines.allowAndCount(s.now(), slowRequestLines)
@@ -48,25 +48,25 @@ func (c *Call) logIfSlow(resp any) {
 		"client_id", clipName(c.clientID), "address", c.Conn().Remote.String(),
 	}
 	entries := c.entriesOf(resp)
-	c.complete(entries)
+	c.addErrorDetails(entries)
 	s.log.Info("slow request", append(appendNames(args, entries), "omitted", omitted)...)
 }
 
 // entriesOf returns the topics and other resources that a call concerns. They come from the
 // response, because a handler that waits has released its request.
-func (c *Call) entriesOf(resp any) (entries []Refusal) {
+func (c *Call) entriesOf(resp any) (entries []ResponseError) {
 	switch r := resp.(type) {
 	case *ProduceResponse:
 		for _, t := range r.Topics {
-			entries = append(entries, Refusal{Topic: t.Name, TopicID: t.ID})
+			entries = append(entries, ResponseError{Topic: t.Name, TopicID: t.ID})
 		}
 	case *FetchResponse:
-		var idle []Refusal // listed last, because they cannot have caused the delay
+		var idle []ResponseError // listed last, because they cannot have caused the delay
 		for _, t := range r.Topics {
 			if len(t.Partitions) > 0 {
-				entries = append(entries, Refusal{Topic: t.Name, TopicID: t.ID})
+				entries = append(entries, ResponseError{Topic: t.Name, TopicID: t.ID})
 			} else {
-				idle = append(idle, Refusal{Topic: t.Name, TopicID: t.ID})
+				idle = append(idle, ResponseError{Topic: t.Name, TopicID: t.ID})
 			}
 		}
 		entries = append(entries, idle...)
@@ -75,7 +75,7 @@ func (c *Call) entriesOf(resp any) (entries []Refusal) {
 	default:
 		if req, ok := c.request.(*ProduceRequest); ok { // acks=0
 			for _, t := range req.Topics {
-				entries = append(entries, Refusal{Topic: t.Name, TopicID: t.ID})
+				entries = append(entries, ResponseError{Topic: t.Name, TopicID: t.ID})
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func (c *Call) entriesOf(resp any) (entries []Refusal) {
 
 // appendNames adds the first topics of the entries, and the first group, to the arguments of a log
 // line.
-func appendNames(args []any, entries []Refusal) []any {
+func appendNames(args []any, entries []ResponseError) []any {
 	var topics []string
 	seen, group := map[string]bool{}, ""
 	for _, e := range entries {

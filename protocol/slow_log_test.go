@@ -21,7 +21,7 @@ import (
 // slowLog runs a server on a virtual clock, and returns the lines that it logs until a client has
 // sent the requests, and has read the responses after a pause. Produce and OffsetCommit take 3 s.
 // Fetch takes 1 s longer than its max wait, or 3 s longer if it names a topic.
-func slowLog(t *testing.T, pause time.Duration, requests ...kmsg.Request) (lines []string) {
+func slowLog(t *testing.T, readDelay time.Duration, requests ...kmsg.Request) (lines []string) {
 	const slow = 3 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -58,7 +58,7 @@ func slowLog(t *testing.T, pause time.Duration, requests ...kmsg.Request) (lines
 						{Topic: "t", Partitions: make([]kmsg.OffsetCommitResponseTopicPartition, 2)},
 					}})
 				}),
-				Route(0, 9, func(c *Call, r *kmsg.ListOffsetsRequest) { c.Reply(r.ResponseKind()) }).InTurn(),
+				Route(0, 9, func(c *Call, r *kmsg.ListOffsetsRequest) { c.Reply(r.ResponseKind()) }).Sequential(),
 			},
 		}))
 		near, far := net.Pipe()
@@ -67,7 +67,7 @@ func slowLog(t *testing.T, pause time.Duration, requests ...kmsg.Request) (lines
 		var running sync.WaitGroup
 		running.Go(func() { s.ServeAs(ctx, far, "", Identity{Principal: "User:app"}, func() error { return nil }) })
 		running.Go(func() {
-			time.Sleep(pause)
+			time.Sleep(readDelay)
 			_, _ = io.Copy(io.Discard, near)
 		})
 		for _, r := range requests {
@@ -91,12 +91,12 @@ func TestSlowRequestsAreLoggedWithoutTheirIntendedWait(t *testing.T) {
 	}
 	const who, slowProduce = " user=User:app client_id=test ", "api=Produce took=3s intended_wait=0s"
 	for name, c := range map[string]struct {
-		pause    time.Duration
-		requests []kmsg.Request
-		want     string
+		readDelay time.Duration
+		requests  []kmsg.Request
+		want      string
 	}{
 		"a long poll and the requests behind it": {requests: []kmsg.Request{longPoll, metadata(), &kmsg.ListOffsetsRequest{}}},
-		"a client that does not read":            {pause: time.Minute, requests: []kmsg.Request{metadata(), metadata()}},
+		"a client that does not read":            {readDelay: time.Minute, requests: []kmsg.Request{metadata(), metadata()}},
 		"a produce behind a long poll": {
 			requests: []kmsg.Request{longPoll, produce(9, -1, "t", nil)}, want: slowProduce + who + "topics=[t] omitted=0",
 		},
@@ -115,7 +115,7 @@ func TestSlowRequestsAreLoggedWithoutTheirIntendedWait(t *testing.T) {
 			want:     "api=OffsetCommit took=3s intended_wait=0s" + who + "topics=[t] group=g omitted=0",
 		},
 	} {
-		if got := strings.Join(slowLog(t, c.pause, c.requests...), "\n"); got != c.want {
+		if got := strings.Join(slowLog(t, c.readDelay, c.requests...), "\n"); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
 		}
 	}

@@ -13,7 +13,7 @@ func writeMore(uintptr, []byte) (int, error) { return 0, errors.ErrUnsupported }
 
 const msgMore = 0
 
-func writePieces(uintptr, [][]byte, int) (int, error) { return 0, errors.ErrUnsupported }
+func writeVectored(uintptr, [][]byte, int) (int, error) { return 0, errors.ErrUnsupported }
 
 func peerClosed(uintptr) bool { return false }
 

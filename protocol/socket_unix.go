@@ -15,9 +15,9 @@ func writeMore(fd uintptr, b []byte) (int, error) {
 	return unix.SendmsgN(int(fd), b, nil, nil, msgMore)
 }
 
-// writePieces writes without blocking.
-func writePieces(fd uintptr, pieces [][]byte, flags int) (int, error) {
-	return unix.SendmsgBuffers(int(fd), pieces, nil, nil, flags)
+// writeVectored writes without blocking.
+func writeVectored(fd uintptr, chunks [][]byte, flags int) (int, error) {
+	return unix.SendmsgBuffers(int(fd), chunks, nil, nil, flags)
 }
 
 // peerClosed reports whether the peer has closed its side, even if unread bytes remain.

@@ -17,10 +17,10 @@ type Quotas interface {
 	// Admit runs before the first byte of a connection is read, and may wait. False resets the connection.
 	Admit(ctx context.Context, listener string, host netip.Addr) bool
 	// Begin runs before the handler and may throttle the call. It returns whether the server must
-	// call Spent afterwards.
+	// call RecordHandlerTime afterwards.
 	Begin(*Call) (timed bool)
-	// Spent reports how long API.Serve ran. The time for which a call is parked afterwards is not included.
-	Spent(*Call, time.Duration)
+	// RecordHandlerTime reports how long API.Serve ran. The time for which a call is parked afterwards is not included.
+	RecordHandlerTime(*Call, time.Duration)
 }
 
 // Throttle makes the response report a throttle time of d, and stops the connection from being read for d (KIP-219).
@@ -56,7 +56,7 @@ func (c *conn) handle(call *Call) {
 	call.timed = true
 	start := time.Now()
 	call.api.Serve(call)
-	quotas.Spent(call, time.Since(start))
+	quotas.RecordHandlerTime(call, time.Since(start))
 }
 
 // nextFrame reads a frame once the connection is not throttled. It checks twice, because a parked call may be throttled
@@ -77,7 +77,7 @@ func (c *conn) nextFrame() (frame, error) {
 func (c *conn) waitWhileMuted() error {
 	for until := c.mutedUntil.Load(); until != 0; until = c.mutedUntil.Load() {
 		c.frames.shrinkBuffer()
-		if err := c.flushBeforeBlocking(readingRoom, 0); err != nil {
+		if err := c.flushBeforeBlocking(waitingOffSocket, 0); err != nil {
 			return err
 		}
 		c.usage.throttled.Add(max(0, until-int64(c.srv.now())))

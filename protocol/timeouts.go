@@ -19,11 +19,11 @@ const (
 type readerWait int8
 
 const (
-	readingNothing readerWait = iota // not waiting: a request is being handled
-	readingRequest                   // the first byte of a request
-	readingRest                      // the rest of a request
-	readingRoom                      // something other than the socket: an answer to leave, the end of a throttle, a password check
-	readingMemory                    // a buffer
+	notWaiting            readerWait = iota // not waiting: a request is being handled
+	waitingForRequest                       // the first byte of a request
+	waitingForRestOfFrame                   // the rest of a request
+	waitingOffSocket                        // something other than the socket: an answer to leave, the end of a throttle, a password check
+	waitingForMemory                        // a buffer
 )
 
 // activity records what a connection is waiting for and since when. One server goroutine checks all connections, so reads and
@@ -64,10 +64,10 @@ func (p *activity) recordWait(now time.Duration, r readerWait, got int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.reading, p.mu.got = r, got
-	if r == readingRest && p.mu.frameSince == 0 {
+	if r == waitingForRestOfFrame && p.mu.frameSince == 0 {
 		p.mu.frameSince = now
 	}
-	if r == readingMemory { // that wait is not the peer's fault
+	if r == waitingForMemory { // that wait is not the peer's fault
 		p.mu.frameSince = 0
 	}
 }
@@ -75,7 +75,7 @@ func (p *activity) recordWait(now time.Duration, r readerWait, got int) {
 // recordReaderResumed records that the reader has resumed.
 func (p *activity) recordReaderResumed() {
 	p.mu.Lock()
-	p.mu.reading = readingNothing
+	p.mu.reading = notWaiting
 	p.mu.Unlock()
 }
 
@@ -109,7 +109,7 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 		return errUnread, false
 	}
 	switch m.reading {
-	case readingRest:
+	case waitingForRestOfFrame:
 		limit := transferTimeLimit(allow.stall, m.got, minRate)
 		if allow.lowMemory && m.got > smallBytes {
 			limit = min(limit, transferTimeLimit(lowMemoryStall, m.got, lowMemoryRate))
@@ -117,11 +117,11 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 		if now-m.frameSince > limit {
 			return ErrStalled, false
 		}
-	case readingRequest:
+	case waitingForRequest:
 		if !inFlight && m.writingSince == 0 && now-m.active > allow.idle {
 			return ErrIdle, false
 		}
-	case readingRoom:
+	case waitingOffSocket:
 		return nil, true
 	}
 	return nil, false

@@ -59,7 +59,7 @@ func (c *conn) startTLS(security *Security) error {
 	err := s.tls.Handshake()
 	s.releaseSlot()
 	s.handshaking = false
-	c.loginSlot().Answered()
+	c.preauthSlot().MarkResponded()
 
 	who := *c.identity.Load()
 	who.Principal, who.Mechanism = "", "SSL"
@@ -70,11 +70,11 @@ func (c *conn) startTLS(security *Security) error {
 		}
 		if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {
 			if header.RecordHeader[0] != 0 { // the size of a first request begins with a zero
-				return c.loginFailed(who, "", errNoKafkaClient)
+				return c.authFailed(who, "", errNoKafkaClient)
 			}
-			return c.loginFailed(who, "", errPlainOnTLS)
+			return c.authFailed(who, "", errPlainOnTLS)
 		}
-		err = c.loginFailed(who, "", fmt.Errorf("%w: %w", errHandshake, err))
+		err = c.authFailed(who, "", fmt.Errorf("%w: %w", errHandshake, err))
 		// Closing with unread bytes resets the connection, and the client may lose the alert.
 		c.nc.SetReadDeadline(time.Now().Add(closeLinger))
 		_, _ = io.CopyN(io.Discard, c.nc, chunkBytes)
@@ -82,14 +82,14 @@ func (c *conn) startTLS(security *Security) error {
 	}
 	c.tls.Store(s)
 	c.frames.nc, c.frames.readSocket = s.tls, s.readDecrypted
-	c.frames.unseen = tlsBytes
-	c.replies.writer = answerWriter{nc: s.tls, tls: s, buffers: c.srv.memory.Buffers}
+	c.frames.tlsBuffered = tlsBytes
+	c.replies.writer = responseWriter{nc: s.tls, tls: s, buffers: c.srv.memory.Buffers}
 
 	if chain := s.tls.ConnectionState().PeerCertificates; len(chain) > 0 && security.SASL == nil {
 		if who.Principal, err = security.Principal(chain[0]); err != nil {
-			return c.loginFailed(who, "", err)
+			return c.authFailed(who, "", err)
 		}
-		c.loggedIn(who, "")
+		c.markAuthenticated(who, "")
 	}
 	return nil
 }
@@ -122,16 +122,16 @@ func (s *tlsSocket) Read(dst []byte) (int, error) {
 // slots, which limit concurrent cryptographic work. No slot is held while waiting for the peer.
 func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) {
 	s.releaseSlot()
-	loginSlot := s.owner.loginSlot()
-	loginSlot.Wait()
+	preauthSlot := s.owner.preauthSlot()
+	preauthSlot.MarkWaiting()
 	n, err := s.Conn.Read(dst)
 	if err != nil {
 		return n, err
 	}
-	if err := loginSlot.Receive(n); err != nil {
+	if err := preauthSlot.ChargeReceived(n); err != nil {
 		return 0, err
 	}
-	loginSlot.Work()
+	preauthSlot.MarkProcessing()
 	select {
 	case s.owner.srv.handshakes <- struct{}{}:
 		s.hasSlot = true
@@ -155,7 +155,7 @@ func (s *tlsSocket) releaseSlot() {
 func (s *tlsSocket) Write(record []byte) (int, error) {
 	if s.handshaking {
 		s.releaseSlot()
-		s.owner.loginSlot().Answered()
+		s.owner.preauthSlot().MarkResponded()
 		return s.Conn.Write(record)
 	}
 	s.mu.Lock()

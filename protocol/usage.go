@@ -12,7 +12,7 @@ import (
 // usage records how a client uses its connection.
 type usage struct {
 	requests, throttled atomic.Int64
-	produced, consumed  atomic.Int64 // record bytes since the last conn.moveBytesToUser
+	produced, consumed  atomic.Int64 // record bytes since the last conn.flushUserBytes
 
 	// The reading goroutine is the only writer, so it locks only to change something.
 	mu       sync.Mutex

@@ -46,9 +46,9 @@ func (c *Call) CountProduced(bytes int) { c.conn.usage.produced.Add(int64(bytes)
 // CountConsumed adds the size of fetched record batches to the total of the call's user.
 func (c *Call) CountConsumed(bytes int) { c.conn.usage.consumed.Add(int64(bytes)) }
 
-// moveBytesToUser moves the connection's byte counts to the table of users. The principal cannot
+// flushUserBytes moves the connection's byte counts to the table of users. The principal cannot
 // change once a connection has produced or consumed.
-func (c *conn) moveBytesToUser() {
+func (c *conn) flushUserBytes() {
 	if produced, consumed := c.usage.produced.Swap(0), c.usage.consumed.Swap(0); produced+consumed > 0 {
 		c.srv.users.add(c.identity.Load().Principal, produced, consumed, c.srv.now())
 	}
@@ -128,7 +128,7 @@ func (userCollector) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (s userCollector) Collect(out chan<- prometheus.Metric) {
 	for _, c := range s.connections() {
-		c.moveBytesToUser()
+		c.flushUserBytes()
 	}
 	for label, u := range s.users.series() {
 		out <- prometheus.MustNewConstMetric(userBytesInDesc, prometheus.CounterValue, float64(u.produced), label)

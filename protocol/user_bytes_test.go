@@ -82,7 +82,7 @@ func TestUserBytesCoverOpenAndClosedConnections(t *testing.T) {
 	}
 	for _, p := range []*peer{open, closed, open} {
 		p.send(request(1, produce(9, 1, "t", nil)))
-		p.answer()
+		p.readResponse()
 	}
 	_ = closed.Close()
 	testkit.Eventually(t, "the connection has ended", func() bool { return len(s.connections()) == 1 })

@@ -18,18 +18,18 @@ const (
 	sendfileBytes = 64 << 10
 	// directBytes is the size from which bytes are written directly instead of being buffered.
 	directBytes = 16 << 10
-	// collectBytes is how many bytes are collected for one write to the socket.
-	collectBytes = 64 << 10
-	// leanBytes is how much is collected for one write while the budget has no room for write
+	// writeBufferBytes is how many bytes are collected for one write to the socket.
+	writeBufferBytes = 64 << 10
+	// smallWriteBytes is how much is collected for one write while the budget has no room for write
 	// buffers. Those buffers need a reservation, because a write to a client that does not read
 	// holds them. Without them, a response takes more system calls.
-	leanBytes = 8 << 10
+	smallWriteBytes = 8 << 10
 	// copyBytes is the buffer through which a FileRange writes itself without sendfile.
 	copyBytes = 64 << 10
 )
 
-// answerWriter puts answers on the wire, as many with one write as it can.
-type answerWriter struct {
+// responseWriter puts answers on the wire, as many with one write as it can.
+type responseWriter struct {
 	nc  net.Conn        // a bare *net.TCPConn for sendfile to work
 	raw syscall.RawConn // of nc; nil if it is something else
 	tls *tlsSocket      // below nc; nil for plain text
@@ -38,13 +38,13 @@ type answerWriter struct {
 }
 
 var (
-	collectPool = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, collectBytes)} }}
-	leanPool    = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, leanBytes)} }}
+	writeBufferPool = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, writeBufferBytes)} }}
+	smallWritePool  = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, smallWriteBytes)} }}
 )
 
 // writeBuffer gathers the bytes of several responses for one write to the socket.
 type writeBuffer struct {
-	answerWriter
+	responseWriter
 	out         []byte       // never grows
 	whole       int          // out[:whole] holds only complete responses
 	mappedParts []mappedPart // mapped file ranges that are sent together with out
@@ -52,7 +52,7 @@ type writeBuffer struct {
 }
 
 // write sends a list of finished calls.
-func (w *answerWriter) write(batch *Call) error {
+func (w *responseWriter) write(batch *Call) error {
 	p, single := batch.out, batch.next == nil
 	if single && p == nil {
 		return nil
@@ -68,9 +68,9 @@ func (w *answerWriter) write(batch *Call) error {
 	case direct:
 		_, err = w.nc.Write(p.buf[p.writeFrameHeader(batch.corr, batch.responseHeaderHasTags()):])
 	case buffered:
-		err = w.collect(batch, &collectPool)
+		err = w.collect(batch, &writeBufferPool)
 	default:
-		err = w.collect(batch, &leanPool)
+		err = w.collect(batch, &smallWritePool)
 	}
 	if w.tls != nil {
 		err = cmp.Or(err, w.tls.uncork())
@@ -80,11 +80,11 @@ func (w *answerWriter) write(batch *Call) error {
 
 // reserveBuffers reserves memory for write buffers. It returns false if the write needs no buffers
 // or the budget has no room. direct means that the write consists only of p's bytes.
-func (w *answerWriter) reserveBuffers(direct bool, p *Parts) (memory.Claim, bool) {
-	if direct && (w.tls == nil || p.Len() < leanBytes) {
-		return memory.Claim{}, false
+func (w *responseWriter) reserveBuffers(direct bool, p *ResponseBody) (memory.Reservation, bool) {
+	if direct && (w.tls == nil || p.Len() < smallWriteBytes) {
+		return memory.Reservation{}, false
 	}
-	n := collectBytes
+	n := writeBufferBytes
 	if w.raw == nil {
 		n += copyBytes
 	}
@@ -94,12 +94,12 @@ func (w *answerWriter) reserveBuffers(direct bool, p *Parts) (memory.Claim, bool
 	return w.buffers.Try(n)
 }
 
-func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
+func (w *responseWriter) collect(batch *Call, from *sync.Pool) error {
 	o := from.Get().(*writeBuffer)
-	o.answerWriter = *w
+	o.responseWriter = *w
 	for c := batch; c != nil && o.err == nil; c = c.next {
 		if c.out != nil {
-			o.addParts(c.out, c.out.writeFrameHeader(c.corr, c.responseHeaderHasTags()))
+			o.addBody(c.out, c.out.writeFrameHeader(c.corr, c.responseHeaderHasTags()))
 		}
 	}
 	o.flush()
@@ -110,7 +110,7 @@ func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
 	return err
 }
 
-func (o *writeBuffer) addParts(p *Parts, start int) {
+func (o *writeBuffer) addBody(p *ResponseBody, start int) {
 	o.whole = len(o.out)
 	for _, f := range p.files {
 		o.addBytes(p.buf[start:f.at])
@@ -153,8 +153,8 @@ func (o *writeBuffer) addFileRange(f FileRange) {
 		o.copyFile(f, n)
 		return
 	}
-	if r, ok := f.(io.ReaderAt); ok && o.raw == nil && cap(o.out) == leanBytes {
-		o.copyPieces(r, n)
+	if r, ok := f.(io.ReaderAt); ok && o.raw == nil && cap(o.out) == smallWriteBytes {
+		o.copyInChunks(r, n)
 		return
 	}
 	o.flushBeforeSendfile()
@@ -168,16 +168,16 @@ func (o *writeBuffer) addFileRange(f FileRange) {
 	o.err = err
 }
 
-// copyPieces sends a range through the writeBuffer's own buffer.
-func (o *writeBuffer) copyPieces(r io.ReaderAt, n int) {
+// copyInChunks sends a range through the writeBuffer's own buffer.
+func (o *writeBuffer) copyInChunks(r io.ReaderAt, n int) {
 	o.flush()
 	for at := 0; at < n && o.err == nil; {
-		piece := o.out[:min(cap(o.out), n-at)]
-		if got, err := r.ReadAt(piece, int64(at)); got < len(piece) {
+		chunk := o.out[:min(cap(o.out), n-at)]
+		if got, err := r.ReadAt(chunk, int64(at)); got < len(chunk) {
 			o.err = errors.Join(&ShortFileError{Want: int64(n), Got: int64(at + got)}, err)
 			return
 		}
-		o.out, at = piece, at+len(piece)
+		o.out, at = chunk, at+len(chunk)
 		o.flush()
 	}
 }

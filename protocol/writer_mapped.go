@@ -59,13 +59,13 @@ func (o *writeBuffer) send(flags int) {
 	if !errors.Is(o.err, syscall.EFAULT) {
 		return
 	}
-	for i, piece := range rest {
+	for i, chunk := range rest {
 		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a mapped range
-			if piece, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].readTailFromFile(len(piece)); o.err != nil {
+			if chunk, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].readTailFromFile(len(chunk)); o.err != nil {
 				return
 			}
 		}
-		if _, o.err = o.nc.Write(piece); o.err != nil {
+		if _, o.err = o.nc.Write(chunk); o.err != nil {
 			return
 		}
 	}
@@ -81,11 +81,11 @@ func (l mappedPart) readTailFromFile(n int) ([]byte, error) {
 }
 
 // writeAll writes the pieces to the socket. After an error, it also returns the unsent rest.
-func (o *writeBuffer) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed error) {
-	rest = dropWrittenBytes(pieces, 0)
+func (o *writeBuffer) writeAll(chunks [][]byte, flags int) (rest [][]byte, failed error) {
+	rest = dropWrittenBytes(chunks, 0)
 	err := o.raw.Write(func(fd uintptr) bool {
 		for len(rest) > 0 && failed == nil {
-			n, err := writePieces(fd, rest, flags)
+			n, err := writeVectored(fd, rest, flags)
 			switch err {
 			case nil:
 				rest = dropWrittenBytes(rest, n)
@@ -103,14 +103,14 @@ func (o *writeBuffer) writeAll(pieces [][]byte, flags int) (rest [][]byte, faile
 
 // dropWrittenBytes removes the first n bytes from the pieces, and any empty pieces that follow
 // them.
-func dropWrittenBytes(pieces [][]byte, n int) [][]byte {
-	for len(pieces) > 0 && n >= len(pieces[0]) {
-		pieces, n = pieces[1:], n-len(pieces[0])
+func dropWrittenBytes(chunks [][]byte, n int) [][]byte {
+	for len(chunks) > 0 && n >= len(chunks[0]) {
+		chunks, n = chunks[1:], n-len(chunks[0])
 	}
-	if len(pieces) > 0 {
-		pieces[0] = pieces[0][n:]
+	if len(chunks) > 0 {
+		chunks[0] = chunks[0][n:]
 	}
-	return pieces
+	return chunks
 }
 
 func (o *writeBuffer) clear() {

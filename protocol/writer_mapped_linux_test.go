@@ -15,15 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lentRange has its bytes in a real mapping, which faults from the page at sound on.
-type lentRange struct {
+// mmapRange has its bytes in a real mapping, which faults from the page at sound on.
+type mmapRange struct {
 	memoryRange
 	mapped []byte
 	reads  atomic.Int32
 	broken error // of Append
 }
 
-func newLent(t *testing.T, content []byte, sound int) *lentRange {
+func newMmapRange(t *testing.T, content []byte, sound int) *mmapRange {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "segment")
 	if err := os.WriteFile(path, content[:sound], 0o600); err != nil {
@@ -34,7 +34,7 @@ func newLent(t *testing.T, content []byte, sound int) *lentRange {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	r := &lentRange{b: content}
+	r := &mmapRange{b: content}
 	if r.mapped, err = unix.Mmap(int(f.Fd()), 0, len(content), unix.PROT_READ, unix.MAP_SHARED); err != nil {
 		t.Fatal(err)
 	}
@@ -42,9 +42,9 @@ func newLent(t *testing.T, content []byte, sound int) *lentRange {
 	return r
 }
 
-func (r *lentRange) Mapped() []byte { return r.mapped }
+func (r *mmapRange) Mapped() []byte { return r.mapped }
 
-func (r *lentRange) Append(dst []byte) ([]byte, error) {
+func (r *mmapRange) Append(dst []byte) ([]byte, error) {
 	r.reads.Add(1)
 	return append(dst, r.b...), r.broken
 }
@@ -55,8 +55,8 @@ func noise(n int) []byte {
 	return b
 }
 
-// answerWith serves one response for each list, all in one write, and returns the client.
-func answerWith(t *testing.T, lean bool, responses ...[]FileRange) *peer {
+// respondWith serves one response for each list, all in one write, and returns the client.
+func respondWith(t *testing.T, lean bool, responses ...[]FileRange) *peer {
 	t.Helper()
 	var calls []*Call
 	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
@@ -64,12 +64,12 @@ func answerWith(t *testing.T, lean bool, responses ...[]FileRange) *peer {
 			return
 		}
 		for i, c := range slices.Backward(calls) {
-			p := NewParts()
+			p := NewResponseBody()
 			for j, r := range responses[i] {
 				p.Bytes([]byte("head")[:j%3]) // also none between two ranges
 				p.File(r)
 			}
-			c.answer(nil, p)
+			c.respond(nil, p)
 		}
 	})
 	s, addr := serve(t, ServerOptions{APIs: []API{route}, SendBufferBytes: 32 << 10})
@@ -85,7 +85,7 @@ func joined(ranges []FileRange) (body []byte) {
 	for j, r := range ranges {
 		body = append(body, "head"[:j%3]...)
 		switch r := r.(type) {
-		case *lentRange:
+		case *mmapRange:
 			body = append(body, r.b...)
 		case *memoryRange:
 			body = append(body, r.b...)
@@ -95,11 +95,11 @@ func joined(ranges []FileRange) (body []byte) {
 }
 
 func TestMappedRangesAreNotCopied(t *testing.T) {
-	a, b := newLent(t, noise(minMappedBytes), minMappedBytes), newLent(t, noise(maxMappedBytes-1), maxMappedBytes-1)
+	a, b := newMmapRange(t, noise(minMappedBytes), minMappedBytes), newMmapRange(t, noise(maxMappedBytes-1), maxMappedBytes-1)
 	ranges := []FileRange{a, b, newRange(5000), b, newRange(sendfileBytes)}
 	ranges = append(append(ranges, slices.Repeat([]FileRange{a}, 1100)...), b) // more than one write takes
 	for _, lean := range []bool{false, true} {                                 // the second without room in the memory budget
-		if _, got := answerWith(t, lean, ranges).answer(); !bytes.Equal(got, joined(ranges)) {
+		if _, got := respondWith(t, lean, ranges).readResponse(); !bytes.Equal(got, joined(ranges)) {
 			t.Errorf("lean %v: %d bytes differ", lean, len(got))
 		}
 	}
@@ -110,11 +110,11 @@ func TestMappedRangesAreNotCopied(t *testing.T) {
 
 func TestFaultInAMappedRangeIsReadFromTheFile(t *testing.T) {
 	const size = sendfileBytes - 1
-	whole := newLent(t, noise(50_000), 50_000)
+	whole := newMmapRange(t, noise(50_000), 50_000)
 	for sound := 0; sound < size; sound += 5 * os.Getpagesize() {
-		faulty := newLent(t, noise(size), sound)
+		faulty := newMmapRange(t, noise(size), sound)
 		ranges := []FileRange{whole, whole, faulty, whole, newRange(100), faulty, newRange(sendfileBytes), faulty}
-		if _, got := answerWith(t, false, ranges).answer(); !bytes.Equal(got, joined(ranges)) {
+		if _, got := respondWith(t, false, ranges).readResponse(); !bytes.Equal(got, joined(ranges)) {
 			t.Errorf("fault at %d: %d bytes differ", sound, len(got))
 		}
 		if n := faulty.reads.Load(); n != 3 {
@@ -124,12 +124,12 @@ func TestFaultInAMappedRangeIsReadFromTheFile(t *testing.T) {
 }
 
 func TestUnreadableRangeAfterMappedOnesClosesTheConnection(t *testing.T) {
-	sound, faulty, short := newLent(t, noise(3000), 3000), newLent(t, noise(20_000), 0), newRange(1000)
+	sound, faulty, short := newMmapRange(t, noise(3000), 3000), newMmapRange(t, noise(20_000), 0), newRange(1000)
 	faulty.broken, short.missing = syscall.EIO, 1
 	for _, bad := range []FileRange{faulty, short} {
 		first, second := []FileRange{sound, sound}, []FileRange{sound, bad, sound}
-		c := answerWith(t, false, first, second, first)
-		if _, got := c.answer(); !bytes.Equal(got, joined(first)) {
+		c := respondWith(t, false, first, second, first)
+		if _, got := c.readResponse(); !bytes.Equal(got, joined(first)) {
 			t.Errorf("%T: the earlier response differs", bad)
 		}
 		if rest, err := io.ReadAll(c); err != nil || len(rest) >= len(joined(second)) {

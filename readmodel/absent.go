@@ -15,8 +15,8 @@ import (
 const (
 	// clockSlack is how far a producer's clock may be ahead for its timestamps to count.
 	clockSlack = time.Minute
-	// handover is the longest time between the end of one group and the start of its successor.
-	handover = 5 * time.Minute
+	// maxSuccessorGap is the longest time between the end of one group and the start of its successor.
+	maxSuccessorGap = 5 * time.Minute
 	// expiryHorizon is how far ahead the expiry of offsets is announced. It outlasts a weekend.
 	expiryHorizon = 3 * 24 * time.Hour
 )
@@ -29,7 +29,7 @@ func (s *lagMeasurement) queueTailProbes(t *metadata.Topic) {
 	}
 	for i, log := range s.leaderLogs(t) {
 		for back := range int64(2) {
-			s.tails[t] = append(s.tails[t], s.probeFor(t.Partitions[i].Leader, log, place{
+			s.tails[t] = append(s.tails[t], s.probeFor(t.Partitions[i].Leader, log, probeKey{
 				topic: t.ID, partition: int32(i), epoch: t.Partitions[i].LeaderEpoch,
 				offset: max(0, log.HighWatermark-1-back),
 			}))
@@ -40,24 +40,24 @@ func (s *lagMeasurement) queueTailProbes(t *metadata.Topic) {
 // lastArrivalMs is the newest timestamp that the tail probes have found, or 0.
 func (s *lagMeasurement) lastArrivalMs(t *metadata.Topic) (newest int64) {
 	for _, p := range s.tails[t] {
-		if p != nil && p.answered && p.found.Next.Timestamp <= s.now+clockSlack.Milliseconds() {
+		if p != nil && p.completed && p.found.Next.Timestamp <= s.now+clockSlack.Milliseconds() {
 			newest = max(newest, p.found.Next.Timestamp)
 		}
 	}
 	return newest
 }
 
-// absence is what the measurements have shown since a group's consumers left. Unlike the records'
+// absenceTracker is what the measurements have shown since a group's consumers left. Unlike the records'
 // timestamps it cannot be wrong, but a new coordinator lacks it.
-type absence struct {
+type absenceTracker struct {
 	leftMs    int64
 	end, atMs int64 // the sum of the log ends at the last measurement, and its time
 	arrivalMs int64
 }
 
-func (a *absence) observe(o *observation, nowMs int64) {
+func (a *absenceTracker) observe(o *observation, nowMs int64) {
 	if a.leftMs != o.leftMs || o.Lag == o.Uncommitted {
-		*a = absence{leftMs: o.leftMs}
+		*a = absenceTracker{leftMs: o.leftMs}
 	} else if o.sample.end > a.end {
 		a.arrivalMs = a.atMs
 	}
@@ -69,18 +69,18 @@ func (a *absence) observe(o *observation, nowMs int64) {
 
 // expiringOffsets returns the milliseconds that are left to those offsets of a group without members
 // that expire soon. With a short retention, that is in its second half.
-func expiringOffsets(g *group.Group, term group.Term, retention time.Duration,
+func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.Duration,
 ) (expiring map[group.TopicPartition]int64) {
-	if g.Members() > 0 {
+	if g.MemberCount() > 0 {
 		return nil
 	}
-	soon := term.Cutoff(retention - min(expiryHorizon, retention/2)).UnixMilli()
-	g.Progress(func(o group.CommittedOffset) {
-		if margin, ok := g.Margin(&o, term); ok && term.Oldest+margin < soon {
+	soon := term.CutoffFor(retention - min(expiryHorizon, retention/2)).UnixMilli()
+	g.VisitOffsets(func(o group.CommittedOffset) {
+		if margin, ok := g.ExpiryMarginMs(&o, term); ok && term.CutoffMs+margin < soon {
 			if expiring == nil {
 				expiring = map[group.TopicPartition]int64{}
 			}
-			left := running.Left(time.UnixMilli(term.Oldest+margin), retention, term.Cutoff)
+			left := running.TimeUntilExpiry(time.UnixMilli(term.CutoffMs+margin), retention, term.CutoffFor)
 			expiring[o.TopicPartition] = left.Milliseconds()
 		}
 	})
@@ -88,13 +88,13 @@ func expiringOffsets(g *group.Group, term group.Term, retention time.Duration,
 }
 
 // generatedPart matches a UUID, a hash or a time in a group id.
-var generatedPart = pattern.Lazy(`[0-9a-f-]{8,}|[0-9]{5,}`)
+var generatedPart = pattern.New(`[0-9a-f-]{8,}|[0-9]{5,}`)
 
 // markReplaced finds the groups of applications that take a new group id at each start: when such a
 // group's consumers left, another group began whose id differs only in a generated part.
 func markReplaced(groups []Group) {
 	gone := func(g Group) bool {
-		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.Expected()
+		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.ExpectedToReturn()
 	}
 	if !slices.ContainsFunc(groups, gone) {
 		return
@@ -111,7 +111,7 @@ func markReplaced(groups []Group) {
 		if g := &groups[i]; gone(*g) {
 			g.Progress.Replaced = slices.ContainsFunc(starts[stem(g)], func(firstMs int64) bool {
 				gap := firstMs - g.Progress.Activity.LastMs
-				return firstMs > g.Progress.Activity.FirstMs && max(gap, -gap) <= handover.Milliseconds()
+				return firstMs > g.Progress.Activity.FirstMs && max(gap, -gap) <= maxSuccessorGap.Milliseconds()
 			})
 		}
 	}

@@ -15,38 +15,38 @@ import (
 // allows. Its unit is a position: a group has one for each partition of its topics.
 const (
 	lagBudget = 500_000
-	// idleShare is the part of lagBudget that groups without consumers may take. It is small because
+	// idleBudget is the part of lagBudget that groups without consumers may take. It is small because
 	// each of their positions lags, and so needs a probe.
-	idleShare = 20_000
+	idleBudget = 20_000
 	// topicCost is the memory for a group's progress in one topic, in positions.
 	topicCost = 8
 )
 
-// claim is what the budget needs to know of a group.
-type claim struct {
+// budgetEntry is what the budget needs to know of a group.
+type budgetEntry struct {
 	id     string
 	index  int // in the report
 	cost   int
 	usedMs int64
 	live   bool // it has consumers
-	// notable says that the group can have a warning while it is idle. Newer experiments must not
+	// mayWarn says that the group can have a warning while it is idle. Newer experiments must not
 	// end that warning by taking the whole budget.
-	notable bool
+	mayWarn bool
 }
 
-func claimOf(g *group.Group, im *metadata.Image, nowMs int64) claim {
+func budgetEntryOf(g *group.Group, im *metadata.Image, nowMs int64) budgetEntry {
 	a := g.Activity()
-	c := claim{
+	c := budgetEntry{
 		id: g.ID(), usedMs: g.LastUsedMs(), cost: len(coordinator.SharePartitions(g)),
-		live:    g.Members() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= private.CommitGapMs,
-		notable: a.Established() || a.Expected() || g.HasMissed() || g.Type() == group.Share,
+		live:    g.MemberCount() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= private.CommitGapMs,
+		mayWarn: a.Established() || a.ExpectedToReturn() || g.HasLostRecords() || g.Type() == group.Share,
 	}
 	count := func(topic string) {
 		if t, ok := im.Topic(topic); ok {
 			c.cost += topicCost + len(t.Partitions)
 		}
 	}
-	if g.Members() > 0 && g.Type() != group.Share {
+	if g.MemberCount() > 0 && g.Type() != group.Share {
 		for _, topic := range g.Subscriptions() {
 			count(topic)
 		}
@@ -59,11 +59,11 @@ func claimOf(g *group.Group, im *metadata.Image, nowMs int64) claim {
 	return c
 }
 
-// spend returns the claims to measure, the most important first. Those of live groups come before
+// allocateBudget returns the claims to measure, the most important first. Those of live groups come before
 // all others. Notable ones get up to half of the share for idle groups, and the remainder
 // goes to those that were used last. A group may overdraw the budget, so none is too large for it.
-func spend(claims []claim, budget, idle int) (chosen []claim) {
-	slices.SortFunc(claims, func(a, b claim) int {
+func allocateBudget(entries []budgetEntry, budget, idle int) (chosen []budgetEntry) {
+	slices.SortFunc(entries, func(a, b budgetEntry) int {
 		switch {
 		case a.live != b.live:
 			return oneIf(b.live) - oneIf(a.live)
@@ -72,8 +72,8 @@ func spend(claims []claim, budget, idle int) (chosen []claim) {
 		}
 		return cmp.Compare(b.usedMs, a.usedMs)
 	})
-	take := func(limit int, wanted func(claim) bool) (spent int) {
-		claims = slices.DeleteFunc(claims, func(c claim) bool {
+	take := func(limit int, wanted func(budgetEntry) bool) (spent int) {
+		entries = slices.DeleteFunc(entries, func(c budgetEntry) bool {
 			if spent >= limit || !wanted(c) {
 				return false
 			}
@@ -82,8 +82,8 @@ func spend(claims []claim, budget, idle int) (chosen []claim) {
 		})
 		return spent
 	}
-	idle = min(idle, budget-take(budget, func(c claim) bool { return c.live }))
-	idle -= min(idle/2, take(idle/2, func(c claim) bool { return c.notable }))
-	take(idle, func(claim) bool { return true })
+	idle = min(idle, budget-take(budget, func(c budgetEntry) bool { return c.live }))
+	idle -= min(idle/2, take(idle/2, func(c budgetEntry) bool { return c.mayWarn }))
+	take(idle, func(budgetEntry) bool { return true })
 	return chosen
 }

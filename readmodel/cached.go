@@ -24,8 +24,8 @@ type cached[T any] struct {
 	compute func(ctx context.Context, since time.Time) (value *T, asOf time.Time)
 	wake    chan struct{} // wakes the computing goroutine; has a buffer of one
 	stopped chan struct{}
-	// keep is how long a value is retained after it was computed. Zero retains it indefinitely.
-	keep time.Duration
+	// ttl is how long a value is retained after it was computed. Zero retains it indefinitely.
+	ttl time.Duration
 
 	mu           sync.Mutex
 	value        *T
@@ -45,8 +45,8 @@ func (c *cached[T]) run(ctx context.Context) {
 		select {
 		case <-c.wake:
 			c.refresh(ctx)
-			if c.keep > 0 {
-				expired = time.After(c.keep)
+			if c.ttl > 0 {
+				expired = time.After(c.ttl)
 			}
 		case <-expired:
 			c.mu.Lock()

@@ -16,37 +16,37 @@ import (
 const (
 	// maxClientText bounds the names that a client chooses.
 	maxClientText = 256
-	// keepClients is how long a list of clients stays in memory after it was built. It exceeds
+	// clientListTTL is how long a list of clients stays in memory after it was built. It exceeds
 	// maxRecent, so that a page which refreshes itself does not wait for a new list.
-	keepClients = 30 * time.Second
+	clientListTTL = 30 * time.Second
 )
 
 // ClientList has the clients of all brokers. It is shared: do not modify it.
 type ClientList struct {
-	At      time.Time
-	Clients []Client // by client id
-	Silent  []int32  // the brokers whose clients are missing
+	At         time.Time
+	Clients    []Client // by client id
+	Unreported []int32  // the brokers whose clients are missing
 }
 
 // Clients returns a list that is a few seconds old at most. If a refresh is slow, it returns the
 // previous list.
-func (m *Model) Clients(ctx context.Context) (*ClientList, error) {
+func (m *Service) Clients(ctx context.Context) (*ClientList, error) {
 	return m.allClients.recentOrNext(ctx, largePageWait)
 }
 
-func (m *Model) listClients(ctx context.Context, since time.Time) (*ClientList, time.Time) {
+func (m *Service) listClients(ctx context.Context, since time.Time) (*ClientList, time.Time) {
 	list := &ClientList{At: time.Now()}
 	age := min(list.At.Sub(since), maxReportAge)
-	reports, failed := m.askForParts(ctx, m.o.Set.Image(), partQuery{clients: true, maxAge: age})
+	reports, failed := m.fetchParts(ctx, m.o.Set.Image(), partQuery{clients: true, maxAge: age})
 	list.Clients = joinClients(reports)
 	for _, id := range slices.Sorted(maps.Keys(failed)) {
-		list.Silent = append(list.Silent, int32(id))
+		list.Unreported = append(list.Unreported, int32(id))
 	}
 	return list, list.At.Add(-age)
 }
 
 // reportClients builds the part of this broker's report that has the clients.
-func (m *Model) reportClients(context.Context, time.Time) (*report, time.Time) {
+func (m *Service) reportClients(context.Context, time.Time) (*report, time.Time) {
 	now, all := time.Now(), clients{}
 	m.o.Server().EachConn(func(u protocol.ConnUsage) {
 		key := keyOf(telemetry.Client{
@@ -64,17 +64,17 @@ func (m *Model) reportClients(context.Context, time.Time) (*report, time.Time) {
 	return &report{Clients: all.sorted(), Telemetry: m.o.Telemetry.Pushes(now)}, now
 }
 
-// Software is the client library of the connections to a listener.
-type Software struct{ Listener, Name, Version string }
+// ClientSoftware is the client library of the connections to a listener.
+type ClientSoftware struct{ Listener, Name, Version string }
 
 // ConnectionsBySoftware counts this broker's client connections. Clients choose the names, so any
 // software beyond the first maxClients is counted without a name and version.
-func (m *Model) ConnectionsBySoftware() map[Software]Count {
-	counts := map[Software]Count{}
+func (m *Service) ConnectionsBySoftware() map[ClientSoftware]Count {
+	counts := map[ClientSoftware]Count{}
 	for _, c := range m.o.Server().Conns() {
-		key := Software{c.Listener, c.ClientName, c.ClientVersion}
+		key := ClientSoftware{c.Listener, c.ClientName, c.ClientVersion}
 		if counts[key] == 0 && len(counts) >= maxClients {
-			key = Software{Listener: c.Listener}
+			key = ClientSoftware{Listener: c.Listener}
 		}
 		counts[key]++
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func (m *Model) followMetadata(ctx context.Context) {
+func (m *Service) watchMetadata(ctx context.Context) {
 	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()
 	for {

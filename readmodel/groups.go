@@ -20,7 +20,7 @@ import (
 
 // Group asks a group's coordinator for the group's current state and lag. It fails with
 // group.ErrNotFound if there is no such group.
-func (m *Model) Group(ctx context.Context, id string) (*GroupDetail, error) {
+func (m *Service) Group(ctx context.Context, id string) (*GroupDetail, error) {
 	t, ok := m.o.Set.Image().Topic(metadata.OffsetsTopic)
 	if !ok {
 		return nil, group.ErrNotFound
@@ -39,7 +39,7 @@ func (m *Model) Group(ctx context.Context, id string) (*GroupDetail, error) {
 	return d, nil
 }
 
-func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error) {
+func (m *Service) serveGroup(ctx context.Context, id string) (*GroupDetail, error) {
 	d, im := &GroupDetail{}, m.o.Set.Image()
 	var state *groupState
 	err := m.o.Groups.View(id, func(g *group.Group) {
@@ -54,16 +54,16 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 	return d, nil
 }
 
-// measureOwn measures those of some groups that this broker coordinates, a few at a time. It
+// measureLocalGroups measures those of some groups that this broker coordinates, a few at a time. It
 // returns them without their Positions, and the ids of the others.
-func (m *Model) measureOwn(ctx context.Context, ids []string) (own []*Group, others []string) {
+func (m *Service) measureLocalGroups(ctx context.Context, ids []string) (own []*Group, others []string) {
 	const batchCost = 2000 // so that even a busy leader answers all probes within stepTimeout
 	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
 		var batch []*groupState
 		for cost := 0; len(ids) > 0 && cost < batchCost; ids = ids[1:] {
 			err := m.o.Groups.View(ids[0], func(g *group.Group) {
 				if g.State() != group.Dead {
-					batch, cost = append(batch, m.readGroup(g, im, members(g, im))), cost+claimOf(g, im, 0).cost
+					batch, cost = append(batch, m.readGroup(g, im, members(g, im))), cost+budgetEntryOf(g, im, 0).cost
 				}
 			})
 			if err != nil {
@@ -88,34 +88,34 @@ func (g *Group) dropPositions() {
 // groupState is a copy of a group's state, from which its lag is computed.
 type groupState struct {
 	Group
-	metadata   []*metadata.Topic // the metadata of each entry of Topics
-	probes     [][]*probe        // for each entry of Topics, by partition
-	subscribed []string
-	missed     map[string]private.Missed      // by topic
-	expiring   map[group.TopicPartition]int64 // milliseconds until the offsets that expire soon do so
-	earlier    []group.CommittedOffset        // committed under an earlier leader, whose log may have been longer
+	metadata        []*metadata.Topic // the metadata of each entry of Topics
+	probes          [][]*probe        // for each entry of Topics, by partition
+	subscribed      []string
+	missed          map[string]private.MissedRecords // by topic
+	expiring        map[group.TopicPartition]int64   // milliseconds until the offsets that expire soon do so
+	oldEpochOffsets []group.CommittedOffset          // committed under an earlier leader, whose log may have been longer
 
-	shared     []share.Position                         // of a share group, whose offsets are stored elsewhere
-	starts     map[group.TopicPartition]coordinator.Lag // its stored states
-	unreadable bool                                     // the share state could not be read
+	sharePartitions []share.PartitionOffset                  // of a share group, whose offsets are stored elsewhere
+	shareStates     map[group.TopicPartition]coordinator.Lag // its stored states
+	unreadable      bool                                     // the share state could not be read
 }
 
 // unmeasuredGroup describes a group without its topics.
-func (m *Model) unmeasuredGroup(g *group.Group) Group {
+func (m *Service) unmeasuredGroup(g *group.Group) Group {
 	return Group{
 		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(),
-		Assignor: assignor(g), Coordinator: int32(m.o.ID), Members: g.Members(), Commits: g.Commits(),
+		Assignor: assignor(g), Coordinator: int32(m.o.ID), Members: g.MemberCount(), Commits: g.CommitCount(),
 		Lag: Unknown, TimeLagMs: Unknown, Progress: private.GroupProgress{Activity: g.Activity(), LeftOut: true},
 	}
 }
 
 // addMissed counts a loss in a topic, unless it is dismissed.
-func (s *groupState) addMissed(topic string, loss private.Missed) {
+func (s *groupState) addMissed(topic string, loss private.MissedRecords) {
 	if loss.Records == 0 {
 		return
 	}
 	if s.missed == nil {
-		s.missed = map[string]private.Missed{}
+		s.missed = map[string]private.MissedRecords{}
 	}
 	sum := s.missed[topic]
 	sum.Add(loss, s.Progress.Activity.DismissedMs)
@@ -127,10 +127,10 @@ func (s *groupState) absent() bool { return s.Members == 0 && s.Progress.Activit
 
 // readGroup copies a group under its coordinator's lock. It leaves out deleted topics, and
 // those that the group no longer consumes.
-func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
-	s := &groupState{shared: coordinator.SharePartitions(g), Group: m.unmeasuredGroup(g)}
+func (m *Service) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
+	s := &groupState{sharePartitions: coordinator.SharePartitions(g), Group: m.unmeasuredGroup(g)}
 	s.Lag, s.TimeLagMs, s.Progress.LeftOut = 0, 0, false
-	term, retention := m.o.Groups.Term()
+	term, retention := m.o.Groups.RetentionPolicy()
 	s.Progress.Dormant = g.Dormant(term)
 	former := g.FormerTopics(term)
 	topics := map[string]*TopicLag{}
@@ -153,29 +153,29 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, name := range s.subscribed {
 		topic(name)
 	}
-	for _, p := range s.shared {
+	for _, p := range s.sharePartitions {
 		topic(p.Name)
 	}
 	s.expiring = expiringOffsets(g, term, retention)
 	var t *metadata.Topic // cached like last
-	g.Progress(func(o group.CommittedOffset) {
+	g.VisitOffsets(func(o group.CommittedOffset) {
 		if t == nil || t.Name != o.Topic {
 			t, _ = im.Topic(o.Topic)
 		}
-		if t == nil || !o.IsOf(t) || slices.Contains(former, o.Topic) {
+		if t == nil || !o.BelongsTo(t) || slices.Contains(former, o.Topic) {
 			return
 		}
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
-		s.addMissed(o.Topic, o.Missed)
-		unseen := coordinator.Unseen(&o.Offset)
+		s.addMissed(o.Topic, o.Lost)
+		unseen := coordinator.UnseenEpochOf(&o.Offset)
 		if unseen == 0 {
 			return
 		}
 		if uint(o.Partition) < uint(len(t.Partitions)) && int32(t.Partitions[o.Partition].LeaderEpoch) >= unseen {
-			if s.earlier == nil { // after a restart, that is true of all offsets of an idle group
-				s.earlier = make([]group.CommittedOffset, 0, len(t.Partitions))
+			if s.oldEpochOffsets == nil { // after a restart, that is true of all offsets of an idle group
+				s.oldEpochOffsets = make([]group.CommittedOffset, 0, len(t.Partitions))
 			}
-			s.earlier = append(s.earlier, o)
+			s.oldEpochOffsets = append(s.oldEpochOffsets, o)
 		}
 	})
 	for _, member := range members {
@@ -209,7 +209,7 @@ func (t *TopicLag) setCommitted(partition int32, offset int64) {
 }
 
 func assignor(g *group.Group) string {
-	switch kind, _ := g.As(g.Type()); kind := kind.(type) {
+	switch kind, _ := g.MembershipAs(g.Type()); kind := kind.(type) {
 	case *consumer.Group:
 		return kind.Assignor()
 	case *share.Group:
@@ -222,7 +222,7 @@ func assignor(g *group.Group) string {
 }
 
 func members(g *group.Group, im *metadata.Image) (all []Member) {
-	switch kind, _ := g.As(g.Type()); kind := kind.(type) {
+	switch kind, _ := g.MembershipAs(g.Type()); kind := kind.(type) {
 	case *consumer.Group:
 		for _, m := range kind.Describe() {
 			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, assignmentByTopicName(m.Assigned, im)})
@@ -260,9 +260,9 @@ func classicAssignment(protocolType string, data []byte) map[string][]int32 {
 	}
 	r, topics := codec.Reader{Rest: data}, map[string][]int32{}
 	r.Int16()
-	for range r.Count(6) {
+	for range r.ArrayLen(6) {
 		name := r.String()
-		for range r.Count(4) {
+		for range r.ArrayLen(4) {
 			topics[name] = append(topics[name], r.Int32())
 		}
 	}

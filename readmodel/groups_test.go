@@ -18,7 +18,7 @@ func TestOffsetOfADeletedTopicIsNoPositionInARecreatedOne(t *testing.T) {
 	dirs := logkit.OpenDirs(t, storage.DirsOptions{})
 	defer func() { _ = dirs.Close() }()
 	set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
-	m := &Model{o: Options{Wall: time.Now, Groups: coordinator.New(coordinator.Options{BrokerID: 1, Set: set})}}
+	m := &Service{o: Options{Wall: time.Now, Groups: coordinator.New(coordinator.Options{BrokerID: 1, Set: set})}}
 	im, _ := largeCluster(t, 3, 10)
 	topic, _ := im.Topic("topic-000000")
 	g := group.New("g", new(group.DefaultConfig()))

@@ -30,20 +30,20 @@ func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
 // largeHistoryAge lets the history of a large cluster use the view of the last examination.
 const largeHistoryAge = 35 * time.Second
 
-func (m *Model) recordHistory(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), time.Minute)) {
+func (m *Service) runHistoryLoop(ctx context.Context) {
+	for tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), time.Minute)) {
 		now, age := time.Now(), maxReportAge
 		if m.lastViewIfLarge() != nil {
 			age = largeHistoryAge
 		}
 		if v, err := m.view.computedAfter(ctx, now.Add(-age)); err == nil {
-			m.Record(now.Round(time.Minute), v)
+			m.RecordHistory(now.Round(time.Minute), v)
 		}
 	}
 }
 
-// Record adds a view to the history. Run does so every minute.
-func (m *Model) Record(minute time.Time, v *View) {
+// RecordHistory adds a view to the history. Run does so every minute.
+func (m *Service) RecordHistory(minute time.Time, v *View) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	m.history.store.Record(minuteOf(minute), historyValues(int32(m.o.ID), m.history.last, v))
@@ -103,7 +103,7 @@ type historyQuery struct {
 
 // serveHistory answers another broker's request for history. A series is empty if this broker has
 // none of its points.
-func (m *Model) serveHistory(_ context.Context, q historyQuery) ([][]Count, error) {
+func (m *Service) serveHistory(_ context.Context, q historyQuery) ([][]Count, error) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	all := make([][]Count, len(q.Series))
@@ -120,10 +120,10 @@ func (m *Model) serveHistory(_ context.Context, q historyQuery) ([][]Count, erro
 
 // History returns the last points of some series, for at most a day. It asks all brokers, because a
 // broker that recorded a series earlier still holds the points from that time.
-func (m *Model) History(ctx context.Context, span time.Duration, series ...Series) History {
+func (m *Service) History(ctx context.Context, span time.Duration, series ...Series) History {
 	n := int32(min(max(span/time.Minute, 1), history.Minutes))
 	q := historyQuery{First: minuteOf(time.Now()) - n + 1, Minutes: n, Series: series}
-	parts, _ := historyCall.askAll(ctx, m, m.o.Set.Image(), q)
+	parts, _ := historyCall.broadcast(ctx, m, m.o.Set.Image(), q)
 	h := History{Start: time.Unix(int64(q.First)*60, 0)}
 	for i := range series {
 		points := slices.Repeat([]Count{Unknown}, int(n))

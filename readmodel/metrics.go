@@ -46,15 +46,15 @@ var (
 	historyDesc = desc("karst_console_history_bytes", "Memory used by the metric history for the console's charts.")
 )
 
-// Label makes a client's text a valid label value. Invalid UTF-8 is escaped, which keeps different names apart.
-func Label(text string) string {
+// LabelValue makes a client's text a valid label value. Invalid UTF-8 is escaped, which keeps different names apart.
+func LabelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
 	return strconv.QuoteToASCII(text)
 }
 
-type collector struct{ *Model }
+type collector struct{ *Service }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
@@ -65,9 +65,9 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// lacksController reports whether this broker has been without a controller for longer than an
+// hasNoController reports whether this broker has been without a controller for longer than an
 // election. Nobody then records which brokers fail, so the metadata is only what was last known.
-func (c collector) lacksController() bool {
+func (c collector) hasNoController() bool {
 	_, known := c.o.Quorum.Leader()
 	silent := c.o.Quorum.Stats().LastContact
 	return !known && (silent < 0 || silent > electionTime)
@@ -96,7 +96,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			leaderless += oneIf(t.Partitions[i].Leader == metadata.NoBroker)
 		}
 	}
-	stale := c.lacksController()
+	stale := c.hasNoController()
 	if !stale || leaderless > 0 {
 		gauge(leaderlessDesc, float64(leaderless))
 	}
@@ -109,8 +109,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	controller, _ := c.o.Quorum.Leader()
-	if verdict, fresh := c.o.Impairments(); fresh && controller == c.o.ID {
-		impairmentGauges(verdict, im, gauge)
+	if impaired, fresh := c.o.Impairments(); fresh && controller == c.o.ID {
+		impairmentGauges(impaired, im, gauge)
 	}
 
 	r := c.report.recent(context.Background(), scrapeWait)
@@ -128,7 +128,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 		leftOut += oneIf(len(seen)+len(g.Topics) > maxLagSeries)
 		for _, t := range g.Topics {
-			if labels := [2]string{Label(g.ID), t.Topic}; !t.Changelog && len(seen) < maxLagSeries && !seen[labels] {
+			if labels := [2]string{LabelValue(g.ID), t.Topic}; !t.Changelog && len(seen) < maxLagSeries && !seen[labels] {
 				seen[labels] = true
 				gauge(lagDesc, float64(t.MeasuredLag), labels[:]...)
 				gauge(timeLagDesc, float64(t.MeasuredTimeLagMs)/1000, labels[:]...)

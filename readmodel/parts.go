@@ -11,7 +11,7 @@ import (
 
 // A report has two parts: the clients with their telemetry, and everything else. Every broker
 // builds a view once a minute, so a view must not include the clients, or each broker would hold a
-// row for every connection in the cluster. wire.ModelPart returns one part.
+// row for every connection in the cluster. wire.ClusterViewPart returns one part.
 
 const reportTimeout = 8 * time.Second
 
@@ -22,16 +22,16 @@ type partQuery struct {
 }
 
 // servePart returns one part of this broker's report.
-func (m *Model) servePart(ctx context.Context, q partQuery) (*report, error) {
+func (m *Service) servePart(ctx context.Context, q partQuery) (*report, error) {
 	part := m.report
 	if q.clients {
-		part = m.ownClients
+		part = m.localClients
 	}
 	return part.computedAfter(ctx, time.Now().Add(-q.maxAge))
 }
 
-func (m *Model) partRoute() protocol.API {
-	return wire.ModelPart.Route(func(from *protocol.Call, q *wire.PbModelPartRequest) {
+func (m *Service) partRoute() protocol.API {
+	return wire.ClusterViewPart.Route(func(from *protocol.Call, q *wire.PbModelPartRequest) {
 		r, err := &report{}, errStarting
 		if m.running.Load() {
 			ctx, cancel := context.WithTimeout(from.Ctx(), reportTimeout)
@@ -42,16 +42,16 @@ func (m *Model) partRoute() protocol.API {
 		if err == nil {
 			a.Connections = int64(r.connections)
 		}
-		wire.ModelPart.Reply(from, a)
+		wire.ClusterViewPart.Reply(from, a)
 	})
 }
 
-// askForParts asks all brokers at once for one part of their reports.
-func (m *Model) askForParts(ctx context.Context, im *metadata.Image, q partQuery,
+// fetchParts asks all brokers at once for one part of their reports.
+func (m *Service) fetchParts(ctx context.Context, im *metadata.Image, q partQuery,
 ) (map[metadata.BrokerID]*report, failures) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	return askEach(im, func(b *metadata.Broker) (*report, error) {
+	return forEachBroker(im, func(b *metadata.Broker) (*report, error) {
 		if b.ID == m.o.ID {
 			return m.servePart(ctx, q)
 		}
@@ -59,12 +59,12 @@ func (m *Model) askForParts(ctx context.Context, im *metadata.Image, q partQuery
 		if err != nil {
 			return nil, err
 		}
-		return askForPart(ctx, b, to, q)
+		return fetchPart(ctx, b, to, q)
 	})
 }
 
-func askForPart(ctx context.Context, b *metadata.Broker, to peer, q partQuery) (*report, error) {
-	a, err := wire.ModelPart.Call(ctx, to, b.ID, &wire.PbModelPartRequest{MaxAge: int64(q.maxAge), Clients: q.clients})
+func fetchPart(ctx context.Context, b *metadata.Broker, to peer, q partQuery) (*report, error) {
+	a, err := wire.ClusterViewPart.Call(ctx, to, b.ID, &wire.PbModelPartRequest{MaxAge: int64(q.maxAge), Clients: q.clients})
 	if err != nil {
 		return nil, err
 	}

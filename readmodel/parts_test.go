@@ -19,7 +19,7 @@ func TestClientsAreAPartOfTheirOwnAndAreDroppedLater(t *testing.T) {
 			go c.run(t.Context())
 		}
 		returns(m.report, &report{Groups: make([]Group, 1)})
-		returns(m.ownClients, &report{Clients: make([]Client, 2), Telemetry: make([]telemetry.Push, 3)})
+		returns(m.localClients, &report{Clients: make([]Client, 2), Telemetry: make([]telemetry.Push, 3)})
 		m.allClients.compute = func(context.Context, time.Time) (*ClientList, time.Time) {
 			return &ClientList{}, time.Now()
 		}
@@ -34,9 +34,9 @@ func TestClientsAreAPartOfTheirOwnAndAreDroppedLater(t *testing.T) {
 			if list, err := m.Clients(t.Context()); list == nil {
 				t.Fatal(err)
 			}
-			time.Sleep(keepClients + time.Second)
+			time.Sleep(clientListTTL + time.Second)
 			synctest.Wait()
-			if m.ownClients.last() != nil || m.allClients.last() != nil {
+			if m.localClients.last() != nil || m.allClients.last() != nil {
 				t.Fatal("clients are still in memory")
 			}
 		}

@@ -46,12 +46,12 @@ type trackKey struct {
 
 type progressHistory struct {
 	samples window[sample]
-	waits   waits
+	stalls  stallDetector
 	offsets offsetSum
-	round   lag.Round // of the whole group, in the history of its first topic
-	since   int64     // time of the first measurement, in ms
-	used    bool      // measured since the last call of dropUnmeasured
-	absence absence
+	round   lag.CommitDelayEstimator // of the whole group, in the history of its first topic
+	since   int64                    // time of the first measurement, in ms
+	used    bool                     // measured since the last call of dropUnmeasured
+	absence absenceTracker
 
 	commits  window[sample] // only the measurements after an offset has moved
 	atCommit progressRates  // from those
@@ -70,7 +70,7 @@ type offsetSum struct{ partitions, sum int64 }
 type sample struct {
 	partitions    int
 	end, lag      int64
-	byAge, bySize float64 // see private.Retention
+	byAge, bySize float64 // see private.RetentionUsage
 }
 
 // dropUnmeasured forgets the groups that were not measured since the last sweep.
@@ -86,7 +86,7 @@ func (ts *progressTracker) dropUnmeasured() {
 
 // observe adds a measurement of a group in each of its topics to p, with the values that come from
 // comparing it with earlier measurements. It returns the group's habit from now on.
-func (ts *progressTracker) observe(p *private.GroupProgress, topics []observation) private.Habit {
+func (ts *progressTracker) observe(p *private.GroupProgress, topics []observation) private.TypicalCommitDelay {
 	if len(topics) == 0 {
 		return p.Activity.Habit
 	}
@@ -99,7 +99,7 @@ func (ts *progressTracker) observe(p *private.GroupProgress, topics []observatio
 		if t == nil {
 			t = &progressHistory{since: p.AtMs}
 			ts.of[trackKey{p.Group, o.id}] = t
-			o.backdateWaits(p)
+			o.backdatePending(p)
 		}
 		moved = t.observe(p, o) || moved
 		p.Topics = append(p.Topics, o.TopicProgress)
@@ -112,14 +112,14 @@ func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (mov
 	t.used, o.WatchedMs = true, p.AtMs-t.since
 	moved = o.offsets.partitions == t.offsets.partitions && o.offsets.sum > t.offsets.sum
 	t.offsets = o.offsets
-	t.waits.observe(p, o)
+	t.stalls.observe(p, o)
 	if o.Unmeasured+o.Ahead == 0 {
 		t.deriveRates(p, o, moved)
 		if o.leftMs != 0 {
 			t.absence.observe(o, p.AtMs)
 		}
 	}
-	t.waits.judge(p, o)
+	t.stalls.updateStalled(p, o)
 	return moved
 }
 
@@ -164,24 +164,24 @@ type observation struct {
 	sample  sample
 	id      uuid.UUID
 	offsets offsetSum
-	waiting map[int32]wait
+	waiting map[int32]pendingOffset
 	leftMs  int64 // when the group last had a consumer, if it is absent
 
 	positions []Position // of the TopicLag
 }
 
 // fillProgress fills in the positions and the progress of a group whose probes have been sent.
-func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
+func (m *Service) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
 	if seen := m.view.last().group(g.ID); seen != nil { // only a view shows the group's successor
 		g.Progress.Replaced = seen.Progress.Replaced && seen.Progress.Activity.LastMs == g.Progress.Activity.LastMs
 	}
 	var delays time.Duration
-	if len(g.shared) > 0 {
+	if len(g.sharePartitions) > 0 {
 		delays = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
 		g.Progress.Letters = m.checkDeadLetters(s.im, g)
 	}
-	occupied := len(g.shared) > 0 && g.locks().Occupy(g.Members)
+	occupied := len(g.sharePartitions) > 0 && g.locks().KeepMembersBusy(g.Members)
 	topics := make([]observation, 0, len(g.Topics))
 	for i, read := range g.Topics {
 		t := g.metadata[i]
@@ -194,15 +194,15 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 			continue
 		}
 		o.Missed = g.missed[t.Name]
-		if len(g.shared) > 0 {
+		if len(g.sharePartitions) > 0 {
 			o.Queue.Deleted = o.Missed.Records // without what is dismissed
 			o.Queue.Compacted = m.retentionOf(s, t.Name).Compact
 		}
 		if occupied && o.Queue.Full == 0 || !o.Subscribed && !g.absent() {
 			o.waiting = nil
 		}
-		g.Progress.Unsure = g.Progress.Unsure || o.Unmeasured > 0 || anyUnanswered(g.probes[i]) ||
-			g.absent() && anyUnanswered(s.tails[t])
+		g.Progress.Unsure = g.Progress.Unsure || o.Unmeasured > 0 || anyPending(g.probes[i]) ||
+			g.absent() && anyPending(s.tails[t])
 		if g.absent() {
 			o.leftMs, o.ArrivalMs = g.Progress.Activity.LastMs, s.lastArrivalMs(t)
 		}
@@ -213,9 +213,9 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 		o.sample.byAge, o.sample.bySize = o.ByAge.Used, o.BySize.Used
 		topics = append(topics, *o)
 	}
-	if habit := m.tracks.observe(&g.Progress, topics); habit != g.Progress.Activity.Habit {
-		g.Progress.Activity.Habit = habit
-		m.o.Groups.Learn(g.ID, habit)
+	if commitDelay := m.tracks.observe(&g.Progress, topics); commitDelay != g.Progress.Activity.Habit {
+		g.Progress.Activity.Habit = commitDelay
+		m.o.Groups.SetTypicalCommitDelay(g.ID, commitDelay)
 	}
 }
 
@@ -227,7 +227,7 @@ func (s *groupState) subscribes(topic string) bool {
 }
 
 // locks sums up the locks of a share group in all its topics.
-func (s *groupState) locks() (all private.Locks) {
+func (s *groupState) locks() (all private.LockStats) {
 	for _, p := range slices.Concat(s.probes...) {
 		if p != nil {
 			all.Add(p.found.Queue.Locks)
@@ -237,14 +237,14 @@ func (s *groupState) locks() (all private.Locks) {
 }
 
 // checkDeadLetters says what is wrong with a share group's dead-letter topic, if anything.
-func (m *Model) checkDeadLetters(im *metadata.Image, g *groupState) private.LetterTopic {
+func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) private.DeadLetterTopic {
 	conf := m.o.Groups.Config(g.ID).Share.DeadLetters
 	if conf.Topic == "" {
-		return private.LetterTopic{}
+		return private.DeadLetterTopic{}
 	}
 	_, exists := im.Topic(conf.Topic)
 	read := slices.ContainsFunc(g.metadata, func(t *metadata.Topic) bool { return t.Name == conf.Topic })
-	return share.CheckDeadLetters(conf, m.o.Set.Layers(im, conf.Topic), exists, read)
+	return share.CheckDeadLetterTopic(conf, m.o.Set.Layers(im, conf.Topic), exists, read)
 }
 
 // observe fills in a group's positions in one of its Topics, and an observation of them.
@@ -258,18 +258,18 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 			o.offsets = offsetSum{o.offsets.partitions + 1, o.offsets.sum + int64(p.Committed)}
 		}
 		at, measured := positionOf(p.Committed, log, g.probes[topic][i])
-		if stored, ok := g.starts[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
-			at.Done, at.Queue.GivenUp = stored.Complete, stored.GivenUp
-			lost := at.GivenUp(s.now).Deleted
-			g.addMissed(t.Name, private.Missed{Records: lost.Records, LastMs: lost.LastMs})
+		if stored, ok := g.shareStates[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
+			at.Done, at.Queue.Discarded = stored.Complete, stored.Discarded
+			lost := at.Discarded(s.now).Deleted
+			g.addMissed(t.Name, private.MissedRecords{Records: lost.Records, LastMs: lost.LastMs})
 		}
 		if !measured || g.unreadable {
 			o.Unmeasured++
 			continue
 		}
-		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.Offsets()), Count(at.AgeMs(s.now))
+		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.OffsetLag()), Count(at.TimeLagMs(s.now))
 		// A mirrored or restored partition may get its offsets before its records.
-		at.AddTo(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Copying != nil)
+		at.AddTo(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Ingest != nil)
 		o.sample.end += at.End - at.Queue.Delayed // a delayed record arrives when it is due
 		o.sample.lag += int64(p.Lag) - at.Waiting()
 		readsUncommitted = readsUncommitted || log.Stable < log.HighWatermark && at.Committed > log.Stable
@@ -281,7 +281,7 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		}
 	}
 	if readsUncommitted {
-		o.Held = private.Standing{}
+		o.Held = private.WaitingPartition{}
 		for i := range positions {
 			positions[i].Held = false
 		}
@@ -299,7 +299,7 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	held := log.Stable < log.HighWatermark && at.Next.Offset == log.Stable
 	if held && at.Next.Found {
 		if txn := s.describeOpenTxn(in, at.Next); txn.SinceMs >= 0 {
-			addStanding(&o.Held, txn)
+			addWaitingPartition(&o.Held, txn)
 			o.positions[in.Partition].Held = true
 		}
 	}
@@ -312,11 +312,11 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	}
 	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
 	deliverable := at.NextIsDue() && (!at.Queue.Full || at.Queue.Paused == 0)
-	if deliverable || at.Queue.OverdueMs >= lag.UnusualMs(private.Habit{}) {
+	if deliverable || at.Queue.OverdueMs >= lag.UnusualDelayMs(private.TypicalCommitDelay{}) {
 		if o.waiting == nil {
-			o.waiting = map[int32]wait{}
+			o.waiting = map[int32]pendingOffset{}
 		}
-		o.waiting[in.Partition] = wait{offset: offset, sinceMs: s.now, ageMs: at.AgeMs(s.now), held: held}
+		o.waiting[in.Partition] = pendingOffset{offset: offset, sinceMs: s.now, ageMs: at.TimeLagMs(s.now), held: held}
 	}
 }
 
@@ -326,14 +326,14 @@ func (o *observation) findSlowest(positions []Position) {
 		return
 	}
 	var lags []int64
-	var slowest private.Standing
+	var slowest private.WaitingPartition
 	for i, p := range positions {
 		if !p.Committed.Known() || !p.TimeLagMs.Known() {
 			continue
 		}
 		lags = append(lags, int64(p.TimeLagMs))
 		if int64(p.TimeLagMs) == o.TimeLagMs && slowest.Partitions == 0 {
-			slowest = private.Standing{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
+			slowest = private.WaitingPartition{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
 		}
 	}
 	if others := len(lags) - 1; others > 0 {
@@ -345,22 +345,22 @@ func (o *observation) findSlowest(positions []Position) {
 // describeOpenTxn describes the open transaction that begins at a record. Its start is the later of
 // the record's timestamp and the transaction's start time: a producer may set any timestamp, and
 // the transaction may have begun in another partition.
-func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.Next) private.Standing {
-	held := private.Standing{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
-	if s.busy == nil {
-		s.busy = map[int64]*metadata.Txn{}
-		for t := range s.im.BusyTxns() {
-			s.busy[t.ProducerID] = t
+func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.NextRecord) private.WaitingPartition {
+	held := private.WaitingPartition{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
+	if s.openTxns == nil {
+		s.openTxns = map[int64]*metadata.Txn{}
+		for t := range s.im.ActiveTxns() {
+			s.openTxns[t.ProducerID] = t
 		}
 	}
-	if t := s.busy[first.Producer]; t != nil && t.Has(in) {
+	if t := s.openTxns[first.Producer]; t != nil && t.Has(in) {
 		held.Txn, held.SinceMs = t.ID, max(t.StartedMillis, first.Timestamp)
 	}
 	return held
 }
 
 // retentionOf returns a topic's retention limits. A negative value means no limit.
-func (m *Model) retentionOf(s *lagMeasurement, topic string) config.Retention {
+func (m *Service) retentionOf(s *lagMeasurement, topic string) config.Retention {
 	var own string // most topics have the same few settings, and parsing is slow
 	if set := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic}); len(set) > 0 {
 		own = fmt.Sprintf("%q", set)
@@ -386,7 +386,7 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 		o.Queue.WaitsMs, o.Queue.RetentionMs = waits.Milliseconds(), limit.Age.Milliseconds()
 	}
 	if seconds := (limit.Age - waits).Seconds(); seconds > 0 && o.Lag > o.Uncommitted {
-		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
+		o.ByAge = private.RetentionUsage{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
 		o.ByAge.Limit = limit.Age.Milliseconds()
 	}
 	if limit.Bytes > 0 {
@@ -400,7 +400,7 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Rebalance) {
 	for _, r := range g.History() {
 		left := r.Cause == group.CauseLeft && g.Type() != group.Share // a worker that leaves interrupts nobody
-		lost := r.Late != "" || left || r.Cause == group.CauseSession
+		lost := r.Late != "" || left || r.Cause == group.CauseSessionTimeout
 		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {
 			all = append(all, DescribeRebalance(r))
 		}

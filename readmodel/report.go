@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// MaxDetailed is the number of partitions above which a cluster has no metrics by partition.
-	MaxDetailed = 2000
+	// MaxDetailedPartitions is the number of partitions above which a cluster has no metrics by partition.
+	MaxDetailedPartitions = 2000
 	// maxPositions is the most positions (a group's progress in one partition) that a report
 	// includes. With more, it includes none.
 	maxPositions = 100_000
@@ -38,7 +38,7 @@ type report struct {
 	Loading   bool     // some groups are missing from the report
 	Clients   []Client // this field and Telemetry are a separate part; see partQuery
 	Telemetry []telemetry.Push
-	Requests  []Requests
+	Requests  []RequestStats
 	Security  Security
 
 	measured    []*Group // in the order of the budget; other brokers do not get it
@@ -68,15 +68,15 @@ func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (befor
 
 // reporter holds the state that is kept from one report to the next.
 type reporter struct {
-	*Model
+	*Service
 	traffic   window[map[uuid.UUID]replica.Traffic]
 	latencies window[map[string]*dto.Histogram]
 	probes    probes
 	listed    int // groups in the last report
 }
 
-func newReporter(m *Model) *reporter {
-	r, now := &reporter{Model: m}, time.Now()
+func newReporter(m *Service) *reporter {
+	r, now := &reporter{Service: m}, time.Now()
 	r.traffic.olderAt, r.traffic.newerAt, r.latencies.newerAt = now, now, now
 	return r
 }
@@ -94,20 +94,20 @@ func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time)
 // groups lists this broker's groups, and measures as many as the budget allows.
 func (r *reporter) groups(ctx context.Context, out *report) {
 	im, nowMs := r.o.Set.Image(), r.o.Wall().UnixMilli()
-	claims := make([]claim, 0, r.listed)
+	entries := make([]budgetEntry, 0, r.listed)
 	out.Groups = make([]Group, 0, r.listed)
-	term, _ := r.o.Groups.Term()
-	out.Loading = r.o.Groups.Each(func(g *group.Group) {
-		c, dormant := claimOf(g, im, nowMs), g.Dormant(term)
-		c.index, c.notable = len(claims), c.notable && !dormant
-		claims, out.Groups = append(claims, c), append(out.Groups, r.unmeasuredGroup(g))
+	term, _ := r.o.Groups.RetentionPolicy()
+	out.Loading = r.o.Groups.EachGroup(func(g *group.Group) {
+		c, dormant := budgetEntryOf(g, im, nowMs), g.Dormant(term)
+		c.index, c.mayWarn = len(entries), c.mayWarn && !dormant
+		entries, out.Groups = append(entries, c), append(out.Groups, r.unmeasuredGroup(g))
 		out.Groups[c.index].Progress.Dormant = dormant
-		out.Groups[c.index].Progress.Unsure = c.live || c.notable // until it is measured
+		out.Groups[c.index].Progress.Unsure = c.live || c.mayWarn // until it is measured
 	}) != nil
-	r.listed = len(claims)
+	r.listed = len(entries)
 	var states []*groupState
 	positions := 0
-	for _, c := range spend(claims, lagBudget, idleShare) {
+	for _, c := range allocateBudget(entries, lagBudget, idleBudget) {
 		err := r.o.Groups.View(c.id, func(g *group.Group) {
 			s := r.readGroup(g, im, members(g, im))
 			states, out.measured = append(states, s), append(out.measured, &out.Groups[c.index])
@@ -120,7 +120,7 @@ func (r *reporter) groups(ctx context.Context, out *report) {
 	r.probes = r.measureLag(ctx, im, states, r.probes)
 	r.tracks.dropUnmeasured()
 	for i, s := range states {
-		if im.PartitionCount() > MaxDetailed || positions > maxPositions {
+		if im.PartitionCount() > MaxDetailedPartitions || positions > maxPositions {
 			s.dropPositions()
 		}
 		*out.measured[i] = s.Group
@@ -167,12 +167,12 @@ func ratesBetween(before, after replica.Traffic, age time.Duration) Rates {
 	return Rates{rate(before.BytesIn, after.BytesIn), rate(before.BytesOut, after.BytesOut), rate(before.RecordsIn, after.RecordsIn)}
 }
 
-func (r *reporter) requests(now time.Time) (all []Requests) {
+func (r *reporter) requests(now time.Time) (all []RequestStats) {
 	latencies := r.o.Server().Latencies()
 	before, _ := r.latencies.advance(now, latencyWindow, latencies)
 	for _, api := range slices.Sorted(maps.Keys(latencies)) {
 		a, b := before[api], latencies[api]
-		all = append(all, Requests{api, int64(b.GetSampleCount()), quantile(a, b, 0.5), quantile(a, b, 0.95), quantile(a, b, 0.99)})
+		all = append(all, RequestStats{api, int64(b.GetSampleCount()), quantile(a, b, 0.5), quantile(a, b, 0.95), quantile(a, b, 0.99)})
 	}
 	return all
 }

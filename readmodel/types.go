@@ -57,13 +57,13 @@ type View struct {
 	Brokers     []Broker // by id
 	Topics      []Topic  // by name
 	Groups      []Group  // by id
-	// Silent lists the brokers that did not report. Their groups are missing.
-	Silent []int32
+	// Unreported lists the brokers that did not report. Their groups are missing.
+	Unreported []int32
 	// GroupsComplete reports whether every coordinator has listed its groups.
 	GroupsComplete bool
-	// GroupsLeftOut counts the Groups that were not measured. They have no Topics, and are no
+	// UnmeasuredGroups counts the Groups that were not measured. They have no Topics, and are no
 	// part of Lag.
-	GroupsLeftOut int
+	UnmeasuredGroups int
 	Health
 	Rates
 	Size, Lag Count
@@ -93,40 +93,40 @@ type Rates struct {
 
 // Broker is a registered broker. View.Image has its endpoints.
 type Broker struct {
-	ID        int32  `json:"id"`
-	Rack      string `json:"rack"`
-	State     string `json:"state"`            // alive, fenced, draining
-	Silent    string `json:"silent,omitempty"` // why the broker did not report
-	Leaders   int    `json:"leaders"`
-	Replicas  int    `json:"replicas"`
-	OutOfSync int    `json:"replicas_out_of_sync"`
+	ID          int32  `json:"id"`
+	Rack        string `json:"rack"`
+	State       string `json:"state"`            // alive, fenced, draining
+	ReportError string `json:"silent,omitempty"` // why the broker did not report
+	Leaders     int    `json:"leaders"`
+	Replicas    int    `json:"replicas"`
+	OutOfSync   int    `json:"replicas_out_of_sync"`
 	Rates
-	Size        Count         `json:"size_bytes"`
-	Connections Count         `json:"connections"`
-	Node        *private.Node `json:"node"` // nil if Silent
-	Requests    []Requests    `json:"requests"`
-	Security    Security      `json:"security"`
+	Size        Count          `json:"size_bytes"`
+	Connections Count          `json:"connections"`
+	Node        *private.Node  `json:"node"` // nil if Silent
+	Requests    []RequestStats `json:"requests"`
+	Security    Security       `json:"security"`
 }
 
 // Security is the state of a broker's TLS and logins.
 type Security struct {
 	Certificates []Certificate  `json:"certificates"`
-	FailedLogins []FailedLogins `json:"failed_logins"`
+	FailedLogins []AuthFailures `json:"failed_logins"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.
 type Certificate private.Certificate
 
-// FailedLogins counts the failed logins since the broker started.
-type FailedLogins struct {
+// AuthFailures counts the failed logins since the broker started.
+type AuthFailures struct {
 	Listener  string `json:"listener"`
 	Mechanism string `json:"mechanism"`
 	Total     int64  `json:"total"`
 }
 
-// Requests is a broker's work for one API. The quantiles are estimated from a histogram of the last one to two minutes, and
+// RequestStats is a broker's work for one API. The quantiles are estimated from a histogram of the last one to two minutes, and
 // include the time that a request was parked. They are zero without recent requests.
-type Requests struct {
+type RequestStats struct {
 	API   string        `json:"api"`
 	Total int64         `json:"total"` // since the start
 	P50   time.Duration `json:"p50_ns"`
@@ -241,19 +241,19 @@ type Client struct {
 	Telemetry   []telemetry.Metric `json:"telemetry"`    // by name
 }
 
-// Quantity is a measured value of which the broker keeps a history.
-type Quantity int8
+// SeriesKind is a measured value of which the broker keeps a history.
+type SeriesKind int8
 
 // The quantities that have a history. The first two are measured per topic, and the last per group.
 const (
-	BytesIn Quantity = iota
+	BytesIn SeriesKind = iota
 	BytesOut
 	Lag
 )
 
 // Series identifies one time series in the history.
 type Series struct {
-	Of      Quantity
+	Of      SeriesKind
 	Name    string // of the topic or group
 	Cluster bool   // selects the cluster's total; Name is then ignored
 }

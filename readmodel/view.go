@@ -43,7 +43,7 @@ func joinReports(im *metadata.Image, reports map[metadata.BrokerID]*report, fail
 	for i, b := range im.Brokers() {
 		v.Brokers[i], brokers[b.ID] = joinBroker(b, reports[b.ID]), &v.Brokers[i]
 		if err := failed[b.ID]; err != nil {
-			v.Brokers[i].Silent, v.Silent = err.Error(), append(v.Silent, int32(b.ID))
+			v.Brokers[i].ReportError, v.Unreported = err.Error(), append(v.Unreported, int32(b.ID))
 		}
 	}
 	var partitions []Partition
@@ -86,7 +86,7 @@ func (t topicReport) size() (sum Count) {
 
 // isInternal also counts the topic of a schema registry, which clients see as an ordinary one.
 func isInternal(im *metadata.Image, topic string) bool {
-	return metadata.IsInternal(topic) || topic == config.UsualSchemasTopic || controller.OwnedByRegistry(im, topic)
+	return metadata.IsInternal(topic) || topic == config.DefaultSchemasTopic || controller.OwnedByRegistry(im, topic)
 }
 
 func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[metadata.BrokerID]*Broker, minISR int) {
@@ -144,7 +144,7 @@ func (v *View) joinGroups() {
 	for _, g := range groups {
 		v.Groups = append(v.Groups, *g)
 		if g.Progress.LeftOut {
-			v.GroupsLeftOut++
+			v.UnmeasuredGroups++
 			continue
 		}
 		v.Lag = v.Lag.Plus(g.Lag)

@@ -30,7 +30,7 @@ func stallsOf(minutes string) (stalls string) {
 		o := observation{offsets: offsetSum{1, offset}, positions: make([]Position, 1)}
 		o.Subscribed, o.ArrivalMs, o.Unmeasured = p.Members > 0, p.AtMs, oneIf(event == 'l')
 		if event != 'q' && event != 'l' {
-			o.Lag, o.waiting = 1, map[int32]wait{0: {offset: offset, sinceMs: p.AtMs, ageMs: p.AtMs - a.MovedMs}}
+			o.Lag, o.waiting = 1, map[int32]pendingOffset{0: {offset: offset, sinceMs: p.AtMs, ageMs: p.AtMs - a.MovedMs}}
 		}
 		p.Activity = a
 		a.Habit = ts.observe(&p, []observation{o})

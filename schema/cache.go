@@ -18,11 +18,11 @@ func (s Source) ParsedBytes() int {
 type Cache[K comparable, V any] struct {
 	mu              sync.RWMutex
 	values          map[K]V
-	queue           []cached[K] // the oldest first
+	queue           []cacheEntry[K] // the oldest first
 	bytes, maxBytes int
 }
 
-type cached[K comparable] struct {
+type cacheEntry[K comparable] struct {
 	key   K
 	bytes int
 }
@@ -52,10 +52,10 @@ func (c *Cache[K, V]) Put(key K, value V, bytes int) {
 	if c.values == nil {
 		c.values = map[K]V{}
 	}
-	c.values[key], c.queue, c.bytes = value, append(c.queue, cached[K]{key, bytes}), c.bytes+bytes
+	c.values[key], c.queue, c.bytes = value, append(c.queue, cacheEntry[K]{key, bytes}), c.bytes+bytes
 	for c.bytes > c.maxBytes && len(c.queue) > 1 {
 		delete(c.values, c.queue[0].key)
 		c.bytes -= c.queue[0].bytes
-		c.queue[0], c.queue = cached[K]{}, c.queue[1:]
+		c.queue[0], c.queue = cacheEntry[K]{}, c.queue[1:]
 	}
 }

@@ -25,14 +25,14 @@ var ErrNoFrame = errors.New("the data does not start with a schema id (magic byt
 
 // Payload is a record's key or value without the prefix that names its schema.
 type Payload struct {
-	// Message is the path of a Protobuf message: its index in the file, then in each parent.
+	// MessagePath is the path of a Protobuf message: its index in the file, then in each parent.
 	// It is nil for the other formats.
-	Message []int
-	Bytes   []byte
-	// Pathless holds all bytes that follow the id of a Protobuf record, including the message path.
+	MessagePath []int
+	Bytes       []byte
+	// AfterID holds all bytes that follow the id of a Protobuf record, including the message path.
 	// The kafkajs serializer writes no path, so Decode tries these bytes if Message names no
 	// message. A malformed path gives a Message of [-1].
-	Pathless []byte
+	AfterID []byte
 }
 
 // Frame is a record's key or value, split into the schema id or GUID and the rest. It refers to the
@@ -42,23 +42,23 @@ type Frame struct {
 	GUID   [16]byte
 	ByGUID bool // GUID is set, and ID is not
 
-	after    []byte // what follows the id: Protobuf's path, and without a header the payload
+	afterID  []byte // what follows the id: Protobuf's path, and without a header the payload
 	data     []byte // the payload, if a header has the id
 	inHeader bool
 }
 
-// Split reads the frame of a key or value. header is the value of KeyHeader or ValueHeader, or
+// ParseFrame reads the frame of a key or value. header is the value of KeyHeader or ValueHeader, or
 // nil; it wins over a prefix. Split does not allocate unless it fails.
-func Split(header, data []byte) (Frame, error) {
+func ParseFrame(header, data []byte) (Frame, error) {
 	f, id := Frame{data: data, inHeader: len(header) > 0}, data
 	if f.inHeader {
 		id = header
 	}
 	switch {
 	case len(id) >= 5 && id[0] == magicID:
-		f.ID, f.after = int32(binary.BigEndian.Uint32(id[1:])), id[5:]
+		f.ID, f.afterID = int32(binary.BigEndian.Uint32(id[1:])), id[5:]
 	case len(id) >= 17 && id[0] == magicGUID && f.inHeader:
-		f.GUID, f.ByGUID, f.after = [16]byte(id[1:17]), true, id[17:]
+		f.GUID, f.ByGUID, f.afterID = [16]byte(id[1:17]), true, id[17:]
 	case f.inHeader:
 		return Frame{}, errors.New("the schema header contains neither an id nor a GUID")
 	default:
@@ -70,16 +70,16 @@ func Split(header, data []byte) (Frame, error) {
 // Payload returns the data after the schema id. It needs the schema's type, because only Protobuf
 // has a message path there.
 func (f Frame) Payload(t Type) (Payload, error) {
-	p := Payload{Bytes: f.after}
+	p := Payload{Bytes: f.afterID}
 	if t == Protobuf {
 		var err error
-		if p, err = readPath(f.after); err != nil && f.inHeader {
+		if p, err = readPath(f.afterID); err != nil && f.inHeader {
 			return Payload{}, err
 		} else if err != nil {
-			p.Message = []int{-1}
+			p.MessagePath = []int{-1}
 		}
 		if !f.inHeader {
-			p.Pathless = f.after
+			p.AfterID = f.afterID
 		}
 	}
 	if f.inHeader {
@@ -94,26 +94,26 @@ func readPath(b []byte) (Payload, error) {
 	if n <= 0 || count < 0 || count > MaxDepth {
 		return Payload{}, errors.New("the Protobuf message indexes are missing after the schema id")
 	}
-	p := Payload{Message: make([]int, max(count, 1)), Bytes: b[n:]}
+	p := Payload{MessagePath: make([]int, max(count, 1)), Bytes: b[n:]}
 	for i := range count {
 		index, n := binary.Varint(p.Bytes)
 		if n <= 0 || index < 0 || index > MaxBytes {
 			return Payload{}, fmt.Errorf("the Protobuf message index %d is malformed", i)
 		}
-		p.Message[i], p.Bytes = int(index), p.Bytes[n:]
+		p.MessagePath[i], p.Bytes = int(index), p.Bytes[n:]
 	}
 	return p, nil
 }
 
-// Join returns a record's key or value: the prefix with the schema id, followed by p.
-func Join(id int32, p Payload) []byte {
-	b := make([]byte, 0, 6+len(p.Message)+len(p.Bytes))
+// EncodeFrame returns a record's key or value: the prefix with the schema id, followed by p.
+func EncodeFrame(id int32, p Payload) []byte {
+	b := make([]byte, 0, 6+len(p.MessagePath)+len(p.Bytes))
 	b = binary.BigEndian.AppendUint32(append(b, magicID), uint32(id))
-	if len(p.Message) == 1 && p.Message[0] == 0 {
+	if len(p.MessagePath) == 1 && p.MessagePath[0] == 0 {
 		b = append(b, 0)
-	} else if len(p.Message) > 0 {
-		b = binary.AppendVarint(b, int64(len(p.Message)))
-		for _, index := range p.Message {
+	} else if len(p.MessagePath) > 0 {
+		b = binary.AppendVarint(b, int64(len(p.MessagePath)))
+		for _, index := range p.MessagePath {
 			b = binary.AppendVarint(b, int64(index))
 		}
 	}

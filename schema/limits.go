@@ -10,14 +10,14 @@ import (
 // The limits on schemas. They are above what people write by hand, and bound the work that one
 // request can cause.
 const (
-	MaxBytes        = 1 << 20   // of one schema's text
-	MaxDepth        = 100       // of brackets in a schema's text, checked before parsing
-	MaxReferences   = 1000      // schemas that one schema references, directly or indirectly
-	MaxClosureBytes = 8 << 20   // total size of the texts of those schemas
-	MaxSteps        = 1_000_000 // of one comparison
-	MaxRefusals     = 20        // incompatibilities that one comparison returns
-	MaxCacheBytes   = 32 << 20  // of the parsed schemas that one process keeps
-	MaxValues       = 1 << 19   // in the JSON of a record that is encoded or validated
+	MaxBytes             = 1 << 20   // of one schema's text
+	MaxDepth             = 100       // of brackets in a schema's text, checked before parsing
+	MaxReferences        = 1000      // schemas that one schema references, directly or indirectly
+	MaxReferencedBytes   = 8 << 20   // total size of the texts of those schemas
+	MaxSteps             = 1_000_000 // of one comparison
+	MaxIncompatibilities = 20        // incompatibilities that one comparison returns
+	MaxCacheBytes        = 32 << 20  // of the parsed schemas that one process keeps
+	MaxJSONValues        = 1 << 19   // in the JSON of a record that is encoded or validated
 )
 
 var (
@@ -39,14 +39,14 @@ func CheckSize(text string) error {
 	return nil
 }
 
-// CheckValues refuses JSON with more than MaxValues. Otherwise it estimates the memory that
+// CheckValueCount refuses JSON with more than MaxJSONValues. Otherwise it estimates the memory that
 // encoding or validating takes. That depends on the number of values and not on the bytes, since
 // even "1," becomes a tree node.
-func CheckValues(json []byte) (memory int, err error) {
+func CheckValueCount(json []byte) (memory int, err error) {
 	const perValue, perByte = 256, 4
 	values := textfile.CountValues(json)
-	if values > MaxValues {
-		return 0, fmt.Errorf("the JSON has more than %d values, which is the limit for one record", MaxValues)
+	if values > MaxJSONValues {
+		return 0, fmt.Errorf("the JSON has more than %d values, which is the limit for one record", MaxJSONValues)
 	}
 	return perValue*values + perByte*len(json), nil
 }

@@ -61,8 +61,8 @@ func (r *resolver) add(references []Reference) error {
 		if err != nil {
 			return fmt.Errorf("reference %q (subject %q, version %d): %w", ref.Name, ref.Subject, ref.Version, err)
 		}
-		if r.bytes += len(text); r.bytes > MaxClosureBytes {
-			return fmt.Errorf("the referenced schemas are larger than %d bytes in total", MaxClosureBytes)
+		if r.bytes += len(text); r.bytes > MaxReferencedBytes {
+			return fmt.Errorf("the referenced schemas are larger than %d bytes in total", MaxReferencedBytes)
 		}
 		if err := r.add(below); err != nil {
 			return err

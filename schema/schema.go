@@ -34,9 +34,9 @@ type Source struct {
 	Text string
 	// Imports holds all referenced schemas, direct and indirect, as Resolve returns them.
 	Imports []Import
-	// New is set for a schema that is about to be registered. The parser then refuses faults that
+	// IsNew is set for a schema that is about to be registered. The parser then refuses faults that
 	// it tolerates in stored schemas, such as an Avro default of the wrong type.
-	New bool
+	IsNew bool
 	// Lax lets a new Avro schema have invalid names and defaults.
 	Lax bool
 	// Previous is the version that a new schema follows, or nil. Its invalid Avro defaults may stay.
@@ -46,17 +46,17 @@ type Source struct {
 // Schema is a parsed schema. It never changes, and it is safe for concurrent use.
 type Schema interface {
 	Type() Type
-	// Text returns the schema in a form. A form that the format does not have gives Stored.
+	// Text returns the schema in a form. A form that the format does not have gives FormStored.
 	Text(Form) string
 	// Key returns a string that is equal for two texts of the same schema. It ignores references,
 	// metadata and rules, which the caller must compare. With normalize, it is the key of the
-	// Normalized text, except that Protobuf's messages keep their positions.
+	// FormNormalized text, except that Protobuf's messages keep their positions.
 	Key(normalize bool) string
-	// Reads returns the reasons why this schema cannot read data written with old, at most
-	// MaxRefusals of them. It returns none if the schemas are compatible. old has the same Type;
-	// formats.Reads takes any pair. The error is ErrTooComplex, or says why the two cannot be
+	// CheckCanRead returns the reasons why this schema cannot read data written with old, at most
+	// MaxIncompatibilities of them. It returns none if the schemas are compatible. old has the same Type;
+	// formats.CheckCanRead takes any pair. The error is ErrTooComplex, or says why the two cannot be
 	// compared.
-	Reads(old Schema, p Policy) ([]Refusal, error)
+	CheckCanRead(old Schema, p Policy) ([]Incompatibility, error)
 	// RecordName is the name that the record name strategies use: Avro's full name, the full name
 	// of the Protobuf message at the path, or JSON Schema's title. It is "" if there is none.
 	RecordName(message []int) string
@@ -69,103 +69,103 @@ type Schema interface {
 	Validate(Payload) error
 }
 
-// Standard is a Schema whose format defines its own JSON encoding, which differs from what Encode
+// StandardEncoder is a Schema whose format defines its own JSON encoding, which differs from what Encode
 // reads.
-type Standard interface {
+type StandardEncoder interface {
 	EncodeStandard(json []byte) (Payload, error)
 }
 
-// Finder is a Schema that also finds stored schemas with another Key than its own. Confluent's
+// EquivalenceFinder is a Schema that also finds stored schemas with another Key than its own. Confluent's
 // registry stores its own print of what it is sent, and that print can lack parts.
-type Finder interface {
-	// Finds returns the keys of the stored schemas that answer a lookup of this one. The first is
+type EquivalenceFinder interface {
+	// LookupKeys returns the keys of the stored schemas that answer a lookup of this one. The first is
 	// that of the text which a registration would store.
-	Finds(normalize bool) []string
-	// Closest returns the index of the first of the found texts that is spelled most like this one.
-	Closest(texts []string, normalize bool) int
+	LookupKeys(normalize bool) []string
+	// ClosestText returns the index of the first of the found texts that is spelled most like this one.
+	ClosestText(texts []string, normalize bool) int
 }
 
-// Warner is a Schema that knows of changes which Reads accepts, as Confluent's registry does,
+// WarningChecker is a Schema that knows of changes which CheckCanRead accepts, as Confluent's registry does,
 // although they alter or refuse data.
-type Warner interface {
+type WarningChecker interface {
 	// Warnings describes what may go wrong when this schema reads data written with earlier. Reads
 	// must have accepted the pair.
 	Warnings(earlier Schema) []string
 }
 
-// Counted is a Schema whose records name their message by its position.
-type Counted interface {
-	// Miscounts has a sentence for each client library that gives a message another position.
-	Miscounts() []string
+// MessageIndexChecker is a Schema whose records name their message by its position.
+type MessageIndexChecker interface {
+	// IndexMismatches has a sentence for each client library that gives a message another position.
+	IndexMismatches() []string
 }
 
-// Named is a Schema that defines several message types, as Protobuf does. It can decode a record
+// MultiMessage is a Schema that defines several message types, as Protobuf does. It can decode a record
 // that has no frame if the caller knows the name of the record's message.
-type Named interface {
+type MultiMessage interface {
 	// Messages returns the full names of the messages, each followed by those nested in it. The
 	// messages of imported files come last.
 	Messages() []string
 	// Message finds a message of the schema or its imports by name, with or without its package. It
-	// returns the schema in which the message has that Payload.Message. The name may be empty if the
+	// returns the schema in which the message has that Payload.MessagePath. The name may be empty if the
 	// schema has only one top-level message.
 	Message(name string) (Schema, []int, error)
 }
 
-// Timed is a Schema whose JSON shows times as plain numbers, as Avro does.
-type Timed interface {
+// TimeDecoder is a Schema whose JSON shows times as plain numbers, as Avro does.
+type TimeDecoder interface {
 	// DecodeTimes is Decode with dates and timestamps as RFC 3339 strings, and with a time of day as
 	// the duration since midnight, such as "1500ms". Encode does not read the result.
 	DecodeTimes(Payload) ([]byte, error)
 }
 
-// Partial is a Schema whose JSON can omit data that a search has to see, as Protobuf does.
-type Partial interface {
+// PartialDecoder is a Schema whose JSON can omit data that a search has to see, as Protobuf does.
+type PartialDecoder interface {
 	// DecodeDefaults is Decode with the default values of unset fields. It returns nil if Decode
 	// omits no default value for this schema.
 	DecodeDefaults(Payload) ([]byte, error)
-	// Opaque returns the parts of a payload that the JSON omits or shows in Base64.
-	Opaque(Payload) ([][]byte, error)
+	// OpaqueBytes returns the parts of a payload that the JSON omits or shows in Base64.
+	OpaqueBytes(Payload) ([][]byte, error)
 }
 
-// UnknownKey is the key under which the JSON of a Partial lists the fields and types that the
+// UnknownKey is the key under which the JSON of a PartialDecoder lists the fields and types that the
 // schema lacks. Encode rejects it, so that editing and resending the JSON cannot lose that data.
 const UnknownKey = "@unknown"
 
-// Form is a way to print a schema. The values of Resolved and Serialized are those of the API's
+// Form is a way to print a schema. The values of FormResolved and FormSerialized are those of the API's
 // parameter "format".
 type Form string
 
 // The forms.
 const (
-	// Stored is what the registry keeps, outside IMPORT mode.
-	Stored Form = ""
-	// Normalized is what the registry keeps under normalize=true.
-	Normalized Form = "normalized"
-	// Lossy is Avro without what Confluent's registry loses when it normalizes. It only serves to
+	// FormStored is what the registry keeps, outside IMPORT mode.
+	FormStored Form = ""
+	// FormNormalized is what the registry keeps under normalize=true.
+	FormNormalized Form = "normalized"
+	// FormLossy is Avro without what Confluent's registry loses when it normalizes. It only serves to
 	// find what that registry has stored.
-	Lossy Form = "lossy"
-	// Resolved is Avro with its references written out.
-	Resolved Form = "resolved"
-	// Serialized is Protobuf as a FileDescriptorProto in base64.
-	Serialized Form = "serialized"
+	FormLossy Form = "lossy"
+	// FormResolved is Avro with its references written out.
+	FormResolved Form = "resolved"
+	// FormSerialized is Protobuf as a FileDescriptorProto in base64.
+	FormSerialized Form = "serialized"
 )
 
-// Policy is the setting compatibilityPolicy. Only JSON Schema looks at it; "" is Strict.
+// Policy is the setting compatibilityPolicy. Only JSON Schema looks at it; "" is PolicyStrict.
 type Policy string
 
 // The values of Policy.
 const (
-	Strict Policy = "STRICT"
-	// Lenient allows adding optional properties, removing any, and closing an object.
-	Lenient Policy = "LENIENT"
+	PolicyStrict Policy = "STRICT"
+	// PolicyLenient allows adding optional properties, removing any, and closing an object.
+	PolicyLenient Policy = "LENIENT"
 )
 
-// Refusal is one reason why a schema cannot read the data of another. The caller adds the version
+// Incompatibility is one reason why a schema cannot read the data of another. The caller adds the version
 // and the direction, so Message speaks of "the reader" and "the writer", never of new and old.
-type Refusal struct {
+type Incompatibility struct {
 	Rule    string `json:"rule"`    // such as READER_FIELD_MISSING_DEFAULT_VALUE
 	Path    string `json:"path"`    // such as Order.lines[].amount or #/properties/id
 	Message string `json:"message"` // names the field, and says what would be right
 }
 
-func (r Refusal) String() string { return r.Rule + " at " + r.Path + ": " + r.Message }
+func (r Incompatibility) String() string { return r.Rule + " at " + r.Path + ": " + r.Message }

@@ -33,19 +33,19 @@ func TestFrames(t *testing.T) {
 		{"negative index", id + "\x02\x01", "", Protobuf, "index 0"},
 		{"short path", id + "\x04\x02", "", Protobuf, "index 1"},
 	} {
-		f, err := Split([]byte(c.header), []byte(c.data))
+		f, err := ParseFrame([]byte(c.header), []byte(c.data))
 		var p Payload
 		if err == nil {
 			p, err = f.Payload(c.typ)
 		}
-		got := fmt.Sprintf("%d %v %q", f.ID, p.Message, p.Bytes)
+		got := fmt.Sprintf("%d %v %q", f.ID, p.MessagePath, p.Bytes)
 		switch {
 		case err != nil:
 			got = err.Error()
 		case f.ByGUID:
-			got = fmt.Sprintf("%s %v %q", FormatGUID(f.GUID), p.Message, p.Bytes)
-		case c.header == "" && string(Join(f.ID, p)) != c.data:
-			t.Errorf("%s: joined as %q", c.name, Join(f.ID, p))
+			got = fmt.Sprintf("%s %v %q", FormatGUID(f.GUID), p.MessagePath, p.Bytes)
+		case c.header == "" && string(EncodeFrame(f.ID, p)) != c.data:
+			t.Errorf("%s: joined as %q", c.name, EncodeFrame(f.ID, p))
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
@@ -57,14 +57,14 @@ func FuzzFrame(f *testing.F) {
 	f.Add([]byte{}, []byte("\x00\x00\x00\x00\x01\x04\x02\x00x"))
 	f.Add([]byte("\x010123456789abcdef\x00"), []byte("x"))
 	f.Fuzz(func(t *testing.T, header, data []byte) {
-		frame, err := Split(header, data)
+		frame, err := ParseFrame(header, data)
 		p, err2 := frame.Payload(Protobuf)
-		if err != nil || err2 != nil || p.Message[0] < 0 {
+		if err != nil || err2 != nil || p.MessagePath[0] < 0 {
 			return
 		}
-		again, err := Split(nil, Join(frame.ID, p))
+		again, err := ParseFrame(nil, EncodeFrame(frame.ID, p))
 		q, err2 := again.Payload(Protobuf)
-		if err != nil || err2 != nil || again.ID != frame.ID || !slices.Equal(p.Message, q.Message) ||
+		if err != nil || err2 != nil || again.ID != frame.ID || !slices.Equal(p.MessagePath, q.MessagePath) ||
 			!bytes.Equal(p.Bytes, q.Bytes) {
 			t.Fatalf("%v came back as %v: %v, %v", p, q, err, err2)
 		}

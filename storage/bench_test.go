@@ -70,7 +70,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, ManyLogs: many}
+				o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, SharedSyncThreshold: many}
 				d := openLogs(b, o, rs)
 				for _, l := range d.table.logsOf(d.dirs[0]) {
 					if err := fill(l, 1); err != nil {
@@ -90,7 +90,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 
 // What the watch costs an append, beside the write itself.
 func BenchmarkWatchedWrite(b *testing.B) {
-	o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, Stall: time.Minute}
+	o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, StallTimeout: time.Minute}
 	d, err := OpenDirs(o)
 	if err != nil {
 		b.Fatal(err)

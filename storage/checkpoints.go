@@ -34,14 +34,14 @@ type checkpointer struct {
 	progress syncProgress
 	seed     maphash.Seed // seed for the manifest's hash in the field listed
 
-	// manifests counts the times that the manifest was brought up to date, or found to be so.
-	manifests atomic.Uint64
+	// manifestUpdates counts the times that the manifest was brought up to date, or found to be so.
+	manifestUpdates atomic.Uint64
 
 	mu sync.Mutex // guards the fields below; held during I/O, never by an append
 	// The partitions that have recently left the directory, and the checkpoints that may list them.
-	stale  map[files.TopicPartition]checkpointSet
-	failed checkpointSet // their last write has failed, but may have replaced the file
-	listed uint64        // hash of the manifest that this run wrote last; 0 for none
+	stale        map[files.TopicPartition]checkpointSet
+	failed       checkpointSet // their last write has failed, but may have replaced the file
+	manifestHash uint64        // hash of the manifest that this run wrote last; 0 for none
 }
 
 // checkpointSet has one bit for each kind of checkpoint.
@@ -99,7 +99,7 @@ func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	p := l.Checkpoint()
 	return dirstate.Offsets{
 		dirstate.RecoveryPoint: p.RecoveryPoint, dirstate.HighWatermark: p.HighWatermark, dirstate.LogStart: cmp.Or(p.Start, -1),
-		dirstate.CleanerPoint: cmp.Or(p.Cleaned, -1),
+		dirstate.CleanerOffset: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
 
@@ -172,7 +172,7 @@ func (dir *directory) writeRootFile(name string, b []byte) error {
 func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, kind := range []int{dirstate.CleanerPoint, dirstate.RecoveryPoint, dirstate.HighWatermark, dirstate.LogStart} {
+	for _, kind := range []int{dirstate.CleanerOffset, dirstate.RecoveryPoint, dirstate.HighWatermark, dirstate.LogStart} {
 		if s.checkpointed[kind] <= to {
 			continue
 		}
@@ -261,7 +261,7 @@ func (c *checkpointer) run(ctx context.Context) {
 			c.progress.resetIfAtLeast(0)
 			// The log cleaner writes its checkpoint after each compaction, but does not retry a failed
 			// write. Retry that write here.
-			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
+			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerOffset))
 		case <-c.progress.wake:
 			if c.progress.resetIfAtLeast(recoveryPointBytes) {
 				err = c.write(dirstate.RecoveryPoint)

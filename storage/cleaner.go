@@ -52,12 +52,12 @@ type cleaner struct {
 	*env
 	options atomic.Pointer[CleanerOptions]
 	wake    chan struct{}
-	limiter pace.Pacer    // limits the I/O of all passes together
+	limiter pace.Limiter  // limits the I/O of all passes together
 	dirty   atomic.Uint64 // largest dirty ratio at the last check
 
 	mu struct {
 		sync.Mutex
-		notBefore map[*commitlog.Log]rest // the logs whose last pass failed or freed little
+		notBefore map[*commitlog.Log]backoff // the logs whose last pass failed or freed little
 	}
 }
 
@@ -88,17 +88,17 @@ func (c *cleaner) run(ctx context.Context) {
 				}
 			})
 		}
-		pause := time.NewTimer(o.Backoff)
+		timer := time.NewTimer(o.Backoff)
 		select {
 		case <-ctx.Done():
-			pause.Stop()
+			timer.Stop()
 			return
 		case l := <-done:
 			delete(running, l)
 		case <-c.wake:
-		case <-pause.C:
+		case <-timer.C:
 		}
-		pause.Stop()
+		timer.Stop()
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *cleaner) run(ctx context.Context) {
 // among those above min.cleanable.dirty.ratio or on a hurried disk.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
-	maximum, largest, now := 0.0, 0.0, c.o.Expiry()
+	maximum, largest, now := 0.0, 0.0, c.o.ExpiryClock()
 	for _, dir := range c.dirs {
 		for _, l := range c.table.logsOf(dir) {
 			if ctx.Err() != nil {
@@ -136,7 +136,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOptions) {
 	began := c.o.Mono()
 	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
-		Now: c.o.Expiry(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
+		Now: c.o.ExpiryClock(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
 		Throttle: c.limiter.Wait,
 	})
 	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)
@@ -147,11 +147,11 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	if errors.As(err, new(*files.FullError)) && freed > 0 {
 		return // the next pass has more room for what this one has passed over
 	}
-	if s != nil && s.dir.watch.space.Hurried() && freed <= stats.Before/16 && (err != nil || !stats.Full) {
-		c.postpone(l, restAfter(began, c.o.Mono())) // or early passes would read the log all the time
+	if s != nil && s.dir.watch.space.RunningOut() && freed <= stats.Before/16 && (err != nil || !stats.KeyMapFull) {
+		c.postpone(l, backoffAfter(began, c.o.Mono())) // or early passes would read the log all the time
 	}
 	if err == nil && stats.To <= stats.From {
-		err = commitlog.ErrReplaced // no progress: back off
+		err = commitlog.ErrSegmentReplaced // no progress: back off
 	}
 	if err != nil {
 		c.cleanFailed(l, err, o)
@@ -159,10 +159,10 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	}
 	c.setFailure(l, nil)
 	c.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
-		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
+		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.KeyMapFull)
 	if s != nil {
 		dir := s.dir
-		if err := dir.checkpoints.write(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
+		if err := dir.checkpoints.write(dirstate.CleanerOffset); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("failed to write a checkpoint file", "dir", dir.path, "err", err)
 		}
 	}
@@ -171,12 +171,12 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 // cleanFailed postpones the log's next pass. A damaged log is skipped until it is rebuilt or reopened.
 func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 	retry := c.o.Mono().Add(max(o.Backoff, time.Second))
-	c.postpone(l, rest{retry, retry})
+	c.postpone(l, backoff{retry, retry})
 	var bad *files.CorruptError
 	switch {
 	case errors.As(err, &bad):
-		c.reportDamage(l, commitlog.Damage{From: l.Start(), To: l.End(), Err: bad})
-	case errors.Is(err, commitlog.ErrReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
+		c.reportCorruption(l, commitlog.Corruption{From: l.Start(), To: l.End(), Err: bad})
+	case errors.Is(err, commitlog.ErrSegmentReplaced), errors.Is(err, context.Canceled), l.Err() != nil:
 	default:
 		c.setFailure(l, err)
 		c.logger(l).Warn("compaction failed", "err", err)
@@ -188,11 +188,11 @@ func (c *cleaner) setFailure(l *commitlog.Log, err error) {
 	c.report(failing.Compaction, l, err)
 }
 
-func (c *cleaner) postpone(l *commitlog.Log, r rest) {
+func (c *cleaner) postpone(l *commitlog.Log, r backoff) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.notBefore == nil {
-		c.mu.notBefore = map[*commitlog.Log]rest{}
+		c.mu.notBefore = map[*commitlog.Log]backoff{}
 	}
 	if r.untilIfFull.After(c.mu.notBefore[l].untilIfFull) {
 		c.mu.notBefore[l] = r

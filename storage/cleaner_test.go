@@ -13,7 +13,7 @@ import (
 )
 
 // compactedLog opens a compacted log of a rig with n settled records of two keys.
-func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.Log {
+func (r *testHost) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.Log {
 	r.t.Helper()
 	c := small()
 	compacting(&c)
@@ -28,7 +28,7 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.L
 			r.t.Fatal(err)
 		}
 	}
-	if err := settleLog(l); err != nil {
+	if err := makeCompactable(l); err != nil {
 		r.t.Fatal(err)
 	}
 	return l
@@ -40,14 +40,14 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.L
 // The cleaner skips a damaged log; truncation lowers the cleaner's checkpoint.
 func TestCleanerWorksThroughTheLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: 15 * time.Second}
-		var damaged []files.TopicPartition
-		r.o.OnDamaged = func(l *commitlog.Log, dmg commitlog.Damage) {
-			if dmg.Err == nil || dmg.To != l.End() {
-				t.Errorf("%+v", dmg)
+		var corrupt []files.TopicPartition
+		r.o.OnCorruption = func(l *commitlog.Log, corruption commitlog.Corruption) {
+			if corruption.Err == nil || corruption.To != l.End() {
+				t.Errorf("%+v", corruption)
 			}
-			damaged = append(damaged, l.TopicPartition())
+			corrupt = append(corrupt, l.TopicPartition())
 		}
 		d := r.start()
 		stop := r.run(d)
@@ -68,15 +68,15 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 		if got, _ := logtest.TryReadAll(plain, 0, 1<<20); len(got) != 50 {
 			t.Error("a log without the policy was compacted")
 		}
-		if len(damaged) != 1 || damaged[0] != orders || bad.Damaged() == nil {
-			t.Errorf("damaged: %v", damaged)
+		if len(corrupt) != 1 || corrupt[0] != orders || bad.KnownCorruption() == nil {
+			t.Errorf("damaged: %v", corrupt)
 		}
 		lastWrite := fixture.KVBatch{Records: []fixture.KV{{Key: "0", Value: "last"}}}.Build()
 		if _, err := logs[0].Append(lastWrite, nowIn(0)); err != nil {
 			t.Fatal(err)
 		}
 		logs[0].SetConfig(func() commitlog.Config { c := logs[0].Config(); c.Compact, c.Delete = false, true; return c }())
-		if err := settleLog(logs[0]); err != nil {
+		if err := makeCompactable(logs[0]); err != nil {
 			t.Fatal(err)
 		}
 		after(time.Minute)
@@ -105,7 +105,7 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 
 func TestCompactedSegmentsAreUnlinkedAfterTheirDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Cleaner, r.o.RetentionInterval = CleanerOptions{Threads: 1}, time.Hour
 		d := r.start()
 		stop := r.run(d)
@@ -127,7 +127,7 @@ func TestCompactedSegmentsAreUnlinkedAfterTheirDelay(t *testing.T) {
 // log.cleaner.io.max.bytes.per.second holds for all threads together.
 func TestCleanerIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.compactedLog(d, orders, 100)
 		size := l.Size()
@@ -149,7 +149,7 @@ func TestCleanerIsThrottled(t *testing.T) {
 // Old commits of groups go, as from any compacted topic.
 func TestOffsetsTopicShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 1}
 		d := r.start()
 		stop := r.run(d)

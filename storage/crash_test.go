@@ -22,24 +22,24 @@ import (
 
 const eio = syscall.EIO
 
-// life is what one process does in the crash tests: two topics, one deleted and made anew, checkpoints, a clean stop. It
+// crashScenario is what one process does in the crash tests: two topics, one deleted and made anew, checkpoints, a clean stop. It
 // notes what it may rely on, and stops at the first error.
-type life struct {
-	r    *rig
+type crashScenario struct {
+	r    *testHost
 	ends map[byte]int64 // by topic id: what was synced
 	gone bool           // clicks of id 2 was deleted
 	made bool           // clicks of id 3 was made
 }
 
-func (v *life) live() error {
+func (v *crashScenario) run() error {
 	d, err := OpenDirs(v.r.o)
 	if err != nil {
 		return err
 	}
-	return v.liveIn(d)
+	return v.runIn(d)
 }
 
-func (v *life) liveIn(d *Dirs) error {
+func (v *crashScenario) runIn(d *Dirs) error {
 	l, err := d.Open(orders, v.r.id(1), small())
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (v *life) liveIn(d *Dirs) error {
 }
 
 // replace makes clicks with one id, a log start and a high recovery point, and deletes it.
-func (v *life) replace(d *Dirs) error {
+func (v *crashScenario) replace(d *Dirs) error {
 	c, err := d.Open(clicks, v.r.id(2), small())
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (d *Dirs) checkpointAll() error {
 	return errors.Join(errs...)
 }
 
-func (v *life) write(l *commitlog.Log, id byte, n int) error {
+func (v *crashScenario) write(l *commitlog.Log, id byte, n int) error {
 	if err := fill(l, n); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (v *life) write(l *commitlog.Log, id byte, n int) error {
 }
 
 // check starts once more, on a sound disk, and looks for all that was promised.
-func (v *life) check() error {
+func (v *crashScenario) check() error {
 	d, err := OpenDirs(v.r.o)
 	if err != nil {
 		return err
@@ -173,15 +173,15 @@ func TestDirectoriesSurviveACrashAtEveryOperation(t *testing.T) {
 const overlaySeed = 4
 
 func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
-	r := newRig(t, seed)
+	r := newTestHost(t, seed)
 	if seed == 2 {
-		r.o.ManyLogs = 1
+		r.o.SharedSyncThreshold = 1
 	}
-	v := &life{r: r, ends: map[byte]int64{}}
+	v := &crashScenario{r: r, ends: map[byte]int64{}}
 	end := func() {
 		r.f.Crash()
 		if power {
-			r.disk.PowerCut()
+			r.disk.PowerLoss()
 		} else {
 			r.disk.KillProcess()
 		}
@@ -189,19 +189,19 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 	if seed%2 == 1 { // the second life begins with a full directory
 		r.f = vfs.NewFaulty(r.disk)
 		r.o.FS = r.f
-		if err := v.live(); err != nil {
+		if err := v.run(); err != nil {
 			t.Fatal(err)
 		}
 		v.gone = true
 	}
 	r.f = vfs.NewFaulty(r.disk)
-	r.f.CrashAt(n, vfs.Changes()...)
+	r.f.CrashAt(n, vfs.MutatingKinds()...)
 	if seed == overlaySeed {
 		r.disk.IgnoreCase()
-		r.f.SetHook(vfs.Overlay(r.disk))
+		r.f.SetHook(vfs.FailDirRenames(r.disk))
 	}
 	r.o.FS = r.f
-	err := v.live()
+	err := v.run()
 	done = !r.f.Crashed()
 	if done && err != nil {
 		t.Fatal(err)
@@ -224,15 +224,15 @@ func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 	testkit.Slow(t)
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 		for n := 1; ; n++ {
-			r := newRig(t, uint64(n))
-			v := &life{r: r, ends: map[byte]int64{}}
+			r := newTestHost(t, uint64(n))
+			v := &crashScenario{r: r, ends: map[byte]int64{}}
 			r.f = vfs.NewFaulty(r.disk)
 			r.f.FailNth(n, cause)
 			r.o.FS = r.f
 			before := r.f.Count()
-			err := v.live()
+			err := v.run()
 			hit := r.f.Count()-before >= n
-			r.cut()
+			r.powerLoss()
 			r.f = vfs.NewFaulty(r.disk)
 			r.o.FS = r.f
 			if cerr := v.check(); cerr != nil {
@@ -248,7 +248,7 @@ func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 // What OnSynced told stands after the worst power cut.
 func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 	for seed := range uint64(20) {
-		r := newRig(t, seed, "/a", "/b")
+		r := newTestHost(t, seed, "/a", "/b")
 		d := r.start()
 		rng := rand.New(rand.NewPCG(seed, 1))
 		logs := []*commitlog.Log{r.log(d, orders, 1), r.log(d, clicks, 2)}
@@ -272,7 +272,7 @@ func TestWhatWasToldSyncedSurvivesThePowerCut(t *testing.T) {
 			if l.End() < r.synced[tp] || r.synced[tp] == 0 {
 				t.Fatalf("seed %d: %s ends at %d, %d was synced", seed, tp, l.End(), r.synced[tp])
 			}
-			r.ends(l, 0, l.End())
+			r.expectOffsets(l, 0, l.End())
 		}
 	}
 }
@@ -283,21 +283,21 @@ func TestKernelFaultsFromEveryOperation(t *testing.T) {
 	testkit.Slow(t)
 	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
 		for n, hit := 1, true; hit; n++ {
-			r := newRig(t, uint64(n))
-			v := &life{r: r, ends: map[byte]int64{}}
+			r := newTestHost(t, uint64(n))
+			v := &crashScenario{r: r, ends: map[byte]int64{}}
 			r.f = vfs.NewFaulty(r.disk)
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if r.f.Count(vfs.Changes()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a sound disk
+				if r.f.Count(vfs.MutatingKinds()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a sound disk
 					return nil
 				}
 				return fault(op)
 			})
 			r.o.FS, r.o.DataDir = r.f, "/"
-			hit = v.live() != nil
+			hit = v.run() != nil
 			r.kill()
 			r.o.FS = r.disk
-			err := v.live()
-			r.cut()
+			err := v.run()
+			r.powerLoss()
 			if err := errors.Join(err, v.check()); err != nil {
 				t.Fatalf("%s from operation %d: %v", name, n, err)
 			}
@@ -309,33 +309,33 @@ func TestKernelFaultsFromEveryOperation(t *testing.T) {
 // directory returns to service, and a crash afterwards takes nothing that was synced.
 func TestStallThatEndsAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
-	for _, end := range []func(*rig){(*rig).kill, (*rig).cut} {
+	for _, end := range []func(*testHost){(*testHost).kill, (*testHost).powerLoss} {
 		for n, hit := 1, true; hit && !t.Failed(); n++ {
 			synctest.Test(t, func(t *testing.T) { hit = stallDirs(t, n, end) })
 		}
 	}
 }
 
-func stallDirs(t *testing.T, n int, end func(*rig)) (hit bool) {
-	r := newRig(t, uint64(n))
-	r.o.Stall = time.Second
-	v, d := &life{r: r, ends: map[byte]int64{}}, r.start()
+func stallDirs(t *testing.T, n int, end func(*testHost)) (hit bool) {
+	r := newTestHost(t, uint64(n))
+	r.o.StallTimeout = time.Second
+	v, d := &crashScenario{r: r, ends: map[byte]int64{}}, r.start()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go d.watchDisks(ctx)
-	answers, lived, from := make(chan struct{}), make(chan error, 1), r.f.Count(vfs.Changes()...)+n
+	unstalled, finished, from := make(chan struct{}), make(chan error, 1), r.f.Count(vfs.MutatingKinds()...)+n
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if r.f.Count(vfs.Changes()...) < from {
+		if r.f.Count(vfs.MutatingKinds()...) < from {
 			return nil
 		}
-		return vfs.StallUntil(answers)(op)
+		return vfs.StallUntil(unstalled)(op)
 	})
-	go func() { lived <- v.liveIn(d) }()
+	go func() { finished <- v.runIn(d) }()
 	after(2 * time.Second)
-	hit = r.f.Count(vfs.Changes()...) >= from
+	hit = r.f.Count(vfs.MutatingKinds()...) >= from
 	during := d.Problems()
-	close(answers)
-	if err := <-lived; err != nil && !errors.As(err, new(*files.StallError)) || hit && len(during) == 0 {
+	close(unstalled)
+	if err := <-finished; err != nil && !errors.As(err, new(*files.StallError)) || hit && len(during) == 0 {
 		t.Fatalf("stall at %d: %v, problems %v", n, err, during)
 	}
 	after(time.Second)

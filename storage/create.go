@@ -107,10 +107,10 @@ func (d *Dirs) dirsForNewLogs() []*directory {
 func (d *Dirs) isCordoned(dir *directory) bool { return !slices.Contains(d.dirsForNewLogs(), dir) }
 
 // isAt reports whether a relative or absolute path names the directory.
-func (dir *directory) isAt(path string) bool { return Absolute(path) == Absolute(dir.path) }
+func (dir *directory) isAt(path string) bool { return AbsolutePath(path) == AbsolutePath(dir.path) }
 
-// Absolute returns the absolute path of a log directory, if the working directory is known.
-func Absolute(path string) string {
+// AbsolutePath returns the absolute path of a log directory, if the working directory is known.
+func AbsolutePath(path string) string {
 	abs, _ := filepath.Abs(path)
 	return cmp.Or(abs, filepath.Clean(path))
 }

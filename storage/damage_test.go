@@ -26,7 +26,7 @@ const batchBytes = 171
 
 func segmentPath(base int64) string { return join(ordersDir, files.SegmentName(base)+files.SuffixLog) }
 
-func (r *rig) must(errs ...error) {
+func (r *testHost) must(errs ...error) {
 	r.t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		r.t.Fatal(err)
@@ -34,36 +34,36 @@ func (r *rig) must(errs ...error) {
 }
 
 // edit changes a file behind the broker's back.
-func (r *rig) edit(path string, change func([]byte) []byte) {
+func (r *testHost) edit(path string, change func([]byte) []byte) {
 	r.t.Helper()
 	p, err := files.ReadIfExists(r.disk, path)
 	r.must(err, vfs.WriteSynced(r.disk, path, change(p)))
 }
 
-func (r *rig) shorten(path string, by int) {
+func (r *testHost) shorten(path string, by int) {
 	r.edit(path, func(p []byte) []byte { return p[:len(p)-by] })
 }
 
-func (r *rig) xor(path string, pos int, mask byte) {
+func (r *testHost) xor(path string, pos int, mask byte) {
 	r.edit(path, func(p []byte) []byte { p[pos] ^= mask; return p })
 }
 
 // removeSegments removes all files of some segments.
-func (r *rig) removeSegments(bases ...int64) {
+func (r *testHost) removeSegments(bases ...int64) {
 	for _, base := range bases {
 		r.removeAllButSnapshot(base)
 		r.must(r.disk.RemoveAll(join(ordersDir, files.SegmentName(base)+files.SuffixSnapshot)))
 	}
 }
 
-func (r *rig) removeAllButSnapshot(base int64) {
+func (r *testHost) removeAllButSnapshot(base int64) {
 	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
 		r.must(r.disk.RemoveAll(files.SegmentPath(ordersDir, base, suffix)))
 	}
 }
 
-// written starts a process that has 80 committed records in the segments 0, 23, 46 and 69.
-func (r *rig) written() (*Dirs, *commitlog.Log) {
+// startWithRecords starts a process that has 80 committed records in the segments 0, 23, 46 and 69.
+func (r *testHost) startWithRecords() (*Dirs, *commitlog.Log) {
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 80)
@@ -74,55 +74,55 @@ func (r *rig) written() (*Dirs, *commitlog.Log) {
 
 // rejoin does what follows from a broker's registration, once its open logs have their roles.
 func rejoin(d *Dirs) error {
-	err := d.ConfirmStart()
+	err := d.ConfirmRun()
 	for _, l := range d.table.logsOf(d.dirs[0]) {
 		err = errors.Join(err, l.ChangeMark(func(mark.Mark) mark.Mark { return mark.Mark{} }))
 	}
 	return err
 }
 
-// restartSound starts a process that must open the log without a doubt.
-func (r *rig) restartSound() (*Dirs, *commitlog.Log) {
+// restartIntact starts a process that must open the log without a doubt.
+func (r *testHost) restartIntact() (*Dirs, *commitlog.Log) {
 	r.t.Helper()
-	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || report.Damaged() {
+	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || report.Corrupt() {
 		r.t.Fatalf("verify: %+v, %v", report.Problems, err)
 	}
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.must(l.Load())
-	if doubts := d.Start().Doubts; len(doubts) > 0 {
-		r.t.Fatalf("doubts: %q", doubts)
+	if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+		r.t.Fatalf("doubts: %q", suspected)
 	}
 	return d, l
 }
 
-func (r *rig) refused(d *Dirs) {
+func (r *testHost) expectCorrupt(d *Dirs) {
 	r.t.Helper()
 	var bad *files.CorruptError
 	if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
 		r.t.Fatalf("open of a damaged log: %v", err)
 	}
-	if len(d.Start().Doubts) == 0 {
+	if len(d.RunHistory().SuspectedLosses) == 0 {
 		r.t.Fatal("no doubt")
 	}
 }
 
 // repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
-func (r *rig) repaired() (l *commitlog.Log, records int) {
+func (r *testHost) repaired() (l *commitlog.Log, records int) {
 	r.t.Helper()
-	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || !report.Damaged() {
+	if report, err := inspect.Verify(r.disk, ordersDir, inspect.VerifyOptions{}); err != nil || !report.Corrupt() {
 		r.t.Fatalf("verify finds no damage: %v", err)
 	}
 	_, err := inspect.Repair(r.disk, ordersDir, false)
 	r.must(err)
 	d := r.start()
-	if len(d.Start().Doubts) == 0 {
+	if len(d.RunHistory().SuspectedLosses) == 0 {
 		r.t.Fatal("a repaired log counts as complete")
 	}
 	r.log(d, orders, 1)
 	r.must(rejoin(d))
 	r.kill()
-	_, l = r.restartSound()
+	_, l = r.restartIntact()
 	for _, b := range logtest.ReadAll(r.t, l, l.Start()) {
 		records += int(b.RecordCount())
 	}
@@ -131,37 +131,37 @@ func (r *rig) repaired() (l *commitlog.Log, records int) {
 
 func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	losses := map[string]struct {
-		do   func(*rig)
+		do   func(*testHost)
 		lost int
 	}{
-		"first segment":        {func(r *rig) { r.removeSegments(0) }, 23},
-		"middle segment":       {func(r *rig) { r.removeSegments(23) }, 23},
-		"middle log file":      {func(r *rig) { r.must(r.disk.Remove(segmentPath(23))) }, 23},
-		"last segment":         {func(r *rig) { r.removeSegments(69) }, 11},
-		"all segments":         {func(r *rig) { r.removeSegments(0, 23, 46, 69) }, 80},
-		"directory":            {func(r *rig) { r.must(r.disk.RemoveAll(ordersDir)) }, 80},
-		"old file in a batch":  {func(r *rig) { r.shorten(segmentPath(23), 200) }, 2},
-		"old file at a batch":  {func(r *rig) { r.shorten(segmentPath(23), batchBytes) }, 1},
-		"last file in a batch": {func(r *rig) { r.shorten(segmentPath(69), 200) }, 2},
-		"last file at a batch": {func(r *rig) { r.shorten(segmentPath(69), batchBytes) }, 1},
+		"first segment":        {func(r *testHost) { r.removeSegments(0) }, 23},
+		"middle segment":       {func(r *testHost) { r.removeSegments(23) }, 23},
+		"middle log file":      {func(r *testHost) { r.must(r.disk.Remove(segmentPath(23))) }, 23},
+		"last segment":         {func(r *testHost) { r.removeSegments(69) }, 11},
+		"all segments":         {func(r *testHost) { r.removeSegments(0, 23, 46, 69) }, 80},
+		"directory":            {func(r *testHost) { r.must(r.disk.RemoveAll(ordersDir)) }, 80},
+		"old file in a batch":  {func(r *testHost) { r.shorten(segmentPath(23), 200) }, 2},
+		"old file at a batch":  {func(r *testHost) { r.shorten(segmentPath(23), batchBytes) }, 1},
+		"last file in a batch": {func(r *testHost) { r.shorten(segmentPath(69), 200) }, 2},
+		"last file at a batch": {func(r *testHost) { r.shorten(segmentPath(69), batchBytes) }, 1},
 	}
-	stops := map[string]func(*rig, *Dirs){
-		"clean stop": (*rig).close,
-		"kill":       func(r *rig, d *Dirs) { r.must(d.dirs[0].checkpoints.write(dirstate.HighWatermark)); r.kill() },
-		"late kill":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
-		"power cut":  func(r *rig, d *Dirs) { r.must(d.checkpointAll()); r.cut() },
+	stops := map[string]func(*testHost, *Dirs){
+		"clean stop": (*testHost).close,
+		"kill":       func(r *testHost, d *Dirs) { r.must(d.dirs[0].checkpoints.write(dirstate.HighWatermark)); r.kill() },
+		"late kill":  func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
+		"power cut":  func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.powerLoss() },
 	}
 	for name, loss := range losses {
 		for how, stop := range stops {
 			t.Run(name+"/"+how, func(t *testing.T) {
-				r := newRig(t, 1)
-				d, _ := r.written()
+				r := newTestHost(t, 1)
+				d, _ := r.startWithRecords()
 				stop(r, d)
 				loss.do(r)
-				for _, stop := range []func(*rig, *Dirs){stops["late kill"], stops["clean stop"]} {
+				for _, stop := range []func(*testHost, *Dirs){stops["late kill"], stops["clean stop"]} {
 					d = r.start()
-					r.refused(d)
-					r.refused(d)
+					r.expectCorrupt(d)
+					r.expectCorrupt(d)
 					r.must(rejoin(d))
 					stop(r, d)
 				}
@@ -171,17 +171,17 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 			})
 		}
 		t.Run(name+"/copied anew", func(t *testing.T) {
-			r := newRig(t, 1)
-			d, _ := r.written()
+			r := newTestHost(t, 1)
+			d, _ := r.startWithRecords()
 			r.close(d)
 			loss.do(r)
 			d = r.start()
-			r.refused(d)
-			r.must(rejoin(d), d.Stray(orders))
+			r.expectCorrupt(d)
+			r.must(rejoin(d), d.Quarantine(orders))
 			r.fill(r.log(d, orders, 1), 3)
 			r.kill()
-			_, l := r.restartSound()
-			r.ends(l, 0, 3)
+			_, l := r.restartIntact()
+			r.expectOffsets(l, 0, 3)
 		})
 	}
 }
@@ -195,11 +195,11 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 				continue // see TestDisputedEpochIsRepaired
 			}
 			t.Run(fmt.Sprint(at, pos), func(t *testing.T) {
-				r := newRig(t, 1)
-				r.written()
+				r := newTestHost(t, 1)
+				r.startWithRecords()
 				r.kill()
 				r.xor(segmentPath(int64(at.base)), at.batch*batchBytes+pos, 0x55)
-				r.refused(r.start())
+				r.expectCorrupt(r.start())
 				r.kill()
 				if _, records := r.repaired(); records != 79 {
 					t.Errorf("%d records are left", records)
@@ -211,8 +211,8 @@ func TestDamagedByteIsNeverCutAfterAKill(t *testing.T) {
 
 func TestDisputedEpochIsRepaired(t *testing.T) {
 	for _, clean := range []bool{false, true} {
-		r := newRig(t, 1)
-		d, _ := r.written()
+		r := newTestHost(t, 1)
+		d, _ := r.startWithRecords()
 		if clean {
 			r.close(d)
 		}
@@ -221,7 +221,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 		l := r.log(r.start(), orders, 1)
 		var err error
 		if l.SetEpoch(1) != nil {
-			err = l.DisputeEpoch(1)
+			err = l.ReportEpochAhead(1)
 		} else {
 			err = fill(l, 1)
 		}
@@ -238,32 +238,32 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 
 // No checkpoint is written yet, so that these losses cannot be proven.
 func TestSignsOfALossOutlastARegistration(t *testing.T) {
-	for name, lose := range map[string]func(*rig){
-		"file cut":       func(r *rig) { r.shorten(segmentPath(69), 200) },
-		"snapshot alone": func(r *rig) { r.removeAllButSnapshot(69) },
-		"no segment":     func(r *rig) { r.removeSegments(0, 23, 46, 69) },
+	for name, lose := range map[string]func(*testHost){
+		"file cut":       func(r *testHost) { r.shorten(segmentPath(69), 200) },
+		"snapshot alone": func(r *testHost) { r.removeAllButSnapshot(69) },
+		"no segment":     func(r *testHost) { r.removeSegments(0, 23, 46, 69) },
 	} {
 		for n, crashed := 1, true; crashed; n++ { // the first recovery is killed at every operation
-			r := newRig(t, 1)
-			r.written()
+			r := newTestHost(t, 1)
+			r.startWithRecords()
 			r.kill()
 			lose(r)
 			d := r.start()
-			r.f.CrashAt(n, vfs.Changes()...)
+			r.f.CrashAt(n, vfs.MutatingKinds()...)
 			_, _ = d.Open(orders, r.id(1), small())
 			crashed = r.f.Crashed()
 			r.kill()
 			d = r.start()
 			r.log(d, orders, 1)
-			r.must(d.ConfirmStart())
+			r.must(d.ConfirmRun())
 			r.close(d)
 			d = r.start()
-			if r.log(d, orders, 1).Mark().Causes != mark.Suspect || len(d.Start().Doubts) == 0 {
+			if r.log(d, orders, 1).Mark().Causes != mark.Suspect || len(d.RunHistory().SuspectedLosses) == 0 {
 				t.Fatalf("%s, killed at %d: no doubt", name, n)
 			}
 			r.must(rejoin(d))
 			r.kill()
-			r.restartSound()
+			r.restartIntact()
 		}
 	}
 }
@@ -287,27 +287,27 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 			return err
 		},
 		"delete":    func(d *Dirs, _ *commitlog.Log) error { return d.Delete(orders) },
-		"set aside": func(d *Dirs, _ *commitlog.Log) error { return d.Stray(orders) },
+		"set aside": func(d *Dirs, _ *commitlog.Log) error { return d.Quarantine(orders) },
 	} {
-		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
+		for how, end := range map[string]func(*testHost){"kill": (*testHost).kill, "power cut": (*testHost).powerLoss} {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				for n, crashed := 1, true; crashed; n++ {
-					r := newRig(t, uint64(n))
-					d, l := r.written()
+					r := newTestHost(t, uint64(n))
+					d, l := r.startWithRecords()
 					r.must(d.checkpointAll())
-					r.f.CrashAt(n, vfs.Changes()...)
+					r.f.CrashAt(n, vfs.MutatingKinds()...)
 					err := remove(d, l)
 					if crashed = r.f.Crashed(); !crashed {
 						r.must(err)
 					}
 					end(r)
 					d = r.start()
-					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
-						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.Start().Doubts)
+					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.RunHistory().SuspectedLosses) > 0 {
+						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.RunHistory().SuspectedLosses)
 					}
 					r.must(rejoin(d), d.checkpointAll())
 					r.kill()
-					r.restartSound()
+					r.restartIntact()
 				}
 			})
 		}
@@ -316,38 +316,38 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 
 // A start that ends before it has recovered a log must not turn the losses of a power cut into damage.
 func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
-	r := newRig(t, 1)
-	d, l := r.written()
+	r := newTestHost(t, 1)
+	d, l := r.startWithRecords()
 	r.fill(l, 5)
 	l.SetHighWatermark(85)
 	r.must(d.checkpointAll())
 	r.disk.LoseUnsynced()
-	r.must(r.start().ConfirmStart())
+	r.must(r.start().ConfirmRun())
 	r.kill()
 	d = r.start()
-	r.ends(r.log(d, orders, 1), 0, 80)
-	if len(d.Start().Doubts) == 0 {
+	r.expectOffsets(r.log(d, orders, 1), 0, 80)
+	if len(d.RunHistory().SuspectedLosses) == 0 {
 		t.Error("the same boot counts as proof")
 	}
 	r.must(rejoin(d))
 	r.kill()
-	r.restartSound()
+	r.restartIntact()
 }
 
 // An earlier version, or Kafka, deletes and truncates without marks and without lowering the high watermark.
 func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
-	for name, run := range map[string]func(*rig, dirstate.StartRecord){
-		"earlier version": func(r *rig, s dirstate.StartRecord) {
+	for name, run := range map[string]func(*testHost, dirstate.StartRecord){
+		"earlier version": func(r *testHost, s dirstate.StartRecord) {
 			s.Incarnation = r.id(9)
 			r.must(s.Write(r.disk, "/d"))
 		},
-		"Kafka": func(r *rig, _ dirstate.StartRecord) {
+		"Kafka": func(r *testHost, _ dirstate.StartRecord) {
 			r.must(vfs.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 1)
-			d, _ := r.written()
+			r := newTestHost(t, 1)
+			d, _ := r.startWithRecords()
 			r.must(d.checkpointAll())
 			r.kill()
 			run(r, d.dirs[0].start)
@@ -356,31 +356,31 @@ func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
 			r.start()
 			r.kill()
 			d = r.start()
-			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.Start().Doubts) == 0 {
-				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.Start().Doubts)
+			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.RunHistory().SuspectedLosses) == 0 {
+				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.RunHistory().SuspectedLosses)
 			}
 			r.must(rejoin(d))
 			r.kill()
-			r.restartSound()
+			r.restartIntact()
 			r.kill()
 			r.removeSegments(23)
-			r.refused(r.start())
+			r.expectCorrupt(r.start())
 		})
 	}
 }
 
 func TestMissingDirectoryOfAnEarlierTopicIsNoDamage(t *testing.T) {
-	r := newRig(t, 1)
-	d, _ := r.written()
+	r := newTestHost(t, 1)
+	d, _ := r.startWithRecords()
 	r.close(d)
 	r.must(r.disk.RemoveAll(ordersDir))
-	r.ends(r.log(r.start(), orders, 2), 0, 0)
+	r.expectOffsets(r.log(r.start(), orders, 2), 0, 0)
 }
 
 func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
-	r := newRig(t, 1)
-	d, l := r.written()
-	r.must(settleLog(l))
+	r := newTestHost(t, 1)
+	d, l := r.startWithRecords()
+	r.must(makeCompactable(l))
 	_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
 	r.must(err)
 	r.log(d, clicks, 2)
@@ -390,7 +390,7 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	_, err = inspect.Repair(r.disk, "/d/clicks-3", false) // the repair of another log must leave the evidence
 	r.must(err)
 	d = r.start()
-	r.refused(d)
+	r.expectCorrupt(d)
 	r.close(d)
 	r.repaired()
 }
@@ -399,9 +399,9 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
 		for _, many := range []int{1, 200} {
-			r := newRig(t, 1)
-			r.o.DataDir, r.o.ManyLogs = "/", many
-			d, l := r.written()
+			r := newTestHost(t, 1)
+			r.o.DataDir, r.o.SharedSyncThreshold = "/", many
+			d, l := r.startWithRecords()
 			r.fill(l, 5)
 			l.SetHighWatermark(85)
 			r.must(d.checkpointAll())
@@ -417,15 +417,15 @@ func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
 			r.kill()
 			d = r.start()
 			l = r.log(d, orders, 1)
-			r.ends(l, 0, 80)
-			if len(d.Start().Doubts) == 0 {
+			r.expectOffsets(l, 0, 80)
+			if len(d.RunHistory().SuspectedLosses) == 0 {
 				t.Error("no doubt after an I/O error")
 			}
 			r.fill(l, 30)
 			r.must(l.Sync(), rejoin(d))
-			r.cut()
-			_, l = r.restartSound()
-			r.ends(l, 0, 110)
+			r.powerLoss()
+			_, l = r.restartIntact()
+			r.expectOffsets(l, 0, 110)
 		}
 	}
 }
@@ -433,7 +433,7 @@ func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
 // A repair that is killed can be run again, and keeps aborted transactions and leader epochs.
 func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 	for n, crashed := 1, true; crashed; n++ {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
@@ -441,13 +441,13 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		_, err := l.Append(fixture.EndTxn(1, 0, false, 1), commitlog.AppendOptions{Epoch: 1, Now: fixture.T0, Marker: true})
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
-		r.f.CrashAt(n, vfs.Changes()...)
+		r.f.CrashAt(n, vfs.MutatingKinds()...)
 		_, _ = inspect.Repair(r.f, ordersDir, false)
 		crashed = r.f.Crashed()
 		_, err = inspect.Repair(r.disk, ordersDir, false)
 		r.must(err)
 		l = r.log(r.start(), orders, 1)
-		r.ends(l, 0, 5)
+		r.expectOffsets(l, 0, 5)
 		if aborted, err := l.AbortedTxns(0, 5); err != nil || len(aborted) != 1 {
 			t.Fatalf("killed at %d: aborted %v", n, aborted)
 		}

@@ -21,9 +21,9 @@ import (
 // While the disk is stalled, Delete and Stray return at once and take effect when the stall ends.
 func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
 
-// Stray sets aside partitions that the cluster does not know: their directories are renamed, kept
-// for StrayKeep, and then deleted. A partition that has no log here is no error.
-func (d *Dirs) Stray(tps ...files.TopicPartition) error {
+// Quarantine sets aside partitions that the cluster does not know: their directories are renamed, kept
+// for StrayTTL, and then deleted. A partition that has no log here is no error.
+func (d *Dirs) Quarantine(tps ...files.TopicPartition) error {
 	d.removeFromManifests(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
@@ -35,18 +35,18 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
 
 // removeAt takes a partition out of service and renames its directory with suffix. If Replace is
-// the caller, replacedAt is its metadata index, and otherwise 0.
-func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
+// the caller, rebuildIndex is its metadata index, and otherwise 0.
+func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, rebuildIndex uint64) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
 		return err
 	}
-	s.replacedAt = replacedAt
+	s.rebuildIndex = rebuildIndex
 	if s.stall() != nil {
 		s.pendingSuffix = suffix
-		s.dir.reaper.postpone(tp)
+		s.dir.deletions.postpone(tp)
 	} else if s.dir != nil {
-		s, err = d.setAside(s, suffix)
+		s, err = d.takeOutOfService(s, suffix)
 	}
 	d.table.release(s)
 	return err
@@ -58,13 +58,13 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	if dir.watch.stalled.Load() != nil {
 		return true
 	}
-	for _, tp := range dir.reaper.takePostponed() {
+	for _, tp := range dir.deletions.takePostponed() {
 		s, err := d.table.acquire(tp)
 		if err != nil {
 			break
 		}
 		if s.pendingSuffix != "" { // otherwise OpenAll has done the removal meanwhile
-			s, err = d.setAside(s, s.pendingSuffix)
+			s, err = d.takeOutOfService(s, s.pendingSuffix)
 		}
 		d.table.release(s)
 		if err != nil {
@@ -75,10 +75,10 @@ func (d *Dirs) removePostponed(dir *directory) (waiting bool) {
 	return false
 }
 
-// setAside takes a partition out of service and renames its directory. In an offline log directory
+// takeOutOfService takes a partition out of service and renames its directory. In an offline log directory
 // the files stay, and become a stray later. The caller has acquired s. Afterwards it holds the
 // returned slot instead, which has no directory.
-func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
+func (d *Dirs) takeOutOfService(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
 	delay := commitlog.DefaultConfig().FileDeleteDelay
@@ -107,37 +107,37 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if s.hint.Missing {
 		return n, nil
 	}
-	return n, d.moveAside(s, suffix, delay)
+	return n, d.renameRemovedDir(s, suffix, delay)
 }
 
-func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
+func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) error {
 	dir := s.dir
 	unique, err := uuid.New(d.o.Rand)
 	if err != nil {
 		return err
 	}
-	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
+	newPath := filepath.Join(dir.path, files.SuffixedDirName(s.tp, unique, suffix))
 	if suffix == suffixRetained {
-		aside = filepath.Join(dir.path, files.RetainedName(s.tp, unique))
+		newPath = filepath.Join(dir.path, files.RetainedName(s.tp, unique))
 	}
-	if err := dir.fs.Rename(s.path(), aside); err != nil {
+	if err := dir.fs.Rename(s.path(), newPath); err != nil {
 		// Remove the log from the manifest first, so that a half-moved log is not mistaken for a damaged
 		// one. The checkpointer retries a failed write and reports its error.
 		_ = dir.checkpoints.writeManifest()
 		if errors.Is(err, fs.ErrNotExist) { // the log has vanished, and maybe all others with it
 			return dir.checkRoot()
 		}
-		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
+		if err := moveFiles(dir.fs, s.path(), newPath); err != nil {
 			return d.removeInPlace(s, suffix, err)
 		}
 	}
 	if suffix == files.SuffixStray {
-		dir.addStray(aside, s)
+		dir.addStray(newPath, s)
 		return dir.fs.SyncDir(dir.path)
 	}
-	unlistedAt := dir.checkpoints.manifests.Load() + 1
+	unlistedAt := dir.checkpoints.manifestUpdates.Load() + 1
 	if suffix == suffixRetained {
-		dir.retained.add(dir.newRetainedLog(aside, s.id, unlistedAt), true)
+		dir.retained.add(dir.newRetainedLog(newPath, s.id, unlistedAt), true)
 		return nil
 	}
 	if dir.hasLargeManifest() {
@@ -145,7 +145,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	// Do not sync, because a topic may have thousands of partitions. If a power cut undoes the
 	// rename, the log is later set aside as a stray.
-	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay), unlistedAt: unlistedAt})
+	dir.deletions.add(deletedDir{path: newPath, due: d.o.Mono().Add(delay), unlistedAt: unlistedAt})
 	return nil
 }
 
@@ -163,7 +163,7 @@ func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 
 // deletedDir is a directory that will be unlinked.
 type deletedDir struct {
-	// unlistedAt is the value of checkpointer.manifests from which the manifest lacks the log; 0 if
+	// unlistedAt is the value of checkpointer.manifestUpdates from which the manifest lacks the log; 0 if
 	// that is unknown.
 	unlistedAt uint64
 
@@ -196,8 +196,8 @@ func (r *deletionQueue) add(x deletedDir) {
 	tick.Wake(r.wake)
 }
 
-// hurry ends the delay of the directories that wait.
-func (r *deletionQueue) hurry() {
+// skipDelays ends the delay of the directories that wait.
+func (r *deletionQueue) skipDelays() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, x := range r.mu.dirs {
@@ -245,7 +245,7 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		due, wait := dir.reaper.take(d.o.Mono())
+		due, wait := dir.deletions.take(d.o.Mono())
 		if len(due) > 0 {
 			// A full disk must not prevent this. The checkpointer retries a failed write and reports it.
 			_ = dir.checkpoints.beforeUnlink(due)
@@ -259,7 +259,7 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 			if err != nil {
 				d.o.Logger.Warn("cannot remove the files of a deleted log", "dir", x.path, "err", err)
 				due[i].due, due[i].failed = d.o.Mono().Add(time.Minute), true
-				dir.reaper.add(due[i])
+				dir.deletions.add(due[i])
 				wait = min(wait, time.Minute)
 			}
 		}
@@ -272,7 +272,7 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-dir.reaper.wake:
+		case <-dir.deletions.wake:
 		}
 	}
 }

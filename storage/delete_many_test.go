@@ -16,7 +16,7 @@ import (
 
 func TestShortLivedLogsShareTheWritesOfALargeDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		c := small()
 		c.FileDeleteDelay = 0
@@ -51,7 +51,7 @@ func TestShortLivedLogsShareTheWritesOfALargeDirectory(t *testing.T) {
 func TestUnlinkedLogIsNotMissedAfterAPowerCut(t *testing.T) {
 	for _, delay := range []time.Duration{0, 7 * time.Second} { // before and after the periodic write
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			d := r.start()
 			c := small()
 			c.FileDeleteDelay = delay
@@ -62,11 +62,11 @@ func TestUnlinkedLogIsNotMissedAfterAPowerCut(t *testing.T) {
 			after(delay)
 			stop()
 			r.must(r.disk.SyncDir("/d"))
-			r.cut()
+			r.powerLoss()
 			state, err := dirstate.Read(r.disk, "/d")
 			r.must(err)
-			if len(state.Missing())+len(r.names("/d")) > 0 {
-				t.Errorf("delay %v: missing %v, left %v", delay, state.Missing(), r.names("/d"))
+			if len(state.MissingDirs())+len(r.names("/d")) > 0 {
+				t.Errorf("delay %v: missing %v, left %v", delay, state.MissingDirs(), r.names("/d"))
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func TestUnlinkedLogIsNotMissedAfterAPowerCut(t *testing.T) {
 // Any checkpoints may have been written before the deletion, and any others after it.
 func TestReusedNameIsInNoCheckpointAfterAPowerCut(t *testing.T) {
 	for n := range 1 << 7 {
-		r := newRig(t, uint64(n))
+		r := newTestHost(t, uint64(n))
 		d := r.start()
 		advance := func(l *commitlog.Log, kinds int) {
 			r.fill(l, 5)
@@ -98,12 +98,12 @@ func TestReusedNameIsInNoCheckpointAfterAPowerCut(t *testing.T) {
 		l := r.log(d, orders, 2)
 		r.fill(l, 2)
 		r.must(l.Sync())
-		r.cut()
+		r.powerLoss()
 		state, err := dirstate.Read(r.disk, "/d")
 		r.must(err)
 		if got := state.Offsets(orders); got != dirstate.NoOffsets() {
 			t.Fatalf("case %07b: the new log inherits %v", n, got)
 		}
-		r.ends(r.log(r.start(), orders, 2), 0, 2)
+		r.expectOffsets(r.log(r.start(), orders, 2), 0, 2)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 10)
@@ -59,7 +59,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 
 func TestDeletionGoesOnAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		if err := d.Delete(orders); err != nil {
@@ -67,7 +67,7 @@ func TestDeletionGoesOnAfterARestart(t *testing.T) {
 		}
 		r.kill()
 		d = r.start()
-		if f := d.Found(); len(f) != 0 {
+		if f := d.FoundLogs(); len(f) != 0 {
 			t.Errorf("found %v", f)
 		}
 		stop := r.run(d)
@@ -82,7 +82,7 @@ func TestDeletionGoesOnAfterARestart(t *testing.T) {
 
 // A new log under an old name begins from nothing, also after a crash that finds the old one's checkpoints.
 func TestRecreatedLogInheritsNothing(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 50)
@@ -101,17 +101,17 @@ func TestRecreatedLogInheritsNothing(t *testing.T) {
 	}
 	r.fill(r.log(d, orders, 2), 45)
 	r.kill()
-	r.ends(r.log(r.start(), orders, 2), 0, 45)
+	r.expectOffsets(r.log(r.start(), orders, 2), 0, 45)
 }
 
 func TestStrayLogIsKeptForDays(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		stop := r.run(d)
-		if err := d.Stray(orders); err != nil {
+		if err := d.Quarantine(orders); err != nil {
 			t.Fatal(err)
 		}
 		names := r.names("/d")
@@ -141,14 +141,14 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 
 func TestLogOfAnEarlierTopicIsSetAside(t *testing.T) {
 	for _, open := range []bool{true, false} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		if !open {
 			r.close(d)
 			d = r.start()
 		}
-		r.ends(r.log(d, orders, 2), 0, 0)
+		r.expectOffsets(r.log(d, orders, 2), 0, 0)
 		if names := r.names("/d"); len(names) != 2 || names[0] != "orders-0" || !strings.HasSuffix(names[1], "-stray") {
 			t.Errorf("open %v: %v", open, names)
 		}
@@ -157,7 +157,7 @@ func TestLogOfAnEarlierTopicIsSetAside(t *testing.T) {
 }
 
 func TestLogOfTheRightTopicIsUsedWhenThereAreTwo(t *testing.T) {
-	r := newRig(t, 1, "/a")
+	r := newTestHost(t, 1, "/a")
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.close(d)
@@ -167,7 +167,7 @@ func TestLogOfTheRightTopicIsUsedWhenThereAreTwo(t *testing.T) {
 	r.close(d)
 	r.o.Paths = []string{"/a", "/b"}
 	d = r.start()
-	r.ends(r.log(d, orders, 2), 0, 20)
+	r.expectOffsets(r.log(d, orders, 2), 0, 20)
 	if names := r.names("/a"); len(names) != 1 || !strings.HasSuffix(names[0], "-stray") {
 		t.Errorf("the other topic's: %v", names)
 	}
@@ -175,7 +175,7 @@ func TestLogOfTheRightTopicIsUsedWhenThereAreTwo(t *testing.T) {
 }
 
 func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.kill()
@@ -183,7 +183,7 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 		t.Fatal(err)
 	}
 	d = r.start()
-	r.ends(r.log(d, orders, 7), 0, 10)
+	r.expectOffsets(r.log(d, orders, 7), 0, 10)
 	if m, err := files.ReadPartitionMetadata(r.disk, "/d/orders-0"); err != nil || m.TopicID != r.id(7) {
 		t.Errorf("%v %v", m, err)
 	}
@@ -192,7 +192,7 @@ func TestDirectoryWithoutTopicIDIsAdopted(t *testing.T) {
 
 func TestDeletedPartitionsLeaveNothingInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		stop := r.run(d)

@@ -34,18 +34,18 @@ type directory struct {
 	queue          *diskqueue.Queue // nil if the directory was offline at the start
 	offlineHandled atomic.Bool      // takeOffline has done its work
 
-	scanned    bool // the directory was readable at start, so its partitions are known
-	clean      bool // the last run ended with a clean shutdown
-	doubts     dirstate.Doubts
-	registered registrations        // as of the start
-	markOnce   sync.Once            // lets markFailed write its files only once
-	start      dirstate.StartRecord // the content of karst.start for this run of the process
+	scanned           bool // the directory was readable at start, so its partitions are known
+	clean             bool // the last run ended with a clean shutdown
+	suspectedLosses   dirstate.SuspectedLosses
+	registered        registrations        // as of the start
+	failureMarkerOnce sync.Once            // lets recordFailure write its files only once
+	start             dirstate.StartRecord // the content of karst.start for this run of the process
 
 	count       int          // partitions here, or being created here; guarded by slotTable.mu
 	slots       slotOrder    // guarded by slotTable.mu
 	total, free atomic.Int64 // bytes at the last measurement; -1 if unknown
 	strayBytes  atomic.Int64 // size of the stray logs at the last measurement
-	ballasted   atomic.Bool  // the spare file that is deleted on a full disk (ballastFile) exists
+	hasBallast  atomic.Bool  // the spare file that is deleted on a full disk (ballastFile) exists
 	// loggedNoBallast says that a failure to create the spare file (ballastFile) was already logged.
 	// Only measureSpace uses it.
 	loggedNoBallast bool
@@ -60,11 +60,11 @@ type directory struct {
 	syncs        syncScheduler
 	journal      journalScheduler
 	preallocator preallocator
-	reaper       deletionQueue
+	deletions    deletionQueue
 	strays       strayList
 	retained     retainedList
-	losses       lossList
-	trims        logQueue // need retention; see commitlog.Options.OnTrimmed
+	losses       lossReportList
+	trims        logQueue // need retention; see commitlog.Options.OnRetentionDue
 	compacted    logQueue // have replaced segments to unlink
 	scrubs       logQueue // see Dirs.ScrubSoon
 	hooks        logHooks
@@ -74,10 +74,10 @@ type directory struct {
 // logHooks are callbacks for commitlog.Options. All logs of a directory share them, so that no log
 // needs closures of its own.
 type logHooks struct {
-	offline func(error)
-	trimmed func(*commitlog.Log)
-	damaged func(*commitlog.Log, commitlog.Damage)
-	leave   func(*commitlog.Log) error
+	offline      func(error)
+	trimmed      func(*commitlog.Log)
+	corrupt      func(*commitlog.Log, commitlog.Corruption)
+	leaveJournal func(*commitlog.Log) error
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -94,12 +94,12 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}
 	w.notify = func() { d.failures <- dir } // never blocks: the channel has room for every directory
 	dir.hooks = logHooks{
-		offline: func(err error) { d.takeOffline(dir, err) }, trimmed: dir.trims.add, damaged: d.reportDamage,
-		leave: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
+		offline: func(err error) { d.takeOffline(dir, err) }, trimmed: dir.trims.add, corrupt: d.reportCorruption,
+		leaveJournal: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
 	}
 	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.journal.wakePreparer, dir.journal.wakeRetirer = make(chan struct{}, 1), make(chan struct{}, 1)
-	dir.watch.hurried, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
+	dir.watch.lowOnSpace, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
 	dir.journal.erasures = make(chan chan struct{})
 	dir.retained.wake, dir.retained.loaded = make(chan struct{}, 1), make(chan struct{})
 	dir.retained.mu.byTopic = map[uuid.UUID][]*RetainedLog{}
@@ -111,7 +111,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.syncs.backlogs.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.syncs.flushes.wake = make(chan struct{}, 1)
 	dir.trims.wake, dir.scrubs.wake = make(chan struct{}, 1), make(chan struct{}, 1)
-	dir.reaper.wake, dir.compacted.wake = make(chan struct{}, 1), make(chan struct{}, 1)
+	dir.deletions.wake, dir.compacted.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	return dir
 }
 

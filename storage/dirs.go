@@ -26,13 +26,13 @@ import (
 // OpenAll for the partitions that the cluster has assigned, Run, and Close.
 type Dirs struct {
 	env
-	cache   *commitlog.FileCache
-	configs commitlog.ConfigPool
-	cleaner cleaner
-	mover   mover
-	owed    owedMarks
+	cache        *commitlog.FileCache
+	configs      commitlog.ConfigPool
+	cleaner      cleaner
+	mover        mover
+	pendingMarks pendingMarks
 
-	confirmed     atomic.Bool                   // ConfirmStart was called
+	confirmed     atomic.Bool                   // ConfirmRun was called
 	unaccounted   map[files.TopicPartition]bool // partitions that a checkpoint lists but that have no directory
 	limitsChanged chan struct{}                 // wakes watchDisks after SetLimits
 	failures      chan *directory               // failed directories, for watchDisks to take offline
@@ -46,7 +46,7 @@ type env struct {
 	metrics     *dirsMetrics
 	dirs        []*directory
 	table       slotTable
-	pages       *pageWindow
+	pageCache   *pageCacheLimiter
 }
 
 // FoundLog is a partition's directory that was there at start.
@@ -65,7 +65,7 @@ type DirInfo struct {
 	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system, in which retained logs count as free; -1 when unknown
 	StrayBytes    int64  // the bytes that stray logs take
-	Lacks         int64  // the bytes that must be freed before producers can write
+	BytesToFree   int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
 	Cordoned      bool   // it gets no new logs; only Describe sets this
 	Logs          []LogInfo
@@ -109,13 +109,13 @@ func newDirs(o DirsOptions) *Dirs {
 		failures:      make(chan *directory, len(o.Paths)),
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
-	d.owed.of = map[replicaID]mark.Causes{}
+	d.pendingMarks.byReplica = map[replicaID]mark.Causes{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
-	d.mover.limiter = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
-	d.pages = newPageWindow(&d.env)
+	d.mover.limiter = pace.Limiter{Clock: o.Mono, Slack: minMoveSleep}
+	d.pageCache = newPageCacheLimiter(&d.env)
 	d.storeLimits(o.DirsLimits)
 	d.cleaner = cleaner{env: &d.env, wake: make(chan struct{}, 1)}
-	d.cleaner.limiter = pace.Pacer{Clock: o.Mono, Slack: time.Millisecond}
+	d.cleaner.limiter = pace.Limiter{Clock: o.Mono, Slack: time.Millisecond}
 	d.cleaner.configure(o.Cleaner.withDefaults())
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
@@ -123,8 +123,8 @@ func newDirs(o DirsOptions) *Dirs {
 	return d
 }
 
-// Found lists the partitions that were on disk at start and are not deleted or set aside since, in order.
-func (d *Dirs) Found() []FoundLog {
+// FoundLogs lists the partitions that were on disk at start and are not deleted or set aside since, in order.
+func (d *Dirs) FoundLogs() []FoundLog {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
 	var out []FoundLog
@@ -165,7 +165,7 @@ func (d *Dirs) SetConfig(tp files.TopicPartition, c commitlog.Config) {
 
 // Describe lists the directories and the logs in them, in order.
 func (d *Dirs) Describe() []DirInfo {
-	out := d.Space()
+	out := d.DescribeSpace()
 	for n, dir := range d.dirs {
 		slots, i := d.table.slotsOf(dir), &out[n]
 		i.Cordoned = d.isCordoned(dir)
@@ -185,14 +185,14 @@ func (d *Dirs) Describe() []DirInfo {
 	return out
 }
 
-// Space lists the log directories with their disk space, like Describe but without their logs.
-func (d *Dirs) Space() []DirInfo {
+// DescribeSpace lists the log directories with their disk space, like Describe but without their logs.
+func (d *Dirs) DescribeSpace() []DirInfo {
 	out := make([]DirInfo, len(d.dirs))
 	for i, dir := range d.dirs {
 		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
 		out[i] = DirInfo{
 			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.usable(),
-			StrayBytes: strays, Device: dir.device, Lacks: max(0, -dir.watch.space.Budget()),
+			StrayBytes: strays, Device: dir.device, BytesToFree: max(0, -dir.watch.space.ProducerBudget()),
 			Reserve: dir.limits.Load().Reserve.bytesFor(max(0, dir.total.Load())),
 		}
 	}
@@ -213,7 +213,7 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 	if dir.offlineHandled.Swap(true) {
 		return
 	}
-	dir.markFailed()
+	dir.recordFailure()
 	err = dir.offline()
 	logs := d.table.logsOf(dir)
 	var lost []files.TopicPartition
@@ -246,7 +246,7 @@ func (d *Dirs) Run(ctx context.Context) error {
 	wg.Go(func() { d.watchDisks(ctx) })
 	wg.Go(func() { d.cleaner.run(ctx) })
 	wg.Go(func() { d.mover.run(ctx) })
-	wg.Go(func() { d.pages.run(ctx) })
+	wg.Go(func() { d.pageCache.run(ctx) })
 	wg.Wait()
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 )
 
 func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	for i := range int32(6) {
 		r.log(d, files.TopicPartition{Topic: "t", Partition: i}, 1)
@@ -44,7 +44,7 @@ func TestNewLogsGoWhereTheFewestAre(t *testing.T) {
 
 // A fresh directory: what is written, and that each step is durable before the next one counts on it.
 func TestFirstStartIsDurableStepByStep(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	want := []string{
 		"mkdir /d", "syncdir /",
@@ -70,7 +70,7 @@ func TestFirstStartIsDurableStepByStep(t *testing.T) {
 }
 
 func TestCleanStopIsNotRecoveredAndNotEvenOpened(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 100)
@@ -79,7 +79,7 @@ func TestCleanStopIsNotRecoveredAndNotEvenOpened(t *testing.T) {
 	for range 2 { // a run that does not touch the log keeps what is known
 		d = r.start()
 		want := []FoundLog{{orders, r.id(1), "/d", 0, 100}}
-		if d := cmp.Diff(want, d.Found()); d != "" {
+		if d := cmp.Diff(want, d.FoundLogs()); d != "" {
 			t.Error(d)
 		}
 		r.f.Record(vfs.Open, vfs.Read)
@@ -95,19 +95,19 @@ func TestCleanStopIsNotRecoveredAndNotEvenOpened(t *testing.T) {
 	d = r.start()
 	r.close(d) // opens nothing
 	d = r.start()
-	r.ends(r.log(d, orders, 1), 0, 100)
+	r.expectOffsets(r.log(d, orders, 1), 0, 100)
 }
 
 func TestKilledProcessIsRecovered(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 100)
 	r.kill()
 	d = r.start()
-	if f := d.Found(); len(f) != 1 || f[0].End != -1 || f[0].TopicID != r.id(1) {
+	if f := d.FoundLogs(); len(f) != 1 || f[0].End != -1 || f[0].TopicID != r.id(1) {
 		t.Errorf("%+v", f)
 	}
-	r.ends(r.log(d, orders, 1), 0, 100)
+	r.expectOffsets(r.log(d, orders, 1), 0, 100)
 }
 
 // A marker that outlives its removal (the removal was not on disk) must not declare the next crash clean.
@@ -116,14 +116,14 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 	for n := 1; ; n++ {
 		done := false
 		for seed := range uint64(8) {
-			r := newRig(t, seed)
+			r := newTestHost(t, seed)
 			d := r.start()
 			l := r.log(d, orders, 1)
 			r.fill(l, 40)
 			r.close(d)
 
 			r.f = vfs.NewFaulty(r.disk)
-			r.f.CrashAt(n, vfs.Changes()...)
+			r.f.CrashAt(n, vfs.MutatingKinds()...)
 			r.o.FS = r.f
 			d, err := OpenDirs(r.o)
 			if err == nil {
@@ -137,14 +137,14 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 				want = 70
 			}
 			done = !r.f.Crashed()
-			r.cut()
+			r.powerLoss()
 
 			d = r.start()
 			l = r.log(d, orders, 1)
 			if l.End() < want {
 				t.Fatalf("crash at %d, seed %d: log ends at %d of %d", n, seed, l.End(), want)
 			}
-			r.ends(l, 0, l.End())
+			r.expectOffsets(l, 0, l.End())
 			r.close(d)
 		}
 		if done {
@@ -155,7 +155,7 @@ func TestStaleMarkerAfterAPowerCutDoesNotCount(t *testing.T) {
 
 // The marker names the run: one that was put back (a restored file) is of another.
 func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	r.fill(r.log(d, orders, 1), 10)
 	r.close(d)
@@ -172,21 +172,21 @@ func TestMarkerOfAnotherRunDoesNotCount(t *testing.T) {
 		}
 	}
 	d = r.start()
-	r.ends(r.log(d, orders, 1), 0, 20)
+	r.expectOffsets(r.log(d, orders, 1), 0, 20)
 }
 
 // Kafka does not know Karst's marker and leaves it where it is; what it rewrites beside it tells that it ran.
 func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
-	for _, change := range []func(r *rig) error{
-		func(r *rig) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
-		func(r *rig) error {
+	for _, change := range []func(r *testHost) error{
+		func(r *testHost) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
+		func(r *testHost) error {
 			return vfs.WriteAtomic(r.disk, "/d/"+dirstate.KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
-		func(r *rig) error {
+		func(r *testHost) error {
 			return vfs.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
 		},
 	} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		r.close(d)
@@ -194,10 +194,10 @@ func TestMarkerDoesNotCountAfterKafkaRan(t *testing.T) {
 			t.Fatal(err)
 		}
 		d = r.start()
-		if f := d.Found(); f[0].End != -1 {
+		if f := d.FoundLogs(); f[0].End != -1 {
 			t.Errorf("end %d is taken from the marker", f[0].End)
 		}
-		r.ends(r.log(d, orders, 1), 0, 10)
+		r.expectOffsets(r.log(d, orders, 1), 0, 10)
 		r.close(d)
 	}
 }
@@ -213,7 +213,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		for _, file := range names {
 			for bit := 0; ; bit += 3 + bit%8 {
-				r := newRig(t, uint64(bit))
+				r := newTestHost(t, uint64(bit))
 				d := r.start()
 				id, err := uuid.New(r.o.Rand)
 				if err != nil {
@@ -238,7 +238,7 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 						}
 					}
 					r.fill(l, 10) // not synced
-					r.cut()
+					r.powerLoss()
 				}
 				path := join("/d", file)
 				if !r.exists(path) || bit >= 8*r.size(path) {
@@ -261,15 +261,15 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 }
 
 func TestForeignDirectoriesAreRefused(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.close(r.start())
 	var foreign *ForeignDirError
 	r.o.ClusterID = "other"
-	if _, err := r.tryStart(); !errors.As(err, &foreign) || foreign.What != "cluster" || foreign.Got != "c" {
+	if _, err := r.tryStart(); !errors.As(err, &foreign) || foreign.Kind != "cluster" || foreign.Got != "c" {
 		t.Errorf("other cluster: %v", err)
 	}
 	r.o.ClusterID, r.o.NodeID = "c", 2
-	if _, err := r.tryStart(); !errors.As(err, &foreign) || foreign.What != "node" {
+	if _, err := r.tryStart(); !errors.As(err, &foreign) || foreign.Kind != "node" {
 		t.Errorf("other node: %v", err)
 	}
 	r.o.NodeID = 1
@@ -277,7 +277,7 @@ func TestForeignDirectoriesAreRefused(t *testing.T) {
 }
 
 func TestSecondProcessIsRefused(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	if _, err := r.tryStart(); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("second process: %v", err)
@@ -287,7 +287,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 }
 
 func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	r.log(d, orders, 1)
 	r.log(d, clicks, 2)
@@ -295,7 +295,7 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 	if err := errors.Join(r.disk.RemoveAll("/b"), r.disk.MkdirAll("/b/lost+found", 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	r.o.Existing = true
+	r.o.HasRunBefore = true
 	r.o.Paths = []string{"/a", "/b", "/new"}
 	d = r.start()
 	if d := cmp.Diff([]string{"/b"}, d.Offline()); d != "" {
@@ -329,17 +329,17 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 	if _, err := r.tryStart(); !errors.As(err, &empty) {
 		t.Errorf("only the empty one: %v", err)
 	}
-	if err := vfs.WriteAtomic(r.disk, "/b/"+newFile, nil); err != nil { // replaced on purpose
+	if err := vfs.WriteAtomic(r.disk, "/b/"+newDiskFile, nil); err != nil { // replaced on purpose
 		t.Fatal(err)
 	}
 	r.close(r.start())
-	if r.exists("/b/" + newFile) {
+	if r.exists("/b/" + newDiskFile) {
 		t.Error("the next empty disk would be taken as new, too")
 	}
 }
 
 func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	if err := r.disk.MkdirAll("/d/orders-0", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -349,7 +349,7 @@ func TestDirectoryWithPartitionsButWithoutOwnerIsNotTouched(t *testing.T) {
 }
 
 func TestCopiedDirectoryIsOffline(t *testing.T) {
-	r := newRig(t, 1, "/a")
+	r := newTestHost(t, 1, "/a")
 	r.close(r.start())
 	if err := errors.Join(r.disk.MkdirAll("/b", 0o755),
 		vfs.WriteAtomic(r.disk, "/b/meta.properties", []byte(fixture.ReadFile(t, r.disk, "/a/meta.properties")))); err != nil {
@@ -364,7 +364,7 @@ func TestCopiedDirectoryIsOffline(t *testing.T) {
 }
 
 func TestOneUnusableDirectoryLeavesTheOthers(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	r.close(r.start())
 	for n := 1; ; n++ {
 		r.f = vfs.NewFaulty(r.disk)
@@ -387,7 +387,7 @@ func TestOneUnusableDirectoryLeavesTheOthers(t *testing.T) {
 		if offline := d.Offline(); hit && !cmp.Equal(offline, []string{"/b"}) {
 			t.Fatalf("operation %d in /b fails: offline %v", n, offline)
 		}
-		r.f.Heal()
+		r.f.ClearFaults()
 		r.close(d)
 		if !hit {
 			return

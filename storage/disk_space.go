@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// measureSpace reads the disk's free space, by which commitlog.Space admits writes.
+// measureSpace reads the disk's free space, by which commitlog.DiskSpace admits writes.
 func (dir *directory) measureSpace() {
 	// Read the size of the stray logs before the free space. A stray log that is deleted in between
 	// then still counts until its space shows as free.
@@ -30,17 +30,17 @@ func (dir *directory) measureSpace() {
 	dir.strayBytes.Store(strays)
 	reserve := dir.limits.Load().Reserve.bytesFor(total)
 	dir.watch.space.Set(total, free, reserve)
-	dir.updateBallast(free, dir.watch.space.Budget())
-	if dir.watch.space.Tight() {
-		dir.reaper.hurry()
+	dir.updateBallast(free, dir.watch.space.ProducerBudget())
+	if dir.watch.space.NearlyFull() {
+		dir.deletions.skipDelays()
 	}
 	if dir.isFilling(total, free) {
 		tick.Wake(dir.retained.wake)
 	}
 	now := dir.o.Mono()
-	dir.watch.space.Passed(now.Sub(dir.measuredAt))
+	dir.watch.space.DecayWriteRate(now.Sub(dir.measuredAt))
 	dir.measuredAt = now
-	dir.watch.wakeIfHurried()
+	dir.watch.wakeIfLowOnSpace()
 	if full := dir.watch.space.Full(); full != dir.loggedFull {
 		dir.loggedFull = full
 		msg := "free disk space is above karst.disk.reserve again; produce requests are accepted"
@@ -56,36 +56,36 @@ func (dir *directory) measureSpace() {
 // which a fast disk could write the bytes that are left above its reserve.
 func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
-	left := time.Duration(float64(max(0, dir.watch.space.Budget())) / fastest * float64(time.Second) / 2)
+	left := time.Duration(float64(max(0, dir.watch.space.ProducerBudget())) / fastest * float64(time.Second) / 2)
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 
-// ballastFile is a file that only occupies disk space (DirsOptions.Ballast). It is deleted when the
+// ballastFile is a file that only occupies disk space (DirsOptions.BallastBytes). It is deleted when the
 // disk is full, so that checkpoints and the metadata log can still be written.
 const ballastFile = "karst.ballast"
 
 // updateBallast creates or deletes the spare file (ballastFile) according to the free space. Only
 // measureSpace calls it.
 func (dir *directory) updateBallast(free, room int64) {
-	size := dir.o.Ballast
+	size := dir.o.BallastBytes
 	switch {
 	case size <= 0 || dir.offline() != nil:
-	case dir.ballasted.Load() && free < size/2:
+	case dir.hasBallast.Load() && free < size/2:
 		dir.dropBallast()
-	case !dir.ballasted.Load() && room > 4*size:
+	case !dir.hasBallast.Load() && room > 4*size:
 		err := dir.makeBallast(size)
 		if err != nil && !dir.loggedNoBallast {
 			dir.o.Logger.Warn("cannot create the ballast file, which reserves disk space for emergencies",
 				"dir", dir.path, "err", err)
 		}
 		dir.loggedNoBallast = err != nil
-		dir.ballasted.Store(err == nil)
+		dir.hasBallast.Store(err == nil)
 	}
 }
 
 // dropBallast deletes the spare file (ballastFile) and reports whether that freed space.
 func (dir *directory) dropBallast() bool {
-	if !dir.ballasted.Swap(false) {
+	if !dir.hasBallast.Swap(false) {
 		return false
 	}
 	err := dir.fs.Remove(filepath.Join(dir.path, ballastFile))
@@ -93,9 +93,9 @@ func (dir *directory) dropBallast() bool {
 	return err == nil
 }
 
-// MakeRoom deletes the spare file karst.ballast in the log directories whose disk is almost full.
+// DeleteBallastIfFull deletes the spare file karst.ballast in the log directories whose disk is almost full.
 // Call it before any other write at startup, so that a broker can restart on a full disk.
-func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
+func DeleteBallastIfFull(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	for _, path := range paths {
 		name := filepath.Join(path, ballastFile)
 		i, err := fsys.Stat(name)
@@ -117,7 +117,7 @@ func (dir *directory) makeBallast(size int64) error {
 	}
 	have, err := f.Size()
 	if err == nil && have != size {
-		if err = f.Reserve(0, size); err == nil {
+		if err = f.Preallocate(0, size); err == nil {
 			err = f.Truncate(size)
 		} else if errors.Is(err, errors.ErrUnsupported) { // no fallocate: ext2, NFS before 4.2
 			_, err = f.WriteAt(make([]byte, size), 0)

@@ -24,9 +24,9 @@ func writeSteadily(logs []*commitlog.Log, bytes int) error {
 }
 
 // onSmallDisk runs a test with n logs on a disk of 4 MiB, where no periodic work comes in time.
-func onSmallDisk(t *testing.T, n int32, c commitlog.Config, test func(*rig, *Dirs, []*commitlog.Log)) {
+func onSmallDisk(t *testing.T, n int32, c commitlog.Config, test func(*testHost, *Dirs, []*commitlog.Log)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.disk.SetCapacity(4 << 20)
 		r.o.Cleaner, r.o.RetentionInterval = CleanerOptions{Threads: 1, Backoff: time.Hour}, time.Hour
 		c.FileDeleteDelay = time.Hour
@@ -52,9 +52,9 @@ func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
 		"retention.bytes": {3, commitlog.Config{Delete: true, RetentionBytes: 100_000, RetentionAge: -1}, false},
 		"retention.ms":    {3, commitlog.Config{Delete: true, RetentionBytes: -1, RetentionAge: time.Minute}, false},
 		"lag":             {20, commitlog.Config{Compact: true, MinCompactionLag: time.Hour}, true},
-		"hold":            {20, commitlog.Config{Compact: true, Hold: true}, true},
+		"hold":            {20, commitlog.Config{Compact: true, SuspendCleanup: true}, true},
 	} {
-		onSmallDisk(t, c.logs, c.set, func(_ *rig, _ *Dirs, logs []*commitlog.Log) {
+		onSmallDisk(t, c.logs, c.set, func(_ *testHost, _ *Dirs, logs []*commitlog.Log) {
 			if err := writeSteadily(logs, 6<<20); (err != nil) != c.keeps {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -67,7 +67,7 @@ func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
 }
 
 func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
-	onSmallDisk(t, 3, commitlog.DefaultConfig(), func(r *rig, _ *Dirs, logs []*commitlog.Log) {
+	onSmallDisk(t, 3, commitlog.DefaultConfig(), func(r *testHost, _ *Dirs, logs []*commitlog.Log) {
 		logs[1].SetConfig(commitlog.Config{Delete: true, RetentionBytes: -1, RetentionAge: time.Millisecond})
 		logs[2].SetConfig(commitlog.Config{Compact: true, MinDirtyRatio: 0.5})
 		r.must(writeSteadily(logs[:1], 3400<<10)) // 83 %
@@ -87,7 +87,7 @@ func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
 }
 
 func TestGroupsOutlastAFullDisk(t *testing.T) {
-	onSmallDisk(t, 2, commitlog.DefaultConfig(), func(r *rig, d *Dirs, logs []*commitlog.Log) {
+	onSmallDisk(t, 2, commitlog.DefaultConfig(), func(r *testHost, d *Dirs, logs []*commitlog.Log) {
 		logs[1].SetConfig(commitlog.Config{Compact: true, Internal: true, MinDirtyRatio: 0.5})
 		if writeSteadily(logs[:1], 5<<20) == nil {
 			r.t.Fatal("the disk is not full")
@@ -95,6 +95,6 @@ func TestGroupsOutlastAFullDisk(t *testing.T) {
 		r.must(writeSteadily(logs[1:], 2<<20)) // ten times the reserve
 		r.must(d.Delete(logs[0].TopicPartition()))
 		after(3 * time.Second)
-		r.must(logs[1].Unwritable())
+		r.must(logs[1].CheckWritable())
 	})
 }

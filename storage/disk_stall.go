@@ -56,14 +56,14 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 }
 
 // updateStall begins or ends the stall of a directory. A directory is stalled once a file operation
-// has run for longer than DirsLimits.Stall. Its logs then refuse new writes at once, which would
+// has run for longer than DirsLimits.StallTimeout. Its logs then refuse new writes at once, which would
 // otherwise queue behind the hung one. The stall ends when no running operation is older than a
 // quarter of that limit.
 //
 // A stall does not take the directory offline, because the disk may answer again. Its logs stay
 // open: a write that returns late must not land in a file that was reopened meanwhile.
 func (dir *directory) updateStall(clock *runClock) {
-	w, limit := dir.watch, dir.limits.Load().Stall
+	w, limit := dir.watch, dir.limits.Load().StallTimeout
 	age := w.oldestOpAge()
 	overdue := clock.capAtLastPause(age) > limit && limit > 0
 	switch stalled := w.stalled.Load() != nil; {
@@ -84,7 +84,7 @@ func (d *Dirs) nextStallCheck() time.Duration {
 	if slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.watch.stalled.Load() != nil }) {
 		return stallPoll
 	}
-	if stall := d.limits.Load().Stall; stall > 0 {
+	if stall := d.limits.Load().StallTimeout; stall > 0 {
 		return max(stall/4, time.Millisecond)
 	}
 	return never
@@ -100,7 +100,7 @@ func (dir *directory) awaitUnlessStalled(ended <-chan struct{}) bool {
 			return true
 		case <-clock.after(stallPoll):
 		}
-		if stall := dir.limits.Load().Stall; stall > 0 && clock.capAtLastPause(dir.watch.oldestOpOrFSSyncAge()) > stall {
+		if stall := dir.limits.Load().StallTimeout; stall > 0 && clock.capAtLastPause(dir.watch.oldestOpOrFSSyncAge()) > stall {
 			dir.watch.fail(&files.StallError{Dir: dir.path, After: stall})
 		}
 		if dir.offline() != nil && dir.watch.oldestOpOrFSSyncAge() > stallPoll {

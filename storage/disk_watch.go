@@ -44,14 +44,14 @@ type diskWatch struct {
 	unmeasured atomic.Int32                     // number of running operations that found no free entry
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
-	space    commitlog.Space
-	hurried  chan struct{} // wakes runRetention
-	retained *retainedList
+	space      commitlog.DiskSpace
+	lowOnSpace chan struct{} // wakes runRetention
+	retained   *retainedList
 }
 
-func (w *diskWatch) wakeIfHurried() {
-	if w.space.Hurried() {
-		tick.Wake(w.hurried)
+func (w *diskWatch) wakeIfLowOnSpace() {
+	if w.space.RunningOut() {
+		tick.Wake(w.lowOnSpace)
 	}
 }
 
@@ -316,7 +316,7 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) recordWrite(n int, err error) error {
 	if !f.overwrites {
-		f.w.space.Wrote(n)
+		f.w.space.RecordWrite(n)
 	}
 	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
@@ -324,11 +324,11 @@ func (f *watchedFile) recordWrite(n int, err error) error {
 		f.w.retained.mustEvict.Store(true)
 	}
 	if f.slot != nil {
-		f.w.wakeIfHurried() // a small disk can fill between two measurements
-		f.w.retained.wakeIfTight(&f.w.space)
-		f.slot.wrote.Add(int64(n))
+		f.w.wakeIfLowOnSpace() // a small disk can fill between two measurements
+		f.w.retained.wakeIfNearlyFull(&f.w.space)
+		f.slot.unsyncedSegmentBytes.Add(int64(n))
 		f.slot.markDirty()
-		f.slot.dir.preallocator.noteGrowth(f.slot, int64(n))
+		f.slot.dir.preallocator.recordGrowth(f.slot, int64(n))
 	}
 	return f.w.failOnDiskFault(err)
 }
@@ -354,8 +354,8 @@ func (f *watchedFile) sync(do func() error) error {
 	return err
 }
 
-func (f *watchedFile) Reserve(off, n int64) error {
-	return f.w.timed(func() error { return f.File.Reserve(off, n) })
+func (f *watchedFile) Preallocate(off, n int64) error {
+	return f.w.timed(func() error { return f.File.Preallocate(off, n) })
 }
 
 func (f *watchedFile) Truncate(size int64) error {

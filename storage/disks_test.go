@@ -19,15 +19,15 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// logged collects the log lines of the rig's processes. Read it only while they are idle.
-func (r *rig) logged() *bytes.Buffer {
+// captureLogs collects the log lines of the rig's processes. Read it only while they are idle.
+func (r *testHost) captureLogs() *bytes.Buffer {
 	var b bytes.Buffer
 	r.o.Logger = slog.New(slog.NewTextHandler(&b, nil))
 	return &b
 }
 
 // startOn starts a process on another view of the disk.
-func (r *rig) startOn(fsys vfs.FS) *Dirs {
+func (r *testHost) startOn(fsys vfs.FS) *Dirs {
 	r.t.Helper()
 	r.o.FS = fsys
 	d, err := OpenDirs(r.o)
@@ -46,8 +46,8 @@ func failingAll(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
 
 func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.Stall = 2 * time.Second
+		r := newTestHost(t, 1)
+		r.o.StallTimeout = 2 * time.Second
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.log(d, clicks, 2)
@@ -63,7 +63,7 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		_, appended := l.Append(nil, commitlog.AppendOptions{Now: time.Now(), Guard: &guard})
 		_, marked := l.Append(nil, commitlog.AppendOptions{Now: time.Now(), Marker: true, Guard: &guard})
 		for i, err := range []error{
-			l.Unwritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err, guarded, appended, marked,
+			l.CheckWritable(), fill(l, 1), l.TruncateTo(fixture.AnyEpoch, 0), created, reopened, d.Problems()[0].Err, guarded, appended, marked,
 		} {
 			if !errors.As(err, new(*files.StallError)) {
 				t.Errorf("call %d during the stall: %v", i, err)
@@ -75,19 +75,19 @@ func TestStallEndsWhenTheDiskAnswers(t *testing.T) {
 		if len(d.Problems()) > 0 || r.exists("/d/clicks-3") {
 			t.Errorf("after the stall: %v, %v", d.Problems(), r.names("/d"))
 		}
-		r.must(l.Unwritable(), fill(l, 1))
+		r.must(l.CheckWritable(), fill(l, 1))
 		after(time.Second)
 		stop()
-		r.cut()
-		r.ends(r.log(r.start(), orders, 1), 0, 2)
+		r.powerLoss()
+		r.expectOffsets(r.log(r.start(), orders, 1), 0, 2)
 	})
 }
 
 func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		var paused atomic.Int64
-		r.o.Stall, r.o.Mono = 10*time.Second, func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
+		r.o.StallTimeout, r.o.Mono = 10*time.Second, func() time.Time { return time.Now().Add(time.Duration(paused.Load())) }
 		d := r.start()
 		l := r.log(d, orders, 1)
 		defer r.run(d)()
@@ -98,9 +98,9 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 		after(time.Second)
 		paused.Store(int64(time.Minute))
 		after(8 * time.Second)
-		r.must(l.Unwritable())
+		r.must(l.CheckWritable())
 		after(8 * time.Second)
-		if l.Unwritable() == nil {
+		if l.CheckWritable() == nil {
 			t.Error("a disk that still hangs is not stalled")
 		}
 	})
@@ -109,13 +109,13 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 	for _, names := range []bool{true, false} { // whether its files can
 		for _, suffix := range []string{files.SuffixDelete, files.SuffixStray} {
-			r := newRig(t, 1)
-			d, _ := r.written()
+			r := newTestHost(t, 1)
+			d, _ := r.startWithRecords()
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 				if !names && op.Kind == vfs.Rename && op.Path == segmentPath(23) {
 					return &vfs.Fault{Err: syscall.EXDEV}
 				}
-				return vfs.Overlay(r.disk)(op)
+				return vfs.FailDirRenames(r.disk)(op)
 			})
 			r.must(d.remove(orders, suffix))
 			if suffix == files.SuffixStray {
@@ -124,7 +124,7 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 				}
 			}
 			if names || suffix == files.SuffixDelete {
-				r.ends(r.log(d, orders, 2), 0, 0)
+				r.expectOffsets(r.log(d, orders, 2), 0, 0)
 			} else if _, err := d.Open(orders, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "from an earlier log") {
 				t.Errorf("a new topic in the place of a stray: %v", err)
 			}
@@ -133,33 +133,33 @@ func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 }
 
 func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.disk.IgnoreCase()
-	d, _ := r.written()
+	d, _ := r.startWithRecords()
 	upper := files.TopicPartition{Topic: "Orders", Partition: 0}
 	if _, err := d.Open(upper, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 would share a directory") {
 		t.Fatalf("open: %v", err)
 	}
 	r.must(d.Delete(upper), d.Close())
-	_, l := r.restartSound()
-	r.ends(l, 0, 80)
+	_, l := r.restartIntact()
+	r.expectOffsets(l, 0, 80)
 }
 
 func TestFailedCreationCanBeRepeated(t *testing.T) {
 	for n := 1; ; n++ {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write, vfs.Rename)
 		if _, err := d.Open(orders, r.id(1), small()); err == nil {
 			return
 		}
-		r.ends(r.log(d, orders, 1), 0, 0)
+		r.expectOffsets(r.log(d, orders, 1), 0, 0)
 	}
 }
 
 func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
-	r := newRig(t, 1)
-	d, l := r.written()
+	r := newTestHost(t, 1)
+	d, l := r.startWithRecords()
 	r.fill(l, 1)
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if op.Kind == vfs.Write { // the indexes get through
@@ -167,7 +167,7 @@ func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
 		}
 		return vfs.ReadOnly(op)
 	})
-	d.dirs[0].syncs.syncMany(d.table.slotsOf(d.dirs[0]))
+	d.dirs[0].syncs.syncShared(d.table.slotsOf(d.dirs[0]))
 	if l.SyncedEnd() != 80 || len(d.Offline()) != 1 {
 		t.Errorf("synced to %d, %v", l.SyncedEnd(), d.Problems())
 	}
@@ -178,7 +178,7 @@ type sizelessFS struct{ vfs.FS }
 func (sizelessFS) Space(string) (total, free int64, err error) { return 0, 0, nil }
 
 func TestDiskWithoutASizeIsNotFull(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.startOn(sizelessFS{r.disk})
 	r.fill(r.log(d, orders, 1), 200)
 	if info := d.Describe()[0]; info.Total != -1 || info.Usable != -1 {
@@ -192,10 +192,10 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 		err      error
 		warnings int
 		ballast  bool
-	}{{vfs.Reserve, syscall.EOPNOTSUPP, 0, true}, {vfs.Reserve, syscall.EDQUOT, 1, false}, {vfs.SyncDir, syscall.EINVAL, 1, true}} {
-		r := newRig(t, 1)
-		r.o.Ballast = 1 << 16
-		lines, f := r.logged(), vfs.NewFaulty(r.disk)
+	}{{vfs.Preallocate, syscall.EOPNOTSUPP, 0, true}, {vfs.Preallocate, syscall.EDQUOT, 1, false}, {vfs.SyncDir, syscall.EINVAL, 1, true}} {
+		r := newTestHost(t, 1)
+		r.o.BallastBytes = 1 << 16
+		lines, f := r.captureLogs(), vfs.NewFaulty(r.disk)
 		f.SetHook(failingAll(c.kind, c.err))
 		d := r.startOn(f)
 		r.fill(r.log(d, orders, 1), 50)
@@ -209,8 +209,8 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 
 func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 	for _, cause := range []error{syscall.EBADMSG, syscall.ENOTCONN} {
-		r := newRig(t, 1)
-		d, l := r.written()
+		r := newTestHost(t, 1)
+		d, l := r.startWithRecords()
 		r.f.SetHook(failingAll(vfs.Write, cause))
 		if fill(l, 1) == nil || len(d.Offline()) != 1 {
 			t.Errorf("%v: %v", cause, d.Problems())
@@ -221,11 +221,11 @@ func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 func TestRepeatedReadsFindDamage(t *testing.T) {
 	const recheckAfter, recheckInterval = 8, time.Second
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
-		r := newRig(t, 1)
-		var found []commitlog.Damage
+		r := newTestHost(t, 1)
+		var found []commitlog.Corruption
 		now := fixture.T0
-		r.o.Wall, r.o.OnDamaged = func() time.Time { return now }, func(_ *commitlog.Log, d commitlog.Damage) { found = append(found, d) }
-		_, l := r.written()
+		r.o.Wall, r.o.OnCorruption = func() time.Time { return now }, func(_ *commitlog.Log, d commitlog.Corruption) { found = append(found, d) }
+		_, l := r.startWithRecords()
 		read := func(times int) {
 			for range times {
 				s, err := l.Read(commitlog.ReadOptions{From: 23, Before: math.MaxInt64, MaxBytes: 1 << 20})
@@ -242,21 +242,21 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 		r.xor(segmentPath(23), c.pos, 1)
 		now = now.Add(recheckInterval)
 		read(c.reads)
-		if len(found) != 1 || found[0].From != 23 || l.Damaged() == nil {
+		if len(found) != 1 || found[0].From != 23 || l.KnownCorruption() == nil {
 			t.Errorf("%s: %+v", name, found)
 		}
 	}
 }
 
 func TestMovedLogKeepsItsGapMarks(t *testing.T) {
-	r := newRig(t, 1, "/e", "/d")
-	d, l := r.written()
+	r := newTestHost(t, 1, "/e", "/d")
+	d, l := r.startWithRecords()
 	_, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil
 		}
-		return vfs.Overlay(r.disk)(op)
+		return vfs.FailDirRenames(r.disk)(op)
 	})
 	r.must(err, d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]}))
 	r.kill()

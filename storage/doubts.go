@@ -20,71 +20,71 @@ import (
 
 // recordPossibleLoss durably stores a reason to suspect that this log directory has lost records.
 func (dir *directory) recordPossibleLoss(reason string) error {
-	return dir.doubts.Add(dir.fs, dir.path, reason)
+	return dir.suspectedLosses.Add(dir.fs, dir.path, reason)
 }
 
-// markTimeout limits the wait for the file that marks a log directory as failed to be written,
+// failureMarkerTimeout limits the wait for the file that marks a log directory as failed to be written,
 // because its disk may hang.
-const markTimeout = time.Second
+const failureMarkerTimeout = time.Second
 
-// failureMarkPaths returns the paths of the empty files that mark this log directory as failed.
-func (dir *directory) failureMarkPaths() []string {
-	own := filepath.Join(dir.path, dirstate.FailureMark(dir.id))
+// failureMarkerPaths returns the paths of the empty files that mark this log directory as failed.
+func (dir *directory) failureMarkerPaths() []string {
+	own := filepath.Join(dir.path, dirstate.FailureMarkerName(dir.id))
 	if dir.o.DataDir == "" {
 		return []string{own}
 	}
-	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMark(dir.id)), own}
+	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMarkerName(dir.id)), own}
 }
 
-// markFailed writes the empty files that mark this log directory as failed in this run. It does so
+// recordFailure writes the empty files that mark this log directory as failed in this run. It does so
 // only once.
-func (dir *directory) markFailed() {
+func (dir *directory) recordFailure() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
 	}
-	dir.writeFailureMarks()
+	dir.writeFailureMarkers()
 }
 
-func (dir *directory) writeFailureMarks() {
-	dir.markOnce.Do(func() {
+func (dir *directory) writeFailureMarkers() {
+	dir.failureMarkerOnce.Do(func() {
 		done := make(chan struct{})
 		go func() { // this goroutine ends when the disk answers
 			defer close(done)
-			for _, path := range dir.failureMarkPaths() {
+			for _, path := range dir.failureMarkerPaths() {
 				if err := files.WriteUnsynced(dir.o.FS, path, nil); err != nil {
 					dir.o.Logger.Warn("cannot record the log directory's failure on disk; the next startup may not "+
 						"detect lost records", "dir", dir.path, "err", err)
 				}
 			}
 		}()
-		tick.Sleep(done, markTimeout)
+		tick.Sleep(done, failureMarkerTimeout)
 	})
 }
 
-// hasFailureMarkInDataDir reports whether the node's data directory holds the file that marks this
+// hasFailureMarkerInDataDir reports whether the node's data directory holds the file that marks this
 // log directory as failed.
-func (dir *directory) hasFailureMarkInDataDir() bool {
+func (dir *directory) hasFailureMarkerInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
 	}
-	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, dirstate.FailureMark(dir.id)))
+	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, dirstate.FailureMarkerName(dir.id)))
 	return err == nil
 }
 
 // recordLastRun stores whether the logs may have lost records because of how the last run ended, in
 // karst.doubts and in the manifest. It must run before this run overwrites the evidence.
 func (dir *directory) recordLastRun(last *dirstate.State) error {
-	err := dir.doubts.Load(dir.fs, dir.path)
-	if err == nil && last.Failed {
+	err := dir.suspectedLosses.Load(dir.fs, dir.path)
+	if err == nil && last.HadIOError {
 		err = dir.recordPossibleLoss(dir.path + " had an I/O error in the last run")
 	}
 	if err != nil {
 		return err
 	}
-	if err := dir.checkpoints.writeManifest(); err != nil || !last.Failed {
+	if err := dir.checkpoints.writeManifest(); err != nil || !last.HadIOError {
 		return files.IgnoreDiskFull(err)
 	}
-	for _, path := range dir.failureMarkPaths() {
+	for _, path := range dir.failureMarkerPaths() {
 		err = errors.Join(err, dir.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
 	}
 	return err
@@ -93,17 +93,17 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 // recordLateRecovery marks a log that may have lost unsynced records, although Start would report a
 // clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
-	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken {
+	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.MayHaveLostUnsynced {
 		return nil
 	}
-	return commitlog.ChangeMarkAtRest(s.dir.fs, s.path(), mark.Mark{Causes: mark.Suspect}.Merge)
+	return commitlog.ChangeMarkOffline(s.dir.fs, s.path(), mark.Mark{Causes: mark.Suspect}.Merge)
 }
 
 // recordOpenFailure stores the failure to open a log as a reason to suspect lost records. If the
 // reason cannot be written, it still counts in this run.
 func (s *slot) recordOpenFailure(err error) {
 	if s.stall() != nil {
-		s.dir.doubts.AddInMemory(err.Error())
+		s.dir.suspectedLosses.AddInMemory(err.Error())
 		return
 	}
 	_ = s.dir.recordPossibleLoss(err.Error())

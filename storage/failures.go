@@ -14,20 +14,20 @@ import (
 // service or, for compaction, when the log is no longer a compacted one.
 type logOwner struct {
 	l    *commitlog.Log
-	part failing.Part
+	part failing.Kind
 }
 
 func (o logOwner) Ended() bool {
 	return o.l.Err() != nil || o.part == failing.Compaction && !o.l.Config().Compact
 }
 
-func logWork(part failing.Part, l *commitlog.Log) failing.Work {
+func logWork(part failing.Kind, l *commitlog.Log) failing.Task {
 	tp := l.TopicPartition()
-	return failing.Work{Part: part, Topic: tp.Topic, Partition: tp.Partition, Owner: logOwner{l, part}}
+	return failing.Task{Kind: part, Topic: tp.Topic, Partition: tp.Partition, Owner: logOwner{l, part}}
 }
 
 // report records the outcome of background work on a log.
-func (e *env) report(part failing.Part, l *commitlog.Log, err error) {
+func (e *env) report(part failing.Kind, l *commitlog.Log, err error) {
 	e.o.Failures.Report(logWork(part, l), err)
 }
 
@@ -35,19 +35,19 @@ func (e *env) report(part failing.Part, l *commitlog.Log, err error) {
 // of disk space or file descriptors is tried again.
 func (e *env) reportSync(l *commitlog.Log, err error) {
 	work := logWork(failing.Syncs, l)
-	work.Grace = failing.Failover
+	work.Grace = failing.FailoverGrace
 	e.o.Failures.Report(work, err)
 }
 
 // reportCheckpoint records the outcome of writing a checkpoint or the manifest.
 func (dir *directory) reportCheckpoint(name string, err error) {
-	dir.o.Failures.Report(failing.Work{Part: failing.Checkpoints, Name: name, Owner: dir}, err)
+	dir.o.Failures.Report(failing.Task{Kind: failing.Checkpoints, Name: name, Owner: dir}, err)
 }
 
 // reportUnlink records the outcome of deleting the files of a removed log.
 func (dir *directory) reportUnlink(path string, err error) {
-	topic := files.PartitionAside(path).Topic // the topic is a separate field, so that ACLs can hide the failure
-	dir.o.Failures.Report(failing.Work{Part: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
+	topic := files.PartitionOfSuffixedDir(path).Topic // the topic is a separate field, so that ACLs can hide the failure
+	dir.o.Failures.Report(failing.Task{Kind: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
 }
 
 // Ended implements failing.Owner.

@@ -18,52 +18,52 @@ import (
 
 // A full XFS, or any file system without free inodes, cannot create even an empty file.
 func TestRetentionOnADiskThatCreatesNoFileIsNoDamage(t *testing.T) {
-	for _, end := range []func(*rig){(*rig).kill, (*rig).cut} {
+	for _, end := range []func(*testHost){(*testHost).kill, (*testHost).powerLoss} {
 		for n, crashed := 1, true; crashed; n++ {
-			r := newRig(t, uint64(n))
-			d, l := r.written()
+			r := newTestHost(t, uint64(n))
+			d, l := r.startWithRecords()
 			r.must(d.checkpointAll(), l.AdvanceStart(46))
 			r.f.SetHook(failingAll(vfs.Create, syscall.ENOSPC))
-			r.f.CrashAt(n, vfs.Changes()...)
+			r.f.CrashAt(n, vfs.MutatingKinds()...)
 			_ = l.ApplyRetention(fixture.T0)
 			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+files.SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
 			end(r)
-			_, l = r.restartSound()
-			r.ends(l, min(46, l.Start()), 80)
+			_, l = r.restartIntact()
+			r.expectOffsets(l, min(46, l.Start()), 80)
 		}
 	}
 }
 
 func TestTruncationLowersACheckpointWhoseSyncWasRefused(t *testing.T) {
-	r := newRig(t, 1)
-	d, l := r.written()
+	r := newTestHost(t, 1)
+	d, l := r.startWithRecords()
 	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
 	if d.dirs[0].checkpoints.write(dirstate.RecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
 	r.must(l.TruncateTo(fixture.AnyEpoch, 30))
 	r.kill()
-	_, l = r.restartSound()
-	r.ends(l, 0, 30)
+	_, l = r.restartIntact()
+	r.expectOffsets(l, 0, 30)
 }
 
 func TestInterruptedMoveIsNoDamage(t *testing.T) {
 	testkit.Slow(t)
 	for _, overlay := range []bool{false, true} {
-		for how, end := range map[string]func(*rig){"kill": (*rig).kill, "power cut": (*rig).cut} {
+		for how, end := range map[string]func(*testHost){"kill": (*testHost).kill, "power cut": (*testHost).powerLoss} {
 			for n, crashed := 1, true; crashed; n++ {
-				r := newRig(t, uint64(n), "/d", "/e")
-				d, l := r.written()
+				r := newTestHost(t, uint64(n), "/d", "/e")
+				d, l := r.startWithRecords()
 				r.must(l.AdvanceStart(23), l.ApplyRetention(fixture.T0), d.checkpointAll())
 				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 					if overlay && op.Path == ordersDir {
-						return vfs.Overlay(r.disk)(op)
+						return vfs.FailDirRenames(r.disk)(op)
 					}
 					return nil
 				})
-				r.f.CrashAt(n, vfs.Changes()...)
+				r.f.CrashAt(n, vfs.MutatingKinds()...)
 				for _, to := range []*directory{d.dirs[1], d.dirs[0]} {
 					err := d.mover.moveOne(t.Context(), moveJob{orders, to})
 					if !r.f.Crashed() {
@@ -77,7 +77,7 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 					if err != nil {
 						t.Fatalf("overlay %v, %s at %d: %v", overlay, how, n, err)
 					}
-					r.ends(l, 23, 80)
+					r.expectOffsets(l, 23, 80)
 				}
 			}
 		}
@@ -86,16 +86,16 @@ func TestInterruptedMoveIsNoDamage(t *testing.T) {
 
 func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	root, elsewhere := t.TempDir(), join(t.TempDir(), "moved")
-	r := newRig(t, 1, root)
+	r := newTestHost(t, 1, root)
 	d := r.startOn(vfs.OS())
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
 	r.must(d.Close(), os.Rename(l.Dir(), elsewhere), os.Symlink(elsewhere, l.Dir()))
-	if found, err := inspect.ImportScan(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
+	if found, err := inspect.ScanForImport(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
 		t.Errorf("an import finds %+v, %v", found, err)
 	}
 	d = r.startOn(vfs.OS())
-	r.ends(r.log(d, orders, 1), 0, 3)
+	r.expectOffsets(r.log(d, orders, 1), 0, 3)
 	r.must(d.Close(), os.RemoveAll(elsewhere))
 	d = r.startOn(vfs.OS())
 	if _, err := d.Open(orders, r.id(1), small()); !files.IsCorrupt(err) {
@@ -107,17 +107,17 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 // A batch begins with zeros, so it can be sound although its first bytes lie in a lost sector.
 func TestHoleMayReachIntoTheNextSoundBatch(t *testing.T) {
 	const sectorSize = 512
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	l := r.log(r.start(), orders, 1)
 	mustAppend(t, l, fixture.Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
 	r.fill(l, 1)
 	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
-	r.cut()
-	r.ends(r.log(r.start(), orders, 1), 0, 0)
+	r.powerLoss()
+	r.expectOffsets(r.log(r.start(), orders, 1), 0, 0)
 }
 
 func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	var all []files.TopicPartition
 	var requests []OpenRequest
@@ -130,14 +130,14 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	for _, tp := range all[:10] {
 		r.log(d, tp, 1)
 	}
-	r.must(d.Stray(all[5:25]...))
+	r.must(d.Quarantine(all[5:25]...))
 	if n := strings.Count(fmt.Sprint(r.f.Ops()), dirstate.ManifestFile+files.SuffixTmp); n != 1 {
 		t.Errorf("written %d times", n)
 	}
-	r.cut()
+	r.powerLoss()
 	state, err := dirstate.Read(r.disk, "/d")
 	r.must(err)
-	if len(state.Missing()) > 0 || len(state.Listed) != len(all)-20 {
-		t.Errorf("%d listed, missing %v", len(state.Listed), state.Missing())
+	if len(state.MissingDirs()) > 0 || len(state.ManifestEntries) != len(all)-20 {
+		t.Errorf("%d listed, missing %v", len(state.ManifestEntries), state.MissingDirs())
 	}
 }

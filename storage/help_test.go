@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// rig is a machine with a disk, on which log directories are opened again and again.
-type rig struct {
+// testHost is a machine with a disk, on which log directories are opened again and again.
+type testHost struct {
 	t    testing.TB
 	disk *vfs.Mem
 	o    DirsOptions
@@ -35,11 +35,11 @@ var (
 	clicks = files.TopicPartition{Topic: "clicks", Partition: 3}
 )
 
-func newRig(t testing.TB, seed uint64, paths ...string) *rig {
+func newTestHost(t testing.TB, seed uint64, paths ...string) *testHost {
 	if len(paths) == 0 {
 		paths = []string{"/d"}
 	}
-	r := &rig{t: t, disk: vfs.NewMem(seed), synced: map[files.TopicPartition]int64{}}
+	r := &testHost{t: t, disk: vfs.NewMem(seed), synced: map[files.TopicPartition]int64{}}
 	r.o = DirsOptions{
 		Paths: paths, ClusterID: "c", NodeID: 1, Wall: time.Now,
 		Rand: rand.NewChaCha8([32]byte{byte(seed), 1}), FlushInterval: time.Second, SyncWorkers: 2,
@@ -52,16 +52,16 @@ func newRig(t testing.TB, seed uint64, paths ...string) *rig {
 	return r
 }
 
-func (r *rig) id(n byte) uuid.UUID { return uuid.UUID{n} }
+func (r *testHost) id(n byte) uuid.UUID { return uuid.UUID{n} }
 
 // tryStart starts a process.
-func (r *rig) tryStart() (*Dirs, error) {
+func (r *testHost) tryStart() (*Dirs, error) {
 	r.f = vfs.NewFaulty(r.disk)
 	r.o.FS = r.f
 	return OpenDirs(r.o)
 }
 
-func (r *rig) start() *Dirs {
+func (r *testHost) start() *Dirs {
 	r.t.Helper()
 	d, err := r.tryStart()
 	if err != nil {
@@ -71,7 +71,7 @@ func (r *rig) start() *Dirs {
 }
 
 // run runs d in a bubble; the result stops it.
-func (r *rig) run(d *Dirs) (stop func()) {
+func (r *testHost) run(d *Dirs) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = d.Run(ctx) })
@@ -81,7 +81,7 @@ func (r *rig) run(d *Dirs) (stop func()) {
 	}
 }
 
-func (r *rig) log(d *Dirs, tp files.TopicPartition, id byte) *commitlog.Log {
+func (r *testHost) log(d *Dirs, tp files.TopicPartition, id byte) *commitlog.Log {
 	r.t.Helper()
 	l, err := d.Open(tp, r.id(id), small())
 	if err != nil {
@@ -90,7 +90,7 @@ func (r *rig) log(d *Dirs, tp files.TopicPartition, id byte) *commitlog.Log {
 	return l
 }
 
-func (r *rig) close(d *Dirs) {
+func (r *testHost) close(d *Dirs) {
 	r.t.Helper()
 	if err := d.Close(); err != nil {
 		r.t.Fatalf("close: %v", err)
@@ -98,14 +98,14 @@ func (r *rig) close(d *Dirs) {
 }
 
 // kill ends the process, cut the machine's power.
-func (r *rig) kill() {
+func (r *testHost) kill() {
 	r.f.Crash()
 	r.disk.KillProcess()
 }
 
-func (r *rig) cut() {
+func (r *testHost) powerLoss() {
 	r.f.Crash()
-	r.disk.PowerCut()
+	r.disk.PowerLoss()
 }
 
 // fill appends n batches of one record.
@@ -118,14 +118,14 @@ func fill(l *commitlog.Log, n int) error {
 	return nil
 }
 
-func (r *rig) fill(l *commitlog.Log, n int) {
+func (r *testHost) fill(l *commitlog.Log, n int) {
 	r.t.Helper()
 	if err := fill(l, n); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) ends(l *commitlog.Log, start, end int64) {
+func (r *testHost) expectOffsets(l *commitlog.Log, start, end int64) {
 	r.t.Helper()
 	got, err := logtest.TryReadAll(l, l.Start(), 1<<20)
 	if err != nil {
@@ -136,13 +136,13 @@ func (r *rig) ends(l *commitlog.Log, start, end int64) {
 	}
 }
 
-func (r *rig) exists(path string) bool {
+func (r *testHost) exists(path string) bool {
 	_, err := r.disk.Stat(path)
 	return err == nil
 }
 
 // names lists the directories of partitions in a log directory, in service and aside.
-func (r *rig) names(dir string) []string {
+func (r *testHost) names(dir string) []string {
 	es, err := r.disk.ReadDir(dir)
 	if err != nil {
 		r.t.Fatal(err)
@@ -157,7 +157,7 @@ func (r *rig) names(dir string) []string {
 }
 
 // flip changes one bit of a file.
-func (r *rig) flip(path string, bit int) {
+func (r *testHost) flip(path string, bit int) {
 	f, err := r.disk.OpenFile(path, 2, 0)
 	if err != nil {
 		r.t.Fatal(err)
@@ -171,7 +171,7 @@ func (r *rig) flip(path string, bit int) {
 	}
 }
 
-func (r *rig) size(path string) int {
+func (r *testHost) size(path string) int {
 	i, err := r.disk.Stat(path)
 	if err != nil {
 		r.t.Fatal(err)
@@ -210,7 +210,7 @@ func compacting(c *commitlog.Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }
 
-func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.AppendResult {
 	t.Helper()
 	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
 	if err != nil {
@@ -221,8 +221,8 @@ func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Append
 
 const kafkaMarker = `{"version":0,"brokerEpoch":-1}`
 
-// settleLog makes all records eligible for compaction: in closed segments, replicated and synced.
-func settleLog(l *commitlog.Log) error {
+// makeCompactable makes all records eligible for compaction: in closed segments, replicated and synced.
+func makeCompactable(l *commitlog.Log) error {
 	l.SetHighWatermark(l.End())
 	c := l.Config()
 	defer l.SetConfig(c)
@@ -232,7 +232,7 @@ func settleLog(l *commitlog.Log) error {
 }
 
 // pauseTruncation starts to truncate l and stops it at the lock of the checkpoints, which the caller holds until resume.
-func (r *rig) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func()) {
+func (r *testHost) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume func()) {
 	l.SetHighWatermark(l.End())
 	d.dirs[0].checkpoints.mu.Lock()
 	done := make(chan error)

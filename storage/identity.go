@@ -18,13 +18,13 @@ import (
 // ForeignDirError refuses a log directory of another cluster or node.
 type ForeignDirError struct {
 	Path      string
-	What      string // "cluster" or "node"
+	Kind      string // "cluster" or "node"
 	Want, Got string
 }
 
 func (e *ForeignDirError) Error() string {
 	return fmt.Sprintf("log directory %s belongs to %s %s, but this broker's %s id is %s",
-		e.Path, e.What, e.Got, e.What, e.Want)
+		e.Path, e.Kind, e.Got, e.Kind, e.Want)
 }
 
 // EmptyDirError says that a log directory is empty although the node has run before. Most likely its disk is not mounted,
@@ -34,12 +34,12 @@ type EmptyDirError struct{ Path string }
 func (e *EmptyDirError) Error() string {
 	return fmt.Sprintf("log directory %s is empty, but this broker has run before; check that the disk is mounted. "+
 		"If the disk is new, create a file named %s in the directory",
-		e.Path, newFile)
+		e.Path, newDiskFile)
 }
 
-// newFile is a file that an operator creates in an empty log directory, to say that it is empty on
+// newDiskFile is a file that an operator creates in an empty log directory, to say that it is empty on
 // purpose.
-const newFile = "karst.new"
+const newDiskFile = "karst.new"
 
 // identifyDirs locks all directories and verifies their owner. A returned error stops the start; an
 // unusable directory only goes offline.
@@ -67,13 +67,13 @@ func (st *startup) identifyDirs() error {
 			dir.watch.fail(err)
 		}
 	}
-	return st.refuseDuplicateIDs()
+	return st.rejectDuplicateIDs()
 }
 
 // lockAndIdentify locks one directory, reads its start record and verifies its owner. fresh means
 // that the directory is empty and has no owner yet.
 func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
-	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.Existing && len(st.dirs) == 1 {
+	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.HasRunBefore && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
 	if err := files.MakeDir(st.o.FS, dir.path); err != nil {
@@ -86,13 +86,13 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 		return false, err
 	}
 	m, merr := files.ReadMetaProperties(dir.fs, dir.path)
-	var damaged *files.CorruptError
+	var corrupt *files.CorruptError
 	missing := errors.Is(merr, fs.ErrNotExist)
 	switch {
 	case merr == nil && st.checkOwner(dir, m) == nil && !m.DirectoryID.IsZero():
 		dir.id = m.DirectoryID
 		return false, nil
-	case merr != nil && !missing && !errors.As(merr, &damaged):
+	case merr != nil && !missing && !errors.As(merr, &corrupt):
 		return false, merr
 	}
 	if r := *record; r != nil && st.checkOwner(dir, r.Meta) == nil {
@@ -143,7 +143,7 @@ func (dir *directory) isEmpty() (bool, error) {
 }
 
 // initEmpty initializes an empty directory. It refuses if the node may have used that path before,
-// because the disk is then probably not mounted. An operator overrides that with newFile.
+// because the disk is then probably not mounted. An operator overrides that with newDiskFile.
 func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) error {
 	known, asked := false, false
 	for _, r := range records {
@@ -152,9 +152,9 @@ func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) er
 			known, asked = known || has, true
 		}
 	}
-	note := filepath.Join(dir.path, newFile)
+	note := filepath.Join(dir.path, newDiskFile)
 	_, err := dir.fs.Stat(note)
-	if st.o.Existing && (known || !asked) && err != nil {
+	if st.o.HasRunBefore && (known || !asked) && err != nil {
 		return &EmptyDirError{dir.path}
 	}
 	if nerr := st.assignID(dir, 1); nerr != nil {
@@ -179,9 +179,9 @@ func (st *startup) assignID(dir *directory, version int) error {
 	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
-// refuseDuplicateIDs takes a directory offline if it has the same id as another directory, of which
+// rejectDuplicateIDs takes a directory offline if it has the same id as another directory, of which
 // it must be a copy.
-func (st *startup) refuseDuplicateIDs() error {
+func (st *startup) rejectDuplicateIDs() error {
 	for i, dir := range st.dirs {
 		for _, other := range st.dirs[:i] {
 			if dir.offline() == nil && other.offline() == nil && dir.id == other.id {
@@ -212,13 +212,13 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	}
 	dir.start = dirstate.StartRecord{
 		Meta:        files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
-		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: earlierRuns(old), Previous: old,
+		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, KnownRuns: earlierRuns(old), Previous: old,
 	}
 	if lost := st.missingLogDir(old); lost != "" {
 		st.o.Logger.Warn("log directory is missing; its replicas must be copied again from other brokers", "dir", lost)
-		dir.start.Known = nil
+		dir.start.KnownRuns = nil
 	}
-	dir.start.Broken = old != nil && (len(old.Known) > 0 && old.Broken || !dir.clean && !dir.start.SameBoot())
+	dir.start.MayHaveLostUnsynced = old != nil && (len(old.KnownRuns) > 0 && old.MayHaveLostUnsynced || !dir.clean && !dir.start.SameBoot())
 	if err := dir.recordLastRun(last); err != nil {
 		return err
 	}

@@ -12,51 +12,51 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// maxStarts limits how many runs of the broker karst.start lists. It keeps the last run that the
+// maxRecordedRuns limits how many runs of the broker karst.start lists. It keeps the last run that the
 // cluster registered, and the newest runs.
-const maxStarts = 32
+const maxRecordedRuns = 32
 
-// Start summarizes what the directories record about this run and earlier ones.
+// RunHistory summarizes what the directories record about this run and earlier ones.
 //
 // The broker needs it to tell the cluster whether its logs are complete. The logs alone cannot show
 // that: a directory that was restored from a disk snapshot, or that lost its unsynced records in a
 // power cut, looks intact. So each run of the process has a random id, its incarnation, and writes
 // it into every directory before it opens a log. A run is confirmed once the cluster has registered
-// it (ConfirmStart). Until then, what is known about earlier runs is carried over.
-type Start struct {
+// it (ConfirmRun). Until then, what is known about earlier runs is carried over.
+type RunHistory struct {
 	// Incarnation is the random id of this run. It was written into every directory before any log
 	// was opened.
 	Incarnation uuid.UUID
-	// Known lists the runs that all directories record: the last confirmed one and all since, including this one. If the
+	// KnownRuns lists the runs that all directories record: the last confirmed one and all since, including this one. If the
 	// cluster has registered another run, these directories are a copy, new or incomplete.
-	Known []uuid.UUID
+	KnownRuns []uuid.UUID
 	// Clean says that the previous run shut down cleanly. SameBoot says that the machine has not
 	// rebooted since, so unsynced writes survived. Both cover all directories and are true for new
 	// ones. Both are false if any run since the last one that the cluster registered began after both
 	// a crash and a reboot, because the records that were lost then are still missing.
 	Clean, SameBoot bool
-	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot, with one marked log
+	// SuspectedLosses lists why the logs may be incomplete in spite of Clean or SameBoot, with one marked log
 	// for each directory. It is complete after OpenAll.
-	Doubts []string
+	SuspectedLosses []string
 	// IntactSince is what SaveRegistration has last stored.
 	IntactSince uint64
 }
 
-// Start returns what the log directories record about this run of the process and earlier runs.
-func (d *Dirs) Start() Start {
-	s := Start{Incarnation: d.incarnation, Clean: true, SameBoot: true}
+// RunHistory returns what the log directories record about this run of the process and earlier runs.
+func (d *Dirs) RunHistory() RunHistory {
+	s := RunHistory{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
 	for _, dir := range d.dirs {
-		s.Doubts = append(s.Doubts, dir.doubts.List()...)
+		s.SuspectedLosses = append(s.SuspectedLosses, dir.suspectedLosses.List()...)
 		s.IntactSince = max(s.IntactSince, dir.registered.IntactSince)
 		for _, l := range d.table.logsOf(dir) {
 			if causes := l.Mark().Causes; causes != 0 {
-				s.Doubts = append(s.Doubts, l.Dir()+": "+causes.String())
+				s.SuspectedLosses = append(s.SuspectedLosses, l.Dir()+": "+causes.String())
 				break
 			}
 		}
 		if err := dir.offline(); err != nil {
-			s.Doubts = append(s.Doubts, err.Error())
+			s.SuspectedLosses = append(s.SuspectedLosses, err.Error())
 		}
 		if dir.start.Incarnation.IsZero() {
 			s.Clean, s.SameBoot = false, false // the directory was offline at start, so its state is unknown
@@ -65,30 +65,30 @@ func (d *Dirs) Start() Start {
 		if dir.start.Previous == nil {
 			continue // a new directory has no history
 		}
-		s.Clean = s.Clean && dir.clean && !dir.start.Broken
-		s.SameBoot = s.SameBoot && dir.start.SameBoot() && !dir.start.Broken
+		s.Clean = s.Clean && dir.clean && !dir.start.MayHaveLostUnsynced
+		s.SameBoot = s.SameBoot && dir.start.SameBoot() && !dir.start.MayHaveLostUnsynced
 		if first {
-			s.Known, first = slices.Clone(dir.start.Known), false
+			s.KnownRuns, first = slices.Clone(dir.start.KnownRuns), false
 			continue
 		}
-		s.Known = slices.DeleteFunc(s.Known, func(id uuid.UUID) bool { return !slices.Contains(dir.start.Known, id) })
+		s.KnownRuns = slices.DeleteFunc(s.KnownRuns, func(id uuid.UUID) bool { return !slices.Contains(dir.start.KnownRuns, id) })
 	}
-	s.Known = append(s.Known, s.Incarnation)
+	s.KnownRuns = append(s.KnownRuns, s.Incarnation)
 	return s
 }
 
-// ConfirmStart forgets the broker's earlier runs and the doubts, but no log's mark. Call it once
+// ConfirmRun forgets the broker's earlier runs and the doubts, but no log's mark. Call it once
 // the cluster has registered this run.
-func (d *Dirs) ConfirmStart() error {
+func (d *Dirs) ConfirmRun() error {
 	d.confirmed.Store(true)
 	var errs []error
 	for _, dir := range d.dirs {
-		errs = append(errs, files.IgnoreDiskFull(dir.noteAbsence()))
-		if dir.offline() != nil || len(dir.start.Known)+len(dir.doubts.List()) == 0 {
+		errs = append(errs, files.IgnoreDiskFull(dir.updateOfflineMarker()))
+		if dir.offline() != nil || len(dir.start.KnownRuns)+len(dir.suspectedLosses.List()) == 0 {
 			continue
 		}
-		dir.start.Known = nil
-		errs = append(errs, dir.doubts.Clear(dir.fs, dir.path), dir.start.Write(dir.fs, dir.path))
+		dir.start.KnownRuns = nil
+		errs = append(errs, dir.suspectedLosses.Clear(dir.fs, dir.path), dir.start.Write(dir.fs, dir.path))
 	}
 	return errors.Join(errs...)
 }
@@ -105,13 +105,13 @@ type registrations struct {
 }
 
 // SaveRegistration notes that the cluster has registered this run, and the index of the metadata
-// log since which the logs have lost no unsynced record. It must come before ConfirmStart, which
+// log since which the logs have lost no unsynced record. It must come before ConfirmRun, which
 // forgets a power cut.
 func (d *Dirs) SaveRegistration(intactSince uint64) (err error) {
 	for _, dir := range d.dirs {
 		if dir.offline() == nil {
 			runs := slices.Concat(dir.registered.Runs, []string{d.incarnation.String()})
-			text, bad := json.Marshal(registrations{intactSince, runs[max(0, len(runs)-maxStarts):]})
+			text, bad := json.Marshal(registrations{intactSince, runs[max(0, len(runs)-maxRecordedRuns):]})
 			err = errors.Join(err, bad, dir.writeRootFile(registeredFile, text))
 		}
 	}
@@ -132,10 +132,10 @@ func earlierRuns(last *dirstate.StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}
-	known := append(slices.Clone(last.Known), last.Incarnation)
-	if n := len(known); n > maxStarts {
+	known := append(slices.Clone(last.KnownRuns), last.Incarnation)
+	if n := len(known); n > maxRecordedRuns {
 		// Keep the oldest run, which may be the run that the cluster has registered.
-		known = slices.Delete(known, 1, n-maxStarts+1)
+		known = slices.Delete(known, 1, n-maxRecordedRuns+1)
 	}
 	return known
 }

@@ -13,15 +13,15 @@ import (
 func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 	mem := vfs.NewMem(1)
 	boot := "one"
-	run := func(clean, confirm bool) Start {
+	run := func(clean, confirm bool) RunHistory {
 		t.Helper()
 		d, err := OpenDirs(DirsOptions{FS: mem, Paths: []string{"/a", "/b"}, ClusterID: "c", NodeID: 1, BootID: func() string { return boot }})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := d.Start()
+		s := d.RunHistory()
 		if confirm {
-			if err := d.ConfirmStart(); err != nil {
+			if err := d.ConfirmRun(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -35,20 +35,20 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 		return s
 	}
 	first := run(true, true)
-	if !slices.Equal(first.Known, []uuid.UUID{first.Incarnation}) || !first.Clean || !first.SameBoot {
+	if !slices.Equal(first.KnownRuns, []uuid.UUID{first.Incarnation}) || !first.Clean || !first.SameBoot {
 		t.Errorf("first start: %+v", first)
 	}
 	second := run(false, false)
-	if !slices.Equal(second.Known, []uuid.UUID{first.Incarnation, second.Incarnation}) || !second.Clean || !second.SameBoot {
+	if !slices.Equal(second.KnownRuns, []uuid.UUID{first.Incarnation, second.Incarnation}) || !second.Clean || !second.SameBoot {
 		t.Errorf("after a clean stop: %+v", second)
 	}
 	third := run(false, true)
-	if !slices.Equal(third.Known, []uuid.UUID{first.Incarnation, second.Incarnation, third.Incarnation}) || third.Clean || !third.SameBoot {
+	if !slices.Equal(third.KnownRuns, []uuid.UUID{first.Incarnation, second.Incarnation, third.Incarnation}) || third.Clean || !third.SameBoot {
 		t.Errorf("after a kill, unconfirmed: %+v", third)
 	}
 	boot = "two"
 	fourth := run(false, false)
-	if !slices.Equal(fourth.Known, []uuid.UUID{third.Incarnation, fourth.Incarnation}) || fourth.Clean || fourth.SameBoot {
+	if !slices.Equal(fourth.KnownRuns, []uuid.UUID{third.Incarnation, fourth.Incarnation}) || fourth.Clean || fourth.SameBoot {
 		t.Errorf("after another boot: %+v", fourth)
 	}
 	// What the power cut took is missing for as long as nobody was told, however well the next runs end.
@@ -66,10 +66,10 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
 	r := &dirstate.StartRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
-		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, Known: earlierRuns(r)}
+		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, KnownRuns: earlierRuns(r)}
 	}
-	if known := earlierRuns(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) ||
-		known[maxStarts-1] != (uuid.UUID{101}) {
+	if known := earlierRuns(r); len(known) != maxRecordedRuns || known[0] != (uuid.UUID{1}) ||
+		known[maxRecordedRuns-1] != (uuid.UUID{101}) {
 		t.Errorf("%d: %v", len(known), known)
 	}
 }
@@ -92,37 +92,37 @@ func TestRunsBeforeALostDirectoryAreNotKnown(t *testing.T) {
 		}, []string{"/a", "/elsewhere"}, false},
 		"removed": {func(*testing.T, *vfs.Mem) {}, []string{"/a"}, true},
 		"replaced": {func(t *testing.T, disk *vfs.Mem) {
-			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), vfs.WriteAtomic(disk, "/b/"+newFile, nil)); err != nil {
+			if err := errors.Join(disk.RemoveAll("/b"), disk.MkdirAll("/b", 0o755), vfs.WriteAtomic(disk, "/b/"+newDiskFile, nil)); err != nil {
 				t.Fatal(err)
 			}
 		}, []string{"/a", "/b"}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 1, "/a", "/b")
+			r := newTestHost(t, 1, "/a", "/b")
 			d := r.start()
-			first := d.Start().Incarnation
-			if err := d.ConfirmStart(); err != nil {
+			first := d.RunHistory().Incarnation
+			if err := d.ConfirmRun(); err != nil {
 				t.Fatal(err)
 			}
 			r.close(d)
 			c.change(t, r.disk)
-			r.o.Paths, r.o.Existing = c.paths, true
+			r.o.Paths, r.o.HasRunBefore = c.paths, true
 			for n := range 2 { // nobody was told of the first of these starts
 				d = r.start()
-				if got := slices.Contains(d.Start().Known, first); got == c.lost && (n == 0 || c.lost) {
+				if got := slices.Contains(d.RunHistory().KnownRuns, first); got == c.lost && (n == 0 || c.lost) {
 					t.Errorf("start %d: the run before is known: %v", n, got)
 				}
 				r.close(d)
 			}
 			d = r.start()
-			if err := d.ConfirmStart(); err != nil {
+			if err := d.ConfirmRun(); err != nil {
 				t.Fatal(err)
 			}
-			last := d.Start().Incarnation
+			last := d.RunHistory().Incarnation
 			r.close(d)
 			d = r.start()
 			defer r.close(d)
-			if !slices.Contains(d.Start().Known, last) {
+			if !slices.Contains(d.RunHistory().KnownRuns, last) {
 				t.Error("the run before, which was confirmed, is not known")
 			}
 		})

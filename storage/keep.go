@@ -14,20 +14,20 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// KeepAside copies a log's records from an offset on into a stray, durably, and returns its path.
-// The stray expires unless KeepStrays follows. The log must not change meanwhile.
+// QuarantineTail copies a log's records from an offset on into a stray, durably, and returns its path.
+// The stray expires unless ProtectStrays follows. The log must not change meanwhile.
 //
 // The copy is made under the name of an unfinished move, which the next start would delete.
-func (d *Dirs) KeepAside(ctx context.Context, l *commitlog.Log, from int64) (string, error) {
+func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64) (string, error) {
 	s := d.table.slotOf(l)
 	if s == nil {
-		return "", commitlog.ErrReplaced
+		return "", commitlog.ErrSegmentReplaced
 	}
 	if stall := s.stall(); stall != nil {
 		return "", stall
 	}
-	dir, id := s.dir, s.nameOf(l, mark.Range{From: from})
-	path := filepath.Join(dir.path, files.AsideName(s.tp, id, files.SuffixStray))
+	dir, id := s.dir, s.stableID(l, mark.Range{From: from})
+	path := filepath.Join(dir.path, files.SuffixedDirName(s.tp, id, files.SuffixStray))
 	if _, err := dir.fs.Stat(path); err == nil {
 		return path, dir.fs.SyncDir(dir.path)
 	}
@@ -35,8 +35,8 @@ func (d *Dirs) KeepAside(ctx context.Context, l *commitlog.Log, from int64) (str
 	if err != nil {
 		return "", err
 	}
-	tmp := filepath.Join(dir.path, files.AsideName(s.tp, unique, files.SuffixFuture))
-	if err = s.writeExcerpt(ctx, l, from, tmp); err == nil {
+	tmp := filepath.Join(dir.path, files.SuffixedDirName(s.tp, unique, files.SuffixFuture))
+	if err = s.writeTail(ctx, l, from, tmp); err == nil {
 		err = dir.fs.Rename(tmp, path)
 	}
 	if err != nil {
@@ -46,12 +46,12 @@ func (d *Dirs) KeepAside(ctx context.Context, l *commitlog.Log, from int64) (str
 	return path, dir.fs.SyncDir(dir.path)
 }
 
-func (s *slot) writeExcerpt(ctx context.Context, l *commitlog.Log, from int64, to string) error {
-	x, err := commitlog.ExcerptFrom(l, from)
+func (s *slot) writeTail(ctx context.Context, l *commitlog.Log, from int64, to string) error {
+	x, err := commitlog.TailFrom(l, from)
 	if err != nil {
 		return err
 	}
-	if room := s.dir.watch.space.Budget(); room < x.Bytes {
+	if room := s.dir.watch.space.ProducerBudget(); room < x.Bytes {
 		return &files.FullError{Dir: s.dir.path, Err: fmt.Errorf(
 			"%s of disk space must be freed to copy the records", humanize.Size(x.Bytes-room))}
 	}
@@ -61,12 +61,12 @@ func (s *slot) writeExcerpt(ctx context.Context, l *commitlog.Log, from int64, t
 	if err := files.WritePartitionMetadata(s.dir.fs, to, files.PartitionMetadata{TopicID: s.id}); err != nil {
 		return err
 	}
-	return x.Write(ctx, s.dir.fs, to)
+	return x.WriteToDir(ctx, s.dir.fs, to)
 }
 
-// KeepStrays keeps all strays of a partition until a person frees them. Once the partition has lost
+// ProtectStrays keeps all strays of a partition until a person frees them. Once the partition has lost
 // records, any of them may be the last copy.
-func (d *Dirs) KeepStrays(topic uuid.UUID, partition int32) (err error) {
+func (d *Dirs) ProtectStrays(topic uuid.UUID, partition int32) (err error) {
 	for _, dir := range d.dirs {
 		for _, s := range dir.strays.of(topic, partition) {
 			if _, gone := dir.fs.Stat(s.Path); gone == nil {

@@ -16,7 +16,7 @@ import (
 // karst.disk.stall.ms, changed while the directories are in use: from then on a disk that hangs is stalled by it.
 func TestStallIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1) // never
+		r := newTestHost(t, 1) // never
 		d := r.start()
 		l := r.log(d, orders, 1)
 		stop := r.run(d)
@@ -33,15 +33,15 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 		if len(d.Problems()) != 0 {
 			t.Fatal("stalled without a limit")
 		}
-		d.SetLimits(DirsLimits{Stall: time.Hour})
+		d.SetLimits(DirsLimits{StallTimeout: time.Hour})
 		after(6 * time.Second)
 		if len(d.Problems()) != 0 {
 			t.Fatal("stalled before the limit")
 		}
-		d.SetLimits(DirsLimits{Stall: 10 * time.Second})
+		d.SetLimits(DirsLimits{StallTimeout: 10 * time.Second})
 		after(4 * time.Second)
 		var stall *files.StallError
-		if err := l.Unwritable(); !errors.As(err, &stall) || stall.After != 10*time.Second {
+		if err := l.CheckWritable(); !errors.As(err, &stall) || stall.After != 10*time.Second {
 			t.Errorf("not stalled: %v", err)
 		}
 		stop()
@@ -54,7 +54,7 @@ func TestStallIsChangedAtRunTime(t *testing.T) {
 // karst.disk.reserve likewise: appends are refused from the new reserve on, and taken again when it is taken back.
 func TestReserveIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.disk.SetCapacity(100 << 20)
 		d := r.start()
 		l := r.log(d, orders, 1)
@@ -77,7 +77,7 @@ func TestReserveIsChangedAtRunTime(t *testing.T) {
 // karst.flush.interval.ms likewise, also for what was written under the old one.
 func TestFlushIntervalIsChangedAtRunTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0
 		d := r.start()
 		l := r.log(d, orders, 1)
@@ -105,7 +105,7 @@ func TestFlushIntervalIsChangedAtRunTime(t *testing.T) {
 
 // cordoned.log.dirs likewise.
 func TestDirectoriesAreCordonedAtRunTime(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	d.SetLimits(DirsLimits{Cordoned: []string{"/a"}})
 	for i := range 4 {
@@ -138,7 +138,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 		{"filled less", CleanerOptions{DedupeBytes: 200 * keySlotBytes, LoadFactor: 0.5}, 100, 100},
 		{"filled up", CleanerOptions{DedupeBytes: 200 * keySlotBytes, LoadFactor: 1}, 199, 199},
 	} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		config := small()
 		compacting(&config)
@@ -154,7 +154,7 @@ func TestCleanerHasRoomForSoManyKeys(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := settleLog(l); err != nil {
+		if err := makeCompactable(l); err != nil {
 			t.Fatal(err)
 		}
 		d.SetCleaner(c.o)

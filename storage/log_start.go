@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-// SaveStarts makes the current start offsets of the logs survive a crash. It syncs each log up to its
+// SaveLogStartOffsets makes the current start offsets of the logs survive a crash. It syncs each log up to its
 // start first, because a start beyond the end of the log would be ignored.
-func (d *Dirs) SaveStarts(logs []*commitlog.Log) error {
+func (d *Dirs) SaveLogStartOffsets(logs []*commitlog.Log) error {
 	var err error
 	dirs := map[*directory]bool{}
 	for _, l := range logs {
@@ -18,7 +18,7 @@ func (d *Dirs) SaveStarts(logs []*commitlog.Log) error {
 		}
 		if s := d.table.slotOf(l); s != nil {
 			dirs[s.dir] = true
-			err = errors.Join(err, commitlog.FrontOf(l).Sync())
+			err = errors.Join(err, commitlog.StartState(l).Sync())
 		}
 	}
 	for dir := range dirs {

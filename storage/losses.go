@@ -23,56 +23,56 @@ import (
 // partitions and not in them, because a loss must outlive the move of a replica.
 const lossesFile = "karst.losses"
 
-// Loss is a mark.Loss of some partition, as it is stored.
-type Loss struct {
+// LossReport is a mark.Loss of some partition, as it is stored.
+type LossReport struct {
 	ID        string    `json:"id"`
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
 	From      int64     `json:"from"`
 	To        int64     `json:"to"`
 	Certain   bool      `json:"certain"`
-	Why       string    `json:"why"`
+	Reason    string    `json:"why"`
 	At        time.Time `json:"at"`
-	Aside     string    `json:"aside,omitempty"` // the name of the stray that was given the records
+	StrayName string    `json:"aside,omitempty"` // the name of the stray that was given the records
 
-	Witnesses *Witnesses `json:"witnesses,omitempty"`
-	RunBefore string     `json:"run_before,omitempty"` // the registered run before the one that told it
+	FormerISR   *FormerISR `json:"witnesses,omitempty"`
+	PreviousRun string     `json:"run_before,omitempty"` // the registered run before the one that told it
 }
 
-// Witnesses are the replicas that had all committed records before an unclean election. Each can
+// FormerISR are the replicas that had all committed records before an unclean election. Each can
 // disprove its loss.
-type Witnesses struct {
-	TopicID string           `json:"topic_id"`
-	Elected int32            `json:"elected"` // the leader epoch that the election began
-	Runs    map[int32]string `json:"runs"`    // the incarnation of each broker at that time
+type FormerISR struct {
+	TopicID       string           `json:"topic_id"`
+	ElectionEpoch int32            `json:"elected"` // the leader epoch that the election began
+	Incarnations  map[int32]string `json:"runs"`    // the incarnation of each broker at that time
 }
 
-// LossNote is what is stored with a loss.
-type LossNote struct {
-	Aside     string     // see TellLoss
-	Witnesses *Witnesses // may be nil
+// LossDetails is what is stored with a loss.
+type LossDetails struct {
+	StrayPath string     // see ReportLoss
+	FormerISR *FormerISR // may be nil
 }
 
-// lossList holds the losses of one log directory.
-type lossList struct {
+// lossReportList holds the losses of one log directory.
+type lossReportList struct {
 	writing sync.Mutex // held during I/O, which a reader must not wait for
 	mu      struct {
 		sync.Mutex
-		byID map[string]Loss
+		byID map[string]LossReport
 	}
 }
 
-func (x *lossList) list() []Loss {
+func (x *lossReportList) list() []LossReport {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return slices.Collect(maps.Values(x.mu.byID))
 }
 
-func (x *lossList) change(edit func(map[string]Loss)) {
+func (x *lossReportList) change(edit func(map[string]LossReport)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.mu.byID == nil {
-		x.mu.byID = map[string]Loss{}
+		x.mu.byID = map[string]LossReport{}
 	}
 	edit(x.mu.byID)
 }
@@ -81,9 +81,9 @@ func (x *lossList) change(edit func(map[string]Loss)) {
 func (dir *directory) loadLosses() error {
 	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, lossesFile))
 	for line := range bytes.Lines(text) {
-		var l Loss
+		var l LossReport
 		if json.Unmarshal(line, &l) == nil {
-			dir.losses.change(func(all map[string]Loss) { all[l.ID] = l })
+			dir.losses.change(func(all map[string]LossReport) { all[l.ID] = l })
 		} else if len(bytes.TrimSpace(line)) > 0 {
 			dir.o.Logger.Warn("ignoring a corrupt line in the data loss report file",
 				"dir", dir.path, "file", lossesFile, "line", string(line))
@@ -93,61 +93,61 @@ func (dir *directory) loadLosses() error {
 }
 
 // appendLine begins with the newline, which ends a line that was torn.
-func (l Loss) appendLine(text []byte) []byte {
+func (l LossReport) appendLine(text []byte) []byte {
 	line, _ := json.Marshal(l) // it has only strings, numbers and a time of the clock
 	return append(append(text, '\n'), line...)
 }
 
-// nameOf derives an id from some offsets of a log as it is now, so that a step which is repeated
+// stableID derives an id from some offsets of a log as it is now, so that a step which is repeated
 // after a crash leaves nothing twice.
-func (s *slot) nameOf(l *commitlog.Log, r mark.Range) uuid.UUID {
+func (s *slot) stableID(l *commitlog.Log, r mark.Range) uuid.UUID {
 	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, l.LastEpoch(), l.End(), r))
 	return uuid.UUID(sum[:])
 }
 
-// TellLoss stores a loss until DismissLosses. aside is the path that KeepAside has returned, or
+// ReportLoss stores a loss until DismissLosses. aside is the path that QuarantineTail has returned, or
 // empty. After an error, the loss is listed only in this run.
-func (d *Dirs) TellLoss(log *commitlog.Log, lost mark.Loss, aside string) error {
-	return d.TellNotedLoss(log, lost, LossNote{Aside: aside})
+func (d *Dirs) ReportLoss(log *commitlog.Log, lost mark.Loss, strayPath string) error {
+	return d.ReportLossWithDetails(log, lost, LossDetails{StrayPath: strayPath})
 }
 
-// TellNotedLoss is TellLoss for a loss that may have witnesses.
-func (d *Dirs) TellNotedLoss(log *commitlog.Log, lost mark.Loss, note LossNote) error {
+// ReportLossWithDetails is ReportLoss for a loss that may have witnesses.
+func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost mark.Loss, note LossDetails) error {
 	s := d.table.slotOf(log)
 	if s == nil {
-		return commitlog.ErrReplaced
+		return commitlog.ErrSegmentReplaced
 	}
-	return s.dir.tellLoss(s.nameOf(log, lost.Range).String(), s.tp, lost, note)
+	return s.dir.reportLoss(s.stableID(log, lost.Range).String(), s.tp, lost, note)
 }
 
-// TellLossIn is TellLoss for records that a stray has, of a replica that is no longer here.
-func (d *Dirs) TellLossIn(s Stray, lost mark.Loss) error {
+// ReportStrayLoss is ReportLoss for records that a stray has, of a replica that is no longer here.
+func (d *Dirs) ReportStrayLoss(s StrayLog, lost mark.Loss) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
 		return err
 	}
-	return dir.tellLoss(filepath.Base(s.Path), s.TopicPartition, lost, LossNote{Aside: s.Path})
+	return dir.reportLoss(filepath.Base(s.Path), s.TopicPartition, lost, LossDetails{StrayPath: s.Path})
 }
 
-// TellLossOf is TellLoss for something that has no log here. It replaces that name's last loss.
-func (d *Dirs) TellLossOf(name, why string) (err error) {
-	lost := mark.Loss{From: mark.Unknown, To: mark.Unknown, Why: why}
+// ReportNamedLoss is ReportLoss for something that has no log here. It replaces that name's last loss.
+func (d *Dirs) ReportNamedLoss(name, why string) (err error) {
+	lost := mark.Loss{From: mark.UnknownOffset, To: mark.UnknownOffset, Reason: why}
 	for _, dir := range d.dirs {
 		if err = dir.offline(); err == nil {
-			return dir.tellLoss(name, files.TopicPartition{Topic: name}, lost, LossNote{})
+			return dir.reportLoss(name, files.TopicPartition{Topic: name}, lost, LossDetails{})
 		}
 	}
 	return err
 }
 
-func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Loss, note LossNote) error {
-	l := Loss{
+func (dir *directory) reportLoss(id string, tp files.TopicPartition, lost mark.Loss, note LossDetails) error {
+	l := LossReport{
 		ID: id, Topic: tp.Topic, Partition: tp.Partition,
-		From: lost.From, To: lost.To, Certain: lost.Certain, Why: lost.Why, At: dir.o.Wall().UTC(),
-		Witnesses: note.Witnesses, RunBefore: dir.o.Registered.String(),
+		From: lost.From, To: lost.To, Certain: lost.Certain, Reason: lost.Reason, At: dir.o.Wall().UTC(),
+		FormerISR: note.FormerISR, PreviousRun: dir.o.RegisteredRun.String(),
 	}
-	_, l.Aside = filepath.Split(note.Aside)
-	add := func(all map[string]Loss) { all[l.ID] = l }
+	_, l.StrayName = filepath.Split(note.StrayPath)
+	add := func(all map[string]LossReport) { all[l.ID] = l }
 	if stall := dir.watch.stalled.Load(); stall != nil {
 		dir.losses.change(add)
 		return stall
@@ -166,8 +166,8 @@ func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Los
 	return errors.Join(err, f.Sync(), f.Close(), dir.fs.SyncDir(dir.path))
 }
 
-// Losses lists the losses that nobody has dismissed, in no order. It never waits for a disk.
-func (d *Dirs) Losses() (all []Loss) {
+// LossReports lists the losses that nobody has dismissed, in no order. It never waits for a disk.
+func (d *Dirs) LossReports() (all []LossReport) {
 	for _, dir := range d.dirs {
 		all = append(all, dir.losses.list()...)
 	}
@@ -187,7 +187,7 @@ func (d *Dirs) DismissLosses(ids []string) (err error) {
 }
 
 func (dir *directory) dismissLosses(chosen map[string]bool) error {
-	if !slices.ContainsFunc(dir.losses.list(), func(l Loss) bool { return chosen[l.ID] }) {
+	if !slices.ContainsFunc(dir.losses.list(), func(l LossReport) bool { return chosen[l.ID] }) {
 		return nil
 	}
 	if stall := dir.watch.stalled.Load(); stall != nil {
@@ -204,8 +204,8 @@ func (dir *directory) dismissLosses(chosen map[string]bool) error {
 	if err := dir.writeRootFile(lossesFile, text); err != nil {
 		return err
 	}
-	dir.losses.change(func(all map[string]Loss) {
-		maps.DeleteFunc(all, func(id string, _ Loss) bool { return chosen[id] })
+	dir.losses.change(func(all map[string]LossReport) {
+		maps.DeleteFunc(all, func(id string, _ LossReport) bool { return chosen[id] })
 	})
 	return nil
 }

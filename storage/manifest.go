@@ -30,11 +30,11 @@ func (c *checkpointer) writeManifest() (err error) {
 	defer c.mu.Unlock()
 	defer func() {
 		if err == nil {
-			c.manifests.Add(1)
+			c.manifestUpdates.Add(1)
 		}
 		c.dir.reportCheckpoint(dirstate.ManifestFile, err)
 	}()
-	if c.listed == c.eachManifestEntry(func(dirstate.ManifestEntry) {}) {
+	if c.manifestHash == c.eachManifestEntry(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}
 	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
@@ -46,7 +46,7 @@ func (c *checkpointer) writeManifest() (err error) {
 	if err := c.dir.writeRootFile(dirstate.ManifestFile, m.Encode()); err != nil {
 		return err
 	}
-	c.listed = hash
+	c.manifestHash = hash
 	return nil
 }
 
@@ -54,7 +54,7 @@ func (c *checkpointer) writeManifest() (err error) {
 // their new names through a power cut.
 func (c *checkpointer) beforeUnlink(dirs []deletedDir) error {
 	for _, x := range dirs {
-		if x.unlistedAt == 0 || c.manifests.Load() < x.unlistedAt {
+		if x.unlistedAt == 0 || c.manifestUpdates.Load() < x.unlistedAt {
 			return c.writeManifest()
 		}
 	}
@@ -70,14 +70,14 @@ func (c *checkpointer) eachManifestEntry(visit func(dirstate.ManifestEntry)) uin
 	c.table.mu.RLock()
 	defer c.table.mu.RUnlock()
 	for _, s := range slots {
-		e := dirstate.ManifestEntry{Partition: s.tp, ID: s.id, Trust: s.hint.Trust}
+		e := dirstate.ManifestEntry{Partition: s.tp, ID: s.id, RecoveryFlags: s.hint.RecoveryFlags}
 		switch l := s.log; {
 		case s.unlisted.Load():
 			continue
 		case l == nil && s.hint.Created: // a new directory's name may not be durable yet
 			continue
 		case l != nil && max(s.checkpointed[dirstate.RecoveryPoint], s.checkpointed[dirstate.HighWatermark]) <= l.End():
-			e.Trust = dirstate.Trust{Tracked: l.Checkpoint().Tracked, SameBoot: true}
+			e.RecoveryFlags = dirstate.RecoveryFlags{Tracked: l.Checkpoint().GapsTracked, SameBoot: true}
 		}
 		maphash.WriteComparable(&h, e)
 		visit(e)
@@ -106,7 +106,7 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 }
 
 // removeFromManifests removes partitions from the manifests, with one write for each log directory.
-// If a manifest cannot be written now, setAside later removes each partition by itself.
+// If a manifest cannot be written now, takeOutOfService later removes each partition by itself.
 func (d *Dirs) removeFromManifests(tps []files.TopicPartition) {
 	slots := map[*directory][]*slot{}
 	d.table.mu.RLock()

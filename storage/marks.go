@@ -16,28 +16,28 @@ import (
 )
 
 // What a start learns about a whole log directory becomes a mark on each of its logs, before any is
-// opened. The evidence stays until ConfirmStart, so a start that is interrupted marks them again.
+// opened. The evidence stays until ConfirmRun, so a start that is interrupted marks them again.
 
 // markLogs marks the logs that were found in the directory.
-func (dir *directory) markLogs(standIns map[string]Loss) error {
+func (dir *directory) markLogs(placeholders map[string]LossReport) error {
 	var all mark.Causes
 	if dir.missedRegisteredRun() {
 		all = mark.OlderDisk
-	} else if len(dir.doubts.List()) == 0 {
+	} else if len(dir.suspectedLosses.List()) == 0 {
 		return nil
 	}
-	slots, disproved := dir.table.slotsOf(dir), dir.disproves(standIns)
+	slots, disproved := dir.table.slotsOf(dir), dir.disprovedLosses(placeholders)
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		s := slots[i]
-		m := mark.Mark{Causes: dir.doubts.CausesFor(s.tp)}
+		m := mark.Mark{Causes: dir.suspectedLosses.CausesFor(s.tp)}
 		if _, whole := disproved[s.tp.String()]; !whole {
 			m.Causes |= all
 		}
 		if !s.hint.Missing {
-			errs[i] = commitlog.ChangeMarkAtRest(dir.fs, s.path(), m.Merge)
-		} else if !m.Causes.KeepsEnd() {
-			s.hint.Ends = nil // see FormerEnd
+			errs[i] = commitlog.ChangeMarkOffline(dir.fs, s.path(), m.Merge)
+		} else if !m.Causes.PreservesLogEnd() {
+			s.hint.Ends = nil // see EndAtCleanShutdown
 		}
 	})
 	return errors.Join(errs...)
@@ -46,29 +46,29 @@ func (dir *directory) markLogs(standIns map[string]Loss) error {
 // missedRegisteredRun reports whether the broker has written its logs somewhere else since it last
 // used this directory.
 func (dir *directory) missedRegisteredRun() bool {
-	if dir.o.Registered.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.Registered) ||
-		slices.Contains(dir.registered.Runs, dir.o.Registered.String()) {
+	if dir.o.RegisteredRun.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.RegisteredRun) ||
+		slices.Contains(dir.registered.Runs, dir.o.RegisteredRun.String()) {
 		return false
 	}
-	_, err := dir.o.FS.Stat(dir.absenceNote())
+	_, err := dir.o.FS.Stat(dir.offlineMarkerPath())
 	return err != nil
 }
 
-// absenceNote is an empty file in the data directory. It says that the broker has run while this
+// offlineMarkerPath is an empty file in the data directory. It says that the broker has run while this
 // log directory was offline, so that none of its logs was written.
-func (dir *directory) absenceNote() string {
+func (dir *directory) offlineMarkerPath() string {
 	return filepath.Join(dir.o.DataDir, fmt.Sprintf("karst.offline-%08x", files.Checksum([]byte(dir.key))))
 }
 
-// noteAbsence brings the absenceNote up to date with this run.
-func (dir *directory) noteAbsence() (err error) {
+// updateOfflineMarker brings the offlineMarkerPath up to date with this run.
+func (dir *directory) updateOfflineMarker() (err error) {
 	switch {
 	case dir.o.DataDir == "":
 		return nil
 	case dir.scanned:
-		err = dir.o.FS.Remove(dir.absenceNote())
+		err = dir.o.FS.Remove(dir.offlineMarkerPath())
 	default:
-		err = files.WriteUnsynced(dir.o.FS, dir.absenceNote(), nil)
+		err = files.WriteUnsynced(dir.o.FS, dir.offlineMarkerPath(), nil)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -76,10 +76,10 @@ func (dir *directory) noteAbsence() (err error) {
 	return errors.Join(err, dir.o.FS.SyncDir(dir.o.DataDir))
 }
 
-// owedMarks remembers OpenRequest.IfMissing until the log is open, which may take several attempts.
-type owedMarks struct {
+// pendingMarks remembers OpenRequest.MarkIfCreated until the log is open, which may take several attempts.
+type pendingMarks struct {
 	sync.Mutex
-	of map[replicaID]mark.Causes
+	byReplica map[replicaID]mark.Causes
 }
 
 type replicaID struct {
@@ -89,11 +89,11 @@ type replicaID struct {
 
 // markIfCreated gives a new log the mark that this request or an earlier one has asked for.
 func (d *Dirs) markIfCreated(j *openJob) {
-	id, owed := replicaID{j.r.TopicID, j.r.Partition}, &d.owed
-	owed.Lock()
-	causes := j.r.IfMissing | owed.of[id]
-	delete(owed.of, id)
-	owed.Unlock()
+	id, pending := replicaID{j.r.TopicID, j.r.Partition}, &d.pendingMarks
+	pending.Lock()
+	causes := j.r.MarkIfCreated | pending.byReplica[id]
+	delete(pending.byReplica, id)
+	pending.Unlock()
 	if d.unaccounted[j.r.TopicPartition] && !j.r.New {
 		causes |= mark.Suspect
 	}
@@ -101,15 +101,15 @@ func (d *Dirs) markIfCreated(j *openJob) {
 		j.err = j.log.ChangeMark(mark.Mark{Causes: causes}.Merge)
 	}
 	if j.err != nil && causes != 0 {
-		owed.Lock()
-		defer owed.Unlock()
-		owed.of[id] = causes
+		pending.Lock()
+		defer pending.Unlock()
+		pending.byReplica[id] = causes
 	}
 }
 
-// FormerEnd returns where a log that cannot be opened ended when it was last whole. It returns
+// EndAtCleanShutdown returns where a log that cannot be opened ended when it was last whole. It returns
 // false unless a clean stop has recorded that.
-func (d *Dirs) FormerEnd(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
+func (d *Dirs) EndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
 	s, err := d.table.acquire(tp)
 	if err != nil {
 		return commitlog.EpochEnd{}, false
@@ -118,7 +118,7 @@ func (d *Dirs) FormerEnd(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
 	if s.log != nil || s.hint.Ends == nil || s.stall() != nil {
 		return commitlog.EpochEnd{}, false
 	}
-	m, err := commitlog.MarkAtRest(s.dir.fs, s.path())
+	m, err := commitlog.ReadMarkOffline(s.dir.fs, s.path())
 	return commitlog.EpochEnd{Epoch: s.hint.Ends.Epoch, End: s.hint.Ends.End},
-		s.hint.Missing || err == nil && m.Causes.KeepsEnd()
+		s.hint.Missing || err == nil && m.Causes.PreservesLogEnd()
 }

@@ -12,27 +12,27 @@ import (
 )
 
 func TestMarkOutlastsRegistrationsAndPowerCuts(t *testing.T) {
-	storedDoubt := func(line string) func(*rig) {
-		return func(r *rig) { r.must(vfs.WriteAtomic(r.disk, "/d/karst.doubts", []byte(line+"\n"))) }
+	storedReason := func(line string) func(*testHost) {
+		return func(r *testHost) { r.must(vfs.WriteAtomic(r.disk, "/d/karst.doubts", []byte(line+"\n"))) }
 	}
 	for name, c := range map[string]struct {
-		harm func(*rig)
+		harm func(*testHost)
 		want mark.Mark
 	}{
-		"nothing":            {func(*rig) {}, mark.Mark{}},
-		"an old copy":        {func(r *rig) { r.o.Registered = r.id(9) }, mark.Mark{Causes: mark.OlderDisk}},
-		"a stored suspicion": {storedDoubt("/d had an I/O error in the last run"), mark.Mark{Causes: mark.Suspect}},
-		"a stored repair":    {storedDoubt("log/orders-0/ was repaired"), mark.Mark{Causes: mark.Repaired}},
-		"a stored salvage":   {storedDoubt("the journal of /d was damaged"), mark.Mark{Causes: mark.Salvaged}},
-		"a repair": {func(r *rig) {
+		"nothing":            {func(*testHost) {}, mark.Mark{}},
+		"an old copy":        {func(r *testHost) { r.o.RegisteredRun = r.id(9) }, mark.Mark{Causes: mark.OlderDisk}},
+		"a stored suspicion": {storedReason("/d had an I/O error in the last run"), mark.Mark{Causes: mark.Suspect}},
+		"a stored repair":    {storedReason("log/orders-0/ was repaired"), mark.Mark{Causes: mark.Repaired}},
+		"a stored salvage":   {storedReason("the journal of /d was damaged"), mark.Mark{Causes: mark.JournalSalvaged}},
+		"a repair": {func(r *testHost) {
 			r.xor(segmentPath(23), 2*batchBytes-1, 1)
 			_, err := inspect.Repair(r.disk, ordersDir, false)
 			r.must(err)
 		}, mark.Mark{Causes: mark.Repaired, Holes: mark.Range{From: 24, To: 25}}},
 	} {
-		r := newRig(t, 1)
-		d, _ := r.written()
-		r.o.Registered = d.Start().Incarnation
+		r := newTestHost(t, 1)
+		d, _ := r.startWithRecords()
+		r.o.RegisteredRun = d.RunHistory().Incarnation
 		r.close(d)
 		c.harm(r)
 		for range 2 {
@@ -40,52 +40,52 @@ func TestMarkOutlastsRegistrationsAndPowerCuts(t *testing.T) {
 			if got := r.log(d, orders, 1).Mark(); got != c.want {
 				t.Errorf("after %s the mark is %+v", name, got)
 			}
-			r.o.Registered = d.Start().Incarnation
-			r.must(d.ConfirmStart())
-			r.cut()
+			r.o.RegisteredRun = d.RunHistory().Incarnation
+			r.must(d.ConfirmRun())
+			r.powerLoss()
 		}
 	}
 }
 
 func TestDirectoryThatWasOfflineIsNoOldCopy(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.o.Paths, r.o.DataDir = []string{"/d", "/e"}, "/"
-	d, _ := r.written()
-	r.o.Existing = true
+	d, _ := r.startWithRecords()
+	r.o.HasRunBefore = true
 	for _, names := range [][2]string{{"/d", "/unmounted"}, {"/unmounted", "/d"}} {
-		r.o.Registered = d.Start().Incarnation
-		r.must(d.ConfirmStart())
+		r.o.RegisteredRun = d.RunHistory().Incarnation
+		r.must(d.ConfirmRun())
 		r.close(d)
 		r.must(r.disk.RemoveAll(names[1]), r.disk.Rename(names[0], names[1]))
 		d = r.start()
 	}
-	if l := r.log(d, orders, 1); l.End() != 80 || l.Mark().Causes.Lacks() {
+	if l := r.log(d, orders, 1); l.End() != 80 || l.Mark().Causes.IndicatesLoss() {
 		t.Errorf("the log ends at %d, with the mark %+v", l.End(), l.Mark())
 	}
 }
 
 func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
-	keep := func(r *rig, d *Dirs, l *commitlog.Log) error {
-		path, err := d.KeepAside(t.Context(), l, 30)
+	keep := func(r *testHost, d *Dirs, l *commitlog.Log) error {
+		path, err := d.QuarantineTail(t.Context(), l, 30)
 		if err != nil {
 			return err
 		}
-		return errors.Join(d.KeepStrays(r.id(1), 0), d.TellLoss(l, mark.Loss{From: 30, To: 80}, path))
+		return errors.Join(d.ProtectStrays(r.id(1), 0), d.ReportLoss(l, mark.Loss{From: 30, To: 80}, path))
 	}
 	for n, crashed := 1, true; crashed; n++ {
-		r := newRig(t, uint64(n))
-		d, l := r.written()
-		r.f.CrashAt(n, vfs.Changes()...)
+		r := newTestHost(t, uint64(n))
+		d, l := r.startWithRecords()
+		r.f.CrashAt(n, vfs.MutatingKinds()...)
 		_ = keep(r, d, l)
 		if crashed = r.f.Crashed(); crashed {
-			r.cut()
+			r.powerLoss()
 			d = r.start()
 			r.must(keep(r, d, r.log(d, orders, 1)))
 		}
-		r.cut()
+		r.powerLoss()
 		d = r.start()
-		strays, losses := d.Strays(), d.Losses()
-		if len(strays) != 1 || !strays[0].Kept || len(losses) != 1 {
+		strays, losses := d.Strays(), d.LossReports()
+		if len(strays) != 1 || !strays[0].HasKeepFile || len(losses) != 1 {
 			t.Fatalf("cut at %d: %+v, %+v", n, strays, losses)
 		}
 		end, err := d.StrayEnd(strays[0])
@@ -94,17 +94,17 @@ func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
 			t.Fatalf("cut at %d: %+v ends at %v, %v", n, strays[0], end, err)
 		}
 		r.must(d.DismissLosses([]string{losses[0].ID}))
-		r.cut()
-		if d = r.start(); len(d.Losses()) != 0 || len(d.Strays()) != 1 {
-			t.Fatalf("after the dismissal: %+v, %+v", d.Losses(), d.Strays())
+		r.powerLoss()
+		if d = r.start(); len(d.LossReports()) != 0 || len(d.Strays()) != 1 {
+			t.Fatalf("after the dismissal: %+v, %+v", d.LossReports(), d.Strays())
 		}
 	}
 }
 
 func TestKeepingAsideNeedsRoom(t *testing.T) {
-	d, l := newRig(t, 1).written()
+	d, l := newTestHost(t, 1).startWithRecords()
 	d.dirs[0].watch.space.Set(1<<30, 49*batchBytes, 0)
-	if _, err := d.KeepAside(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.Strays()) > 0 {
+	if _, err := d.QuarantineTail(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.Strays()) > 0 {
 		t.Errorf("%v, %+v", err, d.Strays())
 	}
 }

@@ -155,7 +155,7 @@ func dirGauges() []dirGauge {
 // blockedLogs counts the logs with blocked retention or compaction, and the affected bytes.
 func (dir *directory) blockedLogs() (logs, bytes int64) {
 	for _, l := range dir.table.logsOf(dir) {
-		if h := l.Blockage(); h != nil {
+		if h := l.CleanupBlocker(); h != nil {
 			logs++
 			bytes += h.Bytes
 		}
@@ -194,10 +194,10 @@ func (m *dirsMetrics) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(g.desc, prometheus.GaugeValue, g.value(dir), dir.path)
 		}
 	}
-	out <- prometheus.MustNewConstMetric(openFilesDesc(), prometheus.GaugeValue, float64(m.d.cache.Open()))
+	out <- prometheus.MustNewConstMetric(openFilesDesc(), prometheus.GaugeValue, float64(m.d.cache.OpenCount()))
 	out <- prometheus.MustNewConstMetric(dirtyRatioDesc(), prometheus.GaugeValue, math.Float64frombits(m.d.cleaner.dirty.Load()))
 	evicted := &m.d.cache.Evictions
-	for behind, n := range map[string]int64{"appends": evicted.Written.Load(), "readers": evicted.Stale.Load()} {
+	for behind, n := range map[string]int64{"appends": evicted.AfterWrite.Load(), "readers": evicted.AfterRead.Load()} {
 		out <- prometheus.MustNewConstMetric(evictedDesc(), prometheus.CounterValue, float64(n), behind)
 	}
 }

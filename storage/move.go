@@ -52,12 +52,12 @@ type mover struct {
 		cancel  func() // cancels the running move
 	}
 	wake    chan struct{}
-	limiter pace.Pacer // see SetMoveRate
+	limiter pace.Limiter // see SetMoveRate
 }
 
-// shortestMovePause is the shortest sleep of a throttled move. Shorter delays add up until they
+// minMoveSleep is the shortest sleep of a throttled move. Shorter delays add up until they
 // reach it.
-const shortestMovePause = 10 * time.Millisecond
+const minMoveSleep = 10 * time.Millisecond
 
 // SetMoveRate limits the rate of moves between directories, including a running one. A move never completes if its log
 // grows faster.
@@ -208,7 +208,7 @@ func (mv *mover) run(ctx context.Context) {
 // request to move that log.
 func (mv *mover) reportMove(tp files.TopicPartition, err error) {
 	if l, ok := mv.table.get(tp); ok {
-		mv.env.report(failing.Moves, l, err)
+		mv.env.report(failing.ReplicaMoves, l, err)
 	}
 }
 
@@ -220,7 +220,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	if room := j.to.watch.space.Budget(); room < l.Size() {
+	if room := j.to.watch.space.ProducerBudget(); room < l.Size() {
 		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf(
 			"the log needs %d bytes, but only %d bytes are free, excluding karst.disk.reserve", l.Size(), room)}
 	}
@@ -228,15 +228,15 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(j.to.path, files.AsideName(j.tp, unique, files.SuffixFuture))
+	tmp := filepath.Join(j.to.path, files.SuffixedDirName(j.tp, unique, files.SuffixFuture))
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	m := commitlog.NewMove(l, j.to.fs, tmp)
+	m := commitlog.StartMove(l, j.to.fs, tmp)
 	defer m.Close()
 	err = m.Copy(ctx, commitlog.MoveHooks{
-		Pace:      func(n int64) error { return mv.throttle(ctx, n) },
-		Throttled: mv.limiter.Limits,
+		Throttle:  func(n int64) error { return mv.throttle(ctx, n) },
+		Throttled: mv.limiter.IsLimited,
 		Progress:  mv.setProgress,
 		Queue:     j.to.queue,
 	})
@@ -244,7 +244,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 		err = mv.complete(ctx, j, l, m, tmp)
 	}
 	if err != nil {
-		j.to.reaper.add(deletedDir{path: tmp, due: mv.o.Mono()})
+		j.to.deletions.add(deletedDir{path: tmp, due: mv.o.Mono()})
 	}
 	return err
 }
@@ -258,7 +258,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	}
 	if s.log != l || s.dir == j.to {
 		mv.table.release(s)
-		return commitlog.ErrReplaced
+		return commitlog.ErrSegmentReplaced
 	}
 	n := newSlot(j.tp)
 	n.dir, n.id, n.log, n.hint, n.duplicates, n.busy = j.to, s.id, l, s.hint, s.duplicates, s.busy
@@ -291,7 +291,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 // deletion, both durably. Between the two steps, both directories have the same records. s is the
 // old slot and n the new one.
 func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
-	aside, err := uuid.New(mv.o.Rand)
+	unique, err := uuid.New(mv.o.Rand)
 	if err != nil {
 		return err
 	}
@@ -301,7 +301,7 @@ func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	if err := n.dir.fs.SyncDir(n.dir.path); err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp))
 	}
-	old := filepath.Join(s.dir.path, files.AsideName(s.tp, aside, files.SuffixDelete))
+	old := filepath.Join(s.dir.path, files.SuffixedDirName(s.tp, unique, files.SuffixDelete))
 	err = s.dir.fs.Rename(s.path(), old)
 	if errors.Is(err, syscall.EXDEV) {
 		err = moveFiles(s.dir.fs, s.path(), old)
@@ -317,6 +317,6 @@ func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	if err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp), n.dir.fs.SyncDir(n.dir.path))
 	}
-	s.dir.reaper.add(deletedDir{path: old, due: mv.o.Mono().Add(time.Minute)})
+	s.dir.deletions.add(deletedDir{path: old, due: mv.o.Mono().Add(time.Minute)})
 	return nil
 }

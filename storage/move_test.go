@@ -19,7 +19,7 @@ import (
 // A log moves while it is written to and read from: nothing is lost, who reads goes on, and a restart finds it there.
 func TestMoveBetweenDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
+		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
 		stop := r.run(d)
 		l := r.log(d, orders, 1)
@@ -56,7 +56,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		if l.Dir() != "/b/orders-0" || l.TopicPartition() != orders {
 			t.Fatalf("is in %s", l.Dir())
 		}
-		r.ends(l, 3, 1200)
+		r.expectOffsets(l, 3, 1200)
 		if p, err := held.Append(nil); err != nil || len(p) != 1000 {
 			t.Errorf("who held on reads %d bytes, %v", len(p), err)
 		}
@@ -79,7 +79,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		r.kill()
 		d = r.start()
 		l = r.log(d, orders, 1)
-		r.ends(l, 3, 1201)
+		r.expectOffsets(l, 3, 1201)
 		if l.Dir() != "/b/orders-0" {
 			t.Errorf("after a crash it is in %s", l.Dir())
 		}
@@ -90,7 +90,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 // A move keeps to its rate, also to one that changes while it runs, and can be called off however slow it is.
 func TestMoveKeepsToItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
+		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
 		stop := r.run(d)
 		l := r.log(d, orders, 1)
@@ -146,7 +146,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 		d.SetMoveRate(math.MaxInt64)
 		after(2 * time.Second)
 		at("/b/orders-0")
-		r.ends(l, 0, l.End())
+		r.expectOffsets(l, 0, l.End())
 		stop()
 		r.close(d)
 	})
@@ -154,7 +154,7 @@ func TestMoveKeepsToItsRate(t *testing.T) {
 
 func TestMoveRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
+		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
 		r.log(d, orders, 1)
 		var noDir *NoSuchDirError
@@ -195,7 +195,7 @@ func TestCrashAtEveryOperationOfAMove(t *testing.T) {
 
 func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 	t.Helper()
-	r := newRig(t, uint64(n), "/a", "/b")
+	r := newTestHost(t, uint64(n), "/a", "/b")
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 60)
@@ -203,7 +203,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatal(err)
 	}
 	l.SetHighWatermark(60)
-	r.f.CrashAt(n, vfs.Changes()...)
+	r.f.CrashAt(n, vfs.MutatingKinds()...)
 	err := d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
 	written := int64(60)
 	if err == nil && !r.f.Crashed() {
@@ -213,7 +213,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		written += 5
 	}
 	if power {
-		r.cut()
+		r.powerLoss()
 	} else {
 		r.kill()
 	}
@@ -226,7 +226,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {
-		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].reaper.pending() == 0 {
+		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].deletions.pending() == 0 {
 			t.Fatalf("crash at %d: %s stays", n, name)
 		}
 	}
@@ -244,7 +244,7 @@ func (r *deletionQueue) pending() int {
 // A move whose operations fail leaves the log where it was, in service.
 func TestMoveThatFailsLeavesTheLog(t *testing.T) {
 	for n := 1; ; n++ {
-		r := newRig(t, uint64(n), "/a", "/b")
+		r := newTestHost(t, uint64(n), "/a", "/b")
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 60)
@@ -254,7 +254,7 @@ func TestMoveThatFailsLeavesTheLog(t *testing.T) {
 			t.Fatalf("operation %d: in %s after %v", n, l.Dir(), err)
 		}
 		r.fill(l, 3)
-		r.ends(l, 0, 63)
+		r.expectOffsets(l, 0, 63)
 		r.close(d)
 		if err == nil {
 			if n < 5 {

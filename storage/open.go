@@ -22,8 +22,8 @@ type OpenRequest struct {
 	TopicID uuid.UUID
 	Config  commitlog.Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
-	// IfMissing marks the log if it has to be created.
-	IfMissing mark.Causes
+	// MarkIfCreated marks the log if it has to be created.
+	MarkIfCreated mark.Causes
 }
 
 // Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has another topic id, it is
@@ -70,11 +70,11 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	}
 	if fresh > 0 {
 		for _, dir := range d.dirs {
-			defer dir.queue.Urgent()()
+			defer dir.queue.BeginClientIO()()
 		}
 	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
-	tasks.Each(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
+	tasks.Each(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.SharedSyncThreshold) })
 	d.syncNewDirEntries(jobs)
 	limits := d.newRecoveryLimits()
 	d.syncDisks(ctx, jobs, limits)
@@ -111,19 +111,19 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 		return
 	}
 	if s.pendingSuffix != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.setAside(s, cmp.Or(s.pendingSuffix, files.SuffixStray))
+		s, j.err = d.takeOutOfService(s, cmp.Or(s.pendingSuffix, files.SuffixStray))
 		j.slot = s
 		if j.err != nil {
 			return
 		}
 	}
-	if s.dir != nil && s.log == nil && files.IsDamagedID(s.id, j.r.TopicID) {
+	if s.dir != nil && s.log == nil && files.IsCorruptID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("rewriting a corrupt topic id",
 			"topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.table.assign(s, s.dir, uuid.UUID{})
 	}
 	if s.dir != nil && !s.id.IsZero() && !j.r.TopicID.IsZero() && s.id != j.r.TopicID {
-		if s, j.err = d.setAsideOldTopic(s, j.r.TopicID); j.err != nil {
+		if s, j.err = d.quarantineOldTopic(s, j.r.TopicID); j.err != nil {
 			j.slot = s
 			return
 		}
@@ -135,13 +135,13 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 		j.err = d.create(j, many)
 		if j.sharesSync {
 			o := d.logOptions(s, j.r.Config)
-			o.Empty = true
+			o.NewDir = true
 			j.log, j.err = commitlog.Open(o)
 		}
 	case s.dir.offline() != nil:
 		j.err = s.dir.offline()
 	case s.hint.Missing:
-		j.err = files.MissingDirectory(s.path())
+		j.err = files.MissingDirectoryError(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
 		// The topic id is unknown: Kafka before 2.8 wrote the directory, or its creation was interrupted,
 		// or partition.metadata is damaged.
@@ -151,13 +151,13 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 	}
 }
 
-// setAsideOldTopic sets aside the log of an earlier topic with the same name and returns the slot
+// quarantineOldTopic sets aside the log of an earlier topic with the same name and returns the slot
 // for the new one. If another log directory has a log of this partition with the right topic id, it
 // uses that log.
-func (d *Dirs) setAsideOldTopic(s *slot, id uuid.UUID) (*slot, error) {
+func (d *Dirs) quarantineOldTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("found a log of an earlier topic with the same name; keeping it as a stray log",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
-	n, err := d.setAside(s, files.SuffixStray)
+	n, err := d.takeOutOfService(s, files.SuffixStray)
 	if err != nil {
 		return n, err
 	}
@@ -230,7 +230,7 @@ func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error
 		}
 	}
 	o := d.logOptions(s, j.r.Config)
-	o.Named, o.Durable = j.created, j.durable
+	o.DirEntryDurable, o.AlreadySynced = j.created, j.durable
 	return limits.open(s.dir, o)
 }
 
@@ -249,9 +249,9 @@ func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Lo
 			semaphore <- struct{}{}
 		}
 	}
-	if o.Durable {
+	if o.AlreadySynced {
 		o.BeforeLongRecovery = acquire
-	} else if !o.Clean {
+	} else if !o.CleanShutdown {
 		acquire()
 	}
 	return commitlog.Open(o)
@@ -264,11 +264,11 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Configs: &d.configs, Queue: dir.queue, Space: &dir.watch.space, Stalled: &dir.watch.stalled,
-		Wall: d.o.Wall, Cutoff: d.o.Cutoff, Logger: d.o.Logger,
+		Wall: d.o.Wall, ExpiryCutoff: d.o.Cutoff, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
-		LeaveJournal:   dir.hooks.leave,
-		Offline:        dir.hooks.offline,
-		OnTrimmed:      dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
+		LeaveJournal:   dir.hooks.leaveJournal,
+		OnOffline:      dir.hooks.offline,
+		OnRetentionDue: dir.hooks.trimmed, OnCorruption: dir.hooks.corrupt,
 	})
 }

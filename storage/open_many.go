@@ -48,7 +48,7 @@ func (d *Dirs) recoverBeforeSync(ctx context.Context, j *openJob, limits recover
 		return
 	}
 	o := d.logOptions(j.slot, j.r.Config)
-	o.Durable, o.SyncFollows = true, true
+	o.AlreadySynced, o.SyncAfterOpen = true, true
 	j.log, _ = limits.open(j.slot.dir, o) // after an error, finishOpen tries again and reports it
 }
 

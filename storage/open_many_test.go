@@ -17,15 +17,15 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// crowded is a rig on which three logs count as many.
-func crowded(t testing.TB, seed uint64) *rig {
-	r := newRig(t, seed)
-	r.o.ManyLogs = 3
+// newBulkTestHost is a rig on which three logs count as many.
+func newBulkTestHost(t testing.TB, seed uint64) *testHost {
+	r := newTestHost(t, seed)
+	r.o.SharedSyncThreshold = 3
 	return r
 }
 
 // openThree opens three logs at once. Those that fail are nil.
-func (r *rig) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commitlog.Log, err error) {
+func (r *testHost) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commitlog.Log, err error) {
 	var rs []OpenRequest
 	for i := range int32(len(logs)) {
 		tp := files.TopicPartition{Topic: "many", Partition: i}
@@ -37,15 +37,15 @@ func (r *rig) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commi
 	return logs, errors.Join(oerr, err)
 }
 
-func (r *rig) three(d *Dirs, c commitlog.Config, fresh bool) [3]*commitlog.Log {
+func (r *testHost) three(d *Dirs, c commitlog.Config, fresh bool) [3]*commitlog.Log {
 	r.t.Helper()
 	logs, err := r.openThree(d, c, fresh)
 	r.must(err)
 	return logs
 }
 
-// survivePowerCut syncs a record in each log, and finds it under its topic id after the worst cut.
-func (r *rig) survivePowerCut(logs [3]*commitlog.Log) {
+// checkSurvivesPowerLoss syncs a record in each log, and finds it under its topic id after the worst cut.
+func (r *testHost) checkSurvivesPowerLoss(logs [3]*commitlog.Log) {
 	r.t.Helper()
 	for _, l := range logs {
 		r.fill(l, 1)
@@ -54,78 +54,78 @@ func (r *rig) survivePowerCut(logs [3]*commitlog.Log) {
 	r.f.Crash()
 	r.disk.LoseUnsynced()
 	d := r.start()
-	for _, found := range d.Found() {
+	for _, found := range d.FoundLogs() {
 		if found.TopicID != r.id(1) {
 			r.t.Fatalf("after a power cut: %+v", found)
 		}
 	}
 	for _, l := range r.three(d, small(), false) {
-		r.ends(l, 0, 1)
+		r.expectOffsets(l, 0, 1)
 	}
 }
 
 // Many new logs are used only after one sync of the file system, and their topic ids survive a
 // power cut.
 func TestManyNewLogsShareOneSync(t *testing.T) {
-	r := crowded(t, 1)
+	r := newBulkTestHost(t, 1)
 	d := r.start()
-	r.f.Record(vfs.Changes()...)
+	r.f.Record(vfs.MutatingKinds()...)
 	logs := r.three(d, small(), true)
 	if disks, own := r.f.Count(vfs.SyncDisk), syncsOf(r.f); disks != 1 || own != 0 {
 		t.Errorf("%d syncs of the disk, %d of the logs", disks, own)
 	}
-	r.survivePowerCut(logs)
+	r.checkSurvivesPowerLoss(logs)
 }
 
 func TestCrashAtEveryOperationWhileManyLogsAreMade(t *testing.T) {
 	for seed := range uint64(6) {
 		for n, crashed := 1, true; crashed; n++ {
-			r := crowded(t, seed)
+			r := newBulkTestHost(t, seed)
 			d := r.start()
-			r.f.CrashAt(n, vfs.Changes()...)
+			r.f.CrashAt(n, vfs.MutatingKinds()...)
 			_, _ = r.openThree(d, small(), true)
 			crashed = r.f.Crashed()
 			if seed == 0 {
 				r.kill()
 			} else {
-				r.cut()
+				r.powerLoss()
 			}
 			d = r.start()
 			logs := r.three(d, small(), false)
-			if doubts := d.Start().Doubts; len(doubts) > 0 {
-				t.Fatalf("seed %d, crash at %d: %v", seed, n, doubts)
+			if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+				t.Fatalf("seed %d, crash at %d: %v", seed, n, suspected)
 			}
-			r.survivePowerCut(logs)
+			r.checkSurvivesPowerLoss(logs)
 		}
 	}
 }
 
 func TestFailedCreationOfManyLogsCanBeRepeated(t *testing.T) {
 	for n, failed := 1, true; failed; n++ {
-		r := crowded(t, 1)
+		r := newBulkTestHost(t, 1)
 		d := r.start()
 		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write)
 		_, err := r.openThree(d, small(), true)
 		if failed = err != nil; failed {
-			r.survivePowerCut(r.three(d, small(), true))
+			r.checkSurvivesPowerLoss(r.three(d, small(), true))
 		}
 	}
 }
 
 func TestNewLogsAreRefusedIfTheirSyncFails(t *testing.T) {
-	r := crowded(t, 1)
+	r := newBulkTestHost(t, 1)
 	d := r.start()
 	r.f.FailNth(1, eio, vfs.SyncDisk)
 	logs, err := r.openThree(d, small(), true)
-	if !errors.As(err, new(*files.OfflineError)) || logs != [3]*commitlog.Log{} || d.cache.Open() != 0 {
-		t.Errorf("logs %v, %d open files, %v", logs, d.cache.Open(), err)
+	if !errors.As(err, new(*files.OfflineError)) || logs != [3]*commitlog.Log{} || d.cache.OpenCount() != 0 {
+		t.Errorf("logs %v, %d open files, %v", logs, d.cache.OpenCount(), err)
 	}
 }
 
 // Linux would report the error to only one of them.
 func TestSyncOfTheDiskSharesTheFailureOfOneThatOverlaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := crowded(t, 1)
+		r := newBulkTestHost(t, 1)
 		disk, errs := r.start().dirs[0].disk, make(chan error)
 		var calls atomic.Int32
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -149,7 +149,7 @@ func TestSyncOfTheDiskSharesTheFailureOfOneThatOverlaps(t *testing.T) {
 func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 	// The last ones are too large to be written again, or have a second segment.
 	for _, c := range []struct{ records, segmentBytes int32 }{{3, 1 << 20}, {200, 1 << 20}, {40, 4096}} {
-		r, config := crowded(t, 1), small()
+		r, config := newBulkTestHost(t, 1), small()
 		config.SegmentBytes = c.segmentBytes
 		for _, l := range r.three(r.start(), config, true) {
 			r.fill(l, int(c.records))
@@ -170,7 +170,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 				t.Fatalf("log %d was not recovered from the cache", i)
 			}
 			if l != nil {
-				r.ends(kept[i], 0, l.End())
+				r.expectOffsets(kept[i], 0, l.End())
 			}
 		}
 	}
@@ -180,7 +180,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
 	for seed := range uint64(5) {
 		for n, crashed := 1, true; crashed; n++ {
-			r := crowded(t, seed)
+			r := newBulkTestHost(t, seed)
 			for i, l := range r.three(r.start(), small(), true) {
 				r.fill(l, 5)
 				r.must(l.Sync())
@@ -188,14 +188,14 @@ func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
 			}
 			r.kill()
 			d := r.start()
-			r.f.CrashAt(n, vfs.Changes()...)
+			r.f.CrashAt(n, vfs.MutatingKinds()...)
 			served, _ := r.openThree(d, small(), false)
 			crashed = r.f.Crashed()
-			r.cut()
+			r.powerLoss()
 			for i, l := range r.three(r.start(), small(), false) {
-				r.ends(l, 0, max(5, l.End()))
+				r.expectOffsets(l, 0, max(5, l.End()))
 				if served[i] != nil {
-					r.ends(l, 0, served[i].End())
+					r.expectOffsets(l, 0, served[i].End())
 				}
 			}
 		}
@@ -203,7 +203,7 @@ func TestPowerCutAtEveryOperationWhileManyLogsAreRecovered(t *testing.T) {
 }
 
 func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
-	r := crowded(t, 1)
+	r := newBulkTestHost(t, 1)
 	for _, l := range r.three(r.start(), small(), true) {
 		r.fill(l, 3)
 	}
@@ -211,14 +211,14 @@ func TestDamageInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 	r.flip(files.SegmentPath("/d/many-1", 0, files.SuffixLog), 8*100)
 	d := r.start()
 	logs, err := r.openThree(d, small(), false)
-	if !files.IsCorrupt(err) || logs[0] == nil || logs[1] != nil || len(d.Start().Doubts) == 0 {
-		t.Errorf("logs %v, doubts %v, %v", logs, d.Start().Doubts, err)
+	if !files.IsCorrupt(err) || logs[0] == nil || logs[1] != nil || len(d.RunHistory().SuspectedLosses) == 0 {
+		t.Errorf("logs %v, doubts %v, %v", logs, d.RunHistory().SuspectedLosses, err)
 	}
 }
 
 // The transaction of log 0 is open, that of log 1 committed, and that of log 2 aborted.
 func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
-	r := crowded(t, 1)
+	r := newBulkTestHost(t, 1)
 	for i, l := range r.three(r.start(), small(), true) {
 		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1}))
 		if i > 0 {
@@ -226,7 +226,7 @@ func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
 			r.must(err)
 		}
 	}
-	for _, crash := range []func(){r.kill, r.cut} {
+	for _, crash := range []func(){r.kill, r.powerLoss} {
 		crash()
 		for i, l := range r.three(r.start(), small(), false) {
 			l.SetHighWatermark(l.End())
@@ -240,7 +240,7 @@ func TestTransactionsOfManyLogsSurviveAKillAndAPowerCut(t *testing.T) {
 
 // A descriptor that no log owns would keep the space of its segment after retention has deleted it.
 func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
-	r, c := crowded(t, 1), commitlog.DefaultConfig()
+	r, c := newBulkTestHost(t, 1), commitlog.DefaultConfig()
 	for _, l := range r.three(r.start(), c, true) {
 		mustAppend(t, l, fixture.Spec{Size: 100 << 10}) // too much to be written again
 	}
@@ -248,8 +248,8 @@ func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
 	d := r.start()
 	r.three(d, c, false)
 	r.close(d)
-	if d.cache.Open() != 0 {
-		t.Errorf("%d files are open", d.cache.Open())
+	if d.cache.OpenCount() != 0 {
+		t.Errorf("%d files are open", d.cache.OpenCount())
 	}
 }
 
@@ -257,7 +257,7 @@ func TestRecoveryThatGivesUpLeavesNoFileOpen(t *testing.T) {
 func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
 	for fsync, within := range map[bool]time.Duration{false: time.Second, true: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			r, c := crowded(t, 1), small()
+			r, c := newBulkTestHost(t, 1), small()
 			c.Fsync = fsync
 			for _, l := range r.three(r.start(), c, true) {
 				r.fill(l, 1)
@@ -280,7 +280,7 @@ func TestEpochsOfRecoveredLogsAreSyncedSoon(t *testing.T) {
 // A start after a crash would otherwise read each of them from the disk.
 func TestRecoveryPointsOfManySmallLogsAreRecordedEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := crowded(t, 1)
+		r := newBulkTestHost(t, 1)
 		d := r.start()
 		defer r.run(d)()
 		d.dirs[0].checkpoints.progress.bytes.Store(recoveryPointBytes/16 - 3*minRecoveryRead)
@@ -298,7 +298,7 @@ func TestRecoveryPointsOfManySmallLogsAreRecordedEarly(t *testing.T) {
 func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 	for size, want := range map[int]int32{100: 3, 2 << 20: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			r, c := crowded(t, 1), commitlog.DefaultConfig()
+			r, c := newBulkTestHost(t, 1), commitlog.DefaultConfig()
 			r.o.RecoveryThreads, r.o.SyncWorkers = 1, 3
 			for _, l := range r.three(r.start(), c, true) {
 				mustAppend(t, l, fixture.Spec{Size: size})
@@ -328,7 +328,7 @@ func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 // cut may have left entries of lost records in them, which Kafka would trust after a clean stop.
 func TestIndexOfASmallLogIsWrittenAtTheStop(t *testing.T) {
 	for kept := range int64(2) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		l := r.log(r.start(), orders, 1)
 		r.fill(l, 10)
 		r.must(l.Sync()) // it writes the index; the recovery point is not recorded
@@ -336,12 +336,12 @@ func TestIndexOfASmallLogIsWrittenAtTheStop(t *testing.T) {
 		r.must(err)
 		index := files.SegmentPath(ordersDir, 0, files.SuffixIndex)
 		r.must(f.Truncate(kept*l.Size()/10), f.Sync(), files.Sync(r.disk, index), r.disk.SyncDir(ordersDir))
-		r.cut()
+		r.powerLoss()
 		stale := r.size(index)
 		d := r.start()
 		r.f.Record(vfs.Read)
 		l = r.log(d, orders, 1)
-		r.ends(l, 0, kept)
+		r.expectOffsets(l, 0, kept)
 		if ops := fmt.Sprint(r.f.Ops()); strings.Contains(ops, ".index") {
 			t.Errorf("the index files are used: %s", ops)
 		}

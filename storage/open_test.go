@@ -26,21 +26,21 @@ import (
 // A directory that Kafka closed is opened without recovery, and written to; one that it did not close is recovered.
 func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 	for _, clean := range []bool{true, false} {
-		r := newRig(t, 1)
-		fixture.KafkaDir(t, r.disk, "/k")
+		r := newTestHost(t, 1)
+		fixture.UnpackKafkaDir(t, r.disk, "/k")
 		if !clean {
 			if err := r.disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
 				t.Fatal(err)
 			}
 		}
-		r.o.Paths, r.o.ClusterID = []string{"/k"}, fixture.KafkaCluster
+		r.o.Paths, r.o.ClusterID = []string{"/k"}, fixture.KafkaClusterID
 		d := r.start()
-		if n := len(d.Found()); n != 59 {
+		if n := len(d.FoundLogs()); n != 59 {
 			t.Errorf("%d partitions", n)
 		}
 		ends := map[string][2]int64{"plain": {0, 3000}, "trimmed": {60, 100}, "txn": {0, 36}, "stamped": {0, 50}, "zstd": {0, 200}}
 		found := map[string]uuid.UUID{}
-		for _, f := range d.Found() {
+		for _, f := range d.FoundLogs() {
 			found[f.Topic] = f.TopicID
 		}
 		for topic, want := range ends {
@@ -71,7 +71,7 @@ func TestKafkaDirectoryIsTakenOver(t *testing.T) {
 }
 
 func TestOpenAllTellsOfEachLog(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	rs := []OpenRequest{
 		{Topic: "../evil", Partition: 0, Config: small()},
@@ -103,9 +103,9 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	told := 0
-	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *commitlog.Log, error) { told++ }); !errors.Is(err, context.Canceled) || told != len(rs) {
-		t.Errorf("told %d times, %v", told, err)
+	reported := 0
+	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *commitlog.Log, error) { reported++ }); !errors.Is(err, context.Canceled) || reported != len(rs) {
+		t.Errorf("told %d times, %v", reported, err)
 	}
 	r.close(d)
 }
@@ -113,7 +113,7 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 // TestNewLogsCostTwoSyncsEach: one of the file with the topic's id and one of the partition's directory, which also has
 // the first segment's name; and one for the names of all. Three brokers on one disk make a topic three times.
 func TestNewLogsCostTwoSyncsEach(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	before := map[vfs.Kind]int{}
 	count := func(counts map[vfs.Kind]int) {
@@ -145,21 +145,21 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	r.cut()
+	r.powerLoss()
 	d = r.start()
-	for _, found := range d.Found() {
+	for _, found := range d.FoundLogs() {
 		if found.TopicID != r.id(1) {
 			t.Errorf("%v after a power cut", found)
 		}
 	}
-	if got := len(d.Found()); got != n {
+	if got := len(d.FoundLogs()); got != n {
 		t.Errorf("%d logs after a power cut", got)
 	}
 	r.close(d)
 }
 
 func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
 	stop := r.run(d)
 	var wg sync.WaitGroup
@@ -172,7 +172,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 					_ = d.Delete(tp)
 				case 1:
 					_ = d.Describe()
-					_ = d.Found()
+					_ = d.FoundLogs()
 				default:
 					l, err := d.Open(tp, r.id(byte(1+i%2)), small())
 					if err != nil {
@@ -197,7 +197,7 @@ func TestConcurrentOpensAndDeletesDoNotMix(t *testing.T) {
 // Recovery leaves a processor to others, however many threads are asked for.
 func TestRecoveryIsBounded(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	r.o.RecoveryThreads = 2
 	d := r.start()
 	for i := range int32(40) {
@@ -245,7 +245,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	if testing.Short() {
 		n = 1000
 	}
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	r.o.MaxOpenFiles = 100
 	r.o.FS = r.disk
 	d, err := OpenDirs(r.o)
@@ -269,7 +269,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			maximum = max(maximum, d.cache.Open())
+			maximum = max(maximum, d.cache.OpenCount())
 		})
 		if err != nil || maximum > 110 {
 			t.Fatalf("%d files open, %v", maximum, err)
@@ -280,7 +280,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	if d, err = OpenDirs(r.o); err != nil {
 		t.Fatal(err)
 	}
-	if f := d.Found(); len(f) != int(n) || f[n-1].End != 1 {
+	if f := d.FoundLogs(); len(f) != int(n) || f[n-1].End != 1 {
 		t.Fatalf("%d found", len(f))
 	}
 	open()

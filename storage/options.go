@@ -31,20 +31,20 @@ type DirsOptions struct {
 
 	ClusterID string // a directory of another cluster is refused
 	NodeID    int32  // a directory of another node is refused
-	// Existing says that this node has run before. An empty directory is then taken for an unmounted disk and is offline,
+	// HasRunBefore says that this node has run before. An empty directory is then taken for an unmounted disk and is offline,
 	// unless the other directories show that its path is new.
-	Existing bool
+	HasRunBefore bool
 
 	Incarnation uuid.UUID // the id of this run of the process; zero generates one
-	// Registered is the last run that the cluster has registered, or zero. The logs of a directory
+	// RegisteredRun is the last run that the cluster has registered, or zero. The logs of a directory
 	// that does not know it are marked.
-	Registered uuid.UUID
+	RegisteredRun uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Expiry is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
-	Expiry   func() time.Time
-	Logger   *slog.Logger // nil discards
-	Failures *failing.Tracker
+	// ExpiryClock is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
+	ExpiryClock func() time.Time
+	Logger      *slog.Logger // nil discards
+	Failures    *failing.Tracker
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
 	Cutoff     func(term time.Duration) time.Time
 	Registerer prometheus.Registerer
@@ -53,43 +53,43 @@ type DirsOptions struct {
 
 	MaxOpenFiles    int // cap on open files of all logs; 0 is half of the descriptor limit
 	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
-	// ManyLogs is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
+	// SharedSyncThreshold is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
 	// sync also waits for the data of other programs.
-	ManyLogs              int
+	SharedSyncThreshold   int
 	SyncWorkers           int           // most small, and most large syncs at a time in one directory; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
 	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
-	StrayKeep             time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
+	StrayTTL              time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
 	DirsLimits
 	// DeleteGrace returns karst.delete.grace, for which the logs of deleted topics are retained; nil is 0.
 	DeleteGrace func() time.Duration
 	// Pinned reports whether a restore reads a retained log, which then neither expires nor is
 	// evicted. It may be nil.
 	Pinned func(topic uuid.UUID, partition int32) bool
-	// Ballast is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
-	Ballast int64
+	// BallastBytes is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
+	BallastBytes int64
 
 	Cleaner CleanerOptions // settings for compaction
 	Scrub   ScrubOptions   // background verification of checksums
 
 	// OnSynced is called, without locks, after a sync of a log, with the end that is now on disk.
 	OnSynced func(l *commitlog.Log, end int64)
-	// OnDamaged is called, without locks, when the scrubber, compaction or a read finds damage. It is called once per log
+	// OnCorruption is called, without locks, when the scrubber, compaction or a read finds damage. It is called once per log
 	// until that is emptied or reopened. A leader then resigns and a follower rebuilds. With nil the damage is only logged.
-	OnDamaged func(l *commitlog.Log, d commitlog.Damage)
+	OnCorruption func(l *commitlog.Log, d commitlog.Corruption)
 	// OnVerified is called by the scrubber, without locks, with each intact range of an uncompacted log, for comparison with
 	// other replicas. The scrubber waits for it.
-	OnVerified func(ctx context.Context, l *commitlog.Log, s commitlog.Sum)
+	OnVerified func(ctx context.Context, l *commitlog.Log, s commitlog.RangeChecksum)
 }
 
 // DirsLimits are the options that may be changed while the directories are in use; see Dirs.SetLimits.
 type DirsLimits struct {
-	FlushInterval time.Duration // karst.flush.interval.ms: how old an unsynced byte may get; 0 leaves it to the system
-	Stall         time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
-	Reserve       DiskReserve   // karst.disk.reserve
-	Cordoned      []string      // cordoned.log.dirs: paths that get no new logs
-	PageWindow    int64         // karst.page.cache.window.bytes; 0 leaves the page cache to the kernel
+	FlushInterval   time.Duration // karst.flush.interval.ms: how old an unsynced byte may get; 0 leaves it to the system
+	StallTimeout    time.Duration // karst.disk.stall.ms: a write or sync that takes longer stalls the directory; 0 never
+	Reserve         DiskReserve   // karst.disk.reserve
+	Cordoned        []string      // cordoned.log.dirs: paths that get no new logs
+	PageCacheWindow int64         // karst.page.cache.window.bytes; 0 leaves the page cache to the kernel
 }
 
 // SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
@@ -106,7 +106,7 @@ func (d *Dirs) LimitOpenFiles(n int) { d.cache.SetMax(min(n, d.o.MaxOpenFiles)) 
 
 func (d *Dirs) storeLimits(l DirsLimits) {
 	d.limits.Store(&l)
-	d.cache.Evictions.On.Store(l.PageWindow > 0)
+	d.cache.Evictions.Enabled.Store(l.PageCacheWindow > 0)
 }
 
 // DiskReserve is the disk space that producers must leave free: Percent of the disk, at most MaxBytes, or MaxBytes
@@ -138,8 +138,8 @@ func (o *DirsOptions) setDefaults() {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
-	if o.Expiry == nil {
-		o.Expiry = o.Wall
+	if o.ExpiryClock == nil {
+		o.ExpiryClock = o.Wall
 	}
 	if o.Mono == nil {
 		o.Mono = time.Now
@@ -158,7 +158,7 @@ func (o *DirsOptions) setDefaults() {
 	}
 	o.RecoveryThreads = cmp.Or(o.RecoveryThreads, 2)
 	o.SyncWorkers = cmp.Or(o.SyncWorkers, 8)
-	o.ManyLogs = cmp.Or(o.ManyLogs, 200)
+	o.SharedSyncThreshold = cmp.Or(o.SharedSyncThreshold, 200)
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, 5*time.Minute)
 	o.HighWatermarkInterval = cmp.Or(max(o.HighWatermarkInterval, 0), 5*time.Second)
 	o.RecoveryPointInterval = cmp.Or(o.RecoveryPointInterval, time.Minute)
@@ -172,5 +172,5 @@ func (o *DirsOptions) setDefaults() {
 	if o.Pinned == nil {
 		o.Pinned = func(uuid.UUID, int32) bool { return false }
 	}
-	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
+	o.StrayTTL = cmp.Or(o.StrayTTL, 7*24*time.Hour)
 }

@@ -18,16 +18,16 @@ const (
 	minWindowShare = 4 << 20 // bytes of newest records that every log keeps in the page cache
 )
 
-// pageWindow limits how much of the page cache the records of the last minute take, to
-// DirsLimits.PageWindow bytes. It evicts the pages beyond that limit, and appends then reuse them.
+// pageCacheLimiter limits how much of the page cache the records of the last minute take, to
+// DirsLimits.PageCacheWindow bytes. It evicts the pages beyond that limit, and appends then reuse them.
 // Fresh pages would cost more: the kernel must reclaim them, or a hypervisor must supply them.
 //
 // The logs that have written most are trimmed first, so a slow log keeps all its pages. A round of
 // trimming starts after a certain number of appended bytes, so an idle broker runs none.
-type pageWindow struct {
+type pageCacheLimiter struct {
 	*env
 	wake    chan struct{}
-	windows map[*slot]*commitlog.Window // only the method run uses this map
+	windows map[*slot]*commitlog.CacheWindow // only the method run uses this map
 
 	mu struct {
 		sync.Mutex
@@ -37,15 +37,15 @@ type pageWindow struct {
 	}
 }
 
-func newPageWindow(e *env) *pageWindow {
-	p := &pageWindow{env: e, wake: make(chan struct{}, 1), windows: map[*slot]*commitlog.Window{}}
+func newPageCacheLimiter(e *env) *pageCacheLimiter {
+	p := &pageCacheLimiter{env: e, wake: make(chan struct{}, 1), windows: map[*slot]*commitlog.CacheWindow{}}
 	p.mu.grown, p.mu.dueAt = map[*slot]struct{}{}, trimEvery
 	return p
 }
 
-// noteGrowth records that a partition's log has grown by about n bytes. It runs under the append
+// recordGrowth records that a partition's log has grown by about n bytes. It runs under the append
 // lock.
-func (p *pageWindow) noteGrowth(s *slot, n int64) {
+func (p *pageCacheLimiter) recordGrowth(s *slot, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.grown[s] = struct{}{}
@@ -54,7 +54,7 @@ func (p *pageWindow) noteGrowth(s *slot, n int64) {
 	}
 }
 
-func (p *pageWindow) run(ctx context.Context) {
+func (p *pageCacheLimiter) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -68,23 +68,23 @@ func (p *pageWindow) run(ctx context.Context) {
 // trimWindows evicts cached pages of the logs whose recent records exceed their fair share of the
 // page cache. It frees at most twice what was written since its last call, because a hypervisor
 // takes back pages that stay free for a second or two.
-func (p *pageWindow) trimWindows(now time.Time) {
+func (p *pageCacheLimiter) trimWindows(now time.Time) {
 	p.mu.Lock()
 	grown, budget := p.mu.grown, 2*p.mu.written
 	p.mu.grown, p.mu.written = map[*slot]struct{}{}, 0
 	p.mu.dueAt = max(trimEvery, int64(len(p.windows))*trimPerLog)
 	p.mu.Unlock()
-	total := p.limits.Load().PageWindow
+	total := p.limits.Load().PageCacheWindow
 	if total <= 0 {
 		clear(p.windows)
 		return
 	}
 	for s := range grown {
 		if l := p.table.logOf(s); l != nil && p.windows[s] == nil && l.Load() == nil {
-			p.windows[s] = commitlog.NewWindow(l, now)
+			p.windows[s] = commitlog.NewCacheWindow(l, now)
 		}
 	}
-	var windows []*commitlog.Window
+	var windows []*commitlog.CacheWindow
 	var sizes []int64
 	for s, w := range p.windows {
 		if size, alive := w.Measure(now); alive && s.dir.offline() == nil && p.table.logOf(s) != nil {
@@ -96,7 +96,7 @@ func (p *pageWindow) trimWindows(now time.Time) {
 	share := max(minWindowShare, fairShare(total, sizes))
 	for i, w := range windows {
 		if over := sizes[i] - share; over > 0 && budget > 0 {
-			budget -= w.Trim(min(over, budget))
+			budget -= w.Evict(min(over, budget))
 		}
 	}
 }
@@ -114,6 +114,6 @@ func fairShare(total int64, sizes []int64) int64 {
 	return total
 }
 
-// PageWindowFor is the default of DirsLimits.PageWindow for a machine or container with that much
+// DefaultPageCacheWindow is the default of DirsLimits.PageCacheWindow for a machine or container with that much
 // memory: a twentieth of the memory, but at least the smaller of 1 GiB and half the memory.
-func PageWindowFor(memory int64) int64 { return max(memory/20, min(memory/2, 1<<30)) }
+func DefaultPageCacheWindow(memory int64) int64 { return max(memory/20, min(memory/2, 1<<30)) }

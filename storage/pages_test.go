@@ -36,9 +36,9 @@ func (f countedFile) Evict(_, n int64) { f.evicted.Add(n) }
 
 func TestFastLogGivesWayInThePageWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		counter := &evictionCounter{FS: r.disk}
-		r.o.FS, r.o.PageWindow = counter, 20<<20
+		r.o.FS, r.o.PageCacheWindow = counter, 20<<20
 		d, err := OpenDirs(r.o)
 		if err != nil {
 			t.Fatal(err)
@@ -76,8 +76,8 @@ func TestFastLogGivesWayInThePageWindow(t *testing.T) {
 // With two, it would get only half of the pages.
 func TestMovedLogHasOneWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
-		r.o.PageWindow = 20 << 20
+		r := newTestHost(t, 1, "/a", "/b")
+		r.o.PageCacheWindow = 20 << 20
 		d := r.start()
 		stop := r.run(d)
 		l := r.logOfSize(d, orders, 64<<20)
@@ -88,8 +88,8 @@ func TestMovedLogHasOneWindow(t *testing.T) {
 			after(time.Second)
 		}
 		stop()
-		if len(d.pages.windows) != 1 {
-			t.Errorf("%d windows", len(d.pages.windows))
+		if len(d.pageCache.windows) != 1 {
+			t.Errorf("%d windows", len(d.pageCache.windows))
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestFairShare(t *testing.T) {
 
 func TestPageWindowFollowsTheMemory(t *testing.T) {
 	for memory, want := range map[int64]int64{0: 0, 512 << 20: 256 << 20, 8 << 30: 1 << 30, 100 << 30: 5 << 30} {
-		if got := PageWindowFor(memory); got != want {
+		if got := DefaultPageCacheWindow(memory); got != want {
 			t.Errorf("%d bytes of memory: window %d, want %d", memory, got, want)
 		}
 	}

@@ -81,13 +81,13 @@ func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	return 0
 }
 
-// noteGrowth records that a partition's log has grown by n bytes. It runs under the append lock.
-func (p *preallocator) noteGrowth(s *slot, n int64) {
-	total := s.grown.Add(n)
+// recordGrowth records that a partition's log has grown by n bytes. It runs under the append lock.
+func (p *preallocator) recordGrowth(s *slot, n int64) {
+	total := s.totalWritten.Add(n)
 	if total%notifyEveryBytes >= n {
 		return
 	}
-	p.pages.noteGrowth(s, max(n, notifyEveryBytes))
+	p.pageCache.recordGrowth(s, max(n, notifyEveryBytes))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.watched[s] == nil {
@@ -132,7 +132,7 @@ func (p *preallocator) adjustAll() bool {
 	watched := maps.Clone(p.mu.watched)
 	p.mu.Unlock()
 	for s, rate := range watched {
-		rate.update(s.grown.Load(), s.syncing.segmentSyncs.Load(), p.o.Mono())
+		rate.update(s.totalWritten.Load(), s.syncing.segmentSyncs.Load(), p.o.Mono())
 		if l := p.table.logOf(s); l == nil || !p.adjustSpace(l, rate, p.dir.syncs.flushAfter(s)) {
 			p.mu.Lock()
 			delete(p.mu.watched, s)
@@ -145,7 +145,7 @@ func (p *preallocator) adjustAll() bool {
 // adjustSpace reserves or releases space for one log, and reports whether the log must still be
 // watched.
 func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
-	budget, idle := p.dir.watch.space.Budget(), rate.at.Sub(rate.busyAt)
+	budget, idle := p.dir.watch.space.ProducerBudget(), rate.at.Sub(rate.busyAt)
 	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
 		_ = l.FinishRolls() // the next call retries
 	}

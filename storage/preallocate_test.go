@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-func (r *rig) logOfSize(d *Dirs, tp files.TopicPartition, segmentBytes int32) *commitlog.Log {
+func (r *testHost) logOfSize(d *Dirs, tp files.TopicPartition, segmentBytes int32) *commitlog.Log {
 	l := r.log(d, tp, byte(1+tp.Partition))
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.RetentionAge = segmentBytes, -1
@@ -30,8 +30,8 @@ func TestNoAppendOrReadWaitsForASync(t *testing.T) {
 	for _, manyLogs := range []int{2, 200} {
 		t.Run(fmt.Sprint("shared sync from ", manyLogs), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1)
-				r.o.ManyLogs = manyLogs
+				r := newTestHost(t, 1)
+				r.o.SharedSyncThreshold = manyLogs
 				d := r.start()
 				leader, follower := r.logOfSize(d, orders, 2<<20), r.logOfSize(d, clicks, 2<<20)
 				defer r.run(d)()
@@ -41,7 +41,7 @@ func TestNoAppendOrReadWaitsForASync(t *testing.T) {
 					}
 					return nil
 				})
-				defer r.f.Heal()
+				defer r.f.ClearFaults()
 				for i := range int32(400) {
 					began := time.Now()
 					abortAndReplicate(t, leader, follower, i)
@@ -91,34 +91,34 @@ func stream(t *testing.T, l *commitlog.Log, size int, duration time.Duration) {
 }
 
 // zeros is the length of the padding in a log's first segment.
-func (r *rig) zeros(l *commitlog.Log) int64 {
+func (r *testHost) zeros(l *commitlog.Log) int64 {
 	return int64(r.size(files.SegmentPath(l.Dir(), 0, files.SuffixLog))) - l.Size()
 }
 
 func TestOnlyBusyLogsHaveSpace(t *testing.T) {
-	for name, end := range map[string]func(*testing.T, *rig, *commitlog.Log){
-		"idle": func(*testing.T, *rig, *commitlog.Log) { after(idleAfter + 2*time.Second) },
-		"slow": func(t *testing.T, _ *rig, l *commitlog.Log) { stream(t, l, 1, idleAfter+2*time.Second) },
-		"near the reserve": func(t *testing.T, r *rig, l *commitlog.Log) {
+	for name, end := range map[string]func(*testing.T, *testHost, *commitlog.Log){
+		"idle": func(*testing.T, *testHost, *commitlog.Log) { after(idleAfter + 2*time.Second) },
+		"slow": func(t *testing.T, _ *testHost, l *commitlog.Log) { stream(t, l, 1, idleAfter+2*time.Second) },
+		"near the reserve": func(t *testing.T, r *testHost, l *commitlog.Log) {
 			r.disk.SetCapacity(minFreeBudget)
 			stream(t, l, 20_000, 3*time.Second)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, 1)
+				r := newTestHost(t, 1)
 				d := r.start()
 				l := r.logOfSize(d, orders, 1<<30)
 				defer r.run(d)()
 				stream(t, l, 700, 20*time.Second)
-				if n := r.f.Count(vfs.Reserve); n > 0 || r.zeros(l) > 0 {
+				if n := r.f.Count(vfs.Preallocate); n > 0 || r.zeros(l) > 0 {
 					t.Errorf("a slow log has %d reservations and %d zeros", n, r.zeros(l))
 				}
 				stream(t, l, 20_000, time.Second)
-				if n := r.f.Count(vfs.Reserve); n == 0 || r.zeros(l) == 0 {
+				if n := r.f.Count(vfs.Preallocate); n == 0 || r.zeros(l) == 0 {
 					t.Errorf("a busy log has %d reservations and %d zeros", n, r.zeros(l))
 				}
-				r.f.Record(vfs.Reserve, vfs.Truncate)
+				r.f.Record(vfs.Preallocate, vfs.Truncate)
 				end(t, r, l)
 				if ops := r.f.Ops(); r.zeros(l) > 0 || len(ops) == 0 || ops[len(ops)-1].Kind != vfs.Truncate {
 					t.Errorf("%d zeros are left after %v", r.zeros(l), ops)
@@ -130,13 +130,13 @@ func TestOnlyBusyLogsHaveSpace(t *testing.T) {
 
 func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.logOfSize(d, orders, 1<<30)
 		defer r.run(d)()
 		var syncing atomic.Bool
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Reserve && syncing.Load() {
+			if op.Kind == vfs.Preallocate && syncing.Load() {
 				t.Errorf("%s during a sync", op)
 			}
 			whole := op.Len == 0 || int64(op.Len)+100_000 > l.Size() // not one of the steps before the sync
@@ -149,9 +149,9 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 			return nil
 		})
 		stream(t, l, 60_000, time.Second)
-		before := r.f.Count(vfs.Reserve)
+		before := r.f.Count(vfs.Preallocate)
 		stream(t, l, 60_000, 4*time.Second)
-		if r.f.Count(vfs.Reserve) == before {
+		if r.f.Count(vfs.Preallocate) == before {
 			t.Error("nothing was reserved between the syncs")
 		}
 	})

@@ -10,28 +10,28 @@ import (
 
 func TestReplacedLogStaysUntilItsReplacementEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.StrayKeep = time.Hour
+		r := newTestHost(t, 1)
+		r.o.StrayTTL = time.Hour
 		d := r.start()
-		for i, causes := range []mark.Causes{0, mark.Recopied, 0} { // the second log is an unfinished copy
+		for i, causes := range []mark.Causes{0, mark.Rebuilding, 0} { // the second log is an unfinished copy
 			l := r.log(d, orders, 1)
 			if l.End() != 0 {
 				t.Fatalf("the new log ends at %d", l.End())
 			}
 			r.fill(l, 10)
 			r.must(l.ChangeMark(mark.Mark{Causes: causes}.Merge))
-			r.must(d.Replace(orders, uint64(7+i)))
+			r.must(d.QuarantineForRebuild(orders, uint64(7+i)))
 		}
 		r.close(d)
 		d = r.start()
 		stop := r.run(d)
 		after(2 * time.Hour)
 		all := d.Strays()
-		if len(all) != 2 || all[0].ReplacedAt+all[1].ReplacedAt != 7+9 ||
-			d.Space()[0].StrayBytes != all[0].Bytes+all[1].Bytes {
+		if len(all) != 2 || all[0].RebuildIndex+all[1].RebuildIndex != 7+9 ||
+			d.DescribeSpace()[0].StrayBytes != all[0].Bytes+all[1].Bytes {
 			t.Fatalf("the strays are %+v", all)
 		}
-		r.must(d.EndReplacement(all[0]))
+		r.must(d.EndRebuild(all[0]))
 		for _, want := range []int{2, 1} {
 			after(40 * time.Minute)
 			if got := d.Strays(); len(got) != want {

@@ -35,14 +35,14 @@ type RetainedLog struct {
 	TopicID              uuid.UUID
 	Bytes                int64
 
-	dir        *directory
-	path       string
-	unlistedAt uint64       // see deletedDir
-	dated      atomic.Int64 // the time of the deletion in ms, or 0 while the clock is not trusted
-	removed    atomic.Bool
+	dir           *directory
+	path          string
+	unlistedAt    uint64       // see deletedDir
+	deletedMillis atomic.Int64 // the time of the deletion in ms, or 0 while the clock is not trusted
+	removed       atomic.Bool
 
-	mu       sync.Mutex      // held while the files are in use
-	verified *commitlog.Ends // see Verify
+	mu       sync.Mutex               // held while the files are in use
+	verified *commitlog.ShutdownState // see Verify
 }
 
 // retainedList holds the retained logs of one log directory.
@@ -103,9 +103,9 @@ func (l *retainedList) topics() [][]*RetainedLog {
 	return slices.Collect(maps.Values(l.mu.byTopic))
 }
 
-// Retain is Delete, but it keeps the log for DeleteGrace, with one more file. After an error the
+// DeleteAndRetain is Delete, but it keeps the log for DeleteGrace, with one more file. After an error the
 // log may still be in service, and the caller deletes it.
-func (d *Dirs) Retain(tp files.TopicPartition, name string, content []byte) error {
+func (d *Dirs) DeleteAndRetain(tp files.TopicPartition, name string, content []byte) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
 		return err
@@ -115,9 +115,9 @@ func (d *Dirs) Retain(tp files.TopicPartition, name string, content []byte) erro
 		return stall
 	}
 	if s.dir == nil || s.hint.Missing {
-		return files.MissingDirectory(tp.String())
+		return files.MissingDirectoryError(tp.String())
 	}
-	if s.log == nil && s.dir.isKept(s.path()) {
+	if s.log == nil && s.dir.hasKeepFile(s.path()) {
 		return fmt.Errorf("it has the file %s, so it becomes a stray log that does not expire", dirstate.KeepFile)
 	}
 	now := strconv.AppendInt(nil, d.o.Wall().UnixMilli(), 10)
@@ -125,41 +125,41 @@ func (d *Dirs) Retain(tp files.TopicPartition, name string, content []byte) erro
 		files.WriteUnsynced(s.dir.fs, filepath.Join(s.path(), strayFile), now)); err != nil {
 		return err
 	}
-	s.replacedAt = 0
-	s, err = d.setAside(s, suffixRetained)
+	s.rebuildIndex = 0
+	s, err = d.takeOutOfService(s, suffixRetained)
 	return err
 }
 
 func (dir *directory) newRetainedLog(path string, topic uuid.UUID, unlistedAt uint64) *RetainedLog {
 	r := &RetainedLog{
-		TopicPartition: files.PartitionAside(path), TopicID: topic, Bytes: dir.sizeOf(path), dir: dir, path: path,
+		TopicPartition: files.PartitionOfSuffixedDir(path), TopicID: topic, Bytes: dir.sizeOf(path), dir: dir, path: path,
 		unlistedAt: unlistedAt,
 	}
-	r.readDate()
+	r.loadDeletionTime()
 	return r
 }
 
-func (r *RetainedLog) readDate() {
-	if at := r.dir.dateStray(Stray{Path: r.path}); !at.IsZero() {
-		r.dated.Store(at.UnixMilli())
+func (r *RetainedLog) loadDeletionTime() {
+	if at := r.dir.quarantineTime(StrayLog{Path: r.path}); !at.IsZero() {
+		r.deletedMillis.Store(at.UnixMilli())
 	}
 }
 
-// Deleted returns when the broker took the log out of service.
-func (r *RetainedLog) Deleted() time.Time {
-	if ms := r.dated.Load(); ms != 0 {
+// DeletedAt returns when the broker took the log out of service.
+func (r *RetainedLog) DeletedAt() time.Time {
+	if ms := r.deletedMillis.Load(); ms != 0 {
 		return time.UnixMilli(ms)
 	}
 	return r.dir.o.Wall()
 }
 
-// Left returns the time until the log expires. As for other stray logs, time in which the cluster
+// ExpiresIn returns the time until the log expires. As for other stray logs, time in which the cluster
 // was off does not count.
-func (r *RetainedLog) Left(grace time.Duration) time.Duration {
-	if r.dated.Load() == 0 || grace == 0 {
+func (r *RetainedLog) ExpiresIn(grace time.Duration) time.Duration {
+	if r.deletedMillis.Load() == 0 || grace == 0 {
 		return grace
 	}
-	return min(grace, running.Left(r.Deleted(), grace, r.dir.o.Cutoff))
+	return min(grace, running.TimeUntilExpiry(r.DeletedAt(), grace, r.dir.o.Cutoff))
 }
 
 // ReadFile returns a file in the log's directory, or nil if it does not exist.
@@ -172,9 +172,9 @@ func (r *RetainedLog) WriteFile(name string, content []byte) error {
 	return vfs.WriteAtomic(r.dir.fs, filepath.Join(r.path, name), content)
 }
 
-// Retained returns the retained logs of a topic, or those of all topics for the zero id. It omits
+// RetainedLogs returns the retained logs of a topic, or those of all topics for the zero id. It omits
 // the directories that are offline or stalled. Run must have been called.
-func (d *Dirs) Retained(ctx context.Context, topic uuid.UUID) (logs []*RetainedLog, _ error) {
+func (d *Dirs) RetainedLogs(ctx context.Context, topic uuid.UUID) (logs []*RetainedLog, _ error) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
 			continue
@@ -195,7 +195,7 @@ func (d *Dirs) Retained(ctx context.Context, topic uuid.UUID) (logs []*RetainedL
 
 // DeleteRetained unlinks the retained logs of a topic.
 func (d *Dirs) DeleteRetained(ctx context.Context, topic uuid.UUID, reason string) error {
-	if _, err := d.Retained(ctx, topic); err != nil {
+	if _, err := d.RetainedLogs(ctx, topic); err != nil {
 		return err
 	}
 	var errs []error
@@ -207,9 +207,9 @@ func (d *Dirs) DeleteRetained(ctx context.Context, topic uuid.UUID, reason strin
 	return errors.Join(errs...)
 }
 
-// Erase removes all that the directories still have of deleted topics: retained logs, other stray
+// PurgeTopics removes all that the directories still have of deleted topics: retained logs, other stray
 // logs, logs that wait to be unlinked, and records in the journal.
-func (d *Dirs) Erase(ctx context.Context, topics []uuid.UUID) error {
+func (d *Dirs) PurgeTopics(ctx context.Context, topics []uuid.UUID) error {
 	const reason = "the topic was purged"
 	var errs []error
 	for _, topic := range topics {
@@ -226,7 +226,7 @@ func (d *Dirs) Erase(ctx context.Context, topics []uuid.UUID) error {
 		} else if err := dir.offline(); err != nil {
 			errs = append(errs, err)
 		} else {
-			dir.reaper.hurry()
+			dir.deletions.skipDelays()
 			errs = append(errs, dir.journal.erase(ctx), dir.fs.SyncDir(dir.path))
 		}
 	}

@@ -70,7 +70,7 @@ func (dir *directory) syncRetained() {
 	logs := dir.retained.mu.unsynced
 	dir.retained.mu.unsynced = nil
 	dir.retained.mu.Unlock()
-	if len(logs) >= dir.o.ManyLogs && dir.disk != nil {
+	if len(logs) >= dir.o.SharedSyncThreshold && dir.disk != nil {
 		_ = dir.disk.Sync()
 		return
 	}
@@ -91,7 +91,7 @@ func (dir *directory) syncRetained() {
 // unpinned returns the logs that no restore reads, and that no operator has marked to be kept.
 func (dir *directory) unpinned(logs []*RetainedLog) []*RetainedLog {
 	return slices.DeleteFunc(slices.Clone(logs), func(r *RetainedLog) bool {
-		return dir.o.Pinned(r.TopicID, r.Partition) || dir.isKept(r.path)
+		return dir.o.Pinned(r.TopicID, r.Partition) || dir.hasKeepFile(r.path)
 	})
 }
 
@@ -99,11 +99,11 @@ func (dir *directory) unpinned(logs []*RetainedLog) []*RetainedLog {
 func (dir *directory) oldestFirst() [][]*RetainedLog {
 	topics := dir.retained.topics()
 	for _, logs := range topics {
-		if r := logs[0]; r.dated.Load() == 0 || r.Deleted().After(dir.o.Wall()) {
-			r.readDate()
+		if r := logs[0]; r.deletedMillis.Load() == 0 || r.DeletedAt().After(dir.o.Wall()) {
+			r.loadDeletionTime()
 		}
 	}
-	slices.SortFunc(topics, func(a, b []*RetainedLog) int { return a[0].Deleted().Compare(b[0].Deleted()) })
+	slices.SortFunc(topics, func(a, b []*RetainedLog) int { return a[0].DeletedAt().Compare(b[0].DeletedAt()) })
 	return topics
 }
 
@@ -111,7 +111,7 @@ func (dir *directory) oldestFirst() [][]*RetainedLog {
 // and false if no log is left.
 func (dir *directory) expireRetained(ctx context.Context) (wait time.Duration, more bool) {
 	for _, logs := range dir.oldestFirst() {
-		if left := logs[0].Left(dir.o.DeleteGrace()); left > 0 || ctx.Err() != nil {
+		if left := logs[0].ExpiresIn(dir.o.DeleteGrace()); left > 0 || ctx.Err() != nil {
 			return min(max(left, time.Second), time.Minute), true // the clock may stall, or catch up
 		}
 		due := dir.unpinned(logs)
@@ -160,15 +160,15 @@ func (dir *directory) isFilling(total, free int64) bool {
 	if retained == 0 || total == 0 {
 		return false
 	}
-	var space commitlog.Space
+	var space commitlog.DiskSpace
 	space.Set(total, free, dir.limits.Load().Reserve.bytesFor(total))
-	return space.Tight() || free < total/5 && retained > total/100
+	return space.NearlyFull() || free < total/5 && retained > total/100
 }
 
-// wakeIfTight evicts logs without waiting for the next measurement, which a fast producer on a small
+// wakeIfNearlyFull evicts logs without waiting for the next measurement, which a fast producer on a small
 // disk would outrun.
-func (l *retainedList) wakeIfTight(space *commitlog.Space) {
-	if l.bytes.Load() > 0 && space.Tight() {
+func (l *retainedList) wakeIfNearlyFull(space *commitlog.DiskSpace) {
+	if l.bytes.Load() > 0 && space.NearlyFull() {
 		tick.Wake(l.wake)
 	}
 }
@@ -182,8 +182,8 @@ func (dir *directory) usable() int64 {
 	return min(free+dir.retained.bytes.Load(), dir.total.Load())
 }
 
-// RoomForRestore returns how many bytes producers can still write if all retained logs are evicted.
-func (d *Dirs) RoomForRestore() (bytes int64) {
+// SpaceForRestore returns how many bytes producers can still write if all retained logs are evicted.
+func (d *Dirs) SpaceForRestore() (bytes int64) {
 	var devices []string
 	for _, dir := range d.dirs {
 		if dir.offline() != nil {
@@ -192,7 +192,7 @@ func (d *Dirs) RoomForRestore() (bytes int64) {
 		bytes += dir.retained.bytes.Load()
 		if dir.device == "" || !slices.Contains(devices, dir.device) {
 			const plenty = 1 << 50 // the budget of a disk of unknown size would overflow the sum
-			bytes, devices = bytes+min(dir.watch.space.Budget(), plenty), append(devices, dir.device)
+			bytes, devices = bytes+min(dir.watch.space.ProducerBudget(), plenty), append(devices, dir.device)
 		}
 	}
 	return max(0, bytes)

@@ -40,19 +40,19 @@ func (r *RetainedLog) open(ctx context.Context, start int64) (*commitlog.Log, er
 	}
 	// With SameBoot and Tracked, recovery reports missing records instead of truncating the log.
 	return commitlog.Open(commitlog.Options{
-		FS: interruptibleFS{r.dir.fs, check}, Dir: r.path, Named: true, Topic: r.Topic, Partition: r.Partition,
-		TopicID: r.TopicID, Config: commitlog.DefaultConfig(), LogStart: start, SameBoot: true, Tracked: true,
-		Clean: r.verified != nil, CleanEnd: r.verified, Wall: r.dir.o.Wall,
+		FS: interruptibleFS{r.dir.fs, check}, Dir: r.path, DirEntryDurable: true, Topic: r.Topic, Partition: r.Partition,
+		TopicID: r.TopicID, Config: commitlog.DefaultConfig(), LogStart: start, SameBoot: true, GapsTracked: true,
+		CleanShutdown: r.verified != nil, AtShutdown: r.verified, Wall: r.dir.o.Wall,
 	})
 }
 
 // Verify recovers the log as after a crash, which checks every batch, and returns its offsets and
 // its first local offset. start is the log start offset at the deletion. Only the first successful
 // call reads the batches.
-func (r *RetainedLog) Verify(ctx context.Context, start int64) (_ commitlog.Ends, localStart int64, _ error) {
+func (r *RetainedLog) Verify(ctx context.Context, start int64) (_ commitlog.ShutdownState, localStart int64, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	agreed, _ := commitlog.AgreedStartAtRest(r.dir.fs, r.path) // open reports the error
+	agreed, _ := commitlog.ReadAgreedStartOffline(r.dir.fs, r.path) // open reports the error
 	log, err := r.open(ctx, max(start, agreed))
 	if err == nil {
 		err = log.Load()
@@ -61,9 +61,9 @@ func (r *RetainedLog) Verify(ctx context.Context, start int64) (_ commitlog.Ends
 	}
 	if err != nil {
 		r.verified = nil
-		return commitlog.Ends{}, 0, err
+		return commitlog.ShutdownState{}, 0, err
 	}
-	r.verified = new(log.Ends())
+	r.verified = new(log.ShutdownState())
 	return *r.verified, localStart, nil
 }
 

@@ -42,12 +42,12 @@ func (q *logQueue) take() (logs []*commitlog.Log) {
 // time soon after the start. A log that was trimmed gets it at once. It also unlinks deleted
 // segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
 //
-// While the disk is hurried (commitlog.Space.Hurried), retention and compaction do not wait for their
+// While the disk is hurried (commitlog.DiskSpace.RunningOut), retention and compaction do not wait for their
 // intervals. A disk can stay full for weeks, so those rounds take only a small share of the time.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
-	var resting rest                     // after a round for a hurried disk
+	var earlyRoundBackoff backoff        // after a round for a hurried disk
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
@@ -70,7 +70,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			finished(l, l.ApplyRetention(dir.o.Expiry()))
+			finished(l, l.ApplyRetention(dir.o.ExpiryClock()))
 		}
 	}
 	for dir.offline() == nil {
@@ -80,12 +80,12 @@ func (dir *directory) runRetention(ctx context.Context) {
 		case <-round:
 			apply(dir.table.logsOf(dir))
 			round = time.After(dir.o.RetentionInterval)
-		case <-dir.watch.hurried:
-			if began := dir.o.Mono(); resting.isOver(began, dir) {
+		case <-dir.watch.lowOnSpace:
+			if began := dir.o.Mono(); earlyRoundBackoff.isOver(began, dir) {
 				tick.Wake(dir.wakeCleaner)
 				logs := dir.table.logsOf(dir)
 				apply(slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return failed[l] }))
-				resting = restAfter(began, dir.o.Mono())
+				earlyRoundBackoff = backoffAfter(began, dir.o.Mono())
 			}
 		case <-dir.trims.wake:
 			apply(dir.trims.take())
@@ -113,17 +113,17 @@ func (dir *directory) runRetention(ctx context.Context) {
 	}
 }
 
-// rest is a pause in background work, which can end sooner while producers wait for space.
-type rest struct{ until, untilIfFull time.Time }
+// backoff is a pause in background work, which can end sooner while producers wait for space.
+type backoff struct{ until, untilIfFull time.Time }
 
-// restAfter returns the pause after work that a hurried disk has caused.
-func restAfter(began, ended time.Time) rest {
+// backoffAfter returns the pause after work that a hurried disk has caused.
+func backoffAfter(began, ended time.Time) backoff {
 	const least = time.Second / 2
 	took := ended.Sub(began)
-	return rest{ended.Add(max(least, 25*took)), ended.Add(max(least, 5*took))}
+	return backoff{ended.Add(max(least, 25*took)), ended.Add(max(least, 5*took))}
 }
 
-func (r rest) isOver(now time.Time, dir *directory) bool {
+func (r backoff) isOver(now time.Time, dir *directory) bool {
 	return !now.Before(r.until) || dir.watch.space.Full() && !now.Before(r.untilIfFull)
 }
 

@@ -15,10 +15,10 @@ import (
 func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			r.o.Reserve = DiskReserve{MaxBytes: -1}
-			lines := r.logged()
-			d, l := r.written()
+			lines := r.captureLogs()
+			d, l := r.startWithRecords()
 			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 7})
 			l.SetHighWatermark(81)
 			stop := r.run(d)
@@ -29,22 +29,22 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 				r.disk.SetCapacity(used())
 				_ = fill(l, 1)
 				after(5 * time.Second)
-				if !errors.As(l.Unwritable(), new(*files.FullError)) {
-					t.Errorf("on a full disk: %v", l.Unwritable())
+				if !errors.As(l.CheckWritable(), new(*files.FullError)) {
+					t.Errorf("on a full disk: %v", l.CheckWritable())
 				}
 				wait = time.Second
 			}
 			r.must(l.AdvanceStart(81))
 			after(wait)
-			if l.Size() != 0 || used() > 1500 || l.Unwritable() != nil {
-				t.Errorf("full %v: log of %d bytes, %d on disk, %v", full, l.Size(), used(), l.Unwritable())
+			if l.Size() != 0 || used() > 1500 || l.CheckWritable() != nil {
+				t.Errorf("full %v: log of %d bytes, %d on disk, %v", full, l.Size(), used(), l.CheckWritable())
 			}
 			stop()
 			if !strings.Contains(lines.String(), `INFO msg="segments deleted" topic=orders partition=0 first_offset=0 last_offset=80`) {
 				t.Error(lines)
 			}
-			r.cut()
-			if _, l = r.restartSound(); l.Start() != 81 || len(l.Producers()) != 1 {
+			r.powerLoss()
+			if _, l = r.restartIntact(); l.Start() != 81 || len(l.Producers()) != 1 {
 				t.Errorf("start %d, producers %v", l.Start(), l.Producers())
 			}
 		})
@@ -56,9 +56,9 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		"retention.ms=2000":    func(c *commitlog.Config) { c.RetentionAge = 2 * time.Second },
 		"retention.bytes=5000": func(c *commitlog.Config) { c.RetentionBytes = 5000 },
 	} {
-		r := newRig(t, 1)
-		lines, c := r.logged(), small()
-		_, l := r.written()
+		r := newTestHost(t, 1)
+		lines, c := r.captureLogs(), small()
+		_, l := r.startWithRecords()
 		set(&c)
 		l.SetConfig(c)
 		later := time.Now().Add(time.Hour)

@@ -52,9 +52,9 @@ func (d *Dirs) Close() error {
 	errs := make([]error, len(d.dirs))
 	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
 		errs[i] = d.dirs[i].closeWithTimeout()
-		d.dirs[i].markFailed()
+		d.dirs[i].recordFailure()
 	})
-	d.noteEmptyStandIns()
+	d.saveEmptyPlaceholders()
 	d.metrics.unregister()
 	return errors.Join(errs...)
 }
@@ -87,7 +87,7 @@ func (dir *directory) close() error {
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
 			err := logs[i].Close()
-			if !logs[i].Vanished() {
+			if !logs[i].FilesMissing() {
 				errs[i] = err
 			}
 		}
@@ -102,9 +102,9 @@ func (dir *directory) close() error {
 	clean := make(map[files.TopicPartition]dirstate.ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
-		case logs[i] != nil && logs[i].Vanished(): // the next start compares it with the checkpoints
+		case logs[i] != nil && logs[i].FilesMissing(): // the next start compares it with the checkpoints
 		case logs[i] != nil:
-			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].Ends()}
+			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].ShutdownState()}
 		case s.hint.Clean && s.hint.Ends != nil:
 			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: *s.hint.Ends} // the log was not opened in this run
 		}

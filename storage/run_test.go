@@ -24,7 +24,7 @@ import (
 )
 
 // syncs counts how often the files of a partition's log were synced.
-func (r *rig) syncs(tp files.TopicPartition) int {
+func (r *testHost) syncs(tp files.TopicPartition) int {
 	n := 0
 	for _, op := range r.f.Ops() {
 		if op.Kind == vfs.Sync && strings.Contains(op.Path, "/"+tp.String()+"/") && strings.HasSuffix(op.Path, ".log") {
@@ -36,7 +36,7 @@ func (r *rig) syncs(tp files.TopicPartition) int {
 
 func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l, slow := r.log(d, orders, 1), r.log(d, clicks, 2)
 		c := small()
@@ -77,7 +77,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 // Many requests while a sync runs share the next one, and none is forgotten.
 func TestRequestsShareASync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0
 		d := r.start()
 		l := r.log(d, orders, 1)
@@ -110,7 +110,7 @@ func TestRequestsShareASync(t *testing.T) {
 // A sync that hangs in one partition does not keep others from theirs, and no append waits.
 func TestSlowSyncOfOnePartitionDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0
 		d := r.start()
 		l, other := r.log(d, orders, 1), r.log(d, clicks, 2)
@@ -142,12 +142,12 @@ func TestSlowSyncOfOnePartitionDelaysNoOther(t *testing.T) {
 
 func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
+		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
 		l, other := r.log(d, orders, 1), r.log(d, clicks, 2)
-		var told []string
+		var reported []string
 		d.OnOffline(func(path string, err error, lost []files.TopicPartition) {
-			told = append(told, fmt.Sprint(path, lost, errors.Is(err, syscall.EIO)))
+			reported = append(reported, fmt.Sprint(path, lost, errors.Is(err, syscall.EIO)))
 		})
 		stop := r.run(d)
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -159,11 +159,11 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		r.fill(l, 10)
 		d.RequestSync(l)
 		synctest.Wait()
-		if d := cmp.Diff([]string{"/a[orders-0] true"}, told); d != "" {
+		if d := cmp.Diff([]string{"/a[orders-0] true"}, reported); d != "" {
 			t.Error(d)
 		}
-		r.f.Heal() // the next sync would succeed, and lie
-		r.f.Record(vfs.Changes()...)
+		r.f.ClearFaults() // the next sync would succeed, and lie
+		r.f.Record(vfs.MutatingKinds()...)
 		var offline *files.OfflineError
 		if err := fill(l, 1); !errors.As(err, &offline) {
 			t.Errorf("append: %v", err)
@@ -206,7 +206,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 // An I/O error of any kind of operation is enough, also one that the log would have survived.
 func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		stop := r.run(d)
@@ -226,8 +226,8 @@ func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 
 func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b")
-		r.o.Stall = 10 * time.Second
+		r := newTestHost(t, 1, "/a", "/b")
+		r.o.StallTimeout = 10 * time.Second
 		d := r.start()
 		l, other := r.log(d, orders, 1), r.log(d, clicks, 2)
 		stop := r.run(d)
@@ -241,7 +241,7 @@ func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = fill(l, 1) })
 		after(9 * time.Second)
-		if err := l.Unwritable(); err != nil {
+		if err := l.CheckWritable(); err != nil {
 			t.Errorf("stalled early: %v", err)
 		}
 		after(4 * time.Second)
@@ -267,7 +267,7 @@ func TestDiskThatHangsHoldsUpNobodyElse(t *testing.T) {
 
 func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.disk.SetCapacity(2 << 20)
 		r.o.Reserve = DiskReserve{Percent: 25, MaxBytes: 1 << 30}
 		d := r.start()
@@ -287,11 +287,11 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		if _, free, _ := r.disk.Space("/d"); free < 1<<19-1<<16 {
 			t.Errorf("%d bytes are free, the reserve is %d", free, 1<<19)
 		}
-		if reserve := d.Space()[0].Reserve; reserve != 1<<19 {
+		if reserve := d.DescribeSpace()[0].Reserve; reserve != 1<<19 {
 			t.Errorf("the directory reports a reserve of %d bytes", reserve)
 		}
 		end := l.End()
-		r.ends(l, 0, end)
+		r.expectOffsets(l, 0, end)
 		if err := d.checkpointAll(); err != nil {
 			t.Errorf("checkpoints: %v", err)
 		}
@@ -313,13 +313,13 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		stop()
 		r.close(d)
 		l = r.log(r.start(), orders, 1)
-		r.ends(l, end/2, end+1)
+		r.expectOffsets(l, end/2, end+1)
 	})
 }
 
 // A disk that is full in spite of the reserve refuses, too, and nothing goes offline.
 func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 20)
@@ -337,7 +337,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 	}
 	r.kill()
 	l = r.log(r.start(), orders, 1)
-	r.ends(l, 0, l.End())
+	r.expectOffsets(l, 0, l.End())
 	if l.End() < 25 {
 		t.Errorf("ends at %d", l.End())
 	}
@@ -345,7 +345,7 @@ func TestDiskFilledByOthersRefusesAppends(t *testing.T) {
 
 func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		stop := r.run(d)
@@ -369,7 +369,7 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 		if p := read(dirstate.RecoveryPoint); p != 30 {
 			t.Errorf("after a minute: recovery point %d", p)
 		}
-		r.f.Record(vfs.Changes()...)
+		r.f.Record(vfs.MutatingKinds()...)
 		after(10 * time.Minute)
 		if ops := r.f.Ops(); len(ops) != 0 {
 			t.Errorf("in ten idle minutes: %v", ops)
@@ -381,7 +381,7 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 
 // The recovery point on disk is lowered before a log is cut, and a log that is cut is not checkpointed above the cut.
 func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 30)
@@ -419,7 +419,7 @@ func TestRecoveryPointOnRecordNeverLiesAboveACut(t *testing.T) {
 
 func TestRetentionRunsAtItsInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		c := small()
@@ -448,10 +448,10 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 // A wall clock jump expires no session and deletes no data.
 func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		var step atomic.Int64
 		r.o.Wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
-		r.o.Expiry = time.Now
+		r.o.ExpiryClock = time.Now
 		d := r.start()
 		l := r.log(d, orders, 1)
 		c := small()
@@ -481,7 +481,7 @@ func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
 
 func TestRunEndsAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the bubble fails if a goroutine is left
-		r := newRig(t, 1, "/a", "/b")
+		r := newTestHost(t, 1, "/a", "/b")
 		d := r.start()
 		r.log(d, orders, 1)
 		ctx, cancel := context.WithCancel(context.Background())
@@ -504,7 +504,7 @@ func TestRunEndsAndLeavesNothing(t *testing.T) {
 }
 
 func TestMetricsTellWhatTheDisksDo(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	registry := prometheus.NewRegistry()
 	r.o.Registerer = registry
 	d := r.start()
@@ -527,7 +527,7 @@ func TestMetricsTellWhatTheDisksDo(t *testing.T) {
 // After many synced bytes the recovery points are written at once, so that a start after a crash need not read them again.
 func TestRecoveryPointsFollowTheBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.HighWatermarkInterval = time.Hour
 		r.o.RecoveryPointInterval = time.Hour
 		d := r.start()

@@ -31,7 +31,7 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	if o.Interval <= 0 {
 		o.Interval = 7 * 24 * time.Hour
 	}
-	limiter := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
+	limiter := pace.Limiter{Clock: dir.o.Mono, Slack: time.Millisecond}
 	limiter.SetRate(float64(o.BytesPerSecond))
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -60,7 +60,7 @@ func (d *Dirs) ScrubSoon(l *commitlog.Log) {
 	}
 }
 
-func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Pacer) {
+func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Limiter) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -74,39 +74,39 @@ func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Pacer) {
 }
 
 // scrubLog scrubs one log, and returns an error if the log could not be read. Damage that it finds
-// goes to reportDamage and is no error.
-func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Pacer, active bool) error {
+// goes to reportCorruption and is no error.
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Limiter, active bool) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil
 	}
-	dmg, err := l.Scrub(ctx, commitlog.ScrubHooks{
+	corruption, err := l.Scrub(ctx, commitlog.ScrubHooks{
 		Active: active,
-		Pace: func(n int64) error {
+		Throttle: func(n int64) error {
 			dir.metrics.scrubbed.Add(float64(n))
 			return limiter.Wait(ctx, n)
 		},
-		Verified: func(s commitlog.Sum) {
+		Verified: func(s commitlog.RangeChecksum) {
 			if dir.o.OnVerified != nil && !l.Config().Compact {
 				dir.o.OnVerified(ctx, l, s)
 			}
 		},
 	})
 	dir.report(failing.Scrubber, l, err)
-	if dmg != nil {
-		dir.reportDamage(l, *dmg)
+	if corruption != nil {
+		dir.reportCorruption(l, *corruption)
 	} else if err != nil {
 		dir.logger(l).Warn("cannot verify the log", "err", err)
 	}
 	return err
 }
 
-// reportDamage marks a log as damaged and calls OnDamaged, once.
-func (e *env) reportDamage(l *commitlog.Log, dmg commitlog.Damage) {
-	if !l.MarkDamaged(dmg) {
+// reportCorruption marks a log as damaged and calls OnCorruption, once.
+func (e *env) reportCorruption(l *commitlog.Log, corruption commitlog.Corruption) {
+	if !l.MarkCorrupt(corruption) {
 		return
 	}
-	e.logger(l).Error("log is corrupt", "offset", dmg.From, "end", dmg.To, "err", dmg.Err)
-	if e.o.OnDamaged != nil {
-		e.o.OnDamaged(l, dmg)
+	e.logger(l).Error("log is corrupt", "offset", corruption.From, "end", corruption.To, "err", corruption.Err)
+	if e.o.OnCorruption != nil {
+		e.o.OnCorruption(l, corruption)
 	}
 }

@@ -17,17 +17,17 @@ import (
 // A bit that flips in a closed segment is found within one round, and told once; what is read goes on being read.
 func TestScrubberFindsAFlippedBit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 10_000, Interval: time.Hour}
 		type found struct {
 			tp       files.TopicPartition
 			from, to int64
 		}
-		var told []found
-		r.o.OnDamaged = func(l *commitlog.Log, dmg commitlog.Damage) {
-			told = append(told, found{l.TopicPartition(), dmg.From, dmg.To})
-			if !files.IsCorrupt(dmg.Err) {
-				t.Error(dmg.Err)
+		var reported []found
+		r.o.OnCorruption = func(l *commitlog.Log, corruption commitlog.Corruption) {
+			reported = append(reported, found{l.TopicPartition(), corruption.From, corruption.To})
+			if !files.IsCorrupt(corruption.Err) {
+				t.Error(corruption.Err)
 			}
 		}
 		d := r.start()
@@ -36,24 +36,24 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 		r.fill(l, 100)
 		r.fill(other, 100)
 		after(10 * time.Minute)
-		if len(told) != 0 {
-			t.Fatalf("%+v though nothing is wrong", told)
+		if len(reported) != 0 {
+			t.Fatalf("%+v though nothing is wrong", reported)
 		}
 		info := l.Segments()[1]
 		r.flip(join("/d", orders.String(), files.SegmentName(info.Base)+files.SuffixLog), 8*(int(info.Size)-20))
 		began := time.Now()
 		after(2 * time.Hour)
-		if len(told) != 1 || told[0].tp != orders || told[0].from != info.End-1 || told[0].to != info.End {
-			t.Fatalf("%+v, segment %+v", told, info)
+		if len(reported) != 1 || reported[0].tp != orders || reported[0].from != info.End-1 || reported[0].to != info.End {
+			t.Fatalf("%+v, segment %+v", reported, info)
 		}
 		if took := time.Since(began); took < time.Hour {
 			t.Fatal(took)
 		}
-		if dmg := l.Damaged(); dmg == nil || other.Damaged() != nil {
+		if corruption := l.KnownCorruption(); corruption == nil || other.KnownCorruption() != nil {
 			t.Error("the wrong log is marked")
 		}
-		if err := l.TruncateFully(fixture.AnyEpoch, 0); err != nil || l.Damaged() != nil {
-			t.Errorf("rebuilt: %v, %v", err, l.Damaged())
+		if err := l.TruncateFully(fixture.AnyEpoch, 0); err != nil || l.KnownCorruption() != nil {
+			t.Errorf("rebuilt: %v, %v", err, l.KnownCorruption())
 		}
 		stop()
 		r.close(d)
@@ -64,8 +64,8 @@ func TestScrubberFindsAFlippedBit(t *testing.T) {
 func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
-		r := newRig(t, 1)
-		r.o.Ballast, r.o.Reserve = size, DiskReserve{MaxBytes: 8 << 20}
+		r := newTestHost(t, 1)
+		r.o.BallastBytes, r.o.Reserve = size, DiskReserve{MaxBytes: 8 << 20}
 		r.disk.SetCapacity(100 << 20)
 		d := r.start()
 		stop := r.run(d)
@@ -112,8 +112,8 @@ func TestBallastMakesRoomForCheckpoints(t *testing.T) {
 func TestStartOnAFullDisk(t *testing.T) {
 	for _, kill := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
-			r.o.Ballast, r.o.Reserve = 1<<20, DiskReserve{MaxBytes: 8 << 20}
+			r := newTestHost(t, 1)
+			r.o.BallastBytes, r.o.Reserve = 1<<20, DiskReserve{MaxBytes: 8 << 20}
 			r.disk.SetCapacity(100 << 20)
 			d := r.start()
 			stop := r.run(d)
@@ -135,11 +135,11 @@ func TestStartOnAFullDisk(t *testing.T) {
 			if err := other.Truncate(free); err != nil {
 				t.Fatal(err)
 			}
-			MakeRoom(r.disk, r.o.Paths, slog.New(slog.DiscardHandler))
+			DeleteBallastIfFull(r.disk, r.o.Paths, slog.New(slog.DiscardHandler))
 			d = r.start()
 			stop = r.run(d)
 			l = r.log(d, orders, 1)
-			r.ends(l, 0, 60)
+			r.expectOffsets(l, 0, 60)
 			var full *files.FullError
 			if _, err := l.Append(fixture.Spec{}.Build(), nowIn(0)); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
@@ -163,7 +163,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 }
 
 func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
-	r := newRig(t, 1, "/a", "/b")
+	r := newTestHost(t, 1, "/a", "/b")
 	r.o.Cordoned = []string{"/a/"}
 	d := r.start()
 	for i := range int32(3) {
@@ -177,15 +177,15 @@ func TestCordonedDirectoriesGetNoNewLogs(t *testing.T) {
 // The scrubber hands on what is sound, each range once, of logs that are not compacted.
 func TestScrubberSumsWhatIsSound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Scrub = ScrubOptions{BytesPerSecond: 1 << 20, Interval: time.Hour}
 		next := map[files.TopicPartition]int64{}
-		r.o.OnVerified = func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) {
+		r.o.OnVerified = func(ctx context.Context, l *commitlog.Log, s commitlog.RangeChecksum) {
 			tp := l.TopicPartition()
-			if s.From != next[tp] || !s.Whole {
+			if s.From != next[tp] || !s.Comparable {
 				t.Errorf("%s: %+v, want it from %d", tp, s, next[tp])
 			}
-			if again, err := l.Sum(ctx, s.From, s.To); err != nil || again != s {
+			if again, err := l.Checksum(ctx, s.From, s.To); err != nil || again != s {
 				t.Errorf("%s: %+v, the scrubber says %+v, %v", tp, again, s, err)
 			}
 			next[tp] = s.To
@@ -212,20 +212,20 @@ func TestScrubberSumsWhatIsSound(t *testing.T) {
 }
 
 func TestDamageEndsWithItsSegment(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	defer r.close(d)
 	l := r.log(d, orders, 1)
 	r.fill(l, 100)
 	end := l.Segments()[1].Base
-	l.MarkDamaged(commitlog.Damage{From: 0, To: end, Err: &files.CorruptError{}})
+	l.MarkCorrupt(commitlog.Corruption{From: 0, To: end, Err: &files.CorruptError{}})
 	l.SetHighWatermark(l.End())
 	for _, start := range []int64{end - 1, end} {
 		if err := errors.Join(l.AdvanceStart(start), l.ApplyRetention(time.Now())); err != nil {
 			t.Fatal(err)
 		}
-		if damaged := l.Damaged() != nil; damaged != (start < end) {
-			t.Errorf("with the log start %d of %d: damaged is %v", start, end, damaged)
+		if corrupt := l.KnownCorruption() != nil; corrupt != (start < end) {
+			t.Errorf("with the log start %d of %d: damaged is %v", start, end, corrupt)
 		}
 	}
 }

@@ -19,14 +19,14 @@ import (
 // new log has led without the old records, each has records that the other lacks. Their marks then
 // have different breaks, unlike those of the two logs that an interrupted move leaves.
 
-// keepSecondLogs makes a kept stray of each such log that is not served, and reports the loss.
-func (st *startup) keepSecondLogs() {
+// quarantineDuplicateLogs makes a kept stray of each such log that is not served, and reports the loss.
+func (st *startup) quarantineDuplicateLogs() {
 	for _, s := range st.table.mu.slots {
 		s.duplicates = slices.DeleteFunc(s.duplicates, func(second *slot) bool {
 			if second.id != s.id || !s.dir.scanned || !second.dir.scanned {
 				return false
 			}
-			kept, err := second.keepIfForkedFrom(s)
+			kept, err := second.quarantineIfDivergedFrom(s)
 			if err != nil {
 				st.o.Logger.Error("the partition has logs in two log directories; failed to mark the unused copy "+
 					"as a stray log", "dir", second.path(), "err", err)
@@ -36,32 +36,32 @@ func (st *startup) keepSecondLogs() {
 	}
 }
 
-func (s *slot) keepIfForkedFrom(served *slot) (kept bool, err error) {
+func (s *slot) quarantineIfDivergedFrom(served *slot) (kept bool, err error) {
 	fsys := s.dir.fs
-	own, err := commitlog.MarkAtRest(fsys, s.path())
-	other, otherErr := commitlog.MarkAtRest(served.dir.fs, served.path())
+	own, err := commitlog.ReadMarkOffline(fsys, s.path())
+	other, otherErr := commitlog.ReadMarkOffline(served.dir.fs, served.path())
 	base, size := s.lastSegment()
-	if err = errors.Join(err, otherErr); err != nil || own.Break == other.Break || base <= 0 && size == 0 {
+	if err = errors.Join(err, otherErr); err != nil || own.LossPoint == other.LossPoint || base <= 0 && size == 0 {
 		return false, err
 	}
 	lost := mark.Loss{
-		From: mark.Unknown, To: mark.Unknown, Certain: true,
-		Why: "the broker found two conflicting copies of the partition in different log directories",
+		From: mark.UnknownOffset, To: mark.UnknownOffset, Certain: true,
+		Reason: "the broker found two conflicting copies of the partition in different log directories",
 	}
-	if last, err := commitlog.EndAtRest(fsys, s.path()); err == nil && last.End > 0 {
+	if last, err := commitlog.ReadEndOffline(fsys, s.path()); err == nil && last.End > 0 {
 		lost.To = last.End
 	}
-	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.Break, base, size)) // the same after a crash
-	name := files.AsideName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
-	aside := filepath.Join(s.dir.path, name)
+	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.LossPoint, base, size)) // the same after a crash
+	name := files.SuffixedDirName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
+	strayPath := filepath.Join(s.dir.path, name)
 	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepFile), nil),
-		fsys.SyncDir(s.path()), s.dir.tellLoss(name, s.tp, lost, LossNote{Aside: aside}))
+		fsys.SyncDir(s.path()), s.dir.reportLoss(name, s.tp, lost, LossDetails{StrayPath: strayPath}))
 	if err == nil {
-		err = fsys.Rename(s.path(), aside)
+		err = fsys.Rename(s.path(), strayPath)
 	}
 	if err != nil {
 		return false, err
 	}
-	s.dir.addStray(aside, nil)
+	s.dir.addStray(strayPath, nil)
 	return true, fsys.SyncDir(s.dir.path)
 }

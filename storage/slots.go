@@ -25,22 +25,22 @@ type slot struct {
 	hint       dirstate.Hints // what is recorded about the log; used only while the slot is acquired
 	duplicates []*slot        // the same partition in other directories, found at start
 
-	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
-	log  *commitlog.Log // guarded by slotTable.mu
-	left bool           // guarded by slotTable.mu; another slot has replaced this one
+	busy       chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
+	log        *commitlog.Log // guarded by slotTable.mu
+	superseded bool           // guarded by slotTable.mu; another slot has replaced this one
 
 	pendingSuffix string // set while a Delete or Stray waits for a disk stall to end; used only while the slot is acquired
-	// replacedAt is the metadata index that Replace was given, or 0 for any other removal. It is used
+	// rebuildIndex is the metadata index that Replace was given, or 0 for any other removal. It is used
 	// only while the slot is acquired.
-	replacedAt    uint64
+	rebuildIndex  uint64
 	lastWatermark int64 // of a log that is being set aside
 
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
 
-	syncing syncState
-	dirty   dirtyMark
-	wrote   atomic.Int64 // bytes written to the log since the last sync of its segments began
-	grown   atomic.Int64 // bytes written to the log in this run
+	syncing              syncState
+	dirty                dirtyMark
+	unsyncedSegmentBytes atomic.Int64 // bytes written to the log since the last sync of its segments began
+	totalWritten         atomic.Int64 // bytes written to the log in this run
 	// The offsets in the checkpoint files, or unknownOffset; guarded by checkpointer.mu.
 	checkpointed dirstate.Offsets
 }
@@ -101,19 +101,19 @@ func (o *slotOrder) merge() {
 		i, _ := slices.BinarySearchFunc(rest, s, byName)
 		list, rest = append(append(list, rest[:i]...), s), rest[i:]
 	}
-	*o = slotOrder{sorted: slices.DeleteFunc(append(list, rest...), func(s *slot) bool { return s.left })}
+	*o = slotOrder{sorted: slices.DeleteFunc(append(list, rest...), func(s *slot) bool { return s.superseded })}
 }
 
-// enterLocked makes s, which has a directory, the slot of its partition.
-func (t *slotTable) enterLocked(s *slot) {
+// addLocked makes s, which has a directory, the slot of its partition.
+func (t *slotTable) addLocked(s *slot) {
 	t.mu.slots[s.tp] = s
 	s.dir.count++
 	s.dir.slots.added = append(s.dir.slots.added, s)
 }
 
-// leaveLocked takes s out of its directory for good.
-func (s *slot) leaveLocked() {
-	s.log, s.left = nil, true
+// removeLocked takes s out of its directory for good.
+func (s *slot) removeLocked() {
+	s.log, s.superseded = nil, true
 	s.dir.count--
 	s.dir.slots.removed = true
 }
@@ -206,7 +206,7 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	defer t.mu.Unlock()
 	if s.dir == nil {
 		s.dir = dir
-		t.enterLocked(s)
+		t.addLocked(s)
 	}
 	s.id = id
 }
@@ -218,7 +218,7 @@ func (t *slotTable) endCreation(s *slot, dir *directory, id uuid.UUID, created b
 	dir.count--
 	if created {
 		s.dir, s.id = dir, id
-		t.enterLocked(s)
+		t.addLocked(s)
 	}
 }
 
@@ -229,7 +229,7 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n.busy, n.duplicates = s.busy, s.duplicates
-	s.leaveLocked()
+	s.removeLocked()
 	t.mu.slots[s.tp] = n
 	return n
 }
@@ -238,6 +238,6 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 func (t *slotTable) replaceMoved(s, n *slot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.leaveLocked()
-	t.enterLocked(n)
+	s.removeLocked()
+	t.addLocked(n)
 }

@@ -19,7 +19,7 @@ import (
 func TestADayAtAStableSize(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.Cleaner = CleanerOptions{Threads: 2, Backoff: time.Minute}
 		r.o.RetentionInterval = time.Minute
 		d := r.start()
@@ -77,8 +77,8 @@ func TestADayAtAStableSize(t *testing.T) {
 			}
 		}
 		for _, l := range append(logs, future) {
-			if l.Damaged() != nil || l.Start() == 0 && l.Config().Delete {
-				t.Errorf("%s starts at %d, damage %v", l.Dir(), l.Start(), l.Damaged())
+			if l.KnownCorruption() != nil || l.Start() == 0 && l.Config().Delete {
+				t.Errorf("%s starts at %d, damage %v", l.Dir(), l.Start(), l.KnownCorruption())
 			}
 			if got, err := logtest.TryReadAll(l, l.Start(), 1<<20); err != nil || len(got) == 0 {
 				t.Errorf("%s: %d batches, %v", l.Dir(), len(got), err)
@@ -95,7 +95,7 @@ type use struct {
 }
 
 // diskUse is the size of each partition's directory, files that wait for being unlinked included.
-func (r *rig) diskUse() (out []use) {
+func (r *testHost) diskUse() (out []use) {
 	for _, name := range r.names("/d") {
 		es, err := r.disk.ReadDir("/d/" + name)
 		if err != nil {

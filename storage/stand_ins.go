@@ -18,23 +18,23 @@ import (
 // have taken writes. So a clean stop notes in the data directory which of them are still empty. For
 // those partitions the disk has missed nothing, and nothing is lost.
 
-// standInsFile holds emptyStandIns, as JSON.
-const standInsFile = "karst.stand-ins"
+// placeholdersFile holds emptyPlaceholders, as JSON.
+const placeholdersFile = "karst.stand-ins"
 
-type emptyStandIns struct {
-	Run    string          `json:"run"`    // the note counts only while this run is the registered one
-	Losses map[string]Loss `json:"losses"` // by the name of the partition
+type emptyPlaceholders struct {
+	Run    string                `json:"run"`    // the note counts only while this run is the registered one
+	Losses map[string]LossReport `json:"losses"` // by the name of the partition
 }
 
-// noteEmptyStandIns is called when nothing appends any more.
-func (d *Dirs) noteEmptyStandIns() {
-	note := emptyStandIns{d.incarnation.String(), map[string]Loss{}}
+// saveEmptyPlaceholders is called when nothing appends any more.
+func (d *Dirs) saveEmptyPlaceholders() {
+	note := emptyPlaceholders{d.incarnation.String(), map[string]LossReport{}}
 	for _, dir := range d.dirs {
-		told := map[string]Loss{}
+		reported := map[string]LossReport{}
 		for _, l := range dir.losses.list() {
-			told[l.ID] = l
+			reported[l.ID] = l
 		}
-		if len(told) == 0 {
+		if len(reported) == 0 {
 			continue
 		}
 		for _, log := range d.table.logsOf(dir) {
@@ -42,7 +42,7 @@ func (d *Dirs) noteEmptyStandIns() {
 			if s == nil || log.End() > 0 {
 				continue
 			}
-			if l := told[s.nameOf(log, mark.Range{To: mark.Unknown}).String()]; l.Why == mark.NewDisk.String() {
+			if l := reported[s.stableID(log, mark.Range{To: mark.UnknownOffset}).String()]; l.Reason == mark.NewDisk.String() {
 				note.Losses[s.tp.String()] = l
 			}
 		}
@@ -51,30 +51,30 @@ func (d *Dirs) noteEmptyStandIns() {
 		return
 	}
 	text, _ := json.Marshal(note) // see Loss.appendLine
-	if err := vfs.WriteAtomic(d.o.FS, filepath.Join(d.o.DataDir, standInsFile), text); err != nil {
+	if err := vfs.WriteAtomic(d.o.FS, filepath.Join(d.o.DataDir, placeholdersFile), text); err != nil {
 		d.o.Logger.Warn("failed to save the list of partitions that have received no writes since their disk went "+
 			"missing; if the disk returns, data loss may be falsely reported for these partitions", "err", err)
 	}
 }
 
-// findEmptyStandIns returns the losses whose logs the registered run has left empty: those in
+// findEmptyPlaceholders returns the losses whose logs the registered run has left empty: those in
 // the note, and those that the directories of that run show, which also works after a crash.
-func (st *startup) findEmptyStandIns(states []*dirstate.State) map[string]Loss {
-	found := map[string]Loss{}
-	var note emptyStandIns
+func (st *startup) findEmptyPlaceholders(states []*dirstate.State) map[string]LossReport {
+	found := map[string]LossReport{}
+	var note emptyPlaceholders
 	if st.o.DataDir != "" {
-		text, err := files.ReadIfExists(st.o.FS, filepath.Join(st.o.DataDir, standInsFile))
-		if err == nil && json.Unmarshal(text, &note) == nil && note.Run == st.o.Registered.String() {
+		text, err := files.ReadIfExists(st.o.FS, filepath.Join(st.o.DataDir, placeholdersFile))
+		if err == nil && json.Unmarshal(text, &note) == nil && note.Run == st.o.RegisteredRun.String() {
 			maps.Copy(found, note.Losses)
 		}
 	}
 	for i, dir := range st.dirs {
-		if states[i] == nil || states[i].Start == nil || states[i].Start.Incarnation != st.o.Registered {
+		if states[i] == nil || states[i].Start == nil || states[i].Start.Incarnation != st.o.RegisteredRun {
 			continue
 		}
 		for _, l := range dir.losses.list() {
 			s := slot{tp: files.TopicPartition{Topic: l.Topic, Partition: l.Partition}, dir: dir}
-			if l.Why != mark.NewDisk.String() {
+			if l.Reason != mark.NewDisk.String() {
 				continue
 			}
 			if base, size := s.lastSegment(); base <= 0 && size == 0 && dir.has(s.tp.String()) {
@@ -90,14 +90,14 @@ func (dir *directory) has(name string) bool {
 	return err == nil
 }
 
-// disproves returns the losses of those partitions that this directory brings back whole.
-func (dir *directory) disproves(standIns map[string]Loss) map[string]Loss {
-	if len(standIns) == 0 || !dir.missedRegisteredRun() {
+// disprovedLosses returns the losses of those partitions that this directory brings back whole.
+func (dir *directory) disprovedLosses(placeholders map[string]LossReport) map[string]LossReport {
+	if len(placeholders) == 0 || !dir.missedRegisteredRun() {
 		return nil
 	}
-	disproved := map[string]Loss{}
-	for name, l := range standIns {
-		wasLast := func(run uuid.UUID) bool { return run.String() == l.RunBefore }
+	disproved := map[string]LossReport{}
+	for name, l := range placeholders {
+		wasLast := func(run uuid.UUID) bool { return run.String() == l.PreviousRun }
 		if dir.has(name) && slices.ContainsFunc(earlierRuns(dir.start.Previous), wasLast) {
 			disproved[name] = l
 		}
@@ -105,12 +105,12 @@ func (dir *directory) disproves(standIns map[string]Loss) map[string]Loss {
 	return disproved
 }
 
-// endDisprovedLosses ends those reports in the directories of the empty logs, if they are still in
+// dismissDisprovedLosses ends those reports in the directories of the empty logs, if they are still in
 // use.
-func (st *startup) endDisprovedLosses() {
+func (st *startup) dismissDisprovedLosses() {
 	ids := map[string]bool{}
 	for _, dir := range st.dirs {
-		for _, l := range dir.disproves(st.standIns) {
+		for _, l := range dir.disprovedLosses(st.placeholders) {
 			ids[l.ID] = dir.scanned
 		}
 	}

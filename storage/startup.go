@@ -20,8 +20,8 @@ type startup struct {
 	*env
 	// unaccounted has the partitions that a checkpoint lists but that have no directory. No manifest
 	// says whether they were deleted.
-	unaccounted map[files.TopicPartition]bool
-	standIns    map[string]Loss // see findEmptyStandIns
+	unaccounted  map[files.TopicPartition]bool
+	placeholders map[string]LossReport // see findEmptyPlaceholders
 }
 
 func (st *startup) run() error {
@@ -35,7 +35,7 @@ func (st *startup) run() error {
 			dir.watch.fail(err)
 		}
 	}
-	st.standIns = st.findEmptyStandIns(states)
+	st.placeholders = st.findEmptyPlaceholders(states)
 	var errs []error
 	for i, dir := range st.dirs {
 		if err := dir.offline(); err != nil {
@@ -55,8 +55,8 @@ func (st *startup) run() error {
 		}
 		st.o.Logger.Error("log directory is offline", "err", err)
 	}
-	st.endDisprovedLosses()
-	st.keepSecondLogs()
+	st.dismissDisprovedLosses()
+	st.quarantineDuplicateLogs()
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		switch kind {
 		case files.SuffixDelete, files.SuffixFuture:
 			// An unfinished move's copy can go, because its original is in another directory.
-			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
+			dir.deletions.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
 			if files.IsRetained(e.Name()) {
 				dir.retained.found = append(dir.retained.found, path)
@@ -97,8 +97,8 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	errs := make([]error, len(found))
 	var growing sync.WaitGroup
 	defer growing.Wait()
-	if len(found) >= st.o.ManyLogs {
-		growing.Go(func() { vfs.ExpectDescriptors(min(len(found), st.o.MaxOpenFiles)) })
+	if len(found) >= st.o.SharedSyncThreshold {
+		growing.Go(func() { vfs.GrowDescriptorTable(min(len(found), st.o.MaxOpenFiles)) })
 	}
 	tasks.Each(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].loadRecordedState(last) })
 	for i, s := range found {
@@ -116,7 +116,7 @@ func (dir *directory) loadState() (*dirstate.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	last.Failed = last.Failed || dir.hasFailureMarkInDataDir()
+	last.HadIOError = last.HadIOError || dir.hasFailureMarkerInDataDir()
 	return last, nil
 }
 
@@ -135,7 +135,7 @@ func (s *slot) loadRecordedState(last *dirstate.State) (err error) {
 // addFoundPartition puts the slot of a partition that is on disk into the table.
 func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 	dir, tp := s.dir, s.tp
-	if s.id.IsZero() && !last.Records(s.path()) && dir.fs.Remove(s.path()) == nil {
+	if s.id.IsZero() && !last.ListsPartition(s.path()) && dir.fs.Remove(s.path()) == nil {
 		// The partition's directory was empty, left by an interrupted creation or deletion. A new topic
 		// must not inherit its checkpoints.
 		return
@@ -144,8 +144,8 @@ func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 		base, _ := first.lastSegment()
 		drained := base < 0 && first.id.IsZero()                  // an interrupted moveFiles has emptied this directory
 		if (s.id == first.id || drained) && s.longerThan(first) { // an interrupted move left both
-			first.leaveLocked()
-			st.table.enterLocked(s)
+			first.removeLocked()
+			st.table.addLocked(s)
 			first, s = s, first
 			first.duplicates = append(s.duplicates, s)
 		} else {
@@ -155,7 +155,7 @@ func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
 		return
 	}
-	st.table.enterLocked(s)
+	st.table.addLocked(s)
 }
 
 // longerThan reports whether the log of s is longer than that of other, judging by file names and
@@ -186,9 +186,9 @@ func (s *slot) lastSegment() (base, size int64) {
 // topicIDOf reads a partition's topic id; zero if it is missing or damaged.
 func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	m, err := files.ReadPartitionMetadata(dir.fs, filepath.Join(dir.path, tp.String()))
-	var damaged *files.CorruptError
+	var corrupt *files.CorruptError
 	switch {
-	case errors.As(err, &damaged):
+	case errors.As(err, &corrupt):
 		dir.o.Logger.Warn("rewriting a corrupt partition.metadata file",
 			"topic", tp.Topic, "partition", tp.Partition, "err", err)
 		return uuid.UUID{}, nil
@@ -214,7 +214,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := errors.Join(dir.loadRegistrations(), dir.markLogs(st.standIns)); err != nil {
+	if err := errors.Join(dir.loadRegistrations(), dir.markLogs(st.placeholders)); err != nil {
 		return err
 	}
 	if err := dirstate.RemoveShutdownMarkers(dir.fs, dir.path); err != nil {
@@ -222,12 +222,12 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	}
 	dir.scanned = true
 	dir.journal.open(journalMinFileBytes)
-	dir.queue = dir.o.Devices.Of(dir.fs, dir.path)
+	dir.queue = dir.o.Devices.QueueFor(dir.fs, dir.path)
 	if info, err := dir.fs.Stat(dir.path); err == nil {
 		dir.root, dir.device = info, vfs.Device(info)
 	}
 	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
-		dir.ballasted.Store(true)
+		dir.hasBallast.Store(true)
 	}
 	dir.measureSpace()
 	return nil
@@ -237,9 +237,9 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 // directory there. If no other directory holds such a partition either, it gets a slot, and so
 // keeps its checkpoints, until it is deleted or repaired.
 func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
-	for tp, id := range last.Absent {
+	for tp, id := range last.MissingPartitions {
 		if st.table.mu.slots[tp] == nil {
-			st.table.enterLocked(&slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)})
+			st.table.addLocked(&slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)})
 		}
 	}
 	for tp, offsets := range last.Checkpoints {
@@ -247,7 +247,7 @@ func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 		if s == nil || s.dir != dir {
 			dir.checkpoints.stale[tp] = checkpointsWith(offsets)
 		}
-		if s == nil && last.Listed == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
+		if s == nil && last.ManifestEntries == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
 			st.unaccounted[tp] = true
 		}
 	}

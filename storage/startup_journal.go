@@ -22,14 +22,14 @@ func (dir *directory) recoverWrites(last *dirstate.State) (*dirstate.State, erro
 		return last, nil
 	}
 	dir.o.Logger.Info("replaying the journal", "dir", dir.path)
-	damage, err := journal.Recover(dir.o.FS, dir.path, last)
+	corruptions, err := journal.Recover(dir.o.FS, dir.path, last)
 	if err != nil {
 		if diskFault(err) { // the kernel reports a lost write only once
-			dir.writeFailureMarks()
+			dir.writeFailureMarkers()
 		}
 		return nil, fmt.Errorf("failed to replay the journal: %w", err)
 	}
-	for _, bad := range damage {
+	for _, bad := range corruptions {
 		dir.o.Logger.Error("the journal is corrupt; recovered its readable entries and kept the file", "err", bad)
 	}
 	return dir.loadState()

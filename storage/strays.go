@@ -22,7 +22,7 @@ import (
 
 // A stray is a log that was set aside instead of being deleted, because it may be the last copy of
 // its records, for example because the cluster does not know its partition. Its
-// directory is renamed with the suffix -stray, as in Kafka, and is deleted after StrayKeep. This
+// directory is renamed with the suffix -stray, as in Kafka, and is deleted after StrayTTL. This
 // package cannot tell whether the records exist elsewhere. So it lists the strays for its caller,
 // and deletes one early only when it is told to.
 
@@ -30,31 +30,31 @@ import (
 // expiry.
 const strayFile = "karst.stray"
 
-// Stray is a log that was set aside in place of being deleted.
-type Stray struct {
+// StrayLog is a log that was set aside in place of being deleted.
+type StrayLog struct {
 	files.TopicPartition           // a very long topic name is cut short
 	TopicID              uuid.UUID // zero if it is not known
 	Path                 string
 	Bytes                int64
-	Left                 time.Duration // until it expires
-	Kept                 bool          // the directory holds dirstate.KeepFile, so the log does not expire
-	Recent               bool          // the log was in service, or had its partition's name, earlier in this run
-	HighWatermark        int64         // of a Recent one
-	ReplacedAt           uint64        // the index that Replace was given, or 0; such a log does not expire
+	ExpiresIn            time.Duration // until it expires
+	HasKeepFile          bool          // the directory holds dirstate.KeepFile, so the log does not expire
+	ActiveThisRun        bool          // the log was in service, or had its partition's name, earlier in this run
+	HighWatermark        int64         // of a ActiveThisRun one
+	RebuildIndex         uint64        // the index that Replace was given, or 0; such a log does not expire
 
-	dated time.Time // see dateStray
+	quarantinedAt time.Time // see quarantineTime
 }
 
 // strayList holds the stray logs of one log directory.
 type strayList struct {
 	mu struct {
 		sync.Mutex
-		all   []Stray
+		all   []StrayLog
 		bytes int64
 	}
 }
 
-func (l *strayList) add(s Stray) {
+func (l *strayList) add(s StrayLog) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.all, l.mu.bytes = append(l.mu.all, s), l.mu.bytes+s.Bytes
@@ -63,33 +63,33 @@ func (l *strayList) add(s Stray) {
 func (l *strayList) drop(path string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.mu.all, func(s Stray) bool { return s.Path == path }); i >= 0 {
+	if i := slices.IndexFunc(l.mu.all, func(s StrayLog) bool { return s.Path == path }); i >= 0 {
 		l.mu.bytes -= l.mu.all[i].Bytes
 		l.mu.all = slices.Delete(l.mu.all, i, i+1)
 	}
 }
 
-func (l *strayList) update(path string, change func(*Stray)) {
+func (l *strayList) update(path string, change func(*StrayLog)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.mu.all, func(s Stray) bool { return s.Path == path }); i >= 0 {
+	if i := slices.IndexFunc(l.mu.all, func(s StrayLog) bool { return s.Path == path }); i >= 0 {
 		change(&l.mu.all[i])
 	}
 }
 
-func (l *strayList) has(match func(Stray) bool) bool {
+func (l *strayList) has(match func(StrayLog) bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.ContainsFunc(l.mu.all, match)
 }
 
-func (l *strayList) list() []Stray {
+func (l *strayList) list() []StrayLog {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.all)
 }
 
-func (l *strayList) of(topic uuid.UUID, partition int32) (found []Stray) {
+func (l *strayList) of(topic uuid.UUID, partition int32) (found []StrayLog) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.mu.all {
@@ -109,22 +109,22 @@ func (l *strayList) bytes() int64 {
 // addStray adds the stray at path to the directory's list. Fields that cannot be read stay zero.
 // from is the slot that the log has had in this run, or nil.
 func (dir *directory) addStray(path string, from *slot) {
-	s := Stray{Path: path, TopicPartition: files.PartitionAside(path)}
+	s := StrayLog{Path: path, TopicPartition: files.PartitionOfSuffixedDir(path)}
 	switch {
 	case from == nil:
-		dir.readReplaced(&s)
-	case from.replacedAt > 0:
-		s.TopicPartition, s.ReplacedAt = from.tp, from.replacedAt
-		dir.writeReplaced(s)
+		dir.readPreRebuildFile(&s)
+	case from.rebuildIndex > 0:
+		s.TopicPartition, s.RebuildIndex = from.tp, from.rebuildIndex
+		dir.writePreRebuildFile(s)
 	default:
-		s.Recent, s.HighWatermark = true, from.lastWatermark
+		s.ActiveThisRun, s.HighWatermark = true, from.lastWatermark
 	}
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
 		s.TopicID = m.TopicID
 	}
-	s.Bytes, s.dated = dir.sizeOf(path), dir.dateStray(s)
+	s.Bytes, s.quarantinedAt = dir.sizeOf(path), dir.quarantineTime(s)
 	dir.strays.add(s)
-	tick.Wake(dir.reaper.wake)
+	tick.Wake(dir.deletions.wake)
 }
 
 // sizeOf returns the size of the files in a log's directory, as far as they can be read.
@@ -138,19 +138,19 @@ func (dir *directory) sizeOf(path string) (bytes int64) {
 	return bytes
 }
 
-// dateStray returns when a stray was set aside, according to its strayFile. If that file
+// quarantineTime returns when a stray was set aside, according to its strayFile. If that file
 // is missing, or its time lies in the future, it writes the present time. It returns zero for a
 // kept or replaced log, and while the clock is in doubt, as it is early in a start.
-func (dir *directory) dateStray(s Stray) time.Time {
+func (dir *directory) quarantineTime(s StrayLog) time.Time {
 	now, note := dir.o.Wall(), filepath.Join(s.Path, strayFile)
-	if s.ReplacedAt > 0 || dir.isKept(s.Path) {
+	if s.RebuildIndex > 0 || dir.hasKeepFile(s.Path) {
 		return time.Time{}
 	}
 	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
 	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil && ms <= now.UnixMilli() {
 		return time.UnixMilli(ms)
 	}
-	if now.Sub(dir.o.Expiry()) > time.Hour {
+	if now.Sub(dir.o.ExpiryClock()) > time.Hour {
 		return time.Time{}
 	}
 	if err := vfs.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
@@ -161,17 +161,17 @@ func (dir *directory) dateStray(s Stray) time.Time {
 
 // timeLeft returns the time until a stray expires. It waits for a person, so time in which the
 // cluster was off does not count.
-func (dir *directory) timeLeft(s Stray) time.Duration {
-	if s.dated.IsZero() {
-		return dir.o.StrayKeep
+func (dir *directory) timeLeft(s StrayLog) time.Duration {
+	if s.quarantinedAt.IsZero() {
+		return dir.o.StrayTTL
 	}
-	return running.Left(s.dated.Round(0), dir.o.StrayKeep, dir.o.Cutoff)
+	return running.TimeUntilExpiry(s.quarantinedAt.Round(0), dir.o.StrayTTL, dir.o.Cutoff)
 }
 
-// isKept reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
+// hasKeepFile reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
 // because an operator may add the file while the broker runs. If the check fails, the stray is
 // kept.
-func (dir *directory) isKept(path string) bool {
+func (dir *directory) hasKeepFile(path string) bool {
 	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -181,14 +181,14 @@ func (dir *directory) isKept(path string) bool {
 func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 	wait := time.Hour
 	for _, s := range dir.strays.list() {
-		if s.dated.IsZero() || s.dated.After(dir.o.Wall()) {
-			s.dated = dir.dateStray(s)
-			dir.strays.update(s.Path, func(listed *Stray) { listed.dated = s.dated })
+		if s.quarantinedAt.IsZero() || s.quarantinedAt.After(dir.o.Wall()) {
+			s.quarantinedAt = dir.quarantineTime(s)
+			dir.strays.update(s.Path, func(listed *StrayLog) { listed.quarantinedAt = s.quarantinedAt })
 		}
 		if left := dir.timeLeft(s); left > 0 {
 			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stand still, or catch up
-		} else if ctx.Err() == nil && !dir.isKept(s.Path) {
-			if err := dir.deleteStray(s, "set aside "+dir.o.StrayKeep.String()+" ago"); err != nil {
+		} else if ctx.Err() == nil && !dir.hasKeepFile(s.Path) {
+			if err := dir.deleteStray(s, "set aside "+dir.o.StrayTTL.String()+" ago"); err != nil {
 				dir.reportUnlink(s.Path, err)
 				dir.o.Logger.Warn("cannot remove the files of a deleted log", "dir", s.Path, "err", err)
 				wait = min(wait, time.Minute)
@@ -198,35 +198,35 @@ func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 	return wait
 }
 
-func (dir *directory) deleteStray(s Stray, reason string) error {
+func (dir *directory) deleteStray(s StrayLog, reason string) error {
 	if err := dir.fs.RemoveAll(s.Path); err != nil {
 		return err
 	}
-	dir.forgetStray(s)
+	dir.removeStrayFromList(s)
 	dir.o.Logger.Info("log deleted", "dir", s.Path, "bytes", s.Bytes, "reason", reason)
 	return nil // no sync: if a power cut brings the stray back, it is only listed again
 }
 
-// forgetStray drops a stray that is no longer on the disk from the list, and clears any reported
+// removeStrayFromList drops a stray that is no longer on the disk from the list, and clears any reported
 // failure to delete it.
-func (dir *directory) forgetStray(s Stray) {
+func (dir *directory) removeStrayFromList(s StrayLog) {
 	dir.strays.drop(s.Path)
 	dir.reportUnlink(s.Path, nil)
 }
 
 // Strays lists the strays in the directories that are neither offline nor stalled. It reads the
 // disk, and forgets the strays that somebody else has removed.
-func (d *Dirs) Strays() (all []Stray) {
+func (d *Dirs) Strays() (all []StrayLog) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
 			continue
 		}
 		for _, s := range dir.strays.list() {
 			if _, err := dir.fs.Stat(s.Path); errors.Is(err, fs.ErrNotExist) {
-				dir.forgetStray(s)
+				dir.removeStrayFromList(s)
 				continue
 			}
-			s.Kept, s.Left = dir.isKept(s.Path), min(dir.timeLeft(s), d.o.StrayKeep)
+			s.HasKeepFile, s.ExpiresIn = dir.hasKeepFile(s.Path), min(dir.timeLeft(s), d.o.StrayTTL)
 			all = append(all, s)
 		}
 	}
@@ -235,21 +235,21 @@ func (d *Dirs) Strays() (all []Stray) {
 
 // HasStrayOf reports whether some stray belongs to a topic. It does not read the disk.
 func (d *Dirs) HasStrayOf(topic uuid.UUID) bool {
-	return d.hasStray(func(s Stray) bool { return s.TopicID == topic })
+	return d.hasStray(func(s StrayLog) bool { return s.TopicID == topic })
 }
 
-func (d *Dirs) hasStray(match func(Stray) bool) bool {
+func (d *Dirs) hasStray(match func(StrayLog) bool) bool {
 	return slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.strays.has(match) })
 }
 
-// StrayEnd returns a stray's end offset and last leader epoch; see commitlog.EndAtRest.
-func (d *Dirs) StrayEnd(s Stray) (commitlog.EpochEnd, error) {
-	return commitlog.EndAtRest(d.o.FS, s.Path)
+// StrayEnd returns a stray's end offset and last leader epoch; see commitlog.ReadEndOffline.
+func (d *Dirs) StrayEnd(s StrayLog) (commitlog.EpochEnd, error) {
+	return commitlog.ReadEndOffline(d.o.FS, s.Path)
 }
 
-// CommittedEnd is StrayEnd for the records below a stray's high watermark. last is its StrayEnd.
+// StrayCommittedEnd is StrayEnd for the records below a stray's high watermark. last is its StrayEnd.
 // The result is false if there are none, or if their leader epoch is unknown.
-func (d *Dirs) CommittedEnd(s Stray, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
+func (d *Dirs) StrayCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
 	if s.HighWatermark >= last.End {
 		return last, true
 	}
@@ -266,18 +266,18 @@ func (d *Dirs) CommittedEnd(s Stray, last commitlog.EpochEnd) (commitlog.EpochEn
 
 // DeleteStray unlinks a stray that Strays has listed, and logs the reason. It refuses if
 // dirstate.KeepFile was added to the stray since it was listed.
-func (d *Dirs) DeleteStray(s Stray, reason string) error {
+func (d *Dirs) DeleteStray(s StrayLog, reason string) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
 		return err
 	}
-	if !s.Kept && dir.isKept(s.Path) {
+	if !s.HasKeepFile && dir.hasKeepFile(s.Path) {
 		return fmt.Errorf("stray log %s is protected from deletion by its %s file", s.Path, dirstate.KeepFile)
 	}
 	return dir.deleteStray(s, reason)
 }
 
-func (d *Dirs) dirOfStray(s Stray) (*directory, error) {
+func (d *Dirs) dirOfStray(s StrayLog) (*directory, error) {
 	for _, dir := range d.dirs {
 		if filepath.Clean(dir.path) == filepath.Dir(s.Path) {
 			return dir, nil

@@ -12,17 +12,17 @@ import (
 
 func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.StrayKeep = time.Minute
+		r := newTestHost(t, 1)
+		r.o.StrayTTL = time.Minute
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 10)
 		size := l.Size()
 		stop := r.run(d)
-		r.must(d.Stray(orders))
+		r.must(d.Quarantine(orders))
 		s := d.Strays()[0]
-		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.Recent ||
-			d.Space()[0].StrayBytes != s.Bytes {
+		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.ActiveThisRun ||
+			d.DescribeSpace()[0].StrayBytes != s.Bytes {
 			t.Errorf("the stray is %+v, of a log with %d bytes", s, size)
 		}
 		if last, err := d.StrayEnd(s); last.End != 10 || err != nil {
@@ -38,7 +38,7 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 
 		d = r.start()
 		s = d.Strays()[0]
-		if !s.Kept || s.Recent {
+		if !s.HasKeepFile || s.ActiveThisRun {
 			t.Errorf("after its time and a restart it is %+v", s)
 		}
 		r.must(d.DeleteStray(s, "test"))
@@ -52,11 +52,11 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 func TestStrayDoesNotAgeWhileTheClusterIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const off = 48 * time.Hour
-		r := newRig(t, 1)
-		r.o.StrayKeep = time.Hour
+		r := newTestHost(t, 1)
+		r.o.StrayTTL = time.Hour
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
-		r.must(d.Stray(orders))
+		r.must(d.Quarantine(orders))
 		after(40 * time.Minute)
 		r.close(d)
 		after(off)

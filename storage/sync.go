@@ -36,23 +36,25 @@ const (
 
 // syncState tracks a partition's queued and running syncs.
 type syncState struct {
-	covered atomic.Int64 // slot.grown when the last sync began, on either path
-	average atomic.Int64 // a moving average of the bytes that each sync covers
+	writtenAtLastSync atomic.Int64 // slot.totalWritten when the last sync began, on either path
+	average           atomic.Int64 // a moving average of the bytes that each sync covers
 
 	inJournalQueue bool // guarded by journalScheduler.mu
 
-	at           atomic.Int32 // the state of the sync of the segments
+	state        atomic.Int32 // the state of the sync of the segments
 	awaited      atomic.Bool  // a caller has asked for the next such sync
 	segmentSyncs atomic.Int32 // how many have run
 }
 
-// uncovered returns the bytes that wait for the next sync of the slot's log.
-func (s *slot) uncovered() int64 { return s.grown.Load() - s.syncing.covered.Load() }
+// unsyncedBytes returns the bytes that wait for the next sync of the slot's log.
+func (s *slot) unsyncedBytes() int64 {
+	return s.totalWritten.Load() - s.syncing.writtenAtLastSync.Load()
+}
 
-// cover notes that a sync of all earlier appends begins.
-func (s *slot) cover() {
-	grown := s.grown.Load()
-	if bytes := grown - s.syncing.covered.Swap(grown); bytes > 0 {
+// recordSyncStart notes that a sync of all earlier appends begins.
+func (s *slot) recordSyncStart() {
+	grown := s.totalWritten.Load()
+	if bytes := grown - s.syncing.writtenAtLastSync.Swap(grown); bytes > 0 {
 		s.syncing.average.Store(s.averageWith(bytes))
 	}
 }
@@ -70,7 +72,7 @@ func (d *Dirs) RequestSync(l *commitlog.Log) {
 // requestSync goes by the average size, so that one larger append does not have to wait until all
 // that the journal holds of its log is written to the segment.
 func (s *slot) requestSync() {
-	if s.averageWith(s.uncovered()) > largeSyncBytes || !s.dir.journal.offer(true, s) {
+	if s.averageWith(s.unsyncedBytes()) > largeSyncBytes || !s.dir.journal.offer(true, s) {
 		s.dir.syncs.queueSegments(s, true)
 	}
 }
@@ -84,7 +86,7 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 		case l == nil:
 		case l.OldestUnsynced().IsZero() && l.SyncedEnd() == l.End():
 			sc.reportSync(l, nil) // somebody else may have completed a sync that had failed
-		case s.uncovered() <= largeSyncBytes && (many || l.Config().Fsync):
+		case s.unsyncedBytes() <= largeSyncBytes && (many || l.Config().Fsync):
 			small = append(small, s)
 		default:
 			others = append(others, s)
@@ -93,14 +95,14 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 	if len(small) > 0 && !sc.dir.journal.offer(false, small...) {
 		others = append(others, small...)
 	}
-	sc.toWorkers(slices.DeleteFunc(others, func(s *slot) bool { return !s.markSyncWanted() })...)
+	sc.enqueue(slices.DeleteFunc(others, func(s *slot) bool { return !s.markSyncWanted() })...)
 }
 
-// Outruns reports whether a replica that is catching up should pause, because it copies faster than
+// ShouldThrottleCatchUp reports whether a replica that is catching up should pause, because it copies faster than
 // its disk syncs. A sync that ends the pause is then on its way.
-func (d *Dirs) Outruns(l *commitlog.Log) bool {
+func (d *Dirs) ShouldThrottleCatchUp(l *commitlog.Log) bool {
 	s := d.table.slotOf(l)
-	if s == nil || s.uncovered() < catchUpBytes || !s.dir.queue.Behind() {
+	if s == nil || s.unsyncedBytes() < catchUpBytes || !s.dir.queue.SyncsBehind() {
 		return false
 	}
 	s.dir.syncs.queueSegments(s, false)

@@ -77,7 +77,7 @@ func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 
 // shortOfSpace reports whether the journal should make room for records.
 func (js *journalScheduler) shortOfSpace() bool {
-	return js.dir.watch.space.Full() || js.dir.watch.space.Budget() < js.size()
+	return js.dir.watch.space.Full() || js.dir.watch.space.ProducerBudget() < js.size()
 }
 
 // runCommits commits the waiting logs until ctx ends.
@@ -106,14 +106,14 @@ func (js *journalScheduler) commitWaiting(c *journalCommit) {
 		return
 	}
 	if awaited {
-		defer js.dir.queue.Urgent()()
+		defer js.dir.queue.BeginClientIO()()
 	}
 	began := js.o.Mono()
 	err := js.Sync(c.requests) // after an error, the logs' own syncs report what is wrong with the disk
 	js.metrics.observeSync(js.o.Mono().Sub(began), err != nil && js.dir.offline() != nil)
 	for i, s := range c.slots {
 		switch r := &c.requests[i]; {
-		case !r.Stored:
+		case !r.Synced:
 			js.dir.syncs.queueSegments(s, awaited)
 		case r.Log.HasUnfinishedRoll():
 			js.dir.syncs.queueSegments(s, false)
@@ -131,7 +131,7 @@ func (js *journalScheduler) takeWaiting(c *journalCommit) (awaited bool) {
 	for _, s := range js.mu.waiting {
 		s.syncing.inJournalQueue = false
 		if l := js.table.logOf(s); l != nil {
-			s.cover()
+			s.recordSyncStart()
 			c.slots, c.requests = append(c.slots, s), append(c.requests, journal.Request{Log: l})
 		}
 	}

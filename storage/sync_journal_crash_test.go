@@ -23,19 +23,19 @@ import (
 
 var slowLogs = flag.Int("slow-logs", 2, "how many slow logs share the journal in the tests of every operation")
 
-// journalLife is what one process does with a journal: while slow logs share commits, others are
+// journalScenario is what one process does with a journal: while slow logs share commits, others are
 // truncated, compacted, expired, moved, and deleted and made again. It stops at the first error.
-type journalLife struct {
-	r      *rig
+type journalScenario struct {
+	r      *testHost
 	d      *Dirs
 	fsync  bool
-	topics map[string]*tracked
-	slow   []*tracked
+	topics map[string]*trackedLog
+	slow   []*trackedLog
 	values int
 }
 
-// tracked is a log, and what a crash may make of it.
-type tracked struct {
+// trackedLog is a log, and what a crash may make of it.
+type trackedLog struct {
 	tp     files.TopicPartition
 	config commitlog.Config
 	log    *commitlog.Log
@@ -47,8 +47,8 @@ type tracked struct {
 	kept   []logtest.Record // what a completed compaction has left
 }
 
-func (v *journalLife) track(topic string, partition int32, change func(*commitlog.Config)) *tracked {
-	x := &tracked{tp: files.TopicPartition{Topic: topic, Partition: partition}, config: small()}
+func (v *journalScenario) track(topic string, partition int32, change func(*commitlog.Config)) *trackedLog {
+	x := &trackedLog{tp: files.TopicPartition{Topic: topic, Partition: partition}, config: small()}
 	x.config.SegmentBytes, x.config.FileDeleteDelay, x.config.Fsync = 1024, 0, v.fsync
 	if change != nil {
 		change(&x.config)
@@ -56,11 +56,11 @@ func (v *journalLife) track(topic string, partition int32, change func(*commitlo
 	return x
 }
 
-// newJournalLife opens the logs, in /a. The directory /b is for a move.
-func newJournalLife(t *testing.T, seed uint64) *journalLife {
-	v := &journalLife{r: newRig(t, seed, "/a", "/b"), fsync: seed%2 == 1}
+// newJournalScenario opens the logs, in /a. The directory /b is for a move.
+func newJournalScenario(t *testing.T, seed uint64) *journalScenario {
+	v := &journalScenario{r: newTestHost(t, seed, "/a", "/b"), fsync: seed%2 == 1}
 	v.r.o.Cordoned, v.r.o.MaxOpenFiles = []string{"/b"}, 10_000
-	v.topics = map[string]*tracked{
+	v.topics = map[string]*trackedLog{
 		"cut": v.track("cut", 0, nil), "emptied": v.track("emptied", 0, nil), "again": v.track("again", 0, nil),
 		"moved": v.track("moved", 0, nil), "table": v.track("table", 0, compacting), "short": v.track("short", 0, nil),
 		"rolled": v.track("rolled", 0, nil),
@@ -76,7 +76,7 @@ func newJournalLife(t *testing.T, seed uint64) *journalLife {
 	return v
 }
 
-func (v *journalLife) all() []*tracked {
+func (v *journalScenario) all() []*trackedLog {
 	all := slices.Clone(v.slow)
 	for _, name := range []string{"cut", "emptied", "again", "moved", "table", "short", "rolled"} {
 		all = append(all, v.topics[name])
@@ -84,9 +84,9 @@ func (v *journalLife) all() []*tracked {
 	return all
 }
 
-func (v *journalLife) open(d *Dirs, all ...*tracked) (err error) {
+func (v *journalScenario) open(d *Dirs, all ...*trackedLog) (err error) {
 	var requests []OpenRequest
-	of := map[files.TopicPartition]*tracked{}
+	of := map[files.TopicPartition]*trackedLog{}
 	for _, x := range all {
 		requests = append(requests, OpenRequest{TopicPartition: x.tp, TopicID: v.r.id(1), Config: x.config})
 		of[x.tp] = x
@@ -97,7 +97,7 @@ func (v *journalLife) open(d *Dirs, all ...*tracked) (err error) {
 }
 
 // write appends n records to each log, with values of different lengths that occur only once.
-func (v *journalLife) write(n int, all ...*tracked) error {
+func (v *journalScenario) write(n int, all ...*trackedLog) error {
 	for _, x := range all {
 		for range n {
 			v.values++
@@ -114,7 +114,7 @@ func (v *journalLife) write(n int, all ...*tracked) error {
 }
 
 // commit writes, and syncs as the background work would.
-func (v *journalLife) commit(n int, all ...*tracked) error {
+func (v *journalScenario) commit(n int, all ...*trackedLog) error {
 	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, all...)); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func finish(d *Dirs, r *journal.Retirement) error {
 	if r == nil {
 		return errors.New("the journal has no file to retire")
 	}
-	for i := range r.Logs() {
+	for i := range r.NumLogs() {
 		if err := r.SyncLog(i, d.dirs[0].journal.syncSegments); err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func finish(d *Dirs, r *journal.Retirement) error {
 }
 
 // commitOnly is commit without the syncs of segments that would follow a roll.
-func (v *journalLife) commitOnly(n int, x *tracked) error {
+func (v *journalScenario) commitOnly(n int, x *trackedLog) error {
 	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, x)); err != nil {
 		return err
 	}
@@ -171,12 +171,12 @@ func (v *journalLife) commitOnly(n int, x *tracked) error {
 }
 
 // shorten runs a change after which the log has only its first keep records.
-func (x *tracked) shorten(keep int, change func() error) error {
+func (x *trackedLog) shorten(keep int, change func() error) error {
 	x.undone, x.values, x.synced = x.values, slices.Clone(x.values[:keep]), min(x.synced, keep)
 	return change()
 }
 
-func (v *journalLife) live() error {
+func (v *journalScenario) run() error {
 	cut, emptied, again := v.topics["cut"], v.topics["emptied"], v.topics["again"]
 	moved, table, short, rolled := v.topics["moved"], v.topics["table"], v.topics["short"], v.topics["rolled"]
 	ctx, js := v.r.t.Context(), &v.d.dirs[0].journal
@@ -210,17 +210,17 @@ func (v *journalLife) live() error {
 			return err
 		},
 		func() error { return errors.Join(short.log.AdvanceStart(6), short.log.ApplyRetention(time.Now())) },
-		func() error { return finish(v.d, js.Retire(journal.Sealed)) }, // a later file overwrites one of these
+		func() error { return finish(v.d, js.Retire(journal.RetireSealed)) }, // a later file overwrites one of these
 		js.Prepare,
 		func() error { // the next commit goes to another file
-			retirement = js.Retire(journal.Used)
+			retirement = js.Retire(journal.RetireUsed)
 			return v.commit(1, v.all()...)
 		},
 		func() error { return cut.shorten(2, func() error { return cut.log.TruncateTo(0, 2) }) },
 		func() error { cut.undone = nil; return finish(v.d, retirement) },
 		func() error { return v.commit(1, v.all()...) },
 		func() error { // the release needs a new file
-			js.Retire(journal.All)
+			js.Retire(journal.RetireAll)
 			return cut.shorten(1, func() error { return cut.log.TruncateTo(0, 1) })
 		},
 		func() error { cut.undone = nil; return v.commit(1, v.slow...) },
@@ -236,7 +236,7 @@ func (v *journalLife) live() error {
 
 // check starts on a sound disk. Each log must have its synced records, and no record that is not
 // its own.
-func (v *journalLife) check() error {
+func (v *journalScenario) check() error {
 	d, err := v.r.tryStart()
 	if err != nil {
 		return err
@@ -269,14 +269,14 @@ func (v *journalLife) check() error {
 
 // failAt calls fail in place of the nth change of the disk, and reports later whether that was
 // reached. Of many slow logs, which all do the same, only the first and the last count.
-func (v *journalLife) failAt(n int, fail func() error) (reached func() bool) {
+func (v *journalScenario) failAt(n int, fail func() error) (reached func() bool) {
 	first, last := "/"+v.slow[0].tp.String()+"/", "/"+v.slow[len(v.slow)-1].tp.String()+"/"
 	var left atomic.Int64
 	left.Store(int64(n))
 	v.r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		path := op.Path + "/"
 		alike := strings.Contains(path, "/slow-") && !strings.Contains(path, first) && !strings.Contains(path, last)
-		if alike || !slices.Contains(vfs.Changes(), op.Kind) || left.Add(-1) != 0 {
+		if alike || !slices.Contains(vfs.MutatingKinds(), op.Kind) || left.Add(-1) != 0 {
 			return nil
 		}
 		return &vfs.Fault{Err: fail()}
@@ -288,16 +288,16 @@ func (v *journalLife) failAt(n int, fail func() error) (reached func() bool) {
 // What the journal has synced is there, and nothing comes back that was truncated or deleted.
 func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
-	for name, end := range map[string]func(*rig){
-		"kill": (*rig).kill, "power cut": (*rig).cut, "all unsynced lost": (*rig).loseUnsynced,
+	for name, end := range map[string]func(*testHost){
+		"kill": (*testHost).kill, "power cut": (*testHost).powerLoss, "all unsynced lost": (*testHost).loseUnsynced,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for n, hit := 1, true; hit; n++ {
-				v := newJournalLife(t, uint64(n))
+				v := newJournalScenario(t, uint64(n))
 				f := v.r.f
 				reached := v.failAt(n, func() error { f.Crash(); return vfs.ErrCrashed })
-				err := v.live()
+				err := v.run()
 				if hit = reached(); !hit {
 					v.r.must(err)
 					t.Logf("%d operations", n-1)
@@ -305,7 +305,7 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 				end(v.r)
 				v.r.f = vfs.NewFaulty(v.r.disk)
 				v.r.o.FS = v.r.f
-				v.r.f.CrashAt(1+n%24, vfs.Changes()...)
+				v.r.f.CrashAt(1+n%24, vfs.MutatingKinds()...)
 				_, _ = OpenDirs(v.r.o) // mostly interrupted in the replay
 				for range 2 {
 					end(v.r)
@@ -326,14 +326,14 @@ func TestJournalSurvivesAFailureOfEveryOperation(t *testing.T) {
 		t.Run(cause.Error(), func(t *testing.T) {
 			t.Parallel()
 			for n, hit := 1, true; hit; n++ {
-				v := newJournalLife(t, uint64(n))
+				v := newJournalScenario(t, uint64(n))
 				reached := v.failAt(n, func() error { return cause })
-				failure := v.live()
+				failure := v.run()
 				hit = reached()
 				v.r.f.SetHook(nil)
-				v.d.dirs[0].markFailed()
-				v.d.dirs[1].markFailed()
-				for _, end := range []func(*rig){(*rig).kill, (*rig).loseUnsynced}[n%2:] {
+				v.d.dirs[0].recordFailure()
+				v.d.dirs[1].recordFailure()
+				for _, end := range []func(*testHost){(*testHost).kill, (*testHost).loseUnsynced}[n%2:] {
 					end(v.r)
 					if err := v.check(); err != nil {
 						t.Fatalf("operation %d fails (%v): %v", n, failure, err)
@@ -344,7 +344,7 @@ func TestJournalSurvivesAFailureOfEveryOperation(t *testing.T) {
 	}
 }
 
-func (r *rig) loseUnsynced() {
+func (r *testHost) loseUnsynced() {
 	r.f.Crash()
 	r.disk.LoseUnsynced()
 }

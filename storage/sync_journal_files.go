@@ -55,10 +55,10 @@ func (js *journalScheduler) runPreparer(ctx context.Context) {
 
 // needsFile reports whether a file should be prepared now. wanted says that a log was declined.
 func (js *journalScheduler) needsFile(wanted bool) bool {
-	f := js.Files()
-	length := f.Length + js.NextLength()
+	f := js.FileStats()
+	length := f.TotalSize + js.NextFileSize()
 	return (f.HasCurrent || wanted) && !f.HasNext && length <= journalMaxBytes &&
-		2*length <= js.dir.watch.space.Budget() && !js.shortOfSpace()
+		2*length <= js.dir.watch.space.ProducerBudget() && !js.shortOfSpace()
 }
 
 // runRetirer retires the journal's files until ctx ends. Without a journal it sleeps.
@@ -72,7 +72,7 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 		case <-js.wakeRetirer:
 		case <-poll:
 		case done := <-js.erasures:
-			js.retire(ctx, journal.All, 0)
+			js.retire(ctx, journal.RetireAll, 0)
 			close(done)
 		}
 		now := js.o.Mono()
@@ -85,8 +85,8 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 			tick.Wake(js.wakePreparer) // it may have stopped at journalMaxBytes
 		}
 		poll = nil
-		if js.Files().Length > 0 {
-			poll = time.After(tick.Until(js.o.Mono(), time.Second))
+		if js.FileStats().TotalSize > 0 {
+			poll = time.After(tick.UntilTick(js.o.Mono(), time.Second))
 		}
 	}
 }
@@ -108,28 +108,28 @@ func (js *journalScheduler) erase(ctx context.Context) error {
 }
 
 // retirementDue returns the files that should be retired, the given time after the last retirement.
-func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.Scope, due bool) {
+func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.RetireScope, due bool) {
 	switch {
 	case js.shortOfSpace(), age >= journalPeriod && js.Bytes() == 0:
-		return journal.All, true
+		return journal.RetireAll, true
 	case age >= journalPeriod:
-		return journal.Used, true
+		return journal.RetireUsed, true
 	}
-	return journal.Sealed, js.Files().SealedBytes >= journalRetireBytes
+	return journal.RetireSealed, js.FileStats().SealedBytes >= journalRetireBytes
 }
 
 // retire syncs the logs of some files and retires those, in about half the time that they took to
 // fill. It gives up only if ctx ends or the directory goes offline.
-func (js *journalScheduler) retire(ctx context.Context, scope journal.Scope, filledIn time.Duration) {
+func (js *journalScheduler) retire(ctx context.Context, scope journal.RetireScope, filledIn time.Duration) {
 	r, next := js.Retire(scope), js.o.Mono()
 	if r == nil {
 		return
 	}
-	perRound := r.Logs()/retirementRounds + 1
+	perRound := r.NumLogs()/retirementRounds + 1
 	for synced := 0; ctx.Err() == nil && js.dir.offline() == nil; {
-		n := min(perRound, r.Logs()-synced)
+		n := min(perRound, r.NumLogs()-synced)
 		err := tasks.UntilError(js.o.SyncWorkers, n, func(i int) error { return r.SyncLog(synced+i, js.syncSegments) })
-		if err == nil && synced+n == r.Logs() {
+		if err == nil && synced+n == r.NumLogs() {
 			if err = r.Finish(); err == nil {
 				js.dir.reportCheckpoint(journalWork, nil)
 				return

@@ -22,7 +22,7 @@ func isCommit(op vfs.Op) bool {
 }
 
 // runWithJournal runs a directory whose journal is in use, and returns a log with one durable record.
-func (r *rig) runWithJournal(segmentBytes int32) (d *Dirs, l *commitlog.Log, stop func()) {
+func (r *testHost) runWithJournal(segmentBytes int32) (d *Dirs, l *commitlog.Log, stop func()) {
 	d = r.start()
 	config := commitlog.DefaultConfig()
 	config.Fsync, config.SegmentBytes = true, segmentBytes
@@ -33,14 +33,14 @@ func (r *rig) runWithJournal(segmentBytes int32) (d *Dirs, l *commitlog.Log, sto
 	return d, l, stop
 }
 
-func (r *rig) appendAndRequest(d *Dirs, l *commitlog.Log, bytes int) {
+func (r *testHost) appendAndRequest(d *Dirs, l *commitlog.Log, bytes int) {
 	mustAppend(r.t, l, fixture.Spec{Size: bytes})
 	d.RequestSync(l)
 	synctest.Wait()
 }
 
 // delayFirstCommit makes the next write of a commit take a millisecond, and then end with fault.
-func (r *rig) delayFirstCommit(fault *vfs.Fault) (commits *atomic.Int32) {
+func (r *testHost) delayFirstCommit(fault *vfs.Fault) (commits *atomic.Int32) {
 	commits = new(atomic.Int32)
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if op.Kind == vfs.Write && isCommit(op) && commits.Add(1) == 1 {
@@ -62,7 +62,7 @@ func TestCommitsOverlapAndFinishInOrder(t *testing.T) {
 		"success": {want: 3}, "failure": {fault: &vfs.Fault{Err: syscall.ENOSPC}, want: 3}, "power loss": {cut: true, want: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			d, l, stop := r.runWithJournal(1 << 30)
 			commits := r.delayFirstCommit(c.fault)
 			r.appendAndRequest(d, l, 100)
@@ -79,16 +79,16 @@ func TestCommitsOverlapAndFinishInOrder(t *testing.T) {
 			if synced != c.want {
 				t.Errorf("%s: synced up to %d", name, synced)
 			}
-			r.ends(r.reopenWithoutDoubt(), 0, c.want)
+			r.expectOffsets(r.reopenIntact(), 0, c.want)
 		})
 	}
 }
 
-func (r *rig) reopenWithoutDoubt() *commitlog.Log {
+func (r *testHost) reopenIntact() *commitlog.Log {
 	r.t.Helper()
 	d := r.start()
-	if doubts := d.Start().Doubts; len(doubts) > 0 {
-		r.t.Errorf("doubts %v", doubts)
+	if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+		r.t.Errorf("doubts %v", suspected)
 	}
 	return r.log(d, orders, 1)
 }
@@ -97,33 +97,33 @@ func (r *rig) reopenWithoutDoubt() *commitlog.Log {
 // hole in the segment.
 func TestCommitToTheNextFileWaitsForEarlierOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d, l, stop := r.runWithJournal(1 << 30)
 		r.delayFirstCommit(nil)
 		r.appendAndRequest(d, l, 100)
-		d.dirs[0].journal.Retire(journal.Used)
+		d.dirs[0].journal.Retire(journal.RetireUsed)
 		r.appendAndRequest(d, l, 100)
 		r.loseUnsynced()
 		stop()
-		r.ends(r.reopenWithoutDoubt(), 0, 1)
+		r.expectOffsets(r.reopenIntact(), 0, 1)
 	})
 }
 
 // All syncs other than those of commits hang here, and no record waits for one.
 func TestRequestsWaitOnlyForTheJournal(t *testing.T) {
-	for name, work := range map[string]func(*rig, *Dirs, *commitlog.Log){
-		"background sync": func(_ *rig, _ *Dirs, l *commitlog.Log) { _ = l.Sync() },
-		"roll": func(r *rig, d *Dirs, l *commitlog.Log) {
+	for name, work := range map[string]func(*testHost, *Dirs, *commitlog.Log){
+		"background sync": func(_ *testHost, _ *Dirs, l *commitlog.Log) { _ = l.Sync() },
+		"roll": func(r *testHost, d *Dirs, l *commitlog.Log) {
 			mustAppend(r.t, l, fixture.Spec{Size: 8000})
 			d.RequestSync(l)
 		},
-		"retirement": func(_ *rig, d *Dirs, _ *commitlog.Log) {
-			_ = finish(d, d.dirs[0].journal.Retire(journal.Used))
+		"retirement": func(_ *testHost, d *Dirs, _ *commitlog.Log) {
+			_ = finish(d, d.dirs[0].journal.Retire(journal.RetireUsed))
 		},
-		"topic creation": func(r *rig, d *Dirs, _ *commitlog.Log) { _, _ = d.Open(clicks, r.id(2), small()) },
+		"topic creation": func(r *testHost, d *Dirs, _ *commitlog.Log) { _, _ = d.Open(clicks, r.id(2), small()) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			d, l, stop := r.runWithJournal(8 << 10)
 			defer stop()
 			r.appendAndRequest(d, l, 500)
@@ -152,7 +152,7 @@ func TestRequestsWaitOnlyForTheJournal(t *testing.T) {
 func TestBusyJournalReusesItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = largeSyncBytes - 1000
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d, l, stop := r.runWithJournal(1 << 30)
 		var reused atomic.Bool
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -179,7 +179,7 @@ func TestBusyJournalReusesItsFiles(t *testing.T) {
 		}
 		r.loseUnsynced()
 		stop()
-		r.ends(r.reopenWithoutDoubt(), 0, 121)
+		r.expectOffsets(r.reopenIntact(), 0, 121)
 	})
 }
 
@@ -192,7 +192,7 @@ func TestConcurrentSyncsSurviveAPowerLoss(t *testing.T) {
 }
 
 func loseConcurrentSyncs(t *testing.T, seed uint64) {
-	r := newRig(t, seed)
+	r := newTestHost(t, seed)
 	d := r.start()
 	logs := r.many(d, 4)
 	stop := r.run(d)
@@ -221,14 +221,14 @@ func loseConcurrentSyncs(t *testing.T, seed uint64) {
 		})
 	}
 	time.Sleep(time.Duration(10+draw(100)) * time.Millisecond)
-	r.cut()
+	r.powerLoss()
 	writers.Wait()
 	stop()
 	for i, l := range r.many(r.start(), 4) {
 		if l.End() < synced[i] {
 			t.Fatalf("seed %d: log %d ends at %d, but was synced up to %d", seed, i, l.End(), synced[i])
 		}
-		r.ends(l, 0, l.End())
+		r.expectOffsets(l, 0, l.End())
 	}
 }
 
@@ -236,7 +236,7 @@ func loseConcurrentSyncs(t *testing.T, seed uint64) {
 // the name of a still newer segment, and lose that one.
 func TestJournalAcrossTwoRolls(t *testing.T) {
 	for seed := range uint64(40) {
-		r := newRig(t, seed)
+		r := newTestHost(t, seed)
 		d := r.start()
 		l, js := r.log(d, orders, 1), &d.dirs[0].journal
 		r.must(js.Prepare())
@@ -247,8 +247,8 @@ func TestJournalAcrossTwoRolls(t *testing.T) {
 		if l.SyncedEnd() != 2 || l.RecoveryPoint() != 0 {
 			t.Fatalf("synced up to %d, recovery point %d", l.SyncedEnd(), l.RecoveryPoint())
 		}
-		r.cut()
-		if end := r.reopenWithoutDoubt().End(); end < 2 {
+		r.powerLoss()
+		if end := r.reopenIntact().End(); end < 2 {
 			t.Fatalf("seed %d: the log ends at %d", seed, end)
 		}
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 // journalFiles lists the paths of the journal's files in /d.
-func (r *rig) journalFiles() (paths []string) {
+func (r *testHost) journalFiles() (paths []string) {
 	entries, err := r.disk.ReadDir("/d")
 	r.must(err)
 	for _, e := range entries {
@@ -35,7 +35,7 @@ func (r *rig) journalFiles() (paths []string) {
 }
 
 // hasJournal reports whether /d has the directory that keeps other programs out.
-func (r *rig) hasJournal() bool {
+func (r *testHost) hasJournal() bool {
 	entries, err := r.disk.ReadDir("/d")
 	r.must(err)
 	return journal.Exists(entries)
@@ -43,7 +43,7 @@ func (r *rig) hasJournal() bool {
 
 // journaled starts with n logs whose records, the given number in each, only the journal has
 // synced.
-func (r *rig) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
+func (r *testHost) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
 	r.t.Helper()
 	d := r.start()
 	logs := r.many(d, n)
@@ -67,7 +67,7 @@ func (r *rig) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
 func TestSlowLogsShareTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, seconds = 1000, 20
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.MaxOpenFiles = 10_000
 		d := r.start()
 		logs := r.many(d, n)
@@ -106,7 +106,7 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 		}
 		r.loseUnsynced()
 		for _, l := range r.many(r.start(), n) {
-			r.ends(l, 0, seconds)
+			r.expectOffsets(l, 0, seconds)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestWhichSyncsUseTheJournal(t *testing.T) {
 			const rounds = 4
 			fsync := commitlog.DefaultConfig()
 			fsync.Fsync = true
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			d := r.start()
 			logs := r.many(d, int32(c.logs))
 			defer r.run(d)()
@@ -149,7 +149,7 @@ func TestWhichSyncsUseTheJournal(t *testing.T) {
 }
 
 func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d, logs := r.journaled(100, 1)
 	for _, l := range logs {
 		r.fill(l, 1)
@@ -160,8 +160,8 @@ func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
 		t.Errorf("%d syncs", got)
 	}
 	for _, l := range logs {
-		if told := r.synced[l.TopicPartition()]; told != 2 {
-			t.Fatalf("OnSynced told %d", told)
+		if reported := r.synced[l.TopicPartition()]; reported != 2 {
+			t.Fatalf("OnSynced told %d", reported)
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
 // After a crash the journal keeps earlier releases out, which fail to read their marker of a clean
 // shutdown. A start and a clean stop leave nothing of it.
 func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.journaled(3, 2)
 	r.loseUnsynced()
 	if _, err := files.Read(r.disk, join("/d", dirstate.ShutdownFile), 1<<20); !errors.Is(err, syscall.EISDIR) {
@@ -191,7 +191,7 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 	if state, err := dirstate.Read(r.disk, "/d"); err != nil || !state.Shutdown.Clean || len(r.journalFiles()) > 0 {
 		t.Fatalf("after a clean stop: %v, journal %v", err, r.journalFiles())
 	}
-	r.ends(r.many(r.start(), 3)[0], 0, 3)
+	r.expectOffsets(r.many(r.start(), 3)[0], 0, 3)
 }
 
 // After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps
@@ -199,7 +199,7 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
 	const second = wal.BlockSize // each commit has one block
 	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.journaled(2, 5)
 		r.loseUnsynced()
 		path, disk := r.journalFiles()[0], vfs.NewFaulty(r.disk)
@@ -212,8 +212,8 @@ func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
 			r.must(inspect.ReplayJournal(disk, "/d"))
 		}
 		d := r.startOn(disk)
-		if !r.exists(path+files.SuffixDamaged) || !slices.Contains(d.Start().Doubts, journalDoubt) {
-			t.Errorf("%+v: kept %v, doubts %v", c, r.journalFiles(), d.Start().Doubts)
+		if !r.exists(path+files.SuffixCorrupt) || !slices.Contains(d.RunHistory().SuspectedLosses, corruptJournalReason) {
+			t.Errorf("%+v: kept %v, doubts %v", c, r.journalFiles(), d.RunHistory().SuspectedLosses)
 		}
 		if _, err := r.manyOf(d, 2); !files.IsCorrupt(err) {
 			t.Errorf("%+v: a log with a gap opens with %v", c, err)
@@ -226,12 +226,12 @@ func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
 			}
 		}
 		for _, l := range r.many(r.start(), 2) {
-			r.ends(l, 0, 5)
+			r.expectOffsets(l, 0, 5)
 		}
 	}
 }
 
-const journalDoubt = "the journal of /d was damaged"
+const corruptJournalReason = "the journal of /d was damaged"
 
 func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
 	return func(op vfs.Op) *vfs.Fault {
@@ -246,7 +246,7 @@ func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
 func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
 	for _, missing := range []bool{false, true} {
 		for n, crashed := 1, true; crashed; n++ {
-			r := newRig(t, uint64(n))
+			r := newTestHost(t, uint64(n))
 			r.journaled(2, 5)
 			r.loseUnsynced()
 			path, disk := r.journalFiles()[0], vfs.NewFaulty(r.disk)
@@ -254,13 +254,13 @@ func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
 				r.must(r.disk.Remove(path), r.disk.SyncDir("/d"))
 			}
 			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
-			disk.CrashAt(n, vfs.Changes()...)
+			disk.CrashAt(n, vfs.MutatingKinds()...)
 			crashed = inspect.ReplayJournal(disk, "/d") != nil
 			r.loseUnsynced()
 			disk = vfs.NewFaulty(r.disk)
 			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
-			if doubts := r.startOn(disk).Start().Doubts; !slices.Contains(doubts, journalDoubt) {
-				t.Fatalf("after a power cut at operation %d the doubts are %v", n, doubts)
+			if suspected := r.startOn(disk).RunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
+				t.Fatalf("after a power cut at operation %d the doubts are %v", n, suspected)
 			}
 		}
 	}
@@ -269,8 +269,8 @@ func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
 // After a kill the segments have all records, so a damaged journal costs nothing.
 func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
 	for _, wholeDisk := range []bool{true, false} {
-		r := newRig(t, 1)
-		logged := r.logged()
+		r := newTestHost(t, 1)
+		logged := r.captureLogs()
 		r.journaled(2, 5)
 		r.kill()
 		r.xor(r.journalFiles()[0], wal.BlockSize+100, 1)
@@ -279,12 +279,12 @@ func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
 			disk = fileByFile{r.disk}
 		}
 		r.o.BootID = func() string { return dirstate.BootID(r.disk) }
-		if doubts := r.startOn(disk).Start().Doubts; len(doubts) > 0 {
-			t.Errorf("doubts %v", doubts)
+		if suspected := r.startOn(disk).RunHistory().SuspectedLosses; len(suspected) > 0 {
+			t.Errorf("doubts %v", suspected)
 		}
 		r.loseUnsynced()
 		for _, l := range r.many(r.start(), 2) {
-			r.ends(l, 0, 5)
+			r.expectOffsets(l, 0, 5)
 		}
 		if !strings.Contains(logged.String(), "the journal is corrupt") {
 			t.Errorf("logged %s", logged)
@@ -300,7 +300,7 @@ func (fileByFile) OpenDisk(string) (vfs.Disk, error) { return nil, errors.ErrUns
 // Linux reports a failed write-back to the first sync of each file, and of the file system.
 func TestOneStartAfterFailedWrites(t *testing.T) {
 	for _, c := range []struct{ journal, noticed bool }{{true, true}, {true, false}, {false, true}} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d, logs := r.journaled(5, 3)
 		if !c.journal {
 			r.must(d.dirs[0].journal.Close())
@@ -323,7 +323,7 @@ func TestOneStartAfterFailedWrites(t *testing.T) {
 			return nil
 		})
 		d = r.startOn(disk)
-		if len(d.Start().Doubts) == 0 {
+		if len(d.RunHistory().SuspectedLosses) == 0 {
 			t.Errorf("%+v: the failed writes are forgotten", c)
 		}
 		logs = r.many(d, 5)
@@ -333,14 +333,14 @@ func TestOneStartAfterFailedWrites(t *testing.T) {
 		}
 		r.loseUnsynced()
 		for i, l := range r.many(r.start(), 5) {
-			r.ends(l, 0, max(4, logs[i].End()))
+			r.expectOffsets(l, 0, max(4, logs[i].End()))
 		}
 	}
 }
 
 // A salvage does not undo a truncation whose release was in the damaged commit.
 func TestSalvageWritesOverNoRecords(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	_, logs := r.journaled(1, 3)
 	r.must(logs[0].TruncateTo(0, 1))
 	mustAppend(t, logs[0], fixture.Spec{Size: 300})
@@ -359,13 +359,13 @@ func TestSalvageWritesOverNoRecords(t *testing.T) {
 // so.
 func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
-	for name, harm := range map[string]func(*rig){
-		"shortened": func(r *rig) { r.edit(segment, func([]byte) []byte { return nil }) },
-		"removed":   func(r *rig) { r.must(r.disk.Remove(segment)) },
+	for name, harm := range map[string]func(*testHost){
+		"shortened": func(r *testHost) { r.edit(segment, func([]byte) []byte { return nil }) },
+		"removed":   func(r *testHost) { r.must(r.disk.Remove(segment)) },
 		// Every batch header survives, so only a checksum shows the loss.
-		"shortened inside the last batch": func(r *rig) { r.shorten(segment, 2) },
+		"shortened inside the last batch": func(r *testHost) { r.shorten(segment, 2) },
 	} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d, logs := r.journaled(2, 5)
 		r.must(d.dirs[0].journal.Close(), d.dirs[0].journal.Prepare())
 		r.fill(logs[0], 1)
@@ -376,7 +376,7 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 		if _, err := d.Open(logs[0].TopicPartition(), r.id(1), small()); !files.IsCorrupt(err) {
 			t.Errorf("%s: %v", name, err)
 		}
-		r.ends(r.log(d, logs[1].TopicPartition(), 1), 0, 5)
+		r.expectOffsets(r.log(d, logs[1].TopicPartition(), 1), 0, 5)
 		r.kill()
 		if lost, err := inspect.Repair(r.disk, "/d/many-0", false); err != nil || len(lost) != 1 || lost[0].To != 5 {
 			t.Errorf("%s: the repair gives up %+v, and not only what the journal lacks: %v", name, lost, err)
@@ -386,7 +386,7 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 
 // A page that the kernel could not write and has dropped is not copied into the journal.
 func TestJournalTakesNoDroppedPage(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d, logs := r.journaled(1, 1)
 	r.fill(logs[0], 1)
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
@@ -406,7 +406,7 @@ func TestJournalTakesNoDroppedPage(t *testing.T) {
 // Without room for the journal the logs are synced by themselves, and its files are given back.
 func TestFullDiskRetiresTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d, logs := r.journaled(3, 2)
 		defer r.run(d)()
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -439,19 +439,19 @@ func TestFullDiskRetiresTheJournal(t *testing.T) {
 
 // On a file system that ignores case, a topic does not get the records of a deleted one.
 func TestJournalTellsNamesApartByCase(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.disk.IgnoreCase()
 	d, logs := r.journaled(1, 2)
 	r.must(d.Delete(logs[0].TopicPartition()))
 	other := files.TopicPartition{Topic: "MANY"}
 	r.log(d, other, 2)
 	r.loseUnsynced()
-	r.ends(r.log(r.start(), other, 2), 0, 0)
+	r.expectOffsets(r.log(r.start(), other, 2), 0, 0)
 }
 
 // More journaled logs than the file cache holds would each need a sync before an append.
 func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	r.o.MaxOpenFiles = 20
 	d := r.start()
 	r.must(d.dirs[0].journal.Prepare())
@@ -468,18 +468,18 @@ func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
 
 // The power may fail again after the replay, before any log is recovered.
 func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
-	for name, replay := range map[string]func(*rig){
-		"start":  func(r *rig) { r.start() },
-		"repair": func(r *rig) { r.must(inspect.ReplayJournal(r.disk, "/d")) },
+	for name, replay := range map[string]func(*testHost){
+		"start":  func(r *testHost) { r.start() },
+		"repair": func(r *testHost) { r.must(inspect.ReplayJournal(r.disk, "/d")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			r.journaled(2, 3)
 			r.loseUnsynced()
 			replay(r)
 			r.loseUnsynced()
 			for _, l := range r.many(r.start(), 2) {
-				r.ends(l, 0, 3)
+				r.expectOffsets(l, 0, 3)
 			}
 		})
 	}
@@ -487,7 +487,7 @@ func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
 
 // A write that fails in its padding leaves a whole commit, which a truncation must void too.
 func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	r.must(d.dirs[0].journal.Prepare())
 	l := r.log(d, orders, 1)
@@ -496,33 +496,33 @@ func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	syncNow(d, l)
 	r.must(l.TruncateTo(0, 1))
 	r.kill()
-	r.ends(r.log(r.start(), orders, 1), 0, 1)
+	r.expectOffsets(r.log(r.start(), orders, 1), 0, 1)
 }
 
 // Somebody may remove the directory that an earlier release complains about, and run that release.
 func TestJournalWithoutItsListIsNotThrownAway(t *testing.T) {
 	list := join("/d", dirstate.ShutdownFile)
-	for name, harm := range map[string]func(r *rig, file string){
-		"list":  func(r *rig, _ string) { r.must(r.disk.RemoveAll(list)) },
-		"entry": func(r *rig, file string) { r.must(r.disk.Remove(join(list, filepath.Base(file)))) },
-		"another run": func(r *rig, file string) {
+	for name, harm := range map[string]func(r *testHost, file string){
+		"list":  func(r *testHost, _ string) { r.must(r.disk.RemoveAll(list)) },
+		"entry": func(r *testHost, file string) { r.must(r.disk.Remove(join(list, filepath.Base(file)))) },
+		"another run": func(r *testHost, file string) {
 			r.must(r.disk.RemoveAll(list), r.disk.Rename(file, "/unseen"))
 			d := r.start()
-			r.ends(r.many(d, 2)[0], 0, 0)
+			r.expectOffsets(r.many(d, 2)[0], 0, 0)
 			r.must(d.Close(), r.disk.Rename("/unseen", file), r.disk.SyncDir("/d"))
 			r.loseUnsynced()
 		},
 	} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.journaled(2, 3)
 		r.loseUnsynced()
 		harm(r, r.journalFiles()[0])
 		d := r.start()
-		if doubts := d.Start().Doubts; !slices.Contains(doubts, journalDoubt) {
-			t.Fatalf("%s: doubts %v", name, doubts)
+		if suspected := d.RunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
+			t.Fatalf("%s: doubts %v", name, suspected)
 		}
 		for _, l := range r.many(d, 2) {
-			r.ends(l, 0, 3)
+			r.expectOffsets(l, 0, 3)
 		}
 	}
 }

@@ -12,7 +12,7 @@ func (dir *directory) sharedSyncThreshold() int {
 	if dir.disk == nil {
 		return math.MaxInt
 	}
-	return dir.o.ManyLogs
+	return dir.o.SharedSyncThreshold
 }
 
 // minRecoveryRead is the least that recovery reads of a log that has anything above its recovery
@@ -20,8 +20,8 @@ func (dir *directory) sharedSyncThreshold() int {
 // many small logs are written early.
 const minRecoveryRead = 4096
 
-// syncMany syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
-func (sc *syncScheduler) syncMany(slots []*slot) {
+// syncShared syncs the logs of slots, which were taken from the queue, by one sync of the whole file system.
+func (sc *syncScheduler) syncShared(slots []*slot) {
 	began := sc.o.Mono()
 	type member struct {
 		slot  *slot
@@ -38,13 +38,13 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		var share *commitlog.SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {
-			share = commitlog.NewSharedSync(l, s.path())
+			share = commitlog.BeginSharedSync(l, s.path())
 		}
 		if share == nil {
 			alone = append(alone, s)
 			continue
 		}
-		wrote := s.wrote.Swap(0)
+		wrote := s.unsyncedSegmentBytes.Swap(0)
 		total += wrote
 		members = append(members, member{s, l, wrote})
 		shares = append(shares, share)
@@ -77,7 +77,7 @@ func (sc *syncScheduler) syncTogether(shares []*commitlog.SharedSync, urgent boo
 			return err
 		}
 	}
-	return commitlog.SyncTogether(sc.dir.disk, shares)
+	return commitlog.SyncFileSystem(sc.dir.disk, shares)
 }
 
 // syncAllOf syncs a directory's dirty logs with one shared sync, if there are enough of them.
@@ -90,6 +90,6 @@ func (sc *syncScheduler) syncAllOf(slots []*slot) {
 		}
 	}
 	if len(dirty) >= sc.dir.sharedSyncThreshold() {
-		sc.syncMany(dirty)
+		sc.syncShared(dirty)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // manyOf opens n logs at once.
-func (r *rig) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
+func (r *testHost) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
 	var rs []OpenRequest
 	for i := range n {
 		rs = append(rs, OpenRequest{Topic: "many", Partition: i, TopicID: r.id(1), Config: small()})
@@ -26,7 +26,7 @@ func (r *rig) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
 	return logs, errors.Join(oerr, err)
 }
 
-func (r *rig) many(d *Dirs, n int32) []*commitlog.Log {
+func (r *testHost) many(d *Dirs, n int32) []*commitlog.Log {
 	r.t.Helper()
 	logs, err := r.manyOf(d, n)
 	if err != nil {
@@ -48,15 +48,15 @@ func syncsOf(f *vfs.Faulty) (n int) {
 // A start after kill -9 syncs many logs at once. What it found, and may serve, a power cut right after it does not take.
 func TestRecoveryOfManyLogsSyncsTheDisk(t *testing.T) {
 	for _, many := range []int{10, 11} {
-		r := newRig(t, 1)
-		r.o.ManyLogs = many
+		r := newTestHost(t, 1)
+		r.o.SharedSyncThreshold = many
 		d := r.start()
 		for _, l := range r.many(d, 10) {
 			r.fill(l, 20) // several segments, none of it synced
 		}
 		r.kill()
 		d = r.start()
-		r.f.Record(vfs.Changes()...)
+		r.f.Record(vfs.MutatingKinds()...)
 		r.many(d, 10)
 		if disks, logs := r.f.Count(vfs.SyncDisk), syncsOf(r.f); (disks == 1) != (many == 10) || (disks == 1) == (logs >= 20) {
 			t.Errorf("%d syncs of the disk, %d of the logs: %v", disks, logs, r.f.Ops())
@@ -65,7 +65,7 @@ func TestRecoveryOfManyLogsSyncsTheDisk(t *testing.T) {
 		r.disk.LoseUnsynced()
 		d = r.start()
 		for _, l := range r.many(d, 10) {
-			r.ends(l, 0, 20)
+			r.expectOffsets(l, 0, 20)
 		}
 	}
 }
@@ -74,12 +74,12 @@ func TestRecoveryOfManyLogsSyncsTheDisk(t *testing.T) {
 // point moves.
 func TestManyLogsAreFlushedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.ManyLogs = 10
+		r := newTestHost(t, 1)
+		r.o.SharedSyncThreshold = 10
 		d := r.start()
 		logs := r.many(d, 30)
 		stop := r.run(d)
-		r.f.Record(vfs.Changes()...)
+		r.f.Record(vfs.MutatingKinds()...)
 		for i, l := range logs {
 			r.fill(l, 1+i%3)
 		}
@@ -97,7 +97,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		r.disk.LoseUnsynced()
 		d = r.start()
 		for i, l := range r.many(d, 30) {
-			r.ends(l, 0, int64(1+i%3))
+			r.expectOffsets(l, 0, int64(1+i%3))
 			if starts, err := files.ReadEpochFile(r.disk, join(l.Dir(), files.EpochFile)); err != nil || len(starts) != 1 {
 				t.Errorf("log %d has the epochs %v, %v", i, starts, err)
 			}
@@ -107,8 +107,8 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 
 // A sync of the disk that fails is final, like that of a file: nothing that it was to cover counts as synced.
 func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
-	r := newRig(t, 1)
-	r.o.ManyLogs = 3
+	r := newTestHost(t, 1)
+	r.o.SharedSyncThreshold = 3
 	d := r.start()
 	logs := r.many(d, 5)
 	var slots []*slot
@@ -117,7 +117,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 		slots = append(slots, d.table.slotOf(l))
 	}
 	r.f.FailNth(1, eio, vfs.SyncDisk)
-	d.dirs[0].syncs.syncMany(slots)
+	d.dirs[0].syncs.syncShared(slots)
 	for _, l := range logs {
 		if l.SyncedEnd() != 0 || r.synced[l.TopicPartition()] != 0 {
 			t.Error("counts as synced")
@@ -138,7 +138,7 @@ func TestFailedSyncOfTheDiskIsFinal(t *testing.T) {
 
 // A log that is being cut is synced by itself, after the others.
 func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
-	r := newRig(t, 1)
+	r := newTestHost(t, 1)
 	d := r.start()
 	logs := r.many(d, 3)
 	var slots []*slot
@@ -151,13 +151,13 @@ func TestLogInTheMiddleOfACutIsSyncedAlone(t *testing.T) {
 	resume := r.pauseTruncation(d, logs[1], 3)
 	done := make(chan struct{})
 	go func() {
-		d.dirs[0].syncs.syncMany(slots)
+		d.dirs[0].syncs.syncShared(slots)
 		close(done)
 	}()
 	for logs[0].SyncedEnd() != 3 || logs[2].SyncedEnd() != 3 {
 		time.Sleep(time.Millisecond)
 	}
-	if logs[1].SyncedEnd() != 0 || busy.syncing.at.Load() != syncRunning {
+	if logs[1].SyncedEnd() != 0 || busy.syncing.state.Load() != syncRunning {
 		t.Error("synced while it was cut")
 	}
 	resume()
@@ -174,8 +174,8 @@ func (noDisk) OpenDisk(string) (vfs.Disk, error) { return nil, errors.ErrUnsuppo
 
 func TestWithoutASyncOfTheDiskEachLogIsSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.ManyLogs = 2
+		r := newTestHost(t, 1)
+		r.o.SharedSyncThreshold = 2
 		open := func() *Dirs {
 			r.f = vfs.NewFaulty(r.disk)
 			r.o.FS = noDisk{r.f}
@@ -196,13 +196,13 @@ func TestWithoutASyncOfTheDiskEachLogIsSynced(t *testing.T) {
 		r.disk.KillProcess()
 		d = open()
 		for _, l := range r.many(d, 10) {
-			r.ends(l, 0, 3)
+			r.expectOffsets(l, 0, 3)
 		}
 		r.f.Crash()
 		r.disk.LoseUnsynced()
 		d = open()
 		for _, l := range r.many(d, 10) {
-			r.ends(l, 0, 3)
+			r.expectOffsets(l, 0, 3)
 		}
 	})
 }
@@ -210,8 +210,8 @@ func TestWithoutASyncOfTheDiskEachLogIsSynced(t *testing.T) {
 // A sync of the whole filesystem may take long while the process runs, but it does not hold up its end.
 func TestHungSyncOfTheDiskDoesNotHoldUpTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
-		r.o.ManyLogs, r.o.Stall = 2, 10*time.Second
+		r := newTestHost(t, 1)
+		r.o.SharedSyncThreshold, r.o.StallTimeout = 2, 10*time.Second
 		d := r.start()
 		hang := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {

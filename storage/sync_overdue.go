@@ -21,7 +21,7 @@ func (dir *directory) syncOverdue() (worst time.Duration) {
 	now := dir.o.Wall()
 	slots, logs := dir.table.slotsAndLogsOf(dir)
 	for i, l := range logs {
-		if l == nil || l.Vanished() {
+		if l == nil || l.FilesMissing() {
 			continue
 		}
 		if at := l.OldestUnsynced(); !at.IsZero() && now.Sub(at) > worst {

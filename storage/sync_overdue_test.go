@@ -15,7 +15,7 @@ func TestSyncIsOverdueOnlyBeyondItsTopicsSettings(t *testing.T) {
 		{0, 20 * time.Second, 40 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			r.o.FlushInterval = c.broker
 			d := r.start() // without background work, so nothing syncs
 			l, settings := r.log(d, orders, 1), small()

@@ -11,7 +11,7 @@ import (
 
 // This file has the workers that sync segments. A log is in a queue at most once, and all requests
 // until its sync begins share that sync. A request during a sync queues another one, because the
-// running sync may miss its records. If ManyLogs logs are waiting, one sync of the whole file system
+// running sync may miss its records. If SharedSyncThreshold logs are waiting, one sync of the whole file system
 // serves them all.
 //
 // A log with a backlog may take seconds to sync, so such logs have their own queue and workers. In
@@ -20,7 +20,7 @@ import (
 // backlogBytes is how many unsynced bytes in a log's segments make a backlog.
 const backlogBytes = 1 << 20
 
-// The values of syncState.at.
+// The values of syncState.state.
 const (
 	syncIdle    = iota
 	syncQueued  // a sync is queued and will cover all writes so far
@@ -32,8 +32,8 @@ const (
 // for it.
 func (s *slot) beginSync() (awaited bool) {
 	awaited = s.syncing.awaited.Swap(false)
-	s.syncing.at.Store(syncRunning)
-	s.cover()
+	s.syncing.state.Store(syncRunning)
+	s.recordSyncStart()
 	return awaited
 }
 
@@ -120,15 +120,15 @@ func (q *syncQueue) pop(many int) *slot {
 func (sc *syncScheduler) queueSegments(s *slot, awaited bool) {
 	first := awaited && !s.syncing.awaited.Swap(true)
 	if s.markSyncWanted() || first && (sc.queue.withdraw(s) || sc.backlogs.withdraw(s)) {
-		sc.toWorkers(s)
+		sc.enqueue(s)
 	}
 }
 
-// toWorkers queues the logs for which markSyncWanted has returned true.
-func (sc *syncScheduler) toWorkers(slots ...*slot) {
+// enqueue queues the logs for which markSyncWanted has returned true.
+func (sc *syncScheduler) enqueue(slots ...*slot) {
 	var small, large []*slot
 	for _, s := range slots {
-		if s.wrote.Load() >= backlogBytes {
+		if s.unsyncedSegmentBytes.Load() >= backlogBytes {
 			large = append(large, s)
 		} else {
 			small = append(small, s)
@@ -142,13 +142,13 @@ func (sc *syncScheduler) toWorkers(slots ...*slot) {
 // into the queue.
 func (s *slot) markSyncWanted() bool {
 	for {
-		switch at := s.syncing.at.Load(); at {
+		switch at := s.syncing.state.Load(); at {
 		case syncIdle:
-			if s.syncing.at.CompareAndSwap(at, syncQueued) {
+			if s.syncing.state.CompareAndSwap(at, syncQueued) {
 				return true
 			}
 		case syncRunning:
-			if s.syncing.at.CompareAndSwap(at, syncAgain) {
+			if s.syncing.state.CompareAndSwap(at, syncAgain) {
 				return false
 			}
 		default:
@@ -162,7 +162,7 @@ func (sc *syncScheduler) runWorker(ctx context.Context, q *syncQueue) {
 	many := sc.dir.sharedSyncThreshold()
 	for ctx.Err() == nil {
 		if all := q.takeAll(many); all != nil {
-			sc.syncMany(all)
+			sc.syncShared(all)
 			q.endSharedSync()
 			continue
 		}
@@ -179,7 +179,7 @@ func (sc *syncScheduler) runWorker(ctx context.Context, q *syncQueue) {
 
 func (sc *syncScheduler) syncOne(s *slot) {
 	if s.beginSync() {
-		defer sc.announce(s.wrote.Load())()
+		defer sc.announceSync(s.unsyncedSegmentBytes.Load())()
 	}
 	l := sc.table.logOf(s)
 	if l != nil {
@@ -188,22 +188,22 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	s.afterSync(l)
 }
 
-// announce tells the disk's queue that a client waits for a sync of the given size. A sync of medium
+// announceSync tells the disk's queue that a client waits for a sync of the given size. A sync of medium
 // size takes turns like a background sync: the disk keeps up, so small writes can go first.
-func (sc *syncScheduler) announce(bytes int64) (done func()) {
+func (sc *syncScheduler) announceSync(bytes int64) (done func()) {
 	switch {
 	case bytes <= turns.MinStep:
-		return sc.dir.queue.Urgent()
+		return sc.dir.queue.BeginClientIO()
 	case bytes > backlogBytes/2:
-		return sc.dir.queue.Awaited()
+		return sc.dir.queue.BeginAwaitedSync()
 	}
 	return func() {}
 }
 
 // syncSegments syncs the log l of a slot, and reports the outcome. A failed sync takes the
-// directory offline through Options.Offline.
+// directory offline through Options.OnOffline.
 func (sc *syncScheduler) syncSegments(s *slot, l *commitlog.Log) error {
-	began, wrote := sc.o.Mono(), s.wrote.Swap(0)
+	began, wrote := sc.o.Mono(), s.unsyncedSegmentBytes.Swap(0)
 	err := sc.dir.preallocator.trackSync(wrote, l.Sync)
 	s.syncing.segmentSyncs.Add(1)
 	sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
@@ -211,18 +211,18 @@ func (sc *syncScheduler) syncSegments(s *slot, l *commitlog.Log) error {
 	if err == nil {
 		s.dir.checkpoints.progress.add(wrote)
 	} else {
-		s.wrote.Add(wrote)
+		s.unsyncedSegmentBytes.Add(wrote)
 	}
 	return err
 }
 
 // afterSync schedules another sync for writes and requests that arrived during this one.
 func (s *slot) afterSync(l *commitlog.Log) {
-	if l != nil && s.dir.offline() == nil && !l.Vanished() && !l.OldestUnsynced().IsZero() {
+	if l != nil && s.dir.offline() == nil && !l.FilesMissing() && !l.OldestUnsynced().IsZero() {
 		s.markDirty() // the log was written during the sync, or the sync must be retried
 	}
-	if !s.syncing.at.CompareAndSwap(syncRunning, syncIdle) {
-		s.syncing.at.Store(syncQueued)
-		s.dir.syncs.toWorkers(s)
+	if !s.syncing.state.CompareAndSwap(syncRunning, syncIdle) {
+		s.syncing.state.Store(syncQueued)
+		s.dir.syncs.enqueue(s)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // slowSyncs sets the time that each sync or write-back takes.
-func (r *rig) slowSyncs(segment, journal time.Duration) {
+func (r *testHost) slowSyncs(segment, journal time.Duration) {
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
 			time.Sleep(segment)
@@ -35,7 +35,7 @@ func appendToEach(t *testing.T, logs []*commitlog.Log, bytes int) {
 func TestARequestedSyncOvertakesOtherLogs(t *testing.T) {
 	for _, bytes := range []int{100, 2 * backlogBytes} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
+			r := newTestHost(t, 1)
 			d := r.start()
 			others, l := r.many(d, 10), r.logOfSize(d, clicks, 1<<30)
 			defer r.run(d)()
@@ -56,20 +56,20 @@ func TestARequestedSyncOvertakesOtherLogs(t *testing.T) {
 
 func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0 // the pause must end without the flusher
 		d := r.start()
 		logs := r.many(d, 2)
 		defer r.run(d)()
 		r.slowSyncs(time.Second, 0)
 		appendToEach(t, logs, catchUpBytes)
-		if d.Outruns(logs[1]) {
+		if d.ShouldThrottleCatchUp(logs[1]) {
 			t.Error("a pause on an idle disk")
 		}
 		d.RequestSync(logs[0])
 		for _, want := range []bool{true, false} {
 			after(700 * time.Millisecond)
-			if got := d.Outruns(logs[1]); got != want {
+			if got := d.ShouldThrottleCatchUp(logs[1]); got != want {
 				t.Errorf("pauses: %t, want %t", got, want)
 			}
 		}
@@ -78,7 +78,7 @@ func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
 
 func TestFsyncLogIsFlushedSoonWhateverTheInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		r.o.FlushInterval = 0
 		_, l, stop := r.runWithJournal(1 << 30)
 		defer stop()

@@ -26,5 +26,5 @@ func diskFault(err error) bool {
 	}, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }
 
-// Uptime is a monotonic clock that also runs while the machine is suspended.
-func Uptime() time.Time { return time.Now().Add(timeSuspended()) }
+// NowIncludingSuspend is a monotonic clock that also runs while the machine is suspended.
+func NowIncludingSuspend() time.Time { return time.Now().Add(timeSuspended()) }

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-var errDirVanished = errors.New("it was removed, emptied or replaced while the broker was running")
+var errDirDisappeared = errors.New("it was removed, emptied or replaced while the broker was running")
 
-// fileCheckPause is the time between two checks of that many logs. It grows with their number, so
+// fileCheckInterval is the time between two checks of that many logs. It grows with their number, so
 // that the checks cost little, but leaves a check the time to end within a minute.
-func fileCheckPause(logs int) time.Duration {
+func fileCheckInterval(logs int) time.Duration {
 	return min(max(time.Duration(logs)*5*time.Millisecond, 4*time.Second), 45*time.Second)
 }
 
@@ -24,7 +24,7 @@ func fileCheckPause(logs int) time.Duration {
 // log then fails as damaged, and stays in the manifest and the checkpoints, which tell the next
 // start what it lacks. If the log directory itself is gone, it goes offline.
 func (dir *directory) runFileChecks(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), fileCheckPause(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
+	for tick.Sleep(ctx.Done(), fileCheckInterval(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
 		for _, l := range dir.table.logsOf(dir) {
 			if ctx.Err() == nil {
 				l.CheckFiles()
@@ -43,7 +43,7 @@ func (dir *directory) checkRoot() error {
 		_, err = dir.fs.Stat(filepath.Join(dir.path, files.MetaPropertiesFile))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		dir.watch.fail(errDirVanished)
+		dir.watch.fail(errDirDisappeared)
 	}
 	return dir.offline()
 }

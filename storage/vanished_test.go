@@ -15,24 +15,24 @@ import (
 
 func TestVanishedFilesFailTheirLog(t *testing.T) {
 	first := files.SegmentPath("/d/orders-0", 0, files.SuffixLog)
-	for name, harm := range map[string]func(r *rig, active string){
-		"directory":      func(r *rig, _ string) { r.must(r.disk.RemoveAll("/d/orders-0")) },
-		"first segment":  func(r *rig, _ string) { r.must(r.disk.Remove(first)) },
-		"active segment": func(r *rig, active string) { r.must(r.disk.Remove(active)) },
-		"shortened":      func(r *rig, _ string) { r.shorten(first, 500) },
+	for name, harm := range map[string]func(r *testHost, active string){
+		"directory":      func(r *testHost, _ string) { r.must(r.disk.RemoveAll("/d/orders-0")) },
+		"first segment":  func(r *testHost, _ string) { r.must(r.disk.Remove(first)) },
+		"active segment": func(r *testHost, active string) { r.must(r.disk.Remove(active)) },
+		"shortened":      func(r *testHost, _ string) { r.shorten(first, 500) },
 	} {
 		for _, how := range []string{"stop", "kill", "set aside", "unsynced", "not loaded"} {
 			t.Run(name+", "+how, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { vanish(t, harm, how) })
+				synctest.Test(t, func(t *testing.T) { testDeletedFiles(t, harm, how) })
 			})
 		}
 	}
 }
 
-func vanish(t *testing.T, harm func(r *rig, active string), how string) {
-	r := newRig(t, 1)
-	var told atomic.Int32
-	r.o.OnDamaged = func(*commitlog.Log, commitlog.Damage) { told.Add(1) }
+func testDeletedFiles(t *testing.T, harm func(r *testHost, active string), how string) {
+	r := newTestHost(t, 1)
+	var reported atomic.Int32
+	r.o.OnCorruption = func(*commitlog.Log, commitlog.Corruption) { reported.Add(1) }
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.fill(l, 60)
@@ -50,14 +50,14 @@ func vanish(t *testing.T, harm func(r *rig, active string), how string) {
 	stop := r.run(d)
 	after(time.Minute)
 	stop()
-	if told.Load() != 1 || !files.IsCorrupt(fill(l, 1)) {
-		t.Fatalf("told %d times, and the log has the error %v", told.Load(), l.Err())
+	if reported.Load() != 1 || !files.IsCorrupt(fill(l, 1)) {
+		t.Fatalf("told %d times, and the log has the error %v", reported.Load(), l.Err())
 	}
 	r.fill(other, 1)
 	switch how {
 	case "set aside":
-		r.must(d.Stray(orders))
-		r.ends(r.log(d, orders, 1), 0, 0)
+		r.must(d.Quarantine(orders))
+		r.expectOffsets(r.log(d, orders, 1), 0, 0)
 		return
 	case "kill":
 		r.kill()
@@ -71,7 +71,7 @@ func vanish(t *testing.T, harm func(r *rig, active string), how string) {
 
 func TestVanishedLogDirectoryGoesOffline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, "/a", "/b", "/c")
+		r := newTestHost(t, 1, "/a", "/b", "/c")
 		d := r.start()
 		defer r.run(d)()
 		r.must(r.disk.RemoveAll("/a"), r.disk.RemoveAll("/b"), r.disk.MkdirAll("/b", 0o755))
@@ -90,7 +90,7 @@ func TestFilesThatAreReplacedByCopies(t *testing.T) {
 
 func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 	root := join(t.TempDir(), "log")
-	r := newRig(t, 1, root)
+	r := newTestHost(t, 1, root)
 	d := r.startOn(vfs.OS())
 	defer r.close(d)
 	l := r.log(d, orders, 1)
@@ -101,7 +101,7 @@ func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 	r.must(l.Err(), d.dirs[0].checkRoot())
 	r.must(os.Rename(root, root+".old"), os.CopyFS(root, os.DirFS(root+".old")))
 	l.CheckFiles()
-	if !l.Vanished() || d.dirs[0].checkRoot() == nil {
+	if !l.FilesMissing() || d.dirs[0].checkRoot() == nil {
 		t.Errorf("the log has the error %v, and offline are %v", l.Err(), d.Offline())
 	}
 }
@@ -118,7 +118,7 @@ func TestOwnChangesAreNoVanishedFiles(t *testing.T) {
 			return l.ApplyRetention(time.Now())
 		},
 	} {
-		r := newRig(t, 1)
+		r := newTestHost(t, 1)
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 60)
@@ -129,7 +129,7 @@ func TestOwnChangesAreNoVanishedFiles(t *testing.T) {
 			return nil
 		})
 		l.CheckFiles()
-		if l.Vanished() || len(l.Segments()) > 1 {
+		if l.FilesMissing() || len(l.Segments()) > 1 {
 			t.Errorf("%s: %d segments, %v", name, len(l.Segments()), l.Err())
 		}
 	}

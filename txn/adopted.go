@@ -6,17 +6,17 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Overtaken returns the commands that abort the transactions which were open when a mirror adopted
+// AbortsForAdoptedTopics returns the commands that abort the transactions which were open when a mirror adopted
 // one of their topics. From then on the mirror's source decides what that topic holds, and its
 // failover has aborted them. A commit here would succeed without making a record visible.
 //
 // A transaction that began later stays open: it has written nothing to the copy, and its producer
 // may be waiting for the cut-over.
-func Overtaken(im *metadata.Image, nowMillis int64) (aborts []metadata.Command) {
+func AbortsForAdoptedTopics(im *metadata.Image, nowMillis int64) (aborts []metadata.Command) {
 	if metadata.MirrorsOf(im).Len() == 0 {
 		return nil
 	}
-	for t := range im.BusyTxns() {
+	for t := range im.ActiveTxns() {
 		adoptedSince := func(p metadata.TxnPartition) bool { return adoptedMillis(im, p) > t.StartedMillis }
 		if t.State == metadata.TxnOngoing && slices.ContainsFunc(t.Partitions, adoptedSince) {
 			aborts = append(aborts, Abort(t, nowMillis))
@@ -31,7 +31,7 @@ func adoptedMillis(im *metadata.Image, p metadata.TxnPartition) int64 {
 	if !exists {
 		return 0
 	}
-	if _, mt, ok := metadata.MirrorsOf(im).Of(topic); ok && !mt.State.Ended() {
+	if _, mt, ok := metadata.MirrorsOf(im).ForTopic(topic); ok && !mt.State.Ended() {
 		return mt.Adopted.Millis
 	}
 	return 0

@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Clock aborts transactions that time out. It measures monotonic time since this coordinator first saw a transaction. So a
+// TimeoutTracker aborts transactions that time out. It measures monotonic time since this coordinator first saw a transaction. So a
 // wall-clock step aborts nothing, and a new coordinator restarts all timeouts.
 //
-// The zero Clock is ready. It is not safe for concurrent use.
-type Clock struct{ seen map[string]openTxnTimer }
+// The zero TimeoutTracker is ready. It is not safe for concurrent use.
+type TimeoutTracker struct{ seen map[string]openTxnTimer }
 
 type openTxnTimer struct {
 	revision uint64
@@ -18,9 +18,9 @@ type openTxnTimer struct {
 }
 
 // Observe starts the timeout of each open transaction that it has not seen before.
-func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
+func (c *TimeoutTracker) Observe(im *metadata.Image, mono time.Duration) {
 	next := make(map[string]openTxnTimer, len(c.seen))
-	for t := range im.BusyTxns() {
+	for t := range im.ActiveTxns() {
 		if t.State != metadata.TxnOngoing {
 			continue
 		}
@@ -33,12 +33,12 @@ func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
 	c.seen = next
 }
 
-// Overdue returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
+// TimedOut returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
 // by presenting its old one.
-func (c *Clock) Overdue(im *metadata.Image, mono time.Duration, nowMillis int64, r Rules) []metadata.Command {
+func (c *TimeoutTracker) TimedOut(im *metadata.Image, mono time.Duration, nowMillis int64, r Rules) []metadata.Command {
 	c.Observe(im, mono)
 	var out []metadata.Command
-	for t := range im.BusyTxns() {
+	for t := range im.ActiveTxns() {
 		if o, ok := c.seen[t.ID]; ok && o.revision == t.Revision && mono-o.since >= r.timeout(t) {
 			out = append(out, Abort(t, nowMillis))
 		}
@@ -54,26 +54,26 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// keptGrace delays the expiry of a transactional id while the metadata still keeps outcomes of its
-// transactions (see Keeper), because they would be dropped with the id. The delay is limited,
+// unsyncedOutcomeGrace delays the expiry of a transactional id while the metadata still keeps outcomes of its
+// transactions (see OutcomeReleaser), because they would be dropped with the id. The delay is limited,
 // because a leader never releases an outcome that its own snapshot lacked.
-const keptGrace = 7 * 24 * time.Hour
+const unsyncedOutcomeGrace = 7 * 24 * time.Hour
 
-// Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.
+// ExpiredIDs returns up to limit commands that remove transactional ids unused for longer than Expiry.
 // cutoff returns the time since which the cluster has run for a duration.
-func (r Rules) Expired(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
+func (r Rules) ExpiredIDs(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
 	if r.Expiry <= 0 {
 		return nil
 	}
-	oldest, oldestKept := cutoff(r.Expiry).UnixMilli(), cutoff(r.Expiry+keptGrace).UnixMilli()
-	kept := metadata.LedgerOf(im)
+	oldest, oldestUnsynced := cutoff(r.Expiry).UnixMilli(), cutoff(r.Expiry+unsyncedOutcomeGrace).UnixMilli()
+	unsynced := metadata.UnsyncedTxnsOf(im)
 	for t := range im.Txns() {
 		if len(out) == limit {
 			break
 		}
 		if t.State != metadata.TxnOngoing && !t.State.Prepared() && t.UpdatedMillis < oldest &&
-			(!kept.Has(t.ID) || t.UpdatedMillis < oldestKept) {
-			out = append(out, metadata.ForgetTxn{ID: t.ID, Revision: t.Revision})
+			(!unsynced.Has(t.ID) || t.UpdatedMillis < oldestUnsynced) {
+			out = append(out, metadata.DeleteTxn{ID: t.ID, Revision: t.Revision})
 		}
 	}
 	return out

@@ -15,67 +15,67 @@ import (
 const (
 	// idBytes is about how much memory an id takes, without the two copies of its name.
 	idBytes = 560
-	// roomAtMost leaves a margin below metadata.MaxTxns for ids that cannot go yet.
-	roomAtMost = metadata.MaxTxns / 4 * 3
-	// maxFamilies is how many prefixes can count as having many ids.
-	maxFamilies = 64
+	// maxIDCapacity leaves a margin below metadata.MaxTxns for ids that cannot go yet.
+	maxIDCapacity = metadata.MaxTxns / 4 * 3
+	// maxPrefixGroups is how many prefixes can count as having many ids.
+	maxPrefixGroups = 64
 )
 
-// LowWater returns how many ids or producers stay when they have outgrown their room. The distance
+// EvictionTarget returns how many ids or producers stay when they have outgrown their room. The distance
 // keeps the search for idle ones rare.
-func LowWater(room int) int { return room - room/8 }
+func EvictionTarget(capacity int) int { return capacity - capacity/8 }
 
-// RoomForIDs returns how many ids like those of the image fit into some bytes of memory.
-func RoomForIDs(im *metadata.Image, bytes int64) int {
+// IDCapacity returns how many ids like those of the image fit into some bytes of memory.
+func IDCapacity(im *metadata.Image, bytes int64) int {
 	names := 0
 	for t := range im.Txns() {
 		names += len(t.ID)
 	}
-	return int(min(bytes/int64(idBytes+2*names/max(1, im.TxnCount())), roomAtMost))
+	return int(min(bytes/int64(idBytes+2*names/max(1, im.TxnCount())), maxIDCapacity))
 }
 
-// Crowded returns the commands that drop idle ids until keep are left, and the prefix that has most
+// PlanIDEviction returns the commands that drop idle ids until keep are left, and the prefix that has most
 // ids. The largest families are cut down to one size, and each loses its oldest ids.
 //
 // If one of those may not go, no other goes in its place. That would be a quiet neighbour's id, or
 // one whose producer is just about to write.
-func Crowded(im *metadata.Image, keep int, served *Served) (drops []metadata.Command, prefix string) {
+func PlanIDEviction(im *metadata.Image, keep int, writes *RecentWrites) (drops []metadata.Command, prefix string) {
 	all := slices.AppendSeq(make([]*metadata.Txn, 0, im.TxnCount()), im.Txns())
-	families := familiesOf(all, len(all)/maxFamilies+1)
+	groups := groupByPrefix(all, len(all)/maxPrefixGroups+1)
 	size := sort.Search(len(all), func(size int) bool {
 		left := len(all)
-		for _, f := range families {
+		for _, f := range groups {
 			left -= max(0, len(f.ids)-size)
 		}
 		return left >= keep
 	})
-	kept, recent := metadata.LedgerOf(im), served.recentRevisions()
-	for _, f := range families {
+	unsynced, recent := metadata.UnsyncedTxnsOf(im), writes.recentRevisions()
+	for _, f := range groups {
 		slices.SortFunc(f.ids, func(a, b *metadata.Txn) int { return cmp.Compare(a.Revision, b.Revision) })
 		for _, t := range f.ids[:max(0, len(f.ids)-size)] {
 			unused := t.State == metadata.TxnEmpty && t.Epoch == 0 && t.PreviousProducerID < 0
-			if t.State != metadata.TxnOngoing && !t.State.Prepared() && !kept.Has(t.ID) && (unused || !recent(t.Revision)) {
-				drops = append(drops, metadata.ForgetTxn{ID: t.ID, Revision: t.Revision})
+			if t.State != metadata.TxnOngoing && !t.State.Prepared() && !unsynced.Has(t.ID) && (unused || !recent(t.Revision)) {
+				drops = append(drops, metadata.DeleteTxn{ID: t.ID, Revision: t.Revision})
 			}
 		}
 	}
 	// The families may be the subtasks of one job, so the prefix of a majority is the better name.
-	slices.SortStableFunc(families, func(a, b family) int { return cmp.Compare(len(b.ids), len(a.ids)) })
-	for _, f := range append(familiesOf(all, len(all)/2+1), families[:min(1, len(families))]...) {
+	slices.SortStableFunc(groups, func(a, b prefixGroup) int { return cmp.Compare(len(b.ids), len(a.ids)) })
+	for _, f := range append(groupByPrefix(all, len(all)/2+1), groups[:min(1, len(groups))]...) {
 		prefix = cmp.Or(prefix, f.prefix)
 	}
 	return drops, prefix
 }
 
-// family is many ids with one prefix, without those that belong to the family of a longer prefix.
-type family struct {
+// prefixGroup is many ids with one prefix, without those that belong to the family of a longer prefix.
+type prefixGroup struct {
 	prefix string
 	ids    []*metadata.Txn
 }
 
-// familiesOf finds the families that have at least some number of ids, given all ids in order. The
+// groupByPrefix finds the families that have at least some number of ids, given all ids in order. The
 // empty prefix can have a family too, as it does if the ids are random.
-func familiesOf(sorted []*metadata.Txn, least int) (families []family) {
+func groupByPrefix(sorted []*metadata.Txn, least int) (groups []prefixGroup) {
 	var rest []*metadata.Txn // of the ids visited so far, those that have no family yet
 	var visit func(ids []*metadata.Txn, prefix string)
 	visit = func(ids []*metadata.Txn, prefix string) {
@@ -93,11 +93,11 @@ func familiesOf(sorted []*metadata.Txn, least int) (families []family) {
 			ids = ids[n:]
 		}
 		if len(rest)-begin >= least {
-			families, rest = append(families, family{prefix, slices.Clone(rest[begin:])}), rest[:begin]
+			groups, rest = append(groups, prefixGroup{prefix, slices.Clone(rest[begin:])}), rest[:begin]
 		}
 	}
 	visit(sorted, "")
-	return families
+	return groups
 }
 
 // withNextWord returns id up to the end of the word that begins at a position. A word ends after a
@@ -117,15 +117,15 @@ func withNextWord(id string, at int) string {
 	return id
 }
 
-// NeededProducers returns the producer ids that no log may forget early, because a marker of theirs
+// UnevictableProducers returns the producer ids that no log may forget early, because a marker of theirs
 // may still have to be written.
-func NeededProducers(im *metadata.Image) map[int64]bool {
+func UnevictableProducers(im *metadata.Image) map[int64]bool {
 	needed := map[int64]bool{}
-	for t := range im.BusyTxns() {
+	for t := range im.ActiveTxns() {
 		needed[t.ProducerID] = true
 	}
-	for kept := range metadata.LedgerOf(im).All() {
-		for _, p := range kept.Partitions {
+	for unsynced := range metadata.UnsyncedTxnsOf(im).All() {
+		for _, p := range unsynced.Partitions {
 			for _, d := range p.Decisions {
 				needed[d.ProducerID] = true
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func (s *story) initIDs(n int, epoch int16, name func(i int) string) (ids []string) {
+func (s *scenario) initIDs(n int, epoch int16, name func(i int) string) (ids []string) {
 	for i := range n {
 		ids = append(ids, name(i))
 		s.apply(metadata.InitTxn{ID: ids[i], ProducerID: 100, Epoch: epoch, PreviousProducerID: -1, TimeoutMillis: 1})
@@ -18,21 +18,21 @@ func (s *story) initIDs(n int, epoch int16, name func(i int) string) (ids []stri
 	return ids
 }
 
-func (s *story) serve(served *Served, samples int, unserved bool) {
+func (s *scenario) takeSamples(writes *RecentWrites, samples int, unavailable bool) {
 	down := map[metadata.TxnPartition]bool{}
-	if unserved {
+	if unavailable {
 		down[s.at] = true
 	}
 	for range samples {
 		s.now += SampleInterval.Milliseconds()
-		served.Sample(Moment{Millis: s.now, Revision: s.im.Index() + 1}, down)
+		writes.Sample(Moment{Millis: s.now, Revision: s.im.Index() + 1}, down)
 	}
 }
 
-func (s *story) crowded(keep int, served *Served) (ids []string, prefix string) {
-	drops, prefix := Crowded(s.im, keep, served)
+func (s *scenario) evictIDs(keep int, writes *RecentWrites) (ids []string, prefix string) {
+	drops, prefix := PlanIDEviction(s.im, keep, writes)
 	for _, c := range drops {
-		ids = append(ids, c.(metadata.ForgetTxn).ID)
+		ids = append(ids, c.(metadata.DeleteTxn).ID)
 	}
 	return ids, prefix
 }
@@ -44,16 +44,16 @@ func TestOldestIDsOfTheLargestPrefixGo(t *testing.T) {
 		"team1-job":   func(i int) string { return fmt.Sprint("team1-job", i) },
 		"team2.":      func(int) string { return fmt.Sprintf("team2.%08x-%08x", r.Uint32(), r.Uint32()) },
 	} {
-		s, served := newStory(t), &Served{}
+		s, writes := newScenario(t), &RecentWrites{}
 		s.initIDs(5, 0, func(i int) string { return fmt.Sprint("team1-quiet-", i) })
-		crowd := s.initIDs(2000, 0, name)
-		s.serve(served, liveSamples+1, false)
-		dropped, prefix := s.crowded(1500, served)
+		many := s.initIDs(2000, 0, name)
+		s.takeSamples(writes, windowSamples+1, false)
+		dropped, prefix := s.evictIDs(1500, writes)
 		if prefix != want || len(dropped) < 490 || len(dropped) > 506 {
 			t.Errorf("%s: %d ids of the prefix %q go", want, len(dropped), prefix)
 		}
 		for _, id := range dropped {
-			if !slices.Contains(crowd[:1200], id) {
+			if !slices.Contains(many[:1200], id) {
 				t.Fatalf("%s: %s goes", want, id)
 			}
 		}
@@ -63,54 +63,60 @@ func TestOldestIDsOfTheLargestPrefixGo(t *testing.T) {
 func TestLiveIDsStay(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		tell func(*story, *Served)
+		run  func(*scenario, *RecentWrites)
 		goes bool
 	}{
-		{"idle", func(s *story, d *Served) { s.serve(d, liveSamples+1, false) }, true},
-		{"recent", func(s *story, d *Served) { s.serve(d, liveSamples, false) }, false},
-		{"open", func(s *story, d *Served) { s.write().serve(d, 2*liveSamples, false) }, false},
-		{"kept", func(s *story, d *Served) { s.write().commit(survives).serve(d, 2*liveSamples, false) }, false},
-		{"in an outage", func(s *story, d *Served) { s.serve(d, 2*liveSamples, true) }, false},
-		{"after an outage", func(s *story, d *Served) { s.serve(d, 99, true); s.serve(d, liveSamples, false) }, false},
-		{"long after it", func(s *story, d *Served) { s.serve(d, 99, true); s.serve(d, liveSamples+2, false) }, true},
-		{"idle before it", func(s *story, d *Served) { s.serve(d, liveSamples+1, false); s.serve(d, 99, true) }, true},
+		{"idle", func(s *scenario, d *RecentWrites) { s.takeSamples(d, windowSamples+1, false) }, true},
+		{"recent", func(s *scenario, d *RecentWrites) { s.takeSamples(d, windowSamples, false) }, false},
+		{"open", func(s *scenario, d *RecentWrites) { s.write().takeSamples(d, 2*windowSamples, false) }, false},
+		{"kept", func(s *scenario, d *RecentWrites) { s.write().commit(survives).takeSamples(d, 2*windowSamples, false) }, false},
+		{"in an outage", func(s *scenario, d *RecentWrites) { s.takeSamples(d, 2*windowSamples, true) }, false},
+		{"after an outage", func(s *scenario, d *RecentWrites) { s.takeSamples(d, 99, true); s.takeSamples(d, windowSamples, false) }, false},
+		{"long after it", func(s *scenario, d *RecentWrites) {
+			s.takeSamples(d, 99, true)
+			s.takeSamples(d, windowSamples+2, false)
+		}, true},
+		{"idle before it", func(s *scenario, d *RecentWrites) {
+			s.takeSamples(d, windowSamples+1, false)
+			s.takeSamples(d, 99, true)
+		}, true},
 	} {
-		s, served := newStory(t), &Served{}
-		c.tell(s, served)
-		if dropped, _ := s.crowded(0, served); slices.Contains(dropped, "x") != c.goes {
+		s, writes := newScenario(t), &RecentWrites{}
+		c.run(s, writes)
+		if dropped, _ := s.evictIDs(0, writes); slices.Contains(dropped, "x") != c.goes {
 			t.Errorf("%s: the ids %v go", c.name, dropped)
 		}
-		if stays := served.RecentIn(s.at)(1) || NeededProducers(s.im)[7]; stays == c.goes {
+		if stays := writes.RecentIn(s.at)(1) || UnevictableProducers(s.im)[7]; stays == c.goes {
 			t.Errorf("%s: the producer stays: %v", c.name, stays)
 		}
 	}
 }
 
 func TestNoOtherIDGoesInPlaceOfLiveOnes(t *testing.T) {
-	s, served := newStory(t), &Served{}
-	s.serve(served, liveSamples+1, false) // x is idle
+	s, writes := newScenario(t), &RecentWrites{}
+	s.takeSamples(writes, windowSamples+1, false) // x is idle
 	s.initIDs(1000, 1, func(i int) string { return fmt.Sprint("job-", i) })
 	s.initIDs(10, 0, func(i int) string { return fmt.Sprint("job-", 1000+i) }) // they are about to write
-	if dropped, _ := s.crowded(500, served); len(dropped) > 0 {
+	if dropped, _ := s.evictIDs(500, writes); len(dropped) > 0 {
 		t.Errorf("%v go", dropped)
 	}
 }
 
 func TestDeadPartitionHoldsNoLaterIDs(t *testing.T) {
-	s, served := newStory(t), &Served{}
-	s.serve(served, 1, true)
+	s, writes := newScenario(t), &RecentWrites{}
+	s.takeSamples(writes, 1, true)
 	s.apply(metadata.SyncTxns{})
 	s.initIDs(1000, 1, func(i int) string { return fmt.Sprint("job-", i) })
-	s.serve(served, liveSamples+1, true)
-	if dropped, _ := s.crowded(501, served); len(dropped) != 500 {
+	s.takeSamples(writes, windowSamples+1, true)
+	if dropped, _ := s.evictIDs(501, writes); len(dropped) != 500 {
 		t.Errorf("%d ids go", len(dropped))
 	}
 }
 
 func TestRoomFollowsTheNames(t *testing.T) {
-	s := newStory(t)
+	s := newScenario(t)
 	s.initIDs(100, 0, func(i int) string { return fmt.Sprint(strings.Repeat("a", 10_000), i) })
-	if few, many := RoomForIDs(s.im, 1<<20), RoomForIDs(s.im, 1<<40); few > 60 || many >= metadata.MaxTxns {
+	if few, many := IDCapacity(s.im, 1<<20), IDCapacity(s.im, 1<<40); few > 60 || many >= metadata.MaxTxns {
 		t.Errorf("room for %d and %d ids", few, many)
 	}
 }

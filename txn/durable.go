@@ -10,7 +10,7 @@ import (
 // offsets in __consumer_offsets, a consume-and-produce application would write the same records
 // again. So a commit waits until the transaction's other partitions are synced too. Only the end of
 // a transaction shows whether it needs that, since partitions join in any order. Markers need no
-// sync: see Keeper.
+// sync: see OutcomeReleaser.
 
 // Durability says whether the records that a transaction has written to a topic are on disk.
 type Durability int8
@@ -26,9 +26,9 @@ const (
 	Synced
 )
 
-// MustSync returns the partitions to sync before t is committed: those that are not Synced, unless
+// PartitionsToSync returns the partitions to sync before t is committed: those that are not Synced, unless
 // all are Cached.
-func MustSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durability) []metadata.TxnPartition {
+func PartitionsToSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durability) []metadata.TxnPartition {
 	var unsynced []metadata.TxnPartition
 	var current, highest Durability
 	for i, at := range t.Partitions {

@@ -4,11 +4,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// End is an EndTxn request.
-type End struct {
+// EndRequest is an EndTxn request.
+type EndRequest struct {
 	Producer  Producer
 	Commit    bool
-	Bump      bool  // the client goes on with the next epoch (transaction version 2, KIP-890)
+	BumpEpoch bool  // the client goes on with the next epoch (transaction version 2, KIP-890)
 	FreshID   int64 // an unused producer id, or -1
 	NowMillis int64
 }
@@ -17,8 +17,8 @@ type End struct {
 // gets the same answer; one with the opposite outcome is refused.
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
-func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
-	if q.Bump {
+func (r Rules) End(t *metadata.Txn, q EndRequest) (Decision, error) {
+	if q.BumpEpoch {
 		if d, _ := checkCurrentProducer(t, q.Producer); d.Wait { // the request is about the next transaction
 			return d, nil
 		}
@@ -26,8 +26,8 @@ func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	switch {
 	case t == nil:
 		return Decision{}, ErrUnknownProducer
-	case q.Bump && hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing:
-		return q.answerRetry(t)
+	case q.BumpEpoch && hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing:
+		return q.decideRetry(t)
 	case q.Producer.ID != t.ProducerID:
 		return Decision{}, ErrUnknownProducer
 	case q.Producer.Epoch != t.Epoch:
@@ -36,20 +36,20 @@ func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	switch {
 	case t.State == metadata.TxnOngoing:
 		return r.prepare(t, q), nil
-	case q.Bump && !q.Commit && !t.State.Prepared():
+	case q.BumpEpoch && !q.Commit && !t.State.Prepared():
 		return r.bumpEpochOnEmptyAbort(t, q), nil
-	case q.Bump || t.State == metadata.TxnEmpty:
+	case q.BumpEpoch || t.State == metadata.TxnEmpty:
 		return Decision{}, ErrState
 	}
-	return q.answerRetry(t)
+	return q.decideRetry(t)
 }
 
-// answerRetry answers a retry of an EndTxn that is already decided.
-func (q End) answerRetry(t *metadata.Txn) (Decision, error) {
+// decideRetry answers a retry of an EndTxn that is already decided.
+func (q EndRequest) decideRetry(t *metadata.Txn) (Decision, error) {
 	if committed := t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit; committed != q.Commit {
 		return Decision{}, ErrState
 	}
-	return Decision{Answer: nextProducer(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
+	return Decision{Response: nextProducer(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
 
 // nextProducer returns the producer id and epoch that the producer uses for its next transaction.
@@ -60,11 +60,11 @@ func nextProducer(id int64, epoch int16, next int64) Producer {
 	return Producer{id, epoch}
 }
 
-func (r Rules) prepare(t *metadata.Txn, q End) Decision {
+func (r Rules) prepare(t *metadata.Txn, q EndRequest) Decision {
 	c := metadata.PrepareTxn{
 		ID: t.ID, Revision: t.Revision, Commit: q.Commit, Epoch: t.Epoch, LastEpoch: t.LastEpoch, NextProducerID: -1, NowMillis: q.NowMillis,
 	}
-	if q.Bump {
+	if q.BumpEpoch {
 		c.Epoch, c.LastEpoch = t.Epoch+1, t.Epoch
 		if t.Epoch >= r.maxEpoch() {
 			if q.FreshID < 0 {
@@ -73,13 +73,13 @@ func (r Rules) prepare(t *metadata.Txn, q End) Decision {
 			c.NextProducerID = q.FreshID
 		}
 	}
-	return Decision{Command: c, Answer: nextProducer(t.ProducerID, c.Epoch, c.NextProducerID)}
+	return Decision{Command: c, Response: nextProducer(t.ProducerID, c.Epoch, c.NextProducerID)}
 }
 
 // bumpEpochOnEmptyAbort bumps the epoch of a producer that aborts an empty transaction. Otherwise a
 // write still in flight could begin one.
-func (r Rules) bumpEpochOnEmptyAbort(t *metadata.Txn, q End) Decision {
-	again := Init{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
+func (r Rules) bumpEpochOnEmptyAbort(t *metadata.Txn, q EndRequest) Decision {
+	again := InitRequest{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
 	if t.Epoch >= r.maxEpoch() {
 		return again.withNewProducerID(t.Revision, t.ProducerID, t.Epoch)
 	}

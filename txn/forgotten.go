@@ -18,68 +18,68 @@ import (
 // another partition may be that of an earlier or a later transaction, which did not include this
 // partition. It counts only if the metadata knew a transaction with both partitions.
 
-// settled stands for the revision in the marker of a forgotten transaction. No decision has it.
-const settled = 1
+// recoveredRevision stands for the revision in the marker of a forgotten transaction. No decision has it.
+const recoveredRevision = 1
 
-// Question asks a log how a transaction has ended.
-type Question struct {
+// MarkerQuery asks a log how a transaction has ended.
+type MarkerQuery struct {
 	Producer Producer // of the transaction's records
-	// After is the revision in the last marker before the transaction, or 0. Known is the revision
+	// AfterRevision is the revision in the last marker before the transaction, or 0. Known is the revision
 	// at which the metadata knew the partition's next transaction, or 0.
-	After, Known  uint64
-	WrittenMillis int64 // the timestamp of the transaction's last record
+	AfterRevision, KnownRevision uint64
+	WrittenMillis                int64 // the timestamp of the transaction's last record
 }
 
-// Outcomes is a set of ways in which transactions have ended.
-type Outcomes uint8
+// OutcomeSet is a set of ways in which transactions have ended.
+type OutcomeSet uint8
 
-// The members of Outcomes.
+// The members of OutcomeSet.
 const (
-	Aborted Outcomes = 1 << iota
+	Aborted OutcomeSet = 1 << iota
 	Committed
 )
 
-func outcomesOf(commit bool) Outcomes {
+func outcomeSetOf(commit bool) OutcomeSet {
 	if commit {
 		return Committed
 	}
 	return Aborted
 }
 
-// Evidence is one partition's answer to a Question.
-type Evidence struct {
-	At       metadata.TxnPartition
-	Bumped   Outcomes // of the marker that has ended records of the epoch by raising it
-	Numbered bool     // the epoch has markers of the old protocol
-	Between  Outcomes // of those between After and Known that are not older than the records
-	Next     Outcomes // of the first one after Known
+// MarkerEvidence is one partition's answer to a MarkerQuery.
+type MarkerEvidence struct {
+	At           metadata.TxnPartition
+	Bumped       OutcomeSet // of the marker that has ended records of the epoch by raising it
+	HasRevisions bool       // the epoch has markers of the old protocol
+	Between      OutcomeSet // of those between AfterRevision and KnownRevision that are not older than the records
+	Next         OutcomeSet // of the first one after KnownRevision
 }
 
-// Search makes Evidence of the batches of a log, from some offset on.
-type Search struct {
-	Question
-	Found Evidence
+// MarkerSearch makes MarkerEvidence of the batches of a log, from some offset on.
+type MarkerSearch struct {
+	MarkerQuery
+	Found MarkerEvidence
 	// Complete says that no earlier batch matters. The caller sets it if there is none.
 	Complete bool
 	open     bool // records of the epoch await their marker
-	anchored bool // the next marker after Known is the first one
+	anchored bool // the next marker after KnownRevision is the first one
 }
 
 // Read takes the next batch of the question's producer id.
-func (s *Search) Read(b batch.Batch) {
+func (s *MarkerSearch) Read(b batch.Batch) {
 	m, isMarker := producer.ParseMarker(b)
 	switch ahead := int(b.ProducerEpoch()) - int(s.Producer.Epoch); {
 	case ahead < 0:
 		s.Complete = true
 	case ahead > 0:
 		if isMarker && s.open && ahead == 1 && m.Decision == 0 {
-			s.Found.Bumped = outcomesOf(m.Commit)
+			s.Found.Bumped = outcomeSetOf(m.Commit)
 		}
 		s.open = false
 	case isMarker:
 		s.open = false
-		if m.Decision > settled {
-			s.readNumbered(m)
+		if m.Decision > recoveredRevision {
+			s.readRevisionMarker(m)
 		}
 	default:
 		s.open = b.Transactional() && !b.Control()
@@ -87,40 +87,40 @@ func (s *Search) Read(b batch.Batch) {
 	}
 }
 
-func (s *Search) readNumbered(m producer.Marker) {
-	s.Found.Numbered = true
+func (s *MarkerSearch) readRevisionMarker(m producer.Marker) {
+	s.Found.HasRevisions = true
 	switch {
-	case s.Known == 0:
+	case s.KnownRevision == 0:
 		s.Complete = true
-	case m.Decision > s.Known:
+	case m.Decision > s.KnownRevision:
 		if s.Found.Next == 0 && (s.Complete || s.anchored) {
-			s.Found.Next = outcomesOf(m.Commit)
+			s.Found.Next = outcomeSetOf(m.Commit)
 		}
-	case m.Decision <= s.After || m.Timestamp < s.WrittenMillis:
+	case m.Decision <= s.AfterRevision || m.Timestamp < s.WrittenMillis:
 		s.Complete = true
 	default:
-		s.Found.Between |= outcomesOf(m.Commit)
+		s.Found.Between |= outcomeSetOf(m.Commit)
 		s.anchored = true
 	}
 }
 
-// Inquiry is what is known of a forgotten transaction before any log is asked.
-type Inquiry struct {
-	Question
-	kept   Evidence                // what the metadata says in place of a marker
-	shared []metadata.TxnPartition // of the transaction that was ongoing at Known
+// OutcomeRecovery is what is known of a forgotten transaction before any log is asked.
+type OutcomeRecovery struct {
+	MarkerQuery
+	fromMetadata  MarkerEvidence          // what the metadata says in place of a marker
+	txnPartitions []metadata.TxnPartition // of the transaction that was ongoing at KnownRevision
 }
 
-// NewInquiry begins the inquiry into the transaction that is open in l. The ledger is that of
+// NewOutcomeRecovery begins the inquiry into the transaction that is open in l. The ledger is that of
 // recovered metadata, or empty.
-func NewInquiry(l Log, ledger metadata.Ledger, writtenMillis int64) Inquiry {
-	q := Inquiry{
-		Producer: Producer{l.ProducerID, l.Guard.Epoch}, After: lastRevision(l.Guard), WrittenMillis: writtenMillis,
+func NewOutcomeRecovery(l ProducerView, unsyncedTxns metadata.UnsyncedTxns, writtenMillis int64) OutcomeRecovery {
+	q := OutcomeRecovery{
+		Producer: Producer{l.ProducerID, l.Guard.Epoch}, AfterRevision: lastRevision(l.Guard), WrittenMillis: writtenMillis,
 	}
-	for k := range ledger.All() {
-		for _, d := range ledger.Decisions(k.ID, l.At) {
-			if d.Covers(l.ProducerID, l.Guard.Epoch) && (d.Bumped || d.Revision > l.Guard.Ended) {
-				q.learn(k, d)
+	for k := range unsyncedTxns.All() {
+		for _, d := range unsyncedTxns.Decisions(k.ID, l.At) {
+			if d.Covers(l.ProducerID, l.Guard.Epoch) && (d.EpochBumped || d.Revision > l.Guard.LastDecision) {
+				q.addMetadataEvidence(k, d)
 				return q
 			}
 		}
@@ -128,52 +128,52 @@ func NewInquiry(l Log, ledger metadata.Ledger, writtenMillis int64) Inquiry {
 	return q
 }
 
-func (q *Inquiry) learn(k *metadata.Kept, d metadata.Decision) {
-	outcome := outcomesOf(d.Outcome == metadata.OutcomeCommit)
+func (q *OutcomeRecovery) addMetadataEvidence(k *metadata.UnsyncedOutcomes, d metadata.TxnDecision) {
+	outcome := outcomeSetOf(d.Outcome == metadata.OutcomeCommit)
 	switch {
 	case d.Undecided():
-		q.Known = d.Revision
+		q.KnownRevision = d.Revision
 		for _, p := range k.Partitions {
 			if slices.Contains(p.Decisions, d) {
-				q.shared = append(q.shared, p.At)
+				q.txnPartitions = append(q.txnPartitions, p.At)
 			}
 		}
 	case d.Outcome == metadata.OutcomeMixed:
-	case d.Bumped:
-		q.kept.Bumped = outcome
+	case d.EpochBumped:
+		q.fromMetadata.Bumped = outcome
 	default:
-		q.Known, q.kept.Next, q.kept.Numbered = d.Revision, outcome, true
+		q.KnownRevision, q.fromMetadata.Next, q.fromMetadata.HasRevisions = d.Revision, outcome, true
 	}
 }
 
 // lastRevision returns the revision in the producer's last marker, or 0 if it has none.
 func lastRevision(g producer.TxnGuard) uint64 {
-	if g.Ended == producer.EndedUnknown || g.Ended == settled {
+	if g.LastDecision == producer.DecisionUnknown || g.LastDecision == recoveredRevision {
 		return 0
 	}
-	return g.Ended
+	return g.LastDecision
 }
 
-// Judge returns the marker that ends the transaction. It is an abort if the outcome is not known.
+// Resolve returns the marker that ends the transaction. It is an abort if the outcome is not known.
 // It raises the epoch, so that a producer which still runs cannot go on as if nothing had happened.
-func (q Inquiry) Judge(found []Evidence) (d metadata.Decision, known bool) {
-	all := q.kept
+func (q OutcomeRecovery) Resolve(found []MarkerEvidence) (d metadata.TxnDecision, known bool) {
+	all := q.fromMetadata
 	for _, e := range found {
-		all.Numbered = all.Numbered || e.Numbered
+		all.HasRevisions = all.HasRevisions || e.HasRevisions
 		all.Bumped |= e.Bumped
 		all.Between |= e.Between
-		if slices.Contains(q.shared, e.At) {
+		if slices.Contains(q.txnPartitions, e.At) {
 			all.Next |= e.Next
 		}
 	}
-	var outcome Outcomes
+	var outcome OutcomeSet
 	switch {
-	case !all.Numbered && q.After == 0:
+	case !all.HasRevisions && q.AfterRevision == 0:
 		outcome = all.Bumped
 	case all.Next != 0: // a log that is older than the metadata has an earlier transaction open
 		outcome = all.Next | all.Between
 	}
-	d = metadata.Decision{ProducerID: q.Producer.ID, Epoch: min(q.Producer.Epoch, math.MaxInt16-1) + 1, Revision: settled}
+	d = metadata.TxnDecision{ProducerID: q.Producer.ID, Epoch: min(q.Producer.Epoch, math.MaxInt16-1) + 1, Revision: recoveredRevision}
 	if outcome == Committed {
 		d.Outcome = metadata.OutcomeCommit
 	}

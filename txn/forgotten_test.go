@@ -9,7 +9,7 @@ import (
 )
 
 func TestForgottenTransactionEndsByItsOwnMarker(t *testing.T) {
-	records := newStory(t).batch()
+	records := newScenario(t).batch()
 	marker := func(epoch int16, revision uint64, commit bool) batch.Batch {
 		return batch.EndTxnMarker(batch.Marker{ProducerID: 7, ProducerEpoch: epoch, Decision: revision, Commit: commit})
 	}
@@ -18,13 +18,13 @@ func TestForgottenTransactionEndsByItsOwnMarker(t *testing.T) {
 		name   string
 		shared bool // the metadata knows that the other partition is in the transaction
 		other  log
-		want   Outcomes
+		want   OutcomeSet
 	}{
 		{"no marker", true, log{records}, 0},
 		{"commit of the epoch", false, log{records, marker(1, 0, true), marker(2, 0, false)}, Committed},
 		{"abort of the epoch", false, log{records, marker(1, 0, false), marker(2, 0, true)}, Aborted},
 		{"commit of a later epoch", false, log{marker(2, 0, true)}, 0},
-		{"abort by another leader", true, log{records, marker(1, settled, false)}, 0},
+		{"abort by another leader", true, log{records, marker(1, recoveredRevision, false)}, 0},
 		{"old protocol, commit", true, log{records, marker(0, 50, true), marker(0, 60, false)}, Committed},
 		{"old protocol, abort", true, log{records, marker(0, 50, false), marker(0, 60, true)}, Aborted},
 		{"old protocol, any transaction", false, log{records, marker(0, 50, true)}, 0},
@@ -32,41 +32,41 @@ func TestForgottenTransactionEndsByItsOwnMarker(t *testing.T) {
 		{"old protocol, start deleted", true, log{marker(0, 60, true)}, 0},
 		{"both protocols in one epoch", false, log{records, marker(0, 50, false), records, marker(1, 0, true)}, 0},
 	} {
-		s := newStory(t).write()
+		s := newScenario(t).write()
 		other := metadata.TxnPartition{Topic: s.at.Topic, Partition: 1}
 		if c.shared {
 			s.apply(metadata.AddToTxn{ID: "x", Revision: s.txn().Revision, Partitions: []metadata.TxnPartition{other}})
 		}
 		q := s.recover()
-		search := Search{Question: q.Question, Found: Evidence{At: other}}
+		search := MarkerSearch{MarkerQuery: q.MarkerQuery, Found: MarkerEvidence{At: other}}
 		for _, b := range c.other {
 			search.Read(b)
 		}
-		d, known := q.Judge([]Evidence{search.Found})
+		d, known := q.Resolve([]MarkerEvidence{search.Found})
 		if known != (c.want != 0) || (d.Outcome == metadata.OutcomeCommit) != (c.want == Committed) {
 			t.Errorf("%s: %+v, known %v", c.name, d, known)
 		}
 	}
 }
 
-func (s *story) recover() Inquiry {
+func (s *scenario) recover() OutcomeRecovery {
 	var err error
-	if s.im, err = s.im.Recovered(metadata.RecoveryGap); err != nil {
+	if s.im, err = s.im.Recovered(metadata.MinRecoveryEpochJump); err != nil {
 		s.t.Fatal(err)
 	}
-	return NewInquiry(s.view(), metadata.LedgerOf(s.im), 0)
+	return NewOutcomeRecovery(s.view(), metadata.UnsyncedTxnsOf(s.im), 0)
 }
 
 func TestRecoveredDecisionEndsOnlyItsTransaction(t *testing.T) {
 	for bump := range int16(2) {
-		s := newStory(t).write()
-		marker, next := Marker(s.prepare(true, bump), 0, 0), s.batch()
-		if d, known := s.recover().Judge(nil); !known || d.Outcome != metadata.OutcomeCommit {
+		s := newScenario(t).write()
+		marker, next := MarkerBatch(s.prepare(true, bump), 0, 0), s.batch()
+		if d, known := s.recover().Resolve(nil); !known || d.Outcome != metadata.OutcomeCommit {
 			t.Errorf("bump %d: %+v, known %v", bump, d, known)
 		}
 		s.store(marker)
 		s.store(next)
-		if d, known := s.recover().Judge(nil); known || d.Outcome != metadata.OutcomeAbort {
+		if d, known := s.recover().Resolve(nil); known || d.Outcome != metadata.OutcomeAbort {
 			t.Errorf("bump %d, the next transaction: %+v, known %v", bump, d, known)
 		}
 	}
@@ -74,52 +74,52 @@ func TestRecoveredDecisionEndsOnlyItsTransaction(t *testing.T) {
 
 func TestOnlyAnInquiryEndsAForgottenTransaction(t *testing.T) {
 	for bump := range int16(2) {
-		s := newStory(t).write()
-		s.store(Marker(s.prepare(true, bump), 0, 0))
+		s := newScenario(t).write()
+		s.store(MarkerBatch(s.prepare(true, bump), 0, 0))
 		s.store(s.batch())
 		l := s.view()
-		l.Forgotten = l.NeverBegan(false, 0)
-		_, ends := l.Ending(s.txn())
-		if _, _, err := l.Before(bump); ends || l.Continues(bump) || !errors.Is(err, ErrBusy) {
-			t.Errorf("bump %d: ends %v, continues %v, %v", bump, ends, l.Continues(bump), err)
+		l.Orphaned = l.DetectOrphanedTxn(false, 0)
+		_, ends := l.PreparedTxnMarker(s.txn())
+		if _, _, err := l.MarkerBeforeBatch(bump); ends || l.ContinuesOpenTxn(bump) || !errors.Is(err, ErrBusy) {
+			t.Errorf("bump %d: ends %v, continues %v, %v", bump, ends, l.ContinuesOpenTxn(bump), err)
 		}
 	}
 }
 
 func TestLogThatIsBehindRaisesNoAlarm(t *testing.T) {
 	for bump := range int16(2) {
-		s := newStory(t)
+		s := newScenario(t)
 		for i, step := range []func(){
 			func() { s.write() }, func() { s.finish(true, bump, survives) }, func() { s.write() },
 			func() { s.finish(true, bump, lost) }, func() { s.begin() }, func() { s.prepare(false, bump) },
 		} {
 			step()
-			if l := s.view(); l.IsAhead() || l.NeverBegan(true, 1) {
-				t.Errorf("bump %d, step %d: ahead %v", bump, i, l.IsAhead())
+			if l := s.view(); l.IsAheadOfMetadata() || l.DetectOrphanedTxn(true, 1) {
+				t.Errorf("bump %d, step %d: ahead %v", bump, i, l.IsAheadOfMetadata())
 			}
 		}
 	}
 }
 
 func TestCatchUpLeavesUsedEpochsBehind(t *testing.T) {
-	s := newStory(t).write()
+	s := newScenario(t).write()
 	older := s.im
 	s.finish(true, 1, survives).write().finish(true, 1, survives).write()
 	s.im = older
-	if !s.view().IsAhead() {
+	if !s.view().IsAheadOfMetadata() {
 		t.Fatal("the log is not found to be ahead")
 	}
 	var r Rules
-	o := Overrun{Txn: s.txn(), Used: s.view().UsedEpoch(0), Commit: true}
-	s.apply(r.CatchUp(s.txn(), o, 0).Command)
-	if s.txn().State != metadata.TxnPrepareCommit || !r.CatchUp(s.txn(), o, 0).Wait {
+	o := RolledBackID{Txn: s.txn(), LastUsedEpoch: s.view().UsedEpoch(0), Commit: true}
+	s.apply(r.SkipUsedEpochs(s.txn(), o, 0).Command)
+	if s.txn().State != metadata.TxnPrepareCommit || !r.SkipUsedEpochs(s.txn(), o, 0).Wait {
 		t.Fatalf("%+v", s.txn())
 	}
 	s.apply(metadata.CompleteTxn{ID: "x", Revision: s.txn().Revision})
-	for d := r.CatchUp(s.txn(), o, 0); !d.Done(); d = r.CatchUp(s.txn(), o, 0) {
+	for d := r.SkipUsedEpochs(s.txn(), o, 0); !d.Done(); d = r.SkipUsedEpochs(s.txn(), o, 0) {
 		s.apply(d.Command)
 	}
-	if d, err := r.Init(s.txn(), Init{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil || d.Answer.ID != 8 {
-		t.Fatalf("the next producer is %+v, %v", d.Answer, err)
+	if d, err := r.Init(s.txn(), InitRequest{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil || d.Response.ID != 8 {
+		t.Fatalf("the next producer is %+v, %v", d.Response, err)
 	}
 }

@@ -6,29 +6,29 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Progress says how far a leader's log is written, and how far all in-sync replicas have synced it.
-type Progress struct {
+// SyncProgress says how far a leader's log is written, and how far all in-sync replicas have synced it.
+type SyncProgress struct {
 	Epoch       metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End, Synced int64
 }
 
-// Leaderships gives access to the partitions that a broker leads. Both methods return false for any
+// LeaderPartitions gives access to the partitions that a broker leads. Both methods return false for any
 // other partition.
-type Leaderships interface {
-	Look(id string, at metadata.TxnPartition, producerID int64) (Log, bool)
-	Progress(at metadata.TxnPartition) (Progress, bool)
+type LeaderPartitions interface {
+	ViewProducer(id string, at metadata.TxnPartition, producerID int64) (ProducerView, bool)
+	Progress(at metadata.TxnPartition) (SyncProgress, bool)
 }
 
-// Keeper decides when a leader may release kept decisions. A kept decision is the outcome of a
+// OutcomeReleaser decides when a leader may release kept decisions. A kept decision is the outcome of a
 // completed transaction, which stays in the metadata so that a lost marker can be written again.
-// The Keeper notes where a log ends at a moment when the log has all those markers. Once everything
+// The OutcomeReleaser notes where a log ends at a moment when the log has all those markers. Once everything
 // below that end is synced, no power failure can reopen one of those transactions.
 // A decision is thus usually kept for about two seconds.
 //
-// The zero Keeper is ready. It is not safe for concurrent use.
-type Keeper struct{ waits map[keptKey]pendingSync }
+// The zero OutcomeReleaser is ready. It is not safe for concurrent use.
+type OutcomeReleaser struct{ waits map[outcomeKey]pendingSync }
 
-type keptKey struct {
+type outcomeKey struct {
 	id string
 	at metadata.TxnPartition
 }
@@ -41,27 +41,27 @@ type pendingSync struct {
 	end      int64
 }
 
-// Round makes one pass over the outcomes of completed transactions that the metadata keeps. It
-// returns the logs that have lost a marker (see Log.Lost), and the commands that release outcomes.
+// RunPass makes one pass over the outcomes of completed transactions that the metadata keeps. It
+// returns the logs that have lost a marker (see Log.LostMarker), and the commands that release outcomes.
 // The next call repeats whatever did not succeed.
-func (k *Keeper) Round(ledger metadata.Ledger, l Leaderships) (lost []Log, releases []metadata.Command) {
-	r := releasePass{leads: l, before: k.waits, waits: map[keptKey]pendingSync{}}
-	for kept := range ledger.All() {
-		releases = append(releases, r.releaseCommands(kept)...)
+func (k *OutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions) (lost []ProducerView, releases []metadata.Command) {
+	r := releasePass{partitions: l, before: k.waits, waits: map[outcomeKey]pendingSync{}}
+	for unsynced := range unsyncedTxns.All() {
+		releases = append(releases, r.releaseCommands(unsynced)...)
 	}
 	k.waits = r.waits
 	return r.lost, releases
 }
 
 type releasePass struct {
-	leads         Leaderships
-	before, waits map[keptKey]pendingSync // from the last round, and for the next round
-	lost          []Log
+	partitions    LeaderPartitions
+	before, waits map[outcomeKey]pendingSync // from the last round, and for the next round
+	lost          []ProducerView
 }
 
 // releaseCommands returns the commands that release a transactional id's outcomes whose markers are
 // synced, one command for each revision.
-func (r *releasePass) releaseCommands(k *metadata.Kept) (releases []metadata.Command) {
+func (r *releasePass) releaseCommands(k *metadata.UnsyncedOutcomes) (releases []metadata.Command) {
 	var revisions []uint64
 	synced := map[uint64][]metadata.TxnPartition{}
 	for _, p := range k.Partitions {
@@ -81,19 +81,19 @@ func (r *releasePass) releaseCommands(k *metadata.Kept) (releases []metadata.Com
 }
 
 // syncedRevision returns the revision up to which the decisions of a partition may be released.
-func (r *releasePass) syncedRevision(id string, kept metadata.KeptPartition) (uint64, bool) {
-	began, ok := r.leads.Progress(kept.At)
-	if !ok || !r.hasAllMarkers(id, kept) {
+func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionOutcomes) (uint64, bool) {
+	began, ok := r.partitions.Progress(unsynced.At)
+	if !ok || !r.hasAllMarkers(id, unsynced) {
 		return 0, false
 	}
-	now, ok := r.leads.Progress(kept.At)
+	now, ok := r.partitions.Progress(unsynced.At)
 	if !ok || now.Epoch != began.Epoch {
 		return 0, false
 	}
-	key := keptKey{id, kept.At}
+	key := outcomeKey{id, unsynced.At}
 	w, ok := r.before[key]
 	if !ok || w.epoch != now.Epoch {
-		w = pendingSync{revision: kept.Decisions[len(kept.Decisions)-1].Revision, epoch: now.Epoch, end: now.End}
+		w = pendingSync{revision: unsynced.Decisions[len(unsynced.Decisions)-1].Revision, epoch: now.Epoch, end: now.End}
 	}
 	if now.Synced < w.end {
 		r.waits[key] = w
@@ -104,18 +104,18 @@ func (r *releasePass) syncedRevision(id string, kept metadata.KeptPartition) (ui
 
 // hasAllMarkers reports whether the log lacks no marker. The decisions name more than one producer
 // id if the transactional id has used up its epochs.
-func (r *releasePass) hasAllMarkers(id string, kept metadata.KeptPartition) bool {
+func (r *releasePass) hasAllMarkers(id string, unsynced metadata.PartitionOutcomes) bool {
 	var seen []int64
-	for _, d := range kept.Decisions {
+	for _, d := range unsynced.Decisions {
 		if slices.Contains(seen, d.ProducerID) {
 			continue
 		}
 		seen = append(seen, d.ProducerID)
-		l, ok := r.leads.Look(id, kept.At, d.ProducerID)
-		if !ok || l.Forgotten {
+		l, ok := r.partitions.ViewProducer(id, unsynced.At, d.ProducerID)
+		if !ok || l.Orphaned {
 			return false
 		}
-		if _, lost := l.Lost(); lost {
+		if _, lost := l.LostMarker(); lost {
 			r.lost = append(r.lost, l)
 			return false
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// story is the producer 7 of the id "x" in one partition. The metadata hears of everything that it
+// scenario is the producer 7 of the id "x" in one partition. The metadata hears of everything that it
 // does, the log only of what survives.
-type story struct {
-	machine
+type scenario struct {
+	stateMachine
 	at       metadata.TxnPartition
 	log      *producer.State
 	end      int64
@@ -29,11 +29,11 @@ type story struct {
 const (
 	survives = iota
 	lost
-	unnamed // written by an older release
+	withoutRevision // written by an older release
 )
 
-func newStory(t *testing.T) *story {
-	s := &story{t: t, im: metadata.Empty(), log: producer.NewState(10)}
+func newScenario(t *testing.T) *scenario {
+	s := &scenario{t: t, im: metadata.Empty(), log: producer.NewState(10)}
 	s.at.Topic = uuid.UUID{1}
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}})
 	s.apply(metadata.CreateTopic{ID: s.at.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
@@ -41,17 +41,17 @@ func newStory(t *testing.T) *story {
 	return s
 }
 
-func (s *story) txn() *metadata.Txn {
+func (s *scenario) txn() *metadata.Txn {
 	t, _ := s.im.Txn("x")
 	return t
 }
 
-func (s *story) begin() *story {
+func (s *scenario) begin() *scenario {
 	s.apply(metadata.AddToTxn{ID: "x", Revision: s.txn().Revision, Partitions: []metadata.TxnPartition{s.at}, NowMillis: s.now})
 	return s
 }
 
-func (s *story) batch() batch.Batch {
+func (s *scenario) batch() batch.Batch {
 	w := batch.NewBuilder(batch.BuilderOptions{
 		HasProducer: true, ProducerID: 7, ProducerEpoch: s.txn().Epoch, BaseSequence: s.sequence, Transactional: true,
 	})
@@ -63,7 +63,7 @@ func (s *story) batch() batch.Batch {
 	return b
 }
 
-func (s *story) store(b batch.Batch) {
+func (s *scenario) store(b batch.Batch) {
 	b.SetBaseOffset(s.end)
 	s.end++
 	if m, ok := producer.ParseMarker(b); ok {
@@ -73,102 +73,102 @@ func (s *story) store(b batch.Batch) {
 	}
 }
 
-func (s *story) write() *story {
+func (s *scenario) write() *scenario {
 	s.begin().store(s.batch())
 	s.sequence++
 	return s
 }
 
-func (s *story) prepare(commit bool, bump int16) metadata.Decision {
+func (s *scenario) prepare(commit bool, bump int16) metadata.TxnDecision {
 	t := s.txn()
 	s.apply(metadata.PrepareTxn{ID: "x", Revision: t.Revision, Commit: commit, Epoch: t.Epoch + bump, NextProducerID: -1, NowMillis: s.now})
 	if bump > 0 {
 		s.sequence = 0
 	}
-	return metadata.LedgerOf(s.im).Prepared(s.txn())
+	return metadata.UnsyncedTxnsOf(s.im).Prepared(s.txn())
 }
 
-func (s *story) finish(commit bool, bump int16, marker int) *story {
+func (s *scenario) finish(commit bool, bump int16, marker int) *scenario {
 	d := s.prepare(commit, bump)
 	s.apply(metadata.CompleteTxn{ID: "x", Revision: d.Revision})
-	if marker == unnamed {
+	if marker == withoutRevision {
 		d.Revision = 0
 	}
 	if marker != lost {
-		s.store(Marker(d, 0, 0))
+		s.store(MarkerBatch(d, 0, 0))
 	}
 	return s
 }
 
-func (s *story) commit(marker int) *story { return s.finish(true, 0, marker) }
-func (s *story) abort(marker int) *story  { return s.finish(false, 0, marker) }
+func (s *scenario) commit(marker int) *scenario { return s.finish(true, 0, marker) }
+func (s *scenario) abort(marker int) *scenario  { return s.finish(false, 0, marker) }
 
-// Look implements Leaderships.
-func (s *story) Look(id string, at metadata.TxnPartition, producerID int64) (Log, bool) {
-	return Log{Image: s.im, ID: id, At: at, ProducerID: producerID, Guard: s.log.Guard(producerID)}, true
+// ViewProducer implements LeaderPartitions.
+func (s *scenario) ViewProducer(id string, at metadata.TxnPartition, producerID int64) (ProducerView, bool) {
+	return ProducerView{Image: s.im, ID: id, At: at, ProducerID: producerID, Guard: s.log.Guard(producerID)}, true
 }
 
-// Progress implements Leaderships.
-func (s *story) Progress(metadata.TxnPartition) (Progress, bool) {
-	return Progress{Epoch: s.leader, End: s.end, Synced: s.synced}, true
+// Progress implements LeaderPartitions.
+func (s *scenario) Progress(metadata.TxnPartition) (SyncProgress, bool) {
+	return SyncProgress{Epoch: s.leader, End: s.end, Synced: s.synced}, true
 }
 
-func (s *story) view() Log {
-	l, _ := s.Look("x", s.at, 7)
+func (s *scenario) view() ProducerView {
+	l, _ := s.ViewProducer("x", s.at, 7)
 	return l
 }
 
-func (s *story) lost() string {
-	d, ok := s.view().Lost()
+func (s *scenario) lost() string {
+	d, ok := s.view().LostMarker()
 	return map[bool]string{true: map[bool]string{true: "commit", false: "abort"}[d.Outcome == metadata.OutcomeCommit]}[ok]
 }
 
 func TestOpenTransactionGetsItsOwnDecision(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		tell func(*story)
+		run  func(*scenario)
 		want string // the lost marker
 	}{
-		{"the first", func(s *story) { s.write().commit(lost).begin().abort(lost).begin() }, "commit"},
-		{"the middle", func(s *story) { s.write().commit(survives).write().abort(lost).begin().commit(lost) }, "abort"},
-		{"inside a run", func(s *story) { s.write().commit(survives).write().commit(lost).begin().abort(lost) }, "commit"},
-		{"after an empty one", func(s *story) { s.begin().abort(survives).write().commit(lost) }, "commit"},
-		{"the current one", func(s *story) { s.write().commit(survives).write() }, ""},
-		{"none is open", func(s *story) { s.write().commit(survives).begin().abort(lost) }, ""},
-		{"by its epoch", func(s *story) {
+		{"the first", func(s *scenario) { s.write().commit(lost).begin().abort(lost).begin() }, "commit"},
+		{"the middle", func(s *scenario) { s.write().commit(survives).write().abort(lost).begin().commit(lost) }, "abort"},
+		{"inside a run", func(s *scenario) { s.write().commit(survives).write().commit(lost).begin().abort(lost) }, "commit"},
+		{"after an empty one", func(s *scenario) { s.begin().abort(survives).write().commit(lost) }, "commit"},
+		{"the current one", func(s *scenario) { s.write().commit(survives).write() }, ""},
+		{"none is open", func(s *scenario) { s.write().commit(survives).begin().abort(lost) }, ""},
+		{"by its epoch", func(s *scenario) {
 			s.write().finish(true, 1, survives).write().finish(false, 1, lost).begin().finish(true, 1, lost).begin()
 		}, "abort"},
-		{"the current one, by its epoch", func(s *story) { s.write().finish(true, 1, survives).write() }, ""},
-		{"fenced after a lost commit", func(s *story) { s.write().commit(lost).begin().finish(false, 1, lost) }, "commit"},
-		{"of a producer that the log had forgotten", func(s *story) {
+		{"the current one, by its epoch", func(s *scenario) { s.write().finish(true, 1, survives).write() }, ""},
+		{"fenced after a lost commit", func(s *scenario) { s.write().commit(lost).begin().finish(false, 1, lost) }, "commit"},
+		{"of a producer that the log had forgotten", func(s *scenario) {
 			s.sequence = 3
 			s.write().commit(lost).begin().abort(lost).begin()
 		}, "commit"},
-		{"older release: the current one", func(s *story) { s.write().commit(unnamed).write() }, ""},
-		{"older release: all ended alike", func(s *story) { s.write().abort(unnamed).write().abort(lost) }, "abort"},
-		{"older release: unknown", func(s *story) { s.write().commit(unnamed).write().abort(lost) }, ""},
-		{"older release: the producer expired", func(s *story) {
-			s.write().commit(unnamed)
-			s.now += forgetAfter.Milliseconds()
+		{"older release: the current one", func(s *scenario) { s.write().commit(withoutRevision).write() }, ""},
+		{"older release: all ended alike", func(s *scenario) { s.write().abort(withoutRevision).write().abort(lost) }, "abort"},
+		{"older release: unknown", func(s *scenario) { s.write().commit(withoutRevision).write().abort(lost) }, ""},
+		{"older release: the producer expired", func(s *scenario) {
+			s.write().commit(withoutRevision)
+			s.now += defaultProducerExpiration.Milliseconds()
 			s.log.Expire(time.UnixMilli(s.now), time.Hour, 0)
 			s.write()
 		}, ""},
-		{"the current one, in a log that begins after the marker", func(s *story) {
+		{"the current one, in a log that begins after the marker", func(s *scenario) {
 			s.write().commit(survives)
 			s.log = producer.NewState(10)
 			s.write()
 		}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newStory(t)
-			c.tell(s)
+			s := newScenario(t)
+			c.run(s)
 			for _, when := range []string{"replayed", "from a snapshot"} {
 				if got := s.lost(); got != c.want {
 					t.Errorf("%s: the lost marker is %q, want %q", when, got, c.want)
 				}
 				s.log, _, _ = producer.DecodeSnapshot(producer.EncodeSnapshot(s.log), 10)
 			}
-			if c.want != "" && s.view().Continues(s.view().Guard.Epoch) {
+			if c.want != "" && s.view().ContinuesOpenTxn(s.view().Guard.Epoch) {
 				t.Error("the next batch would join the completed transaction")
 			}
 		})
@@ -176,60 +176,60 @@ func TestOpenTransactionGetsItsOwnDecision(t *testing.T) {
 }
 
 func TestBatchAfterWhollyLostTransactionsFollowsAMarker(t *testing.T) {
-	s := newStory(t).write().commit(survives).begin().abort(lost).begin()
-	d, write, err := s.view().Before(0)
+	s := newScenario(t).write().commit(survives).begin().abort(lost).begin()
+	d, write, err := s.view().MarkerBeforeBatch(0)
 	if !write || err != nil {
 		t.Fatalf("write %v, %v", write, err)
 	}
-	s.store(Marker(d, 0, 0))
-	if _, write, err := s.view().Before(0); write || err != nil {
+	s.store(MarkerBatch(d, 0, 0))
+	if _, write, err := s.view().MarkerBeforeBatch(0); write || err != nil {
 		t.Errorf("once more: write %v, %v", write, err)
 	}
 	s.write()
-	if s.lost() != "" || !s.view().Continues(0) {
+	if s.lost() != "" || !s.view().ContinuesOpenTxn(0) {
 		t.Errorf("the new transaction is taken for a lost %s", s.lost())
 	}
 }
 
 // The leader's image may still show as prepared what the producer already knows to be complete.
 func TestNoBatchJoinsAPreparedTransaction(t *testing.T) {
-	s := newStory(t).write()
+	s := newScenario(t).write()
 	s.prepare(true, 0)
-	if _, _, err := s.view().Before(0); s.view().Continues(0) || !errors.Is(err, ErrBusy) {
-		t.Errorf("continues %v, %v", s.view().Continues(0), err)
+	if _, _, err := s.view().MarkerBeforeBatch(0); s.view().ContinuesOpenTxn(0) || !errors.Is(err, ErrBusy) {
+		t.Errorf("continues %v, %v", s.view().ContinuesOpenTxn(0), err)
 	}
 }
 
 func TestTransactionOfUnknownOutcomeStaysOpen(t *testing.T) {
-	s := newStory(t).write().commit(unnamed).write().abort(lost)
+	s := newScenario(t).write().commit(withoutRevision).write().abort(lost)
 	s.apply(metadata.InitTxn{ID: "x", Revision: s.txn().Revision, ProducerID: 7, Epoch: 1, TimeoutMillis: 1})
 	s.sequence = 0
 	if _, _, err := s.begin().log.Check(s.batch()); !errors.As(err, new(*producer.OpenTxnError)) {
 		t.Errorf("a batch of the next epoch: %v", err)
 	}
 	s.prepare(false, 1)
-	if d, write := s.view().Ending(s.txn()); write {
+	if d, write := s.view().PreparedTxnMarker(s.txn()); write {
 		t.Errorf("the abort of the next transaction ends it with %+v", d)
 	}
 }
 
 func TestDecisionIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
-	s := newStory(t).write().commit(lost)
-	var k Keeper
-	round := func(want string) []Log {
+	s := newScenario(t).write().commit(lost)
+	var k OutcomeReleaser
+	round := func(want string) []ProducerView {
 		t.Helper()
-		lost, releases := k.Round(metadata.LedgerOf(s.im), s)
+		lost, releases := k.RunPass(metadata.UnsyncedTxnsOf(s.im), s)
 		for _, c := range releases {
 			s.im, _, _ = s.im.Apply(s.im.Index()+1, c)
 		}
-		if got := fmt.Sprint(len(lost), " lost, ", len(s.view().keptDecisions()), " kept"); got != want {
+		if got := fmt.Sprint(len(lost), " lost, ", len(s.view().unsyncedOutcomes()), " kept"); got != want {
 			t.Fatalf("%s, want %s", got, want)
 		}
 		return lost
 	}
 	s.synced = s.end
-	d, _ := round("1 lost, 1 kept")[0].Lost()
-	s.store(Marker(d, 0, 0))
+	d, _ := round("1 lost, 1 kept")[0].LostMarker()
+	s.store(MarkerBatch(d, 0, 0))
 	round("0 lost, 1 kept")
 	s.write().abort(survives)
 	s.synced = 2

@@ -8,13 +8,13 @@ import "github.com/karstlog/karst/cluster/metadata"
 //
 // A revision is the index of the entry that made it, but rises with every change. So two changes in
 // one entry put it one ahead of the log. It must never be further ahead: the revision of an open
-// transaction tells a leader whether that began before a power failure; see MustSync.
+// transaction tells a leader whether that began before a power failure; see PartitionsToSync.
 
 // BeginNext returns the command that adds partitions to the producer's next transaction, in the
 // same entry as complete. im is the image before that entry, and index is the entry's. It returns
 // nil if the partitions must be added later. The command is refused if the entry gets another index.
-func (r Rules) BeginNext(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q Add) metadata.Command {
-	t, err := im.Completed(index, complete)
+func (r Rules) BeginNext(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q AddRequest) metadata.Command {
+	t, err := im.TxnAfterComplete(index, complete)
 	if err != nil || t.Revision > index {
 		return nil
 	}
@@ -22,5 +22,5 @@ func (r Rules) BeginNext(im *metadata.Image, index uint64, complete metadata.Com
 	return d.Command
 }
 
-// IsAheadOfLog reports whether another entry must pass before BeginNext can follow t.
-func IsAheadOfLog(im *metadata.Image, t *metadata.Txn) bool { return t.Revision > im.Index() }
+// RevisionIsAheadOfLog reports whether another entry must pass before BeginNext can follow t.
+func RevisionIsAheadOfLog(im *metadata.Image, t *metadata.Txn) bool { return t.Revision > im.Index() }

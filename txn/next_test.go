@@ -8,21 +8,21 @@ import (
 
 // A revision that ran further ahead of the log would hide a power failure from a commit.
 func TestSharedEntriesKeepRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
-	m, at := &machine{t: t, im: metadata.Empty()}, []metadata.TxnPartition{{Partition: 1}}
+	m, at := &stateMachine{t: t, im: metadata.Empty()}, []metadata.TxnPartition{{Partition: 1}}
 	p, _ := m.init(Producer{-1, -1})
 	current := func() *metadata.Txn { x, _ := m.im.Txn("x"); return x }
-	d, _ := m.rules.Add(current(), Add{Producer: p, Partitions: at, Version: 2})
+	d, _ := m.rules.Add(current(), AddRequest{Producer: p, Partitions: at, Version: 2})
 	m.apply(d.Command)
 	for round := range 20 {
-		d, _ = m.rules.End(current(), End{Producer: p, Commit: true, Bump: true})
+		d, _ = m.rules.End(current(), EndRequest{Producer: p, Commit: true, BumpEpoch: true})
 		m.apply(d.Command)
-		p = d.Answer
+		p = d.Response
 		if round%3 == 0 {
 			m.apply(metadata.SyncTxns{})
 		}
 		index, complete := m.im.Index()+1, metadata.CompleteTxn{ID: "x", Revision: current().Revision}
-		q, mayShare := Add{Producer: p, Partitions: at, Version: 2}, !IsAheadOfLog(m.im, current())
-		if c := m.rules.BeginNext(m.im, index, complete, Add{Producer: Producer{p.ID, p.Epoch - 1}, Partitions: at}); c != nil {
+		q, mayShare := AddRequest{Producer: p, Partitions: at, Version: 2}, !RevisionIsAheadOfLog(m.im, current())
+		if c := m.rules.BeginNext(m.im, index, complete, AddRequest{Producer: Producer{p.ID, p.Epoch - 1}, Partitions: at}); c != nil {
 			t.Fatalf("a fenced producer begins with %+v", c)
 		}
 		next := m.rules.BeginNext(m.im, index, complete, q)

@@ -20,7 +20,7 @@ func (s *sim) check(end bool) {
 		}
 	}
 	if end {
-		for t := range s.latest().BusyTxns() {
+		for t := range s.latest().ActiveTxns() {
 			s.t.Errorf("%s is %v at the end", t.ID, t.State)
 		}
 	}

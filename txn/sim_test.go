@@ -58,14 +58,14 @@ type sim struct {
 	nowMs int64
 	ids   int64
 
-	parts   [simPartitions]*commitlog.Log
-	leads   [simPartitions]int      // broker that can append
-	moves   [simPartitions]*simMove // of leaderships, under way
-	clients []*simClient
-	writes  []*simWrite
-	marks   []*simMark
-	acked   map[string]map[metadata.TxnPartition]bool // markers known to be written, by decision
-	txns    map[string]*simTxn                        // by name
+	parts         [simPartitions]*commitlog.Log
+	leads         [simPartitions]int              // broker that can append
+	leaderChanges [simPartitions]*simLeaderChange // of leaderships, under way
+	clients       []*simClient
+	writes        []*simWrite
+	markers       []*simMarker
+	acked         map[string]map[metadata.TxnPartition]bool // markers known to be written, by decision
+	txns          map[string]*simTxn                        // by name
 }
 
 // simTxn is one transaction as its producer knows it.
@@ -104,11 +104,11 @@ type simWrite struct {
 	late     bool               // nobody waits for it any more
 }
 
-// simMove makes a broker leader of a partition, in the metadata from an image on. The one before goes on until its own
+// simLeaderChange makes a broker leader of a partition, in the metadata from an image on. The one before goes on until its own
 // partitions have that image, and all it writes until the new one's have it is copied.
-type simMove struct{ broker, at int }
+type simLeaderChange struct{ broker, at int }
 
-type simMark struct {
+type simMarker struct {
 	id       string
 	revision uint64
 	term     int32
@@ -154,7 +154,7 @@ func (s *sim) propose(broker int, c metadata.Command) error {
 	s.index++
 	s.nowMs++
 	if p, ok := c.(metadata.PrepareTxn); ok {
-		defer s.note(p)
+		defer s.recordDecision(p)
 	}
 	im, _, err := s.latest().Apply(s.index, c)
 	s.log = append(s.log, im)
@@ -162,27 +162,27 @@ func (s *sim) propose(broker int, c metadata.Command) error {
 	return err
 }
 
-// note remembers what was decided of whom.
-func (s *sim) note(p metadata.PrepareTxn) {
+// recordDecision remembers what was decided of whom.
+func (s *sim) recordDecision(p metadata.PrepareTxn) {
 	t, ok := s.latest().Txn(p.ID)
 	if !ok || !t.State.Prepared() || t.Revision != s.index && t.Revision != p.Revision+1 {
 		return
 	}
 	for _, x := range s.txns {
-		if x.decided == "" && strings.HasPrefix(x.name, fmt.Sprintf("%s/", p.ID)) && x.of(t) {
+		if x.decided == "" && strings.HasPrefix(x.name, fmt.Sprintf("%s/", p.ID)) && x.matches(t) {
 			x.decided = map[bool]string{true: "commit", false: "abort"}[p.Commit]
 		}
 	}
 }
 
-// of tells that the decision is about this transaction: it has the epoch of it, or the one before.
-func (x *simTxn) of(t *metadata.Txn) bool {
+// matches tells that the decision is about this transaction: it has the epoch of it, or the one before.
+func (x *simTxn) matches(t *metadata.Txn) bool {
 	return x.producer.ID == t.ProducerID && (x.producer.Epoch == t.Epoch || x.producer.Epoch == t.Epoch-1)
 }
 
-// ask is the shell's loop: decide on a broker's image, again after a conflict, and with a fresh image before an answer that
+// decideAndApply is the shell's loop: decide on a broker's image, again after a conflict, and with a fresh image before an answer that
 // needs no command.
-func (s *sim) ask(broker int, id string, decide func(t *metadata.Txn, fresh int64) (Decision, error)) (Producer, error) {
+func (s *sim) decideAndApply(broker int, id string, decide func(t *metadata.Txn, fresh int64) (Decision, error)) (Producer, error) {
 	fresh, certain := int64(-1), false
 	for range 20 {
 		t, _ := s.image(broker).Txn(id)
@@ -203,10 +203,10 @@ func (s *sim) ask(broker int, id string, decide func(t *metadata.Txn, fresh int6
 		case d.Command == nil && !certain:
 			s.at[broker], certain = len(s.log)-1, true
 		case d.Command == nil:
-			return d.Answer, nil
+			return d.Response, nil
 		default:
-			if err := s.propose(broker, d.Command); err == nil && !d.Again {
-				return d.Answer, nil
+			if err := s.propose(broker, d.Command); err == nil && !d.DecideAgain {
+				return d.Response, nil
 			}
 		}
 	}
@@ -219,14 +219,14 @@ func (s *sim) step() {
 		s.client(s.clients[s.rand.IntN(len(s.clients))])
 	case n < 60 && len(s.writes) > 0:
 		s.write(s.rand.IntN(len(s.writes)))
-	case n < 85 && len(s.marks) > 0:
-		s.mark(s.rand.IntN(len(s.marks)))
+	case n < 85 && len(s.markers) > 0:
+		s.stepMarker(s.rand.IntN(len(s.markers)))
 	case n < 89:
 		b := s.rand.IntN(simBrokers)
 		s.at[b] += s.rand.IntN(len(s.log) - s.at[b])
 		s.set[b] += s.rand.IntN(s.at[b] + 1 - s.set[b])
 	case n < 90:
-		s.move(s.rand.IntN(simPartitions))
+		s.changeLeader(s.rand.IntN(simPartitions))
 	case n < 92:
 		s.lead, s.term = s.rand.IntN(simBrokers), s.term+1
 	case n < 93 && len(s.clients) < 12:
@@ -239,22 +239,22 @@ func (s *sim) step() {
 	s.check(false)
 }
 
-// move gives a partition another leader.
-func (s *sim) move(part int) {
-	if s.moves[part] == nil {
+// changeLeader gives a partition another leader.
+func (s *sim) changeLeader(part int) {
+	if s.leaderChanges[part] == nil {
 		_ = s.propose(s.lead, metadata.SyncTxns{})
-		s.moves[part] = &simMove{broker: s.rand.IntN(simBrokers), at: len(s.log) - 1}
+		s.leaderChanges[part] = &simLeaderChange{broker: s.rand.IntN(simBrokers), at: len(s.log) - 1}
 	}
 }
 
 // leader is the broker that leads a partition; false while the one before knows that it does no more, and the next one does
 // not yet know that it does.
 func (s *sim) leader(part int) (int, bool) {
-	m := s.moves[part]
+	m := s.leaderChanges[part]
 	switch {
 	case m == nil:
 	case s.set[m.broker] >= m.at:
-		s.leads[part], s.moves[part] = m.broker, nil
+		s.leads[part], s.leaderChanges[part] = m.broker, nil
 	case s.set[s.leads[part]] >= m.at:
 		s.at[m.broker] = max(s.at[m.broker], s.set[m.broker]+1)
 		s.set[m.broker]++
@@ -265,7 +265,7 @@ func (s *sim) leader(part int) (int, bool) {
 
 // coordinate sends markers for what the coordinator's image says is decided, and completes what has all of them.
 func (s *sim) coordinate() {
-	for t := range s.image(s.lead).BusyTxns() {
+	for t := range s.image(s.lead).ActiveTxns() {
 		if !t.State.Prepared() {
 			continue
 		}
@@ -274,7 +274,7 @@ func (s *sim) coordinate() {
 		for _, p := range t.Partitions {
 			if !s.acked[key][p] {
 				missing++
-				s.marks = append(s.marks, &simMark{id: t.ID, revision: t.Revision, term: s.term, part: p})
+				s.markers = append(s.markers, &simMarker{id: t.ID, revision: t.Revision, term: s.term, part: p})
 			}
 		}
 		if missing == 0 {
@@ -284,16 +284,16 @@ func (s *sim) coordinate() {
 }
 
 func (s *sim) timeout() {
-	for t := range s.image(s.lead).BusyTxns() {
+	for t := range s.image(s.lead).ActiveTxns() {
 		if t.State == metadata.TxnOngoing && s.rand.IntN(2) == 0 {
 			_ = s.propose(s.lead, abortAndFence(t, t.Epoch, s.nowMs))
 		}
 	}
 }
 
-// mark takes one step of a marker at the partition's leader: guard and image, then the append.
-func (s *sim) mark(i int) {
-	m := s.marks[i]
+// stepMarker takes one step of a marker at the partition's leader: guard and image, then the append.
+func (s *sim) stepMarker(i int) {
+	m := s.markers[i]
 	l := s.parts[m.part.Partition]
 	broker, ok := s.leader(int(m.part.Partition))
 	if !ok {
@@ -311,7 +311,7 @@ func (s *sim) mark(i int) {
 			s.at[broker] += min(1, len(s.log)-1-s.at[broker])
 			s.set[broker] += min(1, s.at[broker]-s.set[broker])
 		case t.Revision > m.revision:
-			s.answered(i)
+			s.acknowledgeMarker(i)
 		default:
 			m.guard, m.txn = &g, t
 		}
@@ -325,27 +325,27 @@ func (s *sim) mark(i int) {
 	switch {
 	case err == nil:
 		l.SetHighWatermark(l.End())
-		s.answered(i)
+		s.acknowledgeMarker(i)
 	case errors.As(err, new(*producer.TxnChangedError)):
 		m.guard = nil
 	case errors.As(err, new(*producer.CoordinatorEpochError)):
-		s.marks = slices.Delete(s.marks, i, i+1)
+		s.markers = slices.Delete(s.markers, i, i+1)
 	case errors.As(err, new(*producer.EpochError)):
-		s.answered(i)
+		s.acknowledgeMarker(i)
 	default: // tried again
 	}
 }
 
-func (s *sim) producerOf(broker int, m *simMark) int64 {
+func (s *sim) producerOf(broker int, m *simMarker) int64 {
 	if t, ok := s.log[s.set[broker]].Txn(m.id); ok && t.Revision == m.revision {
 		return t.ProducerID
 	}
 	return -1
 }
 
-// answered tells the coordinator, unless the answer is lost; the marker itself may come again.
-func (s *sim) answered(i int) {
-	m := s.marks[i]
+// acknowledgeMarker tells the coordinator, unless the answer is lost; the marker itself may come again.
+func (s *sim) acknowledgeMarker(i int) {
+	m := s.markers[i]
 	if s.rand.IntN(10) > 0 {
 		key := fmt.Sprint(m.id, m.revision)
 		if s.acked[key] == nil {
@@ -357,7 +357,7 @@ func (s *sim) answered(i int) {
 		m.guard = nil
 		return
 	}
-	s.marks = slices.Delete(s.marks, i, i+1)
+	s.markers = slices.Delete(s.markers, i, i+1)
 }
 
 // client takes the next step of a producer.
@@ -380,8 +380,8 @@ func (s *sim) client(c *simClient) {
 }
 
 func (s *sim) init(c *simClient, before Producer) {
-	p, err := s.ask(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return s.rules.Init(t, Init{ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs})
+	p, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
+		return s.rules.Init(t, InitRequest{ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs})
 	})
 	switch {
 	case errors.Is(err, ErrBusy):
@@ -397,14 +397,14 @@ func (s *sim) send(c *simClient) {
 	part := s.rand.IntN(simPartitions)
 	at := metadata.TxnPartition{Topic: topicID(), Partition: int32(part)}
 	if c.old {
-		_, err := s.ask(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-			return s.rules.Add(t, Add{Producer: c.producer, Partitions: []metadata.TxnPartition{at}, NowMillis: s.nowMs})
+		_, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
+			return s.rules.Add(t, AddRequest{Producer: c.producer, Partitions: []metadata.TxnPartition{at}, NowMillis: s.nowMs})
 		})
 		if errors.Is(err, ErrBusy) {
 			return
 		}
 		if err != nil {
-			s.lost(c)
+			s.reinit(c)
 			return
 		}
 	}
@@ -434,7 +434,7 @@ func (s *sim) send(c *simClient) {
 		case errors.Is(err, ErrBusy):
 			return
 		default:
-			s.lost(c)
+			s.reinit(c)
 			return
 		}
 	}
@@ -466,8 +466,8 @@ func (s *sim) deliver(w *simWrite) error {
 		if w.client.old {
 			err = s.verify(broker, w, at)
 		} else {
-			_, err = s.ask(broker, w.client.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-				return s.rules.Add(t, Add{Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs})
+			_, err = s.decideAndApply(broker, w.client.id, func(t *metadata.Txn, _ int64) (Decision, error) {
+				return s.rules.Add(t, AddRequest{Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs})
 			})
 		}
 		if err != nil {
@@ -525,8 +525,8 @@ func (s *sim) write(i int) {
 func (s *sim) end(c *simClient) {
 	commit := s.rand.IntN(3) > 0 && len(c.txn.late) == 0
 	x := c.txn
-	p, err := s.ask(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return s.rules.End(t, End{Producer: c.producer, Commit: commit, Bump: !c.old, FreshID: fresh, NowMillis: s.nowMs})
+	p, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
+		return s.rules.End(t, EndRequest{Producer: c.producer, Commit: commit, BumpEpoch: !c.old, FreshID: fresh, NowMillis: s.nowMs})
 	})
 	switch {
 	case errors.Is(err, ErrBusy):
@@ -535,7 +535,7 @@ func (s *sim) end(c *simClient) {
 		c.txn = nil
 		return
 	case err != nil:
-		s.lost(c)
+		s.reinit(c)
 		return
 	}
 	x.committed = commit
@@ -551,18 +551,18 @@ func (s *sim) abandon(c *simClient) {
 		return // the next end is an abort
 	}
 	for range 3 {
-		_, err := s.ask(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-			return s.rules.End(t, End{Producer: c.producer, NowMillis: s.nowMs, FreshID: -1})
+		_, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
+			return s.rules.End(t, EndRequest{Producer: c.producer, NowMillis: s.nowMs, FreshID: -1})
 		})
 		if !errors.Is(err, ErrBusy) {
 			break
 		}
 	}
-	s.lost(c)
+	s.reinit(c)
 }
 
-// lost: the producer asks for a new epoch, or finds out that it is a zombie.
-func (s *sim) lost(c *simClient) {
+// reinit: the producer asks for a new epoch, or finds out that it is a zombie.
+func (s *sim) reinit(c *simClient) {
 	c.txn, c.recovers = nil, true
 	s.init(c, c.producer)
 }
@@ -579,11 +579,11 @@ func (s *sim) drain() {
 		}
 		s.timeoutAll()
 		s.coordinate()
-		for n := 0; len(s.marks) > 0 && n < 500; n++ {
-			s.mark(0)
+		for n := 0; len(s.markers) > 0 && n < 500; n++ {
+			s.stepMarker(0)
 			s.refresh()
 		}
-		s.marks = nil
+		s.markers = nil
 	}
 }
 
@@ -596,7 +596,7 @@ func (s *sim) refresh() {
 }
 
 func (s *sim) timeoutAll() {
-	for t := range s.latest().BusyTxns() {
+	for t := range s.latest().ActiveTxns() {
 		if t.State == metadata.TxnOngoing {
 			_ = s.propose(s.lead, abortAndFence(t, t.Epoch, s.nowMs))
 		}

@@ -52,7 +52,7 @@ var (
 )
 
 // ErrRecordsLost refuses a commit whose records may have been lost in a power failure; see
-// MustSync. The producer must abort.
+// PartitionsToSync. The producer must abort.
 var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
 // ErrTooManyIDs refuses a new transactional id until idle ones have been dropped. Clients retry.
@@ -82,21 +82,21 @@ type Producer struct {
 	Epoch int16
 }
 
-// Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Answer is final.
+// Decision is the result of a rule. At most one of Command, NeedID and Wait is set. If none is, Response is final.
 type Decision struct {
-	Command metadata.Command // propose it, then Answer is final unless Again; on a conflict, decide again
-	NeedID  bool             // decide again with an unused producer id
-	Wait    bool             // a transaction is being completed: decide again when it is over
-	Again   bool             // once the command is applied, decide again
-	Answer  Producer         // the client's producer id and epoch from now on
+	Command     metadata.Command // propose it, then Response is final unless DecideAgain; on a conflict, decide again
+	NeedID      bool             // decide again with an unused producer id
+	Wait        bool             // a transaction is being completed: decide again when it is over
+	DecideAgain bool             // once the command is applied, decide again
+	Response    Producer         // the client's producer id and epoch from now on
 }
 
 // Done reports whether there is nothing to propose or wait for. Answer is then final, provided that the image was current.
 func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// Init is an InitProducerId request with a transactional id. The previous producer with that id is
+// InitRequest is an InitProducerId request with a transactional id. The previous producer with that id is
 // fenced, and its transaction aborted.
-type Init struct {
+type InitRequest struct {
 	ID            string
 	TimeoutMillis int32
 	Producer      Producer // the client's previous id and epoch (KIP-360), or none
@@ -107,7 +107,7 @@ type Init struct {
 // Init decides on InitProducerId. t is nil for a transactional id that is not there.
 //
 // Error: ErrFenced.
-func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
+func (r Rules) Init(t *metadata.Txn, q InitRequest) (Decision, error) {
 	if t == nil {
 		return q.withNewProducerID(0, -1, -1), nil
 	}
@@ -118,10 +118,10 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	case t.State.Prepared():
 		return Decision{Wait: true}, nil
 	case t.State == metadata.TxnOngoing:
-		return Decision{Command: abortAndFence(t, q.Producer.Epoch, q.NowMillis), Again: true}, nil
+		return Decision{Command: abortAndFence(t, q.Producer.Epoch, q.NowMillis), DecideAgain: true}, nil
 	case q.Producer.ID >= 0 && t.State == metadata.TxnEmpty && !isCurrentProducer(t, q.Producer):
 		// A retry: the producer was given this epoch, and the response was lost.
-		return Decision{Answer: Producer{t.ProducerID, t.Epoch}}, nil
+		return Decision{Response: Producer{t.ProducerID, t.Epoch}}, nil
 	case t.Epoch >= r.maxEpoch():
 		return q.withNewProducerID(t.Revision, t.ProducerID, q.Producer.Epoch), nil
 	}
@@ -129,13 +129,13 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	return Decision{Command: metadata.InitTxn{
 		ID: q.ID, Revision: t.Revision, ProducerID: next.ID, Epoch: next.Epoch, LastEpoch: q.Producer.Epoch, PreviousProducerID: -1,
 		TimeoutMillis: q.TimeoutMillis, NowMillis: q.NowMillis,
-	}, Answer: next}, nil
+	}, Response: next}, nil
 }
 
 // mayInit returns an error unless the producer is new, or has the current or the previous epoch
 // (KIP-360). Once a transaction has begun in the current epoch, a request with the previous epoch
 // can only come from a zombie producer.
-func (q Init) mayInit(t *metadata.Txn) error {
+func (q InitRequest) mayInit(t *metadata.Txn) error {
 	if q.Producer.ID < 0 || isCurrentProducer(t, q.Producer) ||
 		hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
@@ -144,14 +144,14 @@ func (q Init) mayInit(t *metadata.Txn) error {
 }
 
 // withNewProducerID binds the transactional id to a new producer id.
-func (q Init) withNewProducerID(revision uint64, previous int64, last int16) Decision {
+func (q InitRequest) withNewProducerID(revision uint64, previous int64, last int16) Decision {
 	if q.FreshID < 0 {
 		return Decision{NeedID: true}
 	}
 	return Decision{Command: metadata.InitTxn{
 		ID: q.ID, Revision: revision, ProducerID: q.FreshID, LastEpoch: last, PreviousProducerID: previous,
 		TimeoutMillis: q.TimeoutMillis, NowMillis: q.NowMillis,
-	}, Answer: Producer{q.FreshID, 0}}
+	}, Response: Producer{q.FreshID, 0}}
 }
 
 // isCurrentProducer reports whether p is the current producer of the transactional id.
@@ -182,9 +182,9 @@ func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Comman
 	}
 }
 
-// Add is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first write to a
+// AddRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first write to a
 // partition.
-type Add struct {
+type AddRequest struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
 	Version    int8 // of the transaction protocol: 2 or 0
@@ -195,7 +195,7 @@ type Add struct {
 // partition. The answer is empty.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
-func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {
+func (r Rules) Add(t *metadata.Txn, q AddRequest) (Decision, error) {
 	if d, err := checkCurrentProducer(t, q.Producer); err != nil || d.Wait {
 		return d, err
 	}

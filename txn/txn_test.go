@@ -8,15 +8,15 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// machine applies what is decided at once.
-type machine struct {
+// stateMachine applies what is decided at once.
+type stateMachine struct {
 	t     *testing.T
 	im    *metadata.Image
 	rules Rules
 	fresh int64
 }
 
-func (m *machine) ask(id string, decide func(t *metadata.Txn, fresh int64) (Decision, error)) (Producer, error) {
+func (m *stateMachine) decideAndApply(id string, decide func(t *metadata.Txn, fresh int64) (Decision, error)) (Producer, error) {
 	m.t.Helper()
 	fresh := int64(-1)
 	for range 10 {
@@ -31,11 +31,11 @@ func (m *machine) ask(id string, decide func(t *metadata.Txn, fresh int64) (Deci
 		case d.Wait:
 			m.apply(metadata.CompleteTxn{ID: id, Revision: t.Revision})
 		case d.Done():
-			return d.Answer, nil
+			return d.Response, nil
 		default:
 			m.apply(d.Command)
-			if !d.Again {
-				return d.Answer, nil
+			if !d.DecideAgain {
+				return d.Response, nil
 			}
 		}
 	}
@@ -43,7 +43,7 @@ func (m *machine) ask(id string, decide func(t *metadata.Txn, fresh int64) (Deci
 	return Producer{}, nil
 }
 
-func (m *machine) apply(c metadata.Command) {
+func (m *stateMachine) apply(c metadata.Command) {
 	m.t.Helper()
 	im, _, err := m.im.Apply(m.im.Index()+1, c)
 	if err != nil {
@@ -52,27 +52,27 @@ func (m *machine) apply(c metadata.Command) {
 	m.im = im
 }
 
-func (m *machine) init(before Producer) (Producer, error) {
-	return m.ask("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return m.rules.Init(t, Init{ID: "x", TimeoutMillis: 1000, Producer: before, FreshID: fresh})
+func (m *stateMachine) init(before Producer) (Producer, error) {
+	return m.decideAndApply("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
+		return m.rules.Init(t, InitRequest{ID: "x", TimeoutMillis: 1000, Producer: before, FreshID: fresh})
 	})
 }
 
-func (m *machine) add(p Producer) error {
-	_, err := m.ask("x", func(t *metadata.Txn, _ int64) (Decision, error) {
-		return m.rules.Add(t, Add{Producer: p, Partitions: []metadata.TxnPartition{{Partition: 1}}})
+func (m *stateMachine) add(p Producer) error {
+	_, err := m.decideAndApply("x", func(t *metadata.Txn, _ int64) (Decision, error) {
+		return m.rules.Add(t, AddRequest{Producer: p, Partitions: []metadata.TxnPartition{{Partition: 1}}})
 	})
 	return err
 }
 
-func (m *machine) end(p Producer, commit, bump bool) (Producer, error) {
-	return m.ask("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return m.rules.End(t, End{Producer: p, Commit: commit, Bump: bump, FreshID: fresh})
+func (m *stateMachine) end(p Producer, commit, bump bool) (Producer, error) {
+	return m.decideAndApply("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
+		return m.rules.End(t, EndRequest{Producer: p, Commit: commit, BumpEpoch: bump, FreshID: fresh})
 	})
 }
 
-func newMachine(t *testing.T, r Rules) *machine {
-	return &machine{t: t, im: metadata.Empty(), rules: r}
+func newStateMachine(t *testing.T, r Rules) *stateMachine {
+	return &stateMachine{t: t, im: metadata.Empty(), rules: r}
 }
 
 func none() Producer { return Producer{-1, -1} }
@@ -80,7 +80,7 @@ func none() Producer { return Producer{-1, -1} }
 // TestEpochsThatAreUsedUpGiveANewID in both protocols, also by way of a fence, and the old id is of no use any more.
 func TestEpochsThatAreUsedUpGiveANewID(t *testing.T) {
 	for _, bump := range []bool{true, false} {
-		m := newMachine(t, Rules{MaxEpoch: 3})
+		m := newStateMachine(t, Rules{MaxEpoch: 3})
 		p, err := m.init(none())
 		if err != nil {
 			t.Fatal(err)
@@ -121,7 +121,7 @@ func TestEpochsThatAreUsedUpGiveANewID(t *testing.T) {
 
 // TestProducersRecover is KIP-360: with the current epoch, again when the answer was lost, and not with an older one.
 func TestProducersRecover(t *testing.T) {
-	m := newMachine(t, Rules{})
+	m := newStateMachine(t, Rules{})
 	p, _ := m.init(none())
 	next, err := m.init(p)
 	if err != nil || next != (Producer{p.ID, p.Epoch + 1}) {
@@ -142,7 +142,7 @@ func TestProducersRecover(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	m := newMachine(t, Rules{})
+	m := newStateMachine(t, Rules{})
 	if err := m.add(Producer{1, 0}); !errors.Is(err, ErrUnknownProducer) {
 		t.Errorf("unknown transactional id: %v", err)
 	}
@@ -177,25 +177,25 @@ func second(_ Producer, err error) error { return err }
 
 // TestClockGoesByTheTimeSinceItSawTheTransaction, not by wall clocks, and gives a new coordinator's clock a full term.
 func TestClockGoesByTheTimeSinceItSawTheTransaction(t *testing.T) {
-	m := newMachine(t, Rules{MaxTimeout: time.Hour})
+	m := newStateMachine(t, Rules{MaxTimeout: time.Hour})
 	p, _ := m.init(none())
 	if err := m.add(p); err != nil {
 		t.Fatal(err)
 	}
-	var c Clock
+	var c TimeoutTracker
 	for _, step := range []struct {
 		mono time.Duration
 		want int
 	}{{0, 0}, {999 * time.Millisecond, 0}, {time.Second, 1}} {
-		if got := c.Overdue(m.im, step.mono, 1<<50, m.rules); len(got) != step.want {
+		if got := c.TimedOut(m.im, step.mono, 1<<50, m.rules); len(got) != step.want {
 			t.Errorf("at %v: %d overdue", step.mono, len(got))
 		}
 	}
-	c = Clock{}
-	if got := c.Overdue(m.im, time.Minute, 0, m.rules); len(got) != 0 {
+	c = TimeoutTracker{}
+	if got := c.TimedOut(m.im, time.Minute, 0, m.rules); len(got) != 0 {
 		t.Error("overdue at the first look of a new coordinator")
 	}
-	m.apply(c.Overdue(m.im, time.Minute+time.Second, 0, m.rules)[0])
+	m.apply(c.TimedOut(m.im, time.Minute+time.Second, 0, m.rules)[0])
 	if _, err := m.end(p, true, true); !errors.Is(err, ErrState) {
 		t.Errorf("commit after the timeout: %v", err)
 	}
@@ -206,19 +206,19 @@ func TestClockGoesByTheTimeSinceItSawTheTransaction(t *testing.T) {
 
 // TestOnlyIdleTransactionalIDsExpire.
 func TestOnlyIdleTransactionalIDsExpire(t *testing.T) {
-	m := newMachine(t, Rules{Expiry: time.Minute})
+	m := newStateMachine(t, Rules{Expiry: time.Minute})
 	p, _ := m.init(none())
-	if got := m.rules.Expired(m.im, ranUntil(60_000), 10); len(got) != 0 {
+	if got := m.rules.ExpiredIDs(m.im, ranUntil(60_000), 10); len(got) != 0 {
 		t.Errorf("expired after a minute: %v", got)
 	}
-	idle := m.rules.Expired(m.im, ranUntil(60_001), 10)
+	idle := m.rules.ExpiredIDs(m.im, ranUntil(60_001), 10)
 	if len(idle) != 1 {
 		t.Fatalf("not expired: %v", idle)
 	}
 	if err := m.add(p); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.rules.Expired(m.im, ranUntil(1<<50), 10); len(got) != 0 {
+	if got := m.rules.ExpiredIDs(m.im, ranUntil(1<<50), 10); len(got) != 0 {
 		t.Errorf("expired with a transaction open: %v", got)
 	}
 	var conflict *metadata.TxnConflictError

@@ -17,40 +17,40 @@ const adoptionsPerCommand = 1000
 // claimEmptyStore records this cluster as the owner of an object store that holds no data yet.
 func (t *term) claimEmptyStore(ctx context.Context) error {
 	im, err := t.image(ctx)
-	if err != nil || metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
+	if err != nil || metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone {
 		return err
 	}
 	if err := points.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
-	_ = t.giveSign(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // giveSignsOfLife tries again
-	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+	_ = t.writeHeartbeat(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats tries again
+	return t.o.Quorum.Propose(ctx, metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 }
 
 // reclaimStore makes the cluster the owner of its object store again, under a new ownership
 // generation number, and points each partition to its newest catalog there. No broker uploads or
 // deletes anything until the last step is committed, so after a crash reclaimStore can simply be
 // run again.
-func (t *term) reclaimStore(ctx context.Context, q private.ClaimRequest, a *private.Claimed) error {
+func (t *term) reclaimStore(ctx context.Context, q private.ClaimStoreRequest, a *private.ClaimStoreResponse) error {
 	im, err := t.image(ctx)
 	if err != nil {
 		return err
 	}
-	if metadata.RestoreOf(im).UnderWay() {
-		return archive.Refusedf("a restore is in progress; wait for it to finish, or cancel it")
+	if metadata.RestoreOf(im).InProgress() {
+		return archive.Rejectedf("a restore is in progress; wait for it to finish, or cancel it")
 	}
 	plan, err := points.PlanClaim(ctx, t.o.Store, im, q.OtherLosesStore)
-	a.Already, a.Generation = plan.Held, int64(plan.Next.Generation)
+	a.AlreadyOwned, a.Generation = plan.Held, int64(plan.Next.Generation)
 	a.Partitions, a.Notes = len(plan.Adopt), plan.Notes
 	if err != nil || plan.Held || q.DryRun {
 		return err
 	}
-	pending := metadata.Claim{State: metadata.ClaimPending, Generation: plan.Next.Generation}
-	reserve := metadata.SetClaim{Previous: metadata.ArchivesOf(im).Claim(), Claim: pending}
+	pending := metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: plan.Next.Generation}
+	reserve := metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(im).Ownership(), Next: pending}
 	if err := t.o.Quorum.Propose(ctx, reserve); err != nil {
 		return err
 	}
-	if err := points.Seize(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
+	if err := points.CompareAndSwapOwner(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
 		return err
 	}
 	if err := points.WriteOrigin(ctx, t.o.Store, plan.Origin); err != nil {
@@ -62,14 +62,14 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimRequest, a *priv
 			return err
 		}
 	}
-	held := metadata.Claim{State: metadata.ClaimHeld, Generation: pending.Generation}
-	if err := t.o.Quorum.Propose(ctx, metadata.SetClaim{Previous: pending, Claim: held}); err != nil {
+	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: pending.Generation}
+	if err := t.o.Quorum.Propose(ctx, metadata.SetStoreOwnership{Previous: pending, Next: held}); err != nil {
 		return err
 	}
 	t.mu.Lock()
 	t.setFailedLocked(nil)
-	t.mu.sweepError = ""
-	t.o.Failures.Report(failing.Work{Part: failing.Sweep, Owner: t}, nil)
+	t.mu.gcError = ""
+	t.o.Failures.Report(failing.Task{Kind: failing.ArchiveGC, Owner: t}, nil)
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {

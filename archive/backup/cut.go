@@ -19,41 +19,41 @@ import (
 )
 
 const (
-	// holdTime is the longest time for which a backup keeps transactions from committing or
+	// maxTxnHold is the longest time for which a backup keeps transactions from committing or
 	// aborting.
-	holdTime = time.Second
-	// callTime is the timeout of one call to a leader. Calls during holdTime have a shorter one.
-	callTime = 5 * time.Second
+	maxTxnHold = time.Second
+	// callTimeout is the timeout of one call to a leader. Calls during maxTxnHold have a shorter one.
+	callTimeout = 5 * time.Second
 	// maxNotes is how many lagging partitions the result of a backup names.
 	maxNotes = 10
 )
 
-// cut is one attempt of the controller to find the offsets at which a backup ends.
+// attempt is one attempt of the controller to find the offsets at which a backup ends.
 //
 // The controller takes all partition leaders through the same steps. They pause their uploads,
 // choose an offset in each partition while no transaction can end, and then upload up to those
-// offsets. Only the choice needs transactions to wait, for holdTime at most; producers are never
+// offsets. Only the choice needs transactions to wait, for maxTxnHold at most; producers are never
 // stopped. A leader that fails or is too slow does not block the others: its partitions are marked
 // as lagging, which makes the backup partial. archive/cut.go explains why the offsets are
 // consistent with each other.
-type cut struct {
+type attempt struct {
 	t       *term
 	id      uint64
-	brokers []*cutBroker
+	brokers []*participant
 }
 
-// cutBroker is the controller's state for one broker that takes part in a backup. A broker that
+// participant is the controller's state for one broker that takes part in a backup. A broker that
 // fails is left out of the backup's remaining steps.
-type cutBroker struct {
+type participant struct {
 	id            metadata.BrokerID
 	failure       error
 	left, largest atomic.Int64
 	reports       []*wire.PbCutReport
 }
 
-// newCut prepares one attempt to choose a backup's end offsets. Every broker that leads a partition
+// newAttempt prepares one attempt to choose a backup's end offsets. Every broker that leads a partition
 // takes part.
-func newCut(t *term, im *metadata.Image) *cut {
+func newAttempt(t *term, im *metadata.Image) *attempt {
 	leaders := map[metadata.BrokerID]bool{}
 	for topic := range im.Topics() {
 		for i := range topic.Partitions {
@@ -61,19 +61,19 @@ func newCut(t *term, im *metadata.Image) *cut {
 		}
 	}
 	delete(leaders, metadata.NoBroker)
-	c := &cut{t: t, id: rand.Uint64()}
+	c := &attempt{t: t, id: rand.Uint64()}
 	for _, id := range slices.Sorted(maps.Keys(leaders)) {
-		c.brokers = append(c.brokers, &cutBroker{id: id})
+		c.brokers = append(c.brokers, &participant{id: id})
 	}
 	return c
 }
 
 // takeBackup runs all steps of one attempt at a backup. It returns the backup, still without a name
 // and an expiry, and notes that say why the backup is partial, if it is.
-func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
+func (c *attempt) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Backup, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.chooseOffsets(ctx)
-	point := &archive.Point{Image: im, TimeMillis: c.t.o.Wall().UnixMilli()}
+	backup := &archive.Backup{Image: im, TimeMillis: c.t.o.Wall().UnixMilli()}
 	var notes []private.Note
 	if disturbed != nil {
 		notes = append(notes, private.Note{Text: "the backup's end offsets may be inconsistent: " + disturbed.Error()})
@@ -83,15 +83,15 @@ func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Po
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
-	notes = append(notes, c.collectReports(point)...)
-	point.Partial = len(notes) > 0
-	return point, notes, nil
+	notes = append(notes, c.collectReports(backup)...)
+	backup.Partial = len(notes) > 0
+	return backup, notes, nil
 }
 
 // chooseOffsets makes the leaders choose the backup's offsets while no transaction can end. It
 // returns the metadata image for the backup, and an error if the offsets may not be consistent.
-func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
-	ctx, release := context.WithTimeout(ctx, holdTime)
+func (c *attempt) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
+	ctx, release := context.WithTimeout(ctx, maxTxnHold)
 	defer release()
 	defer func(began time.Time) { c.t.metrics.held.Observe(time.Since(began).Seconds()) }(time.Now())
 	var before, after *metadata.Image
@@ -101,17 +101,17 @@ func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	}
 	if err == nil {
 		for _, step := range []int32{stepInternal, stepOthers} {
-			// Each step gets only a part of holdTime, so that a leader that does not answer leaves
+			// Each step gets only a part of maxTxnHold, so that a leader that does not answer leaves
 			// time for the next step and for the Raft barrier after it.
-			asking, cancel := context.WithTimeout(ctx, holdTime*2/5)
-			c.runStep(asking, step, metadata.LastEnding(before))
+			asking, cancel := context.WithTimeout(ctx, maxTxnHold*2/5)
+			c.runStep(asking, step, metadata.LastTxnEndIndex(before))
 			cancel()
 		}
 		after, err = c.t.image(ctx)
 	}
 	if err != nil {
-		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata quorum did not respond within %v: %w", holdTime, err)
-	} else if !archive.Undisturbed(before, after) {
+		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata quorum did not respond within %v: %w", maxTxnHold, err)
+	} else if !archive.NoTxnEndedBetween(before, after) {
 		return after, errors.New("a previous controller ended a transaction while the backup's end offsets were " +
 			"being chosen, so the backup may contain only part of that transaction")
 	}
@@ -120,7 +120,7 @@ func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 
 // runStep sends a step to all brokers in parallel, and waits for their answers. A broker first
 // waits until it has applied the metadata log up to index.
-func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
+func (c *attempt) runStep(ctx context.Context, step int32, index uint64) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	for _, b := range c.brokers {
@@ -143,7 +143,7 @@ func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 	}
 }
 
-func (c *cut) uploadBacklog() (total, largest int64) {
+func (c *attempt) uploadBacklog() (total, largest int64) {
 	for _, b := range c.brokers {
 		total, largest = total+b.left.Load(), max(largest, b.largest.Load())
 	}
@@ -152,20 +152,20 @@ func (c *cut) uploadBacklog() (total, largest int64) {
 
 // abandon tells the brokers that failed in a step that this attempt at a backup is over. Those
 // brokers then resume their periodic uploads at once, without waiting for their lease to expire.
-func (c *cut) abandon(ctx context.Context) {
-	c.brokers = slices.DeleteFunc(c.brokers, func(b *cutBroker) bool { return b.failure == nil })
+func (c *attempt) abandon(ctx context.Context) {
+	c.brokers = slices.DeleteFunc(c.brokers, func(b *participant) bool { return b.failure == nil })
 	for _, b := range c.brokers {
 		b.failure = nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, holdTime)
+	ctx, cancel := context.WithTimeout(ctx, maxTxnHold)
 	defer cancel()
 	c.runStep(ctx, stepAbandon, 0)
 }
 
 // collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name
 // the partitions whose upload did not reach the backup's end offset.
-func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
-	im, lagging := point.Image, 0
+func (c *attempt) collectReports(backup *archive.Backup) (notes []private.Note) {
+	im, lagging := backup.Image, 0
 	reports, reported, failures := c.reports()
 	skip, backedUp := beingRestored(im), c.t.backedUpFilter(im)
 	for t := range im.Topics() {
@@ -176,10 +176,10 @@ func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 			r, ok := reports[id]
 			if !ok {
-				r.PartitionID, r.Failure = id, whyUnreported(t.Partitions[i].Leader, failures)
+				r.PartitionID, r.Failure = id, unreportedReason(t.Partitions[i].Leader, failures)
 			}
-			part, reason := r.Cut(im)
-			point.Cuts = append(point.Cuts, part)
+			part, reason := r.ToRange(im)
+			backup.Ranges = append(backup.Ranges, part)
 			if !part.Lagging {
 				continue
 			}
@@ -197,10 +197,10 @@ func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 
 // reports returns the leaders' reports by partition, the topics of those partitions, and the error
 // of each broker that has failed.
-func (c *cut) reports() (
-	reports map[metadata.PartitionID]archive.Report, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,
+func (c *attempt) reports() (
+	reports map[metadata.PartitionID]archive.UploadReport, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,
 ) {
-	reports, topics = map[metadata.PartitionID]archive.Report{}, map[uuid.UUID]bool{}
+	reports, topics = map[metadata.PartitionID]archive.UploadReport{}, map[uuid.UUID]bool{}
 	failures = map[metadata.BrokerID]error{}
 	for _, b := range c.brokers {
 		failures[b.id] = b.failure
@@ -214,8 +214,8 @@ func (c *cut) reports() (
 	return reports, topics, failures
 }
 
-// whyUnreported says why a leader has not reported a partition.
-func whyUnreported(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
+// unreportedReason says why a leader has not reported a partition.
+func unreportedReason(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
 	switch {
 	case leader == metadata.NoBroker:
 		return "the partition has no leader"
@@ -228,7 +228,7 @@ func whyUnreported(leader metadata.BrokerID, failures map[metadata.BrokerID]erro
 // beingRestored returns the topics that a restore is still filling. Backups leave them out.
 func beingRestored(im *metadata.Image) map[uuid.UUID]bool {
 	topics := map[uuid.UUID]bool{}
-	if r := metadata.RestoreOf(im); r.UnderWay() {
+	if r := metadata.RestoreOf(im); r.InProgress() {
 		for _, t := range r.Topics {
 			topics[t.ID] = true
 		}

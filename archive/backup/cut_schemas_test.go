@@ -13,7 +13,7 @@ import (
 // Before each step of the data topic's leader, the test writes a new schema and a record that uses
 // it.
 func TestSchemasAreCutAfterTheirRecords(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		schemas := metadata.PartitionID{Topic: uuid.UUID{3}}
 		r.apply(metadata.CreateTopic{
 			ID: schemas.Topic, Name: "_schemas", Partitions: [][]metadata.BrokerID{{2}},

@@ -17,14 +17,14 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-func endOf(p *archive.Point, id metadata.PartitionID) int64 {
-	c, _ := p.Cut(id)
+func endOf(p *archive.Backup, id metadata.PartitionID) int64 {
+	c, _ := p.RangeOf(id)
 	return c.End
 }
 
 // Before each call to a leader, the test writes a record and commits a group's offset for it.
 func TestOffsetsAreCutBeforeTheirRecords(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
 			if to == 2 {
 				time.Sleep(time.Millisecond) // broker 3 has its step first
@@ -37,12 +37,12 @@ func TestOffsetsAreCutBeforeTheirRecords(t *testing.T) {
 		if offsets, records := endOf(p, groups), endOf(p, data); p.Partial || offsets == 0 || offsets > records {
 			t.Errorf("the point has %d offsets for %d records; partial: %v", offsets, records, p.Partial)
 		}
-		r.wantUploadsGoOn()
+		r.wantUploadsResumed()
 	})
 }
 
 func TestCommitWaitsForTheCut(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		commit, passed := r.begin(), make(chan struct{})
 		r.once(3, stepOthers, func() {
 			propose := func(context.Context, []metadata.Command) []error {
@@ -50,7 +50,7 @@ func TestCommitWaitsForTheCut(t *testing.T) {
 				close(passed)
 				return nil
 			}
-			go r.controller().o.Gate.Pass(r.t.Context(), []metadata.Command{commit}, propose)
+			go r.controller().o.Gate.Propose(r.t.Context(), []metadata.Command{commit}, propose)
 			time.Sleep(time.Millisecond)
 		})
 		began := time.Now()
@@ -68,18 +68,18 @@ func TestCommitWaitsForTheCut(t *testing.T) {
 //
 // A cut is taken again if a transaction ended in it, or a leader changed.
 func TestCutIsTakenAgain(t *testing.T) {
-	for name, happen := range map[string]func(*rig, metadata.Command) error{
-		"a deposed controller commits": func(r *rig, commit metadata.Command) error { return r.propose(commit) },
-		"a leader fails":               func(*rig, metadata.Command) error { return errors.New("refused") },
-		"a leader changes": func(r *rig, _ metadata.Command) error {
+	for name, happen := range map[string]func(*testCluster, metadata.Command) error{
+		"a deposed controller commits": func(r *testCluster, commit metadata.Command) error { return r.propose(commit) },
+		"a leader fails":               func(*testCluster, metadata.Command) error { return errors.New("refused") },
+		"a leader changes": func(r *testCluster, _ metadata.Command) error {
 			return r.propose(metadata.AdoptArchives{Generation: 1, Entries: []metadata.ArchiveAdoption{{PartitionID: data}}})
 		},
-		"a partition is added": func(r *rig, _ metadata.Command) error {
+		"a partition is added": func(r *testCluster, _ metadata.Command) error {
 			return r.propose(metadata.CreatePartitions{ID: data.Topic, Count: 1, New: [][]metadata.BrokerID{{3}}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(r *rig) {
+			inBubble(t, func(r *testCluster) {
 				commit := r.begin()
 				var happened atomic.Bool
 				r.onStep(func(_ context.Context, to metadata.BrokerID, step int32) error {
@@ -91,20 +91,20 @@ func TestCutIsTakenAgain(t *testing.T) {
 					return happen(r, commit)
 				})
 				if p, _ := r.backUp(); p.Partial || endOf(p, data) != 2 || len(r.backups()) != 1 {
-					t.Errorf("the point has the cuts %+v, and the store %d points", p.Cuts, len(r.backups()))
+					t.Errorf("the point has the cuts %+v, and the store %d points", p.Ranges, len(r.backups()))
 				}
-				r.wantUploadsGoOn()
+				r.wantUploadsResumed()
 			})
 		})
 	}
 }
 
 func TestTopicDeletedDuringTheCutIsLeftOut(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		r.once(3, stepOthers, func() { r.apply(metadata.DeleteTopic{ID: data.Topic}) })
-		if p, _ := r.backUp(); p.Partial || len(p.Cuts) != 1 || p.Topics != 0 {
-			t.Errorf("the point is %+v with the cuts %+v", p.PointHead, p.Cuts)
+		if p, _ := r.backUp(); p.Partial || len(p.Ranges) != 1 || p.Topics != 0 {
+			t.Errorf("the point is %+v with the cuts %+v", p.BackupHeader, p.Ranges)
 		}
 	})
 }
@@ -112,30 +112,30 @@ func TestTopicDeletedDuringTheCutIsLeftOut(t *testing.T) {
 // The metadata shows the transaction as complete. So if the backup lacked its marker, a restore
 // would abort its records.
 func TestLogThatHasLostAMarkerIsNotCut(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.apply(r.begin())
 		r.apply(metadata.CompleteTxn{ID: "x", Revision: r.txn().Revision})
 		p, a := r.backUp()
-		if !p.Partial || !strings.Contains(fmt.Sprint(a.Point.Lagging), "t-0 is not fully backed up: a transaction's commit") {
-			t.Errorf("got %+v", a.Point)
+		if !p.Partial || !strings.Contains(fmt.Sprint(a.Backup.Lagging), "t-0 is not fully backed up: a transaction's commit") {
+			t.Errorf("got %+v", a.Backup)
 		}
-		d := metadata.LedgerOf(r.image()).Decisions("x", metadata.TxnPartition(data))[0]
-		_, err := r.partition(data).AppendMarker(txn.Marker(d, 1, 0), replica.MarkerOptions{Epoch: -1, Now: time.Now()})
+		d := metadata.UnsyncedTxnsOf(r.image()).Decisions("x", metadata.TxnPartition(data))[0]
+		_, err := r.partition(data).AppendMarker(txn.MarkerBatch(d, 1, 0), replica.MarkerOptions{Epoch: -1, Now: time.Now()})
 		r.must(err)
 		if p, _ := r.backUp(); p.Partial || endOf(p, data) != 2 {
-			t.Errorf("with the marker, the cuts are %+v", p.Cuts)
+			t.Errorf("with the marker, the cuts are %+v", p.Ranges)
 		}
 	})
 }
 
 func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
 	for retention, partial := range map[string]bool{"-1": true, "1000000": false} {
-		inBubble(t, func(r *rig) {
+		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
 			r.write(data, false)
 			r.brokers[3].purgeTo.Store(1)
 			if p, _ := r.backUp(); p.Partial != partial {
-				t.Errorf("with a retention of %s, the cuts are %+v", retention, p.Cuts)
+				t.Errorf("with a retention of %s, the cuts are %+v", retention, p.Ranges)
 			}
 		}, "log.retention.ms", retention)
 	}
@@ -143,14 +143,14 @@ func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
 
 func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
 	for upload, partial := range map[time.Duration]bool{0: false, maxDeletionDelay + time.Second: true} {
-		inBubble(t, func(r *rig) {
+		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
 			r.write(data, false)
 			b := r.brokers[3]
 			r.onStep(func(_ context.Context, to metadata.BrokerID, step int32) error {
 				purge := func() { b.purgeTo.Store(1) }
 				if to == 3 && step == stepUpload {
-					if !b.Postpone(r.partition(data), purge) {
+					if !b.DelayDeleteRecords(r.partition(data), purge) {
 						purge()
 					}
 				}
@@ -158,9 +158,9 @@ func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
 			})
 			b.uploadTime.Store(int64(upload))
 			if p, _ := r.backUp(); p.Partial != partial || b.purgeTo.Load() != 1 {
-				t.Errorf("with an upload of %v, the cuts are %+v, and the start is %d", upload, p.Cuts, b.purgeTo.Load())
+				t.Errorf("with an upload of %v, the cuts are %+v, and the start is %d", upload, p.Ranges, b.purgeTo.Load())
 			}
-			if b.Postpone(r.partition(data), nil) {
+			if b.DelayDeleteRecords(r.partition(data), nil) {
 				t.Error("a deletion waits for a cut that is over")
 			}
 		}, "log.retention.ms", "-1")
@@ -168,7 +168,7 @@ func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
 }
 
 func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		good, _ := r.backUp()
 		r.write(data, false)
@@ -176,9 +176,9 @@ func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
 		r.onStep(func(ctx context.Context, to metadata.BrokerID, step int32) error {
 			if to == 3 && step > stepBegin {
 				began := time.Now()
-				r.controller().o.Gate.Pass(r.t.Context(), []metadata.Command{metadata.CompleteTxn{}},
+				r.controller().o.Gate.Propose(r.t.Context(), []metadata.Command{metadata.CompleteTxn{}},
 					func(context.Context, []metadata.Command) []error { return nil })
-				if time.Since(began) > holdTime {
+				if time.Since(began) > maxTxnHold {
 					t.Errorf("a transaction was held for %v", time.Since(began))
 				}
 				<-ctx.Done()
@@ -186,11 +186,11 @@ func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
 			return nil
 		})
 		p, a := r.backUp()
-		if !p.Partial || endOf(p, data) != 1 || !strings.Contains(fmt.Sprint(a.Point.Lagging), "t-0 is not fully backed up: broker 3") {
-			t.Errorf("got %+v with the cuts %+v", a.Point, p.Cuts)
+		if !p.Partial || endOf(p, data) != 1 || !strings.Contains(fmt.Sprint(a.Backup.Lagging), "t-0 is not fully backed up: broker 3") {
+			t.Errorf("got %+v with the cuts %+v", a.Backup, p.Ranges)
 		}
 		time.Sleep(lease)
-		r.wantUploadsGoOn()
+		r.wantUploadsResumed()
 		for _, id := range []metadata.BrokerID{1, 2} {
 			r.elect(id)
 			if s := r.controller().Status(); s.LastGood != archive.FormatName(good.Name) || len(s.Failed) == 0 {
@@ -202,7 +202,7 @@ func TestSilentLeaderHoldsNobodyForLongAndIsNamed(t *testing.T) {
 
 func TestControllerChangesAtEachStep(t *testing.T) {
 	for step := int32(stepBacklog); step <= stepUpload; step++ {
-		inBubble(t, func(r *rig) {
+		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
 			r.once(3, step, func() {
 				r.depose(2)
@@ -215,15 +215,15 @@ func TestControllerChangesAtEachStep(t *testing.T) {
 				t.Errorf("step %d: its gate is still closed", step)
 			}
 			if p, _ := r.backUp(); p.Partial || endOf(p, data) != 1 {
-				t.Errorf("step %d: its successor cut %+v", step, p.Cuts)
+				t.Errorf("step %d: its successor cut %+v", step, p.Ranges)
 			}
-			r.wantUploadsGoOn()
+			r.wantUploadsResumed()
 		})
 	}
 }
 
 func TestPointHasOnlyWhatIsBackedUpAndWhole(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		one, restored := [][]metadata.BrokerID{{3}}, uuid.UUID{4}
 		r.apply(metadata.CreateTopic{
 			ID: uuid.UUID{3}, Name: "off", Partitions: one, Configs: map[string]string{"karst.backup": "false"},
@@ -232,13 +232,13 @@ func TestPointHasOnlyWhatIsBackedUpAndWhole(t *testing.T) {
 			Restore: metadata.Restore{ID: "r", Topics: []metadata.RestoredTopic{{Name: "half", ID: restored}}},
 			With:    []metadata.Command{metadata.CreateTopic{ID: restored, Name: "half", Partitions: one}},
 		})
-		if p, _ := r.backUp(); p.Partial || len(p.Cuts) != 2 || p.Defaults["retention.ms"] != "3600000" {
-			t.Errorf("the point has the cuts %+v and a retention of %s", p.Cuts, p.Defaults["retention.ms"])
+		if p, _ := r.backUp(); p.Partial || len(p.Ranges) != 2 || p.Defaults["retention.ms"] != "3600000" {
+			t.Errorf("the point has the cuts %+v and a retention of %s", p.Ranges, p.Defaults["retention.ms"])
 		}
 		whole := *metadata.RestoreOf(r.image())
-		whole.Whole = true
+		whole.WholeCluster = true
 		r.apply(metadata.AlterRestore{Restore: whole})
-		if _, err := r.create(false); !errors.As(err, new(*archive.RefusedError)) {
+		if _, err := r.create(false); !errors.As(err, new(*archive.RejectedError)) {
 			t.Errorf("while the cluster is restored, got %v", err)
 		}
 	}, "log.retention.hours", "1")

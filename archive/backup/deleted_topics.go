@@ -14,7 +14,7 @@ import (
 )
 
 // A deleted topic can be restored from a point with the image from just before its deletion; see
-// archive.PointHead.Deletion. The deletion does not wait for the store, so every broker remembers
+// archive.BackupHeader.Deletion. The deletion does not wait for the store, so every broker remembers
 // that image until the store has the point, and whoever is the controller writes it.
 //
 // It is written before any later point. So garbage collection, which keeps all that follows its
@@ -23,7 +23,7 @@ import (
 
 // recordDeletedTopics sees to the points of deleted topics, until ctx ends.
 func (s *Service) recordDeletedTopics(ctx context.Context) {
-	work := failing.Work{Part: failing.Backups, Name: "the backup of a deleted topic", Grace: failing.Failover}
+	work := failing.Task{Kind: failing.Backups, Name: "the backup of a deleted topic", Grace: failing.FailoverGrace}
 	backoff := tick.Backoff{First: pollInterval, Max: 10 * time.Second}
 	for ctx.Err() == nil {
 		select {
@@ -32,13 +32,13 @@ func (s *Service) recordDeletedTopics(ctx context.Context) {
 			continue
 		}
 		for failures := 0; ; failures++ {
-			err := errors.Join(s.o.Deleted.save(), s.settleDeletions(ctx))
+			err := errors.Join(s.o.Deleted.save(), s.processDeletions(ctx))
 			if len(s.o.Deleted.list()) == 0 {
 				s.o.Failures.Report(work, nil)
 				break
 			}
 			s.o.Failures.Report(work, err)
-			if !tick.Sleep(ctx.Done(), backoff.Pause(failures)) {
+			if !tick.Sleep(ctx.Done(), backoff.Delay(failures)) {
 				break
 			}
 		}
@@ -49,9 +49,9 @@ func (s *Service) recordDeletedTopics(ctx context.Context) {
 	}
 }
 
-// settleDeletions writes the missing points if this broker is the controller, and forgets the
+// processDeletions writes the missing points if this broker is the controller, and forgets the
 // deletions that need none any more.
-func (s *Service) settleDeletions(ctx context.Context) error {
+func (s *Service) processDeletions(ctx context.Context) error {
 	t := s.term.Load()
 	if t == nil {
 		_, err := s.unrecordedDeletions(ctx)
@@ -68,10 +68,10 @@ func (s *Service) settleDeletions(ctx context.Context) error {
 func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, error) {
 	all, im := s.o.Deleted.list(), s.o.Quorum.Image()
 	for i, d := range all {
-		if im.Index() < d.before.Index() || metadata.ArchivesOf(im).Claim() == metadata.ArchivesOf(d.before).Claim() {
-			from := archive.PointsPrefix + archive.FormatName(metadata.ObjectName{Stamp: d.stamp()})
-			later, _, err := s.o.Store.ListAfter(ctx, archive.PointsPrefix, from)
-			if err != nil || !slices.ContainsFunc(later, isPoint) {
+		if im.Index() < d.before.Index() || metadata.ArchivesOf(im).Ownership() == metadata.ArchivesOf(d.before).Ownership() {
+			from := archive.BackupsPrefix + archive.FormatName(metadata.ObjectName{Stamp: d.stamp()})
+			later, _, err := s.o.Store.ListAfter(ctx, archive.BackupsPrefix, from)
+			if err != nil || !slices.ContainsFunc(later, isBackupObject) {
 				return all[i:], err
 			}
 		}
@@ -80,9 +80,9 @@ func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, erro
 	return nil, nil
 }
 
-func isPoint(o objects.Object) bool {
+func isBackupObject(o objects.Object) bool {
 	k, ok := archive.ParseKey(o.Name)
-	return ok && k.Kind == archive.KindPoint
+	return ok && k.Kind == archive.KindBackup
 }
 
 // writeDeletions writes the points of the deleted topics. The caller holds t.writing.
@@ -92,8 +92,8 @@ func (t *term) writeDeletions(ctx context.Context) error {
 		return err
 	}
 	for _, d := range due {
-		head := archive.PointHead{TimeMillis: d.millis, Partial: true, Deletion: true}
-		if err := t.writePoint(ctx, &archive.Point{PointHead: head, Image: d.before}, d.stamp(), false); err != nil {
+		head := archive.BackupHeader{TimeMillis: d.millis, Partial: true, Deletion: true}
+		if err := t.putBackup(ctx, &archive.Backup{BackupHeader: head, Image: d.before}, d.stamp(), false); err != nil {
 			return err
 		}
 		t.o.Deleted.forget(d)

@@ -74,7 +74,7 @@ func OpenDeletedTopics(dir string, wall func() time.Time) (*DeletedTopics, error
 // restore has not finished.
 func (l *DeletedTopics) Observe(index uint64, before *metadata.Image, t *metadata.Topic) {
 	archives := metadata.ArchivesOf(before)
-	if archives.Claim().State != metadata.ClaimHeld || beingRestored(before)[t.ID] {
+	if archives.Ownership().State != metadata.OwnershipHeld || beingRestored(before)[t.ID] {
 		return
 	}
 	for i := range int32(len(t.Partitions)) {

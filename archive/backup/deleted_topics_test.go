@@ -16,9 +16,9 @@ import (
 )
 
 func TestDeletedTopicStaysForTheRetentionWhoeverIsTheController(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		upload := func(end int64) {
-			r.must(errors.Join(r.brokers[3].UploadTo(r.t.Context(), []archive.Target{{PartitionID: data, End: end}})...))
+			r.must(errors.Join(r.brokers[3].UploadTo(r.t.Context(), []archive.UploadTarget{{PartitionID: data, End: end}})...))
 		}
 		upload(100)
 		time.Sleep(time.Minute) // a sweep writes an interim point
@@ -42,7 +42,7 @@ func TestDeletedTopicStaysForTheRetentionWhoeverIsTheController(t *testing.T) {
 		if len(heads) != 1 || !heads[0].Deletion || r.store.Raw(catalog) == nil {
 			r.t.Fatalf("the points are %+v, and the store has %v", heads, r.store.Names())
 		}
-		q := private.DeleteBackupRequest{Point: archive.FormatName(heads[0].Name), DryRun: true}
+		q := private.DeleteBackupRequest{Backup: archive.FormatName(heads[0].Name), DryRun: true}
 		plan, err := r.controller().Delete(r.t.Context(), q)
 		if !slices.ContainsFunc(plan.Lagging, func(n private.Note) bool { return n.Topic == "t" }) {
 			r.t.Errorf("the plan to delete the point is %+v, %v", plan, err)

@@ -52,9 +52,9 @@ func (d *delayedDeletions) release() {
 	}
 }
 
-// Postpone delays a DeleteRecords request if a running backup still needs the records of p. It then
+// DelayDeleteRecords delays a DeleteRecords request if a running backup still needs the records of p. It then
 // returns true, and calls deletion later. If it returns false, the caller deletes at once.
-func (s *Service) Postpone(p *replica.Partition, deletion func()) bool {
+func (s *Service) DelayDeleteRecords(p *replica.Partition, deletion func()) bool {
 	s.leader.mu.Lock()
 	c := s.leader.active
 	s.leader.mu.Unlock()

@@ -11,25 +11,25 @@ import (
 // Proposer appends commands to the metadata log.
 type Proposer func(context.Context, []metadata.Command) []error
 
-// Gate stands between the transaction coordinator and the metadata log.
+// TxnGate stands between the transaction coordinator and the metadata log.
 //
 // While a backup chooses its offsets, the gate is closed and holds back the commands that decide or
 // complete a transaction. Otherwise a backup could have a transaction's commit marker in one
 // partition and lack its records in another. Producers and all other commands go on. The gate opens
 // when the context of HoldTxnEnds ends, and not by a call, so a backup that hangs cannot block
 // transactions. The zero Gate is open.
-type Gate struct {
+type TxnGate struct {
 	mu struct {
 		sync.Mutex
-		opened  chan struct{} // nil while the gate is open; closed when it opens
-		passing int           // proposals that have passed the gate and are not answered yet
-		drained chan struct{} // closed when passing falls to 0; nil while no backup waits for that
+		opened   chan struct{} // nil while the gate is open; closed when it opens
+		inFlight int           // proposals that have passed the gate and are not answered yet
+		drained  chan struct{} // closed when passing falls to 0; nil while no backup waits for that
 	}
 }
 
-// Pass proposes commands to the metadata log. If one of them ends a transaction, it first waits
+// Propose proposes commands to the metadata log. If one of them ends a transaction, it first waits
 // until the gate is open.
-func (g *Gate) Pass(ctx context.Context, cs []metadata.Command, propose Proposer) []error {
+func (g *TxnGate) Propose(ctx context.Context, cs []metadata.Command, propose Proposer) []error {
 	if !slices.ContainsFunc(cs, endsTxn) {
 		return propose(ctx, cs)
 	}
@@ -54,19 +54,19 @@ func endsTxn(c metadata.Command) bool {
 
 // enter counts the caller as passing and returns nil if the gate is open. Otherwise it returns the
 // channel that is closed when the gate opens.
-func (g *Gate) enter() <-chan struct{} {
+func (g *TxnGate) enter() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.opened == nil {
-		g.mu.passing++
+		g.mu.inFlight++
 	}
 	return g.mu.opened
 }
 
-func (g *Gate) leave() {
+func (g *TxnGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.passing--; g.mu.passing == 0 && g.mu.drained != nil {
+	if g.mu.inFlight--; g.mu.inFlight == 0 && g.mu.drained != nil {
 		close(g.mu.drained)
 		g.mu.drained = nil
 	}
@@ -74,11 +74,11 @@ func (g *Gate) leave() {
 
 // HoldTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once
 // all proposals that passed the gate earlier have been answered.
-func (g *Gate) HoldTxnEnds(ctx context.Context) error {
+func (g *TxnGate) HoldTxnEnds(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
 	g.mu.opened = opened
-	if g.mu.passing == 0 {
+	if g.mu.inFlight == 0 {
 		close(drained)
 	} else {
 		g.mu.drained = drained

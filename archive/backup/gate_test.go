@@ -13,10 +13,10 @@ import (
 
 func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g Gate
+		var g TxnGate
 		var proposed atomic.Int32
 		pass := func(ctx context.Context, takes time.Duration, c metadata.Command) error {
-			return g.Pass(ctx, []metadata.Command{c}, func(context.Context, []metadata.Command) []error {
+			return g.Propose(ctx, []metadata.Command{c}, func(context.Context, []metadata.Command) []error {
 				time.Sleep(takes)
 				proposed.Add(1)
 				return []error{nil}
@@ -29,9 +29,9 @@ func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
 				t.Fatalf("%d commands were proposed %s, want %d", proposed.Load(), when, n)
 			}
 		}
-		go func() { _ = pass(t.Context(), holdTime/2, metadata.PrepareTxn{}) }()
+		go func() { _ = pass(t.Context(), maxTxnHold/2, metadata.PrepareTxn{}) }()
 		synctest.Wait()
-		held, cancel := context.WithTimeout(t.Context(), holdTime)
+		held, cancel := context.WithTimeout(t.Context(), maxTxnHold)
 		defer cancel()
 		if err := g.HoldTxnEnds(held); err != nil {
 			t.Fatal(err)
@@ -41,12 +41,12 @@ func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
 			go func() { _ = pass(t.Context(), 0, c) }()
 		}
 		want(2, "during the hold")
-		short, cancel := context.WithTimeout(t.Context(), holdTime/4)
+		short, cancel := context.WithTimeout(t.Context(), maxTxnHold/4)
 		defer cancel()
 		if err := pass(short, 0, metadata.PrepareTxn{}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a request that ended during the hold got %v", err)
 		}
-		time.Sleep(holdTime / 4)
+		time.Sleep(maxTxnHold / 4)
 		want(4, "after the hold's time, without a release")
 	})
 }

@@ -31,14 +31,14 @@ const (
 	lease = 15 * time.Second
 	// uploadWait is how long a leader waits for its uploads in one stepUpload before it answers.
 	uploadWait = time.Second
-	// uploadTime is the longest time for which a leader uploads for one backup.
-	uploadTime = 30 * time.Minute
+	// uploadTimeout is the longest time for which a leader uploads for one backup.
+	uploadTimeout = 30 * time.Minute
 )
 
-var errNoCut = errors.New("the broker abandoned this backup attempt")
+var errNoAttempt = errors.New("the broker abandoned this backup attempt")
 
-// Uploads is the uploader of the partitions that this broker leads.
-type Uploads interface {
+// Uploader is the uploader of the partitions that this broker leads.
+type Uploader interface {
 	// Backlog returns how many bytes of backed-up partitions wait for upload: in total, and in the
 	// partition that has most.
 	Backlog() (total, largest int64)
@@ -46,10 +46,10 @@ type Uploads interface {
 	Pause() (resume func())
 	// UploadTo uploads each partition exactly up to its target offset. It returns an error, or nil,
 	// for each target.
-	UploadTo(context.Context, []archive.Target) []error
-	// Mend uploads lost pieces again from this broker's replica, which need not lead. It returns those
+	UploadTo(context.Context, []archive.UploadTarget) []error
+	// Repair uploads lost pieces again from this broker's replica, which need not lead. It returns those
 	// that it has stored under their own names.
-	Mend(context.Context, archive.Mending) ([]metadata.ObjectName, error)
+	Repair(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error)
 }
 
 // leader does a broker's part of a backup's cut, for the partitions that the broker leads.
@@ -61,14 +61,14 @@ type Uploads interface {
 // the controller polls for its result.
 type leader struct {
 	o      *Options
-	begun  chan *leaderCut
+	begun  chan *leaderAttempt
 	mu     sync.Mutex
-	active *leaderCut // the running attempt at a backup, or the last attempt if none is running
+	active *leaderAttempt // the running attempt at a backup, or the last attempt if none is running
 }
 
-// leaderCut is one broker's state for one attempt at a backup. mu guards the field parts until the
+// leaderAttempt is one broker's state for one attempt at a backup. mu guards the field parts until the
 // channel upload is closed.
-type leaderCut struct {
+type leaderAttempt struct {
 	id     uint64
 	resume func()
 	called chan struct{} // signals a call from the controller, which renews the lease
@@ -77,17 +77,17 @@ type leaderCut struct {
 	// given up.
 	upload, abandoned, done chan struct{}
 	startUpload, abandon    func()
-	cutSchemas              sync.Once
+	chooseSchemaOffsets     sync.Once
 	reports                 []*wire.PbCutReport
 
 	mu    sync.Mutex
-	parts []cutPartition
+	parts []attemptPartition
 
 	deletions delayedDeletions
 }
 
-type cutPartition struct {
-	archive.Report
+type attemptPartition struct {
+	archive.UploadReport
 	partition *replica.Partition
 	step      int32 // the step in which this partition's offset is chosen
 	purgeable bool
@@ -98,16 +98,16 @@ func (l *leader) run(ctx context.Context) {
 	for {
 		select {
 		case c := <-l.begun:
-			l.runCut(ctx, c)
+			l.runAttempt(ctx, c)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// runCut waits until the controller asks for the backup's upload, and then uploads. It stops early
+// runAttempt waits until the controller asks for the backup's upload, and then uploads. It stops early
 // if the attempt is abandoned or its lease expires. At the end it resumes the periodic uploads.
-func (l *leader) runCut(ctx context.Context, c *leaderCut) {
+func (l *leader) runAttempt(ctx context.Context, c *leaderAttempt) {
 	defer close(c.done)
 	defer c.resume()
 	var watching sync.WaitGroup
@@ -133,7 +133,7 @@ func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	})
 	select {
 	case <-c.upload:
-		c.reports = l.uploadToCut(ctx, c)
+		c.reports = l.uploadToEndOffsets(ctx, c)
 	case <-ctx.Done():
 	}
 }
@@ -142,7 +142,7 @@ func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 // upload, but answers that the upload is not finished.
 func (l *leader) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	a := &wire.PbCutAnswer{}
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := l.o.Set.WaitApplied(ctx, q.GetIndex())
 	if err == nil {
@@ -161,26 +161,26 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	case stepBacklog:
 		return nil
 	case stepBegin:
-		return l.beginCut(ctx, q.GetCut())
+		return l.beginAttempt(ctx, q.GetCut())
 	}
 	l.mu.Lock()
 	c := l.active
 	l.mu.Unlock()
 	if c == nil || c.id != q.GetCut() {
-		return errNoCut
+		return errNoAttempt
 	}
 	tick.Wake(c.called)
 	switch q.GetStep() {
 	case stepInternal, stepOthers:
 		c.chooseOffsets(l.o.Quorum.Image, q.GetStep())
 	case stepUpload:
-		c.cutSchemas.Do(func() { c.chooseOffsets(l.o.Quorum.Image, stepUpload) })
+		c.chooseSchemaOffsets.Do(func() { c.chooseOffsets(l.o.Quorum.Image, stepUpload) })
 		c.startUpload()
 		select {
 		case <-c.done:
 			a.Uploaded, a.Reports = true, c.reports
 			if c.reports == nil {
-				return errNoCut
+				return errNoAttempt
 			}
 		case <-time.After(uploadWait):
 		case <-ctx.Done():
@@ -192,10 +192,10 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	return nil
 }
 
-// beginCut starts an attempt at a backup on this broker. It abandons the previous attempt, whose
+// beginAttempt starts an attempt at a backup on this broker. It abandons the previous attempt, whose
 // controller may be gone.
-func (l *leader) beginCut(ctx context.Context, id uint64) error {
-	c := &leaderCut{
+func (l *leader) beginAttempt(ctx context.Context, id uint64) error {
+	c := &leaderAttempt{
 		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
 		upload: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{}),
 	}
@@ -219,7 +219,7 @@ func (l *leader) beginCut(ctx context.Context, id uint64) error {
 }
 
 // ledPartitions returns the backed-up partitions that this broker leads.
-func (l *leader) ledPartitions() (parts []cutPartition) {
+func (l *leader) ledPartitions() (parts []attemptPartition) {
 	im := l.o.Set.Image()
 	skip := beingRestored(im)
 	for t := range im.Topics() {
@@ -228,7 +228,7 @@ func (l *leader) ledPartitions() (parts []cutPartition) {
 				continue
 			}
 			if p, err := l.o.Set.ByID(t.ID, int32(i)); err == nil && p.Settings().Topic.Archive.Backup {
-				part := cutPartition{partition: p, step: cutStepOf(p), purgeable: purgeable(p)}
+				part := attemptPartition{partition: p, step: offsetStepOf(p), purgeable: purgeable(p)}
 				part.Topic, part.Partition, part.Epoch = t.ID, int32(i), t.Partitions[i].LeaderEpoch
 				part.Failure = "timed out before the partition's leader was asked for the backup's end offset"
 				parts = append(parts, part)
@@ -238,10 +238,10 @@ func (l *leader) ledPartitions() (parts []cutPartition) {
 	return parts
 }
 
-// cutStepOf returns the step in which a partition's offset is chosen. The schema registry's topic
+// offsetStepOf returns the step in which a partition's offset is chosen. The schema registry's topic
 // comes last, so that the backup has the schema of every record in it. No transaction writes to
 // that topic, so transactions need not be held back for it.
-func cutStepOf(p *replica.Partition) int32 {
+func offsetStepOf(p *replica.Partition) int32 {
 	switch {
 	case metadata.IsInternal(p.Topic()):
 		return stepInternal
@@ -254,14 +254,14 @@ func cutStepOf(p *replica.Partition) int32 {
 // chooseOffsets chooses the backup's offset in each partition that belongs to step. An idle log is
 // loaded only if the metadata keeps a transaction's outcome for its partition, because the
 // transaction's marker must then be checked.
-func (c *leaderCut) chooseOffsets(image func() *metadata.Image, step int32) {
-	kept := map[metadata.PartitionID][]txn.Log{}
-	for k := range metadata.LedgerOf(image()).All() {
+func (c *leaderAttempt) chooseOffsets(image func() *metadata.Image, step int32) {
+	outcomes := map[metadata.PartitionID][]txn.ProducerView{}
+	for k := range metadata.UnsyncedTxnsOf(image()).All() {
 		for _, p := range k.Partitions {
 			for i, d := range p.Decisions {
 				id := metadata.PartitionID(p.At)
 				if i == 0 || d.ProducerID != p.Decisions[i-1].ProducerID {
-					kept[id] = append(kept[id], txn.Log{ID: k.ID, At: p.At, ProducerID: d.ProducerID})
+					outcomes[id] = append(outcomes[id], txn.ProducerView{ID: k.ID, At: p.At, ProducerID: d.ProducerID})
 				}
 			}
 		}
@@ -271,48 +271,48 @@ func (c *leaderCut) chooseOffsets(image func() *metadata.Image, step int32) {
 	for i := range c.parts {
 		if p := &c.parts[i]; p.step == step {
 			p.Failure = ""
-			if err := p.chooseOffset(image, kept[p.PartitionID]); err != nil {
+			if err := p.chooseOffset(image, outcomes[p.PartitionID]); err != nil {
 				p.Failure = err.Error()
 			}
 		}
 	}
 }
 
-func (p *cutPartition) chooseOffset(image func() *metadata.Image, kept []txn.Log) (err error) {
-	for _, l := range kept {
+func (p *attemptPartition) chooseOffset(image func() *metadata.Image, outcomes []txn.ProducerView) (err error) {
+	for _, l := range outcomes {
 		if l.Guard, err = p.partition.TxnGuard(l.ProducerID); err != nil {
 			return err
 		}
 		l.Image = image()
-		if _, lost := l.Lost(); lost {
+		if _, lost := l.LostMarker(); lost {
 			return errors.New("a transaction's commit or abort marker was lost and has not been rewritten yet")
 		}
 	}
 	e, err := p.partition.ConfirmedEnds(p.Epoch)
-	at := archive.Position{HighWatermark: e.HighWatermark, End: e.End, Behind: e.Behind != nil, Kept: len(kept) > 0}
-	p.Start, p.End = e.Start, at.CutAt()
+	at := archive.LogPosition{HighWatermark: e.HighWatermark, End: e.End, HighWatermarkMayLag: e.HighWatermarkErr != nil, HasTxnOutcome: len(outcomes) > 0}
+	p.Start, p.End = e.Start, at.BackupEnd()
 	return err
 }
 
-// uploadToCut uploads the partitions up to their chosen offsets. It returns a report for each
+// uploadToEndOffsets uploads the partitions up to their chosen offsets. It returns a report for each
 // partition, or nil if the attempt at a backup was given up.
-func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutReport {
+func (l *leader) uploadToEndOffsets(ctx context.Context, c *leaderAttempt) []*wire.PbCutReport {
 	c.mu.Lock()
 	parts := c.parts
 	c.parts = nil // so that a step that arrives late cannot change the offsets
 	c.mu.Unlock()
-	var targets []archive.Target
-	var of []*cutPartition
+	var targets []archive.UploadTarget
+	var of []*attemptPartition
 	for _, first := range []bool{true, false} {
 		// Partitions that lose records only through DeleteRecords are uploaded first, because those
 		// requests are delayed only briefly.
 		for i := range parts {
 			if parts[i].Failure == "" && parts[i].purgeable == first {
-				targets, of = append(targets, parts[i].Target), append(of, &parts[i])
+				targets, of = append(targets, parts[i].UploadTarget), append(of, &parts[i])
 			}
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, uploadTime)
+	limited, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
 	errs := l.o.Uploads.UploadTo(limited, targets)
 	if ctx.Err() != nil {
@@ -329,13 +329,13 @@ func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutRep
 	}
 	reports := make([]*wire.PbCutReport, len(parts))
 	for i := range parts {
-		reports[i] = reportToProto(&parts[i].Report)
+		reports[i] = reportToProto(&parts[i].UploadReport)
 	}
 	return reports
 }
 
 // lostToDeleteRecords reports whether DeleteRecords has removed records of the backup before they
 // were uploaded.
-func (p *cutPartition) lostToDeleteRecords() bool {
+func (p *attemptPartition) lostToDeleteRecords() bool {
 	return p.purgeable && p.Start < p.End && p.Pointer.Start > p.Start
 }

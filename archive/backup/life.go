@@ -11,29 +11,29 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// giveSignsOfLife shows other clusters that the store's owner runs, until ctx ends; see
+// runHeartbeats shows other clusters that the store's owner runs, until ctx ends; see
 // points.WatchOwner. It passes no Raft barrier, because a deposed controller is alive too.
-func (t *term) giveSignsOfLife(ctx context.Context) {
-	backoff := tick.Backoff{First: pollInterval, Max: points.SignInterval}
+func (t *term) runHeartbeats(ctx context.Context) {
+	backoff := tick.Backoff{First: pollInterval, Max: points.HeartbeatInterval}
 	for failures := 0; ctx.Err() == nil; {
 		var err error
-		pause := pollInterval
-		if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Claim().State == metadata.ClaimHeld {
-			pause = points.SignInterval
+		delay := pollInterval
+		if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Ownership().State == metadata.OwnershipHeld {
+			delay = points.HeartbeatInterval
 			if stored.CheckOwner(ctx, t.o.Store, im) == nil { // the uploads report this error
-				err = t.giveSign(ctx, archive.OwnerOf(im))
+				err = t.writeHeartbeat(ctx, archive.OwnerOf(im))
 			}
 		}
-		t.o.Failures.Report(failing.Work{Part: failing.Signs, Owner: t, Grace: failing.Failover}, err)
+		t.o.Failures.Report(failing.Task{Kind: failing.StoreHeartbeat, Owner: t, Grace: failing.FailoverGrace}, err)
 		if err == nil {
 			failures = 0
 		} else {
-			pause, failures = backoff.Pause(failures), failures+1
+			delay, failures = backoff.Delay(failures), failures+1
 		}
-		tick.Sleep(ctx.Done(), pause)
+		tick.Sleep(ctx.Done(), delay)
 	}
 }
 
-func (t *term) giveSign(ctx context.Context, owner archive.Owner) error {
-	return points.GiveSign(ctx, t.o.Store, archive.Sign{Owner: owner, TimeMillis: t.o.Wall().UnixMilli()})
+func (t *term) writeHeartbeat(ctx context.Context, owner archive.Owner) error {
+	return points.WriteHeartbeat(ctx, t.o.Store, archive.Heartbeat{Owner: owner, TimeMillis: t.o.Wall().UnixMilli()})
 }

@@ -18,11 +18,11 @@ import (
 
 // This file carries the audit's messages between brokers: any broker reports lost objects to the
 // controller, and the controller asks replicas to upload them again. They travel as further steps
-// of wire.CutStep.
+// of wire.BackupStep.
 const (
-	stepSuspect = 7 // to the controller: these objects seem to be lost
-	stepMend    = 8 // uploads pieces under their own names; repeated until that is done
-	stepReplace = 9 // uploads new pieces in their place; likewise
+	stepReportLost = 7 // to the controller: these objects seem to be lost
+	stepRepair     = 8 // uploads pieces under their own names; repeated until that is done
+	stepReplace    = 9 // uploads new pieces in their place; likewise
 )
 
 const (
@@ -31,8 +31,8 @@ const (
 	reportEvery = 12
 	// maxReports bounds the objects that a broker reports in that time.
 	maxReports = 1000
-	// piecesPerMending bounds the size of a message.
-	piecesPerMending = 2000
+	// objectsPerRepairRequest bounds the size of a message.
+	objectsPerRepairRequest = 2000
 )
 
 var errNoController = errors.New("there is no controller")
@@ -48,9 +48,9 @@ type reporter struct {
 	}
 }
 
-// Suspect reports an object of the cluster's archive that seems to be missing or damaged. The zero
+// ReportLost reports an object of the cluster's archive that seems to be missing or damaged. The zero
 // key stands for the owner object. Suspect does not block.
-func (s *Service) Suspect(k archive.Key) {
+func (s *Service) ReportLost(k archive.Key) {
 	r := &s.reporter
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *Service) Suspect(k archive.Key) {
 	}
 }
 
-// runReports sends the reports of Suspect until ctx ends.
+// runReports sends the reports of ReportLost until ctx ends.
 func (s *Service) runReports(ctx context.Context) {
 	for r := &s.reporter; ; {
 		select {
@@ -72,7 +72,7 @@ func (s *Service) runReports(ctx context.Context) {
 			return
 		}
 		r.mu.Lock()
-		q := &wire.PbCutStep{Step: stepSuspect}
+		q := &wire.PbCutStep{Step: stepReportLost}
 		for _, k := range r.mu.waiting {
 			if k != (archive.Key{}) {
 				q.Objects = append(q.Objects, k.String())
@@ -96,7 +96,7 @@ func (s *Service) report(ctx context.Context, q *wire.PbCutStep) error {
 // serveStep answers a step that another broker, or this one, has sent.
 func (s *Service) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	switch q.GetStep() {
-	case stepSuspect:
+	case stepReportLost:
 		t, err := s.controllerTerm()
 		if err != nil {
 			return &wire.PbCutAnswer{Failure: err.Error()}
@@ -105,10 +105,10 @@ func (s *Service) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutA
 		if name, ok := archive.ParseName(q.GetBackup()); ok {
 			backup = name
 		}
-		t.auditor.Suspect(backup, parseKeys(q.GetObjects()))
+		t.checker.ReportLost(backup, parseKeys(q.GetObjects()))
 		return &wire.PbCutAnswer{}
-	case stepMend, stepReplace:
-		return s.mender.serve(ctx, q)
+	case stepRepair, stepReplace:
+		return s.repairer.serve(ctx, q)
 	}
 	return s.leader.serveStep(ctx, q)
 }
@@ -129,20 +129,20 @@ func namesOf(keys []archive.Key) (names []metadata.ObjectName) {
 	return names
 }
 
-func pieceKeys(id metadata.PartitionID, names []metadata.ObjectName) (keys []string) {
+func dataObjectKeys(id metadata.PartitionID, names []metadata.ObjectName) (keys []string) {
 	for _, name := range names {
-		keys = append(keys, archive.PieceKey(id, name))
+		keys = append(keys, archive.DataObjectKey(id, name))
 	}
 	return keys
 }
 
-// mend has a broker upload lost pieces again, and waits until it has.
-func (t *term) mend(ctx context.Context, to metadata.BrokerID, m archive.Mending,
-) (mended []metadata.ObjectName, _ error) {
-	for pieces := range slices.Chunk(m.Pieces, piecesPerMending) {
+// requestRepair has a broker upload lost pieces again, and waits until it has.
+func (t *term) requestRepair(ctx context.Context, to metadata.BrokerID, m archive.RepairRequest,
+) (repaired []metadata.ObjectName, _ error) {
+	for dataObjects := range slices.Chunk(m.DataObjects, objectsPerRepairRequest) {
 		q := &wire.PbCutStep{
-			Step: stepMend, Cut: rand.Uint64(), Index: t.o.Quorum.Image().Index(),
-			Objects: append([]string{m.Catalog.String()}, pieceKeys(m.Catalog.Partition, pieces)...),
+			Step: stepRepair, Cut: rand.Uint64(), Index: t.o.Quorum.Image().Index(),
+			Objects: append([]string{m.Catalog.String()}, dataObjectKeys(m.Catalog.Partition, dataObjects)...),
 		}
 		if m.Replace {
 			q.Step = stepReplace
@@ -150,34 +150,34 @@ func (t *term) mend(ctx context.Context, to metadata.BrokerID, m archive.Mending
 		for done := false; !done; {
 			a, err := t.sendStep(ctx, to, q)
 			if err != nil {
-				return mended, err
+				return repaired, err
 			}
-			done, mended = a.GetUploaded(), append(mended, namesOf(parseKeys(a.GetMended()))...)
+			done, repaired = a.GetUploaded(), append(repaired, namesOf(parseKeys(a.GetMended()))...)
 		}
 	}
-	return mended, nil
+	return repaired, nil
 }
 
-// mender runs a broker's uploads of lost pieces. They can take long, so they run in the background,
+// repairer runs a broker's uploads of lost pieces. They can take long, so they run in the background,
 // and the controller polls for their results.
-type mender struct {
+type repairer struct {
 	o     *Options
 	tasks *tasks.Group
 	mu    sync.Mutex
-	jobs  map[uint64]*mendJob // by the number that the controller has chosen
+	jobs  map[uint64]*repairJob // by the number that the controller has chosen
 }
 
-type mendJob struct {
-	done   chan struct{}
-	answer *wire.PbCutAnswer // valid once done is closed
-	asked  time.Time
+type repairJob struct {
+	done       chan struct{}
+	resp       *wire.PbCutAnswer // valid once done is closed
+	lastPolled time.Time
 }
 
-func (m *mender) serve(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
+func (m *repairer) serve(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	j := m.findOrStart(q)
 	select {
 	case <-j.done:
-		return j.answer
+		return j.resp
 	case <-time.After(uploadWait):
 		return &wire.PbCutAnswer{}
 	case <-ctx.Done():
@@ -185,38 +185,38 @@ func (m *mender) serve(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer
 	}
 }
 
-func (m *mender) findOrStart(q *wire.PbCutStep) *mendJob {
+func (m *repairer) findOrStart(q *wire.PbCutStep) *repairJob {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.jobs, func(_ uint64, j *mendJob) bool { return time.Since(j.asked) > lease })
+	maps.DeleteFunc(m.jobs, func(_ uint64, j *repairJob) bool { return time.Since(j.lastPolled) > lease })
 	j := m.jobs[q.GetCut()]
 	if j == nil {
-		j = &mendJob{done: make(chan struct{}), answer: &wire.PbCutAnswer{Failure: "the broker is stopping"}}
+		j = &repairJob{done: make(chan struct{}), resp: &wire.PbCutAnswer{Failure: "the broker is stopping"}}
 		m.jobs[q.GetCut()] = j
 		if !m.tasks.Go(func(ctx context.Context) {
 			defer close(j.done)
-			j.answer = m.run(ctx, q)
+			j.resp = m.run(ctx, q)
 		}) {
 			close(j.done)
 		}
 	}
-	j.asked = time.Now()
+	j.lastPolled = time.Now()
 	return j
 }
 
-func (m *mender) run(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
+func (m *repairer) run(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	keys := parseKeys(q.GetObjects())
 	if len(keys) == 0 {
 		return &wire.PbCutAnswer{Failure: "the request does not specify a catalog"}
 	}
-	var mended []metadata.ObjectName
+	var repaired []metadata.ObjectName
 	err := m.o.Set.WaitApplied(ctx, q.GetIndex())
 	if err == nil {
-		mending := archive.Mending{Catalog: keys[0], Pieces: namesOf(keys[1:]), Replace: q.GetStep() == stepReplace}
-		mended, err = m.o.Uploads.Mend(ctx, mending)
+		request := archive.RepairRequest{Catalog: keys[0], DataObjects: namesOf(keys[1:]), Replace: q.GetStep() == stepReplace}
+		repaired, err = m.o.Uploads.Repair(ctx, request)
 	}
 	if err != nil {
 		return &wire.PbCutAnswer{Failure: err.Error()}
 	}
-	return &wire.PbCutAnswer{Uploaded: true, Mended: pieceKeys(keys[0].Partition, mended)}
+	return &wire.PbCutAnswer{Uploaded: true, Mended: dataObjectKeys(keys[0].Partition, repaired)}
 }

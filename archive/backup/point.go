@@ -19,17 +19,17 @@ import (
 
 const (
 	// attempts is how often a complete and consistent backup is tried before a partial backup is
-	// accepted. The pauses between the attempts begin at firstPause and grow fourfold, so that
+	// accepted. The pauses between the attempts begin at firstAttemptBackoff and grow fourfold, so that
 	// together they outlast the election of new leaders.
-	attempts   = 4
-	firstPause = 250 * time.Millisecond
+	attempts            = 4
+	firstAttemptBackoff = 250 * time.Millisecond
 	// backlogTimeout is how long a backup waits for a large backlog of uploads that does not
 	// shrink.
 	backlogTimeout = time.Minute
-	// minInterimTime is the least retention of an interim point, the partial backup that garbage
+	// minInterimRetention is the least retention of an interim point, the partial backup that garbage
 	// collection writes if there is no recent backup. The interim point must outlast that garbage
 	// collection, however short the retention of backups is.
-	minInterimTime = time.Hour
+	minInterimRetention = time.Hour
 )
 
 // createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
@@ -39,38 +39,38 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth audit.Depth, a
 		return err
 	}
 	im, err := t.imageIfOwner(ctx)
-	if stored.Gone(err) || errors.As(err, new(*archive.RefusedError)) {
-		t.awaitAudit(ctx, audit.Known) // writes a lost owner object again
+	if stored.IsMissingOrCorrupt(err) || errors.As(err, new(*archive.RejectedError)) {
+		t.awaitCheck(ctx, audit.DepthSuspects) // writes a lost owner object again
 		im, err = t.imageIfOwner(ctx)
 	}
 	switch {
 	case err != nil:
 		return err
 	case restoringCluster(im):
-		return archive.Refusedf("the cluster is being restored")
+		return archive.Rejectedf("the cluster is being restored")
 	case !t.enabled(im):
-		return archive.Refusedf("no topics are enabled for backup; set karst.backup=true on the brokers or on a topic")
+		return archive.Rejectedf("no topics are enabled for backup; set karst.backup=true on the brokers or on a topic")
 	}
-	if depth > audit.Known || !t.auditor.Settled(im) {
+	if depth > audit.DepthSuspects || !t.checker.IsClean(im) {
 		t.setProgress("checking for missing objects", -1)
-		t.awaitAudit(ctx, depth)
+		t.awaitCheck(ctx, depth)
 	}
 	if err := t.awaitBacklog(ctx); err != nil {
 		return err
 	}
-	backoff := tick.Backoff{First: firstPause, Factor: 4}
+	backoff := tick.Backoff{First: firstAttemptBackoff, Factor: 4}
 	for n := 1; ; n++ {
 		if err := t.attemptBackup(ctx, keep, n == attempts, a); err != nil {
 			return err
-		} else if a.Point != nil {
+		} else if a.Backup != nil {
 			break
 		}
-		if !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
+		if !tick.Sleep(ctx.Done(), backoff.Delay(n-1)) {
 			return ctx.Err()
 		}
 	}
-	if !a.Point.Partial && t.status().SampledMs == 0 { // the first backup does not wait an hour for its sample
-		t.awaitAudit(ctx, audit.Listed)
+	if !a.Backup.Partial && t.status().SampledMs == 0 { // the first backup does not wait an hour for its sample
+		t.awaitCheck(ctx, audit.DepthListing)
 	}
 	return nil
 }
@@ -95,17 +95,17 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	least, since := int64(math.MaxInt64), time.Now()
 	for {
 		im := t.o.Quorum.Image()
-		c := newCut(t, im)
+		c := newAttempt(t, im)
 		c.runStep(ctx, stepBacklog, 0)
 		total, largest := c.uploadBacklog()
 		if total < least {
 			least, since = total, time.Now()
 		}
 		t.setProgress("uploading pending records", total)
-		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogTimeout {
+		if largest <= t.settings(im).DataObjectBytes || time.Since(since) > backlogTimeout {
 			return nil
 		}
-		if !tick.Sleep(ctx.Done(), firstPause) {
+		if !tick.Sleep(ctx.Done(), firstAttemptBackoff) {
 			return ctx.Err()
 		}
 	}
@@ -122,32 +122,32 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.Cr
 	if err != nil {
 		return err
 	}
-	c := newCut(t, im)
+	c := newAttempt(t, im)
 	defer c.abandon(ctx)
-	point, notes, err := c.takeBackup(ctx, im)
+	backup, notes, err := c.takeBackup(ctx, im)
 	if err != nil {
 		return err
 	}
-	if point.Partial && !last {
+	if backup.Partial && !last {
 		t.o.Logger.Debug("the backup would be partial, so it is tried again", "reason", notes[0].Text)
 		t.setProgress("retrying, because the backup would be partial", -1)
 		return nil
 	}
-	notes = append(t.auditor.Lacks(point), notes...)
-	point.Partial = len(notes) > 0
-	if err := t.writeBackup(ctx, point, keep); err != nil {
+	notes = append(t.checker.IncompleteReasons(backup), notes...)
+	backup.Partial = len(notes) > 0
+	if err := t.writeBackup(ctx, backup, keep); err != nil {
 		return err
 	}
-	if !point.Partial {
-		t.auditor.Wrote(point.PointHead)
+	if !backup.Partial {
+		t.checker.RecordBackup(backup.BackupHeader)
 	}
 	t.recordFailure(notes)
-	a.Point = new(points.Describe(point.PointHead))
-	if point.Partial {
-		a.Point.Lagging = notes
+	a.Backup = new(points.Describe(backup.BackupHeader))
+	if backup.Partial {
+		a.Backup.Lagging = notes
 	}
-	if t.exposesPasswords(point.Image) {
-		a.Notes = append(a.Notes, private.Note{Text: unsealedWarning})
+	if t.exposesPasswords(backup.Image) {
+		a.Notes = append(a.Notes, private.Note{Text: unencryptedWarning})
 	}
 	return nil
 }
@@ -161,32 +161,32 @@ func (t *term) writeInterim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	head := archive.PointHead{TimeMillis: t.o.Wall().UnixMilli(), Partial: true, Interim: true}
-	return t.writeBackup(ctx, &archive.Point{PointHead: head, Image: im}, false)
+	head := archive.BackupHeader{TimeMillis: t.o.Wall().UnixMilli(), Partial: true, Interim: true}
+	return t.writeBackup(ctx, &archive.Backup{BackupHeader: head, Image: im}, false)
 }
 
 // writeBackup puts a backup into the object store, after the points of the topics that were deleted
 // before it. The caller holds t.writing.
-func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) error {
+func (t *term) writeBackup(ctx context.Context, p *archive.Backup, keep bool) error {
 	if err := t.writeDeletions(ctx); err != nil {
 		return err
 	}
-	return t.writePoint(ctx, p, metadata.StampOf(p.Image), keep)
+	return t.putBackup(ctx, p, metadata.StampOf(p.Image), keep)
 }
 
-// writePoint gives a point its name and expiry, and puts it into the object store.
-func (t *term) writePoint(ctx context.Context, p *archive.Point, stamp metadata.Stamp, keep bool) error {
+// putBackup gives a point its name and expiry, and puts it into the object store.
+func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.Stamp, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
-	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
-		return archive.Refusedf("the ownership of the object store changed during the backup")
+	} else if metadata.ArchivesOf(im).Ownership() != metadata.ArchivesOf(p.Image).Ownership() {
+		return archive.Rejectedf("the ownership of the object store changed during the backup")
 	}
-	p.Name = archive.NewPointName(p.Image, p.TimeMillis, rand.Uint64())
+	p.Name = archive.NewBackupName(p.Image, p.TimeMillis, rand.Uint64())
 	p.Name.Stamp, p.Cluster, p.Defaults = stamp, im.ClusterID(), t.topicDefaults(p.Image)
 	retention := t.settings(im).BackupRetention
 	if p.Interim {
-		retention = max(retention, minInterimTime)
+		retention = max(retention, minInterimRetention)
 	}
 	if !keep {
 		p.ExpiresMillis = t.o.Wall().UnixMilli() + retention.Milliseconds()
@@ -195,16 +195,16 @@ func (t *term) writePoint(ctx context.Context, p *archive.Point, stamp metadata.
 	if err != nil {
 		return err
 	}
-	if err := t.o.Store.Put(ctx, archive.PointKey(p.Name), objects.Bytes(object)); err != nil {
-		t.sweeper.Doubt(p)
+	if err := t.o.Store.Put(ctx, archive.BackupKey(p.Name), objects.Bytes(object)); err != nil {
+		t.collector.RecordUnconfirmed(p)
 		return err
 	}
-	t.sweeper.Know(p.Name)
+	t.collector.RecordBackup(p.Name)
 	t.mu.Lock()
-	t.recordPointLocked(p.PointHead)
+	t.recordBackupLocked(p.BackupHeader)
 	t.mu.Unlock()
 	if t.exposesPasswords(im) && !t.warned.Swap(true) {
-		t.o.Logger.Warn(unsealedWarning)
+		t.o.Logger.Warn(unencryptedWarning)
 	}
 	if !p.Interim {
 		t.o.Logger.Info("wrote a backup", "backup", archive.FormatName(p.Name), "partial", p.Partial)

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 )
 
-func reportToProto(r *archive.Report) *wire.PbCutReport {
+func reportToProto(r *archive.UploadReport) *wire.PbCutReport {
 	p := &r.Pointer
 	return &wire.PbCutReport{
 		Topic: r.Topic[:], Partition: r.Partition, Epoch: int32(r.Epoch), Start: r.Start, End: r.End, Failure: r.Failure,
@@ -19,12 +19,12 @@ func reportToProto(r *archive.Report) *wire.PbCutReport {
 	}
 }
 
-func reportFromProto(m *wire.PbCutReport) (r archive.Report) {
+func reportFromProto(m *wire.PbCutReport) (r archive.UploadReport) {
 	p := m.GetPointer()
 	copy(r.Topic[:], m.GetTopic())
 	r.Partition, r.Epoch = m.GetPartition(), metadata.LeaderEpoch(m.GetEpoch())
 	r.Start, r.End, r.Failure = m.GetStart(), m.GetEnd(), m.GetFailure()
-	r.Pointer = metadata.Pointer{
+	r.Pointer = metadata.ArchivePointer{
 		Catalog: metadata.ObjectName{
 			Stamp:  metadata.Stamp{Generation: p.GetCatalogGeneration(), Index: p.GetCatalogIndex()},
 			Random: p.GetCatalogRandom(),

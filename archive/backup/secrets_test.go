@@ -16,12 +16,12 @@ func TestNoObjectHoldsASecretSetting(t *testing.T) {
 	const jaas, harmless = "listener.name.a.plain.sasl.jaas.config", "log.retention.ms"
 	one := metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}
 	all := metadata.Resource{Type: metadata.ResourceBroker}
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.apply(metadata.SetConfigs{Resource: one, Set: map[string]string{jaas: "hunter2", "ssl.keystore.key": "hunter2"}})
 		r.apply(metadata.SetConfigs{Resource: all, Set: map[string]string{
 			"plugin.login": "hunter2", "metric.reporters": "https://a:hunter2@b", harmless: "5", metadata.LevelSetting: "3",
 		}})
-		r.apply(metadata.AlterMirror{Name: "m", Head: &metadata.MirrorHead{
+		r.apply(metadata.AlterMirror{Name: "m", Header: &metadata.MirrorHeader{
 			SourceID: "s", Settings: map[string]string{"sasl.oauthbearer.extension.key": "hunter2"},
 		}})
 		r.write(data, false)
@@ -46,11 +46,11 @@ func TestNoObjectHoldsASecretSetting(t *testing.T) {
 		const want = "[" + jaas + " of broker 1 metric.reporters of broker default plugin.login of broker default " +
 			"ssl.keystore.key of broker 1] map[karst.cluster.level:3 log.retention.ms:5] 1"
 		for _, head := range r.backups() {
-			content, err := r.store.Get(r.t.Context(), archive.PointKey(head.Name))
+			content, err := r.store.Get(r.t.Context(), archive.BackupKey(head.Name))
 			r.must(err)
-			p, err := archive.DecodePoint(head.Name, content)
+			p, err := archive.DecodeBackup(head.Name, content)
 			r.must(err)
-			if got := fmt.Sprint(p.SecretsLeftOut(), p.Image.Configs(all), metadata.MirrorsOf(p.Image).Len()); got != want {
+			if got := fmt.Sprint(p.OmittedSecrets(), p.Image.Configs(all), metadata.MirrorsOf(p.Image).Len()); got != want {
 				t.Errorf("got  %s\nwant %s", got, want)
 			}
 		}

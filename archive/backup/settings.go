@@ -54,10 +54,10 @@ func (s *Service) topicDefaults(im *metadata.Image) map[string]string {
 	return values
 }
 
-const unsealedWarning = "backups contain user password hashes and are not encrypted; set karst.store.key"
+const unencryptedWarning = "backups contain user password hashes and are not encrypted; set karst.store.key"
 
 // exposesPasswords reports whether a backup of this metadata would put password hashes into the
 // object store unencrypted.
 func (s *Service) exposesPasswords(im *metadata.Image) bool {
-	return !s.o.Sealed && im.Security().Users.Len() > 0
+	return !s.o.Encrypted && im.Security().Users.Len() > 0
 }

@@ -19,12 +19,12 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-func (r *rig) set(name, value string) {
+func (r *testCluster) set(name, value string) {
 	all := metadata.Resource{Type: metadata.ResourceBroker}
 	r.apply(metadata.SetConfigs{Resource: all, Set: map[string]string{name: value}})
 }
 
-func (r *rig) wantBackups(after time.Duration, want int) {
+func (r *testCluster) wantBackups(after time.Duration, want int) {
 	r.t.Helper()
 	time.Sleep(after)
 	if len(r.backups()) != want {
@@ -33,7 +33,7 @@ func (r *rig) wantBackups(after time.Duration, want int) {
 }
 
 func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.wantBackups(0, 1)
 		for _, id := range []metadata.BrokerID{2, 3, 1} {
 			time.Sleep(15 * time.Second)
@@ -48,7 +48,7 @@ func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
 }
 
 func TestJumpOfTheClockExpiresNoBackup(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.wantBackups(25*time.Second, 3)
 		r.set("karst.backup.interval.ms", "0")
 		r.jump.Store(int64(24 * time.Hour))
@@ -58,7 +58,7 @@ func TestJumpOfTheClockExpiresNoBackup(t *testing.T) {
 }
 
 func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		kept, err := r.create(true)
 		r.must(err)
 		r.wantBackups(time.Minute, 1)
@@ -69,23 +69,23 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		r.set("karst.backup.interval.ms", "0")
 		r.wantBackups(time.Minute, 1+1) // the newest stays
 		s, left := r.controller().Status(), r.backups()
-		if archive.FormatName(left[0].Name) != kept.Point.Name || s.LastGoodMs != left[1].TimeMillis || s.SweepError != "" {
+		if archive.FormatName(left[0].Name) != kept.Backup.Name || s.LastGoodMs != left[1].TimeMillis || s.GCError != "" {
 			t.Errorf("the status is %+v, and the store has %+v", s, left)
 		}
-		_, err = r.controller().Delete(r.t.Context(), private.DeleteBackupRequest{Point: s.LastGood})
+		_, err = r.controller().Delete(r.t.Context(), private.DeleteBackupRequest{Backup: s.LastGood})
 		r.must(err)
 		r.wantBackups(time.Second, 1)
-		if r.controller().Status().LastGood != kept.Point.Name {
+		if r.controller().Status().LastGood != kept.Backup.Name {
 			t.Errorf("after the deletion, the status is %+v", r.controller().Status())
 		}
 	}, "karst.store.sweep.interval.ms", "1000")
 }
 
 func TestBackupsGoOnAfterAnOutage(t *testing.T) {
-	inBubble(t, func(r *rig) {
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Put)
+	inBubble(t, func(r *testCluster) {
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)
 		r.wantBackups(5*time.Minute, 1)
-		s, signs := r.controller().Status(), int(5*time.Minute/points.SignInterval)
+		s, signs := r.controller().Status(), int(5*time.Minute/points.HeartbeatInterval)
 		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objects.Put) > 20+signs {
 			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objects.Put), s)
 		}
@@ -103,7 +103,7 @@ func TestBackupsGoOnAfterAnOutage(t *testing.T) {
 }
 
 func TestRefusedBackupIsAFailureIfBackupsAreOn(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.backUp()
 		r.set("karst.backup", "false")
 		if _, err := r.create(false); err == nil || r.controller().Status().Failed != nil {
@@ -117,103 +117,103 @@ func TestRefusedBackupIsAFailureIfBackupsAreOn(t *testing.T) {
 		}))
 		r.must(r.store.Delete(r.t.Context(), names...))
 		_, err := r.create(false)
-		if s := r.controller().Status(); !errors.As(err, new(*archive.RefusedError)) || len(s.Failed) == 0 {
+		if s := r.controller().Status(); !errors.As(err, new(*archive.RejectedError)) || len(s.Failed) == 0 {
 			t.Errorf("with an emptied object store: %v, and the status is %+v", err, s)
 		}
 	})
 }
 
 func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		q := private.CreateBackupRequest{Ticket: "a"}
 		for _, left := range []int64{3 << 30, 2 << 30, 1 << 30} {
 			r.brokers[3].backlog.Store(left)
-			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point != nil || a.LeftBytes != left {
+			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Backup != nil || a.LeftBytes != left {
 				t.Fatalf("with %d bytes left, got %+v, %v", left, a, err)
 			}
 			r.wantBackups(backlogTimeout*2/3, 0)
 		}
 		r.wantBackups(backlogTimeout, 1)
-		if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point == nil || len(r.backups()) != 1 {
+		if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Backup == nil || len(r.backups()) != 1 {
 			t.Errorf("the ticket got %+v, %v", a, err)
 		}
 	})
 }
 
 func TestNoBackupWithoutATopicOrTheStore(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "no topics are enabled for backup") {
 			t.Errorf("got %v", err)
 		}
 		r.apply(metadata.SetConfigs{
 			Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}, Set: map[string]string{"karst.backup": "TRUE"},
 		})
-		if p, _ := r.backUp(); p.Partial || len(p.Cuts) != 1 {
-			t.Errorf("the cuts are %+v", p.Cuts)
+		if p, _ := r.backUp(); p.Partial || len(p.Ranges) != 1 {
+			t.Errorf("the cuts are %+v", p.Ranges)
 		}
 		r.once(3, stepUpload, func() {
 			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{8}, Generation: 2}.Encode())
 		})
-		if _, err := r.create(false); !errors.As(err, new(*archive.RefusedError)) || len(r.backups()) != 1 {
+		if _, err := r.create(false); !errors.As(err, new(*archive.RejectedError)) || len(r.backups()) != 1 {
 			t.Errorf("after a take-over, got %v and %d backups", err, len(r.backups()))
 		}
 	}, "karst.backup", "false")
 }
 
 func TestPasswordHashesWithoutAKeyAreWarnedOf(t *testing.T) {
-	inBubble(t, func(r *rig) {
-		if _, a := r.backUp(); a.Notes != nil || r.controller().Status().Unsealed {
+	inBubble(t, func(r *testCluster) {
+		if _, a := r.backUp(); a.Notes != nil || r.controller().Status().HashesUnencrypted {
 			t.Errorf("without users, got %v", a.Notes)
 		}
 		c, err := scram.Derive(scram.SHA256, "secret", []byte("0123456789abcdef"), 4096)
 		r.must(err)
-		r.apply(metadata.AlterSecurity{Put: []metadata.Record{metadata.SCRAMCredential{User: "alice", Credential: c}}})
+		r.apply(metadata.AlterSecurity{Put: []metadata.SecurityRecord{metadata.SCRAMCredential{User: "alice", Credential: c}}})
 		_, a := r.backUp()
-		if !strings.Contains(fmt.Sprint(a.Notes), "karst.store.key") || !r.controller().Status().Unsealed {
+		if !strings.Contains(fmt.Sprint(a.Notes), "karst.store.key") || !r.controller().Status().HashesUnencrypted {
 			t.Errorf("with a user, got %v", a.Notes)
 		}
 	})
 }
 
 func TestClaimAfterARecovery(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.write(data, false)
 		r.backUp()
-		r.apply(metadata.ReleaseClaim{})
+		r.apply(metadata.ReleaseStoreOwnership{})
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "kctl store claim") {
 			t.Errorf("without a claim, got %v", err)
 		}
-		claim := func(dry bool) (private.Claimed, error) {
-			return r.controller().Claim(r.t.Context(), private.ClaimRequest{DryRun: dry})
+		claim := func(dry bool) (private.ClaimStoreResponse, error) {
+			return r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{DryRun: dry})
 		}
 		if a, err := claim(true); err != nil || a.Generation != 2 || metadata.StampOf(r.image()).Generation != 1 {
 			t.Errorf("a dry run gave %+v, %v", a, err)
 		}
-		r.store.SetFault(objectstest.Fault{Lose: true}, objects.Put)
+		r.store.SetFault(objectstest.Fault{LoseResponse: true}, objects.Put)
 		if _, err := claim(false); err == nil {
 			t.Error("a claim succeeded without the store")
 		}
 		r.store.SetFaults(nil)
 		for _, already := range []bool{false, true} {
-			if a, err := claim(false); err != nil || a.Already != already || a.Generation != 3 {
+			if a, err := claim(false); err != nil || a.AlreadyOwned != already || a.Generation != 3 {
 				t.Errorf("the claim gave %+v, %v", a, err)
 			}
 		}
 		if p, _ := r.backUp(); p.Partial || p.Name.Generation != 3 || endOf(p, data) != 1 {
-			t.Errorf("the next point is %+v", p.PointHead)
+			t.Errorf("the next point is %+v", p.BackupHeader)
 		}
 	})
 }
 
 func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
-	inBubble(t, func(r *rig) {
-		cancelled := metadata.Restore{Whole: true, Generation: 1, Phase: metadata.RestoreCancelled}
-		r.apply(metadata.AlterRestore{Restore: cancelled, With: []metadata.Command{metadata.ReleaseClaim{}}})
+	inBubble(t, func(r *testCluster) {
+		cancelled := metadata.Restore{WholeCluster: true, Generation: 1, Phase: metadata.RestoreCancelled}
+		r.apply(metadata.AlterRestore{Restore: cancelled, With: []metadata.Command{metadata.ReleaseStoreOwnership{}}})
 		r.store.SetRaw(archive.OwnerKey, nil)
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "an empty prefix on the brokers and claim it") {
 			t.Errorf("without a claim, got %v", err)
 		}
-		_, err := r.controller().Claim(r.t.Context(), private.ClaimRequest{})
+		_, err := r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{})
 		r.must(err)
 		r.backUp()
 	})
@@ -222,31 +222,31 @@ func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
 // The controller has long failed to take ownership of the store, and is backing off, when a
 // take-over changes the ownership.
 func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
-	inBubble(t, func(r *rig) {
-		r.apply(metadata.ReleaseClaim{})
+	inBubble(t, func(r *testCluster) {
+		r.apply(metadata.ReleaseStoreOwnership{})
 		r.wantBackups(10*time.Minute, 1)
-		_, err := r.controller().Claim(r.t.Context(), private.ClaimRequest{})
+		_, err := r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{})
 		r.must(err)
 		r.wantBackups(pollInterval, 2)
 	}, "karst.backup.interval.ms", "60000")
 }
 
 func TestSweepsWorkWithTheShortestRetention(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		r.store.SetFault(objectstest.Fault{Delay: 10 * time.Millisecond})
 		r.backUp()
 		r.backUp()
 		r.wantBackups(time.Minute, 1)
-		if s := r.controller().Status(); s.SweepError != "" || len(r.store.Names()) > 4 {
+		if s := r.controller().Status(); s.GCError != "" || len(r.store.Names()) > 4 {
 			t.Errorf("the status is %+v, and the store has %v", s, r.store.Names())
 		}
 	}, "karst.backup.retention.ms", "1", "karst.store.sweep.interval.ms", "1000")
 }
 
 func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
-	inBubble(t, func(r *rig) {
+	inBubble(t, func(r *testCluster) {
 		time.Sleep(time.Minute)
-		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, points.ErrAlive) {
+		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, points.ErrOwnerAlive) {
 			t.Errorf("the watch of an idle owner gives %v", err)
 		}
 		puts, gets := r.store.Requests(objects.Put), r.store.Requests(objects.Get)
@@ -264,30 +264,30 @@ func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
 }
 
 func TestGoodBackupOutlastsNewerDamagedOnes(t *testing.T) {
-	for _, damaged := range []int{1, 5} { // 5 are more than an audit covers
-		inBubble(t, func(r *rig) {
-			var made []*archive.Point
-			for range 2 + damaged {
+	for _, corrupt := range []int{1, 5} { // 5 are more than an audit covers
+		inBubble(t, func(r *testCluster) {
+			var made []*archive.Backup
+			for range 2 + corrupt {
 				r.write(data, false)
 				p, _ := r.backUp()
 				made = append(made, p)
 			}
 			for _, p := range made[2:] {
-				cut := slices.IndexFunc(p.Cuts, func(c archive.Cut) bool { return c.PartitionID == data })
+				cut := slices.IndexFunc(p.Ranges, func(c archive.BackupRange) bool { return c.PartitionID == data })
 				c, name := archive.Catalog{End: 1}, archive.NewName(p.Image, 1)
-				c.Pieces = []archive.Piece{{Name: archive.NewName(p.Image, 2), End: 1, Bytes: 99, IndexBytes: 99}} // it is lost
+				c.DataObjects = []archive.DataObject{{Name: archive.NewName(p.Image, 2), End: 1, Bytes: 99, IndexBytes: 99}} // it is lost
 				object, pointer, err := c.Encode(data, name)
 				r.must(err)
 				r.store.SetRaw(archive.CatalogKey(data, name), object)
-				p.Cuts[cut].Pointer = pointer
+				p.Ranges[cut].Pointer = pointer
 				object, err = p.Encode()
 				r.must(err)
-				r.store.SetRaw(archive.PointKey(p.Name), object)
+				r.store.SetRaw(archive.BackupKey(p.Name), object)
 			}
 			for _, id := range []metadata.BrokerID{2, 3} {
 				r.wantBackups(time.Minute, 2)
-				if s := r.controller().Status(); s.LastGood != archive.FormatName(made[1].Name) || s.DamagedBackups != 1 {
-					t.Errorf("with %d damaged backups, the status is %+v", damaged, s)
+				if s := r.controller().Status(); s.LastGood != archive.FormatName(made[1].Name) || s.CorruptBackups != 1 {
+					t.Errorf("with %d damaged backups, the status is %+v", corrupt, s)
 				}
 				r.elect(id)
 			}
@@ -303,23 +303,23 @@ func TestClaimAbandonsTheBackupsOfTheOtherCluster(t *testing.T) {
 		other      uuid.UUID
 		originLost bool
 	}{{uuid.UUID{8}, false}, {uuid.UUID{8}, true}, {uuid.UUID{7}, false}} { // 7 is this cluster's id too
-		inBubble(t, func(r *rig) {
+		inBubble(t, func(r *testCluster) {
 			r.write(data, false)
 			p, own := r.backUp()
 			p.Name.Generation, p.Cluster = 2, c.other
 			object, err := p.Encode()
 			r.must(err)
-			r.store.SetRaw(archive.PointKey(p.Name), object)
+			r.store.SetRaw(archive.BackupKey(p.Name), object)
 			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: c.other, Generation: 2}.Encode())
-			_, err = r.controller().Claim(r.t.Context(), private.ClaimRequest{OtherLosesStore: true})
+			_, err = r.controller().Claim(r.t.Context(), private.ClaimStoreRequest{OtherLosesStore: true})
 			r.must(err)
 			if c.originLost {
 				r.store.SetRaw(archive.OriginKey(3), nil)
 			}
 			time.Sleep(time.Minute) // both backups have expired
-			v, err := r.controller().Verify(r.t.Context(), private.VerifyRequest{})
-			if good := r.controller().Status().LastGood; err != nil || v.Point.Name != own.Point.Name || good != v.Point.Name {
-				t.Errorf("%+v: verify takes %q (%v) and the status %q, want %s", c, v.Point.Name, err, good, own.Point.Name)
+			v, err := r.controller().Verify(r.t.Context(), private.VerifyBackupRequest{})
+			if good := r.controller().Status().LastGood; err != nil || v.Backup.Name != own.Backup.Name || good != v.Backup.Name {
+				t.Errorf("%+v: verify takes %q (%v) and the status %q, want %s", c, v.Backup.Name, err, good, own.Backup.Name)
 			}
 			list, err := points.List(r.t.Context(), r.store)
 			r.must(err)

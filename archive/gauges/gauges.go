@@ -12,7 +12,7 @@ import (
 
 // Collector exports the metrics of the status report that the function returns. It describes no
 // metrics in advance, so a broker without an object store builds none of them when it starts.
-type Collector func() private.Archive
+type Collector func() private.ArchiveStatus
 
 // Describe implements prometheus.Collector.
 func (Collector) Describe(chan<- *prometheus.Desc) {}
@@ -23,12 +23,12 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 	if a.Store != "" {
 		g.set("archive_halted",
 			"1 if the broker is not allowed to write to its object store. `kctl doctor` shows the reason.",
-			oneIf(a.Halted != ""))
+			oneIf(a.HaltReason != ""))
 		g.exportTopics(a)
 	}
 	if b := a.Backups; b != nil {
 		g.set("backup_sweep_failing",
-			"1 if the last garbage collection of the object store failed.", oneIf(b.SweepError != ""))
+			"1 if the last garbage collection of the object store failed.", oneIf(b.GCError != ""))
 		g.set("archive_check_failing",
 			"1 if the controller's last check for objects missing from the object store failed.",
 			oneIf(b.CheckError != ""))
@@ -40,7 +40,7 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 			float64(b.LostPartitions))
 		g.set("backup_damaged",
 			"Backups with one or more objects missing from the object store. There is no series until the "+
-				"controller's first check.", float64(b.DamagedBackups))
+				"controller's first check.", float64(b.CorruptBackups))
 	}
 	if b := a.Backups; b != nil && b.Enabled {
 		g.set("backup_last_good_timestamp_seconds",
@@ -72,7 +72,7 @@ func (g gauges) set(name, help string, value float64) {
 // exportTopics exports the metrics of each topic. A broker counts only the partitions that it
 // leads, so the sum over all brokers is right. Every broker knows a topic's archived bytes, so only
 // the controller exports those.
-func (g gauges) exportTopics(a private.Archive) {
+func (g gauges) exportTopics(a private.ArchiveStatus) {
 	byTopic := func(name, help string) func(string, float64) {
 		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)
 		return func(topic string, value float64) {
@@ -97,7 +97,7 @@ func (g gauges) exportTopics(a private.Archive) {
 		if a.Backups != nil {
 			archived(t.Name, float64(t.ArchivedBytes))
 		}
-		if t.Led > 0 {
+		if t.LedPartitions > 0 {
 			local(t.Name, float64(t.LocalBytes))
 			lag(t.Name, float64(t.LagBytes))
 			due(t.Name, seconds(t.LagMs))

@@ -130,7 +130,7 @@ func (a *attempt) open(b Backend, name string, offset, length int64) (download, 
 	r, n, err := b.Open(a.ctx, name, offset, length)
 	if err == nil && n > maxObjectBytes {
 		_ = r.Close()
-		err = fmt.Errorf("%w: it has %d bytes", ErrDamaged, n)
+		err = fmt.Errorf("%w: it has %d bytes", ErrCorrupt, n)
 	}
 	return download{a, r}, n, err
 }

@@ -12,8 +12,8 @@ import (
 // CheckDir is the folder for the test objects that Client.Check writes. Nothing else reads them.
 const CheckDir = "checks/"
 
-// Step is the outcome of one kind of request in Client.Check, the test of an object store.
-type Step struct {
+// CheckStep is the outcome of one kind of request in Client.Check, the test of an object store.
+type CheckStep struct {
 	Op      Op
 	Took    time.Duration
 	Err     error
@@ -27,16 +27,16 @@ const stepTimeout = 4 * time.Second
 // Check tests the store by trying each kind of request once. It does not queue behind the client's
 // other requests. It writes and deletes one object with the given name, so repeated checks leave at
 // most that one object in a store that denies deletions.
-func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
+func (c *Client) Check(ctx context.Context, name string) (steps []CheckStep) {
 	o := c.o
 	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)
 	s, name, content := New(c.backend, o), CheckDir+name+".check", []byte(rand.Text())
-	object, reachable := Object{Name: name, Size: int64(len(content)), Sealed: s.encrypts(name)}, true
+	object, reachable := Object{Name: name, Size: int64(len(content)), Encrypted: s.encrypts(name)}, true
 	run := func(op Op, possible bool, request func() error) bool {
-		step, began := Step{Op: op, Skipped: !possible || !reachable}, time.Now()
+		step, began := CheckStep{Op: op, Skipped: !possible || !reachable}, time.Now()
 		if !step.Skipped {
 			step.Err, step.Took = request(), time.Since(began)
-			reachable = step.Err == nil || errors.Is(step.Err, ErrDenied) || errors.Is(step.Err, errWrongAnswer)
+			reachable = step.Err == nil || errors.Is(step.Err, ErrDenied) || errors.Is(step.Err, errWrongResponse)
 		}
 		steps = append(steps, step)
 		return !step.Skipped && step.Err == nil
@@ -69,11 +69,11 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	return steps
 }
 
-var errWrongAnswer = errors.New("the object store returned an incorrect response")
+var errWrongResponse = errors.New("the object store returned an incorrect response")
 
 func expect(err error, ok bool, otherwise string) error {
 	if err != nil || ok {
 		return err
 	}
-	return fmt.Errorf("%w: %s", errWrongAnswer, otherwise)
+	return fmt.Errorf("%w: %s", errWrongResponse, otherwise)
 }

@@ -79,13 +79,13 @@ func (c *Client) Put(ctx context.Context, name string, body Body) error {
 
 // Get implements Store.
 func (c *Client) Get(ctx context.Context, name string) (content []byte, err error) {
-	err = c.read(ctx, name, func(a *attempt, sealed bool) error {
-		r, size, err := a.open(c.backend, storedName(name, sealed), 0, -1)
+	err = c.read(ctx, name, func(a *attempt, encrypted bool) error {
+		r, size, err := a.open(c.backend, storedName(name, encrypted), 0, -1)
 		if err != nil {
 			return err
 		}
 		defer r.close()
-		if !sealed {
+		if !encrypted {
 			content = make([]byte, size)
 			_, err = io.ReadFull(r, content)
 			return err
@@ -102,23 +102,23 @@ func (c *Client) Get(ctx context.Context, name string) (content []byte, err erro
 // GetRange implements Store.
 func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []byte) error {
 	if offset < 0 {
-		return fmt.Errorf("get %s: %w: offset %d", name, ErrDamaged, offset)
+		return fmt.Errorf("get %s: %w: offset %d", name, ErrCorrupt, offset)
 	}
 	if len(p) == 0 {
 		return nil
 	}
-	return c.read(ctx, name, func(a *attempt, sealed bool) error {
+	return c.read(ctx, name, func(a *attempt, encrypted bool) error {
 		from, length := offset, int64(len(p))
-		if sealed {
+		if encrypted {
 			from, length = encryptedRange(from, length)
 		}
-		r, size, err := a.open(c.backend, storedName(name, sealed), from, length)
+		r, size, err := a.open(c.backend, storedName(name, encrypted), from, length)
 		if err != nil {
 			return err
 		}
 		defer r.close()
 		switch {
-		case sealed:
+		case encrypted:
 			return c.o.Keys.decrypt(name, r, size, contentRange{offset: offset, p: p})
 		case size < length:
 			return errShort(offset + length)
@@ -128,12 +128,12 @@ func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []by
 	})
 }
 
-func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d bytes", ErrDamaged, end) }
+func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d bytes", ErrCorrupt, end) }
 
 // read first tries an object's encrypted name if this client has a key, and its plain name if not.
 // If no such object exists, it tries the other name. So objects from before a key was added stay
 // readable, and a missing key is not mistaken for a missing object.
-func (c *Client) read(ctx context.Context, name string, get func(a *attempt, sealed bool) error) error {
+func (c *Client) read(ctx context.Context, name string, get func(a *attempt, encrypted bool) error) error {
 	return c.do(ctx, Get, name, func(a *attempt) error {
 		err := get(a, c.encrypts(name))
 		if errors.Is(err, ErrNotFound) && isEncryptable(name) {
@@ -167,7 +167,7 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 	return nil
 }
 
-var errName = fmt.Errorf("%w: invalid object name", ErrRefused)
+var errName = fmt.Errorf("%w: invalid object name", ErrRejected)
 
 // isValidName reports whether name is valid for an object. It rejects paths that could escape the
 // store's prefix, the folder markers that some S3 tools create, and hidden files, such as Dir's
@@ -179,7 +179,7 @@ func isValidName(name string) bool {
 func (c *Client) checkRequest(op Op, name string) error {
 	switch {
 	case c.o.ReadOnly && (op == Put || op == Delete):
-		return fmt.Errorf("%s %s: %w: the object store was opened read-only", op, name, ErrRefused)
+		return fmt.Errorf("%s %s: %w: the object store was opened read-only", op, name, ErrRejected)
 	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isValidName(name[:len(name)-1])),
 		op != List && !isValidName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)
@@ -198,14 +198,14 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 			return nil
 		}
 		waits := n > 1 && errors.Is(err, ErrThrottled) && time.Since(began) < c.o.Timeout
-		if n >= c.o.Attempts && !waits || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
+		if n >= c.o.Attempts && !waits || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Delay(n-1)) {
 			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
 		}
 	}
 }
 
 func isPermanent(err error) bool {
-	final := []error{ErrNotFound, ErrDenied, ErrRefused, ErrDamaged, ErrNoKey, ErrWrongKey}
+	final := []error{ErrNotFound, ErrDenied, ErrRejected, ErrCorrupt, ErrNoKey, ErrWrongKey}
 	_, ofBody := errors.AsType[bodyError](err)
 	return ofBody || slices.ContainsFunc(final, func(e error) bool { return errors.Is(err, e) })
 }

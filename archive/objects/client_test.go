@@ -28,7 +28,9 @@ func must(t testing.TB, err error) {
 var hello = objects.Bytes([]byte("hello"))
 
 // An upload whose content fails, even after its last byte, leaves no object.
-func TestMemoryKeepsTheContract(t *testing.T) { objectstest.Contract(t, objectstest.NewMemory(), 1100) }
+func TestMemoryKeepsTheContract(t *testing.T) {
+	objectstest.RunContractTests(t, objectstest.NewMemory(), 1100)
+}
 
 func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
 	for _, c := range []struct {
@@ -38,9 +40,9 @@ func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
 		requests, failures int
 		want               string
 	}{
-		{"away twice", objectstest.Fault{Err: objectstest.ErrAway}, 2, 3, 2, "<nil>"},
-		{"a lost answer", objectstest.Fault{Lose: true}, 1, 2, 1, "<nil>"},
-		{"away", objectstest.Fault{Err: objectstest.ErrAway}, 9, 3, 3, "put a.piece: the store is away"},
+		{"away twice", objectstest.Fault{Err: objectstest.ErrUnavailable}, 2, 3, 2, "<nil>"},
+		{"a lost answer", objectstest.Fault{LoseResponse: true}, 1, 2, 1, "<nil>"},
+		{"away", objectstest.Fault{Err: objectstest.ErrUnavailable}, 9, 3, 3, "put a.piece: the store is away"},
 		{"denied", objectstest.Fault{Err: objects.ErrDenied}, 9, 1, 1, "put a.piece: access denied"},
 		{
 			"hangs",
@@ -145,20 +147,20 @@ func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
 	})
 }
 
-// keeper keeps a body beyond its request, as an HTTP transport may.
-type keeper struct {
+// bodyRetainer keeps a body beyond its request, as an HTTP transport may.
+type bodyRetainer struct {
 	objects.Backend
 	kept *io.Reader
 }
 
-func (k keeper) Put(_ context.Context, _ string, b objects.Body) error {
+func (k bodyRetainer) Put(_ context.Context, _ string, b objects.Body) error {
 	*k.kept = b.Open()
 	return objects.ErrDenied
 }
 
 func TestABodyIsNotReadAfterItsPut(t *testing.T) {
 	var kept io.Reader
-	_ = objects.New(keeper{kept: &kept}, objects.Options{}).Put(t.Context(), "a.piece", hello)
+	_ = objects.New(bodyRetainer{kept: &kept}, objects.Options{}).Put(t.Context(), "a.piece", hello)
 	if n, err := kept.Read(make([]byte, 5)); n != 0 || err == nil {
 		t.Errorf("read %d bytes, %v", n, err)
 	}
@@ -173,7 +175,7 @@ func TestRefusedRequestsReachNoStore(t *testing.T) {
 		errs = append(errs, err, m.Put(ctx, name, hello), m.Delete(ctx, "ok", name))
 	}
 	for i, err := range errs {
-		if !errors.Is(err, objects.ErrRefused) {
+		if !errors.Is(err, objects.ErrRejected) {
 			t.Errorf("request %d: %v", i, err)
 		}
 	}
@@ -189,7 +191,7 @@ func TestCheckNamesTheRequestThatFails(t *testing.T) {
 		"put get=denied list delete":                       {objects.Get: objects.ErrDenied},
 		"put get list=denied delete":                       {objects.List: objects.ErrDenied},
 		"put get list delete=denied":                       {objects.Delete: objects.ErrDenied},
-		"put=away get=skipped list=skipped delete=skipped": {objects.Put: objectstest.ErrAway},
+		"put=away get=skipped list=skipped delete=skipped": {objects.Put: objectstest.ErrUnavailable},
 	} {
 		m := objectstest.NewMemory()
 		m.SetFaults(func(r objectstest.Request) objectstest.Fault { return objectstest.Fault{Err: rule[r.Op]} })

@@ -22,7 +22,7 @@ func (c *Client) DeleteListed(ctx context.Context, listed ...Object) error {
 		if err := c.checkRequest(Delete, o.Name); err != nil {
 			return err
 		}
-		stored = append(stored, storedName(o.Name, o.Sealed))
+		stored = append(stored, storedName(o.Name, o.Encrypted))
 	}
 	size := DeleteBatch
 	if b, ok := c.backend.(SingleDeleter); ok && b.DeletesSingly() {
@@ -43,21 +43,21 @@ func (c *Client) Delete(ctx context.Context, names ...string) error {
 		}
 		forms = append(forms, Object{Name: name})
 		if isEncryptable(name) {
-			forms = append(forms, Object{Name: name, Sealed: true})
+			forms = append(forms, Object{Name: name, Encrypted: true})
 		}
 	}
 	tasks.Each(readSlots/4, len(forms), func(i int) {
-		if c.lacks(ctx, forms[i]) {
+		if c.isMissing(ctx, forms[i]) {
 			forms[i] = Object{}
 		}
 	})
 	return c.DeleteListed(ctx, slices.DeleteFunc(forms, func(o Object) bool { return o == Object{} })...)
 }
 
-// lacks reports whether the store confirms that it has no such object.
-func (c *Client) lacks(ctx context.Context, o Object) bool {
+// isMissing reports whether the store confirms that it has no such object.
+func (c *Client) isMissing(ctx context.Context, o Object) bool {
 	return errors.Is(c.try(ctx, Get, func(a *attempt) error {
-		r, _, err := a.open(c.backend, storedName(o.Name, o.Sealed), 0, 1)
+		r, _, err := a.open(c.backend, storedName(o.Name, o.Encrypted), 0, 1)
 		if err == nil {
 			r.close()
 		}

@@ -45,7 +45,7 @@ const (
 	maxDirCalls = 2 * (readSlots + uploadSlots + listDeleteSlots)
 )
 
-var errVanished = errors.New("the directory used to contain objects, but is now empty or missing; remount it, or " +
+var errRootMissing = errors.New("the directory used to contain objects, but is now empty or missing; remount it, or " +
 	"restart the broker to start with an empty directory")
 
 // NewDir returns the Backend for the directory root. It does no I/O: the first upload creates the
@@ -142,7 +142,7 @@ func (d *Dir) prepareRoot() error {
 	// A root that had objects and is empty now is probably an unmounted mount point. An upload to
 	// it would be hidden once the file system is mounted again.
 	if entries, err := d.fs.ReadDir(d.root); d.used.Load() && len(entries) == 0 {
-		return cmp.Or(ignoreMissing(err), errVanished)
+		return cmp.Or(ignoreMissing(err), errRootMissing)
 	}
 	if err := d.fs.MkdirAll(tmp, 0o750); err != nil {
 		return err

@@ -21,12 +21,12 @@ func onDisk(fsys vfs.FS) *objects.Client {
 }
 
 func TestDirectoryKeepsTheContract(t *testing.T) {
-	objectstest.Contract(t, objects.New(objects.NewDir(filepath.Join(t.TempDir(), "new")), objects.Options{}), 10)
-	objectstest.Contract(t, onDisk(vfs.NewMem(1)), 2500) // three pages
+	objectstest.RunContractTests(t, objects.New(objects.NewDir(filepath.Join(t.TempDir(), "new")), objects.Options{}), 10)
+	objectstest.RunContractTests(t, onDisk(vfs.NewMem(1)), 2500) // three pages
 }
 
 func TestAnUploadSurvivesAPowerCutOrLeavesNothing(t *testing.T) {
-	content := objectstest.Content(1, 600_000)
+	content := objectstest.RandomBytes(1, 600_000)
 	for failAt, done := 1, false; !done; failAt++ {
 		disk := vfs.NewMem(uint64(failAt))
 		faulty, ops := vfs.NewFaulty(disk), 0

@@ -10,4 +10,4 @@ func NewDirOn(fsys vfs.FS, root string) *Dir {
 }
 
 // Sizes that the tests cross.
-const ChunkBytes, SealedChunk, UploadSlots = chunkBytes, sealedChunk, uploadSlots
+const ChunkBytes, EncryptedChunkBytes, UploadSlots = chunkBytes, encryptedChunkBytes, uploadSlots

@@ -29,7 +29,7 @@ func (c *Client) KeyOf(ctx context.Context, name string) (id string, err error) 
 		if _, err := io.ReadFull(r, header[:]); err != nil {
 			return err
 		}
-		if header[0] != sealVersion {
+		if header[0] != encryptionVersion {
 			return errAltered(0)
 		}
 		id = hex.EncodeToString(header[2:6])

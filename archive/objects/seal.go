@@ -33,12 +33,12 @@ import (
 // computed from a listing. A name without an extension, such as that of the owner object, is never
 // encrypted: an object that is overwritten must always be stored under the same name.
 const (
-	sealVersion = 1
-	chunkBytes  = 64 << 10
-	headerBytes = 14
-	sealBytes   = headerBytes + 16
-	sealedChunk = chunkBytes + sealBytes
-	sealedMark  = ".sealed"
+	encryptionVersion   = 1
+	chunkBytes          = 64 << 10
+	headerBytes         = 14
+	chunkOverhead       = headerBytes + 16
+	encryptedChunkBytes = chunkBytes + chunkOverhead
+	encryptedInfix      = ".sealed"
 )
 
 // Keys are the user's encryption keys. New objects are encrypted with the first key, and any of
@@ -100,40 +100,42 @@ func isEncryptable(name string) bool { return path.Ext(name) != "" }
 
 func encryptedName(name string) string {
 	ext := path.Ext(name)
-	return strings.TrimSuffix(name, ext) + sealedMark + ext
+	return strings.TrimSuffix(name, ext) + encryptedInfix + ext
 }
 
-func storedName(name string, sealed bool) string {
-	if sealed {
+func storedName(name string, encrypted bool) string {
+	if encrypted {
 		return encryptedName(name)
 	}
 	return name
 }
 
-func plainName(stored string) (name string, sealed bool) {
+func plainName(stored string) (name string, encrypted bool) {
 	ext := path.Ext(stored)
-	stem, sealed := strings.CutSuffix(strings.TrimSuffix(stored, ext), sealedMark)
-	return stem + ext, sealed
+	stem, encrypted := strings.CutSuffix(strings.TrimSuffix(stored, ext), encryptedInfix)
+	return stem + ext, encrypted
 }
 
 func chunksOf(size, each int64) int64 { return max(1, (size+each-1)/each) }
 
-func plainSize(sealed int64) int64 { return max(0, sealed-chunksOf(sealed, sealedChunk)*sealBytes) }
+func plainSize(encrypted int64) int64 {
+	return max(0, encrypted-chunksOf(encrypted, encryptedChunkBytes)*chunkOverhead)
+}
 
 // encryptedRange returns the byte range of the encrypted chunks that hold a given range of the
 // plain content.
 func encryptedRange(offset, length int64) (from, n int64) {
-	from = offset / chunkBytes * sealedChunk
-	return from, chunksOf(offset+length, chunkBytes)*sealedChunk - from
+	from = offset / chunkBytes * encryptedChunkBytes
+	return from, chunksOf(offset+length, chunkBytes)*encryptedChunkBytes - from
 }
 
 func (keys Keys) encrypt(name string, b Body) Body {
-	header := [headerBytes]byte{sealVersion}
+	header := [headerBytes]byte{encryptionVersion}
 	copy(header[2:], keys[0].id[:])
 	_, _ = rand.Read(header[6:]) // never fails
 	aead := keys[0].cipherOf(name)
-	return Body{Size: b.Size + chunksOf(b.Size, chunkBytes)*sealBytes, Open: func() io.Reader {
-		buffer := make([]byte, min(b.Size, chunkBytes)+sealBytes)
+	return Body{Size: b.Size + chunksOf(b.Size, chunkBytes)*chunkOverhead, Open: func() io.Reader {
+		buffer := make([]byte, min(b.Size, chunkBytes)+chunkOverhead)
 		return &encryptingReader{r: b.Open(), left: b.Size, aead: aead, header: header, buffer: buffer}
 	}}
 }
@@ -181,14 +183,14 @@ func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange
 	if len(keys) == 0 {
 		return ErrNoKey
 	}
-	buffer, end := make([]byte, min(size, sealedChunk)), want.offset+int64(len(want.p))
+	buffer, end := make([]byte, min(size, encryptedChunkBytes)), want.offset+int64(len(want.p))
 	p, skip := want.p, int(want.offset%chunkBytes)
 	var aead cipher.AEAD
 	var first [headerBytes]byte
 	for position := want.offset / chunkBytes; ; position, skip = position+1, 0 {
-		chunk := buffer[:min(size, sealedChunk)]
+		chunk := buffer[:min(size, encryptedChunkBytes)]
 		size -= int64(len(chunk))
-		if len(chunk) < sealBytes+skip {
+		if len(chunk) < chunkOverhead+skip {
 			return errShort(end)
 		}
 		if _, err := io.ReadFull(r, chunk); err != nil {
@@ -201,8 +203,8 @@ func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange
 			}
 			aead, first = key.cipherOf(name), [headerBytes]byte(chunk)
 		}
-		sealed := chunk[headerBytes:]
-		content, err := aead.Open(sealed[:0], nonce(chunk, position), sealed, chunk[:2])
+		encrypted := chunk[headerBytes:]
+		content, err := aead.Open(encrypted[:0], nonce(chunk, position), encrypted, chunk[:2])
 		if err != nil || !bytes.Equal(chunk[2:headerBytes], first[2:]) {
 			return errAltered(position)
 		}
@@ -210,7 +212,7 @@ func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange
 		last := chunk[1] == 1
 		switch {
 		case want.toEnd && last != (size == 0):
-			return fmt.Errorf("%w: wrong length: the size differs from when the object was written", ErrDamaged)
+			return fmt.Errorf("%w: wrong length: the size differs from when the object was written", ErrCorrupt)
 		case len(p) == 0 && (last || !want.toEnd):
 			return nil
 		}
@@ -219,7 +221,7 @@ func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange
 
 func errAltered(position int64) error {
 	return fmt.Errorf("%w: cannot decrypt the data starting at byte %d; the object was modified, truncated or copied "+
-		"from another name", ErrDamaged, position*sealedChunk)
+		"from another name", ErrCorrupt, position*encryptedChunkBytes)
 }
 
 // keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys
@@ -234,7 +236,7 @@ func (keys Keys) keyForChunk(name string, chunk []byte, position int64) (Key, er
 		_, err := k.cipherOf(name).Open(nil, nonce(chunk, position), chunk[headerBytes:], chunk[:2])
 		return err == nil
 	}
-	if chunk[0] != sealVersion || slices.ContainsFunc(keys, opens) {
+	if chunk[0] != encryptionVersion || slices.ContainsFunc(keys, opens) {
 		return Key{}, errAltered(position)
 	}
 	return Key{}, fmt.Errorf("%w: the object requires key ID %x, but the configured key IDs are %v", ErrWrongKey, id, keys)

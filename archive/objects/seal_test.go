@@ -22,7 +22,7 @@ func withKeys(t testing.TB, m *objectstest.Memory, text string) *objects.Client 
 }
 
 func TestEncryptedStoreKeepsTheContract(t *testing.T) {
-	objectstest.Contract(t, withKeys(t, objectstest.NewMemory(), newKey), 600)
+	objectstest.RunContractTests(t, withKeys(t, objectstest.NewMemory(), newKey), 600)
 }
 
 func TestKeysCanBeAddedAndRotated(t *testing.T) {
@@ -50,8 +50,8 @@ func TestKeysCanBeAddedAndRotated(t *testing.T) {
 }
 
 func TestEveryChangeOfAnEncryptedObjectIsDamage(t *testing.T) {
-	const stored, n = "a.sealed.piece", objects.SealedChunk
-	m, ctx, content := objectstest.NewMemory(), t.Context(), objectstest.Content(1, 2*objects.ChunkBytes+10)
+	const stored, n = "a.sealed.piece", objects.EncryptedChunkBytes
+	m, ctx, content := objectstest.NewMemory(), t.Context(), objectstest.RandomBytes(1, 2*objects.ChunkBytes+10)
 	s := withKeys(t, m, newKey)
 	must(t, errors.Join(s.Put(ctx, "a.piece", objects.Bytes(content)), s.Put(ctx, "b.piece", objects.Bytes(content))))
 	earlier := m.Raw(stored)
@@ -76,7 +76,7 @@ func TestEveryChangeOfAnEncryptedObjectIsDamage(t *testing.T) {
 		m.SetRaw(stored, raw)
 		_, whole := s.Get(ctx, "a.piece")
 		part := s.GetRange(ctx, "a.piece", 1, make([]byte, len(content)-1))
-		if !errors.Is(whole, objects.ErrDamaged) || !errors.Is(part, objects.ErrDamaged) {
+		if !errors.Is(whole, objects.ErrCorrupt) || !errors.Is(part, objects.ErrCorrupt) {
 			t.Errorf("%s: %v; %v", name, whole, part)
 		}
 	}

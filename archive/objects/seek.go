@@ -45,8 +45,8 @@ func (c *Client) ListAfter(ctx context.Context, dir, after string) (page []Objec
 func plainObjects(page []Object) []Object {
 	page = slices.DeleteFunc(page, func(o Object) bool { return !isValidName(o.Name) })
 	for i, o := range page {
-		if name, sealed := plainName(o.Name); sealed {
-			page[i] = Object{Name: name, Size: plainSize(o.Size), Sealed: true}
+		if name, encrypted := plainName(o.Name); encrypted {
+			page[i] = Object{Name: name, Size: plainSize(o.Size), Encrypted: true}
 		}
 	}
 	return page

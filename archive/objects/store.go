@@ -27,7 +27,7 @@ type Store interface {
 	// Get reads a whole object.
 	Get(ctx context.Context, name string) ([]byte, error)
 	// GetRange fills p with the object's bytes from offset on. If the object is too short, the
-	// error is ErrDamaged.
+	// error is ErrCorrupt.
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
 	// KeyOf returns the id of the key that an encrypted object needs. It works without that key.
 	KeyOf(ctx context.Context, name string) (id string, err error)
@@ -59,9 +59,9 @@ func Bytes(b []byte) Body {
 
 // Object is an entry of a listing.
 type Object struct {
-	Name   string
-	Size   int64
-	Sealed bool // it is stored encrypted, and so under another name
+	Name      string
+	Size      int64
+	Encrypted bool // it is stored encrypted, and so under another name
 }
 
 // These errors are permanent, so a retry does not help. Test for them with errors.Is. Any other
@@ -69,14 +69,14 @@ type Object struct {
 var (
 	ErrNotFound = errors.New("no such object")
 	ErrDenied   = errors.New("access denied")
-	// ErrRefused is a request that the store does not accept as configured: there is no such bucket,
+	// ErrRejected is a request that the store does not accept as configured: there is no such bucket,
 	// the region is wrong, or the certificate is not trusted.
-	ErrRefused  = errors.New("request rejected")
-	ErrDamaged  = errors.New("the object is corrupt")
+	ErrRejected = errors.New("request rejected")
+	ErrCorrupt  = errors.New("the object is corrupt")
 	ErrNoKey    = errors.New("the object is encrypted, and karst.store.key is not set")
 	ErrWrongKey = errors.New("the object is encrypted with a key that is not in karst.store.key")
-	// ErrFrozen is an ErrDenied that is about one object, and not about the credentials.
-	ErrFrozen = fmt.Errorf("%w: the object is in an archive storage class and must be restored from it first", ErrDenied)
+	// ErrColdStorage is an ErrDenied that is about one object, and not about the credentials.
+	ErrColdStorage = fmt.Errorf("%w: the object is in an archive storage class and must be restored from it first", ErrDenied)
 )
 
 // ErrThrottled is the temporary error with which a store asks for fewer requests.

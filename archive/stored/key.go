@@ -15,17 +15,17 @@ import (
 // With a wrong encryption key it would write what nobody can read once its key is corrected, and
 // without one what anybody can.
 type KeyCheck struct {
-	proven atomic.Bool // keys do not change while a broker runs
+	verified atomic.Bool // keys do not change while a broker runs
 }
 
 // Check returns an error unless this broker may write objects.
 func (k *KeyCheck) Check(ctx context.Context, store objects.Store, im *metadata.Image) error {
-	if k.proven.Load() {
+	if k.verified.Load() {
 		return nil
 	}
 	exists, err := ReadNewest(ctx, store, im)
-	k.proven.Store(exists && err == nil)
-	if err == nil || Gone(err) { // a missing or damaged catalog must not halt the other partitions
+	k.verified.Store(exists && err == nil)
+	if err == nil || IsMissingOrCorrupt(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
 	return fmt.Errorf("cannot read the cluster's most recent write to the object store: %w", err)
@@ -35,12 +35,12 @@ func (k *KeyCheck) Check(ctx context.Context, store objects.Store, im *metadata.
 // shows whether this broker has the right encryption key. exists is false if there is neither.
 func ReadNewest(ctx context.Context, store objects.Store, im *metadata.Image) (exists bool, err error) {
 	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
-	point, err := newestPoint(ctx, store, metadata.StampOf(im).Generation)
+	backup, err := newestBackupKey(ctx, store, metadata.StampOf(im).Generation)
 	if err != nil {
 		return false, err
 	}
-	if point != "" {
-		if err = read(point); err != nil && !Gone(err) && !errors.Is(err, objects.ErrFrozen) {
+	if backup != "" {
+		if err = read(backup); err != nil && !IsMissingOrCorrupt(err) && !errors.Is(err, objects.ErrColdStorage) {
 			return true, err
 		}
 		exists = err == nil
@@ -51,10 +51,10 @@ func ReadNewest(ctx context.Context, store objects.Store, im *metadata.Image) (e
 	return exists, nil
 }
 
-// newestPoint returns the key of the last point of an ownership generation, or "".
-func newestPoint(ctx context.Context, store objects.Store, generation uint32) (key string, err error) {
+// newestBackupKey returns the key of the last point of an ownership generation, or "".
+func newestBackupKey(ctx context.Context, store objects.Store, generation uint32) (key string, err error) {
 	newest := metadata.Stamp{Generation: generation}
-	err = store.List(ctx, archive.PointsPrefix, func(o objects.Object) error {
+	err = store.List(ctx, archive.BackupsPrefix, func(o objects.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok && k.Name.Generation == generation && k.Name.Compare(newest) >= 0 {
 			key, newest = o.Name, k.Name.Stamp
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Version is a catalog that a listing has shown, or the error from reading it.
-type Version struct {
+// CatalogVersion is a catalog that a listing has shown, or the error from reading it.
+type CatalogVersion struct {
 	Catalog *archive.Catalog
-	Pointer metadata.Pointer
+	Pointer metadata.ArchivePointer
 	Err     error
 }
 
@@ -23,20 +23,20 @@ type Version struct {
 // as the caller goes. Their stamps order them, and not their ends, which a mirror's recovery can
 // lower. Of several attempts at one upload, the unreadable ones come first, and then the one that
 // reaches furthest.
-func (p Partition) NewestFirst(ctx context.Context, sizes map[metadata.ObjectName]int64) iter.Seq[Version] {
-	return func(yield func(Version) bool) {
-		var attempts []Version
+func (p Partition) NewestFirst(ctx context.Context, sizes map[metadata.ObjectName]int64) iter.Seq[CatalogVersion] {
+	return func(yield func(CatalogVersion) bool) {
+		var attempts []CatalogVersion
 		names := slices.SortedFunc(maps.Keys(sizes), newestFirst)
 		for i, name := range names {
 			if c, err := p.Catalog(ctx, name); err == nil {
-				attempts = append(attempts, Version{Catalog: c, Pointer: c.Pointer(name, sizes[name])})
-			} else if !yield(Version{Err: err}) {
+				attempts = append(attempts, CatalogVersion{Catalog: c, Pointer: c.Pointer(name, sizes[name])})
+			} else if !yield(CatalogVersion{Err: err}) {
 				return
 			}
 			if i+1 < len(names) && names[i+1].Stamp == name.Stamp {
 				continue
 			}
-			slices.SortStableFunc(attempts, func(a, b Version) int { return cmp.Compare(b.Pointer.End, a.Pointer.End) })
+			slices.SortStableFunc(attempts, func(a, b CatalogVersion) int { return cmp.Compare(b.Pointer.End, a.Pointer.End) })
 			for ; len(attempts) > 0; attempts = attempts[1:] {
 				if !yield(attempts[0]) {
 					return

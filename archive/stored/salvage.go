@@ -48,29 +48,29 @@ type Lister interface {
 	List(ctx context.Context, dir string, each func(objects.Object) error) error
 }
 
-// Origins returns the origin of a generation.
-type Origins func(ctx context.Context, generation uint32) (archive.Origin, error)
+// OriginLookup returns the origin of a generation.
+type OriginLookup func(ctx context.Context, generation uint32) (archive.Origin, error)
 
-// Gone reports whether an error means that an object is missing or damaged. An object whose
+// IsMissingOrCorrupt reports whether an error means that an object is missing or damaged. An object whose
 // encryption key is lacking is not gone.
-func Gone(err error) bool {
-	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrDamaged) ||
-		errors.As(err, new(*archive.DamageError))
+func IsMissingOrCorrupt(err error) bool {
+	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrCorrupt) ||
+		errors.As(err, new(*archive.CorruptionError))
 }
 
 // LostCatalog names a catalog that is missing or damaged.
 type LostCatalog struct {
 	ID      metadata.PartitionID
-	Pointer metadata.Pointer
+	Pointer metadata.ArchivePointer
 	// Compacted says that the topic is compacted, so older pieces may have erased records.
 	Compacted bool
-	// PiecesOnly leaves the catalog's Epochs, Producers and Stable unset, and reads no batches.
+	// DataObjectsOnly leaves the catalog's Epochs, Producers and Stable unset, and reads no batches.
 	// Without an earlier catalog, those fields take a read of every piece.
-	PiecesOnly bool
+	DataObjectsOnly bool
 }
 
-// Salvaged is a rebuilt catalog.
-type Salvaged struct {
+// RebuiltCatalog is a rebuilt catalog.
+type RebuiltCatalog struct {
 	// Catalog has the pointer's Start, End and last leader epoch, and lists only pieces that exist.
 	// A transaction whose marker lies in a lost range counts as open.
 	Catalog *archive.Catalog
@@ -78,37 +78,37 @@ type Salvaged struct {
 	Lost []archive.Range
 	// Holes covers the same offsets with catalog entries: those of the lost pieces where they are
 	// known, and stand-ins elsewhere.
-	Holes []archive.Piece
+	Holes []archive.DataObject
 }
 
-// Salvage rebuilds a lost catalog. An error means that the store could not be read: missing and
+// RebuildCatalog rebuilds a lost catalog. An error means that the store could not be read: missing and
 // damaged objects are no error. Damage is noticed only in the indexes and batches that it reads.
-func Salvage(ctx context.Context, store Lister, origins Origins, q LostCatalog) (Salvaged, error) {
-	s := &salvage{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
+func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q LostCatalog) (RebuiltCatalog, error) {
+	s := &rebuilder{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
 	if err := s.readInventory(ctx, origins); err != nil {
-		return Salvaged{}, err
+		return RebuiltCatalog{}, err
 	}
-	pieces, exact := s.choose()
+	dataObjects, exact := s.choose()
 	c := &archive.Catalog{Start: q.Pointer.Start, End: q.Pointer.End}
-	if !q.PiecesOnly {
-		if err := s.rebuildState(ctx, c, pieces); err != nil {
-			return Salvaged{}, err
+	if !q.DataObjectsOnly {
+		if err := s.rebuildState(ctx, c, dataObjects); err != nil {
+			return RebuiltCatalog{}, err
 		}
 	}
-	r, at := Salvaged{Catalog: c}, c.Start
-	for _, p := range pieces {
+	r, at := RebuiltCatalog{Catalog: c}, c.Start
+	for _, p := range dataObjects {
 		if !exact && at < p.Start { // otherwise compaction has left the gap
-			r.Holes = append(r.Holes, s.standIn(at, p.Start))
+			r.Holes = append(r.Holes, s.placeholder(at, p.Start))
 		}
 		at = p.End
 		if s.exists(p) {
-			c.Pieces = append(c.Pieces, p)
+			c.DataObjects = append(c.DataObjects, p)
 		} else {
 			r.Holes = append(r.Holes, p)
 		}
 	}
 	if !exact && at < c.End {
-		r.Holes = append(r.Holes, s.standIn(at, c.End))
+		r.Holes = append(r.Holes, s.placeholder(at, c.End))
 	}
 	for _, p := range r.Holes {
 		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
@@ -116,23 +116,23 @@ func Salvage(ctx context.Context, store Lister, origins Origins, q LostCatalog) 
 	return r, nil
 }
 
-// standIn returns the entry for offsets whose pieces are unknown. A transaction that is open before
+// placeholder returns the entry for offsets whose pieces are unknown. A transaction that is open before
 // them may have been aborted there, so its records must not be served as committed.
-func (s *salvage) standIn(start, end int64) archive.Piece {
+func (s *rebuilder) placeholder(start, end int64) archive.DataObject {
 	open, ok := s.undecided[start]
 	if !ok {
 		open = -1
 	}
 	name := metadata.ObjectName{Stamp: s.Pointer.Catalog.Stamp, Random: rand.Uint64()}
-	return archive.StandIn(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
+	return archive.Placeholder(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
 }
 
 // newestMillis stands for times that are lost with the catalog. It makes retention delete nothing
 // early.
-func (s *salvage) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.Pointer.OldestMillis) }
+func (s *rebuilder) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.Pointer.OldestMillis) }
 
-// salvage is the state of one call of Salvage.
-type salvage struct {
+// rebuilder is the state of one call of RebuildCatalog.
+type rebuilder struct {
 	LostCatalog
 	store Lister
 	at    Partition
@@ -142,24 +142,24 @@ type salvage struct {
 	bases []*archive.Catalog
 	// candidates are the pieces that the lost catalog may have listed, newest first. Those that a
 	// base lists need not exist.
-	candidates []archive.Piece
+	candidates []archive.DataObject
 	// undecided has, by the end of each piece that was replayed, the first offset of the oldest
 	// transaction that is open there, or -1.
 	undecided map[int64]int64
 }
 
-func (s *salvage) exists(p archive.Piece) bool { return s.sizes[p.Name] == p.ObjectBytes() }
+func (s *rebuilder) exists(p archive.DataObject) bool { return s.sizes[p.Name] == p.ObjectBytes() }
 
-func (s *salvage) isInherited(name metadata.ObjectName) bool {
+func (s *rebuilder) isInherited(name metadata.ObjectName) bool {
 	return name.Generation < s.Pointer.Catalog.Generation
 }
 
-func (s *salvage) readInventory(ctx context.Context, origins Origins) error {
+func (s *rebuilder) readInventory(ctx context.Context, origins OriginLookup) error {
 	catalogs, inherits := map[metadata.ObjectName]int64{}, false
 	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objects.Object) error {
 		switch k, ok := archive.ParseKey(o.Name); {
 		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
-		case k.Kind == archive.KindPiece:
+		case k.Kind == archive.KindDataObject:
 			s.sizes[k.Name], inherits = o.Size, inherits || s.isInherited(k.Name)
 		case k.Name != s.Pointer.Catalog && !s.isInherited(k.Name):
 			catalogs[k.Name] = o.Size
@@ -178,9 +178,9 @@ func (s *salvage) readInventory(ctx context.Context, origins Origins) error {
 	return s.findCandidates(ctx)
 }
 
-func (s *salvage) readBases(ctx context.Context, catalogs map[metadata.ObjectName]int64) error {
+func (s *rebuilder) readBases(ctx context.Context, catalogs map[metadata.ObjectName]int64) error {
 	for v := range s.at.NewestFirst(ctx, catalogs) {
-		if Gone(v.Err) {
+		if IsMissingOrCorrupt(v.Err) {
 			continue
 		} else if v.Err != nil {
 			return v.Err
@@ -193,38 +193,38 @@ func (s *salvage) readBases(ctx context.Context, catalogs map[metadata.ObjectNam
 }
 
 // readAdoptedBase reads or rebuilds the catalog that the generation has adopted, if that is known.
-func (s *salvage) readAdoptedBase(ctx context.Context, origins Origins) error {
+func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) error {
 	origin, err := origins(ctx, s.Pointer.Catalog.Generation)
 	adopted, ok := origin.Adopted[s.ID]
 	if err != nil || !ok {
 		return err
 	}
 	base, err := s.at.Catalog(ctx, adopted.Catalog)
-	if Gone(err) {
-		var rebuilt Salvaged
-		q := LostCatalog{ID: s.ID, Pointer: adopted, Compacted: s.Compacted, PiecesOnly: true}
-		rebuilt, err = Salvage(ctx, s.store, origins, q)
+	if IsMissingOrCorrupt(err) {
+		var rebuilt RebuiltCatalog
+		q := LostCatalog{ID: s.ID, Pointer: adopted, Compacted: s.Compacted, DataObjectsOnly: true}
+		rebuilt, err = RebuildCatalog(ctx, s.store, origins, q)
 		base = rebuilt.Catalog
 	}
 	// After a claim, a log that has other records than the adopted archive is uploaded anew.
-	if err == nil && (!origin.MayBeClaim() || s.beginsLike(base, adopted)) {
+	if err == nil && (!origin.MayBeFromClaim() || s.mayShareFirstObject(base, adopted)) {
 		s.bases = append(s.bases, base)
 	}
 	return err
 }
 
-// beginsLike reports whether the lost catalog's first piece may be one of c, whose pointer is p.
-func (s *salvage) beginsLike(c *archive.Catalog, p metadata.Pointer) bool {
+// mayShareFirstObject reports whether the lost catalog's first piece may be one of c, whose pointer is p.
+func (s *rebuilder) mayShareFirstObject(c *archive.Catalog, p metadata.ArchivePointer) bool {
 	i := c.Find(s.Pointer.Start)
 	return p.OldestBytes == s.Pointer.OldestBytes && p.OldestMillis == s.Pointer.OldestMillis ||
-		i < len(c.Pieces) && s.mayBeFirst(c.Pieces[i])
+		i < len(c.DataObjects) && s.mayBeFirst(c.DataObjects[i])
 }
 
 // findCandidates takes the pieces' entries from the bases, and reads the indexes of the others.
-func (s *salvage) findCandidates(ctx context.Context) error {
+func (s *rebuilder) findCandidates(ctx context.Context) error {
 	listed := map[metadata.ObjectName]bool{}
 	for _, base := range s.bases {
-		for _, p := range base.Pieces {
+		for _, p := range base.DataObjects {
 			if !listed[p.Name] {
 				listed[p.Name], s.candidates = true, append(s.candidates, p)
 			}
@@ -237,21 +237,21 @@ func (s *salvage) findCandidates(ctx context.Context) error {
 			unlisted = append(unlisted, name)
 		}
 	}
-	found := make([]archive.Piece, len(unlisted))
+	found := make([]archive.DataObject, len(unlisted))
 	if err := tasks.UntilError(parallel, len(unlisted), func(i int) (err error) {
-		if found[i], err = s.describe(ctx, unlisted[i]); Gone(err) {
+		if found[i], err = s.describe(ctx, unlisted[i]); IsMissingOrCorrupt(err) {
 			return nil
 		}
 		return err
 	}); err != nil {
 		return err
 	}
-	s.candidates = slices.DeleteFunc(append(s.candidates, found...), func(p archive.Piece) bool {
+	s.candidates = slices.DeleteFunc(append(s.candidates, found...), func(p archive.DataObject) bool {
 		return p.End <= s.Pointer.Start || p.End > s.Pointer.End
 	})
 	// Within one stamp, a retry reaches further than the attempt before it, and a merged piece begins
 	// before its last part.
-	slices.SortFunc(s.candidates, func(a, b archive.Piece) int {
+	slices.SortFunc(s.candidates, func(a, b archive.DataObject) int {
 		return cmp.Or(b.Name.Compare(a.Name.Stamp), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
 			newestFirst(a.Name, b.Name))
 	})
@@ -259,7 +259,7 @@ func (s *salvage) findCandidates(ctx context.Context) error {
 }
 
 // describe reads a piece's catalog entry from its index.
-func (s *salvage) describe(ctx context.Context, name metadata.ObjectName) (archive.Piece, error) {
+func (s *rebuilder) describe(ctx context.Context, name metadata.ObjectName) (archive.DataObject, error) {
 	p, err := s.at.Describe(ctx, name, s.sizes[name])
 	p.UploadedMillis = s.newestMillis()
 	return p, err
@@ -267,15 +267,15 @@ func (s *salvage) describe(ctx context.Context, name metadata.ObjectName) (archi
 
 // choose returns the pieces of the rebuilt catalog, in order. exact says that they have the
 // pointer's figures.
-func (s *salvage) choose() (pieces []archive.Piece, exact bool) {
-	newest := s.pick(func(archive.Piece) bool { return true })
-	if s.hasFigures(newest) {
+func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
+	newest := s.pick(func(archive.DataObject) bool { return true })
+	if s.matchesPointer(newest) {
 		return newest, true
 	}
 	// A failed upload may be newer than the pieces that it was to replace.
 	for _, base := range s.bases {
-		if pieces = s.pick(s.continuing(base)); s.hasFigures(pieces) {
-			return pieces, true
+		if dataObjects = s.pick(s.continuing(base)); s.matchesPointer(dataObjects) {
+			return dataObjects, true
 		}
 	}
 	if !s.Compacted && bytesOf(newest) <= s.Pointer.Bytes {
@@ -286,27 +286,27 @@ func (s *salvage) choose() (pieces []archive.Piece, exact bool) {
 	if i := slices.IndexFunc(s.candidates, s.mayBeFirst); i >= 0 {
 		since = s.candidates[i].Name.Stamp
 	}
-	return s.pick(func(p archive.Piece) bool { return p.Name.Compare(since) >= 0 }), false
+	return s.pick(func(p archive.DataObject) bool { return p.Name.Compare(since) >= 0 }), false
 }
 
 // continuing returns a filter for the pieces of base, those beyond its end, and those that were
 // uploaded together with the lost catalog.
-func (s *salvage) continuing(base *archive.Catalog) func(archive.Piece) bool {
-	return func(p archive.Piece) bool {
-		return lists(base.Pieces, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
+func (s *rebuilder) continuing(base *archive.Catalog) func(archive.DataObject) bool {
+	return func(p archive.DataObject) bool {
+		return lists(base.DataObjects, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
 	}
 }
 
 // pick takes the allowed candidates from the newest to the oldest, until they have the pointer's
 // size. It leaves out those that overlap one that is taken.
-func (s *salvage) pick(allowed func(archive.Piece) bool) []archive.Piece {
-	var taken []archive.Piece // in falling order, so that most insertions append
+func (s *rebuilder) pick(allowed func(archive.DataObject) bool) []archive.DataObject {
+	var taken []archive.DataObject // in falling order, so that most insertions append
 	var bytes int64
 	for _, p := range s.candidates {
 		if bytes == s.Pointer.Bytes {
 			break
 		}
-		i, _ := slices.BinarySearchFunc(taken, p, func(t, p archive.Piece) int { return cmp.Compare(p.End-1, t.Start) })
+		i, _ := slices.BinarySearchFunc(taken, p, func(t, p archive.DataObject) int { return cmp.Compare(p.End-1, t.Start) })
 		if allowed(p) && (i == len(taken) || taken[i].End <= p.Start) {
 			taken, bytes = slices.Insert(taken, i, p), bytes+p.Bytes
 		}
@@ -315,29 +315,29 @@ func (s *salvage) pick(allowed func(archive.Piece) bool) []archive.Piece {
 	return taken
 }
 
-func (s *salvage) hasFigures(pieces []archive.Piece) bool {
-	have := (&archive.Catalog{Pieces: pieces}).Pointer(s.Pointer.Catalog, 0)
+func (s *rebuilder) matchesPointer(dataObjects []archive.DataObject) bool {
+	have := (&archive.Catalog{DataObjects: dataObjects}).Pointer(s.Pointer.Catalog, 0)
 	return have.Bytes == s.Pointer.Bytes && have.NewestMillis == s.Pointer.NewestMillis &&
-		(len(pieces) == 0 || s.mayBeFirst(pieces[0]))
+		(len(dataObjects) == 0 || s.mayBeFirst(dataObjects[0]))
 }
 
 // mayBeFirst reports whether p has the size and age of the lost catalog's first piece. The age is
 // the time of the upload if the piece has no timestamp, or one that lay in the future.
-func (s *salvage) mayBeFirst(p archive.Piece) bool {
+func (s *rebuilder) mayBeFirst(p archive.DataObject) bool {
 	uploadedWithIt := p.Name.Stamp == s.Pointer.Catalog.Stamp
 	return p.Bytes == s.Pointer.OldestBytes &&
 		(p.MaxMillis < 0 || p.AgeMillis() == s.Pointer.OldestMillis || uploadedWithIt)
 }
 
-func bytesOf(pieces []archive.Piece) (bytes int64) {
-	for _, p := range pieces {
+func bytesOf(dataObjects []archive.DataObject) (bytes int64) {
+	for _, p := range dataObjects {
 		bytes += p.Bytes
 	}
 	return bytes
 }
 
 // lists reports whether p is one of the pieces, which are in order.
-func lists(pieces []archive.Piece, p archive.Piece) bool {
-	i := (&archive.Catalog{Pieces: pieces}).Find(p.Start)
-	return i < len(pieces) && pieces[i].Name == p.Name
+func lists(dataObjects []archive.DataObject, p archive.DataObject) bool {
+	i := (&archive.Catalog{DataObjects: dataObjects}).Find(p.Start)
+	return i < len(dataObjects) && dataObjects[i].Name == p.Name
 }

@@ -14,8 +14,8 @@ import (
 // rebuildState gives c its leader epochs and producer state. It starts from an earlier catalog
 // that the pieces continue, if there is one, and replays the batches after that. A piece that turns
 // out to be damaged no longer counts as existing.
-func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces []archive.Piece) error {
-	all := &archive.Catalog{Pieces: pieces}
+func (s *rebuilder) rebuildState(ctx context.Context, c *archive.Catalog, dataObjects []archive.DataObject) error {
+	all := &archive.Catalog{DataObjects: dataObjects}
 	r := replay{producers: producer.NewState(math.MaxInt), end: c.Start}
 	for _, base := range s.bases {
 		if ps, _, ok := producer.DecodeSnapshot(base.Producers, math.MaxInt); ok && s.isPrefix(base, all) {
@@ -25,11 +25,11 @@ func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces [
 		}
 	}
 	s.undecided = map[int64]int64{r.end: r.firstUndecided()}
-	for _, p := range pieces[all.Find(r.end):] {
+	for _, p := range dataObjects[all.Find(r.end):] {
 		if !s.exists(p) {
 			continue
 		}
-		if err := s.at.OpenPiece(p, r.end).Each(ctx, p.End, r.apply); Gone(err) {
+		if err := s.at.OpenDataObject(p, r.end).Each(ctx, p.End, r.apply); IsMissingOrCorrupt(err) {
 			delete(s.sizes, p.Name)
 		} else if err != nil {
 			return err
@@ -46,14 +46,14 @@ func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces [
 
 // isPrefix reports whether c continues base: it has the first piece of base, and the last one
 // either as it is or in a merged piece.
-func (s *salvage) isPrefix(base, c *archive.Catalog) bool {
-	own := base.Pieces[base.Find(s.Pointer.Start):]
-	if len(own) == 0 || base.End > s.Pointer.End || !lists(c.Pieces, own[0]) {
+func (s *rebuilder) isPrefix(base, c *archive.Catalog) bool {
+	own := base.DataObjects[base.Find(s.Pointer.Start):]
+	if len(own) == 0 || base.End > s.Pointer.End || !lists(c.DataObjects, own[0]) {
 		return false
 	}
 	last := own[len(own)-1]
 	i := c.Find(last.Start)
-	return lists(c.Pieces, last) || i < len(c.Pieces) && c.Pieces[i].Start < last.Start
+	return lists(c.DataObjects, last) || i < len(c.DataObjects) && c.DataObjects[i].Start < last.Start
 }
 
 // replay is the state of a log after the batches below end.
@@ -71,8 +71,8 @@ func (r *replay) apply(b batch.Batch) error {
 }
 
 func (r *replay) firstUndecided() int64 {
-	r.producers.Txns.Replicated(r.end)
-	return r.producers.Txns.FirstUndecided()
+	r.producers.Txns.AdvanceHighWatermark(r.end)
+	return r.producers.Txns.FirstUnstableOffset()
 }
 
 func (r *replay) noteEpoch(epoch int32, start int64) {

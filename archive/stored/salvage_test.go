@@ -62,37 +62,37 @@ func (h *history) record(offset, producerID int64) batch.Batch {
 	return b
 }
 
-func (h *history) pieceOf(aborted []files.AbortedTxn, batches ...batch.Batch) archive.Piece {
-	var builder archive.PieceBuilder
+func (h *history) dataObjectOf(aborted []files.AbortedTxn, batches ...batch.Batch) archive.DataObject {
+	var builder archive.DataObjectBuilder
 	var object []byte
 	for _, b := range batches {
 		h.must(builder.Add(b))
 		object = append(object, b...)
 	}
 	p, index := builder.Finish(h.id, h.name(), aborted)
-	h.store.SetRaw(archive.PieceKey(h.id, p.Name), append(object, index...))
+	h.store.SetRaw(archive.DataObjectKey(h.id, p.Name), append(object, index...))
 	h.batches[p.Name], p.UploadedMillis = batches, h.millis
 	return p
 }
 
-// piece begins the next upload, and stores a piece with records at these offsets.
-func (h *history) piece(offsets ...int64) archive.Piece {
+// uploadObject begins the next upload, and stores a piece with records at these offsets.
+func (h *history) uploadObject(offsets ...int64) archive.DataObject {
 	h.now.Index++
-	return h.also(offsets...)
+	return h.addObject(offsets...)
 }
 
-// also stores another piece in the same upload.
-func (h *history) also(offsets ...int64) archive.Piece {
+// addObject stores another piece in the same upload.
+func (h *history) addObject(offsets ...int64) archive.DataObject {
 	var batches []batch.Batch
 	for _, o := range offsets {
 		batches = append(batches, h.record(o, 0))
 	}
-	return h.pieceOf(nil, batches...)
+	return h.dataObjectOf(nil, batches...)
 }
 
-func (h *history) catalogOf(pieces ...archive.Piece) *archive.Catalog {
-	c, ps := &archive.Catalog{End: pieces[len(pieces)-1].End, Pieces: pieces}, producer.NewState(100)
-	for _, p := range pieces {
+func (h *history) catalogOf(dataObjects ...archive.DataObject) *archive.Catalog {
+	c, ps := &archive.Catalog{End: dataObjects[len(dataObjects)-1].End, DataObjects: dataObjects}, producer.NewState(100)
+	for _, p := range dataObjects {
 		for _, b := range h.batches[p.Name] {
 			ps.Replay(b, 0)
 			if files.EpochAt(c.Epochs, b.BaseOffset()) < b.LeaderEpoch() {
@@ -104,26 +104,26 @@ func (h *history) catalogOf(pieces ...archive.Piece) *archive.Catalog {
 	return c
 }
 
-func (h *history) catalog(pieces ...archive.Piece) metadata.Pointer {
+func (h *history) catalog(dataObjects ...archive.DataObject) metadata.ArchivePointer {
 	name := h.name()
-	object, pointer, err := h.catalogOf(pieces...).Encode(h.id, name)
+	object, pointer, err := h.catalogOf(dataObjects...).Encode(h.id, name)
 	h.must(err)
 	h.store.SetRaw(archive.CatalogKey(h.id, name), object)
 	return pointer
 }
 
-func (h *history) lose(pieces ...archive.Piece) {
-	for _, p := range pieces {
-		h.store.SetRaw(archive.PieceKey(h.id, p.Name), nil)
+func (h *history) lose(dataObjects ...archive.DataObject) {
+	for _, p := range dataObjects {
+		h.store.SetRaw(archive.DataObjectKey(h.id, p.Name), nil)
 	}
 }
 
 func (h *history) originOf(context.Context, uint32) (archive.Origin, error) { return h.origin, nil }
 
-func (h *history) salvage(p metadata.Pointer, compacted bool) Salvaged {
+func (h *history) rebuild(p metadata.ArchivePointer, compacted bool) RebuiltCatalog {
 	h.t.Helper()
 	h.store.SetRaw(archive.CatalogKey(h.id, p.Catalog), nil)
-	got, err := Salvage(h.t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p, Compacted: compacted})
+	got, err := RebuildCatalog(h.t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p, Compacted: compacted})
 	h.must(err)
 	_, pointer, err := got.Catalog.Encode(h.id, p.Catalog)
 	h.must(err)
@@ -133,18 +133,18 @@ func (h *history) salvage(p metadata.Pointer, compacted bool) Salvaged {
 	return got
 }
 
-func (h *history) expect(got Salvaged, lost []archive.Range, pieces ...archive.Piece) {
+func (h *history) expect(got RebuiltCatalog, lost []archive.Range, dataObjects ...archive.DataObject) {
 	h.t.Helper()
 	if !slices.Equal(got.Lost, lost) ||
-		!slices.EqualFunc(got.Catalog.Pieces, pieces, func(a, b archive.Piece) bool { return a.Name == b.Name }) {
-		h.t.Errorf("got %+v without %v, want %+v without %v", got.Catalog.Pieces, got.Lost, pieces, lost)
+		!slices.EqualFunc(got.Catalog.DataObjects, dataObjects, func(a, b archive.DataObject) bool { return a.Name == b.Name }) {
+		h.t.Errorf("got %+v without %v, want %+v without %v", got.Catalog.DataObjects, got.Lost, dataObjects, lost)
 	}
 }
 
 func TestSalvageRebuildsEpochsAndTransactions(t *testing.T) {
 	for _, earlier := range []bool{false, true} {
 		h := newHistory(t)
-		a := h.pieceOf(nil, h.record(0, 7), h.record(1, 8))
+		a := h.dataObjectOf(nil, h.record(0, 7), h.record(1, 8))
 		if earlier {
 			h.catalog(a)
 		}
@@ -152,107 +152,107 @@ func TestSalvageRebuildsEpochsAndTransactions(t *testing.T) {
 		abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: 1})
 		abort.SetBaseOffset(2)
 		abort.SetLeaderEpoch(3)
-		b := h.pieceOf([]files.AbortedTxn{{ProducerID: 7, First: 0, Last: 2}}, abort, h.record(3, 0))
-		got, want := h.salvage(h.catalog(a, b), false), h.catalogOf(a, b)
-		for i := range got.Catalog.Pieces {
-			got.Catalog.Pieces[i].UploadedMillis = want.Pieces[i].UploadedMillis // no index has it
+		b := h.dataObjectOf([]files.AbortedTxn{{ProducerID: 7, First: 0, Last: 2}}, abort, h.record(3, 0))
+		got, want := h.rebuild(h.catalog(a, b), false), h.catalogOf(a, b)
+		for i := range got.Catalog.DataObjects {
+			got.Catalog.DataObjects[i].UploadedMillis = want.DataObjects[i].UploadedMillis // no index has it
 		}
-		if diff := cmp.Diff(Salvaged{Catalog: want}, got); diff != "" || want.Stable != 1 {
-			t.Errorf("with an earlier catalog %v, stable %d: %s", earlier, want.Stable, diff)
+		if diff := cmp.Diff(RebuiltCatalog{Catalog: want}, got); diff != "" || want.StableOffset != 1 {
+			t.Errorf("with an earlier catalog %v, stable %d: %s", earlier, want.StableOffset, diff)
 		}
 	}
 }
 
 func TestSalvagePassesOverGarbageAndParts(t *testing.T) {
 	h := newHistory(t)
-	a, b := h.piece(0), h.piece(1)
-	merged := h.pieceOf(nil, slices.Concat(h.batches[a.Name], h.batches[b.Name])...)
+	a, b := h.uploadObject(0), h.uploadObject(1)
+	merged := h.dataObjectOf(nil, slices.Concat(h.batches[a.Name], h.batches[b.Name])...)
 	h.catalog(merged)
-	h.catalog(merged, h.piece(2, 3, 4)) // of a deposed leader
+	h.catalog(merged, h.uploadObject(2, 3, 4)) // of a deposed leader
 	h.epoch++
-	c, d := h.piece(2, 3), h.piece(4)
+	c, d := h.uploadObject(2, 3), h.uploadObject(4)
 	p := h.catalog(merged, c, d)
-	h.catalog(merged, c, d, h.piece(5))
-	h.expect(h.salvage(p, false), nil, merged, c, d)
+	h.catalog(merged, c, d, h.uploadObject(5))
+	h.expect(h.rebuild(p, false), nil, merged, c, d)
 }
 
 func TestSalvageNamesLostOffsets(t *testing.T) {
 	h := newHistory(t)
-	a, b := h.piece(0, 1), h.piece(2, 3)
+	a, b := h.uploadObject(0, 1), h.uploadObject(2, 3)
 	h.catalog(a, b)
-	c, d, e := h.piece(4, 5), h.piece(6), h.piece(7)
+	c, d, e := h.uploadObject(4, 5), h.uploadObject(6), h.uploadObject(7)
 	p := h.catalog(a, b, c, d, e)
 	h.lose(a)
-	h.expect(h.salvage(p, false), []archive.Range{{Start: 0, End: 2}}, b, c, d, e)
+	h.expect(h.rebuild(p, false), []archive.Range{{Start: 0, End: 2}}, b, c, d, e)
 	h.lose(e)
-	object := h.store.Raw(archive.PieceKey(h.id, c.Name))
+	object := h.store.Raw(archive.DataObjectKey(h.id, c.Name))
 	object[30] ^= 1
-	h.store.SetRaw(archive.PieceKey(h.id, c.Name), object)
-	h.expect(h.salvage(p, false), []archive.Range{{Start: 0, End: 2}, {Start: 4, End: 6}, {Start: 7, End: 8}}, b, d)
+	h.store.SetRaw(archive.DataObjectKey(h.id, c.Name), object)
+	h.expect(h.rebuild(p, false), []archive.Range{{Start: 0, End: 2}, {Start: 4, End: 6}, {Start: 7, End: 8}}, b, d)
 
-	h.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Get)
-	_, err := Salvage(t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p})
-	if !errors.Is(err, objectstest.ErrAway) {
+	h.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Get)
+	_, err := RebuildCatalog(t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p})
+	if !errors.Is(err, objectstest.ErrUnavailable) {
 		t.Errorf("a store that is away gives %v", err)
 	}
 }
 
 func TestSalvageBringsNoErasedRecordBack(t *testing.T) {
 	h := newHistory(t)
-	old := []archive.Piece{h.piece(0), h.piece(1), h.piece(2), h.piece(3)}
+	old := []archive.DataObject{h.uploadObject(0), h.uploadObject(1), h.uploadObject(2), h.uploadObject(3)}
 	h.catalog(old...)
-	a, b := h.piece(1), h.also(3, 4)
+	a, b := h.uploadObject(1), h.addObject(3, 4)
 	p := h.catalog(a, b)
-	h.expect(h.salvage(p, true), nil, a, b)
+	h.expect(h.rebuild(p, true), nil, a, b)
 	h.lose(a) // an erased record of the same size is there to take its place
-	h.expect(h.salvage(p, true), []archive.Range{{Start: 0, End: 3}}, b)
+	h.expect(h.rebuild(p, true), []archive.Range{{Start: 0, End: 3}}, b)
 }
 
 func TestSalvagePassesOverAFailedUploadOfACompactedLog(t *testing.T) {
 	h := newHistory(t)
-	a, b := h.piece(0, 1), h.piece(2, 3)
+	a, b := h.uploadObject(0, 1), h.uploadObject(2, 3)
 	h.catalog(a, b)
-	h.piece(1)
-	c := h.piece(4)
-	h.expect(h.salvage(h.catalog(a, b, c), true), nil, a, b, c)
+	h.uploadObject(1)
+	c := h.uploadObject(4)
+	h.expect(h.rebuild(h.catalog(a, b, c), true), nil, a, b, c)
 }
 
 func TestSalvageLetsNoAbandonedRecordStandIn(t *testing.T) {
 	h := newHistory(t)
-	a, abandoned := h.piece(0), h.piece(1)
+	a, abandoned := h.uploadObject(0), h.uploadObject(1)
 	h.catalog(a, abandoned)
 	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
-	b := h.piece(1)
+	b := h.uploadObject(1)
 	first := h.catalog(a, b)
-	h.expect(h.salvage(first, false), []archive.Range{{Start: 0, End: 1}}, b) // nothing shows that a was adopted
+	h.expect(h.rebuild(first, false), []archive.Range{{Start: 0, End: 1}}, b) // nothing shows that a was adopted
 
 	h.lose(b)
-	h.expect(h.salvage(first, false), []archive.Range{{Start: 0, End: 2}})
+	h.expect(h.rebuild(first, false), []archive.Range{{Start: 0, End: 2}})
 
 	h.catalog(a, b)
-	c := h.piece(2)
-	h.expect(h.salvage(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
+	c := h.uploadObject(2)
+	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
 }
 
 func TestSalvageLearnsFromTheOriginWhatWasAdopted(t *testing.T) {
 	h := newHistory(t)
-	a := h.piece(0)
+	a := h.uploadObject(0)
 	adopted := h.catalog(a)
-	h.catalog(a, h.piece(1))
+	h.catalog(a, h.uploadObject(1))
 	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
 	h.origin.Generation = 2
 	h.origin.Adopt(h.id, adopted)
-	b, c := h.piece(1), h.piece(2)
+	b, c := h.uploadObject(1), h.uploadObject(2)
 	h.lose(b)
-	h.expect(h.salvage(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
+	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
 }
 
 func TestSalvageTakesNothingOfAnArchiveThatAClaimHasReplaced(t *testing.T) {
 	h := newHistory(t)
-	h.origin = archive.Continuing(2, 1)
-	h.origin.Adopt(h.id, h.catalog(h.piece(0), h.piece(1)))
+	h.origin = archive.ContinuationOf(2, 1)
+	h.origin.Adopt(h.id, h.catalog(h.uploadObject(0), h.uploadObject(1)))
 	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
-	anew, b := h.piece(0, 1), h.piece(2)
-	h.lose(anew)
-	h.expect(h.salvage(h.catalog(anew, b), false), []archive.Range{{Start: 0, End: 2}}, b)
+	reuploaded, b := h.uploadObject(0, 1), h.uploadObject(2)
+	h.lose(reuploaded)
+	h.expect(h.rebuild(h.catalog(reuploaded, b), false), []archive.Range{{Start: 0, End: 2}}, b)
 }

@@ -1,6 +1,6 @@
 // Package stored reads a store's owner, catalogs and pieces, rebuilds lost catalogs, and truncates
 // archives. It verifies every checksum, caches nothing, and waits for each request. Damage is an
-// *archive.DamageError.
+// *archive.CorruptionError.
 package stored
 
 import (
@@ -36,33 +36,33 @@ func (p Partition) Catalog(ctx context.Context, name metadata.ObjectName) (*arch
 }
 
 // Index reads a piece's index.
-func (p Partition) Index(ctx context.Context, piece archive.Piece) (*archive.Index, error) {
-	index := make([]byte, piece.IndexBytes)
-	if err := p.Store.GetRange(ctx, archive.PieceKey(p.ID, piece.Name), piece.Bytes, index); err != nil {
+func (p Partition) Index(ctx context.Context, obj archive.DataObject) (*archive.Index, error) {
+	index := make([]byte, obj.IndexBytes)
+	if err := p.Store.GetRange(ctx, archive.DataObjectKey(p.ID, obj.Name), obj.Bytes, index); err != nil {
 		return nil, err
 	}
-	return archive.DecodeIndex(p.ID, piece, index)
+	return archive.DecodeIndex(p.ID, obj, index)
 }
 
 // Describe reads a piece's catalog entry from its index, given the size of its object; see
-// archive.DescribePiece.
-func (p Partition) Describe(ctx context.Context, name metadata.ObjectName, size int64) (archive.Piece, error) {
-	key, tail := archive.PieceKey(p.ID, name), make([]byte, min(size, tailBytes))
+// archive.DescribeDataObject.
+func (p Partition) Describe(ctx context.Context, name metadata.ObjectName, size int64) (archive.DataObject, error) {
+	key, tail := archive.DataObjectKey(p.ID, name), make([]byte, min(size, tailBytes))
 	if err := p.Store.GetRange(ctx, key, size-int64(len(tail)), tail); err != nil {
-		return archive.Piece{}, err
+		return archive.DataObject{}, err
 	}
 	n := min(archive.IndexBytesOf(tail), size)
 	if n > int64(len(tail)) {
 		tail = make([]byte, n)
 		if err := p.Store.GetRange(ctx, key, size-n, tail); err != nil {
-			return archive.Piece{}, err
+			return archive.DataObject{}, err
 		}
 	}
-	return archive.DescribePiece(p.ID, name, size, tail[int64(len(tail))-n:])
+	return archive.DescribeDataObject(p.ID, name, size, tail[int64(len(tail))-n:])
 }
 
-// Leading returns the first blocks that fit into maxBytes, but at least one, and their size.
-func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
+// LeadingBlocks returns the first blocks that fit into maxBytes, but at least one, and their size.
+func LeadingBlocks(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 	n, size := 1, blocks[0].Bytes
 	for ; n < len(blocks) && size+blocks[n].Bytes <= maxBytes; n++ {
 		size += blocks[n].Bytes
@@ -72,9 +72,9 @@ func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 
 // Blocks reads consecutive blocks of a piece in one request, and verifies their checksums. It reads
 // into buffer if that is large enough.
-func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []archive.Block, buffer []byte,
+func (p Partition) Blocks(ctx context.Context, obj archive.DataObject, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
-	key, from, last := archive.PieceKey(p.ID, piece.Name), blocks[0].Position, blocks[len(blocks)-1]
+	key, from, last := archive.DataObjectKey(p.ID, obj.Name), blocks[0].Position, blocks[len(blocks)-1]
 	size := int(last.Position + last.Bytes - from)
 	if cap(buffer) < size {
 		buffer = make([]byte, size)
@@ -86,8 +86,8 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 }
 
 // Check reads and verifies all batches of a piece, one block at a time.
-func (p Partition) Check(ctx context.Context, piece archive.Piece) (err error) {
-	cursor := p.OpenPiece(piece, piece.Start)
+func (p Partition) Check(ctx context.Context, obj archive.DataObject) (err error) {
+	cursor := p.OpenDataObject(obj, obj.Start)
 	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
 		_, err = cursor.Next(ctx)
 	}
@@ -97,17 +97,17 @@ func (p Partition) Check(ctx context.Context, piece archive.Piece) (err error) {
 	return err
 }
 
-// Whole returns all batches of a piece. It reads the batches and their index in one request.
-func (p Partition) Whole(ctx context.Context, piece archive.Piece) ([]byte, error) {
-	key, object := archive.PieceKey(p.ID, piece.Name), make([]byte, piece.ObjectBytes())
+// ReadAll returns all batches of a piece. It reads the batches and their index in one request.
+func (p Partition) ReadAll(ctx context.Context, obj archive.DataObject) ([]byte, error) {
+	key, object := archive.DataObjectKey(p.ID, obj.Name), make([]byte, obj.ObjectBytes())
 	if err := p.Store.GetRange(ctx, key, 0, object); err != nil {
 		return nil, err
 	}
-	index, err := archive.DecodeIndex(p.ID, piece, object[piece.Bytes:])
+	index, err := archive.DecodeIndex(p.ID, obj, object[obj.Bytes:])
 	if err != nil {
 		return nil, err
 	}
-	return verifyBlocks(key, index.Blocks, object[:piece.Bytes])
+	return verifyBlocks(key, index.Blocks, object[:obj.Bytes])
 }
 
 func verifyBlocks(key string, blocks []archive.Block, batches []byte) ([]byte, error) {
@@ -119,8 +119,8 @@ func verifyBlocks(key string, blocks []archive.Block, batches []byte) ([]byte, e
 	return batches, nil
 }
 
-// From drops the leading batches that lie entirely below offset, and returns the rest.
-func From(batches []byte, offset int64) ([]byte, error) {
+// BatchesFrom drops the leading batches that lie entirely below offset, and returns the rest.
+func BatchesFrom(batches []byte, offset int64) ([]byte, error) {
 	for len(batches) > 0 {
 		b, rest, err := batch.Next(batches)
 		if err != nil {
@@ -140,27 +140,27 @@ type Cursor struct {
 	// The caller may change it.
 	RangeBytes int64
 
-	of     Partition
-	pieces []archive.Piece // the pieces that are not completely read yet
-	blocks []archive.Block // the unread blocks of pieces[0]; empty until its index is read
-	from   int64
-	buffer []byte
+	of          Partition
+	dataObjects []archive.DataObject // the pieces that are not completely read yet
+	blocks      []archive.Block      // the unread blocks of pieces[0]; empty until its index is read
+	from        int64
+	buffer      []byte
 }
 
 // Open returns a cursor that starts at the batch with the offset from, or at the next batch if
 // there is a gap. It makes no request.
 func (p Partition) Open(c *archive.Catalog, from int64) *Cursor {
-	return &Cursor{RangeBytes: 4 << 20, of: p, pieces: c.Pieces[c.Find(from):], from: from}
+	return &Cursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.Find(from):], from: from}
 }
 
-// OpenPiece is Open for a single piece.
-func (p Partition) OpenPiece(piece archive.Piece, from int64) *Cursor {
-	return p.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, from)
+// OpenDataObject is Open for a single piece.
+func (p Partition) OpenDataObject(obj archive.DataObject, from int64) *Cursor {
+	return p.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
 // Each calls do for the remaining batches that lie below the offset end, until it fails.
 func (c *Cursor) Each(ctx context.Context, end int64, do func(batch.Batch) error) error {
-	for len(c.pieces) > 0 && c.pieces[0].Start < end {
+	for len(c.dataObjects) > 0 && c.dataObjects[0].Start < end {
 		batches, err := c.Next(ctx)
 		if err != nil {
 			return err
@@ -180,24 +180,24 @@ func (c *Cursor) Each(ctx context.Context, end int64, do func(batch.Batch) error
 // Next returns one or more whole batches, which are valid until the next call, or io.EOF. After any
 // other error, the next call tries the same batches again.
 func (c *Cursor) Next(ctx context.Context) ([]byte, error) {
-	if len(c.pieces) == 0 {
+	if len(c.dataObjects) == 0 {
 		return nil, io.EOF
 	}
 	if len(c.blocks) == 0 {
-		index, err := c.of.Index(ctx, c.pieces[0])
+		index, err := c.of.Index(ctx, c.dataObjects[0])
 		if err != nil {
 			return nil, err
 		}
 		c.blocks = index.Blocks[index.Find(c.from):]
 	}
-	blocks, _ := Leading(c.blocks, c.RangeBytes)
-	batches, err := c.of.Blocks(ctx, c.pieces[0], blocks, c.buffer)
+	blocks, _ := LeadingBlocks(c.blocks, c.RangeBytes)
+	batches, err := c.of.Blocks(ctx, c.dataObjects[0], blocks, c.buffer)
 	if err != nil {
 		return nil, err
 	}
 	c.buffer, c.blocks = batches, c.blocks[len(blocks):]
 	if len(c.blocks) == 0 {
-		c.pieces = c.pieces[1:]
+		c.dataObjects = c.dataObjects[1:]
 	}
-	return From(batches, c.from)
+	return BatchesFrom(batches, c.from)
 }

@@ -22,57 +22,57 @@ import (
 // log below the archive's end. keep must lie within the archive. Existing objects stay as they are,
 // so earlier backups keep the removed records.
 func Truncate(ctx context.Context, store objects.Store, im *metadata.Image, id metadata.PartitionID, keep archive.Range,
-) (metadata.Pointer, error) {
+) (metadata.ArchivePointer, error) {
 	if err := CheckOwner(ctx, store, im); err != nil {
-		return metadata.Pointer{}, err
+		return metadata.ArchivePointer{}, err
 	}
 	p := Partition{store, id}
 	old, err := p.Catalog(ctx, metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition).Catalog)
 	if err != nil {
-		return metadata.Pointer{}, err
+		return metadata.ArchivePointer{}, err
 	}
 	n := old.Find(keep.End)
-	pieces := slices.Clone(old.Pieces[:n])
-	if n < len(old.Pieces) && old.Pieces[n].Start < keep.End {
-		head, err := p.putHead(ctx, store, old.Pieces[n], keep.End, archive.NewName(im, rand.Uint64()))
+	dataObjects := slices.Clone(old.DataObjects[:n])
+	if n < len(old.DataObjects) && old.DataObjects[n].Start < keep.End {
+		head, err := p.putPrefix(ctx, store, old.DataObjects[n], keep.End, archive.NewName(im, rand.Uint64()))
 		if err != nil {
-			return metadata.Pointer{}, err
+			return metadata.ArchivePointer{}, err
 		}
-		pieces = append(pieces, head...)
+		dataObjects = append(dataObjects, head...)
 	}
 	producers, err := p.producersAt(ctx, old, keep.End)
 	if err != nil {
-		return metadata.Pointer{}, err
+		return metadata.ArchivePointer{}, err
 	}
-	next, name := new(archive.Catalog).Next(keep.Start, keep.End, pieces, old.Epochs), archive.NewName(im, rand.Uint64())
+	next, name := new(archive.Catalog).Next(keep.Start, keep.End, dataObjects, old.Epochs), archive.NewName(im, rand.Uint64())
 	next.SetProducers(producers)
 	object, pointer, err := next.Encode(id, name)
 	if err != nil {
-		return metadata.Pointer{}, err
+		return metadata.ArchivePointer{}, err
 	}
 	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objects.Bytes(object))
 }
 
-// putHead stores the batches of a piece below the offset end as a new piece, if there are any.
-func (p Partition) putHead(ctx context.Context, store objects.Store, piece archive.Piece, end int64,
+// putPrefix stores the batches of a piece below the offset end as a new piece, if there are any.
+func (p Partition) putPrefix(ctx context.Context, store objects.Store, obj archive.DataObject, end int64,
 	name metadata.ObjectName,
-) ([]archive.Piece, error) {
-	index, err := p.Index(ctx, piece)
+) ([]archive.DataObject, error) {
+	index, err := p.Index(ctx, obj)
 	if err != nil {
 		return nil, err
 	}
-	var builder archive.PieceBuilder
-	if err := p.OpenPiece(piece, piece.Start).Each(ctx, end, builder.Add); err != nil || builder.Bytes() == 0 {
+	var builder archive.DataObjectBuilder
+	if err := p.OpenDataObject(obj, obj.Start).Each(ctx, end, builder.Add); err != nil || builder.Bytes() == 0 {
 		return nil, err
 	}
 	aborted := slices.DeleteFunc(index.Aborted, func(a files.AbortedTxn) bool { return a.Last >= end })
 	head, tail := builder.Finish(p.ID, name, aborted)
-	head.UploadedMillis, head.Merges = piece.UploadedMillis, piece.Merges
+	head.UploadedMillis, head.Merges = obj.UploadedMillis, obj.Merges
 	body := objects.Body{Size: head.ObjectBytes(), Open: func() io.Reader {
-		batches := &cursorReader{ctx: ctx, cursor: p.OpenPiece(piece, piece.Start)}
+		batches := &cursorReader{ctx: ctx, cursor: p.OpenDataObject(obj, obj.Start)}
 		return io.MultiReader(io.LimitReader(batches, head.Bytes), bytes.NewReader(tail))
 	}}
-	return []archive.Piece{head}, store.Put(ctx, archive.PieceKey(p.ID, name), body)
+	return []archive.DataObject{head}, store.Put(ctx, archive.DataObjectKey(p.ID, name), body)
 }
 
 // cursorReader reads a cursor's batches as a stream, so that a piece need not fit into memory.
@@ -104,10 +104,10 @@ func (p Partition) producersAt(ctx context.Context, c *archive.Catalog, offset i
 		return nil
 	})
 	maps.DeleteFunc(mayBeOpen, func(_ int64, open bool) bool { return !open })
-	from := min(c.Stable, offset-1)
-	for i := min(c.Find(offset-1), len(c.Pieces)-1); err == nil && i >= 0 && len(mayBeOpen) > 0; i-- {
-		from = min(from, c.Pieces[i].Start)
-		err = p.OpenPiece(c.Pieces[i], from).Each(ctx, offset, func(b batch.Batch) error {
+	from := min(c.StableOffset, offset-1)
+	for i := min(c.Find(offset-1), len(c.DataObjects)-1); err == nil && i >= 0 && len(mayBeOpen) > 0; i-- {
+		from = min(from, c.DataObjects[i].Start)
+		err = p.OpenDataObject(c.DataObjects[i], from).Each(ctx, offset, func(b batch.Batch) error {
 			if b.Control() || b.BaseSequence() == 0 { // no transaction reaches back beyond this batch
 				delete(mayBeOpen, b.ProducerID())
 			}

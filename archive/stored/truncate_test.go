@@ -14,13 +14,13 @@ import (
 )
 
 // imageWith returns the image of a cluster that owns the store, and has this archive.
-func (h *history) imageWith(p metadata.Pointer) *metadata.Image {
+func (h *history) imageWith(p metadata.ArchivePointer) *metadata.Image {
 	im := metadata.Empty()
 	for _, c := range []metadata.Command{
 		metadata.SetClusterID{ID: uuid.UUID{7}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}},
 		metadata.CreateTopic{ID: h.id.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}},
-		metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}},
+		metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}},
 		metadata.AdoptArchives{Generation: 1, Entries: []metadata.ArchiveAdoption{{PartitionID: h.id, Pointer: p}}},
 	} {
 		next, _, err := im.Apply(im.Index()+1, c)
@@ -48,12 +48,12 @@ func TestTruncatedArchiveIsTheLogUpToAnyOffset(t *testing.T) {
 		}
 		log = append(log, b)
 	}
-	im := h.imageWith(h.catalog(h.pieceOf(nil, log[:3]...), h.pieceOf(nil, log[3:6]...),
-		h.pieceOf([]files.AbortedTxn{{ProducerID: 7, First: 1, Last: 7}}, log[6:9]...), h.pieceOf(nil, log[9:]...)))
+	im := h.imageWith(h.catalog(h.dataObjectOf(nil, log[:3]...), h.dataObjectOf(nil, log[3:6]...),
+		h.dataObjectOf([]files.AbortedTxn{{ProducerID: 7, First: 1, Last: 7}}, log[6:9]...), h.dataObjectOf(nil, log[9:]...)))
 	for end := int64(1); end < 12; end++ {
 		pointer, err := Truncate(t.Context(), h.store, im, h.id, archive.Range{End: end})
 		h.must(err)
-		p, want := Partition{h.store, h.id}, h.catalogOf(h.pieceOf(nil, log[:end]...))
+		p, want := Partition{h.store, h.id}, h.catalogOf(h.dataObjectOf(nil, log[:end]...))
 		c, err := p.Catalog(t.Context(), pointer.Catalog)
 		h.must(err)
 		var got []batch.Batch
@@ -61,8 +61,8 @@ func TestTruncatedArchiveIsTheLogUpToAnyOffset(t *testing.T) {
 			got = append(got, slices.Clone(b))
 			return nil
 		}))
-		aborts := len(slices.Collect(c.Aborting(0, end))) > 0
-		if !cmp.Equal(got, log[:end]) || c.Stable != want.Stable || !cmp.Equal(c.Epochs, want.Epochs) || aborts != (end > 7) {
+		aborts := len(slices.Collect(c.WithAbortsIn(0, end))) > 0
+		if !cmp.Equal(got, log[:end]) || c.StableOffset != want.StableOffset || !cmp.Equal(c.Epochs, want.Epochs) || aborts != (end > 7) {
 			t.Errorf("up to %d: %d batches in %+v, want the state of %+v", end, len(got), c, want)
 		}
 	}

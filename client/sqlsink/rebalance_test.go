@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-var atOnce = karsttest.Setting("group.initial.rebalance.delay.ms", "0")
+var noRebalanceDelay = karsttest.Setting("group.initial.rebalance.delay.ms", "0")
 
 // start runs a sink with quick heartbeats until stop, which returns the result of Run.
 func start(t *testing.T, b *karsttest.Broker, o Options) (stop func() error) {
@@ -65,7 +65,7 @@ func (p *pauser) pause() { p.once.Do(func() { close(p.paused); <-p.resume }) }
 // A second process comes and goes while the first one holds polled records, as in a rolling restart.
 func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
 	const n = 40
-	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 4))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 4))
 	fill(t, b, n)
 	f, db := newFakeDB()
 	defer func() { _ = db.Close() }()
@@ -96,7 +96,7 @@ func TestPartitionThatLeavesAndReturnsIsStoredOnce(t *testing.T) {
 // The second process has a database of its own, because the first one's transaction locks the fake.
 func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
 	testkit.Slow(t)
-	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 4))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 4))
 	fill(t, b, 40)
 	_, db := newFakeDB()
 	defer func() { _ = db.Close() }()
@@ -116,7 +116,7 @@ func TestNoPartitionMovesWhileRecordsAreStored(t *testing.T) {
 }
 
 func TestSinkOutlivesBeingDropped(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 1))
 	fill(t, b, 5)
 	f, db := newFakeDB()
 	defer func() { _ = db.Close() }()
@@ -147,7 +147,7 @@ func TestSinkOutlivesBeingDropped(t *testing.T) {
 }
 
 func TestTableOfADeletedGroupEndsRun(t *testing.T) {
-	b := karsttest.Start(t, atOnce, karsttest.Topic("in", 1))
+	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("in", 1))
 	f, db := newFakeDB()
 	defer func() { _ = db.Close() }()
 	f.offsets["sink/in/0"] = [2]int64{0, 1_000_000}

@@ -68,11 +68,11 @@ type Options struct {
 
 // Sink copies records to the database. It can be run only once.
 type Sink struct {
-	o     Options
-	store store
-	opts  []kgo.Opt
-	cl    *kgo.Client   // of Run
-	begun chan struct{} // closed when cl and the table are there
+	o       Options
+	store   store
+	opts    []kgo.Opt
+	cl      *kgo.Client   // of Run
+	started chan struct{} // closed when cl and the table are there
 
 	mu struct {
 		sync.Mutex
@@ -118,7 +118,7 @@ func New(o Options) (*Sink, error) {
 	if o.MaxRecords <= 0 {
 		o.MaxRecords = 500
 	}
-	s := &Sink{o: o, store: store{table: o.Table, group: o.Group, marks: o.Placeholders}, begun: make(chan struct{})}
+	s := &Sink{o: o, store: store{table: o.Table, group: o.Group, placeholders: o.Placeholders}, started: make(chan struct{})}
 	s.mu.at = map[topicPartition]progress{}
 	s.opts = append([]kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ConsumerGroup(o.Group), kgo.ConsumeTopics(o.Topics...),
@@ -149,7 +149,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		return fmt.Errorf("sqlsink: %w", err)
 	}
 	defer s.cl.CloseAllowingRebalance()
-	close(s.begun)
+	close(s.started)
 	for {
 		fs := s.cl.PollRecords(ctx, s.o.MaxRecords)
 		if ctx.Err() != nil {
@@ -159,7 +159,7 @@ func (s *Sink) Run(ctx context.Context) error {
 			if claim, ok := errors.AsType[claimError](e.Err); ok {
 				return claim.error
 			}
-			if !transient.Poll(e.Err) && !transient.Metadata(e) {
+			if !transient.PollError(e.Err) && !transient.MetadataError(e) {
 				return fmt.Errorf("sqlsink: read %s-%d: %w", e.Topic, e.Partition, e.Err)
 			}
 			if s.o.Report != nil {
@@ -239,7 +239,7 @@ func (p progress) withoutStored(records []*Record) ([]*Record, error) {
 // call it before Run has stored the client.
 func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	select {
-	case <-s.begun:
+	case <-s.started:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -153,7 +153,7 @@ func TestZombieIsFenced(t *testing.T) {
 }
 
 func TestPlaceholders(t *testing.T) {
-	s := store{table: "o", marks: Dollar}
+	s := store{table: "o", placeholders: Dollar}
 	if got := s.statement("UPDATE TABLE_ SET a = ? WHERE b = ?"); got != "UPDATE o SET a = $1 WHERE b = $2" {
 		t.Error(got)
 	}

@@ -11,9 +11,9 @@ import (
 // store is the table with the offsets: for each group, topic and partition the offset of the next record, and the
 // generation of the group in which it was written last.
 type store struct {
-	table string
-	group string
-	marks Placeholders
+	table        string
+	group        string
+	placeholders Placeholders
 }
 
 // errFenced: the partition belongs to another process now.
@@ -22,7 +22,7 @@ var errFenced = errors.New("the partition belongs to another member of the group
 // statement substitutes the table name and the database's placeholders.
 func (s store) statement(text string) string {
 	text = strings.ReplaceAll(text, "TABLE_", s.table)
-	if s.marks != Dollar {
+	if s.placeholders != Dollar {
 		return text
 	}
 	var b strings.Builder

@@ -18,7 +18,7 @@ func TestOneWrongClockOfThreeIsOutvoted(t *testing.T) {
 }
 
 func testWrongClock(t *testing.T, skew time.Duration, when string) {
-	r := newRig(t, nil, nil, nil)
+	r := newTestCluster(t, nil, nil, nil)
 	r.apply(metadata.CreateTopic{ID: uuid.UUID{9}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 	right, wrong, old := r.brokers[0], r.brokers[2], r.now
 	if when != "running" {
@@ -37,7 +37,7 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 	r.pass(25 * time.Hour)
 	r.wantNow(right, 0)
 	r.wantNow(wrong, min(0, skew))
-	stamp := wrong.Stamp(r.read(wrong))
+	stamp := wrong.Timestamp(r.read(wrong))
 	if !stamp.Equal(r.now) {
 		t.Errorf("its stamp is %s off", stamp.Sub(r.now))
 	}
@@ -54,17 +54,17 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 	r.wantNow(wrong, 0)
 	r.wantExpired(old, day, true)
 	r.wantExpired(stamp, time.Minute, false)
-	if leap, _ := wrong.Doubt(r.read(wrong)); leap != 0 {
-		t.Errorf("it doubts a correction of %s that the others confirm", leap)
+	if jump, _ := wrong.UnconfirmedJump(r.read(wrong)); jump != 0 {
+		t.Errorf("it doubts a correction of %s that the others confirm", jump)
 	}
 }
 
 func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newTestCluster(t, nil, nil)
 	r.brokers[1].skew = -2 * time.Hour
 	r.pass(time.Minute)
 	r.wantNow(r.brokers[0], -2*time.Hour)
-	if _, sure := r.brokers[0].Skews(); sure || !r.brokers[0].Stamp(r.read(r.brokers[0])).Equal(r.now) {
+	if _, sure := r.brokers[0].Skews(); sure || !r.brokers[0].Timestamp(r.read(r.brokers[0])).Equal(r.now) {
 		t.Error("one of two clocks is taken for the right one")
 	}
 }
@@ -72,7 +72,7 @@ func TestOfTwoClocksTheEarlierCounts(t *testing.T) {
 func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		for _, skew := range []time.Duration{time.Hour, year} {
-			r := newRig(t, make([]settings, n)...)
+			r := newTestCluster(t, make([]settings, n)...)
 			setAll := func(skew time.Duration) {
 				for _, b := range r.brokers {
 					b.skew = skew
@@ -87,7 +87,7 @@ func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 				r.stop(r.brokers...)
 			}
 			r.start(r.brokers...)
-			r.pass(startWait - 4*time.Minute)
+			r.pass(startupTrustDelay - 4*time.Minute)
 			r.wantNow(r.brokers[0], skew)
 			setAll(0)
 			r.wantNow(r.brokers[0], 0)
@@ -99,25 +99,25 @@ func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 }
 
 func TestEachPauseHasOneWait(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestCluster(t, nil)
 	b := r.brokers[0]
-	runAfter := func(pause, skew, want time.Duration) {
+	runAfter := func(downtime, skew, want time.Duration) {
 		t.Helper()
 		r.stop(b)
-		r.now, b.skew = r.now.Add(pause), skew
+		r.now, b.skew = r.now.Add(downtime), skew
 		r.start(b)
 		r.pass(time.Minute)
 		r.wantNow(b, want)
 	}
 	runAfter(day, 0, -day)
 	runAfter(day, 0, -day) // the first day counts by now
-	runAfter(startWait, 0, 0)
+	runAfter(startupTrustDelay, 0, 0)
 	runAfter(0, year, 0)
 	runAfter(time.Hour, 0, -time.Hour) // the wrong time is forgotten
 }
 
 func TestAStepIsBelievedAfterADayAndASuspensionAtOnce(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestCluster(t, nil)
 	b, stamp := r.brokers[0], r.now
 	r.now = r.now.Add(8 * time.Hour)
 	r.wantNow(b, 0)
@@ -130,10 +130,10 @@ func TestAStepIsBelievedAfterADayAndASuspensionAtOnce(t *testing.T) {
 }
 
 func TestALateAnswerTellsNoTime(t *testing.T) {
-	r := newRig(t, nil, nil)
-	b, sent, answer := r.brokers[0], r.read(r.brokers[0]), r.brokers[1].Message(r.read(r.brokers[1]))
+	r := newTestCluster(t, nil, nil)
+	b, sent, resp := r.brokers[0], r.read(r.brokers[0]), r.brokers[1].StoredMessage(r.read(r.brokers[1]))
 	r.now = r.now.Add(time.Minute)
-	b.Answered(2, answer, sent, r.read(b))
+	b.HandleResponse(2, resp, sent, r.read(b))
 	r.wantNow(b, 0)
 }
 
@@ -143,7 +143,7 @@ func TestOnlyRunningTimeAgesAStamp(t *testing.T) {
 		counts           bool
 	}{"alone": {1, 1, false}, "all": {3, 3, false}, "the quorum": {3, 2, false}, "one of three": {3, 1, true}} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, make([]settings, c.brokers)...)
+			r := newTestCluster(t, make([]settings, c.brokers)...)
 			stamp := r.now
 			for _, off := range []time.Duration{day, 40 * time.Minute} {
 				r.pass(time.Hour)
@@ -167,13 +167,13 @@ func TestOnlyRunningTimeAgesAStamp(t *testing.T) {
 func TestALoneClockThatWasBehindAgesNothing(t *testing.T) {
 	for _, skew := range []time.Duration{-45 * time.Minute, -year} {
 		for _, restarts := range []bool{false, true} {
-			r := newRig(t, nil)
+			r := newTestCluster(t, nil)
 			b := r.brokers[0]
 			r.stop(b)
 			b.skew = skew
 			r.start(b)
 			r.pass(time.Minute)
-			stamp := b.Stamp(r.read(b))
+			stamp := b.Timestamp(r.read(b))
 			if restarts {
 				r.stop(b)
 			}
@@ -190,16 +190,16 @@ func TestALoneClockThatWasBehindAgesNothing(t *testing.T) {
 }
 
 func TestPausesAreBounded(t *testing.T) {
-	r := newRig(t, nil)
+	r := newTestCluster(t, nil)
 	stamp := r.now
-	for range 2 * maxPauses {
+	for range 2 * maxDowntimes {
 		r.now = r.now.Add(day)
 		r.round()
 		r.pass(time.Minute)
 	}
-	r.wantExpired(stamp, 2*maxPauses*time.Minute, false)
-	r.wantExpired(stamp, maxPauses/2*time.Minute, true)
-	if n := len(r.brokers[0].running.pauses); n != maxPauses {
+	r.wantExpired(stamp, 2*maxDowntimes*time.Minute, false)
+	r.wantExpired(stamp, maxDowntimes/2*time.Minute, true)
+	if n := len(r.brokers[0].running.downtimes); n != maxDowntimes {
 		t.Errorf("%d pauses", n)
 	}
 }

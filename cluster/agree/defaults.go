@@ -14,17 +14,17 @@ import (
 // Defaults are the static settings that the other brokers have reported. A value never changes once
 // it is made. The zero value is that of a lone broker.
 type Defaults struct {
-	Static map[metadata.BrokerID]map[string]string
-	Runs   map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
-	// Unsettled says that some may be missing, so that retention and compaction must wait.
-	Unsettled bool
+	Static       map[metadata.BrokerID]map[string]string
+	Incarnations map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
+	// Incomplete says that some may be missing, so that retention and compaction must wait.
+	Incomplete bool
 }
 
-// Source returns the present Defaults. A nil Source is that of a lone broker.
-type Source func() Defaults
+// DefaultsSource returns the present Defaults. A nil DefaultsSource is that of a lone broker.
+type DefaultsSource func() Defaults
 
 // Get calls s.
-func (s Source) Get() Defaults {
+func (s DefaultsSource) Get() Defaults {
 	if s == nil {
 		return Defaults{}
 	}
@@ -34,11 +34,11 @@ func (s Source) Get() Defaults {
 // Defaults returns what the other brokers have reported.
 func (s *State) Defaults() Defaults {
 	d := Defaults{
-		Static: map[metadata.BrokerID]map[string]string{}, Runs: map[metadata.BrokerID]uuid.UUID{}, Unsettled: !s.settled,
+		Static: map[metadata.BrokerID]map[string]string{}, Incarnations: map[metadata.BrokerID]uuid.UUID{}, Incomplete: !s.ready,
 	}
 	for id, r := range s.reports.byID {
 		if id != s.self {
-			d.Static[id], d.Runs[id] = r.Static, r.Incarnation
+			d.Static[id], d.Incarnations[id] = r.Static, r.Incarnation
 		}
 	}
 	return d
@@ -46,7 +46,7 @@ func (s *State) Defaults() Defaults {
 
 // Equal reports whether both give the same settings.
 func (d Defaults) Equal(o Defaults) bool {
-	return d.Unsettled == o.Unsettled && maps.EqualFunc(d.Static, o.Static, maps.Equal)
+	return d.Incomplete == o.Incomplete && maps.EqualFunc(d.Static, o.Static, maps.Equal)
 }
 
 // Layers returns the settings that a resource inherits on the broker self, whose own are static.
@@ -77,30 +77,30 @@ func dynamicOf(im *metadata.Image, id metadata.BrokerID) map[string]string {
 
 // Difference is a default that is not the same on all brokers.
 type Difference struct {
-	config.Compared
-	Values  map[metadata.BrokerID]string
-	Dynamic []metadata.BrokerID // the brokers for which it is set at run time
-	Chosen  []metadata.BrokerID // the brokers that do not merely have the built-in value
-	InForce string              // only if it Deletes
-	// For is how long no broker's value has changed. It stays short during a rolling change.
-	For time.Duration
+	config.ComparedDefault
+	Values    map[metadata.BrokerID]string
+	Dynamic   []metadata.BrokerID // the brokers for which it is set at run time
+	Explicit  []metadata.BrokerID // the brokers that do not merely have the built-in value
+	Effective string              // only if it Deletes
+	// UnchangedFor is how long no broker's value has changed. It stays short during a rolling change.
+	UnchangedFor time.Duration
 }
 
-// lasting is a Difference as it was first seen.
-type lasting struct {
+// seenDifference is a Difference as it was first seen.
+type seenDifference struct {
 	values map[metadata.BrokerID]string
 	since  time.Time
 }
 
 // Differences compares the brokers' defaults. Call it regularly, since it also notes their age.
-func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference) {
-	if len(s.reports.byID) == 1 || !s.settled {
+func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Difference) {
+	if len(s.reports.byID) == 1 || !s.ready {
 		return nil
 	}
-	at, before, ids := s.steadyOfMost(now), s.since, slices.Sorted(maps.Keys(s.reports.byID))
-	s.since = map[string]lasting{}
+	at, before, ids := s.majoritySteadyTime(now), s.differences, slices.Sorted(maps.Keys(s.reports.byID))
+	s.differences = map[string]seenDifference{}
 	for _, c := range config.ComparedDefaults() {
-		d, differs := Difference{Compared: c, Values: map[metadata.BrokerID]string{}}, false
+		d, differs := Difference{ComparedDefault: c, Values: map[metadata.BrokerID]string{}}, false
 		for _, id := range ids {
 			static := s.reports.byID[id].Static
 			_, source := c.Value(Defaults{}.Layers(im, id, static))
@@ -108,22 +108,22 @@ func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference
 			d.Values[id] = value
 			differs = differs || value != d.Values[ids[0]]
 			if source != config.SourceDefault {
-				d.Chosen = append(d.Chosen, id)
+				d.Explicit = append(d.Explicit, id)
 			}
 			if source == config.SourceBroker {
 				d.Dynamic = append(d.Dynamic, id)
 			}
 		}
-		if !differs || len(d.Chosen) == 0 { // built-in values differ only during an upgrade
+		if !differs || len(d.Explicit) == 0 { // built-in values differ only during an upgrade
 			continue
 		}
 		seen := before[c.Name]
-		if !maps.Equal(seen.values, d.Values) || at.Before(seen.since.Add(-Near)) {
-			seen = lasting{d.Values, at}
+		if !maps.Equal(seen.values, d.Values) || at.Before(seen.since.Add(-ClockTolerance)) {
+			seen = seenDifference{d.Values, at}
 		}
-		s.since[c.Name], d.For = seen, max(0, at.Sub(seen.since))
-		if c.Deletes {
-			d.InForce, _ = c.Value(s.Defaults().Layers(im, s.self, s.reports.byID[s.self].Static))
+		s.differences[c.Name], d.UnchangedFor = seen, max(0, at.Sub(seen.since))
+		if c.ControlsDeletion {
+			d.Effective, _ = c.Value(s.Defaults().Layers(im, s.self, s.reports.byID[s.self].Static))
 		}
 		found = append(found, d)
 	}
@@ -135,13 +135,13 @@ func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference
 func (s *State) WrongClocks(im *metadata.Image) map[metadata.BrokerID]time.Duration {
 	off, sure := s.Skews()
 	maps.DeleteFunc(off, func(id metadata.BrokerID, skew time.Duration) bool {
-		return !sure || skew.Abs() <= MaxSkew || !refuses(im, Defaults{}.Layers(im, id, s.reports.byID[id].Static), skew)
+		return !sure || skew.Abs() <= MaxSkew || !rejectsCorrectTimestamp(im, Defaults{}.Layers(im, id, s.reports.byID[id].Static), skew)
 	})
 	return off
 }
 
-func refuses(im *metadata.Image, l config.Layers, skew time.Duration) bool {
-	bound := config.Compared{Scope: config.ScopeTopic, Name: "message.timestamp.after.max.ms"}
+func rejectsCorrectTimestamp(im *metadata.Image, l config.Layers, skew time.Duration) bool {
+	bound := config.ComparedDefault{Scope: config.ScopeTopic, Name: "message.timestamp.after.max.ms"}
 	if skew > 0 {
 		bound.Name = "message.timestamp.before.max.ms"
 	}

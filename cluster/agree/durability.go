@@ -9,7 +9,7 @@ import (
 
 const (
 	durability = "karst.durability"
-	// fsyncBuiltIn is a key of Report.Static, but no setting. It says that the broker's built-in
+	// fsyncBuiltIn is a key of SettingsReport.Static, but no setting. It says that the broker's built-in
 	// karst.durability is fsync. Brokers before 0.9.0, whose built-in value is cache, relay the key
 	// but do not report it themselves.
 	fsyncBuiltIn = "built-in fsync"
@@ -30,11 +30,11 @@ func withBuiltIn(reported map[string]string) map[string]string {
 func (d Defaults) UsesFsync(im *metadata.Image, id, self metadata.BrokerID, static map[string]string) bool {
 	if id != self {
 		static = nil
-		if b, registered := im.Broker(id); registered && b.Incarnation == d.Runs[id] {
+		if b, registered := im.Broker(id); registered && b.Incarnation == d.Incarnations[id] {
 			static = d.Static[id]
 		}
 		static = withBuiltIn(static)
 	}
-	value, _ := config.Compared{Scope: config.ScopeTopic, Name: durability}.Value(Defaults{}.Layers(im, id, static))
+	value, _ := config.ComparedDefault{Scope: config.ScopeTopic, Name: durability}.Value(Defaults{}.Layers(im, id, static))
 	return value == "fsync"
 }

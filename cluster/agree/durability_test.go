@@ -8,14 +8,14 @@ import (
 )
 
 // asRelease080 replaces what a broker knows of broker 1 with the report of a broker of 0.8.0.
-func asRelease080(r *rig, s *State, static settings) {
+func asRelease080(r *testCluster, s *State, static settings) {
 	b, _ := r.im.Broker(1)
 	s.reports.remove(1)
-	s.reports.set(1, Report{b.Incarnation, static})
+	s.reports.set(1, SettingsReport{b.Incarnation, static})
 }
 
 func TestUsesFsyncOnlyIfTheCurrentRunReportsIt(t *testing.T) {
-	r := newRig(t, nil, settings{durability: "cache"}, nil)
+	r := newTestCluster(t, nil, settings{durability: "cache"}, nil)
 	s := r.brokers[2].State
 	want := func(d Defaults, id metadata.BrokerID, fsync bool) {
 		t.Helper()
@@ -26,7 +26,7 @@ func TestUsesFsyncOnlyIfTheCurrentRunReportsIt(t *testing.T) {
 	want(s.Defaults(), 1, true)
 	want(s.Defaults(), 2, false)
 	outdated := s.Defaults()
-	outdated.Runs[1] = uuid.UUID{99}
+	outdated.Incarnations[1] = uuid.UUID{99}
 	want(outdated, 1, false)
 	asRelease080(r, s, nil)
 	want(s.Defaults(), 1, false)
@@ -40,7 +40,7 @@ func TestUpgradeAloneIsNoDifferenceInDurability(t *testing.T) {
 		if value != "" {
 			upgraded[durability] = value
 		}
-		r := newRig(t, nil, upgraded, upgraded)
+		r := newTestCluster(t, nil, upgraded, upgraded)
 		asRelease080(r, r.brokers[2].State, nil)
 		if got := r.brokers[2].Differences(r.im, r.read(r.brokers[2])); len(got) != differences {
 			t.Errorf("with %q on the upgraded brokers: %+v", value, got)

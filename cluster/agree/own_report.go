@@ -7,13 +7,13 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// supportedLevel is a key of Report.Static, but no setting. Reports are stored, so a broker's level
+// supportedLevel is a key of SettingsReport.Static, but no setting. Reports are stored, so a broker's level
 // is still known while it is down. A broker of 0.8.0 relays the key, and would drop a new field.
 const supportedLevel = "supported level"
 
 // ownReport returns the report of a broker with the given static settings.
-func ownReport(self metadata.Member, static map[string]string) Report {
-	r := Report{self.Incarnation, config.ComparedOf(static)}
+func ownReport(self metadata.Member, static map[string]string) SettingsReport {
+	r := SettingsReport{self.Incarnation, config.ComparedSettings(static)}
 	r.Static[fsyncBuiltIn] = "true"
 	r.Static[supportedLevel] = strconv.Itoa(int(metadata.SupportedLevel()))
 	return r
@@ -23,7 +23,7 @@ func ownReport(self metadata.Member, static map[string]string) Report {
 // metadata.UnknownLevel.
 func (d Defaults) LevelOf(m metadata.Member) metadata.Level {
 	level, err := strconv.ParseInt(d.Static[m.Broker][supportedLevel], 10, 32)
-	if err != nil || d.Runs[m.Broker] != m.Incarnation {
+	if err != nil || d.Incarnations[m.Broker] != m.Incarnation {
 		return metadata.UnknownLevel
 	}
 	return metadata.Level(level)

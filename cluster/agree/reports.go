@@ -13,7 +13,7 @@ import (
 // brokers. Instead, each message carries a Hash of the sender's reports, and omits the reports that
 // the receiver has according to its latest Hash.
 //
-// Sending a report is no proof that the receiver has it, because Hear discards a report that does
+// Sending a report is no proof that the receiver has it, because Merge discards a report that does
 // not match the receiver's metadata. A report is therefore resent until the receiver's own hash
 // includes it. A missing or unrecognized hash causes all reports to be sent.
 
@@ -21,13 +21,13 @@ import (
 // a broker's static settings do not change while it runs. Zero means that the set is unknown.
 type Hash uint64
 
-// keptChanges is how many changes a reportSet remembers. It covers a restart of every broker in a
+// maxChangeHistory is how many changes a reportSet remembers. It covers a restart of every broker in a
 // large cluster. A peer that is further behind receives all reports.
-const keptChanges = 256
+const maxChangeHistory = 256
 
 // reportSet holds the latest known report of each broker.
 type reportSet struct {
-	byID map[metadata.BrokerID]Report
+	byID map[metadata.BrokerID]SettingsReport
 	hash Hash // the XOR of the hashes of all reports
 	// changes lists the latest changes, oldest first. When one broker restarts, it lets the others
 	// send only that broker's report to each other.
@@ -40,7 +40,7 @@ type change struct {
 	id     metadata.BrokerID
 }
 
-func (rs *reportSet) set(id metadata.BrokerID, r Report) {
+func (rs *reportSet) set(id metadata.BrokerID, r SettingsReport) {
 	if old, has := rs.byID[id]; has && old.Incarnation == r.Incarnation {
 		return
 	}
@@ -50,20 +50,20 @@ func (rs *reportSet) set(id metadata.BrokerID, r Report) {
 }
 
 func (rs *reportSet) remove(id metadata.BrokerID) {
-	rs.changes = append(rs.changes[max(0, len(rs.changes)+1-keptChanges):], change{rs.hash, id})
+	rs.changes = append(rs.changes[max(0, len(rs.changes)+1-maxChangeHistory):], change{rs.hash, id})
 	if old, has := rs.byID[id]; has {
 		delete(rs.byID, id)
 		rs.hash ^= hashOf(id, old)
 	}
 }
 
-func hashOf(id metadata.BrokerID, r Report) Hash {
+func hashOf(id metadata.BrokerID, r SettingsReport) Hash {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint32(r.Incarnation[:], uint32(id)))
 	return Hash(binary.BigEndian.Uint64(sum[:]))
 }
 
 // missingFrom returns the reports that a broker whose set has the hash h may lack.
-func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]Report {
+func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]SettingsReport {
 	if h != 0 && h == rs.hash {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]Report {
 	if h == 0 || first < 0 {
 		return maps.Clone(rs.byID)
 	}
-	missing := map[metadata.BrokerID]Report{}
+	missing := map[metadata.BrokerID]SettingsReport{}
 	for _, c := range rs.changes[first:] {
 		if r, has := rs.byID[c.id]; has {
 			missing[c.id] = r

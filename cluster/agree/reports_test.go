@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// newQuietRig returns a cluster in which every broker knows that the others have all reports.
-func newQuietRig(t *testing.T, statics ...settings) *rig {
-	r := newRig(t, statics...)
+// newConvergedCluster returns a cluster in which every broker knows that the others have all reports.
+func newConvergedCluster(t *testing.T, statics ...settings) *testCluster {
+	r := newTestCluster(t, statics...)
 	r.round()
 	r.sent = 0
 	return r
@@ -21,7 +21,7 @@ func newQuietRig(t *testing.T, statics ...settings) *rig {
 
 func TestARestartSendsEachPeerOnlyTheNewReport(t *testing.T) {
 	const n = 20
-	r := newQuietRig(t, make([]settings, n)...)
+	r := newConvergedCluster(t, make([]settings, n)...)
 	r.round()
 	if r.sent != 0 {
 		t.Errorf("an idle round sent %d reports", r.sent)
@@ -38,7 +38,7 @@ func TestARestartSendsEachPeerOnlyTheNewReport(t *testing.T) {
 }
 
 func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
-	r := newQuietRig(t, nil, nil, nil)
+	r := newConvergedCluster(t, nil, nil, nil)
 	restarted, relay, lagging := r.brokers[0], r.brokers[1], r.brokers[2]
 	outdated := lagging.cluster
 	r.stop(restarted)
@@ -46,7 +46,7 @@ func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
 	r.start(restarted)
 	r.call(restarted, relay)
 	r.stop(restarted)
-	lagging.Track(outdated) // it has not applied the new registration yet
+	lagging.UpdateMembers(outdated) // it has not applied the new registration yet
 	for range 3 {
 		if q, _ := r.call(relay, lagging); len(q.Reports) == 0 || lagging.Hash() == relay.Hash() {
 			t.Fatalf("the call has %d reports; want a report that is discarded", len(q.Reports))
@@ -61,7 +61,7 @@ func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
 }
 
 func TestAPeersHashIsForgottenWhenItRestarts(t *testing.T) {
-	r := newQuietRig(t, aYear, nil, nil)
+	r := newConvergedCluster(t, aYear, nil, nil)
 	r.stop(r.brokers[0], r.brokers[2])
 	r.brokers[2].stored = Message{}
 	r.start(r.brokers[2])
@@ -71,16 +71,16 @@ func TestAPeersHashIsForgottenWhenItRestarts(t *testing.T) {
 }
 
 func TestAPeerThatIsFarBehindGetsAllReports(t *testing.T) {
-	rs := reportSet{byID: map[metadata.BrokerID]Report{}}
-	rs.set(1, Report{})
+	rs := reportSet{byID: map[metadata.BrokerID]SettingsReport{}}
+	rs.set(1, SettingsReport{})
 	old := rs.hash
-	for i := range keptChanges + 1 {
+	for i := range maxChangeHistory + 1 {
 		if n := len(rs.missingFrom(old)); n > 1 {
 			t.Fatalf("after %d restarts of one broker, %d reports are sent", i, n)
 		}
-		rs.set(2, Report{Incarnation: uuid.UUID{byte(i), byte(i >> 8)}})
+		rs.set(2, SettingsReport{Incarnation: uuid.UUID{byte(i), byte(i >> 8)}})
 	}
-	if n := len(rs.missingFrom(old)); n != 2 || len(rs.changes) != keptChanges {
+	if n := len(rs.missingFrom(old)); n != 2 || len(rs.changes) != maxChangeHistory {
 		t.Errorf("%d reports are sent, want both; %d changes are kept", n, len(rs.changes))
 	}
 }
@@ -89,7 +89,7 @@ func TestAPeerThatIsFarBehindGetsAllReports(t *testing.T) {
 // a year ahead, and one broker has lost its disk.
 func TestAPeerWithoutHashesGetsAllReportsAndClocks(t *testing.T) {
 	for released := 1; released < 5; released++ {
-		r := newQuietRig(t, aYear, nil, nil, nil, nil)
+		r := newConvergedCluster(t, aYear, nil, nil, nil, nil)
 		old, ahead, emptied := r.brokers[released], r.brokers[3], r.brokers[4]
 		r.stop(r.brokers...)
 		old.noHash, ahead.skew = true, year
@@ -117,7 +117,7 @@ func TestAPeerWithoutHashesGetsAllReportsAndClocks(t *testing.T) {
 }
 
 func TestTheStoredMessageKeepsItsFormatAndAllReports(t *testing.T) {
-	r := newQuietRig(t, aYear, nil, nil)
+	r := newConvergedCluster(t, aYear, nil, nil)
 	r.stop(r.brokers[1])
 	b, err := json.Marshal(r.brokers[1].stored)
 	var fields map[string]json.RawMessage

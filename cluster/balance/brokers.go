@@ -19,13 +19,13 @@ const (
 	starting // alive for less than the interval; so brokers that join together get one plan
 	draining
 	down
-	lost // dead for karst.balance.dead.ms
+	longDead // dead for karst.balance.dead.ms
 )
 
 // availability records whether a broker's process can receive replicas, and when that last changed.
 type availability struct {
 	incarnation uuid.UUID
-	able        bool
+	canReceive  bool
 	at          time.Time
 }
 
@@ -35,13 +35,13 @@ func (s *step) updateBrokerStates() {
 	since := map[metadata.BrokerID]availability{}
 	for _, b := range s.image.Brokers() {
 		now := availability{b.Incarnation, !b.Fenced && !b.Draining, s.Now}
-		if old, ok := s.since[b.ID]; ok && old.incarnation == now.incarnation && old.able == now.able {
+		if old, ok := s.availability[b.ID]; ok && old.incarnation == now.incarnation && old.canReceive == now.canReceive {
 			now = old
 		}
 		since[b.ID] = now
 		switch {
-		case b.Fenced && s.dead >= 0 && s.DeadFor(b.ID) >= s.dead:
-			s.brokers[b.ID] = lost
+		case b.Fenced && s.deadAfter >= 0 && s.DeadFor(b.ID) >= s.deadAfter:
+			s.brokers[b.ID] = longDead
 		case b.Fenced:
 			s.brokers[b.ID] = down
 		case b.Draining:
@@ -52,21 +52,21 @@ func (s *step) updateBrokerStates() {
 			s.brokers[b.ID] = up
 		}
 	}
-	s.since = since
+	s.availability = since
 }
 
-func (s *step) isLost(id metadata.BrokerID) bool { return s.brokers[id] == lost }
+func (s *step) isLongDead(id metadata.BrokerID) bool { return s.brokers[id] == longDead }
 
 // isUnavailable reports whether a broker is in a state in which moves to it should be cancelled.
 func (s *step) isUnavailable(id metadata.BrokerID) bool {
-	since, registered := s.since[id]
-	return !registered || s.isLost(id) || !since.able && s.Now.Sub(since.at) >= s.interval
+	since, registered := s.availability[id]
+	return !registered || s.isLongDead(id) || !since.canReceive && s.Now.Sub(since.at) >= s.interval
 }
 
 func (s *step) deadBrokerWithReplicas() (metadata.BrokerID, bool) {
 	for _, b := range s.image.Brokers() {
-		if s.isLost(b.ID) {
-			if replicas, _ := s.View.Leaving(b.ID); replicas > 0 {
+		if s.isLongDead(b.ID) {
+			if replicas, _ := s.View.ReplicaCounts(b.ID); replicas > 0 {
 				return b.ID, true
 			}
 		}
@@ -99,17 +99,17 @@ func (s *step) unhealthyReason() string {
 	if reason := s.describeFirstBrokerIn(starting, draining, down); reason != "" {
 		return reason
 	}
-	if metadata.RestoreOf(s.image).UnderWay() {
+	if metadata.RestoreOf(s.image).InProgress() {
 		return "a restore is running"
 	}
 	moving := -len(s.running)
 	for t := range s.image.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if s.hasOutOfSyncReplica(p) && (p.Leader != metadata.NoBroker || !slices.ContainsFunc(p.Replicas, s.isLost)) {
+			if s.hasOutOfSyncReplica(p) && (p.Leader != metadata.NoBroker || !slices.ContainsFunc(p.Replicas, s.isLongDead)) {
 				return "some partitions have replicas that are not in sync"
 			}
-			if controller.Reassigning(p) {
+			if controller.IsReassigning(p) {
 				moving++
 			}
 		}
@@ -137,6 +137,6 @@ func (s *step) describeFirstBrokerIn(states ...brokerState) string {
 // replicas that a move is adding or that are on a long-dead broker.
 func (s *step) hasOutOfSyncReplica(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.Replicas, func(id metadata.BrokerID) bool {
-		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLost(id)
+		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLongDead(id)
 	})
 }

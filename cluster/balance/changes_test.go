@@ -13,11 +13,11 @@ import (
 //
 // No automatic move begins that would fill a disk, and one to a disk that has filled is cancelled.
 func TestADiskThatFillsDuringAPlanGetsNoMore(t *testing.T) {
-	w := newWorld(t, "----")
-	w.pass(interval + 1)
+	w := newSimCluster(t, "----")
+	w.advance(interval + 1)
 	w.other[4] = 8400 * mib // 82 %
 	for range 60 {
-		w.pass(1)
+		w.advance(1)
 		if m, _ := w.measure(true); m.Disks[4].Used > 85*m.Disks[4].Capacity/100 {
 			t.Fatalf("the disk has %d MiB after %v", m.Disks[4].Used/mib, w.copied)
 		}
@@ -25,69 +25,69 @@ func TestADiskThatFillsDuringAPlanGetsNoMore(t *testing.T) {
 }
 
 func TestAMoveToADiskThatHasFilledIsGivenUp(t *testing.T) {
-	w := newWorld(t, "----")
+	w := newSimCluster(t, "----")
 	w.stalled = true
-	w.pass(10)
-	w.want(12, 12, 12, 1)
+	w.advance(10)
+	w.wantReplicas(12, 12, 12, 1)
 	w.other[4] = 9900 * mib
-	w.pass(10)
-	w.want(12, 12, 12, 0)
+	w.advance(10)
+	w.wantReplicas(12, 12, 12, 0)
 }
 
 func TestADiskIsNotRelievedAgainOfFilesThatAwaitDeletion(t *testing.T) {
-	w := newWorld(t, "----")
-	w.pass(120)
+	w := newSimCluster(t, "----")
+	w.advance(120)
 	w.other[1], w.copied = 7900*mib, nil // 86 %
 	full, _ := w.measure(true)
 	for range 50 {
-		w.pass(1)
+		w.advance(1)
 		now, _ := w.measure(true)
 		w.other[1] += full.Disks[1].Used - now.Disks[1].Used
 	}
 	w.other[1] = 7900 * mib
-	w.pass(120)
+	w.advance(120)
 	if m, _ := w.measure(true); m.Disks[1].Used > 8<<30 || m.Disks[1].Used < 8<<30-100*mib {
 		t.Errorf("the disk has %d MiB after %v", m.Disks[1].Used/mib, w.copied)
 	}
 }
 
 func TestADeadBrokersReplicasGoToNoDiskThatIsUnknown(t *testing.T) {
-	w := newWorld(t, "-----")
-	w.pass(90)
+	w := newSimCluster(t, "-----")
+	w.advance(90)
 	w.silent, w.copied = 5, nil
 	w.kill(2)
-	w.pass(deadFor + 60)
+	w.advance(deadFor + 60)
 	if copied := strings.Join(w.copied, " "); copied == "" || strings.Contains(copied, ">5") {
 		t.Errorf("copied %s", copied)
 	}
 	w.silent = metadata.NoBroker
-	w.pass(60)
-	if left, _ := w.view().Leaving(2); left > 0 {
+	w.advance(60)
+	if left, _ := w.view().ReplicaCounts(2); left > 0 {
 		t.Errorf("the dead broker keeps %d replicas; %+v", left, w.auto.Status)
 	}
 }
 
 func TestARunningMoveThatProducersOutrunSaysSo(t *testing.T) {
-	w := newWorld(t, "----")
+	w := newSimCluster(t, "----")
 	w.stalled = true
-	w.pass(10)
+	w.advance(10)
 	w.traffic = 10 * mib
-	w.pass(1)
-	w.wantPause("receives writes faster than")
+	w.advance(1)
+	w.wantPaused("receives writes faster than")
 	w.traffic = 0
-	w.pass(1)
+	w.advance(1)
 	if w.auto.Paused != "" {
 		t.Errorf("%+v", w.auto.Status)
 	}
 }
 
 func TestANewControllerSaysThatItWaitsForTheBrokers(t *testing.T) {
-	w := newWorld(t, "----")
-	w.pass(60)
+	w := newSimCluster(t, "----")
+	w.advance(60)
 	w.set("karst.balance.dead.ms", "0")
 	w.kill(2)
-	w.auto = &Auto{}
-	w.pass(1)
+	w.auto = &Balancer{}
+	w.advance(1)
 	if !strings.Contains(w.auto.Paused, "has been up for less than") {
 		t.Errorf("%+v", w.auto.Status)
 	}
@@ -95,36 +95,36 @@ func TestANewControllerSaysThatItWaitsForTheBrokers(t *testing.T) {
 
 // The move cannot end, because too few of its target's replicas would be in sync.
 func TestARunningMoveIsRedirectedWhenItsTargetHasADeadBroker(t *testing.T) {
-	w := newWorld(t, "-----")
+	w := newSimCluster(t, "-----")
 	w.set("min.insync.replicas", "3")
 	w.stalled = true
-	w.pass(10)
-	var moving controller.Partition
+	w.advance(10)
+	var moving controller.TopicPartition
 	w.each(func(t *metadata.Topic, i int32, p *metadata.Partition) {
 		if len(p.Adding) > 0 && moving.Topic == "" {
-			moving = controller.Partition{Topic: t.Name, Partition: i}
+			moving = controller.TopicPartition{Topic: t.Name, Partition: i}
 			stays := func(id metadata.BrokerID) bool { return !slices.Contains(p.Adding, id) }
 			w.kill(p.Replicas[slices.IndexFunc(p.Replicas, stays)])
 		}
 	})
 	w.stalled = false
-	w.pass(deadFor + 60)
+	w.advance(deadFor + 60)
 	topic, _ := w.im.Topic(moving.Topic)
-	if p := &topic.Partitions[moving.Partition]; controller.Reassigning(p) || len(p.ISR) != 3 {
+	if p := &topic.Partitions[moving.Partition]; controller.IsReassigning(p) || len(p.ISR) != 3 {
 		t.Errorf("%+v; %+v", *p, w.auto.Status)
 	}
 }
 
 func TestABrokerGetsTheRestOfItsShareWhenItsStraysAreGone(t *testing.T) {
-	w := newWorld(t, "---")
+	w := newSimCluster(t, "---")
 	w.racks[4], w.other[4] = "", 8<<30-350*mib
 	w.strays = map[metadata.BrokerID]int64{4: 1 << 30}
 	w.start(4)
-	w.pass(120)
-	w.wantPause("stray logs on broker 4")
+	w.advance(120)
+	w.wantPaused("stray logs on broker 4")
 	w.other[4], w.strays = 7<<30-350*mib, nil
-	w.pass(120)
-	w.want(9, 9, 9, 9)
+	w.advance(120)
+	w.wantReplicas(9, 9, 9, 9)
 	if w.auto.Status != (Status{}) {
 		t.Errorf("at rest: %+v", w.auto.Status)
 	}

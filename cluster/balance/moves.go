@@ -22,68 +22,68 @@ const (
 const cannotCatchUp = "a partition receives writes faster than the reassignment throttle " +
 	"(karst.balance.throttle.bytes), so a new replica cannot catch up"
 
-// move is a partition that is being moved, or is a candidate for a move.
-type move struct {
+// reassignment is a partition that is being moved, or is a candidate for a move.
+type reassignment struct {
 	topic *metadata.Topic
 	index int32
 	*metadata.Partition
 }
 
-func (m move) name() controller.Partition {
-	return controller.Partition{Topic: m.topic.Name, Partition: m.index}
+func (m reassignment) topicPartition() controller.TopicPartition {
+	return controller.TopicPartition{Topic: m.topic.Name, Partition: m.index}
 }
 
-func (s *step) findMove(topic string, index int32) (move, bool) {
+func (s *step) findReassignment(topic string, index int32) (reassignment, bool) {
 	t, ok := s.image.Topic(topic)
 	if !ok || int(index) >= len(t.Partitions) {
-		return move{}, false
+		return reassignment{}, false
 	}
-	return move{t, index, &t.Partitions[index]}, true
+	return reassignment{t, index, &t.Partitions[index]}, true
 }
 
-// checkRunningMoves finds the running automatic moves. It cancels those whose target broker is
+// checkRunning finds the running automatic moves. It cancels those whose target broker is
 // unavailable or has a full disk, and updates the throttle of the others to the current rate.
-func (s *step) checkRunningMoves() {
-	var cancelled, slowed []metadata.PartitionChange
-	var measures controller.Measures
+func (s *step) checkRunning() {
+	var cancelled, rethrottled []metadata.PartitionChange
+	var usage controller.Usage
 	var headroom map[int32]int64
-	paces := metadata.PacesOf(s.image)
-	for _, of := range slices.SortedFunc(maps.Keys(paces), metadata.PartitionID.Compare) {
+	throttles := metadata.ThrottlesOf(s.image)
+	for _, of := range slices.SortedFunc(maps.Keys(throttles), metadata.PartitionID.Compare) {
 		t, ok := s.image.TopicByID(of.Topic)
 		if !ok {
 			continue
 		}
-		m, ok := s.findMove(t.Name, of.Partition)
-		if !ok || !paces[of].Auto || !paces[of].Governs(m.Partition) {
+		m, ok := s.findReassignment(t.Name, of.Partition)
+		if !ok || !throttles[of].Auto || !throttles[of].AppliesTo(m.Partition) {
 			continue
 		}
 		s.running = append(s.running, m)
 		if headroom == nil {
-			measures, _ = s.Measure(false)
-			headroom = s.headroom(measures)
+			usage, _ = s.Usage(false)
+			headroom = s.headroom(usage)
 		}
-		s.cannotCatchUp = s.cannotCatchUp || measures.Topics[t.ID].Traffic >= s.rate
+		s.cannotCatchUp = s.cannotCatchUp || usage.Topics[t.ID].Traffic >= s.rate
 		futile := func(id metadata.BrokerID) bool { return s.isUnavailable(id) || headroom[int32(id)] < 0 }
 		if slices.ContainsFunc(m.Adding, futile) && s.mayCancel(m) {
-			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
+			cancelled = s.appendChange(cancelled, controller.Reassignment{TopicPartition: m.topicPartition()})
 			continue
 		}
-		if slices.ContainsFunc(paces[of].Target, s.isLost) {
-			s.stranded = append(s.stranded, m.Partition)
+		if slices.ContainsFunc(throttles[of].Target, s.isLongDead) {
+			s.needNewTarget = append(s.needNewTarget, m.Partition)
 		}
-		if paces[of].BytesPerSecond != s.rate {
-			slowed = s.appendChange(slowed, controller.Reassignment{Partition: m.name(), Replicas: paces[of].Target})
+		if throttles[of].BytesPerSecond != s.rate {
+			rethrottled = s.appendChange(rethrottled, controller.Reassignment{TopicPartition: m.topicPartition(), Replicas: throttles[of].Target})
 		}
 	}
-	s.Commands = append(s.Commands, controller.SetPaces(slowed, s.rate, true)...)
+	s.Commands = append(s.Commands, controller.SetThrottles(rethrottled, s.rate, true)...)
 	s.addAlterPartitions(cancelled)
 }
 
 // mayCancel reports whether a move can be cancelled safely. That is not so if a new replica is
 // already in sync, and the old replica that it replaces is out of sync.
-func (s *step) mayCancel(m move) bool {
+func (s *step) mayCancel(m reassignment) bool {
 	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.hasOutOfSyncReplica(m.Partition) &&
-		!slices.ContainsFunc(m.Removing, s.isLost) ||
+		!slices.ContainsFunc(m.Removing, s.isLongDead) ||
 		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
 }
 
@@ -102,66 +102,66 @@ func (s *step) addAlterPartitions(changes []metadata.PartitionChange) {
 	}
 }
 
-// dequeueStartedMoves removes from the queue the moves that have started, and the moves whose
+// dequeueStarted removes from the queue the moves that have started, and the moves whose
 // partitions somebody else has changed.
-func (s *step) dequeueStartedMoves() {
-	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Move) bool {
-		m, ok := s.findMove(planned.Topic, planned.Index)
+func (s *step) dequeueStarted() {
+	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Reassignment) bool {
+		m, ok := s.findReassignment(planned.Topic, planned.Index)
 		if !ok {
 			return true
 		}
-		target := controller.Target(m.Partition)
-		if s.goal != planner.Repair && slices.Equal(target, planned.To) {
+		target := controller.TargetReplicas(m.Partition)
+		if s.goal != planner.GoalRepair && slices.Equal(target, planned.To) {
 			for _, id := range planned.From {
 				if !slices.Contains(target, id) {
-					s.left = append(s.left, removedReplica{m.name(), id, s.goal, s.Now})
+					s.removed = append(s.removed, removedReplica{m.topicPartition(), id, s.goal, s.Now})
 				}
 			}
 		}
-		return s.hasProtectedMove(m) || !slices.Equal(target, planned.From)
+		return s.hasProtectedReassignment(m) || !slices.Equal(target, planned.From)
 	})
 }
 
-// hasProtectedMove reports whether a partition has a running move that no plan may replace.
-func (s *step) hasProtectedMove(m move) bool {
-	return controller.Reassigning(m.Partition) && !slices.Contains(s.stranded, m.Partition)
+// hasProtectedReassignment reports whether a partition has a running move that no plan may replace.
+func (s *step) hasProtectedReassignment(m reassignment) bool {
+	return controller.IsReassigning(m.Partition) && !slices.Contains(s.needNewTarget, m.Partition)
 }
 
-// whyNotMovable says why a partition must not move now, or "".
-func (s *step) whyNotMovable(m move, measures controller.Measures) string {
+// blockedReason says why a partition must not move now, or "".
+func (s *step) blockedReason(m reassignment, usage controller.Usage) string {
 	switch {
-	case s.hasProtectedMove(m):
+	case s.hasProtectedReassignment(m):
 		return "a partition is already being reassigned"
-	case m.Leader == metadata.NoBroker || measures.Topics[m.topic.ID].Size(int(m.index)) < 0:
+	case m.Leader == metadata.NoBroker || usage.Topics[m.topic.ID].Size(int(m.index)) < 0:
 		return "a partition has no leader, or its leader has not reported the partition's size"
 	case len(m.ISR) < controller.MinISR(s.View, m.topic.Name, m.Partition):
 		return "a partition has fewer in-sync replicas than min.insync.replicas"
-	case !controller.Tiered(s.View, m.topic.Name):
+	case !controller.IsTiered(s.View, m.topic.Name):
 		return ""
-	case s.store == nil:
-		s.store = new(s.StoreAnswers())
+	case s.storeAvailable == nil:
+		s.storeAvailable = new(s.StoreAvailable())
 	}
-	if !*s.store {
+	if !*s.storeAvailable {
 		return "the object store is not responding"
 	}
 	return ""
 }
 
-// pendingCopy is what a broker has to fetch for the running moves.
-type pendingCopy struct{ bytes, traffic int64 }
+// pendingFetch is what a broker has to fetch for the running moves.
+type pendingFetch struct{ bytes, traffic int64 }
 
-// startQueuedMoves starts as many of the queued moves as their target brokers can take.
-func (s *step) startQueuedMoves() {
-	measures, trouble := s.Measure(false)
-	if s.goal != planner.Repair {
-		if s.Paused = cmp.Or(s.unhealthyReason(), trouble); s.Paused != "" {
+// startQueued starts as many of the queued moves as their target brokers can take.
+func (s *step) startQueued() {
+	usage, problem := s.Usage(false)
+	if s.goal != planner.GoalRepair {
+		if s.Paused = cmp.Or(s.unhealthyReason(), problem); s.Paused != "" {
 			return
 		}
 	}
-	busy, headroom := map[int32]pendingCopy{}, s.headroom(measures)
-	take := func(m move, id int32) {
-		t := measures.Topics[m.topic.ID]
-		busy[id] = pendingCopy{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
+	busy, headroom := map[int32]pendingFetch{}, s.headroom(usage)
+	take := func(m reassignment, id int32) {
+		t := usage.Topics[m.topic.ID]
+		busy[id] = pendingFetch{busy[id].bytes + max(t.Size(int(m.index)), 0), busy[id].traffic + t.Traffic}
 	}
 	for _, m := range s.running {
 		for _, id := range m.Adding {
@@ -174,8 +174,8 @@ func (s *step) startQueuedMoves() {
 		if len(s.running)+len(changes) >= maxRunning {
 			break
 		}
-		m, _ := s.findMove(planned.Topic, planned.Index)
-		traffic := measures.Topics[m.topic.ID].Traffic
+		m, _ := s.findReassignment(planned.Topic, planned.Index)
+		traffic := usage.Topics[m.topic.ID].Traffic
 		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
 		// A new replica must copy the incoming writes as well as its backlog within the throttle
 		// rate, so do not give one broker too much traffic.
@@ -185,14 +185,14 @@ func (s *step) startQueuedMoves() {
 		}) {
 			continue
 		}
-		reason := s.whyNotMovable(m, measures)
+		reason := s.blockedReason(m, usage)
 		for _, id := range added {
 			if traffic >= s.rate {
 				reason = cmp.Or(reason, cannotCatchUp)
 			}
 			// Check the space again, because disks and partitions have grown since the plan was
 			// made.
-			if room, known := headroom[id]; !known || busy[id].bytes+measures.Topics[m.topic.ID].Size(int(m.index)) > room {
+			if room, known := headroom[id]; !known || busy[id].bytes+usage.Topics[m.topic.ID].Size(int(m.index)) > room {
 				reason = cmp.Or(reason, fmt.Sprintf("broker %d does not have enough free disk space, or has not "+
 					"reported its disk usage", id))
 			}
@@ -201,7 +201,7 @@ func (s *step) startQueuedMoves() {
 		if reason != "" {
 			continue
 		}
-		changes = s.appendChange(changes, controller.MoveTo(planned.Topic, planned.Index, planned.To))
+		changes = s.appendChange(changes, controller.NewReassignment(planned.Topic, planned.Index, planned.To))
 		for _, id := range added {
 			take(m, id)
 		}
@@ -210,9 +210,9 @@ func (s *step) startQueuedMoves() {
 	if len(s.running)+len(changes) == 0 {
 		// None of the queued moves can begin. Drop them, because a queue that is not empty prevents
 		// a new plan.
-		s.Paused, s.queue, s.sharing, s.next = obstacle, nil, false, s.Now.Add(s.interval)
+		s.Paused, s.queue, s.evenPlan, s.nextCheck = obstacle, nil, false, s.Now.Add(s.interval)
 	}
-	s.begun = len(changes)
-	s.Commands = append(s.Commands, controller.SetPaces(changes, s.rate, true)...)
+	s.started = len(changes)
+	s.Commands = append(s.Commands, controller.SetThrottles(changes, s.rate, true)...)
 	s.addAlterPartitions(changes)
 }

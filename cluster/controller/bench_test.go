@@ -17,7 +17,7 @@ func BenchmarkDecisions(b *testing.B) {
 	}
 	for i := range 1000 {
 		v := View{Image: im, Self: 1, Defaults: config.Topics{NumPartitions: 100}}
-		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3}, Draw{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
+		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3}, RandomInputs{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func BenchmarkDecisions(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			for t := range im.Topics() {
-				if len(v.Repair(t)) > 0 {
+				if len(v.RepairTopic(t)) > 0 {
 					b.Fatal("nothing is broken")
 				}
 			}
@@ -45,7 +45,7 @@ func BenchmarkDecisions(b *testing.B) {
 	b.Run("preferred-leaders", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			v.PreferredLeaders(500, func(metadata.BrokerID) bool { return true })
+			v.ElectPreferredLeaders(500, func(metadata.BrokerID) bool { return true })
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestLeftOutSettingsGetWhatANewTopicWould(t *testing.T) {
 		"imported":            {own: unknown, named: "segment.ms", want: unknown},
 		"imported-and-told":   {own: unknown, named: "retention.ms"},
 	} {
-		if got := LeftOut(c.own, topic, strings.Fields(c.named)); !maps.Equal(got, c.want) {
+		if got := ConfigsKeptOnReplace(c.own, topic, strings.Fields(c.named)); !maps.Equal(got, c.want) {
 			t.Errorf("%s keeps %v, want %v", topic, got, c.want)
 		}
 	}

@@ -35,14 +35,14 @@ type ConfigChange struct {
 	Resource metadata.Resource
 	Ops      []ConfigOp
 	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
-	// goes back to its default, or to the value that leftOut gives it.
+	// goes back to its default, or to the value that configsKeptOnReplace gives it.
 	Replace bool
 	// MayRelease says that the client may take the schema registry's topic from it.
 	MayRelease bool
-	// PermitLetters, if set, is asked before a group gets another dead-letter topic, or begins to copy
+	// AuthorizeDLQ, if set, is asked before a group gets another dead-letter topic, or begins to copy
 	// records to it. created says that a broker would create the topic. It is asked as part of the
 	// decision, so neither stale metadata nor a concurrent change gets round it.
-	PermitLetters func(topic string, created bool) error
+	AuthorizeDLQ func(topic string, created bool) error
 }
 
 // AlterConfigs validates a change of settings and returns its command, with the current version of the settings as its
@@ -61,7 +61,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 		after = map[string]string{}
 	}
 	if c.Replace && scope == config.ScopeTopic {
-		after = v.leftOut(c)
+		after = v.configsKeptOnReplace(c)
 	}
 	for name, level := range before {
 		if metadata.IsLevelSetting(name) {
@@ -74,7 +74,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 		}
 	}
 	if c.Replace {
-		config.KeepOldZeros(before, after)
+		config.PreserveLegacyZeros(before, after)
 	}
 	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
@@ -94,27 +94,27 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 			return metadata.SetConfigs{}, err
 		}
 	}
-	if scope == config.ScopeGroup && c.PermitLetters != nil {
-		if err := v.permitLetters(c, before, after); err != nil {
+	if scope == config.ScopeGroup && c.AuthorizeDLQ != nil {
+		if err := v.authorizeDLQ(c, before, after); err != nil {
 			return metadata.SetConfigs{}, err
 		}
 	}
 	return configChangeCommand(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
 }
 
-// permitLetters asks c.PermitLetters if the change makes brokers write what they did not before.
-func (v View) permitLetters(c ConfigChange, before, after map[string]string) error {
-	letters := func(own map[string]string) config.DeadLetters {
+// authorizeDLQ asks c.AuthorizeDLQ if the change makes brokers write what they did not before.
+func (v View) authorizeDLQ(c ConfigChange, before, after map[string]string) error {
+	dlqConfig := func(own map[string]string) config.DeadLetters {
 		l := v.Layers()
 		l.Group = own
 		return config.ParseGroup(l).Share.DeadLetters
 	}
-	was, is := letters(before), letters(after)
+	was, is := dlqConfig(before), dlqConfig(after)
 	if is.Topic == "" || is.Topic == was.Topic && (was.CopyRecord || !is.CopyRecord) {
 		return nil
 	}
 	_, exists := v.Image.Topic(is.Topic)
-	return c.PermitLetters(is.Topic, is.AutoCreate && !exists)
+	return c.AuthorizeDLQ(is.Topic, is.AutoCreate && !exists)
 }
 
 // configScopeOf validates a config resource, and returns the scope of the settings that it can
@@ -257,7 +257,7 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 			return &RequestError{err.Error()}
 		}
 	}
-	stored, err := storedText(scope, op.Name, value)
+	stored, err := canonicalValue(scope, op.Name, value)
 	if err != nil {
 		return err
 	}
@@ -300,9 +300,9 @@ func (v View) effectiveListValue(scope config.Scope, o config.Option, set map[st
 	return value.Value
 }
 
-// storedText validates one value and returns the text to store. As in Kafka, an unknown broker
+// canonicalValue validates one value and returns the text to store. As in Kafka, an unknown broker
 // setting is stored as it is, because plug-ins may read it.
-func storedText(scope config.Scope, name, value string) (string, error) {
+func canonicalValue(scope config.Scope, name, value string) (string, error) {
 	o, ok := config.Lookup(scope, name)
 	if !ok {
 		if scope == config.ScopeBroker && name != "" && len(name) <= config.MaxValueBytes {
@@ -310,7 +310,7 @@ func storedText(scope config.Scope, name, value string) (string, error) {
 		}
 		return "", unknownOption(scope, name)
 	}
-	out, err := o.Spelling(value)
+	out, err := o.StoredText(value)
 	switch {
 	case err != nil && scope == config.ScopeClientMetrics && o.Type == config.TypeInt: // as Kafka does for the interval
 		return "", &RequestError{err.Error()}

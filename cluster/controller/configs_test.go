@@ -29,7 +29,7 @@ func TestStoredOversizedValueCanStayOrShrinkButNotGrow(t *testing.T) {
 	}
 	topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}
 	apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}}, nil)
-	apply(v.ImportTopic(ImportTopic{Name: "t", Partitions: 1}, Draw{ID: uuid.UUID{2}}))
+	apply(v.ImportTopic(ImportTopic{Name: "t", Partitions: 1}, RandomInputs{ID: uuid.UUID{2}}))
 	apply(metadata.SetConfigs{Resource: topic, Set: map[string]string{name: stored}}, nil)
 
 	for _, c := range []struct {

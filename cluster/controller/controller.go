@@ -28,18 +28,18 @@ type View struct {
 	Image *metadata.Image
 	// Self is the broker that decides; settings of another broker are refused.
 	Self metadata.BrokerID
-	// Static are this broker's settings from file, environment and flags.
-	Static map[string]string
-	// Others are those of the other brokers.
-	Others agree.Defaults
+	// StaticConfig are this broker's settings from file, environment and flags.
+	StaticConfig map[string]string
+	// PeerDefaults are those of the other brokers.
+	PeerDefaults agree.Defaults
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
 	// Impaired brokers lead only where no other replica is fitter, and get new partitions only if
 	// the other brokers are too few.
 	Impaired impair.State
 
-	minimum *minISRCache  // for the most recent topic; nil: no caching
-	shared  *isrListCache // if nil, changes do not share their ISR lists
+	minISRCache *minISRCache  // for the most recent topic; nil: no caching
+	isrLists    *isrListCache // if nil, changes do not share their ISR lists
 }
 
 // minISRCache caches min.insync.replicas of one topic.
@@ -48,13 +48,13 @@ type minISRCache struct {
 	value int
 }
 
-// Draw holds the random values that creating a topic needs, so that this package stays
+// RandomInputs holds the random values that creating a topic needs, so that this package stays
 // deterministic.
-type Draw struct {
+type RandomInputs struct {
 	ID    uuid.UUID // of the new topic
 	Start uint64    // selects the broker that gets the first partition
 }
 
 // Layers returns the layers of settings that a resource inherits. The caller fills in the
 // resource's own settings.
-func (v View) Layers() config.Layers { return v.Others.Layers(v.Image, v.Self, v.Static) }
+func (v View) Layers() config.Layers { return v.PeerDefaults.Layers(v.Image, v.Self, v.StaticConfig) }

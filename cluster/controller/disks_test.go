@@ -28,7 +28,7 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	} {
 		s := threeBrokers(t)
 		v := s.view()
-		v.Impaired = impaired(impair.Unwritable, c.unwritable...)
+		v.Impaired = impaired(impair.LogDirUnwritable, c.unwritable...)
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: c.decide(v)})
 		if topic, _ := s.im.Topic("t"); topic.Partitions[0].Leader != c.leader {
 			t.Errorf("%s: %+v, want leader %d", c.name, topic.Partitions[0], c.leader)
@@ -37,11 +37,11 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	s := threeBrokers(t)
 	s.line("decide", []string{"reassign", "topic=t", "to=2,1,3"})
 	v, settled := s.view(), func(metadata.BrokerID) bool { return true }
-	if len(v.PreferredLeaders(1, settled)) != 1 {
+	if len(v.ElectPreferredLeaders(1, settled)) != 1 {
 		t.Fatal("the preferred replica does not get its leadership")
 	}
-	v.Impaired = impaired(impair.Unwritable, 2)
-	if len(v.PreferredLeaders(1, settled)) != 0 {
+	v.Impaired = impaired(impair.LogDirUnwritable, 2)
+	if len(v.ElectPreferredLeaders(1, settled)) != 0 {
 		t.Error("the preferred replica gets a leadership although it cannot write")
 	}
 }
@@ -50,7 +50,7 @@ func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
 	s := threeBrokers(t)
 	for range 2 {
 		v := s.view()
-		v.Impaired = impaired(impair.Stuck, 1, 2, 3)
+		v.Impaired = impaired(impair.MetadataUnwritable, 1, 2, 3)
 		changes := v.AvoidImpaired()
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
 		topic, _ := s.im.Topic("t")
@@ -62,7 +62,7 @@ func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
 
 func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 	v := threeBrokers(t).view()
-	v.Impaired = impaired(impair.Unwritable, 2)
+	v.Impaired = impaired(impair.LogDirUnwritable, 2)
 	for factor := 1; factor <= 3; factor++ {
 		for _, replicas := range v.placeReplicas(0, 12, factor, 1, 0) {
 			if at := slices.Index(replicas, 2); len(replicas) != factor || at == 0 || at == 1 {
@@ -70,7 +70,7 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 			}
 		}
 	}
-	v.Impaired = impaired(impair.Unwritable, 1, 2, 3)
+	v.Impaired = impaired(impair.LogDirUnwritable, 1, 2, 3)
 	if got := slices.Concat(v.placeReplicas(0, 3, 1, 1, 0)...); !slices.Equal(got, []metadata.BrokerID{1, 2, 3}) {
 		t.Errorf("no broker can write: %v, want one partition on each", got)
 	}
@@ -92,10 +92,10 @@ func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
 	}
 
 	s.line("decide", []string{"fence", "2"})
-	if n, topics := s.view().Awaiting(2); n != 1 || !slices.Equal(topics, []string{"t"}) {
+	if n, topics := s.view().PartitionsAwaiting(2); n != 1 || !slices.Equal(topics, []string{"t"}) {
 		t.Errorf("%d partitions of %v wait for the absent broker", n, topics)
 	}
-	if c, err := s.view().ElectLongest(Partition{"t", 0}, ends); err != nil || c.Leader != 3 {
+	if c, err := s.view().ElectLongestLog(TopicPartition{"t", 0}, ends); err != nil || c.Leader != 3 {
 		t.Errorf("unclean election: leader %d, %v", c.Leader, err)
 	}
 
@@ -114,7 +114,7 @@ func TestEmptyLogsAreElectedUnlessTheirDisksAreNew(t *testing.T) {
 	}
 	v := s.view()
 	topic, _ := s.im.Topic("t")
-	if p := topic.Partitions[0]; !p.Unproven || slices.Contains(p.LastKnown, 2) {
+	if p := topic.Partitions[0]; !p.Unverified || slices.Contains(p.LastKnown, 2) {
 		t.Fatalf("%+v", p)
 	}
 	for name, c := range map[string]struct {

@@ -10,7 +10,7 @@ import (
 // Drain prepares a controlled shutdown. The broker gives up each leadership that another ISR member can take. It also leaves the
 // ISRs that are large enough without it, so that no producer waits for it. stuck lists the partitions that it still leads. With on
 // false, Drain cancels the draining. Error: *metadata.UnknownBrokerError.
-func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuck []Partition, err error) {
+func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuck []TopicPartition, err error) {
 	b, ok := v.Image.Broker(id)
 	if !ok {
 		return c, nil, &metadata.UnknownBrokerError{Broker: id}
@@ -22,7 +22,7 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 	if v.Image, _, err = v.Image.Apply(v.Image.Index(), c); err != nil {
 		return c, nil, err
 	}
-	v.minimum = &minISRCache{}
+	v.minISRCache = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			change, moved, stays := v.drainPartition(t, int32(i), id)
@@ -30,7 +30,7 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 				c.Changes = append(c.Changes, change)
 			}
 			if stays {
-				stuck = append(stuck, Partition{t.Name, int32(i)})
+				stuck = append(stuck, TopicPartition{t.Name, int32(i)})
 			}
 		}
 	}
@@ -41,12 +41,12 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 // working members remain. stays is true if it must keep leading.
 func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.BrokerID) (c metadata.PartitionChange, changed, stays bool) {
 	p := &t.Partitions[partition]
-	if !slices.Contains(p.ISR, id) || p.Leader != metadata.NoBroker && !v.usable(p.Leader) {
+	if !slices.Contains(p.ISR, id) || p.Leader != metadata.NoBroker && !v.unfenced(p.Leader) {
 		return c, false, false
 	}
 	rest := *p
 	rest.ISR = minus(v.isrWithoutFenced(p), []metadata.BrokerID{id})
-	rest.ELR = v.lockedOut(p)
+	rest.ELR = v.unreachableELR(p)
 	c = v.withoutFenced(t, partition)
 	if p.Leader == id {
 		next, ok := v.successor(&rest, c.MinInsync)
@@ -59,7 +59,7 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 			v.updateELR(&c, p)
 		}
 	}
-	if v.copiers(c.Leader, rest.ISR) >= max(1, int(c.MinInsync)) && p.Leader != metadata.NoBroker {
+	if v.countReplicating(c.Leader, rest.ISR) >= max(1, int(c.MinInsync)) && p.Leader != metadata.NoBroker {
 		c.ISR = members(rest.ISR)
 		v.updateELR(&c, p)
 	}
@@ -68,7 +68,7 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 
 // Resign removes a replica that cannot be served from the ISR and the leadership, if another replica can take over. Unlike in
 // Drain, the replica also leaves a small ISR and does not join the ELR.
-func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChange, bool) {
+func (v View) Resign(id metadata.BrokerID, of TopicPartition) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
 		return metadata.PartitionChange{}, false
@@ -82,7 +82,7 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	c := v.stateAsChange(t, of.Partition)
 	rest.ISR = v.isrWithoutFenced(&rest)
 	c.ISR = members(rest.ISR)
-	if p.Leader == id || !v.usable(p.Leader) {
+	if p.Leader == id || !v.unfenced(p.Leader) {
 		c.Leader = metadata.NoBroker
 		v.elect(&c, &rest, rest.ISR)
 	}
@@ -90,8 +90,8 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	return c, true
 }
 
-// Leaving counts the replicas on a broker, and those of them that a reassignment is removing.
-func (v View) Leaving(id metadata.BrokerID) (replicas, moving int) {
+// ReplicaCounts counts the replicas on a broker, and those of them that a reassignment is removing.
+func (v View) ReplicaCounts(id metadata.BrokerID) (replicas, moving int) {
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, id) {
@@ -105,9 +105,9 @@ func (v View) Leaving(id metadata.BrokerID) (replicas, moving int) {
 	return replicas, moving
 }
 
-// Progress returns the counts of Leaving, and whether the broker is draining.
-func (v View) Progress(id metadata.BrokerID) (p private.Progress) {
-	p.Left, p.Moving = v.Leaving(id)
+// DecommissionProgress returns the counts of Leaving, and whether the broker is draining.
+func (v View) DecommissionProgress(id metadata.BrokerID) (p private.DecommissionProgress) {
+	p.Left, p.Reassigning = v.ReplicaCounts(id)
 	if b, ok := v.Image.Broker(id); ok {
 		p.Draining, p.Incarnation = b.Draining, b.Incarnation.String()
 	}
@@ -143,8 +143,8 @@ func (v View) pickSpareBroker(replicas []metadata.BrokerID, gone metadata.Broker
 		}
 		better := best == nil || !racks[b.Rack] && racks[best.Rack] ||
 			racks[b.Rack] == racks[best.Rack] && load[b.ID] < load[best.ID]
-		if best != nil && v.well(b.ID) != v.well(best.ID) {
-			better = v.well(b.ID)
+		if best != nil && v.unimpaired(b.ID) != v.unimpaired(best.ID) {
+			better = v.unimpaired(b.ID)
 		}
 		if better {
 			best = b

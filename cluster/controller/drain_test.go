@@ -15,13 +15,13 @@ func TestDrainedBrokerLeadsOnlyWhileNoOtherCan(t *testing.T) {
 	v := s.view()
 	stored, _ := v.Image.Topic("t")
 	p := stored.Partitions[0]
-	if changes := v.Repair(stored); p.Leader != 1 || len(changes) > 0 {
+	if changes := v.RepairTopic(stored); p.Leader != 1 || len(changes) > 0 {
 		t.Fatalf("before broker 2 has caught up, broker %d leads, with the changes %+v", p.Leader, changes)
 	}
 	p.ISR, p.ELR = []metadata.BrokerID{1, 2}, nil
 	caughtUp := *stored
 	caughtUp.Partitions = []metadata.Partition{p}
-	if changes := v.Repair(&caughtUp); len(changes) != 1 || changes[0].Leader != 2 {
+	if changes := v.RepairTopic(&caughtUp); len(changes) != 1 || changes[0].Leader != 2 {
 		t.Errorf("%+v, want leader 2", changes)
 	}
 }

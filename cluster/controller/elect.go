@@ -9,7 +9,7 @@ import (
 
 // ElectLeader elects the preferred replica. With unclean, it elects any unfenced replica of a leaderless partition. Errors:
 // *metadata.UnknownTopicError, *ElectionNotNeededError, *PreferredLeaderError, *NoEligibleLeaderError.
-func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange, error) {
+func (v View) ElectLeader(of TopicPartition, unclean bool) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {
 		return metadata.PartitionChange{}, &metadata.UnknownTopicError{Name: of.Topic}
@@ -21,7 +21,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 		switch {
 		case p.Leader == c.Leader:
 			return c, &ElectionNotNeededError{}
-		case !v.mayLead(t, p, c.Leader):
+		case !v.canBePreferredLeader(t, p, c.Leader):
 			return c, &PreferredLeaderError{c.Leader}
 		}
 		return c, nil
@@ -39,11 +39,11 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	return c, nil
 }
 
-// ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
+// ElectLongestLog is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
 // loses as little as possible: the best log that can be served leads. It also replaces a leader
 // that cannot serve and is alone in sync. If no replica has reported its log end, the order of the
 // replicas decides.
-func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChange, error) {
+func (v View) ElectLongestLog(of TopicPartition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
 	leader := v.reportedLogEnd(c.Leader, ends)
 	stuck := errors.As(err, new(*ElectionNotNeededError)) && leader != nil && leader.Unservable &&
@@ -52,27 +52,27 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 		return c, err
 	}
 	t, _ := v.Image.Topic(of.Topic)
-	best := Longest(v.newBallot(&t.Partitions[of.Partition], ends).all())
+	best := BestLog(v.newCandidateLogs(&t.Partitions[of.Partition], ends).all())
 	if best == nil {
 		return c, &NoEligibleLeaderError{}
 	}
-	return v.electAlone(t, of.Partition, best.Replica), nil
+	return v.electAsSoleISR(t, of.Partition, best.Replica), nil
 }
 
-func (v View) mayLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
-	return slices.Contains(p.ISR, id) && v.eligible(id) && !p.Unproven && v.keepsLead(t, p, id)
+func (v View) canBePreferredLeader(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+	return slices.Contains(p.ISR, id) && v.eligible(id) && !p.Unverified && v.wouldKeepLeadership(t, p, id)
 }
 
-// PreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at most limit
+// ElectPreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at most limit
 // at a time. settled reports whether a broker has been up long enough.
-func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) []metadata.PartitionChange {
+func (v View) ElectPreferredLeaders(limit int, settled func(metadata.BrokerID) bool) []metadata.PartitionChange {
 	var out []metadata.PartitionChange
-	v.minimum = &minISRCache{}
+	v.minISRCache = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			first := p.Replicas[0]
-			if p.Leader == first || p.Leader == metadata.NoBroker || !v.mayLead(t, p, first) || !settled(first) {
+			if p.Leader == first || p.Leader == metadata.NoBroker || !v.canBePreferredLeader(t, p, first) || !settled(first) {
 				continue
 			}
 			if len(out) == limit {
@@ -86,9 +86,9 @@ func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) 
 	return out
 }
 
-// RaiseReplication gives an internal topic more replicas as brokers join, up to the given factor; at most limit partitions at a
+// RaiseReplicationFactor gives an internal topic more replicas as brokers join, up to the given factor; at most limit partitions at a
 // time.
-func (v View) RaiseReplication(topic string, factor, limit int) []metadata.PartitionChange {
+func (v View) RaiseReplicationFactor(topic string, factor, limit int) []metadata.PartitionChange {
 	t, ok := v.Image.Topic(topic)
 	if !ok {
 		return nil
@@ -104,14 +104,14 @@ func (v View) RaiseReplication(topic string, factor, limit int) []metadata.Parti
 	var load map[metadata.BrokerID]int
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
-		if len(p.Replicas) >= factor || Reassigning(p) || len(out) == limit || p.Leader == metadata.NoBroker {
+		if len(p.Replicas) >= factor || IsReassigning(p) || len(out) == limit || p.Leader == metadata.NoBroker {
 			continue
 		}
 		if load == nil {
 			load = v.replicasPerBroker()
 		}
 		target := v.addSpareReplicas(slices.Clone(p.Replicas), factor, load)
-		c, err := v.Reassign(Reassignment{Partition: Partition{topic, int32(i)}, Replicas: target})
+		c, err := v.Reassign(Reassignment{TopicPartition: TopicPartition{topic, int32(i)}, Replicas: target})
 		if err == nil {
 			out = append(out, c)
 		}

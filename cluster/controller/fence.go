@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Partition names one partition.
-type Partition struct {
+// TopicPartition names one partition.
+type TopicPartition struct {
 	Topic     string
 	Partition int32
 }
@@ -15,7 +15,7 @@ type Partition struct {
 // Fence returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
 // Below min.insync.replicas it joins the ELR (KIP-966). Fence returns false if it is unregistered or already fenced.
 func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
-	fences, _ := v.FenceAll([]Verdict{{Member: v.member(id)}})
+	fences, _ := v.FenceAll([]FenceDecision{{Member: v.member(id)}})
 	if len(fences) == 0 {
 		return metadata.FenceBroker{}, false
 	}
@@ -25,18 +25,18 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 // FenceGroups divides verdicts into the groups to pass to FenceAll, in order. The brokers of a rack
 // form one group. An earlier start of this broker stays separate, because Liveness.Tick puts it
 // last so that it remains in the ISRs.
-func (v View) FenceGroups(verdicts []Verdict) (groups [][]Verdict) {
+func (v View) FenceGroups(decisions []FenceDecision) (groups [][]FenceDecision) {
 	groupOf := map[string]int{}
-	for _, verdict := range verdicts {
-		b, ok := v.Image.Broker(verdict.Member.Broker)
+	for _, decision := range decisions {
+		b, ok := v.Image.Broker(decision.Member.Broker)
 		if ok && b.Rack != "" && b.ID != v.Self {
 			if i, exists := groupOf[b.Rack]; exists {
-				groups[i] = append(groups[i], verdict)
+				groups[i] = append(groups[i], decision)
 				continue
 			}
 			groupOf[b.Rack] = len(groups)
 		}
-		groups = append(groups, []Verdict{verdict})
+		groups = append(groups, []FenceDecision{decision})
 	}
 	return groups
 }
@@ -47,18 +47,18 @@ func (v View) FenceGroups(verdicts []Verdict) (groups [][]Verdict) {
 // The command for a single broker contains its partition changes. For several brokers they are
 // returned in rest, to be proposed after the fences: one command could be too large for a Raft
 // request, and one for each broker would copy most topics once per broker.
-func (v View) FenceAll(dead []Verdict) (fences []metadata.FenceBroker, rest []metadata.PartitionChange) {
+func (v View) FenceAll(dead []FenceDecision) (fences []metadata.FenceBroker, rest []metadata.PartitionChange) {
 	var failed []metadata.BrokerID
 	for _, d := range dead {
 		c := metadata.FenceBroker{ID: d.Member.Broker, Incarnation: d.Member.Incarnation}
-		if after, _, err := v.Image.Apply(v.Image.Index(), c); err == nil && v.usable(c.ID) {
+		if after, _, err := v.Image.Apply(v.Image.Index(), c); err == nil && v.unfenced(c.ID) {
 			v.Image, fences, failed = after, append(fences, c), append(failed, c.ID)
 		}
 	}
 	if len(fences) == 0 {
 		return nil, nil
 	}
-	v.minimum, v.shared = &minISRCache{}, &isrListCache{}
+	v.minISRCache, v.isrLists = &minISRCache{}, &isrListCache{}
 	concerned := func(p *metadata.Partition) bool { // the ISR includes the leader
 		return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return slices.Contains(failed, id) })
 	}
@@ -80,10 +80,10 @@ func (v View) FenceAll(dead []Verdict) (fences []metadata.FenceBroker, rest []me
 	return fences, rest
 }
 
-// Repair returns the changes that a topic needs: it removes fenced ISR members, elects missing leaders and completes reassignments.
+// RepairTopic returns the changes that a topic needs: it removes fenced ISR members, elects missing leaders and completes reassignments.
 // A draining broker that has had to lead gives that up as soon as another ISR member can lead.
-func (v View) Repair(t *metadata.Topic) []metadata.PartitionChange {
-	v.minimum = &minISRCache{}
+func (v View) RepairTopic(t *metadata.Topic) []metadata.PartitionChange {
+	v.minISRCache = &minISRCache{}
 	return v.appendRepairs(nil, t, func(*metadata.Partition) bool { return true })
 }
 
@@ -107,15 +107,15 @@ func (v View) repairPartition(t *metadata.Topic, partition int32) (metadata.Part
 	if c, ok := v.finishReassignment(t, partition); ok {
 		return c, true
 	}
-	if v.usable(p.Leader) && !v.eligible(p.Leader) {
+	if v.unfenced(p.Leader) && !v.eligible(p.Leader) {
 		if c, moved, _ := v.drainPartition(t, partition, p.Leader); moved && slices.Contains(p.ISR, c.Leader) {
 			return c, true
 		}
 	}
 	c := v.stateAsChange(t, partition)
 	isr := v.isrWithoutFenced(p)
-	c.ISR = v.shared.members(isr)
-	leads := slices.Contains(isr, p.Leader) && v.usable(p.Leader)
+	c.ISR = v.isrLists.members(isr)
+	leads := slices.Contains(isr, p.Leader) && v.unfenced(p.Leader)
 	if !leads {
 		c.Leader = metadata.NoBroker
 		v.elect(&c, p, isr)
@@ -130,7 +130,7 @@ func (v View) needsRepair(p *metadata.Partition) bool {
 	if !v.eligible(p.Leader) || len(p.Adding)+len(p.Removing) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
+	return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.unfenced(id) })
 }
 
 // isrWithoutFenced returns the ISR without fenced brokers. If all are fenced, one stays, preferably
@@ -138,7 +138,7 @@ func (v View) needsRepair(p *metadata.Partition) bool {
 func (v View) isrWithoutFenced(p *metadata.Partition) []metadata.BrokerID {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
-		if v.usable(id) {
+		if v.unfenced(id) {
 			isr = append(isr, id)
 		}
 	}
@@ -168,7 +168,7 @@ func (v View) elect(c *metadata.PartitionChange, p *metadata.Partition, isr []me
 func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) bool {
 	for _, only := range [][]metadata.BrokerID{p.LastKnown, p.Replicas} {
 		for _, id := range p.Replicas {
-			if slices.Contains(only, id) && v.usable(id) {
+			if slices.Contains(only, id) && v.unfenced(id) {
 				c.Kind, c.Leader, c.ISR, c.ELR = metadata.ChangeUnclean, id, []metadata.Member{v.member(id)}, nil
 				return true
 			}
@@ -177,13 +177,13 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 	return false
 }
 
-// Awaiting counts the leaderless partitions whose election needs an absent broker, and names their topics.
-func (v View) Awaiting(id metadata.BrokerID) (partitions int, topics []string) {
+// PartitionsAwaiting counts the leaderless partitions whose election needs an absent broker, and names their topics.
+func (v View) PartitionsAwaiting(id metadata.BrokerID) (partitions int, topics []string) {
 	for t := range v.Image.Topics() {
 		before := partitions
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			candidate := slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id) || p.Unproven && slices.Contains(p.LastKnown, id)
+			candidate := slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id) || p.Unverified && slices.Contains(p.LastKnown, id)
 			if p.Leader == metadata.NoBroker && candidate {
 				partitions++
 			}
@@ -203,7 +203,7 @@ func (v View) member(id metadata.BrokerID) metadata.Member {
 	return m
 }
 
-func (v View) usable(id metadata.BrokerID) bool {
+func (v View) unfenced(id metadata.BrokerID) bool {
 	b, ok := v.Image.Broker(id)
 	return ok && !b.Fenced
 }
@@ -232,14 +232,14 @@ func (v View) allowsUncleanElection(topic string) bool {
 
 // configuredMinISR returns the topic's min.insync.replicas, or 0 if it is not set.
 func (v View) configuredMinISR(topic string) int {
-	if m := v.minimum; m != nil && m.topic == topic {
+	if m := v.minISRCache; m != nil && m.topic == topic {
 		return m.value
 	}
 	l := v.Layers()
 	l.Topic = v.Image.Configs(topicResource(topic))
 	n := l.ConfiguredMinISR()
-	if v.minimum != nil {
-		*v.minimum = minISRCache{topic, n}
+	if v.minISRCache != nil {
+		*v.minISRCache = minISRCache{topic, n}
 	}
 	return n
 }

@@ -67,7 +67,7 @@ func (v View) Handovers(cmds []metadata.Command) map[metadata.BrokerID][]Handove
 // A repair that also removes a fenced broker from the ISR is part of a failover, and must not wait.
 func (v View) NeedsHandover(c metadata.PartitionChange) bool {
 	p, ok := v.replacesLeader(c)
-	return ok && !slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
+	return ok && !slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.unfenced(id) })
 }
 
 // replacesLeader reports whether a change replaces a live leader with one of its in-sync followers,
@@ -78,5 +78,5 @@ func (v View) replacesLeader(c metadata.PartitionChange) (*metadata.Partition, b
 		return nil, false
 	}
 	p := &t.Partitions[c.Partition]
-	return p, v.usable(p.Leader) && c.Leader != p.Leader && slices.Contains(p.ISR, c.Leader)
+	return p, v.unfenced(p.Leader) && c.Leader != p.Leader && slices.Contains(p.ISR, c.Leader)
 }

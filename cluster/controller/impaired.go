@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// well reports whether the cluster has no reason to avoid a broker.
-func (v View) well(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
+// unimpaired reports whether the cluster has no reason to avoid a broker.
+func (v View) unimpaired(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
 
 // fitness says how well a replica would lead. Earlier elements weigh more:
 //
@@ -24,19 +24,19 @@ type fitness [5]int
 func (f fitness) exceeds(o fitness) bool { return slices.Compare(f[:], o[:]) > 0 }
 
 func (v View) fitnessOf(p *metadata.Partition, id metadata.BrokerID, minISR int32) fitness {
-	if v.Impaired.AllWell() || !v.Impaired.Works(id) {
+	if v.Impaired.AllHealthy() || !v.Impaired.CanAppend(id) {
 		return fitness{}
 	}
-	inSync, all, well := v.copiers(id, p.ISR)+v.copiers(id, p.ELR), v.copiers(id, p.Replicas), 0
-	if v.well(id) {
+	inSync, all, well := v.countReplicating(id, p.ISR)+v.countReplicating(id, p.ELR), v.countReplicating(id, p.Replicas), 0
+	if v.unimpaired(id) {
 		well = 1
 	}
-	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well, v.copiers(id, p.Adding)}
+	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well, v.countReplicating(id, p.Adding)}
 }
 
-// copiers counts those of some replicas that would get a leader's records, itself included.
-func (v View) copiers(leader metadata.BrokerID, replicas []metadata.BrokerID) int {
-	return countFunc(replicas, func(r metadata.BrokerID) bool { return v.usable(r) && v.Impaired.Replicates(leader, r) })
+// countReplicating counts those of some replicas that would get a leader's records, itself included.
+func (v View) countReplicating(leader metadata.BrokerID, replicas []metadata.BrokerID) int {
+	return countFunc(replicas, func(r metadata.BrokerID) bool { return v.unfenced(r) && v.Impaired.CanReplicate(leader, r) })
 }
 
 // fittest returns the first of the candidates that would lead best, or id if none is fitter. Since
@@ -64,12 +64,12 @@ func (v View) successor(p *metadata.Partition, minISR int32) (metadata.BrokerID,
 	return v.fittest(p, id, p.ELR, minISR), true
 }
 
-// lockedOut returns the members of the ELR that cannot rejoin the ISR under this leader. Only these
+// unreachableELR returns the members of the ELR that cannot rejoin the ISR under this leader. Only these
 // may replace a live leader: they lack its records with acks=1, which the others will still copy.
-func (v View) lockedOut(p *metadata.Partition) []metadata.BrokerID {
+func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 	s := &v.Impaired
 	return slices.DeleteFunc(slices.Clone(p.ELR), func(id metadata.BrokerID) bool {
-		return !s.Cut(p.Leader, id) && !s.Cut(p.Leader, s.Controller)
+		return !s.Disconnected(p.Leader, id) && !s.Disconnected(p.Leader, s.Controller)
 	})
 }
 
@@ -83,7 +83,7 @@ func (v View) AvoidImpaired() []metadata.PartitionChange {
 // change, or the zero View. It skips the topics for which no input of the decision differs.
 func (v View) AvoidImpairedSince(settled View) []metadata.PartitionChange {
 	if settled.Image == nil || !slices.Equal(v.Image.Brokers(), settled.Image.Brokers()) ||
-		!v.Impaired.SameSteps(&settled.Impaired) || v.Impaired.Controller != settled.Impaired.Controller ||
+		!v.Impaired.SameImpairments(&settled.Impaired) || v.Impaired.Controller != settled.Impaired.Controller ||
 		v.configuredMinISR("") != settled.configuredMinISR("") {
 		return v.AvoidImpaired()
 	}
@@ -95,10 +95,10 @@ func (v View) AvoidImpairedSince(settled View) []metadata.PartitionChange {
 }
 
 func (v View) avoidImpairedIn(selected func(*metadata.Topic) bool) (out []metadata.PartitionChange) {
-	if v.Impaired.AllWell() {
+	if v.Impaired.AllHealthy() {
 		return nil
 	}
-	v.minimum, v.shared = &minISRCache{}, &isrListCache{}
+	v.minISRCache, v.isrLists = &minISRCache{}, &isrListCache{}
 	for t := range v.Image.Topics() {
 		if !selected(t) {
 			continue
@@ -117,15 +117,15 @@ func (v View) avoidImpairedIn(selected func(*metadata.Topic) bool) (out []metada
 
 func (v View) avoidImpaired(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
-	if !v.usable(p.Leader) || len(p.Replicas) == 1 {
+	if !v.unfenced(p.Leader) || len(p.Replicas) == 1 {
 		return metadata.PartitionChange{}, false
 	}
 	c, isr := v.stateAsChange(t, partition), v.isrWithoutFenced(p)
-	c.Leader = v.fittest(p, p.Leader, slices.Concat(isr, v.lockedOut(p)), c.MinInsync)
+	c.Leader = v.fittest(p, p.Leader, slices.Concat(isr, v.unreachableELR(p)), c.MinInsync)
 	switch {
 	case !slices.Contains(isr, c.Leader):
 		c.ISR = []metadata.Member{v.member(c.Leader)}
-	case c.Leader != p.Leader && !v.Impaired.Works(p.Leader) && len(isr) > int(c.MinInsync):
+	case c.Leader != p.Leader && !v.Impaired.CanAppend(p.Leader) && len(isr) > int(c.MinInsync):
 		c.ISR = v.withoutExcluded(&c, minus(isr, []metadata.BrokerID{p.Leader}))
 	default:
 		c.ISR = v.withoutExcluded(&c, isr)
@@ -148,12 +148,12 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 			i++
 		}
 	}
-	return v.shared.members(isr)
+	return v.isrLists.members(isr)
 }
 
-// keepsLead reports whether AvoidImpaired would leave a partition as it is under another leader.
-func (v View) keepsLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+// wouldKeepLeadership reports whether AvoidImpaired would leave a partition as it is under another leader.
+func (v View) wouldKeepLeadership(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
-	return v.well(id) && !slices.ContainsFunc(p.ISR, badLink) &&
+	return v.unimpaired(id) && !slices.ContainsFunc(p.ISR, badLink) &&
 		v.fittest(p, id, p.ISR, int32(MinISR(v, t.Name, p))) == id
 }

@@ -26,8 +26,8 @@ func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 		leader metadata.BrokerID
 	}{
 		{"cut off", impair.State{Links: cut}, View.AvoidImpaired, 2},
-		{"cut off, without steps", impair.State{Links: cut, NamedOnly: true}, View.AvoidImpaired, 1},
-		{"cut off and drained", impair.State{Links: cut, NamedOnly: true}, drain, 2},
+		{"cut off, without steps", impair.State{Links: cut, ReportOnly: true}, View.AvoidImpaired, 1},
+		{"cut off and drained", impair.State{Links: cut, ReportOnly: true}, drain, 2},
 		{"drained", impair.State{}, drain, 1},
 		{"slow", impaired(impair.SlowDisk, 1), View.AvoidImpaired, 1},
 	} {

@@ -11,7 +11,7 @@ import (
 // TestImportedTopicsKeepIDsAndEpochs: what Kafka wrote before this broker was there is led by it with a newer epoch.
 func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
 	v := View{Image: metadata.Empty(), Self: 4}
-	draw := Draw{ID: uuid.UUID{1}}
+	draw := RandomInputs{ID: uuid.UUID{1}}
 	kafka, err := v.ImportTopic(ImportTopic{Name: "kafka", ID: uuid.UUID{7}, Partitions: 2, LeaderEpoch: 12}, draw)
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
 		}
 	}
 	v.Image = im
-	for name, refused := range map[string]struct {
+	for name, rejected := range map[string]struct {
 		topic ImportTopic
 		want  any
 	}{
@@ -45,7 +45,7 @@ func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
 		"no such":    {ImportTopic{Name: "../x", Partitions: 1}, new(*metadata.TopicNameError)},
 		"partitions": {ImportTopic{Name: "none"}, new(*PartitionCountError)},
 	} {
-		if _, err := v.ImportTopic(refused.topic, draw); !errors.As(err, refused.want) {
+		if _, err := v.ImportTopic(rejected.topic, draw); !errors.As(err, rejected.want) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -12,7 +12,7 @@ const cleanupPolicy = "cleanup.policy"
 // checkInternalTopicPolicy refuses settings under which retention would delete the state in one of
 // Karst's internal topics.
 func checkInternalTopicPolicy(topic string, configs map[string]string) error {
-	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {
+	if !metadata.IsKarstInternal(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {
 		return nil
 	}
 	return &ConfigError{Name: cleanupPolicy, Reason: topic + " must keep cleanup.policy=compact: retention would delete committed offsets."}
@@ -33,14 +33,14 @@ func withInternalTopicPolicy(topic string, configs map[string]string) map[string
 // internal topics from being created later. Names collide if they differ only in '.' and '_', or
 // only in case on some file systems.
 func collidesWithInternalTopic(name string) bool {
-	return !metadata.IsOwn(name) && metadata.IsOwn(foldTopicName(name))
+	return !metadata.IsKarstInternal(name) && metadata.IsKarstInternal(foldTopicName(name))
 }
 
 func foldTopicName(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
 
-// Safeguard returns the command that turns compaction back on for one of Karst's internal topics,
+// EnforceCompaction returns the command that turns compaction back on for one of Karst's internal topics,
 // on which older brokers did not enforce it. It returns false if there is nothing to do.
-func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
+func (v View) EnforceCompaction(topic string) (metadata.SetConfigs, bool) {
 	if _, ok := v.Image.Topic(topic); !ok {
 		return metadata.SetConfigs{}, false
 	}

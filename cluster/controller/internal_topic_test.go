@@ -17,18 +17,18 @@ func TestOffsetsTopicWithoutCompactionIsCorrected(t *testing.T) {
 		}
 	}
 	apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
-	topic, err := v.ImportTopic(ImportTopic{Name: metadata.OffsetsTopic, Partitions: 1}, Draw{ID: uuid.UUID{2}})
+	topic, err := v.ImportTopic(ImportTopic{Name: metadata.OffsetsTopic, Partitions: 1}, RandomInputs{ID: uuid.UUID{2}})
 	if err != nil || topic.Configs[cleanupPolicy] != "compact" {
 		t.Fatalf("imported with %v, %v", topic.Configs, err)
 	}
 	topic.Configs = nil
 	apply(topic)
-	fix, ok := v.Safeguard(metadata.OffsetsTopic)
+	fix, ok := v.EnforceCompaction(metadata.OffsetsTopic)
 	if !ok || fix.Set[cleanupPolicy] != "compact" || len(fix.Set) != 1 {
 		t.Fatalf("correction %+v, %v", fix, ok)
 	}
 	apply(fix)
-	if again, ok := v.Safeguard(metadata.OffsetsTopic); ok {
+	if again, ok := v.EnforceCompaction(metadata.OffsetsTopic); ok {
 		t.Errorf("corrected twice: %+v", again)
 	}
 }

@@ -17,11 +17,11 @@ type ISRChange struct {
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
 	// committed records, and does not stay eligible. A successor that was not eligible begins
-	// alone, and needs mark.Behind.
+	// alone, and needs mark.ElectedOutOfSync.
 	Successor *metadata.Member
-	// LossTold says that the leader has already reported whatever the successor may lack, which then
+	// LossReported says that the leader has already reported whatever the successor may lack, which then
 	// needs no mark.
-	LossTold bool
+	LossReported bool
 }
 
 // ChangeISR returns the command for an ISR change. Replicas that leave join the ELR if the new ISR is below min.insync.replicas
@@ -47,7 +47,7 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	if c.Successor != nil {
 		change.Leader, change.ELR = c.Successor.Broker, minus(change.ELR, []metadata.BrokerID{self.Broker})
 		if !slices.Contains(p.ISR, change.Leader) && !slices.Contains(p.ELR, change.Leader) {
-			change = v.electAlone(t, c.Partition, *c.Successor)
+			change = v.electAsSoleISR(t, c.Partition, *c.Successor)
 		}
 	}
 	return metadata.AlterPartitions{
@@ -58,7 +58,7 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 // LeaveISR removes a follower that cannot write to its disk from each ISR that has
 // min.insync.replicas members without it. The follower stays in the smaller ISRs: its log is
 // intact, and nothing could be committed without it anyway.
-func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata.PartitionChange) {
+func (v View) LeaveISR(id metadata.BrokerID, of []TopicPartition) (changes []metadata.PartitionChange) {
 	for _, p := range of {
 		if c, ok := v.Resign(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
 			changes = append(changes, c)
@@ -69,10 +69,10 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 
 // TakeOver gives a partition to a member of its ISR or ELR, in place of the leader of the given
 // epoch, which lacks records and leaves both.
-func (v View) TakeOver(id metadata.BrokerID, of Partition, epoch metadata.LeaderEpoch,
+func (v View) TakeOver(id metadata.BrokerID, of TopicPartition, epoch metadata.LeaderEpoch,
 ) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
-	if !ok || int(of.Partition) >= len(t.Partitions) || !v.usable(id) {
+	if !ok || int(of.Partition) >= len(t.Partitions) || !v.unfenced(id) {
 		return metadata.PartitionChange{}, false
 	}
 	rest := t.Partitions[of.Partition]
@@ -91,7 +91,7 @@ func (v View) stateAsChange(t *metadata.Topic, partition int32) metadata.Partiti
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
-		Leader: p.Leader, ISR: v.shared.members(p.ISR), ELR: p.ELR, Replicas: p.Replicas,
+		Leader: p.Leader, ISR: v.isrLists.members(p.ISR), ELR: p.ELR, Replicas: p.Replicas,
 		Adding: p.Adding, Removing: p.Removing, MinInsync: int32(MinISR(v, t.Name, p)),
 	}
 }

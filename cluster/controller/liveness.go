@@ -20,8 +20,8 @@ const (
 	// once: then its own network or CPU may be the cause. It does not wait if they share a rack,
 	// their ports accept nothing, and it hears another rack: that is the loss of a zone.
 	multiFailureDelay = time.Second
-	// A gap above maxPause between two ticks means that this process was paused. Heartbeats missed meanwhile do not count.
-	maxPause = 500 * time.Millisecond
+	// A gap above maxTickGap between two ticks means that this process was paused. Heartbeats missed meanwhile do not count.
+	maxTickGap = 500 * time.Millisecond
 	// unregisteredTTL is how long the state of an unregistered process is kept.
 	unregisteredTTL = time.Minute
 )
@@ -31,13 +31,13 @@ type Reason string
 
 // The reasons why a broker is considered dead.
 const (
-	ReasonGone   Reason = "its process has exited"
+	ReasonExited Reason = "its process has exited"
 	ReasonSilent Reason = "it is not responding"
 	ReasonGossip Reason = "it is not responding, and gossip reports it as dead"
 )
 
-// Verdict is a broker that is to be fenced.
-type Verdict struct {
+// FenceDecision is a broker that is to be fenced.
+type FenceDecision struct {
 	Member metadata.Member
 	Reason Reason
 }
@@ -45,9 +45,9 @@ type Verdict struct {
 // Liveness is the controller's failure detector. A process exit counts at once, missing heartbeats after a timeout. Gossip only
 // shortens that timeout. Liveness is not safe for concurrent use.
 type Liveness struct {
-	of    map[metadata.Member]*processLiveness
-	since time.Time // silence before this time does not count
-	last  time.Time // when Tick was last called
+	processes map[metadata.Member]*processLiveness
+	since     time.Time // silence before this time does not count
+	last      time.Time // when Tick was last called
 	// polled is the broker to which this process last sent its periodic heartbeat, and polledAt is
 	// when.
 	polled   metadata.BrokerID
@@ -56,87 +56,89 @@ type Liveness struct {
 
 // processLiveness is the failure detector's state for one incarnation.
 type processLiveness struct {
-	lastContact, noted time.Time
-	gone, gossipDead   bool // exited; dead according to gossip
-	polled             bool // this process has been sending it heartbeats; see Answered
-	registered         bool // Tick has seen it registered and unfenced
-	listens            bool // its port has accepted a connection since lastContact
+	lastContact, updated time.Time
+	exited, gossipDead   bool // exited; dead according to gossip
+	polled               bool // this process has been sending it heartbeats; see RecordResponse
+	registered           bool // Tick has seen it registered and unfenced
+	listens              bool // its port has accepted a connection since lastContact
 }
 
 // NewLiveness returns a Liveness whose timeouts start at now.
 func NewLiveness(now time.Time) *Liveness {
-	return &Liveness{of: map[metadata.Member]*processLiveness{}, since: now, last: now}
+	return &Liveness{processes: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }
 
 func (l *Liveness) stateOf(m metadata.Member, now time.Time) *processLiveness {
-	s, ok := l.of[m]
+	s, ok := l.processes[m]
 	if !ok {
 		s = &processLiveness{lastContact: now} // the timeout starts now
-		l.of[m] = s
+		l.processes[m] = s
 	}
-	s.noted = now
+	s.updated = now
 	return s
 }
 
-// Heard records a heartbeat from a process.
-func (l *Liveness) Heard(m metadata.Member, now time.Time) {
+// RecordHeartbeat records a heartbeat from a process.
+func (l *Liveness) RecordHeartbeat(m metadata.Member, now time.Time) {
 	s := l.stateOf(m, now)
 	s.lastContact, s.listens = now, false
 }
 
-// Polling records that this broker is sending its periodic heartbeat to the broker id. A broker's
+// RecordPoll records that this broker is sending its periodic heartbeat to the broker id. A broker's
 // silence only counts while it is being polled, so a change of target or a gap in the polling
-// cancels the effect of Answered.
-func (l *Liveness) Polling(id metadata.BrokerID, now time.Time) {
+// cancels the effect of RecordResponse.
+func (l *Liveness) RecordPoll(id metadata.BrokerID, now time.Time) {
 	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
-		l.forgetPolls()
+		l.resetPolls()
 	}
 	l.polled, l.polledAt = id, now
 }
 
-func (l *Liveness) forgetPolls() {
-	for _, s := range l.of {
+func (l *Liveness) resetPolls() {
+	for _, s := range l.processes {
 		s.polled = false
 	}
 }
 
-// Listening records that a silent process's port accepts connections. Its machine is up and the
+// RecordListening records that a silent process's port accepts connections. Its machine is up and the
 // process is only stalled, so gossip's report that it is dead does not shorten the timeout.
-func (l *Liveness) Listening(m metadata.Member, now time.Time) { l.stateOf(m, now).listens = true }
+func (l *Liveness) RecordListening(m metadata.Member, now time.Time) {
+	l.stateOf(m, now).listens = true
+}
 
-// Answered records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
+// RecordResponse records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
 // controller's term, so a hung former controller is fenced as fast as any other broker.
-func (l *Liveness) Answered(m metadata.Member, now time.Time) {
+func (l *Liveness) RecordResponse(m metadata.Member, now time.Time) {
 	s := l.stateOf(m, now)
 	s.lastContact, s.polled, s.listens = now, true, false
 	l.polled, l.polledAt = m.Broker, now
 }
 
-// Gone records a process exit: its connections broke and its port refuses new ones.
-func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.stateOf(m, now).gone = true }
+// RecordExit records a process exit: its connections broke and its port refuses new ones.
+func (l *Liveness) RecordExit(m metadata.Member, now time.Time) { l.stateOf(m, now).exited = true }
 
-// Gossip records whether gossip reports a process as alive.
-func (l *Liveness) Gossip(m metadata.Member, alive bool, now time.Time) {
+// RecordGossip records whether gossip reports a process as alive.
+func (l *Liveness) RecordGossip(m metadata.Member, alive bool, now time.Time) {
 	l.stateOf(m, now).gossipDead = !alive
 }
 
-// Begin starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
-func (l *Liveness) Begin(now time.Time) {
+// BeginTerm starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
+func (l *Liveness) BeginTerm(now time.Time) {
 	l.since, l.last = now, now
 	if now.Sub(l.polledAt) > maxPollGap {
-		l.forgetPolls()
+		l.resetPolls()
 	}
 }
 
 // Tick returns the registered brokers that are to be fenced, never self. Call it much more often than the shortest timeout.
-func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []Verdict {
-	if now.Sub(l.last) > maxPause {
+func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []FenceDecision {
+	if now.Sub(l.last) > maxTickGap {
 		l.since = now
-		l.forgetPolls()
+		l.resetPolls()
 	}
 	l.last = now
 	probed := now.Sub(l.since) > ProbeTimeout // a new controller has had time to try the ports
-	var silent, out []Verdict
+	var silent, out []FenceDecision
 	racks := map[string]bool{} // of the silent brokers
 	registered := make(map[metadata.Member]bool, len(brokers))
 	for _, b := range brokers {
@@ -145,10 +147,10 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		if m == self {
 			continue
 		}
-		s := l.of[m]
+		s := l.processes[m]
 		if b.Fenced { // start afresh when it registers again
 			if s != nil {
-				*s = processLiveness{lastContact: now, noted: now}
+				*s = processLiveness{lastContact: now, updated: now}
 			}
 			continue
 		}
@@ -157,17 +159,17 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		}
 		s.registered = true
 		switch {
-		case s.gone:
-			out = append(out, Verdict{m, ReasonGone})
+		case s.exited:
+			out = append(out, FenceDecision{m, ReasonExited})
 		case s.gossipDead && !s.listens && probed && l.silence(s, now) > suspectedTimeout:
-			silent, racks[b.Rack] = append(silent, Verdict{m, ReasonGossip}), true
+			silent, racks[b.Rack] = append(silent, FenceDecision{m, ReasonGossip}), true
 		case l.silence(s, now) > silenceTimeout:
-			silent, racks[b.Rack] = append(silent, Verdict{m, ReasonSilent}), true
+			silent, racks[b.Rack] = append(silent, FenceDecision{m, ReasonSilent}), true
 		}
 	}
-	for m, s := range l.of {
-		if !registered[m] && now.Sub(s.noted) > unregisteredTTL {
-			delete(l.of, m)
+	for m, s := range l.processes {
+		if !registered[m] && now.Sub(s.updated) > unregisteredTTL {
+			delete(l.processes, m)
 		}
 	}
 	if len(silent) < 2 {
@@ -176,29 +178,29 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	// After a restart of all brokers, this one may be the controller before it has registered. Its
 	// earlier start is fenced last, so that its logs count in the elections: it is known to be back,
 	// and after a restore the others' disks may be older.
-	if i := slices.IndexFunc(silent, func(v Verdict) bool { return v.Member.Broker == self.Broker }); i >= 0 {
+	if i := slices.IndexFunc(silent, func(v FenceDecision) bool { return v.Member.Broker == self.Broker }); i >= 0 {
 		silent = slices.Concat(silent[:i], silent[i+1:], silent[i:i+1])
 	}
-	rackLost := len(racks) == 1 && !racks[""] && l.hearsOutside(racks, brokers, now)
+	rackLost := len(racks) == 1 && !racks[""] && l.hasContactOutside(racks, brokers, now)
 	for _, v := range silent {
-		if s := l.of[v.Member]; rackLost && !s.listens || l.silence(s, now) > silenceTimeout+multiFailureDelay {
+		if s := l.processes[v.Member]; rackLost && !s.listens || l.silence(s, now) > silenceTimeout+multiFailureDelay {
 			out = append(out, v)
 		}
 	}
 	return out
 }
 
-// hearsOutside reports whether a broker outside the given racks has just been heard.
-func (l *Liveness) hearsOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
+// hasContactOutside reports whether a broker outside the given racks has just been heard.
+func (l *Liveness) hasContactOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
 	return slices.ContainsFunc(brokers, func(b *metadata.Broker) bool {
-		s := l.of[metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}]
-		return s != nil && !b.Fenced && !racks[b.Rack] && now.Sub(s.lastContact) < maxPause
+		s := l.processes[metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}]
+		return s != nil && !b.Fenced && !racks[b.Rack] && now.Sub(s.lastContact) < maxTickGap
 	})
 }
 
 // Silence returns the time since the last contact with a process.
 func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
-	return l.silence(l.of[m], now)
+	return l.silence(l.processes[m], now)
 }
 
 // silence returns how long a process has not been heard from. The time before l.since counts only

@@ -11,9 +11,9 @@ import (
 func TestNewBrokerIsNotTakenForSilentFromBeforeItWasThere(t *testing.T) {
 	for name, before := range map[string]func(*Liveness, metadata.Member, time.Time){
 		"nothing was heard":  func(*Liveness, metadata.Member, time.Time) {},
-		"gossip was earlier": func(l *Liveness, m metadata.Member, now time.Time) { l.Gossip(m, true, now) },
+		"gossip was earlier": func(l *Liveness, m metadata.Member, now time.Time) { l.RecordGossip(m, true, now) },
 		"its recovery took long": func(l *Liveness, m metadata.Member, now time.Time) {
-			l.Gossip(m, true, now.Add(-8*time.Second))
+			l.RecordGossip(m, true, now.Add(-8*time.Second))
 		},
 	} {
 		now := time.Unix(1000, 0)
@@ -29,7 +29,7 @@ func TestNewBrokerIsNotTakenForSilentFromBeforeItWasThere(t *testing.T) {
 		since := now
 		for {
 			now = now.Add(100 * time.Millisecond)
-			if verdicts := l.Tick(now, brokers, me); len(verdicts) > 0 {
+			if decisions := l.Tick(now, brokers, me); len(decisions) > 0 {
 				break
 			}
 		}

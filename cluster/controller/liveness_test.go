@@ -9,15 +9,15 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// bench has brokers 1 (this one) to 4 and a clock.
-type bench struct {
+// livenessFixture has brokers 1 (this one) to 4 and a clock.
+type livenessFixture struct {
 	*Liveness
 	now     time.Time
 	brokers []*metadata.Broker
 }
 
-func newBench() *bench {
-	b := &bench{now: time.Unix(1000, 0)}
+func newLivenessFixture() *livenessFixture {
+	b := &livenessFixture{now: time.Unix(1000, 0)}
 	b.Liveness = NewLiveness(b.now)
 	for id := metadata.BrokerID(1); id <= 4; id++ {
 		b.brokers = append(b.brokers, &metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}})
@@ -25,16 +25,16 @@ func newBench() *bench {
 	return b
 }
 
-func (b *bench) member(id metadata.BrokerID) metadata.Member {
+func (b *livenessFixture) member(id metadata.BrokerID) metadata.Member {
 	return metadata.Member{Broker: id, Incarnation: b.brokers[id-1].Incarnation}
 }
 
 // run lets time pass while the named brokers are heard, and returns the first verdicts and when they came.
-func (b *bench) run(d time.Duration, heard ...metadata.BrokerID) ([]Verdict, time.Duration) {
+func (b *livenessFixture) run(d time.Duration, heard ...metadata.BrokerID) ([]FenceDecision, time.Duration) {
 	for passed := time.Duration(0); passed < d; {
 		b.now, passed = b.now.Add(25*time.Millisecond), passed+25*time.Millisecond
 		for _, id := range heard {
-			b.Heard(b.member(id), b.now)
+			b.RecordHeartbeat(b.member(id), b.now)
 		}
 		if v := b.Tick(b.now, b.brokers, b.member(1)); len(v) > 0 {
 			return v, passed
@@ -44,53 +44,53 @@ func (b *bench) run(d time.Duration, heard ...metadata.BrokerID) ([]Verdict, tim
 }
 
 func TestEndOfAProcessCountsAtOnce(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
-	b.Gone(metadata.Member{Broker: 3, Incarnation: uuid.UUID{99}}, b.now) // an earlier start of it
+	b.RecordExit(metadata.Member{Broker: 3, Incarnation: uuid.UUID{99}}, b.now) // an earlier start of it
 	if v, _ := b.run(time.Second, 2, 3, 4); v != nil {
 		t.Errorf("the end of an earlier start: %v", v)
 	}
-	b.Gone(b.member(3), b.now)
+	b.RecordExit(b.member(3), b.now)
 	v, after := b.run(time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonGone}) || after != 25*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonExited}) || after != 25*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
 
 func TestEvidenceFromBeforeTheTermCounts(t *testing.T) {
-	b := newBench()
-	b.Gone(b.member(2), b.now)
+	b := newLivenessFixture()
+	b.RecordExit(b.member(2), b.now)
 	b.now = b.now.Add(time.Second)
-	b.Begin(b.now)
+	b.BeginTerm(b.now)
 	if v, after := b.run(time.Second, 3, 4); len(v) != 1 || v[0].Member.Broker != 2 || after > 25*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
 
 func TestSilenceCountsAfterAWhile(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonSilent}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonSilent}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
 
 // TestGossipAloneProvesNothing: who answers lives; gossip only makes silence count sooner.
 func TestGossipAloneProvesNothing(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	for id := metadata.BrokerID(2); id <= 4; id++ {
-		b.Gossip(b.member(id), false, b.now)
+		b.RecordGossip(b.member(id), false, b.now)
 	}
 	if v, _ := b.run(time.Minute, 2, 3, 4); v != nil {
 		t.Errorf("brokers that answer are dead: %v", v)
 	}
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (Verdict{b.member(3), ReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
-	b.Gossip(b.member(3), true, b.now)
-	b.Heard(b.member(3), b.now)
+	b.RecordGossip(b.member(3), true, b.now)
+	b.RecordHeartbeat(b.member(3), b.now)
 	if _, after := b.run(5*time.Second, 2, 4); after < silenceTimeout {
 		t.Errorf("gossip has taken it back, and it was dead after %s", after)
 	}
@@ -98,7 +98,7 @@ func TestGossipAloneProvesNothing(t *testing.T) {
 
 // TestSeveralAtOnceAreDoubted: then it may be the controller itself that is cut off.
 func TestSeveralAtOnceAreDoubted(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
 	v, after := b.run(10*time.Second, 4)
 	if len(v) != 2 || after < silenceTimeout+multiFailureDelay || after > silenceTimeout+multiFailureDelay+100*time.Millisecond {
@@ -108,8 +108,8 @@ func TestSeveralAtOnceAreDoubted(t *testing.T) {
 
 // TestOwnStandstillIsNoSilenceOfOthers: a controller that was stopped for half a minute suspects nobody for it.
 func TestOwnStandstillIsNoSilenceOfOthers(t *testing.T) {
-	b := newBench()
-	b.Answered(b.member(4), b.now)
+	b := newLivenessFixture()
+	b.RecordResponse(b.member(4), b.now)
 	b.run(time.Second, 2, 3, 4)
 	b.now = b.now.Add(30 * time.Second)
 	if v, _ := b.run(silenceTimeout - 100*time.Millisecond); v != nil {
@@ -119,21 +119,21 @@ func TestOwnStandstillIsNoSilenceOfOthers(t *testing.T) {
 
 // TestHangingControllerIsFoundByItsSuccessor: the one after it has asked it all the time.
 func TestHangingControllerIsFoundByItsSuccessor(t *testing.T) {
-	b := newBench()
-	b.Answered(b.member(4), b.now)
+	b := newLivenessFixture()
+	b.RecordResponse(b.member(4), b.now)
 	b.now = b.now.Add(time.Second)
-	b.Begin(b.now)
+	b.BeginTerm(b.now)
 	v, after := b.run(5*time.Second, 2, 3)
-	if len(v) != 1 || v[0] != (Verdict{b.member(4), ReasonSilent}) || after > silenceTimeout-time.Second+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(4), ReasonSilent}) || after > silenceTimeout-time.Second+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
 
 // TestFencedBrokerBeginsAnew: what was known of it does not fence it once more when it is back.
 func TestFencedBrokerBeginsAnew(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	b.run(silenceTimeout+time.Second, 2, 4)
-	b.Gone(b.member(3), b.now)
+	b.RecordExit(b.member(3), b.now)
 	fenced := *b.brokers[2]
 	fenced.Fenced = true
 	back := b.brokers[2]
@@ -146,13 +146,13 @@ func TestFencedBrokerBeginsAnew(t *testing.T) {
 }
 
 func TestForgetsWhoIsNotRegistered(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	for i := range 1000 {
-		b.Heard(metadata.Member{Broker: 9, Incarnation: uuid.UUID{1, byte(i >> 8), byte(i)}}, b.now)
+		b.RecordHeartbeat(metadata.Member{Broker: 9, Incarnation: uuid.UUID{1, byte(i >> 8), byte(i)}}, b.now)
 	}
 	b.run(2*unregisteredTTL, 2, 3, 4)
-	if len(b.of) > len(b.brokers) {
-		t.Errorf("%d processes are remembered", len(b.of))
+	if len(b.processes) > len(b.brokers) {
+		t.Errorf("%d processes are remembered", len(b.processes))
 	}
 }
 
@@ -161,13 +161,13 @@ func TestForgetsWhoIsNotRegistered(t *testing.T) {
 func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
-	b := newBench()
+	b := newLivenessFixture()
 	due := map[metadata.BrokerID]time.Time{2: b.now, 3: b.now, 4: b.now}
 	given := map[metadata.BrokerID]bool{}
 	for end := b.now.Add(10 * time.Minute); b.now.Before(end); {
-		pause := upTo(maxPause - 50*time.Millisecond)
+		pause := upTo(maxTickGap - 50*time.Millisecond)
 		if rng.IntN(50) == 0 {
-			pause = maxPause + upTo(time.Minute)
+			pause = maxTickGap + upTo(time.Minute)
 		}
 		next := b.now.Add(pause)
 		for id := metadata.BrokerID(2); id <= 4; id++ {
@@ -175,14 +175,14 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 			if given[id] {
 				limit = suspectedTimeout
 			}
-			if pause > maxPause { // what was said meanwhile lies in the sockets
-				due[id] = next.Add(upTo(limit - maxPause))
+			if pause > maxTickGap { // what was said meanwhile lies in the sockets
+				due[id] = next.Add(upTo(limit - maxTickGap))
 			}
 			for !due[id].After(next) {
 				at := due[id]
-				b.Heard(b.member(id), at)
+				b.RecordHeartbeat(b.member(id), at)
 				given[id] = rng.IntN(3) == 0
-				b.Gossip(b.member(id), !given[id], at)
+				b.RecordGossip(b.member(id), !given[id], at)
 				limit = silenceTimeout
 				if given[id] {
 					limit = suspectedTimeout
@@ -202,24 +202,24 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 //
 // A broker is not fenced for being busy, or for heartbeats that nobody sent.
 func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
-	for name, meanwhile := range map[string]func(*bench){
-		"a pause before the term": func(b *bench) { b.now = b.now.Add(3 * time.Second) },
-		"a pause between heartbeats": func(b *bench) {
+	for name, meanwhile := range map[string]func(*livenessFixture){
+		"a pause before the term": func(b *livenessFixture) { b.now = b.now.Add(3 * time.Second) },
+		"a pause between heartbeats": func(b *livenessFixture) {
 			b.now = b.now.Add(3 * time.Second)
-			b.Polling(4, b.now)
+			b.RecordPoll(4, b.now)
 		},
-		"another controller": func(b *bench) {
+		"another controller": func(b *livenessFixture) {
 			for range 100 {
 				b.now = b.now.Add(200 * time.Millisecond)
-				b.Polling(3, b.now)
-				b.Answered(b.member(3), b.now)
+				b.RecordPoll(3, b.now)
+				b.RecordResponse(b.member(3), b.now)
 			}
 		},
 	} {
-		b := newBench()
-		b.Answered(b.member(4), b.now)
+		b := newLivenessFixture()
+		b.RecordResponse(b.member(4), b.now)
 		meanwhile(b)
-		b.Begin(b.now)
+		b.BeginTerm(b.now)
 		if v, after := b.run(silenceTimeout-100*time.Millisecond, 2, 3); v != nil {
 			t.Errorf("%s: %v after %s", name, v, after)
 		}
@@ -227,14 +227,14 @@ func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
 }
 
 func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
-	b.Listening(b.member(3), b.now)
-	b.Gossip(b.member(3), false, b.now)
+	b.RecordListening(b.member(3), b.now)
+	b.RecordGossip(b.member(3), false, b.now)
 	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonSilent || after < silenceTimeout {
 		t.Errorf("%v after %s", v, after)
 	}
-	b.Heard(b.member(3), b.now) // what was known of its port ends with the silence
+	b.RecordHeartbeat(b.member(3), b.now) // what was known of its port ends with the silence
 	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonGossip {
 		t.Errorf("%v after %s", v, after)
 	}
@@ -243,34 +243,34 @@ func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
 func TestALostRackIsNotDoubted(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks            string
-		stalled, doubted bool
+		stalled, delayed bool
 	}{
 		"one rack":              {racks: "abbc"},
-		"two racks":             {racks: "abca", doubted: true},
-		"no other rack answers": {racks: "aaaa", doubted: true},
-		"their ports accept":    {racks: "abbc", stalled: true, doubted: true},
+		"two racks":             {racks: "abca", delayed: true},
+		"no other rack answers": {racks: "aaaa", delayed: true},
+		"their ports accept":    {racks: "abbc", stalled: true, delayed: true},
 	} {
-		b := newBench()
+		b := newLivenessFixture()
 		for i, rack := range c.racks {
 			b.brokers[i].Rack = string(rack)
 		}
 		b.run(time.Second, 2, 3, 4)
 		if c.stalled {
-			b.Listening(b.member(2), b.now)
-			b.Listening(b.member(3), b.now)
+			b.RecordListening(b.member(2), b.now)
+			b.RecordListening(b.member(3), b.now)
 		}
 		v, after := b.run(10*time.Second, 4)
-		if len(v) != 2 || after < silenceTimeout || (after > silenceTimeout+multiFailureDelay) != c.doubted {
+		if len(v) != 2 || after < silenceTimeout || (after > silenceTimeout+multiFailureDelay) != c.delayed {
 			t.Errorf("%s: %v after %s", name, v, after)
 		}
 	}
 }
 
 func TestControllersEarlierStartIsFencedLast(t *testing.T) {
-	b := newBench()
+	b := newLivenessFixture()
 	restarted := b.member(1)
 	restarted.Incarnation[0]++
-	var v []Verdict
+	var v []FenceDecision
 	for range 100 {
 		b.now = b.now.Add(100 * time.Millisecond)
 		v = b.Tick(b.now, b.brokers, restarted)

@@ -12,13 +12,13 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// world is an image and what the brokers' logs really hold. Decisions are taken on the image of any moment and applied
+// model is an image and what the brokers' logs really hold. Decisions are taken on the image of any moment and applied
 // later, as the metadata log does it.
-type world struct {
-	t     *rapid.T
-	im    *metadata.Image
-	index uint64
-	life  map[metadata.BrokerID]byte // incarnations
+type model struct {
+	t             *rapid.T
+	im            *metadata.Image
+	index         uint64
+	incarnationNo map[metadata.BrokerID]byte // incarnations
 	// hw is the high watermark of each partition, has how much of it each broker has for sure.
 	hw  map[int32]int
 	has map[replica]int
@@ -38,9 +38,9 @@ type replica struct {
 
 const brokers, partitions = 4, 3
 
-func newWorld(t *rapid.T) *world {
-	w := &world{
-		t: t, im: metadata.Empty(), life: map[metadata.BrokerID]byte{}, hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
+func newModel(t *rapid.T) *model {
+	w := &model{
+		t: t, im: metadata.Empty(), incarnationNo: map[metadata.BrokerID]byte{}, hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
 		seen: map[string]int{},
 	}
 	for id := metadata.BrokerID(1); id <= brokers; id++ {
@@ -55,18 +55,20 @@ func newWorld(t *rapid.T) *world {
 	return w
 }
 
-func (w *world) view() View {
+func (w *model) view() View {
 	return View{Image: w.im, Self: 1, Defaults: config.Topics{NumPartitions: 1}}
 }
 
-func (w *world) topic() *metadata.Topic {
+func (w *model) topic() *metadata.Topic {
 	t, _ := w.im.Topic("t")
 	return t
 }
 
-func incarnation(id metadata.BrokerID, life byte) uuid.UUID { return uuid.UUID{byte(id), life} }
+func incarnation(id metadata.BrokerID, incarnationNo byte) uuid.UUID {
+	return uuid.UUID{byte(id), incarnationNo}
+}
 
-func (w *world) apply(c metadata.Command) error {
+func (w *model) apply(c metadata.Command) error {
 	w.index++
 	before := w.topic()
 	if before != nil {
@@ -82,7 +84,7 @@ func (w *world) apply(c metadata.Command) error {
 }
 
 // note remembers who was in ISR and ELR as long as all of them have everything.
-func (w *world) note(t *metadata.Topic) {
+func (w *model) note(t *metadata.Topic) {
 	for i := range t.Partitions {
 		n, p := int32(i), &t.Partitions[i]
 		all := append(slices.Clone(p.ISR), p.ELR...)
@@ -93,7 +95,7 @@ func (w *world) note(t *metadata.Topic) {
 }
 
 // lost lowers the high watermark to what a new leader has, and sees to it that this was the most that could be saved.
-func (w *world) lost(before *metadata.Topic, c metadata.Command) {
+func (w *model) lost(before *metadata.Topic, c metadata.Command) {
 	for i := range w.topic().Partitions {
 		n, p, old := int32(i), &w.topic().Partitions[i], &before.Partitions[i]
 		has := w.has[replica{n, p.Leader}]
@@ -116,15 +118,15 @@ func unclean(c metadata.Command) bool {
 }
 
 // register starts a broker again; without proof its log lost everything.
-func (w *world) register(id metadata.BrokerID, proven bool) {
-	old := incarnation(id, w.life[id])
-	w.life[id]++
+func (w *model) register(id metadata.BrokerID, verified bool) {
+	old := incarnation(id, w.incarnationNo[id])
+	w.incarnationNo[id]++
 	c := metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: id, Incarnation: incarnation(id, w.life[id])},
-		Starts: []uuid.UUID{old, incarnation(id, w.life[id])}, Proof: metadata.ProofFull,
+		Broker:            metadata.Broker{ID: id, Incarnation: incarnation(id, w.incarnationNo[id])},
+		KnownIncarnations: []uuid.UUID{old, incarnation(id, w.incarnationNo[id])}, Completeness: metadata.CompletenessFull,
 	}
-	if !proven {
-		c.Proof = metadata.ProofNone
+	if !verified {
+		c.Completeness = metadata.CompletenessUnknown
 	}
 	if err := w.apply(c); err != nil {
 		w.t.Fatalf("register: %v", err)
@@ -132,7 +134,7 @@ func (w *world) register(id metadata.BrokerID, proven bool) {
 }
 
 // lose takes from a broker's logs what was not synced.
-func (w *world) lose(id metadata.BrokerID) {
+func (w *model) lose(id metadata.BrokerID) {
 	w.note(w.topic())
 	for i := range int32(partitions) {
 		r := replica{i, id}
@@ -141,7 +143,7 @@ func (w *world) lose(id metadata.BrokerID) {
 }
 
 // check: who is in ISR or ELR has everything below the high watermark.
-func (w *world) check(c metadata.Command) {
+func (w *model) check(c metadata.Command) {
 	t := w.topic()
 	if t == nil {
 		return
@@ -151,10 +153,10 @@ func (w *world) check(c metadata.Command) {
 		if len(p.ISR)+len(p.ELR) == 0 {
 			w.t.Fatalf("after %+v nobody may lead partition %d: %+v", c, i, p)
 		}
-		if p.Leader != metadata.NoBroker && (!slices.Contains(p.ISR, p.Leader) || p.Unproven) {
+		if p.Leader != metadata.NoBroker && (!slices.Contains(p.ISR, p.Leader) || p.Unverified) {
 			w.t.Fatalf("after %+v the leader of partition %d is not in the ISR, or has no proof: %+v", c, i, p)
 		}
-		if p.Unproven || len(w.off) > 0 {
+		if p.Unverified || len(w.off) > 0 {
 			continue
 		}
 		for _, id := range append(slices.Clone(p.ISR), p.ELR...) {
@@ -166,7 +168,7 @@ func (w *world) check(c metadata.Command) {
 }
 
 // produce moves high watermarks: all of the ISR have what is below.
-func (w *world) produce() {
+func (w *model) produce() {
 	for i := range w.topic().Partitions {
 		n, p := int32(i), &w.topic().Partitions[i]
 		bar := int32(MinISR(w.view(), "t", p))
@@ -182,7 +184,7 @@ func (w *world) produce() {
 }
 
 // isr is what a leader proposes: any of its followers that live, after they have caught up.
-func (w *world) isr(n int32, v View) {
+func (w *model) isr(n int32, v View) {
 	p := &w.topic().Partitions[n]
 	if p.Leader == metadata.NoBroker {
 		return
@@ -200,7 +202,7 @@ func (w *world) isr(n int32, v View) {
 	}
 }
 
-func (w *world) step() {
+func (w *model) step() {
 	v := w.view()
 	id := metadata.BrokerID(rapid.IntRange(1, brokers).Draw(w.t, "broker"))
 	n := int32(rapid.IntRange(0, partitions-1).Draw(w.t, "partition"))
@@ -239,7 +241,7 @@ func (w *world) step() {
 			w.recover(i, w.view())
 		}
 	case "repair":
-		for _, c := range v.Repair(w.topic()) {
+		for _, c := range v.RepairTopic(w.topic()) {
 			w.propose(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
 		}
 	case "drain":
@@ -249,11 +251,11 @@ func (w *world) step() {
 	case "reassign":
 		target := rapid.SliceOfNDistinct(rapid.Map(rapid.IntRange(1, brokers), func(n int) metadata.BrokerID { return metadata.BrokerID(n) }), 1,
 			3, rapid.ID).Draw(w.t, "target")
-		w.change(v.Reassign(Reassignment{Partition: Partition{"t", n}, Replicas: target}))
+		w.change(v.Reassign(Reassignment{TopicPartition: TopicPartition{"t", n}, Replicas: target}))
 	case "cancel":
-		w.change(v.Reassign(Reassignment{Partition: Partition{"t", n}}))
+		w.change(v.Reassign(Reassignment{TopicPartition: TopicPartition{"t", n}}))
 	case "prefer":
-		for _, c := range v.PreferredLeaders(2, func(metadata.BrokerID) bool { return true }) {
+		for _, c := range v.ElectPreferredLeaders(2, func(metadata.BrokerID) bool { return true }) {
 			w.change(c, nil)
 		}
 	case "bar":
@@ -268,18 +270,18 @@ func (w *world) step() {
 			_ = w.apply(c)
 		}
 	case "give-up":
-		if c, ok := v.Resign(id, Partition{"t", n}); ok {
+		if c, ok := v.Resign(id, TopicPartition{"t", n}); ok {
 			w.change(c, nil)
 		}
 	case "elect":
-		c, err := v.ElectLeader(Partition{"t", n}, rapid.Bool().Draw(w.t, "unclean"))
+		c, err := v.ElectLeader(TopicPartition{"t", n}, rapid.Bool().Draw(w.t, "unclean"))
 		w.change(c, err)
 	case "recover":
 		w.recover(n, v)
 	}
 }
 
-func (w *world) recover(n int32, v View) {
+func (w *model) recover(n int32, v View) {
 	p := &w.topic().Partitions[n]
 	if !v.NeedsRecovery(w.topic(), p) {
 		return
@@ -296,14 +298,14 @@ func (w *world) recover(n int32, v View) {
 	}
 }
 
-func (w *world) change(c metadata.PartitionChange, err error) {
+func (w *model) change(c metadata.PartitionChange, err error) {
 	if err == nil {
 		w.propose(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
 	}
 }
 
 // propose applies at once, or when others were faster.
-func (w *world) propose(c metadata.Command) {
+func (w *model) propose(c metadata.Command) {
 	if rapid.IntRange(0, 3).Draw(w.t, "late") == 0 {
 		w.late = append(w.late, c)
 		return
@@ -317,7 +319,7 @@ func (w *world) propose(c metadata.Command) {
 
 // heal brings all brokers back and lets the controller work until nothing is left to do: then every partition has a leader,
 // and the bar is met where brokers are.
-func (w *world) heal() {
+func (w *model) heal() {
 	for id := metadata.BrokerID(1); id <= brokers; id++ {
 		w.register(id, true)
 	}
@@ -325,7 +327,7 @@ func (w *world) heal() {
 	for range 10 {
 		for i := range w.topic().Partitions {
 			w.recover(int32(i), w.view())
-			for _, c := range w.view().Repair(w.topic()) {
+			for _, c := range w.view().RepairTopic(w.topic()) {
 				if err := w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}); err != nil {
 					w.t.Fatalf("repair refused: %v", err)
 				}
@@ -334,16 +336,16 @@ func (w *world) heal() {
 	}
 	for i := range w.topic().Partitions {
 		p := &w.topic().Partitions[i]
-		if p.Leader == metadata.NoBroker && !w.needsPerson(int32(i), p) {
+		if p.Leader == metadata.NoBroker && !w.needsOperator(int32(i), p) {
 			w.t.Fatalf("all brokers are there, and nobody leads partition %d: %+v", i, p)
 		}
 	}
 }
 
-// needsPerson reports whether the last known replicas came back empty while another has records.
-func (w *world) needsPerson(n int32, p *metadata.Partition) bool {
+// needsOperator reports whether the last known replicas came back empty while another has records.
+func (w *model) needsOperator(n int32, p *metadata.Partition) bool {
 	hasRecords := func(id metadata.BrokerID) bool { return w.has[replica{n, id}] > 0 }
-	return p.Unproven && !slices.ContainsFunc(p.LastKnown, hasRecords) && slices.ContainsFunc(p.Replicas, hasRecords)
+	return p.Unverified && !slices.ContainsFunc(p.LastKnown, hasRecords) && slices.ContainsFunc(p.Replicas, hasRecords)
 }
 
 // TestEligibleReplicasHaveEverything lets brokers fail in all ways while the controller decides, also on old images: whoever
@@ -351,7 +353,7 @@ func (w *world) needsPerson(n int32, p *metadata.Partition) bool {
 func TestEligibleReplicasHaveEverything(t *testing.T) {
 	seen := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld(t)
+		w := newModel(t)
 		for range rapid.IntRange(10, 80).Draw(t, "steps") {
 			w.step()
 		}

@@ -12,16 +12,16 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Measures holds the sizes and traffic that the planner needs besides the image. A missing entry
+// Usage holds the sizes and traffic that the planner needs besides the image. A missing entry
 // counts as unknown.
-type Measures struct {
-	Topics map[uuid.UUID]TopicMeasures
+type Usage struct {
+	Topics map[uuid.UUID]TopicUsage
 	Disks  map[metadata.BrokerID]Disk
 }
 
-// TopicMeasures has a topic's sizes and traffic.
-type TopicMeasures struct {
-	Bytes   []int64 // by partition, on its leader's disk; planner.Unknown without a confirmed leader
+// TopicUsage has a topic's sizes and traffic.
+type TopicUsage struct {
+	Bytes   []int64 // by partition, on its leader's disk; planner.UnknownSize without a confirmed leader
 	Traffic int64   // bytes per second into each partition, on average
 }
 
@@ -31,60 +31,60 @@ type Disk struct {
 	Strays         int64 // the part of Used taken by logs that were set aside
 }
 
-// Size returns a partition's size, or planner.Unknown.
-func (m TopicMeasures) Size(partition int) int64 {
+// Size returns a partition's size, or planner.UnknownSize.
+func (m TopicUsage) Size(partition int) int64 {
 	if partition >= len(m.Bytes) {
-		return planner.Unknown
+		return planner.UnknownSize
 	}
 	return m.Bytes[partition]
 }
 
-// Places converts the registered brokers to the planner's type. Brokers that may get replicas have
-// the role planner.Open.
-func Places(v View, m Measures) (all []planner.Broker) {
+// PlacementBrokers converts the registered brokers to the planner's type. Brokers that may get replicas have
+// the role planner.RoleOpen.
+func PlacementBrokers(v View, m Usage) (all []planner.Broker) {
 	for _, b := range v.Image.Brokers() {
 		place := planner.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
-		place.Away = b.Fenced || b.Draining
+		place.Unavailable = b.Fenced || b.Draining
 		if v.eligible(b.ID) {
-			place.Role = planner.Open
+			place.Role = planner.RoleOpen
 		}
 		all = append(all, place)
 	}
 	return all
 }
 
-// Layout describes the cluster to the planner, as it will be when the running moves have ended.
-func Layout(v View, m Measures, goal planner.Goal) planner.Request {
-	r := planner.Request{Goal: goal, Brokers: Places(v, m)}
+// PlacementRequest describes the cluster to the planner, as it will be when the running moves have ended.
+func PlacementRequest(v View, m Usage, goal planner.Goal) planner.Request {
+	r := planner.Request{Goal: goal, Brokers: PlacementBrokers(v, m)}
 	r.Partitions = make([]planner.Partition, 0, v.Image.PartitionCount())
 	for t := range v.Image.Topics() {
 		measured := m.Topics[t.ID]
 		for i := range t.Partitions {
 			r.Partitions = append(r.Partitions, planner.Partition{
-				Topic: t.Name, Index: int32(i), Replicas: Target(&t.Partitions[i]),
-				Bytes: measured.Size(i), Traffic: measured.Traffic, Holders: holders(&t.Partitions[i]),
+				Topic: t.Name, Index: int32(i), Replicas: TargetReplicas(&t.Partitions[i]),
+				Bytes: measured.Size(i), Traffic: measured.Traffic, Removing: removingReplicas(&t.Partitions[i]),
 			})
 		}
 	}
 	return r
 }
 
-// holders returns the replicas that a running move removes.
-func holders(p *metadata.Partition) (ids []int32) {
+// removingReplicas returns the replicas that a running move removes.
+func removingReplicas(p *metadata.Partition) (ids []int32) {
 	for _, id := range p.Removing {
 		ids = append(ids, int32(id))
 	}
 	return ids
 }
 
-// Tiered reports whether a topic uses tiered storage, so that its new replicas need the object
+// IsTiered reports whether a topic uses tiered storage, so that its new replicas need the object
 // store.
-func Tiered(v View, topic string) bool {
+func IsTiered(v View, topic string) bool {
 	return v.topicSetting(topic, "remote.storage.enable") == "true"
 }
 
-// Target returns the replicas that a partition has when its running move, if any, has ended.
-func Target(p *metadata.Partition) []int32 {
+// TargetReplicas returns the replicas that a partition has when its running move, if any, has ended.
+func TargetReplicas(p *metadata.Partition) []int32 {
 	ids := make([]int32, 0, len(p.Replicas))
 	for _, id := range p.Replicas {
 		if !slices.Contains(p.Removing, id) {
@@ -94,9 +94,9 @@ func Target(p *metadata.Partition) []int32 {
 	return ids
 }
 
-// MoveTo returns the Reassignment that moves a partition to the given brokers.
-func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
-	r := Reassignment{Partition: Partition{topic, partition}, Replicas: make([]metadata.BrokerID, len(brokers))}
+// NewReassignment returns the Reassignment that moves a partition to the given brokers.
+func NewReassignment(topic string, partition int32, brokers []int32) Reassignment {
+	r := Reassignment{TopicPartition: TopicPartition{topic, partition}, Replicas: make([]metadata.BrokerID, len(brokers))}
 	for i, id := range brokers {
 		r.Replicas[i] = metadata.BrokerID(id)
 	}
@@ -105,26 +105,26 @@ func MoveTo(topic string, partition int32, brokers []int32) Reassignment {
 
 // PlanEvacuation plans the moves of a broker's replicas, except those that are already moving or
 // are Stranded. It returns an *AssignmentError unless every one of them can move.
-func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, error) {
-	r := Layout(v, m, planner.Repair)
+func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (planner.Plan, error) {
+	r := PlacementRequest(v, m, planner.GoalRepair)
 	at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == int32(id) })
 	if at < 0 { // the broker was unregistered although it has replicas
-		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Away: true})
+		at, r.Brokers = len(r.Brokers), append(r.Brokers, planner.Broker{ID: int32(id), Unavailable: true})
 	}
-	r.Brokers[at].Role = planner.Leaving
-	stranded := map[Partition]bool{}
-	for _, s := range v.Stranded(id) {
-		stranded[s.Partition] = true
+	r.Brokers[at].Role = planner.RoleLeaving
+	stranded := map[TopicPartition]bool{}
+	for _, s := range v.StrandedReplicas(id) {
+		stranded[s.TopicPartition] = true
 	}
 	for i, p := range r.Partitions {
-		r.Partitions[i].Fixed = stranded[Partition{p.Topic, p.Index}]
+		r.Partitions[i].Fixed = stranded[TopicPartition{p.Topic, p.Index}]
 	}
-	plan, err := planner.Make(r)
-	if e, ok := errors.AsType[*planner.FitError](err); ok {
+	plan, err := planner.NewPlan(r)
+	if e, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
 		advice := "Add a broker."
 		if e.Replicas > 1 {
 			advice = fmt.Sprintf("Add a broker, or reduce the replication factor: `kctl partition reassign %s -r %d "+
-				"--away-from %d --yes`", humanize.ShellWord(e.Topic), e.Replicas-1, id)
+				"--away-from %d --yes`", humanize.ShellQuote(e.Topic), e.Replicas-1, id)
 		}
 		return plan, badAssignment("Partition %s-%d has %d replicas, and no other broker is available for the "+
 			"replica on broker %d. %s",
@@ -133,11 +133,11 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, err
 	return plan, err
 }
 
-// CheckMoves returns an *AssignmentError unless every move can begin and has a leader to copy from.
-func CheckMoves(v View, moves []planner.Move) error {
-	v.minimum = &minISRCache{}
-	for _, m := range moves {
-		c, err := v.Reassign(MoveTo(m.Topic, m.Index, m.To))
+// CheckReassignments returns an *AssignmentError unless every move can begin and has a leader to copy from.
+func CheckReassignments(v View, reassignments []planner.Reassignment) error {
+	v.minISRCache = &minISRCache{}
+	for _, m := range reassignments {
+		c, err := v.Reassign(NewReassignment(m.Topic, m.Index, m.To))
 		switch {
 		case err != nil:
 			return badAssignment("Partition %s-%d cannot be moved: %v", m.Topic, m.Index, err)
@@ -149,43 +149,43 @@ func CheckMoves(v View, moves []planner.Move) error {
 	return nil
 }
 
-// SetPaces returns the commands that throttle the moves which the given changes begin. Apply them
+// SetThrottles returns the commands that throttle the moves which the given changes begin. Apply them
 // before the changes, or the moves begin at full speed.
-func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
+func SetThrottles(changes []metadata.PartitionChange, bytesPerSecond int64, auto bool) (cmds []metadata.Command) {
 	for part := range slices.Chunk(changes, maxThrottlesPerCommand) {
 		set := map[string]string{}
 		for _, c := range part {
 			if len(c.Adding) > 0 {
-				set[metadata.PaceKey(metadata.PartitionID{Topic: c.TopicID, Partition: c.Partition})] = metadata.Pace{
+				set[metadata.ThrottleKey(metadata.PartitionID{Topic: c.TopicID, Partition: c.Partition})] = metadata.ReassignmentThrottle{
 					BytesPerSecond: bytesPerSecond, Auto: auto, Epoch: c.PartitionEpoch, Target: minus(c.Replicas, c.Removing),
 				}.String()
 			}
 		}
 		if len(set) > 0 {
-			cmds = append(cmds, metadata.SetConfigs{Resource: metadata.Paces, Set: set})
+			cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Set: set})
 		}
 	}
 	return cmds
 }
 
-// ClearPaces returns the commands that keep the moves which the given changes begin at full speed.
+// ClearThrottles returns the commands that keep the moves which the given changes begin at full speed.
 // They delete the throttles of earlier moves to the same replicas, which were cancelled or never
 // began. Apply them before the changes. A move that is running already keeps its throttle.
-func ClearPaces(v View, changes []metadata.PartitionChange) (cmds []metadata.Command) {
-	paces := metadata.PacesOf(v.Image)
+func ClearThrottles(v View, changes []metadata.PartitionChange) (cmds []metadata.Command) {
+	throttles := metadata.ThrottlesOf(v.Image)
 	var keys []string
 	for _, c := range changes {
 		of := metadata.PartitionID{Topic: c.TopicID, Partition: c.Partition}
-		pace, ok := paces[of]
-		if !ok || !pace.Governs(&metadata.Partition{Replicas: c.Replicas, Adding: c.Adding, Removing: c.Removing}) {
+		throttle, ok := throttles[of]
+		if !ok || !throttle.AppliesTo(&metadata.Partition{Replicas: c.Replicas, Adding: c.Adding, Removing: c.Removing}) {
 			continue
 		}
-		if t, _ := v.Image.TopicByID(c.TopicID); !pace.Governs(&t.Partitions[c.Partition]) {
-			keys = append(keys, metadata.PaceKey(of))
+		if t, _ := v.Image.TopicByID(c.TopicID); !throttle.AppliesTo(&t.Partitions[c.Partition]) {
+			keys = append(keys, metadata.ThrottleKey(of))
 		}
 	}
 	for part := range slices.Chunk(keys, maxThrottlesPerCommand) {
-		cmds = append(cmds, metadata.SetConfigs{Resource: metadata.Paces, Delete: part})
+		cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Delete: part})
 	}
 	return cmds
 }
@@ -193,20 +193,20 @@ func ClearPaces(v View, changes []metadata.PartitionChange) (cmds []metadata.Com
 // maxThrottlesPerCommand is how many throttles of moves one command sets or deletes.
 const maxThrottlesPerCommand = 10_000
 
-// EndedPaces returns the commands that delete the throttles of moves which have ended, were
+// DeleteEndedThrottles returns the commands that delete the throttles of moves which have ended, were
 // replaced or can no longer begin.
-func EndedPaces(v View) []metadata.Command {
-	paces := metadata.PacesOf(v.Image)
-	c := metadata.SetConfigs{Resource: metadata.Paces, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.Paces)}
-	for _, of := range slices.SortedFunc(maps.Keys(paces), metadata.PartitionID.Compare) {
+func DeleteEndedThrottles(v View) []metadata.Command {
+	throttles := metadata.ThrottlesOf(v.Image)
+	c := metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.ReassignmentThrottles)}
+	for _, of := range slices.SortedFunc(maps.Keys(throttles), metadata.PartitionID.Compare) {
 		t, ok := v.Image.TopicByID(of.Topic)
 		if ok && int(of.Partition) < len(t.Partitions) {
-			if p := &t.Partitions[of.Partition]; p.PartitionEpoch <= paces[of].Epoch || paces[of].Governs(p) {
+			if p := &t.Partitions[of.Partition]; p.PartitionEpoch <= throttles[of].Epoch || throttles[of].AppliesTo(p) {
 				continue
 			}
 		}
 		if len(c.Delete) < maxThrottlesPerCommand {
-			c.Delete = append(c.Delete, metadata.PaceKey(of))
+			c.Delete = append(c.Delete, metadata.ThrottleKey(of))
 		}
 	}
 	if len(c.Delete) == 0 {

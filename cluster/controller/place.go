@@ -37,11 +37,11 @@ func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]
 // placementCandidates returns the registered brokers, alternating between racks: the first broker
 // of each rack, then the second of each, and so on.
 func (v View) placementCandidates() (usable, fenced []*metadata.Broker) {
-	someWell := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
-		return v.eligible(b.ID) && v.well(b.ID)
+	someUnimpaired := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
+		return v.eligible(b.ID) && v.unimpaired(b.ID)
 	})
 	for _, b := range v.Image.Brokers() {
-		if !v.eligible(b.ID) || someWell && !v.well(b.ID) {
+		if !v.eligible(b.ID) || someUnimpaired && !v.unimpaired(b.ID) {
 			fenced = append(fenced, b)
 		} else {
 			usable = append(usable, b)

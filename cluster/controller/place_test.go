@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// placing returns the view of a cluster whose impaired brokers cannot write.
-func placing(t *testing.T, racks, states string) View {
-	v, list := zoned{racks, states, states}.view(t)
+// placementView returns the view of a cluster whose impaired brokers cannot write.
+func placementView(t *testing.T, racks, states string) View {
+	v, list := rackLayout{racks, states, states}.view(t)
 	for _, s := range list {
 		if s.Impaired {
-			v.Impaired.Brokers = append(v.Impaired.Brokers, impair.Broker{ID: s.Broker, Cause: impair.Unwritable})
+			v.Impaired.Brokers = append(v.Impaired.Brokers, impair.Broker{ID: s.Broker, Cause: impair.LogDirUnwritable})
 		}
 	}
 	return v
@@ -38,18 +38,18 @@ func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
 		"more replicas than racks":   {"aaaaabbcc", ".........", "3", "aabbc aabcc abbcc"},
 		"four replicas in two racks": {"aaaabb", "......", "2", "aabb"},
 	} {
-		v, want := placing(t, c.racks, c.states), strings.Fields(c.want)
+		v, want := placementView(t, c.racks, c.states), strings.Fields(c.want)
 		made, err := v.CreateTopic(NewTopic{
 			Name: "t", Partitions: 30, ReplicationFactor: int16(len(want[0])),
 			Configs: []ConfigValue{{Name: "min.insync.replicas", Value: &c.minISR}},
-		}, Draw{ID: uuid.UUID{9}})
+		}, RandomInputs{ID: uuid.UUID{9}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if v.Image, _, err = v.Image.Apply(100, made); err != nil {
 			t.Fatal(err)
 		}
-		added, err := v.CreatePartitions(MorePartitions{Name: "t", Count: 60}, Draw{})
+		added, err := v.CreatePartitions(NewPartitions{Name: "t", Count: 60}, RandomInputs{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
 }
 
 func TestAddedReplicasGoLastToBrokersThatCannotWrite(t *testing.T) {
-	got := placing(t, "abaa", ".i..").addSpareReplicas([]metadata.BrokerID{1}, 4, map[metadata.BrokerID]int{})
+	got := placementView(t, "abaa", ".i..").addSpareReplicas([]metadata.BrokerID{1}, 4, map[metadata.BrokerID]int{})
 	if !slices.Equal(got, []metadata.BrokerID{1, 3, 4, 2}) {
 		t.Errorf("the replicas are %v", got)
 	}

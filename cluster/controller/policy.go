@@ -45,13 +45,13 @@ func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
 	if partitions > 0 {
 		factor = len(t.Assignment[0].Brokers)
 	} else {
-		if t.Partitions == Default {
+		if t.Partitions == UseDefault {
 			t.Partitions = v.Defaults.NumPartitions
 			if limit := v.policyLimit(config.MaxTopicPartitions, t.Name); limit > 0 {
 				t.Partitions = min(t.Partitions, int32(limit))
 			}
 		}
-		if t.ReplicationFactor == Default {
+		if t.ReplicationFactor == UseDefault {
 			t.ReplicationFactor = max(v.Defaults.Replicas(brokers), int16(min(minimum, brokers)))
 		}
 		partitions, factor = int(t.Partitions), int(t.ReplicationFactor)
@@ -69,8 +69,8 @@ func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
 	return t, v.CheckPartitionLimit(t.Name, partitions)
 }
 
-// CheckShrinking checks a change of a partition's replication factor against the minimum.
-func CheckShrinking(topic string, from, to, minimum int) error {
+// CheckFactorReduction checks a change of a partition's replication factor against the minimum.
+func CheckFactorReduction(topic string, from, to, minimum int) error {
 	if to < min(from, minimum) {
 		return tooFewReplicas(topic, to, minimum)
 	}
@@ -116,17 +116,17 @@ func IsPurgedByStreams(topic string) bool {
 		(strings.Contains(name, "-subscription-registration") || strings.Contains(name, "-subscription-response"))
 }
 
-// Protection reports whether a topic is protected.
-type Protection func(topic string) bool
+// TopicProtection reports whether a topic is protected.
+type TopicProtection func(topic string) bool
 
 // ProtectionOf returns the protection that the brokers' settings define.
-func ProtectionOf(l config.Layers) Protection {
+func ProtectionOf(l config.Layers) TopicProtection {
 	patterns := l.ProtectedTopics()
 	return func(topic string) bool { return !metadata.IsInternal(topic) && patterns.Match(topic) }
 }
 
 // CheckDeletion rejects the deletion of a protected topic.
-func (protects Protection) CheckDeletion(topic string) error {
+func (protects TopicProtection) CheckDeletion(topic string) error {
 	if protects(topic) {
 		return protectedError(topic, "it cannot be deleted")
 	}
@@ -134,7 +134,7 @@ func (protects Protection) CheckDeletion(topic string) error {
 }
 
 // CheckTrim rejects the deletion of a protected topic's records.
-func (protects Protection) CheckTrim(topic string) error {
+func (protects TopicProtection) CheckTrim(topic string) error {
 	if protects(topic) && !IsPurgedByStreams(topic) {
 		return protectedError(topic, "its records cannot be deleted")
 	}
@@ -188,7 +188,7 @@ func (r retentionRule) isChangedBy(c metadata.SetConfigs) bool {
 // CheckRetention rejects a change of settings after which a protected topic would keep fewer
 // records. It compares the settings that the topic's logs would use before and after the change, so
 // the layer, the name and the unit of the changed value do not matter.
-func (protects Protection) CheckRetention(v View, c metadata.SetConfigs) error {
+func (protects TopicProtection) CheckRetention(v View, c metadata.SetConfigs) error {
 	if !slices.ContainsFunc(retentionRules, func(r retentionRule) bool { return r.isChangedBy(c) }) {
 		return nil
 	}

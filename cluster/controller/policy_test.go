@@ -86,7 +86,7 @@ func TestLastBrokerWithTheLongerDefaultCannotShortenIt(t *testing.T) {
 	s := policyScript(t, "create name=t", "static karst.topic.protected=t")
 	for peer, want := range map[string]string{"168": "", "24": "retention.ms"} {
 		v := s.view()
-		v.Others.Static = map[metadata.BrokerID]map[string]string{2: {"log.retention.hours": peer}}
+		v.PeerDefaults.Static = map[metadata.BrokerID]map[string]string{2: {"log.retention.hours": peer}}
 		cmd, err := v.AlterConfigs(configChange([]string{"broker:1", "set", "log.retention.ms=1h"}, false))
 		if err == nil {
 			err = ProtectionOf(v.Layers()).CheckRetention(v, cmd)
@@ -121,14 +121,14 @@ func TestNewTopicsFollowTheLimits(t *testing.T) {
 		{"t", 20, 2, config.MaxTopicPartitions},
 		{"old", 20, 1, ""},
 		{metadata.OffsetsTopic, 50, 1, ""},
-		{"app-counts-changelog", 20, Default, ""},
-		{"app-counts-repartition", 20, Default, ""},
-		{"app-counts-changelog", 21, Default, config.MaxTopicPartitions},
+		{"app-counts-changelog", 20, UseDefault, ""},
+		{"app-counts-repartition", 20, UseDefault, ""},
+		{"app-counts-changelog", 21, UseDefault, config.MaxTopicPartitions},
 	} {
 		topic := NewTopic{Name: c.name, Partitions: c.partitions, ReplicationFactor: c.factor}
 		_, err := v.AdmitTopic(topic)
 		wantViolation(t, c.name, err, c.want)
-		if _, err := v.CreateTopic(topic, Draw{ID: uuid.UUID{9}}); err != nil && c.name != "old" {
+		if _, err := v.CreateTopic(topic, RandomInputs{ID: uuid.UUID{9}}); err != nil && c.name != "old" {
 			t.Errorf("a mirror or a restore cannot create %+v: %v", topic, err)
 		}
 	}

@@ -8,15 +8,15 @@ import (
 
 // Reassignment is a request to move a partition to other replicas (KIP-455).
 type Reassignment struct {
-	Partition
+	TopicPartition
 	// Replicas is the target, the preferred leader first; nil cancels the reassignment that runs.
 	Replicas []metadata.BrokerID
 	// KeepFactor refuses a target that would change the replication factor.
 	KeepFactor bool
-	// BeginOnly leaves the completion to Repair, even if no replica needs to be copied.
-	BeginOnly bool
+	// StartOnly leaves the completion to RepairTopic, even if no replica needs to be copied.
+	StartOnly bool
 
-	abandons bool // the removed replica is lost, so the minimum replication factor cannot keep it
+	abandonsReplica bool // the removed replica is lost, so the minimum replication factor cannot keep it
 }
 
 // Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones,
@@ -25,10 +25,10 @@ type Reassignment struct {
 // *ReplicationFactorError, *NoReassignmentError, *PolicyError.
 func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(r.Topic)
-	if !ok || r.Partition.Partition < 0 || int(r.Partition.Partition) >= len(t.Partitions) {
+	if !ok || r.TopicPartition.Partition < 0 || int(r.TopicPartition.Partition) >= len(t.Partitions) {
 		return metadata.PartitionChange{}, &metadata.UnknownTopicError{Name: r.Topic}
 	}
-	p := &t.Partitions[r.Partition.Partition]
+	p := &t.Partitions[r.TopicPartition.Partition]
 	running := len(p.Adding)+len(p.Removing) > 0
 	old := slices.DeleteFunc(slices.Clone(p.Replicas), func(id metadata.BrokerID) bool { return slices.Contains(p.Adding, id) })
 	target := r.Replicas
@@ -40,13 +40,13 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	} else if err := v.checkTarget(r, len(old)); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	if len(target) < len(old) && !r.abandons {
+	if len(target) < len(old) && !r.abandonsReplica {
 		from := min(len(old), len(p.Replicas)-len(p.Removing)) // a running reassignment can be repeated
-		if err := CheckShrinking(t.Name, from, len(target), v.MinReplicationFactor(t.Name)); err != nil {
+		if err := CheckFactorReduction(t.Name, from, len(target), v.MinReplicationFactor(t.Name)); err != nil {
 			return metadata.PartitionChange{}, err
 		}
 	}
-	c := v.stateAsChange(t, r.Partition.Partition)
+	c := v.stateAsChange(t, r.TopicPartition.Partition)
 	c.Adding, c.Removing = minus(target, old), minus(old, target)
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
@@ -54,7 +54,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	if err := v.dropFormerReplicas(&c, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	if done, ok := v.withReassignmentDone(c, t, p); ok && !r.BeginOnly {
+	if done, ok := v.withReassignmentDone(c, t, p); ok && !r.StartOnly {
 		c = done
 	}
 	return c, nil
@@ -96,7 +96,7 @@ func (v View) dropFormerReplicas(c *metadata.PartitionChange, p *metadata.Partit
 	}
 	isr = v.isrWithoutFenced(&after)
 	c.ISR = members(isr)
-	if !slices.Contains(isr, p.Leader) || !v.usable(p.Leader) {
+	if !slices.Contains(isr, p.Leader) || !v.unfenced(p.Leader) {
 		c.Leader = metadata.NoBroker
 		v.elect(c, &after, isr)
 	}
@@ -124,7 +124,7 @@ func (v View) withReassignmentDone(c metadata.PartitionChange, t *metadata.Topic
 	inISR := func(id metadata.BrokerID) bool {
 		return slices.ContainsFunc(c.ISR, func(m metadata.Member) bool { return m.Broker == id })
 	}
-	if slices.ContainsFunc(c.Adding, func(id metadata.BrokerID) bool { return !inISR(id) || !v.usable(id) }) {
+	if slices.ContainsFunc(c.Adding, func(id metadata.BrokerID) bool { return !inISR(id) || !v.unfenced(id) }) {
 		return c, false
 	}
 	done := c
@@ -148,5 +148,5 @@ func minus(a, b []metadata.BrokerID) []metadata.BrokerID {
 	return out
 }
 
-// Reassigning reports whether a partition is being reassigned.
-func Reassigning(p *metadata.Partition) bool { return len(p.Adding)+len(p.Removing) > 0 }
+// IsReassigning reports whether a partition is being reassigned.
+func IsReassigning(p *metadata.Partition) bool { return len(p.Adding)+len(p.Removing) > 0 }

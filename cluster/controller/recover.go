@@ -13,15 +13,15 @@ import (
 // When the metadata names no replica that is sure to have all committed records, the logs decide.
 // The members of such an election are the replicas that were last in the ISR or the ELR.
 
-// AbsentWait is how long an intact replica waits for absent ones, which may have more, before it
+// AbsentReplicaWait is how long an intact replica waits for absent ones, which may have more, before it
 // leads in place of members that lack records.
-const AbsentWait = 15 * time.Second
+const AbsentReplicaWait = 15 * time.Second
 
-// StartsToRegister returns metadata.RegisterBroker.Starts. A broker that names its registered start
+// IncarnationsToRegister returns metadata.RegisterBroker.KnownIncarnations. A broker that names its registered start
 // leads again wherever it was alone in the ISR. So if it lacks records that another replica may
 // have, it names none, and those partitions compare their logs.
-func (v View) StartsToRegister(known []uuid.UUID, lacks bool) []uuid.UUID {
-	if b, ok := v.Image.Broker(v.Self); lacks && ok && slices.Contains(known, b.Incarnation) {
+func (v View) IncarnationsToRegister(known []uuid.UUID, missingRecords bool) []uuid.UUID {
+	if b, ok := v.Image.Broker(v.Self); missingRecords && ok && slices.Contains(known, b.Incarnation) {
 		return nil
 	}
 	return known
@@ -36,15 +36,15 @@ type LogEnd struct {
 	Causes        mark.Causes
 	FirstHole     int64 // with mark.Repaired
 	// Unservable means that the log is damaged or offline. The replica counts as having answered,
-	// but cannot be elected. With Former, Epoch and End are those from before the damage.
-	Unservable, Former bool
+	// but cannot be elected. With BeforeCorruption, Epoch and End are those from before the damage.
+	Unservable, BeforeCorruption bool
 }
 
-func (e LogEnd) whole() bool { return !e.Unservable && !e.Causes.Lacks() }
+func (e LogEnd) isComplete() bool { return !e.Unservable && !e.Causes.IndicatesLoss() }
 
 func (e LogEnd) hasHoles() bool { return e.Causes&mark.Repaired != 0 }
 
-func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.Former || e.End > 0) }
+func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.BeforeCorruption || e.End > 0) }
 
 // outranks compares the last epochs, then the end offsets, then the marks. other may be nil.
 func (e LogEnd) outranks(other *LogEnd) bool {
@@ -54,14 +54,14 @@ func (e LogEnd) outranks(other *LogEnd) bool {
 }
 
 // covers reports whether e has all that a damaged log had.
-func (e LogEnd) covers(damaged LogEnd) bool {
-	known := damaged.Former || !damaged.Unservable && damaged.Causes.KeepsEnd()
-	return known && e.whole() && e.End >= damaged.End && (e.Epoch == damaged.Epoch || damaged.Epoch < 0)
+func (e LogEnd) covers(corrupt LogEnd) bool {
+	known := corrupt.BeforeCorruption || !corrupt.Unservable && corrupt.Causes.PreservesLogEnd()
+	return known && e.isComplete() && e.End >= corrupt.End && (e.Epoch == corrupt.Epoch || corrupt.Epoch < 0)
 }
 
-// Longest returns the end of the best log that is neither damaged nor offline, or nil. That is the
+// BestLog returns the end of the best log that is neither damaged nor offline, or nil. That is the
 // longest one, unless it has holes and an intact log reaches into them.
-func Longest(ends []LogEnd) (best *LogEnd) {
+func BestLog(ends []LogEnd) (best *LogEnd) {
 	var intact *LogEnd
 	for i, e := range ends {
 		if !e.Unservable && e.outranks(best) {
@@ -86,86 +86,86 @@ func (v View) NeedsRecovery(t *metadata.Topic, p *metadata.Partition) bool {
 		return false
 	}
 	_, clean := v.Image.Successor(p)
-	return v.membersPresent(p) || !clean && slices.ContainsFunc(p.Replicas, v.usable) && v.allowsUncleanElection(t.Name)
+	return v.lastKnownUnfenced(p) || !clean && slices.ContainsFunc(p.Replicas, v.unfenced) && v.allowsUncleanElection(t.Name)
 }
 
-func (v View) membersPresent(p *metadata.Partition) bool {
-	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
+func (v View) lastKnownUnfenced(p *metadata.Partition) bool {
+	return p.Unverified && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.unfenced(id) })
 }
 
-// Recovery is an election by the logs.
-type Recovery struct {
+// RecoveryElection is an election by the logs.
+type RecoveryElection struct {
 	metadata.PartitionChange
 	// Behind says that the new leader may lack committed records without knowing it. Its log must
-	// get mark.Behind before the change is proposed.
+	// get mark.ElectedOutOfSync before the change is proposed.
 	Behind bool
 }
 
 // Recover elects the best log of a partition that has been waiting for the given time. It returns
 // false if the partition must wait for an answer, a broker or a person.
-func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (Recovery, bool) {
+func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (RecoveryElection, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecovery(t, p) {
-		return Recovery{}, false
+		return RecoveryElection{}, false
 	}
-	b := v.newBallot(p, ends)
+	b := v.newCandidateLogs(p, ends)
 	var best *LogEnd
 	var complete bool
-	if v.membersPresent(p) && len(b.members) == len(p.LastKnown) {
+	if v.lastKnownUnfenced(p) && len(b.members) == len(p.LastKnown) {
 		best, complete = b.decide(waited)
 		// LastKnown stays while a leader is alone, and it may then have committed more. The
 		// current minimum ISR does not rule that out, because the leader may have had a lower one.
-		if last := v.reportedLogEnd(p.ISR[0], ends); complete && last != nil && !last.whole() {
+		if last := v.reportedLogEnd(p.ISR[0], ends); complete && last != nil && !last.isComplete() {
 			complete = best.covers(*last)
 		}
 	}
-	if best == nil && v.allowsUncleanElection(t.Name) && (!b.silent || waited >= AbsentWait) {
-		best, complete = Longest(b.all()), false
+	if best == nil && v.allowsUncleanElection(t.Name) && (!b.awaitingResponse || waited >= AbsentReplicaWait) {
+		best, complete = BestLog(b.all()), false
 	}
 	if best == nil {
-		return Recovery{}, false
+		return RecoveryElection{}, false
 	}
-	r := Recovery{v.electAlone(t, partition, best.Replica), !complete && best.whole()}
-	if v.membersPresent(p) && slices.Contains(p.LastKnown, r.Leader) {
+	r := RecoveryElection{v.electAsSoleISR(t, partition, best.Replica), !complete && best.isComplete()}
+	if v.lastKnownUnfenced(p) && slices.Contains(p.LastKnown, r.Leader) {
 		r.Kind = metadata.ChangeRecovered
 	}
 	return r, true
 }
 
-func (v View) electAlone(t *metadata.Topic, partition int32, leader metadata.Member) metadata.PartitionChange {
+func (v View) electAsSoleISR(t *metadata.Topic, partition int32, leader metadata.Member) metadata.PartitionChange {
 	c := v.stateAsChange(t, partition)
 	c.Kind, c.Leader, c.ISR, c.ELR = metadata.ChangeUnclean, leader.Broker, []metadata.Member{leader}, nil
 	return c
 }
 
-// ballot holds the answers of the replicas that may be elected.
-type ballot struct {
-	members, others []LogEnd
-	silent          bool // a live replica has not answered
-	unseen          bool // some other replica than a member has a log that cannot be compared
+// candidateLogs holds the answers of the replicas that may be elected.
+type candidateLogs struct {
+	members, others  []LogEnd
+	awaitingResponse bool // a live replica has not answered
+	unknownLog       bool // some other replica than a member has a log that cannot be compared
 }
 
-func (v View) newBallot(p *metadata.Partition, ends []LogEnd) (b ballot) {
+func (v View) newCandidateLogs(p *metadata.Partition, ends []LogEnd) (b candidateLogs) {
 	for _, id := range p.Replicas {
 		switch e := v.reportedLogEnd(id, ends); {
-		case e == nil || !v.usable(id):
-			b.silent, b.unseen = b.silent || v.usable(id), true
+		case e == nil || !v.unfenced(id):
+			b.awaitingResponse, b.unknownLog = b.awaitingResponse || v.unfenced(id), true
 		case slices.Contains(p.LastKnown, id):
 			b.members = append(b.members, *e)
 		default:
-			b.others, b.unseen = append(b.others, *e), b.unseen || e.Unservable
+			b.others, b.unknownLog = append(b.others, *e), b.unknownLog || e.Unservable
 		}
 	}
 	return b
 }
 
-func (b ballot) all() []LogEnd { return slices.Concat(b.members, b.others) }
+func (b candidateLogs) all() []LogEnd { return slices.Concat(b.members, b.others) }
 
 // decide returns the log that may lead without a person's word, or nil. complete says that it has
 // all that the members can be asked to have, which after a power cut is what they had synced.
-func (b ballot) decide(waited time.Duration) (best *LogEnd, complete bool) {
-	best, member := Longest(b.all()), Longest(b.members)
-	trusted := slices.ContainsFunc(b.members, LogEnd.whole)
+func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool) {
+	best, member := BestLog(b.all()), BestLog(b.members)
+	trusted := slices.ContainsFunc(b.members, LogEnd.isComplete)
 	hasRecords := func(e LogEnd) bool { return e.End > 0 }
 	switch {
 	case best != nil && !trusted && slices.ContainsFunc(b.members, best.covers):
@@ -173,20 +173,22 @@ func (b ballot) decide(waited time.Duration) (best *LogEnd, complete bool) {
 	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
 		return nil, false // a mount or a repair may bring their records back
 	case member.End == 0 && member.Causes&mark.NewDisk != 0 &&
-		(b.unseen || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
+		(b.unknownLog || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false
 	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
 		// A later epoch on another replica proves nothing: its records may never have been
 		// committed.
 		return member, true
-	case !trusted && b.unseen && (waited < AbsentWait || !slices.ContainsFunc(b.others, LogEnd.intact)):
+	case !trusted && b.unknownLog && (waited < AbsentReplicaWait || !slices.ContainsFunc(b.others, LogEnd.isIntact)):
 		return nil, false
 	}
 	return best, false
 }
 
-// intact is whole, but for the mark of an election that was not completed.
-func (e LogEnd) intact() bool { return !e.Unservable && !(e.Causes &^ mark.Behind).Lacks() }
+// isIntact is whole, but for the mark of an election that was not completed.
+func (e LogEnd) isIntact() bool {
+	return !e.Unservable && !(e.Causes &^ mark.ElectedOutOfSync).IndicatesLoss()
+}
 
 // reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.
 func (v View) reportedLogEnd(id metadata.BrokerID, ends []LogEnd) *LogEnd {

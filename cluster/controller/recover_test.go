@@ -13,7 +13,7 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 	const waits = metadata.NoBroker
 	older, intact := LogEnd{End: 100, Causes: mark.OlderDisk}, LogEnd{End: 1000}
 	repaired, missing := LogEnd{End: 1000, Causes: mark.Repaired, FirstHole: 50},
-		LogEnd{End: 1000, Unservable: true, Former: true}
+		LogEnd{End: 1000, Unservable: true, BeforeCorruption: true}
 	for name, c := range map[string]struct {
 		ends   []LogEnd // by broker; the others are silent
 		waited time.Duration
@@ -25,7 +25,7 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 		"older, and the longest":      {[]LogEnd{older, {End: 9}, {}}, 0, 1, false},
 		"all are older":               {[]LogEnd{older, {End: 200, Causes: mark.OlderDisk}, older}, 0, 2, false},
 		"one may have more":           {[]LogEnd{older, intact}, time.Second, waits, false},
-		"it stays away":               {[]LogEnd{older, intact}, AbsentWait, 2, true},
+		"it stays away":               {[]LogEnd{older, intact}, AbsentReplicaWait, 2, true},
 		"no intact one is there":      {[]LogEnd{older, older}, time.Hour, waits, false},
 		"the real disk may return":    {[]LogEnd{{Causes: mark.NewDisk}, intact, intact}, time.Hour, waits, false},
 		"repaired":                    {[]LogEnd{repaired, intact}, 0, 2, false},
@@ -40,7 +40,7 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 		v, alone := threeBrokers(t).view(), []metadata.BrokerID{1}
 		topic := &metadata.Topic{Name: "t", Partitions: []metadata.Partition{{
 			Replicas: []metadata.BrokerID{1, 2, 3}, Leader: metadata.NoBroker,
-			ISR: alone, LastKnown: alone, Unproven: true,
+			ISR: alone, LastKnown: alone, Unverified: true,
 		}}}
 		for i := range c.ends {
 			c.ends[i].Replica = v.member(metadata.BrokerID(i + 1))
@@ -57,18 +57,18 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 	for _, minimum := range []string{"", "1", "2"} {
 		for last, behind := range map[LogEnd]bool{
-			{Epoch: -1, Causes: mark.NewDisk}:          true,
-			{End: 50, Causes: mark.OlderDisk}:          true,
-			{End: 110, Unservable: true, Former: true}: true,
-			{End: 100, Unservable: true, Former: true}: false,
+			{Epoch: -1, Causes: mark.NewDisk}:                    true,
+			{End: 50, Causes: mark.OlderDisk}:                    true,
+			{End: 110, Unservable: true, BeforeCorruption: true}: true,
+			{End: 100, Unservable: true, BeforeCorruption: true}: false,
 			{End: 100}: false,
 		} {
 			v, all := threeBrokers(t).view(), []metadata.BrokerID{1, 2, 3}
 			if minimum != "" {
-				v.Static = map[string]string{"min.insync.replicas": minimum}
+				v.StaticConfig = map[string]string{"min.insync.replicas": minimum}
 			}
 			topic := &metadata.Topic{Name: "unconfigured", Partitions: []metadata.Partition{{
-				Replicas: all, Leader: metadata.NoBroker, ISR: all[:1], LastKnown: all, Unproven: true,
+				Replicas: all, Leader: metadata.NoBroker, ISR: all[:1], LastKnown: all, Unverified: true,
 			}}}
 			ends := []LogEnd{last, {End: 100}, {End: 100}}
 			for i, id := range all {
@@ -83,14 +83,14 @@ func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 
 // All three logs were damaged. Broker 1 noticed first, and began to copy its log again.
 func TestEmptiedReplicaDoesNotLeadBeforeDamagedOnes(t *testing.T) {
-	for damaged, leads := range map[LogEnd]bool{
-		{Unservable: true}:                        false,
-		{Unservable: true, Former: true, End: 10}: false,
-		{Unservable: true, Former: true}:          true,
+	for corrupt, leads := range map[LogEnd]bool{
+		{Unservable: true}: false,
+		{Unservable: true, BeforeCorruption: true, End: 10}: false,
+		{Unservable: true, BeforeCorruption: true}:          true,
 	} {
-		b := ballot{members: []LogEnd{{Epoch: -1, Causes: mark.Recopied}, damaged, damaged}}
+		b := candidateLogs{members: []LogEnd{{Epoch: -1, Causes: mark.Rebuilding}, corrupt, corrupt}}
 		if best, _ := b.decide(time.Hour); (best != nil) != leads {
-			t.Errorf("beside %+v, the leader is %+v", damaged, best)
+			t.Errorf("beside %+v, the leader is %+v", corrupt, best)
 		}
 	}
 }

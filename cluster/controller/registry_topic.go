@@ -23,13 +23,13 @@ const (
 	backupSetting      = "karst.backup"
 )
 
-// OwnedError refuses a request that would damage the schema registry's topic.
-type OwnedError struct{ Topic, Refused string }
+// RegistryOwnedError refuses a request that would damage the schema registry's topic.
+type RegistryOwnedError struct{ Topic, Restriction string }
 
-func (e *OwnedError) Error() string {
+func (e *RegistryOwnedError) Error() string {
 	return fmt.Sprintf("the topic %s belongs to Karst's schema registry, so %s; run `kctl schema release` to remove "+
 		"this restriction",
-		e.Topic, e.Refused)
+		e.Topic, e.Restriction)
 }
 
 // OwnedByRegistry reports whether a topic is marked as the schema registry's.
@@ -56,7 +56,7 @@ func withRegistrySettings(configs map[string]string) map[string]string {
 }
 
 // CreateRegistryTopic returns the command that creates the registry's topic, marked as owned by it.
-func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.CreateTopic, error) {
+func CreateRegistryTopic(v View, name string, factor int16, d RandomInputs) (metadata.CreateTopic, error) {
 	c, err := v.CreateTopic(NewTopic{Name: name, Partitions: 1, ReplicationFactor: factor, Configs: []ConfigValue{
 		{Name: cleanupPolicy, Value: new("compact")},
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
@@ -80,19 +80,19 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 	case !owned:
 		after = maps.Clone(l.Topic)
 		delete(after, config.RegistryOwner)
-	case metadata.CopyOf(t) != nil:
-		err = &metadata.CopyingError{Topic: name, Copy: *metadata.CopyOf(t)}
+	case metadata.IngestOf(t) != nil:
+		err = &metadata.IngestingError{Topic: name, Ingest: *metadata.IngestOf(t)}
 	case len(t.Partitions) != 1:
 		err = badRequest("The topic %s has %d partitions, but a schema registry requires exactly one.", name, len(t.Partitions))
 	case strings.TrimSpace(policy.Value) != "compact":
 		err = badRequest("The topic %s has cleanup.policy=%s, so retention would delete schemas. Run `kctl topic "+
-			"alter %s -c cleanup.policy=compact` first.", name, policy.Value, humanize.ShellWord(name))
+			"alter %s -c cleanup.policy=compact` first.", name, policy.Value, humanize.ShellQuote(name))
 	}
 	return configChangeCommand(r, l.Topic, after, v.Image.ConfigVersion(r)), err
 }
 
-// CheckUnmarked returns an error if a client tries to set config.RegistryOwner itself.
-func CheckUnmarked(configs map[string]string) error {
+// CheckNotRegistryOwned returns an error if a client tries to set config.RegistryOwner itself.
+func CheckNotRegistryOwned(configs map[string]string) error {
 	if !isRegistryOwned(configs) {
 		return nil
 	}
@@ -110,27 +110,27 @@ func ReleasesRegistryTopic(v View, c ConfigChange) bool {
 		})
 }
 
-// GuardRegistryTopic checks that a client's change of settings does not damage the registry's
+// CheckRegistryTopicChange checks that a client's change of settings does not damage the registry's
 // topic.
-func GuardRegistryTopic(v View, c metadata.SetConfigs, asked ConfigChange) (metadata.SetConfigs, error) {
+func CheckRegistryTopicChange(v View, c metadata.SetConfigs, asked ConfigChange) (metadata.SetConfigs, error) {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return c, nil
 	}
 	if !OwnedByRegistry(v.Image, c.Resource.Name) {
-		return c, CheckUnmarked(c.Set)
+		return c, CheckNotRegistryOwned(c.Set)
 	}
 	if !asked.MayRelease && ReleasesRegistryTopic(v, asked) {
-		return c, &OwnedError{Topic: c.Resource.Name, Refused: "it must keep " + config.RegistryOwner + "=true"}
+		return c, &RegistryOwnedError{Topic: c.Resource.Name, Restriction: "it must keep " + config.RegistryOwner + "=true"}
 	}
 	if policy, set := c.Set[cleanupPolicy]; set && strings.TrimSpace(policy) != "compact" ||
 		slices.Contains(c.Delete, cleanupPolicy) {
-		return c, &OwnedError{Topic: c.Resource.Name, Refused: "it must keep cleanup.policy=compact"}
+		return c, &RegistryOwnedError{Topic: c.Resource.Name, Restriction: "it must keep cleanup.policy=compact"}
 	}
 	return c, nil
 }
 
-// AsksForBackups reports whether a topic's own settings turn its backups on.
-func AsksForBackups(configs map[string]string) bool { return isTrue(configs[backupSetting]) }
+// BackupsEnabled reports whether a topic's own settings turn its backups on.
+func BackupsEnabled(configs map[string]string) bool { return isTrue(configs[backupSetting]) }
 
 // BackUpRegistryTopic returns the command that turns on backups of the registry's topic once any
 // topic is backed up, because restored records are of no use without their schemas. An explicit
@@ -141,7 +141,7 @@ func BackUpRegistryTopic(v View, name string) (metadata.SetConfigs, bool) {
 		return metadata.SetConfigs{}, false
 	}
 	for other := range v.Image.ConfigResources() {
-		if other.Type == metadata.ResourceTopic && AsksForBackups(v.Image.Configs(other)) {
+		if other.Type == metadata.ResourceTopic && BackupsEnabled(v.Image.Configs(other)) {
 			set := map[string]string{backupSetting: "true"}
 			return metadata.SetConfigs{Resource: r, Set: set, CheckVersion: true, Version: v.Image.ConfigVersion(r)}, true
 		}

@@ -15,11 +15,11 @@ import (
 // threeRacks returns a cluster in which broker n is in rack n%3, with topics of three replicas.
 func threeRacks(t testing.TB, brokers, topics, partitions int) View {
 	v := View{Image: metadata.Empty(), Self: 1}
-	v.Others.Static = map[metadata.BrokerID]map[string]string{}
+	v.PeerDefaults.Static = map[metadata.BrokerID]map[string]string{}
 	for id := metadata.BrokerID(1); int(id) <= brokers; id++ {
 		b := metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}, Rack: fmt.Sprint(id % 3)}
 		v = applied(t, v, metadata.RegisterBroker{Broker: b})
-		v.Others.Static[id] = map[string]string{}
+		v.PeerDefaults.Static[id] = map[string]string{}
 	}
 	random := rand.New(rand.NewPCG(1, 1))
 	for i := range topics {
@@ -40,18 +40,18 @@ func applied(t testing.TB, v View, c metadata.Command) View {
 	return v
 }
 
-func silent(v View, ids ...metadata.BrokerID) (verdicts []Verdict) {
+func silentDecisions(v View, ids ...metadata.BrokerID) (decisions []FenceDecision) {
 	for _, id := range ids {
-		verdicts = append(verdicts, Verdict{v.member(id), ReasonSilent})
+		decisions = append(decisions, FenceDecision{v.member(id), ReasonSilent})
 	}
-	return verdicts
+	return decisions
 }
 
 // fenceRack fences rack 0, and counts the topics that the commands have copied.
 func fenceRack(t testing.TB, v View) (after View, copied int) {
-	var rack []Verdict
+	var rack []FenceDecision
 	for id := metadata.BrokerID(3); int(id) <= len(v.Image.Brokers()); id += 3 {
-		rack = append(rack, silent(v, id)...)
+		rack = append(rack, silentDecisions(v, id)...)
 	}
 	apply := func(c metadata.Command) {
 		im, d, err := v.Image.Apply(v.Image.Index()+1, c)
@@ -88,26 +88,26 @@ func TestFencingARackCopiesEachTopicOnce(t *testing.T) {
 
 func TestFenceAllSkipsOutdatedVerdicts(t *testing.T) {
 	v := threeRacks(t, 9, 1, 9)
-	verdicts := silent(v, 3, 6, 9)
-	verdicts[0].Member.Incarnation[1]++
+	decisions := silentDecisions(v, 3, 6, 9)
+	decisions[0].Member.Incarnation[1]++
 	c, _ := v.Fence(6)
 	v = applied(t, v, c)
 	want, _ := v.Fence(9)
-	if fences, rest := v.FenceAll(verdicts); !reflect.DeepEqual(fences, []metadata.FenceBroker{want}) || len(rest) > 0 {
+	if fences, rest := v.FenceAll(decisions); !reflect.DeepEqual(fences, []metadata.FenceBroker{want}) || len(rest) > 0 {
 		t.Errorf("got %+v and %+v, want only the command that fences broker 9", fences, rest)
 	}
 }
 
 func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
-	v := placing(t, "aaba--b", ".......")
-	want := [][]Verdict{silent(v, 2, 4), silent(v, 3, 7), silent(v, 5), silent(v, 6), silent(v, 1)}
-	if got := v.FenceGroups(silent(v, 2, 3, 4, 5, 6, 7, 1)); !reflect.DeepEqual(got, want) {
+	v := placementView(t, "aaba--b", ".......")
+	want := [][]FenceDecision{silentDecisions(v, 2, 4), silentDecisions(v, 3, 7), silentDecisions(v, 5), silentDecisions(v, 6), silentDecisions(v, 1)}
+	if got := v.FenceGroups(silentDecisions(v, 2, 3, 4, 5, 6, 7, 1)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
-// cutOff is the verdict on a broker with a closed port. Its links name every other broker.
-func cutOff(v View, id metadata.BrokerID) impair.State {
+// unreachableState is the verdict on a broker with a closed port. Its links name every other broker.
+func unreachableState(v View, id metadata.BrokerID) impair.State {
 	s := impaired(impair.Unreachable, id)
 	s.Controller = 1
 	for _, b := range v.Image.Brokers() {
@@ -123,7 +123,7 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 	const partitions = 1000
 	v := threeRacks(t, 6, 1, partitions)
 	v = applied(t, v, metadata.RegisterBroker{Broker: metadata.Broker{ID: 7, Incarnation: uuid.UUID{7}}})
-	v.Impaired = cutOff(v, 7)
+	v.Impaired = unreachableState(v, 7)
 	if n := testing.AllocsPerRun(1, func() { v.AvoidImpaired() }); n > partitions/10 {
 		t.Errorf("%.0f allocations for %d partitions without a replica on the impaired broker", n, partitions)
 	}
@@ -132,7 +132,7 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 	v, random := threeRacks(t, 9, 1, 36), rand.New(rand.NewPCG(1, 1))
 	topic, _ := v.Image.Topic("t0")
-	causes := []impair.Cause{impair.Unreachable, impair.Lossy, impair.Stuck, impair.Unwritable, impair.Behind}
+	causes := []impair.Cause{impair.Unreachable, impair.PacketLoss, impair.MetadataUnwritable, impair.LogDirUnwritable, impair.MetadataBehind}
 	for range 200 {
 		v.Impaired = impair.State{Controller: 1}
 		for a := metadata.BrokerID(1); a <= 9; a++ {
@@ -161,7 +161,7 @@ func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 	const topics, partitions = 5, 3
 	settled := threeRacks(t, 3, topics, partitions)
-	settled.Impaired = impaired(impair.Stuck, 2)
+	settled.Impaired = impaired(impair.MetadataUnwritable, 2)
 	with := func(c metadata.Command) func(*View) { return func(v *View) { *v = applied(t, *v, c) } }
 	setMinISR := func(r metadata.Resource) func(*View) {
 		return with(metadata.SetConfigs{Resource: r, Set: map[string]string{"min.insync.replicas": "2"}})
@@ -177,7 +177,7 @@ func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 		"a topic setting":   {setMinISR(metadata.Resource{Type: metadata.ResourceTopic, Name: "t0"}), 1},
 		"a cluster default": {setMinISR(metadata.Resource{Type: metadata.ResourceBroker}), topics},
 		"a broker":          {with(metadata.DrainBroker{ID: 2, Incarnation: uuid.UUID{2}, Draining: true}), topics},
-		"the verdict":       {func(v *View) { v.Impaired = impaired(impair.Stuck, 3) }, topics},
+		"the verdict":       {func(v *View) { v.Impaired = impaired(impair.MetadataUnwritable, 3) }, topics},
 		"the controller":    {func(v *View) { v.Impaired.Controller = 3 }, topics},
 	} {
 		v := settled
@@ -188,8 +188,8 @@ func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 	}
 }
 
-// fullest returns the highest replica count of a broker, in percent of the average in its rack.
-func fullest(v View) (percent float64) {
+// maxLoadPercent returns the highest replica count of a broker, in percent of the average in its rack.
+func maxLoadPercent(v View) (percent float64) {
 	load, replicas, brokers := v.replicasPerBroker(), map[string]int{}, map[string]int{}
 	for _, b := range v.Image.Brokers() {
 		replicas[b.Rack] += load[b.ID]
@@ -203,7 +203,7 @@ func fullest(v View) (percent float64) {
 
 func TestRacksOfUnequalSizeAreFilledEvenly(t *testing.T) {
 	for _, brokers := range []int{8, 11, 20} {
-		if percent := fullest(threeRacks(t, brokers, 200, 20)); percent > 106 {
+		if percent := maxLoadPercent(threeRacks(t, brokers, 200, 20)); percent > 106 {
 			t.Errorf("%d brokers: the fullest has %.0f%% of its rack's average", brokers, percent)
 		}
 	}
@@ -236,7 +236,7 @@ func BenchmarkScalePlacement(b *testing.B) {
 			for b.Loop() {
 				v = threeRacks(b, c[0], c[1], 20)
 			}
-			b.ReportMetric(fullest(v), "%-of-rack-average")
+			b.ReportMetric(maxLoadPercent(v), "%-of-rack-average")
 		})
 	}
 }
@@ -249,7 +249,7 @@ func BenchmarkScaleFailures(b *testing.B) {
 			fenceRack(b, v)
 		}
 	})
-	v.Impaired = cutOff(v, 50)
+	v.Impaired = unreachableState(v, 50)
 	b.Run("avoid-impaired-broker", func(b *testing.B) {
 		for b.Loop() {
 			v.AvoidImpaired()

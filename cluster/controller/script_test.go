@@ -39,7 +39,7 @@ type script struct {
 }
 
 func (s *script) view() View {
-	return View{Image: s.im, Self: 1, Static: s.static, Defaults: config.Topics{NumPartitions: 2}}
+	return View{Image: s.im, Self: 1, StaticConfig: s.static, Defaults: config.Topics{NumPartitions: 2}}
 }
 
 func (s *script) apply(c metadata.Command) {
@@ -74,7 +74,7 @@ func (s *script) line(cmd string, words []string) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	draw := Draw{ID: uuid.UUID{0: 1, 15: byte(s.index)}, Start: uint64(num("start", 0))}
+	draw := RandomInputs{ID: uuid.UUID{0: 1, 15: byte(s.index)}, Start: uint64(num("start", 0))}
 	switch cmd {
 	case "static":
 		maps.Copy(s.static, fields)
@@ -86,23 +86,23 @@ func (s *script) line(cmd string, words []string) string {
 		return "ok"
 	case "create":
 		n := NewTopic{
-			Name: name, Partitions: int32(num("partitions", Default)), ReplicationFactor: int16(num("rf", Default)),
+			Name: name, Partitions: int32(num("partitions", UseDefault)), ReplicationFactor: int16(num("rf", UseDefault)),
 			Assignment: s.assignment(fields["assign"]), Configs: configValues(fields["configs"]),
 		}
 		c, err := s.view().CreateTopic(n, draw)
 		if err != nil {
-			return refusal(err)
+			return describeError(err)
 		}
 		s.apply(c)
 		return fmt.Sprintf("%v %v", c.Partitions, c.Configs)
 	case "more":
-		m := MorePartitions{Name: name, Count: int32(num("count", 0))}
+		m := NewPartitions{Name: name, Count: int32(num("count", 0))}
 		for _, a := range s.assignment(fields["assign"]) {
 			m.Assignment = append(m.Assignment, a.Brokers)
 		}
 		c, err := s.view().CreatePartitions(m, draw)
 		if err != nil {
-			return refusal(err)
+			return describeError(err)
 		}
 		s.apply(c)
 		return fmt.Sprintf("%v", c.New)
@@ -131,7 +131,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		return ids
 	}
 	v := s.view()
-	part := Partition{Topic: fields["topic"]}
+	part := TopicPartition{Topic: fields["topic"]}
 	if fields["partition"] != "" {
 		part.Partition = number(fields["partition"])
 	}
@@ -145,7 +145,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	case "fence":
 		c, _ = v.Fence(metadata.BrokerID(number(bare[1])))
 	case "drain":
-		var stuck []Partition
+		var stuck []TopicPartition
 		c, stuck, err = v.Drain(metadata.BrokerID(number(bare[1])), true)
 		note = fmt.Sprintf("stuck %v ", stuck)
 	case "give-up":
@@ -156,18 +156,18 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		c, err = one(ch, nil)
 	case "repair":
 		t, _ := s.im.Topic(fields["topic"])
-		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.Repair(t)}
+		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.RepairTopic(t)}
 	case "prefer":
 		c = metadata.AlterPartitions{
-			Broker: metadata.NoBroker, Changes: v.PreferredLeaders(int(number(fields["limit"])), func(metadata.BrokerID) bool { return true }),
+			Broker: metadata.NoBroker, Changes: v.ElectPreferredLeaders(int(number(fields["limit"])), func(metadata.BrokerID) bool { return true }),
 		}
 	case "raise":
-		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.RaiseReplication(fields["topic"], 3, 10)}
+		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.RaiseReplicationFactor(fields["topic"], 3, 10)}
 	case "reassign":
-		r := Reassignment{Partition: part, Replicas: list(fields["to"]), KeepFactor: fields["keep"] != ""}
+		r := Reassignment{TopicPartition: part, Replicas: list(fields["to"]), KeepFactor: fields["keep"] != ""}
 		c, err = one(v.Reassign(r))
 	case "cancel":
-		c, err = one(v.Reassign(Reassignment{Partition: part}))
+		c, err = one(v.Reassign(Reassignment{TopicPartition: part}))
 	case "elect":
 		c, err = one(v.ElectLeader(part, len(bare) > 1))
 	case "isr":
@@ -179,25 +179,25 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 		}
 		c, err = v.ChangeISR(v.member(p.Leader), ch)
 	case "stranded":
-		return fmt.Sprint(v.Stranded(metadata.BrokerID(number(bare[1]))))
+		return fmt.Sprint(v.StrandedReplicas(metadata.BrokerID(number(bare[1]))))
 	case "abandon": // ends lists pairs of a broker and its log end
 		var ends []LogEnd
 		for pair := range slices.Chunk(list(fields["ends"]), 2) {
 			ends = append(ends, LogEnd{Replica: v.member(pair[0]), End: int64(pair[1])})
 		}
 		var changes []metadata.PartitionChange
-		changes, err = v.GiveUp(metadata.BrokerID(number(bare[1])), []Stranded{{part, fields["lost"] != ""}},
-			map[Partition][]LogEnd{part: ends})
+		changes, err = v.AbandonReplicas(metadata.BrokerID(number(bare[1])), []StrandedReplica{{part, fields["lost"] != ""}},
+			map[TopicPartition][]LogEnd{part: ends})
 		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}
 	case "evacuate":
-		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), Measures{})
+		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), Usage{})
 		if err != nil {
-			return refusal(err)
+			return describeError(err)
 		}
-		return fmt.Sprint(plan.Moves)
+		return fmt.Sprint(plan.Reassignments)
 	}
 	if err != nil {
-		return refusal(err)
+		return describeError(err)
 	}
 	if a, ok := c.(metadata.AlterPartitions); ok && len(a.Changes) == 0 {
 		return "nothing"
@@ -205,7 +205,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	before := s.im
 	s.index++
 	if s.im, _, err = before.Apply(s.index, c); err != nil {
-		return "refused: " + refusal(err)
+		return "refused: " + describeError(err)
 	}
 	return strings.TrimSpace(note + s.changed(before))
 }
@@ -222,7 +222,7 @@ func (s *script) changed(before *metadata.Image) string {
 			if len(p.ELR) > 0 {
 				fmt.Fprintf(&b, " elr=%v", p.ELR)
 			}
-			if Reassigning(&p) {
+			if IsReassigning(&p) {
 				fmt.Fprintf(&b, " adding=%v removing=%v", p.Adding, p.Removing)
 			}
 			b.WriteString("\n")
@@ -231,7 +231,7 @@ func (s *script) changed(before *metadata.Image) string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-func refusal(err error) string {
+func describeError(err error) string {
 	kind := fmt.Sprintf("%T", err)
 	return kind[strings.LastIndex(kind, ".")+1:] + ": " + err.Error()
 }
@@ -303,7 +303,7 @@ func (s *script) alter(words []string, replace bool) string {
 	c := configChange(words, replace)
 	cmd, err := s.view().AlterConfigs(c)
 	if err != nil {
-		return refusal(err)
+		return describeError(err)
 	}
 	s.apply(cmd)
 	return fmt.Sprintf("set %v delete %v; now %v", cmd.Set, cmd.Delete, s.im.Configs(c.Resource))

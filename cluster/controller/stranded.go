@@ -15,30 +15,30 @@ import (
 //     with an empty replica in place of this one.
 //   - Otherwise it is lost, and gets a leader by an unclean election.
 
-// Stranded is a replica on a dead broker that no reassignment can replace, because its partition
+// StrandedReplica is a replica on a dead broker that no reassignment can replace, because its partition
 // has no leader or no broker is spare.
-type Stranded struct {
-	Partition
+type StrandedReplica struct {
+	TopicPartition
 	// Lost says that no other replica is known to have all committed records.
 	Lost bool
 }
 
-// Stranded lists the replicas on a dead broker that no reassignment can replace. The list is empty
+// StrandedReplicas lists the replicas on a dead broker that no reassignment can replace. The list is empty
 // for a live broker.
-func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
-	if v.usable(id) {
+func (v View) StrandedReplicas(id metadata.BrokerID) (all []StrandedReplica) {
+	if v.unfenced(id) {
 		return nil
 	}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
-			p, of := &t.Partitions[i], Partition{t.Name, int32(i)}
+			p, of := &t.Partitions[i], TopicPartition{t.Name, int32(i)}
 			switch {
 			case !slices.Contains(p.Replicas, id):
 			case p.Leader == metadata.NoBroker:
-				all = append(all, Stranded{of, !v.waitsForOtherReplica(t, p, id)})
+				all = append(all, StrandedReplica{of, !v.waitsForOtherReplica(t, p, id)})
 			case !slices.Contains(p.Removing, id):
 				if _, ok := v.pickSpareBroker(minus(p.Replicas, p.Removing), id, nil); !ok {
-					all = append(all, Stranded{Partition: of})
+					all = append(all, StrandedReplica{TopicPartition: of})
 				}
 			}
 		}
@@ -54,7 +54,7 @@ func (v View) waitsForOtherReplica(t *metadata.Topic, p *metadata.Partition, id 
 		_, registered := v.Image.Broker(other)
 		return registered && other != id
 	})
-	return complete && !p.Unproven && !v.allowsUncleanElection(t.Name)
+	return complete && !p.Unverified && !v.allowsUncleanElection(t.Name)
 }
 
 // replaceStrandedReplica removes a broker's replica from a leaderless partition, and adds a replica
@@ -88,13 +88,13 @@ func (v View) addSpareReplicas(replicas []metadata.BrokerID, n int, load map[met
 	return replicas
 }
 
-// GiveUp returns the changes that abandon the stranded replicas of a broker which the operator has
+// AbandonReplicas returns the changes that abandon the stranded replicas of a broker which the operator has
 // agreed to. It leaves out replicas that are not stranded any more, and those whose Lost flag has
 // changed since the agreement. ends are the log ends of the live replicas. Error: *AssignmentError.
-func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition][]LogEnd,
+func (v View) AbandonReplicas(id metadata.BrokerID, agreed []StrandedReplica, ends map[TopicPartition][]LogEnd,
 ) (changes []metadata.PartitionChange, err error) {
-	now, load := map[Stranded]bool{}, v.replicasPerBroker()
-	for _, s := range v.Stranded(id) {
+	now, load := map[StrandedReplica]bool{}, v.replicasPerBroker()
+	for _, s := range v.StrandedReplicas(id) {
 		now[s] = true
 	}
 	for _, s := range agreed {
@@ -102,17 +102,17 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 			continue
 		}
 		t, _ := v.Image.Topic(s.Topic)
-		index := s.Partition.Partition
+		index := s.TopicPartition.Partition
 		var c metadata.PartitionChange
 		switch p := &t.Partitions[index]; {
 		case s.Lost:
-			c, err = v.electAfterLoss(t, index, ends[s.Partition], load)
+			c, err = v.electAfterLoss(t, index, ends[s.TopicPartition], load)
 		case p.Leader == metadata.NoBroker:
 			c, err = v.replaceStrandedReplica(t, index, id, load)
 		default:
-			rest := slices.DeleteFunc(Target(p), func(other int32) bool { return other == int32(id) })
-			r := MoveTo(s.Topic, index, rest)
-			r.abandons = true
+			rest := slices.DeleteFunc(TargetReplicas(p), func(other int32) bool { return other == int32(id) })
+			r := NewReassignment(s.Topic, index, rest)
+			r.abandonsReplica = true
 			c, err = v.Reassign(r)
 		}
 		if err != nil {
@@ -133,14 +133,14 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 	p := &t.Partitions[index]
 	target := minus(p.Replicas, p.Removing)
 	var replicas []metadata.BrokerID
-	if slices.ContainsFunc(p.Replicas, v.usable) {
-		if c, err = v.ElectLongest(Partition{t.Name, index}, ends); err != nil {
+	if slices.ContainsFunc(p.Replicas, v.unfenced) {
+		if c, err = v.ElectLongestLog(TopicPartition{t.Name, index}, ends); err != nil {
 			return c, err
 		}
 		replicas = append(replicas, c.Leader)
 	}
 	for _, id := range target {
-		if v.usable(id) && !slices.Contains(replicas, id) && len(replicas) < len(target) {
+		if v.unfenced(id) && !slices.Contains(replicas, id) && len(replicas) < len(target) {
 			replicas = append(replicas, id)
 		}
 	}
@@ -154,10 +154,10 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 	return c, nil
 }
 
-// Archived returns the offset up to which a new leader of the partition can get records from the
+// ArchivedEnd returns the offset up to which a new leader of the partition can get records from the
 // object store, or 0.
-func (v View) Archived(t *metadata.Topic, partition int32) int64 {
-	if !Tiered(v, t.Name) && v.topicSetting(t.Name, "karst.backup") != "true" {
+func (v View) ArchivedEnd(t *metadata.Topic, partition int32) int64 {
+	if !IsTiered(v, t.Name) && v.topicSetting(t.Name, "karst.backup") != "true" {
 		return 0
 	}
 	return metadata.ArchivesOf(v.Image).Pointer(t.ID, partition).End

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Default, as a requested number of partitions or replicas, selects the broker's configured
+// UseDefault, as a requested number of partitions or replicas, selects the broker's configured
 // default.
-const Default = -1
+const UseDefault = -1
 
 // NewTopic is one topic of a CreateTopics request.
 type NewTopic struct {
@@ -19,14 +19,14 @@ type NewTopic struct {
 	Partitions        int32 // Default: num.partitions
 	ReplicationFactor int16 // Default: default.replication.factor
 	// Assignment lists the replicas explicitly. Partitions and ReplicationFactor must then be
-	// Default.
+	// UseDefault.
 	Assignment []Assignment
 	Configs    []ConfigValue
 }
 
 // DefaultTopic returns a new topic that has only default values.
 func DefaultTopic(name string) NewTopic {
-	return NewTopic{Name: name, Partitions: Default, ReplicationFactor: Default}
+	return NewTopic{Name: name, Partitions: UseDefault, ReplicationFactor: UseDefault}
 }
 
 // Assignment is the replicas of one partition, the preferred leader first.
@@ -44,7 +44,7 @@ type ConfigValue struct {
 // CreateTopic checks a new topic and places it. Errors: those of metadata for names (*TopicNameError,
 // *TopicExistsError, *TopicCollisionError), *PartitionCountError, *TooManyPartitionsError, *ReplicationFactorError,
 // *AssignmentError, *ConfigError, *RequestError.
-func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
+func (v View) CreateTopic(t NewTopic, d RandomInputs) (metadata.CreateTopic, error) {
 	if err := v.checkName(t.Name); err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -69,7 +69,7 @@ func (v View) checkName(name string) error {
 	if err := metadata.CheckTopicName(name); err != nil {
 		return err
 	}
-	if metadata.IsKafkasOwn(name) {
+	if metadata.IsKafkaOnlyInternal(name) {
 		return &metadata.TopicNameError{Name: name, Reason: fmt.Sprintf(
 			"'%s' is reserved because it is an internal topic of Apache Kafka", name)}
 	}
@@ -79,7 +79,7 @@ func (v View) checkName(name string) error {
 	if collidesWithInternalTopic(name) {
 		return &metadata.TopicCollisionError{Name: name, Existing: foldTopicName(name)}
 	}
-	if other, ok := v.Image.NearTopic(name); ok {
+	if other, ok := v.Image.CollidingTopic(name); ok {
 		return &metadata.TopicCollisionError{Name: name, Existing: other}
 	}
 	return nil
@@ -90,10 +90,10 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 		return v.checkManualAssignment(t)
 	}
 	partitions, factor := t.Partitions, t.ReplicationFactor
-	if partitions == Default {
+	if partitions == UseDefault {
 		partitions = v.Defaults.NumPartitions
 	}
-	if factor == Default {
+	if factor == UseDefault {
 		factor = v.Defaults.Replicas(len(v.Image.Brokers()))
 	}
 	if partitions <= 0 {
@@ -122,20 +122,20 @@ func (v View) checkFactor(factor int16) error {
 	if n := len(v.Image.Brokers()); int(factor) > n {
 		return &ReplicationFactorError{fmt.Sprintf("Unable to replicate the partition %d time(s): only %d broker(s) are registered.", factor, n)}
 	}
-	if !v.anyUsable() {
+	if !v.anyEligible() {
 		return &ReplicationFactorError{"Unable to place the partition: all brokers are fenced."}
 	}
 	return nil
 }
 
-func (v View) anyUsable() bool {
+func (v View) anyEligible() bool {
 	return slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool { return v.eligible(b.ID) })
 }
 
 // checkManualAssignment checks a manual assignment: partitions 0 to n-1 once each, all with the
 // same number of different, registered brokers.
 func (v View) checkManualAssignment(t NewTopic) ([][]metadata.BrokerID, error) {
-	if t.Partitions != Default || t.ReplicationFactor != Default {
+	if t.Partitions != UseDefault || t.ReplicationFactor != UseDefault {
 		return nil, badRequest("A manual partition assignment was specified, so the partition count and replication " +
 			"factor must both be -1.")
 	}
@@ -195,7 +195,7 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 		if err := checkSize(c.Name, *c.Value); err != nil {
 			return nil, err
 		}
-		stored, err := storedText(config.ScopeTopic, c.Name, *c.Value)
+		stored, err := canonicalValue(config.ScopeTopic, c.Name, *c.Value)
 		if err != nil {
 			return nil, err
 		}
@@ -217,7 +217,7 @@ type ImportTopic struct {
 }
 
 // ImportTopic makes the command for a topic with one replica of each partition, on this broker.
-func (v View) ImportTopic(t ImportTopic, d Draw) (metadata.CreateTopic, error) {
+func (v View) ImportTopic(t ImportTopic, d RandomInputs) (metadata.CreateTopic, error) {
 	if err := v.checkName(t.Name); err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -236,8 +236,8 @@ func (v View) ImportTopic(t ImportTopic, d Draw) (metadata.CreateTopic, error) {
 	return c, nil
 }
 
-// MorePartitions is the part of a CreatePartitions request for one topic.
-type MorePartitions struct {
+// NewPartitions is the part of a CreatePartitions request for one topic.
+type NewPartitions struct {
 	Name  string
 	Count int32 // the total number of partitions afterwards
 	// Assignment has one list of brokers for each added partition. If it is nil, the controller
@@ -247,7 +247,7 @@ type MorePartitions struct {
 
 // CreatePartitions checks and places added partitions. Errors: *metadata.UnknownTopicError, *PartitionCountError,
 // *TooManyPartitionsError, *ReplicationFactorError, *AssignmentError.
-func (v View) CreatePartitions(m MorePartitions, d Draw) (metadata.CreatePartitions, error) {
+func (v View) CreatePartitions(m NewPartitions, d RandomInputs) (metadata.CreatePartitions, error) {
 	t, ok := v.Image.Topic(m.Name)
 	if !ok {
 		return metadata.CreatePartitions{}, &metadata.UnknownTopicError{Name: m.Name}
@@ -276,7 +276,7 @@ func (v View) CreatePartitions(m MorePartitions, d Draw) (metadata.CreatePartiti
 	return c, nil
 }
 
-func (v View) checkAddedPartitions(m MorePartitions, have int32, added, factor int) error {
+func (v View) checkAddedPartitions(m NewPartitions, have int32, added, factor int) error {
 	if len(m.Assignment) != added {
 		return badAssignment("Attempted to add %d additional partition(s), but %d assignment(s) were given.", added, len(m.Assignment))
 	}

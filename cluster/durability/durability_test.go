@@ -82,23 +82,23 @@ func TestClaim(t *testing.T) {
 	for name, x := range map[string]struct {
 		own             map[string]string // of topic a
 		stored          Topics
-		proof           metadata.Proof
+		proof           metadata.LogCompleteness
 		fsync, complete bool
 	}{
-		"all synced":                 {nil, Topics{Default: true}, metadata.ProofSynced, true, true},
-		"nothing stored":             {nil, Topics{}, metadata.ProofSynced, false, false},
-		"still cache":                {durability("cache"), only(true, "a"), metadata.ProofSynced, true, false},
-		"was cache, now default":     {nil, only(true, "a"), metadata.ProofSynced, false, false},
-		"was cache, now fsync":       {durability("fsync"), only(true, "a"), metadata.ProofNone, true, false},
-		"fsync of its own":           {durability("fsync"), only(false, "a"), metadata.ProofSynced, false, true},
-		"changed on another replica": {nil, only(true, "b"), metadata.ProofSynced, true, true},
+		"all synced":                 {nil, Topics{Default: true}, metadata.CompletenessSynced, true, true},
+		"nothing stored":             {nil, Topics{}, metadata.CompletenessSynced, false, false},
+		"still cache":                {durability("cache"), only(true, "a"), metadata.CompletenessSynced, true, false},
+		"was cache, now default":     {nil, only(true, "a"), metadata.CompletenessSynced, false, false},
+		"was cache, now fsync":       {durability("fsync"), only(true, "a"), metadata.CompletenessUnknown, true, false},
+		"fsync of its own":           {durability("fsync"), only(false, "a"), metadata.CompletenessSynced, false, true},
+		"changed on another replica": {nil, only(true, "b"), metadata.CompletenessSynced, true, true},
 	} {
 		c := newCluster(t, Topics{})
 		c.create("a", x.own, 2, 1)
 		c.create("b", durability("fsync"), 2, 3)
-		got, complete := Claim(c.im, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Proof: metadata.ProofSynced}, x.stored)
-		if got.Proof != x.proof || got.Fsync != x.fsync || complete != x.complete {
-			t.Errorf("%s: proof %d, fsync %t, complete %t", name, got.Proof, got.Fsync, complete)
+		got, complete := RestrictRegistration(c.im, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Completeness: metadata.CompletenessSynced}, x.stored)
+		if got.Completeness != x.proof || got.Fsync != x.fsync || complete != x.complete {
+			t.Errorf("%s: proof %d, fsync %t, complete %t", name, got.Completeness, got.Fsync, complete)
 		}
 	}
 }

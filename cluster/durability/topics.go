@@ -84,12 +84,12 @@ func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, c
 	return s, changed
 }
 
-// Claim limits a registration to what the broker can prove, given the topics that its previous run
+// RestrictRegistration limits a registration to what the broker can prove, given the topics that its previous run
 // stored as synced. It returns the strongest Proof and Fsync under which the controller trusts no
 // other topic, and whether all logs of the broker are known to be complete.
-func Claim(im *metadata.Image, c metadata.RegisterBroker, synced Topics) (_ metadata.RegisterBroker, complete bool) {
-	if c.Proof != metadata.ProofSynced {
-		return c, c.Proof == metadata.ProofFull
+func RestrictRegistration(im *metadata.Image, c metadata.RegisterBroker, synced Topics) (_ metadata.RegisterBroker, complete bool) {
+	if c.Completeness != metadata.CompletenessSynced {
+		return c, c.Completeness == metadata.CompletenessFull
 	}
 	isHere := func(p metadata.Partition) bool { return slices.Contains(p.Replicas, c.Broker.ID) }
 	c.Fsync, complete = synced.Default, true
@@ -99,7 +99,7 @@ func Claim(im *metadata.Image, c metadata.RegisterBroker, synced Topics) (_ meta
 		}
 		complete = false
 		if im.TopicUsesFsync(t.Name, false) {
-			c.Proof = metadata.ProofNone
+			c.Completeness = metadata.CompletenessUnknown
 		} else if im.TopicUsesFsync(t.Name, true) {
 			c.Fsync = false
 		}

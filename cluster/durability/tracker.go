@@ -12,13 +12,13 @@ type Tracker struct {
 	// in-sync replicas.
 	Synced Topics
 
-	started bool
-	grewAt  uint64 // the metadata index at which a topic was last added to Synced
-	always  Topics // the topics that have been in Synced since the previous run
+	started      bool
+	lastAddedAt  uint64 // the metadata index at which a topic was last added to Synced
+	alwaysSynced Topics // the topics that have been in Synced since the previous run
 }
 
 // NewTracker returns the Tracker of a broker whose previous run stored the given topics.
-func NewTracker(previous Topics) *Tracker { return &Tracker{Synced: previous, always: previous} }
+func NewTracker(previous Topics) *Tracker { return &Tracker{Synced: previous, alwaysSynced: previous} }
 
 // Next returns the Tracker for an image. delta is the change since the previous call, or since the
 // empty image. usesFsync reports whether a broker's default is known to be fsync. If nothing has
@@ -35,16 +35,16 @@ func (t *Tracker) Next(im *metadata.Image, delta metadata.Delta, self metadata.B
 	if t.started && !changed && synced.Default == t.Synced.Default {
 		return t
 	}
-	next := &Tracker{Synced: synced, started: true, grewAt: t.grewAt, always: t.always.intersect(synced)}
+	next := &Tracker{Synced: synced, started: true, lastAddedAt: t.lastAddedAt, alwaysSynced: t.alwaysSynced.intersect(synced)}
 	if !t.Synced.Includes(synced) {
-		next.grewAt = im.Index()
+		next.lastAddedAt = im.Index()
 	}
 	return next
 }
 
 // SyncedSince reports whether a topic has been synced from the given metadata index until now.
 func (t *Tracker) SyncedSince(topic string, index uint64) bool {
-	return t.always.Contains(topic) || index > t.grewAt && t.Synced.Contains(topic)
+	return t.alwaysSynced.Contains(topic) || index > t.lastAddedAt && t.Synced.Contains(topic)
 }
 
 // reconfiguredTopics returns the topics that were created, deleted or given other settings.

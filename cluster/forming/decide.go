@@ -24,12 +24,12 @@ type JoinOptions struct {
 type stepKind int8
 
 const (
-	wait   stepKind = iota // wait for more brokers, or for the broker that initiates the cluster
-	begin                  // begin a cluster of this broker alone
-	ask                    // ask all founding members to agree to form this cluster and no other
-	follow                 // ask the broker that initiated the cluster whether it has formed
-	join                   // join an existing cluster
-	refuse                 // fail with the reason
+	stepWait           stepKind = iota // wait for more brokers, or for the broker that initiates the cluster
+	stepBootstrapAlone                 // begin a cluster of this broker alone
+	stepInitiate                       // ask all founding members to agree to form this cluster and no other
+	stepPollInitiator                  // ask the broker that initiated the cluster whether it has formed
+	stepJoin                           // join an existing cluster
+	stepFail                           // fail with the reason
 )
 
 // step is what a broker without a cluster does next, as nextStep returns it.
@@ -44,41 +44,41 @@ type step struct {
 // nextStep returns the next step of a broker without a cluster, given its stored state and the
 // brokers that gossip has found. The parameter dialled is set once the addresses of --join were
 // tried.
-func nextStep(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
+func nextStep(r Membership, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	if r.Promise != nil && !r.isInitiator() {
 		return pollInitiatorStep(r.Promise, seen)
 	}
 	if cluster, addrs := findExistingCluster(seen); !cluster.IsZero() {
 		if w.Bootstrap {
 			return step{
-				kind: refuse, reason: fmt.Sprintf("cluster %s already exists at %s; omit --bootstrap to join it, or "+
+				kind: stepFail, reason: fmt.Sprintf("cluster %s already exists at %s; omit --bootstrap to join it, or "+
 					"omit --join to create a separate cluster", cluster, addrs[0]),
 			}
 		}
-		return step{kind: join, cluster: cluster, addrs: addrs}
+		return step{kind: stepJoin, cluster: cluster, addrs: addrs}
 	}
 	switch {
 	case r.isInitiator():
-		return step{kind: ask, members: r.Promise.Members}
+		return step{kind: stepInitiate, members: r.Promise.Members}
 	case w.Bootstrap || w.Expect == 1:
 		if !dialled {
-			return step{kind: wait, reason: "contacting the --join addresses"}
+			return step{kind: stepWait, reason: "contacting the --join addresses"}
 		}
-		return step{kind: begin}
+		return step{kind: stepBootstrapAlone}
 	case w.Expect > 1:
 		return bootstrapExpectStep(r, w, seen)
 	}
-	return step{kind: wait, reason: "cannot join a cluster through the --join addresses"}
+	return step{kind: stepWait, reason: "cannot join a cluster through the --join addresses"}
 }
 
 // pollInitiatorStep returns the step for a broker that has promised to join a forming cluster: it
 // polls the initiator, which alone knows the outcome. The initiator's address may have changed
 // since the promise.
 func pollInitiatorStep(p *Promise, seen []gossip.Member) step {
-	from, _ := p.findMember(p.From)
-	s := step{kind: follow, addrs: []string{from.Addr}}
+	from, _ := p.findMember(p.Initiator)
+	s := step{kind: stepPollInitiator, addrs: []string{from.Addr}}
 	for _, m := range seen {
-		if m.Directory == p.From {
+		if m.Directory == p.Initiator {
 			s.addrs = []string{m.ClusterAddr}
 		}
 	}
@@ -101,7 +101,7 @@ func findExistingCluster(seen []gossip.Member) (cluster uuid.UUID, addrs []strin
 // bootstrapExpectStep returns the step for a broker that was started with --bootstrap-expect. The
 // broker waits until gossip shows that many brokers. All of them sort that list in the same way,
 // and the first broker in it initiates the cluster.
-func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
+func bootstrapExpectStep(r Membership, w JoinOptions, seen []gossip.Member) step {
 	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
 		switch {
@@ -110,7 +110,7 @@ func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
 			// This is an earlier process of the same broker, which gossip still lists.
 		case m.Expect != w.Expect:
 			return step{
-				kind: refuse, reason: fmt.Sprintf("the broker at %s was started with --bootstrap-expect %d, but this "+
+				kind: stepFail, reason: fmt.Sprintf("the broker at %s was started with --bootstrap-expect %d, but this "+
 					"broker was started with --bootstrap-expect %d; the value must be the same on all brokers",
 					m.ClusterAddr, m.Expect, w.Expect),
 			}
@@ -120,17 +120,17 @@ func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
 	}
 	sortCandidates(all)
 	if c, ok := findDuplicateID(all); ok {
-		return step{kind: refuse, reason: c}
+		return step{kind: stepFail, reason: c}
 	}
 	if len(all) < int(w.Expect) {
-		return step{kind: wait, reason: fmt.Sprintf("found %d of the %d brokers required by --bootstrap-expect",
+		return step{kind: stepWait, reason: fmt.Sprintf("found %d of the %d brokers required by --bootstrap-expect",
 			len(all), w.Expect)}
 	}
 	all = all[:w.Expect]
 	if all[0].Directory != r.Directory {
-		return step{kind: wait, reason: "the broker at " + all[0].Addr + " is forming the cluster"}
+		return step{kind: stepWait, reason: "the broker at " + all[0].Addr + " is forming the cluster"}
 	}
-	return step{kind: ask, members: assignBrokerIDs(all)}
+	return step{kind: stepInitiate, members: assignBrokerIDs(all)}
 }
 
 // sortCandidates sorts candidates by their --id, and then by their directory id. Candidates without
@@ -180,18 +180,18 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 // one.
 func (p *Promise) firstVoters() (voters []metadata.BrokerID) {
 	located := !slices.ContainsFunc(p.Members, func(c Candidate) bool { return c.Rack == "" })
-	var seats []controller.Seat
+	var candidates []controller.VoterCandidate
 	for _, c := range p.Members {
-		seat, at := controller.Seat{Broker: c.Node}, len(seats)
+		candidate, at := controller.VoterCandidate{Broker: c.Node}, len(candidates)
 		if located {
-			seat.Rack = c.Rack
+			candidate.Rack = c.Rack
 		}
-		if c.Directory == p.From {
+		if c.Directory == p.Initiator {
 			at = 0
 		}
-		seats = slices.Insert(seats, at, seat)
+		candidates = slices.Insert(candidates, at, candidate)
 	}
-	for _, s := range controller.WantedVoters(seats, len(seats)) {
+	for _, s := range controller.WantedVoters(candidates, len(candidates)) {
 		voters = append(voters, s.Broker)
 	}
 	return voters

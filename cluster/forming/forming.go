@@ -42,29 +42,29 @@ type Gossip interface {
 
 // Peers are calls to other brokers' cluster ports.
 type Peers interface {
-	// Form asks a broker to promise that it will form the cluster p and no other. *RefusedError and
-	// *PromisedError are refusals; any other error means that the broker did not respond.
-	Form(ctx context.Context, addr string, p Promise) (rack string, err error)
+	// RequestPromise asks a broker to promise that it will form the cluster p and no other. *RejectedError and
+	// *AlreadyPromisedError are refusals; any other error means that the broker did not respond.
+	RequestPromise(ctx context.Context, addr string, p Promise) (rack string, err error)
 	// Join asks any member of a cluster to take this broker in.
-	Join(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error)
+	Join(ctx context.Context, addr string, q JoinRequest) (JoinResponse, error)
 }
 
-// RefusedError carries another broker's reason for a refusal.
-type RefusedError struct{ Reason string }
+// RejectedError carries another broker's reason for a refusal.
+type RejectedError struct{ Reason string }
 
-func (e *RefusedError) Error() string { return e.Reason }
+func (e *RejectedError) Error() string { return e.Reason }
 
-// PromisedError means that the broker has already promised to form another cluster.
-type PromisedError struct {
+// AlreadyPromisedError means that the broker has already promised to form another cluster.
+type AlreadyPromisedError struct {
 	Addr      string
 	ClusterID uuid.UUID
 }
 
-func (e *PromisedError) Error() string {
+func (e *AlreadyPromisedError) Error() string {
 	return fmt.Sprintf("the broker at %s has already agreed to form a different cluster, %s", e.Addr, e.ClusterID)
 }
 
-// Options configures Forming.
+// Options configures Bootstrapper.
 type Options struct {
 	FS     vfs.FS
 	Dir    string // the data directory
@@ -73,8 +73,8 @@ type Options struct {
 	Gossip Gossip
 	Peers  Peers
 	Logger *slog.Logger
-	// Waiting receives the reason why there is no cluster yet, for /readyz; may be nil.
-	Waiting func(reason string)
+	// OnWaiting receives the reason why there is no cluster yet, for /readyz; may be nil.
+	OnWaiting func(reason string)
 	// Explain adds the peers that cannot be reached to a reason for waiting. It may be nil.
 	Explain func(reason string) string
 	// ClusterID is the id to use if this broker begins a new cluster. If it is zero, a random one
@@ -101,53 +101,53 @@ type Outcome struct {
 	// log has entries. It is nil if another broker writes it.
 	Bootstrap []Candidate
 	Voters    []metadata.BrokerID // those of Bootstrap that vote
-	// Admit is set if the caller must call Forming.Admit to receive the metadata log.
-	Admit bool
+	// NeedsAdmission is set if the caller must call Bootstrapper.RequestAdmission to receive the metadata log.
+	NeedsAdmission bool
 	// Addrs are the members' cluster ports, used until the metadata log has them.
 	Addrs map[metadata.BrokerID]string
 }
 
-// Forming finds or founds the cluster of one broker.
-type Forming struct {
+// Bootstrapper finds or founds the cluster of one broker.
+type Bootstrapper struct {
 	o  Options
 	mu struct {
 		sync.Mutex
-		record Record
+		membership Membership
 	}
 }
 
 // Open reads the cluster membership that is stored in a data directory. At the first start it
 // generates the directory's id.
-func Open(files vfs.FS, dir string) (Record, error) {
+func Open(files vfs.FS, dir string) (Membership, error) {
 	r, found, err := Load(files, dir)
 	if err != nil || found {
 		return r, err
 	}
 	if r.Directory, err = uuid.New(rand.Reader); err != nil {
-		return Record{}, err
+		return Membership{}, err
 	}
-	r.Named = true
+	r.AdvertisesHostName = true
 	return r, Save(files, dir, r)
 }
 
-// New makes a Forming for a data directory. It starts nothing.
-func New(o Options) (*Forming, error) {
+// New makes a Bootstrapper for a data directory. It starts nothing.
+func New(o Options) (*Bootstrapper, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.Waiting == nil {
-		o.Waiting = func(string) {}
+	if o.OnWaiting == nil {
+		o.OnWaiting = func(string) {}
 	}
-	f := &Forming{o: o}
+	f := &Bootstrapper{o: o}
 	r, err := Open(o.FS, o.Dir)
 	if err != nil {
 		return nil, err
 	}
-	f.mu.record = r
+	f.mu.membership = r
 	return f, f.checkID(r)
 }
 
-func (f *Forming) checkID(r Record) error {
+func (f *Bootstrapper) checkID(r Membership) error {
 	w := f.o.Join.Node
 	if w != metadata.NoBroker && (!r.ClusterID.IsZero() || r.Promise != nil) && w != r.Node {
 		return fmt.Errorf("data directory %s belongs to broker %d, but this broker was started with --id %d; use the "+
@@ -157,17 +157,17 @@ func (f *Forming) checkID(r Record) error {
 	return nil
 }
 
-// Record returns the cluster membership that is stored in the data directory.
-func (f *Forming) Record() Record {
+// Membership returns the cluster membership that is stored in the data directory.
+func (f *Bootstrapper) Membership() Membership {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.record
+	return f.mu.membership
 }
 
-// Answer returns this broker's own state, for a response to a join request.
-func (f *Forming) Answer() JoinAnswer {
-	r := f.Record()
-	a := JoinAnswer{
+// OwnJoinResponse returns this broker's own state, for a response to a join request.
+func (f *Bootstrapper) OwnJoinResponse() JoinResponse {
+	r := f.Membership()
+	a := JoinResponse{
 		Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " +
 			f.o.Join.Addr + " is not a member of a cluster yet",
 	}
@@ -177,61 +177,61 @@ func (f *Forming) Answer() JoinAnswer {
 	return a
 }
 
-// Known stores in the data directory the cluster and broker id found in the metadata log.
-func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
-	return f.updateRecord(func(r *Record) error {
+// RecordJoined stores in the data directory the cluster and broker id found in the metadata log.
+func (f *Bootstrapper) RecordJoined(cluster uuid.UUID, node metadata.BrokerID) error {
+	return f.updateMembership(func(r *Membership) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
 			return fmt.Errorf("data directory %s belongs to cluster %s, but its metadata log belongs to cluster %s",
 				f.o.Dir, r.ClusterID, cluster)
 		}
-		r.ClusterID, r.Node, r.Promise, r.Settled = cluster, node, nil, true
+		r.ClusterID, r.Node, r.Promise, r.HasSeenLog = cluster, node, nil, true
 		return nil
 	})
 }
 
-// Renew stores that this broker keeps its cluster and its id, but has a new directory id and has
+// ReplaceDirectoryID stores that this broker keeps its cluster and its id, but has a new directory id and has
 // yet to get the metadata log.
-func (f *Forming) Renew(directory uuid.UUID) error {
-	return f.updateRecord(func(r *Record) error {
-		r.Directory, r.Settled = directory, false
+func (f *Bootstrapper) ReplaceDirectoryID(directory uuid.UUID) error {
+	return f.updateMembership(func(r *Membership) error {
+		r.Directory, r.HasSeenLog = directory, false
 		return nil
 	})
 }
 
-// updateRecord changes the stored cluster membership and saves it. The mutex covers the write, so
+// updateMembership changes the stored cluster membership and saves it. The mutex covers the write, so
 // this broker cannot agree to form two clusters concurrently.
-func (f *Forming) updateRecord(decide func(*Record) error) error {
+func (f *Bootstrapper) updateMembership(decide func(*Membership) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := f.mu.record
-	if err := decide(&r); err != nil || r == f.mu.record { // a restart writes nothing: the disk may be full
+	r := f.mu.membership
+	if err := decide(&r); err != nil || r == f.mu.membership { // a restart writes nothing: the disk may be full
 		return err
 	}
 	if err := Save(f.o.FS, f.o.Dir, r); err != nil {
 		return err
 	}
-	f.mu.record = r
+	f.mu.membership = r
 	return nil
 }
 
-// Promise handles another broker's request to form a cluster. It returns nil once this broker has
-// stored its agreement to form that cluster and no other. Errors: *RefusedError, *PromisedError,
+// HandlePromiseRequest handles another broker's request to form a cluster. It returns nil once this broker has
+// stored its agreement to form that cluster and no other. Errors: *RejectedError, *AlreadyPromisedError,
 // and those of the disk.
-func (f *Forming) Promise(p Promise) error {
-	return f.updateRecord(func(r *Record) error {
+func (f *Bootstrapper) HandlePromiseRequest(p Promise) error {
+	return f.updateMembership(func(r *Membership) error {
 		me, ok := p.findMember(r.Directory)
 		switch {
 		case !ok:
-			return &RefusedError{"the broker at " + f.o.Join.Addr + " is now using a different data directory than " +
+			return &RejectedError{"the broker at " + f.o.Join.Addr + " is now using a different data directory than " +
 				"when it was discovered"}
 		case !r.ClusterID.IsZero() && r.ClusterID != p.ClusterID:
-			return &RefusedError{fmt.Sprintf("the broker at %s already belongs to cluster %s", f.o.Join.Addr, r.ClusterID)}
+			return &RejectedError{fmt.Sprintf("the broker at %s already belongs to cluster %s", f.o.Join.Addr, r.ClusterID)}
 		case r.Promise != nil && !r.Promise.sameCluster(&p):
-			return &PromisedError{f.o.Join.Addr, r.Promise.ClusterID}
+			return &AlreadyPromisedError{f.o.Join.Addr, r.Promise.ClusterID}
 		case r.Promise == nil && int(f.o.Join.Expect) != len(p.Members):
-			return &RefusedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Join.Addr, len(p.Members))}
+			return &RejectedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Join.Addr, len(p.Members))}
 		case f.o.Join.Node != metadata.NoBroker && f.o.Join.Node != me.Node:
-			return &RefusedError{fmt.Sprintf("the broker at %s already has id %d", f.o.Join.Addr, f.o.Join.Node)}
+			return &RejectedError{fmt.Sprintf("the broker at %s already has id %d", f.o.Join.Addr, f.o.Join.Node)}
 		}
 		if r.Promise == nil {
 			r.Promise, r.Node = &p, me.Node
@@ -240,13 +240,13 @@ func (f *Forming) Promise(p Promise) error {
 	})
 }
 
-// Find returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
-func (f *Forming) Find(ctx context.Context) (Outcome, error) {
-	var said waitReporter
+// FindCluster returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
+func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
+	var reporter waitReporter
 	var lastDial time.Time
 	dialled := len(f.o.Seeds) == 0
 	for {
-		r := f.Record()
+		r := f.Membership()
 		if !r.ClusterID.IsZero() {
 			return f.memberOutcome(r), nil
 		}
@@ -256,11 +256,11 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 				logs.Dir, logs.Node, f.o.Join.Node)
 		}
 		members := f.o.Gossip.Members()
-		pause := dialInterval
+		interval := dialInterval
 		if len(members) > 0 {
-			pause = redialInterval
+			interval = redialInterval
 		}
-		if len(f.o.Seeds) > 0 && time.Since(lastDial) >= pause {
+		if len(f.o.Seeds) > 0 && time.Since(lastDial) >= interval {
 			lastDial = time.Now()
 			if err := f.dialSeeds(ctx); err != nil {
 				return Outcome{}, err
@@ -271,7 +271,7 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 		if err != nil || out != nil {
 			return *cmp.Or(out, &Outcome{}), err
 		}
-		said.report(f.o, reason)
+		reporter.report(f.o, reason)
 		if !tick.Sleep(ctx.Done(), pollInterval) {
 			return Outcome{}, ctx.Err()
 		}
@@ -280,7 +280,7 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 
 // dialSeeds tries the addresses of --join. It fails only if the brokers there belong to another
 // cluster.
-func (f *Forming) dialSeeds(ctx context.Context) error {
+func (f *Bootstrapper) dialSeeds(ctx context.Context) error {
 	_, err := f.o.Gossip.Join(ctx, f.o.Seeds)
 	if errors.As(err, new(*gossip.ForeignClusterError)) {
 		return err
@@ -289,17 +289,17 @@ func (f *Forming) dialSeeds(ctx context.Context) error {
 }
 
 // runStep executes one step. A nil outcome means retry, for the returned reason.
-func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error) {
+func (f *Bootstrapper) runStep(ctx context.Context, s step) (*Outcome, string, error) {
 	switch s.kind {
-	case refuse:
+	case stepFail:
 		return nil, "", errors.New(s.reason)
-	case begin:
+	case stepBootstrapAlone:
 		return f.bootstrapAlone()
-	case ask:
+	case stepInitiate:
 		return f.initiateCluster(ctx, s.members)
-	case join:
+	case stepJoin:
 		return f.join(ctx, s.cluster, s.addrs)
-	case follow:
+	case stepPollInitiator:
 		return f.pollInitiator(ctx, s)
 	}
 	return nil, s.reason, nil
@@ -308,21 +308,21 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 // pollInitiator asks the broker that initiated the cluster whether the cluster has formed. If so,
 // this broker is a member. If the initiator has abandoned the cluster, this broker is free to form
 // another.
-func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
-	p := f.Record().Promise
-	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
+func (f *Bootstrapper) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
+	p := f.Membership().Promise
+	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Membership().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
-	case err != nil || p == nil || a.Directory != p.From:
+	case err != nil || p == nil || a.Directory != p.Initiator:
 		return nil, s.reason, nil
 	case a.ClusterID == p.ClusterID:
-		return nil, "", f.updateRecord(func(r *Record) error {
+		return nil, "", f.updateMembership(func(r *Membership) error {
 			r.ClusterID = p.ClusterID
 			return nil
 		})
 	case a.Promise == p.ClusterID:
 		return nil, "the broker at " + s.addrs[0] + " is forming the cluster", nil
 	}
-	return nil, "", f.updateRecord(func(r *Record) error {
+	return nil, "", f.updateMembership(func(r *Membership) error {
 		if r.Promise == p {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -331,22 +331,22 @@ func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, 
 }
 
 // memberOutcome returns the Outcome for a broker that already knows its cluster.
-func (f *Forming) memberOutcome(r Record) Outcome {
+func (f *Bootstrapper) memberOutcome(r Membership) Outcome {
 	out := Outcome{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
 	if p := r.Promise; p != nil {
 		for _, c := range p.Members {
 			out.Addrs[c.Node] = c.Addr
 		}
-		if r.isInitiator() && !r.Settled {
+		if r.isInitiator() && !r.HasSeenLog {
 			out.Bootstrap, out.Voters = p.Members, p.firstVoters()
 		}
 		return out
 	}
-	out.Admit = !r.Settled
+	out.NeedsAdmission = !r.HasSeenLog
 	return out
 }
 
-func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
+func (f *Bootstrapper) bootstrapAlone() (*Outcome, string, error) {
 	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
@@ -355,20 +355,20 @@ func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
 	if node == metadata.NoBroker {
 		node = 1
 	}
-	err = f.updateRecord(func(r *Record) error {
+	err = f.updateMembership(func(r *Membership) error {
 		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
-		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, From: r.Directory}
+		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, Initiator: r.Directory}
 		r.ClusterID, r.Node = id, node
 		return nil
 	})
 	if err != nil {
 		return nil, "", err
 	}
-	out := f.memberOutcome(f.Record())
+	out := f.memberOutcome(f.Membership())
 	return &out, "", nil
 }
 
-func (f *Forming) newClusterID() (uuid.UUID, error) {
+func (f *Bootstrapper) newClusterID() (uuid.UUID, error) {
 	if !f.o.ClusterID.IsZero() {
 		return f.o.ClusterID, nil
 	}
@@ -377,29 +377,29 @@ func (f *Forming) newClusterID() (uuid.UUID, error) {
 
 // initiateCluster asks all founding members to agree to form a new cluster. This broker stores its
 // own agreement first, so that after a crash it proposes the same cluster again.
-func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
+func (f *Bootstrapper) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
 	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
 	var p Promise
-	err = f.updateRecord(func(r *Record) error {
+	err = f.updateMembership(func(r *Membership) error {
 		if r.Promise == nil {
-			r.Promise = &Promise{ClusterID: id, Members: members, From: r.Directory}
+			r.Promise = &Promise{ClusterID: id, Members: members, Initiator: r.Directory}
 			me, _ := r.Promise.findMember(r.Directory)
 			r.Node = me.Node
 		}
 		p = *r.Promise
 		return nil
 	})
-	if err != nil || p.From != f.Record().Directory {
+	if err != nil || p.Initiator != f.Membership().Directory {
 		return nil, "", err // this broker has meanwhile agreed to form another broker's cluster
 	}
 	p.Members, err = f.collectPromises(ctx, p)
 	if err != nil {
 		return nil, err.Error(), f.yieldToOtherInitiator(p, err)
 	}
-	err = f.updateRecord(func(r *Record) error {
+	err = f.updateMembership(func(r *Membership) error {
 		r.ClusterID, r.Promise = p.ClusterID, &p
 		return nil
 	})
@@ -407,15 +407,15 @@ func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Ou
 		return nil, "", err
 	}
 	f.o.Logger.Info("cluster formed", "cluster", p.ClusterID.String(), "brokers", len(p.Members))
-	out := f.memberOutcome(f.Record())
+	out := f.memberOutcome(f.Membership())
 	return &out, "", nil
 }
 
 // collectPromises asks all founding members in parallel to agree to form the cluster, and returns
 // them with their racks. The error lists the members that have not agreed.
-func (f *Forming) collectPromises(ctx context.Context, p Promise) ([]Candidate, error) {
+func (f *Bootstrapper) collectPromises(ctx context.Context, p Promise) ([]Candidate, error) {
 	members := slices.Clone(p.Members)
-	self := f.Record().Directory
+	self := f.Membership().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
 	for _, m := range f.o.Gossip.Members() {
 		now[m.Directory] = m.ClusterAddr
@@ -433,7 +433,7 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) ([]Candidate, 
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			rack, err := f.o.Peers.Form(ctx, c.Addr, p)
+			rack, err := f.o.Peers.RequestPromise(ctx, c.Addr, p)
 			members[i].Rack = rack
 			if err != nil {
 				errs[i] = fmt.Errorf("broker %d at %s has not yet agreed to form the cluster: %w", c.Node, c.Addr, err)
@@ -447,12 +447,12 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) ([]Candidate, 
 // yieldToOtherInitiator breaks a deadlock between two brokers that each initiate a cluster. If a
 // member has agreed to form another cluster, the initiator with the larger cluster id abandons its
 // own cluster. Its members find out when they poll that initiator.
-func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
-	other, ok := errors.AsType[*PromisedError](reason)
+func (f *Bootstrapper) yieldToOtherInitiator(p Promise, reason error) error {
+	other, ok := errors.AsType[*AlreadyPromisedError](reason)
 	if !ok || other.ClusterID.Compare(p.ClusterID) > 0 {
 		return nil
 	}
-	return f.updateRecord(func(r *Record) error {
+	return f.updateMembership(func(r *Membership) error {
 		if r.Promise != nil && r.Promise.ClusterID == p.ClusterID && r.ClusterID.IsZero() {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -474,7 +474,7 @@ func (w *waitReporter) report(o Options, reason string) {
 	if o.Explain != nil {
 		reason = o.Explain(reason)
 	}
-	o.Waiting(reason)
+	o.OnWaiting(reason)
 	if w.since.IsZero() {
 		w.since = time.Now()
 	}

@@ -22,8 +22,8 @@ import (
 
 func id(n byte) uuid.UUID { return uuid.UUID{0: n, 15: 9} }
 
-// town is a network of brokers that start, crash and call each other. Its mutex guards all below, hosts included.
-type town struct {
+// simNetwork is a network of brokers that start, crash and call each other. Its mutex guards all below, hosts included.
+type simNetwork struct {
 	sync.Mutex
 	t      *testing.T
 	random *rand.Rand
@@ -34,53 +34,53 @@ type town struct {
 
 // host is a broker's disk and what runs on it.
 type host struct {
-	town   *town
-	n      int
-	fs     *vfs.Mem
-	wish   JoinOptions
-	seeds  []string
-	run    *life // nil: down
-	errs   []error
-	member *Outcome
+	simNetwork  *simNetwork
+	n           int
+	fs          *vfs.Mem
+	joinOptions JoinOptions
+	seeds       []string
+	run         *process // nil: down
+	errs        []error
+	member      *Outcome
 }
 
-type life struct {
-	host    *host
-	forming *Forming
-	stop    context.CancelFunc
-	done    chan struct{}
+type process struct {
+	host         *host
+	bootstrapper *Bootstrapper
+	stop         context.CancelFunc
+	done         chan struct{}
 }
 
-func newTown(t *testing.T, seed uint64, n int, wish func(int) JoinOptions) *town {
-	w := &town{t: t, random: rand.New(rand.NewPCG(seed, 1)), begun: map[uuid.UUID]string{}}
+func newSimNetwork(t *testing.T, seed uint64, n int, joinOptions func(int) JoinOptions) *simNetwork {
+	w := &simNetwork{t: t, random: rand.New(rand.NewPCG(seed, 1)), begun: map[uuid.UUID]string{}}
 	for i := range n {
-		h := &host{town: w, n: i, fs: vfs.NewMem(seed), wish: wish(i)}
-		h.wish.Addr = fmt.Sprint("host", i)
+		h := &host{simNetwork: w, n: i, fs: vfs.NewMem(seed), joinOptions: joinOptions(i)}
+		h.joinOptions.Addr = fmt.Sprint("host", i)
 		h.seeds = []string{"seed"}
 		w.hosts = append(w.hosts, h)
 	}
 	return w
 }
 
-// start runs Find until the host crashes or belongs to a cluster; a member then does what a node would.
+// start runs FindCluster until the host crashes or belongs to a cluster; a member then does what a node would.
 func (h *host) start() {
-	h.town.t.Helper()
-	l := &life{host: h, done: make(chan struct{})}
-	f, err := New(Options{FS: h.fs, Dir: "/data", Join: h.wish, Seeds: h.seeds, Gossip: l, Peers: peers{l}})
+	h.simNetwork.t.Helper()
+	l := &process{host: h, done: make(chan struct{})}
+	f, err := New(Options{FS: h.fs, Dir: "/data", Join: h.joinOptions, Seeds: h.seeds, Gossip: l, Peers: peers{l}})
 	if err != nil {
-		h.town.t.Fatalf("host %d: %v", h.n, err)
+		h.simNetwork.t.Fatalf("host %d: %v", h.n, err)
 	}
-	l.forming = f
+	l.bootstrapper = f
 	var ctx context.Context
 	ctx, l.stop = context.WithCancel(context.Background())
-	h.town.Lock()
+	h.simNetwork.Lock()
 	h.run = l
-	h.town.Unlock()
+	h.simNetwork.Unlock()
 	go func() {
 		defer close(l.done)
-		out, err := f.Find(ctx)
-		h.town.Lock()
-		defer h.town.Unlock()
+		out, err := f.FindCluster(ctx)
+		h.simNetwork.Lock()
+		defer h.simNetwork.Unlock()
 		if ctx.Err() != nil {
 			return
 		}
@@ -89,7 +89,7 @@ func (h *host) start() {
 			return
 		}
 		if out.Bootstrap != nil {
-			h.town.begun[out.ClusterID] = h.wish.Addr
+			h.simNetwork.begun[out.ClusterID] = h.joinOptions.Addr
 		}
 		h.member = &out
 	}()
@@ -100,30 +100,30 @@ func (h *host) crash() {
 		return
 	}
 	l := h.run
-	h.town.Lock()
+	h.simNetwork.Lock()
 	h.run = nil
-	h.town.Unlock()
+	h.simNetwork.Unlock()
 	l.stop()
 	<-l.done
-	h.town.Lock()
+	h.simNetwork.Lock()
 	h.member = nil
-	h.town.Unlock()
+	h.simNetwork.Unlock()
 	h.fs.LoseUnsynced()
 }
 
 // Members is part of Gossip: everybody who is up is seen by everybody.
-func (l *life) Members() []gossip.Member {
-	l.host.town.Lock()
-	defer l.host.town.Unlock()
+func (l *process) Members() []gossip.Member {
+	l.host.simNetwork.Lock()
+	defer l.host.simNetwork.Unlock()
 	var out []gossip.Member
-	for _, h := range l.host.town.hosts {
+	for _, h := range l.host.simNetwork.hosts {
 		if h.run == nil || h == l.host {
 			continue
 		}
-		r := h.run.forming.Record()
+		r := h.run.bootstrapper.Membership()
 		m := gossip.Member{
-			Name:   h.wish.Addr,
-			Broker: int32(h.wish.Node), Directory: r.Directory, ClusterAddr: h.wish.Addr, Expect: h.wish.Expect, ClusterID: r.ClusterID,
+			Name:   h.joinOptions.Addr,
+			Broker: int32(h.joinOptions.Node), Directory: r.Directory, ClusterAddr: h.joinOptions.Addr, Expect: h.joinOptions.Expect, ClusterID: r.ClusterID,
 		}
 		if h.member != nil {
 			m.ClusterID, m.Broker = h.member.ClusterID, int32(h.member.Node)
@@ -134,13 +134,13 @@ func (l *life) Members() []gossip.Member {
 }
 
 // Join is part of Gossip.
-func (l *life) Join(context.Context, []string) (int, error) { return 1, nil }
+func (l *process) Join(context.Context, []string) (int, error) { return 1, nil }
 
 // at finds who runs at an address; nil: nobody. What it returns is used after the mutex is let go.
-func (w *town) at(addr string) *life {
+func (w *simNetwork) at(addr string) *process {
 	w.Lock()
 	defer w.Unlock()
-	i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.wish.Addr == addr })
+	i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.joinOptions.Addr == addr })
 	if i < 0 || w.hosts[i].run == nil {
 		return nil
 	}
@@ -148,14 +148,14 @@ func (w *town) at(addr string) *life {
 }
 
 // lose tells whether a message gets lost.
-func (w *town) lose() bool {
+func (w *simNetwork) lose() bool {
 	w.Lock()
 	defer w.Unlock()
 	return w.random.Float64() < w.loss
 }
 
 // intN is a random number.
-func (w *town) intN(n int) int {
+func (w *simNetwork) intN(n int) int {
 	w.Lock()
 	defer w.Unlock()
 	return w.random.IntN(n)
@@ -163,31 +163,31 @@ func (w *town) intN(n int) int {
 
 var errLost = errors.New("lost")
 
-// Form is part of Peers. Question and answer may get lost.
-func (l *life) Form(_ context.Context, addr string, p Promise) (string, error) {
-	w := l.host.town
+// RequestPromise is part of Peers. Question and answer may get lost.
+func (l *process) RequestPromise(_ context.Context, addr string, p Promise) (string, error) {
+	w := l.host.simNetwork
 	time.Sleep(time.Millisecond)
 	other := w.at(addr)
 	if other == nil || w.lose() {
 		return "", errLost
 	}
 	p.Members = slices.Clone(p.Members)
-	err := other.forming.Promise(p)
+	err := other.bootstrapper.HandlePromiseRequest(p)
 	if w.lose() {
 		return "", errLost
 	}
-	return other.host.wish.Rack, err
+	return other.host.joinOptions.Rack, err
 }
 
 // join: a member that has an image takes everybody in.
-func (p *life) join(addr string, q JoinRequest) (JoinAnswer, error) {
-	w := p.host.town
+func (p *process) join(addr string, q JoinRequest) (JoinResponse, error) {
+	w := p.host.simNetwork
 	time.Sleep(time.Millisecond)
 	other := w.at(addr)
 	if other == nil || w.lose() {
-		return JoinAnswer{}, errLost
+		return JoinResponse{}, errLost
 	}
-	a := other.forming.Answer()
+	a := other.bootstrapper.OwnJoinResponse()
 	w.Lock()
 	m := other.host.member
 	ready := m != nil && w.begun[m.ClusterID] != ""
@@ -203,10 +203,10 @@ func (p *life) join(addr string, q JoinRequest) (JoinAnswer, error) {
 }
 
 // peers gives life the second Join.
-type peers struct{ *life }
+type peers struct{ *process }
 
 // Join is part of Peers.
-func (p peers) Join(_ context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
+func (p peers) Join(_ context.Context, addr string, q JoinRequest) (JoinResponse, error) {
 	return p.join(addr, q)
 }
 
@@ -225,12 +225,12 @@ func TestOneClusterHoweverTheyStart(t *testing.T) {
 func race(t *testing.T, seed uint64) {
 	expect := []int32{2, 3, 5}[seed%3]
 	extra := int(seed / 3 % 2)
-	w := newTown(t, seed, int(expect)+extra, func(i int) JoinOptions {
-		wish := JoinOptions{Node: metadata.NoBroker, Expect: expect}
+	w := newSimNetwork(t, seed, int(expect)+extra, func(i int) JoinOptions {
+		joinOptions := JoinOptions{Node: metadata.NoBroker, Expect: expect}
 		if seed%5 == 0 && i < int(expect) {
-			wish.Node = metadata.BrokerID(10 + i)
+			joinOptions.Node = metadata.BrokerID(10 + i)
 		}
-		return wish
+		return joinOptions
 	})
 	w.loss = 0.3
 	// The first act: anything may happen.
@@ -261,7 +261,7 @@ func race(t *testing.T, seed uint64) {
 	nodes := map[metadata.BrokerID]int{}
 	for _, h := range w.hosts {
 		if h.member == nil || w.begun[h.member.ClusterID] == "" {
-			t.Errorf("seed %d: host %d belongs to no cluster: %v %+v", seed, h.n, h.errs, h.run.forming.Record())
+			t.Errorf("seed %d: host %d belongs to no cluster: %v %+v", seed, h.n, h.errs, h.run.bootstrapper.Membership())
 			continue
 		}
 		if other, taken := nodes[h.member.Node]; taken {
@@ -276,7 +276,7 @@ func race(t *testing.T, seed uint64) {
 }
 
 func TestDecisions(t *testing.T) {
-	me := Record{Directory: id(5), Node: metadata.NoBroker}
+	me := Membership{Directory: id(5), Node: metadata.NoBroker}
 	other := func(dir byte, m gossip.Meta) gossip.Member {
 		m.Directory = id(dir)
 		if m.ClusterAddr == "" {
@@ -286,57 +286,57 @@ func TestDecisions(t *testing.T) {
 	}
 	none := metadata.NoBroker
 	for _, c := range []struct {
-		name    string
-		record  Record
-		wish    JoinOptions
-		seen    []gossip.Member
-		dialled bool
-		want    stepKind
-		reason  string // part of it
+		name        string
+		membership  Membership
+		joinOptions JoinOptions
+		seen        []gossip.Member
+		dialled     bool
+		want        stepKind
+		reason      string // part of it
 	}{
-		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, begin, ""},
-		{"bootstrap before the seeds were asked", me, JoinOptions{Node: none, Bootstrap: true}, nil, false, wait, ""},
+		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, stepBootstrapAlone, ""},
+		{"bootstrap before the seeds were asked", me, JoinOptions{Node: none, Bootstrap: true}, nil, false, stepWait, ""},
 		{
 			"bootstrap beside a cluster", me,
 			JoinOptions{Node: none, Bootstrap: true},
 			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
-			true, refuse, "omit --bootstrap",
+			true, stepFail, "omit --bootstrap",
 		},
-		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, wait, "cannot join a cluster"},
-		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, wait, ""},
-		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
-		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, join, ""},
-		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, wait, "2 of the 3"},
+		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, stepWait, "cannot join a cluster"},
+		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, stepWait, ""},
+		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, stepJoin, ""},
+		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, stepJoin, ""},
+		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, stepWait, "2 of the 3"},
 		{
 			"an earlier life of the same broker", me,
 			JoinOptions{Node: none, Expect: 3},
 			[]gossip.Member{
 				other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3}),
 			},
-			true, wait, "2 of the 3",
+			true, stepWait, "2 of the 3",
 		},
-		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
-		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, wait, "host1 is forming"},
-		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, ask, ""},
-		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: 7, Expect: 2})}, true, refuse, "--id 7"},
-		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 3})}, true, refuse, "must be the same"},
+		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
+		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, stepWait, "host1 is forming"},
+		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
+		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: 7, Expect: 2})}, true, stepFail, "--id 7"},
+		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 3})}, true, stepFail, "must be the same"},
 		{
 			"promised",
-			Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(1), Members: []Candidate{{Directory: id(1), Addr: "host1"}}}},
+			Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(1), Members: []Candidate{{Directory: id(1), Addr: "host1"}}}},
 			JoinOptions{Expect: 3},
 			nil, true,
-			follow, "--forget-promise",
+			stepPollInitiator, "--forget-promise",
 		},
-		{"asked before", Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(5)}}, JoinOptions{Expect: 3}, nil, true, ask, ""},
+		{"asked before", Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(5)}}, JoinOptions{Expect: 3}, nil, true, stepInitiate, ""},
 		{
 			"asked before, another cluster is there",
-			Record{Directory: id(5), Promise: &Promise{ClusterID: id(8), From: id(5)}},
+			Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(5)}},
 			JoinOptions{Expect: 3},
 			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
-			true, join, "",
+			true, stepJoin, "",
 		},
 	} {
-		got := nextStep(c.record, c.wish, c.seen, c.dialled)
+		got := nextStep(c.membership, c.joinOptions, c.seen, c.dialled)
 		if got.kind != c.want || !strings.Contains(got.reason, c.reason) {
 			t.Errorf("%s: %d %q, want %d %q", c.name, got.kind, got.reason, c.want, c.reason)
 		}
@@ -360,23 +360,23 @@ func TestPromiseIsGivenOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mine := f.Record().Directory
+	mine := f.Membership().Directory
 	p := Promise{ClusterID: id(1), Members: []Candidate{{Directory: id(7), Node: 1}, {Directory: mine, Node: 2}}}
-	if err := f.Promise(p); err != nil {
+	if err := f.HandlePromiseRequest(p); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Promise(p); err != nil {
+	if err := f.HandlePromiseRequest(p); err != nil {
 		t.Errorf("the same again: %v", err)
 	}
 	q := p
 	q.ClusterID = id(2)
-	var refused *RefusedError
-	var promised *PromisedError
-	if err := f.Promise(q); !errors.As(err, &promised) {
+	var rejected *RejectedError
+	var promised *AlreadyPromisedError
+	if err := f.HandlePromiseRequest(q); !errors.As(err, &promised) {
 		t.Errorf("another cluster: %v", err)
 	}
 	q = Promise{ClusterID: id(2), Members: []Candidate{{Directory: id(7), Node: 1}, {Directory: id(8), Node: 2}}}
-	if err := f.Promise(q); !errors.As(err, &refused) {
+	if err := f.HandlePromiseRequest(q); !errors.As(err, &rejected) {
 		t.Errorf("for other data: %v", err)
 	}
 }
@@ -388,8 +388,8 @@ func TestPromiseSurvivesEveryCrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		mine := f.Record().Directory
-		if err := f.Promise(Promise{ClusterID: id(1), Members: []Candidate{{Directory: mine, Node: 4}}}); err != nil {
+		mine := f.Membership().Directory
+		if err := f.HandlePromiseRequest(Promise{ClusterID: id(1), Members: []Candidate{{Directory: mine, Node: 4}}}); err != nil {
 			t.Fatal(err)
 		}
 		mem.LoseUnsynced()
@@ -406,21 +406,21 @@ func TestDataOfAnotherIDIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Known(id(1), 4); err != nil {
+	if err := f.RecordJoined(id(1), 4); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := New(Options{FS: mem, Dir: "/d", Join: JoinOptions{Node: 5}}); err == nil || !strings.Contains(err.Error(), "belongs to broker 4") {
 		t.Errorf("another id: %v", err)
 	}
-	if err := f.Known(id(2), 4); err == nil {
+	if err := f.RecordJoined(id(2), 4); err == nil {
 		t.Error("another cluster is taken")
 	}
 }
 
 func FuzzRecord(f *testing.F) {
-	full := Record{
-		Directory: id(1), ClusterID: id(2), Node: 3, Settled: true,
-		Promise: &Promise{ClusterID: id(2), From: id(1), Members: []Candidate{{Directory: id(1), Node: 3, Addr: "a:1"}}},
+	full := Membership{
+		Directory: id(1), ClusterID: id(2), Node: 3, HasSeenLog: true,
+		Promise: &Promise{ClusterID: id(2), Initiator: id(1), Members: []Candidate{{Directory: id(1), Node: 3, Addr: "a:1"}}},
 	}
 	b, err := full.encode()
 	if err != nil {
@@ -429,7 +429,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(b)
 	f.Add([]byte("{}"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := decodeRecord(b)
+		r, err := decodeMembership(b)
 		if err != nil {
 			return
 		}
@@ -437,7 +437,7 @@ func FuzzRecord(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if back, err := decodeRecord(again); err != nil || cmp.Diff(r, back) != "" {
+		if back, err := decodeMembership(again); err != nil || cmp.Diff(r, back) != "" {
 			t.Errorf("%v %s", err, cmp.Diff(r, back))
 		}
 	})
@@ -455,7 +455,7 @@ func TestFoundersVoteByRack(t *testing.T) {
 		"the highest id initiates": {"----", 4, "[1 2 4]"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newTown(t, 1, len(c.racks), func(i int) JoinOptions {
+			w := newSimNetwork(t, 1, len(c.racks), func(i int) JoinOptions {
 				o := JoinOptions{Node: metadata.NoBroker, Expect: int32(len(c.racks))}
 				o.Rack = strings.Trim(c.racks[i:i+1], "-")
 				if c.onlyID == 0 || c.onlyID == i+1 {

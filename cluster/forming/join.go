@@ -18,31 +18,31 @@ type JoinRequest struct {
 	Admit bool
 }
 
-// JoinAnswer is the response to a JoinRequest. If Refused is set, the joining broker gives up. If
+// JoinResponse is the response to a JoinRequest. If Rejection is set, the joining broker gives up. If
 // Wait is set, it asks again.
-type JoinAnswer struct {
+type JoinResponse struct {
 	Directory uuid.UUID         // the data directory id of the responding broker
 	ClusterID uuid.UUID         // the responder's cluster; zero: none
 	Promise   uuid.UUID         // the cluster that the responder has agreed to form; zero: none
 	Node      metadata.BrokerID // the id of the joining broker
 	Leader    string            // the leader's cluster port, if the responder does not lead
 	Wait      string
-	Refused   string
+	Rejection string
 }
 
 // join asks an existing cluster for a broker id.
-func (f *Forming) join(ctx context.Context, cluster uuid.UUID, addrs []string) (*Outcome, string, error) {
+func (f *Bootstrapper) join(ctx context.Context, cluster uuid.UUID, addrs []string) (*Outcome, string, error) {
 	if logs := f.o.Logs; logs != nil && !logs.ClusterID.IsZero() && logs.ClusterID != cluster {
 		return nil, "", fmt.Errorf("log directory %s belongs to cluster %s, but the broker at %s belongs to cluster "+
 			"%s; correct --join, or give this broker its own log directories",
 			logs.Dir, logs.ClusterID, addrs[0], cluster)
 	}
-	q := JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr}
+	q := JoinRequest{Directory: f.Membership().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr}
 	a, err := f.sendJoinRequest(ctx, addrs, q)
 	if err != nil || a.Wait != "" {
 		return nil, a.Wait, err
 	}
-	err = f.updateRecord(func(r *Record) error {
+	err = f.updateMembership(func(r *Membership) error {
 		if r.Promise != nil && !r.isInitiator() {
 			return nil // this broker has meanwhile agreed to form a cluster; decide again
 		}
@@ -56,7 +56,7 @@ func (f *Forming) join(ctx context.Context, cluster uuid.UUID, addrs []string) (
 
 // sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
 // leader of the metadata log. A refusal is returned as an error.
-func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
+func (f *Bootstrapper) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinResponse, error) {
 	wait := "no cluster member responded"
 	tried := map[string]bool{}
 	for len(addrs) > 0 && len(tried) < 16 {
@@ -69,11 +69,11 @@ func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinReq
 		a, err := f.callJoin(ctx, addr, q)
 		switch {
 		case ctx.Err() != nil:
-			return JoinAnswer{}, ctx.Err()
+			return JoinResponse{}, ctx.Err()
 		case err != nil:
 			wait = fmt.Sprintf("the cluster member at %s did not respond: %v", addr, err)
-		case a.Refused != "":
-			return a, &RefusedError{a.Refused}
+		case a.Rejection != "":
+			return a, &RejectedError{a.Rejection}
 		case a.Leader != "":
 			addrs = append([]string{a.Leader}, addrs...)
 			wait = "the controller at " + a.Leader + " did not respond"
@@ -83,20 +83,20 @@ func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinReq
 			return a, nil
 		}
 	}
-	return JoinAnswer{Wait: wait}, nil
+	return JoinResponse{Wait: wait}, nil
 }
 
-func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
+func (f *Bootstrapper) callJoin(ctx context.Context, addr string, q JoinRequest) (JoinResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return f.o.Peers.Join(ctx, addr, q)
 }
 
-// Admit asks the leader to replicate the metadata log to this broker, until done returns true.
-func (f *Forming) Admit(ctx context.Context, done func() bool) error {
-	var said waitReporter
+// RequestAdmission asks the leader to replicate the metadata log to this broker, until done returns true.
+func (f *Bootstrapper) RequestAdmission(ctx context.Context, done func() bool) error {
+	var reporter waitReporter
 	for !done() {
-		r := f.Record()
+		r := f.Membership()
 		var addrs []string
 		for _, m := range f.o.Gossip.Members() {
 			if m.ClusterID == r.ClusterID {
@@ -109,7 +109,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 			return err
 		}
 		if a.Wait != "" {
-			said.report(f.o, a.Wait)
+			reporter.report(f.o, a.Wait)
 		}
 		if len(addrs) == 0 {
 			if err := f.dialSeeds(ctx); err != nil {

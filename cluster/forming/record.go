@@ -13,25 +13,25 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// recordName is the file in the data directory that stores the broker's cluster membership.
-const recordName = "cluster.json"
+// membershipFileName is the file in the data directory that stores the broker's cluster membership.
+const membershipFileName = "cluster.json"
 
-// Record is a data directory's cluster membership. It is synced before any other broker learns of it.
-type Record struct {
+// Membership is a data directory's cluster membership. It is synced before any other broker learns of it.
+type Membership struct {
 	Directory uuid.UUID         // the data directory's id, generated at the first start
 	ClusterID uuid.UUID         // zero: it belongs to none yet
 	Node      metadata.BrokerID // valid only if ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
 	Promise *Promise
-	// Settled is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
-	Settled bool
+	// HasSeenLog is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
+	HasSeenLog bool
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
 	ClusterPort int // the port bound at the last start; set only with FromVoters
-	// Named is false in data directories from releases that advertised the cluster port's IP
+	// AdvertisesHostName is false in data directories from releases that advertised the cluster port's IP
 	// address even if a host name was configured. The other brokers of such a cluster may be unable
 	// to resolve that name, so the address stays in use.
-	Named bool
+	AdvertisesHostName bool
 }
 
 // Promise is a broker's agreement to form one new cluster and no other. It names the founding
@@ -39,10 +39,10 @@ type Record struct {
 type Promise struct {
 	ClusterID uuid.UUID
 	Members   []Candidate
-	// From is the data directory id of the broker that initiates the cluster. Only that broker writes
+	// Initiator is the data directory id of the broker that initiates the cluster. Only that broker writes
 	// the first entry of the metadata log, after all members have agreed. The agreement is therefore
 	// void once the initiator reports that it has abandoned the cluster.
-	From uuid.UUID
+	Initiator uuid.UUID
 }
 
 // Candidate is a broker that takes part in forming a cluster.
@@ -55,7 +55,7 @@ type Candidate struct {
 
 // isInitiator reports whether this broker is the initiator of the cluster that it has promised to
 // form.
-func (r Record) isInitiator() bool { return r.Promise != nil && r.Promise.From == r.Directory }
+func (r Membership) isInitiator() bool { return r.Promise != nil && r.Promise.Initiator == r.Directory }
 
 // findMember returns the founding member with the given directory id.
 func (p *Promise) findMember(directory uuid.UUID) (Candidate, bool) {
@@ -74,23 +74,23 @@ func (p *Promise) sameCluster(q *Promise) bool {
 	})
 }
 
-// fileRecord is the JSON form of Record, with ids as readable text.
-type fileRecord struct {
-	Directory string       `json:"directory_id"`
-	Cluster   string       `json:"cluster_id,omitempty"`
-	Node      int32        `json:"node_id"`
-	Settled   bool         `json:"settled,omitempty"`
-	Promise   *filePromise `json:"promise,omitempty"`
+// fileMembership is the JSON form of Membership, with ids as readable text.
+type fileMembership struct {
+	Directory  string       `json:"directory_id"`
+	Cluster    string       `json:"cluster_id,omitempty"`
+	Node       int32        `json:"node_id"`
+	HasSeenLog bool         `json:"settled,omitempty"`
+	Promise    *filePromise `json:"promise,omitempty"`
 
-	FromVoters  bool `json:"from_voters,omitempty"`
-	ClusterPort int  `json:"cluster_port,omitempty"`
-	Named       bool `json:"named,omitempty"`
+	FromVoters         bool `json:"from_voters,omitempty"`
+	ClusterPort        int  `json:"cluster_port,omitempty"`
+	AdvertisesHostName bool `json:"named,omitempty"`
 }
 
 type filePromise struct {
-	Cluster string       `json:"cluster_id"`
-	From    string       `json:"from_directory_id"`
-	Members []fileMember `json:"members"`
+	Cluster   string       `json:"cluster_id"`
+	Initiator string       `json:"from_directory_id"`
+	Members   []fileMember `json:"members"`
 }
 
 type fileMember struct {
@@ -107,11 +107,11 @@ func idText(id uuid.UUID) string {
 	return id.String()
 }
 
-func (r Record) encode() ([]byte, error) {
-	f := fileRecord{Directory: r.Directory.String(), Cluster: idText(r.ClusterID), Node: int32(r.Node), Settled: r.Settled}
-	f.FromVoters, f.ClusterPort, f.Named = r.FromVoters, r.ClusterPort, r.Named
+func (r Membership) encode() ([]byte, error) {
+	f := fileMembership{Directory: r.Directory.String(), Cluster: idText(r.ClusterID), Node: int32(r.Node), HasSeenLog: r.HasSeenLog}
+	f.FromVoters, f.ClusterPort, f.AdvertisesHostName = r.FromVoters, r.ClusterPort, r.AdvertisesHostName
 	if r.Promise != nil {
-		f.Promise = &filePromise{Cluster: r.Promise.ClusterID.String(), From: r.Promise.From.String()}
+		f.Promise = &filePromise{Cluster: r.Promise.ClusterID.String(), Initiator: r.Promise.Initiator.String()}
 		for _, c := range r.Promise.Members {
 			f.Promise.Members = append(f.Promise.Members, fileMember{c.Directory.String(), int32(c.Node), c.Addr, c.Rack})
 		}
@@ -132,16 +132,16 @@ func (p *idParser) id(text string, required bool) uuid.UUID {
 	return id
 }
 
-func decodeRecord(b []byte) (Record, error) {
-	var f fileRecord
+func decodeMembership(b []byte) (Membership, error) {
+	var f fileMembership
 	if err := json.Unmarshal(b, &f); err != nil {
-		return Record{}, err
+		return Membership{}, err
 	}
 	var p idParser
-	r := Record{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), Settled: f.Settled}
-	r.FromVoters, r.ClusterPort, r.Named = f.FromVoters, f.ClusterPort, f.Named
+	r := Membership{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), HasSeenLog: f.HasSeenLog}
+	r.FromVoters, r.ClusterPort, r.AdvertisesHostName = f.FromVoters, f.ClusterPort, f.AdvertisesHostName
 	if f.Promise != nil {
-		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), From: p.id(f.Promise.From, true)}
+		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), Initiator: p.id(f.Promise.Initiator, true)}
 		for _, m := range f.Promise.Members {
 			c := Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr, m.Rack}
 			r.Promise.Members = append(r.Promise.Members, c)
@@ -155,25 +155,25 @@ func decodeRecord(b []byte) (Record, error) {
 
 // Load reads the cluster membership that is stored in a data directory. It returns false if none is
 // stored.
-func Load(files vfs.FS, dir string) (Record, bool, error) {
-	path := filepath.Join(dir, recordName)
+func Load(files vfs.FS, dir string) (Membership, bool, error) {
+	path := filepath.Join(dir, membershipFileName)
 	b, found, err := vfs.ReadFile(files, path)
 	if err != nil {
-		return Record{}, false, err
+		return Membership{}, false, err
 	}
 	if !found {
-		return Record{Node: metadata.NoBroker}, false, nil
+		return Membership{Node: metadata.NoBroker}, false, nil
 	}
-	r, err := decodeRecord(b)
+	r, err := decodeMembership(b)
 	if err != nil {
-		return Record{}, false, fmt.Errorf("%s is corrupt: %w. Restore the file if you have a copy. Otherwise, %s",
-			path, err, quorum.Rejoin)
+		return Membership{}, false, fmt.Errorf("%s is corrupt: %w. Restore the file if you have a copy. Otherwise, %s",
+			path, err, quorum.RejoinAdvice)
 	}
 	return r, true, nil
 }
 
 // Save replaces the data directory's stored cluster membership atomically and durably.
-func Save(files vfs.FS, dir string, r Record) error {
+func Save(files vfs.FS, dir string, r Membership) error {
 	b, err := r.encode()
 	if err != nil {
 		return err
@@ -181,7 +181,7 @@ func Save(files vfs.FS, dir string, r Record) error {
 	if err := files.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := vfs.WriteAtomic(files, filepath.Join(dir, recordName), b); err != nil {
+	if err := vfs.WriteAtomic(files, filepath.Join(dir, membershipFileName), b); err != nil {
 		return err
 	}
 	return files.SyncDir(filepath.Dir(dir)) // dir itself may be new

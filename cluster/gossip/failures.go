@@ -52,7 +52,7 @@ func joinFailureReason(addr, target string, err error) string {
 	}
 	// A member with another key or cluster name either closes the stream or sends an error that
 	// cannot be decrypted here.
-	if text := strings.ToLower(reason); reason == neterr.Closed || strings.Contains(text, "crypt") {
+	if text := strings.ToLower(reason); reason == neterr.ReasonClosed || strings.Contains(text, "crypt") {
 		reason = "its gossip key or --cluster-name differs, or the address is not a gossip port"
 	}
 	if target != addr {

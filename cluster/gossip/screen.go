@@ -41,7 +41,7 @@ var errStream = errors.New("the gossip stream has an invalid header; the peer ma
 
 // isSafePacket reports whether a packet is safe to pass to memberlist: it is small, and cannot
 // expand by decompression.
-func isSafePacket(b []byte, sealed bool) bool {
+func isSafePacket(b []byte, encrypted bool) bool {
 	if len(b) > maxPacketBytes {
 		return false
 	}
@@ -49,7 +49,7 @@ func isSafePacket(b []byte, sealed bool) bool {
 	if len(b) >= 5 && b[0] == checksumMessage {
 		b = b[5:]
 	}
-	return err == nil && (sealed || !isCompressed(b))
+	return err == nil && (encrypted || !isCompressed(b))
 }
 
 // isCompressed reports whether a message, or a part of it, is compressed. A compound message is a
@@ -77,18 +77,18 @@ func isCompressed(b []byte) bool {
 // maxStreamBytes.
 type validatingConn struct {
 	net.Conn
-	sealed  bool
-	checked io.Reader // nil before the first read
+	encrypted bool
+	checked   io.Reader // nil before the first read
 }
 
-func newValidatingConn(nc net.Conn, sealed bool) net.Conn {
-	return &validatingConn{Conn: nc, sealed: sealed}
+func newValidatingConn(nc net.Conn, encrypted bool) net.Conn {
+	return &validatingConn{Conn: nc, encrypted: encrypted}
 }
 
 func (s *validatingConn) Read(b []byte) (int, error) {
 	if s.checked == nil {
 		var head bytes.Buffer
-		if !s.sealed {
+		if !s.encrypted {
 			s.checked = &head // empty if the check fails
 			if err := checkStreamHeader(io.TeeReader(io.LimitReader(s.Conn, maxHeaderBytes), &head)); err != nil {
 				head.Reset()

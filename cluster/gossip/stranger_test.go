@@ -9,10 +9,10 @@ import (
 )
 
 func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
-	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	g, err := New(Options{
 		BindAddr: "127.0.0.1:0", Label: "karst", Meta: Meta{ClusterID: newID(t), Broker: 1},
-		Missing: func([]Member) []string { return []string{stranger.Addr()} },
+		Missing: func([]Member) []string { return []string{outsider.Addr()} },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -25,44 +25,44 @@ func TestNewBrokerEndsAtAStrangerWithoutAPanic(t *testing.T) {
 
 func TestStrangerThatDialsInIsNotBlamedOnAJoinAddress(t *testing.T) {
 	g := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
-	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
-	if _, err := stranger.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
+	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	if _, err := outsider.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
 		t.Fatalf("join: %v", err)
 	}
 	testkit.Eventually(t, "the stranger is refused", func() bool {
-		g.view.mu.Lock()
-		defer g.view.mu.Unlock()
-		return g.view.mu.refused != nil
+		g.table.mu.Lock()
+		defer g.table.mu.Unlock()
+		return g.table.mu.recentErrors != nil
 	})
-	stranger.stop()
-	if _, err := g.Join(t.Context(), []string{stranger.Addr()}); err == nil || errors.As(err, new(*ForeignClusterError)) {
+	outsider.stop()
+	if _, err := g.Join(t.Context(), []string{outsider.Addr()}); err == nil || errors.As(err, new(*ForeignClusterError)) {
 		t.Errorf("an address where nobody listens: %v", err)
 	}
 }
 
 func TestRegisteredBrokerReportsAStrangerUntilItIsGone(t *testing.T) {
-	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
-	addr := stranger.Addr()
+	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	addr := outsider.Addr()
 	g := start(t, Options{
 		Meta: Meta{ClusterID: newID(t), Broker: 1}, Registered: func() bool { return true },
 		Missing: func([]Member) []string { return []string{addr} },
 	})
-	testkit.Eventually(t, "the stranger is reported", func() bool { return g.Strangers()[addr] == stranger.Meta().ClusterID })
-	stranger.stop()
-	testkit.Eventually(t, "the report ends", func() bool { return len(g.Strangers()) == 0 })
+	testkit.Eventually(t, "the stranger is reported", func() bool { return g.ForeignClusters()[addr] == outsider.Meta().ClusterID })
+	outsider.stop()
+	testkit.Eventually(t, "the report ends", func() bool { return len(g.ForeignClusters()) == 0 })
 }
 
 func TestBothSidesKeepReportingEachOther(t *testing.T) {
-	stranger := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
 	own := newID(t)
 	g := start(t, Options{Meta: Meta{ClusterID: own, Broker: 1}})
-	for _, missing := range [][]string{{stranger.Addr()}, nil} { // it then has met its own cluster
-		if err := g.dialMissing(t.Context(), missing); err == nil || len(g.Strangers()) != 1 {
-			t.Errorf("missing %v: %v, strangers %v", missing, err, g.Strangers())
+	for _, missing := range [][]string{{outsider.Addr()}, nil} { // it then has met its own cluster
+		if err := g.dialMissing(t.Context(), missing); err == nil || len(g.ForeignClusters()) != 1 {
+			t.Errorf("missing %v: %v, strangers %v", missing, err, g.ForeignClusters())
 		}
 	}
-	testkit.Eventually(t, "the visitor is reported", func() bool { return stranger.Visitors(time.Now())[g.Addr()] == own })
-	if twice, old := g.Visitors(time.Now()), stranger.Visitors(time.Now().Add(2*refusalMemory)); len(twice)+len(old) > 0 {
+	testkit.Eventually(t, "the visitor is reported", func() bool { return outsider.RejectedClusters(time.Now())[g.Addr()] == own })
+	if twice, old := g.RejectedClusters(time.Now()), outsider.RejectedClusters(time.Now().Add(2*rejectionTTL)); len(twice)+len(old) > 0 {
 		t.Errorf("reported twice: %v; never forgotten: %v", twice, old)
 	}
 }

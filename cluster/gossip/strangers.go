@@ -20,16 +20,16 @@ import (
 const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
 	maxForeignClusters = 64
-	// refusalMemory is how long a refused member of another cluster is reported. If it is still
+	// rejectionTTL is how long a refused member of another cluster is reported. If it is still
 	// there, it dials again within ten seconds.
-	refusalMemory = 30 * time.Second
+	rejectionTTL = 30 * time.Second
 )
 
 // dialMissing dials each address, and records those at which another cluster answers. It also dials
 // the addresses that it recorded last time, so that they stay reported after this broker has met
 // its own cluster. It returns a *ForeignClusterError if another cluster answered.
 func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
-	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.Strangers()))
+	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.ForeignClusters()))
 	slices.Sort(addrs)
 	addrs = slices.Compact(addrs)
 	errs := make([]error, len(addrs))
@@ -38,40 +38,40 @@ func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
 }
 
 // Redial dials the members behind an address that are not alive already. It fails only if another
-// cluster answers, which Strangers then reports until that is no longer so.
+// cluster answers, which ForeignClusters then reports until that is no longer so.
 func (g *Gossip) Redial(ctx context.Context, addr string) error {
 	_, errs := g.join(ctx, addr, g.Members())
 	err := errors.Join(errs...)
 	if err != nil {
 		g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
 	}
-	g.strangers.Lock()
-	defer g.strangers.Unlock()
+	g.foreignClusters.Lock()
+	defer g.foreignClusters.Unlock()
 	if foreign, ok := errors.AsType[*ForeignClusterError](err); ok {
-		g.strangers.at[addr] = foreign.Other
+		g.foreignClusters.at[addr] = foreign.Other
 		return err
 	}
-	delete(g.strangers.at, addr)
+	delete(g.foreignClusters.at, addr)
 	return nil
 }
 
-// Strangers returns the ids of the other clusters that answered when this broker last dialled its
+// ForeignClusters returns the ids of the other clusters that answered when this broker last dialled its
 // missing peers, by address.
-func (g *Gossip) Strangers() map[string]uuid.UUID {
-	g.strangers.Lock()
-	defer g.strangers.Unlock()
-	return maps.Clone(g.strangers.at)
+func (g *Gossip) ForeignClusters() map[string]uuid.UUID {
+	g.foreignClusters.Lock()
+	defer g.foreignClusters.Unlock()
+	return maps.Clone(g.foreignClusters.at)
 }
 
-// Visitors returns the ids of other clusters that have recently dialled this broker and were
-// refused, by the gossip address of their member. It leaves out the clusters that Strangers
+// RejectedClusters returns the ids of other clusters that have recently dialled this broker and were
+// refused, by the gossip address of their member. It leaves out the clusters that ForeignClusters
 // returns.
-func (g *Gossip) Visitors(now time.Time) map[string]uuid.UUID {
-	dialled := slices.Collect(maps.Values(g.Strangers()))
+func (g *Gossip) RejectedClusters(now time.Time) map[string]uuid.UUID {
+	dialled := slices.Collect(maps.Values(g.ForeignClusters()))
 	found := map[string]uuid.UUID{}
-	g.view.mu.Lock()
-	defer g.view.mu.Unlock()
-	for addr, r := range g.view.mu.refusals {
+	g.table.mu.Lock()
+	defer g.table.mu.Unlock()
+	for addr, r := range g.table.mu.rejections {
 		if !r.expired(now) && !slices.Contains(dialled, r.cluster) {
 			found[addr] = r.cluster
 		}
@@ -79,17 +79,17 @@ func (g *Gossip) Visitors(now time.Time) map[string]uuid.UUID {
 	return found
 }
 
-// foreignRefusal is the last refusal of a member of another cluster.
-type foreignRefusal struct {
+// foreignRejection is the last refusal of a member of another cluster.
+type foreignRejection struct {
 	cluster uuid.UUID
 	at      time.Time
 }
 
-func (r foreignRefusal) expired(now time.Time) bool { return now.Sub(r.at) > refusalMemory }
+func (r foreignRejection) expired(now time.Time) bool { return now.Sub(r.at) > rejectionTTL }
 
-func (v *memberTable) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
-	maps.DeleteFunc(v.mu.refusals, func(a string, r foreignRefusal) bool { return a == addr || r.expired(now) })
-	if len(v.mu.refusals) < maxForeignClusters {
-		v.mu.refusals[addr] = foreignRefusal{cluster, now}
+func (v *memberTable) recordRejectionLocked(addr string, cluster uuid.UUID, now time.Time) {
+	maps.DeleteFunc(v.mu.rejections, func(a string, r foreignRejection) bool { return a == addr || r.expired(now) })
+	if len(v.mu.rejections) < maxForeignClusters {
+		v.mu.rejections[addr] = foreignRejection{cluster, now}
 	}
 }

@@ -42,14 +42,14 @@ type memberTable struct {
 
 	mu struct {
 		sync.Mutex
-		own      Meta
-		present  map[string]Member         // the live members, by name
-		events   []memberEvent             // not delivered yet; at most one for each member and state
-		refused  []*ForeignClusterError    // the latest refusals
-		foreign  map[uuid.UUID]bool        // clusters that were refused: one line in the log for each
-		refusals map[string]foreignRefusal // by gossip address, until a member is admitted there
-		heard    map[string]uint64         // by member: the update counter's value at its last update
-		count    uint64
+		own          Meta
+		present      map[string]Member           // the live members, by name
+		events       []memberEvent               // not delivered yet; at most one for each member and state
+		recentErrors []*ForeignClusterError      // the latest refusals
+		foreign      map[uuid.UUID]bool          // clusters that were refused: one line in the log for each
+		rejections   map[string]foreignRejection // by gossip address, until a member is admitted there
+		updatedAt    map[string]uint64           // by member: the update counter's value at its last update
+		count        uint64
 	}
 }
 
@@ -61,8 +61,8 @@ type memberEvent struct {
 func newMemberTable(self string, own Meta, log *slog.Logger) *memberTable {
 	v := &memberTable{self: self, log: log, wake: make(chan struct{}, 1)}
 	v.mu.own = own
-	v.mu.present, v.mu.heard, v.mu.foreign = map[string]Member{}, map[string]uint64{}, map[uuid.UUID]bool{}
-	v.mu.refusals = map[string]foreignRefusal{}
+	v.mu.present, v.mu.updatedAt, v.mu.foreign = map[string]Member{}, map[string]uint64{}, map[uuid.UUID]bool{}
+	v.mu.rejections = map[string]foreignRejection{}
 	return v
 }
 
@@ -94,21 +94,21 @@ func (v *memberTable) find(broker int32) (Member, bool) {
 	var best Member
 	last := uint64(0)
 	for name, m := range v.mu.present {
-		if m.Broker == broker && m.ClusterID == v.mu.own.ClusterID && v.mu.heard[name] > last {
-			best, last = m, v.mu.heard[name]
+		if m.Broker == broker && m.ClusterID == v.mu.own.ClusterID && v.mu.updatedAt[name] > last {
+			best, last = m, v.mu.updatedAt[name]
 		}
 	}
 	return best, last > 0
 }
 
-// withRefusal returns the *ForeignClusterError behind an error of memberlist, which keeps only its
+// asForeignClusterError returns the *ForeignClusterError behind an error of memberlist, which keeps only its
 // text, or else err.
-func (v *memberTable) withRefusal(err error) error {
+func (v *memberTable) asForeignClusterError(err error) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, refusal := range v.mu.refused {
-		if err != nil && strings.Contains(err.Error(), refusal.Error()) {
-			return refusal
+	for _, rejection := range v.mu.recentErrors {
+		if err != nil && strings.Contains(err.Error(), rejection.Error()) {
+			return rejection
 		}
 	}
 	return err
@@ -131,17 +131,17 @@ func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 		if _, known := v.mu.present[n.Name]; !known && len(v.mu.present) >= maxMembers {
 			return fmt.Errorf("gossip cannot track more than %d members", maxMembers)
 		}
-		delete(v.mu.refusals, n.Address())
+		delete(v.mu.rejections, n.Address())
 		return nil
 	}
-	v.noteRefusalLocked(n.Address(), m.ClusterID, time.Now())
-	refusal := &ForeignClusterError{Own: cluster, Other: m.ClusterID, Member: m}
-	v.mu.refused = append(v.mu.refused[max(0, len(v.mu.refused)-maxForeignClusters):], refusal)
+	v.recordRejectionLocked(n.Address(), m.ClusterID, time.Now())
+	rejection := &ForeignClusterError{Own: cluster, Other: m.ClusterID, Member: m}
+	v.mu.recentErrors = append(v.mu.recentErrors[max(0, len(v.mu.recentErrors)-maxForeignClusters):], rejection)
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
 		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the refusal later, because a logger may block
 	}
-	return refusal
+	return rejection
 }
 
 // clusterIDLocked is the cluster that this process belongs to, or whose members it has met.
@@ -197,7 +197,7 @@ func (v *memberTable) updateMember(n *memberlist.Node) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.count++
-	v.mu.present[n.Name], v.mu.heard[n.Name] = m, v.mu.count
+	v.mu.present[n.Name], v.mu.updatedAt[n.Name] = m, v.mu.count
 	v.queueEvent(memberEvent{m, Alive})
 }
 
@@ -210,7 +210,7 @@ func (v *memberTable) NotifyLeave(n *memberlist.Node) {
 		return
 	}
 	delete(v.mu.present, n.Name)
-	delete(v.mu.heard, n.Name)
+	delete(v.mu.updatedAt, n.Name)
 	state := Dead
 	if m.Leaving {
 		state = Left

@@ -6,13 +6,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// TakesNoWrites reports whether the cause is a full or stalled disk. The broker knows that for
+// BlocksWrites reports whether the cause is a full or stalled disk. The broker knows that for
 // certain, so it counts at once, at every cluster level, and for any number of brokers.
-func (c Cause) TakesNoWrites() bool { return c == Stuck || c == Unwritable }
+func (c Cause) BlocksWrites() bool { return c == MetadataUnwritable || c == LogDirUnwritable }
 
 // avoided returns the impairment of a broker if the cluster acts on it, and otherwise zero.
 func (s *State) avoided(id metadata.BrokerID) Broker {
-	if b, _ := s.Broker(id); !s.NamedOnly || b.Cause.TakesNoWrites() {
+	if b, _ := s.Broker(id); !s.ReportOnly || b.Cause.BlocksWrites() {
 		return b
 	}
 	return Broker{}
@@ -24,7 +24,7 @@ func (s *State) Avoids(id metadata.BrokerID) bool { return s.avoided(id).Cause !
 // AvoidsLink reports whether records are to take another way than between two brokers.
 func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
 	_, bad := s.Link(a, b)
-	return bad && !s.NamedOnly
+	return bad && !s.ReportOnly
 }
 
 // Affects reports whether the verdict matters to a partition: one of its replicas is avoided or is
@@ -42,27 +42,27 @@ func (s *State) Affects(replicas []metadata.BrokerID) bool {
 // followsMetadata reports whether a broker learns of new topics, leaders and epochs. A controller
 // that is unreachable itself is about to be replaced, so its links say nothing about the others.
 func (s *State) followsMetadata(id metadata.BrokerID) bool {
-	if b := s.avoided(id); b.Cause == Stuck || b.Cause == Behind && !b.Recovering {
+	if b := s.avoided(id); b.Cause == MetadataUnwritable || b.Cause == MetadataBehind && !b.Recovering {
 		return false
 	}
 	c := s.avoided(s.Controller)
-	return s.NamedOnly || !s.Cut(id, s.Controller) || c.Cause == Unreachable && !c.Recovering
+	return s.ReportOnly || !s.Disconnected(id, s.Controller) || c.Cause == Unreachable && !c.Recovering
 }
 
-// Works reports whether a broker can take a role and append, however slowly.
-func (s *State) Works(id metadata.BrokerID) bool {
-	return s.followsMetadata(id) && !s.avoided(id).Cause.TakesNoWrites()
+// CanAppend reports whether a broker can take a role and append, however slowly.
+func (s *State) CanAppend(id metadata.BrokerID) bool {
+	return s.followsMetadata(id) && !s.avoided(id).Cause.BlocksWrites()
 }
 
-// Replicates reports whether a follower can copy a leader's records, however slowly.
-func (s *State) Replicates(leader, follower metadata.BrokerID) bool {
-	return s.Works(follower) && !s.blocks(leader, follower)
+// CanReplicate reports whether a follower can copy a leader's records, however slowly.
+func (s *State) CanReplicate(leader, follower metadata.BrokerID) bool {
+	return s.CanAppend(follower) && !s.blocks(leader, follower)
 }
 
 // blocks reports whether a follower holds up all writes, and cannot leave the ISR by itself. One
 // with a full log directory does leave by itself, but only where it has refused a write.
 func (s *State) blocks(leader, follower metadata.BrokerID) bool {
-	return !s.followsMetadata(follower) || !s.NamedOnly && s.Cut(leader, follower)
+	return !s.followsMetadata(follower) || !s.ReportOnly && s.Disconnected(leader, follower)
 }
 
 // Replica is a broker that has a replica of a partition.
@@ -84,7 +84,7 @@ func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, min
 		return false
 	}
 	blocks, cause := s.blocks(leader, f.ID), s.avoided(f.ID).Cause
-	if !blocks && (cause == "" || cause == Unwritable || cause == WrongClock) && !s.AvoidsLink(leader, f.ID) {
+	if !blocks && (cause == "" || cause == LogDirUnwritable || cause == ClockSkew) && !s.AvoidsLink(leader, f.ID) {
 		return false
 	}
 	rest := slices.DeleteFunc(slices.Clone(isr), func(r Replica) bool { return r.ID == f.ID })
@@ -92,7 +92,7 @@ func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, min
 		suspect := s.avoided(leader)
 		return len(rest) >= minISR && (len(rest) > 1 || suspect.Cause != Unreachable || suspect.Recovering)
 	}
-	rest = slices.DeleteFunc(rest, func(r Replica) bool { return r.Leaving || !s.Replicates(leader, r.ID) })
+	rest = slices.DeleteFunc(rest, func(r Replica) bool { return r.Leaving || !s.CanReplicate(leader, r.ID) })
 	if f.Adding || len(rest) < max(2, minISR) {
 		return false
 	}

@@ -2,7 +2,7 @@
 // It is pure.
 //
 // Each broker's Observer probes the other brokers and times the disk, and its Report travels with
-// the heartbeats. The controller's Judge compares the reports, and its State travels back. Package
+// the heartbeats. The controller's Detector compares the reports, and its State travels back. Package
 // controller moves leaders and ISRs by that State, and leaders admit followers by it. Nothing is
 // stored: a new controller begins with the last State that it heard, and soon has fresh reports.
 //

@@ -4,9 +4,9 @@ import "time"
 
 // Load counts the bytes of records that a broker handles.
 type Load struct {
-	Written int64 // to its logs
-	Moved   int64 // to and from clients and brokers
-	Backlog int64 // the part of Moved with which a replica catches up
+	Written     int64 // to its logs
+	Transferred int64 // to and from clients and brokers
+	Backlog     int64 // the part of Transferred with which a replica catches up
 }
 
 // The averages of a meter span at least shortSpan counts, and at most longSpan.
@@ -36,9 +36,9 @@ func (m *meter) count(total Load, diskBehind bool, now time.Time) {
 				return ((span-1)*rate + int64(float64(max(0, bytes))/seconds)) / span
 			}
 			return Load{
-				Written: next(rates.Written, total.Written-m.total.Written),
-				Moved:   next(rates.Moved, total.Moved-m.total.Moved),
-				Backlog: next(rates.Backlog, total.Backlog-m.total.Backlog),
+				Written:     next(rates.Written, total.Written-m.total.Written),
+				Transferred: next(rates.Transferred, total.Transferred-m.total.Transferred),
+				Backlog:     next(rates.Backlog, total.Backlog-m.total.Backlog),
 			}
 		}
 		m.recent, m.spread = average(m.recent, shortSpan), average(m.spread, min(shortSpan+m.behindFor, longSpan))
@@ -55,12 +55,12 @@ func (m *meter) rates() Load {
 	return l
 }
 
-// Count records the bytes handled since the process began, and whether a log's sync is overdue.
+// RecordLoad records the bytes handled since the process began, and whether a log's sync is overdue.
 // Call it about once a second.
-func (o *Observer) Count(total Load, syncOverdue bool, now time.Time) {
+func (o *Observer) RecordLoad(total Load, syncOverdue bool, now time.Time) {
 	o.load.count(total, syncOverdue || o.syncTime() >= slowFloor, now)
 }
 
-// WritesMuch reports whether the broker's writes could excuse its disk. If not, the caller of Count
+// IsWriteHeavy reports whether the broker's writes could excuse its disk. If not, the caller of RecordLoad
 // need not search the logs for an overdue sync.
-func (o *Observer) WritesMuch() bool { return o.load.rates().Written >= busyFloor }
+func (o *Observer) IsWriteHeavy() bool { return o.load.rates().Written >= busyFloor }

@@ -13,7 +13,7 @@ type writes struct {
 }
 
 // feed lets the page cache of broker 2 take the writes. Its syncs are slow while it has any.
-func (r *rig) feed(w writes) {
+func (r *testCluster) feed(w writes) {
 	totals, unsynced := map[id]Load{}, int64(0)
 	r.edit = func(b id, report *Report) {
 		if b == 2 && unsynced > 0 {
@@ -23,7 +23,7 @@ func (r *rig) feed(w writes) {
 			return
 		}
 		o, total := r.observers[b], totals[b]
-		o.Count(total, o.WritesMuch() && b == 2 && unsynced > 0, r.now)
+		o.RecordLoad(total, o.IsWriteHeavy() && b == 2 && unsynced > 0, r.now)
 		total.Written += w.steady * 1e6
 		if b == 2 {
 			n := min(w.bulk, w.arrives)
@@ -45,7 +45,7 @@ func TestDiskThatWorksOffItsLoadIsNotSlow(t *testing.T) {
 		"a backlog beside busy ones": {bulk: 3000, arrives: 40, disk: 125, steady: 100, backlog: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, "abc")
+			r := newTestCluster(t, "abc")
 			r.feed(w)
 			for range 400 {
 				r.expect(time.Second, "")
@@ -61,7 +61,7 @@ func TestDiskThatCrawlsIsSlowDespiteItsUnsyncedRecords(t *testing.T) {
 		15 * time.Second: {steady: 50, disk: 20},
 		time.Minute:      {bulk: 300, arrives: 100, disk: 1, backlog: true},
 	} {
-		r := newRig(t, "abc")
+		r := newTestCluster(t, "abc")
 		r.feed(w)
 		r.expect(within, "2 slow-disk")
 		r.feed(writes{bulk: 9000, arrives: 100, disk: 1, backlog: true})
@@ -70,7 +70,7 @@ func TestDiskThatCrawlsIsSlowDespiteItsUnsyncedRecords(t *testing.T) {
 }
 
 func TestBrokerThatCatchesUpAfterACutIsNotBlamedForItsDisk(t *testing.T) {
-	r := newRig(t, "abc")
+	r := newTestCluster(t, "abc")
 	r.faults = closedPort(2)
 	r.expect(10*time.Second, "2 unreachable")
 	r.faults = faults{}

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// Interval is how often Observer.Tick and Judge.Tick are to be called.
-	Interval = 200 * time.Millisecond
-	// CutAfter is how long probes must go unanswered until a link counts as cut. It is longer than
+	// TickInterval is how often Observer.Tick and Detector.Tick are to be called.
+	TickInterval = 200 * time.Millisecond
+	// UnreachableAfter is how long probes must go unanswered until a link counts as cut. It is longer than
 	// the silence after which a broker is fenced, so a dead or paused broker is never impaired.
-	CutAfter = 3 * time.Second
-	// LargeBytes is the padding of a large probe and of its answer. It fills a jumbo frame.
-	LargeBytes = 9216
+	UnreachableAfter = 3 * time.Second
+	// LargeProbeBytes is the padding of a large probe and of its answer. It fills a jumbo frame.
+	LargeProbeBytes = 9216
 
 	ticksPerProbe = 5
-	// overdue is the time after which a probe, or a call of Tick, is late.
-	overdue = time.Second
+	// overdueAfter is the time after which a probe, or a call of Tick, is late.
+	overdueAfter = time.Second
 	// lossWindow is how many probes of one link are remembered; see peer.lost.
 	lossWindow = 64
 	// A probe that was sent again counts as lost if it took lossDelay. Faster repairs hurt nobody.
@@ -29,22 +29,22 @@ const (
 
 // Report is what a broker has measured.
 type Report struct {
-	Disks  Cause         // Stuck, Unwritable or empty
-	Behind time.Duration // for how long it has applied nothing of what the controller has
-	Sync   time.Duration // of a small write to its slowest disk; 0: unknown
-	Late   time.Duration // how late its timers fire, on average
-	Load   Load          // in bytes per second
-	Peers  []PeerReport  // sorted
+	DiskFault     Cause         // Stuck, LogDirUnwritable or empty
+	MetadataStall time.Duration // for how long it has applied nothing of what the controller has
+	SyncLatency   time.Duration // of a small write to its slowest disk; 0: unknown
+	TimerDelay    time.Duration // how late its timers fire, on average
+	Load          Load          // in bytes per second
+	Peers         []PeerReport  // sorted
 }
 
 // PeerReport is what a broker knows of its link to another one.
 type PeerReport struct {
-	ID        metadata.BrokerID
-	Answers   bool          // it has answered lately
-	Silent    bool          // it has not answered for CutAfter
-	Deaf      bool          // it answers, and says that this broker is Silent
-	Lost      int           // of the last lossWindow probes
-	RoundTrip time.Duration // the shortest of the last few; 0: unknown
+	ID            metadata.BrokerID
+	Responding    bool          // it has answered lately
+	Silent        bool          // it has not answered for UnreachableAfter
+	ReverseSilent bool          // it answers, and says that this broker is Silent
+	Lost          int           // of the last lossWindow probes
+	RoundTrip     time.Duration // the shortest of the last few; 0: unknown
 }
 
 // Observer decides when a broker probes the others, and sums up what it measures. It is not safe
@@ -63,19 +63,19 @@ type Observer struct {
 	load        meter
 	applied     uint64
 	behindSince time.Time
-	followedAt  time.Time // of Follows
+	appliedAt   time.Time // of RecordApplied
 }
 
 type peer struct {
-	member     metadata.Member
-	fenced     bool
-	sent       time.Time // of the probe in flight; zero if there is none
-	unanswered time.Time // when the first probe since the last answer was sent
-	answered   time.Time
-	deaf       bool
-	hurried    time.Time // when it last said that it loses probes
-	lost       uint64    // one bit for each answered probe
-	trips      [4]time.Duration
+	member         metadata.Member
+	fenced         bool
+	sent           time.Time // of the probe in flight; zero if there is none
+	waitingSince   time.Time // when the first probe since the last answer was sent
+	lastResponse   time.Time
+	reverseSilent  bool
+	lossReportedAt time.Time // when it last said that it loses probes
+	lost           uint64    // one bit for each answered probe
+	roundTrips     [4]time.Duration
 }
 
 // Probe is a call to another broker.
@@ -85,36 +85,36 @@ type Probe struct {
 	Lossy bool // the sender loses probes on this link, and asks the receiver to count too
 }
 
-// Outcome is the result of a Probe.
-type Outcome struct {
-	Answered bool
-	Resent   bool // TCP had to send a packet again
-	Deaf     bool // what Probed returned on the other broker
+// ProbeResult is the result of a Probe.
+type ProbeResult struct {
+	Responded     bool
+	Retransmitted bool // TCP had to send a packet again
+	ReverseSilent bool // what RecordIncomingProbe returned on the other broker
 }
 
-// Tick returns the probes to send. Each must end in Done, after CutAfter at the latest. late is how
+// Tick returns the probes to send. Each must end in RecordProbeResult, after UnreachableAfter at the latest. late is how
 // long after its time this call comes.
 func (o *Observer) Tick(now time.Time, late time.Duration, others []*metadata.Broker) (probes []Probe) {
 	o.track(now, others)
-	o.late += (min(late, overdue) - o.late) / 10 // one long pause must fade as fast as a short one
+	o.late += (min(late, overdueAfter) - o.late) / 10 // one long pause must fade as fast as a short one
 	o.ticks++
 	var failing, losing bool
 	for _, p := range o.peers {
-		failing = failing || !p.fenced && (p.deaf || p.waited(now) >= overdue/2)
+		failing = failing || !p.fenced && (p.reverseSilent || p.waited(now) >= overdueAfter/2)
 		losing = losing || bits.OnesCount64(p.lost) > 2
 	}
 	for i, b := range others {
 		p := o.peers[b.ID]
 		lossy, turn := losing || p.lost != 0, o.ticks%ticksPerProbe == 0
-		hurry := p.unanswered.IsZero() && (lossy || now.Sub(p.hurried) < overdue)
+		hurry := p.waitingSince.IsZero() && (lossy || now.Sub(p.lossReportedAt) < overdueAfter)
 		if !p.sent.IsZero() || !turn && !hurry {
 			continue
 		}
-		large := turn && (failing || !p.unanswered.IsZero() || o.ticks/ticksPerProbe%len(others) == i)
+		large := turn && (failing || !p.waitingSince.IsZero() || o.ticks/ticksPerProbe%len(others) == i)
 		probes = append(probes, Probe{To: p.member, Large: large, Lossy: lossy})
 		p.sent = now
-		if p.unanswered.IsZero() {
-			p.unanswered = now
+		if p.waitingSince.IsZero() {
+			p.waitingSince = now
 		}
 	}
 	return probes
@@ -128,8 +128,8 @@ func (o *Observer) track(now time.Time, others []*metadata.Broker) {
 		if p == nil || p.member != memberOf(b) {
 			p = &peer{member: memberOf(b)}
 		}
-		if gap := now.Sub(o.last); gap > overdue && !p.unanswered.IsZero() {
-			p.unanswered = p.unanswered.Add(gap)
+		if gap := now.Sub(o.last); gap > overdueAfter && !p.waitingSince.IsZero() {
+			p.waitingSince = p.waitingSince.Add(gap)
 		}
 		p.fenced, peers[b.ID] = b.Fenced, p
 	}
@@ -140,7 +140,7 @@ func memberOf(b *metadata.Broker) metadata.Member {
 	return metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
 }
 
-func (p *peer) waited(now time.Time) time.Duration { return since(p.unanswered, now) }
+func (p *peer) waited(now time.Time) time.Duration { return since(p.waitingSince, now) }
 
 // since is the time from t to now, or 0 if t is zero.
 func since(t, now time.Time) time.Duration {
@@ -150,47 +150,47 @@ func since(t, now time.Time) time.Duration {
 	return now.Sub(t)
 }
 
-// Done records the end of a probe.
-func (o *Observer) Done(x Probe, r Outcome, now time.Time) {
+// RecordProbeResult records the end of a probe.
+func (o *Observer) RecordProbeResult(x Probe, r ProbeResult, now time.Time) {
 	p := o.peers[x.To.Broker]
 	if p == nil || p.member != x.To {
 		return
 	}
-	took, repeated := since(p.sent, now), p.unanswered.Before(p.sent)
-	p.sent, p.deaf = time.Time{}, r.Deaf
-	if !r.Answered {
-		if p.waited(now) > slowPatience { // the peer is gone, and not just very lossy
+	took, repeated := since(p.sent, now), p.waitingSince.Before(p.sent)
+	p.sent, p.reverseSilent = time.Time{}, r.ReverseSilent
+	if !r.Responded {
+		if p.waited(now) > minSlowDuration { // the peer is gone, and not just very lossy
 			p.lost = 0
 		}
 		return
 	}
-	p.unanswered, p.answered = time.Time{}, now
+	p.waitingSince, p.lastResponse = time.Time{}, now
 	p.lost <<= 1
-	if repeated || r.Resent && took >= lossDelay { // an outage counts once, so only many add up
+	if repeated || r.Retransmitted && took >= lossDelay { // an outage counts once, so only many add up
 		p.lost |= 1
 	}
-	copy(p.trips[1:], p.trips[:])
-	p.trips[0] = took
+	copy(p.roundTrips[1:], p.roundTrips[:])
+	p.roundTrips[0] = took
 }
 
-// Probed records another broker's probe, and reports whether that broker is Silent. So both ends
+// RecordIncomingProbe records another broker's probe, and reports whether that broker is Silent. So both ends
 // know of a link that opens in only one direction.
-func (o *Observer) Probed(from metadata.BrokerID, lossy bool, now time.Time) (silent bool) {
+func (o *Observer) RecordIncomingProbe(from metadata.BrokerID, lossy bool, now time.Time) (silent bool) {
 	p := o.peers[from]
 	if p == nil {
 		return false
 	}
 	if lossy {
-		p.hurried = now
+		p.lossReportedAt = now
 	}
-	return p.waited(o.last) >= CutAfter
+	return p.waited(o.last) >= UnreachableAfter
 }
 
-// Syncing records that a timed sync begins.
-func (o *Observer) Syncing(now time.Time) { o.syncBegan = now }
+// SyncStarted records that a timed sync begins.
+func (o *Observer) SyncStarted(now time.Time) { o.syncBegan = now }
 
-// Synced records how long the sync took on the slowest disk, and returns the pause before the next.
-func (o *Observer) Synced(took time.Duration) (pause time.Duration) {
+// SyncFinished records how long the sync took on the slowest disk, and returns the pause before the next.
+func (o *Observer) SyncFinished(took time.Duration) (delay time.Duration) {
 	o.sync, o.syncBegan = took, time.Time{}
 	if took >= slowFloor {
 		return time.Second
@@ -200,31 +200,31 @@ func (o *Observer) Synced(took time.Duration) (pause time.Duration) {
 
 // syncTime returns how long the last timed sync took, or the running one if that is late.
 func (o *Observer) syncTime() time.Duration {
-	if running := since(o.syncBegan, o.last); running > overdue {
+	if running := since(o.syncBegan, o.last); running > overdueAfter {
 		return max(o.sync, running)
 	}
 	return o.sync
 }
 
-// Follows records how much of the metadata log this broker and the controller have applied. It
+// RecordApplied records how much of the metadata log this broker and the controller have applied. It
 // reports whether this broker has all of it, or has got further since the last call.
-func (o *Observer) Follows(applied, controller uint64, now time.Time) bool {
+func (o *Observer) RecordApplied(applied, controller uint64, now time.Time) bool {
 	follows := applied >= controller || applied > o.applied
-	if follows || now.Sub(o.followedAt) > CutAfter { // a time without a controller does not count
+	if follows || now.Sub(o.appliedAt) > UnreachableAfter { // a time without a controller does not count
 		o.behindSince = now
 	}
-	o.applied, o.followedAt = applied, now
+	o.applied, o.appliedAt = applied, now
 	return follows
 }
 
-// Report returns what was measured up to the last Tick. The caller adds Report.Disks.
+// Report returns what was measured up to the last Tick. The caller adds Report.DiskFault.
 func (o *Observer) Report() Report {
-	r := Report{Behind: o.followedAt.Sub(o.behindSince), Sync: o.syncTime(), Late: o.late, Load: o.load.rates()}
+	r := Report{MetadataStall: o.appliedAt.Sub(o.behindSince), SyncLatency: o.syncTime(), TimerDelay: o.late, Load: o.load.rates()}
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		p := o.peers[id]
 		r.Peers = append(r.Peers, PeerReport{
-			ID: id, Answers: o.last.Sub(p.answered) < 2*overdue, Silent: p.waited(o.last) >= CutAfter, Deaf: p.deaf,
-			Lost: bits.OnesCount64(p.lost), RoundTrip: slices.Min(p.trips[:]),
+			ID: id, Responding: o.last.Sub(p.lastResponse) < 2*overdueAfter, Silent: p.waited(o.last) >= UnreachableAfter, ReverseSilent: p.reverseSilent,
+			Lost: bits.OnesCount64(p.lost), RoundTrip: slices.Min(p.roundTrips[:]),
 		})
 	}
 	return r

@@ -16,23 +16,23 @@ type zoneFault struct {
 }
 
 var zoneFaults = []zoneFault{
-	{"packet-loss", PeerReport{Answers: true, Lost: 6, RoundTrip: time.Millisecond}},
-	{"distance", PeerReport{Answers: true, RoundTrip: 100 * time.Millisecond}},
+	{"packet-loss", PeerReport{Responding: true, Lost: 6, RoundTrip: time.Millisecond}},
+	{"distance", PeerReport{Responding: true, RoundTrip: 100 * time.Millisecond}},
 	{"cut", PeerReport{Silent: true}},
 }
 
-// ticker returns a function that lets time pass and runs a Judge on brokers in three racks. The
-// Judge has seen the cluster healthy, and gets reports of the fault from then on.
+// ticker returns a function that lets time pass and runs a Detector on brokers in three racks. The
+// Detector has seen the cluster healthy, and gets reports of the fault from then on.
 func (f zoneFault) ticker(brokers int) func() State {
-	c, judge, now := Cluster{Self: 1, Voters: []id{1, 2, 3}}, NewJudge(), time.Unix(1e9, 0)
+	c, detector, now := Cluster{Self: 1, Voters: []id{1, 2, 3}}, NewDetector(), time.Unix(1e9, 0)
 	for n := id(1); int(n) <= brokers; n++ {
 		c.Brokers = append(c.Brokers, &metadata.Broker{ID: n, Rack: fmt.Sprint(n % 3)})
 	}
-	healthy := PeerReport{Answers: true, RoundTrip: time.Millisecond}
+	healthy := PeerReport{Responding: true, RoundTrip: time.Millisecond}
 	with := func(across PeerReport) func() State {
 		reports := make([]Report, brokers)
 		for i, from := range c.Brokers {
-			for _, to := range those(c.Brokers, func(b *metadata.Broker) bool { return b != from }) {
+			for _, to := range filter(c.Brokers, func(b *metadata.Broker) bool { return b != from }) {
 				link := healthy
 				if (from.Rack == "0") != (to.Rack == "0") {
 					link = across
@@ -44,9 +44,9 @@ func (f zoneFault) ticker(brokers int) func() State {
 		return func() State {
 			now = now.Add(time.Second)
 			for i, b := range c.Brokers {
-				judge.Report(memberOf(b), reports[i], now)
+				detector.RecordReport(memberOf(b), reports[i], now)
 			}
-			s, _ := judge.Tick(c, now)
+			s, _ := detector.Tick(c, now)
 			return s
 		}
 	}
@@ -57,7 +57,7 @@ func (f zoneFault) ticker(brokers int) func() State {
 	return with(f.report)
 }
 
-// The Judge allocates the lists that it scans, so the allocated bytes measure its work.
+// The Detector allocates the lists that it scans, so the allocated bytes measure its work.
 func TestWorkPerLinkDoesNotGrowWithTheBrokers(t *testing.T) {
 	for _, f := range zoneFaults {
 		bytesPerLink := func(brokers int) uint64 {

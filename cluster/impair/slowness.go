@@ -15,9 +15,9 @@ const (
 	slowFactor = 8
 	slowFloor  = 50 * time.Millisecond
 	lossFloor  = 0.05 // of the probes; each has a packet there and one back
-	// slowPatience is how long a broker must be an outlier. A link has twice as long, so that the
+	// minSlowDuration is how long a broker must be an outlier. A link has twice as long, so that the
 	// losses of a broker are not first held against its peers.
-	slowPatience = 10 * time.Second
+	minSlowDuration = 10 * time.Second
 	// A broker is busy if it handles busyFloor bytes a second, and half as much again as is usual.
 	busyFloor = 8 << 20
 	// From backlogFloor bytes a second, a replica that catches up may be filling a narrow link.
@@ -25,32 +25,32 @@ const (
 )
 
 // slowness lists the brokers and links that are far slower than the others.
-func (p *picture) slowness() (found []suspicion) {
-	reporting := those(p.judged, func(id metadata.BrokerID) bool { return p.brokers[id].reports })
+func (p *snapshot) slowness() (found []suspicion) {
+	reporting := filter(p.evaluated, func(id metadata.BrokerID) bool { return p.brokers[id].fresh })
 	losses := p.sumLosses(reporting)
 	for _, b := range p.Brokers { // a very slow one is fenced now and then, which must not clear it
 		if s, ok := p.compare(b.ID, reporting).suspicion(losses); ok {
 			found = append(found, s)
 		}
 	}
-	well := those(reporting, func(id metadata.BrokerID) bool { return !p.wasImpaired(id) })
-	return append(found, p.lossyLinks(well)...)
+	healthy := filter(reporting, func(id metadata.BrokerID) bool { return !p.wasImpaired(id) })
+	return append(found, p.lossyLinks(healthy)...)
 }
 
 // lossyLinks lists the links that lose far more packets than those between other pairs of racks.
-func (p *picture) lossyLinks(well []metadata.BrokerID) (found []suspicion) {
-	losses, fills := p.sumLosses(well), map[metadata.BrokerID]bool{}
-	fillsNetwork := func(id metadata.BrokerID) bool { return p.compare(id, well).fillsNetwork() }
-	for _, x := range linksAmong(well) {
-		_, was := p.before.Link(x.a, x.b)
-		own := p.loss(x).share()
+func (p *snapshot) lossyLinks(healthy []metadata.BrokerID) (found []suspicion) {
+	losses, fills := p.sumLosses(healthy), map[metadata.BrokerID]bool{}
+	fillsNetwork := func(id metadata.BrokerID) bool { return p.compare(id, healthy).fillsNetwork() }
+	for _, x := range linksAmong(healthy) {
+		_, was := p.previous.Link(x.a, x.b)
+		own := p.loss(x).ratio()
 		if !isOutlier(own, 0, lossFloor, was) ||
 			!was && (cached(fills, x.a, fillsNetwork) || cached(fills, x.b, fillsNetwork)) {
 			continue
 		}
 		elsewhere := losses.all.minus(losses.byRacks[p.racksOf(x)])
-		if elsewhere.links > 0 && isOutlier(own, elsewhere.share(), lossFloor, was) {
-			found = append(found, suspicion{subject: x, cause: Lossy, patience: 2 * slowPatience})
+		if elsewhere.links > 0 && isOutlier(own, elsewhere.ratio(), lossFloor, was) {
+			found = append(found, suspicion{subject: x, cause: PacketLoss, minDuration: 2 * minSlowDuration})
 		}
 	}
 	return found
@@ -58,11 +58,11 @@ func (p *picture) lossyLinks(well []metadata.BrokerID) (found []suspicion) {
 
 // isOutlier compares a figure with the usual one. What is impaired must fall to half of the limit,
 // so that a figure near the limit does not move leaders back and forth.
-func isOutlier[T time.Duration | float64](figure, usual, floor T, impaired bool) bool {
+func isOutlier[T time.Duration | float64](metric, usual, floor T, impaired bool) bool {
 	if impaired {
-		figure *= 2
+		metric *= 2
 	}
-	return figure >= max(floor, slowFactor*usual)
+	return metric >= max(floor, slowFactor*usual)
 }
 
 // loss counts the lost probes on some links.
@@ -71,10 +71,12 @@ type loss struct{ lost, links int }
 func (l loss) plus(o loss) loss  { return loss{l.lost + o.lost, l.links + o.links} }
 func (l loss) minus(o loss) loss { return loss{l.lost - o.lost, l.links - o.links} }
 
-// share is the fraction of the probes that were lost.
-func (l loss) share() float64 { return float64(l.lost) / float64(2*lossWindow*max(1, l.links)) }
+// ratio is the fraction of the probes that were lost.
+func (l loss) ratio() float64 { return float64(l.lost) / float64(2*lossWindow*max(1, l.links)) }
 
-func (p *picture) loss(x subject) loss { return loss{p.link(x.a, x.b).Lost + p.link(x.b, x.a).Lost, 1} }
+func (p *snapshot) loss(x subject) loss {
+	return loss{p.link(x.a, x.b).Lost + p.link(x.b, x.a).Lost, 1}
+}
 
 // lossSums sums the losses on the links among some brokers. Comparing a broker or a link with the
 // rest of the cluster then takes one subtraction instead of a pass over all links.
@@ -84,7 +86,7 @@ type lossSums struct {
 	byRack  map[metadata.BrokerID]loss // by the rack of either end
 }
 
-func (p *picture) sumLosses(among []metadata.BrokerID) lossSums {
+func (p *snapshot) sumLosses(among []metadata.BrokerID) lossSums {
 	s := lossSums{byRacks: map[subject]loss{}, byRack: map[metadata.BrokerID]loss{}}
 	for _, x := range linksAmong(among) {
 		l, racks := p.loss(x), p.racksOf(x)
@@ -97,35 +99,35 @@ func (p *picture) sumLosses(among []metadata.BrokerID) lossSums {
 	return s
 }
 
-func (p *picture) racksOf(x subject) subject {
+func (p *snapshot) racksOf(x subject) subject {
 	return between(p.brokers[x.a].rack, p.brokers[x.b].rack)
 }
 
 // comparison holds one broker against the others.
 type comparison struct {
-	*picture
-	it            *seen
-	impaired      bool
-	mates, others []metadata.BrokerID // in its rack, and outside it
+	*snapshot
+	broker            *brokerSnapshot
+	impaired          bool
+	rackPeers, others []metadata.BrokerID // in its rack, and outside it
 }
 
-func (p *picture) compare(id metadata.BrokerID, with []metadata.BrokerID) comparison {
+func (p *snapshot) compare(id metadata.BrokerID, with []metadata.BrokerID) comparison {
 	return comparison{
-		picture: p, it: p.brokers[id], impaired: p.wasImpaired(id),
-		mates:  those(with, func(o metadata.BrokerID) bool { return o != id && p.sameRack(id, o) }),
-		others: those(with, func(o metadata.BrokerID) bool { return !p.sameRack(id, o) }),
+		snapshot: p, broker: p.brokers[id], impaired: p.wasImpaired(id),
+		rackPeers: filter(with, func(o metadata.BrokerID) bool { return o != id && p.sameRack(id, o) }),
+		others:    filter(with, func(o metadata.BrokerID) bool { return !p.sameRack(id, o) }),
 	}
 }
 
 // medians returns the lower and the upper median of a figure of the brokers in other racks.
 // Callers take the one that is kinder to the broker.
-func medians[T ~int64 | float64](c comparison, figure func(*seen) T) (lower, upper T) {
+func medians[T ~int64 | float64](c comparison, metric func(*brokerSnapshot) T) (lower, upper T) {
 	if len(c.others) == 0 {
 		return 0, 0
 	}
 	all := make([]T, len(c.others))
 	for i, id := range c.others {
-		all[i] = figure(c.brokers[id])
+		all[i] = metric(c.brokers[id])
 	}
 	slices.Sort(all)
 	return all[(len(all)-1)/2], all[len(all)/2]
@@ -136,18 +138,18 @@ func (c comparison) suspicion(losses lossSums) (suspicion, bool) {
 		return suspicion{}, false
 	}
 	for _, check := range []struct {
-		cause    Cause
-		evidence func() string
-		patience time.Duration
+		cause       Cause
+		evidence    func() string
+		minDuration time.Duration
 	}{
-		{SlowDisk, c.slowDisk, slowPatience},
-		{Behind, c.behind, 0},
-		{Starved, c.starved, slowPatience},
-		{Lossy, func() string { return c.lossy(losses) }, slowPatience},
-		{SlowNetwork, c.slowNetwork, slowPatience},
+		{SlowDisk, c.slowDisk, minSlowDuration},
+		{MetadataBehind, c.behind, 0},
+		{CPUStarved, c.starved, minSlowDuration},
+		{PacketLoss, func() string { return c.lossy(losses) }, minSlowDuration},
+		{SlowNetwork, c.slowNetwork, minSlowDuration},
 	} {
 		if evidence := check.evidence(); evidence != "" {
-			return suspicion{between(c.it.ID, c.it.ID), check.cause, evidence, check.patience}, true
+			return suspicion{between(c.broker.ID, c.broker.ID), check.cause, evidence, check.minDuration}, true
 		}
 	}
 	return suspicion{}, false
@@ -155,63 +157,63 @@ func (c comparison) suspicion(losses lossSums) (suspicion, bool) {
 
 // busy reports whether the broker's load explains its slowness. That excuses no broker which is
 // already impaired, because catching up is a load too.
-func (c comparison) busy(load func(*seen) int64) bool {
-	if c.impaired || load(c.it) < busyFloor {
+func (c comparison) busy(load func(*brokerSnapshot) int64) bool {
+	if c.impaired || load(c.broker) < busyFloor {
 		return false
 	}
 	usual, _ := medians(c, load)
-	return 2*load(c.it) >= 3*usual
+	return 2*load(c.broker) >= 3*usual
 }
 
-func written(s *seen) int64 { return s.Load.Written }
-func moved(s *seen) int64   { return s.Load.Moved }
+func written(s *brokerSnapshot) int64     { return s.Load.Written }
+func transferred(s *brokerSnapshot) int64 { return s.Load.Transferred }
 
 func (c comparison) fillsNetwork() bool {
-	return c.busy(moved) || !c.impaired && c.it.Load.Backlog >= backlogFloor
+	return c.busy(transferred) || !c.impaired && c.broker.Load.Backlog >= backlogFloor
 }
 
 // outlier returns the evidence if one of the broker's own times is an outlier.
-func (c comparison) outlier(what string, figure func(*seen) time.Duration, load func(*seen) int64) string {
-	_, usual := medians(c, figure)
-	if !isOutlier(figure(c.it), usual, slowFloor, c.impaired) || c.busy(load) {
+func (c comparison) outlier(what string, metric func(*brokerSnapshot) time.Duration, load func(*brokerSnapshot) int64) string {
+	_, usual := medians(c, metric)
+	if !isOutlier(metric(c.broker), usual, slowFloor, c.impaired) || c.busy(load) {
 		return ""
 	}
-	return fmt.Sprintf("%s %s, compared with %s on the other brokers", what, humanize.Duration(figure(c.it)),
+	return fmt.Sprintf("%s %s, compared with %s on the other brokers", what, humanize.Duration(metric(c.broker)),
 		humanize.Duration(max(usual, time.Millisecond)))
 }
 
 // slowDisk spares a disk that carries a backlog, however busy the others are. It also spares one
 // whose broker was impaired for another cause, since that broker has to catch up afterwards.
 func (c comparison) slowDisk() string {
-	was, _ := c.before.Broker(c.it.ID)
+	was, _ := c.previous.Broker(c.broker.ID)
 	c.impaired = was.Cause == SlowDisk
-	c.others = those(c.others, func(id metadata.BrokerID) bool { return c.brokers[id].Sync > 0 })
-	if len(c.others) == 0 || !c.impaired && c.it.Load.Backlog >= busyFloor {
+	c.others = filter(c.others, func(id metadata.BrokerID) bool { return c.brokers[id].SyncLatency > 0 })
+	if len(c.others) == 0 || !c.impaired && c.broker.Load.Backlog >= busyFloor {
 		return ""
 	}
-	return c.outlier("its disk syncs take", func(s *seen) time.Duration { return s.Sync }, written)
+	return c.outlier("its disk syncs take", func(s *brokerSnapshot) time.Duration { return s.SyncLatency }, written)
 }
 
 func (c comparison) starved() string {
-	return c.outlier("its CPU scheduling delay is", func(s *seen) time.Duration { return s.Late }, moved)
+	return c.outlier("its CPU scheduling delay is", func(s *brokerSnapshot) time.Duration { return s.TimerDelay }, transferred)
 }
 
 func (c comparison) behind() string {
-	_, usual := medians(c, func(s *seen) time.Duration { return s.Behind })
-	if !isOutlier(c.it.Behind, usual, slowPatience, c.impaired) {
+	_, usual := medians(c, func(s *brokerSnapshot) time.Duration { return s.MetadataStall })
+	if !isOutlier(c.broker.MetadataStall, usual, minSlowDuration, c.impaired) {
 		return ""
 	}
-	return "it has not applied any metadata changes for " + humanize.Duration(c.it.Behind)
+	return "it has not applied any metadata changes for " + humanize.Duration(c.broker.MetadataStall)
 }
 
 // lossy needs most of the broker's links to lose packets, and a link without it that does not.
 // The lack of such a link does not clear a broker that is impaired.
 func (c comparison) lossy(losses lossSums) string {
-	own, _ := medians(c, func(o *seen) float64 { return c.loss(between(c.it.ID, o.ID)).share() })
+	own, _ := medians(c, func(o *brokerSnapshot) float64 { return c.loss(between(c.broker.ID, o.ID)).ratio() })
 	if own == 0 || len(c.others) < 2 && !c.impaired || c.fillsNetwork() {
 		return ""
 	}
-	usual := losses.all.minus(losses.byRack[c.it.rack]).share()
+	usual := losses.all.minus(losses.byRack[c.broker.rack]).ratio()
 	if !isOutlier(own, usual, lossFloor, c.impaired) {
 		return ""
 	}
@@ -221,18 +223,18 @@ func (c comparison) lossy(losses lossSums) string {
 
 // roundTrip returns the median round-trip time from the other racks to a broker of this rack.
 func (c comparison) roundTrip(to metadata.BrokerID) time.Duration {
-	d, _ := medians(c, func(from *seen) time.Duration { return c.link(from.ID, to).RoundTrip })
+	d, _ := medians(c, func(from *brokerSnapshot) time.Duration { return c.link(from.ID, to).RoundTrip })
 	return d
 }
 
 // slowNetwork compares the broker with those of its own rack, which are as far away as it is.
 func (c comparison) slowNetwork() string {
 	roundTrip := func(to metadata.BrokerID) time.Duration { return cached(c.roundTripTo, to, c.roundTrip) }
-	own := roundTrip(c.it.ID)
+	own := roundTrip(c.broker.ID)
 	if !isOutlier(own, 0, slowFloor, c.impaired) || c.fillsNetwork() {
 		return ""
 	}
-	for _, id := range c.mates {
+	for _, id := range c.rackPeers {
 		if near := roundTrip(id); near > 0 && isOutlier(own-near, 0, max(slowFloor, near), c.impaired) {
 			return fmt.Sprintf("its round-trip time is %s, compared with %s for broker %d in the same rack",
 				humanize.Duration(own), humanize.Duration(max(near, time.Millisecond)), id)

@@ -15,15 +15,15 @@ type Cause string
 
 // The causes of an impairment. A link can only be Unreachable or Lossy.
 const (
-	Unreachable Cause = "unreachable"  // probes go unanswered: a closed port, a cut, a wrong MTU
-	Behind      Cause = "behind"       // the broker has stopped applying the metadata log
-	Stuck       Cause = "metadata-log" // it cannot write its copy of the metadata log
-	Unwritable  Cause = "unwritable"   // a log directory is full or stalled
-	Lossy       Cause = "packet-loss"
-	SlowDisk    Cause = "slow-disk"
-	SlowNetwork Cause = "slow-network" // it answers far later than the other brokers of its rack
-	Starved     Cause = "starved"      // its process gets too little CPU time
-	WrongClock  Cause = "clock"        // by its clock, records with the right time are out of bounds
+	Unreachable        Cause = "unreachable"  // probes go unanswered: a closed port, a cut, a wrong MTU
+	MetadataBehind     Cause = "behind"       // the broker has stopped applying the metadata log
+	MetadataUnwritable Cause = "metadata-log" // it cannot write its copy of the metadata log
+	LogDirUnwritable   Cause = "unwritable"   // a log directory is full or stalled
+	PacketLoss         Cause = "packet-loss"
+	SlowDisk           Cause = "slow-disk"
+	SlowNetwork        Cause = "slow-network" // it answers far later than the other brokers of its rack
+	CPUStarved         Cause = "starved"      // its process gets too little CPU time
+	ClockSkew          Cause = "clock"        // by its clock, records with the right time are out of bounds
 )
 
 // Broker is an impaired broker. It may be fenced too, if the controller cannot hear it.
@@ -51,18 +51,18 @@ type State struct {
 	Controller metadata.BrokerID
 	Brokers    []Broker // sorted by id
 	Links      []Link   // sorted; includes the links of impaired brokers
-	// NamedOnly is set while karst.impaired.avoid.enable is false. The cluster then works round
+	// ReportOnly is set while karst.impaired.avoid.enable is false. The cluster then works round
 	// full and stalled disks alone.
-	NamedOnly bool
+	ReportOnly bool
 }
 
-// AllWell reports whether no broker or link is impaired.
-func (s *State) AllWell() bool { return len(s.Brokers)+len(s.Links) == 0 }
+// AllHealthy reports whether no broker or link is impaired.
+func (s *State) AllHealthy() bool { return len(s.Brokers)+len(s.Links) == 0 }
 
-// SameSteps reports whether two verdicts differ at most in their evidence.
-func (s *State) SameSteps(o *State) bool {
+// SameImpairments reports whether two verdicts differ at most in their evidence.
+func (s *State) SameImpairments(o *State) bool {
 	same := func(a, b Broker) bool { return a.ID == b.ID && a.Cause == b.Cause && a.Recovering == b.Recovering }
-	return s.NamedOnly == o.NamedOnly && slices.Equal(s.Links, o.Links) && slices.EqualFunc(s.Brokers, o.Brokers, same)
+	return s.ReportOnly == o.ReportOnly && slices.Equal(s.Links, o.Links) && slices.EqualFunc(s.Brokers, o.Brokers, same)
 }
 
 // Broker returns the impairment of a broker.
@@ -84,8 +84,8 @@ func (s *State) Link(a, b metadata.BrokerID) (Link, bool) {
 	return s.Links[i], true
 }
 
-// Cut reports whether two brokers cannot reach each other now.
-func (s *State) Cut(a, b metadata.BrokerID) bool {
+// Disconnected reports whether two brokers cannot reach each other now.
+func (s *State) Disconnected(a, b metadata.BrokerID) bool {
 	l, _ := s.Link(a, b)
 	return l.Cause == Unreachable && !l.Recovering
 }

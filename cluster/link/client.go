@@ -17,18 +17,18 @@ import (
 const (
 	clientReadBytes = 64 << 10
 	// A client's buffer above this size is released once responses are small again.
-	keptBytes = 8 << 20
+	maxIdleBufferBytes = 8 << 20
 )
 
 // Client is a dedicated connection, for requests that must not delay others. It sends one request at a time. Only Close may be
 // called concurrently.
 type Client struct {
-	link *Link
-	to   metadata.BrokerID
-	next int32
-	r    *bufio.Reader
-	in   []byte
-	out  []byte
+	transport *Transport
+	to        metadata.BrokerID
+	next      int32
+	r         *bufio.Reader
+	in        []byte
+	out       []byte
 
 	mu struct {
 		sync.Mutex
@@ -38,9 +38,9 @@ type Client struct {
 }
 
 // Client returns a Client for a broker. It connects at its first use, and again after an error.
-func (l *Link) Client(to metadata.BrokerID) *Client { return &Client{link: l, to: to} }
+func (l *Transport) Client(to metadata.BrokerID) *Client { return &Client{transport: l, to: to} }
 
-// Call sends a request and waits for the response. Errors as Link.Call.
+// Call sends a request and waits for the response. Errors as Transport.Call.
 func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	body, _, err := c.Do(ctx, req)
 	if err != nil {
@@ -49,7 +49,7 @@ func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 	if cap(c.in) > clientReadBytes { // the client may now stay idle in a pool
 		c.in = nil
 	}
-	return decodeAnswer(body, req)
+	return decodeResponse(body, req)
 }
 
 // Do is Call without decoding. It returns the response body, valid until the next call, and its version.
@@ -80,14 +80,14 @@ func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 		}
 		c.closeConn(conn) // it has ended while it was idle, which need not fail this call
 	}
-	conn, err := c.link.Dial(ctx, c.to, Kafka)
+	conn, err := c.transport.Dial(ctx, c.to, KafkaStream)
 	if err != nil {
 		return nil, err
 	}
 	c.r = bufio.NewReaderSize(conn, clientReadBytes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.closed || !c.link.registerConn(conn) {
+	if c.mu.closed || !c.transport.registerConn(conn) {
 		return nil, errors.Join(&UnreachableError{Broker: c.to, Addr: "its port", Err: net.ErrClosed}, conn.Close())
 	}
 	c.mu.conn = conn
@@ -98,7 +98,7 @@ func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 func (c *Client) closeConn(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.link.unregisterConn(conn)
+	c.transport.unregisterConn(conn)
 	_ = conn.Close() // the connection is being discarded
 	if c.mu.conn == conn {
 		c.mu.conn = nil
@@ -108,13 +108,13 @@ func (c *Client) closeConn(conn net.Conn) {
 func (c *Client) roundTrip(ctx context.Context, conn net.Conn, req kmsg.Request) ([]byte, error) {
 	c.next++
 	c.out = appendRequest(c.out[:0], req, c.next)
-	if cap(c.in) > keptBytes && len(c.in) < keptBytes/4 {
+	if cap(c.in) > maxIdleBufferBytes && len(c.in) < maxIdleBufferBytes/4 {
 		c.in = nil
 	}
 	body, in, err := roundTrip(ctx, conn, roundTripArgs{req: req, correlation: c.next, r: c.r, out: c.out, in: c.in})
 	c.in = in
 	if err != nil && ctx.Err() == nil {
-		err = &BrokenError{Broker: c.to, Err: err}
+		err = &ConnLostError{Broker: c.to, Err: err}
 	}
 	return body, err
 }
@@ -145,7 +145,7 @@ func roundTrip(ctx context.Context, conn net.Conn, x roundTripArgs) (body, in []
 	if in, err = readFrame(x.r, x.in, maxClientBytes); err != nil {
 		return nil, in, err
 	}
-	correlation, body, err := splitAnswer(in, x.req)
+	correlation, body, err := splitResponse(in, x.req)
 	if err == nil && correlation != x.correlation {
 		err = fmt.Errorf("%w: expected correlation id %d, got %d", errFrame, x.correlation, correlation)
 	}
@@ -160,13 +160,13 @@ func (c *Client) Close() error {
 	if c.mu.conn == nil {
 		return nil
 	}
-	c.link.unregisterConn(c.mu.conn)
+	c.transport.unregisterConn(c.mu.conn)
 	return c.mu.conn.Close()
 }
 
 // CallAddr is Call to the process at addr, on a Join stream of its own.
-func (l *Link) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
-	conn, _, err := l.DialAddr(ctx, addr, Join)
+func (l *Transport) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error) {
+	conn, _, err := l.DialAddr(ctx, addr, JoinStream)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (l *Link) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kms
 		req: req, correlation: 1, r: bufio.NewReader(conn), out: appendRequest(nil, req, 1),
 	})
 	if err != nil {
-		return nil, &BrokenError{Broker: metadata.NoBroker, Err: err}
+		return nil, &ConnLostError{Broker: metadata.NoBroker, Err: err}
 	}
-	return decodeAnswer(body, req)
+	return decodeResponse(body, req)
 }

@@ -22,26 +22,26 @@ const (
 	writeTimeout = 5 * time.Second
 	// Queued frames are batched into writes of about writeBytes.
 	writeBytes = 64 << 10
-	// The bounds of the backoff before a connection that Keep maintains is dialled again.
+	// The bounds of the backoff before a connection that KeepConnected maintains is dialled again.
 	minRedial = 20 * time.Millisecond
 	maxRedial = time.Second
 )
 
 // Call sends a request over the shared control connection to a broker, dialling it if necessary, and waits for the response. Calls
-// are pipelined. After *RefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *BrokenError or ctx's
+// are pipelined. After *ConnRefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *ConnLostError or ctx's
 // error the request may have been received.
-func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (l *Transport) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	return l.controlConnTo(to).call(ctx, req)
 }
 
 // CallUrgent is Call over a second connection, for requests that are answered at once. A peer serves
 // the calls of one connection in order, so a slow one holds up all that follow it.
-func (l *Link) CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (l *Transport) CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	return l.controlConnFor(controlKey{to: to, urgent: true}).call(ctx, req)
 }
 
 func (c *controlConn) call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	c.link.metrics.calls.Inc()
+	c.transport.metrics.calls.Inc()
 	p, err := c.ensureConnected(ctx)
 	if err != nil {
 		return nil, err
@@ -50,20 +50,20 @@ func (c *controlConn) call(ctx context.Context, req kmsg.Request) (kmsg.Response
 	if err != nil {
 		return nil, err
 	}
-	return decodeAnswer(body, req)
+	return decodeResponse(body, req)
 }
 
 // NotSent reports whether an error of Call means that nothing was sent.
 func NotSent(err error) bool {
-	return errors.As(err, new(*RefusedError)) || errors.As(err, new(*UnreachableError)) ||
+	return errors.As(err, new(*ConnRefusedError)) || errors.As(err, new(*UnreachableError)) ||
 		errors.As(err, new(*IdentityError)) || errors.As(err, new(*BusyError))
 }
 
 // controlConn manages the control connection to one broker.
 type controlConn struct {
-	link *Link
-	to   metadata.BrokerID
-	mu   struct {
+	transport *Transport
+	to        metadata.BrokerID
+	mu        struct {
 		sync.Mutex
 		pipe    *pipelinedConn
 		dialing chan struct{} // closed when a dial that is in progress ends
@@ -78,16 +78,16 @@ type controlKey struct {
 	urgent, probes bool
 }
 
-func (l *Link) controlConnTo(to metadata.BrokerID) *controlConn {
+func (l *Transport) controlConnTo(to metadata.BrokerID) *controlConn {
 	return l.controlConnFor(controlKey{to: to})
 }
 
-func (l *Link) controlConnFor(key controlKey) *controlConn {
+func (l *Transport) controlConnFor(key controlKey) *controlConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.mu.controls[key]
 	if c == nil {
-		c = &controlConn{link: l, to: key.to}
+		c = &controlConn{transport: l, to: key.to}
 		l.mu.controls[key] = c
 	}
 	return c
@@ -131,7 +131,7 @@ func (c *controlConn) connOrStartDial() (*pipelinedConn, <-chan struct{}) {
 	}
 	done := make(chan struct{})
 	c.mu.dialing = done
-	if !c.link.spawn(c.dial) {
+	if !c.transport.spawn(c.dial) {
 		c.mu.dialing = nil
 		c.mu.err = &UnreachableError{Broker: c.to, Addr: "its port", Err: net.ErrClosed}
 		close(done)
@@ -140,12 +140,12 @@ func (c *controlConn) connOrStartDial() (*pipelinedConn, <-chan struct{}) {
 }
 
 func (c *controlConn) dial() {
-	ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
-	conn, err := c.link.Dial(ctx, c.to, Kafka)
+	conn, err := c.transport.Dial(ctx, c.to, KafkaStream)
 	var p *pipelinedConn
 	if err == nil {
-		p, err = c.link.newPipelinedConn(conn, c.to)
+		p, err = c.transport.newPipelinedConn(conn, c.to)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,8 +154,8 @@ func (c *controlConn) dial() {
 	c.mu.dialing = nil
 }
 
-// Keep replaces the set of brokers to which a control connection stays open, so that their exit is detected at once.
-func (l *Link) Keep(ids []metadata.BrokerID) {
+// KeepConnected replaces the set of brokers to which a control connection stays open, so that their exit is detected at once.
+func (l *Transport) KeepConnected(ids []metadata.BrokerID) {
 	l.mu.Lock()
 	want := map[metadata.BrokerID]bool{}
 	var begin []metadata.BrokerID
@@ -178,12 +178,12 @@ func (l *Link) Keep(ids []metadata.BrokerID) {
 	}
 	l.mu.Unlock()
 	for i, id := range begin {
-		l.spawn(func() { l.keepConnected(l.controlConnTo(id), dropped[i]) })
+		l.spawn(func() { l.maintainConn(l.controlConnTo(id), dropped[i]) })
 	}
 }
 
-// keepConnected redials a control connection whenever it breaks, until dropped is closed.
-func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
+// maintainConn redials a control connection whenever it breaks, until dropped is closed.
+func (l *Transport) maintainConn(c *controlConn, dropped <-chan struct{}) {
 	backoff, failures := tick.Backoff{First: minRedial, Max: maxRedial}, 0
 	for {
 		p, dialing := c.connOrStartDial()
@@ -194,7 +194,7 @@ func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
 			case <-dropped:
 				return
 			}
-			if !tick.SleepOr(l.stop, dropped, minRedial) {
+			if !tick.SleepOrWake(l.stop, dropped, minRedial) {
 				return
 			}
 			continue
@@ -205,7 +205,7 @@ func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
 			return
 		}
 		if p, _ := c.currentConn(); p == nil {
-			if !tick.SleepOr(l.stop, dropped, backoff.Pause(failures)) {
+			if !tick.SleepOrWake(l.stop, dropped, backoff.Delay(failures)) {
 				return
 			}
 			failures++
@@ -237,11 +237,11 @@ type pipelinedConn struct {
 
 // pendingCall is a call that waits for a response. The channel has capacity 1.
 type pendingCall struct {
-	req     kmsg.Request
-	answers chan []byte // the body
+	req       kmsg.Request
+	responses chan []byte // the body
 }
 
-func (l *Link) newPipelinedConn(conn net.Conn, to metadata.BrokerID) (*pipelinedConn, error) {
+func (l *Transport) newPipelinedConn(conn net.Conn, to metadata.BrokerID) (*pipelinedConn, error) {
 	p := &pipelinedConn{conn: conn, to: to, out: make(chan []byte, 64), done: make(chan struct{})}
 	p.mu.waiting = map[int32]*pendingCall{}
 	ok := l.registerConn(conn)
@@ -273,12 +273,12 @@ func (p *pipelinedConn) closeWithError(err error) {
 func (p *pipelinedConn) closeReason() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return &BrokenError{Broker: p.to, Err: p.mu.err}
+	return &ConnLostError{Broker: p.to, Err: p.mu.err}
 }
 
 // call sends a request and returns the body of its response.
 func (p *pipelinedConn) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
-	w := &pendingCall{req: req, answers: make(chan []byte, 1)}
+	w := &pendingCall{req: req, responses: make(chan []byte, 1)}
 	correlation, err := p.addPendingCall(w)
 	if err != nil {
 		return nil, err
@@ -292,7 +292,7 @@ func (p *pipelinedConn) call(ctx context.Context, req kmsg.Request) ([]byte, err
 		return nil, ctx.Err()
 	}
 	select {
-	case body := <-w.answers:
+	case body := <-w.responses:
 		return body, nil
 	case <-p.done:
 		return nil, p.closeReason()
@@ -333,12 +333,12 @@ func (p *pipelinedConn) readResponses() error {
 		if w == nil {
 			continue
 		}
-		_, body, err := splitAnswer(frame, w.req)
+		_, body, err := splitResponse(frame, w.req)
 		if err != nil {
 			return err
 		}
 		select {
-		case w.answers <- body:
+		case w.responses <- body:
 		default:
 			return errFrame // the peer has answered one request twice
 		}

@@ -15,22 +15,22 @@ func TestWhoWaitsForADialIsNotLeftWithoutAConnection(t *testing.T) {
 		c.mu.dialing = first
 		var p *pipelinedConn
 		var err error
-		answered := false
+		responded := false
 		go func() {
 			p, err = c.ensureConnected(t.Context())
-			answered = true
+			responded = true
 		}()
 		synctest.Wait()
 		c.mu.dialing = second // the dial succeeded, the connection broke, and somebody dials again
 		close(first)
 		synctest.Wait()
-		if answered {
+		if responded {
 			t.Fatalf("answered with connection %v and error %v while the next dial is under way", p, err)
 		}
-		c.mu.dialing, c.mu.err = nil, &RefusedError{Broker: 2}
+		c.mu.dialing, c.mu.err = nil, &ConnRefusedError{Broker: 2}
 		close(second)
 		synctest.Wait()
-		if !answered || p != nil || !errors.As(err, new(*RefusedError)) {
+		if !responded || p != nil || !errors.As(err, new(*ConnRefusedError)) {
 			t.Errorf("connection %v, error %v, want the error of the dial that came after", p, err)
 		}
 	})

@@ -6,18 +6,18 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// RefusedError means that a broker's port refuses connections: its process has exited or never ran there.
-type RefusedError struct {
+// ConnRefusedError means that a broker's port refuses connections: its process has exited or never ran there.
+type ConnRefusedError struct {
 	Broker metadata.BrokerID
 	Addr   string
 	Err    error
 }
 
-func (e *RefusedError) Error() string {
+func (e *ConnRefusedError) Error() string {
 	return fmt.Sprintf("broker %d at %s refused the connection: %v", e.Broker, e.Addr, e.Err)
 }
 
-func (e *RefusedError) Unwrap() error { return e.Err }
+func (e *ConnRefusedError) Unwrap() error { return e.Err }
 
 // UnreachableError means that no connection to a broker could be made. Nothing was sent.
 type UnreachableError struct {
@@ -40,23 +40,23 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 
 // IdentityError means that the process which answered is not the one that was meant, or that it refused this one.
 type IdentityError struct {
-	Want, Have Hello
+	Want, Have Identity
 	Reason     string // tells the operator what to do
 }
 
 func (e *IdentityError) Error() string { return e.Reason }
 
-// BrokenError means that a connection broke after a request was sent: it may have been received.
-type BrokenError struct {
+// ConnLostError means that a connection broke after a request was sent: it may have been received.
+type ConnLostError struct {
 	Broker metadata.BrokerID
 	Err    error
 }
 
-func (e *BrokenError) Error() string {
+func (e *ConnLostError) Error() string {
 	return fmt.Sprintf("the connection to broker %d was lost: %v", e.Broker, e.Err)
 }
 
-func (e *BrokenError) Unwrap() error { return e.Err }
+func (e *ConnLostError) Unwrap() error { return e.Err }
 
 // BusyError refuses a request while too many requests on the same connection wait for a response.
 type BusyError struct {

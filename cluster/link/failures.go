@@ -32,7 +32,7 @@ type dialFailures struct {
 type dialFailure struct {
 	reason      string
 	logged      string // the reason that was last logged
-	refused     bool   // the reason is a refused TLS handshake
+	tlsRejected bool   // the reason is a refused TLS handshake
 	first, last time.Time
 }
 
@@ -55,8 +55,8 @@ func (fs *dialFailures) recordDial(addr string, err error, now time.Time) (reaso
 	}
 	f.last = now
 	// A peer that refuses a certificate closes the connection, and its alert is sometimes lost.
-	if !f.refused || neterr.Known(err) != neterr.Closed {
-		f.reason, f.refused = neterr.Reason(err), isRefusedHandshake(err)
+	if !f.tlsRejected || neterr.KnownReason(err) != neterr.ReasonClosed {
+		f.reason, f.tlsRejected = neterr.Reason(err), isTLSRejection(err)
 	}
 	if f.reason != f.logged && now.Sub(f.first) >= failureLogDelay {
 		f.logged, f.first, reason = f.reason, now, f.reason
@@ -69,8 +69,8 @@ func (fs *dialFailures) recordDial(addr string, err error, now time.Time) (reaso
 }
 
 // noteDial records the outcome of a dial.
-func (l *Link) noteDial(addr string, err error) {
-	if l.ended() || errors.Is(err, context.Canceled) {
+func (l *Transport) noteDial(addr string, err error) {
+	if l.isStopped() || errors.Is(err, context.Canceled) {
 		return
 	}
 	if reason := l.failures.recordDial(addr, err, time.Now()); reason != "" {
@@ -79,7 +79,7 @@ func (l *Link) noteDial(addr string, err error) {
 }
 
 // Failures lists "ADDRESS: reason" for each address whose last dial failed.
-func (l *Link) Failures() (lines []string) {
+func (l *Transport) Failures() (lines []string) {
 	l.failures.mu.Lock()
 	defer l.failures.mu.Unlock()
 	for addr, f := range l.failures.byAddr {
@@ -91,13 +91,13 @@ func (l *Link) Failures() (lines []string) {
 	return lines
 }
 
-// RefusedHandshakes returns the TLS error for each address whose last dial failed with one.
-func (l *Link) RefusedHandshakes() map[string]string {
+// TLSFailures returns the TLS error for each address whose last dial failed with one.
+func (l *Transport) TLSFailures() map[string]string {
 	l.failures.mu.Lock()
 	defer l.failures.mu.Unlock()
 	reasons := map[string]string{}
 	for addr, f := range l.failures.byAddr {
-		if f.refused && time.Since(f.last) <= failureLifetime {
+		if f.tlsRejected && time.Since(f.last) <= failureLifetime {
 			reasons[addr] = f.reason
 		}
 	}

@@ -55,8 +55,8 @@ func readFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// splitAnswer separates the header and the body of a response to req.
-func splitAnswer(b []byte, req kmsg.Request) (correlation int32, body []byte, err error) {
+// splitResponse separates the header and the body of a response to req.
+func splitResponse(b []byte, req kmsg.Request) (correlation int32, body []byte, err error) {
 	correlation, body = int32(binary.BigEndian.Uint32(b)), b[4:]
 	if !req.IsFlexible() || req.Key() == keyAPIVersions {
 		return correlation, body, nil
@@ -87,8 +87,8 @@ func skipTags(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// decodeAnswer decodes the body of the response to req.
-func decodeAnswer(body []byte, req kmsg.Request) (kmsg.Response, error) {
+// decodeResponse decodes the body of the response to req.
+func decodeResponse(body []byte, req kmsg.Request) (kmsg.Response, error) {
 	resp := req.ResponseKind()
 	resp.SetVersion(req.GetVersion())
 	if err := resp.ReadFrom(body); err != nil {

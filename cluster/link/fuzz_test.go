@@ -12,16 +12,16 @@ import (
 
 // FuzzGreeting: bytes of a stranger are a greeting or an error, and a greeting is written as it was read.
 func FuzzGreeting(f *testing.F) {
-	full := greeting{hello: Hello{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7}, refused: true, reason: "two clusters"}
+	full := handshakeMessage{identity: Identity{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7}, rejected: true, reason: "two clusters"}
 	f.Add(full.append(nil))
-	f.Add(greeting{}.append(nil))
-	f.Add(append(binary.BigEndian.AppendUint16(nil, helloFixed+5), append(full.append(nil)[2:2+helloFixed], "later"...)...))
+	f.Add(handshakeMessage{}.append(nil))
+	f.Add(append(binary.BigEndian.AppendUint16(nil, handshakeFixedBytes+5), append(full.append(nil)[2:2+handshakeFixedBytes], "later"...)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		g, err := readGreeting(bytes.NewReader(b))
+		g, err := readHandshake(bytes.NewReader(b))
 		if err != nil {
 			return
 		}
-		again, err := readGreeting(bytes.NewReader(g.append(nil)))
+		again, err := readHandshake(bytes.NewReader(g.append(nil)))
 		if err != nil || again != g {
 			t.Fatalf("%+v became %+v, %v", g, again, err)
 		}
@@ -47,10 +47,10 @@ func FuzzAnswer(f *testing.F) {
 		}
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.SetVersion(3)
-		_, body, err := splitAnswer(frame, req)
+		_, body, err := splitResponse(frame, req)
 		if err != nil {
 			return
 		}
-		_, _ = decodeAnswer(body, req)
+		_, _ = decodeResponse(body, req)
 	})
 }

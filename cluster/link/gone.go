@@ -17,22 +17,22 @@ type peerState struct {
 	incarnation uuid.UUID      // identifies the broker's process that answered last
 	level       metadata.Level // the highest cluster level that it supports
 	broken      bool           // a connection to the broker broke, and none was made since
-	reported    bool           // the OnGone callbacks were called
+	reported    bool           // the OnProcessExit callbacks were called
 }
 
-// probePauses is the backoff for redialling a broker whose connection broke, while it neither responds nor refuses.
-var probePauses = []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond, 500 * time.Millisecond}
+// exitProbeDelays is the backoff for redialling a broker whose connection broke, while it neither responds nor refuses.
+var exitProbeDelays = []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond, 500 * time.Millisecond}
 
-// OnGone adds a callback that is called once for each process that has exited; see peerState. It runs on a goroutine of the link
+// OnProcessExit adds a callback that is called once for each process that has exited; see peerState. It runs on a goroutine of the link
 // and must not block.
-func (l *Link) OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
+func (l *Transport) OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.onGone = append(l.mu.onGone, f)
+	l.mu.onProcessExit = append(l.mu.onProcessExit, f)
 }
 
 // recordHandshake records a successful handshake.
-func (l *Link) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
+func (l *Transport) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
 	if incarnation.IsZero() {
 		return
 	}
@@ -50,12 +50,12 @@ func (l *Link) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, leve
 	}
 	l.Disconnect(metadata.Member{Broker: id, Incarnation: old})
 	if !reported {
-		l.notifyGone(id, old)
+		l.notifyProcessExit(id, old)
 	}
 }
 
 // recordBrokenConn records that a connection failed, and starts a probe.
-func (l *Link) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID) {
+func (l *Transport) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
 	first := s != nil && s.incarnation == incarnation && !s.broken && !l.mu.stopped
@@ -71,23 +71,23 @@ func (l *Link) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID) {
 // probeForExit redials a broker whose connection broke, to find out whether its process has exited.
 // Dial records the result. A process that is exiting may still accept the connection, so probe then
 // watches it for a while.
-func (l *Link) probeForExit(id metadata.BrokerID) {
-	for _, pause := range probePauses {
-		if !tick.Sleep(l.stop, pause) {
+func (l *Transport) probeForExit(id metadata.BrokerID) {
+	for _, delay := range exitProbeDelays {
+		if !tick.Sleep(l.stop, delay) {
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)
-		c, err := l.Dial(ctx, id, Kafka)
+		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
+		c, err := l.Dial(ctx, id, KafkaStream)
 		cancel()
-		if err == nil && l.staysOpen(c.(*monitoredConn)) || errors.As(err, new(*RefusedError)) || errors.As(err, new(*IdentityError)) {
+		if err == nil && l.staysOpen(c.(*monitoredConn)) || errors.As(err, new(*ConnRefusedError)) || errors.As(err, new(*IdentityError)) {
 			return
 		}
 	}
 }
 
-// staysOpen watches the probe's connection until Keep has had time to redial, and then closes it.
+// staysOpen watches the probe's connection until KeepConnected has had time to redial, and then closes it.
 // If the peer closes it first, staysOpen records the break and returns false.
-func (l *Link) staysOpen(w *monitoredConn) bool {
+func (l *Transport) staysOpen(w *monitoredConn) bool {
 	if !l.registerConn(w.Conn) {
 		_ = w.Close()
 		return true // the link has stopped
@@ -96,7 +96,7 @@ func (l *Link) staysOpen(w *monitoredConn) bool {
 	_ = w.SetReadDeadline(time.Now().Add(maxRedial))
 	_, err := w.Conn.Read(make([]byte, 1))
 	_ = w.Close() // the probe is over
-	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) || l.ended() {
+	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) || l.isStopped() {
 		return true
 	}
 	l.mu.Lock()
@@ -108,25 +108,25 @@ func (l *Link) staysOpen(w *monitoredConn) bool {
 }
 
 // recordRefusedDial records that a broker's port refused a connection.
-func (l *Link) recordRefusedDial(id metadata.BrokerID) {
+func (l *Transport) recordRefusedDial(id metadata.BrokerID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
-	gone := s != nil && s.broken && !s.reported
+	exited := s != nil && s.broken && !s.reported
 	var incarnation uuid.UUID
-	if gone {
+	if exited {
 		s.reported, incarnation = true, s.incarnation
 	}
 	l.mu.Unlock()
-	if gone {
-		l.notifyGone(id, incarnation)
+	if exited {
+		l.notifyProcessExit(id, incarnation)
 	}
 }
 
-func (l *Link) notifyGone(id metadata.BrokerID, incarnation uuid.UUID) {
-	l.metrics.gone.Inc()
+func (l *Transport) notifyProcessExit(id metadata.BrokerID, incarnation uuid.UUID) {
+	l.metrics.exited.Inc()
 	l.o.Logger.Debug("a broker's process has ended", "broker", id, "incarnation", incarnation)
 	l.mu.Lock()
-	list := l.mu.onGone[:len(l.mu.onGone):len(l.mu.onGone)]
+	list := l.mu.onProcessExit[:len(l.mu.onProcessExit):len(l.mu.onProcessExit)]
 	l.mu.Unlock()
 	l.spawn(func() {
 		for _, f := range list {

@@ -24,20 +24,20 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var cluster = uuid.UUID{1: 7}
 
-// world is some links that find each other.
-type world struct {
+// testNetwork is some links that find each other.
+type testNetwork struct {
 	mu    sync.Mutex
 	addrs map[metadata.BrokerID]string
 }
 
-func (w *world) addr(id metadata.BrokerID) (string, bool) {
+func (w *testNetwork) addr(id metadata.BrokerID) (string, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a, ok := w.addrs[id]
 	return a, ok
 }
 
-func (w *world) set(id metadata.BrokerID, addr string) {
+func (w *testNetwork) set(id metadata.BrokerID, addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.addrs == nil {
@@ -48,8 +48,8 @@ func (w *world) set(id metadata.BrokerID, addr string) {
 
 // node is a link at work, with a server for its internal requests.
 type node struct {
-	*Link
-	hello   Hello
+	*Transport
+	hello   Identity
 	serving *protocol.Server
 	end     func()
 	blocked chan struct{} // FindCoordinator waits for it
@@ -61,20 +61,20 @@ type setup struct {
 	options     Options
 }
 
-func (w *world) start(t testing.TB, s setup) *node {
+func (w *testNetwork) start(t testing.TB, s setup) *node {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &node{blocked: make(chan struct{})}
-	n.hello = Hello{ClusterID: cluster, Broker: s.id, Incarnation: uuid.UUID{0: byte(s.id), 1: max(1, s.incarnation)}, Generation: 1}
+	n.hello = Identity{ClusterID: cluster, Broker: s.id, Incarnation: uuid.UUID{0: byte(s.id), 1: max(1, s.incarnation)}, Generation: 1}
 	s.options.Listener, s.options.Addr = listener, w.addr
-	if s.options.Hello == nil {
-		s.options.Hello = func() Hello { return n.hello }
+	if s.options.Identity == nil {
+		s.options.Identity = func() Identity { return n.hello }
 	}
 	w.set(s.id, listener.Addr().String())
-	n.Link = New(s.options)
+	n.Transport = New(s.options)
 	n.serve(t)
 	return n
 }
@@ -104,8 +104,8 @@ func (n *node) serve(t testing.TB) {
 			}),
 		},
 		Listeners: []protocol.ListenerOptions{
-			{Name: "K", Listener: n.Listener(Kafka), Unlimited: true},
-			{Name: "J", Listener: n.Listener(Join), Unlimited: true},
+			{Name: "K", Listener: n.Listener(KafkaStream), Unlimited: true},
+			{Name: "J", Listener: n.Listener(JoinStream), Unlimited: true},
 		},
 	})
 	if err != nil {
@@ -141,7 +141,7 @@ func within(t testing.TB) context.Context {
 }
 
 func TestCallsShareOneConnection(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	registry := prometheus.NewRegistry()
 	a := w.start(t, setup{id: 1, options: Options{Registry: registry}})
 	w.start(t, setup{id: 2})
@@ -179,7 +179,7 @@ func counter(t testing.TB, g prometheus.Gatherer, name string) float64 {
 
 // TestAnAnswerThatWaitsHoldsUpNobodyElse: calls that gave up leave nothing behind, and a client's connection is its own.
 func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	slow := kmsg.NewPtrFindCoordinatorRequest()
 	slow.SetVersion(3)
@@ -215,7 +215,7 @@ func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
 }
 
 // waiting is how many calls to a broker wait.
-func (l *Link) waiting(id metadata.BrokerID) int {
+func (l *Transport) waiting(id metadata.BrokerID) int {
 	p, _ := l.controlConnTo(id).currentConn()
 	if p == nil {
 		return 0
@@ -227,7 +227,7 @@ func (l *Link) waiting(id metadata.BrokerID) int {
 
 // TestClientBeginsAnewAfterAnError: a call that was cut off costs the connection, not the client.
 func TestClientBeginsAnewAfterAnError(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	client := a.Client(2)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
@@ -244,7 +244,7 @@ func TestClientBeginsAnewAfterAnError(t *testing.T) {
 	for range 2 {
 		_, unreachable = client.Call(within(t), beat(1))
 	}
-	if !errors.As(unreachable, new(*RefusedError)) || !NotSent(unreachable) {
+	if !errors.As(unreachable, new(*ConnRefusedError)) || !NotSent(unreachable) {
 		t.Errorf("gone: %v", unreachable)
 	}
 	if err := client.Close(); err != nil {
@@ -256,7 +256,7 @@ func TestClientBeginsAnewAfterAnError(t *testing.T) {
 }
 
 func TestCloseEndsAClientsCall(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
 	client := a.Client(2)
@@ -269,7 +269,7 @@ func TestCloseEndsAClientsCall(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	_ = client.Close()
-	if err := <-done; !errors.As(err, new(*BrokenError)) {
+	if err := <-done; !errors.As(err, new(*ConnLostError)) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -281,26 +281,26 @@ func (c *Client) connection() net.Conn {
 }
 
 func TestForeignersAreRefused(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
-	var told []string
+	var notified []string
 	var mu sync.Mutex
 	for _, c := range []struct {
-		name  string
-		hello Hello
-		says  string
+		name    string
+		hello   Identity
+		reports string
 	}{
-		{"another cluster", Hello{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}}, "the two brokers belong to different clusters"},
-		{"the same id", Hello{ClusterID: cluster, Broker: 1, Incarnation: uuid.UUID{2}}, "two processes are running as broker 1"},
+		{"another cluster", Identity{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}}, "the two brokers belong to different clusters"},
+		{"the same id", Identity{ClusterID: cluster, Broker: 1, Incarnation: uuid.UUID{2}}, "two processes are running as broker 1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			n := w.start(t, setup{id: 2, options: Options{Hello: func() Hello { return c.hello }}})
+			n := w.start(t, setup{id: 2, options: Options{Identity: func() Identity { return c.hello }}})
 			_, err := n.Call(within(t), 1, beat(1))
-			if !errors.As(err, new(*IdentityError)) || !NotSent(err) || !strings.Contains(err.Error(), c.says) {
+			if !errors.As(err, new(*IdentityError)) || !NotSent(err) || !strings.Contains(err.Error(), c.reports) {
 				t.Errorf("got %v", err)
 			}
-			_, err = a.Dial(within(t), 2, Raft)
-			if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), c.says) {
+			_, err = a.Dial(within(t), 2, RaftStream)
+			if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), c.reports) {
 				t.Errorf("the other way: %v", err)
 			}
 			// A node that wants to join may ask.
@@ -310,26 +310,26 @@ func TestForeignersAreRefused(t *testing.T) {
 			n.end()
 		})
 	}
-	checked := w.start(t, setup{id: 3, options: Options{Check: func(peer Hello, kind byte) error {
+	checked := w.start(t, setup{id: 3, options: Options{Check: func(peer Identity, kind byte) error {
 		mu.Lock()
 		defer mu.Unlock()
-		told = append(told, string(kind))
+		notified = append(notified, string(kind))
 		return &IdentityError{Have: peer, Reason: "not today"}
 	}}})
 	if _, err := a.Call(within(t), 3, beat(1)); err == nil || !strings.Contains(err.Error(), "not today") {
 		t.Errorf("refused by Check: %v", err)
 	}
-	if _, err := checked.Dial(within(t), 1, Raft); err == nil || !strings.Contains(err.Error(), "not today") {
+	if _, err := checked.Dial(within(t), 1, RaftStream); err == nil || !strings.Contains(err.Error(), "not today") {
 		t.Errorf("refused by the dialer's Check: %v", err)
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if strings.Join(told, "") != "KR" {
-		t.Errorf("checked %v", told)
+	if strings.Join(notified, "") != "KR" {
+		t.Errorf("checked %v", notified)
 	}
 }
 
-func mustAddr(t testing.TB, w *world, id metadata.BrokerID) string {
+func mustAddr(t testing.TB, w *testNetwork, id metadata.BrokerID) string {
 	a, ok := w.addr(id)
 	if !ok {
 		t.Fatalf("no address of %d", id)
@@ -338,7 +338,7 @@ func mustAddr(t testing.TB, w *world, id metadata.BrokerID) string {
 }
 
 func TestAnotherBrokerAnswers(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
 	w.set(3, mustAddr(t, w, 2))
@@ -350,31 +350,33 @@ func TestAnotherBrokerAnswers(t *testing.T) {
 	}
 }
 
-// deaths collects what OnGone tells.
-func deaths(n *node) chan Hello {
-	told := make(chan Hello, 16)
-	n.OnGone(func(id metadata.BrokerID, incarnation uuid.UUID) { told <- Hello{Broker: id, Incarnation: incarnation} })
-	return told
+// processExits collects what OnProcessExit tells.
+func processExits(n *node) chan Identity {
+	notified := make(chan Identity, 16)
+	n.OnProcessExit(func(id metadata.BrokerID, incarnation uuid.UUID) {
+		notified <- Identity{Broker: id, Incarnation: incarnation}
+	})
+	return notified
 }
 
 // TestDeathIsSeen: the connection breaks and the port refuses.
 func TestDeathIsSeen(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
-	told := deaths(a)
-	a.Keep([]metadata.BrokerID{2})
+	notified := processExits(a)
+	a.KeepConnected([]metadata.BrokerID{2})
 	if _, err := a.Call(within(t), 2, beat(1)); err != nil {
 		t.Fatal(err)
 	}
 	b.end()
-	if got := <-told; got.Broker != 2 || got.Incarnation != b.hello.Incarnation {
+	if got := <-notified; got.Broker != 2 || got.Incarnation != b.hello.Incarnation {
 		t.Errorf("told of %+v", got)
 	}
 	_, err := a.Call(within(t), 2, beat(1))
-	if errors.As(err, new(*BrokenError)) { // the reader reports the break before it closes the connection
+	if errors.As(err, new(*ConnLostError)) { // the reader reports the break before it closes the connection
 		_, err = a.Call(within(t), 2, beat(1))
 	}
-	if !errors.As(err, new(*RefusedError)) {
+	if !errors.As(err, new(*ConnRefusedError)) {
 		t.Errorf("afterwards: %v", err)
 	}
 	again := w.start(t, setup{id: 2, incarnation: 2}) // on another port
@@ -384,11 +386,11 @@ func TestDeathIsSeen(t *testing.T) {
 		}
 	}
 	again.end()
-	if got := <-told; got.Incarnation != again.hello.Incarnation {
+	if got := <-notified; got.Incarnation != again.hello.Incarnation {
 		t.Errorf("then told of %+v", got)
 	}
 	select {
-	case got := <-told:
+	case got := <-notified:
 		t.Errorf("told once more: %+v", got)
 	default:
 	}
@@ -397,17 +399,17 @@ func TestDeathIsSeen(t *testing.T) {
 // TestDeathRightAfterAnAnswerIsSeen: a process whose connections are closed already answers once more, before its port
 // refuses and any other connection to it is there.
 func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
-	told := deaths(a)
+	notified := processExits(a)
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer port.Close()
 	w.set(2, port.Addr().String())
-	other := Hello{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1, Level: metadata.MinLevel}
-	answered := make(chan net.Conn, 2)
+	other := Identity{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1, Level: metadata.MinLevel}
+	responded := make(chan net.Conn, 2)
 	go func() {
 		for range 2 {
 			c, err := port.Accept()
@@ -416,32 +418,32 @@ func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
 				return
 			}
 			_, _ = c.Read(make([]byte, 1)) // the kind
-			if _, err := readGreeting(c); err != nil {
+			if _, err := readHandshake(c); err != nil {
 				t.Error(err)
 			}
-			if _, err := c.Write(greeting{hello: other}.append(nil)); err != nil {
+			if _, err := c.Write(handshakeMessage{identity: other}.append(nil)); err != nil {
 				t.Error(err)
 			}
-			answered <- c
+			responded <- c
 		}
 	}()
 	if _, err := a.controlConnTo(2).ensureConnected(within(t)); err != nil {
 		t.Fatal(err)
 	}
-	(<-answered).Close()
-	again := <-answered
+	(<-responded).Close()
+	again := <-responded
 	port.Close()
 	again.Close()
-	if got := <-told; got.Broker != 2 || got.Incarnation != other.Incarnation {
+	if got := <-notified; got.Broker != 2 || got.Incarnation != other.Incarnation {
 		t.Errorf("told of %+v", got)
 	}
 }
 
 // TestAnotherProcessOnThePortIsADeath: a restart that was too fast to be refused.
 func TestAnotherProcessOnThePortIsADeath(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
-	told := deaths(a)
+	notified := processExits(a)
 	if _, err := a.Call(within(t), 2, beat(1)); err != nil {
 		t.Fatal(err)
 	}
@@ -450,20 +452,20 @@ func TestAnotherProcessOnThePortIsADeath(t *testing.T) {
 	if _, err := a.Client(2).Call(within(t), beat(1)); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-told; got.Incarnation != old {
+	if got := <-notified; got.Incarnation != old {
 		t.Errorf("told of %+v", got)
 	}
 }
 
 // TestABrokenConnectionAloneIsNoDeath: the process answers.
 func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	w.start(t, setup{id: 2})
-	told := deaths(a)
-	a.Keep([]metadata.BrokerID{2})
+	notified := processExits(a)
+	a.KeepConnected([]metadata.BrokerID{2})
 	for range 3 {
-		if _, err := a.Call(within(t), 2, beat(1)); err != nil && !errors.As(err, new(*BrokenError)) {
+		if _, err := a.Call(within(t), 2, beat(1)); err != nil && !errors.As(err, new(*ConnLostError)) {
 			t.Fatal(err)
 		}
 		p, _ := a.controlConnTo(2).currentConn()
@@ -478,10 +480,10 @@ func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
 			break
 		}
 	}
-	a.Keep(nil)
+	a.KeepConnected(nil)
 	a.end()
 	select {
-	case got := <-told:
+	case got := <-notified:
 		t.Errorf("told of %+v", got)
 	default:
 	}
@@ -489,9 +491,9 @@ func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
 
 // TestSilenceIsNoDeath: a port that takes connections and says nothing costs the dialer its patience and is no evidence.
 func TestSilenceIsNoDeath(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
-	told := deaths(a)
+	notified := processExits(a)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -500,12 +502,12 @@ func TestSilenceIsNoDeath(t *testing.T) {
 	w.set(2, silent.Addr().String())
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
-	_, err = a.Dial(ctx, 2, Kafka)
-	if !errors.As(err, new(*UnreachableError)) || errors.As(err, new(*RefusedError)) || !errors.Is(err, context.DeadlineExceeded) {
+	_, err = a.Dial(ctx, 2, KafkaStream)
+	if !errors.As(err, new(*UnreachableError)) || errors.As(err, new(*ConnRefusedError)) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
 	select {
-	case got := <-told:
+	case got := <-notified:
 		t.Errorf("told of %+v", got)
 	default:
 	}
@@ -513,9 +515,9 @@ func TestSilenceIsNoDeath(t *testing.T) {
 
 // TestStreamsOfAKindGoToItsListener: bytes behind the greeting are all there.
 func TestStreamsOfAKindGoToItsListener(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, b := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
-	c, err := a.Dial(within(t), 2, Raft)
+	c, err := a.Dial(within(t), 2, RaftStream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -523,7 +525,7 @@ func TestStreamsOfAKindGoToItsListener(t *testing.T) {
 	if _, err := io.WriteString(c, "append"); err != nil {
 		t.Fatal(err)
 	}
-	got, err := b.Listener(Raft).Accept()
+	got, err := b.Listener(RaftStream).Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -539,18 +541,18 @@ func TestStreamsOfAKindGoToItsListener(t *testing.T) {
 
 // TestStrangersOnThePort: what is no greeting is cut off, and nobody waits for one for ever.
 func TestStrangersOnThePort(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
-	for _, say := range []string{"GET / HTTP/1.1\r\n\r\n", "K\xff\xff", "K\x00\x02\x00\x00", "R\x00\x00", "Z"} {
+	for _, input := range []string{"GET / HTTP/1.1\r\n\r\n", "K\xff\xff", "K\x00\x02\x00\x00", "R\x00\x00", "Z"} {
 		c, err := net.Dial("tcp", a.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.WriteString(c, say); err != nil {
+		if _, err := io.WriteString(c, input); err != nil {
 			t.Fatal(err)
 		}
 		if b, err := io.ReadAll(c); err == nil && len(b) > 0 {
-			t.Errorf("%q was answered with %q", say, b)
+			t.Errorf("%q was answered with %q", input, b)
 		}
 		_ = c.Close()
 	}
@@ -559,7 +561,7 @@ func TestStrangersOnThePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	if b, err := io.ReadAll(silent); err == nil && len(b) > 0 { // ends by helloTimeout
+	if b, err := io.ReadAll(silent); err == nil && len(b) > 0 { // ends by handshakeTimeout
 		t.Errorf("silence was answered with %q", b)
 	}
 }
@@ -579,7 +581,7 @@ func TestCallsBeyondTheBoundAreRefused(t *testing.T) {
 }
 
 func TestIdleClientKeepsNoLargeResponse(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	client := w.start(t, setup{id: 1}).Client(2)
 	w.start(t, setup{id: 2})
 	client.in = make([]byte, 1<<20) // as if it had grown for this response

@@ -5,11 +5,11 @@ import "github.com/prometheus/client_golang/prometheus"
 // metrics holds this package's metrics.
 type metrics struct {
 	accepted     *prometheus.CounterVec
-	refused      *prometheus.CounterVec
+	rejected     *prometheus.CounterVec
 	connected    prometheus.Counter
 	dialFailures prometheus.Counter
 	calls        prometheus.Counter
-	gone         prometheus.Counter
+	exited       prometheus.Counter
 	collectors   []prometheus.Collector
 }
 
@@ -23,7 +23,7 @@ func newMetrics() *metrics {
 			Help: "Connections accepted on the cluster port, by kind: R (Raft), K (requests between brokers), J " +
 				"(joining brokers), C (web console).",
 		}, []string{"kind"}),
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_link_turned_away_total", Help: "Connections to the cluster port that were rejected, by reason.",
 		}, []string{"reason"}),
 		connected: counter("control_connections_total",
@@ -31,10 +31,10 @@ func newMetrics() *metrics {
 		dialFailures: counter("dial_failures_total", "Failed attempts to connect to other brokers."),
 		calls: counter("calls_total",
 			"Requests that this broker sent to other brokers over shared control connections."),
-		gone: counter("gone_total", "Times that this broker detected the exit of another broker's process."),
+		exited: counter("gone_total", "Times that this broker detected the exit of another broker's process."),
 	}
-	m.collectors = []prometheus.Collector{m.accepted, m.refused, m.connected, m.dialFailures, m.calls, m.gone}
+	m.collectors = []prometheus.Collector{m.accepted, m.rejected, m.connected, m.dialFailures, m.calls, m.exited}
 	return m
 }
 
-func (m *metrics) countRefusal(reason string) { m.refused.WithLabelValues(reason).Inc() }
+func (m *metrics) countRejection(reason string) { m.rejected.WithLabelValues(reason).Inc() }

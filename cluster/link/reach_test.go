@@ -39,7 +39,7 @@ func TestEveryAddressOfANameIsDialled(t *testing.T) {
 			"refuses refuses":            syscall.ECONNREFUSED,
 			"refuses silent":             context.DeadlineExceeded,
 		} {
-			ctx, cancel := context.WithTimeout(t.Context(), helloTimeout)
+			ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
 			_, err := dialFirst(ctx, strings.Fields(addrs), dialByName)
 			cancel()
 			if !errors.Is(err, want) || errors.Is(err, syscall.ECONNREFUSED) != errors.Is(want, syscall.ECONNREFUSED) {
@@ -72,8 +72,8 @@ func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
 }
 
 func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
-	w, old, renewed := &world{}, newAuthority(t), newAuthority(t)
-	both := func(own *authority) func() *tls.Config {
+	w, old, renewed := &testNetwork{}, newTestCA(t), newTestCA(t)
+	both := func(own *testCA) func() *tls.Config {
 		c := own.config(t)()
 		c.RootCAs.AddCert(old.cert)
 		c.RootCAs.AddCert(renewed.cert)
@@ -89,11 +89,11 @@ func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
 	ends := map[string][]net.Conn{} // a's ends of a connection in each direction
 	for name, peer := range peers {
 		for _, pair := range [][2]*node{{a, peer}, {peer, a}} {
-			dialled, err := pair[0].Dial(within(t), pair[1].hello.Broker, Console)
+			dialled, err := pair[0].Dial(within(t), pair[1].hello.Broker, ConsoleStream)
 			if err != nil {
 				t.Fatal(err)
 			}
-			accepted, err := pair[1].Listener(Console).Accept()
+			accepted, err := pair[1].Listener(ConsoleStream).Accept()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -102,7 +102,7 @@ func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
 		}
 	}
 	config.Store(renewed.config(t)())
-	a.Recheck()
+	a.RecheckCertificates()
 	for name, conns := range ends {
 		for i, c := range conns {
 			if _, err := io.WriteString(c, "x"); (err == nil) != (name == "renewed") {
@@ -125,7 +125,7 @@ func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = moved.Close() }()
-	l := &Link{o: Options{Locate: func(string) string { return "127.0.0.2" }}}
+	l := &Transport{o: Options{Locate: func(string) string { return "127.0.0.2" }}}
 	for _, want := range []net.Listener{old, moved} { // the name comes first, as long as it works
 		c, err := l.dialTCP(within(t), "localhost:"+port)
 		if err != nil {
@@ -143,8 +143,8 @@ func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
 func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, gossip := range map[string]string{"unreachable": "refuses", "refuses": "silent"} {
-			ctx, cancel := context.WithTimeout(t.Context(), helloTimeout)
-			_, err := dialFirst(ctx, []string{name, gossip}, asHint(gossip, dialByName))
+			ctx, cancel := context.WithTimeout(t.Context(), handshakeTimeout)
+			_, err := dialFirst(ctx, []string{name, gossip}, asFallback(gossip, dialByName))
 			if errors.Is(err, syscall.ECONNREFUSED) != (name == "refuses") || ctx.Err() != nil {
 				t.Errorf("the name %s and gossip's address %s: %v, %v", name, gossip, err, ctx.Err())
 			}
@@ -155,10 +155,10 @@ func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
 
 // Two brokers have swapped their addresses, and the one that answers is still starting.
 func TestProcessThatHasNoIDYetIsNotTakenForABroker(t *testing.T) {
-	var w world
+	var w testNetwork
 	a := w.start(t, setup{id: 1})
-	w.start(t, setup{id: 2, options: Options{Hello: func() Hello { return Hello{Broker: -1} }}})
-	if _, err := a.Dial(t.Context(), 2, Kafka); !NotSent(err) {
+	w.start(t, setup{id: 2, options: Options{Identity: func() Identity { return Identity{Broker: -1} }}})
+	if _, err := a.Dial(t.Context(), 2, KafkaStream); !NotSent(err) {
 		t.Errorf("got %v, want an error after which callers dial again", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 func TestReusedFrameKeepsNothing(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		body := rapid.SliceOfN(rapid.Byte(), 4, 99).Draw(t, "body")
-		return reuse.Damage(t, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
+		return reuse.MaybeCorrupt(t, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	}, func() func([]byte) ([]byte, error) {
 		var buf []byte
 		return func(frame []byte) (_ []byte, err error) {

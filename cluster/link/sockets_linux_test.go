@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// deafen makes one socket drop every packet, as if its machine had vanished.
-func deafen(t *testing.T, c syscall.Conn) {
+// dropAllPackets makes one socket drop every packet, as if its machine had vanished.
+func dropAllPackets(t *testing.T, c syscall.Conn) {
 	t.Helper()
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -26,24 +26,24 @@ func deafen(t *testing.T, c syscall.Conn) {
 		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
 	})
 	if err != nil {
-		testkit.Unable(t, "no packet filter on a socket: %v", err)
+		testkit.SkipOrFail(t, "no packet filter on a socket: %v", err)
 	}
 }
 
 func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
 	testkit.SlowParallel(t)
-	for name, o := range map[string]Options{"plain": {}, "TLS": {TLS: newAuthority(t).config(t)}} {
+	for name, o := range map[string]Options{"plain": {}, "TLS": {TLS: newTestCA(t).config(t)}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := &world{}
+			w := &testNetwork{}
 			a, b := w.start(t, setup{id: 1, options: o}), w.start(t, setup{id: 2, options: o})
 			const size = 64 << 20 // more than the buffers hold
 			full, paused := streamBetween(t, a, w.start(t, setup{id: 3, options: o}))
 			go func() { _, _ = full.Write(make([]byte, size)) }()
 			out, _ := streamBetween(t, a, b)
 			_, in := streamBetween(t, b, a)
-			for _, s := range b.watched() {
-				deafen(t, s.tcp)
+			for _, s := range b.watchedSockets() {
+				dropAllPackets(t, s.tcp)
 				_ = s.tcp.SetKeepAlive(false) // a vanished machine sends nothing either
 				s.cause.Store(&errReplaced)   // nor does it reset anything
 			}
@@ -56,7 +56,7 @@ func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
 				t.Errorf("the accepted stream: %v", err)
 			}
 			idle, _ := streamBetween(t, b, a)
-			deafen(t, idle.(*monitoredConn).socket.tcp)
+			dropAllPackets(t, idle.(*monitoredConn).socket.tcp)
 			if _, err := readByte(idle); !errors.Is(err, errUnacknowledged) && !errors.Is(err, syscall.ETIMEDOUT) {
 				t.Errorf("an idle stream: %v", err)
 			}
@@ -68,11 +68,11 @@ func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
 }
 
 func TestStreamIsDrainedOnlyWhenThePeerHasAllItsBytes(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	near, far := streamBetween(t, w.start(t, setup{id: 1}), w.start(t, setup{id: 2}))
 	stream := near.(*monitoredConn)
 	if state, err := stream.socket.state(); err != nil || !state.known {
-		testkit.Unable(t, "the kernel does not report the state of a socket: %v", err)
+		testkit.SkipOrFail(t, "the kernel does not report the state of a socket: %v", err)
 	}
 	const size = 64 << 20 // more than the buffers hold
 	go func() { _, _ = near.Write(make([]byte, size)) }()
@@ -90,7 +90,7 @@ func TestStreamIsDrainedOnlyWhenThePeerHasAllItsBytes(t *testing.T) {
 }
 
 func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	var plain net.ListenConfig
 	plain.SetMultipathTCP(false) // such a listener takes no filter
 	old, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -98,7 +98,7 @@ func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer old.Close()
-	deafen(t, old.(*net.TCPListener))
+	dropAllPackets(t, old.(*net.TCPListener))
 	a, moved := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	var asked atomic.Bool
 	a.o.Addr = func(metadata.BrokerID) (string, bool) {
@@ -112,15 +112,15 @@ func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 
 func TestAnOutdatedNameThatLeadsToAnotherBrokerIsPassedOver(t *testing.T) {
 	testkit.NeedsLoopbackHosts(t)
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1, options: Options{Locate: func(string) string { return "127.0.0.2" }}})
 	_, port, _ := net.SplitHostPort(w.start(t, setup{id: 3}).Addr().String())
 	listener, err := net.Listen("tcp", "127.0.0.2:"+port)
 	if err != nil {
 		t.Fatal(err)
 	}
-	moved := &node{hello: Hello{ClusterID: cluster, Broker: 2, Incarnation: cluster}}
-	moved.Link = New(Options{Listener: listener, Hello: func() Hello { return moved.hello }})
+	moved := &node{hello: Identity{ClusterID: cluster, Broker: 2, Incarnation: cluster}}
+	moved.Transport = New(Options{Listener: listener, Identity: func() Identity { return moved.hello }})
 	moved.serve(t)
 	w.set(2, "localhost:"+port)
 	streamBetween(t, a, moved)

@@ -37,9 +37,9 @@ func TestOnlyAPeerThatAcknowledgesNothingIsLost(t *testing.T) {
 // streamBetween returns both ends of a new stream.
 func streamBetween(t *testing.T, from, to *node) (near, far net.Conn) {
 	t.Helper()
-	near, err := from.Dial(within(t), to.hello.Broker, Raft)
+	near, err := from.Dial(within(t), to.hello.Broker, RaftStream)
 	if err == nil {
-		far, err = to.Listener(Raft).Accept()
+		far, err = to.Listener(RaftStream).Accept()
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func streamBetween(t *testing.T, from, to *node) (near, far net.Conn) {
 }
 
 func TestStreamsEndWhenTheirPeerIsReplaced(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, old, other := w.start(t, setup{id: 1}), w.start(t, setup{id: 2}), w.start(t, setup{id: 3})
 	out, _ := streamBetween(t, a, old)
 	_, in := streamBetween(t, old, a)
@@ -78,5 +78,5 @@ func TestStreamsEndWhenTheirPeerIsReplaced(t *testing.T) {
 		}
 	}
 	a.Disconnect(metadata.Member{Broker: 3, Incarnation: other.hello.Incarnation})
-	testkit.Eventually(t, "closed sockets are forgotten", func() bool { return len(a.watched()) == 2 })
+	testkit.Eventually(t, "closed sockets are forgotten", func() bool { return len(a.watchedSockets()) == 2 })
 }

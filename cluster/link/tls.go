@@ -18,7 +18,7 @@ var (
 )
 
 // dialTLS is the dialer's handshake. A broker without TLS closes the connection after the first byte.
-func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
+func (l *Transport) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	config := l.o.TLS().Clone()
 	config.ServerName, _, _ = net.SplitHostPort(addr)
 	if verify := config.VerifyConnection; verify != nil {
@@ -29,7 +29,7 @@ func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 			return nil
 		}
 	}
-	c := tls.Client(&trackedTLSConn{nc, &l.secured}, config)
+	c := tls.Client(&trackedTLSConn{nc, &l.tlsConns}, config)
 	err := c.Handshake()
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
@@ -40,21 +40,21 @@ func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// isRefusedHandshake reports whether the dialer has refused the peer's certificate, or has got a TLS
+// isTLSRejection reports whether the dialer has refused the peer's certificate, or has got a TLS
 // alert. In TLS 1.3, the alert about its own certificate comes only with the first read.
-func isRefusedHandshake(err error) bool {
+func isTLSRejection(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "remote error" || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // readStreamKind reads the kind of an accepted stream, after the TLS handshake if the peer begins
 // one.
-func (l *Link) readStreamKind(c net.Conn) (net.Conn, byte, error) {
+func (l *Transport) readStreamKind(c net.Conn) (net.Conn, byte, error) {
 	first, err := readByte(c)
 	switch {
 	case err != nil, l.o.TLS == nil:
 	case first == tlsHandshake:
-		c = tls.Server(&trackedTLSConn{&prefixedConn{Conn: c, pending: []byte{first}}, &l.secured}, l.o.TLS())
+		c = tls.Server(&trackedTLSConn{&prefixedConn{Conn: c, pending: []byte{first}}, &l.tlsConns}, l.o.TLS())
 		first, err = readByte(c)
 	case !l.o.AllowPlain:
 		err = errPlain

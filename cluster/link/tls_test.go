@@ -16,19 +16,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// authority makes certificates.
-type authority struct {
+// testCA makes certificates.
+type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t testing.TB) *authority {
+func newTestCA(t testing.TB) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := &authority{key: key}
+	a := &testCA{key: key}
 	a.cert = &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "brokers"}, NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -44,7 +44,7 @@ func newAuthority(t testing.TB) *authority {
 }
 
 // config is mutual: both sides show a certificate of this authority.
-func (a *authority) config(t testing.TB) func() *tls.Config {
+func (a *testCA) config(t testing.TB) func() *tls.Config {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -70,18 +70,18 @@ func (a *authority) config(t testing.TB) func() *tls.Config {
 // TestMutualTLS: brokers with a certificate of the same authority talk; others, with another one or none, do not get as
 // far as the greeting.
 func TestMutualTLS(t *testing.T) {
-	w := &world{}
-	ours, theirs := newAuthority(t), newAuthority(t)
+	w := &testNetwork{}
+	ours, theirs := newTestCA(t), newTestCA(t)
 	a := w.start(t, setup{id: 1, options: Options{TLS: ours.config(t)}})
 	b := w.start(t, setup{id: 2, options: Options{TLS: ours.config(t)}})
-	told := deaths(a)
+	notified := processExits(a)
 	for i, from := range []*node{a, b} {
 		resp, err := from.Call(within(t), b.hello.Broker-from.hello.Broker+1, beat(int32(i)))
 		if err != nil || resp.(*kmsg.HeartbeatResponse).ErrorCode != int16(i) {
 			t.Errorf("from %d: %v, %v", from.hello.Broker, resp, err)
 		}
 	}
-	stream, err := a.Dial(within(t), 2, Raft)
+	stream, err := a.Dial(within(t), 2, RaftStream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,26 +97,26 @@ func TestMutualTLS(t *testing.T) {
 		c.end()
 	}
 	b.end()
-	if got := <-told; got.Broker != 2 {
+	if got := <-notified; got.Broker != 2 {
 		t.Errorf("told of %+v", got)
 	}
 }
 
 // Neighbouring steps of a rolling change talk to each other. A bad certificate is no reason to fall back to plain text.
 func TestAllowPlainBridgesOffAndRequire(t *testing.T) {
-	w, ours := &world{}, newAuthority(t)
+	w, ours := &testNetwork{}, newTestCA(t)
 	off := w.start(t, setup{id: 1})
 	allow := w.start(t, setup{id: 2, options: Options{TLS: ours.config(t), AllowPlain: true}})
 	other := w.start(t, setup{id: 3, options: Options{TLS: ours.config(t), AllowPlain: true}})
 	require := w.start(t, setup{id: 4, options: Options{TLS: ours.config(t)}})
-	foreign := w.start(t, setup{id: 5, options: Options{TLS: newAuthority(t).config(t), AllowPlain: true}})
+	foreign := w.start(t, setup{id: 5, options: Options{TLS: newTestCA(t).config(t), AllowPlain: true}})
 	for _, c := range []struct {
 		a, b *node
 		want string
 	}{{off, allow, "plain"}, {allow, other, "TLS"}, {allow, require, "TLS"}, {off, require, "refused"}, {allow, foreign, "refused"}} {
 		for from, to := range map[*node]*node{c.a: c.b, c.b: c.a} {
 			got := "refused"
-			if stream, err := from.Dial(within(t), to.hello.Broker, Kafka); err == nil {
+			if stream, err := from.Dial(within(t), to.hello.Broker, KafkaStream); err == nil {
 				got = "plain"
 				if _, secure := stream.(*monitoredConn).Conn.(*tls.Conn); secure {
 					got = "TLS"

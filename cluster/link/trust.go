@@ -40,19 +40,19 @@ func (c *trackedTLSConn) Close() error {
 }
 
 // trackTLSConn remembers a connection whose greeting has succeeded, until it is closed. It checks
-// the peer once more, because a Recheck during the handshake has missed it.
-func (l *Link) trackTLSConn(c net.Conn) error {
+// the peer once more, because a RecheckCertificates during the handshake has missed it.
+func (l *Transport) trackTLSConn(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
 	if !ok {
 		return nil
 	}
 	below, h := secure.NetConn().(*trackedTLSConn), peerCertificates{secure.ConnectionState(), time.Now()}
-	l.secured.mu.Lock()
-	if l.secured.conns == nil {
-		l.secured.conns = map[*trackedTLSConn]peerCertificates{}
+	l.tlsConns.mu.Lock()
+	if l.tlsConns.conns == nil {
+		l.tlsConns.conns = map[*trackedTLSConn]peerCertificates{}
 	}
-	l.secured.conns[below] = h
-	l.secured.mu.Unlock()
+	l.tlsConns.conns[below] = h
+	l.tlsConns.mu.Unlock()
 	if err := h.verify(l.o.TLS()); err != nil {
 		_ = below.Close() // the failed certificate check is the error to report
 		return err
@@ -60,12 +60,12 @@ func (l *Link) trackTLSConn(c net.Conn) error {
 	return nil
 }
 
-// Recheck closes the connections whose peer the current TLS configuration would refuse. Brokers
+// RecheckCertificates closes the connections whose peer the current TLS configuration would refuse. Brokers
 // with a renewed certificate connect again at once.
-func (l *Link) Recheck() {
-	l.secured.mu.Lock()
-	open := maps.Clone(l.secured.conns)
-	l.secured.mu.Unlock()
+func (l *Transport) RecheckCertificates() {
+	l.tlsConns.mu.Lock()
+	open := maps.Clone(l.tlsConns.conns)
+	l.tlsConns.mu.Unlock()
 	closed := 0
 	for c, h := range open {
 		if h.verify(l.o.TLS()) != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestUrgentCallPassesASlowOne(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a, _ := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	if _, err := a.Call(within(t), 2, beat(1)); err != nil {
 		t.Fatal(err)
@@ -27,17 +27,17 @@ func TestUrgentCallPassesASlowOne(t *testing.T) {
 }
 
 func TestPortOfAStalledProcessListens(t *testing.T) {
-	w := &world{}
+	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
 	port, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.set(2, port.Addr().String())
-	if !a.Listens(within(t), 2) {
+	if !a.IsListening(within(t), 2) {
 		t.Error("an open port does not listen")
 	}
-	if err := port.Close(); err != nil || a.Listens(within(t), 2) {
+	if err := port.Close(); err != nil || a.IsListening(within(t), 2) {
 		t.Errorf("a closed port listens (%v)", err)
 	}
 }

@@ -9,7 +9,7 @@ const (
 )
 
 // warnOnce logs a warning unless it was logged in this interval.
-func (l *Link) warnOnce(text string, err error) {
+func (l *Transport) warnOnce(text string, err error) {
 	key := text + err.Error()
 	l.mu.Lock()
 	if time.Since(l.mu.warnedSince) >= warnInterval {

@@ -19,10 +19,10 @@ func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	d, err := next.apply(c)
 	if err != nil {
 		same := *im
-		same.index, same.ledger = index, im.ledger.afterCommand(c, im, im, false)
+		same.index, same.unsynced = index, im.unsynced.afterCommand(c, im, im, false)
 		return &same, Delta{}, err
 	}
-	next.ledger = im.ledger.afterCommand(c, im, &next, true)
+	next.unsynced = im.unsynced.afterCommand(c, im, &next, true)
 	return &next, d, nil
 }
 
@@ -40,8 +40,8 @@ func (im *Image) apply(c Command) (Delta, error) {
 		return im.drainBroker(c)
 	case UnregisterBroker:
 		return im.unregisterBroker(c)
-	case AllotBrokerID:
-		return im.allotBrokerID(c)
+	case ReserveBrokerID:
+		return im.reserveBrokerID(c)
 	case AlterPartitions:
 		return im.alterPartitions(c)
 	case CreateTopic:
@@ -59,26 +59,26 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case AddToTxn:
 		return im.addToTxn(c)
 	case PrepareTxn:
-		im.lastEnding = im.index
+		im.lastTxnEndIndex = im.index
 		return im.prepareTxn(c)
 	case CompleteTxn:
-		im.lastEnding = im.index
+		im.lastTxnEndIndex = im.index
 		return im.completeTxn(c)
-	case ForgetTxn:
-		return im.forgetTxn(c)
+	case DeleteTxn:
+		return im.deleteTxn(c)
 	case AlterSecurity:
 		return im.alterSecurity(c, featuresOf(c))
 	case UseFeature:
 		return im.alterSecurity(AlterSecurity{}, c.Feature)
-	case AlterCopies:
-		return im.alterCopies(c)
+	case AlterIngest:
+		return im.alterIngest(c)
 	case AlterMirror:
 		return im.alterMirror(c)
 	case ReportMirror:
 		return im.reportMirror(c)
-	case SetClaim:
+	case SetStoreOwnership:
 		return im.setStoreOwnership(c)
-	case ReleaseClaim:
+	case ReleaseStoreOwnership:
 		return im.releaseStoreOwnership(), nil
 	case CommitArchives:
 		return im.commitArchives(c)
@@ -89,21 +89,21 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case SyncTxns:
 		return Delta{}, nil
 	}
-	return Delta{}, refuse("unknown command %T", c)
+	return Delta{}, preconditionf("unknown command %T", c)
 }
 
-func refuse(format string, args ...any) error {
+func preconditionf(format string, args ...any) error {
 	return &PreconditionError{Reason: fmt.Sprintf(format, args...)}
 }
 
 func (im *Image) setClusterID(c SetClusterID) (Delta, error) {
 	switch {
 	case c.ID.IsZero():
-		return Delta{}, refuse("the cluster id must not be zero")
+		return Delta{}, preconditionf("the cluster id must not be zero")
 	case im.clusterID == c.ID:
 		return Delta{}, nil
 	case !im.clusterID.IsZero():
-		return Delta{}, refuse("the cluster has the id %s already", im.clusterID)
+		return Delta{}, preconditionf("the cluster has the id %s already", im.clusterID)
 	}
 	im.clusterID = c.ID
 	im.checksum ^= sumClusterID(c.ID)
@@ -131,7 +131,7 @@ func (im *Image) createTopic(c CreateTopic) (Delta, error) {
 		return Delta{}, err
 	}
 	t := &Topic{ID: c.ID, Name: c.Name, Partitions: im.newPartitions(c.Partitions, c.LeaderEpoch)}
-	d, err := im.markNewPartitionsCopying(t.Partitions, c.Copy)
+	d, err := im.markNewPartitionsIngesting(t.Partitions, c.Ingest)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -152,14 +152,14 @@ func (im *Image) checkCreate(c CreateTopic) error {
 	if _, ok := im.Topic(c.Name); ok {
 		return &TopicExistsError{c.Name}
 	}
-	if other, ok := im.NearTopic(c.Name); ok {
+	if other, ok := im.CollidingTopic(c.Name); ok {
 		return &TopicCollisionError{c.Name, other}
 	}
 	if c.ID.IsZero() || c.LeaderEpoch < 0 {
-		return refuse("topic %s needs an id and a leader epoch of 0 or more", c.Name)
+		return preconditionf("topic %s needs an id and a leader epoch of 0 or more", c.Name)
 	}
 	if t, ok := im.TopicByID(c.ID); ok {
-		return refuse("topic id %s belongs to %s", c.ID, t.Name)
+		return preconditionf("topic id %s belongs to %s", c.ID, t.Name)
 	}
 	return checkReplicas(c.Partitions)
 }
@@ -167,14 +167,14 @@ func (im *Image) checkCreate(c CreateTopic) error {
 // checkReplicas requires at least one partition, each with a non-empty list of distinct replicas.
 func checkReplicas(partitions [][]BrokerID) error {
 	if len(partitions) == 0 {
-		return refuse("the request lists no partitions")
+		return preconditionf("the request lists no partitions")
 	}
 	for i, replicas := range partitions {
 		if len(replicas) == 0 {
-			return refuse("partition %d has no replicas", i)
+			return preconditionf("partition %d has no replicas", i)
 		}
 		if !isValidReplicaList(replicas) {
-			return refuse("replicas %v of partition %d are not a list of different brokers", replicas, i)
+			return preconditionf("replicas %v of partition %d are not a list of different brokers", replicas, i)
 		}
 	}
 	return nil
@@ -206,7 +206,7 @@ func (im *Image) insertTopic(t *Topic) {
 	im.topics = radix.With(im.topics, []byte(t.Name), t)
 	im.topicIDs = radix.With(im.topicIDs, t.ID[:], t)
 	if key, special := topicCollisionKey(t.Name); special {
-		im.near = radix.With(im.near, key, t.Name)
+		im.collisions = radix.With(im.collisions, key, t.Name)
 	}
 	im.partitionCount += len(t.Partitions)
 	im.checksum ^= t.sum()
@@ -220,12 +220,12 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	im.topics = radix.Without(im.topics, []byte(t.Name))
 	im.topicIDs = radix.Without(im.topicIDs, t.ID[:])
 	if key, special := topicCollisionKey(t.Name); special {
-		im.near = radix.Without(im.near, key)
+		im.collisions = radix.Without(im.collisions, key)
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
 	im.recordDeletedTopicEpoch(t)
-	im.forgetPointers(t.ID)
+	im.deletePointers(t.ID)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
 	if im.ConfigVersion(r) > 0 {
@@ -241,17 +241,17 @@ func (im *Image) createPartitions(c CreatePartitions) (Delta, error) {
 		return Delta{}, &UnknownTopicIDError{c.ID}
 	}
 	if len(t.Partitions) != int(c.Count) {
-		return Delta{}, refuse("topic %s has %d partitions, expected %d", t.Name, len(t.Partitions), c.Count)
+		return Delta{}, preconditionf("topic %s has %d partitions, expected %d", t.Name, len(t.Partitions), c.Count)
 	}
 	if err := checkReplicas(c.New); err != nil {
 		return Delta{}, err
 	}
-	if copying := CopyOf(t); copying != nil && c.Copy == nil {
-		return Delta{}, &CopyingError{Topic: t.Name, Copy: *copying}
+	if ingest := IngestOf(t); ingest != nil && c.Ingest == nil {
+		return Delta{}, &IngestingError{Topic: t.Name, Ingest: *ingest}
 	}
 	next := &Topic{ID: t.ID, Name: t.Name}
 	next.Partitions = append(slices.Clip(t.Partitions), im.newPartitions(c.New, 0)...)
-	d, err := im.markNewPartitionsCopying(next.Partitions[c.Count:], c.Copy)
+	d, err := im.markNewPartitionsIngesting(next.Partitions[c.Count:], c.Ingest)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -318,10 +318,10 @@ func (im *Image) checkResource(r Resource) error {
 	case ResourceBroker:
 	case ResourceGroup, ResourceClientMetrics:
 		if r.Name == "" {
-			return refuse("settings of resource type %d need a name", r.Type)
+			return preconditionf("settings of resource type %d need a name", r.Type)
 		}
 	default:
-		return refuse("resource type %d has no settings", r.Type)
+		return preconditionf("resource type %d has no settings", r.Type)
 	}
 	return nil
 }
@@ -348,7 +348,7 @@ func (im *Image) allocateProducerIDs(c AllocateProducerIDs) (Delta, error) {
 		return Delta{}, &StaleIncarnationError{c.Broker, c.Incarnation}
 	}
 	if c.Count < 1 || c.Count > MaxProducerIDBlock {
-		return Delta{}, refuse("%d is not a valid size for a block of producer ids", c.Count)
+		return Delta{}, preconditionf("%d is not a valid size for a block of producer ids", c.Count)
 	}
 	next := *b
 	next.ProducerIDs = ProducerIDBlock{First: im.nextProducerID, Count: c.Count}

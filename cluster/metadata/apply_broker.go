@@ -25,19 +25,19 @@ const maxBrokerID = 1 << 30
 func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 	b := c.Broker
 	if b.ID < 0 || b.Incarnation.IsZero() {
-		return Delta{}, refuse("broker %d needs an id of 0 or more and an incarnation", b.ID)
+		return Delta{}, preconditionf("broker %d needs an id of 0 or more and an incarnation", b.ID)
 	}
 	b.Endpoints = slices.Clone(b.Endpoints)
 	b.ProducerIDs, b.Draining = ProducerIDBlock{}, false
 	old, known := im.Broker(b.ID)
-	r := registration{broker: &b, im: im, fsync: c.Fsync, proof: c.Proof}
+	r := registration{broker: &b, im: im, fsync: c.Fsync, completeness: c.Completeness}
 	switch {
 	case known && old.Incarnation == b.Incarnation:
 		b.ProducerIDs, b.Draining = old.ProducerIDs, old.Draining
 		r.sameProcess = true
-	case known && slices.Contains(c.Starts, old.Incarnation):
+	case known && slices.Contains(c.KnownIncarnations, old.Incarnation):
 		r.sameDisk = true
-	case known && !old.Fenced && len(c.Starts) > 0:
+	case known && !old.Fenced && len(c.KnownIncarnations) > 0:
 		return Delta{}, &BrokerInUseError{b.ID}
 	}
 	d := Delta{}
@@ -52,34 +52,34 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 
 // registration holds the state while one RegisterBroker command is applied.
 type registration struct {
-	broker      *Broker
-	im          *Image // already contains the registering broker
-	sameProcess bool   // the broker is already registered with this incarnation
-	sameDisk    bool   // its log directories are those of the registered incarnation
-	proof       Proof
-	fsync       bool
+	broker       *Broker
+	im           *Image // already contains the registering broker
+	sameProcess  bool   // the broker is already registered with this incarnation
+	sameDisk     bool   // its log directories are those of the registered incarnation
+	completeness LogCompleteness
+	fsync        bool
 }
 
 // roleUpdater returns the function that updates the broker's roles in a topic's partitions.
 func (r registration) roleUpdater(topic string) func(*Partition) bool {
-	proven := r.sameProcess || r.sameDisk &&
-		(r.proof == ProofFull || r.proof == ProofSynced && r.im.TopicUsesFsync(topic, r.fsync))
+	verified := r.sameProcess || r.sameDisk &&
+		(r.completeness == CompletenessFull || r.completeness == CompletenessSynced && r.im.TopicUsesFsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id
-		broke := led && (!r.sameProcess || r.broker.Fenced)
-		if broke {
+		lostLeadership := led && (!r.sameProcess || r.broker.Fenced)
+		if lostLeadership {
 			p.Leader = NoBroker
 		}
-		demoted := !proven && (slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id))
+		demoted := !verified && (slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id))
 		if demoted {
 			r.removeFromISRAndELR(p)
 		}
 		leads := p.Leader == NoBroker && p.elect(r.im)
-		if broke || leads {
+		if lostLeadership || leads {
 			p.LeaderEpoch++
 		}
-		return broke || demoted || leads
+		return lostLeadership || demoted || leads
 	}
 }
 
@@ -97,10 +97,10 @@ func (r registration) removeFromISRAndELR(p *Partition) {
 		return
 	}
 	p.ISR, p.ELR = []BrokerID{id}, nil
-	p.LastKnown, p.Unproven = known, true
+	p.LastKnown, p.Unverified = known, true
 	alone := len(known) == 1 && known[0] == id
 	if alone && (r.sameDisk || len(p.Replicas) == 1) {
-		p.LastKnown, p.Unproven = nil, false // no other replica to wait for
+		p.LastKnown, p.Unverified = nil, false // no other replica to wait for
 	}
 }
 
@@ -201,26 +201,26 @@ type brokerIDReservation struct {
 	id      BrokerID
 }
 
-// maxAllotments bounds the ids reserved for nodes that never register. Beyond it, the entry with
+// maxReservations bounds the ids reserved for nodes that never register. Beyond it, the entry with
 // the lowest request id is evicted, which amounts to a random choice.
-const maxAllotments = 1000
+const maxReservations = 1000
 
-// Allotted returns the broker id that AllotBrokerID gave to a request.
-func (im *Image) Allotted(request uuid.UUID) (BrokerID, bool) {
+// ReservedBrokerID returns the broker id that ReserveBrokerID gave to a request.
+func (im *Image) ReservedBrokerID(request uuid.UUID) (BrokerID, bool) {
 	i, ok := im.findIDReservation(request)
 	if !ok {
 		return NoBroker, false
 	}
-	return im.allotted[i].id, true
+	return im.reservations[i].id, true
 }
 
 func (im *Image) findIDReservation(request uuid.UUID) (int, bool) {
-	return slices.BinarySearchFunc(im.allotted, request, func(a brokerIDReservation, r uuid.UUID) int { return a.request.Compare(r) })
+	return slices.BinarySearchFunc(im.reservations, request, func(a brokerIDReservation, r uuid.UUID) int { return a.request.Compare(r) })
 }
 
-func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
+func (im *Image) reserveBrokerID(c ReserveBrokerID) (Delta, error) {
 	if c.Request.IsZero() || c.Want >= maxBrokerID || c.Want < NoBroker {
-		return Delta{}, refuse("broker id %d cannot be assigned to a new node", c.Want)
+		return Delta{}, preconditionf("broker id %d cannot be assigned to a new node", c.Want)
 	}
 	if _, ok := im.findIDReservation(c.Request); ok {
 		return Delta{}, nil
@@ -228,11 +228,11 @@ func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 	id := c.Want
 	if id != NoBroker {
 		b, known := im.Broker(id)
-		if known && !b.Fenced || im.isAllotted(id) {
+		if known && !b.Fenced || im.isReserved(id) {
 			return Delta{}, &BrokerInUseError{id}
 		}
 	} else {
-		for id = max(im.nextBrokerID, 1); im.isAllotted(id); id++ {
+		for id = max(im.nextBrokerID, 1); im.isReserved(id); id++ {
 		}
 		im.setNextBrokerID(id + 1)
 	}
@@ -240,27 +240,27 @@ func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 	return Delta{}, nil
 }
 
-func (im *Image) isAllotted(id BrokerID) bool {
-	return slices.ContainsFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
+func (im *Image) isReserved(id BrokerID) bool {
+	return slices.ContainsFunc(im.reservations, func(a brokerIDReservation) bool { return a.id == id })
 }
 
 func (im *Image) putIDReservation(a brokerIDReservation) {
-	list := slices.Clone(im.allotted)
-	if len(list) == maxAllotments {
+	list := slices.Clone(im.reservations)
+	if len(list) == maxReservations {
 		im.checksum ^= list[0].sum()
 		list = list[1:]
 	}
 	i, _ := slices.BinarySearchFunc(list, a.request, func(a brokerIDReservation, r uuid.UUID) int {
 		return a.request.Compare(r)
 	})
-	im.allotted = slices.Insert(list, i, a)
+	im.reservations = slices.Insert(list, i, a)
 	im.checksum ^= a.sum()
 }
 
 func (im *Image) dropIDReservation(id BrokerID) {
-	i := slices.IndexFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
+	i := slices.IndexFunc(im.reservations, func(a brokerIDReservation) bool { return a.id == id })
 	if i >= 0 {
-		im.checksum ^= im.allotted[i].sum()
-		im.allotted = slices.Delete(slices.Clone(im.allotted), i, i+1)
+		im.checksum ^= im.reservations[i].sum()
+		im.reservations = slices.Delete(slices.Clone(im.reservations), i, i+1)
 	}
 }

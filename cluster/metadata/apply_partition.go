@@ -34,7 +34,7 @@ func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 // changePartitions applies each of the changes independently. by is the proposing broker, or
 // NoBroker for the controller. The error is the reason why the first refused change was refused.
 func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]TopicChange, error) {
-	var refused error
+	var rejected error
 	var out []TopicChange
 	at := map[uuid.UUID]int{}
 	lists := brokerListCache{}
@@ -56,7 +56,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 				p, err = im.changedPartition(t, c, by, lists)
 			}
 			if err != nil {
-				refused = firstError(refused, err)
+				rejected = firstError(rejected, err)
 				continue
 			}
 			if !changed {
@@ -69,7 +69,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 		begin = end
 	}
 	im.putTopics(out)
-	return out, refused
+	return out, rejected
 }
 
 // brokerListCache interns the broker lists of one command. Its many partitions need few distinct
@@ -107,7 +107,7 @@ func (s brokerListCache) inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 // changedPartition validates a change and returns the partition's resulting state.
 func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists brokerListCache) (Partition, error) {
 	if c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
-		return Partition{}, refuse("topic %s has no partition %d", t.Name, c.Partition)
+		return Partition{}, preconditionf("topic %s has no partition %d", t.Name, c.Partition)
 	}
 	old := &t.Partitions[c.Partition]
 	if old.PartitionEpoch != c.PartitionEpoch || old.LeaderEpoch != c.LeaderEpoch {
@@ -127,27 +127,27 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 		Replicas: reuseOrClone(old.Replicas, c.Replicas), ISR: lists.inReplicaOrder(c.Replicas, isr), ELR: lists.inReplicaOrder(c.Replicas, c.ELR),
 		Adding: lists.inReplicaOrder(c.Replicas, c.Adding), Removing: lists.inReplicaOrder(c.Replicas, c.Removing),
 		Leader: c.Leader, LeaderEpoch: old.LeaderEpoch, PartitionEpoch: old.PartitionEpoch + 1,
-		LastKnown: lists.inReplicaOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
-		Copying: old.Copying, Rewind: old.Rewind,
+		LastKnown: lists.inReplicaOrder(c.Replicas, old.LastKnown), Unverified: old.Unverified,
+		Ingest: old.Ingest, Rewind: old.Rewind,
 	}
 	if next.Leader != old.Leader || c.NewEpoch {
 		next.LeaderEpoch++
 	}
 	if next.Leader != NoBroker && (by == old.Leader || c.Kind != ChangeClean) { // the leader is alive, so recovery is over
-		next.LastKnown, next.Unproven = nil, false
+		next.LastKnown, next.Unverified = nil, false
 	}
 	for _, list := range []struct{ got, want int }{
 		{len(next.ISR), len(isr)}, {len(next.ELR), len(c.ELR)}, {len(next.Adding), len(c.Adding)}, {len(next.Removing), len(c.Removing)},
 	} {
 		if list.got != list.want {
-			return Partition{}, refuse("partition %s-%d: not all are replicas, or one is named twice", t.Name, c.Partition)
+			return Partition{}, preconditionf("partition %s-%d: not all are replicas, or one is named twice", t.Name, c.Partition)
 		}
 	}
 	if reason := next.violatedInvariant(int(c.MinInsync)); reason != "" {
-		return Partition{}, refuse("partition %s-%d: %s", t.Name, c.Partition, reason)
+		return Partition{}, preconditionf("partition %s-%d: %s", t.Name, c.Partition, reason)
 	}
 	if reason := im.checkLeader(old, &next, c.Kind, by); reason != "" {
-		return Partition{}, refuse("partition %s-%d: %s", t.Name, c.Partition, reason)
+		return Partition{}, preconditionf("partition %s-%d: %s", t.Name, c.Partition, reason)
 	}
 	return next, nil
 }
@@ -175,7 +175,7 @@ func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 }
 
 // violatedInvariant returns the invariant that p violates, or "". See alterPartitions.
-func (p *Partition) violatedInvariant(bar int) string {
+func (p *Partition) violatedInvariant(minISR int) string {
 	switch {
 	case !isValidReplicaList(p.Replicas):
 		return "replicas must be different brokers"
@@ -187,9 +187,9 @@ func (p *Partition) violatedInvariant(bar int) string {
 		return "a broker is added and removed"
 	case p.Leader != NoBroker && !slices.Contains(p.ISR, p.Leader):
 		return "the leader is not in the ISR"
-	case len(p.ELR) > 0 && len(p.ISR) >= max(1, bar):
+	case len(p.ELR) > 0 && len(p.ISR) >= max(1, minISR):
 		return "an ISR of min.insync.replicas leaves no ELR"
-	case p.Unproven && (len(p.ISR) != 1 || len(p.ELR) != 0):
+	case p.Unverified && (len(p.ISR) != 1 || len(p.ELR) != 0):
 		return "an unproven partition must have an ISR of one and no ELR"
 	}
 	return ""
@@ -207,7 +207,7 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 	}
 	joins := slices.ContainsFunc(next.ISR, func(id BrokerID) bool { return !had(id) })
 	switch {
-	case kind == ChangeClean && next.Leader != NoBroker && old.Unproven:
+	case kind == ChangeClean && next.Leader != NoBroker && old.Unverified:
 		return "the ISR has no proof"
 	case kind == ChangeClean && next.Leader != old.Leader && next.Leader != NoBroker && !had(next.Leader):
 		return "the new leader was in neither ISR nor ELR"
@@ -217,7 +217,7 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 		return ""
 	case len(next.ISR) != 1 || len(next.ELR) != 0 || next.Leader == NoBroker:
 		return "a recovered or unclean leader begins alone"
-	case kind == ChangeRecovered && (!old.Unproven || !slices.Contains(old.LastKnown, next.Leader)):
+	case kind == ChangeRecovered && (!old.Unverified || !slices.Contains(old.LastKnown, next.Leader)):
 		return "there is nothing to recover from this broker"
 	case kind != ChangeRecovered && kind != ChangeUnclean:
 		return "a change of an unknown kind"
@@ -228,12 +228,12 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 // Successor returns the next leader: the first unfenced ISR member, preferably one that is not draining, else the same from the
 // ELR. It returns false if no replica may lead now.
 func (im *Image) Successor(p *Partition) (BrokerID, bool) {
-	if p.Unproven {
+	if p.Unverified {
 		return NoBroker, false
 	}
 	order := p.Replicas
 	for _, list := range [][]BrokerID{p.ISR, p.ELR} {
-		for _, may := range []func(BrokerID) bool{im.eligible, im.usable} {
+		for _, may := range []func(BrokerID) bool{im.eligible, im.unfenced} {
 			for _, id := range order { // in order of preference
 				if slices.Contains(list, id) && may(id) {
 					return id, true
@@ -259,8 +259,8 @@ func (p *Partition) elect(im *Image) bool {
 	return true
 }
 
-// usable reports whether a broker is registered and not fenced.
-func (im *Image) usable(id BrokerID) bool {
+// unfenced reports whether a broker is registered and not fenced.
+func (im *Image) unfenced(id BrokerID) bool {
 	b, ok := im.Broker(id)
 	return ok && !b.Fenced
 }

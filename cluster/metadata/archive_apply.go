@@ -7,34 +7,34 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func (im *Image) setStoreOwnership(c SetClaim) (Delta, error) {
-	now := im.archives.claim
+func (im *Image) setStoreOwnership(c SetStoreOwnership) (Delta, error) {
+	now := im.archives.ownership
 	switch {
 	case now != c.Previous:
-		return Delta{}, refuse("stale ownership: the owner of the object store has changed (now generation %d)",
+		return Delta{}, preconditionf("stale ownership: the owner of the object store has changed (now generation %d)",
 			now.Generation)
-	case c.Claim.State == ClaimNone || c.Claim.Generation < max(1, now.Generation):
-		return Delta{}, refuse("object store ownership generation %d cannot follow generation %d",
-			c.Claim.Generation, now.Generation)
-	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
-		return Delta{}, refuse("object store ownership generation %d was abandoned", now.Generation)
+	case c.Next.State == OwnershipNone || c.Next.Generation < max(1, now.Generation):
+		return Delta{}, preconditionf("object store ownership generation %d cannot follow generation %d",
+			c.Next.Generation, now.Generation)
+	case now.State == OwnershipReleased && c.Next.Generation == now.Generation:
+		return Delta{}, preconditionf("object store ownership generation %d was abandoned", now.Generation)
 	}
-	im.putStoreOwnership(c.Claim)
+	im.putStoreOwnership(c.Next)
 	d := Delta{}
 	if !im.security.InUse(ArchiveFeature) {
 		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // this command cannot fail
 	}
-	d.Claim = true
+	d.Ownership = true
 	return d, nil
 }
 
 func (im *Image) releaseStoreOwnership() Delta {
-	now := im.archives.claim
-	if now.State == ClaimNone || now.State == ClaimReleased {
+	now := im.archives.ownership
+	if now.State == OwnershipNone || now.State == OwnershipReleased {
 		return Delta{}
 	}
-	im.putStoreOwnership(Claim{ClaimReleased, now.Generation})
-	d := Delta{Claim: true}
+	im.putStoreOwnership(StoreOwnership{OwnershipReleased, now.Generation})
+	d := Delta{Ownership: true}
 	for t := range im.Topics() {
 		next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
 		for i := range next.Partitions {
@@ -47,9 +47,9 @@ func (im *Image) releaseStoreOwnership() Delta {
 	return d
 }
 
-func (im *Image) putStoreOwnership(c Claim) {
-	im.updateArchiveChecksum(im.archives.claim.sum() ^ c.sum())
-	im.archives.claim = c
+func (im *Image) putStoreOwnership(c StoreOwnership) {
+	im.updateArchiveChecksum(im.archives.ownership.sum() ^ c.sum())
+	im.archives.ownership = c
 }
 
 func (im *Image) updateArchiveChecksum(change uint64) {
@@ -58,28 +58,28 @@ func (im *Image) updateArchiveChecksum(change uint64) {
 }
 
 func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
-	if im.archives.claim != (Claim{ClaimHeld, c.Generation}) {
-		return Delta{}, refuse("cannot commit uploads: the cluster does not own the object store in generation %d",
+	if im.archives.ownership != (StoreOwnership{OwnershipHeld, c.Generation}) {
+		return Delta{}, preconditionf("cannot commit uploads: the cluster does not own the object store in generation %d",
 			c.Generation)
 	}
-	var refused error
+	var rejected error
 	edit := pointerEdit{im: im}
 	for _, e := range c.Entries {
 		if err := e.check(im, edit.get(e.PartitionID)); err != nil {
-			refused = firstError(refused, err)
+			rejected = firstError(rejected, err)
 			continue
 		}
 		edit.commit(e.PartitionID, e.Pointer)
 	}
 	if len(edit.changed) == 0 {
-		return Delta{}, refused
+		return Delta{}, rejected
 	}
 	return Delta{Archives: edit.writeToImage()}, nil
 }
 
 // check returns an error if the commit is stale or invalid. This check keeps a deposed leader from
 // committing its uploads.
-func (e *ArchiveCommit) check(im *Image, old Pointer) error {
+func (e *ArchiveCommit) check(im *Image, old ArchivePointer) error {
 	t, err := im.topicOfPartition(e.PartitionID)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 		reason = "its catalog is not named after an image that has the previous pointer"
 	}
 	if reason != "" {
-		return refuse("cannot commit the upload of %s-%d: %s", t.Name, e.Partition, reason)
+		return preconditionf("cannot commit the upload of %s-%d: %s", t.Name, e.Partition, reason)
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func (im *Image) isTieredAndChangedSince(t *Topic, index uint64) bool {
 // than the previous commit. Garbage collection spares such objects, because their upload may be in
 // progress.
 func (im *Image) isObjectStampedSince(name ObjectName, previous Stamp) bool {
-	return name.Generation == im.archives.claim.Generation && name.Compare(previous) >= 0
+	return name.Generation == im.archives.ownership.Generation && name.Compare(previous) >= 0
 }
 
 func (im *Image) topicOfPartition(id PartitionID) (*Topic, error) {
@@ -125,14 +125,14 @@ func (im *Image) topicOfPartition(id PartitionID) (*Topic, error) {
 		return nil, &UnknownTopicIDError{id.Topic}
 	}
 	if id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
-		return nil, refuse("topic %s has no partition %d", t.Name, id.Partition)
+		return nil, preconditionf("topic %s has no partition %d", t.Name, id.Partition)
 	}
 	return t, nil
 }
 
 func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
-	if now := im.archives.claim; now.Generation != c.Generation || now.State != ClaimPending && now.State != ClaimHeld {
-		return Delta{}, refuse("the cluster does not own the object store in generation %d", c.Generation)
+	if now := im.archives.ownership; now.Generation != c.Generation || now.State != OwnershipPending && now.State != OwnershipHeld {
+		return Delta{}, preconditionf("the cluster does not own the object store in generation %d", c.Generation)
 	}
 	var d Delta
 	at := map[uuid.UUID]int{}
@@ -160,8 +160,8 @@ func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 	return d, nil
 }
 
-// forgetPointers removes the archive pointers of a topic that is deleted.
-func (im *Image) forgetPointers(id uuid.UUID) {
+// deletePointers removes the archive pointers of a topic that is deleted.
+func (im *Image) deletePointers(id uuid.UUID) {
 	t, ok := radix.Get(im.archives.topics, id[:])
 	if !ok {
 		return
@@ -182,10 +182,10 @@ func (e *pointerEdit) clearIfTruncated(topic string, id PartitionID, to int64) e
 		return nil
 	}
 	if to > p.Start && isTrue(e.im.Configs(Resource{ResourceTopic, topic})[tieringSetting]) {
-		return refuse("%s-%d is tiered up to offset %d and cannot be truncated to %d; copy it again from the start",
+		return preconditionf("%s-%d is tiered up to offset %d and cannot be truncated to %d; copy it again from the start",
 			topic, id.Partition, p.End, to)
 	}
-	e.commit(id, Pointer{})
+	e.commit(id, ArchivePointer{})
 	return nil
 }
 
@@ -197,7 +197,7 @@ type pointerEdit struct {
 	changed []PartitionID
 }
 
-func (e *pointerEdit) get(id PartitionID) Pointer {
+func (e *pointerEdit) get(id PartitionID) ArchivePointer {
 	if t := e.cloned[id.Topic]; t != nil {
 		return t.at(id.Partition)
 	}
@@ -205,15 +205,15 @@ func (e *pointerEdit) get(id PartitionID) Pointer {
 }
 
 // commit sets or clears a partition's archive pointer, and records the image's Raft index in it.
-func (e *pointerEdit) commit(id PartitionID, p Pointer) {
+func (e *pointerEdit) commit(id PartitionID, p ArchivePointer) {
 	if !p.Exists() {
-		p = Pointer{}
+		p = ArchivePointer{}
 	}
 	p.Committed = StampOf(e.im)
 	e.put(id, p)
 }
 
-func (e *pointerEdit) put(id PartitionID, p Pointer) {
+func (e *pointerEdit) put(id PartitionID, p ArchivePointer) {
 	t := e.cloned[id.Topic]
 	if t == nil {
 		t = &topicPointers{id: id.Topic}
@@ -226,7 +226,7 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 		e.cloned[t.id], e.order = t, append(e.order, t)
 	}
 	if missing := int(id.Partition) + 1 - len(t.pointers); missing > 0 {
-		t.pointers = append(t.pointers, make([]*Pointer, missing)...)
+		t.pointers = append(t.pointers, make([]*ArchivePointer, missing)...)
 	}
 	e.im.updateArchiveChecksum(t.at(id.Partition).sum(id) ^ p.sum(id))
 	t.pointers[id.Partition] = &p
@@ -257,7 +257,7 @@ func diffPointers(from, to *Image) (changed []PartitionID) {
 		}
 	}
 	for id := range from.archives.Pointers() {
-		if _, err := to.topicOfPartition(id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
+		if _, err := to.topicOfPartition(id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (ArchivePointer{}) {
 			changed = append(changed, id)
 		}
 	}

@@ -10,18 +10,18 @@ import (
 // Until the cluster first takes ownership of a store, nothing in this file adds to a snapshot or
 // changes a checksum, so the snapshots of older releases keep their checksums.
 
-func (c Claim) sum() uint64 {
-	if c == (Claim{}) {
+func (c StoreOwnership) sum() uint64 {
+	if c == (StoreOwnership{}) {
 		return 0
 	}
-	h := newHasher(hashClaim)
+	h := newHasher(hashOwnership)
 	h.addUint(1, uint64(c.State))
 	h.addUint(2, uint64(c.Generation))
 	return h.sum()
 }
 
-func (p Pointer) sum(id PartitionID) uint64 {
-	if p == (Pointer{}) {
+func (p ArchivePointer) sum(id PartitionID) uint64 {
+	if p == (ArchivePointer{}) {
 		return 0
 	}
 	h := newHasher(hashPointer)
@@ -46,11 +46,11 @@ func (p Pointer) sum(id PartitionID) uint64 {
 // archiveCommandToProto returns nil for other commands.
 func archiveCommandToProto(c Command) *PbArchiveCommand {
 	switch c := c.(type) {
-	case SetClaim:
+	case SetStoreOwnership:
 		return &PbArchiveCommand{Kind: &PbArchiveCommand_SetClaim{
-			&PbSetClaim{Previous: c.Previous.toProto(), Claim: c.Claim.toProto()},
+			&PbSetClaim{Previous: c.Previous.toProto(), Claim: c.Next.toProto()},
 		}}
-	case ReleaseClaim:
+	case ReleaseStoreOwnership:
 		return &PbArchiveCommand{Kind: &PbArchiveCommand_ReleaseClaim{true}}
 	case CommitArchives:
 		return &PbArchiveCommand{Kind: &PbArchiveCommand_Commit{pointersToProto(c.Generation, c.Entries)}}
@@ -70,11 +70,11 @@ func archiveCommandFromProto(p *PbArchiveCommand) (Command, error) {
 	}
 	switch k := p.GetKind().(type) {
 	case *PbArchiveCommand_SetClaim:
-		previous, previousErr := claimFromProto(k.SetClaim.GetPrevious())
-		claim, err := claimFromProto(k.SetClaim.GetClaim())
-		return SetClaim{previous, claim}, firstError(rejectUnknownFields(k.SetClaim), previousErr, err)
+		previous, previousErr := ownershipFromProto(k.SetClaim.GetPrevious())
+		ownership, err := ownershipFromProto(k.SetClaim.GetClaim())
+		return SetStoreOwnership{previous, ownership}, firstError(rejectUnknownFields(k.SetClaim), previousErr, err)
 	case *PbArchiveCommand_ReleaseClaim:
-		return ReleaseClaim{}, nil
+		return ReleaseStoreOwnership{}, nil
 	case *PbArchiveCommand_Commit:
 		entries, err := pointersFromProto(k.Commit)
 		return CommitArchives{k.Commit.GetGeneration(), entries}, err
@@ -89,15 +89,17 @@ func archiveCommandFromProto(p *PbArchiveCommand) (Command, error) {
 	return nil, &CorruptError{"unknown type of object store command"}
 }
 
-func (c Claim) toProto() *PbClaim { return &PbClaim{State: int32(c.State), Generation: c.Generation} }
+func (c StoreOwnership) toProto() *PbClaim {
+	return &PbClaim{State: int32(c.State), Generation: c.Generation}
+}
 
-func claimFromProto(p *PbClaim) (Claim, error) {
-	if p.GetState() < 0 || p.GetState() > int32(ClaimReleased) {
-		return Claim{}, &CorruptError{fmt.Sprintf("unknown object store ownership state %d, probably written by a "+
+func ownershipFromProto(p *PbClaim) (StoreOwnership, error) {
+	if p.GetState() < 0 || p.GetState() > int32(OwnershipReleased) {
+		return StoreOwnership{}, &CorruptError{fmt.Sprintf("unknown object store ownership state %d, probably written by a "+
 			"broker of a newer release",
 			p.GetState())}
 	}
-	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, rejectUnknownFields(p)
+	return StoreOwnership{OwnershipState(p.GetState()), p.GetGeneration()}, rejectUnknownFields(p)
 }
 
 // pointersToProto encodes pointers for CommitArchives, AdoptArchives and snapshots; see PbPointer.
@@ -133,7 +135,7 @@ func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
 		entries = append(entries, ArchiveCommit{
 			PartitionID: PartitionID{topic, p.GetPartition()}, LeaderEpoch: LeaderEpoch(p.GetLeaderEpoch()),
 			Previous: Stamp{p.GetStampGeneration(), p.GetStampIndex()},
-			Pointer: Pointer{
+			Pointer: ArchivePointer{
 				Catalog:      ObjectName{Stamp{p.GetCatalogGeneration(), p.GetCatalogIndex()}, p.GetCatalogRandom()},
 				CatalogBytes: p.GetCatalogBytes(), Start: p.GetStart(), End: p.GetEnd(),
 				LastEpoch: LeaderEpoch(p.GetLastEpoch()), Bytes: p.GetBytes(),
@@ -145,10 +147,10 @@ func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
 }
 
 func (s *snapshotWriter) writeArchives(a Archives) {
-	if a.claim == (Claim{}) {
+	if a.ownership == (StoreOwnership{}) {
 		return
 	}
-	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.claim.toProto()}})
+	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.ownership.toProto()}})
 	for t := range radix.Values(a.topics) {
 		var entries []ArchiveCommit
 		for i, p := range t.pointers {
@@ -162,7 +164,7 @@ func (s *snapshotWriter) writeArchives(a Archives) {
 }
 
 func (s *snapshotReader) readStoreOwnership(p *PbClaim) error {
-	c, err := claimFromProto(p)
+	c, err := ownershipFromProto(p)
 	s.im.putStoreOwnership(c)
 	return err
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// replicated is an image of three brokers and 1,000 topics of 100 partitions each on all of them.
-func replicated(b *testing.B) *Image {
+// replicatedImage is an image of three brokers and 1,000 topics of 100 partitions each on all of them.
+func replicatedImage(b *testing.B) *Image {
 	b.Helper()
 	im := Empty()
 	for id := BrokerID(1); id <= 3; id++ {
@@ -43,7 +43,7 @@ func without3(t *Topic, i int) PartitionChange {
 
 // BenchmarkReplication changes an image of 100,000 partitions on three brokers.
 func BenchmarkReplication(b *testing.B) {
-	im := replicated(b)
+	im := replicatedImage(b)
 	one, _ := im.Topic("taaa")
 	fence := FenceBroker{ID: 3, Incarnation: uuid.UUID{3}}
 	for t := range im.Topics() {

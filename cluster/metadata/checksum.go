@@ -27,19 +27,19 @@ const (
 
 // Each item's hash begins with its kind.
 const (
-	hashClusterID  = 1
-	hashProducerID = 2
-	hashBroker     = 3
-	hashTopic      = 4
-	hashPartition  = 5
-	hashConfig     = 6
-	hashBrokerID   = 7
-	hashAllotment  = 8
-	hashCopies     = 9
-	hashSecurity   = 40
-	hashFeatures   = 41
-	hashClaim      = 70
-	hashPointer    = 71
+	hashClusterID     = 1
+	hashProducerID    = 2
+	hashBroker        = 3
+	hashTopic         = 4
+	hashPartition     = 5
+	hashConfig        = 6
+	hashBrokerID      = 7
+	hashReservation   = 8
+	hashIngestHistory = 9
+	hashSecurity      = 40
+	hashFeatures      = 41
+	hashOwnership     = 70
+	hashPointer       = 71
 )
 
 func newHasher(kind uint64) hasher {
@@ -138,7 +138,7 @@ func sumNextBrokerID(next BrokerID) uint64 {
 }
 
 func (a brokerIDReservation) sum() uint64 {
-	h := newHasher(hashAllotment)
+	h := newHasher(hashReservation)
 	h.addUUID(1, a.request)
 	h.addInt(2, int64(a.id))
 	return h.sum()
@@ -217,10 +217,10 @@ func (p *Partition) sum(topic uuid.UUID, index int) uint64 {
 	h.addInt(9, int64(p.LeaderEpoch))
 	h.addInt(10, int64(p.PartitionEpoch))
 	h.addBrokerIDs(11, p.LastKnown)
-	if p.Unproven {
+	if p.Unverified {
 		h.addUint(12, 1)
 	}
-	h.addCopyState(p)
+	h.addIngestState(p)
 	return h.sum()
 }
 

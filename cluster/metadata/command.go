@@ -17,26 +17,26 @@ type SetClusterID struct{ ID uuid.UUID }
 // process has it. Broker.ProducerIDs is not looked at.
 type RegisterBroker struct {
 	Broker Broker
-	// Starts are the incarnations recorded in the broker's log directories: the last one that
+	// KnownIncarnations are the incarnations recorded in the broker's log directories: the last one that
 	// registered and all later ones, including Broker.Incarnation. If the incarnation in the image
 	// is not among them, the directories are a copy or new, and prove nothing. If Starts is empty,
 	// the broker offers no proof, and is not checked against another process with its id.
-	Starts []uuid.UUID
-	Proof  Proof
-	// Fsync says that ProofSynced also covers the topics for which the image sets no
-	// karst.durability; see durability.Claim.
+	KnownIncarnations []uuid.UUID
+	Completeness      LogCompleteness
+	// Fsync says that CompletenessSynced also covers the topics for which the image sets no
+	// karst.durability; see durability.RestrictRegistration.
 	Fsync bool
 }
 
-// Proof is what a broker's log directories prove about the completeness of their logs, provided
+// LogCompleteness is what a broker's log directories prove about the completeness of their logs, provided
 // that they belong to its last registered incarnation.
-type Proof int8
+type LogCompleteness int8
 
 // The degrees to which a restarted broker can show that its logs have lost no records.
 const (
-	ProofNone   Proof = 0 // an I/O error was seen, or nothing is known
-	ProofSynced Proof = 1 // synced data is intact; the machine rebooted without a clean stop
-	ProofFull   Proof = 2 // all data is intact: a clean stop, or no reboot since
+	CompletenessUnknown LogCompleteness = 0 // an I/O error was seen, or nothing is known
+	CompletenessSynced  LogCompleteness = 1 // synced data is intact; the machine rebooted without a clean stop
+	CompletenessFull    LogCompleteness = 2 // all data is intact: a clean stop, or no reboot since
 )
 
 // FenceBroker fences a broker and applies Changes. It skips changes that conflict with earlier ones.
@@ -62,9 +62,9 @@ type UnregisterBroker struct {
 	Incarnation uuid.UUID // precondition
 }
 
-// AllotBrokerID reserves a broker id for the new node that generated Request. Image.Allotted
+// ReserveBrokerID reserves a broker id for the new node that generated Request. Image.ReservedBrokerID
 // returns that id until the node registers. Repeating the request changes nothing.
-type AllotBrokerID struct {
+type ReserveBrokerID struct {
 	Request uuid.UUID
 	Want    BrokerID // NoBroker: the next free one
 }
@@ -91,7 +91,7 @@ type ChangeKind int8
 // the ELR is empty.
 const (
 	ChangeClean     ChangeKind = 0 // the leader comes from the ISR or the ELR
-	ChangeRecovered ChangeKind = 1 // the leader has the longest log in LastKnown; see Partition.Unproven
+	ChangeRecovered ChangeKind = 1 // the leader has the longest log in LastKnown; see Partition.Unverified
 	ChangeUnclean   ChangeKind = 2 // the leader is any replica, and records may be lost
 )
 
@@ -127,9 +127,9 @@ type CreateTopic struct {
 	// LeaderEpoch is the first leader epoch of all partitions. It is 0, except for imported topics,
 	// whose logs already have epochs.
 	LeaderEpoch LeaderEpoch
-	// Copy, unless nil, creates the partitions as copies that a mirror or a restore fills. Their
+	// Ingest, unless nil, creates the partitions as copies that a mirror or a restore fills. Their
 	// first epoch may then be higher.
-	Copy *Copy
+	Ingest *Ingest
 }
 
 // DeleteTopic removes a topic and its settings.
@@ -140,9 +140,9 @@ type CreatePartitions struct {
 	ID    uuid.UUID
 	Count int32 // precondition
 	New   [][]BrokerID
-	// Copy, unless nil, creates the new partitions as copies that a mirror or a restore fills. It
+	// Ingest, unless nil, creates the new partitions as copies that a mirror or a restore fills. It
 	// is required if the topic already has such a partition.
-	Copy *Copy
+	Ingest *Ingest
 }
 
 // SetConfigs changes settings of a resource: Delete first, then Set. A change of min.insync.replicas empties the ELR of the
@@ -172,7 +172,7 @@ func (RegisterBroker) isCommand()      {}
 func (FenceBroker) isCommand()         {}
 func (DrainBroker) isCommand()         {}
 func (UnregisterBroker) isCommand()    {}
-func (AllotBrokerID) isCommand()       {}
+func (ReserveBrokerID) isCommand()     {}
 func (AlterPartitions) isCommand()     {}
 func (CreateTopic) isCommand()         {}
 func (DeleteTopic) isCommand()         {}

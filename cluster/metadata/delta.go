@@ -19,49 +19,51 @@ type TopicChange struct {
 type Delta struct {
 	Topics    []TopicChange
 	Brokers   []BrokerID // registered, changed or gone
-	Configs   []Resource // resources whose settings changed; see also MadeUp
+	Configs   []Resource // resources whose settings changed; see also PseudoBrokers
 	ClusterID bool
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
 	// Archives lists the partitions whose archive pointer changed. A deleted topic has no entries.
-	Archives []PartitionID
-	Claim    bool // the cluster's ownership of the object store changed
-	Restore  bool
+	Archives  []PartitionID
+	Ownership bool // the cluster's ownership of the object store changed
+	Restore   bool
 
-	// MadeUp are the changed pseudo-brokers: resources that store revocations or the balancer's
+	// PseudoBrokers are the changed pseudo-brokers: resources that store revocations or the balancer's
 	// state instead of settings. Paced and Revoked interpret them.
-	MadeUp []Resource
+	PseudoBrokers []Resource
 }
 
 func (d *Delta) addConfig(r Resource) {
 	if r.isPseudoBroker() {
-		d.MadeUp = append(d.MadeUp, r)
+		d.PseudoBrokers = append(d.PseudoBrokers, r)
 	} else {
 		d.Configs = append(d.Configs, r)
 	}
 }
 
-// Paced reports whether the throttle of any move (a Pace) changed.
-func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
+// ThrottlesChanged reports whether the throttle of any move (a ReassignmentThrottle) changed.
+func (d Delta) ThrottlesChanged() bool {
+	return slices.Contains(d.PseudoBrokers, ReassignmentThrottles)
+}
 
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
-	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && len(d.MadeUp) == 0 &&
-		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Claim && !d.Restore
+	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && len(d.PseudoBrokers) == 0 &&
+		!d.ClusterID && !d.Txns && !d.Security && !d.Mirrors && len(d.Archives) == 0 && !d.Ownership && !d.Restore
 }
 
 // Merge returns the combined change of d followed by next.
 func (d Delta) Merge(next Delta) Delta {
-	var m Merger
+	var m DeltaMerger
 	m.Add(d)
 	m.Add(next)
 	return m.Take()
 }
 
-// Merger adds up deltas that follow each other. It holds one entry for each thing that changed, however often it did;
-// a topic that was created and deleted meanwhile is dropped. The zero Merger is ready.
-type Merger struct {
+// DeltaMerger adds up deltas that follow each other. It holds one entry for each thing that changed, however often it did;
+// a topic that was created and deleted meanwhile is dropped. The zero DeltaMerger is ready.
+type DeltaMerger struct {
 	topics    []TopicChange // an entry whose Before and After are both nil is dropped
 	dropped   int
 	topicAt   map[uuid.UUID]int
@@ -75,12 +77,12 @@ type Merger struct {
 	mirrors   bool
 	archives  []PartitionID
 	archived  map[PartitionID]struct{}
-	claim     bool
+	ownership bool
 	restore   bool
 }
 
 // Add merges the next delta into those added before.
-func (m *Merger) Add(d Delta) {
+func (m *DeltaMerger) Add(d Delta) {
 	if m.topicAt == nil {
 		m.topicAt = map[uuid.UUID]int{}
 		m.seen = map[BrokerID]struct{}{}
@@ -95,7 +97,7 @@ func (m *Merger) Add(d Delta) {
 			m.brokers = append(m.brokers, b)
 		}
 	}
-	for _, r := range slices.Concat(d.Configs, d.MadeUp) {
+	for _, r := range slices.Concat(d.Configs, d.PseudoBrokers) {
 		if _, ok := m.configAt[r]; !ok {
 			m.configAt[r] = struct{}{}
 			m.configs = append(m.configs, r)
@@ -104,7 +106,7 @@ func (m *Merger) Add(d Delta) {
 	for _, id := range d.Archives {
 		m.addArchive(id)
 	}
-	m.claim = m.claim || d.Claim
+	m.ownership = m.ownership || d.Ownership
 	m.restore = m.restore || d.Restore
 	m.clusterID = m.clusterID || d.ClusterID
 	m.txns = m.txns || d.Txns
@@ -112,7 +114,7 @@ func (m *Merger) Add(d Delta) {
 	m.mirrors = m.mirrors || d.Mirrors
 }
 
-func (m *Merger) addArchive(id PartitionID) {
+func (m *DeltaMerger) addArchive(id PartitionID) {
 	if m.archived == nil {
 		m.archived = map[PartitionID]struct{}{}
 	}
@@ -122,7 +124,7 @@ func (m *Merger) addArchive(id PartitionID) {
 	}
 }
 
-func (m *Merger) addTopic(t TopicChange) {
+func (m *DeltaMerger) addTopic(t TopicChange) {
 	i, ok := m.topicAt[t.ID]
 	if !ok {
 		m.topicAt[t.ID] = len(m.topics)
@@ -139,7 +141,7 @@ func (m *Merger) addTopic(t TopicChange) {
 	}
 }
 
-func (m *Merger) compact() {
+func (m *DeltaMerger) compact() {
 	m.topics = slices.DeleteFunc(m.topics, func(t TopicChange) bool { return t.Before == nil && t.After == nil })
 	m.dropped = 0
 	for i := range m.topics {
@@ -147,20 +149,20 @@ func (m *Merger) compact() {
 	}
 }
 
-// Take returns the merged delta and resets the Merger.
-func (m *Merger) Take() Delta {
+// Take returns the merged delta and resets the DeltaMerger.
+func (m *DeltaMerger) Take() Delta {
 	if m.dropped > 0 {
 		m.compact()
 	}
 	d := Delta{
 		Topics: m.topics, Brokers: m.brokers,
 		ClusterID: m.clusterID, Txns: m.txns, Security: m.security, Mirrors: m.mirrors,
-		Archives: m.archives, Claim: m.claim, Restore: m.restore,
+		Archives: m.archives, Ownership: m.ownership, Restore: m.restore,
 	}
 	for _, r := range m.configs {
 		d.addConfig(r)
 	}
-	*m = Merger{}
+	*m = DeltaMerger{}
 	return d
 }
 
@@ -204,7 +206,7 @@ func Diff(from, to *Image) Delta {
 	d.Security = from.security.checksum != to.security.checksum
 	d.Restore = from.restore.version() != to.restore.version()
 	d.Mirrors = from.mirrors.checksum != to.mirrors.checksum
-	d.Archives, d.Claim = diffPointers(from, to), from.archives.claim != to.archives.claim
+	d.Archives, d.Ownership = diffPointers(from, to), from.archives.ownership != to.archives.ownership
 	return d
 }
 
@@ -230,6 +232,6 @@ func partitionEqual(a, b Partition) bool {
 	return a.Leader == b.Leader && a.LeaderEpoch == b.LeaderEpoch && a.PartitionEpoch == b.PartitionEpoch &&
 		slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR) && slices.Equal(a.ELR, b.ELR) &&
 		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.Removing, b.Removing) &&
-		slices.Equal(a.LastKnown, b.LastKnown) && a.Unproven == b.Unproven &&
-		sameCopy(a.Copying, b.Copying) && a.Rewind == b.Rewind
+		slices.Equal(a.LastKnown, b.LastKnown) && a.Unverified == b.Unverified &&
+		sameIngest(a.Ingest, b.Ingest) && a.Rewind == b.Rewind
 }

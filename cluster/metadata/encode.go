@@ -76,7 +76,7 @@ func commandToProto(c Command) *PbCommand {
 		}}}
 	case UnregisterBroker:
 		return &PbCommand{Kind: &PbCommand_UnregisterBroker{&PbUnregisterBroker{Id: int32(c.ID), Incarnation: c.Incarnation[:]}}}
-	case AllotBrokerID:
+	case ReserveBrokerID:
 		return &PbCommand{Kind: &PbCommand_AllotBrokerId{&PbAllotBrokerID{Request: c.Request[:], Want: int32(c.Want)}}}
 	case AlterPartitions:
 		return &PbCommand{Kind: &PbCommand_AlterPartitions{&PbAlterPartitions{
@@ -85,13 +85,13 @@ func commandToProto(c Command) *PbCommand {
 	case CreateTopic:
 		return &PbCommand{Kind: &PbCommand_CreateTopic{&PbCreateTopic{
 			Id: c.ID[:], Name: c.Name, Partitions: replicasToProto(c.Partitions), Configs: configsToProto(c.Configs),
-			LeaderEpoch: int32(c.LeaderEpoch), Copy: copyToProto(c.Copy),
+			LeaderEpoch: int32(c.LeaderEpoch), Copy: ingestToProto(c.Ingest),
 		}}}
 	case DeleteTopic:
 		return &PbCommand{Kind: &PbCommand_DeleteTopic{&PbDeleteTopic{Id: c.ID[:]}}}
 	case CreatePartitions:
 		return &PbCommand{Kind: &PbCommand_CreatePartitions{&PbCreatePartitions{
-			Id: c.ID[:], Count: c.Count, New: replicasToProto(c.New), Copy: copyToProto(c.Copy),
+			Id: c.ID[:], Count: c.Count, New: replicasToProto(c.New), Copy: ingestToProto(c.Ingest),
 		}}}
 	case SetConfigs:
 		return &PbCommand{Kind: &PbCommand_SetConfigs{&PbSetConfigs{
@@ -102,7 +102,7 @@ func commandToProto(c Command) *PbCommand {
 		return &PbCommand{Kind: &PbCommand_AlterSecurity{c.toProto()}}
 	case AlterRestore:
 		return &PbCommand{Kind: &PbCommand_AlterRestore{c.toProto()}}
-	case AlterCopies:
+	case AlterIngest:
 		return &PbCommand{Kind: &PbCommand_AlterCopies{c.toProto()}}
 	case AlterMirror:
 		return &PbCommand{Kind: &PbCommand_AlterMirror{c.toProto()}}
@@ -150,7 +150,7 @@ func commandFromProto(p *PbCommand) (Command, error) {
 			firstError(rejectUnknownFields(k.UnregisterBroker), err)
 	case *PbCommand_AllotBrokerId:
 		id, err := idFromProto(k.AllotBrokerId.GetRequest())
-		return AllotBrokerID{id, BrokerID(k.AllotBrokerId.GetWant())}, firstError(rejectUnknownFields(k.AllotBrokerId), err)
+		return ReserveBrokerID{id, BrokerID(k.AllotBrokerId.GetWant())}, firstError(rejectUnknownFields(k.AllotBrokerId), err)
 	case *PbCommand_AlterPartitions:
 		c := k.AlterPartitions
 		id, err := idFromProto(c.GetIncarnation())
@@ -159,10 +159,10 @@ func commandFromProto(p *PbCommand) (Command, error) {
 	case *PbCommand_CreateTopic:
 		c := k.CreateTopic
 		id, err := idFromProto(c.GetId())
-		state, cerr := copyFromProto(c.GetCopy())
+		state, cerr := ingestFromProto(c.GetCopy())
 		return CreateTopic{
 			ID: id, Name: c.GetName(), Partitions: replicasFromProto(c.GetPartitions()),
-			Configs: configsFromProto(c.GetConfigs()), LeaderEpoch: LeaderEpoch(c.GetLeaderEpoch()), Copy: state,
+			Configs: configsFromProto(c.GetConfigs()), LeaderEpoch: LeaderEpoch(c.GetLeaderEpoch()), Ingest: state,
 		}, firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_DeleteTopic:
 		id, err := idFromProto(k.DeleteTopic.GetId())
@@ -170,11 +170,11 @@ func commandFromProto(p *PbCommand) (Command, error) {
 	case *PbCommand_CreatePartitions:
 		c := k.CreatePartitions
 		id, err := idFromProto(c.GetId())
-		state, cerr := copyFromProto(c.GetCopy())
+		state, cerr := ingestFromProto(c.GetCopy())
 		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state},
 			firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_AlterCopies:
-		return alterCopiesFromProto(k.AlterCopies)
+		return alterIngestFromProto(k.AlterCopies)
 	case *PbCommand_AlterRestore:
 		return alterRestoreFromProto(k.AlterRestore)
 	case *PbCommand_Archive:

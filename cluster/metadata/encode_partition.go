@@ -12,24 +12,24 @@ import (
 
 func registrationToProto(c *RegisterBroker) *PbBroker {
 	p := brokerToProto(&c.Broker)
-	for i := range c.Starts {
-		p.Starts = append(p.Starts, c.Starts[i][:])
+	for i := range c.KnownIncarnations {
+		p.Starts = append(p.Starts, c.KnownIncarnations[i][:])
 	}
-	p.Proof, p.Fsync = int32(c.Proof), c.Fsync
+	p.Proof, p.Fsync = int32(c.Completeness), c.Fsync
 	return p
 }
 
 func registrationFromProto(p *PbBroker) (Command, error) {
 	b, err := brokerFromProto(p)
-	c := RegisterBroker{Broker: b, Proof: Proof(p.GetProof()), Fsync: p.GetFsync()}
-	if p.GetProof() < int32(ProofNone) || p.GetProof() > int32(ProofFull) {
+	c := RegisterBroker{Broker: b, Completeness: LogCompleteness(p.GetProof()), Fsync: p.GetFsync()}
+	if p.GetProof() < int32(CompletenessUnknown) || p.GetProof() > int32(CompletenessFull) {
 		err = firstError(err, &CorruptError{fmt.Sprintf("invalid value %d for the log completeness field of a broker "+
 			"registration record", p.GetProof())})
 	}
 	for _, s := range p.GetStarts() {
 		id, ierr := idFromProto(s)
 		err = firstError(err, ierr)
-		c.Starts = append(c.Starts, id)
+		c.KnownIncarnations = append(c.KnownIncarnations, id)
 	}
 	return c, err
 }

@@ -60,12 +60,12 @@ func TestChangesHaveTheBytesOfTheGeneratedCode(t *testing.T) {
 
 func TestDamagedChangeIsRefusedAfterASoundOne(t *testing.T) {
 	sound := changesToProto([]PartitionChange{{Partition: 300, Leader: 1}})[0]
-	for name, damaged := range map[string][]byte{
+	for name, corrupt := range map[string][]byte{
 		"no topic id": sound[18:], "cut in the topic id": sound[:9], "cut in a number": sound[:20],
 		"cut in the state": sound[:len(sound)-1], "newer field": slices.Concat(sound, []byte{14 << 3, 1}),
 		"wrong wire type": slices.Concat([]byte{3<<3 | 2, 0}, sound),
 	} {
-		if _, err := changesFromProto([][]byte{sound, damaged}); err == nil {
+		if _, err := changesFromProto([][]byte{sound, corrupt}); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

@@ -4,7 +4,7 @@ import "testing"
 
 // AddFeature adds a row to the table of features until the end of a test, which must not be parallel.
 func AddFeature(t *testing.T, level Level, name string, usedBy func(Command) bool) {
-	before := features
-	features = append(features, feature{level, name, usedBy})
-	t.Cleanup(func() { features = before })
+	before := levelFeatures
+	levelFeatures = append(levelFeatures, levelFeature{level, name, usedBy})
+	t.Cleanup(func() { levelFeatures = before })
 }

@@ -32,27 +32,27 @@ type PartitionEpoch int32
 //  4. brokers is sorted by id, allotted by request.
 //  5. each partition keeps the invariants listed at alterPartitions.
 type Image struct {
-	index          uint64
-	clusterID      uuid.UUID
-	checksum       uint64
-	brokers        []*Broker
-	topics         radix.Tree[*Topic]
-	topicIDs       radix.Tree[*Topic]
-	near           radix.Tree[string]
-	configs        radix.Tree[*configSet]
-	txns           radix.Tree[*Txn]
-	busyTxns       radix.Tree[string] // the ids of the txns that are ongoing or prepared
-	ledger         Ledger             // not in the checksum
-	lastEnding     uint64             // see LastEnding; not in the checksum
-	security       *Security
-	mirrors        Mirrors
-	archives       Archives
-	restore        *Restore
-	partitionCount int
-	nextProducerID int64
-	nextBrokerID   BrokerID
-	allotted       []brokerIDReservation
-	copies         copyHistory
+	index           uint64
+	clusterID       uuid.UUID
+	checksum        uint64
+	brokers         []*Broker
+	topics          radix.Tree[*Topic]
+	topicIDs        radix.Tree[*Topic]
+	collisions      radix.Tree[string]
+	configs         radix.Tree[*configSet]
+	txns            radix.Tree[*Txn]
+	activeTxns      radix.Tree[string] // the ids of the txns that are ongoing or prepared
+	unsynced        UnsyncedTxns       // not in the checksum
+	lastTxnEndIndex uint64             // see LastTxnEndIndex; not in the checksum
+	security        *Security
+	mirrors         Mirrors
+	archives        Archives
+	restore         *Restore
+	partitionCount  int
+	nextProducerID  int64
+	nextBrokerID    BrokerID
+	reservations    []brokerIDReservation
+	ingests         ingestHistory
 }
 
 // Topic is one topic. It never changes; a change of the topic is another Topic.
@@ -79,15 +79,15 @@ type Partition struct {
 	// LastKnown is ISR plus ELR at the time when the first of them restarted without proof that its log is intact. A leader's first
 	// proposal clears it.
 	LastKnown []BrokerID
-	// Unproven says that the last member of the ISR and ELR has also restarted without proof that
+	// Unverified says that the last member of the ISR and ELR has also restarted without proof that
 	// its log is intact. It stays in the ISR, but leads only if it has the longest log of all of
 	// LastKnown (see ChangeRecovered).
-	Unproven bool
+	Unverified bool
 
-	// Copying is set while a mirror or a restore controls the partition, and producers may not
+	// Ingest is set while a mirror or a restore controls the partition, and producers may not
 	// write to it; see copy.go.
-	Copying *Copy
-	Rewind  Rewind
+	Ingest *Ingest
+	Rewind Rewind
 }
 
 // Broker is a registered broker.
@@ -224,14 +224,14 @@ func (im *Image) ConfigResources() iter.Seq[Resource] {
 // readers of settings need not know about them. Released versions store this form, so it stays, but
 // do not add new state this way.
 func (r Resource) isPseudoBroker() bool {
-	return r.isRevocation() || r == Paces || r == Balanced
+	return r.isRevocation() || r == ReassignmentThrottles || r == BalancedBrokers
 }
 
-// NearTopic finds the topic whose name equals the given one if '.' and '_' count as the same
+// CollidingTopic finds the topic whose name equals the given one if '.' and '_' count as the same
 // character. Kafka refuses two such topics, because their metrics would have the same names.
-func (im *Image) NearTopic(name string) (string, bool) {
+func (im *Image) CollidingTopic(name string) (string, bool) {
 	if key, special := topicCollisionKey(name); special {
-		return radix.Get(im.near, key)
+		return radix.Get(im.collisions, key)
 	}
 	_, ok := im.Topic(name)
 	return name, ok

@@ -13,14 +13,14 @@ const (
 )
 
 // IsInternal reports whether name is that of an internal topic.
-func IsInternal(name string) bool { return IsOwn(name) || IsKafkasOwn(name) }
+func IsInternal(name string) bool { return IsKarstInternal(name) || IsKafkaOnlyInternal(name) }
 
-// IsOwn reports whether Karst keeps state in the topic. Such a topic is always compacted, and gains replicas as
+// IsKarstInternal reports whether Karst keeps state in the topic. Such a topic is always compacted, and gains replicas as
 // brokers join.
-func IsOwn(name string) bool { return name == OffsetsTopic || name == ShareStateTopic }
+func IsKarstInternal(name string) bool { return name == OffsetsTopic || name == ShareStateTopic }
 
-// IsKafkasOwn reports whether only Apache Kafka keeps state in the topic. It cannot be created, and its logs in
+// IsKafkaOnlyInternal reports whether only Apache Kafka keeps state in the topic. It cannot be created, and its logs in
 // directories that Kafka wrote are left as they are.
-func IsKafkasOwn(name string) bool {
+func IsKafkaOnlyInternal(name string) bool {
 	return name == QuorumTopic || name == txnStateTopic
 }

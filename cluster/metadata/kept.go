@@ -17,85 +17,85 @@ import (
 // state: no command depends on them, and the checksum does not cover them. Snapshots of older
 // releases have none.
 
-// Outcome says how a transaction ends.
-type Outcome int8
+// TxnOutcome says how a transaction ends.
+type TxnOutcome int8
 
 // The ways in which a transaction can end.
 const (
-	OutcomeAbort Outcome = iota
+	OutcomeAbort TxnOutcome = iota
 	OutcomeCommit
-	OutcomeMixed // commits and aborts were merged into one Decision; see maxKeptRuns
+	OutcomeMixed // commits and aborts were merged into one TxnDecision; see maxUnsyncedDecisions
 )
 
-// Decision is the end of one transaction, or of a run of transactions that followed each other in a
+// TxnDecision is the end of one transaction, or of a run of transactions that followed each other in a
 // partition and had the same outcome. One marker serves a whole run: a log loses only its end, so
 // at most one transaction of the run is open there, and nothing is left of the later ones.
-type Decision struct {
+type TxnDecision struct {
 	ProducerID int64
 	// FirstEpoch is the epoch in which the first transaction wrote its records.
 	FirstEpoch int16
 	// Epoch is the producer epoch of the last transaction's marker.
 	Epoch int16
-	// Bumped says that each marker has a higher producer epoch than its transaction's records. The
+	// EpochBumped says that each marker has a higher producer epoch than its transaction's records. The
 	// producer's epoch in a log then shows whether the log has the marker. Otherwise only Revision
 	// shows that.
-	Bumped  bool
-	Outcome Outcome
+	EpochBumped bool
+	Outcome     TxnOutcome
 	// Revision is the transactional id's Txn.Revision while the last transaction was prepared.
-	Revision uint64
-	Millis   int64 // wall clock when the last transaction was decided
+	Revision      uint64
+	DecidedMillis int64 // wall clock when the last transaction was decided
 }
 
 // Covers reports whether records with this producer id and epoch may belong to the transactions
 // that d ended.
-func (d Decision) Covers(producerID int64, epoch int16) bool {
-	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.Bumped)
+func (d TxnDecision) Covers(producerID int64, epoch int16) bool {
+	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.EpochBumped)
 }
 
-// Kept holds the outcomes of one transactional id's completed transactions whose markers may not be
+// UnsyncedOutcomes holds the outcomes of one transactional id's completed transactions whose markers may not be
 // synced yet. It never changes.
-type Kept struct {
+type UnsyncedOutcomes struct {
 	ID         string
-	Partitions []KeptPartition // sorted
-	prepared   Decision        // the outcome of the prepared transaction; zero if there is none
+	Partitions []PartitionOutcomes // sorted
+	prepared   TxnDecision         // the outcome of the prepared transaction; zero if there is none
 }
 
-// KeptPartition holds the decisions whose markers may not be synced in one partition.
-type KeptPartition struct {
+// PartitionOutcomes holds the decisions whose markers may not be synced in one partition.
+type PartitionOutcomes struct {
 	At        TxnPartition
-	Decisions []Decision // oldest first, at least one
+	Decisions []TxnDecision // oldest first, at least one
 }
 
-// maxKeptRuns bounds the transaction outcomes that the Ledger keeps for one transactional id and
+// maxUnsyncedDecisions bounds the transaction outcomes that the Ledger keeps for one transactional id and
 // partition. Beyond that number, the two oldest entries are merged.
-const maxKeptRuns = 1024
+const maxUnsyncedDecisions = 1024
 
-// Ledger holds the outcomes of completed transactions whose markers may not be synced yet, so that
+// UnsyncedTxns holds the outcomes of completed transactions whose markers may not be synced yet, so that
 // a marker can be written again after a power cut. It is immutable.
-type Ledger struct{ byID radix.Tree[*Kept] }
+type UnsyncedTxns struct{ byID radix.Tree[*UnsyncedOutcomes] }
 
-// LedgerOf returns the image's outcomes of transactions whose markers may not be synced yet.
-func LedgerOf(im *Image) Ledger { return im.ledger }
+// UnsyncedTxnsOf returns the image's outcomes of transactions whose markers may not be synced yet.
+func UnsyncedTxnsOf(im *Image) UnsyncedTxns { return im.unsynced }
 
 // Len is the number of transactional ids in the ledger: those with a prepared transaction, or with
 // a completed one whose markers may not be synced.
-func (l Ledger) Len() int { return radix.Len(l.byID) }
+func (l UnsyncedTxns) Len() int { return radix.Len(l.byID) }
 
 // All iterates over the transactional ids in the ledger, in order.
-func (l Ledger) All() iter.Seq[*Kept] { return radix.Values(l.byID) }
+func (l UnsyncedTxns) All() iter.Seq[*UnsyncedOutcomes] { return radix.Values(l.byID) }
 
 // Has reports whether a transactional id has a prepared transaction, or a completed one whose
 // markers may not be synced.
-func (l Ledger) Has(id string) bool {
+func (l UnsyncedTxns) Has(id string) bool {
 	_, ok := radix.Get(l.byID, []byte(id))
 	return ok
 }
 
 // Decisions returns the outcomes of a transactional id's completed transactions whose markers may
 // not be synced in a partition, oldest first.
-func (l Ledger) Decisions(id string, at TxnPartition) []Decision {
+func (l UnsyncedTxns) Decisions(id string, at TxnPartition) []TxnDecision {
 	ps := l.get(id).Partitions
-	i, ok := slices.BinarySearchFunc(ps, at, func(p KeptPartition, at TxnPartition) int {
+	i, ok := slices.BinarySearchFunc(ps, at, func(p PartitionOutcomes, at TxnPartition) int {
 		return comparePartition(p.At, at)
 	})
 	if !ok {
@@ -106,20 +106,20 @@ func (l Ledger) Decisions(id string, at TxnPartition) []Decision {
 
 // Prepared returns the outcome of a prepared transaction. A snapshot of an older release does not
 // say whether the transaction bumped the producer epoch; the result then covers both epochs.
-func (l Ledger) Prepared(t *Txn) Decision {
+func (l UnsyncedTxns) Prepared(t *Txn) TxnDecision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d
 	}
 	d := t.decision(max(t.Epoch-1, 0))
-	d.Bumped = false
+	d.EpochBumped = false
 	return d
 }
 
 // decision describes a prepared transaction whose records have the given epoch.
-func (t *Txn) decision(epoch int16) Decision {
-	d := Decision{
-		ProducerID: t.ProducerID, FirstEpoch: epoch, Epoch: t.Epoch, Bumped: t.Epoch > epoch, Revision: t.Revision,
-		Millis: t.UpdatedMillis,
+func (t *Txn) decision(epoch int16) TxnDecision {
+	d := TxnDecision{
+		ProducerID: t.ProducerID, FirstEpoch: epoch, Epoch: t.Epoch, EpochBumped: t.Epoch > epoch, Revision: t.Revision,
+		DecidedMillis: t.UpdatedMillis,
 	}
 	if t.State == TxnPrepareCommit {
 		d.Outcome = OutcomeCommit
@@ -141,7 +141,7 @@ const releaseMillis = -1
 
 // afterCommand returns the ledger as it is after the command c. before and im are the images before
 // and after c. applied is false if the command was refused.
-func (l Ledger) afterCommand(c Command, before, im *Image, applied bool) Ledger {
+func (l UnsyncedTxns) afterCommand(c Command, before, im *Image, applied bool) UnsyncedTxns {
 	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
 		return l.dropSyncedDecisions(c)
 	}
@@ -158,8 +158,8 @@ func (l Ledger) afterCommand(c Command, before, im *Image, applied bool) Ledger 
 	case CompleteTxn:
 		t, _ := before.Txn(c.ID)
 		return l.addCompletedTxn(im, t)
-	case ForgetTxn:
-		return l.put(Kept{ID: c.ID})
+	case DeleteTxn:
+		return l.put(UnsyncedOutcomes{ID: c.ID})
 	case AlterRestore:
 		return l.afterRestore(c)
 	case DeleteTopic:
@@ -169,31 +169,31 @@ func (l Ledger) afterCommand(c Command, before, im *Image, applied bool) Ledger 
 }
 
 // addCompletedTxn adds the decision of t, which has just been completed, to each of its partitions.
-func (l Ledger) addCompletedTxn(im *Image, t *Txn) Ledger {
+func (l UnsyncedTxns) addCompletedTxn(im *Image, t *Txn) UnsyncedTxns {
 	d, old := l.Prepared(t), l.get(t.ID).Partitions
-	next := make([]KeptPartition, 0, max(len(old), len(t.Partitions)))
+	next := make([]PartitionOutcomes, 0, max(len(old), len(t.Partitions)))
 	for _, at := range t.Partitions {
 		for len(old) > 0 && comparePartition(old[0].At, at) < 0 {
 			next, old = append(next, old[0]), old[1:]
 		}
-		var earlier []Decision
+		var earlier []TxnDecision
 		if len(old) > 0 && old[0].At == at {
 			earlier, old = old[0].Decisions, old[1:]
 		}
 		if _, ok := im.TopicByID(at.Topic); ok {
-			next = append(next, KeptPartition{at, withDecision(earlier, d)})
+			next = append(next, PartitionOutcomes{at, withDecision(earlier, d)})
 		}
 	}
-	return l.put(Kept{ID: t.ID, Partitions: append(next, old...)})
+	return l.put(UnsyncedOutcomes{ID: t.ID, Partitions: append(next, old...)})
 }
 
 // withDecision returns a new list that ends with d.
-func withDecision(list []Decision, d Decision) []Decision {
+func withDecision(list []TxnDecision, d TxnDecision) []TxnDecision {
 	if n := len(list) - 1; n >= 0 && list[n].continuedBy(d) {
 		d.FirstEpoch, list = list[n].FirstEpoch, list[:n]
 	}
 	list = append(slices.Clip(list), d)
-	if len(list) <= maxKeptRuns {
+	if len(list) <= maxUnsyncedDecisions {
 		return list
 	}
 	if list[0].ProducerID == list[1].ProducerID {
@@ -202,17 +202,17 @@ func withDecision(list []Decision, d Decision) []Decision {
 	return list[1:]
 }
 
-func (run Decision) continuedBy(d Decision) bool {
-	return run.ProducerID == d.ProducerID && run.Outcome == d.Outcome && run.Bumped == d.Bumped &&
-		(d.Bumped || run.Epoch == d.Epoch)
+func (run TxnDecision) continuedBy(d TxnDecision) bool {
+	return run.ProducerID == d.ProducerID && run.Outcome == d.Outcome && run.EpochBumped == d.EpochBumped &&
+		(d.EpochBumped || run.Epoch == d.Epoch)
 }
 
 // dropSyncedDecisions applies ReleaseDecisions. A Decision that also covers transactions after the
 // given revision is kept entirely.
-func (l Ledger) dropSyncedDecisions(c AddToTxn) Ledger {
+func (l UnsyncedTxns) dropSyncedDecisions(c AddToTxn) UnsyncedTxns {
 	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
 	k := l.get(c.ID)
-	var next []KeptPartition
+	var next []PartitionOutcomes
 	for _, p := range k.Partitions {
 		if _, ok := slices.BinarySearchFunc(released, p.At, comparePartition); ok {
 			for len(p.Decisions) > 0 && p.Decisions[0].Revision <= c.Revision {
@@ -227,26 +227,26 @@ func (l Ledger) dropSyncedDecisions(c AddToTxn) Ledger {
 	return l.put(k)
 }
 
-func (l Ledger) dropTopic(topic uuid.UUID) Ledger {
-	deleted := func(p KeptPartition) bool { return p.At.Topic == topic }
+func (l UnsyncedTxns) dropTopic(topic uuid.UUID) UnsyncedTxns {
+	deleted := func(p PartitionOutcomes) bool { return p.At.Topic == topic }
 	next := l
 	for k := range l.All() {
 		if slices.ContainsFunc(k.Partitions, deleted) {
-			next = next.put(Kept{k.ID, slices.DeleteFunc(slices.Clone(k.Partitions), deleted), k.prepared})
+			next = next.put(UnsyncedOutcomes{k.ID, slices.DeleteFunc(slices.Clone(k.Partitions), deleted), k.prepared})
 		}
 	}
 	return next
 }
 
-func (l Ledger) get(id string) Kept {
+func (l UnsyncedTxns) get(id string) UnsyncedOutcomes {
 	if k, ok := radix.Get(l.byID, []byte(id)); ok {
 		return *k
 	}
-	return Kept{ID: id}
+	return UnsyncedOutcomes{ID: id}
 }
 
 // put stores k, or removes its id if k is empty.
-func (l Ledger) put(k Kept) Ledger {
+func (l UnsyncedTxns) put(k UnsyncedOutcomes) UnsyncedTxns {
 	if len(k.Partitions) == 0 && k.prepared.Revision == 0 {
 		l.byID = radix.Without(l.byID, []byte(k.ID))
 	} else {

@@ -9,12 +9,12 @@ import (
 
 // The Ledger is stored in the end record of a snapshot, with a CRC of its own.
 
-// maxLedgerBytes keeps the end record below maxRecordBytes. Transactional ids that do not fit are
+// maxUnsyncedTxnsBytes keeps the end record below maxRecordBytes. Transactional ids that do not fit are
 // left out.
-const maxLedgerBytes = maxRecordBytes / 2
+const maxUnsyncedTxnsBytes = maxRecordBytes / 2
 
 // encodeInto adds the ledger to the end record of a snapshot.
-func (l Ledger) encodeInto(end *PbEnd) error {
+func (l UnsyncedTxns) encodeInto(end *PbEnd) error {
 	for k := range l.All() {
 		p := &PbKept{Id: k.ID}
 		if k.prepared.Revision != 0 {
@@ -32,29 +32,29 @@ func (l Ledger) encodeInto(end *PbEnd) error {
 		if err != nil {
 			return err
 		}
-		if len(b) > maxLedgerBytes {
+		if len(b) > maxUnsyncedTxnsBytes {
 			break
 		}
 		end.Ledger = b
 	}
-	end.LedgerCrc = ledgerCRC(end.Ledger)
+	end.LedgerCrc = unsyncedTxnsCRC(end.Ledger)
 	return nil
 }
 
-func ledgerCRC(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+func unsyncedTxnsCRC(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-func decisionToProto(d Decision) *PbDecision {
+func decisionToProto(d TxnDecision) *PbDecision {
 	return &PbDecision{
-		ProducerId: d.ProducerID, FirstEpoch: int32(d.FirstEpoch), Epoch: int32(d.Epoch), Bumped: d.Bumped,
-		Outcome: int32(d.Outcome), Revision: d.Revision, DecidedMs: d.Millis,
+		ProducerId: d.ProducerID, FirstEpoch: int32(d.FirstEpoch), Epoch: int32(d.Epoch), Bumped: d.EpochBumped,
+		Outcome: int32(d.Outcome), Revision: d.Revision, DecidedMs: d.DecidedMillis,
 	}
 }
 
-// decodeLedger reads the ledger in the end record of a snapshot. A snapshot that an older release
+// decodeUnsyncedTxns reads the ledger in the end record of a snapshot. A snapshot that an older release
 // wrote gives an empty ledger.
-func decodeLedger(end *PbEnd) (Ledger, error) {
-	l, all := Ledger{}, &PbLedger{}
-	if crc := ledgerCRC(end.GetLedger()); crc != end.GetLedgerCrc() {
+func decodeUnsyncedTxns(end *PbEnd) (UnsyncedTxns, error) {
+	l, all := UnsyncedTxns{}, &PbLedger{}
+	if crc := unsyncedTxnsCRC(end.GetLedger()); crc != end.GetLedgerCrc() {
 		return l, &CorruptError{fmt.Sprintf("the CRC of the saved transaction outcomes is %08x, expected %08x",
 			crc, end.GetLedgerCrc())}
 	}
@@ -63,13 +63,13 @@ func decodeLedger(end *PbEnd) (Ledger, error) {
 	}
 	var e epochDecoder
 	for _, p := range all.GetIds() {
-		k := Kept{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
+		k := UnsyncedOutcomes{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
 		for _, in := range p.GetPartitions() {
 			topic, err := idFromProto(in.GetTopic())
 			if err != nil {
 				return l, err
 			}
-			out := KeptPartition{At: TxnPartition{topic, in.GetPartition()}}
+			out := PartitionOutcomes{At: TxnPartition{topic, in.GetPartition()}}
 			for _, d := range in.GetDecisions() {
 				out.Decisions = append(out.Decisions, decisionFromProto(d, &e))
 			}
@@ -82,9 +82,9 @@ func decodeLedger(end *PbEnd) (Ledger, error) {
 	return l, e.err
 }
 
-func decisionFromProto(p *PbDecision, e *epochDecoder) Decision {
-	return Decision{
+func decisionFromProto(p *PbDecision, e *epochDecoder) TxnDecision {
+	return TxnDecision{
 		ProducerID: p.GetProducerId(), FirstEpoch: e.get(p.GetFirstEpoch()), Epoch: e.get(p.GetEpoch()),
-		Bumped: p.GetBumped(), Outcome: Outcome(p.GetOutcome()), Revision: p.GetRevision(), Millis: p.GetDecidedMs(),
+		EpochBumped: p.GetBumped(), Outcome: TxnOutcome(p.GetOutcome()), Revision: p.GetRevision(), DecidedMillis: p.GetDecidedMs(),
 	}
 }

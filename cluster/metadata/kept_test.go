@@ -10,69 +10,69 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ledgerRig runs the transactions of the id "x" in a topic of three partitions.
-type ledgerRig struct {
+// txnFixture runs the transactions of the id "x" in a topic of three partitions.
+type txnFixture struct {
 	testing.TB
 	im *Image
 }
 
-func keptAt(partitions ...int32) (at []TxnPartition) {
+func txnPartitions(partitions ...int32) (at []TxnPartition) {
 	for _, p := range partitions {
 		at = append(at, TxnPartition{uuid.UUID{1}, p})
 	}
 	return at
 }
 
-func newLedgerRig(t testing.TB) *ledgerRig {
-	r := &ledgerRig{t, Empty()}
+func newTxnFixture(t testing.TB) *txnFixture {
+	r := &txnFixture{t, Empty()}
 	r.must(RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.must(CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]BrokerID{{1}, {1}, {1}}})
 	r.must(InitTxn{ID: "x", ProducerID: 7, TimeoutMillis: 1})
 	return r
 }
 
-func (r *ledgerRig) apply(c Command) (err error) {
+func (r *txnFixture) apply(c Command) (err error) {
 	r.im, _, err = r.im.Apply(r.im.Index()+1, c)
 	return err
 }
 
-func (r *ledgerRig) must(c Command) {
+func (r *txnFixture) must(c Command) {
 	r.Helper()
 	if err := r.apply(c); err != nil {
 		r.Fatal(err)
 	}
 }
 
-func (r *ledgerRig) txn() *Txn {
+func (r *txnFixture) txn() *Txn {
 	t, _ := r.im.Txn("x")
 	return t
 }
 
-func (r *ledgerRig) prepare(commit bool, bump int16, partitions ...int32) (revision uint64) {
-	r.must(AddToTxn{ID: "x", Revision: r.txn().Revision, Partitions: keptAt(partitions...)})
+func (r *txnFixture) prepare(commit bool, bump int16, partitions ...int32) (revision uint64) {
+	r.must(AddToTxn{ID: "x", Revision: r.txn().Revision, Partitions: txnPartitions(partitions...)})
 	r.must(PrepareTxn{ID: "x", Revision: r.txn().Revision, Commit: commit, Epoch: r.txn().Epoch + bump, NextProducerID: -1})
 	return r.txn().Revision
 }
 
-func (r *ledgerRig) run(commit bool, bump int16, partitions ...int32) (revision uint64) {
+func (r *txnFixture) run(commit bool, bump int16, partitions ...int32) (revision uint64) {
 	revision = r.prepare(commit, bump, partitions...)
 	r.must(CompleteTxn{ID: "x", Revision: revision})
 	return revision
 }
 
-func (r *ledgerRig) want(partition int32, want ...Decision) {
+func (r *txnFixture) want(partition int32, want ...TxnDecision) {
 	r.Helper()
-	if got := LedgerOf(r.im).Decisions("x", keptAt(partition)[0]); !slices.Equal(got, want) {
+	if got := UnsyncedTxnsOf(r.im).Decisions("x", txnPartitions(partition)[0]); !slices.Equal(got, want) {
 		r.Errorf("partition %d keeps %+v, want %+v", partition, got, want)
 	}
 }
 
 func TestDecisionsAreKeptInRunsUntilReleased(t *testing.T) {
-	r := newLedgerRig(t)
-	first := Decision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 2)}
-	second := Decision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
+	r := newTxnFixture(t)
+	first := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 2)}
+	second := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
 	r.run(false, 1, 0)
-	aborts := Decision{ProducerID: 7, Epoch: 2, Bumped: true, Revision: r.run(false, 1, 0)}
+	aborts := TxnDecision{ProducerID: 7, Epoch: 2, EpochBumped: true, Revision: r.run(false, 1, 0)}
 	r.prepare(true, 0, 0)
 	r.want(0, second, aborts)
 	r.want(1, second)
@@ -80,7 +80,7 @@ func TestDecisionsAreKeptInRunsUntilReleased(t *testing.T) {
 
 	before := r.im
 	for _, c := range []Command{
-		ReleaseDecisions("x", first.Revision, keptAt(2, 1)), ReleaseDecisions("x", aborts.Revision-1, keptAt(0)),
+		ReleaseDecisions("x", first.Revision, txnPartitions(2, 1)), ReleaseDecisions("x", aborts.Revision-1, txnPartitions(0)),
 	} {
 		sent, err := txnCommandFromProto(txnCommandToProto(c).GetTxn())
 		if err != nil {
@@ -93,40 +93,40 @@ func TestDecisionsAreKeptInRunsUntilReleased(t *testing.T) {
 	r.want(0, aborts)
 	r.want(1, second)
 	r.want(2)
-	(&ledgerRig{t, before}).want(0, second, aborts)
+	(&txnFixture{t, before}).want(0, second, aborts)
 
 	r.must(DeleteTopic{ID: uuid.UUID{1}})
 	r.must(CompleteTxn{ID: "x", Revision: r.txn().Revision})
-	if n := LedgerOf(r.im).Len(); n != 0 {
+	if n := UnsyncedTxnsOf(r.im).Len(); n != 0 {
 		t.Errorf("%d ids keep decisions for a deleted topic", n)
 	}
 }
 
 func TestKeptDecisionsAreBounded(t *testing.T) {
-	r := newLedgerRig(t)
-	for i := range maxKeptRuns + 5 {
+	r := newTxnFixture(t)
+	for i := range maxUnsyncedDecisions + 5 {
 		r.run(i%2 == 0, 0, 0)
 	}
-	kept := LedgerOf(r.im).Decisions("x", keptAt(0)[0])
-	if len(kept) != maxKeptRuns || kept[0].Outcome != OutcomeMixed || kept[1].Outcome == OutcomeMixed {
+	kept := UnsyncedTxnsOf(r.im).Decisions("x", txnPartitions(0)[0])
+	if len(kept) != maxUnsyncedDecisions || kept[0].Outcome != OutcomeMixed || kept[1].Outcome == OutcomeMixed {
 		t.Errorf("%d decisions, the oldest %+v", len(kept), kept[:2])
 	}
-	r.must(ForgetTxn{ID: "x", Revision: r.txn().Revision})
+	r.must(DeleteTxn{ID: "x", Revision: r.txn().Revision})
 	r.want(0)
 }
 
 func TestSnapshotHoldsTheKeptDecisions(t *testing.T) {
-	r := newLedgerRig(t)
-	commit := Decision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
-	abort := Decision{ProducerID: 7, Epoch: 1, Bumped: true, Revision: r.prepare(false, 1, 1)}
+	r := newTxnFixture(t)
+	commit := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
+	abort := TxnDecision{ProducerID: 7, Epoch: 1, EpochBumped: true, Revision: r.prepare(false, 1, 1)}
 	var file bytes.Buffer
 	if err := r.im.WriteSnapshot(&file); err != nil {
 		t.Fatal(err)
 	}
 	for i := range file.Len() {
-		damaged := bytes.Clone(file.Bytes())
-		damaged[i] ^= 1
-		if _, err := ReadSnapshot(bytes.NewReader(damaged)); err == nil {
+		corrupt := bytes.Clone(file.Bytes())
+		corrupt[i] ^= 1
+		if _, err := ReadSnapshot(bytes.NewReader(corrupt)); err == nil {
 			t.Fatalf("a flipped bit at %d of %d is not noticed", i, file.Len())
 		}
 	}
@@ -141,10 +141,10 @@ func TestSnapshotHoldsTheKeptDecisions(t *testing.T) {
 
 // The snapshot of an older release does not say in which epoch a prepared transaction wrote.
 func TestPreparedDecisionWithoutALedgerCoversBothEpochs(t *testing.T) {
-	r := newLedgerRig(t)
+	r := newTxnFixture(t)
 	r.run(true, 1, 0)
 	r.prepare(true, 1, 0)
-	if d := LedgerOf(Empty()).Prepared(r.txn()); d.Covers(7, 0) || !d.Covers(7, 1) || !d.Covers(7, 2) || d.Bumped {
+	if d := UnsyncedTxnsOf(Empty()).Prepared(r.txn()); d.Covers(7, 0) || !d.Covers(7, 1) || !d.Covers(7, 2) || d.EpochBumped {
 		t.Errorf("%+v", d)
 	}
 }
@@ -152,14 +152,14 @@ func TestPreparedDecisionWithoutALedgerCoversBothEpochs(t *testing.T) {
 // BenchmarkStartWithManyTxns compares the two ways of a start to 50,000 transactional ids.
 func BenchmarkStartWithManyTxns(b *testing.B) {
 	replay := func() *Image {
-		r := newLedgerRig(b)
+		r := newTxnFixture(b)
 		for i := range 50_000 {
 			id := fmt.Sprint("job-", i)
 			r.must(InitTxn{ID: id, ProducerID: int64(i), TimeoutMillis: 1})
-			r.must(AddToTxn{ID: id, Revision: r.im.Index(), Partitions: keptAt(0)})
+			r.must(AddToTxn{ID: id, Revision: r.im.Index(), Partitions: txnPartitions(0)})
 			r.must(PrepareTxn{ID: id, Revision: r.im.Index(), Epoch: 1, NextProducerID: -1})
 			r.must(CompleteTxn{ID: id, Revision: r.im.Index()})
-			_ = r.apply(ReleaseDecisions(id, r.im.Index()-1, keptAt(0))) // always refused
+			_ = r.apply(ReleaseDecisions(id, r.im.Index()-1, txnPartitions(0))) // always refused
 		}
 		return r.im
 	}

@@ -28,8 +28,8 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = q.Close() })
 	defer testkit.Run(t, q.Run)()
-	support := metadata.Support{1: metadata.SupportedLevel(), 2: now, 3: metadata.UnknownLevel}
-	q.SetSupport(func() metadata.Support { return support })
+	support := metadata.LevelSupport{1: metadata.SupportedLevel(), 2: now, 3: metadata.UnknownLevel}
+	q.SetSupportedLevels(func() metadata.LevelSupport { return support })
 	future, plain := setDefault("future", "1"), setDefault("plain", "1")
 	want := func(level metadata.Level, stored string) {
 		t.Helper()
@@ -42,9 +42,9 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 		}
 	}
 
-	errs := q.ProposeEach(t.Context(), []metadata.Command{metadata.MarkFounded(), future, plain})
+	errs := q.ProposeEach(t.Context(), []metadata.Command{metadata.SetInitialLevels(), future, plain})
 	rejected, ok := errors.AsType[*metadata.LevelError](errs[1])
-	if errs[0] != nil || errs[2] != nil || !ok || !slices.Equal(rejected.HeldBy, []metadata.BrokerID{2, 3}) {
+	if errs[0] != nil || errs[2] != nil || !ok || !slices.Equal(rejected.Unsupported, []metadata.BrokerID{2, 3}) {
 		t.Fatal(errs)
 	}
 	want(now, "")
@@ -79,7 +79,7 @@ func TestMinLevelIsStored(t *testing.T) {
 	none := metadata.Empty()
 	low := apply(none, setDefault(metadata.LevelSetting, "3"))
 	for name, im := range map[string]*metadata.Image{
-		"a new cluster":   apply(none, metadata.MarkFounded()),
+		"a new cluster":   apply(none, metadata.SetInitialLevels()),
 		"no stored level": apply(none, none.StoreMinLevel()...),
 		"a lower level":   apply(low, low.StoreMinLevel()...),
 	} {

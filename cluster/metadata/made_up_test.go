@@ -9,9 +9,9 @@ func TestMadeUpBrokersAreNoSettings(t *testing.T) {
 	im, all := Empty(), Resource{Type: ResourceBroker}
 	var merged Delta
 	for i, c := range []Command{
-		LoginsOf(im).Revoke("User:alice", 5, true),
-		SetConfigs{Resource: Paces, Set: map[string]string{"k": "v"}},
-		SetConfigs{Resource: Balanced, Set: map[string]string{"1": "v"}},
+		AuthStateOf(im).Revoke("User:alice", 5, true),
+		SetConfigs{Resource: ReassignmentThrottles, Set: map[string]string{"k": "v"}},
+		SetConfigs{Resource: BalancedBrokers, Set: map[string]string{"1": "v"}},
 		SetConfigs{Resource: all, Set: map[string]string{"k": "v"}},
 	} {
 		next, d, err := im.Apply(uint64(i+1), c)
@@ -24,17 +24,17 @@ func TestMadeUpBrokersAreNoSettings(t *testing.T) {
 		t.Errorf("resources: %v", got)
 	}
 	for _, d := range []Delta{merged, Diff(Empty(), im), Diff(im, Empty())} {
-		if !slices.Equal(d.Configs, []Resource{all}) || !d.Paced() {
+		if !slices.Equal(d.Configs, []Resource{all}) || !d.ThrottlesChanged() {
 			t.Errorf("delta: %+v", d)
 		}
 	}
 
-	missing := LoginsOf(im).MissingFrom(Empty())
+	missing := AuthStateOf(im).MissingFrom(Empty())
 	if len(missing) != 1 {
 		t.Fatalf("a restore would apply %+v", missing)
 	}
 	restored, _, err := Empty().Apply(1, missing[0])
-	if err != nil || LoginsOf(restored).DeletedAt("User:alice") != 5 || LoginsOf(im).MissingFrom(restored) != nil {
+	if err != nil || AuthStateOf(restored).DeletedAt("User:alice") != 5 || AuthStateOf(im).MissingFrom(restored) != nil {
 		t.Errorf("the revocation is not restored once: %v", err)
 	}
 }

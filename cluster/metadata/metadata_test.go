@@ -40,11 +40,11 @@ func commands() []Command {
 			Broker: Broker{
 				ID: 4, Incarnation: uuid.UUID{10}, ClusterAddr: "host:9093", RaftServer: "4-x", Fenced: true, Draining: true,
 			},
-			Starts: []uuid.UUID{{11}, {10}}, Proof: ProofSynced, Fsync: true,
+			KnownIncarnations: []uuid.UUID{{11}, {10}}, Completeness: CompletenessSynced, Fsync: true,
 		},
 		FenceBroker{ID: 4, Incarnation: uuid.UUID{10}, Changes: []PartitionChange{change(id)}},
 		DrainBroker{ID: 3, Incarnation: incarnation, Draining: true, Changes: []PartitionChange{change(id)}},
-		AllotBrokerID{Request: uuid.UUID{12}, Want: NoBroker},
+		ReserveBrokerID{Request: uuid.UUID{12}, Want: NoBroker},
 		AlterPartitions{Broker: 3, Incarnation: incarnation, Changes: []PartitionChange{change(id), change(uuid.UUID{13})}},
 		UnregisterBroker{ID: 4, Incarnation: uuid.UUID{10}},
 	}
@@ -93,10 +93,10 @@ func TestFormatStays(t *testing.T) {
 	}
 	got := fmt.Sprintf("entry\n%ssnapshot\n%ssum %016x\n", hex.Dump(Encode(commands())), hex.Dump(snapshots.Bytes()), im.Checksum())
 	snapshots.Reset()
-	if err := several().WriteSnapshot(&snapshots); err != nil {
+	if err := sampleImage().WriteSnapshot(&snapshots); err != nil {
 		t.Fatal(err)
 	}
-	got += fmt.Sprintf("snapshot of several\n%ssum %016x\n", hex.Dump(snapshots.Bytes()), several().Checksum())
+	got += fmt.Sprintf("snapshot of several\n%ssum %016x\n", hex.Dump(snapshots.Bytes()), sampleImage().Checksum())
 	got += securityFormat(t)
 	want, err := os.ReadFile("format.golden")
 	if err != nil || string(want) != got {
@@ -135,9 +135,9 @@ func TestSnapshotIsCheckedToTheLastBit(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range b.Len() * 8 {
-		damaged := bytes.Clone(b.Bytes())
-		damaged[i/8] ^= 1 << (i % 8)
-		if got, err := ReadSnapshot(bytes.NewReader(damaged)); !isCorrupt(err) {
+		corrupt := bytes.Clone(b.Bytes())
+		corrupt[i/8] ^= 1 << (i % 8)
+		if got, err := ReadSnapshot(bytes.NewReader(corrupt)); !isCorrupt(err) {
 			t.Fatalf("bit %d of byte %d flipped: %v, %v", i%8, i/8, got, err)
 		}
 	}
@@ -174,7 +174,7 @@ func genCommand(t *rapid.T) Command {
 	changes := rapid.SliceOfN(rapid.Custom(genChange), 0, 3)
 	switch rapid.IntRange(0, 15).Draw(t, "kind") {
 	case 14, 15:
-		return AlterCopies{rapid.SliceOfN(rapid.Custom(genCopyChange), 0, 3).Draw(t, "copies")}
+		return AlterIngest{rapid.SliceOfN(rapid.Custom(genIngestChange), 0, 3).Draw(t, "copies")}
 	case 12, 13:
 		return genSecurityCommand(t)
 	case 7:
@@ -184,7 +184,7 @@ func genCommand(t *rapid.T) Command {
 	case 9:
 		return UnregisterBroker{broker(0), id(2)}
 	case 10:
-		return AllotBrokerID{id(3), broker(-1)}
+		return ReserveBrokerID{id(3), broker(-1)}
 	case 11:
 		return AlterPartitions{broker(-1), id(2), changes.Draw(t, "changes")}
 	case 0:
@@ -194,17 +194,17 @@ func genCommand(t *rapid.T) Command {
 			Broker: Broker{
 				ID: broker(-1), Incarnation: id(2), Fenced: rapid.Bool().Draw(t, "fenced"), RaftServer: rapid.SampledFrom([]string{"", "a"}).Draw(t, "server"),
 			},
-			Starts: rapid.SliceOfN(rapid.Just(id(2)), 0, 2).Draw(t, "starts"), Proof: Proof(rapid.Int8Range(0, 2).Draw(t, "proof")),
+			KnownIncarnations: rapid.SliceOfN(rapid.Just(id(2)), 0, 2).Draw(t, "starts"), Completeness: LogCompleteness(rapid.Int8Range(0, 2).Draw(t, "proof")),
 		}
 	case 2:
 		return CreateTopic{
 			ID: id(5), Name: name.Draw(t, "name"), Partitions: replicas.Draw(t, "replicas"), Configs: values.Draw(t, "values"),
-			LeaderEpoch: LeaderEpoch(rapid.Int32Range(-1, 3).Draw(t, "epoch")), Copy: genCopy(t),
+			LeaderEpoch: LeaderEpoch(rapid.Int32Range(-1, 3).Draw(t, "epoch")), Ingest: genIngest(t),
 		}
 	case 3:
 		return DeleteTopic{id(5)}
 	case 4:
-		return CreatePartitions{id(5), rapid.Int32Range(0, 4).Draw(t, "count"), replicas.Draw(t, "replicas"), genCopy(t)}
+		return CreatePartitions{id(5), rapid.Int32Range(0, 4).Draw(t, "count"), replicas.Draw(t, "replicas"), genIngest(t)}
 	case 5:
 		return SetConfigs{
 			Resource: Resource{rapid.SampledFrom([]ResourceType{2, 4, 8, 16, 32}).Draw(t, "type"), name.Draw(t, "name")},
@@ -242,7 +242,7 @@ func checkPartitions(t *rapid.T, im *Image) {
 					reason = "not all are replicas"
 				}
 			}
-			if p.Leader != NoBroker && p.Unproven {
+			if p.Leader != NoBroker && p.Unverified {
 				reason = "somebody leads without proof"
 			}
 			if reason != "" {
@@ -259,7 +259,7 @@ func TestAnyLogLeadsToOneImage(t *testing.T) {
 		cs := rapid.SliceOfN(rapid.Custom(genCommand), 0, 60).Draw(t, "commands")
 		cut := rapid.IntRange(0, len(cs)).Draw(t, "cut")
 		im, again, from := Empty(), Empty(), Empty()
-		var sum Merger
+		var sum DeltaMerger
 		for i, c := range cs {
 			var d Delta
 			im, d, _ = im.Apply(uint64(i+1), c)
@@ -321,7 +321,7 @@ func checkMerged(t *rapid.T, from, to *Image, merged Delta) {
 }
 
 func TestMergerIsBoundedByWhatChanged(t *testing.T) {
-	var m Merger
+	var m DeltaMerger
 	topic := &Topic{Name: "t"}
 	for i := range 100_000 {
 		id := uuid.UUID{0: byte(i >> 16), 1: byte(i >> 8), 2: byte(i)}
@@ -342,7 +342,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Add(Encode(commands()))
 	f.Add(Encode(securityCommands()))
-	f.Add(Encode([]Command{AlterMirror{Head: &MirrorHead{}}}))
+	f.Add(Encode([]Command{AlterMirror{Header: &MirrorHeader{}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		cs, err := Decode(b)
 		if err != nil {
@@ -411,8 +411,8 @@ func FuzzTopicName(f *testing.F) {
 	})
 }
 
-// big is an image of 1,000 topics of 100 partitions each.
-func big(b *testing.B) *Image {
+// largeImage is an image of 1,000 topics of 100 partitions each.
+func largeImage(b *testing.B) *Image {
 	b.Helper()
 	im, _, err := Empty().Apply(1, RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	if err != nil {
@@ -435,7 +435,7 @@ func big(b *testing.B) *Image {
 
 // BenchmarkApply changes an image of 100,000 partitions.
 func BenchmarkApply(b *testing.B) {
-	im := big(b)
+	im := largeImage(b)
 	run := func(name string, cs ...Command) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -460,7 +460,7 @@ func BenchmarkApply(b *testing.B) {
 }
 
 func BenchmarkSnapshot(b *testing.B) {
-	im := big(b)
+	im := largeImage(b)
 	var buf bytes.Buffer
 	b.Run("write", func(b *testing.B) {
 		for b.Loop() {

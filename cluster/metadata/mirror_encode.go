@@ -20,11 +20,11 @@ func (h *hasher) addProto(n uint64, m proto.Message) {
 
 func (c AlterMirror) toProto() *PbAlterMirror {
 	p := &PbAlterMirror{Name: c.Name, Version: c.Version, Drop: c.Drop, Delete: c.Delete, KeepOrigins: c.KeepOrigins}
-	if c.Past != nil {
-		p.Past = c.Past.toProto()
+	if c.History != nil {
+		p.Past = c.History.toProto()
 	}
-	if c.Head != nil {
-		p.Head = c.Head.toProto()
+	if c.Header != nil {
+		p.Head = c.Header.toProto()
 	}
 	for i := range c.Put {
 		p.Put = append(p.Put, c.Put[i].toProto())
@@ -42,12 +42,12 @@ func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 		c.With, err = Decode(p.GetWith())
 	}
 	if p.GetPast() != nil {
-		past, pastErr := mirrorPastFromProto(p.GetPast())
-		c.Past, err = past, firstError(err, pastErr)
+		history, historyErr := mirrorHistoryFromProto(p.GetPast())
+		c.History, err = history, firstError(err, historyErr)
 	}
 	if p.GetHead() != nil {
-		head, headErr := mirrorHeadFromProto(p.GetHead())
-		c.Head, err = &head, firstError(err, headErr)
+		head, headErr := mirrorHeaderFromProto(p.GetHead())
+		c.Header, err = &head, firstError(err, headErr)
 	}
 	for _, pt := range p.GetPut() {
 		t, topicErr := mirrorTopicFromProto(pt)
@@ -56,23 +56,23 @@ func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 	return c, firstError(err, rejectUnknownFields(p))
 }
 
-func (m *MirrorHead) toProto() *PbMirrorHead {
+func (m *MirrorHeader) toProto() *PbMirrorHead {
 	p := &PbMirrorHead{SourceId: m.SourceID, State: int32(m.State), ConfiguredGroups: m.ConfiguredGroups}
 	for _, c := range configsToProto(m.Settings) {
 		p.Settings = append(p.Settings, &PbMirrorSetting{Name: c.GetName(), Value: c.GetValue()})
 	}
-	p.Made, p.Withheld = recordsToProto(m.Made), recordsToProto(m.Withheld)
+	p.Made, p.Withheld = recordsToProto(m.Managed), recordsToProto(m.Withheld)
 	return p
 }
 
-func recordsToProto(records []Record) (p []*PbSecurityRecord) {
+func recordsToProto(records []SecurityRecord) (p []*PbSecurityRecord) {
 	for _, r := range records {
 		p = append(p, r.toProto())
 	}
 	return p
 }
 
-func recordsFromProto(p []*PbSecurityRecord) (records []Record, err error) {
+func recordsFromProto(p []*PbSecurityRecord) (records []SecurityRecord, err error) {
 	for _, pr := range p {
 		r, recordErr := recordFromProto(pr)
 		records, err = append(records, r), firstError(err, recordErr)
@@ -80,21 +80,21 @@ func recordsFromProto(p []*PbSecurityRecord) (records []Record, err error) {
 	return records, err
 }
 
-func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
+func mirrorHeaderFromProto(p *PbMirrorHead) (MirrorHeader, error) {
 	state, err := mirrorStateFromProto(p.GetState())
-	m := MirrorHead{SourceID: p.GetSourceId(), State: state, Settings: map[string]string{}}
+	m := MirrorHeader{SourceID: p.GetSourceId(), State: state, Settings: map[string]string{}}
 	for _, s := range p.GetSettings() {
 		m.Settings[s.GetName()], err = s.GetValue(), firstError(err, rejectUnknownFields(s))
 	}
 	m.ConfiguredGroups = p.GetConfiguredGroups()
 	var madeErr, withheldErr error
-	m.Made, madeErr = recordsFromProto(p.GetMade())
+	m.Managed, madeErr = recordsFromProto(p.GetMade())
 	m.Withheld, withheldErr = recordsFromProto(p.GetWithheld())
 	return m, firstError(err, madeErr, withheldErr, rejectUnknownFields(p))
 }
 
 func mirrorStateFromProto(n int32) (MirrorState, error) {
-	if n < 0 || n > int32(MirrorReturned) {
+	if n < 0 || n > int32(MirrorRolledBack) {
 		return 0, &CorruptError{fmt.Sprintf("unknown mirror state %d, probably written by a broker "+
 			"of a newer release", n)}
 	}
@@ -104,14 +104,14 @@ func mirrorStateFromProto(n int32) (MirrorState, error) {
 func (t *MirrorTopic) toProto() *PbMirrorTopic {
 	p := &PbMirrorTopic{
 		Name: t.Name, Id: t.ID[:], SourceId: t.SourceID[:], State: int32(t.State),
-		DeadlineMillis: t.DeadlineMillis, Freeze: t.Freeze, Frozen: t.Frozen, ThawTo: t.ThawTo,
+		DeadlineMillis: t.DeadlineMillis, Freeze: t.Freeze, Frozen: t.Frozen, ThawTo: t.UnfreezeTo,
 		ApplyDeletions: t.ApplyDeletions, EndedMillis: t.EndedMillis, Ends: t.Ends,
 		Pending: pendingToProto(t.Pending), Adopted: t.Adopted.toProto(), Groups: t.Groups, Deletions: int32(t.Deletions),
 	}
 	for _, x := range t.Partitions {
 		p.Partitions = append(p.Partitions, x.toProto())
 	}
-	for _, m := range t.Marks {
+	for _, m := range t.FailbackMarks {
 		p.BackMarks = append(p.BackMarks, &PbBackMark{
 			Partition: m.Partition, ProducerId: m.ProducerID, Sequence: m.Sequence,
 			Source: m.Source, From: m.From, To: m.To, ProducerEpoch: m.ProducerEpoch,
@@ -145,7 +145,7 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 	err := firstError(idErr, sourceErr, stateErr, pendingErr, adoptedErr, deletionsErr, rejectUnknownFields(p))
 	t := MirrorTopic{
 		Name: p.GetName(), ID: id, SourceID: source, State: state,
-		DeadlineMillis: p.GetDeadlineMillis(), Freeze: p.GetFreeze(), Frozen: p.GetFrozen(), ThawTo: p.GetThawTo(),
+		DeadlineMillis: p.GetDeadlineMillis(), Freeze: p.GetFreeze(), Frozen: p.GetFrozen(), UnfreezeTo: p.GetThawTo(),
 		ApplyDeletions: p.GetApplyDeletions(), EndedMillis: p.GetEndedMillis(), Ends: p.GetEnds(),
 		Pending: pending, Adopted: adopted, Groups: p.GetGroups(), Deletions: deletions,
 	}
@@ -153,7 +153,7 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), firstError(err, rejectUnknownFields(x))
 	}
 	for _, m := range p.GetBackMarks() {
-		t.Marks = append(t.Marks, BackMark{
+		t.FailbackMarks = append(t.FailbackMarks, FailbackMark{
 			m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo(), m.GetProducerEpoch(),
 		})
 		err = firstError(err, rejectUnknownFields(m))
@@ -163,14 +163,14 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 
 func (x MirrorPartition) toProto() *PbMirrorPartition {
 	return &PbMirrorPartition{
-		Partition: x.Partition, Cause: int32(x.Cause), At: x.At, Anew: x.Anew, Reason: x.Reason,
+		Partition: x.Partition, Cause: int32(x.Cause), At: x.At, Anew: x.FromScratch, Reason: x.Reason,
 		PendingStart: x.PendingStart, PendingSinceMillis: x.PendingSinceMillis, Missed: x.Missed,
 	}
 }
 
 func mirrorPartitionFromProto(p *PbMirrorPartition) MirrorPartition {
 	return MirrorPartition{
-		Partition: p.GetPartition(), Cause: MirrorCause(p.GetCause()), At: p.GetAt(), Anew: p.GetAnew(),
+		Partition: p.GetPartition(), Cause: MirrorFailureCause(p.GetCause()), At: p.GetAt(), FromScratch: p.GetAnew(),
 		Reason: p.GetReason(), PendingStart: p.GetPendingStart(), PendingSinceMillis: p.GetPendingSinceMillis(),
 		Missed: p.GetMissed(),
 	}
@@ -199,14 +199,14 @@ func reportMirrorFromProto(p *PbReportMirror) (Command, error) {
 // writeMirrors writes each mirror as the command that creates it, and then the deleted mirrors.
 func (s *snapshotWriter) writeMirrors(ms Mirrors) {
 	for m := range ms.All() {
-		c := AlterMirror{Name: m.Name, Version: m.Version, Head: &m.MirrorHead}
+		c := AlterMirror{Name: m.Name, Version: m.Version, Header: &m.MirrorHeader}
 		for t := range m.Topics() {
 			c.Put = append(c.Put, *t)
 		}
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
 	}
-	for past := range radix.Values(ms.past) {
-		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_MirrorPast{past.toProto()}})
+	for history := range radix.Values(ms.history) {
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_MirrorPast{history.toProto()}})
 	}
 }
 
@@ -215,7 +215,7 @@ func (s *snapshotReader) readMirror(p *PbAlterMirror) error {
 	if err != nil {
 		return err
 	}
-	if _, twice := s.im.mirrors.Get(c.Name); twice || c.Head == nil {
+	if _, twice := s.im.mirrors.Get(c.Name); twice || c.Header == nil {
 		return &CorruptError{fmt.Sprintf("mirror %q appears twice or has no settings", c.Name)}
 	}
 	before := s.im.mirrors.checksum

@@ -9,20 +9,20 @@ const maxTopicName = 249
 // directory's name, so this is checked on the way in, when a command is applied and when a snapshot is read. The error is a
 // *TopicNameError.
 func CheckTopicName(name string) error {
-	refuse := func(format string, args ...any) error {
+	invalid := func(format string, args ...any) error {
 		return &TopicNameError{Name: name, Reason: fmt.Sprintf(format, args...)}
 	}
 	switch {
 	case name == "":
-		return refuse("the empty string is not allowed")
+		return invalid("the empty string is not allowed")
 	case name == "." || name == "..":
-		return refuse("'.' and '..' are not allowed")
+		return invalid("'.' and '..' are not allowed")
 	case len(name) > maxTopicName:
-		return refuse("the length of %.40q... is longer than the max allowed length %d", name, maxTopicName)
+		return invalid("the length of %.40q... is longer than the max allowed length %d", name, maxTopicName)
 	}
 	for i := range len(name) {
 		if !isTopicNameByte(name[i]) {
-			return refuse("%q contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'", name)
+			return invalid("%q contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'", name)
 		}
 	}
 	return nil

@@ -12,26 +12,26 @@ import (
 // behind. No command can do that: the image is changed offline, and written as a snapshot.
 
 const (
-	// RecoveryGap is the least by which a recovery raises every leader epoch. It is several times what
+	// MinRecoveryEpochJump is the least by which a recovery raises every leader epoch. It is several times what
 	// the end of a copy adds, which the metadata may have forgotten too.
-	RecoveryGap LeaderEpoch = 500_000
+	MinRecoveryEpochJump LeaderEpoch = 500_000
 	// idsPerEpoch is how many producer ids a recovery skips for each leader epoch.
 	idsPerEpoch = 100_000
 	// maxRecoveryAge is the highest age of metadata for which the clock is believed.
 	maxRecoveryAge = 5 * 365 * 24 * time.Hour
 )
 
-// RecoveryJump returns by how much a recovery raises the leader epochs of metadata of the given age.
+// RecoveryEpochJump returns by how much a recovery raises the leader epochs of metadata of the given age.
 //
 // The same disks may be recovered twice, and then only the clock knows of the first time. So the
 // jump grows with the age, faster than a partition changes its leader: by 17 a second after a day,
 // and by about 1 after a year. A straight line that steep would use up an int32. If the age shows a
 // wrong clock, random, from 0 to 1, takes its place.
-func RecoveryJump(age time.Duration, random float64) LeaderEpoch {
+func RecoveryEpochJump(age time.Duration, random float64) LeaderEpoch {
 	if age <= 0 || age > maxRecoveryAge {
 		age = time.Duration(random * float64(30*24*time.Hour))
 	}
-	return RecoveryGap + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
+	return MinRecoveryEpochJump + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
 }
 
 // Recovered returns the image with which a cluster goes on after a recovery. The cluster also gives
@@ -39,7 +39,7 @@ func RecoveryJump(age time.Duration, random float64) LeaderEpoch {
 func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
 	next := *im
 	next.releaseStoreOwnership()
-	highest := next.copies.deletedEpoch
+	highest := next.ingests.deletedEpoch
 	next.changeTopics(func(*Topic) func(*Partition) bool {
 		return func(p *Partition) bool {
 			highest = max(highest, p.LeaderEpoch)
@@ -47,15 +47,15 @@ func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
 			return true
 		}
 	})
-	if jump < 0 || highest > math.MaxInt32-RecoveryGap-jump {
+	if jump < 0 || highest > math.MaxInt32-MinRecoveryEpochJump-jump {
 		return nil, fmt.Errorf("cannot increase leader epoch %d by %d: the result is out of range. The increase is "+
 			"derived from the system time, so check this machine's clock", highest, jump)
 	}
-	if next.security.InUse(Copies) {
-		next.setCopyHistory(copyHistory{next.copies.localIDsBelow, next.copies.deletedEpoch + jump})
+	if next.security.InUse(IngestFeature) {
+		next.setIngestHistory(ingestHistory{next.ingests.localIDsBelow, next.ingests.deletedEpoch + jump})
 	}
 	next.takeProducerIDs(int64(jump) * idsPerEpoch)
-	next.renewTxns()
+	next.fenceAllTxns()
 	return &next, nil
 }
 

@@ -18,7 +18,7 @@ func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
 		if _, err := im.Recovered(math.MaxInt32); err == nil {
 			t.Fatal("the leader epochs overflow")
 		}
-		next, err := im.Recovered(RecoveryGap)
+		next, err := im.Recovered(MinRecoveryEpochJump)
 		var b bytes.Buffer
 		if err == nil {
 			err = next.WriteSnapshot(&b)
@@ -32,7 +32,7 @@ func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
 		for before := range im.Topics() {
 			after, _ := next.TopicByID(before.ID)
 			for i, p := range after.Partitions {
-				if p.LeaderEpoch < before.Partitions[i].LeaderEpoch+RecoveryGap {
+				if p.LeaderEpoch < before.Partitions[i].LeaderEpoch+MinRecoveryEpochJump {
 					t.Fatalf("%s-%d has epoch %d", after.Name, i, p.LeaderEpoch)
 				}
 			}
@@ -43,13 +43,13 @@ func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
 func TestRecoveryJumpsDiffer(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, age := range []time.Duration{time.Second, time.Hour, year, 4 * year} {
-		first, second := RecoveryJump(age, 0.9), RecoveryJump(age+5*time.Minute, 0.1)
-		if first < RecoveryGap || second < first+100 || second > MaxSourceEpoch/15 {
+		first, second := RecoveryEpochJump(age, 0.9), RecoveryEpochJump(age+5*time.Minute, 0.1)
+		if first < MinRecoveryEpochJump || second < first+100 || second > MaxSourceEpoch/15 {
 			t.Errorf("after %s: %d, and five minutes later %d", age, first, second)
 		}
 	}
 	for _, wrong := range []time.Duration{-50 * year, 0, 100 * year} {
-		if a, b := RecoveryJump(wrong, 0), RecoveryJump(wrong, 1); a != RecoveryGap || b == a || b > MaxSourceEpoch/100 {
+		if a, b := RecoveryEpochJump(wrong, 0), RecoveryEpochJump(wrong, 1); a != MinRecoveryEpochJump || b == a || b > MaxSourceEpoch/100 {
 			t.Errorf("with an age of %s: from %d to %d", wrong, a, b)
 		}
 	}

@@ -19,8 +19,8 @@ func alterRestoreFromProto(p *PbAlterRestore) (c AlterRestore, err error) {
 
 func (r *Restore) toProto() *PbRestore {
 	p := &PbRestore{
-		Id: r.ID, Version: r.Version, From: r.From, Point: r.Point, Next: r.Next, UntilMillis: r.UntilMillis,
-		Whole: r.Whole, Generation: r.Generation, Phase: int32(r.Phase), Attempt: r.Attempt, Partial: r.Partial,
+		Id: r.ID, Version: r.Version, From: r.From, Point: r.Backup, Next: r.NextBackup, UntilMillis: r.UntilMillis,
+		Whole: r.WholeCluster, Generation: r.Generation, Phase: int32(r.Phase), Attempt: r.Attempt, Partial: r.SkipUnreadable,
 		Failure:       &PbRestoreNote{Topic: r.Failure.Topic, Text: r.Failure.Text},
 		StartedMillis: r.StartedMillis, EndedMillis: r.EndedMillis, GroupsMillis: r.GroupsMillis,
 		CommittedProducers: r.CommittedProducers,
@@ -50,9 +50,9 @@ func restoreFromProto(p *PbRestore) (Restore, error) {
 			"phase (%d)", p.GetPhase())}
 	}
 	r := Restore{
-		ID: p.GetId(), Version: p.GetVersion(), Whole: p.GetWhole(), Generation: p.GetGeneration(),
+		ID: p.GetId(), Version: p.GetVersion(), WholeCluster: p.GetWhole(), Generation: p.GetGeneration(),
 		RestoreSource: RestoreSource{p.GetFrom(), p.GetPoint(), p.GetNext(), p.GetUntilMillis()},
-		Phase:         RestorePhase(p.GetPhase()), Attempt: p.GetAttempt(), Partial: p.GetPartial(),
+		Phase:         RestorePhase(p.GetPhase()), Attempt: p.GetAttempt(), SkipUnreadable: p.GetPartial(),
 		Failure:       RestoreNote{p.GetFailure().GetTopic(), p.GetFailure().GetText()},
 		StartedMillis: p.GetStartedMillis(), EndedMillis: p.GetEndedMillis(), GroupsMillis: p.GetGroupsMillis(),
 		CommittedProducers: p.GetCommittedProducers(),

@@ -20,7 +20,7 @@ func TestReusedSnapshotReaderKeepsNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return reuse.Damage(t, append(binary.AppendUvarint(nil, uint64(len(body))), body...))
+		return reuse.MaybeCorrupt(t, append(binary.AppendUvarint(nil, uint64(len(body))), body...))
 	}, func() func([]byte) (string, error) {
 		s := snapshotReader{crc: crc32.NewIEEE()}
 		return func(record []byte) (string, error) {

@@ -122,7 +122,7 @@ func throughSnapshot(t testing.TB, im *Image) *Image {
 // sumOfAll computes the checksum the slow way.
 func sumOfAll(im *Image) uint64 {
 	sum := sumClusterID(im.clusterID) ^ sumNextProducerID(im.nextProducerID) ^ sumNextBrokerID(im.nextBrokerID)
-	sum ^= im.security.used.sum() ^ im.copies.sum() ^ im.archives.claim.sum()
+	sum ^= im.security.used.sum() ^ im.ingests.sum() ^ im.archives.ownership.sum()
 	for id, p := range im.archives.Pointers() {
 		sum ^= p.sum(id)
 	}
@@ -135,10 +135,10 @@ func sumOfAll(im *Image) uint64 {
 			sum ^= t.sum(m.Name)
 		}
 	}
-	for past := range radix.Values(im.mirrors.past) {
-		sum ^= past.sum()
+	for history := range radix.Values(im.mirrors.history) {
+		sum ^= history.sum()
 	}
-	for _, a := range im.allotted {
+	for _, a := range im.reservations {
 		sum ^= a.sum()
 	}
 	for _, b := range im.brokers {
@@ -153,12 +153,12 @@ func sumOfAll(im *Image) uint64 {
 		}
 		if key, special := topicCollisionKey(t.Name); special {
 			near++
-			if name, ok := radix.Get(im.near, key); !ok || name != t.Name {
+			if name, ok := radix.Get(im.collisions, key); !ok || name != t.Name {
 				panic("topic " + t.Name + " is not near itself")
 			}
 		}
 	}
-	if partitions != im.PartitionCount() || near != radix.Len(im.near) || radix.Len(im.topics) != radix.Len(im.topicIDs) {
+	if partitions != im.PartitionCount() || near != radix.Len(im.collisions) || radix.Len(im.topics) != radix.Len(im.topicIDs) {
 		panic("counts are wrong")
 	}
 	for c := range radix.Values(im.configs) {
@@ -199,10 +199,10 @@ func parseCommand(t *testing.T, line string) Command {
 		c := RegisterBroker{Broker: b, Fsync: slices.Contains(bare, "fsync")}
 		for _, start := range parseReplicas(t, fields["starts"]) {
 			for _, n := range start {
-				c.Starts = append(c.Starts, uuid.UUID{0: byte(n)})
+				c.KnownIncarnations = append(c.KnownIncarnations, uuid.UUID{0: byte(n)})
 			}
 		}
-		c.Proof = map[string]Proof{"": ProofNone, "full": ProofFull, "synced": ProofSynced}[fields["proof"]]
+		c.Completeness = map[string]LogCompleteness{"": CompletenessUnknown, "full": CompletenessFull, "synced": CompletenessSynced}[fields["proof"]]
 		return c
 	case "create":
 		c := CreateTopic{ID: id, Partitions: parseReplicas(t, fields["partitions"]), LeaderEpoch: LeaderEpoch(num("epoch"))}
@@ -229,7 +229,7 @@ func parseCommand(t *testing.T, line string) Command {
 	case "unregister":
 		return UnregisterBroker{BrokerID(num("broker")), incarnation}
 	case "allot":
-		c := AllotBrokerID{Request: id, Want: NoBroker}
+		c := ReserveBrokerID{Request: id, Want: NoBroker}
 		if fields["want"] != "" {
 			c.Want = BrokerID(num("want"))
 		}
@@ -272,9 +272,9 @@ func parseChange(t *testing.T, topic uuid.UUID, fields map[string]string, bare [
 		Kind: map[string]ChangeKind{"": ChangeClean, "recovered": ChangeRecovered, "unclean": ChangeUnclean}[fields["kind"]],
 	}
 	for m := range strings.SplitSeq(fields["isr"], ",") {
-		id, life, named := strings.Cut(m, ":")
+		id, incarnationNo, named := strings.Cut(m, ":")
 		n, err := strconv.Atoi("0" + id)
-		l, lerr := strconv.Atoi("0" + life)
+		l, lerr := strconv.Atoi("0" + incarnationNo)
 		if err != nil || lerr != nil {
 			t.Fatal(m)
 		}
@@ -383,7 +383,7 @@ func show(im *Image) string {
 			fmt.Fprintf(&b, "  draining=%v cluster=%q server=%q\n", r.Draining, r.ClusterAddr, r.RaftServer)
 		}
 	}
-	for _, a := range im.allotted {
+	for _, a := range im.reservations {
 		fmt.Fprintf(&b, "allotted %d to %d\n", a.id, a.request[15])
 	}
 	for t := range im.Topics() {
@@ -391,8 +391,8 @@ func show(im *Image) string {
 		for i, p := range t.Partitions {
 			fmt.Fprintf(&b, "  %d replicas=%v isr=%v leader=%d leader-epoch=%d partition-epoch=%d\n", i, p.Replicas, p.ISR, p.Leader,
 				p.LeaderEpoch, p.PartitionEpoch)
-			if len(p.ELR)+len(p.Adding)+len(p.Removing)+len(p.LastKnown) > 0 || p.Unproven {
-				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unproven=%v\n", p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unproven)
+			if len(p.ELR)+len(p.Adding)+len(p.Removing)+len(p.LastKnown) > 0 || p.Unverified {
+				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unproven=%v\n", p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unverified)
 			}
 		}
 	}

@@ -24,21 +24,21 @@ const (
 	ShareGroups
 	StreamsGroups
 	Revocations
-	Copies
+	IngestFeature
 	MirrorFeature
 	ArchiveFeature
-	MirrorOrigins
-	RestoreLosses
+	MirrorOriginsFeature
+	RestoreLossesFeature
 
-	allFeatures = RestoreLosses<<1 - 1
+	allFeatures = RestoreLossesFeature<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
 type Security struct {
-	Users  Table[SCRAMCredential]
+	Users  SecurityTable[SCRAMCredential]
 	ACLs   *acl.Set
-	Quotas Table[Quota]
-	Tokens Table[DelegationToken]
+	Quotas SecurityTable[Quota]
+	Tokens SecurityTable[DelegationToken]
 
 	used     Feature
 	checksum uint64
@@ -69,31 +69,31 @@ func (s *Security) AllTokens() iter.Seq[delegation.Token] {
 	}
 }
 
-// Table is an immutable set of records. Two tables that compare equal with == have the same contents.
-type Table[T Record] struct{ tree radix.Tree[Record] }
+// SecurityTable is an immutable set of records. Two tables that compare equal with == have the same contents.
+type SecurityTable[T SecurityRecord] struct{ tree radix.Tree[SecurityRecord] }
 
 // Len is the number of records.
-func (t Table[T]) Len() int { return radix.Len(t.tree) }
+func (t SecurityTable[T]) Len() int { return radix.Len(t.tree) }
 
 // Get finds the stored record whose key fields equal those of the argument.
-func (t Table[T]) Get(key T) (T, bool) {
+func (t SecurityTable[T]) Get(key T) (T, bool) {
 	r, _ := radix.Get(t.tree, key.key())
 	found, ok := r.(T)
 	return found, ok
 }
 
 // All walks the records in the order of their keys.
-func (t Table[T]) All() iter.Seq[T] {
+func (t SecurityTable[T]) All() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		radix.Values(t.tree)(func(r Record) bool { return yield(r.(T)) })
+		radix.Values(t.tree)(func(r SecurityRecord) bool { return yield(r.(T)) })
 	}
 }
 
 // AlterSecurity changes users, ACLs, quotas and tokens atomically: Delete first, then Put. Outside
 // Put, only the key fields of an entry are read.
 type AlterSecurity struct {
-	Put, Delete         []Record
-	IfPresent, IfAbsent []Record // preconditions
+	Put, Delete         []SecurityRecord
+	IfPresent, IfAbsent []SecurityRecord // preconditions
 }
 
 // UseFeature records the first use of a feature. Only releases before 0.9.0 propose it.
@@ -113,9 +113,9 @@ func featuresOf(c Command) (f Feature) {
 		return MirrorFeature
 	case AlterRestore:
 		if len(c.Restore.Lost) > 0 {
-			return Copies | RestoreLosses
+			return IngestFeature | RestoreLossesFeature
 		}
-	case SetClaim, ReleaseClaim, CommitArchives, AdoptArchives:
+	case SetStoreOwnership, ReleaseStoreOwnership, CommitArchives, AdoptArchives:
 		return ArchiveFeature
 	case AlterSecurity:
 		for _, r := range slices.Concat(c.Put, c.Delete) {
@@ -123,8 +123,8 @@ func featuresOf(c Command) (f Feature) {
 		}
 		return max(f, SCRAMUsers) // also for an empty command
 	}
-	if usesCopies(c) {
-		return Copies
+	if usesIngest(c) {
+		return IngestFeature
 	}
 	return 0
 }
@@ -132,15 +132,15 @@ func featuresOf(c Command) (f Feature) {
 // alterSecurity applies c to im, a fresh copy, and records the use of features.
 func (im *Image) alterSecurity(c AlterSecurity, uses Feature) (Delta, error) {
 	s := *im.security
-	if slices.ContainsFunc(c.IfAbsent, s.has) || slices.ContainsFunc(c.IfPresent, func(r Record) bool { return !s.has(r) }) {
-		return Delta{}, refuse("another request changed the same user, ACL, quota or token")
+	if slices.ContainsFunc(c.IfAbsent, s.has) || slices.ContainsFunc(c.IfPresent, func(r SecurityRecord) bool { return !s.has(r) }) {
+		return Delta{}, preconditionf("another request changed the same user, ACL, quota or token")
 	}
 	for _, r := range c.Delete {
 		s.remove(r)
 	}
 	for _, r := range c.Put {
 		if a, ok := r.(ACL); ok && !a.storable() {
-			return Delta{}, refuse("an ACL with resource type %d and pattern type %d is not valid", a.Type, a.Pattern)
+			return Delta{}, preconditionf("an ACL with resource type %d and pattern type %d is not valid", a.Type, a.Pattern)
 		}
 		s.remove(r)
 		s.add(r)
@@ -153,7 +153,7 @@ func (im *Image) alterSecurity(c AlterSecurity, uses Feature) (Delta, error) {
 }
 
 // treeOf returns the tree for a record that is not an ACL.
-func (s *Security) treeOf(r Record) *radix.Tree[Record] {
+func (s *Security) treeOf(r SecurityRecord) *radix.Tree[SecurityRecord] {
 	switch r.(type) {
 	case SCRAMCredential:
 		return &s.Users.tree
@@ -163,7 +163,7 @@ func (s *Security) treeOf(r Record) *radix.Tree[Record] {
 	return &s.Tokens.tree
 }
 
-func (s *Security) has(r Record) bool {
+func (s *Security) has(r SecurityRecord) bool {
 	if a, ok := r.(ACL); ok {
 		return s.ACLs.Has(acl.Binding(a))
 	}
@@ -171,7 +171,7 @@ func (s *Security) has(r Record) bool {
 	return ok
 }
 
-func (s *Security) add(r Record) {
+func (s *Security) add(r SecurityRecord) {
 	s.checksum ^= r.sum()
 	if a, ok := r.(ACL); ok {
 		s.ACLs = s.ACLs.With(acl.Binding(a))
@@ -181,7 +181,7 @@ func (s *Security) add(r Record) {
 	*tree = radix.With(*tree, r.key(), r)
 }
 
-func (s *Security) remove(r Record) {
+func (s *Security) remove(r SecurityRecord) {
 	if a, ok := r.(ACL); ok {
 		if s.has(a) {
 			s.ACLs = s.ACLs.Without(acl.Binding(a))
@@ -197,18 +197,18 @@ func (s *Security) remove(r Record) {
 }
 
 // records lists all records.
-func (s *Security) records() (all []Record) {
+func (s *Security) records() (all []SecurityRecord) {
 	for b := range s.ACLs.All() {
 		all = append(all, ACL(b))
 	}
-	for _, tree := range []radix.Tree[Record]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
+	for _, tree := range []radix.Tree[SecurityRecord]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
 		all = slices.AppendSeq(all, radix.Values(tree))
 	}
 	return all
 }
 
-// NamesNoTopic reports whether the ACL is for topics, and no topic can have its name or prefix.
-func (a ACL) NamesNoTopic() bool {
+// HasInvalidTopicName reports whether the ACL is for topics, and no topic can have its name or prefix.
+func (a ACL) HasInvalidTopicName() bool {
 	isWildcard := a.Name == acl.Wildcard && a.Pattern == acl.Literal
 	return a.Type == acl.Topic && !isWildcard && a.Name != "." && a.Name != ".." && CheckTopicName(a.Name) != nil
 }

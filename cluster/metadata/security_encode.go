@@ -34,7 +34,7 @@ func (t DelegationToken) toProto() *PbSecurityRecord {
 	}}}
 }
 
-func recordFromProto(p *PbSecurityRecord) (Record, error) {
+func recordFromProto(p *PbSecurityRecord) (SecurityRecord, error) {
 	switch k := p.GetKind().(type) {
 	case *PbSecurityRecord_Credential:
 		c := k.Credential
@@ -65,7 +65,7 @@ func recordFromProto(p *PbSecurityRecord) (Record, error) {
 }
 
 func (c AlterSecurity) toProto() *PbAlterSecurity {
-	list := func(records []Record) (out []*PbSecurityRecord) {
+	list := func(records []SecurityRecord) (out []*PbSecurityRecord) {
 		for _, r := range records {
 			out = append(out, r.toProto())
 		}
@@ -76,7 +76,7 @@ func (c AlterSecurity) toProto() *PbAlterSecurity {
 
 func alterSecurityFromProto(p *PbAlterSecurity) (Command, error) {
 	failed := rejectUnknownFields(p)
-	list := func(records []*PbSecurityRecord) (out []Record) {
+	list := func(records []*PbSecurityRecord) (out []SecurityRecord) {
 		for _, p := range records {
 			r, err := recordFromProto(p)
 			out, failed = append(out, r), firstError(failed, err)
@@ -118,7 +118,7 @@ func (s *snapshotReader) readSecurityRecord(p *PbSecurityRecord) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.im.alterSecurity(AlterSecurity{Put: []Record{r}}, r.feature()); err != nil {
+	if _, err := s.im.alterSecurity(AlterSecurity{Put: []SecurityRecord{r}}, r.feature()); err != nil {
 		return &CorruptError{err.Error()}
 	}
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// Record is a SCRAMCredential, an ACL, a Quota or a DelegationToken.
-type Record interface {
+// SecurityRecord is a SCRAMCredential, an ACL, a Quota or a DelegationToken.
+type SecurityRecord interface {
 	feature() Feature
 	key() []byte
 	sum() uint64
@@ -88,7 +88,7 @@ func (q Quota) key() (key []byte) {
 func (t DelegationToken) key() []byte { return []byte(t.ID) }
 
 // recordHasher starts a record's hash with its kind and its key.
-func recordHasher(r Record) *hasher {
+func recordHasher(r SecurityRecord) *hasher {
 	h := newHasher(hashSecurity)
 	h.addUint(1, uint64(r.feature()))
 	h.addString(2, string(r.key()))

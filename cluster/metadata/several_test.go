@@ -2,9 +2,9 @@ package metadata
 
 import "github.com/karstlog/karst/internal/uuid"
 
-// several is an image of three brokers with something in every field: eligible replicas, a reassignment, a partition that
+// sampleImage is an image of three brokers with something in every field: eligible replicas, a reassignment, a partition that
 // waits for those who are last known to have everything, a broker id allotted.
-func several() *Image {
+func sampleImage() *Image {
 	im := Empty()
 	for i, c := range []Command{
 		SetClusterID{uuid.UUID{7}},
@@ -23,9 +23,9 @@ func several() *Image {
 			{TopicID: uuid.UUID{1}, Partition: 2, Leader: 2, ISR: []Member{{Broker: 2}}, Replicas: []BrokerID{3, 2}, MinInsync: 1},
 			{TopicID: uuid.UUID{1}, Partition: 1, Leader: 2, ISR: []Member{{Broker: 2}}, ELR: []BrokerID{3}, Replicas: []BrokerID{2, 3}, MinInsync: 2},
 		}},
-		RegisterBroker{Broker: Broker{ID: 2, Incarnation: uuid.UUID{2}, ClusterAddr: "b:9093", RaftServer: "2-x"}, Starts: []uuid.UUID{{1}, {2}}},
-		RegisterBroker{Broker: Broker{ID: 3, Incarnation: uuid.UUID{2}, ClusterAddr: "c:9093", RaftServer: "3-x"}, Starts: []uuid.UUID{{1}, {2}}},
-		AllotBrokerID{Request: uuid.UUID{8}, Want: NoBroker},
+		RegisterBroker{Broker: Broker{ID: 2, Incarnation: uuid.UUID{2}, ClusterAddr: "b:9093", RaftServer: "2-x"}, KnownIncarnations: []uuid.UUID{{1}, {2}}},
+		RegisterBroker{Broker: Broker{ID: 3, Incarnation: uuid.UUID{2}, ClusterAddr: "c:9093", RaftServer: "3-x"}, KnownIncarnations: []uuid.UUID{{1}, {2}}},
+		ReserveBrokerID{Request: uuid.UUID{8}, Want: NoBroker},
 	} {
 		var err error
 		if im, _, err = im.Apply(uint64(i+1), c); err != nil {

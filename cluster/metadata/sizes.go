@@ -1,8 +1,8 @@
 package metadata
 
-// Voters returns how many of n brokers should be Raft voters. An even number of voters tolerates no
+// VoterCount returns how many of n brokers should be Raft voters. An even number of voters tolerates no
 // more failures than the odd number below it, and more than five voters only add latency.
-func Voters(n int) int {
+func VoterCount(n int) int {
 	switch {
 	case n >= 5:
 		return 5

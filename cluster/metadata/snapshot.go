@@ -31,13 +31,13 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	s.write([]byte(snapshotMagic))
 	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Header{&PbHeader{
 		Version: snapshotVersion, Index: im.index, ClusterId: im.clusterID[:], NextProducerId: im.nextProducerID,
-		NextBrokerId: int32(im.nextBrokerID), LocalIdsBelow: im.copies.localIDsBelow,
-		DeletedEpoch: int32(im.copies.deletedEpoch),
+		NextBrokerId: int32(im.nextBrokerID), LocalIdsBelow: im.ingests.localIDsBelow,
+		DeletedEpoch: int32(im.ingests.deletedEpoch),
 	}}})
 	for _, b := range im.brokers {
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Broker{brokerToProto(b)}})
 	}
-	for _, a := range im.allotted {
+	for _, a := range im.reservations {
 		s.writeRecord(&PbSnapshotRecord{
 			Kind: &PbSnapshotRecord_Allotment{&PbAllotment{Request: a.request[:], Id: int32(a.id)}},
 		})
@@ -58,7 +58,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	s.writeArchives(im.archives)
 	s.writeRestore(im.restore)
 	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
-	s.err = firstError(s.err, im.ledger.encodeInto(end))
+	s.err = firstError(s.err, im.unsynced.encodeInto(end))
 	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
 	if s.err != nil {
 		return fmt.Errorf("write metadata snapshot: %w", s.err)
@@ -107,7 +107,7 @@ func topicToProto(t *Topic) *PbTopic {
 			Replicas: brokerIDs[int32](x.Replicas), Isr: brokerIDs[int32](x.ISR), Elr: brokerIDs[int32](x.ELR),
 			Adding: brokerIDs[int32](x.Adding), Removing: brokerIDs[int32](x.Removing), Leader: int32(x.Leader),
 			LeaderEpoch: int32(x.LeaderEpoch), PartitionEpoch: int32(x.PartitionEpoch),
-			LastKnown: brokerIDs[int32](x.LastKnown), Unproven: x.Unproven, Copy: copyToProto(x.Copying),
+			LastKnown: brokerIDs[int32](x.LastKnown), Unproven: x.Unverified, Copy: ingestToProto(x.Ingest),
 			RewindEpoch: int32(x.Rewind.Epoch), RewindPrevious: int32(x.Rewind.Previous), RewindTo: x.Rewind.To,
 		}
 	}
@@ -226,7 +226,7 @@ func (s *snapshotReader) applyRecord(rec *PbSnapshotRecord) error {
 	case *PbSnapshotRecord_Mirror:
 		return s.readMirror(k.Mirror)
 	case *PbSnapshotRecord_MirrorPast:
-		return s.readMirrorPast(k.MirrorPast)
+		return s.readMirrorHistory(k.MirrorPast)
 	case *PbSnapshotRecord_Restore:
 		return s.readRestore(k.Restore)
 	case *PbSnapshotRecord_Claim:
@@ -248,7 +248,7 @@ func (s *snapshotReader) readHeader(h *PbHeader) error {
 	s.im.index, s.im.clusterID, s.im.nextProducerID = h.GetIndex(), id, h.GetNextProducerId()
 	s.im.nextBrokerID = BrokerID(h.GetNextBrokerId())
 	s.im.checksum = sumClusterID(id) ^ sumNextProducerID(h.GetNextProducerId()) ^ sumNextBrokerID(s.im.nextBrokerID)
-	s.im.setCopyHistory(copyHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
+	s.im.setIngestHistory(ingestHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
 	return rejectUnknownFields(h)
 }
 
@@ -269,7 +269,7 @@ func (s *snapshotReader) readReservedBrokerID(p *PbAllotment) error {
 	if err = firstError(err, rejectUnknownFields(p)); err != nil {
 		return err
 	}
-	if _, ok := s.im.findIDReservation(request); ok || len(s.im.allotted) == maxAllotments {
+	if _, ok := s.im.findIDReservation(request); ok || len(s.im.reservations) == maxReservations {
 		return &CorruptError{fmt.Sprintf("broker id reservation %s appears twice, or the snapshot has too many reservations",
 			request)}
 	}
@@ -285,7 +285,7 @@ func (s *snapshotReader) readTopic(p *PbTopic) error {
 	if err := CheckTopicName(p.GetName()); err != nil {
 		return &CorruptError{fmt.Sprintf("topic %q: %v", p.GetName(), err)}
 	}
-	if _, ok := s.im.NearTopic(p.GetName()); ok {
+	if _, ok := s.im.CollidingTopic(p.GetName()); ok {
 		return &CorruptError{fmt.Sprintf("topic %q appears twice in the snapshot", p.GetName())}
 	}
 	if _, ok := s.im.TopicByID(id); ok {
@@ -301,9 +301,9 @@ func (s *snapshotReader) readTopic(p *PbTopic) error {
 			ELR: brokerIDs[BrokerID](x.GetElr()), Adding: brokerIDs[BrokerID](x.GetAdding()),
 			Removing: brokerIDs[BrokerID](x.GetRemoving()), Leader: BrokerID(x.GetLeader()),
 			LeaderEpoch: LeaderEpoch(x.GetLeaderEpoch()), PartitionEpoch: PartitionEpoch(x.GetPartitionEpoch()),
-			LastKnown: brokerIDs[BrokerID](x.GetLastKnown()), Unproven: x.GetUnproven(),
+			LastKnown: brokerIDs[BrokerID](x.GetLastKnown()), Unverified: x.GetUnproven(),
 		}
-		if err := s.readCopyState(t, i, x); err != nil {
+		if err := s.readIngestState(t, i, x); err != nil {
 			return err
 		}
 	}
@@ -343,6 +343,6 @@ func (s *snapshotReader) readEndRecord(e *PbEnd, crc uint32) error {
 		return err
 	}
 	var err error
-	s.im.ledger, err = decodeLedger(e)
+	s.im.unsynced, err = decodeUnsyncedTxns(e)
 	return err
 }

@@ -133,8 +133,8 @@ type CompleteTxn struct {
 	NowMillis int64
 }
 
-// ForgetTxn drops a transactional id that nobody has used for long. It must be at Revision, with no transaction open.
-type ForgetTxn struct {
+// DeleteTxn drops a transactional id that nobody has used for long. It must be at Revision, with no transaction open.
+type DeleteTxn struct {
 	ID       string
 	Revision uint64
 }
@@ -146,7 +146,7 @@ func (InitTxn) isCommand()     {}
 func (AddToTxn) isCommand()    {}
 func (PrepareTxn) isCommand()  {}
 func (CompleteTxn) isCommand() {}
-func (ForgetTxn) isCommand()   {}
+func (DeleteTxn) isCommand()   {}
 func (SyncTxns) isCommand()    {}
 
 // TxnConflictError means that a transactional id is not at the revision that a command was decided on. The proposer should read the
@@ -166,10 +166,10 @@ func (im *Image) Txn(id string) (*Txn, bool) { return radix.Get(im.txns, []byte(
 // Txns walks all transactional ids in order.
 func (im *Image) Txns() iter.Seq[*Txn] { return radix.Values(im.txns) }
 
-// BusyTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
-func (im *Image) BusyTxns() iter.Seq[*Txn] {
+// ActiveTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
+func (im *Image) ActiveTxns() iter.Seq[*Txn] {
 	return func(yield func(*Txn) bool) {
-		for id := range radix.Values(im.busyTxns) {
+		for id := range radix.Values(im.activeTxns) {
 			if t, _ := im.Txn(id); !yield(t) {
 				return
 			}
@@ -218,9 +218,9 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	}
 	switch was, is := old != nil && old.isOngoingOrPrepared(), next != nil && next.isOngoingOrPrepared(); {
 	case is && !was:
-		im.busyTxns = radix.With(im.busyTxns, []byte(next.ID), next.ID)
+		im.activeTxns = radix.With(im.activeTxns, []byte(next.ID), next.ID)
 	case was && !is:
-		im.busyTxns = radix.Without(im.busyTxns, []byte(old.ID))
+		im.activeTxns = radix.Without(im.activeTxns, []byte(old.ID))
 	}
 	if old != nil {
 		im.checksum ^= old.checksum
@@ -240,13 +240,13 @@ func (im *Image) initTxn(c InitTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil && im.TxnCount() >= MaxTxns:
-		return Delta{}, refuse("there are %d transactional ids already, which is the limit", MaxTxns)
+		return Delta{}, preconditionf("there are %d transactional ids already, which is the limit", MaxTxns)
 	case old != nil && old.isOngoingOrPrepared():
-		return Delta{}, refuse("transactional id %q has a transaction under way", c.ID)
+		return Delta{}, preconditionf("transactional id %q has a transaction under way", c.ID)
 	case c.ID == "" || c.ProducerID < 0 || c.Epoch < 0 || c.TimeoutMillis <= 0:
-		return Delta{}, refuse("transactional id %q needs a producer id, an epoch and a timeout", c.ID)
+		return Delta{}, preconditionf("transactional id %q needs a producer id, an epoch and a timeout", c.ID)
 	case old != nil && old.ProducerID == c.ProducerID && c.Epoch < old.Epoch:
-		return Delta{}, refuse("epoch %d of transactional id %q is older than %d", c.Epoch, c.ID, old.Epoch)
+		return Delta{}, preconditionf("epoch %d of transactional id %q is older than %d", c.Epoch, c.ID, old.Epoch)
 	}
 	return im.putTxn(old, Txn{
 		ID: c.ID, ProducerID: c.ProducerID, Epoch: c.Epoch, LastEpoch: c.LastEpoch, PreviousProducerID: c.PreviousProducerID,
@@ -260,7 +260,7 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || old.State.Prepared():
-		return Delta{}, refuse("the state of transactional id %q does not allow adding partitions", c.ID)
+		return Delta{}, preconditionf("the state of transactional id %q does not allow adding partitions", c.ID)
 	}
 	next := *old
 	if old.State != TxnOngoing {
@@ -270,7 +270,7 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	next.Partitions = union(next.Partitions, c.Partitions)
 	switch {
 	case len(next.Partitions) > MaxTxnPartitions:
-		return Delta{}, refuse("a transaction of %q with more than %d partitions is not allowed", c.ID, MaxTxnPartitions)
+		return Delta{}, preconditionf("a transaction of %q with more than %d partitions is not allowed", c.ID, MaxTxnPartitions)
 	case old.State != TxnOngoing:
 		return im.putTxn(old, next)
 	case len(next.Partitions) == len(old.Partitions):
@@ -300,9 +300,9 @@ func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || old.State != TxnOngoing:
-		return Delta{}, refuse("transactional id %q has no open transaction", c.ID)
+		return Delta{}, preconditionf("transactional id %q has no open transaction", c.ID)
 	case c.Epoch < old.Epoch:
-		return Delta{}, refuse("epoch %d of transactional id %q is older than %d", c.Epoch, c.ID, old.Epoch)
+		return Delta{}, preconditionf("epoch %d of transactional id %q is older than %d", c.Epoch, c.ID, old.Epoch)
 	}
 	next := *old
 	next.State = TxnPrepareAbort
@@ -315,7 +315,7 @@ func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
 }
 
 func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
-	next, err := im.Completed(im.index, c)
+	next, err := im.TxnAfterComplete(im.index, c)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -323,14 +323,14 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 	return im.replaceTxn(old, next)
 }
 
-// Completed returns the transactional id as c would leave it at an index of the log.
-func (im *Image) Completed(index uint64, c CompleteTxn) (*Txn, error) {
+// TxnAfterComplete returns the transactional id as c would leave it at an index of the log.
+func (im *Image) TxnAfterComplete(index uint64, c CompleteTxn) (*Txn, error) {
 	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return nil, err
 	case old == nil || !old.State.Prepared():
-		return nil, refuse("transactional id %q has no prepared commit or abort", c.ID)
+		return nil, preconditionf("transactional id %q has no prepared commit or abort", c.ID)
 	}
 	next := *old
 	next.State += TxnCompleteCommit - TxnPrepareCommit
@@ -342,13 +342,13 @@ func (im *Image) Completed(index uint64, c CompleteTxn) (*Txn, error) {
 	return &next, nil
 }
 
-func (im *Image) forgetTxn(c ForgetTxn) (Delta, error) {
+func (im *Image) deleteTxn(c DeleteTxn) (Delta, error) {
 	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || old.isOngoingOrPrepared():
-		return Delta{}, refuse("transactional id %q is in use", c.ID)
+		return Delta{}, preconditionf("transactional id %q is in use", c.ID)
 	}
 	return im.replaceTxn(old, nil)
 }

@@ -29,7 +29,7 @@ func txnCommandToProto(c Command) *PbCommand {
 	case CompleteTxn:
 		p.Id, p.Revision, p.NowMs = c.ID, c.Revision, c.NowMillis
 		p.Change = &PbTxnCommand_Complete{&PbCompleteTxn{}}
-	case ForgetTxn:
+	case DeleteTxn:
 		p.Id, p.Revision = c.ID, c.Revision
 		p.Change = &PbTxnCommand_Forget{&PbForgetTxn{}}
 	case SyncTxns:
@@ -69,7 +69,7 @@ func txnCommandFromProto(p *PbTxnCommand) (Command, error) {
 	case *PbTxnCommand_Complete:
 		return CompleteTxn{ID: id, Revision: revision, NowMillis: now}, rejectUnknownFields(k.Complete)
 	case *PbTxnCommand_Forget:
-		return ForgetTxn{ID: id, Revision: revision}, rejectUnknownFields(k.Forget)
+		return DeleteTxn{ID: id, Revision: revision}, rejectUnknownFields(k.Forget)
 	case *PbTxnCommand_Sync:
 		return SyncTxns{}, rejectUnknownFields(k.Sync)
 	}

@@ -21,7 +21,7 @@ func txnCommands() []Command {
 		AddToTxn{ID: "x\xff", Revision: 1, Partitions: ps, Version: 2, NowMillis: 6},
 		PrepareTxn{ID: "x\xff", Revision: 2, Commit: true, Epoch: 1, LastEpoch: 0, NextProducerID: 9, NowMillis: 7},
 		CompleteTxn{ID: "x\xff", Revision: 3, NowMillis: 8},
-		ForgetTxn{ID: "x\xff", Revision: 4},
+		DeleteTxn{ID: "x\xff", Revision: 4},
 		SyncTxns{},
 	}
 }
@@ -49,7 +49,7 @@ func TestLifeOfATransactionalID(t *testing.T) {
 		if x.State != states[i] || x.Revision != uint64(i+1) {
 			t.Errorf("%T: %+v", c, x)
 		}
-		if busy := len(collectBusy(im)); busy != map[bool]int{true: 1, false: 0}[x.isOngoingOrPrepared()] {
+		if busy := len(collectActive(im)); busy != map[bool]int{true: 1, false: 0}[x.isOngoingOrPrepared()] {
 			t.Errorf("%T: %d busy", c, busy)
 		}
 	}
@@ -63,8 +63,8 @@ func TestLifeOfATransactionalID(t *testing.T) {
 	}
 }
 
-func collectBusy(im *Image) (out []*Txn) {
-	for x := range im.BusyTxns() {
+func collectActive(im *Image) (out []*Txn) {
+	for x := range im.ActiveTxns() {
 		out = append(out, x)
 	}
 	return out
@@ -98,17 +98,17 @@ func TestTxnCommandsInTheWrongState(t *testing.T) {
 		"prepare what is empty":      {im, PrepareTxn{ID: "x\xff", Revision: 1}},
 		"complete what is empty":     {im, CompleteTxn{ID: "x\xff", Revision: 1}},
 		"init what is open":          {ongoing, InitTxn{ID: "x\xff", Revision: 2, ProducerID: 7, TimeoutMillis: 1}},
-		"forget what is open":        {ongoing, ForgetTxn{ID: "x\xff", Revision: 2}},
+		"forget what is open":        {ongoing, DeleteTxn{ID: "x\xff", Revision: 2}},
 		"complete what is open":      {ongoing, CompleteTxn{ID: "x\xff", Revision: 2}},
 		"prepare with an old epoch":  {ongoing, PrepareTxn{ID: "x\xff", Revision: 2, Epoch: -1}},
 		"add to what is decided":     {prepared, AddToTxn{ID: "x\xff", Revision: 3}},
 		"decide what is decided":     {prepared, PrepareTxn{ID: "x\xff", Revision: 3, Epoch: 1}},
-		"forget what is decided":     {prepared, ForgetTxn{ID: "x\xff", Revision: 3}},
+		"forget what is decided":     {prepared, DeleteTxn{ID: "x\xff", Revision: 3}},
 		"init without a producer id": {Empty(), InitTxn{ID: "y", ProducerID: -1, TimeoutMillis: 1}},
 		"add to what is not there":   {Empty(), AddToTxn{ID: "y"}},
 	} {
-		var refused *PreconditionError
-		if after, _, err := c.im.Apply(9, c.cmd); !errors.As(err, &refused) || after.Checksum() != c.im.Checksum() {
+		var rejected *PreconditionError
+		if after, _, err := c.im.Apply(9, c.cmd); !errors.As(err, &rejected) || after.Checksum() != c.im.Checksum() {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

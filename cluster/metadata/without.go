@@ -20,9 +20,9 @@ func (im *Image) WithoutMirrorSettings() *Image {
 	next := *im
 	for m := range im.mirrors.All() {
 		if len(m.Settings) > 0 {
-			head := m.MirrorHead
+			head := m.MirrorHeader
 			head.Settings = nil
-			next.mirrors.alter(*m, AlterMirror{Head: &head}, im.index)
+			next.mirrors.alter(*m, AlterMirror{Header: &head}, im.index)
 		}
 	}
 	next.checksum ^= im.mirrors.checksum ^ next.mirrors.checksum

@@ -10,25 +10,25 @@ import (
 // committed records, but after an unclean election or a lost disk the new leader may lack them. If
 // that leader took writes, its records would reuse archived offsets, and one empty replica would
 // erase years of a topic. So a leader first checks that its log has the archive's last epoch and
-// end, and otherwise serves no requests until the log has been repaired as Archived.Repair decides.
+// end, and otherwise serves no requests until the log has been repaired as ArchivedRange.RepairAction decides.
 //
 // A follower of a tiered topic never copies records that only the archive has. It drops its log and
 // continues at the archive's end.
 
-// Archived is the range of a partition that the object store holds, according to its archive
+// ArchivedRange is the range of a partition that the object store holds, according to its archive
 // pointer. It is zero if there is no pointer, and also if the topic is neither tiered nor backed up
 // any more.
-type Archived struct {
+type ArchivedRange struct {
 	Start, End int64
 	// The leader epoch of offset End-1, or -1 if that record was deleted before it was archived.
 	LastEpoch metadata.LeaderEpoch
 	Tiered    bool
 }
 
-// HeldBy reports whether a log agrees with the archive up to the archive's end. The function
+// MatchesLog reports whether a log agrees with the archive up to the archive's end. The function
 // epochAt returns the leader epoch of an offset, or -1. It is called only if the log's last epoch
 // does not settle the question.
-func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
+func (a ArchivedRange) MatchesLog(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	switch {
 	case max(log.Start, log.LocalStart) >= a.End: // the log has no record that the archive has too
 		return true
@@ -40,15 +40,15 @@ func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.Leade
 	return epochAt(a.End-1) == a.LastEpoch
 }
 
-// Outlived reports whether a log that is only backed up has diverged from its archive and committed
+// SupersededBy reports whether a log that is only backed up has diverged from its archive and committed
 // records of a later leader epoch. That can happen after a recovery of the metadata, or while the
 // object store was not in use. A backup must never undo acknowledged records, so such a log is not
 // truncated. Its archive begins anew, and the existing backup points keep the old archive.
-func (a Archived) Outlived(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
+func (a ArchivedRange) SupersededBy(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	return !a.Tiered && log.LastEpoch > a.LastEpoch && epochAt(log.HighWatermark-1) > a.LastEpoch
 }
 
-// RepairInput describes the log and the archive that Repair compares.
+// RepairInput describes the log and the archive that RepairAction compares.
 type RepairInput struct {
 	Log LogState
 	// EndOf searches the log as in Follower.HandleResponse.
@@ -59,19 +59,19 @@ type RepairInput struct {
 	Compacted bool
 }
 
-// Repair returns the action that a leader applies to a log which lacks archived records. The action
-// is RestartAtArchive, Truncate or Restart. After the last two, the leader downloads the archived
+// RepairAction returns the action that a leader applies to a log which lacks archived records. The action
+// is RestartAtArchive, Truncate or TruncateFully. After the last two, the leader downloads the archived
 // records that follow the log's end.
 //
 // A compacted log is dropped entirely. Compaction may have removed records in favour of those that
 // must now be truncated, and the archive may have dropped tombstones that the log needs.
-func (a Archived) Repair(in RepairInput) Action {
+func (a ArchivedRange) RepairAction(in RepairInput) Action {
 	to := a.commonPrefixEnd(in)
 	switch {
 	case a.Tiered: // records that were deleted before the divergence stay deleted
 		return Action{Kind: RestartAtArchive, To: a.End, LogStart: max(a.Start, min(in.Log.Start, to))}
 	case in.Compacted || to <= a.Start || to < in.Log.LocalStart:
-		return Action{Kind: Restart, To: a.Start}
+		return Action{Kind: TruncateFully, To: a.Start}
 	}
 	return Action{Kind: Truncate, To: to}
 }
@@ -79,7 +79,7 @@ func (a Archived) Repair(in RepairInput) Action {
 // commonPrefixEnd returns an offset below which the log and the archive agree. It stops at the high
 // watermark, because above it the leader epochs of mirrored records do not prove that two logs are
 // equal; see copying.go.
-func (a Archived) commonPrefixEnd(in RepairInput) int64 {
+func (a ArchivedRange) commonPrefixEnd(in RepairInput) int64 {
 	for _, e := range slices.Backward(in.Epochs) {
 		if own := in.EndOf(e.Epoch); own.Epoch == e.Epoch {
 			return min(own.End, e.End, in.Log.HighWatermark)
@@ -88,11 +88,13 @@ func (a Archived) commonPrefixEnd(in RepairInput) int64 {
 	return 0
 }
 
-// Skips reports whether an empty follower should skip the archived records with RestartAtArchive
+// ShouldSkipFetching reports whether an empty follower should skip the archived records with RestartAtArchive
 // instead of fetching them (KIP-1023). If the object store is down, the follower fetches as usual.
-func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Passed(log) }
+func (a ArchivedRange) ShouldSkipFetching(log LogState) bool {
+	return log.Start == log.End && a.EndsBeyond(log)
+}
 
-// Passed reports whether the archive of a tiered partition ends beyond the log, so that
+// EndsBeyond reports whether the archive of a tiered partition ends beyond the log, so that
 // RestartAtArchive would take a follower forward. The follower then loses nothing, even in the ISR:
 // each of its records is either in the archive or superseded by it.
-func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
+func (a ArchivedRange) EndsBeyond(log LogState) bool { return a.Tiered && log.End < a.End }

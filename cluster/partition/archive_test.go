@@ -8,8 +8,8 @@ import (
 
 // archive has epoch 1 up to offset 50 and epoch 3 up to 100.
 var (
-	archive       = Archived{Start: 10, End: 100, LastEpoch: 3}
-	tieredArchive = Archived{Start: 10, End: 100, LastEpoch: 3, Tiered: true}
+	archive       = ArchivedRange{Start: 10, End: 100, LastEpoch: 3}
+	tieredArchive = ArchivedRange{Start: 10, End: 100, LastEpoch: 3, Tiered: true}
 )
 
 func TestLeaderMustHoldTheArchive(t *testing.T) {
@@ -29,7 +29,7 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 		"unknown epoch":             {LogState{End: 200, LastEpoch: 4}, -1, false},
 		"deleted there":             {LogState{LocalStart: 100, End: 200, LastEpoch: 4}, notAsked, true},
 	} {
-		got := archive.HeldBy(c.log, func(offset int64) metadata.LeaderEpoch {
+		got := archive.MatchesLog(c.log, func(offset int64) metadata.LeaderEpoch {
 			if offset != 99 || c.at99 == notAsked {
 				t.Errorf("%s: the log is asked for offset %d", name, offset)
 			}
@@ -43,17 +43,17 @@ func TestLeaderMustHoldTheArchive(t *testing.T) {
 
 // The leader's start has passed the archive, which begins anew. A follower's start is still lower.
 func TestArchiveWithoutAnEpochIsHeldByItsEnd(t *testing.T) {
-	anew := Archived{Start: 100, End: 100, LastEpoch: -1}
+	anew := ArchivedRange{Start: 100, End: 100, LastEpoch: -1}
 	epochAt := func(int64) metadata.LeaderEpoch { return 3 }
 	long, short := LogState{End: 200, LastEpoch: 3}, LogState{End: 99, LastEpoch: 3}
-	if !anew.HeldBy(long, epochAt) || anew.HeldBy(short, epochAt) {
+	if !anew.MatchesLog(long, epochAt) || anew.MatchesLog(short, epochAt) {
 		t.Error("exactly the logs that reach its end hold it")
 	}
 }
 
 func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
 	for name, c := range map[string]struct {
-		archive   Archived
+		archive   ArchivedRange
 		log       LogState
 		own       EpochEnd // the log's only epoch that is at most 3
 		compacted bool
@@ -62,8 +62,8 @@ func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
 		"short":       {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, false, Action{Kind: Truncate, To: 70}},
 		"uncommitted": {archive, LogState{HighWatermark: 60}, EpochEnd{3, 70}, false, Action{Kind: Truncate, To: 60}},
 		"diverged":    {archive, LogState{HighWatermark: 70}, EpochEnd{1, 70}, false, Action{Kind: Truncate, To: 50}},
-		"foreign":     {archive, LogState{HighWatermark: 70}, EpochEnd{2, 70}, false, Action{Kind: Restart, To: 10}},
-		"compacted":   {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, true, Action{Kind: Restart, To: 10}},
+		"foreign":     {archive, LogState{HighWatermark: 70}, EpochEnd{2, 70}, false, Action{Kind: TruncateFully, To: 10}},
+		"compacted":   {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, true, Action{Kind: TruncateFully, To: 10}},
 		"tiered": {
 			tieredArchive, LogState{}, EpochEnd{-1, -1}, false, Action{Kind: RestartAtArchive, To: 100, LogStart: 10},
 		},
@@ -75,7 +75,7 @@ func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
 			Action{Kind: RestartAtArchive, To: 100, LogStart: 50},
 		},
 	} {
-		got := c.archive.Repair(RepairInput{
+		got := c.archive.RepairAction(RepairInput{
 			Log: c.log, Epochs: []EpochEnd{{1, 50}, {3, 100}}, Compacted: c.compacted,
 			EndOf: func(e metadata.LeaderEpoch) EpochEnd {
 				if e < c.own.Epoch {
@@ -97,13 +97,13 @@ func TestFollowerBelowTheLocalStartRestartsAtTheArchive(t *testing.T) {
 	}}
 	for name, c := range map[string]struct {
 		end     int64
-		archive Archived
+		archive ArchivedRange
 		want    Action
 	}{
 		"below the local start": {79, tieredArchive, Action{Kind: RestartAtArchive, To: 100, LogStart: 20}},
 		"at the local start":    {80, tieredArchive, Action{Kind: Append}},
-		"below the start":       {19, tieredArchive, Action{Kind: Restart, To: 20}},
-		"with an old pointer":   {79, Archived{End: 79, Tiered: true}, Action{Kind: Wait}},
+		"below the start":       {19, tieredArchive, Action{Kind: TruncateFully, To: 20}},
+		"with an old pointer":   {79, ArchivedRange{End: 79, Tiered: true}, Action{Kind: Wait}},
 		"only backed up":        {79, archive, Action{Kind: Wait}},
 	} {
 		log := LogState{End: c.end, LastEpoch: 3, Archive: c.archive}
@@ -111,7 +111,7 @@ func TestFollowerBelowTheLocalStartRestartsAtTheArchive(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
-	if !tieredArchive.Skips(LogState{}) || tieredArchive.Skips(LogState{End: 1}) || archive.Skips(LogState{}) {
+	if !tieredArchive.ShouldSkipFetching(LogState{}) || tieredArchive.ShouldSkipFetching(LogState{End: 1}) || archive.ShouldSkipFetching(LogState{}) {
 		t.Error("exactly the empty followers of tiered topics skip what is archived")
 	}
 }

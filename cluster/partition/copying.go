@@ -17,28 +17,28 @@ import (
 //  2. A replica outside the ISR and the ELR is told to drop its uncommitted records first.
 //  3. A follower that still gets a batch across its end truncates to that batch's base.
 
-// TakesCopies reports whether the state of the followers allows the leader to append batches from a
+// CanIngest reports whether the state of the followers allows the leader to append batches from a
 // mirror or a restore (rule 1 above).
-func (l *Leader) TakesCopies(now time.Time) bool {
+func (l *Leader) CanIngest(now time.Time) bool {
 	unmatched := func(f follower) bool { return (f.committed || f.proposed) && f.end < 0 }
 	return l.view.hasMinISR() && len(l.view.ELR) == 0 && !l.Verifying(now) &&
 		!slices.ContainsFunc(l.followers, unmatched)
 }
 
-// MayClearCopy reports whether a leader may end a mirror or a restore and accept producers, once it
+// CanFinishIngest reports whether a leader may end a mirror or a restore and accept producers, once it
 // has appended the markers that close open transactions. All in-sync replicas must have synced the
 // log: the metadata would survive a power cut, and nobody would copy the lost records or write the
 // lost markers again.
-func (l *Leader) MayClearCopy(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
+func (l *Leader) CanFinishIngest(end, synced int64) bool { return l.SyncedEnd(synced) >= end }
 
-// DoubtsTail reports whether a follower must drop its uncommitted records before it fetches (rule 2
-// above). Its fetch must then go through Serve even if its offset and epoch match. After a copy has
+// MustDropUncommitted reports whether a follower must drop its uncommitted records before it fetches (rule 2
+// above). Its fetch must then go through ValidateFetch even if its offset and epoch match. After a copy has
 // ended, the gap in the leader epochs shows that the follower's last records were copied. After
 // a recovery they may be last copies, and the follower has compared them; see recovered.go.
-func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
+func (l *Leader) MustDropUncommitted(x Fetch, q FetchRequest) bool {
 	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap &&
 		!recoveredBetween(q.LastEpoch, l.view.LeaderEpoch)
-	if !l.view.Copying && !ended || q.From <= x.HighWatermark {
+	if !l.view.Ingesting && !ended || q.From <= x.HighWatermark {
 		return false
 	}
 	f := l.follower(x.Broker)

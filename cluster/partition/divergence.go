@@ -7,16 +7,16 @@ import (
 )
 
 // When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
-// both may share. Follower.HandleResponse then picks the offset with divergencePoint, and truncatedTo may refuse it.
+// both may share. Follower.HandleResponse then picks the offset with divergencePoint, and checkTruncation may refuse it.
 // Package replica truncates the log, in fetcher_divergence.go.
 
 // findDivergence checks the end of a follower's log against the leader's log.
 func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse {
-	a := FetchResponse{To: q}
+	a := FetchResponse{Request: q}
 	// A follower that ends below the leader's log start is normally just out of range, because
 	// retention has overtaken it. That cannot happen to a follower in the ISR or the ELR. Such a
 	// follower has records that this log may have lost, so it must refuse to truncate; see
-	// truncatedTo.
+	// checkTruncation.
 	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
 		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
 		return a
@@ -29,7 +29,7 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 			}
 			e.End = log.Start
 			if !eligible {
-				e.End = log.firstBatch()
+				e.End = log.firstBatchOffset()
 			}
 		}
 		if e.Epoch < q.LastEpoch || e.End < q.From {
@@ -45,9 +45,9 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	return a
 }
 
-// firstBatch returns the offset below which this log has given up all records. It lies above the
+// firstBatchOffset returns the offset below which this log has given up all records. It lies above the
 // log start if compaction has removed whole leader epochs. That is no loss.
-func (log LeaderLog) firstBatch() int64 {
+func (log LeaderLog) firstBatchOffset() int64 {
 	if log.EpochAt == nil || log.EpochAt(log.End-1) < 0 {
 		return log.Start
 	}
@@ -71,22 +71,22 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 }
 
 // divergedAt describes a log that is not the leader's from the given offset on.
-func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) logEnd {
+func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) endComparison {
 	log.Eligible = log.Eligible && !f.PredatesRecovery(log)
 	if a.Removals.breaksCompactedLog(to, log) {
-		return logEnd{outdated, to}
+		return endComparison{endMissedCompaction, to}
 	}
-	return log.truncatedTo(to)
+	return log.checkTruncation(to)
 }
 
-// truncatedTo protects the committed records of a replica in the ISR or the ELR. An unclean election
+// checkTruncation protects the committed records of a replica in the ISR or the ELR. An unclean election
 // and a recovery by the longest log leave the leader alone in the ISR, so after those the followers
 // do truncate, and set the records aside (keep.go).
-func (log LogState) truncatedTo(to int64) logEnd {
+func (log LogState) checkTruncation(to int64) endComparison {
 	if log.Eligible && to < log.HighWatermark {
-		return logEnd{committed, to}
+		return endComparison{endDivergedCommitted, to}
 	}
-	return logEnd{diverged, to}
+	return endComparison{endDiverged, to}
 }
 
 // overtakenByRetention reports whether a response with Diverging only means that the leader's
@@ -99,12 +99,12 @@ func (a FetchResponse) overtakenByRetention(log LogState) bool {
 	return log.End < a.LogStart
 }
 
-// behindStart checks the end of a log whose records the leader has all deleted. The leader says so
+// checkBelowLeaderStart checks the end of a log whose records the leader has all deleted. The leader says so
 // only to followers outside the ISR and the ELR. One that still sees itself in them has stale
 // metadata, as after a pause, and waits for the new image.
-func (log LogState) behindStart(end logEnd) logEnd {
+func (log LogState) checkBelowLeaderStart(end endComparison) endComparison {
 	if log.Eligible && log.End > log.Start {
-		return logEnd{unclear, log.End}
+		return endComparison{endUnknown, log.End}
 	}
 	return end
 }

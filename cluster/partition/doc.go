@@ -9,7 +9,7 @@
 //
 // A follower goes through the phases in follower.go. For each response it compares the two logs' ends
 // and their starts (start.go), and finds the records that only it has (keep.go). Follower.decide then
-// picks the action. FateOf says what becomes of a log that was set aside. docs/architecture.md has
+// picks the action. DecideStrayRetention says what becomes of a log that was set aside. docs/architecture.md has
 // these rules on one screen.
 package partition
 
@@ -40,8 +40,8 @@ type View struct {
 	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They must have all records
 	// below the high watermark, so the high watermark must not move while the ELR has members.
 	ELR []metadata.BrokerID
-	// Copying says that the log takes its batches from another cluster; see copying.go.
-	Copying bool
+	// Ingesting says that the log takes its batches from another cluster; see copying.go.
+	Ingesting bool
 	// OftenTrimmed says that DeleteRecords explains a higher log start far better than a wrong
 	// retention does. Only a follower needs it.
 	OftenTrimmed bool
@@ -51,7 +51,7 @@ type View struct {
 func ViewOf(m *metadata.Partition) View {
 	return View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		Adding: m.Adding, Removing: m.Removing, ELR: m.ELR, Copying: m.Copying.Foreign(),
+		Adding: m.Adding, Removing: m.Removing, ELR: m.ELR, Ingesting: m.Ingest.SourceOwnsLog(),
 	}
 }
 
@@ -63,8 +63,8 @@ func (v *View) Eligible(id metadata.BrokerID) bool {
 // Peer is a registered broker that has a replica of the partition.
 type Peer struct {
 	Member
-	Rack    string
-	MayJoin bool // neither fenced nor draining: it may enter the ISR (KIP-841)
+	Rack       string
+	MayJoinISR bool // neither fenced nor draining: it may enter the ISR (KIP-841)
 }
 
 // minISR is the size of the ISR that is required to accept acks=all and to advance the high

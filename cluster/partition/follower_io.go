@@ -10,18 +10,18 @@ type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is no batch or it has no epoch
 	Eligible                  bool                 // the replica is in the ISR or the ELR
-	Copying                   bool                 // as in View
+	Ingesting                 bool                 // as in View
 
-	Undecided bool  // the log has a transaction that is open, or whose marker is not committed
-	Compacted int64 // below this offset, compaction has dropped superseded records
-	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
+	HasOpenTxn       bool  // the log has a transaction that is open, or whose marker is not committed
+	CompactedBelow   int64 // below this offset, compaction has dropped superseded records
+	InheritedVersion int64 // the Version of the last Action.InheritRemovals; 0 after a start or a truncation
 
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
-	Archive    Archived
+	Archive    ArchivedRange
 	Mark       mark.Mark
 
-	AgreedStart int64 // see start.go
-	Unsettled   bool  // the retention in force is not known yet
+	AgreedStart      int64 // see start.go
+	RetentionUnknown bool  // the retention in force is not known yet
 }
 
 // FetchRequest is what a follower asks its leader.
@@ -33,7 +33,7 @@ type FetchRequest struct {
 
 // FetchResponse is the leader's response to a FetchRequest.
 type FetchResponse struct {
-	To      FetchRequest
+	Request FetchRequest
 	Failure Failure
 	// Diverging is set when the leader's log diverges from the follower's: the largest epoch at or below the follower's last one that
 	// the leader has, and where it ends there (KIP-595).
@@ -42,14 +42,14 @@ type FetchResponse struct {
 	LogStart      int64 // also with OutOfRange and MovedToArchive
 	LeaderEnd     int64 // with OutOfRange only
 	AgreedStart   int64 // wherever LogStart is set
-	Refill        bool  // see StartVerdict
-	Removals      Removals
-	Break         mark.Break // of the leader's log
+	MustRebuild   bool  // see LogStartDecision
+	Removals      CompactionRemovals
+	LossPoint     mark.LossPoint // of the leader's log
 	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
 	Unverified bool
-	// HasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
-	// are only fetched again; see Leader.DoubtsTail.
-	HasTail bool
+	// LeaderHasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
+	// are only fetched again; see Leader.MustDropUncommitted.
+	LeaderHasTail bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64
 }
@@ -59,9 +59,9 @@ type Failure int
 
 // The fetch failures that a follower handles.
 const (
-	None       Failure = iota
-	OutOfRange         // From lies outside the leader's log
-	Elsewhere          // not the leader, an older or newer epoch, an unknown topic, a broken disk
+	NoFailure         Failure = iota
+	OutOfRange                // From lies outside the leader's log
+	LeaderUnavailable         // not the leader, an older or newer epoch, an unknown topic, a broken disk
 	// MovedToArchive says that From lies between the leader's start and its local start.
 	MovedToArchive
 )
@@ -71,20 +71,20 @@ type Action struct {
 	Kind ActionKind
 	// To is the offset to truncate to, or to restart at.
 	To int64
-	// Keep must be set aside first.
-	Keep Keep
-	// Break is the leader's. The caller stores it in the log before an Append writes anything.
-	Break mark.Break
+	// Quarantine must be set aside first.
+	Quarantine QuarantineRange
+	// LossPoint is the leader's. The caller stores it in the log before an Append writes anything.
+	LossPoint mark.LossPoint
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
 	// AgreedStart is how far LogStart counts as agreed. The leader may have lost the records between
 	// the two, and a later leader that still has them must not delete them.
 	AgreedStart int64
-	// Inherit describes the tombstones and markers that the leader's compaction has removed. The
+	// InheritRemovals describes the tombstones and markers that the leader's compaction has removed. The
 	// caller must store it in the log before an Append writes anything, and also if the Append has no
 	// records.
-	Inherit Removals
+	InheritRemovals CompactionRemovals
 	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica lacks
 	// committed records, or its metadata is stale. The caller asks the controller to remove the
 	// replica from both.
@@ -94,26 +94,26 @@ type Action struct {
 // ActionKind is the kind of an Action.
 type ActionKind int
 
-// The kinds of actions. After Append, Truncate, Restart, Ignore and Proven, the caller calls
-// Follower.Next at once.
+// The kinds of actions. After Append, Truncate, TruncateFully, Ignore and ComparisonDone, the caller calls
+// Follower.NextRequest at once.
 const (
-	Append   ActionKind = iota // write the bytes, if there are any
-	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
-	Restart                    // drop the whole log and begin at To
-	Wait                       // wrong leader or epoch; retry after a pause or a metadata change
-	Ignore                     // a stale response
+	Append        ActionKind = iota // write the bytes, if there are any
+	Truncate                        // truncate the log at To, and drop the epochs that begin at or after it
+	TruncateFully                   // drop the whole log and begin at To
+	Wait                            // wrong leader or epoch; retry after a pause or a metadata change
+	Ignore                          // a stale response
 	// Committed records from To on would be lost; report that, keep the log, and fetch again later.
-	Refuse
-	Recopy // set the whole log aside and begin an empty one, once Follower.Replace agrees
+	RejectTruncation
+	Rebuild // set the whole log aside and begin an empty one, once Follower.CheckRebuild agrees
 	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
 	// epochs and producer state that the archive has there. The new log start is LogStart.
 	RestartAtArchive
-	// Refill is Recopy for a log that lacks old records. Its fetches must stop at once.
-	Refill
-	AskAgain // like Wait, but the leader must respond again even if it has no news
-	TakeOver // replace the leader, which lacks old records; otherwise like AskAgain
-	Ask      // send Follower.NextFetch
-	Prove    // call Follower.Prove
-	Proven   // the leader epochs can decide the rest
-	SetAside // copy Keep aside, and call Follower.HasSetAside; otherwise like AskAgain
+	// StopAndRebuild is Rebuild for a log that lacks old records. Its fetches must stop at once.
+	StopAndRebuild
+	RetryFetch     // like Wait, but the leader must respond again even if it has no news
+	TakeOver       // replace the leader, which lacks old records; otherwise like RetryFetch
+	SendFetch      // send Follower.NextFetch
+	CompareBatches // call Follower.CompareBatches
+	ComparisonDone // the leader epochs can decide the rest
+	Quarantine     // copy Keep aside, and call Follower.MarkQuarantined; otherwise like RetryFetch
 )

@@ -58,7 +58,7 @@ func TestFollowerDecides(t *testing.T) {
 		{"the leader has less of an older one", log, FetchResponse{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15}},
 		{"nothing in common", log, FetchResponse{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0}},
 		{"older than all the leader has", log, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Truncate, To: 0}},
-		{"below the leader's start", log, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
+		{"below the leader's start", log, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: TruncateFully, To: 70}},
 		{
 			"above the leader's end, epochs decide", log,
 			FetchResponse{Failure: OutOfRange, LogStart: 0, LeaderEnd: 30},
@@ -71,21 +71,21 @@ func TestFollowerDecides(t *testing.T) {
 		},
 		{"inside the leader's log after all", log, FetchResponse{Failure: OutOfRange, LogStart: 0, LeaderEnd: 90}, Action{Kind: Wait}},
 		{"in sync, down to the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 30}}, Action{Kind: Truncate, To: 30}},
-		{"in sync, below the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 29}}, Action{Kind: Refuse, To: 29}},
-		{"in sync, the leader is empty", inSync, FetchResponse{Diverging: &EpochEnd{-1, 0}}, Action{Kind: Refuse, To: 0}},
+		{"in sync, below the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 29}}, Action{Kind: RejectTruncation, To: 29}},
+		{"in sync, the leader is empty", inSync, FetchResponse{Diverging: &EpochEnd{-1, 0}}, Action{Kind: RejectTruncation, To: 0}},
 		{"in sync, the leader deleted its epochs", inSync, FetchResponse{Diverging: &EpochEnd{-1, 45}}, Action{Kind: Truncate, To: 45}},
 		{"in sync, below the leader's start", inSync, FetchResponse{Failure: OutOfRange, LogStart: 70}, waits},
-		{"in sync, the leader begins later", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Refuse}},
+		{"in sync, the leader begins later", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: RejectTruncation}},
 		{"in sync, at the leader's start", inSync, FetchResponse{Diverging: &EpochEnd{-1, 50}}, waits},
 		// The follower ends below the leader's log start.
 		{"deleted, at epoch 0", log, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, Action{Kind: Truncate}},
 		{"in sync, deleted, at epoch 0", inSync, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, waits},
-		{"in sync and empty", emptyInSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
-		{"not the leader", log, FetchResponse{Failure: Elsewhere}, Action{Kind: Wait}},
+		{"in sync and empty", emptyInSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: TruncateFully, To: 70}},
+		{"not the leader", log, FetchResponse{Failure: LeaderUnavailable}, Action{Kind: Wait}},
 	} {
-		c.a.To = f.NextFetch(c.log)
+		c.a.Request = f.NextFetch(c.log)
 		got := f.HandleResponse(c.a, c.log, endOf)
-		got.Keep = Keep{} // see TestFollowerKeepsWhatItsLeaderLacks
+		got.Quarantine = QuarantineRange{} // see TestFollowerKeepsWhatItsLeaderLacks
 		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
@@ -93,7 +93,7 @@ func TestFollowerDecides(t *testing.T) {
 	for name, old := range map[string]FetchRequest{
 		"offset": {From: 40, LastEpoch: 6, Epoch: 9}, "last epoch": {From: 50, LastEpoch: 5, Epoch: 9}, "leadership": {From: 50, LastEpoch: 6, Epoch: 8},
 	} {
-		if got := f.HandleResponse(FetchResponse{To: old, Diverging: &EpochEnd{2, 15}}, log, endOf); got.Kind != Ignore {
+		if got := f.HandleResponse(FetchResponse{Request: old, Diverging: &EpochEnd{2, 15}}, log, endOf); got.Kind != Ignore {
 			t.Errorf("an answer about another %s: %+v", name, got)
 		}
 	}
@@ -101,13 +101,13 @@ func TestFollowerDecides(t *testing.T) {
 
 func TestFollowerCutsToTheHighWatermarkOnlyWithoutEpochs(t *testing.T) {
 	f := following(9)
-	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &Tail{}); a.Kind != Ignore {
+	if a := f.Prepare(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &TailState{}); a.Kind != Ignore {
 		t.Errorf("with epochs: %+v", a)
 	}
-	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: -1}, &Tail{}); a != (Action{Kind: Truncate, To: 30}) {
+	if a := f.Prepare(LogState{End: 50, HighWatermark: 30, LastEpoch: -1}, &TailState{}); a != (Action{Kind: Truncate, To: 30}) {
 		t.Errorf("without: %+v", a)
 	}
-	if a := f.Begin(LogState{End: 30, HighWatermark: 30, LastEpoch: -1}, &Tail{}); a.Kind != Ignore {
+	if a := f.Prepare(LogState{End: 30, HighWatermark: 30, LastEpoch: -1}, &TailState{}); a.Kind != Ignore {
 		t.Errorf("without, all committed: %+v", a)
 	}
 }
@@ -118,12 +118,12 @@ func TestUnverifiedLeaderDropsItsOwnAppendsOnce(t *testing.T) {
 	tail.beginLeadership(EpochEnd{5, 45}) // elected again, with its own appends
 	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
 	for range 2 { // the first truncation fails
-		if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
+		if a := f.Prepare(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
 			t.Errorf("after leading: %+v", a)
 		}
 	}
-	f.Begin(LogState{End: 40, HighWatermark: 30, LastEpoch: 4}, &tail)
-	if a := f.Begin(log, &tail); a.Kind != Ignore || tail.Verified() {
+	f.Prepare(LogState{End: 40, HighWatermark: 30, LastEpoch: 4}, &tail)
+	if a := f.Prepare(log, &tail); a.Kind != Ignore || tail.Verified() {
 		t.Errorf("after following: %+v, %+v", a, tail)
 	}
 }
@@ -141,7 +141,7 @@ func TestFollowerIsVerifiedWhenItHasCaughtUp(t *testing.T) {
 		{"at the leader's end", LogState{End: 50, LastEpoch: 8}, 0, true},
 	} {
 		tail := UnverifiedTail()
-		following(9).Copied(Action{HighWatermark: 40}, c.bytes, c.log, &tail)
+		following(9).VerifyTailIfCaughtUp(Action{HighWatermark: 40}, c.bytes, c.log, &tail)
 		if tail.Verified() != c.want {
 			t.Errorf("%s: verified is %v", c.name, !c.want)
 		}
@@ -157,32 +157,32 @@ func TestFollowerGoesThroughItsPhases(t *testing.T) {
 		}
 	}
 	old, empty := LogState{End: 50, LastEpoch: 1}, LogState{LastEpoch: -1, Archive: tieredArchive}
-	expect("at first", f.Next(old), Wait, Preparing)
-	expect("with nothing to drop", f.Begin(old, &Tail{}), Ignore, Proving)
-	expect("from after the recovery", f.Next(LogState{End: 60, LastEpoch: afterRecovery}), Ask, Proving)
-	expect("truncated to before it", f.Next(old), Prove, Proving)
-	f.Take(Action{Kind: Proven})
-	expect("proven", f.Next(old), Ask, Matching)
+	expect("at first", f.NextAction(old), Wait, Preparing)
+	expect("with nothing to drop", f.Prepare(old, &TailState{}), Ignore, Comparing)
+	expect("from after the recovery", f.NextAction(LogState{End: 60, LastEpoch: afterRecovery}), SendFetch, Comparing)
+	expect("truncated to before it", f.NextAction(old), CompareBatches, Comparing)
+	f.BeginAction(Action{Kind: ComparisonDone})
+	expect("proven", f.NextAction(old), SendFetch, Matched)
 
-	expect("empty", f.Next(empty), RestartAtArchive, Matching)
-	expect("meanwhile", f.Take(Action{Kind: Append}), Wait, Matching)
-	f.HasRestarted()
-	expect("still empty", f.Next(empty), Ask, Matching)
+	expect("empty", f.NextAction(empty), RestartAtArchive, Matched)
+	expect("meanwhile", f.BeginAction(Action{Kind: Append}), Wait, Matched)
+	f.MarkRestarted()
+	expect("still empty", f.NextAction(empty), SendFetch, Matched)
 
-	a := Action{Kind: Append, Keep: Keep{Range: mark.Range{From: 20, To: 50}}}
-	expect("with a last copy", f.Take(a), SetAside, Matching)
-	f.HasSetAside(a.Keep)
-	expect("with that set aside", f.Take(a), Append, Following)
-	a.Keep.From--
-	expect("with one more record", f.Take(a), SetAside, Following)
+	a := Action{Kind: Append, Quarantine: QuarantineRange{Range: mark.Range{From: 20, To: 50}}}
+	expect("with a last copy", f.BeginAction(a), Quarantine, Matched)
+	f.MarkQuarantined(a.Quarantine)
+	expect("with that set aside", f.BeginAction(a), Append, Following)
+	a.Quarantine.From--
+	expect("with one more record", f.BeginAction(a), Quarantine, Following)
 
 	now := time.Unix(1, 0)
-	expect("outdated", f.Replace(old, now), Recopy, Following)
-	f.Take(Action{Kind: Refill})
-	expect("emptied", f.Next(old), Wait, Refilling)
-	expect("while it may be joining", f.Replace(old, now), Wait, Refilling)
-	if a := f.Replace(LogState{Eligible: true}, now.Add(refillDelay)); a != (Action{Kind: Wait, Resign: true}) {
+	expect("outdated", f.CheckRebuild(old, now), Rebuild, Following)
+	f.BeginAction(Action{Kind: StopAndRebuild})
+	expect("emptied", f.NextAction(old), Wait, AwaitingRebuild)
+	expect("while it may be joining", f.CheckRebuild(old, now), Wait, AwaitingRebuild)
+	if a := f.CheckRebuild(LogState{Eligible: true}, now.Add(rebuildDelay)); a != (Action{Kind: Wait, Resign: true}) {
 		t.Errorf("while it may be elected: %+v", a)
 	}
-	expect("at last", f.Replace(old, now.Add(refillDelay)), Recopy, Refilling)
+	expect("at last", f.CheckRebuild(old, now.Add(rebuildDelay)), Rebuild, AwaitingRebuild)
 }

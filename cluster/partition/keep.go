@@ -4,18 +4,18 @@ import "github.com/karstlog/karst/storage/mark"
 
 // No follower deletes committed records that its leader lacks. Its own high watermark shows most of
 // them, but it trails the leader's, and after a kill it is seconds old. So the leader's side counts
-// too: a mark.Break that is new to the follower, a recovery, or a log end that is not verified.
+// too: a mark.LossPoint that is new to the follower, a recovery, or a log end that is not verified.
 
-// Keep names the end of a follower's log that must be copied aside before its Action. The zero Keep
+// QuarantineRange names the end of a follower's log that must be copied aside before its Action. The zero Keep
 // names nothing.
-type Keep struct {
+type QuarantineRange struct {
 	mark.Range
 	// Loss is reported to the operator, who frees the copy. If it is zero, nothing suggests that the
 	// records were committed, and the copy may expire.
 	Loss mark.Loss
 }
 
-// mustKeep returns what following would take from the log although the leader lacks it. The
+// rangeToQuarantine returns what following would take from the log although the leader lacks it. The
 // records below recoveredAt may be from before a recovery of the metadata.
 //
 // In the examples, the follower has the offsets 10-50 and a high watermark of 30. A range excludes its
@@ -28,7 +28,7 @@ type Keep struct {
 //
 //	step  records                            situation                    example                   lacked
 //	1     from the point of divergence       any leader change            the logs diverge at 40    40-50
-//	      (wrongFrom), except those below    retention or DeleteRecords   the leader starts at 70   none
+//	      (divergesAt), except those below    retention or DeleteRecords   the leader starts at 70   none
 //	      the leader's log start             overtook the follower
 //	2     from the break's offset, if that   the leader lost its log      break at 40, and the      40-50
 //	      is below the leader's log start,   end, and has since deleted   leader starts at 70
@@ -57,36 +57,36 @@ type Keep struct {
 //	                            a power loss, without knowing it                        copy may expire
 //	otherwise                   an ordinary failover; the records     40-50     none    none
 //	                            were never committed
-func (a FetchResponse) mustKeep(end logEnd, log LogState, recoveredAt int64) Keep {
-	if end.is == unclear || end.is == committed {
-		return Keep{}
+func (a FetchResponse) rangeToQuarantine(end endComparison, log LogState, recoveredAt int64) QuarantineRange {
+	if end.state == endUnknown || end.state == endDivergedCommitted {
+		return QuarantineRange{}
 	}
-	first, known := max(log.Start, log.LocalStart), log.Mark.Break
-	broken := a.Break.Epoch > known.Epoch
+	first, known := max(log.Start, log.LocalStart), log.Mark.LossPoint
+	isNewLoss := a.LossPoint.Epoch > known.Epoch
 	// A log with later epochs has been in step with a leader since that break.
-	affected := broken && int32(log.LastEpoch) <= a.Break.Epoch
+	affected := isNewLoss && int32(log.LastEpoch) <= a.LossPoint.Epoch
 	// Below its start, the leader has deleted the records, unless it never had them.
-	lacked := mark.Range{From: max(first, end.wrongFrom, a.leaderStart()), To: log.End}
-	if affected && a.Break.Offset < a.leaderStart() && end.is != matches {
-		lacked.From = min(lacked.From, max(first, a.Break.Offset))
+	missing := mark.Range{From: max(first, end.divergesAt, a.leaderStart()), To: log.End}
+	if affected && a.LossPoint.Offset < a.leaderStart() && end.state != endMatches {
+		missing.From = min(missing.From, max(first, a.LossPoint.Offset))
 	}
-	if holes := a.Break.Holes; broken && holes != known.Holes {
+	if holes := a.LossPoint.Holes; isNewLoss && holes != known.Holes {
 		affected = true
-		lacked = lacked.Span(mark.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
+		missing = missing.Span(mark.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
 	}
-	keep := Keep{From: lacked.From, To: log.End}
-	committed := lacked.From < log.HighWatermark
+	quarantine := QuarantineRange{From: missing.From, To: log.End}
+	committed := missing.From < log.HighWatermark
 	switch {
-	case lacked.Empty():
-	case committed || affected || lacked.From < recoveredAt:
-		keep.Loss = mark.Loss{
-			Range: lacked, Certain: committed, Why: "the leader was missing records that a follower had",
+	case missing.Empty():
+	case committed || affected || missing.From < recoveredAt:
+		quarantine.Loss = mark.Loss{
+			Range: missing, Certain: committed, Reason: "the leader was missing records that a follower had",
 		}
-		return keep
+		return quarantine
 	case a.Unverified:
-		return keep
+		return quarantine
 	}
-	return Keep{}
+	return QuarantineRange{}
 }
 
 func (a FetchResponse) leaderStart() int64 {

@@ -17,38 +17,38 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 		}
 		return EpochEnd{2, 50}
 	}
-	known, shorter := mark.Break{Epoch: 1}, mark.Break{Epoch: 3, Offset: 40}
-	holes := func(from, to int64) mark.Break {
-		return mark.Break{Epoch: 3, Offset: 50, Holes: mark.Range{From: from, To: to}}
+	known, shorter := mark.LossPoint{Epoch: 1}, mark.LossPoint{Epoch: 3, Offset: 40}
+	holes := func(from, to int64) mark.LossPoint {
+		return mark.LossPoint{Epoch: 3, Offset: 50, Holes: mark.Range{From: from, To: to}}
 	}
 	for name, c := range map[string]struct {
-		a             FetchResponse
-		from          int64
-		told, certain bool
+		a                 FetchResponse
+		from              int64
+		reported, certain bool
 	}{
 		"a failover":               {FetchResponse{Diverging: &EpochEnd{2, 40}}, none, false, false},
-		"one after an old loss":    {FetchResponse{Diverging: &EpochEnd{2, 40}, Break: known}, none, false, false},
+		"one after an old loss":    {FetchResponse{Diverging: &EpochEnd{2, 40}, LossPoint: known}, none, false, false},
 		"retention":                {FetchResponse{Failure: OutOfRange, LogStart: 70}, none, false, false},
 		"a trim to its end":        {FetchResponse{Diverging: &EpochEnd{-1, 50}}, none, false, false},
 		"committed records":        {FetchResponse{Diverging: &EpochEnd{2, 20}}, 20, true, true},
-		"those of a compacted log": {FetchResponse{Diverging: &EpochEnd{2, 20}, Removals: Removals{Below: 25}}, 20, true, true},
+		"those of a compacted log": {FetchResponse{Diverging: &EpochEnd{2, 20}, Removals: CompactionRemovals{Below: 25}}, 20, true, true},
 		"an empty leader":          {FetchResponse{Diverging: &EpochEnd{-1, 0}}, 10, true, true},
-		"a leader that lost some":  {FetchResponse{Diverging: &EpochEnd{2, 40}, Break: shorter}, 40, true, false},
-		"and has deleted more":     {FetchResponse{Failure: OutOfRange, LogStart: 70, Break: shorter}, 40, true, false},
+		"a leader that lost some":  {FetchResponse{Diverging: &EpochEnd{2, 40}, LossPoint: shorter}, 40, true, false},
+		"and has deleted more":     {FetchResponse{Failure: OutOfRange, LogStart: 70, LossPoint: shorter}, 40, true, false},
 		"a leader that cannot say": {FetchResponse{Diverging: &EpochEnd{2, 40}, Unverified: true}, 40, false, false},
-		"a repaired start":         {FetchResponse{Diverging: &EpochEnd{-1, 50}, Break: holes(0, 50)}, 10, true, true},
+		"a repaired start":         {FetchResponse{Diverging: &EpochEnd{-1, 50}, LossPoint: holes(0, 50)}, 10, true, true},
 		"a batch across its end":   {FetchResponse{FirstBase: 20, FirstEnd: 70}, 20, true, true},
-		"a hole":                   {FetchResponse{Break: holes(22, 24)}, 22, true, true},
-		"a hole beyond its end":    {FetchResponse{Break: holes(60, 70)}, none, false, false},
+		"a hole":                   {FetchResponse{LossPoint: holes(22, 24)}, 22, true, true},
+		"a hole beyond its end":    {FetchResponse{LossPoint: holes(60, 70)}, none, false, false},
 	} {
-		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{Break: known}}
+		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{LossPoint: known}}
 		f := following(9)
-		c.a.To = f.NextFetch(log)
-		got, want := f.HandleResponse(c.a, log, endOf).Keep, mark.Range{From: c.from, To: 50}
+		c.a.Request = f.NextFetch(log)
+		got, want := f.HandleResponse(c.a, log, endOf).Quarantine, mark.Range{From: c.from, To: 50}
 		if c.from == none {
 			want = mark.Range{}
 		}
-		if got.Range != want || (got.Loss != mark.Loss{}) != c.told || got.Loss.Certain != c.certain {
+		if got.Range != want || (got.Loss != mark.Loss{}) != c.reported || got.Loss.Certain != c.certain {
 			t.Errorf("%s: keeps %+v", name, got)
 		}
 	}
@@ -56,21 +56,21 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 
 func TestFollowerKeepsNothingForABreakBeforeItsRecords(t *testing.T) {
 	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
-	a := FetchResponse{To: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, Break: mark.Break{Epoch: 3, Offset: 20}}
-	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Keep.Empty() {
+	a := FetchResponse{Request: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, LossPoint: mark.LossPoint{Epoch: 3, Offset: 20}}
+	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Quarantine.Empty() {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestLeaderIsUnverifiedUntilAMemberHasMatched(t *testing.T) {
-	view, now := copyingLeader(9, false).view, time.Unix(1, 0)
-	l, _ := NewLeader(LeaderOptions{Self: copyMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedTail())})
+	view, now := ingestingLeader(9, false).view, time.Unix(1, 0)
+	l, _ := NewLeader(LeaderOptions{Self: ingestMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedTail())})
 	log := LeaderLog{End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd { return EpochEnd{e, 20} }}
 	for _, want := range []bool{true, false} {
-		a, _ := l.Serve(Fetch{Member: copyMember(3), End: 25}, FetchRequest{From: 25, LastEpoch: 4, Epoch: 9}, log, now)
+		a, _ := l.ValidateFetch(Fetch{Member: ingestMember(3), End: 25}, FetchRequest{From: 25, LastEpoch: 4, Epoch: 9}, log, now)
 		if a.Diverging == nil || a.Unverified != want {
 			t.Errorf("want unverified %v: %+v", want, a)
 		}
-		l.Fetched(Fetch{Member: copyMember(2), End: 30, Counted: 30}, now)
+		l.Fetched(Fetch{Member: ingestMember(2), End: 30, Committable: 30}, now)
 	}
 }

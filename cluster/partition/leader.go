@@ -29,14 +29,14 @@ type Leader struct {
 	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
 	unconfirmedSince time.Time // when Check first found the leadership unconfirmed; zero if confirmed
 	verification     logEndVerification
-	holds            []time.Time // when each hold ends, oldest first; see Hold
+	holds            []time.Time // when each hold ends, oldest first; see HoldWrites
 
-	end        int64 // the end offset of the leader's own log
-	counted    int64 // the end of the leader's log that counts for the high watermark
-	epochStart int64 // the log's end when the leadership began
-	hw         int64
-	adopted    int64      // the highest agreed start that a follower has shown
-	followers  []follower // all replicas but this one, in the order of View.Replicas
+	end          int64 // the end offset of the leader's own log
+	committable  int64 // the end of the leader's log that counts for the high watermark
+	epochStart   int64 // the log's end when the leadership began
+	hw           int64
+	adoptedStart int64      // the highest agreed start that a follower has shown
+	followers    []follower // all replicas but this one, in the order of View.Replicas
 
 	impaired func() *impair.State // may be nil
 
@@ -58,26 +58,26 @@ type openProposal struct {
 type follower struct {
 	broker      metadata.BrokerID
 	incarnation uuid.UUID // the broker's registered incarnation; zero: not registered
-	mayJoin     bool
+	mayJoinISR  bool
 	committed   bool // member of the committed ISR
 	proposed    bool // member of the ISR in an open proposal
 
-	end, counted, logStart int64 // offsets in the follower's log; -1 until its first fetch in this leader epoch
-	synced                 int64 // the offset up to which the follower has synced its log; see SyncedEnd
+	end, committable, logStart int64 // offsets in the follower's log; -1 until its first fetch in this leader epoch
+	synced                     int64 // the offset up to which the follower has synced its log; see SyncedEnd
 	// mustSync is the offset up to which the follower must sync its log to join the ISR. It is 0
 	// until the follower has caught up. See syncedToJoin.
 	mustSync int64
 	caughtUp time.Time
-	// markEnd was the leader's log end at markAt. A follower that reaches markEnd counts as caught up
-	// as of markAt.
-	markEnd int64
-	markAt  time.Time
+	// targetEnd was the leader's log end at targetSetAt. A follower that reaches targetEnd counts as caught up
+	// as of targetSetAt.
+	targetEnd   int64
+	targetSetAt time.Time
 
-	surplus   extraRecordsKind
-	lastEpoch metadata.LeaderEpoch // of its last batch; set with surplus
-	fetchedAt time.Time            // when its fetch request last named this partition
-	session   Session              // nil before the follower's first fetch in this epoch, and after Left
-	before    Contact              // the last contact through its earlier sessions
+	extraRecords   extraRecordsKind
+	lastEpoch      metadata.LeaderEpoch // of its last batch; set with surplus
+	fetchedAt      time.Time            // when its fetch request last named this partition
+	session        Session              // nil before the follower's first fetch in this epoch, and after FollowerLeft
+	earlierContact Contact              // the last contact through its earlier sessions
 }
 
 // LeaderOptions is the state with which a leadership begins.
@@ -86,17 +86,17 @@ type LeaderOptions struct {
 	View View
 	// End is the log's end offset. Counted is the end that counts for the high watermark: End, or
 	// the synced end with karst.durability=fsync.
-	End, Counted  int64
-	HighWatermark int64         // the last high watermark that this replica knew
-	MaxLag        time.Duration // replica.lag.time.max.ms
-	FetchWait     time.Duration // replica.fetch.wait.max.ms
-	Now           time.Time
+	End, Committable int64
+	HighWatermark    int64         // the last high watermark that this replica knew
+	MaxLag           time.Duration // replica.lag.time.max.ms
+	FetchWait        time.Duration // replica.fetch.wait.max.ms
+	Now              time.Time
 	// Tail says whether the end of this replica's log has been compared with another replica's. The
 	// Leader updates it. Nil counts as verified.
-	Tail      *Tail
+	Tail      *TailState
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
-	// PowerCut says that this broker has started after a power cut or a failed sync.
-	PowerCut bool
+	// PowerLoss says that this broker has started after a power cut or a failed sync.
+	PowerLoss bool
 	// Impaired returns the controller's latest verdict. With nil, all is well.
 	Impaired func() *impair.State
 }
@@ -104,14 +104,14 @@ type LeaderOptions struct {
 // NewLeader begins the leadership of o.View.LeaderEpoch.
 func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	if o.Tail == nil {
-		o.Tail = &Tail{}
+		o.Tail = &TailState{}
 	}
 	o.Tail.beginLeadership(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
 		began: o.Now, confirmWindow: confirmWindow(o.FetchWait),
-		verification: logEndVerification{tail: o.Tail, initial: *o.Tail, powerCut: o.PowerCut, lastEpoch: o.LastEpoch},
+		verification: logEndVerification{tail: o.Tail, initial: *o.Tail, powerLoss: o.PowerLoss, lastEpoch: o.LastEpoch},
 		self:         o.Self, view: o.View, maxLag: o.MaxLag, impaired: o.Impaired,
-		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
+		end: o.End, committable: o.Committable, epochStart: o.End, hw: o.HighWatermark,
 	}
 	l.updateFollowers(o.Now)
 	return l, l.computeEffects(false, o.Now)
@@ -130,44 +130,44 @@ type Effects struct {
 type Proposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
-	ISR            []Member // in the order of the replicas
-	Successor      *Member  // if set, this member of ISR takes the leadership over
-	Changes        []Change // the followers that join or leave, for logs and metrics
-	// LossTold says that the report of a recovery covers whatever Successor may lack.
-	LossTold bool
+	ISR            []Member    // in the order of the replicas
+	Successor      *Member     // if set, this member of ISR takes the leadership over
+	Changes        []ISRChange // the followers that join or leave, for logs and metrics
+	// LossReported says that the report of a recovery covers whatever Successor may lack.
+	LossReported bool
 }
 
-// Change says that one follower joins or leaves the ISR.
-type Change struct {
+// ISRChange says that one follower joins or leaves the ISR.
+type ISRChange struct {
 	Broker metadata.BrokerID
-	Reason Reason
+	Reason ISRChangeReason
 }
 
-// Reason is why a follower joins or leaves the ISR.
-type Reason int
+// ISRChangeReason is why a follower joins or leaves the ISR.
+type ISRChangeReason int
 
 // The reasons for an ISR change. CaughtUp adds a follower, and the others remove one.
 const (
-	CaughtUp    Reason = iota
-	Lagging            // the follower has not caught up for replica.lag.time.max.ms
-	Silent             // the follower has not fetched for replica.lag.time.max.ms
-	LostRecords        // the follower fetches from below the high watermark
-	Reasons            // the number of reasons
+	CaughtUp            ISRChangeReason = iota
+	Lagging                             // the follower has not caught up for replica.lag.time.max.ms
+	NotFetching                         // the follower has not fetched for replica.lag.time.max.ms
+	LostRecords                         // the follower fetches from below the high watermark
+	NumISRChangeReasons                 // the number of reasons
 )
 
 // String is the reason's name in metrics and logs.
-func (r Reason) String() string {
-	return [Reasons]string{"caught_up", "lagging", "silent", "lost_records"}[r]
+func (r ISRChangeReason) String() string {
+	return [NumISRChangeReasons]string{"caught_up", "lagging", "silent", "lost_records"}[r]
 }
 
-// Outcome is the result of a proposal.
-type Outcome int
+// ProposalOutcome is the result of a proposal.
+type ProposalOutcome int
 
 // The outcomes of a proposed ISR change.
 const (
-	Applied Outcome = iota // committed; Update brings the new ISR, or has already done so
-	Refused                // certainly not applied, and never will be
-	Unknown                // the change may have been applied, or may still be
+	ProposalApplied   ProposalOutcome = iota // committed; Update brings the new ISR, or has already done so
+	ProposalRejected                         // certainly not applied, and never will be
+	ProposalUncertain                        // the change may have been applied, or may still be
 )
 
 // Update applies a newer View of the same leader epoch. It ignores a View with an older partition
@@ -195,20 +195,20 @@ func (l *Leader) updateFollowers(now time.Time) {
 			continue
 		}
 		p, _ := l.view.peer(id)
-		f := follower{broker: id, incarnation: p.Incarnation, end: -1, counted: -1, logStart: -1}
+		f := follower{broker: id, incarnation: p.Incarnation, end: -1, committable: -1, logStart: -1}
 		if old := l.follower(id); old != nil && (old.incarnation == p.Incarnation || p.Incarnation.IsZero()) {
 			f = *old
 		}
 		was := f.committed
-		f.incarnation, f.mayJoin = p.Incarnation, p.MayJoin
+		f.incarnation, f.mayJoinISR = p.Incarnation, p.MayJoinISR
 		f.committed = slices.Contains(l.view.ISR, id)
 		if f.committed && !was && f.end < 0 {
 			f.caughtUp, f.fetchedAt = now, now // the follower gets replica.lag.time.max.ms to fetch
 		}
-		if eligible := l.view.Eligible(id); !eligible && f.surplus != lastCopy {
-			f.surplus = noSurplus
+		if eligible := l.view.Eligible(id); !eligible && f.extraRecords != committedOnIneligible {
+			f.extraRecords = noExtraRecords
 		} else if eligible && f.end >= 0 { // an eligible follower has matched this log, which verifies its end
-			*l.verification.tail = Tail{}
+			*l.verification.tail = TailState{}
 		}
 		f.proposed = l.isProposed(id)
 		next = append(next, f)
@@ -235,8 +235,8 @@ func (l *Leader) follower(id metadata.BrokerID) *follower {
 }
 
 // Appended records the leader's log end, and the end that counts for the high watermark.
-func (l *Leader) Appended(end, counted int64) (hw int64, advanced bool) {
-	l.end, l.counted = max(l.end, end), max(l.counted, counted)
+func (l *Leader) Appended(end, committable int64) (hw int64, advanced bool) {
+	l.end, l.committable = max(l.end, end), max(l.committable, committable)
 	advanced = l.advanceHighWatermark()
 	return l.hw, advanced
 }
@@ -247,9 +247,9 @@ type Fetch struct {
 	// End is the offset that the follower fetches from. It has all records below it, which the
 	// caller has checked against the leader's epochs.
 	End int64
-	// Counted is the follower's end that counts for the high watermark: End, or its synced end with
+	// Committable is the follower's end that counts for the high watermark: End, or its synced end with
 	// karst.durability=fsync.
-	Counted       int64
+	Committable   int64
 	Synced        int64 // the offset up to which the follower has synced its log; -1: not reported
 	LeaderSynced  int64 // the offset up to which the leader has synced its log
 	LogStart      int64 // the follower's log start offset
@@ -258,36 +258,36 @@ type Fetch struct {
 	Session       Session
 }
 
-// Accepts reports whether the fetches of the given broker process count. They do if it is the
+// IsRegisteredFollower reports whether the fetches of the given broker process count. They do if it is the
 // registered incarnation of a broker that has a replica.
-func (l *Leader) Accepts(m Member) bool {
+func (l *Leader) IsRegisteredFollower(m Member) bool {
 	f := l.follower(m.Broker)
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
 // Fetched records a follower's fetch. The caller must first call Appended with the log's end. A
-// fetch that Accepts refuses, or from beyond the leader's end, changes nothing. Fetches of one
+// fetch that IsRegisteredFollower refuses, or from beyond the leader's end, changes nothing. Fetches of one
 // follower must come in the order in which it sent them.
 func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	f := l.follower(x.Broker)
-	if f == nil || !l.Accepts(x.Member) || x.End > l.end {
+	if f == nil || !l.IsRegisteredFollower(x.Member) || x.End > l.end {
 		return l.computeEffects(false, now)
 	}
-	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
+	f.end, f.committable, f.logStart = x.End, min(x.Committable, x.End), x.LogStart
 	f.synced = min(x.Synced, x.End)
 	l.setSyncTargetForJoin(f, x.LeaderSynced)
-	f.surplus, f.fetchedAt = noSurplus, now
+	f.extraRecords, f.fetchedAt = noExtraRecords, now
 	f.setSession(x.Session)
 	if l.view.Eligible(f.broker) {
-		*l.verification.tail = Tail{}
+		*l.verification.tail = TailState{}
 	}
-	if f.markAt.IsZero() || f.counted >= f.markEnd {
-		if !f.markAt.IsZero() && f.markAt.After(f.caughtUp) {
-			f.caughtUp = f.markAt
+	if f.targetSetAt.IsZero() || f.committable >= f.targetEnd {
+		if !f.targetSetAt.IsZero() && f.targetSetAt.After(f.caughtUp) {
+			f.caughtUp = f.targetSetAt
 		}
-		f.markEnd, f.markAt = l.end, now
+		f.targetEnd, f.targetSetAt = l.end, now
 	}
-	if f.counted >= l.end {
+	if f.committable >= l.end {
 		f.caughtUp = now
 	}
 	return l.computeEffects(true, now)
@@ -297,7 +297,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 // replica.lag.time.max.ms.
 func (l *Leader) Tick(now time.Time) Effects {
 	for i := range l.followers { // a session does not repeat an idle partition, but its follower is still caught up
-		if f := &l.followers[i]; f.counted >= l.end {
+		if f := &l.followers[i]; f.committable >= l.end {
 			f.caughtUp = later(f.caughtUp, f.lastContact().Received)
 		}
 	}
@@ -305,21 +305,21 @@ func (l *Leader) Tick(now time.Time) Effects {
 }
 
 // ProposalDone records the outcome of the proposal in flight.
-func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
+func (l *Leader) ProposalDone(p *Proposal, o ProposalOutcome, now time.Time) Effects {
 	l.inFlight = false
-	if o != Applied {
-		l.retryAt = now.Add(retryAfter)
+	if o != ProposalApplied {
+		l.retryAt = now.Add(proposalBackoff)
 	}
 	if p.PartitionEpoch != l.view.PartitionEpoch || p.LeaderEpoch != l.view.LeaderEpoch {
 		return l.computeEffects(true, now) // a newer image has already settled the proposal
 	}
-	l.applied = o == Applied
+	l.applied = o == ProposalApplied
 	i := slices.IndexFunc(l.open, func(q openProposal) bool { return slices.Equal(q.isr, p.ISR) })
 	switch {
 	case i < 0:
-	case o == Unknown:
+	case o == ProposalUncertain:
 		l.open[i].unknown = true
-	case o == Refused && !l.open[i].unknown:
+	case o == ProposalRejected && !l.open[i].unknown:
 		l.open = slices.Delete(l.open, i, i+1)
 		for j := range l.followers {
 			l.followers[j].proposed = l.isProposed(l.followers[j].broker)
@@ -328,8 +328,8 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 	return l.computeEffects(true, now)
 }
 
-// retryAfter is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
-const retryAfter = 100 * time.Millisecond
+// proposalBackoff is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
+const proposalBackoff = 100 * time.Millisecond
 
 // computeEffects advances the high watermark. If propose is set, it also checks whether the ISR
 // should change.
@@ -348,11 +348,11 @@ func (l *Leader) advanceHighWatermark() bool {
 	if !l.view.hasMinISR() || len(l.view.ELR) > 0 {
 		return false
 	}
-	to := l.counted
+	to := l.committable
 	for i := range l.followers {
 		f := &l.followers[i]
 		if f.committed || f.proposed {
-			to = min(to, f.counted)
+			to = min(to, f.committable)
 		}
 	}
 	if to <= l.hw {

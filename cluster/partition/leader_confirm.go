@@ -44,7 +44,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 
 // StaysConfirmed reports whether the fetches received so far confirm the leadership at all times
 // from now to until. That holds as long as the process is not paused, and the leader has no other
-// event than Appended or Left.
+// event than Appended or FollowerLeft.
 func (l *Leader) StaysConfirmed(now, until time.Time) bool {
 	return !l.Verifying(now) && l.followersConfirm(until)
 }
@@ -98,9 +98,9 @@ func (l *Leader) ConfirmsSoon(now time.Time) bool {
 	return l.began.After(since) || l.ConfirmedSince(since)
 }
 
-// Left records that a follower no longer follows through session s. It does not join the ISR before it has fetched again:
+// FollowerLeft records that a follower no longer follows through session s. It does not join the ISR before it has fetched again:
 // its log may have failed.
-func (l *Leader) Left(id metadata.BrokerID, s Session) {
+func (l *Leader) FollowerLeft(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
 		f.setSession(nil)
 	}
@@ -110,16 +110,16 @@ func (l *Leader) Left(id metadata.BrokerID, s Session) {
 // contact through the earlier session still counts.
 func (f *follower) setSession(s Session) {
 	if f.session != s {
-		f.before, f.session = f.lastContact(), s
+		f.earlierContact, f.session = f.lastContact(), s
 	}
 }
 
 func (f *follower) lastContact() Contact {
 	if f.session == nil {
-		return f.before
+		return f.earlierContact
 	}
 	c := f.session.LastContact()
-	return Contact{Sent: later(c.Sent, f.before.Sent), Received: later(c.Received, f.before.Received)}
+	return Contact{Sent: later(c.Sent, f.earlierContact.Sent), Received: later(c.Received, f.earlierContact.Received)}
 }
 
 // followedAt reports whether the follower certainly followed this leader at t or later.

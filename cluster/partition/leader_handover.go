@@ -18,33 +18,33 @@ import (
 const (
 	// HandoverWait is how long a planned change waits for the leaders' responses.
 	HandoverWait = time.Second
-	// OptionalWait is how long a leader waits for its successors if the change is optional. The rest
+	// OptionalHandoverWait is how long a leader waits for its successors if the change is optional. The rest
 	// of HandoverWait is for the response, without which none of its partitions changes leader.
-	OptionalWait = HandoverWait * 3 / 4
-	// HoldLimit is how long a leader holds writes if the change does not arrive, for example because
+	OptionalHandoverWait = HandoverWait * 3 / 4
+	// MaxWriteHold is how long a leader holds writes if the change does not arrive, for example because
 	// the proposing broker has crashed.
-	HoldLimit = 2 * HandoverWait
+	MaxWriteHold = 2 * HandoverWait
 )
 
-// Hold starts a hold for a change that requires the current partition epoch, and returns when it
+// HoldWrites starts a hold for a change that requires the current partition epoch, and returns when it
 // expires. The hold also ends with that epoch, because the change has then been applied or can no
 // longer be.
-func (l *Leader) Hold(now time.Time) (until time.Time) {
-	until = now.Add(HoldLimit)
+func (l *Leader) HoldWrites(now time.Time) (until time.Time) {
+	until = now.Add(MaxWriteHold)
 	l.holds = append(slices.DeleteFunc(l.holds, now.After), until)
 	return until
 }
 
-// Release ends a hold whose change will not be proposed. The holds of concurrent changes continue.
-func (l *Leader) Release(until time.Time) {
+// ReleaseHold ends a hold whose change will not be proposed. The holds of concurrent changes continue.
+func (l *Leader) ReleaseHold(until time.Time) {
 	if i := slices.IndexFunc(l.holds, until.Equal); i >= 0 {
 		l.holds = slices.Delete(l.holds, i, i+1)
 	}
 }
 
-// HoldLeft returns how much longer writes with acks=1 must wait. The result expired is true in the
-// first call after the last hold has reached HoldLimit.
-func (l *Leader) HoldLeft(now time.Time) (left time.Duration, expired bool) {
+// HoldRemaining returns how much longer writes with acks=1 must wait. The result expired is true in the
+// first call after the last hold has reached MaxWriteHold.
+func (l *Leader) HoldRemaining(now time.Time) (left time.Duration, expired bool) {
 	if len(l.holds) == 0 {
 		return 0, false
 	}
@@ -55,8 +55,8 @@ func (l *Leader) HoldLeft(now time.Time) (left time.Duration, expired bool) {
 	return 0, true
 }
 
-// Replicated reports whether a follower has all records below the offset end.
-func (l *Leader) Replicated(to metadata.BrokerID, end int64) bool {
+// HasReplicated reports whether a follower has all records below the offset end.
+func (l *Leader) HasReplicated(to metadata.BrokerID, end int64) bool {
 	f := l.follower(to)
 	return f != nil && f.end >= end
 }

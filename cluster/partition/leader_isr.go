@@ -19,17 +19,17 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 	}
 	if to := l.followerAhead(); to != nil {
 		l.inFlight = true
-		return l.handOver(to)
+		return l.proposeSuccessor(to)
 	}
 	if l.Verifying(now) {
 		return nil
 	}
 	// A large enough ISR empties the ELR. If min.insync.replicas was lowered, that takes a proposal of the unchanged ISR.
 	emptiesELR := len(l.view.ELR) > 0 && l.view.hasMinISR()
-	var changes []Change
+	var changes []ISRChange
 	for i := range l.followers {
 		if f := &l.followers[i]; f.committed != l.belongsInISR(f, now) {
-			changes = append(changes, Change{Broker: f.broker, Reason: l.isrChangeReason(f, now)})
+			changes = append(changes, ISRChange{Broker: f.broker, Reason: l.isrChangeReason(f, now)})
 		}
 	}
 	if !emptiesELR && len(changes) == 0 && len(l.open) == 0 {
@@ -63,42 +63,42 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := l.keepsUp(f, l.maxLag, now)
 	if f.committed {
 		whole := f.end < 0 || f.end >= l.hw // a member below the high watermark has lost records
-		return whole && (keepsUp || l.keepsUp(f, DoubtLimit, now) && l.awaitsVerdict(now))
+		return whole && (keepsUp || l.keepsUp(f, ConfirmationTimeout, now) && l.awaitsImpairmentCheck(now))
 	}
-	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
+	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoinISR {
 		return false
 	}
-	if l.keepsOut(f.broker) {
+	if l.excludedAsImpaired(f.broker) {
 		return false
 	}
-	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
+	return keepsUp && f.end >= 0 && f.committable >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
 // keepsUp reports whether a follower has been within the given lag. A member of the ISR must also
 // have fetched within that time, unless others confirm the leadership.
 func (l *Leader) keepsUp(f *follower, lag time.Duration, now time.Time) bool {
 	gone := f.committed && f.silentFor(max(lag, l.confirmWindow), now) && !l.followersConfirm(now)
-	return !gone && (f.counted >= l.end || now.Sub(f.caughtUp) <= lag)
+	return !gone && (f.committable >= l.end || now.Sub(f.caughtUp) <= lag)
 }
 
-// awaitsVerdict reports whether the members of the ISR get DoubtLimit to catch up, because none of
+// awaitsImpairmentCheck reports whether the members of the ISR get ConfirmationTimeout to catch up, because none of
 // them keeps up. The leader itself may be what cannot be reached. With min.insync.replicas=1, those
 // who leave do not stay eligible, so it would be the only replica that can lead. A short
 // replica.lag.time.max.ms must not get there before the controller has judged.
-func (l *Leader) awaitsVerdict(now time.Time) bool {
+func (l *Leader) awaitsImpairmentCheck(now time.Time) bool {
 	stays := func(f follower) bool { return f.committed && l.keepsUp(&f, l.maxLag, now) }
 	return l.view.minISR() == 1 && !slices.ContainsFunc(l.followers, stays)
 }
 
-// keepsOut reports whether the controller would take a follower out of the ISR again, because it
+// excludedAsImpaired reports whether the controller would take a follower out of the ISR again, because it
 // or its link is impaired. Such a follower may well keep up for a moment.
-func (l *Leader) keepsOut(id metadata.BrokerID) bool {
-	if l.impaired == nil || l.impaired().AllWell() {
+func (l *Leader) excludedAsImpaired(id metadata.BrokerID) bool {
+	if l.impaired == nil || l.impaired().AllHealthy() {
 		return false
 	}
 	replica := func(id metadata.BrokerID) impair.Replica {
 		p, _ := l.view.peer(id)
-		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoin, Adding: slices.Contains(l.view.Adding, id)}
+		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoinISR, Adding: slices.Contains(l.view.Adding, id)}
 	}
 	isr := make([]impair.Replica, len(l.view.ISR))
 	for i, member := range l.view.ISR {
@@ -108,14 +108,14 @@ func (l *Leader) keepsOut(id metadata.BrokerID) bool {
 }
 
 // isrChangeReason explains why a follower's membership of the ISR is to change.
-func (l *Leader) isrChangeReason(f *follower, now time.Time) Reason {
+func (l *Leader) isrChangeReason(f *follower, now time.Time) ISRChangeReason {
 	switch {
 	case !f.committed:
 		return CaughtUp
 	case f.end >= 0 && f.end < l.hw:
 		return LostRecords
 	case f.silentFor(l.maxLag, now):
-		return Silent
+		return NotFetching
 	}
 	return Lagging
 }
@@ -127,25 +127,25 @@ func (l *Leader) HighWatermark() int64 { return l.hw }
 // seen a higher one under an earlier leader (KIP-207).
 func (l *Leader) EpochStart() int64 { return l.epochStart }
 
-// InSync returns the size of the committed ISR, and the size that acks=all requires.
-func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minISR() }
+// ISRSize returns the size of the committed ISR, and the size that acks=all requires.
+func (l *Leader) ISRSize() (have, want int) { return len(l.view.ISR), l.view.minISR() }
 
-// Replica is a snapshot of the leader's state for one follower.
-type Replica struct {
-	Broker             metadata.BrokerID
-	End, LogStart      int64     // -1 until the follower's first fetch in this leader epoch
-	Committed, Maximal bool      // in the committed ISR; in the committed or a proposed ISR
-	CaughtUp           time.Time // at the earliest, when this leadership began
+// ReplicaState is a snapshot of the leader's state for one follower.
+type ReplicaState struct {
+	Broker              metadata.BrokerID
+	End, LogStart       int64     // -1 until the follower's first fetch in this leader epoch
+	InISR, InMaximalISR bool      // in the committed ISR; in the committed or a proposed ISR
+	CaughtUp            time.Time // at the earliest, when this leadership began
 }
 
 // Replicas returns the followers in the order of the replicas.
-func (l *Leader) Replicas() []Replica {
-	all := make([]Replica, len(l.followers))
+func (l *Leader) Replicas() []ReplicaState {
+	all := make([]ReplicaState, len(l.followers))
 	for i := range l.followers {
 		f := &l.followers[i]
-		all[i] = Replica{
+		all[i] = ReplicaState{
 			Broker: f.broker, End: f.end, LogStart: f.logStart,
-			Committed: f.committed, Maximal: f.committed || f.proposed, CaughtUp: later(f.caughtUp, l.began),
+			InISR: f.committed, InMaximalISR: f.committed || f.proposed, CaughtUp: later(f.caughtUp, l.began),
 		}
 	}
 	return all

@@ -13,7 +13,7 @@ func (l *Leader) setSyncTargetForJoin(f *follower, leaderSynced int64) {
 	switch {
 	case f.committed:
 		f.mustSync = 0
-	case f.counted >= l.hw && (f.mustSync == 0 || !f.mayJoin):
+	case f.committable >= l.hw && (f.mustSync == 0 || !f.mayJoinISR):
 		f.mustSync = min(leaderSynced, f.end)
 	}
 }

@@ -23,10 +23,10 @@ const (
 // logEndVerification is a leader's progress in checking that no records are missing at the end of
 // its log.
 type logEndVerification struct {
-	tail      *Tail     // verified by the first matching fetch of an eligible replica
-	initial   Tail      // the value of *tail when the leadership began
-	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
-	powerCut  bool      // see LeaderOptions.PowerCut
+	tail      *TailState // verified by the first matching fetch of an eligible replica
+	initial   TailState  // the value of *tail when the leadership began
+	sawLonger time.Time  // when an ineligible replica first showed a longer log; zero: never
+	powerLoss bool       // see LeaderOptions.PowerLoss
 
 	lastEpoch metadata.LeaderEpoch // see LeaderOptions.LastEpoch
 }
@@ -35,18 +35,18 @@ type logEndVerification struct {
 type extraRecordsKind int
 
 const (
-	noSurplus        extraRecordsKind = iota
-	maybeCommitted                    // records that an unverified leader may have lost
-	committedRecords                  // records below the follower's high watermark
-	lastCopy                          // the same, on a follower that is not eligible; see yieldsTo
+	noExtraRecords        extraRecordsKind = iota
+	maybeCommitted                         // records that an unverified leader may have lost
+	committedRecords                       // records below the follower's high watermark
+	committedOnIneligible                  // the same, on a follower that is not eligible; see shouldTransferTo
 )
 
 // defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
 // is the response that the follower would get otherwise.
 func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log LeaderLog, now time.Time) bool {
-	f.lastEpoch = a.To.LastEpoch
+	f.lastEpoch = a.Request.LastEpoch
 	if l.supersedes(f) {
-		f.surplus = noSurplus
+		f.extraRecords = noExtraRecords
 		return false
 	}
 	v := &l.verification
@@ -57,11 +57,11 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 	case a.Failure == OutOfRange:
 		agreed = min(agreed, a.LeaderEnd)
 	}
-	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
+	longer := a.Diverging != nil && v.initial.shorterThan(a.Request)
 	if !l.view.Eligible(f.broker) {
-		f.surplus = noSurplus
-		if longer && l.yieldsTo(f, x, a, log) {
-			f.surplus = lastCopy
+		f.extraRecords = noExtraRecords
+		if longer && l.shouldTransferTo(f, x, a, log) {
+			f.extraRecords = committedOnIneligible
 			return true
 		}
 		if !longer || !l.logEndUnverified() {
@@ -75,22 +75,22 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 	switch {
 	case f.end >= 0: // a late request; a newer fetch has shown that the logs match
 	case x.HighWatermark > agreed:
-		f.surplus = committedRecords
+		f.extraRecords = committedRecords
 	case longer:
-		f.surplus = maybeCommitted
+		f.extraRecords = maybeCommitted
 	}
-	return f.surplus != noSurplus
+	return f.extraRecords != noExtraRecords
 }
 
-// yieldsTo reports whether a follower that is not eligible should lead: it has all of this log, and
+// shouldTransferTo reports whether a follower that is not eligible should lead: it has all of this log, and
 // committed records beyond it. That reveals a disk which went back in time without a trace. It is
 // too late once this leader has appended or deleted anything. After a power cut it is too late at
 // once: the coordinator may have settled its transactions by this log, and they keep their outcome.
 // After a recovery, any record may have been committed, and transactions end by what the logs say.
-func (l *Leader) yieldsTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
-	committed := x.HighWatermark > l.end && !l.verification.powerCut || recoveredBetween(f.lastEpoch, l.view.LeaderEpoch)
-	return f.mayJoin && l.end == l.epochStart && a.Diverging.End == l.end && committed &&
-		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying
+func (l *Leader) shouldTransferTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
+	committed := x.HighWatermark > l.end && !l.verification.powerLoss || recoveredBetween(f.lastEpoch, l.view.LeaderEpoch)
+	return f.mayJoinISR && l.end == l.epochStart && a.Diverging.End == l.end && committed &&
+		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Ingesting
 }
 
 // logEndUnverified reports whether the end of the leader's log has yet to be compared with another
@@ -103,7 +103,7 @@ func (l *Leader) logEndUnverified() bool {
 func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) && !l.supersedes(f) {
+		if f.extraRecords != noExtraRecords && f.mayJoinISR && (f.extraRecords != committedOnIneligible || l.end == l.epochStart) && !l.supersedes(f) {
 			return f
 		}
 	}
@@ -121,22 +121,22 @@ func (l *Leader) Verifying(now time.Time) bool {
 		return false
 	}
 	return l.logEndUnverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
-		return f.committed && f.mayJoin && f.end < 0
+		return f.committed && f.mayJoinISR && f.end < 0
 	})
 }
 
-// handOver proposes a follower as the leader. The old leader stays in the ISR unless it is known to lack committed
+// proposeSuccessor proposes a follower as the leader. The old leader stays in the ISR unless it is known to lack committed
 // records: a longer log usually holds only records that were in flight.
-func (l *Leader) handOver(to *follower) *Proposal {
+func (l *Leader) proposeSuccessor(to *follower) *Proposal {
 	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
 	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
-	if to.surplus == lastCopy {
-		p.ISR, p.LossTold = []Member{successor}, recoveredBetween(to.lastEpoch, l.view.LeaderEpoch)
+	if to.extraRecords == committedOnIneligible {
+		p.ISR, p.LossReported = []Member{successor}, recoveredBetween(to.lastEpoch, l.view.LeaderEpoch)
 		return p
 	}
 	for _, id := range l.view.Replicas {
 		switch f := l.follower(id); {
-		case f == nil && to.surplus != committedRecords:
+		case f == nil && to.extraRecords != committedRecords:
 			p.ISR = append(p.ISR, l.self)
 		case f != nil && (f.committed || f == to):
 			p.ISR = append(p.ISR, Member{Broker: id, Incarnation: f.incarnation})

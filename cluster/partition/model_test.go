@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// world runs the machines of three replicas over logs that are lists of numbers, with a controller that elects from the
+// clusterModel runs the machines of three replicas over logs that are lists of numbers, with a controller that elects from the
 // in-sync set only and forgets, delays and loses what it likes. Nothing that was committed may ever be missing.
-type world struct {
+type clusterModel struct {
 	t         *rapid.T
 	now       time.Time
 	image     View
@@ -65,7 +65,7 @@ func (r *modelReplica) endOf(e metadata.LeaderEpoch) EpochEnd {
 	return EpochEnd{-1, -1}
 }
 
-func (w *world) took(r *modelReplica, hw int64) {
+func (w *clusterModel) recordHighWatermark(r *modelReplica, hw int64) {
 	if hw < r.hw && r.lead != nil {
 		w.t.Fatalf("broker %d: high watermark goes back from %d to %d", r.id, r.hw, hw)
 	}
@@ -77,22 +77,22 @@ func (w *world) took(r *modelReplica, hw int64) {
 }
 
 // check: what was committed is in the log of this leader as it was.
-func (w *world) check(r *modelReplica) {
+func (w *clusterModel) check(r *modelReplica) {
 	n := min(int(r.hw), len(w.committed))
 	if !slices.Equal(r.log[:n], w.committed[:n]) {
 		w.t.Fatalf("broker %d has %v, committed was %v", r.id, r.log[:n], w.committed[:n])
 	}
 }
 
-func (w *world) effects(r *modelReplica, e Effects) {
-	w.took(r, e.HighWatermark)
+func (w *clusterModel) effects(r *modelReplica, e Effects) {
+	w.recordHighWatermark(r, e.HighWatermark)
 	if e.Propose != nil {
 		w.open = append(w.open, &modelChange{r, r.lead, e.Propose})
 	}
 }
 
-// learn gives a replica the newest image.
-func (w *world) learn(r *modelReplica) {
+// deliverImage gives a replica the newest image.
+func (w *clusterModel) deliverImage(r *modelReplica) {
 	old := r.view
 	r.view = w.image
 	moved := old.LeaderEpoch != r.view.LeaderEpoch
@@ -101,7 +101,7 @@ func (w *world) learn(r *modelReplica) {
 		r.lead = nil
 		if moved || r.follow == nil {
 			r.follow = following(r.view.LeaderEpoch)
-			w.act(r, r.follow.Begin(r.state(), &Tail{}), nil)
+			w.act(r, r.follow.Prepare(r.state(), &TailState{}), nil)
 		}
 	case r.lead != nil && !moved:
 		w.effects(r, r.lead.Update(r.view, w.now))
@@ -113,17 +113,17 @@ func (w *world) learn(r *modelReplica) {
 		end := int64(len(r.log))
 		var e Effects
 		r.lead, e = NewLeader(LeaderOptions{
-			Self: w.member(r.id), View: r.view, End: end, Counted: end, HighWatermark: r.hw, MaxLag: 10 * time.Second, Now: w.now,
+			Self: w.member(r.id), View: r.view, End: end, Committable: end, HighWatermark: r.hw, MaxLag: 10 * time.Second, Now: w.now,
 		})
 		w.effects(r, e)
 	}
 }
 
-func (w *world) member(id metadata.BrokerID) Member {
+func (w *clusterModel) member(id metadata.BrokerID) Member {
 	return Member{Broker: id, Incarnation: incarnation(int(id), 1)}
 }
 
-func (w *world) act(r *modelReplica, a Action, records []entry) {
+func (w *clusterModel) act(r *modelReplica, a Action, records []entry) {
 	switch a.Kind {
 	case Append:
 		r.log = append(r.log, records...)
@@ -133,23 +133,23 @@ func (w *world) act(r *modelReplica, a Action, records []entry) {
 			r.log = slices.Clone(r.log[:a.To])
 			r.hw = min(r.hw, a.To)
 		}
-	case Restart:
+	case TruncateFully:
 		w.t.Fatalf("broker %d begins anew", r.id)
 	}
 }
 
 // fetch is one round trip that nothing interrupts but the schedule: question and answer may be of old images.
-func (w *world) fetch(r, from *modelReplica) {
+func (w *clusterModel) fetch(r, from *modelReplica) {
 	if r.follow == nil || from.lead == nil || !r.up || !from.up {
 		return
 	}
 	q := r.follow.NextFetch(r.state())
 	end := int64(len(from.log))
-	a, _ := from.lead.Serve(Fetch{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
+	a, _ := from.lead.ValidateFetch(Fetch{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
 	var records []entry
-	if a.Failure == None && a.Diverging == nil {
+	if a.Failure == NoFailure && a.Diverging == nil {
 		from.lead.Appended(end, end)
-		w.effects(from, from.lead.Fetched(Fetch{Session: Contact{w.now, w.now}, Member: w.member(r.id), End: q.From, Counted: q.From}, w.now))
+		w.effects(from, from.lead.Fetched(Fetch{Session: Contact{w.now, w.now}, Member: w.member(r.id), End: q.From, Committable: q.From}, w.now))
 		n := min(end, q.From+int64(rapid.IntRange(0, 3).Draw(w.t, "records")))
 		records = slices.Clone(from.log[q.From:n])
 		a.HighWatermark = from.lead.HighWatermark()
@@ -160,7 +160,7 @@ func (w *world) fetch(r, from *modelReplica) {
 }
 
 // apply is the metadata machine: compare and set.
-func (w *world) apply(c *modelChange) error {
+func (w *clusterModel) apply(c *modelChange) error {
 	p := c.p
 	if p.LeaderEpoch != w.image.LeaderEpoch || p.PartitionEpoch != w.image.PartitionEpoch {
 		return fmt.Errorf("stale")
@@ -177,7 +177,7 @@ func (w *world) apply(c *modelChange) error {
 	return nil
 }
 
-func (w *world) elect() {
+func (w *clusterModel) elect() {
 	var able []metadata.BrokerID
 	for _, id := range w.image.ISR {
 		if w.replicas[id].up {
@@ -198,14 +198,14 @@ func (w *world) elect() {
 func TestNothingCommittedIsLost(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ids := []metadata.BrokerID{1, 2, 3}
-		w := &world{t: t, now: time.Unix(0, 0), replicas: map[metadata.BrokerID]*modelReplica{}}
+		w := &clusterModel{t: t, now: time.Unix(0, 0), replicas: map[metadata.BrokerID]*modelReplica{}}
 		w.image = View{Leader: 1, LeaderEpoch: 1, Replicas: ids, ISR: ids, MinInsync: rapid.IntRange(1, 2).Draw(t, "min")}
 		for _, id := range ids {
 			w.image.Peers = append(w.image.Peers, Peer{w.member(id), "", true})
 			w.replicas[id] = &modelReplica{id: id, up: true, view: View{LeaderEpoch: -1}}
 		}
 		for _, id := range ids {
-			w.learn(w.replicas[id])
+			w.deliverImage(w.replicas[id])
 		}
 		replica := func() *modelReplica { return w.replicas[rapid.SampledFrom(ids).Draw(t, "broker")] }
 		t.Repeat(map[string]func(*rapid.T){
@@ -215,14 +215,14 @@ func TestNothingCommittedIsLost(t *testing.T) {
 					r.log = append(r.log, entry{r.view.LeaderEpoch, w.next})
 					end := int64(len(r.log))
 					hw, _ := r.lead.Appended(end, end)
-					w.took(r, hw)
+					w.recordHighWatermark(r, hw)
 				}
 			},
 			"fetch":  func(*rapid.T) { w.fetch(replica(), replica()) },
 			"fetch2": func(*rapid.T) { w.fetch(replica(), replica()) },
 			"learn": func(*rapid.T) {
 				if r := replica(); r.up {
-					w.learn(r)
+					w.deliverImage(r)
 				}
 			},
 			"pass": func(*rapid.T) {
@@ -238,18 +238,18 @@ func TestNothingCommittedIsLost(t *testing.T) {
 				i := rapid.IntRange(0, len(w.open)-1).Draw(t, "change")
 				c := w.open[i]
 				w.open = slices.Delete(w.open, i, i+1)
-				o := Applied
+				o := ProposalApplied
 				if rapid.Bool().Draw(t, "arrives") {
 					if w.apply(c) != nil {
-						o = Refused
+						o = ProposalRejected
 					}
 				} else {
-					o = Unknown
+					o = ProposalUncertain
 				}
 				if rapid.IntRange(0, 3).Draw(t, "answer lost") == 0 {
-					o = Unknown
+					o = ProposalUncertain
 				}
-				if o == Unknown && rapid.Bool().Draw(t, "later") {
+				if o == ProposalUncertain && rapid.Bool().Draw(t, "later") {
 					w.open = append(w.open, &modelChange{c.by, nil, c.p}) // it may still be applied
 				}
 				if c.l != nil && c.by.lead == c.l {

@@ -13,7 +13,7 @@ type Lane int8
 const (
 	MainLane Lane = iota // all acknowledgements, and the responses that are small
 	BulkLane             // fetches that name nothing, and large responses
-	Lanes                // the number of lanes
+	NumLanes             // the number of lanes
 )
 
 const (
@@ -62,11 +62,11 @@ func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
 	return p.ackedAt
 }
 
-// NextAt returns the earliest time for the next response with records. Without a pause, a busy
+// NextSendTime returns the earliest time for the next response with records. Without a pause, a busy
 // leader would use up the waiting fetches in a burst, and then stand still for a round trip. The
 // pause grows with the responses in flight, so it needs no estimate of the round trip: about 3 are
 // in flight in 2 ms, and 10 in 40 ms. A near follower gets one at a time, which saves CPU time.
-func (p *Pipeline) NextAt() time.Time {
+func (p *Pipeline) NextSendTime() time.Time {
 	n := len(p.open)
 	if n == 0 {
 		return time.Time{}
@@ -74,5 +74,7 @@ func (p *Pipeline) NextAt() time.Time {
 	return p.open[n-1].at.Add(time.Duration(n) * responseGap)
 }
 
-// Takes reports whether the main lane has room for a partition with so many bytes to send.
-func (p *Pipeline) Takes(bytes int64) bool { return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/2) }
+// HasRoomFor reports whether the main lane has room for a partition with so many bytes to send.
+func (p *Pipeline) HasRoomFor(bytes int64) bool {
+	return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/2)
+}

@@ -17,22 +17,22 @@ import (
 //  3. An epoch may have been given out twice, so equal epochs and offsets prove nothing.
 //     A follower therefore compares batches with its leader before its first fetch.
 
-// recoverySign is the distance between two leader epochs that shows a recovery. It is less than the
+// recoveryEpochGap is the distance between two leader epochs that shows a recovery. It is less than the
 // jump, because a log may have epochs that the metadata had forgotten.
-const recoverySign = metadata.RecoveryGap / 2
+const recoveryEpochGap = metadata.MinRecoveryEpochJump / 2
 
-// repeatedRecoverySign is the distance that suggests a second recovery of the same metadata, whose
+// repeatedRecoveryEpochGap is the distance that suggests a second recovery of the same metadata, whose
 // jump is only a little longer than the first one's. Many elections look alike, so it only makes a
 // follower keep what it drops.
-const repeatedRecoverySign = 50
+const repeatedRecoveryEpochGap = 50
 
 func recoveredBetween(earlier, later metadata.LeaderEpoch) bool {
-	return earlier >= 0 && later-earlier >= recoverySign
+	return earlier >= 0 && later-earlier >= recoveryEpochGap
 }
 
 // PredatesRecovery reports whether the log's last batch is from before a recovery.
 func (f *Follower) PredatesRecovery(log LogState) bool {
-	return !log.Copying && recoveredBetween(log.LastEpoch, f.Epoch)
+	return !log.Ingesting && recoveredBetween(log.LastEpoch, f.Epoch)
 }
 
 // supersedes reports whether this log has records from after a recovery that a follower's last
@@ -42,17 +42,17 @@ func (l *Leader) supersedes(f *follower) bool {
 	if l.end > l.epochStart {
 		last = l.view.LeaderEpoch
 	}
-	return !l.view.Copying && recoveredBetween(f.lastEpoch, last)
+	return !l.view.Ingesting && recoveredBetween(f.lastEpoch, last)
 }
 
-// MatchedByAll reports whether every follower has shown that its log is a prefix of this one. Until
+// AllFollowersMatched reports whether every follower has shown that its log is a prefix of this one. Until
 // then, an append may supersede a longer log.
-func (l *Leader) MatchedByAll() bool {
+func (l *Leader) AllFollowersMatched() bool {
 	return !slices.ContainsFunc(l.followers, func(f follower) bool { return f.end < 0 })
 }
 
-// Sample describes a log at one offset.
-type Sample struct {
+// LogSample describes a log at one offset.
+type LogSample struct {
 	Start, LocalStart, End int64
 	Epoch                  metadata.LeaderEpoch // of the offset; -1 if that is unknown
 	// Batch has the offsets of the batch that holds the offset, or else of the next one. It is empty
@@ -63,19 +63,19 @@ type Sample struct {
 	Rewritten bool // compaction has changed the batch, so its CRC says nothing
 }
 
-// Sampler reads a Sample of one log.
-type Sampler func(offset int64) (Sample, error)
+// Sampler reads a LogSample of one log.
+type Sampler func(offset int64) (LogSample, error)
 
-// comparison holds what the samples of a follower and its leader have shown so far.
-type comparison struct {
+// batchComparison holds what the samples of a follower and its leader have shown so far.
+type batchComparison struct {
 	own, leader  Sampler
-	mine, theirs Sample // the latest ones
-	conflict     bool   // some difference is not the work of compaction
+	mine, theirs LogSample // the latest ones
+	conflict     bool      // some difference is not the work of compaction
 	err          error
 }
 
 // matches reports whether the leader has the follower's batch at or after an offset.
-func (c *comparison) matches(offset int64) bool {
+func (c *batchComparison) matches(offset int64) bool {
 	if c.mine, c.err = c.own(offset); c.err != nil {
 		return false
 	}
@@ -91,12 +91,12 @@ func (c *comparison) matches(offset int64) bool {
 	return same
 }
 
-// Prove compares the last batch that the follower and its leader should share. It returns Proven if
+// CompareBatches compares the last batch that the follower and its leader should share. It returns ComparisonDone if
 // the leader epochs can decide the rest. Otherwise it finds the last equal batch, and returns
 // the action that removes what follows it. If compaction has only made those records impossible to
 // compare, their copy expires and no loss is told.
-func (f *Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
-	c := comparison{own: own, leader: leader}
+func (f *Follower) CompareBatches(log LogState, own, leader Sampler) (Action, error) {
+	c := batchComparison{own: own, leader: leader}
 	same := c.matches(log.End - 1)
 	low, high := max(log.Start, log.LocalStart, c.theirs.Start, c.theirs.LocalStart), min(log.End, c.theirs.End)
 	if c.err == nil && low < high && high < log.End {
@@ -104,7 +104,7 @@ func (f *Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
 	}
 	hasNone := c.mine.Batch.Empty() || c.mine.Batch.From >= high
 	if c.err != nil || same || low >= high || hasNone || !c.conflict && log.Eligible {
-		return Action{Kind: Proven}, c.err
+		return Action{Kind: ComparisonDone}, c.err
 	}
 	to := min(log.Start, c.theirs.Start) // if no batch is shared, then neither is the log start
 	for low < high && c.err == nil {
@@ -116,9 +116,9 @@ func (f *Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
 	}
 	a := FetchResponse{LogStart: c.theirs.Start}
 	end := f.divergedAt(to, a, log)
-	keep := a.mustKeep(end, log, log.End)
+	quarantine := a.rangeToQuarantine(end, log, log.End)
 	if !c.conflict {
-		keep.Loss = mark.Loss{}
+		quarantine.Loss = mark.Loss{}
 	}
-	return f.decide(a, log, end, logStart{is: accepted}, keep), c.err
+	return f.decide(a, log, end, startComparison{state: startAccepted}, quarantine), c.err
 }

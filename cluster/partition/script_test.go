@@ -25,7 +25,7 @@ import (
 //
 // For verification and confirmation: lead also takes elr and unverified=true, with a log of epoch 4; fetch takes age, the
 // seconds since it was sent (with slow=true it arrives only now), or polls=true for a session that stays active;
-// ask from end [last] [hw] is a first fetch, compared by Serve; left from; status.
+// ask from end [last] [hw] is a first fetch, compared by ValidateFetch; left from; status.
 //
 // For doubts: pause DURATION is pass with the process stopped; controller is its confirmation; heartbeat is a message
 // from another broker; check prints the standing. reasons prints why the last proposal changes the ISR.
@@ -55,7 +55,7 @@ type leaderScript struct {
 	view     View
 	pending  *Proposal
 	hw       int64
-	evidence Evidence
+	evidence LeaseState
 	out      strings.Builder
 }
 
@@ -73,24 +73,24 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.lead(a)
 	case "append":
 		s.l.end += int64(a.int("n", 0))
-		s.moved(s.l.Appended(s.l.end, int64(a.int("synced", int(s.l.end)))))
+		s.recordHighWatermark(s.l.Appended(s.l.end, int64(a.int("synced", int(s.l.end)))))
 	case "fetch":
-		s.took(s.l.Fetched(s.fetch(a), s.now))
+		s.recordEffects(s.l.Fetched(s.fetch(a), s.now))
 	case "ask":
 		s.ask(a)
 	case "left":
 		f := s.l.follower(metadata.BrokerID(a.int("from", 0)))
-		s.l.Left(f.broker, f.session)
+		s.l.FollowerLeft(f.broker, f.session)
 	case "status":
 		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.Verifying(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
 	case "check":
-		st := s.l.Check(s.evidence, s.now)
-		fmt.Fprintf(&s.out, "doubt=%s lapsed=%v appends=%v ask=%v\n", st.Doubt, st.Lapsed, st.Appends(), st.NeedsController)
+		st := s.l.CheckLeadership(s.evidence, s.now)
+		fmt.Fprintf(&s.out, "doubt=%s lapsed=%v appends=%v ask=%v\n", st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
 	case "controller":
-		s.evidence = Evidence{Confirmed: s.now, Heard: s.now}
+		s.evidence = LeaseState{Confirmed: s.now, LastControllerContact: s.now}
 		s.l.ControllerConfirmed(s.now)
 	case "heartbeat":
-		s.evidence.Heard = s.now
+		s.evidence.LastControllerContact = s.now
 	case "reasons":
 		for _, c := range s.pending.Changes {
 			fmt.Fprintf(&s.out, "%d %s\n", c.Broker, c.Reason)
@@ -105,26 +105,26 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 			s.evidence.Resumed = s.now
 		}
 	case "tick":
-		s.took(s.l.Tick(s.now))
+		s.recordEffects(s.l.Tick(s.now))
 	case "image":
 		s.view.PartitionEpoch++
 		s.view.ISR = a.ids("isr", s.view.ISR)
 		s.view.Replicas = a.ids("replicas", s.view.Replicas)
 		s.view.MinInsync = a.int("min", s.view.MinInsync)
 		s.view.ELR = a.ids("elr", nil)
-		s.took(s.l.Update(s.view, s.now))
+		s.recordEffects(s.l.Update(s.view, s.now))
 	case "broker":
 		s.broker(a)
-		s.took(s.l.Update(s.view, s.now))
+		s.recordEffects(s.l.Update(s.view, s.now))
 	case "answer":
-		o := map[string]Outcome{"applied": Applied, "refused": Refused, "unknown": Unknown}[rest]
+		o := map[string]ProposalOutcome{"applied": ProposalApplied, "refused": ProposalRejected, "unknown": ProposalUncertain}[rest]
 		p := s.pending
 		s.pending = nil
-		s.took(s.l.ProposalDone(p, o, s.now))
+		s.recordEffects(s.l.ProposalDone(p, o, s.now))
 	case "state":
 		fmt.Fprintf(&s.out, "end=%d hw=%d", s.l.end, s.l.hw)
 		for _, r := range s.l.Replicas() {
-			fmt.Fprintf(&s.out, " %d:%d%s", r.Broker, r.End, map[bool]string{true: "*"}[r.Maximal])
+			fmt.Fprintf(&s.out, " %d:%d%s", r.Broker, r.End, map[bool]string{true: "*"}[r.InMaximalISR])
 		}
 		s.out.WriteString("\n")
 	default:
@@ -138,7 +138,7 @@ func (s *leaderScript) lead(a args) {
 		Replicas: a.ids("replicas", []metadata.BrokerID{1, 2, 3}), ISR: a.ids("isr", []metadata.BrokerID{1, 2, 3}),
 		MinInsync: a.int("min", 1), ELR: a.ids("elr", nil),
 	}
-	var tail Tail
+	var tail TailState
 	if a.of["unverified"] == "true" {
 		tail = UnverifiedTail()
 	}
@@ -148,11 +148,11 @@ func (s *leaderScript) lead(a args) {
 	end := int64(a.int("end", 0))
 	var e Effects
 	s.l, e = NewLeader(LeaderOptions{
-		Self: Member{Broker: 1, Incarnation: incarnation(1, 1)}, View: s.view, End: end, Counted: end,
+		Self: Member{Broker: 1, Incarnation: incarnation(1, 1)}, View: s.view, End: end, Committable: end,
 		HighWatermark: int64(a.int("hw", 0)), MaxLag: 30 * time.Second, Now: s.now, Tail: &tail, LastEpoch: 4,
 	})
 	s.hw = int64(a.int("hw", 0))
-	s.took(e)
+	s.recordEffects(e)
 }
 
 func (s *leaderScript) fetch(a args) Fetch {
@@ -167,7 +167,7 @@ func (s *leaderScript) fetch(a args) Fetch {
 	}
 	return Fetch{
 		Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1)),
-		End: int64(end), Counted: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
+		End: int64(end), Committable: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
 		HighWatermark: int64(a.int("hw", 0)), Session: session,
 	}
 }
@@ -179,16 +179,16 @@ func (s *leaderScript) ask(a args) {
 	x := s.fetch(a)
 	q := FetchRequest{From: x.End, LastEpoch: metadata.LeaderEpoch(a.int("last", 4)), Epoch: s.view.LeaderEpoch}
 	log := LeaderLog{End: s.l.end, EndOf: func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, s.l.epochStart} }}
-	answer, e := s.l.Serve(x, q, log, s.now)
+	resp, e := s.l.ValidateFetch(x, q, log, s.now)
 	switch {
-	case answer.Failure != None:
+	case resp.Failure != NoFailure:
 		fmt.Fprintf(&s.out, "%d waits\n", x.Broker)
-	case answer.Diverging != nil:
-		fmt.Fprintf(&s.out, "%d truncates to %d\n", x.Broker, answer.Diverging.End)
+	case resp.Diverging != nil:
+		fmt.Fprintf(&s.out, "%d truncates to %d\n", x.Broker, resp.Diverging.End)
 	default:
 		e = s.l.Fetched(x, s.now)
 	}
-	s.took(e)
+	s.recordEffects(e)
 }
 
 func (s *leaderScript) broker(a args) {
@@ -196,13 +196,13 @@ func (s *leaderScript) broker(a args) {
 	for i := range peers {
 		if int(peers[i].Broker) == a.int("id", 0) {
 			peers[i].Incarnation = incarnation(a.int("id", 0), a.int("incarnation", 1))
-			peers[i].MayJoin = a.of["joins"] != "false"
+			peers[i].MayJoinISR = a.of["joins"] != "false"
 		}
 	}
 	s.view.Peers = peers
 }
 
-func (s *leaderScript) moved(hw int64, advanced bool) {
+func (s *leaderScript) recordHighWatermark(hw int64, advanced bool) {
 	if advanced != (hw != s.hw) {
 		fmt.Fprintf(&s.out, "advanced=%v but hw went from %d to %d\n", advanced, s.hw, hw)
 	}
@@ -212,8 +212,8 @@ func (s *leaderScript) moved(hw int64, advanced bool) {
 	}
 }
 
-func (s *leaderScript) took(e Effects) {
-	s.moved(e.HighWatermark, e.Advanced)
+func (s *leaderScript) recordEffects(e Effects) {
+	s.recordHighWatermark(e.HighWatermark, e.Advanced)
 	if e.Propose == nil {
 		return
 	}

@@ -16,35 +16,35 @@ type LeaderLog struct {
 	EpochAt func(offset int64) metadata.LeaderEpoch
 }
 
-// Serve validates a follower's fetch. With neither Failure nor Diverging, the logs match below
+// ValidateFetch validates a follower's fetch. With neither Failure nor Diverging, the logs match below
 // From: the caller then calls Fetched, and adds records, high watermark and log start to the
 // response.
 //
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets the failure Elsewhere, and the
+// A follower that has records which the leader may have lost gets the failure LeaderUnavailable, and the
 // returned Effects propose that follower as the next leader.
-func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
-	wait := FetchResponse{To: q, Failure: Elsewhere}
-	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
+func (l *Leader) ValidateFetch(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
+	wait := FetchResponse{Request: q, Failure: LeaderUnavailable}
+	if q.Epoch != l.view.LeaderEpoch || !l.IsRegisteredFollower(x.Member) {
 		return wait, l.computeEffects(false, now)
 	}
 	var a FetchResponse
-	if l.DoubtsTail(x, q) {
-		a = FetchResponse{To: q, Diverging: &EpochEnd{Epoch: q.LastEpoch, End: x.HighWatermark}}
+	if l.MustDropUncommitted(x, q) {
+		a = FetchResponse{Request: q, Diverging: &EpochEnd{Epoch: q.LastEpoch, End: x.HighWatermark}}
 		own := log.EndOf(q.LastEpoch)
-		a.HasTail = own.Epoch == q.LastEpoch && own.End >= q.From
+		a.LeaderHasTail = own.Epoch == q.LastEpoch && own.End >= q.From
 	} else {
 		a = log.findDivergence(q, l.view.Eligible(x.Broker))
-		a.Unverified = a.Diverging != nil && !l.verification.tail.Verified() && !l.view.Copying
+		a.Unverified = a.Diverging != nil && !l.verification.tail.Verified() && !l.view.Ingesting
 	}
-	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, log, now) {
+	if (a.Failure != NoFailure || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, log, now) {
 		return wait, l.computeEffects(true, now)
 	}
 	return a, l.computeEffects(false, now)
 }
 
 // Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
-// enough (InSync).
+// enough (ISRSize).
 func (l *Leader) Committed(end int64) bool { return l.hw >= end }

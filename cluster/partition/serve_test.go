@@ -12,7 +12,7 @@ import (
 // TestServeComparesEpochsBeforeOffsets: the leader has epoch 2 from 10 to 20 and epoch 5 from 20 to 30.
 func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 	self, other := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
-	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Counted: 30, View: View{
+	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Committable: 30, View: View{
 		Leader: 1, LeaderEpoch: 5, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, MinInsync: 1,
 		Peers: []Peer{{self, "", true}, {other, "", true}},
 	}})
@@ -40,13 +40,13 @@ func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 		{"longer and diverging is not out of range", other, FetchRequest{99, 3, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
 		{"below the start", other, FetchRequest{5, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
 		{"above the end without an epoch", other, FetchRequest{31, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: Elsewhere}},
-		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: Elsewhere}},
-		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: Elsewhere}},
-		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: Elsewhere}},
+		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: LeaderUnavailable}},
+		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: LeaderUnavailable}},
+		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: LeaderUnavailable}},
+		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: LeaderUnavailable}},
 	} {
-		c.want.To = c.q
-		got, _ := l.Serve(Fetch{Member: c.from, End: c.q.From}, c.q, log, time.Time{})
+		c.want.Request = c.q
+		got, _ := l.ValidateFetch(Fetch{Member: c.from, End: c.q.From}, c.q, log, time.Time{})
 		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}

@@ -7,15 +7,15 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// SettleMark ends the causes of a log that a leader has taken into the ISR, or that is about to
+// ResolveMark ends the causes of a log that a leader has taken into the ISR, or that is about to
 // lead. It returns the log's next mark, and the losses that must be stored before that mark is. On
 // an idle partition, no fetch response may ever show a follower that it has caught up.
-func (v *View) SettleMark(self metadata.BrokerID, m mark.Mark, end int64) (mark.Mark, []mark.Loss) {
+func (v *View) ResolveMark(self metadata.BrokerID, m mark.Mark, end int64) (mark.Mark, []mark.Loss) {
 	switch {
 	case v.Leader == metadata.NoBroker || !slices.Contains(v.ISR, self):
 		return m, nil
 	case v.Leader != self:
-		return m.CaughtUp(), nil
+		return m.AfterCatchUp(), nil
 	}
-	return m.Lead(int32(v.LeaderEpoch), end, len(v.ISR)+len(v.ELR) == 1)
+	return m.AfterElection(int32(v.LeaderEpoch), end, len(v.ISR)+len(v.ELR) == 1)
 }

@@ -20,10 +20,10 @@ func TestMarkEndsOnlyInTheISRAndIsToldOnlyByALoneLeader(t *testing.T) {
 		"follower in the ISR":   {View{Leader: 2, ISR: ids{2, 1}}, mark.Mark{}, 0},
 		"leader beside the ELR": {View{Leader: 1, ISR: ids{1}, ELR: ids{2}}, mark.Mark{}, 0},
 		"lone leader": {
-			View{Leader: 1, LeaderEpoch: 4, ISR: ids{1}}, mark.Mark{Break: mark.Break{Epoch: 4, Offset: 9}}, 1,
+			View{Leader: 1, LeaderEpoch: 4, ISR: ids{1}}, mark.Mark{LossPoint: mark.LossPoint{Epoch: 4, Offset: 9}}, 1,
 		},
 	} {
-		if next, losses := c.view.SettleMark(1, older, 9); next != c.next || len(losses) != c.losses {
+		if next, losses := c.view.ResolveMark(1, older, 9); next != c.next || len(losses) != c.losses {
 			t.Errorf("%s: mark %+v and losses %+v, want %+v and %d", name, next, losses, c.next, c.losses)
 		}
 	}

@@ -8,37 +8,37 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// tens is a log with batches of ten records, of which retention keeps those from an offset on.
-type tens struct {
+// fakeStartInspector is a log with batches of ten records, of which retention keeps those from an offset on.
+type fakeStartInspector struct {
 	keptFrom int64
 	err      error
 }
 
-func (f tens) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.err }
-func (tens) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
+func (f fakeStartInspector) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.err }
+func (fakeStartInspector) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
 
 func TestLeaderJudgesAFollowersStart(t *testing.T) {
-	const agreed, unagreed = 50, 0
+	const agreed, oldRecordsMissingOnLeader = 50, 0
 	empty := FetchRequest{LastEpoch: -1}
 	for name, c := range map[string]struct {
 		start    int64
 		q        FetchRequest
 		eligible bool
 		log      LogState
-		front    tens
-		want     StartVerdict
+		front    fakeStartInspector
+		want     LogStartDecision
 	}{
-		"it has heard of a trim": {start: agreed, want: StartVerdict{Adopt: 50}},
-		"of a trim of all":       {start: agreed, q: empty, eligible: true, want: StartVerdict{Adopt: 50}},
-		"of another history's":   {start: agreed, q: empty, want: StartVerdict{Refill: true}},
-		"of offsets in new use":  {start: 51, q: empty, eligible: true, want: StartVerdict{Refill: true}},
-		"it was emptied":         {start: unagreed, eligible: true, want: StartVerdict{Refill: true}},
-		"the records expired":    {start: unagreed, front: tens{keptFrom: 50}},
-		"they cannot be read":    {start: unagreed, front: tens{err: errors.New("damaged")}},
-		"retention is unknown":   {start: unagreed, log: LogState{Unsettled: true}, want: StartVerdict{Wait: true}},
-		"it is tiered":           {start: unagreed, log: LogState{Archive: Archived{Tiered: true}}},
+		"it has heard of a trim": {start: agreed, want: LogStartDecision{AdoptOffset: 50}},
+		"of a trim of all":       {start: agreed, q: empty, eligible: true, want: LogStartDecision{AdoptOffset: 50}},
+		"of another history's":   {start: agreed, q: empty, want: LogStartDecision{MustRebuild: true}},
+		"of offsets in new use":  {start: 51, q: empty, eligible: true, want: LogStartDecision{MustRebuild: true}},
+		"it was emptied":         {start: oldRecordsMissingOnLeader, eligible: true, want: LogStartDecision{MustRebuild: true}},
+		"the records expired":    {start: oldRecordsMissingOnLeader, front: fakeStartInspector{keptFrom: 50}},
+		"they cannot be read":    {start: oldRecordsMissingOnLeader, front: fakeStartInspector{err: errors.New("damaged")}},
+		"retention is unknown":   {start: oldRecordsMissingOnLeader, log: LogState{RetentionUnknown: true}, want: LogStartDecision{Wait: true}},
+		"it is tiered":           {start: oldRecordsMissingOnLeader, log: LogState{Archive: ArchivedRange{Tiered: true}}},
 	} {
-		got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
+		got := CheckFollowerLogStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
 		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
@@ -46,7 +46,7 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 }
 
 func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
-	if got := JudgeStart(Fetch{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
+	if got := CheckFollowerLogStart(Fetch{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{}); got != (LogStartDecision{AdoptOffset: 55}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -62,24 +62,24 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	away := func(x *input) { x.Update(View{}); x.Update(inSync) }
 	emptied := func(x *input) { x.a.LogStart, x.log.Start = 0, 50 }
 	for name, c := range map[string]struct {
-		change     func(*input)
-		want       ActionKind
-		agreed     int64
-		kept, told bool
+		change         func(*input)
+		want           ActionKind
+		agreed         int64
+		kept, reported bool
 	}{
 		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
 		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = 50 }, agreed: 50},
-		"expired records":    {change: func(x *input) { x.o.Front = tens{keptFrom: 50} }, agreed: 50},
-		"unreadable records": {change: func(x *input) { x.o.Front = tens{50, errors.New("bad")} }, want: TakeOver},
+		"expired records":    {change: func(x *input) { x.o.StartInspector = fakeStartInspector{keptFrom: 50} }, agreed: 50},
+		"unreadable records": {change: func(x *input) { x.o.StartInspector = fakeStartInspector{50, errors.New("bad")} }, want: TakeOver},
 		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
 		"an accepted leader": {change: func(x *input) { x.phase = Following }, agreed: 50},
 		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, agreed: 50},
-		"unknown retention":  {change: func(x *input) { x.log.Unsettled = true }, want: AskAgain},
-		"it was away":        {change: away, kept: true, told: true},
+		"unknown retention":  {change: func(x *input) { x.log.RetentionUnknown = true }, want: RetryFetch},
+		"it was away":        {change: away, kept: true, reported: true},
 		"a mirror was away":  {change: func(x *input) { x.Update(View{OftenTrimmed: true}) }, kept: true},
 		"it was overtaken": {
 			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = OutOfRange, 200 },
-			want:   Restart, kept: true, told: true,
+			want:   TruncateFully, kept: true, reported: true,
 		},
 		"in the ELR": {
 			change: func(x *input) { x.Update(View{ELR: both}) }, want: TakeOver,
@@ -92,18 +92,18 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 		},
 		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
 		"the leader sees no lack": {change: emptied},
-		"the leader sees one":     {change: func(x *input) { x.phase, x.a.Refill = Following, true }, want: Refill},
+		"the leader sees one":     {change: func(x *input) { x.phase, x.a.MustRebuild = Following, true }, want: StopAndRebuild},
 	} {
 		x := input{
-			NewFollower(FollowerOptions{Self: 2, Front: tens{}}, inSync),
+			NewFollower(FollowerOptions{Self: 2, StartInspector: fakeStartInspector{}}, inSync),
 			FetchResponse{LogStart: 50, HighWatermark: 100},
 			LogState{End: 100, HighWatermark: 100, LastEpoch: 1},
 		}
 		c.change(&x)
-		x.a.To = x.NextFetch(x.log)
+		x.a.Request = x.NextFetch(x.log)
 		got := x.HandleResponse(x.a, x.log, nil)
-		kept, told := got.Keep.Range == mark.Range{To: 100}, got.Keep.Loss != mark.Loss{}
-		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || told != c.told ||
+		kept, reported := got.Quarantine.Range == mark.Range{To: 100}, got.Quarantine.Loss != mark.Loss{}
+		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || reported != c.reported ||
 			got.Kind == Append && got.LogStart != x.a.LogStart {
 			t.Errorf("%s: %+v", name, got)
 		}

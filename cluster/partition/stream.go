@@ -10,9 +10,9 @@ package partition
 // Only the offset in a fetch tells the leader what a follower has. Nothing here moves the high
 // watermark.
 
-// Grant is what a follower's fetch says about its run. The zero Grant allows one response with
+// SendGrant is what a follower's fetch says about its run. The zero Grant allows one response with
 // records for each fetch.
-type Grant struct {
+type SendGrant struct {
 	Run      int64 // positive, and never used twice in a session
 	Received int64 // bytes of records that the follower has appended in this run
 	Ahead    int32 // the leader sends on while fewer bytes than this are unacknowledged
@@ -20,7 +20,7 @@ type Grant struct {
 
 // Sender is the leader's side of the runs of one follower in one partition.
 type Sender struct {
-	grant Grant
+	grant SendGrant
 	next  int64 // the offset of the next response; NoOffset until the follower has acknowledged all
 	sent  int64 // bytes of records in this run
 }
@@ -30,18 +30,18 @@ const NoOffset = -1
 
 // Fetched records a fetch from an offset. While records of the same run are in flight, the next
 // response follows those. Otherwise it begins at that offset.
-func (s *Sender) Fetched(from int64, g Grant) {
+func (s *Sender) Fetched(from int64, g SendGrant) {
 	if g.Run == 0 || g.Run != s.grant.Run || g.Received >= s.sent {
 		s.next, s.sent = from, g.Received
 	}
 	s.grant = g
 }
 
-// Position is the place of a response in a run.
-type Position struct{ Run, From int64 }
+// RunPosition is the place of a response in a run.
+type RunPosition struct{ Run, From int64 }
 
 // Next returns the position of the next response.
-func (s *Sender) Next() Position { return Position{s.grant.Run, s.next} }
+func (s *Sender) Next() RunPosition { return RunPosition{s.grant.Run, s.next} }
 
 // InFlight reports whether records were sent that the follower has not acknowledged.
 func (s *Sender) InFlight() bool { return s.sent > s.grant.Received }
@@ -53,7 +53,7 @@ func (s *Sender) SendsAhead(end int64) bool {
 
 // Sent records a response at a position, with records up to the offset next, which may be NoOffset.
 // It does nothing if the follower has begun another run meanwhile.
-func (s *Sender) Sent(at Position, next int64, bytes int) {
+func (s *Sender) Sent(at RunPosition, next int64, bytes int) {
 	if at.Run == s.grant.Run {
 		s.next, s.sent = next, s.sent+int64(bytes)
 	}
@@ -62,22 +62,22 @@ func (s *Sender) Sent(at Position, next int64, bytes int) {
 // Receiver is the follower's side of its runs in one partition.
 type Receiver struct{ run, received int64 }
 
-// Grant returns the Grant of the next fetch, and begins the run fresh if none is under way. A run's
+// NextGrant returns the Grant of the next fetch, and begins the run fresh if none is under way. A run's
 // first response comes alone, so that a follower that keeps failing is not flooded.
-func (r *Receiver) Grant(fresh int64, ahead int32) Grant {
+func (r *Receiver) NextGrant(fresh int64, ahead int32) SendGrant {
 	if r.run == 0 {
 		r.run = fresh
 	}
 	if r.received == 0 {
 		ahead = 0
 	}
-	return Grant{Run: r.run, Received: r.received, Ahead: ahead}
+	return SendGrant{Run: r.run, Received: r.received, Ahead: ahead}
 }
 
-// Answered returns the request that a response at a position stands for. Follower.HandleResponse
+// RequestFor returns the request that a response at a position stands for. Follower.HandleResponse
 // ignores the response unless that is the follower's next request. The result is false for a
 // response of an ended run, which may be meant for a log that has since been truncated or replaced.
-func (r *Receiver) Answered(at Position, next FetchRequest) (FetchRequest, bool) {
+func (r *Receiver) RequestFor(at RunPosition, next FetchRequest) (FetchRequest, bool) {
 	next.From = at.From
 	return next, at.Run == r.run
 }
@@ -85,5 +85,5 @@ func (r *Receiver) Answered(at Position, next FetchRequest) (FetchRequest, bool)
 // Appended records that the follower has appended the records of a response.
 func (r *Receiver) Appended(bytes int) { r.received += int64(bytes) }
 
-// End ends the run.
-func (r *Receiver) End() { *r = Receiver{} }
+// EndRun ends the run.
+func (r *Receiver) EndRun() { *r = Receiver{} }

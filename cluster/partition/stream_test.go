@@ -13,24 +13,24 @@ func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
 			t.Errorf("%s: next is %d, sends ahead: %v", what, got, s.SendsAhead(100))
 		}
 	}
-	s.Fetched(10, Grant{Run: 1, Ahead: 50})
+	s.Fetched(10, SendGrant{Run: 1, Ahead: 50})
 	s.Sent(s.Next(), 20, 30)
 	want("within the grant", 20, true)
 	s.Sent(s.Next(), 30, 30)
 	want("beyond the grant", 30, false)
-	s.Fetched(20, Grant{Run: 1, Received: 30, Ahead: 50})
+	s.Fetched(20, SendGrant{Run: 1, Received: 30, Ahead: 50})
 	want("after an acknowledgement", 30, true)
 	late := s.Next()
-	s.Fetched(15, Grant{Run: 2, Ahead: 50})
+	s.Fetched(15, SendGrant{Run: 2, Ahead: 50})
 	s.Sent(late, 40, 30)
 	want("in a new run", 15, true)
 	s.Sent(s.Next(), NoOffset, 30)
 	want("after records of unknown end", NoOffset, false)
-	s.Fetched(17, Grant{Run: 2, Received: 30, Ahead: 50})
+	s.Fetched(17, SendGrant{Run: 2, Received: 30, Ahead: 50})
 	want("once those are acknowledged", 17, true)
 
 	for range 2 { // without a grant, a follower gets what each fetch asks for
-		s.Fetched(5, Grant{})
+		s.Fetched(5, SendGrant{})
 		want("without a grant", 5, false)
 		s.Sent(s.Next(), 9, 30)
 	}
@@ -38,23 +38,23 @@ func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
 
 func TestReceiverTakesOnlyWhatContinuesItsRun(t *testing.T) {
 	var r Receiver
-	if g := r.Grant(7, 50); g != (Grant{Run: 7}) {
+	if g := r.NextGrant(7, 50); g != (SendGrant{Run: 7}) {
 		t.Errorf("a new run grants %+v", g)
 	}
 	r.Appended(30)
-	if g := r.Grant(8, 50); g != (Grant{Run: 7, Received: 30, Ahead: 50}) {
+	if g := r.NextGrant(8, 50); g != (SendGrant{Run: 7, Received: 30, Ahead: 50}) {
 		t.Errorf("a run that works grants %+v", g)
 	}
 	f, log := following(3), LogState{End: 20, LastEpoch: 3}
 	for from, want := range map[int64]ActionKind{10: Ignore, 20: Append, 30: Ignore} {
-		q, current := r.Answered(Position{7, from}, f.NextFetch(log))
-		if got := f.HandleResponse(FetchResponse{To: q}, log, nil).Kind; !current || got != want {
+		q, current := r.RequestFor(RunPosition{7, from}, f.NextFetch(log))
+		if got := f.HandleResponse(FetchResponse{Request: q}, log, nil).Kind; !current || got != want {
 			t.Errorf("a response from %d: action %d, want %d", from, got, want)
 		}
 	}
-	r.End()
-	r.Grant(9, 50)
-	if _, current := r.Answered(Position{7, 20}, f.NextFetch(log)); current {
+	r.EndRun()
+	r.NextGrant(9, 50)
+	if _, current := r.RequestFor(RunPosition{7, 20}, f.NextFetch(log)); current {
 		t.Error("a response of an ended run is taken")
 	}
 }
@@ -71,7 +71,7 @@ func TestPipelineSpreadsResponsesOverTheRoundTrip(t *testing.T) {
 					t.Fatalf("response %d was made at %s, not at %s", acked, sent[acked], at)
 				}
 			}
-			if !now.Before(p.NextAt()) {
+			if !now.Before(p.NextSendTime()) {
 				p.Begin(now)
 				sent = append(sent, now)
 			}

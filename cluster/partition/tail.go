@@ -1,25 +1,25 @@
 package partition
 
-// Tail records whether the end of a replica's log has been compared with another replica's since
+// TailState records whether the end of a replica's log has been compared with another replica's since
 // the broker started. Recovery cannot detect a file that was truncated exactly between two batches;
 // only such a comparison can. A clean stop proves nothing here: the file may have been truncated
 // before the previous start.
 //
 // A Tail outlives leader epochs. The zero Tail is verified.
-type Tail struct {
+type TailState struct {
 	unverified bool
 	led        bool     // the replica has led since it last followed
 	inherited  EpochEnd // if led is set: the log's last epoch and end before the replica's own appends
 }
 
 // UnverifiedTail returns the Tail of a log that was found at a start, or recreated empty.
-func UnverifiedTail() Tail { return Tail{unverified: true} }
+func UnverifiedTail() TailState { return TailState{unverified: true} }
 
 // Verified reports whether the log is known to lack nothing at its end.
-func (t Tail) Verified() bool { return !t.unverified }
+func (t TailState) Verified() bool { return !t.unverified }
 
 // beginLeadership records where the log ends when a leadership begins.
-func (t *Tail) beginLeadership(log EpochEnd) {
+func (t *TailState) beginLeadership(log EpochEnd) {
 	if t.unverified && !t.led {
 		t.led, t.inherited = true, log
 	}
@@ -27,7 +27,7 @@ func (t *Tail) beginLeadership(log EpochEnd) {
 
 // shorterThan reports whether the log that this replica had before it led is shorter than the log
 // of the follower that sent q. It compares the last epochs, and then the end offsets.
-func (t Tail) shorterThan(q FetchRequest) bool {
+func (t TailState) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 
@@ -38,9 +38,9 @@ func (f *Follower) CaughtUp(a Action, bytes int, log LogState) bool {
 	return log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch)
 }
 
-// Copied verifies the log's Tail if the log has caught up.
-func (f *Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
+// VerifyTailIfCaughtUp verifies the log's Tail if the log has caught up.
+func (f *Follower) VerifyTailIfCaughtUp(a Action, bytes int, log LogState, tail *TailState) {
 	if f.CaughtUp(a, bytes, log) {
-		*tail = Tail{}
+		*tail = TailState{}
 	}
 }

@@ -17,11 +17,11 @@ type loadMetric struct {
 // tradeThresholds holds the thresholds that decide whether a trade of replicas between two brokers
 // is worth making.
 type tradeThresholds struct {
-	percent int64 // one broker's load must exceed the other's by this percentage
-	least   int64 // and also by at least this absolute amount
-	// price is how many units of data may be copied for each unit by which the two brokers' loads
+	percent       int64 // one broker's load must exceed the other's by this percentage
+	minDifference int64 // and also by at least this absolute amount
+	// maxCost is how many units of data may be copied for each unit by which the two brokers' loads
 	// get closer to their mean.
-	price int64
+	maxCost int64
 	// exact allows trades only from a broker above the average to one below it, and only until
 	// either reaches the average.
 	exact bool
@@ -31,35 +31,35 @@ type tradeThresholds struct {
 // fineTuneBytes then continues down to the much smaller thresholds bytesFree and bytesEnd, so that
 // a second plan moves nothing.
 var (
-	bytesBegin   = []tradeThresholds{{percent: 14, price: 1, exact: true}, {percent: 14, price: 4}}
-	trafficBegin = []tradeThresholds{{percent: 20, least: 1 << 20}, {percent: 50, least: 1 << 20, price: 2}}
+	bytesBegin   = []tradeThresholds{{percent: 14, maxCost: 1, exact: true}, {percent: 14, maxCost: 4}}
+	trafficBegin = []tradeThresholds{{percent: 20, minDifference: 1 << 20}, {percent: 50, minDifference: 1 << 20, maxCost: 2}}
 	bytesFree    = []tradeThresholds{{percent: 3, exact: true}, {percent: 3}}
-	bytesEnd     = []tradeThresholds{{percent: 6, price: 1, exact: true}, {percent: 10, price: 2}, {percent: 12, price: 6}}
+	bytesEnd     = []tradeThresholds{{percent: 6, maxCost: 1, exact: true}, {percent: 10, maxCost: 2}, {percent: 12, maxCost: 6}}
 )
 
-// polishBudget bounds how many replicas fineTuneBytes examines. Only large clusters reach this
+// fineTuneBudget bounds how many replicas fineTuneBytes examines. Only large clusters reach this
 // limit, and their many partitions make them nearly balanced already.
-const polishBudget = 2_000_000
+const fineTuneBudget = 2_000_000
 
 func (s *state) fineTuneBytes() {
-	efforts := bytesFree
-	if s.Goal == Even {
-		efforts = slices.Concat(bytesFree, bytesEnd)
+	thresholds := bytesFree
+	if s.Goal == GoalEvenLoad {
+		thresholds = slices.Concat(bytesFree, bytesEnd)
 	}
-	s.balanceLoad(&s.bytes, efforts, polishBudget)
+	s.balanceLoad(&s.bytes, thresholds, fineTuneBudget)
 }
 
 // balanceLoad moves and swaps replicas between brokers until no set of thresholds in efforts allows
 // another trade. After each pass that made a trade, it starts again with the first, cheapest
 // thresholds. Every trade lowers the sum of the squared loads, so the loop ends.
-func (s *state) balanceLoad(m *loadMetric, efforts []tradeThresholds, budget int) {
+func (s *state) balanceLoad(m *loadMetric, thresholds []tradeThresholds, budget int) {
 	if s.open < 2 {
 		return
 	}
 	t := loadBalancer{state: s, m: m, budget: budget, means: s.targetLoads(m), meanBytes: s.targetLoads(&s.bytes)}
-	for i := 0; i < len(efforts); i++ {
+	for i := 0; i < len(thresholds); i++ {
 		before := s.steps
-		t.tradeBetweenAllPairs(efforts[i])
+		t.tradeBetweenAllPairs(thresholds[i])
 		if s.steps > before {
 			i, t.held = -1, nil
 		}
@@ -122,9 +122,9 @@ func (t *loadBalancer) tradeBetweenAllPairs(e tradeThresholds) {
 func (t *loadBalancer) loadsDifferEnough() bool {
 	base := float64(t.m.load[t.light])
 	if t.m == &t.bytes {
-		base *= t.data
+		base *= t.dataFraction
 	}
-	return t.m.load[t.heavy]-t.m.load[t.light] > max(t.least, int64(base/100*float64(t.percent)))
+	return t.m.load[t.heavy]-t.m.load[t.light] > max(t.minDifference, int64(base/100*float64(t.percent)))
 }
 
 // loadToMove returns how much load should still move from the heavy broker to the light one.
@@ -133,11 +133,11 @@ func (t *loadBalancer) loadToMove() int64 {
 	switch {
 	case t.exact:
 		mean := t.means[t.light]
-		if amount := min(heavy-t.means[t.heavy], mean-light); float64(amount) > float64(mean)*t.data/500 {
+		if amount := min(heavy-t.means[t.heavy], mean-light); float64(amount) > float64(mean)*t.dataFraction/500 {
 			return amount
 		}
 		return 0 // searching for such small gains would dominate the planning time
-	case t.price > 0 && !t.loadsDifferEnough():
+	case t.maxCost > 0 && !t.loadsDifferEnough():
 		return 0
 	}
 	return max(0, heavy-light) / 2
@@ -156,7 +156,7 @@ func (t *loadBalancer) movableReplicas(from, to int) (parts []*part) {
 	if t.held == nil {
 		t.held, t.unpinned = make([][]*part, len(t.brokers)), make([][]*part, len(t.brokers))
 		for _, p := range t.m.sorted {
-			for _, b := range p.on {
+			for _, b := range p.current {
 				t.held[b] = append(t.held[b], p)
 				if !p.pinned {
 					t.unpinned[b] = append(t.unpinned[b], p)
@@ -169,7 +169,7 @@ func (t *loadBalancer) movableReplicas(from, to int) (parts []*part) {
 		list = t.unpinned[from]
 	}
 	for _, p := range list {
-		if (t.price > 0 || !p.isOrigin(from)) && t.isMovable(p, from, to) {
+		if (t.maxCost > 0 || !p.isOrigin(from)) && t.isMovable(p, from, to) {
 			parts = append(parts, p)
 		}
 	}
@@ -219,11 +219,11 @@ func (t *loadBalancer) swapReplicas(gives []*part) {
 		}
 		list, same := byTopic[p.topic], true
 		at := t.bestReplicaToSwap(p, list)
-		if at == nobody && p.movesWithoutExchange(t.heavy, t.light) {
+		if at == none && p.movesWithoutExchange(t.heavy, t.light) {
 			list, same = spares, false
 			at = t.bestReplicaToSwap(p, list)
 		}
-		if at == nobody {
+		if at == none {
 			continue
 		}
 		t.move(p, t.heavy, t.light)
@@ -244,7 +244,7 @@ func (t *loadBalancer) bestReplicaToSwap(p *part, list []*part) int {
 	ideal, _ := slices.BinarySearchFunc(list, t.m.of(p)-t.loadToMove(), func(q *part, w int64) int {
 		return cmp.Compare(t.m.of(q), w)
 	})
-	best, most := nobody, int64(0)
+	best, most := none, int64(0)
 	for at := max(0, ideal-reach); at < min(len(list), ideal+reach) && t.m.of(list[at]) < t.m.of(p); at++ {
 		q := list[at]
 		if gain := t.balanceGain(p, q); gain > most && (q.topic == p.topic || q.movesWithoutExchange(t.light, t.heavy)) &&
@@ -267,7 +267,7 @@ func (t *loadBalancer) balanceGain(p, q *part) int64 {
 	}
 	gain := min(amount, t.m.load[t.heavy]-t.m.load[t.light]-amount)
 	switch {
-	case gain <= 0, cost > t.price*gain, t.exact && amount > t.loadToMove(), p.size > t.brokers[t.light].room:
+	case gain <= 0, cost > t.maxCost*gain, t.exact && amount > t.loadToMove(), p.size > t.brokers[t.light].room:
 		return 0
 	case t.m != &t.bytes && !(t.keepsBytesBalanced(t.heavy, -bytes) && t.keepsBytesBalanced(t.light, bytes)):
 		return 0

@@ -2,8 +2,8 @@ package planner
 
 import "slices"
 
-// busy is the traffic, in bytes per second, above which traffic matters for the choice of leaders.
-const busy = 256 << 10
+// busyTraffic is the traffic, in bytes per second, above which traffic matters for the choice of leaders.
+const busyTraffic = 256 << 10
 
 // spreadLeaders chooses the preferred leaders. That only reorders replicas, and copies no data.
 func (s *state) spreadLeaders() {
@@ -14,12 +14,12 @@ func (s *state) spreadLeaders() {
 		}
 	}
 	x := &spreader{
-		may: s.mayLead, choices: 4, load: led,
+		canMove: s.mayLead, choices: 4, load: led,
 		move: func(p *part, from, to int) {
 			p.setPreferredLeader(to)
 			led[from], led[to] = led[from]-1, led[to]+1
 		},
-		rank: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.on, p.origin))) },
+		rank: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.current, p.origin))) },
 	}
 	x.prepare(s.open)
 	for i := range s.topics {
@@ -30,17 +30,17 @@ func (s *state) spreadLeaders() {
 	s.evenLeaders(led)
 }
 
-func leaderOf(p *part) []int { return p.on[:min(1, len(p.on))] }
+func leaderOf(p *part) []int { return p.current[:min(1, len(p.current))] }
 
 func (p *part) setPreferredLeader(b int) {
-	at := slices.Index(p.on, b)
-	p.on[0], p.on[at] = p.on[at], p.on[0]
+	at := slices.Index(p.current, b)
+	p.current[0], p.current[at] = p.current[at], p.current[0]
 }
 
 // mayLead reports whether the preferred leadership of p may pass between two brokers. A leader
-// whose replica stays is only replaced if the goal is at least Spread.
+// whose replica stays is only replaced if the goal is at least GoalSpreadTopics.
 func (s *state) mayLead(p *part, from, to int) bool {
-	keeps := s.Goal < Spread && len(p.origin) > 0 && from == p.origin[0]
+	keeps := s.Goal < GoalSpreadTopics && len(p.origin) > 0 && from == p.origin[0]
 	return !p.Fixed && !keeps && from < s.open && to < s.open && p.isOn(to)
 }
 
@@ -49,7 +49,7 @@ func (s *state) mayLead(p *part, from, to int) bool {
 // gives up a leadership of a topic of which it leads more partitions than the receiver, so each
 // topic stays as even as it is.
 func (s *state) evenLeaders(led []int64) {
-	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busy)) * p.Traffic }
+	weight := func(p *part) int64 { return int64(oneIf(p.Traffic >= busyTraffic)) * p.Traffic }
 	traffic, count := make([]int64, len(s.brokers)), make([]int, len(s.brokers))
 	for i := range s.parts {
 		for _, b := range leaderOf(&s.parts[i]) {
@@ -71,8 +71,8 @@ func (s *state) evenLeaders(led []int64) {
 			}
 			for i := range t.parts {
 				p := &t.parts[i]
-				for at := 1; at < len(p.on); at++ {
-					w, from, to := weight(p), p.on[0], p.on[at]
+				for at := 1; at < len(p.current); at++ {
+					w, from, to := weight(p), p.current[0], p.current[at]
 					if count[from] > count[to] && helps(w, from, to) && s.mayLead(p, from, to) {
 						p.setPreferredLeader(to)
 						traffic[from], led[from], count[from] = traffic[from]-w, led[from]-1, count[from]-1

@@ -1,5 +1,5 @@
 // Package planner decides where replicas go. It is the only planner of moves: kctl, the console,
-// decommissions and karst.balance=auto all call Make.
+// decommissions and karst.balance=auto all call NewPlan.
 //
 // Its rules, the most important first:
 //
@@ -23,17 +23,17 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Unknown is a size that no broker has reported.
-const Unknown = -1
+// UnknownSize is a size that no broker has reported.
+const UnknownSize = -1
 
 // Role says what a plan may do with a broker.
 type Role int8
 
 // The roles that a broker can have in a plan.
 const (
-	Closed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
-	Open                // gives and takes replicas
-	Leaving             // gives up all replicas
+	RoleClosed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
+	RoleOpen                // gives and takes replicas
+	RoleLeaving             // gives up all replicas
 )
 
 // Broker is a broker as the planner sees it.
@@ -41,25 +41,25 @@ type Broker struct {
 	ID   int32
 	Rack string // empty: a rack of its own
 	Role Role
-	// Away says that the broker is down or draining, so it leads nothing. That affects only the
+	// Unavailable says that the broker is down or draining, so it leads nothing. That affects only the
 	// plan's summary, not its moves.
-	Away bool
+	Unavailable bool
 	// Capacity and Used are the size and usage of the broker's disks in bytes, including files that
-	// are not Karst's; see Space. Capacity is 0 if it is unknown.
+	// are not Karst's; see EffectiveDiskUsage. Capacity is 0 if it is unknown.
 	Capacity, Used int64
 }
 
 // Partition is a partition as it will be when its running move, if any, has ended.
 type Partition struct {
-	Topic    string
-	Index    int32
-	Replicas []int32 // the preferred leader first
-	Factor   int     // how many replicas it should have; 0: as many as it has
-	Bytes    int64   // of one replica on a broker's disk, without what is only in the store; or Unknown
-	Traffic  int64   // bytes per second that producers write: an equal part of the topic's
-	Fixed    bool    // it adds to its brokers' load, but must not be moved
-	Avoid    []int32 // brokers that get no new replica of it
-	Holders  []int32 // brokers that the running move takes it off; they need not copy it again
+	Topic             string
+	Index             int32
+	Replicas          []int32 // the preferred leader first
+	ReplicationFactor int     // how many replicas it should have; 0: as many as it has
+	Bytes             int64   // of one replica on a broker's disk, without what is only in the store; or UnknownSize
+	Traffic           int64   // bytes per second that producers write: an equal part of the topic's
+	Fixed             bool    // it adds to its brokers' load, but must not be moved
+	Avoid             []int32 // brokers that get no new replica of it
+	Removing          []int32 // brokers that the running move takes it off; they need not copy it again
 }
 
 // Goal says how much a plan may move.
@@ -67,10 +67,10 @@ type Goal int8
 
 // The goals of a plan. Each goal includes the goals before it.
 const (
-	Repair  Goal = iota // empty the leaving brokers, and reach each partition's Factor
-	Relieve             // also move replicas off full disks
-	Spread              // also spread each topic over racks and brokers
-	Even                // also even out bytes and traffic
+	GoalRepair       Goal = iota // empty the leaving brokers, and reach each partition's ReplicationFactor
+	GoalRelieveDisks             // also move replicas off full disks
+	GoalSpreadTopics             // also spread each topic over racks and brokers
+	GoalEvenLoad                 // also even out bytes and traffic
 )
 
 // Request is the input of a plan.
@@ -83,8 +83,8 @@ type Request struct {
 	KeepRacks bool
 }
 
-// Move gives a partition other replicas, or another preferred leader.
-type Move struct {
+// Reassignment gives a partition other replicas, or another preferred leader.
+type Reassignment struct {
 	Topic    string
 	Index    int32
 	From, To []int32
@@ -93,23 +93,23 @@ type Move struct {
 
 // A plan's summary uses the types that brokers send to kctl.
 type (
-	Summary = private.Plan
-	Share   = private.Share
-	Load    = private.Load
+	Summary       = private.RebalancePlan
+	BrokerSummary = private.BrokerPlan
+	Load          = private.BrokerLoad
 )
 
-// Plan is the result of Make.
+// Plan is the result of NewPlan.
 type Plan struct {
-	Moves []Move // in the order of the request
+	Reassignments []Reassignment // in the order of the request
 	Summary
 }
 
-// Duration is how long the copying takes if each broker sends, and fetches, at most rate bytes per
+// EstimateDuration is how long the copying takes if each broker sends, and fetches, at most rate bytes per
 // second. If producers write faster than that, ends is false, and d is the time that it takes once
 // they stop.
-func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
+func EstimateDuration(s Summary, rate int64) (d time.Duration, ends bool) {
 	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
-	ends = !slices.ContainsFunc(s.Brokers, func(b Share) bool { return b.Traffic >= rate })
+	ends = !slices.ContainsFunc(s.Brokers, func(b BrokerSummary) bool { return b.Traffic >= rate })
 	for _, b := range s.Brokers {
 		// On average, half of the moving replicas must copy their producers' new writes at the same
 		// time.
@@ -130,19 +130,19 @@ func Headroom(brokers []Broker) map[int32]int64 {
 	return all
 }
 
-// FitError means that a partition has more replicas than there are brokers for it.
-type FitError struct {
+// TooFewBrokersError means that a partition has more replicas than there are brokers for it.
+type TooFewBrokersError struct {
 	Topic             string
 	Index             int32
 	Replicas, Brokers int
 }
 
-func (e *FitError) Error() string {
+func (e *TooFewBrokersError) Error() string {
 	return fmt.Sprintf("%s-%d: cannot place %d replicas on %d brokers", e.Topic, e.Index, e.Replicas, e.Brokers)
 }
 
-// Make plans moves. It does not modify the request. Error: *FitError.
-func Make(r Request) (Plan, error) {
+// NewPlan plans moves. It does not modify the request. Error: *TooFewBrokersError.
+func NewPlan(r Request) (Plan, error) {
 	s := newState(r)
 	if err := s.makeMandatoryMoves(); err != nil {
 		return Plan{}, err
@@ -156,29 +156,29 @@ func Make(r Request) (Plan, error) {
 // improvePlacement changes the placement until no rule can improve it further, which is why a
 // second plan is empty.
 func (s *state) improvePlacement() {
-	if s.Goal == Relieve {
+	if s.Goal == GoalRelieveDisks {
 		s.relieveFullDisks()
 	}
-	if s.Goal < Spread && s.steps == 0 {
+	if s.Goal < GoalSpreadTopics && s.steps == 0 {
 		return
 	}
-	for polished := false; ; {
+	for fineTuned := false; ; {
 		before := s.steps
-		if s.Goal >= Relieve {
+		if s.Goal >= GoalRelieveDisks {
 			s.relieveFullDisks()
 		}
 		s.spreadRacks()
 		s.pinPartitionsToRacks()
 		s.spreadTopics()
-		if s.Goal == Even {
+		if s.Goal == GoalEvenLoad {
 			s.balanceLoad(&s.bytes, bytesBegin, math.MaxInt)
 		}
-		if !polished && s.steps > 0 { // data moves anyway, so go well below the limit
-			polished = true
+		if !fineTuned && s.steps > 0 { // data moves anyway, so go well below the limit
+			fineTuned = true
 			s.fineTuneBytes()
 			continue
 		}
-		if s.steps == before && s.Goal == Even {
+		if s.steps == before && s.Goal == GoalEvenLoad {
 			s.balanceLoad(&s.traffic, trafficBegin, math.MaxInt)
 		}
 		if s.steps == before {
@@ -188,43 +188,43 @@ func (s *state) improvePlacement() {
 }
 
 func (s *state) plan() (plan Plan) {
-	shares := make([]Share, len(s.brokers))
-	count := func(p *part, on []int, load func(*Share) *Load) {
+	shares := make([]BrokerSummary, len(s.brokers))
+	count := func(p *part, on []int, load func(*BrokerSummary) *Load) {
 		led := false
 		for _, b := range on {
 			l := load(&shares[b])
 			l.Replicas, l.Bytes = l.Replicas+1, l.Bytes+p.size
-			if !led && !s.brokers[b].Away {
+			if !led && !s.brokers[b].Unavailable {
 				l.Leaders, led = l.Leaders+1, true
 			}
 		}
 	}
 	for i := range s.parts {
 		p := &s.parts[i]
-		count(p, p.origin, func(b *Share) *Load { return &b.Before })
-		count(p, p.on, func(b *Share) *Load { return &b.After })
+		count(p, p.origin, func(b *BrokerSummary) *Load { return &b.Before })
+		count(p, p.current, func(b *BrokerSummary) *Load { return &b.After })
 		if p.Bytes < 0 {
 			plan.Estimated++
 		}
-		if slices.Equal(p.origin, p.on) {
+		if slices.Equal(p.origin, p.current) {
 			continue
 		}
-		m := Move{Topic: p.Topic, Index: p.Index, From: p.Replicas, To: make([]int32, len(p.on))}
-		for at, b := range p.on {
+		m := Reassignment{Topic: p.Topic, Index: p.Index, From: p.Replicas, To: make([]int32, len(p.current))}
+		for at, b := range p.current {
 			m.To[at] = s.brokers[b].ID
-			if p.isOrigin(b) || len(p.origin) == 0 || slices.Contains(p.Holders, m.To[at]) {
+			if p.isOrigin(b) || len(p.origin) == 0 || slices.Contains(p.Removing, m.To[at]) {
 				continue
 			}
 			m.Bytes, plan.Replicas = m.Bytes+p.size, plan.Replicas+1
 			shares[b].In, shares[b].Traffic = shares[b].In+p.size, shares[b].Traffic+p.Traffic
 			shares[p.origin[0]].Out += p.size
 		}
-		plan.Moves, plan.Bytes = append(plan.Moves, m), plan.Bytes+m.Bytes
+		plan.Reassignments, plan.Bytes = append(plan.Reassignments, m), plan.Bytes+m.Bytes
 	}
 	for i, b := range s.brokers {
 		shares[i].Broker = b.ID
 	}
-	slices.SortFunc(shares, func(a, b Share) int { return int(a.Broker) - int(b.Broker) })
-	plan.Brokers, plan.Partitions = shares, len(plan.Moves)
+	slices.SortFunc(shares, func(a, b BrokerSummary) int { return int(a.Broker) - int(b.Broker) })
+	plan.Brokers, plan.Partitions = shares, len(plan.Reassignments)
 	return plan
 }

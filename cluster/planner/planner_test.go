@@ -18,7 +18,7 @@ const mib = 1 << 20
 // brokersIn numbers open brokers from 1; each letter is a rack, and - is none.
 func brokersIn(racks string) (all []Broker) {
 	for i, rack := range racks {
-		all = append(all, Broker{ID: int32(i + 1), Role: Open})
+		all = append(all, Broker{ID: int32(i + 1), Role: RoleOpen})
 		if rack != '-' {
 			all[i].Rack = string(rack)
 		}
@@ -49,29 +49,29 @@ type fataler interface {
 	Fatalf(string, ...any)
 }
 
-// carriedOut returns the plan, and the request as it is afterwards.
-func carriedOut(t fataler, r Request) (Plan, Request) {
+// planAndApply returns the plan, and the request as it is afterwards.
+func planAndApply(t fataler, r Request) (Plan, Request) {
 	t.Helper()
-	plan, err := Make(r)
+	plan, err := NewPlan(r)
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
 	r.Brokers, r.Partitions = slices.Clone(r.Brokers), slices.Clone(r.Partitions)
-	moves := plan.Moves
+	moves := plan.Reassignments
 	for i := range r.Partitions {
 		if p := &r.Partitions[i]; len(moves) > 0 && moves[0].Topic == p.Topic && moves[0].Index == p.Index {
 			p.Replicas, moves = moves[0].To, moves[1:]
 		}
 	}
 	for i, b := range r.Brokers {
-		share := plan.Brokers[slices.IndexFunc(plan.Brokers, func(s Share) bool { return s.Broker == b.ID })]
+		share := plan.Brokers[slices.IndexFunc(plan.Brokers, func(s BrokerSummary) bool { return s.Broker == b.ID })]
 		r.Brokers[i].Used += share.After.Bytes - share.Before.Bytes
 	}
 	return plan, r
 }
 
-// widest is the largest difference of a topic's replicas, or leaders, between two of the brokers.
-func widest(r Request, leaders bool, among func(Broker) bool) (diff int) {
+// maxSpread is the largest difference of a topic's replicas, or leaders, between two of the brokers.
+func maxSpread(r Request, leaders bool, among func(Broker) bool) (diff int) {
 	counts := map[string]map[int32]int{}
 	for _, p := range r.Partitions {
 		if counts[p.Topic] == nil {
@@ -95,7 +95,7 @@ func widest(r Request, leaders bool, among func(Broker) bool) (diff int) {
 	return diff
 }
 
-func isOpen(b Broker) bool { return b.Role == Open }
+func isOpen(b Broker) bool { return b.Role == RoleOpen }
 
 func racksOf(r Request, ids []int32) int {
 	racks := map[string]bool{}
@@ -109,8 +109,8 @@ func racksOf(r Request, ids []int32) int {
 	return len(racks)
 }
 
-// bytesApart is by how many percent the fullest broker exceeds the emptiest.
-func bytesApart(plan Plan) float64 {
+// imbalancePercent is by how many percent the fullest broker exceeds the emptiest.
+func imbalancePercent(plan Plan) float64 {
 	var all []int64
 	for _, b := range plan.Brokers {
 		all = append(all, b.After.Bytes)
@@ -118,8 +118,8 @@ func bytesApart(plan Plan) float64 {
 	return 100 * float64(slices.Max(all)-slices.Min(all)) / float64(slices.Min(all))
 }
 
-// necessary is what the brokers below the average lack.
-func necessary(plan Plan) (bytes int64) {
+// minBytesToMove is what the brokers below the average lack.
+func minBytesToMove(plan Plan) (bytes int64) {
 	var total int64
 	for _, b := range plan.Brokers {
 		total += b.Before.Bytes
@@ -131,13 +131,13 @@ func necessary(plan Plan) (bytes int64) {
 }
 
 func TestNewBrokerGetsItsShareOfTheBusyTopic(t *testing.T) {
-	r := Request{Brokers: brokersIn("----"), Goal: Even, Partitions: slices.Concat(
+	r := Request{Brokers: brokersIn("----"), Goal: GoalEvenLoad, Partitions: slices.Concat(
 		topicOn(3, "__consumer_offsets", 50, 3, each(0)), topicOn(3, "orders", 12, 3, each(mib)))}
-	plan, after := carriedOut(t, r)
+	plan, after := planAndApply(t, r)
 	if got := plan.Brokers[3].After; got.Bytes != 9*mib || plan.Bytes != 9*mib || got.Replicas < 46 || got.Leaders < 15 {
 		t.Errorf("broker 4 gets %+v by copying %d bytes", got, plan.Bytes)
 	}
-	if widest(after, false, isOpen) > 1 || widest(after, true, isOpen) > 1 {
+	if maxSpread(after, false, isOpen) > 1 || maxSpread(after, true, isOpen) > 1 {
 		t.Errorf("not spread: %+v", after.Partitions)
 	}
 }
@@ -148,7 +148,7 @@ func randomRequest(t *rapid.T) Request {
 	if rapid.Bool().Draw(t, "no racks") {
 		racks = "--------"[:len(racks)]
 	}
-	r, random := Request{Brokers: brokersIn(racks), Goal: Even}, rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	r, random := Request{Brokers: brokersIn(racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 	for topic := range rapid.IntRange(1, 8).Draw(t, "topics") {
 		on := 1 + random.IntN(len(racks))
 		factor, scale := 1+random.IntN(min(on, 4)), int64(1)<<random.IntN(34)
@@ -167,7 +167,7 @@ func randomRequest(t *rapid.T) Request {
 func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := randomRequest(t)
-		plan, after := carriedOut(t, r)
+		plan, after := planAndApply(t, r)
 		var all []int32
 		for _, b := range r.Brokers {
 			all = append(all, b.ID)
@@ -180,18 +180,18 @@ func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
 			}
 		}
 		for _, rack := range []string{"", "a", "b", "c"} {
-			if diff := widest(after, false, func(b Broker) bool { return b.Rack == rack }); diff > 1 {
+			if diff := maxSpread(after, false, func(b Broker) bool { return b.Rack == rack }); diff > 1 {
 				t.Fatalf("replicas differ by %d in rack %q: %v", diff, rack, after.Partitions)
 			}
 		}
-		if widest(after, false, isOpen) <= 1 && widest(after, true, isOpen) > 1 {
+		if maxSpread(after, false, isOpen) <= 1 && maxSpread(after, true, isOpen) > 1 {
 			t.Fatalf("replicas are even and leaders are not: %v", after.Partitions)
 		}
-		if again, _ := Make(r); !reflect.DeepEqual(plan, again) {
+		if again, _ := NewPlan(r); !reflect.DeepEqual(plan, again) {
 			t.Fatalf("the same request gave another plan")
 		}
-		if second, _ := carriedOut(t, after); len(second.Moves) > 0 {
-			t.Fatalf("a second plan moves %v", second.Moves)
+		if second, _ := planAndApply(t, after); len(second.Reassignments) > 0 {
+			t.Fatalf("a second plan moves %v", second.Reassignments)
 		}
 	})
 }
@@ -201,16 +201,16 @@ func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
 func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := randomRequest(t)
-		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(Even)).Draw(t, "goal")), true
+		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(GoalEvenLoad)).Draw(t, "goal")), true
 		for i := range r.Brokers {
 			b := &r.Brokers[i]
-			b.Role = rapid.SampledFrom([]Role{Open, Open, Open, Closed, Leaving}).Draw(t, "role")
+			b.Role = rapid.SampledFrom([]Role{RoleOpen, RoleOpen, RoleOpen, RoleClosed, RoleLeaving}).Draw(t, "role")
 			b.Capacity, b.Used = 100<<30, rapid.Int64Range(0, 100).Draw(t, "used")<<30
 		}
 		for i := range r.Partitions {
 			r.Partitions[i].Fixed, r.Partitions[i].Avoid = i%7 == 3, []int32{int32(i % 11)}
 		}
-		plan, after := carriedOut(t, r)
+		plan, after := planAndApply(t, r)
 		for i, p := range r.Partitions {
 			now := after.Partitions[i].Replicas
 			if len(now) != len(p.Replicas) || racksOf(r, now) < racksOf(r, p.Replicas) ||
@@ -219,8 +219,8 @@ func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
 			}
 			for _, b := range r.Brokers {
 				had, has := slices.Contains(p.Replicas, b.ID), slices.Contains(now, b.ID)
-				if has && !had && (b.Role != Open || b.ID == p.Avoid[0]) || had && !has && b.Role == Closed ||
-					had && !has && b.Role == Open && r.Goal == Repair {
+				if has && !had && (b.Role != RoleOpen || b.ID == p.Avoid[0]) || had && !has && b.Role == RoleClosed ||
+					had && !has && b.Role == RoleOpen && r.Goal == GoalRepair {
 					t.Fatalf("%+v became %v with broker %+v", p, now, b)
 				}
 			}
@@ -233,10 +233,10 @@ func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
 	})
 }
 
-// grown has topics of very different sizes on the first brokers. No partition is so large that it
+// grownCluster has topics of very different sizes on the first brokers. No partition is so large that it
 // alone decides the balance.
-func grown(random *rand.Rand, racks string, old int) Request {
-	r := Request{Brokers: brokersIn(racks), Goal: Even, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
+func grownCluster(random *rand.Rand, racks string, old int) Request {
+	r := Request{Brokers: brokersIn(racks), Goal: GoalEvenLoad, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
 	for topic := range 4 + random.IntN(12) {
 		partitions, scale := 1+random.IntN(24), int64(mib)<<random.IntN(10)
 		if topic == 0 {
@@ -252,37 +252,37 @@ func TestGrowingEvensOutBytesAndMovesLittle(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		racks := []string{"-----", "----", "abcabc", "---------"}[seed%4]
-		plan, after := carriedOut(t, grown(random, racks, 3))
-		replicas, leaders, apart := widest(after, false, isOpen), widest(after, true, isOpen), bytesApart(plan)
-		if moved := float64(plan.Bytes) / float64(necessary(plan)); replicas > 1 || leaders > 1 || apart > 15 || moved > 1.2 {
+		plan, after := planAndApply(t, grownCluster(random, racks, 3))
+		replicas, leaders, apart := maxSpread(after, false, isOpen), maxSpread(after, true, isOpen), imbalancePercent(plan)
+		if moved := float64(plan.Bytes) / float64(minBytesToMove(plan)); replicas > 1 || leaders > 1 || apart > 15 || moved > 1.2 {
 			t.Errorf("seed %d: replicas differ by %d, leaders by %d, bytes by %.1f %%; %.2f times the necessary bytes move",
 				seed, replicas, leaders, apart, moved)
 		}
 		for i := range after.Partitions { // producers go on
 			after.Partitions[i].Bytes += random.Int64N(after.Partitions[i].Bytes/25 + 1)
 		}
-		if second, _ := carriedOut(t, after); len(second.Moves) > 0 {
-			t.Errorf("seed %d: a second plan moves %v", seed, second.Moves)
+		if second, _ := planAndApply(t, after); len(second.Reassignments) > 0 {
+			t.Errorf("seed %d: a second plan moves %v", seed, second.Reassignments)
 		}
 	}
 }
 
 func TestLeavingBrokerGivesUpOnlyItsOwnReplicas(t *testing.T) {
 	for seed := range uint64(20) {
-		_, r := carriedOut(t, grown(rand.New(rand.NewPCG(seed, 0)), "-----", 3))
-		r.Goal, r.Brokers[1].Role = Repair, Leaving
-		plan, _ := carriedOut(t, r)
+		_, r := planAndApply(t, grownCluster(rand.New(rand.NewPCG(seed, 0)), "-----", 3))
+		r.Goal, r.Brokers[1].Role = GoalRepair, RoleLeaving
+		plan, _ := planAndApply(t, r)
 		gone := plan.Brokers[1]
 		plan.Brokers = slices.Delete(plan.Brokers, 1, 2)
-		if gone.After != (Load{}) || plan.Bytes != gone.Before.Bytes || bytesApart(plan) > 15 {
-			t.Errorf("seed %d: %+v leaves bytes %.1f %% apart", seed, gone, bytesApart(plan))
+		if gone.After != (Load{}) || plan.Bytes != gone.Before.Bytes || imbalancePercent(plan) > 15 {
+			t.Errorf("seed %d: %+v leaves bytes %.1f %% apart", seed, gone, imbalancePercent(plan))
 		}
 	}
 }
 
 func TestSmallPlans(t *testing.T) {
 	one := func(factor int, replicas ...int32) []Partition {
-		return []Partition{{Topic: "t", Replicas: replicas, Factor: factor}}
+		return []Partition{{Topic: "t", Replicas: replicas, ReplicationFactor: factor}}
 	}
 	for _, c := range []struct {
 		name, racks string
@@ -299,20 +299,20 @@ func TestSmallPlans(t *testing.T) {
 	} {
 		r := Request{Brokers: brokersIn(c.racks), Partitions: c.partitions, KeepRacks: c.keepRacks}
 		if c.leaving > 0 {
-			r.Brokers[c.leaving-1].Role = Leaving
+			r.Brokers[c.leaving-1].Role = RoleLeaving
 		}
-		if _, after := carriedOut(t, r); !slices.Equal(after.Partitions[0].Replicas, c.want) {
+		if _, after := planAndApply(t, r); !slices.Equal(after.Partitions[0].Replicas, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, after.Partitions[0].Replicas, c.want)
 		}
 	}
-	_, err := Make(Request{Brokers: brokersIn("--"), Partitions: one(3, 1)})
-	if !errors.As(err, new(*FitError)) || err.Error() != "t-0: cannot place 3 replicas on 2 brokers" {
+	_, err := NewPlan(Request{Brokers: brokersIn("--"), Partitions: one(3, 1)})
+	if !errors.As(err, new(*TooFewBrokersError)) || err.Error() != "t-0: cannot place 3 replicas on 2 brokers" {
 		t.Error(err)
 	}
 }
 
-// singles are topics of one partition with one replica on broker 1.
-func singles(n int, size int64) (all []Partition) {
+// singlePartitionTopics are topics of one partition with one replica on broker 1.
+func singlePartitionTopics(n int, size int64) (all []Partition) {
 	for i := range n {
 		all = append(all, Partition{Topic: fmt.Sprint("t", i), Replicas: []int32{1}, Bytes: size})
 	}
@@ -320,7 +320,7 @@ func singles(n int, size int64) (all []Partition) {
 }
 
 func TestEmptyTopicsAreEvenedByTheirNumber(t *testing.T) {
-	plan, _ := carriedOut(t, Request{Brokers: brokersIn("---"), Partitions: singles(100, 0), Goal: Even})
+	plan, _ := planAndApply(t, Request{Brokers: brokersIn("---"), Partitions: singlePartitionTopics(100, 0), Goal: GoalEvenLoad})
 	for _, b := range plan.Brokers {
 		if b.After.Replicas < 33 || b.After.Replicas > 34 {
 			t.Errorf("%+v", b)
@@ -329,69 +329,69 @@ func TestEmptyTopicsAreEvenedByTheirNumber(t *testing.T) {
 }
 
 func TestUnknownSizeIsNotZero(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(Unknown)), Goal: Even}
+	r := Request{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(UnknownSize)), Goal: GoalEvenLoad}
 	r.Partitions[0].Bytes = mib
-	if plan, _ := carriedOut(t, r); plan.Bytes != 2*mib || plan.Estimated != 3 {
+	if plan, _ := planAndApply(t, r); plan.Bytes != 2*mib || plan.Estimated != 3 {
 		t.Errorf("%+v", plan.Summary)
 	}
 }
 
 func TestTrafficIsEvenedWhereBytesAre(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: singles(8, 100*mib), Goal: Even}
+	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, 100*mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[4+i].Replicas = 10*mib, []int32{2}
 	}
-	plan, after := carriedOut(t, r)
+	plan, after := planAndApply(t, r)
 	var second int64
 	for _, p := range after.Partitions {
 		second += p.Traffic * int64(p.Replicas[0]-1)
 	}
-	if second != 20*mib || bytesApart(plan) != 0 {
-		t.Errorf("broker 2 takes %d bytes per second: %v", second, plan.Moves)
+	if second != 20*mib || imbalancePercent(plan) != 0 {
+		t.Errorf("broker 2 takes %d bytes per second: %v", second, plan.Reassignments)
 	}
 }
 
 func TestBusyLeadersAreSpreadAndStayWhenTheyCalmDown(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: singles(8, mib), Goal: Even}
+	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[i].Replicas, r.Partitions[4+i].Replicas = mib, []int32{1, 2}, []int32{2, 1}
 	}
-	_, after := carriedOut(t, r)
+	_, after := planAndApply(t, r)
 	second := 0
 	for i := range 4 {
 		second += int(after.Partitions[i].Replicas[0] - 1)
 		after.Partitions[i].Traffic = 0
 	}
-	if calm, _ := carriedOut(t, after); second != 2 || len(calm.Moves) > 0 {
-		t.Errorf("broker 2 leads %d busy partitions; without traffic %v would move", second, calm.Moves)
+	if calm, _ := planAndApply(t, after); second != 2 || len(calm.Reassignments) > 0 {
+		t.Errorf("broker 2 leads %d busy partitions; without traffic %v would move", second, calm.Reassignments)
 	}
 }
 
 func TestFullDiskIsRelievedAndNotFilledAgain(t *testing.T) {
-	r := Request{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: Relieve}
+	r := Request{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: GoalRelieveDisks}
 	for i, used := range []int64{84, 30, 30} {
 		r.Brokers[i].Capacity, r.Brokers[i].Used = 100*mib, used*mib
 	}
-	if plan, _ := carriedOut(t, r); len(plan.Moves) > 0 {
-		t.Errorf("at 84 %%: %v", plan.Moves)
+	if plan, _ := planAndApply(t, r); len(plan.Reassignments) > 0 {
+		t.Errorf("at 84 %%: %v", plan.Reassignments)
 	}
 	r.Brokers[0].Used = 88 * mib
-	plan, after := carriedOut(t, r)
+	plan, after := planAndApply(t, r)
 	if plan.Bytes != 8*mib || after.Brokers[0].Used != 80*mib {
 		t.Errorf("at 88 %%: %+v", plan.Summary)
 	}
-	after.Goal = Even
-	if plan, _ = carriedOut(t, after); plan.Bytes > 0 {
-		t.Errorf("afterwards: %v", plan.Moves)
+	after.Goal = GoalEvenLoad
+	if plan, _ = planAndApply(t, after); plan.Bytes > 0 {
+		t.Errorf("afterwards: %v", plan.Reassignments)
 	}
 }
 
 func TestDurationIsThatOfTheBusiestBroker(t *testing.T) {
-	s := Summary{Brokers: []Share{{Out: 300}, {In: 200}, {In: 100, Traffic: 10}}}
-	if d, ok := Duration(s, 100); d != 3*time.Second || !ok {
+	s := Summary{Brokers: []BrokerSummary{{Out: 300}, {In: 200}, {In: 100, Traffic: 10}}}
+	if d, ok := EstimateDuration(s, 100); d != 3*time.Second || !ok {
 		t.Error(d, ok)
 	}
-	if d, ok := Duration(s, 10); d != 30*time.Second || ok {
+	if d, ok := EstimateDuration(s, 10); d != 30*time.Second || ok {
 		t.Error("producers that are as fast as the throttle:", d, ok)
 	}
 }
@@ -415,7 +415,7 @@ func BenchmarkPlan(b *testing.B) {
 		{thirty + thirty[:20], 30, 100_000},
 	} {
 		b.Run(fmt.Sprintf("%s_%d_to_%d_brokers_%d_topics", c.racks[:3], c.old, len(c.racks), c.topics), func(b *testing.B) {
-			r, random := Request{Brokers: brokersIn(c.racks), Goal: Even}, rand.New(rand.NewPCG(1, 0))
+			r, random := Request{Brokers: brokersIn(c.racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(1, 0))
 			for topic := range c.topics {
 				scale := int64(mib) << random.IntN(12)
 				parts := topicOn(c.old, fmt.Sprint("t", topic), 100_000/c.topics, 3, func() int64 { return random.Int64N(scale) })
@@ -428,10 +428,10 @@ func BenchmarkPlan(b *testing.B) {
 			}
 			var plan Plan
 			for b.Loop() {
-				plan, _ = Make(r)
+				plan, _ = NewPlan(r)
 			}
-			b.ReportMetric(bytesApart(plan), "%apart")
-			b.ReportMetric(float64(plan.Bytes)/float64(necessary(plan)), "moved/necessary")
+			b.ReportMetric(imbalancePercent(plan), "%apart")
+			b.ReportMetric(float64(plan.Bytes)/float64(minBytesToMove(plan)), "moved/necessary")
 		})
 	}
 }

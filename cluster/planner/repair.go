@@ -5,47 +5,47 @@ import (
 	"slices"
 )
 
-const nobody = -1
+const none = -1
 
 // makeMandatoryMoves makes the moves that are mandatory: it empties leaving brokers, and adds or
-// removes replicas to reach each partition's Factor.
+// removes replicas to reach each partition's ReplicationFactor.
 func (s *state) makeMandatoryMoves() error {
-	leaves := func(b int) bool { return s.brokers[b].Role == Leaving }
-	factor := func(p *part) int { return cmp.Or(p.Factor, len(p.origin)) }
-	broken := func(p *part) bool { return len(p.on) != factor(p) || slices.ContainsFunc(p.on, leaves) }
+	leaves := func(b int) bool { return s.brokers[b].Role == RoleLeaving }
+	factor := func(p *part) int { return cmp.Or(p.ReplicationFactor, len(p.origin)) }
+	broken := func(p *part) bool { return len(p.current) != factor(p) || slices.ContainsFunc(p.current, leaves) }
 	for _, p := range s.largestFirst(broken) {
-		for len(p.on) > factor(p) {
+		for len(p.current) > factor(p) {
 			s.dropReplica(p)
 		}
-		for _, from := range slices.Clone(p.on) {
+		for _, from := range slices.Clone(p.current) {
 			if !leaves(from) {
 				continue
 			}
 			to := s.bestBrokerFor(p, from)
-			if s.KeepRacks && (to == nobody || !s.fits(p, from, to)) {
+			if s.KeepRacks && (to == none || !s.fits(p, from, to)) {
 				continue
 			}
-			if to == nobody {
-				return s.fitError(p, factor(p))
+			if to == none {
+				return s.tooFewBrokersError(p, factor(p))
 			}
 			s.move(p, from, to)
 		}
-		for len(p.on) < factor(p) {
-			to := s.bestBrokerFor(p, nobody)
-			if to == nobody {
-				return s.fitError(p, factor(p))
+		for len(p.current) < factor(p) {
+			to := s.bestBrokerFor(p, none)
+			if to == none {
+				return s.tooFewBrokersError(p, factor(p))
 			}
-			p.on, s.steps = append(p.on, to), s.steps+1
+			p.current, s.steps = append(p.current, to), s.steps+1
 			s.addToBrokerTotals(p, to, 1)
 		}
 	}
 	return nil
 }
 
-func (s *state) fitError(p *part, factor int) error {
-	e := &FitError{Topic: p.Topic, Index: p.Index, Replicas: factor}
-	for _, b := range p.on {
-		e.Brokers += oneIf(s.brokers[b].Role != Leaving)
+func (s *state) tooFewBrokersError(p *part, factor int) error {
+	e := &TooFewBrokersError{Topic: p.Topic, Index: p.Index, Replicas: factor}
+	for _, b := range p.current {
+		e.Brokers += oneIf(s.brokers[b].Role != RoleLeaving)
 	}
 	return e
 }
@@ -60,7 +60,7 @@ func oneIf(yes bool) int {
 // bestBrokerFor chooses the broker for a replica that leaves the broker from, or for a new replica.
 // It returns the constant nobody if no broker can take it.
 func (s *state) bestBrokerFor(p *part, from int) int {
-	best, lowest := nobody, [5]int64{}
+	best, lowest := none, [5]int64{}
 	for to := range s.open {
 		if !s.accepts(p, to) {
 			continue
@@ -69,7 +69,7 @@ func (s *state) bestBrokerFor(p *part, from int) int {
 			int64(s.replicasInRack(p, from, to)), int64(oneIf(p.size > s.brokers[to].room)),
 			int64(oneIf(!p.isOrigin(to))), int64(p.topic.count[to]), s.bytes.load[to],
 		}
-		if best == nobody || slices.Compare(rank[:], lowest[:]) < 0 {
+		if best == none || slices.Compare(rank[:], lowest[:]) < 0 {
 			best, lowest = to, rank
 		}
 	}
@@ -81,14 +81,14 @@ func (s *state) bestBrokerFor(p *part, from int) int {
 func (s *state) dropReplica(p *part) {
 	rank := func(b int) []int64 {
 		if b >= s.open {
-			return []int64{1 + int64(oneIf(s.brokers[b].Role == Leaving))}
+			return []int64{1 + int64(oneIf(s.brokers[b].Role == RoleLeaving))}
 		}
 		return []int64{
 			0, int64(oneIf(b != p.origin[0])), int64(s.replicasInRack(p, b, b)), int64(p.topic.count[b]), s.bytes.load[b],
 		}
 	}
-	b := slices.MaxFunc(p.on, func(a, b int) int { return slices.Compare(rank(a), rank(b)) })
-	p.on, s.steps = slices.DeleteFunc(p.on, func(other int) bool { return other == b }), s.steps+1
+	b := slices.MaxFunc(p.current, func(a, b int) int { return slices.Compare(rank(a), rank(b)) })
+	p.current, s.steps = slices.DeleteFunc(p.current, func(other int) bool { return other == b }), s.steps+1
 	s.addToBrokerTotals(p, b, -1)
 }
 
@@ -96,12 +96,12 @@ func (s *state) dropReplica(p *part) {
 func (s *state) spreadRacks() {
 	for i := range s.parts {
 		p := &s.parts[i]
-		for _, from := range slices.Backward(p.on) { // try the leader's replica last
+		for _, from := range slices.Backward(p.current) { // try the leader's replica last
 
 			if from >= s.open || s.replicasInRack(p, from, from) == 0 {
 				continue
 			}
-			if to := s.bestBrokerFor(p, from); to != nobody && s.rackSharingIncrease(p, from, to) < 0 && s.mayMove(p, from, to) {
+			if to := s.bestBrokerFor(p, from); to != none && s.rackSharingIncrease(p, from, to) < 0 && s.mayMove(p, from, to) {
 				s.move(p, from, to)
 			}
 		}
@@ -119,8 +119,8 @@ func (s *state) pinPartitionsToRacks() {
 		t.pinned = true
 		for j := range t.parts {
 			p := &t.parts[j]
-			p.pinned = !slices.ContainsFunc(p.on, func(b int) bool {
-				return b >= s.open || s.replicasInRack(p, nobody, b)*len(racks) != len(p.on)
+			p.pinned = !slices.ContainsFunc(p.current, func(b int) bool {
+				return b >= s.open || s.replicasInRack(p, none, b)*len(racks) != len(p.current)
 			})
 			t.pinned = t.pinned && p.pinned
 		}
@@ -142,7 +142,7 @@ func (s *state) relieveFullDisks() {
 				if b.room >= 0 || !p.isOn(from) || exact && p.size > -b.room {
 					continue
 				}
-				if to := s.bestBrokerFor(p, from); to != nobody && s.fits(p, from, to) {
+				if to := s.bestBrokerFor(p, from); to != none && s.fits(p, from, to) {
 					s.move(p, from, to)
 				}
 			}

@@ -12,8 +12,8 @@ import (
 // twice. Where racks or replica lists allow no such step, a chain of steps over other brokers may.
 // When there is no chain either, no placement is more even.
 type spreader struct {
-	may  func(p *part, from, to int) bool
-	move func(p *part, from, to int)
+	canMove func(p *part, from, to int) bool
+	move    func(p *part, from, to int)
 	// barred reports whether nothing may move between two brokers. It may be nil.
 	barred func(from, to int) bool
 	// rank rates a partition as the candidate for a step. Up to choices candidates are compared,
@@ -74,7 +74,7 @@ func (x *spreader) moveDirectly() bool {
 			if *pair == x.turn {
 				continue
 			}
-			if at := x.pickPartition(from, to); at != nobody {
+			if at := x.pickPartition(from, to); at != none {
 				x.transferPartition(at, from, to)
 				return true
 			}
@@ -88,14 +88,14 @@ func (x *spreader) moveDirectly() bool {
 // or the constant nobody.
 func (x *spreader) pickPartition(from, to int) int {
 	if x.barred != nil && x.barred(from, to) {
-		return nobody
+		return none
 	}
 	list := x.held[from]
-	best, lowest, seen := nobody, int64(math.MaxInt64), 0
+	best, lowest, seen := none, int64(math.MaxInt64), 0
 	for n := 0; n < len(list) && seen < x.choices; n++ {
 		at := x.cursor[from] % len(list)
 		x.cursor[from] = at + 1
-		if !x.may(list[at], from, to) {
+		if !x.canMove(list[at], from, to) {
 			continue
 		}
 		seen++
@@ -118,19 +118,19 @@ func (x *spreader) transferPartition(at, from, to int) {
 // moveViaChain searches breadth first for a chain of brokers in which each passes one replica or
 // leadership to the next, from a broker with many to one with at least two fewer.
 func (x *spreader) moveViaChain() bool {
-	previous := slices.Repeat([]int{nobody}, len(x.held))
+	previous := slices.Repeat([]int{none}, len(x.held))
 	for _, first := range slices.Backward(x.order) {
 		if x.countDifference(first, x.order[0]) < 2 {
 			break
 		}
-		if previous[first] != nobody {
+		if previous[first] != none {
 			continue
 		}
 		previous[first] = first
 		for queue := []int{first}; len(queue) > 0; queue = queue[1:] {
 			from := queue[0]
 			for _, to := range x.order {
-				if previous[to] != nobody || x.pickPartition(from, to) == nobody {
+				if previous[to] != none || x.pickPartition(from, to) == none {
 					continue
 				}
 				previous[to], queue = from, append(queue, to)
@@ -152,7 +152,7 @@ func (x *spreader) applyChain(previous []int, first, to int) bool {
 	}
 	from := previous[to]
 	at := x.pickPartition(from, to)
-	if at == nobody {
+	if at == none {
 		return false
 	}
 	p := x.held[from][at]
@@ -173,7 +173,7 @@ func (s *state) spreadTopics() {
 		}
 	}
 	slices.SortStableFunc(uneven, func(a, b *topic) int { return cmp.Compare(b.parts[0].size, a.parts[0].size) })
-	x := &spreader{may: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
+	x := &spreader{canMove: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
 	x.rank = func(p *part, from, to int) int64 {
 		// ideal is the partition size that gives both brokers the same bytes once their replica
 		// counts are equal.
@@ -185,7 +185,7 @@ func (s *state) spreadTopics() {
 	for _, t := range uneven {
 		steps, before := s.steps, slices.Clone(t.count)
 		x.barred = func(from, to int) bool { return t.pinned && s.brokers[from].rack != s.brokers[to].rack }
-		x.spread(t, func(p *part) []int { return p.on })
+		x.spread(t, func(p *part) []int { return p.current })
 		if slices.Equal(before, t.count) {
 			s.steps = steps // moves that were undone do not count as progress
 		}

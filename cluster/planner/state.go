@@ -11,7 +11,7 @@ import (
 const minWeight = 8 << 10
 
 // state is the cluster after the plan's steps so far. Brokers are identified by their index in
-// brokers, and those with the role Open come first.
+// brokers, and those with the role RoleOpen come first.
 type state struct {
 	Request
 	brokers        []broker
@@ -19,7 +19,7 @@ type state struct {
 	parts          []part
 	topics         []topic
 	bytes, traffic loadMetric
-	data           float64 // the fraction of the total weight that is real data, not minWeight
+	dataFraction   float64 // the fraction of the total weight that is real data, not minWeight
 	steps          int
 }
 
@@ -30,7 +30,7 @@ type broker struct {
 	full bool  // it is so far above the ceiling that it must be relieved
 }
 
-func (b broker) headroom() int64 { return b.room + int64(margin*float64(b.Capacity)) }
+func (b broker) headroom() int64 { return b.room + int64(usageMargin*float64(b.Capacity)) }
 
 type topic struct {
 	parts  []part
@@ -39,9 +39,9 @@ type topic struct {
 }
 
 type part struct {
-	origin, on []int  // the partition's brokers before the plan, and now
-	inline     [6]int // backs origin and on if they fit, which saves a cache miss
-	size       int64  // Bytes, or an estimate
+	origin, current []int  // the partition's brokers before the plan, and now
+	inline          [6]int // backs origin and on if they fit, which saves a cache miss
+	size            int64  // Bytes, or an estimate
 	// pinned says that every rack has the same number of this partition's replicas, so none can
 	// change its rack. It only shortens searches.
 	pinned bool
@@ -49,7 +49,7 @@ type part struct {
 	Partition
 }
 
-func (p *part) isOn(b int) bool     { return slices.Contains(p.on, b) }
+func (p *part) isOn(b int) bool     { return slices.Contains(p.current, b) }
 func (p *part) isOrigin(b int) bool { return slices.Contains(p.origin, b) }
 func (p *part) weight() int64       { return max(p.size, minWeight) }
 
@@ -61,9 +61,9 @@ func newState(r Request) *state {
 		p.Partition = r.Partitions[i]
 		n := len(p.Replicas)
 		both := slices.Grow(p.inline[:0], 2*n)[:2*n]
-		p.origin, p.on = both[:n:n], both[n:]
+		p.origin, p.current = both[:n:n], both[n:]
 		for at, id := range p.Replicas {
-			p.origin[at], p.on[at] = place(id), place(id)
+			p.origin[at], p.current[at] = place(id), place(id)
 		}
 	}
 	s.groupTopics()
@@ -72,12 +72,12 @@ func newState(r Request) *state {
 	var data, weight float64
 	for i := range s.parts {
 		p := &s.parts[i]
-		for _, b := range p.on {
+		for _, b := range p.current {
 			s.addToBrokerTotals(p, b, 1)
 		}
 		data, weight = data+float64(p.size), weight+float64(p.weight())
 	}
-	s.data = data / max(weight, 1)
+	s.dataFraction = data / max(weight, 1)
 	s.computeDiskRoom()
 	return s
 }
@@ -99,7 +99,7 @@ func (s *state) numberBrokers() func(id int32) int {
 	for _, open := range []bool{true, false} {
 		s.open = len(s.brokers)
 		for _, b := range sorted {
-			if b.Role == Open == open {
+			if b.Role == RoleOpen == open {
 				add(b)
 			}
 		}
@@ -108,7 +108,7 @@ func (s *state) numberBrokers() func(id int32) int {
 		if at, ok := places[id]; ok {
 			return at
 		}
-		return add(Broker{ID: id, Away: true})
+		return add(Broker{ID: id, Unavailable: true})
 	}
 }
 
@@ -153,8 +153,8 @@ func meanSize(parts []part, otherwise int64) int64 {
 // a margin above the ceiling. If the cluster as a whole is fuller than that, the ceiling is a
 // margin above the average usage.
 const (
-	ceiling = 0.80
-	margin  = 0.05
+	usageCeiling = 0.80
+	usageMargin  = 0.05
 )
 
 func (s *state) computeDiskRoom() {
@@ -164,7 +164,7 @@ func (s *state) computeDiskRoom() {
 			used, capacity = used+float64(b.Used), capacity+float64(b.Capacity)
 		}
 	}
-	limit := min(max(ceiling, used/max(capacity, 1)+margin), 1)
+	limit := min(max(usageCeiling, used/max(capacity, 1)+usageMargin), 1)
 	for i := range s.brokers {
 		b := &s.brokers[i]
 		b.room = math.MaxInt64 / 2
@@ -188,7 +188,7 @@ func (s *state) addToBrokerTotals(p *part, b int, sign int64) {
 // move moves a replica of p between two brokers. The new replica takes the old one's position in
 // the replica list.
 func (s *state) move(p *part, from, to int) {
-	p.on[slices.Index(p.on, from)] = to
+	p.current[slices.Index(p.current, from)] = to
 	s.addToBrokerTotals(p, from, -1)
 	s.addToBrokerTotals(p, to, 1)
 	s.steps++
@@ -203,7 +203,7 @@ func (s *state) rackSharingIncrease(p *part, from, to int) int {
 // replicasInRack counts the replicas of p in the rack of broker b, without the one on the broker
 // except.
 func (s *state) replicasInRack(p *part, except, b int) (n int) {
-	for _, other := range p.on {
+	for _, other := range p.current {
 		if other != except && s.brokers[other].rack == s.brokers[b].rack {
 			n++
 		}
@@ -219,7 +219,7 @@ func (s *state) accepts(p *part, to int) bool {
 // mayMove reports whether a replica may move between two brokers, for any move that is not
 // mandatory.
 func (s *state) mayMove(p *part, from, to int) bool {
-	return !p.Fixed && (s.Goal >= Spread || !p.isOrigin(from)) && s.fits(p, from, to)
+	return !p.Fixed && (s.Goal >= GoalSpreadTopics || !p.isOrigin(from)) && s.fits(p, from, to)
 }
 
 func (s *state) fits(p *part, from, to int) bool {
@@ -244,7 +244,7 @@ func (s *state) restoreReplicaOrder() {
 	var added, order []int
 	for i := range s.parts {
 		p := &s.parts[i]
-		added = slices.DeleteFunc(append(added[:0], p.on...), p.isOrigin)
+		added = slices.DeleteFunc(append(added[:0], p.current...), p.isOrigin)
 		next := 0
 		order = order[:0]
 		for _, b := range p.origin {
@@ -255,6 +255,6 @@ func (s *state) restoreReplicaOrder() {
 			}
 		}
 		order = append(order, added[next:]...)
-		copy(p.on, order)
+		copy(p.current, order)
 	}
 }

@@ -18,10 +18,10 @@ const maxAddresses = 3
 
 // addressChange is a registration or a removal in the log that a start has found.
 type addressChange struct {
-	index  uint64
-	broker metadata.BrokerID
-	addr   string    // empty for a removal
-	run    uuid.UUID // the incarnation that registers
+	index       uint64
+	broker      metadata.BrokerID
+	addr        string    // empty for a removal
+	incarnation uuid.UUID // the incarnation that registers
 }
 
 func addressChangesIn(logs []raft.Log) (changes []addressChange) {

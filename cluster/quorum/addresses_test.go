@@ -8,7 +8,7 @@ import (
 )
 
 func TestAddressesAreKnownBeforeThereIsALeader(t *testing.T) {
-	tr := begin(t, shape{nodes: 3, disk: true})
+	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	register := func(id metadata.BrokerID, start int, addr string) metadata.Command {
 		return metadata.RegisterBroker{Broker: metadata.Broker{
 			ID: id, Incarnation: dirOf(start), ClusterAddr: addr,
@@ -21,7 +21,7 @@ func TestAddressesAreKnownBeforeThereIsALeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tr.agree()
+	tr.awaitSameImage()
 	for _, m := range tr.all() {
 		tr.kill(m)
 	}

@@ -14,10 +14,10 @@ import (
 // announce tells the followers that have all entries of a commit that they do not know. The others
 // learn it with their next entries.
 func (t *transport) announce() {
-	for _, id := range t.idle.beginAnnouncing() {
+	for _, id := range t.coalescer.beginAnnouncing() {
 		t.announcers.Go(func() { // it ends with its first failure, so at the latest when the streams are closed
 			for {
-				q, ok := t.idle.nextAnnouncement(id)
+				q, ok := t.coalescer.nextAnnouncement(id)
 				if !ok {
 					return
 				}
@@ -27,7 +27,7 @@ func (t *transport) announce() {
 				if t.leads(id, q.Term) {
 					err = t.NetworkTransport.AppendEntries(id, raft.ServerAddress(id), &q, &a)
 				}
-				t.idle.recordResponse(id, &q, &a, err)
+				t.coalescer.recordResponse(id, &q, &a, err)
 			}
 		})
 	}
@@ -46,7 +46,7 @@ func (q *coalescer) beginAnnouncing() (due []raft.ServerID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for id, f := range q.mu.followers {
-		if !f.announcing && f.lacksOnlyCommit(last, committed) {
+		if !f.announcing && f.needsOnlyCommitIndex(last, committed) {
 			f.announcing = true
 			due = append(due, id)
 		}
@@ -60,13 +60,13 @@ func (q *coalescer) nextAnnouncement(id raft.ServerID) (raft.AppendEntriesReques
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f, committed := q.mu.followers[id], q.committed()
-	f.announcing = f.lacksOnlyCommit(q.last(), committed)
+	f.announcing = f.needsOnlyCommitIndex(q.last(), committed)
 	r := f.acked
 	// The follower commits up to its own last entry, which only this far is known to be the leader's.
 	r.LeaderCommitIndex = min(committed, r.PrevLogEntry)
 	return r, f.announcing
 }
 
-func (f *follower) lacksOnlyCommit(last, committed uint64) bool {
+func (f *follower) needsOnlyCommitIndex(last, committed uint64) bool {
 	return f.acked.Term != 0 && f.acked.PrevLogEntry >= last && f.acked.LeaderCommitIndex < min(committed, f.acked.PrevLogEntry)
 }

@@ -22,10 +22,10 @@ type proposalAttempt struct {
 	commands    [][]byte
 	done        chan struct{} // closed when verdict is set
 	settled     func()        // called when verdict is set; may be nil
-	verdict     attemptResult
+	result      attemptResult
 
-	answer          *Answer // set once the leader has reported the proposal as applied
-	maybeInSnapshot bool    // a snapshot may contain the proposal's entry
+	response        *ProposalResponse // set once the leader has reported the proposal as applied
+	maybeInSnapshot bool              // a snapshot may contain the proposal's entry
 }
 
 // attemptResult is the outcome of an attempt.
@@ -72,7 +72,7 @@ func (as *attemptTracker) begin(term uint64, commands [][]byte, settled func()) 
 }
 
 func (a *proposalAttempt) finish(v attemptResult) {
-	a.verdict = v
+	a.result = v
 	close(a.done)
 	if a.settled != nil {
 		a.settled()
@@ -93,22 +93,22 @@ func (as *attemptTracker) settleLocked(a *proposalAttempt, v attemptResult) {
 	}
 }
 
-// recordLeaderAnswer records that the leader has applied an attempt. The attempt ends when this
+// recordLeaderResponse records that the leader has applied an attempt. The attempt ends when this
 // node applies the entry too, unless a snapshot replaced the entry.
-func (as *attemptTracker) recordLeaderAnswer(a *proposalAttempt, answer Answer) {
+func (as *attemptTracker) recordLeaderResponse(a *proposalAttempt, resp ProposalResponse) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
-	a.answer = &answer
-	if answer.Index <= as.mu.restored {
-		as.settleLocked(a, a.resultFromAnswer())
+	a.response = &resp
+	if resp.Index <= as.mu.restored {
+		as.settleLocked(a, a.resultFromResponse())
 	}
 }
 
-// resultFromAnswer builds an attempt's result from the leader's response, which omits why a command
+// resultFromResponse builds an attempt's result from the leader's response, which omits why a command
 // was refused.
-func (a *proposalAttempt) resultFromAnswer() attemptResult {
+func (a *proposalAttempt) resultFromResponse() attemptResult {
 	v := attemptResult{errs: make([]error, max(1, len(a.commands)))}
-	for _, i := range a.answer.Refused {
+	for _, i := range a.response.Rejected {
 		if int(i) < len(v.errs) && i >= 0 {
 			v.errs[i] = &metadata.PreconditionError{Reason: "the metadata change was rejected; the reason is not " +
 				"available because this broker caught up from a metadata snapshot"}
@@ -141,8 +141,8 @@ func (as *attemptTracker) settleApplied(outcomes []appliedProposal, term uint64)
 	for _, a := range as.pendingLocked() {
 		switch {
 		case a.term >= term:
-		case a.answer != nil:
-			as.settleLocked(a, a.resultFromAnswer())
+		case a.response != nil:
+			as.settleLocked(a, a.resultFromResponse())
 		case a.maybeInSnapshot:
 			as.settleLocked(a, attemptResult{err: &UnknownOutcomeError{errSnapshot}})
 		default:
@@ -161,8 +161,8 @@ func (as *attemptTracker) recordSnapshotRestore(index uint64) {
 	as.mu.restored = max(as.mu.restored, index)
 	for _, a := range as.pendingLocked() {
 		a.maybeInSnapshot = true
-		if a.answer != nil && a.answer.Index <= index {
-			as.settleLocked(a, a.resultFromAnswer())
+		if a.response != nil && a.response.Index <= index {
+			as.settleLocked(a, a.resultFromResponse())
 		}
 	}
 }

@@ -18,35 +18,35 @@ func encoded(cs ...metadata.Command) [][]byte {
 	return out
 }
 
-// told is the verdict, if there is one.
-func told(a *proposalAttempt) *attemptResult {
+// resultOf is the verdict, if there is one.
+func resultOf(a *proposalAttempt) *attemptResult {
 	select {
 	case <-a.done:
-		return &a.verdict
+		return &a.result
 	default:
 		return nil
 	}
 }
 
 // machineOf is a machine whose proposer is 7.
-func machineOf() *machine {
+func machineOf() *stateMachine {
 	m := newMachine(metadata.Empty(), func(error) {})
 	m.proposer = 7
 	return m
 }
 
-func (m *machine) entry(index, term uint64, spans []proposalHeader, commands ...[]byte) {
+func (m *stateMachine) entry(index, term uint64, spans []proposalHeader, commands ...[]byte) {
 	m.ApplyBatch([]*raft.Log{{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, spans, commands...)}})
 }
 
 // TestWhatTheLogTellsAProposer walks through all that may become of an attempt.
 func TestWhatTheLogTellsAProposer(t *testing.T) {
 	for name, c := range map[string]struct {
-		happens func(m *machine, a *proposalAttempt)
+		happens func(m *stateMachine, a *proposalAttempt)
 		want    func(v *attemptResult) bool
 	}{
 		"applied": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				m.entry(5, 2, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
 			func(v *attemptResult) bool {
@@ -54,28 +54,28 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 			},
 		},
 		"of another proposer": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				m.entry(5, 2, []proposalHeader{{8, a.first, 2, 2}}, a.commands...)
 			},
 			func(v *attemptResult) bool { return v == nil },
 		},
 		"late, in a later leadership": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				m.entry(5, 3, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
 			func(v *attemptResult) bool { return v != nil && v.retry },
 		},
 		"passed by a later leadership": {
-			func(m *machine, a *proposalAttempt) { m.entry(5, 3, nil) },
+			func(m *stateMachine, a *proposalAttempt) { m.entry(5, 3, nil) },
 			func(v *attemptResult) bool { return v != nil && v.retry },
 		},
 		"nothing yet": {
-			func(m *machine, a *proposalAttempt) { m.entry(5, 2, nil) },
+			func(m *stateMachine, a *proposalAttempt) { m.entry(5, 2, nil) },
 			func(v *attemptResult) bool { return v == nil },
 		},
 		"in a snapshot, the leader has answered": {
-			func(m *machine, a *proposalAttempt) {
-				m.attempts.recordLeaderAnswer(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1}})
+			func(m *stateMachine, a *proposalAttempt) {
+				m.attempts.recordLeaderResponse(a, ProposalResponse{Outcome: OutcomeApplied, Index: 9, Rejected: []int32{1}})
 				restore(m, 9)
 			},
 			func(v *attemptResult) bool {
@@ -83,30 +83,30 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 			},
 		},
 		"in a snapshot, the leader answers then": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				restore(m, 9)
-				m.attempts.recordLeaderAnswer(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1, 77, -1}})
+				m.attempts.recordLeaderResponse(a, ProposalResponse{Outcome: OutcomeApplied, Index: 9, Rejected: []int32{1, 77, -1}})
 			},
 			func(v *attemptResult) bool {
 				return v != nil && v.errs[0] == nil && errors.As(v.errs[1], new(*metadata.PreconditionError))
 			},
 		},
 		"behind a snapshot": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				restore(m, 9)
 				m.entry(10, 2, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
 			func(v *attemptResult) bool { return v != nil && v.errs[0] == nil && v.errs[1] != nil },
 		},
 		"perhaps in a snapshot": {
-			func(m *machine, a *proposalAttempt) {
+			func(m *stateMachine, a *proposalAttempt) {
 				restore(m, 9)
 				m.entry(10, 3, nil)
 			},
 			func(v *attemptResult) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
 		},
 		"the node stops": {
-			func(m *machine, a *proposalAttempt) { m.attempts.stop() },
+			func(m *stateMachine, a *proposalAttempt) { m.attempts.stop() },
 			func(v *attemptResult) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
 		},
 	} {
@@ -115,7 +115,7 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 			settled := 0
 			a := m.attempts.begin(2, encoded(topic(1), topic(1)), func() { settled++ })
 			c.happens(m, a)
-			v := told(a)
+			v := resultOf(a)
 			if !c.want(v) {
 				t.Errorf("verdict %+v", v)
 			}
@@ -129,12 +129,12 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 }
 
 // restore puts a snapshot in place of the entries up to index.
-func restore(m *machine, index uint64) {
+func restore(m *stateMachine, index uint64) {
 	im, _, err := metadata.Empty().Apply(index, topic(4))
 	if err != nil {
 		panic(err)
 	}
-	m.installSnapshot(snapshotHead{generation: 1, index: index, term: 2}, im)
+	m.installSnapshot(snapshotHeader{generation: 1, index: index, term: 2}, im)
 	m.attempts.recordSnapshotRestore(index)
 }
 
@@ -151,11 +151,11 @@ func TestLateCommandsAreVoidEverywhere(t *testing.T) {
 func TestAttemptsThatBeginLate(t *testing.T) {
 	m := machineOf()
 	m.entry(5, 3, nil)
-	if v := told(m.attempts.begin(2, nil, nil)); v == nil || !v.retry {
+	if v := resultOf(m.attempts.begin(2, nil, nil)); v == nil || !v.retry {
 		t.Errorf("of an older term: %+v", v)
 	}
 	m.attempts.stop()
-	if v := told(m.attempts.begin(3, nil, nil)); v == nil || !errors.As(v.err, new(*StoppedError)) {
+	if v := resultOf(m.attempts.begin(3, nil, nil)); v == nil || !errors.As(v.err, new(*StoppedError)) {
 		t.Errorf("after the end: %+v", v)
 	}
 }
@@ -210,7 +210,7 @@ func FuzzSnapshotHead(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(b.Bytes())
-	f.Add(append(snapshotHead{generation: 3, index: 4, term: 2}.encode(), b.Bytes()...))
+	f.Add(append(snapshotHeader{generation: 3, index: 4, term: 2}.encode(), b.Bytes()...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		head, im, err := readSnapshot(bytes.NewReader(b))
 		if err == nil && bytes.HasPrefix(b, []byte(snapshotMagic)) && !bytes.HasPrefix(b, head.encode()) {

@@ -58,7 +58,7 @@ func openBoltStore(path string, readOnly bool) (store *raftboltdb.BoltStore, err
 	})
 	switch {
 	case panicked != nil, errors.Is(err, bberrors.ErrInvalid), errors.Is(err, bberrors.ErrChecksum), errors.Is(err, bberrors.ErrVersionMismatch):
-		return nil, &DamageError{Path: path, Err: errors.Join(panicked, err)}
+		return nil, &CorruptionError{Path: path, Err: errors.Join(panicked, err)}
 	case errors.Is(err, bberrors.ErrTimeout):
 		return nil, &LockedError{path}
 	case errors.Is(err, syscall.ENODEV): // from mmap

@@ -30,13 +30,13 @@ const (
 	OutcomeInvalid   Outcome = 5 // the leader cannot decode the proposal
 )
 
-// Answer is the leader's answer to a Proposal.
-type Answer struct {
-	Outcome Outcome
-	Term    uint64            // the Raft term of the node that answers
-	Leader  metadata.BrokerID // the leader as far as that node knows
-	Index   uint64
-	Refused []int32 // positions of commands whose precondition did not hold
+// ProposalResponse is the leader's answer to a Proposal.
+type ProposalResponse struct {
+	Outcome  Outcome
+	Term     uint64            // the Raft term of the node that answers
+	Leader   metadata.BrokerID // the leader as far as that node knows
+	Index    uint64
+	Rejected []int32 // positions of commands whose precondition did not hold
 }
 
 // ChecksumAt returns the checksum of the image at index; false if this node has had no image at that index recently. The controller

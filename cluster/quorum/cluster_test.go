@@ -18,25 +18,25 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// trio is a quorum of several nodes: over loopback, or over pipes when it is to live in a bubble of virtual time.
-type trio struct {
-	trip    atomic.Int64 // how long each request is on its way, in nanoseconds
+// testQuorum is a quorum of several nodes: over loopback, or over pipes when it is to live in a bubble of virtual time.
+type testQuorum struct {
+	latency atomic.Int64 // how long each request is on its way, in nanoseconds
 	t       testing.TB
 	pipes   bool
 	dirs    []string // one for each node; "" in memory
 	servers []Server
 	mu      struct {
 		sync.Mutex
-		nodes map[metadata.BrokerID]*member
-		cut   map[way]bool // neither streams nor proposals
-		mute  map[way]bool // answers to proposals get lost
-		deaf  map[way]bool // streams alone are cut
-		sent  map[way]int  // writes to streams
+		nodes          map[metadata.BrokerID]*member
+		cut            map[direction]bool // neither streams nor proposals
+		lostResponses  map[direction]bool // answers to proposals get lost
+		blockedStreams map[direction]bool // streams alone are cut
+		sent           map[direction]int  // writes to streams
 	}
 }
 
-// way is a direction between two nodes: that of who dials.
-type way struct{ from, to metadata.BrokerID }
+// direction is a direction between two nodes: that of who dials.
+type direction struct{ from, to metadata.BrokerID }
 
 // member is a running node and its port.
 type member struct {
@@ -45,17 +45,17 @@ type member struct {
 	port net.Listener
 }
 
-// shape is what a trio is made of.
-type shape struct {
+// quorumConfig is what a trio is made of.
+type quorumConfig struct {
 	nodes       int
 	disk, pipes bool
 	tune        func(*Quorum) // before it runs
 }
 
-func newTrio(t testing.TB, s shape) *trio {
-	tr := &trio{t: t, pipes: s.pipes}
+func newTestQuorum(t testing.TB, s quorumConfig) *testQuorum {
+	tr := &testQuorum{t: t, pipes: s.pipes}
 	tr.mu.nodes = map[metadata.BrokerID]*member{}
-	tr.mu.cut, tr.mu.mute, tr.mu.deaf, tr.mu.sent = map[way]bool{}, map[way]bool{}, map[way]bool{}, map[way]int{}
+	tr.mu.cut, tr.mu.lostResponses, tr.mu.blockedStreams, tr.mu.sent = map[direction]bool{}, map[direction]bool{}, map[direction]bool{}, map[direction]int{}
 	for i := 1; i <= s.nodes; i++ {
 		dir := ""
 		if s.disk {
@@ -74,16 +74,16 @@ func serverOf(n int) Server {
 func dirOf(n int) uuid.UUID { return uuid.UUID{0: 9, 15: byte(n)} }
 
 // begin starts nodes that form a quorum at once.
-func begin(t testing.TB, s shape) *trio {
+func begin(t testing.TB, s quorumConfig) *testQuorum {
 	t.Helper()
-	tr := newTrio(t, s)
+	tr := newTestQuorum(t, s)
 	for i := s.nodes; i >= 1; i-- { // the first of them hastens the election, which needs the others
 		tr.start(metadata.BrokerID(i), Options{Bootstrap: tr.servers}, s.tune)
 	}
 	return tr
 }
 
-func (tr *trio) start(id metadata.BrokerID, o Options, tune func(*Quorum)) *member {
+func (tr *testQuorum) start(id metadata.BrokerID, o Options, tune func(*Quorum)) *member {
 	tr.t.Helper()
 	m := &member{id: id, port: tr.listen()}
 	o.LocalID = id
@@ -108,7 +108,7 @@ func (tr *trio) start(id metadata.BrokerID, o Options, tune func(*Quorum)) *memb
 	return m
 }
 
-func (tr *trio) listen() net.Listener {
+func (tr *testQuorum) listen() net.Listener {
 	if tr.pipes {
 		return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
@@ -151,63 +151,63 @@ func (l *pipeListener) Close() error {
 func (l *pipeListener) Addr() net.Addr { return serverAddr("pipe") }
 
 // cut breaks or mends a way.
-func (tr *trio) cut(from, to metadata.BrokerID, cut bool) {
+func (tr *testQuorum) cut(from, to metadata.BrokerID, cut bool) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	tr.mu.cut[way{from, to}] = cut
+	tr.mu.cut[direction{from, to}] = cut
 }
 
 // isolate breaks or mends all ways of a node.
-func (tr *trio) isolate(id metadata.BrokerID, cut bool) {
+func (tr *testQuorum) isolate(id metadata.BrokerID, cut bool) {
 	for other := metadata.BrokerID(1); other < 9; other++ {
 		tr.cut(id, other, cut)
 		tr.cut(other, id, cut)
 	}
 }
 
-func (tr *trio) node(id metadata.BrokerID) *member {
+func (tr *testQuorum) node(id metadata.BrokerID) *member {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	return tr.mu.nodes[id]
 }
 
-func (tr *trio) isCut(from, to metadata.BrokerID) bool {
+func (tr *testQuorum) isCut(from, to metadata.BrokerID) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	return tr.mu.cut[way{from, to}]
+	return tr.mu.cut[direction{from, to}]
 }
 
-func (tr *trio) isDeaf(from, to metadata.BrokerID) bool {
+func (tr *testQuorum) streamsBlocked(from, to metadata.BrokerID) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	return tr.mu.deaf[way{from, to}] || tr.mu.cut[way{from, to}]
+	return tr.mu.blockedStreams[direction{from, to}] || tr.mu.cut[direction{from, to}]
 }
 
-func (tr *trio) deafen(from, to metadata.BrokerID, deaf bool) {
+func (tr *testQuorum) blockStreams(from, to metadata.BrokerID, deaf bool) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	tr.mu.deaf[way{from, to}] = deaf
+	tr.mu.blockedStreams[direction{from, to}] = deaf
 }
 
-func (tr *trio) count(from, to metadata.BrokerID) {
+func (tr *testQuorum) count(from, to metadata.BrokerID) {
 	tr.mu.Lock()
-	tr.mu.sent[way{from, to}]++
+	tr.mu.sent[direction{from, to}]++
 	tr.mu.Unlock()
-	if trip := tr.trip.Load(); trip > 0 {
+	if trip := tr.latency.Load(); trip > 0 {
 		time.Sleep(time.Duration(trip))
 	}
 }
 
-func (tr *trio) isMute(from, to metadata.BrokerID) bool {
+func (tr *testQuorum) dropsResponses(from, to metadata.BrokerID) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	return tr.mu.mute[way{from, to}]
+	return tr.mu.lostResponses[direction{from, to}]
 }
 
-func (tr *trio) dialer(from metadata.BrokerID) func(context.Context, metadata.BrokerID) (net.Conn, error) {
+func (tr *testQuorum) dialer(from metadata.BrokerID) func(context.Context, metadata.BrokerID) (net.Conn, error) {
 	return func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 		m := tr.node(to)
-		if m == nil || tr.isDeaf(from, to) {
+		if m == nil || tr.streamsBlocked(from, to) {
 			return nil, errors.New("no way there")
 		}
 		var c net.Conn
@@ -220,26 +220,26 @@ func (tr *trio) dialer(from metadata.BrokerID) func(context.Context, metadata.Br
 		if err != nil {
 			return nil, err
 		}
-		return &cutConn{Conn: c, cut: func() bool { return tr.isDeaf(from, to) }, sent: func() { tr.count(from, to) }}, nil
+		return &cutConn{Conn: c, cut: func() bool { return tr.streamsBlocked(from, to) }, sent: func() { tr.count(from, to) }}, nil
 	}
 }
 
-func (tr *trio) forwarder(from metadata.BrokerID) func(context.Context, metadata.BrokerID, Proposal) (Answer, error) {
-	return func(ctx context.Context, to metadata.BrokerID, p Proposal) (Answer, error) {
+func (tr *testQuorum) forwarder(from metadata.BrokerID) func(context.Context, metadata.BrokerID, Proposal) (ProposalResponse, error) {
+	return func(ctx context.Context, to metadata.BrokerID, p Proposal) (ProposalResponse, error) {
 		m := tr.node(to)
 		if m == nil || tr.isCut(from, to) {
-			return Answer{}, &NotSentError{errors.New("no way there")}
+			return ProposalResponse{}, &NotSentError{errors.New("no way there")}
 		}
-		answers := make(chan Answer, 1)
-		m.HandlePropose(p, func(a Answer) { answers <- a })
+		results := make(chan ProposalResponse, 1)
+		m.HandlePropose(p, func(a ProposalResponse) { results <- a })
 		select {
-		case a := <-answers:
-			if tr.isCut(to, from) || tr.isMute(to, from) {
-				return Answer{}, errors.New("the connection broke")
+		case a := <-results:
+			if tr.isCut(to, from) || tr.dropsResponses(to, from) {
+				return ProposalResponse{}, errors.New("the connection broke")
 			}
 			return a, nil
 		case <-ctx.Done():
-			return Answer{}, ctx.Err()
+			return ProposalResponse{}, ctx.Err()
 		}
 	}
 }
@@ -259,7 +259,7 @@ func (c *cutConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func (tr *trio) all() []*member {
+func (tr *testQuorum) all() []*member {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	var out []*member
@@ -272,7 +272,7 @@ func (tr *trio) all() []*member {
 }
 
 // leader waits until one node leads and returns it.
-func (tr *trio) leader() *member {
+func (tr *testQuorum) leader() *member {
 	tr.t.Helper()
 	var leader *member
 	testkit.Eventually(tr.t, "a node leads", func() bool {
@@ -288,7 +288,7 @@ func (tr *trio) leader() *member {
 }
 
 // followers are all but the leader of the moment.
-func (tr *trio) followers() []*member {
+func (tr *testQuorum) followers() []*member {
 	leader := tr.leader()
 	var out []*member
 	for _, m := range tr.all() {
@@ -299,8 +299,8 @@ func (tr *trio) followers() []*member {
 	return out
 }
 
-// agree waits until all have the same image.
-func (tr *trio) agree() {
+// awaitSameImage waits until all have the same image.
+func (tr *testQuorum) awaitSameImage() {
 	tr.t.Helper()
 	if err := tr.leader().Barrier(context.Background()); err != nil {
 		tr.t.Fatal(err)
@@ -319,7 +319,7 @@ func (tr *trio) agree() {
 }
 
 // kill stops a node as the end of its process does, and forgets it.
-func (tr *trio) kill(m *member) {
+func (tr *testQuorum) kill(m *member) {
 	tr.t.Helper()
 	tr.mu.Lock()
 	delete(tr.mu.nodes, m.id)
@@ -331,7 +331,7 @@ func (tr *trio) kill(m *member) {
 func TestEveryNodeProposes(t *testing.T) {
 	for _, disk := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disk=%v", disk), func(t *testing.T) {
-			tr := begin(t, shape{nodes: 3, disk: disk})
+			tr := begin(t, quorumConfig{nodes: 3, disk: disk})
 			tr.leader()
 			for i, m := range tr.all() {
 				errs := m.ProposeEach(context.Background(), []metadata.Command{topic(i), topic(i), topic(10 + i)})
@@ -345,7 +345,7 @@ func TestEveryNodeProposes(t *testing.T) {
 					t.Errorf("node %d: barrier: %v", m.id, err)
 				}
 			}
-			tr.agree()
+			tr.awaitSameImage()
 			if n := tr.leader().Image().TopicCount(); n != 6 {
 				t.Errorf("%d topics", n)
 			}
@@ -355,13 +355,13 @@ func TestEveryNodeProposes(t *testing.T) {
 
 func TestTwoCommandsShareAnEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		for _, c := range []struct {
-			name          string
-			first, second metadata.Command
-			both, refused bool
-			topics        int
+			name           string
+			first, second  metadata.Command
+			both, rejected bool
+			topics         int
 		}{
 			{"both are applied", topic(0), topic(1), true, false, 2},
 			{"there is no second", topic(2), nil, false, false, 3},
@@ -374,7 +374,7 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 				return c.second
 			})
 			im := leader.Image()
-			if both != c.both || (err != nil) != c.refused || im.TopicCount() != c.topics || im.Index() != expected {
+			if both != c.both || (err != nil) != c.rejected || im.TopicCount() != c.topics || im.Index() != expected {
 				t.Errorf("%s: got %v, %v and %d topics at index %d of %d", c.name, both, err, im.TopicCount(), im.Index(), expected)
 			}
 		}
@@ -382,7 +382,7 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 		if !errors.As(err, new(*NotLeaderError)) {
 			t.Errorf("a follower answers %v", err)
 		}
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
@@ -390,11 +390,11 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 func TestBarrierOutlastsABrokenConnection(t *testing.T) {
 	testkit.Slow(t)
 	var broken atomic.Int32
-	tr := begin(t, shape{nodes: 3, tune: func(q *Quorum) {
+	tr := begin(t, quorumConfig{nodes: 3, tune: func(q *Quorum) {
 		forward := q.o.Network.Forward
-		q.o.Network.Forward = func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error) {
+		q.o.Network.Forward = func(ctx context.Context, leader metadata.BrokerID, p Proposal) (ProposalResponse, error) {
 			if len(p.Commands) == 0 && broken.Add(-1) >= 0 {
-				return Answer{}, errors.New("the connection broke")
+				return ProposalResponse{}, errors.New("the connection broke")
 			}
 			return forward(ctx, leader, p)
 		}

@@ -23,7 +23,7 @@ type coalescer struct {
 	mu struct {
 		sync.Mutex
 		followers map[raft.ServerID]*follower
-		news      chan struct{} // closed at the next entry; nil: no waiter
+		newEntry  chan struct{} // closed at the next entry; nil: no waiter
 		suspended int           // calls of suspend that have not ended
 	}
 }
@@ -70,7 +70,7 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 
 // delayEmpty blocks while r has no entry for the follower. It reports whether r need not be sent.
 // Raft then counts the follower as heard from, so that is allowed only while it answers heartbeats.
-func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (needless bool) {
+func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (skip bool) {
 	if len(r.Entries) > 0 {
 		return false
 	}
@@ -84,21 +84,21 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (
 		q.mu.Unlock()
 		return false
 	}
-	if q.mu.news == nil {
-		q.mu.news = make(chan struct{})
+	if q.mu.newEntry == nil {
+		q.mu.newEntry = make(chan struct{})
 	}
-	news, began := q.mu.news, time.Now()
+	newEntry, began := q.mu.newEntry, time.Now()
 	q.mu.Unlock()
 	if q.last() <= r.PrevLogEntry { // the log may have moved before the wait was set up
-		tick.SleepOr(q.closed, news, maxCoalesceDelay)
+		tick.SleepOrWake(q.closed, newEntry, maxCoalesceDelay)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	needless = f.hasAllOf(r) && time.Since(f.lastHeartbeat) < 2*heartbeatInterval
-	if needless && time.Since(began) >= maxCoalesceDelay {
+	skip = f.hasAllOf(r) && time.Since(f.lastHeartbeat) < 2*heartbeatInterval
+	if skip && time.Since(began) >= maxCoalesceDelay {
 		f.acked.LeaderCommitIndex = 0
 	}
-	return needless
+	return skip
 }
 
 // alignHeartbeat delays a heartbeat until the next wall-clock tick shared by all followers and the process's other periodic work.
@@ -109,7 +109,7 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	last := q.followerLocked(to).lastHeartbeat
 	q.mu.Unlock()
 	now := time.Now()
-	left := heartbeatInterval - tick.Since(now, heartbeatInterval)
+	left := heartbeatInterval - tick.SinceTick(now, heartbeatInterval)
 	if now.Sub(last) <= heartbeatInterval+heartbeatInterval/20-left {
 		tick.Sleep(q.closed, left)
 	}
@@ -153,8 +153,8 @@ func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	return q.followerLocked(by).acked.PrevLogEntry
 }
 
-// answersHeartbeats reports whether a follower has answered a heartbeat since the last failure.
-func (q *coalescer) answersHeartbeats(id raft.ServerID) bool {
+// respondsToHeartbeats reports whether a follower has answered a heartbeat since the last failure.
+func (q *coalescer) respondsToHeartbeats(id raft.ServerID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return !q.followerLocked(id).lastHeartbeat.IsZero()
@@ -181,8 +181,8 @@ func (q *coalescer) flush() {
 }
 
 func (q *coalescer) flushLocked() {
-	if q.mu.news != nil {
-		close(q.mu.news)
-		q.mu.news = nil
+	if q.mu.newEntry != nil {
+		close(q.mu.newEntry)
+		q.mu.newEntry = nil
 	}
 }

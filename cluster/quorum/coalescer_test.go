@@ -18,10 +18,10 @@ import (
 // TestAnIdleLeaderSaysLittle: heartbeats, and hardly anything else.
 func TestAnIdleLeaderSaysLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 5)
-		tr.agree()
+		tr.awaitSameImage()
 		time.Sleep(time.Second)
 		sent := func() int {
 			tr.mu.Lock()
@@ -50,7 +50,7 @@ func TestAnIdleLeaderSaysLittle(t *testing.T) {
 // TestNewsIsNotHeld: after a while without any, entries are committed at once, and followers learn of commits soon.
 func TestNewsIsNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		for n := range 50 {
 			time.Sleep(time.Duration(137*n%300) * time.Millisecond)
@@ -84,9 +84,9 @@ func TestNewsIsNotHeld(t *testing.T) {
 func TestEntriesAndCommitsEachTakeOneTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const trip = 40 * time.Millisecond
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
-		tr.trip.Store(int64(trip))
+		tr.latency.Store(int64(trip))
 		for n := range 60 {
 			time.Sleep(time.Duration(137*n*(n%3)%700) * time.Millisecond)
 			begin := time.Now()
@@ -158,7 +158,7 @@ func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
 			dials++
 			return nil, net.ErrClosed
 		}})
-		tr := &transport{NetworkTransport: raft.NewNetworkTransport(streams, 1, time.Second, io.Discard), idle: q}
+		tr := &transport{NetworkTransport: raft.NewNetworkTransport(streams, 1, time.Second, io.Discard), coalescer: q}
 		defer func() { _ = tr.Close() }()
 		tr.leads = func(raft.ServerID, uint64) bool { return false }
 		tr.announce()

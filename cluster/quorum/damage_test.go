@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// filled is a directory with a snapshot and entries after it, and the image they make.
-func filled(t testing.TB, snapshots int) (dir string, im *metadata.Image) {
+// populatedDir is a directory with a snapshot and entries after it, and the image they make.
+func populatedDir(t testing.TB, snapshots int) (dir string, im *metadata.Image) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "raft")
 	r := start(t, Options{Dir: dir})
@@ -38,8 +38,8 @@ func filled(t testing.TB, snapshots int) (dir string, im *metadata.Image) {
 	return dir, im
 }
 
-// refusal opens a directory that must be refused.
-func refusal(t testing.TB, dir string) error {
+// mustFailOpen opens a directory that must be refused.
+func mustFailOpen(t testing.TB, dir string) error {
 	t.Helper()
 	q, err := Open(Options{Dir: dir, LocalID: 1})
 	if err == nil {
@@ -49,11 +49,11 @@ func refusal(t testing.TB, dir string) error {
 	return err
 }
 
-func wantDamage(t testing.TB, dir, says string) {
+func wantCorruption(t testing.TB, dir, wantText string) {
 	t.Helper()
-	err := refusal(t, dir)
-	if !errors.As(err, new(*DamageError)) || !strings.Contains(err.Error(), says) {
-		t.Errorf("%T: %v, expected damage that says %q", err, err, says)
+	err := mustFailOpen(t, dir)
+	if !errors.As(err, new(*CorruptionError)) || !strings.Contains(err.Error(), wantText) {
+		t.Errorf("%T: %v, expected damage that says %q", err, err, wantText)
 	}
 }
 
@@ -85,8 +85,8 @@ func flip(t testing.TB, path string, at int64) {
 }
 
 func TestDamagedSnapshotStopsTheNode(t *testing.T) {
-	dir, im := filled(t, 2)
-	same(t, copyDir(t, dir), im)
+	dir, im := populatedDir(t, 2)
+	wantImageAfterReopen(t, copyDir(t, dir), im)
 	for name, breakIt := range map[string]func(snapshot string) error{
 		"a bit of the state":         func(s string) error { flip(t, filepath.Join(s, "state.bin"), 100); return nil },
 		"the state cut":              func(s string) error { return os.Truncate(filepath.Join(s, "state.bin"), 50) },
@@ -99,44 +99,44 @@ func TestDamagedSnapshotStopsTheNode(t *testing.T) {
 			if err := breakIt(newestSnapshotDir(t, broken)); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := Recover(broken, RecoverOptions{Dry: true}); !errors.As(err, new(*DamageError)) {
+			if _, err := Recover(broken, RecoverOptions{DryRun: true}); !errors.As(err, new(*CorruptionError)) {
 				t.Errorf("the dry run of a recovery: %v", err)
 			}
-			wantDamage(t, broken, snapshotsDir)
+			wantCorruption(t, broken, snapshotsDir)
 		})
 	}
 }
 
 // TestUnfinishedSnapshotIsNoDamage: a kill while a snapshot is written leaves a directory with a temporary name.
 func TestUnfinishedSnapshotIsNoDamage(t *testing.T) {
-	dir, im := filled(t, 1)
+	dir, im := populatedDir(t, 1)
 	newest := newestSnapshotDir(t, dir)
 	if err := os.CopyFS(filepath.Join(dir, snapshotsDir, "999-999-999.tmp"), os.DirFS(newest)); err != nil {
 		t.Fatal(err)
 	}
-	same(t, dir, im)
+	wantImageAfterReopen(t, dir, im)
 }
 
 func TestMissingEntriesStopTheNode(t *testing.T) {
 	t.Run("between snapshot and log", func(t *testing.T) {
-		dir, _ := filled(t, 1)
+		dir, _ := populatedDir(t, 1)
 		deleteEntries(t, dir, func(i, last uint64) bool { return i < last })
-		wantDamage(t, dir, "missing")
+		wantCorruption(t, dir, "missing")
 	})
 	t.Run("in the log", func(t *testing.T) {
-		dir, _ := filled(t, 1)
+		dir, _ := populatedDir(t, 1)
 		deleteEntries(t, dir, func(i, last uint64) bool { return i == last-1 })
-		if r := refusalOrImage(t, dir); r != nil {
+		if r := imageOrNil(t, dir); r != nil {
 			t.Errorf("opened with %d topics", r.TopicCount())
 		}
 	})
 	t.Run("the snapshots", func(t *testing.T) {
-		dir, _ := filled(t, 1)
+		dir, _ := populatedDir(t, 1)
 		deleteEntries(t, dir, func(i, _ uint64) bool { return i < 3 })
 		if err := os.RemoveAll(filepath.Join(dir, snapshotsDir)); err != nil {
 			t.Fatal(err)
 		}
-		wantDamage(t, dir, "missing")
+		wantCorruption(t, dir, "missing")
 	})
 }
 
@@ -165,12 +165,12 @@ func deleteEntries(t testing.TB, dir string, which func(i, last uint64) bool) {
 	}
 }
 
-// refusalOrImage opens and applies what is there; nil when it is refused with a typed error.
-func refusalOrImage(t testing.TB, dir string) *metadata.Image {
+// imageOrNil opens and applies what is there; nil when it is refused with a typed error.
+func imageOrNil(t testing.TB, dir string) *metadata.Image {
 	t.Helper()
 	q, err := Open(Options{Dir: dir, LocalID: 1})
 	if err != nil {
-		if !errors.As(err, new(*DamageError)) {
+		if !errors.As(err, new(*CorruptionError)) {
 			t.Errorf("%T: %v", err, err)
 		}
 		return nil
@@ -188,7 +188,7 @@ func refusalOrImage(t testing.TB, dir string) *metadata.Image {
 // image, never to another one. The first two pages are bbolt's own: it falls back from one to the other.
 func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
 	testkit.Slow(t)
-	dir, im := filled(t, 0)
+	dir, im := populatedDir(t, 0)
 	clean := copyDir(t, dir)
 	path := filepath.Join(dir, boltName)
 	original, err := os.ReadFile(path)
@@ -202,12 +202,12 @@ func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
 	found := 0
 	for range 200 {
 		at := 2*page + random.IntN(used-2*page)
-		damaged := bytes.Clone(original)
-		damaged[at] ^= 1 << random.IntN(8)
-		if err := os.WriteFile(path, damaged, 0o600); err != nil {
+		corrupt := bytes.Clone(original)
+		corrupt[at] ^= 1 << random.IntN(8)
+		if err := os.WriteFile(path, corrupt, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got := refusalOrImage(t, dir)
+		got := imageOrNil(t, dir)
 		switch {
 		case got == nil:
 			found++
@@ -218,11 +218,11 @@ func TestBitFlipsAreFoundOrHarmless(t *testing.T) {
 	if found == 0 {
 		t.Error("no damage was found at all")
 	}
-	same(t, clean, im)
+	wantImageAfterReopen(t, clean, im)
 }
 
 func TestTruncatedLogIsRefused(t *testing.T) {
-	dir, im := filled(t, 0)
+	dir, im := populatedDir(t, 0)
 	path := filepath.Join(dir, boltName)
 	info, err := os.Stat(path)
 	if err != nil {
@@ -239,8 +239,8 @@ func TestTruncatedLogIsRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			if size < 3*page {
-				wantDamage(t, dir, boltName)
-			} else if got := refusalOrImage(t, dir); got != nil && got.Checksum() != im.Checksum() {
+				wantCorruption(t, dir, boltName)
+			} else if got := imageOrNil(t, dir); got != nil && got.Checksum() != im.Checksum() {
 				// All that is in use may stand in the first pages.
 				t.Errorf("opened with %d topics of %d", got.TopicCount(), im.TopicCount())
 			}
@@ -249,15 +249,15 @@ func TestTruncatedLogIsRefused(t *testing.T) {
 	if err := os.WriteFile(path, make([]byte, len(whole)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, boltName)
+	wantCorruption(t, dir, boltName)
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, boltName)
+	wantCorruption(t, dir, boltName)
 }
 
 func TestDirectoryBelongsToOneServer(t *testing.T) {
-	dir, _ := filled(t, 0)
+	dir, _ := populatedDir(t, 0)
 	id := filepath.Join(dir, serverIDName)
 	if _, err := Open(Options{Dir: dir, LocalID: 2}); !errors.As(err, new(*IdentityError)) {
 		t.Errorf("another node: %v", err)
@@ -265,7 +265,7 @@ func TestDirectoryBelongsToOneServer(t *testing.T) {
 	if err := os.WriteFile(id, []byte("1-nonsense\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, serverIDName)
+	wantCorruption(t, dir, serverIDName)
 	if err := os.WriteFile(id, []byte("1-AAAAAAAAAAAAAAAAAAAABw\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -282,7 +282,7 @@ func TestDirectoryBelongsToOneServer(t *testing.T) {
 	if err := os.Remove(id); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, serverIDName)
+	wantCorruption(t, dir, serverIDName)
 }
 
 func TestEveryDirectoryIsAnotherServer(t *testing.T) {
@@ -311,7 +311,7 @@ func TestLogIsLocked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := refusal(t, dir); !errors.As(err, new(*LockedError)) {
+	if err := mustFailOpen(t, dir); !errors.As(err, new(*LockedError)) {
 		t.Errorf("got %v", err)
 	}
 	if err := q.Close(); err != nil {
@@ -357,7 +357,7 @@ func TestFirstStartCutOff(t *testing.T) {
 			r := start(t, Options{Dir: dir})
 			r.create(t, 0, 1)
 			r.mustStop(t)
-			same(t, dir, r.Image())
+			wantImageAfterReopen(t, dir, r.Image())
 		})
 	}
 }
@@ -373,7 +373,7 @@ func TestVotedWithoutEntriesIsDamage(t *testing.T) {
 		os.WriteFile(filepath.Join(dir, serverIDName), []byte("1-AAAAAAAAAAAAAAAAAAAABw"), 0o644)); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, "term is 5")
+	wantCorruption(t, dir, "term is 5")
 }
 
 func TestMostlyFreeFileIsCompacted(t *testing.T) {
@@ -444,7 +444,7 @@ func TestStoreNeverSkipsTheSync(t *testing.T) {
 
 // TestTermBehindTheEntriesIsDamage: such a server would vote twice.
 func TestTermBehindTheEntriesIsDamage(t *testing.T) {
-	dir, _ := filled(t, 0)
+	dir, _ := populatedDir(t, 0)
 	store, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {
 		t.Fatal(err)
@@ -452,5 +452,5 @@ func TestTermBehindTheEntriesIsDamage(t *testing.T) {
 	if err := errors.Join(store.SetUint64(termKey, 1), store.Close()); err != nil {
 		t.Fatal(err)
 	}
-	wantDamage(t, dir, "entries from the later term")
+	wantCorruption(t, dir, "entries from the later term")
 }

@@ -22,13 +22,13 @@ import (
 func TestQuorumOutlastsAStallOfAllDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disks []*hangingStore
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			h := &hangingStore{LogStore: q.log.LogStore}
 			q.log.LogStore, disks = h, append(disks, h)
 			q.o.Fatal = func(err error) { t.Errorf("node %d: %v", q.o.LocalID, err) }
 		}})
 		tr.leader().create(t, 0, 1)
-		tr.agree()
+		tr.awaitSameImage()
 		for _, d := range disks {
 			time.AfterFunc(50*time.Second, d.hang())
 		}
@@ -37,7 +37,7 @@ func TestQuorumOutlastsAStallOfAllDisks(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		tr.leader().create(t, 2, 3)
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
@@ -63,13 +63,13 @@ func (f *failsAfterTruncation) StoreLogs(logs []*raft.Log) error {
 func TestFollowerCatchesUpWhenTheAppendAfterATruncationFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*failsAfterTruncation{}
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			disks[q.o.LocalID] = &failsAfterTruncation{LogStore: q.log.LogStore}
 			q.log.LogStore = disks[q.o.LocalID]
 		}})
 		old, other := tr.leader(), tr.followers()[0]
 		old.create(t, 0, 1)
-		tr.agree()
+		tr.awaitSameImage()
 		tr.isolate(old.id, true)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -78,7 +78,7 @@ func TestFollowerCatchesUpWhenTheAppendAfterATruncationFails(t *testing.T) {
 		}
 		other.create(t, 1, 11)
 		tr.isolate(old.id, false)
-		tr.agree()
+		tr.awaitSameImage()
 		if !disks[old.id].failed.Load() {
 			t.Error("no append failed")
 		}
@@ -118,7 +118,7 @@ func TestReadErrorIsNotReportedAsDamage(t *testing.T) {
 		if err := errors.Join(os.Remove(paths[0]), os.MkdirAll(filepath.Join(paths[0], "x"), 0o755)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(Options{Dir: dir, LocalID: 1}); !errors.Is(err, syscall.EISDIR) || errors.As(err, new(*DamageError)) {
+		if _, err := Open(Options{Dir: dir, LocalID: 1}); !errors.Is(err, syscall.EISDIR) || errors.As(err, new(*CorruptionError)) {
 			t.Errorf("%s: %v", pattern, err)
 		}
 	}

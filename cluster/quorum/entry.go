@@ -15,9 +15,9 @@ import (
 // The commands of all runs are concatenated as package metadata encodes them. An entry that does
 // not begin with 0 holds only commands. Single-broker releases wrote such entries.
 const (
-	entryMark    = 0
-	entryVersion = 1
-	maxRuns      = maxPackedCommands
+	entryMark            = 0
+	entryVersion         = 1
+	maxProposalsPerEntry = maxBatchCommands
 )
 
 // proposalHeader describes one Proposal within an entry; the format calls it a run. All nodes skip
@@ -30,10 +30,10 @@ type proposalHeader struct {
 	commands int // 0: a barrier
 }
 
-func appendEntry(b []byte, runs []proposalHeader, commands ...[]byte) []byte {
+func appendEntry(b []byte, headers []proposalHeader, commands ...[]byte) []byte {
 	b = append(b, entryMark, entryVersion)
-	b = binary.AppendUvarint(b, uint64(len(runs)))
-	for _, r := range runs {
+	b = binary.AppendUvarint(b, uint64(len(headers)))
+	for _, r := range headers {
 		b = binary.BigEndian.AppendUint64(b, r.proposer)
 		b = binary.AppendUvarint(b, r.first)
 		b = binary.AppendUvarint(b, r.term)
@@ -47,24 +47,24 @@ func appendEntry(b []byte, runs []proposalHeader, commands ...[]byte) []byte {
 
 // decodeEntry decodes an entry of the Raft log. The result runs is empty if an old release wrote
 // the entry. Errors: *metadata.CorruptError.
-func decodeEntry(b []byte) (runs []proposalHeader, cs []metadata.Command, err error) {
+func decodeEntry(b []byte) (headers []proposalHeader, cs []metadata.Command, err error) {
 	total := 0
 	if len(b) > 0 && b[0] == entryMark {
-		if runs, b, err = decodeProposalHeaders(b); err != nil {
+		if headers, b, err = decodeProposalHeaders(b); err != nil {
 			return nil, nil, err
 		}
-		for _, r := range runs {
+		for _, r := range headers {
 			total += r.commands
 		}
 	}
 	if cs, err = metadata.Decode(b); err != nil {
 		return nil, nil, err
 	}
-	if len(runs) > 0 && len(cs) != total {
+	if len(headers) > 0 && len(cs) != total {
 		return nil, nil, &metadata.CorruptError{Reason: fmt.Sprintf("entry has %d commands, but its headers declare %d",
 			len(cs), total)}
 	}
-	return runs, cs, nil
+	return headers, cs, nil
 }
 
 func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
@@ -74,10 +74,10 @@ func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
 		return nil, nil, &metadata.CorruptError{Reason: fmt.Sprintf("entry has unsupported version %d", v)}
 	}
 	n := d.uvarint()
-	if n > maxRuns {
+	if n > maxProposalsPerEntry {
 		d.bad = true
 	}
-	var runs []proposalHeader
+	var headers []proposalHeader
 	for i := uint64(0); i < n && !d.bad; i++ {
 		r := proposalHeader{proposer: d.uint64(), first: d.uvarint(), term: d.uvarint()}
 		commands := d.uvarint()
@@ -85,12 +85,12 @@ func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
 			d.bad = true
 		}
 		r.commands = int(commands)
-		runs = append(runs, r)
+		headers = append(headers, r)
 	}
 	if d.bad {
 		return nil, nil, &metadata.CorruptError{Reason: "entry has an invalid header"}
 	}
-	return runs, d.b, nil
+	return headers, d.b, nil
 }
 
 // entryDecoder reads the fields of an entry and keeps the first error.

@@ -11,15 +11,15 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// DamageError means that the metadata log or a snapshot is corrupt. Nothing is truncated or skipped: the node must not run with it.
-type DamageError struct {
+// CorruptionError means that the metadata log or a snapshot is corrupt. Nothing is truncated or skipped: the node must not run with it.
+type CorruptionError struct {
 	Path string
 	Err  error
 }
 
-func (e *DamageError) Error() string {
+func (e *CorruptionError) Error() string {
 	cause := e.Err.Error()
-	if errors.As(e.Err, new(*DamageError)) { // it already says which file is corrupt
+	if errors.As(e.Err, new(*CorruptionError)) { // it already says which file is corrupt
 		return cause
 	}
 	if corrupt, ok := errors.AsType[*metadata.CorruptError](e.Err); ok {
@@ -28,15 +28,15 @@ func (e *DamageError) Error() string {
 	return fmt.Sprintf("metadata log %s is corrupt: %s", e.Path, cause)
 }
 
-func (e *DamageError) Unwrap() error { return e.Err }
+func (e *CorruptionError) Unwrap() error { return e.Err }
 
-// readFailure wraps err in a *DamageError, unless the operating system failed to read a file that
+// readFailure wraps err in a *CorruptionError, unless the operating system failed to read a file that
 // exists. The difference matters, because people delete what is reported as damaged.
 func readFailure(path string, err error) error {
 	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s cannot be read: %w", path, err)
 	}
-	return &DamageError{Path: path, Err: err}
+	return &CorruptionError{Path: path, Err: err}
 }
 
 // noSpaceError adds the errno to an error that reports a full disk only in its text.
@@ -87,13 +87,13 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("write to the metadata log %s did not complete within %s", e.Path, e.After)
 }
 
-// StuckError means that Raft did not stop in time, most likely since the disk hangs.
-type StuckError struct {
+// ShutdownTimeoutError means that Raft did not stop in time, most likely since the disk hangs.
+type ShutdownTimeoutError struct {
 	Dir   string
 	After time.Duration
 }
 
-func (e *StuckError) Error() string {
+func (e *ShutdownTimeoutError) Error() string {
 	return fmt.Sprintf("the metadata log in %s did not shut down within %s", e.Dir, e.After)
 }
 
@@ -155,26 +155,26 @@ type RemovedError struct{ Server string }
 
 func (e *RemovedError) Error() string {
 	return fmt.Sprintf("this broker was removed from its cluster (its Raft server id was %s). To add it back, %s",
-		e.Server, Rejoin)
+		e.Server, RejoinAdvice)
 }
 
-// Rejoin is the advice for a broker whose copy of the metadata cannot be used. The advice keeps the
+// RejoinAdvice is the advice for a broker whose copy of the metadata cannot be used. The advice keeps the
 // broker's partition logs, which may be the only copies of their records.
-const Rejoin = "move raft/ and cluster.json out of the broker's --data directory, keep its partition logs, and " +
+const RejoinAdvice = "move raft/ and cluster.json out of the broker's --data directory, keep its partition logs, and " +
 	"restart it with the same id so that it rejoins"
 
-// FencedError means that the cluster was recovered from a lost quorum, and one of two connecting
+// StaleGenerationError means that the cluster was recovered from a lost quorum, and one of two connecting
 // nodes was not part of that recovery.
-type FencedError struct{ Own, Peer uint64 }
+type StaleGenerationError struct{ Own, Peer uint64 }
 
-func (e *FencedError) Error() string {
+func (e *StaleGenerationError) Error() string {
 	if e.Own < e.Peer {
 		return fmt.Sprintf("this broker's metadata is obsolete because `kctl cluster recover` was run on another "+
 			"broker: the cluster is at recovery generation %d, but this broker is at %d. To fix this, %s. If the "+
 			"recovered cluster has also lost a majority of its voters, run `kctl cluster recover` again",
-			e.Peer, e.Own, Rejoin)
+			e.Peer, e.Own, RejoinAdvice)
 	}
 	return fmt.Sprintf("the peer's metadata is obsolete because `kctl cluster recover` was run on another broker: "+
 		"the peer is at recovery generation %d, but the cluster is at %d. On the peer, %s",
-		e.Peer, e.Own, Rejoin)
+		e.Peer, e.Own, RejoinAdvice)
 }

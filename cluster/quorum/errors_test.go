@@ -15,8 +15,8 @@ func TestUnknownLeaderIsNotNamed(t *testing.T) {
 
 func TestCorruptionIsStatedOnce(t *testing.T) {
 	cause := &metadata.CorruptError{Reason: "why"}
-	for _, err := range []error{cause, &DamageError{Path: "p", Err: cause}} {
-		if text := (&DamageError{Path: "p", Err: err}).Error(); text != "metadata log p is corrupt: why" {
+	for _, err := range []error{cause, &CorruptionError{Path: "p", Err: cause}} {
+		if text := (&CorruptionError{Path: "p", Err: err}).Error(); text != "metadata log p is corrupt: why" {
 			t.Error(text)
 		}
 	}

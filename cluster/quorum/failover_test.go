@@ -22,10 +22,10 @@ func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		t.Run(fmt.Sprintf("evidence=%v", evidence), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				tr := begin(t, shape{nodes: 3, pipes: true})
+				tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 				leader := tr.leader()
 				leader.create(t, 0, 5)
-				tr.agree()
+				tr.awaitSameImage()
 				others := tr.followers()
 				begin := time.Now()
 				tr.isolate(leader.id, true)
@@ -44,7 +44,7 @@ func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
 					t.Errorf("another leader after %s", took)
 				}
 				tr.isolate(leader.id, false)
-				tr.agree()
+				tr.awaitSameImage()
 			})
 		})
 	}
@@ -53,7 +53,7 @@ func TestEvidenceReplacesALeaderAtOnce(t *testing.T) {
 // TestWrongEvidenceCostsNothingCommitted: the leader lives.
 func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 5)
 		term := leader.Term()
@@ -72,7 +72,7 @@ func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		tr.leader().create(t, 5, 10)
-		tr.agree()
+		tr.awaitSameImage()
 		if n := leader.Image().TopicCount(); n != 10 {
 			t.Errorf("%d topics", n)
 		}
@@ -82,7 +82,7 @@ func TestWrongEvidenceCostsNothingCommitted(t *testing.T) {
 // TestLeaderHandsOverWhenItStops: the others do not wait for its silence, and proposals meanwhile come through.
 func TestLeaderHandsOverWhenItStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		others := tr.followers()
 		leader.create(t, 0, 1)
@@ -119,14 +119,14 @@ func TestLeaderHandsOverWhenItStops(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		close(stop)
 		wg.Wait()
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
 // TestStopWithoutAnybodyToHandOverTo: the wait is bounded.
 func TestStopWithoutAnybodyToHandOverTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		tr.isolate(leader.id, true)
 		begin := time.Now()
@@ -151,7 +151,7 @@ func TestProposalsUnderChangingLeaders(t *testing.T) {
 }
 
 func changingLeaders(t *testing.T, seed uint64) {
-	tr := begin(t, shape{nodes: 3, pipes: true})
+	tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 	tr.leader()
 	stop := make(chan struct{})
 	var mu sync.Mutex
@@ -193,7 +193,7 @@ func changingLeaders(t *testing.T, seed uint64) {
 		case 2:
 			tr.mu.Lock()
 			for other := metadata.BrokerID(1); other <= 3; other++ {
-				tr.mu.mute[way{id, other}] = true
+				tr.mu.lostResponses[direction{id, other}] = true
 			}
 			tr.mu.Unlock()
 		case 3:
@@ -205,12 +205,12 @@ func changingLeaders(t *testing.T, seed uint64) {
 		time.Sleep(time.Duration(r.IntN(1200)) * time.Millisecond)
 		tr.isolate(id, false)
 		tr.mu.Lock()
-		clear(tr.mu.mute)
+		clear(tr.mu.lostResponses)
 		tr.mu.Unlock()
 	}
 	close(stop)
 	wg.Wait()
-	tr.agree()
+	tr.awaitSameImage()
 	im := tr.leader().Image()
 	for n := range applied {
 		if _, ok := im.Topic(topic(n).Name); !ok {
@@ -229,7 +229,7 @@ func changingLeaders(t *testing.T, seed uint64) {
 func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*hangingStore{}
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			h := &hangingStore{LogStore: q.log.LogStore}
 			q.log.LogStore = h
 			disks[q.o.LocalID] = h
@@ -259,7 +259,7 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 func TestFollowerThatRefusedOnceCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := map[metadata.BrokerID]*failingStore{}
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			f := &failingStore{LogStore: q.log.LogStore}
 			q.log.LogStore = f
 			disks[q.o.LocalID] = f
@@ -267,14 +267,14 @@ func TestFollowerThatRefusedOnceCatchesUp(t *testing.T) {
 		leader := tr.leader()
 		term := leader.Term()
 		leader.create(t, 0, 3)
-		tr.agree()
+		tr.awaitSameImage()
 		late := tr.followers()[0]
 		disks[late.id].fail(errors.New("no space"))
 		leader.create(t, 3, 6)
 		time.Sleep(time.Second)
 		disks[late.id].fail(nil)
 		leader.create(t, 6, 9)
-		tr.agree()
+		tr.awaitSameImage()
 		if !leader.IsLeader() || leader.Term() != term {
 			t.Errorf("leader changed: term %d after %d", leader.Term(), term)
 		}
@@ -284,18 +284,18 @@ func TestFollowerThatRefusedOnceCatchesUp(t *testing.T) {
 // TestEveryCutOfThreeNodes: whatever ways are cut (one-way and bridges among them), as long as two nodes reach each other
 // and nobody else outvotes them, somebody leads and commits; and never more than one leader in a term.
 func TestEveryCutOfThreeNodes(t *testing.T) {
-	ways := []way{{1, 2}, {2, 1}, {1, 3}, {3, 1}, {2, 3}, {3, 2}}
+	ways := []direction{{1, 2}, {2, 1}, {1, 3}, {3, 1}, {2, 3}, {3, 2}}
 	for mask := range 1 << len(ways) {
-		cut := map[way]bool{}
+		cut := map[direction]bool{}
 		for i, w := range ways {
 			cut[w] = mask&(1<<i) != 0
 		}
-		both := func(a, b metadata.BrokerID) bool { return !cut[way{a, b}] && !cut[way{b, a}] }
+		both := func(a, b metadata.BrokerID) bool { return !cut[direction{a, b}] && !cut[direction{b, a}] }
 		if !both(1, 2) && !both(1, 3) && !both(2, 3) {
 			continue
 		}
 		synctest.Test(t, func(t *testing.T) {
-			tr := begin(t, shape{nodes: 3, pipes: true})
+			tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 			tr.leader().create(t, 0, 2)
 			for w, c := range cut {
 				tr.cut(w.from, w.to, c)
@@ -320,7 +320,7 @@ func TestEveryCutOfThreeNodes(t *testing.T) {
 			for w := range cut {
 				tr.cut(w.from, w.to, false)
 			}
-			tr.agree()
+			tr.awaitSameImage()
 		})
 	}
 }
@@ -354,7 +354,7 @@ func TestNoProposalStaysUnansweredAtTheEnd(t *testing.T) {
 					<-*g
 				}
 			}
-			tr := begin(t, shape{nodes: 1, pipes: true, tune: func(q *Quorum) { q.machine.applied = busy }})
+			tr := begin(t, quorumConfig{nodes: 1, pipes: true, tune: func(q *Quorum) { q.machine.applied = busy }})
 			leader := tr.leader()
 			leader.create(t, 0, 1)
 			_, index := leader.Servers()

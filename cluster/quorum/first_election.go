@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// VoterWait is how long a majority of voters that have all just started waits for the others.
-const VoterWait = 5 * time.Second
+// FirstElectionWait is how long a majority of voters that have all just started waits for the others.
+const FirstElectionWait = 5 * time.Second
 
 // firstElection makes the newest log win when a whole cluster starts.
 //
@@ -38,17 +38,17 @@ func newFirstElection() *firstElection {
 
 // record notes a voter's answer, or that it gave none. It returns how long pre-votes must still be
 // held back.
-func (e *firstElection) record(from raft.ServerID, answered, granted bool, voters int, now time.Time) time.Duration {
+func (e *firstElection) record(from raft.ServerID, responded, granted bool, voters int, now time.Time) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.mu.granted[from] = granted
-	if !answered {
+	if !responded {
 		delete(e.mu.granted, from)
 	}
 	present := len(e.mu.granted) + 1
 	if present <= voters/2 {
 		e.mu.majorityAt = time.Time{}
-		return VoterWait
+		return FirstElectionWait
 	}
 	if e.mu.majorityAt.IsZero() {
 		e.mu.majorityAt = now
@@ -56,25 +56,25 @@ func (e *firstElection) record(from raft.ServerID, answered, granted bool, voter
 	waited := now.Sub(e.mu.majorityAt)
 	for _, granted := range e.mu.granted {
 		if !granted { // the newer log needs time for its own election, but may be unable to win
-			return 3*VoterWait - waited
+			return 3*FirstElectionWait - waited
 		}
 	}
 	if present >= voters {
 		return 0
 	}
-	return VoterWait - waited
+	return FirstElectionWait - waited
 }
 
-// counts reports whether Raft may count a voter's answer as a pre-vote. It blocks while that can
+// mayCountPreVote reports whether Raft may count a voter's answer as a pre-vote. It blocks while that can
 // still change within this round of the election.
-func (e *firstElection) counts(from raft.ServerID, answered, granted bool, voters int, closed <-chan struct{}) bool {
+func (e *firstElection) mayCountPreVote(from raft.ServerID, responded, granted bool, voters int, closed <-chan struct{}) bool {
 	const round = 2 * electionTimeout
-	left := e.record(from, answered, granted, voters, time.Now())
+	left := e.record(from, responded, granted, voters, time.Now())
 	if !granted {
 		return false
 	}
-	if left > 0 && tick.SleepOr(closed, e.over, min(left, round)) {
-		left = e.record(from, answered, granted, voters, time.Now())
+	if left > 0 && tick.SleepOrWake(closed, e.over, min(left, round)) {
+		left = e.record(from, responded, granted, voters, time.Now())
 	}
 	if left <= 0 {
 		e.end()

@@ -37,34 +37,34 @@ func (p Position) excludes(index, term uint64) bool {
 // Applied returns the last proposal that this server has applied. See Options.Applied.
 func (q *Quorum) Applied() Position { return *q.machine.position.Load() }
 
-// GoneBackSteps is the advice for a cluster whose metadata has gone back.
-const GoneBackSteps = "stop all brokers, and run `kctl cluster recover --data DIRECTORY` on one of them. Choose a " +
+// RollbackAdvice is the advice for a cluster whose metadata has gone back.
+const RollbackAdvice = "stop all brokers, and run `kctl cluster recover --data DIRECTORY` on one of them. Choose a " +
 	"broker that has served clients since the metadata reverted. If none has, choose the broker for which --dry-run " +
 	"shows the highest metadata log entry number. On every other broker, move raft/ and cluster.json out of the " +
 	"--data directory and keep the partition logs. Then start all brokers. See \"Restore disk snapshots\" in " +
 	"docs/backup.md"
 
-// goneBackPrefix begins the text of a GoneBackError. It must not change: Raft transports only the
+// rollbackPrefix begins the text of a RollbackError. It must not change: Raft transports only the
 // text of an error, so the controller recognizes the error by it.
-const goneBackPrefix = "the cluster's metadata has gone back"
+const rollbackPrefix = "the cluster's metadata has gone back"
 
-// GoneBackError means that this broker has proof of later metadata than its cluster has.
-type GoneBackError struct{ Proof string }
+// RollbackError means that this broker has proof of later metadata than its cluster has.
+type RollbackError struct{ Evidence string }
 
-func (e *GoneBackError) Error() string {
+func (e *RollbackError) Error() string {
 	return fmt.Sprintf("%s to an earlier state, for example because older disk snapshots were restored: %s. This "+
 		"broker is stopping with its data intact, because running it could lose records. To recover, %s",
-		goneBackPrefix, e.Proof, GoneBackSteps)
+		rollbackPrefix, e.Evidence, RollbackAdvice)
 }
 
-func errLacks(p Position) error {
-	return &GoneBackError{fmt.Sprintf("this broker had applied entry %d of the metadata log, but the controller does "+
+func errMissingEntry(p Position) error {
+	return &RollbackError{fmt.Sprintf("this broker had applied entry %d of the metadata log, but the controller does "+
 		"not have that entry",
 		p.Index)}
 }
 
-// lacks reports whether this server's log provably lacks an entry of its own generation.
-func (q *Quorum) lacks(p Position) bool {
+// isMissing reports whether this server's log provably lacks an entry of its own generation.
+func (q *Quorum) isMissing(p Position) bool {
 	var l raft.Log
 	if q.log.GetLog(p.Index, &l) == nil {
 		return positionOf(p.Generation, &l) != p
@@ -80,16 +80,16 @@ func (q *Quorum) snapshotIndex() uint64 {
 	return 0
 }
 
-// CheckApplied returns a *GoneBackError if the metadata log lacks Options.Applied, and has not been
+// CheckApplied returns a *RollbackError if the metadata log lacks Options.Applied, and has not been
 // recovered since. Call it after a Barrier. It finds what the guard cannot: this server's own log
 // was older or gone, or this server leads.
 func (q *Quorum) CheckApplied() error {
 	switch p := q.o.Applied; {
 	case p.Generation > q.Generation():
-		return &GoneBackError{"the controller's metadata predates a cluster recovery that this broker has " +
+		return &RollbackError{"the controller's metadata predates a cluster recovery that this broker has " +
 			"already applied"}
-	case p.Generation == q.Generation() && q.lacks(p):
-		return errLacks(p)
+	case p.Generation == q.Generation() && q.isMissing(p):
+		return errMissingEntry(p)
 	}
 	return nil
 }

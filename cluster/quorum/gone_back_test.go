@@ -16,14 +16,14 @@ import (
 
 // restorable is a quorum on disks, in a bubble of virtual time.
 type restorable struct {
-	*trio
-	applied map[metadata.BrokerID]Position
-	told    atomic.Int32 // the broker that a leader has been refused by
-	tune    func(*Quorum)
+	*testQuorum
+	applied    map[metadata.BrokerID]Position
+	rejectedBy atomic.Int32 // the broker that a leader has been refused by
+	tune       func(*Quorum)
 }
 
 func beginRestorable(t *testing.T, nodes int, tune func(*Quorum)) *restorable {
-	r := &restorable{trio: begin(t, shape{nodes: nodes, disk: true, pipes: true, tune: tune}), tune: tune}
+	r := &restorable{testQuorum: begin(t, quorumConfig{nodes: nodes, disk: true, pipes: true, tune: tune}), tune: tune}
 	r.applied = map[metadata.BrokerID]Position{}
 	r.add(0, 1)
 	return r
@@ -34,7 +34,7 @@ func (r *restorable) add(from, to int) {
 	for n := from; n < to; n++ {
 		r.leader().create(r.t, n, n+1)
 	}
-	r.agree()
+	r.awaitSameImage()
 	time.Sleep(time.Second)
 }
 
@@ -54,7 +54,7 @@ func (r *restorable) down(ids ...metadata.BrokerID) {
 
 func (r *restorable) up(ids ...metadata.BrokerID) {
 	for _, id := range ids {
-		r.start(id, Options{Applied: r.applied[id], OnGoneBack: func(id metadata.BrokerID) { r.told.Store(int32(id)) }},
+		r.start(id, Options{Applied: r.applied[id], OnRollback: func(id metadata.BrokerID) { r.rejectedBy.Store(int32(id)) }},
 			r.tune)
 	}
 }
@@ -84,7 +84,7 @@ func takeSnapshots(t *testing.T, of ...*member) {
 
 func TestNewestLogWinsAStartInAnyOrder(t *testing.T) {
 	for _, older := range [][]metadata.BrokerID{{2, 3}, {2, 3, 4, 5}} {
-		for _, late := range []time.Duration{0, 2 * time.Second, VoterWait - time.Second} {
+		for _, late := range []time.Duration{0, 2 * time.Second, FirstElectionWait - time.Second} {
 			synctest.Test(t, func(t *testing.T) {
 				r := beginRestorable(t, len(older)+1, nil)
 				restore := r.copyDisks(older...)
@@ -98,7 +98,7 @@ func TestNewestLogWinsAStartInAnyOrder(t *testing.T) {
 				if !r.node(1).IsLeader() {
 					t.Fatalf("the newest log came %s after %v, and does not lead", late, older)
 				}
-				r.agree()
+				r.awaitSameImage()
 			})
 		}
 	}
@@ -113,7 +113,7 @@ func TestMajorityWaitsOnlyBrieflyForTheOthers(t *testing.T) {
 		r.up(3)
 		began := time.Now()
 		r.leader()
-		if took := time.Since(began); took < VoterWait || took > VoterWait+3*electionTimeout {
+		if took := time.Since(began); took < FirstElectionWait || took > FirstElectionWait+3*electionTimeout {
 			t.Errorf("the election took %s", took)
 		}
 	})
@@ -150,7 +150,7 @@ func TestServerWithALostEntryStopsAndKeepsIt(t *testing.T) {
 					r.isolate(2, true)
 					restore()
 					r.up(1, 3)
-					time.Sleep(2 * VoterWait)
+					time.Sleep(2 * FirstElectionWait)
 					for n := range c.since {
 						r.node(1).create(t, 100+n, 101+n)
 					}
@@ -162,14 +162,14 @@ func TestServerWithALostEntryStopsAndKeepsIt(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 					defer cancel()
 					passed := r.node(2).Barrier(ctx) == nil
-					if err := r.node(2).stop(); passed || !errors.As(err, new(*GoneBackError)) {
+					if err := r.node(2).stop(); passed || !errors.As(err, new(*RollbackError)) {
 						t.Fatalf("passed the barrier: %v; ends with %v", passed, err)
 					}
-					if kept, err := Recover(r.dirs[1], RecoverOptions{Dry: true}); err != nil || kept.Topics != 11 {
+					if kept, err := Recover(r.dirs[1], RecoverOptions{DryRun: true}); err != nil || kept.Topics != 11 {
 						t.Errorf("it has kept %+v, %v", kept, err)
 					}
-					if r.node(1).Term() != term || !c.trimmed && r.told.Load() != 2 {
-						t.Errorf("the others went from term %d to %d, and know of %d", term, r.node(1).Term(), r.told.Load())
+					if r.node(1).Term() != term || !c.trimmed && r.rejectedBy.Load() != 2 {
+						t.Errorf("the others went from term %d to %d, and know of %d", term, r.node(1).Term(), r.rejectedBy.Load())
 					}
 				})
 			})
@@ -213,7 +213,7 @@ func TestOrdinaryReturnIsNoProof(t *testing.T) {
 					r.applied[m.id] = note
 				}
 				r.up(m.id)
-				time.Sleep(2 * VoterWait)
+				time.Sleep(2 * FirstElectionWait)
 				r.add(102, 103)
 				if m = r.node(m.id); m.CheckApplied() != nil || m.Image().TopicCount() != topics+3 {
 					t.Errorf("it has %d topics: %v", m.Image().TopicCount(), m.CheckApplied())
@@ -236,7 +236,7 @@ func TestLoneServerNoticesItsOlderLog(t *testing.T) {
 	for _, dir := range []string{r.o.Dir, older, older, older} {
 		again := start(t, Options{Dir: dir, Applied: r.Applied()})
 		err := errors.Join(again.Barrier(t.Context()), again.CheckApplied())
-		if errors.As(err, new(*GoneBackError)) != (dir == older) {
+		if errors.As(err, new(*RollbackError)) != (dir == older) {
 			t.Errorf("older: %v; got %v", dir == older, err)
 		}
 		again.mustStop(t)

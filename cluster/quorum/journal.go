@@ -119,7 +119,7 @@ func (j *journal) readLink() (journalLink, error) {
 	link, ok := decodeJournalLink(b)
 	if err != nil || !ok {
 		err := errors.New("it has no valid reference to the journal that was in use, " + journalName)
-		return link, &DamageError{Path: filepath.Join(j.dir, boltName), Err: err}
+		return link, &CorruptionError{Path: filepath.Join(j.dir, boltName), Err: err}
 	}
 	return link, nil
 }
@@ -394,8 +394,8 @@ func (j *journal) close(clean bool) {
 	}
 }
 
-// vanished reports whether somebody has removed or replaced the file while it is in use.
-func (j *journal) vanished() bool {
+// fileReplaced reports whether somebody has removed or replaced the file while it is in use.
+func (j *journal) fileReplaced() bool {
 	created := j.created.Load()
 	if created == nil {
 		return false

@@ -203,7 +203,7 @@ func (m *journalModel) restart(failure func()) {
 	m.disk.Crash()
 	m.close(false)
 	failure()
-	m.disk.Heal()
+	m.disk.ClearFaults()
 	m.must(m.open())
 	for _, logs := range m.possible {
 		if holds(m.journal, logs) {
@@ -241,7 +241,7 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 		for at, crashed := 1, true; crashed; at++ {
 			m := newJournalModel(t, uint64(at)<<8|seed)
 			m.random = rand.New(rand.NewPCG(seed, 1)) // the same writes, but other pages survive
-			m.disk.CrashAt(at, vfs.Changes()...)
+			m.disk.CrashAt(at, vfs.MutatingKinds()...)
 			for i := 0; i < 40 && m.step() == nil; i++ {
 				if i == 25 { // the following writes replay the journal
 					m.close(false)
@@ -255,7 +255,7 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 			if seed%2 == 0 {
 				m.restart(m.mem.KillProcess)
 			}
-			m.restart(m.mem.PowerCut)
+			m.restart(m.mem.PowerLoss)
 			m.must(m.append(1))
 			m.finish()
 		}
@@ -268,7 +268,7 @@ func TestJournalMatchesTheModel(t *testing.T) {
 		for range 300 {
 			switch m.random.IntN(40) {
 			case 0:
-				m.disk.CrashAt(1+m.random.IntN(20), vfs.Changes()...)
+				m.disk.CrashAt(1+m.random.IntN(20), vfs.MutatingKinds()...)
 			case 1:
 				m.disk.FailNth(1+m.random.IntN(20), syscall.ENOSPC, vfs.Create, vfs.Write, vfs.SyncDir)
 			case 2:
@@ -279,9 +279,9 @@ func TestJournalMatchesTheModel(t *testing.T) {
 				m.check()
 				continue
 			}
-			m.restart([]func(){m.mem.KillProcess, m.mem.PowerCut, m.mem.LoseUnsynced}[m.random.IntN(3)])
+			m.restart([]func(){m.mem.KillProcess, m.mem.PowerLoss, m.mem.LoseUnsynced}[m.random.IntN(3)])
 		}
-		m.restart(m.mem.PowerCut)
+		m.restart(m.mem.PowerLoss)
 		m.finish()
 	}
 }

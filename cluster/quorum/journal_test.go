@@ -93,7 +93,7 @@ func TestJournalIsCreatedSafelyBesideAnOldNotice(t *testing.T) {
 			t.Fatal("the notice was removed")
 		}
 		m.must(m.open())
-		m.disk.CrashAt(at, vfs.Changes()...)
+		m.disk.CrashAt(at, vfs.MutatingKinds()...)
 		_ = m.append(1) // the model has recorded a failure
 		m.awaitTask()
 		crashed = m.disk.Crashed()
@@ -187,7 +187,7 @@ func TestRecoverReadsTheJournal(t *testing.T) {
 	dir := runWithJournal(t).copyAsKilled(t)
 	path := filepath.Join(dir, journalName)
 	for _, dry := range []bool{true, false} {
-		if r, err := Recover(dir, RecoverOptions{Dry: dry}); err != nil || r.Topics != 4 {
+		if r, err := Recover(dir, RecoverOptions{DryRun: dry}); err != nil || r.Topics != 4 {
 			t.Errorf("dry %v: %d topics, %v", dry, r.Topics, err)
 		}
 		if _, err := os.Stat(path); (err == nil) != dry {
@@ -199,7 +199,7 @@ func TestRecoverReadsTheJournal(t *testing.T) {
 func TestCorruptJournalIsReported(t *testing.T) {
 	r := runWithJournal(t)
 	killed, other := r.copyAsKilled(t), runWithJournal(t).copyAsKilled(t)
-	same(t, copyDir(t, killed), r.Image())
+	wantImageAfterReopen(t, copyDir(t, killed), r.Image())
 	const size, firstCommit = wal.BlockSize + 2*journalHalf, wal.BlockSize + journalHalf
 	for name, corrupt := range map[string]func(path string) error{
 		"deleted":   os.Remove,
@@ -218,11 +218,11 @@ func TestCorruptJournalIsReported(t *testing.T) {
 			if err := corrupt(filepath.Join(dir, journalName)); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := Recover(dir, RecoverOptions{Dry: true}); !errors.As(err, new(*DamageError)) {
+			if _, err := Recover(dir, RecoverOptions{DryRun: true}); !errors.As(err, new(*CorruptionError)) {
 				t.Errorf("the dry run of a recovery: %v", err)
 			}
-			wantDamage(t, dir, journalName)
-			wantDamage(t, dir, journalName) // the first attempt has not removed the evidence
+			wantCorruption(t, dir, journalName)
+			wantCorruption(t, dir, journalName) // the first attempt has not removed the evidence
 		})
 	}
 }
@@ -241,7 +241,7 @@ func TestGapInTheJournalIsReported(t *testing.T) {
 		m.appendSmall(1)
 		m.must(wal.Zero(m.file.half(1), lost, modelHalf))
 		m.close(false)
-		if err := m.open(); !errors.As(err, new(*DamageError)) {
+		if err := m.open(); !errors.As(err, new(*CorruptionError)) {
 			t.Errorf("zeros from byte %d: %v", lost, err)
 		}
 	}
@@ -253,11 +253,11 @@ func TestJournalThatVanishesStopsTheNodeAndLosesNothing(t *testing.T) {
 		if err := os.Remove(r.journal.path()); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * fileCheck)
-		if err := r.stop(); !errors.As(err, new(*DamageError)) {
+		time.Sleep(2 * fileCheckInterval)
+		if err := r.stop(); !errors.As(err, new(*CorruptionError)) {
 			t.Errorf("ended with %v", err)
 		}
-		same(t, r.o.Dir, r.Image())
+		wantImageAfterReopen(t, r.o.Dir, r.Image())
 	})
 }
 

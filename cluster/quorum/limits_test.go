@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// bulky makes an entry of a quarter of a MiB that leaves the image as it is.
-func bulky(t *testing.T, q *Quorum) {
+// proposeLargeEntry makes an entry of a quarter of a MiB that leaves the image as it is.
+func proposeLargeEntry(t *testing.T, q *Quorum) {
 	t.Helper()
 	padding := map[string]string{"padding": strings.Repeat("x", 256<<10)}
 	cmd := metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "unknown"}, Set: padding}
@@ -32,10 +32,10 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		q.log.trimmer.least = 1 << 20
+		q.log.trimmer.minSpan = 1 << 20
 		run(t, q)
 		for i := range 40 {
-			bulky(t, q)
+			proposeLargeEntry(t, q)
 			synctest.Wait()
 			first, _ := q.log.FirstIndex()
 			last, _ := q.log.LastIndex()
@@ -57,13 +57,13 @@ func (c slowConn) Write(b []byte) (int, error) {
 func TestFollowerCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
-		var refused atomic.Int32 // dials of the leader
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+		var rejected atomic.Int32 // dials of the leader
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 			dial := q.o.Network.Dial
 			q.o.Network.Dial = func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 				c, err := dial(ctx, to)
 				if err != nil && q.IsLeader() {
-					refused.Add(1)
+					rejected.Add(1)
 				}
 				if err == nil && slow.Load() {
 					c = slowConn{c}
@@ -74,10 +74,10 @@ func TestFollowerCatchesUpOnLargeEntriesOverASlowLink(t *testing.T) {
 		leader, behind := tr.leader(), tr.followers()[0]
 		tr.isolate(behind.id, true)
 		for range 20 {
-			bulky(t, leader.Quorum)
+			proposeLargeEntry(t, leader.Quorum)
 		}
-		failed := refused.Load() // the leader dials only when its pool of fast streams is empty
-		testkit.Eventually(t, "the leader's pooled streams to break", func() bool { return refused.Load() > failed })
+		failed := rejected.Load() // the leader dials only when its pool of fast streams is empty
+		testkit.Eventually(t, "the leader's pooled streams to break", func() bool { return rejected.Load() > failed })
 		slow.Store(true)
 		tr.isolate(behind.id, false)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -92,12 +92,12 @@ func TestLeadershipGoesToAVoterThatCanWrite(t *testing.T) {
 	for hung := range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			disks := map[metadata.BrokerID]*hangingStore{}
-			tr := begin(t, shape{nodes: 3, pipes: true, tune: func(q *Quorum) {
+			tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: func(q *Quorum) {
 				disks[q.o.LocalID] = &hangingStore{LogStore: q.log.LogStore}
 				q.log.LogStore = disks[q.o.LocalID]
 			}})
 			tr.leader().create(t, 0, 1)
-			tr.agree()
+			tr.awaitSameImage()
 			leader, followers := tr.leader(), tr.followers()
 			defer disks[followers[hung].id].hang()()
 			if err := leader.TransferLeadership(t.Context()); err != nil {

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// machine is Raft's state machine (FSM and BatchingFSM), whose state is the metadata image. Raft
+// stateMachine is Raft's state machine (FSM and BatchingFSM), whose state is the metadata image. Raft
 // calls Apply, ApplyBatch, Restore and Snapshot from one goroutine. Any goroutine may read the
 // image that they publish.
-type machine struct {
+type stateMachine struct {
 	image      atomic.Pointer[metadata.Image]
 	members    atomic.Pointer[quorumMembers]
 	position   atomic.Pointer[Position] // see Quorum.Applied
@@ -63,8 +63,8 @@ type entryResult struct {
 	err  error
 }
 
-func newMachine(im *metadata.Image, fail func(error)) *machine {
-	m := &machine{
+func newMachine(im *metadata.Image, fail func(error)) *stateMachine {
+	m := &stateMachine{
 		fail: fail, applied: func(uint64) {}, attempts: newAttemptTracker(), removed: func() {},
 		stuck: func() {},
 	}
@@ -76,10 +76,10 @@ func newMachine(im *metadata.Image, fail func(error)) *machine {
 }
 
 // Apply implements raft.FSM; Raft calls ApplyBatch instead.
-func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
+func (m *stateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch applies entries and publishes one image and one delta for all of them.
-func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	im := m.image.Load()
 	var changes deltaMerger
@@ -112,14 +112,14 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 }
 
 // reportChange calls Options.OnTopics and Options.OnChange.
-func (m *machine) reportChange(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
+func (m *stateMachine) reportChange(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
 	m.topics(topics)
 	if m.change != nil {
 		m.change(before, after, c, topics)
 	}
 }
 
-func (m *machine) reportDeletions(index uint64, before *metadata.Image, changes []metadata.TopicChange) {
+func (m *stateMachine) reportDeletions(index uint64, before *metadata.Image, changes []metadata.TopicChange) {
 	for _, c := range changes {
 		if m.deletion != nil && c.Before != nil && c.After == nil {
 			m.deletion(index, before, c.Before)
@@ -128,11 +128,11 @@ func (m *machine) reportDeletions(index uint64, before *metadata.Image, changes 
 }
 
 // applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
-func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
+func (m *stateMachine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
 	if m.failed != nil {
 		return im, &entryResult{err: m.failed}
 	}
-	runs, cs, err := decodeEntry(l.Data)
+	headers, cs, err := decodeEntry(l.Data)
 	if err != nil {
 		// Skipping the entry would make this node's image diverge.
 		m.failed = fmt.Errorf("failed to apply entry %d of the metadata log: %w", l.Index, err)
@@ -140,15 +140,15 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 		return im, &entryResult{err: m.failed}
 	}
 	m.commands.Add(int64(len(cs)))
-	r := &entryResult{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
-	if len(runs) == 0 {
-		runs = []proposalHeader{{term: l.Term, commands: len(cs)}}
+	r := &entryResult{errs: make([]error, len(cs)), void: make([]bool, len(headers))}
+	if len(headers) == 0 {
+		headers = []proposalHeader{{term: l.Term, commands: len(cs)}}
 		r.void = make([]bool, 1)
 	}
 	at := 0
-	for n, run := range runs {
-		r.void[n] = run.term != l.Term
-		for i := at; i < at+run.commands && !r.void[n]; i++ {
+	for n, header := range headers {
+		r.void[n] = header.term != l.Term
+		for i := at; i < at+header.commands && !r.void[n]; i++ {
 			var d metadata.Delta
 			before := im
 			if im, d, r.errs[i] = im.Apply(l.Index, cs[i]); r.errs[i] == nil {
@@ -157,14 +157,14 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 				m.reportDeletions(l.Index, before, d.Topics)
 			}
 		}
-		if run.proposer == m.proposer && run.proposer != 0 {
-			o := appliedProposal{first: run.first, void: r.void[n], errs: r.errs[at : at+run.commands : at+run.commands]}
-			if run.commands == 0 {
+		if header.proposer == m.proposer && header.proposer != 0 {
+			o := appliedProposal{first: header.first, void: r.void[n], errs: r.errs[at : at+header.commands : at+header.commands]}
+			if header.commands == 0 {
 				o.errs = make([]error, 1)
 			}
 			*outcomes = append(*outcomes, o)
 		}
-		at += run.commands
+		at += header.commands
 	}
 	if im.Index() == l.Index {
 		m.sums.add(l.Index, im.Checksum())
@@ -177,7 +177,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 type deltaMerger struct {
 	first  metadata.Delta
 	n      int
-	merger metadata.Merger
+	merger metadata.DeltaMerger
 }
 
 func (c *deltaMerger) add(d metadata.Delta) {
@@ -202,7 +202,7 @@ func (c *deltaMerger) take() metadata.Delta {
 // publish makes im the current image and tells the subscribers. Subscribers are notified even if
 // only the index has moved, as after a refused command, because callers may wait for a subscriber
 // to reach that index.
-func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
+func (m *stateMachine) publish(im *metadata.Image, d metadata.Delta) {
 	m.subs.Lock()
 	defer m.subs.Unlock()
 	if old := m.image.Swap(im); old.Index() == im.Index() && d.IsEmpty() {
@@ -214,17 +214,17 @@ func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
 }
 
 // Snapshot captures the current image. Raft writes it out while further entries are applied.
-func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+func (m *stateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failed != nil {
 		return nil, m.failed
 	}
 	m.commands.Store(0)
-	return snapshot{snapshotHead{generation: m.generation.Load(), index: m.index, term: m.term}, m.image.Load()}, nil
+	return snapshot{snapshotHeader{generation: m.generation.Load(), index: m.index, term: m.term}, m.image.Load()}, nil
 }
 
 // Restore replaces the image by a snapshot that the leader has sent. An unreadable snapshot stops
 // this node, because Raft has already stored it on disk.
-func (m *machine) Restore(r io.ReadCloser) error {
+func (m *stateMachine) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	head, im, err := readSnapshot(r)
 	if err != nil {
@@ -245,7 +245,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 }
 
 // setMembers stores a committed configuration, and calls removed if it drops this server.
-func (m *machine) setMembers(c quorumMembers) {
+func (m *stateMachine) setMembers(c quorumMembers) {
 	m.members.Store(&c)
 	self := slices.ContainsFunc(c.servers, func(s raft.Server) bool { return s.ID == m.self })
 	if m.member && !self {
@@ -255,7 +255,7 @@ func (m *machine) setMembers(c quorumMembers) {
 }
 
 // installSnapshot replaces the machine's state with a snapshot.
-func (m *machine) installSnapshot(head snapshotHead, im *metadata.Image) {
+func (m *stateMachine) installSnapshot(head snapshotHeader, im *metadata.Image) {
 	m.generation.Store(max(1, head.generation))
 	m.index, m.term = max(head.index, im.Index()), head.term
 	m.sums.add(im.Index(), im.Checksum())

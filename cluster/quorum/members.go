@@ -209,7 +209,7 @@ func (q *Quorum) TransferLeadershipTo(ctx context.Context, to metadata.BrokerID)
 
 func (q *Quorum) transfer(ctx context.Context, node *raft.Raft, to raft.Server) error {
 	// A transfer may wait for a request without entries, and no new entry would release that.
-	if idle := q.idle.Load(); idle != nil {
+	if idle := q.coalescer.Load(); idle != nil {
 		resume := idle.suspend()
 		defer resume()
 	}
@@ -220,8 +220,8 @@ func (q *Quorum) transfer(ctx context.Context, node *raft.Raft, to raft.Server) 
 	return nil
 }
 
-// HandOver is TransferLeadership with retries, because one slow sync makes an attempt time out.
-func HandOver(ctx context.Context, q *Quorum) error {
+// TransferLeadershipWithRetry is TransferLeadership with retries, because one slow sync makes an attempt time out.
+func TransferLeadershipWithRetry(ctx context.Context, q *Quorum) error {
 	const attempts = 3
 	for try := 1; ; try++ {
 		if err := q.TransferLeadership(ctx); err == nil || try == attempts || ctx.Err() != nil {
@@ -238,9 +238,9 @@ const writeProbeTimeout = 200 * time.Millisecond
 // appends an entry to see whose disk works.
 func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
+		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.leadership.isSilent(s.ID)
 	})
-	idle := q.idle.Load()
+	idle := q.coalescer.Load()
 	switch {
 	case len(voters) == 0:
 		return raft.Server{}, false
@@ -339,8 +339,8 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
-// Excluded reports whether this server's log ends with a configuration that lacks it.
-func Excluded(q *Quorum) bool {
+// IsExcluded reports whether this server's log ends with a configuration that lacks it.
+func IsExcluded(q *Quorum) bool {
 	node := q.node.Load()
 	if node == nil {
 		return false
@@ -349,9 +349,9 @@ func Excluded(q *Quorum) bool {
 	return !self && len(voters) > 0
 }
 
-// Answers reports whether a server runs. Its broker may run without it, as after the loss of its
+// IsResponding reports whether a server runs. Its broker may run without it, as after the loss of its
 // log. The probe is a request of term 0, which every server refuses without any change.
-func (q *Quorum) Answers(server string) bool {
+func (q *Quorum) IsResponding(server string) bool {
 	trans := q.trans.Load()
 	return trans != nil && (*trans).(raft.WithPreVote).RequestPreVote(raft.ServerID(server), raft.ServerAddress(server),
 		&raft.RequestPreVoteRequest{RPCHeader: q.header()}, &raft.RequestPreVoteResponse{}) == nil

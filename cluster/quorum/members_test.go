@@ -54,7 +54,7 @@ func (m *member) change(t testing.TB, do func(ctx context.Context, server string
 // TestAQuorumGrowsAndShrinks: a node joins as nonvoter, becomes a voter, and is taken out while clients work.
 func TestAQuorumGrowsAndShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTrio(t, shape{nodes: 1, pipes: true})
+		tr := newTestQuorum(t, quorumConfig{nodes: 1, pipes: true})
 		first := tr.start(1, Options{Bootstrap: tr.servers}, nil)
 		tr.leader().create(t, 0, 5)
 		for n := 2; n <= 3; n++ {
@@ -63,7 +63,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 				t.Errorf("a new node knows of %v, generation %d", servers, m.Generation())
 			}
 			first.change(t, first.AddNonvoter, serverOf(n).ID)
-			tr.agree()
+			tr.awaitSameImage()
 			testkit.Eventually(t, "the node knows that it is a nonvoter", func() bool {
 				s, ok := m.has(serverOf(n).ID)
 				return ok && s == Nonvoter && m.Generation() == 1
@@ -81,7 +81,7 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		tr.isolate(1, true) // two of three go on
 		tr.followersOf(1)[0].create(t, 200, 201)
 		tr.isolate(1, false)
-		tr.agree()
+		tr.awaitSameImage()
 		leader := tr.leader()
 		gone := tr.followers()[0]
 		leader.change(t, leader.Demote, gone.ServerID())
@@ -96,12 +96,12 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		}
 		tr.kill(gone)
 		tr.leader().create(t, 300, 301)
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
 // followersOf waits until somebody else than id leads and gives that one first.
-func (tr *trio) followersOf(id metadata.BrokerID) []*member {
+func (tr *testQuorum) followersOf(id metadata.BrokerID) []*member {
 	var out []*member
 	testkit.Eventually(tr.t, "another node leads", func() bool {
 		for _, m := range tr.all() {
@@ -117,7 +117,7 @@ func (tr *trio) followersOf(id metadata.BrokerID) []*member {
 // TestTheLeaderCanBeTakenOut: the others go on.
 func TestTheLeaderCanBeTakenOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.change(t, leader.Remove, leader.ServerID())
 		time.Sleep(5 * time.Second)
@@ -126,14 +126,14 @@ func TestTheLeaderCanBeTakenOut(t *testing.T) {
 		}
 		tr.kill(leader)
 		tr.leader().create(t, 0, 1)
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
 // TestChangesOfMembersNameWhatTheyWereDecidedOn: one at a time, by the leader, never without a voter.
 func TestChangesOfMembersNameWhatTheyWereDecidedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		if err := leader.Barrier(context.Background()); err != nil {
 			t.Fatal(err)
@@ -153,7 +153,7 @@ func TestChangesOfMembersNameWhatTheyWereDecidedOn(t *testing.T) {
 		if err := tr.followers()[0].Remove(context.Background(), serverOf(4).ID, index); !errors.As(err, new(*NotLeaderError)) {
 			t.Errorf("by a follower: %v", err)
 		}
-		alone := newTrio(t, shape{nodes: 1, pipes: true}).start(1, Options{Bootstrap: []Server{serverOf(1)}}, nil)
+		alone := newTestQuorum(t, quorumConfig{nodes: 1, pipes: true}).start(1, Options{Bootstrap: []Server{serverOf(1)}}, nil)
 		if err := alone.Barrier(context.Background()); err != nil {
 			t.Fatal(err)
 		}
@@ -166,14 +166,14 @@ func TestChangesOfMembersNameWhatTheyWereDecidedOn(t *testing.T) {
 
 // TestANodeIsFoundAtItsNewAddress: addresses are looked up when a node is dialled.
 func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
-	tr := begin(t, shape{nodes: 3, disk: true})
+	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 3)
-	tr.agree()
+	tr.awaitSameImage()
 	moved := tr.followers()[0]
 	tr.kill(moved) // its port stays reserved, so it gets another one
 	tr.leader().create(t, 3, 6)
 	again := tr.start(moved.id, Options{}, nil)
-	tr.agree()
+	tr.awaitSameImage()
 	if again.ServerID() != moved.ServerID() {
 		t.Errorf("server %s was %s", again.ServerID(), moved.ServerID())
 	}
@@ -183,7 +183,7 @@ func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
 // then the new one comes in.
 func TestAWipedNodeIsAnotherServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 3)
 		lost := tr.followers()[0]
@@ -197,13 +197,13 @@ func TestAWipedNodeIsAnotherServer(t *testing.T) {
 		leader.change(t, leader.Remove, lost.ServerID())
 		leader.change(t, leader.AddNonvoter, wiped.ServerID())
 		leader.change(t, leader.AddVoter, wiped.ServerID())
-		tr.agree()
+		tr.awaitSameImage()
 	})
 }
 
 // TestStreamsBeginWithWhoIsMeant: a stream to another server, or to none, ends before Raft reads anything of it.
 func TestStreamsBeginWithWhoIsMeant(t *testing.T) {
-	for name, say := range map[string]string{
+	for name, input := range map[string]string{
 		"another":  "\x03xyz",
 		"too long": "\xff" + fmt.Sprint(make([]byte, 255)),
 		"cut":      "\x03x",
@@ -212,7 +212,7 @@ func TestStreamsBeginWithWhoIsMeant(t *testing.T) {
 		s := newStreamLayer("me", &Network{})
 		here, there := net.Pipe()
 		go func() {
-			_, _ = io.WriteString(here, say) // the other end closes at will
+			_, _ = io.WriteString(here, input) // the other end closes at will
 			_ = here.Close()
 		}()
 		go s.queueAccepted(there)
@@ -237,14 +237,14 @@ func TestAVoterNobodyKnewOfYetIsElected(t *testing.T) {
 	for _, evidence := range []bool{true, false} {
 		for _, known := range []bool{true, false} { // whether the third knows the promoted one as a nonvoter
 			t.Run(fmt.Sprintf("evidence=%v,known=%v", evidence, known), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { promotedUnheard(t, evidence, known) })
+				synctest.Test(t, func(t *testing.T) { testUnknownPromotion(t, evidence, known) })
 			})
 		}
 	}
 }
 
-func promotedUnheard(t *testing.T, evidence, known bool) {
-	tr := newTrio(t, shape{nodes: 2, pipes: true})
+func testUnknownPromotion(t *testing.T, evidence, known bool) {
+	tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
 	for id := metadata.BrokerID(2); id >= 1; id-- {
 		tr.start(id, Options{Bootstrap: tr.servers}, nil)
 	}
@@ -256,10 +256,10 @@ func promotedUnheard(t *testing.T, evidence, known bool) {
 	leader.create(t, 0, 5)
 	if known {
 		leader.change(t, leader.AddNonvoter, promoted.ServerID())
-		tr.agree()
+		tr.awaitSameImage()
 	}
 	testkit.Eventually(t, "the third knows of both voters", func() bool { return third.voters() == 2 })
-	tr.deafen(leader.id, third.id, true) // from here on it hears nothing
+	tr.blockStreams(leader.id, third.id, true) // from here on it hears nothing
 	leader.change(t, leader.AddVoter, promoted.ServerID())
 	if n := third.voters(); n != 2 {
 		t.Fatalf("the third knows of %d voters", n)
@@ -276,7 +276,7 @@ func promotedUnheard(t *testing.T, evidence, known bool) {
 		t.Errorf("node %d leads, without the last committed change", next.id)
 	}
 	next.create(t, 5, 10)
-	tr.agree()
+	tr.awaitSameImage()
 	if n := third.voters(); n != 3 {
 		t.Errorf("the third knows of %d voters", n)
 	}
@@ -286,22 +286,22 @@ func promotedUnheard(t *testing.T, evidence, known bool) {
 // that a server that was taken out cannot raise the term.
 func TestOnlyTheLogsOfStrangersCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 2, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 2, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 5)
-		tr.agree()
+		tr.awaitSameImage()
 		last, _ := leader.log.LastIndex()
 		term := leader.Term()
-		voter, stranger := serverOf(2).ID, serverOf(7).ID
+		voter, unknownServer := serverOf(2).ID, serverOf(7).ID
 		for _, c := range []struct {
 			candidate   string
 			term, index uint64
 			heard       bool
 		}{
-			{stranger, term, last, false},
-			{stranger, term - 1, last + 100, false},
-			{stranger, term, last + 1, true},
-			{stranger, term + 1, 1, true},
+			{unknownServer, term, last, false},
+			{unknownServer, term - 1, last + 100, false},
+			{unknownServer, term, last + 1, true},
+			{unknownServer, term + 1, 1, true},
 			{voter, term, last, false},
 			{voter, term + 1, last + 100, false},
 		} {

@@ -21,7 +21,7 @@ const (
 	// rpcTimeout bounds one exchange between servers; Raft gives a snapshot this long for every 256 KiB.
 	rpcTimeout = 2 * time.Second
 	// maxAppendBytes bounds the size of the entries in one AppendEntries request.
-	maxAppendBytes = maxPackedBytes
+	maxAppendBytes = maxBatchBytes
 	// streamPool is how many idle streams to a server are kept.
 	streamPool       = 3
 	maxServerIDBytes = 64
@@ -32,7 +32,7 @@ type Network struct {
 	Listener net.Listener // accepted streams; Run closes it
 	Dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
 	// Forward sends a proposal to the leader; see HandlePropose. After any error but *NotSentError it may have arrived.
-	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
+	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (ProposalResponse, error)
 }
 
 // streamLayer implements raft.StreamLayer over a Network. A server's address is its id, which is
@@ -224,12 +224,12 @@ func (q *Quorum) transport(storedTerm uint64) raft.Transport {
 	idle := newCoalescer(s.closed)
 	idle.last, idle.committed = q.log.tail.last, q.commitIndex
 	t := &transport{
-		NetworkTransport: trans, log: q.log, idle: idle, leads: q.leadsServer,
-		guard: &guard{q: q, startTerm: storedTerm},
+		NetworkTransport: trans, log: q.log, coalescer: idle, leads: q.leadsServer,
+		detector: &rollbackDetector{q: q, startTerm: storedTerm},
 	}
-	t.asked = q.filterVotes(trans.Consumer(), t.guard, s.closed)
+	t.requests = q.filterVotes(trans.Consumer(), t.detector, s.closed)
 	idle.announce = t.announce
-	q.idle.Store(idle)
+	q.coalescer.Store(idle)
 	return t
 }
 
@@ -243,14 +243,14 @@ func (q *Quorum) commitIndex() uint64 {
 
 // flushAppends releases the AppendEntries requests that the coalescer delays.
 func (q *Quorum) flushAppends() {
-	if idle := q.idle.Load(); idle != nil {
+	if idle := q.coalescer.Load(); idle != nil {
 		idle.flush()
 	}
 }
 
 // announceCommit tells the followers of a commit, if this server leads.
 func (q *Quorum) announceCommit() {
-	if idle := q.idle.Load(); idle != nil {
+	if idle := q.coalescer.Load(); idle != nil {
 		idle.announce()
 	}
 }
@@ -259,11 +259,11 @@ func (q *Quorum) announceCommit() {
 // through filterVotes.
 type transport struct {
 	*raft.NetworkTransport
-	log   *logStore
-	idle  *coalescer
-	guard *guard
-	asked <-chan raft.RPC
-	leads func(follower raft.ServerID, term uint64) bool
+	log       *logStore
+	coalescer *coalescer
+	detector  *rollbackDetector
+	requests  <-chan raft.RPC
+	leads     func(follower raft.ServerID, term uint64) bool
 
 	announcers sync.WaitGroup
 }
@@ -274,9 +274,9 @@ type transport struct {
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest,
 	a *raft.AppendEntriesResponse,
 ) error {
-	needless := t.idle.delayEmpty(id, q)
+	skip := t.coalescer.delayEmpty(id, q)
 	defer t.announce()
-	if needless {
+	if skip {
 		*a = raft.AppendEntriesResponse{Term: q.Term, LastLog: q.PrevLogEntry, Success: true}
 		return nil
 	}
@@ -308,7 +308,7 @@ func splitAppend(q *raft.AppendEntriesRequest) (part, rest *raft.AppendEntriesRe
 }
 
 // Consumer implements raft.Transport.
-func (t *transport) Consumer() <-chan raft.RPC { return t.asked }
+func (t *transport) Consumer() <-chan raft.RPC { return t.requests }
 
 // RequestVote implements raft.Transport.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, a *raft.RequestVoteResponse) error {
@@ -324,13 +324,13 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
 	}
 	err := t.NetworkTransport.RequestPreVote(id, to, q, a)
-	own := t.guard.q
+	own := t.detector.q
 	node := own.node.Load()
 	if node == nil {
 		return errors.New("this server is still starting")
 	}
 	voters, _ := own.voters(node)
-	a.Granted = own.first.counts(id, err == nil, err == nil && a.Granted, len(voters), t.idle.closed)
+	a.Granted = own.firstElection.mayCountPreVote(id, err == nil, err == nil && a.Granted, len(voters), t.coalescer.closed)
 	return err
 }
 

@@ -40,7 +40,7 @@ func (q *Quorum) open() error {
 	q.log = &logStore{
 		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
 		path:  path, stored: q.metrics.observeWrite, added: q.flushAppends, writing: q.o.Writing,
-		trimmer: trimmer{least: spanBytes, due: make(chan struct{}, 1)},
+		trimmer: trimmer{minSpan: spanBytes, due: make(chan struct{}, 1)},
 		jobs:    make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
 	q.SetStallLimit(q.o.StallLimit)
@@ -66,7 +66,7 @@ func (q *Quorum) open() error {
 	index := snap.index
 	err = catchPanic(func() error { return q.log.verifyEntries(index) })
 	if err != nil {
-		return &DamageError{Path: q.log.path, Err: err}
+		return &CorruptionError{Path: q.log.path, Err: err}
 	}
 	if r := q.log.replay.Load(); r != nil && q.o.Network != nil {
 		q.readAhead = addressChangesIn(r.logs)
@@ -75,18 +75,18 @@ func (q *Quorum) open() error {
 	if err != nil {
 		return err
 	}
-	q.stored = Stored{LastIndex: max(last, index), Runs: q.ownRuns()}
+	q.stateAtOpen = StateAtOpen{LastIndex: max(last, index), Incarnations: q.ownIncarnations()}
 	if last > 0 && q.machine.generation.Load() == 0 {
 		q.machine.generation.Store(1)
 	}
 	if err := q.checkTerm(last, snap.head.term); err != nil {
 		return err
 	}
-	if p := q.o.Applied; p.Generation == q.Generation() && !q.lacks(p) {
+	if p := q.o.Applied; p.Generation == q.Generation() && !q.isMissing(p) {
 		q.machine.position.Store(&p)
 	}
-	if q.stored.LastIndex == 0 {
-		q.first.end()
+	if q.stateAtOpen.LastIndex == 0 {
+		q.firstElection.end()
 	}
 	return q.bootstrap(index)
 }
@@ -110,13 +110,13 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 	if last > 0 {
 		var l raft.Log
 		if err := q.log.GetLog(last, &l); err != nil {
-			return &DamageError{Path: q.log.path, Err: err}
+			return &CorruptionError{Path: q.log.path, Err: err}
 		}
 		newest = max(newest, l.Term)
 	}
 	if term < newest {
 		err := fmt.Errorf("the stored Raft term is %d, but the log has entries from the later term %d", term, newest)
-		return &DamageError{Path: q.log.path, Err: err}
+		return &CorruptionError{Path: q.log.path, Err: err}
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (q *Quorum) newMachine(snap restoredSnapshot) error {
 func (q *Quorum) onApplied(index uint64) {
 	q.log.releaseReplayCache(index)
 	q.announceCommit()
-	q.first.end()
+	q.firstElection.end()
 	if q.o.OnApplied != nil {
 		q.o.OnApplied()
 	}
@@ -243,12 +243,12 @@ func (q *Quorum) useBolt(store *raftboltdb.BoltStore) error {
 	q.journal = &journal{db: store, fs: vfs.OS(), dir: q.o.Dir, halfSize: journalHalf, watch: &q.log.watch}
 	q.log.LogStore, q.stable = q.journal, store
 	q.log.closer = func() error {
-		q.journal.close(q.writable && q.vanishedFile() == "")
+		q.journal.close(q.writable && q.replacedFile() == "")
 		return store.Close()
 	}
 	var err error
 	if panicked := catchPanic(func() error { err = q.journal.load(q.o.readOnly); return nil }); panicked != nil {
-		return &DamageError{Path: q.log.path, Err: panicked}
+		return &CorruptionError{Path: q.log.path, Err: panicked}
 	}
 	return err
 }
@@ -284,14 +284,14 @@ func (q *Quorum) knownServerID() (bool, error) {
 	_, dir, _ := strings.Cut(string(id), "-")
 	node, ok := nodeOf(id)
 	if _, err := uuid.Parse(dir); !ok || err != nil {
-		return false, &DamageError{Path: path, Err: fmt.Errorf("invalid Raft server id %q", id)}
+		return false, &CorruptionError{Path: path, Err: fmt.Errorf("invalid Raft server id %q", id)}
 	}
 	if node != q.o.LocalID {
 		return false, &IdentityError{Dir: q.o.Dir, Want: fmt.Sprint(q.o.LocalID), Have: string(id)}
 	}
 	if info, err := os.Stat(q.log.path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
 		err := errors.New("the log file is missing or empty, although the " + serverIDName + " file exists")
-		return false, &DamageError{Path: q.log.path, Err: err}
+		return false, &CorruptionError{Path: q.log.path, Err: err}
 	}
 	q.serverID = id
 	return true, nil
@@ -302,7 +302,7 @@ func (q *Quorum) knownServerID() (bool, error) {
 func (q *Quorum) newServerID() error {
 	used, err := raft.HasExistingState(q.log, q.stable, q.snaps)
 	if err != nil || used {
-		return &DamageError{Path: q.o.Dir, Err: errors.Join(err, errors.New("the log exists, but the file "+
+		return &CorruptionError{Path: q.o.Dir, Err: errors.Join(err, errors.New("the log exists, but the file "+
 			serverIDName+" is missing"))}
 	}
 	dir, err := q.dirID()
@@ -318,7 +318,7 @@ func (q *Quorum) newServerID() error {
 
 // restoredSnapshot is the snapshot that was read at the start. Its index is 0 if there is none.
 type restoredSnapshot struct {
-	head  snapshotHead
+	head  snapshotHeader
 	image *metadata.Image
 	index uint64
 }
@@ -343,7 +343,7 @@ func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 		if _, err := os.ReadFile(filepath.Join(path, "meta.json")); err != nil {
 			return restoredSnapshot{}, readFailure(path, err)
 		}
-		return restoredSnapshot{}, &DamageError{Path: path, Err: errors.New("the snapshot's meta.json file is invalid")}
+		return restoredSnapshot{}, &CorruptionError{Path: path, Err: errors.New("the snapshot's meta.json file is invalid")}
 	}
 	meta, r, err := q.snaps.Open(newest)
 	if err != nil {
@@ -358,7 +358,7 @@ func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 		err := fmt.Errorf(
 			"inconsistent metadata snapshot: its contents are at index %d, but it is labeled with index %d",
 			im.Index(), meta.Index)
-		return restoredSnapshot{}, &DamageError{Path: path, Err: err}
+		return restoredSnapshot{}, &CorruptionError{Path: path, Err: err}
 	}
 	return restoredSnapshot{head, im, meta.Index}, nil
 }
@@ -401,7 +401,7 @@ func (q *Quorum) bootstrap(snapshot uint64) error {
 		return err
 	}
 	if term > 1 {
-		return &DamageError{Path: q.log.path, Err: fmt.Errorf("the log has no entries, but the stored Raft term is %d",
+		return &CorruptionError{Path: q.log.path, Err: fmt.Errorf("the log has no entries, but the stored Raft term is %d",
 			term)}
 	}
 	if q.o.readOnly {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	maxPackedCommands = 256
-	maxPackedBytes    = 512 << 10
+	maxBatchCommands  = 256
+	maxBatchBytes     = 512 << 10
 	maxQueuedCommands = 65_536
 	enqueueTimeout    = 5 * time.Second
 )
@@ -22,17 +22,17 @@ const (
 // proposal is one item that batchProposals puts into an entry: an attempt of this node, or a
 // Proposal forwarded by another node.
 type proposal struct {
-	run      proposalHeader
+	header   proposalHeader
 	commands [][]byte
-	own      *proposalAttempt // nil if another node forwarded the proposal
-	answer   func(Answer)     // responds to the node that forwarded the proposal
+	own      *proposalAttempt       // nil if another node forwarded the proposal
+	respond  func(ProposalResponse) // responds to the node that forwarded the proposal
 	// amend, if set, may replace commands once the entry's index is known; see ProposeWith.
 	amend func(index uint64)
 
 	sent, cancelled bool // guarded by the queue's mutex
 }
 
-// commandCount is how much the proposal counts towards maxPackedCommands and maxQueuedCommands.
+// commandCount is how much the proposal counts towards maxBatchCommands and maxQueuedCommands.
 func (p *proposal) commandCount() int { return max(1, len(p.commands)) }
 
 func (p *proposal) bytes() int {
@@ -100,7 +100,7 @@ func (q *queue) take() []*proposal {
 	commands, bytes := 0, 0
 	for len(q.mu.list) > 0 {
 		p := q.mu.list[0]
-		if len(out) > 0 && (commands+p.commandCount() > maxPackedCommands || bytes+p.bytes() > maxPackedBytes) {
+		if len(out) > 0 && (commands+p.commandCount() > maxBatchCommands || bytes+p.bytes() > maxBatchBytes) {
 			break
 		}
 		q.mu.list[0] = nil
@@ -126,8 +126,8 @@ func (q *queue) queuedCommands() int {
 
 // HandlePropose appends another node's proposal to the log, if this node leads in the proposal's
 // term. The callback answer is called once, from any goroutine; HandlePropose does not wait.
-func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
-	out := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
+func (q *Quorum) HandlePropose(p Proposal, resp func(ProposalResponse)) {
+	out := ProposalResponse{Outcome: OutcomeNotLeader, Term: q.Term()}
 	out.Leader, _ = q.Leader()
 	switch {
 	case !q.IsLeader() || out.Term != p.Term:
@@ -135,8 +135,8 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 		out.Outcome = OutcomeInvalid
 	default:
 		err := q.queue.add(&proposal{
-			run:      proposalHeader{proposer: p.Proposer, first: p.First, term: p.Term, commands: len(p.Commands)},
-			commands: p.Commands, answer: answer,
+			header:   proposalHeader{proposer: p.Proposer, first: p.First, term: p.Term, commands: len(p.Commands)},
+			commands: p.Commands, respond: resp,
 		})
 		if err == nil {
 			return
@@ -145,13 +145,13 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 			out.Outcome = OutcomeBusy
 		}
 	}
-	answer(out)
+	resp(out)
 }
 
 // allDecodable reports whether all commands can be decoded. An unreadable entry in the log would
 // stop every node.
 func allDecodable(commands [][]byte) bool {
-	if len(commands) > maxPackedCommands {
+	if len(commands) > maxBatchCommands {
 		return false
 	}
 	for _, c := range commands {
@@ -167,7 +167,7 @@ func allDecodable(commands [][]byte) bool {
 func (q *Quorum) batchProposals() {
 	var opened uint64 // the term whose first entry was proposed
 	for {
-		_, changed := q.lead.get()
+		_, changed := q.leadership.get()
 		leading := q.IsLeader()
 		if term := q.Term(); leading && term != opened && q.needsEmptyEntry(term) {
 			opened = term
@@ -207,19 +207,19 @@ func (q *Quorum) needsEmptyEntry(term uint64) bool {
 
 // rejectProposals answers proposals that were not appended to the log.
 func (q *Quorum) rejectProposals(items []*proposal) {
-	answer := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
-	answer.Leader, _ = q.Leader()
+	resp := ProposalResponse{Outcome: OutcomeNotLeader, Term: q.Term()}
+	resp.Leader, _ = q.Leader()
 	for _, p := range items {
-		q.answerProposer(p, answer, nil)
+		q.respondToProposer(p, resp, nil)
 	}
 }
 
-// answerProposer responds to the proposer. If a proposal of this node was applied, the state
+// respondToProposer responds to the proposer. If a proposal of this node was applied, the state
 // machine reports the result instead.
-func (q *Quorum) answerProposer(p *proposal, a Answer, err error) {
+func (q *Quorum) respondToProposer(p *proposal, a ProposalResponse, err error) {
 	switch {
 	case p.own == nil:
-		p.answer(a)
+		p.respond(a)
 	case a.Outcome == OutcomeNotLeader:
 		q.machine.attempts.settle(p.own, attemptResult{retry: true})
 	case a.Outcome == OutcomeUnknown && err != nil:
@@ -230,29 +230,29 @@ func (q *Quorum) answerProposer(p *proposal, a Answer, err error) {
 // appendAsOneEntry puts proposals into one entry, waits until it is applied, and answers them.
 func (q *Quorum) appendAsOneEntry(items []*proposal) {
 	begin := time.Now()
-	runs := make([]proposalHeader, 0, len(items))
+	headers := make([]proposalHeader, 0, len(items))
 	var commands [][]byte
 	size := 0
 	for _, p := range items {
 		if p.amend != nil {
 			p.amend(q.node.Load().LastIndex() + 1)
 		}
-		runs = append(runs, p.run)
+		headers = append(headers, p.header)
 		commands = append(commands, p.commands...)
 		size += p.bytes()
 	}
 	halted := *q.halted.Load() // loaded first, so it never belongs to a newer Raft instance
-	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
+	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), headers, commands...), enqueueTimeout)
 	err := awaitFuture(future, halted)
 	if wasNotAppended(err) {
 		q.rejectProposals(items)
 		return
 	}
-	answer := Answer{Outcome: OutcomeUnknown, Term: q.Term(), Leader: q.o.LocalID}
+	resp := ProposalResponse{Outcome: OutcomeUnknown, Term: q.Term(), Leader: q.o.LocalID}
 	if err == nil {
 		q.metrics.observeEntry(len(commands), size, time.Since(begin))
 		if r, ok := future.Response().(*entryResult); ok && r.err == nil {
-			q.answerApplied(items, r, Answer{Outcome: OutcomeApplied, Term: answer.Term, Leader: answer.Leader, Index: future.Index()})
+			q.respondApplied(items, r, ProposalResponse{Outcome: OutcomeApplied, Term: resp.Term, Leader: resp.Leader, Index: future.Index()})
 			return
 		}
 		err = fmt.Errorf(
@@ -264,7 +264,7 @@ func (q *Quorum) appendAsOneEntry(items []*proposal) {
 		err = &StoppedError{}
 	}
 	for _, p := range items {
-		q.answerProposer(p, answer, err)
+		q.respondToProposer(p, resp, err)
 	}
 }
 
@@ -281,25 +281,25 @@ func awaitFuture(future raft.ApplyFuture, halted <-chan struct{}) error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(followerPause):
+	case <-time.After(pollInterval):
 		return raft.ErrRaftShutdown
 	}
 }
 
-func (q *Quorum) answerApplied(items []*proposal, r *entryResult, answer Answer) {
+func (q *Quorum) respondApplied(items []*proposal, r *entryResult, resp ProposalResponse) {
 	at := 0
 	for n, p := range items {
-		a := answer
+		a := resp
 		if r.void[n] {
 			a.Outcome = OutcomeNotLeader
 		}
 		for i := range p.commands {
 			if r.errs[at+i] != nil {
-				a.Refused = append(a.Refused, int32(i))
+				a.Rejected = append(a.Rejected, int32(i))
 			}
 		}
 		at += len(p.commands)
-		q.answerProposer(p, a, nil)
+		q.respondToProposer(p, a, nil)
 	}
 }
 

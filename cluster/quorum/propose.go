@@ -13,9 +13,9 @@ import (
 
 const (
 	// maxForwardBytes bounds one Proposal, except for a single command that is larger.
-	maxForwardBytes = maxPackedBytes
-	// followerPause is the polling interval while waiting for a leader.
-	followerPause = 50 * time.Millisecond
+	maxForwardBytes = maxBatchBytes
+	// pollInterval is the polling interval while waiting for a leader.
+	pollInterval = 50 * time.Millisecond
 	// settleTimeout is how long to wait for the log to show a proposal's outcome after the leader's
 	// response has left it unknown.
 	settleTimeout = 2 * time.Second
@@ -48,12 +48,12 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	}
 	for at := 0; at < len(encoded); {
 		end := at + commandsThatFit(encoded[at:])
-		answers, err := q.propose(ctx, encoded[at:end])
+		results, err := q.propose(ctx, encoded[at:end])
 		if err != nil {
-			answers = slices.Repeat([]error{err}, end-at)
+			results = slices.Repeat([]error{err}, end-at)
 		}
-		for n, answer := range answers {
-			errs[of[at+n]] = answer
+		for n, resp := range results {
+			errs[of[at+n]] = resp
 		}
 		at = end
 	}
@@ -96,11 +96,11 @@ func (q *Quorum) raiseLevelFor(ctx context.Context, cmd metadata.Command) error 
 	return q.Propose(ctx, raise...)
 }
 
-// SetSupport sets the function that returns the cluster level which each member supports. Without
+// SetSupportedLevels sets the function that returns the cluster level which each member supports. Without
 // it, this node counts as the only member.
-func (q *Quorum) SetSupport(f func() metadata.Support) { q.support.Store(&f) }
+func (q *Quorum) SetSupportedLevels(f func() metadata.LevelSupport) { q.support.Store(&f) }
 
-func (q *Quorum) memberLevels() metadata.Support {
+func (q *Quorum) memberLevels() metadata.LevelSupport {
 	if f := q.support.Load(); f != nil {
 		return (*f)()
 	}
@@ -111,7 +111,7 @@ func (q *Quorum) memberLevels() metadata.Support {
 func commandsThatFit(encoded [][]byte) int {
 	bytes := 0
 	for n, c := range encoded {
-		if bytes += len(c); n == maxPackedCommands || n > 0 && bytes > maxForwardBytes {
+		if bytes += len(c); n == maxBatchCommands || n > 0 && bytes > maxForwardBytes {
 			return n
 		}
 	}
@@ -122,11 +122,11 @@ func commandsThatFit(encoded [][]byte) int {
 // retries after an unknown outcome. Errors as Propose; *UnknownOutcomeError only when ctx ends or the node stops.
 func (q *Quorum) Barrier(ctx context.Context) error {
 	for {
-		_, changed := q.lead.get()
-		answers, err := q.propose(ctx, nil)
+		_, changed := q.leadership.get()
+		results, err := q.propose(ctx, nil)
 		switch {
 		case err == nil:
-			return answers[0]
+			return results[0]
 		case ctx.Err() != nil, errors.As(err, new(*StoppedError)), !errors.As(err, new(*UnknownOutcomeError)):
 			return err
 		}
@@ -139,7 +139,7 @@ func (q *Quorum) Barrier(ctx context.Context) error {
 // propose retries with the current leader until an attempt has a final result.
 func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error) {
 	for {
-		_, changed := q.lead.get()
+		_, changed := q.leadership.get()
 		leader, term, err := q.awaitLeader(ctx)
 		if err != nil {
 			return nil, err
@@ -162,27 +162,27 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 // proposeAsLeader makes one attempt to propose commands while this node is the leader.
 func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]byte, amend func(index uint64)) attemptResult {
 	a := q.machine.attempts.begin(term, commands, nil)
-	p := &proposal{run: q.headerOf(a), commands: commands, own: a, amend: amend}
+	p := &proposal{header: q.headerOf(a), commands: commands, own: a, amend: amend}
 	if err := q.queue.add(p); err != nil {
 		q.machine.attempts.settle(a, attemptResult{err: err})
 	}
 	select {
 	case <-a.done:
-		return a.verdict
+		return a.result
 	case <-ctx.Done():
 	}
 	sent := q.queue.cancel(p)
-	return q.giveUp(a, ctx.Err(), sent)
+	return q.abandonAttempt(a, ctx.Err(), sent)
 }
 
-// giveUp abandons an attempt. If the attempt has meanwhile got a result, that result is returned.
-func (q *Quorum) giveUp(a *proposalAttempt, err error, sent bool) attemptResult {
+// abandonAttempt abandons an attempt. If the attempt has meanwhile got a result, that result is returned.
+func (q *Quorum) abandonAttempt(a *proposalAttempt, err error, sent bool) attemptResult {
 	if sent {
 		err = &UnknownOutcomeError{err}
 	}
 	q.machine.attempts.settle(a, attemptResult{err: err})
 	<-a.done
-	return a.verdict
+	return a.result
 }
 
 func (q *Quorum) headerOf(a *proposalAttempt) proposalHeader {
@@ -195,7 +195,7 @@ func (q *Quorum) awaitLeader(ctx context.Context) (metadata.BrokerID, uint64, er
 		if err := ctx.Err(); err != nil {
 			return 0, 0, err
 		}
-		leading, changed := q.lead.get()
+		leading, changed := q.leadership.get()
 		term := q.Term()
 		leader, known := q.Leader()
 		switch {
@@ -215,7 +215,7 @@ func (q *Quorum) awaitLeader(ctx context.Context) (metadata.BrokerID, uint64, er
 
 // awaitLeaderChange returns when leadership may have changed.
 func (q *Quorum) awaitLeaderChange(ctx context.Context, changed <-chan struct{}) error {
-	t := time.NewTimer(followerPause)
+	t := time.NewTimer(pollInterval)
 	defer t.Stop()
 	select {
 	case <-changed:
@@ -236,7 +236,7 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	a := q.machine.attempts.begin(term, commands, settled)
 	q.metrics.forwarded.Inc()
 	before := q.Applied()
-	answer, err := q.o.Network.Forward(asking, leader, Proposal{
+	resp, err := q.o.Network.Forward(asking, leader, Proposal{
 		Proposer: q.machine.proposer, First: a.first, Term: term, Commands: commands,
 	})
 	switch {
@@ -245,14 +245,14 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	case err != nil:
 		return q.awaitAttempt(ctx, a, err)
 	}
-	switch answer.Outcome {
+	switch resp.Outcome {
 	case OutcomeApplied:
-		if answer.Index <= before.Index {
-			tick.Sleep(ctx.Done(), shieldTime) // a guard that has entries to compare also tells the leader
-			q.fail(errLacks(before))
+		if resp.Index <= before.Index {
+			tick.Sleep(ctx.Done(), staleLeaderGrace) // a guard that has entries to compare also tells the leader
+			q.fail(errMissingEntry(before))
 			break
 		}
-		q.machine.attempts.recordLeaderAnswer(a, answer)
+		q.machine.attempts.recordLeaderResponse(a, resp)
 		return q.awaitAttempt(ctx, a, nil)
 	case OutcomeNotLeader:
 		q.machine.attempts.settle(a, attemptResult{retry: true})
@@ -277,10 +277,10 @@ func (q *Quorum) awaitAttempt(ctx context.Context, a *proposalAttempt, err error
 	}
 	select {
 	case <-a.done:
-		return a.verdict
+		return a.result
 	case <-ctx.Done():
 		err = errors.Join(ctx.Err(), err)
 	case <-late:
 	}
-	return q.giveUp(a, err, true)
+	return q.abandonAttempt(a, err, true)
 }

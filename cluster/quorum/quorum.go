@@ -42,9 +42,9 @@ const (
 	// commitTimeout is Raft's pause before a request without entries. A follower waits for that only
 	// after a failure; see announce.
 	commitTimeout = 5 * time.Millisecond
-	// KeptEntries is how many entries stay in the log after a snapshot, so that a follower that was
+	// TrailingEntries is how many entries stay in the log after a snapshot, so that a follower that was
 	// away for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
-	KeptEntries       = 100_000
+	TrailingEntries   = 100_000
 	snapshotThreshold = 20_000
 	snapshotInterval  = 30 * time.Second
 	retainSnapshots   = 2
@@ -52,7 +52,7 @@ const (
 	defaultStoreTimeout = 5 * time.Second
 	defaultStallLimit   = time.Minute
 	stopTimeout         = 900 * time.Millisecond
-	handOverTimeout     = 600 * time.Millisecond
+	transferTimeout     = 600 * time.Millisecond
 	drainTimeout        = 200 * time.Millisecond
 )
 
@@ -92,45 +92,45 @@ type Options struct {
 	// OnChange is like OnDeletion for every command that takes effect. c is nil for a snapshot.
 	OnChange func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
 	// Applied is the newest result of Quorum.Applied that the caller has kept from an earlier run. A
-	// leader that lacks it is fatal (*GoneBackError); see also CheckApplied.
+	// leader that lacks it is fatal (*RollbackError); see also CheckApplied.
 	Applied Position
-	// OnApplied is called after entries were applied. OnGoneBack is called on a leader, with a broker
+	// OnApplied is called after entries were applied. OnRollback is called on a leader, with a broker
 	// that stops because this leader lacks its entries. They must not block, and may be nil.
 	OnApplied  func()
-	OnGoneBack func(metadata.BrokerID)
+	OnRollback func(metadata.BrokerID)
 
 	readOnly bool // Open changes nothing in Dir, and Run must not be called
 }
 
 // Quorum is this node's part in the metadata log. Open restores the last snapshot; Run applies what came after it.
 type Quorum struct {
-	o           Options
-	serverID    raft.ServerID
-	log         *logStore
-	journal     *journal    // nil in memory
-	writable    bool        // Open has succeeded, and Dir may be changed
-	file        fs.FileInfo // of the log as Open found it; nil in memory
-	stable      raft.StableStore
-	snaps       raft.SnapshotStore
-	machine     *machine
-	queue       *queue
-	lead        *leadership
-	first       *firstElection
-	metrics     *metrics
-	node        atomic.Pointer[raft.Raft]      // nil before Run
-	trans       atomic.Pointer[raft.Transport] // the transport of the running Raft instance
-	streams     atomic.Pointer[streamLayer]    // the transport's connections; nil without a Network
-	idle        atomic.Pointer[coalescer]      // delays empty AppendEntries; nil without a Network
-	deadBrokers chan metadata.BrokerID
-	halted      atomic.Pointer[chan struct{}] // closed when the Raft instance has stopped
-	packed      chan struct{}                 // closed when batchProposals has returned
-	restart     chan struct{}                 // capacity 1: Raft must restart
-	fresh       bool                          // this start has written the first configuration
-	readAhead   []addressChange               // set by Open; see Addresses
-	stored      Stored                        // set by Open
-	tune        func(*raft.Config)            // set only by tests, before Run
+	o             Options
+	serverID      raft.ServerID
+	log           *logStore
+	journal       *journal    // nil in memory
+	writable      bool        // Open has succeeded, and Dir may be changed
+	file          fs.FileInfo // of the log as Open found it; nil in memory
+	stable        raft.StableStore
+	snaps         raft.SnapshotStore
+	machine       *stateMachine
+	queue         *queue
+	leadership    *leadership
+	firstElection *firstElection
+	metrics       *metrics
+	node          atomic.Pointer[raft.Raft]      // nil before Run
+	trans         atomic.Pointer[raft.Transport] // the transport of the running Raft instance
+	streams       atomic.Pointer[streamLayer]    // the transport's connections; nil without a Network
+	coalescer     atomic.Pointer[coalescer]      // delays empty AppendEntries; nil without a Network
+	deadBrokers   chan metadata.BrokerID
+	halted        atomic.Pointer[chan struct{}] // closed when the Raft instance has stopped
+	batcherDone   chan struct{}                 // closed when batchProposals has returned
+	restart       chan struct{}                 // capacity 1: Raft must restart
+	fresh         bool                          // this start has written the first configuration
+	readAhead     []addressChange               // set by Open; see Addresses
+	stateAtOpen   StateAtOpen                   // set by Open
+	tune          func(*raft.Config)            // set only by tests, before Run
 
-	support atomic.Pointer[func() metadata.Support] // see SetSupport
+	support atomic.Pointer[func() metadata.LevelSupport] // see SetSupportedLevels
 
 	fatalOnce sync.Once
 	fatal     chan error // capacity 1
@@ -139,7 +139,7 @@ type Quorum struct {
 	closeErr  error
 }
 
-// Open opens the log and restores the image of its newest snapshot. It starts nothing. Errors: *DamageError when what is
+// Open opens the log and restores the image of its newest snapshot. It starts nothing. Errors: *CorruptionError when what is
 // on disk is not what was written, *IdentityError when it belongs to another node, *LockedError when another process has
 // it, others from the file system.
 func Open(o Options) (*Quorum, error) {
@@ -151,9 +151,9 @@ func Open(o Options) (*Quorum, error) {
 		o.Random = rand.Reader
 	}
 	q := &Quorum{
-		o: o, queue: newQueue(), lead: newLeadership(), metrics: newMetrics(), fatal: make(chan error, 1),
-		deadBrokers: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), packed: make(chan struct{}),
-		first: newFirstElection(),
+		o: o, queue: newQueue(), leadership: newLeadership(), metrics: newMetrics(), fatal: make(chan error, 1),
+		deadBrokers: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), batcherDone: make(chan struct{}),
+		firstElection: newFirstElection(),
 	}
 	if err := q.open(); err != nil {
 		return nil, errors.Join(withErrno(err), q.Close())
@@ -183,7 +183,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	go q.log.runWriter() // ended by stop, unless the disk hangs
 	var rest sync.WaitGroup
 	notify, observed := make(chan bool, 16), make(chan raft.Observation, 64)
-	rest.Go(func() { q.lead.consumeRaftEvents(notify, observed, stop) })
+	rest.Go(func() { q.leadership.consumeRaftEvents(notify, observed, stop) })
 	rest.Go(func() { q.watchDeadBrokers(stop) })
 	rest.Go(func() { q.watchMembership(stop) })
 	rest.Go(func() { q.watchFiles(stop) })
@@ -191,13 +191,13 @@ func (q *Quorum) Run(ctx context.Context) error {
 	if q.o.Network != nil {
 		rest.Go(q.acceptStreams)
 	}
-	var packing sync.Once
+	var batching sync.Once
 	err := q.runWithRestarts(ctx, func() error {
 		node, err := q.startRaft(notify, observed)
 		if err == nil {
-			packing.Do(func() {
+			batching.Do(func() {
 				rest.Go(func() {
-					defer close(q.packed)
+					defer close(q.batcherDone)
 					q.batchProposals()
 				})
 			})
@@ -240,7 +240,7 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 		select {
 		case err = <-q.fatal: // a fatal error has arrived meanwhile
 		default:
-			q.handOver()
+			q.transferBeforeStop()
 		}
 	case err = <-q.fatal:
 	case <-q.restart:
@@ -251,7 +251,7 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 	}
 	q.drainProposals()
 	if err == nil {
-		if err := q.machine.snapshotAtStop(node); err != nil {
+		if err := q.machine.snapshotAtShutdown(node); err != nil {
 			q.o.Logger.Warn("failed to take a metadata snapshot at shutdown; the next startup will take longer", "err", err)
 		}
 	}
@@ -263,18 +263,18 @@ func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {
 func (q *Quorum) drainProposals() {
 	q.queue.close()
 	select {
-	case <-q.packed:
+	case <-q.batcherDone:
 	case <-time.After(drainTimeout):
 	}
 }
 
-// handOver tries to transfer the leadership before this node stops. The node stops even if that
+// transferBeforeStop tries to transfer the leadership before this node stops. The node stops even if that
 // fails.
-func (q *Quorum) handOver() {
+func (q *Quorum) transferBeforeStop() {
 	if q.o.Network == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), handOverTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), transferTimeout)
 	defer cancel()
 	if err := q.TransferLeadership(ctx); err != nil {
 		q.o.Logger.Debug("leadership not handed over", "err", err)
@@ -316,7 +316,7 @@ func (q *Quorum) config(notify chan<- bool) *raft.Config {
 	c.CommitTimeout = commitTimeout
 	// One entry is in flight at a time. A buffered channel could strand it when Raft stops.
 	c.BatchApplyCh = false
-	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = KeptEntries, snapshotThreshold, snapshotInterval
+	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = TrailingEntries, snapshotThreshold, snapshotInterval
 	c.NoSnapshotRestoreOnStart = true // Open has restored it, with stricter checks
 	c.NotifyCh = notify
 	c.ShutdownOnRemove = false // machine handles a removal, also on a follower
@@ -357,7 +357,7 @@ func (q *Quorum) stopNode(node *raft.Raft) error {
 		return err
 	case <-time.After(stopTimeout):
 		q.log.markDiskHung()
-		return &StuckError{Dir: q.o.Dir, After: stopTimeout}
+		return &ShutdownTimeoutError{Dir: q.o.Dir, After: stopTimeout}
 	}
 }
 
@@ -404,7 +404,7 @@ func (q *Quorum) IsLeader() bool {
 
 // LeadershipChanged returns a channel that is closed when IsLeader may have changed. Call it before IsLeader.
 func (q *Quorum) LeadershipChanged() <-chan struct{} {
-	_, changed := q.lead.get()
+	_, changed := q.leadership.get()
 	return changed
 }
 

@@ -87,8 +87,8 @@ func (r *running) create(t testing.TB, from, to int) {
 	}
 }
 
-// same opens a directory, waits until the log is applied, and compares with an image.
-func same(t testing.TB, dir string, want *metadata.Image) {
+// wantImageAfterReopen opens a directory, waits until the log is applied, and compares with an image.
+func wantImageAfterReopen(t testing.TB, dir string, want *metadata.Image) {
 	t.Helper()
 	r := start(t, Options{Dir: dir})
 	if err := r.Barrier(context.Background()); err != nil {
@@ -129,8 +129,8 @@ func TestRestartKeepsTheImage(t *testing.T) {
 	want := r.Image()
 	crashed := r.copyAsKilled(t)
 	r.mustStop(t)
-	same(t, dir, want)
-	same(t, crashed, want)
+	wantImageAfterReopen(t, dir, want)
+	wantImageAfterReopen(t, crashed, want)
 	again := start(t, Options{Dir: dir})
 	again.create(t, 10, 20)
 	if again.Image().TopicCount() != 20 || again.Term() <= term {
@@ -232,8 +232,8 @@ func TestSnapshotUnderLoad(t *testing.T) {
 	if err := q.Close(); err != nil {
 		t.Fatal(err)
 	}
-	same(t, dir, want)
-	same(t, crashed, want)
+	wantImageAfterReopen(t, dir, want)
+	wantImageAfterReopen(t, crashed, want)
 }
 
 func TestProposalsShareEntries(t *testing.T) {
@@ -266,7 +266,7 @@ func TestEntriesAreBounded(t *testing.T) {
 	before := r.node.Load().LastIndex()
 	r.create(t, 1, 1001)
 	if entries := r.node.Load().LastIndex() - before; entries < 4 || entries > 5 {
-		t.Errorf("1000 commands took %d entries of at most %d", entries, maxPackedCommands)
+		t.Errorf("1000 commands took %d entries of at most %d", entries, maxBatchCommands)
 	}
 }
 
@@ -355,8 +355,8 @@ func TestQueueIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = q.Close() }()
-	for n := 0; n < maxQueuedCommands; n += maxPackedCommands {
-		if err := q.queue.add(&proposal{commands: make([][]byte, maxPackedCommands)}); err != nil {
+	for n := 0; n < maxQueuedCommands; n += maxBatchCommands {
+		if err := q.queue.add(&proposal{commands: make([][]byte, maxBatchCommands)}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -23,22 +23,22 @@ import (
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
 // CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a lost
-// quorum without this node, which must then stop (*FencedError, also from Run): its state belongs to a cluster that no longer
+// quorum without this node, which must then stop (*StaleGenerationError, also from Run): its state belongs to a cluster that no longer
 // exists. An older peer is refused.
 func (q *Quorum) CheckGeneration(peer uint64) error {
 	own := q.Generation()
 	if own == peer || own == 0 || peer == 0 {
 		return nil
 	}
-	err := &FencedError{Own: own, Peer: peer}
+	err := &StaleGenerationError{Own: own, Peer: peer}
 	if peer > own {
 		q.fail(err)
 	}
 	return err
 }
 
-// Existing returns the server that a directory belongs to; false when it belongs to none yet.
-func Existing(dir string) (Server, bool, error) {
+// ReadServer returns the server that a directory belongs to; false when it belongs to none yet.
+func ReadServer(dir string) (Server, bool, error) {
 	path := filepath.Join(dir, serverIDName)
 	f, err := readServerID(vfs.OS(), dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -50,7 +50,7 @@ func Existing(dir string) (Server, bool, error) {
 	id := f.id
 	broker, ok := parseServerID(id)
 	if !ok {
-		return Server{}, false, &DamageError{Path: path, Err: fmt.Errorf("invalid Raft server id %q", id)}
+		return Server{}, false, &CorruptionError{Path: path, Err: fmt.Errorf("invalid Raft server id %q", id)}
 	}
 	return Server{ID: id, Broker: broker}, true, nil
 }
@@ -58,14 +58,14 @@ func Existing(dir string) (Server, bool, error) {
 // Recovery describes the result of Recover.
 type Recovery struct {
 	Server     Server   // the only voter after the recovery
-	GivenUp    []Server // the other members: their directories must not take part again
+	Abandoned  []Server // the other members: their directories must not take part again
 	Generation uint64   // the cluster's generation after the recovery
 	Index      uint64   // index of the last entry with commands; a refused start adds only others
 	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
 	ClusterID  uuid.UUID
-	// Changed is when the metadata got its last change, by the clock of the leader; zero if unknown.
-	Changed time.Time
+	// LastChange is when the metadata got its last change, by the clock of the leader; zero if unknown.
+	LastChange time.Time
 	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
 	// archive pointers in the metadata may be out of date. The cluster then neither uploads nor
 	// deletes objects until it has taken ownership again.
@@ -74,13 +74,13 @@ type Recovery struct {
 
 // RecoverOptions configures Recover.
 type RecoverOptions struct {
-	Dry    bool // nothing is changed
+	DryRun bool // nothing is changed
 	Now    time.Time
 	Random float64 // from 0 to 1
-	// Generation and Ahead tell what else is known to be used: a generation, and by how much the
+	// Generation and EpochLead tell what else is known to be used: a generation, and by how much the
 	// leader epoch of some log exceeds that of its partition.
 	Generation uint64
-	Ahead      metadata.LeaderEpoch
+	EpochLead  metadata.LeaderEpoch
 }
 
 // termGap is how many Raft terms a recovery leaves out. Transaction markers carry the term, and a
@@ -93,14 +93,14 @@ const termGap = 100_000
 // gone. The raised generation keeps the other members, should they come back, from taking part:
 // they must join again without their metadata. The image becomes metadata.Image.Recovered.
 func Recover(dir string, o RecoverOptions) (Recovery, error) {
-	server, ok, err := Existing(dir)
+	server, ok, err := ReadServer(dir)
 	if err != nil {
 		return Recovery{}, err
 	}
 	if !ok {
 		return Recovery{}, &IdentityError{Dir: dir}
 	}
-	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: o.Dry})
+	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: o.DryRun})
 	if err != nil {
 		return Recovery{}, err
 	}
@@ -114,25 +114,25 @@ func (q *Quorum) recover(server Server, o RecoverOptions) (Recovery, error) {
 	}
 	im := q.Image()
 	r := Recovery{
-		Server: server, Index: im.Index(), Changed: q.timeOf(im.Index()),
+		Server: server, Index: im.Index(), LastChange: q.timeOf(im.Index()),
 		Generation: max(q.Generation()+1, o.Generation+1, uint64(max(o.Now.UnixMilli(), 0))),
 		Brokers:    len(im.Brokers()), Topics: im.TopicCount(), ClusterID: im.ClusterID(),
 	}
 	servers, _ := q.Servers()
 	for _, s := range servers {
 		if s.ID != server.ID {
-			r.GivenUp = append(r.GivenUp, s)
+			r.Abandoned = append(r.Abandoned, s)
 		}
 	}
-	r.ReleasesStore = metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
+	r.ReleasesStore = metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
 	// The age counts from the oldest entry, which the brokers share, and which a start does not renew.
 	first, err := q.log.FirstIndex()
 	if err != nil {
 		return r, err
 	}
 	age := o.Now.Sub(q.timeOf(max(first, 2))) // the first configuration has no time
-	im, err = im.Recovered(metadata.RecoveryJump(age, o.Random) + o.Ahead)
-	if err != nil || o.Dry {
+	im, err = im.Recovered(metadata.RecoveryEpochJump(age, o.Random) + o.EpochLead)
+	if err != nil || o.DryRun {
 		return r, err
 	}
 	term, err := q.storedTerm()
@@ -191,7 +191,7 @@ func (q *Quorum) replayAll() error {
 
 // replayedMachine wraps a machine that has already applied the whole log, so that it ignores Raft's
 // restore of a snapshot.
-type replayedMachine struct{ *machine }
+type replayedMachine struct{ *stateMachine }
 
 // Restore implements raft.FSM.
 func (replayedMachine) Restore(r io.ReadCloser) error { return r.Close() }

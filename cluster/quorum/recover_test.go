@@ -14,20 +14,20 @@ import (
 // TestRecoverFromALostQuorum: one of three goes on alone with all it has; the others are fenced when they come back, and
 // new nodes make a quorum with it.
 func TestRecoverFromALostQuorum(t *testing.T) {
-	tr := begin(t, shape{nodes: 3, disk: true})
+	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 20)
-	tr.agree()
-	im, err := tr.leader().Image().Recovered(metadata.RecoveryGap)
+	tr.awaitSameImage()
+	im, err := tr.leader().Image().Recovered(metadata.MinRecoveryEpochJump)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Recover(tr.dirs[0], RecoverOptions{Dry: true}); !errors.As(err, new(*LockedError)) {
+	if _, err := Recover(tr.dirs[0], RecoverOptions{DryRun: true}); !errors.As(err, new(*LockedError)) {
 		t.Errorf("with the directory in use: %v", err)
 	}
 	for _, m := range tr.all() {
 		tr.kill(m)
 	}
-	dry, err := Recover(tr.dirs[0], RecoverOptions{Dry: true})
+	dry, err := Recover(tr.dirs[0], RecoverOptions{DryRun: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,10 +35,10 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if done.Server.ID != serverOf(1).ID || len(done.GivenUp) != 2 || done.Generation != 2 || done.Topics != 20 {
+	if done.Server.ID != serverOf(1).ID || len(done.Abandoned) != 2 || done.Generation != 2 || done.Topics != 20 {
 		t.Errorf("recovered %+v", done)
 	}
-	if dry.Index != done.Index || dry.Generation != done.Generation || len(dry.GivenUp) != 2 {
+	if dry.Index != done.Index || dry.Generation != done.Generation || len(dry.Abandoned) != 2 {
 		t.Errorf("announced %+v, done %+v", dry, done)
 	}
 	first := tr.start(1, Options{}, nil)
@@ -49,13 +49,13 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 		t.Errorf("image %x, was %x; generation %d", first.Image().Checksum(), im.Checksum(), first.Generation())
 	}
 	second := tr.start(2, Options{}, nil)
-	if err := first.CheckGeneration(second.Generation()); !errors.As(err, new(*FencedError)) {
+	if err := first.CheckGeneration(second.Generation()); !errors.As(err, new(*StaleGenerationError)) {
 		t.Errorf("the recovered node meets an old one: %v", err)
 	}
-	if err := second.CheckGeneration(first.Generation()); !errors.As(err, new(*FencedError)) {
+	if err := second.CheckGeneration(first.Generation()); !errors.As(err, new(*StaleGenerationError)) {
 		t.Errorf("an old node meets the recovered one: %v", err)
 	}
-	if err := second.stop(); !errors.As(err, new(*FencedError)) {
+	if err := second.stop(); !errors.As(err, new(*StaleGenerationError)) {
 		t.Errorf("the old node ends with %v", err)
 	}
 	tr.kill(second)
@@ -65,7 +65,7 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	}
 	first.change(t, first.AddNonvoter, fresh.ServerID())
 	first.change(t, first.AddVoter, fresh.ServerID())
-	tr.agree()
+	tr.awaitSameImage()
 	if fresh.Generation() != 2 {
 		t.Errorf("a new node has generation %d", fresh.Generation())
 	}
@@ -73,8 +73,8 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 }
 
 func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
-	dir, _ := filled(t, 2)
-	dry, err := Recover(dir, RecoverOptions{Dry: true})
+	dir, _ := populatedDir(t, 2)
+	dry, err := Recover(dir, RecoverOptions{DryRun: true})
 	done, err2 := Recover(dir, RecoverOptions{})
 	if err != nil || err2 != nil || dry.Topics != 60 || !reflect.DeepEqual(dry, done) {
 		t.Errorf("announced %+v, %v; done %+v, %v", dry, err, done, err2)
@@ -94,7 +94,7 @@ func TestSameDiskIsRecoveredToHigherNumbersEachTime(t *testing.T) {
 	for _, after := range []time.Duration{time.Minute, 2 * time.Minute, 24 * time.Hour, 25 * time.Hour} {
 		dir := copyDir(t, old.o.Dir)
 		done, err := Recover(dir, RecoverOptions{Now: time.Now().Add(after)})
-		if err != nil || done.Changed.Before(began.Add(-time.Second)) {
+		if err != nil || done.LastChange.Before(began.Add(-time.Second)) {
 			t.Fatalf("got %+v, %v", done, err)
 		}
 		r := start(t, Options{Dir: dir, Applied: old.Applied()})
@@ -111,15 +111,15 @@ func TestSameDiskIsRecoveredToHigherNumbersEachTime(t *testing.T) {
 }
 
 func TestRecoverNeedsAMember(t *testing.T) {
-	_, err := Recover(t.TempDir(), RecoverOptions{Dry: true})
+	_, err := Recover(t.TempDir(), RecoverOptions{DryRun: true})
 	if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), "does not belong to any cluster") {
 		t.Errorf("an empty directory: %v", err)
 	}
-	if s, ok, err := Existing(t.TempDir()); ok || err != nil {
+	if s, ok, err := ReadServer(t.TempDir()); ok || err != nil {
 		t.Errorf("an empty directory is of %+v, %v", s, err)
 	}
 	r := start(t, Options{Dir: t.TempDir(), LocalID: 3})
-	if s, ok, err := Existing(r.o.Dir); !ok || err != nil || s.Broker != 3 || s.ID != r.ServerID() {
+	if s, ok, err := ReadServer(r.o.Dir); !ok || err != nil || s.Broker != 3 || s.ID != r.ServerID() {
 		t.Errorf("%+v, %v, %v", s, ok, err)
 	}
 }
@@ -149,7 +149,7 @@ func TestChecksumsOfOldImages(t *testing.T) {
 
 // TestBarrierSeesWhatOthersWrote: whoever passes it has all that was answered anywhere before.
 func TestBarrierSeesWhatOthersWrote(t *testing.T) {
-	tr := begin(t, shape{nodes: 3})
+	tr := begin(t, quorumConfig{nodes: 3})
 	tr.leader()
 	nodes := tr.all()
 	for n := range 30 {
@@ -168,7 +168,7 @@ func TestBarrierSeesWhatOthersWrote(t *testing.T) {
 
 // TestManyCommandsOfAFollowerKeepTheirOrder and are bounded entries.
 func TestManyCommandsOfAFollowerKeepTheirOrder(t *testing.T) {
-	tr := begin(t, shape{nodes: 3})
+	tr := begin(t, quorumConfig{nodes: 3})
 	f := tr.followers()[0]
 	var cs []metadata.Command
 	for n := range 600 {

@@ -26,10 +26,10 @@ func (t *transport) deliver(id raft.ServerID, to raft.ServerAddress, q *raft.App
 	for n := 0; ; n++ {
 		*a = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, to, q, a)
-		t.idle.recordResponse(id, q, a, err)
-		t.noteRefusal(id, err)
-		judged := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise it could not write
-		if judged || isHeartbeat(q) || !t.awaitFollower(id, q.Term, resendBackoff.Pause(n)) {
+		t.coalescer.recordResponse(id, q, a, err)
+		t.reportRollbackRejection(id, err)
+		processed := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise it could not write
+		if processed || isHeartbeat(q) || !t.awaitFollower(id, q.Term, resendBackoff.Delay(n)) {
 			return err
 		}
 	}
@@ -42,17 +42,17 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 ) error {
 	err := t.NetworkTransport.InstallSnapshot(id, to, q, a, data)
 	if err != nil {
-		t.noteRefusal(id, err)
-		t.awaitFollower(id, q.Term, followerPause)
+		t.reportRollbackRejection(id, err)
+		t.awaitFollower(id, q.Term, pollInterval)
 	}
 	return err
 }
 
 // awaitFollower pauses, and then waits until a follower answers heartbeats. It returns false once
 // this server does not replicate to it in that term.
-func (t *transport) awaitFollower(id raft.ServerID, term uint64, pause time.Duration) bool {
-	for ; tick.Sleep(t.idle.closed, pause) && t.leads(id, term); pause = followerPause {
-		if t.idle.answersHeartbeats(id) {
+func (t *transport) awaitFollower(id raft.ServerID, term uint64, delay time.Duration) bool {
+	for ; tick.Sleep(t.coalescer.closed, delay) && t.leads(id, term); delay = pollInterval {
+		if t.coalescer.respondsToHeartbeats(id) {
 			return true
 		}
 	}

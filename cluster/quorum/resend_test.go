@@ -12,7 +12,7 @@ func TestAFollowerCatchesUpAtOnceAfterAnyAbsence(t *testing.T) {
 	for _, bySnapshot := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			keepNoEntries := func(q *Quorum) { q.tune = func(c *raft.Config) { c.TrailingLogs = 1 } }
-			tr := begin(t, shape{nodes: 3, pipes: true, tune: keepNoEntries})
+			tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: keepNoEntries})
 			leader, away := tr.leader(), tr.followers()[0]
 			for n, absence := range []time.Duration{6 * time.Second, 13 * time.Second, time.Minute} {
 				tr.isolate(away.id, true)

@@ -18,18 +18,18 @@ import (
 //
 //	magic "KRSTQRM" · version u8 · generation u64 · index u64 · term u64 · CRC-32C of all that u32
 const (
-	snapshotMagic   = "KRSTQRM\x01"
-	snapshotHeadLen = len(snapshotMagic) + 24 + 4
+	snapshotMagic     = "KRSTQRM\x01"
+	snapshotHeaderLen = len(snapshotMagic) + 24 + 4
 )
 
-// snapshotHead is the header that precedes the metadata image in a snapshot.
-type snapshotHead struct {
+// snapshotHeader is the header that precedes the metadata image in a snapshot.
+type snapshotHeader struct {
 	generation  uint64 // see Recover
 	index, term uint64 // of the last log entry that the snapshot covers
 }
 
 type snapshot struct {
-	head  snapshotHead
+	head  snapshotHeader
 	image *metadata.Image
 }
 
@@ -49,8 +49,8 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot. An image needs no release.
 func (snapshot) Release() {}
 
-func (h snapshotHead) encode() []byte {
-	b := append(make([]byte, 0, snapshotHeadLen), snapshotMagic...)
+func (h snapshotHeader) encode() []byte {
+	b := append(make([]byte, 0, snapshotHeaderLen), snapshotMagic...)
 	b = binary.BigEndian.AppendUint64(b, h.generation)
 	b = binary.BigEndian.AppendUint64(b, h.index)
 	b = binary.BigEndian.AppendUint64(b, h.term)
@@ -58,9 +58,9 @@ func (h snapshotHead) encode() []byte {
 }
 
 // readSnapshot reads a snapshot's header, if it has one, and its metadata image.
-func readSnapshot(r io.Reader) (snapshotHead, *metadata.Image, error) {
-	var head snapshotHead
-	b := make([]byte, snapshotHeadLen)
+func readSnapshot(r io.Reader) (snapshotHeader, *metadata.Image, error) {
+	var head snapshotHeader
+	b := make([]byte, snapshotHeaderLen)
 	n, err := io.ReadFull(r, b)
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return head, nil, err
@@ -70,7 +70,7 @@ func readSnapshot(r io.Reader) (snapshotHead, *metadata.Image, error) {
 		im, err := metadata.ReadSnapshot(io.MultiReader(bytes.NewReader(b), r))
 		return head, im, err
 	}
-	if n < snapshotHeadLen || !bytes.Equal((snapshotHead{
+	if n < snapshotHeaderLen || !bytes.Equal((snapshotHeader{
 		generation: binary.BigEndian.Uint64(b[8:]), index: binary.BigEndian.Uint64(b[16:]), term: binary.BigEndian.Uint64(b[24:]),
 	}).encode(), b) {
 		return head, nil, &metadata.CorruptError{Reason: fmt.Sprintf("the snapshot header (%d bytes) is truncated or "+

@@ -10,14 +10,14 @@ import (
 // Raft takes snapshots by the number of entries, and one entry holds many commands. A start replays
 // them all, which costs about ten times as much as reading a snapshot of their result.
 const (
-	stopSnapshotCommands = 5000
-	// stopSnapshotTimeout suffices for the largest image. It matters only if the disk hangs.
-	stopSnapshotTimeout = 10 * time.Second
+	shutdownSnapshotCommands = 5000
+	// shutdownSnapshotTimeout suffices for the largest image. It matters only if the disk hangs.
+	shutdownSnapshotTimeout = 10 * time.Second
 )
 
-// snapshotAtStop takes a snapshot if the next start would otherwise replay many commands.
-func (m *machine) snapshotAtStop(node *raft.Raft) error {
-	if m.commands.Load() < stopSnapshotCommands {
+// snapshotAtShutdown takes a snapshot if the next start would otherwise replay many commands.
+func (m *stateMachine) snapshotAtShutdown(node *raft.Raft) error {
+	if m.commands.Load() < shutdownSnapshotCommands {
 		return nil
 	}
 	taken := make(chan error, 1)
@@ -25,7 +25,7 @@ func (m *machine) snapshotAtStop(node *raft.Raft) error {
 	select {
 	case err := <-taken:
 		return err
-	case <-time.After(stopSnapshotTimeout):
+	case <-time.After(shutdownSnapshotTimeout):
 		return errors.New("the metadata snapshot timed out: the disk is not responding")
 	}
 }

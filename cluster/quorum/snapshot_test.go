@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// small makes snapshots at every chance and keeps few entries after them.
-func small(q *Quorum) {
+// frequentSnapshots makes snapshots at every chance and keeps few entries after them.
+func frequentSnapshots(q *Quorum) {
 	q.tune = func(c *raft.Config) {
 		c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = 2, 5, 50*time.Millisecond
 	}
@@ -27,29 +27,29 @@ func small(q *Quorum) {
 // into the snapshot is answered all the same.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true, tune: small})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true, tune: frequentSnapshots})
 		leader := tr.leader()
 		leader.create(t, 0, 5)
-		tr.agree()
+		tr.awaitSameImage()
 		late := tr.followers()[0]
-		tr.deafen(leader.id, late.id, true) // proposals and their answers get through
-		answered := make(chan []error, 1)
+		tr.blockStreams(leader.id, late.id, true) // proposals and their answers get through
+		responded := make(chan []error, 1)
 		go func() {
-			answered <- late.ProposeEach(context.Background(), []metadata.Command{topic(50), topic(0), topic(51)})
+			responded <- late.ProposeEach(context.Background(), []metadata.Command{topic(50), topic(0), topic(51)})
 		}()
 		for n := 5; n < 40; n++ {
 			leader.create(t, n, n+1)
 			time.Sleep(10 * time.Millisecond)
 		}
-		tr.deafen(leader.id, late.id, false)
-		errs := <-answered
+		tr.blockStreams(leader.id, late.id, false)
+		errs := <-responded
 		for i, err := range errs {
-			refused := errors.As(err, new(*metadata.PreconditionError)) || errors.As(err, new(*metadata.TopicExistsError))
-			if (i == 1) != refused || i != 1 && err != nil && !errors.As(err, new(*UnknownOutcomeError)) {
+			rejected := errors.As(err, new(*metadata.PreconditionError)) || errors.As(err, new(*metadata.TopicExistsError))
+			if (i == 1) != rejected || i != 1 && err != nil && !errors.As(err, new(*UnknownOutcomeError)) {
 				t.Errorf("command %d: %v", i, err)
 			}
 		}
-		tr.agree()
+		tr.awaitSameImage()
 		if late.machine.last == 0 {
 			t.Error("no snapshot was installed")
 		}
@@ -64,12 +64,12 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 func TestFollowerThatWasAwayCatchesUpByLog(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 1)
-		tr.agree()
+		tr.awaitSameImage()
 		late := tr.followers()[0]
-		tr.deafen(leader.id, late.id, true)
+		tr.blockStreams(leader.id, late.id, true)
 		for range raft.DefaultConfig().TrailingLogs + 1000 { // refused, and in the log all the same
 			if err := leader.Propose(context.Background(), topic(0)); !errors.As(err, new(*metadata.TopicExistsError)) {
 				t.Fatal(err)
@@ -78,24 +78,24 @@ func TestFollowerThatWasAwayCatchesUpByLog(t *testing.T) {
 		if err := leader.node.Load().Snapshot().Error(); err != nil {
 			t.Fatal(err)
 		}
-		tr.deafen(leader.id, late.id, false)
-		tr.agree()
+		tr.blockStreams(leader.id, late.id, false)
+		tr.awaitSameImage()
 		if late.machine.last != 0 {
 			t.Error("a snapshot was installed")
 		}
 	})
 }
 
-// oldLeader speaks Raft's protocol to one node, by hand.
-type oldLeader struct {
+// fakeLeader speaks Raft's protocol to one node, by hand.
+type fakeLeader struct {
 	t     testing.TB
 	trans *raft.NetworkTransport
 	to    raft.ServerID
 	head  raft.RPCHeader
 }
 
-// speak is as node id to a member, once that listens: what comes too early is turned away.
-func speak(t testing.TB, id int, to *member) *oldLeader {
+// connectFakeLeader is as node id to a member, once that listens: what comes too early is turned away.
+func connectFakeLeader(t testing.TB, id int, to *member) *fakeLeader {
 	for to.streams.Load() == nil {
 		time.Sleep(time.Millisecond)
 	}
@@ -105,10 +105,10 @@ func speak(t testing.TB, id int, to *member) *oldLeader {
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: s, Logger: raftLogger(discard()), Timeout: time.Second})
 	t.Cleanup(func() { _ = trans.Close() })
 	name := []byte(serverOf(id).ID)
-	return &oldLeader{t, trans, to.serverID, raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name}}
+	return &fakeLeader{t, trans, to.serverID, raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: name, Addr: name}}
 }
 
-func (l *oldLeader) append(term, prev, prevTerm, commit uint64, entries ...*raft.Log) bool {
+func (l *fakeLeader) append(term, prev, prevTerm, commit uint64, entries ...*raft.Log) bool {
 	l.t.Helper()
 	req := &raft.AppendEntriesRequest{
 		RPCHeader: l.head, Term: term, PrevLogEntry: prev, PrevLogTerm: prevTerm, Entries: entries, LeaderCommitIndex: commit,
@@ -120,7 +120,7 @@ func (l *oldLeader) append(term, prev, prevTerm, commit uint64, entries ...*raft
 	return resp.Success
 }
 
-func (l *oldLeader) install(term, index uint64, state []byte, c raft.Configuration) bool {
+func (l *fakeLeader) install(term, index uint64, state []byte, c raft.Configuration) bool {
 	l.t.Helper()
 	req := &raft.InstallSnapshotRequest{
 		RPCHeader: l.head, SnapshotVersion: 1, Term: term, Leader: l.head.Addr, LastLogIndex: index, LastLogTerm: term,
@@ -134,7 +134,7 @@ func (l *oldLeader) install(term, index uint64, state []byte, c raft.Configurati
 }
 
 // state is a snapshot's bytes.
-func state(t testing.TB, head snapshotHead, im *metadata.Image) []byte {
+func state(t testing.TB, head snapshotHeader, im *metadata.Image) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	b.Write(head.encode())
@@ -148,11 +148,11 @@ func state(t testing.TB, head snapshotHead, im *metadata.Image) []byte {
 // refuses every append after it (hashicorp/raft issue 697). When the same snapshot comes again, it begins anew.
 func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTrio(t, shape{nodes: 2, pipes: true})
+		tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
 		m := tr.start(1, Options{Bootstrap: tr.servers}, nil)
 		config := m.firstConfiguration()
 		testkit.Eventually(t, "it has asked for votes once", func() bool { return m.Term() > 1 })
-		leader := speak(t, 2, m)
+		leader := connectFakeLeader(t, 2, m)
 		entry := func(index, term uint64) *raft.Log {
 			return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, nil)}
 		}
@@ -163,7 +163,7 @@ func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		snap := state(t, snapshotHead{generation: 1, index: 4, term: 30}, im)
+		snap := state(t, snapshotHeader{generation: 1, index: 4, term: 30}, im)
 		if !leader.install(30, 4, snap, config) {
 			t.Fatal("the snapshot is refused")
 		}
@@ -183,17 +183,17 @@ func TestSnapshotThatLeadsNowhereBeginsAnew(t *testing.T) {
 
 // TestDamagedSnapshotFromTheLeaderStopsTheNode: it is never an empty cluster.
 func TestDamagedSnapshotFromTheLeaderStopsTheNode(t *testing.T) {
-	for _, at := range []int{10, snapshotHeadLen + 20} {
+	for _, at := range []int{10, snapshotHeaderLen + 20} {
 		synctest.Test(t, func(t *testing.T) {
-			tr := newTrio(t, shape{nodes: 2, pipes: true})
+			tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
 			m := tr.start(1, Options{Bootstrap: tr.servers}, nil)
 			im, _, err := metadata.Empty().Apply(4, topic(1))
 			if err != nil {
 				t.Fatal(err)
 			}
-			snap := state(t, snapshotHead{generation: 1, index: 4, term: 3}, im)
+			snap := state(t, snapshotHeader{generation: 1, index: 4, term: 3}, im)
 			snap[at] ^= 4
-			if speak(t, 2, m).install(30, 4, snap, m.firstConfiguration()) {
+			if connectFakeLeader(t, 2, m).install(30, 4, snap, m.firstConfiguration()) {
 				t.Error("taken")
 			}
 			time.Sleep(time.Second)
@@ -249,7 +249,7 @@ func (c *crashingStable) SetUint64(key []byte, value uint64) error {
 func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 	for after, done := 0, false; !done; after++ {
 		synctest.Test(t, func(t *testing.T) {
-			tr := newTrio(t, shape{nodes: 3, pipes: true})
+			tr := newTestQuorum(t, quorumConfig{nodes: 3, pipes: true})
 			disk, logs := &crashingStable{StableStore: raft.NewInmemStore(), limit: -1}, raft.NewInmemStore()
 			q := Quorum{o: Options{Bootstrap: tr.servers}}
 			first := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(q.firstConfiguration())}
@@ -259,7 +259,7 @@ func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 			open := func(q *Quorum) { q.log.LogStore, q.stable = logs, disk }
 			granted := map[int]bool{}
 			vote := func(m *member, from int, term uint64) bool {
-				ok := speak(t, from, m).ask(term)
+				ok := connectFakeLeader(t, from, m).requestVote(term)
 				crashed, _ := disk.crashed()
 				return ok && !crashed
 			}
@@ -288,8 +288,8 @@ func TestVotesSurviveACrashBetweenTheirWrites(t *testing.T) {
 	}
 }
 
-// ask asks for a vote, as one to whom leadership was handed over.
-func (l *oldLeader) ask(term uint64) bool {
+// requestVote asks for a vote, as one to whom leadership was handed over.
+func (l *fakeLeader) requestVote(term uint64) bool {
 	l.t.Helper()
 	req := &raft.RequestVoteRequest{
 		RPCHeader: l.head, Term: term, LastLogIndex: 1 << 40, LastLogTerm: term - 1, LeadershipTransfer: true,

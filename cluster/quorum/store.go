@@ -61,7 +61,7 @@ type storeJob struct {
 const (
 	jobOpen int32 = iota
 	jobDone
-	jobGivenUp
+	jobAbandoned
 )
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -171,7 +171,7 @@ func (s *logStore) storeWithDeadline(logs []*raft.Log) error {
 	case <-job.done:
 	case <-job.late:
 	}
-	if job.state.CompareAndSwap(jobOpen, jobGivenUp) {
+	if job.state.CompareAndSwap(jobOpen, jobAbandoned) {
 		return stall
 	}
 	<-job.done
@@ -193,7 +193,7 @@ func (s *logStore) storeWithChecksums(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(out)
 }
 
-// GetLog implements raft.LogStore. An entry that fails its checksum gives a *DamageError. A missing
+// GetLog implements raft.LogStore. An entry that fails its checksum gives a *CorruptionError. A missing
 // entry does not.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	if r := s.replay.Load(); r != nil && index >= r.first && index-r.first < uint64(len(r.logs)) {
@@ -207,7 +207,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 		return err
 	}
 	if l.Index != index || string(l.Extensions) != string(checksum(l)) {
-		return &DamageError{Path: s.path, Err: fmt.Errorf("entry %d does not match its checksum", index)}
+		return &CorruptionError{Path: s.path, Err: fmt.Errorf("entry %d does not match its checksum", index)}
 	}
 	return nil
 }

@@ -12,11 +12,11 @@ import (
 // Subscription delivers metadata changes to one subscriber. Changes are merged while the subscriber is busy, so memory is bounded
 // by the number of changed items and applying never blocks.
 type Subscription struct {
-	machine *machine
+	machine *stateMachine
 	mu      struct {
 		sync.Mutex
 		image   *metadata.Image
-		pending metadata.Merger
+		pending metadata.DeltaMerger
 		some    bool
 	}
 	wake chan struct{} // capacity 1

@@ -12,16 +12,16 @@ import (
 // spanBytes is how many bytes of entries are written between two snapshots that the trimmer takes.
 const spanBytes = 16 << 20
 
-// leastCommandBytes is what a small command counts as. A start after a kill replays up to a span,
+// minCommandBytes is what a small command counts as. A start after a kill replays up to a span,
 // and its time goes by the number of commands.
-const leastCommandBytes = 256
+const minCommandBytes = 256
 
 func commandsIn(l *raft.Log) (n int) {
 	if l.Type != raft.LogCommand {
 		return 0
 	}
-	runs, _, _ := decodeProposalHeaders(l.Data) // an entry without headers counts by its bytes
-	for _, r := range runs {
+	headers, _, _ := decodeProposalHeaders(l.Data) // an entry without headers counts by its bytes
+	for _, r := range headers {
 		n += r.commands
 	}
 	return n
@@ -34,7 +34,7 @@ func commandsIn(l *raft.Log) (n int) {
 // A span is at least as large as the last snapshot. Snapshots then cost no more than the log itself,
 // and a follower can install one before the entries behind it are gone.
 type trimmer struct {
-	least          int64        // the minimum span; spanBytes except in tests
+	minSpan        int64        // the minimum span; spanBytes except in tests
 	span           atomic.Int64 // bytes after which the next snapshot is due
 	bytes, entries atomic.Int64 // written since the trimmer's last snapshot
 	due            chan struct{}
@@ -47,14 +47,14 @@ func (t *trimmer) add(logs []*raft.Log) {
 	waits := false
 	for _, l := range logs {
 		waits = len(l.Data) > tailBytes && !t.snapshotDue()
-		t.bytes.Add(int64(max(len(l.Data), leastCommandBytes*commandsIn(l))))
+		t.bytes.Add(int64(max(len(l.Data), minCommandBytes*commandsIn(l))))
 	}
 	if t.snapshotDue() && !waits {
 		tick.Wake(t.due)
 	}
 }
 
-func (t *trimmer) snapshotDue() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
+func (t *trimmer) snapshotDue() bool { return t.bytes.Load() >= max(t.minSpan, t.span.Load()) }
 
 // run trims the log until stop is closed.
 func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {

@@ -8,7 +8,7 @@ import (
 
 func TestManySmallCommandsFillASpan(t *testing.T) {
 	for commands, want := range map[int]bool{1: false, 1000: true} {
-		tr := trimmer{least: spanBytes, due: make(chan struct{}, 1)}
+		tr := trimmer{minSpan: spanBytes, due: make(chan struct{}, 1)}
 		for range 70 {
 			tr.add([]*raft.Log{{Data: appendEntry(nil, []proposalHeader{{commands: commands}}, make([]byte, 50_000))}})
 		}

@@ -10,13 +10,13 @@ import "github.com/hashicorp/raft"
 //
 // This applies only to a candidate with a newer log, which may hold a change unknown here. A removed server that missed its removal
 // has an older log and is still refused.
-func (q *Quorum) filterVotes(in <-chan raft.RPC, g *guard, done <-chan struct{}) <-chan raft.RPC {
+func (q *Quorum) filterVotes(in <-chan raft.RPC, g *rollbackDetector, done <-chan struct{}) <-chan raft.RPC {
 	out := make(chan raft.RPC)
 	go func() {
 		for {
 			select {
 			case rpc := <-in:
-				if g.intercepts(rpc, done) {
+				if g.intercept(rpc, done) {
 					continue
 				}
 				q.allowNewVoterRequest(rpc.Command)

@@ -11,12 +11,12 @@ import (
 // A dying leader's last heartbeat meets the early election of the survivor with the shorter log.
 func TestCandidateWithADeadLeaderStillVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := begin(t, shape{nodes: 3, pipes: true})
+		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
 		leader.create(t, 0, 1)
-		tr.agree()
+		tr.awaitSameImage()
 		behind, ahead := tr.followers()[0], tr.followers()[1]
-		tr.deafen(leader.id, behind.id, true)
+		tr.blockStreams(leader.id, behind.id, true)
 		leader.create(t, 1, 2)
 		tr.isolate(leader.id, true)
 		tr.kill(leader)
@@ -25,7 +25,7 @@ func TestCandidateWithADeadLeaderStillVotes(t *testing.T) {
 		behind.campaignNow(node)
 		synctest.Wait()
 		// A real heartbeat has the old term, and passes that check just before the term rises.
-		speak(t, int(leader.id), behind).append(node.CurrentTerm(), 0, 0, 0)
+		connectFakeLeader(t, int(leader.id), behind).append(node.CurrentTerm(), 0, 0, 0)
 		if _, known := node.LeaderWithID(); known != leader.serverID || node.State() != raft.Candidate {
 			t.Fatalf("it is a %s with the leader %q", node.State(), known)
 		}

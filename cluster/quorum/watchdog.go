@@ -15,9 +15,9 @@ const (
 	// watchStep is the timer interval in which a write's duration is counted. A suspension of the
 	// process therefore adds only one step to that duration.
 	watchStep = 250 * time.Millisecond
-	// rewritePause is the delay between retries of a write that must not fail.
-	rewritePause = 100 * time.Millisecond
-	warnInterval = time.Minute
+	// writeRetryInterval is the delay between retries of a write that must not fail.
+	writeRetryInterval = 100 * time.Millisecond
+	warnInterval       = time.Minute
 )
 
 // watchdog times the writes to the metadata log. A write is overdue after timeout and fatal after limit.
@@ -137,6 +137,6 @@ func (w *watchdog) retryWrite(op func() error) error {
 		if err == nil || w.stopping.Load() {
 			return err
 		}
-		time.Sleep(rewritePause)
+		time.Sleep(writeRetryInterval)
 	}
 }

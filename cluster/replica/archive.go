@@ -8,20 +8,20 @@ import (
 )
 
 // The archive of a partition is the copy of its committed records in the object store. The metadata
-// image has a pointer (metadata.Pointer) that says which offsets the archive holds. Every replica
+// image has a pointer (metadata.ArchivePointer) that says which offsets the archive holds. Every replica
 // passes that pointer to its log, whose retention and compaction depend on it.
 //
 // This file also checks each newly elected leader against the pointer. A leader that lacks archived
 // records would give their offsets to new records, so it serves no requests until it has caught up.
 // Package partition decides what such a log must do, and catch_up.go does it.
 
-// PointerOf returns the archive pointer that the replica has applied, or the zero Pointer if the
+// ArchivePointer returns the archive pointer that the replica has applied, or the zero Pointer if the
 // partition has no archive.
-func PointerOf(p *Partition) metadata.Pointer {
+func ArchivePointer(p *Partition) metadata.ArchivePointer {
 	if pointer := p.pointer.Load(); pointer != nil {
 		return *pointer
 	}
-	return metadata.Pointer{}
+	return metadata.ArchivePointer{}
 }
 
 func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
@@ -30,12 +30,12 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 
 // archivedRange returns the archive pointer in the form that package partition takes. The result is
 // zero if there is no pointer, or if the topic is neither tiered nor backed up.
-func (p *Partition) archivedRange() partition.Archived {
+func (p *Partition) archivedRange() partition.ArchivedRange {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().usesObjectStore() {
-		return partition.Archived{}
+		return partition.ArchivedRange{}
 	}
-	return partition.Archived{
+	return partition.ArchivedRange{
 		Start: pointer.Start, End: pointer.End, LastEpoch: pointer.LastEpoch, Tiered: p.Settings().Topic.Archive.Tiered,
 	}
 }
@@ -44,40 +44,40 @@ func (s *Settings) usesObjectStore() bool { return s.Topic.Archive.Tiered || s.T
 
 // logConfigFromImage returns the configuration of a partition's log. It combines the topic's
 // settings, the state c of any mirror or restore, and its archive pointer in the image.
-func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
+func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Ingest,
 ) commitlog.Config {
-	config, archives := settings.logConfigForCopy(c), metadata.ArchivesOf(im)
+	config, archives := settings.logConfigForIngest(c), metadata.ArchivesOf(im)
 	a, pointer := &config.Archive, archives.Pointer(id.Topic, id.Partition)
 	if pointer.Exists() && settings.usesObjectStore() {
-		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
+		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.ownsStore
 	}
-	if config.Hold && a.Tiered {
+	if config.SuspendCleanup && a.Tiered {
 		a.Restoring, config.FileDeleteDelay = true, 0
 	}
 	if t, ok := im.TopicByID(id.Topic); ok && a.Tiered && a.Exists {
 		changed := im.ConfigVersion(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
-		a.Predates = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Claim().Generation, Index: changed}) < 0
+		a.CatalogOutdated = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Ownership().Generation, Index: changed}) < 0
 	}
 	// Dropped lets the log forget records that only the archive had. It is set only while the
 	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
 	// the log.
-	a.Dropped = archives.Claim().State == metadata.ClaimHeld && !(a.Tiered && a.Exists)
+	a.Dropped = archives.Ownership().State == metadata.OwnershipHeld && !(a.Tiered && a.Exists)
 	return config
 }
 
 // applyArchiveChanges reconfigures the replicas whose archive pointer has changed, or all replicas
 // if the cluster's ownership of the object store has changed.
 func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
-	if delta.Claim {
+	if delta.Ownership {
 		for p := range s.partitions {
-			s.configureLog(p, im, p.role.Load().meta.Copying)
+			s.configureLog(p, im, p.role.Load().meta.Ingest)
 		}
 		return
 	}
 	for _, id := range delta.Archives {
 		if t, ok := s.byID.get(id.Topic); ok {
 			if p := t.partition(id.Partition); p != nil {
-				s.configureLog(p, im, p.role.Load().meta.Copying)
+				s.configureLog(p, im, p.role.Load().meta.Ingest)
 			}
 		}
 	}
@@ -85,7 +85,7 @@ func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
 
 // configureLog gives a replica's log the topic's settings, the archive pointer in im, and the state
 // c of any mirror or restore. It raises the log start if the archive's start has moved.
-func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
+func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest) {
 	if p.log == nil {
 		return
 	}
@@ -105,7 +105,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	// An error of the disk is ignored: the next pointer, the leader or the next round of retention
 	// raises the log start again.
 	dropped := config.Archive.Dropped && p.log.LocalStart() > p.log.Start() &&
-		p.front().DropArchived(p.role.Load().leads) == nil
+		p.logStartState().DropArchived(p.role.Load().leads) == nil
 	if dropped || start > p.log.Start() && p.raiseLogStart(start) == nil {
 		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
@@ -115,22 +115,22 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 }
 
 // hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
-// its backup (partition.Archived.Outlived). The replica may then lead. If atRest is set, an idle
+// its backup (partition.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set, an idle
 // log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
-			return metadata.LeaderEpoch(commitlog.EpochAtRest(p.log, offset))
+			return metadata.LeaderEpoch(commitlog.CheckpointedEpochAt(p.log, offset))
 		}
 		return p.EpochAt(offset)
 	}
-	return a.HeldBy(log, epochAt) || a.Outlived(log, epochAt)
+	return a.MatchesLog(log, epochAt) || a.SupersededBy(log, epochAt)
 }
 
 // archiveCatchUpIfNeeded decides whether a replica must catch up with the archive before it leads
 // in the new state m. The parameter old is the replica's previous role. The result is the catch-up
-// job, which the caller queues after Become, or nil if no job is needed.
+// job, which the caller queues after ApplyRole, or nil if no job is needed.
 func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role, m *metadata.Partition,
 ) *archiveCatchUp {
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {
@@ -139,13 +139,13 @@ func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role
 	if w := p.awaitsArchive.Swap(nil); w != nil {
 		w.stop()
 	}
-	claim := metadata.ArchivesOf(im).Claim()
-	unclaimed := p.Settings().Topic.Archive.Tiered && claim.State == metadata.ClaimReleased
+	claim := metadata.ArchivesOf(im).Ownership()
+	unclaimed := p.Settings().Topic.Archive.Tiered && claim.State == metadata.OwnershipReleased
 	if m.Leader != s.self || p.pointer.Load() == nil && !unclaimed || p.role.Load().err != nil {
 		return nil
 	}
 	// Set the epoch first, so that a fetcher of an earlier epoch cannot truncate the log after the
-	// check. If that fails, Become reports the error.
+	// check. If that fails, ApplyRole reports the error.
 	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && p.hasArchivedRecords(true) {
 		return nil
 	}
@@ -155,12 +155,12 @@ func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role
 		return w
 	}
 	report := s.logger.Warn
-	if m.Copying != nil && m.Copying.Hold { // expected: restoring a whole cluster begins with empty logs
+	if m.Ingest != nil && m.Ingest.HoldRetention { // expected: restoring a whole cluster begins with empty logs
 		report = s.logger.Info
 	}
 	report("new leader is missing records that are in the object store; the partition is unavailable until the "+
 		"leader has downloaded them", "topic", p.Topic(),
-		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", PointerOf(p).End)
+		"partition", p.index, "epoch", m.LeaderEpoch, "end", p.log.End(), "archive_end", ArchivePointer(p).End)
 	return w
 }
 
@@ -175,21 +175,21 @@ func (s *Set) endArchiveWait(w *archiveCatchUp, im *metadata.Image) {
 
 // archiveWaitError returns an error that describes the wait if this leader is still catching up
 // with the archive, and otherwise nil.
-func (p *Partition) archiveWaitError() *AwaitsArchiveError {
+func (p *Partition) archiveWaitError() *ArchiveCatchUpError {
 	w := p.awaitsArchive.Load()
 	if w == nil || p.role.Load().err != nil {
 		return nil
 	}
-	e := &AwaitsArchiveError{End: p.log.End(), ArchiveEnd: PointerOf(p).End, Unclaimed: w.unclaimed}
+	e := &ArchiveCatchUpError{End: p.log.End(), ArchiveEnd: ArchivePointer(p).End, Unclaimed: w.unclaimed}
 	if err := w.failure.Load(); err != nil {
 		e.Err = *err
 	}
 	return e
 }
 
-// AwaitingArchive lists the partitions that this broker leads, but serves to nobody until it has
+// PartitionsAwaitingArchive lists the partitions that this broker leads, but serves to nobody until it has
 // caught up with their archives.
-func AwaitingArchive(s *Set) (waiting []metadata.PartitionID) {
+func PartitionsAwaitingArchive(s *Set) (waiting []metadata.PartitionID) {
 	for p := range s.partitions {
 		if p.archiveWaitError() != nil {
 			waiting = append(waiting, partitionID(p.TopicID(), p.index))
@@ -198,11 +198,11 @@ func AwaitingArchive(s *Set) (waiting []metadata.PartitionID) {
 	return waiting
 }
 
-// LacksStore reports whether this broker has replicas of a tiered or backed-up topic although it
+// IsMissingObjectStore reports whether this broker has replicas of a tiered or backed-up topic although it
 // has no object store configured. Their retention or compaction then waits for uploads that never
 // happen.
-func LacksStore(s *Set) bool {
-	if s.env.remote == nil && metadata.ArchivesOf(s.Image()).Claim().State != metadata.ClaimNone {
+func IsMissingObjectStore(s *Set) bool {
+	if s.env.remote == nil && metadata.ArchivesOf(s.Image()).Ownership().State != metadata.OwnershipNone {
 		for t := range s.byID.all() {
 			if t.settings.Load().usesObjectStore() {
 				return true

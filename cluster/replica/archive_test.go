@@ -31,14 +31,14 @@ const (
 // fakeArchive has one partition's batches. While it is away, requests hang for a minute.
 type fakeArchive struct {
 	Remote
-	batches  []batch.Batch
-	away     atomic.Bool
-	newer    bool // than any pointer
-	noPieces bool
-	requests atomic.Int32
+	batches           []batch.Batch
+	away              atomic.Bool
+	newer             bool // than any pointer
+	objectsUnreadable bool
+	requests          atomic.Int32
 }
 
-var errAway = errors.New("the store is away")
+var errStoreDown = errors.New("the store is away")
 
 func (a *fakeArchive) request(ctx context.Context) error {
 	a.requests.Add(1)
@@ -49,10 +49,10 @@ func (a *fakeArchive) request(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-time.After(time.Minute):
 	}
-	return errAway
+	return errStoreDown
 }
 
-func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer) (s RemoteState, _ error) {
+func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metadata.ArchivePointer) (s RemoteState, _ error) {
 	ps := producer.NewState(10)
 	for _, b := range a.batches {
 		ps.Apply(b, 0)
@@ -64,16 +64,16 @@ func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metad
 	return s, a.request(ctx)
 }
 
-func (a *fakeArchive) Newer(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer) (bool, error) {
+func (a *fakeArchive) HasNewerCatalog(ctx context.Context, _ metadata.PartitionID, _ metadata.ArchivePointer) (bool, error) {
 	return a.newer, a.request(ctx)
 }
 
-func (a *fakeArchive) Batches(ctx context.Context, _ metadata.PartitionID, _ metadata.Pointer, from int64,
+func (a *fakeArchive) Batches(ctx context.Context, _ metadata.PartitionID, _ metadata.ArchivePointer, from int64,
 	f func([]byte) error,
 ) error {
 	err := a.request(ctx)
-	if a.noPieces {
-		return errAway
+	if a.objectsUnreadable {
+		return errStoreDown
 	}
 	for _, b := range a.batches {
 		if err == nil && b.NextOffset() > from {
@@ -83,9 +83,9 @@ func (a *fakeArchive) Batches(ctx context.Context, _ metadata.PartitionID, _ met
 	return err
 }
 
-// archiveSite is a broker that owns a store, with the partition t-0.
-type archiveSite struct {
-	*site
+// archiveBroker is a broker that owns a store, with the partition t-0.
+type archiveBroker struct {
+	*testBroker
 	t       *testing.T
 	id      uuid.UUID
 	archive *fakeArchive
@@ -93,8 +93,8 @@ type archiveSite struct {
 	stop    func()
 }
 
-func newArchiveSite(t *testing.T, replicas []metadata.BrokerID, settings ...string) *archiveSite {
-	s := &archiveSite{site: newSite(t, vfs.NewMem(1)), t: t, id: newID(), archive: &fakeArchive{}}
+func newArchiveBroker(t *testing.T, replicas []metadata.BrokerID, settings ...string) *archiveBroker {
+	s := &archiveBroker{testBroker: newTestBroker(t, vfs.NewMem(1)), t: t, id: newID(), archive: &fakeArchive{}}
 	s.dials = make(chan fakeLeader)
 	s.run()
 	t.Cleanup(func() { s.stop() })
@@ -105,25 +105,25 @@ func newArchiveSite(t *testing.T, replicas []metadata.BrokerID, settings ...stri
 	}
 	s.register()
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
-		metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}},
+		metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}},
 		metadata.CreateTopic{ID: s.id, Name: "t", Partitions: [][]metadata.BrokerID{replicas}, Configs: configs})
 	return s
 }
 
-func (s *archiveSite) run() {
+func (s *archiveBroker) run() {
 	s.Set = NewSet(Options{
 		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Remote: s.archive, Static: s.static,
-		Owned: func() bool { return true }, Subscribe: func() Subscription { return &images{} },
+		OwnsStore: func() bool { return true }, Subscribe: func() Subscription { return &images{} },
 		Dial: func(ctx context.Context, _ metadata.BrokerID) (net.Conn, error) {
 			here, there := net.Pipe()
-			return here, hand(ctx, s.dials, fakeLeader{s.t, there})
+			return here, sendUnlessDone(ctx, s.dials, fakeLeader{s.t, there})
 		},
 	})
 	s.stop = testkit.Run(s.t, s.Run)
 }
 
 // reopen stops the broker cleanly, and gives it a set that has not seen any image.
-func (s *archiveSite) reopen() {
+func (s *archiveBroker) reopen() {
 	s.stop()
 	if err := s.dirs.Close(); err != nil {
 		s.t.Fatal(err)
@@ -134,7 +134,7 @@ func (s *archiveSite) reopen() {
 
 // batches makes one for each "epoch:value", with the value as its key. One named txn opens a
 // transaction.
-func (s *archiveSite) batches(records string) (all []batch.Batch) {
+func (s *archiveBroker) batches(records string) (all []batch.Batch) {
 	for i, record := range strings.Fields(records) {
 		var epoch int32
 		var value string
@@ -150,7 +150,7 @@ func (s *archiveSite) batches(records string) (all []batch.Batch) {
 
 // elect gives the log some records and the archive others, and begins a leader epoch. All are
 // committed but those named unacked.
-func (s *archiveSite) elect(local, archived string) *Partition {
+func (s *archiveBroker) elect(local, archived string) *Partition {
 	s.t.Helper()
 	p := s.get("t", 0)
 	for _, b := range s.batches(local) {
@@ -166,11 +166,11 @@ func (s *archiveSite) elect(local, archived string) *Partition {
 	return p
 }
 
-func (s *archiveSite) adopt(archived string) {
+func (s *archiveBroker) adopt(archived string) {
 	s.archive.batches = s.batches(archived)
 	last := s.archive.batches[len(s.archive.batches)-1]
 	s.apply(metadata.AdoptArchives{Generation: metadata.StampOf(s.im).Generation, Entries: []metadata.ArchiveAdoption{{
-		PartitionID: partitionID(s.id, 0), MinEpoch: 10, Pointer: metadata.Pointer{
+		PartitionID: partitionID(s.id, 0), MinEpoch: 10, Pointer: metadata.ArchivePointer{
 			Catalog: metadata.ObjectName{Stamp: metadata.StampOf(s.im)},
 			End:     last.NextOffset(), LastEpoch: metadata.LeaderEpoch(last.LeaderEpoch()),
 		},
@@ -178,7 +178,7 @@ func (s *archiveSite) adopt(archived string) {
 	synctest.Wait()
 }
 
-func (s *archiveSite) configure(name, value string) {
+func (s *archiveBroker) configure(name, value string) {
 	resource := metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}
 	s.apply(metadata.SetConfigs{Resource: resource, Set: map[string]string{name: value}})
 }
@@ -216,18 +216,18 @@ func TestArchiveWins(t *testing.T) {
 		"tiered, and ahead": {tieredTopic, archived + " 4:e", archived + " 4:e"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newArchiveSite(t, []metadata.BrokerID{1}, strings.Fields(c.setting)...)
+			s := newArchiveBroker(t, []metadata.BrokerID{1}, strings.Fields(c.setting)...)
 			p := s.elect(c.local, archived)
 			ends, err := p.Ends(-1)
 			got := describe(t, p.log)
 			if got != c.want || err != nil || ends.HighWatermark != ends.End || ends.Stable != 1 {
 				t.Fatalf("%s: the log is %q, want %q; %+v, %v", name, got, c.want, ends, err)
 			}
-			if removed, _ := p.log.Removals().Get(); (removed == 4) != (name == "compacted") {
+			if removed, _ := p.log.TombstoneRemovals().Get(); (removed == 4) != (name == "compacted") {
 				t.Errorf("%s: returning replicas copy anew below offset %d", name, removed)
 			}
 			next, err := p.Append(keyed(t, 0, "k", "v", 0), AppendOptions{Now: testTime})
-			if end := p.log.EndOf(3); err != nil || next.First != ends.End || end.End != 4 {
+			if end := p.log.EndOffsetForEpoch(3); err != nil || next.First != ends.End || end.End != 4 {
 				t.Errorf("%s: the next offset is %d, and epoch 3 ends at %d: %v", name, next.First, end.End, err)
 			}
 		})
@@ -235,21 +235,21 @@ func TestArchiveWins(t *testing.T) {
 }
 
 func TestLeaderServesNobodyWhileItLacksArchivedRecords(t *testing.T) {
-	for want, end := range map[string]func(*archiveSite){
-		"1:a 3:b": func(s *archiveSite) { s.archive.away.Store(false) },
-		"1:a 2:x": func(s *archiveSite) { s.configure("karst.backup", "false") },
+	for want, end := range map[string]func(*archiveBroker){
+		"1:a 3:b": func(s *archiveBroker) { s.archive.away.Store(false) },
+		"1:a 2:x": func(s *archiveBroker) { s.configure("karst.backup", "false") },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newArchiveSite(t, []metadata.BrokerID{1}, backedUp)
+			s := newArchiveBroker(t, []metadata.BrokerID{1}, backedUp)
 			s.archive.away.Store(true)
 			p := s.elect("1:a 2:x", "1:a 3:b")
 			time.Sleep(90 * time.Second)
 			_, appendErr := p.Append(records(t, 1, 1), AppendOptions{Now: testTime})
-			_, readErr := p.Read(ReadRequest{MaxBytes: 100, CurrentEpoch: -1, FetchedEpoch: -1, Anywhere: true})
+			_, readErr := p.Read(ReadRequest{MaxBytes: 100, CurrentEpoch: -1, FetchedEpoch: -1, AllowFollower: true})
 			if !is[*NotLeaderError](appendErr) || !is[*NotLeaderError](readErr) {
 				t.Fatalf("append: %v; read: %v", appendErr, readErr)
 			}
-			if problems := s.Problems(); len(problems) != 1 || !errors.Is(problems[0].Awaits, errAway) {
+			if problems := s.Problems(); len(problems) != 1 || !errors.Is(problems[0].AwaitsArchive, errStoreDown) {
 				t.Errorf("problems: %+v", problems)
 			}
 			end(s)
@@ -263,8 +263,8 @@ func TestLeaderServesNobodyWhileItLacksArchivedRecords(t *testing.T) {
 
 func TestLeaderKeepsItsRecordsIfTheStoreCannotReplaceThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newArchiveSite(t, []metadata.BrokerID{1}, backedUp, "cleanup.policy=compact")
-		s.archive.noPieces = true
+		s := newArchiveBroker(t, []metadata.BrokerID{1}, backedUp, "cleanup.policy=compact")
+		s.archive.objectsUnreadable = true
 		p := s.elect("1:a 1:b", "1:a 1:b 1:c")
 		s.configure("karst.backup", "false")
 		if _, err := p.Ends(-1); err != nil || describe(t, p.log) != "1:a 1:b" {
@@ -285,24 +285,24 @@ func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
 		"tiered and up to date": {tieredTopic, false, true, "1:a 1:b 10011:new"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newArchiveSite(t, []metadata.BrokerID{1}, c.setting)
+			s := newArchiveBroker(t, []metadata.BrokerID{1}, c.setting)
 			p := s.elect("1:a 1:b", "1:a")
 			s.archive.newer = c.newer
-			s.apply(metadata.ReleaseClaim{})
+			s.apply(metadata.ReleaseStoreOwnership{})
 			s.register()
 			s.configure("segment.ms", "86400000")
 			time.Sleep(time.Minute)
 			_, err := p.Append(keyed(t, 0, "new", "new", 0), AppendOptions{Now: testTime})
 			problems := s.Problems()
-			if (err == nil) != c.takes || !c.takes && !errors.Is(problems[0].Awaits, ErrUnclaimed) {
+			if (err == nil) != c.takes || !c.takes && !errors.Is(problems[0].AwaitsArchive, ErrStoreUnclaimed) {
 				t.Errorf("%s: %v; problems: %+v", name, err, problems)
 			}
-			pending := metadata.Claim{State: metadata.ClaimPending, Generation: 2}
-			s.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(s.im).Claim(), Claim: pending})
+			pending := metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 2}
+			s.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(s.im).Ownership(), Next: pending})
 			if c.newer {
 				s.adopt("1:a 1:b 11:old") // the lost cluster has used the next epoch
 			}
-			s.apply(metadata.SetClaim{Previous: pending, Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
+			s.apply(metadata.SetStoreOwnership{Previous: pending, Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}})
 			time.Sleep(time.Minute)
 			if _, err := p.Ends(-1); err != nil || describe(t, p.log) != c.want {
 				t.Errorf("%s: the log is %q, want %q: %v", name, describe(t, p.log), c.want, err)
@@ -314,7 +314,7 @@ func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
 func TestCleanElectionNeedsNeitherStoreNorSegments(t *testing.T) {
 	for _, local := range []string{"1:a 1:b", "1:a 1:b 2:c"} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newArchiveSite(t, []metadata.BrokerID{1}, tieredTopic)
+			s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic)
 			s.elect(local, "1:a 1:b")
 			disk := vfs.NewFaulty(s.fs)
 			s.fs = disk
@@ -331,7 +331,7 @@ func TestCleanElectionNeedsNeitherStoreNorSegments(t *testing.T) {
 
 func TestOnlyTheEndOfTieringGivesUpArchivedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newArchiveSite(t, []metadata.BrokerID{1}, tieredTopic, "retention.ms=1")
+		s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic, "retention.ms=1")
 		beforePointer := s.im
 		s.elect("", "1:a 1:b")
 		s.put("t", 0, 1)
@@ -355,11 +355,11 @@ func TestOnlyTheEndOfTieringGivesUpArchivedRecords(t *testing.T) {
 		wantStart("with settings that cannot be read", 0)
 		s.configure("segment.ms", "86400000")
 		s.configure("retention.ms", "-1")
-		s.apply(metadata.ReleaseClaim{})
+		s.apply(metadata.ReleaseStoreOwnership{})
 		s.configure("remote.storage.enable", "false")
 		wantStart("without the claim", 0)
-		released := metadata.ArchivesOf(s.im).Claim()
-		s.apply(metadata.SetClaim{Previous: released, Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
+		released := metadata.ArchivesOf(s.im).Ownership()
+		s.apply(metadata.SetStoreOwnership{Previous: released, Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}})
 		if start := s.get("t", 0).log.Start(); start != 2 {
 			t.Errorf("without tiering the log starts at %d", start)
 		}
@@ -377,7 +377,7 @@ func TestEmptyFollowerSkipsWhatIsArchived(t *testing.T) {
 		"only backed up":    {backedUp, false, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newArchiveSite(t, []metadata.BrokerID{2, 1}, c.setting)
+			s := newArchiveBroker(t, []metadata.BrokerID{2, 1}, c.setting)
 			s.archive.away.Store(c.away)
 			p := s.elect("", "1:a 1:txn 3:c")
 			leader := <-s.dials

@@ -38,15 +38,15 @@ const (
 	// wait in turn.
 	skipTimeout = 5 * time.Second
 
-	minCatchUpPause = 50 * time.Millisecond
-	maxCatchUpPause = 2 * time.Second
+	minCatchUpBackoff = 50 * time.Millisecond
+	maxCatchUpBackoff = 2 * time.Second
 )
 
 var (
-	errStopped = errors.New("cancelled: the replica is no longer catching up from the object store")
-	errMore    = errors.New("more archived records remain to be copied")
-	// ErrUnclaimed means that a leader waits for the cluster to take ownership of its object store.
-	ErrUnclaimed = errors.New("the object store has newer data for this partition than the cluster metadata lists: " +
+	errStopped        = errors.New("cancelled: the replica is no longer catching up from the object store")
+	errMoreToDownload = errors.New("more archived records remain to be copied")
+	// ErrStoreUnclaimed means that a leader waits for the cluster to take ownership of its object store.
+	ErrStoreUnclaimed = errors.New("the object store has newer data for this partition than the cluster metadata lists: " +
 		"run kctl store claim")
 )
 
@@ -56,9 +56,9 @@ type archiveCatchUp struct {
 	p     *Partition
 	epoch metadata.LeaderEpoch
 	// follower is nil if the replica leads. A follower does not fetch while the job runs.
-	follower *followedPartition
-	moved    bool  // only the archive has the records; if false, the leader can send them too
-	start    int64 // the log start that the follower's leader has reported, or that a repair has kept
+	follower      *followedPartition
+	onlyInArchive bool  // only the archive has the records; if false, the leader can send them too
+	start         int64 // the log start that the follower's leader has reported, or that a repair has kept
 
 	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata,
 	// before the cluster took ownership of the store again. newer is set once the store is known to
@@ -156,8 +156,8 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 		s.env.confirmer.log.warn("follower cannot reset its log to the last offset in the object store", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
-	d.change((*partition.Follower).HasRestarted)
-	if err != nil && c.moved {
+	d.runEvent((*partition.Follower).MarkRestarted)
+	if err != nil && c.onlyInArchive {
 		d.f.backOff(d)
 		return
 	}
@@ -167,11 +167,11 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 
 func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
-	pointer := PointerOf(p)
-	if !p.isFollowerIn(c.epoch) || !p.archivedRange().Passed(p.logState()) {
+	pointer := ArchivePointer(p)
+	if !p.isFollowerIn(c.epoch) || !p.archivedRange().EndsBeyond(p.logState()) {
 		return nil
 	}
-	if !c.moved {
+	if !c.onlyInArchive {
 		if until := q.storeDownUntil.Load(); until != nil && p.env.mono().Before(*until) {
 			return context.DeadlineExceeded
 		}
@@ -186,14 +186,14 @@ func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 		}
 		return err
 	}
-	return c.restartAfter(pointer, state, c.start)
+	return c.restartAtArchiveEnd(pointer, state, c.start)
 }
 
 func (c *archiveCatchUp) id() metadata.PartitionID { return partitionID(c.p.TopicID(), c.p.index) }
 
-func (c *archiveCatchUp) restartAfter(at metadata.Pointer, state RemoteState, start int64) error {
+func (c *archiveCatchUp) restartAtArchiveEnd(at metadata.ArchivePointer, state RemoteState, start int64) error {
 	return c.changeLog(func(log *commitlog.Log) error {
-		return commitlog.RestartAfter(log, int32(c.epoch), commitlog.Archived{
+		return commitlog.RestartAfterArchive(log, int32(c.epoch), commitlog.ArchivedState{
 			Start: min(max(start, at.Start), at.End), End: at.End, Epochs: state.Epochs, Producers: state.Producers,
 		})
 	})
@@ -213,7 +213,7 @@ func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 		s.applying.Lock()
 		defer s.applying.Unlock()
 		s.endArchiveWait(c, s.Image())
-	case errors.Is(err, errMore):
+	case errors.Is(err, errMoreToDownload):
 		c.failure.Store(nil)
 		s.env.catchUps.add(c)
 	case errors.Is(err, errStopped), ctx.Err() != nil:
@@ -223,9 +223,9 @@ func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 		c.failure.Store(&err)
 		s.env.confirmer.log.warn("leader cannot download its missing records from the object store yet", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
-		pause := tick.Backoff{First: minCatchUpPause, Max: maxCatchUpPause, Jitter: true}.Pause(c.failures)
+		delay := tick.Backoff{First: minCatchUpBackoff, Max: maxCatchUpBackoff, Jitter: true}.Delay(c.failures)
 		c.failures++
-		time.AfterFunc(pause, func() { s.env.catchUps.add(c) })
+		time.AfterFunc(delay, func() { s.env.catchUps.add(c) })
 	}
 }
 
@@ -233,25 +233,25 @@ func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 // to adopt with `kctl store claim`. That archive would replace all records written until then, and
 // a tiered log cannot do without its archive.
 func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.Image) (err error) {
-	claim := metadata.ArchivesOf(im).Claim()
-	claimed := claim.State == metadata.ClaimHeld && claim.Generation > c.generation
+	claim := metadata.ArchivesOf(im).Ownership()
+	claimed := claim.State == metadata.OwnershipHeld && claim.Generation > c.generation
 	if !c.unclaimed || claimed || !c.p.Settings().Topic.Archive.Tiered {
 		return nil
 	}
 	if !c.newer {
-		c.newer, err = c.p.env.remote.Newer(ctx, c.id(), PointerOf(c.p))
+		c.newer, err = c.p.env.remote.HasNewerCatalog(ctx, c.id(), ArchivePointer(c.p))
 	}
 	if c.newer {
-		return ErrUnclaimed
+		return ErrStoreUnclaimed
 	}
 	return err
 }
 
 // repairLeaderLog makes the leader's log continue the archive. It returns nil when that is done,
-// and errMore after it has downloaded catchUpStep bytes.
+// and errMoreToDownload after it has downloaded catchUpStep bytes.
 func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 	p := c.p
-	pointer, archived := PointerOf(p), p.archivedRange()
+	pointer, archived := ArchivePointer(p), p.archivedRange()
 	if err := p.ensureLogLoaded(); err != nil {
 		return err
 	}
@@ -263,11 +263,11 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		a := archived.Repair(partition.RepairInput{
+		a := archived.RepairAction(partition.RepairInput{
 			Log: p.logState(), EndOf: p.endOf, Epochs: epochEnds(state.Epochs, pointer.End), Compacted: c.compacted(),
 		})
 		if a.Kind == partition.RestartAtArchive {
-			return c.restartAfter(pointer, state, a.LogStart)
+			return c.restartAtArchiveEnd(pointer, state, a.LogStart)
 		}
 		if a.To < p.log.HighWatermark() { // truncate committed records only if the store can be read
 			alive := func([]byte) error { return c.changeLog(func(*commitlog.Log) error { return nil }) }
@@ -284,11 +284,11 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 		}
 		c.prepared = true
 	}
-	return c.copyArchive(ctx, pointer)
+	return c.downloadArchive(ctx, pointer)
 }
 
 func (c *archiveCatchUp) compacted() bool {
-	return c.p.Settings().Log.Compact || c.p.log.Removals().Compacted() > 0
+	return c.p.Settings().Log.Compact || c.p.log.TombstoneRemovals().CompactedBelow() > 0
 }
 
 // truncateToShared truncates the log to the records that it shares with the archive. The parameter
@@ -301,10 +301,10 @@ func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a partition.Action
 	if err := log.TruncateFully(int32(c.epoch), a.To); err != nil || !compacted {
 		return err
 	}
-	return log.Removals().Inherit(end, 0) // a returning replica may need tombstones that the archive lacks
+	return log.TombstoneRemovals().InheritFromLeader(end, 0) // a returning replica may need tombstones that the archive lacks
 }
 
-func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) error {
+func (c *archiveCatchUp) downloadArchive(ctx context.Context, pointer metadata.ArchivePointer) error {
 	p, copied := c.p, 0
 	take := func(batches []byte) error {
 		return c.changeLog(func(log *commitlog.Log) error {
@@ -316,7 +316,7 @@ func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Point
 	if p.log.End() < pointer.End {
 		err := p.env.remote.Batches(ctx, c.id(), pointer, p.log.End(), func(batches []byte) error {
 			if copied >= catchUpStep {
-				return errMore
+				return errMoreToDownload
 			}
 			copied += len(batches)
 			return take(batches)
@@ -326,12 +326,12 @@ func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Point
 		}
 	}
 	if end := p.log.End(); end < pointer.End { // compaction has removed the last records of the archive
-		if err := take(batch.Empty(end, pointer.End, int32(pointer.LastEpoch))); err != nil {
+		if err := take(batch.NewFiller(end, pointer.End, int32(pointer.LastEpoch))); err != nil {
 			return err
 		}
 	}
 	if end, lost := p.log.End(), p.log.Mark().Holes; end < lost.To { // lost offsets are not assigned again
-		if err := take(batch.Empty(end, lost.To, int32(pointer.LastEpoch))); err != nil {
+		if err := take(batch.NewFiller(end, lost.To, int32(pointer.LastEpoch))); err != nil {
 			return err
 		}
 	}
@@ -341,7 +341,7 @@ func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Point
 		if err := errors.Join(log.Sync(), p.raiseLogStart(max(c.start, pointer.Start))); err != nil {
 			return err
 		}
-		return log.ChangeMark(func(m mark.Mark) mark.Mark { return m.Refilled(mark.Range{From: c.from, To: pointer.End}) })
+		return log.ChangeMark(func(m mark.Mark) mark.Mark { return m.AfterRefill(mark.Range{From: c.from, To: pointer.End}) })
 	})
 }
 
@@ -361,6 +361,6 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 // restartAtArchive queues a job that restarts the follower's log at the archive's end. The
 // partition is not fetched until a worker has run the job. The parameters moved and start set the
 // job's fields of the same names.
-func (d *followedPartition) restartAtArchive(moved bool, start int64) {
-	d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
+func (d *followedPartition) restartAtArchive(onlyInArchive bool, start int64) {
+	d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, onlyInArchive: onlyInArchive, start: start})
 }

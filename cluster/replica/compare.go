@@ -18,8 +18,8 @@ import (
 // truncate the range. Either replica may be the right one, so a difference is only reported, and
 // never repaired. Compacted logs differ in their bytes by design; compare_tables.go compares those.
 
-// SumRequest asks a leader for the checksum of a range of offsets below its high watermark.
-type SumRequest struct {
+// ChecksumRequest asks a leader for the checksum of a range of offsets below its high watermark.
+type ChecksumRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
 	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
@@ -35,17 +35,17 @@ type Difference struct {
 
 const (
 	compareTimeout = 30 * time.Second
-	// comparePause is the delay before a difference is rechecked. The follower may be about to truncate the range.
-	comparePause = 2 * time.Second
+	// recheckDelay is the delay before a difference is rechecked. The follower may be about to truncate the range.
+	recheckDelay = 2 * time.Second
 )
 
-// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If
+// CompareWithLeader checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If
 // the leader does not respond, or has deleted or compacted the range, the range is skipped until
 // the scrubber's next pass.
-func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum) {
+func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine commitlog.RangeChecksum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
-	if !ok || s.sumOf == nil {
+	if !ok || s.leaderChecksum == nil {
 		return
 	}
 	p := t.partition(tp.Partition)
@@ -62,10 +62,10 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 		}
 		return
 	}
-	if !tick.Sleep(ctx.Done(), comparePause) {
+	if !tick.Sleep(ctx.Done(), recheckDelay) {
 		return
 	}
-	mine, err := l.Sum(ctx, mine.From, mine.To)
+	mine, err := l.Checksum(ctx, mine.From, mine.To)
 	if err != nil {
 		return
 	}
@@ -81,44 +81,44 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 
 // matchesLeaderChecksum asks the leader whether it has the same bytes in the range of offsets that
 // the local checksum covers. The result same is nil if that cannot be determined now.
-func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine commitlog.Sum,
+func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine commitlog.RangeChecksum,
 ) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader
-	if r.err != nil || r.leads || leader < 0 || !mine.Whole || mine.From < p.log.Start() || mine.To > p.log.HighWatermark() {
+	if r.err != nil || r.leads || leader < 0 || !mine.Comparable || mine.From < p.log.Start() || mine.To > p.log.HighWatermark() {
 		return nil, leader
 	}
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
-	theirs, err := s.sumOf(ctx, leader, SumRequest{p.TopicID(), p.index, r.meta.LeaderEpoch, mine.From, mine.To})
-	if err != nil || !theirs.Whole || p.log.End() < mine.To || !p.isFollowerIn(r.meta.LeaderEpoch) {
+	theirs, err := s.leaderChecksum(ctx, leader, ChecksumRequest{p.TopicID(), p.index, r.meta.LeaderEpoch, mine.From, mine.To})
+	if err != nil || !theirs.Comparable || p.log.End() < mine.To || !p.isFollowerIn(r.meta.LeaderEpoch) {
 		return nil, leader
 	}
 	ok := theirs == mine
 	return &ok, leader
 }
 
-// Sum returns the checksum of a range of the leader's log, for a follower's Compare. For a
+// RangeChecksum returns the checksum of a range of the leader's log, for a follower's Compare. For a
 // compacted topic it returns a Sum without Whole, which the follower skips.
 //
-// Errors: *NotLeaderError in another leader epoch, those of Get and commitlog.Log.Sum.
-func (s *Set) Sum(ctx context.Context, q SumRequest) (commitlog.Sum, error) {
+// Errors: *NotLeaderError in another leader epoch, those of Get and commitlog.Log.Checksum.
+func (s *Set) RangeChecksum(ctx context.Context, q ChecksumRequest) (commitlog.RangeChecksum, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return commitlog.Sum{}, err
+		return commitlog.RangeChecksum{}, err
 	}
 	r := p.role.Load()
 	switch {
 	case r.err != nil:
-		return commitlog.Sum{}, r.err
+		return commitlog.RangeChecksum{}, r.err
 	case !r.leads || r.meta.LeaderEpoch != q.Epoch:
-		return commitlog.Sum{}, &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
+		return commitlog.RangeChecksum{}, &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 	case p.log.Config().Compact:
-		return commitlog.Sum{From: q.From, To: q.To}, nil
+		return commitlog.RangeChecksum{From: q.From, To: q.To}, nil
 	case q.To > p.log.HighWatermark():
-		return commitlog.Sum{}, &commitlog.OffsetRangeError{Offset: q.To, Start: p.log.Start(), End: p.log.HighWatermark()}
+		return commitlog.RangeChecksum{}, &commitlog.OffsetRangeError{Offset: q.To, Start: p.log.Start(), End: p.log.HighWatermark()}
 	}
-	return p.log.Sum(ctx, q.From, q.To)
+	return p.log.Checksum(ctx, q.From, q.To)
 }
 
 // Difference returns the range in which the replica was found to differ from its leader, or nil.

@@ -9,111 +9,111 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// TableRequest asks a leader for the checksum of one part of a compacted log's table, which is the
+// KeyChecksumRequest asks a leader for the checksum of one part of a compacted log's table, which is the
 // last value of each key.
-type TableRequest struct {
+type KeyChecksumRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
 	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
-	commitlog.TablePart
+	commitlog.KeyValuePart
 }
 
-// TableAnswer is a leader's response to a TableRequest.
-type TableAnswer struct {
-	Outcome TableOutcome
+// KeyChecksumResponse is a leader's response to a KeyChecksumRequest.
+type KeyChecksumResponse struct {
+	Outcome KeyChecksumOutcome
 	// From is the first offset that was compared: that of the request, or the leader's log start if
 	// that is higher. From and Progress are set unless the request is pending or refused.
 	From int64
-	commitlog.Progress
-	Sum commitlog.TableSum
+	commitlog.CommitState
+	Sum commitlog.KeyValueChecksum
 }
 
-// TableOutcome says what became of a TableRequest. The numbers are sent between brokers.
-type TableOutcome int32
+// KeyChecksumOutcome says what became of a KeyChecksumRequest. The numbers are sent between brokers.
+type KeyChecksumOutcome int32
 
-// The outcomes of a TableRequest.
+// The outcomes of a KeyChecksumRequest.
 const (
-	TableRefused TableOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
-	TablePending                     // ask again
-	TableSummed                      // Sum is set
+	KeyChecksumRejected KeyChecksumOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
+	KeyChecksumPending                            // ask again
+	KeyChecksumReady                              // Sum is set
 	// The part ends above the last stable offset, or below what compaction has reached.
-	TableOutOfRange
+	KeyChecksumOutOfRange
 )
 
-// tableJobs holds the followers' requests that this leader is working on or has answered.
-type tableJobs struct {
-	requests chan TableRequest // a send does not block while busy is false
+// keyChecksumJobs holds the followers' requests that this leader is working on or has answered.
+type keyChecksumJobs struct {
+	requests chan KeyChecksumRequest // a send does not block while busy is false
 
 	sync.Mutex
-	busy    bool
-	answers map[TableRequest]TableAnswer // results that the followers have not asked for again yet
+	busy      bool
+	responses map[KeyChecksumRequest]KeyChecksumResponse // results that the followers have not asked for again yet
 }
 
-// maxTableAnswers bounds the answers that wait for followers which may have gone.
-const maxTableAnswers = 256
+// maxUnfetchedResponses bounds the answers that wait for followers which may have gone.
+const maxUnfetchedResponses = 256
 
-// Answer handles a follower's request without blocking, because reading a log can take hours and
+// HandleRequest handles a follower's request without blocking, because reading a log can take hours and
 // the connection carries heartbeats too. It starts the work unless another request is being served,
-// and returns TablePending. The follower repeats the request until it gets the result.
-func (t *Tables) Answer(q TableRequest) TableAnswer {
+// and returns KeyChecksumPending. The follower repeats the request until it gets the result.
+func (t *CompactedComparer) HandleRequest(q KeyChecksumRequest) KeyChecksumResponse {
 	if !t.enabled() || q.Part >= q.Parts {
-		return TableAnswer{Outcome: TableRefused}
+		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
 	j := &t.jobs
 	j.Lock()
 	defer j.Unlock()
-	if a, ok := j.answers[q]; ok {
-		delete(j.answers, q)
+	if a, ok := j.responses[q]; ok {
+		delete(j.responses, q)
 		return a
 	}
 	if !j.busy {
 		j.busy = true
 		j.requests <- q
 	}
-	return TableAnswer{Outcome: TablePending}
+	return KeyChecksumResponse{Outcome: KeyChecksumPending}
 }
 
 // serve works on the requests of followers until ctx ends.
-func (t *Tables) serve(ctx context.Context) {
+func (t *CompactedComparer) serve(ctx context.Context) {
 	j := &t.jobs
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case q := <-j.requests:
-			a := t.computeAnswer(ctx, q)
+			a := t.computeResponse(ctx, q)
 			j.Lock()
-			if len(j.answers) >= maxTableAnswers {
-				clear(j.answers)
+			if len(j.responses) >= maxUnfetchedResponses {
+				clear(j.responses)
 			}
-			j.answers[q], j.busy = a, false
+			j.responses[q], j.busy = a, false
 			j.Unlock()
 		}
 	}
 }
 
-func (t *Tables) computeAnswer(ctx context.Context, q TableRequest) TableAnswer {
+func (t *CompactedComparer) computeResponse(ctx context.Context, q KeyChecksumRequest) KeyChecksumResponse {
 	p, err := t.set.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return TableAnswer{Outcome: TableRefused}
+		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
 	r := p.role.Load()
 	if r.checkLeader() != nil || r.meta.LeaderEpoch != q.Epoch {
-		return TableAnswer{Outcome: TableRefused}
+		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
-	table, err := commitlog.OpenTable(p.log)
+	table, err := commitlog.OpenKeyValueView(p.log)
 	if err != nil {
-		return TableAnswer{Outcome: TableRefused}
+		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
 	defer table.Close()
 	q.From = max(q.From, table.Start)
-	a := TableAnswer{Outcome: TableOutOfRange, From: q.From, Progress: table.Progress}
-	if q.To < table.Compacted || q.To > table.Stable {
+	a := KeyChecksumResponse{Outcome: KeyChecksumOutOfRange, From: q.From, CommitState: table.CommitState}
+	if q.To < table.CompactedBelow || q.To > table.Stable {
 		return a
 	}
-	if a.Sum, err = table.Sum(ctx, q.TablePart, t.o.keyBytes, t.throttle(ctx)); err != nil {
-		return TableAnswer{Outcome: TableRefused}
+	if a.Sum, err = table.Checksum(ctx, q.KeyValuePart, t.o.keyBytes, t.throttle(ctx)); err != nil {
+		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
-	a.Outcome = TableSummed
+	a.Outcome = KeyChecksumReady
 	return a
 }

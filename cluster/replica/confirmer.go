@@ -14,10 +14,10 @@ import (
 // Lease tells the leaders on this broker whether the process was paused, and when the controller
 // last confirmed their leaderships. *cluster.Lease implements it. Its methods do not block.
 type Lease interface {
-	// Resumed, Confirmed and Heard return the fields of partition.Evidence.
+	// Resumed, Confirmed and LastControllerContact return the fields of partition.LeaseState.
 	Resumed() time.Time
 	Confirmed() time.Time
-	Heard() time.Time
+	LastControllerContact() time.Time
 	// Renew asks the controller for a confirmation, unless the last confirmation began at the given
 	// time or later.
 	Renew(since time.Time)
@@ -27,33 +27,33 @@ type Lease interface {
 // on it. A confirmation is valid for at least four times as long.
 const renewInterval = 500 * time.Millisecond
 
-// confirmAhead is how far a check of a leadership looks ahead. The last fetch of a healthy follower
+// confirmLookahead is how far a check of a leadership looks ahead. The last fetch of a healthy follower
 // confirms it for longer than that.
-const confirmAhead = time.Second
+const confirmLookahead = time.Second
 
 // leadershipConfirmer holds requests back while this broker is not sure that it still leads a
 // partition. A leader that was paused or cut off may have been replaced without knowing it. It
 // would then report a stale log end to consumers, or append records that are truncated later.
 //
 // Recent fetches of the followers confirm a leadership, and so does the controller; see
-// partition.Leader.Check. Without a confirmation a request waits, because the cause is usually a
+// partition.Leader.CheckLeadership. Without a confirmation a request waits, because the cause is usually a
 // short stall, and a refusal would cost the client a metadata refresh and could reorder its
-// records. Requests are refused only once the leadership has expired (partition.Standing.Lapsed).
+// records. Requests are refused only once the leadership has expired (partition.LeadershipStatus.Expired).
 //
 // A request waits in its handler, so the later requests of its connection stay behind it and keep
 // their order. It polls, because waits are rare and a confirmation has several sources.
 type leadershipConfirmer struct {
-	lease           Lease // if nil, no request waits and no leadership expires
-	log             *rateLimitedLog
-	waits, refusals [partition.Doubts]atomic.Int64
-	fetches         fetchSignal
+	lease             Lease // if nil, no request waits and no leadership expires
+	log               *rateLimitedLog
+	waits, rejections [partition.NumUnconfirmedReasons]atomic.Int64
+	fetches           fetchSignal
 }
 
-func (c *leadershipConfirmer) evidence() partition.Evidence {
+func (c *leadershipConfirmer) evidence() partition.LeaseState {
 	if c.lease == nil {
-		return partition.Evidence{}
+		return partition.LeaseState{}
 	}
-	return partition.Evidence{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), Heard: c.lease.Heard()}
+	return partition.LeaseState{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), LastControllerContact: c.lease.LastControllerContact()}
 }
 
 // unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed
@@ -71,29 +71,29 @@ func (c *leadershipConfirmer) requestConfirmation(since time.Time) {
 // check returns whether the leadership that r describes is confirmed, and asks the controller or
 // the followers for a confirmation if one is needed. It returns an error if that leadership has
 // ended.
-func (c *leadershipConfirmer) check(p *Partition, r *role) (partition.Standing, error) {
+func (c *leadershipConfirmer) check(p *Partition, r *role) (partition.LeadershipStatus, error) {
 	evidence := c.evidence() // read first, because it must not be newer than the role
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
-		return partition.Standing{}, cmp.Or(current.err, current.notLeaderError())
+		return partition.LeadershipStatus{}, cmp.Or(current.err, current.notLeaderError())
 	}
 	now := p.env.mono()
-	s := p.mu.lead.Check(evidence, now)
-	s.Lapsed = s.Lapsed && c.lease != nil
-	if unconfirmed := s.Doubt != partition.NoDoubt; unconfirmed != p.maybeUnconfirmed.Load() {
+	s := p.mu.lead.CheckLeadership(evidence, now)
+	s.Expired = s.Expired && c.lease != nil
+	if unconfirmed := s.Reason != partition.LeadershipConfirmed; unconfirmed != p.maybeUnconfirmed.Load() {
 		p.maybeUnconfirmed.Store(unconfirmed)
 	}
 	var until time.Duration
-	if ahead := now.Add(confirmAhead); s.Doubt == partition.NoDoubt && p.mu.lead.StaysConfirmed(now, ahead) {
+	if ahead := now.Add(confirmLookahead); s.Reason == partition.LeadershipConfirmed && p.mu.lead.StaysConfirmed(now, ahead) {
 		until = ahead.Sub(p.env.began)
 	}
 	p.confirmedUntil.Store(int64(until))
 	if s.NeedsController {
 		c.requestConfirmation(now.Add(-renewInterval))
 	}
-	if s.Doubt == partition.Paused && !s.Lapsed {
-		p.solicitFetchesLocked()
+	if s.Reason == partition.ProcessPaused && !s.Expired {
+		p.triggerFetchesLocked()
 	}
 	return s, nil
 }
@@ -119,7 +119,7 @@ func (c *leadershipConfirmer) awaitRead(p *Partition, r *role) error {
 	if len(r.meta.Replicas) == 1 {
 		return r.checkLeader()
 	}
-	confirmed := func(s partition.Standing) bool { return s.Doubt == partition.NoDoubt }
+	confirmed := func(s partition.LeadershipStatus) bool { return s.Reason == partition.LeadershipConfirmed }
 	return c.await(p, r, confirmed, func() bool { return true })
 }
 
@@ -128,35 +128,35 @@ func (c *leadershipConfirmer) awaitAppend(p *Partition, r *role, deadline time.T
 	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.unconfirmedAfterPause()) {
 		return nil
 	}
-	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
+	return c.await(p, r, partition.LeadershipStatus.AllowsAppends, func() bool { return p.env.mono().Before(deadline) })
 }
 
 // await polls the leadership's status until the function enough returns true for it. It gives up
 // with an error when the leadership ends or expires, or when mayWait returns false.
-func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool,
+func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition.LeadershipStatus) bool, mayWait func() bool,
 ) error {
 	s, err := c.check(p, r)
-	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && mayWait() }
+	pending := func() bool { return err == nil && !enough(s) && !s.Expired && c.lease != nil && mayWait() }
 	if pending() {
-		doubt, began := s.Doubt, p.env.mono()
-		c.waits[doubt].Add(1)
+		reason, began := s.Reason, p.env.mono()
+		c.waits[reason].Add(1)
 		poll(func() bool {
 			s, err = c.check(p, r)
 			return pending()
 		})
-		if doubt != partition.Verifying { // verifying is part of every restart, so it is not logged
+		if reason != partition.VerifyingLog { // verifying is part of every restart, so it is not logged
 			c.log.warn("requests were delayed while this broker confirmed that it is still the partition leader",
-				doubt.String(),
+				reason.String(),
 				"topic", p.Topic(), "partition", p.Index(), "waited", p.env.mono().Sub(began).String())
 		}
 	}
 	if err != nil || enough(s) {
 		return err
 	}
-	c.refusals[s.Doubt].Add(1)
-	if s.Doubt != partition.Verifying || s.Lapsed {
+	c.rejections[s.Reason].Add(1)
+	if s.Reason != partition.VerifyingLog || s.Expired {
 		c.log.warn("rejecting requests because this broker cannot confirm that it is still the partition leader",
-			s.Doubt.String(),
+			s.Reason.String(),
 			"topic", p.Topic(), "partition", p.Index(), "epoch", r.meta.LeaderEpoch)
 	}
 	return r.unconfirmedError()
@@ -166,7 +166,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition
 func poll(pending func() bool) {
 	backoff := tick.Backoff{First: 250 * time.Microsecond, Max: 50 * time.Millisecond}
 	for n := 0; pending(); n++ {
-		time.Sleep(backoff.Pause(n))
+		time.Sleep(backoff.Delay(n))
 	}
 }
 
@@ -177,19 +177,19 @@ func (c *leadershipConfirmer) leadershipExpired(p *Partition) bool {
 		return false
 	}
 	s, _ := c.check(p, p.role.Load()) // if the leadership has ended, s is zero
-	return s.Lapsed
+	return s.Expired
 }
 
-// Lapsed reports whether this broker leads a partition according to its image, but has probably
+// LeadershipExpired reports whether this broker leads a partition according to its image, but has probably
 // been replaced. Clients must not be sent to it.
-func (s *Set) Lapsed(topic uuid.UUID, index int32) bool {
+func (s *Set) LeadershipExpired(topic uuid.UUID, index int32) bool {
 	p, err := s.ByID(topic, index)
 	return err == nil && s.env.confirmer.leadershipExpired(p)
 }
 
-// LapsedLeaders counts the partitions that this broker leads according to its image, although it
-// has probably been replaced. See Lapsed.
-func (s *Set) LapsedLeaders() (n int) {
+// ExpiredLeaderships counts the partitions that this broker leads according to its image, although it
+// has probably been replaced. See LeadershipExpired.
+func (s *Set) ExpiredLeaderships() (n int) {
 	for p := range s.partitions {
 		n += oneIf(s.env.confirmer.leadershipExpired(p))
 	}
@@ -204,19 +204,21 @@ func (e *env) isolated() bool {
 	if e.confirmer.lease == nil {
 		return false
 	}
-	x, since := e.confirmer.evidence(), e.mono().Add(-partition.IsolationLimit)
-	return x.Heard.Before(since) && x.Resumed.Before(since)
+	x, since := e.confirmer.evidence(), e.mono().Add(-partition.IsolationTimeout)
+	return x.LastControllerContact.Before(since) && x.Resumed.Before(since)
 }
 
-// Deserted reports whether this broker is isolated and has no confirmed leadership. One that is
+// IsolatedWithoutLeadership reports whether this broker is isolated and has no confirmed leadership. One that is
 // only isolated may be in a cluster that has lost its quorum, where its clients are well served.
-func (s *Set) Deserted() bool { return !s.serves.Load() && s.Isolated() }
+func (s *Set) IsolatedWithoutLeadership() bool { return !s.serves.Load() && s.Isolated() }
 
-// mayStrandFollowers is a cheap test that is true whenever Partition.isStranded can be.
-func (e *env) mayStrandFollowers() bool {
-	return e.confirmer.lease != nil && (!e.impaired().AllWell() || e.isolated())
+// mayHaveCutOffFollowers is a cheap test that is true whenever Partition.isCutOffFromLeader can be.
+func (e *env) mayHaveCutOffFollowers() bool {
+	return e.confirmer.lease != nil && (!e.impaired().AllHealthy() || e.isolated())
 }
 
-// isStranded reports whether a follower has lost its leader to a cut or an impairment. It must not
+// isCutOffFromLeader reports whether a follower has lost its leader to a cut or an impairment. It must not
 // tell a consumer that there is nothing new: the client would stay with it for minutes.
-func (p *Partition) isStranded() bool { return p.env.mayStrandFollowers() && !p.env.following(p) }
+func (p *Partition) isCutOffFromLeader() bool {
+	return p.env.mayHaveCutOffFollowers() && !p.env.following(p)
+}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestLoneLeadersAreVisitedOnlyInDoubt(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 2, nil)
 	p, clockReadings := s.get("t", 1), 0

@@ -11,105 +11,105 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// maxUncommittedCopy is how many bytes a leader that a mirror or a restore writes to may be ahead
+// maxUncommittedIngestBytes is how many bytes a leader that a mirror or a restore writes to may be ahead
 // of its in-sync followers. No producer waits for the followers, so without a bound they would fall
 // out of the ISR.
-const maxUncommittedCopy = 32 << 20
+const maxUncommittedIngestBytes = 32 << 20
 
-// Copier is the interface through which a mirror or a restore writes to a partition that this
-// broker leads and that is copying (metadata.Copy). Batches keep the offsets and leader epochs that
+// Ingester is the interface through which a mirror or a restore writes to a partition that this
+// broker leads and that is copying (metadata.Ingest). Batches keep the offsets and leader epochs that
 // they have in the other cluster or in the backup. Followers replicate them as usual, and producers
 // are refused until the copy has ended.
 //
-// The partition's leader epoch always stays above the copied epochs; see RaiseAbove. The log's end
+// The partition's leader epoch always stays above the copied epochs; see RaiseEpochAbove. The log's end
 // is the only record of progress, so no checkpoint can disagree with it. A caller keeps nothing but
 // the leader epoch in which it has read that end, and every append names this epoch.
-type Copier struct{ p *Partition }
+type Ingester struct{ p *Partition }
 
-// CopierOf returns the Copier for a partition.
-func CopierOf(p *Partition) Copier { return Copier{p} }
+// AsIngester returns the Ingester for a partition.
+func AsIngester(p *Partition) Ingester { return Ingester{p} }
 
-// CopyState is the state of a leader that a mirror or a restore writes to.
-type CopyState struct {
+// IngestState is the state of a leader that a mirror or a restore writes to.
+type IngestState struct {
 	Epoch                     metadata.LeaderEpoch // the current leader epoch
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
-	// unknown. In CopyDraining they sync after every append. Nothing is copied again after EndCopy,
+	// unknown. In IngestDraining they sync after every append. Nothing is copied again after EndIngest,
 	// so a copy that must be complete ends only once Synced has reached the source's end.
 	// While it drains, Synced is also -1 until those replicas have saved the log start.
 	Synced int64
 	// Bytes is the log's size, or the largest number if a part of the log is only in the object
 	// store.
 	Bytes int64
-	// CompactedTo is how far compaction has reached in this replica; see commitlog.Compactor.Reach.
+	// CompactedTo is how far compaction has reached in this replica; see commitlog.Compactor.CompactedUpTo.
 	CompactedTo int64
-	// Blocked is the error that AppendCopied would return now, or nil if it would accept batches.
+	// Blocked is the error that AppendIngested would return now, or nil if it would accept batches.
 	Blocked error
 }
 
 // State returns the log's offsets. It does not load an idle log.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
-func (c Copier) State() (CopyState, error) {
+func (c Ingester) State() (IngestState, error) {
 	p := c.p
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil && (r.err != nil || !r.awaitsArchive) {
-		return CopyState{}, err
+		return IngestState{}, err
 	}
-	s := CopyState{
+	s := IngestState{
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
-		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendRefusal(r),
+		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendBlockedError(r),
 	}
-	s.Bytes, s.CompactedTo = p.log.Size(), p.log.Compactor().Reach()
+	s.Bytes, s.CompactedTo = p.log.Size(), p.log.Compactor().CompactedUpTo()
 	if p.log.LocalStart() > s.Start {
 		s.Bytes = math.MaxInt64
 	}
-	if at, err := ProgressOf(p); err == nil && (!isCopyAboutToEnd(r.meta.Copying) || p.isStartSaved()) {
+	if at, err := LeaderProgress(p); err == nil && (!isIngestFinishing(r.meta.Ingest) || p.isStartSaved()) {
 		s.Synced = at.Synced
 	}
 	return s, nil
 }
 
-func (c Copier) appendRefusal(r *role) error {
+func (c Ingester) appendBlockedError(r *role) error {
 	p := c.p
 	if err := p.archiveWaitError(); err != nil {
 		return err
 	}
-	if !r.meta.Copying.TakesBatches() {
-		return &NotCopyingError{}
+	if !r.meta.Ingest.AcceptsBatches() {
+		return &NotIngestingError{}
 	}
 	if have, want := p.isrSize(r); have < want {
 		return &NotEnoughReplicasError{InSync: have, Wanted: want}
 	}
 	p.mu.Lock()
-	takes := p.mu.lead != nil && p.mu.lead.TakesCopies(p.env.mono())
+	takes := p.mu.lead != nil && p.mu.lead.CanIngest(p.env.mono())
 	p.mu.Unlock()
-	if !takes || p.appended.Load()-p.readable.Load() >= maxUncommittedCopy {
-		return &CopyBacklogError{}
+	if !takes || p.appended.Load()-p.readable.Load() >= maxUncommittedIngestBytes {
+		return &IngestBacklogError{}
 	}
-	return p.log.Unwritable()
+	return p.log.CheckWritable()
 }
 
-// AppendCopied appends whole batches of the source's log with their offsets and leader epochs. It
+// AppendIngested appends whole batches of the source's log with their offsets and leader epochs. It
 // does not validate them against the topic's settings. They must begin at or above the log's end,
 // and a gap in the offsets is kept. It does not wait for followers, and may modify batches. epoch
 // is the leader epoch that State returned.
 //
-// After a *commitlog.CopyEpochError the leader raises its epoch. After that error, a
-// *NotEnoughReplicasError or a *CopyBacklogError, call State again later. Other errors:
-// *NotLeaderError, *NotCopyingError, and those of commitlog.Log.AppendAsFollower.
-func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
+// After a *commitlog.IngestEpochError the leader raises its epoch. After that error, a
+// *NotEnoughReplicasError or a *IngestBacklogError, call State again later. Other errors:
+// *NotLeaderError, *NotIngestingError, and those of commitlog.Log.AppendAsFollower.
+func (c Ingester) AppendIngested(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil || r.meta.LeaderEpoch != epoch {
 		return cmp.Or(err, r.notLeaderError())
 	}
-	if err := c.appendRefusal(r); err != nil {
+	if err := c.appendBlockedError(r); err != nil {
 		return err
 	}
 	before := p.log.End()
-	records, bytes, err := p.log.AppendCopied(int32(epoch), batches)
+	records, bytes, err := p.log.AppendIngested(int32(epoch), batches)
 	if p.log.End() > before { // also after an error: earlier batches stay
 		p.topic.bytesIn.Add(int64(bytes))
 		p.topic.recordsIn.Add(int64(records))
@@ -119,8 +119,8 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		}
 		p.advanceWatermark(-1, 0, nil)
 	}
-	if low, ok := errors.AsType[*commitlog.CopyEpochError](err); ok {
-		c.RaiseAbove(metadata.LeaderEpoch(low.Copied))
+	if low, ok := errors.AsType[*commitlog.IngestEpochError](err); ok {
+		c.RaiseEpochAbove(metadata.LeaderEpoch(low.Ingested))
 	}
 	if stale, ok := errors.AsType[*commitlog.StaleEpochError](err); ok && stale.Epoch < int32(epoch) {
 		return err // the source's epochs decrease, which does not mean that this leader was replaced
@@ -128,30 +128,30 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	return p.handleAppendError(err)
 }
 
-// RaiseAbove reports whether the partition's leader epoch is above the given leader epoch of the
+// RaiseEpochAbove reports whether the partition's leader epoch is above the given leader epoch of the
 // source. If not, it queues a command that raises the epoch, which begins a new leadership. Call it
 // for each epoch that the source reports, because clients that move over from the source ignore
 // metadata with a lower epoch.
-func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
+func (c Ingester) RaiseEpochAbove(source metadata.LeaderEpoch) bool {
 	r := c.p.role.Load()
 	if r.meta.LeaderEpoch > source {
 		return true
 	}
-	if r.leads && r.meta.Copying.TakesBatches() && source <= metadata.MaxSourceEpoch {
-		c.p.env.copies.queueEpochRaise(c.p, source)
+	if r.leads && r.meta.Ingest.AcceptsBatches() && source <= metadata.MaxSourceEpoch {
+		c.p.env.ingests.queueEpochRaise(c.p, source)
 	}
 	return false
 }
 
 // AdvanceStart raises the log start, at most to the high watermark. The followers learn of it with
-// their next fetch. CopyState.Synced shows when it would survive a crash.
+// their next fetch. IngestState.Synced shows when it would survive a crash.
 //
-// Errors: *NotLeaderError, *NotCopyingError, those of the disk.
-func (c Copier) AdvanceStart(to int64) error {
+// Errors: *NotLeaderError, *NotIngestingError, those of the disk.
+func (c Ingester) AdvanceStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
-	if err := r.checkLeader(); err != nil || !r.meta.Copying.TakesBatches() {
-		return cmp.Or[error](err, &NotCopyingError{})
+	if err := r.checkLeader(); err != nil || !r.meta.Ingest.AcceptsBatches() {
+		return cmp.Or[error](err, &NotIngestingError{})
 	}
 	if err := p.raiseLogStart(to); err != nil {
 		return p.handleAppendError(err)
@@ -162,18 +162,18 @@ func (c Copier) AdvanceStart(to int64) error {
 
 // EndOf returns the largest epoch at or below the given one among the log's batches, and where it
 // ends; -1, -1 if there is none. State must have succeeded before, here and in the methods below.
-func (c Copier) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
+func (c Ingester) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	return c.p.epochEnd(min(epoch, metadata.LeaderEpoch(c.p.log.LastEpoch())))
 }
 
-// Last returns a copy of the last batch, committed or not.
+// LastBatch returns a copy of the last batch, committed or not.
 //
 // Errors: *commitlog.OffsetRangeError for an empty log, those of the disk, and *RemoteError until
 // an archived batch has been loaded.
-func (c Copier) Last() (batch.Batch, error) { return c.BatchAt(c.p.log.End() - 1) }
+func (c Ingester) LastBatch() (batch.Batch, error) { return c.BatchAt(c.p.log.End() - 1) }
 
 // BatchAt is like Last for the batch that has an offset, or else the next one.
-func (c Copier) BatchAt(offset int64) (batch.Batch, error) {
+func (c Ingester) BatchAt(offset int64) (batch.Batch, error) {
 	s, err := c.p.log.Read(commitlog.ReadOptions{From: offset, Before: c.p.log.End(), MaxBytes: 1, WholeFirst: true})
 	if errors.As(err, new(*commitlog.NotLocalError)) {
 		var res ReadResult
@@ -196,7 +196,7 @@ func (c Copier) BatchAt(offset int64) (batch.Batch, error) {
 }
 
 // LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
-func (c Copier) LastAppend() time.Time { return c.p.log.LastAppend() }
+func (c Ingester) LastAppend() time.Time { return c.p.log.LastAppendTime() }
 
 // HeldCompaction stands for the committed records that a replica had at one moment. A copying
 // partition compacts only the records that its mirror has released.
@@ -208,74 +208,74 @@ type HeldCompaction struct {
 }
 
 // HeldCompaction returns false if all committed records are released. It works on followers too.
-func (c Copier) HeldCompaction() (HeldCompaction, bool) {
+func (c Ingester) HeldCompaction() (HeldCompaction, bool) {
 	p, r := c.p, c.p.role.Load()
 	if r.err != nil {
 		return HeldCompaction{}, false
 	}
 	h := HeldCompaction{p.Settings().Log.MinCompactionLag, p, r.meta.Rewind, p.log.HighWatermark()}
-	return h, h.end > p.log.Compactor().Released()
+	return h, h.end > p.log.Compactor().AllowedBelow()
 }
 
 // Release lets the replica compact the records, unless a rewind has replaced them.
 func (h HeldCompaction) Release() {
 	if h.p.role.Load().meta.Rewind == h.rewind {
-		h.p.log.Compactor().Release(h.end)
+		h.p.log.Compactor().AllowBelow(h.end)
 	}
 }
 
 // Foreign reports whether the log's offsets and transactions still belong to the source of the
 // copy.
-func (c Copier) Foreign() bool { return c.p.role.Load().meta.Copying.Foreign() }
+func (c Ingester) Foreign() bool { return c.p.role.Load().meta.Ingest.SourceOwnsLog() }
 
-// Refusal returns the error that producers get because the partition is being copied, or nil if it
+// ProduceError returns the error that producers get because the partition is being copied, or nil if it
 // is not.
 //
-// Errors: *metadata.CopyingError, *CopyEndsError.
-func (c Copier) Refusal() error { return c.p.role.Load().copyRefusal(c.p.topic.name) }
+// Errors: *metadata.IngestingError, *IngestEndingError.
+func (c Ingester) ProduceError() error { return c.p.role.Load().ingestProduceError(c.p.topic.name) }
 
-func (r *role) copyRefusal(topic string) error {
-	switch c := r.meta.Copying; {
+func (r *role) ingestProduceError(topic string) error {
+	switch c := r.meta.Ingest; {
 	case c == nil || !r.leads:
 		return nil
-	case isCopyAboutToEnd(c):
-		return &CopyEndsError{Topic: topic, Owner: c.Owner}
+	case isIngestFinishing(c):
+		return &IngestEndingError{Topic: topic, Owner: c.Owner}
 	default:
-		return &metadata.CopyingError{Topic: topic, Copy: *c}
+		return &metadata.IngestingError{Topic: topic, Ingest: *c}
 	}
 }
 
-// isCopyAboutToEnd reports whether a mirror or a restore is about to end, after which producers may
+// isIngestFinishing reports whether a mirror or a restore is about to end, after which producers may
 // write. c may be nil.
-func isCopyAboutToEnd(c *metadata.Copy) bool {
-	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
+func isIngestFinishing(c *metadata.Ingest) bool {
+	return c != nil && (c.Phase == metadata.IngestDraining || c.Phase == metadata.IngestEnding)
 }
 
-// logConfigForCopy returns the configuration of a log whose partition has the copy state c, which
+// logConfigForIngest returns the configuration of a log whose partition has the copy state c, which
 // may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
-// each replica still knows them when the copy ends; see producer.ClosingMarkers.
-func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
+// each replica still knows them when the copy ends; see producer.IngestEndMarkers.
+func (s *Settings) logConfigForIngest(c *metadata.Ingest) commitlog.Config {
 	config := s.Log
-	config.Hold = c != nil && c.Hold
-	if c.Foreign() {
-		config.Copied, config.KeepProducersBelow = true, c.LocalIDsBelow
+	config.SuspendCleanup = c != nil && c.HoldRetention
+	if c.SourceOwnsLog() {
+		config.Ingesting, config.KeepProducersBelow = true, c.LocalIDsBelow
 	}
 	return config
 }
 
-// prepareCopy reconfigures a log for the copy state in m, and truncates it if m has a new
+// prepareIngest reconfigures a log for the copy state in m, and truncates it if m has a new
 // metadata.Rewind. It runs before the partition takes the role that m gives it.
-func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition) {
+func (s *Set) prepareIngest(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {
 		return
 	}
-	if m.Copying != old.meta.Copying {
-		p.log.SetConfig(s.logConfigFromImage(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
+	if m.Ingest != old.meta.Ingest {
+		p.log.SetConfig(s.logConfigFromImage(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Ingest))
 	}
 	if m.Rewind != old.meta.Rewind {
 		s.rewind(p, m)
-	} else if m.Rewind == (metadata.Rewind{}) && m.Copying.Foreign() && !old.meta.Copying.Foreign() {
+	} else if m.Rewind == (metadata.Rewind{}) && m.Ingest.SourceOwnsLog() && !old.meta.Ingest.SourceOwnsLog() {
 		s.markRewound(p, beforeAnyRewind)
 	}
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-var copying = metadata.Copy{Phase: metadata.CopyRunning, Owner: "a test"}
+var runningIngest = metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a test"}
 
-// copySite is a broker that has given out producer ids, and copies the topic "c".
-type copySite struct {
-	*site
+// ingestBroker is a broker that has given out producer ids, and copies the topic "c".
+type ingestBroker struct {
+	*testBroker
 	t        *testing.T
 	id       uuid.UUID
 	commands int // that its leaders have proposed
 }
 
-func newCopySite(t *testing.T, partitions int, replicas ...metadata.BrokerID) *copySite {
-	s := &copySite{site: newSite(t, vfs.NewMem(1)), t: t, id: newID()}
+func newIngestBroker(t *testing.T, partitions int, replicas ...metadata.BrokerID) *ingestBroker {
+	s := &ingestBroker{testBroker: newTestBroker(t, vfs.NewMem(1)), t: t, id: newID()}
 	s.register()
 	self, _ := s.im.Broker(1)
 	s.apply(metadata.AllocateProducerIDs{Broker: 1, Incarnation: self.Incarnation, Count: 1000},
@@ -32,42 +32,42 @@ func newCopySite(t *testing.T, partitions int, replicas ...metadata.BrokerID) *c
 	return s
 }
 
-func (s *copySite) create(partitions int, replicas []metadata.BrokerID) metadata.Command {
+func (s *ingestBroker) create(partitions int, replicas []metadata.BrokerID) metadata.Command {
 	all := slices.Repeat([][]metadata.BrokerID{replicas}, partitions)
-	return metadata.CreateTopic{ID: s.id, Name: "c", Partitions: all, Copy: &copying}
+	return metadata.CreateTopic{ID: s.id, Name: "c", Partitions: all, Ingest: &runningIngest}
 }
 
-func (s *copySite) step(c metadata.CopyChange) {
+func (s *ingestBroker) step(c metadata.IngestChange) {
 	c.TopicID, c.Partition = s.id, metadata.AllPartitions
-	s.apply(metadata.AlterCopies{Changes: []metadata.CopyChange{c}})
+	s.apply(metadata.AlterIngest{Changes: []metadata.IngestChange{c}})
 }
 
 // round runs the leaders' queue once.
-func (s *copySite) round() (left bool) {
-	s.env.copies.alter = func(_ context.Context, c metadata.AlterCopies) error {
+func (s *ingestBroker) round() (left bool) {
+	s.env.ingests.alter = func(_ context.Context, c metadata.AlterIngest) error {
 		s.commands++
 		s.apply(c)
 		return nil
 	}
-	return s.env.copies.proposeReadyChanges(s.t.Context(), s.env.confirmer.log)
+	return s.env.ingests.proposeReadyChanges(s.t.Context(), s.env.confirmer.log)
 }
 
-func (s *copySite) state(partition int32) CopyState {
+func (s *ingestBroker) state(partition int32) IngestState {
 	s.t.Helper()
-	state, err := CopierOf(s.get("c", partition)).State()
+	state, err := AsIngester(s.get("c", partition)).State()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	return state
 }
 
-func (s *copySite) copy(partition int32, b batch.Batch) error {
-	return CopierOf(s.get("c", partition)).AppendCopied(s.state(partition).Epoch, b)
+func (s *ingestBroker) ingest(partition int32, b batch.Batch) error {
+	return AsIngester(s.get("c", partition)).AppendIngested(s.state(partition).Epoch, b)
 }
 
-func (s *copySite) mustCopy(partition int32, b batch.Batch) {
+func (s *ingestBroker) mustIngest(partition int32, b batch.Batch) {
 	s.t.Helper()
-	if err := s.copy(partition, b); err != nil {
+	if err := s.ingest(partition, b); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -78,70 +78,70 @@ func is[E error](err error) bool {
 }
 
 func TestCopyRefusesLocalChanges(t *testing.T) {
-	s := newCopySite(t, 1, 1)
-	s.mustCopy(0, keyed(t, 1000, "k", "v", 7))
+	s := newIngestBroker(t, 1, 1)
+	s.mustIngest(0, keyed(t, 1000, "k", "v", 7))
 	p := s.get("c", 0)
 	_, produced := p.Append(records(t, 1, 1), AppendOptions{})
 	_, deleted := p.DeleteRecords(-1)
-	if !is[*metadata.CopyingError](produced) || !is[*metadata.CopyingError](deleted) {
+	if !is[*metadata.IngestingError](produced) || !is[*metadata.IngestingError](deleted) {
 		t.Errorf("produce: %v; delete: %v", produced, deleted)
 	}
 	marker, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
 	if guard, _ := p.TxnGuard(7); err != nil || !marker.Committed || guard.First >= 0 || s.state(0).End != 1001 {
 		t.Errorf("a local marker: %+v, %v, guard %+v", marker, err, guard)
 	}
-	s.step(metadata.CopyChange{Step: metadata.UpdateCopy, Copy: metadata.Copy{Phase: metadata.CopyDraining, Hold: true}})
-	if _, err := p.Append(records(t, 1, 1), AppendOptions{}); !is[*CopyEndsError](err) || !p.log.Config().Hold {
+	s.step(metadata.IngestChange{Step: metadata.UpdateIngest, Ingest: metadata.Ingest{Phase: metadata.IngestDraining, HoldRetention: true}})
+	if _, err := p.Append(records(t, 1, 1), AppendOptions{}); !is[*IngestEndingError](err) || !p.log.Config().SuspendCleanup {
 		t.Errorf("draining: %v, %+v", err, p.log.Config())
 	}
-	if err := CopierOf(p).AdvanceStart(5000); err != nil || s.state(0).Start != 1001 {
+	if err := AsIngester(p).AdvanceStart(5000); err != nil || s.state(0).Start != 1001 {
 		t.Errorf("the log starts at %d: %v", s.state(0).Start, err)
 	}
 }
 
 func TestReadOnlyPartitionStillEndsItsTransactions(t *testing.T) {
-	s := newCopySite(t, 1, 1)
+	s := newIngestBroker(t, 1, 1)
 	s.id = s.topic("local", 1, nil)
 	p := s.get("local", 0)
 	if _, err := p.Append(keyed(t, 0, "k", "v", 7), AppendOptions{Now: testTime}); err != nil {
 		t.Fatal(err)
 	}
-	s.step(metadata.CopyChange{Step: metadata.BeginCopy, Copy: metadata.Copy{Phase: metadata.CopyReadOnly}})
+	s.step(metadata.IngestChange{Step: metadata.BeginIngest, Ingest: metadata.Ingest{Phase: metadata.IngestReadOnly}})
 	_, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
-	if err != nil || p.log.StableOffset() != 2 || !is[*metadata.CopyingError](CopierOf(p).Refusal()) {
-		t.Errorf("stable up to %d: %v; producers get %v", p.log.StableOffset(), err, CopierOf(p).Refusal())
+	if err != nil || p.log.StableOffset() != 2 || !is[*metadata.IngestingError](AsIngester(p).ProduceError()) {
+		t.Errorf("stable up to %d: %v; producers get %v", p.log.StableOffset(), err, AsIngester(p).ProduceError())
 	}
 }
 
 func TestCopiesRaiseTheirEpochsTogether(t *testing.T) {
-	s := newCopySite(t, 3, 1)
+	s := newIngestBroker(t, 3, 1)
 	b := keyed(t, 0, "k", "v", 0)
 	b.SetLeaderEpoch(500)
 	for i := range int32(3) {
-		if err := s.copy(i, b); !is[*commitlog.CopyEpochError](err) {
+		if err := s.ingest(i, b); !is[*commitlog.IngestEpochError](err) {
 			t.Fatal(err)
 		}
 	}
 	if s.round() || s.commands != 1 || s.state(2).Epoch != 600 {
 		t.Fatalf("epoch %d after %d commands", s.state(2).Epoch, s.commands)
 	}
-	if err := CopierOf(s.get("c", 0)).AppendCopied(100, b); !is[*NotLeaderError](err) {
+	if err := AsIngester(s.get("c", 0)).AppendIngested(100, b); !is[*NotLeaderError](err) {
 		t.Errorf("in the old epoch: %v", err)
 	}
-	s.mustCopy(0, b)
-	if last, err := CopierOf(s.get("c", 0)).Last(); err != nil || !slices.Equal(last, b) {
+	s.mustIngest(0, b)
+	if last, err := AsIngester(s.get("c", 0)).LastBatch(); err != nil || !slices.Equal(last, b) {
 		t.Errorf("the stored batch differs: %v", err)
 	}
 }
 
 func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
-	s := newCopySite(t, 3, 1)
-	s.mustCopy(0, keyed(t, 0, "k", "v", 0))
-	s.mustCopy(1, keyed(t, 0, "k", "v", 5000)) // open
-	s.mustCopy(2, keyed(t, 0, "k", "v", 7))    // open, with an id that may be a local one
+	s := newIngestBroker(t, 3, 1)
+	s.mustIngest(0, keyed(t, 0, "k", "v", 0))
+	s.mustIngest(1, keyed(t, 0, "k", "v", 5000)) // open
+	s.mustIngest(2, keyed(t, 0, "k", "v", 7))    // open, with an id that may be a local one
 	s.env.requestSync = func(*commitlog.Log) {}
-	s.step(metadata.CopyChange{Step: metadata.EndCopy})
-	if err := s.copy(0, keyed(t, 1, "k", "v", 0)); !is[*NotCopyingError](err) {
+	s.step(metadata.IngestChange{Step: metadata.EndIngest})
+	if err := s.ingest(0, keyed(t, 1, "k", "v", 0)); !is[*NotIngestingError](err) {
 		t.Errorf("after the end: %v", err)
 	}
 	for range 2 {
@@ -164,9 +164,9 @@ func TestCopiesEndTogetherOnceTheyAreSynced(t *testing.T) {
 }
 
 func TestCopyPausesForItsFollowers(t *testing.T) {
-	s := newCopySite(t, 1, 1, 2)
+	s := newIngestBroker(t, 1, 1, 2)
 	p, b := s.get("c", 0), keyed(t, 0, "k", "v", 0)
-	if err := s.copy(0, b); !is[*CopyBacklogError](err) {
+	if err := s.ingest(0, b); !is[*IngestBacklogError](err) {
 		t.Errorf("before the follower's first fetch: %v", err)
 	}
 	follower, _ := s.im.Broker(2)
@@ -180,9 +180,9 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 		p.detachCursor(c)
 	}
 	fetch(0)
-	s.mustCopy(0, b)
-	p.appended.Add(maxUncommittedCopy) // as if the batch were that large
-	if err := s.state(0).Blocked; !is[*CopyBacklogError](err) {
+	s.mustIngest(0, b)
+	p.appended.Add(maxUncommittedIngestBytes) // as if the batch were that large
+	if err := s.state(0).Blocked; !is[*IngestBacklogError](err) {
 		t.Errorf("with a backlog: %v", err)
 	}
 	fetch(1)
@@ -193,7 +193,7 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "c"},
 		Set:      map[string]string{"min.insync.replicas": "2"},
 	})
-	s.step(metadata.CopyChange{Step: metadata.RewindCopy, LeaderEpoch: s.state(0).Epoch})
+	s.step(metadata.IngestChange{Step: metadata.RewindIngest, LeaderEpoch: s.state(0).Epoch})
 	if got := s.state(0); got.End != 0 || !is[*NotEnoughReplicasError](got.Blocked) {
 		t.Errorf("alone after a rewind: %+v", got)
 	}
@@ -203,8 +203,8 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 // one change from the old topic to the new one.
 func TestTopicThatReturnsUnderItsIDIsEmpty(t *testing.T) {
 	for _, down := range []bool{false, true} {
-		s := newCopySite(t, 1, 1)
-		s.mustCopy(0, keyed(t, 0, "k", "old", 0))
+		s := newIngestBroker(t, 1, 1)
+		s.mustIngest(0, keyed(t, 0, "k", "old", 0))
 		next := s.im
 		for _, c := range []metadata.Command{metadata.DeleteTopic{ID: s.id}, s.create(1, []metadata.BrokerID{1})} {
 			next, _, _ = next.Apply(next.Index()+1, c) // the state below shows a refusal

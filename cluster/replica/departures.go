@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Departures records which of this broker's replicas were moved or deleted while it was down. It
+// RemovedReplicas records which of this broker's replicas were moved or deleted while it was down. It
 // learns that as the broker replays the metadata log at its start. An image only shows that a log
 // is not assigned here, which is also true of the last copy of a topic that a recovery of the
 // metadata has forgotten, or that an import has left out. So a log counts as moved or deleted only
@@ -17,28 +17,28 @@ import (
 //
 // Nothing is stored on disk. After a restart, nothing explains the stray logs that remain, so they
 // are not deleted early.
-type Departures struct {
+type RemovedReplicas struct {
 	self metadata.BrokerID
 	mu   struct {
 		sync.Mutex
-		deleted map[uuid.UUID]bool
-		moved   map[metadata.PartitionID]partition.Departure
+		deleted    map[uuid.UUID]bool
+		reassigned map[metadata.PartitionID]partition.ReassignmentKind
 		// current is set once the broker has caught up with the metadata log. From then on the Set
 		// itself sees each replica that is moved or deleted.
 		current bool
 	}
 }
 
-// departureOf judges a change that takes a replica from self. The unfinished copy of a cancelled
+// reassignmentKindOf judges a change that takes a replica from self. The unfinished copy of a cancelled
 // move is not worth keeping.
-func departureOf(self metadata.BrokerID, before, after *metadata.Partition) partition.Departure {
-	if leavesUnchecked(before, after) && hadReplica(before, self) {
-		return partition.MovedUnchecked
+func reassignmentKindOf(self metadata.BrokerID, before, after *metadata.Partition) partition.ReassignmentKind {
+	if leavesUncheckedReplica(before, after) && hadReplica(before, self) {
+		return partition.ReassignedUnchecked
 	}
-	return partition.Moved
+	return partition.Reassigned
 }
 
-func leavesUnchecked(before, after *metadata.Partition) bool {
+func leavesUncheckedReplica(before, after *metadata.Partition) bool {
 	return len(before.Replicas) > 1 && len(after.Replicas) == 1 && hadReplica(before, after.Replicas[0])
 }
 
@@ -47,16 +47,16 @@ func hadReplica(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.Replicas, id) && !slices.Contains(m.Adding, id)
 }
 
-// NewDepartures returns an empty Departures for the broker self.
-func NewDepartures(self metadata.BrokerID) *Departures {
-	d := &Departures{self: self}
-	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]partition.Departure{}
+// NewRemovedReplicas returns an empty RemovedReplicas for the broker self.
+func NewRemovedReplicas(self metadata.BrokerID) *RemovedReplicas {
+	d := &RemovedReplicas{self: self}
+	d.mu.deleted, d.mu.reassigned = map[uuid.UUID]bool{}, map[metadata.PartitionID]partition.ReassignmentKind{}
 	return d
 }
 
 // Observe records the topics that changes delete, and the replicas that they move off this broker.
 // Pass it as quorum.Options.OnTopics.
-func (d *Departures) Observe(changes []metadata.TopicChange) {
+func (d *RemovedReplicas) Observe(changes []metadata.TopicChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range changes {
@@ -68,33 +68,33 @@ func (d *Departures) Observe(changes []metadata.TopicChange) {
 			for i := range min(len(c.Before.Partitions), len(c.After.Partitions)) {
 				before, after := &c.Before.Partitions[i], &c.After.Partitions[i]
 				if slices.Contains(before.Replicas, d.self) && !slices.Contains(after.Replicas, d.self) {
-					d.mu.moved[partitionID(c.ID, int32(i))] = departureOf(d.self, before, after)
+					d.mu.reassigned[partitionID(c.ID, int32(i))] = reassignmentKindOf(d.self, before, after)
 				}
 			}
 		}
 	}
 }
 
-func (d *Departures) markCaughtUp() {
+func (d *RemovedReplicas) markCaughtUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.current = true
 }
 
-func (d *Departures) addMoved(id metadata.PartitionID, how partition.Departure) {
+func (d *RemovedReplicas) addReassigned(id metadata.PartitionID, how partition.ReassignmentKind) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.moved[id] = how
+	d.mu.reassigned[id] = how
 }
 
-func (d *Departures) addDeleted(topic uuid.UUID) {
+func (d *RemovedReplicas) addDeleted(topic uuid.UUID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.deleted[topic] = true
 }
 
-func (d *Departures) movedOrDeleted(id metadata.PartitionID) (how partition.Departure, deleted bool) {
+func (d *RemovedReplicas) reassignedOrDeleted(id metadata.PartitionID) (how partition.ReassignmentKind, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.mu.moved[id], d.mu.deleted[id.Topic]
+	return d.mu.reassigned[id], d.mu.deleted[id.Topic]
 }

@@ -38,20 +38,20 @@ func whoLeads(leader metadata.BrokerID, epoch metadata.LeaderEpoch) string {
 // FencedEpochError refuses a client whose leader epoch is older than the current one (KIP-320). It carries the current
 // leader, which the newest fetch versions send along.
 type FencedEpochError struct {
-	Asked   metadata.LeaderEpoch
-	Current metadata.LeaderEpoch
-	Leader  metadata.BrokerID
+	Requested metadata.LeaderEpoch
+	Current   metadata.LeaderEpoch
+	Leader    metadata.BrokerID
 }
 
 func (e *FencedEpochError) Error() string {
-	return fmt.Sprintf("leader epoch %d is older than the current epoch %d", e.Asked, e.Current)
+	return fmt.Sprintf("leader epoch %d is older than the current epoch %d", e.Requested, e.Current)
 }
 
 // UnknownEpochError refuses a client that knows a newer leader epoch than this broker: its image is behind (KIP-320).
-type UnknownEpochError struct{ Asked, Current metadata.LeaderEpoch }
+type UnknownEpochError struct{ Requested, Current metadata.LeaderEpoch }
 
 func (e *UnknownEpochError) Error() string {
-	return fmt.Sprintf("leader epoch %d is newer than the latest known epoch %d", e.Asked, e.Current)
+	return fmt.Sprintf("leader epoch %d is newer than the latest known epoch %d", e.Requested, e.Current)
 }
 
 // NotEnoughReplicasError refuses an append with acks=all while the ISR is smaller than min.insync.replicas. Nothing was written.
@@ -61,11 +61,11 @@ func (e *NotEnoughReplicasError) Error() string {
 	return fmt.Sprintf("not enough in-sync replicas: %d in sync, %d required", e.InSync, e.Wanted)
 }
 
-// ShrunkAfterAppendError means that the ISR fell below min.insync.replicas after the append: the records are in the log and may
+// NotEnoughReplicasAfterAppendError means that the ISR fell below min.insync.replicas after the append: the records are in the log and may
 // become visible; the outcome is unknown.
-type ShrunkAfterAppendError struct{ InSync, Wanted int }
+type NotEnoughReplicasAfterAppendError struct{ InSync, Wanted int }
 
-func (e *ShrunkAfterAppendError) Error() string {
+func (e *NotEnoughReplicasAfterAppendError) Error() string {
 	return fmt.Sprintf("not enough in-sync replicas after the append: %d in sync, %d required", e.InSync, e.Wanted)
 }
 
@@ -110,38 +110,38 @@ func (e *DeleteRecordsTimeoutError) Error() string {
 	return "not all replicas have deleted the records yet"
 }
 
-// CopyEndsError refuses a producer while a mirror or a restore of the partition is about to end.
+// IngestEndingError refuses a producer while a mirror or a restore of the partition is about to end.
 // The producer should retry.
-type CopyEndsError struct{ Topic, Owner string }
+type IngestEndingError struct{ Topic, Owner string }
 
-func (e *CopyEndsError) Error() string {
+func (e *IngestEndingError) Error() string {
 	return fmt.Sprintf("topic %s will accept writes when %s has finished copying it", e.Topic, e.Owner)
 }
 
-// NotCopyingError refuses copied batches for a partition that is not being copied, or whose copy
+// NotIngestingError refuses copied batches for a partition that is not being copied, or whose copy
 // has ended.
-type NotCopyingError struct{}
+type NotIngestingError struct{}
 
-func (e *NotCopyingError) Error() string {
+func (e *NotIngestingError) Error() string {
 	return "the partition is not being copied by a mirror or a restore"
 }
 
-// CopyBacklogError pauses a mirror or a restore until the in-sync followers have caught up.
-type CopyBacklogError struct{}
+// IngestBacklogError pauses a mirror or a restore until the in-sync followers have caught up.
+type IngestBacklogError struct{}
 
-func (e *CopyBacklogError) Error() string {
+func (e *IngestBacklogError) Error() string {
 	return "the mirror or restore is waiting for the in-sync followers to catch up"
 }
 
-// AwaitsArchiveError says that an elected leader lacks archived records, and serves nobody until it
+// ArchiveCatchUpError says that an elected leader lacks archived records, and serves nobody until it
 // has them.
-type AwaitsArchiveError struct {
+type ArchiveCatchUpError struct {
 	End, ArchiveEnd int64
 	Unclaimed       bool  // the archive's end is unknown until `kctl store claim` has run
 	Err             error // from the last attempt to read the archive, or nil
 }
 
-func (e *AwaitsArchiveError) Error() string {
+func (e *ArchiveCatchUpError) Error() string {
 	text := fmt.Sprintf("the leader's log ends at offset %d; the leader must first download the records up to offset "+
 		"%d from the object store",
 		e.End, e.ArchiveEnd)
@@ -154,4 +154,4 @@ func (e *AwaitsArchiveError) Error() string {
 	return text
 }
 
-func (e *AwaitsArchiveError) Unwrap() error { return e.Err }
+func (e *ArchiveCatchUpError) Unwrap() error { return e.Err }

@@ -23,13 +23,13 @@ import (
 // The tagged fields of package protocol.
 const syncNowTag, aheadTag, runTag = 10003, 10005, 10006
 
-// aheadLeader is a leader that lets fetches wait on both lanes.
-type aheadLeader struct {
-	*site
+// sendAheadLeader is a leader that lets fetches wait on both lanes.
+type sendAheadLeader struct {
+	*testBroker
 	main, bulk fakeLeader
-	grant      partition.Grant // the last one
-	drained    atomic.Bool     // what the follower's connections report
-	syncNow    bool            // responses ask for a sync, as with karst.durability=fsync
+	grant      partition.SendGrant // the last one
+	drained    atomic.Bool         // what the follower's connections report
+	syncNow    bool                // responses ask for a sync, as with karst.durability=fsync
 }
 
 // followerConn is the follower's end of a pipe. A write blocks until the leader reads it.
@@ -40,38 +40,38 @@ type followerConn struct {
 
 func (c followerConn) Drained() bool { return c.drained.Load() }
 
-func followsAhead(t *testing.T) *aheadLeader {
+func followsAhead(t *testing.T) *sendAheadLeader {
 	dials := make(chan fakeLeader)
-	l := &aheadLeader{}
-	l.site = follows(t, FetchSettings{Timeout: time.Hour}, func(ctx context.Context) (net.Conn, error) {
+	l := &sendAheadLeader{}
+	l.testBroker = follows(t, FetchSettings{Timeout: time.Hour}, func(ctx context.Context) (net.Conn, error) {
 		here, there := net.Pipe()
-		return followerConn{here, &l.drained}, hand(ctx, dials, fakeLeader{t, there})
+		return followerConn{here, &l.drained}, sendUnlessDone(ctx, dials, fakeLeader{t, there})
 	})
 	l.main = <-dials
 	l.nextGrant()
-	l.main.answer(0, aheadAnswer(0))
+	l.main.respond(0, sendAheadResponse(0))
 	l.bulk = <-dials
-	for range protocol.FetchesAhead {
+	for range protocol.MaxPipelinedFetches {
 		l.main.next()
 		l.bulk.next()
 	}
 	return l
 }
 
-func aheadAnswer(after int64) *kmsg.FetchResponse {
+func sendAheadResponse(after int64) *kmsg.FetchResponse {
 	resp := &kmsg.FetchResponse{SessionID: 9}
 	resp.UnknownTags.Set(aheadTag, binary.BigEndian.AppendUint64(nil, uint64(after)))
 	return resp
 }
 
 // nextGrant reads requests up to one that names the partition, and returns its fetch offset.
-func (l *aheadLeader) nextGrant() int64 {
+func (l *sendAheadLeader) nextGrant() int64 {
 	for {
 		if req, _ := l.main.next(); len(req.Topics) > 0 {
 			p, be := &req.Topics[0].Partitions[0], binary.BigEndian
 			p.UnknownTags.Each(func(tag uint32, b []byte) {
 				if tag == runTag {
-					l.grant = partition.Grant{Run: int64(be.Uint64(b)), Received: int64(be.Uint64(b[8:])), Ahead: int32(be.Uint32(b[16:]))}
+					l.grant = partition.SendGrant{Run: int64(be.Uint64(b)), Received: int64(be.Uint64(b[8:])), Ahead: int32(be.Uint32(b[16:]))}
 				}
 			})
 			return p.FetchOffset
@@ -80,27 +80,27 @@ func (l *aheadLeader) nextGrant() int64 {
 }
 
 // discardRequests reads the main lane's requests until the follower has no more.
-func (l *aheadLeader) discardRequests() {
+func (l *sendAheadLeader) discardRequests() {
 	_ = l.main.conn.SetReadDeadline(time.Now().Add(time.Second))
 	_, _ = io.Copy(io.Discard, l.main.conn)
 	_ = l.main.conn.SetReadDeadline(time.Time{})
 }
 
 // send answers with one record at an offset, and returns the end of the follower's log afterwards.
-func (l *aheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
-	p, resp := kmsg.NewFetchResponseTopicPartition(), aheadAnswer(after)
+func (l *sendAheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
+	p, resp := kmsg.NewFetchResponseTopicPartition(), sendAheadResponse(after)
 	p.RecordBatches = keyed(lane.t, offset, "k", "v", 0)
 	p.UnknownTags.Set(runTag, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(run)), uint64(offset)))
 	if l.syncNow {
 		p.UnknownTags.Set(syncNowTag, nil)
 	}
 	resp.Topics = []kmsg.FetchResponseTopic{{TopicID: l.get("t", 0).TopicID(), Partitions: []kmsg.FetchResponseTopicPartition{p}}}
-	lane.answer(0, resp)
+	lane.respond(0, resp)
 	synctest.Wait()
 	return l.get("t", 0).log.End()
 }
 
-func (l *aheadLeader) sync() {
+func (l *sendAheadLeader) sync() {
 	if err := l.get("t", 0).log.Sync(); err != nil {
 		l.t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func TestSmallWriteIsAcknowledgedByTheReportOfItsSync(t *testing.T) {
 			t.Errorf("the first request fetches from offset %d", offset)
 		}
 		l.discardRequests()
-		for offset := range int64(protocol.FetchesAhead) { // without a sync, the leader must not run out of fetches
+		for offset := range int64(protocol.MaxPipelinedFetches) { // without a sync, the leader must not run out of fetches
 			l.send(l.main, l.grant.Run, 2+offset, 0)
 		}
 		if offset := l.nextGrant(); offset <= 2 {
@@ -169,7 +169,7 @@ func TestReceiverAcknowledgesOnlyIfTheWriteCannotBlock(t *testing.T) {
 				l.discardRequests()
 				l.drained.Store(c.drained)
 				l.fetchers.mu.of[l.get("t", 0)].f.markAllDirty()
-				l.main.answer(0, aheadAnswer(0))
+				l.main.respond(0, sendAheadResponse(0))
 				_ = l.main.conn.SetWriteDeadline(time.Now().Add(time.Second))
 				_, err := l.main.conn.Write([]byte{0})
 				if got := errors.Is(err, os.ErrDeadlineExceeded); got != c.want {

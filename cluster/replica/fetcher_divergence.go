@@ -20,11 +20,11 @@ func (s *session) restartAtLeaderStart(d *followedPartition, a partition.Action)
 	return log.TruncateFully(epoch, a.To)
 }
 
-// reportRefusedTruncation records that this follower keeps committed records, from the given offset
+// reportRejectedTruncation records that this follower keeps committed records, from the given offset
 // on, which its leader lacks. It logs that only the first time.
-func (s *session) reportRefusedTruncation(d *followedPartition, from int64) {
+func (s *session) reportRejectedTruncation(d *followedPartition, from int64) {
 	hw := d.p.log.HighWatermark()
-	if d.p.ahead.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
+	if d.p.aheadOfLeader.Swap(&Difference{From: from, To: hw, Leader: s.f.source}) == nil {
 		s.logger(d).Error("in-sync follower refuses to truncate committed records that the leader is missing",
 			"offset", from, "high_watermark", hw)
 	}

@@ -11,11 +11,11 @@ import (
 // stuck move.
 func (d *followedPartition) reportWriteResult(err error) {
 	set := d.f.all.set
-	work := failing.Work{
-		Part: failing.Replication, Topic: d.p.Topic(), Partition: d.p.Index(), Owner: d, Grace: failing.Failover,
+	work := failing.Task{
+		Kind: failing.Replication, Topic: d.p.Topic(), Partition: d.p.Index(), Owner: d, Grace: failing.FailoverGrace,
 	}
 	other := work
-	other.Part = failing.Moves
+	other.Kind = failing.ReplicaMoves
 	if slices.Contains(d.p.role.Load().meta.Adding, set.self) {
 		work, other = other, work
 	}

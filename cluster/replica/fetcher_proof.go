@@ -18,13 +18,13 @@ import (
 )
 
 // A follower whose log is from before a recovery of the metadata compares it with the leader's; see
-// partition.Follower.Prove. A fetch would count towards the ISR, so the partition is left out of
+// partition.Follower.CompareBatches. A fetch would count towards the ISR, so the partition is left out of
 // requests until then. The comparison has its own goroutines, because it waits for two disks.
 
-const proofWorkers = 4 // of one session
+const batchCompareWorkers = 4 // of one session
 
-// ErrCannotTell says that asking a broker again is of no use, because it cannot know the answer.
-var ErrCannotTell = errors.New("the broker cannot provide the requested information about its log")
+// ErrUndetermined says that asking a broker again is of no use, because it cannot know the answer.
+var ErrUndetermined = errors.New("the broker cannot provide the requested information about its log")
 
 // SampleRequest asks a leader to describe its log at an offset.
 type SampleRequest struct {
@@ -35,77 +35,77 @@ type SampleRequest struct {
 }
 
 // Sample answers a follower's request. It reads the disk.
-func (s *Set) Sample(q SampleRequest) (partition.Sample, error) {
+func (s *Set) Sample(q SampleRequest) (partition.LogSample, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
-		return partition.Sample{}, err
+		return partition.LogSample{}, err
 	}
 	r := p.role.Load()
 	if err := errors.Join(r.checkLeader(), r.checkEpoch(q.Epoch)); err != nil {
-		return partition.Sample{}, err
+		return partition.LogSample{}, err
 	}
 	sample, err := SampleLog(p.log, q.Offset)
 	switch now := p.role.Load(); {
 	case now.meta.LeaderEpoch != q.Epoch: // another leader may have written what was read
 		err = now.notLeaderError()
 	case files.IsCorrupt(err):
-		err = ErrCannotTell
+		err = ErrUndetermined
 	}
 	return sample, err
 }
 
 // SampleLog describes a log at an offset.
-func SampleLog(log *commitlog.Log, offset int64) (partition.Sample, error) {
+func SampleLog(log *commitlog.Log, offset int64) (partition.LogSample, error) {
 	end := log.End()
-	h, err := commitlog.HeaderFrom(log, offset, end)
-	s := partition.Sample{
+	h, err := commitlog.FirstBatchHeader(log, offset, end)
+	s := partition.LogSample{
 		Start: log.Start(), LocalStart: log.LocalStart(), End: end, Epoch: metadata.LeaderEpoch(log.EpochAt(offset)),
 	}
 	if h != nil {
 		s.Batch = mark.Range{From: h.BaseOffset(), To: h.NextOffset()}
-		s.Producer, s.CRC, s.Rewritten = h.ProducerID(), h.CRC(), commitlog.Rewritten(h)
+		s.Producer, s.CRC, s.Rewritten = h.ProducerID(), h.CRC(), commitlog.RewrittenByCompaction(h)
 	}
 	return s, err
 }
 
-// runProofs compares the queued partitions with the leader's logs, until ctx ends.
-func (s *session) runProofs(ctx context.Context) {
+// runBatchComparisons compares the queued partitions with the leader's logs, until ctx ends.
+func (s *session) runBatchComparisons(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.moreUnproven:
+		case <-s.compareWake:
 		}
 		s.f.mu.Lock()
-		due := slices.Collect(maps.Keys(s.unproven))
-		clear(s.unproven)
+		due := slices.Collect(maps.Keys(s.toCompare))
+		clear(s.toCompare)
 		s.f.mu.Unlock()
-		tasks.Each(proofWorkers, len(due), func(i int) { s.prove(ctx, due[i]) })
+		tasks.Each(batchCompareWorkers, len(due), func(i int) { s.compareBatches(ctx, due[i]) })
 	}
 }
 
-func (s *session) prove(ctx context.Context, d *followedPartition) {
+func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 	p, set, machine := d.p, s.f.all.set, d.snapshot()
-	if ctx.Err() != nil || machine.Phase() != partition.Proving || !p.isFollowerIn(d.machine.Epoch) {
+	if ctx.Err() != nil || machine.Phase() != partition.Comparing || !p.isFollowerIn(d.machine.Epoch) {
 		return
 	}
 	var ownErr error
-	own := func(offset int64) (sample partition.Sample, _ error) {
+	own := func(offset int64) (sample partition.LogSample, _ error) {
 		sample, ownErr = SampleLog(p.log, offset)
 		return sample, ownErr
 	}
 	log := p.logState()
-	action, err := machine.Prove(log, own, func(offset int64) (partition.Sample, error) {
+	action, err := machine.CompareBatches(log, own, func(offset int64) (partition.LogSample, error) {
 		if set.sampleOf == nil {
-			return partition.Sample{}, ErrCannotTell
+			return partition.LogSample{}, ErrUndetermined
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		return set.sampleOf(ctx, s.f.source, SampleRequest{p.TopicID(), p.index, d.machine.Epoch, offset})
 	})
-	if errors.Is(err, ErrCannotTell) {
+	if errors.Is(err, ErrUndetermined) {
 		set.dirs.ScrubSoon(p.log) // the scrubber at least reports a difference
-		action, err = partition.Action{Kind: partition.Proven}, nil
+		action, err = partition.Action{Kind: partition.ComparisonDone}, nil
 	}
 	d.handling.Lock()
 	defer d.handling.Unlock()
@@ -116,7 +116,7 @@ func (s *session) prove(ctx context.Context, d *followedPartition) {
 		s.logger(d).Debug("log is not compared with the leader's yet", "err", err)
 		s.f.backOff(d)
 	default:
-		s.carryOut(d, action, &protocol.FollowedPartition{})
+		s.executeAction(d, action, &protocol.FollowerFetchResult{})
 		tick.Wake(s.f.wake)
 	}
 }

@@ -54,10 +54,10 @@ func (l fakeLeader) ignore() { _, _ = io.Copy(io.Discard, l.conn) }
 // begin answers without records, and gives the session an id.
 func (l fakeLeader) begin(correlation uint32, session int32) {
 	l.t.Helper()
-	l.answer(correlation, &kmsg.FetchResponse{SessionID: session})
+	l.respond(correlation, &kmsg.FetchResponse{SessionID: session})
 }
 
-func (l fakeLeader) answer(correlation uint32, resp *kmsg.FetchResponse) {
+func (l fakeLeader) respond(correlation uint32, resp *kmsg.FetchResponse) {
 	l.t.Helper()
 	resp.SetVersion(protocol.FollowerFetchVersion)
 	frame := append(binary.BigEndian.AppendUint32(make([]byte, 4), correlation), 0)
@@ -69,9 +69,9 @@ func (l fakeLeader) answer(correlation uint32, resp *kmsg.FetchResponse) {
 }
 
 // follows runs a set whose only partition follows broker 2.
-func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (net.Conn, error)) *site {
+func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (net.Conn, error)) *testBroker {
 	t.Helper()
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	incarnation := newID()
 	s.Set = NewSet(Options{
 		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Fetch: settings, Static: s.static,
@@ -97,8 +97,8 @@ func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (n
 	return s
 }
 
-// hand gives the test v unless it is over.
-func hand[T any](ctx context.Context, to chan<- T, v T) error {
+// sendUnlessDone gives the test v unless it is over.
+func sendUnlessDone[T any](ctx context.Context, to chan<- T, v T) error {
 	select {
 	case to <- v:
 		return nil
@@ -116,7 +116,7 @@ func TestFollowersFetchAsTheyAreSet(t *testing.T) {
 			MaxWait: 123 * time.Millisecond, MinBytes: 7, MaxBytes: 4321, MaxResponseBytes: 8765, Timeout: 20 * time.Second,
 		}, func(ctx context.Context) (net.Conn, error) {
 			here, there := net.Pipe()
-			return here, hand(ctx, dials, fakeLeader{t, there})
+			return here, sendUnlessDone(ctx, dials, fakeLeader{t, there})
 		})
 		leader := <-dials
 		first, correlation := leader.next()
@@ -146,7 +146,7 @@ func TestPausesAfterAFailedFetchGrowToTheirBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dials := make(chan time.Time)
 		follows(t, FetchSettings{MaxBackoff: 37 * time.Millisecond}, func(ctx context.Context) (net.Conn, error) {
-			return nil, errors.Join(hand(ctx, dials, time.Now()), errors.New("refused"))
+			return nil, errors.Join(sendUnlessDone(ctx, dials, time.Now()), errors.New("refused"))
 		})
 		var pauses []time.Duration
 		last := <-dials
@@ -194,7 +194,7 @@ func TestResponseForAReplacedLogIsNotAppendedToTheNewOne(t *testing.T) {
 		l.applying.Lock()
 		l.fetchers.mu.of[old].f.mu.parts[partitionKey{}] = &followedPartition{} // it keeps the connection open
 		l.fetchers.drop(old)
-		l.replaceLog(t.Context(), old)
+		l.rebuildLog(t.Context(), old)
 		l.applying.Unlock()
 		if from := l.nextGrant(); from != 0 {
 			t.Fatalf("the new log is fetched from %d", from)
@@ -216,7 +216,7 @@ func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
 	site.fetchers.follow(p, site.im)
 	d := site.fetchers.mu.of[p]
 	s := &session{f: d.f}
-	res := &protocol.FollowedPartition{TopicID: p.TopicID(), HighWatermark: 10, LogStart: 5}
+	res := &protocol.FollowerFetchResult{TopicID: p.TopicID(), HighWatermark: 10, LogStart: 5}
 	allocations := testing.AllocsPerRun(100, func() {
 		d.f.refetch(d)
 		s.main.req.Topics = s.main.req.Topics[:0]

@@ -13,24 +13,24 @@ import (
 
 // cursor is a follower's position in one partition of its FollowerSession.
 type cursor struct {
-	session *FollowerSession
-	key     partitionKey
-	p       *Partition   // nil if this broker has no open replica; err then says why
-	judged  *judgedStart // only FollowerSession.Fetch uses it
+	session    *FollowerSession
+	key        partitionKey
+	p          *Partition        // nil if this broker has no open replica; err then says why
+	startCheck *cachedStartCheck // only FollowerSession.Fetch uses it
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
 	sender      partition.Sender
 	sentUpTo    int64 // p.appended when the follower last had been sent all; -1: not in this run
 	sentHW      int64 // the high watermark that was last sent to the follower
 	sentStart   int64
-	answer      partition.FetchResponse // result of Leader.Serve
+	resp        partition.FetchResponse // result of Leader.ValidateFetch
 	err         error                   // an error to send instead of records
 	maxBytes    int32
 	sentOn      partition.Lane // where the last records were sent
-	kept        bool           // the cursor is in p.mu.cursors
+	attached    bool           // the cursor is in p.mu.cursors
 	awaitsFetch bool           // an error was sent, or a fetch is being checked
 	reading     bool           // a lane reads records for it, without the lock
-	paused      bool           // the follower is throttled and gets no records for a while
+	throttled   bool           // the follower is throttled and gets no records for a while
 	syncNow     bool           // the next response asks for a sync; see WaitDurable
 
 	// Guarded by session.mu.
@@ -66,7 +66,7 @@ func (c *cursor) unsentLocked(end int64) int64 {
 
 // failsLocked reports whether the last fetch is answered with something other than records.
 func (c *cursor) failsLocked() bool {
-	return c.err != nil || c.answer.Diverging != nil || c.answer.Failure != partition.None
+	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != partition.NoFailure
 }
 
 // waitsLocked reports whether nothing may be sent now. Only records follow records that are in
@@ -97,7 +97,7 @@ func (c *cursor) awaitEpoch(r *role) bool {
 func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
 	start, from := c.p.log.Start(), c.sender.Next().From
 	switch {
-	case c.paused || c.waitsLocked(end):
+	case c.throttled || c.waitsLocked(end):
 	case c.failsLocked() || from != end || from < start || c.syncNow:
 		if c.session.enqueue(c, c.unsentLocked(end), noDelay, w == nil) {
 			w.add(c.session)
@@ -114,22 +114,22 @@ func (c *cursor) requeueLocked() {
 	switch {
 	case c.err != nil:
 		c.session.enqueueAndWake(c, noDelay)
-	case c.kept && c.p.mu.lead != nil:
+	case c.attached && c.p.mu.lead != nil:
 		c.queueIfChangedLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
 	}
 }
 
-// pauseLocked keeps the cursor out of responses for the duration of pause, to throttle the
+// throttleLocked keeps the cursor out of responses for the duration of pause, to throttle the
 // follower. The caller holds the partition's lock.
-func (c *cursor) pauseLocked(pause time.Duration) {
-	if c.paused {
+func (c *cursor) throttleLocked(delay time.Duration) {
+	if c.throttled {
 		return
 	}
-	c.paused = true
-	time.AfterFunc(pause, func() {
+	c.throttled = true
+	time.AfterFunc(delay, func() {
 		c.p.mu.Lock()
 		defer c.p.mu.Unlock()
-		c.paused = false
+		c.throttled = false
 		c.requeueLocked()
 	})
 }
@@ -139,15 +139,15 @@ type FollowerRead struct {
 	ReadResult
 	TopicID   uuid.UUID
 	Partition int32
-	Position  partition.Position
+	Position  partition.RunPosition
 	LogEnd    int64
 	Err       error // an error to send instead of records
 
-	RemovedBelow, RemovalVersion int64 // see partition.Removals
-	ForgottenBelow               int64
-	SyncNow, Refill, HasTail     bool
-	AgreedStart                  protocol.AgreedStart
-	Lacks                        *protocol.LeaderLacks
+	RemovedBelow, RemovalVersion        int64 // see partition.CompactionRemovals
+	ProducersDroppedBelow               int64
+	SyncNow, MustRebuild, LeaderHasTail bool
+	AgreedStart                         protocol.AgreedStart
+	LeaderLoss                          *protocol.LeaderLossPoint
 }
 
 // read returns the response for one cursor. It returns false if there is nothing to send now.
@@ -223,35 +223,35 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 	from, hw := res.Position.From, p.log.HighWatermark()
 	res.HighWatermark, res.StableOffset, res.LogStart, res.LogEnd = hw, hw, p.log.Start(), end
 	if from < end {
-		if pause := p.throttleDelay(c.session.follower.Broker, r.meta.ISR); pause > 0 {
-			c.pauseLocked(pause)
+		if delay := p.throttleDelay(c.session.follower.Broker, r.meta.ISR); delay > 0 {
+			c.throttleLocked(delay)
 			return res, false
 		}
 	}
 	switch {
-	case c.answer.Failure == partition.Elsewhere:
+	case c.resp.Failure == partition.LeaderUnavailable:
 		res.Err = r.unconfirmedError()
-	case c.answer.Diverging != nil:
-		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
-		res.HasTail = c.answer.HasTail
+	case c.resp.Diverging != nil:
+		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.resp.Diverging.Epoch), End: c.resp.Diverging.End}
+		res.LeaderHasTail = c.resp.LeaderHasTail
 	case from < res.LogStart || from > end:
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case from < p.log.LocalStart():
 		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
-	case c.answer.Failure != partition.None: // the offset was out of range when the fetch arrived
-		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
+	case c.resp.Failure != partition.NoFailure: // the offset was out of range when the fetch arrived
+		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.resp.LogStart, End: c.resp.LeaderEnd}
 	}
-	if b := p.log.Mark().Break; b.Epoch > 0 || c.answer.Unverified {
-		res.Lacks = &protocol.LeaderLacks{
+	if b := p.log.Mark().LossPoint; b.Epoch > 0 || c.resp.Unverified {
+		res.LeaderLoss = &protocol.LeaderLossPoint{
 			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
-			Unverified: c.answer.Unverified,
+			Unverified: c.resp.Unverified,
 		}
 	}
-	if below := commitlog.IdleProducersOf(p.log).ForgottenBelow(); from < below {
-		res.ForgottenBelow = below
+	if below := commitlog.IdleProducerSet(p.log).DroppedBelow(); from < below {
+		res.ProducersDroppedBelow = below
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
-	res.Refill = c.answer.Refill
+	res.MustRebuild = c.resp.MustRebuild
 	// A follower whose own default is cache would not sync until its next background flush.
 	res.SyncNow, c.syncNow = c.syncNow || from < end && p.Settings().Log.Fsync, false
 	c.awaitsFetch = res.Err != nil || res.Diverging != nil

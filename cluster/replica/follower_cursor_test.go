@@ -12,8 +12,8 @@ import (
 
 func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 	const batches, batchBytes = 24, 512 << 10
-	f := flow{site: newSite(t, vfs.NewMem(1)), id: newID()}
-	f.dirs.SetLimits(storage.DirsLimits{PageWindow: 1 << 30})
+	f := laneFixture{testBroker: newTestBroker(t, vfs.NewMem(1)), id: newID()}
+	f.dirs.SetLimits(storage.DirsLimits{PageCacheWindow: 1 << 30})
 	f.register()
 	var feeds []*FollowerSession
 	for _, broker := range []metadata.BrokerID{2, 3} {
@@ -23,7 +23,7 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 	}
 	f.apply(metadata.CreateTopic{ID: f.id, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2, 3}}})
 	log := f.get("t", 0).log
-	window := commitlog.NewWindow(log, testTime)
+	window := commitlog.NewCacheWindow(log, testTime)
 	var size int64
 	for range batches {
 		size = f.write(0, batchBytes)
@@ -37,7 +37,7 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 		feed, from := feeds[step.follower], end[step.follower]
 		feed.Fetch(FollowerFetch{
 			TopicID: f.id, From: from, LastEpoch: metadata.LeaderEpoch(min(from, 1) - 1),
-			MaxBytes: int32(step.batches * size), Grant: partition.Grant{Run: int64(run + 1)},
+			MaxBytes: int32(step.batches * size), Grant: partition.SendGrant{Run: int64(run + 1)},
 		})
 		for _, read := range readLane(feed, partition.MainLane) {
 			end[step.follower] += int64(read.Slice.Len()) / size
@@ -48,7 +48,7 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 		t.Fatalf("the high watermark is %d, and the sync returned %v", log.HighWatermark(), err)
 	}
 	written, _ := window.Measure(testTime)
-	if evicted := window.Trim(written); evicted < written*3/4 {
+	if evicted := window.Evict(written); evicted < written*3/4 {
 		t.Errorf("%d of %d bytes were evicted", evicted, written)
 	}
 }

@@ -24,23 +24,23 @@ const maxResponseSlices = 512
 
 // followerLane is what waits to be sent on one connection of a FollowerSession, whose lock guards it.
 type followerLane struct {
-	pipeline  partition.Pipeline
-	ready     cursorList
-	updateAt  time.Time       // when the first delay of a cursor in ready ends
-	urgent    int             // how many cursors in ready have records or an error
-	solicited bool            // the next response leaves at once, even if it is empty
-	wake      func(time.Time) // see Wait; nil if no fetch waits
-	promised  time.Time       // the time that wake's owner knows
+	pipeline    partition.Pipeline
+	ready       cursorList
+	updateAt    time.Time       // when the first delay of a cursor in ready ends
+	urgent      int             // how many cursors in ready have records or an error
+	forced      bool            // the next response leaves at once, even if it is empty
+	wake        func(time.Time) // see Wait; nil if no fetch waits
+	notifiedDue time.Time       // the time that wake's owner knows
 }
 
 // due returns when the next response should leave, at the latest at deadline.
 func (l *followerLane) due(deadline time.Time) time.Time {
 	at := deadline
 	switch {
-	case l.solicited:
+	case l.forced:
 		at = time.Time{}
 	case l.urgent > 0:
-		at = l.pipeline.NextAt()
+		at = l.pipeline.NextSendTime()
 	case l.ready.head != nil:
 		at = l.updateAt
 	}
@@ -52,14 +52,14 @@ func (l *followerLane) due(deadline time.Time) time.Time {
 
 // notify tells the waiting fetch if its response is due sooner than it knows.
 func (l *followerLane) notify() {
-	if at := l.due(l.promised); l.wake != nil && at.Before(l.promised) {
-		l.promised = at
+	if at := l.due(l.notifiedDue); l.wake != nil && at.Before(l.notifiedDue) {
+		l.notifiedDue = at
 		l.wake(at)
 	}
 }
 
-func (l *followerLane) solicit() {
-	l.solicited = true
+func (l *followerLane) forceResponse() {
+	l.forced = true
 	l.notify()
 }
 
@@ -111,12 +111,12 @@ func (w *Wakeups) Fire() {
 	w.sessions = w.sessions[:0]
 }
 
-// answerNow makes the session respond at once, so that the follower fetches again.
-func (f *FollowerSession) answerNow() {
+// respondNow makes the session respond at once, so that the follower fetches again.
+func (f *FollowerSession) respondNow() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if l := &f.mu.lanes[partition.MainLane]; l.wake != nil {
-		l.solicit()
+		l.forceResponse()
 	}
 }
 
@@ -128,7 +128,7 @@ func (f *FollowerSession) laneFor(unsent int64) partition.Lane {
 }
 
 func (f *FollowerSession) laneForLocked(unsent int64) partition.Lane {
-	if f.mu.hasBulk && !f.mu.lanes[partition.MainLane].pipeline.Takes(unsent) {
+	if f.mu.hasBulk && !f.mu.lanes[partition.MainLane].pipeline.HasRoomFor(unsent) {
 		return partition.BulkLane
 	}
 	return partition.MainLane
@@ -191,8 +191,8 @@ func (f *FollowerSession) Wait(lane partition.Lane, deadline time.Time, wake fun
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
-	l.wake, l.promised = wake, l.due(deadline)
-	wake(l.promised)
+	l.wake, l.notifiedDue = wake, l.due(deadline)
+	wake(l.notifiedDue)
 }
 
 // Read makes a lane's next response. It reads the queued partitions, up to maxBytes plus one batch,
@@ -203,7 +203,7 @@ func (f *FollowerSession) Read(lane partition.Lane, maxBytes int, into []Followe
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
-	l.wake, l.solicited = nil, f.mu.ended
+	l.wake, l.forced = nil, f.mu.ended
 	l.pipeline.Begin(time.Now())
 	// A cursor that has more to send is queued again, and must not come twice in one response.
 	for last, given := l.ready.tail, 0; last != nil && l.ready.head != nil && maxBytes > 0 && given < maxResponseSlices; {

@@ -26,12 +26,12 @@ func (p *Partition) GroupBatchBytes() (usual, limit int) {
 	return min(limit, usualGroupBatchBytes, int(s.Log.SegmentBytes)), limit
 }
 
-// GroupWrite is the work under which a coordinator reports that a group's change is too large for
+// GroupWriteTask is the work under which a coordinator reports that a group's change is too large for
 // this partition. The group's smaller writes go on and prove nothing, so the failure
 // ends when the settings change, or when the group has stopped trying.
-func (p *Partition) GroupWrite(group string) failing.Work {
-	return failing.Work{
-		Part: failing.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
+func (p *Partition) GroupWriteTask(group string) failing.Task {
+	return failing.Task{
+		Kind: failing.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
 		Name: fmt.Sprintf("group %.200q in %s", group, p.Topic()), Owner: sameSettings{p, p.Settings()},
 	}
 }

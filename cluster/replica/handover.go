@@ -36,7 +36,7 @@ type pendingHandover struct {
 func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover, optional bool) (behind []int) {
 	wait := partition.HandoverWait
 	if optional {
-		wait = partition.OptionalWait
+		wait = partition.OptionalHandoverWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -69,7 +69,7 @@ func (p *Partition) releaseHold(h *pendingHandover) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.lead != nil && p.role.Load().meta.PartitionEpoch == h.PartitionEpoch {
-		p.mu.lead.Release(h.heldUntil)
+		p.mu.lead.ReleaseHold(h.heldUntil)
 		p.wakeHeldLocked()
 	}
 }
@@ -88,16 +88,16 @@ func (p *Partition) advanceHandover(h *pendingHandover) (done bool) {
 		return true
 	}
 	if h.heldUntil.IsZero() {
-		h.heldUntil = p.mu.lead.Hold(p.env.mono())
+		h.heldUntil = p.mu.lead.HoldWrites(p.env.mono())
 		p.held.Store(true)
 		h.end = p.log.End()
 	}
 	// A log that is busy with other writes may never be idle, but its growth also shows that the
 	// write in progress has finished.
-	if !h.final && (p.log.Idle() || p.log.End() > h.end) {
+	if !h.final && (p.log.WriterIdle() || p.log.End() > h.end) {
 		h.final, h.end = true, p.log.End()
 	}
-	return h.final && p.mu.lead.Replicated(h.Successor, h.end)
+	return h.final && p.mu.lead.HasReplicated(h.Successor, h.end)
 }
 
 // appendAfterHold waits until the hold ends, and then appends the batch unless the leadership that
@@ -131,7 +131,7 @@ func (p *Partition) checkHold(r *role) (left time.Duration, changed <-chan struc
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
 		return 0, nil, cmp.Or(current.err, current.notLeaderError())
 	}
-	left, expired := p.mu.lead.HoldLeft(p.env.mono())
+	left, expired := p.mu.lead.HoldRemaining(p.env.mono())
 	if expired {
 		p.env.confirmer.log.warn("leadership handover timed out; accepting writes with acks=1 again",
 			"this broker did not receive the leader change in time", "topic", p.Topic(), "partition", p.Index())

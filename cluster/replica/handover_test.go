@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// handoverBench is a leader whose handover to broker 2 can begin. Broker 3 never fetches, so the
+// handoverFixture is a leader whose handover to broker 2 can begin. Broker 3 never fetches, so the
 // high watermark does not advance.
-type handoverBench struct {
-	*bench
+type handoverFixture struct {
+	*testPartition
 	t       *testing.T
 	state   metadata.Partition
 	pending pendingHandover
@@ -27,10 +27,10 @@ type handoverBench struct {
 
 var successor = partition.Member{Broker: 2, Incarnation: uuid.UUID{2}}
 
-func newHandoverBench(t *testing.T, fs vfs.FS) *handoverBench {
+func newHandoverFixture(t *testing.T, fs vfs.FS) *handoverFixture {
 	replicas := []metadata.BrokerID{1, 2, 3}
-	b := &handoverBench{
-		bench: newBenchOn(t, fs, false), t: t,
+	b := &handoverFixture{
+		testPartition: newTestPartitionOn(t, fs, false), t: t,
 		state:   metadata.Partition{Replicas: replicas, ISR: replicas, Leader: 1, LeaderEpoch: 6, PartitionEpoch: 1},
 		pending: pendingHandover{Handover: controller.Handover{LeaderEpoch: 6, PartitionEpoch: 1, Successor: 2}},
 	}
@@ -39,18 +39,20 @@ func newHandoverBench(t *testing.T, fs vfs.FS) *handoverBench {
 	return b
 }
 
-func (b *handoverBench) apply() { b.Become(b.state, partition.Peer{Member: successor, MayJoin: true}) }
+func (b *handoverFixture) apply() {
+	b.ApplyRole(b.state, partition.Peer{Member: successor, MayJoinISR: true})
+}
 
 // doneAfterFetch reports whether the handover is done once the successor has reached an offset.
-func (b *handoverBench) doneAfterFetch(end int64) bool {
+func (b *handoverFixture) doneAfterFetch(end int64) bool {
 	b.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
-		return l.Fetched(partition.Fetch{Member: successor, End: end, Counted: end}, now)
+		return l.Fetched(partition.Fetch{Member: successor, End: end, Committable: end}, now)
 	})
 	return b.advanceHandover(&b.pending)
 }
 
 // write starts a write with acks=1, and returns its result.
-func (b *handoverBench) write() <-chan error {
+func (b *handoverFixture) write() <-chan error {
 	result, batch := make(chan error, 1), records(b.t, 1, 10)
 	go func() {
 		_, err := b.Append(batch, AppendOptions{Acks: 1, Now: testTime, Deadline: testTime.Add(time.Hour)})
@@ -61,7 +63,7 @@ func (b *handoverBench) write() <-chan error {
 
 func TestHandoverWaitsForTheWriteInProgress(t *testing.T) {
 	fs := vfs.NewFaulty(vfs.NewMem(1))
-	b := newHandoverBench(t, fs)
+	b := newHandoverFixture(t, fs)
 	b.append(t, 1)
 	var began atomic.Bool
 	fs.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -83,7 +85,7 @@ func TestHandoverWaitsForTheWriteInProgress(t *testing.T) {
 }
 
 func TestHandoverWaitsForTheStateThatTheChangeRequires(t *testing.T) {
-	b := newHandoverBench(t, vfs.NewMem(1))
+	b := newHandoverFixture(t, vfs.NewMem(1))
 	b.pending.PartitionEpoch++
 	if b.doneAfterFetch(0) || b.held.Load() {
 		t.Error("the handover has begun on an older state")
@@ -96,7 +98,7 @@ func TestHandoverWaitsForTheStateThatTheChangeRequires(t *testing.T) {
 }
 
 func TestReleaseKeepsTheHoldOfAConcurrentChange(t *testing.T) {
-	b := newHandoverBench(t, vfs.NewMem(1))
+	b := newHandoverFixture(t, vfs.NewMem(1))
 	other := b.pending
 	b.advanceHandover(&b.pending)
 	b.advanceHandover(&other)
@@ -113,10 +115,10 @@ func TestReleaseKeepsTheHoldOfAConcurrentChange(t *testing.T) {
 
 func TestHeldWriteIsRejectedAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, began := newHandoverBench(t, vfs.NewMem(1)), time.Now()
+		b, began := newHandoverFixture(t, vfs.NewMem(1)), time.Now()
 		b.env.mono = func() time.Time { return testTime.Add(time.Since(began)) }
 		b.advanceHandover(&b.pending)
-		const timeout = partition.HoldLimit / 4
+		const timeout = partition.MaxWriteHold / 4
 		_, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime, Deadline: testTime.Add(timeout)})
 		if waited := time.Since(began); err == nil || waited != timeout || b.log.End() != 0 {
 			t.Errorf("got %v after %s, want an error after %s", err, waited, timeout)
@@ -126,28 +128,28 @@ func TestHeldWriteIsRejectedAtItsDeadline(t *testing.T) {
 
 func TestHeldWriteIsAppendedOnlyIfTheLeaderStays(t *testing.T) {
 	for name, c := range map[string]struct {
-		end      func(*handoverBench)
+		end      func(*handoverFixture)
 		appended bool
 	}{
-		"the leader changes":   {end: func(b *handoverBench) { b.state.Leader, b.state.LeaderEpoch = 2, 7; b.apply() }},
-		"the replica is moved": {end: func(b *handoverBench) { b.fail(&NotLeaderError{Leader: 2, Epoch: 7}) }},
-		"another change wins":  {end: func(b *handoverBench) { b.state.PartitionEpoch++; b.apply() }, appended: true},
-		"the hold is released": {end: func(b *handoverBench) { b.releaseHold(&b.pending) }, appended: true},
+		"the leader changes":   {end: func(b *handoverFixture) { b.state.Leader, b.state.LeaderEpoch = 2, 7; b.apply() }},
+		"the replica is moved": {end: func(b *handoverFixture) { b.fail(&NotLeaderError{Leader: 2, Epoch: 7}) }},
+		"another change wins":  {end: func(b *handoverFixture) { b.state.PartitionEpoch++; b.apply() }, appended: true},
+		"the hold is released": {end: func(b *handoverFixture) { b.releaseHold(&b.pending) }, appended: true},
 		"the hold expires": {
-			end: func(b *handoverBench) { b.elapsed.Store(int64(partition.HoldLimit)) }, appended: true,
+			end: func(b *handoverFixture) { b.elapsed.Store(int64(partition.MaxWriteHold)) }, appended: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newHandoverBench(t, vfs.NewMem(1))
+			b := newHandoverFixture(t, vfs.NewMem(1))
 			b.advanceHandover(&b.pending)
 			if name == "the hold expires" { // keeps the write's real timer short
-				b.elapsed.Store(int64(partition.HoldLimit - time.Millisecond))
+				b.elapsed.Store(int64(partition.MaxWriteHold - time.Millisecond))
 			}
 			result := b.write()
 			testkit.Await(t, func() error {
 				b.mu.Lock()
 				defer b.mu.Unlock()
-				return testkit.Unless(b.mu.roleChanged != nil, "the write is not held")
+				return testkit.ErrorUnless(b.mu.roleChanged != nil, "the write is not held")
 			})
 			c.end(b)
 			err := <-result

@@ -30,7 +30,7 @@ const (
 // commits. For the same reason a timeout is not taken for a refusal: the change may still be
 // applied, so the leader goes on counting those members and proposes again.
 type isrQueue struct {
-	awaitsWitness func(*Partition, metadata.BrokerID) bool
+	awaitsFormerMember func(*Partition, metadata.BrokerID) bool
 
 	change func(context.Context, []controller.ISRChange) []error
 	log    *rateLimitedLog
@@ -39,8 +39,8 @@ type isrQueue struct {
 		waiting []pendingChange
 	}
 	more    chan struct{}
-	ended   [3]atomic.Int64 // counts finished proposals by partition.Outcome
-	changed [partition.Reasons]atomic.Int64
+	ended   [3]atomic.Int64 // counts finished proposals by partition.ProposalOutcome
+	changed [partition.NumISRChangeReasons]atomic.Int64
 }
 
 type pendingChange struct {
@@ -90,7 +90,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 		all[i] = controller.ISRChange{
 			TopicID: b.p.TopicID(), Partition: b.p.Index(),
 			LeaderEpoch: b.c.LeaderEpoch, PartitionEpoch: b.c.PartitionEpoch, ISR: b.c.ISR, Successor: b.c.Successor,
-			LossTold: b.c.LossTold || b.c.Successor != nil && q.awaitsWitness(b.p, b.c.Successor.Broker),
+			LossReported: b.c.LossReported || b.c.Successor != nil && q.awaitsFormerMember(b.p, b.c.Successor.Broker),
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -99,7 +99,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	for i, b := range batch {
 		o := proposalOutcome(errs[i])
 		q.ended[o].Add(1)
-		if o == partition.Applied {
+		if o == partition.ProposalApplied {
 			q.logISRChange(b.p, b.c)
 		}
 		b.p.proposalDone(b.c, o)
@@ -115,10 +115,10 @@ func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 	for _, ch := range c.Changes {
 		q.changed[ch.Reason].Add(1)
 		args := []any{"topic", p.Topic(), "partition", p.Index(), "broker", ch.Broker}
-		switch copying := p.role.Load().meta.Copying; {
+		switch ingest := p.role.Load().meta.Ingest; {
 		case ch.Reason == partition.CaughtUp:
 			q.log.info("follower joined the ISR", ch.Reason.String(), args...)
-		case ch.Reason == partition.LostRecords && copying != nil && copying.Hold && p.pointer.Load() != nil:
+		case ch.Reason == partition.LostRecords && ingest != nil && ingest.HoldRetention && p.pointer.Load() != nil:
 			q.log.info("follower left the ISR until it has the restored records", ch.Reason.String(), args...)
 		default:
 			q.log.warn("follower left the ISR", ch.Reason.String(), args...)
@@ -128,14 +128,14 @@ func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 
 // proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown
 // (KIP-497).
-func proposalOutcome(err error) partition.Outcome {
+func proposalOutcome(err error) partition.ProposalOutcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError
 	switch {
 	case err == nil:
-		return partition.Applied
+		return partition.ProposalApplied
 	case controller.IsConflict(err), errors.As(err, &gone), errors.As(err, &stale):
-		return partition.Refused
+		return partition.ProposalRejected
 	}
-	return partition.Unknown
+	return partition.ProposalUncertain
 }

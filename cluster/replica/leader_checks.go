@@ -13,8 +13,8 @@ import (
 // time.
 func (s *Set) runLeaderChecks(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
-	for round, pause := 0, usual; s.awaitLeaderCheck(ctx, pause); {
-		if s.sessions.detachClosed() && pause == usual && !s.Isolated() {
+	for round, interval := 0, usual; s.awaitLeaderCheck(ctx, interval); {
+		if s.sessions.detachClosed() && interval == usual && !s.Isolated() {
 			continue // leave the CPU to a failover
 		}
 		round++
@@ -22,20 +22,20 @@ func (s *Set) runLeaderChecks(ctx context.Context) {
 		if s.Image().PartitionCount() > largeSession {
 			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
 		}
-		pause = usual
+		interval = usual
 		if s.tickLeaders(round, turns) {
-			pause = min(usual, renewInterval)
+			interval = min(usual, renewInterval)
 		}
 	}
 }
 
 // awaitLeaderCheck waits for pause. It returns sooner when the broker is isolated, since waiting
 // writes are answered only by a check, or when the controller's verdict lets other followers join.
-func (s *Set) awaitLeaderCheck(ctx context.Context, pause time.Duration) bool {
-	const step = 2 * tick.Base
-	verdict := s.env.impaired()
-	for end := time.Now().Add(pause); tick.Sleep(ctx.Done(), min(time.Until(end), tick.Until(time.Now(), step))); {
-		if time.Until(end) < tick.Base || s.Isolated() || !s.env.impaired().SameSteps(verdict) {
+func (s *Set) awaitLeaderCheck(ctx context.Context, interval time.Duration) bool {
+	const step = 2 * tick.BaseInterval
+	impaired := s.env.impaired()
+	for end := time.Now().Add(interval); tick.Sleep(ctx.Done(), min(time.Until(end), tick.UntilTick(time.Now(), step))); {
+		if time.Until(end) < tick.BaseInterval || s.Isolated() || !s.env.impaired().SameImpairments(impaired) {
 			return true
 		}
 	}
@@ -65,19 +65,19 @@ func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 			p.checkLaggingFollowers()
 		}
 		status, err := s.env.confirmer.check(p, r) // if the leadership has ended, status is zero
-		if status.Lapsed {
-			p.endWaitsAtLapse(r)
+		if status.Expired {
+			p.failWaitsOnExpiry(r)
 		}
 		needsController = needsController || status.NeedsController
-		serves = serves || err == nil && status.Doubt == partition.NoDoubt
+		serves = serves || err == nil && status.Reason == partition.LeadershipConfirmed
 	}
 	s.serves.Store(serves)
 	return needsController
 }
 
-// endWaitsAtLapse answers the clients that wait for a leadership which has lapsed, so that they
+// failWaitsOnExpiry answers the clients that wait for a leadership which has lapsed, so that they
 // look for the new leader. As after any change of leader, their records may still be committed.
-func (p *Partition) endWaitsAtLapse(r *role) {
+func (p *Partition) failWaitsOnExpiry(r *role) {
 	var ended commitList
 	p.mu.Lock()
 	if p.role.Load() != r {
@@ -86,7 +86,7 @@ func (p *Partition) endWaitsAtLapse(r *role) {
 	}
 	for w := p.mu.commits.head; w != nil; {
 		next := w.next
-		if w.EndsAtLapse {
+		if w.FailOnExpiredLeadership {
 			p.mu.commits.remove(w)
 			ended.insert(w)
 		}

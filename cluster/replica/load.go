@@ -13,28 +13,28 @@ import (
 const backlogBytes = 256 << 10
 
 // replicationLoad counts the bytes that no topic's counter has.
-type replicationLoad struct{ fetched, backlog, copied atomic.Int64 }
+type replicationLoad struct{ fetched, backlog, ownBacklog atomic.Int64 }
 
 // countBacklog notes that n bytes have gone to a follower, which may be this broker.
 func (p *Partition) countBacklog(follower metadata.BrokerID, n int) {
 	if n >= backlogBytes && !slices.Contains(p.role.Load().meta.ISR, follower) {
 		p.env.load.backlog.Add(int64(n))
 		if follower == p.env.self {
-			p.env.load.copied.Add(int64(n))
+			p.env.load.ownBacklog.Add(int64(n))
 		}
 	}
 }
 
-// CopiedBacklog returns the bytes with which this broker's own replicas have caught up.
-func CopiedBacklog(s *Set) int64 { return s.env.load.copied.Load() }
+// CatchUpBytes returns the bytes with which this broker's own replicas have caught up.
+func CatchUpBytes(s *Set) int64 { return s.env.load.ownBacklog.Load() }
 
-// Load returns the bytes that this broker has handled. The sums fall when a topic is deleted.
-func Load(s *Set) impair.Load {
+// BytesHandled returns the bytes that this broker has handled. The sums fall when a topic is deleted.
+func BytesHandled(s *Set) impair.Load {
 	l := impair.Load{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
 	for t := range s.byID.all() {
 		l.Written += t.bytesIn.Load()
-		l.Moved += t.bytesOut.Load() + t.replicated.Load()
+		l.Transferred += t.bytesOut.Load() + t.replicated.Load()
 	}
-	l.Moved += l.Written
+	l.Transferred += l.Written
 	return l
 }

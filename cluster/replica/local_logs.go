@@ -24,7 +24,7 @@ type LocalLog struct {
 // It works from Recover on.
 func (s *Set) LocalLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	return func(yield func(LocalLog) bool) {
-		s.AllLogs(im)(func(l LocalLog) bool { return l.Meta.Copying.Foreign() || yield(l) })
+		s.AllLogs(im)(func(l LocalLog) bool { return l.Meta.Ingest.SourceOwnsLog() || yield(l) })
 	}
 }
 
@@ -68,7 +68,7 @@ func (l LocalLog) Scan(ctx context.Context, from, end int64, f func(batch.Batch)
 	return ctx.Err()
 }
 
-// TellAborted stores the loss of a transaction that is aborted although it may have been committed.
-func (s *Set) TellAborted(l LocalLog, r mark.Range, why string) error {
-	return s.dirs.TellLoss(l.Log, mark.Loss{Range: r, Why: why}, "")
+// ReportAbortedTxnLoss stores the loss of a transaction that is aborted although it may have been committed.
+func (s *Set) ReportAbortedTxnLoss(l LocalLog, r mark.Range, why string) error {
+	return s.dirs.ReportLoss(l.Log, mark.Loss{Range: r, Reason: why}, "")
 }

@@ -15,47 +15,47 @@ import (
 // appliesRetention reports whether this replica decides what has expired. A leader without a
 // controller may have missed a longer retention, so it waits until it would have to refuse writes.
 func (p *Partition) appliesRetention() bool {
-	return p.Confirmed() && (!p.env.isolated() || p.front().Hurried())
+	return p.Confirmed() && (!p.env.isolated() || p.logStartState().DiskRunningOut())
 }
 
-func (p *Partition) front() commitlog.Front { return commitlog.FrontOf(p.log) }
+func (p *Partition) logStartState() commitlog.LogStartState { return commitlog.StartState(p.log) }
 
-// isUnsettled reports whether the log lacks the agreed retention. It gets new settings a moment
+// isRetentionUnknown reports whether the log lacks the agreed retention. It gets new settings a moment
 // after its topic does.
-func (p *Partition) isUnsettled() bool {
+func (p *Partition) isRetentionUnknown() bool {
 	s, c := p.Settings(), p.log.Config()
-	return s.unsettled || c.RetentionAge < 0 && s.Log.RetentionAge > 0 ||
+	return s.retentionUnknown || c.RetentionAge < 0 && s.Log.RetentionAge > 0 ||
 		c.RetentionBytes < 0 && s.Log.RetentionBytes > 0
 }
 
-// judgedStart is a verdict with what it depends on, so that not every fetch reads the log for it.
-type judgedStart struct {
-	partition.StartVerdict
-	of startQuestion
+// cachedStartCheck is a verdict with what it depends on, so that not every fetch reads the log for it.
+type cachedStartCheck struct {
+	partition.LogStartDecision
+	key startCheckKey
 }
 
-type startQuestion struct {
+type startCheckKey struct {
 	role          *role
 	settings      *Settings
 	start, agreed int64
 	empty         bool
 }
 
-// judgeStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
-func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
+// checkLogStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
+func (c *cursor) checkLogStart(r *role, q fetchPosition) partition.LogStartDecision {
 	p := c.p
 	if max(q.logStart, q.agreedStart) <= p.log.Start() {
-		c.judged = nil
-		return partition.StartVerdict{}
+		c.startCheck = nil
+		return partition.LogStartDecision{}
 	}
-	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart, q.LastEpoch < 0}
-	if c.judged == nil || c.judged.of != of || c.judged.Wait {
+	of := startCheckKey{r, p.Settings(), q.logStart, q.agreedStart, q.LastEpoch < 0}
+	if c.startCheck == nil || c.startCheck.key != of || c.startCheck.Wait {
 		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
-		verdict := partition.JudgeStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.front())
-		c.judged = &judgedStart{verdict, of}
+		decision := partition.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.logStartState())
+		c.startCheck = &cachedStartCheck{decision, of}
 	}
-	return c.judged.StartVerdict
+	return c.startCheck.LogStartDecision
 }
 
 // adoptStart raises a leader's log start to Leader.AdoptedStart. The leader's next event repeats
@@ -66,9 +66,9 @@ func (p *Partition) adoptStart(start int64) {
 	}
 }
 
-// askAgain backs off, and has the leader forget the partition. Otherwise the next fetch of an idle
+// retryFetch backs off, and has the leader forget the partition. Otherwise the next fetch of an idle
 // partition would get no response.
-func (f *fetcher) askAgain(d *followedPartition) {
+func (f *fetcher) retryFetch(d *followedPartition) {
 	f.mu.Lock()
 	if !d.gone {
 		f.mu.forgotten = append(f.mu.forgotten, d.key)
@@ -80,9 +80,9 @@ func (f *fetcher) askAgain(d *followedPartition) {
 // queueTakeOver queues a follower for Set.takeOverLeaderships.
 func (a *fetchers) queueTakeOver(d *followedPartition) {
 	a.mu.Lock()
-	a.mu.toLead[controller.Partition{Topic: d.p.Topic(), Partition: d.p.index}] = d.machine.Epoch
+	a.mu.toLead[controller.TopicPartition{Topic: d.p.Topic(), Partition: d.p.index}] = d.machine.Epoch
 	a.mu.Unlock()
-	tick.Wake(a.set.broken)
+	tick.Wake(a.set.failureWake)
 }
 
 // takeOverLeaderships replaces leaders that lack old records. After a failure, the leader's next
@@ -90,7 +90,7 @@ func (a *fetchers) queueTakeOver(d *followedPartition) {
 func (s *Set) takeOverLeaderships(ctx context.Context) {
 	s.fetchers.mu.Lock()
 	epochs := s.fetchers.mu.toLead
-	s.fetchers.mu.toLead = map[controller.Partition]metadata.LeaderEpoch{}
+	s.fetchers.mu.toLead = map[controller.TopicPartition]metadata.LeaderEpoch{}
 	s.fetchers.mu.Unlock()
 	if len(epochs) == 0 || s.takeOver == nil {
 		return

@@ -13,8 +13,8 @@ import (
 )
 
 // tenRecords returns a replica on broker 1 with ten committed batches from testTime.
-func tenRecords(t *testing.T, configs map[string]string, replicas ...metadata.BrokerID) (*site, *Partition) {
-	s := newSite(t, vfs.NewMem(1))
+func tenRecords(t *testing.T, configs map[string]string, replicas ...metadata.BrokerID) (*testBroker, *Partition) {
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
 		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{replicas}, Configs: configs})
@@ -31,17 +31,17 @@ func tenRecords(t *testing.T, configs map[string]string, replicas ...metadata.Br
 // silentController is the Lease of a broker that has never heard of a controller.
 type silentController struct{}
 
-func (silentController) Resumed() time.Time   { return time.Time{} }
-func (silentController) Confirmed() time.Time { return time.Time{} }
-func (silentController) Heard() time.Time     { return time.Time{} }
-func (silentController) Renew(time.Time)      {}
+func (silentController) Resumed() time.Time               { return time.Time{} }
+func (silentController) Confirmed() time.Time             { return time.Time{} }
+func (silentController) LastControllerContact() time.Time { return time.Time{} }
+func (silentController) Renew(time.Time)                  {}
 
 func TestOnlyAConfirmedLeaderAppliesRetention(t *testing.T) {
 	expect := func(who string, p *Partition, want int64) {
 		t.Helper()
 		err := p.log.ApplyRetention(time.Now().AddDate(1, 0, 0))
-		if err != nil || p.log.Start() != want || p.front().Agreed() != want {
-			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.front().Agreed(), err)
+		if err != nil || p.log.Start() != want || p.logStartState().AgreedStart() != want {
+			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.logStartState().AgreedStart(), err)
 		}
 	}
 	_, p := tenRecords(t, nil, 1)
@@ -76,7 +76,7 @@ func TestFollowerFreesASegmentThatItsLeaderHasCutElsewhere(t *testing.T) {
 		t.Errorf("%d bytes are left: %v", p.log.Size(), err)
 	}
 	s.restart()
-	if got := s.get("t", 0).front().Agreed(); got != 10 {
+	if got := s.get("t", 0).logStartState().AgreedStart(); got != 10 {
 		t.Errorf("after a restart, the agreed start is %d", got)
 	}
 }
@@ -87,7 +87,7 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 	for name, c := range map[string]struct {
 		ms, bytes string
 		agreed    int64
-		refill    bool
+		rebuild   bool
 	}{
 		"a trim":          {"-1", "-1", 6, false},
 		"kept for ever":   {"-1", "-1", 0, true},
@@ -103,8 +103,8 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 			logStart: 6, agreedStart: c.agreed,
 			From: 10,
 		}
-		if err := p.handleFetch(to, q); err != nil || p.log.Start() != c.agreed || to.answer.Refill != c.refill {
-			t.Errorf("%s: the leader starts at %d and answers %+v: %v", name, p.log.Start(), to.answer, err)
+		if err := p.handleFetch(to, q); err != nil || p.log.Start() != c.agreed || to.resp.MustRebuild != c.rebuild {
+			t.Errorf("%s: the leader starts at %d and answers %+v: %v", name, p.log.Start(), to.resp, err)
 		}
 	}
 }
@@ -114,14 +114,14 @@ func TestFollowerPassesOnNoStartThatItDoubts(t *testing.T) {
 		_, p := tenRecords(t, nil, 2, 1)
 		a := partition.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
 		if err := p.adoptLeaderOffsets(&partition.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
-			p.front().Agreed() != agreed {
-			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.front().Agreed(), err)
+			p.logStartState().AgreedStart() != agreed {
+			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.logStartState().AgreedStart(), err)
 		}
 	}
 }
 
 func TestOnlyAnEligibleFollowerTakesOver(t *testing.T) {
-	name := controller.Partition{Topic: "t"}
+	name := controller.TopicPartition{Topic: "t"}
 	for minInsync, eligible := range map[string]bool{"1": false, "2": true} {
 		s, p := tenRecords(t, map[string]string{"min.insync.replicas": minInsync}, 2, 1)
 		b, _ := s.im.Broker(2)

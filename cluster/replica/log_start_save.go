@@ -68,8 +68,8 @@ func (p *Partition) isStartSaved() bool {
 	if p.durableLogStart() < start || p.mu.lead == nil {
 		return false
 	}
-	return !slices.ContainsFunc(p.mu.lead.Replicas(), func(r partition.Replica) bool {
-		return r.Maximal && r.LogStart < start
+	return !slices.ContainsFunc(p.mu.lead.Replicas(), func(r partition.ReplicaState) bool {
+		return r.InMaximalISR && r.LogStart < start
 	})
 }
 
@@ -86,7 +86,7 @@ func (s *Set) saveLogStarts(ctx context.Context) {
 		for i, p := range parts {
 			logs[i], starts[i] = p.log, p.log.Start()
 		}
-		if err := s.dirs.SaveStarts(logs); err != nil { // package storage reports the error; requests time out
+		if err := s.dirs.SaveLogStartOffsets(logs); err != nil { // package storage reports the error; requests time out
 			for _, p := range parts {
 				q.add(p)
 			}

@@ -36,10 +36,10 @@ func (s endedDeleteWaits) finish() {
 	}
 }
 
-// AwaitStarts waits until the log start of every live replica has reached target, and then calls
+// AwaitLowWatermark waits until the log start of every live replica has reached target, and then calls
 // done with the lowest log start. Otherwise it calls done with a *DeleteRecordsTimeoutError after
 // the timeout, or with the error that ended the leadership. It calls done exactly once.
-func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(lowWatermark int64, err error)) {
+func (p *Partition) AwaitLowWatermark(target int64, timeout time.Duration, done func(lowWatermark int64, err error)) {
 	w := &deleteRecordsWait{p: p, target: target, done: done, listed: true}
 	p.mu.Lock()
 	if err := p.role.Load().checkLeader(); err != nil {
@@ -104,10 +104,10 @@ func (p *Partition) takeWaitsLocked(over func(*deleteRecordsWait) bool) (taken [
 }
 
 // isLive reports whether a replica is in the ISR or may join it.
-func isLive(r partition.Replica, peers []partition.Peer) bool {
-	if r.Committed {
+func isLive(r partition.ReplicaState, peers []partition.Peer) bool {
+	if r.InISR {
 		return true
 	}
 	i := slices.IndexFunc(peers, func(q partition.Peer) bool { return q.Broker == r.Broker })
-	return i >= 0 && peers[i].MayJoin
+	return i >= 0 && peers[i].MayJoinISR
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// maxDetailed is the largest number of partitions for which per-partition series are exported.
-const maxDetailed = 2000
+// maxPartitionsWithSeries is the largest number of partitions for which per-partition series are exported.
+const maxPartitionsWithSeries = 2000
 
 // collector exports the metrics of a Set. It reads the topics' counters and the partitions' offsets
 // at scrape time, so nothing is stored twice, and a produce only pays for atomic additions.
 type collector struct {
-	set  *Set
-	held heldPartitions
+	set       *Set
+	stuckTxns stuckTxnPartitions
 
 	bytesIn, bytesOut, recordsIn, size *prometheus.Desc // by topic
 	start, end, stableLag              *prometheus.Desc // by topic and partition
@@ -28,8 +28,8 @@ type collector struct {
 	interrupted, truncated             *prometheus.Desc
 	ahead, unconfirmed, lost           *prometheus.Desc
 	lag, lagSeconds                    *prometheus.Desc // by broker
-	waits, refusals, isrChanges        *prometheus.Desc // by reason
-	damaged                            *prometheus.Desc // by log directory
+	waits, rejections, isrChanges      *prometheus.Desc // by reason
+	corrupt                            *prometheus.Desc // by log directory
 }
 
 func newCollector(s *Set) *collector {
@@ -80,7 +80,7 @@ func newCollector(s *Set) *collector {
 				"reason: paused (the broker process was paused), followers_silent (too few followers are fetching) "+
 				"or verifying (the leader's log may be incomplete).",
 			"reason"),
-		refusals: desc("karst_replica_confirmation_refusals_total",
+		rejections: desc("karst_replica_confirmation_refusals_total",
 			"Reads and appends that this broker rejected because it might no longer be the leader, by reason: paused "+
 				"(the broker process was paused), followers_silent (too few followers are fetching) or verifying "+
 				"(the leader's log may be incomplete).",
@@ -91,7 +91,7 @@ func newCollector(s *Set) *collector {
 		lost: desc("karst_replica_committed_truncations_total",
 			"Number of times that a replica truncated records below its high watermark, after an unclean election or "+
 				"a cluster recovery."),
-		damaged: desc("karst_storage_damaged_logs",
+		corrupt: desc("karst_storage_damaged_logs",
 			"Corrupt partitions in the log directory; compaction skips them.", "dir"),
 		roles: desc("karst_partitions", "Partitions on this broker by role: leader, follower, offline.", "role"),
 	}
@@ -102,7 +102,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.bytesIn, c.bytesOut, c.recordsIn, c.size, c.start, c.end, c.stableLag, c.roles, c.parked,
 		c.replicated, c.under, c.underMin, c.differing, c.proposals, c.interrupted, c.truncated, c.lag, c.lagSeconds,
-		c.ahead, c.unconfirmed, c.lost, c.waits, c.refusals, c.isrChanges, c.damaged,
+		c.ahead, c.unconfirmed, c.lost, c.waits, c.rejections, c.isrChanges, c.corrupt,
 	} {
 		out <- d
 	}
@@ -112,8 +112,8 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	roles := map[string]int{"leader": 0, "follower": 0, "offline": 0}
 	var parked, under, underMin, differing, ahead, unconfirmed int
-	lags, damaged := map[metadata.BrokerID]lag{}, map[string]int{}
-	detailed := c.set.Image().PartitionCount() <= maxDetailed
+	lags, corrupt := map[metadata.BrokerID]lag{}, map[string]int{}
+	detailed := c.set.Image().PartitionCount() <= maxPartitionsWithSeries
 	var held []partitionOffset
 	for t := range c.set.byID.all() {
 		var size int64
@@ -124,11 +124,11 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			}
 			r := p.role.Load()
 			roles[r.name()]++
-			parked += p.Parked()
+			parked += p.ParkedFetches()
 			differing += oneIf(p.Difference() != nil)
-			ahead += oneIf(p.ahead.Load() != nil)
-			if p.damage() != nil {
-				damaged[c.set.dirs.DirOf(p.topicPartition())]++
+			ahead += oneIf(p.aheadOfLeader.Load() != nil)
+			if p.corruption() != nil {
+				corrupt[c.set.dirs.DirOf(p.topicPartition())]++
 			}
 			if r.leads && r.err == nil {
 				unconfirmed += oneIf(!p.Confirmed())
@@ -156,7 +156,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		counter(c.replicated, t.replicated.Load())
 		out <- prometheus.MustNewConstMetric(c.size, prometheus.GaugeValue, float64(size), t.name)
 	}
-	for _, x := range c.held.longest(held, c.set.env.mono()) {
+	for _, x := range c.stuckTxns.longest(held, c.set.env.mono()) {
 		c.collectPartition(out, x.p)
 	}
 	out <- prometheus.MustNewConstMetric(c.parked, prometheus.GaugeValue, float64(parked))
@@ -179,8 +179,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	for role, n := range roles {
 		out <- prometheus.MustNewConstMetric(c.roles, prometheus.GaugeValue, float64(n), role)
 	}
-	for _, dir := range c.set.dirs.Space() {
-		out <- prometheus.MustNewConstMetric(c.damaged, prometheus.GaugeValue, float64(damaged[dir.Path]), dir.Path)
+	for _, dir := range c.set.dirs.DescribeSpace() {
+		out <- prometheus.MustNewConstMetric(c.corrupt, prometheus.GaugeValue, float64(corrupt[dir.Path]), dir.Path)
 	}
 	c.collectByReason(out)
 }
@@ -190,11 +190,11 @@ func (c *collector) collectByReason(out chan<- prometheus.Metric) {
 	counter := func(d *prometheus.Desc, n int64, reason string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
 	}
-	for d := partition.NoDoubt + 1; d < partition.Doubts; d++ {
+	for d := partition.LeadershipConfirmed + 1; d < partition.NumUnconfirmedReasons; d++ {
 		counter(c.waits, c.set.env.confirmer.waits[d].Load(), d.String())
-		counter(c.refusals, c.set.env.confirmer.refusals[d].Load(), d.String())
+		counter(c.rejections, c.set.env.confirmer.rejections[d].Load(), d.String())
 	}
-	for r := range partition.Reasons {
+	for r := range partition.NumISRChangeReasons {
 		var n int64
 		if q := c.set.changes; q != nil {
 			n = q.changed[r].Load()
@@ -238,8 +238,8 @@ func oneIf(yes bool) int {
 func (s *Set) isrProposalCounts() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {
-		all["applied"], all["refused"], all["unknown"] = q.ended[partition.Applied].Load(), q.ended[partition.Refused].Load(),
-			q.ended[partition.Unknown].Load()
+		all["applied"], all["refused"], all["unknown"] = q.ended[partition.ProposalApplied].Load(), q.ended[partition.ProposalRejected].Load(),
+			q.ended[partition.ProposalUncertain].Load()
 	}
 	return all
 }

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// heldPartitions finds the partitions whose last stable offset stands still behind an open
-// transaction. They keep their series in a cluster with more than maxDetailed partitions, because
+// stuckTxnPartitions finds the partitions whose last stable offset stands still behind an open
+// transaction. They keep their series in a cluster with more than maxPartitionsWithSeries partitions, because
 // the alert for stuck transactions reads them. Ordinary transactions end too soon to get any.
-type heldPartitions struct {
+type stuckTxnPartitions struct {
 	mu   sync.Mutex
 	seen map[partitionOffset]time.Time // when a scrape first saw it
 }
@@ -21,8 +21,8 @@ type partitionOffset struct {
 }
 
 // longest takes the last stable offsets that are held back now. It returns those that have stood
-// for a minute, at most the maxDetailed oldest.
-func (h *heldPartitions) longest(held []partitionOffset, now time.Time) []partitionOffset {
+// for a minute, at most the maxPartitionsWithSeries oldest.
+func (h *stuckTxnPartitions) longest(held []partitionOffset, now time.Time) []partitionOffset {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	seen := make(map[partitionOffset]time.Time, len(held))
@@ -34,5 +34,5 @@ func (h *heldPartitions) longest(held []partitionOffset, now time.Time) []partit
 	slices.SortFunc(held, func(a, b partitionOffset) int { // ties must fall alike in each scrape
 		return cmp.Or(seen[a].Compare(seen[b]), a.p.topicPartition().Compare(b.p.topicPartition()))
 	})
-	return held[:min(len(held), maxDetailed)]
+	return held[:min(len(held), maxPartitionsWithSeries)]
 }

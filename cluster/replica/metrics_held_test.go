@@ -13,12 +13,12 @@ import (
 
 func TestStuckTransactionHasSeriesInALargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := tableReplica(t, newID(), keyed(t, tableKeys, "k", "v", 7), 1)
+		s, _ := compactedReplica(t, newID(), keyed(t, compactedKeys, "k", "v", 7), 1)
 		s.topic("idle", 1, nil)
-		s.apply(metadata.CreateTopic{ID: newID(), Name: "wide", Partitions: slices.Repeat([][]metadata.BrokerID{{2}}, maxDetailed)})
+		s.apply(metadata.CreateTopic{ID: newID(), Name: "wide", Partitions: slices.Repeat([][]metadata.BrokerID{{2}}, maxPartitionsWithSeries)})
 		reg := prometheus.NewRegistry()
 		reg.MustRegister(newCollector(s.Set))
-		for _, want := range [][]float64{nil, {tableKeys + 3, 3}} {
+		for _, want := range [][]float64{nil, {compactedKeys + 3, 3}} {
 			families, err := reg.Gather()
 			var got []float64
 			for _, f := range families {

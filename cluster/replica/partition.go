@@ -64,7 +64,7 @@
 //     source.
 //  2. The leader aborts the transactions that are open in its log.
 //  3. Every replica forgets the copied producers at the jump of the epoch, or a local producer's
-//     first batch could be dropped as a duplicate. See producer.ClosingMarkers.
+//     first batch could be dropped as a duplicate. See producer.IngestEndMarkers.
 //  4. When all in-sync replicas have synced the log, the leader opens the partition.
 //
 // A rewind drops the end of a copy whose source has lost records. It leaves the leader alone in the
@@ -96,7 +96,7 @@ import (
 //
 // Invariants:
 //  1. role, epoch and high watermark change under mu only, so that a wait which succeeds has seen all three agree.
-//  2. an append, of a leader or a follower, is made in the epoch of the role it saw; the log refuses it once Become told
+//  2. an append, of a leader or a follower, is made in the epoch of the role it saw; the log refuses it once ApplyRole told
 //     it a newer one.
 //  3. log start <= high watermark <= log end, and the high watermark never goes back.
 type Partition struct {
@@ -114,15 +114,15 @@ type Partition struct {
 
 	appended atomic.Int64 // total bytes appended since the log was opened
 	differs  atomic.Pointer[Difference]
-	// ahead is set while this follower refuses to truncate committed records that its leader lacks.
-	ahead atomic.Pointer[Difference]
+	// aheadOfLeader is set while this follower refuses to truncate committed records that its leader lacks.
+	aheadOfLeader atomic.Pointer[Difference]
 	// stuckAt is the offset at which a read last met lost records; see reportLostRead.
 	stuckAt atomic.Int64
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
 	// partition.
 	throttledRead atomic.Pointer[throttledRead]
-	// refused is nil until a read asks for an offset below the log start.
-	refused atomic.Pointer[refusedReads]
+	// outOfRange is nil until a read asks for an offset below the log start.
+	outOfRange atomic.Pointer[outOfRangeReads]
 	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
 	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check it
@@ -130,17 +130,17 @@ type Partition struct {
 	maybeUnconfirmed atomic.Bool
 	// held is set if a handover may be holding writes with acks=1. It changes under mu.
 	held atomic.Bool
-	// hasLastCopy is set while records that the leader lacks are still to be set aside.
-	hasLastCopy atomic.Bool
-	formerBreak int32                     // the epoch of the mark.Break in the intact log that this one replaces
-	formerEnd   atomic.Pointer[formerEnd] // see witnesses.go
+	// quarantinePending is set while records that the leader lacks are still to be set aside.
+	quarantinePending atomic.Bool
+	formerLossEpoch   int32                     // the epoch of the mark.LossPoint in the intact log that this one replaces
+	formerEnd         atomic.Pointer[formerEnd] // see witnesses.go
 	// reopenable is set if the partition went offline because its log could not be prepared for its
 	// role, which may work later.
 	reopenable atomic.Bool
 	// pointer is the partition's archive pointer, or nil if it has no archive. awaitsArchive is set
 	// while this broker is the elected leader but its log lacks archived records. Both change under
 	// Set.applying.
-	pointer       atomic.Pointer[metadata.Pointer]
+	pointer       atomic.Pointer[metadata.ArchivePointer]
 	awaitsArchive atomic.Pointer[archiveCatchUp]
 
 	mu struct {
@@ -149,7 +149,7 @@ type Partition struct {
 		parked  parkedList
 		lead    *partition.Leader // set while this broker leads and the log can be used
 		peers   []partition.Peer  // the registered brokers among the role's replicas
-		tail    partition.Tail
+		tail    partition.TailState
 		cursors []*cursor            // one for each follower's session, while this broker leads
 		waits   []*deleteRecordsWait // DeleteRecords requests that wait for the replicas
 
@@ -166,10 +166,10 @@ type env struct {
 	began       time.Time     // the origin of confirmationClock
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
-	powerCut    bool          // see partition.LeaderOptions
+	powerLoss   bool          // see partition.LeaderOptions
 	confirmer   leadershipConfirmer
 	requestSync func(*commitlog.Log)
-	outruns     func(*commitlog.Log) bool // see storage.Dirs.Outruns
+	outrunsDisk func(*commitlog.Log) bool // see storage.Dirs.ShouldThrottleCatchUp
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
 	// synced is called after each sync of a follower's log, to report the sync to the leader.
@@ -181,12 +181,12 @@ type env struct {
 	load      replicationLoad
 	// rackOf returns a broker's rack. If it is nil, clients are not sent to followers.
 	rackOf                           func(metadata.BrokerID) string
-	leaderThrottle, followerThrottle pace.Pacer // outgoing and incoming throttled replication
-	moveThrottles                    moveThrottles
+	leaderThrottle, followerThrottle pace.Limiter // outgoing and incoming throttled replication
+	reassignmentThrottles            reassignmentThrottles
 	// failed is notified of a partition whose log cannot be used any more.
-	failed func(*Partition, error)
-	starts logStartSaver
-	copies copyQueue
+	failed  func(*Partition, error)
+	starts  logStartSaver
+	ingests ingestQueue
 
 	syncedBefore durability.Topics // see Options.SyncedBefore
 
@@ -207,7 +207,7 @@ type role struct {
 	takenOver time.Time
 }
 
-// noRole is the role of every partition until Become.
+// noRole is the role of every partition until ApplyRole.
 var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 
 func (r *role) notLeaderError() error {
@@ -230,8 +230,8 @@ func (r *role) checkLeader() error {
 
 // checkCanServe returns an error unless this broker may serve a consumer. The leader always may. If
 // the parameter anywhere is set, a follower may serve it too (KIP-392).
-func (r *role) checkCanServe(anywhere bool) error {
-	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
+func (r *role) checkCanServe(allowFollower bool) error {
+	if allowFollower && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
 	}
 	return r.checkLeader()
@@ -243,9 +243,9 @@ func (r *role) checkEpoch(asked metadata.LeaderEpoch) error {
 	case asked < 0 || asked == current:
 		return nil
 	case asked < current:
-		return &FencedEpochError{Asked: asked, Current: current, Leader: r.meta.Leader}
+		return &FencedEpochError{Requested: asked, Current: current, Leader: r.meta.Leader}
 	default:
-		return &UnknownEpochError{Asked: asked, Current: current}
+		return &UnknownEpochError{Requested: asked, Current: current}
 	}
 }
 
@@ -292,8 +292,8 @@ func (p *Partition) Sibling(index int32) *Partition { return p.topic.partition(i
 // Settings returns the topic's settings in force.
 func (p *Partition) Settings() *Settings { return p.topic.settings.Load() }
 
-// Rules returns the rules for validating a produced batch. The caller copies them and sets Now.
-func (p *Partition) Rules() *batch.Rules { return &p.topic.settings.Load().Rules }
+// BatchRules returns the rules for validating a produced batch. The caller copies them and sets Now.
+func (p *Partition) BatchRules() *batch.Rules { return &p.topic.settings.Load().Rules }
 
 // Leader returns the leader and the leader epoch as this broker knows them; -1 when there is none.
 func (p *Partition) Leader() (metadata.BrokerID, metadata.LeaderEpoch) {
@@ -301,9 +301,9 @@ func (p *Partition) Leader() (metadata.BrokerID, metadata.LeaderEpoch) {
 	return r.meta.Leader, r.meta.LeaderEpoch
 }
 
-// Gone reports whether the topic was deleted or the replica was moved to another broker. A caller
+// IsRemoved reports whether the topic was deleted or the replica was moved to another broker. A caller
 // that has cached p must then look the partition up again.
-func (p *Partition) Gone() bool {
+func (p *Partition) IsRemoved() bool {
 	switch p.role.Load().err.(type) {
 	case *metadata.UnknownTopicIDError, *RemovedError:
 		return true
@@ -311,15 +311,15 @@ func (p *Partition) Gone() bool {
 	return false
 }
 
-// Become gives the replica its role from m, the partition's state in the metadata image. peers are
+// ApplyRole gives the replica its role from m, the partition's state in the metadata image. peers are
 // the registered brokers among the replicas. A state with an older epoch than the current one is
 // ignored. When the leadership changes, all waiting requests end: produces fail with
 // *NotLeaderError, and fetches read again.
-func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
+func (p *Partition) ApplyRole(m metadata.Partition, peers ...partition.Peer) {
 	p.mu.Lock()
 	old := p.role.Load()
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.PartitionEpoch < old.meta.PartitionEpoch ||
-		p.Gone() {
+		p.IsRemoved() {
 		p.mu.Unlock()
 		return
 	}
@@ -327,16 +327,16 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	if next.leads && p.awaitsArchive.Load() != nil {
 		next.leads, next.awaitsArchive = false, true
 	}
-	moved := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
-	if moved && next.err == nil {
+	leadershipChanged := m.LeaderEpoch != old.meta.LeaderEpoch || next.leads != old.leads
+	if leadershipChanged && next.err == nil {
 		if err := p.log.SetEpoch(int32(m.LeaderEpoch)); err != nil {
 			next.err = p.offlineError(err)
 		}
 	}
 	var ended *CommitWait
 	var woken []*Waiter
-	if moved {
-		p.ahead.Store(nil)
+	if leadershipChanged {
+		p.aheadOfLeader.Store(nil)
 		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the new role allows appends
 		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeaderError()))
 		woken = p.mu.parked.all(nil)
@@ -344,7 +344,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	}
 	p.mu.peers = peers
 	next.epochStart, next.takenOver = old.epochStart, old.takenOver
-	if moved && next.leads && next.err == nil {
+	if leadershipChanged && next.leads && next.err == nil {
 		next.epochStart = p.log.End()
 		if !old.leads && old.meta.LeaderEpoch >= 0 && len(m.Replicas) > 1 {
 			next.takenOver = p.env.mono()
@@ -354,10 +354,10 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	p.role.Store(next)
 	p.wakeHeldLocked()
 	p.syncToJoinLocked()
-	change := p.updateLeaderLocked(next, moved)
+	change := p.updateLeaderLocked(next, leadershipChanged)
 	committed, more := p.advanceWatermarkLocked(woken, nil)
 	waits := p.takeReachedWaitsLocked()
-	if moved {
+	if leadershipChanged {
 		waits = p.endWaitsLocked(cmp.Or(next.err, next.notLeaderError()))
 	}
 	p.mu.Unlock()
@@ -380,7 +380,7 @@ func (p *Partition) offlineError(err error) *files.OfflineError {
 // its replica was moved. All waiting requests end with err.
 func (p *Partition) fail(err error) {
 	p.mu.Lock()
-	if p.Gone() {
+	if p.IsRemoved() {
 		p.mu.Unlock()
 		return
 	}

@@ -43,7 +43,7 @@ type AppendOptions struct {
 
 // Appended holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
 type Appended struct {
-	commitlog.Appended
+	commitlog.AppendResult
 	Epoch     metadata.LeaderEpoch
 	Committed bool
 }
@@ -53,7 +53,7 @@ type Appended struct {
 // meanwhile is refused by the log, which knows a newer epoch. With acks=1, Append waits while a
 // handover is in progress.
 //
-// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Copier.Refusal,
+// Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Ingester.ProduceError,
 // and those of commitlog.Log.Append.
 func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
@@ -73,8 +73,8 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if err := r.checkLeader(); err != nil {
 		return Appended{}, err
 	}
-	if r.meta.Copying != nil && !o.marker {
-		return Appended{}, r.copyRefusal(p.topic.name)
+	if r.meta.Ingest != nil && !o.marker {
+		return Appended{}, r.ingestProduceError(p.topic.name)
 	}
 	if err := p.env.confirmer.awaitAppend(p, r, o.Deadline); err != nil {
 		return Appended{}, err
@@ -93,7 +93,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		return p.appendAfterHold(r, b, o)
 	}
 	if err != nil {
-		return Appended{}, p.retryIfOvertaken(r, p.handleAppendError(err))
+		return Appended{}, p.retryIfReordered(r, p.handleAppendError(err))
 	}
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
@@ -110,19 +110,19 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		}
 	}
 	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
-	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
+	return Appended{AppendResult: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// overtakingTime is how long a new leader takes a gap in a producer's sequences for a batch that has
+// reorderWindow is how long a new leader takes a gap in a producer's sequences for a batch that has
 // overtaken another: one that went to the old leader, or came too early.
-const overtakingTime = time.Second
+const reorderWindow = time.Second
 
-// retryIfOvertaken turns the refusal of such a batch into an error that clients just retry. After
+// retryIfReordered turns the refusal of such a batch into an error that clients just retry. After
 // OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch and repeats its unacknowledged batches
 // in all partitions, which doubles those that were stored.
-func (p *Partition) retryIfOvertaken(r *role, err error) error {
+func (p *Partition) retryIfReordered(r *role, err error) error {
 	gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err)
-	if ok && gap.Sequence > gap.Last && p.env.mono().Before(r.takenOver.Add(overtakingTime)) {
+	if ok && gap.Sequence > gap.Last && p.env.mono().Before(r.takenOver.Add(reorderWindow)) {
 		return r.unconfirmedError()
 	}
 	return err
@@ -208,18 +208,18 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	return readable
 }
 
-// isrShrunkError returns a *ShrunkAfterAppendError if the ISR is now smaller than
+// isrShrunkError returns a *NotEnoughReplicasAfterAppendError if the ISR is now smaller than
 // min.insync.replicas, and otherwise nil.
 func (p *Partition) isrShrunkError(r *role) error {
 	if have, want := p.isrSize(r); have < want {
-		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
+		return &NotEnoughReplicasAfterAppendError{InSync: have, Wanted: want}
 	}
 	return nil
 }
 
-// Await calls w.Done once the high watermark has reached w.End in leader epoch w.Epoch, possibly at once. With
+// AwaitCommit calls w.Done once the high watermark has reached w.End in leader epoch w.Epoch, possibly at once. With
 // karst.durability=fsync it requests a sync, which concurrent waiters share.
-func (p *Partition) Await(w *CommitWait) {
+func (p *Partition) AwaitCommit(w *CommitWait) {
 	p.mu.Lock()
 	r := p.role.Load()
 	err := r.checkLeader()
@@ -241,9 +241,9 @@ func (p *Partition) Await(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// Forget cancels a wait that Await has registered. It returns false if w.Done was called or is
+// CancelWait cancels a wait that Await has registered. It returns false if w.Done was called or is
 // about to be.
-func (p *Partition) Forget(w *CommitWait) bool {
+func (p *Partition) CancelWait(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !w.listed {

@@ -25,16 +25,16 @@ func producerBatch(t *testing.T, sequence int32) batch.Batch {
 }
 
 func TestNewLeaderLetsAProducerRetryAGap(t *testing.T) {
-	const stored, retry, refused = "stored", "retry", "refused"
-	b, now := newBench(t, false), testTime
+	const stored, retry, rejected = "stored", "retry", "refused"
+	b, now := newTestPartition(t, false), testTime
 	b.env.mono = func() time.Time { return now }
 	expect := func(sequence int32, want string) {
 		t.Helper()
 		_, err := b.Append(producerBatch(t, sequence), AppendOptions{Now: testTime})
 		if !map[string]bool{
-			stored:  err == nil,
-			retry:   errors.As(err, new(*NotLeaderError)),
-			refused: errors.As(err, new(*producer.OutOfOrderSequenceError)),
+			stored:   err == nil,
+			retry:    errors.As(err, new(*NotLeaderError)),
+			rejected: errors.As(err, new(*producer.OutOfOrderSequenceError)),
 		}[want] {
 			t.Errorf("sequence %d: %v, want %s", sequence, err, want)
 		}
@@ -42,18 +42,18 @@ func TestNewLeaderLetsAProducerRetryAGap(t *testing.T) {
 	become := func(leader metadata.BrokerID, epoch metadata.LeaderEpoch) {
 		m := led(leader, epoch)
 		m.Replicas = []metadata.BrokerID{1, 2}
-		b.Become(m)
+		b.ApplyRole(m)
 	}
 	expect(10, stored)
-	expect(12, refused) // no other broker has led
+	expect(12, rejected) // no other broker has led
 
 	become(2, 6)
 	become(1, 7)
 	expect(12, retry)
-	expect(5, refused)
+	expect(5, rejected)
 	expect(11, stored)
 	become(1, 7)
 	expect(13, retry)
-	now = now.Add(overtakingTime)
-	expect(13, refused)
+	now = now.Add(reorderWindow)
+	expect(13, rejected)
 }

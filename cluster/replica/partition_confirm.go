@@ -16,7 +16,7 @@ func (p *Partition) Confirmed() bool {
 		return r.err == nil && r.leads
 	}
 	s, err := p.env.confirmer.check(p, r)
-	return err == nil && s.Doubt == partition.NoDoubt
+	return err == nil && s.Reason == partition.LeadershipConfirmed
 }
 
 // AwaitConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
@@ -44,15 +44,15 @@ func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool)
 		if p.env.confirmer.awaitRead(p, r) != nil {
 			return false
 		}
-		confirmed, pending = p.solicitConfirmation(r, asked)
-		return pending && p.env.mono().Sub(began) < partition.DoubtLimit
+		confirmed, pending = p.tryConfirm(r, asked)
+		return pending && p.env.mono().Sub(began) < partition.ConfirmationTimeout
 	})
 	return confirmed
 }
 
-// solicitConfirmation reports whether the leadership was confirmed at or after the given time. If
+// tryConfirm reports whether the leadership was confirmed at or after the given time. If
 // not, and a confirmation can be expected soon, it requests one and sets the result pending.
-func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pending bool) {
+func (p *Partition) tryConfirm(r *role, asked time.Time) (confirmed, pending bool) {
 	c := &p.env.confirmer
 	evidence := c.evidence()
 	p.mu.Lock()
@@ -61,7 +61,7 @@ func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pe
 	if lead == nil || p.role.Load().meta.LeaderEpoch != r.meta.LeaderEpoch {
 		return false, false
 	}
-	s := lead.Check(evidence, now)
+	s := lead.CheckLeadership(evidence, now)
 	switch {
 	case lead.ConfirmedSince(asked):
 		return true, false
@@ -70,14 +70,14 @@ func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pe
 	case s.NeedsController:
 		c.requestConfirmation(asked)
 	}
-	p.solicitFetchesLocked()
+	p.triggerFetchesLocked()
 	return false, true
 }
 
-// solicitFetchesLocked answers the followers' parked fetches, so that they fetch again at once.
-func (p *Partition) solicitFetchesLocked() {
+// triggerFetchesLocked answers the followers' parked fetches, so that they fetch again at once.
+func (p *Partition) triggerFetchesLocked() {
 	for _, c := range p.mu.cursors {
-		c.session.answerNow()
+		c.session.respondNow()
 	}
 }
 
@@ -86,7 +86,7 @@ func (p *Partition) solicitFetchesLocked() {
 // one. In that case the client has the epoch from a deleted topic of the same name.
 func (p *Partition) confirmEpoch(r *role, epoch metadata.LeaderEpoch, asked time.Time) error {
 	if epoch > r.meta.LeaderEpoch && !p.awaitConfirmation(r, asked) {
-		return &UnknownEpochError{Asked: epoch, Current: r.meta.LeaderEpoch}
+		return &UnknownEpochError{Requested: epoch, Current: r.meta.LeaderEpoch}
 	}
 	return p.env.confirmer.awaitRead(p, r)
 }

@@ -24,7 +24,7 @@ const (
 // lose power. So the leader asks its followers for a sync in its fetch responses, and they report
 // their synced offsets in their next requests. That works with any karst.durability.
 func WaitDurable(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
-	if err := WaitOnDisk(ctx, p, epoch, end); err != nil || end <= 0 {
+	if err := WaitLocalSync(ctx, p, epoch, end); err != nil || end <= 0 {
 		return err
 	}
 	polls := 0
@@ -64,8 +64,8 @@ func (p *Partition) askForSyncLocked() {
 	}
 }
 
-// WaitOnDisk is WaitCommitted, and also waits until this broker has synced the log up to end.
-func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
+// WaitLocalSync is WaitCommitted, and also waits until this broker has synced the log up to end.
+func WaitLocalSync(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	synced := func() bool { return p.log.SyncedEnd() >= end }
 	if !synced() {
 		p.env.requestSync(p.log)

@@ -10,9 +10,9 @@ import (
 // get their offsets. Whoever keeps a position elsewhere (a committed offset, share state) keeps the
 // leader epoch with it, and checks both against the log with the functions of this file.
 
-// EpochBelow returns the leader epoch of the record before an offset. It returns false if this
+// EpochBefore returns the leader epoch of the record before an offset. It returns false if this
 // replica lacks that record, or if the record is uncommitted and the leader may not have it.
-func EpochBelow(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
+func EpochBefore(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	r := p.role.Load()
 	if r.err != nil || offset > p.log.HighWatermark() && p.log.LastEpoch() != int32(r.meta.LeaderEpoch) {
 		return 0, false
@@ -21,10 +21,10 @@ func EpochBelow(p *Partition, offset int64) (metadata.LeaderEpoch, bool) {
 	return epoch, epoch >= 0
 }
 
-// FirstAfter returns the first offset whose record has a later leader epoch than the given one. If
+// FirstOffsetAfterEpoch returns the first offset whose record has a later leader epoch than the given one. If
 // there is no such record yet, a leader in a later epoch returns its log end, and any other replica
 // returns false.
-func FirstAfter(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
+func FirstOffsetAfterEpoch(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
 	r := p.role.Load()
 	if r.err != nil || epoch >= r.meta.LeaderEpoch {
 		return 0, false
@@ -34,11 +34,11 @@ func FirstAfter(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
 	return first, first < end || r.leads
 }
 
-// FirstUnseen returns where a reader goes on who has reached an offset, and has read no record from
+// ResumeOffset returns where a reader goes on who has reached an offset, and has read no record from
 // the leader epoch unseen on (0: unknown). It opens no log that lacks such records.
-func FirstUnseen(p *Partition, offset int64, unseen int32) int64 {
+func ResumeOffset(p *Partition, offset int64, unseen int32) int64 {
 	if unseen > 0 && p.log.LastEpoch() >= unseen {
-		if first, ok := FirstAfter(p, metadata.LeaderEpoch(unseen-1)); ok {
+		if first, ok := FirstOffsetAfterEpoch(p, metadata.LeaderEpoch(unseen-1)); ok {
 			return min(offset, first)
 		}
 	}

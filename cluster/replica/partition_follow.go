@@ -12,12 +12,12 @@ import (
 func (p *Partition) logState() partition.LogState {
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
-		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
-		Eligible:  isInISROrELR(&p.role.Load().meta, p.env.self),
-		Undecided: p.log.Ends().Stable >= 0,
-		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.front().Agreed(),
-		Unsettled: p.isUnsettled(), Copying: p.role.Load().meta.Copying.Foreign(),
+		LastEpoch:      metadata.LeaderEpoch(p.log.LastEpoch()),
+		Eligible:       isInISROrELR(&p.role.Load().meta, p.env.self),
+		HasOpenTxn:     p.log.ShutdownState().Stable >= 0,
+		CompactedBelow: p.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: p.log.TombstoneRemovals().InheritedVersion(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.logStartState().AgreedStart(),
+		RetentionUnknown: p.isRetentionUnknown(), Ingesting: p.role.Load().meta.Ingest.SourceOwnsLog(),
 	}
 }
 
@@ -29,13 +29,13 @@ func (p *Partition) followerView(im *metadata.Image) partition.View {
 	return v
 }
 
-// begin calls Follower.Begin, unless the leader epoch is over.
+// begin calls Follower.Prepare, unless the leader epoch is over.
 func (d *followedPartition) begin() partition.Action {
 	p, a := d.p, partition.Action{Kind: partition.Ignore}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isFollowerIn(d.machine.Epoch) {
-		d.change(func(f *partition.Follower) { a = f.Begin(p.logState(), &p.mu.tail) })
+		d.runEvent(func(f *partition.Follower) { a = f.Prepare(p.logState(), &p.mu.tail) })
 	}
 	return a
 }
@@ -51,7 +51,7 @@ func (p *Partition) ensureLogLoaded() error {
 }
 
 func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
-	e := p.log.EndOf(int32(epoch))
+	e := p.log.EndOffsetForEpoch(int32(epoch))
 	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
 }
 
@@ -70,7 +70,7 @@ func (p *Partition) adoptLeaderOffsets(f *partition.Follower, a partition.Action
 		return nil
 	}
 	if !p.mu.tail.Verified() {
-		f.Copied(a, bytes, p.logState(), &p.mu.tail)
+		f.VerifyTailIfCaughtUp(a, bytes, p.logState(), &p.mu.tail)
 	}
 	appended := p.appended.Add(int64(bytes))
 	before := p.log.HighWatermark()
@@ -86,8 +86,10 @@ func (p *Partition) adoptLeaderOffsets(f *partition.Follower, a partition.Action
 	}
 	p.mu.Unlock()
 	wakeAll(woken)
-	return p.front().Follow(a.LogStart, a.AgreedStart)
+	return p.logStartState().FollowLeader(a.LogStart, a.AgreedStart)
 }
 
 // raiseLogStart raises the log start and the agreed start to start, but not above the high watermark.
-func (p *Partition) raiseLogStart(start int64) error { return p.front().Follow(start, start) }
+func (p *Partition) raiseLogStart(start int64) error {
+	return p.logStartState().FollowLeader(start, start)
+}

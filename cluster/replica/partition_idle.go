@@ -6,16 +6,16 @@ import "github.com/karstlog/karst/cluster/metadata"
 // all of them. It takes no lock and never waits. It holds one reading of the clock, so it serves
 // for one pass over the partitions, during which the caller must not wait either.
 type IdleReader struct {
-	committed, anywhere bool
-	mayRedirect         bool  // a leader may send this client to a follower
-	now                 int64 // see env.confirmationClock
+	committed, allowFollower bool
+	mayRedirect              bool  // a leader may send this client to a follower
+	now                      int64 // see env.confirmationClock
 }
 
-// IdleReader begins a pass. Of q it uses what all partitions of a fetch share: Committed, Anywhere
+// IdleReader begins a pass. Of q it uses what all partitions of a fetch share: Committed, AllowFollower
 // and Rack.
 func (s *Set) IdleReader(q ReadRequest) IdleReader {
 	return IdleReader{
-		committed: q.Committed, anywhere: q.Anywhere && !s.env.mayStrandFollowers(),
+		committed: q.ReadCommitted, allowFollower: q.AllowFollower && !s.env.mayHaveCutOffFollowers(),
 		mayRedirect: q.Rack != "" && s.env.servesFromAnotherRack(q.Rack), now: s.env.confirmationClock(),
 	}
 }
@@ -36,7 +36,7 @@ func (p *Partition) Prefetch() {
 // partition's offsets, and then sets them in res. After false, only Partition.Read has the answer.
 func (x *IdleReader) Read(p *Partition, from int64, current metadata.LeaderEpoch, res *Offsets) bool {
 	r := p.role.Load()
-	if r.checkCanServe(x.anywhere) != nil || r.checkEpoch(current) != nil {
+	if r.checkCanServe(x.allowFollower) != nil || r.checkEpoch(current) != nil {
 		return false
 	}
 	stable, hw, start := p.log.StableOffset(), p.log.HighWatermark(), p.log.Start()

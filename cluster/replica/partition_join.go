@@ -14,7 +14,7 @@ func (p *Partition) syncToJoinLocked() {
 	if r.err != nil || slices.Contains(r.meta.ISR, self) || p.log.SyncedEnd() >= p.log.End() {
 		return
 	}
-	if slices.ContainsFunc(p.mu.peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoin }) {
+	if slices.ContainsFunc(p.mu.peers, func(q partition.Peer) bool { return q.Broker == self && q.MayJoinISR }) {
 		p.env.requestSync(p.log)
 	}
 }

@@ -18,21 +18,21 @@ func (p *Partition) viewLocked() partition.View {
 
 // updateLeaderLocked creates, updates or drops the leader state machine, according to the role.
 // Pass the result to queueProposal after unlocking.
-func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal {
+func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *partition.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
 		return nil
 	}
 	now := p.env.mono()
-	if p.mu.lead != nil && !moved {
+	if p.mu.lead != nil && !leadershipChanged {
 		return p.mu.lead.Update(p.viewLocked(), now).Propose
 	}
 	end := p.log.End()
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
-		End: end, Counted: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
+		End: end, Committable: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
-		Impaired: p.env.impaired, PowerCut: p.env.powerCut,
+		Impaired: p.env.impaired, PowerLoss: p.env.powerLoss,
 	})
 	p.mu.lead = lead
 	return effects.Propose
@@ -51,7 +51,7 @@ func (p *Partition) checkLaggingFollowers() {
 }
 
 // proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
-func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
+func (p *Partition) proposalDone(c *partition.Proposal, o partition.ProposalOutcome) {
 	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
@@ -93,7 +93,7 @@ type fetchPosition struct {
 	logStart      int64 // the follower's log start offset
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
-	grant         partition.Grant
+	grant         partition.SendGrant
 	agreedStart   int64
 }
 
@@ -114,13 +114,13 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 		if err := r.checkEpoch(q.Epoch); err != nil {
 			return err
 		}
-		proven, end := p.matchFollowerLog(r, q.FetchRequest)
-		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
+		matched, end := p.matchFollowerLog(r, q.FetchRequest)
+		if !matched && q.LastEpoch >= 0 && end.Epoch < 0 {
 			if err := p.ensureLogLoaded(); err != nil {
 				return p.handleReadError(err)
 			}
 		}
-		done, err := p.handleFetchIn(r, c, q, proven, end)
+		done, err := p.handleFetchIn(r, c, q, matched, end)
 		if done || err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 // result proven is true if the logs are known to match without loading the leader's, which is the
 // usual case: the follower's last batch is of the current epoch, or both logs end at the same
 // offset and epoch.
-func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
+func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (matched bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
 		q.From == logEnd && int32(q.LastEpoch) == p.log.LastEpoch() && q.LastEpoch >= 0 {
@@ -144,8 +144,8 @@ func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven 
 }
 
 // handleFetchIn handles the fetch under role r. It returns false if the role has changed.
-func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bool, epochEnd partition.EpochEnd) (done bool, err error) {
-	verdict := c.judgeStart(r, q)
+func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched bool, epochEnd partition.EpochEnd) (done bool, err error) {
+	decision := c.checkLogStart(r, q)
 	p.mu.Lock()
 	if p.role.Load() != r || p.mu.lead == nil {
 		p.mu.Unlock()
@@ -164,23 +164,23 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	p.confirmedUntil.Store(0)
 	appended, start, localStart, end := p.appended.Load(), p.log.Start(), p.log.LocalStart(), p.log.End()
 	p.mu.lead.Appended(end, p.endForHighWatermark(end))
-	c.maxBytes, c.awaitsFetch, c.answer = q.maxBytes, false, partition.FetchResponse{}
+	c.maxBytes, c.awaitsFetch, c.resp = q.maxBytes, false, partition.FetchResponse{}
 	if q.From == end {
 		c.sentUpTo = appended
 	}
-	if !p.log.Mark().Break.Holes.Empty() {
+	if !p.log.Mark().LossPoint.Holes.Empty() {
 		c.sentHW = -1 // answer even without news: the follower may have put the last response off to keep records
 	}
-	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
+	f := partition.Fetch{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
 	f.Synced = q.syncedEnd
 	if p.Settings().Log.Fsync {
-		f.Counted = q.syncedEnd
+		f.Committable = q.syncedEnd
 	}
 	var effects partition.Effects
 	now := p.env.mono()
-	if !proven || q.From < localStart || p.mu.lead.DoubtsTail(f, q.FetchRequest) {
-		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
+	if !matched || q.From < localStart || p.mu.lead.MustDropUncommitted(f, q.FetchRequest) {
+		c.resp, effects = p.mu.lead.ValidateFetch(f, q.FetchRequest, partition.LeaderLog{
 			Start: start, LocalStart: localStart, End: end,
 			EndOf:   func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
 			EpochAt: p.EpochAt, // handleFetch has loaded the log if this is needed
@@ -190,13 +190,13 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		}
 	}
 	switch {
-	case c.answer.Failure != partition.None || c.answer.Diverging != nil:
-	case verdict.Wait:
-		c.answer.Failure = partition.Elsewhere
-	case verdict.Refill:
-		c.answer.Refill, c.sentHW = true, -1 // answer even without news
+	case c.resp.Failure != partition.NoFailure || c.resp.Diverging != nil:
+	case decision.Wait:
+		c.resp.Failure = partition.LeaderUnavailable
+	case decision.MustRebuild:
+		c.resp.MustRebuild, c.sentHW = true, -1 // answer even without news
 	default:
-		p.mu.lead.AdoptStart(verdict.Adopt)
+		p.mu.lead.AdoptStart(decision.AdoptOffset)
 		effects = p.mu.lead.Fetched(f, now)
 	}
 	finished, woken := p.advanceWatermarkLocked(nil, nil)
@@ -227,8 +227,8 @@ func (p *Partition) checkIncarnationLocked(f Follower) (uuid.UUID, error) {
 
 // attachLocked adds a follower's cursor to the partition, so that appends queue it.
 func (p *Partition) attachLocked(c *cursor) {
-	if !c.kept {
-		c.kept = true
+	if !c.attached {
+		c.attached = true
 		p.mu.cursors = append(p.mu.cursors, c)
 	}
 }
@@ -239,7 +239,7 @@ func (p *Partition) detachCursor(c *cursor) {
 	defer p.mu.Unlock()
 	for i, o := range p.mu.cursors {
 		if o == c {
-			c.kept = false
+			c.attached = false
 			p.followerLeftLocked(c)
 			p.mu.cursors = append(p.mu.cursors[:i], p.mu.cursors[i+1:]...)
 			return
@@ -251,14 +251,14 @@ func (p *Partition) detachCursor(c *cursor) {
 // this partition.
 func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
-		p.mu.lead.Left(c.session.follower.Broker, c.session)
+		p.mu.lead.FollowerLeft(c.session.follower.Broker, c.session)
 	}
 }
 
 // dropCursorsLocked fails all followers' cursors with err, because the leadership has ended.
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
-		c.kept, c.err = false, err
+		c.attached, c.err = false, err
 		c.session.enqueueAndWake(c, noDelay)
 	}
 	p.mu.cursors = nil

@@ -40,7 +40,7 @@ func (w *PendingWrites) AddAfter(p *Partition, highWatermark int64) {
 		return
 	}
 	end = min(end, p.log.End())
-	if highWatermark < end && p.isrShrunkError(r) == nil && p.log.Unwritable() == nil {
+	if highWatermark < end && p.isrShrunkError(r) == nil && p.log.CheckWritable() == nil {
 		*w = append(*w, pendingWrite{p, r, end})
 	}
 }

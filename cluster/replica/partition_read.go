@@ -30,18 +30,18 @@ import (
 
 // ReadRequest is what a consumer's fetch asks of one partition.
 type ReadRequest struct {
-	From         int64
-	MaxBytes     int
-	WholeFirst   bool                 // the first batch is given whole even if larger than MaxBytes (KIP-74)
-	Committed    bool                 // isolation level read_committed: up to the last stable offset, with aborted lists
-	CurrentEpoch metadata.LeaderEpoch // the client's leader epoch; -1 none (KIP-320)
-	FetchedEpoch metadata.LeaderEpoch // epoch of the last record the client has; -1 none (KIP-595)
-	Anywhere     bool                 // a follower may answer (KIP-392)
-	Rack         string               // the client's rack, if it asks which replica to read from
-	Asked        time.Time            // when the request arrived; zero: now
-	LocalOnly    bool                 // the response has no more room for archived records, which take memory
-	Reader       uint64               // the client's connection; see commitlog.ReadOptions
-	Replay       *commitlog.Replay    // limits local records that are not in the page cache; nil: no limit
+	From          int64
+	MaxBytes      int
+	WholeFirst    bool                   // the first batch is given whole even if larger than MaxBytes (KIP-74)
+	ReadCommitted bool                   // isolation level read_committed: up to the last stable offset, with aborted lists
+	CurrentEpoch  metadata.LeaderEpoch   // the client's leader epoch; -1 none (KIP-320)
+	FetchedEpoch  metadata.LeaderEpoch   // epoch of the last record the client has; -1 none (KIP-595)
+	AllowFollower bool                   // a follower may answer (KIP-392)
+	Rack          string                 // the client's rack, if it asks which replica to read from
+	ArrivedAt     time.Time              // when the request arrived; zero: now
+	LocalOnly     bool                   // the response has no more room for archived records, which take memory
+	Reader        uint64                 // the client's connection; see commitlog.ReadOptions
+	Replay        *commitlog.ReplayLimit // limits local records that are not in the page cache; nil: no limit
 }
 
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
@@ -73,7 +73,7 @@ type ReadResult struct {
 // behind, and *commitlog.CorruptBatchError, or *batch.CorruptError if there is no other replica.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
-	if err := r.checkCanServe(q.Anywhere); err != nil {
+	if err := r.checkCanServe(q.AllowFollower); err != nil {
 		return ReadResult{}, err
 	}
 	if err := r.checkEpoch(q.CurrentEpoch); err != nil {
@@ -91,7 +91,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 	}
 	before := res.HighWatermark
-	if q.Committed {
+	if q.ReadCommitted {
 		before = res.StableOffset
 	}
 	if end := p.log.End(); q.From < res.LogStart || q.From > end {
@@ -107,7 +107,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 			if err := p.env.confirmer.awaitRead(p, r); err != nil {
 				return ReadResult{}, err
 			}
-		} else if p.isStranded() {
+		} else if p.isCutOffFromLeader() {
 			if q.Rack == "" || r.meta.Leader == metadata.NoBroker {
 				return ReadResult{}, r.unconfirmedError()
 			}
@@ -151,10 +151,10 @@ func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (ag
 	res.Slice, res.Available, err = p.readLogSlice(*q, before)
 	if err == nil && res.Slice.Len() > 0 {
 		end := p.extendToRecords(q, before, res)
-		if q.Committed && end < 0 {
-			end = p.log.SliceEnd(res.Slice, q.From, before)
+		if q.ReadCommitted && end < 0 {
+			end = p.log.SliceEndOffset(res.Slice, q.From, before)
 		}
-		if q.Committed {
+		if q.ReadCommitted {
 			res.Aborted, err = p.log.AbortedTxns(q.From, end)
 		}
 	}
@@ -175,37 +175,37 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	}
 	got, err := p.env.remote.Read(p.remoteLog(), RemoteRead{
 		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
-		LocalStart: localStart, Committed: q.Committed,
+		LocalStart: localStart, ReadCommitted: q.ReadCommitted,
 	})
 	if got.Lost || got.Slice.Len() > 0 {
 		p.reportLostRead(q.From, err)
 	}
 	res.Slice, res.Pending = got.Slice, got.Pending
 	if got.Pending == nil && (got.Slice.Len() > 0 || got.End <= q.From) { // loaded, even if none fitted
-		res.Available = commitlog.Plenty
+		res.Available = commitlog.MaxAvailable
 	}
 	switch {
 	case err != nil:
 		return false, &RemoteError{err}
 	case got.Slice.Len() == 0 && got.End >= before && (q.WholeFirst || q.MaxBytes >= batch.HeaderSize):
 		// Only a batch takes a consumer across a gap, and none follows this one.
-		empty := []byte(batch.Empty(q.From, before, -1))
-		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.Plenty
+		empty := []byte(batch.NewFiller(q.From, before, -1))
+		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.MaxAvailable
 		return false, nil
 	case got.Slice.Len() == 0:
 		again = got.End > q.From
 		q.From = max(q.From, got.End)
 		return again, nil
-	case !q.Committed:
+	case !q.ReadCommitted:
 		return false, nil
 	}
 	res.Aborted = got.Aborted
-	if got.Through == math.MaxInt64 {
+	if got.AbortedBelow == math.MaxInt64 {
 		return false, nil
 	}
-	later, err := p.log.AbortedTxns(got.Through, got.End)
+	later, err := p.log.AbortedTxns(got.AbortedBelow, got.End)
 	res.Aborted = append(res.Aborted, later...)
-	return got.Through < p.log.LocalStart(), err
+	return got.AbortedBelow < p.log.LocalStart(), err
 }
 
 // outOfRangeError returns the error for an offset outside the log. "Out of range" makes a client
@@ -215,11 +215,11 @@ func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	switch {
 	case !r.leads && q.From > end: // the client is ahead of this follower
 		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
-	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
+	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.ArrivedAt):
 		return r.unconfirmedError()
 	}
 	if start := p.log.Start(); 0 <= q.From && q.From < start {
-		p.noteRefusedRead(mark.Range{From: q.From, To: start})
+		p.noteOutOfRangeRead(mark.Range{From: q.From, To: start})
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
@@ -237,9 +237,9 @@ func (p *Partition) preferredReadReplica(from int64, rack string) (metadata.Brok
 	if p.mu.lead == nil {
 		return 0, false
 	}
-	best := partition.Replica{End: -1}
+	best := partition.ReplicaState{End: -1}
 	for _, f := range p.mu.lead.Replicas() {
-		if f.Committed && f.End >= from && f.LogStart <= from && f.End > best.End && p.env.rackOf(f.Broker) == rack {
+		if f.InISR && f.End >= from && f.LogStart <= from && f.End > best.End && p.env.rackOf(f.Broker) == rack {
 			best = f
 		}
 	}
@@ -303,7 +303,7 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	}
 	hw := p.log.HighWatermark()
 	if r.leads {
-		err = p.confirmEpoch(r, q.FetchedEpoch, q.Asked)
+		err = p.confirmEpoch(r, q.FetchedEpoch, q.ArrivedAt)
 	} else if q.From > hw { // this follower may be behind, rather than the client wrong
 		err = &HighWatermarkBehindError{HighWatermark: hw, EpochStart: q.From}
 	}
@@ -316,12 +316,12 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	return &e, nil
 }
 
-// epochEnd is commitlog.Log.EndOf with an error for a log that cannot be loaded.
+// epochEnd is commitlog.Log.EndOffsetForEpoch with an error for a log that cannot be loaded.
 func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	if err := p.ensureLogLoaded(); err != nil {
 		return commitlog.EpochEnd{}, p.handleReadError(err)
 	}
-	return p.log.EndOf(int32(epoch)), nil
+	return p.log.EndOffsetForEpoch(int32(epoch)), nil
 }
 
 func (p *Partition) handleReadError(err error) error {
@@ -335,32 +335,32 @@ func (p *Partition) handleReadError(err error) error {
 		return &commitlog.OffsetRangeError{Start: outside.Start, End: outside.End}
 	}
 	var off *files.OfflineError
-	var damaged *files.CorruptError
+	var corrupt *files.CorruptError
 	switch {
-	case errors.As(err, &off), errors.As(err, &damaged), p.logLoadError() != nil:
+	case errors.As(err, &off), errors.As(err, &corrupt), p.logLoadError() != nil:
 		err = p.offlineError(err)
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
-		p.env.failures.Report(failing.Work{
-			Part: failing.Reads, Topic: p.Topic(), Partition: p.index, Grace: failing.Failover, Expiry: failing.Recent,
+		p.env.failures.Report(failing.Task{
+			Kind: failing.Reads, Topic: p.Topic(), Partition: p.index, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
 		}, err)
 	}
 	return err
 }
 
-// Readable returns a counter of the bytes that became readable so far. A fetch takes it before it reads and hands it to
+// ReadableBytes returns a counter of the bytes that became readable so far. A fetch takes it before it reads and hands it to
 // Park, so that nothing that arrives in between is missed.
-func (p *Partition) Readable() int64 { return p.readable.Load() }
+func (p *Partition) ReadableBytes() int64 { return p.readable.Load() }
 
 // Park registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
-// seen is the value that Readable had before the fetch last read. The fetch wakes at once if enough
+// seen is the value that ReadableBytes had before the fetch last read. The fetch wakes at once if enough
 // bytes have arrived since.
 func (p *Partition) Park(w *Waiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
 	p.mu.Lock()
 	p.mu.parked.insert(s)
-	enough := p.role.Load().checkCanServe(w.Anywhere) != nil
+	enough := p.role.Load().checkCanServe(w.AllowFollower) != nil
 	if fresh := p.readable.Load() - seen; fresh > 0 {
 		s.seen += fresh
 		enough = w.need.Add(-fresh) <= 0 || enough
@@ -380,8 +380,8 @@ func (p *Partition) unpark(s *parkedFetch) {
 	}
 }
 
-// Sent counts bytes that a fetch of this partition gave to a client.
-func (p *Partition) Sent(bytes int64) {
+// CountBytesOut counts bytes that a fetch of this partition gave to a client.
+func (p *Partition) CountBytesOut(bytes int64) {
 	p.topic.bytesOut.Add(bytes)
 	p.topic.reads.Add(1)
 }
@@ -391,9 +391,9 @@ type Ends struct {
 	Start, Stable, HighWatermark, End int64
 	LocalStart                        int64                // records below it are only in the archive
 	Epoch                             metadata.LeaderEpoch // of the current leader
-	// Behind, if set, is why the high watermark must not be reported yet: an earlier leader may have reported a higher one (KIP-207).
+	// HighWatermarkErr, if set, is why the high watermark must not be reported yet: an earlier leader may have reported a higher one (KIP-207).
 	// Records below HighWatermark are committed in any case.
-	Behind error
+	HighWatermarkErr error
 }
 
 // Ends returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
@@ -410,7 +410,7 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 		LocalStart: p.log.LocalStart(), Epoch: r.meta.LeaderEpoch,
 	}
 	if e.HighWatermark < r.epochStart {
-		e.Behind = &HighWatermarkBehindError{HighWatermark: e.HighWatermark, EpochStart: r.epochStart}
+		e.HighWatermarkErr = &HighWatermarkBehindError{HighWatermark: e.HighWatermark, EpochStart: r.epochStart}
 	}
 	return e, nil
 }
@@ -474,15 +474,15 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 
 // DeleteRecords moves the log start to offset, or to the high watermark if offset is -1, and
 // returns the resulting log start. An offset below the current start changes nothing. Use
-// AwaitStarts to wait for the other replicas. An offset above the high watermark or below -1 gives
+// AwaitLowWatermark to wait for the other replicas. An offset above the high watermark or below -1 gives
 // a *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
 		return -1, err
 	}
-	if c := r.meta.Copying; c != nil {
-		return -1, &metadata.CopyingError{Topic: p.topic.name, Copy: *c}
+	if c := r.meta.Ingest; c != nil {
+		return -1, &metadata.IngestingError{Topic: p.topic.name, Ingest: *c}
 	}
 	hw := p.log.HighWatermark()
 	if offset == -1 {
@@ -491,7 +491,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	if offset < 0 || offset > hw {
 		return -1, &commitlog.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
 	}
-	if offset > p.front().Agreed() {
+	if offset > p.logStartState().AgreedStart() {
 		if err := p.log.AdvanceStart(offset); err != nil {
 			return -1, p.handleAppendError(err)
 		}
@@ -500,8 +500,8 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	return p.log.Start(), nil
 }
 
-// Parked returns how many fetches are waiting for records of the partition.
-func (p *Partition) Parked() int {
+// ParkedFetches returns how many fetches are waiting for records of the partition.
+func (p *Partition) ParkedFetches() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0

@@ -47,7 +47,7 @@ func (p *Partition) batchFrom(offset, before int64) batch.Batch {
 // endOfEmptyBatches returns the offset after a slice that has only a few empty batches, or -1.
 func endOfEmptyBatches(s commitlog.Slice) int64 {
 	const few = 64
-	if s.Available() != commitlog.Plenty || s.Len() == 0 || s.Len()%batch.HeaderSize != 0 ||
+	if s.Available() != commitlog.MaxAvailable || s.Len() == 0 || s.Len()%batch.HeaderSize != 0 ||
 		s.Len() > few*batch.HeaderSize {
 		return -1
 	}

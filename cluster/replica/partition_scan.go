@@ -14,15 +14,15 @@ import (
 func WaitCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, end int64) error {
 	done := make(commitSignal, 1)
 	w := &CommitWait{End: end, Epoch: epoch, Done: done}
-	p.Await(w)
+	p.AwaitCommit(w)
 	select {
 	case err := <-done:
-		if errors.As(err, new(*ShrunkAfterAppendError)) { // the high watermark has passed all the same
+		if errors.As(err, new(*NotEnoughReplicasAfterAppendError)) { // the high watermark has passed all the same
 			return nil
 		}
 		return err
 	case <-ctx.Done():
-		p.Forget(w)
+		p.CancelWait(w)
 		return ctx.Err()
 	}
 }
@@ -32,9 +32,9 @@ type commitSignal chan error
 // Committed implements Committer.
 func (c commitSignal) Committed(_ *CommitWait, err error) { c <- err }
 
-// Scan verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
+// ScanCommitted verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
 // reads bufferBytes at a time and skips what retention has deleted. It waits for archived batches.
-func Scan(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
+func ScanCommitted(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, from, end int64, bufferBytes int,
 	f func(batch.Batch) error,
 ) error {
 	var buf []byte

@@ -20,7 +20,7 @@ const searchWorkBytes = 64 << 10
 // considers only offsets lower than the parameter before. The result found is false if there is no
 // such record. It may wait for the object store. budget may be nil.
 func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
-) (at commitlog.TimeOffset, found bool, err error) {
+) (at commitlog.TimestampOffset, found bool, err error) {
 	for {
 		q := p.remoteRange(before)
 		if q.Start < q.LocalStart {
@@ -34,7 +34,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 		if found {
 			return at, true, nil
 		}
-		at, found, err = p.searchLog(ctx, budget, func() (commitlog.TimeOffset, bool, error) {
+		at, found, err = p.searchLog(ctx, budget, func() (commitlog.TimestampOffset, bool, error) {
 			return p.log.OffsetForTime(ts, before)
 		})
 		if err != nil || p.log.LocalStart() == q.LocalStart {
@@ -46,7 +46,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 
 // MaxTimestamp returns the first record that has the largest timestamp; false when the log is
 // empty. It may wait for the store. budget may be nil.
-func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
+func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimestampOffset, bool, error) {
 	at, found, err := p.searchLog(ctx, budget, p.log.MaxTimestamp)
 	q := p.remoteRange(math.MaxInt64) // read last, to cover segments that were deleted meanwhile
 	if err != nil || q.Start >= q.LocalStart {
@@ -85,13 +85,13 @@ func (p *Partition) remoteRange(before int64) RemoteRange {
 
 // searchLog runs a search of the local log, after reserving the memory to decompress one batch.
 func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
-	search func() (commitlog.TimeOffset, bool, error),
-) (commitlog.TimeOffset, bool, error) {
+	search func() (commitlog.TimestampOffset, bool, error),
+) (commitlog.TimestampOffset, bool, error) {
 	if budget != nil {
-		need := batch.StoredDecodeBytes + min(p.Rules().MaxBytes, budget.RecordBytes)
-		claim, err := budget.Reading.WaitToWork(ctx, need, searchWorkBytes)
+		need := batch.StoredDecodeBytes + min(p.BatchRules().MaxBytes, budget.RecordBytes)
+		claim, err := budget.Reading.WaitWeighted(ctx, need, searchWorkBytes)
 		if err != nil {
-			return commitlog.TimeOffset{}, false, err
+			return commitlog.TimestampOffset{}, false, err
 		}
 		defer claim.Release()
 	}

@@ -12,13 +12,13 @@ type Progress struct {
 	End       int64
 	Committed int64 // the high watermark
 	Synced    int64 // on all in-sync replicas; see partition.Leader.SyncedEnd
-	Matched   bool  // see partition.Leader.MatchedByAll
+	Matched   bool  // see partition.Leader.AllFollowersMatched
 }
 
-// ProgressOf returns the progress of a partition that this broker leads.
+// LeaderProgress returns the progress of a partition that this broker leads.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
-func ProgressOf(p *Partition) (Progress, error) {
+func LeaderProgress(p *Partition) (Progress, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.role.Load()
@@ -27,6 +27,6 @@ func ProgressOf(p *Partition) (Progress, error) {
 	}
 	return Progress{
 		Epoch: r.meta.LeaderEpoch, End: p.log.End(), Committed: p.log.HighWatermark(),
-		Synced: p.mu.lead.SyncedEnd(p.log.SyncedEnd()), Matched: p.mu.lead.MatchedByAll(),
+		Synced: p.mu.lead.SyncedEnd(p.log.SyncedEnd()), Matched: p.mu.lead.AllFollowersMatched(),
 	}, nil
 }

@@ -21,17 +21,19 @@ import (
 // testTime is when everything happens.
 var testTime = time.UnixMilli(1_700_000_000_000)
 
-// bench makes a partition over a disk in memory, led by broker 1 in epoch 5.
-type bench struct {
+// testPartition makes a partition over a disk in memory, led by broker 1 in epoch 5.
+type testPartition struct {
 	*Partition
 	syncs atomic.Int32
 }
 
-func newBench(t testing.TB, fsync bool) *bench { return newBenchOn(t, vfs.NewMem(1), fsync) }
+func newTestPartition(t testing.TB, fsync bool) *testPartition {
+	return newTestPartitionOn(t, vfs.NewMem(1), fsync)
+}
 
-func newBenchOn(t testing.TB, fs vfs.FS, fsync bool) *bench {
+func newTestPartitionOn(t testing.TB, fs vfs.FS, fsync bool) *testPartition {
 	t.Helper()
-	b := &bench{}
+	b := &testPartition{}
 	c := commitlog.DefaultConfig()
 	c.Fsync = fsync
 	log, err := commitlog.Open(commitlog.Options{FS: fs, Dir: "/t-0", Topic: "t", Config: c})
@@ -47,9 +49,9 @@ func newBenchOn(t testing.TB, fs vfs.FS, fsync bool) *bench {
 	b.Partition = newPartition(partitionOptions{topic: top, log: log, env: &env{
 		self: 1, incarnation: func() uuid.UUID { return uuid.UUID{1} }, mono: func() time.Time { return testTime },
 		maxLag: 30 * time.Second, requestSync: func(*commitlog.Log) { b.syncs.Add(1) },
-		outruns: func(*commitlog.Log) bool { return false },
+		outrunsDisk: func(*commitlog.Log) bool { return false },
 	}})
-	b.Become(led(1, 5))
+	b.ApplyRole(led(1, 5))
 	return b
 }
 
@@ -74,7 +76,7 @@ func records(t testing.TB, n, valueBytes int) batch.Batch {
 	return b
 }
 
-func (b *bench) append(t testing.TB, n int) Appended {
+func (b *testPartition) append(t testing.TB, n int) Appended {
 	t.Helper()
 	a, err := b.Append(records(t, n, 10), AppendOptions{Acks: -1, Now: testTime, Records: n})
 	if err != nil {
@@ -84,7 +86,7 @@ func (b *bench) append(t testing.TB, n int) Appended {
 }
 
 func TestAppendIsCommittedAtOnceWithOneReplica(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	for i := range int64(3) {
 		a := b.append(t, 2)
 		if a.First != 2*i || a.Last != 2*i+1 || !a.Committed || a.Epoch != 5 {
@@ -101,13 +103,13 @@ func TestAppendIsCommittedAtOnceWithOneReplica(t *testing.T) {
 }
 
 func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	a := b.append(t, 2)
 	if a.Committed {
 		t.Fatal("committed without a sync")
 	}
 	var done committed
-	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
+	b.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	if b.syncs.Load() != 1 {
 		t.Errorf("%d syncs were asked for", b.syncs.Load())
 	}
@@ -131,7 +133,7 @@ func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
 }
 
 func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	write := func() {
 		if _, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime}); err != nil {
 			t.Fatal(err)
@@ -140,7 +142,7 @@ func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 	park := func() {
 		w := &Waiter{Wake: func() {}}
 		w.Arm(1, 1)
-		b.Park(w, b.Readable())
+		b.Park(w, b.ReadableBytes())
 	}
 	for want, step := range []func(){write, park, write} {
 		step()
@@ -151,10 +153,10 @@ func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 }
 
 func TestTurningFsyncOffCommitsWhatWaits(t *testing.T) {
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	a := b.append(t, 1)
 	var done committed
-	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
+	b.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	s := *b.Settings()
 	s.Log.Fsync = false
 	b.topic.settings.Store(&s)
@@ -168,7 +170,7 @@ func TestTurningFsyncOffCommitsWhatWaits(t *testing.T) {
 // being added and forgotten.
 func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 	const n = 10_000
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	a := b.append(t, 1)
 	waits := make([]CommitWait, n)
 	done := make([]committed, n)
@@ -178,12 +180,12 @@ func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 		g.Go(func() {
 			for i := part; i < n; i += 4 {
 				waits[i] = CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done[i]}
-				b.Await(&waits[i])
+				b.AwaitCommit(&waits[i])
 				if i%10 == 0 {
-					forgot[i] = b.Forget(&waits[i])
+					forgot[i] = b.CancelWait(&waits[i])
 				}
 				if i == n/2 {
-					b.Become(led(2, 6))
+					b.ApplyRole(led(2, 6))
 				}
 			}
 		})
@@ -206,15 +208,15 @@ func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 
 // The high watermark passes under a later leadership of the same broker: what it covers may be other bytes.
 func TestWaitOfAnEarlierLeadershipFails(t *testing.T) {
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	a := b.append(t, 1)
-	b.Become(led(1, 6))
+	b.ApplyRole(led(1, 6))
 	if err := b.log.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	b.onLogSynced()
 	var done committed
-	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
+	b.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	var not *NotLeaderError
 	if done.calls.Load() != 1 || !errors.As(done.err, &not) {
 		t.Errorf("told %d times, %v", done.calls.Load(), done.err)
@@ -222,9 +224,9 @@ func TestWaitOfAnEarlierLeadershipFails(t *testing.T) {
 }
 
 func TestDeposedLeaderCannotAppend(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	old := b.role.Load()
-	b.Become(led(2, 6))
+	b.ApplyRole(led(2, 6))
 	b.role.Store(old) // a request that looked at the role before it changed
 	_, err := b.Append(records(t, 1, 1), AppendOptions{Now: testTime})
 	if err == nil {
@@ -239,25 +241,25 @@ func TestDeposedLeaderCannotAppend(t *testing.T) {
 }
 
 func TestOlderLeadershipIsIgnored(t *testing.T) {
-	b := newBench(t, false)
-	b.Become(led(2, 4))
+	b := newTestPartition(t, false)
+	b.ApplyRole(led(2, 4))
 	if leader, epoch := b.Leader(); leader != 1 || epoch != 5 {
 		t.Errorf("leader %d in epoch %d", leader, epoch)
 	}
 }
 
 func TestMinInsyncIsCheckedAtAppendAndAfter(t *testing.T) {
-	b := newBench(t, true)
+	b := newTestPartition(t, true)
 	s := *b.Settings()
 	s.Topic.Replication.MinInsyncReplicas = 5 // never more than there are replicas
 	b.topic.settings.Store(&s)
 	a := b.append(t, 1)
 	var done committed
-	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
+	b.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 
 	two := led(1, 5)
 	two.Replicas = []metadata.BrokerID{1, 2}
-	b.Become(two)
+	b.ApplyRole(two)
 	var few *NotEnoughReplicasError
 	if _, err := b.Append(records(t, 1, 1), AppendOptions{Acks: -1, Now: testTime}); !errors.As(err, &few) {
 		t.Errorf("acks=all with one of two in sync: %v", err)
@@ -282,15 +284,15 @@ func TestMinInsyncIsCheckedAtAppendAndAfter(t *testing.T) {
 	b.topic.settings.Store(&s)
 	b.settingsChanged()
 	var late committed
-	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &late})
-	var shrunk *ShrunkAfterAppendError
+	b.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &late})
+	var shrunk *NotEnoughReplicasAfterAppendError
 	if late.calls.Load() != 1 || !errors.As(late.err, &shrunk) {
 		t.Errorf("told %d times, %v", late.calls.Load(), late.err)
 	}
 }
 
 func TestReadChecksEpochsAndRange(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	b.append(t, 4)
 	if err := func() error { _, err := b.DeleteRecords(2); return err }(); err != nil {
 		t.Fatal(err)
@@ -322,9 +324,9 @@ func TestReadChecksEpochsAndRange(t *testing.T) {
 }
 
 func TestReadTellsWhereHistoriesDiverge(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	b.append(t, 3) // epoch 5: 0-2
-	b.Become(led(1, 8))
+	b.ApplyRole(led(1, 8))
 	b.append(t, 2) // epoch 8: 3-4
 	res, err := b.Read(ReadRequest{From: 5, MaxBytes: 100, CurrentEpoch: -1, FetchedEpoch: 7})
 	if err != nil || res.Diverging == nil || *res.Diverging != (commitlog.EpochEnd{Epoch: 5, End: 3}) || res.Slice.Len() != 0 {
@@ -341,7 +343,7 @@ func TestReadTellsWhereHistoriesDiverge(t *testing.T) {
 // A reader of committed records stops at the first open transaction, gets the list of aborted ones, and is not held by
 // what other partitions have open.
 func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: 9, Transactional: true})
 	if err := w.Append(batch.Record{Timestamp: testTime.UnixMilli(), Value: []byte("v")}); err != nil {
 		t.Fatal(err)
@@ -355,7 +357,7 @@ func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 	}
 	b.append(t, 1) // a plain record at offset 1
 	read := func(committed bool) ReadResult {
-		res, err := b.Read(ReadRequest{MaxBytes: 1 << 20, Committed: committed, CurrentEpoch: -1, FetchedEpoch: -1})
+		res, err := b.Read(ReadRequest{MaxBytes: 1 << 20, ReadCommitted: committed, CurrentEpoch: -1, FetchedEpoch: -1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -381,14 +383,14 @@ func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 // Nothing that arrives between a fetch's read and its registration is missed, and each wakes exactly once.
 func TestParkedFetchesWakeExactlyOnce(t *testing.T) {
 	const n = 10_000
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	woken := make([]atomic.Int32, n)
 	waiters := make([]Waiter, n)
 	var g sync.WaitGroup
 	for part := range 4 {
 		g.Go(func() {
 			for i := part; i < n; i += 4 {
-				seen := b.Readable()
+				seen := b.ReadableBytes()
 				waiters[i].Wake = func() { woken[i].Add(1) }
 				waiters[i].Arm(1, 1)
 				b.Park(&waiters[i], seen)
@@ -414,12 +416,12 @@ func TestParkedFetchesWakeExactlyOnce(t *testing.T) {
 }
 
 func TestParkedFetchWaitsForItsBytes(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	size := len(records(t, 1, 10))
 	woken := 0
 	w := &Waiter{Wake: func() { woken++ }}
 	w.Arm(int64(3*size), 1)
-	b.Park(w, b.Readable())
+	b.Park(w, b.ReadableBytes())
 	for i := range 2 {
 		b.append(t, 1)
 		if woken != 0 {
@@ -435,17 +437,17 @@ func TestParkedFetchWaitsForItsBytes(t *testing.T) {
 func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		do   func(*bench)
+		do   func(*testPartition)
 	}{
-		{"role", func(b *bench) { b.Become(led(2, 6)) }},
-		{"offline", func(b *bench) { b.fail(&files.OfflineError{}) }},
-		{"deleted", func(b *bench) { b.fail(&metadata.UnknownTopicIDError{}) }},
+		{"role", func(b *testPartition) { b.ApplyRole(led(2, 6)) }},
+		{"offline", func(b *testPartition) { b.fail(&files.OfflineError{}) }},
+		{"deleted", func(b *testPartition) { b.fail(&metadata.UnknownTopicIDError{}) }},
 	} {
-		b := newBench(t, false)
+		b := newTestPartition(t, false)
 		woken := 0
 		w := &Waiter{Wake: func() { woken++ }}
 		w.Arm(1000, 1)
-		b.Park(w, b.Readable())
+		b.Park(w, b.ReadableBytes())
 		c.do(b)
 		if woken != 1 {
 			t.Errorf("%s: woken %d times", c.name, woken)
@@ -453,7 +455,7 @@ func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 		w.Unpark()
 		late := &Waiter{Wake: func() { woken++ }}
 		late.Arm(1000, 1)
-		b.Park(late, b.Readable())
+		b.Park(late, b.ReadableBytes())
 		if woken != 2 {
 			t.Errorf("%s: parked after it and not woken", c.name)
 		}
@@ -464,18 +466,18 @@ func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 }
 
 func TestDeletedPartitionNeverComesBack(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	b.fail(&metadata.UnknownTopicIDError{})
-	b.Become(led(1, 9))
+	b.ApplyRole(led(1, 9))
 	b.fail(&files.OfflineError{})
 	var gone *metadata.UnknownTopicIDError
-	if _, err := b.Append(records(t, 1, 1), AppendOptions{Now: testTime}); !b.Gone() || !errors.As(err, &gone) {
-		t.Errorf("gone %v, append %v", b.Gone(), err)
+	if _, err := b.Append(records(t, 1, 1), AppendOptions{Now: testTime}); !b.IsRemoved() || !errors.As(err, &gone) {
+		t.Errorf("gone %v, append %v", b.IsRemoved(), err)
 	}
 }
 
 func TestDeleteRecords(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	b.append(t, 10)
 	for _, c := range []struct {
 		offset, want int64
@@ -489,7 +491,7 @@ func TestDeleteRecords(t *testing.T) {
 }
 
 func BenchmarkAppendOneReplica(b *testing.B) {
-	p := newBench(b, false)
+	p := newTestPartition(b, false)
 	set := records(b, 10, 100)
 	b.SetBytes(int64(len(set)))
 	b.ReportAllocs()

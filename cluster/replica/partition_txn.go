@@ -19,7 +19,7 @@ func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	if err := r.checkLeader(); err != nil {
 		return producer.TxnGuard{}, err
 	}
-	if r.meta.Copying.Foreign() { // the id may be that of the source's producer
+	if r.meta.Ingest.SourceOwnsLog() { // the id may be that of the source's producer
 		return producer.TxnGuard{Epoch: -1, First: -1, Marker: -1}, nil
 	}
 	return p.log.TxnGuard(producerID)
@@ -42,9 +42,9 @@ func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, erro
 	if r.err == nil && o.Epoch >= 0 && r.meta.LeaderEpoch != o.Epoch {
 		return Appended{}, r.notLeaderError()
 	}
-	if r.checkLeader() == nil && r.meta.Copying.Foreign() { // the marker would use an offset that belongs to the source
-		none := commitlog.Appended{First: -1, Last: -1, AppendTime: -1, LogStart: p.log.Start(), End: p.log.End()}
-		return Appended{Appended: none, Epoch: r.meta.LeaderEpoch, Committed: true}, nil
+	if r.checkLeader() == nil && r.meta.Ingest.SourceOwnsLog() { // the marker would use an offset that belongs to the source
+		none := commitlog.AppendResult{First: -1, Last: -1, AppendTime: -1, LogStart: p.log.Start(), End: p.log.End()}
+		return Appended{AppendResult: none, Epoch: r.meta.LeaderEpoch, Committed: true}, nil
 	}
 	return p.append(r, b, AppendOptions{Acks: 1, Now: o.Now, Records: 1, Guard: o.Guard, marker: true})
 }

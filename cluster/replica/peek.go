@@ -5,9 +5,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Peek reads committed batches from a leader's own disk. Unlike a fetch, it counts as no traffic
+// PeekBatches reads committed batches from a leader's own disk. Unlike a fetch, it counts as no traffic
 // and loads nothing from the object store.
-func Peek(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
+func PeekBatches(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
 	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err
 	}
@@ -21,14 +21,14 @@ func Peek(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, erro
 	return s.Append(nil)
 }
 
-// PeekAborted lists the aborted transactions on this broker's disk that overlap [from, before).
-func PeekAborted(p *Partition, from, before int64) ([]files.AbortedTxn, error) {
+// PeekAbortedTxns lists the aborted transactions on this broker's disk that overlap [from, before).
+func PeekAbortedTxns(p *Partition, from, before int64) ([]files.AbortedTxn, error) {
 	return p.log.AbortedTxns(from, before)
 }
 
-// PeekTime returns the first offset below before on this broker's disk whose timestamp is at least
+// PeekOffsetForTime returns the first offset below before on this broker's disk whose timestamp is at least
 // ts. It finds none if the log cannot be read.
-func PeekTime(p *Partition, ts, before int64) (offset int64, found bool) {
+func PeekOffsetForTime(p *Partition, ts, before int64) (offset int64, found bool) {
 	at, found, err := p.log.OffsetForTime(ts, before)
 	return at.Offset, found && err == nil
 }

@@ -12,12 +12,12 @@ type Problem struct {
 	Topic     string
 	Partition int32
 
-	Damage   *commitlog.Damage   // the log's data is corrupt
-	Unopened error               // the log cannot be opened, for another reason than damage
-	Differs  *Difference         // the log differs from the leader's
-	Ahead    *Difference         // the replica keeps committed records that its leader lacks
-	Held     *commitlog.Blockage // retention or compaction of the log is blocked
-	Awaits   *AwaitsArchiveError // the elected leader must first catch up with the archive
+	Corruption     *commitlog.Corruption     // the log's data is corrupt
+	OpenErr        error                     // the log cannot be opened, for another reason than damage
+	Differs        *Difference               // the log differs from the leader's
+	AheadOfLeader  *Difference               // the replica keeps committed records that its leader lacks
+	CleanupBlocked *commitlog.CleanupBlocker // retention or compaction of the log is blocked
+	AwaitsArchive  *ArchiveCatchUpError      // the elected leader must first catch up with the archive
 }
 
 // Problems lists the problems of all replicas on this broker.
@@ -46,45 +46,45 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.Difference(); d != nil {
 		add(Problem{Differs: d})
 	}
-	if d := p.ahead.Load(); d != nil {
-		add(Problem{Ahead: d})
+	if d := p.aheadOfLeader.Load(); d != nil {
+		add(Problem{AheadOfLeader: d})
 	}
 	if e := p.archiveWaitError(); e != nil {
-		add(Problem{Awaits: e})
+		add(Problem{AwaitsArchive: e})
 	}
-	switch err, damage := p.role.Load().err, p.damage(); {
-	case damage != nil:
-		add(Problem{Damage: damage})
-	case p.epochDispute() != nil:
-		add(Problem{Unopened: p.epochDispute()})
+	switch err, corruption := p.role.Load().err, p.corruption(); {
+	case corruption != nil:
+		add(Problem{Corruption: corruption})
+	case p.epochAheadError() != nil:
+		add(Problem{OpenErr: p.epochAheadError()})
 	case p.log == nil && p.Offline():
-		add(Problem{Unopened: err})
+		add(Problem{OpenErr: err})
 	case p.logLoadError() != nil:
-		add(Problem{Unopened: p.logLoadError()})
-	case p.log != nil && err == nil && p.log.Blockage() != nil:
-		add(Problem{Held: p.log.Blockage()})
+		add(Problem{OpenErr: p.logLoadError()})
+	case p.log != nil && err == nil && p.log.CleanupBlocker() != nil:
+		add(Problem{CleanupBlocked: p.log.CleanupBlocker()})
 	}
 	return all
 }
 
-// damage returns what is known to be corrupt in the replica's log, or nil. Damage that has kept the
+// corruption returns what is known to be corrupt in the replica's log, or nil. Damage that has kept the
 // log from opening or loading has no offsets.
-func (p *Partition) damage() *commitlog.Damage {
+func (p *Partition) corruption() *commitlog.Corruption {
 	if p.log != nil {
-		if d := p.log.Damaged(); d != nil {
+		if d := p.log.KnownCorruption(); d != nil {
 			return d
 		}
 	}
 	for _, err := range [...]error{p.role.Load().err, p.logLoadError()} {
 		if err != nil && errors.As(err, new(*files.CorruptError)) {
-			return &commitlog.Damage{Err: err}
+			return &commitlog.Corruption{Err: err}
 		}
 	}
 	return nil
 }
 
-// epochDispute returns the error of a log whose leader epochs lie above the partition's, or nil.
-func (p *Partition) epochDispute() *commitlog.EpochAheadError {
+// epochAheadError returns the error of a log whose leader epochs lie above the partition's, or nil.
+func (p *Partition) epochAheadError() *commitlog.EpochAheadError {
 	e, _ := errors.AsType[*commitlog.EpochAheadError](errors.Join(p.role.Load().err, p.logLoadError()))
 	return e
 }

@@ -11,8 +11,8 @@ import (
 // However damage is found, the list of problems and the metric both have it.
 func TestDamageIsListedAndCounted(t *testing.T) {
 	const segment = "/log/t-0/00000000000000000000.log"
-	whileStopped := func(spoil func([]byte) []byte) func(*site) {
-		return func(s *site) {
+	whileStopped := func(spoil func([]byte) []byte) func(*testBroker) {
+		return func(s *testBroker) {
 			if err := s.dirs.Close(); err != nil {
 				s.t.Fatal(err)
 			}
@@ -30,20 +30,20 @@ func TestDamageIsListedAndCounted(t *testing.T) {
 			}
 		}
 	}
-	for name, damage := range map[string]func(*site){
-		"marked": func(s *site) {
-			s.get("t", 0).log.MarkDamaged(commitlog.Damage{To: 3, Err: &files.CorruptError{}})
+	for name, corruption := range map[string]func(*testBroker){
+		"marked": func(s *testBroker) {
+			s.get("t", 0).log.MarkCorrupt(commitlog.Corruption{To: 3, Err: &files.CorruptError{}})
 		},
 		"cut short":    whileStopped(func(p []byte) []byte { return p[:len(p)-1] }),
 		"leader epoch": whileStopped(func(p []byte) []byte { p[15] ^= 0x55; return p }),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, vfs.NewMem(1))
+			s := newTestBroker(t, vfs.NewMem(1))
 			s.register()
 			s.topic("t", 2, nil)
 			s.put("t", 0, 3)
-			damage(s)
-			if got := s.Problems(); len(got) != 1 || got[0].Damage == nil || got[0].Partition != 0 {
+			corruption(s)
+			if got := s.Problems(); len(got) != 1 || got[0].Corruption == nil || got[0].Partition != 0 {
 				t.Errorf("problems: %+v", got)
 			}
 			if n := s.metrics()["karst_storage_damaged_logs /log"]; n != 1 {

@@ -11,47 +11,47 @@ import (
 // only once it has worked off what it had fetched before, and may have made further jumps by then.
 // So a partition remembers each refused read, from its offset to the log start of that time.
 
-// maxRefusedReads bounds that memory. Those with the lowest offsets go first.
-const maxRefusedReads = 256
+// maxOutOfRangeReads bounds that memory. Those with the lowest offsets go first.
+const maxOutOfRangeReads = 256
 
-// refusedReads is sorted, and never changes once it is stored.
-type refusedReads []mark.Range
+// outOfRangeReads is sorted, and never changes once it is stored.
+type outOfRangeReads []mark.Range
 
-func (p *Partition) noteRefusedRead(r mark.Range) {
+func (p *Partition) noteOutOfRangeRead(r mark.Range) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	all := p.refusedReads()
+	all := p.outOfRangeReads()
 	at, known := slices.BinarySearchFunc(all, r, func(a, b mark.Range) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 	})
 	if !known {
 		all = slices.Insert(slices.Clone(all), at, r)
-		p.refused.Store(new(all[max(0, len(all)-maxRefusedReads):]))
+		p.outOfRange.Store(new(all[max(0, len(all)-maxOutOfRangeReads):]))
 	}
 }
 
-func (p *Partition) refusedReads() refusedReads {
-	if all := p.refused.Load(); all != nil {
+func (p *Partition) outOfRangeReads() outOfRangeReads {
+	if all := p.outOfRange.Load(); all != nil {
 		return *all
 	}
 	return nil
 }
 
-// RefusedBelow returns one past the highest deleted offset that a consumer has asked this replica
+// OutOfRangeBelow returns one past the highest deleted offset that a consumer has asked this replica
 // for since the broker started, or 0.
-func RefusedBelow(p *Partition) int64 {
-	if all := p.refusedReads(); len(all) > 0 {
+func OutOfRangeBelow(p *Partition) int64 {
+	if all := p.outOfRangeReads(); len(all) > 0 {
 		return all[len(all)-1].From + 1
 	}
 	return 0
 }
 
-// RefusedBetween counts the offsets that a consumer has had to jump over on its way from one offset
+// CountSkippedOffsets counts the offsets that a consumer has had to jump over on its way from one offset
 // to another. A jump that begins or ends outside them was another consumer's, and one over a single
 // offset has usually passed a transaction marker.
-func RefusedBetween(p *Partition, from, to int64) (offsets int64) {
+func CountSkippedOffsets(p *Partition, from, to int64) (offsets int64) {
 	counted := from
-	for _, r := range p.refusedReads() {
+	for _, r := range p.outOfRangeReads() {
 		if r.From >= from && r.To <= to && r.To > max(counted, r.From+1) {
 			offsets, counted = offsets+r.To-max(counted, r.From), r.To
 		}

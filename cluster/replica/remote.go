@@ -17,7 +17,7 @@ type Remote interface {
 	Read(id RemoteLog, q RemoteRead) (RemoteResult, error)
 
 	// OffsetForTime finds the first record in q's range whose timestamp is at least ts.
-	OffsetForTime(ctx context.Context, q RemoteRange, ts int64) (commitlog.TimeOffset, bool, error)
+	OffsetForTime(ctx context.Context, q RemoteRange, ts int64) (commitlog.TimestampOffset, bool, error)
 	// MaxTimestamp returns the largest timestamp from q.Start on, or floor if that is larger.
 	MaxTimestamp(ctx context.Context, q RemoteRange, floor int64) (int64, error)
 	// Queue runs a search on another goroutine. It returns false if too many searches are waiting.
@@ -25,13 +25,13 @@ type Remote interface {
 
 	// State returns the leader epochs and producer state that a log needs to continue at the
 	// archive's end.
-	State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (RemoteState, error)
-	// Newer reports whether the store has a catalog of the partition that `kctl store claim` might
+	State(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer) (RemoteState, error)
+	// HasNewerCatalog reports whether the store has a catalog of the partition that `kctl store claim` might
 	// adopt in place of the catalog that the given pointer names.
-	Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (bool, error)
+	HasNewerCatalog(ctx context.Context, id metadata.PartitionID, than metadata.ArchivePointer) (bool, error)
 	// Batches passes whole batches to f, beginning with the batch that holds the offset from, up to
 	// the archive's end.
-	Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64, f func([]byte) error) error
+	Batches(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer, from int64, f func([]byte) error) error
 }
 
 // RemoteLog names a partition in one leader epoch. Records that were cached in another epoch must
@@ -49,8 +49,8 @@ func (p *Partition) remoteLog() RemoteLog {
 type RemoteRead struct {
 	commitlog.ReadOptions
 	// LocalStart is the first offset of the local log. The archive must reach up to it.
-	LocalStart int64
-	Committed  bool // the reader needs the aborted transactions
+	LocalStart    int64
+	ReadCommitted bool // the reader needs the aborted transactions
 }
 
 // RemoteResult is the answer to a RemoteRead.
@@ -61,10 +61,10 @@ type RemoteResult struct {
 	// From, compaction has left nothing between the two.
 	Slice commitlog.Slice
 	End   int64
-	// Aborted has the transactions that overlap Slice and were aborted below Through. For a committed
-	// read, Through is at least LocalStart. It is math.MaxInt64 if there can be no others.
-	Aborted []files.AbortedTxn
-	Through int64
+	// Aborted has the transactions that overlap Slice and were aborted below AbortedBelow. For a committed
+	// read, AbortedBelow is at least LocalStart. It is math.MaxInt64 if there can be no others.
+	Aborted      []files.AbortedTxn
+	AbortedBelow int64
 	// Lost comes with an error, and says that the store answers, but an object is missing or damaged.
 	Lost bool
 }

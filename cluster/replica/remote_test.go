@@ -20,28 +20,28 @@ import (
 type scriptedRemote struct {
 	Remote
 	read   func(RemoteRead) (RemoteResult, error)
-	search func(RemoteRange) (commitlog.TimeOffset, bool, error)
+	search func(RemoteRange) (commitlog.TimestampOffset, bool, error)
 }
 
 func (r *scriptedRemote) Read(_ RemoteLog, q RemoteRead) (RemoteResult, error) {
 	return r.read(q)
 }
 
-func (r *scriptedRemote) OffsetForTime(_ context.Context, q RemoteRange, _ int64) (commitlog.TimeOffset, bool, error) {
+func (r *scriptedRemote) OffsetForTime(_ context.Context, q RemoteRange, _ int64) (commitlog.TimestampOffset, bool, error) {
 	return r.search(q)
 }
 
-// tieredBench has the offsets 0 to 2 only in its archive. Producer 7 began a transaction at 0, and
+// tieredPartition has the offsets 0 to 2 only in its archive. Producer 7 began a transaction at 0, and
 // has aborted it at 3, in the log.
-type tieredBench struct {
-	*bench
+type tieredPartition struct {
+	*testPartition
 	t      *testing.T
 	remote *scriptedRemote
 	first  batch.Batch
 }
 
-func newTieredBench(t *testing.T) *tieredBench {
-	b := &tieredBench{bench: newBench(t, false), t: t, remote: &scriptedRemote{}, first: keyed(t, 0, "k", "v", 7)}
+func newTieredPartition(t *testing.T) *tieredPartition {
+	b := &tieredPartition{testPartition: newTestPartition(t, false), t: t, remote: &scriptedRemote{}, first: keyed(t, 0, "k", "v", 7)}
 	b.env.remote = b.remote
 	open := producer.NewState(10)
 	open.Apply(b.first, 0)
@@ -54,8 +54,8 @@ func newTieredBench(t *testing.T) *tieredBench {
 }
 
 // archiveBelow stands in for local retention.
-func (b *tieredBench) archiveBelow(end int64, producers *producer.State) {
-	err := commitlog.RestartAfter(b.log, 5, commitlog.Archived{
+func (b *tieredPartition) archiveBelow(end int64, producers *producer.State) {
+	err := commitlog.RestartAfterArchive(b.log, 5, commitlog.ArchivedState{
 		End: end, Epochs: []files.EpochStart{{Epoch: 5}}, Producers: producer.EncodeSnapshot(producers),
 	})
 	if err != nil {
@@ -64,21 +64,21 @@ func (b *tieredBench) archiveBelow(end int64, producers *producer.State) {
 }
 
 // loaded is the archive's answer with the first batch.
-func (b *tieredBench) loaded(through int64, aborted ...files.AbortedTxn) (RemoteResult, error) {
+func (b *tieredPartition) loaded(through int64, aborted ...files.AbortedTxn) (RemoteResult, error) {
 	slice := commitlog.MemorySlice(new([]byte(b.first)), 0, len(b.first))
-	return RemoteResult{Slice: slice, End: 1, Through: through, Aborted: aborted}, nil
+	return RemoteResult{Slice: slice, End: 1, AbortedBelow: through, Aborted: aborted}, nil
 }
 
-func (b *tieredBench) readCommitted(from int64) (ReadResult, error) {
-	return b.Read(ReadRequest{From: from, MaxBytes: 1000, Committed: true, CurrentEpoch: -1, FetchedEpoch: -1})
+func (b *tieredPartition) readCommitted(from int64) (ReadResult, error) {
+	return b.Read(ReadRequest{From: from, MaxBytes: 1000, ReadCommitted: true, CurrentEpoch: -1, FetchedEpoch: -1})
 }
 
 func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
 	txn := files.AbortedTxn{ProducerID: 7, First: 0, Last: 3}
-	for name, read := range map[string]func(*tieredBench, RemoteRead) (RemoteResult, error){
-		"in the log": func(b *tieredBench, _ RemoteRead) (RemoteResult, error) { return b.loaded(3) },
-		"in both":    func(b *tieredBench, _ RemoteRead) (RemoteResult, error) { return b.loaded(4, txn) },
-		"leaving the log": func(b *tieredBench, q RemoteRead) (RemoteResult, error) {
+	for name, read := range map[string]func(*tieredPartition, RemoteRead) (RemoteResult, error){
+		"in the log": func(b *tieredPartition, _ RemoteRead) (RemoteResult, error) { return b.loaded(3) },
+		"in both":    func(b *tieredPartition, _ RemoteRead) (RemoteResult, error) { return b.loaded(4, txn) },
+		"leaving the log": func(b *tieredPartition, q RemoteRead) (RemoteResult, error) {
 			if q.LocalStart == 4 {
 				return b.loaded(math.MaxInt64, txn)
 			}
@@ -86,7 +86,7 @@ func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
 			return b.loaded(3)
 		},
 	} {
-		b := newTieredBench(t)
+		b := newTieredPartition(t)
 		b.remote.read = func(q RemoteRead) (RemoteResult, error) { return read(b, q) }
 		if res, err := b.readCommitted(0); err != nil || len(res.Aborted) != 1 || res.Aborted[0] != txn {
 			t.Errorf("%s: aborted %v: %v", name, res.Aborted, err)
@@ -96,7 +96,7 @@ func TestAnArchivedTransactionIsAbortedWhereverItsMarkerIs(t *testing.T) {
 
 func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newTieredBench(t)
+		b := newTieredPartition(t)
 		loading, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		b.remote.read = func(q RemoteRead) (RemoteResult, error) {
@@ -109,7 +109,7 @@ func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
 			return RemoteResult{End: 3}, nil
 		}
 		var got []int64
-		err := Scan(t.Context(), b.Partition, -1, 0, 4, 1000, func(b batch.Batch) error {
+		err := ScanCommitted(t.Context(), b.Partition, -1, 0, 4, 1000, func(b batch.Batch) error {
 			got = append(got, b.BaseOffset())
 			return nil
 		})
@@ -120,7 +120,7 @@ func TestScanWaitsForTheArchiveAndStepsOverItsLastGap(t *testing.T) {
 }
 
 func TestAnUnreadableArchiveIsNeitherOutOfRangeNorDamageOfTheLog(t *testing.T) {
-	b := newTieredBench(t)
+	b := newTieredPartition(t)
 	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{}, &files.CorruptError{} }
 	for _, remote := range []Remote{b.remote, nil} {
 		b.env.remote = remote
@@ -139,12 +139,12 @@ func TestAnUnreadableArchiveIsNeitherOutOfRangeNorDamageOfTheLog(t *testing.T) {
 }
 
 func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
-	b := newTieredBench(t)
-	b.remote.search = func(q RemoteRange) (commitlog.TimeOffset, bool, error) {
+	b := newTieredPartition(t)
+	b.remote.search = func(q RemoteRange) (commitlog.TimestampOffset, bool, error) {
 		if q.LocalStart == 3 {
 			b.archiveBelow(4, producer.NewState(10))
 		}
-		return commitlog.TimeOffset{Offset: 3}, q.LocalStart == 4, nil
+		return commitlog.TimestampOffset{Offset: 3}, q.LocalStart == 4, nil
 	}
 	if at, found, err := b.OffsetForTime(t.Context(), 1, 4, nil); err != nil || !found || at.Offset != 3 {
 		t.Errorf("%+v, %v: %v", at, found, err)
@@ -153,15 +153,15 @@ func TestASearchFindsARecordThatLeavesTheLogMeanwhile(t *testing.T) {
 
 func TestReplicasCompareOnlyWhatTheLeaderHasOnItsDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newArchiveSite(t, []metadata.BrokerID{1}, tieredTopic)
+		s := newArchiveBroker(t, []metadata.BrokerID{1}, tieredTopic)
 		p := s.elect("", "1:a 1:b")
 		if _, err := p.Append(keyed(t, 0, "k", "v", 0), AppendOptions{Now: testTime}); err != nil {
 			t.Fatal(err)
 		}
 		_, epoch := p.Leader()
 		for from, local := range []bool{false, false, true} {
-			sum, err := s.Sum(t.Context(), SumRequest{s.id, 0, epoch, int64(from), 3})
-			if (err == nil && sum.Whole) != local {
+			sum, err := s.RangeChecksum(t.Context(), ChecksumRequest{s.id, 0, epoch, int64(from), 3})
+			if (err == nil && sum.Comparable) != local {
 				t.Errorf("from offset %d: %+v, %v", from, sum, err)
 			}
 		}
@@ -169,7 +169,7 @@ func TestReplicasCompareOnlyWhatTheLeaderHasOnItsDisk(t *testing.T) {
 }
 
 func TestALocalReadDoesNotAllocate(t *testing.T) {
-	b := newBench(t, false)
+	b := newTestPartition(t, false)
 	b.append(t, 2)
 	// The race detector empties pools at random. Over many runs that stays below one allocation.
 	if n := testing.AllocsPerRun(2000, func() {
@@ -181,7 +181,7 @@ func TestALocalReadDoesNotAllocate(t *testing.T) {
 }
 
 func TestGapAtTheEndOfTheLogIsCrossedWithAnEmptyBatch(t *testing.T) {
-	b := newTieredBench(t)
+	b := newTieredPartition(t)
 	b.archiveBelow(9, producer.NewState(10))
 	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{End: 9}, nil }
 	res, err := b.readCommitted(4)
@@ -189,7 +189,7 @@ func TestGapAtTheEndOfTheLogIsCrossedWithAnEmptyBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, _ := res.Slice.Append(nil)
-	if want := batch.Empty(4, 9, -1); !bytes.Equal(got, want) {
+	if want := batch.NewFiller(4, 9, -1); !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
 }

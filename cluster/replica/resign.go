@@ -16,12 +16,12 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// resignInterval is how often the set checks for replicas that cannot be served or written.
-const resignInterval = time.Second
+// failureCheckInterval is how often the set checks for replicas that cannot be served or written.
+const failureCheckInterval = time.Second
 
-// idleChecks slows the periodic check on a healthy broker, which waits one resignInterval for every
-// idleChecks partitions in the cluster. A log that fails triggers a check at once.
-const idleChecks = 5000
+// partitionsPerCheckInterval slows the periodic check on a healthy broker, which waits one failureCheckInterval for every
+// partitionsPerCheckInterval partitions in the cluster. A log that fails triggers a check at once.
+const partitionsPerCheckInterval = 5000
 
 // handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written.
 // The controller does not notice when a single log fails, because this broker still sends
@@ -37,62 +37,62 @@ const idleChecks = 5000
 func (s *Set) handleFailedReplicas(ctx context.Context) {
 	var again <-chan time.Time
 	for rest := 0; ; {
-		if s.giveUp != nil { // a single broker sleeps until a log fails
-			again = time.After(resignInterval)
+		if s.resign != nil { // a single broker sleeps until a log fails
+			again = time.After(failureCheckInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-again:
-			if rest -= idleChecks; rest > 0 && len(s.dirs.Problems()) == 0 {
+			if rest -= partitionsPerCheckInterval; rest > 0 && len(s.dirs.Problems()) == 0 {
 				continue
 			}
-		case <-s.broken:
+		case <-s.failureWake:
 		}
 		s.takeOverLeaderships(ctx)
-		outdated := s.recopyOutdated(ctx)
+		outdated := s.rebuildQueued(ctx)
 		f := s.findFailures()
 		rest = s.Image().PartitionCount()
 		if outdated || f.some || len(f.blocked) > 0 {
 			rest = 0
 		}
-		s.withdraw(ctx, "giving up leadership and ISR membership for replicas whose logs are unusable",
-			s.giveUp, f.unservable)
-		s.withdraw(ctx, "removing this broker's replicas from the ISR because the disk is not accepting writes",
+		s.requestISRRemoval(ctx, "giving up leadership and ISR membership for replicas whose logs are unusable",
+			s.resign, f.unservable)
+		s.requestISRRemoval(ctx, "removing this broker's replicas from the ISR because the disk is not accepting writes",
 			s.leaveISR, f.blocked)
-		for _, p := range f.damaged {
-			if err := s.replaceDamagedLog(ctx, p); err != nil {
+		for _, p := range f.corrupt {
+			if err := s.rebuildCorruptLog(ctx, p); err != nil {
 				s.logger.Error("cannot rebuild a corrupt replica", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
 		for _, p := range f.unrewound {
-			s.replaceUnrewoundLog(ctx, p)
+			s.rebuildUnrewoundLog(ctx, p)
 		}
 		if len(f.unopened) > 0 {
 			s.reopen(ctx, f.unopened)
-			again = time.After(resignInterval)
+			again = time.After(failureCheckInterval)
 		}
 	}
 }
 
 // failedReplicas groups the failed replicas by the action that they need.
 type failedReplicas struct {
-	some       bool                   // a replica is broken, even if it needs no action yet
-	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
-	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
-	damaged    []*Partition           // outside the ISR and ELR, and there is a leader to copy from
-	unrewound  []*Partition           // outside the ISR and ELR, and the log may have missed a rewind
-	unopened   []*Partition           // what kept the log from being opened or rewound may be over
+	some       bool                        // a replica is broken, even if it needs no action yet
+	unservable []controller.TopicPartition // in the ISR or ELR, and another replica can take over
+	blocked    []controller.TopicPartition // followers that hold up an ISR which is large enough without them
+	corrupt    []*Partition                // outside the ISR and ELR, and there is a leader to copy from
+	unrewound  []*Partition                // outside the ISR and ELR, and the log may have missed a rewind
+	unopened   []*Partition                // what kept the log from being opened or rewound may be over
 }
 
 func (s *Set) findFailures() (f failedReplicas) {
 	for p := range s.partitions {
-		if p.log != nil && p.log.Vanished() && p.role.Load().err == nil { // no request may have met that yet
+		if p.log != nil && p.log.FilesMissing() && p.role.Load().err == nil { // no request may have met that yet
 			p.fail(p.offlineError(p.log.Err()))
 		}
-		r, name := p.role.Load(), controller.Partition{Topic: p.Topic(), Partition: p.Index()}
+		r, name := p.role.Load(), controller.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
 		if !p.isBroken() {
-			if s.holdsUpISR(p, r) {
+			if s.blocksISR(p, r) {
 				f.blocked = append(f.blocked, name)
 			}
 			continue
@@ -108,8 +108,8 @@ func (s *Set) findFailures() (f failedReplicas) {
 			}
 		case r.isRewindUnknown():
 			f.unrewound = append(f.unrewound, p)
-		case m.Leader >= 0 && (p.damage() != nil || p.hasBadRecords() || p.epochDispute() != nil):
-			f.damaged = append(f.damaged, p)
+		case m.Leader >= 0 && (p.corruption() != nil || p.hasCorruptionOrHoles() || p.epochAheadError() != nil):
+			f.corrupt = append(f.corrupt, p)
 		}
 		if (p.log == nil || p.reopenable.Load()) && isTransient(r.err) {
 			f.unopened = append(f.unopened, p)
@@ -118,19 +118,19 @@ func (s *Set) findFailures() (f failedReplicas) {
 	return f
 }
 
-// holdsUpISR reports whether p is an in-sync follower that cannot copy what its leader has. Producers with acks=all would
+// blocksISR reports whether p is an in-sync follower that cannot copy what its leader has. Producers with acks=all would
 // wait replica.lag.time.max.ms for it.
-func (s *Set) holdsUpISR(p *Partition, r *role) bool {
-	if r.err != nil || r.leads || p.log.Unwritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
+func (s *Set) blocksISR(p *Partition, r *role) bool {
+	if r.err != nil || r.leads || p.log.CheckWritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
 		return false
 	}
 	have, want := p.isrSize(r)
 	return have > want && s.fetchers.isBlocked(p)
 }
 
-// withdraw takes this broker out of the ISRs of the given partitions, by calling the function ask.
+// requestISRRemoval takes this broker out of the ISRs of the given partitions, by calling the function ask.
 // If that succeeds, it logs the given message.
-func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context, []controller.Partition) error, from []controller.Partition) {
+func (s *Set) requestISRRemoval(ctx context.Context, why string, ask func(context.Context, []controller.TopicPartition) error, from []controller.TopicPartition) {
 	if len(from) == 0 || ask == nil {
 		return
 	}
@@ -159,50 +159,50 @@ func isTransient(err error) bool {
 // isBroken reports whether the log is offline or damaged.
 func (p *Partition) isBroken() bool {
 	r := p.role.Load()
-	return r.err != nil && !p.Gone() || p.hasBadRecords()
+	return r.err != nil && !p.IsRemoved() || p.hasCorruptionOrHoles()
 }
 
-// hasBadRecords reports whether an open log has damage, or the holes that a repair has made of it.
-func (p *Partition) hasBadRecords() bool {
-	return p.log != nil && (p.log.Damaged() != nil || p.log.Mark().HasHoles())
+// hasCorruptionOrHoles reports whether an open log has damage, or the holes that a repair has made of it.
+func (p *Partition) hasCorruptionOrHoles() bool {
+	return p.log != nil && (p.log.KnownCorruption() != nil || p.log.Mark().HasHoles())
 }
 
 // Offline reports whether the replica's log could not be opened or has failed.
-func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone() }
+func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.IsRemoved() }
 
-// Damaged tells the set that a log was found to be damaged. It is called by
-// storage.DirsOptions.OnDamaged.
-func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { tick.Wake(s.broken) }
+// OnCorruption tells the set that a log was found to be damaged. It is called by
+// storage.DirsOptions.OnCorruption.
+func (s *Set) OnCorruption(*commitlog.Log, commitlog.Corruption) { tick.Wake(s.failureWake) }
 
-// replaceDamagedLog sets a damaged log aside and begins a new one, which the leader fills.
-func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
+// rebuildCorruptLog sets a damaged log aside and begins a new one, which the leader fills.
+func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	m := &p.role.Load().meta
-	if p.Gone() || m.Leader < 0 || isInISROrELR(m, s.self) {
+	if p.IsRemoved() || m.Leader < 0 || isInISROrELR(m, s.self) {
 		return nil
 	}
-	dispute, what := p.epochDispute(), "replica is corrupt"
-	if dispute != nil && dispute.Damage == nil {
+	epochErr, what := p.epochAheadError(), "replica is corrupt"
+	if epochErr != nil && epochErr.Corruption == nil {
 		what = "replica has a newer leader epoch than the cluster metadata"
 		lost := mark.Loss{
-			From: mark.Unknown, To: p.log.End(),
-			Why: "a replica had records from leader epochs that the metadata has forgotten",
+			From: mark.UnknownOffset, To: p.log.End(),
+			Reason: "a replica had records from leader epochs that the metadata has forgotten",
 		}
-		if err := s.tellLoss(p, lost, ""); err != nil {
+		if err := s.reportLoss(p, lost, ""); err != nil {
 			return err
 		}
 	}
 	s.logger.Warn(what+"; moving its log aside and rebuilding it from the leader", "topic", p.Topic(),
 		"partition", p.Index(), "broker", m.Leader)
-	if err := s.dirs.Stray(p.topicPartition()); err != nil {
+	if err := s.dirs.Quarantine(p.topicPartition()); err != nil {
 		return err
 	}
 	var err error
-	if dispute != nil { // the leader may never have had its records
+	if epochErr != nil { // the leader may never have had its records
 		err = s.keepStrays(p)
 	}
-	s.copyAgain(ctx, p)
+	s.openEmptyLog(ctx, p)
 	return err
 }
 
@@ -212,7 +212,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 	defer s.applying.Unlock()
 	var requests []storage.OpenRequest
 	for _, p := range ps {
-		if !p.Gone() {
+		if !p.IsRemoved() {
 			requests = append(requests, p.openRequest())
 		}
 	}
@@ -222,7 +222,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
 		TopicPartition: p.topicPartition(), TopicID: p.TopicID(),
-		Config: p.Settings().logConfigForCopy(p.role.Load().meta.Copying),
+		Config: p.Settings().logConfigForIngest(p.role.Load().meta.Ingest),
 	}
 }
 
@@ -232,6 +232,6 @@ func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError
 	if !errors.As(err, &gone) && !errors.As(err, &moved) {
-		tick.Wake(s.broken)
+		tick.Wake(s.failureWake)
 	}
 }

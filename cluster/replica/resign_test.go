@@ -12,7 +12,7 @@ import (
 // One batch with too high an epoch may be damage. Two show that the metadata is older.
 func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 	for batches := 1; batches <= 2; batches++ {
-		s := newSite(t, vfs.NewMem(1))
+		s := newTestBroker(t, vfs.NewMem(1))
 		s.register()
 		s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
 			metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{2, 1}}})
@@ -21,23 +21,23 @@ func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		for offset := range int64(batches) {
-			if _, err := log.AppendAsFollower(9, batch.Empty(offset, offset+1, 9)); err != nil {
+			if _, err := log.AppendAsFollower(9, batch.NewFiller(offset, offset+1, 9)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		s.restart()
 		problems := s.Problems()
-		if len(problems) != 1 || (problems[0].Damage != nil) != (batches == 1) ||
-			batches == 2 && !strings.Contains(problems[0].Unopened.Error(), "kctl cluster recover") {
+		if len(problems) != 1 || (problems[0].Corruption != nil) != (batches == 1) ||
+			batches == 2 && !strings.Contains(problems[0].OpenErr.Error(), "kctl cluster recover") {
 			t.Fatalf("%d batches: %+v", batches, problems)
 		}
-		for _, p := range s.findFailures().damaged {
-			if err := s.replaceDamagedLog(t.Context(), p); err != nil {
+		for _, p := range s.findFailures().corrupt {
+			if err := s.rebuildCorruptLog(t.Context(), p); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if strays := s.Strays(); len(strays) != 1 || !strays[0].Kept || len(s.dirs.Losses()) != batches-1 {
-			t.Errorf("%d batches: the strays %+v, and the losses %+v", batches, strays, s.dirs.Losses())
+		if strays := s.Strays(); len(strays) != 1 || !strays[0].HasKeepFile || len(s.dirs.LossReports()) != batches-1 {
+			t.Errorf("%d batches: the strays %+v, and the losses %+v", batches, strays, s.dirs.LossReports())
 		}
 	}
 }

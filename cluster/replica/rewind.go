@@ -31,7 +31,7 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	justOpened := p.role.Load() == &noRole
 	leaderless := m
 	leaderless.Leader = metadata.NoBroker
-	p.Become(leaderless) // nothing is served or appended while the log shrinks
+	p.ApplyRole(leaderless) // nothing is served or appended while the log shrinks
 	var err error
 	if justOpened {
 		err = s.checkRewindKnown(p, &m, r)
@@ -58,7 +58,7 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 // checkRewindKnown returns errRewindUnknown for a log that may or may not have carried out r. If
 // the partition depends on such a log, it counts as rewound instead.
 func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.Rewind) error {
-	switch unknown, err := p.log.RewindUnknown(r); {
+	switch unknown, err := p.log.RewindUnconfirmed(r); {
 	case !unknown:
 		return err
 	case !dependsOn(m, s.self):
@@ -84,15 +84,15 @@ func dependsOn(m *metadata.Partition, id metadata.BrokerID) bool {
 
 func (r *role) isRewindUnknown() bool { return errors.Is(r.err, errRewindUnknown) }
 
-// replaceUnrewoundLog sets aside a log that has failed with errRewindUnknown, and begins an empty
+// rebuildUnrewoundLog sets aside a log that has failed with errRewindUnknown, and begins an empty
 // one.
-func (s *Set) replaceUnrewoundLog(ctx context.Context, p *Partition) {
+func (s *Set) rebuildUnrewoundLog(ctx context.Context, p *Partition) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	if r := p.role.Load(); r.isRewindUnknown() && !isInISROrELR(&r.meta, s.self) {
 		s.logger.Warn("replica may have missed the truncation of a mirrored or restored partition; moving its log "+
 			"aside and replicating it again from the leader",
 			"topic", p.Topic(), "partition", p.Index(), "end", p.log.End())
-		s.replaceLog(ctx, p)
+		s.rebuildLog(ctx, p)
 	}
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // loseRewoundFile removes the file with which the only log here notes its rewinds.
-func (s *copySite) loseRewoundFile() {
+func (s *ingestBroker) loseRewoundFile() {
 	s.t.Helper()
-	found := s.dirs.Found()[0]
+	found := s.dirs.FoundLogs()[0]
 	dir := filepath.Join(found.Dir, found.TopicPartition.String())
 	entries, err := s.fs.ReadDir(dir)
 	for _, e := range entries {
@@ -26,7 +26,7 @@ func (s *copySite) loseRewoundFile() {
 }
 
 // restartIn starts the broker again, after changes of the metadata that it has not seen.
-func (s *copySite) restartIn(missed ...metadata.Command) {
+func (s *ingestBroker) restartIn(missed ...metadata.Command) {
 	s.t.Helper()
 	err := s.dirs.Close()
 	for _, c := range missed {
@@ -40,28 +40,28 @@ func (s *copySite) restartIn(missed ...metadata.Command) {
 	}
 }
 
-func (s *copySite) partition() metadata.Partition {
+func (s *ingestBroker) partition() metadata.Partition {
 	t, _ := s.im.TopicByID(s.id)
 	return t.Partitions[0]
 }
 
-func (s *copySite) rewindTo(offset int64) metadata.Command {
-	return metadata.AlterCopies{Changes: []metadata.CopyChange{
-		{TopicID: s.id, Step: metadata.RewindCopy, LeaderEpoch: s.partition().LeaderEpoch, To: offset},
+func (s *ingestBroker) rewindTo(offset int64) metadata.Command {
+	return metadata.AlterIngest{Changes: []metadata.IngestChange{
+		{TopicID: s.id, Step: metadata.RewindIngest, LeaderEpoch: s.partition().LeaderEpoch, To: offset},
 	}}
 }
 
 func TestOnlyReplicaKeepsItsRecordsWithoutTheRewoundFile(t *testing.T) {
 	for _, history := range []string{"", "rewound", "ended", "rewound, ended"} {
-		s := newCopySite(t, 1, 1)
-		s.mustCopy(0, keyed(t, 0, "k", "v", 0))
+		s := newIngestBroker(t, 1, 1)
+		s.mustIngest(0, keyed(t, 0, "k", "v", 0))
 		if strings.Contains(history, "rewound") {
 			s.apply(s.rewindTo(1))
 		}
-		s.mustCopy(0, keyed(t, 1, "k", "v", 0))
+		s.mustIngest(0, keyed(t, 1, "k", "v", 0))
 		if strings.Contains(history, "ended") {
-			s.step(metadata.CopyChange{Step: metadata.EndCopy})
-			s.step(metadata.CopyChange{Step: metadata.ClearCopy, LeaderEpoch: s.state(0).Epoch})
+			s.step(metadata.IngestChange{Step: metadata.EndIngest})
+			s.step(metadata.IngestChange{Step: metadata.ClearIngest, LeaderEpoch: s.state(0).Epoch})
 		}
 		for range 2 { // the second time shows that the file was written again
 			s.loseRewoundFile()
@@ -75,11 +75,11 @@ func TestOnlyReplicaKeepsItsRecordsWithoutTheRewoundFile(t *testing.T) {
 
 func TestLeaderOfAnAdoptedLogCarriesOutTheRewindThatItHasMissed(t *testing.T) {
 	for _, to := range []int64{0, 1} {
-		s := newCopySite(t, 1, 1)
+		s := newIngestBroker(t, 1, 1)
 		s.id = s.topic("adopted", 1, nil)
 		s.put("adopted", 0, 1)
 		s.put("adopted", 0, 1)
-		s.step(metadata.CopyChange{Step: metadata.BeginCopy, Copy: copying})
+		s.step(metadata.IngestChange{Step: metadata.BeginIngest, Ingest: runningIngest})
 		s.restartIn(s.rewindTo(to))
 		if got := s.get("adopted", 0).log.End(); got != to {
 			t.Errorf("after a rewind to %d the log ends at %d", to, got)
@@ -88,8 +88,8 @@ func TestLeaderOfAnAdoptedLogCarriesOutTheRewindThatItHasMissed(t *testing.T) {
 }
 
 // newFollowerWithoutRewoundFile returns an in-sync follower that has restarted with one record.
-func newFollowerWithoutRewoundFile(t *testing.T) *copySite {
-	s := newCopySite(t, 1, 2, 1)
+func newFollowerWithoutRewoundFile(t *testing.T) *ingestBroker {
+	s := newIngestBroker(t, 1, 2, 1)
 	if _, err := s.get("c", 0).log.AppendAsFollower(100, keyed(t, 0, "k", "v", 0)); err != nil {
 		t.Fatal(err)
 	}
@@ -105,9 +105,9 @@ func TestFollowerWithoutTheRewoundFileSetsItsLogAside(t *testing.T) {
 	s := newFollowerWithoutRewoundFile(t)
 	s.apply(s.rewindTo(1)) // it leaves only the leader in the ISR
 	for _, p := range s.findFailures().unrewound {
-		s.replaceUnrewoundLog(t.Context(), p)
+		s.rebuildUnrewoundLog(t.Context(), p)
 	}
-	if p := s.get("c", 0); p.Offline() || p.log.End() != 0 || !s.dirs.HasReplaced() {
+	if p := s.get("c", 0); p.Offline() || p.log.End() != 0 || !s.dirs.HasPreRebuildLogs() {
 		t.Errorf("offline: %t; the log ends at %d; set aside: %v", p.Offline(), p.log.End(), s.Strays())
 	}
 }
@@ -121,16 +121,16 @@ func TestFollowerWithoutTheRewoundFileKeepsItsRecordsIfItIsElected(t *testing.T)
 		Leader: 1, Replicas: m.Replicas, ISR: []metadata.Member{{Broker: 1, Incarnation: self.Incarnation}},
 	}}})
 	s.reopen(t.Context(), s.findFailures().unopened)
-	if got := s.state(0); got.End != 1 || !p.Gone() {
+	if got := s.state(0); got.End != 1 || !p.IsRemoved() {
 		t.Errorf("the new leader has %+v", got)
 	}
 }
 
 func TestRewindEndsTheDifferenceOfTheRecordsThatItRemoves(t *testing.T) {
 	for to, differs := range []bool{false, false, true} {
-		s := newCopySite(t, 1, 1)
+		s := newIngestBroker(t, 1, 1)
 		for offset := range int64(3) {
-			s.mustCopy(0, keyed(t, offset, "k", "v", 0))
+			s.mustIngest(0, keyed(t, offset, "k", "v", 0))
 		}
 		p := s.get("c", 0)
 		p.differs.Store(&Difference{From: 1, To: 3})

@@ -37,7 +37,7 @@ type Options struct {
 	Static   map[string]string // the broker's settings from file, flags and environment
 	// MaxProducers raises commitlog.Config.MaxProducers above its default.
 	MaxProducers int
-	Others       agree.Source // the other brokers' defaults
+	PeerDefaults agree.DefaultsSource // the other brokers' defaults
 	Subscribe    func() Subscription
 	Logger       *slog.Logger
 	Failures     *failing.Tracker
@@ -58,31 +58,31 @@ type Options struct {
 	ChangeISR func(context.Context, []controller.ISRChange) []error
 	// Resign gives up the ISR membership and the leadership of partitions whose logs this broker
 	// cannot serve. See cluster.Cluster.Resign.
-	Resign func(context.Context, []controller.Partition) error
+	Resign func(context.Context, []controller.TopicPartition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
-	LeaveISR func(context.Context, []controller.Partition) error
+	LeaveISR func(context.Context, []controller.TopicPartition) error
 	// TakeOver replaces leaders that lack records: cluster.Cluster.TakeOver.
-	TakeOver func(context.Context, map[controller.Partition]metadata.LeaderEpoch) error
+	TakeOver func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
 	// Impaired returns the controller's verdict on brokers and links. With nil, all is well.
 	Impaired func() *impair.State
-	// AlterCopies proposes the metadata changes that the leaders of copying partitions need. A
+	// AlterIngests proposes the metadata changes that the leaders of copying partitions need. A
 	// single broker needs it too: if it is nil, no copy can end.
-	AlterCopies func(context.Context, metadata.AlterCopies) error
+	AlterIngests func(context.Context, metadata.AlterIngest) error
 	// CountLoss is called for each log that leads although it lacks records. It may be nil.
 	CountLoss func()
-	// SumOf asks a leader for the checksum of a range of a partition; see Set.Sum. If it is nil,
+	// LeaderChecksum asks a leader for the checksum of a range of a partition; see Set.RangeChecksum. If it is nil,
 	// replicas are not compared.
-	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
+	LeaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
 	// SampleOf calls a leader's Set.Sample. If it is nil, only leader epochs are compared.
-	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.Sample, error)
-	// EndInSyncOf calls a broker's Set.EndInSync. It is nil if there is no other broker.
-	EndInSyncOf func(context.Context, metadata.BrokerID, WitnessRequest) (partition.EpochEnd, error)
-	// HeldBy asks a leader whether the in-sync replicas have all records of a stray log; see
-	// Set.Holds. It is nil if there is no other broker.
-	HeldBy func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
-	// Departures records which replicas were moved or deleted while this broker was down. If it is
+	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.LogSample, error)
+	// FormerLogEndOf calls a broker's Set.FormerLogEnd. It is nil if there is no other broker.
+	FormerLogEndOf func(context.Context, metadata.BrokerID, FormerEndRequest) (partition.EpochEnd, error)
+	// CheckStrayCoverage asks a leader whether the in-sync replicas have all records of a stray log; see
+	// Set.CheckStrayCoverage. It is nil if there is no other broker.
+	CheckStrayCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
+	// RemovedReplicas records which replicas were moved or deleted while this broker was down. If it is
 	// nil, their logs are not deleted before they expire.
-	Departures *Departures
+	RemovedReplicas *RemovedReplicas
 	// Retain gets the logs of a topic that is no longer in the metadata, after their replicas have
 	// stopped. It may take them out of Dirs. It may be nil.
 	Retain func(topic uuid.UUID, logs []storage.FoundLog)
@@ -97,9 +97,9 @@ type Options struct {
 
 	// Remote reads the archive. It is nil if this broker has no object store.
 	Remote Remote
-	// Owned reports whether the prefix in the object store is known to belong to this cluster.
+	// OwnsStore reports whether the prefix in the object store is known to belong to this cluster.
 	// Local retention deletes nothing otherwise. It must not block. Nil counts as false.
-	Owned func() bool
+	OwnsStore func() bool
 }
 
 // Set holds all partitions of which this broker has a replica, and keeps them in line with the
@@ -118,34 +118,34 @@ type Set struct {
 
 	maxProducers int
 
-	others    agree.Source
-	sub       func() Subscription
-	owned     func() bool
-	logger    *slog.Logger
-	restarted bool // an earlier run has used the log directories
-	lacked    bool // see LackedAtStart
-	countLoss func()
-	retain    func(uuid.UUID, []storage.FoundLog)
-	witnesses witnesses
-	synced    syncedTopics
+	peerDefaults    agree.DefaultsSource
+	sub             func() Subscription
+	ownsStore       func() bool
+	logger          *slog.Logger
+	restarted       bool // an earlier run has used the log directories
+	foundIncomplete bool // see FoundIncompleteLogs
+	countLoss       func()
+	retain          func(uuid.UUID, []storage.FoundLog)
+	lossConfirm     lossConfirmation
+	synced          syncedTopics
 
 	byName *topicIndex[string]
 	byID   *topicIndex[uuid.UUID]
 
-	env      *env
-	fetchers *fetchers
-	sessions followerSessions
-	peers    peerLists
-	changes  *isrQueue
-	giveUp   func(context.Context, []controller.Partition) error
-	leaveISR func(context.Context, []controller.Partition) error
-	takeOver func(context.Context, map[controller.Partition]metadata.LeaderEpoch) error
-	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
-	sampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.Sample, error)
-	strays   strayCleaner
-	broken   chan struct{}        // wakes the resign loop when a log fails
-	serves   atomic.Bool          // at the last check, some leadership was confirmed
-	applying struct{ sync.Mutex } // held while partitions are opened, removed or given a role
+	env            *env
+	fetchers       *fetchers
+	sessions       followerSessions
+	peers          peerLists
+	changes        *isrQueue
+	resign         func(context.Context, []controller.TopicPartition) error
+	leaveISR       func(context.Context, []controller.TopicPartition) error
+	takeOver       func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
+	leaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
+	sampleOf       func(context.Context, metadata.BrokerID, SampleRequest) (partition.LogSample, error)
+	strays         strayCleaner
+	failureWake    chan struct{}        // wakes the resign loop when a log fails
+	serves         atomic.Bool          // at the last check, some leadership was confirmed
+	applying       struct{ sync.Mutex } // held while partitions are opened, removed or given a role
 
 	incoming atomic.Pointer[metadata.Image] // the image being applied; its logs may not be open yet
 	applied  atomic.Pointer[metadata.Image]
@@ -158,10 +158,10 @@ type Set struct {
 // NewSet makes an empty set. Apply or Run fills it.
 func NewSet(o Options) *Set {
 	s := &Set{
-		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
+		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, ownsStore: o.OwnsStore, logger: o.Logger,
 		maxProducers: max(o.MaxProducers, commitlog.DefaultMaxProducers),
-		others:       o.Others,
-		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
+		peerDefaults: o.PeerDefaults,
+		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.RunHistory().KnownRuns) > 1,
 		countLoss: o.CountLoss, sampleOf: o.SampleOf, retain: o.Retain,
 	}
 	s.mu.changed = make(chan struct{})
@@ -194,20 +194,20 @@ func (s *Set) initReplication(o Options) {
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, began: o.Mono(), maxLag: o.MaxLag,
-		outruns:     s.dirs.Outruns,
+		outrunsDisk: s.dirs.ShouldThrottleCatchUp,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
 	s.env.incoming = &s.incoming
-	start := s.dirs.Start()
-	s.witnesses = witnesses{ask: o.EndInSyncOf, runs: start.Known, more: make(chan struct{}, 1)}
-	s.env.powerCut = !start.Clean && !start.SameBoot || len(start.Doubts) > 0
+	start := s.dirs.RunHistory()
+	s.lossConfirm = lossConfirmation{ask: o.FormerLogEndOf, runs: start.KnownRuns, more: make(chan struct{}, 1)}
+	s.env.powerLoss = !start.Clean && !start.SameBoot || len(start.SuspectedLosses) > 0
 	s.env.syncedBefore = o.SyncedBefore
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
-	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
-	s.env.copies.image = s.incoming.Load
+	s.env.ingests.alter, s.env.ingests.more = o.AlterIngests, make(chan struct{}, 1)
+	s.env.ingests.image = s.incoming.Load
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newRateLimitedLog(o.Logger, o.Mono)
 	s.env.leaderThrottle.Burst, s.env.followerThrottle.Burst = throttleBurst, throttleBurst
-	s.env.moveThrottles.leading.Burst, s.env.moveThrottles.following.Burst = throttleBurst, throttleBurst
+	s.env.reassignmentThrottles.leading.Burst, s.env.reassignmentThrottles.following.Burst = throttleBurst, throttleBurst
 	if o.Remote != nil {
 		s.env.remote, s.env.catchUps.more = o.Remote, make(chan struct{}, 1)
 	}
@@ -217,16 +217,16 @@ func (s *Set) initReplication(o Options) {
 	s.sessions.mu.byBroker = map[metadata.BrokerID]*FollowerSession{}
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
-	s.fetchers.keep, s.fetchers.mu.toKeep = make(chan struct{}, 1), map[*followedPartition]partition.Keep{}
+	s.fetchers.quarantineWake, s.fetchers.mu.toQuarantine = make(chan struct{}, 1), map[*followedPartition]partition.QuarantineRange{}
 	s.fetchers.mu.of = map[*Partition]*followedPartition{}
 	s.env.synced, s.env.following = s.fetchers.reportSync, s.fetchers.isFollowing
 	s.env.failed = s.onPartitionFailed
 	s.strays.configure(s, o)
-	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
-	s.takeOver, s.fetchers.mu.toLead = o.TakeOver, map[controller.Partition]metadata.LeaderEpoch{}
+	s.resign, s.leaveISR, s.leaderChecksum, s.failureWake = o.Resign, o.LeaveISR, o.LeaderChecksum, make(chan struct{}, 1)
+	s.takeOver, s.fetchers.mu.toLead = o.TakeOver, map[controller.TopicPartition]metadata.LeaderEpoch{}
 	if o.ChangeISR != nil {
 		s.changes = &isrQueue{
-			change: o.ChangeISR, awaitsWitness: s.awaitsWitness, log: s.env.confirmer.log, more: make(chan struct{}, 1),
+			change: o.ChangeISR, awaitsFormerMember: s.awaitsFormerMember, log: s.env.confirmer.log, more: make(chan struct{}, 1),
 		}
 		s.env.propose = s.changes.add
 	}
@@ -246,18 +246,18 @@ func (s *Set) Run(ctx context.Context) error {
 	defer g.Wait()
 	defer cancel()
 	g.Go(func() { s.fetchers.run(ctx) })
-	g.Go(func() { s.fetchers.runKeeper(ctx) })
+	g.Go(func() { s.fetchers.runQuarantines(ctx) })
 	g.Go(func() { s.handleFailedReplicas(ctx) })
 	g.Go(func() { s.saveLogStarts(ctx) })
 	g.Go(func() { s.strays.run(ctx) })
 	if s.synced.save != nil {
 		g.Go(func() { s.storeSyncedTopics(ctx) })
 	}
-	if s.witnesses.ask != nil {
-		g.Go(func() { s.endDisprovedLosses(ctx) })
+	if s.lossConfirm.ask != nil {
+		g.Go(func() { s.dismissFalseLossReports(ctx) })
 	}
-	if s.env.copies.alter != nil {
-		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
+	if s.env.ingests.alter != nil {
+		g.Go(func() { s.env.ingests.run(ctx, s.env.confirmer.log) })
 	}
 	if s.env.remote != nil {
 		for range catchUpWorkers {
@@ -361,9 +361,9 @@ func notOpenError(t *metadata.Topic, partition int32) error {
 	return &NotLeaderError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 }
 
-// Synced tells the set that a log was synced: waits with karst.durability=fsync may end. It is called by
+// OnLogSynced tells the set that a log was synced: waits with karst.durability=fsync may end. It is called by
 // storage.DirsOptions.OnSynced.
-func (s *Set) Synced(l *commitlog.Log) {
+func (s *Set) OnLogSynced(l *commitlog.Log) {
 	tp := l.TopicPartition()
 	if t, ok := s.byName.get(tp.Topic); ok {
 		if p := t.partition(tp.Partition); p != nil && p.log == l {

@@ -20,7 +20,7 @@ import (
 func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	s.retainFound(im)
 	var ifMissing mark.Causes
-	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.Start().Known, b.Incarnation) ||
+	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.RunHistory().KnownRuns, b.Incarnation) ||
 		!known && len(im.Brokers()) > 0 { // a broker that was removed may have left replicas
 		ifMissing = mark.NewDisk
 	}
@@ -29,27 +29,27 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
-				config := settings().logConfigForCopy(t.Partitions[i].Copying)
+				config := settings().logConfigForIngest(t.Partitions[i].Ingest)
 				// im may be older than the archive pointer or the topic's tiering, so retention and
 				// compaction wait until Apply brings the current settings.
-				config.Hold = config.Hold || s.env.remote != nil
+				config.SuspendCleanup = config.SuspendCleanup || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
 					Topic: t.Name, Partition: int32(i), TopicID: t.ID,
-					Config: config, IfMissing: ifMissing,
+					Config: config, MarkIfCreated: ifMissing,
 				})
 			}
 		}
 	}
 	return s.dirs.OpenAll(ctx, requests, func(tp files.TopicPartition, log *commitlog.Log, err error) {
 		if t, _ := im.Topic(tp.Topic); len(t.Partitions[tp.Partition].Replicas) > 1 {
-			s.lacked = s.lacked || files.IsCorrupt(err) || log != nil && log.Mark().Causes.Lacks()
+			s.foundIncomplete = s.foundIncomplete || files.IsCorrupt(err) || log != nil && log.Mark().Causes.IndicatesLoss()
 		}
 	})
 }
 
-// LackedAtStart reports whether Recover has found a log that lacks records which another replica
+// FoundIncompleteLogs reports whether Recover has found a log that lacks records which another replica
 // may have.
-func (s *Set) LackedAtStart() bool { return s.lacked }
+func (s *Set) FoundIncompleteLogs() bool { return s.foundIncomplete }
 
 // Apply brings the set to the state of im. delta is the change since the previous image. The first
 // call ignores delta and opens all logs that im assigns to this broker, many at a time. Only Run
@@ -78,8 +78,8 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 			s.removeTopic(c.Before)
 		}
 	}
-	if delta.Paced() {
-		s.env.moveThrottles.loadFromImage(im)
+	if delta.ThrottlesChanged() {
+		s.env.reassignmentThrottles.loadFromImage(im)
 	}
 	s.reconfigure(im, delta.Configs)
 	s.applyArchiveChanges(im, delta)
@@ -97,10 +97,10 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		return err
 	}
 	s.publish(im)
-	if s.dirs.HasReplaced() {
+	if s.dirs.HasPreRebuildLogs() {
 		tick.Wake(s.strays.more)
 	}
-	tick.Wake(s.witnesses.more)
+	tick.Wake(s.lossConfirm.more)
 	return nil
 }
 
@@ -108,27 +108,27 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 // and removes any other replica from the fetchers.
 func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
-	s.prepareCopy(p, im, m)
+	s.prepareIngest(p, im, m)
 	behind := s.archiveCatchUpIfNeeded(p, im, old, &m)
 	p.noteFormerEnd(old, &m)
-	s.settleMark(p, &m)
-	p.Become(m, s.peers.peersOf(im, m.Replicas)...)
+	s.resolveMark(p, &m)
+	p.ApplyRole(m, s.peers.peersOf(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)
 	}
 	r := p.role.Load()
-	if r.err == nil && isCopyAboutToEnd(r.meta.Copying) {
+	if r.err == nil && isIngestFinishing(r.meta.Ingest) {
 		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
 		} else if !r.leads {
 			s.fetchers.reportSync(p) // an earlier sync may not have been reported yet
 		}
-		if r.leads && r.meta.Copying.Ending() {
-			s.env.copies.queueCopyEnd(p)
+		if r.leads && r.meta.Ingest.Ending() {
+			s.env.ingests.queueIngestEnd(p)
 		}
 	}
 	if p.isBroken() {
-		tick.Wake(s.broken)
+		tick.Wake(s.failureWake)
 	}
 	switch {
 	case r.leads && old.leads: // it led before, so no fetcher has it
@@ -194,7 +194,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 	for i, m := range t.Partitions {
 		if !slices.Contains(m.Replicas, s.self) {
 			if ok {
-				s.removeMovedReplica(im, here, int32(i), m)
+				s.removeReassignedReplica(im, here, int32(i), m)
 			}
 			continue
 		}
@@ -204,7 +204,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 			s.byName.put(t.Name, here)
 		}
 		here.grow(len(t.Partitions))
-		unchecked := i < old && leavesUnchecked(&c.Before.Partitions[i], &m)
+		unchecked := i < old && leavesUncheckedReplica(&c.Before.Partitions[i], &m)
 		if p := here.partition(int32(i)); unchecked && p != nil && p.log != nil {
 			s.dirs.ScrubSoon(p.log) // while the former replicas still have their logs
 		}
@@ -218,7 +218,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 		}
 		opens = append(opens, storage.OpenRequest{
 			Topic: t.Name, Partition: int32(i), TopicID: t.ID,
-			Config: s.logConfigFromImage(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Copying),
+			Config: s.logConfigFromImage(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Ingest),
 			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})
 	}
@@ -233,7 +233,7 @@ func sameEpochs(a, b *metadata.Partition) bool {
 }
 
 // openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
-// unverified is set, the logs may lack records at their end; see partition.Tail.
+// unverified is set, the logs may lack records at their end; see partition.TailState.
 func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
@@ -259,7 +259,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 			// No checksum covers a batch's leader epoch. A corrupt epoch in the last batch can be found only
 			// by comparing it with the partition's epoch in the metadata.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
-				err = log.DisputeEpoch(epoch)
+				err = log.ReportEpochAhead(epoch)
 			}
 		}
 		if err != nil && ctx.Err() == nil { // otherwise the broker is shutting down
@@ -268,53 +268,53 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		p := newPartition(partitionOptions{
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
-		if old != nil && old.log != nil && !old.hasBadRecords() {
-			p.formerBreak = old.log.Mark().Break.Epoch
+		if old != nil && old.log != nil && !old.hasCorruptionOrHoles() {
+			p.formerLossEpoch = old.log.Mark().LossPoint.Epoch
 		}
 		if log != nil {
 			p.retainTombstones()
-			p.front().SetLeads(p.appliesRetention)
-			s.configureLog(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
+			p.logStartState().SetIsLeader(p.appliesRetention)
+			s.configureLog(p, im, m.Partitions[tp.Partition].Ingest) // Recover may have used older settings
 		}
 		s.assignRole(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)
 		if p.isBroken() {
-			tick.Wake(s.broken)
+			tick.Wake(s.failureWake)
 		}
 	})
 }
 
 // publish makes a partition that has its role visible to requests. A follower is already fetching
-// by then, and Set.Synced could not find it, so any sync until now is reported here.
+// by then, and Set.OnLogSynced could not find it, so any sync until now is reported here.
 func (p *Partition) publish(f *fetchers) {
 	p.topic.set(p.index, p)
 	f.reportSync(p)
 }
 
-// removeMovedReplica stops a replica that was moved to another broker, and deletes its log in the
+// removeReassignedReplica stops a replica that was moved to another broker, and deletes its log in the
 // background. If this broker was fenced meanwhile, an operator may have given the replica up
 // although it was the last copy. The log is then only set aside, and so it is after a move that
 // leaves one unchecked replica.
-func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
+func (s *Set) removeReassignedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {
 		return
 	}
 	t.set(index, nil)
 	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
-	if p.hasLastCopy.Load() {
+	if p.quarantinePending.Load() {
 		s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error {
-			return errors.Join(s.dirs.Stray(tp), s.keepStrays(p))
+			return errors.Join(s.dirs.Quarantine(tp), s.keepStrays(p))
 		})
 		return
 	}
-	how := departureOf(s.self, &p.role.Load().meta, &m)
-	if how == partition.Moved && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+	how := reassignmentKindOf(s.self, &p.role.Load().meta, &m)
+	if how == partition.Reassigned && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
 		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return
 	}
-	s.strays.departures.addMoved(partitionID(t.id, index), how)
-	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
+	s.strays.removed.addReassigned(partitionID(t.id, index), how)
+	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Quarantine(tp) })
 	tick.Wake(s.strays.more)
 }
 

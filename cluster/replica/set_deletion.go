@@ -10,7 +10,7 @@ import (
 // in the background.
 func (s *Set) removeTopic(t *metadata.Topic) {
 	if s.dirs.HasStrayOf(t.ID) {
-		s.strays.departures.addDeleted(t.ID)
+		s.strays.removed.addDeleted(t.ID)
 	}
 	here, ok := s.byID.get(t.ID)
 	if !ok {
@@ -42,7 +42,7 @@ func (s *Set) retainFound(im *metadata.Image) {
 		return
 	}
 	unknown := map[uuid.UUID][]storage.FoundLog{}
-	for _, f := range s.dirs.Found() {
+	for _, f := range s.dirs.FoundLogs() {
 		if _, known := im.TopicByID(f.TopicID); !known {
 			unknown[f.TopicID] = append(unknown[f.TopicID], f)
 		}
@@ -57,10 +57,10 @@ func (s *Set) retainFound(im *metadata.Image) {
 func (p *Partition) CheckReadable() error { return p.checkReadable(p.role.Load()) }
 
 func (p *Partition) checkReadable(r *role) error {
-	if !r.meta.Copying.TakesBatches() {
+	if !r.meta.Ingest.AcceptsBatches() {
 		return nil
 	}
-	if restore := metadata.RestoreOf(p.env.incoming.Load()); restore.IsUndelete() && restore.UnderWay() &&
+	if restore := metadata.RestoreOf(p.env.incoming.Load()); restore.IsUndelete() && restore.InProgress() &&
 		restore.Topics[0].ID == p.TopicID() {
 		return &UndeletingError{Topic: p.Topic()}
 	}

@@ -45,8 +45,8 @@ func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 		if b, ok := im.Broker(id); ok {
 			list = append(list, partition.Peer{
 				Broker: id, Incarnation: b.Incarnation,
-				Rack:    b.Rack,
-				MayJoin: !b.Fenced && !b.Draining,
+				Rack:       b.Rack,
+				MayJoinISR: !b.Fenced && !b.Draining,
 			})
 		}
 	}

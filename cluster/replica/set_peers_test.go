@@ -11,7 +11,7 @@ import (
 // A restart takes broker 2 out of one ISR. It is in no ISR of the other partitions, so they stay
 // as they are, but they too must know its new incarnation.
 func TestEveryPartitionLearnsOfAPeersRestart(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	create := func(name string, replicas ...metadata.BrokerID) {
 		s.apply(metadata.CreateTopic{ID: newID(), Name: name, Partitions: [][]metadata.BrokerID{replicas}})

@@ -22,34 +22,34 @@ import (
 	"github.com/karstlog/karst/test/logkit"
 )
 
-// site is a Set over a disk in memory, with an image that the test changes.
-type site struct {
+// testBroker is a Set over a disk in memory, with an image that the test changes.
+type testBroker struct {
 	*Set
 	t  testing.TB
 	fs vfs.FS
 	im *metadata.Image
 }
 
-func newSite(t testing.TB, fs vfs.FS) *site {
+func newTestBroker(t testing.TB, fs vfs.FS) *testBroker {
 	t.Helper()
-	s := &site{t: t, fs: fs, im: metadata.Empty()}
+	s := &testBroker{t: t, fs: fs, im: metadata.Empty()}
 	s.start()
 	t.Cleanup(func() { _ = s.dirs.Close() })
 	return s
 }
 
 // start opens the directories and a new, empty set.
-func (s *site) start() {
+func (s *testBroker) start() {
 	s.t.Helper()
 	dirs := logkit.OpenDirs(s.t, storage.DirsOptions{
 		FS:       s.fs,
-		OnSynced: func(l *commitlog.Log, _ int64) { s.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { s.OnLogSynced(l) },
 	})
-	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: logkit.Cached(), Logger: slog.New(slog.DiscardHandler)})
+	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: logkit.CacheDurabilitySettings(), Logger: slog.New(slog.DiscardHandler)})
 }
 
 // restart stops cleanly and starts again with the same image, in which the broker is registered anew.
-func (s *site) restart() {
+func (s *testBroker) restart() {
 	s.t.Helper()
 	if err := s.dirs.Close(); err != nil {
 		s.t.Fatal(err)
@@ -58,18 +58,18 @@ func (s *site) restart() {
 	s.register()
 }
 
-func (s *site) register() {
+func (s *testBroker) register() {
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID()}})
 }
 
-func (s *site) apply(cs ...metadata.Command) {
+func (s *testBroker) apply(cs ...metadata.Command) {
 	s.t.Helper()
 	for _, c := range cs {
 		s.im = logkit.Apply(s.t, s.im, s, c).Image
 	}
 }
 
-func (s *site) topic(name string, partitions int, configs map[string]string) uuid.UUID {
+func (s *testBroker) topic(name string, partitions int, configs map[string]string) uuid.UUID {
 	s.t.Helper()
 	c := metadata.CreateTopic{ID: newID(), Name: name, Configs: configs}
 	for range partitions {
@@ -79,7 +79,7 @@ func (s *site) topic(name string, partitions int, configs map[string]string) uui
 	return c.ID
 }
 
-func (s *site) get(topic string, partition int32) *Partition {
+func (s *testBroker) get(topic string, partition int32) *Partition {
 	s.t.Helper()
 	p, err := s.Get(topic, partition)
 	if err != nil {
@@ -88,7 +88,7 @@ func (s *site) get(topic string, partition int32) *Partition {
 	return p
 }
 
-func (s *site) put(topic string, partition int32, n int) Appended {
+func (s *testBroker) put(topic string, partition int32, n int) Appended {
 	s.t.Helper()
 	a, err := s.get(topic, partition).Append(records(s.t, n, 10), AppendOptions{Acks: -1, Now: testTime, Records: n})
 	if err != nil {
@@ -98,7 +98,7 @@ func (s *site) put(topic string, partition int32, n int) Appended {
 }
 
 func TestSetFollowsTheImage(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 2, nil)
 	if a := s.put("t", 1, 3); a.First != 0 || !a.Committed {
@@ -133,7 +133,7 @@ func TestSetFollowsTheImage(t *testing.T) {
 }
 
 func TestPartitionsElsewhereNameTheirLeader(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.apply(
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
@@ -147,7 +147,7 @@ func TestPartitionsElsewhereNameTheirLeader(t *testing.T) {
 }
 
 func TestRecreatedTopicBeginsAnew(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	for range 3 {
 		id := s.topic("t", 1, nil)
@@ -156,7 +156,7 @@ func TestRecreatedTopicBeginsAnew(t *testing.T) {
 			t.Errorf("begins at %d", a.First)
 		}
 		s.apply(metadata.DeleteTopic{ID: id})
-		if _, err := old.Append(records(t, 1, 1), AppendOptions{Now: testTime}); err == nil || !old.Gone() {
+		if _, err := old.Append(records(t, 1, 1), AppendOptions{Now: testTime}); err == nil || !old.IsRemoved() {
 			t.Errorf("the deleted partition still takes records")
 		}
 	}
@@ -164,7 +164,7 @@ func TestRecreatedTopicBeginsAnew(t *testing.T) {
 
 // A topic that was deleted and created again while this broker was down must not get the old one's records.
 func TestRestartDoesNotMixTopicsOfOneName(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
@@ -189,7 +189,7 @@ func TestRestartDoesNotMixTopicsOfOneName(t *testing.T) {
 	if a := s.put("t", 0, 1); a.First != 0 {
 		t.Errorf("the new topic begins at %d", a.First)
 	}
-	if err := s.SetStraysAside(); err != nil {
+	if err := s.QuarantineStrays(); err != nil {
 		t.Fatal(err)
 	}
 	list, err := s.fs.ReadDir("/log")
@@ -210,7 +210,7 @@ func TestRestartDoesNotMixTopicsOfOneName(t *testing.T) {
 }
 
 func TestRestartKeepsRecordsAndRaisesTheEpoch(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 20, nil)
 	for i := range int32(20) {
@@ -228,12 +228,12 @@ func TestRestartKeepsRecordsAndRaisesTheEpoch(t *testing.T) {
 }
 
 func TestSettingsReachLogsAndRulesAtOnce(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 1, map[string]string{"max.message.bytes": "2000", "segment.bytes": "1048576"})
 	s.topic("u", 1, nil)
 	p, u := s.get("t", 0), s.get("u", 0)
-	if got := p.Rules().MaxBytes; got != 2000 || p.log.Config().SegmentBytes != 1<<20 || !p.Rules().Producer {
+	if got := p.BatchRules().MaxBytes; got != 2000 || p.log.Config().SegmentBytes != 1<<20 || !p.BatchRules().KeepProducerCodec {
 		t.Errorf("at creation: %d bytes, %+v", got, p.log.Config())
 	}
 	s.apply(metadata.SetConfigs{
@@ -244,8 +244,8 @@ func TestSettingsReachLogsAndRulesAtOnce(t *testing.T) {
 		},
 		Delete: []string{"segment.bytes"},
 	})
-	r, c := p.Rules(), p.log.Config()
-	if r.MaxBytes != 3000 || r.Producer || r.Target != batch.Zstd || !r.Compacted {
+	r, c := p.BatchRules(), p.log.Config()
+	if r.MaxBytes != 3000 || r.KeepProducerCodec || r.Target != batch.Zstd || !r.Compacted {
 		t.Errorf("rules after the change: %+v", *r)
 	}
 	if c.SegmentBytes != 1<<30 || c.RetentionAge != time.Second || !c.Fsync || !c.Compact || c.Delete {
@@ -254,30 +254,30 @@ func TestSettingsReachLogsAndRulesAtOnce(t *testing.T) {
 	s.apply(metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{
 		"message.max.bytes": "7000", "log.message.timestamp.type": "LogAppendTime",
 	}})
-	if p.Rules().MaxBytes != 3000 || u.Rules().MaxBytes != 7000 || !p.Rules().LogAppendTime || !u.Rules().LogAppendTime {
-		t.Errorf("after the cluster-wide change: %d and %d", p.Rules().MaxBytes, u.Rules().MaxBytes)
+	if p.BatchRules().MaxBytes != 3000 || u.BatchRules().MaxBytes != 7000 || !p.BatchRules().LogAppendTime || !u.BatchRules().LogAppendTime {
+		t.Errorf("after the cluster-wide change: %d and %d", p.BatchRules().MaxBytes, u.BatchRules().MaxBytes)
 	}
 	s.apply(metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"}, Set: map[string]string{
 		"message.max.bytes": "8000",
 	}})
-	if u.Rules().MaxBytes != 8000 {
-		t.Errorf("after this broker's change: %d", u.Rules().MaxBytes)
+	if u.BatchRules().MaxBytes != 8000 {
+		t.Errorf("after this broker's change: %d", u.BatchRules().MaxBytes)
 	}
 }
 
 func TestFailedDirectoryTakesItsPartitionsOffline(t *testing.T) {
 	fs := vfs.NewFaulty(vfs.NewMem(1))
-	s := newSite(t, fs)
+	s := newTestBroker(t, fs)
 	s.register()
 	s.topic("t", 2, map[string]string{"karst.durability": "fsync"})
 	p, q := s.get("t", 0), s.get("t", 1)
 	a := s.put("t", 0, 1)
 	var done committed
-	p.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
+	p.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	woken := 0
 	w := &Waiter{Wake: func() { woken++ }}
 	w.Arm(1, 1)
-	q.Park(w, q.Readable())
+	q.Park(w, q.ReadableBytes())
 	fs.FailNth(1, errDisk, vfs.Sync)
 	if err := p.log.Sync(); err == nil {
 		t.Fatal("the sync did not fail")
@@ -320,7 +320,7 @@ func (i *images) Next(ctx context.Context) (*metadata.Image, metadata.Delta, err
 }
 
 func TestRunAppliesAndWaitersSeeIt(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.im, _, _ = s.im.Apply(1, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID()}})
 	im, _, err := s.im.Apply(2, metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 	if err != nil {
@@ -346,7 +346,7 @@ func TestRunAppliesAndWaitersSeeIt(t *testing.T) {
 }
 
 // metrics returns the values of the set's metrics, by name and label values.
-func (s *site) metrics() map[string]float64 {
+func (s *testBroker) metrics() map[string]float64 {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(newCollector(s.Set))
 	got := map[string]float64{}
@@ -367,11 +367,11 @@ func (s *site) metrics() map[string]float64 {
 }
 
 func TestMetricsOfTopics(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	s.topic("t", 2, nil)
 	s.put("t", 0, 3)
-	s.get("t", 0).Sent(42)
+	s.get("t", 0).CountBytesOut(42)
 	size := float64(len(records(t, 3, 10)))
 	want := map[string]float64{
 		"karst_partition_start_offset 0 t": 0, "karst_partition_start_offset 1 t": 0,
@@ -403,19 +403,19 @@ func TestLogThatMetAFullDiskIsOpenedLater(t *testing.T) { openedLater(t, syscall
 
 func TestLogThatGotNoDescriptorIsOpenedLater(t *testing.T) { openedLater(t, syscall.EMFILE) }
 
-func openedLater(t *testing.T, lack error) {
+func openedLater(t *testing.T, resourceErr error) {
 	fs := vfs.NewFaulty(vfs.NewMem(1))
-	s := newSite(t, fs)
+	s := newTestBroker(t, fs)
 	s.register()
 	fs.SetHook(func(op vfs.Op) *vfs.Fault {
 		if op.Kind == vfs.Mkdir {
-			return &vfs.Fault{Err: lack}
+			return &vfs.Fault{Err: resourceErr}
 		}
 		return nil
 	})
 	s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 	s.reopen(t.Context(), s.findFailures().unopened)
-	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, lack) {
+	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, resourceErr) {
 		t.Fatalf("%d replicas are offline: %v", n, cause)
 	}
 	if f := s.findFailures(); len(f.unservable) > 0 {
@@ -425,7 +425,7 @@ func openedLater(t *testing.T, lack error) {
 	fs.SetHook(nil)
 	s.reopen(t.Context(), s.findFailures().unopened)
 	p, err := s.Get("t", 0)
-	if err != nil || !p.Confirmed() || !offline.Gone() {
+	if err != nil || !p.Confirmed() || !offline.IsRemoved() {
 		t.Errorf("not served afterwards: %v", err)
 	}
 }

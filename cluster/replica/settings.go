@@ -21,14 +21,14 @@ type Settings struct {
 
 	leaderThrottled, followerThrottled throttledReplicas
 
-	unsettled bool // the other brokers' defaults are not known yet, so retention is off
+	retentionUnknown bool // the other brokers' defaults are not known yet, so retention is off
 
 	ownMaxBytes bool // max.message.bytes is set on the topic itself
 }
 
 // Layers returns the layers of settings that the image and the brokers' configurations give a topic.
 func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
-	l := s.others.Get().Layers(im, s.self, s.static)
+	l := s.peerDefaults.Get().Layers(im, s.self, s.static)
 	l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	return l
 }
@@ -36,8 +36,8 @@ func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
 // settings parses a topic's effective settings. Values were validated when they were set. If one still fails to parse, the topic's
 // overrides are ignored, and nothing is deleted.
 func (s *Set) settings(im *metadata.Image, topic string) *Settings {
-	unsettled := s.others.Get().Unsettled
-	l, keepAll := s.Layers(im, topic), unsettled
+	retentionUnknown := s.peerDefaults.Get().Incomplete
+	l, keepAll := s.Layers(im, topic), retentionUnknown
 	c, err := config.ParseTopic(l)
 	if err != nil {
 		s.logger.Error("topic settings are invalid; using the defaults, with retention and compaction suspended",
@@ -56,9 +56,9 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 		c.Retention.Age, c.Retention.Bytes, c.Compaction.MinLag = -1, -1, math.MaxInt64
 	}
 	settings := newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
-	settings.unsettled, settings.Log.MaxProducers = unsettled, s.maxProducers
+	settings.retentionUnknown, settings.Log.MaxProducers = retentionUnknown, s.maxProducers
 	_, settings.ownMaxBytes = l.Topic["max.message.bytes"]
-	settings.Log.Internal = metadata.IsOwn(topic)
+	settings.Log.Internal = metadata.IsKarstInternal(topic)
 	return settings
 }
 
@@ -91,7 +91,7 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 	}
 }
 
-// ReloadSettings applies a change of Options.Others.
+// ReloadSettings applies a change of Options.PeerDefaults.
 func (s *Set) ReloadSettings() {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -102,7 +102,7 @@ func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
 	t.settings.Store(s.settings(im, t.name))
 	for _, slot := range *t.slots.Load() {
 		if p := slot.Load(); p != nil && p.log != nil {
-			s.configureLog(p, im, p.role.Load().meta.Copying)
+			s.configureLog(p, im, p.role.Load().meta.Ingest)
 			p.settingsChanged()
 			s.fetchers.update(p, im)
 		}
@@ -135,7 +135,7 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 		Replicated:         true,
 		Preallocate:        c.Segment.Preallocate,
 		ProducerExpiry:     producerExpiry,
-		Archive: commitlog.Archive{
+		Archive: commitlog.ArchiveConfig{
 			Tiered: c.Archive.Tiered, LocalBytes: c.Archive.LocalBytes, LocalAge: c.Archive.LocalAge,
 		},
 	}
@@ -153,7 +153,7 @@ func batchRules(c *config.TopicConfig) batch.Rules {
 	}
 	target, known := batch.ParseCodec(c.Records.Codec)
 	if !known {
-		r.Producer = true
+		r.KeepProducerCodec = true
 		return r
 	}
 	r.Target = target

@@ -44,7 +44,7 @@ func TestTopicSettingsReachTheLog(t *testing.T) {
 		{"message.timestamp.before.max.ms", "1000", nil, func(s *Settings) any { return s.Rules.BeforeMax }, time.Second},
 		{"message.timestamp.after.max.ms", "1000", nil, func(s *Settings) any { return s.Rules.AfterMax }, time.Second},
 		{"karst.record.validation", "header", nil, func(s *Settings) any { return s.Rules.HeaderOnly }, true},
-		{"compression.type", "uncompressed", nil, func(s *Settings) any { return s.Rules.Producer }, false},
+		{"compression.type", "uncompressed", nil, func(s *Settings) any { return s.Rules.KeepProducerCodec }, false},
 		{"compression.gzip.level", "7", map[string]string{"compression.type": "gzip"}, func(s *Settings) any { return s.Rules.Level }, 7},
 		{"compression.lz4.level", "5", map[string]string{"compression.type": "lz4"}, func(s *Settings) any { return s.Rules.Level }, 5},
 		{"compression.zstd.level", "11", map[string]string{"compression.type": "zstd"}, func(s *Settings) any { return s.Rules.Level }, 11},

@@ -18,25 +18,25 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// This file gathers the facts about the logs that are set aside, and carries out partition.FateOf.
+// This file gathers the facts about the logs that are set aside, and carries out partition.DecideStrayRetention.
 
 const (
-	minStrayPause = 250 * time.Millisecond
-	maxStrayPause = 10 * time.Second
+	minStrayBackoff = 250 * time.Millisecond
+	maxStrayBackoff = 10 * time.Second
 )
 
-// SetStraysAside renames the logs on disk that the metadata does not assign to this broker. It is
+// QuarantineStrays renames the logs on disk that the metadata does not assign to this broker. It is
 // to be called once, after the set has applied an image that is known to be current
 // (quorum.Barrier): a stale image would treat the logs of newer topics as strays.
-func (s *Set) SetStraysAside() error {
+func (s *Set) QuarantineStrays() error {
 	s.applying.Lock() // a newer image could assign a log that is about to be set aside
 	defer s.applying.Unlock()
 	var strays []files.TopicPartition
 	im := s.Image()
-	for _, f := range s.dirs.Found() {
+	for _, f := range s.dirs.FoundLogs() {
 		t, ok := im.Topic(f.Topic)
 		// An earlier release did not import the share state.
-		if metadata.IsKafkasOwn(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic {
+		if metadata.IsKafkaOnlyInternal(f.Topic) || !ok && f.Topic == metadata.ShareStateTopic {
 			continue
 		}
 		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
@@ -46,32 +46,32 @@ func (s *Set) SetStraysAside() error {
 			"topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
 		strays = append(strays, f.TopicPartition)
 	}
-	s.strays.departures.markCaughtUp()
+	s.strays.removed.markCaughtUp()
 	defer tick.Wake(s.strays.more)
-	return s.dirs.Stray(strays...)
+	return s.dirs.Quarantine(strays...)
 }
 
-// HoldRequest asks a partition's leader whether the replicas have all records of a stray log.
-type HoldRequest struct {
+// StrayCoverageRequest asks a partition's leader whether the replicas have all records of a stray log.
+type StrayCoverageRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
-	Last      commitlog.EpochEnd // see commitlog.EndAtRest
+	Last      commitlog.EpochEnd // see commitlog.ReadEndOffline
 }
 
-// Holding is the answer to a HoldRequest.
-type Holding = partition.Holding
+// StrayCoverage is the answer to a StrayCoverageRequest.
+type StrayCoverage = partition.StrayCoverage
 
-// The answers to a HoldRequest.
+// The answers to a StrayCoverageRequest.
 const (
-	Held       = partition.Held
-	HeldNotYet = partition.HeldNotYet
-	NotHeld    = partition.NotHeld
-	Lost       = partition.Lost
+	Covered              = partition.Covered
+	CoveragePending      = partition.CoveragePending
+	NotCovered           = partition.NotCovered
+	CommittedRecordsLost = partition.CommittedRecordsLost
 )
 
-// Holds tells whether the replicas of a partition that this broker leads have all records of
+// CheckStrayCoverage tells whether the replicas of a partition that this broker leads have all records of
 // another broker's stray log. Errors: those of ByID and Partition.EndOf.
-func (s *Set) Holds(q HoldRequest) (Holding, error) {
+func (s *Set) CheckStrayCoverage(q StrayCoverageRequest) (StrayCoverage, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return "", err
@@ -81,21 +81,21 @@ func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	if err != nil {
 		return "", err
 	}
-	b, lacks := p.log.Mark().Break, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
+	b, missing := p.log.Mark().LossPoint, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
 	switch {
-	case b.Epoch > q.Last.Epoch && (lacks && b.Offset < q.Last.End || !b.Holes.Empty() && b.Holes.From < q.Last.End) &&
-		b != mark.Break{}:
-		return Lost, nil
+	case b.Epoch > q.Last.Epoch && (missing && b.Offset < q.Last.End || !b.Holes.Empty() && b.Holes.From < q.Last.End) &&
+		b != mark.LossPoint{}:
+		return CommittedRecordsLost, nil
 	case m.UnderReplicated():
-		return HeldNotYet, nil
+		return CoveragePending, nil
 	case q.Last.End <= p.log.Start():
-		return Held, nil
-	case lacks || predatesRewind(m, q.Last):
-		return NotHeld, nil
+		return Covered, nil
+	case missing || predatesRewind(m, q.Last):
+		return NotCovered, nil
 	case p.log.HighWatermark() < q.Last.End:
-		return HeldNotYet, nil
+		return CoveragePending, nil
 	}
-	return Held, nil
+	return Covered, nil
 }
 
 // predatesRewind reports whether the leader epochs of a log may be those of other records by now.
@@ -105,7 +105,7 @@ func predatesRewind(m *metadata.Partition, last commitlog.EpochEnd) bool {
 
 // Stray is a log that was set aside, with the reason why it has not been deleted.
 type Stray struct {
-	storage.Stray
+	storage.StrayLog
 	Reason string // a full clause
 }
 
@@ -113,9 +113,9 @@ type Stray struct {
 func (s *Set) Strays() (all []Stray) {
 	im := s.Image()
 	for _, stray := range s.dirs.Strays() {
-		reason := s.strays.verdictOn(stray.Path).reason
-		if reason == "" || stray.Kept {
-			_, reason = partition.FateOf(s.strays.factsOf(im, stray))
+		reason := s.strays.statusOf(stray.Path).reason
+		if reason == "" || stray.HasKeepFile {
+			_, reason = partition.DecideStrayRetention(s.strays.infoOf(im, stray))
 		}
 		if t, known := im.TopicByID(stray.TopicID); known {
 			stray.Topic = t.Name
@@ -127,39 +127,39 @@ func (s *Set) Strays() (all []Stray) {
 
 // strayCleaner deletes the stray logs that are provably not needed.
 type strayCleaner struct {
-	set        *Set
-	departures *Departures
-	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
-	more       chan struct{} // signalled when a fate may have changed
-	mu         struct {
+	set           *Set
+	removed       *RemovedReplicas
+	checkCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
+	more          chan struct{} // signalled when a fate may have changed
+	mu            struct {
 		sync.Mutex
-		verdicts map[string]strayVerdict // by the path of the stray log
+		statuses map[string]strayStatus // by the path of the stray log
 	}
 }
 
-// strayVerdict is the result of the last check of a stray log.
-type strayVerdict struct {
+// strayStatus is the result of the last check of a stray log.
+type strayStatus struct {
 	reason string              // why the log is not deleted
 	final  bool                // checking again would give the same result
 	last   *commitlog.EpochEnd // the log's last epoch and end; nil until read
 }
 
 func (j *strayCleaner) configure(s *Set, o Options) {
-	j.set, j.heldBy, j.more = s, o.HeldBy, make(chan struct{}, 1)
-	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
+	j.set, j.checkCoverage, j.more = s, o.CheckStrayCoverage, make(chan struct{}, 1)
+	j.removed = cmp.Or(o.RemovedReplicas, NewRemovedReplicas(o.BrokerID))
 }
 
-func (j *strayCleaner) verdictOn(path string) strayVerdict {
+func (j *strayCleaner) statusOf(path string) strayStatus {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.mu.verdicts[path]
+	return j.mu.statuses[path]
 }
 
 // run checks the strays whenever more is signalled, and again with a backoff while any verdict is
 // not final.
 func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
-	backoff := tick.Backoff{First: minStrayPause, Max: maxStrayPause}
+	backoff := tick.Backoff{First: minStrayBackoff, Max: maxStrayBackoff}
 	for repeats := 0; ; {
 		select {
 		case <-ctx.Done():
@@ -170,130 +170,130 @@ func (j *strayCleaner) run(ctx context.Context) {
 			repeats++
 		}
 		if j.checkAll(ctx) {
-			again = time.After(backoff.Pause(repeats))
+			again = time.After(backoff.Delay(repeats))
 		}
 	}
 }
 
 func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
-	verdicts := map[string]strayVerdict{}
+	statuses := map[string]strayStatus{}
 	for _, stray := range j.set.dirs.Strays() {
-		v := j.verdictOn(stray.Path)
+		v := j.statusOf(stray.Path)
 		if !v.final && ctx.Err() == nil {
 			v = j.checkStray(ctx, stray, v.last)
 			open = open || !v.final
 		}
-		verdicts[stray.Path] = v
+		statuses[stray.Path] = v
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.mu.verdicts = verdicts
+	j.mu.statuses = statuses
 	return open
 }
 
-// factsOf returns what is known about a stray without reading it or asking its leader.
-func (j *strayCleaner) factsOf(im *metadata.Image, stray storage.Stray) partition.Stray {
-	facts := partition.Stray{
-		Broker: j.set.self, HasKeepFile: stray.Kept, Recent: stray.Recent, ReplacedAt: stray.ReplacedAt,
+// infoOf returns what is known about a stray without reading it or asking its leader.
+func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) partition.StrayInfo {
+	info := partition.StrayInfo{
+		Broker: j.set.self, HasKeepFile: stray.HasKeepFile, ServedInThisRun: stray.ActiveThisRun, RebuildIndex: stray.RebuildIndex,
 		ImageIndex: im.Index(),
 	}
-	facts.Departure, facts.TopicDeleted = j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
+	info.Reassignment, info.TopicDeleted = j.removed.reassignedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := im.TopicByID(stray.TopicID)
-	facts.TopicDeleted = facts.TopicDeleted && !known // a restore brings a topic back with its id
+	info.TopicDeleted = info.TopicDeleted && !known // a restore brings a topic back with its id
 	if known && stray.Partition >= 0 && int(stray.Partition) < len(t.Partitions) {
-		facts.Partition = &t.Partitions[stray.Partition]
+		info.Partition = &t.Partitions[stray.Partition]
 	}
-	return facts
+	return info
 }
 
 // checkStray carries out a stray's fate. last is that of its previous verdict.
-func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
+func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, last *commitlog.EpochEnd) strayStatus {
 	im := j.set.Image()
-	facts := j.factsOf(im, stray)
-	fate, reason := partition.FateOf(facts)
+	info := j.infoOf(im, stray)
+	retention, reason := partition.DecideStrayRetention(info)
 	var err error
-	if fate == partition.AskLeader {
-		last, err = j.learnHolding(ctx, im, stray, last, &facts)
-		fate, reason = partition.FateOf(facts)
+	if retention == partition.StrayAskLeader {
+		last, err = j.fetchCoverage(ctx, im, stray, last, &info)
+		retention, reason = partition.DecideStrayRetention(info)
 	}
-	switch fate {
-	case partition.Deleted:
+	switch retention {
+	case partition.StrayDelete:
 		err = j.set.dirs.DeleteStray(stray, reason)
-	case partition.Kept, partition.Expires:
-		err = j.set.dirs.EndReplacement(stray)
+	case partition.StrayKeep, partition.StrayExpire:
+		err = j.set.dirs.EndRebuild(stray)
 	}
 	switch {
 	case err != nil:
-		return strayVerdict{reason: reason + "; the last attempt failed: " + err.Error(), last: last}
-	case stray.Kept: // the reason is not stored, because an operator may remove the file
-		return strayVerdict{final: true}
+		return strayStatus{reason: reason + "; the last attempt failed: " + err.Error(), last: last}
+	case stray.HasKeepFile: // the reason is not stored, because an operator may remove the file
+		return strayStatus{final: true}
 	}
-	return strayVerdict{reason: reason, final: fate != partition.Pending && fate != partition.AskLeader, last: last}
+	return strayStatus{reason: reason, final: retention != partition.StrayPending && retention != partition.StrayAskLeader, last: last}
 }
 
-// learnHolding adds the leader's answer to the facts. If that reveals a loss, all strays of the
+// fetchCoverage adds the leader's answer to the facts. If that reveals a loss, all strays of the
 // partition are kept. It reads the stray's end unless last has it, and returns that.
-func (j *strayCleaner) learnHolding(ctx context.Context, im *metadata.Image, stray storage.Stray,
-	last *commitlog.EpochEnd, facts *partition.Stray,
+func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, stray storage.StrayLog,
+	last *commitlog.EpochEnd, info *partition.StrayInfo,
 ) (*commitlog.EpochEnd, error) {
 	if last == nil {
 		end, err := j.set.dirs.StrayEnd(stray)
-		if facts.Damaged = files.IsCorrupt(err); facts.Damaged {
+		if info.Corrupt = files.IsCorrupt(err); info.Corrupt {
 			return nil, nil
 		} else if err != nil {
 			return nil, err
 		}
 		last = &end
 	}
-	holding, err := j.compare(ctx, facts.Partition, stray, *last)
-	if err == nil && holding == Lost {
+	coverage, err := j.compare(ctx, info.Partition, stray, *last)
+	if err == nil && coverage == CommittedRecordsLost {
 		t, _ := im.TopicByID(stray.TopicID)
 		settings := j.set.settings(im, t.Name)
-		stray.Topic, facts.AcceptsLoss = t.Name, settings.Topic.Replication.UncleanElection
-		err = errors.Join(j.set.keepStraysOf(t.ID, stray.Partition, settings), j.tellLoss(stray, last.End))
+		stray.Topic, info.AllowsUncleanElection = t.Name, settings.Topic.Replication.UncleanElection
+		err = errors.Join(j.set.keepStraysOf(t.ID, stray.Partition, settings), j.reportLoss(stray, last.End))
 	}
 	if err == nil {
-		facts.Holding = holding
+		info.Coverage = coverage
 	}
 	return last, err
 }
 
 // compare asks the leader about all records of a stray, and if it lacks some, about the committed
 // ones.
-func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray storage.Stray, last commitlog.EpochEnd,
-) (Holding, error) {
-	holding, err := j.askLeader(ctx, m.Leader, HoldRequest{stray.TopicID, stray.Partition, last})
-	committed, known := j.set.dirs.CommittedEnd(stray, last)
-	if err != nil || holding != NotHeld || !known || predatesRewind(m, committed) {
-		return holding, err
+func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray storage.StrayLog, last commitlog.EpochEnd,
+) (StrayCoverage, error) {
+	coverage, err := j.askLeader(ctx, m.Leader, StrayCoverageRequest{stray.TopicID, stray.Partition, last})
+	committed, known := j.set.dirs.StrayCommittedEnd(stray, last)
+	if err != nil || coverage != NotCovered || !known || predatesRewind(m, committed) {
+		return coverage, err
 	}
-	switch holding, err = j.askLeader(ctx, m.Leader, HoldRequest{stray.TopicID, stray.Partition, committed}); holding {
-	case Held:
-		return NotHeld, err
-	case NotHeld:
-		return Lost, err
+	switch coverage, err = j.askLeader(ctx, m.Leader, StrayCoverageRequest{stray.TopicID, stray.Partition, committed}); coverage {
+	case Covered:
+		return NotCovered, err
+	case NotCovered:
+		return CommittedRecordsLost, err
 	}
-	return holding, err
+	return coverage, err
 }
 
-func (j *strayCleaner) tellLoss(stray storage.Stray, end int64) error {
-	if stray.ReplacedAt > 0 { // the leader has told of it
+func (j *strayCleaner) reportLoss(stray storage.StrayLog, end int64) error {
+	if stray.RebuildIndex > 0 { // the leader has told of it
 		return nil
 	}
-	return j.set.dirs.TellLossIn(stray, mark.Loss{
-		From: mark.Unknown, To: end,
-		Why: "the leader was missing records that a former replica had",
+	return j.set.dirs.ReportStrayLoss(stray, mark.Loss{
+		From: mark.UnknownOffset, To: end,
+		Reason: "the leader was missing records that a former replica had",
 	})
 }
 
-func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
+func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, q StrayCoverageRequest) (StrayCoverage, error) {
 	if leader == j.set.self {
-		return j.set.Holds(q)
+		return j.set.CheckStrayCoverage(q)
 	}
-	if leader == metadata.NoBroker || j.heldBy == nil {
+	if leader == metadata.NoBroker || j.checkCoverage == nil {
 		return "", errors.New("the partition has no leader")
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	return j.heldBy(ctx, leader, q)
+	return j.checkCoverage(ctx, leader, q)
 }

@@ -32,7 +32,7 @@ func (hook) Enabled(context.Context, slog.Level) bool { return true }
 // TestPartitionThatComesBackIsNoStray: a broker that starts sets a log aside that it has no part in any more, and is given
 // the partition again in the same moment.
 func TestPartitionThatComesBackIsNoStray(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
@@ -63,7 +63,7 @@ func TestPartitionThatComesBackIsNoStray(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}})
-	if err := s.SetStraysAside(); err != nil {
+	if err := s.QuarantineStrays(); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-applied; err != nil {
@@ -76,27 +76,27 @@ func TestPartitionThatComesBackIsNoStray(t *testing.T) {
 }
 
 func TestLeaderHoldsOnlyAPrefixOfItsOwnLog(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+	s := newTestBroker(t, vfs.NewMem(1))
 	s.register()
 	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
 	_, first := s.get("t", 0).Leader()
 	s.restart()
 	s.put("t", 0, 5)
-	for last, want := range map[commitlog.EpochEnd]Holding{
-		{Epoch: -1}:                        Held,
-		{Epoch: int32(first), End: 5}:      Held,
-		{Epoch: int32(first), End: 6}:      NotHeld, // the leader has another record there
-		{Epoch: int32(first) + 1, End: 11}: NotHeld,
+	for last, want := range map[commitlog.EpochEnd]StrayCoverage{
+		{Epoch: -1}:                        Covered,
+		{Epoch: int32(first), End: 5}:      Covered,
+		{Epoch: int32(first), End: 6}:      NotCovered, // the leader has another record there
+		{Epoch: int32(first) + 1, End: 11}: NotCovered,
 	} {
-		if got, err := s.Holds(HoldRequest{TopicID: id, Last: last}); got != want || err != nil {
+		if got, err := s.CheckStrayCoverage(StrayCoverageRequest{TopicID: id, Last: last}); got != want || err != nil {
 			t.Errorf("a stray that ends at %+v: %q, %v", last, got, err)
 		}
 	}
 }
 
-// giveUpWhileFenced moves the only replica of the topic t to broker 2, and returns the topic's id.
-func giveUpWhileFenced(t *testing.T, s *site) uuid.UUID {
+// reassignWhileFenced moves the only replica of the topic t to broker 2, and returns the topic's id.
+func reassignWhileFenced(t *testing.T, s *testBroker) uuid.UUID {
 	s.register()
 	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
@@ -104,7 +104,7 @@ func giveUpWhileFenced(t *testing.T, s *site) uuid.UUID {
 	fence, _ := controller.View{Image: s.im}.Fence(1)
 	s.apply(fence)
 	v := controller.View{Image: s.im}
-	changes, err := v.GiveUp(1, v.Stranded(1), nil)
+	changes, err := v.AbandonReplicas(1, v.StrandedReplicas(1), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,9 +113,11 @@ func giveUpWhileFenced(t *testing.T, s *site) uuid.UUID {
 }
 
 func TestMovedStrayGoesWithItsTopic(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
-	id := giveUpWhileFenced(t, s)
-	s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return HeldNotYet, nil }
+	s := newTestBroker(t, vfs.NewMem(1))
+	id := reassignWhileFenced(t, s)
+	s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
+		return CoveragePending, nil
+	}
 	s.strays.checkAll(t.Context())
 	if strays := s.Strays(); len(strays) != 1 {
 		t.Fatalf("before the deletion, the strays are %+v", strays)
@@ -128,15 +130,17 @@ func TestMovedStrayGoesWithItsTopic(t *testing.T) {
 }
 
 func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
-	giveUpWhileFenced(t, s)
-	for _, holding := range []Holding{HeldNotYet, Held} {
+	s := newTestBroker(t, vfs.NewMem(1))
+	reassignWhileFenced(t, s)
+	for _, coverage := range []StrayCoverage{CoveragePending, Covered} {
 		if strays := s.Strays(); len(strays) != 1 {
-			t.Fatalf("before the leader says %q, the strays are %+v", holding, strays)
+			t.Fatalf("before the leader says %q, the strays are %+v", coverage, strays)
 		}
-		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return holding, nil }
-		if open := s.strays.checkAll(t.Context()); open != (holding == HeldNotYet) {
-			t.Errorf("after %q, open is %t", holding, open)
+		s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
+			return coverage, nil
+		}
+		if open := s.strays.checkAll(t.Context()); open != (coverage == CoveragePending) {
+			t.Errorf("after %q, open is %t", coverage, open)
 		}
 	}
 	if strays := s.Strays(); len(strays) > 0 {
@@ -150,19 +154,21 @@ func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
 		before, after ids
 		kept          int
 	}{{ids{1, 2, 3}, ids{2}, 1}, {ids{1, 2, 3}, ids{2, 3}, 0}} {
-		s := newSite(t, vfs.NewMem(1))
+		s := newTestBroker(t, vfs.NewMem(1))
 		s.register()
 		for _, id := range c.before[1:] {
 			s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: newID()}})
 		}
 		s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: []ids{c.before}})
-		move := controller.Reassignment{Topic: "t", Replicas: c.after}
-		change, err := controller.View{Image: s.im}.Reassign(move)
+		reassignment := controller.Reassignment{Topic: "t", Replicas: c.after}
+		change, err := controller.View{Image: s.im}.Reassign(reassignment)
 		if err != nil {
 			t.Fatal(err)
 		}
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{change}})
-		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return Held, nil }
+		s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
+			return Covered, nil
+		}
 		s.strays.checkAll(t.Context())
 		if strays := s.Strays(); len(strays) != c.kept {
 			t.Errorf("after a move to %v, the strays are %+v", c.after, strays)
@@ -170,7 +176,7 @@ func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
 	}
 	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
 		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
-		if departureOf(1, before, &metadata.Partition{Replicas: ids{2}}) != partition.Moved {
+		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != partition.Reassigned {
 			t.Errorf("a move that was adding %v keeps the log", adding)
 		}
 	}

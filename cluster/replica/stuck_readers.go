@@ -17,7 +17,7 @@ const stuckExpiry = 10 * time.Second
 // stuckReaders is the failing.Owner of a partition's reads of lost records.
 type stuckReaders struct{ p *Partition }
 
-func (s stuckReaders) Ended() bool { return s.p.Gone() || s.p.log.Start() > s.p.stuckAt.Load() }
+func (s stuckReaders) Ended() bool { return s.p.IsRemoved() || s.p.log.Start() > s.p.stuckAt.Load() }
 
 // reportLostRead records that a read at an offset has met lost records. With a nil error, the
 // offset is readable again.
@@ -28,8 +28,8 @@ func (p *Partition) reportLostRead(offset int64, err error) {
 	} else if p.stuckAt.Load() != offset {
 		return
 	}
-	p.env.failures.Report(failing.Work{
-		Part: failing.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
-		Grace: failing.Failover, Expiry: stuckExpiry,
+	p.env.failures.Report(failing.Task{
+		Kind: failing.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
+		Grace: failing.FailoverGrace, Expiry: stuckExpiry,
 	}, err)
 }

@@ -49,11 +49,11 @@ func (s *Set) MayUseFsync(im *metadata.Image, topic string) bool {
 }
 
 func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {
-	others := s.others.Get()
+	others := s.peerDefaults.Get()
 	return func(id metadata.BrokerID) bool { return others.UsesFsync(im, id, s.self, s.static) }
 }
 
-// DefaultsReported applies a change of agree.Defaults.Runs in Options.Others.
+// DefaultsReported applies a change of agree.Defaults.Incarnations in Options.PeerDefaults.
 func (s *Set) DefaultsReported() {
 	s.applying.Lock()
 	defer s.applying.Unlock()

@@ -13,7 +13,7 @@ import (
 
 // Throttles keep a replica that is catching up, usually in a reassignment, from taking the
 // bandwidth that clients need. There are two independent kinds: Kafka's throttled.rate and
-// throttled.replicas settings (KIP-73), and the throttle that belongs to a move (metadata.Pace).
+// throttled.replicas settings (KIP-73), and the throttle that belongs to a move (metadata.ReassignmentThrottle).
 // Each kind has one rate limiter for the bytes that this broker sends, and one for those that it
 // fetches.
 //
@@ -23,14 +23,14 @@ import (
 // new replica gets its first fetch whole, and the follower waits until the rate has covered it. A
 // throttled follower lets its leader send nothing ahead.
 const (
-	throttleBurst = time.Second
-	shortestPause = 10 * time.Millisecond
+	throttleBurst    = time.Second
+	minThrottleDelay = 10 * time.Millisecond
 )
 
-// throttlePause counts n transferred bytes and returns the pause before the next transfer, or 0.
-func throttlePause(p *pace.Pacer, n int, now time.Time) time.Duration {
-	if pause := p.Take(int64(n), now); pause > 0 {
-		return max(pause, shortestPause)
+// chargeThrottle counts n transferred bytes and returns the pause before the next transfer, or 0.
+func chargeThrottle(p *pace.Limiter, n int, now time.Time) time.Duration {
+	if delay := p.Take(int64(n), now); delay > 0 {
+		return max(delay, minThrottleDelay)
 	}
 	return 0
 }
@@ -96,18 +96,18 @@ func (s *Set) applyThrottleRates(im *metadata.Image) {
 	s.env.followerThrottle.SetRate(float64(read(followerRate)))
 }
 
-// moveThrottles limits the reassignments that have a throttle of their own (metadata.Pace). Its
+// reassignmentThrottles limits the reassignments that have a throttle of their own (metadata.ReassignmentThrottle). Its
 // rate limiters are separate from those of Kafka's settings, so neither kind of throttle changes
 // the other.
-type moveThrottles struct {
-	all                atomic.Pointer[map[metadata.PartitionID]metadata.Pace] // nil: there are none
-	leading, following pace.Pacer
+type reassignmentThrottles struct {
+	all                atomic.Pointer[map[metadata.PartitionID]metadata.ReassignmentThrottle] // nil: there are none
+	leading, following pace.Limiter
 }
 
 // loadFromImage loads the throttles of reassignments from the metadata image. If their rates
 // differ, the lowest applies to all.
-func (m *moveThrottles) loadFromImage(im *metadata.Image) {
-	all := metadata.PacesOf(im)
+func (m *reassignmentThrottles) loadFromImage(im *metadata.Image) {
+	all := metadata.ThrottlesOf(im)
 	if len(all) == 0 {
 		m.all.Store(nil)
 		return
@@ -121,33 +121,33 @@ func (m *moveThrottles) loadFromImage(im *metadata.Image) {
 	m.all.Store(&all)
 }
 
-// isThrottledMove reports whether a throttled reassignment is adding the follower, and the follower
+// isThrottledReassignment reports whether a throttled reassignment is adding the follower, and the follower
 // is not in sync yet.
-func (p *Partition) isThrottledMove(follower metadata.BrokerID) bool {
-	all := p.env.moveThrottles.all.Load()
+func (p *Partition) isThrottledReassignment(follower metadata.BrokerID) bool {
+	all := p.env.reassignmentThrottles.all.Load()
 	if all == nil {
 		return false
 	}
 	meta := &p.role.Load().meta
 	return slices.Contains(meta.Adding, follower) && !slices.Contains(meta.ISR, follower) &&
-		(*all)[metadata.PartitionID{Topic: p.topic.id, Partition: p.index}].Governs(meta)
+		(*all)[metadata.PartitionID{Topic: p.topic.id, Partition: p.index}].AppliesTo(meta)
 }
 
 // isThrottledLeader reports whether Kafka's settings throttle this broker as the leader.
 func (p *Partition) isThrottledLeader() bool {
-	return p.env.leaderThrottle.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
+	return p.env.leaderThrottle.IsLimited() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
 // throttleDelay returns how long the leader must hold records back from a throttled follower
 // outside the ISR, or 0.
-func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
+func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (delay time.Duration) {
 	if p.isThrottledLeader() && !slices.Contains(isr, follower) {
-		pause = throttlePause(&p.env.leaderThrottle, 0, p.env.mono())
+		delay = chargeThrottle(&p.env.leaderThrottle, 0, p.env.mono())
 	}
-	if p.isThrottledMove(follower) {
-		pause = max(pause, throttlePause(&p.env.moveThrottles.leading, 0, p.env.mono()))
+	if p.isThrottledReassignment(follower) {
+		delay = max(delay, chargeThrottle(&p.env.reassignmentThrottles.leading, 0, p.env.mono()))
 	}
-	return pause
+	return delay
 }
 
 // countSent charges n bytes that were sent to a follower to the throttles that apply. Bytes for
@@ -156,33 +156,33 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	if p.isThrottledLeader() {
 		throttle, now := &p.env.leaderThrottle, p.env.mono()
-		if !slices.Contains(p.role.Load().meta.ISR, follower) || throttle.Take(0, now) < pace.LongestPause {
+		if !slices.Contains(p.role.Load().meta.ISR, follower) || throttle.Take(0, now) < pace.MaxDelay {
 			throttle.Take(int64(n), now)
 		}
 	}
-	if p.isThrottledMove(follower) {
-		p.env.moveThrottles.leading.Take(int64(n), p.env.mono())
+	if p.isThrottledReassignment(follower) {
+		p.env.reassignmentThrottles.leading.Take(int64(n), p.env.mono())
 	}
 }
 
 // isThrottledFollower reports whether Kafka's settings throttle this broker as a follower.
 func (p *Partition) isThrottledFollower() bool {
-	return p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
+	return p.env.followerThrottle.IsLimited() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
 		!slices.Contains(p.role.Load().meta.ISR, p.env.self)
 }
 
 // fetchDelay charges n fetched bytes to the throttles that apply. It returns how long this broker,
 // as a follower outside the ISR, must wait for them or for its disk before it fetches the partition
 // again, or 0.
-func (p *Partition) fetchDelay(n int) (pause time.Duration) {
+func (p *Partition) fetchDelay(n int) (delay time.Duration) {
 	if p.isThrottledFollower() {
-		pause = throttlePause(&p.env.followerThrottle, n, p.env.mono())
+		delay = chargeThrottle(&p.env.followerThrottle, n, p.env.mono())
 	}
-	if p.isThrottledMove(p.env.self) {
-		pause = max(pause, throttlePause(&p.env.moveThrottles.following, n, p.env.mono()))
+	if p.isThrottledReassignment(p.env.self) {
+		delay = max(delay, chargeThrottle(&p.env.reassignmentThrottles.following, n, p.env.mono()))
 	}
-	if !slices.Contains(p.role.Load().meta.ISR, p.env.self) && p.env.outruns(p.log) {
-		pause = max(pause, shortestPause)
+	if !slices.Contains(p.role.Load().meta.ISR, p.env.self) && p.env.outrunsDisk(p.log) {
+		delay = max(delay, minThrottleDelay)
 	}
-	return pause
+	return delay
 }

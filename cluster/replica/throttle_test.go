@@ -10,13 +10,13 @@ import (
 )
 
 func TestThrottleGivesItsRate(t *testing.T) {
-	b := &pace.Pacer{Burst: throttleBurst}
+	b := &pace.Limiter{Burst: throttleBurst}
 	now := testTime
 	b.SetRate(1000)
 	sent := 0
 	for end := now.Add(10 * time.Second); now.Before(end); {
-		if pause := throttlePause(b, 0, now); pause > 0 {
-			now = now.Add(pause)
+		if delay := chargeThrottle(b, 0, now); delay > 0 {
+			now = now.Add(delay)
 			continue
 		}
 		b.Take(300, now)
@@ -28,12 +28,12 @@ func TestThrottleGivesItsRate(t *testing.T) {
 	}
 	b.SetRate(math.MaxInt64)
 	b.Take(1<<40, now)
-	if throttlePause(b, 0, now) != 0 {
+	if chargeThrottle(b, 0, now) != 0 {
 		t.Error("slowed without a limit")
 	}
 	b.SetRate(0)
-	if pause := throttlePause(b, 0, now); pause <= 0 || pause > pace.LongestPause {
-		t.Errorf("a rate of nothing pauses %v", pause)
+	if delay := chargeThrottle(b, 0, now); delay <= 0 || delay > pace.MaxDelay {
+		t.Errorf("a rate of nothing pauses %v", delay)
 	}
 }
 
@@ -55,13 +55,13 @@ func TestThrottledReplicas(t *testing.T) {
 }
 
 func TestBytesForTheISRLeaveNoLastingDebt(t *testing.T) {
-	b, now := newBench(t, false), testTime
+	b, now := newTestPartition(t, false), testTime
 	b.env.mono = func() time.Time { return now }
 	b.env.leaderThrottle.SetRate(1000)
 	b.Settings().leaderThrottled.all = true
 	m := led(1, 6)
 	m.Replicas, m.ISR = []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{1, 2}
-	b.Become(m)
+	b.ApplyRole(m)
 	delayed := func(after time.Duration) bool {
 		now = now.Add(after)
 		return b.throttleDelay(3, m.ISR) > 0

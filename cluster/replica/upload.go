@@ -10,19 +10,19 @@ import (
 // LeaderLog returns the log for the archive's uploader, if this broker leads the partition in the
 // given epoch. The leadership may end while the log is read. That is safe, because the metadata log
 // then refuses to commit the upload.
-func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, error) {
+func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.UploadSource, error) {
 	r := p.role.Load()
-	return commitlog.Source{Log: p.log}, cmp.Or(r.checkLeader(), r.checkEpoch(epoch))
+	return commitlog.UploadSource{Log: p.log}, cmp.Or(r.checkLeader(), r.checkEpoch(epoch))
 }
 
 // ReplicaLog returns the log of a leader or a follower, for uploading lost objects again.
-func ReplicaLog(p *Partition) (commitlog.Source, error) {
-	return commitlog.Source{Log: p.log}, p.role.Load().err
+func ReplicaLog(p *Partition) (commitlog.UploadSource, error) {
+	return commitlog.UploadSource{Log: p.log}, p.role.Load().err
 }
 
-// RaiseStart raises the log start of a tiered partition to apply its retention. Unlike
+// RaiseTieredLogStart raises the log start of a tiered partition to apply its retention. Unlike
 // DeleteRecords, it also works while the partition is being copied.
-func RaiseStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
+func RaiseTieredLogStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
 	log, err := LeaderLog(p, epoch)
 	if err != nil {
 		return err

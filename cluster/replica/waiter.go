@@ -22,9 +22,9 @@ type CommitWait struct {
 	End   int64
 	Epoch metadata.LeaderEpoch
 	Done  Committer
-	// EndsAtLapse ends the wait with *NotLeaderError when the leadership lapses, too. It is for waits
+	// FailOnExpiredLeadership ends the wait with *NotLeaderError when the leadership lapses, too. It is for waits
 	// of clients. A lapsed leadership can be confirmed again, in the same epoch.
-	EndsAtLapse bool
+	FailOnExpiredLeadership bool
 
 	prev, next *CommitWait
 	err        error // holds the result until it is passed to Done
@@ -33,7 +33,7 @@ type CommitWait struct {
 
 // Committer receives the result of a CommitWait: nil if the records are committed, *NotLeaderError
 // if the leadership in which they were appended has ended, *files.OfflineError, or
-// *ShrunkAfterAppendError. Committed is called exactly once, without a lock held, on the goroutine
+// *NotEnoughReplicasAfterAppendError. Committed is called exactly once, without a lock held, on the goroutine
 // that ended the wait. It must not block.
 type Committer interface {
 	Committed(w *CommitWait, err error)
@@ -115,8 +115,8 @@ type Waiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.
 	Wake func()
-	// Anywhere is set if the fetch may read from followers.
-	Anywhere bool
+	// AllowFollower is set if the fetch may read from followers.
+	AllowFollower bool
 
 	need    atomic.Int64 // bytes still missing
 	armed   atomic.Bool

@@ -21,15 +21,15 @@ import (
 // A witness remembers that end only in memory. After a second restart its log is a copy of the new
 // leader's and proves nothing, so the report then stays.
 
-// witnesses is a Set's state for both sides of that exchange.
-type witnesses struct {
-	ask  func(context.Context, metadata.BrokerID, WitnessRequest) (partition.EpochEnd, error)
-	runs []uuid.UUID   // storage.Start.Known, from before this run was registered
+// lossConfirmation is a Set's state for both sides of that exchange.
+type lossConfirmation struct {
+	ask  func(context.Context, metadata.BrokerID, FormerEndRequest) (partition.EpochEnd, error)
+	runs []uuid.UUID   // storage.RunHistory.StartupIDs, from before this run was registered
 	more chan struct{} // an image was applied
 }
 
-// WitnessRequest asks a replica where its log ended before an unclean election.
-type WitnessRequest struct {
+// FormerEndRequest asks a replica where its log ended before an unclean election.
+type FormerEndRequest struct {
 	TopicID     uuid.UUID
 	Partition   int32
 	Elected     metadata.LeaderEpoch // the epoch that the election began
@@ -39,20 +39,20 @@ type WitnessRequest struct {
 // formerEnd is the end of a whole log when it was first found outside the ISR and the ELR.
 type formerEnd struct {
 	partition.EpochEnd
-	knownBreak metadata.LeaderEpoch // it has followed the winners of elections up to this epoch
+	knownLossEpoch metadata.LeaderEpoch // it has followed the winners of elections up to this epoch
 }
 
-// witnessesOf returns the witnesses for the election that has turned before into after. There are
+// formerMembersOf returns the witnesses for the election that has turned before into after. There are
 // none if this broker has missed a state in between.
-func (s *Set) witnessesOf(p *Partition, before, after *metadata.Partition) *storage.Witnesses {
-	if before.Leader != metadata.NoBroker || before.Unproven || before.LeaderEpoch+1 != after.LeaderEpoch ||
-		after.Copying.Foreign() {
+func (s *Set) formerMembersOf(p *Partition, before, after *metadata.Partition) *storage.FormerISR {
+	if before.Leader != metadata.NoBroker || before.Unverified || before.LeaderEpoch+1 != after.LeaderEpoch ||
+		after.Ingest.SourceOwnsLog() {
 		return nil
 	}
-	w := &storage.Witnesses{TopicID: p.TopicID().String(), Elected: int32(after.LeaderEpoch), Runs: map[int32]string{}}
+	w := &storage.FormerISR{TopicID: p.TopicID().String(), ElectionEpoch: int32(after.LeaderEpoch), Incarnations: map[int32]string{}}
 	for _, id := range slices.Concat(before.ISR, before.ELR) {
 		if b, ok := s.Image().Broker(id); ok && id != s.self {
-			w.Runs[int32(id)] = b.Incarnation.String()
+			w.Incarnations[int32(id)] = b.Incarnation.String()
 		}
 	}
 	return w
@@ -65,55 +65,55 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 		return
 	}
 	var end *formerEnd
-	mayHaveLostEnd := opened && p.env.powerCut && !p.env.syncedBefore.Contains(p.Topic())
+	mayHaveLostEnd := opened && p.env.powerLoss && !p.env.syncedBefore.Contains(p.Topic())
 	if now := p.log.Mark(); now.Causes == 0 && !mayHaveLostEnd {
 		last := partition.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
-		end = &formerEnd{last, metadata.LeaderEpoch(now.Break.Epoch)}
+		end = &formerEnd{last, metadata.LeaderEpoch(now.LossPoint.Epoch)}
 	}
 	p.formerEnd.Store(end)
 }
 
-// EndInSync answers a WitnessRequest. Errors: ErrCannotTell, and those of ByID.
-func (s *Set) EndInSync(q WitnessRequest) (partition.EpochEnd, error) {
+// FormerLogEnd answers a FormerEndRequest. Errors: ErrUndetermined, and those of ByID.
+func (s *Set) FormerLogEnd(q FormerEndRequest) (partition.EpochEnd, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return partition.EpochEnd{}, err
 	}
 	end := p.formerEnd.Load()
-	sameDisk := slices.ContainsFunc(s.witnesses.runs, func(id uuid.UUID) bool { return id.String() == q.Incarnation })
-	if !sameDisk || end == nil || max(end.Epoch, end.knownBreak) >= q.Elected {
-		return partition.EpochEnd{}, ErrCannotTell
+	sameDisk := slices.ContainsFunc(s.lossConfirm.runs, func(id uuid.UUID) bool { return id.String() == q.Incarnation })
+	if !sameDisk || end == nil || max(end.Epoch, end.knownLossEpoch) >= q.Elected {
+		return partition.EpochEnd{}, ErrUndetermined
 	}
 	return end.EpochEnd, nil
 }
 
-// awaitsWitness reports whether this leader has reported that records may be lost from its log end
+// awaitsFormerMember reports whether this leader has reported that records may be lost from its log end
 // on, and the given broker is a witness. A hand-over to that broker needs no second report.
-func (s *Set) awaitsWitness(p *Partition, id metadata.BrokerID) bool {
-	return slices.ContainsFunc(s.dirs.Losses(), func(l storage.Loss) bool {
-		return l.Witnesses != nil && l.Partition == p.index && l.Witnesses.Runs[int32(id)] != "" &&
-			l.From == p.log.End() && l.Witnesses.TopicID == p.TopicID().String()
+func (s *Set) awaitsFormerMember(p *Partition, id metadata.BrokerID) bool {
+	return slices.ContainsFunc(s.dirs.LossReports(), func(l storage.LossReport) bool {
+		return l.FormerISR != nil && l.Partition == p.index && l.FormerISR.Incarnations[int32(id)] != "" &&
+			l.From == p.log.End() && l.FormerISR.TopicID == p.TopicID().String()
 	})
 }
 
-// endDisprovedLosses asks the witnesses that are back in sync, until ctx ends.
-func (s *Set) endDisprovedLosses(ctx context.Context) {
-	heard := map[WitnessRequest]bool{}
+// dismissFalseLossReports asks the witnesses that are back in sync, until ctx ends.
+func (s *Set) dismissFalseLossReports(ctx context.Context) {
+	heard := map[FormerEndRequest]bool{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.witnesses.more:
+		case <-s.lossConfirm.more:
 		}
-		var disproved []string
+		var falseReports []string
 		var failed error
-		losses := s.dirs.Losses()
+		losses := s.dirs.LossReports()
 		for _, l := range losses {
-			ok, err := s.isDisproved(ctx, l, heard)
+			ok, err := s.isFalseLossReport(ctx, l, heard)
 			if ok {
 				s.logger.Info("no record was lost: the partition has all records of the replica that was last in sync",
 					"topic", l.Topic, "partition", l.Partition)
-				disproved = append(disproved, l.ID)
+				falseReports = append(falseReports, l.ID)
 			} else if err != nil {
 				failed = err
 			}
@@ -121,18 +121,18 @@ func (s *Set) endDisprovedLosses(ctx context.Context) {
 		if len(losses) == 0 {
 			clear(heard)
 		}
-		if err := errors.Join(failed, s.dirs.DismissLosses(disproved)); err != nil {
+		if err := errors.Join(failed, s.dirs.DismissLosses(falseReports)); err != nil {
 			s.logger.Debug("reports of lost records are checked again", "err", err)
-			tick.Wake(s.witnesses.more)
+			tick.Wake(s.lossConfirm.more)
 		}
 		tick.Sleep(ctx.Done(), time.Second/4) // images can come by the thousand
 	}
 }
 
-// isDisproved asks a loss's witnesses, and adds those to heard that leave the loss standing.
-func (s *Set) isDisproved(ctx context.Context, l storage.Loss, heard map[WitnessRequest]bool) (bool, error) {
+// isFalseLossReport asks a loss's witnesses, and adds those to heard that leave the loss standing.
+func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard map[FormerEndRequest]bool) (bool, error) {
 	p, _ := s.Get(l.Topic, l.Partition) // nil if the replica has gone
-	if p == nil || l.Witnesses == nil || l.Witnesses.TopicID != p.TopicID().String() {
+	if p == nil || l.FormerISR == nil || l.FormerISR.TopicID != p.TopicID().String() {
 		return false, nil
 	}
 	r := p.role.Load()
@@ -142,12 +142,12 @@ func (s *Set) isDisproved(ctx context.Context, l storage.Loss, heard map[Witness
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for _, id := range r.meta.ISR {
-		q := WitnessRequest{p.TopicID(), p.index, metadata.LeaderEpoch(l.Witnesses.Elected), l.Witnesses.Runs[int32(id)]}
+		q := FormerEndRequest{p.TopicID(), p.index, metadata.LeaderEpoch(l.FormerISR.ElectionEpoch), l.FormerISR.Incarnations[int32(id)]}
 		if q.Incarnation == "" || heard[q] {
 			continue
 		}
-		last, err := s.witnesses.ask(ctx, id, q)
-		if err != nil && !errors.Is(err, ErrCannotTell) {
+		last, err := s.lossConfirm.ask(ctx, id, q)
+		if err != nil && !errors.Is(err, ErrUndetermined) {
 			return false, err
 		}
 		if err == nil && p.hasRecordsUpTo(last, l.From) {

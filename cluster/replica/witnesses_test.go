@@ -12,19 +12,19 @@ import (
 
 func TestOnlyAWholeLogOfTheSameDiskIsAWitness(t *testing.T) {
 	for name, c := range map[string]struct {
-		mark                              mark.Mark
-		otherRun, powerCut, synced, tells bool
+		mark                                  mark.Mark
+		otherRun, powerLoss, synced, responds bool
 	}{
-		"whole":                      {tells: true},
-		"marked":                     {mark: mark.Mark{Causes: mark.Salvaged}},
-		"has followed":               {mark: mark.Mark{Break: mark.Break{Epoch: 7}}},
+		"whole":                      {responds: true},
+		"marked":                     {mark: mark.Mark{Causes: mark.JournalSalvaged}},
+		"has followed":               {mark: mark.Mark{LossPoint: mark.LossPoint{Epoch: 7}}},
 		"of another run":             {otherRun: true},
-		"after power loss":           {powerCut: true},
-		"synced before a power loss": {powerCut: true, synced: true, tells: true},
+		"after power loss":           {powerLoss: true},
+		"synced before a power loss": {powerLoss: true, synced: true, responds: true},
 	} {
-		s := newSite(t, vfs.NewMem(1))
+		s := newTestBroker(t, vfs.NewMem(1))
 		s.register()
-		q := WitnessRequest{TopicID: s.topic("t", 1, nil), Elected: 7, Incarnation: s.dirs.Start().Incarnation.String()}
+		q := FormerEndRequest{TopicID: s.topic("t", 1, nil), Elected: 7, Incarnation: s.dirs.RunHistory().Incarnation.String()}
 		if c.otherRun {
 			q.Incarnation = newID().String()
 		}
@@ -33,10 +33,10 @@ func TestOnlyAWholeLogOfTheSameDiskIsAWitness(t *testing.T) {
 		if err := p.log.ChangeMark(c.mark.Merge); err != nil {
 			t.Fatal(err)
 		}
-		s.env.powerCut, s.env.syncedBefore.Default = c.powerCut, c.synced
+		s.env.powerLoss, s.env.syncedBefore.Default = c.powerLoss, c.synced
 		p.noteFormerEnd(&noRole, &metadata.Partition{ISR: []metadata.BrokerID{2}})
-		last, err := s.EndInSync(q)
-		if errors.Is(err, ErrCannotTell) == c.tells || c.tells && !p.hasRecordsUpTo(last, 3) {
+		last, err := s.FormerLogEnd(q)
+		if errors.Is(err, ErrUndetermined) == c.responds || c.responds && !p.hasRecordsUpTo(last, 3) {
 			t.Errorf("%s: %+v, %v", name, last, err)
 		}
 		if p.hasRecordsUpTo(partition.EpochEnd{Epoch: last.Epoch, End: 4}, 3) {

@@ -19,31 +19,31 @@ const offsetsPerCall = 10_000
 // LostError means that a retained log is gone or corrupt.
 type LostError struct{ error }
 
-// Silent has the error of each broker that has not answered.
-type Silent map[metadata.BrokerID]error
+// BrokerErrors has the error of each broker that has not answered.
+type BrokerErrors map[metadata.BrokerID]error
 
 // IDs returns the brokers in order.
-func (s Silent) IDs() []metadata.BrokerID { return slices.Sorted(maps.Keys(s)) }
+func (s BrokerErrors) IDs() []metadata.BrokerID { return slices.Sorted(maps.Keys(s)) }
 
 // Err returns the error of the first broker, or nil.
-func (s Silent) Err() error {
+func (s BrokerErrors) Err() error {
 	if len(s) == 0 {
 		return nil
 	}
 	return s[s.IDs()[0]]
 }
 
-type answers map[metadata.BrokerID]*wire.PbRetainedAnswer
+type responses map[metadata.BrokerID]*wire.PbRetainedAnswer
 
-// ask calls one broker, which may be this one. It repeats the call while the broker is busy.
-func (s *Service) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbRetainedRequest,
+// callBroker calls one broker, which may be this one. It repeats the call while the broker is busy.
+func (s *Service) callBroker(ctx context.Context, to metadata.BrokerID, q *wire.PbRetainedRequest,
 ) (a *wire.PbRetainedAnswer, err error) {
 	for err == nil && (a == nil || a.Busy) {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		if to == s.self {
 			a, err = s.serve(limited, q), ctx.Err()
 		} else {
-			a, err = wire.Retained.Call(limited, s.o.Peers, to, q)
+			a, err = wire.RetainedLogs.Call(limited, s.o.Peers, to, q)
 		}
 		cancel()
 	}
@@ -58,12 +58,12 @@ func (s *Service) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbRetai
 	return a, nil
 }
 
-// askAll calls all brokers, after they have applied the metadata that this one has. It omits the
+// callAllBrokers calls all brokers, after they have applied the metadata that this one has. It omits the
 // brokers of the previous release, which retain nothing.
-func (s *Service) askAll(ctx context.Context, q *wire.PbRetainedRequest) (answers, Silent) {
+func (s *Service) callAllBrokers(ctx context.Context, q *wire.PbRetainedRequest) (responses, BrokerErrors) {
 	im, levels := s.o.Image(), s.o.Levels()
 	q.MetadataIndex = im.Index()
-	all, silent := answers{}, Silent{}
+	all, failed := responses{}, BrokerErrors{}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	for _, b := range im.Brokers() {
@@ -73,19 +73,19 @@ func (s *Service) askAll(ctx context.Context, q *wire.PbRetainedRequest) (answer
 		calls.Go(func() {
 			a, err := (*wire.PbRetainedAnswer)(nil), fmt.Errorf("broker %d is down", b.ID)
 			if !b.Fenced || b.ID == s.self {
-				a, err = s.ask(ctx, b.ID, q)
+				a, err = s.callBroker(ctx, b.ID, q)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				silent[b.ID] = err
+				failed[b.ID] = err
 			} else {
 				all[b.ID] = a
 			}
 		})
 	}
 	calls.Wait()
-	return all, silent
+	return all, failed
 }
 
 func request(action wire.PbRetainedRequest_Action, id uuid.UUID, name string) *wire.PbRetainedRequest {
@@ -94,31 +94,31 @@ func request(action wire.PbRetainedRequest_Action, id uuid.UUID, name string) *w
 
 // List returns the deleted topics that have one of the given names or ids, or all of them, ordered
 // by name and time.
-func (s *Service) List(ctx context.Context, wanted []string) ([]*Topic, Silent) {
+func (s *Service) List(ctx context.Context, wanted []string) ([]*Topic, BrokerErrors) {
 	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST}
 	for _, name := range wanted {
 		id, _ := uuid.Parse(name) // zero for a name that is no id
 		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
 	}
-	all, silent := s.askAll(ctx, q)
+	all, failed := s.callAllBrokers(ctx, q)
 	return slices.DeleteFunc(topicsOf(all), func(t *Topic) bool {
 		return len(wanted) > 0 && !slices.Contains(wanted, t.Name) && !slices.Contains(wanted, t.ID.String())
-	}), silent
+	}), failed
 }
 
 // Describe returns a deleted topic with its notes and the brokers' free space, or nil.
-func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*Topic, Silent) {
-	all, silent := s.askAll(ctx, request(wire.PbRetainedRequest_DESCRIBE, id, ""))
+func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*Topic, BrokerErrors) {
+	all, failed := s.callAllBrokers(ctx, request(wire.PbRetainedRequest_DESCRIBE, id, ""))
 	topics := topicsOf(all)
 	if len(topics) == 0 {
-		return nil, silent
+		return nil, failed
 	}
 	t := topics[0]
 	t.FreeBytes = map[metadata.BrokerID]int64{}
 	for broker, a := range all {
 		t.Notes, t.FreeBytes[broker] = mergeNotes(t.Notes, a.Notes), a.FreeBytes
 	}
-	return t, silent
+	return t, failed
 }
 
 // Verify checks every batch of a broker's retained log, and returns what can be read of it. Its
@@ -128,7 +128,7 @@ func (s *Service) Verify(ctx context.Context, broker metadata.BrokerID, id metad
 ) (_ metadata.UndeletedLog, localStart int64, _ error) {
 	q := request(wire.PbRetainedRequest_VERIFY, id.Topic, "")
 	q.Partition = id.Partition
-	a, err := s.ask(ctx, broker, q)
+	a, err := s.callBroker(ctx, broker, q)
 	if err != nil || len(a.Logs) != 1 {
 		return metadata.UndeletedLog{}, 0, errors.Join(err, fmt.Errorf("cannot verify the log on broker %d", broker))
 	}
@@ -144,18 +144,18 @@ func (s *Service) Read(ctx context.Context, broker metadata.BrokerID, id metadat
 ) ([]byte, error) {
 	q := request(wire.PbRetainedRequest_READ, id.Topic, "")
 	q.Partition, q.From, q.Before = id.Partition, from, before
-	a, err := s.ask(ctx, broker, q)
+	a, err := s.callBroker(ctx, broker, q)
 	return a.GetBatches(), err
 }
 
 // Purge erases deleted topics, given by id and name, on all brokers that answer.
-func (s *Service) Purge(ctx context.Context, topics map[uuid.UUID]string) Silent {
+func (s *Service) Purge(ctx context.Context, topics map[uuid.UUID]string) BrokerErrors {
 	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_PURGE}
 	for id, name := range topics {
 		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
 	}
-	_, silent := s.askAll(ctx, q)
-	return silent
+	_, failed := s.callAllBrokers(ctx, q)
+	return failed
 }
 
 // SaveOffsets stores the offsets of a deleted topic with its retained logs. It fails if no broker
@@ -167,9 +167,9 @@ func (s *Service) SaveOffsets(ctx context.Context, topic uuid.UUID, offsets []*w
 	for some := range slices.Chunk(offsets, offsetsPerCall) {
 		q := request(wire.PbRetainedRequest_SAVE_OFFSETS, topic, "")
 		q.Offsets = some
-		all, silent := s.askAll(ctx, q)
-		if !slices.ContainsFunc(slices.Collect(maps.Values(all)), (*wire.PbRetainedAnswer).GetSaved) && len(silent) > 0 {
-			return silent.Err()
+		all, failed := s.callAllBrokers(ctx, q)
+		if !slices.ContainsFunc(slices.Collect(maps.Values(all)), (*wire.PbRetainedAnswer).GetSaved) && len(failed) > 0 {
+			return failed.Err()
 		}
 	}
 	return nil
@@ -182,13 +182,13 @@ func (s *Service) FlushOffsets(ctx context.Context, id uuid.UUID, name string) (
 	if !exists {
 		return nil, nil
 	}
-	all, silent := s.askAll(ctx, request(wire.PbRetainedRequest_FLUSH_OFFSETS, id, name))
+	all, failed := s.callAllBrokers(ctx, request(wire.PbRetainedRequest_FLUSH_OFFSETS, id, name))
 	shards := 0
 	for _, a := range all {
 		shards, openProducers = shards+int(a.Shards), append(openProducers, a.OpenProducers...)
 	}
 	if shards < len(offsets.Partitions) {
-		return nil, errors.Join(errors.New("some groups have no coordinator"), silent.Err())
+		return nil, errors.Join(errors.New("some groups have no coordinator"), failed.Err())
 	}
 	return openProducers, nil
 }
@@ -196,11 +196,11 @@ func (s *Service) FlushOffsets(ctx context.Context, id uuid.UUID, name string) (
 // StaleGroups returns the groups whose members may have positions in another topic with the name
 // that a deleted topic is about to get.
 func (s *Service) StaleGroups(ctx context.Context, id uuid.UUID, name string) (groups []string) {
-	if s.o.Observer.wasLastNamed(id, name) {
+	if s.o.Observer.wasLastWithName(id, name) {
 		return nil
 	}
 	// FlushOffsets has reported the coordinators that do not answer.
-	all, _ := s.askAll(ctx, request(wire.PbRetainedRequest_ASSIGNED_GROUPS, id, name))
+	all, _ := s.callAllBrokers(ctx, request(wire.PbRetainedRequest_ASSIGNED_GROUPS, id, name))
 	for _, a := range all {
 		for _, id := range a.Groups {
 			groups = append(groups, string(id))
@@ -217,7 +217,7 @@ func (s *Service) RestoreOffsets(ctx context.Context, coordinator metadata.Broke
 	for some := range slices.Chunk(offsets, offsetsPerCall) {
 		q := request(wire.PbRetainedRequest_RESTORE_OFFSETS, id, name)
 		q.Offsets, q.MetadataIndex = some, s.o.Image().Index()
-		if _, err := s.ask(ctx, coordinator, q); err != nil {
+		if _, err := s.callBroker(ctx, coordinator, q); err != nil {
 			return err
 		}
 	}

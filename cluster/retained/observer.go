@@ -20,8 +20,8 @@ type Observer struct {
 		sync.Mutex
 		deletions map[uuid.UUID]*deletion
 		outcomes  []outcome
-		// lastNamed has the topic that had a name last, for some of the deleted topics.
-		lastNamed map[string]uuid.UUID
+		// lastWithName has the topic that had a name last, for some of the deleted topics.
+		lastWithName map[string]uuid.UUID
 	}
 }
 
@@ -45,7 +45,7 @@ type outcome struct {
 // NewObserver returns the Observer of the broker self.
 func NewObserver(self metadata.BrokerID) *Observer {
 	o := &Observer{self: self, wake: make(chan struct{}, 1)}
-	o.mu.deletions, o.mu.lastNamed = map[uuid.UUID]*deletion{}, map[string]uuid.UUID{}
+	o.mu.deletions, o.mu.lastWithName = map[uuid.UUID]*deletion{}, map[string]uuid.UUID{}
 	return o
 }
 
@@ -63,40 +63,40 @@ func (o *Observer) Observe(before, after *metadata.Image, c metadata.Command, to
 	}
 }
 
-// noteNames updates lastNamed. A snapshot, which is not exact, can hide a topic's whole life.
+// noteNames updates lastWithName. A snapshot, which is not exact, can hide a topic's whole life.
 func (o *Observer) noteNames(topics []metadata.TopicChange, exact bool) {
 	const maxNames = 10_000
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !exact || len(o.mu.lastNamed) > maxNames {
-		clear(o.mu.lastNamed)
+	if !exact || len(o.mu.lastWithName) > maxNames {
+		clear(o.mu.lastWithName)
 	}
 	for _, change := range topics {
 		if exact && change.Before != nil && change.After == nil {
-			o.mu.lastNamed[change.Before.Name] = change.Before.ID
+			o.mu.lastWithName[change.Before.Name] = change.Before.ID
 		}
 	}
 }
 
-// wasLastNamed reports whether a deleted topic is known to be the last one that had a name.
-func (o *Observer) wasLastNamed(topic uuid.UUID, name string) bool {
+// wasLastWithName reports whether a deleted topic is known to be the last one that had a name.
+func (o *Observer) wasLastWithName(topic uuid.UUID, name string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.mu.lastNamed[name] == topic
+	return o.mu.lastWithName[name] == topic
 }
 
 // isWorthRetaining is false for a topic of which the broker has no replica, for an internal topic
 // that a restore replaces, and for the incomplete topic of a restore that is cancelled.
 func (o *Observer) isWorthRetaining(im *metadata.Image, t *metadata.Topic) bool {
 	r := metadata.RestoreOf(im)
-	incomplete := r.UnderWay() && r.Phase == metadata.RestoreCopying &&
+	unfinished := r.InProgress() && r.Phase == metadata.RestoreIngesting &&
 		slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID })
-	return !incomplete && !metadata.IsOwn(t.Name) &&
+	return !unfinished && !metadata.IsKarstInternal(t.Name) &&
 		slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return slices.Contains(p.Replicas, o.self) })
 }
 
 func (o *Observer) addDeletion(before, after *metadata.Image, t *metadata.Topic, exact bool) {
-	for txn := range after.BusyTxns() {
+	for txn := range after.ActiveTxns() {
 		if txn.State.Prepared() {
 			o.addOutcomes(after, txn)
 		}

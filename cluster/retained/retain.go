@@ -45,7 +45,7 @@ func (s *Service) Retain(topic uuid.UUID, logs []storage.FoundLog) {
 	for i, l := range logs {
 		content, err := proto.Marshal(records[i])
 		if err == nil {
-			err = s.o.Dirs.Retain(l.TopicPartition, recordFile, content)
+			err = s.o.Dirs.DeleteAndRetain(l.TopicPartition, recordFile, content)
 		}
 		if err != nil {
 			s.o.Logger.Info("cannot retain the log of a deleted topic",
@@ -68,7 +68,7 @@ func (s *Service) recordOf(d *deletion, l storage.FoundLog) *wire.PbRetainedLog 
 		LeaderEpoch: int32(d.topic.Partitions[l.Partition].LeaderEpoch),
 		Start:       l.Start, End: max(l.End, l.Start), Empty: l.End == l.Start,
 	}
-	intact := s.o.Intact(d.topic.Name)
+	intact := s.o.LogsIntact(d.topic.Name)
 	if log, open := s.o.Dirs.Get(l.TopicPartition); open {
 		r.Start, r.LocalStart, r.End = log.Start(), log.LocalStart(), log.End()
 		r.Empty, intact = r.Start == r.End, log.Mark().Causes == 0
@@ -90,12 +90,12 @@ func (s *Service) dropEmptyTopics(ctx context.Context) {
 	if len(topics) == 0 {
 		return
 	}
-	answers, silent := s.askAll(ctx, &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST, Topics: topics})
-	if len(silent) > 0 {
+	responses, failed := s.callAllBrokers(ctx, &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST, Topics: topics})
+	if len(failed) > 0 {
 		return
 	}
 	used := map[uuid.UUID]bool{}
-	for _, t := range topicsOf(answers) {
+	for _, t := range topicsOf(responses) {
 		used[t.ID] = true
 	}
 	for _, t := range topics {
@@ -143,7 +143,7 @@ func (s *Service) logsOf(ctx context.Context, topic uuid.UUID) ([]*storage.Retai
 	if topic.IsZero() {
 		return nil, errors.New("the request has no topic id")
 	}
-	logs, err := s.o.Dirs.Retained(ctx, topic)
+	logs, err := s.o.Dirs.RetainedLogs(ctx, topic)
 	slices.SortFunc(logs, func(a, b *storage.RetainedLog) int { return cmp.Compare(a.Partition, b.Partition) })
 	return logs, err
 }

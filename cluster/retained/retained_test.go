@@ -35,17 +35,17 @@ func TestTopicHasTheBestCopyFirstAndTheNewestDescription(t *testing.T) {
 			TopicId: []byte{1}, Partitions: partitions, MetadataIndex: index, Role: role, End: end, LeftMillis: end,
 		}}}
 	}
-	topic := topicsOf(answers{
+	topic := topicsOf(responses{
 		1: log(1, 10, wire.PbRetainedLog_OUT_OF_SYNC, 9), // it has diverged, and missed the second partition
 		2: log(2, 20, wire.PbRetainedLog_IN_SYNC, 4),
 		3: log(2, 20, wire.PbRetainedLog_LEADER, 5),
 	})[0]
 	var order []metadata.BrokerID
-	for _, c := range topic.Copies[0] {
+	for _, c := range topic.Logs[0] {
 		order = append(order, c.Broker)
 	}
-	if fmt.Sprint(order) != "[3 2 1]" || topic.Incomplete() != 1 || topic.Left() != 5*time.Millisecond {
-		t.Errorf("order %v, %d incomplete partitions, %v left", order, topic.Incomplete(), topic.Left())
+	if fmt.Sprint(order) != "[3 2 1]" || topic.IncompletePartitions() != 1 || topic.TimeLeft() != 5*time.Millisecond {
+		t.Errorf("order %v, %d incomplete partitions, %v left", order, topic.IncompletePartitions(), topic.TimeLeft())
 	}
 }
 
@@ -58,7 +58,7 @@ func TestObserverKnowsTheLastTopicOfANameOnlyWithoutGaps(t *testing.T) {
 		want    string
 	}{{first, true, "true false"}, {second, true, "false true"}, {first, false, "false false"}} {
 		o.noteNames([]metadata.TopicChange{{Before: step.deleted}}, step.exact)
-		if got := fmt.Sprint(o.wasLastNamed(first.ID, "t"), o.wasLastNamed(second.ID, "t")); got != step.want {
+		if got := fmt.Sprint(o.wasLastWithName(first.ID, "t"), o.wasLastWithName(second.ID, "t")); got != step.want {
 			t.Errorf("after %+v: %s", step, got)
 		}
 	}

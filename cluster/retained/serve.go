@@ -17,32 +17,32 @@ import (
 )
 
 const (
-	// callTimeout limits a call to one broker, and checkWait how long a call waits for a verification.
-	callTimeout, checkWait = 5 * time.Second, time.Second
-	readBytes              = 4 << 20
-	// uncutName is a length up to which a topic's name is complete in the name of a retained log.
-	uncutName = 200
+	// callTimeout limits a call to one broker, and verificationWait how long a call waits for a verification.
+	callTimeout, verificationWait = 5 * time.Second, time.Second
+	readBytes                     = 4 << 20
+	// maxUntruncatedName is a length up to which a topic's name is complete in the name of a retained log.
+	maxUntruncatedName = 200
 )
 
 // API returns the handler for the cluster port.
 func (s *Service) API() protocol.API {
-	return wire.Retained.Route(func(c *protocol.Call, q *wire.PbRetainedRequest) {
+	return wire.RetainedLogs.Route(func(c *protocol.Call, q *wire.PbRetainedRequest) {
 		ctx, cancel := context.WithTimeout(c.Ctx(), callTimeout)
 		defer cancel()
-		wire.Retained.Reply(c, s.serve(ctx, q))
+		wire.RetainedLogs.Reply(c, s.serve(ctx, q))
 	})
 }
 
 func (s *Service) serve(ctx context.Context, q *wire.PbRetainedRequest) *wire.PbRetainedAnswer {
 	a := &wire.PbRetainedAnswer{}
-	if err := s.fill(ctx, q, a); err != nil {
+	if err := s.handle(ctx, q, a); err != nil {
 		a.Error = strings.ToValidUTF8(err.Error(), "?")
 		a.Permanent = files.IsCorrupt(err) || errors.Is(err, storage.ErrNotRetained)
 	}
 	return a
 }
 
-func (s *Service) fill(ctx context.Context, q *wire.PbRetainedRequest, a *wire.PbRetainedAnswer) (err error) {
+func (s *Service) handle(ctx context.Context, q *wire.PbRetainedRequest, a *wire.PbRetainedAnswer) (err error) {
 	select {
 	case <-s.ready:
 	case <-ctx.Done():
@@ -71,7 +71,7 @@ func (s *Service) fill(ctx context.Context, q *wire.PbRetainedRequest, a *wire.P
 		defer s.writing.Unlock()
 		a.Saved, err = s.addNotesLocked(ctx, topic, &wire.PbRetainedNotes{Offsets: q.Offsets})
 	case wire.PbRetainedRequest_FLUSH_OFFSETS:
-		a.Shards, a.OpenProducers, err = s.Groups.FlushDeleted(ctx, topic, name)
+		a.Shards, a.OpenProducers, err = s.Groups.SaveDeletedTopicOffsets(ctx, topic, name)
 	case wire.PbRetainedRequest_RESTORE_OFFSETS:
 		err = s.Groups.RestoreOffsets(ctx, topic, name, q.Offsets)
 	case wire.PbRetainedRequest_ASSIGNED_GROUPS:
@@ -86,13 +86,13 @@ func (s *Service) fill(ctx context.Context, q *wire.PbRetainedRequest, a *wire.P
 
 // list returns the logs of the topics that have one of the given names or ids, or of all topics.
 func (s *Service) list(ctx context.Context, topics []*wire.PbRetainedRequest_Topic) ([]*wire.PbRetainedLog, error) {
-	logs, err := s.o.Dirs.Retained(ctx, uuid.UUID{})
+	logs, err := s.o.Dirs.RetainedLogs(ctx, uuid.UUID{})
 	names, ids := map[string]bool{}, map[uuid.UUID]bool{}
 	for _, t := range topics {
-		names[t.Name[:min(len(t.Name), uncutName)]], ids[idOf(t.Id)] = true, true
+		names[t.Name[:min(len(t.Name), maxUntruncatedName)]], ids[idOf(t.Id)] = true, true
 	}
 	return s.records(slices.DeleteFunc(logs, func(l *storage.RetainedLog) bool {
-		return len(topics) > 0 && !ids[l.TopicID] && !names[l.Topic[:min(len(l.Topic), uncutName)]]
+		return len(topics) > 0 && !ids[l.TopicID] && !names[l.Topic[:min(len(l.Topic), maxUntruncatedName)]]
 	})), err
 }
 
@@ -101,7 +101,7 @@ func (s *Service) records(logs []*storage.RetainedLog) (records []*wire.PbRetain
 	grace, undeleted := s.o.Grace(), undeletedTopic(s.o.Image())
 	for _, l := range logs {
 		if r, err := readRecord(l); err == nil && l.TopicID != undeleted {
-			r.Bytes, r.DeletedMillis, r.LeftMillis = l.Bytes, l.Deleted().UnixMilli(), l.Left(grace).Milliseconds()
+			r.Bytes, r.DeletedMillis, r.LeftMillis = l.Bytes, l.DeletedAt().UnixMilli(), l.ExpiresIn(grace).Milliseconds()
 			records = append(records, r)
 		}
 	}
@@ -111,7 +111,7 @@ func (s *Service) records(logs []*storage.RetainedLog) (records []*wire.PbRetain
 func (s *Service) describe(ctx context.Context, topic uuid.UUID, a *wire.PbRetainedAnswer) error {
 	s.noteOutcomes(ctx)
 	logs, err := s.logsOf(ctx, topic)
-	a.Logs, a.FreeBytes = s.records(logs), s.o.Dirs.RoomForRestore()
+	a.Logs, a.FreeBytes = s.records(logs), s.o.Dirs.SpaceForRestore()
 	if len(logs) > 0 {
 		a.Notes, err = readNotes(logs[0])
 	}
@@ -131,24 +131,24 @@ func (s *Service) purge(ctx context.Context, topics []*wire.PbRetainedRequest_To
 		}
 		_, exists := s.o.Image().TopicByID(id)
 		otherLog := func(l *storage.RetainedLog) bool { return !isNamed(l.Topic, t.Name) }
-		otherStray := func(l storage.Stray) bool { return l.TopicID == id && !isNamed(l.Topic, t.Name) }
+		otherStray := func(l storage.StrayLog) bool { return l.TopicID == id && !isNamed(l.Topic, t.Name) }
 		if exists || slices.ContainsFunc(logs, otherLog) || slices.ContainsFunc(strays, otherStray) {
 			return fmt.Errorf("the topic with id %s is not a deleted topic named %s", id, t.Name)
 		}
 		ids = append(ids, id)
 	}
-	return s.o.Dirs.Erase(ctx, ids)
+	return s.o.Dirs.PurgeTopics(ctx, ids)
 }
 
 // isNamed reports whether the topic name in the name of a directory stands for a topic.
 func isNamed(inDir, topic string) bool {
-	return inDir == topic || len(inDir) > uncutName && strings.HasPrefix(topic, inDir)
+	return inDir == topic || len(inDir) > maxUntruncatedName && strings.HasPrefix(topic, inDir)
 }
 
-// check is a verification of a log. Its other fields are valid once done is closed.
-type check struct {
+// verification is a verification of a log. Its other fields are valid once done is closed.
+type verification struct {
 	done       chan struct{}
-	ends       commitlog.Ends
+	ends       commitlog.ShutdownState
 	localStart int64
 	err        error
 }
@@ -170,11 +170,11 @@ func (s *Service) verifyAndRead(ctx context.Context, topic uuid.UUID, q *wire.Pb
 	if err != nil {
 		return errors.Join(storage.ErrNotRetained, err)
 	}
-	c := s.beginCheck(log, record.Start)
+	c := s.beginVerification(log, record.Start)
 	select {
 	case <-c.done:
-		s.checking.Delete(log)
-	case <-time.After(checkWait):
+		s.verifications.Delete(log)
+	case <-time.After(verificationWait):
 		a.Busy = true
 		return nil
 	}
@@ -193,12 +193,12 @@ func (s *Service) verifyAndRead(ctx context.Context, topic uuid.UUID, q *wire.Pb
 	return nil
 }
 
-// beginCheck returns the running verification of a log, and starts it if there is none.
-func (s *Service) beginCheck(log *storage.RetainedLog, start int64) *check {
-	stored, running := s.checking.LoadOrStore(log, &check{done: make(chan struct{})})
-	c := stored.(*check)
+// beginVerification returns the running verification of a log, and starts it if there is none.
+func (s *Service) beginVerification(log *storage.RetainedLog, start int64) *verification {
+	stored, running := s.verifications.LoadOrStore(log, &verification{done: make(chan struct{})})
+	c := stored.(*verification)
 	if !running {
-		s.checks.Go(func(ctx context.Context) {
+		s.verifiers.Go(func(ctx context.Context) {
 			defer close(c.done)
 			c.ends, c.localStart, c.err = log.Verify(ctx, start)
 		})

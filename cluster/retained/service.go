@@ -22,7 +22,7 @@ type Replicas interface {
 
 // Groups is the broker's group coordinator. *coordinator.Coordinator implements it.
 type Groups interface {
-	FlushDeleted(ctx context.Context, topic uuid.UUID, name string) (shards int32, openProducers []int64, _ error)
+	SaveDeletedTopicOffsets(ctx context.Context, topic uuid.UUID, name string) (shards int32, openProducers []int64, _ error)
 	AssignedGroups(topic string) []string
 	RestoreOffsets(ctx context.Context, topic uuid.UUID, name string, offsets []*wire.PbRetainedOffset) error
 }
@@ -33,11 +33,11 @@ type Options struct {
 	Dirs     *storage.Dirs
 	Peers    wire.Caller
 	Image    func() *metadata.Image // the newest one, which the replicas may not have applied yet
-	Levels   func() metadata.Support
+	Levels   func() metadata.LevelSupport
 	Grace    func() time.Duration // karst.delete.grace
-	// Intact reports whether the last run of the broker has left the logs of a topic complete.
-	Intact func(topic string) bool
-	Logger *slog.Logger
+	// LogsIntact reports whether the last run of the broker has left the logs of a topic complete.
+	LogsIntact func(topic string) bool
+	Logger     *slog.Logger
 }
 
 // Service is one broker's part in retaining deleted topics.
@@ -46,12 +46,12 @@ type Service struct {
 	Replicas Replicas
 	Groups   Groups
 
-	o        Options
-	self     metadata.BrokerID
-	ready    chan struct{} // closed when Run begins
-	checks   *tasks.Group  // the verifications
-	checking sync.Map      // of *check, by *storage.RetainedLog
-	writing  sync.Mutex    // held while notes are written
+	o             Options
+	self          metadata.BrokerID
+	ready         chan struct{} // closed when Run begins
+	verifiers     *tasks.Group  // the verifications
+	verifications sync.Map      // of *check, by *storage.RetainedLog
+	writing       sync.Mutex    // held while notes are written
 
 	mu struct {
 		sync.Mutex
@@ -62,7 +62,7 @@ type Service struct {
 
 // New returns a Service.
 func New(o Options) *Service {
-	return &Service{o: o, self: o.Observer.self, ready: make(chan struct{}), checks: tasks.New()}
+	return &Service{o: o, self: o.Observer.self, ready: make(chan struct{}), verifiers: tasks.New()}
 }
 
 // Grace returns karst.delete.grace.
@@ -71,8 +71,8 @@ func (s *Service) Grace() time.Duration { return s.o.Grace() }
 // RestoreChanged must be called whenever the state of the restore changes in the metadata.
 func (s *Service) RestoreChanged() { tick.Wake(s.o.Observer.wake) }
 
-// batchPause lets one round of Run serve many deletions.
-const batchPause = 100 * time.Millisecond
+// batchDelay lets one round of Run serve many deletions.
+const batchDelay = 100 * time.Millisecond
 
 // Run does the work that follows deletions and restores, until ctx ends. The replicas must have
 // applied their first image.
@@ -87,17 +87,17 @@ func (s *Service) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-s.o.Observer.wake:
-			tick.Sleep(ctx.Done(), batchPause)
+			tick.Sleep(ctx.Done(), batchDelay)
 		}
 	}
 	s.noteOutcomes(context.WithoutCancel(ctx))
-	return s.checks.Run(ctx)
+	return s.verifiers.Run(ctx)
 }
 
 // undeletedTopic returns the id of the deleted topic that the last restore has brought back
 // completely, or the zero id.
 func undeletedTopic(im *metadata.Image) uuid.UUID {
-	if r := metadata.RestoreOf(im); r.IsUndelete() && r.Phase == metadata.RestoreDone && !r.Partial {
+	if r := metadata.RestoreOf(im); r.IsUndelete() && r.Phase == metadata.RestoreDone && !r.SkipUnreadable {
 		return r.Topics[0].Source
 	}
 	return uuid.UUID{}
@@ -113,6 +113,6 @@ func (s *Service) dropUndeleted(ctx context.Context) {
 // Pinned reports whether a running undelete copies a partition from the retained log of a broker.
 func Pinned(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
 	r := metadata.RestoreOf(im)
-	return r.IsUndelete() && r.UnderWay() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&
+	return r.IsUndelete() && r.InProgress() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&
 		r.Undeleted[partition].Broker == broker
 }

@@ -19,8 +19,8 @@ type Topic struct {
 	ReplicationFactor int
 	Settings          map[string]string
 	Deleted           time.Time
-	// Copies has the retained logs of each partition, the best one first.
-	Copies [][]Copy
+	// Logs has the retained logs of each partition, the best one first.
+	Logs [][]Log
 
 	// Only Service.Describe sets these. FreeBytes is the space for a restore on each broker, if all
 	// retained logs are evicted.
@@ -28,26 +28,26 @@ type Topic struct {
 	FreeBytes map[metadata.BrokerID]int64
 }
 
-// Copy is one broker's retained log of a partition.
-type Copy struct {
+// Log is one broker's retained log of a partition.
+type Log struct {
 	Broker metadata.BrokerID
 	*wire.PbRetainedLog
 }
 
 // Complete reports whether the log had all committed records at the deletion.
-func (c Copy) Complete() bool { return c.Role != wire.PbRetainedLog_OUT_OF_SYNC }
+func (c Log) Complete() bool { return c.Role != wire.PbRetainedLog_OUT_OF_SYNC }
 
 // topicsOf merges the brokers' logs into topics, ordered by name and time. It omits empty topics.
-func topicsOf(all answers) (topics []*Topic) {
-	byID := map[uuid.UUID][]Copy{}
+func topicsOf(all responses) (topics []*Topic) {
+	byID := map[uuid.UUID][]Log{}
 	for broker, a := range all {
 		for _, l := range a.Logs {
-			byID[idOf(l.TopicId)] = append(byID[idOf(l.TopicId)], Copy{broker, l})
+			byID[idOf(l.TopicId)] = append(byID[idOf(l.TopicId)], Log{broker, l})
 		}
 	}
-	for id, copies := range byID {
-		if slices.ContainsFunc(copies, func(c Copy) bool { return !c.Empty }) {
-			topics = append(topics, topicOf(id, copies))
+	for id, logs := range byID {
+		if slices.ContainsFunc(logs, func(c Log) bool { return !c.Empty }) {
+			topics = append(topics, topicOf(id, logs))
 		}
 	}
 	slices.SortFunc(topics, func(a, b *Topic) int {
@@ -56,20 +56,20 @@ func topicsOf(all answers) (topics []*Topic) {
 	return topics
 }
 
-func topicOf(id uuid.UUID, copies []Copy) *Topic {
-	slices.SortFunc(copies, func(a, b Copy) int {
+func topicOf(id uuid.UUID, logs []Log) *Topic {
+	slices.SortFunc(logs, func(a, b Log) int {
 		return cmp.Or(cmp.Compare(b.Role, a.Role), cmp.Compare(b.End, a.End), cmp.Compare(a.Broker, b.Broker))
 	})
 	// A broker that was far behind describes an older state, and notices the deletion later.
-	newest := slices.MaxFunc(copies, func(a, b Copy) int { return cmp.Compare(a.MetadataIndex, b.MetadataIndex) })
-	first := slices.MinFunc(copies, func(a, b Copy) int { return cmp.Compare(a.DeletedMillis, b.DeletedMillis) })
+	newest := slices.MaxFunc(logs, func(a, b Log) int { return cmp.Compare(a.MetadataIndex, b.MetadataIndex) })
+	first := slices.MinFunc(logs, func(a, b Log) int { return cmp.Compare(a.DeletedMillis, b.DeletedMillis) })
 	t := &Topic{
 		ID: id, Name: newest.Topic, ReplicationFactor: int(newest.ReplicationFactor), Settings: newest.Settings,
-		Deleted: time.UnixMilli(first.DeletedMillis), Copies: make([][]Copy, newest.Partitions),
+		Deleted: time.UnixMilli(first.DeletedMillis), Logs: make([][]Log, newest.Partitions),
 	}
-	for _, c := range copies {
-		if uint(c.Partition) < uint(len(t.Copies)) {
-			t.Copies[c.Partition] = append(t.Copies[c.Partition], c)
+	for _, c := range logs {
+		if uint(c.Partition) < uint(len(t.Logs)) {
+			t.Logs[c.Partition] = append(t.Logs[c.Partition], c)
 		}
 	}
 	return t
@@ -77,29 +77,29 @@ func topicOf(id uuid.UUID, copies []Copy) *Topic {
 
 // Bytes returns the size of the best copy of each partition.
 func (t *Topic) Bytes() (n int64) {
-	for _, copies := range t.Copies {
-		if len(copies) > 0 {
-			n += copies[0].Bytes
+	for _, logs := range t.Logs {
+		if len(logs) > 0 {
+			n += logs[0].Bytes
 		}
 	}
 	return n
 }
 
-// Left returns the time until the best copy of a partition expires.
-func (t *Topic) Left() time.Duration {
+// TimeLeft returns the time until the best copy of a partition expires.
+func (t *Topic) TimeLeft() time.Duration {
 	var left []int64
-	for _, copies := range t.Copies {
-		if len(copies) > 0 {
-			left = append(left, copies[0].LeftMillis)
+	for _, logs := range t.Logs {
+		if len(logs) > 0 {
+			left = append(left, logs[0].LeftMillis)
 		}
 	}
 	return time.Duration(slices.Min(left)) * time.Millisecond
 }
 
-// Incomplete counts the partitions of which no log is known to have all records.
-func (t *Topic) Incomplete() (n int) {
-	for _, copies := range t.Copies {
-		if !slices.ContainsFunc(copies, func(c Copy) bool { return c.Complete() && c.LocalStart <= c.Start }) {
+// IncompletePartitions counts the partitions of which no log is known to have all records.
+func (t *Topic) IncompletePartitions() (n int) {
+	for _, logs := range t.Logs {
+		if !slices.ContainsFunc(logs, func(c Log) bool { return c.Complete() && c.LocalStart <= c.Start }) {
 			n++
 		}
 	}

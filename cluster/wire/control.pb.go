@@ -740,7 +740,7 @@ func (x *PbProbeAnswer) GetPadding() []byte {
 type PbLogEnds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []*PbReplica           `protobuf:"bytes,1,rep,name=replicas" json:"replicas,omitempty"`
-	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first give the logs mark.Behind; one for which that fails is not known
+	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first give the logs mark.ElectedOutOfSync; one for which that fails is not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -184,7 +184,7 @@ func (x *PbCutAnswer) GetMended() []string {
 	return nil
 }
 
-// An archive.Report.
+// An archive.UploadReport.
 type PbCutReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
@@ -277,7 +277,7 @@ func (x *PbCutReport) GetFailure() string {
 	return ""
 }
 
-// A metadata.Pointer.
+// A metadata.ArchivePointer.
 type PbCutPointer struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	CatalogGeneration   uint32                 `protobuf:"varint,1,opt,name=catalog_generation,json=catalogGeneration" json:"catalog_generation,omitempty"`

@@ -10,12 +10,12 @@ import (
 // EncodeReport returns the message for what a broker has measured.
 func EncodeReport(r impair.Report) *PbMeasured {
 	m := &PbMeasured{
-		Disks: string(r.Disks), BehindNanos: int64(r.Behind), SyncNanos: int64(r.Sync), LateNanos: int64(r.Late),
-		Written: r.Load.Written, Moved: r.Load.Moved, Backlog: r.Load.Backlog,
+		Disks: string(r.DiskFault), BehindNanos: int64(r.MetadataStall), SyncNanos: int64(r.SyncLatency), LateNanos: int64(r.TimerDelay),
+		Written: r.Load.Written, Moved: r.Load.Transferred, Backlog: r.Load.Backlog,
 	}
 	for _, p := range r.Peers {
 		m.Peers = append(m.Peers, &PbProbed{
-			Broker: int32(p.ID), Answers: p.Answers, Silent: p.Silent, Deaf: p.Deaf, Lost: int32(p.Lost),
+			Broker: int32(p.ID), Answers: p.Responding, Silent: p.Silent, Deaf: p.ReverseSilent, Lost: int32(p.Lost),
 			RoundTripNanos: int64(p.RoundTrip),
 		})
 	}
@@ -25,13 +25,13 @@ func EncodeReport(r impair.Report) *PbMeasured {
 // Decode is the inverse of EncodeReport.
 func (m *PbMeasured) Decode() impair.Report {
 	r := impair.Report{
-		Disks: impair.Cause(m.GetDisks()), Behind: time.Duration(m.GetBehindNanos()),
-		Sync: time.Duration(m.GetSyncNanos()), Late: time.Duration(m.GetLateNanos()),
-		Load: impair.Load{Written: m.GetWritten(), Moved: m.GetMoved(), Backlog: m.GetBacklog()},
+		DiskFault: impair.Cause(m.GetDisks()), MetadataStall: time.Duration(m.GetBehindNanos()),
+		SyncLatency: time.Duration(m.GetSyncNanos()), TimerDelay: time.Duration(m.GetLateNanos()),
+		Load: impair.Load{Written: m.GetWritten(), Transferred: m.GetMoved(), Backlog: m.GetBacklog()},
 	}
 	for _, p := range m.GetPeers() {
 		r.Peers = append(r.Peers, impair.PeerReport{
-			ID: metadata.BrokerID(p.GetBroker()), Answers: p.GetAnswers(), Silent: p.GetSilent(), Deaf: p.GetDeaf(),
+			ID: metadata.BrokerID(p.GetBroker()), Responding: p.GetAnswers(), Silent: p.GetSilent(), ReverseSilent: p.GetDeaf(),
 			Lost: int(p.GetLost()), RoundTrip: time.Duration(p.GetRoundTripNanos()),
 		})
 	}
@@ -40,7 +40,7 @@ func (m *PbMeasured) Decode() impair.Report {
 
 // SetReport adds a report to a heartbeat.
 func (q *PbHeartbeat) SetReport(r impair.Report) {
-	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.Disks != "", r.Disks == impair.Stuck
+	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.DiskFault != "", r.DiskFault == impair.MetadataUnwritable
 }
 
 // Report returns the report in a heartbeat.
@@ -48,17 +48,17 @@ func (q *PbHeartbeat) Report() impair.Report {
 	r := q.GetMeasured().Decode()
 	switch {
 	case q.GetStuck():
-		r.Disks = impair.Stuck
+		r.DiskFault = impair.MetadataUnwritable
 	case q.GetCannotWrite():
-		r.Disks = impair.Unwritable
+		r.DiskFault = impair.LogDirUnwritable
 	}
 	return r
 }
 
-// EncodeVerdict returns the message for the controller's verdict. It has ages instead of times,
+// EncodeImpairments returns the message for the controller's verdict. It has ages instead of times,
 // because the brokers' clocks differ.
-func EncodeVerdict(s *impair.State, now time.Time) *PbVerdict {
-	m := &PbVerdict{NamedOnly: s.NamedOnly}
+func EncodeImpairments(s *impair.State, now time.Time) *PbVerdict {
+	m := &PbVerdict{NamedOnly: s.ReportOnly}
 	for _, b := range s.Brokers {
 		m.Brokers = append(m.Brokers, &PbImpaired{
 			Broker: int32(b.ID), Cause: string(b.Cause), Recovering: b.Recovering,
@@ -67,15 +67,15 @@ func EncodeVerdict(s *impair.State, now time.Time) *PbVerdict {
 	}
 	for _, l := range s.Links {
 		m.Links = append(m.Links, &PbImpairedLink{
-			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impair.Lossy, Recovering: l.Recovering,
+			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impair.PacketLoss, Recovering: l.Recovering,
 		})
 	}
 	return m
 }
 
-// Decode is the inverse of EncodeVerdict, for a verdict that the given broker has sent.
+// Decode is the inverse of EncodeImpairments, for a verdict that the given broker has sent.
 func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impair.State {
-	s := impair.State{Controller: controller, NamedOnly: m.GetNamedOnly()}
+	s := impair.State{Controller: controller, ReportOnly: m.GetNamedOnly()}
 	for _, b := range m.GetBrokers() {
 		s.Brokers = append(s.Brokers, impair.Broker{
 			ID: metadata.BrokerID(b.GetBroker()), Cause: impair.Cause(b.GetCause()), Recovering: b.GetRecovering(),
@@ -85,7 +85,7 @@ func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impair.S
 	for _, l := range m.GetLinks() {
 		cause := impair.Unreachable
 		if l.GetLossy() {
-			cause = impair.Lossy
+			cause = impair.PacketLoss
 		}
 		s.Links = append(s.Links, impair.Link{
 			A: metadata.BrokerID(l.GetA()), B: metadata.BrokerID(l.GetB()), Cause: cause, Recovering: l.GetRecovering(),

@@ -10,8 +10,8 @@ import (
 
 func TestReportsAndVerdictsSurviveEncoding(t *testing.T) {
 	report := impair.Report{
-		Disks: impair.Stuck, Behind: 1, Sync: 2, Late: 3, Load: impair.Load{Written: 4, Moved: 5, Backlog: 6},
-		Peers: []impair.PeerReport{{ID: 1, Answers: true, Lost: 7, RoundTrip: 8}, {ID: 2, Silent: true}, {ID: 3, Deaf: true}},
+		DiskFault: impair.MetadataUnwritable, MetadataStall: 1, SyncLatency: 2, TimerDelay: 3, Load: impair.Load{Written: 4, Transferred: 5, Backlog: 6},
+		Peers: []impair.PeerReport{{ID: 1, Responding: true, Lost: 7, RoundTrip: 8}, {ID: 2, Silent: true}, {ID: 3, ReverseSilent: true}},
 	}
 	var q PbHeartbeat
 	q.SetReport(report)
@@ -20,12 +20,12 @@ func TestReportsAndVerdictsSurviveEncoding(t *testing.T) {
 	}
 
 	now := time.Unix(100, 0)
-	state := impair.State{Controller: 9, NamedOnly: true, Brokers: []impair.Broker{
-		{ID: 1, Cause: impair.Stuck, Evidence: impair.DiskEvidence(impair.Stuck), Since: now},
-		{ID: 2, Cause: impair.Unwritable, Evidence: impair.DiskEvidence(impair.Unwritable), Since: now},
+	state := impair.State{Controller: 9, ReportOnly: true, Brokers: []impair.Broker{
+		{ID: 1, Cause: impair.MetadataUnwritable, Evidence: impair.DiskEvidence(impair.MetadataUnwritable), Since: now},
+		{ID: 2, Cause: impair.LogDirUnwritable, Evidence: impair.DiskEvidence(impair.LogDirUnwritable), Since: now},
 		{ID: 3, Cause: impair.SlowDisk, Evidence: "slow", Since: now.Add(-time.Minute), Recovering: true},
-	}, Links: []impair.Link{{A: 1, B: 2, Cause: impair.Lossy}, {A: 1, B: 3, Cause: impair.Unreachable, Recovering: true}}}
-	if got := EncodeVerdict(&state, now).Decode(9, now); !reflect.DeepEqual(got, state) {
+	}, Links: []impair.Link{{A: 1, B: 2, Cause: impair.PacketLoss}, {A: 1, B: 3, Cause: impair.Unreachable, Recovering: true}}}
+	if got := EncodeImpairments(&state, now).Decode(9, now); !reflect.DeepEqual(got, state) {
 		t.Errorf("got %+v", got)
 	}
 }

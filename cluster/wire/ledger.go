@@ -2,5 +2,5 @@ package wire
 
 //go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative ledger.proto"
 
-// Ledger gives a broker the caller's open findings and undelivered messages, and returns its own.
-var Ledger = Method[PbLedger, PbLedger, *PbLedger, *PbLedger]{Key: 10305}
+// ExchangeAlerts gives a broker the caller's open findings and undelivered messages, and returns its own.
+var ExchangeAlerts = Method[PbLedger, PbLedger, *PbLedger, *PbLedger]{Key: 10305}

@@ -219,7 +219,7 @@ func (x *PbSourceGroup) GetCopiedTopics() []string {
 }
 
 // PbLackingOffset is an offset that a group has here and that the source does not supply. The flags
-// are those of mirror.LackingOffset.
+// are those of mirror.LocalOnlyOffset.
 type PbLackingOffset struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Topic          string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`

@@ -9,18 +9,18 @@ import (
 )
 
 // Forward implements quorum.Network.Forward with a Caller. notSent reports whether an error guarantees that nothing was sent.
-func Forward(c Caller, notSent func(error) bool) func(context.Context, metadata.BrokerID, quorum.Proposal) (quorum.Answer, error) {
-	return func(ctx context.Context, leader metadata.BrokerID, p quorum.Proposal) (quorum.Answer, error) {
+func Forward(c Caller, notSent func(error) bool) func(context.Context, metadata.BrokerID, quorum.Proposal) (quorum.ProposalResponse, error) {
+	return func(ctx context.Context, leader metadata.BrokerID, p quorum.Proposal) (quorum.ProposalResponse, error) {
 		a, err := Propose.Call(ctx, c, leader, &PbPropose{Proposer: p.Proposer, First: p.First, Term: p.Term, Commands: p.Commands})
 		if err != nil {
 			if notSent(err) {
 				err = &quorum.NotSentError{Err: err}
 			}
-			return quorum.Answer{}, err
+			return quorum.ProposalResponse{}, err
 		}
-		return quorum.Answer{
+		return quorum.ProposalResponse{
 			Outcome: quorum.Outcome(a.GetOutcome()), Term: a.GetTerm(), Leader: metadata.BrokerID(a.GetLeader()),
-			Index: a.GetIndex(), Refused: a.GetRefused(),
+			Index: a.GetIndex(), Rejected: a.GetRefused(),
 		}, nil
 	}
 }
@@ -30,9 +30,9 @@ func ServePropose(q *quorum.Quorum) protocol.API {
 	return Propose.Route(func(c *protocol.Call, p *PbPropose) {
 		q.HandlePropose(quorum.Proposal{
 			Proposer: p.GetProposer(), First: p.GetFirst(), Term: p.GetTerm(), Commands: p.GetCommands(),
-		}, func(a quorum.Answer) {
+		}, func(a quorum.ProposalResponse) {
 			Propose.Reply(c, &PbProposed{
-				Outcome: int32(a.Outcome), Term: a.Term, Leader: int32(a.Leader), Index: a.Index, Refused: a.Refused,
+				Outcome: int32(a.Outcome), Term: a.Term, Leader: int32(a.Leader), Index: a.Index, Refused: a.Rejected,
 			})
 		})
 	})

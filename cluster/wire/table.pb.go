@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PbTable is a replica.TableRequest.
+// PbTable is a replica.KeyChecksumRequest.
 type PbTable struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Topic       []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -38,7 +38,7 @@ type PbTable struct {
 	Stray *PbStrayEnd `protobuf:"bytes,8,opt,name=stray,proto3" json:"stray,omitempty"`
 	// Likewise, each of these makes the call another question, which a PbSample answers.
 	Sample        bool   `protobuf:"varint,9,opt,name=sample,proto3" json:"sample,omitempty"`   // a replica.SampleRequest for the offset from
-	Witness       string `protobuf:"bytes,10,opt,name=witness,proto3" json:"witness,omitempty"` // a replica.WitnessRequest with this incarnation
+	Witness       string `protobuf:"bytes,10,opt,name=witness,proto3" json:"witness,omitempty"` // a replica.FormerEndRequest with this incarnation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -143,7 +143,7 @@ func (x *PbTable) GetWitness() string {
 	return ""
 }
 
-// PbStrayEnd is replica.HoldRequest.Last.
+// PbStrayEnd is replica.StrayCoverageRequest.Last.
 type PbStrayEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LeaderEpoch   int32                  `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
@@ -196,7 +196,7 @@ func (x *PbStrayEnd) GetEnd() int64 {
 	return 0
 }
 
-// PbTableSum is a replica.TableAnswer.
+// PbTableSum is a replica.KeyChecksumResponse.
 type PbTableSum struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       int32                  `protobuf:"varint,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
@@ -206,7 +206,7 @@ type PbTableSum struct {
 	Undecided     int64                  `protobuf:"varint,5,opt,name=undecided,proto3" json:"undecided,omitempty"`
 	Hash          uint64                 `protobuf:"fixed64,6,opt,name=hash,proto3" json:"hash,omitempty"`
 	Keys          int64                  `protobuf:"varint,7,opt,name=keys,proto3" json:"keys,omitempty"`
-	Holding       string                 `protobuf:"bytes,8,opt,name=holding,proto3" json:"holding,omitempty"` // a replica.Holding; empty if the leader cannot tell
+	Holding       string                 `protobuf:"bytes,8,opt,name=holding,proto3" json:"holding,omitempty"` // a replica.StrayCoverage; empty if the leader cannot tell
 	Sample        *PbSample              `protobuf:"bytes,9,opt,name=sample,proto3" json:"sample,omitempty"`   // absent if the broker cannot tell
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -305,7 +305,7 @@ func (x *PbTableSum) GetSample() *PbSample {
 	return nil
 }
 
-// PbSample is a partition.Sample. A witness sets only end and epoch.
+// PbSample is a partition.LogSample. A witness sets only end and epoch.
 type PbSample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // ask again

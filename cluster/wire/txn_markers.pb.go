@@ -222,7 +222,7 @@ func (x *PbTxnSearch) GetRecovered() bool {
 	return false
 }
 
-// PbTxnQuestion is a txn.Question.
+// PbTxnQuestion is a txn.MarkerQuery.
 type PbTxnQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ProducerId    int64                  `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
@@ -299,7 +299,7 @@ func (x *PbTxnQuestion) GetWrittenMs() int64 {
 	return 0
 }
 
-// PbTxnEvidence is a txn.Evidence. In its sets of outcomes, 1 is an abort and 2 a commit.
+// PbTxnEvidence is a txn.MarkerEvidence. In its sets of outcomes, 1 is an abort and 2 a commit.
 type PbTxnEvidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Question      uint32                 `protobuf:"varint,1,opt,name=question" json:"question,omitempty"` // its index

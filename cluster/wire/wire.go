@@ -20,11 +20,11 @@ import (
 // Propose carries commands to the leader of the metadata log.
 var Propose = Method[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// Form asks a broker to agree to form a new cluster and no other. Join asks to become a member of
+// FormCluster asks a broker to agree to form a new cluster and no other. Join asks to become a member of
 // an existing cluster. Brokers that are not members may send both calls.
 var (
-	Form = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
-	Join = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
+	FormCluster = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
+	JoinCluster = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
 )
 
 // message is a pointer to a generated message.
@@ -36,12 +36,12 @@ type message[M any] interface {
 // Method is one internal call: request Q, response A.
 type Method[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
 
-// Caller sends a request to a broker; *link.Link is one.
+// Caller sends a request to a broker; *link.Transport is one.
 type Caller interface {
 	Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
 }
 
-// AddrCaller sends a request to the process at an address; *link.Link is one.
+// AddrCaller sends a request to the process at an address; *link.Transport is one.
 type AddrCaller interface {
 	CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error)
 }
@@ -52,7 +52,7 @@ func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.Br
 	if err != nil {
 		return nil, err
 	}
-	return m.answer(resp)
+	return m.decodeResponse(resp)
 }
 
 // CallAddr is Call for a process of which only the address is known.
@@ -61,7 +61,7 @@ func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr s
 	if err != nil {
 		return nil, err
 	}
-	return m.answer(resp)
+	return m.decodeResponse(resp)
 }
 
 // Route returns the cluster port's handler for the method. serve must answer with Reply, at once or
@@ -78,14 +78,14 @@ func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API
 
 // Reply answers a call.
 func (m Method[Q, A, PQ, PA]) Reply(c *protocol.Call, a *A) {
-	c.Reply(&response{frame{protocol.OwnKey(m.Key), PA(a)}})
+	c.Reply(&response{frame{protocol.KarstAPIKey(m.Key), PA(a)}})
 }
 
 func (m Method[Q, A, PQ, PA]) request(q *Q) *request {
-	return &request{frame{protocol.OwnKey(m.Key), PQ(q)}, func() proto.Message { return PA(new(A)) }}
+	return &request{frame{protocol.KarstAPIKey(m.Key), PQ(q)}, func() proto.Message { return PA(new(A)) }}
 }
 
-func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
+func (m Method[Q, A, PQ, PA]) decodeResponse(resp kmsg.Response) (*A, error) {
 	if r, ok := resp.(*response); ok {
 		if a, ok := r.body.(PA); ok {
 			return (*A)(a), nil
@@ -96,7 +96,7 @@ func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
 
 // frame implements the methods that kmsg.Request and kmsg.Response share, for a protobuf body.
 type frame struct {
-	protocol.OwnKey
+	protocol.KarstAPIKey
 	body proto.Message
 }
 
@@ -114,12 +114,12 @@ func (f *frame) ReadFrom(b []byte) error { return proto.Unmarshal(b, f.body) }
 
 type request struct {
 	frame
-	newAnswer func() proto.Message
+	newResponse func() proto.Message
 }
 
 // ResponseKind implements kmsg.Request.
 func (r *request) ResponseKind() kmsg.Response {
-	return &response{frame{r.OwnKey, r.newAnswer()}}
+	return &response{frame{r.KarstAPIKey, r.newResponse()}}
 }
 
 type response struct{ frame }

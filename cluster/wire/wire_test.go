@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // broker is a quorum with its port, as a node has it.
 type broker struct {
 	*quorum.Quorum
-	link *link.Link
+	link *link.Transport
 	id   metadata.BrokerID
 	end  func()
 }
@@ -63,19 +63,19 @@ func (bs *brokers) addr(id metadata.BrokerID) (string, bool) {
 func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, servers []quorum.Server) *broker {
 	t.Helper()
 	b := &broker{id: id}
-	hello := link.Hello{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
+	hello := link.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
 	b.link = link.New(link.Options{
-		Listener: l, Hello: func() link.Hello { return hello }, Addr: bs.addr,
-		Check: func(peer link.Hello, _ byte) error { return b.CheckGeneration(peer.Generation) },
+		Listener: l, Identity: func() link.Identity { return hello }, Addr: bs.addr,
+		Check: func(peer link.Identity, _ byte) error { return b.CheckGeneration(peer.Generation) },
 	})
-	b.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { b.ReportDead(id) })
+	b.link.OnProcessExit(func(id metadata.BrokerID, _ uuid.UUID) { b.ReportDead(id) })
 	var err error
 	b.Quorum, err = quorum.Open(quorum.Options{
 		Dir: t.TempDir(), LocalID: id, DirID: uuid.UUID{1, byte(id)}, Bootstrap: servers,
 		Network: &quorum.Network{
-			Listener: b.link.Listener(link.Raft),
+			Listener: b.link.Listener(link.RaftStream),
 			Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
-				return b.link.Dial(ctx, to, link.Raft)
+				return b.link.Dial(ctx, to, link.RaftStream)
 			},
 			Forward: Forward(b.link, link.NotSent),
 		},
@@ -85,7 +85,7 @@ func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, ser
 	}
 	server, err := protocol.NewServer(protocol.ServerOptions{
 		Internal: true, NodeID: int32(id), APIs: []protocol.API{ServePropose(b.Quorum)},
-		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: b.link.Listener(link.Kafka), Unlimited: true}},
+		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: b.link.Listener(link.KafkaStream), Unlimited: true}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestQuorumOverTheClusterPort(t *testing.T) {
 	bs := startBrokers(t, 3)
 	leader := bs.leader(t)
 	for _, b := range bs.list {
-		b.link.Keep([]metadata.BrokerID{1, 2, 3})
+		b.link.KeepConnected([]metadata.BrokerID{1, 2, 3})
 		errs := b.ProposeEach(context.Background(), []metadata.Command{topic(int(b.id)), topic(int(b.id))})
 		if errs[0] != nil || !errors.As(errs[1], new(*metadata.TopicExistsError)) {
 			t.Errorf("broker %d: %v", b.id, errs)

@@ -7,9 +7,9 @@ import (
 )
 
 func TestAcceptWarnsOfASubjectThatMatchesNoFinding(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("orders", 1))
-	w.says("config set topic orders unclean.leader.election.enable=true --yes", 0)
-	w.says("notify accept unclean-elections orders odrers", 0, "odrers +done", "matches unclean-elections:odrers",
+	w := startSingleBroker(t, karsttest.Topic("orders", 1))
+	w.expect("config set topic orders unclean.leader.election.enable=true --yes", 0)
+	w.expect("notify accept unclean-elections orders odrers", 0, "odrers +done", "matches unclean-elections:odrers",
 		"!matches unclean-elections:orders")
-	w.says("notify accept unclean-elections odrers --undo", 0, "!matches")
+	w.expect("notify accept unclean-elections odrers --undo", 0, "!matches")
 }

@@ -16,12 +16,12 @@ import (
 )
 
 func withConsole(opts ...karsttest.Option) []karsttest.Option {
-	return quickGroups(append(opts,
+	return withFastGroups(append(opts,
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("karst.console", "true"))...)
 }
 
 // table returns the rows of a table of the console, or nothing if the page shows an error.
-func (w witness) table(b *karsttest.Broker, path, name string) json.RawMessage {
+func (w harness) table(b *karsttest.Broker, path, name string) json.RawMessage {
 	var page map[string]json.RawMessage
 	_ = json.Unmarshal([]byte(w.get(b, path+"?format=json")), &page)
 	return page[name]
@@ -30,15 +30,15 @@ func (w witness) table(b *karsttest.Broker, path, name string) json.RawMessage {
 // findingCounts counts findings by their series in karst_findings.
 type findingCounts map[string]float64
 
-// ofTheMachine matches the findings that depend on where and when the test runs.
-var ofTheMachine = regexp.MustCompile("listener-loopback|clock-skew|disk-filling")
+// hostDependentFindings matches the findings that depend on where and when the test runs.
+var hostDependentFindings = regexp.MustCompile("listener-loopback|clock-skew|disk-filling")
 
 func findingsInJSON(text []byte) findingCounts {
 	var rows []struct{ ID, Severity string }
 	_ = json.Unmarshal(text, &rows) // an error leaves none, and callers expect some
 	counts := findingCounts{}
 	for _, f := range rows {
-		if !ofTheMachine.MatchString(f.ID) {
+		if !hostDependentFindings.MatchString(f.ID) {
 			counts[fmt.Sprintf("karst_findings{id=%q,severity=%q}", f.ID, f.Severity)]++
 		}
 	}
@@ -48,7 +48,7 @@ func findingsInJSON(text []byte) findingCounts {
 func findingsInScrape(text string) findingCounts {
 	counts := findingCounts{}
 	all := regexp.MustCompile(`(?m)^karst_findings\{.*\}`).FindAllString(text, -1)
-	for _, series := range slices.DeleteFunc(all, ofTheMachine.MatchString) {
+	for _, series := range slices.DeleteFunc(all, hostDependentFindings.MatchString) {
 		counts[series] += sample(text, series)
 	}
 	return counts
@@ -56,26 +56,26 @@ func findingsInScrape(text string) findingCounts {
 
 func (c findingCounts) has(id string) bool { return strings.Contains(fmt.Sprint(c), `"`+id+`"`) }
 
-func (w witness) doctorFinds() findingCounts {
+func (w harness) doctorFindings() findingCounts {
 	out, _, _ := execute(w.T, "", w.argv("doctor -o json")...)
 	return findingsInJSON([]byte(out))
 }
 
-// agreeOnFindings waits until doctor, the console and the metrics of all brokers together have the
+// awaitSameFindings waits until doctor, the console and the metrics of all brokers together have the
 // same findings, of which one has the given id.
-func (w witness) agreeOnFindings(id string, brokers ...*karsttest.Broker) {
+func (w harness) awaitSameFindings(id string, brokers ...*karsttest.Broker) {
 	w.Helper()
 	testkit.AwaitCostly(w.T, func() error {
 		var scrapes string
 		for _, b := range brokers {
 			scrapes += w.get(b, "/metrics")
 		}
-		doctor, metrics := w.doctorFinds(), findingsInScrape(scrapes)
+		doctor, metrics := w.doctorFindings(), findingsInScrape(scrapes)
 		console := findingsInJSON(w.table(brokers[0], "/doctor", "findings"))
 		if overview := findingsInJSON(w.table(brokers[0], "/", "findings")); !maps.Equal(doctor, overview) {
 			return fmt.Errorf("doctor: %v\noverview: %v", doctor, overview)
 		}
-		return testkit.Unless(doctor.has(id) && maps.Equal(doctor, console) && maps.Equal(doctor, metrics),
+		return testkit.ErrorUnless(doctor.has(id) && maps.Equal(doctor, console) && maps.Equal(doctor, metrics),
 			"doctor: %v\nconsole: %v\nmetrics: %v", doctor, console, metrics)
 	})
 }
@@ -86,21 +86,21 @@ func TestFindingsInTheMetricsOfASecuredCluster(t *testing.T) {
 	c := karsttest.StartCluster(t, 3, withConsole(
 		set("authorizer.class.name", "karst"), set("super.users", "User:root;User:ANONYMOUS"),
 		set("mirror.metadata.refresh.interval.ms", "200"))...)
-	root := witness{T: t, addr: c.Bootstrap()[0]}
+	root := harness{T: t, addr: c.Bootstrap()[0]}
 	for _, user := range []string{"root", "scraper"} {
-		root.says("user create "+user+" --password-file "+root.file("pw"), 0)
+		root.expect("user create "+user+" --password-file "+root.file("pw"), 0)
 	}
-	root.says("acl create --allow scraper --op describe --cluster", 0)
-	root.says("topic create single -r 1", 0)
-	source := witnessOfOne(t, karsttest.Topic("t", 1), set("authorizer.class.name", "karst"),
+	root.expect("acl create --allow scraper --op describe --cluster", 0)
+	root.expect("topic create single -r 1", 0)
+	source := startSingleBroker(t, karsttest.Topic("t", 1), set("authorizer.class.name", "karst"),
 		set("super.users", "User:ANONYMOUS"))
-	source.says("acl create --allow ann --op read --topic *", 0)
+	source.expect("acl create --allow ann --op read --topic *", 0)
 	root.awaitStatus("mirror create old --from "+source.addr, 0, "old")
 	root.awaitOutput("acl list", "ann")
-	root.says("mirror alter old --topics t", 0)
-	root.says("acl create --deny Group:staff --op read --topic single", 0)
+	root.expect("mirror alter old --topics t", 0)
+	root.expect("acl create --deny Group:staff --op read --topic single", 0)
 	ids := []string{"single-replica", "mirror-wide-acls", "group-acls-ignored"}
-	lacksOne := func(found findingCounts) bool {
+	missingID := func(found findingCounts) bool {
 		return slices.ContainsFunc(ids, func(id string) bool { return !found.has(id) })
 	}
 	scrape := func(user string) findingCounts {
@@ -115,8 +115,8 @@ func TestFindingsInTheMetricsOfASecuredCluster(t *testing.T) {
 		return findingsInScrape(all.String())
 	}
 	testkit.AwaitCostly(t, func() error {
-		doctor := root.doctorFinds()
-		if lacksOne(doctor) {
+		doctor := root.doctorFindings()
+		if missingID(doctor) {
 			return fmt.Errorf("doctor finds only %v", doctor)
 		}
 		if metrics := scrape("root:pw@"); !maps.Equal(doctor, metrics) {

@@ -8,13 +8,13 @@ import (
 )
 
 // The user's name has the characters that SCRAM must escape.
-const awkwardUser, awkwardPassword = "@,a=b", " pä+ss=%20& "
+const specialCharUser, specialCharPassword = "@,a=b", " pä+ss=%20& "
 
-// logIn returns the likely readings of awkwardPassword that a user can log in with, and the browser of
+// logIn returns the likely readings of specialCharPassword that a user can log in with, and the browser of
 // the last such login.
-func (s surfaces) logIn(user string) (browser *http.Client, accepted []string) {
+func (s consoleHarness) logIn(user string) (browser *http.Client, accepted []string) {
 	browser = newBrowser()
-	for _, password := range []string{awkwardPassword, strings.TrimSpace(awkwardPassword)} {
+	for _, password := range []string{specialCharPassword, strings.TrimSpace(specialCharPassword)} {
 		s.browser = newBrowser()
 		fields := url.Values{"user": {user}, "password": {password}}
 		if status, _ := s.submit("/topics", "Log in", fields.Encode()); status == http.StatusOK {
@@ -24,10 +24,10 @@ func (s surfaces) logIn(user string) (browser *http.Client, accepted []string) {
 	return browser, accepted
 }
 
-// watchLogins reports the HTTP status of a session of awkwardUser before and after a change, and which
+// watchAuthentication reports the HTTP status of a session of specialCharUser before and after a change, and which
 // passwords work after it.
-func watchLogins(s surfaces, name string) func() string {
-	user := strings.ReplaceAll(awkwardUser, "@", name)
+func watchAuthentication(s consoleHarness, name string) func() string {
+	user := strings.ReplaceAll(specialCharUser, "@", name)
 	earlier, _ := s.logIn(user)
 	before, _ := s.read(earlier.Get(s.url + "/topics"))
 	return func() string {
@@ -37,28 +37,28 @@ func watchLogins(s surfaces, name string) func() string {
 	}
 }
 
-// passwordCases change the credentials and the sessions of awkwardUser.
+// passwordCases change the credentials and the sessions of specialCharUser.
 func passwordCases() []formCase {
-	const user, ended = "user=User:" + awkwardUser, "session 200 then 401, passwords "
+	const user, ended = "user=User:" + specialCharUser, "session 200 then 401, passwords "
 	const spaced, trimmed = `\[" pä\S+ "\]`, `\["pä\S+"\]`
 	setPassword := func(before, password, stored string) formCase {
 		return formCase{
 			form: "Set password", page: "/users", fields: user + "&password=" + url.QueryEscape(password), before: before,
-			line: "user set-password User:" + awkwardUser + " --password-file <" + password + "\r\n",
-			want: "does not close open connections", watch: watchLogins, stored: stored,
+			line: "user set-password User:" + specialCharUser + " --password-file <" + password + "\r\n",
+			want: "does not close open connections", watch: watchAuthentication, stored: stored,
 		}
 	}
 	return []formCase{
-		setPassword("user create "+awkwardUser+" --generate", awkwardPassword, "passwords "+spaced),
-		setPassword("", strings.TrimSpace(awkwardPassword), ended+trimmed),
+		setPassword("user create "+specialCharUser+" --generate", specialCharPassword, "passwords "+spaced),
+		setPassword("", strings.TrimSpace(specialCharPassword), ended+trimmed),
 		{
-			form: "Revoke user", page: "/users", fields: user, line: "user revoke User:" + awkwardUser,
-			want: "will lose its connections", word: awkwardUser,
-			watch: watchLogins, stored: ended + trimmed,
+			form: "Revoke user", page: "/users", fields: user, line: "user revoke User:" + specialCharUser,
+			want: "will lose its connections", word: specialCharUser,
+			watch: watchAuthentication, stored: ended + trimmed,
 		},
 		{
-			form: "Delete user", page: "/users", fields: user, line: "user delete User:" + awkwardUser,
-			want: "no longer", word: awkwardUser, watch: watchLogins, stored: ended + `\[\]`,
+			form: "Delete user", page: "/users", fields: user, line: "user delete User:" + specialCharUser,
+			want: "no longer", word: specialCharUser, watch: watchAuthentication, stored: ended + `\[\]`,
 		},
 	}
 }
@@ -89,15 +89,15 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Add ACL", page: "/acls", fields: read + "@&resource=*-orders",
-			line: "acl create --allow @ --op read --topic *-orders", want: "only allowed at the end", refused: true,
+			line: "acl create --allow @ --op read --topic *-orders", want: "only allowed at the end", rejected: true,
 		},
 		{
 			form: "Add ACL", page: "/acls", fields: read + "@&resource=t&host=laptop",
-			line: "acl create --allow @ --op read --topic t --host laptop", want: "host names", refused: true,
+			line: "acl create --allow @ --op read --topic t --host laptop", want: "host names", rejected: true,
 		},
 		{
 			form: "Add ACL", page: "/acls", fields: "principal=@&operation=WRITE&type=GROUP&resource=g",
-			line: "acl create --allow @ --op write --group g", want: "none of the specified operations", refused: true,
+			line: "acl create --allow @ --op write --group g", want: "none of the specified operations", rejected: true,
 		},
 		{
 			form: "Remove ACL", page: "/acls", fields: read + "@&resource=a,b,pay-*&host=&pattern=LITERAL&exact=",
@@ -106,11 +106,11 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Add user", page: "/users", fields: "user=User:*", line: "user create User:* --generate",
-			want: `cannot be named \*`, refused: true,
+			want: `cannot be named \*`, rejected: true,
 		},
 		{
 			form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate",
-			want: "no user @", refused: true,
+			want: "no user @", rejected: true,
 		},
 		{
 			form: "Add user", page: "/users", fields: "user=@&role=none yet", line: "user create @ --generate",
@@ -132,7 +132,7 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Set quota", page: "/quotas", fields: "type=user&entity=@&quota=request_percentage&value=NaN",
-			line: "quota set --user @ request=NaN", want: "greater than 0", refused: true,
+			line: "quota set --user @ request=NaN", want: "greater than 0", rejected: true,
 		},
 		{
 			form: "Start restore", page: "/backups/restore?topic=+@&partial=1", line: "backup restore --topic @ --partial",
@@ -149,7 +149,7 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Set throttle", page: "/moves", fields: "rate=1MiB/s", line: "partition reassign --throttle 1MiB/s --yes",
-			want: "no reassignment is copying data", refused: true,
+			want: "no reassignment is copying data", rejected: true,
 		},
 		{ // A move to a draining broker keeps running.
 			form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3,+2&throttle=0.5MiB",
@@ -158,7 +158,7 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Set throttle", page: "/moves", fields: "rate=0.5", before: slowly,
-			line: "partition reassign --throttle 0.5 --yes", want: "invalid throttle", refused: true,
+			line: "partition reassign --throttle 0.5 --yes", want: "invalid throttle", rejected: true,
 			shows: moves, stored: ",8192,",
 		},
 		{

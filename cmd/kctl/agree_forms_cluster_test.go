@@ -31,17 +31,17 @@ func clusterCases() []formCase {
 		},
 		{
 			form: "Set log level", page: "/broker?id=1", fields: "level=warn", cluster: startWithLogLevel,
-			line: loggers + "--alter --add-config root=warn", want: "Expected TRACE", refused: true,
+			line: loggers + "--alter --add-config root=warn", want: "Expected TRACE", rejected: true,
 			shows: loggers + "--describe", stored: "root=INFO",
 		},
 	}
 }
 
 // startBackedUp starts a broker that has one backup, and a topic that backups leave out.
-func startBackedUp(t *testing.T) surfaces {
+func startBackedUp(t *testing.T) consoleHarness {
 	b := karsttest.Start(t, withConsole(append(withStore(inDirectory(t.TempDir())),
 		karsttest.Topic("orders", 1), karsttest.Topic("scratch", 1, "karst.backup=false"))...)...)
-	s := newSurfaces(t, b.Bootstrap()[0], b.Broker().HTTPAddr())
+	s := newConsoleHarness(t, b.Bootstrap()[0], b.Broker().HTTPAddr())
 	s.fill("scratch", "v", 1)
 	s.backUp()
 	s.fill("orders", "v", 1)
@@ -50,16 +50,16 @@ func startBackedUp(t *testing.T) surfaces {
 
 // startUnbalanced starts two brokers, of which the first has all data. It is too much to copy during
 // a test with a low throttle.
-func startUnbalanced(t *testing.T) surfaces {
+func startUnbalanced(t *testing.T) consoleHarness {
 	c := karsttest.StartCluster(t, 2, withConsole()...)
-	s := newSurfaces(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())
-	s.says("topic create skewed --assignments 0:1;1:1", 0)
+	s := newConsoleHarness(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())
+	s.expect("topic create skewed --assignments 0:1;1:1", 0)
 	s.fill("skewed", strings.Repeat("v", 64<<10), 64, 64)
 	return s
 }
 
-func startWithLogLevel(t *testing.T) surfaces {
+func startWithLogLevel(t *testing.T) consoleHarness {
 	n := startNode(t, node.Options{Level: &slog.LevelVar{}},
 		map[string]string{"node.id": "1", "karst.http.addr": "127.0.0.1:0", "karst.console": "true"})
-	return newSurfaces(t, n.Addr("PLAINTEXT").String(), n.HTTPAddr().String())
+	return newConsoleHarness(t, n.Addr("PLAINTEXT").String(), n.HTTPAddr().String())
 }

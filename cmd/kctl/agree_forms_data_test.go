@@ -7,9 +7,9 @@ const (
 	committed = " -o go={{.topic}}:{{.partition}}={{.offset}}"
 )
 
-// awkwardCases gives the forms of topics, settings, groups and schemas input that is easy to misread.
+// ambiguousInputCases gives the forms of topics, settings, groups and schemas input that is easy to misread.
 // In a command, ~ stands for a space within an argument.
-var awkwardCases = []formCase{
+var ambiguousInputCases = []formCase{
 	{
 		form: "Create topic", page: "/topics",
 		fields: "topic= @-odd &partitions=2&replicas=2&min-isr=5&retention=2 weeks&settings=segment.bytes = 1.5 GiB",
@@ -24,7 +24,7 @@ var awkwardCases = []formCase{
 	},
 	{
 		form: "Change retention", page: "/topic?name=@-odd", fields: "retention=2 months",
-		line: "topic alter @-odd -c retention.ms=2~months", want: "or a duration with the unit", refused: true,
+		line: "topic alter @-odd -c retention.ms=2~months", want: "or a duration with the unit", rejected: true,
 	},
 	{
 		form: "Change setting", page: "/topic/settings?name=@-odd", fields: "setting=retention.ms&value=forever",
@@ -43,16 +43,16 @@ var awkwardCases = []formCase{
 	},
 	{
 		form: "Delete topic", page: "/topic?name=@-odd",
-		before: "config set broker default karst.topic.protected=" + ofKctl + "-odd," + ofConsole + "-odd",
-		line:   "topic delete @-odd", want: "protected", refused: true,
+		before: "config set broker default karst.topic.protected=" + kctlResource + "-odd," + consoleResource + "-odd",
+		line:   "topic delete @-odd", want: "protected", rejected: true,
 	},
 	{
 		form: "Delete topic", page: "/topic?name=__consumer_offsets", line: "topic delete __consumer_offsets",
-		want: "internal", refused: true,
+		want: "internal", rejected: true,
 	},
 	{
 		form: "Delete group", page: "/group?name=@-replays", line: "group delete @-replays", want: "with members",
-		refused: true,
+		rejected: true,
 	},
 	{
 		form: "Apply reset", page: "/group/reset?name=@-part&to=offset&at=99",
@@ -67,7 +67,7 @@ var awkwardCases = []formCase{
 	},
 	{
 		form: "Apply reset", page: "/group/reset?name=@-part&topic=@-odd&to=oldest",
-		line: "group reset @-part --topic @-odd --to start --yes", want: "no committed offset", refused: true,
+		line: "group reset @-part --topic @-odd --to start --yes", want: "no committed offset", rejected: true,
 	},
 	{
 		form: "Apply reset", page: "/group/reset?name=@-part&topic=@-odd&to=oldest&new=1",
@@ -125,11 +125,11 @@ func recordCases() []formCase {
 		},
 		{
 			form: "Restore topic", page: "/topics/deleted", link: "@-log", fields: "as=@/log",
-			before: "topic delete @-log --yes", line: "topic undelete @-log --as @/log --yes", want: "@/log", refused: true,
+			before: "topic delete @-log --yes", line: "topic undelete @-log --as @/log --yes", want: "@/log", rejected: true,
 		},
 		{
 			form: "Restore topic", page: "/topics/deleted", link: "@-log", before: "topic create @-log -p 1",
-			line: "topic undelete @-log --yes", want: "already exists", refused: true,
+			line: "topic undelete @-log --yes", want: "already exists", rejected: true,
 		},
 		{
 			form: "Restore topic", page: "/topics/deleted", link: "@-log", fields: "as=@-Log.2&partial=on",

@@ -12,19 +12,19 @@ type formCase struct {
 	line               string // after < comes the content of a file, or the replicas of partition 0
 	want               string // a pattern for the refusal, or for the losses and warnings; "" if there are none
 	word               string // what kctl wants typed; "" if nothing is lost
-	refused            bool
+	rejected           bool
 	// shows is a command that prints what was stored. Its output must match the pattern stored, and
 	// must be the same for both surfaces.
 	shows, stored string
 	// watch replaces shows if no command prints what was stored. It is called before the change, and
 	// its result after it.
-	watch func(s surfaces, name string) func() string
+	watch func(s consoleHarness, name string) func() string
 	// cluster starts a cluster for each surface, for a change that affects a whole cluster.
-	cluster func(*testing.T) surfaces
+	cluster func(*testing.T) consoleHarness
 }
 
-// uncompared has the forms that store nothing or have no equivalent in kctl, each with the reason.
-var uncompared = map[string]string{
+// exemptForms has the forms that store nothing or have no equivalent in kctl, each with the reason.
+var exemptForms = map[string]string{
 	"Log in":         "it changes nothing in the cluster",
 	"Run the checks": "likewise",
 	"Resend":         "kctl has no such command",
@@ -47,7 +47,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Create topic", page: "/topics", fields: "topic=@", line: "topic create @", want: "exists",
-		refused: true,
+		rejected: true,
 	},
 	{
 		form: "Clone topic", page: "/topic?name=@-new", fields: "topic=@-twin", line: "topic create @-twin -r 3",
@@ -60,7 +60,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Add partitions", page: "/topic?name=@-new", fields: "total=2",
-		line: "topic add-partitions @-new --to 2", want: "9", refused: true,
+		line: "topic add-partitions @-new --to 2", want: "9", rejected: true,
 	},
 	{form: "Start backup", page: "/backups/create", line: "backup create"},
 	{
@@ -69,7 +69,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Start restore", page: "/backups/restore?topic=@&as=@-new",
-		line: "backup restore --topic @ --as @-new", want: "@-new", refused: true,
+		line: "backup restore --topic @ --as @-new", want: "@-new", rejected: true,
 	},
 	{
 		form: "Change retention", page: "/topic?name=@-back", fields: "retention=1 day",
@@ -81,11 +81,11 @@ var formCases = []formCase{
 	},
 	{
 		form: "Delete records", page: "/topic?name=@-twin", fields: "partition=0&before=0",
-		line: "topic trim @-twin --before-offset 0:0", want: "is compacted", refused: true,
+		line: "topic trim @-twin --before-offset 0:0", want: "is compacted", rejected: true,
 	},
 	{
 		form: "Delete records", page: "/topic?name=@", fields: "partition=0&before=9",
-		line: "topic trim @ --before-offset 0:9", want: "ends at offset 5", refused: true,
+		line: "topic trim @ --before-offset 0:9", want: "ends at offset 5", rejected: true,
 	},
 	{
 		form: "Delete records", page: "/topic?name=@", fields: "partition=0&before=3",
@@ -112,11 +112,11 @@ var formCases = []formCase{
 	},
 	{
 		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=1,1",
-		line: "partition reassign --yes --file <1,1", want: "broker 1 twice", refused: true,
+		line: "partition reassign --yes --file <1,1", want: "broker 1 twice", rejected: true,
 	},
 	{
 		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=9",
-		line: "partition reassign --yes --file <9", want: "Unknown broker id 9", refused: true,
+		line: "partition reassign --yes --file <9", want: "Unknown broker id 9", rejected: true,
 	},
 	{
 		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3",
@@ -128,7 +128,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Cancel move", page: "/moves", fields: "topic=@&partition=7",
-		line: "partition reassign --cancel @:7 --yes", want: "no partition 7", refused: true,
+		line: "partition reassign --cancel @:7 --yes", want: "no partition 7", rejected: true,
 	},
 	{
 		form: "Cancel move", page: "/moves", fields: "topic=@-new&partition=0",
@@ -136,7 +136,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Start rebalance", page: "/moves/rebalance", fields: "copies=0&throttle=1B",
-		line: "partition rebalance --throttle 1B --yes", want: "invalid throttle", refused: true,
+		line: "partition rebalance --throttle 1B --yes", want: "invalid throttle", rejected: true,
 	},
 	{
 		form: "Delete topic", page: "/topic?name=@",
@@ -170,7 +170,7 @@ var formCases = []formCase{
 	{form: "Add user", page: "/users", fields: "user=User:@", line: "user create User:@ --generate"},
 	{
 		form: "Add user", page: "/users", fields: "user=@", line: "user create @ --generate", want: "exists",
-		refused: true,
+		rejected: true,
 	},
 	{
 		form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate",
@@ -178,7 +178,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Revoke user", page: "/users", fields: "user=*", line: "user revoke *", want: "not a single user",
-		refused: true,
+		rejected: true,
 	},
 	{
 		form: "Revoke user", page: "/users", fields: "user=User:@", line: "user revoke User:@",
@@ -187,7 +187,7 @@ var formCases = []formCase{
 	{form: "Delete user", page: "/users", fields: "user=@", line: "user delete @", want: "no longer", word: "@"},
 	{
 		form: "Delete user", page: "/users", fields: "user=@", line: "user delete @", want: "no user @",
-		refused: true,
+		rejected: true,
 	},
 	{
 		form: "Add ACL", page: "/acls",
@@ -202,7 +202,7 @@ var formCases = []formCase{
 	{
 		form: "Remove ACL", page: "/acls",
 		fields: "principal=Group:@&permission=DENY&operation=READ&type=TOPIC&resource=t",
-		line:   "acl delete --deny Group:@", want: "no ACL", refused: true,
+		line:   "acl delete --deny Group:@", want: "no ACL", rejected: true,
 	},
 	{
 		form: "Set quota", page: "/quotas", fields: "type=user&entity=Group:@&quota=producer_byte_rate&value=9999",
@@ -210,7 +210,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Set quota", page: "/quotas", fields: "type=user&entity=@&quota=producer_byte_rate",
-		line: "quota delete --user @", want: "no such quota", refused: true,
+		line: "quota delete --user @", want: "no such quota", rejected: true,
 	},
 	{
 		form: "Register a schema", page: "/schemas", fields: `subject=@&schema="int"`,
@@ -229,7 +229,7 @@ var formCases = []formCase{
 	},
 	{
 		form: "Set mode", page: "/schemas/subject?name=@", fields: "mode=IMPORT", line: "schema mode @ --set IMPORT",
-		want: "(?i)import", refused: true,
+		want: "(?i)import", rejected: true,
 	},
 	{
 		form: "Delete version 2", page: "/schemas/subject?name=@", line: "schema delete @ --version 2",

@@ -50,47 +50,47 @@ func consoleForms(t *testing.T) (titles []string) {
 	return titles
 }
 
-// told is what a surface says about a change.
-type told struct {
-	refusal          string
+// changeOutcome is what a surface says about a change.
+type changeOutcome struct {
+	rejection        string
 	losses, warnings []string
 }
 
-// surfaces is a cluster with a browser for its console.
-type surfaces struct {
-	witness
+// consoleHarness is a cluster with a browser for its console.
+type consoleHarness struct {
+	harness
 	url     string
 	browser *http.Client
 }
 
 // The two names are equally long, so that sizes are equal too.
-const ofKctl, ofConsole = "by-cli", "by-web"
+const kctlResource, consoleResource = "by-cli", "by-web"
 
 func newBrowser() *http.Client {
 	jar, _ := cookiejar.New(nil) // it does not fail
 	return &http.Client{Jar: jar}
 }
 
-func newSurfaces(t *testing.T, bootstrap, console string) surfaces {
-	return surfaces{newWitness(t, bootstrap), "http://" + console, newBrowser()}
+func newConsoleHarness(t *testing.T, bootstrap, console string) consoleHarness {
+	return consoleHarness{newHarness(t, bootstrap), "http://" + console, newBrowser()}
 }
 
-// startSurfaces starts a cluster of three brokers, and logs the browser in.
-func startSurfaces(t *testing.T) surfaces {
+// startConsoleHarness starts a cluster of three brokers, and logs the browser in.
+func startConsoleHarness(t *testing.T) consoleHarness {
 	settings := inDirectory(t.TempDir())
 	settings["authorizer.class.name"], settings["super.users"] = "karst", "User:ANONYMOUS;User:ops"
 	c := karsttest.StartCluster(t, 3, withConsole(withStore(settings)...)...)
-	s := newSurfaces(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())
-	source := witnessOfOne(t, karsttest.Topic(ofKctl+"-copy", 1), karsttest.Topic(ofConsole+"-copy", 1))
-	s.says("user create ops --password-file "+s.file("secret"), 0)
+	s := newConsoleHarness(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())
+	source := startSingleBroker(t, karsttest.Topic(kctlResource+"-copy", 1), karsttest.Topic(consoleResource+"-copy", 1))
+	s.expect("user create ops --password-file "+s.file("secret"), 0)
 	s.submit("/topics", "Log in", "user=ops&password=secret")
-	s.says("topic create other -p 1 -c karst.backup=false", 0)
-	for _, name := range []string{ofKctl, ofConsole} {
-		s.says("topic create "+name+" "+name+"-moved --assignments 0:3,1,2", 0)
+	s.expect("topic create other -p 1 -c karst.backup=false", 0)
+	for _, name := range []string{kctlResource, consoleResource} {
+		s.expect("topic create "+name+" "+name+"-moved --assignments 0:3,1,2", 0)
 		s.fillAged(name, 2, 2, 2, 2, 2)
 		s.commit(name, name, 1)
 		s.commit(name+"-idle", "other", 0)
-		s.shareFrom(name+"-jobs", name, 2)
+		s.setShareStartOffset(name+"-jobs", name, 2)
 		s.fill(name+"-moved", "v", 3)
 		for _, group := range []string{name + "-replays", name + "-skips"} {
 			member := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(name+"-moved"), kgo.DisableAutoCommit(),
@@ -103,7 +103,7 @@ func startSurfaces(t *testing.T) surfaces {
 	return s
 }
 
-func (s surfaces) read(resp *http.Response, err error) (status int, page string) {
+func (s consoleHarness) read(resp *http.Response, err error) (status int, page string) {
 	s.check(err)
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(resp.Body)
@@ -112,7 +112,7 @@ func (s surfaces) read(resp *http.Response, err error) (status int, page string)
 }
 
 // send fills in a form of a page as a browser does: with the hidden values, and the typed ones.
-func (s surfaces) send(path, page, title, fields string) (status int, _ string) {
+func (s consoleHarness) send(path, page, title, fields string) (status int, _ string) {
 	values, err := url.ParseQuery(fields + "&do=" + title + "&token=" + captures(`"token" value="(\w+)"`, page)[0])
 	s.check(err)
 	for _, form := range captures(`(?s)<form [^>]*aria-label="`+title+`">(.*?)</form>`, page) {
@@ -123,15 +123,15 @@ func (s surfaces) send(path, page, title, fields string) (status int, _ string) 
 	return s.read(s.browser.PostForm(s.url+path, values))
 }
 
-func (s surfaces) submit(path, title, fields string) (status int, _ string) {
+func (s consoleHarness) submit(path, title, fields string) (status int, _ string) {
 	_, page := s.read(s.browser.Get(s.url + path))
 	return s.send(path, page, title, fields)
 }
 
-func (s surfaces) inConsole(c formCase) (got told) {
-	own := strings.NewReplacer("@", ofConsole).Replace
+func (s consoleHarness) inConsole(c formCase) (got changeOutcome) {
+	own := strings.NewReplacer("@", consoleResource).Replace
 	if c.link != "" {
-		s.until(c.page+" links to "+c.link, func() bool {
+		s.waitUntil(c.page+" links to "+c.link, func() bool {
 			_, page := s.read(s.browser.Get(s.url + own(c.page)))
 			links := captures(`href="([^"]+)">`+regexp.QuoteMeta(own(c.link))+"<", page)
 			if links != nil {
@@ -140,23 +140,23 @@ func (s surfaces) inConsole(c formCase) (got told) {
 			return links != nil
 		})
 	}
-	s.until(c.page+" offers "+c.form, func() bool {
+	s.waitUntil(c.page+" offers "+c.form, func() bool {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
 		// A live form has its warning before it is sent.
 		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
 		if c.form == "Apply reset" {
-			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, nameless(asWritten(page)))
+			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, stripResourceNames(pageToText(page)))
 		}
-		return c.refused || strings.Contains(page, `name="do" value="`+c.form+`"`)
+		return c.rejected || strings.Contains(page, `name="do" value="`+c.form+`"`)
 	})
 	status, page := s.submit(own(c.page), c.form, own(c.fields))
-	find := func(pattern string) []string { return captures(pattern, nameless(asWritten(page))) }
+	find := func(pattern string) []string { return captures(pattern, stripResourceNames(pageToText(page))) }
 	if status == http.StatusPreconditionRequired {
 		got.losses = find(`<li class="loss">(.*?)</li>`)
 		status, page = s.send(own(c.page), page, c.form, "confirm="+captures(`Type (\S+) to confirm`, page)[0])
 	}
 	if status >= http.StatusBadRequest {
-		got.refusal = append(find(`(?s)<p class="note bad".*?<span>(.*?)</span>`), http.StatusText(status))[0]
+		got.rejection = append(find(`(?s)<p class="note bad".*?<span>(.*?)</span>`), http.StatusText(status))[0]
 	}
 	for _, notes := range find(`[> ]Note: (.*?)\.</span>`) {
 		got.warnings = append(got.warnings, strings.Split(notes, ". Note: ")...)
@@ -165,7 +165,7 @@ func (s surfaces) inConsole(c formCase) (got told) {
 }
 
 // argvWithSpaces is argv for a command in which ~ stands for a space within an argument.
-func (s surfaces) argvWithSpaces(line string) []string {
+func (s consoleHarness) argvWithSpaces(line string) []string {
 	argv := s.argv(line)
 	for i := range argv {
 		argv[i] = strings.ReplaceAll(argv[i], "~", " ")
@@ -173,8 +173,8 @@ func (s surfaces) argvWithSpaces(line string) []string {
 	return argv
 }
 
-func (s surfaces) inKctl(c formCase) (got told) {
-	own := strings.NewReplacer("@", ofKctl).Replace
+func (s consoleHarness) inKctl(c formCase) (got changeOutcome) {
+	own := strings.NewReplacer("@", kctlResource).Replace
 	line, text, hasFile := strings.Cut(own(c.line), "<")
 	if strings.HasPrefix(line, "partition") {
 		text = own(`{"partitions":[{"topic":"@-moved","partition":0,"replicas":[` + text + `]}]}`)
@@ -185,10 +185,10 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	session, _, errOut := clitest.Session(own(c.word)+"\n", nil)
 	session.InTTY = true
 	if err := run(s.Context(), session, s.argvWithSpaces(line)); err != nil {
-		got.refusal = nameless(err.Error())
+		got.rejection = stripResourceNames(err.Error())
 	}
-	said := nameless(errOut.String())
-	got.losses, got.warnings = captures(`(?m)^  (.*[^:\n])$`, said), captures(`warning: (.*)`, said)
+	errText := stripResourceNames(errOut.String())
+	got.losses, got.warnings = captures(`(?m)^  (.*[^:\n])$`, errText), captures(`warning: (.*)`, errText)
 	// A starved cluster can hold an election at any time. That warning is true, but is not about the change.
 	got.warnings = slices.DeleteFunc(got.warnings, func(w string) bool {
 		return strings.Contains(w, "has no controller") || strings.Contains(w, "cannot reach a controller")
@@ -199,13 +199,13 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	return got
 }
 
-// try makes the change through one surface. It then waits until what is stored matches c.stored.
-func (s surfaces) try(c formCase, name string, surface func(surfaces, formCase) told) (got told, stored string) {
+// applyChange makes the change through one surface. It then waits until what is stored matches c.stored.
+func (s consoleHarness) applyChange(c formCase, name string, frontend func(consoleHarness, formCase) changeOutcome) (got changeOutcome, stored string) {
 	if c.cluster != nil {
 		s = c.cluster(s.T)
 	}
 	if c.reset != "" {
-		s.says(c.reset, 0)
+		s.expect(c.reset, 0)
 	}
 	read := func() string {
 		out, _, _ := execute(s.T, "", s.argvWithSpaces(strings.ReplaceAll(c.shows, "@", name))...)
@@ -214,9 +214,9 @@ func (s surfaces) try(c formCase, name string, surface func(surfaces, formCase) 
 	if c.watch != nil {
 		read = c.watch(s, name)
 	}
-	got = surface(s, c)
+	got = frontend(s, c)
 	for deadline := time.Now().Add(time.Minute); c.stored != ""; time.Sleep(10 * time.Millisecond) {
-		if stored = nameless(read()); regexp.MustCompile(c.stored).MatchString(stored) {
+		if stored = stripResourceNames(read()); regexp.MustCompile(c.stored).MatchString(stored) {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -226,32 +226,32 @@ func (s surfaces) try(c formCase, name string, surface func(surfaces, formCase) 
 	return got, stored
 }
 
-// asWritten turns the code and the times of a page back into the text that kctl prints.
-func asWritten(page string) string {
+// pageToText turns the code and the times of a page back into the text that kctl prints.
+func pageToText(page string) string {
 	page = regexp.MustCompile(`<time datetime="([^"]*)\.000Z">.*?</time>`).ReplaceAllString(page, "${1}Z")
 	return html.UnescapeString(strings.NewReplacer("<code>", "`", "</code>", "`").Replace(page))
 }
 
-// nameless takes out what differs between the things of the two surfaces.
-func nameless(text string) string {
-	const own = ofKctl + "|" + ofConsole + `|producer \d+|\d+m?s? ago|undelete [\w-]{22}`
+// stripResourceNames takes out what differs between the things of the two surfaces.
+func stripResourceNames(text string) string {
+	const own = kctlResource + "|" + consoleResource + `|producer \d+|\d+m?s? ago|undelete [\w-]{22}`
 	return regexp.MustCompile(own).ReplaceAllString(text, "@")
 }
 
 func allFormCases() []formCase {
-	return slices.Concat(formCases, awkwardCases, recordCases(), passwordCases(), accessCases(), clusterCases())
+	return slices.Concat(formCases, ambiguousInputCases, recordCases(), passwordCases(), accessCases(), clusterCases())
 }
 
 func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
-	titles, forms, compared := slices.Collect(maps.Keys(uncompared)), consoleForms(t), map[string]bool{}
+	titles, forms, compared := slices.Collect(maps.Keys(exemptForms)), consoleForms(t), map[string]bool{}
 	for _, c := range allFormCases() {
 		titles = append(titles, c.form)
-		compared[c.form] = compared[c.form] || c.stored != "" && (c.shows != "" || c.watch != nil) && !c.refused
+		compared[c.form] = compared[c.form] || c.stored != "" && (c.shows != "" || c.watch != nil) && !c.rejected
 	}
 	for _, title := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(titles, forms)))) {
 		if !slices.Contains(forms, title) {
 			t.Errorf("the console has no form %q", title)
-		} else if compared[title] == (uncompared[title] != "") {
+		} else if compared[title] == (exemptForms[title] != "") {
 			t.Errorf("the form %q needs either a case that compares what it stores, or a reason in uncompared", title)
 		}
 	}
@@ -259,22 +259,22 @@ func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
 
 func TestEveryFormSaysWhatKctlSays(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSurfaces(t)
+	s := startConsoleHarness(t)
 	for _, c := range allFormCases() {
 		if c.before != "" {
-			s.says(strings.ReplaceAll(c.before, "@", ofKctl), 0)
-			s.says(strings.ReplaceAll(c.before, "@", ofConsole), 0)
+			s.expect(strings.ReplaceAll(c.before, "@", kctlResource), 0)
+			s.expect(strings.ReplaceAll(c.before, "@", consoleResource), 0)
 		}
-		web, byWeb := s.try(c, ofConsole, surfaces.inConsole)
-		cli, byCLI := s.try(c, ofKctl, surfaces.inKctl)
+		web, byWeb := s.applyChange(c, consoleResource, consoleHarness.inConsole)
+		cli, byCLI := s.applyChange(c, kctlResource, consoleHarness.inKctl)
 		if byWeb != byCLI {
 			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
 		}
 		// kctl puts the subject and Kafka's name of the error before a broker's message.
-		alike := strings.HasSuffix(fault.WithoutCodes(cli.refusal), web.refusal) &&
+		alike := strings.HasSuffix(fault.WithoutCodes(cli.rejection), web.rejection) &&
 			slices.Equal(web.losses, cli.losses) && slices.Equal(web.warnings, cli.warnings)
-		all := web.refusal + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
-		if !alike || (web.refusal != "") != c.refused || (cli.refusal != "") != c.refused ||
+		all := web.rejection + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
+		if !alike || (web.rejection != "") != c.rejected || (cli.rejection != "") != c.rejected ||
 			(web.losses != nil) != (c.word != "") || !regexp.MustCompile(cmp.Or(c.want, "^$")).MatchString(all) {
 			t.Errorf("%+v:\nconsole %q\nkctl    %q", c, web, cli)
 		}

@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-// seeded returns the same numbers in every run, unless SEED chooses others.
-func seeded(t *testing.T) *rand.Rand {
+// seededRand returns the same numbers in every run, unless SEED chooses others.
+func seededRand(t *testing.T) *rand.Rand {
 	seed, _ := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	t.Logf("SEED=%d", seed)
 	return rand.New(rand.NewPCG(seed, 0))
@@ -39,21 +39,21 @@ func sample(scrape, series string) float64 {
 	return value
 }
 
-// What an offset of a drawnLog holds, if not a record of a known age.
+// What an offset of a logModel holds, if not a record of a known age.
 const (
 	noRecord    = 0
 	noTimestamp = -1
 )
 
-// drawnLog is the test's own account of a topic with one partition.
-type drawnLog struct {
+// logModel is the test's own account of a topic with one partition.
+type logModel struct {
 	topic string
 	start int
 	hours []int // by offset: the age of the record
 }
 
-// draw appends one of five kinds of batch.
-func (l *drawnLog) draw(s scene, rnd *rand.Rand, txns *kgo.Client, kind int) {
+// appendBatch appends one of five kinds of batch.
+func (l *logModel) appendBatch(s fakeClockCluster, rnd *rand.Rand, txns *kgo.Client, kind int) {
 	const committed, aborted, timeless = 0, 1, 2
 	cl := s.cl
 	if kind <= aborted {
@@ -80,15 +80,15 @@ func (l *drawnLog) draw(s scene, rnd *rand.Rand, txns *kgo.Client, kind int) {
 	s.awaitEnd(l.topic, int64(len(l.hours)))
 }
 
-// standing is what every surface must say about a group. -1 is "unknown".
-type standing struct {
+// expectedLag is what every surface must say about a group. -1 is "unknown".
+type expectedLag struct {
 	group, topic       string
 	lag, behind, hours int
 	sentence           string
 }
 
-func (l *drawnLog) standingAt(offset int) standing {
-	want := standing{fmt.Sprint(l.topic, "-", offset), l.topic, -1, -1, -1, "The group will skip records"}
+func (l *logModel) expectedLagAt(offset int) expectedLag {
+	want := expectedLag{fmt.Sprint(l.topic, "-", offset), l.topic, -1, -1, -1, "The group will skip records"}
 	if offset > len(l.hours) {
 		return want
 	}
@@ -106,14 +106,14 @@ func (l *drawnLog) standingAt(offset int) standing {
 
 func TestAllSurfacesAgreeAboutGroups(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs, rnd := []*drawnLog{{topic: "a"}, {topic: "b"}, {topic: "c"}}, seeded(t)
-	s := newScene(t, karsttest.Topic("a", 1), karsttest.Topic("b", 1), karsttest.Topic("c", 1))
+	logs, rnd := []*logModel{{topic: "a"}, {topic: "b"}, {topic: "c"}}, seededRand(t)
+	s := newFakeClockCluster(t, karsttest.Topic("a", 1), karsttest.Topic("b", 1), karsttest.Topic("c", 1))
 	txns := s.client(kgo.TransactionalID("drawn"))
 	for round := range 2 { // in the second, the brokers must not go by what they have found in the first
-		var all []standing
+		var all []expectedLag
 		for i, l := range logs {
-			l.draw(s, rnd, txns, rnd.IntN(5))
-			l.draw(s, rnd, txns, (i+round)%3)
+			l.appendBatch(s, rnd, txns, rnd.IntN(5))
+			l.appendBatch(s, rnd, txns, (i+round)%3)
 			if round > 0 {
 				l.start = rnd.IntN(len(l.hours) + 1)
 				trimmed, err := s.adm.DeleteRecords(t.Context(), kadm.Offsets{l.topic: {0: {At: int64(l.start)}}})
@@ -121,23 +121,23 @@ func TestAllSurfacesAgreeAboutGroups(t *testing.T) {
 				s.check(trimmed.Error())
 			}
 			for offset := range len(l.hours) + 2 {
-				all = append(all, l.standingAt(offset))
+				all = append(all, l.expectedLagAt(offset))
 				s.commit(all[len(all)-1].group, l.topic, int64(offset))
 			}
 		}
 		s.measure()
 		for _, want := range all {
-			testkit.AwaitCostly(t, func() error { return s.showsFigures(want) })
-			testkit.AwaitCostly(t, func() error { return s.searchFinds(new(groupops.Meter), want) })
-			s.givesVerdicts(want)
+			testkit.AwaitCostly(t, func() error { return s.checkLagValues(want) })
+			testkit.AwaitCostly(t, func() error { return s.checkNextRecordSearch(new(groupops.LagMeter), want) })
+			s.checkExitStatuses(want)
 		}
-		s.says("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*The group will skip records`)
+		s.expect("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*The group will skip records`)
 	}
-	s.agreeOnFindings("group-trouble", s.cluster.Broker(1), s.cluster.Broker(2), s.cluster.Broker(3))
+	s.awaitSameFindings("group-trouble", s.cluster.Broker(1), s.cluster.Broker(2), s.cluster.Broker(3))
 }
 
-// showsFigures compares the values of kctl, the console and the metrics with what is right.
-func (s scene) showsFigures(want standing) error {
+// checkLagValues compares the values of kctl, the console and the metrics with what is right.
+func (s fakeClockCluster) checkLagValues(want expectedLag) error {
 	differs := func(lag, seconds float64) bool {
 		if seconds > 0 {
 			seconds = max(1, seconds/3600)
@@ -150,7 +150,7 @@ func (s scene) showsFigures(want standing) error {
 			Seconds float64 `json:"time_lag_seconds"`
 			Why     string
 		}{Lag: -1, Seconds: -1}
-		s.check(json.Unmarshal([]byte(s.says("group "+command+" -o jsonl "+want.group, 0)), &got))
+		s.check(json.Unmarshal([]byte(s.expect("group "+command+" -o jsonl "+want.group, 0)), &got))
 		if differs(got.Lag, got.Seconds) || !strings.HasPrefix(got.Why, want.sentence) {
 			return fmt.Errorf("group %s says %+v, want %+v", command, got, want)
 		}
@@ -163,12 +163,12 @@ func (s scene) showsFigures(want standing) error {
 	scrape := s.get(s.cluster.Broker(int(coordinator.NodeID)), "/metrics")
 	labels := fmt.Sprintf("{group=%q,topic=%q}", want.group, want.topic)
 	lag, seconds := sample(scrape, "karst_group_lag"+labels), sample(scrape, "karst_group_time_lag_seconds"+labels)
-	return testkit.Unless(!differs(lag, seconds), "the metrics have %v and %v s, want %+v", lag, seconds, want)
+	return testkit.ErrorUnless(!differs(lag, seconds), "the metrics have %v and %v s, want %+v", lag, seconds, want)
 }
 
-// searchFinds checks kctl's own search for the next record, which it uses against Apache Kafka. The
+// checkNextRecordSearch checks kctl's own search for the next record, which it uses against Apache Kafka. The
 // brokers do not offer the coordinator's report to the scene's client.
-func (s scene) searchFinds(m *groupops.Meter, want standing) error {
+func (s fakeClockCluster) checkNextRecordSearch(m *groupops.LagMeter, want expectedLag) error {
 	c := ops.Client{Kafka: s.cl, Admin: s.adm, Timeout: time.Minute, Now: s.now}
 	groups, err := m.Groups(s.Context(), c, []string{want.group})
 	if err != nil {
@@ -178,26 +178,26 @@ func (s scene) searchFinds(m *groupops.Meter, want standing) error {
 	if g.Partitions[0].CommittedAt != nil {
 		s.Fatal("the coordinator has measured the group")
 	}
-	if n := g.Behind(); n != nil {
+	if n := g.EffectiveLag(); n != nil {
 		behind = int(*n)
 	}
 	if seconds := g.TimeLag(); seconds != nil {
 		hours = int(*seconds / 3600)
 	}
-	return testkit.Unless(behind == want.behind && hours == want.hours,
+	return testkit.ErrorUnless(behind == want.behind && hours == want.hours,
 		"the search finds %d records and %d hours, want %+v", behind, hours, want)
 }
 
-func (s scene) givesVerdicts(want standing) {
+func (s fakeClockCluster) checkExitStatuses(want expectedLag) {
 	good := exit.OK
 	if strings.HasPrefix(want.sentence, "The group has lost") {
 		good = checkcmd.Warning
 	}
-	status := func(figure int) int { return []int{checkcmd.Unknown, good, checkcmd.Critical}[1+min(figure, 1)] }
-	s.says("check lag --crit 1 "+want.group, status(want.behind))
-	s.says("check lag --time-lag 10s "+want.group, status(want.hours))
+	status := func(value int) int { return []int{checkcmd.Unknown, good, checkcmd.Critical}[1+min(value, 1)] }
+	s.expect("check lag --crit 1 "+want.group, status(want.behind))
+	s.expect("check lag --time-lag 10s "+want.group, status(want.hours))
 	if want.behind >= 0 {
-		s.says(fmt.Sprint("group wait --lag ", want.behind, " ", want.group), exit.OK)
+		s.expect(fmt.Sprint("group wait --lag ", want.behind, " ", want.group), exit.OK)
 	}
 	if want.behind != 0 { // on a busy machine it may fail already at connecting
 		line := fmt.Sprint("group wait --timeout 100ms --lag ", max(0, want.behind-1), " ", want.group)
@@ -209,20 +209,20 @@ func (s scene) givesVerdicts(want standing) {
 
 func TestRecordThatIsAbortedLaterStopsCountingInTheMetrics(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("a", 1))
+	s := newFakeClockCluster(t, karsttest.Topic("a", 1))
 	txn := s.transactional("open")
 	s.check(txn.ProduceSync(t.Context(), &kgo.Record{Topic: "a", Timestamp: s.now().Add(-time.Hour)}).FirstErr())
 	s.commit("a-0", "a", 0)
-	l := drawnLog{topic: "a", hours: []int{1}}
-	testkit.AwaitCostly(t, func() error { return s.showsFigures(l.standingAt(0)) })
+	l := logModel{topic: "a", hours: []int{1}}
+	testkit.AwaitCostly(t, func() error { return s.checkLagValues(l.expectedLagAt(0)) })
 	s.check(txn.EndTransaction(t.Context(), kgo.TryAbort))
 	l.hours = []int{noRecord, noRecord}
-	testkit.AwaitCostly(t, func() error { return s.showsFigures(l.standingAt(0)) })
+	testkit.AwaitCostly(t, func() error { return s.checkLagValues(l.expectedLagAt(0)) })
 }
 
 func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("a", 1))
+	s := newFakeClockCluster(t, karsttest.Topic("a", 1))
 	write := func(hours time.Duration) {
 		for range 2 {
 			r := &kgo.Record{Topic: "a", Value: []byte("v"), Timestamp: s.now().Add(-hours * time.Hour)}
@@ -238,19 +238,19 @@ func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 	first := partition()
 	commit := func(group string, at int64) {
 		offsets := kadm.Offsets{"a": {0: {At: at, LeaderEpoch: first.LeaderEpoch}}}
-		s.until("a commit succeeds", func() bool { return s.adm.CommitAllOffsets(t.Context(), group, offsets) == nil })
+		s.waitUntil("a commit succeeds", func() bool { return s.adm.CommitAllOffsets(t.Context(), group, offsets) == nil })
 	}
 	for _, at := range []int64{3, 4, 5} { // as if the records from offset 2 on had been lost since
 		commit(fmt.Sprint("read-", at), at)
 	}
 	last := first // on a busy machine the leader may have changed meanwhile
-	s.until("a broker leads", func() bool { last = partition(); return last.Leader >= 0 })
+	s.waitUntil("a broker leads", func() bool { last = partition(); return last.Leader >= 0 })
 	moved, err := s.adm.AlterPartitionAssignments(t.Context(),
 		kadm.AlterPartitionAssignmentsReq{"a": {0: {last.Leader%3 + 1, (last.Leader+1)%3 + 1}}})
 	s.check(err)
 	s.check(moved.Error())
 	for id := 1; id <= 3; id++ { // the old leader must take no more records
-		s.until("every broker knows the new epoch", func() bool {
+		s.waitUntil("every broker knows the new epoch", func() bool {
 			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("a")}}}
 			m, err := req.RequestWith(t.Context(), s.cl.Broker(id))
 			return err == nil && len(m.Topics[0].Partitions) > 0 && m.Topics[0].Partitions[0].LeaderEpoch > last.LeaderEpoch
@@ -260,20 +260,20 @@ func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 	commit("constant-epoch", 4)
 	s.measure()
 
-	all := []standing{{"constant-epoch", "a", 0, 0, 0, "The group has no members and no lag"}}
+	all := []expectedLag{{"constant-epoch", "a", 0, 0, 0, "The group has no members and no lag"}}
 	for _, group := range []string{"read-3", "read-4", "read-5"} {
-		all = append(all, standing{group, "a", 2, 2, 3, "The group has no members, but still has 2 records"})
+		all = append(all, expectedLag{group, "a", 2, 2, 3, "The group has no members, but still has 2 records"})
 	}
 	for _, want := range all {
-		testkit.AwaitCostly(t, func() error { return s.showsFigures(want) })
-		s.givesVerdicts(want)
+		testkit.AwaitCostly(t, func() error { return s.checkLagValues(want) })
+		s.checkExitStatuses(want)
 	}
-	s.says("consume a --exit -g read-4", exit.OK, "v\nv\n")
+	s.expect("consume a --exit -g read-4", exit.OK, "v\nv\n")
 }
 
 func TestCreateTopicsReportsTheDefaultMinISR(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t)
+	s := newFakeClockCluster(t)
 	for replicas, want := range map[int16]string{-1: "2", 1: "1", 2: "1", 3: "2"} {
 		created, err := s.adm.CreateTopic(t.Context(), 1, replicas, nil, fmt.Sprint("replicas", replicas))
 		s.check(err)

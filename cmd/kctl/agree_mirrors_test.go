@@ -14,11 +14,11 @@ import (
 
 func TestAllSurfacesAgreeAboutMirrors(t *testing.T) {
 	testkit.SlowParallel(t)
-	rnd, from := seeded(t), karsttest.Start(t, quickGroups()...)
+	rnd, from := seededRand(t), karsttest.Start(t, withFastGroups()...)
 	b := karsttest.Start(t, withConsole(karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))...)
-	source, here := newWitness(t, from.Bootstrap()[0]), newWitness(t, b.Bootstrap()[0])
+	source, here := newHarness(t, from.Bootstrap()[0]), newHarness(t, b.Bootstrap()[0])
 	// In each step, @ is the mirror's name, and a leading > sends the command to the source.
-	mishaps := []struct{ cause, obstacle, cure string }{
+	problems := []struct{ cause, obstacle, fix string }{
 		{"mirror pause @", "is paused", "mirror resume @"},
 		{
 			"mirror failover @ --topics @-b --yes; >produce @-b --gen keys=1", "newer records in 1 stopped topic",
@@ -30,37 +30,37 @@ func TestAllSurfacesAgreeAboutMirrors(t *testing.T) {
 	do := func(name, steps string) {
 		for step := range strings.SplitSeq(strings.ReplaceAll(steps, "@", name), "; ") {
 			if line, there := strings.CutPrefix(step, ">"); there {
-				source.says(line, 0)
+				source.expect(line, 0)
 			} else {
-				here.says(line, 0)
+				here.expect(line, 0)
 			}
 		}
 	}
 	for _, name := range []string{"x", "y"} {
 		do(name, ">topic create @-a @-b @-d; mirror create @ --topics @-.* --from "+source.addr)
-		here.agreeOnMirror(b, name, "", exit.OK)
-		for _, i := range rnd.Perm(len(mishaps)) {
+		here.awaitSameMirrorStatus(b, name, "", exit.OK)
+		for _, i := range rnd.Perm(len(problems)) {
 			source.fill(name+"-a", "v", rnd.IntN(50))
-			do(name, mishaps[i].cause)
-			here.agreeOnMirror(b, name, mishaps[i].obstacle, exit.Precondition)
-			do(name, mishaps[i].cure)
-			here.agreeOnMirror(b, name, "", exit.OK)
+			do(name, problems[i].cause)
+			here.awaitSameMirrorStatus(b, name, problems[i].obstacle, exit.Precondition)
+			do(name, problems[i].fix)
+			here.awaitSameMirrorStatus(b, name, "", exit.OK)
 		}
 	}
-	do("y", mishaps[1].cause)
-	here.agreeOnMirror(b, "y", mishaps[1].obstacle, exit.Precondition)
-	here.agreeOnFindings("mirror-late-writes", b)
+	do("y", problems[1].cause)
+	here.awaitSameMirrorStatus(b, "y", problems[1].obstacle, exit.Precondition)
+	here.awaitSameFindings("mirror-late-writes", b)
 	from.Stop()
-	here.agreeOnMirror(b, "x", "the source is not responding", exit.Timeout)
+	here.awaitSameMirrorStatus(b, "x", "the source is not responding", exit.Timeout)
 }
 
-// agreeOnMirror waits until every surface names an obstacle or, if that is empty, says "caught up".
-func (w witness) agreeOnMirror(b *karsttest.Broker, name, obstacle string, status int) {
+// awaitSameMirrorStatus waits until every surface names an obstacle or, if that is empty, says "caught up".
+func (w harness) awaitSameMirrorStatus(b *karsttest.Broker, name, obstacle string, status int) {
 	w.Helper()
 	want := obstacle == ""
 	testkit.AwaitCostly(w.T, func() error {
 		var kctl struct{ Obstacles []string }
-		w.check(json.Unmarshal([]byte(w.says("mirror status -o json "+name, 0)), &kctl))
+		w.check(json.Unmarshal([]byte(w.expect("mirror status -o json "+name, 0)), &kctl))
 		if !strings.Contains(fmt.Sprint(kctl.Obstacles), obstacle) ||
 			!strings.Contains(w.get(b, "/mirrors?mirror="+name), obstacle) {
 			return fmt.Errorf("kctl or the console does not name %q: %q", obstacle, kctl.Obstacles)
@@ -77,19 +77,19 @@ func (w witness) agreeOnMirror(b *karsttest.Broker, name, obstacle string, statu
 			return fmt.Errorf("the console lists %v", rows)
 		}
 		scrape, labels := w.get(b, "/metrics"), fmt.Sprintf("{mirror=%q}", name)
-		for surface, caughtUp := range map[string]bool{
+		for frontend, caughtUp := range map[string]bool{
 			"JSON":                  len(kctl.Obstacles) == 0,
-			"text":                  strings.Contains(w.says("mirror status "+name, 0), "caught up"),
+			"text":                  strings.Contains(w.expect("mirror status "+name, 0), "caught up"),
 			"the console's verdict": rows[i].CaughtUp,
 			"the console's bar":     rows[i].Copied == 100,
 			"the gauge":             sample(scrape, "karst_mirror_caught_up"+labels) == 1,
 			"the time left":         sample(scrape, "karst_mirror_left_seconds"+labels) == 0,
 		} {
 			if caughtUp != want {
-				return fmt.Errorf("%s says %v with %q, want %q", surface, caughtUp, kctl.Obstacles, obstacle)
+				return fmt.Errorf("%s says %v with %q, want %q", frontend, caughtUp, kctl.Obstacles, obstacle)
 			}
 		}
-		_, said, got := execute(w.T, "", w.argv("mirror status --wait --timeout 2s "+name)...)
-		return testkit.Unless(got == status, "--wait exits with %d, want %d: %s", got, status, said)
+		_, errText, got := execute(w.T, "", w.argv("mirror status --wait --timeout 2s "+name)...)
+		return testkit.ErrorUnless(got == status, "--wait exits with %d, want %d: %s", got, status, errText)
 	})
 }

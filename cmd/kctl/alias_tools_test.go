@@ -72,7 +72,7 @@ func TestQuorumAliasShowsEveryBroker(t *testing.T) {
 func TestTransactionsAlias(t *testing.T) {
 	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
-	hang(t, b.Bootstrap()[0], "t", 0)
+	startHangingTxn(t, b.Bootstrap()[0], "t", 0)
 	openTxn(t, b, "pay-3")
 	const headingsOnly = `^.*\t\n$`
 	tool := toolAt(t, "kafka-transactions", b.Bootstrap())
@@ -145,9 +145,9 @@ func TestDumpLogPrintsWhatKafkaPrints(t *testing.T) {
 		}
 	}
 	const name = "00000000000000000000.log"
-	damaged, path := []byte(fileText(t, "testdata/dump/"+name)), filepath.Join(t.TempDir(), name)
-	damaged[70] ^= 1
-	if err := os.WriteFile(path, damaged, 0o600); err != nil {
+	corrupt, path := []byte(fileText(t, "testdata/dump/"+name)), filepath.Join(t.TempDir(), name)
+	corrupt[70] ^= 1
+	if err := os.WriteFile(path, corrupt, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got, _, status := execute(t, "", "kafka-dump-log", "--files", path); status != 1 || strings.Count(got, "isvalid: false") != 1 {

@@ -22,7 +22,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	kctltest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
@@ -32,21 +32,21 @@ import (
 // state as it is, and the real run must have altered it for a new client by the time that it
 // returns.
 
-// use is one command line that works at its place in a scene. $NAME is a variable of the scene.
-type use struct {
-	line    string
-	missing []string // arguments of the same command, each with a name that does not exist
-	anyName string   // or else why its names need not exist
-	status  int      // of a report that has a finding
-	idle    string   // why the real run changes nothing in this scene
-	sees    string   // a pattern that the state matches only afterwards; with a leading !, only before
-	before  func(*stage)
+// commandCase is one command line that works at its place in a scene. $NAME is a variable of the scene.
+type commandCase struct {
+	line           string
+	missing        []string // arguments of the same command, each with a name that does not exist
+	anyName        string   // or else why its names need not exist
+	status         int      // of a report that has a finding
+	noChangeReason string   // why the real run changes nothing in this scene
+	wantState      string   // a pattern that the state matches only afterwards; with a leading !, only before
+	before         func(*scenarioRun)
 }
 
 func missing(arguments ...string) []string { return arguments }
 
-// special says why a command has rules of its own, and gives its arguments with a missing name.
-var special = map[string]struct{ why, missing string }{
+// specialCommands says why a command has rules of its own, and gives its arguments with a missing name.
+var specialCommands = map[string]struct{ why, missing string }{
 	"serve":             {why: "it runs until it is stopped"},
 	"produce":           {"it writes a stream, and the brokers may create its topic", "orders --partition 9"},
 	"consume":           {"it prints a stream of records", "nope --exit"},
@@ -63,17 +63,17 @@ var special = map[string]struct{ why, missing string }{
 	"man":               {why: "it prints a file in another program's format"},
 }
 
-var scenes = []struct {
+var scenarios = []struct {
 	name  string
-	start func(*stage)
-	uses  []use
+	start func(*scenarioRun)
+	uses  []commandCase
 }{
-	{"records", startRecords, recordUses},
-	{"access", startAccess, accessUses},
-	{"backups", startBackups, backupUses},
-	{"mirror", startMirror, mirrorUses},
-	{"brokers", startBrokers, brokerUses},
-	{"files", startFiles, fileUses},
+	{"records", startRecords, recordCommands},
+	{"access", startAccess, accessCommands},
+	{"backups", startBackups, backupCommands},
+	{"mirror", startMirror, mirrorCommands},
+	{"brokers", startBrokers, brokerCommands},
+	{"files", startFiles, fileCommands},
 }
 
 const (
@@ -82,25 +82,25 @@ const (
 	rules   = "a rule may come before what it names"
 )
 
-var recordUses = []use{
-	{line: "topic create fresh", missing: missing("other --assignments 0:9"), sees: "fresh,1"},
+var recordCommands = []commandCase{
+	{line: "topic create fresh", missing: missing("other --assignments 0:9"), wantState: "fresh,1"},
 	{line: "topic list", missing: missing("nope")},
 	{line: "topic describe orders", missing: missing("nope")},
-	{line: "topic alter fresh -c retention.ms=1d", missing: missing("nope -c retention.ms=1d"), sees: "86400000"},
-	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2"), sees: "fresh,2"},
-	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1"), sees: "1,3,3;1,3,3;"},
-	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d"), sees: "172800000"},
-	{line: "notify accept low-min-isr fresh", anyName: rules, sees: "low-min-isr:fresh"},
+	{line: "topic alter fresh -c retention.ms=1d", missing: missing("nope -c retention.ms=1d"), wantState: "86400000"},
+	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2"), wantState: "fresh,2"},
+	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1"), wantState: "1,3,3;1,3,3;"},
+	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d"), wantState: "172800000"},
+	{line: "notify accept low-min-isr fresh", anyName: rules, wantState: "low-min-isr:fresh"},
 	{line: "config get topic fresh", missing: missing("topic nope", "broker 9", "topic fresh nope")},
-	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads"), sees: "!172800000"},
+	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads"), wantState: "!172800000"},
 	{line: "config list"},
 	{
-		line: "topic delete fresh", missing: missing("nope", "--regex nope"), sees: "!fresh,",
-		before: func(s *stage) { s.fill("fresh", "v", 1) },
+		line: "topic delete fresh", missing: missing("nope", "--regex nope"), wantState: "!fresh,",
+		before: func(s *scenarioRun) { s.fill("fresh", "v", 1) },
 	},
-	{line: "topic undelete fresh", missing: missing("nope"), sees: "fresh,2"},
-	{line: "topic delete fresh --purge", missing: missing("nope --purge", "--regex nope --purge"), sees: "!fresh,"},
-	{line: "apply -f $DIR/cluster.yaml", sees: "topic orders +retention"},
+	{line: "topic undelete fresh", missing: missing("nope"), wantState: "fresh,2"},
+	{line: "topic delete fresh --purge", missing: missing("nope --purge", "--regex nope --purge"), wantState: "!fresh,"},
+	{line: "apply -f $DIR/cluster.yaml", wantState: "topic orders +retention"},
 	{line: "group list", missing: missing("nope")},
 	{line: "group describe billing", missing: missing("nope")},
 	{line: "group members billing", missing: missing("nope")},
@@ -110,111 +110,111 @@ var recordUses = []use{
 	{line: "check lag billing", missing: missing("nope")},
 	{
 		line: "group reset billing --to end", missing: missing("nope --to end", "billing --to end --topic nope"),
-		sees: "billing,0",
+		wantState: "billing,0",
 	},
-	{line: "group import copy --file $DIR/offsets.csv", missing: missing("copy --file $DIR/nowhere.csv"), sees: "copy,3"},
+	{line: "group import copy --file $DIR/offsets.csv", missing: missing("copy --file $DIR/nowhere.csv"), wantState: "copy,3"},
 	{
 		line: "group delete-offsets copy --topic orders", missing: missing("nope --topic orders", "copy --topic nope"),
-		sees: "!copy,3",
+		wantState: "!copy,3",
 	},
-	{line: "group dismiss-loss billing", missing: missing("nope"), idle: "no record is lost"},
-	{line: "group delete billing", missing: missing("nope"), sees: "!billing,"},
+	{line: "group dismiss-loss billing", missing: missing("nope"), noChangeReason: "no record is lost"},
+	{line: "group delete billing", missing: missing("nope"), wantState: "!billing,"},
 	{
 		line: "share-group reset jobs --to end --topic orders --allow-new-topics", missing: missing("nope --to end"),
-		sees: "jobs,0",
+		wantState: "jobs,0",
 	},
 	{line: "share-group list", missing: missing("nope")},
 	{line: "share-group describe jobs", missing: missing("nope")},
 	{line: "share-group watch jobs -n 1", missing: missing("nope")},
-	{line: "share-group delete-offsets jobs --topic orders", missing: missing("nope --topic orders"), sees: "!jobs,0"},
-	{line: "share-group delete jobs", missing: missing("nope"), sees: "!jobs,"},
+	{line: "share-group delete-offsets jobs --topic orders", missing: missing("nope --topic orders"), wantState: "!jobs,0"},
+	{line: "share-group delete jobs", missing: missing("nope"), wantState: "!jobs,"},
 	{line: "txn list", before: openTransactions},
 	{line: "txn describe pay", missing: missing("nope")},
 	{line: "txn producers orders", missing: missing("nope", "orders -p 9")},
 	{line: "txn find-hanging", status: exit.Unhealthy, missing: missing("--topic nope", "--broker 9")},
 	{
-		line:    "txn commit --topic orders --partition 1 --start-offset 3",
-		sees:    ";1,5,5;",
-		missing: missing("--topic nope --partition 0 --start-offset 0"),
+		line:      "txn commit --topic orders --partition 1 --start-offset 3",
+		wantState: ";1,5,5;",
+		missing:   missing("--topic nope --partition 0 --start-offset 0"),
 	},
-	{line: "txn abort --txn-id pay --fence", missing: missing("--txn-id nope --fence"), sees: "!Ongoing"},
+	{line: "txn abort --txn-id pay --fence", missing: missing("--txn-id nope --fence"), wantState: "!Ongoing"},
 	{
 		line: "schema register a $DIR/order.avsc", missing: missing("b $DIR/refund.avsc --reference shop.Order=nope:1"),
-		sees: "^a ",
+		wantState: "^a ",
 	},
 	{line: "schema list", missing: missing("nope")},
 	{line: "schema get a", missing: missing("nope", "a --version 9", "--id 9")},
 	{line: "schema check a $DIR/order.avsc", missing: missing("a $DIR/order.avsc --version 9")},
-	{line: "schema config a --compatibility FULL", anyName: rules, sees: "FULL"},
-	{line: "schema mode b --set READONLY", anyName: rules, sees: "mode +READONLY"},
-	{line: "schema release", sees: "!owner +true"},
-	{line: "schema adopt", sees: "owner +true"},
-	{line: "schema delete a", missing: missing("nope", "a --version 9"), sees: "!^a$"},
-	{line: "schema copy --from $REGISTRY", before: startOtherRegistry, sees: "^copied$"},
+	{line: "schema config a --compatibility FULL", anyName: rules, wantState: "FULL"},
+	{line: "schema mode b --set READONLY", anyName: rules, wantState: "mode +READONLY"},
+	{line: "schema release", wantState: "!owner +true"},
+	{line: "schema adopt", wantState: "owner +true"},
+	{line: "schema delete a", missing: missing("nope", "a --version 9"), wantState: "!^a$"},
+	{line: "schema copy --from $REGISTRY", before: startOtherRegistry, wantState: "^copied$"},
 	{line: "events --since 1h"},
 	{line: "check health --http-addr $HTTP"},
 	{line: "doctor --only leaderless", anyName: creates},
 }
 
-var accessUses = []use{
-	{line: "user create app --generate", anyName: creates, sees: "app.,"},
+var accessCommands = []commandCase{
+	{line: "user create app --generate", anyName: creates, wantState: "app.,"},
 	{line: "user list"},
-	{line: "user set-password app --generate --iterations 4097", missing: missing("nope --generate"), sees: "4097"},
-	{line: "acl create --allow app --op read --topic orders", anyName: rules, sees: "Allow"},
+	{line: "user set-password app --generate --iterations 4097", missing: missing("nope --generate"), wantState: "4097"},
+	{line: "acl create --allow app --op read --topic orders", anyName: rules, wantState: "Allow"},
 	{line: "acl list", anyName: filters},
 	{line: "acl check app read topic:orders", anyName: rules},
-	{line: "acl delete --principal app", missing: missing("--principal nope"), sees: "!Allow"},
-	{line: "quota set --user app produce=1MiB/s", anyName: rules, sees: "producer_byte_rate"},
+	{line: "acl delete --principal app", missing: missing("--principal nope"), wantState: "!Allow"},
+	{line: "quota set --user app produce=1MiB/s", anyName: rules, wantState: "producer_byte_rate"},
 	{line: "quota list", anyName: filters},
-	{line: "quota delete --user app", missing: missing("--user nope"), sees: "!producer_byte_rate"},
-	{line: "token create --renewer app", anyName: rules, sees: "User:CN=app"},
+	{line: "quota delete --user app", missing: missing("--user nope"), wantState: "!producer_byte_rate"},
+	{line: "token create --renewer app", anyName: rules, wantState: "User:CN=app"},
 	{line: "token list", anyName: filters},
 	{line: "token renew $TOKEN --for 2h", missing: missing("nope")},
-	{line: "token expire $TOKEN", missing: missing("nope"), sees: "!User:CN=app"},
+	{line: "token expire $TOKEN", missing: missing("nope"), wantState: "!User:CN=app"},
 	{
 		line: "user revoke app", anyName: "users of certificates and OAuth are not stored",
-		sees:   "!User:app",
-		before: func(s *stage) { s.says("token create --owner app", 0) },
+		wantState: "!User:app",
+		before:    func(s *scenarioRun) { s.expect("token create --owner app", 0) },
 	},
-	{line: "user delete app", missing: missing("nope"), sees: "!app.,"},
+	{line: "user delete app", missing: missing("nope"), wantState: "!app.,"},
 	{line: "check cert", missing: missing("$DIR/nope")},
 	{line: "notify test", status: exit.Unhealthy},
 }
 
-var backupUses = []use{
+var backupCommands = []commandCase{
 	{line: "backup create"},
 	{line: "backup list"},
 	{line: "backup status"},
 	{line: "backup verify", missing: missing("nope")},
 	{line: "store status"},
 	{line: "store check"},
-	{line: "store claim", idle: "the cluster owns its object store"},
+	{line: "store claim", noChangeReason: "the cluster owns its object store"},
 	{
-		line:    "backup restore --topic orders --as copy",
-		sees:    "^copy$",
-		missing: missing("--topic nope", "--topic orders --as b --point nope"),
+		line:      "backup restore --topic orders --as copy",
+		wantState: "^copy$",
+		missing:   missing("--topic nope", "--topic orders --as b --point nope"),
 	},
-	{line: "backup cancel", before: failRestore, sees: "!^broken$"},
+	{line: "backup cancel", before: failRestore, wantState: "!^broken$"},
 	{line: "backup delete $BACKUP", missing: missing("nope")},
 }
 
-var mirrorUses = []use{
-	{line: "mirror create old --from $SOURCE", missing: missing("new --from-profile nope"), sees: "^clicks$"},
+var mirrorCommands = []commandCase{
+	{line: "mirror create old --from $SOURCE", missing: missing("new --from-profile nope"), wantState: "^clicks$"},
 	{line: "mirror status old --wait", missing: missing("nope")},
 	{line: "mirror list"},
 	{line: "mirror verify old", missing: missing("nope", "old --topics nope")},
-	{line: "mirror alter old --exclude-groups test", missing: missing("nope --topics a"), sees: "exclude:test"},
-	{line: "mirror pause old", missing: missing("nope", "old --topics nope"), sees: "PAUSED,PAUSED"},
-	{line: "mirror resume old", missing: missing("nope", "old --topics nope"), sees: "!PAUSED"},
-	{line: "mirror recover old", missing: missing("nope", "old --topics nope"), idle: "no partition has failed"},
-	{line: "mirror cutover old --topics clicks", missing: missing("nope", "old --topics nope"), sees: "STOPPED"},
-	{line: "mirror failover old --topics orders", missing: missing("nope", "old --topics nope"), sees: "STOPPED,STOPPED"},
-	{line: "mirror back old --topics clicks", missing: missing("nope", "old --topics nope"), sees: "RETURNED"},
-	{line: "mirror back old --topics clicks --cancel", sees: "!RETURNED"},
-	{line: "mirror delete old", missing: missing("nope"), sees: "!STOPPED"},
+	{line: "mirror alter old --exclude-groups test", missing: missing("nope --topics a"), wantState: "exclude:test"},
+	{line: "mirror pause old", missing: missing("nope", "old --topics nope"), wantState: "PAUSED,PAUSED"},
+	{line: "mirror resume old", missing: missing("nope", "old --topics nope"), wantState: "!PAUSED"},
+	{line: "mirror recover old", missing: missing("nope", "old --topics nope"), noChangeReason: "no partition has failed"},
+	{line: "mirror cutover old --topics clicks", missing: missing("nope", "old --topics nope"), wantState: "STOPPED"},
+	{line: "mirror failover old --topics orders", missing: missing("nope", "old --topics nope"), wantState: "STOPPED,STOPPED"},
+	{line: "mirror back old --topics clicks", missing: missing("nope", "old --topics nope"), wantState: "RETURNED"},
+	{line: "mirror back old --topics clicks --cancel", wantState: "!RETURNED"},
+	{line: "mirror delete old", missing: missing("nope"), wantState: "!STOPPED"},
 }
 
-var brokerUses = []use{
+var brokerCommands = []commandCase{
 	{line: "cluster health --wait --brokers 3"},
 	{line: "cluster status"},
 	{line: "cluster members", missing: missing("9")},
@@ -222,66 +222,66 @@ var brokerUses = []use{
 	{line: "cluster raft transfer"},
 	{line: "broker list", missing: missing("9")},
 	{line: "broker describe 2", missing: missing("9")},
-	{line: "broker prune 2", missing: missing("9"), idle: "the broker has set no log aside"},
-	{line: "partition dismiss-loss orders", missing: missing("nope"), idle: "no record is lost"},
+	{line: "broker prune 2", missing: missing("9"), noChangeReason: "the broker has set no log aside"},
+	{line: "partition dismiss-loss orders", missing: missing("nope"), noChangeReason: "no record is lost"},
 	{line: "partition list", missing: missing("nope")},
-	{line: "broker drain 2", missing: missing("9"), sees: "^2,draining"},
-	{line: "broker drain 2 --undo", missing: missing("9 --undo"), sees: "^2,alive"},
-	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy, sees: "!^1.2 1"},
-	{line: "partition rebalance --wait", sees: "[[ ]4[] ]"},
+	{line: "broker drain 2", missing: missing("9"), wantState: "^2,draining"},
+	{line: "broker drain 2 --undo", missing: missing("9 --undo"), wantState: "^2,alive"},
+	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy, wantState: "!^1.2 1"},
+	{line: "partition rebalance --wait", wantState: "[[ ]4[] ]"},
 	{
-		line: "partition reassign orders --to 1,3 --wait",
-		sees: "![[ ]4[] ]",
+		line:      "partition reassign orders --to 1,3 --wait",
+		wantState: "![[ ]4[] ]",
 		missing: missing("nope -r 1", "orders --to 9", "--all --away-from 9",
 			"--file $DIR/nowhere.json", "--status nope"),
 	},
 	{
 		line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission,
-		sees: "^3,alive",
+		wantState: "^3,alive",
 	},
-	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy, sees: "!^3,"},
+	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy, wantState: "!^3,"},
 	{
-		line: "cluster remove 4 --force", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() },
-		sees: "!^4,",
+		line: "cluster remove 4 --force", missing: missing("9"), before: func(s *scenarioRun) { s.cluster.Broker(4).Stop() },
+		wantState: "!^4,",
 	},
 }
 
-var fileUses = []use{
+var fileCommands = []commandCase{
 	{line: "version"},
 	{line: "explain error 3", missing: missing("999")},
 	{line: "explain api 0", missing: missing("nope")},
 	{line: "explain config retention.ms", missing: missing("nope")},
 	{line: "config explain retention.ms", missing: missing("nope")},
 	{line: "config validate $DIR/server.properties", anyName: "a file that cannot be read would not start a broker"},
-	{line: "profile add a -b $NOBODY", anyName: creates, sees: "profiles.yaml"},
+	{line: "profile add a -b $NOBODY", anyName: creates, wantState: "profiles.yaml"},
 	{line: "profile add b -b $NOBODY"},
 	{line: "profile use b", missing: missing("nope")},
 	{line: "profile list"},
 	{line: "profile current"},
 	{line: "profile delete b", missing: missing("nope")},
-	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates, sees: "clients/app.pem"},
+	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates, wantState: "clients/app.pem"},
 	{line: "cluster rotate ca add --force --dir $DIR/certs", anyName: "its arguments are keywords"},
-	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw", sees: "admin.pw"},
-	{line: "cluster setup k1=a --settings $DIR/cluster.properties --dir $DIR/cluster", anyName: creates, sees: "k1/store.key"},
+	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw", wantState: "admin.pw"},
+	{line: "cluster setup k1=a --settings $DIR/cluster.properties --dir $DIR/cluster", anyName: creates, wantState: "k1/store.key"},
 	{line: "storage verify $DIR/data", missing: missing("$DIR/nope")},
-	{line: "storage repair $DIR/data", missing: missing("$DIR/nope"), before: damageLog},
-	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope"), sees: "/imported/"},
+	{line: "storage repair $DIR/data", missing: missing("$DIR/nope"), before: corruptLog},
+	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope"), wantState: "/imported/"},
 	{line: "cluster recover --data $DIR/data", missing: missing("--data $DIR/nope")},
 }
 
-// stage is a running scene.
-type stage struct {
-	witness
-	dir     string
-	cluster *karsttest.Cluster
-	vars    map[string]func() string
-	shows   []string // the commands whose output is the state, with the files in dir
+// scenarioRun is a running scene.
+type scenarioRun struct {
+	harness
+	dir           string
+	cluster       *karsttest.Cluster
+	vars          map[string]func() string
+	stateCommands []string // the commands whose output is the state, with the files in dir
 }
 
-func (s *stage) set(name, value string) { s.vars[name] = func() string { return value } }
+func (s *scenarioRun) set(name, value string) { s.vars[name] = func() string { return value } }
 
-func (s *stage) run(line string) (stdout, stderr string, status int) {
-	session, out, errOut := kctltest.Session("", map[string]string{
+func (s *scenarioRun) run(line string) (stdout, stderr string, status int) {
+	session, out, errOut := clitest.Session("", map[string]string{
 		"KCTL_BOOTSTRAP_SERVER": s.addr, "KCTL_COMMAND_CONFIG": s.config, "KCTL_CONFIG": s.dir + "/profiles.yaml",
 	})
 	argv := strings.Fields(line)
@@ -295,7 +295,7 @@ func (s *stage) run(line string) (stdout, stderr string, status int) {
 }
 
 // wantJSON runs a line with -o json, and ends the scene unless it has this status and prints JSON.
-func (s *stage) wantJSON(line string, want int) (stdout, stderr string) {
+func (s *scenarioRun) wantJSON(line string, want int) (stdout, stderr string) {
 	s.Helper()
 	stdout, stderr, status := s.run(line + " -o json")
 	if status != want || !json.Valid([]byte(stdout)) {
@@ -304,8 +304,8 @@ func (s *stage) wantJSON(line string, want int) (stdout, stderr string) {
 	return stdout, stderr
 }
 
-func (s *stage) state() (lines []string) {
-	for _, line := range s.shows {
+func (s *scenarioRun) state() (lines []string) {
+	for _, line := range s.stateCommands {
 		stdout, stderr, status := s.run(line)
 		if status != exit.OK && status != exit.NotFound {
 			s.Fatalf("kctl %s: status %d, %s", line, status, stderr)
@@ -324,7 +324,7 @@ func (s *stage) state() (lines []string) {
 	return lines
 }
 
-func (s *stage) play(u use) {
+func (s *scenarioRun) runCase(u commandCase) {
 	if u.before != nil {
 		u.before(s)
 	}
@@ -332,7 +332,7 @@ func (s *stage) play(u use) {
 	for _, arguments := range u.missing {
 		s.wantNotFound(name + " " + arguments)
 	}
-	if cmdline.KindOf(command) == cmdline.Reports {
+	if cmdline.KindOf(command) == cmdline.ReadOnly {
 		s.wantJSON(u.line, u.status)
 		return
 	}
@@ -345,36 +345,36 @@ func (s *stage) play(u use) {
 	if strings.Contains(stdout, `"done"`) || strings.TrimSpace(stdout+stderr) == "[]" {
 		s.Errorf("kctl %s --dry-run does not say what it would do:\n%s%s", u.line, stdout, stderr)
 	}
-	if cmdline.KindOf(command) == cmdline.Plans {
+	if cmdline.KindOf(command) == cmdline.DryRunByDefault {
 		s.wantJSON(u.line, exit.OK)
 	}
 	if d := cmp.Diff(before, s.state()); d != "" {
 		s.Fatalf("kctl %s --dry-run has changed something:\n%s", u.line, d)
 	}
-	if !strings.Contains(stderr, "dry run: nothing changed") && u.idle == "" && !strings.HasPrefix(name, "storage ") {
+	if !strings.Contains(stderr, "dry run: nothing changed") && u.noChangeReason == "" && !strings.HasPrefix(name, "storage ") {
 		s.Errorf("kctl %s --dry-run has not come through cmdline.RunChange:\n%s", u.line, stderr)
 	}
-	if told := newLines(history, s.changes(u, command)); len(told) > 0 {
-		s.Errorf("kctl %s has failed or was a dry run, but the history has %q", u.line, told)
+	if logged := newLines(history, s.changes(u, command)); len(logged) > 0 {
+		s.Errorf("kctl %s has failed or was a dry run, but the history has %q", u.line, logged)
 	}
 	s.wantJSON(u.line+" --yes", exit.OK)
-	told := newLines(history, s.changes(u, command))
-	if history != nil && u.idle == "" && len(told) == 0 {
+	logged := newLines(history, s.changes(u, command))
+	if history != nil && u.noChangeReason == "" && len(logged) == 0 {
 		s.Errorf("kctl %s is done, but is not in the history", u.line)
 	}
 	after := s.state()
-	pattern, gone := strings.CutPrefix(u.sees, "!")
+	pattern, gone := strings.CutPrefix(u.wantState, "!")
 	shows := func(state []string) bool {
 		return slices.ContainsFunc(state, regexp.MustCompile("(?m)"+pattern).MatchString) != gone
 	}
-	if u.idle == "" && slices.Equal(before, after) || u.sees != "" && (shows(before) || !shows(after)) {
-		s.Errorf("kctl %s is done, but a new client does not see %q as its effect:\n%s", u.line, u.sees,
+	if u.noChangeReason == "" && slices.Equal(before, after) || u.wantState != "" && (shows(before) || !shows(after)) {
+		s.Errorf("kctl %s is done, but a new client does not see %q as its effect:\n%s", u.line, u.wantState,
 			cmp.Diff(before, after))
 	}
 }
 
 // changes returns the changes in the history, or nil for a command that works on files.
-func (s *stage) changes(u use, command *cli.Command) []string {
+func (s *scenarioRun) changes(u commandCase, command *cli.Command) []string {
 	connects := slices.ContainsFunc(command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "b") })
 	if !connects || strings.Contains(u.line, "--data") || strings.Contains(u.line, "--dir") ||
 		strings.HasPrefix(u.line, "profile ") {
@@ -391,7 +391,7 @@ func newLines(before, after []string) []string {
 	return slices.DeleteFunc(after, func(line string) bool { return slices.Contains(before, line) })
 }
 
-func (s *stage) wantNotFound(line string) {
+func (s *scenarioRun) wantNotFound(line string) {
 	s.Helper()
 	if stdout, stderr, status := s.run(line); status != exit.NotFound {
 		s.Errorf("kctl %s: status %d, want 3\n%s%s", line, status, stdout, stderr)
@@ -401,7 +401,7 @@ func (s *stage) wantNotFound(line string) {
 var sharedTree = sync.OnceValue(testTree)
 
 func commandOf(t *testing.T, line string) (name string, command *cli.Command) {
-	inv, err := cmdline.Normalise(sharedTree(), strings.Fields(line))
+	inv, err := cmdline.Parse(sharedTree(), strings.Fields(line))
 	if err != nil {
 		t.Fatalf("kctl %s: %v", line, err)
 	}
@@ -417,8 +417,8 @@ func takesNames(c *cli.Command) bool {
 
 func TestEveryCommandHasAKindAndARow(t *testing.T) {
 	hasRow, hasMissing := map[string]bool{}, map[string]bool{}
-	for _, scene := range scenes {
-		for _, u := range scene.uses {
+	for _, sc := range scenarios {
+		for _, u := range sc.uses {
 			name, _ := commandOf(t, u.line)
 			hasRow[name], hasMissing[name] = true, hasMissing[name] || u.missing != nil || u.anyName != ""
 		}
@@ -426,13 +426,13 @@ func TestEveryCommandHasAKindAndARow(t *testing.T) {
 	for _, p := range leafPaths(testTree(), nil) {
 		name, kind := strings.Join(p.names, " "), cmdline.KindOf(p.leaf)
 		has := func(flag string) bool { return cmdline.FindFlag(p.leaf.Flags, flag) != nil }
-		changes := slices.Contains([]cmdline.Kind{cmdline.Changes, cmdline.Asks, cmdline.Plans}, kind)
+		changes := slices.Contains([]cmdline.Kind{cmdline.Mutating, cmdline.Destructive, cmdline.DryRunByDefault}, kind)
 		switch {
 		case kind == cmdline.Special:
-			if special[name].why == "" && !strings.HasPrefix(name, "kafka-") { // these keep Kafka's flags
+			if specialCommands[name].why == "" && !strings.HasPrefix(name, "kafka-") { // these keep Kafka's flags
 				t.Errorf("kctl %s has rules of its own, but no reason for that", name)
 			}
-		case !changes && kind != cmdline.Reports:
+		case !changes && kind != cmdline.ReadOnly:
 			t.Errorf("kctl %s declares no cmdline.Kind", name)
 		case !hasRow[name]:
 			t.Errorf("kctl %s has no row in a scene", name)
@@ -462,17 +462,17 @@ func TestOnlyTheRunnerStopsAtADryRunAndAsks(t *testing.T) {
 func TestCommandsAreAlike(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	for _, scene := range scenes {
-		t.Run(scene.name, func(t *testing.T) {
+	for _, sc := range scenarios {
+		t.Run(sc.name, func(t *testing.T) {
 			t.Parallel()
-			s := &stage{T: t, dir: t.TempDir(), vars: map[string]func() string{}}
+			s := &scenarioRun{T: t, dir: t.TempDir(), vars: map[string]func() string{}}
 			s.set("DIR", s.dir)
 			archive, err := txtar.ParseFile("testdata/examples.txtar")
 			s.check(err)
 			s.check(txtar.Write(archive, s.dir))
-			scene.start(s)
-			for _, u := range scene.uses {
-				s.play(u)
+			sc.start(s)
+			for _, u := range sc.uses {
+				s.runCase(u)
 			}
 		})
 	}
@@ -494,7 +494,7 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 		"cluster decommission 1 --wait --detach": "cannot be used",
 		"mirror verify m --wait 1m --no-wait":    "cannot be used",
 	} {
-		inv, err := cmdline.Normalise(testTree(), strings.Fields(line))
+		inv, err := cmdline.Parse(testTree(), strings.Fields(line))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -515,7 +515,7 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 func TestSentencesIgnoreTheDefaultFormat(t *testing.T) {
 	dir := t.TempDir()
 	must(t, "", "cluster", "certs", "k1", "--dir", dir)
-	s, out, _ := kctltest.Session("", map[string]string{"KCTL_OUTPUT": "json"})
+	s, out, _ := clitest.Session("", map[string]string{"KCTL_OUTPUT": "json"})
 	status := s.Exit(run(t.Context(), s, []string{"check", "cert", dir + "/ca.pem"}))
 	if status != exit.OK || !strings.HasPrefix(out.String(), "OK: ") {
 		t.Errorf("status %d, %s", status, out)
@@ -541,110 +541,110 @@ func TestDryRunsFailWhereTheChangeWould(t *testing.T) {
 	}
 }
 
-func (s *stage) write(name, text string) {
+func (s *scenarioRun) write(name, text string) {
 	s.check(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
 
-func startRecords(s *stage) {
-	b := karsttest.Start(s.T, quickGroups(karsttest.Topic("orders", 2),
+func startRecords(s *scenarioRun) {
+	b := karsttest.Start(s.T, withFastGroups(karsttest.Topic("orders", 2),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("auto.create.topics.enable", "false"), karsttest.Setting("karst.delete.grace", "1d"),
 		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)
-	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.harness = newHarness(s.T, b.Bootstrap()[0])
 	s.set("HTTP", b.Broker().HTTPAddr())
 	s.fill("orders", "v", 3, 3)
 	s.commit("billing", "orders", 1, 1)
 	s.write("offsets.csv", "orders,0,2\n")
 	s.write("nowhere.csv", "nope,0,2\n")
-	s.shows = []string{
+	s.stateCommands = []string{
 		"topic list --regex orders|fresh -o go={{.name}},{{.partitions}}", "config list",
 		"topic describe orders -o go={{range(.partition_details)}}{{.start}},{{.stable_end}},{{.end}};{{end}}",
 		"group list -o go={{.group}},{{.lag}}", "txn list -o go={{.state}},{{.producer_epoch}}",
 		"schema list --deleted", "schema list -o name", "schema config a", "schema mode b",
 	}
-	for name, c := range special {
+	for name, c := range specialCommands {
 		if c.missing != "" {
 			s.wantNotFound(name + " " + c.missing)
 		}
 	}
 }
 
-func startOtherRegistry(s *stage) {
+func startOtherRegistry(s *scenarioRun) {
 	b := karsttest.Start(s.T, karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("karst.console", "true"))
-	newWitness(s.T, b.Bootstrap()[0]).says("schema register copied "+s.dir+"/order.avsc", 0)
+	newHarness(s.T, b.Bootstrap()[0]).expect("schema register copied "+s.dir+"/order.avsc", 0)
 	s.set("REGISTRY", "http://"+b.Broker().HTTPAddr()+"/registry")
 }
 
 // openTransactions leaves one open in orders-0, and one that hangs in orders-1.
-func openTransactions(s *stage) {
+func openTransactions(s *scenarioRun) {
 	cl := s.client(kgo.TransactionalID("pay"), kgo.TransactionTimeout(15*time.Minute))
 	s.check(cl.BeginTransaction())
 	s.check(cl.ProduceSync(s.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
-	hang(s.T, s.addr, "orders", 1)
+	startHangingTxn(s.T, s.addr, "orders", 1)
 }
 
-func startAccess(s *stage) {
+func startAccess(s *scenarioRun) {
 	secured := startSecured(s.T, s.TempDir())
-	s.witness = secured.on("SSL", "ssl.keystore.location="+secured.certs+"/clients/app.pem")
-	s.vars["TOKEN"] = func() string { return strings.TrimSpace(s.says("token list -o name", 0)) }
-	s.shows = []string{"user list -o json", "acl list", "quota list", "token list"}
+	s.harness = secured.on("SSL", "ssl.keystore.location="+secured.certs+"/clients/app.pem")
+	s.vars["TOKEN"] = func() string { return strings.TrimSpace(s.expect("token list -o name", 0)) }
+	s.stateCommands = []string{"user list -o json", "acl list", "quota list", "token list"}
 }
 
-func startBackups(s *stage) {
+func startBackups(s *scenarioRun) {
 	store := s.TempDir()
 	b := karsttest.Start(s.T, append(withStore(inDirectory(store)), karsttest.Topic("orders", 1))...)
-	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.harness = newHarness(s.T, b.Bootstrap()[0])
 	s.fill("orders", "v", 3)
 	s.set("STORE", store)
-	s.vars["BACKUP"] = func() string { return strings.Fields(s.says("backup list -o name", 0))[0] }
+	s.vars["BACKUP"] = func() string { return strings.Fields(s.expect("backup list -o name", 0))[0] }
 	s.backUp()
-	s.shows = []string{"backup list -o name", "topic list -o name"}
+	s.stateCommands = []string{"backup list -o name", "topic list -o name"}
 }
 
-func failRestore(s *stage) {
-	pieces, err := filepath.Glob(filepath.Join(s.vars["STORE"](), "topics", "*", "0", "*.piece"))
+func failRestore(s *scenarioRun) {
+	dataObjects, err := filepath.Glob(filepath.Join(s.vars["STORE"](), "topics", "*", "0", "*.piece"))
 	s.check(err)
-	for _, piece := range pieces {
-		s.check(os.Truncate(piece, 0))
+	for _, dataObject := range dataObjects {
+		s.check(os.Truncate(dataObject, 0))
 	}
-	s.says("backup restore --topic orders --as broken", exit.Failed)
+	s.expect("backup restore --topic orders --as broken", exit.Failed)
 }
 
-func startMirror(s *stage) {
+func startMirror(s *scenarioRun) {
 	pair := startMirrorPair(s.T, karsttest.Topic("clicks", 1), karsttest.Topic("orders", 1))
 	pair.source.fill("clicks", "v", 3)
-	s.witness = pair.witness
+	s.harness = pair.harness
 	s.set("SOURCE", pair.source.addr)
-	s.shows = []string{
+	s.stateCommands = []string{
 		"topic list -o name", "mirror status old -o go={{.settings}}{{range(.topics)}}{{.state}},{{end}}",
 	}
 }
 
-func startBrokers(s *stage) {
+func startBrokers(s *scenarioRun) {
 	s.cluster = karsttest.StartCluster(s.T, 4, karsttest.Setting("auto.leader.rebalance.enable", "false"))
-	s.witness = newWitness(s.T, s.cluster.Bootstrap()[0])
-	s.says("topic create orders --assignments 0:2,1;1:2,1;2:2,1;3:2,1", 0)
+	s.harness = newHarness(s.T, s.cluster.Bootstrap()[0])
+	s.expect("topic create orders --assignments 0:2,1;1:2,1;2:2,1;3:2,1", 0)
 	s.write("nowhere.json", `{"partitions":[{"topic":"orders","partition":0,"replicas":[9]}]}`)
-	s.shows = []string{
+	s.stateCommands = []string{
 		"cluster status -o go={{.id}},{{.controller}}", "cluster members 2 -o go={{.id}},{{.state}}",
 		"cluster members 3 -o go={{.id}},{{.state}}",
 		"partition list -o go={{.leader}}{{.replicas}}{{.adding}}",
 	}
 }
 
-func awaitHealthy(s *stage) { s.says("cluster health --wait", 0) }
+func awaitHealthy(s *scenarioRun) { s.expect("cluster health --wait", 0) }
 
 // beginDecommission starts moves that the throttle keeps from ending.
-func beginDecommission(s *stage) {
+func beginDecommission(s *scenarioRun) {
 	s.fill("orders", strings.Repeat("v", 500<<10), 4, 4, 4, 4)
-	s.says("cluster decommission 3 --throttle 1KiB/s --detach --yes", 0, "moving")
+	s.expect("cluster decommission 3 --throttle 1KiB/s --detach --yes", 0, "moving")
 }
 
-func startFiles(s *stage) {
+func startFiles(s *scenarioRun) {
 	b := karsttest.Start(s.T, karsttest.OnDisk(s.dir+"/data"), karsttest.Topic("orders", 1))
-	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.harness = newHarness(s.T, b.Bootstrap()[0])
 	s.fill("orders", "v", 3)
 	s.cl.Close()
 	b.Stop()
@@ -652,7 +652,7 @@ func startFiles(s *stage) {
 	s.set("KAFKA", kafkaLogDir(s.T))
 }
 
-func damageLog(s *stage) {
+func corruptLog(s *scenarioRun) {
 	path := s.dir + "/data/log/orders-0/00000000000000000000.log"
 	data, err := os.ReadFile(path)
 	s.check(err)

@@ -56,7 +56,7 @@ func TestFlagsMayStandAnywhere(t *testing.T) {
 		"topic create --partitions=3 --config=a=b -if-not-exists --bootstrap-server h:1 -- t",
 		"topic create -p3 -ca=b --if-not-exists=true -bh:1 t",
 	} {
-		got, err := cmdline.Normalise(tree, strings.Fields(line))
+		got, err := cmdline.Parse(tree, strings.Fields(line))
 		if err != nil {
 			t.Errorf("%s: %v", line, err)
 			continue
@@ -87,11 +87,11 @@ func TestAnyInterleavingParsesAlike(t *testing.T) {
 		}
 		// The flags keep their order and so do the words; only how they are mixed differs.
 		mixed := mix(t, words, groups)
-		plain, err := cmdline.Normalise(tree, slices.Concat(words, slices.Concat(groups...)))
+		plain, err := cmdline.Parse(tree, slices.Concat(words, slices.Concat(groups...)))
 		if err != nil {
 			t.Fatalf("%q: %v", words, err)
 		}
-		got, err := cmdline.Normalise(tree, mixed)
+		got, err := cmdline.Parse(tree, mixed)
 		if err != nil {
 			t.Fatalf("%q: %v", mixed, err)
 		}
@@ -163,7 +163,7 @@ func TestFlagsOfTwoKindsInFrontOfTheCommand(t *testing.T) {
 
 		"--version --partitions 3 kafka-get-offsets": "kctl kafka-get-offsets --version=true --partitions=3",
 	} {
-		inv, err := cmdline.Normalise(tree, strings.Fields(line))
+		inv, err := cmdline.Parse(tree, strings.Fields(line))
 		if got := strings.Join(inv.Argv(), " "); (err == nil) != (want != "") || err == nil && got != want {
 			t.Errorf("%s: %s, %v", line, got, err)
 		}
@@ -197,7 +197,7 @@ func TestMistakesInTheLineAreUsageErrors(t *testing.T) {
 }
 
 func TestArgumentsBehindDashesAreNotFlags(t *testing.T) {
-	inv, err := cmdline.Normalise(testTree(), []string{"produce", "-k", "--", "--", "--weird"})
+	inv, err := cmdline.Parse(testTree(), []string{"produce", "-k", "--", "--", "--weird"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestExamplesParse(t *testing.T) {
 		_, examples := cmdline.SplitDescription(p.leaf)
 		for _, e := range examples {
 			for _, argv := range kctlCalls(t, e) {
-				if inv, err := cmdline.Normalise(tree, argv); err != nil || inv.Leaf() == nil || len(inv.Leaf().Subcommands) > 0 {
+				if inv, err := cmdline.Parse(tree, argv); err != nil || inv.Leaf() == nil || len(inv.Leaf().Subcommands) > 0 {
 					t.Errorf("%s: %v", e, err)
 				}
 			}
@@ -314,8 +314,8 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		{"nothing", nil, exit.OK},
 		{"unknown topic", ops.MissingTopic("t"), exit.NotFound},
 		{"interrupted", context.Canceled, exit.Interrupted},
-		{"too late", exit.About("x", context.DeadlineExceeded), exit.Timeout},
-		{"exists", exit.About("topic t", exit.KafkaError(36, nil)), exit.Conflict},
+		{"too late", exit.Wrap("x", context.DeadlineExceeded), exit.Timeout},
+		{"exists", exit.Wrap("topic t", exit.KafkaError(36, nil)), exit.Conflict},
 		{"not authorised", exit.KafkaError(29, nil), exit.Denied},
 		{"group not empty", exit.KafkaError(68, nil), exit.Precondition},
 		{"other code", exit.KafkaError(56, nil), exit.Failed},
@@ -327,7 +327,7 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		}
 	}
 	message := "Topic 't' already exists."
-	if got := exit.Text(exit.About("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' "+
+	if got := exit.Text(exit.Wrap("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' "+
 		"already exists." {
 		t.Error(got)
 	}

@@ -15,26 +15,26 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// audited is a secured broker whose audit log a test reads.
-type audited struct {
-	secured
+// auditedBroker is a secured broker whose audit log a test reads.
+type auditedBroker struct {
+	securedBroker
 	path string
 	read int // bytes
 }
 
-func startAudited(t *testing.T) *audited {
+func startAudited(t *testing.T) *auditedBroker {
 	testkit.SlowParallel(t)
 	path := filepath.Join(t.TempDir(), "audit.log")
-	return &audited{path: path, secured: startSecured(t, t.TempDir(), "karst.audit.log="+path,
+	return &auditedBroker{path: path, securedBroker: startSecured(t, t.TempDir(), "karst.audit.log="+path,
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
 }
 
-// news returns the events since the last call. A change of its own marks their end.
-func (a *audited) news() (events []audit.Event) {
+// newEvents returns the events since the last call. A change of its own marks their end.
+func (a *auditedBroker) newEvents() (events []audit.Event) {
 	const mark = "end-of-news"
 	_, _ = a.adm.CreateTopic(a.Context(), 1, 9, nil, mark)
 	var text string
-	a.until("the audit log has the mark", func() bool {
+	a.waitUntil("the audit log has the mark", func() bool {
 		text = fileText(a.T, a.path)[a.read:]
 		return strings.Contains(text, mark) && strings.HasSuffix(text, "\n")
 	})
@@ -49,12 +49,12 @@ func (a *audited) news() (events []audit.Event) {
 	return events
 }
 
-// changed expects a new change for each pattern, and no other. Attempts that came too early for the
+// expectChanges expects a new change for each pattern, and no other. Attempts that came too early for the
 // coordinator do not count.
-func (a *audited) changed(patterns ...string) {
+func (a *auditedBroker) expectChanges(patterns ...string) {
 	a.Helper()
 	got := ""
-	for _, e := range a.news() {
+	for _, e := range a.newEvents() {
 		if e.Kind == audit.Change && !strings.Contains(e.Error, "COORDINATOR") {
 			got += fmt.Sprintln(e.Outcome, e.Request, e.Resource, e.Detail, e.Error)
 		}
@@ -64,34 +64,34 @@ func (a *audited) changed(patterns ...string) {
 	}
 }
 
-func (a *audited) user(name string, grants ...string) witness {
-	a.says("user create "+name+" --password-file "+a.file("secret"), 0)
+func (a *auditedBroker) user(name string, grants ...string) harness {
+	a.expect("user create "+name+" --password-file "+a.file("secret"), 0)
 	for _, grant := range grants {
-		a.says("acl create --allow "+name+" "+grant, 0)
+		a.expect("acl create --allow "+name+" "+grant, 0)
 	}
 	return a.as(name, "secret")
 }
 
 func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
 	a := startAudited(t)
-	a.says("topic create t -p 2", 0)
+	a.expect("topic create t -p 2", 0)
 	a.fill("t", "v", 5, 5)
-	a.changed("done CreateTopics t")
+	a.expectChanges("done CreateTopics t")
 	_, _ = a.adm.CreateTopics(t.Context(), 1, 1, nil, "t", "u")
-	a.changed("failed CreateTopics t .*TOPIC_ALREADY_EXISTS", "done CreateTopics u")
+	a.expectChanges("failed CreateTopics t .*TOPIC_ALREADY_EXISTS", "done CreateTopics u")
 	offsets := kadm.Offsets{}
 	offsets.AddOffset("t", 0, 1, -1)
 	offsets.AddOffset("t", 1, 99, -1)
 	_, _ = a.adm.DeleteRecords(t.Context(), offsets)
 	const either = "(done DeleteRecords t partition 0|failed DeleteRecords t partition 1 .*OFFSET_OUT_OF_RANGE)"
-	a.changed(either, either)
+	a.expectChanges(either, either)
 	for i := range int64(50) {
 		a.commit("g", "t", i%5, 0)
 	}
-	a.changed("done OffsetCommit g .*t-0 to 0", "done OffsetCommit g .*t-0 to 1", "done OffsetCommit g .*t-0 to 2")
+	a.expectChanges("done OffsetCommit g .*t-0 to 0", "done OffsetCommit g .*t-0 to 1", "done OffsetCommit g .*t-0 to 2")
 	offsets.AddOffset("t", 7, 1, -1)
 	_, _ = a.adm.CommitOffsets(t.Context(), "h", offsets)
-	a.changed("partial OffsetCommit h .*UNKNOWN_TOPIC")
+	a.expectChanges("partial OffsetCommit h .*UNKNOWN_TOPIC")
 
 	for _, step := range [][]string{
 		{"group reset g --to end"},
@@ -107,19 +107,19 @@ func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
 		{"topic alter t -c retention.ms=9d", "done IncrementalAlterConfigs t"},
 		{"schema register t-value -f " + a.file(`"int"`), "done KarstSchemas t"},
 	} {
-		a.says(step[0], 0)
-		a.changed(step[1:]...)
+		a.expect(step[0], 0)
+		a.expectChanges(step[1:]...)
 	}
 	execute(t, "", a.argv("schema register t-value -f "+a.file(`"string"`))...)
-	a.changed("failed KarstSchemas t .*ncompatible")
+	a.expectChanges("failed KarstSchemas t .*ncompatible")
 
 	defer a.background("consume t -g live --follow")()
-	a.until("the group has a member", func() bool {
+	a.waitUntil("the group has a member", func() bool {
 		groups, _ := a.adm.ListGroups(t.Context(), "Stable")
 		return len(groups) > 0
 	})
-	a.says("group reset live --topic t --to 2 --live --allow-new-topics --yes", 0)
-	a.changed("done KarstResetGroup live .*t-1 to 2")
+	a.expect("group reset live --topic t --to 2 --live --allow-new-topics --yes", 0)
+	a.expectChanges("done KarstResetGroup live .*t-1 to 2")
 }
 
 func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
@@ -128,18 +128,18 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 	writer := a.user("writer", "--role producer --topic a-*")
 	reader := a.user("reader", "--role consumer --topic a-* --group a-*")
 	watcher := a.user("watcher", "--op describe --cluster --topic a-* --group a-*")
-	a.says("topic create other", 0)
+	a.expect("topic create other", 0)
 	a.commit("others", "other", 0)
-	walk := func(w witness, lines ...string) {
+	walk := func(w harness, lines ...string) {
 		for _, line := range lines {
 			argv := w.argv(line)
 			if strings.HasPrefix(line, "share-group work") {
 				argv = append(argv, "--", "true")
 			}
-			if _, said, status := execute(t, "v\n", argv...); status != 0 {
-				t.Errorf("kctl %s: status %d, %s", line, status, said)
+			if _, errText, status := execute(t, "v\n", argv...); status != 0 {
+				t.Errorf("kctl %s: status %d, %s", line, status, errText)
 			}
-			for _, e := range a.news() {
+			for _, e := range a.newEvents() {
 				if !e.Allowed {
 					t.Errorf("kctl %s: %s is refused %s on %s", line, e.Principal, e.Request, e.Resource)
 				}
@@ -167,8 +167,8 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 		"group delete a-g --yes", "topic delete a-t --dry-run", "topic delete a-t --yes")
 
 	for _, line := range []string{"cluster status", "config get topic a-w", "consume other --exit"} {
-		reader.says(line, 5)
-		if !slices.ContainsFunc(a.news(), func(e audit.Event) bool { return !e.Allowed }) {
+		reader.expect(line, 5)
+		if !slices.ContainsFunc(a.newEvents(), func(e audit.Event) bool { return !e.Allowed }) {
 			t.Errorf("the refusal of kctl %s is not in the audit log", line)
 		}
 	}
@@ -176,11 +176,11 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 
 func TestRestoreUnderAnotherNameNamesItsNewReaders(t *testing.T) {
 	a := startAudited(t)
-	a.says("topic create pay", 0)
+	a.expect("topic create pay", 0)
 	a.user("ann", "--op read --topic *")
-	a.says("acl create --deny ann --op read --topic pay,safe", 0)
+	a.expect("acl create --deny ann --op read --topic pay,safe", 0)
 	a.backUp()
-	a.says("backup restore --topic pay --as safe --dry-run", 0, "!will be able to read")
-	a.says("backup restore --topic pay --as open --dry-run -o json", 0, `"new_readers": \[\s*"User:ann"`)
-	a.says("backup restore --topic pay --as open", 0, "User:ann will be able to read the restored topic open, despite having no access to pay")
+	a.expect("backup restore --topic pay --as safe --dry-run", 0, "!will be able to read")
+	a.expect("backup restore --topic pay --as open --dry-run -o json", 0, `"new_readers": \[\s*"User:ann"`)
+	a.expect("backup restore --topic pay --as open", 0, "User:ann will be able to read the restored topic open, despite having no access to pay")
 }

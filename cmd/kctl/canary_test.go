@@ -20,7 +20,7 @@ import (
 // canary is part of every secret in these tests.
 const canary = "Canary7"
 
-func demandNoCanary(t *testing.T, source, text string) {
+func assertNoCanary(t *testing.T, source, text string) {
 	t.Helper()
 	for line := range strings.Lines(text) {
 		if strings.Contains(strings.ToLower(line), strings.ToLower(canary)) {
@@ -31,7 +31,7 @@ func demandNoCanary(t *testing.T, source, text string) {
 
 // TestSecretsOfWrongSettingsStayHidden covers the messages about settings that are broken, misspelled or given twice.
 func TestSecretsOfWrongSettingsStayHidden(t *testing.T) {
-	w := witness{T: t}
+	w := harness{T: t}
 	lines := []string{
 		"ssl.keystore.pasword=" + canary, "SSL.KEY.PASSWORD=" + canary, "config.providers.vault.param.token=" + canary,
 		`ssl.key.password=\u` + canary,
@@ -48,7 +48,7 @@ func TestSecretsOfWrongSettingsStayHidden(t *testing.T) {
 			file := w.file("listeners=" + listeners + "://127.0.0.1:0\n" + line)
 			for _, command := range []string{"config validate -o json ", "serve --dry-run --config "} {
 				stdout, stderr, _ := execute(t, "", strings.Fields(command+file)...)
-				demandNoCanary(t, command, stdout+stderr)
+				assertNoCanary(t, command, stdout+stderr)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func TestSecretsOfWrongSettingsStayHidden(t *testing.T) {
 // TestPasswordsAppearNowhere gives a broker secrets in every way, uses them rightly and wrongly, and searches all output.
 func TestPasswordsAppearNowhere(t *testing.T) {
 	testkit.Slow(t)
-	w, data, dir := witness{T: t}, t.TempDir(), t.TempDir()
+	w, data, dir := harness{T: t}, t.TempDir(), t.TempDir()
 	must(t, "", "cluster", "certs", "127.0.0.1", "--dir", dir)
 	pair, err := certs.ReadKeyPair([]byte(fileText(t, dir+"/127.0.0.1/listener.pem")), "", "")
 	w.check(err)
@@ -68,34 +68,34 @@ func TestPasswordsAppearNowhere(t *testing.T) {
 		"delegation.token.secret.key="+canary, "karst.admin.user=root", "karst.admin.password="+canary,
 		jaas+`=org.apache.kafka.common.security.plain.PlainLoginModule required user_a="`+canary+`";`)
 	const hidden = "!" + canary
-	s.says("user create app --password-file "+w.file(canary), 0, hidden)
-	s.says("kafka-configs --alter --user bob --add-config SCRAM-SHA-512=[password="+canary+"]", 0, hidden)
-	for _, login := range []string{"PLAIN\nsasl.username=a", "PLAIN\nsasl.username=app", "SCRAM-SHA-512\nsasl.username=root"} {
-		s.on("SASL_SSL", "sasl.mechanism="+login).says("topic list -X sasl.password="+canary, 0, hidden, "visible to other users")
-		s.on("SASL_SSL", "sasl.mechanism="+login).says("topic list -X sasl.password=not"+canary, exit.Denied, hidden)
+	s.expect("user create app --password-file "+w.file(canary), 0, hidden)
+	s.expect("kafka-configs --alter --user bob --add-config SCRAM-SHA-512=[password="+canary+"]", 0, hidden)
+	for _, auth := range []string{"PLAIN\nsasl.username=a", "PLAIN\nsasl.username=app", "SCRAM-SHA-512\nsasl.username=root"} {
+		s.on("SASL_SSL", "sasl.mechanism="+auth).expect("topic list -X sasl.password="+canary, 0, hidden, "visible to other users")
+		s.on("SASL_SSL", "sasl.mechanism="+auth).expect("topic list -X sasl.password=not"+canary, exit.Denied, hidden)
 	}
-	s.on("SASL_SSL", "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.token="+canary).says("topic list", exit.Denied, hidden)
-	token := strings.TrimSpace(s.as("root", canary).says("token create -o go={{.password}}", 0))
+	s.on("SASL_SSL", "sasl.mechanism=OAUTHBEARER", "sasl.oauthbearer.token="+canary).expect("topic list", exit.Denied, hidden)
+	token := strings.TrimSpace(s.as("root", canary).expect("token create -o go={{.password}}", 0))
 	w.check(fs.WalkDir(os.DirFS(data), ".", func(path string, d fs.DirEntry, err error) error {
 		if text, err := os.ReadFile(filepath.Join(data, path)); err == nil { // not directories or files that were renamed meanwhile
-			demandNoCanary(t, path, string(text))
+			assertNoCanary(t, path, string(text))
 		}
 		return err
 	}))
 
 	// The metadata log stores the secrets that are set at run time.
 	const key = "listener.name.ssl.ssl.keystore.password"
-	s.says("config set broker 1 "+key+"="+canary, 0, hidden)
+	s.expect("config set broker 1 "+key+"="+canary, 0, hidden)
 	manifest := w.file("configs:\n- resource: broker 1\n  set: {" + key + ": " + canary + "}")
-	s.says("apply -f "+manifest+" -o json", 0, key, hidden)
-	s.says("kafka-configs --describe --broker 1 --all", 0, "ssl.keystore.password=null sensitive=true", hidden)
+	s.expect("apply -f "+manifest+" -o json", 0, key, hidden)
+	s.expect("kafka-configs --describe --broker 1 --all", 0, "ssl.keystore.password=null sensitive=true", hidden)
 	for _, line := range []string{
 		"config set broker 1 " + key + "=wrong" + canary, "config set broker 1 " + jaas + "=" + canary + " -o json",
 		"config set cluster delegation.token.secret.key=" + canary, "config get broker 1 -o json", "config unset broker 1 " + key,
 		"doctor -o json", "cluster status -o json", "user list -o json", "topic list -X sasl.password:" + canary,
 	} {
 		stdout, stderr, _ := execute(t, "", s.argv(line)...)
-		demandNoCanary(t, line, stdout+stderr)
+		assertNoCanary(t, line, stdout+stderr)
 	}
 	metrics, err := s.broker.Metrics().Gather()
 	w.check(cmp.Or(err, s.broker.Shutdown(t.Context())))
@@ -105,6 +105,6 @@ func TestPasswordsAppearNowhere(t *testing.T) {
 		if !strings.Contains(text, "SASL_SSL") {
 			t.Errorf("the %s does not mention the logins", source)
 		}
-		demandNoCanary(t, source, strings.ReplaceAll(text, token, canary))
+		assertNoCanary(t, source, strings.ReplaceAll(text, token, canary))
 	}
 }

@@ -18,7 +18,7 @@ import (
 // Nagios and NRPE read only the first line of stdout.
 func TestCheckPrintsItsVerdictToStdout(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "x", 3)
 	w.commit("g", "t", 0)
 	notReady := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -29,9 +29,9 @@ func TestCheckPrintsItsVerdictToStdout(t *testing.T) {
 	must(t, "", "cluster", "certs", "k1", "--dir", dir)
 	lag, down, ca := "check lag -b "+w.addr, testkit.ReserveAddr(t, "127.0.0.1"), dir+"/ca.pem"
 	for _, c := range []struct {
-		line    string
-		status  int
-		verdict string
+		line       string
+		status     int
+		wantResult string
 	}{
 		{lag + " g --warn 4", exit.OK, `OK: .* \| lag=3;4;`},
 		{lag + " g --warn 1", checkcmd.Warning, `WARNING: .* \| lag=3;1;`},
@@ -50,7 +50,7 @@ func TestCheckPrintsItsVerdictToStdout(t *testing.T) {
 		{"check cert " + dir + "/missing", checkcmd.Unknown, "UNKNOWN: .*missing"},
 	} {
 		stdout, stderr, status := execute(t, "", strings.Fields(c.line)...)
-		if status != c.status || !regexp.MustCompile(`^`+c.verdict+`.*\n$`).MatchString(stdout) ||
+		if status != c.status || !regexp.MustCompile(`^`+c.wantResult+`.*\n$`).MatchString(stdout) ||
 			strings.Contains(stderr, "error:") {
 			t.Errorf("kctl %s: status %d, stdout %q, stderr %q", c.line, status, stdout, stderr)
 		}

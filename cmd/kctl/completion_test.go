@@ -13,17 +13,17 @@ import (
 )
 
 func TestCompletionOfNames(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("orders", 1))
+	w := startSingleBroker(t, karsttest.Topic("orders", 1))
 	w.commit("billing", "orders", 0)
 	w.commit("two\nlines", "orders", 0)
-	w.says("schema register orders-value -f "+w.file(orderSchema("")), 0)
+	w.expect("schema register orders-value -f "+w.file(orderSchema("")), 0)
 	env := map[string]string{
 		"KCTL_BOOTSTRAP_SERVER": w.addr, "XDG_CACHE_HOME": t.TempDir(),
 		"KCTL_CONFIG": w.file("profiles: {prod: {bootstrap: ['" + w.addr + "']}}"),
 	}
 	complete := func(line string) string {
 		s, out, _ := testkit.Session("", env)
-		w.check(run(t.Context(), s, strings.Split(helpcmd.CompleteWord+" "+line, " ")))
+		w.check(run(t.Context(), s, strings.Split(helpcmd.CompleteCommandName+" "+line, " ")))
 		var words []string
 		for line := range strings.Lines(out.String()) {
 			word, _, _ := strings.Cut(line, "\t")
@@ -40,7 +40,7 @@ func TestCompletionOfNames(t *testing.T) {
 	} {
 		// A lookup that takes long gives nothing, so a busy machine may need several.
 		var got string
-		w.until(line+" gives anything", func() bool {
+		w.waitUntil(line+" gives anything", func() bool {
 			got = complete(line)
 			return got != ""
 		})

@@ -9,30 +9,30 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// slowAnswer is a user who types an answer after something else has happened.
-type slowAnswer struct {
+// delayedInput is a user who types an answer after something else has happened.
+type delayedInput struct {
 	meanwhile func()
 	answer    string
 }
 
-func (a slowAnswer) Read(p []byte) (int, error) {
+func (a delayedInput) Read(p []byte) (int, error) {
 	a.meanwhile()
 	return copy(p, a.answer), io.EOF
 }
 
 func TestAConfirmationDoesNotApplyToARecreatedTopic(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "old", 1)
 	for _, line := range []string{"topic delete t", "topic trim t --before-offset end"} {
 		session, _, _ := clitest.Session("", nil)
-		session.InTTY, session.In = true, slowAnswer{answer: "t\n", meanwhile: func() {
-			w.says("topic delete t --yes", 0)
-			w.says("topic create t -p 1", 0)
-			newWitness(t, w.addr).fill("t", "new", 1)
+		session.InTTY, session.In = true, delayedInput{answer: "t\n", meanwhile: func() {
+			w.expect("topic delete t --yes", 0)
+			w.expect("topic create t -p 1", 0)
+			newHarness(t, w.addr).fill("t", "new", 1)
 		}}
 		if err := run(t.Context(), session, w.argv(line)); err == nil || !strings.Contains(err.Error(), "recreated") {
 			t.Errorf("kctl %s: %v", line, err)
 		}
-		w.says("consume t --start start --exit", 0, "new")
+		w.expect("consume t --start start --exit", 0, "new")
 	}
 }

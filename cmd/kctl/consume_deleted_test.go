@@ -14,17 +14,17 @@ import (
 )
 
 func TestMemberSaysWhatWasDeletedBeforeItBegan(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 2))
+	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "v", 6, 4)
 	w.commit("behind", "t", 1, 2)
 	w.commit("follows", "t", 1, 4)
 	w.commit("level", "t", 4, 4)
-	w.says("topic trim t --before-offset 4 --yes", 0)
-	w.says("consume t -g behind", 0, "t-0: offsets 1 to 3 were deleted", "t-1: offsets 2 to 3 were deleted")
-	w.hasOffsets("behind", "6 4")
-	w.says("consume t -g follows --follow -n 2", 0, "t-0: offsets 1 to 3 were deleted", "!t-1")
-	w.says("consume t -g level", 0, "!deleted")
-	w.says("consume t -g new -s start", 0, "!deleted")
+	w.expect("topic trim t --before-offset 4 --yes", 0)
+	w.expect("consume t -g behind", 0, "t-0: offsets 1 to 3 were deleted", "t-1: offsets 2 to 3 were deleted")
+	w.assertOffsets("behind", "6 4")
+	w.expect("consume t -g follows --follow -n 2", 0, "t-0: offsets 1 to 3 were deleted", "!t-1")
+	w.expect("consume t -g level", 0, "!deleted")
+	w.expect("consume t -g new -s start", 0, "!deleted")
 }
 
 // onWrite is an output that only calls a function.
@@ -40,17 +40,17 @@ func TestMemberFailsIfATrimOvertakesIt(t *testing.T) {
 	value := make([]byte, 900<<10) // a fetch has room for one
 	_, _ = rand.Read(value)
 	for _, start := range []int{records - 1, records} {
-		w := witnessOfOne(t, karsttest.Topic("t", 1))
+		w := startSingleBroker(t, karsttest.Topic("t", 1))
 		w.fill("t", string(value), records)
 		s, _, stderr := testkit.Session("", nil)
 		s.Out = bufio.NewWriter(onWrite(sync.OnceFunc(func() {
-			w.says(fmt.Sprint("topic trim t --yes --before-offset ", start), 0)
+			w.expect(fmt.Sprint("topic trim t --yes --before-offset ", start), 0)
 		})))
 		err := run(t.Context(), s, w.argv("consume t -g g -s start --exit -o value"))
 		gap := fmt.Sprintf(`^warning: t-0: offsets \d to %d were deleted.*\n$`, start-1)
 		if !strings.Contains(fmt.Sprint(err), "incomplete") || !regexp.MustCompile(gap).MatchString(stderr.String()) {
 			t.Errorf("with a trim to %d: %v\n%s", start, err, stderr)
 		}
-		w.hasOffsets("g", fmt.Sprint(records))
+		w.assertOffsets("g", fmt.Sprint(records))
 	}
 }

@@ -13,9 +13,9 @@ func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
 		"consume t -g g -s start --follow -n 3",
 		"kafka-console-consumer --topic t --group g --from-beginning --max-messages 3",
 	} {
-		w := witnessOfOne(t, karsttest.Topic("t", 1))
+		w := startSingleBroker(t, karsttest.Topic("t", 1))
 		done := make(chan struct{})
-		go func() { defer close(done); w.says(line, 0, "; continuing") }()
+		go func() { defer close(done); w.expect(line, 0, "; continuing") }()
 		member := func() string {
 			groups, _ := w.adm.DescribeGroups(t.Context(), "g")
 			if g := groups["g"]; g.State == "Stable" && len(g.Members) == 1 {
@@ -24,7 +24,7 @@ func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
 			return ""
 		}
 		// Dropped any earlier, it would learn of that from its commit, and say something else.
-		w.until("it has committed its start", func() bool {
+		w.waitUntil("it has committed its start", func() bool {
 			offsets, _ := w.adm.FetchOffsets(t.Context(), "g")
 			o, ok := offsets.Lookup("t", 0)
 			return ok && o.Err == nil && o.At == 0
@@ -32,7 +32,7 @@ func TestConsumersOutliveBeingDroppedFromTheirGroup(t *testing.T) {
 		leave := kmsg.LeaveGroupRequest{Group: "g", Members: []kmsg.LeaveGroupRequestMember{{MemberID: member()}}}
 		_, err := leave.RequestWith(t.Context(), w.cl)
 		w.check(err)
-		w.until("it has joined again", func() bool { return member() != "" })
+		w.waitUntil("it has joined again", func() bool { return member() != "" })
 		w.fill("t", "v", 3)
 		<-done
 	}

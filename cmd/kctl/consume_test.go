@@ -15,7 +15,7 @@ import (
 
 // transact writes each value to partition 0 in a transaction of its own, with the value as its key.
 // It commits the values that begin with "commit", leaves "open" open, and aborts the others.
-func (w witness) transact(topic string, values ...string) *kgo.Client {
+func (w harness) transact(topic string, values ...string) *kgo.Client {
 	w.Helper()
 	cl := w.client(kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
 	for _, v := range values {
@@ -28,8 +28,8 @@ func (w witness) transact(topic string, values ...string) *kgo.Client {
 	return cl
 }
 
-// prints runs a command that must end by itself, checks the words on stdout, and returns stderr.
-func (w witness) prints(line, want string) (stderr string) {
+// expectStdout runs a command that must end by itself, checks the words on stdout, and returns stderr.
+func (w harness) expectStdout(line, want string) (stderr string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 	defer cancel()
@@ -43,15 +43,15 @@ func (w witness) prints(line, want string) (stderr string) {
 
 func TestConsumeReadsOnlyCommittedRecords(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.transact("t", "commit1", "abort", "commit2", "abort", "open")
 	const committed, all = "commit1 commit2", "commit1 abort commit2 abort open"
 	for flags, want := range map[string]string{
 		"": committed, "-n 2": committed, "--tail 4": committed, "-g g": committed, "-e 99 --exit": committed,
 		"--key abort": "", "-s 9": "",
 	} {
-		if said := w.prints("consume t "+flags, want); !strings.Contains(said, "blocks reads of t-0 from offset 8") {
-			t.Errorf("consume t %s does not explain where it stops: %q", flags, said)
+		if errText := w.expectStdout("consume t "+flags, want); !strings.Contains(errText, "blocks reads of t-0 from offset 8") {
+			t.Errorf("consume t %s does not explain where it stops: %q", flags, errText)
 		}
 	}
 	for line, want := range map[string]string{
@@ -59,19 +59,19 @@ func TestConsumeReadsOnlyCommittedRecords(t *testing.T) {
 		"consume t -X isolation.level=read_uncommitted":                      all,
 		"kafka-console-consumer --topic t --from-beginning --max-messages 5": all,
 	} {
-		if said := w.prints(line, want); strings.Contains(said, "transaction") {
-			t.Errorf("%s: %q", line, said)
+		if errText := w.expectStdout(line, want); strings.Contains(errText, "transaction") {
+			t.Errorf("%s: %q", line, errText)
 		}
 	}
 	if read := w.bench("consume t")["records"]; read != 5 {
 		t.Errorf("bench consume read %v records, want 5", read)
 	}
-	w.says("consume t --where key=abort", 0, "has the field key; .*@key")
+	w.expect("consume t --where key=abort", 0, "has the field key; .*@key")
 }
 
 func TestASearchAndItsInversionPrintEveryRecordOnce(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.check(w.cl.ProduceSync(t.Context(),
 		&kgo.Record{Topic: "t", Key: []byte("k"), Value: []byte(`{"who":"A\u0026B","at":"2020-01-01T00:00:00Z"}`)},
 		&kgo.Record{Topic: "t", Value: []byte(`{"who":"C","at":1}`)},
@@ -84,25 +84,25 @@ func TestASearchAndItsInversionPrintEveryRecordOnce(t *testing.T) {
 		"--text a&b": {"0 2", "1 3 4"}, "--grep A&B": {"0 2", "1 3 4"}, "--key k": {"0", "1 2 3 4"},
 		"--text a&b --key k --tail 9": {"0", "1 2 3 4"},
 	} {
-		w.prints("consume t -f %o "+search, want[0])
-		w.prints("consume t -f %o --invert "+search, want[1])
+		w.expectStdout("consume t -f %o "+search, want[0])
+		w.expectStdout("consume t -f %o --invert "+search, want[1])
 	}
-	w.says("consume t --where at<-2h", 0, `"-2h" cannot be compared with values of the field at such as "1"`)
-	w.says("consume t --where who=C --invert --tail 9", 0, "inverted search then includes, because 1 record could not")
-	w.says("consume t --invert", 2, "--invert requires")
+	w.expect("consume t --where at<-2h", 0, `"-2h" cannot be compared with values of the field at such as "1"`)
+	w.expect("consume t --where who=C --invert --tail 9", 0, "inverted search then includes, because 1 record could not")
+	w.expect("consume t --invert", 2, "--invert requires")
 }
 
 func TestPositionBehindAnOpenTransactionIsWithinTheLog(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "read", 1)
 	producer := w.transact("t", "open")
 	w.fill("t", "later", 1)
 	w.commit("g", "t", 3) // a read_uncommitted consumer has read everything
-	if said := w.prints("consume t -g g --exit", ""); strings.Contains(said, "beyond") {
-		t.Error(said)
+	if errText := w.expectStdout("consume t -g g --exit", ""); strings.Contains(errText, "beyond") {
+		t.Error(errText)
 	}
-	w.hasOffsets("g", "3")
+	w.assertOffsets("g", "3")
 
 	s, out, _ := testkit.Session("", nil)
 	s.Stderr = writerFunc(func(b []byte) (int, error) {
@@ -118,40 +118,40 @@ func TestPositionBehindAnOpenTransactionIsWithinTheLog(t *testing.T) {
 
 func TestConsumeExitsAtTheEndOfTheLog(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 2))
+	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "v", 2)
 	for _, end := range []string{"500", "+500", "0:500,1:1", "+9223372036854775807"} {
-		w.prints("consume t -s 1 --exit -e "+end, "v")
+		w.expectStdout("consume t -s 1 --exit -e "+end, "v")
 	}
 }
 
 func TestConsumeWithACommittedOffsetOutsideTheLog(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 3))
+	w := startSingleBroker(t, karsttest.Topic("t", 3))
 	w.fill("t", "v", 3, 1, 0)
 	w.commit("beyond", "t", 500, 1, 7)
-	said := w.prints("consume t -g beyond --exit", "v v v")
+	errText := w.expectStdout("consume t -g beyond --exit", "v v v")
 	for _, want := range []string{"t-0: the committed offset 500 is beyond the end", "t-2: the committed offset 7"} {
-		if !strings.Contains(said, want) {
-			t.Errorf("%q is not in %q", want, said)
+		if !strings.Contains(errText, want) {
+			t.Errorf("%q is not in %q", want, errText)
 		}
 	}
-	w.hasOffsets("beyond", "3 1 0")
+	w.assertOffsets("beyond", "3 1 0")
 
 	// The leader epoch shows that the group has read all records that remain.
 	var offsets kadm.Offsets
 	offsets.AddOffset("t", 0, 500, 0)
 	w.commit("truncated", "t", 0, 1, 0)
 	w.check(w.adm.CommitAllOffsets(t.Context(), "truncated", offsets))
-	w.prints("consume t -g truncated --exit", "")
+	w.expectStdout("consume t -g truncated --exit", "")
 
 	w.commit("below", "t", 1, 0, 0)
-	w.says("topic trim t --before-offset 0:2,1:1 --yes", 0)
-	said = w.prints("consume t -g below --exit", "v")
+	w.expect("topic trim t --before-offset 0:2,1:1 --yes", 0)
+	errText = w.expectStdout("consume t -g below --exit", "v")
 	for _, want := range []string{"t-0: offsets 1 to 1 were deleted", "t-1: offsets 0 to 0 were deleted"} {
-		if !strings.Contains(said, want) {
-			t.Errorf("%q is not in %q", want, said)
+		if !strings.Contains(errText, want) {
+			t.Errorf("%q is not in %q", want, errText)
 		}
 	}
-	w.hasOffsets("below", "3 1 0")
+	w.assertOffsets("below", "3 1 0")
 }

@@ -38,7 +38,7 @@ func TestCommandsOfTheDocsRun(t *testing.T) {
 		}
 		testscript.Run(t, testscript.Params{Files: []string{script}, Setup: func(env *testscript.Env) error {
 			if _, err := exec.LookPath("jq"); err != nil && strings.Contains(commands, "jq ") {
-				testkit.Unable(env.T().(testing.TB), "%s needs jq", page)
+				testkit.SkipOrFail(env.T().(testing.TB), "%s needs jq", page)
 			}
 			options := []karsttest.Option{karsttest.Setting("group.initial.rebalance.delay.ms", "0")}
 			if page == "common-tasks.md" { // it creates ACLs

@@ -31,8 +31,8 @@ func TestDocsAreTheBinarys(t *testing.T) {
 			own = append(own, c)
 		}
 	}
-	demandGenerated(t, "../../docs/kctl.md", docs(t, "testdata/intro.md", own))
-	demandGenerated(t, "../../docs/kafka-tools.md", docs(t, "testdata/intro-kafka-tools.md", kafkas))
+	assertGenerated(t, "../../docs/kctl.md", docs(t, "testdata/intro.md", own))
+	assertGenerated(t, "../../docs/kafka-tools.md", docs(t, "testdata/intro-kafka-tools.md", kafkas))
 }
 
 func TestDocsListEveryFinding(t *testing.T) {
@@ -43,7 +43,7 @@ func TestDocsListEveryFinding(t *testing.T) {
 	page := readTemplate(t, "testdata/findings.md")
 	for scope, rows := range tables {
 		mark := map[doctor.Scope]string{
-			doctor.OfCluster: "cluster", doctor.OfClient: "client", doctor.OfHost: "host", doctor.OfProduction: "production",
+			doctor.ScopeCluster: "cluster", doctor.ScopeClient: "client", doctor.ScopeHost: "host", doctor.ScopeProduction: "production",
 		}[scope]
 		before, after, found := strings.Cut(page, "{{"+mark+"}}\n")
 		if !found {
@@ -51,7 +51,7 @@ func TestDocsListEveryFinding(t *testing.T) {
 		}
 		page = before + "| finding | meaning |\n|---|---|\n" + rows + after
 	}
-	demandGenerated(t, "../../docs/findings.md", page)
+	assertGenerated(t, "../../docs/findings.md", page)
 }
 
 // Scripts depend on the JSON keys. The file holds what -o schema prints for each command, so a key
@@ -67,11 +67,11 @@ func TestDocsOfJSONKeysStay(t *testing.T) {
 			fmt.Fprintf(&b, "%s: %s\n", strings.Join(p.names, " "), strings.Join(strings.Fields(line), " "))
 		}
 	}
-	demandGenerated(t, "testdata/json-keys.list", b.String())
+	assertGenerated(t, "testdata/json-keys.list", b.String())
 }
 
-// demandGenerated compares a generated file with what it should hold, or writes it with -update.
-func demandGenerated(t *testing.T, file, want string) {
+// assertGenerated compares a generated file with what it should hold, or writes it with -update.
+func assertGenerated(t *testing.T, file, want string) {
 	t.Helper()
 	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
@@ -122,8 +122,8 @@ func introduction(t *testing.T, template string, commonRows []string) string {
 	}
 	return strings.NewReplacer(
 		"{{statuses}}\n", strings.Join(statuses, ""),
-		"{{asking}}", commandsOfKind(cmdline.Asks),
-		"{{planning}}", commandsOfKind(cmdline.Plans),
+		"{{asking}}", commandsOfKind(cmdline.Destructive),
+		"{{planning}}", commandsOfKind(cmdline.DryRunByDefault),
 		"{{special}}", commandsOfKind(cmdline.Special),
 		"{{connection flags}}\n", table(admin.Flags()),
 		"{{output flags}}\n", table(output.Flags()),
@@ -223,5 +223,5 @@ func writeFlags(b *bytes.Buffer, g cmdline.FlagGroup) {
 }
 
 func flagRow(f cli.DocGenerationFlag) string {
-	return fmt.Sprintf("| `%s` | %s |\n", cmdline.FlagSpelling(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
+	return fmt.Sprintf("| `%s` | %s |\n", cmdline.FlagSyntax(f), strings.ReplaceAll(cmdline.FlagUsage(f), "|", `\|`))
 }

@@ -20,15 +20,15 @@ import (
 )
 
 func TestDoctorFindsAnOpenBrokerAndKeepsItsStatus(t *testing.T) {
-	witnessOfOne(t, karsttest.OnDisk(t.TempDir())).says("doctor --security", exit.OK, "nothing to do", "!info")
+	startSingleBroker(t, karsttest.OnDisk(t.TempDir())).expect("doctor --security", exit.OK, "nothing to do", "!info")
 
 	const all = "0.0.0.0:0" // the listener must be open to other machines, but only this one connects
 	s := startSecured(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://"+all,
 		"advertised.listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0")
 	ids := []string{"listener-unencrypted", "password-in-clear", "token-unverified", "allow-everyone", "no-audit-log"}
-	s.says("doctor --only "+strings.Join(ids, ","), exit.OK, append(ids, "!nothing to do", "--security")...)
-	s.says("doctor --security", exit.Unhealthy, append(ids, "5 findings", "!listener-open")...)
-	s.says("cluster health", exit.OK)
+	s.expect("doctor --only "+strings.Join(ids, ","), exit.OK, append(ids, "!nothing to do", "--security")...)
+	s.expect("doctor --security", exit.Unhealthy, append(ids, "5 findings", "!listener-open")...)
+	s.expect("cluster health", exit.OK)
 }
 
 // Every place that can hold a secret or a record holds a canary.
@@ -39,10 +39,10 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 		"super.users=User:ANONYMOUS;User:canary-super", "ssl.truststore.password=canary-store",
 		"karst.sasl.oauthbearer.allowed.urls=https://canary-user:canary-url@127.0.0.1/keys?canary-query",
 		`listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_a="canary-jaas";`)
-	s.says("topic create orders --config retention.ms=4711000 --config cleanup.policy=compact", exit.OK)
-	s.says("config set broker 1 listener.name.ssl.ssl.truststore.password=canary-dynamic", exit.OK)
+	s.expect("topic create orders --config retention.ms=4711000 --config cleanup.policy=compact", exit.OK)
+	s.expect("config set broker 1 listener.name.ssl.ssl.truststore.password=canary-dynamic", exit.OK)
 	admin := s.as("canary-admin", "canary-admin-password")
-	admin.says("token create", exit.OK)
+	admin.expect("token create", exit.OK)
 	s.check(s.cl.ProduceSync(t.Context(), &kgo.Record{
 		Topic: "orders", Key: []byte("canary-key"), Value: []byte("canary-value"),
 		Headers: []kgo.RecordHeader{{Key: "canary-header", Value: []byte("canary-header")}},
@@ -52,7 +52,7 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 	s.check(s.adm.CommitAllOffsets(t.Context(), "billing", offsets))
 
 	name := filepath.Join(t.TempDir(), "b.tgz")
-	admin.says("doctor --timeout 2m --bundle "+name+" --data "+data, exit.OK, "Contents:", "groups.json", "no records")
+	admin.expect("doctor --timeout 2m --bundle "+name+" --data "+data, exit.OK, "Contents:", "groups.json", "no records")
 	files := s.unpack(name)
 	for file, want := range map[string]string{
 		"README.txt": "settings.json", "kctl.json": "Platform", "cluster.json": `"orders"`,
@@ -71,10 +71,10 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 			}
 		}
 	}
-	admin.says("doctor --bundle "+name, exit.Failed, "exists")
+	admin.expect("doctor --bundle "+name, exit.Failed, "exists")
 
 	name += "2"
-	s.as("canary-admin", "canary-wrong").says("doctor --bundle "+name,
+	s.as("canary-admin", "canary-wrong").expect("doctor --bundle "+name,
 		exit.Denied, "Missing or incomplete", "no information from the cluster")
 	if text := s.unpack(name)["README.txt"]; !strings.Contains(text, "no broker could be queried") ||
 		strings.Contains(text, "canary") {
@@ -83,7 +83,7 @@ func TestBundleHoldsNoSecretAndNoRecord(t *testing.T) {
 }
 
 // unpack returns the files of a bundle by name.
-func (w witness) unpack(name string) map[string]string {
+func (w harness) unpack(name string) map[string]string {
 	packed, err := os.ReadFile(name)
 	w.check(err)
 	r, err := gzip.NewReader(bytes.NewReader(packed))

@@ -26,25 +26,25 @@ func TestDoctorComparesClocks(t *testing.T) {
 // The checklist names what it cannot check, and a user who may not look does not pass it.
 func TestDoctorTellsWhatItCannotCheckForProduction(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=false")
-	s.says("doctor --production", exit.Unhealthy, "small-cluster", "no-backups", "check-yourself +alerts",
+	s.expect("doctor --production", exit.Unhealthy, "small-cluster", "no-backups", "check-yourself +alerts",
 		"check-yourself +hosts")
-	s.says("doctor --production --only check-yourself --data "+t.TempDir(), exit.OK, "!hosts", "!nothing to do")
+	s.expect("doctor --production --only check-yourself --data "+t.TempDir(), exit.OK, "!hosts", "!nothing to do")
 
-	s.says("topic create hidden", exit.OK)
-	s.says("user create ann --password-file "+s.file("ann-secret"), exit.OK)
-	s.says("acl create --allow ann --op describe --cluster", exit.OK)
+	s.expect("topic create hidden", exit.OK)
+	s.expect("user create ann --password-file "+s.file("ann-secret"), exit.OK)
+	s.expect("acl create --allow ann --op describe --cluster", exit.OK)
 	ann := s.as("ann", "ann-secret")
-	ann.says("doctor --only two-replicas", exit.OK, "not-checked +1 partition")
-	ann.says("doctor --production --only two-replicas", exit.Unhealthy, "not-checked +1 partition")
-	ann.says("doctor --production --only security-unknown", exit.Unhealthy, "security-unknown")
+	ann.expect("doctor --only two-replicas", exit.OK, "not-checked +1 partition")
+	ann.expect("doctor --production --only two-replicas", exit.Unhealthy, "not-checked +1 partition")
+	ann.expect("doctor --production --only security-unknown", exit.Unhealthy, "security-unknown")
 }
 
 func TestDoctorChecksTheHostWithoutALogin(t *testing.T) {
 	s := startSecured(t, t.TempDir())
-	stranger, unwritable := s.as("nobody", "wrong"), s.file("no directory")
-	stranger.says("doctor --production --data "+unwritable, exit.Unhealthy, "slow-sync", "not-checked +the cluster")
-	stranger.says("doctor --only host --data "+unwritable, exit.Unhealthy, "slow-sync", "!not-checked +the cluster")
-	stranger.says("doctor --only swap --data "+unwritable, exit.OK)
-	stranger.says("doctor --only swap,leaderless --data "+unwritable, exit.Unhealthy, "not-checked +the cluster")
-	stranger.says("doctor", exit.Denied)
+	unauthenticated, unwritable := s.as("nobody", "wrong"), s.file("no directory")
+	unauthenticated.expect("doctor --production --data "+unwritable, exit.Unhealthy, "slow-sync", "not-checked +the cluster")
+	unauthenticated.expect("doctor --only host --data "+unwritable, exit.Unhealthy, "slow-sync", "!not-checked +the cluster")
+	unauthenticated.expect("doctor --only swap --data "+unwritable, exit.OK)
+	unauthenticated.expect("doctor --only swap,leaderless --data "+unwritable, exit.Unhealthy, "not-checked +the cluster")
+	unauthenticated.expect("doctor", exit.Denied)
 }

@@ -33,8 +33,8 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 					continue
 				}
 				seen[name] = true
-				inv, err := cmdline.Normalise(tree, append(slices.Clip(path), "--"+name, ""))
-				if err != nil || inv.RefuseUnused() == nil {
+				inv, err := cmdline.Parse(tree, append(slices.Clip(path), "--"+name, ""))
+				if err != nil || inv.Validate() == nil {
 					t.Errorf("%v takes an empty --%s (%v)", path, name, err)
 				}
 			}
@@ -47,7 +47,7 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 }
 
 func TestEmptyValuesAreRefusedBeforeAnyConnection(t *testing.T) {
-	w := witness{T: t}
+	w := harness{T: t}
 	mute, err := net.Listen("tcp", "127.0.0.1:0")
 	w.check(err)
 	defer func() { w.check(mute.Close()) }()

@@ -42,7 +42,7 @@ var (
 	// They remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|undelete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.
-	findings = map[string]int{"notify test": exit.Unhealthy, "--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
+	findings = map[string]int{"notify test": exit.Unhealthy, "--detailed-exitcode": exit.ChangesPending, "kctl doctor": exit.Unhealthy}
 )
 
 // interrupted goes before an example that a person ends with Ctrl-C.
@@ -80,16 +80,16 @@ func TestExamplesOfTheHelpRun(t *testing.T) {
 
 // examples is a cluster and a working directory with the things that the examples name.
 type examples struct {
-	witness
-	cluster *karsttest.Cluster
-	secure  witness
-	mirror  mirrorPair
-	stored  witness
-	point   string // the name of a backup of stored
-	https   string // the address of secure's HTTP port
-	tokenID string
-	dir     string
-	stale   bool // topics and groups must be made again
+	harness
+	cluster    *karsttest.Cluster
+	secure     harness
+	mirror     mirrorPair
+	stored     harness
+	backupName string // the name of a backup of stored
+	https      string // the address of secure's HTTP port
+	tokenID    string
+	dir        string
+	stale      bool // topics and groups must be made again
 }
 
 func newExamples(t *testing.T) *examples {
@@ -104,7 +104,7 @@ func newExamples(t *testing.T) *examples {
 	s := startSecured(t, filepath.Join(e.dir, "certs"), "karst.http.addr=https://127.0.0.1:0")
 	e.https = s.broker.HTTPAddr()
 	e.secure = s.on("SSL", "ssl.keystore.location="+s.certs+"/clients/app.pem")
-	e.tokenID = strings.TrimSpace(e.secure.says("token create -o name", 0))
+	e.tokenID = strings.TrimSpace(e.secure.expect("token create -o name", 0))
 	return e
 }
 
@@ -112,7 +112,7 @@ func (e *examples) stoppedBroker(dir string) {
 	dir = filepath.Join(e.dir, dir)
 	e.check(os.RemoveAll(dir))
 	b := karsttest.Start(e.T, karsttest.OnDisk(dir), karsttest.Topic("orders", 1))
-	newWitness(e.T, b.Bootstrap()[0]).fill("orders", "v", 200)
+	newHarness(e.T, b.Bootstrap()[0]).fill("orders", "v", 200)
 	b.Stop()
 }
 
@@ -120,20 +120,20 @@ func (e *examples) startCluster() {
 	if e.cluster != nil {
 		e.cluster.Stop()
 	}
-	e.cluster = karsttest.StartCluster(e.T, 3, quickGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+	e.cluster = karsttest.StartCluster(e.T, 3, withFastGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("karst.console", "true"),                              // opens /registry
 		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"),
 		karsttest.Setting("share.coordinator.state.topic.replication.factor", "2"),
 		karsttest.Setting("default.replication.factor", "1"), karsttest.Setting("offsets.topic.replication.factor", "2"))...)
-	e.witness, e.stale = newWitness(e.T, e.cluster.Bootstrap()[0]), true
+	e.harness, e.stale = newHarness(e.T, e.cluster.Bootstrap()[0]), true
 }
 
 func (e *examples) restore() {
-	e.says("topic delete orders payments test-1 --if-exists --yes", 0)
-	e.says("topic create orders payments test-1 --assignments 0:1,2;1:2,3", 0)
+	e.expect("topic delete orders payments test-1 --if-exists --yes", 0)
+	e.expect("topic create orders payments test-1 --assignments 0:1,2;1:2,3", 0)
 	e.cl.Close()
-	e.witness, e.stale = newWitness(e.T, e.addr), false // the old client knows the old topic ids
+	e.harness, e.stale = newHarness(e.T, e.addr), false // the old client knows the old topic ids
 	e.fill("orders", "refund", 1000, 1000)
 	e.commit("billing", "orders", 1000, 1000)
 }
@@ -150,53 +150,53 @@ func (e *examples) arrange(line string) (undo func()) {
 	case has(`^kctl schema `):
 		return e.arrangeSchemas(has)
 	case has(`topic create orders|--create --topic orders`):
-		e.says("topic delete orders --yes", 0)
+		e.expect("topic delete orders --yes", 0)
 	case has(`topic undelete`):
-		e.says("config set broker default karst.delete.grace=1d", 0)
-		e.says("topic delete orders --yes", 0)
-		return func() { e.says("config unset broker default karst.delete.grace", 0) }
+		e.expect("config set broker default karst.delete.grace=1d", 0)
+		e.expect("topic delete orders --yes", 0)
+		return func() { e.expect("config unset broker default karst.delete.grace", 0) }
 	case has(`bench produce load --create`):
-		e.says("topic delete load --if-exists --yes", 0)
+		e.expect("topic delete load --if-exists --yes", 0)
 	case has(`bench produce load`):
-		e.says("topic create load --if-not-exists", 0)
+		e.expect("topic create load --if-not-exists", 0)
 	case has(`share-group work`):
-		e.says("config set group mailer share.auto.offset.reset=earliest", 0)
+		e.expect("config set group mailer share.auto.offset.reset=earliest", 0)
 	case has(`share-group`):
-		e.says("share-group reset jobs --to end --topic orders --allow-new-topics --yes", 0)
+		e.expect("share-group reset jobs --to end --topic orders --allow-new-topics --yes", 0)
 	case has(`group wait.*--lag|check lag`):
-		e.says("group reset billing --to end --yes", 0)
+		e.expect("group reset billing --to end --yes", 0)
 	case has(`-g billing|console-consumer.*--group`):
 		e.fill("orders", "new", 1)
 	case has(`group reset.*--live`):
 		leave := e.members(1)
-		e.says("group wait billing --state Stable", 0)
+		e.expect("group wait billing --state Stable", 0)
 		return func() {
-			e.says("group wait billing --state Stable", 0) // a member that is still joining cannot leave
+			e.expect("group wait billing --state Stable", 0) // a member that is still joining cannot leave
 			leave()
 		}
 	case has(`--members 3`):
 		return e.members(3)
 	case has(`txn commit`):
 		e.restore()
-		hang(e.T, e.addr, "orders", 1)
+		startHangingTxn(e.T, e.addr, "orders", 1)
 		return e.restore
 	case has(`pay-3|--start-offset`):
 		e.restore()
 		return e.openTransaction()
 	case has(`cluster health$|raft transfer|broker drain 2$|partition elect`):
-		e.says(healthy, 0)
+		e.expect(healthy, 0)
 	case has(`decommission 3$`):
-		e.says(healthy, 0)
+		e.expect(healthy, 0)
 		return e.startCluster
 	case has(`cluster remove 3`):
 		e.startCluster() // with no replicas on broker 3
-		e.says(healthy, 0)
+		e.expect(healthy, 0)
 		e.cluster.Broker(3).Stop()
 		return e.startCluster
 	case has(`--forget-promise`):
 		id := uuid.UUID{1}
-		promise := &forming.Promise{ClusterID: id, From: id, Members: []forming.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
-		e.check(forming.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), forming.Record{Directory: id, Node: 1, Promise: promise}))
+		promise := &forming.Promise{ClusterID: id, Initiator: id, Members: []forming.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
+		e.check(forming.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), forming.Membership{Directory: id, Node: 1, Promise: promise}))
 		return func() { e.stoppedBroker("var/lib/karst") }
 	case has(`storage import`):
 		e.check(os.RemoveAll(filepath.Join(e.dir, "karst-data")))
@@ -223,7 +223,7 @@ func (e *examples) arrangeMirror(has func(pattern string) bool) (undo func()) {
 		e.mirror.create("")
 	}
 	if has(`mirror (back|delete)`) {
-		e.mirror.says("mirror failover old --yes", 0)
+		e.mirror.expect("mirror failover old --yes", 0)
 	}
 	return e.mirror.stop
 }
@@ -234,7 +234,7 @@ func (e *examples) arrangeStore(has func(pattern string) bool) (undo func()) {
 	dir := filepath.Join(e.dir, "mnt/karst")
 	start := func(opts ...karsttest.Option) (stop func()) {
 		b := karsttest.Start(e.T, append(withStore(inDirectory(dir)), opts...)...)
-		e.stored = newWitness(e.T, b.Bootstrap()[0])
+		e.stored = newHarness(e.T, b.Bootstrap()[0])
 		return func() { e.stored.cl.Close(); b.Stop() }
 	}
 	e.check(os.RemoveAll(dir))
@@ -242,19 +242,19 @@ func (e *examples) arrangeStore(has func(pattern string) bool) (undo func()) {
 	clock := karsttest.Clock(func() time.Time { return morning.Add(time.Since(began)) })
 	stop := start(karsttest.Topic("orders", 1), clock)
 	e.stored.check(e.stored.cl.ProduceSync(e.Context(), &kgo.Record{Topic: "orders", Timestamp: morning}).FirstErr())
-	e.point = e.stored.backUp()
+	e.backupName = e.stored.backUp()
 	switch {
 	case has(`restore --(from|take-over)`):
 		stop()
 		e.check(os.Remove(filepath.Join(dir, "alive"))) // or a take-over would watch it for 30 s
 		return start()
 	case has(`status --wait`):
-		e.stored.says("backup restore --topic orders --as copy --no-wait", 0)
+		e.stored.expect("backup restore --topic orders --as copy --no-wait", 0)
 	case has(`backup cancel`):
-		pieces, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.piece"))
+		dataObjects, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.piece"))
 		e.check(err)
-		e.check(os.Truncate(pieces[0], 0))
-		e.stored.says("backup restore --topic orders --as copy", exit.Failed)
+		e.check(os.Truncate(dataObjects[0], 0))
+		e.stored.expect("backup restore --topic orders --as copy", exit.Failed)
 	}
 	return stop
 }
@@ -277,7 +277,7 @@ func (e *examples) openTransaction() (end func()) {
 	cl := e.client(kgo.TransactionalID("pay-3"))
 	e.check(cl.BeginTransaction())
 	e.check(cl.ProduceSync(e.Context(), &kgo.Record{Topic: "orders", Partition: 1}).FirstErr())
-	return func() { e.says("txn abort --txn-id pay-3 --fence --yes", 0) }
+	return func() { e.expect("txn abort --txn-id pay-3 --fence --yes", 0) }
 }
 
 func (e *examples) try(printed string) {
@@ -304,12 +304,12 @@ func (e *examples) shell(script string, also []int) {
 	ctx, cancel := context.WithTimeout(e.Context(), 2*time.Minute)
 	defer cancel()
 	httpAddr := e.cluster.Broker(1).Broker().HTTPAddr()
-	target := e.witness
+	target := e.harness
 	if needsSecurity.MatchString(script) {
 		target = e.secure
 	}
 	if needsSource.MatchString(strings.TrimPrefix(script, interrupted)) {
-		target, script = e.mirror.witness, strings.ReplaceAll(script, "kafka1:9092", e.mirror.source.addr)
+		target, script = e.mirror.harness, strings.ReplaceAll(script, "kafka1:9092", e.mirror.source.addr)
 	}
 	if needsStore.MatchString(script) {
 		target = e.stored
@@ -324,7 +324,7 @@ func (e *examples) shell(script string, also []int) {
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + target.addr, "KARST_HTTP_ADDR=" + httpAddr,
 		"KCTL_COMMAND_CONFIG=" + target.config, "TOKEN_ID=" + e.tokenID, "GORACE=atexit_sleep_ms=0",
-		"BACKUP=" + e.point,
+		"BACKUP=" + e.backupName,
 	}
 	if out, err := cmd.CombinedOutput(); err != nil && !slices.Contains(also, cmd.ProcessState.ExitCode()) {
 		e.Errorf("%s: %v\n%s", script, err, out[max(0, len(out)-1000):])

@@ -16,50 +16,50 @@ import (
 
 func TestExpiryOfOffsetsIsForetoldAndRecordedAndSkipsAPause(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Setting("offsets.retention.minutes", "8"),
+	s := newFakeClockCluster(t, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Setting("offsets.retention.minutes", "8"),
 		karsttest.Setting("offsets.retention.check.interval.ms", "50"), karsttest.OnDisk(t.TempDir()))
 	await := func(line, pattern string) { // the brokers must first compare their clocks
 		t.Helper()
 		testkit.AwaitCostly(t, func() error {
-			out, said, _ := execute(t, "", s.argv(line)...)
-			return testkit.Unless(regexp.MustCompile(pattern).MatchString(out), "%s lacks %q:\n%s%s", line, pattern, out, said)
+			out, errText, _ := execute(t, "", s.argv(line)...)
+			return testkit.ErrorUnless(regexp.MustCompile(pattern).MatchString(out), "%s lacks %q:\n%s%s", line, pattern, out, errText)
 		})
 	}
 	s.write(s.cl, "t", 0, 10)
 	for range 4 {
-		s.pass(4 * time.Minute)
+		s.advance(4 * time.Minute)
 		s.commit("service", "t", 4)
 	}
 	s.commit("trial", "t", 4)
 	s.commit("finished", "t", 10)
-	s.pass(5 * time.Minute)
+	s.advance(5 * time.Minute)
 
 	const doctor = "doctor --only offsets-expiring -o jsonl"
 	const advice = "group reset service --to current --yes"
 	for _, group := range []string{"service", "trial"} {
 		await("group describe "+group, "committed offsets will expire in 3 minutes")
 	}
-	s.says(doctor, exit.Unhealthy, `"warning".*group service.*in 3 minutes, with 6 records.*`+advice,
+	s.expect(doctor, exit.Unhealthy, `"warning".*group service.*in 3 minutes, with 6 records.*`+advice,
 		`"info".*group trial`, "!finished")
-	s.says(advice, 0)
-	s.says(doctor, 0, "!service")
-	s.pass(4*time.Minute + 10*time.Second)
+	s.expect(advice, 0)
+	s.expect(doctor, 0, "!service")
+	s.advance(4*time.Minute + 10*time.Second)
 	await("events", "offsets of group trial expired: it had 6 records to read, in t-0 at 4")
-	s.says("events", 0, "!finished expired")
+	s.expect("events", 0, "!finished expired")
 
 	s.cluster.Stop()
-	s.pass(8 * 24 * time.Hour)
+	s.advance(8 * 24 * time.Hour)
 	s.cluster.Restart()
 	await("group describe service", "committed offsets will expire in [1-4] minute")
 }
 
 func TestLongLivedGroupResumesAfterAPauseWithoutAlerts(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := sceneOf(t, 1, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Topic("next", 1),
+	s := startFakeClockCluster(t, 1, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Topic("next", 1),
 		karsttest.Setting("offsets.retention.check.interval.ms", "50"))
 	passDays := func(days int) { // a step of more than an hour would be taken for a wrong clock
 		for range days * 25 {
-			s.pass(24 * time.Hour / 25)
+			s.advance(24 * time.Hour / 25)
 			s.measure()
 		}
 	}
@@ -75,21 +75,21 @@ func TestLongLivedGroupResumesAfterAPauseWithoutAlerts(t *testing.T) {
 	s.subscribe("moved", "next")
 	passDays(5)
 	s.write(s.cl, "t", 0, 1)
-	s.passMinute()
+	s.advanceMinute()
 	const doctor = "doctor --only offsets-expiring,group-stopped,group-trouble -o jsonl"
-	s.says(doctor, exit.Unhealthy, `group-stopped.*group service`, `offsets-expiring.*group trial`,
+	s.expect(doctor, exit.Unhealthy, `group-stopped.*group service`, `offsets-expiring.*group trial`,
 		`!offsets-expiring.*group service`)
 
 	passDays(3)
-	s.until("the offset of the short-lived group expires", func() bool { return s.offsets("trial") == "" })
-	s.says(doctor, 0, "!service", "!moved")
-	s.says("group describe service", 0, "^The group is dormant.* 7 records left", "total lag 7")
-	s.says("group describe moved", 0, "total lag 0", "former topics not counted: t", `t +0 +4 +11`)
-	s.says("check lag moved --crit 1", exit.OK)
-	s.says("check lag service", exit.OK, "lag=7")
+	s.waitUntil("the offset of the short-lived group expires", func() bool { return s.offsets("trial") == "" })
+	s.expect(doctor, 0, "!service", "!moved")
+	s.expect("group describe service", 0, "^The group is dormant.* 7 records left", "total lag 7")
+	s.expect("group describe moved", 0, "total lag 0", "former topics not counted: t", `t +0 +4 +11`)
+	s.expect("check lag moved --crit 1", exit.OK)
+	s.expect("check lag service", exit.OK, "lag=7")
 	testkit.AwaitCostly(t, func() error {
 		series := regexp.MustCompile(`karst_group_(time_)?lag\w*\{.*`).FindAllString(s.page("/metrics"), -1)
-		return testkit.Unless(len(series) == 2 && strings.Contains(series[0], `group="moved",topic="next"`),
+		return testkit.ErrorUnless(len(series) == 2 && strings.Contains(series[0], `group="moved",topic="next"`),
 			"the metrics have %q", series)
 	})
 	cl := s.client(kgo.ConsumerGroup("service"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))

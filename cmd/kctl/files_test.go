@@ -131,7 +131,7 @@ func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 	// test begins again with a longer one.
 	for timeout := 500 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
 		b := karsttest.Start(t, karsttest.Topic("t", 1))
-		w := newWitness(t, b.Bootstrap()[0])
+		w := newHarness(t, b.Bootstrap()[0])
 		in, lines := io.Pipe()
 		s, out, errOut := testkit.Session("", nil)
 		s.In = in
@@ -141,13 +141,13 @@ func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
 			_ = in.Close()
 		}()
 		arrived := false
-		w.until("a record has arrived, or the producer has given up", func() bool {
+		w.waitUntil("a record has arrived, or the producer has given up", func() bool {
 			_, err := io.WriteString(lines, "one\n")
-			arrived = err == nil && w.says("consume t -s start", 0) != ""
+			arrived = err == nil && w.expect("consume t -s start", 0) != ""
 			return arrived || err != nil
 		})
 		b.Stop()
-		w.until("the producer has stopped reading", func() bool {
+		w.waitUntil("the producer has stopped reading", func() bool {
 			_, err := io.WriteString(lines, strings.Repeat("more\n", 1000))
 			return err != nil
 		})

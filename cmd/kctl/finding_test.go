@@ -60,11 +60,11 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 			}
 			if strings.HasPrefix(own, "-") {
 				line += " " + own
-			} else if !strings.HasPrefix(own, cmdline.Unneeded) {
+			} else if !strings.HasPrefix(own, cmdline.UnneededPrefix) {
 				line = own
 			}
 			// The last word is the value of a flag that the hint names without one.
-			if _, last = cmdline.Normalise(testTree(), append(strings.Fields(line), "1")); last == nil {
+			if _, last = cmdline.Parse(testTree(), append(strings.Fields(line), "1")); last == nil {
 				return p.leaf
 			}
 		}
@@ -77,24 +77,24 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 			t.Errorf("%s names no client property", own)
 		}
 	}
-	for _, g := range cmdline.FlagGuesses {
-		checkProperty(g.Own)
-		leaf := commandOf(g.In, g.Own)
+	for _, g := range cmdline.FlagHints {
+		checkProperty(g.Suggestion)
+		leaf := commandOf(g.Command, g.Suggestion)
 		for name := range strings.FieldsSeq(g.Foreign) {
-			if f := cmdline.FindFlag(leaf.Flags, name); g.In != "" && f != nil && name != "e" { // -e lacks its value
-				t.Errorf("%s has the flag %s, so its hint is never shown", g.In, name)
+			if f := cmdline.FindFlag(leaf.Flags, name); g.Command != "" && f != nil && name != "e" { // -e lacks its value
+				t.Errorf("%s has the flag %s, so its hint is never shown", g.Command, name)
 			}
 		}
 	}
-	for _, g := range cmdline.ValueGuesses {
-		checkProperty(g.Own)
-		if f := cmdline.FindFlag(commandOf(g.In, g.Own).Flags, g.Flag); f == nil || f.Names()[0] != g.Flag {
-			t.Errorf("the command for the hint %q has no flag --%s", g.Own, g.Flag)
+	for _, g := range cmdline.ValueHints {
+		checkProperty(g.Suggestion)
+		if f := cmdline.FindFlag(commandOf(g.Command, g.Suggestion).Flags, g.Flag); f == nil || f.Names()[0] != g.Flag {
+			t.Errorf("the command for the hint %q has no flag --%s", g.Suggestion, g.Flag)
 		}
 	}
-	for guess, commands := range cmdline.Guesses {
+	for guess, commands := range cmdline.CommandHints {
 		for _, command := range commands {
-			if _, err := cmdline.Normalise(testTree(), strings.Fields(command)); err != nil {
+			if _, err := cmdline.Parse(testTree(), strings.Fields(command)); err != nil {
 				t.Errorf("%s leads to %q: %v", guess, command, err)
 			}
 		}
@@ -102,28 +102,28 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 }
 
 func TestListsAreSorted(t *testing.T) {
-	w := witnessOfOne(t)
+	w := startSingleBroker(t)
 	for topic, records := range map[string]int{"a": 20, "b": 300, "c": 1} {
-		w.says("topic create -p 1 "+topic, 0)
+		w.expect("topic create -p 1 "+topic, 0)
 		w.fill(topic, "value", records)
 		w.commit("of-"+topic, topic, 0)
 	}
-	w.says("topic list --sort size -o name", 0, "^b\na\nc\n$")
-	w.says("topic list --sort size --reverse -o name", 0, "^c\na\nb\n$")
-	w.says("topic list --sort NAME --reverse -o name", 0, "^c\nb\na\n$")
-	w.says("group list --sort lag -o name", 0, "^of-b\nof-a\nof-c\n$")
-	w.says("config set broker default log.retention.hours=48", exit.Usage, `set log\.retention\.ms`)
+	w.expect("topic list --sort size -o name", 0, "^b\na\nc\n$")
+	w.expect("topic list --sort size --reverse -o name", 0, "^c\na\nb\n$")
+	w.expect("topic list --sort NAME --reverse -o name", 0, "^c\nb\na\n$")
+	w.expect("group list --sort lag -o name", 0, "^of-b\nof-a\nof-c\n$")
+	w.expect("config set broker default log.retention.hours=48", exit.Usage, `set log\.retention\.ms`)
 	for _, p := range leafPaths(testTree(), nil) {
 		if cmdline.FindFlag(p.leaf.Flags, "sort") != nil && p.names[0] != "profile" {
-			w.says(strings.Join(p.names, " ")+" --sort nothing", exit.Usage, `cannot sort by "nothing"; valid columns are`)
+			w.expect(strings.Join(p.names, " ")+" --sort nothing", exit.Usage, `cannot sort by "nothing"; valid columns are`)
 		}
 	}
 }
 
 func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
-	w := witnessOfOne(t, quickGroups()...)
-	w.says("topic create orders -p 3 -c min.insync.replicas=1 -c cleanup.policy=compact,delete", 0)
-	w.says("topic create payments -p 1", 0)
+	w := startSingleBroker(t, withFastGroups()...)
+	w.expect("topic create orders -p 3 -c min.insync.replicas=1 -c cleanup.policy=compact,delete", 0)
+	w.expect("topic create payments -p 1", 0)
 	w.fill("payments", "value", 12345)
 	member := w.client(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("payments"), kgo.DisableAutoCommit())
 	member.PollRecords(t.Context(), 1)
@@ -153,5 +153,5 @@ func TestTablesFitATerminalAndStayWholeInPipes(t *testing.T) {
 			t.Errorf("kctl %s lacks %q:\n%s", line, shows[line], out)
 		}
 	}
-	w.says("cluster members", 0, "CLUSTER ADDRESS +RACK .* GOSSIP .* UPTIME +VERSION")
+	w.expect("cluster members", 0, "CLUSTER ADDRESS +RACK .* GOSSIP .* UPTIME +VERSION")
 }

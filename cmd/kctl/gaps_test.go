@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// dropping is a proxy to the witness's broker that closes a connection at each request with a key.
-func (w witness) dropping(key int16) string {
+// droppingProxy is a proxy to the witness's broker that closes a connection at each request with a key.
+func (w harness) droppingProxy(key int16) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	w.check(err)
 	var all sync.WaitGroup
@@ -55,16 +55,16 @@ const describeNodeKey = 10001
 
 func TestDoctorWarnsIfNoBrokerDescribesTheCluster(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t)
-	w.says("doctor --only dir-full", 0, "nothing to do")
-	w.addr = w.dropping(describeNodeKey)
-	w.says("doctor --only dir-full", exit.Unhealthy, "warning +not-checked +the brokers", "!nothing to do")
+	w := startSingleBroker(t)
+	w.expect("doctor --only dir-full", 0, "nothing to do")
+	w.addr = w.droppingProxy(describeNodeKey)
+	w.expect("doctor --only dir-full", exit.Unhealthy, "warning +not-checked +the brokers", "!nothing to do")
 }
 
 // A broker lists its own requests only to kctl, so to any other client it looks like Apache Kafka.
 func TestABrokerWithoutKarstsRequestsIsNoFailure(t *testing.T) {
 	t.Parallel()
-	cl := witnessOfOne(t).client(kgo.MaxVersions(nil))
+	cl := startSingleBroker(t).client(kgo.MaxVersions(nil))
 	if _, err := (ops.Client{Kafka: cl}).Survey(t.Context()); !fault.IsUnsupported(err) {
 		t.Errorf("survey: %v", err)
 	}
@@ -72,14 +72,14 @@ func TestABrokerWithoutKarstsRequestsIsNoFailure(t *testing.T) {
 
 func TestEveryFailedRequestLeavesAGap(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t)
-	w.says("topic create t", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create t", 0)
 	for key, want := range map[int16]string{
 		kmsg.ListPartitionReassignments.Int16(): "running moves",
 		kmsg.DescribeConfigs.Int16():            "settings of topics",
 		kmsg.DescribeLogDirs.Int16():            "disks of broker 1",
 	} {
-		proxy := w.dropping(key)
+		proxy := w.droppingProxy(key)
 		cl := w.client(kgo.RequestRetries(0), kgo.Dialer(func(context.Context, string, string) (net.Conn, error) {
 			return net.Dial("tcp", proxy)
 		}))
@@ -94,8 +94,8 @@ func TestEveryFailedRequestLeavesAGap(t *testing.T) {
 	late := &health.Snapshot{Topics: []health.Topic{{Partitions: []health.Partition{{Replicas: []int32{0, 1}}}}}}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
-	ops.Client{Kafka: w.cl}.LookAgain(ctx, late, health.Checks())
-	if !slices.ContainsFunc(late.Gaps, func(g health.Gap) bool { return g.Why == "timed out" }) {
+	ops.Client{Kafka: w.cl}.Recheck(ctx, late, health.Checks())
+	if !slices.ContainsFunc(late.Gaps, func(g health.DataGap) bool { return g.Why == "timed out" }) {
 		t.Errorf("without a second look: %+v", late.Gaps)
 	}
 }
@@ -103,34 +103,34 @@ func TestEveryFailedRequestLeavesAGap(t *testing.T) {
 func TestDoctorSaysWhatItsUserMayNotCheck(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t, t.TempDir())
-	s.says("topic create t", 0)
-	s.says("user create monitor --password-file "+s.file("pw"), 0)
-	s.says("acl create --allow monitor --op describe --cluster --topic *", 0)
-	s.as("monitor", "pw").says("doctor --only unclean-elections", 0,
+	s.expect("topic create t", 0)
+	s.expect("user create monitor --password-file "+s.file("pw"), 0)
+	s.expect("acl create --allow monitor --op describe --cluster --topic *", 0)
+	s.as("monitor", "pw").expect("doctor --only unclean-elections", 0,
 		"info +not-checked +settings of 1 topic", "not everything could be checked", "!nothing to do")
 }
 
 func TestAddressesOfSeveralClusters(t *testing.T) {
 	t.Parallel()
-	first, second := witnessOfOne(t), newWitness(t, karsttest.Start(t).Bootstrap()[0])
+	first, second := startSingleBroker(t), newHarness(t, karsttest.Start(t).Bootstrap()[0])
 	both := first
 	both.addr += "," + second.addr
 	for _, command := range []string{"doctor", "cluster health"} {
 		both.awaitStatus(command, exit.Unhealthy, "several-clusters")
 	}
-	first.says("topic create only-here", 0)
+	first.expect("topic create only-here", 0)
 	both.awaitStatus("topic list", 0, "warning: the broker addresses belong to 2 clusters", "only-here")
 	both.awaitStatus("broker list", 0, "warning: the broker addresses belong to 2 clusters", first.addr)
-	first.says("topic list", 0, "!warning")
+	first.expect("topic list", 0, "!warning")
 }
 
 // awaitStatus repeats a command, because kctl does not wait long for a slow seed.
-func (w witness) awaitStatus(line string, want int, texts ...string) {
+func (w harness) awaitStatus(line string, want int, texts ...string) {
 	w.Helper()
-	w.until("kctl "+line+" says "+texts[0], func() bool {
+	w.waitUntil("kctl "+line+" says "+texts[0], func() bool {
 		stdout, stderr, status := execute(w.T, "", w.argv(line)...)
-		lacks := func(text string) bool { return !strings.Contains(stdout+stderr, text) }
-		return status == want && !slices.ContainsFunc(texts, lacks)
+		isMissing := func(text string) bool { return !strings.Contains(stdout+stderr, text) }
+		return status == want && !slices.ContainsFunc(texts, isMissing)
 	})
 }
 
@@ -140,7 +140,7 @@ func TestMirrorThatIsCutOffIsNotCaughtUp(t *testing.T) {
 	m.create("")
 	m.sourceBroker.Stop()
 	m.awaitStatus("mirror status old", 0, "lag unknown (0 records behind when the source last responded")
-	m.says("mirror status old", 0, "!caught up", "!100%")
-	m.says("mirror list", 0, `unknown \(was 0\)`, "warning: the lag of mirror old is unknown")
-	m.says("mirror list -o jsonl", 0, `"lag_records":null`)
+	m.expect("mirror status old", 0, "!caught up", "!100%")
+	m.expect("mirror list", 0, `unknown \(was 0\)`, "warning: the lag of mirror old is unknown")
+	m.expect("mirror list -o jsonl", 0, `"lag_records":null`)
 }

@@ -33,7 +33,7 @@ func (c breakingConn) Write(request []byte) (int, error) {
 }
 
 // breakingClient returns a client that has cached no metadata, and whose connections are breakingConns.
-func (w witness) breakingClient(breaks func(kmsg.Key, []byte) bool) ops.Client {
+func (w harness) breakingClient(breaks func(kmsg.Key, []byte) bool) ops.Client {
 	cl := w.client(kgo.MaxVersions(nil), kgo.RequestRetries(3),
 		kgo.RetryBackoffFn(func(int) time.Duration { return time.Millisecond }),
 		kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -48,10 +48,10 @@ func (w witness) breakingClient(breaks func(kmsg.Key, []byte) bool) ops.Client {
 
 func TestFailedLookupIsNotReportedAsNoOffsets(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "x", 3)
 	w.commit("g", "t", 2)
-	w.says("share-group reset jobs --to 1 --topic t --allow-new-topics --yes", exit.OK)
+	w.expect("share-group reset jobs --to 1 --topic t --allow-new-topics --yes", exit.OK)
 	topics, err := w.adm.ListTopics(t.Context(), "t")
 	w.check(err)
 	id := topics["t"].ID
@@ -69,7 +69,7 @@ func TestFailedLookupIsNotReportedAsNoOffsets(t *testing.T) {
 		t.Errorf("after a temporary failure: %v, %v", offsets, err)
 	}
 
-	groups, err := new(groupops.Meter).Groups(t.Context(), w.breakingClient(isLookup), []string{"g"})
+	groups, err := new(groupops.LagMeter).Groups(t.Context(), w.breakingClient(isLookup), []string{"g"})
 	if err == nil || exit.IsNotFound(err) {
 		t.Errorf("after a permanent failure: %d groups, %v", len(groups), err)
 	}

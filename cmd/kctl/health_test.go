@@ -20,9 +20,9 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// steadyFindings returns "id: evidence" of the warnings and critical findings in a table of severity, id,
+// stableFindings returns "id: evidence" of the warnings and critical findings in a table of severity, id,
 // subject and evidence. It leaves out what changes from one second to the next.
-func (w witness) steadyFindings(table string) (out []string) {
+func (w harness) stableFindings(table string) (out []string) {
 	rows, err := csv.NewReader(strings.NewReader(table)).ReadAll()
 	w.check(err)
 	for _, r := range rows[1:] {
@@ -45,21 +45,21 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 		karsttest.Setting("karst.cluster.tls.cert", certstest.File(t, ending.CertPEM)),
 		karsttest.Setting("karst.cluster.tls.key", certstest.File(t, ending.KeyPEM)),
 		karsttest.Setting("karst.gossip.key.file", certstest.File(t, base64.StdEncoding.EncodeToString(make([]byte, 32)))))
-	w := newWitness(t, c.Broker(1).Broker().Addr())
-	w.says("topic create t --assignments 0:1,3", 0)
-	w.says("cluster health --wait --brokers 3", 0)
-	if out := w.says("cluster health", 0, "certificate-expiring"); out != "HEALTHY\n" {
+	w := newHarness(t, c.Broker(1).Broker().Addr())
+	w.expect("topic create t --assignments 0:1,3", 0)
+	w.expect("cluster health --wait --brokers 3", 0)
+	if out := w.expect("cluster health", 0, "certificate-expiring"); out != "HEALTHY\n" {
 		t.Errorf("a certificate that ends soon changes the standard output: %q", out)
 	}
-	w.says("config set broker 2 karst.disk.reserve=1000000000000000000", 0)
+	w.expect("config set broker 2 karst.disk.reserve=1000000000000000000", 0)
 	c.Broker(3).Stop()
-	w.until("both faults show", func() bool {
+	w.waitUntil("both faults show", func() bool {
 		out, _, _ := execute(t, "", w.argv("cluster health")...)
 		return strings.Contains(out, "dir-full") && strings.Contains(out, "): dead") &&
 			strings.Contains(out, "under-replicated")
 	})
 
-	doctor := w.steadyFindings(w.says("doctor -o csv", exit.Unhealthy))
+	doctor := w.stableFindings(w.expect("doctor -o csv", exit.Unhealthy))
 	for _, id := range []string{"broker-down", "dir-full", "certificate-expiring", "under-replicated"} {
 		if !slices.ContainsFunc(doctor, func(f string) bool { return strings.HasPrefix(f, id) }) {
 			t.Errorf("doctor lacks %s: %q", id, doctor)
@@ -73,11 +73,11 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 		w.check(err)
 		return string(body)
 	}
-	if got := w.steadyFindings(console("/doctor")); !slices.Equal(got, doctor) {
+	if got := w.stableFindings(console("/doctor")); !slices.Equal(got, doctor) {
 		t.Errorf("the console has %q\nand doctor %q", got, doctor)
 	}
 	var lines []string
-	for line := range strings.Lines(w.says("cluster health", exit.Unhealthy)) {
+	for line := range strings.Lines(w.expect("cluster health", exit.Unhealthy)) {
 		if !strings.Contains(line, "disk-filling") {
 			lines = append(lines, regexp.MustCompile(` for at least \w+`).ReplaceAllString(line, ""))
 		}
@@ -91,7 +91,7 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	w.until("the overview has the same ids", func() bool {
+	w.waitUntil("the overview has the same ids", func() bool {
 		overview := console("/")
 		return !slices.ContainsFunc(doctor, func(f string) bool { return !strings.Contains(overview, f[:strings.Index(f, ":")]) })
 	})
@@ -101,30 +101,30 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 func TestHangingTransactionsAreToldFromLiveOnesUnderACLs(t *testing.T) {
 	testkit.Slow(t)
 	s := startSecured(t, t.TempDir(), "transaction.partition.verification.enable=false")
-	s.says("topic create t -p 2", 0)
-	s.says("user create monitor --password-file "+s.file("pw"), 0)
-	s.says("acl create --allow monitor --op describe,describe-configs --cluster --topic * --group *", 0)
-	s.says("user create reader --password-file "+s.file("pw"), 0)
-	s.says("acl create --allow reader --op read --topic t", 0)
+	s.expect("topic create t -p 2", 0)
+	s.expect("user create monitor --password-file "+s.file("pw"), 0)
+	s.expect("acl create --allow monitor --op describe,describe-configs --cluster --topic * --group *", 0)
+	s.expect("user create reader --password-file "+s.file("pw"), 0)
+	s.expect("acl create --allow reader --op read --topic t", 0)
 	live := s.client(kgo.TransactionalID("secret"), kgo.TransactionTimeout(10*time.Minute))
 	s.check(live.BeginTransaction())
 	s.check(live.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Partition: 1}).FirstErr())
 
 	monitor := s.as("monitor", "pw")
-	monitor.says("doctor --only hanging-transaction", 0, "nothing to do", "!not-checked")
-	monitor.says("txn find-hanging", 0)
-	s.as("reader", "pw").says("txn find-hanging", exit.Denied, "!hanging transactions")
-	s.says("txn commit --topic t --partition 1 --start-offset 0 --yes", exit.Precondition, "is not hanging")
+	monitor.expect("doctor --only hanging-transaction", 0, "nothing to do", "!not-checked")
+	monitor.expect("txn find-hanging", 0)
+	s.as("reader", "pw").expect("txn find-hanging", exit.Denied, "!hanging transactions")
+	s.expect("txn commit --topic t --partition 1 --start-offset 0 --yes", exit.Precondition, "is not hanging")
 
-	hang(t, s.addr, "t", 0)
-	monitor.says("doctor --only hanging-transaction", exit.Unhealthy, "t-0 .*producer 4711", "!t-1")
-	s.says("txn commit --topic t --partition 0 --start-offset 0 --yes", 0, "committed")
-	s.says("consume t -p 0 -s start --exit --isolation read_committed", 0, "hangs")
-	monitor.says("doctor --only hanging-transaction", 0)
+	startHangingTxn(t, s.addr, "t", 0)
+	monitor.expect("doctor --only hanging-transaction", exit.Unhealthy, "t-0 .*producer 4711", "!t-1")
+	s.expect("txn commit --topic t --partition 0 --start-offset 0 --yes", 0, "committed")
+	s.expect("consume t -p 0 -s start --exit --isolation read_committed", 0, "hangs")
+	monitor.expect("doctor --only hanging-transaction", 0)
 }
 
 func TestHealthDoesNotCountAdviceAsAReason(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create t -c unclean.leader.election.enable=true", 0)
-	w.says("cluster health --brokers 2", exit.Unhealthy, "unclean-elections", `UNHEALTHY \(1 reason\)`)
+	w := startSingleBroker(t)
+	w.expect("topic create t -c unclean.leader.election.enable=true", 0)
+	w.expect("cluster health --brokers 2", exit.Unhealthy, "unclean-elections", `UNHEALTHY \(1 reason\)`)
 }

@@ -32,7 +32,7 @@ func TestHelpFitsEightyColumns(t *testing.T) {
 		texts := append(examples, summary, details, p.leaf.Usage)
 		for _, g := range cmdline.FlagGroups(p.leaf) {
 			for _, f := range g.Flags {
-				texts = append(texts, cmdline.FlagSpelling(f)+" "+cmdline.FlagUsage(f))
+				texts = append(texts, cmdline.FlagSyntax(f)+" "+cmdline.FlagUsage(f))
 			}
 		}
 		fits(append(p.names, "--help"), texts...)

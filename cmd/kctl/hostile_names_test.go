@@ -13,7 +13,7 @@ import (
 
 func TestANameForgesNoRowAndSteersNoTerminal(t *testing.T) {
 	const name = "g\x1b]0;x\a\nforged-row\u009b\x7f\uffff"
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "x", 2)
 	w.commit(name, "t", 1)
 	kctl := func(terminal bool, line string, more ...string) string {
@@ -40,7 +40,7 @@ func TestANameForgesNoRowAndSteersNoTerminal(t *testing.T) {
 		}
 	}
 	var rows []struct{ Group string }
-	err := yaml.Unmarshal([]byte(w.says("group list -o yaml", 0)), &rows)
+	err := yaml.Unmarshal([]byte(w.expect("group list -o yaml", 0)), &rows)
 	if len(rows) != 1 || rows[0].Group != name {
 		t.Errorf("%q, %v", rows, err)
 	}

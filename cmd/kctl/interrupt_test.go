@@ -29,8 +29,8 @@ func (q quietInput) Read([]byte) (int, error) {
 
 func TestEveryWaitForInputEndsAtAnInterrupt(t *testing.T) {
 	w := startSecured(t, t.TempDir())
-	w.says("topic create t", 0)
-	w.says("acl create --allow u --op read --topic t", 0)
+	w.expect("topic create t", 0)
+	w.expect("acl create --allow u --op read --topic t", 0)
 	lines := [][]string{{"config", "validate", "-"}}
 	for _, line := range []string{
 		"produce t", "produce t --input csv", "produce t --input jsonl", `produce t --parse %v\n`, "topic delete t",
@@ -48,14 +48,14 @@ func TestEveryWaitForInputEndsAtAnInterrupt(t *testing.T) {
 		}
 		interrupt()
 	}
-	if got := w.says("consume t -s start --exit", 0); got != "" {
+	if got := w.expect("consume t -s start --exit", 0); got != "" {
 		t.Errorf("half a line was written: %q", got)
 	}
 }
 
 func TestARefusedRecordIsReportedWhileTheInputIsQuiet(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create t -c cleanup.policy=compact", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create t -c cleanup.policy=compact", 0)
 	s, _, errOut := testkit.Session("", nil)
 	s.In = io.MultiReader(strings.NewReader("no key\n"), quietInput{t, func() {}})
 	if s.Exit(run(t.Context(), s, w.argv("produce t"))) == 0 || !strings.Contains(errOut.String(), "record 1") {

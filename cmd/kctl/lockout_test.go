@@ -10,23 +10,23 @@ func TestAccessChangesDoNotSurprise(t *testing.T) {
 	s := startSecured(t, t.TempDir(), "super.users=User:ANONYMOUS")
 	secret := s.file("secret")
 	password := " --password-file " + secret
-	s.says("user create *"+password, exit.Usage, `cannot be named \*`)
+	s.expect("user create *"+password, exit.Usage, `cannot be named \*`)
 	if _, _, status := execute(t, "", "user", "create", "*", "--generate", "--data", t.TempDir()); status != exit.Usage {
 		t.Errorf("a first user named * has the status %d", status)
 	}
 
 	// A script may create the ACLs first. It is shown them, and is not asked.
-	s.says("acl create --allow root --role admin", 0)
-	s.says("user create root"+password, 0, "warning: user root will inherit the existing ACL")
-	s.says("apply -f "+s.file("users: [{name: '*', password: '@"+secret+"'}]"), exit.Usage, "cannot be named")
-	s.says("acl create --allow app --op read --topic old", 0)
+	s.expect("acl create --allow root --role admin", 0)
+	s.expect("user create root"+password, 0, "warning: user root will inherit the existing ACL")
+	s.expect("apply -f "+s.file("users: [{name: '*', password: '@"+secret+"'}]"), exit.Usage, "cannot be named")
+	s.expect("acl create --allow app --op read --topic old", 0)
 	app := "users: [{name: app, password: '@" + secret + "'}]\nacls: [{allow: app, op: read, topic: new}]"
-	s.says("apply -f "+s.file(app), 0, "will inherit .*old", "!will inherit .*new")
-	s.says("user delete root --dry-run", 0, "!lockout") // the super user remains
+	s.expect("apply -f "+s.file(app), 0, "will inherit .*old", "!will inherit .*new")
+	s.expect("user delete root --dry-run", 0, "!lockout") // the super user remains
 }
 
 func TestRemovingTheLastAdministratorNeedsItsOwnConfirmation(t *testing.T) {
-	data, w := t.TempDir(), witness{T: t}
+	data, w := t.TempDir(), harness{T: t}
 	password := " --password-file " + w.file("secret")
 	must(t, "", "user", "create", "root", "--admin", "--data", data, "--password-file", w.file("secret"))
 	root := startSecured(t, t.TempDir(), "super.users=", "karst.data="+data).as("root", "secret")
@@ -36,12 +36,12 @@ func TestRemovingTheLastAdministratorNeedsItsOwnConfirmation(t *testing.T) {
 		"user delete root --yes", "acl delete --principal root --cluster --yes", "acl create --deny * --op alter --cluster",
 		"apply --prune --yes -f " + w.file("acls: [{allow: root, op: read, topic: t}]"),
 	} {
-		root.says(line, exit.Precondition, lockout, "--allow-lockout")
-		root.says(line+" --dry-run", 0, lockout)
+		root.expect(line, exit.Precondition, lockout, "--allow-lockout")
+		root.expect(line+" --dry-run", 0, lockout)
 	}
-	root.atTerminal("user delete root", "root", exit.Failed, "(?s)"+lockout+".*Type lockout to confirm")
-	root.says("acl create --allow app --role admin", 0)
-	root.says("user delete root --dry-run", 0, "!lockout")
-	root.says("user delete app --yes", 0)
-	root.says("acl delete --principal root --cluster --yes --allow-lockout", 0)
+	root.expectAtTerminal("user delete root", "root", exit.Failed, "(?s)"+lockout+".*Type lockout to confirm")
+	root.expect("acl create --allow app --role admin", 0)
+	root.expect("user delete root --dry-run", 0, "!lockout")
+	root.expect("user delete app --yes", 0)
+	root.expect("acl delete --principal root --cluster --yes --allow-lockout", 0)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// atTerminal runs a command for a user who types answer.
-func (w witness) atTerminal(line, answer string, status int, pattern string) {
+// expectAtTerminal runs a command for a user who types answer.
+func (w harness) expectAtTerminal(line, answer string, status int, pattern string) {
 	w.Helper()
 	s, _, errOut := testkit.Session(answer+"\n", nil)
 	s.InTTY = true
@@ -26,7 +26,7 @@ func (w witness) atTerminal(line, answer string, status int, pattern string) {
 }
 
 // fillAged writes one record of each age in days.
-func (w witness) fillAged(topic string, days ...int) {
+func (w harness) fillAged(topic string, days ...int) {
 	for _, d := range days {
 		r := &kgo.Record{Topic: topic, Key: []byte("k"), Value: make([]byte, 1000), Timestamp: time.Now().AddDate(0, 0, -d)}
 		w.check(w.cl.ProduceSync(w.Context(), r).FirstErr())
@@ -34,9 +34,9 @@ func (w witness) fillAged(topic string, days ...int) {
 }
 
 func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Setting("log.retention.hours", "240"), karsttest.Topic("empty", 1))
+	w := startSingleBroker(t, karsttest.Setting("log.retention.hours", "240"), karsttest.Topic("empty", 1))
 	for _, topic := range []string{"plain", "kept -c retention.ms=-1", "table -c cleanup.policy=compact"} {
-		w.says("topic create "+topic, 0)
+		w.expect("topic create "+topic, 0)
 	}
 	w.fillAged("plain", 5, 5, 3, 0)
 	w.fillAged("kept", 20, 8, 0)
@@ -59,10 +59,10 @@ func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
 		"topic alter table -c cleanup.policy=compact,delete":   "10 days: up to 1 record,",
 		"apply --prune -f " + pruned:                           "kept will lose",
 	} {
-		before := w.says("config list", 0) + w.says("topic list -o name", 0)
-		w.says(line+" --dry-run", 0, "warning: .* will lose", "planned", "!(unknown|cannot determine|not authorized)")
-		w.atTerminal(line, "no", exit.Failed, want)
-		if after := w.says("config list", 0) + w.says("topic list -o name", 0); after != before {
+		before := w.expect("config list", 0) + w.expect("topic list -o name", 0)
+		w.expect(line+" --dry-run", 0, "warning: .* will lose", "planned", "!(unknown|cannot determine|not authorized)")
+		w.expectAtTerminal(line, "no", exit.Failed, want)
+		if after := w.expect("config list", 0) + w.expect("topic list -o name", 0); after != before {
 			t.Fatalf("kctl %s has changed something:\n%s", line, after)
 		}
 	}
@@ -70,38 +70,38 @@ func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
 		"plain -c retention.ms=6d", "plain -c retention.ms=30d", "plain -c retention.bytes=1MiB", "empty -c retention.ms=1",
 		"kept -c cleanup.policy= -c retention.ms=1",
 	} {
-		w.atTerminal("topic alter "+harmless, "", 0, "^$")
+		w.expectAtTerminal("topic alter "+harmless, "", 0, "^$")
 	}
-	w.atTerminal("topic alter table -c retention.ms=1", "", 0, "^warning: .* has no effect .*\n$")
-	w.atTerminal("topic alter plain -c retention.ms=4d", "plain", 0, "in the cluster at "+w.addr)
-	w.says("topic alter plain -c retention.ms=2d", 0, "warning: "+three, "done")
-	w.says("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain will lose")
+	w.expectAtTerminal("topic alter table -c retention.ms=1", "", 0, "^warning: .* has no effect .*\n$")
+	w.expectAtTerminal("topic alter plain -c retention.ms=4d", "plain", 0, "in the cluster at "+w.addr)
+	w.expect("topic alter plain -c retention.ms=2d", 0, "warning: "+three, "done")
+	w.expect("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain will lose")
 }
 
 func TestEveryDeletionOfRecordsNamesTheGroupsThatLoseThem(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "v", 10)
 	w.commit("slow", "t", 2)
 	w.commit("quick", "t", 10)
-	w.shareFrom("jobs", "t", 3)
+	w.setShareStartOffset("jobs", "t", 3)
 	w.client(kgo.ConsumerGroup("new"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit()).PollFetches(t.Context())
-	w.says("topic delete t --dry-run", 0,
+	w.expect("topic delete t --dry-run", 0,
 		`10 records.*consumed by group jobs \(7 records\), group new \(10 records\), group slow \(8 records\)`,
 		"!group quick")
-	w.says("topic trim t --before-offset 3 --yes", 0,
+	w.expect("topic trim t --before-offset 3 --yes", 0,
 		`3 records.*consumed by group new \(3 records\), group slow \(1 record\)`)
 	file := w.file(`{"partitions":[{"topic":"t","partition":0,"offset":-1}]}`)
-	w.says("kafka-delete-records --offset-json-file "+file, 0, `7 records.*consumed by group jobs \(7 records\)`)
-	w.atTerminal("topic delete t", "no", exit.Failed, "no records are currently affected")
+	w.expect("kafka-delete-records --offset-json-file "+file, 0, `7 records.*consumed by group jobs \(7 records\)`)
+	w.expectAtTerminal("topic delete t", "no", exit.Failed, "no records are currently affected")
 	w.fill("t", "v", 1)
-	w.says("kafka-topics --delete --topic t", 0, `1 record.*quick \(1 record\)`)
+	w.expect("kafka-topics --delete --topic t", 0, `1 record.*quick \(1 record\)`)
 }
 
-// shareFrom gives a share group its start offset in partition 0.
-func (w witness) shareFrom(group, topic string, at int64) {
+// setShareStartOffset gives a share group its start offset in partition 0.
+func (w harness) setShareStartOffset(group, topic string, at int64) {
 	offsets := kadm.Offsets{}
 	offsets.AddOffset(topic, 0, at, -1)
-	w.until("the share group has an offset", func() bool {
+	w.waitUntil("the share group has an offset", func() bool {
 		altered, err := w.adm.AlterShareGroupOffsets(w.Context(), group, offsets)
 		return err == nil && altered.Error() == nil
 	})
@@ -109,53 +109,53 @@ func (w witness) shareFrom(group, topic string, at int64) {
 
 func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
 	root := startSecured(t, t.TempDir())
-	root.says("topic create t", 0)
+	root.expect("topic create t", 0)
 	root.fillAged("t", 3, 0)
 	root.commit("secret", "t", 0)
-	root.says("user create u --password-file "+root.file("pw"), 0)
-	root.says("acl create --allow u --op alterconfigs --topic t --cluster", 0)
+	root.expect("user create u --password-file "+root.file("pw"), 0)
+	root.expect("acl create --allow u --op alterconfigs --topic t --cluster", 0)
 	u := root.on("SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-256", "sasl.username=u", "sasl.password=pw")
-	u.atTerminal("topic alter t -c retention.ms=1d", "", exit.Failed, "the number of records is unknown")
-	u.says("config set broker default log.retention.ms=1d --dry-run", 0, "topics that you are not authorized to describe", "!t will lose")
-	u.says("config set broker default log.retention.ms=8d", 0, "!(unknown|cannot determine|not authorized)")
-	u.says("topic alter t -c retention.ms=5d", 0, "unknown|cannot determine", "done")
-	root.says("acl create --allow u --op describe --topic t", 0)
-	u.says("topic alter t -c retention.ms=1d", 0, "1 record, about .*; cannot determine whether all groups", "!secret")
+	u.expectAtTerminal("topic alter t -c retention.ms=1d", "", exit.Failed, "the number of records is unknown")
+	u.expect("config set broker default log.retention.ms=1d --dry-run", 0, "topics that you are not authorized to describe", "!t will lose")
+	u.expect("config set broker default log.retention.ms=8d", 0, "!(unknown|cannot determine|not authorized)")
+	u.expect("topic alter t -c retention.ms=5d", 0, "unknown|cannot determine", "done")
+	root.expect("acl create --allow u --op describe --topic t", 0)
+	u.expect("topic alter t -c retention.ms=1d", 0, "1 record, about .*; cannot determine whether all groups", "!secret")
 	for _, line := range []string{"topic trim t --before-offset end", "topic delete t"} {
-		u.says(line+" --dry-run", 0, "2 records.*cannot determine whether all groups", "!secret")
+		u.expect(line+" --dry-run", 0, "2 records.*cannot determine whether all groups", "!secret")
 	}
-	u.says("topic alter t -c retention.bytes=1", 0, "about 2 records")
+	u.expect("topic alter t -c retention.bytes=1", 0, "about 2 records")
 }
 
 func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create test-a latest-prices tmp-old", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create test-a latest-prices tmp-old", 0)
 	for _, pattern := range []string{"test-.*", "q*", "test-.*$", "test-.*|x", "(test-.*)", "tmp|", "^", "test-.*?"} {
-		w.says("topic delete --yes --regex "+pattern, exit.Usage, "also selects latest-prices")
+		w.expect("topic delete --yes --regex "+pattern, exit.Usage, "also selects latest-prices")
 	}
 	for pattern, want := range map[string]int{
 		"tmp": 1, "-old$": 1, ".*": 3, "^test-": 1, "tmp-.*": 1, "test-": 2, "^(test-.*)$": 1, ".*(test-.*).*": 2,
 	} {
-		if got := strings.Fields(w.says("topic delete --dry-run -o name --regex="+pattern, 0)); len(got) != want {
+		if got := strings.Fields(w.expect("topic delete --dry-run -o name --regex="+pattern, 0)); len(got) != want {
 			t.Errorf("%s selects %v", pattern, got)
 		}
 	}
 }
 
 func TestAPatternDeletesNoTopicOfARegistry(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Setting("karst.registry.topic", "own-schemas"),
+	w := startSingleBroker(t, karsttest.Setting("karst.registry.topic", "own-schemas"),
 		karsttest.Topic("_schemas", 1), karsttest.Topic("t", 1))
-	w.says("schema register t-value -f "+w.file(orderSchema("")), 0)
-	w.says("topic delete --yes --regex .*", 0, "!schemas")
-	w.says("topic delete --yes --regex schemas", exit.NotFound, "no topic matches")
-	if left := w.says("topic list -o name", 0); left != "_schemas\nown-schemas\n" {
+	w.expect("schema register t-value -f "+w.file(orderSchema("")), 0)
+	w.expect("topic delete --yes --regex .*", 0, "!schemas")
+	w.expect("topic delete --yes --regex schemas", exit.NotFound, "no topic matches")
+	if left := w.expect("topic list -o name", 0); left != "_schemas\nown-schemas\n" {
 		t.Errorf("these topics are left:\n%s", left)
 	}
-	w.says("topic delete --yes _schemas", 0) // another registry's topic can go by its name
+	w.expect("topic delete --yes _schemas", 0) // another registry's topic can go by its name
 }
 
 func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {
-	local, prod := witnessOfOne(t, karsttest.Topic("l", 1)), witnessOfOne(t, karsttest.Topic("p", 1))
+	local, prod := startSingleBroker(t, karsttest.Topic("l", 1)), startSingleBroker(t, karsttest.Topic("p", 1))
 	profiles := local.file("")
 	for variable, value := range map[string]string{
 		"KCTL_BOOTSTRAP_SERVER": prod.addr, "KCTL_BOOTSTRAP_SERVERS": prod.addr,

@@ -48,38 +48,38 @@ func main() { os.Exit(runMain()) }
 
 // runMain is main without the exit, which is what the scripts in testdata run as their kctl.
 func runMain() int {
-	if leash.IsGuard(os.Args) {
-		leash.Guard()
+	if leash.IsSupervisor(os.Args) {
+		leash.RunSupervisor()
 		return 0
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal kills
 	s := ui.NewSession(buildInfo())
-	return s.Exit(run(ctx, s, kafkatools.CalledAs(os.Args[0], os.Args[1:])))
+	return s.Exit(run(ctx, s, kafkatools.PrependToolName(os.Args[0], os.Args[1:])))
 }
 
 // commands is the whole tree. A command is added here and nowhere else: help, completion, docs/kctl.md and the tests of
 // the conventions walk this list.
 func commands(s *ui.Session) []*cli.Command {
 	return output.WithSorting(slices.Concat(
-		cmdline.Under("Topics and records",
+		cmdline.InCategory("Topics and records",
 			topiccmd.Command(s), records.ProduceCommand(s), records.ConsumeCommand(s), schemacmd.Command(s),
 			groupcmd.Command(s), groupcmd.ShareCommand(s), txncmd.Command(s),
 		),
-		cmdline.Under("Cluster",
+		cmdline.InCategory("Cluster",
 			servecmd.Command(s), clustercmd.Command(s), clustercmd.BrokerCommand(s), partitioncmd.Command(s),
 			configcmd.Command(s), applycmd.Command(s), applycmd.ExportCommand(s),
 		),
-		cmdline.Under("Mirroring and backup", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
-		cmdline.Under("Access control",
+		cmdline.InCategory("Mirroring and backup", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
+		cmdline.InCategory("Access control",
 			securitycmd.UserCommand(s), securitycmd.ACLCommand(s), securitycmd.QuotaCommand(s), securitycmd.TokenCommand(s),
 		),
-		cmdline.Under("Monitoring and repair",
+		cmdline.InCategory("Monitoring and repair",
 			doctor.Command(s), eventscmd.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s),
 			filecmd.LogCommand(s), filecmd.StorageCommand(s), notifycmd.Command(s, doctor.FindingIDs),
 		),
-		cmdline.Under("Help and setup",
+		cmdline.InCategory("Help and setup",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),
 			helpcmd.ManCommand(s, commands), versionCommand(s),
 		),
@@ -91,15 +91,15 @@ func commands(s *ui.Session) []*cli.Command {
 func run(ctx context.Context, s *ui.Session, argv []string) error {
 	s.Interrupt = ctx.Done()
 	tree := commands(s)
-	if len(argv) > 0 && argv[0] == helpcmd.CompleteWord {
+	if len(argv) > 0 && argv[0] == helpcmd.CompleteCommandName {
 		return helpcmd.Complete(ctx, s, tree, argv[1:])
 	}
 	if a := kafkatools.Find(s, argv); a != nil {
 		return a.Execute(ctx, s, argv[1:])
 	}
-	inv, err := cmdline.Normalise(tree, cmdline.ExpandShortForms(argv))
+	inv, err := cmdline.Parse(tree, cmdline.ExpandShortForms(argv))
 	if err == nil {
-		err = inv.RefuseUnused()
+		err = inv.Validate()
 	}
 	if err == nil {
 		cmdline.ChooseColours(s, inv)
@@ -118,7 +118,7 @@ func runCommand(ctx context.Context, s *ui.Session, inv cmdline.Invocation) erro
 	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("%s must be the first argument; put all options after it", name)
 	}
-	for _, warning := range slices.Concat(inv.Slips(), admin.IdleProperties(inv)) {
+	for _, warning := range slices.Concat(inv.Warnings(), admin.UnusedPropertyWarnings(inv)) {
 		s.Warn("%s", warning)
 	}
 	c, err := inv.Context(ctx)

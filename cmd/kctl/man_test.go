@@ -29,7 +29,7 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		pages[c.Name] = string(b)
-		if !strings.Contains(overview, `"kctl\-`+helpcmd.RoffText(c.Name)+`(1)"`) {
+		if !strings.Contains(overview, `"kctl\-`+helpcmd.EscapeRoff(c.Name)+`(1)"`) {
 			t.Errorf("kctl.1 does not name %s", c.Name)
 		}
 		if one, _, status := execute(t, "", "man", c.Name); status != 0 || one != pages[c.Name] {
@@ -40,14 +40,14 @@ func TestManPagesSayWhatTheHelpSays(t *testing.T) {
 		page := pages[p.names[0]]
 		for _, g := range cmdline.FlagGroups(p.leaf) {
 			for _, f := range g.Flags {
-				if !strings.Contains(page, helpcmd.RoffText(cmdline.FlagSpelling(f))) {
-					t.Errorf("the page of %s has no %s", p.names[0], cmdline.FlagSpelling(f))
+				if !strings.Contains(page, helpcmd.EscapeRoff(cmdline.FlagSyntax(f))) {
+					t.Errorf("the page of %s has no %s", p.names[0], cmdline.FlagSyntax(f))
 				}
 			}
 		}
 		_, examples := cmdline.SplitDescription(p.leaf)
 		for _, e := range examples {
-			if !strings.Contains(page, "\n"+helpcmd.RoffText(e)+"\n") {
+			if !strings.Contains(page, "\n"+helpcmd.EscapeRoff(e)+"\n") {
 				t.Errorf("the page of %s has no %q", p.names[0], e)
 			}
 		}

@@ -15,34 +15,34 @@ import (
 )
 
 func TestNoKeyIsDeletedInSilence(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"))
+	w := startSingleBroker(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"))
 	jsonl := "produce t --input jsonl --file " + w.file(`{"key":"k"}`)
 	csv := "produce t --input csv --file " + w.file("key\nk\n")
-	w.says(jsonl, exit.Usage, `line 1.*"value": null`)
-	w.says(csv, exit.Usage, "no value column")
-	w.says("produce t -k k --input jsonl --file "+w.file("{}"), exit.Usage, "the value is missing")
-	w.hasRecords("t", 0)
-	w.says(jsonl+" --tombstone", 0, "1 record")
-	w.says(csv+" --tombstone", 0, "1 record")
-	w.says("produce t -k k --file "+w.file("v"), 0)
-	w.says("produce t --input jsonl --file "+w.file(`{"key":"k","value":null}`), 0, "1 record", "!warning")
-	w.says(`produce t --parse %k:%v\n --file `+w.file("k:\n"), 0, "warning.*tombstone")
+	w.expect(jsonl, exit.Usage, `line 1.*"value": null`)
+	w.expect(csv, exit.Usage, "no value column")
+	w.expect("produce t -k k --input jsonl --file "+w.file("{}"), exit.Usage, "the value is missing")
+	w.assertRecordCount("t", 0)
+	w.expect(jsonl+" --tombstone", 0, "1 record")
+	w.expect(csv+" --tombstone", 0, "1 record")
+	w.expect("produce t -k k --file "+w.file("v"), 0)
+	w.expect("produce t --input jsonl --file "+w.file(`{"key":"k","value":null}`), 0, "1 record", "!warning")
+	w.expect(`produce t --parse %k:%v\n --file `+w.file("k:\n"), 0, "warning.*tombstone")
 
 	w.commit("g", "t", 0)
-	w.says("group reset g --to @-6M", exit.Usage, "180d for months")
-	w.says("config get broker 1 node.id broker.id log.dirs", 0, `node.id +1 `, `broker.id +1 `, `log.dirs +\S+/log `)
+	w.expect("group reset g --to @-6M", exit.Usage, "180d for months")
+	w.expect("config get broker 1 node.id broker.id log.dirs", 0, `node.id +1 `, `broker.id +1 `, `log.dirs +\S+/log `)
 }
 
 func TestTimesInASchemasFieldsAreReadAsInAColumn(t *testing.T) {
 	testkit.SlowParallel(t)
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
-	w.says("schema register t-value --type avro -f "+w.file(`{"type":"record","name":"Visit","fields":[
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
+	w.expect("schema register t-value --type avro -f "+w.file(`{"type":"record","name":"Visit","fields":[
 		{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}},
 		{"name":"note","type":[{"type":"long","logicalType":"timestamp-millis"},"string"]}]}`), 0)
 	const produce = "produce t --value-schema latest --file "
-	w.says(produce+w.file(`{"at": "2024-03-05 14:07:09.123+01", "note": "2024-03-05"}`), 0)
-	w.says("consume t -s start --exit --decode -o value", 0, `"at":1709644029123,"note":"2024-03-05"`)
-	w.says(produce+w.file("[\n  {\n    \"at\": 1\n  }\n]\n"), exit.Usage, "each value on a single line")
+	w.expect(produce+w.file(`{"at": "2024-03-05 14:07:09.123+01", "note": "2024-03-05"}`), 0)
+	w.expect("consume t -s start --exit --decode -o value", 0, `"at":1709644029123,"note":"2024-03-05"`)
+	w.expect(produce+w.file("[\n  {\n    \"at\": 1\n  }\n]\n"), exit.Usage, "each value on a single line")
 }
 
 func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
@@ -53,60 +53,60 @@ func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
 	source := startSecured(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,SSL://localhost:0",
 		"ssl.keystore.location="+certstest.File(t, leaf.KeyPEM+leaf.CertPEM), "ssl.client.auth=requested")
 	_, port, _ := net.SplitHostPort(source.broker.Addr("SSL"))
-	from := witness{T: t, addr: "localhost:" + port}
+	from := harness{T: t, addr: "localhost:" + port}
 	from.config = from.file("security.protocol=SSL\nssl.truststore.location=" + trusted)
-	from.says("topic create t", 0)
-	from.says("produce t --gen keys=1 --repeat 3", 0)
-	from.says("check cert --warn 1h --crit 1m", 0)
-	from.says("config set broker 1 listener.name.ssl.ssl.truststore.location=", exit.Usage, "any CA")
+	from.expect("topic create t", 0)
+	from.expect("produce t --gen keys=1 --repeat 3", 0)
+	from.expect("check cert --warn 1h --crit 1m", 0)
+	from.expect("config set broker 1 listener.name.ssl.ssl.truststore.location=", exit.Usage, "any CA")
 
 	if t.Failed() {
 		return
 	}
-	w := witnessOfOne(t)
-	w.until("the mirror exists", func() bool { // the cluster's level may still rise
+	w := startSingleBroker(t)
+	w.waitUntil("the mirror exists", func() bool { // the cluster's level may still rise
 		_, _, status := execute(t, "", w.argv("mirror create m --from "+from.addr+" --mirror-config "+from.config)...)
 		return status == 0
 	})
-	w.until("the records are copied", func() bool {
+	w.waitUntil("the records are copied", func() bool {
 		out, _, _ := execute(t, "", w.argv("consume t -s start --exit -o jsonl")...)
 		return strings.Count(out, "\n") == 3
 	})
 }
 
 func TestATombstoneFindsItsKey(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 6), karsttest.Topic("java", 6))
-	w.says("config set broker default log.cleanup.policy=compact --yes", 0)
+	w := startSingleBroker(t, karsttest.Topic("t", 6), karsttest.Topic("java", 6))
+	w.expect("config set broker default log.cleanup.policy=compact --yes", 0)
 	var asKcat strings.Builder
 	for i := range 30 {
 		key := fmt.Sprint("u", i)
 		fmt.Fprintf(&asKcat, "%d:%s:v\n", crc32.ChecksumIEEE([]byte(key))%6, key)
 	}
 	filled, value := ` --parse %p:%k:%v\n --file `+w.file(asKcat.String()), " --file "+w.file("v")
-	w.says("produce java"+filled, 0, "warning.*ignored without --keep-partitions", "!(?s)warning.*warning")
-	w.says("produce java -k u1 --tombstone", 0, "1 record", "!warning")
-	w.says("produce t --keep-partitions"+filled, 0, "!warning")
+	w.expect("produce java"+filled, 0, "warning.*ignored without --keep-partitions", "!(?s)warning.*warning")
+	w.expect("produce java -k u1 --tombstone", 0, "1 record", "!warning")
+	w.expect("produce t --keep-partitions"+filled, 0, "!warning")
 	testkit.Eventually(t, "a look that is in time", func() bool {
-		_, said, _ := execute(t, "v", "produce", "t", "-k", "u1", "-b", w.addr)
-		return strings.Contains(said,
+		_, errText, _ := execute(t, "v", "produce", "t", "-k", "u1", "-b", w.addr)
+		return strings.Contains(errText,
 			"was written to partition 4, but records with the same key also exist in partition 2; use -p")
 	})
-	w.says("produce t -k u1 -p 0 -X partitioner=consistent"+value, 0, "partitioner has no effect")
-	w.says("produce t -k u1 --tombstone -p 1", exit.Precondition, "nothing was erased for 1 key")
-	w.says("produce t -k u1 --tombstone -p 0", 0, "1 record", "warning: records in another partition .* remain")
-	w.says("produce t --print -k u1 --tombstone", 0, "2 records", `"partition":2`, `"partition":4`, "!warning")
-	w.says("produce t -k u1 --tombstone", 0, "1 record", "!warning") // the others have their tombstones
+	w.expect("produce t -k u1 -p 0 -X partitioner=consistent"+value, 0, "partitioner has no effect")
+	w.expect("produce t -k u1 --tombstone -p 1", exit.Precondition, "nothing was erased for 1 key")
+	w.expect("produce t -k u1 --tombstone -p 0", 0, "1 record", "warning: records in another partition .* remain")
+	w.expect("produce t --print -k u1 --tombstone", 0, "2 records", `"partition":2`, `"partition":4`, "!warning")
+	w.expect("produce t -k u1 --tombstone", 0, "1 record", "!warning") // the others have their tombstones
 }
 
 func TestProduceSaysWhatWasWrittenBeforeAnError(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	large := w.file("a\n\n" + strings.Repeat("x", 2<<20) + "\nb\nc\n")
-	w.says(`produce t --parse %v\n --file `+large, exit.Failed, `record 2 \(line 3\)`, "up to and including record 1\n")
-	w.hasRecords("t", 1)
+	w.expect(`produce t --parse %v\n --file `+large, exit.Failed, `record 2 \(line 3\)`, "up to and including record 1\n")
+	w.assertRecordCount("t", 1)
 }
 
 func TestAQuotaForAGroupWarns(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("quota set --user Group:staff produce=1MiB/s", 0, "warning.*quotas cannot be set on Group principals")
-	w.says("quota set --user staff produce=1MiB/s", 0, "!warning")
+	w := startSingleBroker(t)
+	w.expect("quota set --user Group:staff produce=1MiB/s", 0, "warning.*quotas cannot be set on Group principals")
+	w.expect("quota set --user staff produce=1MiB/s", 0, "!warning")
 }

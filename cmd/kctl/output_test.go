@@ -44,8 +44,8 @@ func TestColoursGoWhereTheyAreWanted(t *testing.T) {
 }
 
 func TestStatesAreColouredOnlyForATerminal(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create t -c unclean.leader.election.enable=true", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create t -c unclean.leader.election.enable=true", 0)
 	for _, tt := range []struct {
 		flags, noColor string
 		tty, want      bool

@@ -18,7 +18,7 @@ import (
 // The user and group of a service.
 const serviceUID, serviceGID = 4711, 4712
 
-func noFailure(t *testing.T, err error) {
+func assertNoError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func noFailure(t *testing.T, err error) {
 // eachFile calls visit with dir and everything in it.
 func eachFile(t *testing.T, dir string, visit func(path string, stat *syscall.Stat_t)) {
 	t.Helper()
-	noFailure(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+	assertNoError(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 		if err == nil {
 			visit(path, info.Sys().(*syscall.Stat_t))
 		}
@@ -43,20 +43,20 @@ func stoppedBroker(t *testing.T, dir string) {
 	b.Stop()
 	path := filepath.Join(dir, "log", "t-0", "00000000000000000000.log")
 	log, err := os.ReadFile(path)
-	noFailure(t, err)
+	assertNoError(t, err)
 	log[len(log)-2] ^= 1
-	noFailure(t, os.WriteFile(path, log, 0o600))
+	assertNoError(t, os.WriteFile(path, log, 0o600))
 }
 
 func TestOfflineCommandsOfRootLeaveFilesToTheService(t *testing.T) {
 	testkit.NeedsRoot(t)
 	promised := func(t *testing.T, dir string) {
 		id := uuid.UUID{1}
-		promise := &forming.Promise{ClusterID: id, From: id, Members: []forming.Candidate{{Directory: id}}}
-		noFailure(t, forming.Save(vfs.OS(), dir, forming.Record{Directory: id, Promise: promise}))
+		promise := &forming.Promise{ClusterID: id, Initiator: id, Members: []forming.Candidate{{Directory: id}}}
+		assertNoError(t, forming.Save(vfs.OS(), dir, forming.Membership{Directory: id, Promise: promise}))
 	}
 	configured := func(t *testing.T, dir string) {
-		noFailure(t, os.WriteFile(dir+"/config", []byte("karst.data="+dir+"/data\nlog.dirs="+dir+"/disk/log"), 0o600))
+		assertNoError(t, os.WriteFile(dir+"/config", []byte("karst.data="+dir+"/data\nlog.dirs="+dir+"/disk/log"), 0o600))
 	}
 	certified := func(t *testing.T, dir string) { must(t, "", "cluster", "certs", "k1", "--dir", dir) }
 	empty := func(*testing.T, string) {}
@@ -75,7 +75,7 @@ func TestOfflineCommandsOfRootLeaveFilesToTheService(t *testing.T) {
 		t.Run(strings.ReplaceAll(line, "/", " "), func(t *testing.T) {
 			dir := t.TempDir()
 			prepare(t, dir)
-			eachFile(t, dir, func(path string, _ *syscall.Stat_t) { noFailure(t, os.Chown(path, serviceUID, serviceGID)) })
+			eachFile(t, dir, func(path string, _ *syscall.Stat_t) { assertNoError(t, os.Chown(path, serviceUID, serviceGID)) })
 			if strings.Contains(line, "KAFKA") {
 				logs, _ := filepath.Glob(kafkaLogDir(t) + "/plain-0") // the pattern is valid
 				line = strings.ReplaceAll(line, "KAFKA", filepath.Dir(logs[0]))

@@ -20,7 +20,7 @@ func TestJavaStoresServeMutualTLS(t *testing.T) {
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
 	server.StartTLS()
 	defer server.Close()
-	w, certificate, key := witness{T: t}, server.Certificate(), server.TLS.Certificates[0].PrivateKey
+	w, certificate, key := harness{T: t}, server.Certificate(), server.TLS.Certificates[0].PrivateKey
 	ok := func(b []byte, err error) []byte {
 		w.check(err)
 		return b

@@ -16,7 +16,7 @@ import (
 
 func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Topic("lines", 1), karsttest.Topic("copy", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1), karsttest.Topic("lines", 1), karsttest.Topic("copy", 1))
 	dir := t.TempDir()
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -28,18 +28,18 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 	order, money := write("tree/shop/order.proto", recordtest.OrderProto), write("tree/shop/money.proto", recordtest.MoneyProto)
 	write("windows/shop/money.proto", windows(recordtest.MoneyProto))
 	alone := write("alone/order.proto", recordtest.OrderProto)
-	w.until("the registry accepts schemas", func() bool {
+	w.waitUntil("the registry accepts schemas", func() bool {
 		_, _, status := execute(t, "", w.argv("schema register money -f "+money)...)
 		return status == 0
 	})
-	w.says("schema register orders -f "+order+" --reference shop/money.proto=money", 0)
-	w.says("schema register t-value -f "+money, 0)
-	w.says("schema register avro --type avro -f "+w.file(`"string"`), 0)
+	w.expect("schema register orders -f "+order+" --reference shop/money.proto=money", 0)
+	w.expect("schema register t-value -f "+money, 0)
+	w.expect("schema register avro --type avro -f "+w.file(`"string"`), 0)
 
 	w.fill("t", recordtest.UnframedOrder, 1)
 	w.fill("t", "not Protobuf", 1)
 	w.check(w.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte{}}, &kgo.Record{Topic: "t"}).FirstErr())
-	w.says("produce t --value-schema latest --file "+w.file(`{"cents":3}`), 0)
+	w.expect("produce t --value-schema latest --file "+w.file(`{"cents":3}`), 0)
 	w.fill("t", "\x00\x00\x00\x00\x00\x00\x00\x01", 1) // otherwise shown as a number
 	want := recordtest.OrderJSON + "\nnot Protobuf\n" + `{"lines":[]}` + "\n\n" + `{"cents":3}` + "\n\x00\x00\x00\x00\x00\x00\x00\x01\n"
 	for _, source := range []string{
@@ -49,21 +49,21 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 	} {
 		consume := "consume t --message shop.Order " + source
 		const warning = "t-0@1: cannot decode the value, so it is printed raw: not a valid shop.Order message"
-		if got := w.says(consume, 0, warning); got != want {
+		if got := w.expect(consume, 0, warning); got != want {
 			t.Errorf("%s printed %q, want %q", consume, got, want)
 		}
-		w.says(consume+" --where lines.price.cents=7", 0, "^"+regexp.QuoteMeta(recordtest.OrderJSON)+"\n[^{]*$",
+		w.expect(consume+" --where lines.price.cents=7", 0, "^"+regexp.QuoteMeta(recordtest.OrderJSON)+"\n[^{]*$",
 			`because 2 records could not be decoded`)
 	}
-	w.says("consume t --decode -n 1", 0, "^"+recordtest.UnframedOrder+"\n$") // nothing is guessed
+	w.expect("consume t --decode -n 1", 0, "^"+recordtest.UnframedOrder+"\n$") // nothing is guessed
 	w.fill("lines", recordtest.UnframedLine, 1)
-	w.says("consume lines -g g --proto-subject orders --message Order.Line", 0, regexp.QuoteMeta(recordtest.LineJSON))
+	w.expect("consume lines -g g --proto-subject orders --message Order.Line", 0, regexp.QuoteMeta(recordtest.LineJSON))
 
 	first := "consume t -n 1 -o jsonl --proto-subject orders --message Order --where lines.sku=A"
-	decoded := w.says(first, 0, `"value_unframed":true,"value_message":"shop.Order"`, "!schema_id")
-	w.says("produce copy --input jsonl --file "+w.file(decoded), exit.Usage, "--decode=false")
-	w.says("produce copy --input jsonl --file "+w.file(w.says(first+" --decode=false", 0)), 0)
-	w.says("consume copy", 0, "^"+recordtest.UnframedOrder+"\n$")
+	decoded := w.expect(first, 0, `"value_unframed":true,"value_message":"shop.Order"`, "!schema_id")
+	w.expect("produce copy --input jsonl --file "+w.file(decoded), exit.Usage, "--decode=false")
+	w.expect("produce copy --input jsonl --file "+w.file(w.expect(first+" --decode=false", 0)), 0)
+	w.expect("consume copy", 0, "^"+recordtest.UnframedOrder+"\n$")
 
 	cycle := write("cycle.proto", `import "cycle.proto"; message M {}`)
 	write("bad/shop/money.proto", "\nmessage {")
@@ -81,16 +81,16 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 		"--proto-file " + order + " --proto-path " + order:                "is not a directory",
 		"--proto-file " + write("bad/order.proto", recordtest.OrderProto): "money.proto: line 2, column 9",
 	} {
-		w.says("consume t "+flags, exit.Usage, regexp.QuoteMeta(cause))
+		w.expect("consume t "+flags, exit.Usage, regexp.QuoteMeta(cause))
 	}
-	w.says("consume t --proto-subject missing", exit.NotFound, "--proto-subject: .*missing")
-	w.says("consume t -s 2 -n 1 --proto-file "+money, 0, `^{"cents":0}`) // its only message
+	w.expect("consume t --proto-subject missing", exit.NotFound, "--proto-subject: .*missing")
+	w.expect("consume t -s 2 -n 1 --proto-file "+money, 0, `^{"cents":0}`) // its only message
 }
 
 // The bytes are those of Python's protobuf library.
 func TestPlainProtobufWithImportsExtensionsAndKeys(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"), karsttest.Topic("copy", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"), karsttest.Topic("copy", 1))
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name+".proto")
@@ -102,25 +102,25 @@ func TestPlainProtobufWithImportsExtensionsAndKeys(t *testing.T) {
 	nyc := file("nyc", `import "feed.proto"; extend feed.Trip { optional string train = 1001; }`)
 	bus := file("bus", `import "feed.proto"; extend feed.Trip { optional int32 seats = 1002; }`)
 	const key, keyJSON, trip = "10071a026575", `{"user":"7","tenant":"eu"}`, "0a0161ca3e0151d03e07"
-	w.says("produce t --key-enc hex --value-enc hex -k "+key+" --file "+w.file(trip), 0)
+	w.expect("produce t --key-enc hex --value-enc hex -k "+key+" --file "+w.file(trip), 0)
 
-	w.says("consume t --message feed.Trip"+nyc, 0, `"\[nyc.train\]":"Q"`, "@unknown")
-	w.says("consume t"+nyc, exit.Usage, "available messages: feed.Trip, feed.Key")
+	w.expect("consume t --message feed.Trip"+nyc, 0, `"\[nyc.train\]":"Q"`, "@unknown")
+	w.expect("consume t"+nyc, exit.Usage, "available messages: feed.Trip, feed.Key")
 	for _, files := range []string{nyc + bus, feed + nyc + bus, bus + nyc + feed + nyc} {
-		w.says("consume t --message Trip"+files, 0, `^{"id":"a","\[bus.seats\]":7,"\[nyc.train\]":"Q"}\n$`)
+		w.expect("consume t --message Trip"+files, 0, `^{"id":"a","\[bus.seats\]":7,"\[nyc.train\]":"Q"}\n$`)
 	}
-	w.says("consume t --message Trip"+feed+file("other", "message Trip {}"), exit.Usage, "specify its full name")
-	w.says("consume t -f %k --key-message Key --key "+keyJSON+feed, 0, "^"+keyJSON, "!warning")
+	w.expect("consume t --message Trip"+feed+file("other", "message Trip {}"), exit.Usage, "specify its full name")
+	w.expect("consume t -f %k --key-message Key --key "+keyJSON+feed, 0, "^"+keyJSON, "!warning")
 
 	both := " --key-message Key --message Trip" + nyc + bus
-	lines := w.says("consume t -o jsonl"+both, 0, `"key_unframed":true`)
-	w.says("produce copy --input jsonl --file "+w.file(lines)+both, 0)
-	w.says("consume copy -o jsonl"+both, 0, regexp.QuoteMeta(lines[strings.Index(lines, `"key":`):]))
-	w.says("produce copy --message Trip --file "+w.file(`{"id":"a","[nyc.train]":"Q"}`)+nyc, 0)
-	w.says("consume copy -s 1 -f %v{hex}", 0, "^(0a0161ca3e0151|ca3e01510a0161)")
-	w.says("produce copy --message Trip --file "+w.file(`{"name":1}`)+nyc, exit.Usage, "name")
+	lines := w.expect("consume t -o jsonl"+both, 0, `"key_unframed":true`)
+	w.expect("produce copy --input jsonl --file "+w.file(lines)+both, 0)
+	w.expect("consume copy -o jsonl"+both, 0, regexp.QuoteMeta(lines[strings.Index(lines, `"key":`):]))
+	w.expect("produce copy --message Trip --file "+w.file(`{"id":"a","[nyc.train]":"Q"}`)+nyc, 0)
+	w.expect("consume copy -s 1 -f %v{hex}", 0, "^(0a0161ca3e0151|ca3e01510a0161)")
+	w.expect("produce copy --message Trip --file "+w.file(`{"name":1}`)+nyc, exit.Usage, "name")
 
 	// Go writes a oneof last, so the key's bytes differ from Python's.
-	w.says(`produce t --tombstone --key-message Key -k {"tenant":"eu","user":7}`+feed, 0, "!warning")
-	w.keeps("t")
+	w.expect(`produce t --tombstone --key-message Key -k {"tenant":"eu","user":7}`+feed, 0, "!warning")
+	w.assertLiveKeys("t")
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // describeFiles returns the mode, modification time and checksum of everything in a directory.
-func describeFiles(w witness, dir string) map[string]string {
+func describeFiles(w harness, dir string) map[string]string {
 	all := map[string]string{}
 	w.check(filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
@@ -35,7 +35,7 @@ func TestDryRunOfRecoverLeavesTheDirectoryAlone(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(data), karsttest.Topic("orders", 1))
-	w := newWitness(t, b.Bootstrap()[0])
+	w := newHarness(t, b.Bootstrap()[0])
 	b.Stop()
 	// A start would make the lock file again, and delete the unfinished snapshot.
 	w.check(os.Remove(filepath.Join(data, "cluster.lock")))

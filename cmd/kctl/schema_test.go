@@ -25,15 +25,15 @@ func (e *examples) arrangeSchemas(has func(pattern string) bool) (undo func()) {
 		}
 	}
 	remove()
-	e.says("schema mode orders-value --set IMPORT", 0)
-	e.says("schema register orders-value --id 1 --version 1 -f "+filepath.Join(e.dir, "order.avsc"), 0)
-	e.says("schema mode orders-value --reset", 0)
+	e.expect("schema mode orders-value --set IMPORT", 0)
+	e.expect("schema register orders-value --id 1 --version 1 -f "+filepath.Join(e.dir, "order.avsc"), 0)
+	e.expect("schema mode orders-value --reset", 0)
 	if has(`--permanent`) {
-		e.says("schema delete orders-value --yes", 0)
+		e.expect("schema delete orders-value --yes", 0)
 	}
 	return func() {
-		e.says("schema adopt", 0)
-		e.says("schema mode orders-value --reset", 0)
+		e.expect("schema adopt", 0)
+		e.expect("schema mode orders-value --reset", 0)
 		remove()
 	}
 }
@@ -46,7 +46,7 @@ func TestSchemaCommands(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("karst.console", "true"))
-	w, url := newWitness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
+	w, url := newHarness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
 	// api is what a foreign client sees.
 	api := func(path, want string) {
 		t.Helper()
@@ -63,95 +63,95 @@ func TestSchemaCommands(t *testing.T) {
 	second := w.file(orderSchema(`,{"name":"note","type":"string","default":""}`))
 	broken := w.file(orderSchema(`,{"name":"amount","type":"int"}`))
 
-	w.says("schema list -o json", 0, `^\[\]`)
-	w.says("schema register orders-value --dry-run -f "+first, 0, "planned")
-	w.says("schema check orders-value -f "+first, 0, "has no versions to compare")
+	w.expect("schema list -o json", 0, `^\[\]`)
+	w.expect("schema register orders-value --dry-run -f "+first, 0, "planned")
+	w.expect("schema check orders-value -f "+first, 0, "has no versions to compare")
 	api("/subjects", "[]")
-	w.says("schema register orders-value -o jsonl "+first, 0, `"version":1,"id":1,"schema_type":"AVRO".*"done"`)
-	w.says("schema register orders-value -f "+first, 0, "unchanged")
+	w.expect("schema register orders-value -o jsonl "+first, 0, `"version":1,"id":1,"schema_type":"AVRO".*"done"`)
+	w.expect("schema register orders-value -f "+first, 0, "unchanged")
 	const why = `(?s)READER_FIELD_MISSING_DEFAULT_VALUE.*Order.amount`
 	for _, verb := range []string{"register", "register --dry-run", "check", "check -o json --version 1"} {
-		w.says("schema "+verb+" orders-value -f "+broken, exit.Precondition, why, `(?i)version\s1`)
+		w.expect("schema "+verb+" orders-value -f "+broken, exit.Precondition, why, `(?i)version\s1`)
 	}
-	w.says("schema check orders-value -f "+w.file("{\n\"type\":\"record\",\n\"fields\" []}"), exit.Usage, "line 3")
-	w.says("schema check orders-value -f "+second, 0, `compatible with orders-value \(compatibility level BACKWARD\)`)
-	w.says("schema register orders-value -f "+second, 0, "done")
+	w.expect("schema check orders-value -f "+w.file("{\n\"type\":\"record\",\n\"fields\" []}"), exit.Usage, "line 3")
+	w.expect("schema check orders-value -f "+second, 0, `compatible with orders-value \(compatibility level BACKWARD\)`)
+	w.expect("schema register orders-value -f "+second, 0, "done")
 	api("/subjects/orders-value/versions", "[1,2]")
-	w.says("schema list", 0, `orders-value +2 +2 +AVRO +live`, `!orders-value +1`)
-	w.says("schema list --registry "+url+" orders-value", 0, `orders-value +1 +1 +AVRO`, `orders-value +2`)
-	w.says("schema get --id 1", 0, `"name": "Order"`, "!note")
-	w.says("schema get nothing", exit.NotFound)
+	w.expect("schema list", 0, `orders-value +2 +2 +AVRO +live`, `!orders-value +1`)
+	w.expect("schema list --registry "+url+" orders-value", 0, `orders-value +1 +1 +AVRO`, `orders-value +2`)
+	w.expect("schema get --id 1", 0, `"name": "Order"`, "!note")
+	w.expect("schema get nothing", exit.NotFound)
 
 	// What get prints is the same schema, and with -o json it has its references too.
 	refund := w.file(`{"type":"record","name":"Refund","fields":[{"name":"o","type":"shop.Order"}]}`)
-	w.says("schema register refunds-value -f "+refund, exit.Usage, `"shop.Order" is not defined`)
-	w.says("schema register refunds-value --reference shop.Order=orders-value:1 -f "+refund, 0)
-	w.says("schema register orders-value -f "+w.file(w.says("schema get orders-value", 0)), 0, "unchanged")
-	w.says("schema register refunds-value -f "+w.file(w.says("schema get refunds-value -o json", 0)), 0, "unchanged")
+	w.expect("schema register refunds-value -f "+refund, exit.Usage, `"shop.Order" is not defined`)
+	w.expect("schema register refunds-value --reference shop.Order=orders-value:1 -f "+refund, 0)
+	w.expect("schema register orders-value -f "+w.file(w.expect("schema get orders-value", 0)), 0, "unchanged")
+	w.expect("schema register refunds-value -f "+w.file(w.expect("schema get refunds-value -o json", 0)), 0, "unchanged")
 
 	sloppy := func(unit string) string {
 		return w.file(orderSchema(`,{"name":"t","type":{"type":"long","logicalType":"timestamp-` + unit + `"},"default":""}`))
 	}
-	w.says("schema register :.c:times -f "+sloppy("millis"), exit.Usage, "--validate-new-schemas=false")
-	w.says("schema config :.c:times --validate-new-schemas=false -o jsonl", 0, `"validate_new_schemas":false`)
-	w.says("schema register :.c:times -f "+sloppy("millis"), 0, "done")
-	w.says("schema register times --dry-run -f "+sloppy("millis"), exit.Usage) // not "unchanged"
-	w.says("schema check :.c:times -f "+sloppy("micros"), 0, "MEANING_CHANGED at Order.t")
-	w.says("schema check :.c:times -o jsonl -f "+sloppy("micros"), 0, `"warnings":\["MEANING_CHANGED`)
-	w.says("schema delete :.c:times --yes", 0)
-	w.says("schema delete :.c:times --yes --permanent", 0)
+	w.expect("schema register :.c:times -f "+sloppy("millis"), exit.Usage, "--validate-new-schemas=false")
+	w.expect("schema config :.c:times --validate-new-schemas=false -o jsonl", 0, `"validate_new_schemas":false`)
+	w.expect("schema register :.c:times -f "+sloppy("millis"), 0, "done")
+	w.expect("schema register times --dry-run -f "+sloppy("millis"), exit.Usage) // not "unchanged"
+	w.expect("schema check :.c:times -f "+sloppy("micros"), 0, "MEANING_CHANGED at Order.t")
+	w.expect("schema check :.c:times -o jsonl -f "+sloppy("micros"), 0, `"warnings":\["MEANING_CHANGED`)
+	w.expect("schema delete :.c:times --yes", 0)
+	w.expect("schema delete :.c:times --yes --permanent", 0)
 
-	w.says("schema config orders-value -o jsonl", 0, `"compatibility":"BACKWARD".*"inherited":true`)
-	w.says("schema config orders-value --compatibility none --dry-run", 0, "NONE", "planned")
+	w.expect("schema config orders-value -o jsonl", 0, `"compatibility":"BACKWARD".*"inherited":true`)
+	w.expect("schema config orders-value --compatibility none --dry-run", 0, "NONE", "planned")
 	api("/config/orders-value", "40408")
-	w.says("schema config orders-value --compatibility none --normalize -o jsonl", 0, `"NONE".*"inherited":false`)
+	w.expect("schema config orders-value --compatibility none --normalize -o jsonl", 0, `"NONE".*"inherited":false`)
 	api("/config/orders-value", `"normalize":true,"compatibilityLevel":"NONE"`)
-	w.says("schema check orders-value -f "+broken, 0, "compatibility is not checked")
-	w.says("schema config --compatibility full-transitive", 0)
-	w.says("schema config orders-value --reset", 0, "FULL_TRANSITIVE")
-	w.says("schema mode orders-value --set readonly", 0, "READONLY")
+	w.expect("schema check orders-value -f "+broken, 0, "compatibility is not checked")
+	w.expect("schema config --compatibility full-transitive", 0)
+	w.expect("schema config orders-value --reset", 0, "FULL_TRANSITIVE")
+	w.expect("schema mode orders-value --set readonly", 0, "READONLY")
 	api("/mode/orders-value", "READONLY")
-	w.says("schema register orders-value --dry-run -f "+broken, exit.Precondition, "READONLY mode")
-	w.says("schema delete orders-value --version 2 --dry-run", exit.Precondition, "READONLY mode")
-	w.says("schema config orders-value --policy lenient --dry-run", exit.Precondition, "READONLY mode")
-	w.says("schema mode orders-value --reset", 0, "READWRITE")
-	w.says("schema mode orders-value --set import --dry-run", exit.Precondition, "--force")
-	w.says("schema mode orders --set import --dry-run", 0, "planned")
-	w.says("schema mode moved --set import", 0)
-	w.says("schema register moved --id 70 --version 7 -f "+broken, 0)
+	w.expect("schema register orders-value --dry-run -f "+broken, exit.Precondition, "READONLY mode")
+	w.expect("schema delete orders-value --version 2 --dry-run", exit.Precondition, "READONLY mode")
+	w.expect("schema config orders-value --policy lenient --dry-run", exit.Precondition, "READONLY mode")
+	w.expect("schema mode orders-value --reset", 0, "READWRITE")
+	w.expect("schema mode orders-value --set import --dry-run", exit.Precondition, "--force")
+	w.expect("schema mode orders --set import --dry-run", 0, "planned")
+	w.expect("schema mode moved --set import", 0)
+	w.expect("schema register moved --id 70 --version 7 -f "+broken, 0)
 	api("/subjects/moved/versions/7", `"id":70`)
 
-	w.says("schema delete orders-value --dry-run", exit.Precondition, "referenced by the schema with id 3")
-	w.says("schema delete refunds-value", exit.Usage, "--yes")
-	w.says("schema delete refunds-value --permanent --yes", exit.Precondition, "without --permanent first")
-	w.says("schema delete orders-value --version latest --dry-run", 0, `orders-value +2 .*planned`)
+	w.expect("schema delete orders-value --dry-run", exit.Precondition, "referenced by the schema with id 3")
+	w.expect("schema delete refunds-value", exit.Usage, "--yes")
+	w.expect("schema delete refunds-value --permanent --yes", exit.Precondition, "without --permanent first")
+	w.expect("schema delete orders-value --version latest --dry-run", 0, `orders-value +2 .*planned`)
 	api("/subjects/orders-value/versions", "[1,2]")
-	w.says("schema delete orders-value --version latest --yes", 0, `orders-value +2 .*done`)
-	w.says("schema delete refunds-value --yes", 0)
-	w.says("schema list --deleted", 0, `orders-value +1 .*live`, `refunds-value +1 .*deleted`)
+	w.expect("schema delete orders-value --version latest --yes", 0, `orders-value +2 .*done`)
+	w.expect("schema delete refunds-value --yes", 0)
+	w.expect("schema list --deleted", 0, `orders-value +1 .*live`, `refunds-value +1 .*deleted`)
 	api("/schemas/ids/3", "Refund")
-	w.says("schema delete refunds-value --permanent --yes", 0)
+	w.expect("schema delete refunds-value --permanent --yes", 0)
 	api("/schemas/ids/3", "40403")
 
-	w.says("topic delete _schemas --yes", exit.Failed, "kctl schema release")
-	w.says("topic delete _schemas --dry-run", exit.Failed, "kctl schema release")
-	w.says("schema release --dry-run", 0, "planned")
-	w.says("schema adopt", 0, "unchanged")
-	w.says("schema release", 0, "done")
-	w.says("schema register other -f "+first, exit.Precondition, "kctl schema adopt")
+	w.expect("topic delete _schemas --yes", exit.Failed, "kctl schema release")
+	w.expect("topic delete _schemas --dry-run", exit.Failed, "kctl schema release")
+	w.expect("schema release --dry-run", 0, "planned")
+	w.expect("schema adopt", 0, "unchanged")
+	w.expect("schema release", 0, "done")
+	w.expect("schema register other -f "+first, exit.Precondition, "kctl schema adopt")
 	for _, change := range []string{
 		"register other -f " + first, "delete orders-value", "config --compatibility NONE", "mode --set READONLY",
 	} {
-		w.says("schema "+change+" --dry-run", exit.Precondition, "kctl schema adopt")
+		w.expect("schema "+change+" --dry-run", exit.Precondition, "kctl schema adopt")
 	}
-	w.says("topic delete _schemas --dry-run", 0, "planned")
-	w.says("schema adopt -o jsonl", 0, `"owned":true,"subjects":2`)
-	w.says("schema register other -f "+first, 0)
+	w.expect("topic delete _schemas --dry-run", 0, "planned")
+	w.expect("schema adopt -o jsonl", 0, `"owned":true,"subjects":2`)
+	w.expect("schema register other -f "+first, 0)
 }
 
 func TestSchemaFilesAsPeopleSaveThem(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t)
+	w := startSingleBroker(t)
 	for typ, text := range map[string]string{
 		"AVRO":     "{\"type\": \"enum\", \"name\": \"E\",\n \"doc\": \"Größe\", \"symbols\": [\"A\"]}\n",
 		"JSON":     "{\"type\": \"object\",\n \"title\": \"Größe\"}\n",
@@ -162,24 +162,24 @@ func TestSchemaFilesAsPeopleSaveThem(t *testing.T) {
 		for _, c := range utf16.Encode([]rune(windows)) {
 			wide += string([]byte{byte(c), byte(c >> 8)})
 		}
-		answer, err := json.Marshal(map[string]any{"id": 9, "schemaType": typ, "schema": text})
+		registryJSON, err := json.Marshal(map[string]any{"id": 9, "schemaType": typ, "schema": text})
 		w.check(err)
-		w.says(fmt.Sprint("schema register ", typ, " -f ", w.file("\ufeff"+windows)), 0, "(?i)type +"+typ, "done")
-		for _, saved := range []string{text, wide, string(answer)} {
-			w.says(fmt.Sprint("schema register ", typ, " -f ", w.file(saved)), 0, "unchanged")
+		w.expect(fmt.Sprint("schema register ", typ, " -f ", w.file("\ufeff"+windows)), 0, "(?i)type +"+typ, "done")
+		for _, saved := range []string{text, wide, string(registryJSON)} {
+			w.expect(fmt.Sprint("schema register ", typ, " -f ", w.file(saved)), 0, "unchanged")
 		}
-		w.says("schema get "+typ, 0, "Größe", "!\r")
-		w.says(fmt.Sprint("schema register ", typ, " -f ", w.file(strings.ReplaceAll(text, "öß", "\xf6\xdf"))),
+		w.expect("schema get "+typ, 0, "Größe", "!\r")
+		w.expect(fmt.Sprint("schema register ", typ, " -f ", w.file(strings.ReplaceAll(text, "öß", "\xf6\xdf"))),
 			exit.Usage, "not UTF-8")
 	}
 	both := w.file(`{"type":"string"}`)
-	w.says("schema register key -f "+both, exit.Usage, "--type avro")
-	w.says("schema register key --type json -f "+both, 0, "JSON")
-	w.says("schema register key -f "+both, 0, "JSON", "unchanged")
+	w.expect("schema register key -f "+both, exit.Usage, "--type avro")
+	w.expect("schema register key --type json -f "+both, 0, "JSON")
+	w.expect("schema register key -f "+both, 0, "JSON", "unchanged")
 	w.check(os.Rename(both, both+".avsc"))
-	w.says("schema register named -f "+both+".avsc", 0, "AVRO")
-	w.says("schema register key -f "+w.file(" \n"), exit.Usage, "empty")
-	w.says("schema register mails --type json -f "+w.file(`{"format":"email"}`), 0, `"email" is not enforced`)
+	w.expect("schema register named -f "+both+".avsc", 0, "AVRO")
+	w.expect("schema register key -f "+w.file(" \n"), exit.Usage, "empty")
+	w.expect("schema register mails --type json -f "+w.file(`{"format":"email"}`), 0, `"email" is not enforced`)
 }
 
 // Other registries cut the list of schemas short, answer a registration with the id alone, and come
@@ -189,13 +189,13 @@ func TestSchemaCommandsOnAnotherRegistry(t *testing.T) {
 	version := func(subject string) string {
 		return `{"subject":"` + subject + `","version":4,"id":9,"schema":"\"int\""}`
 	}
-	answers := map[string]string{
+	responses := map[string]string{
 		"GET /subjects": `["a","b"]`, "GET /schemas": "[" + version("a") + "]",
 		"GET /subjects/b/versions/latest": version("b"), "POST /subjects/b": version("b"),
 		"POST /subjects/b/versions": `{"id":9}`,
 	}
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _ = fmt.Fprint(w, answers[r.Method+" "+r.URL.Path]) // the test sees a failure
+		_, _ = fmt.Fprint(w, responses[r.Method+" "+r.URL.Path]) // the test sees a failure
 	}))
 	defer other.Close()
 	if got := must(t, "", "schema", "list", "-o", "name", "--registry", other.URL); got != "a\nb\n" {

@@ -11,8 +11,8 @@ import (
 )
 
 func TestTimesWorkWithAndWithoutAnAtSign(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create t -p 1 -c retention.ms=-1", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create t -p 1 -c retention.ms=-1", 0)
 	for i, age := range []time.Duration{5 * time.Hour, 3 * time.Hour, time.Hour} {
 		r := &kgo.Record{Topic: "t", Value: []byte{'a' + byte(i)}, Timestamp: time.Now().Add(-age)}
 		w.check(w.cl.ProduceSync(t.Context(), r).FirstErr())
@@ -20,31 +20,31 @@ func TestTimesWorkWithAndWithoutAnAtSign(t *testing.T) {
 	w.commit("g", "t", 3)
 	date := time.Now().Add(-2 * time.Hour).UTC().Format(time.RFC3339)
 	for _, at := range []string{"-2h", "@-2h", date, "@" + date} {
-		w.says("consume t -s "+at, 0, "^c\n$")
-		w.says("consume t -e "+at, 0, "^a\nb\n$")
-		w.says("group reset g -o go=to={{.to}} --to "+at, 0, "^to=2\n")
-		w.says("topic trim t --dry-run -o go=to={{.new_start}} --before "+at, 0, "^to=2\n")
-		w.says("events --since "+at, 0)
+		w.expect("consume t -s "+at, 0, "^c\n$")
+		w.expect("consume t -e "+at, 0, "^a\nb\n$")
+		w.expect("group reset g -o go=to={{.to}} --to "+at, 0, "^to=2\n")
+		w.expect("topic trim t --dry-run -o go=to={{.new_start}} --before "+at, 0, "^to=2\n")
+		w.expect("events --since "+at, 0)
 	}
-	w.says("events --since @2h", 0)
-	w.says("group reset g -o go=to={{.to}} --to -2", 0, "^to=1\n")
-	w.says("group reset g --to 2200-01-01", 0, "is in the future")
-	w.says("group reset g --to -2M", exit.Usage, "M is ambiguous")
-	w.says("topic trim t --dry-run --before @1700000000", 0, "is in 1970")
-	w.says("group reset g --to 1700000000", 0, "1700000000 is interpreted as an offset")
-	w.says("group reset g --to 1700", 0, "!is interpreted as an offset")
+	w.expect("events --since @2h", 0)
+	w.expect("group reset g -o go=to={{.to}} --to -2", 0, "^to=1\n")
+	w.expect("group reset g --to 2200-01-01", 0, "is in the future")
+	w.expect("group reset g --to -2M", exit.Usage, "M is ambiguous")
+	w.expect("topic trim t --dry-run --before @1700000000", 0, "is in 1970")
+	w.expect("group reset g --to 1700000000", 0, "1700000000 is interpreted as an offset")
+	w.expect("group reset g --to 1700", 0, "!is interpreted as an offset")
 }
 
 func TestSynonymsFromRpkAndKafka(t *testing.T) {
-	w := witnessOfOne(t)
-	w.says("topic create t -p 1 -r 1 -c retention.ms=1d", 0)
+	w := startSingleBroker(t)
+	w.expect("topic create t -p 1 -r 1 -c retention.ms=1d", 0)
 	must(t, "a\nb\n", w.argv("topic produce t -k k")...)
-	w.says("topic consume t -n 1 -f %k=%v", 0, "^k=a\n$")
-	w.says("--from-beginning topic consume t", 0, "^a\nb\n$")
+	w.expect("topic consume t -n 1 -f %k=%v", 0, "^k=a\n$")
+	w.expect("--from-beginning topic consume t", 0, "^a\nb\n$")
 	// Without a start position, --follow would wait for new records.
-	w.says("consume t --from-beginning --follow -n 2", 0, "^a\nb\n$")
-	w.says("consume t --from-beginning -s 1", exit.Usage, "--from-beginning and --start cannot be used together")
-	w.says("consume t --from-beginning=false -s 1", 0, "^b\n$")
+	w.expect("consume t --from-beginning --follow -n 2", 0, "^a\nb\n$")
+	w.expect("consume t --from-beginning -s 1", exit.Usage, "--from-beginning and --start cannot be used together")
+	w.expect("consume t --from-beginning=false -s 1", 0, "^b\n$")
 	help := must(t, "", "consume", "--help")
 	if got := must(t, "", "topic", "consume", "--help"); got != help || strings.Contains(help, "from-beginning") {
 		t.Errorf("consume has the help\n%s\nand topic consume\n%s", help, got)

@@ -10,55 +10,55 @@ import (
 )
 
 func TestNoTimeIsMisreadByACommandThatDeletesOrRestores(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "today", 2)
 	for _, command := range []string{"topic trim t -y --before ", "backup restore --topic t --as u --at "} {
-		w.says(command+"20240101000000", exit.Usage, "looks like a date.*2024-01-01T00:00:00Z")
-		w.says(command+"2262-10-01", exit.Usage, "interpreted as 2262-10-01T00:00:00Z.*future")
+		w.expect(command+"20240101000000", exit.Usage, "looks like a date.*2024-01-01T00:00:00Z")
+		w.expect(command+"2262-10-01", exit.Usage, "interpreted as 2262-10-01T00:00:00Z.*future")
 	}
-	w.says("consume t --exit -s @20240101", exit.Usage, "looks like a date")
-	w.says("topic trim t -y --before 2024-01-01T01:00+01:00", 0, "--before is 2024-01-01T00:00:00.000Z", "unchanged")
-	w.says("topic trim t -y --before 1709644029", 0, "--before is 1970-01-20T", "not seconds")
-	w.hasRecords("t", 2)
+	w.expect("consume t --exit -s @20240101", exit.Usage, "looks like a date")
+	w.expect("topic trim t -y --before 2024-01-01T01:00+01:00", 0, "--before is 2024-01-01T00:00:00.000Z", "unchanged")
+	w.expect("topic trim t -y --before 1709644029", 0, "--before is 1970-01-20T", "not seconds")
+	w.assertRecordCount("t", 2)
 }
 
 func TestAStoreShowsItsEncryptionAndKeepsNoSecret(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := t.TempDir()
-	w := witnessOfOne(t, append(withStore(inDirectory(dir)), karsttest.Setting("karst.store.key", ""))...)
-	w.says("topic create t", 0)
-	w.says("config set broker 1 listener.name.plaintext.ssl.key.password=hunter2", 0)
+	w := startSingleBroker(t, append(withStore(inDirectory(dir)), karsttest.Setting("karst.store.key", ""))...)
+	w.expect("topic create t", 0)
+	w.expect("config set broker 1 listener.name.plaintext.ssl.key.password=hunter2", 0)
 	w.backUp()
-	w.until("the store is claimed", func() bool {
+	w.waitUntil("the store is claimed", func() bool {
 		_, _, status := execute(t, "", w.argv("store status")...)
 		return status == 0
 	})
-	w.says("store status", 0, "new objects encrypted: no")
-	w.says("config get broker 1 karst.store.key", 0, `karst.store.key +"" +static`)
-	w.says("config get broker 1 karst.mirror.key", 0, `karst.mirror.key +\(null\) +default`)
+	w.expect("store status", 0, "new objects encrypted: no")
+	w.expect("config get broker 1 karst.store.key", 0, `karst.store.key +"" +static`)
+	w.expect("config get broker 1 karst.mirror.key", 0, `karst.mirror.key +\(null\) +default`)
 	out, _, _ := execute(t, "", w.argv("doctor --only setting-outdated")...)
 	if !strings.Contains(out, "karst.store.key") {
 		t.Errorf("the doctor does not name the empty key: %s", out)
 	}
 
 	key := karsttest.Setting("karst.store.key", strings.Repeat("01", 32))
-	w = witnessOfOne(t, append(withStore(inDirectory(t.TempDir())), key)...)
-	w.until("the store is claimed", func() bool {
+	w = startSingleBroker(t, append(withStore(inDirectory(t.TempDir())), key)...)
+	w.waitUntil("the store is claimed", func() bool {
 		_, _, status := execute(t, "", w.argv("store status")...)
 		return status == 0
 	})
-	w.says("store status", 0, "new objects encrypted: yes")
-	w.says("config get broker 1 karst.store.key", 0, `karst.store.key +\(hidden\) +static`)
-	w.says("backup restore --dry-run --at now --from file://"+dir, 0, `--at is \d{4}-`,
+	w.expect("store status", 0, "new objects encrypted: yes")
+	w.expect("config get broker 1 karst.store.key", 0, `karst.store.key +\(hidden\) +static`)
+	w.expect("backup restore --dry-run --at now --from file://"+dir, 0, `--at is \d{4}-`,
 		"no secret settings.*listener.name.plaintext.ssl.key.password of broker 1")
 }
 
 func TestStoreStatusShowsTheDeadlineOfErasure(t *testing.T) {
 	testkit.SlowParallel(t)
-	w := witnessOfOne(t, withStore(inDirectory(t.TempDir()))...)
-	w.says("topic create lagged -c cleanup.policy=compact -c max.compaction.lag.ms=2h", 0)
-	w.says("topic create table -c cleanup.policy=compact", 0)
-	w.says("topic create log", 0)
+	w := startSingleBroker(t, withStore(inDirectory(t.TempDir()))...)
+	w.expect("topic create lagged -c cleanup.policy=compact -c max.compaction.lag.ms=2h", 0)
+	w.expect("topic create table -c cleanup.policy=compact", 0)
+	w.expect("topic create log", 0)
 	w.backUp()
-	w.says("store status", 0, `ERASED WITHIN\n`, `lagged .* 2h\n`, `table .* 7d\n`, `log .* -\n`)
+	w.expect("store status", 0, `ERASED WITHIN\n`, `lagged .* 2h\n`, `table .* 7d\n`, `log .* -\n`)
 }

@@ -14,25 +14,25 @@ import (
 
 func TestMinISRFollowsTheReplicationFactor(t *testing.T) {
 	testkit.SlowParallel(t)
-	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
+	w := newHarness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
 	has := func(topic, minimum, source string) {
 		t.Helper()
-		w.until(topic+" has the minimum "+minimum, func() bool {
-			return strings.Contains(w.says("topic describe "+topic, 0), "  min.insync "+minimum+"  ")
+		w.waitUntil(topic+" has the minimum "+minimum, func() bool {
+			return strings.Contains(w.expect("topic describe "+topic, 0), "  min.insync "+minimum+"  ")
 		})
-		w.says("config get topic "+topic+" min.insync.replicas", 0, " "+minimum+" +"+source)
+		w.expect("config get topic "+topic+" min.insync.replicas", 0, " "+minimum+" +"+source)
 	}
 	for line, minimum := range map[string]string{
 		"plain": "2", "three -r 3": "2", "placed --assignments 0:1,2,3": "2", "pair -r 2": "1", "single -r 1": "1",
 	} {
-		w.says("topic create "+line, 0, "!warning")
+		w.expect("topic create "+line, 0, "!warning")
 		has(strings.Fields(line)[0], minimum, "default")
 	}
-	w.says("partition reassign single -r 3 --yes --wait", 0)
+	w.expect("partition reassign single -r 3 --yes --wait", 0)
 	has("single", "2", "default")
-	w.says("partition reassign plain -r 2 --yes --wait", 0)
+	w.expect("partition reassign plain -r 2 --yes --wait", 0)
 	has("plain", "1", "default")
-	w.says("config set broker default min.insync.replicas=1", 0)
+	w.expect("config set broker default min.insync.replicas=1", 0)
 	has("three", "1", "dynamic-default")
 }
 
@@ -43,7 +43,7 @@ func startNode(t *testing.T, o node.Options, flags map[string]string) *node.Node
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Config, o.Static, o.Memory = loaded.Broker, loaded.Static, true
+	o.Config, o.Static, o.InMemory = loaded.Broker, loaded.Static, true
 	n := node.New(o)
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(t.Context()) }()
@@ -64,8 +64,8 @@ func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
 	disk := vfs.NewMem(1)
 	disk.IgnoreCase()
 	n := startNode(t, node.Options{FS: disk}, map[string]string{"karst.http.addr": ""})
-	w := newWitness(t, n.Addr("PLAINTEXT").String())
-	w.says("topic create orders", 0, "done")
-	w.says("topic create ORDERS", exit.Failed, "!done", "unconfirmed", "cannot open the log of ORDERS-0")
-	w.says("kafka-topics --create --topic Orders", exit.Failed, "cannot open the log of Orders-0")
+	w := newHarness(t, n.Addr("PLAINTEXT").String())
+	w.expect("topic create orders", 0, "done")
+	w.expect("topic create ORDERS", exit.Failed, "!done", "unconfirmed", "cannot open the log of ORDERS-0")
+	w.expect("kafka-topics --create --topic Orders", exit.Failed, "cannot open the log of Orders-0")
 }

@@ -72,7 +72,7 @@ func TestTransactionsAreListedAndAborted(t *testing.T) {
 func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	testkit.Slow(t)
 	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.Setting("transaction.partition.verification.enable", "false"))
-	hang(t, b.Bootstrap()[0], "t", 0)
+	startHangingTxn(t, b.Bootstrap()[0], "t", 0)
 	at := func(args ...string) (int, string) {
 		stdout, stderr, status := execute(t, "", append(args, "-b", b.Bootstrap()[0])...)
 		return status, stdout + stderr
@@ -92,8 +92,8 @@ func TestHangingTransactionIsFoundAndAborted(t *testing.T) {
 	}
 }
 
-// hang writes a transactional record of a producer that no coordinator knows.
-func hang(t *testing.T, addr, topic string, partition int32) {
+// startHangingTxn writes a transactional record of a producer that no coordinator knows.
+func startHangingTxn(t *testing.T, addr, topic string, partition int32) {
 	t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: 4711, Transactional: true})
 	if err := build.Append(batch.Record{Value: []byte("hangs")}); err != nil {
@@ -121,7 +121,7 @@ func hang(t *testing.T, addr, topic string, partition int32) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := cl.Broker(int(topics[topic].Partitions[partition].Leader)).Request(context.Background(), pinned{req})
+	resp, err := cl.Broker(int(topics[topic].Partitions[partition].Leader)).Request(context.Background(), pinnedProduceRequest{req})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,8 +130,8 @@ func hang(t *testing.T, addr, topic string, partition int32) {
 	}
 }
 
-// pinned keeps the version of a request, which names its topics.
-type pinned struct{ *kmsg.ProduceRequest }
+// pinnedProduceRequest keeps the version of a request, which names its topics.
+type pinnedProduceRequest struct{ *kmsg.ProduceRequest }
 
 // MaxVersion implements kmsg.Request.
-func (pinned) MaxVersion() int16 { return 9 }
+func (pinnedProduceRequest) MaxVersion() int16 { return 9 }

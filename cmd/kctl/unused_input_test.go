@@ -35,9 +35,9 @@ func TestInputWithoutEffectIsNamed(t *testing.T) {
 		"share-group work g -X isolation.level=read_committed":                             "share.isolation.level",
 		"kafka-configs --alter --topic t --add-config segment.ms=900000,segment.ms=800000": "sets segment.ms more than once",
 	} {
-		_, said, _ := execute(t, "1:v\n", append(strings.Fields(line), "--bootstrap-server", addr)...)
-		if strings.Count(said, want) != 1 {
-			t.Errorf("kctl %s says %q, want %q once", line, said, want)
+		_, errText, _ := execute(t, "1:v\n", append(strings.Fields(line), "--bootstrap-server", addr)...)
+		if strings.Count(errText, want) != 1 {
+			t.Errorf("kctl %s says %q, want %q once", line, errText, want)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 	tree := testTree()
 	var walk func(path string, level []*cli.Command)
 	parse := func(line string) cmdline.Invocation {
-		inv, err := cmdline.Normalise(tree, strings.Fields(line))
+		inv, err := cmdline.Parse(tree, strings.Fields(line))
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -64,8 +64,8 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 				inv := parse(fmt.Sprintf("%s --%s=0x0 --%[2]s=1", path, name))
 				given, err := inv.Context(t.Context()) // a switch refuses the first value
 				both := err == nil && len(given.StringSlice(name))+len(given.IntSlice(name)) == 2
-				if both == (len(inv.Slips()) == 1) {
-					t.Errorf("%s --%s: both values count: %v; warnings: %q", path, name, both, inv.Slips())
+				if both == (len(inv.Warnings()) == 1) {
+					t.Errorf("%s --%s: both values count: %v; warnings: %q", path, name, both, inv.Warnings())
 				}
 			}
 			if cmdline.FindFlag(c.Flags, "property") == nil || path == " profile add" {
@@ -74,9 +74,9 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 			for property, flag := range map[string]string{
 				"acks": "acks", "isolation.level": "isolation", "client.id": "property", "group.id": "",
 			} {
-				said := admin.IdleProperties(parse(path + " -X " + property + "=1"))
-				if obeyed := cmdline.FindFlag(c.Flags, flag) != nil; obeyed == (len(said) == 1) {
-					t.Errorf("%s -X %s: obeyed: %v; warnings: %q", path, property, obeyed, said)
+				errText := admin.UnusedPropertyWarnings(parse(path + " -X " + property + "=1"))
+				if obeyed := cmdline.FindFlag(c.Flags, flag) != nil; obeyed == (len(errText) == 1) {
+					t.Errorf("%s -X %s: obeyed: %v; warnings: %q", path, property, obeyed, errText)
 				}
 			}
 		}
@@ -86,16 +86,16 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 
 func TestKafkasToolsSayWhatTheyLeaveUnchanged(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Setting("authorizer.class.name", "karst"),
+	w := startSingleBroker(t, karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("super.users", "User:ANONYMOUS"))
 	const app = " --force --allow-principal User:app --topic t"
 	w.awaitOutput("kafka-features upgrade --feature share.version=1", "its current level 2 is higher")
-	w.says("kafka-features upgrade --feature share.version=1 --feature transaction.version=9", 1,
+	w.expect("kafka-features upgrade --feature share.version=1 --feature transaction.version=9", 1,
 		"was not changed", "Could not")
-	w.says("kafka-acls --add --producer --group g"+app, 0, "g is ignored")
-	w.says("kafka-acls --remove"+app, 0, "nothing was removed.*still has 3 ACLs")
-	w.says("kafka-acls --remove --producer"+app, 0, "!warning")
-	w.says("kafka-acls --remove --force --topic t,u", 0, "no ACL matches", "t,u is treated as one name")
-	w.says("acl create --deny a,b --topic p,q --op read", 0, `"User:a,b" is treated as a single principal`)
-	w.says("acl create --deny CN=a,OU=b --topic p --op read", 0, "!single principal")
+	w.expect("kafka-acls --add --producer --group g"+app, 0, "g is ignored")
+	w.expect("kafka-acls --remove"+app, 0, "nothing was removed.*still has 3 ACLs")
+	w.expect("kafka-acls --remove --producer"+app, 0, "!warning")
+	w.expect("kafka-acls --remove --force --topic t,u", 0, "no ACL matches", "t,u is treated as one name")
+	w.expect("acl create --deny a,b --topic p,q --op read", 0, `"User:a,b" is treated as a single principal`)
+	w.expect("acl create --deny CN=a,OU=b --topic p --op read", 0, "!single principal")
 }

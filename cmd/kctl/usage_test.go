@@ -24,13 +24,13 @@ const recently = `\d+m?s ago`
 
 // useTopic gives a topic a record with an old timestamp, from a producer that is not idempotent, and
 // groups of every type that have caught up or have not committed an offset.
-func (w witness) useTopic(topic string) {
+func (w harness) useTopic(topic string) {
 	old := &kgo.Record{Topic: topic, Timestamp: time.Now().AddDate(0, 0, -3)}
 	w.check(w.client(kgo.ClientID("shop"), kgo.DisableIdempotentWrite()).ProduceSync(w.Context(), old).FirstErr())
 	w.joinClassic("billing", topic).commitAt(1)
 	w.joinConsumer("fraud", topic)
 	w.joinStreams("totals", topic)
-	w.shareFrom("jobs", topic, 1)
+	w.setShareStartOffset("jobs", topic, 1)
 	w.commit("audit", topic, 1)
 }
 
@@ -39,26 +39,26 @@ const groupsOfUsedTopic = "audit (classic, offsets only), billing (classic, 1 me
 
 func TestPreviewsAndListsShowThatATopicIsInUse(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("live", 3), karsttest.Topic("unused", 3))
+	s := newFakeClockCluster(t, karsttest.Topic("live", 3), karsttest.Topic("unused", 3))
 	s.useTopic("live")
 	producers := `live was last written ` + recently + `; recent producers: "shop" at 127.0.0.1 \(` + recently + `\)\n`
 	groups := regexp.QuoteMeta("groups of live: " + groupsOfUsedTopic + "\n")
 	for _, line := range []string{"topic delete live", "topic trim live --before-offset end"} {
-		s.says(line+" --dry-run", 0, producers, groups, "!unknown")
-		s.atTerminal(line, "no", exit.Failed, producers+" *"+groups)
-		s.says(line+" --dry-run -o jsonl", 0, `"writers":\[\{"client_id":"shop"`, `"groups":5,"groups_missing":\[\]`,
+		s.expect(line+" --dry-run", 0, producers, groups, "!unknown")
+		s.expectAtTerminal(line, "no", exit.Failed, producers+" *"+groups)
+		s.expect(line+" --dry-run -o jsonl", 0, `"writers":\[\{"client_id":"shop"`, `"groups":5,"groups_missing":\[\]`,
 			`"last_write":"2[^"]*","last_write_source":"broker"`, `\{"group":"fraud","type":"consumer","members":1\}`)
 	}
-	s.says("topic delete unused --dry-run", 0, "unused has no records; recent producers: none [^;]*; groups: none\n")
-	s.says("topic describe live", 0, "\nlast write: "+recently+"\nwriter \"shop\"",
+	s.expect("topic delete unused --dry-run", 0, "unused has no records; recent producers: none [^;]*; groups: none\n")
+	s.expect("topic describe live", 0, "\nlast write: "+recently+"\nwriter \"shop\"",
 		`\ngroup totals \(streams, 1 member\)\n`)
-	s.says("topic describe unused", 0, "last write: no records\n", "\ngroups: none\n")
-	s.says("topic list -o wide", 0, "GROUPS +LAST WRITE\n", `live .* 5 +`+recently, `unused .* 0 +no records`, "!warning")
-	s.says("topic list --sort last_write -o name", 0, "^live\nunused\n$")
-	s.says("topic list --sort groups --reverse -o name", 0, "^unused\nlive\n$")
-	s.says("topic list", 0, "!GROUPS")
+	s.expect("topic describe unused", 0, "last write: no records\n", "\ngroups: none\n")
+	s.expect("topic list -o wide", 0, "GROUPS +LAST WRITE\n", `live .* 5 +`+recently, `unused .* 0 +no records`, "!warning")
+	s.expect("topic list --sort last_write -o name", 0, "^live\nunused\n$")
+	s.expect("topic list --sort groups --reverse -o name", 0, "^unused\nlive\n$")
+	s.expect("topic list", 0, "!GROUPS")
 
-	s.until("the console lists the usage", func() bool {
+	s.waitUntil("the console lists the usage", func() bool {
 		page := strings.Join(strings.Fields(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(s.page("/topics"), " ")), " ")
 		return regexp.MustCompile(`Lag Groups Last write live .* 5 ` + recently + ` unused .* 0 no records`).MatchString(page)
 	})
@@ -68,8 +68,8 @@ func TestPreviewsAndListsShowThatATopicIsInUse(t *testing.T) {
 	}
 
 	// A trim removes the segments, whose files have the time of the last write.
-	s.says("topic trim live --before-offset end --yes", 0)
-	s.says("topic list -o wide live", 0, recently)
+	s.expect("topic trim live --before-offset end --yes", 0)
+	s.expect("topic list -o wide live", 0, recently)
 }
 
 func TestLastWriteSurvivesARestart(t *testing.T) {
@@ -77,32 +77,32 @@ func TestLastWriteSurvivesARestart(t *testing.T) {
 	behind.Store(int64(5 * time.Hour))
 	clock := karsttest.Clock(func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) })
 	b := karsttest.Start(t, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 2), clock)
-	w := newWitness(t, b.Bootstrap()[0])
+	w := newHarness(t, b.Bootstrap()[0])
 	w.fillAged("t", 3)
 	behind.Store(0)
 	b.Restart()
-	w.until("the last write is known", func() bool {
-		return regexp.MustCompile(` 0 +5h ago\n`).MatchString(w.says("topic list -o wide", 0))
+	w.waitUntil("the last write is known", func() bool {
+		return regexp.MustCompile(` 0 +5h ago\n`).MatchString(w.expect("topic list -o wide", 0))
 	})
 }
 
 func TestUsageIsUnknownWithoutTheLeaderOrTheCoordinator(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Setting("offsets.topic.replication.factor", "1"))
-	s.says("topic create t --assignments 0:1;1:2;2:3", 0)
+	s := newFakeClockCluster(t, karsttest.Setting("offsets.topic.replication.factor", "1"))
+	s.expect("topic create t --assignments 0:1;1:2;2:3", 0)
 	s.fill("t", "v", 1, 1, 1)
 	s.commit("g", "t", 1)
 	coordinator := int(s.adm.FindGroupCoordinators(t.Context(), "g")["g"].NodeID)
 	s.cluster.Broker(coordinator).Stop()
-	w := newWitness(t, s.cluster.Broker(coordinator%3+1).Broker().Addr())
-	w.says("topic list -o wide", 0, `unknown +unknown\n`, "some groups may not be counted", "last write .* is unknown")
-	w.says("topic list -o jsonl", 0, `"groups":null`, `"last_write":null,"last_write_source":"unknown"`)
+	w := newHarness(t, s.cluster.Broker(coordinator%3+1).Broker().Addr())
+	w.expect("topic list -o wide", 0, `unknown +unknown\n`, "some groups may not be counted", "last write .* is unknown")
+	w.expect("topic list -o jsonl", 0, `"groups":null`, `"last_write":null,"last_write_source":"unknown"`)
 }
 
 // A client that does not identify itself as kctl is offered only the requests of Apache Kafka.
 func TestUsageAndDiagnosisThroughKafkasProtocol(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := sceneOf(t, 1, karsttest.Topic("live", 2), karsttest.Topic("unused", 1))
+	s := startFakeClockCluster(t, 1, karsttest.Topic("live", 2), karsttest.Topic("unused", 1))
 	s.useTopic("live")
 	var warnings string
 	c := ops.Client{
@@ -127,22 +127,22 @@ func TestUsageAndDiagnosisThroughKafkasProtocol(t *testing.T) {
 	}
 
 	s.joinClassic("late", "live").commitAt(0)
-	groups, err := groupops.FullGroups(t.Context(), c, []string{"late"})
+	groups, err := groupops.DescribeWithLag(t.Context(), c, []string{"late"})
 	s.check(err)
 	groupops.Explain(t.Context(), c, groups)
-	for _, text := range []string{groups[0].RebalancesMissing, groups[0].WhyMissing, warnings} {
+	for _, text := range []string{groups[0].RebalancesMissing, groups[0].DiagnosisMissing, warnings} {
 		if !strings.Contains(text, "Apache Kafka") {
 			t.Errorf("%q does not say why the coordinator's report is missing", text)
 		}
 	}
-	if text := groups[0].Why[0].Text; !strings.Contains(text, "its consumption rate is not available") {
+	if text := groups[0].Diagnosis[0].Text; !strings.Contains(text, "its consumption rate is not available") {
 		t.Errorf("the diagnosis is %q", text)
 	}
 }
 
 func TestDiagnosisNeedsNoPermissionOnTheCluster(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := sceneOf(t, 1, karsttest.Topic("t", 1), karsttest.Setting("authorizer.class.name", "karst"),
+	s := startFakeClockCluster(t, 1, karsttest.Topic("t", 1), karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	_, err := s.adm.CreateACLs(t.Context(), kadm.NewACLs().Allow("User:ops").Clusters().Operations(kadm.OpAll).
 		ResourcePatternType(kadm.ACLPatternLiteral))
@@ -151,26 +151,26 @@ func TestDiagnosisNeedsNoPermissionOnTheCluster(t *testing.T) {
 	s.write(s.cl, "t", 0, 9)
 	s.joinClassic("g", "t").commitAt(7)
 	for range 4 {
-		s.passMinute()
+		s.advanceMinute()
 	}
-	s.says("group list", 0, " stuck", "!warning")
-	s.says("group describe g", 0, "no progress", "FIX", "!warning")
+	s.expect("group list", 0, " stuck", "!warning")
+	s.expect("group describe g", 0, "no progress", "FIX", "!warning")
 }
 
 func TestATeamSeesItsOwnGroupsAndTopicsAsAnAdministratorDoes(t *testing.T) {
 	a := startAudited(t)
 	team := a.user("billing", "--op all --topic billing.* --group billing.*")
 	a.user("spy", "--role producer --topic billing.in")
-	a.says("topic create billing.in salaries", 0)
+	a.expect("topic create billing.in salaries", 0)
 	for _, user := range []string{"billing", "spy"} {
-		login := kgo.SASL(scram.Auth{User: user, Pass: "secret"}.AsSha256Mechanism())
-		producer := a.on("SASL_PLAINTEXT").client(login, kgo.ClientID(user+"-app"))
+		auth := kgo.SASL(scram.Auth{User: user, Pass: "secret"}.AsSha256Mechanism())
+		producer := a.on("SASL_PLAINTEXT").client(auth, kgo.ClientID(user+"-app"))
 		a.check(producer.ProduceSync(t.Context(), &kgo.Record{Topic: "billing.in"}).FirstErr())
 	}
 	a.joinClassic("billing.g", "billing.in").missPoll()
 	a.joinClassic("billing.g", "billing.in").commitAt(0)
 	a.commit("salaries", "billing.in", 0)
-	a.news()
+	a.newEvents()
 
 	for _, c := range [][2]string{
 		{"group describe billing.g -o go={{.why}}{{.why_missing}}{{.rebalances}}{{.rebalances_missing}}", "poll timeout"},
@@ -178,21 +178,21 @@ func TestATeamSeesItsOwnGroupsAndTopicsAsAnAdministratorDoes(t *testing.T) {
 		{"topic describe billing.in -o go={{.last_write}}{{range(.partition_details)}},{{.size_bytes}}{{end}}", `Z,\d+`},
 	} {
 		line, want := c[0], c[1]
-		if got, admin := team.says(line, 0, want, "!warning"), a.says(line, 0); got != admin {
+		if got, admin := team.expect(line, 0, want, "!warning"), a.expect(line, 0); got != admin {
 			t.Errorf("kctl %s prints\n%sfor the team, and\n%sfor an administrator", line, got, admin)
 		}
 	}
-	team.says("group describe billing.g --history", 0, "CAUSE", "!no rebalances", "!not available")
+	team.expect("group describe billing.g --history", 0, "CAUSE", "!no rebalances", "!not available")
 
 	const others = "!salaries|spy"
-	a.says("topic delete billing.in --dry-run", 0, `"spy-app" as User:spy`, `salaries \(classic`, "!possibly")
-	team.says("topic delete billing.in --dry-run", 0, others, `"billing-app" as User:billing .*, and possibly others`,
+	a.expect("topic delete billing.in --dry-run", 0, `"spy-app" as User:spy`, `salaries \(classic`, "!possibly")
+	team.expect("topic delete billing.in --dry-run", 0, others, `"billing-app" as User:billing .*, and possibly others`,
 		`billing.g \(classic, 1 member\), and possibly others \(you are not authorized to describe all groups\)`)
-	team.says("topic describe billing.in", 0, others, "writers: some may be missing", "groups: some may be missing")
-	team.says("topic describe billing.in -o json", 0, others)
-	team.says("topic list -o wide", 0, others, ` 1\+ +`+recently)
-	team.says("group list", 0, others)
-	for _, e := range a.news() {
+	team.expect("topic describe billing.in", 0, others, "writers: some may be missing", "groups: some may be missing")
+	team.expect("topic describe billing.in -o json", 0, others)
+	team.expect("topic list -o wide", 0, others, ` 1\+ +`+recently)
+	team.expect("group list", 0, others)
+	for _, e := range a.newEvents() {
 		if !e.Allowed {
 			t.Errorf("%s was denied %s on %s", e.Principal, e.Request, e.Resource)
 		}

@@ -31,7 +31,7 @@ func buildInfo() ui.Build {
 }
 
 // pseudoVersion matches the version that Go makes up for a commit without a tag.
-var pseudoVersion = pattern.Lazy(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
+var pseudoVersion = pattern.New(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
 
 // describeBuild completes what the linker has set.
 func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {
@@ -73,13 +73,13 @@ func versionCommand(s *ui.Session) *cli.Command {
 			Value: func(ui.Build) any { return runtime.GOOS + "/" + runtime.GOARCH },
 		},
 	}
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "version",
 		Usage: "print version and build information",
 		Description: cmdline.Describe("Prints the version of kctl and details of the build.",
 			"kctl version",
 			"kctl version -o json"),
 		Flags:  output.Flags(),
-		Action: output.Single(s, cols, func(*ui.Session, *cli.Context) (ui.Build, error) { return buildInfo(), nil }),
+		Action: output.ObjectAction(s, cols, func(*ui.Session, *cli.Context) (ui.Build, error) { return buildInfo(), nil }),
 	})
 }

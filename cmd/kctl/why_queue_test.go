@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// answer acknowledges the next n deliveries of a share consumer.
-func (w witness) answer(cl *kgo.Client, n int, status kgo.AckStatus) {
+// acknowledge acknowledges the next n deliveries of a share consumer.
+func (w harness) acknowledge(cl *kgo.Client, n int, status kgo.AckStatus) {
 	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 	defer cancel()
 	for n > 0 {
@@ -28,48 +28,48 @@ func (w witness) answer(cl *kgo.Client, n int, status kgo.AckStatus) {
 
 func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 	testkit.Slow(t)
-	s := newScene(t, karsttest.Topic("jobs", 3), karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
-	s.says("config set group retries karst.share.retry.backoff.ms=1h share.partition.max.record.locks=100", 0)
-	s.says("config set group later karst.share.delivery.delay.ms=1h", 0)
+	s := newFakeClockCluster(t, karsttest.Topic("jobs", 3), karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
+	s.expect("config set group retries karst.share.retry.backoff.ms=1h share.partition.max.record.locks=100", 0)
+	s.expect("config set group later karst.share.delivery.delay.ms=1h", 0)
 	for _, group := range []string{"retries", "later"} {
-		s.says("share-group reset "+group+" --to start --topic jobs --allow-new-topics --yes", 0)
+		s.expect("share-group reset "+group+" --to start --topic jobs --allow-new-topics --yes", 0)
 	}
 	worker := s.client(kgo.ShareGroup("retries"), kgo.ConsumeTopics("jobs"), kgo.FetchMaxWait(20*time.Millisecond))
 	for partition := range int32(3) { // on each broker
 		s.write(s.cl, "jobs", partition, 2)
 	}
-	s.answer(worker, 6, kgo.AckRelease)
+	s.acknowledge(worker, 6, kgo.AckRelease)
 	s.write(s.cl, "jobs", 0, 300)
-	s.answer(worker, 300, kgo.AckAccept)
+	s.acknowledge(worker, 300, kgo.AckAccept)
 	for range 3 {
-		s.passMinute()
+		s.advanceMinute()
 	}
-	s.explains("retries", "waiting", "The group has 6 records waiting for a retry.")
-	s.explains("later", "waiting", "The group has 306 records waiting for the delivery delay to end, but it has no members.")
-	s.says("share-group describe retries", 0, "waiting 6", "given up 0")
+	s.expectDiagnosis("retries", "waiting", "The group has 6 records waiting for a retry.")
+	s.expectDiagnosis("later", "waiting", "The group has 306 records waiting for the delivery delay to end, but it has no members.")
+	s.expect("share-group describe retries", 0, "waiting 6", "given up 0")
 	for _, group := range []string{"retries", "later"} {
-		s.says("check lag "+group+" --warn 1 --time-lag 1s", 0)
-		s.says("group list -o jsonl "+group, 0, `"time_lag_seconds":0\b`)
+		s.expect("check lag "+group+" --warn 1 --time-lag 1s", 0)
+		s.expect("group list -o jsonl "+group, 0, `"time_lag_seconds":0\b`)
 	}
-	s.says("group wait retries --timeout 500ms", 6)
-	s.says("share-group reset retries --to current", 0, "300 records after .* has already processed them")
+	s.expect("group wait retries --timeout 500ms", 6)
+	s.expect("share-group reset retries --to current", 0, "300 records after .* has already processed them")
 
 	s.write(s.cl, "jobs", 1, 98)
-	s.answer(worker, 98, kgo.AckRelease)
+	s.acknowledge(worker, 98, kgo.AckRelease)
 	s.write(s.cl, "jobs", 1, 1)
-	s.explains("retries", "window-full", "The group is receiving no new records from 1 partition, because the limit on in-flight records has been reached.")
-	s.says("config set group later karst.share.delivery.delay.ms=1m", 0)
-	s.says("check lag later --warn 1", 1, "is 306 records and 120.0s behind")
+	s.expectDiagnosis("retries", "window-full", "The group is receiving no new records from 1 partition, because the limit on in-flight records has been reached.")
+	s.expect("config set group later karst.share.delivery.delay.ms=1m", 0)
+	s.expect("check lag later --warn 1", 1, "is 306 records and 120.0s behind")
 
-	s.says("config set group retries karst.share.retry.backoff.ms=0 share.delivery.count.limit=2", 0)
-	s.answer(worker, 104+2, kgo.AckRelease)
-	s.explains("retries", "gave-up",
+	s.expect("config set group retries karst.share.retry.backoff.ms=0 share.delivery.count.limit=2", 0)
+	s.acknowledge(worker, 104+2, kgo.AckRelease)
+	s.expectDiagnosis("retries", "gave-up",
 		"The group discarded 105 records without saving a copy in a dead-letter topic, most recently at "+s.now().UTC().Format("15:04 UTC."))
-	s.says("check lag retries", 1, "The group discarded 105 records")
+	s.expect("check lag retries", 1, "The group discarded 105 records")
 	if page := s.page("/group?name=retries&format=json"); !strings.Contains(page, `"given_up":105`) {
 		t.Errorf("the console shows %s", page)
 	}
-	s.until("the finding reaches the alert's metric", func() bool {
+	s.waitUntil("the finding reaches the alert's metric", func() bool {
 		var all string
 		for i := range 3 {
 			all += s.get(s.cluster.Broker(i+1), "/metrics")
@@ -77,56 +77,56 @@ func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 		return strings.Contains(all, `karst_findings{id="records-given-up",severity="warning"} 1`)
 	})
 	s.millis.Add(time.Hour.Milliseconds())
-	s.explains("retries", "up-to-date", "Up to date.")
-	s.says("share-group describe retries", 0, "given up 105")
+	s.expectDiagnosis("retries", "up-to-date", "Up to date.")
+	s.expect("share-group describe retries", 0, "given up 105")
 }
 
 func TestAllSurfacesTellOfLostJobs(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("jobs", 1))
-	s.says("config set group g share.auto.offset.reset=earliest", 0, "!already")
-	s.says("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
-	s.says("config set group g share.auto.offset.reset=latest", 0, "already has start offsets in jobs")
+	s := newFakeClockCluster(t, karsttest.Topic("jobs", 1))
+	s.expect("config set group g share.auto.offset.reset=earliest", 0, "!already")
+	s.expect("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
+	s.expect("config set group g share.auto.offset.reset=latest", 0, "already has start offsets in jobs")
 	s.write(s.cl, "jobs", 0, 21)
 	for _, c := range []struct{ total, lost string }{{"20", "20 records"}, {"21", "1 record"}} {
-		s.says("topic trim jobs --yes --before-offset "+c.total, 0)
+		s.expect("topic trim jobs --yes --before-offset "+c.total, 0)
 		text := "The group has lost up to " + c.lost + ", deleted before being processed."
-		s.explains("g", "lost", text+" This count is exact unless the topic used transactions or compaction.")
-		s.says("share-group describe g", 0, "given up "+c.total+" at most")
-		s.says("check lag g", 1, text)
-		s.says("group wait g --lag 1", 0, text)
-		s.says("doctor --only group-lost-records", exit.Unhealthy, text)
-		s.says("group dismiss-loss g --yes", 0)
-		s.says("check lag g", 0)
-		s.passMinute()
+		s.expectDiagnosis("g", "lost", text+" This count is exact unless the topic used transactions or compaction.")
+		s.expect("share-group describe g", 0, "given up "+c.total+" at most")
+		s.expect("check lag g", 1, text)
+		s.expect("group wait g --lag 1", 0, text)
+		s.expect("doctor --only group-lost-records", exit.Unhealthy, text)
+		s.expect("group dismiss-loss g --yes", 0)
+		s.expect("check lag g", 0)
+		s.advanceMinute()
 	}
-	s.says("topic add-partitions jobs --to 2", 0)
+	s.expect("topic add-partitions jobs --to 2", 0)
 	s.write(s.client(kgo.RecordPartitioner(kgo.ManualPartitioner())), "jobs", 1, 5)
-	s.says("check lag g --warn 1", 1, "is 5 records")
-	s.says("topic trim jobs --yes --before-offset end", 0)
-	s.says("share-group describe g", 0, "given up 26 at most")
-	s.says("group dismiss-loss g --yes", 0)
-	s.says("config set topic jobs cleanup.policy=compact --yes", 0)
-	s.says("doctor --only group-trouble", exit.Unhealthy, "jobs is compacted")
+	s.expect("check lag g --warn 1", 1, "is 5 records")
+	s.expect("topic trim jobs --yes --before-offset end", 0)
+	s.expect("share-group describe g", 0, "given up 26 at most")
+	s.expect("group dismiss-loss g --yes", 0)
+	s.expect("config set topic jobs cleanup.policy=compact --yes", 0)
+	s.expect("doctor --only group-trouble", exit.Unhealthy, "jobs is compacted")
 }
 
 func TestLongJobIsNoTrouble(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newScene(t, karsttest.Topic("jobs", 1), karsttest.Setting("group.share.record.lock.duration.ms", "1h"),
+	s := newFakeClockCluster(t, karsttest.Topic("jobs", 1), karsttest.Setting("group.share.record.lock.duration.ms", "1h"),
 		karsttest.Setting("group.share.max.record.lock.duration.ms", "1h"))
-	s.says("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
+	s.expect("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
 	s.write(s.cl, "jobs", 0, 6)
 	for range 4 {
 		argv := append(s.argv("share-group work g --topic jobs -n 1"), "--", "true")
-		if _, said, status := execute(t, "", argv...); status != 0 {
-			t.Fatal(said)
+		if _, errText, status := execute(t, "", argv...); status != 0 {
+			t.Fatal(errText)
 		}
 		s.millis.Add(2000)
 	}
-	s.answer(s.client(kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"), kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()),
+	s.acknowledge(s.client(kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"), kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()),
 		1, kgo.AckRenew)
 	for range 4 {
-		s.says("share-group describe g", 0, "^The group is processing 1 long-running record.*1 more record", "!rebalances every")
-		s.passMinute()
+		s.expect("share-group describe g", 0, "^The group is processing 1 long-running record.*1 more record", "!rebalances every")
+		s.advanceMinute()
 	}
 }

@@ -23,41 +23,43 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// scene is a cluster whose wall clock moves only when the test says so.
-type scene struct {
-	witness
-	cluster *karsttest.Cluster
-	millis  *atomic.Int64
-	asker   *kgo.Client // for private requests
+// fakeClockCluster is a cluster whose wall clock moves only when the test says so.
+type fakeClockCluster struct {
+	harness
+	cluster       *karsttest.Cluster
+	millis        *atomic.Int64
+	privateClient *kgo.Client // for private requests
 }
 
-func newScene(t *testing.T, opts ...karsttest.Option) scene { return sceneOf(t, 3, opts...) }
+func newFakeClockCluster(t *testing.T, opts ...karsttest.Option) fakeClockCluster {
+	return startFakeClockCluster(t, 3, opts...)
+}
 
-func sceneOf(t *testing.T, brokers int, opts ...karsttest.Option) scene {
-	s := scene{millis: new(atomic.Int64)}
+func startFakeClockCluster(t *testing.T, brokers int, opts ...karsttest.Option) fakeClockCluster {
+	s := fakeClockCluster{millis: new(atomic.Int64)}
 	s.millis.Store(time.Now().UnixMilli())
-	s.cluster = karsttest.StartCluster(t, brokers, quickGroups(append(opts, karsttest.Clock(s.now),
+	s.cluster = karsttest.StartCluster(t, brokers, withFastGroups(append(opts, karsttest.Clock(s.now),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("karst.console", "true"),
 		karsttest.Setting("group.consumer.session.timeout.ms", "1h"),
 		karsttest.Setting("group.streams.session.timeout.ms", "1h"),
 		karsttest.Setting("group.streams.initial.rebalance.delay.ms", "0"),
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)...)
-	s.witness = newWitness(t, s.cluster.Broker(1).Broker().Addr())
-	s.asker = s.asKctl()
+	s.harness = newHarness(t, s.cluster.Broker(1).Broker().Addr())
+	s.privateClient = s.kctlClient()
 	return s
 }
 
-// asKctl returns a client to which brokers offer the private requests.
-func (w witness) asKctl(opts ...kgo.Opt) *kgo.Client {
+// kctlClient returns a client to which brokers offer the private requests.
+func (w harness) kctlClient(opts ...kgo.Opt) *kgo.Client {
 	return w.client(append(opts, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))...)
 }
 
-func (s scene) now() time.Time { return time.UnixMilli(s.millis.Load()) }
+func (s fakeClockCluster) now() time.Time { return time.UnixMilli(s.millis.Load()) }
 
 // measure returns when the coordinator has seen every group completely, at the present time.
-func (s scene) measure() {
-	s.until("all groups are measured", func() bool {
-		lags, err := private.GroupLags.Call(s.Context(), s.asker.SeedBrokers()[0], private.LagsRequest{Progress: true})
+func (s fakeClockCluster) measure() {
+	s.waitUntil("all groups are measured", func() bool {
+		lags, err := private.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], private.LagsRequest{Progress: true})
 		s.check(err)
 		return !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g private.GroupProgress) bool {
 			return slices.ContainsFunc(g.Topics, func(t private.TopicProgress) bool { return t.Unmeasured > 0 })
@@ -65,14 +67,14 @@ func (s scene) measure() {
 	})
 }
 
-// passMinute measures first too, so that no measurement of the broker's own spans the jump.
-func (s scene) passMinute() {
+// advanceMinute measures first too, so that no measurement of the broker's own spans the jump.
+func (s fakeClockCluster) advanceMinute() {
 	s.measure()
 	s.millis.Add(time.Minute.Milliseconds())
 	s.measure()
 }
 
-func (s scene) write(cl *kgo.Client, topic string, partition int32, n int) {
+func (s fakeClockCluster) write(cl *kgo.Client, topic string, partition int32, n int) {
 	records := make([]*kgo.Record, n)
 	for i := range records {
 		records[i] = &kgo.Record{Topic: topic, Partition: partition, Timestamp: s.now()}
@@ -80,9 +82,9 @@ func (s scene) write(cl *kgo.Client, topic string, partition int32, n int) {
 	s.check(cl.ProduceSync(s.Context(), records...).FirstErr())
 }
 
-func (s scene) page(path string) string { return s.get(s.cluster.Broker(1), path) }
+func (s fakeClockCluster) page(path string) string { return s.get(s.cluster.Broker(1), path) }
 
-func (w witness) get(b *karsttest.Broker, path string) string {
+func (w harness) get(b *karsttest.Broker, path string) string {
 	resp, err := http.Get("http://" + b.Broker().HTTPAddr() + path)
 	w.check(err)
 	defer resp.Body.Close()
@@ -91,33 +93,33 @@ func (w witness) get(b *karsttest.Broker, path string) string {
 	return html.UnescapeString(string(body))
 }
 
-// incomplete matches the output of kctl and the console when a broker has missed a timeout.
-var incomplete = regexp.MustCompile(`did not respond|not-checked|may be missing|could not be measured`)
+// incompleteOutput matches the output of kctl and the console when a broker has missed a timeout.
+var incompleteOutput = regexp.MustCompile(`did not respond|not-checked|may be missing|could not be measured`)
 
 // whenMeasured runs checks that change nothing. On a busy machine, a broker can miss the timeout of a
 // measurement. The checks are repeated only if each failure includes output that reports this.
-func (s scene) whenMeasured(checks func(s scene)) {
+func (s fakeClockCluster) whenMeasured(checks func(s fakeClockCluster)) {
 	s.Helper()
 	var failures []string
 	s.failures = &failures
-	s.until("every broker responds in time", func() bool {
+	s.waitUntil("every broker responds in time", func() bool {
 		failures = nil
 		checks(s)
-		return len(failures) == 0 || slices.ContainsFunc(failures, func(f string) bool { return !incomplete.MatchString(f) })
+		return len(failures) == 0 || slices.ContainsFunc(failures, func(f string) bool { return !incompleteOutput.MatchString(f) })
 	})
 	for _, f := range failures {
 		s.Error(f)
 	}
 }
 
-// explains demands a sentence as kctl's first line, in its list, and as the console's lead.
-func (s scene) explains(group, reason, sentence string) {
+// expectDiagnosis demands a sentence as kctl's first line, in its list, and as the console's lead.
+func (s fakeClockCluster) expectDiagnosis(group, reason, sentence string) {
 	s.Helper()
-	s.whenMeasured(func(s scene) {
-		if text := s.says("group describe "+group, 0); !strings.HasPrefix(text, sentence+"\n") {
+	s.whenMeasured(func(s fakeClockCluster) {
+		if text := s.expect("group describe "+group, 0); !strings.HasPrefix(text, sentence+"\n") {
 			s.Errorf("kctl says of %s: %q, want %q", group, text, sentence)
 		}
-		if row := s.says("group list -o jsonl "+group, 0); !strings.Contains(row, `"progress":"`+reason+`","why":"`+sentence) {
+		if row := s.expect("group list -o jsonl "+group, 0); !strings.Contains(row, `"progress":"`+reason+`","why":"`+sentence) {
 			s.Errorf("the list has %s, want %s: %q", row, reason, sentence)
 		}
 		if page := s.page("/group?name=" + group); !strings.Contains(page, ">"+sentence+"<") {
@@ -126,17 +128,17 @@ func (s scene) explains(group, reason, sentence string) {
 	})
 }
 
-// member speaks for a consumer, so that the test decides what it commits and when it leaves.
-type member struct {
-	witness
+// fakeMember speaks for a consumer, so that the test decides what it commits and when it leaves.
+type fakeMember struct {
+	harness
 	group, topic, id string
 	generation       int32
 }
 
-func (w witness) joinClassic(group, topic string) member {
-	m := member{witness: w, group: group, topic: topic}
+func (w harness) joinClassic(group, topic string) fakeMember {
+	m := fakeMember{harness: w, group: group, topic: topic}
 	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{topic}}
-	w.until("the member has joined", func() bool {
+	w.waitUntil("the member has joined", func() bool {
 		joined, err := (&kmsg.JoinGroupRequest{
 			Group: group, MemberID: m.id, SessionTimeoutMillis: 1_800_000, RebalanceTimeoutMillis: 600_000,
 			ProtocolType: "consumer",
@@ -159,9 +161,9 @@ func (w witness) joinClassic(group, topic string) member {
 	return m
 }
 
-func (w witness) joinConsumer(group, topic string) member {
-	m := member{witness: w, group: group, topic: topic, id: "m"}
-	w.until("the member has joined", func() bool {
+func (w harness) joinConsumer(group, topic string) fakeMember {
+	m := fakeMember{harness: w, group: group, topic: topic, id: "m"}
+	w.waitUntil("the member has joined", func() bool {
 		joined, err := (&kmsg.ConsumerGroupHeartbeatRequest{
 			Group: group, MemberID: m.id, RebalanceTimeoutMillis: 600_000, SubscribedTopicNames: []string{topic},
 			Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
@@ -174,9 +176,9 @@ func (w witness) joinConsumer(group, topic string) member {
 	return m
 }
 
-func (w witness) joinStreams(group, topic string) member {
-	m, none := member{witness: w, group: group, topic: topic, id: "m"}, []kmsg.TaskIDs{}
-	w.until("the member has tasks", func() bool {
+func (w harness) joinStreams(group, topic string) fakeMember {
+	m, none := fakeMember{harness: w, group: group, topic: topic, id: "m"}, []kmsg.TaskIDs{}
+	w.waitUntil("the member has tasks", func() bool {
 		coordinator := w.adm.FindGroupCoordinators(w.Context(), group)[group] // kgo does not route this
 		if coordinator.Err != nil {
 			return false
@@ -198,7 +200,7 @@ func (w witness) joinStreams(group, topic string) member {
 	return m
 }
 
-func (m member) commitAt(offset int64) {
+func (m fakeMember) commitAt(offset int64) {
 	topics, err := m.adm.ListTopics(m.Context(), m.topic)
 	m.check(err)
 	done, err := (&kmsg.OffsetCommitRequest{
@@ -213,7 +215,7 @@ func (m member) commitAt(offset int64) {
 }
 
 // missPoll leaves as Java's consumer does after max.poll.interval.ms.
-func (m member) missPoll() {
+func (m fakeMember) missPoll() {
 	left, err := (&kmsg.LeaveGroupRequest{Group: m.group, Members: []kmsg.LeaveGroupRequestMember{
 		{MemberID: m.id, Reason: new("consumer poll timeout has expired.")},
 	}}).RequestWith(m.Context(), m.cl)
@@ -221,7 +223,7 @@ func (m member) missPoll() {
 	m.check(kerr.ErrorForCode(left.Members[0].ErrorCode))
 }
 
-func (w witness) transactional(id string) *kgo.Client {
+func (w harness) transactional(id string) *kgo.Client {
 	cl := w.client(kgo.TransactionalID(id), kgo.TransactionTimeout(15*time.Minute))
 	w.check(cl.BeginTransaction())
 	return cl
@@ -231,7 +233,7 @@ func (w witness) transactional(id string) *kgo.Client {
 func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	s := newScene(t, karsttest.Topic("slow", 1), karsttest.Topic("fast", 1), karsttest.Topic("stuck", 5),
+	s := newFakeClockCluster(t, karsttest.Topic("slow", 1), karsttest.Topic("fast", 1), karsttest.Topic("stuck", 5),
 		karsttest.Topic("held", 1), karsttest.Topic("done", 1), karsttest.Topic("polls", 1), karsttest.Topic("lost", 1),
 		karsttest.Topic("idle", 1, "retention.ms=7380000"))
 	began := s.now().UTC()
@@ -241,8 +243,8 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	}
 	s.write(s.cl, "stuck", 4, 9)
 	s.commit("stuck", "stuck", 0, 0, 0, 0, 7)
-	s.says("topic trim lost --before-offset 6 --yes", 0)
-	s.says("share-group reset jobs --to start --topic slow --allow-new-topics --yes", 0)
+	s.expect("topic trim lost --before-offset 6 --yes", 0)
+	s.expect("share-group reset jobs --to start --topic slow --allow-new-topics --yes", 0)
 	// Two groups have read a transaction, and stand at its marker as most clients do.
 	payments := s.transactional("payments")
 	s.write(payments, "held", 0, 2)
@@ -265,8 +267,8 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	s.joinStreams("held-app", "held").commitAt(2)
 	s.joinStreams("stuck-app", "lost").commitAt(7)
 	s.measure()
-	s.explains("slow", "behind", "The group has 1,000 new records to consume.")
-	s.passMinute()
+	s.expectDiagnosis("slow", "behind", "The group has 1,000 new records to consume.")
+	s.advanceMinute()
 	for minute := range int64(2) {
 		s.write(s.cl, "slow", 0, 480)
 		slow.commitAt(240 * (minute + 1))
@@ -276,27 +278,27 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 		fastApp.commitAt(1020 * (minute + 1))
 		polls.missPoll()
 		polls = s.joinClassic("polls", "polls")
-		s.passMinute()
+		s.advanceMinute()
 	}
 	polls.missPoll()
 	s.joinClassic("polls", "polls")
 
 	for _, kind := range []string{"", "-app"} { // consumers, and Kafka Streams
-		s.explains("held"+kind, "held", "The group has been blocked by transaction payments for 3 minutes, at offset 3 of partition 0.")
-		s.explains("slow"+kind, "falling-behind", "The group consumes 4 records/s while producers write 8/s, so its lag "+
+		s.expectDiagnosis("held"+kind, "held", "The group has been blocked by transaction payments for 3 minutes, at offset 3 of partition 0.")
+		s.expectDiagnosis("slow"+kind, "falling-behind", "The group consumes 4 records/s while producers write 8/s, so its lag "+
 			"is growing. The group is now 1,480 records behind.")
-		s.explains("fast"+kind, "catching-up", "The group will catch up in 4 minutes: it consumes 17 records/s while producers write 2/s.")
+		s.expectDiagnosis("fast"+kind, "catching-up", "The group will catch up in 4 minutes: it consumes 17 records/s while producers write 2/s.")
 	}
-	s.explains("stuck", "stuck", "The group has made no progress on partition 4 since "+began.Format("15:04")+" UTC.")
-	s.explains("stuck-app", "stuck", "The group has made no progress on partition 0 since "+began.Format("15:04")+" UTC.")
-	s.explains("idle", "will-lose", "Retention will delete unconsumed records in 2 hours.")
-	s.explains("polls", "rebalancing", "The group rebalances every minute because member kgo exceeds max.poll.interval.ms.")
-	s.explains("lost", "lost", "The group has lost 6 records, deleted before being consumed: "+
+	s.expectDiagnosis("stuck", "stuck", "The group has made no progress on partition 4 since "+began.Format("15:04")+" UTC.")
+	s.expectDiagnosis("stuck-app", "stuck", "The group has made no progress on partition 0 since "+began.Format("15:04")+" UTC.")
+	s.expectDiagnosis("idle", "will-lose", "Retention will delete unconsumed records in 2 hours.")
+	s.expectDiagnosis("polls", "rebalancing", "The group rebalances every minute because member kgo exceeds max.poll.interval.ms.")
+	s.expectDiagnosis("lost", "lost", "The group has lost 6 records, deleted before being consumed: "+
 		"its committed offsets are below the log start offset.")
-	s.explains("jobs", "no-members", "The group has no members, but still has 1,960 records left to consume.")
-	s.explains("done", "up-to-date", "Up to date.")
-	s.explains("dirty", "up-to-date", "Up to date.")
-	s.says("doctor --only group-trouble", exit.Unhealthy, "group slow +The group consumes", "info +group-trouble +group idle",
+	s.expectDiagnosis("jobs", "no-members", "The group has no members, but still has 1,960 records left to consume.")
+	s.expectDiagnosis("done", "up-to-date", "Up to date.")
+	s.expectDiagnosis("dirty", "up-to-date", "Up to date.")
+	s.expect("doctor --only group-trouble", exit.Unhealthy, "group slow +The group consumes", "info +group-trouble +group idle",
 		"!group (fast|done|dirty|jobs|polls|held|stuck)")
 	for path, want := range map[string][]string{
 		"/group?name=stuck": {`href="/topic/record?name=stuck&partition=4&offset=7"`},
@@ -309,18 +311,18 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 			}
 		}
 	}
-	s.until("the overview names a group", func() bool {
+	s.waitUntil("the overview names a group", func() bool {
 		return strings.Contains(s.page("/"), "The group consumes 4 records/s while producers write 8/s")
 	})
 
-	s.pass(7 * time.Minute) // the habits of a group that has never moved are unknown
+	s.advance(7 * time.Minute) // the habits of a group that has never moved are unknown
 	s.measure()
-	s.says("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*group held.*blocked by`,
+	s.expect("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*group held.*blocked by`,
 		`"warning".*group stuck.*partition 4`, "!group (done|dirty|jobs|polls)")
 
 	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
-	s.until("the group is no longer held", func() bool {
-		return !strings.Contains(s.says("group describe held", 0), "blocked by")
+	s.waitUntil("the group is no longer held", func() bool {
+		return !strings.Contains(s.expect("group describe held", 0), "blocked by")
 	})
 }
 
@@ -328,7 +330,7 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	s := newScene(t, karsttest.Topic("t", 12))
+	s := newFakeClockCluster(t, karsttest.Topic("t", 12))
 	m, producer := s.joinClassic("g", "t"), s.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	topics, err := s.adm.ListTopics(t.Context(), "t")
 	s.check(err)
@@ -350,10 +352,10 @@ func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
 	commit(120)
 	s.measure()
 	commit(240)
-	s.passMinute()
-	s.explains("g", "falling-behind", "The group is 233 records behind, and the lag is growing by 2/s: "+
+	s.advanceMinute()
+	s.expectDiagnosis("g", "falling-behind", "The group is 233 records behind, and the lag is growing by 2/s: "+
 		"it consumes 22 records/s while producers write 24/s. Partition 4 is 1 minute behind, while most others are at most 1 second behind.")
-	s.says("group describe g", 0, "kctl consume t -p 4 -s 7 -n 1", "!add consumers")
+	s.expect("group describe g", 0, "kctl consume t -p 4 -s 7 -n 1", "!add consumers")
 }
 
 func TestSentencesKeepToTheUsersRights(t *testing.T) {
@@ -361,29 +363,29 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	t.Parallel()
 	s := startSecured(t, t.TempDir())
 	for _, topic := range []string{"open", "salaries"} {
-		s.says("topic create "+topic+" -p 1", 0)
+		s.expect("topic create "+topic+" -p 1", 0)
 		s.fill(topic, "v", 3)
 		s.commit("g", topic, 0)
 	}
-	s.says("topic trim salaries --before-offset 3 --yes", 0)
-	s.says("user create monitor --password-file "+s.file("pw"), 0)
-	s.says("user create app --password-file "+s.file("pw"), 0)
-	s.says("acl create --allow monitor --op describe --cluster --topic open --group g", 0)
-	s.says("acl create --allow app --op describe --topic open --group g", 0)
+	s.expect("topic trim salaries --before-offset 3 --yes", 0)
+	s.expect("user create monitor --password-file "+s.file("pw"), 0)
+	s.expect("user create app --password-file "+s.file("pw"), 0)
+	s.expect("acl create --allow monitor --op describe --cluster --topic open --group g", 0)
+	s.expect("acl create --allow app --op describe --topic open --group g", 0)
 
-	s.says("group describe g", 0, "^The group has lost 3 records of topic salaries")
+	s.expect("group describe g", 0, "^The group has lost 3 records of topic salaries")
 	for _, user := range []string{"monitor", "app"} {
-		s.as(user, "pw").says("group describe g", 0, "^The group has no members, but still has 3 records left to consume", "!salaries", "!lost")
+		s.as(user, "pw").expect("group describe g", 0, "^The group has no members, but still has 3 records left to consume", "!salaries", "!lost")
 	}
-	s.as("monitor", "pw").says("doctor --only group-trouble", 0, "!salaries", "!lost")
+	s.as("monitor", "pw").expect("doctor --only group-trouble", 0, "!salaries", "!lost")
 
 	s.check(s.transactional("secret").ProduceSync(t.Context(), &kgo.Record{Topic: "open"}).FirstErr())
 	s.commit("g", "open", 3)
-	login := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
-	admin, monitor := s.asKctl(), s.on("SASL_PLAINTEXT").asKctl(login)
+	auth := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
+	admin, monitor := s.kctlClient(), s.on("SASL_PLAINTEXT").kctlClient(auth)
 	for cl, want := range map[*kgo.Client]string{admin: "secret", monitor: ""} {
-		var held private.Standing
-		s.until("the group stands at the transaction", func() bool {
+		var held private.WaitingPartition
+		s.waitUntil("the group stands at the transaction", func() bool {
 			lags, err := private.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], private.LagsRequest{Progress: true})
 			s.check(err)
 			if len(lags.Progress) == 1 {
@@ -400,31 +402,31 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
-	s := newScene(t)
-	s.says("topic create scratch --assignments 0:1;1:2", 0)
-	s.says("topic create orders -p 3 -r 3", 0)
+	s := newFakeClockCluster(t)
+	s.expect("topic create scratch --assignments 0:1;1:2", 0)
+	s.expect("topic create orders -p 3 -r 3", 0)
 	s.fill("orders", "v", 1, 1, 1)
 	s.commit("g", "orders", 0, 0, 0)
-	s.says("cluster health --wait --brokers 3", 0)
+	s.expect("cluster health --wait --brokers 3", 0)
 	s.cluster.Broker(2).Stop()
-	s.until("broker 2 is known to be dead", func() bool {
+	s.waitUntil("broker 2 is known to be dead", func() bool {
 		out, _, _ := execute(t, "", s.argv("cluster health")...)
 		return strings.Contains(out, "): dead") && strings.Contains(out, "scratch (1 of 2")
 	})
 	const only = " --only broker-down,election-waits,leaderless,under-min-isr,under-replicated"
-	s.says("doctor"+only, exit.Unhealthy, ", 1 finding\\b", `FIX\ncritical +broker-down +broker 2 `, "!disks and network")
-	s.says("doctor -o jsonl"+only, exit.Unhealthy, `"id":"leaderless".*"cause":"broker 2"`)
+	s.expect("doctor"+only, exit.Unhealthy, ", 1 finding\\b", `FIX\ncritical +broker-down +broker 2 `, "!disks and network")
+	s.expect("doctor -o jsonl"+only, exit.Unhealthy, `"id":"leaderless".*"cause":"broker 2"`)
 	const block = `  broker-down +broker 2 .*dead.*\n(    .*\n)*    under-replicated .*start broker 2`
-	s.says("cluster health", exit.Unhealthy, "^"+block)
-	s.says("cluster status", 0, "\n"+block)
-	s.says("topic list", 0, `scratch +2 +1 +unknown `)
-	s.until("the plan gives the dead broker no leaders", func() bool {
+	s.expect("cluster health", exit.Unhealthy, "^"+block)
+	s.expect("cluster status", 0, "\n"+block)
+	s.expect("topic list", 0, `scratch +2 +1 +unknown `)
+	s.waitUntil("the plan gives the dead broker no leaders", func() bool {
 		_, plan, _ := execute(t, "", s.argv("partition reassign orders --away-from 2 -r 2")...)
 		return regexp.MustCompile(`\n2 +[1-9]\d* -> \d+ +0 -> 0 `).MatchString(plan) &&
 			regexp.MustCompile(`\n2,[1-9]\d*,\d+,0,0,`).MatchString(s.page("/moves/rebalance?format=csv"))
 	})
 	for _, path := range []string{"/", "/doctor"} {
-		s.until(path+" shows the consequences below the broker", func() bool {
+		s.waitUntil(path+" shows the consequences below the broker", func() bool {
 			_, below, _ := strings.Cut(s.page(path), ">broker-down<")
 			return strings.Contains(below, "↳") && strings.Contains(below, ">under-replicated<") &&
 				!strings.Contains(below, "disks and network")
@@ -432,19 +434,19 @@ func TestDeadBrokersAreOneFindingAndTheRestIsUnknown(t *testing.T) {
 	}
 
 	s.cluster.Broker(3).Stop()
-	s.until("no controller is left", func() bool {
-		return strings.Contains(s.says("cluster status", 0), "leaderless unknown")
+	s.waitUntil("no controller is left", func() bool {
+		return strings.Contains(s.expect("cluster status", 0), "leaderless unknown")
 	})
-	s.says("topic list", 0, `orders +3 +3 +\S.* +unknown \(was \d\) +unknown \(was \d\)`,
+	s.expect("topic list", 0, `orders +3 +3 +\S.* +unknown \(was \d\) +unknown \(was \d\)`,
 		"the cluster has no controller")
-	s.says("topic list -o jsonl orders", 0, `"leaderless":null`)
-	s.says("doctor", exit.Unhealthy, `critical +no-controller .*\n(.*\n)*.*broker-down +broker 3 `,
+	s.expect("topic list -o jsonl orders", 0, `"leaderless":null`)
+	s.expect("doctor", exit.Unhealthy, `critical +no-controller .*\n(.*\n)*.*broker-down +broker 3 `,
 		"!listener-unreachable")
-	s.until("the groups are unknown, long before the timeout", func() bool {
+	s.waitUntil("the groups are unknown, long before the timeout", func() bool {
 		_, stderr, status := execute(t, "", s.argv("group list --timeout 10m")...)
 		return status == exit.Timeout && strings.Contains(stderr, "the list of groups is unavailable: the cluster has no controller")
 	})
-	s.until("a plan names the cause", func() bool {
+	s.waitUntil("a plan names the cause", func() bool {
 		_, stderr, status := execute(t, "", s.argv("partition rebalance --timeout 10m")...)
 		return status == exit.Timeout && strings.Contains(stderr, "unavailable: the cluster has no controller")
 	})

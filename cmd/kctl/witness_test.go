@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// witness runs kctl and has a client of its own, to compare what kctl says with what the cluster has.
-type witness struct {
+// harness runs kctl and has a client of its own, to compare what kctl says with what the cluster has.
+type harness struct {
 	*testing.T
 	addr   string
 	config string // client properties of the commands, if any
@@ -28,7 +28,7 @@ type witness struct {
 	failures *[]string
 }
 
-func (w witness) Errorf(format string, args ...any) {
+func (w harness) Errorf(format string, args ...any) {
 	w.Helper()
 	if w.failures != nil {
 		*w.failures = append(*w.failures, fmt.Sprintf(format, args...))
@@ -37,23 +37,23 @@ func (w witness) Errorf(format string, args ...any) {
 	}
 }
 
-// quickGroups adds settings that make the first group of a cluster start without delay.
-func quickGroups(opts ...karsttest.Option) []karsttest.Option {
+// withFastGroups adds settings that make the first group of a cluster start without delay.
+func withFastGroups(opts ...karsttest.Option) []karsttest.Option {
 	return append(opts, karsttest.Setting("group.initial.rebalance.delay.ms", "0"), karsttest.Setting("offsets.topic.num.partitions", "1"))
 }
 
-func newWitness(t *testing.T, addr string) witness {
-	w := witness{T: t, addr: addr}
+func newHarness(t *testing.T, addr string) harness {
+	w := harness{T: t, addr: addr}
 	w.cl = w.client()
 	w.adm = kadm.NewClient(w.cl)
 	return w
 }
 
-func witnessOfOne(t *testing.T, opts ...karsttest.Option) witness {
-	return newWitness(t, karsttest.Start(t, quickGroups(opts...)...).Bootstrap()[0])
+func startSingleBroker(t *testing.T, opts ...karsttest.Option) harness {
+	return newHarness(t, karsttest.Start(t, withFastGroups(opts...)...).Bootstrap()[0])
 }
 
-func (w witness) client(opts ...kgo.Opt) *kgo.Client {
+func (w harness) client(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(w.addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10*time.Millisecond))...)
 	w.check(err)
@@ -61,22 +61,22 @@ func (w witness) client(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (w witness) check(err error) {
+func (w harness) check(err error) {
 	w.Helper()
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w witness) argv(line string) []string {
+func (w harness) argv(line string) []string {
 	if w.config != "" {
 		line += " --command-config " + w.config
 	}
 	return append(strings.Fields(line), "--bootstrap-server", w.addr)
 }
 
-// says runs a command and matches its output against patterns; one that starts with ! must not match.
-func (w witness) says(line string, status int, patterns ...string) (stdout string) {
+// expect runs a command and matches its output against patterns; one that starts with ! must not match.
+func (w harness) expect(line string, status int, patterns ...string) (stdout string) {
 	w.Helper()
 	stdout, stderr, got := execute(w.T, "", w.argv(line)...)
 	if got != status {
@@ -91,7 +91,7 @@ func (w witness) says(line string, status int, patterns ...string) (stdout strin
 }
 
 // background starts a command; the function it returns interrupts it.
-func (w witness) background(line string) (interrupt func()) {
+func (w harness) background(line string) (interrupt func()) {
 	ctx, cancel := context.WithCancel(w.Context())
 	s, _, _ := testkit.Session("", nil)
 	done := make(chan error, 1)
@@ -99,13 +99,13 @@ func (w witness) background(line string) (interrupt func()) {
 	return func() { cancel(); w.Log("interrupted:", <-done) }
 }
 
-func (w witness) file(text string) string {
+func (w harness) file(text string) string {
 	name := filepath.Join(w.TempDir(), "f")
 	w.check(os.WriteFile(name, []byte(text), 0o600))
 	return name
 }
 
-func (w witness) until(what string, ok func() bool) {
+func (w harness) waitUntil(what string, ok func() bool) {
 	w.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -115,7 +115,7 @@ func (w witness) until(what string, ok func() bool) {
 }
 
 // fill writes counts[p] records to each partition p.
-func (w witness) fill(topic, value string, counts ...int) {
+func (w harness) fill(topic, value string, counts ...int) {
 	w.Helper()
 	var records []*kgo.Record
 	for p, n := range counts {
@@ -127,16 +127,16 @@ func (w witness) fill(topic, value string, counts ...int) {
 }
 
 // commit gives a group the offset at[p] in each partition p.
-func (w witness) commit(group, topic string, at ...int64) {
+func (w harness) commit(group, topic string, at ...int64) {
 	w.Helper()
 	offsets := kadm.Offsets{}
 	for p, o := range at {
 		offsets.AddOffset(topic, int32(p), o, -1)
 	}
-	w.until("a commit succeeds", func() bool { return w.adm.CommitAllOffsets(w.Context(), group, offsets) == nil })
+	w.waitUntil("a commit succeeds", func() bool { return w.adm.CommitAllOffsets(w.Context(), group, offsets) == nil })
 }
 
-func (w witness) offsets(group string) string {
+func (w harness) offsets(group string) string {
 	fetched, _ := w.adm.FetchOffsets(w.Context(), group)
 	var at []string
 	for _, o := range fetched.Sorted() {
@@ -145,7 +145,7 @@ func (w witness) offsets(group string) string {
 	return strings.Join(at, " ")
 }
 
-func (w witness) hasOffsets(group, want string) {
+func (w harness) assertOffsets(group, want string) {
 	w.Helper()
 	if got := w.offsets(group); got != want {
 		w.Errorf("group %s has offsets %q, want %q", group, got, want)

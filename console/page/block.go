@@ -38,14 +38,14 @@ func (p *Page) Diff(title, before, after string) *CodeBlock {
 	return c
 }
 
-// Include adds HTML that another html/template has rendered. The JSON and CSV exports omit it.
-func (p *Page) Include(html template.HTML) { p.blocks = append(p.blocks, block{HTML: html}) }
+// AddHTML adds HTML that another html/template has rendered. The JSON and CSV exports omit it.
+func (p *Page) AddHTML(html template.HTML) { p.blocks = append(p.blocks, block{HTML: html}) }
 
 // shownBlocks returns the blocks to show above the page's charts if top is set, and otherwise those
 // below the charts.
 func (p *Page) shownBlocks(top bool) (shown []block) {
 	for _, b := range p.blocks {
-		if t := b.Table; t == nil && !top || t != nil && t.Top == top && !t.Unseen {
+		if t := b.Table; t == nil && !top || t != nil && t.AboveCharts == top && !t.ExportOnly {
 			b.Page = p
 			shown = append(shown, b)
 		}

@@ -1,4 +1,4 @@
 package page
 
-// Count writes a number for a sentence, as a cell would.
-func Count(n int64) string { return withUnit(n, n) }
+// FormatCount writes a number for a sentence, as a cell would.
+func FormatCount(n int64) string { return withUnit(n, n) }

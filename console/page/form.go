@@ -17,14 +17,14 @@ type Form struct {
 	// Losses make the form a question about them, which comes first on its page. They are shown as a
 	// list and are not capitalized, because a line may begin with a case-sensitive name.
 	Losses []string
-	// Main makes this form's button the page's main button. If no form sets it, the first form
+	// Primary makes this form's button the page's main button. If no form sets it, the first form
 	// without Danger gets that button.
-	Main bool
-	// Open shows the form expanded on the page, and not behind a button.
-	Open bool
-	// Last shows it expanded below everything else that the user should read first.
-	Last   bool
-	Danger bool
+	Primary bool
+	// Expanded shows the form expanded on the page, and not behind a button.
+	Expanded bool
+	// AtBottom shows it expanded below everything else that the user should read first.
+	AtBottom bool
+	Danger   bool
 }
 
 // Field is an input. Type is an HTML input type or "textarea"; with Options it is a menu.
@@ -45,63 +45,63 @@ func (f Field) Roomy() bool { return f.Time || len(f.Hint) > 16 }
 // RowForm is a cell that opens into a form.
 type RowForm struct {
 	Label string
-	Form  sendable
+	Form  boundForm
 }
 
-// InRow returns a cell with a button that opens f in place. f is sent like the page's other forms.
-func (p *Page) InRow(label string, f Form) *RowForm {
+// NewRowForm returns a cell with a button that opens f in place. f is sent like the page's other forms.
+func (p *Page) NewRowForm(label string, f Form) *RowForm {
 	p.rowForms++
-	form := p.sendable(f, fmt.Sprint("row-", p.rowForms))
+	form := p.bindForm(f, fmt.Sprint("row-", p.rowForms))
 	form.InRow = true
 	return &RowForm{label, form}
 }
 
-// sendable is a form with the id, the target address and the token that the browser needs to
+// boundForm is a form with the id, the target address and the token that the browser needs to
 // submit it.
-type sendable struct {
+type boundForm struct {
 	Form
 	ID, Action, Token string
 	Serial, Subject   string
 	InRow             bool
 }
 
-func (p *Page) sendable(f Form, id string) sendable {
+func (p *Page) bindForm(f Form, id string) boundForm {
 	f.Button = cmp.Or(f.Button, f.Title)
-	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token, Serial: p.Serial, Subject: p.Subject}
+	return boundForm{Form: f, ID: id, Action: p.With(), Token: p.Token, Serial: p.Serial, Subject: p.Subject}
 }
 
 // Part returns the form with only its folded fields, or only the others.
-func (s sendable) Part(folded bool) sendable {
+func (s boundForm) Part(folded bool) boundForm {
 	s.Fields = slices.DeleteFunc(slices.Clone(s.Fields), func(f Field) bool { return f.Folded != folded })
 	return s
 }
 
 // Filled reports whether any field has a value.
-func (s sendable) Filled() bool {
+func (s boundForm) Filled() bool {
 	return slices.ContainsFunc(s.Fields, func(f Field) bool { return f.Value != "" })
 }
 
 // actions sorts a page's forms by where they appear: behind the main button, in the menu, or
 // open on the page.
 type actions struct {
-	Main                        *sendable
-	Questions, Menu, Open, Last []sendable
+	Main                        *boundForm
+	Questions, Menu, Open, Last []boundForm
 }
 
 func (p *Page) actions() (a actions) {
-	main := slices.IndexFunc(p.Forms, func(f Form) bool { return f.Main })
+	main := slices.IndexFunc(p.Forms, func(f Form) bool { return f.Primary })
 	if main < 0 {
 		main = slices.IndexFunc(p.Forms, func(f Form) bool { return !f.Danger })
 	}
-	var dangers []sendable
+	var dangers []boundForm
 	for i, f := range p.Forms {
-		s := p.sendable(f, "do-"+keyOf(f.Title))
+		s := p.bindForm(f, "do-"+keyOf(f.Title))
 		switch {
 		case len(f.Losses) > 0:
 			a.Questions = append(a.Questions, s)
-		case f.Last:
+		case f.AtBottom:
 			a.Last = append(a.Last, s)
-		case f.Open:
+		case f.Expanded:
 			a.Open = append(a.Open, s)
 		case i == main:
 			a.Main = &s
@@ -115,4 +115,4 @@ func (p *Page) actions() (a actions) {
 	return a
 }
 
-func (p *Page) queryForm() sendable { return p.sendable(*p.Query, "query") }
+func (p *Page) queryForm() boundForm { return p.bindForm(*p.Query, "query") }

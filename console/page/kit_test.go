@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func written(t *testing.T, query string, fill func(*Page)) string {
+func renderPage(t *testing.T, query string, fill func(*Page)) string {
 	t.Helper()
 	p, w := &Page{URL: &url.URL{Path: "/", RawQuery: query}, Status: 200}, httptest.NewRecorder()
 	fill(p)
@@ -25,20 +25,20 @@ func written(t *testing.T, query string, fill func(*Page)) string {
 
 func TestEveryPieceKeepsForeignTextAsText(t *testing.T) {
 	const x = `"'><x-evil>` + "\u202e"
-	got := written(t, "", func(p *Page) {
+	got := renderPage(t, "", func(p *Page) {
 		fields := []Field{{Name: "a", Label: x, Help: x, Suggestions: []string{`"><x-evil>`}}, {Type: "checkbox"}}
 		p.Title, p.Cluster, p.User, p.Live, p.Measured = x, x, x, true, time.Now()
 		p.Menu, p.Query = []MenuGroup{{Sections: []Link{{"Topics", "/"}}}}, &Form{Title: "Show", Fields: fields}
-		p.Forms = []Form{{Title: "A", Help: x, Fields: fields}, {Title: "B", Danger: true}, {Title: "C", Open: true}}
-		p.Lead(Bad, x, "`"+x+"`")
+		p.Forms = []Form{{Title: "A", Help: x, Fields: fields}, {Title: "B", Danger: true}, {Title: "C", Expanded: true}}
+		p.Headline(Bad, x, "`"+x+"`")
 		p.Note(Warn, x)
 		p.Tile("Tile", Toned{Bad, Hinted{x, x}})
-		p.Marks = []Mark{{time.Now(), Bad, x}}
+		p.Marks = []EventMark{{time.Now(), Bad, x}}
 		AddChart(p, "Chart", time.Now().Add(-time.Hour), []int64{1, 2}, Rate(3))
 		p.Code(x, x).Help = x
 		p.Diff(x, x, x+x)
-		row := []any{List{Badge{Bad, x}}, Shown{As: Prose(x + "`" + x)}, Bar{Value: 1, Of: 2}, Trend{1, 2}}
-		p.Table("T", "A, B, C, D", [][]any{row}).Add("E", func([]any) any { return p.InRow("Edit", p.Forms[0]) })
+		row := []any{List{Badge{Bad, x}}, DisplayValue{As: Prose(x + "`" + x)}, Bar{Value: 1, Of: 2}, Sparkline{1, 2}}
+		p.Table("T", "A, B, C, D", [][]any{row}).AddColumn("E", func([]any) any { return p.NewRowForm("Edit", p.Forms[0]) })
 	})
 	if strings.Contains(got, "<x-evil") || strings.Count(got, "&lt;x-evil") < 20 {
 		t.Error(got)
@@ -58,8 +58,8 @@ func TestSentencesShowCodeAndTimesButKeepNames(t *testing.T) {
 		"run `x at " + at + "`":    "run <code>x at " + at + "</code>",
 		"enter " + at:              "enter " + at,
 	} {
-		got := written(t, "", func(p *Page) {
-			p.Lead(Info, text)
+		got := renderPage(t, "", func(p *Page) {
+			p.Headline(Info, text)
 			p.Note(Warn, text)
 			p.Forms = []Form{{Title: "A", Help: text, Losses: []string{text}}}
 		})
@@ -72,7 +72,7 @@ func TestSentencesShowCodeAndTimesButKeepNames(t *testing.T) {
 func TestAFoldIsOpenOnlyIfItHasAValue(t *testing.T) {
 	for value, want := range map[string]string{"": `fold"><summary>More`, "x": `fold" open><summary>More`} {
 		fields := []Field{{Name: "folded", Value: value, Folded: true}, {Name: "plain", Value: "1"}}
-		got := written(t, "", func(p *Page) { p.Query = &Form{Title: "Show", Fold: "More", Fields: fields} })
+		got := renderPage(t, "", func(p *Page) { p.Query = &Form{Title: "Show", Fold: "More", Fields: fields} })
 		above, below, _ := strings.Cut(got, want)
 		if !strings.Contains(above, `"plain"`) || strings.Contains(above, `"folded"`) ||
 			!strings.Contains(below, `"folded"`) {
@@ -84,15 +84,15 @@ func TestAFoldIsOpenOnlyIfItHasAValue(t *testing.T) {
 func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
 	fill := func(p *Page) {
 		table := p.Table("T", "A, B, C, D", [][]any{{
-			Toned{Bad, Bar{Bytes(2048), 4096, Warn}}, Hinted{"x", "hint"}, Shown{"7 days", 604800000}, List{1, 2},
+			Toned{Bad, Bar{Bytes(2048), 4096, Warn}}, Hinted{"x", "hint"}, DisplayValue{"7 days", 604800000}, List{1, 2},
 		}})
-		table.Hide("D")
-		table.Add("E", func([]any) any { return "added" })
+		table.HideColumns("D")
+		table.AddColumn("E", func([]any) any { return "added" })
 	}
-	if got := written(t, "format=csv", fill); got != "a,b,c,d\n2048,x,604800000,\"1, 2\"\n" {
+	if got := renderPage(t, "format=csv", fill); got != "a,b,c,d\n2048,x,604800000,\"1, 2\"\n" {
 		t.Error(got)
 	}
-	got := written(t, "", fill)
+	got := renderPage(t, "", fill)
 	for text, want := range map[string]bool{
 		"2.0 KiB": true, `width="50%"`: true, "hint": true, "7 days": true, "added": true, "604800000": false, `"D"`: false,
 	} {
@@ -115,10 +115,10 @@ func TestADangerIsNeverTheMainButton(t *testing.T) {
 
 func TestChartsHaveRoundAxesAndMarksAtTheirTime(t *testing.T) {
 	now := time.Now()
-	p := &Page{Marks: []Mark{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
+	p := &Page{Marks: []EventMark{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
 	AddChart(p, "", now.Add(-time.Hour), []int64{0, -1, 35 << 20}, Rate(1024))
 	c := p.Charts[0]
-	if Words(c.Scale[0]) != "40.0 MiB/s" || Words(c.Scale[1]) != "20.0 MiB/s" ||
+	if DisplayText(c.Scale[0]) != "40.0 MiB/s" || DisplayText(c.Scale[1]) != "20.0 MiB/s" ||
 		c.Values != "0 B/s|unknown|35.0 MiB/s|1.0 KiB/s" || len(c.Marks) != 1 ||
 		c.Marks[0].X < 440 || c.Marks[0].X > 450 {
 		t.Errorf("%+v", c)

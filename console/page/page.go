@@ -15,17 +15,17 @@ import (
 type Page struct {
 	URL    *url.URL
 	Status int
-	Frame
+	Layout
 	SignOn              string // the address that starts single sign-on
 	Section, Title, Tab string
 	Forms               []Form // the actions: one main button, and a menu for the others
 	Tabs                []Link
 	Notes               []Note
-	Leading             *Lead
+	Leading             *Headline
 	Tiles               []Tile
 	Span                string
-	Spans               []Link // the time spans that the charts can show
-	Marks               []Mark // for the charts that are added afterwards
+	Spans               []Link      // the time spans that the charts can show
+	Marks               []EventMark // for the charts that are added afterwards
 	Charts              []Chart
 	Query               *Form // changes what the page shows
 	Tables              []*Table
@@ -47,8 +47,8 @@ type Page struct {
 	incomplete bool
 }
 
-// Frame holds the parts that surround the content of every page, such as the menu.
-type Frame struct {
+// Layout holds the parts that surround the content of every page, such as the menu.
+type Layout struct {
 	Cluster, Version string
 	Menu             []MenuGroup
 	User, Token      string
@@ -88,24 +88,24 @@ type Tile struct {
 	Value any
 }
 
-// Lead is the sentence that a page begins with, and the lines below it.
-type Lead struct {
+// Headline is the sentence that a page begins with, and the lines below it.
+type Headline struct {
 	Tone    Tone
 	Text    string
 	Details []string
 }
 
-// Lead sets the page's first sentence. Exports have it among the notes. The browser shows a time
+// Headline sets the page's first sentence. Exports have it among the notes. The browser shows a time
 // that is written as "15:04 UTC" in its own zone.
-func (p *Page) Lead(tone Tone, text string, details ...string) {
-	p.Leading = &Lead{tone, text, details}
+func (p *Page) Headline(tone Tone, text string, details ...string) {
+	p.Leading = &Headline{tone, text, details}
 }
 
 // Note adds a banner.
 func (p *Page) Note(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
 
-// Incomplete warns that rows or values are missing, and marks exports accordingly.
-func (p *Page) Incomplete(text string) {
+// MarkIncomplete warns that rows or values are missing, and marks exports accordingly.
+func (p *Page) MarkIncomplete(text string) {
 	p.incomplete = true
 	p.Note(Warn, text)
 }

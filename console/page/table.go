@@ -12,28 +12,28 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// Size is the number of rows that a table shows at once. Exports have all rows.
-const Size = 50
+// RowsPerPage is the number of rows that a table shows at once. Exports have all rows.
+const RowsPerPage = 50
 
 // Table is a list that is searched, sorted and paged by the parameters ID.q, ID.sort and ID.page.
 type Table struct {
 	ID, Title, Search, Previous, Next string
-	Heads                             []Head
+	Heads                             []ColumnHeader
 	Rows                              [][]any
 	First, Last, Total                int
 
-	Empty  string // what stands in place of rows if there are none
-	All    string // the address of the whole list, if the table is an excerpt
-	Top    bool   // above the charts
-	Half   bool   // beside its neighbour, if there is room
-	Unseen bool   // in exports only
+	Empty       string // what stands in place of rows if there are none
+	All         string // the address of the whole list, if the table is an excerpt
+	AboveCharts bool   // above the charts
+	Half        bool   // beside its neighbour, if there is room
+	ExportOnly  bool   // in exports only
 
 	export   bool
 	moreKeys []string // of the values that follow the last heading
 }
 
-// Head is the heading of a column.
-type Head struct {
+// ColumnHeader is the heading of a column.
+type ColumnHeader struct {
 	Title, Href, Order, Kind string
 	Hidden                   bool
 }
@@ -59,7 +59,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 		})
 	}
 	for i, title := range strings.Split(columns, ", ") {
-		h, next := Head{Title: title}, keyOf(title)
+		h, next := ColumnHeader{Title: title}, keyOf(title)
 		switch q.Get(t.ID + ".sort") {
 		case next:
 			h.Order, next = "ascending", "-"+next
@@ -82,8 +82,8 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 		return t
 	}
 	n, _ := strconv.Atoi(q.Get(t.ID + ".page"))
-	n = max(1, min(n, (t.Total+Size-1)/Size))
-	t.First, t.Last = (n-1)*Size+1, min(n*Size, t.Total)
+	n = max(1, min(n, (t.Total+RowsPerPage-1)/RowsPerPage))
+	t.First, t.Last = (n-1)*RowsPerPage+1, min(n*RowsPerPage, t.Total)
 	t.Rows = rows[t.First-1 : t.Last]
 	if n > 1 {
 		t.Previous = p.With(t.ID+".page", strconv.Itoa(n-1))
@@ -98,7 +98,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 // first value that is neither unknown nor a coloured text.
 func kindOf(rows [][]any, column int) string {
 	kind := "text"
-	for _, row := range rows[:min(len(rows), Size)] {
+	for _, row := range rows[:min(len(rows), RowsPerPage)] {
 		if row[column] != nil && row[column] != "" {
 			if c := cellOf(row[column]); !c.Unknown && (c.Tone == "" || c.Kind != "text") {
 				return c.Kind
@@ -110,31 +110,31 @@ func kindOf(rows [][]any, column int) string {
 	return kind
 }
 
-// Hide removes columns from the HTML table. Exports still have them.
-func (t *Table) Hide(titles ...string) {
+// HideColumns removes columns from the HTML table. Exports still have them.
+func (t *Table) HideColumns(titles ...string) {
 	for i, h := range t.Heads {
 		t.Heads[i].Hidden = h.Hidden || slices.Contains(titles, h.Title)
 	}
 }
 
-// Add appends a column that only the HTML page has. It calls the function value only for the rows
+// AddColumn appends a column that only the HTML page has. It calls the function value only for the rows
 // that are shown.
-func (t *Table) Add(title string, value func(row []any) any) {
+func (t *Table) AddColumn(title string, value func(row []any) any) {
 	if t.export {
 		return
 	}
 	for i, row := range t.Rows {
 		t.Rows[i] = append(slices.Clip(row), value(row))
 	}
-	t.Heads = append(t.Heads, Head{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
+	t.Heads = append(t.Heads, ColumnHeader{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
 }
 
-// ExportAlso names the values that each row has after its last column. Only exports contain them,
+// SetExtraExportKeys names the values that each row has after its last column. Only exports contain them,
 // under exactly these keys.
-func (t *Table) ExportAlso(keys []string) { t.moreKeys = keys }
+func (t *Table) SetExtraExportKeys(keys []string) { t.moreKeys = keys }
 
-// Text formats a cell's value as it appears in the JSON and CSV exports.
-func Text(value any) string { return textOf(exportValue(value)) }
+// ExportText formats a cell's value as it appears in the JSON and CSV exports.
+func ExportText(value any) string { return textOf(exportValue(value)) }
 
 func textOf(v any) string {
 	if s, ok := v.(string); ok || v == nil {
@@ -193,7 +193,7 @@ func (t *Table) writeCSV(w io.Writer) error {
 	for _, row := range t.Rows {
 		line := make([]string, len(lines[0]))
 		for i := range line {
-			line[i] = textfile.WithoutFormula(textOf(exportValue(row[i])))
+			line[i] = textfile.EscapeFormula(textOf(exportValue(row[i])))
 		}
 		lines = append(lines, line)
 	}

@@ -22,7 +22,7 @@ var (
 
 var templates = sync.OnceValue(func() *template.Template {
 	t := template.New("page").Funcs(template.FuncMap{
-		"cell": cellOf, "prose": proseOf, "visible": Visible, "icon": icon,
+		"cell": cellOf, "prose": proseOf, "visible": EscapeControls, "icon": icon,
 		"actions": (*Page).actions, "query": (*Page).queryForm, "blocks": (*Page).shownBlocks,
 	})
 	return template.Must(t.Parse(pageSource + piecesSource))

@@ -64,9 +64,9 @@ type Bar struct {
 	Tone  Tone
 }
 
-// Shown is a value with two forms: As is displayed, and Export is used for exports, searches and
+// DisplayValue is a value with two forms: As is displayed, and Export is used for exports, searches and
 // sorting.
-type Shown struct{ As, Export any }
+type DisplayValue struct{ As, Export any }
 
 // Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
 // A time such as "at 2026-01-31T14:30:00Z" is shown in the page's zone. Banners, the lead, and the
@@ -76,8 +76,8 @@ type Prose string
 // List is several values in one cell.
 type List []any
 
-// Trend is a series that is drawn as a sparkline.
-type Trend []int64
+// Sparkline is a series that is drawn as a sparkline.
+type Sparkline []int64
 
 // maxText is how many bytes of a name a cell shows.
 const maxText = 400
@@ -101,7 +101,7 @@ func exportValue(value any) any {
 	switch v := value.(type) {
 	case nil, string, bool, float64:
 		return v
-	case Trend, *RowForm:
+	case Sparkline, *RowForm:
 		return nil
 	case Toned:
 		return exportValue(v.Value)
@@ -109,12 +109,12 @@ func exportValue(value any) any {
 		return exportValue(v.Value)
 	case Bar:
 		return exportValue(v.Value)
-	case Shown:
+	case DisplayValue:
 		return exportValue(v.Export)
 	case List:
 		parts := make([]string, len(v))
 		for i, part := range v {
-			parts[i] = Text(part)
+			parts[i] = ExportText(part)
 		}
 		return strings.Join(parts, ", ")
 	case Link:
@@ -146,8 +146,8 @@ func exportValue(value any) any {
 	return fmt.Sprint(value)
 }
 
-// Words formats a cell's value as the HTML pages show it.
-func Words(value any) string { return cellOf(value).Text }
+// DisplayText formats a cell's value as the HTML pages show it.
+func DisplayText(value any) string { return cellOf(value).Text }
 
 func formatInstant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
@@ -166,13 +166,13 @@ func cellOf(value any) (c cell) {
 		c.Tone = cmp.Or(v.Tone, c.Tone)
 	case Hinted:
 		c = cellOf(v.Value)
-		c.Hint = Visible(Clip(v.Hint, maxText))
+		c.Hint = EscapeControls(Truncate(v.Hint, maxText))
 	case Bar:
 		c = cellOf(v.Value)
 		if n, ok := exportValue(v.Value).(int64); ok {
 			c.Bar, c.BarTone = barLength(n, v.Of), v.Tone
 		}
-	case Shown:
+	case DisplayValue:
 		return cellOf(v.As)
 	case List:
 		c.Kind = "list"
@@ -184,10 +184,10 @@ func cellOf(value any) (c cell) {
 	case *RowForm:
 		return cell{Kind: "act", Form: v}
 	case Badge:
-		return cell{Kind: "badge", Text: Visible(v.Text), Tone: v.Tone}
+		return cell{Kind: "badge", Text: EscapeControls(v.Text), Tone: v.Tone}
 	case Code:
-		return cell{Kind: "code", Text: Visible(v.Text)}
-	case Trend:
+		return cell{Kind: "code", Text: EscapeControls(v.Text)}
+	case Sparkline:
 		points := downsample(v)
 		line, _ := svgPaths(points, slices.Max(append(points, 1)))
 		return cell{Kind: "trend", Text: line}
@@ -197,18 +197,18 @@ func cellOf(value any) (c cell) {
 	return c
 }
 
-// proseMarks matches, in this order, a quoted text, code, and a time after a preposition. A quoted
+// proseMarkup matches, in this order, a quoted text, code, and a time after a preposition. A quoted
 // text is the user's and stays as it is, like a backquote inside a word.
-var proseMarks = pattern.Lazy(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
+var proseMarkup = pattern.New(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
 	` (?:at|before|after|since|until) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)`)
 
 func proseOf(text string) cell {
-	text = Visible(text)
+	text = EscapeControls(text)
 	c, next := cell{Kind: "prose"}, 0
 	add := func(from, to int, part cell) {
 		c.Parts, next = append(c.Parts, cell{Text: text[next:from]}, part), to
 	}
-	for _, m := range proseMarks().FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range proseMarkup().FindAllStringSubmatchIndex(text, -1) {
 		if m[2] >= 0 {
 			add(m[0], m[1], cell{Kind: "code", Text: text[m[2]:m[3]]})
 		} else if m[4] >= 0 {
@@ -255,7 +255,7 @@ func simpleCell(value any) cell {
 	case float64:
 		return cell{Kind: "num", Text: strconv.FormatFloat(math.Round(v*1e4)/1e4, 'f', -1, 64)}
 	default:
-		text := Visible(Clip(fmt.Sprint(v), maxText))
+		text := EscapeControls(Truncate(fmt.Sprint(v), maxText))
 		if len(text) > 36 {
 			return cell{Kind: "long", Text: text}
 		}
@@ -293,16 +293,16 @@ func formatScaled(n int64, units []string, steps ...float64) string {
 	return fmt.Sprintf("%.*f %s", min(i, 1), f, units[i])
 }
 
-// Clip shortens text to n bytes and an ellipsis.
-func Clip(text string, n int) string {
+// Truncate shortens text to n bytes and an ellipsis.
+func Truncate(text string, n int) string {
 	if len(text) <= n {
 		return text
 	}
 	return strings.ToValidUTF8(text[:n], "") + "…"
 }
 
-// Visible escapes the Unicode characters that would hide or reorder text.
-func Visible(text string) string {
+// EscapeControls escapes the Unicode characters that would hide or reorder text.
+func EscapeControls(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r) {

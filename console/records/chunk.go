@@ -11,21 +11,21 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// State says why a read_committed consumer does not receive a record.
-type State string
+// TxnState says why a read_committed consumer does not receive a record.
+type TxnState string
 
 // The states. Most records have none.
 const (
-	Aborted State = "aborted"
+	Aborted TxnState = "aborted"
 	// Pending marks a transactional record at or after the last stable offset. Its own transaction,
 	// or one that began earlier, is still open.
-	Pending State = "pending"
+	Pending TxnState = "pending"
 )
 
 // Record is a record that owns its bytes, so it outlives the response that it came from.
 type Record struct {
 	kgo.Record
-	State State
+	State TxnState
 }
 
 // Chunk is the result of one fetch.
@@ -36,28 +36,28 @@ type Chunk struct {
 }
 
 const (
-	chunkBytes  = 4 << 20  // a chunk ends with the record that reaches this size
-	chunkWork   = 64 << 20 // a chunk also ends once this many bytes are decoded
-	recordBytes = 256      // about the memory of a record or a header, without its bytes
+	chunkBytes      = 4 << 20  // a chunk ends with the record that reaches this size
+	maxDecodedBytes = 64 << 20 // a chunk also ends once this many bytes are decoded
+	recordBytes     = 256      // about the memory of a record or a header, without its bytes
 )
 
 // collector copies the wanted records of a response into a chunk. It allocates nothing for the
 // others, which makes a search several times faster than a client's decoding.
 type collector struct {
-	Topic
+	Reader
 	Chunk
 	to           int64 // the end of the range
 	lastStable   int64
-	work         int // bytes that were decoded
+	decodedBytes int // bytes that were decoded
 	decoder      *logread.Decoder
 	decompressed []byte
 }
 
 // chunkOf returns the wanted records that a response has in a range.
-func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
+func (t Reader) chunkOf(f *logread.FetchResult, r Range) (Chunk, error) {
 	t.MaxBatchBytes = min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)
 	c := collector{
-		Topic: t, Next: r.From, to: r.To, lastStable: f.LastStableOffset,
+		Reader: t, Next: r.From, to: r.To, lastStable: f.LastStableOffset,
 		decoder: logread.NewDecoder(ops.TopicPartition{Topic: t.Name, Partition: f.Partition}, t.MaxBatchBytes),
 	}
 	failure := batch.ErrShort // if the response has no whole batch that moves the offset
@@ -65,7 +65,7 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 		if err == nil {
 			err = c.addBatch(b)
 		}
-		if err != nil || c.Next >= c.to || c.Bytes >= chunkBytes || c.work >= chunkWork {
+		if err != nil || c.Next >= c.to || c.Bytes >= chunkBytes || c.decodedBytes >= maxDecodedBytes {
 			failure = err
 			break
 		}
@@ -78,14 +78,14 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 
 // addBatch copies the wanted records of a batch, until the range ends or the chunk is full.
 func (c *collector) addBatch(b logread.Batch) error {
-	if !b.Control() && !(b.Aborted && c.Committed) && !c.excludesAll(b) {
+	if !b.Control() && !(b.Aborted && c.ReadCommitted) && !c.excludesAll(b) {
 		for r := range c.decoder.Records(b, c.Next) {
 			if r.Offset >= c.to || c.Bytes >= chunkBytes {
 				c.Next = r.Offset
 				return nil
 			}
-			c.Next, c.work = r.Offset+1, c.work+len(r.Key)+len(r.Value)+8
-			if c.Wants == nil || c.Wants(r) {
+			c.Next, c.decodedBytes = r.Offset+1, c.decodedBytes+len(r.Key)+len(r.Value)+8
+			if c.Match == nil || c.Match(r) {
 				c.copyRecord(b, r)
 			}
 		}
@@ -110,7 +110,7 @@ func (c *collector) excludesAll(b logread.Batch) bool {
 		c.decompressed, err = batch.Decompress(c.decompressed[:0], b.Codec(), payload, min(c.MaxBatchBytes, chunkBytes))
 		payload = c.decompressed
 	}
-	c.work += len(payload)
+	c.decodedBytes += len(payload)
 	if err != nil || !batch.EveryKey(payload, c.Excludes) {
 		c.Excludes = nil
 	}

@@ -34,7 +34,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 	end := func(producer int64, commit bool) batch.Batch {
 		return batch.EndTxnMarker(batch.Marker{ProducerID: producer, Commit: commit})
 	}
-	f := &logread.Fetched{LastStableOffset: 10}
+	f := &logread.FetchResult{LastStableOffset: 10}
 	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{
 		{ProducerID: 1, FirstOffset: 8}, {ProducerID: 1, FirstOffset: 0},
 	}
@@ -54,7 +54,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 		{false, Range{3, 6}, "[3aborted 5]"},
 		{true, Range{0, 10}, "[1 2 5]"},
 	} {
-		chunk, err := Topic{Topic: &metadata.Topic{}, Committed: x.committed}.chunkOf(f, x.r)
+		chunk, err := Reader{Topic: &metadata.Topic{}, ReadCommitted: x.committed}.chunkOf(f, x.r)
 		var got []string
 		for _, r := range chunk.Records {
 			got = append(got, fmt.Sprint(r.Offset, r.State))
@@ -68,8 +68,8 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 // A few compressed kilobytes can hold millions of records.
 func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
 	const count = 40_000
-	topic := Topic{Topic: &metadata.Topic{}}
-	f := &logread.Fetched{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
+	topic := Reader{Topic: &metadata.Topic{}}
+	f := &logread.FetchResult{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
 	for next := int64(0); next < count; {
 		chunk, err := topic.chunkOf(f, Range{next, count})
 		if n := len(chunk.Records); err != nil || n == 0 || n > chunkBytes/recordBytes || chunk.Records[0].Offset != next {
@@ -79,25 +79,25 @@ func TestAChunkIsBoundedAndTheNextOneGoesOn(t *testing.T) {
 			t.Fatalf("it goes on at %d, want %d", chunk.Next, next)
 		}
 	}
-	topic.Wants = func(*kgo.Record) bool { return false }
+	topic.Match = func(*kgo.Record) bool { return false }
 	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.chunkOf(f, Range{0, count}) }); allocs > count/100 {
 		t.Errorf("%v allocations for records that are passed", allocs)
 	}
 }
 
 func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
-	damaged := build(t, batch.BuilderOptions{}, 1, []byte("value"))
-	damaged[len(damaged)-2]++
+	corrupt := build(t, batch.BuilderOptions{}, 1, []byte("value"))
+	corrupt[len(corrupt)-2]++
 	large := build(t, batch.BuilderOptions{Codec: batch.Gzip}, 1, make([]byte, 2<<20))
-	for i, bad := range []batch.Batch{damaged, large} {
+	for i, bad := range []batch.Batch{corrupt, large} {
 		bad.SetBaseOffset(1)
-		topic := Topic{Topic: &metadata.Topic{}, MaxBatchBytes: 1 << 20}
+		topic := Reader{Topic: &metadata.Topic{}, MaxBatchBytes: 1 << 20}
 		good := build(t, batch.BuilderOptions{}, 1, nil)
-		chunk, err := topic.chunkOf(&logread.Fetched{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
+		chunk, err := topic.chunkOf(&logread.FetchResult{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
 		if err != nil || chunk.Next != 1 {
 			t.Errorf("case %d: the record before it: %+v, %v", i, chunk, err)
 		}
-		if _, err := topic.chunkOf(&logread.Fetched{RecordBatches: bad}, Range{1, 2}); err == nil {
+		if _, err := topic.chunkOf(&logread.FetchResult{RecordBatches: bad}, Range{1, 2}); err == nil {
 			t.Errorf("case %d is read", i)
 		}
 	}
@@ -106,7 +106,7 @@ func TestBatchesThatCannotBeReadAreAnError(t *testing.T) {
 func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		data := rapid.SampledFrom([][]byte{nil, {}, []byte("wanted"), []byte("other"), make([]byte, 9000)})
-		f, offset, want := &logread.Fetched{}, int64(0), 0
+		f, offset, want := &logread.FetchResult{}, int64(0), 0
 		for range rapid.IntRange(1, 5).Draw(t, "batches") {
 			codec := rapid.SampledFrom([]batch.Codec{batch.None, batch.Snappy}).Draw(t, "codec")
 			w := batch.NewBuilder(batch.BuilderOptions{Codec: codec})
@@ -129,9 +129,9 @@ func TestSteppingFromKeyToKeyMissesNothing(t *testing.T) {
 			f.RecordBatches, offset = append(f.RecordBatches, b...), offset+n
 		}
 		asked := 0
-		chunk, err := Topic{
+		chunk, err := Reader{
 			Topic: &metadata.Topic{},
-			Wants: func(r *kgo.Record) bool {
+			Match: func(r *kgo.Record) bool {
 				asked++
 				return string(r.Key) == "wanted" || len(r.Headers) > 0 && r.Headers[0].Key == "wanted"
 			},

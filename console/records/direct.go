@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// Direct sends fetches over connections of its own, and reads all responses into one buffer. A
+// DirectFetcher sends fetches over connections of its own, and reads all responses into one buffer. A
 // client library allocates each response, and in a long search that costs as much time as all other
 // work. A Direct is not safe for concurrent use.
-type Direct struct {
+type DirectFetcher struct {
 	Dial     func(context.Context, metadata.BrokerID) (net.Conn, error)
 	ClientID string
 
@@ -24,14 +24,14 @@ type Direct struct {
 }
 
 // Close closes the connections.
-func (d *Direct) Close() {
+func (d *DirectFetcher) Close() {
 	for _, conn := range d.conns {
 		_ = conn.Close() // nothing waits to be written
 	}
 }
 
 // send returns a response whose batches are valid until the next call.
-func (d *Direct) send(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (d *DirectFetcher) send(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	conn, open := d.conns[to]
 	if !open {
 		var err error

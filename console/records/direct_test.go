@@ -19,7 +19,7 @@ func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
 	var frames [][]byte
 	for _, value := range []string{"one", "two"} {
 		resp := kmsg.FetchResponse{Version: logread.FetchVersion, Topics: []kmsg.FetchResponseTopic{{
-			Partitions: []logread.Fetched{{RecordBatches: build(t, batch.BuilderOptions{}, 1, []byte(value))}},
+			Partitions: []logread.FetchResult{{RecordBatches: build(t, batch.BuilderOptions{}, 1, []byte(value))}},
 		}}}
 		body := resp.AppendTo(make([]byte, 5)) // after the correlation id and no tags
 		frames = append(frames, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
@@ -27,7 +27,7 @@ func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	dials := 0
-	d := &Direct{Dial: func(context.Context, metadata.BrokerID) (net.Conn, error) {
+	d := &DirectFetcher{Dial: func(context.Context, metadata.BrokerID) (net.Conn, error) {
 		dials++
 		near, far := net.Pipe()
 		go func() { // ends with the pipe; the third request gets no answer
@@ -43,7 +43,7 @@ func TestDirectKeepsItsConnectionAndRecordsOutliveItsBuffer(t *testing.T) {
 		return near, nil
 	}}
 	defer d.Close()
-	topic := Topic{Topic: &metadata.Topic{Partitions: []metadata.Partition{{Leader: 1}}}, Direct: d}
+	topic := Reader{Topic: &metadata.Topic{Partitions: []metadata.Partition{{Leader: 1}}}, Direct: d}
 	var all []*Record
 	for range frames {
 		chunk, err := topic.Fetch(ctx, 0, Range{0, 1})

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	failoverTime  = 5 * time.Second
-	failoverPause = 100 * time.Millisecond
+	failoverTimeout = 5 * time.Second
+	failoverBackoff = 100 * time.Millisecond
 )
 
 // Failover lets the requests of one page follow leader changes. They share one time limit, so many
@@ -27,7 +27,7 @@ type Failover struct {
 
 // withLeaders calls request with the current leaders, and again while it fails because of a leader
 // change.
-func (t Topic) withLeaders(ctx context.Context, request func(Topic) error) error {
+func (t Reader) withLeaders(ctx context.Context, request func(Reader) error) error {
 	f := t.Failover
 	if f == nil {
 		return request(t)
@@ -40,11 +40,11 @@ func (t Topic) withLeaders(ctx context.Context, request func(Topic) error) error
 			return err
 		}
 		if f.deadline.IsZero() {
-			f.deadline = began.Add(failoverTime)
+			f.deadline = began.Add(failoverTimeout)
 		}
 		unchanged := slices.EqualFunc(t.Partitions, f.current(t.Topic).Partitions,
 			func(a, b metadata.Partition) bool { return a.Leader == b.Leader })
-		if unchanged && time.Now().After(f.deadline) || !tick.Sleep(ctx.Done(), failoverPause) {
+		if unchanged && time.Now().After(f.deadline) || !tick.Sleep(ctx.Done(), failoverBackoff) {
 			return err
 		}
 	}

@@ -19,9 +19,9 @@ func TestRequestsFollowALeaderChange(t *testing.T) {
 		kerr.LeaderNotAvailable: {1}, kerr.OffsetOutOfRange: {1}, errLoading: {1},
 	} {
 		now := ledBy(1)
-		topic := Topic{Topic: now, Failover: &Failover{Lookup: func() (*metadata.Topic, bool) { return now, true }}}
+		topic := Reader{Topic: now, Failover: &Failover{Lookup: func() (*metadata.Topic, bool) { return now, true }}}
 		var asked []metadata.BrokerID
-		err := topic.withLeaders(t.Context(), func(at Topic) error {
+		err := topic.withLeaders(t.Context(), func(at Reader) error {
 			asked, now = append(asked, at.Partitions[0].Leader), ledBy(2)
 			if len(asked) == 1 {
 				return failure

@@ -13,8 +13,8 @@ func (c Cursor) NonEmpty() Cursor {
 	return c
 }
 
-// Edge returns empty ranges at the positions where a scan of c begins.
-func (c Cursor) Edge(backward bool) Cursor {
+// ScanStart returns empty ranges at the positions where a scan of c begins.
+func (c Cursor) ScanStart(backward bool) Cursor {
 	edge := Cursor{}
 	for p, r := range c {
 		edge[p] = Range{r.From, r.From}

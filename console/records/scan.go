@@ -38,8 +38,8 @@ func ParseCursor(text string, partitions int) (Cursor, error) {
 	return c, nil
 }
 
-// Offsets counts the offsets in all ranges.
-func (c Cursor) Offsets() (n int64) {
+// OffsetCount counts the offsets in all ranges.
+func (c Cursor) OffsetCount() (n int64) {
 	for _, r := range c {
 		n += max(0, r.To-r.From)
 	}
@@ -52,10 +52,10 @@ type Scan struct {
 	Backward bool
 	Limit    int // the most records on the page
 	Bytes    int // the scan stops when the records found take this much memory
-	Until    time.Time
-	// Enough is the deadline that replaces Until as soon as one record is found. If it is zero,
-	// Until always applies.
-	Enough time.Time
+	Deadline time.Time
+	// DeadlineAfterMatch is the deadline that replaces Deadline as soon as one record is found. If it is zero,
+	// Deadline always applies.
+	DeadlineAfterMatch time.Time
 }
 
 // firstWindow is the number of offsets that a backward scan first reads of a partition. That window
@@ -86,8 +86,8 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 				if err := s.loadNextRecords(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
 				}
-				if len(p.found) > 0 && !s.Enough.IsZero() {
-					s.Until = s.Enough
+				if len(p.found) > 0 && !s.DeadlineAfterMatch.IsZero() {
+					s.Deadline = s.DeadlineAfterMatch
 				}
 				loaded, overBudget = true, s.overBudget()
 			}
@@ -113,7 +113,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	return found, rest, failure
 }
 
-func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
+func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Deadline) }
 
 // keepFirstRecords keeps the first n found records, and makes the others part of the unread range
 // again.

@@ -25,7 +25,7 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 		size := rapid.IntRange(1, 30).Draw(t, "records per fetch")
 		s := Scan{
 			Backward: rapid.Bool().Draw(t, "backward"), Limit: rapid.IntRange(1, 20).Draw(t, "limit"),
-			Bytes: rapid.SampledFrom([]int{1, 7, 1e9}).Draw(t, "bytes"), Until: time.Now().Add(time.Hour),
+			Bytes: rapid.SampledFrom([]int{1, 7, 1e9}).Draw(t, "bytes"), Deadline: time.Now().Add(time.Hour),
 			Fetch: func(_ context.Context, p int32, in Range) (Chunk, error) {
 				rs := logs[p][slices.IndexFunc(logs[p], func(r *Record) bool { return r.Offset >= in.From }):]
 				rs = rs[:min(size, len(rs))]
@@ -34,11 +34,11 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 			},
 		}
 		if rapid.Bool().Draw(t, "impatient") {
-			s.Enough = time.Unix(1, 0)
+			s.DeadlineAfterMatch = time.Unix(1, 0)
 		}
 		for len(c) > 0 {
 			found, rest, err := s.Run(t.Context(), c)
-			if err != nil || len(found) > s.Limit || rest.Offsets() >= c.Offsets() {
+			if err != nil || len(found) > s.Limit || rest.OffsetCount() >= c.OffsetCount() {
 				t.Fatalf("from %v to %v: %d records, %v", c, rest, len(found), err)
 			}
 			for _, r := range found {
@@ -46,7 +46,7 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 			}
 			c = rest
 		}
-		if s.Bytes < 1e9 || !s.Enough.IsZero() {
+		if s.Bytes < 1e9 || !s.DeadlineAfterMatch.IsZero() {
 			slices.Sort(got)
 		} else if s.Backward {
 			slices.Reverse(got)

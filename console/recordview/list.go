@@ -32,7 +32,7 @@ func include[T any](p *page.Page, name string, data T) error {
 	}
 	html, err := render(name, data)
 	p.Uses = []string{"records"}
-	p.Include(template.HTML(html)) // escaped by its template
+	p.AddHTML(template.HTML(html)) // escaped by its template
 	return err
 }
 
@@ -45,9 +45,9 @@ const (
 	KeyProtoMessage = "key_proto_message"
 )
 
-// Search adds the form that chooses records, filled in from the page's address. It suggests
+// AddSearchForm adds the form that chooses records, filled in from the page's address. It suggests
 // protoMessages for ProtoMessage.
-func Search(p *page.Page, protoMessages []string) error {
+func AddSearchForm(p *page.Page, protoMessages []string) error {
 	q := p.URL.Query()
 	field := func(name, label, hint string, options ...string) page.Field {
 		return page.Field{Name: name, Label: label, Hint: hint, Value: q.Get(name), Options: options}
@@ -91,7 +91,7 @@ func Search(p *page.Page, protoMessages []string) error {
 type List struct {
 	Records []Record
 	Columns []string
-	Choices []Choice
+	Choices []ColumnChoice
 	Summary string // what was read
 	Empty   string
 	Address string // always shows the same records
@@ -106,24 +106,24 @@ type List struct {
 // Pager has the addresses of the neighbouring pages or records. Each is empty if there is none.
 type Pager struct{ Older, Newer string }
 
-// Add puts the links on a record's page.
-func (links Pager) Add(p *page.Page) error { return include(p, "pager", links) }
+// AddTo puts the links on a record's page.
+func (links Pager) AddTo(p *page.Page) error { return include(p, "pager", links) }
 
-// Choice is a link that adds or removes a column.
-type Choice struct {
+// ColumnChoice is a link that adds or removes a column.
+type ColumnChoice struct {
 	Field, Address string
 	Chosen         bool
 }
 
-// Add puts the list on a page.
-func (l List) Add(p *page.Page) error { return include(p, "list", l) }
+// AddTo puts the list on a page.
+func (l List) AddTo(p *page.Page) error { return include(p, "list", l) }
 
-// Add puts the opened record on a page.
-func (r Record) Add(p *page.Page) error { return include(p, "alone", r) }
+// AddTo puts the opened record on a page.
+func (r Record) AddTo(p *page.Page) error { return include(p, "alone", r) }
 
-// Lines renders records for a list that the browser already shows, and below them a line for each
+// RenderLines renders records for a list that the browser already shows, and below them a line for each
 // gap between these records and the earlier ones.
-func Lines(records []Record, gaps []string) (string, error) {
+func RenderLines(records []Record, gaps []string) (string, error) {
 	return render("update", struct {
 		Records []Record
 		Gaps    []string
@@ -133,15 +133,15 @@ func Lines(records []Record, gaps []string) (string, error) {
 // maxChoices bounds the fields that are offered as columns. Others can be typed.
 const maxChoices = 12
 
-// OfferColumns sets the headings of the columns that the user has chosen. It also offers the
+// SuggestColumns sets the headings of the columns that the user has chosen. It also offers the
 // first fields of the sample value as further columns.
-func (l *List) OfferColumns(p *page.Page, paths []recordops.Path, value []byte) {
+func (l *List) SuggestColumns(p *page.Page, paths []recordops.Path, value []byte) {
 	var chosen []string
 	for _, path := range paths {
-		chosen, l.Columns = append(chosen, path.String()), append(l.Columns, page.Visible(path.String()))
+		chosen, l.Columns = append(chosen, path.String()), append(l.Columns, page.EscapeControls(path.String()))
 	}
 	fields := slices.Clone(chosen)
-	for _, f := range scalarFields(nil, "", recordops.Document(value)) {
+	for _, f := range scalarFields(nil, "", recordops.ValidJSON(value)) {
 		if !slices.Contains(fields, f) {
 			fields = append(fields, f)
 		}
@@ -152,7 +152,7 @@ func (l *List) OfferColumns(p *page.Page, paths []recordops.Path, value []byte) 
 			columns = slices.Delete(slices.Clone(chosen), i, i+1)
 		}
 		address := p.With("columns", strings.Join(columns, ", "))
-		l.Choices = append(l.Choices, Choice{page.Visible(f), address, i < len(chosen)})
+		l.Choices = append(l.Choices, ColumnChoice{page.EscapeControls(f), address, i < len(chosen)})
 	}
 }
 
@@ -163,7 +163,7 @@ func scalarFields(paths []string, prefix string, doc []byte) []string {
 		return paths
 	}
 	for name, value := range recordops.Members(doc) {
-		path := prefix + recordops.Step(string(recordops.Unquoted(name)))
+		path := prefix + recordops.PathStep(string(recordops.Unquoted(name)))
 		switch {
 		case len(paths) == maxChoices:
 			return paths

@@ -18,10 +18,10 @@ import (
 
 // Style says how records are shown.
 type Style struct {
-	As      string         // "text" or "hex"; otherwise each key and value in the form that fits it
-	Mark    *regexp.Regexp // may be nil
-	Columns []recordops.Path
-	Whole   bool // the record has a page of its own
+	Format    string         // "text" or "hex"; otherwise each key and value in the form that fits it
+	Highlight *regexp.Regexp // may be nil
+	Columns   []recordops.Path
+	Whole     bool // the record has a page of its own
 	// Proto has ProtoSubject and the related parameters, which the links to a record's page pass on.
 	Proto url.Values
 }
@@ -31,7 +31,7 @@ type Record struct {
 	Partition    int32
 	Offset       int64
 	Instant, UTC string // empty without a timestamp
-	State        records.State
+	State        records.TxnState
 	Undecoded    bool
 	Key, Value   content
 	Columns      []column
@@ -73,8 +73,8 @@ func (s Style) limits() displayLimits {
 	return displayLimits{8 << 10, 200}
 }
 
-// Address is the page of a record.
-func Address(r *records.Record) string {
+// RecordURL is the page of a record.
+func RecordURL(r *records.Record) string {
 	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
 }
 
@@ -82,7 +82,7 @@ func Address(r *records.Record) string {
 // same record.
 func (s Style) Record(r *records.Record, view *recordops.View) Record {
 	shown := Record{
-		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: Address(r), Whole: s.Whole,
+		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: RecordURL(r), Whole: s.Whole,
 		Key: s.content("Key", r.Topic, view.Key()), Value: s.content("Value", r.Topic, view.Value()),
 		Undecoded: view.Key().Err != nil || view.Value().Err != nil,
 	}
@@ -93,9 +93,9 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 		shown.Instant, shown.UTC = humanize.Timestamp(ms), r.Timestamp.UTC().Format(time.DateTime)
 	}
 	for _, p := range s.Columns {
-		shown.Columns = append(shown.Columns, column{page.Visible(p.String()), s.cell(p.In(view))})
+		shown.Columns = append(shown.Columns, column{page.EscapeControls(p.String()), s.cell(p.Select(view))})
 	}
-	t := tree{mark: s.Mark, bytes: s.limits().bytes}
+	t := tree{mark: s.Highlight, bytes: s.limits().bytes}
 	for _, h := range r.Headers {
 		if t.bytes <= 0 || len(shown.Headers) == s.limits().nodes {
 			shown.MoreHeaders++
@@ -114,9 +114,9 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 // cell shows the values of a chosen field, and strings without their quotes.
 func (s Style) cell(values [][]byte) []textRun {
 	if len(values) == 1 && values[0][0] != '"' {
-		return excerpt(values[0], true, s.Mark)
+		return excerpt(values[0], true, s.Highlight)
 	}
-	return excerpt(ColumnText(values), false, s.Mark)
+	return excerpt(ColumnText(values), false, s.Highlight)
 }
 
 // ColumnText joins the values of a chosen field, without the quotes of strings. It returns nil if
@@ -132,7 +132,7 @@ func ColumnText(values [][]byte) []byte {
 }
 
 func (s Style) isText(data []byte) bool {
-	return s.As != "hex" && recordops.IsText(data) || s.As == "text" && utf8.Valid(data)
+	return s.Format != "hex" && recordops.IsText(data) || s.Format == "text" && utf8.Valid(data)
 }
 
 func (s Style) textOrHex(data []byte, most int) []byte {
@@ -145,11 +145,11 @@ func (s Style) textOrHex(data []byte, most int) []byte {
 func (s Style) content(title, topic string, f *recordops.Field) content {
 	c := content{Title: title, Size: humanize.Size(int64(len(f.Raw)))}
 	if f.Err != nil {
-		c.Failure = page.Visible(page.Clip(f.Err.Error(), 1000))
+		c.Failure = page.EscapeControls(page.Truncate(f.Err.Error(), 1000))
 	}
-	data := f.Shown()
+	data := f.DisplayValue()
 	_, isNumber := f.Number()
-	if s.As == "hex" || isNumber && s.As == "text" {
+	if s.Format == "hex" || isNumber && s.Format == "text" {
 		data, isNumber = f.Raw, false
 	}
 	switch {
@@ -165,7 +165,7 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 	if isNumber {
 		c.Kind = fmt.Sprintf("64-bit number (% x)", f.Raw)
 	}
-	if f.JSON != nil && s.As != "hex" {
+	if f.JSON != nil && s.Format != "hex" {
 		id, t, message := f.Schema()
 		c.Kind = map[schema.Type]string{schema.Avro: "Avro", schema.Protobuf: "Protobuf " + message, schema.JSON: "JSON"}[t]
 		c.Schema, c.SchemaAddress = fmt.Sprint("schema id ", id), fmt.Sprint("/schemas?id=", id, "&topic=", topic)
@@ -176,13 +176,13 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 // fillText sets the content from text. JSON objects and arrays, and any text that is known to be
 // JSON, become a tree.
 func (s Style) fillText(c *content, text []byte, typed bool) {
-	t := tree{mark: s.Mark, nodes: s.limits().nodes, bytes: s.limits().bytes}
-	if doc := recordops.Document(text); doc != nil && s.As != "text" && (typed || classOf(doc[0]) == "") {
+	t := tree{mark: s.Highlight, nodes: s.limits().nodes, bytes: s.limits().bytes}
+	if doc := recordops.ValidJSON(text); doc != nil && s.Format != "text" && (typed || classOf(doc[0]) == "") {
 		root, _ := t.node(nil, doc, 0)
-		c.Kind, c.Tree, c.Line = "JSON", &root, excerpt(doc, true, s.Mark)
+		c.Kind, c.Tree, c.Line = "JSON", &root, excerpt(doc, true, s.Highlight)
 	} else {
 		c.Text, _ = t.runs(text)
-		c.Kind, c.Line = "text", excerpt(text, false, s.Mark)
+		c.Kind, c.Line = "text", excerpt(text, false, s.Highlight)
 	}
 	c.Clipped = t.clipped
 	if len(text) <= s.limits().bytes {

@@ -18,7 +18,7 @@ import (
 func draw(t *testing.T, s Style, r kgo.Record) string {
 	t.Helper()
 	stored := &records.Record{Record: r}
-	text, err := Lines([]Record{s.Record(stored, (*recordops.Codec)(nil).View(t.Context(), &stored.Record))}, nil)
+	text, err := RenderLines([]Record{s.Record(stored, (*recordops.Codec)(nil).View(t.Context(), &stored.Record))}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func draw(t *testing.T, s Style, r kgo.Record) string {
 
 func TestARecordIsColouredMarkedAndExact(t *testing.T) {
 	columns, _ := recordops.ParsePaths("items.sku, id")
-	s := Style{Mark: recordops.NewText("müll").Regex, Columns: columns}
+	s := Style{Highlight: recordops.NewTextQuery("müll").Regex, Columns: columns}
 	got := html.UnescapeString(draw(t, s, kgo.Record{
 		Key: []byte{0, 0x20, 0, 0, 0, 0, 0, 1},
 		Value: []byte("{\"z\": 1.10,\r\n" + `"id":12345678901234567890123,"items":[{"sku":"a"},{"sku":"b"}],` +
@@ -48,7 +48,7 @@ func TestARecordIsColouredMarkedAndExact(t *testing.T) {
 
 func TestLargeRecordsMakeSmallLines(t *testing.T) {
 	for _, value := range []string{
-		"[" + strings.Repeat("0,", 200_000) + "0]", string(recordtest.Deep), `"` + strings.Repeat("ü", 200_000) + `"`,
+		"[" + strings.Repeat("0,", 200_000) + "0]", string(recordtest.DeeplyNested), `"` + strings.Repeat("ü", 200_000) + `"`,
 		strings.Repeat("\x00", 400_000), `{"` + strings.Repeat("k", 400_000) + `":1}`,
 	} {
 		headers := slices.Repeat([]kgo.RecordHeader{{Key: "h", Value: []byte(value)}}, 500)
@@ -71,7 +71,7 @@ func FuzzForeignTextStaysText(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, text string) {
 		columns, _ := recordops.ParsePaths(`@key, "` + hostile + `"`)
 		for _, as := range []string{"", "text", "hex"} {
-			s := Style{As: as, Mark: recordops.NewText(cmp.Or(text, ".")).Regex, Columns: columns}
+			s := Style{Format: as, Highlight: recordops.NewTextQuery(cmp.Or(text, ".")).Regex, Columns: columns}
 			got := draw(t, s, kgo.Record{Key: data, Value: data, Headers: []kgo.RecordHeader{{Key: string(data), Value: data}}})
 			if rest := tags.ReplaceAllString(got, ""); strings.ContainsAny(rest, "<>\u202e") {
 				t.Errorf("%q leaves %s", data, rest)

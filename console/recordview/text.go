@@ -18,10 +18,10 @@ type textRun struct {
 }
 
 const (
-	lineBytes   = 240      // of a key or value in a record's line
-	leadBytes   = 24       // before a match that would be out of sight
-	searchBytes = 64 << 10 // in which a line looks for its match
-	maxMarks    = 100
+	lineBytes    = 240      // of a key or value in a record's line
+	contextBytes = 24       // before a match that would be out of sight
+	searchBytes  = 64 << 10 // in which a line looks for its match
+	maxMarks     = 100
 )
 
 // excerpt returns a one-line excerpt of text. The excerpt begins at the start of text, or shortly
@@ -29,8 +29,8 @@ const (
 func excerpt(text []byte, isJSON bool, mark *regexp.Regexp) (runs []textRun) {
 	from := 0
 	if mark != nil {
-		if at := mark.FindIndex(text[:min(len(text), searchBytes)]); at != nil && at[0] > 2*leadBytes {
-			from, runs = runeStart(text, at[0]-leadBytes), []textRun{{Text: "…"}}
+		if at := mark.FindIndex(text[:min(len(text), searchBytes)]); at != nil && at[0] > 2*contextBytes {
+			from, runs = runeStart(text, at[0]-contextBytes), []textRun{{Text: "…"}}
 		}
 	}
 	to := runeStart(text, from+lineBytes)
@@ -99,7 +99,7 @@ func splitIntoRuns(text []byte, classes []string, mark *regexp.Regexp) (runs []t
 	}
 	for from, to := 0, 1; from < len(text); to++ {
 		if to == len(text) || marked[to] != marked[from] || classes != nil && classes[to] != classes[from] {
-			r := textRun{Text: page.Visible(string(text[from:to])), Marked: marked[from]}
+			r := textRun{Text: page.EscapeControls(string(text[from:to])), Marked: marked[from]}
 			if classes != nil {
 				r.Class = classes[from]
 			}

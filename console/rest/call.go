@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/recordops"
-	ledger "github.com/karstlog/karst/protocol/refusal"
+	errorstats "github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
@@ -31,11 +31,11 @@ type call struct {
 	query url.Values
 	began time.Time
 
-	routed   bool   // the API has its method and path
-	answered bool   // the status is sent
-	warning  string // the first of the request
+	routed     bool   // the API has its method and path
+	statusSent bool   // the status is sent
+	warning    string // the first of the request
 
-	lacks ledger.Permission // the permission that was denied, if any
+	deniedPermission errorstats.Permission // the permission that was denied, if any
 
 	// batchBytes bounds a batch with several records. It comes from the topic's settings in the
 	// metadata image batchImage.
@@ -85,8 +85,8 @@ func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
 		c.s.o.Audit.LogRecurring(e)
 	} else {
 		c.s.o.Audit.Log(e)
-		c.lacks = ledger.Permission{Operation: int8(op), ResourceType: int8(t), Resource: name, DenyACL: d.DenyRule()}
-		c.s.o.Refusals.Deny(ledger.Denial{Caller: c.caller(), Groups: u.Groups, Request: "HTTP", Permission: c.lacks})
+		c.deniedPermission = errorstats.Permission{Operation: int8(op), ResourceType: int8(t), Resource: name, DenyACL: d.DenyRule()}
+		c.s.o.ErrorStats.AddDenial(errorstats.Denial{Caller: c.caller(), Groups: u.Groups, Request: "HTTP", Permission: c.deniedPermission})
 	}
 	return d.Allowed
 }
@@ -110,7 +110,7 @@ func (c *call) currentTopic(t *metadata.Topic) (*metadata.Topic, error) {
 
 // retry repeats a step that fails with a retriable error, as during a change of leaders.
 func (c *call) retry(step func() error) error {
-	return ops.Retry{Retriable: retriable, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
+	return ops.Retry{Retriable: retriable, Backoff: retryBackoff, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
 }
 
 // warn gives the answer a warning. It is a header, because streams and the REST Proxy's answers
@@ -136,7 +136,7 @@ func (c *call) sendStatus(status int) {
 		c.w.Header().Set("Content-Type", "application/json")
 	}
 	c.w.WriteHeader(status)
-	c.answered = true
+	c.statusSent = true
 }
 
 func (c *call) reply(status int, body []byte) error {

@@ -21,11 +21,11 @@ func (b readOnlyRegistry) Read(_ context.Context, _ bool, query func(state.View)
 	return query(state.View{State: b.state})
 }
 
-func (r *rig) addRegistry() readOnlyRegistry {
+func (r *fixture) addRegistry() readOnlyRegistry {
 	b := readOnlyRegistry{state: state.New(schema.MaxCacheBytes)}
-	r.service.o.Schemas = func(ctx context.Context, _ User, q private.SchemaCall) private.SchemaAnswer {
+	r.service.o.Schemas = func(ctx context.Context, _ User, q private.SchemaRequest) private.SchemaResponse {
 		a := api.Serve(ctx, b, api.Call{Method: q.Method, URI: q.URI})
-		return private.SchemaAnswer{Status: a.Status, Body: a.Body}
+		return private.SchemaResponse{Status: a.Status, Body: a.Body}
 	}
 	return b
 }
@@ -42,8 +42,8 @@ func (b readOnlyRegistry) addEnum(subject, symbols string) {
 const firstSymbol, secondSymbol = "\x00\x00\x00\x00\x01\x00", "\x00\x00\x00\x00\x01\x02"
 
 func TestV3WritesOnlyWhatReadersTakeForTheChosenSchema(t *testing.T) {
-	withRig(t, func(r *rig) {
-		b, wantLog := r.addRegistry(), r.keepLog()
+	withFixture(t, func(r *fixture) {
+		b, wantLog := r.addRegistry(), r.captureProduced()
 		b.addEnum("other", `["A","B"]`)
 		b.addEnum(":.same:pay", `["A","B"]`)
 		b.addEnum(":.staging:pay", `["B","A"]`)
@@ -58,8 +58,8 @@ func TestV3WritesOnlyWhatReadersTakeForTheChosenSchema(t *testing.T) {
 }
 
 func TestEncodersGuessNoContext(t *testing.T) {
-	withRig(t, func(r *rig) {
-		b, wantLog := r.addRegistry(), r.keepLog()
+	withFixture(t, func(r *fixture) {
+		b, wantLog := r.addRegistry(), r.captureProduced()
 		b.addEnum(":.dev:t-value", `["B","A"]`)
 		r.expect("POST "+recordsPath+"?value_schema=latest", `"A"`, 404, "t-value", "Content-Type: application/json")
 		r.expect(postV3, `{"value":{"schema_version":1,"data":"A"}}`, 200, "not found")

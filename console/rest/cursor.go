@@ -21,11 +21,11 @@ import (
 // that. Without the CRC, a truncated cursor would send partitions back to their start.
 type cursor struct {
 	topic uuid.UUID
-	// only says that the reader skips partitions for which the cursor has no position. Otherwise it
+	// onlyListed says that the reader skips partitions for which the cursor has no position. Otherwise it
 	// reads them from their start.
-	only      bool
-	turn      int32 // counts pages, to choose the partition that goes first
-	positions map[int32]readPosition
+	onlyListed bool
+	rotation   int32 // counts pages, to choose the partition that goes first
+	positions  map[int32]readPosition
 }
 
 type readPosition struct {
@@ -39,10 +39,10 @@ const cursorVersion = 1
 
 func (c cursor) String() string {
 	b, only := append([]byte{cursorVersion}, c.topic[:]...), int64(0)
-	if c.only {
+	if c.onlyListed {
 		only = 1
 	}
-	b = binary.AppendVarint(binary.AppendVarint(b, only), int64(c.turn))
+	b = binary.AppendVarint(binary.AppendVarint(b, only), int64(c.rotation))
 	for _, p := range slices.Sorted(maps.Keys(c.positions)) {
 		for _, n := range [...]int64{int64(p), c.positions[p].offset, int64(c.positions[p].epoch)} {
 			b = binary.AppendVarint(b, n)
@@ -72,7 +72,7 @@ func parseCursor(text string) (cursor, error) {
 		b = b[max(0, size):]
 		return n
 	}
-	c.only, c.turn = next(0, 1) == 1, int32(next(0, math.MaxInt32))
+	c.onlyListed, c.rotation = next(0, 1) == 1, int32(next(0, math.MaxInt32))
 	for ok && len(b) > 0 {
 		p := int32(next(0, math.MaxInt32))
 		c.positions[p] = readPosition{next(0, math.MaxInt64), int32(next(-1, math.MaxInt32))}

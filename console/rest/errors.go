@@ -15,29 +15,31 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// refusal is an error as the client sees it.
-type refusal struct {
-	status int
-	kafka  *kerr.Error // nil: the usual one of the status
-	code   int         // the REST Proxy's error_code; 0: the usual one of the status
-	text   string
-	after  time.Duration // for Retry-After
+// apiError is an error as the client sees it.
+type apiError struct {
+	status     int
+	kafka      *kerr.Error // nil: the usual one of the status
+	code       int         // the REST Proxy's error_code; 0: the usual one of the status
+	text       string
+	retryAfter time.Duration // for Retry-After
 }
 
-func (r *refusal) Error() string { return r.text }
+func (r *apiError) Error() string { return r.text }
 
-// passing reports whether the same request may succeed later.
-func (r *refusal) passing() bool {
+// temporary reports whether the same request may succeed later.
+func (r *apiError) temporary() bool {
 	return r.status == http.StatusServiceUnavailable || r.status == http.StatusGatewayTimeout
 }
 
-func refuse(status int, format string, args ...any) *refusal {
-	return &refusal{status: status, text: fmt.Sprintf(format, args...)}
+func apiErrorf(status int, format string, args ...any) *apiError {
+	return &apiError{status: status, text: fmt.Sprintf(format, args...)}
 }
 
-func invalid(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
+func invalid(format string, args ...any) error {
+	return apiErrorf(http.StatusBadRequest, format, args...)
+}
 
-var errStopping = &refusal{status: http.StatusServiceUnavailable, text: "the broker is stopping"}
+var errStopping = &apiError{status: http.StatusServiceUnavailable, text: "the broker is stopping"}
 
 // unreachable is the failure of a connection to a broker.
 type unreachable struct{ error }
@@ -50,13 +52,13 @@ func retriable(err error) bool {
 }
 
 // classify turns any error into a refusal with an HTTP status.
-func classify(err error) *refusal {
-	if r, ok := errors.AsType[*refusal](err); ok {
+func classify(err error) *apiError {
+	if r, ok := errors.AsType[*apiError](err); ok {
 		own := *r
 		own.text = err.Error()
 		return &own
 	}
-	r := &refusal{status: http.StatusServiceUnavailable, text: err.Error()}
+	r := &apiError{status: http.StatusServiceUnavailable, text: err.Error()}
 	r.kafka, _ = errors.AsType[*kerr.Error](err)
 	if b, ok := err.(*fault.BrokerError); ok {
 		r.text = b.Message
@@ -102,7 +104,7 @@ func statusOf(k *kerr.Error) int {
 }
 
 // name is the Kafka error that /v1 reports.
-func (r *refusal) name() string {
+func (r *apiError) name() string {
 	usual := map[int]*kerr.Error{
 		http.StatusUnauthorized:          kerr.SaslAuthenticationFailed,
 		http.StatusForbidden:             kerr.ClusterAuthorizationFailed,
@@ -119,24 +121,24 @@ func (r *refusal) name() string {
 
 // The REST Proxy's error codes. Their first three digits are its status.
 const (
-	codeNoLogin       = 40101
-	codeDenied        = 40301
-	codeNoTopic       = 40401
-	codeNoPartition   = 40402
-	codeNoKeySchema   = 42201
-	codeNoValueSchema = 42202
-	codeNotEncoded    = 42203
-	codeBadSchema     = 42205
-	codeNotWritten    = 50002
-	codeRetry         = 50003
+	codeUnauthenticated = 40101
+	codeDenied          = 40301
+	codeNoTopic         = 40401
+	codeNoPartition     = 40402
+	codeNoKeySchema     = 42201
+	codeNoValueSchema   = 42202
+	codeNotEncoded      = 42203
+	codeBadSchema       = 42205
+	codeNotWritten      = 50002
+	codeRetry           = 50003
 )
 
-func (r *refusal) proxyCode() int {
+func (r *apiError) proxyCode() int {
 	switch {
 	case r.code != 0:
 		return r.code
 	case r.status == http.StatusUnauthorized:
-		return codeNoLogin
+		return codeUnauthenticated
 	case r.status == http.StatusForbidden:
 		return codeDenied
 	case r.kafka == kerr.UnknownTopicOrPartition:
@@ -155,19 +157,19 @@ type proxyError struct {
 	Message string `json:"message"`
 }
 
-func (r *refusal) v1() v1Error       { return v1Error{r.name(), r.text} }
-func (r *refusal) proxy() proxyError { return proxyError{r.proxyCode(), r.text} }
+func (r *apiError) v1() v1Error       { return v1Error{r.name(), r.text} }
+func (r *apiError) proxy() proxyError { return proxyError{r.proxyCode(), r.text} }
 
-// Refuse answers a request that does not reach Serve, in the form of its API.
-func Refuse(w http.ResponseWriter, r *http.Request, status int, message string) {
-	fail(w, r, &refusal{status: status, text: message})
+// WriteError answers a request that does not reach Serve, in the form of its API.
+func WriteError(w http.ResponseWriter, r *http.Request, status int, message string) {
+	fail(w, r, &apiError{status: status, text: message})
 }
 
 // EndStream adds an error to a response that Serve has begun, if that is a stream, and reports
 // whether it did.
 func EndStream(w http.ResponseWriter, r *http.Request, status int, message string) bool {
 	var last []byte
-	e := &refusal{status: status, text: message}
+	e := &apiError{status: status, text: message}
 	switch {
 	case w.Header().Get("Content-Type") == eventStream:
 		last = errorEvent(e)
@@ -184,11 +186,11 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 	if (e.status == http.StatusServiceUnavailable || e.status == http.StatusTooManyRequests) &&
 		wantsEvents(r) && r.Header.Get(lastEventID) != "" {
 		w.Header().Set("Content-Type", eventStream)
-		_, _ = fmt.Fprintf(w, "retry: %d\n: %q\n\n", max(e.after, time.Second).Milliseconds(), e.text)
+		_, _ = fmt.Fprintf(w, "retry: %d\n: %q\n\n", max(e.retryAfter, time.Second).Milliseconds(), e.text)
 		return
 	}
-	if e.after > 0 {
-		w.Header().Set("Retry-After", strconv.Itoa(int((e.after+time.Second-1)/time.Second)))
+	if e.retryAfter > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(int((e.retryAfter+time.Second-1)/time.Second)))
 	}
 	body := jsonLine(e.proxy())
 	if IsV1(r) {

@@ -21,9 +21,9 @@ import (
 
 const (
 	maxFetchBytes = 1 << 20
-	// usualRecordBytes is the assumed size of a record. It keeps the fetch for a page of few
+	// typicalRecordBytes is the assumed size of a record. It keeps the fetch for a page of few
 	// records small, because quotas count all bytes that are fetched.
-	usualRecordBytes = 512
+	typicalRecordBytes = 512
 	// replanInterval is how soon a waiting read notices new leaders and new partitions.
 	replanInterval = 500 * time.Millisecond
 )
@@ -41,7 +41,7 @@ type fetcher struct {
 	topic     *metadata.Topic // as of the last plan
 	committed bool
 	at        cursor
-	out       output
+	out       responseBuffer
 
 	ends    map[int32]int64 // each partition's end at its last fetch; none after a failure
 	failure error           // the last retriable failure
@@ -63,7 +63,7 @@ type poll struct {
 	leader     metadata.BrokerID
 	partitions []logread.Position
 	cancel     context.CancelFunc
-	link       *brokerConn
+	conn       *brokerConn
 	err        error
 }
 
@@ -97,7 +97,7 @@ func (f *fetcher) hasPosition(partition int32) bool {
 func (f *fetcher) hasUnreadRecords() bool {
 	for _, p := range partitionsOf(f.topic) {
 		at, hasPosition := f.at.positions[p]
-		if end, known := f.ends[p]; (hasPosition || !f.at.only) && (!known || at.offset < end) {
+		if end, known := f.ends[p]; (hasPosition || !f.at.onlyListed) && (!known || at.offset < end) {
 			return true
 		}
 	}
@@ -112,7 +112,7 @@ func (f *fetcher) planPolls() (all []*poll, complete bool, err error) {
 		return nil, false, err
 	}
 	f.topic, complete = now, true
-	if added := slices.DeleteFunc(partitionsOf(f.topic), f.hasPosition); !f.at.only && len(added) > 0 {
+	if added := slices.DeleteFunc(partitionsOf(f.topic), f.hasPosition); !f.at.onlyListed && len(added) > 0 {
 		starts, err := f.c.listOffsets(f.topic, added, logread.Start, false)
 		if err != nil && !retriable(err) {
 			return nil, false, err
@@ -124,7 +124,7 @@ func (f *fetcher) planPolls() (all []*poll, complete bool, err error) {
 	}
 	order := slices.Sorted(maps.Keys(f.at.positions))
 	for i := range order {
-		p := order[(i+int(f.at.turn))%len(order)]
+		p := order[(i+int(f.at.rotation))%len(order)]
 		at := f.at.positions[p]
 		// The cursor may come from a broker whose metadata is newer.
 		if int(p) >= len(f.topic.Partitions) || f.topic.Partitions[p].Leader == metadata.NoBroker ||
@@ -153,14 +153,14 @@ func (f *fetcher) noteFailure(partition int32, err error) {
 func (f *fetcher) request(p *poll, wait time.Duration) *kmsg.FetchRequest {
 	reader := logread.Reader{Committed: f.committed, CheckEpoch: true, MaxBytes: maxFetchBytes, Wait: wait}
 	req := reader.FetchRequest(p.partitions)
-	req.MaxBytes = int32(min(f.out.maxBytes(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
+	req.MaxBytes = int32(min(f.out.maxBytes(), min(f.out.left, maxFetchBytes/typicalRecordBytes)*typicalRecordBytes))
 	return req
 }
 
 // run sends a fetch, and waits for the length of its response.
 func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
-	if p.link, p.err = c.request(ctx, p.leader, req, time.Duration(req.MaxWaitMillis)*time.Millisecond); p.err == nil {
-		p.err = c.awaitResponseSize(p.link)
+	if p.conn, p.err = c.request(ctx, p.leader, req, time.Duration(req.MaxWaitMillis)*time.Millisecond); p.err == nil {
+		p.err = c.awaitResponseSize(p.conn)
 	}
 }
 
@@ -194,14 +194,14 @@ func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 // returns after replanInterval at the latest, also without a response.
 func (f *fetcher) awaitRecords(wait time.Duration) error {
 	sleep := replanInterval
-	if pause := f.c.throttleTimeLeft(kmsg.Fetch); pause > 0 {
-		sleep = min(sleep, pause)
+	if delay := f.c.throttleTimeLeft(kmsg.Fetch); delay > 0 {
+		sleep = min(sleep, delay)
 	} else if now, _ := f.c.currentTopic(f.topic); now != f.topic || !f.polls.complete {
 		if err := f.startPolls(wait); err != nil {
 			return err
 		}
 	}
-	timer := time.NewTimer(min(sleep, wait+retryPause)) // a poll that ends in time keeps its connection
+	timer := time.NewTimer(min(sleep, wait+retryBackoff)) // a poll that ends in time keeps its connection
 	defer timer.Stop()
 	select {
 	case p := <-f.polls.ready:
@@ -238,9 +238,9 @@ func (f *fetcher) startPolls(wait time.Duration) error {
 		var ctx context.Context
 		ctx, p.cancel = context.WithCancel(f.c.ctx)
 		f.polls.byLeader[p.leader] = p
-		req, pause := f.request(p, wait), f.polls.failed[p.leader]
+		req, delay := f.request(p, wait), f.polls.failed[p.leader]
 		f.polls.running.Go(func() {
-			if pause && !tick.Sleep(ctx.Done(), 2*retryPause) {
+			if delay && !tick.Sleep(ctx.Done(), 2*retryBackoff) {
 				return
 			}
 			p.run(ctx, f.c, req)
@@ -269,20 +269,20 @@ func (p *poll) epochs() map[int32]int32 {
 func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
-		work, err := f.out.reserve(f.c.ctx, p.link.size)
+		work, err := f.out.reserve(f.c.ctx, p.conn.size)
 		if err != nil {
 			return false, err
 		}
 		defer work.Release()
 		defer f.out.updateReservation()
 		buffer := f.c.s.buffers.Get().(*[]byte)
-		if *buffer = slices.Grow(*buffer, p.link.size); cap(*buffer) <= 2*maxFetchBytes {
+		if *buffer = slices.Grow(*buffer, p.conn.size); cap(*buffer) <= 2*maxFetchBytes {
 			defer f.c.s.buffers.Put(buffer)
 		}
-		p.err = cmp.Or(f.c.receive(p.link, resp, *buffer), kerr.ErrorForCode(resp.ErrorCode))
+		p.err = cmp.Or(f.c.receive(p.conn, resp, *buffer), kerr.ErrorForCode(resp.ErrorCode))
 	}
 	if p.err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(p.partitions)) {
-		p.err = unreachable{fault.ErrNoAnswer}
+		p.err = unreachable{fault.ErrNoResult}
 	}
 	failed := false
 	for i, asked := range p.partitions {
@@ -305,7 +305,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 }
 
 // consumePartition renders what a response has for one partition, and moves the cursor past it.
-func (f *fetcher) consumePartition(got *logread.Fetched) error {
+func (f *fetcher) consumePartition(got *logread.FetchResult) error {
 	at := f.at.positions[got.Partition]
 	defer func() { f.at.positions[got.Partition] = at }()
 	gone := func(format string, args ...any) error {
@@ -323,7 +323,7 @@ func (f *fetcher) consumePartition(got *logread.Fetched) error {
 		return gone("partition %d does not contain offset %d: the offset was deleted or is beyond the end of the log",
 			got.Partition, at.offset)
 	case err != nil:
-		return fault.About(fmt.Sprint("partition ", got.Partition), err)
+		return fault.Wrap(fmt.Sprint("partition ", got.Partition), err)
 	case got.DivergingEpoch.Epoch >= 0:
 		return gone("partition %d was truncated at offset %d, but the cursor is at offset %d",
 			got.Partition, got.DivergingEpoch.EndOffset, at.offset)

@@ -18,18 +18,18 @@ import (
 
 const maxCommitBytes = 256 << 10
 
-// askCoordinator sends a request to a group's coordinator. It repeats the request until check
+// callCoordinator sends a request to a group's coordinator. It repeats the request until check
 // accepts the response, or an error is not retriable.
-func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
-	return fault.About("group "+group, c.retry(func() error {
+func callCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
+	return fault.Wrap("group "+group, c.retry(func() error {
 		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
-		found, err := askBroker[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
+		found, err := callBroker[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
 		if err != nil {
 			return err
 		} else if found.ErrorCode != 0 {
-			return fault.Kafka(found.ErrorCode, found.ErrorMessage)
+			return fault.FromCode(found.ErrorCode, found.ErrorMessage)
 		}
-		resp, err := askBroker[R](c, metadata.BrokerID(found.NodeID), req)
+		resp, err := callBroker[R](c, metadata.BrokerID(found.NodeID), req)
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (c *call) committedPositions(group string, t *metadata.Topic, positions map
 	req := &kmsg.OffsetFetchRequest{
 		Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: t.Name, Partitions: partitionsOf(t)}},
 	}
-	return askCoordinator(c, group, req, func(resp *kmsg.OffsetFetchResponse) error {
+	return callCoordinator(c, group, req, func(resp *kmsg.OffsetFetchResponse) error {
 		failure := kerr.ErrorForCode(resp.ErrorCode)
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
@@ -99,7 +99,7 @@ func (c *call) commit() error {
 	req := &kmsg.OffsetCommitRequest{
 		Version: 9, Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic},
 	}
-	err = askCoordinator(c, group, req, func(resp *kmsg.OffsetCommitResponse) (failure error) {
+	err = callCoordinator(c, group, req, func(resp *kmsg.OffsetCommitResponse) (failure error) {
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
 				failure = cmp.Or(failure, partitionError(p.Partition, p.ErrorCode, nil))
@@ -109,7 +109,7 @@ func (c *call) commit() error {
 	})
 	members := []error{kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch}
 	if slices.ContainsFunc(members, func(code error) bool { return errors.Is(err, code) }) {
-		return refuse(http.StatusConflict, "cannot change the offsets of group %s while it has active members; stop "+
+		return apiErrorf(http.StatusConflict, "cannot change the offsets of group %s while it has active members; stop "+
 			"the consumers first", group)
 	} else if err != nil {
 		return err

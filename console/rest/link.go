@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	retryPause = 50 * time.Millisecond
+	retryBackoff = 50 * time.Millisecond
 	// brokerTimeout is how long a broker may take to answer, on top of the waiting time that the
 	// request itself allows.
 	brokerTimeout = 5 * time.Second
@@ -43,8 +43,8 @@ type brokerConn struct {
 
 func (l *brokerConn) drop() { _ = l.conn.Close() } // nothing waits to be written
 
-// askBroker sends a request that the broker answers at once, and reads its response.
-func askBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
+// callBroker sends a request that the broker answers at once, and reads its response.
+func callBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
 	l, err := c.request(c.ctx, broker, req, 0)
 	if err == nil {
 		err = c.awaitResponseSize(l)
@@ -65,7 +65,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		return nil, invalid("%v", protocol.ErrFieldTooLong)
 	}
 	key := brokerConnKey{c.user.Principal, c.user.Host, to, strings.Join(c.user.Groups, "\x00")}
-	l, ok := c.s.links.take(key)
+	l, ok := c.s.conns.take(key)
 	if !ok {
 		dialing, cancel := context.WithTimeout(ctx, brokerTimeout)
 		defer cancel()
@@ -76,7 +76,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		}
 		l = &brokerConn{conn: rawconn.Conn{Conn: conn}, key: key}
 	}
-	if err := cmp.Or(ctx.Err(), c.loginRevoked()); err != nil { // after Dial, as package relay asks
+	if err := cmp.Or(ctx.Err(), c.checkRevoked()); err != nil { // after Dial, as package relay asks
 		l.drop()
 		return nil, unreachable{fmt.Errorf("the request was not sent to broker %d: %w", to, err)}
 	}
@@ -86,7 +86,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 	return l, c.closeOnError(l, err)
 }
 
-func (c *call) loginRevoked() error {
+func (c *call) checkRevoked() error {
 	if c.user.Revoked == nil {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (c *call) receive(l *brokerConn, resp kmsg.Response, buffer []byte) error {
 		c.s.throttle(l.key.principal, kmsg.Key(resp.Key()), time.Duration(ms)*time.Millisecond)
 		l.drop()
 	case open:
-		c.s.links.put(l.key, l)
+		c.s.conns.put(l.key, l)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (c *call) closeOnError(l *brokerConn, err error) error {
 	}
 	l.drop()
 	if l.stopWatching() && !errors.Is(err, net.ErrClosed) {
-		c.s.links.remove(func(e idleEntry[brokerConnKey, *brokerConn]) bool { return e.key.broker == l.key.broker })
+		c.s.conns.remove(func(e idleEntry[brokerConnKey, *brokerConn]) bool { return e.key.broker == l.key.broker })
 	}
 	return unreachable{fmt.Errorf("broker %d did not respond: %w", l.key.broker, err)}
 }

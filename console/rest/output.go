@@ -26,40 +26,40 @@ const (
 	pageHead = `{"records":[`
 )
 
-// output buffers the text of a response: one page of records, or a stream's next events.
-type output struct {
+// responseBuffer buffers the text of a response: one page of records, or a stream's next events.
+type responseBuffer struct {
 	memory  *memory.Budget
 	readers *fair.Slots // the broker's reads and streams, including this one
 	events  bool
 	codec   *recordops.Codec // nil: records are not decoded
 	left    int              // how many more records the text may take
 
-	text  []byte
-	claim memory.Claim // reserves the memory of text
-	limit int          // the most bytes of text while the current response is read
-	count int
-	full  bool
-	moved bool // the cursor has changed
+	text        []byte
+	reservation memory.Reservation // reserves the memory of text
+	limit       int                // the most bytes of text while the current response is read
+	count       int
+	full        bool
+	moved       bool // the cursor has changed
 }
 
-func (o *output) reset() {
-	o.claim.Release()
+func (o *responseBuffer) reset() {
+	o.reservation.Release()
 	o.text, o.count, o.full, o.moved = nil, 0, false, false
 }
 
 // maxBytes returns how many bytes the text may have. Large texts use only the first quarter of the
 // memory pool, and the limit shrinks as that quarter fills. Clients that stop reading thus still
 // leave each of the others a small share.
-func (o *output) maxBytes() int {
+func (o *responseBuffer) maxBytes() int {
 	pool := o.memory.HTTP.Pages
-	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/int64(o.readers.Taken())
+	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/int64(o.readers.InUse())
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
 // reserve reserves the memory to read a fetch response of the given size. If the memory pool for
 // response texts is full, it first waits on that pool while holding no memory. Such waiting makes
 // clients that have stopped reading give up their buffered texts.
-func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
+func (o *responseBuffer) reserve(ctx context.Context, size int) (memory.Reservation, error) {
 	pools := o.memory.HTTP
 	for {
 		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.maxBytes()))
@@ -78,18 +78,18 @@ func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 
 // updateReservation makes the memory pool count the text's present size. A reader without records
 // frees its buffer, because it may wait for a long time next.
-func (o *output) updateReservation() {
+func (o *responseBuffer) updateReservation() {
 	if len(o.text) == 0 {
 		o.text = nil
 	}
-	old := o.claim
-	o.claim = o.memory.HTTP.Pages.Force(cap(o.text))
+	old := o.reservation
+	o.reservation = o.memory.HTTP.Pages.Force(cap(o.text))
 	old.Release()
 }
 
 // render adds the records of a fetched partition to the text, while there is room. It moves the
 // position at past those records, and past markers and aborted records.
-func (o *output) render(ctx context.Context, topic string, got *logread.Fetched, at *readPosition) error {
+func (o *responseBuffer) render(ctx context.Context, topic string, got *logread.FetchResult, at *readPosition) error {
 	if size := len(got.RecordBatches); size > 0 { // growing by steps would make five times the garbage
 		o.text = slices.Grow(o.text, max(0, min(size+size/4, o.limit-len(o.text))))
 	}
@@ -121,7 +121,7 @@ func (o *output) render(ctx context.Context, topic string, got *logread.Fetched,
 
 // add appends a record to the text if it fits, and reports whether it did. The first record always
 // fits.
-func (o *output) add(ctx context.Context, r *kgo.Record) bool {
+func (o *responseBuffer) add(ctx context.Context, r *kgo.Record) bool {
 	if o.count > 0 && len(o.text)+len(r.Key)+len(r.Value) > o.limit {
 		o.full = true
 		return false
@@ -147,7 +147,7 @@ func (o *output) add(ctx context.Context, r *kgo.Record) bool {
 	return true
 }
 
-func (o *output) page(at cursor, more bool, warningMember string) []byte {
+func (o *responseBuffer) page(at cursor, more bool, warningMember string) []byte {
 	if o.count == 0 {
 		o.text = []byte(pageHead)
 	}
@@ -158,7 +158,7 @@ func (o *output) page(at cursor, more bool, warningMember string) []byte {
 
 // event finishes the text of a stream's events, and gives the last event the cursor as its id. The
 // text is empty if the cursor has not moved.
-func (o *output) event(at cursor) []byte {
+func (o *responseBuffer) event(at cursor) []byte {
 	if o.count > 0 {
 		o.text = append(o.text, '\n')
 	}

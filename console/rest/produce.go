@@ -34,7 +34,7 @@ const (
 
 // registry returns a client of the schema registry that has the user's permissions.
 func (c *call) registry() *schemaops.Client {
-	return schemaops.Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+	return schemaops.NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
 		return c.s.o.Schemas(ctx, c.user, q), nil
 	}).LimitCache(parsedSchemaBytes)
 }
@@ -46,15 +46,15 @@ func mediaType(r *http.Request) string {
 
 // encoder returns an encoder that reserves memory for each encoding, which can take a hundred times
 // the size of the JSON.
-func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.Choice) (*recordops.Encoder, error) {
+func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.SchemaChoice) (*recordops.Encoder, error) {
 	codec := recordops.NewCodec(r)
-	codec.Claim = c.reserveEncoding
+	codec.Reserve = c.reserveEncoding
 	return codec.Encoder(c.ctx, t.Name, choice)
 }
 
-func (c *call) reserveEncoding(bytes int) (memory.Claim, error) {
+func (c *call) reserveEncoding(bytes int) (memory.Reservation, error) {
 	if bytes <= smallEncodingBytes {
-		return memory.Claim{}, nil
+		return memory.Reservation{}, nil
 	}
 	return c.reserveMemory(c.s.o.Memory.HTTP.Reading, bytes)
 }
@@ -71,7 +71,7 @@ func (c *call) writableTopic() (*metadata.Topic, error) {
 
 // writeBody reads the request's body, calls parse to add its records to a write, sends the records,
 // and calls answer to write the response.
-func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
+func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, respond func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)
 		if err != nil {
@@ -84,7 +84,7 @@ func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, an
 		if err != nil {
 			return err
 		}
-		return answer(w)
+		return respond(w)
 	})
 }
 
@@ -98,7 +98,7 @@ func (c *call) produce() error {
 	if err != nil {
 		return err
 	}
-	encoder, err := c.encoder(c.registry(), t, recordops.Choice{
+	encoder, err := c.encoder(c.registry(), t, recordops.SchemaChoice{
 		Key: c.query.Get("key_schema"), Value: c.query.Get("value_schema"), Message: c.query.Get("message"),
 	})
 	if err != nil {
@@ -113,7 +113,7 @@ func (c *call) produce() error {
 			return err
 		}
 		return add(w, text, encoder, given)
-	}, (*write).answerOffsets)
+	}, (*write).respondWithOffsets)
 }
 
 // inputOfQuery returns the function that turns the body into records.
@@ -173,17 +173,17 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 	for line := range bytes.Lines(text) {
 		r, err := w.parseLine(line, encoder)
 		if errors.Is(err, errTooManyHeaders) {
-			return fault.About(fmt.Sprint("line ", done+1), err)
+			return fault.Wrap(fmt.Sprint("line ", done+1), err)
 		} else if err != nil {
 			break
 		}
 		done, text = done+1, text[len(line):]
 		if err := add(r); err != nil {
-			return fault.About(fmt.Sprint("line ", done), err)
+			return fault.Wrap(fmt.Sprint("line ", done), err)
 		}
 	}
 	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), bytes.NewReader(textfile.ToUTF8(text)))
-	for objects := textfile.NewObjects(rest, 2*maxBodyBytes); len(text) > 0; {
+	for objects := textfile.NewObjectReader(rest, 2*maxBodyBytes); len(text) > 0; {
 		object, err := objects.Next()
 		if errors.Is(err, io.EOF) {
 			break
@@ -195,7 +195,7 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 			err = add(r)
 		}
 		if err != nil {
-			return fault.About(fmt.Sprint("line ", objects.Line()), err)
+			return fault.Wrap(fmt.Sprint("line ", objects.Line()), err)
 		}
 	}
 	return nil
@@ -203,19 +203,19 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 
 func (w *write) parseLine(line []byte, encoder *recordops.Encoder) (*kgo.Record, error) {
 	r, err := encoder.ParseJSON(w.c.ctx, line)
-	if _, tooMany := errors.AsType[*textfile.TooManyError](err); tooMany {
+	if _, tooMany := errors.AsType[*textfile.TooManyValuesError](err); tooMany {
 		return nil, errTooManyHeaders
 	}
 	return r, err
 }
 
-func (w *write) answerOffsets() error {
+func (w *write) respondWithOffsets() error {
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	if e, _ := w.failure(); e != nil {
-		w.c.count(e)
+		w.c.countError(e)
 		status, head = e.status, beforeOffsets(jsonLine(e.v1()))
 	}
-	return w.answer(status, string(head), "]"+w.c.warningMember()+"}", func(b []byte, s recordRef) []byte {
+	return w.respond(status, string(head), "]"+w.c.warningMember()+"}", func(b []byte, s recordRef) []byte {
 		b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
 		offset, e := s.outcome()
 		if e != nil {

@@ -15,9 +15,9 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// keepLog makes the broker check sequences, and answer a batch by its values. The function that it
+// captureProduced makes the broker check sequences, and answer a batch by its values. The function that it
 // returns checks the records since its last call, each as KEY=VALUE.
-func (r *rig) keepLog() func(want ...string) {
+func (r *fixture) captureProduced() func(want ...string) {
 	var log []string
 	next := map[int16]int32{}
 	r.produce = func(b batch.Batch) (int16, bool) {
@@ -51,7 +51,7 @@ func (r *rig) keepLog() func(want ...string) {
 
 const gzipped = "Content-Encoding: gzip"
 
-func (r *rig) zip(text string) string {
+func (r *fixture) zip(text string) string {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	_, _ = w.Write([]byte(text)) // Close reports it
@@ -60,10 +60,10 @@ func (r *rig) zip(text string) string {
 }
 
 func TestLogShippersWriteLinesAndArrays(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		const lines, array = "POST " + recordsPath + "?input=lines", "POST " + recordsPath + "?input=array"
 		const event, ndjson = `{"date":1.5,"log":"x"}`, "Content-Type: application/x-ndjson"
-		wantLog := r.keepLog()
+		wantLog := r.captureProduced()
 		r.expect("POST "+recordsPath, event, 400, "input=lines", ndjson)
 		r.expect(lines, r.zip(event+"\n"+event+"\n"), 200, "", ndjson, gzipped)                   // as Fluent Bit sends it
 		r.expect(array, r.zip("["+event+"]"), 200, "", "Content-Type: application/json", gzipped) // and Vector
@@ -90,9 +90,9 @@ func TestLogShippersWriteLinesAndArrays(t *testing.T) {
 }
 
 func TestGzipHasTheLimitsOfOtherBodies(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		const post = "POST " + recordsPath
-		wantLog, whole := r.keepLog(), r.zip("a")
+		wantLog, whole := r.captureProduced(), r.zip("a")
 		r.expect(post, whole+r.zip("b"), 200, "", gzipped)
 		r.expect(postV3, r.zip(`{"value":{"type":"STRING","data":"c"}}`), 200, `"offset"`, gzipped)
 		for _, body := range []string{"", "plain text of some length", whole[:len(whole)-1], whole + "x"} {
@@ -116,8 +116,8 @@ func TestGzipHasTheLimitsOfOtherBodies(t *testing.T) {
 }
 
 func TestAStartTimeNeedsNoAtSign(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.endless(1)
+	withFixture(t, func(r *fixture) {
+		r.serveEndlessLog(1)
 		for _, start := range []string{"-2h", "2026-01-31T14:00+01:00"} {
 			r.expect("GET "+recordsPath+"?max=1&start="+start, "", 200, "")
 		}
@@ -125,11 +125,11 @@ func TestAStartTimeNeedsNoAtSign(t *testing.T) {
 }
 
 func TestATimeInSecondsGetsAWarning(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		const post, ndjson = "POST " + recordsPath, "Content-Type: application/x-ndjson"
 		const v2 = "Content-Type: application/vnd.kafka.json.v2+json"
-		wantLog := r.keepLog()
-		r.endless(1)
+		wantLog := r.captureProduced()
+		r.serveEndlessLog(1)
 		for digits, warns := range map[string]bool{"1700000000": true, "1700000000000": false} {
 			line := `{"value":1,"timestamp":` + digits + "}"
 			read := "GET " + recordsPath + "?start=@" + digits
@@ -150,10 +150,10 @@ func TestATimeInSecondsGetsAWarning(t *testing.T) {
 					t.Errorf("%s %s: %s with the warning %q", q.call, q.body, resp.Status, warning)
 				}
 				if q.inBody {
-					var answer struct{ Warning string }
-					r.must(json.NewDecoder(resp.Body).Decode(&answer))
-					if answer.Warning != warning {
-						t.Errorf("%s: the body warns of %q, and the header of %q", q.call, answer.Warning, warning)
+					var decoded struct{ Warning string }
+					r.must(json.NewDecoder(resp.Body).Decode(&decoded))
+					if decoded.Warning != warning {
+						t.Errorf("%s: the body warns of %q, and the header of %q", q.call, decoded.Warning, warning)
 					}
 				}
 				r.must(c.Close())
@@ -164,9 +164,9 @@ func TestATimeInSecondsGetsAWarning(t *testing.T) {
 }
 
 func TestALineWithoutAValueDeletesNoKey(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		const post, ndjson = "POST " + recordsPath, "Content-Type: application/x-ndjson"
-		wantLog := r.keepLog()
+		wantLog := r.captureProduced()
 		r.expect(post, `{"key":"k"}`, 400, "the value is missing", ndjson)
 		r.expect(post+"?key=k", "{}", 400, "the value is missing", ndjson)
 		wantLog()

@@ -64,20 +64,20 @@ func (f format) bytes(given jsonData) ([]byte, error) {
 	return decoded, nil
 }
 
-// respellKey gives a key of the format JSON the bytes that the REST Proxy writes.
-func (c *call) respellKey(f format, key []byte) ([]byte, error) {
+// normalizeJSONKey gives a key of the format JSON the bytes that the REST Proxy writes.
+func (c *call) normalizeJSONKey(f format, key []byte) ([]byte, error) {
 	if !c.confluent || f != formatJSON || key == nil {
 		return key, nil
 	}
-	need, err := schema.CheckValues(key)
+	need, err := schema.CheckValueCount(key)
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
-	claim, err := c.reserveEncoding(need)
+	reservation, err := c.reserveEncoding(need)
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
+	defer reservation.Release()
 	if key, err = jsonschema.ProxyKey(key); err != nil {
 		return nil, invalid("%v", err)
 	}
@@ -91,7 +91,7 @@ const (
 	maxHeaderValues = 1 + 3*maxHeaders
 )
 
-var errTooManyHeaders = refuse(http.StatusRequestEntityTooLarge, "a record can have at most %d headers", maxHeaders)
+var errTooManyHeaders = apiErrorf(http.StatusRequestEntityTooLarge, "a record can have at most %d headers", maxHeaders)
 
 // proxyHeaders are record headers in the JSON of the REST Proxy's v3 API, which calls a header's
 // key "name", or of Strimzi's v2 API, which calls it "key".
@@ -107,7 +107,7 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 		Value     json.RawMessage
 	}
 	err := textfile.DecodeJSON(text, maxHeaderValues, &all)
-	if _, tooMany := errors.AsType[*textfile.TooManyError](err); tooMany || len(h.list)+len(all) > maxHeaders {
+	if _, tooMany := errors.AsType[*textfile.TooManyValuesError](err); tooMany || len(h.list)+len(all) > maxHeaders {
 		return errTooManyHeaders
 	} else if err != nil || len(text) > maxChunkBytes {
 		return errors.New("headers must be a list of objects with a total size of at most 1 MiB")

@@ -34,7 +34,7 @@ func TestAMisspeltValueIsNoTombstone(t *testing.T) {
 }
 
 func TestRecordsOfAStreamShareBatchesButNotTheirFailures(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		// post sends a record for each letter. The broker refuses x, and does not answer for y.
 		post := func(letters string) (batches, codes string) {
 			r.produce = func(b batch.Batch) (int16, bool) {
@@ -69,13 +69,13 @@ func TestRecordsOfAStreamShareBatchesButNotTheirFailures(t *testing.T) {
 			}
 			return batches, codes
 		}
-		many := strings.Repeat("a", maxGroup)
+		many := strings.Repeat("a", maxRecordsPerWrite)
 		for _, c := range [][3]string{
 			{"abc", "abc ", "200 200 200 "},
 			{"ab?cd", "ab cd ", "200 200 400 200 200 "},
 			{"axb", "axb ax a x b ", "200 422 200 "},
 			{"ayb", "ayb ", "504 504 504 "}, // alone, a and b might be written twice
-			{many + "b", many + " b ", strings.Repeat("200 ", maxGroup+1)},
+			{many + "b", many + " b ", strings.Repeat("200 ", maxRecordsPerWrite+1)},
 		} {
 			if batches, codes := post(c[0]); batches != c[1] || codes != c[2] {
 				t.Errorf("%s: the batches are %s, and the answers %s", c[0], batches, codes)
@@ -84,7 +84,7 @@ func TestRecordsOfAStreamShareBatchesButNotTheirFailures(t *testing.T) {
 	})
 }
 
-func (r *rig) postTexts(status int, words string, values ...string) {
+func (r *fixture) postTexts(status int, words string, values ...string) {
 	r.t.Helper()
 	body := `{"records":[{"value":"` + strings.Join(values, `"},{"value":"`) + `"}]}`
 	r.expect(postV2, body, status, words, "Content-Type: application/vnd.kafka.text.v2+json")
@@ -92,8 +92,8 @@ func (r *rig) postTexts(status int, words string, values ...string) {
 
 // A refused record of the REST Proxy fails no other, and a passing error says so.
 func TestV2FailsOnlyBadRecordsAndSaysWhenToRetry(t *testing.T) {
-	withRig(t, func(r *rig) {
-		wantLog, large := r.keepLog(), strings.Repeat("x", 2<<20)
+	withFixture(t, func(r *fixture) {
+		wantLog, large := r.captureProduced(), strings.Repeat("x", 2<<20)
 		r.postTexts(200, `50002,"error":"MESSAGE_TOO_LARGE`, "a", large, "b", "bad", "c", "d", "bad", large, "e")
 		r.postTexts(200, `50003,"error":"NOT_ENOUGH_REPLICAS`, "f", large, "later")
 		r.postTexts(413, `{"error_code":50002,"message":`, large)
@@ -104,7 +104,7 @@ func TestV2FailsOnlyBadRecordsAndSaysWhenToRetry(t *testing.T) {
 }
 
 func TestARecordThatMayBeWrittenIsNotSentInAnotherBatch(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		attempts := 0
 		r.produce = func(batch.Batch) (int16, bool) {
 			attempts++
@@ -120,9 +120,9 @@ func TestARecordThatMayBeWrittenIsNotSentInAnotherBatch(t *testing.T) {
 func TestTheSettingDecidesTheBytesOfJSONKeys(t *testing.T) {
 	const sent = `["caf\u00e9\/",1.50]`
 	for setting, key := range map[string]string{"false": sent, "true": `["café/",1.5]`} {
-		withRig(t, func(r *rig) {
+		withFixture(t, func(r *fixture) {
 			r.layers.ClusterDefault = map[string]string{"karst.json.confluent": setting}
-			wantLog, data := r.keepLog(), `{"type":"JSON","data":`+sent+`}`
+			wantLog, data := r.captureProduced(), `{"type":"JSON","data":`+sent+`}`
 			r.expect(postV2, `{"records":[{"key":`+sent+`,"value":`+sent+`}]}`, 200, "", jsonV2)
 			r.expect(postV3, `{"key":`+data+`,"value":`+data+`}`, 200, "")
 			wantLog(key+"="+sent, key+"="+sent)
@@ -150,8 +150,8 @@ func TestFieldsWithoutEffectAreRefusedUnlessTheClusterIsUpgraded(t *testing.T) {
 		{postV3, `{"key":{"schema_version":0}}`, 200, "must be at least 1"},
 		{postV3, `{"value":{"subject":"s","subject_name_strategy":"TOPIC_NAME"}}`, 200, "not both"},
 	} {
-		withRig(t, func(r *rig) { r.expect(c.call, c.body, 200, `"offset":0`, jsonV2) })
-		withRig(t, func(r *rig) {
+		withFixture(t, func(r *fixture) { r.expect(c.call, c.body, 200, `"offset":0`, jsonV2) })
+		withFixture(t, func(r *fixture) {
 			r.layers.ClusterDefault = map[string]string{"karst.json.confluent": "true"}
 			r.expect(c.call, c.body, c.status, c.words, jsonV2)
 		})
@@ -160,8 +160,8 @@ func TestFieldsWithoutEffectAreRefusedUnlessTheClusterIsUpgraded(t *testing.T) {
 
 // Records are added while the body is parsed, so what follows them must still take effect.
 func TestTheWholeBodyDecidesWhichRecordsAreWritten(t *testing.T) {
-	withRig(t, func(r *rig) {
-		wantLog := r.keepLog()
+	withFixture(t, func(r *fixture) {
+		wantLog := r.captureProduced()
 		r.expect(postV2, `{"records":[{"value":1}]} x`, 400, "after top-level value", jsonV2)
 		r.expect(postV2, `{"records":[{"vaule":1},{"value":}]}`, 400, "invalid character '}'", jsonV2)
 		r.expect(postV2, `{"records":[{"value":1}],"key_schema":"`+"\xff"+`"}`, 400, "not UTF-8", jsonV2)

@@ -31,7 +31,7 @@ func unprocessable(code int, err error) error {
 		errors.Is(err, errNoMemory) {
 		return err
 	}
-	return &refusal{status: http.StatusUnprocessableEntity, code: code, text: err.Error()}
+	return &apiError{status: http.StatusUnprocessableEntity, code: code, text: err.Error()}
 }
 
 func (c *call) listTopicsV2() error {
@@ -58,7 +58,7 @@ func (c *call) produceV2() error {
 	name, suffixed := strings.CutSuffix(name, ".v2+json")
 	q := requestV2{c: c, format: format(strings.Replace(name, "text", string(formatString), 1)), partition: -1}
 	if !prefixed || !suffixed || !q.format.known() {
-		return refuse(http.StatusUnsupportedMediaType, "Content-Type must be application/vnd.kafka.FORMAT.v2+json, "+
+		return apiErrorf(http.StatusUnsupportedMediaType, "Content-Type must be application/vnd.kafka.FORMAT.v2+json, "+
 			"where FORMAT is json, binary, text, avro, jsonschema or protobuf")
 	}
 	t, err := c.writableTopic()
@@ -68,20 +68,20 @@ func (c *call) produceV2() error {
 	if text := c.r.PathValue("partition"); text != "" {
 		n, err := strconv.ParseUint(text, 10, 31)
 		if err != nil {
-			return &refusal{status: http.StatusNotFound, code: codeNoPartition, text: "partition " + text + " does not exist"}
+			return &apiError{status: http.StatusNotFound, code: codeNoPartition, text: "partition " + text + " does not exist"}
 		}
 		q.partition = int32(n)
 	}
-	if err = c.writeBody(t, q.add, q.answer); err != nil && classify(err).passing() {
+	if err = c.writeBody(t, q.add, q.respond); err != nil && classify(err).temporary() {
 		return failureV2(classify(err))
 	}
 	return err
 }
 
 // failureV2 gives the failure of a write the code by which clients decide whether to try again.
-func failureV2(e *refusal) *refusal {
+func failureV2(e *apiError) *apiError {
 	switch {
-	case e.passing():
+	case e.temporary():
 		e.status, e.code = http.StatusServiceUnavailable, codeRetry
 	case e.status != http.StatusUnauthorized && e.status != http.StatusForbidden:
 		e.code = codeNotWritten
@@ -158,7 +158,7 @@ func (q *requestV2) addRecords(w *write, p *textfile.Parser, encoder *recordops.
 			err = w.add(r)
 		}
 		if err != nil {
-			return fault.About(fmt.Sprintf("records[%d]", len(w.records)), err)
+			return fault.Wrap(fmt.Sprintf("records[%d]", len(w.records)), err)
 		}
 	}
 	if len(w.records) == 0 {
@@ -181,7 +181,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 		q.valueSchemaID, err = w.c.register(registry, w.topic.Name+"-value", kind, q.valueSchema)
 	}
 	if err == nil {
-		choice := recordops.Choice{
+		choice := recordops.SchemaChoice{
 			Key: byID(q.keySchemaID), Value: byID(q.valueSchemaID), Standard: true, ProxyKey: q.c.confluent,
 		}
 		e, err = w.c.encoder(registry, w.topic, choice)
@@ -198,7 +198,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 func (c *call) register(registry *schemaops.Client, subject string, kind schema.Type, text string) (int32, error) {
 	v := state.Version{Subject: subject, Type: kind, Text: text}
 	v, err := registry.Register(c.ctx, v, false)
-	return v.ID, fault.About("subject "+subject, err)
+	return v.ID, fault.Wrap("subject "+subject, err)
 }
 
 func byID(id int32) string {
@@ -222,11 +222,11 @@ func (q *requestV2) record(p *textfile.Parser, encoder *recordops.Encoder) (*kgo
 	err := q.c.readMembers(p, func(name string) any { return targets[name] })
 	key, badKey := q.format.bytes(given.Key)
 	value, badValue := q.format.bytes(given.Value)
-	if err := cmp.Or(err, fault.About("key", badKey), fault.About("value", badValue)); err != nil {
+	if err := cmp.Or(err, fault.Wrap("key", badKey), fault.Wrap("value", badValue)); err != nil {
 		return nil, unprocessable(0, err)
 	}
-	if key, err = q.c.respellKey(q.format, key); err != nil {
-		return nil, fault.About("key", err)
+	if key, err = q.c.normalizeJSONKey(q.format, key); err != nil {
+		return nil, fault.Wrap("key", err)
 	}
 	r := &kgo.Record{Key: key, Value: value, Headers: given.Headers.list, Partition: given.Partition}
 	if q.partition >= 0 && (r.Partition == -1 || !q.c.confluent) {
@@ -250,17 +250,17 @@ func (q *requestV2) record(p *textfile.Parser, encoder *recordops.Encoder) (*kgo
 	return r, nil
 }
 
-func (q *requestV2) answer(w *write) error {
+func (q *requestV2) respond(w *write) error {
 	id := func(n int32) string { return cmp.Or(strings.TrimPrefix(byID(n), "id:"), "null") }
 	tail := `],"key_schema_id":` + id(q.keySchemaID) + `,"value_schema_id":` + id(q.valueSchemaID) + "}"
 	w.c.w.Header().Set("Content-Type", typeV2)
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	if e, anyWritten := w.failure(); e != nil && (!anyWritten || e.status == http.StatusForbidden) {
-		w.c.count(e)
+		w.c.countError(e)
 		e = failureV2(e)
 		status, head = e.status, beforeOffsets(jsonLine(e.proxy()))
 	}
-	return w.answer(status, string(head), tail, func(b []byte, s recordRef) []byte {
+	return w.respond(status, string(head), tail, func(b []byte, s recordRef) []byte {
 		offset, e := s.outcome()
 		if e == nil {
 			b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)

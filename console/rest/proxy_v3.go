@@ -29,7 +29,7 @@ import (
 )
 
 func (c *call) listClusters() error {
-	resp, err := c.askMetadata([]kmsg.MetadataRequestTopic{})
+	resp, err := c.fetchMetadata([]kmsg.MetadataRequestTopic{})
 	if err != nil {
 		return err
 	}
@@ -37,9 +37,9 @@ func (c *call) listClusters() error {
 	return c.replyJSON(map[string]any{"kind": "KafkaClusterList", "data": []any{cluster}})
 }
 
-// maxGroup is the most records of a stream that are produced together. It thus also bounds the
+// maxRecordsPerWrite is the most records of a stream that are produced together. It thus also bounds the
 // response lines that are buffered.
-const maxGroup = 256
+const maxRecordsPerWrite = 256
 
 // dataV3 is a key or a value.
 type dataV3 struct {
@@ -108,15 +108,15 @@ type writtenV3 struct {
 
 // streamV3 is one streaming produce request of the v3 API, whose body may be endless.
 type streamV3 struct {
-	c        *call
-	topic    *metadata.Topic
-	cluster  string
-	registry *schemaops.Client
-	body     *body
-	piece    *bufio.Reader // reads the body; it is empty between calls of next
-	ahead    []byte        // bytes that were read, but belong to later objects
+	c          *call
+	topic      *metadata.Topic
+	cluster    string
+	registry   *schemaops.Client
+	body       *body
+	bodyReader *bufio.Reader // reads the body; it is empty between calls of next
+	ahead      []byte        // bytes that were read, but belong to later objects
 
-	anyWritten, anyPassing bool // whether a record is written, and whether one has a passing error
+	anyWritten, anyTemporary bool // whether a record is written, and whether one has a passing error
 }
 
 // produceV3 answers each record while the request is still open. Records that have arrived together
@@ -124,7 +124,7 @@ type streamV3 struct {
 func (c *call) produceV3() (err error) {
 	s := streamV3{c: c, cluster: c.s.o.Image().ClusterID().String(), registry: c.registry()}
 	if asked := c.r.PathValue("cluster"); asked != s.cluster {
-		return refuse(http.StatusNotFound, "unknown cluster id %s; this cluster's id is %s", asked, s.cluster)
+		return apiErrorf(http.StatusNotFound, "unknown cluster id %s; this cluster's id is %s", asked, s.cluster)
 	}
 	if s.topic, err = c.writableTopic(); err != nil {
 		return err
@@ -132,33 +132,33 @@ func (c *call) produceV3() (err error) {
 	if s.body, err = c.openBody(); err != nil {
 		return err
 	}
-	defer s.body.claim.Release()
-	size := pieceBytes
-	if told := c.r.ContentLength; told >= 0 {
-		size = int(min(told, pieceBytes))
+	defer s.body.reservation.Release()
+	size := ioBufferBytes
+	if contentLength := c.r.ContentLength; contentLength >= 0 {
+		size = int(min(contentLength, ioBufferBytes))
 	}
-	s.piece = bufio.NewReaderSize(s.body, size)
+	s.bodyReader = bufio.NewReaderSize(s.body, size)
 	_ = http.NewResponseController(c.w).EnableFullDuplex() // if it cannot, reads fail after the first line
 	for {
 		s.awaitQuota()
-		object, lasting := s.next()
-		if errors.Is(lasting, io.EOF) && c.answered {
+		object, fatalErr := s.next()
+		if errors.Is(fatalErr, io.EOF) && c.statusSent {
 			return nil
-		} else if errors.Is(lasting, io.EOF) {
+		} else if errors.Is(fatalErr, io.EOF) {
 			return invalid("the request body contains no records")
 		}
 		var lines []byte
-		if lasting = cmp.Or(lasting, s.admit()); lasting != nil {
-			lines = s.failure(lasting)
+		if fatalErr = cmp.Or(fatalErr, s.admit()); fatalErr != nil {
+			lines = s.failure(fatalErr)
 			c.w.Header().Set("Connection", "close") // the rest of the body stays unread
 		} else {
 			lines = s.write(object)
 		}
-		s.body.claim.Release()
-		if !c.answered {
-			c.sendStatus(s.status(lasting != nil))
+		s.body.reservation.Release()
+		if !c.statusSent {
+			c.sendStatus(s.status(fatalErr != nil))
 		}
-		if err := c.send(lines); err != nil || lasting != nil {
+		if err := c.send(lines); err != nil || fatalErr != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (c *call) produceV3() (err error) {
 // status is 200, as with the proxy, unless the request is over with its first answer, has written
 // nothing, and should be sent again.
 func (s *streamV3) status(aborted bool) int {
-	if s.anyPassing && !s.anyWritten && (aborted || s.exhausted()) {
+	if s.anyTemporary && !s.anyWritten && (aborted || s.exhausted()) {
 		return http.StatusServiceUnavailable
 	}
 	return http.StatusOK
@@ -176,8 +176,8 @@ func (s *streamV3) status(aborted bool) int {
 func (s *streamV3) exhausted() bool { return s.body.ended && len(bytes.TrimSpace(s.ahead)) == 0 }
 
 func (s *streamV3) failure(err error) []byte {
-	s.anyPassing = s.anyPassing || classify(err).passing()
-	s.c.count(err)
+	s.anyTemporary = s.anyTemporary || classify(err).temporary()
+	s.c.countError(err)
 	return failureV3(err)
 }
 
@@ -187,14 +187,14 @@ func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 // lasting one would keep a buffer as large as the largest object.
 func (s *streamV3) next() (object []byte, err error) {
 	ahead := bytes.NewReader(s.ahead)
-	decoder := textfile.NewDecoder(io.MultiReader(ahead, s.piece))
+	decoder := textfile.NewDecoder(io.MultiReader(ahead, s.bodyReader))
 	s.body.start()
 	object, err = decoder.ReadValue()
-	last, _ := s.piece.Peek(s.piece.Buffered()) // it is in memory
+	last, _ := s.bodyReader.Peek(s.bodyReader.Buffered()) // it is in memory
 	s.ahead = slices.Concat(decoder.UnreadBuffer(), s.ahead[len(s.ahead)-ahead.Len():], last)
-	s.piece.Reset(s.body)
-	if refused, ok := errors.AsType[*refusal](err); ok {
-		err = refused // without the text in which jsontext wraps a read error
+	s.bodyReader.Reset(s.body)
+	if rejected, ok := errors.AsType[*apiError](err); ok {
+		err = rejected // without the text in which jsontext wraps a read error
 	} else if bad, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		err = invalid("the body cannot be read: %v", bad.Err)
 	}
@@ -206,8 +206,8 @@ func (s *streamV3) awaitQuota() {
 	if s.exhausted() {
 		return
 	}
-	for pause := s.c.throttleTimeLeft(kmsg.Produce); pause > 0 && tick.Sleep(s.c.ctx.Done(), min(pause, time.Second)); {
-		pause = s.c.throttleTimeLeft(kmsg.Produce)
+	for delay := s.c.throttleTimeLeft(kmsg.Produce); delay > 0 && tick.Sleep(s.c.ctx.Done(), min(delay, time.Second)); {
+		delay = s.c.throttleTimeLeft(kmsg.Produce)
 	}
 }
 
@@ -223,7 +223,7 @@ func (s *streamV3) admit() error {
 }
 
 // write produces the record of a JSON object, and further records that have already arrived, up to
-// maxGroup in all. It returns a response line for each record. It stops after a record that cannot
+// maxRecordsPerWrite in all. It returns a response line for each record. It stops after a record that cannot
 // be encoded.
 func (s *streamV3) write(object []byte) (lines []byte) {
 	w, err := newWrite(s.c, s.topic)
@@ -232,14 +232,14 @@ func (s *streamV3) write(object []byte) (lines []byte) {
 	}
 	w.independent = true
 	var results []*resultV3
-	var refused []byte
-	for record := range s.arrived(object) {
+	var rejected []byte
+	for record := range s.bufferedRecords(object) {
 		result, err := s.add(w, record)
 		if err != nil {
-			refused = s.failure(err)
+			rejected = s.failure(err)
 			break
 		}
-		if results = append(results, result); len(results) == maxGroup || w.bytes >= maxChunkBytes {
+		if results = append(results, result); len(results) == maxRecordsPerWrite || w.bytes >= maxChunkBytes {
 			break
 		}
 	}
@@ -252,13 +252,13 @@ func (s *streamV3) write(object []byte) (lines []byte) {
 			lines = append(lines, s.responseLine(result, w.records[i])...)
 		}
 	}
-	return append(lines, refused...)
+	return append(lines, rejected...)
 }
 
 func (s *streamV3) responseLine(result *resultV3, record recordRef) []byte {
-	offset, refused := record.outcome()
-	if refused != nil {
-		return s.failure(refused)
+	offset, rejected := record.outcome()
+	if rejected != nil {
+		return s.failure(rejected)
 	}
 	s.anyWritten = true
 	if record.chunk.appendTime >= 0 {
@@ -289,9 +289,9 @@ func (s *streamV3) read(p *textfile.Parser) *recordV3 {
 	return r
 }
 
-// arrived yields the record of a JSON value from next, and then takes records from s.ahead. It
+// bufferedRecords yields the record of a JSON value from next, and then takes records from s.ahead. It
 // leaves an incomplete or malformed object to next.
-func (s *streamV3) arrived(first []byte) iter.Seq[*recordV3] {
+func (s *streamV3) bufferedRecords(first []byte) iter.Seq[*recordV3] {
 	return func(yield func(*recordV3) bool) {
 		p := textfile.NewParser(first)
 		r := s.read(p)
@@ -318,10 +318,10 @@ func (s *streamV3) add(w *write, given *recordV3) (result *resultV3, err error) 
 	r := &given.record
 	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name}
 	if r.Key, result.Key, err = s.encode(given.key, "key"); err != nil {
-		return nil, fault.About("key", err)
+		return nil, fault.Wrap("key", err)
 	}
 	if r.Value, result.Value, err = s.encode(given.value, "value"); err != nil {
-		return nil, fault.About("value", err)
+		return nil, fault.Wrap("value", err)
 	}
 	err = w.add(r)
 	result.created = r.Timestamp
@@ -343,7 +343,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 	if err != nil {
 		return nil, nil, invalid("%v", err)
 	} else if part == "key" {
-		data, err = s.c.respellKey(f, data)
+		data, err = s.c.normalizeJSONKey(f, data)
 	}
 	switch {
 	case err != nil:
@@ -361,7 +361,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	r, choice := &kgo.Record{}, recordops.Choice{Standard: true, ProxyKey: true, Context: schemaops.ContextOf(v.Subject)}
+	r, choice := &kgo.Record{}, recordops.SchemaChoice{Standard: true, ProxyKey: true, Context: schemaops.ContextOf(v.Subject)}
 	encoded, chosen := &r.Value, &choice.Value
 	if part == "key" && s.c.confluent {
 		encoded, chosen = &r.Key, &choice.Key
@@ -394,5 +394,5 @@ func (s *streamV3) schemaOf(d *dataV3, subject string, kind schema.Type) (v stat
 	if err == nil && s.c.confluent && d.Subject != "" && v.Subject != subject {
 		_, err = s.registry.Lookup(s.c.ctx, subject, v.Schema, false) // it fails unless the subject is an alias
 	}
-	return v, fault.About(fmt.Sprint("schema id ", id), err)
+	return v, fault.Wrap(fmt.Sprint("schema id ", id), err)
 }

@@ -46,10 +46,10 @@ func (c *call) read() error {
 	if err != nil {
 		return err
 	}
-	if !c.s.readers.Take(c.user.Principal) {
-		e := refuse(http.StatusTooManyRequests, "this broker has reached its limit of %d concurrent reads and streams",
+	if !c.s.readers.TryAcquire(c.user.Principal) {
+		e := apiErrorf(http.StatusTooManyRequests, "this broker has reached its limit of %d concurrent reads and streams",
 			c.s.o.Readers)
-		e.after = time.Second
+		e.retryAfter = time.Second
 		return e
 	}
 	defer c.s.readers.Release(c.user.Principal)
@@ -132,7 +132,7 @@ func (f *fetcher) findStart() error {
 			start = cmp.Or(c.query.Get("start"), "start")
 		}
 	}
-	if f.at.only = wanted != nil; f.at.only {
+	if f.at.onlyListed = wanted != nil; f.at.onlyListed {
 		maps.DeleteFunc(f.at.positions, func(p int32, _ readPosition) bool { return !slices.Contains(wanted, p) })
 	} else {
 		wanted = partitionsOf(t)
@@ -176,7 +176,7 @@ func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 		return fmt.Errorf("start: %w", err)
 	}
 	if position.Kind == ops.PerPartition {
-		f.at.only = true
+		f.at.onlyListed = true
 	} else {
 		wanted = slices.DeleteFunc(wanted, f.hasPosition)
 	}
@@ -204,8 +204,8 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 	if err != nil {
 		return invalid("start: %v", err)
 	}
-	if timetext.MayBeOtherUnit(text) {
-		f.c.warn(timetext.OtherUnitWarning, "start="+text)
+	if timetext.MayBeSecondsOrYear(text) {
+		f.c.warn(timetext.WrongUnitWarning, "start="+text)
 	}
 	var partitions []int32
 	for _, g := range logs {
@@ -250,7 +250,7 @@ func (f *fetcher) page(wait time.Duration) error {
 	}
 	f.dropPolls()
 	if out.count > 0 {
-		f.at.turn = (f.at.turn + 1) % math.MaxInt32
+		f.at.rotation = (f.at.rotation + 1) % math.MaxInt32
 	}
 	return f.c.reply(http.StatusOK, out.page(f.at, f.hasUnreadRecords(), f.c.warningMember()))
 }
@@ -286,13 +286,13 @@ func (f *fetcher) stream() error {
 			lastSent = time.Now()
 		}
 		f.out.reset()
-		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition
+		f.at.rotation = rand.Int32() // a counter could keep step with the leaders, and starve a partition
 		failure := cmp.Or(f.awaitRecords(streamWait), c.require(f.topic.Name, acl.Read))
 		switch {
 		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
 			return nil
 		case failure != nil:
-			c.count(failure)
+			c.countError(failure)
 			return c.send(errorEvent(failure))
 		}
 	}

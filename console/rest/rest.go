@@ -33,7 +33,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
-	ledger "github.com/karstlog/karst/protocol/refusal"
+	errorstats "github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
@@ -57,14 +57,14 @@ type Options struct {
 	Layers func(im *metadata.Image, topic string) config.Layers
 	// Security returns the security metadata, with every change that this broker has acknowledged.
 	// The metadata from Image may be older.
-	Security func() *metadata.Security
-	Decide   func(acl.Request) acl.Decision
-	Audit    *audit.Logger  // nil: none
-	Refusals *ledger.Ledger // nil: none
-	Memory   *memory.Budget
-	Readers  int // at most MaxReaders
+	Security   func() *metadata.Security
+	Decide     func(acl.Request) acl.Decision
+	Audit      *audit.Logger        // nil: none
+	ErrorStats *errorstats.Counters // nil: none
+	Memory     *memory.Budget
+	Readers    int // at most MaxReaders
 	// Schemas answers a call of the schema registry, with the permissions of a user.
-	Schemas func(context.Context, User, private.SchemaCall) private.SchemaAnswer
+	Schemas func(context.Context, User, private.SchemaRequest) private.SchemaResponse
 }
 
 // User identifies the sender of a request.
@@ -79,7 +79,7 @@ type User struct {
 type Service struct {
 	o Options
 
-	links     idlePool[brokerConnKey, *brokerConn]
+	conns     idlePool[brokerConnKey, *brokerConn]
 	producers idlePool[struct{}, *producer]
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
@@ -92,7 +92,7 @@ type Service struct {
 
 	stopping context.Context
 	stop     context.CancelFunc
-	entering sync.Mutex // orders new calls and stop
+	admitMu  sync.Mutex // orders new calls and stop
 	calls    sync.WaitGroup
 }
 
@@ -100,7 +100,7 @@ type Service struct {
 func New(o Options) *Service {
 	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.readers.Limit = o.Readers
-	s.links.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
+	s.conns.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
 	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	return s
@@ -109,17 +109,17 @@ func New(o Options) *Service {
 // Run waits until ctx ends. It then ends all requests, and closes what they have left open.
 func (s *Service) Run(ctx context.Context) error {
 	<-ctx.Done()
-	s.entering.Lock()
+	s.admitMu.Lock()
 	s.stop()
-	s.entering.Unlock()
+	s.admitMu.Unlock()
 	s.calls.Wait()
-	s.links.clear()
+	s.conns.clear()
 	s.producers.clear()
 	return nil
 }
 
 // Readers is the number of reads and streams in progress.
-func (s *Service) Readers() int { return s.readers.Taken() }
+func (s *Service) Readers() int { return s.readers.InUse() }
 
 // route is one call of the API. In its path, a segment in braces matches any.
 type route struct {
@@ -170,15 +170,15 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	defer cancel()
 	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
 	c := &call{s: s, w: w, r: r, ctx: ctx, user: who, began: time.Now()}
-	if err := c.dispatch(); err != nil && !c.answered {
-		c.count(err)
+	if err := c.dispatch(); err != nil && !c.statusSent {
+		c.countError(err)
 		fail(w, r, err)
 	}
 }
 
 func (s *Service) beginRequest() bool {
-	s.entering.Lock()
-	defer s.entering.Unlock()
+	s.admitMu.Lock()
+	defer s.admitMu.Unlock()
 	if s.stopping.Err() != nil {
 		return false
 	}
@@ -211,12 +211,12 @@ func (c *call) dispatch() error {
 	switch {
 	case allowed != nil:
 		c.w.Header().Set("Allow", strings.Join(allowed, ", "))
-		return refuse(http.StatusMethodNotAllowed, "method not allowed; this path accepts %s", strings.Join(allowed, " or "))
+		return apiErrorf(http.StatusMethodNotAllowed, "method not allowed; this path accepts %s", strings.Join(allowed, " or "))
 	case strings.HasPrefix(path+"/", "/consumers/"):
-		return refuse(http.StatusNotImplemented,
+		return apiErrorf(http.StatusNotImplemented,
 			"Karst does not support consumer instances; read records with GET /v1/topics/TOPIC/records (see /v1/openapi.json)")
 	}
-	return refuse(http.StatusNotFound, "unknown path; see /v1/openapi.json for the API reference")
+	return apiErrorf(http.StatusNotFound, "unknown path; see /v1/openapi.json for the API reference")
 }
 
 // match sets the path values of a request whose segments fit the pattern.
@@ -236,9 +236,9 @@ func match(r *http.Request, pattern string, segments []string) bool {
 	return true
 }
 
-// mustHaveValue are the parameters whose default would select more, or check less, than a client
+// nonEmptyParams are the parameters whose default would select more, or check less, than a client
 // wants whose variable was not set. An empty cursor is how a loop begins.
-var mustHaveValue = []string{"key_schema", "value_schema", "partitions", "isolation", "group"}
+var nonEmptyParams = []string{"key_schema", "value_schema", "partitions", "isolation", "group"}
 
 // parseQuery parses the query and refuses unknown parameters. Otherwise a mistyped value_schema
 // would store plain JSON in place of encoded records.
@@ -256,7 +256,7 @@ func (c *call) parseQuery(known string) (err error) {
 		if len(values) > 1 && name != "header" {
 			return invalid("%s is specified more than once", name)
 		}
-		if values[0] == "" && slices.Contains(mustHaveValue, name) {
+		if values[0] == "" && slices.Contains(nonEmptyParams, name) {
 			return invalid("%s is empty; specify a value or omit the parameter", name)
 		}
 	}

@@ -27,13 +27,13 @@ const acceptEvents = "Accept: text/event-stream"
 // A write over HTTP is reported as not written only if no attempt can have written it, and the
 // broker's retries repeat the same batch.
 func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		var sent []string
-		script := func(answer func(attempt int) (int16, bool)) {
+		script := func(respond func(attempt int) (int16, bool)) {
 			sent = nil
 			r.produce = func(b batch.Batch) (int16, bool) {
 				sent = append(sent, fmt.Sprint(b.ProducerEpoch(), ":", b.BaseSequence()))
-				return answer(len(sent))
+				return respond(len(sent))
 			}
 		}
 		want := func(batches string) {
@@ -70,15 +70,15 @@ func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
 		r.expect("POST "+recordsPath, "v", 200, "offset")
 		time.Sleep(idleTime + time.Second)
 		synctest.Wait()
-		if r.open != 0 || r.service.links.timer != nil {
+		if r.open != 0 || r.service.conns.timer != nil {
 			t.Errorf("an idle API has %d connections, or a timer", r.open)
 		}
 	})
 }
 
 func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.endless(1)
+	withFixture(t, func(r *fixture) {
+		r.serveEndlessLog(1)
 		text, _ := r.expect("GET "+recordsPath, "", 200, `"offset":0`)
 		var page struct{ Cursor string }
 		r.must(json.Unmarshal([]byte(text), &page))
@@ -100,7 +100,7 @@ func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
 		}
 		r.locked(func() {
 			r.fetch = func(_ kmsg.FetchRequestTopicPartition, p *kmsg.FetchResponseTopicPartition) {
-				p.RecordBatches = batch.Empty(1, 2, 0)
+				p.RecordBatches = batch.NewFiller(1, 2, 0)
 				p.RecordBatches[30] ^= 1
 			}
 		})
@@ -109,7 +109,7 @@ func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
 }
 
 func TestIdleStreamPollsAndSpeaks(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		fetches := 0
 		r.fetch = func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition) { fetches++ }
 		begun := time.Now()
@@ -128,12 +128,12 @@ func TestIdleStreamPollsAndSpeaks(t *testing.T) {
 }
 
 func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.endless(10_000)
+	withFixture(t, func(r *fixture) {
+		r.serveEndlessLog(10_000)
 		for range r.service.o.Readers {
 			r.response(r.begin("GET "+recordsPath, 0, acceptEvents))
 		}
-		time.Sleep(stall.Limit - time.Second)
+		time.Sleep(stall.IdleTimeout - time.Second)
 		r.expect("GET "+recordsPath, "", 429, "limit of 4 concurrent")
 		r.expect("GET "+recordsPath, "", 200, `"offset":0`, "User: User:bob") // from the reserve
 		r.expect("GET "+recordsPath, "", 200, "retry: 1000", acceptEvents, "Last-Event-ID: x")
@@ -143,9 +143,9 @@ func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
 }
 
 func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		pages := r.service.o.Memory.HTTP.Pages
-		r.endless(int(pages.Size() / 2))
+		r.serveEndlessLog(int(pages.Size() / 2))
 		for range 3 {
 			r.begin("GET "+recordsPath, 0, acceptEvents)
 			synctest.Wait()
@@ -161,7 +161,7 @@ func TestStalledStreamsGiveWayWhenMemoryIsShort(t *testing.T) {
 }
 
 func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		hang := func(sent int) net.Conn {
 			c := r.begin("POST "+recordsPath, maxBodyBytes)
 			_, err := c.Write(make([]byte, sent))
@@ -174,7 +174,7 @@ func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
 			t.Errorf("a small body has waited %v", took)
 		}
 		_, took := r.expect("POST "+recordsPath, strings.Repeat("x", 100_000), 200, "offset")
-		if took == 0 || took > stall.Interval {
+		if took == 0 || took > stall.CheckInterval {
 			t.Errorf("a large body has waited %v", took)
 		}
 		for _, c := range []net.Conn{large, hardlyBegun} {
@@ -188,8 +188,8 @@ func TestSlowUploadsGiveWayAndSmallOnesPass(t *testing.T) {
 }
 
 func TestShutdownEndsEveryRequestWithinTwoSeconds(t *testing.T) {
-	withRig(t, func(r *rig) {
-		r.endless(10_000)
+	withFixture(t, func(r *fixture) {
+		r.serveEndlessLog(10_000)
 		r.produce = func(batch.Batch) (int16, bool) { return kerr.RequestTimedOut.Code, true }
 		r.begin("GET "+recordsPath, 0, acceptEvents)
 		r.begin("POST "+recordsPath, 10)
@@ -242,7 +242,7 @@ const releasedCursor = "AT0F5-JsOkQkrWMJehAPdlEAAgACAQICALPVtEw"
 
 func TestCursorKeepsItsTextAndNoticesDamage(t *testing.T) {
 	c, err := parseCursor(releasedCursor)
-	if err != nil || c.turn != 1 || c.only || !maps.Equal(c.positions, map[int32]readPosition{0: {1, -1}, 1: {1, 0}}) ||
+	if err != nil || c.rotation != 1 || c.onlyListed || !maps.Equal(c.positions, map[int32]readPosition{0: {1, -1}, 1: {1, 0}}) ||
 		c.String() != releasedCursor {
 		t.Errorf("%+v, %v", c.positions, err)
 	}
@@ -267,7 +267,7 @@ func FuzzCursor(f *testing.F) {
 }
 
 func TestGroupNameThatIsTooLongToEncodeIsABadRequest(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		r.expect("GET /v1/topics/t/records?group="+strings.Repeat("g", 40_000), "", 400, "at most 32767 bytes")
 	})
 }

@@ -28,22 +28,22 @@ import (
 
 const recordsPath = "/v1/topics/t/records"
 
-// rig is the API in a bubble of fake time, before a scripted broker with the one-partition topic t.
-type rig struct {
+// fixture is the API in a bubble of fake time, before a scripted broker with the one-partition topic t.
+type fixture struct {
 	t       *testing.T
 	service *Service
 	clients chan net.Conn
 	layers  config.Layers // as of an upgraded cluster, unless set before the first call
 
 	mu      sync.Mutex
-	produce func(batch.Batch) (code int16, answered bool) // called under mu
+	produce func(batch.Batch) (code int16, responded bool) // called under mu
 	fetch   func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition)
 	open    int // connections to the broker
 }
 
-func withRig(t *testing.T, test func(*rig)) {
+func withFixture(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, clients: make(chan net.Conn)}
+		r := &fixture{t: t, clients: make(chan net.Conn)}
 		r.produce = func(batch.Batch) (int16, bool) { return 0, true }
 		r.fetch = func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition) {}
 		broker := metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}
@@ -80,30 +80,30 @@ func withRig(t *testing.T, test func(*rig)) {
 	})
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) Accept() (net.Conn, error) {
+func (r *fixture) Accept() (net.Conn, error) {
 	if c, ok := <-r.clients; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
 
-func (r *rig) Close() error   { close(r.clients); return nil }
-func (r *rig) Addr() net.Addr { return &net.TCPAddr{} }
+func (r *fixture) Close() error   { close(r.clients); return nil }
+func (r *fixture) Addr() net.Addr { return &net.TCPAddr{} }
 
-func (r *rig) locked(f func()) {
+func (r *fixture) locked(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f()
 }
 
-func (r *rig) serveKafka(c net.Conn) {
+func (r *fixture) serveKafka(c net.Conn) {
 	r.locked(func() { r.open++ })
 	defer r.locked(func() { r.open-- })
 	defer c.Close()
@@ -117,7 +117,7 @@ func (r *rig) serveKafka(c net.Conn) {
 		if err := req.ReadFrom(frame[10+len(clientID)+1:]); err != nil {
 			r.t.Error(err)
 		}
-		resp := r.answer(req)
+		resp := r.respond(req)
 		if resp == nil {
 			return
 		}
@@ -129,8 +129,8 @@ func (r *rig) serveKafka(c net.Conn) {
 	}
 }
 
-// answer returns nil to close the connection.
-func (r *rig) answer(req kmsg.Request) kmsg.Response {
+// respond returns nil to close the connection.
+func (r *fixture) respond(req kmsg.Request) kmsg.Response {
 	resp := req.ResponseKind()
 	switch q := req.(type) {
 	case *kmsg.ListOffsetsRequest:
@@ -138,9 +138,9 @@ func (r *rig) answer(req kmsg.Request) kmsg.Response {
 			{Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, 1)},
 		}
 	case *kmsg.ProduceRequest:
-		p, answered := kmsg.NewProduceResponseTopicPartition(), false
-		r.locked(func() { p.ErrorCode, answered = r.produce(q.Topics[0].Partitions[0].Records) })
-		if !answered {
+		p, responded := kmsg.NewProduceResponseTopicPartition(), false
+		r.locked(func() { p.ErrorCode, responded = r.produce(q.Topics[0].Partitions[0].Records) })
+		if !responded {
 			return nil
 		}
 		resp.(*kmsg.ProduceResponse).Topics = []kmsg.ProduceResponseTopic{
@@ -157,8 +157,8 @@ func (r *rig) answer(req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// endless makes the log an endless row of batches with one record of some size.
-func (r *rig) endless(size int) {
+// serveEndlessLog makes the log an endless row of batches with one record of some size.
+func (r *fixture) serveEndlessLog(size int) {
 	r.fetch = func(q kmsg.FetchRequestTopicPartition, p *kmsg.FetchResponseTopicPartition) {
 		b := batch.NewBuilder(batch.BuilderOptions{BaseOffset: q.FetchOffset})
 		_ = b.Append(batch.Record{Value: []byte(strings.Repeat("x", size))}) // Build reports it
@@ -169,7 +169,7 @@ func (r *rig) endless(size int) {
 }
 
 // begin sends the head of a request, over a connection without buffers.
-func (r *rig) begin(call string, length int, headers ...string) net.Conn {
+func (r *fixture) begin(call string, length int, headers ...string) net.Conn {
 	near, far := net.Pipe()
 	r.clients <- far
 	r.t.Cleanup(func() { _ = near.Close() })
@@ -179,7 +179,7 @@ func (r *rig) begin(call string, length int, headers ...string) net.Conn {
 	return near
 }
 
-func (r *rig) response(c net.Conn) *http.Response {
+func (r *fixture) response(c net.Conn) *http.Response {
 	r.t.Helper()
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	r.must(err)
@@ -187,7 +187,7 @@ func (r *rig) response(c net.Conn) *http.Response {
 }
 
 // expect checks a call's status and words, and returns the body and how long it took.
-func (r *rig) expect(call, body string, status int, words string, headers ...string) (string, time.Duration) {
+func (r *fixture) expect(call, body string, status int, words string, headers ...string) (string, time.Duration) {
 	r.t.Helper()
 	defer synctest.Wait() // the handler ends after its answer, and the test may then change the script
 	begun := time.Now()

@@ -26,10 +26,10 @@ type throttleKey struct {
 type throttles struct {
 	mu     sync.Mutex
 	until  map[throttleKey]time.Time
-	quotas metadata.Table[metadata.Quota] // the quotas that caused the pauses; a change ends all pauses
+	quotas metadata.SecurityTable[metadata.Quota] // the quotas that caused the pauses; a change ends all pauses
 }
 
-func (s *Service) throttle(principal string, request kmsg.Key, pause time.Duration) {
+func (s *Service) throttle(principal string, request kmsg.Key, delay time.Duration) {
 	if request != kmsg.Produce && request != kmsg.Fetch {
 		request = anyRequest
 	}
@@ -40,8 +40,8 @@ func (s *Service) throttle(principal string, request kmsg.Key, pause time.Durati
 		t.until, t.quotas = map[throttleKey]time.Time{}, quotas
 	}
 	maps.DeleteFunc(t.until, func(_ throttleKey, until time.Time) bool { return until.Before(now) })
-	if key := (throttleKey{principal, request}); now.Add(pause).After(t.until[key]) {
-		t.until[key] = now.Add(pause)
+	if key := (throttleKey{principal, request}); now.Add(delay).After(t.until[key]) {
+		t.until[key] = now.Add(delay)
 	}
 }
 
@@ -59,12 +59,12 @@ func (c *call) throttleTimeLeft(request kmsg.Key) time.Duration {
 }
 
 func (c *call) checkQuota(request kmsg.Key) error {
-	pause := c.throttleTimeLeft(request)
-	if pause == 0 {
+	delay := c.throttleTimeLeft(request)
+	if delay == 0 {
 		return nil
 	}
-	e := refuse(http.StatusTooManyRequests, "%s has exceeded a quota, so the request was not processed; try again in %v",
-		c.user.Principal, pause.Round(time.Millisecond))
-	e.after = pause
+	e := apiErrorf(http.StatusTooManyRequests, "%s has exceeded a quota, so the request was not processed; try again in %v",
+		c.user.Principal, delay.Round(time.Millisecond))
+	e.retryAfter = delay
 	return e
 }

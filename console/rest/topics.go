@@ -25,7 +25,7 @@ func (c *call) listTopics() error {
 
 // topicNames lists the topics that the user may describe, without the internal ones.
 func (c *call) topicNames() ([]string, error) {
-	resp, err := c.askMetadata(nil)
+	resp, err := c.fetchMetadata(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -40,12 +40,12 @@ func (c *call) topicNames() ([]string, error) {
 	return names, nil
 }
 
-func (c *call) askMetadata(topics []kmsg.MetadataRequestTopic) (resp *kmsg.MetadataResponse, err error) {
+func (c *call) fetchMetadata(topics []kmsg.MetadataRequestTopic) (resp *kmsg.MetadataResponse, err error) {
 	if err := c.checkQuota(anyRequest); err != nil {
 		return nil, err
 	}
 	err = c.retry(func() (err error) {
-		resp, err = askBroker[*kmsg.MetadataResponse](c, c.s.o.ID, &kmsg.MetadataRequest{Version: 12, Topics: topics})
+		resp, err = callBroker[*kmsg.MetadataResponse](c, c.s.o.ID, &kmsg.MetadataRequest{Version: 12, Topics: topics})
 		return err
 	})
 	return resp, err
@@ -72,15 +72,15 @@ func (c *call) describeTopic() error {
 		Start     int64 `json:"start"`
 		End       int64 `json:"end"`
 	}
-	answer := struct {
+	resp := struct {
 		Topic      string      `json:"topic"`
 		ID         string      `json:"id"`
 		Partitions []partition `json:"partitions"`
 	}{Topic: t.Name, ID: t.ID.String()}
 	for _, g := range logs {
-		answer.Partitions = append(answer.Partitions, partition{g.Partition, g.Start, g.End})
+		resp.Partitions = append(resp.Partitions, partition{g.Partition, g.Start, g.End})
 	}
-	return c.replyJSON(answer)
+	return c.replyJSON(resp)
 }
 
 func (c *call) wantsReadCommitted() (bool, error) {
@@ -132,7 +132,7 @@ func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int6
 		logs = append(logs, logread.FromImage(t, p))
 	}
 	send := func(_ context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
-		return askBroker[kmsg.Response](c, metadata.BrokerID(leader), req)
+		return callBroker[kmsg.Response](c, metadata.BrokerID(leader), req)
 	}
 	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.Offsets(c.ctx, logs, timestamp)
 	failed, ok := errors.AsType[*logread.PartitionError](err)
@@ -149,5 +149,5 @@ func partitionError(partition int32, code int16, message *string) error {
 	if code == kerr.UnknownTopicOrPartition.Code {
 		return noLeader(partition)
 	}
-	return fault.Kafka(code, message)
+	return fault.FromCode(code, message)
 }

@@ -20,43 +20,43 @@ const (
 	smallBodyBytes = stall.SmallBodyBytes
 	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
 	// request.
-	bodyCost    = 3
-	bodyTimeout = 2 * time.Minute
-	pieceBytes  = 32 << 10
+	bodyCost      = 3
+	bodyTimeout   = 2 * time.Minute
+	ioBufferBytes = 32 << 10
 )
 
 // send writes a part of the response, and flushes it.
 func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages) }
 
-var errNoMemory = &refusal{status: http.StatusServiceUnavailable, text: "the broker does not currently have enough " +
+var errNoMemory = &apiError{status: http.StatusServiceUnavailable, text: "the broker does not currently have enough " +
 	"free memory for this request"}
 
 // reserveMemory reserves memory in a pool. It waits for at most writeTimeout.
-func (c *call) reserveMemory(pool *memory.Pool, bytes int) (memory.Claim, error) {
+func (c *call) reserveMemory(pool *memory.Pool, bytes int) (memory.Reservation, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
 	defer cancel()
-	claim, err := pool.Wait(ctx, bytes)
+	reservation, err := pool.Wait(ctx, bytes)
 	if err != nil {
-		return claim, errNoMemory
+		return reservation, errNoMemory
 	}
-	return claim, nil
+	return reservation, nil
 }
 
-var errBodyTooLarge = &refusal{
+var errBodyTooLarge = &apiError{
 	status: http.StatusRequestEntityTooLarge, text: "the request is larger than 8 MiB; send fewer records at a time",
 }
 
 // body reads a request's body, or one object of it, within the limits of size, memory and time.
 type body struct {
-	c        *call
-	read     int // after decompression
-	received int
-	gzipped  bool
-	unzip    *gzip.Reader // from the first read on
-	claim    memory.Claim
-	watchdog *stall.Watchdog
-	large    bool // the memory for a body above smallBodyBytes is reserved
-	ended    bool
+	c           *call
+	read        int // after decompression
+	received    int
+	gzipped     bool
+	unzip       *gzip.Reader // from the first read on
+	reservation memory.Reservation
+	watchdog    *stall.Watchdog
+	large       bool // the memory for a body above smallBodyBytes is reserved
+	ended       bool
 }
 
 func (c *call) openBody() (*body, error) {
@@ -66,7 +66,7 @@ func (c *call) openBody() (*body, error) {
 	case "gzip", "x-gzip":
 		return &body{c: c, gzipped: true}, nil
 	default:
-		return nil, refuse(http.StatusUnsupportedMediaType, "Content-Encoding %.40s is not supported; use gzip", encoding)
+		return nil, apiErrorf(http.StatusUnsupportedMediaType, "Content-Encoding %.40s is not supported; use gzip", encoding)
 	}
 }
 
@@ -74,7 +74,7 @@ func (c *call) openBody() (*body, error) {
 func (b *body) start() {
 	control := http.NewResponseController(b.c.w)
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
-	b.claim.Release()
+	b.reservation.Release()
 	b.read, b.received, b.large = 0, 0, false
 	b.watchdog = stall.Watch(b.c.ctx, control.SetReadDeadline)
 }
@@ -88,7 +88,7 @@ func (b *body) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	p = p[:min(len(p), pieceBytes)] // so that little is read beyond an object
+	p = p[:min(len(p), ioBufferBytes)] // so that little is read beyond an object
 	n, err := b.decompress(p)
 	b.read, b.ended = b.read+n, errors.Is(err, io.EOF)
 	return n, err
@@ -106,7 +106,7 @@ func (b *body) decompress(p []byte) (n int, err error) {
 	if err == nil {
 		n, err = b.unzip.Read(p)
 	}
-	if _, refused := errors.AsType[*refusal](err); err != nil && !refused && !errors.Is(err, io.EOF) {
+	if _, isAPIError := errors.AsType[*apiError](err); err != nil && !isAPIError && !errors.Is(err, io.EOF) {
 		err = invalid("the body is not valid gzip: %v", err)
 	}
 	return n, err
@@ -121,9 +121,9 @@ func (b rawBody) Read(p []byte) (int, error) {
 	}
 	n, err := b.c.r.Body.Read(p)
 	b.received += n
-	b.watchdog.Moved(n)
+	b.watchdog.RecordProgress(n)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = refuse(http.StatusRequestTimeout, "timed out reading the request body: %v", err)
+		err = apiErrorf(http.StatusRequestTimeout, "timed out reading the request body: %v", err)
 	}
 	return n, err
 }
@@ -132,11 +132,11 @@ func (b rawBody) Read(p []byte) (int, error) {
 // not wait for memory while it holds some.
 func (b *body) reserveFullSize() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
-	if told := b.c.r.ContentLength; told > 0 && !b.gzipped {
-		size = min(size, told)
+	if contentLength := b.c.r.ContentLength; contentLength > 0 && !b.gzipped {
+		size = min(size, contentLength)
 	}
 	b.watchdog.Stop()
-	if b.claim, err = b.c.reserveMemory(pool, bodyCost*int(size)); err != nil {
+	if b.reservation, err = b.c.reserveMemory(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
 	b.large, b.watchdog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
@@ -148,9 +148,9 @@ func (b *body) reserveFullSize() (err error) {
 func (b *body) finish() error {
 	b.watchdog.Stop()
 	if b.large {
-		b.claim.Shrink(bodyCost * b.read)
+		b.reservation.Shrink(bodyCost * b.read)
 	} else {
-		b.claim = b.c.s.o.Memory.HTTP.Bodies.Force(bodyCost * b.read)
+		b.reservation = b.c.s.o.Memory.HTTP.Bodies.Force(bodyCost * b.read)
 	}
 	if b.read > maxBodyBytes {
 		return errBodyTooLarge
@@ -167,7 +167,7 @@ func (c *call) withBody(use func([]byte) error) error {
 	if err != nil {
 		return err
 	}
-	defer b.claim.Release()
+	defer b.reservation.Release()
 	b.start()
 	text := bytes.NewBuffer([]byte{}) // an empty body is not null
 	// The body is large, and its memory is reserved.

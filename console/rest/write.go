@@ -53,7 +53,7 @@ func (c *call) takeProducer() (p *producer, err error) {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = 4
 	err = c.retry(func() error {
-		resp, err := askBroker[*kmsg.InitProducerIDResponse](c, c.s.o.ID, req)
+		resp, err := callBroker[*kmsg.InitProducerIDResponse](c, c.s.o.ID, req)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (w *write) add(r *kgo.Record) error {
 		size += headerOverhead + len(h.Key) + len(h.Value)
 	}
 	if w.bytes += size; len(w.records) == maxRecords || w.bytes > 2*maxBodyBytes {
-		return refuse(http.StatusRequestEntityTooLarge,
+		return apiErrorf(http.StatusRequestEntityTooLarge,
 			"a request can contain at most %d records, with an encoded size of at most 16 MiB in total", maxRecords)
 	}
 	ch := w.chunkFor(partition, size)
@@ -184,7 +184,7 @@ func (w *write) put(ch *chunk, place int32, record batch.Record) error {
 }
 
 func noPartition(t *metadata.Topic, partition int32) error {
-	e := refuse(http.StatusNotFound, "topic %s only has partitions 0 to %d; partition %d does not exist",
+	e := apiErrorf(http.StatusNotFound, "topic %s only has partitions 0 to %d; partition %d does not exist",
 		t.Name, len(t.Partitions)-1, partition)
 	e.kafka, e.code = kerr.UnknownTopicOrPartition, codeNoPartition
 	return e
@@ -245,8 +245,8 @@ func (w *write) send() (err error) {
 			case ch.err == nil:
 				w.producer.next[sequenceKey{w.topic.ID, partition}] += ch.batch.RecordCount()
 				err = w.advance(partition)
-			case w.independent && ch.blamesRecords():
-				err = w.skipRefused(partition)
+			case w.independent && ch.failedOnBadRecords():
+				err = w.retryWithoutRejected(partition)
 			case retriable(ch.err) && mayRetry:
 				retries = true
 			default:
@@ -257,7 +257,7 @@ func (w *write) send() (err error) {
 			}
 		}
 		if retries {
-			tick.Sleep(ctx.Done(), retryPause)
+			tick.Sleep(ctx.Done(), retryBackoff)
 		}
 	}
 	return nil
@@ -269,13 +269,13 @@ func (w *write) failPartition(partition int32) {
 	all := w.chunks[partition]
 	first := classify(all[0].err)
 	if all[0].maybeWritten {
-		all[0].err = refuse(http.StatusGatewayTimeout, "the record was not acknowledged, but may still be written: %v", first)
-		if w.independent && !first.passing() {
-			first = &refusal{status: http.StatusServiceUnavailable} // the later records are not to blame
+		all[0].err = apiErrorf(http.StatusGatewayTimeout, "the record was not acknowledged, but may still be written: %v", first)
+		if w.independent && !first.temporary() {
+			first = &apiError{status: http.StatusServiceUnavailable} // the later records are not to blame
 		}
 	}
 	for _, ch := range all[1:] {
-		ch.err = &refusal{
+		ch.err = &apiError{
 			status: first.status, kafka: first.kafka,
 			text: "not written, because an earlier record for the same partition failed",
 		}
@@ -299,21 +299,21 @@ func (w *write) sendNextBatches(ctx context.Context) {
 				kmsg.ProduceRequestTopicPartition{Partition: partition, Records: all[0].batch})
 		}
 	}
-	links := map[metadata.BrokerID]*brokerConn{}
+	conns := map[metadata.BrokerID]*brokerConn{}
 	for leader, partitions := range byLeader {
 		l, err := w.c.request(ctx, leader, &kmsg.ProduceRequest{
 			Version: 13, Acks: -1, TimeoutMillis: int32(commitWait.Milliseconds()),
 			Topics: []kmsg.ProduceRequestTopic{{TopicID: t.ID, Partitions: partitions}},
 		}, commitWait)
 		if err == nil {
-			links[leader] = l
+			conns[leader] = l
 			continue
 		}
 		for _, p := range partitions {
 			w.chunks[p.Partition][0].err = err
 		}
 	}
-	for leader, l := range links {
+	for leader, l := range conns {
 		w.readOutcomes(l, byLeader[leader])
 	}
 }
@@ -330,7 +330,7 @@ func (w *write) readOutcomes(l *brokerConn, sent []kmsg.ProduceRequestTopicParti
 		err = w.c.receive(l, resp, nil)
 	}
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(sent)) {
-		err = fault.ErrNoAnswer
+		err = fault.ErrNoResult
 	}
 	for i, p := range sent {
 		ch := w.chunks[p.Partition][0]
@@ -354,7 +354,7 @@ func (w *write) readOutcomes(l *brokerConn, sent []kmsg.ProduceRequestTopicParti
 }
 
 // outcome returns a record's offset, or why it has none.
-func (s recordRef) outcome() (int64, *refusal) {
+func (s recordRef) outcome() (int64, *apiError) {
 	if s.chunk.err == nil {
 		return s.chunk.offset + int64(s.index), nil
 	}
@@ -367,18 +367,18 @@ func (s recordRef) outcome() (int64, *refusal) {
 	return -1, &e
 }
 
-// answer sends the response: head, an entry for each record, and tail. It holds only about
-// pieceBytes of that text at a time.
-func (w *write) answer(status int, head, tail string, entry func([]byte, recordRef) []byte) error {
+// respond sends the response: head, an entry for each record, and tail. It holds only about
+// ioBufferBytes of that text at a time.
+func (w *write) respond(status int, head, tail string, entry func([]byte, recordRef) []byte) error {
 	text := []byte(head)
 	for i, s := range w.records {
 		if i > 0 {
 			text = append(text, ',')
 		}
-		if text = entry(text, s); len(text) < pieceBytes {
+		if text = entry(text, s); len(text) < ioBufferBytes {
 			continue
 		}
-		if !w.c.answered {
+		if !w.c.statusSent {
 			w.c.sendStatus(status)
 		}
 		if err := w.c.send(text); err != nil {
@@ -387,7 +387,7 @@ func (w *write) answer(status int, head, tail string, entry func([]byte, recordR
 		text = text[:0]
 	}
 	text = append(text, tail+"\n"...)
-	if w.c.answered {
+	if w.c.statusSent {
 		return w.c.send(text)
 	}
 	return w.c.reply(status, text)

@@ -10,17 +10,17 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// blamesRecords reports whether a batch is certainly not written because of some of its records.
-func (ch *chunk) blamesRecords() bool {
+// failedOnBadRecords reports whether a batch is certainly not written because of some of its records.
+func (ch *chunk) failedOnBadRecords() bool {
 	k, _ := errors.AsType[*kerr.Error](ch.err)
 	return !ch.maybeWritten &&
 		(k == kerr.MessageTooLarge || k == kerr.RecordListTooLarge || k == kerr.InvalidRecord || k == kerr.InvalidTimestamp)
 }
 
-// skipRefused takes the records that the broker has refused out of a partition's first batch, and
+// retryWithoutRejected takes the records that the broker has refused out of a partition's first batch, and
 // queues the others again. A broker names only some of the bad records, or none, so the others go
 // in two halves: no record is then sent more than a logarithmic number of times.
-func (w *write) skipRefused(partition int32) error {
+func (w *write) retryWithoutRejected(partition int32) error {
 	ch := w.chunks[partition][0]
 	var halves []*chunk
 	if len(ch.records) > 1 {
@@ -34,7 +34,7 @@ func (w *write) skipRefused(partition int32) error {
 			}
 		}
 		if err := errors.Join(err, reader.Err()); err != nil {
-			return fault.About("cannot retry the remaining records of a rejected batch", err)
+			return fault.Wrap("cannot retry the remaining records of a rejected batch", err)
 		}
 	}
 	ch.batch, ch.records = nil, nil
@@ -45,11 +45,11 @@ func (w *write) skipRefused(partition int32) error {
 // failure returns the error that stands for the write's failed records, or nil, and whether any
 // record is written. It is that of the first one; but among independent records a passing error
 // comes first, so that a client which looks only at the status tries again.
-func (w *write) failure() (e *refusal, anyWritten bool) {
+func (w *write) failure() (e *apiError, anyWritten bool) {
 	for _, s := range w.records {
 		if s.chunk.err == nil {
 			anyWritten = true
-		} else if own := classify(s.chunk.err); e == nil || w.independent && own.passing() && !e.passing() {
+		} else if own := classify(s.chunk.err); e == nil || w.independent && own.temporary() && !e.temporary() {
 			e = own
 		}
 	}

@@ -68,7 +68,7 @@ type partition struct {
 	previous, owner *member // nil: none
 }
 
-func (p *partition) giveTo(m *member) {
+func (p *partition) assignTo(m *member) {
 	if p.owner != nil {
 		p.owner.load--
 	}

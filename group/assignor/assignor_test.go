@@ -100,7 +100,7 @@ func TestProperties(t *testing.T) {
 				members = members[1:]
 			}
 			loads, revoked := reassign(ByName[name], topics, members)
-			problem := judge(name, topics, members, loads)
+			problem := checkAssignment(name, topics, members, loads)
 			if name == "uniform" && !racks && !mixed && revoked > 0 && (!joins || revoked != slices.Min(loads)) {
 				problem = fmt.Sprint(revoked, " partitions moved")
 			}
@@ -114,7 +114,7 @@ func TestProperties(t *testing.T) {
 	}
 }
 
-func judge(name string, topics []Topic, members []Member, loads []int) string {
+func checkAssignment(name string, topics []Topic, members []Member, loads []int) string {
 	for _, t := range topics {
 		var owned []int32
 		subscribed := false

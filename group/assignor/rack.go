@@ -26,7 +26,7 @@ func swapForRackLocality(all []*partition) (improved bool) {
 			continue
 		}
 		if to := p.topic.leastLoaded(p.racks); to != nil && to.load < from.load {
-			p.giveTo(to)
+			p.assignTo(to)
 			improved = true
 			continue
 		}

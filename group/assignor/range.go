@@ -52,10 +52,10 @@ func (t *topic) divideIntoRanges() {
 	})
 	if keepsRackLayout(t.partitions, members) {
 		for _, p := range t.partitions {
-			p.giveTo(p.previous)
+			p.assignTo(p.previous)
 		}
 	} else {
-		giveRanges(t.partitions, members)
+		assignRanges(t.partitions, members)
 	}
 	for improveRackLocality(t.partitions) {
 		continue
@@ -74,9 +74,9 @@ func keepsRackLayout(all []*partition, members []*member) bool {
 	return racks != 0 && had[nil] == 0 && !slices.ContainsFunc(members, func(m *member) bool { return had[m] < share || had[m] > share+1 })
 }
 
-// giveRanges gives each range of partitions to the member that owned most of them before. The
+// assignRanges gives each range of partitions to the member that owned most of them before. The
 // remaining ranges go to the other members in order.
-func giveRanges(all []*partition, members []*member) {
+func assignRanges(all []*partition, members []*member) {
 	type spanOverlap struct {
 		by      *member
 		span    []*partition
@@ -98,7 +98,7 @@ func giveRanges(all []*partition, members []*member) {
 	offer := func(span []*partition, m *member) {
 		if span[0].owner == nil && m.load == 0 {
 			for _, p := range span {
-				p.giveTo(m)
+				p.assignTo(m)
 			}
 		}
 	}

@@ -16,12 +16,12 @@ func Uniform(topics []Topic, members []Member) []roster.Partitions {
 	}
 	for _, p := range all {
 		if p.previous != nil {
-			p.giveTo(p.previous)
+			p.assignTo(p.previous)
 		}
 	}
 	for _, p := range all { // topics with few subscribers come first
 		if p.owner == nil {
-			p.giveTo(p.topic.leastLoaded(0))
+			p.assignTo(p.topic.leastLoaded(0))
 		}
 	}
 	// The loop terminates: evenOutLoads makes the loads more even, and improveRackLocality never
@@ -58,7 +58,7 @@ func evenOutLoads(members []*member, all []*partition) (moved bool) {
 		p := list[len(list)-1]
 		offers[from] = list[:len(list)-1]
 		if to := p.topic.leastLoaded(0); to.load+1 < from.load {
-			p.giveTo(to)
+			p.assignTo(to)
 			moved = true
 		}
 	}

@@ -128,8 +128,8 @@ func (r *Reader) Bytes() []byte {
 	return bytes.Clone(r.nextBytes(n))
 }
 
-// Count reads the length of an array whose elements have at least smallest bytes each.
-func (r *Reader) Count(smallest int) int {
+// ArrayLen reads the length of an array whose elements have at least smallest bytes each.
+func (r *Reader) ArrayLen(smallest int) int {
 	n := 0
 	if r.Flexible {
 		n = r.compactLength()
@@ -177,7 +177,7 @@ func (r *Reader) UUID() (id uuid.UUID) {
 
 // Int32s reads an array of integers.
 func (r *Reader) Int32s() (vs []int32) {
-	for range r.Count(4) {
+	for range r.ArrayLen(4) {
 		vs = append(vs, r.Int32())
 	}
 	return vs
@@ -185,7 +185,7 @@ func (r *Reader) Int32s() (vs []int32) {
 
 // Strings reads an array of strings.
 func (r *Reader) Strings() (vs []string) {
-	for range r.Count(1) {
+	for range r.ArrayLen(1) {
 		vs = append(vs, r.String())
 	}
 	return vs

@@ -10,8 +10,8 @@ import (
 // Writer appends fields in the flexible encoding (KIP-482). Like append, every method returns the longer slice.
 type Writer []byte
 
-// Value starts a record value of version 0.
-func Value() Writer { return make(Writer, 2, 64) }
+// NewValue starts a record value of version 0.
+func NewValue() Writer { return make(Writer, 2, 64) }
 
 // Int8 appends one byte.
 func (w Writer) Int8(v int8) Writer { return append(w, byte(v)) }
@@ -31,29 +31,29 @@ func (w Writer) Millis(d time.Duration) Writer { return w.Int32(int32(d.Millisec
 // UUID appends 16 bytes.
 func (w Writer) UUID(id uuid.UUID) Writer { return append(w, id[:]...) }
 
-// Count appends the length of an array; -1 is null.
-func (w Writer) Count(n int) Writer { return binary.AppendUvarint(w, uint64(n+1)) }
+// ArrayLen appends the length of an array; -1 is null.
+func (w Writer) ArrayLen(n int) Writer { return binary.AppendUvarint(w, uint64(n+1)) }
 
 // String appends a compact string.
-func (w Writer) String(s string) Writer { return append(w.Count(len(s)), s...) }
+func (w Writer) String(s string) Writer { return append(w.ArrayLen(len(s)), s...) }
 
 // PlainString appends a string with a 16-bit length, as keys have them.
 func (w Writer) PlainString(s string) Writer { return append(w.Int16(int16(len(s))), s...) }
 
-// Nullable appends a compact string, or null for an empty one.
-func (w Writer) Nullable(s string) Writer {
+// NullableString appends a compact string, or null for an empty one.
+func (w Writer) NullableString(s string) Writer {
 	if s == "" {
-		return w.Count(-1)
+		return w.ArrayLen(-1)
 	}
 	return w.String(s)
 }
 
 // Bytes appends a compact byte string.
-func (w Writer) Bytes(b []byte) Writer { return append(w.Count(len(b)), b...) }
+func (w Writer) Bytes(b []byte) Writer { return append(w.ArrayLen(len(b)), b...) }
 
 // Int32s appends an array of integers.
 func (w Writer) Int32s(vs []int32) Writer {
-	w = w.Count(len(vs))
+	w = w.ArrayLen(len(vs))
 	for _, v := range vs {
 		w = w.Int32(v)
 	}
@@ -62,7 +62,7 @@ func (w Writer) Int32s(vs []int32) Writer {
 
 // Strings appends an array of strings.
 func (w Writer) Strings(vs []string) Writer {
-	w = w.Count(len(vs))
+	w = w.ArrayLen(len(vs))
 	for _, v := range vs {
 		w = w.String(v)
 	}

@@ -38,7 +38,7 @@ func (c *classicMember) metadata(protocol string) []byte {
 // group needs such a protocol to become a classic group again.
 func (g *Group) commonProtocol(protocols []group.Protocol) (string, bool) {
 	for _, p := range protocols {
-		if g.protocols.Get(p.Name) == g.classics {
+		if g.protocols.Get(p.Name) == g.classicMembers {
 			return p.Name, true
 		}
 	}
@@ -62,17 +62,17 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 	if err != nil {
 		return err
 	}
-	m.ClientID, m.ClientHost, m.RebalanceTimeout = r.ClientID, r.ClientHost, cmp.Or(max(r.Rebalance, 0), r.Session)
-	classic := &classicMember{session: r.Session, protocols: r.Protocols, joining: true}
+	m.ClientID, m.ClientHost, m.RebalanceTimeout = r.ClientID, r.ClientHost, cmp.Or(max(r.RebalanceTimeout, 0), r.SessionTimeout)
+	classic := &classicMember{session: r.SessionTimeout, protocols: r.Protocols, joining: true}
 	g.updateMember(s, m, memberSettings{names: sub.topics, classic: classic}, sub.rack)
 	g.bumpIfTopicsChanged(s)
 	// The assignment interval does not apply: it would cost the member a second rebalance.
-	return g.Retarget(s, m, 0, g.planAssignment, func(s *group.Step) error {
+	return g.UpdateTarget(s, m, 0, g.planAssignment, func(s *group.Step) error {
 		classic.joining = false
 		g.reconcile(s, m, sub.owned)
-		g.Await(s.Now, m, m.Progress == roster.Unrevoked)
-		g.Await(s.Now, m, true) // for its SyncGroup
-		s.Answer(&group.JoinAnswer{MemberID: m.ID, Generation: m.Epoch, ProtocolType: protocolType, Protocol: r.Protocols[0].Name})
+		g.SetRebalanceTimer(s.Now, m, m.State == roster.UnrevokedPartitions)
+		g.SetRebalanceTimer(s.Now, m, true) // for its SyncGroup
+		s.Respond(&group.JoinResponse{MemberID: m.ID, Generation: m.Epoch, ProtocolType: protocolType, Protocol: r.Protocols[0].Name})
 		g.maybeDowngrade(s)
 		return nil
 	})
@@ -81,12 +81,12 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 func (g *Group) admitClassic(s *group.Step, r *group.Join) (*member, error) {
 	id := r.MemberID
 	if id == "" {
-		id = cmp.Or(r.InstanceID, r.ClientID) + "-" + r.Fresh
-		if r.InstanceID == "" && r.TwoStep {
+		id = cmp.Or(r.InstanceID, r.ClientID) + "-" + r.MemberIDSuffix
+		if r.InstanceID == "" && r.RequireKnownMemberID {
 			return nil, &group.MemberIDRequiredError{MemberID: id}
 		}
-		if old := g.Static(r.InstanceID); old != nil {
-			g.Rename(s, old, id)
+		if old := g.StaticMember(r.InstanceID); old != nil {
+			g.ReplaceMemberID(s, old, id)
 		}
 	} else if _, err := g.Find(id, ""); err == nil || r.InstanceID != "" {
 		return g.findClassic(id, r.InstanceID)
@@ -114,7 +114,7 @@ func (g *Group) renewClassicSession(s *group.Step, c roster.Caller) (*member, er
 	case m.Data.classic.joining:
 		return nil, group.ErrRebalanceInProgress
 	}
-	g.Touch(s.Now, m)
+	g.RenewSession(s.Now, m)
 	return m, nil
 }
 
@@ -128,11 +128,11 @@ func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
 	case cmp.Or(r.ProtocolType, protocolType) != protocolType ||
 		!slices.Contains(m.Data.classic.protocolNames(), protocol):
 		return group.ErrInconsistentProtocol
-	case m.Epoch < g.TargetEpoch && m.Progress != roster.Unrevoked:
+	case m.Epoch < g.TargetEpoch && m.State != roster.UnrevokedPartitions:
 		return group.ErrRebalanceInProgress
 	}
-	g.Await(s.Now, m, m.Progress == roster.Unrevoked)
-	s.Answer(&group.SyncAnswer{ProtocolType: protocolType, Protocol: protocol, Assignment: encodeAssignment(m, g.cluster.Image())})
+	g.SetRebalanceTimer(s.Now, m, m.State == roster.UnrevokedPartitions)
+	s.Respond(&group.SyncResponse{ProtocolType: protocolType, Protocol: protocol, Assignment: encodeAssignment(m, g.cluster.Image())})
 	return nil
 }
 
@@ -143,17 +143,17 @@ func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
 	}
 	g.bumpIfTopicsChanged(s)
 	if g.mustRejoin(m) {
-		g.Await(s.Now, m, true)
+		g.SetRebalanceTimer(s.Now, m, true)
 		return group.ErrRebalanceInProgress
 	}
-	s.Answer(&group.HeartbeatAnswer{})
+	s.Respond(&group.HeartbeatResponse{})
 	return nil
 }
 
 // mustRejoin reports whether a classic member must be told to rejoin. A member that waits for
 // partitions rejoins only once, when all of them are free.
 func (g *Group) mustRejoin(m *member) bool {
-	if m.Epoch < g.Epoch || m.Progress == roster.Unrevoked {
+	if m.Epoch < g.Epoch || m.State == roster.UnrevokedPartitions {
 		return true
 	}
 	for topic, p := range m.Target.Minus(m.Assigned).All() {
@@ -161,15 +161,15 @@ func (g *Group) mustRejoin(m *member) bool {
 			return false
 		}
 	}
-	return m.Progress == roster.Unreleased
+	return m.State == roster.UnreleasedPartitions
 }
 
 // classicLeave also removes members of the consumer protocol: administrators' tools use LeaveGroup for all.
 func (g *Group) classicLeave(s *group.Step, r *group.Leave) {
-	a := &group.LeaveAnswer{}
+	a := &group.LeaveResponse{}
 	for _, l := range r.Members {
 		id := l.MemberID
-		if static := g.Static(l.InstanceID); static != nil && id == "" {
+		if static := g.StaticMember(l.InstanceID); static != nil && id == "" {
 			id = static.ID
 		}
 		m, err := g.Find(id, l.InstanceID)
@@ -178,6 +178,6 @@ func (g *Group) classicLeave(s *group.Step, r *group.Leave) {
 		}
 		a.Results = append(a.Results, group.LeaveResult{MemberID: l.MemberID, InstanceID: l.InstanceID, Err: err})
 	}
-	s.Answer(a)
+	s.Respond(a)
 	g.maybeDowngrade(s)
 }

@@ -61,7 +61,7 @@ func decodeAssignment(data []byte, im *metadata.Image) (roster.Partitions, error
 // do not exist.
 func readNamedPartitions(r *codec.Reader, im *metadata.Image) roster.Partitions {
 	lists := map[string][]int32{}
-	for range r.Count(6) {
+	for range r.ArrayLen(6) {
 		name := r.String()
 		lists[name] = append(lists[name], r.Int32s()...)
 	}

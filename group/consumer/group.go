@@ -25,15 +25,15 @@ type Cluster struct {
 
 // Group holds the members of one consumer group.
 type Group struct {
-	*roster.Roster[uuid.UUID, memberDetails]
+	*roster.Tracker[uuid.UUID, memberDetails]
 
-	id        string
-	cluster   Cluster
-	topics    subscribedTopics
-	patterns  map[string]*pattern // by regular expression; nil until there is one
-	votes     nameCounts          // by assignor: the members that ask for it
-	protocols nameCounts          // by name: the classic members that support it
-	classics  int                 // members of the classic protocol
+	id             string
+	cluster        Cluster
+	topics         subscribedTopics
+	patterns       map[string]*pattern // by regular expression; nil until there is one
+	assignorVotes  nameCounts          // by assignor: the members that ask for it
+	protocols      nameCounts          // by name: the classic members that support it
+	classicMembers int                 // members of the classic protocol
 }
 
 type member = roster.Member[uuid.UUID, memberDetails]
@@ -44,7 +44,7 @@ type memberDetails struct {
 	subscription *assignor.Subscription // the union of names and matched
 	matched      []string               // the topics that regex matches and the member may describe
 	resolved     bool                   // matched is up to date for this regex and these permissions
-	permissions  Rights
+	permissions  Permissions
 	connection   string // the connection of the member's last heartbeat
 }
 
@@ -73,7 +73,7 @@ func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membersh
 	g := &Group{id: id, cluster: c}
 	var epoch int32
 	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
-	g.Roster = roster.Load(roster.Schema[uuid.UUID, memberDetails]{
+	g.Tracker = roster.Load(roster.Schema[uuid.UUID, memberDetails]{
 		Member: memberCodec, Target: targetCodec, Current: currentCodec, TargetEpochType: typeTargetEpoch,
 		SaveGroup: g.saveGroupEpoch, Session: g.sessionTimeout,
 		Replaceable: func(m *member) bool { return m.Data.classic != nil },
@@ -115,7 +115,7 @@ func (g *Group) saveGroupEpoch(s *group.Step) {
 
 // tallySettings adds a member's settings to the group's counts (n is 1), or removes them (n is -1).
 func (g *Group) tallySettings(c memberSettings, n int) {
-	g.votes.add(c.assignor, n)
+	g.assignorVotes.add(c.assignor, n)
 	if c.regex != "" {
 		if g.patterns == nil {
 			g.patterns = map[string]*pattern{}
@@ -126,7 +126,7 @@ func (g *Group) tallySettings(c memberSettings, n int) {
 		g.patterns[c.regex].users += n
 	}
 	if c.classic != nil {
-		g.classics += n
+		g.classicMembers += n
 		for _, name := range c.classic.protocolNames() {
 			g.protocols.add(name, n)
 		}
@@ -153,7 +153,7 @@ func (g *Group) Assignor() string {
 	names := g.config().Assignors
 	best := names[0]
 	for _, name := range names {
-		if g.votes.Get(name) > g.votes.Get(best) {
+		if g.assignorVotes.Get(name) > g.assignorVotes.Get(best) {
 			best = name
 		}
 	}
@@ -180,11 +180,11 @@ func (g *Group) Decide(s *group.Step, request any) error {
 
 // Tick implements group.Membership.
 func (g *Group) Tick(s *group.Step) {
-	g.Roster.Tick(s)
+	g.Tracker.Tick(s)
 	g.maybeDowngrade(s)
 }
 
-// MayCommit implements group.Committer.
+// MayCommit implements group.CommitValidator.
 func (g *Group) MayCommit(c *group.Commit) error {
 	topic := func(o *group.CommitOffset) uuid.UUID { return o.TopicID }
 	m, err := g.Find(c.MemberID, "")
@@ -192,17 +192,17 @@ func (g *Group) MayCommit(c *group.Commit) error {
 		return g.CheckCommit(c, topic)
 	}
 	anyVersion := *c
-	anyVersion.KnowsEpochs = true
+	anyVersion.SupportsMemberEpoch = true
 	return errorForMember(m, g.CheckCommit(&anyVersion, topic))
 }
 
-// MayFetch implements group.Committer.
+// MayFetch implements group.CommitValidator.
 func (g *Group) MayFetch(memberID string, epoch int32) error {
 	m, err := g.Find(memberID, "")
 	if err != nil {
 		return err
 	}
-	return errorForMember(m, g.Roster.MayFetch(memberID, epoch))
+	return errorForMember(m, g.Tracker.MayFetch(memberID, epoch))
 }
 
 // ClientIDs implements group.Resettable.

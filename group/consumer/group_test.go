@@ -15,7 +15,7 @@ import (
 )
 
 // start makes a rig with broker settings and a topic "a" of four partitions.
-func start(t testing.TB, settings ...string) (*rig, uuid.UUID) {
+func start(t testing.TB, settings ...string) (*fixture, uuid.UUID) {
 	static := map[string]string{"group.consumer.assignment.interval.ms": "0"}
 	for _, s := range settings {
 		name, value, _ := strings.Cut(s, "=")
@@ -24,29 +24,29 @@ func start(t testing.TB, settings ...string) (*rig, uuid.UUID) {
 			delete(static, name)
 		}
 	}
-	r := newRig(t, config.ParseGroup(config.Layers{Static: static}))
+	r := newFixture(t, config.ParseGroup(config.Layers{Static: static}))
 	return r, r.grow("a", 4)
 }
 
-func (r *rig) ask(q group.Request, want error) (answer group.Answer) {
+func (r *fixture) call(q group.Request, want error) (resp group.Response) {
 	r.t.Helper()
 	got := errors.New("no answer")
-	r.send(q, func(a group.Answer, err error) { answer, got = a, err })
+	r.send(q, func(a group.Response, err error) { resp, got = a, err })
 	r.drain()
 	if !errors.Is(got, want) {
 		r.t.Fatalf("%T: got %v, want %v", q, got, want)
 	}
-	return answer
+	return resp
 }
 
 func joining(id string, topics ...string) *Heartbeat {
 	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: roster.Partitions{}}
 }
 
-// beat sends h, and updates it as a member would that follows its assignment at once.
-func (r *rig) beat(h *Heartbeat) *HeartbeatAnswer {
+// heartbeat sends h, and updates it as a member would that follows its assignment at once.
+func (r *fixture) heartbeat(h *Heartbeat) *HeartbeatResponse {
 	r.t.Helper()
-	a := r.ask(r.request(h), nil).(*HeartbeatAnswer)
+	a := r.call(r.request(h), nil).(*HeartbeatResponse)
 	h.Epoch = a.Epoch
 	if a.Assignment != nil {
 		h.Owned = a.Assignment
@@ -54,17 +54,17 @@ func (r *rig) beat(h *Heartbeat) *HeartbeatAnswer {
 	return a
 }
 
-func (r *rig) settle(members ...*Heartbeat) {
+func (r *fixture) settle(members ...*Heartbeat) {
 	r.t.Helper()
 	for range 4 {
 		for _, h := range members {
-			r.beat(h)
+			r.heartbeat(h)
 		}
 	}
 	r.equal(r.g.State(), "Stable")
 }
 
-func (r *rig) equal(got any, want string) {
+func (r *fixture) equal(got any, want string) {
 	r.t.Helper()
 	if set, ok := got.(roster.Partitions); ok {
 		got = r.named(set)
@@ -74,16 +74,16 @@ func (r *rig) equal(got any, want string) {
 	}
 }
 
-func (r *rig) joinClassic(id string, owned roster.Partitions) *group.Join {
-	return &group.Join{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), Session: time.Minute}
+func (r *fixture) joinClassic(id string, owned roster.Partitions) *group.Join {
+	return &group.Join{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute}
 }
 
 // classicGroup loads a classic group in generation 7 whose members c0, c1, ... have these assignments.
-func (r *rig) classicGroup(protocolType string, assignments ...[]byte) {
+func (r *fixture) classicGroup(protocolType string, assignments ...[]byte) {
 	m := &group.Metadata{ProtocolType: protocolType, Protocol: "sticky", Generation: 7, Leader: "c0"}
 	for i, a := range assignments {
 		m.Members = append(m.Members, group.MemberRecord{
-			ID: fmt.Sprint("c", i), Session: time.Minute, Subscription: r.joinClassic("", nil).Protocols[0].Metadata, Assignment: a,
+			ID: fmt.Sprint("c", i), SessionTimeout: time.Minute, Subscription: r.joinClassic("", nil).Protocols[0].Metadata, Assignment: a,
 		})
 	}
 	r.log = append(r.log, &group.MetadataRecord{Group: "g", Metadata: m})
@@ -95,15 +95,15 @@ func TestFencing(t *testing.T) {
 	m, twin := joining("m", "a"), joining("twin", "a")
 	m.InstanceID, twin.InstanceID = "i", "i"
 	r.settle(m)
-	r.ask(r.request(joining("other", "a")), group.ErrMaxSize)
-	r.ask(r.request(twin), group.ErrUnreleasedInstance)
+	r.call(r.request(joining("other", "a")), group.ErrMaxSize)
+	r.call(r.request(twin), group.ErrUnreleasedInstance)
 	m.Epoch++
-	r.ask(r.request(m), group.ErrFencedEpoch)
-	r.beat(&Heartbeat{MemberID: "m", Epoch: roster.AwayEpoch})
+	r.call(r.request(m), group.ErrFencedEpoch)
+	r.heartbeat(&Heartbeat{MemberID: "m", Epoch: roster.StaticLeaveEpoch})
 	r.failOver()
-	r.equal(r.beat(twin).Assignment, "[{a [0 1 2 3]}]")
+	r.equal(r.heartbeat(twin).Assignment, "[{a [0 1 2 3]}]")
 	r.equal(twin.Epoch, "2")
-	r.ask(r.request(m), group.ErrFencedInstance)
+	r.call(r.request(m), group.ErrFencedInstance)
 }
 
 func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
@@ -111,15 +111,15 @@ func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
 	stuck, m := joining("stuck", "a"), joining("m", "a")
 	r.settle(stuck)
 	for range 2 {
-		r.equal(r.beat(m).Assignment, "[]")
-		r.ask(r.request(stuck), nil)
-		r.pass(30 * time.Second)
+		r.equal(r.heartbeat(m).Assignment, "[]")
+		r.call(r.request(stuck), nil)
+		r.advance(30 * time.Second)
 	}
-	r.ask(r.request(stuck), group.ErrUnknownMember)
-	r.equal(r.beat(m).Assignment, "[{a [0 1 2 3]}]")
-	r.pass(49 * time.Second)
+	r.call(r.request(stuck), group.ErrUnknownMember)
+	r.equal(r.heartbeat(m).Assignment, "[{a [0 1 2 3]}]")
+	r.advance(49 * time.Second)
 	r.equal(r.g.State(), "Stable")
-	r.pass(time.Second)
+	r.advance(time.Second)
 	r.equal(r.g.State(), "Empty")
 	var history []string
 	for _, h := range r.g.History() {
@@ -132,35 +132,35 @@ func TestTimeoutsRemoveMembersAndShowInTheHistory(t *testing.T) {
 func TestHeartbeatIntervalIsShortOnlyAroundChanges(t *testing.T) {
 	r, _ := start(t, "group.consumer.heartbeat.interval.ms=7000")
 	m := joining("m", "a")
-	r.equal(r.beat(m).Interval, "100ms")
-	r.pass(7 * time.Second)
+	r.equal(r.heartbeat(m).Interval, "100ms")
+	r.advance(7 * time.Second)
 	written := len(r.log)
-	r.equal(r.beat(m).Interval, "7s")
+	r.equal(r.heartbeat(m).Interval, "7s")
 	r.failOver()
-	r.equal(r.beat(m).Interval, "7s")
+	r.equal(r.heartbeat(m).Interval, "7s")
 	r.equal(len(r.log)-written, "0")
-	r.equal(r.beat(joining("new", "a")).Interval, "100ms")
+	r.equal(r.heartbeat(joining("new", "a")).Interval, "100ms")
 }
 
 func TestAssignmentInterval(t *testing.T) {
 	for value, wait := range map[string]time.Duration{"": 100 * time.Millisecond, "1000": time.Second} {
 		r, _ := start(t, "group.consumer.assignment.interval.ms="+value)
 		m := joining("m2", "a")
-		r.beat(joining("m1", "a"))
-		r.pass(wait - time.Millisecond)
-		r.equal(r.beat(m).Epoch, "2")
-		r.pass(time.Millisecond)
-		r.equal(r.beat(m).Epoch, "3")
+		r.heartbeat(joining("m1", "a"))
+		r.advance(wait - time.Millisecond)
+		r.equal(r.heartbeat(m).Epoch, "2")
+		r.advance(time.Millisecond)
+		r.equal(r.heartbeat(m).Epoch, "3")
 	}
 }
 
 func TestAssignmentIsRepeatedOnANewConnection(t *testing.T) {
 	r, _ := start(t)
-	r.beat(joining("m", "a"))
+	r.heartbeat(joining("m", "a"))
 	h := &Heartbeat{MemberID: "m", Epoch: 2, RebalanceTimeout: -1}
-	r.equal(r.beat(h).Assignment == nil, "true")
+	r.equal(r.heartbeat(h).Assignment == nil, "true")
 	h.Connection = "new"
-	r.equal(r.beat(h).Assignment, "[{a [0 1 2 3]}]")
+	r.equal(r.heartbeat(h).Assignment, "[{a [0 1 2 3]}]")
 }
 
 func TestMembersVoteForTheAssignor(t *testing.T) {
@@ -202,7 +202,7 @@ func TestRegexMatchesWhatEachMemberMayDescribe(t *testing.T) {
 	r.grow("xab", 1)
 	admin, guest, hidden := joining("admin"), joining("guest"), "ab"
 	admin.Regex, guest.Regex = new("a|a."), new("a|a.")
-	guest.Rights = Rights{Holder: "guest", MayDescribe: func(name string) bool { return name != hidden }}
+	guest.Permissions = Permissions{CacheKey: "guest", MayDescribe: func(name string) bool { return name != hidden }}
 	r.settle(guest)
 	r.equal(r.g.Subscriptions(), "[a]")
 	for range 2 {
@@ -214,7 +214,7 @@ func TestRegexMatchesWhatEachMemberMayDescribe(t *testing.T) {
 	r.settle(admin, guest)
 	hidden = "a"
 	r.grow("ac", 2)
-	r.pass(time.Second)
+	r.advance(time.Second)
 	r.settle(admin, guest)
 	r.equal(guest.Owned, "[{ab [0 1]} {ac [0 1]}]")
 }
@@ -223,25 +223,25 @@ func TestUpgradeWithAPartitionAssignedTwice(t *testing.T) {
 	r, a := start(t)
 	r.classicGroup("consumer", r.assignment(roster.Partitions{a: {0, 1, 2}}), r.assignment(roster.Partitions{a: {2, 3}}))
 	m := joining("m", "a")
-	r.beat(m)
+	r.heartbeat(m)
 	r.failOver()
-	r.ask(r.joinClassic("c0", roster.Partitions{a: {0, 1}}), nil)
-	r.equal(r.beat(m).Assignment, "[]") // c1 still reads partition 2
-	r.ask(&group.Heartbeat{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
-	r.ask(r.joinClassic("c1", roster.Partitions{a: {3}}), nil)
-	r.equal(r.beat(m).Assignment, "[{a [2]}]")
+	r.call(r.joinClassic("c0", roster.Partitions{a: {0, 1}}), nil)
+	r.equal(r.heartbeat(m).Assignment, "[]") // c1 still reads partition 2
+	r.call(&group.Heartbeat{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
+	r.call(r.joinClassic("c1", roster.Partitions{a: {3}}), nil)
+	r.equal(r.heartbeat(m).Assignment, "[{a [2]}]")
 }
 
 func TestUpgradeInTheMiddleOfACooperativeRebalance(t *testing.T) {
 	r, a := start(t)
-	j := r.ask(r.joinClassic("", roster.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinAnswer)
+	j := r.call(r.joinClassic("", roster.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinResponse)
 	kept := roster.Partitions{a: {0, 1}}
 	assignments := []group.Assignment{{MemberID: j.MemberID, Data: r.assignment(kept)}}
-	r.ask(&group.Sync{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
+	r.call(&group.Sync{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
 	m := joining("m", "a")
-	r.equal(r.beat(m).Assignment, "[]")
-	r.ask(r.joinClassic(j.MemberID, kept), nil)
-	r.equal(r.beat(m).Assignment, "[{a [2 3]}]")
+	r.equal(r.heartbeat(m).Assignment, "[]")
+	r.call(r.joinClassic(j.MemberID, kept), nil)
+	r.equal(r.heartbeat(m).Assignment, "[{a [2 3]}]")
 }
 
 func TestRefusedUpgradeLeavesTheClassicGroupAlone(t *testing.T) {
@@ -261,8 +261,8 @@ func TestRefusedUpgradeLeavesTheClassicGroupAlone(t *testing.T) {
 		r.classicGroup(c.protocolType, c.assignment)
 		r.drain()
 		before := len(r.log)
-		r.ask(r.request(joining("m", "a")), c.want)
-		r.ask(&group.Heartbeat{MemberID: "c0", Generation: 7}, nil)
+		r.call(r.request(joining("m", "a")), c.want)
+		r.call(&group.Heartbeat{MemberID: "c0", Generation: 7}, nil)
 		r.equal(fmt.Sprint(r.g.Type(), len(r.log)-before), "classic 0")
 	}
 }
@@ -274,9 +274,9 @@ func TestMigrationPolicy(t *testing.T) {
 		r, _ := start(t, "group.consumer.migration.policy="+policy)
 		m := joining("m", "a")
 		r.settle(m)
-		r.ask(r.joinClassic("c", nil), map[string]error{"disabled": group.ErrInconsistentProtocol}[policy])
+		r.call(r.joinClassic("c", nil), map[string]error{"disabled": group.ErrInconsistentProtocol}[policy])
 		m.Epoch = roster.LeaveEpoch
-		r.beat(m)
+		r.heartbeat(m)
 		r.failOver()
 		r.equal(fmt.Sprint(r.g.Type(), r.g.State()), want)
 	}
@@ -287,9 +287,9 @@ func TestClassicRecordOverAConsumerGroupWins(t *testing.T) {
 	r.settle(joining("imported", "a"))
 	r.classicGroup("consumer", nil)
 	r.equal(r.g.Type(), "classic")
-	r.beat(joining("m", "a"))
+	r.heartbeat(joining("m", "a"))
 	r.failOver()
-	r.equal(r.g.Members(), "2")
+	r.equal(r.g.MemberCount(), "2")
 }
 
 func TestOffsetsExpire(t *testing.T) {
@@ -297,29 +297,29 @@ func TestOffsetsExpire(t *testing.T) {
 	m := joining("m", "a")
 	r.settle(m)
 	offsets := []group.CommitOffset{{Topic: "a"}, {Topic: "unsubscribed"}}
-	r.ask(&group.Commit{MemberID: "m", Generation: m.Epoch, KnowsEpochs: true, Retention: -1, Offsets: offsets}, nil)
+	r.call(&group.Commit{MemberID: "m", Generation: m.Epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: offsets}, nil)
 	after := func(d time.Duration) string {
 		r.now.Wall += d.Milliseconds()
-		r.take(r.g.Expire(r.now, 0, group.Term{Oldest: r.now.Wall - time.Hour.Milliseconds()}))
+		r.take(r.g.Expire(r.now, 0, group.RetentionPolicy{CutoffMs: r.now.Wall - time.Hour.Milliseconds()}))
 		r.drain()
 		r.failOver()
-		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.Vacant())
+		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.IsRemovable())
 	}
 	r.equal(after(time.Hour), "Stable 1 false")
 	m.Epoch = roster.LeaveEpoch
-	r.beat(m)
+	r.heartbeat(m)
 	r.equal(after(time.Hour-time.Second), "Empty 1 false")
 	r.equal(after(time.Second), "Dead 0 true")
 }
 
-func largeGroup(t testing.TB) (r *rig, members []*Heartbeat) {
+func largeGroup(t testing.TB) (r *fixture, members []*Heartbeat) {
 	r, _ = start(t, "group.consumer.assignment.interval.ms=")
 	r.grow("a", 10_000-4)
 	for i := range 1000 {
 		members = append(members, joining(fmt.Sprint("m", i), "a"))
-		r.beat(members[i])
+		r.heartbeat(members[i])
 	}
-	r.pass(time.Second)
+	r.advance(time.Second)
 	r.settle(members...)
 	return r, members
 }
@@ -327,18 +327,18 @@ func largeGroup(t testing.TB) (r *rig, members []*Heartbeat) {
 func TestLargeGroupIsAssignedOncePerChange(t *testing.T) {
 	r, members := largeGroup(t)
 	r.equal(r.finished, "2")
-	r.pass(time.Second)
+	r.advance(time.Second)
 	written, newcomer := len(r.log), joining("new", "a")
-	r.send(r.request(newcomer), func(group.Answer, error) {})
+	r.send(r.request(newcomer), func(group.Response, error) {})
 	for _, m := range members {
-		r.send(r.request(m), func(group.Answer, error) {})
+		r.send(r.request(m), func(group.Response, error) {})
 	}
 	r.equal(len(r.jobs), "1")
 	r.drain()
 	r.settle(append(members, newcomer)...)
 	targets := 0
 	for _, record := range r.log[written:] {
-		if record.(*group.KindRecord).Type == typeTarget {
+		if record.(*group.MembershipRecord).Type == typeTarget {
 			targets++
 		}
 	}
@@ -355,13 +355,13 @@ func BenchmarkHeartbeatInALargeGroup(b *testing.B) {
 
 // FuzzStoredGroup replaces one record of a mixed group, and sends the same bytes as a classic subscription.
 func FuzzStoredGroup(f *testing.F) {
-	build := func(t testing.TB) *rig {
+	build := func(t testing.TB) *fixture {
 		r, _ := start(t)
 		m := joining("m")
 		m.Regex = new("a")
-		r.beat(m)
-		r.ask(r.joinClassic("c", nil), nil)
-		r.beat(m)
+		r.heartbeat(m)
+		r.call(r.joinClassic("c", nil), nil)
+		r.heartbeat(m)
 		return r
 	}
 	r := build(f)
@@ -371,24 +371,24 @@ func FuzzStoredGroup(f *testing.F) {
 	f.Add(uint(0), r.joinClassic("", nil).Protocols[0].Metadata)
 	f.Fuzz(func(t *testing.T, i uint, value []byte) {
 		r := build(t)
-		r.log = append(r.log, &group.KindRecord{Group: "g", Key: r.log[i%uint(len(r.log))].(*group.KindRecord).Key, Value: value})
+		r.log = append(r.log, &group.MembershipRecord{Group: "g", Key: r.log[i%uint(len(r.log))].(*group.MembershipRecord).Key, Value: value})
 		r.failOver()
 		join := r.joinClassic("d", nil)
 		join.Protocols[0].Metadata = value
-		r.send(join, func(group.Answer, error) {})
+		r.send(join, func(group.Response, error) {})
 		r.drain()
-		r.beat(joining("new", "a"))
-		r.pass(1000 * time.Hour)
+		r.heartbeat(joining("new", "a"))
+		r.advance(1000 * time.Hour)
 		r.equal(r.g.State(), "Empty")
 	})
 }
 
-// overdue sends h several times while the write of the first attempt is slow, as a client does that retries on one connection.
-func (r *rig) overdue(h *Heartbeat, attempts int) {
+// retryDuringSlowWrite sends h several times while the write of the first attempt is slow, as a client does that retries on one connection.
+func (r *fixture) retryDuringSlowWrite(h *Heartbeat, attempts int) {
 	for i := range attempts {
-		r.send(r.request(h), func(_ group.Answer, err error) { r.equal(err, errUnavailable.Error()) })
+		r.send(r.request(h), func(_ group.Response, err error) { r.equal(err, errUnavailable.Error()) })
 		if i == 0 || len(r.waiting) > 0 {
-			r.take(r.g.Overdue(r.now, r.queue[len(r.queue)-1].Write, errUnavailable))
+			r.take(r.g.WriteTimedOut(r.now, r.queue[len(r.queue)-1].Write, errUnavailable))
 		}
 	}
 	r.drain()
@@ -400,13 +400,13 @@ func TestAssignmentIsRepeatedAfterASlowWrite(t *testing.T) {
 		r, _ := start(t)
 		old, m := joining("old", "a"), joining("m", "a")
 		r.settle(old)
-		r.beat(m)
-		r.beat(old)
-		r.beat(old)
+		r.heartbeat(m)
+		r.heartbeat(old)
+		r.heartbeat(old)
 		short := &Heartbeat{Caller: m.Caller, RebalanceTimeout: -1}
-		r.overdue(short, attempts) // grants the partitions within the same epoch
-		r.equal(r.beat(short).Assignment, "[{a [2 3]}]")
-		r.equal(r.beat(short).Assignment == nil, "true")
+		r.retryDuringSlowWrite(short, attempts) // grants the partitions within the same epoch
+		r.equal(r.heartbeat(short).Assignment, "[{a [2 3]}]")
+		r.equal(r.heartbeat(short).Assignment == nil, "true")
 	}
 }
 
@@ -414,10 +414,10 @@ func TestRetriesDuringASlowWriteDoNotFence(t *testing.T) {
 	r, _ := start(t)
 	m := joining("m", "a")
 	r.settle(joining("old", "a"))
-	r.beat(m)
-	r.beat(joining("new", "a"))
-	r.overdue(m, 2) // raises its epoch while it still waits for partitions
-	r.equal(r.beat(m).Epoch, "4")
+	r.heartbeat(m)
+	r.heartbeat(joining("new", "a"))
+	r.retryDuringSlowWrite(m, 2) // raises its epoch while it still waits for partitions
+	r.equal(r.heartbeat(m).Epoch, "4")
 }
 
 func TestRegexSizeIsBounded(t *testing.T) {

@@ -19,23 +19,23 @@ type Heartbeat struct {
 	roster.Caller
 	RackID, ClientID, ClientHost string
 	Connection                   string // differs between connections
-	Rights                       Rights
+	Permissions                  Permissions
 	RebalanceTimeout             time.Duration
 	Topics                       []string
 	Regex, Assignor              *string
 	Owned                        roster.Partitions
 }
 
-// HeartbeatAnswer answers Heartbeat.
-type HeartbeatAnswer struct {
+// HeartbeatResponse answers Heartbeat.
+type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
 	Assignment roster.Partitions // nil: unchanged
 }
 
 // Request checks what does not depend on the group, outside its lock, and wraps the heartbeat for group.Group.Decide.
-func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.KindRequest, error) {
-	if problem := r.whyInvalid(); problem != "" {
+func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.MembershipRequest, error) {
+	if problem := r.validationProblem(); problem != "" {
 		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)
 	}
 	if r.Assignor != nil && !slices.Contains(c.Assignors, *r.Assignor) {
@@ -47,14 +47,14 @@ func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.KindRequest, error)
 		}
 	}
 	r.Topics = sortedUnique(r.Topics)
-	return &group.KindRequest{Type: group.Consumer, Create: r.Epoch == roster.JoinEpoch, Body: r}, nil
+	return &group.MembershipRequest{Type: group.Consumer, Create: r.Epoch == roster.JoinEpoch, Body: r}, nil
 }
 
-func (r *Heartbeat) whyInvalid() string {
+func (r *Heartbeat) validationProblem() string {
 	switch {
 	case strings.TrimSpace(r.MemberID) == "":
 		return "the member id is empty"
-	case r.Epoch < roster.AwayEpoch:
+	case r.Epoch < roster.StaticLeaveEpoch:
 		return "the member epoch is below -2"
 	case r.Epoch != roster.JoinEpoch:
 		return ""
@@ -97,7 +97,7 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	switch {
 	case known != nil && known.Data.classic != nil && r.Epoch != roster.JoinEpoch:
 		return group.ErrUnknownMember
-	case r.Epoch == roster.AwayEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
+	case r.Epoch == roster.StaticLeaveEpoch && r.InstanceID == "" && (known == nil || known.InstanceID == ""):
 		// Kafka also refuses a static member that omits its instance id here, as franz-go does.
 		return fmt.Errorf("%w: only a static member can leave with epoch -2", group.ErrInvalidRequest)
 	case r.Epoch < 0:
@@ -110,8 +110,8 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	}
 	// The last answer may be lost with its connection, and franz-go then repeats its request as it was.
 	reconnected := m.Data.connection != r.Connection
-	m.Data.resolved = m.Data.resolved && m.Data.permissions.Holder == r.Rights.Holder
-	m.Data.connection, m.Data.permissions = r.Connection, r.Rights
+	m.Data.resolved = m.Data.resolved && m.Data.permissions.CacheKey == r.Permissions.CacheKey
+	m.Data.connection, m.Data.permissions = r.Connection, r.Permissions
 	if r.RebalanceTimeout >= 0 {
 		m.RebalanceTimeout = r.RebalanceTimeout
 	}
@@ -123,15 +123,15 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 		g.bumpIfTopicsChanged(s)
 		interval := conf.AssignmentInterval
 		if !conf.AssignmentIntervalSet {
-			interval = g.Interval(s.Now, interval)
+			interval = g.HeartbeatInterval(s.Now, interval)
 		}
-		return g.Retarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
+		return g.UpdateTarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
 			send := g.reconcile(s, m, r.Owned)
-			a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval)}
+			a := &HeartbeatResponse{Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval)}
 			if send || reconnected || r.hasAllFields() {
 				a.Assignment = m.Assigned
 			}
-			s.Answer(a)
+			s.Respond(a)
 			return nil
 		})
 	})
@@ -141,7 +141,7 @@ func (g *Group) leave(s *group.Step, r *Heartbeat) error {
 	if err := g.Leave(s, r.Caller); err != nil {
 		return err
 	}
-	s.Answer(&HeartbeatAnswer{Epoch: r.Epoch})
+	s.Respond(&HeartbeatResponse{Epoch: r.Epoch})
 	g.maybeDowngrade(s)
 	return nil
 }
@@ -153,10 +153,10 @@ func (g *Group) updateMember(s *group.Step, m *member, c memberSettings, rack st
 	changed := rack != m.RackID || c.regex != before.regex
 	m.RackID = rack
 	g.setMemberSettings(s, m, c)
-	g.Touch(s.Now, m) // the session timeout depends on the protocol
-	g.Save(s, m)
+	g.RenewSession(s.Now, m) // the session timeout depends on the protocol
+	g.SaveMember(s, m)
 	if g.topics.subscribe(m) || changed || chosen != g.Assignor() {
-		g.Bump(s)
+		g.BumpEpoch(s)
 	}
 }
 
@@ -164,7 +164,7 @@ func (g *Group) updateMember(s *group.Step, m *member, c memberSettings, rack st
 // or moved to other racks.
 func (g *Group) bumpIfTopicsChanged(s *group.Step) {
 	if g.topics.refresh(s.Now, g.cluster.Image()) {
-		g.Bump(s)
+		g.BumpEpoch(s)
 	}
 }
 

@@ -14,26 +14,26 @@ import (
 // The collector lets the heap grow to twice what is live, so this keeps a group below 8 KiB.
 func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
 	const groups, limit = 500, 4 << 10
-	r := newRig(t, config.GroupConfig{Consumer: config.ConsumerGroup{
+	r := newFixture(t, config.GroupConfig{Consumer: config.ConsumerGroup{
 		Assignors: []string{"uniform"}, Membership: config.Membership{MaxSize: 10, SessionTimeout: time.Minute},
 	}})
 	id := r.grow("orders", 10)
-	ask := func(q group.Request) (answer group.Answer) {
-		r.send(q, func(a group.Answer, err error) {
-			answer = a
+	ask := func(q group.Request) (resp group.Response) {
+		r.send(q, func(a group.Response, err error) {
+			resp = a
 			if err != nil {
 				t.Fatal(err)
 			}
 		})
 		r.drain()
-		return answer
+		return resp
 	}
 	for name, join := range map[string]func(member string) (string, int32){
 		"classic": func(member string) (string, int32) {
 			a := ask(&group.Join{
-				Fresh: member, ProtocolType: "consumer", Protocols: r.subscription([]string{"orders"}, nil, -1),
-				Session: time.Minute,
-			}).(*group.JoinAnswer)
+				MemberIDSuffix: member, ProtocolType: "consumer", Protocols: r.subscription([]string{"orders"}, nil, -1),
+				SessionTimeout: time.Minute,
+			}).(*group.JoinResponse)
 			all := r.assignment(roster.Partitions{id: {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}})
 			ask(&group.Sync{
 				MemberID: a.MemberID, Generation: a.Generation,
@@ -43,14 +43,14 @@ func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
 		},
 		"consumer": func(member string) (string, int32) {
 			h := &Heartbeat{MemberID: member, Topics: []string{"orders"}, Owned: roster.Partitions{}}
-			return member, ask(r.request(h)).(*HeartbeatAnswer).Epoch
+			return member, ask(r.request(h)).(*HeartbeatResponse).Epoch
 		},
 	} {
 		all, before := make([]*group.Group, groups), liveHeap()
 		for i := range all {
 			r.log = nil
 			r.g = r.load()
-			commit := &group.Commit{KnowsEpochs: true, Retention: -1}
+			commit := &group.Commit{SupportsMemberEpoch: true, Retention: -1}
 			commit.MemberID, commit.Generation = join(strings.Repeat("m", 36))
 			for p := range int32(10) {
 				commit.Offsets = append(commit.Offsets, group.CommitOffset{Topic: "orders", TopicID: id, Partition: p})

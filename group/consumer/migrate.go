@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Upgrade implements group.Mixed. Members keep their ids, their generation as the epoch, and their partitions.
+// Upgrade implements group.ClassicCompatible. Members keep their ids, their generation as the epoch, and their partitions.
 func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string][]group.Protocol) error {
 	members, err := g.convertClassicMembers(old, protocols)
 	if err != nil {
@@ -19,9 +19,9 @@ func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string
 		g.tallySettings(m.Data.memberSettings, 1)
 		g.topics.subscribe(m)
 	}
-	g.Adopt(s, max(old.Generation, 1), members)
+	g.AdoptClassicMembers(s, max(old.Generation, 1), members)
 	if !g.targetIsComplete() {
-		g.Bump(s)
+		g.BumpEpoch(s)
 	}
 	return nil
 }
@@ -34,9 +34,9 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 	case old.ProtocolType != protocolType:
 		return nil, fmt.Errorf("its protocol type is %q, not %q", old.ProtocolType, protocolType)
 	}
-	im, taken := g.cluster.Image(), map[roster.Unit[uuid.UUID]]bool{}
+	im, taken := g.cluster.Image(), map[roster.Element[uuid.UUID]]bool{}
 	for _, r := range old.Members {
-		classic := &classicMember{session: r.Session, protocols: protocols[r.ID]}
+		classic := &classicMember{session: r.SessionTimeout, protocols: protocols[r.ID]}
 		sub, err := decodeSubscription(classic.metadata(old.Protocol), im)
 		if err != nil {
 			return nil, err
@@ -46,12 +46,12 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 			return nil, err
 		}
 		m := &member{
-			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack, ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.Rebalance,
+			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack, ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.RebalanceTimeout,
 			Epoch: old.Generation, PreviousEpoch: old.Generation, Data: memberDetails{memberSettings: memberSettings{names: sub.topics, classic: classic}},
 		}
 		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).
 		m.Assigned = assigned.Filter(func(topic uuid.UUID, p int32) bool {
-			u := roster.Unit[uuid.UUID]{Key: topic, Partition: p}
+			u := roster.Element[uuid.UUID]{Key: topic, Partition: p}
 			free := !taken[u]
 			taken[u] = true
 			return free
@@ -60,7 +60,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 		assigned = assigned.Union(sub.owned)
 		m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned)
 		if len(m.Revoking) > 0 {
-			m.Progress = roster.Unrevoked
+			m.State = roster.UnrevokedPartitions
 		}
 		members = append(members, m)
 	}
@@ -92,7 +92,7 @@ const maxDowngradeBytes = 900 << 10
 // maybeDowngrade makes the group classic once it has only classic members. It waits until they have the same epoch, because
 // a classic group has one generation and would refuse the commits of the others.
 func (g *Group) maybeDowngrade(s *group.Step) {
-	if g.classics == 0 || g.classics < g.Len() || !g.config().Downgrade {
+	if g.classicMembers == 0 || g.classicMembers < g.Len() || !g.config().Downgrade {
 		return
 	}
 	members, size := g.Members(), 0
@@ -100,12 +100,12 @@ func (g *Group) maybeDowngrade(s *group.Step) {
 	next := &group.Metadata{ProtocolType: protocolType, Protocol: protocol, Generation: members[0].Epoch, StateTime: s.Now.Wall}
 	for _, m := range members {
 		c := m.Data.classic
-		if m.Epoch != next.Generation || m.Progress == roster.Unrevoked || c.joining {
+		if m.Epoch != next.Generation || m.State == roster.UnrevokedPartitions || c.joining {
 			return
 		}
 		next.Members = append(next.Members, group.MemberRecord{
-			ID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost, Rebalance: m.RebalanceTimeout,
-			Session: c.session, Subscription: c.metadata(protocol), Assignment: encodeAssignment(m, g.cluster.Image()),
+			ID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost, RebalanceTimeout: m.RebalanceTimeout,
+			SessionTimeout: c.session, Subscription: c.metadata(protocol), Assignment: encodeAssignment(m, g.cluster.Image()),
 		})
 		const tombstones, frame = 3, 20
 		size += tombstones * (frame + len(g.id) + len(m.ID))

@@ -16,13 +16,13 @@ import (
 
 // app is one static consumer of the topic t, which begins with two partitions.
 type app struct {
-	*rig
+	*fixture
 	way, member string
 	epoch       int32
 }
 
 func newApp(t *testing.T, way string) *app {
-	a := &app{way: way, epoch: -1, rig: newRig(t, config.GroupConfig{Consumer: config.ConsumerGroup{
+	a := &app{way: way, epoch: -1, fixture: newFixture(t, config.GroupConfig{Consumer: config.ConsumerGroup{
 		Assignors: []string{"uniform"}, Membership: config.Membership{MaxSize: 10, SessionTimeout: time.Hour},
 	}})}
 	a.grow("t", 2)
@@ -45,23 +45,23 @@ func (a *app) settle() {
 	}
 }
 
-func (a *app) expect(want error, q group.Request) (answer group.Answer) {
+func (a *app) expect(want error, q group.Request) (resp group.Response) {
 	a.t.Helper()
 	got := errors.New("no answer")
-	a.send(q, func(r group.Answer, err error) { answer, got = r, err })
+	a.send(q, func(r group.Response, err error) { resp, got = r, err })
 	a.settle()
 	if !errors.Is(got, want) {
 		a.t.Fatalf("%+v: %v, want %v", q, got, want)
 	}
-	return answer
+	return resp
 }
 
 func (a *app) join() {
 	if a.way == "classic" {
 		j := a.expect(nil, &group.Join{
-			Fresh: fmt.Sprint(a.tickets), InstanceID: "i", ClientID: "app", Session: 30 * time.Minute,
+			MemberIDSuffix: fmt.Sprint(a.tickets), InstanceID: "i", ClientID: "app", SessionTimeout: 30 * time.Minute,
 			ProtocolType: "consumer", Protocols: a.subscription([]string{"t"}, nil, -1),
-		}).(*group.JoinAnswer)
+		}).(*group.JoinResponse)
 		a.member, a.epoch = j.MemberID, j.Generation
 		a.expect(nil, &group.Sync{MemberID: a.member, Generation: a.epoch})
 		return
@@ -73,7 +73,7 @@ func (a *app) join() {
 	if a.way == "regex" {
 		h.Topics, h.Regex = nil, new("t.*")
 	}
-	a.member, a.epoch = "m", a.expect(nil, a.request(h)).(*HeartbeatAnswer).Epoch
+	a.member, a.epoch = "m", a.expect(nil, a.request(h)).(*HeartbeatResponse).Epoch
 }
 
 // reload gives the group a new coordinator, which reads the bytes of the log.
@@ -92,7 +92,7 @@ func (a *app) reload() {
 func (a *app) addPartition() {
 	before, _ := a.im.Topic("t")
 	a.grow("t", 1)
-	a.g.TopicGrew(before)
+	a.g.NotePartitionsAdded(before)
 	a.take(group.Decision{})
 }
 
@@ -103,7 +103,7 @@ func (a *app) at(offset int64) []group.CommitOffset {
 
 func (a *app) commit(offset int64) *group.Commit {
 	return &group.Commit{
-		MemberID: a.member, InstanceID: "i", Generation: a.epoch, KnowsEpochs: true, Retention: -1, Offsets: a.at(offset),
+		MemberID: a.member, InstanceID: "i", Generation: a.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: a.at(offset),
 	}
 }
 
@@ -135,9 +135,9 @@ func TestRunningGroupGetsTheStartOfNewPartitions(t *testing.T) {
 		a.reload() // the write is lost
 		a.has("0@7 2@0 3@0")
 		a.addPartition()
-		a.refuseWrite()
+		a.rejectWrite()
 		a.has("0@7 2@0 3@0")
-		a.pass(time.Minute)
+		a.advance(time.Minute)
 		a.has("0@7 2@0 3@0 4@0")
 	})
 }
@@ -183,7 +183,7 @@ func TestStoppedGroupGetsTheStartOfNewPartitionsOnce(t *testing.T) {
 	a.reload()
 	a.has("0@7")
 
-	a.pass(time.Hour)
+	a.advance(time.Hour)
 	a.grow("t", 2)
 	a.reload()
 	a.has("0@7 3@0 4@0")
@@ -191,11 +191,11 @@ func TestStoppedGroupGetsTheStartOfNewPartitionsOnce(t *testing.T) {
 	a.reload()
 	a.has("0@7 3@0")
 
-	a.take(a.g.Expire(a.now, 0, group.Term{Oldest: committed}))
+	a.take(a.g.Expire(a.now, 0, group.RetentionPolicy{CutoffMs: committed}))
 	a.addPartition()
 	a.has("")
 	a.reload()
-	if !a.g.Vacant() {
+	if !a.g.IsRemovable() {
 		t.Error("something is left of an expired group")
 	}
 }
@@ -205,7 +205,7 @@ func TestNewPartitionKeepsACommitInFlight(t *testing.T) {
 	a.expect(nil, a.commit(7))
 	early := a.commit(5)
 	early.Offsets[0].Partition = 2
-	a.send(early, func(group.Answer, error) {})
+	a.send(early, func(group.Response, error) {})
 	a.addPartition()
 	a.has("0@7 2@5")
 }
@@ -223,12 +223,12 @@ func TestRecreatedTopicHasNoNewPartitions(t *testing.T) {
 func TestCopiedGroupGetsNewPartitionsOnlyAfterTheMirror(t *testing.T) {
 	a := newApp(t, "")
 	copied := a.commit(7)
-	copied.Offsets[0].Copied = true
+	copied.Offsets[0].Mirrored = true
 	a.expect(nil, copied)
 	grown := &metadata.Topic{ID: copied.Offsets[0].TopicID, Name: "t", Partitions: make([]metadata.Partition, 3)}
-	for want, copying := range []*metadata.Copy{{}, nil} {
-		grown.Partitions[0].Copying = copying
-		if got := a.g.OwedOffsets(grown, 0); len(got) != want {
+	for want, copying := range []*metadata.Ingest{{}, nil} {
+		grown.Partitions[0].Ingest = copying
+		if got := a.g.NewPartitionOffsets(grown, 0); len(got) != want {
 			t.Errorf("with the copy %v: %+v", copying, got)
 		}
 	}
@@ -244,9 +244,9 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 		nobody := &group.Commit{Generation: -1, Retention: -1, Offsets: a.at(90)}
 		unnamed := &group.TxnCommit{Generation: -1, Offsets: a.at(90)}
 		a.expect(nil, old)
-		a.send(&group.LiveReset{Offsets: a.at(50)}, func(group.Answer, error) {})
-		if len(a.queue) != 1 || a.g.Members() > 0 {
-			t.Fatalf("%d writes leave %d members", len(a.queue), a.g.Members())
+		a.send(&group.LiveReset{Offsets: a.at(50)}, func(group.Response, error) {})
+		if len(a.queue) != 1 || a.g.MemberCount() > 0 {
+			t.Fatalf("%d writes leave %d members", len(a.queue), a.g.MemberCount())
 		}
 		a.expect(late, nobody) // while the reset is being written
 		a.join()
@@ -258,10 +258,10 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 		a.expect(group.ErrUnknownMember, oldTxn)
 		a.expect(late, nobody)
 		a.join()
-		a.expect(nil, &group.FetchReset{ClientID: "a tool", Partitions: first})
+		a.expect(nil, &group.MarkResetFetched{ClientID: "a tool", Partitions: first})
 		a.expect(late, a.commit(90))
 		a.expect(late, a.inTxn(1, 90))
-		a.expect(nil, &group.FetchReset{ClientID: "app", Partitions: first})
+		a.expect(nil, &group.MarkResetFetched{ClientID: "app", Partitions: first})
 		a.reload()
 		a.expect(late, unnamed)
 		a.expect(late, a.commit(49))
@@ -271,7 +271,7 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 
 		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
 		a.join()
-		a.pass(5 * time.Minute)
+		a.advance(5 * time.Minute)
 		a.expect(nil, a.commit(4)) // a consumer that never fetches offsets
 	})
 }
@@ -287,7 +287,7 @@ func TestAnotherToolMovesAGroupThatStaysEmptyAfterALiveReset(t *testing.T) {
 	a.expect(group.ErrIllegalGeneration, from("app"))
 	a.join()
 	a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
-	a.pass(time.Minute)
+	a.advance(time.Minute)
 	a.expect(group.ErrIllegalGeneration, from("app"))
 	a.expect(nil, from("tool"))
 	a.has("0@90")
@@ -297,15 +297,15 @@ func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
 		reset := &group.LiveReset{Offsets: a.at(5)}
 		a.expect(nil, a.inTxn(1, 90))
-		a.expect(group.ErrResetWaits, reset)
+		a.expect(group.ErrResetBlockedByTxn, reset)
 		a.expect(group.ErrResetting, a.inTxn(2, 92))
 		a.expect(nil, a.inTxn(1, 91))
 		a.g.EndTxn(1, true)
 		a.expect(group.ErrResetting, a.inTxn(1, 92))
-		a.pass(time.Minute) // the user has given up
+		a.advance(time.Minute) // the user has given up
 		a.expect(nil, a.inTxn(1, 92))
 		a.g.EndTxn(1, true)
-		a.expect(group.ErrOffsetMoved,
+		a.expect(group.ErrOffsetChanged,
 			&group.LiveReset{Offsets: a.at(5), Expected: map[group.TopicPartition]int64{{Topic: "t"}: 4}})
 		a.has("0@92")
 		a.expect(nil, reset)
@@ -347,12 +347,12 @@ func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
 		join := func(id string) {
 			q := a.request(joining(id, "t"))
 			if way == "classic" {
-				q = &group.Join{Fresh: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), Session: time.Minute}
+				q = &group.Join{MemberIDSuffix: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), SessionTimeout: time.Minute}
 			}
-			a.send(q, func(group.Answer, error) {})
+			a.send(q, func(group.Response, error) {})
 			for range 2 {
 				a.settle()
-				a.pass(time.Second)
+				a.advance(time.Second)
 			}
 		}
 		join("a")
@@ -371,10 +371,10 @@ func TestMemberCannotKeepAPartitionThroughALiveReset(t *testing.T) {
 	a := newApp(t, "classic")
 	a.join()
 	a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
-	q := &group.Join{Fresh: "x", ProtocolType: "consumer", Session: time.Minute}
+	q := &group.Join{MemberIDSuffix: "x", ProtocolType: "consumer", SessionTimeout: time.Minute}
 	for owned, want := range []error{group.ErrIllegalGeneration, nil} {
 		q.Protocols = a.subscription([]string{"t"}, roster.Partitions{a.at(0)[0].TopicID: {int32(owned)}}, 1)
-		j := a.expect(nil, q).(*group.JoinAnswer)
+		j := a.expect(nil, q).(*group.JoinResponse)
 		q.MemberID = j.MemberID
 		a.expect(want, &group.Sync{MemberID: j.MemberID, Generation: j.Generation})
 	}

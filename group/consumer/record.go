@@ -30,7 +30,7 @@ func encodeGroup(epoch int32, hash int64) []byte {
 	if hash != 0 {
 		tag = tag.Int64(hash)
 	}
-	return codec.Value().Int32(epoch).Tags(tag)
+	return codec.NewValue().Int32(epoch).Tags(tag)
 }
 
 func decodeGroup(value []byte) (epoch int32, hash int64) {
@@ -48,14 +48,14 @@ func encodeMember(m *member) []byte {
 	d := &m.Data
 	classic := codec.Writer{0} // null; Kafka would read a missing tag as a classic member without protocols
 	if c := d.classic; c != nil {
-		classic = codec.Writer{1}.Millis(c.session).Count(len(c.protocols))
+		classic = codec.Writer{1}.Millis(c.session).ArrayLen(len(c.protocols))
 		for _, p := range c.protocols {
 			classic = classic.String(p.Name).Bytes(p.Metadata).Tags()
 		}
 		classic = classic.Tags()
 	}
-	return codec.Value().Nullable(m.InstanceID).Nullable(m.RackID).String(m.ClientID).String(m.ClientHost).
-		Strings(d.names).String(d.regex).Millis(m.RebalanceTimeout).Nullable(d.assignor).Tags(classic)
+	return codec.NewValue().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).
+		Strings(d.names).String(d.regex).Millis(m.RebalanceTimeout).NullableString(d.assignor).Tags(classic)
 }
 
 func decodeMember(m *member, r *codec.Reader) {
@@ -68,7 +68,7 @@ func decodeMember(m *member, r *codec.Reader) {
 			return
 		}
 		d.classic = &classicMember{session: t.Millis()}
-		for range t.Count(3) {
+		for range t.ArrayLen(3) {
 			d.classic.protocols = append(d.classic.protocols, group.Protocol{Name: t.String(), Metadata: t.Bytes()})
 			t.Tags(nil)
 		}
@@ -79,18 +79,18 @@ func decodeMember(m *member, r *codec.Reader) {
 }
 
 func encodeTarget(m *member) []byte {
-	return roster.AppendPartitions(codec.Value(), m.Target, nil).Tags()
+	return roster.AppendPartitions(codec.NewValue(), m.Target, nil).Tags()
 }
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) }
 
 func encodeCurrentAssignment(m *member) []byte {
-	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress))
-	w = roster.AppendPartitions(w, m.Assigned, &m.Since)
-	return roster.AppendPartitions(w, m.Revoking, &m.Since).Tags()
+	w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
+	w = roster.AppendPartitions(w, m.Assigned, &m.AssignedEpochs)
+	return roster.AppendPartitions(w, m.Revoking, &m.AssignedEpochs).Tags()
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {
-	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8())
-	m.Assigned, m.Revoking = roster.ReadPartitions(r, &m.Since), roster.ReadPartitions(r, &m.Since)
+	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), roster.MemberState(r.Int8())
+	m.Assigned, m.Revoking = roster.ReadPartitions(r, &m.AssignedEpochs), roster.ReadPartitions(r, &m.AssignedEpochs)
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/codec"
-	bounded "github.com/karstlog/karst/internal/pattern"
+	lazyregexp "github.com/karstlog/karst/internal/pattern"
 )
 
-// Rights holds a member's permissions, which decide the topics that its regular expression may
+// Permissions holds a member's permissions, which decide the topics that its regular expression may
 // match.
-type Rights struct {
-	Holder      string                  // equal for members with equal permissions
+type Permissions struct {
+	CacheKey    string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
 }
 
@@ -34,15 +34,15 @@ type pattern struct {
 // stale reports whether the pattern must be matched against all topics again. It limits how often
 // that happens, since most new images change neither topics nor permissions.
 func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
-	pause := 10 * time.Second
+	interval := 10 * time.Second
 	if im.TopicCount() != p.topicCount {
-		pause = time.Second
+		interval = time.Second
 	}
-	return p.index == 0 || p.index != im.Index() && now.Mono-p.resolved >= pause
+	return p.index == 0 || p.index != im.Index() && now.Mono-p.resolved >= interval
 }
 
 func compile(regex string) (*regexp.Regexp, error) {
-	re, err := bounded.Compile(regex)
+	re, err := lazyregexp.CompileBounded(regex)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", group.ErrInvalidRegex, err)
 	}
@@ -77,7 +77,7 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
 		return then(s)
 	}
-	permissions := map[string]Rights{m.Data.permissions.Holder: m.Data.permissions}
+	permissions := map[string]Permissions{m.Data.permissions.CacheKey: m.Data.permissions}
 	users := func() []*member {
 		return slices.DeleteFunc(g.Members(), func(u *member) bool {
 			return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil
@@ -87,15 +87,15 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 	if everyone {
 		p.index, p.topicCount, p.resolved = im.Index(), im.TopicCount(), s.Now.Mono
 		for _, u := range users() {
-			permissions[u.Data.permissions.Holder] = u.Data.permissions
+			permissions[u.Data.permissions.CacheKey] = u.Data.permissions
 		}
 	}
 	var all []string
-	visible, resume := map[string][]string{}, g.Resume(m, then)
+	visible, resume := map[string][]string{}, g.ResumeIfCurrent(m, then)
 	s.Offload(func() {
 		all = matchingTopics(regex, im)
-		for holder, r := range permissions {
-			visible[holder] = filter(all, r.MayDescribe)
+		for cacheKey, r := range permissions {
+			visible[cacheKey] = filter(all, r.MayDescribe)
 		}
 	}, func(s *group.Step) error {
 		if g.patterns[regex] != p || p.index > im.Index() {
@@ -103,7 +103,7 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 		}
 		changed := false
 		for _, u := range users() {
-			if names, ok := visible[u.Data.permissions.Holder]; ok && (everyone || u == m) {
+			if names, ok := visible[u.Data.permissions.CacheKey]; ok && (everyone || u == m) {
 				same := slices.Equal(u.Data.matched, names)
 				u.Data.matched, u.Data.resolved = names, true
 				changed = !same && g.topics.subscribe(u) || changed
@@ -111,10 +111,10 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 		}
 		if used := filter(all, g.Subscribed); !slices.Equal(used, p.stored) {
 			p.stored = used
-			s.Put(typeRegex, regex, codec.Value().Strings(used).Int64(int64(im.Index())).Int64(s.Now.Wall).Tags())
+			s.Put(typeRegex, regex, codec.NewValue().Strings(used).Int64(int64(im.Index())).Int64(s.Now.Wall).Tags())
 		}
 		if changed {
-			g.Bump(s)
+			g.BumpEpoch(s)
 		}
 		return resume(s)
 	})

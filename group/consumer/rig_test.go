@@ -18,8 +18,8 @@ import (
 
 var errUnavailable = errors.New("coordinator is not available")
 
-// rig plays the coordinator's shell for one group. The test decides when jobs end and when writes are appended and committed.
-type rig struct {
+// fixture plays the coordinator's shell for one group. The test decides when jobs end and when writes are appended and committed.
+type fixture struct {
 	t        testing.TB
 	im       *metadata.Image
 	settings config.GroupConfig
@@ -30,23 +30,23 @@ type rig struct {
 	log           []group.Record // committed
 	queue, flight []group.Decision
 	jobs          []*group.Job
-	waiting       map[group.Ticket]func(group.Answer, error)
+	waiting       map[group.Ticket]func(group.Response, error)
 	tickets       group.Ticket
 	finished      int // jobs
 }
 
-func newRig(t testing.TB, settings config.GroupConfig) *rig {
-	r := &rig{t: t, im: metadata.Empty(), settings: settings, conf: group.DefaultConfig(), now: group.Now{Wall: 1e12}}
-	r.waiting = map[group.Ticket]func(group.Answer, error){}
+func newFixture(t testing.TB, settings config.GroupConfig) *fixture {
+	r := &fixture{t: t, im: metadata.Empty(), settings: settings, conf: group.DefaultConfig(), now: group.Now{Wall: 1e12}}
+	r.waiting = map[group.Ticket]func(group.Response, error){}
 	cluster := Cluster{Image: func() *metadata.Image { return r.im }, Config: func(string) *config.GroupConfig { return &r.settings }}
-	r.conf.InitialDelay, r.conf.MinSession, r.conf.Kinds = 0, 0, map[group.Type]group.Loader{group.Consumer: cluster.Load}
+	r.conf.InitialDelay, r.conf.MinSession, r.conf.Loaders = 0, 0, map[group.Type]group.Loader{group.Consumer: cluster.Load}
 	r.conf.Image = cluster.Image
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	r.g = r.load()
 	return r
 }
 
-func (r *rig) apply(c metadata.Command) {
+func (r *fixture) apply(c metadata.Command) {
 	im, _, err := r.im.Apply(r.im.Index()+1, c)
 	if err != nil {
 		r.t.Fatal(err)
@@ -55,7 +55,7 @@ func (r *rig) apply(c metadata.Command) {
 }
 
 // grow adds partitions to a topic, and creates it first.
-func (r *rig) grow(name string, n int) uuid.UUID {
+func (r *fixture) grow(name string, n int) uuid.UUID {
 	replicas := slices.Repeat([][]metadata.BrokerID{{1}}, n)
 	if t, ok := r.im.Topic(name); ok {
 		r.apply(metadata.CreatePartitions{ID: t.ID, Count: int32(len(t.Partitions)), New: replicas})
@@ -67,7 +67,7 @@ func (r *rig) grow(name string, n int) uuid.UUID {
 	return id
 }
 
-func (r *rig) load() *group.Group {
+func (r *fixture) load() *group.Group {
 	g := group.New("g", &r.conf)
 	for _, record := range r.log {
 		g.Apply(record)
@@ -76,7 +76,7 @@ func (r *rig) load() *group.Group {
 	return g
 }
 
-func (r *rig) failOver() {
+func (r *fixture) failOver() {
 	old := r.g
 	r.g, r.queue, r.flight, r.jobs = r.load(), nil, nil, nil
 	r.take(group.Decision{Replies: old.Close(errUnavailable)})
@@ -85,18 +85,18 @@ func (r *rig) failOver() {
 	}
 }
 
-func (r *rig) send(q group.Request, done func(group.Answer, error)) {
+func (r *fixture) send(q group.Request, done func(group.Response, error)) {
 	r.tickets++
 	r.waiting[r.tickets] = done
 	r.take(r.g.Decide(r.now, r.tickets, q))
 }
 
-func (r *rig) take(d group.Decision) {
+func (r *fixture) take(d group.Decision) {
 	if d.Write != 0 {
 		r.queue = append(r.queue, d)
 	}
-	if r.g.MustFollowTopics() {
-		if more := r.g.FollowTopics(r.now); more.Write != 0 {
+	if r.g.PartitionCountsStale() {
+		if more := r.g.SyncPartitionCounts(r.now); more.Write != 0 {
 			r.queue = append(r.queue, more)
 		}
 	}
@@ -109,7 +109,7 @@ func (r *rig) take(d group.Decision) {
 			r.t.Fatalf("call %d was answered twice", reply.Ticket)
 		}
 		delete(r.waiting, reply.Ticket)
-		done(reply.Answer, reply.Err)
+		done(reply.Response, reply.Err)
 	}
 }
 
@@ -119,19 +119,19 @@ func shift[T any](list *[]T) T {
 	return first
 }
 
-func (r *rig) finishJob() {
+func (r *fixture) finishJob() {
 	j := shift(&r.jobs)
 	j.Run()
 	r.finished++
-	r.take(r.g.Finish(r.now, j))
+	r.take(r.g.FinishJob(r.now, j))
 }
 
-func (r *rig) refuseWrite() {
-	r.take(r.g.Refused(r.now, shift(&r.queue).Write, errUnavailable))
-	r.queue = slices.DeleteFunc(r.queue, func(d group.Decision) bool { return !r.g.Writing(d.Write) })
+func (r *fixture) rejectWrite() {
+	r.take(r.g.WriteRejected(r.now, shift(&r.queue).Write, errUnavailable))
+	r.queue = slices.DeleteFunc(r.queue, func(d group.Decision) bool { return !r.g.WriteInFlight(d.Write) })
 }
 
-func (r *rig) commitWrite() {
+func (r *fixture) commitWrite() {
 	d := shift(&r.flight)
 	r.log = append(r.log, d.Records...)
 	for _, record := range d.Records {
@@ -141,10 +141,10 @@ func (r *rig) commitWrite() {
 			r.g.Apply(record)
 		}
 	}
-	r.take(r.g.Committed(r.now, d.Write))
+	r.take(r.g.WriteCommitted(r.now, d.Write))
 }
 
-func (r *rig) drain() {
+func (r *fixture) drain() {
 	for len(r.jobs) > 0 {
 		r.finishJob()
 	}
@@ -153,7 +153,7 @@ func (r *rig) drain() {
 	}
 }
 
-func (r *rig) pass(d time.Duration) {
+func (r *fixture) advance(d time.Duration) {
 	r.now.Mono += d
 	r.now.Wall += d.Milliseconds()
 	if due, ok := r.g.NextDeadline(); ok && due <= r.now.Mono {
@@ -161,9 +161,9 @@ func (r *rig) pass(d time.Duration) {
 	}
 }
 
-func (r *rig) request(h *Heartbeat) group.Request {
-	if h.Rights.MayDescribe == nil {
-		h.Rights.MayDescribe = func(string) bool { return true }
+func (r *fixture) request(h *Heartbeat) group.Request {
+	if h.Permissions.MayDescribe == nil {
+		h.Permissions.MayDescribe = func(string) bool { return true }
 	}
 	q, err := h.Request(&r.settings.Consumer)
 	if err != nil {
@@ -174,7 +174,7 @@ func (r *rig) request(h *Heartbeat) group.Request {
 
 // The classic formats come from franz-go here, so that the tests do not read them with the code that writes them.
 
-func (r *rig) subscription(topics []string, owned roster.Partitions, generation int32) []group.Protocol {
+func (r *fixture) subscription(topics []string, owned roster.Partitions, generation int32) []group.Protocol {
 	m := kmsg.ConsumerMemberMetadata{Version: 3, Topics: topics, Generation: generation, UserData: []byte{byte(r.im.Index())}}
 	for _, t := range r.named(owned) {
 		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
@@ -182,7 +182,7 @@ func (r *rig) subscription(topics []string, owned roster.Partitions, generation 
 	return []group.Protocol{{Name: "sticky", Metadata: m.AppendTo(nil)}}
 }
 
-func (r *rig) named(set roster.Partitions) (out []kmsg.ConsumerMemberAssignmentTopic) {
+func (r *fixture) named(set roster.Partitions) (out []kmsg.ConsumerMemberAssignmentTopic) {
 	for _, id := range roster.TopicIDs(set) {
 		t, _ := r.im.TopicByID(id)
 		out = append(out, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Name, Partitions: set[id]})
@@ -190,11 +190,11 @@ func (r *rig) named(set roster.Partitions) (out []kmsg.ConsumerMemberAssignmentT
 	return out
 }
 
-func (r *rig) assignment(set roster.Partitions) []byte {
+func (r *fixture) assignment(set roster.Partitions) []byte {
 	return (&kmsg.ConsumerMemberAssignment{Topics: r.named(set)}).AppendTo(nil)
 }
 
-func (r *rig) assigned(a *group.SyncAnswer) roster.Partitions {
+func (r *fixture) assigned(a *group.SyncResponse) roster.Partitions {
 	var in kmsg.ConsumerMemberAssignment
 	if err := in.ReadFrom(a.Assignment); err != nil && len(a.Assignment) > 0 {
 		r.t.Fatal(err)

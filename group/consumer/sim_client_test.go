@@ -31,11 +31,11 @@ type client struct {
 	topics       []string
 	byRegex      bool
 
-	epoch   int32
-	owned   roster.Partitions
-	told    roster.Partitions // the assignment that it has yet to act on, at revokeAt
-	offsets map[roster.Unit[uuid.UUID]]int64
-	late    *group.Commit // is stuck in the network
+	epoch    int32
+	owned    roster.Partitions
+	received roster.Partitions // the assignment that it has yet to act on, at revokeAt
+	offsets  map[roster.Element[uuid.UUID]]int64
+	late     *group.Commit // is stuck in the network
 
 	next, revokeAt time.Duration
 	lease          time.Duration // the coordinator cannot end its session before
@@ -68,7 +68,7 @@ func (c *client) subscribe() {
 }
 
 func (c *client) lose() {
-	c.epoch, c.owned, c.told, c.dirty, c.offsets = 0, roster.Partitions{}, nil, true, map[roster.Unit[uuid.UUID]]int64{}
+	c.epoch, c.owned, c.received, c.dirty, c.offsets = 0, roster.Partitions{}, nil, true, map[roster.Element[uuid.UUID]]int64{}
 }
 
 func (c *client) reading() bool { return c.w.now.Mono < c.lease }
@@ -78,11 +78,11 @@ func (c *client) stop(graceful bool) {
 	switch {
 	case !graceful:
 	case c.protocol == incremental && c.instance != "":
-		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: roster.AwayEpoch}), nil)
+		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: roster.StaticLeaveEpoch}), nil)
 	case c.protocol == incremental:
 		c.call(c.w.request(&Heartbeat{MemberID: c.id, Epoch: roster.LeaveEpoch}), nil)
 	case c.instance == "":
-		c.call(&group.Leave{Members: []group.Leaver{{MemberID: c.id}}}, nil)
+		c.call(&group.Leave{Members: []group.LeavingMember{{MemberID: c.id}}}, nil)
 	}
 }
 
@@ -95,19 +95,19 @@ func (c *client) step() {
 		c.next = w.upTo(2 * simSession)
 	case w.fault("new subscription", 100):
 		c.subscribe()
-	case c.told != nil && w.now.Mono >= c.revokeAt:
-		c.dirty = c.dirty || c.protocol == incremental || len(c.owned.Minus(c.told)) > 0
-		for id, p := range c.told.Minus(c.owned).All() {
-			c.offsets[roster.Unit[uuid.UUID]{Key: id, Partition: p}] = w.serial
+	case c.received != nil && w.now.Mono >= c.revokeAt:
+		c.dirty = c.dirty || c.protocol == incremental || len(c.owned.Minus(c.received)) > 0
+		for id, p := range c.received.Minus(c.owned).All() {
+			c.offsets[roster.Element[uuid.UUID]{Key: id, Partition: p}] = w.serial
 		}
 		w.serial++
-		c.owned, c.told = c.told, nil
+		c.owned, c.received = c.received, nil
 		c.checkOwners()
 	case len(c.owned) > 0 && w.rnd.IntN(5) == 0:
 		c.commit()
 	case c.protocol == incremental:
 		c.heartbeat()
-	case c.told == nil:
+	case c.received == nil:
 		c.classic()
 	}
 }
@@ -126,10 +126,10 @@ func (c *client) checkOwners() {
 }
 
 // call sends a request of the membership protocol. ok gets the answer if there is no error.
-func (c *client) call(q group.Request, ok func(group.Answer)) {
+func (c *client) call(q group.Request, ok func(group.Response)) {
 	w, sent := c.w, c.w.now.Mono
 	c.busy = true
-	w.send(q, func(a group.Answer, err error) {
+	w.send(q, func(a group.Response, err error) {
 		if *trace {
 			w.t.Logf("%v %v %s %s %v %T: %v %v", w.now.Mono, w.g.Type(), c.instance, c.id, c.topics, q, a, err)
 		}
@@ -162,17 +162,17 @@ func (c *client) call(q group.Request, ok func(group.Answer)) {
 	})
 }
 
-func (c *client) tell(assigned roster.Partitions) {
-	if c.told == nil {
+func (c *client) receiveAssignment(assigned roster.Partitions) {
+	if c.received == nil {
 		c.revokeAt = c.w.upTo(500 * time.Millisecond)
 	}
-	c.told = assigned
+	c.received = assigned
 }
 
 func (c *client) heartbeat() {
 	h := &Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: c.epoch, RebalanceTimeout: -1}
 	if c.dirty {
-		h.RebalanceTimeout, h.Topics, h.Owned = simRebalance, slices.Clone(c.topics), c.owned.Union(c.told)
+		h.RebalanceTimeout, h.Topics, h.Owned = simRebalance, slices.Clone(c.topics), c.owned.Union(c.received)
 		if c.byRegex {
 			h.Topics, h.Regex = nil, new(strings.Join(c.topics, "|"))
 		}
@@ -181,14 +181,14 @@ func (c *client) heartbeat() {
 		}
 	}
 	c.dirty = false
-	c.call(c.w.request(h), func(answer group.Answer) {
-		a := answer.(*HeartbeatAnswer)
+	c.call(c.w.request(h), func(resp group.Response) {
+		a := resp.(*HeartbeatResponse)
 		if stored := c.w.storedEpoch(c.id); stored != a.Epoch {
 			c.w.fatalf("%s is told epoch %d, and the log has %d", c.id, a.Epoch, stored)
 		}
 		c.epoch, c.next = a.Epoch, c.w.now.Mono+a.Interval
-		if a.Assignment != nil && (c.told != nil || !a.Assignment.Equal(c.owned)) {
-			c.tell(a.Assignment)
+		if a.Assignment != nil && (c.received != nil || !a.Assignment.Equal(c.owned)) {
+			c.receiveAssignment(a.Assignment)
 		}
 	})
 }
@@ -198,7 +198,7 @@ func (c *client) classic() {
 	switch q := c.sync; {
 	case q != nil:
 		c.sync = nil
-		c.call(q, func(a group.Answer) { c.tell(w.assigned(a.(*group.SyncAnswer))) })
+		c.call(q, func(a group.Response) { c.receiveAssignment(w.assigned(a.(*group.SyncResponse))) })
 	case c.dirty || c.image != w.im.Index():
 		if c.protocol == eager || !c.reading() {
 			c.owned = roster.Partitions{}
@@ -206,14 +206,14 @@ func (c *client) classic() {
 		c.dirty, c.image = false, w.im.Index()
 		c.call(&group.Join{
 			MemberID: c.id, InstanceID: c.instance, ProtocolType: "consumer", Protocols: w.subscription(c.topics, c.owned, c.epoch),
-			Session: simSession, Rebalance: simRebalance, Fresh: w.fresh(), TwoStep: true,
-		}, func(answer group.Answer) {
-			a := answer.(*group.JoinAnswer)
+			SessionTimeout: simSession, RebalanceTimeout: simRebalance, MemberIDSuffix: w.fresh(), RequireKnownMemberID: true,
+		}, func(resp group.Response) {
+			a := resp.(*group.JoinResponse)
 			c.id, c.epoch = a.MemberID, a.Generation
 			c.sync = &group.Sync{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, Assignments: w.lead(a.Members)}
 		})
 	default:
-		c.call(&group.Heartbeat{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch}, func(group.Answer) {
+		c.call(&group.Heartbeat{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch}, func(group.Response) {
 			c.next = w.now.Mono + 500*time.Millisecond
 		})
 	}
@@ -240,8 +240,8 @@ func (w *world) lead(members []group.JoinMember) (out []group.Assignment) {
 		set := roster.Partitions{}
 		for t := range w.im.Topics() {
 			for p := range t.Partitions {
-				holder, held := owner[group.TopicPartition{Topic: t.Name, Partition: int32(p)}]
-				if s := subscribers[t.Name]; len(s) > 0 && s[p%len(s)] == i && (!held || holder == i) {
+				cacheKey, held := owner[group.TopicPartition{Topic: t.Name, Partition: int32(p)}]
+				if s := subscribers[t.Name]; len(s) > 0 && s[p%len(s)] == i && (!held || cacheKey == i) {
 					set.Add(t.ID, int32(p))
 				}
 			}
@@ -255,14 +255,14 @@ func (c *client) commit() {
 	w, ids := c.w, roster.TopicIDs(c.owned)
 	t, _ := w.im.TopicByID(ids[w.rnd.IntN(len(ids))])
 	p := c.owned[t.ID][w.rnd.IntN(len(c.owned[t.ID]))]
-	o := group.CommitOffset{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[roster.Unit[uuid.UUID]{Key: t.ID, Partition: p}]}
+	o := group.CommitOffset{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[roster.Element[uuid.UUID]{Key: t.ID, Partition: p}]}
 	q := &group.Commit{
-		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, KnowsEpochs: true, Retention: -1, Offsets: []group.CommitOffset{o},
+		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: []group.CommitOffset{o},
 	}
 	if c.late == nil && c.protocol == incremental {
 		c.late = q
 	}
-	w.send(q, func(_ group.Answer, err error) {
+	w.send(q, func(_ group.Response, err error) {
 		if *trace {
 			w.t.Log(w.now.Mono, "commit", q, err)
 		}
@@ -287,7 +287,7 @@ func (c *client) deliverLateCommit() {
 		return other != c && other.reading() && other.owned.Has(o.TopicID, o.Partition)
 	}) {
 		c.w.seen["late commit"]++
-		c.w.send(c.late, func(group.Answer, error) {})
+		c.w.send(c.late, func(group.Response, error) {})
 		c.late = nil
 	}
 }

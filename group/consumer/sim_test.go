@@ -36,7 +36,7 @@ func TestSimulation(t *testing.T) {
 	settings.Consumer.SessionTimeout, settings.Consumer.HeartbeatInterval = simSession, 500*time.Millisecond
 	seen := map[string]int{}
 	for seed := *first; seed < *first+*seeds; seed++ {
-		w := &world{rig: newRig(t, settings), seed: seed, rnd: rand.New(rand.NewPCG(uint64(seed), 0)), seen: seen}
+		w := &world{fixture: newFixture(t, settings), seed: seed, rnd: rand.New(rand.NewPCG(uint64(seed), 0)), seen: seen}
 		w.run()
 	}
 	t.Log(*seeds, "seeds:", seen)
@@ -48,7 +48,7 @@ func TestSimulation(t *testing.T) {
 }
 
 type world struct {
-	*rig
+	*fixture
 	seed    int
 	rnd     *rand.Rand
 	seen    map[string]int
@@ -120,7 +120,7 @@ func (w *world) run() {
 
 func (w *world) storedEpoch(member string) int32 {
 	for _, r := range slices.Backward(w.log) {
-		if k, ok := r.(*group.KindRecord); ok && k.Key == (group.Key{Type: typeCurrent, Name: member}) {
+		if k, ok := r.(*group.MembershipRecord); ok && k.Key == (group.Key{Type: typeCurrent, Name: member}) {
 			return codec.ReadValue(k.Value).Int32()
 		}
 	}
@@ -128,7 +128,7 @@ func (w *world) storedEpoch(member string) int32 {
 }
 
 func describe(g *group.Group) string {
-	m, err := g.As(group.Consumer)
+	m, err := g.MembershipAs(group.Consumer)
 	if err != nil {
 		return err.Error()
 	}
@@ -137,8 +137,8 @@ func describe(g *group.Group) string {
 }
 
 func (w *world) step() {
-	typ, members := w.g.Type(), w.g.Members()
-	w.pass(simStep)
+	typ, members := w.g.Type(), w.g.MemberCount()
+	w.advance(simStep)
 	switch {
 	case w.fault("failover", 80):
 		for _, d := range w.flight[:w.rnd.IntN(len(w.flight)+1)] {
@@ -152,7 +152,7 @@ func (w *world) step() {
 	case w.fault("rollout", 100):
 		w.favored = protocol(w.rnd.IntN(3))
 	case len(w.flight) > 0 && w.fault("overdue write", 20):
-		w.take(w.g.Overdue(w.now, w.flight[0].Write, errUnavailable))
+		w.take(w.g.WriteTimedOut(w.now, w.flight[0].Write, errUnavailable))
 	}
 	for _, i := range w.rnd.Perm(len(w.clients)) {
 		c := w.clients[i]
@@ -175,7 +175,7 @@ func (w *world) stepLog() {
 	}
 	for len(w.queue) > 0 && w.rnd.IntN(4) > 0 {
 		if w.fault("refused write", 50) {
-			w.refuseWrite()
+			w.rejectWrite()
 		} else {
 			w.flight = append(w.flight, shift(&w.queue))
 		}
@@ -196,8 +196,8 @@ func (w *world) unsettled() string {
 		}
 	}
 	modern := slices.ContainsFunc(w.clients, func(c *client) bool { return c.protocol == incremental })
-	if w.g.State() != group.Stable || w.g.Members() != len(w.clients) || modern != (w.g.Type() == group.Consumer) {
-		return fmt.Sprintf("%v with %d of %d members", w.g.State(), w.g.Members(), len(w.clients))
+	if w.g.State() != group.Stable || w.g.MemberCount() != len(w.clients) || modern != (w.g.Type() == group.Consumer) {
+		return fmt.Sprintf("%v with %d of %d members", w.g.State(), w.g.MemberCount(), len(w.clients))
 	}
 	return ""
 }

@@ -89,13 +89,13 @@ func (t *subscribedTopics) countSubscribers(names []string, n int) {
 	t.fresh = t.fresh && t.names.Len() == before
 }
 
-// refreshPause is the pause per subscribed topic between two lookups of the topics' metadata. It
+// refreshIntervalPerTopic is the pause per subscribed topic between two lookups of the topics' metadata. It
 // limits the time spent on lookups, since every transaction makes a new metadata image.
-const refreshPause = 50 * time.Microsecond
+const refreshIntervalPerTopic = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.
 func (t *subscribedTopics) refresh(now group.Now, im *metadata.Image) bool {
-	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(t.names.Len())*refreshPause) {
+	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(t.names.Len())*refreshIntervalPerTopic) {
 		return false
 	}
 	sameRack := func(a, b *metadata.Broker) bool { return a.ID == b.ID && a.Rack == b.Rack }

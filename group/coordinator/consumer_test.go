@@ -15,17 +15,17 @@ import (
 )
 
 func consumerJoin(member, topic string) group.Request {
-	return &group.KindRequest{Type: group.Consumer, Create: true, Body: &consumer.Heartbeat{
+	return &group.MembershipRequest{Type: group.Consumer, Create: true, Body: &consumer.Heartbeat{
 		MemberID: member, RebalanceTimeout: time.Hour, Topics: []string{topic}, Owned: roster.Partitions{},
 	}}
 }
 
 func TestConsumerIsAnsweredAfterTheHighWatermark(t *testing.T) {
-	r := newRig(t, rigOptions{durable: true})
-	r.active()
+	r := newFixture(t, fixtureOptions{durable: true})
+	r.waitActive()
 	first, again := r.begin("g", consumerJoin("m", "t")), r.begin("g", consumerJoin("m", "t"))
-	r.silent("a join", first)
-	r.silent("its repetition", again)
+	r.wantPending("a join", first)
+	r.wantPending("its repetition", again)
 	r.sync()
 	if err := errors.Join(r.wait(first).err, r.wait(again).err); err != nil {
 		t.Fatal(err)
@@ -33,10 +33,10 @@ func TestConsumerIsAnsweredAfterTheHighWatermark(t *testing.T) {
 }
 
 func TestRefusedWritesLeaveMemoryEqualToTheLog(t *testing.T) {
-	r := newRig(t, rigOptions{configs: map[string]string{"max.message.bytes": "10000"}})
-	r.active()
+	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "10000"}})
+	r.waitActive()
 	huge := consumerJoin("huge", strings.Repeat("x", 20_000))
-	if err := r.ask("g", huge).err; !errors.As(err, new(*batch.TooLargeError)) {
+	if err := r.callWhenLoaded("g", huge).err; !errors.As(err, new(*batch.TooLargeError)) {
 		t.Fatal(err)
 	}
 	// Hold the queue, so that a second join builds on the one that will be refused.
@@ -66,7 +66,7 @@ func TestRefusedWritesLeaveMemoryEqualToTheLog(t *testing.T) {
 	wg.Wait()
 	_, before := r.state("g")
 	r.register()
-	r.active()
+	r.waitActive()
 	if _, after := r.state("g"); before != 20 || after != 20 {
 		t.Errorf("%d members in memory and %d in the log, want 20", before, after)
 	}

@@ -57,19 +57,19 @@ type Options struct {
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
-	Cutoff   func(term time.Duration) time.Time
-	Record   func(private.Event) // adds to the history; it may be nil
-	Logger   *slog.Logger
-	Failures *failing.Tracker
-	Registry prometheus.Registerer // nil: nothing is counted
+	Cutoff      func(retention time.Duration) time.Time
+	RecordEvent func(private.Event) // adds to the history; it may be nil
+	Logger      *slog.Logger
+	Failures    *failing.Tracker
+	Registry    prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
 	ShareStates *store.Store
 	ShareQueues ShareQueues
-	// Remote measures offsets in partitions that another broker leads and returns the results in order. Missing results
+	// MeasureRemote measures offsets in partitions that another broker leads and returns the results in order. Missing results
 	// count as unknown. It may be nil.
-	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
-	// Sync waits until Set has all metadata that was committed before the call. It may be nil.
-	Sync func(context.Context) error
+	MeasureRemote func(ctx context.Context, leader metadata.BrokerID, places []LagQuery) []LagResult
+	// SyncMetadata waits until Set has all metadata that was committed before the call. It may be nil.
+	SyncMetadata func(context.Context) error
 	// SaveDeleted stores the offsets of a deleted topic before they are dropped. It may be nil.
 	SaveDeleted func(ctx context.Context, topic uuid.UUID, offsets []*wire.PbRetainedOffset) error
 }
@@ -78,7 +78,7 @@ type Options struct {
 // __consumer_offsets that the broker leads.
 type Coordinator struct {
 	// SyncShare carries out a share group's Sync. It is set before the first request.
-	SyncShare func(ctx context.Context, id string, request share.Sync) error
+	SyncShare func(ctx context.Context, id string, request share.SyncStates) error
 
 	self     metadata.BrokerID
 	set      *replica.Set
@@ -94,7 +94,7 @@ type Coordinator struct {
 	states   *store.Store
 	queues   ShareQueues
 	codec    batch.Codec
-	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
+	remote   func(context.Context, metadata.BrokerID, []LagQuery) []LagResult
 	sync     func(context.Context) error
 	start    time.Time // the origin of the monotonic time that groups are given
 
@@ -121,7 +121,7 @@ func New(o Options) *Coordinator {
 		o.Wall = time.Now
 	}
 	if o.Cutoff == nil {
-		o.Cutoff = func(term time.Duration) time.Time { return o.Wall().Add(-term) }
+		o.Cutoff = func(retention time.Duration) time.Time { return o.Wall().Add(-retention) }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -130,22 +130,22 @@ func New(o Options) *Coordinator {
 		o.SaveDeleted = func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error { return nil }
 	}
 	c := &Coordinator{
-		self: o.BrokerID, set: o.Set, remote: o.Remote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
+		self: o.BrokerID, set: o.Set, remote: o.MeasureRemote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
 		groups: &group.Config{
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
 		states: o.ShareStates,
-		queues: o.ShareQueues, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
+		queues: o.ShareQueues, cutoff: o.Cutoff, record: o.RecordEvent, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
-	c.failures, c.sync, c.saveDeleted = o.Failures, o.Sync, o.SaveDeleted
+	c.failures, c.sync, c.saveDeleted = o.Failures, o.SyncMetadata, o.SaveDeleted
 	c.deleted.wake, c.deleted.byID = make(chan struct{}, 1), map[uuid.UUID]deletedTopic{}
 	if o.Config.NewPartitionsFromStart {
 		c.groups.Image = o.Set.Image
 	}
 	c.settings = NewSettings(o.BrokerID, o.Static)
-	c.groups.Kinds = c.groupLoaders()
+	c.groups.Loaders = c.groupLoaders()
 	c.shards.Store(&[]*shard{})
 	c.metrics = newMetrics(c, o.Registry)
 	return c
@@ -173,8 +173,8 @@ func (c *Coordinator) now() group.Now {
 	return group.Now{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
 }
 
-// Partitions is how many partitions __consumer_offsets has; 0 while it does not exist.
-func (c *Coordinator) Partitions() int32 {
+// PartitionCount is how many partitions __consumer_offsets has; 0 while it does not exist.
+func (c *Coordinator) PartitionCount() int32 {
 	t, ok := c.set.Image().Topic(Topic)
 	if !ok {
 		return 0
@@ -184,7 +184,7 @@ func (c *Coordinator) Partitions() int32 {
 
 // shardOf finds the shard of a group. Errors: ErrNotAvailable when there is no topic yet, ErrNotCoordinator.
 func (c *Coordinator) shardOf(id string) (*shard, error) {
-	n := c.Partitions()
+	n := c.PartitionCount()
 	if n == 0 {
 		return nil, ErrNotAvailable
 	}
@@ -211,12 +211,12 @@ func (c *Coordinator) noShardError(partition int) error {
 	return ErrNotCoordinator
 }
 
-// Done receives the answer to a call, or an error of this package or of package group. It is called once, from any
+// ReplyFunc receives the answer to a call, or an error of this package or of package group. It is called once, from any
 // goroutine, without a lock held; it must not block.
-type Done func(a group.Answer, err error)
+type ReplyFunc func(a group.Response, err error)
 
 // Call passes a request to a group. Done may be called before Call returns, or much later.
-func (c *Coordinator) Call(id string, r group.Request, done Done) {
+func (c *Coordinator) Call(id string, r group.Request, done ReplyFunc) {
 	s, err := c.shardOf(id)
 	if commit, ok := r.(*group.Commit); ok && err == nil {
 		c.fillUnseenEpochs(commit.Offsets)
@@ -235,16 +235,16 @@ func (c *Coordinator) Call(id string, r group.Request, done Done) {
 	}
 }
 
-// Await is Call for a request that waits for one write at most, and so for
+// CallAndWait is Call for a request that waits for one write at most, and so for
 // offsets.commit.timeout.ms.
-func (c *Coordinator) Await(id string, r group.Request) (answer group.Answer, _ error) {
+func (c *Coordinator) CallAndWait(id string, r group.Request) (resp group.Response, _ error) {
 	done := make(chan error, 1)
-	c.Call(id, r, func(a group.Answer, err error) {
-		answer = a
+	c.Call(id, r, func(a group.Response, err error) {
+		resp = a
 		done <- err
 	})
 	err := <-done
-	return answer, err
+	return resp, err
 }
 
 // View calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
@@ -257,9 +257,9 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 	return s.viewGroup(id, f)
 }
 
-// Each calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
+// EachGroup calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
 // says that some may be missing.
-func (c *Coordinator) Each(f func(*group.Group)) error {
+func (c *Coordinator) EachGroup(f func(*group.Group)) error {
 	var err error
 	for _, s := range *c.shards.Load() {
 		if s != nil && (!s.leadershipConfirmed() || s.eachGroup(f) != nil) {
@@ -269,9 +269,9 @@ func (c *Coordinator) Each(f func(*group.Group)) error {
 	return err
 }
 
-// EachOf is Each for one partition of __consumer_offsets. Without an error, which is one of Call's,
+// EachGroupIn is EachGroup for one partition of __consumer_offsets. Without an error, which is one of Call's,
 // no group of the partition is missing.
-func (c *Coordinator) EachOf(partition int32, f func(*group.Group)) error {
+func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
 	s, err := c.shardAt(int(partition))
 	if err != nil {
 		return err

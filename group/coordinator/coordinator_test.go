@@ -18,19 +18,19 @@ import (
 
 // Offset commits are visible and acknowledged only once replicated, and are fenced by generation.
 func TestCommitIsAnsweredAndShownAfterTheHighWatermark(t *testing.T) {
-	r := newRig(t, rigOptions{durable: true})
-	r.active()
+	r := newFixture(t, fixtureOptions{durable: true})
+	r.waitActive()
 	c := r.begin("g", commit(5))
-	r.silent("before the high watermark", c)
+	r.wantPending("before the high watermark", c)
 	if got := r.offset("g"); got != -1 {
 		t.Fatalf("shown before it is committed: %d", got)
 	}
 	d := r.begin("g", commit(6))
-	r.silent("before the high watermark", d)
+	r.wantPending("before the high watermark", d)
 	r.sync()
-	for _, c := range []chan answer{c, d} {
-		if a := r.wait(c); a.err != nil || a.Answer.(*group.CommitAnswer).Errs[0] != nil {
-			t.Fatalf("commit: %+v %v", a.Answer, a.err)
+	for _, c := range []chan callResult{c, d} {
+		if a := r.wait(c); a.err != nil || a.Response.(*group.CommitResponse).Errs[0] != nil {
+			t.Fatalf("commit: %+v %v", a.Response, a.err)
 		}
 	}
 	if got := r.offset("g"); got != 6 {
@@ -39,19 +39,19 @@ func TestCommitIsAnsweredAndShownAfterTheHighWatermark(t *testing.T) {
 }
 
 func TestCommitOfAnOldGenerationIsRefused(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	first := r.stable("g", join(""))
-	if a := r.ask("g", member(first, 10)); a.err != nil {
+	if a := r.callWhenLoaded("g", member(first, 10)); a.err != nil {
 		t.Fatal(a.err)
 	}
 	second := r.stable("g", join(first.MemberID)) // the leader joins again
 	if second.Generation != first.Generation+1 {
 		t.Fatalf("generation %d after %d", second.Generation, first.Generation)
 	}
-	if a := r.ask("g", member(first, 3)); !errors.Is(a.err, group.ErrIllegalGeneration) {
+	if a := r.callWhenLoaded("g", member(first, 3)); !errors.Is(a.err, group.ErrIllegalGeneration) {
 		t.Errorf("a commit of generation %d in generation %d: %v", first.Generation, second.Generation, a.err)
 	}
-	if a := r.ask("g", commit(3)); !errors.Is(a.err, group.ErrUnknownMember) {
+	if a := r.callWhenLoaded("g", commit(3)); !errors.Is(a.err, group.ErrUnknownMember) {
 		t.Errorf("a commit of nobody: %v", a.err)
 	}
 	if got := r.offset("g"); got != 10 {
@@ -60,32 +60,32 @@ func TestCommitOfAnOldGenerationIsRefused(t *testing.T) {
 }
 
 // member is a commit by a member.
-func member(j *group.JoinAnswer, offset int64) *group.Commit {
+func member(j *group.JoinResponse, offset int64) *group.Commit {
 	c := commit(offset)
 	c.MemberID, c.Generation = j.MemberID, j.Generation
 	return c
 }
 
 func TestGroupGoesOnAfterTheCoordinatorMoved(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	m := r.stable("g", join(""))
-	if a := r.ask("g", member(m, 10)); a.err != nil {
+	if a := r.callWhenLoaded("g", member(m, 10)); a.err != nil {
 		t.Fatal(a.err)
 	}
-	lone := r.ask("simple", commit(7))
+	lone := r.callWhenLoaded("simple", commit(7))
 	if lone.err != nil {
 		t.Fatal(lone.err)
 	}
 	parked := r.begin("other", join(""))
 	waiting := r.begin("g", join("")) // makes the member rejoin, which it does not
 	r.register()
-	for _, c := range []chan answer{parked, waiting} {
+	for _, c := range []chan callResult{parked, waiting} {
 		if a := r.wait(c); a.err != nil && !errors.Is(a.err, ErrNotCoordinator) {
-			t.Errorf("a call over the end of a leadership: %+v %v", a.Answer, a.err)
+			t.Errorf("a call over the end of a leadership: %+v %v", a.Response, a.err)
 		}
 	}
-	r.active()
-	if a := r.ask("g", &group.Heartbeat{MemberID: m.MemberID, Generation: m.Generation}); a.err != nil {
+	r.waitActive()
+	if a := r.callWhenLoaded("g", &group.Heartbeat{MemberID: m.MemberID, Generation: m.Generation}); a.err != nil {
 		t.Errorf("the member is not known any more: %v", a.err)
 	}
 	if got := r.offset("g"); got != 10 {
@@ -100,8 +100,8 @@ func TestGroupGoesOnAfterTheCoordinatorMoved(t *testing.T) {
 }
 
 func TestNothingIsServedBeforeAllIsLoaded(t *testing.T) {
-	r := newRig(t, rigOptions{durable: true})
-	r.active()
+	r := newFixture(t, fixtureOptions{durable: true})
+	r.waitActive()
 	c := r.begin("g", commit(5)) // in the log, not committed
 	r.register()
 	if a := r.wait(c); !errors.Is(a.err, ErrNotCoordinator) {
@@ -113,19 +113,19 @@ func TestNothingIsServedBeforeAllIsLoaded(t *testing.T) {
 	if a := r.wait(r.begin("g", commit(9))); !errors.Is(a.err, ErrLoading) {
 		t.Errorf("while loading: %v", a.err)
 	}
-	if err := r.Each(func(*group.Group) {}); !errors.Is(err, ErrLoading) {
+	if err := r.EachGroup(func(*group.Group) {}); !errors.Is(err, ErrLoading) {
 		t.Errorf("listing while loading: %v", err)
 	}
 	r.sync()
-	r.active()
+	r.waitActive()
 	if got := r.offset("g"); got != 5 {
 		t.Errorf("offset %d, want 5", got)
 	}
 }
 
 func TestOldLeadershipAnswersNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	if a := r.ask("g", commit(5)); a.err != nil {
+	r := newFixture(t, fixtureOptions{})
+	if a := r.callWhenLoaded("g", commit(5)); a.err != nil {
 		t.Fatal(a.err)
 	}
 	p, err := r.set.Get(Topic, 0)
@@ -134,7 +134,7 @@ func TestOldLeadershipAnswersNothing(t *testing.T) {
 	}
 	_, epoch := p.Leader()
 	// The partition knows of its new leader before the coordinator does.
-	p.Become(metadata.Partition{Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, Leader: 2, LeaderEpoch: epoch + 1})
+	p.ApplyRole(metadata.Partition{Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, Leader: 2, LeaderEpoch: epoch + 1})
 	if a := r.wait(r.begin("g", commit(6))); !errors.Is(a.err, ErrNotCoordinator) {
 		t.Errorf("commit: %v", a.err)
 	}
@@ -148,8 +148,8 @@ func TestOldLeadershipAnswersNothing(t *testing.T) {
 }
 
 func TestCommitThatIsNotReplicatedInTimeIsGivenUp(t *testing.T) {
-	r := newRig(t, rigOptions{durable: true, conf: func(c *config.Groups) { c.CommitTimeout = 20 * time.Millisecond }})
-	r.active()
+	r := newFixture(t, fixtureOptions{durable: true, conf: func(c *config.Groups) { c.CommitTimeout = 20 * time.Millisecond }})
+	r.waitActive()
 	if a := r.wait(r.begin("g", commit(5))); !errors.Is(a.err, ErrNotAvailable) {
 		t.Fatalf("a commit that stays uncommitted: %v", a.err)
 	}
@@ -161,11 +161,11 @@ func TestCommitThatIsNotReplicatedInTimeIsGivenUp(t *testing.T) {
 }
 
 func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	id := r.topic("doomed", 1, nil)
 	c := commit(5)
 	c.Offsets = append(c.Offsets, group.CommitOffset{Topic: "doomed", Offset: 9, TopicID: id})
-	if a := r.ask("g", c); a.err != nil {
+	if a := r.callWhenLoaded("g", c); a.err != nil {
 		t.Fatal(a.err)
 	}
 	r.apply(metadata.DeleteTopic{ID: id})
@@ -178,7 +178,7 @@ func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
 		t.Errorf("the other offset is %d, want 5", got)
 	}
 	r.register()
-	r.active()
+	r.waitActive()
 	_ = r.View("g", func(g *group.Group) {
 		if len(g.Offsets()) != 1 {
 			t.Errorf("after loading again: %v", g.Offsets())
@@ -187,8 +187,8 @@ func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
 }
 
 func TestOffsetsExpireAndTheGroupWithThem(t *testing.T) {
-	r := newRig(t, rigOptions{conf: func(c *config.Groups) { c.RetentionCheck = 5 * time.Millisecond }})
-	if a := r.ask("g", commit(5)); a.err != nil {
+	r := newFixture(t, fixtureOptions{conf: func(c *config.Groups) { c.RetentionCheck = 5 * time.Millisecond }})
+	if a := r.callWhenLoaded("g", commit(5)); a.err != nil {
 		t.Fatal(a.err)
 	}
 	if st, _ := r.state("g"); st != group.Empty {
@@ -203,25 +203,25 @@ func TestOffsetsExpireAndTheGroupWithThem(t *testing.T) {
 		return len(s.mu.groups) == 0
 	})
 	r.register()
-	r.active()
+	r.waitActive()
 	if st, _ := r.state("g"); st != group.Dead {
 		t.Errorf("state %v after loading again", st)
 	}
 }
 
 func TestSessionEndsByItself(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	j := join("")
-	j.Session = 30 * time.Millisecond
+	j.SessionTimeout = 30 * time.Millisecond
 	r.stable("g", j)
 	r.eventually("the member is out", func() bool { st, n := r.state("g"); return st == group.Empty && n == 0 })
 }
 
 func TestUnknownGroupsCostNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	for i := range 100 {
 		id := fmt.Sprint("g", i)
-		if a := r.ask(id, &group.Heartbeat{MemberID: "x", Generation: 1}); a.err == nil {
+		if a := r.callWhenLoaded(id, &group.Heartbeat{MemberID: "x", Generation: 1}); a.err == nil {
 			t.Error("a heartbeat of nobody was accepted")
 		}
 	}
@@ -234,33 +234,33 @@ func TestUnknownGroupsCostNothing(t *testing.T) {
 }
 
 func TestRecordThatDoesNotFitIsRefusedAlone(t *testing.T) {
-	r := newRig(t, rigOptions{configs: map[string]string{"max.message.bytes": "600"}})
-	a := r.ask("g", join(""))
+	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "600"}})
+	a := r.callWhenLoaded("g", join(""))
 	if a.err != nil {
 		t.Fatal(a.err)
 	}
-	m := a.Answer.(*group.JoinAnswer)
-	s := r.ask("g", &group.Sync{
+	m := a.Response.(*group.JoinResponse)
+	s := r.callWhenLoaded("g", &group.Sync{
 		MemberID: m.MemberID, Generation: m.Generation, Assignments: []group.Assignment{{MemberID: m.MemberID, Data: make([]byte, 1000)}},
 	})
 	if !errors.As(s.err, new(*batch.TooLargeError)) {
 		t.Errorf("an assignment that cannot be stored: %v", s.err)
 	}
-	if a := r.ask("other", commit(1)); a.err != nil {
+	if a := r.callWhenLoaded("other", commit(1)); a.err != nil {
 		t.Errorf("a commit afterwards: %v", a.err)
 	}
 }
 
 func TestStopAnswersWhoWaits(t *testing.T) {
-	r := newRig(t, rigOptions{durable: true})
-	r.active()
+	r := newFixture(t, fixtureOptions{durable: true})
+	r.waitActive()
 	c := r.begin("g", commit(1))
 	j := r.begin("h", join(""))
 	s := r.begin("h2", join(""))
 	r.stop()
-	for _, c := range []chan answer{c, j, s} {
+	for _, c := range []chan callResult{c, j, s} {
 		if a := r.wait(c); a.err != nil && !errors.Is(a.err, ErrNotCoordinator) {
-			t.Errorf("%+v %v", a.Answer, a.err)
+			t.Errorf("%+v %v", a.Response, a.err)
 		}
 	}
 	if a := r.wait(r.begin("g", commit(1))); a.err == nil {
@@ -272,8 +272,8 @@ func TestStopAnswersWhoWaits(t *testing.T) {
 // is lost over a reload.
 func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 	const groups, commits = 8, 200
-	r := newRig(t, rigOptions{})
-	r.active()
+	r := newFixture(t, fixtureOptions{})
+	r.waitActive()
 	var wg sync.WaitGroup
 	for g := range groups {
 		wg.Go(func() {
@@ -292,7 +292,7 @@ func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 	}
 	wg.Wait()
 	r.register()
-	r.active()
+	r.waitActive()
 	for g := range groups {
 		if got := r.offset(fmt.Sprint("g", g)); got != commits-1 {
 			t.Errorf("group %d: offset %d after loading", g, got)
@@ -301,11 +301,11 @@ func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 }
 
 func TestRecordsAreThoseOfKafka(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	id := r.topic("jtx", 1, nil)
 	c := &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "jtx", TopicID: id, Offset: 6}}}
 	r.wall.Store(0x01a227b97fb5)
-	if a := r.ask("g-consumer", c); a.err != nil {
+	if a := r.callWhenLoaded("g-consumer", c); a.err != nil {
 		t.Fatal(a.err)
 	}
 	b := r.batches()[0]
@@ -325,7 +325,7 @@ func TestRecordsAreThoseOfKafka(t *testing.T) {
 }
 
 // batches reads the offsets topic.
-func (r *rig) batches() []batch.Batch {
+func (r *fixture) batches() []batch.Batch {
 	r.t.Helper()
 	p, err := r.set.Get(Topic, 0)
 	if err != nil {
@@ -352,8 +352,8 @@ func (r *rig) batches() []batch.Batch {
 }
 
 func TestClockJumpExpiresNoOffsets(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.ask("g", commit(5))
+	r := newFixture(t, fixtureOptions{})
+	r.callWhenLoaded("g", commit(5))
 	s := (*r.shards.Load())[0]
 	r.jump.Store(3 * time.Hour.Milliseconds())
 	s.expireOffsets(t.Context())
@@ -369,9 +369,9 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 
 // A tombstone behind a pending commit would win over it, in memory and in the compacted log.
 func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.ask("g", commit(5))
-	if a := r.ask("g", &group.TxnCommit{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
+	r := newFixture(t, fixtureOptions{})
+	r.callWhenLoaded("g", commit(5))
+	if a := r.callWhenLoaded("g", &group.TxnCommit{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
 		t.Fatal(a.err)
 	}
 	r.wall.Add(2 * time.Hour.Milliseconds())

@@ -20,7 +20,7 @@ import (
 
 // The offsets of a deleted topic are removed, so that a recreated topic does not inherit them. But
 // first they are saved with the topic's retained logs, for an undelete. Meanwhile their topic id
-// hides them from clients (see Current). If the coordinator fails in between, the next one finds the
+// hides them from clients (see OffsetBelongsTo). If the coordinator fails in between, the next one finds the
 // offsets and saves them.
 //
 // All this happens in the background, when clients may already commit offsets in a new topic of the
@@ -78,12 +78,12 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 }
 
 // findDeletedTopics looks for the offsets of deleted topics after a load. It drops those that
-// Current cannot hide: the record of an offset with its own retention time has no topic id.
+// OffsetBelongsTo cannot hide: the record of an offset with its own retention time has no topic id.
 func (s *shard) findDeletedTopics() {
 	im, unknown := s.c.set.Image(), map[uuid.UUID]string{}
 	s.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {
-		g.Progress(func(o group.CommittedOffset) {
-			if t, _ := im.Topic(o.Topic); !o.IsOf(t) {
+		g.VisitOffsets(func(o group.CommittedOffset) {
+			if t, _ := im.Topic(o.Topic); !o.BelongsTo(t) {
 				unknown[o.TopicID] = o.Topic
 			} else if t == nil && o.ExpireTime >= 0 {
 				gone = append(gone, o)
@@ -146,7 +146,7 @@ func (c *Coordinator) saveDeletedLoop(ctx context.Context) {
 				continue
 			}
 			c.deleted.add(id, t)
-			again = time.After(backoff.Pause(repeats))
+			again = time.After(backoff.Delay(repeats))
 		}
 		if len(saved) > 0 {
 			c.dropOffsets(func(g *group.Group) []group.CommittedOffset { return saved[g.ID()] })
@@ -201,7 +201,7 @@ func (c *Coordinator) offsetsIn(ctx context.Context, topics map[uuid.UUID]delete
 			return nil, 0, r.Err
 		}
 		k := states[i].Key
-		if r.State != nil && r.State.Start > share.NoStart {
+		if r.State != nil && r.State.Start > share.NoStartOffset {
 			found[k.Topic].retained = append(found[k.Topic].retained, &wire.PbRetainedOffset{
 				Group: []byte(k.Group), Share: true, Partition: k.Partition, Offset: r.State.Start,
 				CommitMillis: r.State.Written,
@@ -230,10 +230,10 @@ func appendRetained(to []*wire.PbRetainedOffset, id string, offsets []group.Comm
 	return to
 }
 
-// FlushDeleted saves the offsets that groups still have in a deleted topic. It returns how many
+// SaveDeletedTopicOffsets saves the offsets that groups still have in a deleted topic. It returns how many
 // partitions of __consumer_offsets it has covered, and the producers whose open transactions have
 // further offsets.
-func (c *Coordinator) FlushDeleted(ctx context.Context, id uuid.UUID, name string) (int32, []int64, error) {
+func (c *Coordinator) SaveDeletedTopicOffsets(ctx context.Context, id uuid.UUID, name string) (int32, []int64, error) {
 	found, shards, err := c.offsetsIn(ctx, map[uuid.UUID]deletedTopic{id: {name: name}})
 	if err != nil {
 		return 0, nil, err
@@ -282,7 +282,7 @@ func (c *Coordinator) RestoreOffsets(ctx context.Context, id uuid.UUID, name str
 	const maxCommits = 64
 	groups := slices.Collect(maps.Keys(byGroup))
 	err := tasks.UntilError(maxCommits, len(groups), func(i int) error {
-		_, err := c.Await(groups[i], &group.RestoreOffsets{Offsets: byGroup[groups[i]]})
+		_, err := c.CallAndWait(groups[i], &group.RestoreOffsets{Offsets: byGroup[groups[i]]})
 		return err
 	})
 	if len(states) > 0 {

@@ -15,16 +15,16 @@ import (
 func TestLateRemovalOfOffsetsSparesTheRecreatedTopic(t *testing.T) {
 	for name, retention := range map[string]time.Duration{"stored with the topic id": -1, "stored by name": time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, rigOptions{durable: true})
-			r.active()
-			begin := func(id string, topic uuid.UUID, offset int64) chan answer {
+			r := newFixture(t, fixtureOptions{durable: true})
+			r.waitActive()
+			begin := func(id string, topic uuid.UUID, offset int64) chan callResult {
 				c, end := commit(offset), r.log().End()
 				c.Retention, c.Offsets[0].TopicID = retention, topic
-				answered := r.begin(id, c)
+				result := r.begin(id, c)
 				r.eventually("the commit is appended", func() bool { return r.log().End() > end })
-				return answered
+				return result
 			}
-			finish := func(calls ...chan answer) {
+			finish := func(calls ...chan callResult) {
 				r.sync()
 				for _, call := range calls {
 					if err := r.wait(call).err; err != nil {
@@ -38,7 +38,7 @@ func TestLateRemovalOfOffsetsSparesTheRecreatedTopic(t *testing.T) {
 			r.im = logkit.Apply(t, r.im, r.set, metadata.DeleteTopic{ID: old.ID}).Image // unknown to the coordinator
 			recreated := r.topic("t", 1, nil)
 			finish(begin("committed", recreated, 2))
-			inFlight := []chan answer{begin("committing", recreated, 2), begin("late", old.ID, 1)}
+			inFlight := []chan callResult{begin("committing", recreated, 2), begin("late", old.ID, 1)}
 			r.topicsDeleted([]*metadata.Topic{old})
 			finish(inFlight...)
 
@@ -57,11 +57,11 @@ func TestLateRemovalOfOffsetsSparesTheRecreatedTopic(t *testing.T) {
 
 // After a load, such an offset has no topic id that would hide it from a recreated topic.
 func TestLoadedOffsetWithoutTopicIDIsRemovedWithItsTopic(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	old, _ := r.im.Topic("t")
 	c := commit(1)
 	c.Retention, c.Offsets[0].TopicID = time.Hour, old.ID
-	if err := r.ask("g", c).err; err != nil {
+	if err := r.callWhenLoaded("g", c).err; err != nil {
 		t.Fatal(err)
 	}
 	r.register()

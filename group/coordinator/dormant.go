@@ -32,10 +32,10 @@ type logStarts struct {
 	of map[group.TopicPartition]int64 // lag.Unknown if the leader has not responded
 }
 
-// passed reports whether an offset is known to be below its log, or to belong to a deleted topic.
-func (l logStarts) passed(o group.CommittedOffset) bool {
+// isOutOfLog reports whether an offset is known to be below its log, or to belong to a deleted topic.
+func (l logStarts) isOutOfLog(o group.CommittedOffset) bool {
 	t, exists := l.im.Topic(o.Topic)
-	if !exists || !Current(t, &o.Offset) || uint(o.Partition) >= uint(len(t.Partitions)) {
+	if !exists || !OffsetBelongsTo(t, &o.Offset) || uint(o.Partition) >= uint(len(t.Partitions)) {
 		return true
 	}
 	return o.Offset.Offset < l.of[o.TopicPartition]
@@ -44,25 +44,25 @@ func (l logStarts) passed(o group.CommittedOffset) bool {
 // retains reports whether an offset is known to be at or above the log start.
 func (l logStarts) retains(o group.CommittedOffset) bool {
 	start, asked := l.of[o.TopicPartition]
-	return asked && start != lag.Unknown && !l.passed(o)
+	return asked && start != lag.Unknown && !l.isOutOfLog(o)
 }
 
-// overdueLogStarts looks up the log start of each partition in which a group has an overdue offset.
+// logStartsPastRetention looks up the log start of each partition in which a group has an overdue offset.
 // It also marks the offsets of the groups that have become long-lived.
-func (s *shard) overdueLogStarts(ctx context.Context, term group.Term) logStarts {
+func (s *shard) logStartsPastRetention(ctx context.Context, policy group.RetentionPolicy) logStarts {
 	starts := logStarts{im: s.c.set.Image(), of: map[group.TopicPartition]int64{}}
 	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
-		e.OverdueOffsets(term, func(o group.CommittedOffset) { starts.of[o.TopicPartition] = lag.Unknown })
-		return e.MarkLongLived(now, term)
+		e.OffsetsPastRetention(policy, func(o group.CommittedOffset) { starts.of[o.TopicPartition] = lag.Unknown })
+		return e.MarkLongLived(now, policy)
 	})
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	for partitions := range slices.Chunk(slices.Collect(maps.Keys(starts.of)), startsPerRequest) {
 		lags := make([]Lag, len(partitions))
 		for i, tp := range partitions { // for an offset beyond the end, the leader reads no record
-			lags[i].Place = Place{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64}
+			lags[i].LagQuery = LagQuery{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64}
 		}
-		s.c.MeasureAll(ctx, lags)
+		s.c.MeasureLags(ctx, lags)
 		for i, l := range lags {
 			if l.Known {
 				starts.of[partitions[i]] = l.Position().Start
@@ -81,11 +81,11 @@ type dormantGroup struct {
 
 // dormantGroups lists the dormant groups that are known to keep an offset. An unknown log start
 // therefore causes no eviction.
-func (s *shard) dormantGroups(term group.Term, starts logStarts) (all []dormantGroup) {
+func (s *shard) dormantGroups(policy group.RetentionPolicy, starts logStarts) (all []dormantGroup) {
 	s.decideForEachGroup(func(e *groupEntry, _ group.Now) group.Decision {
 		retained := false
-		if e.Dormant(term) {
-			e.OverdueOffsets(term, func(o group.CommittedOffset) { retained = retained || starts.retains(o) })
+		if e.Dormant(policy) {
+			e.OffsetsPastRetention(policy, func(o group.CommittedOffset) { retained = retained || starts.retains(o) })
 		}
 		if retained {
 			all = append(all, dormantGroup{e.ID(), e.Committer(), e.LastUsedMs()})
@@ -101,7 +101,7 @@ func chooseEvictions(groups []dormantGroup, limit int) map[string]bool {
 	slices.SortFunc(groups, func(a, b dormantGroup) int {
 		return cmp.Or(cmp.Compare(b.usedMs, a.usedMs), strings.Compare(a.id, b.id))
 	})
-	var kept fair.Ledger
+	var kept fair.Usage
 	evicted := map[string]bool{}
 	for _, g := range groups {
 		if user := strconv.FormatUint(uint64(g.committer), 16); kept.Allows(user, 1, limit) {

@@ -15,33 +15,35 @@ import (
 
 const day = 24 * time.Hour
 
-// newDefaultRig leaves offsets.retention.minutes unset.
-func newDefaultRig(t *testing.T) *rig { return newRig(t, rigOptions{static: map[string]string{}}) }
+// newDefaultFixture leaves offsets.retention.minutes unset.
+func newDefaultFixture(t *testing.T) *fixture {
+	return newFixture(t, fixtureOptions{static: map[string]string{}})
+}
 
 // commitIn commits an offset in partition 0 of a topic, on behalf of the caller in c.
-func (r *rig) commitIn(id, topic string, offset int64, c group.Commit) {
+func (r *fixture) commitIn(id, topic string, offset int64, c group.Commit) {
 	r.t.Helper()
 	t, _ := r.im.Topic(topic)
 	c.Retention, c.Offsets = -1, []group.CommitOffset{{Topic: topic, TopicID: t.ID, Offset: offset, LeaderEpoch: -1}}
 	if c.MemberID == "" {
 		c.Generation = -1
 	}
-	if a := r.ask(id, &c); a.err != nil {
+	if a := r.callWhenLoaded(id, &c); a.err != nil {
 		r.t.Fatal(a.err)
 	}
 }
 
 // expireAfter runs the expiration check after a pause, and returns the texts of its events.
-func (r *rig) expireAfter(pause time.Duration) (events []string) {
-	r.wall.Add(pause.Milliseconds())
-	r.active()
+func (r *fixture) expireAfter(idle time.Duration) (events []string) {
+	r.wall.Add(idle.Milliseconds())
+	r.waitActive()
 	r.record = func(e private.Event) { events = append(events, e.Name+": "+e.Text) }
 	r.recordExpiries(r.t.Context(), (*r.shards.Load())[0].expireOffsets(r.t.Context()))
 	return events
 }
 
 // trim raises the log start offset of t-0.
-func (r *rig) trim(offset int64) {
+func (r *fixture) trim(offset int64) {
 	r.t.Helper()
 	p, err := r.set.Get("t", 0)
 	if err == nil {
@@ -52,7 +54,7 @@ func (r *rig) trim(offset int64) {
 	}
 }
 
-func (r *rig) wantTopics(id string, want ...string) {
+func (r *fixture) wantTopics(id string, want ...string) {
 	r.t.Helper()
 	var got []string
 	err := r.View(id, func(g *group.Group) { got = slices.Sorted(g.CommittedTopics()) })
@@ -62,7 +64,7 @@ func (r *rig) wantTopics(id string, want ...string) {
 }
 
 func TestLongLivedGroupKeepsOffsetsWithinTheLog(t *testing.T) {
-	r := newDefaultRig(t)
+	r := newDefaultFixture(t)
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "silent", Partitions: [][]metadata.BrokerID{{2}}})
 	r.topic("quiet", 1, nil)
@@ -90,7 +92,7 @@ func TestLongLivedGroupKeepsOffsetsWithinTheLog(t *testing.T) {
 }
 
 func TestConfiguredRetentionAlsoAppliesToLongLivedGroups(t *testing.T) {
-	r := newRig(t, rigOptions{static: map[string]string{"offsets.retention.minutes": "10080"}})
+	r := newFixture(t, fixtureOptions{static: map[string]string{"offsets.retention.minutes": "10080"}})
 	r.commitIn("g", "t", 0, group.Commit{})
 	r.wall.Add((2 * day).Milliseconds())
 	r.commitIn("g", "t", 0, group.Commit{})
@@ -100,29 +102,29 @@ func TestConfiguredRetentionAlsoAppliesToLongLivedGroups(t *testing.T) {
 
 func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 	subscription := []byte{0, 0, 0, 0, 0, 1, 0, 1, 't'}
-	for name, begin := range map[string]func(*rig) (member group.Commit, leave group.Request){
-		"classic": func(r *rig) (group.Commit, group.Request) {
+	for name, begin := range map[string]func(*fixture) (member group.Commit, leave group.Request){
+		"classic": func(r *fixture) (group.Commit, group.Request) {
 			j := join("")
-			j.Protocols[0].Metadata, j.Session = subscription, time.Hour
+			j.Protocols[0].Metadata, j.SessionTimeout = subscription, time.Hour
 			a := r.stable("g", j)
 			return group.Commit{MemberID: a.MemberID, Generation: a.Generation},
-				&group.Leave{Members: []group.Leaver{{MemberID: a.MemberID}}}
+				&group.Leave{Members: []group.LeavingMember{{MemberID: a.MemberID}}}
 		},
-		"consumer": func(r *rig) (group.Commit, group.Request) {
-			a := r.ask("g", consumerJoin("m", "t")).Answer.(*consumer.HeartbeatAnswer)
-			return group.Commit{MemberID: "m", Generation: a.Epoch, KnowsEpochs: true},
-				&group.KindRequest{Type: group.Consumer, Body: &consumer.Heartbeat{
+		"consumer": func(r *fixture) (group.Commit, group.Request) {
+			a := r.callWhenLoaded("g", consumerJoin("m", "t")).Response.(*consumer.HeartbeatResponse)
+			return group.Commit{MemberID: "m", Generation: a.Epoch, SupportsMemberEpoch: true},
+				&group.MembershipRequest{Type: group.Consumer, Body: &consumer.Heartbeat{
 					MemberID: "m", Epoch: -1,
 				}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newDefaultRig(t)
+			r := newDefaultFixture(t)
 			r.topic("old", 1, nil)
 			want := func(dormant bool, former ...string) {
 				t.Helper()
 				r.wantTopics("g", "old", "t")
-				term, _ := r.Term()
+				term, _ := r.RetentionPolicy()
 				_ = r.View("g", func(g *group.Group) { // wantTopics has reported the error
 					if g.Dormant(term) != dormant || !slices.Equal(g.FormerTopics(term), former) {
 						t.Errorf("dormant: %t, former topics: %v", g.Dormant(term), g.FormerTopics(term))
@@ -136,7 +138,7 @@ func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 			r.commitIn("g", "t", 0, member)
 			r.expireAfter(8 * day)
 			want(false, "old")
-			if a := r.ask("g", leave); a.err != nil {
+			if a := r.callWhenLoaded("g", leave); a.err != nil {
 				t.Fatal(a.err)
 			}
 			r.register()
@@ -149,7 +151,7 @@ func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 }
 
 func TestEvictionSparesOtherUsersAndIsReported(t *testing.T) {
-	r := newDefaultRig(t)
+	r := newDefaultFixture(t)
 	r.produce(0, 1, 2, 3)
 	for range 2 {
 		r.commitIn("modest", "t", 1, group.Commit{Committer: 1})

@@ -16,23 +16,23 @@ import (
 )
 
 const (
-	measureTimeout = 5 * time.Second // for the lag of one chunk of expired groups
-	namedOffsets   = 20              // in the text of an event; the log has all
+	measureTimeout    = 5 * time.Second // for the lag of one chunk of expired groups
+	maxOffsetsInEvent = 20              // in the text of an event; the log has all
 )
 
-// Term returns how old offsets may get now, and the offsets.retention.minutes that is in force.
-func (c *Coordinator) Term() (group.Term, time.Duration) {
+// RetentionPolicy returns how old offsets may get now, and the offsets.retention.minutes that is in force.
+func (c *Coordinator) RetentionPolicy() (group.RetentionPolicy, time.Duration) {
 	im := c.set.Image()
 	layers := c.set.Layers(im, "")
 	const option = "offsets.retention.minutes"
 	retention := layers.BrokerDuration(option)
-	term := group.Term{
-		Oldest: c.cutoff(retention).UnixMilli(), Cutoff: c.cutoff, KeepLongLived: !layers.SetOnAllBrokers(option),
+	policy := group.RetentionPolicy{
+		CutoffMs: c.cutoff(retention).UnixMilli(), CutoffFor: c.cutoff, KeepLongLived: !layers.SetOnAllBrokers(option),
 	}
 	if r := metadata.RestoreOf(im); r != nil {
-		term.Restored = r.GroupsMillis
+		policy.RestoredMs = r.GroupsMillis
 	}
-	return term, retention
+	return policy, retention
 }
 
 // expireOffsetsLoop removes expired offsets every offsets.retention.check.interval.ms.
@@ -51,30 +51,30 @@ func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 // expiry is the removal of a group's offsets. Its channel gets nil if the write has failed.
 type expiry struct {
 	group   string
-	answer  chan group.Answer
+	resp    chan group.Response
 	evicted bool
 }
 
 // expireOffsets begins to remove the offsets whose retention has passed, except those that
 // long-lived groups keep.
 func (s *shard) expireOffsets(ctx context.Context) (begun []expiry) {
-	term, _ := s.c.Term()
+	policy, _ := s.c.RetentionPolicy()
 	var evictions map[string]bool
-	if term.KeepLongLived {
-		starts := s.overdueLogStarts(ctx, term)
-		evictions = chooseEvictions(s.dormantGroups(term, starts), maxDormantGroups)
-		term.OutOfLog = starts.passed
+	if policy.KeepLongLived {
+		starts := s.logStartsPastRetention(ctx, policy)
+		evictions = chooseEvictions(s.dormantGroups(policy, starts), maxDormantGroups)
+		policy.OutOfLog = starts.isOutOfLog
 	}
 	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
 		s.mu.tickets++
-		own, evicted := term, evictions[e.ID()] && e.Dormant(term) // its consumers may just have returned
+		own, evicted := policy, evictions[e.ID()] && e.Dormant(policy) // its consumers may just have returned
 		if evicted {
 			own.KeepLongLived = false
 		}
 		d := e.Expire(now, s.mu.tickets, own)
 		if d.Write != 0 {
-			x := expiry{e.ID(), make(chan group.Answer, 1), evicted}
-			s.mu.calls[s.mu.tickets] = func(a group.Answer, _ error) { x.answer <- a }
+			x := expiry{e.ID(), make(chan group.Response, 1), evicted}
+			s.mu.calls[s.mu.tickets] = func(a group.Response, _ error) { x.resp <- a }
 			begun = append(begun, x)
 		}
 		return d
@@ -88,8 +88,8 @@ func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 	bounds := []int{0}
 	for _, x := range begun {
 		select {
-		case a := <-x.answer:
-			if expired, ok := a.(*group.ExpireAnswer); ok {
+		case a := <-x.resp:
+			if expired, ok := a.(*group.ExpireResponse); ok {
 				lags = append(lags, c.unmeasuredLags(expired.Offsets)...)
 			}
 		case <-ctx.Done():
@@ -98,7 +98,7 @@ func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	c.MeasureAll(ctx, lags)
+	c.MeasureLags(ctx, lags)
 	for i, x := range begun {
 		c.recordExpiry(x, lags[bounds[i]:bounds[i+1]])
 	}
@@ -120,8 +120,8 @@ func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 		if known = known && l.Known; known {
 			records += l.Position().Unread()
 		}
-		if len(offsets) < namedOffsets {
-			e.Names = slices.Compact(append(e.Names, private.EventName{Type: int8(acl.Topic), Name: l.Topic}))
+		if len(offsets) < maxOffsetsInEvent {
+			e.Names = slices.Compact(append(e.Names, private.EventResource{Type: int8(acl.Topic), Name: l.Topic}))
 		}
 		offsets = append(offsets, fmt.Sprintf("%s-%d at %d", l.Topic, l.Partition, l.Offset))
 	}
@@ -134,8 +134,8 @@ func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 	}
 	c.logger.Warn("committed offsets of a group expired before the group had consumed all records", "group", id, "reason",
 		unread+" left, in "+strings.Join(offsets, ", ")+cause)
-	if more := len(offsets) - namedOffsets; more > 0 {
-		offsets = append(offsets[:namedOffsets], fmt.Sprintf("and %d more in the broker's log", more))
+	if more := len(offsets) - maxOffsetsInEvent; more > 0 {
+		offsets = append(offsets[:maxOffsetsInEvent], fmt.Sprintf("and %d more in the broker's log", more))
 	}
 	e.Severity = "info"
 	e.Text = fmt.Sprintf("offsets of group %s expired: it had %s to read, in %s%s", id, unread,

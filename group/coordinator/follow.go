@@ -49,12 +49,12 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 		// A new shard may load offsets without a topic id that belong to a recreated topic, so the
 		// deletions come first. The shard looks for deleted topics itself.
 		c.topicsDeleted(deleted)
-		if shardsChanged || c.lacksLog(topic) {
+		if shardsChanged || c.isMissingLog(topic) {
 			c.reconcileShards(ctx, wg, topic)
 		}
 		if len(grown) > 0 {
 			for _, s := range *c.shards.Load() {
-				s.followTopics(grown)
+				s.syncPartitionCounts(grown)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 // that could not be opened on a full or stalled disk is opened later, without a change of the
 // image.
 func (c *Coordinator) nextImage(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
-	if c.lacksLog(t) {
+	if c.isMissingLog(t) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, loadRetryDelay)
 		defer cancel()
@@ -72,8 +72,8 @@ func (c *Coordinator) nextImage(ctx context.Context, sub replica.Subscription, t
 	return sub.Next(ctx)
 }
 
-// lacksLog reports whether a partition that this broker leads has no shard, or one without a log.
-func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
+// isMissingLog reports whether a partition that this broker leads has no shard, or one without a log.
+func (c *Coordinator) isMissingLog(t *metadata.Topic) bool {
 	for i, s := range *c.shards.Load() {
 		if c.coordinates(&t.Partitions[i]) && (s == nil || !s.hadLog) {
 			return true
@@ -86,7 +86,7 @@ func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
 // being restored gets no shard: its log is incomplete, and is opened only after the topics for
 // which it stores offsets.
 func (c *Coordinator) coordinates(p *metadata.Partition) bool {
-	return p.Leader == c.self && p.Copying == nil
+	return p.Leader == c.self && p.Ingest == nil
 }
 
 // reconcileShards creates and drops shards to match the partitions that this broker leads.
@@ -126,9 +126,9 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 	}
 }
 
-// Current reports whether an offset was committed for the topic now, and not for a deleted topic of
+// OffsetBelongsTo reports whether an offset was committed for the topic now, and not for a deleted topic of
 // the same name. now is nil if no topic has that name. The check is needed because the offsets of a
 // deleted topic are dropped only after they have been saved, and not at all after a failover.
-func Current(now *metadata.Topic, o *group.Offset) bool {
-	return o.IsOf(now)
+func OffsetBelongsTo(now *metadata.Topic, o *group.Offset) bool {
+	return o.BelongsTo(now)
 }

@@ -17,4 +17,6 @@ func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
 }
 
 // Config returns the settings in force for a group, which need not exist. The result must not be changed.
-func (c *Coordinator) Config(id string) *config.GroupConfig { return c.settings.Of(c.set.Image(), id) }
+func (c *Coordinator) Config(id string) *config.GroupConfig {
+	return c.settings.ForGroup(c.set.Image(), id)
+}

@@ -17,51 +17,51 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Learn replaces a group's habit, if this broker still coordinates it.
-func (c *Coordinator) Learn(id string, h private.Habit) {
+// SetTypicalCommitDelay replaces a group's habit, if this broker still coordinates it.
+func (c *Coordinator) SetTypicalCommitDelay(id string, h private.TypicalCommitDelay) {
 	if s, err := c.shardOf(id); err == nil {
-		_ = s.viewGroup(id, func(g *group.Group) { g.Learn(h) }) // else the next coordinator learns it
+		_ = s.viewGroup(id, func(g *group.Group) { g.SetTypicalCommitDelay(h) }) // else the next coordinator learns it
 	}
 }
 
-// Place is an offset in a partition: where a group reads next.
-type Place struct {
-	Topic     string
-	Partition int32
-	Offset    int64 // -1: the log start
-	Unseen    int32 // see Unseen
+// LagQuery is an offset in a partition: where a group reads next.
+type LagQuery struct {
+	Topic       string
+	Partition   int32
+	Offset      int64 // -1: the log start
+	UnseenEpoch int32 // see Unseen
 
-	ShareGroup  string // see private.Place
+	ShareGroup  string // see private.LagQuery
 	ResetMs     int64
 	DismissedMs int64
 	NewGroup    string
-	Kept        int64
+	AwaitingDLQ int64
 
 	PassedFrom, PassedTo int64
 }
 
-// Distance is what a partition's leader says about a Place. It travels as private.Distance, which
+// LagResult is what a partition's leader says about a LagQuery. It travels as private.LagResult, which
 // explains the fields.
-type Distance struct {
+type LagResult struct {
 	Known     bool // false: the leader was unreachable, or the partition does not exist
 	End       int64
 	Timestamp int64
 	Start     *int64
 	Producer  *int64
 	Next      *int64
-	Back      *int64
-	Waits     *private.Waits
+	RewindTo  *int64
+	Deferred  *private.DeferredRecords
 
-	RefusedBelow int64
-	Refused      int64
-	First        *int64
+	OutOfRangeBelow int64
+	Skipped         int64
+	First           *int64
 }
 
-// From returns the position of a group at the offset that was measured. d must be Known.
-func (d Distance) From(offset int64) lag.Position {
+// PositionAt returns the position of a group at the offset that was measured. d must be Known.
+func (d LagResult) PositionAt(offset int64) lag.Position {
 	unknown := new(int64(lag.Unknown))
-	p := lag.At(*cmp.Or(d.Back, &offset), *cmp.Or(d.Start, unknown), d.End)
-	p.Queue = lag.QueueOf(d.Waits)
+	p := lag.At(*cmp.Or(d.RewindTo, &offset), *cmp.Or(d.Start, unknown), d.End)
+	p.Queue = lag.NewShareQueue(d.Deferred)
 	if d.Next != nil {
 		p.Next.Offset = *d.Next
 	}
@@ -73,20 +73,20 @@ func (d Distance) From(offset int64) lag.Position {
 
 // Lag is what a group has yet to read of one partition.
 type Lag struct {
-	Place
-	Distance
+	LagQuery
+	LagResult
 	Committed time.Time // when the offset was committed
 
 	// This is set only for share groups, whose offset is the start offset.
 	Complete    int64 // records after the start offset that are already done
 	LeaderEpoch int32
-	GivenUp     private.GivenUp
+	Discarded   private.DiscardedRecords
 }
 
 // Position is where the group stands. l must be Known.
 func (l Lag) Position() lag.Position {
-	p := l.From(l.Offset)
-	p.Done, p.Queue.GivenUp = l.Complete, l.GivenUp
+	p := l.PositionAt(l.Offset)
+	p.Done, p.Queue.Discarded = l.Complete, l.Discarded
 	return p
 }
 
@@ -94,7 +94,7 @@ func (l Lag) Position() lag.Position {
 // ask other brokers for partitions that they lead.
 func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	var offsets []group.CommittedOffset
-	var shared []share.Position
+	var shared []share.PartitionOffset
 	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
 	out := c.unmeasuredLags(offsets)
 	if len(shared) > 0 {
@@ -103,27 +103,27 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.MeasureAll(ctx, out)
+	c.MeasureLags(ctx, out)
 	return out, nil
 }
 
 func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
-		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {
-			at := Place{
+		if t, _ := im.Topic(o.Topic); OffsetBelongsTo(t, &o.Offset) {
+			at := LagQuery{
 				Topic: o.Topic, Partition: o.Partition,
-				Offset: c.Resume(o.Partition, &o.Offset), Unseen: Unseen(&o.Offset),
+				Offset: c.ResumeOffset(o.Partition, &o.Offset), UnseenEpoch: UnseenEpochOf(&o.Offset),
 			}
-			out = append(out, Lag{Place: at, Committed: time.UnixMilli(o.CommitTime)})
+			out = append(out, Lag{LagQuery: at, Committed: time.UnixMilli(o.CommitTime)})
 		}
 	}
 	return out
 }
 
-// MeasureAll fills in how far each offset is from the end of its partition. It reads the logs of
+// MeasureLags fills in how far each offset is from the end of its partition. It reads the logs of
 // the partitions that this broker leads, and asks the leaders of the others.
-func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
+func (c *Coordinator) MeasureLags(ctx context.Context, lags []Lag) {
 	elsewhere := map[metadata.BrokerID][]int{}
 	im := c.set.Image()
 	for i := range lags {
@@ -133,7 +133,7 @@ func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 			continue
 		}
 		if leader := t.Partitions[l.Partition].Leader; leader == c.self {
-			l.Distance = c.Measure(l.Place)
+			l.LagResult = c.MeasureLag(l.LagQuery)
 		} else if leader >= 0 && c.remote != nil {
 			elsewhere[leader] = append(elsewhere[leader], i)
 		}
@@ -141,13 +141,13 @@ func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	var wg sync.WaitGroup
 	for leader, at := range elsewhere {
 		wg.Go(func() {
-			ask := make([]Place, len(at))
+			ask := make([]LagQuery, len(at))
 			for j, i := range at {
-				ask[j] = lags[i].Place
+				ask[j] = lags[i].LagQuery
 			}
 			for j, d := range c.remote(ctx, leader, ask) {
 				if j < len(at) {
-					lags[at[j]].Distance = d
+					lags[at[j]].LagResult = d
 				}
 			}
 		})
@@ -155,32 +155,32 @@ func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	wg.Wait()
 }
 
-// Measure returns how far an offset is from the end of a partition that this broker leads. For any
+// MeasureLag returns how far an offset is from the end of a partition that this broker leads. For any
 // other partition the result is unknown.
-func (c *Coordinator) Measure(p Place) Distance {
+func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
 	part, err := c.set.Get(p.Topic, p.Partition)
 	if err != nil {
-		return Distance{}
+		return LagResult{}
 	}
 	ends, err := part.ConfirmedEnds(-1)
 	if err != nil {
-		return Distance{}
+		return LagResult{}
 	}
-	at := lag.At(replica.FirstUnseen(part, p.Offset, p.Unseen), ends.Start, ends.HighWatermark)
+	at := lag.At(replica.ResumeOffset(part, p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
 	waits := c.skipRetries(p, &at)
 	searchLog(part, &at, ends.Stable)
-	d := Distance{
+	d := LagResult{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Waits: waits, RefusedBelow: replica.RefusedBelow(part),
-		Refused: replica.RefusedBetween(part, p.PassedFrom, p.PassedTo),
+		Deferred: waits, OutOfRangeBelow: replica.OutOfRangeBelow(part),
+		Skipped: replica.CountSkippedOffsets(part, p.PassedFrom, p.PassedTo),
 	}
 	if p.NewGroup != "" && c.queues != nil {
-		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.Unseen); found {
+		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.UnseenEpoch); found {
 			d.First = &first
 		}
 	}
 	if at.Committed < p.Offset {
-		d.Back = &at.Committed
+		d.RewindTo = &at.Committed
 	}
 	if at.Next.Found {
 		d.Producer = &at.Next.Producer
@@ -195,7 +195,7 @@ func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
 	txns := abortedTxns{part: part, stable: stable}
 	for size, read := firstRead, 0; at.Searching() && read < lag.SearchBytes; size = laterReads {
 		later := size == laterReads
-		batches, err := replica.Peek(part, at.Next.Offset, size, later)
+		batches, err := replica.PeekBatches(part, at.Next.Offset, size, later)
 		if err != nil || !at.Scan(batches, txns.contain) && later {
 			return
 		}
@@ -219,7 +219,7 @@ func (a *abortedTxns) contain(b batch.Batch) bool {
 	}
 	if offset >= a.listed {
 		a.listed = offset + span
-		a.list, _ = replica.PeekAborted(a.part, offset, a.listed) // without it, the records count as unread
+		a.list, _ = replica.PeekAbortedTxns(a.part, offset, a.listed) // without it, the records count as unread
 	}
 	return slices.ContainsFunc(a.list, func(t files.AbortedTxn) bool {
 		return t.ProducerID == b.ProducerID() && t.First <= offset && offset <= t.Last

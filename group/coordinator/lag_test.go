@@ -14,7 +14,7 @@ import (
 )
 
 // produce appends a batch of records with these timestamps to a partition of t.
-func (r *rig) produce(partition int32, timestamps ...int64) {
+func (r *fixture) produce(partition int32, timestamps ...int64) {
 	r.t.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{})
 	for _, ts := range timestamps {
@@ -35,10 +35,10 @@ func (r *rig) produce(partition int32, timestamps ...int64) {
 	}
 }
 
-func (r *rig) wallNow() time.Time { return time.UnixMilli(r.wall.Load()) }
+func (r *fixture) wallNow() time.Time { return time.UnixMilli(r.wall.Load()) }
 
 // lag is records and age of each partition that a group has an offset of.
-func (r *rig) lag(id string) (out []measured) {
+func (r *fixture) lag(id string) (out []measured) {
 	r.t.Helper()
 	lags, err := r.Lag(context.Background(), id)
 	if err != nil {
@@ -47,8 +47,8 @@ func (r *rig) lag(id string) (out []measured) {
 	for _, l := range lags {
 		m := measured{Partition: l.Partition, Known: l.Known, Age: -1}
 		if l.Known {
-			m.Records = l.Position().Offsets()
-			if age := l.Position().AgeMs(r.wall.Load()); age >= 0 {
+			m.Records = l.Position().OffsetLag()
+			if age := l.Position().TimeLagMs(r.wall.Load()); age >= 0 {
 				m.Age = time.Duration(age) * time.Millisecond
 			}
 		}
@@ -64,19 +64,19 @@ type measured struct {
 	Age       time.Duration // -1: not known
 }
 
-func (r *rig) commitAt(id string, offsets ...int64) {
+func (r *fixture) commitAt(id string, offsets ...int64) {
 	r.t.Helper()
 	c := &group.Commit{Generation: -1, Retention: -1}
 	for p, o := range offsets {
 		c.Offsets = append(c.Offsets, group.CommitOffset{Topic: "t", Partition: int32(p), Offset: o, LeaderEpoch: -1})
 	}
-	if a := r.ask(id, c); a.err != nil {
+	if a := r.callWhenLoaded(id, c); a.err != nil {
 		r.t.Fatal(a.err)
 	}
 }
 
 func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	now := r.wall.Load()
 	r.produce(0, now-60_000, now-50_000, now-40_000)
 	r.produce(0, now-10_000)
@@ -106,7 +106,7 @@ func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
 // Offsets below the log start count from where they are, as all of Kafka's tools have it; their age is that of the oldest
 // record that is left.
 func TestLagOfRecordsThatAreGone(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	now := r.wall.Load()
 	r.produce(0, now-60_000)
 	r.produce(0, now-20_000)
@@ -125,21 +125,21 @@ func TestLagOfRecordsThatAreGone(t *testing.T) {
 
 // A deleted topic is not known; a partition that another broker leads is measured there.
 func TestLagOfPartitionsElsewhere(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "far", Partitions: [][]metadata.BrokerID{{2}}})
 	commitFar := &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "far", Offset: 4, LeaderEpoch: -1}}}
-	if a := r.ask("g", commitFar); a.err != nil {
+	if a := r.callWhenLoaded("g", commitFar); a.err != nil {
 		t.Fatal(a.err)
 	}
 	if got := r.lag("g"); got[0].Known {
 		t.Errorf("nobody was asked: %+v", got)
 	}
-	r.remote = func(_ context.Context, leader metadata.BrokerID, places []Place) []Distance {
-		if leader != 2 || len(places) != 1 || places[0] != (Place{Topic: "far", Partition: 0, Offset: 4, Unseen: 0}) {
+	r.remote = func(_ context.Context, leader metadata.BrokerID, places []LagQuery) []LagResult {
+		if leader != 2 || len(places) != 1 || places[0] != (LagQuery{Topic: "far", Partition: 0, Offset: 4, UnseenEpoch: 0}) {
 			t.Errorf("broker %d is asked for %+v", leader, places)
 		}
-		return []Distance{{Known: true, End: 10, Timestamp: r.wall.Load() - 7000}}
+		return []LagResult{{Known: true, End: 10, Timestamp: r.wall.Load() - 7000}}
 	}
 	if got := r.lag("g"); got[0] != (measured{0, true, 6, 7 * time.Second}) {
 		t.Errorf("%+v", got)

@@ -21,8 +21,8 @@ func wideCommit(topic string, from, n int32) *group.Commit {
 	return c
 }
 
-func (r *rig) offsetCount(id string) (n int) {
-	r.active()
+func (r *fixture) offsetCount(id string) (n int) {
+	r.waitActive()
 	if err := r.View(id, func(g *group.Group) { n = len(g.Offsets()) }); err != nil {
 		r.t.Fatal(err)
 	}
@@ -30,17 +30,17 @@ func (r *rig) offsetCount(id string) (n int) {
 }
 
 func TestLargeGroupsAreStoredAndLoaded(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newFixture(t, fixtureOptions{})
 	classic := join("")
 	classic.Protocols[0].Metadata = make([]byte, 2<<20)
 	r.stable("classic", classic)
 	modern := consumerJoin("m", "t")
-	beat := modern.(*group.KindRequest).Body.(*consumer.Heartbeat)
+	beat := modern.(*group.MembershipRequest).Body.(*consumer.Heartbeat)
 	for i := range 6000 {
 		beat.Topics = append(beat.Topics, fmt.Sprintf("%0200d", i))
 	}
 	wide := wideCommit(strings.Repeat("t", 100), 0, 14_000)
-	if err := errors.Join(r.ask("consumer", modern).err, r.ask("wide", wide).err); err != nil {
+	if err := errors.Join(r.callWhenLoaded("consumer", modern).err, r.callWhenLoaded("wide", wide).err); err != nil {
 		t.Fatal(err)
 	}
 	r.register()
@@ -55,22 +55,22 @@ func TestLargeGroupsAreStoredAndLoaded(t *testing.T) {
 }
 
 func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
-	for name, remove := range map[string]func(*rig){
-		"with the group": func(r *rig) {
-			if err := r.ask("g", &group.Delete{}).err; err != nil || r.offsetCount("g") > 0 {
+	for name, remove := range map[string]func(*fixture){
+		"with the group": func(r *fixture) {
+			if err := r.callWhenLoaded("g", &group.Delete{}).err; err != nil || r.offsetCount("g") > 0 {
 				r.t.Fatalf("%v, with %d offsets left", err, r.offsetCount("g"))
 			}
 		},
-		"with the topic": func(r *rig) { r.topicsDeleted([]*metadata.Topic{{Name: "other"}, {Name: "t"}}) },
-		"by age": func(r *rig) {
+		"with the topic": func(r *fixture) { r.topicsDeleted([]*metadata.Topic{{Name: "other"}, {Name: "t"}}) },
+		"by age": func(r *fixture) {
 			r.wall.Add(2 * time.Hour.Milliseconds())
 			(*r.shards.Load())[0].expireOffsets(r.t.Context())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, rigOptions{configs: map[string]string{"max.message.bytes": "2000"}})
+			r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "2000"}})
 			for i := range int32(50) {
-				if err := r.ask("g", wideCommit("t", 10*i, 10)).err; err != nil {
+				if err := r.callWhenLoaded("g", wideCommit("t", 10*i, 10)).err; err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -85,11 +85,11 @@ func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
 }
 
 func TestARefusedWriteNamesItsGroupUntilTheLimitGoes(t *testing.T) {
-	r := newRig(t, rigOptions{configs: map[string]string{"max.message.bytes": "2000"}})
-	if err := r.ask("sink", wideCommit("t", 0, 100)).err; !errors.As(err, new(*batch.TooLargeError)) {
+	r := newFixture(t, fixtureOptions{configs: map[string]string{"max.message.bytes": "2000"}})
+	if err := r.callWhenLoaded("sink", wideCommit("t", 0, 100)).err; !errors.As(err, new(*batch.TooLargeError)) {
 		t.Fatal(err)
 	}
-	if err := r.ask("sink", commit(1)).err; err != nil {
+	if err := r.callWhenLoaded("sink", commit(1)).err; err != nil {
 		t.Fatal(err)
 	}
 	if f := r.failures.Failures(); len(f) != 1 || f[0].Group != "sink" || !strings.Contains(f[0].Subject(), "sink") {
@@ -98,7 +98,7 @@ func TestARefusedWriteNamesItsGroupUntilTheLimitGoes(t *testing.T) {
 	r.apply(metadata.SetConfigs{
 		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: Topic}, Delete: []string{"max.message.bytes"},
 	})
-	if err := r.ask("sink", wideCommit("t", 0, 100)).err; err != nil || len(r.failures.Failures()) > 0 {
+	if err := r.callWhenLoaded("sink", wideCommit("t", 0, 100)).err; err != nil || len(r.failures.Failures()) > 0 {
 		t.Errorf("%v; reported: %+v", err, r.failures.Failures())
 	}
 }

@@ -21,11 +21,11 @@ var errSlowLoad = errors.New("the partition is still being read, or its latest r
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
-	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
+	work := failing.Task{Kind: failing.GroupCoordinator, Topic: Topic, Partition: s.part.Index()}
 	work.Owner = failing.While(func() bool { return !s.leaderEpochEnded() })
 	defer s.c.failures.Report(work, nil)
 	firstAttempt := work // groups also wait during the first attempt, before any failure
-	firstAttempt.Grace = failing.Failover
+	firstAttempt.Grace = failing.FailoverGrace
 	s.c.failures.Report(firstAttempt, errSlowLoad)
 	for {
 		err := s.loadOnce(ctx)
@@ -46,7 +46,7 @@ func (s *shard) load(ctx context.Context) {
 // leaderEpochEnded reports whether the shard's leader epoch has ended.
 func (s *shard) leaderEpochEnded() bool {
 	leader, epoch := s.part.Leader()
-	return leader != s.c.self || epoch != s.epoch || s.part.Gone()
+	return leader != s.c.self || epoch != s.epoch || s.part.IsRemoved()
 }
 
 func (s *shard) loadOnce(ctx context.Context) error {
@@ -65,16 +65,16 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	began := time.Now()
 	l := newLoader(s.c.groups)
 	defer l.reader.Close()
-	if err := replica.Scan(ctx, s.part, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
+	if err := replica.ScanCommitted(ctx, s.part, s.epoch, ends.Start, ends.End, s.c.conf.LoadBufferBytes, l.batch); err != nil {
 		return err
 	}
 	s.activate(l.groups)
-	s.followTopics(nil)
+	s.syncPartitionCounts(nil)
 	s.findDeletedTopics()
 	s.c.metrics.observeLoad(time.Since(began), l.records)
-	if l.damaged > 0 {
+	if l.corrupt > 0 {
 		s.c.logger.Warn("skipped unreadable group records; some committed offsets or group state may be lost",
-			"topic", Topic, "partition", s.part.Index(), "records", l.damaged)
+			"topic", Topic, "partition", s.part.Index(), "records", l.corrupt)
 	}
 	s.c.logger.Debug("groups of a partition are loaded", "partition", s.part.Index(), "epoch", int32(s.epoch),
 		"groups", len(l.groups), "records", l.records)
@@ -92,7 +92,7 @@ func (s *shard) activate(groups map[string]*group.Group) {
 	s.mu.phase = phaseActive
 	for _, g := range groups {
 		g.Resume(now)
-		if g.Vacant() {
+		if g.IsRemovable() {
 			continue
 		}
 		e := s.addLocked(g)
@@ -117,7 +117,7 @@ type loader struct {
 	open    map[int64][]*group.Group // by producer id: the groups with offsets in its open transaction
 	reader  *batch.Reader
 	records int
-	damaged int
+	corrupt int
 }
 
 func newLoader(conf *group.Config) *loader {
@@ -144,7 +144,7 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 	found := map[string][]group.CommittedOffset{}
 	for id, g := range l.groups {
 		for _, o := range g.Offsets() {
-			if Current(topic, &o.Offset) {
+			if OffsetBelongsTo(topic, &o.Offset) {
 				found[id] = append(found[id], o)
 			}
 		}
@@ -166,7 +166,7 @@ func (l *loader) batch(b batch.Batch) error {
 		switch {
 		case errors.As(err, &unknown): // of a kind of group that is not served
 		case err != nil:
-			l.damaged++
+			l.corrupt++
 		case l.keep != nil && !l.keep(rec):
 		case b.Transactional():
 			l.applyTxn(b.ProducerID(), rec)

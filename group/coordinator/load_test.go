@@ -13,7 +13,7 @@ import (
 )
 
 // put appends records to the offsets topic as another broker would have.
-func (r *rig) put(o batch.BuilderOptions, recs ...batch.Record) {
+func (r *fixture) put(o batch.BuilderOptions, recs ...batch.Record) {
 	r.t.Helper()
 	w := batch.NewBuilder(o)
 	for _, rec := range recs {
@@ -41,8 +41,8 @@ func record(partition int32, offset int64) batch.Record {
 }
 
 func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.active()
+	r := newFixture(t, fixtureOptions{})
+	r.waitActive()
 	r.put(batch.BuilderOptions{}, record(0, 1), record(1, 1), record(2, 1), record(3, 1))
 	txn := func(pid int64, recs ...batch.Record) {
 		r.put(batch.BuilderOptions{HasProducer: true, ProducerID: pid, Transactional: true}, recs...)
@@ -68,7 +68,7 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 		batch.Record{Key: []byte{0, 1, 0}, Value: []byte("cut")},
 		batch.Record{Key: []byte{}})
 	r.register()
-	r.active()
+	r.waitActive()
 	got := map[int32]int64{}
 	if err := r.View("g", func(g *group.Group) {
 		for _, o := range g.Offsets() {
@@ -83,8 +83,8 @@ func TestLoadTakesWhatCountsAndLeavesOutTheRest(t *testing.T) {
 }
 
 func TestLoadSkipsMarkersThatCompactionHasEmptied(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.active()
+	r := newFixture(t, fixtureOptions{})
+	r.waitActive()
 	r.put(batch.BuilderOptions{}, record(0, 1))
 	for _, commit := range []bool{true, false} {
 		emptied := batch.WithoutRecords(batch.EndTxnMarker(batch.Marker{ProducerID: 10, Commit: commit}))
@@ -97,15 +97,15 @@ func TestLoadSkipsMarkersThatCompactionHasEmptied(t *testing.T) {
 	}
 	r.put(batch.BuilderOptions{}, record(0, 2))
 	r.register()
-	r.active()
+	r.waitActive()
 	if got := r.offset("g"); got != 2 {
 		t.Errorf("offset %d, want 2", got)
 	}
 }
 
 func TestLoadReadsBatchesLargerThanItsBuffer(t *testing.T) {
-	r := newRig(t, rigOptions{}) // reads 200 bytes at a time
-	r.active()
+	r := newFixture(t, fixtureOptions{}) // reads 200 bytes at a time
+	r.waitActive()
 	var recs []batch.Record
 	for i := range 1000 {
 		recs = append(recs, record(int32(i), int64(i)))
@@ -113,7 +113,7 @@ func TestLoadReadsBatchesLargerThanItsBuffer(t *testing.T) {
 	r.put(batch.BuilderOptions{}, recs...)
 	r.put(batch.BuilderOptions{}, record(0, 77))
 	r.register()
-	r.active()
+	r.waitActive()
 	n := 0
 	if err := r.View("g", func(g *group.Group) { n = len(g.Offsets()) }); err != nil || n != 1000 {
 		t.Errorf("%d offsets, %v", n, err)

@@ -13,8 +13,8 @@ import (
 const (
 	// logStartTimeout is the longest time for which a commit waits for the partitions' leaders.
 	logStartTimeout = 250 * time.Millisecond
-	// commitPause is far above the usual time between two commits of a consumer that gets records.
-	commitPause = 20 * time.Second
+	// idleCommitGap is far above the usual time between two commits of a consumer that gets records.
+	idleCommitGap = 20 * time.Second
 )
 
 // fillLogStarts adds to a commit what the group needs to see whether it passes deleted records. It
@@ -27,16 +27,16 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 		for i := range offsets {
 			o := &offsets[i]
 			old, ok := g.Offset(o.Topic, o.Partition)
-			if !ok || o.Copied || o.Offset <= old.Offset+1 {
+			if !ok || o.Mirrored || o.Offset <= old.Offset+1 {
 				continue
 			}
 			o.LogStart, ok = replica.LogStart(s.c.set, o.TopicID, o.Partition)
-			away := !ok && (g.ReturnedSince(&old) || s.c.wall().Sub(time.UnixMilli(old.CommitTime)) > commitPause)
+			away := !ok && (g.MembersJoinedAfter(&old) || s.c.wall().Sub(time.UnixMilli(old.CommitTime)) > idleCommitGap)
 			if away || lag.At(old.Offset, o.LogStart, o.Offset).Lost() > 0 {
 				// For an offset beyond the end, the leader reads no record.
-				at := Place{Topic: o.Topic, Partition: o.Partition, Offset: math.MaxInt64}
+				at := LagQuery{Topic: o.Topic, Partition: o.Partition, Offset: math.MaxInt64}
 				at.PassedFrom, at.PassedTo = old.Offset, o.Offset
-				asked, lags = append(asked, o), append(lags, Lag{Place: at})
+				asked, lags = append(asked, o), append(lags, Lag{LagQuery: at})
 			}
 		}
 	})
@@ -45,12 +45,12 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), logStartTimeout)
 	defer cancel()
-	s.c.MeasureAll(ctx, lags)
+	s.c.MeasureLags(ctx, lags)
 	for i, o := range asked {
 		if l := lags[i]; l.Start != nil {
-			o.LogStart, o.RefusedBelow, o.Refused = *l.Start, l.RefusedBelow, l.Refused
+			o.LogStart, o.OutOfRangeBelow, o.Skipped = *l.Start, l.OutOfRangeBelow, l.Skipped
 		} else {
-			o.RefusedBelow = o.LogStart // in doubt, what the local replica shows is a loss
+			o.OutOfRangeBelow = o.LogStart // in doubt, what the local replica shows is a loss
 		}
 	}
 }

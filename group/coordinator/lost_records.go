@@ -23,12 +23,12 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 			continue
 		}
 		p, sent := &t.Partitions[o.Partition], metadata.LeaderEpoch(o.LeaderEpoch)
-		if sent >= 0 && (sent >= p.LeaderEpoch || p.Copying != nil) {
+		if sent >= 0 && (sent >= p.LeaderEpoch || p.Ingest != nil) {
 			continue
 		}
 		seen, known := p.LeaderEpoch, sent >= 0 // without a replica, only this bound is known
 		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
-			if epoch, ok := replica.EpochBelow(part, o.Offset); ok || p.Leader == c.self {
+			if epoch, ok := replica.EpochBefore(part, o.Offset); ok || p.Leader == c.self {
 				seen, known = epoch, ok
 			}
 		}
@@ -38,17 +38,17 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 	}
 }
 
-// Unseen returns a leader epoch from which on a group has read no record, or 0 if that is unknown.
-func Unseen(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
+// UnseenEpochOf returns a leader epoch from which on a group has read no record, or 0 if that is unknown.
+func UnseenEpochOf(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
 
-// Resume returns the offset at which a group goes on in a partition: the committed one, unless records
+// ResumeOffset returns the offset at which a group goes on in a partition: the committed one, unless records
 // below it were lost. It may read from the disk, so do not call it from View.
-func (c *Coordinator) Resume(partition int32, o *group.Offset) int64 {
+func (c *Coordinator) ResumeOffset(partition int32, o *group.Offset) int64 {
 	if o.UnseenEpoch == 0 {
 		return o.Offset
 	}
 	if part, err := c.set.ByID(o.TopicID, partition); err == nil {
-		if first, ok := replica.FirstAfter(part, metadata.LeaderEpoch(o.UnseenEpoch-1)); ok {
+		if first, ok := replica.FirstOffsetAfterEpoch(part, metadata.LeaderEpoch(o.UnseenEpoch-1)); ok {
 			return min(o.Offset, first)
 		}
 	}

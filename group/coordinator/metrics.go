@@ -84,7 +84,7 @@ func (k *groupCountCollector) Collect(out chan<- prometheus.Metric) {
 			if e.State() != group.Dead {
 				types[e.Type()]++
 			}
-			members += e.Members()
+			members += e.MemberCount()
 		}
 		s.mu.Unlock()
 	}

@@ -14,17 +14,17 @@ import (
 // fetchTimeout is the longest time for which an OffsetFetch waits for other brokers.
 const fetchTimeout = 2 * time.Second
 
-// followTopics lets each group catch up with the metadata. grown has the topics that have just got
+// syncPartitionCounts lets each group catch up with the metadata. grown has the topics that have just got
 // more partitions.
-func (s *shard) followTopics(grown []*metadata.Topic) {
+func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	if s == nil || s.c.groups.Image == nil {
 		return
 	}
 	s.decideForEachGroup(func(e *groupEntry, _ group.Now) group.Decision {
 		for _, t := range grown {
-			e.TopicGrew(t)
+			e.NotePartitionsAdded(t)
 		}
-		return group.Decision{} // FollowTopics runs after each decision
+		return group.Decision{} // SyncPartitionCounts runs after each decision
 	})
 }
 
@@ -55,7 +55,7 @@ func (c *Coordinator) LogStarts(ctx context.Context, offsets map[group.TopicPart
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	c.MeasureAll(ctx, lags)
+	c.MeasureLags(ctx, lags)
 	for _, l := range lags {
 		if l.Start != nil {
 			starts[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = *l.Start

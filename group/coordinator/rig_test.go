@@ -24,9 +24,9 @@ import (
 // limit is for machines that do something else.
 const limit = time.Minute
 
-// rig is a coordinator over logs in memory. The test changes the metadata by hand; with durable topics it says when the
+// fixture is a coordinator over logs in memory. The test changes the metadata by hand; with durable topics it says when the
 // high watermark moves, by sync.
-type rig struct {
+type fixture struct {
 	*Coordinator
 	t    *testing.T
 	dirs *storage.Dirs
@@ -38,24 +38,24 @@ type rig struct {
 	stop func()
 }
 
-type rigOptions struct {
+type fixtureOptions struct {
 	durable bool // __consumer_offsets is committed when it is synced
 	conf    func(*config.Groups)
 	configs map[string]string
 	static  map[string]string // nil: offsets expire after an hour
 }
 
-func newRig(t *testing.T, o rigOptions) *rig {
+func newFixture(t *testing.T, o fixtureOptions) *fixture {
 	t.Helper()
-	r := &rig{t: t, im: metadata.Empty(), feed: make(logkit.Updates, 100)}
+	r := &fixture{t: t, im: metadata.Empty(), feed: make(logkit.Updates, 100)}
 	r.wall.Store(1_700_000_000_000)
 	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
-		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { r.set.OnLogSynced(l) },
 	})
 	if o.static == nil {
 		o.static = map[string]string{"offsets.retention.minutes": "60"}
 	}
-	static := logkit.Cached()
+	static := logkit.CacheDurabilitySettings()
 	maps.Copy(static, o.static)
 	r.set = replica.NewSet(replica.Options{
 		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler), Static: static,
@@ -90,9 +90,9 @@ func newRig(t *testing.T, o rigOptions) *rig {
 }
 
 // run starts the coordinator; r.stop ends it.
-func (r *rig) run() { r.stop = testkit.Run(r.t, r.Run) }
+func (r *fixture) run() { r.stop = testkit.Run(r.t, r.Run) }
 
-func (r *rig) apply(c metadata.Command) {
+func (r *fixture) apply(c metadata.Command) {
 	r.t.Helper()
 	u := logkit.Apply(r.t, r.im, r.set, c)
 	r.im = u.Image
@@ -100,11 +100,11 @@ func (r *rig) apply(c metadata.Command) {
 }
 
 // register makes the broker known again: it leads everything it led, in a new epoch.
-func (r *rig) register() {
+func (r *fixture) register() {
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID(r.t)}})
 }
 
-func (r *rig) topic(name string, partitions int, configs map[string]string) uuid.UUID {
+func (r *fixture) topic(name string, partitions int, configs map[string]string) uuid.UUID {
 	c := metadata.CreateTopic{ID: newID(r.t), Name: name, Configs: configs}
 	for range partitions {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{1})
@@ -114,7 +114,7 @@ func (r *rig) topic(name string, partitions int, configs map[string]string) uuid
 }
 
 // log is the log of the offsets topic.
-func (r *rig) log() *commitlog.Log {
+func (r *fixture) log() *commitlog.Log {
 	l, ok := r.dirs.Get(files.TopicPartition{Topic: Topic})
 	if !ok {
 		r.t.Fatal("no log")
@@ -123,68 +123,68 @@ func (r *rig) log() *commitlog.Log {
 }
 
 // sync lets the high watermark of a durable offsets topic pass what was appended.
-func (r *rig) sync() {
+func (r *fixture) sync() {
 	r.t.Helper()
 	if err := r.log().Sync(); err != nil {
 		r.t.Fatal(err)
 	}
-	r.set.Synced(r.log())
+	r.set.OnLogSynced(r.log())
 }
 
-// answer is how a call ended.
-type answer struct {
-	group.Answer
+// callResult is how a call ended.
+type callResult struct {
+	group.Response
 	err error
 }
 
 // begin calls and returns where the answer will come.
-func (r *rig) begin(id string, q group.Request) chan answer {
-	out := make(chan answer, 2)
-	r.Call(id, q, func(a group.Answer, err error) { out <- answer{a, err} })
+func (r *fixture) begin(id string, q group.Request) chan callResult {
+	out := make(chan callResult, 2)
+	r.Call(id, q, func(a group.Response, err error) { out <- callResult{a, err} })
 	return out
 }
 
-// ask calls until the coordinator is loaded, and waits for the answer.
-func (r *rig) ask(id string, q group.Request) answer {
+// callWhenLoaded calls until the coordinator is loaded, and waits for the answer.
+func (r *fixture) callWhenLoaded(id string, q group.Request) callResult {
 	r.t.Helper()
-	r.active()
+	r.waitActive()
 	return r.wait(r.begin(id, q))
 }
 
-func (r *rig) wait(c chan answer) answer {
+func (r *fixture) wait(c chan callResult) callResult {
 	r.t.Helper()
 	select {
 	case a := <-c:
 		return a
 	case <-time.After(limit):
 		r.t.Fatal("no answer")
-		return answer{}
+		return callResult{}
 	}
 }
 
-// silent fails if an answer is there.
-func (r *rig) silent(what string, c chan answer) {
+// wantPending fails if an answer is there.
+func (r *fixture) wantPending(what string, c chan callResult) {
 	r.t.Helper()
 	select {
 	case a := <-c:
-		r.t.Fatalf("%s: answered %+v, %v", what, a.Answer, a.err)
+		r.t.Fatalf("%s: answered %+v, %v", what, a.Response, a.err)
 	default:
 	}
 }
 
-// active waits until groups are served in the newest epoch.
-func (r *rig) active() {
+// waitActive waits until groups are served in the newest epoch.
+func (r *fixture) waitActive() {
 	r.t.Helper()
 	r.eventually("the partition is loaded", func() bool { return r.View("g", func(*group.Group) {}) == nil })
 }
 
-func (r *rig) eventually(what string, ok func() bool) {
+func (r *fixture) eventually(what string, ok func() bool) {
 	r.t.Helper()
 	testkit.Eventually(r.t, what, ok)
 }
 
 // offset is the committed offset of t-0; -1: none.
-func (r *rig) offset(id string) int64 {
+func (r *fixture) offset(id string) int64 {
 	r.t.Helper()
 	at := int64(-1)
 	err := r.View(id, func(g *group.Group) {
@@ -198,8 +198,8 @@ func (r *rig) offset(id string) int64 {
 	return at
 }
 
-func (r *rig) state(id string) (st group.State, members int) {
-	if err := r.View(id, func(g *group.Group) { st, members = g.State(), g.Members() }); err != nil {
+func (r *fixture) state(id string) (st group.State, members int) {
+	if err := r.View(id, func(g *group.Group) { st, members = g.State(), g.MemberCount() }); err != nil {
 		r.t.Fatal(err)
 	}
 	return st, members
@@ -214,24 +214,24 @@ func commit(offset int64) *group.Commit {
 func join(member string) *group.Join {
 	return &group.Join{
 		MemberID: member, ClientID: "c", ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range", Metadata: []byte("m")}},
-		Session: time.Minute, Rebalance: time.Minute, Fresh: "fresh",
+		SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, MemberIDSuffix: "fresh",
 	}
 }
 
 // stable makes a group with one member and its assignment, and returns what the member was told.
-func (r *rig) stable(id string, j *group.Join) *group.JoinAnswer {
+func (r *fixture) stable(id string, j *group.Join) *group.JoinResponse {
 	r.t.Helper()
-	a := r.ask(id, j)
+	a := r.callWhenLoaded(id, j)
 	if a.err != nil {
 		r.t.Fatal(a.err)
 	}
-	joined := a.Answer.(*group.JoinAnswer)
+	joined := a.Response.(*group.JoinResponse)
 	s := r.begin(id, &group.Sync{
 		MemberID: joined.MemberID, Generation: joined.Generation,
 		Assignments: []group.Assignment{{MemberID: joined.MemberID, Data: []byte("all")}},
 	})
-	if a := r.wait(s); a.err != nil || string(a.Answer.(*group.SyncAnswer).Assignment) != "all" {
-		r.t.Fatalf("sync: %+v %v", a.Answer, a.err)
+	if a := r.wait(s); a.err != nil || string(a.Response.(*group.SyncResponse).Assignment) != "all" {
+		r.t.Fatalf("sync: %+v %v", a.Response, a.err)
 	}
 	return joined
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// crowd is the members of one group.
-type crowd struct {
-	r          *rig
+// largeGroup is the members of one group.
+type largeGroup struct {
+	r          *fixture
 	id         string
 	members    []string
 	generation int32
@@ -23,30 +23,30 @@ type crowd struct {
 }
 
 // call asks without a deadline of its own and hands the answer on.
-func (c *crowd) call(q group.Request) answer {
-	out := make(chan answer, 1)
-	c.r.Call(c.id, q, func(a group.Answer, err error) { out <- answer{a, err} })
+func (c *largeGroup) call(q group.Request) callResult {
+	out := make(chan callResult, 1)
+	c.r.Call(c.id, q, func(a group.Response, err error) { out <- callResult{a, err} })
 	return <-out
 }
 
 // joinAll has every member join at the same time. Members that are new have no id yet.
-func (c *crowd) joinAll(n int) error {
-	answers := make(chan answer, n)
+func (c *largeGroup) joinAll(n int) error {
+	results := make(chan callResult, n)
 	for i := range n {
 		q := join("")
-		q.Fresh, q.Session, q.Rebalance = fmt.Sprintf("%s-%d", c.id, i), 10*time.Minute, 10*time.Minute
+		q.MemberIDSuffix, q.SessionTimeout, q.RebalanceTimeout = fmt.Sprintf("%s-%d", c.id, i), 10*time.Minute, 10*time.Minute
 		if c.members != nil {
 			q.MemberID = c.members[i]
 		}
-		c.r.Call(c.id, q, func(a group.Answer, err error) { answers <- answer{a, err} })
+		c.r.Call(c.id, q, func(a group.Response, err error) { results <- callResult{a, err} })
 	}
 	var members []string
 	for range n {
-		a := <-answers
+		a := <-results
 		if a.err != nil {
 			return fmt.Errorf("%s: join: %w", c.id, a.err)
 		}
-		j := a.Answer.(*group.JoinAnswer)
+		j := a.Response.(*group.JoinResponse)
 		members, c.generation, c.leader = append(members, j.MemberID), j.Generation, j.Leader
 	}
 	c.members = members
@@ -54,8 +54,8 @@ func (c *crowd) joinAll(n int) error {
 }
 
 // sync has every member ask for its assignment, which the leader brings.
-func (c *crowd) sync() error {
-	answers := make(chan answer, len(c.members))
+func (c *largeGroup) sync() error {
+	results := make(chan callResult, len(c.members))
 	for _, m := range c.members {
 		q := &group.Sync{MemberID: m, Generation: c.generation}
 		if m == c.leader {
@@ -63,22 +63,22 @@ func (c *crowd) sync() error {
 				q.Assignments = append(q.Assignments, group.Assignment{MemberID: each, Data: []byte(each)})
 			}
 		}
-		c.r.Call(c.id, q, func(a group.Answer, err error) {
-			if err == nil && string(a.(*group.SyncAnswer).Assignment) != m {
-				err = fmt.Errorf("%s got the assignment of %q", m, a.(*group.SyncAnswer).Assignment)
+		c.r.Call(c.id, q, func(a group.Response, err error) {
+			if err == nil && string(a.(*group.SyncResponse).Assignment) != m {
+				err = fmt.Errorf("%s got the assignment of %q", m, a.(*group.SyncResponse).Assignment)
 			}
-			answers <- answer{a, err}
+			results <- callResult{a, err}
 		})
 	}
 	for range c.members {
-		if a := <-answers; a.err != nil {
+		if a := <-results; a.err != nil {
 			return fmt.Errorf("%s: sync: %w", c.id, a.err)
 		}
 	}
 	return nil
 }
 
-func (c *crowd) beat() error {
+func (c *largeGroup) heartbeat() error {
 	for _, m := range c.members {
 		if a := c.call(&group.Heartbeat{MemberID: m, Generation: c.generation}); a.err != nil {
 			return fmt.Errorf("%s: heartbeat: %w", c.id, a.err)
@@ -87,7 +87,7 @@ func (c *crowd) beat() error {
 	return nil
 }
 
-func (c *crowd) commit(offset int64) error {
+func (c *largeGroup) commit(offset int64) error {
 	q := commit(offset)
 	q.MemberID, q.Generation = c.members[0], c.generation
 	a := c.call(q)
@@ -105,16 +105,16 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 	if testing.Short() || raceEnabled {
 		groups, members = 20, 200
 	}
-	r := newRig(t, rigOptions{conf: func(c *config.Groups) {
+	r := newFixture(t, fixtureOptions{conf: func(c *config.Groups) {
 		c.MaxSize, c.InitialDelay, c.LoadBufferBytes = 2000, 2*time.Second, 5<<20
 	}})
-	r.active()
-	all := make([]*crowd, groups)
+	r.waitActive()
+	all := make([]*largeGroup, groups)
 	for i := range all {
-		all[i] = &crowd{r: r, id: fmt.Sprint("crowd-", i)}
+		all[i] = &largeGroup{r: r, id: fmt.Sprint("crowd-", i)}
 	}
 	// Every group is one goroutine; its members are calls that wait.
-	each := func(what string, do func(c *crowd) error) {
+	each := func(what string, do func(c *largeGroup) error) {
 		t.Helper()
 		began := time.Now()
 		var wg sync.WaitGroup
@@ -132,11 +132,11 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 		}
 		t.Logf("%s: %v", what, time.Since(began).Round(time.Millisecond))
 	}
-	each("join", func(c *crowd) error { return c.joinAll(members) })
-	each("sync", (*crowd).sync)
+	each("join", func(c *largeGroup) error { return c.joinAll(members) })
+	each("sync", (*largeGroup).sync)
 	for round := range 3 {
-		each("heartbeats", (*crowd).beat)
-		each("commits", func(c *crowd) error { return c.commit(int64(round)) })
+		each("heartbeats", (*largeGroup).heartbeat)
+		each("commits", func(c *largeGroup) error { return c.commit(int64(round)) })
 	}
 	for _, c := range all {
 		if st, n := r.state(c.id); st != group.Stable || n != members {
@@ -151,7 +151,7 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 		}
 	}
 	first := all[0]
-	if a := first.call(&group.Leave{Members: []group.Leaver{{MemberID: first.members[len(first.members)-1]}}}); a.err != nil {
+	if a := first.call(&group.Leave{Members: []group.LeavingMember{{MemberID: first.members[len(first.members)-1]}}}); a.err != nil {
 		t.Fatal(a.err)
 	}
 	first.members = first.members[:len(first.members)-1]
@@ -164,5 +164,5 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 	if st, n := r.state(first.id); st != group.Stable || n != members-1 {
 		t.Errorf("after one left: %v with %d members", st, n)
 	}
-	each("heartbeats after a round in one group", (*crowd).beat)
+	each("heartbeats after a round in one group", (*largeGroup).heartbeat)
 }

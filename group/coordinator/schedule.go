@@ -61,8 +61,8 @@ func (s *shard) updateDeadlineLocked() {
 	if len(s.mu.due) > 0 {
 		next = int64(s.mu.due[0].due)
 	}
-	for i := range s.mu.flight { // oldest first: find the first write that has not timed out
-		if w := &s.mu.flight[i]; !w.overdue {
+	for i := range s.mu.inFlight { // oldest first: find the first write that has not timed out
+		if w := &s.mu.inFlight[i]; !w.timedOut {
 			next = min(next, int64(w.since+s.c.conf.CommitTimeout))
 			break
 		}
@@ -100,16 +100,16 @@ func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 
 // failWritesLocked fails the callers of the writes that were appended at the time until or before.
 func (s *shard) failWritesLocked(out outbox, now group.Now, until time.Duration, err error) outbox {
-	for i := range s.mu.flight {
-		w := &s.mu.flight[i]
-		if w.overdue {
+	for i := range s.mu.inFlight {
+		w := &s.mu.inFlight[i]
+		if w.timedOut {
 			continue
 		}
 		if w.since > until {
 			break
 		}
-		w.overdue = true
-		out = s.failOverdueLocked(out, now, w, err)
+		w.timedOut = true
+		out = s.failTimedOutLocked(out, now, w, err)
 	}
 	return out
 }

@@ -33,12 +33,12 @@ type shard struct {
 		phase    shardPhase
 		groups   map[string]*groupEntry
 		due      deadlineHeap
-		calls    map[group.Ticket]Done // not answered
-		tickets  group.Ticket          // the last one given
-		queue    []write               // decided, not appended
-		flushing bool                  // some goroutine appends the queue
-		flight   []write               // appended but not committed, by end offset
-		pending  pendingGroups         // offsets of open transactions
+		calls    map[group.Ticket]ReplyFunc // not answered
+		tickets  group.Ticket               // the last one given
+		queue    []write                    // decided, not appended
+		flushing bool                       // some goroutine appends the queue
+		inFlight []write                    // appended but not committed, by end offset
+		pending  pendingGroups              // offsets of open transactions
 	}
 }
 
@@ -66,14 +66,14 @@ type groupEntry struct {
 
 // write holds the records of one decision, or a transaction marker, until they are committed.
 type write struct {
-	txn     *txnWrite // set for transactional writes
-	of      *groupEntry
-	id      group.Write
-	caller  group.Ticket // see group.Decision
-	records []group.Record
-	end     int64         // offset after its records, once appended
-	since   time.Duration // when it was appended
-	overdue bool          // its callers have received a timeout
+	txn      *txnWrite // set for transactional writes
+	of       *groupEntry
+	id       group.WriteID
+	caller   group.Ticket // see group.Decision
+	records  []group.Record
+	end      int64         // offset after its records, once appended
+	since    time.Duration // when it was appended
+	timedOut bool          // its callers have received a timeout
 }
 
 func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) *shard {
@@ -81,23 +81,23 @@ func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) 
 	s := &shard{c: c, part: p, epoch: epoch, hadLog: err == nil}
 	s.next.Store(maxTime)
 	s.mu.groups = map[string]*groupEntry{}
-	s.mu.calls = map[group.Ticket]Done{}
+	s.mu.calls = map[group.Ticket]ReplyFunc{}
 	s.mu.pending = pendingGroups{}
 	return s
 }
 
 // outbox collects answers under the lock, to be delivered after unlocking.
-type outbox []outgoingAnswer
+type outbox []outgoingReply
 
-type outgoingAnswer struct {
-	done   Done
-	answer group.Answer
-	err    error
+type outgoingReply struct {
+	done ReplyFunc
+	resp group.Response
+	err  error
 }
 
 func (o outbox) send() {
 	for _, m := range o {
-		m.done(m.answer, m.err)
+		m.done(m.resp, m.err)
 	}
 }
 
@@ -120,7 +120,7 @@ func (s *shard) readyLocked() error {
 }
 
 // call lets a group decide on a request. guard is set only for an offset commit in a transaction.
-func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done Done) error {
+func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done ReplyFunc) error {
 	now := s.c.now()
 	s.mu.Lock()
 	if err := s.readyLocked(); err != nil {
@@ -160,7 +160,7 @@ func (s *shard) runJob(e *groupEntry, j *group.Job) {
 	var out outbox
 	s.mu.Lock()
 	if s.mu.phase == phaseActive {
-		out = s.applyDecisionLocked(out, e, e.Finish(now, j))
+		out = s.applyDecisionLocked(out, e, e.FinishJob(now, j))
 		s.updateDeadlineLocked()
 	}
 	s.mu.Unlock()
@@ -211,13 +211,13 @@ func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision)
 		out = s.replyLocked(out, r)
 	}
 	s.queueLocked(e, d)
-	if e.MustFollowTopics() {
-		s.queueLocked(e, e.FollowTopics(s.c.now()))
+	if e.PartitionCountsStale() {
+		s.queueLocked(e, e.SyncPartitionCounts(s.c.now()))
 	}
 	if d.Job != nil {
-		out = append(out, outgoingAnswer{done: func(group.Answer, error) { s.runJob(e, d.Job) }})
+		out = append(out, outgoingReply{done: func(group.Response, error) { s.runJob(e, d.Job) }})
 	}
-	if e.Vacant() {
+	if e.IsRemovable() {
 		if s.mu.groups[e.ID()] == e {
 			delete(s.mu.groups, e.ID())
 		}
@@ -244,7 +244,7 @@ func (s *shard) replyLocked(out outbox, r group.Reply) outbox {
 		return out
 	}
 	delete(s.mu.calls, r.Ticket)
-	return append(out, outgoingAnswer{done, r.Answer, r.Err})
+	return append(out, outgoingReply{done, r.Response, r.Err})
 }
 
 // close fails all waiting calls with err. Appended records may still be committed; the next leader then finds them in the
@@ -263,10 +263,10 @@ func (s *shard) close(err error) {
 	}
 	out = s.failMarkersLocked(out, err)
 	for t, done := range s.mu.calls { // none should be left
-		out = append(out, outgoingAnswer{done, nil, err})
+		out = append(out, outgoingReply{done, nil, err})
 		delete(s.mu.calls, t)
 	}
-	s.mu.groups, s.mu.queue, s.mu.flight, s.mu.due = nil, nil, nil, nil
+	s.mu.groups, s.mu.queue, s.mu.inFlight, s.mu.due = nil, nil, nil, nil
 	s.next.Store(maxTime)
 	s.mu.Unlock()
 	out.send()

@@ -35,7 +35,7 @@ func (s *shard) flush() {
 // append writes as many of ws as fit into one batch, and returns those still to write. The records
 // of one decision are not divided, except for leadingTombstones.
 func (s *shard) append(ws []write) []write {
-	if x := ws[0].txn; x != nil && x.mark != nil {
+	if x := ws[0].txn; x != nil && x.marker != nil {
 		s.appendMarker(ws[0])
 		return ws[1:]
 	}
@@ -45,7 +45,7 @@ func (s *shard) append(ws []write) []write {
 	}
 	b, n, records, err := s.buildBatch(next)
 	if err != nil {
-		return s.refuseWrites(ws[:n], ws[n:], err)
+		return s.rejectWrites(ws[:n], ws[n:], err)
 	}
 	o := replica.AppendOptions{Acks: -1, Now: s.c.wall(), Records: records}
 	if x := ws[0].txn; x != nil {
@@ -53,7 +53,7 @@ func (s *shard) append(ws []write) []write {
 	}
 	a, err := s.part.AppendIn(s.epoch, b, o)
 	if err != nil {
-		return s.refuseWrites(ws[:n], ws[n:], err)
+		return s.rejectWrites(ws[:n], ws[n:], err)
 	}
 	s.trackAppended(next[:n], a)
 	if len(ahead) > 0 {
@@ -95,20 +95,20 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 		for i := range ws {
 			ws[i].end, ws[i].since = end, now
 		}
-		s.mu.flight = append(s.mu.flight, ws...)
+		s.mu.inFlight = append(s.mu.inFlight, ws...)
 		s.updateDeadlineLocked()
 	}
 	s.mu.Unlock()
 	if !active { // groups were answered when the shard was closed
-		answerMarkers(ws, ErrNotCoordinator)
+		completeMarkers(ws, ErrNotCoordinator)
 	}
 	if a.Committed {
 		s.applyCommitted(end)
 		return
 	}
 	w := &commitWait{shard: s}
-	w.CommitWait = replica.CommitWait{End: end, Epoch: a.Epoch, Done: w, EndsAtLapse: true}
-	s.part.Await(&w.CommitWait)
+	w.CommitWait = replica.CommitWait{End: end, Epoch: a.Epoch, Done: w, FailOnExpiredLeadership: true}
+	s.part.AwaitCommit(&w.CommitWait)
 }
 
 // buildBatch builds a batch from the writes ws. If even the first write does not fit, it alone is
@@ -139,7 +139,7 @@ func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err e
 				rec.Value = group.AppendValue(make([]byte, 0, 128), r)
 			}
 			if err = build.Append(rec); err != nil {
-				build.Drop()
+				build.Discard()
 				return nil, 1, 0, err
 			}
 			records++
@@ -164,7 +164,7 @@ func sizeOf(rs []group.Record) int {
 			if r.Offset != nil {
 				n += len(r.Offset.Metadata)
 			}
-		case *group.KindRecord:
+		case *group.MembershipRecord:
 			n += frame + len(r.Group) + len(r.Name) + len(r.Value)
 		case *group.MetadataRecord:
 			n += frame + 128 + len(r.Group)
@@ -182,11 +182,11 @@ func sizeOf(rs []group.Record) int {
 	return n
 }
 
-// refuseWrites tells the groups that the log rejected the writes ws. It returns the queued writes
+// rejectWrites tells the groups that the log rejected the writes ws. It returns the queued writes
 // rest without those that depend on a rejected write.
-func (s *shard) refuseWrites(ws, rest []write, err error) []write {
+func (s *shard) rejectWrites(ws, rest []write, err error) []write {
 	if errors.As(err, new(*batch.TooLargeError)) || errors.As(err, new(*commitlog.SegmentTooSmallError)) {
-		s.c.failures.Report(s.part.GroupWrite(ws[0].of.ID()), err) // other causes are the partition's
+		s.c.failures.Report(s.part.GroupWriteTask(ws[0].of.ID()), err) // other causes are the partition's
 	}
 	err = toCoordinatorError(err)
 	now := s.c.now()
@@ -194,7 +194,7 @@ func (s *shard) refuseWrites(ws, rest []write, err error) []write {
 	s.mu.Lock()
 	if s.mu.phase == phaseActive {
 		for _, w := range ws {
-			d := w.of.Refused(now, w.id, err)
+			d := w.of.WriteRejected(now, w.id, err)
 			for i, r := range d.Replies {
 				if w.caller != 0 && r.Ticket != w.caller { // other callers must retry, even if the error is fatal for this one
 					d.Replies[i].Err = fmt.Errorf("%w: %w", ErrNotAvailable, err)
@@ -204,7 +204,7 @@ func (s *shard) refuseWrites(ws, rest []write, err error) []write {
 		}
 		s.updateDeadlineLocked()
 	}
-	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.Writing(w.id)) }
+	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.WriteInFlight(w.id)) }
 	rest, s.mu.queue = slices.DeleteFunc(rest, cancelled), slices.DeleteFunc(s.mu.queue, cancelled)
 	s.mu.Unlock()
 	out.send()
@@ -234,20 +234,20 @@ type commitWait struct {
 // Committed implements replica.Committer. A shrunken ISR is not an error here, because the high watermark has passed the
 // records.
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
-	if _, shrunk := errors.AsType[*replica.ShrunkAfterAppendError](err); err == nil || shrunk {
+	if _, shrunk := errors.AsType[*replica.NotEnoughReplicasAfterAppendError](err); err == nil || shrunk {
 		w.shard.applyCommitted(w.End)
 		w.shard.flush()
 		return
 	}
-	if !w.EndsAtLapse {
+	if !w.FailOnExpiredLeadership {
 		w.shard.close(toCoordinatorError(err))
 		return
 	}
 	// After a lapse the records may still be committed in this epoch, and must then be applied. So
 	// only the callers are sent away. If the epoch has ended, the second wait fails at once.
 	w.shard.failCallers(toCoordinatorError(err))
-	w.EndsAtLapse = false
-	w.shard.part.Await(&w.CommitWait)
+	w.FailOnExpiredLeadership = false
+	w.shard.part.AwaitCommit(&w.CommitWait)
 }
 
 // failCallers answers the callers of all writes in flight.
@@ -267,8 +267,8 @@ func (s *shard) applyCommitted(end int64) {
 	var out outbox
 	s.mu.Lock()
 	n := 0
-	for s.mu.phase == phaseActive && n < len(s.mu.flight) && s.mu.flight[n].end <= end {
-		w := s.mu.flight[n]
+	for s.mu.phase == phaseActive && n < len(s.mu.inFlight) && s.mu.inFlight[n].end <= end {
+		w := s.mu.inFlight[n]
 		n++
 		if w.txn != nil {
 			out = s.txnCommittedLocked(out, now, w)
@@ -277,10 +277,10 @@ func (s *shard) applyCommitted(end int64) {
 		for _, r := range w.records {
 			w.of.Apply(r)
 		}
-		out = s.applyDecisionLocked(out, w.of, w.of.Committed(now, w.id))
+		out = s.applyDecisionLocked(out, w.of, w.of.WriteCommitted(now, w.id))
 	}
-	if s.mu.flight = s.mu.flight[n:]; len(s.mu.flight) == 0 {
-		s.mu.flight = nil
+	if s.mu.inFlight = s.mu.inFlight[n:]; len(s.mu.inFlight) == 0 {
+		s.mu.inFlight = nil
 	}
 	s.updateDeadlineLocked()
 	s.mu.Unlock()

@@ -15,13 +15,13 @@ import (
 )
 
 // Transactional offsets are written in batches with the producer's id, and stay pending in their groups until the marker.
-// The transaction coordinator writes the marker through Mark, because the shard must see it in log order.
+// The transaction coordinator writes the marker through WriteMarker, because the shard must see it in log order.
 
 // txnWrite is the transactional part of a write.
 type txnWrite struct {
 	producer group.Producer
 	guard    *producer.TxnGuard // for an offset commit: taken before the transaction was verified
-	mark     *pendingMarker     // nil for an offset commit
+	marker   *pendingMarker     // nil for an offset commit
 }
 
 // pendingMarker is a transaction marker in flight.
@@ -50,8 +50,8 @@ func (p pendingGroups) take(producer int64) []*groupEntry {
 	return list
 }
 
-// Topic is the id of the topic that groups are kept in; zero while it does not exist.
-func (c *Coordinator) Topic() uuid.UUID {
+// TopicID is the id of the topic that groups are kept in; zero while it does not exist.
+func (c *Coordinator) TopicID() uuid.UUID {
 	t, ok := c.set.Image().Topic(Topic)
 	if !ok {
 		return uuid.UUID{}
@@ -87,7 +87,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 // CallInTxn is Call for an offset commit in a transaction. It can also fail with
 // *producer.EpochError, or with *producer.TxnChangedError if the open transaction is no longer the
 // one that was verified.
-func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done Done) {
+func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done ReplyFunc) {
 	c.fillUnseenEpochs(r.Offsets)
 	s, err := c.shardOf(id)
 	if err == nil {
@@ -99,9 +99,9 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	}
 }
 
-// Mark writes the marker that ends a producer's transaction in a partition which this broker leads. done is called once,
+// WriteMarker writes the marker that ends a producer's transaction in a partition which this broker leads. done is called once,
 // with nil after the marker is committed and the pending offsets are applied or discarded. Like Done it must not block.
-func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
+func (c *Coordinator) WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
 	shards := *c.shards.Load()
 	if int(partition) >= len(shards) || shards[partition] == nil {
 		done(c.noShardError(int(partition)))
@@ -115,7 +115,7 @@ func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptio
 	s := shards[partition]
 	w := write{txn: &txnWrite{
 		producer: group.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()},
-		mark:     &pendingMarker{batch: b, options: o, commit: kind == batch.ControlCommit, done: done},
+		marker:   &pendingMarker{batch: b, options: o, commit: kind == batch.ControlCommit, done: done},
 	}}
 	s.mu.Lock()
 	err = s.readyLocked()
@@ -132,7 +132,7 @@ func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptio
 
 // appendMarker writes a marker, in queue order.
 func (s *shard) appendMarker(w write) {
-	m := w.txn.mark
+	m := w.txn.marker
 	m.options.Epoch = s.epoch
 	a, err := s.part.AppendMarker(m.batch, m.options)
 	if err != nil {
@@ -145,49 +145,49 @@ func (s *shard) appendMarker(w write) {
 // txnCommittedLocked applies a transactional write that is below the high watermark.
 func (s *shard) txnCommittedLocked(out outbox, now group.Now, w write) outbox {
 	producer := w.txn.producer.ID
-	if w.txn.mark == nil {
+	if w.txn.marker == nil {
 		for _, r := range w.records {
 			w.of.ApplyTxn(producer, r)
 		}
 		s.mu.pending.add(producer, w.of)
-		return s.applyDecisionLocked(out, w.of, w.of.Committed(now, w.id))
+		return s.applyDecisionLocked(out, w.of, w.of.WriteCommitted(now, w.id))
 	}
 	for _, e := range s.mu.pending.take(producer) {
-		e.EndTxn(producer, w.txn.mark.commit)
+		e.EndTxn(producer, w.txn.marker.commit)
 		out = s.applyDecisionLocked(out, e, group.Decision{})
 	}
-	return append(out, outgoingAnswer{done: func(_ group.Answer, err error) { w.txn.mark.done(err) }})
+	return append(out, outgoingReply{done: func(_ group.Response, err error) { w.txn.marker.done(err) }})
 }
 
 // failMarkersLocked fails the callers of all transaction markers that are queued or not yet
 // committed.
 func (s *shard) failMarkersLocked(out outbox, err error) outbox {
-	for _, w := range slices.Concat(s.mu.queue, s.mu.flight) {
-		if w.txn != nil && w.txn.mark != nil {
-			done := w.txn.mark.done
-			out = append(out, outgoingAnswer{done: func(_ group.Answer, err error) { done(err) }, err: err})
+	for _, w := range slices.Concat(s.mu.queue, s.mu.inFlight) {
+		if w.txn != nil && w.txn.marker != nil {
+			done := w.txn.marker.done
+			out = append(out, outgoingReply{done: func(_ group.Response, err error) { done(err) }, err: err})
 		}
 	}
 	return out
 }
 
-// answerMarkers reports err to the caller of each write in ws that is a transaction marker.
-func answerMarkers(ws []write, err error) {
+// completeMarkers reports err to the caller of each write in ws that is a transaction marker.
+func completeMarkers(ws []write, err error) {
 	for _, w := range ws {
-		if w.txn != nil && w.txn.mark != nil {
-			w.txn.mark.done(err)
+		if w.txn != nil && w.txn.marker != nil {
+			w.txn.marker.done(err)
 		}
 	}
 }
 
-// failOverdueLocked fails the callers of a write that was not committed in time.
-func (s *shard) failOverdueLocked(out outbox, now group.Now, w *write, err error) outbox {
-	if w.txn == nil || w.txn.mark == nil {
-		return s.applyDecisionLocked(out, w.of, w.of.Overdue(now, w.id, err))
+// failTimedOutLocked fails the callers of a write that was not committed in time.
+func (s *shard) failTimedOutLocked(out outbox, now group.Now, w *write, err error) outbox {
+	if w.txn == nil || w.txn.marker == nil {
+		return s.applyDecisionLocked(out, w.of, w.of.WriteTimedOut(now, w.id, err))
 	}
-	done := w.txn.mark.done
-	w.txn.mark.done = func(error) {}
-	return append(out, outgoingAnswer{done: func(_ group.Answer, err error) { done(err) }, err: err})
+	done := w.txn.marker.done
+	w.txn.marker.done = func(error) {}
+	return append(out, outgoingReply{done: func(_ group.Response, err error) { done(err) }, err: err})
 }
 
 // isTxnError reports whether err must reach a transactional producer untranslated.

@@ -19,15 +19,15 @@ const Unknown = -1
 
 // Position is where a group stands in a partition.
 type Position struct {
-	Committed  int64 // Unknown: none, so the group counts from Start
-	Start, End int64 // the log start and the high watermark, read after Committed
-	Done       int64 // records after Committed that a share group has finished out of order
-	Next       Next  // leaves out the Retries of a share group
-	Queue      Queue
+	Committed  int64      // Unknown: none, so the group counts from Start
+	Start, End int64      // the log start and the high watermark, read after Committed
+	Done       int64      // records after Committed that a share group has finished out of order
+	Next       NextRecord // leaves out the Retries of a share group
+	Queue      ShareQueue
 }
 
-// Next is the result of the search for a group's next record.
-type Next struct {
+// NextRecord is the result of the search for a group's next record.
+type NextRecord struct {
 	// Offset is that of the record, if it was Found. In any case, the group gets nothing below it.
 	Offset              int64
 	Found               bool
@@ -39,21 +39,21 @@ type Next struct {
 func At(committed, start, end int64) Position {
 	return Position{
 		Committed: committed, Start: start, End: end,
-		Next: Next{Offset: max(committed, start), Timestamp: Unknown, Producer: Unknown},
+		Next: NextRecord{Offset: max(committed, start), Timestamp: Unknown, Producer: Unknown},
 	}
 }
 
-// Beyond reports whether the log ends below the committed offset, as after it has lost records.
+// BeyondLogEnd reports whether the log ends below the committed offset, as after it has lost records.
 // The group may then have read any part of the log, so its lag is Unknown.
-func (p Position) Beyond() bool { return p.Committed > p.End }
+func (p Position) BeyondLogEnd() bool { return p.Committed > p.End }
 
-// Offsets is the lag as Kafka's tools show it: the difference of two offsets.
-func (p Position) Offsets() int64 {
+// OffsetLag is the lag as Kafka's tools show it: the difference of two offsets.
+func (p Position) OffsetLag() int64 {
 	from := p.Committed
 	if from < 0 {
 		from = p.Start
 	}
-	if from < 0 || p.Beyond() {
+	if from < 0 || p.BeyondLogEnd() {
 		return Unknown
 	}
 	return max(0, p.End-from-p.Done)
@@ -62,12 +62,12 @@ func (p Position) Offsets() int64 {
 // Unread counts the offsets from the next record on, and the retries. It is 0 if the group would be
 // given nothing.
 func (p Position) Unread() int64 {
-	return min(p.Offsets(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
+	return min(p.OffsetLag(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
 }
 
 // Waiting counts the Unread records that are not due.
 func (p Position) Waiting() int64 {
-	return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed+p.Queue.Kept))
+	return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed+p.Queue.AwaitingDLQ))
 }
 
 // NextIsDue reports whether there is a next record, and no delay holds it back.
@@ -87,11 +87,11 @@ func (p Position) Lost() int64 {
 }
 
 // Behind counts the records that the group has not had, unread or lost. At 0 it has caught up.
-func (p Position) Behind() int64 { return min(p.Offsets(), p.Unread()+p.Lost()) }
+func (p Position) Behind() int64 { return min(p.OffsetLag(), p.Unread()+p.Lost()) }
 
-// AgeMs is the time lag: for how long a record has been due, or 0 if none is. Without waits, that
+// TimeLagMs is the time lag: for how long a record has been due, or 0 if none is. Without waits, that
 // is the age of the next record.
-func (p Position) AgeMs(nowMs int64) int64 {
+func (p Position) TimeLagMs(nowMs int64) int64 {
 	switch unread := p.Unread(); {
 	case unread == 0 || unread == Unknown:
 		return unread
@@ -103,7 +103,7 @@ func (p Position) AgeMs(nowMs int64) int64 {
 	return max(p.Queue.OverdueMs, nowMs-p.Next.Timestamp-p.Queue.DelayMs) // a producer's clock may be ahead
 }
 
-// CountsInTimeLag reports whether a partition's AgeMs is part of its group's time lag in metrics and
+// CountsInTimeLag reports whether a partition's TimeLagMs is part of its group's time lag in metrics and
 // totals. A consumer that starts at the end of a partition commits no offset there until it gets a
 // record, so the diagnosis ignores the age in every partition without an offset (see AddTo). Metrics
 // and totals do so if the group is evidently consuming the topic. Otherwise nothing would alert on a
@@ -117,7 +117,7 @@ func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
 func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, filling bool) {
 	p.addQueueTo(&t.Queue, partition, nowMs)
 	switch unread := p.Unread() - p.Waiting(); {
-	case p.Beyond():
+	case p.BeyondLogEnd():
 		t.Ahead++
 		if !filling {
 			t.Beyond = append(t.Beyond, partition)
@@ -127,7 +127,7 @@ func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, 
 	case p.Committed < 0:
 		t.Lag, t.Uncommitted = t.Lag+unread, t.Uncommitted+unread
 	default:
-		t.Lag, t.Lost, t.TimeLagMs = t.Lag+unread, t.Lost+p.Lost(), max(t.TimeLagMs, p.AgeMs(nowMs))
+		t.Lag, t.Lost, t.TimeLagMs = t.Lag+unread, t.Lost+p.Lost(), max(t.TimeLagMs, p.TimeLagMs(nowMs))
 	}
 }
 
@@ -139,11 +139,11 @@ type Total struct {
 }
 
 // Add takes the figure of one partition.
-func (t *Total) Add(figure int64) {
-	if figure < 0 {
+func (t *Total) Add(value int64) {
+	if value < 0 {
 		t.unknown = true
 	} else {
-		t.sum, t.most, t.known = t.sum+figure, max(t.most, figure), true
+		t.sum, t.most, t.known = t.sum+value, max(t.most, value), true
 	}
 }
 

@@ -34,39 +34,39 @@ func TestNextRecord(t *testing.T) {
 	const now, good, aborts = 100, 1, 2
 	three := records(0, good, 10, 15, 30)
 	only := func(kept int) batch.Batch {
-		return must(batch.Shrink(three, batch.Kept{Keep: func(i int) bool { return i == kept }, Horizon: 5000}))
+		return must(batch.Filter(three, batch.FilterOptions{Keep: func(i int) bool { return i == kept }, Horizon: 5000}))
 	}
-	legacy, _, err := batch.DownConvert(nil, three, 1, batch.DownOptions{})
+	legacy, _, err := batch.DownConvert(nil, three, 1, batch.DownConvertOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	type figures struct{ offsets, behind, age int64 }
+	type values struct{ offsets, behind, age int64 }
 	for name, c := range map[string]struct {
 		at   Position
 		log  []byte
-		want figures
+		want values
 	}{
-		"within a batch":        {At(1, 0, 3), three, figures{2, 2, 85}},
-		"only its header":       {At(1, 0, 3), three[:batch.HeaderSize], figures{2, 2, 80}},
-		"an old format":         {At(1, 0, 3), legacy, figures{2, 2, 85}},
-		"no offset":             {At(Unknown, 2, 3), three, figures{1, 1, 70}},
-		"markers":               {At(3, 0, 5), slices.Concat(marker(3), marker(4)), figures{2, 0, 0}},
-		"behind a marker":       {At(3, 0, 5), slices.Concat(marker(3), records(4, good, 60)), figures{2, 1, 40}},
-		"aborted":               {At(0, 0, 3), slices.Concat(records(0, aborts, 1, 2), marker(2)), figures{3, 0, 0}},
-		"a gap":                 {At(0, 0, 10), records(9, good, 60), figures{10, 1, 40}},
-		"an emptied batch":      {At(0, 0, 3), batch.WithoutRecords(three), figures{3, 0, 0}},
-		"a compacted head":      {At(0, 0, 3), only(2), figures{3, 1, 70}},
-		"a compacted tail":      {At(1, 0, 3), only(0), figures{2, 0, 0}},
-		"compacted and cut off": {At(1, 0, 3), only(0)[:batch.HeaderSize], figures{2, 2, Unknown}},
-		"no timestamp":          {At(0, 0, 1), records(0, good, -1), figures{1, 1, Unknown}},
-		"from the future":       {At(0, 0, 1), records(0, good, 500), figures{1, 1, 0}},
-		"unreadable":            {At(0, 0, 3), nil, figures{3, 3, Unknown}},
-		"a deleted marker":      {At(2, 3, 3), nil, figures{1, 0, 0}},
-		"deleted records":       {At(0, 3, 3), nil, figures{3, 3, 0}},
-		"beyond the end":        {At(4, 0, 3), nil, figures{Unknown, Unknown, Unknown}},
+		"within a batch":        {At(1, 0, 3), three, values{2, 2, 85}},
+		"only its header":       {At(1, 0, 3), three[:batch.HeaderSize], values{2, 2, 80}},
+		"an old format":         {At(1, 0, 3), legacy, values{2, 2, 85}},
+		"no offset":             {At(Unknown, 2, 3), three, values{1, 1, 70}},
+		"markers":               {At(3, 0, 5), slices.Concat(marker(3), marker(4)), values{2, 0, 0}},
+		"behind a marker":       {At(3, 0, 5), slices.Concat(marker(3), records(4, good, 60)), values{2, 1, 40}},
+		"aborted":               {At(0, 0, 3), slices.Concat(records(0, aborts, 1, 2), marker(2)), values{3, 0, 0}},
+		"a gap":                 {At(0, 0, 10), records(9, good, 60), values{10, 1, 40}},
+		"an emptied batch":      {At(0, 0, 3), batch.WithoutRecords(three), values{3, 0, 0}},
+		"a compacted head":      {At(0, 0, 3), only(2), values{3, 1, 70}},
+		"a compacted tail":      {At(1, 0, 3), only(0), values{2, 0, 0}},
+		"compacted and cut off": {At(1, 0, 3), only(0)[:batch.HeaderSize], values{2, 2, Unknown}},
+		"no timestamp":          {At(0, 0, 1), records(0, good, -1), values{1, 1, Unknown}},
+		"from the future":       {At(0, 0, 1), records(0, good, 500), values{1, 1, 0}},
+		"unreadable":            {At(0, 0, 3), nil, values{3, 3, Unknown}},
+		"a deleted marker":      {At(2, 3, 3), nil, values{1, 0, 0}},
+		"deleted records":       {At(0, 3, 3), nil, values{3, 3, 0}},
+		"beyond the end":        {At(4, 0, 3), nil, values{Unknown, Unknown, Unknown}},
 	} {
 		c.at.Scan(c.log, func(b batch.Batch) bool { return b.ProducerID() == aborts })
-		if got := (figures{c.at.Offsets(), c.at.Behind(), c.at.AgeMs(now)}); got != c.want {
+		if got := (values{c.at.OffsetLag(), c.at.Behind(), c.at.TimeLagMs(now)}); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}

@@ -2,24 +2,24 @@ package lag
 
 import "github.com/karstlog/karst/protocol/private"
 
-// Queue is the part of a Position that only a share group has.
-type Queue struct {
-	private.Waits
-	Known   bool            // the partition's leader reports Waits and counts GivenUp
-	GivenUp private.GivenUp // as stored; see Position.GivenUp
+// ShareQueue is the part of a Position that only a share group has.
+type ShareQueue struct {
+	private.DeferredRecords
+	Known     bool                     // the partition's leader reports Waits and counts GivenUp
+	Discarded private.DiscardedRecords // as stored; see Position.Discarded
 }
 
-// QueueOf returns the Queue for a leader's report, which may be nil.
-func QueueOf(waits *private.Waits) Queue {
+// NewShareQueue returns the Queue for a leader's report, which may be nil.
+func NewShareQueue(waits *private.DeferredRecords) ShareQueue {
 	if waits == nil {
-		return Queue{}
+		return ShareQueue{}
 	}
-	return Queue{Waits: *waits, Known: true}
+	return ShareQueue{DeferredRecords: *waits, Known: true}
 }
 
-// GivenUp returns a share group's counts, with the deleted records that its leader has yet to count.
-func (p Position) GivenUp(nowMs int64) private.GivenUp {
-	g := p.Queue.GivenUp
+// Discarded returns a share group's counts, with the deleted records that its leader has yet to count.
+func (p Position) Discarded(nowMs int64) private.DiscardedRecords {
+	g := p.Queue.Discarded
 	if p.Queue.Counted != nil {
 		g = *p.Queue.Counted
 	}
@@ -34,26 +34,26 @@ func (p Position) uncounted() int64 {
 	if !p.Queue.Counting || p.Committed < 0 {
 		return 0
 	}
-	return max(0, min(p.Start-p.Committed, p.Offsets()))
+	return max(0, min(p.Start-p.Committed, p.OffsetLag()))
 }
 
-func (p Position) addQueueTo(t *private.QueueProgress, partition int32, nowMs int64) {
+func (p Position) addQueueTo(t *private.ShareProgress, partition int32, nowMs int64) {
 	q := p.Queue
-	q.GivenUp = p.GivenUp(nowMs)
-	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.GivenUp.Records
-	t.Kept, t.Failed = t.Kept+q.Kept, t.Failed+q.Failed
+	q.Discarded = p.Discarded(nowMs)
+	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.Discarded.Records
+	t.Kept, t.Failed = t.Kept+q.AwaitingDLQ, t.Failed+q.Failed
 	if q.Known {
 		t.Measured++
 	}
 	if q.Full {
 		t.Full++
 	}
-	t.Deleted, t.Uncounted = t.Deleted+q.GivenUp.Deleted.Records, t.Uncounted+p.uncounted()
-	t.AtMost = t.AtMost || q.GivenUp.AtMost()
+	t.Deleted, t.Uncounted = t.Deleted+q.Discarded.Deleted.Records, t.Uncounted+p.uncounted()
+	t.AtMost = t.AtMost || q.Discarded.IsUpperBound()
 	t.Locks.Add(q.Locks)
-	if s := q.GivenUp.Dropped; s.Lasts(nowMs) {
+	if s := q.Discarded.Dropped; s.IsOngoing(nowMs) {
 		if t.Dropped == nil {
-			t.Dropped = map[int32]private.Streak{}
+			t.Dropped = map[int32]private.DiscardStreak{}
 		}
 		s.From = max(p.Start, min(s.From, p.Committed))
 		t.Dropped[partition] = s

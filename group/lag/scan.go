@@ -22,7 +22,7 @@ func (p *Position) Scan(batches []byte, aborted func(batch.Batch) bool) bool {
 		b, rest, err := batch.Next(batches)
 		switch {
 		case batch.IsLegacy(batches):
-			b, rest, err = batch.Upgrade(batches, p.Next.Offset)
+			b, rest, err = batch.UpConvert(batches, p.Next.Offset)
 		case errors.Is(err, batch.ErrShort) && len(batches) >= batch.HeaderSize && !batch.Batch(batches).Control():
 			b, rest, err = batches, nil, nil // its header may be enough
 		}
@@ -36,7 +36,7 @@ func (p *Position) Scan(batches []byte, aborted func(batch.Batch) bool) bool {
 
 // visit finds the next record in a batch, or moves past the batch. It returns false if it can do
 // neither.
-func (n *Next) visit(b batch.Batch, aborted bool) bool {
+func (n *NextRecord) visit(b batch.Batch, aborted bool) bool {
 	if aborted || b.Control() || b.RecordCount() == 0 || b.NextOffset() <= n.Offset {
 		n.Offset = max(n.Offset, b.NextOffset())
 		return true
@@ -48,16 +48,16 @@ func (n *Next) visit(b batch.Batch, aborted bool) bool {
 		return false
 	}
 	offset := max(n.Offset, b.BaseOffset())
-	*n = Next{offset, true, estimateTimestamp(b, offset), b.ProducerID()}
+	*n = NextRecord{offset, true, estimateTimestamp(b, offset), b.ProducerID()}
 	return true
 }
 
-func (n *Next) visitRecords(b batch.Batch) bool {
+func (n *NextRecord) visitRecords(b batch.Batch) bool {
 	r := batch.NewReader(SearchBytes)
 	defer r.Close()
 	for _ = r.Reset(b); r.Next(); { // Err repeats the error of Reset
 		if record := r.Record(); record.Offset >= n.Offset {
-			*n = Next{record.Offset, true, record.Timestamp, b.ProducerID()}
+			*n = NextRecord{record.Offset, true, record.Timestamp, b.ProducerID()}
 			return true
 		}
 	}

@@ -12,29 +12,31 @@ import (
 // come and go do not interrupt it.
 
 const (
-	// leastPatience outlasts a deployment, and still lets a message arrive within five minutes.
-	leastPatience = 150 * time.Second
-	// firstPatience is for a group whose habits are unknown.
-	firstPatience = 10 * time.Minute
-	// muchLonger is the factor by which a wait must exceed the usual one.
-	muchLonger = 2
-	// lateArrival is how long the producers of a finished test may outlast its consumers.
-	lateArrival = time.Minute
-	// shortestRound keeps frequent measurements from wearing a habit down.
-	shortestRound = 25 * time.Second
-	// knownAfter is the number of rounds that make a habit.
-	knownAfter = 2
+	// minStallThreshold outlasts a deployment, and still lets a message arrive within five minutes.
+	minStallThreshold = 150 * time.Second
+	// initialStallThreshold is for a group whose habits are unknown.
+	initialStallThreshold = 10 * time.Minute
+	// stallFactor is the factor by which a wait must exceed the usual one.
+	stallFactor = 2
+	// lateArrivalGrace is how long the producers of a finished test may outlast its consumers.
+	lateArrivalGrace = time.Minute
+	// minRoundDuration keeps frequent measurements from wearing a habit down.
+	minRoundDuration = 25 * time.Second
+	// minRounds is the number of rounds that make a habit.
+	minRounds = 2
 )
 
-// UnusualMs is the wait from which running consumers are late by what is known of them so far.
-func UnusualMs(h private.Habit) int64 { return max(leastPatience.Milliseconds(), muchLonger*h.WaitMs) }
+// UnusualDelayMs is the wait from which running consumers are late by what is known of them so far.
+func UnusualDelayMs(h private.TypicalCommitDelay) int64 {
+	return max(minStallThreshold.Milliseconds(), stallFactor*h.WaitMs)
+}
 
-// PatienceMs is how long records may wait for running consumers without a warning.
-func PatienceMs(h private.Habit) int64 {
-	if h.Rounds < knownAfter {
-		return max(firstPatience.Milliseconds(), UnusualMs(h))
+// StallThresholdMs is how long records may wait for running consumers without a warning.
+func StallThresholdMs(h private.TypicalCommitDelay) int64 {
+	if h.Rounds < minRounds {
+		return max(initialStallThreshold.Milliseconds(), UnusualDelayMs(h))
 	}
-	return UnusualMs(h)
+	return UnusualDelayMs(h)
 }
 
 // WaitingSinceMs is when the longest present wait in a topic began, or p.AtMs if nothing waits.
@@ -61,42 +63,42 @@ func Stalled(p *private.GroupProgress, t *private.TopicProgress) bool {
 	}
 	a, since := p.Activity, WaitingSinceMs(p, t)
 	// The consumers have had their turn if they run, or have come and gone without any progress.
-	hadTurn, goneMs := p.Members > 0, a.LastMs
+	hadChance, goneMs := p.Members > 0, a.LastMs
 	if max(since, a.MovedMs) < a.BackMs {
-		hadTurn, goneMs = true, since
+		hadChance, goneMs = true, since
 	}
-	if p.Members == 0 && (!a.Expected() || t.ArrivalMs-goneMs < lateArrival.Milliseconds()) {
+	if p.Members == 0 && (!a.ExpectedToReturn() || t.ArrivalMs-goneMs < lateArrivalGrace.Milliseconds()) {
 		return false
 	}
-	patience := PatienceMs(a.Habit)
+	threshold := StallThresholdMs(a.Habit)
 	// The partition may have been added, which clients notice only after metadata.max.age.ms.
 	if w := t.Waiting; p.Members > 0 && w.Partition > 0 && w.Offset == 0 {
-		patience = max(patience, firstPatience.Milliseconds())
+		threshold = max(threshold, initialStallThreshold.Milliseconds())
 	}
-	return p.AtMs-since >= max(patience, muchLonger*a.PauseMs) || hadTurn && p.AtMs-max(since, a.BackMs) >= patience
+	return p.AtMs-since >= max(threshold, stallFactor*a.PauseMs) || hadChance && p.AtMs-max(since, a.BackMs) >= threshold
 }
 
-// Undecided reports whether a group has old records to read, and was not yet watched for long enough
+// StallUndecided reports whether a group has old records to read, and was not yet watched for long enough
 // to tell whether it is stalled. That is no end of an earlier warning.
-func Undecided(p *private.GroupProgress) bool {
-	patience := PatienceMs(p.Activity.Habit)
+func StallUndecided(p *private.GroupProgress) bool {
+	threshold := StallThresholdMs(p.Activity.Habit)
 	for i := range p.Topics {
 		t := &p.Topics[i]
 		waited := p.AtMs - WaitingSinceMs(p, t)
-		mayGetOn := t.Subscribed && t.TimeLagMs >= patience && (t.SpanMs == 0 || waited >= shortestRound.Milliseconds())
+		mayProgress := t.Subscribed && t.TimeLagMs >= threshold && (t.SpanMs == 0 || waited >= minRoundDuration.Milliseconds())
 		// Only its unknown habits excuse such a group, as after an upgrade from 0.6.0, which learns none.
-		mayReturn := p.Members == 0 && p.Activity.Expected() && waited >= UnusualMs(p.Activity.Habit) && waited < patience
-		if (mayGetOn || mayReturn) && !Stalled(p, t) {
+		mayReturn := p.Members == 0 && p.Activity.ExpectedToReturn() && waited >= UnusualDelayMs(p.Activity.Habit) && waited < threshold
+		if (mayProgress || mayReturn) && !Stalled(p, t) {
 			return true
 		}
 	}
 	return false
 }
 
-// Round learns a group's Habit from successive measurements. A round ends when the group has made
+// CommitDelayEstimator learns a group's Habit from successive measurements. A round ends when the group has made
 // progress, and all waits from before the round are over. So a quiet topic teaches nothing, and a
 // fast partition does not hide a slow one.
-type Round struct {
+type CommitDelayEstimator struct {
 	beganMs, longestMs int64
 	moved              bool
 }
@@ -104,32 +106,32 @@ type Round struct {
 // Observe takes a measurement, and whether an offset has moved since the last one. It returns the
 // habit from now on. A long wait fades with each round, so that a busy consumer is soon watched as
 // closely as before its outage.
-func (r *Round) Observe(p *private.GroupProgress, moved bool) private.Habit {
+func (r *CommitDelayEstimator) Observe(p *private.GroupProgress, moved bool) private.TypicalCommitDelay {
 	a, since := p.Activity, p.AtMs
 	r.beganMs = min(cmp.Or(r.beganMs, p.AtMs), p.AtMs)
 	for i := range p.Topics {
 		t := &p.Topics[i]
 		// An unusual wait from before this coordinator may have been an outage of the cluster.
-		since = min(since, max(WaitingSinceMs(p, t), p.AtMs-max(t.WatchedMs, muchLonger*a.Habit.WaitMs)))
+		since = min(since, max(WaitingSinceMs(p, t), p.AtMs-max(t.WatchedMs, stallFactor*a.Habit.WaitMs)))
 	}
 	if p.Members > 0 || !a.Joined { // else it is a pause
 		r.longestMs = max(r.longestMs, p.AtMs-max(since, a.BackMs))
 	}
-	r.moved = r.moved || moved && a.Consumed()
-	rare := r.longestMs >= leastPatience.Milliseconds()
+	r.moved = r.moved || moved && a.UsedByConsumer()
+	rare := r.longestMs >= minStallThreshold.Milliseconds()
 	if rare {
 		a.Habit.OpenMs = r.longestMs
 	}
-	if !r.moved || since <= r.beganMs || p.AtMs-r.beganMs < shortestRound.Milliseconds() {
+	if !r.moved || since <= r.beganMs || p.AtMs-r.beganMs < minRoundDuration.Milliseconds() {
 		return a.Habit
 	}
 	faded := a.Habit.WaitMs * 3 / 4
-	if rare && muchLonger*r.longestMs >= a.Habit.WaitMs { // the waits of a group that commits rarely vary widely
+	if rare && stallFactor*r.longestMs >= a.Habit.WaitMs { // the waits of a group that commits rarely vary widely
 		faded = a.Habit.WaitMs
 	} else if rare {
 		faded = a.Habit.WaitMs * 15 / 16
 	}
-	h := private.Habit{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, knownAfter)}
-	*r = Round{beganMs: p.AtMs}
+	h := private.TypicalCommitDelay{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, minRounds)}
+	*r = CommitDelayEstimator{beganMs: p.AtMs}
 	return h
 }

@@ -25,7 +25,7 @@ func TestStoppedGroupWithoutHabitsIsUndecidedUntilItIsStalled(t *testing.T) {
 			Activity: private.Activity{Joined: true, RanMs: c.ran.Milliseconds(), LastMs: nowMs - c.gone.Milliseconds()},
 			Topics:   []private.TopicProgress{{Lag: 100, TimeLagMs: c.gone.Milliseconds(), ArrivalMs: nowMs}},
 		}
-		if undecided, stalled := Undecided(&p), Stalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
+		if undecided, stalled := StallUndecided(&p), Stalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
 			t.Errorf("gone for %s after %s: undecided %t, stalled %t", c.gone, c.ran, undecided, stalled)
 		}
 	}

@@ -20,12 +20,14 @@ func (h *rebalanceTracker) begin(now group.Now, cause group.Cause, member string
 	}
 }
 
-func (r *Roster[K, D]) allReconciled() bool { return r.Epoch == r.TargetEpoch && r.behind.Len() == 0 }
+func (r *Tracker[K, D]) allReconciled() bool {
+	return r.Epoch == r.TargetEpoch && r.unreconciled.Len() == 0
+}
 
-func (r *Roster[K, D]) maybeEndRebalance(s *group.Step) {
+func (r *Tracker[K, D]) maybeEndRebalance(s *group.Step) {
 	if h := &r.history; h.entry != nil && r.allReconciled() {
 		h.entry.Generation, h.entry.Members, h.entry.Took = r.Epoch, r.Len(), s.Now.Mono-h.began
-		s.Rebalanced(*h.entry)
+		s.RecordRebalance(*h.entry)
 		h.entry = nil
 	}
 }

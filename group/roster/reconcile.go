@@ -10,26 +10,26 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// Progress says how far a member is from having its target assignment. The values are those of a
+// MemberState says how far a member is from having its target assignment. The values are those of a
 // consumer group's records.
-type Progress int8
+type MemberState int8
 
 // The values of Progress.
 const (
-	Reached    Progress = iota // it has the target of its epoch
-	Unrevoked                  // it must give up partitions
-	Unreleased                 // it waits for partitions that others hold
+	Stable               MemberState = iota // it has the target of its epoch
+	UnrevokedPartitions                     // it must give up partitions
+	UnreleasedPartitions                    // it waits for partitions that others hold
 )
 
-// Plan copies the assignor's input from the members. The function that it returns runs outside the lock and returns the
+// AssignmentPlanner copies the assignor's input from the members. The function that it returns runs outside the lock and returns the
 // targets in the order of the members.
-type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
+type AssignmentPlanner[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// Retarget computes a new target assignment if the group epoch has risen, no computation is
+// UpdateTarget computes a new target assignment if the group epoch has risen, no computation is
 // running, and the last assignment is at least interval old. In any case it continues the member's
 // request by calling the function then.
-func (r *Roster[K, D]) Retarget(
-	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
+func (r *Tracker[K, D]) UpdateTarget(
+	s *group.Step, m *Member[K, D], interval time.Duration, plan AssignmentPlanner[K, D], then func(*group.Step) error,
 ) error {
 	age := s.Now.Wall - r.targetTime // negative if the clock was set back
 	early := r.targetTime != 0 && age >= 0 && age < interval.Milliseconds() || s.AwaitsMembers()
@@ -37,7 +37,7 @@ func (r *Roster[K, D]) Retarget(
 		return then(s)
 	}
 	r.assigning = true
-	epoch, members, resume := r.Epoch, r.Members(), r.Resume(m, then)
+	epoch, members, resume := r.Epoch, r.Members(), r.ResumeIfCurrent(m, then)
 	assign := plan(members)
 	var targets []Set[K]
 	s.Offload(func() { targets = assign() }, func(s *group.Step) error {
@@ -50,9 +50,9 @@ func (r *Roster[K, D]) Retarget(
 	return nil
 }
 
-// Resume wraps the continuation of a request that waits for a job. The wrapper checks whether the
+// ResumeIfCurrent wraps the continuation of a request that waits for a job. The wrapper checks whether the
 // member has left or sent a newer request meanwhile.
-func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
+func (r *Tracker[K, D]) ResumeIfCurrent(m *Member[K, D], then func(*group.Step) error) func(*group.Step) error {
 	requests := m.requests
 	return func(s *group.Step) error {
 		if r.members.Get(m.ID) != m || m.requests != requests {
@@ -62,7 +62,7 @@ func (r *Roster[K, D]) Resume(m *Member[K, D], then func(*group.Step) error) fun
 	}
 }
 
-func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K, D], targets []Set[K]) {
+func (r *Tracker[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K, D], targets []Set[K]) {
 	for i, m := range members {
 		if r.members.Get(m.ID) == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
 			m.Target = targets[i]
@@ -72,23 +72,23 @@ func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K
 	r.TargetEpoch, r.targetTime = epoch, s.Now.Wall
 	r.saveTargetEpoch(s)
 	for _, m := range r.members.All() {
-		r.track(m)
+		r.updateReconciled(m)
 	}
 }
 
-func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) { r.putTargetEpoch(s, r.targetTime) }
+func (r *Tracker[K, D]) saveTargetEpoch(s *group.Step) { r.putTargetEpoch(s, r.targetTime) }
 
 // SaveActivity writes the record that holds the group's activity and partition counts again.
-func (r *Roster[K, D]) SaveActivity(s *group.Step) {
+func (r *Tracker[K, D]) SaveActivity(s *group.Step) {
 	r.putTargetEpoch(s, cmp.Or(r.targetTime, r.emptySince))
 }
 
-func (r *Roster[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
-	tags := [...]codec.Writer{group.TagActivity: s.Activity(), group.TagCounts: s.Counts()}
+func (r *Tracker[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
+	tags := [...]codec.Writer{group.TagActivity: s.EncodedActivity(), group.TagPartitionCounts: s.EncodedPartitionCounts()}
 	if atMs != 0 {
 		tags[0] = codec.Writer{}.Int64(atMs)
 	}
-	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(tags[:]...))
+	s.Put(r.schema.TargetEpochType, "", codec.NewValue().Int32(r.TargetEpoch).Tags(tags[:]...))
 }
 
 // Reconcile moves a member toward its target assignment. The member first revokes the partitions
@@ -96,10 +96,10 @@ func (r *Roster[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
 // free. owned is nil if the heartbeat does not list the member's partitions. wanted, unless nil,
 // selects the keys that the member may keep and get. The result reports whether the answer must
 // carry m.Assigned.
-func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
-	send = !m.informed || m.dropped != s.Dropped()
-	m.informed, m.dropped = true, s.Dropped()
-	if !r.behind.Get(m) && wanted == nil {
+func (r *Tracker[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
+	send = !m.assignmentSent || m.dropped != s.DroppedResponses()
+	m.assignmentSent, m.dropped = true, s.DroppedResponses()
+	if !r.unreconciled.Get(m) && wanted == nil {
 		return send
 	}
 	mayOwn := func(set Set[K]) bool {
@@ -116,22 +116,22 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })
 	}
 	if surplus := before.Minus(target); mayOwn(surplus) {
-		r.setProgress(s, m, Unrevoked, before.Minus(surplus), surplus)
+		r.setMemberState(s, m, UnrevokedPartitions, before.Minus(surplus), surplus)
 		return true
 	}
 	r.setHeldPartitions(m, before.Filter(target.Has), nil)
 	next := target.Filter(func(k K, p int32) bool { return before.Has(k, p) || !r.Blocked(m, k, p) })
 	m.Epoch = r.TargetEpoch
-	progress := Reached
+	progress := Stable
 	if !next.Equal(target) {
-		progress = Unreleased
+		progress = UnreleasedPartitions
 	}
-	r.setProgress(s, m, progress, next, nil)
+	r.setMemberState(s, m, progress, next, nil)
 	return send || !next.Equal(before)
 }
 
 // Blocked reports whether a member must wait for a partition that it does not hold.
-func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
+func (r *Tracker[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 	if r.schema.Blocked != nil {
 		return r.schema.Blocked(m, k, partition)
 	}
@@ -140,11 +140,11 @@ func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 
 // Holders lists the members that have a partition assigned or have yet to revoke it. The list is
 // empty if Schema.Shared is set.
-func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
-	u := Unit[K]{k, partition}
+func (r *Tracker[K, D]) Holders(k K, partition int32) []*Member[K, D] {
+	u := Element[K]{k, partition}
 	if r.holders == nil && !r.schema.Shared {
 		for _, only := range r.members.All() {
-			if _, held := only.Since.Lookup(u); held {
+			if _, held := only.AssignedEpochs.Lookup(u); held {
 				return []*Member[K, D]{only}
 			}
 		}
@@ -152,19 +152,19 @@ func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
 	return r.holders[u]
 }
 
-func (r *Roster[K, D]) setProgress(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
-	m.Progress = p
+func (r *Tracker[K, D]) setMemberState(s *group.Step, m *Member[K, D], p MemberState, assigned, revoking Set[K]) {
+	m.State = p
 	r.setHeldPartitions(m, assigned, revoking)
-	r.track(m)
-	r.Await(s.Now, m, false)
-	r.Await(s.Now, m, p == Unrevoked)
+	r.updateReconciled(m)
+	r.SetRebalanceTimer(s.Now, m, false)
+	r.SetRebalanceTimer(s.Now, m, p == UnrevokedPartitions)
 	r.putRecords(s, m, r.schema.Current)
 	r.maybeEndRebalance(s)
 }
 
 // setHeldPartitions sets the partitions that a member has assigned and those that it has yet to
 // revoke.
-func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set[K]) {
+func (r *Tracker[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set[K]) {
 	if len(assigned) > 0 && assigned.Equal(m.Target) {
 		assigned = m.Target // one copy is enough
 	}
@@ -175,11 +175,11 @@ func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set
 	if r.schema.Shared {
 		return
 	}
-	for _, u := range m.Since.Keys() {
+	for _, u := range m.AssignedEpochs.Keys() {
 		if assigned.Has(u.Key, u.Partition) || revoking.Has(u.Key, u.Partition) {
 			continue
 		}
-		m.Since.Delete(u)
+		m.AssignedEpochs.Delete(u)
 		if r.holders == nil {
 			continue
 		}
@@ -189,9 +189,9 @@ func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set
 	}
 	for _, set := range []Set[K]{assigned, revoking} {
 		for k, p := range set.All() {
-			u := Unit[K]{k, p}
-			if _, ok := m.Since.Lookup(u); !ok {
-				m.Since.Set(u, max(m.Epoch, JoinEpoch))
+			u := Element[K]{k, p}
+			if _, ok := m.AssignedEpochs.Lookup(u); !ok {
+				m.AssignedEpochs.Set(u, max(m.Epoch, JoinEpoch))
 			}
 			if r.holders != nil && !slices.Contains(r.holders[u], m) {
 				r.holders[u] = append(r.holders[u], m)
@@ -200,30 +200,30 @@ func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set
 	}
 }
 
-func (r *Roster[K, D]) track(m *Member[K, D]) {
-	if m.Epoch == r.TargetEpoch && m.Progress == Reached {
-		r.behind.Delete(m)
+func (r *Tracker[K, D]) updateReconciled(m *Member[K, D]) {
+	if m.Epoch == r.TargetEpoch && m.State == Stable {
+		r.unreconciled.Delete(m)
 	} else {
-		r.behind.Set(m, true)
+		r.unreconciled.Set(m, true)
 	}
 }
 
 // CheckCommit accepts a commit at the member's epoch. It accepts an older epoch for partitions that
 // the member has held since then, because a commit can be in flight together with the heartbeat
 // that raises the epoch (KIP-1251). key finds the key of an offset.
-func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset) K) error {
+func (r *Tracker[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset) K) error {
 	m, err := r.Find(c.MemberID, "")
 	switch {
 	case err != nil:
 		return err
-	case !c.KnowsEpochs:
+	case !c.SupportsMemberEpoch:
 		return group.ErrCommitVersion
 	case c.Generation == m.Epoch:
 		return nil
 	}
 	for i := range c.Offsets {
 		o := &c.Offsets[i]
-		since, held := m.Since.Lookup(Unit[K]{key(o), o.Partition})
+		since, held := m.AssignedEpochs.Lookup(Element[K]{key(o), o.Partition})
 		if !held || c.Generation < since || c.Generation > m.Epoch {
 			return staleEpochError(c.Generation, m.Epoch)
 		}
@@ -232,7 +232,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 }
 
 // MayFetch returns an error unless an OffsetFetch has the member's current epoch.
-func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
+func (r *Tracker[K, D]) MayFetch(memberID string, epoch int32) error {
 	m, err := r.Find(memberID, "")
 	if err == nil && epoch != m.Epoch {
 		return staleEpochError(epoch, m.Epoch)

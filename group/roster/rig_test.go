@@ -31,41 +31,43 @@ var topic = uuid.UUID{1}
 
 type member = Member[uuid.UUID, struct{}]
 
-// toy is the smallest type of group: one topic, whose partitions go round the members.
-type toy struct{ *Roster[uuid.UUID, struct{}] }
+// fakeGroup is the smallest type of group: one topic, whose partitions go round the members.
+type fakeGroup struct{ *Tracker[uuid.UUID, struct{}] }
 
-func (*toy) Subscriptions() []string { return nil }
-func (*toy) Subscribed(string) bool  { return false }
+func (*fakeGroup) Subscriptions() []string { return nil }
+func (*fakeGroup) Subscribed(string) bool  { return false }
 
 // Decide runs the test's function as the request.
-func (*toy) Decide(s *group.Step, request any) error { return request.(func(*group.Step) error)(s) }
+func (*fakeGroup) Decide(s *group.Step, request any) error {
+	return request.(func(*group.Step) error)(s)
+}
 
-func loadToy(shared bool, now group.Now, rs group.Records) *toy {
-	g := &toy{}
+func loadFakeGroup(shared bool, now group.Now, rs group.Records) *fakeGroup {
+	g := &fakeGroup{}
 	type part = Codec[uuid.UUID, struct{}]
-	g.Roster = Load(Schema[uuid.UUID, struct{}]{
+	g.Tracker = Load(Schema[uuid.UUID, struct{}]{
 		Shared: shared, TargetEpochType: typeTargetEpoch,
-		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.Value().Int32(g.Epoch)) },
+		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.NewValue().Int32(g.Epoch)) },
 		Session:   func(*member) time.Duration { return sessionTimeout },
 		Member: part{
 			typeMember,
-			func(m *member) []byte { return codec.Value().String(m.InstanceID).Millis(m.RebalanceTimeout) },
+			func(m *member) []byte { return codec.NewValue().String(m.InstanceID).Millis(m.RebalanceTimeout) },
 			func(m *member, r *codec.Reader) { m.InstanceID, m.RebalanceTimeout = r.String(), r.Millis() },
 		},
 		Target: part{
 			typeTarget,
-			func(m *member) []byte { return AppendPartitions(codec.Value(), m.Target, nil) },
+			func(m *member) []byte { return AppendPartitions(codec.NewValue(), m.Target, nil) },
 			func(m *member, r *codec.Reader) { m.Target = ReadPartitions(r, nil) },
 		},
 		Current: part{
 			typeCurrent,
 			func(m *member) []byte {
-				w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress))
-				return AppendPartitions(AppendPartitions(w, m.Assigned, &m.Since), m.Revoking, &m.Since)
+				w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
+				return AppendPartitions(AppendPartitions(w, m.Assigned, &m.AssignedEpochs), m.Revoking, &m.AssignedEpochs)
 			},
 			func(m *member, r *codec.Reader) {
-				m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), Progress(r.Int8())
-				m.Assigned, m.Revoking = ReadPartitions(r, &m.Since), ReadPartitions(r, &m.Since)
+				m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), MemberState(r.Int8())
+				m.Assigned, m.Revoking = ReadPartitions(r, &m.AssignedEpochs), ReadPartitions(r, &m.AssignedEpochs)
 			},
 		},
 	}, now, codec.ReadValue(rs[group.Key{Type: typeGroup}]).Int32(), rs)
@@ -85,9 +87,9 @@ func roundRobin(members []*member) func() []Partitions {
 	}
 }
 
-// rig is a coordinator of one toy group, whose writes commit at once.
-type rig struct {
-	*toy
+// fixture is a coordinator of one toy group, whose writes commit at once.
+type fixture struct {
+	*fakeGroup
 	t        *testing.T
 	shared   bool
 	interval time.Duration // between two assignments
@@ -96,18 +98,18 @@ type rig struct {
 	log      []group.Record
 }
 
-func newRig(t *testing.T, shared bool) *rig {
-	r := &rig{t: t, shared: shared, now: group.Now{Wall: 1}}
+func newFixture(t *testing.T, shared bool) *fixture {
+	r := &fixture{t: t, shared: shared, now: group.Now{Wall: 1}}
 	r.failOver()
 	return r
 }
 
-func (r *rig) failOver() {
+func (r *fixture) failOver() {
 	load := func(_ string, now group.Now, rs group.Records) group.Membership {
-		r.toy = loadToy(r.shared, now, rs)
-		return r.toy
+		r.fakeGroup = loadFakeGroup(r.shared, now, rs)
+		return r.fakeGroup
 	}
-	r.g = group.New("g", &group.Config{Kinds: map[group.Type]group.Loader{group.Consumer: load}})
+	r.g = group.New("g", &group.Config{Loaders: map[group.Type]group.Loader{group.Consumer: load}})
 	for _, record := range r.log {
 		r.g.Apply(record)
 	}
@@ -115,33 +117,33 @@ func (r *rig) failOver() {
 }
 
 // run commits a decision and all that follow from it, and returns their replies.
-func (r *rig) run(d group.Decision) []group.Reply {
+func (r *fixture) run(d group.Decision) []group.Reply {
 	for _, record := range d.Records {
 		r.g.Apply(record)
 	}
 	r.log = append(r.log, d.Records...)
 	if d.Write != 0 {
-		d.Replies = append(d.Replies, r.run(r.g.Committed(r.now, d.Write))...)
+		d.Replies = append(d.Replies, r.run(r.g.WriteCommitted(r.now, d.Write))...)
 	}
 	if d.Job != nil {
 		d.Job.Run()
-		d.Replies = append(d.Replies, r.run(r.g.Finish(r.now, d.Job))...)
+		d.Replies = append(d.Replies, r.run(r.g.FinishJob(r.now, d.Job))...)
 	}
 	return d.Replies
 }
 
-func (r *rig) pass(d time.Duration) {
+func (r *fixture) advance(d time.Duration) {
 	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.run(r.g.Tick(r.now))
 }
 
 // decide begins a heartbeat, in the steps that the package comment lists.
-func (r *rig) decide(c Caller, owned Partitions) group.Decision {
+func (r *fixture) decide(c Caller, owned Partitions) group.Decision {
 	heartbeat := func(s *group.Step) error {
 		if c.Epoch < 0 {
 			err := r.Leave(s, c)
 			if err == nil {
-				s.Answer("left")
+				s.Respond("left")
 			}
 			return err
 		}
@@ -150,43 +152,43 @@ func (r *rig) decide(c Caller, owned Partitions) group.Decision {
 			return err
 		}
 		m.RebalanceTimeout = rebalanceTimeout
-		r.Save(s, m)
+		r.SaveMember(s, m)
 		if added {
-			r.Bump(s)
+			r.BumpEpoch(s)
 		}
-		return r.Retarget(s, m, r.interval, roundRobin, func(s *group.Step) error {
+		return r.UpdateTarget(s, m, r.interval, roundRobin, func(s *group.Step) error {
 			if r.Reconcile(s, m, owned, nil) {
-				s.Answer(fmt.Sprint(m.Epoch, m.Assigned[topic]))
+				s.Respond(fmt.Sprint(m.Epoch, m.Assigned[topic]))
 			} else {
-				s.Answer(fmt.Sprint(m.Epoch))
+				s.Respond(fmt.Sprint(m.Epoch))
 			}
 			return nil
 		})
 	}
-	return r.g.Decide(r.now, 1, &group.KindRequest{Type: group.Consumer, Create: true, Body: heartbeat})
+	return r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.Consumer, Create: true, Body: heartbeat})
 }
 
-// beat sends a heartbeat. want is the member's epoch, and its assignment if the answer has one.
-func (r *rig) beat(c Caller, owned Partitions, want string) {
+// heartbeat sends a heartbeat. want is the member's epoch, and its assignment if the answer has one.
+func (r *fixture) heartbeat(c Caller, owned Partitions, want string) {
 	r.t.Helper()
-	if got := r.run(r.decide(c, owned))[0]; got.Err != nil || got.Answer != want {
-		r.t.Fatalf("%+v: got %v, %v; want %s", c, got.Answer, got.Err, want)
+	if got := r.run(r.decide(c, owned))[0]; got.Err != nil || got.Response != want {
+		r.t.Fatalf("%+v: got %v, %v; want %s", c, got.Response, got.Err, want)
 	}
 }
 
-func (r *rig) refused(c Caller, owned Partitions, want error) {
+func (r *fixture) wantRejected(c Caller, owned Partitions, want error) {
 	r.t.Helper()
 	r.is(r.run(r.decide(c, owned))[0].Err, want)
 }
 
-func (r *rig) is(err, want error) {
+func (r *fixture) is(err, want error) {
 	r.t.Helper()
 	if !errors.Is(err, want) {
 		r.t.Fatalf("got error %v, want %v", err, want)
 	}
 }
 
-func (r *rig) wantGroup(state group.State, members int) {
+func (r *fixture) wantGroup(state group.State, members int) {
 	r.t.Helper()
 	if r.State() != state || r.Len() != members {
 		r.t.Fatalf("the group is %v with %d members, want %v with %d", r.State(), r.Len(), state, members)

@@ -4,7 +4,7 @@
 // The group epoch rises when the input of the assignor changes. The target epoch is the group epoch that the target was
 // computed for. A member's epoch is the newest target epoch for which it has nothing left to revoke.
 //
-// A heartbeat is Leave, or Admit, Save, Bump if the input changed, Retarget and Reconcile. The package is pure.
+// A heartbeat is Leave, or Admit, SaveMember, BumpEpoch if the input changed, UpdateTarget and Reconcile. The package is pure.
 package roster
 
 import (
@@ -20,9 +20,9 @@ import (
 
 // Member epochs with a special meaning in heartbeats.
 const (
-	JoinEpoch  = 0
-	LeaveEpoch = -1
-	AwayEpoch  = -2 // a static member leaves and keeps its assignment
+	JoinEpoch        = 0
+	LeaveEpoch       = -1
+	StaticLeaveEpoch = -2 // a static member leaves and keeps its assignment
 )
 
 const never = time.Duration(math.MaxInt64)
@@ -34,17 +34,17 @@ type Member[K comparable, D any] struct {
 	RebalanceTimeout             time.Duration
 	Data                         D
 
-	// The remaining fields are set only by the Roster and by the decoders of a Schema.
+	// The remaining fields are set only by the Tracker and by the decoders of a Schema.
 
 	Epoch, PreviousEpoch       int32
-	Progress                   Progress
+	State                      MemberState
 	Target, Assigned, Revoking Set[K]
-	Since                      Epochs[K] // for Assigned and Revoking
+	AssignedEpochs             Epochs[K] // for Assigned and Revoking
 
 	session, rebalance time.Duration // deadlines
-	requests           uint64        // the number of calls of Touch
-	informed           bool          // this coordinator has sent the member its assignment
-	dropped            uint64        // Step.Dropped at its last answer
+	requests           uint64        // the number of calls of RenewSession
+	assignmentSent     bool          // this coordinator has sent the member its assignment
+	dropped            uint64        // Step.DroppedResponses at its last answer
 	missedEpoch        bool          // its last heartbeat had PreviousEpoch
 }
 
@@ -77,27 +77,27 @@ type Schema[K comparable, D any] struct {
 	Removed func(*group.Step, *Member[K, D])
 }
 
-// Roster holds the members of one group. Embedded, it provides most of group.Membership.
-type Roster[K comparable, D any] struct {
+// Tracker holds the members of one group. Embedded, it provides most of group.Membership.
+type Tracker[K comparable, D any] struct {
 	Epoch, TargetEpoch int32
 
-	schema     Schema[K, D]
-	members    group.SmallMap[string, *Member[K, D]]
-	instances  group.SmallMap[string, *Member[K, D]]
-	holders    map[Unit[K]][]*Member[K, D]         // nil until there are two members
-	behind     group.SmallMap[*Member[K, D], bool] // members that have not reached the target
-	assigning  bool                                // a job computes the target
-	targetTime int64                               // when the target was computed, in milliseconds since 1970; 0: never
-	emptySince int64
-	changed    time.Duration // when the group epoch last rose
-	wake       time.Duration // no deadline is earlier
-	history    rebalanceTracker
+	schema       Schema[K, D]
+	members      group.SmallMap[string, *Member[K, D]]
+	instances    group.SmallMap[string, *Member[K, D]]
+	holders      map[Element[K]][]*Member[K, D]      // nil until there are two members
+	unreconciled group.SmallMap[*Member[K, D], bool] // members that have not reached the target
+	assigning    bool                                // a job computes the target
+	targetTime   int64                               // when the target was computed, in milliseconds since 1970; 0: never
+	emptySince   int64
+	changed      time.Duration // when the group epoch last rose
+	wake         time.Duration // no deadline is earlier
+	history      rebalanceTracker
 }
 
 // Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
 // and so has to rejoin.
-func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Roster[K, D] {
-	r := &Roster[K, D]{schema: schema, changed: never, wake: never}
+func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Tracker[K, D] {
+	r := &Tracker[K, D]{schema: schema, changed: never, wake: never}
 	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
 	r.TargetEpoch = max(v.Int32(), 1)
 	v.Tags(func(tag uint64, data []byte) {
@@ -127,8 +127,8 @@ func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, 
 	return r
 }
 
-// Adopt fills a new roster with the members of a classic group at their generation.
-func (r *Roster[K, D]) Adopt(s *group.Step, epoch int32, members []*Member[K, D]) {
+// AdoptClassicMembers fills a new roster with the members of a classic group at their generation.
+func (r *Tracker[K, D]) AdoptClassicMembers(s *group.Step, epoch int32, members []*Member[K, D]) {
 	r.Epoch, r.TargetEpoch = epoch, epoch
 	r.schema.SaveGroup(s)
 	for _, m := range members {
@@ -138,9 +138,9 @@ func (r *Roster[K, D]) Adopt(s *group.Step, epoch int32, members []*Member[K, D]
 	r.saveTargetEpoch(s)
 }
 
-func (r *Roster[K, D]) insert(now group.Now, m *Member[K, D]) {
+func (r *Tracker[K, D]) insert(now group.Now, m *Member[K, D]) {
 	if r.holders == nil && r.Len() == 1 {
-		r.holders = map[Unit[K]][]*Member[K, D]{}
+		r.holders = map[Element[K]][]*Member[K, D]{}
 		first := r.Members()[0]
 		r.setHeldPartitions(first, first.Assigned, first.Revoking)
 	}
@@ -149,26 +149,26 @@ func (r *Roster[K, D]) insert(now group.Now, m *Member[K, D]) {
 		r.instances.Set(m.InstanceID, m)
 	}
 	r.setHeldPartitions(m, m.Assigned, m.Revoking)
-	r.track(m)
-	r.Touch(now, m)
-	r.Await(now, m, false)
-	r.Await(now, m, m.Progress == Unrevoked)
+	r.updateReconciled(m)
+	r.RenewSession(now, m)
+	r.SetRebalanceTimer(now, m, false)
+	r.SetRebalanceTimer(now, m, m.State == UnrevokedPartitions)
 }
 
-func (r *Roster[K, D]) putRecords(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
+func (r *Tracker[K, D]) putRecords(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
 	for _, c := range parts {
 		s.Put(c.Type, m.ID, c.Encode(m))
 	}
 }
 
 // Len is the number of members.
-func (r *Roster[K, D]) Len() int { return r.members.Len() }
+func (r *Tracker[K, D]) Len() int { return r.members.Len() }
 
 // EmptySince is when the last member left, in milliseconds since 1970.
-func (r *Roster[K, D]) EmptySince() int64 { return r.emptySince }
+func (r *Tracker[K, D]) EmptySince() int64 { return r.emptySince }
 
 // Members lists the members by id.
-func (r *Roster[K, D]) Members() []*Member[K, D] {
+func (r *Tracker[K, D]) Members() []*Member[K, D] {
 	all := make([]*Member[K, D], 0, r.Len())
 	for _, m := range r.members.All() {
 		all = append(all, m)
@@ -177,11 +177,13 @@ func (r *Roster[K, D]) Members() []*Member[K, D] {
 	return all
 }
 
-// Static returns the member with an instance id, or nil.
-func (r *Roster[K, D]) Static(instanceID string) *Member[K, D] { return r.instances.Get(instanceID) }
+// StaticMember returns the member with an instance id, or nil.
+func (r *Tracker[K, D]) StaticMember(instanceID string) *Member[K, D] {
+	return r.instances.Get(instanceID)
+}
 
 // Find returns the member that a request names. The instance id may be empty.
-func (r *Roster[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
+func (r *Tracker[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
 	m := r.members.Get(memberID)
 	if instanceID != "" {
 		m = r.instances.Get(instanceID)
@@ -204,12 +206,12 @@ type Caller struct {
 // Admit finds the member of a heartbeat, or adds it at JoinEpoch, and renews its session. owned is nil if the heartbeat does
 // not say what the member owns. added is false for a static member that takes over the place and Data of its predecessor.
 // An error leaves the roster unchanged.
-func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
+func (r *Tracker[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
 	if c.Epoch == JoinEpoch {
 		m, added, err = r.join(s, c, maxSize)
 	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
 		// The answer that raised the epoch may have been lost.
-		lost := c.Epoch == m.PreviousEpoch && m.Epoch != AwayEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
+		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
 		if !lost {
 			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
 		}
@@ -218,12 +220,12 @@ func (r *Roster[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int)
 		return nil, false, err
 	}
 	m.missedEpoch = c.Epoch != m.Epoch && c.Epoch != JoinEpoch
-	m.informed = m.informed && c.Epoch == m.Epoch && c.Epoch != JoinEpoch
-	r.Touch(s.Now, m)
+	m.assignmentSent = m.assignmentSent && c.Epoch == m.Epoch && c.Epoch != JoinEpoch
+	r.RenewSession(s.Now, m)
 	return m, added, nil
 }
 
-func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
+func (r *Tracker[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
 	m, old := r.members.Get(c.MemberID), r.instances.Get(c.InstanceID)
 	switch {
 	case len(c.MemberID) > math.MaxInt16 || len(c.InstanceID) > math.MaxInt16:
@@ -233,10 +235,10 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 	case m != nil:
 		return m, false, nil
 	case old != nil:
-		if old.Epoch != AwayEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) {
+		if old.Epoch != StaticLeaveEpoch && (r.schema.Replaceable == nil || !r.schema.Replaceable(old)) {
 			return nil, false, fmt.Errorf("%w: %s", group.ErrUnreleasedInstance, c.InstanceID)
 		}
-		r.Rename(s, old, c.MemberID)
+		r.ReplaceMemberID(s, old, c.MemberID)
 		return old, false, nil
 	case r.members.Len() >= maxSize:
 		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSize, maxSize)
@@ -247,54 +249,56 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 	return m, true, nil
 }
 
-// Rename replaces a static member's id with that of its successor, which fences the old member id.
-func (r *Roster[K, D]) Rename(s *group.Step, m *Member[K, D], id string) {
+// ReplaceMemberID replaces a static member's id with that of its successor, which fences the old member id.
+func (r *Tracker[K, D]) ReplaceMemberID(s *group.Step, m *Member[K, D], id string) {
 	r.eraseMember(s, m)
 	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
 	r.members.Set(id, m)
-	r.track(m)
+	r.updateReconciled(m)
 	r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
 }
 
-func (r *Roster[K, D]) eraseMember(s *group.Step, m *Member[K, D]) {
+func (r *Tracker[K, D]) eraseMember(s *group.Step, m *Member[K, D]) {
 	r.members.Delete(m.ID)
 	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
 		s.Put(typ, m.ID, nil)
 	}
 }
 
-// Save writes the member's metadata if it changed.
-func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.putRecords(s, m, r.schema.Member) }
+// SaveMember writes the member's metadata if it changed.
+func (r *Tracker[K, D]) SaveMember(s *group.Step, m *Member[K, D]) {
+	r.putRecords(s, m, r.schema.Member)
+}
 
-// Bump raises the group epoch, so that a new target assignment will be computed.
-func (r *Roster[K, D]) Bump(s *group.Step) {
+// BumpEpoch raises the group epoch, so that a new target assignment will be computed.
+func (r *Tracker[K, D]) BumpEpoch(s *group.Step) {
 	r.Epoch++
 	r.changed = s.Now.Mono
-	r.history.begin(s.Now, group.CauseTopics, "")
+	r.history.begin(s.Now, group.CauseTopicsChanged, "")
 	r.schema.SaveGroup(s)
 }
 
-// Leave handles a heartbeat with LeaveEpoch or AwayEpoch.
-func (r *Roster[K, D]) Leave(s *group.Step, c Caller) error {
+// Leave handles a heartbeat with LeaveEpoch or StaticLeaveEpoch.
+func (r *Tracker[K, D]) Leave(s *group.Step, c Caller) error {
 	m, err := r.Find(c.MemberID, c.InstanceID)
 	if err != nil {
 		return err
 	}
-	if c.Epoch != AwayEpoch {
+	if c.Epoch != StaticLeaveEpoch {
 		r.Remove(s, m)
 		return nil
 	}
-	r.Touch(s.Now, m)
-	m.Epoch = AwayEpoch
-	for _, u := range m.Since.Keys() {
-		m.Since.Set(u, JoinEpoch)
+	r.RenewSession(s.Now, m)
+	m.Epoch = StaticLeaveEpoch
+	for _, u := range m.AssignedEpochs.Keys() {
+		m.AssignedEpochs.Set(u, JoinEpoch)
 	}
-	r.setProgress(s, m, Reached, m.Assigned, nil)
+	r.setMemberState(s, m, Stable, m.Assigned, nil)
 	return nil
 }
 
 // Remove takes members out of the group and frees their partitions.
-func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
+func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	if len(members) == 0 {
 		return
 	}
@@ -303,12 +307,12 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 		r.eraseMember(s, m)
 		r.setHeldPartitions(m, nil, nil)
 		r.instances.Delete(m.InstanceID)
-		r.behind.Delete(m)
+		r.unreconciled.Delete(m)
 		if r.schema.Removed != nil {
 			r.schema.Removed(s, m)
 		}
 	}
-	r.Bump(s)
+	r.BumpEpoch(s)
 	if r.members.Len() == 0 {
 		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
 		r.saveTargetEpoch(s)
@@ -318,23 +322,23 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 }
 
 // RemoveAll removes all members for a reset of the offsets, and returns the group epoch before.
-func (r *Roster[K, D]) RemoveAll(s *group.Step) int32 {
+func (r *Tracker[K, D]) RemoveAll(s *group.Step) int32 {
 	epoch := r.Epoch
 	r.history.begin(s.Now, group.CauseReset, "")
 	r.Remove(s, r.Members()...)
 	return epoch
 }
 
-// Touch renews a member's session.
-func (r *Roster[K, D]) Touch(now group.Now, m *Member[K, D]) {
+// RenewSession renews a member's session.
+func (r *Tracker[K, D]) RenewSession(now group.Now, m *Member[K, D]) {
 	m.requests++
 	m.session = now.Mono + r.schema.Session(m)
 	r.wake = min(r.wake, m.session)
 }
 
-// Await starts or stops the member's rebalance timeout. A timeout that is already running is not
+// SetRebalanceTimer starts or stops the member's rebalance timeout. A timeout that is already running is not
 // restarted.
-func (r *Roster[K, D]) Await(now group.Now, m *Member[K, D], waiting bool) {
+func (r *Tracker[K, D]) SetRebalanceTimer(now group.Now, m *Member[K, D], waiting bool) {
 	if !waiting {
 		m.rebalance = never
 		return
@@ -344,13 +348,13 @@ func (r *Roster[K, D]) Await(now group.Now, m *Member[K, D], waiting bool) {
 }
 
 // NextDeadline is when Tick may have something to do.
-func (r *Roster[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
+func (r *Tracker[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
 
 // maxExpired limits the members that one Tick removes, so that their tombstones fit into one batch.
 const maxExpired = 200
 
 // Tick removes the members whose session or rebalance timeout has passed.
-func (r *Roster[K, D]) Tick(s *group.Step) {
+func (r *Tracker[K, D]) Tick(s *group.Step) {
 	if s.Now.Mono < r.wake {
 		return
 	}
@@ -359,8 +363,8 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 	for _, m := range r.Members() {
 		if due := min(m.session, m.rebalance); due <= s.Now.Mono && len(expired) < maxExpired {
 			expired = append(expired, m)
-			s.TimeOut()
-			r.history.begin(s.Now, group.CauseSession, m.ID)
+			s.NoteSessionTimeout()
+			r.history.begin(s.Now, group.CauseSessionTimeout, m.ID)
 			if m.rebalance < m.session {
 				r.history.entry.Removed++
 				r.history.entry.Late = cmp.Or(r.history.entry.Late, m.ID)
@@ -373,7 +377,7 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 }
 
 // State is the group's state.
-func (r *Roster[K, D]) State() group.State {
+func (r *Tracker[K, D]) State() group.State {
 	switch {
 	case r.members.Len() == 0:
 		return group.Empty
@@ -381,15 +385,15 @@ func (r *Roster[K, D]) State() group.State {
 		return group.Stable
 	case r.Epoch > r.TargetEpoch:
 		return group.Assigning
-	case r.behind.Len() > 0:
+	case r.unreconciled.Len() > 0:
 		return group.Reconciling
 	}
 	return group.Stable
 }
 
-// Interval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
+// HeartbeatInterval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
 // the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
-func (r *Roster[K, D]) Interval(now group.Now, configured time.Duration) time.Duration {
+func (r *Tracker[K, D]) HeartbeatInterval(now group.Now, configured time.Duration) time.Duration {
 	if r.allReconciled() && (r.changed == never || now.Mono-r.changed >= configured) {
 		return configured
 	}

@@ -15,14 +15,14 @@ import (
 // and not empty. A Set never changes once a Member has it, so answers and jobs may share it.
 type Set[K comparable] map[K][]int32
 
-// Unit is one element of a Set: a key and a partition.
-type Unit[K comparable] struct {
+// Element is one element of a Set: a key and a partition.
+type Element[K comparable] struct {
 	Key       K
 	Partition int32
 }
 
 // Epochs holds the member epoch in which a member got each of its partitions.
-type Epochs[K comparable] = group.SmallMap[Unit[K], int32]
+type Epochs[K comparable] = group.SmallMap[Element[K], int32]
 
 // Add inserts partitions, given in any order.
 func (s Set[K]) Add(k K, partitions ...int32) {
@@ -98,13 +98,13 @@ func TopicIDs(s Partitions) []uuid.UUID {
 // AppendPartitions writes an array of topic ids with their partitions. Unless since is nil, it also
 // writes the epoch at which each partition was assigned.
 func AppendPartitions(w codec.Writer, s Partitions, since *Epochs[uuid.UUID]) codec.Writer {
-	w = w.Count(len(s))
+	w = w.ArrayLen(len(s))
 	for _, id := range TopicIDs(s) {
 		var epochs codec.Writer
 		if since != nil {
-			epochs = epochs.Count(len(s[id]))
+			epochs = epochs.ArrayLen(len(s[id]))
 			for _, p := range s[id] {
-				epochs = epochs.Int32(since.Get(Unit[uuid.UUID]{id, p}))
+				epochs = epochs.Int32(since.Get(Element[uuid.UUID]{id, p}))
 			}
 		}
 		w = w.UUID(id).Int32s(s[id]).Tags(epochs)
@@ -115,13 +115,13 @@ func AppendPartitions(w codec.Writer, s Partitions, since *Epochs[uuid.UUID]) co
 // ReadPartitions is the reverse of AppendPartitions.
 func ReadPartitions(r *codec.Reader, since *Epochs[uuid.UUID]) Partitions {
 	s := Partitions{}
-	for range r.Count(len(uuid.UUID{})) {
+	for range r.ArrayLen(len(uuid.UUID{})) {
 		id, ps := r.UUID(), r.Int32s()
 		s.Add(id, ps...)
 		r.Tags(func(tag uint64, data []byte) {
 			if epochs := codec.ReadTag(data).Int32s(); tag == 0 && since != nil && len(epochs) == len(ps) {
 				for i, p := range ps {
-					since.Set(Unit[uuid.UUID]{id, p}, epochs[i])
+					since.Set(Element[uuid.UUID]{id, p}, epochs[i])
 				}
 			}
 		})

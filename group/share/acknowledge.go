@@ -17,11 +17,11 @@ var (
 
 // Types of acknowledgements, by Kafka's numbers.
 const (
-	Gap int8 = iota // the offset holds no record
-	Accept
-	Release
-	Reject
-	Renew
+	AckGap int8 = iota // the offset holds no record
+	AckAccept
+	AckRelease
+	AckReject
+	AckRenew
 )
 
 // Ack acknowledges a range of offsets, with one type for all or one for each.
@@ -41,9 +41,9 @@ func CheckAcks(acks []Ack, renewing bool) error {
 			fault = "ranges must be in ascending order and must not overlap"
 		case len(a.Types) != 1 && int64(len(a.Types)) != a.Last-a.First+1:
 			fault = "expected one acknowledgement type for the whole range, or one for each offset"
-		case slices.Min(a.Types) < Gap || slices.Max(a.Types) > Renew:
+		case slices.Min(a.Types) < AckGap || slices.Max(a.Types) > AckRenew:
 			fault = "unknown type"
-		case !renewing && slices.Contains(a.Types, Renew):
+		case !renewing && slices.Contains(a.Types, AckRenew):
 			fault = "a lock renewal requires is_renew_ack=true in the request"
 		default:
 			previous = a.Last
@@ -59,10 +59,10 @@ func CheckAcks(acks []Ack, renewing bool) error {
 func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) error {
 	p.Expire(now)
 	for _, a := range acks {
-		if !p.Config.Renew && slices.Contains(a.Types, Renew) {
+		if !p.Config.Renew && slices.Contains(a.Types, AckRenew) {
 			return ErrNoRenewal
 		}
-		if !p.holdsLocks(member, a.First, a.Last) || a.Last < p.start && slices.Contains(a.Types, Renew) {
+		if !p.holdsLocks(member, a.First, a.Last) || a.Last < p.start && slices.Contains(a.Types, AckRenew) {
 			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
 		}
 	}
@@ -93,22 +93,22 @@ func (p *Partition) holdsLocks(member string, first, last int64) bool {
 
 func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 	switch kind {
-	case Gap:
+	case AckGap:
 		r.setStatus(Archived)
 		p.dirty = true
-	case Accept:
+	case AckAccept:
 		p.events.Accepted += r.Len()
 		p.failures.accept(r.Batch)
 		r.setStatus(Acknowledged)
 		p.dirty = true
-	case Release:
+	case AckRelease:
 		p.events.Released += r.Len()
 		r.lock = min(r.lock, renewedLock) // the job has failed, so its delivery counts
 		p.release(now, r)
-	case Reject:
+	case AckReject:
 		p.events.Rejected += r.Len()
-		p.giveUp(r)
-	case Renew:
+		p.discard(r)
+	case AckRenew:
 		p.events.Renewed += r.Len()
 		r.prolonged += max(time.Millisecond, now+p.Config.LockDuration-r.until)
 		r.until, r.lock = now+p.Config.LockDuration, renewedLock

@@ -11,11 +11,11 @@ const maxOvershoot = 20_000
 
 // Acquisition collects the records that one fetch acquires from one partition.
 type Acquisition struct {
-	Member string
-	Left   int64 // records that the fetch still wants
-	// Exact makes Left, the number of records still wanted, a hard limit (KIP-1206). Otherwise the
+	Member    string
+	Remaining int64 // records that the fetch still wants
+	// HardLimit makes Remaining, the number of records still wanted, a hard limit (KIP-1206). Otherwise the
 	// last record batch is acquired to its end.
-	Exact bool
+	HardLimit bool
 	// BatchSize is the number of records after which a new element of Batches begins, at the next record batch.
 	BatchSize int64
 
@@ -24,11 +24,11 @@ type Acquisition struct {
 }
 
 // Full reports whether the acquisition takes no more record batches.
-func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
+func (a *Acquisition) Full() bool { return a.Remaining <= 0 || a.isolated }
 
-// Next returns the first offset at or after from that can be acquired, which may be beyond the end
+// NextAvailable returns the first offset at or after from that can be acquired, which may be beyond the end
 // of the log. It reports false if the window is full, or if the next record batch is delayed.
-func (p *Partition) Next(from int64) (int64, bool) {
+func (p *Partition) NextAvailable(from int64) (int64, bool) {
 	for i := p.findRun(from); i < len(p.runs); i++ {
 		if r := &p.runs[i]; r.Status == Available {
 			return max(from, r.First), true
@@ -40,21 +40,21 @@ func (p *Partition) Next(from int64) (int64, bool) {
 // inFlightRoom is how many more records the window takes. As in Kafka, it spans offsets from the
 // start on. If records can pass, it counts only those that still need a member.
 func (p *Partition) inFlightRoom() int64 {
-	if p.keptRuns >= maxKeptRuns {
+	if p.archivingRuns >= maxArchivingRuns {
 		return 0
 	}
 	room := int64(p.Config.MaxLocks) - (p.end - p.start)
-	if p.recordsPass() {
-		room += p.complete + p.kept
+	if p.canBypassWaitingRecords() {
+		room += p.complete + p.archiving
 	} else {
 		room += max(0, p.logStart-p.start)
 	}
 	return room
 }
 
-// HeldUpBy reports whether the window is full and a member holds records in it, and for how long
+// WindowBlockedBy reports whether the window is full and a member holds records in it, and for how long
 // it has held the first of them.
-func (p *Partition) HeldUpBy(now time.Duration, member string) (held time.Duration, ok bool) {
+func (p *Partition) WindowBlockedBy(now time.Duration, member string) (held time.Duration, ok bool) {
 	if p.inFlightRoom() > 0 {
 		return 0, false
 	}
@@ -66,9 +66,9 @@ func (p *Partition) HeldUpBy(now time.Duration, member string) (held time.Durati
 	return 0, false
 }
 
-// recordsPass reports whether a record can wait for long, in a pause or for its dead letter. It must
+// canBypassWaitingRecords reports whether a record can wait for long, in a pause or for its dead letter. It must
 // not stall the later ones meanwhile.
-func (p *Partition) recordsPass() bool {
+func (p *Partition) canBypassWaitingRecords() bool {
 	return p.Config.Backoff > 0 || p.Config.DeadLetters.Topic != ""
 }
 
@@ -76,8 +76,8 @@ func (p *Partition) recordsPass() bool {
 // any. Record batches must be offered in order.
 func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64) (acquired bool) {
 	defer p.advanceStartAndMerge()
-	for from := first; !a.isolated && (a.Left > 0 || acquired && !a.Exact); {
-		at, ok := p.Next(from)
+	for from := first; !a.isolated && (a.Remaining > 0 || acquired && !a.HardLimit); {
+		at, ok := p.NextAvailable(from)
 		if !ok || at > last {
 			break
 		}
@@ -104,8 +104,8 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 // a record that crashes its consumer does not use up the deliveries of its neighbours.
 func (p *Partition) acquirableCount(a *Acquisition, at, last, batchLen int64) int64 {
 	n, room := last-at+1, p.inFlightRoom()+maxOvershoot
-	if a.Exact {
-		n, room = min(n, a.Left), p.inFlightRoom()
+	if a.HardLimit {
+		n, room = min(n, a.Remaining), p.inFlightRoom()
 	}
 	if at == p.end {
 		return min(n, room)
@@ -128,16 +128,16 @@ func (p *Partition) acquirableCount(a *Acquisition, at, last, batchLen int64) in
 }
 
 func (a *Acquisition) add(b Batch) {
-	a.Left -= b.Len()
-	if n := len(a.Batches); n > 0 && !a.Exact && a.BatchSize > 0 && a.Batches[n-1].Len() >= a.BatchSize {
+	a.Remaining -= b.Len()
+	if n := len(a.Batches); n > 0 && !a.HardLimit && a.BatchSize > 0 && a.Batches[n-1].Len() >= a.BatchSize {
 		a.Batches = append(a.Batches, b)
 		return
 	}
 	a.Batches = appendMerged(a.Batches, b)
 }
 
-// Undo takes back records that were acquired and not sent. That does not count as a delivery.
-func (p *Partition) Undo(member string, batches []Batch) {
+// UndoAcquire takes back records that were acquired and not sent. That does not count as a delivery.
+func (p *Partition) UndoAcquire(member string, batches []Batch) {
 	for _, b := range batches {
 		p.eachRun(b.First, b.Last, func(r *offsetRun) {
 			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {

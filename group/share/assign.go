@@ -11,13 +11,13 @@ import (
 // Assignor is the name of the only assignor.
 const Assignor = "simple"
 
-// planAssignment implements roster.Plan.
+// planAssignment implements roster.AssignmentPlanner.
 func (g *Group) planAssignment(members []*Member) func() []roster.Partitions {
 	g.urgent = false
 	topics := map[string][]TopicPartition{}
 	for name := range g.subscribers {
 		id, _ := g.env.Topic(name)
-		for _, p := range g.ledger.initialized[id] {
+		for _, p := range g.stateMeta.initialized[id] {
 			topics[name] = append(topics[name], TopicPartition{id, p})
 		}
 	}

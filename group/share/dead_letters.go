@@ -13,53 +13,53 @@ import (
 // room in the window, and the group goes on with the later ones.
 
 const (
-	// maxKeptRuns bounds the stored state, which takes 40 bytes for each range of kept records. At
+	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of kept records. At
 	// the bound the partition delivers no new records, since the only other way is to drop letters.
-	maxKeptRuns = 10_000
-	// minLetterBytes is enough for a letter without a copy, unless the names in it are very long.
-	minLetterBytes = 512
-	// failingFrom is the number of failures in a row that is no longer put down to single bad records.
-	failingFrom = 10
+	maxArchivingRuns = 10_000
+	// minDeadLetterBytes is enough for a letter without a copy, unless the names in it are very long.
+	minDeadLetterBytes = 512
+	// failureStreakThreshold is the number of failures in a row that is no longer put down to single bad records.
+	failureStreakThreshold = 10
 )
 
 // Headers of a dead letter.
 const (
-	// LetterHeader begins the names of them all.
-	LetterHeader = "__dlq.errors."
-	// LetterOmitted is Karst's own. It comes last, and says why the record was not copied whole.
-	LetterOmitted = LetterHeader + "value.omitted"
+	// DeadLetterHeaderPrefix begins the names of them all.
+	DeadLetterHeaderPrefix = "__dlq.errors."
+	// DeadLetterOmittedHeader is Karst's own. It comes last, and says why the record was not copied whole.
+	DeadLetterOmittedHeader = DeadLetterHeaderPrefix + "value.omitted"
 )
 
-// CheckDeadLetters says what is wrong with a group's dead-letter topic, if anything. The writer of
+// CheckDeadLetterTopic says what is wrong with a group's dead-letter topic, if anything. The writer of
 // the letters, the diagnosis and the commands that change settings all ask it. topic has that
 // topic's settings, and read says that the group gets records from it.
-func CheckDeadLetters(conf config.DeadLetters, topic config.Layers, exists, read bool) private.LetterTopic {
+func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, read bool) private.DeadLetterTopic {
 	settings, err := config.ParseTopic(topic)
-	faulty := private.LetterTopic{Name: conf.Topic}
+	faulty := private.DeadLetterTopic{Name: conf.Topic}
 	switch {
 	case conf.Topic == "":
 	case metadata.IsInternal(conf.Topic) || metadata.CheckTopicName(conf.Topic) != nil:
-		faulty.Fault, faulty.Prefix = private.LettersMisnamed, conf.Prefix
+		faulty.Fault, faulty.Prefix = private.DLQInvalidName, conf.Prefix
 	case !strings.HasPrefix(conf.Topic, conf.Prefix):
-		faulty.Fault, faulty.Prefix = private.LettersUnprefixed, conf.Prefix
+		faulty.Fault, faulty.Prefix = private.DLQMissingPrefix, conf.Prefix
 	case !exists && !conf.AutoCreate:
-		faulty.Fault = private.LettersMissing
+		faulty.Fault = private.DLQNotFound
 	case exists && (err != nil || !settings.DeadLetters):
-		faulty.Fault = private.LettersDisabled
+		faulty.Fault = private.DLQDisabled
 	case read:
-		faulty.Fault = private.LettersLoop
+		faulty.Fault = private.DLQLoop
 	case exists && settings.Retention.Compact:
-		faulty.Fault = private.LettersCompacted
-	case exists && settings.Records.MaxBatchBytes < minLetterBytes:
-		faulty.Fault = private.LettersTooSmall
+		faulty.Fault = private.DLQCompacted
+	case exists && settings.Records.MaxBatchBytes < minDeadLetterBytes:
+		faulty.Fault = private.DLQMaxBytesTooSmall
 	default:
-		return private.LetterTopic{}
+		return private.DeadLetterTopic{}
 	}
 	return faulty
 }
 
-// Kept counts the records that wait for their dead letters.
-func (s *State) Kept() (n int64) {
+// ArchivingCount counts the records that wait for their dead letters.
+func (s *State) ArchivingCount() (n int64) {
 	for _, b := range s.Batches {
 		if b.Status == Archiving {
 			n += b.Len()
@@ -69,9 +69,9 @@ func (s *State) Kept() (n int64) {
 }
 
 // Summary returns the state without its batches, which can be many. One batch, whose offsets mean
-// nothing, stands for the Kept records, so that their number travels in Kafka's format of a state.
+// nothing, stands for the ArchivingCount records, so that their number travels in Kafka's format of a state.
 func (s State) Summary() *State {
-	kept := s.Kept()
+	kept := s.ArchivingCount()
 	s.Batches = nil
 	if kept > 0 {
 		s.Batches = []Batch{{Last: kept - 1, Status: Archiving}}
@@ -79,23 +79,23 @@ func (s State) Summary() *State {
 	return &s
 }
 
-// failures counts the records that have failed for good since the last one was accepted. It leaves
+// failureStreak counts the records that have failed for good since the last one was accepted. It leaves
 // out those below an accepted one, because the retries of a few bad records all end last.
-type failures struct {
+type failureStreak struct {
 	from, records, lastMs int64
 }
 
-func (f *failures) accept(b Batch) { *f = failures{from: max(f.from, b.Last+1)} }
+func (f *failureStreak) accept(b Batch) { *f = failureStreak{from: max(f.from, b.Last+1)} }
 
-func (f *failures) add(b Batch, nowMs int64) {
+func (f *failureStreak) add(b Batch, nowMs int64) {
 	if b.First >= f.from {
 		f.records, f.lastMs = f.records+b.Len(), nowMs
 	}
 }
 
 // reported is the count if it is worth a warning, and otherwise 0.
-func (f *failures) reported(nowMs int64) int64 {
-	if f.records < failingFrom || nowMs-f.lastMs >= private.StreakMs {
+func (f *failureStreak) reported(nowMs int64) int64 {
+	if f.records < failureStreakThreshold || nowMs-f.lastMs >= private.DiscardStreakMs {
 		return 0
 	}
 	return f.records

@@ -17,12 +17,12 @@ import (
 
 // Record types of a share group in __consumer_offsets.
 const (
-	typeMember      = 10
-	typeGroup       = 11
-	typeTargetEpoch = 12
-	typeTarget      = 13
-	typeCurrent     = 14
-	typeLedger      = 15
+	typeMember        = 10
+	typeGroup         = 11
+	typeTargetEpoch   = 12
+	typeTarget        = 13
+	typeCurrent       = 14
+	typeStateMetadata = 15
 )
 
 // Env is a Group's view of the cluster.
@@ -39,11 +39,11 @@ type Member = roster.Member[uuid.UUID, []string]
 
 // Group is the group.Membership of a share group. It assigns only partitions that have a stored State.
 type Group struct {
-	*roster.Roster[uuid.UUID, []string]
+	*roster.Tracker[uuid.UUID, []string]
 
 	id          string
 	env         Env
-	ledger      ledger
+	stateMeta   stateMetadata
 	subscribers map[string]int // by topic
 	hash        int64          // of the partitions that can be assigned
 	version     uint64         // Env.Version at the last refresh
@@ -55,9 +55,9 @@ type Group struct {
 // Loader returns the loader of share groups.
 func Loader(env Env) group.Loader {
 	return func(id string, now group.Now, rs group.Records) group.Membership {
-		g := &Group{id: id, env: env, ledger: decodeLedger(rs[group.Key{Type: typeLedger}]), subscribers: map[string]int{}}
+		g := &Group{id: id, env: env, stateMeta: decodeStateMetadata(rs[group.Key{Type: typeStateMetadata}]), subscribers: map[string]int{}}
 		v := codec.ReadValue(rs[group.Key{Type: typeGroup}])
-		g.Roster, g.hash = roster.Load(g.schema(), now, v.Int32(), rs), v.Int64()
+		g.Tracker, g.hash = roster.Load(g.schema(), now, v.Int32(), rs), v.Int64()
 		for _, m := range g.Members() {
 			g.countSubscribers(m.Data, 1)
 		}
@@ -69,7 +69,7 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 	type part = roster.Codec[uuid.UUID, []string]
 	return roster.Schema[uuid.UUID, []string]{
 		Shared: true, TargetEpochType: typeTargetEpoch,
-		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.Value().Int32(g.Epoch).Int64(g.hash).Tags()) },
+		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.NewValue().Int32(g.Epoch).Int64(g.hash).Tags()) },
 		Session:   func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
 		Removed: func(_ *group.Step, m *Member) {
 			g.countSubscribers(m.Data, -1)
@@ -78,7 +78,7 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 		Member: part{
 			Type: typeMember,
 			Encode: func(m *Member) []byte {
-				return codec.Value().Nullable(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).Tags()
+				return codec.NewValue().NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).Tags()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
 				m.RackID, m.ClientID, m.ClientHost, m.Data = r.String(), r.String(), r.String(), sortedUnique(r.Strings())
@@ -86,13 +86,13 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 		},
 		Target: part{
 			Type:   typeTarget,
-			Encode: func(m *Member) []byte { return roster.AppendPartitions(codec.Value(), m.Target, nil).Tags() },
+			Encode: func(m *Member) []byte { return roster.AppendPartitions(codec.NewValue(), m.Target, nil).Tags() },
 			Decode: func(m *Member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) },
 		},
 		Current: part{
 			Type: typeCurrent,
 			Encode: func(m *Member) []byte {
-				return roster.AppendPartitions(codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
+				return roster.AppendPartitions(codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
 				m.Epoch, m.PreviousEpoch, _, m.Assigned = r.Int32(), r.Int32(), r.Int8(), roster.ReadPartitions(r, nil)
@@ -120,7 +120,7 @@ func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.subs
 // Subscribed implements group.Membership.
 func (g *Group) Subscribed(topic string) bool { return g.subscribers[topic] > 0 }
 
-// Heartbeat is a ShareGroupHeartbeat. It is answered with a *HeartbeatAnswer.
+// Heartbeat is a ShareGroupHeartbeat. It is answered with a *HeartbeatResponse.
 type Heartbeat struct {
 	MemberID             string
 	Epoch                int32
@@ -129,12 +129,12 @@ type Heartbeat struct {
 	ClientID, ClientHost string
 }
 
-// HeartbeatAnswer is the answer to a Heartbeat.
-type HeartbeatAnswer struct {
+// HeartbeatResponse is the answer to a Heartbeat.
+type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
 	Assignment roster.Partitions // nil: unchanged
-	// NeedsSync asks the caller to send a Sync and to carry out its operations.
+	// NeedsSync asks the caller to send a SyncStates and to carry out its operations.
 	NeedsSync bool
 }
 
@@ -163,17 +163,17 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	switch r := request.(type) {
 	case *Heartbeat:
 		return g.heartbeat(s, r)
-	case Sync:
+	case SyncStates:
 		g.markAdded(s, r.Added)
 		if r.Verify {
 			g.verifyAt = 0
 		}
-		s.Answer(g.pendingOps(s))
-	case Synced:
+		s.Respond(g.pendingOps(s))
+	case StatesSynced:
 		g.recordSynced(s, r)
-	case Reset:
+	case ResetOffsets:
 		return g.resetStartOffsets(s, r)
-	case Forget:
+	case DeleteStates:
 		return g.markForDeletion(s, r)
 	default:
 		return group.ErrInvalidRequest
@@ -186,7 +186,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	if h.Epoch == roster.LeaveEpoch {
 		err := g.Leave(s, caller)
 		if err == nil {
-			s.Answer(&HeartbeatAnswer{Epoch: h.Epoch})
+			s.Respond(&HeartbeatResponse{Epoch: h.Epoch})
 		}
 		return err
 	}
@@ -205,31 +205,31 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		g.countSubscribers(topics, 1)
 		m.Data, changed = topics, true
 		wanted = func(id uuid.UUID) bool {
-			_, ok := slices.BinarySearch(topics, g.ledger.names[id])
+			_, ok := slices.BinarySearch(topics, g.stateMeta.names[id])
 			return ok
 		}
 	}
-	g.Save(s, m)
+	g.SaveMember(s, m)
 	if g.refreshTopics(s, first) || changed {
-		g.Bump(s)
+		g.BumpEpoch(s)
 	}
 	interval := conf.AssignmentInterval
 	if g.urgent {
 		interval = 0
 	} else if !conf.AssignmentIntervalSet {
-		interval = g.Interval(s.Now, interval)
+		interval = g.HeartbeatInterval(s.Now, interval)
 	}
-	return g.Retarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
+	return g.UpdateTarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
 		send := g.Reconcile(s, m, nil, wanted)
-		a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval), NeedsSync: g.needsSync(s.Now)}
-		if len(g.ledger.initializing) > 0 {
+		a := &HeartbeatResponse{Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval), NeedsSync: g.needsSync(s.Now)}
+		if len(g.stateMeta.initializing) > 0 {
 			a.Interval = min(a.Interval, time.Second)
 		}
 		if send || h.Topics != nil {
 			a.Assignment = roster.Partitions{}
 			maps.Copy(a.Assignment, m.Assigned)
 		}
-		s.Answer(a)
+		s.Respond(a)
 		return nil
 	})
 }
@@ -244,10 +244,10 @@ func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 	for name := range g.subscribers {
 		id, partitions := g.env.Topic(name)
 		for p := range partitions {
-			g.ledger.markForInit(name, TopicPartition{id, p})
+			g.stateMeta.markForInit(name, TopicPartition{id, p})
 		}
 	}
-	for id := range g.ledger.names {
+	for id := range g.stateMeta.names {
 		if !g.topicExists(id) {
 			g.verifyAt = 0
 		}
@@ -256,7 +256,7 @@ func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 		g.verifyAt = 0
 	}
 	g.noteAwaited(first)
-	g.saveLedger(s)
+	g.saveStateMetadata(s)
 	before := g.hash
 	g.hash, g.version, g.fresh = g.currentHash(), version, true
 	return g.hash != before
@@ -268,9 +268,9 @@ const assignorRevision = 1
 
 func (g *Group) currentHash() (sum int64) {
 	for name := range g.subscribers {
-		if id, _ := g.env.Topic(name); len(g.ledger.initialized[id]) > 0 {
+		if id, _ := g.env.Topic(name); len(g.stateMeta.initialized[id]) > 0 {
 			h := fnv.New64a()
-			h.Write(codec.Writer{}.UUID(id).Count(len(g.ledger.initialized[id])).Int8(assignorRevision))
+			h.Write(codec.Writer{}.UUID(id).ArrayLen(len(g.stateMeta.initialized[id])).Int8(assignorRevision))
 			sum += int64(h.Sum64())
 		}
 	}

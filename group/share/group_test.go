@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// rig is a coordinator with one share group, one topic named "jobs", and the store.
-type rig struct {
+// fixture is a coordinator with one share group, one topic named "jobs", and the store.
+type fixture struct {
 	t          *testing.T
 	conf       *config.ShareGroup
 	topic      uuid.UUID
@@ -30,24 +30,24 @@ type rig struct {
 	states     map[Key]*State
 }
 
-func newRig(t *testing.T, conf *config.ShareGroup, partitions int32) *rig {
-	r := &rig{t: t, conf: conf, topic: uuid.UUID{1}, partitions: partitions, now: group.Now{Wall: 1}, states: map[Key]*State{}}
+func newFixture(t *testing.T, conf *config.ShareGroup, partitions int32) *fixture {
+	r := &fixture{t: t, conf: conf, topic: uuid.UUID{1}, partitions: partitions, now: group.Now{Wall: 1}, states: map[Key]*State{}}
 	r.failOver()
 	return r
 }
 
-func (r *rig) Version() uint64                  { return uint64(r.topic[0])<<32 | uint64(r.partitions) }
-func (r *rig) Config(string) *config.ShareGroup { return r.conf }
+func (r *fixture) Version() uint64                  { return uint64(r.topic[0])<<32 | uint64(r.partitions) }
+func (r *fixture) Config(string) *config.ShareGroup { return r.conf }
 
-func (r *rig) Topic(name string) (uuid.UUID, int32) {
+func (r *fixture) Topic(name string) (uuid.UUID, int32) {
 	if name != "jobs" {
 		return uuid.UUID{}, 0
 	}
 	return r.topic, r.partitions
 }
 
-func (r *rig) failOver() {
-	r.g = group.New("work", &group.Config{Kinds: map[group.Type]group.Loader{group.Share: Loader(r)}})
+func (r *fixture) failOver() {
+	r.g = group.New("work", &group.Config{Loaders: map[group.Type]group.Loader{group.Share: Loader(r)}})
 	for _, record := range r.log {
 		r.g.Apply(record)
 	}
@@ -55,35 +55,35 @@ func (r *rig) failOver() {
 }
 
 // run commits a decision and all that follow from it, and returns their replies.
-func (r *rig) run(d group.Decision) []group.Reply {
+func (r *fixture) run(d group.Decision) []group.Reply {
 	for _, record := range d.Records {
 		r.g.Apply(record)
 	}
 	r.log = append(r.log, d.Records...)
 	if d.Write != 0 {
-		d.Replies = append(d.Replies, r.run(r.g.Committed(r.now, d.Write))...)
+		d.Replies = append(d.Replies, r.run(r.g.WriteCommitted(r.now, d.Write))...)
 	}
 	if d.Job != nil {
 		d.Job.Run()
-		d.Replies = append(d.Replies, r.run(r.g.Finish(r.now, d.Job))...)
+		d.Replies = append(d.Replies, r.run(r.g.FinishJob(r.now, d.Job))...)
 	}
 	return d.Replies
 }
 
-func (r *rig) ask(body any) group.Reply {
-	replies := r.run(r.g.Decide(r.now, 1, &group.KindRequest{Type: group.Share, Create: true, Body: body}))
+func (r *fixture) call(body any) group.Reply {
+	replies := r.run(r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.Share, Create: true, Body: body}))
 	same(r.t, len(replies), 1)
 	return replies[0]
 }
 
-func (r *rig) pass(d time.Duration) {
+func (r *fixture) advance(d time.Duration) {
 	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.run(r.g.Tick(r.now))
 }
 
-// carryOut applies the operations of a request. The coordinator fails over if there are more than limit.
-func (r *rig) carryOut(request any, limit int) bool {
-	ops, _ := r.ask(request).Answer.([]Op)
+// applyOps applies the operations of a request. The coordinator fails over if there are more than limit.
+func (r *fixture) applyOps(request any, limit int) bool {
+	ops, _ := r.call(request).Response.([]Op)
 	for _, op := range ops[:min(limit, len(ops))] {
 		next, err := op.Apply(r.states[op.Key], r.now.Wall)
 		is(r.t, err, nil)
@@ -92,7 +92,7 @@ func (r *rig) carryOut(request any, limit int) bool {
 	if len(ops) > limit {
 		r.failOver()
 	} else if len(ops) > 0 {
-		r.ask(Synced(ops))
+		r.call(StatesSynced(ops))
 	}
 	return len(ops) <= limit
 }
@@ -106,12 +106,12 @@ type client struct {
 	assigned roster.Partitions
 }
 
-func (c *client) beat(r *rig, syncLimit int) {
+func (c *client) heartbeat(r *fixture, syncLimit int) {
 	h := &Heartbeat{MemberID: c.id, Epoch: c.epoch, ClientID: "console-share-consumer", ClientHost: "/127.0.0.1"}
 	if c.epoch == 0 {
 		h.Topics = []string{"jobs"}
 	}
-	a, ok := r.ask(h).Answer.(*HeartbeatAnswer)
+	a, ok := r.call(h).Response.(*HeartbeatResponse)
 	if !ok || a.Epoch < 0 {
 		c.epoch, c.assigned = 0, nil
 		return
@@ -126,22 +126,22 @@ func (c *client) beat(r *rig, syncLimit int) {
 		}
 	}
 	if a.NeedsSync {
-		r.carryOut(Sync{}, syncLimit)
+		r.applyOps(SyncStates{}, syncLimit)
 	}
 }
 
 func TestGroupRecordsOfKafka(t *testing.T) {
-	r, kafka := newRig(t, defaults(), 1), kafkaRecords(t, "group")
+	r, kafka := newFixture(t, defaults(), 1), kafkaRecords(t, "group")
 	r.topic, r.now.Wall = uuid.UUID(kafka[0][1][3:19]), 0x1a2ab413125
-	r.carryOut(Reset{{"jobs", TopicPartition{r.topic, 0}, 0}}, all)
-	r.log = slices.DeleteFunc(r.log, func(x group.Record) bool { return x.(*group.KindRecord).Type == typeGroup }) // Kafka stays at epoch 1
+	r.applyOps(ResetOffsets{{"jobs", TopicPartition{r.topic, 0}, 0}}, all)
+	r.log = slices.DeleteFunc(r.log, func(x group.Record) bool { return x.(*group.MembershipRecord).Type == typeGroup }) // Kafka stays at epoch 1
 	r.failOver()
 	c := &client{id: "84kpv2EyRb2jEybRQKPwqw"}
-	c.beat(r, all)
+	c.heartbeat(r, all)
 	c.epoch = -1
-	c.beat(r, all)
+	c.heartbeat(r, all)
 	for i, raw := range kafka[:11] {
-		value := r.log[i].(*group.KindRecord).Value
+		value := r.log[i].(*group.MembershipRecord).Value
 		if i == 3 { // the hash of the topics is each implementation's own
 			value = slices.Concat(value[:6], raw[1][6:14], value[14:])
 		}
@@ -149,8 +149,8 @@ func TestGroupRecordsOfKafka(t *testing.T) {
 			t.Errorf("record %d is %x %x, Kafka wrote %x", i, key, value, raw)
 		}
 	}
-	r.ask(Forget{All: true})
-	same(t, string(r.log[len(r.log)-1].(*group.KindRecord).Value), string(kafka[22][1]))
+	r.call(DeleteStates{All: true})
+	same(t, string(r.log[len(r.log)-1].(*group.MembershipRecord).Value), string(kafka[22][1]))
 
 	r.log = nil
 	for _, raw := range kafka[:7] {
@@ -160,20 +160,20 @@ func TestGroupRecordsOfKafka(t *testing.T) {
 	}
 	r.failOver()
 	c.epoch = 2
-	c.beat(r, all)
+	c.heartbeat(r, all)
 	same(t, fmt.Sprint(c.assigned[r.topic]), "[0]")
 }
 
 func TestAddedPartitionsAreReadFromTheirBeginning(t *testing.T) {
-	r, c := newRig(t, defaults(), 2), &client{id: "a"}
-	r.carryOut(Reset{{"jobs", TopicPartition{r.topic, 0}, 7}}, all)
+	r, c := newFixture(t, defaults(), 2), &client{id: "a"}
+	r.applyOps(ResetOffsets{{"jobs", TopicPartition{r.topic, 0}, 7}}, all)
 	r.partitions = 3
-	c.beat(r, all)
-	for p, want := range []int64{7, NoStart, 0} {
+	c.heartbeat(r, all)
+	for p, want := range []int64{7, NoStartOffset, 0} {
 		same(t, r.states[Key{"work", TopicPartition{r.topic, int32(p)}}].Start, want)
 	}
-	is(t, r.ask(Reset{}).Err, group.ErrNonEmpty)
-	is(t, r.ask(Forget{All: true}).Err, group.ErrNonEmpty)
+	is(t, r.call(ResetOffsets{}).Err, group.ErrNonEmpty)
+	is(t, r.call(DeleteStates{All: true}).Err, group.ErrNonEmpty)
 }
 
 // TestSimulationOfMembers interrupts every change by failovers. Afterwards each partition must have a member and a state,
@@ -183,7 +183,7 @@ func TestSimulationOfMembers(t *testing.T) {
 	conf := defaults()
 	for seed := *first; seed < *first+*seeds; seed++ {
 		rng := rand.New(rand.NewPCG(uint64(seed), 1))
-		r, clients := newRig(t, conf, 1+rng.Int32N(4)), []*client{{id: "a"}, {id: "b"}, {id: "c"}}[:1+rng.IntN(3)]
+		r, clients := newFixture(t, conf, 1+rng.Int32N(4)), []*client{{id: "a"}, {id: "b"}, {id: "c"}}[:1+rng.IntN(3)]
 		for range 30 {
 			c, limit := clients[rng.IntN(len(clients))], rng.IntN(8)
 			switch rng.IntN(16) {
@@ -192,28 +192,28 @@ func TestSimulationOfMembers(t *testing.T) {
 			case 1:
 				r.partitions++
 			case 2:
-				if r.carryOut(Sync{}, limit) { // Kafka's record cannot say what remains of a topic deleted during a Forget
+				if r.applyOps(SyncStates{}, limit) { // Kafka's record cannot say what remains of a topic deleted during a DeleteStates
 					r.topic[0]++
 				}
 			case 3:
-				r.ask(Forget{Topics: []string{"jobs"}})
+				r.call(DeleteStates{Topics: []string{"jobs"}})
 			case 4:
-				if r.carryOut(Sync{}, limit) {
-					r.carryOut(Reset{{"jobs", TopicPartition{r.topic, 0}, 5}}, limit)
+				if r.applyOps(SyncStates{}, limit) {
+					r.applyOps(ResetOffsets{{"jobs", TopicPartition{r.topic, 0}, 5}}, limit)
 				}
 			case 5, 6:
-				r.pass(time.Duration(rng.IntN(60)) * time.Second)
+				r.advance(time.Duration(rng.IntN(60)) * time.Second)
 			case 7, 8:
 				c.epoch = -1
 				fallthrough
 			default:
-				c.beat(r, limit)
+				c.heartbeat(r, limit)
 			}
 		}
 		for range 6 {
-			r.pass(2 * time.Second)
+			r.advance(2 * time.Second)
 			for _, c := range clients {
-				c.beat(r, all)
+				c.heartbeat(r, all)
 			}
 		}
 		read := roster.Partitions{}
@@ -231,24 +231,24 @@ func TestSimulationOfMembers(t *testing.T) {
 
 // 0.6.0 has stored all partitions for each member, with a hash of only the partitions.
 func TestStoredAssignmentOfAllPartitionsIsDivided(t *testing.T) {
-	r, clients := newRig(t, defaults(), 3), []*client{{id: "a"}, {id: "b"}, {id: "c"}}
+	r, clients := newFixture(t, defaults(), 3), []*client{{id: "a"}, {id: "b"}, {id: "c"}}
 	beat := func() {
 		for i := range 3 * len(clients) {
-			r.pass(time.Second)
-			clients[i%len(clients)].beat(r, all)
+			r.advance(time.Second)
+			clients[i%len(clients)].heartbeat(r, all)
 		}
 	}
 	beat()
 	whole, hash := roster.Partitions{r.topic: {0, 1, 2}}, fnv.New64a()
-	hash.Write(codec.Writer{}.UUID(r.topic).Count(3))
+	hash.Write(codec.Writer{}.UUID(r.topic).ArrayLen(3))
 	for _, record := range r.log {
-		switch k, epoch := record.(*group.KindRecord), clients[0].epoch; k.Type {
+		switch k, epoch := record.(*group.MembershipRecord), clients[0].epoch; k.Type {
 		case typeGroup:
-			k.Value = codec.Value().Int32(epoch).Int64(int64(hash.Sum64())).Tags()
+			k.Value = codec.NewValue().Int32(epoch).Int64(int64(hash.Sum64())).Tags()
 		case typeTarget:
-			k.Value = roster.AppendPartitions(codec.Value(), whole, nil).Tags()
+			k.Value = roster.AppendPartitions(codec.NewValue(), whole, nil).Tags()
 		case typeCurrent:
-			k.Value = roster.AppendPartitions(codec.Value().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
+			k.Value = roster.AppendPartitions(codec.NewValue().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
 		}
 	}
 	for _, c := range clients {

@@ -17,10 +17,10 @@ import (
 // request.
 const verifyInterval = time.Minute
 
-// ledger lists the partitions for which a group has a State. The states are stored in another
+// stateMetadata lists the partitions for which a group has a State. The states are stored in another
 // topic's log, so the ledger records each intended change first. After a failover, the next
 // coordinator completes the change.
-type ledger struct {
+type stateMetadata struct {
 	names                     map[uuid.UUID]string
 	initializing, initialized roster.Partitions
 	deleting                  map[uuid.UUID]bool
@@ -32,56 +32,56 @@ type ledger struct {
 // tagAwaited is far from Kafka's tags. Kafka skips it.
 const tagAwaited = 100
 
-// The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then
-// reports with Synced. The caller runs one such sequence per group at a time.
+// The requests that change the stored states. Sync and ResetOffsets are answered with []Op, which the caller carries out and then
+// reports with StatesSynced. The caller runs one such sequence per group at a time.
 type (
-	// Sync asks for the operations that are outstanding.
-	Sync struct {
-		Added  []Position // partitions that the group's topics have gained
-		Verify bool       // also ask for those that verify the existing states
+	// SyncStates asks for the operations that are outstanding.
+	SyncStates struct {
+		Added  []PartitionOffset // partitions that the group's topics have gained
+		Verify bool              // also ask for those that verify the existing states
 	}
-	// Synced reports operations that all succeeded.
-	Synced []Op
-	// Reset sets start offsets in an empty group. No operation may be outstanding.
-	Reset []Position
-	// Forget marks an empty group's share states of some topics for deletion by the next Sync. The
+	// StatesSynced reports operations that all succeeded.
+	StatesSynced []Op
+	// ResetOffsets sets start offsets in an empty group. No operation may be outstanding.
+	ResetOffsets []PartitionOffset
+	// DeleteStates marks an empty group's share states of some topics for deletion by the next SyncStates. The
 	// answer is a map[string]uuid.UUID of the topics that had a state.
-	Forget struct {
+	DeleteStates struct {
 		All    bool
 		Topics []string
 	}
 )
 
-// Position is an offset in a partition.
-type Position struct {
+// PartitionOffset is an offset in a partition.
+type PartitionOffset struct {
 	Name string // of the topic
 	TopicPartition
 	Offset int64
 }
 
-func (l *ledger) markForInit(name string, tp TopicPartition) {
+func (l *stateMetadata) markForInit(name string, tp TopicPartition) {
 	if !l.deleting[tp.Topic] && !l.initialized.Has(tp.Topic, tp.Partition) && !l.initializing.Has(tp.Topic, tp.Partition) {
 		l.names[tp.Topic] = name
 		l.initializing.Add(tp.Topic, tp.Partition)
 	}
 }
 
-func (g *Group) markAdded(s *group.Step, added []Position) {
+func (g *Group) markAdded(s *group.Step, added []PartitionOffset) {
 	for _, at := range added {
-		if len(g.ledger.initialized[at.Topic]) > 0 { // its offsets may have been deleted meanwhile
-			g.ledger.markForInit(at.Name, at.TopicPartition)
+		if len(g.stateMeta.initialized[at.Topic]) > 0 { // its offsets may have been deleted meanwhile
+			g.stateMeta.markForInit(at.Name, at.TopicPartition)
 		}
 	}
 	if len(added) > 0 {
 		// Verifying would choose the start offsets that a reset has left to the first member.
 		g.verifyAt = max(g.verifyAt, s.Now.Mono+1)
-		g.saveLedger(s)
+		g.saveStateMetadata(s)
 	}
 }
 
 // noteAwaited renews the list of awaited topics. first says that the group had no member until now.
 func (g *Group) noteAwaited(first bool) {
-	l, missed := &g.ledger, map[string]bool{}
+	l, missed := &g.stateMeta, map[string]bool{}
 	for _, name := range l.awaited {
 		missed[name] = true
 	}
@@ -94,7 +94,7 @@ func (g *Group) noteAwaited(first bool) {
 	})
 }
 
-func (l *ledger) dropTopic(id uuid.UUID) {
+func (l *stateMetadata) dropTopic(id uuid.UUID) {
 	delete(l.names, id)
 	delete(l.initializing, id)
 	delete(l.initialized, id)
@@ -102,33 +102,33 @@ func (l *ledger) dropTopic(id uuid.UUID) {
 }
 
 func (g *Group) topicExists(id uuid.UUID) bool {
-	current, _ := g.env.Topic(g.ledger.names[id])
+	current, _ := g.env.Topic(g.stateMeta.names[id])
 	return current == id
 }
 
 // Partitions lists the existing partitions that have a State, by topic name and partition. Their offsets are not set.
-func (g *Group) Partitions() (out []Position) {
-	for _, name := range sortedUnique(slices.Collect(maps.Values(g.ledger.names))) {
+func (g *Group) Partitions() (out []PartitionOffset) {
+	for _, name := range sortedUnique(slices.Collect(maps.Values(g.stateMeta.names))) {
 		id, _ := g.env.Topic(name)
-		for _, p := range g.ledger.initialized[id] {
-			out = append(out, Position{Name: name, TopicPartition: TopicPartition{id, p}})
+		for _, p := range g.stateMeta.initialized[id] {
+			out = append(out, PartitionOffset{Name: name, TopicPartition: TopicPartition{id, p}})
 		}
 	}
 	return out
 }
 
 // PartitionsWithState is Partitions in no order, and includes the partitions of deleted topics.
-func (g *Group) PartitionsWithState() (out []Position) {
-	for id, partitions := range g.ledger.initialized {
+func (g *Group) PartitionsWithState() (out []PartitionOffset) {
+	for id, partitions := range g.stateMeta.initialized {
 		for _, p := range partitions {
-			out = append(out, Position{Name: g.ledger.names[id], TopicPartition: TopicPartition{id, p}})
+			out = append(out, PartitionOffset{Name: g.stateMeta.names[id], TopicPartition: TopicPartition{id, p}})
 		}
 	}
 	return out
 }
 
 func (g *Group) needsSync(now group.Now) bool {
-	return len(g.ledger.initializing)+len(g.ledger.deleting) > 0 || now.Mono >= g.verifyAt
+	return len(g.stateMeta.initializing)+len(g.stateMeta.deleting) > 0 || now.Mono >= g.verifyAt
 }
 
 func (g *Group) newOp(kind OpKind, tp TopicPartition, start int64) Op {
@@ -136,7 +136,7 @@ func (g *Group) newOp(kind OpKind, tp TopicPartition, start int64) Op {
 }
 
 func (g *Group) pendingOps(s *group.Step) (ops []Op) {
-	l, verify := &g.ledger, s.Now.Mono >= g.verifyAt
+	l, verify := &g.stateMeta, s.Now.Mono >= g.verifyAt
 	if verify {
 		g.verifyAt = s.Now.Mono + verifyInterval
 	}
@@ -160,7 +160,7 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 		default:
 			add(OpEnsure, l.firstOffset(id), l.initializing[id]...)
 			if verify {
-				add(OpEnsure, NoStart, l.initialized[id]...)
+				add(OpEnsure, NoStartOffset, l.initialized[id]...)
 			}
 		}
 	}
@@ -170,15 +170,15 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 // firstOffset is where the initializing partitions of a topic begin. Partitions added to a topic
 // that the group already reads begin at 0: with "latest", the records written before the first
 // fetch would be lost.
-func (l *ledger) firstOffset(id uuid.UUID) int64 {
+func (l *stateMetadata) firstOffset(id uuid.UUID) int64 {
 	if len(l.initialized[id]) > 0 {
 		return 0
 	}
-	return NoStart
+	return NoStartOffset
 }
 
 func (g *Group) recordSynced(s *group.Step, ops []Op) {
-	l, ready := &g.ledger, map[TopicPartition]bool{}
+	l, ready := &g.stateMeta, map[TopicPartition]bool{}
 	for _, op := range ops {
 		if op.Kind == OpDelete {
 			l.dropTopic(op.Key.Topic)
@@ -191,37 +191,37 @@ func (g *Group) recordSynced(s *group.Step, ops []Op) {
 		g.urgent = true
 	}
 	l.initializing = l.initializing.Minus(done)
-	g.saveLedger(s)
-	s.Answer(nil)
+	g.saveStateMetadata(s)
+	s.Respond(nil)
 }
 
-func (g *Group) resetStartOffsets(s *group.Step, positions Reset) error {
+func (g *Group) resetStartOffsets(s *group.Step, positions ResetOffsets) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
-	g.Bump(s)
+	g.BumpEpoch(s)
 	var ops, others []Op
 	for _, at := range positions {
-		if _, known := g.ledger.names[at.Topic]; !known { // the topic's other partitions must not later count as added
+		if _, known := g.stateMeta.names[at.Topic]; !known { // the topic's other partitions must not later count as added
 			_, partitions := g.env.Topic(at.Name)
 			for p := range partitions {
-				g.ledger.markForInit(at.Name, TopicPartition{at.Topic, p})
-				others = append(others, g.newOp(OpEnsure, TopicPartition{at.Topic, p}, NoStart))
+				g.stateMeta.markForInit(at.Name, TopicPartition{at.Topic, p})
+				others = append(others, g.newOp(OpEnsure, TopicPartition{at.Topic, p}, NoStartOffset))
 			}
 		}
-		g.ledger.markForInit(at.Name, at.TopicPartition)
+		g.stateMeta.markForInit(at.Name, at.TopicPartition)
 		ops = append(ops, g.newOp(OpInitialize, at.TopicPartition, at.Offset))
 	}
-	g.saveLedger(s)
-	s.Answer(append(ops, others...))
+	g.saveStateMetadata(s)
+	s.Respond(append(ops, others...))
 	return nil
 }
 
-func (g *Group) markForDeletion(s *group.Step, f Forget) error {
+func (g *Group) markForDeletion(s *group.Step, f DeleteStates) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
-	l, found, topics := &g.ledger, map[string]uuid.UUID{}, sortedUnique(f.Topics)
+	l, found, topics := &g.stateMeta, map[string]uuid.UUID{}, sortedUnique(f.Topics)
 	for id, name := range l.names {
 		if _, named := slices.BinarySearch(topics, name); (f.All || named) && g.topicExists(id) {
 			delete(l.initializing, id)
@@ -229,29 +229,29 @@ func (g *Group) markForDeletion(s *group.Step, f Forget) error {
 			l.deleting[id], found[name] = true, id
 		}
 	}
-	g.saveLedger(s)
-	s.Answer(found)
+	g.saveStateMetadata(s)
+	s.Respond(found)
 	return nil
 }
 
-func (g *Group) saveLedger(s *group.Step) {
+func (g *Group) saveStateMetadata(s *group.Step) {
 	g.fresh = false
-	s.Put(typeLedger, "", g.ledger.encode())
+	s.Put(typeStateMetadata, "", g.stateMeta.encode())
 }
 
 func sortedIDs[V any](m map[uuid.UUID]V) []uuid.UUID {
 	return slices.SortedFunc(maps.Keys(m), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) })
 }
 
-func (l *ledger) encode() []byte {
-	w := codec.Value()
+func (l *stateMetadata) encode() []byte {
+	w := codec.NewValue()
 	for _, set := range []roster.Partitions{l.initializing, l.initialized} {
-		w = w.Count(len(set))
+		w = w.ArrayLen(len(set))
 		for _, id := range sortedIDs(set) {
 			w = w.UUID(id).String(l.names[id]).Int32s(set[id]).Tags()
 		}
 	}
-	w = w.Count(len(l.deleting))
+	w = w.ArrayLen(len(l.deleting))
 	for _, id := range sortedIDs(l.deleting) {
 		w = w.UUID(id).String(l.names[id]).Tags()
 	}
@@ -262,13 +262,13 @@ func (l *ledger) encode() []byte {
 	return w.Tags(tags[:]...)
 }
 
-// decodeLedger returns an empty ledger for a missing or damaged value. Later heartbeats list the
+// decodeStateMetadata returns an empty ledger for a missing or damaged value. Later heartbeats list the
 // partitions again, and the stored share states are kept.
-func decodeLedger(value []byte) ledger {
-	l := ledger{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}, nil}
+func decodeStateMetadata(value []byte) stateMetadata {
+	l := stateMetadata{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}, nil}
 	r := codec.ReadValue(value)
 	for _, set := range []roster.Partitions{l.initializing, l.initialized, nil} {
-		for range r.Count(len(uuid.UUID{})) {
+		for range r.ArrayLen(len(uuid.UUID{})) {
 			id := r.UUID()
 			l.names[id] = r.String()
 			if set != nil {
@@ -285,7 +285,7 @@ func decodeLedger(value []byte) ledger {
 		}
 	})
 	if r.Err != nil && value != nil {
-		return decodeLedger(nil)
+		return decodeStateMetadata(nil)
 	}
 	return l
 }

@@ -24,37 +24,37 @@ func ackFirst(p *Partition, member string, kind int8) error {
 
 func TestRenewedLockPassesToTheNextLeaders(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
-	same(t, take(p, Acquisition{Member: "a", Left: 2}, 2, 2), "0-1#1")
+	same(t, take(p, Acquisition{Member: "a", Remaining: 2}, 2, 2), "0-1#1")
 	p.Snapshot()
-	is(t, ackFirst(p, "a", Renew), nil)
+	is(t, ackFirst(p, "a", AckRenew), nil)
 	same(t, p.Dirty(), true)
 	p = nextLeader(t, nextLeader(t, p))
-	same(t, take(p, Acquisition{Member: "b", Left: 2}, 2, 2), "1-1#2")
-	is(t, ackFirst(p, "b", Renew), ErrNotAcquired)
-	is(t, ackFirst(p, "a", Accept), nil)
-	is(t, ackFirst(p, "a", Renew), ErrNotAcquired)
+	same(t, take(p, Acquisition{Member: "b", Remaining: 2}, 2, 2), "1-1#2")
+	is(t, ackFirst(p, "b", AckRenew), ErrNotAcquired)
+	is(t, ackFirst(p, "a", AckAccept), nil)
+	is(t, ackFirst(p, "a", AckRenew), ErrNotAcquired)
 }
 
 func TestChangesOfLeaderUseUpNoDeliveriesOfALongJob(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	for range 2 * p.Config.DeliveryLimit {
-		same(t, take(p, Acquisition{Member: "a", Left: 1}, 1, 1), "0-0#1")
-		is(t, ackFirst(p, "a", Renew), nil)
+		same(t, take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1), "0-0#1")
+		is(t, ackFirst(p, "a", AckRenew), nil)
 		p = nextLeader(t, p)
 		p.Expire(p.Config.LockDuration)
 	}
 }
 
 func TestFailureAtTheNextLeaderUsesADelivery(t *testing.T) {
-	for _, last := range []int8{Release, Renew} {
+	for _, last := range []int8{AckRelease, AckRenew} {
 		p := NewPartition(group.Now{}, State{}, 0, defaults())
-		take(p, Acquisition{Member: "a", Left: 1}, 1, 1)
-		is(t, ackFirst(p, "a", Renew), nil)
+		take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1)
+		is(t, ackFirst(p, "a", AckRenew), nil)
 		p = nextLeader(t, p)
 		is(t, ackFirst(p, "a", last), nil)
 		p.Expire(p.Config.LockDuration)
 		same(t, p.Dirty(), true)
-		same(t, take(nextLeader(t, p), Acquisition{Left: 1}, 1, 1), "0-0#2")
+		same(t, take(nextLeader(t, p), Acquisition{Remaining: 1}, 1, 1), "0-0#2")
 	}
 }
 
@@ -62,8 +62,8 @@ func TestStoredLocksAreBounded(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	for i, letter := range members {
 		member := strings.Repeat(letter, maxLockBytes/3)
-		take(p, Acquisition{Member: member, Left: 1}, 1, 3)
-		is(t, p.Acknowledge(0, member, []Ack{{int64(i), int64(i), []int8{Renew}}}), nil)
+		take(p, Acquisition{Member: member, Remaining: 1}, 1, 3)
+		is(t, p.Acknowledge(0, member, []Ack{{int64(i), int64(i), []int8{AckRenew}}}), nil)
 	}
-	same(t, take(nextLeader(t, p), Acquisition{Left: 3}, 1, 3), "2-2#2")
+	same(t, take(nextLeader(t, p), Acquisition{Remaining: 3}, 1, 3), "2-2#2")
 }

@@ -19,21 +19,21 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	owner      State // the epochs from OpClaim and the current GivenUp, without batches
-	start, end int64
-	runs       []offsetRun // cover [start, end) in order
-	complete   int64       // the offsets of runs that are acknowledged or archived
-	dirty      bool
-	events     Events
-	logStart   int64 // above start only while members hold deleted records
-	expiries   expiries
+	owner       State // the epochs from OpClaim and the current Discarded, without batches
+	start, end  int64
+	runs        []offsetRun // cover [start, end) in order
+	complete    int64       // the offsets of runs that are acknowledged or archived
+	dirty       bool
+	events      Events
+	logStart    int64 // above start only while members hold deleted records
+	expirations lockExpirations
 
-	kept, keptRuns int64 // the offsets that wait for their dead letters, and their runs
-	failures       failures
+	archiving, archivingRuns int64 // the offsets that wait for their dead letters, and their runs
+	failures                 failureStreak
 
-	observed group.Now  // the time of the last Observe
-	arrivals []logPoint // when the log reached which end, in order; only with a delay
-	delayed  logPoint   // the end of the record batch that waits for the delay, and when that began
+	observed group.Now     // the time of the last Observe
+	arrivals []timedOffset // when the log reached which end, in order; only with a delay
+	delayed  timedOffset   // the end of the record batch that waits for the delay, and when that began
 }
 
 // offsetRun is a range of offsets that have the same delivery state.
@@ -62,7 +62,7 @@ type Events struct {
 func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) *Partition {
 	p := &Partition{Config: conf, owner: s, start: s.Start, observed: now}
 	p.owner.Batches, p.owner.Locks = nil, nil
-	if s.Start <= NoStart {
+	if s.Start <= NoStartOffset {
 		p.start, p.dirty = reset, true
 	}
 	p.end = p.start
@@ -79,16 +79,16 @@ func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) 
 // Dirty reports whether there are changes since the last Snapshot.
 func (p *Partition) Dirty() bool { return p.dirty }
 
-// Touch marks the partition as changed, so that it is saved again. That retries a failed save, or
+// MarkDirty marks the partition as changed, so that it is saved again. That retries a failed save, or
 // tests whether this leader still owns the stored state.
-func (p *Partition) Touch() { p.dirty = true }
+func (p *Partition) MarkDirty() { p.dirty = true }
 
 // Snapshot returns the arguments of an OpSave and clears Dirty.
 func (p *Partition) Snapshot() State {
 	s := p.owner
 	s.Start, s.Locks, p.dirty = p.start, p.locksToStore(), false
 	for _, r := range p.runs {
-		if r.Status == Acquired || r.Status == Paused {
+		if r.Status == Acquired || r.Status == BackingOff {
 			r.Status = Available
 		}
 		if r.Status != Available || r.Deliveries > 0 {
@@ -118,7 +118,7 @@ func (p *Partition) Count(s Status) (n int64) {
 func (p *Partition) Expire(now time.Duration) {
 	n := p.releaseIf(now, func(r *offsetRun) bool { return r.until <= now })
 	p.events.Expired += n
-	p.expiries.note(now, n, p.Config.LockDuration)
+	p.expirations.note(now, n, p.Config.LockDuration)
 	p.endWaits(now)
 }
 
@@ -147,17 +147,17 @@ func (p *Partition) release(now time.Duration, r *offsetRun) {
 	r.setStatus(Available)
 	if int(r.Deliveries) >= p.Config.DeliveryLimit {
 		p.events.Exhausted += r.Len()
-		p.giveUp(r)
+		p.discard(r)
 		if r.Status == Archived {
 			p.events.Dropped += r.Len()
-			p.extend(&p.owner.GivenUp.Dropped, r.Batch)
+			p.extendStreak(&p.owner.Discarded.Dropped, r.Batch)
 		}
-	} else if pause(p.Config, r.Deliveries) > 0 {
-		r.Status, r.since = Paused, now
+	} else if retryBackoff(p.Config, r.Deliveries) > 0 {
+		r.Status, r.since = BackingOff, now
 	}
 }
 
-func (p *Partition) giveUp(r *offsetRun) {
+func (p *Partition) discard(r *offsetRun) {
 	if p.Config.DeadLetters.Topic == "" {
 		p.archiveRecords(r)
 		return
@@ -170,14 +170,14 @@ func (p *Partition) giveUp(r *offsetRun) {
 // archiveRecords finishes records that nobody has accepted, and counts them.
 func (p *Partition) archiveRecords(r *offsetRun) {
 	r.setStatus(Archived)
-	p.owner.GivenUp.Records += r.Len()
+	p.owner.Discarded.Records += r.Len()
 	p.dirty = true
 }
 
-// extend adds records to a streak, or begins a new one with them.
-func (p *Partition) extend(s *private.Streak, b Batch) {
-	if !s.Lasts(p.observed.Wall) {
-		*s = private.Streak{From: b.First}
+// extendStreak adds records to a streak, or begins a new one with them.
+func (p *Partition) extendStreak(s *private.DiscardStreak, b Batch) {
+	if !s.IsOngoing(p.observed.Wall) {
+		*s = private.DiscardStreak{From: b.First}
 	}
 	s.Records, s.From, s.LastMs = s.Records+b.Len(), min(s.From, b.First), p.observed.Wall
 }
@@ -186,9 +186,9 @@ func (r *offsetRun) setStatus(s Status) {
 	*r = offsetRun{Batch: Batch{r.First, r.Last, s, r.Deliveries}}
 }
 
-// DeadLetters returns the first offsets that wait for the dead-letter topic. They lie within span
+// PendingDeadLetters returns the first offsets that wait for the dead-letter topic. They lie within span
 // offsets, because the caller reads the log from the first to the last.
-func (p *Partition) DeadLetters(span int64) (out []Batch) {
+func (p *Partition) PendingDeadLetters(span int64) (out []Batch) {
 	end := p.end
 	for _, r := range p.runs {
 		if r.Status == Archiving && r.First < end {
@@ -210,7 +210,7 @@ func (p *Partition) Archive(batches []Batch) {
 			}
 			p.archiveRecords(r)
 			if p.Config.DeadLetters.Topic == "" {
-				p.extend(&p.owner.GivenUp.Dropped, r.Batch)
+				p.extendStreak(&p.owner.Discarded.Dropped, r.Batch)
 			}
 		})
 	}
@@ -246,24 +246,24 @@ func (p *Partition) Trim(logStart int64) {
 			return
 		}
 		p.archiveRecords(r)
-		lost := &p.owner.GivenUp.Deleted
+		lost := &p.owner.Discarded.Deleted
 		lost.Records, lost.LastMs = lost.Records+r.Len(), max(p.observed.Wall, lost.LastMs+1)
 	})
 	p.advanceStartAndMerge()
 }
 
-// Dismiss begins a new count of lost records, if the last of them was counted by a time.
-func (p *Partition) Dismiss(throughMs int64) {
-	if lost := &p.owner.GivenUp.Deleted; lost.Records > 0 && lost.LastMs <= throughMs {
+// DismissLosses begins a new count of lost records, if the last of them was counted by a time.
+func (p *Partition) DismissLosses(throughMs int64) {
+	if lost := &p.owner.Discarded.Deleted; lost.Records > 0 && lost.LastMs <= throughMs {
 		lost.Records, p.dirty = 0, true
 	}
 }
 
-// GivenUp returns the counts, which may not be saved yet.
-func (p *Partition) GivenUp() private.GivenUp { return p.owner.GivenUp }
+// Discarded returns the counts, which may not be saved yet.
+func (p *Partition) Discarded() private.DiscardedRecords { return p.owner.Discarded }
 
-// Unread returns the offset from which on nothing was delivered or skipped.
-func (p *Partition) Unread() int64 { return p.end }
+// FirstUndelivered returns the offset from which on nothing was delivered or skipped.
+func (p *Partition) FirstUndelivered() int64 { return p.end }
 
 // extendInFlight extends the range of offsets in flight up to end.
 func (p *Partition) extendInFlight(end int64) {
@@ -307,7 +307,7 @@ func (p *Partition) advanceStartAndMerge() {
 		n := len(merged) - 1
 		if n >= 0 && r.Status.complete() {
 			p.complete += r.Len()
-			if p.recordsPass() {
+			if p.canBypassWaitingRecords() {
 				r.Status, r.Deliveries = Archived, 0
 			}
 		}
@@ -321,10 +321,10 @@ func (p *Partition) advanceStartAndMerge() {
 			merged = append(merged, r)
 		}
 	}
-	p.runs, p.kept, p.keptRuns = merged, 0, 0
+	p.runs, p.archiving, p.archivingRuns = merged, 0, 0
 	for i := range p.runs {
 		if r := &p.runs[i]; r.Status == Archiving {
-			p.kept, p.keptRuns = p.kept+r.Len(), p.keptRuns+1
+			p.archiving, p.archivingRuns = p.archiving+r.Len(), p.archivingRuns+1
 		}
 	}
 }

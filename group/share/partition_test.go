@@ -42,18 +42,18 @@ func is(t *testing.T, got, want error) {
 
 func TestAcquireModes(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
-	same(t, take(p, Acquisition{Left: 6, Exact: true}, 10, 100), "0-5#1")
-	same(t, take(p, Acquisition{Left: 12}, 10, 100), "6-19#1")
-	same(t, take(p, Acquisition{Left: 20, BatchSize: 4}, 10, 100), "20-29#1 30-39#1")
-	is(t, p.Acknowledge(0, "", []Ack{{2, 4, []int8{Release, Accept, Release}}}), nil)
-	same(t, take(p, Acquisition{Left: 3}, 10, 100), "2-2#2 4-4#2 40-49#1")
+	same(t, take(p, Acquisition{Remaining: 6, HardLimit: true}, 10, 100), "0-5#1")
+	same(t, take(p, Acquisition{Remaining: 12}, 10, 100), "6-19#1")
+	same(t, take(p, Acquisition{Remaining: 20, BatchSize: 4}, 10, 100), "20-29#1 30-39#1")
+	is(t, p.Acknowledge(0, "", []Ack{{2, 4, []int8{AckRelease, AckAccept, AckRelease}}}), nil)
+	same(t, take(p, Acquisition{Remaining: 3}, 10, 100), "2-2#2 4-4#2 40-49#1")
 }
 
 func TestFailingRecordsAreIsolated(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	for _, fetches := range [][]string{{"0-39#1"}, {"0-39#2"}, {"0-39#3"}, {"0-19#4", "20-39#4"}, {"0-0#5", "1-1#5"}} {
 		for _, want := range fetches {
-			same(t, take(p, Acquisition{Left: 500}, 40, 40), want)
+			same(t, take(p, Acquisition{Remaining: 500}, 40, 40), want)
 		}
 		p.ReleaseAll(0, "")
 	}
@@ -63,12 +63,12 @@ func TestFailingRecordsAreIsolated(t *testing.T) {
 
 func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
-	same(t, take(p, Acquisition{Left: 5000}, 100, 5000), "0-1999#1")
-	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{Accept}}}), nil)
-	same(t, take(p, Acquisition{Left: 1}, 100, 5000), "")
+	same(t, take(p, Acquisition{Remaining: 5000}, 100, 5000), "0-1999#1")
+	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{AckAccept}}}), nil)
+	same(t, take(p, Acquisition{Remaining: 1}, 100, 5000), "")
 	p.ReleaseAll(0, "")
 	p.Trim(1)
-	same(t, take(p, Acquisition{Left: 1}, 100, 5000), "2000-2099#1")
+	same(t, take(p, Acquisition{Remaining: 1}, 100, 5000), "2000-2099#1")
 	p.ReleaseAll(0, "")
 	p.Trim(1 << 40)
 	same(t, p.Snapshot().Start, 1<<40)
@@ -76,24 +76,24 @@ func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
 
 func TestAcknowledgementsAreAtomic(t *testing.T) {
 	p := NewPartition(group.Now{}, State{}, 0, defaults())
-	take(p, Acquisition{Member: "a", Left: 10}, 10, 10)
-	is(t, p.Acknowledge(0, "a", []Ack{{0, 4, []int8{Accept}}, {5, 10, []int8{Accept}}}), ErrNotAcquired)
-	is(t, p.Acknowledge(0, "b", []Ack{{0, 4, []int8{Accept}}}), ErrNotAcquired)
+	take(p, Acquisition{Member: "a", Remaining: 10}, 10, 10)
+	is(t, p.Acknowledge(0, "a", []Ack{{0, 4, []int8{AckAccept}}, {5, 10, []int8{AckAccept}}}), ErrNotAcquired)
+	is(t, p.Acknowledge(0, "b", []Ack{{0, 4, []int8{AckAccept}}}), ErrNotAcquired)
 	same(t, p.Count(Acquired), 10)
-	is(t, p.Acknowledge(20*time.Second, "a", []Ack{{0, 4, []int8{Renew}}}), nil)
-	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{5, 5, []int8{Accept}}}), ErrNotAcquired)
-	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{0, 4, []int8{Accept}}}), nil)
-	is(t, p.Acknowledge(40*time.Second, "b", []Ack{{0, 4, []int8{Reject}}}), nil) // below the start
+	is(t, p.Acknowledge(20*time.Second, "a", []Ack{{0, 4, []int8{AckRenew}}}), nil)
+	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{5, 5, []int8{AckAccept}}}), ErrNotAcquired)
+	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{0, 4, []int8{AckAccept}}}), nil)
+	is(t, p.Acknowledge(40*time.Second, "b", []Ack{{0, 4, []int8{AckReject}}}), nil) // below the start
 }
 
 func TestMalformedAcknowledgements(t *testing.T) {
-	one := []int8{Accept}
+	one := []int8{AckAccept}
 	for _, acks := range [][]Ack{
 		{{0, 2, nil}},
 		{{0, 2, []int8{1, 1}}},
 		{{0, 0, []int8{5}}},
 		{{0, 0, []int8{-1}}},
-		{{0, 0, []int8{Renew}}},
+		{{0, 0, []int8{AckRenew}}},
 		{{2, 1, one}},
 		{{-1, 1, one}},
 		{{0, math.MaxInt64, one}},

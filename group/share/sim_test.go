@@ -24,34 +24,34 @@ var members = []string{"a", "b", "c"}
 // Most worlds have a pause or a delay, which change, and producers with wrong clocks.
 type world struct {
 	*rand.Rand
-	t       *testing.T
-	seed    int
-	conf    config.ShareGroup
-	now     time.Duration
-	log     []Batch // record batches; those with the status Archived are transaction markers
-	stamps  []stamp // of each record batch
-	state   *State
-	epoch   int32
-	leaders []*simLeader
-	strays  []Op // saves that timed out and may still arrive
-	fates   *fates
-	seen    map[string]int
+	t            *testing.T
+	seed         int
+	conf         config.ShareGroup
+	now          time.Duration
+	log          []Batch // record batches; those with the status Archived are transaction markers
+	stamps       []stamp // of each record batch
+	state        *State
+	epoch        int32
+	leaders      []*simLeader
+	delayedSaves []Op // saves that timed out and may still arrive
+	outcomes     *outcomes
+	seen         map[string]int
 }
 
 // stamp has the newest timestamp of a record batch, and the time at which it was written.
 type stamp struct{ timestamp, written time.Duration }
 
-// fates is what happened to each offset since the last reset.
-type fates [512]struct {
-	acquired, delivered                     int
-	inherited                               int // deliveries that a change of leader has interrupted after a renewal
-	accepted, rejected, confirmed, lettered bool
-	renewed                                 bool
+// outcomes is what happened to each offset since the last reset.
+type outcomes [512]struct {
+	acquired, delivered                         int
+	inherited                                   int // deliveries that a change of leader has interrupted after a renewal
+	accepted, rejected, confirmed, deadLettered bool
+	renewed                                     bool
 }
 
 type simLeader struct {
 	*Partition
-	fates        *fates
+	outcomes     *outcomes
 	locks        map[int64]offsetRun
 	loaded       time.Duration
 	returned     map[int64]time.Duration // when the last delivery of an offset ended, or will end
@@ -71,8 +71,8 @@ func (w *world) require(ok bool, rule string, offset int64) {
 func (w *world) store(op Op) error {
 	next, err := op.Apply(w.state, w.now.Milliseconds())
 	r := StateRecord{State: next}
-	loaded, damage := DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
-	w.require(damage == nil, "the state cannot be decoded", 0)
+	loaded, decodeErr := DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
+	w.require(decodeErr == nil, "the state cannot be decoded", 0)
 	w.require(op.Kind != OpSave || next.Start >= w.state.Start, "the start offset went back", 0)
 	w.state = loaded.State
 	return err
@@ -91,7 +91,7 @@ func (w *world) produce() {
 	if w.IntN(8) == 0 {
 		b.Last, b.Status = b.First, Archived
 	}
-	if b.Last < int64(len(w.fates)) {
+	if b.Last < int64(len(w.outcomes)) {
 		skew := []time.Duration{0, 0, -10 * time.Second, 10 * time.Second, 1000 * time.Hour}[w.IntN(5)]
 		w.log, w.stamps = append(w.log, b), append(w.stamps, stamp{max(0, w.now+skew), w.now})
 	}
@@ -116,7 +116,7 @@ func (w *world) requireDue(l *simLeader, offset int64, delivery int16) {
 	if delivery > 1 {
 		pause := min(c.Backoff<<(delivery-2), max(c.Backoff, c.MaxBackoff))
 		w.require(w.now >= max(l.loaded, l.returned[offset])+pause, "delivered before the end of its pause", offset)
-	} else if l.fates[offset].acquired == 0 {
+	} else if l.outcomes[offset].acquired == 0 {
 		s := w.stamps[slices.IndexFunc(w.log, func(b Batch) bool { return b.Last >= offset })]
 		w.require(w.now >= min(s.timestamp, s.written)+c.Delay, "delivered before the end of the delay", offset)
 	}
@@ -127,7 +127,7 @@ func (w *world) elect() {
 	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
 	w.require(w.store(Op{Kind: OpClaim, LeaderEpoch: w.epoch}) == nil, "the claim failed", 0)
 	w.leaders = append(w.leaders, &simLeader{
-		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{},
+		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), outcomes: w.outcomes, locks: map[int64]offsetRun{},
 		loaded: w.now, returned: map[int64]time.Duration{}, lowest: w.conf,
 	})
 	l := w.leaders[len(w.leaders)-1]
@@ -137,9 +137,9 @@ func (w *world) elect() {
 		}
 		l.held = append(l.held, r)
 		for _, o := range offsets(r.Batch) {
-			w.require(l.fates[o].renewed, "a lock was inherited that nobody has renewed", o)
+			w.require(l.outcomes[o].renewed, "a lock was inherited that nobody has renewed", o)
 			l.locks[o] = r
-			l.fates[o].inherited++
+			l.outcomes[o].inherited++
 		}
 	}
 }
@@ -149,14 +149,14 @@ func (w *world) reset() {
 	if w.IntN(2) == 0 {
 		w.require(w.store(Op{Kind: OpDelete}) == nil, "the deletion failed", 0)
 	}
-	w.require(w.store(Op{Kind: OpInitialize, Start: NoStart}) == nil, "the reset failed", 0)
-	w.fates = new(fates)
+	w.require(w.store(Op{Kind: OpInitialize, Start: NoStartOffset}) == nil, "the reset failed", 0)
+	w.outcomes = new(outcomes)
 }
 
 func (w *world) kill(l *simLeader) {
 	w.leaders = slices.DeleteFunc(w.leaders, func(other *simLeader) bool { return other == l })
 	if l.save != nil {
-		w.strays = append(w.strays, *l.save)
+		w.delayedSaves = append(w.delayedSaves, *l.save)
 	}
 	if len(w.leaders) == 0 {
 		w.elect()
@@ -174,8 +174,8 @@ func (w *world) write(l *simLeader, timeout bool) {
 	}
 	var err error
 	if l.save != nil && timeout {
-		w.strays, err = append(w.strays, *l.save), errors.New("timeout")
-		l.Touch()
+		w.delayedSaves, err = append(w.delayedSaves, *l.save), errors.New("timeout")
+		l.MarkDirty()
 	} else if l.save != nil {
 		if err = w.store(*l.save); err != nil {
 			w.seen["fenced"]++
@@ -199,42 +199,42 @@ func offsets(batches ...Batch) (out []int64) {
 
 func (w *world) fetch(l *simLeader, member string) {
 	l.Observe(w.clocks(), w.end())
-	a := &Acquisition{Member: member, Left: 1 + w.Int64N(12), Exact: w.IntN(2) == 0, BatchSize: w.Int64N(6)}
+	a := &Acquisition{Member: member, Remaining: 1 + w.Int64N(12), HardLimit: w.IntN(2) == 0, BatchSize: w.Int64N(6)}
 	at := int64(0)
 	for i, b := range w.log {
-		if _, open := l.Next(at); !open || a.Full() {
+		if _, open := l.NextAvailable(at); !open || a.Full() {
 			break
 		}
 		l.Skip(at, b.First-1)
 		if b.Status == Archived {
 			l.Skip(b.First, b.Last)
 		} else {
-			l.Delay(w.now, b.Last, w.stamps[i].timestamp.Milliseconds())
+			l.ApplyDelay(w.now, b.Last, w.stamps[i].timestamp.Milliseconds())
 			l.Acquire(w.now, a, b.First, b.Last)
 		}
 		at = b.Last + 1
 	}
-	w.require(!a.Exact || a.Left >= 0, "more records than asked for", at)
+	w.require(!a.HardLimit || a.Remaining >= 0, "more records than asked for", at)
 	for _, b := range a.Batches {
 		for _, o := range offsets(b) {
 			w.requireDue(l, o, b.Deliveries)
 		}
 	}
-	if l.Count(Paused) > 0 && l.isDelayed() {
+	if l.Count(BackingOff) > 0 && l.isDelayed() {
 		w.seen["waiting"]++
 	}
 	lock, finished := offsetRun{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
 	for _, o := range offsets(a.Batches...) {
 		w.require(l.locks[o].until <= w.now, "acquired while it is locked", o)
 		l.locks[o] = lock
-		l.fates[o].acquired++
-		if l.fates[o].confirmed {
+		l.outcomes[o].acquired++
+		if l.outcomes[o].confirmed {
 			finished = o
 		}
 	}
 	l.next = append(l.next, func(ok bool) {
 		if !ok {
-			l.Undo(member, a.Batches)
+			l.UndoAcquire(member, a.Batches)
 			for _, o := range offsets(a.Batches...) {
 				if l.statusOf(o) != Acquired {
 					delete(l.locks, o)
@@ -245,8 +245,8 @@ func (w *world) fetch(l *simLeader, member string) {
 		}
 		w.require(finished < 0, "delivered after its acknowledgement was confirmed", finished)
 		for _, o := range offsets(a.Batches...) {
-			l.fates[o].delivered++
-			w.require(l.fates[o].delivered-l.fates[o].inherited <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
+			l.outcomes[o].delivered++
+			w.require(l.outcomes[o].delivered-l.outcomes[o].inherited <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
 		}
 		for _, b := range a.Batches {
 			l.held = append(l.held, offsetRun{Batch: b, member: member})
@@ -279,13 +279,13 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 		w.require(l.locks[o].member == h.member && l.locks[o].until > w.now, "acknowledged without its lock", o)
 		delete(l.locks, o)
 		l.returned[o] = w.now
-		switch kind, f := ack.Types[o-h.First], &l.fates[o]; kind {
-		case Renew:
+		switch kind, f := ack.Types[o-h.First], &l.outcomes[o]; kind {
+		case AckRenew:
 			f.renewed = true
 			l.locks[o] = offsetRun{member: h.member, until: w.now + w.conf.LockDuration}
 			l.held = append(l.held, offsetRun{First: o, Last: o, member: h.member})
-		case Accept, Reject:
-			f.accepted, f.rejected = f.accepted || kind == Accept, f.rejected || kind == Reject
+		case AckAccept, AckReject:
+			f.accepted, f.rejected = f.accepted || kind == AckAccept, f.rejected || kind == AckReject
 			l.next = append(l.next, func(ok bool) { f.confirmed = f.confirmed || ok })
 		}
 	}
@@ -302,11 +302,11 @@ func (w *world) disconnect(l *simLeader, member string) {
 }
 
 func (w *world) forward(l *simLeader) {
-	due := l.DeadLetters(1 + w.Int64N(10))
+	due := l.PendingDeadLetters(1 + w.Int64N(10))
 	for _, o := range offsets(due...) {
-		f := &l.fates[o]
+		f := &l.outcomes[o]
 		w.require(f.rejected || f.acquired >= w.conf.DeliveryLimit, "given up too early", o)
-		f.lettered = true
+		f.deadLettered = true
 		if !f.rejected {
 			w.seen["exhausted"]++
 		}
@@ -322,15 +322,15 @@ func (w *world) step() {
 	case n < 55:
 		w.fetch(l, member)
 	case n < 90 && len(l.held) > 0:
-		w.acknowledge(l, Accept, Accept, Accept, Accept, Release, Release, Reject, Renew)
+		w.acknowledge(l, AckAccept, AckAccept, AckAccept, AckAccept, AckRelease, AckRelease, AckReject, AckRenew)
 	case n < 160:
 		w.write(l, w.IntN(8) == 0)
 	case n < 170:
 		w.now += time.Duration(w.IntN(20)) * time.Second
 	case n < 174:
 		w.disconnect(l, member)
-	case n < 184 && len(w.strays) > 0:
-		_ = w.store(w.strays[w.IntN(len(w.strays))])
+	case n < 184 && len(w.delayedSaves) > 0:
+		_ = w.store(w.delayedSaves[w.IntN(len(w.delayedSaves))])
 	case n < 194:
 		w.forward(l)
 	case n < 196:
@@ -351,7 +351,7 @@ func (w *world) heal() {
 		l := w.leaders[len(w.leaders)-1]
 		l.held = nil
 		w.now += time.Second
-		l.Touch()
+		l.MarkDirty()
 		w.fetch(l, "last")
 		for range 3 {
 			if slices.Contains(w.leaders, l) {
@@ -359,14 +359,14 @@ func (w *world) heal() {
 			}
 		}
 		for len(l.held) > 0 {
-			w.acknowledge(l, Accept)
+			w.acknowledge(l, AckAccept)
 		}
 		w.forward(l)
 	}
 	for _, b := range w.log {
 		for _, o := range offsets(b) {
-			f := w.fates[o]
-			w.require(b.Status == Archived || f.accepted || f.lettered, "lost", o)
+			f := w.outcomes[o]
+			w.require(b.Status == Archived || f.accepted || f.deadLettered, "lost", o)
 			w.require(b.Status != Archived || f.acquired == 0, "a marker was delivered", o)
 		}
 	}

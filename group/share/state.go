@@ -55,7 +55,7 @@ const (
 	Acknowledged        // accepted
 	Archiving           // waits to be written to the dead-letter topic
 	Archived            // given up, or not a record; in a group with a pause or dead letters, also accepted
-	Paused              // waits for its next delivery; Karst's own, and stored as Available
+	BackingOff          // waits for its next delivery; Karst's own, and stored as Available
 )
 
 func (s Status) complete() bool { return s == Acknowledged || s == Archived }
@@ -80,8 +80,8 @@ func (b Batch) hasEarlierStateThan(c Batch) bool {
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0
 }
 
-// NoStart is the start offset of a share partition before share.auto.offset.reset has been applied.
-const NoStart = -1
+// NoStartOffset is the start offset of a share partition before share.auto.offset.reset has been applied.
+const NoStartOffset = -1
 
 // State is the stored state of a share partition. It is immutable.
 type State struct {
@@ -99,7 +99,7 @@ type State struct {
 	// 0 if there was neither. The state covers no record that was appended in that epoch or later.
 	// Kafka has no such field.
 	UnseenEpoch int32
-	GivenUp     private.GivenUp // Kafka has no such field either
+	Discarded   private.DiscardedRecords // Kafka has no such field either
 }
 
 // Truncated returns the state without the offsets from end on.
@@ -136,9 +136,9 @@ type Op struct {
 	Kind OpKind
 	Key  Key
 	State
-	// Current says that the metadata has no newer leader epoch than this OpClaim. Such an operation
+	// IsLatestEpoch says that the metadata has no newer leader epoch than this OpClaim. Such an operation
 	// also wins against a higher stored epoch, which an import from Kafka can leave behind.
-	Current bool
+	IsLatestEpoch bool
 	// New marks an OpEnsure for a partition that the group has not read before, and Awaited one whose
 	// topic was created while members subscribed to it. Neither is sent to the store.
 	New, Awaited bool
@@ -149,7 +149,7 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	switch {
 	case op.Kind < OpInitialize || op.Kind > OpSave:
 		return old, ErrInvalidState
-	case op.Kind == OpSummary, op.Kind == OpEnsure && old != nil && !op.givesStartTo(old):
+	case op.Kind == OpSummary, op.Kind == OpEnsure && old != nil && !op.providesStartOffset(old):
 		return old, nil
 	case op.StateEpoch < 0 || op.LeaderEpoch < 0 || slices.ContainsFunc(op.Batches, Batch.malformed):
 		return old, ErrInvalidState
@@ -163,10 +163,10 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	return op.write(old, now)
 }
 
-// givesStartTo reports whether an OpEnsure brings the start offset that a state lacks. An offset
+// providesStartOffset reports whether an OpEnsure brings the start offset that a state lacks. An offset
 // from a later leader epoch would skip the records since the group began.
-func (op *Op) givesStartTo(s *State) bool {
-	return s.Start == NoStart && op.Start > NoStart && op.StateEpoch >= s.StateEpoch &&
+func (op *Op) providesStartOffset(s *State) bool {
+	return s.Start == NoStartOffset && op.Start > NoStartOffset && op.StateEpoch >= s.StateEpoch &&
 		(s.UnseenEpoch == 0 || s.UnseenEpoch == op.UnseenEpoch)
 }
 
@@ -177,19 +177,19 @@ func (op *Op) replace(old *State, now int64) (*State, error) {
 	if op.Kind == OpDelete {
 		return nil, nil
 	}
-	next := &State{StateEpoch: op.StateEpoch, Start: max(op.Start, NoStart), Created: now, Written: now}
+	next := &State{StateEpoch: op.StateEpoch, Start: max(op.Start, NoStartOffset), Created: now, Written: now}
 	next.UnseenEpoch = op.UnseenEpoch
 	if old != nil {
 		next.SnapshotEpoch, next.Created = old.SnapshotEpoch+1, max(now, old.Created+1)
 	}
-	if next.Start == NoStart {
+	if next.Start == NoStartOffset {
 		next.Complete = -1
 	}
 	return next, nil
 }
 
 func (op *Op) read(old *State, now int64) (*State, error) {
-	if op.LeaderEpoch < old.LeaderEpoch && !op.Current {
+	if op.LeaderEpoch < old.LeaderEpoch && !op.IsLatestEpoch {
 		return old, ErrLeaderEpoch
 	}
 	if op.Kind == OpRead && op.LeaderEpoch == old.LeaderEpoch {
@@ -211,7 +211,7 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 	}
 	base := *old
 	if op.Kind == OpSave && op.LeaderEpoch >= old.UnseenEpoch { // a new leader may have truncated the state, so it replaces it
-		base.Start, base.Batches, base.UnseenEpoch = NoStart, nil, op.LeaderEpoch+1
+		base.Start, base.Batches, base.UnseenEpoch = NoStartOffset, nil, op.LeaderEpoch+1
 	}
 	next := base.merged(&op.State)
 	next.StateEpoch, next.Written, next.Locks = op.StateEpoch, now, op.Locks
@@ -219,7 +219,7 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 		return next, nil
 	}
 	sameEpochs := next.StateEpoch == old.StateEpoch && next.LeaderEpoch == old.LeaderEpoch && next.UnseenEpoch == old.UnseenEpoch
-	if sameEpochs && next.Start == old.Start && next.GivenUp == old.GivenUp && slices.Equal(next.Batches, old.Batches) {
+	if sameEpochs && next.Start == old.Start && next.Discarded == old.Discarded && slices.Equal(next.Batches, old.Batches) {
 		return old, nil
 	}
 	return next, nil
@@ -232,9 +232,9 @@ func (s *State) merged(update *State) *State {
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
 	next.Batches = overlay(next.Batches, normalize(update.Batches), next.Start)
 	// Of two counts with the same total, the one whose loss is dismissed is the later.
-	was, is := s.GivenUp, update.GivenUp
+	was, is := s.Discarded, update.Discarded
 	if cmp.Or(is.Records-was.Records, was.Deleted.Records-is.Deleted.Records) > 0 {
-		next.GivenUp = is
+		next.Discarded = is
 	}
 	var complete int64
 	for _, b := range next.Batches {
@@ -273,19 +273,19 @@ func overlay(a, b []Batch, from int64) []Batch {
 		if len(a) == 0 {
 			return out
 		}
-		piece := a[0]
-		piece.First = max(piece.First, from)
+		part := a[0]
+		part.First = max(part.First, from)
 		switch {
 		case len(b) == 0:
-		case b[0].First > piece.First:
-			piece.Last = min(piece.Last, b[0].First-1)
+		case b[0].First > part.First:
+			part.Last = min(part.Last, b[0].First-1)
 		default:
-			piece.Last = min(piece.Last, b[0].Last)
-			if piece.hasEarlierStateThan(b[0]) {
-				piece.Status, piece.Deliveries = b[0].Status, b[0].Deliveries
+			part.Last = min(part.Last, b[0].Last)
+			if part.hasEarlierStateThan(b[0]) {
+				part.Status, part.Deliveries = b[0].Status, b[0].Deliveries
 			}
 		}
-		out, from = appendMerged(out, piece), piece.Last+1
+		out, from = appendMerged(out, part), part.Last+1
 	}
 }
 

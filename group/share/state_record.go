@@ -17,7 +17,7 @@ const (
 const (
 	tagComplete    = 0
 	tagUnseenEpoch = 100 // far from Kafka's tags; its readers skip it
-	tagGivenUp     = 101
+	tagDiscarded   = 101
 	tagLocks       = 110
 )
 
@@ -45,8 +45,8 @@ func (r StateRecord) EncodeValue() []byte {
 	if s == nil {
 		return nil
 	}
-	w := codec.Value().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
-	w = w.Count(len(s.Batches))
+	w := codec.NewValue().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
+	w = w.ArrayLen(len(s.Batches))
 	for _, b := range s.Batches {
 		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
 	}
@@ -57,9 +57,9 @@ func (r StateRecord) EncodeValue() []byte {
 	if s.UnseenEpoch != 0 {
 		tags[tagUnseenEpoch] = codec.Writer{}.Int32(s.UnseenEpoch)
 	}
-	if s.GivenUp != (private.GivenUp{}) {
-		for _, n := range storedFields(&s.GivenUp) {
-			tags[tagGivenUp] = tags[tagGivenUp].Int64(*n)
+	if s.Discarded != (private.DiscardedRecords{}) {
+		for _, n := range storedFields(&s.Discarded) {
+			tags[tagDiscarded] = tags[tagDiscarded].Int64(*n)
 		}
 	}
 	for _, l := range s.Locks {
@@ -68,7 +68,7 @@ func (r StateRecord) EncodeValue() []byte {
 	return w.Tags(tags[:]...)
 }
 
-func storedFields(g *private.GivenUp) []*int64 {
+func storedFields(g *private.DiscardedRecords) []*int64 {
 	return []*int64{
 		&g.Records, &g.Dropped.Records, &g.Dropped.From, &g.Dropped.LastMs,
 		&g.Deleted.Records, &g.Deleted.From, &g.Deleted.LastMs,
@@ -93,7 +93,7 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 	} else {
 		s.StateEpoch, s.LeaderEpoch, s.Start, s.Created, s.Written = v.Int32(), v.Int32(), v.Int64(), v.Int64(), v.Int64()
 	}
-	for range v.Count(20) {
+	for range v.ArrayLen(20) {
 		b := Batch{First: v.Int64(), Last: v.Int64(), Status: Status(v.Int8()), Deliveries: v.Int16()}
 		v.Tags(nil)
 		if b.malformed() {
@@ -109,9 +109,9 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 			s.Locks = decodeLocks(codec.ReadTag(data))
 		case tagUnseenEpoch:
 			s.UnseenEpoch = codec.ReadTag(data).Int32()
-		case tagGivenUp:
+		case tagDiscarded:
 			fields := codec.ReadTag(data)
-			for _, n := range storedFields(&s.GivenUp) {
+			for _, n := range storedFields(&s.Discarded) {
 				*n = fields.Int64()
 			}
 		}

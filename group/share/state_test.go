@@ -57,7 +57,7 @@ func FuzzDecodeStateRecord(f *testing.F) {
 	}
 	conf := defaults()
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		decodeLedger(value)
+		decodeStateMetadata(value)
 		r, err := DecodeStateRecord(key, value)
 		if err != nil || r.State == nil || r.Update {
 			return
@@ -65,7 +65,7 @@ func FuzzDecodeStateRecord(f *testing.F) {
 		if again, err := DecodeStateRecord(r.EncodeKey(), r.EncodeValue()); err != nil || !reflect.DeepEqual(again, r) {
 			t.Fatalf("%+v became %+v, %v", r, again, err)
 		}
-		take(NewPartition(clocksAt(0), *r.State, 0, conf), Acquisition{Left: 10}, 5, 20)
+		take(NewPartition(clocksAt(0), *r.State, 0, conf), Acquisition{Remaining: 10}, 5, 20)
 	})
 }
 
@@ -103,7 +103,7 @@ func TestEpochsFenceOperations(t *testing.T) {
 		{Op{Kind: OpRead}, nil, ErrNoState},
 		{Op{Kind: OpRead, LeaderEpoch: -1}, stored, ErrInvalidState},
 		{Op{Kind: OpClaim, LeaderEpoch: 4}, stored, ErrLeaderEpoch},
-		{Op{Kind: OpClaim, LeaderEpoch: 4, Current: true}, stored, nil},
+		{Op{Kind: OpClaim, LeaderEpoch: 4, IsLatestEpoch: true}, stored, nil},
 		{Op{Kind: OpWrite, StateEpoch: 2, LeaderEpoch: 5}, stored, ErrStateEpoch},
 		{Op{Kind: OpWrite, StateEpoch: 4, LeaderEpoch: 6}, stored, nil},
 		{Op{Kind: OpInitialize, StateEpoch: 2}, stored, ErrStateEpoch},

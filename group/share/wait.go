@@ -23,18 +23,18 @@ import (
 // within one step share the latest of their times.
 const arrivalSteps = 1000
 
-// logPoint gives a time to the offsets below end.
-type logPoint struct {
+// timedOffset gives a time to the offsets below end.
+type timedOffset struct {
 	end int64
 	at  time.Duration
 }
 
-// HasWaits reports whether a group has a pause or a delay.
-func HasWaits(c *config.ShareGroup) bool { return c.Backoff > 0 || c.Delay > 0 }
+// HasBackoffOrDelay reports whether a group has a pause or a delay.
+func HasBackoffOrDelay(c *config.ShareGroup) bool { return c.Backoff > 0 || c.Delay > 0 }
 
-// pause is how long a record waits after a number of deliveries. The maximum only ends the
+// retryBackoff is how long a record waits after a number of deliveries. The maximum only ends the
 // doubling, and does not shorten the first pause.
-func pause(c *config.ShareGroup, deliveries int16) time.Duration {
+func retryBackoff(c *config.ShareGroup, deliveries int16) time.Duration {
 	if deliveries == 0 {
 		return 0
 	}
@@ -49,7 +49,7 @@ func pause(c *config.ShareGroup, deliveries int16) time.Duration {
 func LongestWait(c *config.ShareGroup) time.Duration {
 	sum := c.Delay
 	for deliveries := range int16(c.DeliveryLimit) {
-		sum += pause(c, deliveries)
+		sum += retryBackoff(c, deliveries)
 	}
 	return sum
 }
@@ -74,15 +74,15 @@ func (p *Partition) noteArrival(now time.Duration, end int64) {
 	switch n, step := len(p.arrivals)-1, delay/arrivalSteps; {
 	case n >= 0 && end <= p.arrivals[n].end:
 	case n >= 0 && now/step == p.arrivals[n].at/step:
-		p.arrivals[n] = logPoint{end, now}
+		p.arrivals[n] = timedOffset{end, now}
 	default:
-		p.arrivals = append(p.arrivals, logPoint{end, now})
+		p.arrivals = append(p.arrivals, timedOffset{end, now})
 	}
 }
 
-// Delay holds back the record batch that ends at the offset last, if it is too young for its first
+// ApplyDelay holds back the record batch that ends at the offset last, if it is too young for its first
 // delivery. The caller passes each batch here before Acquire, with its newest timestamp.
-func (p *Partition) Delay(now time.Duration, last, timestamp int64) {
+func (p *Partition) ApplyDelay(now time.Duration, last, timestamp int64) {
 	if p.Config.Delay == 0 || last < p.end || p.isDelayed() {
 		return
 	}
@@ -92,22 +92,22 @@ func (p *Partition) Delay(now time.Duration, last, timestamp int64) {
 		began = min(began, p.observed.Mono-time.Duration(p.observed.Wall-timestamp)*time.Millisecond)
 	}
 	if now < began+p.Config.Delay {
-		p.delayed = logPoint{last + 1, began}
+		p.delayed = timedOffset{last + 1, began}
 	}
 }
 
 func (p *Partition) isDelayed() bool { return p.end < p.delayed.end }
 
-func (p *Partition) pauseEnd(r *offsetRun) time.Duration {
-	return r.since + pause(p.Config, r.Deliveries)
+func (p *Partition) backoffEnd(r *offsetRun) time.Duration {
+	return r.since + retryBackoff(p.Config, r.Deliveries)
 }
 
 func (p *Partition) endWaits(now time.Duration) {
 	if p.delayed.at+p.Config.Delay <= now {
-		p.delayed = logPoint{}
+		p.delayed = timedOffset{}
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == Paused && p.pauseEnd(r) <= now {
+		if r := &p.runs[i]; r.Status == BackingOff && p.backoffEnd(r) <= now {
 			r.Status, r.since = Available, now
 		}
 	}
@@ -123,8 +123,8 @@ func (p *Partition) NextDue() time.Duration {
 		due = p.delayed.at + p.Config.Delay
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == Paused {
-			due = min(due, p.pauseEnd(r))
+		if r := &p.runs[i]; r.Status == BackingOff {
+			due = min(due, p.backoffEnd(r))
 		}
 	}
 	return due
@@ -133,32 +133,32 @@ func (p *Partition) NextDue() time.Duration {
 // Backlog describes the unfinished records of a partition. Its Delayed is an upper bound, unless
 // the next batch is Known to wait: later timestamps have not been read.
 type Backlog struct {
-	private.Waits
-	Known   bool
-	Next    int64 // the first unfinished offset that is none of the Retries
-	Unread  int64 // the offset from which on nothing was delivered
-	Created int64 // see State
+	private.DeferredRecords
+	Known            bool
+	Next             int64 // the first unfinished offset that is none of the Retries
+	FirstUndelivered int64 // the offset from which on nothing was delivered
+	Created          int64 // see State
 }
 
 // Backlog describes the partition as of the last Observe.
 func (p *Partition) Backlog(logEnd int64) Backlog {
 	b := Backlog{
-		Known: p.isDelayed(), Next: p.end, Unread: p.end, Created: p.owner.Created,
+		Known: p.isDelayed(), Next: p.end, FirstUndelivered: p.end, Created: p.owner.Created,
 		Full: p.inFlightRoom() <= 0 && p.end < logEnd,
 	}
-	if e := p.expiries; e.records > 0 {
-		b.Locks = private.Locks{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
+	if e := p.expirations; e.records > 0 {
+		b.Locks = private.LockStats{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
 	}
 	for _, r := range p.runs {
 		switch {
 		case r.Status == Acquired && r.prolonged > 0:
 			b.Retries += r.Len()
-			b.Locks.Add(private.Locks{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
+			b.Locks.Add(private.LockStats{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
 		case r.Status == Acquired && r.First < p.logStart:
 			b.Retries += r.Len()
 		case r.Status == Archiving:
-			b.Retries, b.Kept = b.Retries+r.Len(), b.Kept+r.Len()
-		case r.Status == Paused:
+			b.Retries, b.AwaitingDLQ = b.Retries+r.Len(), b.AwaitingDLQ+r.Len()
+		case r.Status == BackingOff:
 			b.Retries, b.Paused = b.Retries+r.Len(), b.Paused+r.Len()
 		case r.since > 0:
 			b.Retries, b.OverdueMs = b.Retries+r.Len(), max(b.OverdueMs, (p.observed.Mono-r.since).Milliseconds())
@@ -177,9 +177,9 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 	return b
 }
 
-// KeepsTime reports whether a wait would begin again if the partition were loaded anew, or a dead
+// HasPendingTimers reports whether a wait would begin again if the partition were loaded anew, or a dead
 // letter or a warning would be put off.
-func (p *Partition) KeepsTime(logEnd int64) bool {
+func (p *Partition) HasPendingTimers(logEnd int64) bool {
 	return p.Config.Backoff > 0 && p.start < p.end || p.Config.Delay > 0 && p.end < logEnd ||
-		p.kept > 0 || p.failures.reported(p.observed.Wall) > 0
+		p.archiving > 0 || p.failures.reported(p.observed.Wall) > 0
 }

@@ -19,13 +19,13 @@ func waitingPartition(backoff, delay time.Duration) *Partition {
 
 // fetchAt offers a log of single records with these timestamps, and counts the acquired ones.
 func fetchAt(p *Partition, now time.Duration, timestamps ...int64) int64 {
-	a := Acquisition{Left: 1000}
+	a := Acquisition{Remaining: 1000}
 	p.Observe(clocksAt(now), int64(len(timestamps)))
 	for offset, timestamp := range timestamps {
-		p.Delay(now, int64(offset), timestamp)
+		p.ApplyDelay(now, int64(offset), timestamp)
 		p.Acquire(now, &a, int64(offset), int64(offset))
 	}
-	return 1000 - a.Left
+	return 1000 - a.Remaining
 }
 
 // save applies the partition's changes to a state, and reads that back from its record.
@@ -42,7 +42,7 @@ func save(t *testing.T, p *Partition, old *State) *State {
 func TestPauseDoublesHoweverARecordReturns(t *testing.T) {
 	for name, giveBack := range map[string]func(*Partition, time.Duration){
 		"release": func(p *Partition, now time.Duration) {
-			_ = p.Acknowledge(now, "", []Ack{{0, 0, []int8{Release}}})
+			_ = p.Acknowledge(now, "", []Ack{{0, 0, []int8{AckRelease}}})
 		},
 		"connection": func(p *Partition, now time.Duration) { p.ReleaseAll(now, "") },
 		"lock":       (*Partition).Expire,
@@ -73,7 +73,7 @@ func TestNewSettingsApplyToWaitingRecords(t *testing.T) {
 	p.ReleaseAll(time.Second, "")
 	p.Config.Backoff, p.Config.Delay = time.Hour, time.Hour // the pause is above its maximum
 	same(t, fetchAt(p, time.Hour, 0, 1000), 0)
-	same(t, p.Backlog(2).Waits, private.Waits{Retries: 1, Paused: 1, Delayed: 1})
+	same(t, p.Backlog(2).DeferredRecords, private.DeferredRecords{Retries: 1, Paused: 1, Delayed: 1})
 	p.Config.Backoff, p.Config.Delay = 0, 0
 	same(t, fetchAt(p, time.Hour, 0, 1000), 2)
 }
@@ -96,18 +96,18 @@ func TestWindowCountsUnfinishedRecords(t *testing.T) {
 	p, state := waitingPartition(time.Hour, 0), &State{}
 	p.Config.MaxLocks = 100
 	for first := int64(0); first < 10_000; first += 10 { // one in 100 fails, and the others differ
-		types := []int8{Accept, Reject, Accept, Gap, Accept, Reject, Accept, Gap, Accept, Accept}
+		types := []int8{AckAccept, AckReject, AckAccept, AckGap, AckAccept, AckReject, AckAccept, AckGap, AckAccept, AckAccept}
 		if first%100 == 90 {
-			types[9] = Release
+			types[9] = AckRelease
 		}
-		same(t, p.Acquire(0, &Acquisition{Left: 10}, first, first+9), true)
+		same(t, p.Acquire(0, &Acquisition{Remaining: 10}, first, first+9), true)
 		state = save(t, p, state)
 		is(t, p.Acknowledge(0, "", []Ack{{first, first + 9, types}}), nil)
 	}
 	state = save(t, p, state)
 	same(t, fmt.Sprint(len(p.runs), len(state.Batches)), "199 199")
-	same(t, p.Acquire(0, &Acquisition{Left: 10}, 10_000, 10_009), false)
-	same(t, p.Backlog(10_010).Waits, private.Waits{Retries: 100, Paused: 100, Full: true})
+	same(t, p.Acquire(0, &Acquisition{Remaining: 10}, 10_000, 10_009), false)
+	same(t, p.Backlog(10_010).DeferredRecords, private.DeferredRecords{Retries: 100, Paused: 100, Full: true})
 }
 
 func TestRecordsThatAreGivenUpAreCounted(t *testing.T) {
@@ -117,24 +117,24 @@ func TestRecordsThatAreGivenUpAreCounted(t *testing.T) {
 		fetchAt(p, now, make([]int64, offset+1)...)
 		is(t, p.Acknowledge(now, "", []Ack{{offset, offset, []int8{kind}}}), nil)
 	}
-	fail(0, 0, Reject)
-	fail(0, 1, Release)
-	fail(time.Second, 2, Release)
+	fail(0, 0, AckReject)
+	fail(0, 1, AckRelease)
+	fail(time.Second, 2, AckRelease)
 	state := save(t, p, &State{})
-	same(t, state.GivenUp, private.GivenUp{Records: 3, Dropped: private.Streak{Records: 2, From: 1, LastMs: 1000}})
+	same(t, state.Discarded, private.DiscardedRecords{Records: 3, Dropped: private.DiscardStreak{Records: 2, From: 1, LastMs: 1000}})
 
 	p = NewPartition(group.Now{}, *state, 0, p.Config)
 	for i, topic := range []string{"dlq", ""} {
 		p.Config.DeadLetters.Topic = "dlq"
-		fail(2*time.Hour, int64(3+i), Release)
+		fail(2*time.Hour, int64(3+i), AckRelease)
 		p.Config.DeadLetters.Topic = topic
-		p.Archive(p.DeadLetters(10))
+		p.Archive(p.PendingDeadLetters(10))
 	}
 	p.Trim(6)
 	p.Config.Delay = time.Hour
 	p.Trim(9)
-	same(t, save(t, p, state).GivenUp, private.GivenUp{
-		Records: 9, Dropped: private.Streak{Records: 1, From: 4, LastMs: 7_200_000},
-		Deleted: private.Streak{Records: 4, LastMs: 7_200_001},
+	same(t, save(t, p, state).Discarded, private.DiscardedRecords{
+		Records: 9, Dropped: private.DiscardStreak{Records: 1, From: 4, LastMs: 7_200_000},
+		Deleted: private.DiscardStreak{Records: 4, LastMs: 7_200_001},
 	})
 }

@@ -10,7 +10,7 @@ const Assignor = "sticky"
 
 // candidate is a member as the assignor sees it.
 type candidate struct {
-	Client
+	ClientInfo
 	previous taskRoles // its last target
 
 	process *process
@@ -148,11 +148,11 @@ func (a *assignor) placeActive(slots []*taskSlot) {
 
 // placeStandbys assigns the standby tasks. It first keeps existing standbys where their state is,
 // so that new standbys do not use up those members' capacity.
-func (a *assignor) placeStandbys(slots []*taskSlot, copies int) {
-	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
+func (a *assignor) placeStandbys(slots []*taskSlot, replicas int) {
+	quota := (a.placed + replicas*len(slots) + len(a.members) - 1) / len(a.members)
 	for _, onlyWarm := range []bool{true, false} {
 		for _, s := range slots {
-			for len(s.holders) <= copies {
+			for len(s.holders) <= replicas {
 				m := a.bestStandby(s, quota)
 				if onlyWarm && s.stateAffinity(m, quota) == 0 {
 					break

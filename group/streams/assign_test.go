@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-func reassign(counts map[string]int32, clients []Client, previous []taskRoles, standbys int) []taskRoles {
+func reassign(counts map[string]int32, clients []ClientInfo, previous []taskRoles, standbys int) []taskRoles {
 	members := make([]*candidate, len(clients))
 	for i, c := range clients {
-		members[i] = (&candidate{Client: c})
+		members[i] = (&candidate{ClientInfo: c})
 		if i < len(previous) {
 			members[i].previous = previous[i]
 		}
@@ -22,11 +22,11 @@ func TestAssignmentsAreBalancedSpreadAndSticky(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		counts, standbys := map[string]int32{"0": rng.Int32N(20), "1": rng.Int32N(20)}, rng.IntN(3)
-		var clients []Client
+		var clients []ClientInfo
 		var targets []taskRoles
 		for range 8 {
 			p := rng.IntN(6)
-			clients = append(clients, Client{ProcessID: fmt.Sprint(p), Tags: []Pair{{"zone", fmt.Sprint(p % 3)}}})
+			clients = append(clients, ClientInfo{ProcessID: fmt.Sprint(p), Tags: []KeyValue{{"zone", fmt.Sprint(p % 3)}}})
 			targets = reassign(counts, clients, targets, standbys)
 			if problem := checkTargets(counts, clients, targets, standbys); problem != "" {
 				t.Fatalf("seed %d: %s in %v", seed, problem, targets)
@@ -40,7 +40,7 @@ func TestAssignmentsAreBalancedSpreadAndSticky(t *testing.T) {
 	}
 }
 
-func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles, standbys int) string {
+func checkTargets(counts map[string]int32, clients []ClientInfo, targets []taskRoles, standbys int) string {
 	var all, stateful []int
 	processes, zones := map[string]bool{}, map[string]bool{}
 	for i, c := range targets {
@@ -50,7 +50,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 	if slices.Max(all)-slices.Min(all) > 1 || slices.Max(stateful)-slices.Min(stateful) > 1 {
 		return "unbalanced active tasks"
 	}
-	for id, copies := range map[string]int{"0": 1, "1": min(standbys+1, len(processes))} {
+	for id, replicas := range map[string]int{"0": 1, "1": min(standbys+1, len(processes))} {
 		for p := range counts[id] {
 			active, held, inProcesses, inZones := 0, 0, map[string]bool{}, map[string]bool{}
 			for i, c := range targets {
@@ -61,7 +61,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 					held, inProcesses[clients[i].ProcessID], inZones[clients[i].tag("zone")] = held+1, true, true
 				}
 			}
-			if active != 1 || held != copies || len(inProcesses) != copies || len(inZones) != min(copies, len(zones)) {
+			if active != 1 || held != replicas || len(inProcesses) != replicas || len(inZones) != min(replicas, len(zones)) {
 				return fmt.Sprintf("task %s_%d has %d active of %d copies in %v, zones %v", id, p, active, held, inProcesses, inZones)
 			}
 		}
@@ -70,7 +70,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 }
 
 func TestTasksFollowTheirState(t *testing.T) {
-	clients := []Client{{ProcessID: "A"}, {ProcessID: "B", Offsets: []TaskOffset{{Task{"1", 2}, 5}}}, {ProcessID: "C"}}
+	clients := []ClientInfo{{ProcessID: "A"}, {ProcessID: "B", Offsets: []TaskOffset{{Task{"1", 2}, 5}}}, {ProcessID: "C"}}
 	targets := reassign(map[string]int32{"1": 3}, clients, []taskRoles{2: {stateRole("1"): {0}}}, 0)
 	for i, want := range []string{" 1_1", " 1_2", " 1_0"} {
 		if got := show(assignmentOf(targets[i]).Active); got != want {

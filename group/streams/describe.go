@@ -15,8 +15,8 @@ type Endpoint struct {
 	Port uint16
 }
 
-// Directory tells members where to send interactive queries.
-type Directory struct {
+// EndpointDirectory tells members where to send interactive queries.
+type EndpointDirectory struct {
 	// Epoch is positive. It is a hash of Hosts and not a counter, so that it keeps its meaning at
 	// another coordinator.
 	Epoch int32
@@ -29,11 +29,11 @@ type Host struct {
 	Active, Standby roster.Set[string]
 }
 
-func (g *Group) currentDirectory() *Directory {
+func (g *Group) currentDirectory() *EndpointDirectory {
 	if g.directory != nil {
 		return g.directory
 	}
-	d, hosts := &Directory{}, map[Endpoint]Host{}
+	d, hosts := &EndpointDirectory{}, map[Endpoint]Host{}
 	for _, m := range g.Members() {
 		if m.Data.Endpoint == nil {
 			continue
@@ -77,7 +77,7 @@ type Description struct {
 // MemberDescription is a member in a Description.
 type MemberDescription struct {
 	roster.Caller
-	Client
+	ClientInfo
 	RackID, ClientID, ClientHost string
 	Assignment, Target           Assignment
 }
@@ -95,7 +95,7 @@ func (g *Group) Describe() Description {
 	}
 	for _, m := range g.Members() {
 		d.Members = append(d.Members, MemberDescription{
-			MemberID: m.ID, InstanceID: m.InstanceID, Epoch: m.Epoch, Client: m.Data,
+			MemberID: m.ID, InstanceID: m.InstanceID, Epoch: m.Epoch, ClientInfo: m.Data,
 			RackID: m.RackID, ClientID: m.ClientID, ClientHost: m.ClientHost,
 			Assignment: assignmentOf(m.Assigned), Target: assignmentOf(m.Target),
 		})

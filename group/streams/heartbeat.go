@@ -15,7 +15,7 @@ import (
 // Heartbeat is a member's request. After the join, fields that are nil or empty mean "as before".
 type Heartbeat struct {
 	roster.Caller
-	Client
+	ClientInfo
 	RackID, ClientID, ClientHost string
 	RebalanceTimeout             time.Duration // negative: as before
 	Topology                     *Topology
@@ -23,14 +23,14 @@ type Heartbeat struct {
 	Shutdown                     bool // all members shall stop
 }
 
-// Answer answers a Heartbeat. It shares memory with the group and must not be changed.
-type Answer struct {
-	Epoch      int32
-	Interval   time.Duration
-	Statuses   []Status
-	Assignment *Assignment     // nil: as before
-	Directory  *Directory      // nil for a member that leaves
-	Create     []InternalTopic // the caller creates these topics
+// HeartbeatResponse answers a Heartbeat. It shares memory with the group and must not be changed.
+type HeartbeatResponse struct {
+	Epoch          int32
+	Interval       time.Duration
+	Statuses       []Status
+	Assignment     *Assignment        // nil: as before
+	Directory      *EndpointDirectory // nil for a member that leaves
+	TopicsToCreate []InternalTopic    // the caller creates these topics
 }
 
 // Status tells a member of a condition that is not an error of its request.
@@ -62,9 +62,9 @@ func (h *Heartbeat) Check() error {
 	switch {
 	case h.MemberID == "":
 		return invalid("the member id is empty")
-	case h.Epoch < roster.AwayEpoch:
+	case h.Epoch < roster.StaticLeaveEpoch:
 		return invalid("invalid member epoch %d", h.Epoch)
-	case h.Epoch == roster.AwayEpoch && h.InstanceID == "":
+	case h.Epoch == roster.StaticLeaveEpoch && h.InstanceID == "":
 		return invalid("only a static member can leave with epoch -2")
 	case (h.Epoch == roster.JoinEpoch) != (h.Topology != nil):
 		return invalid("a member must send its topology when it joins, and only then")
@@ -97,26 +97,26 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	}
 	g.noteShutdown(h)
 	moved := g.updateMember(m, h)
-	g.Save(s, m)
+	g.SaveMember(s, m)
 	if first || g.topology == nil {
 		g.setTopology(h.Topology)
 		s.Put(typeTopology, "", h.Topology.encode())
 	}
 	if g.refreshBasis(conf) || added || moved {
-		g.Bump(s)
+		g.BumpEpoch(s)
 	}
-	answer := func(s *group.Step) error {
-		s.Answer(g.reconcile(s, m, owned, conf))
+	respond := func(s *group.Step) error {
+		s.Respond(g.reconcile(s, m, owned, conf))
 		return nil
 	}
 	if s.Now.Mono < g.delayUntil {
-		return answer(s)
+		return respond(s)
 	}
 	interval := conf.AssignmentInterval
 	if !conf.AssignmentIntervalSet {
-		interval = g.Interval(s.Now, interval)
+		interval = g.HeartbeatInterval(s.Now, interval)
 	}
-	return g.Retarget(s, m, interval, g.planAssignment(conf), answer)
+	return g.UpdateTarget(s, m, interval, g.planAssignment(conf), respond)
 }
 
 func (g *Group) leave(s *group.Step, h *Heartbeat) error {
@@ -124,7 +124,7 @@ func (g *Group) leave(s *group.Step, h *Heartbeat) error {
 		return err
 	}
 	g.noteShutdown(h)
-	s.Answer(&Answer{Epoch: h.Epoch})
+	s.Respond(&HeartbeatResponse{Epoch: h.Epoch})
 	return nil
 }
 
@@ -169,7 +169,7 @@ func (t *Topology) canonical() []byte {
 func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	c, before := &m.Data, m.Data
 	if h.Epoch == roster.JoinEpoch {
-		*c = Client{TopologyEpoch: h.Topology.Epoch}
+		*c = ClientInfo{TopologyEpoch: h.Topology.Epoch}
 	}
 	m.ClientID, m.ClientHost, m.RackID = h.ClientID, h.ClientHost, cmp.Or(h.RackID, m.RackID)
 	if h.RebalanceTimeout >= 0 {
@@ -191,7 +191,7 @@ func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	return c.ProcessID != before.ProcessID || !slices.Equal(c.Tags, before.Tags)
 }
 
-func (g *Group) planAssignment(conf *config.StreamsGroup) roster.Plan[taskRole, Client] {
+func (g *Group) planAssignment(conf *config.StreamsGroup) roster.AssignmentPlanner[taskRole, ClientInfo] {
 	return func(members []*member) func() []taskRoles {
 		topology, tasks := g.topology, g.layout.tasks
 		if g.layout.problem != nil {
@@ -199,20 +199,20 @@ func (g *Group) planAssignment(conf *config.StreamsGroup) roster.Plan[taskRole, 
 		}
 		candidates := make([]*candidate, len(members))
 		for i, m := range members {
-			candidates[i] = &candidate{Client: m.Data, previous: m.Target}
+			candidates[i] = &candidate{ClientInfo: m.Data, previous: m.Target}
 		}
 		return func() []taskRoles { return assign(topology, tasks, candidates, conf.Standbys, conf.RackTags) }
 	}
 }
 
-func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *config.StreamsGroup) *Answer {
+func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *config.StreamsGroup) *HeartbeatResponse {
 	changed := g.Reconcile(s, m, owned, nil)
 	if changed && m.Data.Endpoint != nil {
 		g.directory = nil
 	}
-	a := &Answer{
-		Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval), Statuses: g.statuses(s.Now, m, conf),
-		Directory: g.currentDirectory(), Create: g.layout.missing,
+	a := &HeartbeatResponse{
+		Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval), Statuses: g.statuses(s.Now, m, conf),
+		Directory: g.currentDirectory(), TopicsToCreate: g.layout.missing,
 	}
 	// After a lost answer, a member reports its old tasks.
 	if changed || owned != nil && !owned.Equal(m.Assigned) {

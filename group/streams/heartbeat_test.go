@@ -13,63 +13,63 @@ import (
 const allTasks = " active 0_0 0_1 1_0 1_1 standby"
 
 func TestTasksChangeRolesWithoutClosingTheirState(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	r.settings.Standbys = 1
 	r.expect(join("a", "A"), "2"+allTasks)
 	r.expect(join("b", "B"), "3 active standby 1_0")
-	demoted := r.expect(beat("a", 2, nil), "2 active 0_0 1_0 standby 1_1")
-	r.expect(beat("b", 3, nil), "3")
-	r.expect(beat("a", 2, demoted.Assignment), "3")
-	before := r.expect(beat("b", 3, nil), "3 active 0_1 1_1 standby 1_0").Directory
+	demoted := r.expect(nextHeartbeat("a", 2, nil), "2 active 0_0 1_0 standby 1_1")
+	r.expect(nextHeartbeat("b", 3, nil), "3")
+	r.expect(nextHeartbeat("a", 2, demoted.Assignment), "3")
+	before := r.expect(nextHeartbeat("b", 3, nil), "3 active 0_1 1_1 standby 1_0").Directory
 	const hosts = "[{{A 80} map[lines:[0] words:[0]] map[words:[1]]} {{B 80} map[lines:[1] words:[1]] map[words:[0]]}]"
 	if got := fmt.Sprint(before.Hosts); got != hosts {
 		t.Error(got)
 	}
-	r.expect(beat("a", -1, nil), "-1")
+	r.expect(nextHeartbeat("a", -1, nil), "-1")
 	r.failover()
-	if after := r.expect(beat("b", 3, nil), "4"+allTasks).Directory; after.Epoch == before.Epoch || len(after.Hosts) != 1 {
+	if after := r.expect(nextHeartbeat("b", 3, nil), "4"+allTasks).Directory; after.Epoch == before.Epoch || len(after.Hosts) != 1 {
 		t.Errorf("directory: %v", after)
 	}
 }
 
 func TestTasksWaitForTheirTopics(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	clear(r.topics)
 	r.expect(join("a", "A"), "2 status 1 active standby")
 	r.topics["lines"] = 2
-	a := r.expect(beat("a", 2, nil), "3 status 3")
-	if fmt.Sprint(a.Create) != "[{words 2 0 []} {counts 2 0 []}]" || r.g.State() != group.NotReady {
-		t.Errorf("%v, to create: %v", r.g.State(), a.Create)
+	a := r.expect(nextHeartbeat("a", 2, nil), "3 status 3")
+	if fmt.Sprint(a.TopicsToCreate) != "[{words 2 0 []} {counts 2 0 []}]" || r.g.State() != group.NotReady {
+		t.Errorf("%v, to create: %v", r.g.State(), a.TopicsToCreate)
 	}
 	r.topics["words"], r.topics["counts"] = 2, 2
-	r.expect(beat("a", 3, nil), "4"+allTasks)
+	r.expect(nextHeartbeat("a", 3, nil), "4"+allTasks)
 	r.topics["counts"] = 3
-	r.expect(beat("a", 4, nil), "4 status 2 active standby")
+	r.expect(nextHeartbeat("a", 4, nil), "4 status 2 active standby")
 }
 
 func TestFirstAssignmentWaitsForMoreMembers(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	r.settings.InitialDelay = 3 * time.Second
 	r.expect(join("a", "A"), "1 status 5 active standby")
 	r.advance(time.Second)
 	r.advance(r.expect(join("b", "B"), "1 status 5 active standby").Interval)
-	r.expect(beat("b", 1, nil), "3 active 0_1 1_1 standby")
+	r.expect(nextHeartbeat("b", 1, nil), "3 active 0_1 1_1 standby")
 }
 
 func TestShutdownLastsUntilTheGroupIsEmpty(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	r.expect(join("a", "A"), "2"+allTasks)
 	r.expect(join("b", "B"), "3 active standby")
-	last := beat("b", -1, nil)
+	last := nextHeartbeat("b", -1, nil)
 	last.Shutdown = true
 	r.expect(last, "-1")
-	r.expect(beat("a", 2, nil), "4 status 4")
-	r.expect(beat("a", -1, nil), "-1")
+	r.expect(nextHeartbeat("a", 2, nil), "4 status 4")
+	r.expect(nextHeartbeat("a", -1, nil), "-1")
 	r.expect(join("c", "A"), "6"+allTasks)
 }
 
 func TestTopologyChangesOnlyInAnEmptyGroup(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	r.expect(join("a", "A"), "2"+allTasks)
 	next := join("b", "B")
 	next.Topology.Subtopologies = next.Topology.Subtopologies[:1]
@@ -81,10 +81,10 @@ func TestTopologyChangesOnlyInAnEmptyGroup(t *testing.T) {
 }
 
 func TestStaticMemberKeepsItsTasks(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	static := func(h *Heartbeat) *Heartbeat { h.InstanceID = "one"; return h }
 	r.expect(static(join("a", "A")), "2"+allTasks)
-	r.expect(static(beat("a", -2, nil)), "-2")
+	r.expect(static(nextHeartbeat("a", -2, nil)), "-2")
 	r.expect(static(join("b", "A")), "2"+allTasks)
 }
 
@@ -103,9 +103,9 @@ func TestBadHeartbeatsLeaveNoTrace(t *testing.T) {
 		"of the changelog topic counts":     func(_ *Heartbeat, s []Subtopology) { s[1].Changelogs[0].Partitions = 3 },
 		"copartitions":                      func(_ *Heartbeat, s []Subtopology) { s[0].Copartitions = []Copartition{{Sources: []int16{1}}} },
 	} {
-		r, h := newRig(t), join("a", "A")
+		r, h := newFixture(t), join("a", "A")
 		spoil(h, h.Topology.Subtopologies)
-		if _, err := r.send(h); !strings.Contains(fmt.Sprint(err), want) || !r.g.Vacant() {
+		if _, err := r.send(h); !strings.Contains(fmt.Sprint(err), want) || !r.g.IsRemovable() {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

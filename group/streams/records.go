@@ -20,7 +20,7 @@ const (
 type assignmentBasis struct {
 	topicsHash int64
 	validated  int32 // the topology's epoch if all its topics are in order, else -1
-	settings   []Pair
+	settings   []KeyValue
 }
 
 func encodeGroup(epoch int32, b assignmentBasis) []byte {
@@ -28,7 +28,7 @@ func encodeGroup(epoch int32, b assignmentBasis) []byte {
 	if b.validated != -1 {
 		validated = validated.Int32(b.validated)
 	}
-	return codec.Value().Int32(epoch).Int64(b.topicsHash).Tags(validated, appendPairs(nil, b.settings))
+	return codec.NewValue().Int32(epoch).Int64(b.topicsHash).Tags(validated, appendPairs(nil, b.settings))
 }
 
 func decodeGroup(r *codec.Reader) (epoch int32, b assignmentBasis) {
@@ -45,7 +45,7 @@ func decodeGroup(r *codec.Reader) (epoch int32, b assignmentBasis) {
 }
 
 func encodeMember(m *member) []byte {
-	w := codec.Value().Nullable(m.InstanceID).Nullable(m.RackID).String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
+	w := codec.NewValue().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
 	w = w.Int32(m.Data.TopologyEpoch).String(m.Data.ProcessID)
 	if e := m.Data.Endpoint; e != nil {
 		w = w.Int8(1).String(e.Host).Int16(int16(e.Port)).Tags()
@@ -65,31 +65,31 @@ func decodeMember(m *member, r *codec.Reader) {
 	m.Data.Tags = readPairs(r)
 }
 
-func encodeTarget(m *member) []byte { return appendTaskRoles(codec.Value(), m.Target, nil).Tags() }
+func encodeTarget(m *member) []byte { return appendTaskRoles(codec.NewValue(), m.Target, nil).Tags() }
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = readTaskRoles(r, nil) }
 
 // encodeCurrentAssignment encodes a member's current assignment. It numbers the member's state from
 // 1, unlike the records of consumer groups.
 func encodeCurrentAssignment(m *member) []byte {
-	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress) + 1)
-	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
+	w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State) + 1)
+	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.AssignedEpochs), m.Revoking, &m.AssignedEpochs).Tags()
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {
-	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8()-1)
-	m.Assigned = readTaskRoles(r, &m.Since)
-	m.Revoking = readTaskRoles(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
+	m.Epoch, m.PreviousEpoch, m.State = r.Int32(), r.Int32(), roster.MemberState(r.Int8()-1)
+	m.Assigned = readTaskRoles(r, &m.AssignedEpochs)
+	m.Revoking = readTaskRoles(r, &m.AssignedEpochs).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }
 
 // encode returns the topology in its stored form. The lists of source topic patterns are empty,
 // because no broker accepts patterns yet.
 func (t *Topology) encode() []byte {
-	return appendList(codec.Value().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
-		w = appendTopics(w.String(s.ID).Strings(s.Sources).Count(0), s.Changelogs)
+	return appendList(codec.NewValue().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
+		w = appendTopics(w.String(s.ID).Strings(s.Sources).ArrayLen(0), s.Changelogs)
 		w = appendTopics(w.Strings(s.RepartitionSinks), s.RepartitionSources)
 		return appendList(w, s.Copartitions, func(w codec.Writer, c Copartition) codec.Writer {
-			w = appendList(w, c.Sources, codec.Writer.Int16).Count(0)
+			w = appendList(w, c.Sources, codec.Writer.Int16).ArrayLen(0)
 			return appendList(w, c.RepartitionSources, codec.Writer.Int16).Tags()
 		}).Tags()
 	}).Tags()
@@ -97,7 +97,7 @@ func (t *Topology) encode() []byte {
 
 func decodeTopology(r *codec.Reader) *Topology {
 	indexes := func() (list []int16) {
-		for range r.Count(2) {
+		for range r.ArrayLen(2) {
 			list = append(list, r.Int16())
 		}
 		return list
@@ -119,16 +119,16 @@ func readTopics(r *codec.Reader) []InternalTopic {
 	return readStructs(r, func(t *InternalTopic) { *t = InternalTopic{r.String(), r.Int32(), r.Int16(), readPairs(r)} })
 }
 
-func appendPairs(w codec.Writer, pairs []Pair) codec.Writer {
-	return appendList(w, pairs, func(w codec.Writer, p Pair) codec.Writer { return w.String(p.Key).String(p.Value).Tags() })
+func appendPairs(w codec.Writer, pairs []KeyValue) codec.Writer {
+	return appendList(w, pairs, func(w codec.Writer, p KeyValue) codec.Writer { return w.String(p.Key).String(p.Value).Tags() })
 }
 
-func readPairs(r *codec.Reader) []Pair {
-	return readStructs(r, func(p *Pair) { p.Key, p.Value = r.String(), r.String() })
+func readPairs(r *codec.Reader) []KeyValue {
+	return readStructs(r, func(p *KeyValue) { p.Key, p.Value = r.String(), r.String() })
 }
 
 func appendList[T any](w codec.Writer, list []T, element func(codec.Writer, T) codec.Writer) codec.Writer {
-	w = w.Count(len(list))
+	w = w.ArrayLen(len(list))
 	for _, e := range list {
 		w = element(w, e)
 	}
@@ -137,7 +137,7 @@ func appendList[T any](w codec.Writer, list []T, element func(codec.Writer, T) c
 
 // readStructs reads an array of structures and skips their tagged fields.
 func readStructs[T any](r *codec.Reader, fields func(*T)) (list []T) {
-	for n := r.Count(1); n > 0 && r.Err == nil; n-- {
+	for n := r.ArrayLen(1); n > 0 && r.Err == nil; n-- {
 		var element T
 		fields(&element)
 		r.Tags(nil)

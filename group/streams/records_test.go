@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// kafkasRecords returns what Apache Kafka 4.4 wrote while it ran test/interop/clients/StreamsCheck.java and then deleted the group.
-func kafkasRecords(t testing.TB) (records []*group.KindRecord) {
+// kafkaRecords returns what Apache Kafka 4.4 wrote while it ran test/interop/clients/StreamsCheck.java and then deleted the group.
+func kafkaRecords(t testing.TB) (records []*group.MembershipRecord) {
 	text, err := os.ReadFile("testdata/kafka-4.4.hex")
 	if err != nil {
 		t.Fatal(err)
@@ -28,14 +28,14 @@ func kafkasRecords(t testing.TB) (records []*group.KindRecord) {
 		if err != nil || !bytes.Equal(group.AppendKey(nil, r), fields[0]) {
 			t.Fatalf("key %x: %v", fields[0], err)
 		}
-		records = append(records, r.(*group.KindRecord))
+		records = append(records, r.(*group.MembershipRecord))
 	}
 	return records
 }
 
 func TestRecordsAreKafkas(t *testing.T) {
 	seen := map[int16]bool{}
-	for _, r := range kafkasRecords(t) {
+	for _, r := range kafkaRecords(t) {
 		if r.Tombstone() || r.Type == typeTargetEpoch { // package roster writes that one
 			continue
 		}
@@ -66,9 +66,9 @@ func TestRecordsAreKafkas(t *testing.T) {
 	}
 }
 
-// importedRig holds Kafka's group as it was before the first member left.
-func importedRig(t testing.TB, records []*group.KindRecord) *rig {
-	r := newRig(t)
+// importedFixture holds Kafka's group as it was before the first member left.
+func importedFixture(t testing.TB, records []*group.MembershipRecord) *fixture {
+	r := newFixture(t)
 	r.settings.Standbys = 1
 	for _, record := range records {
 		if record.Tombstone() {
@@ -86,28 +86,28 @@ func importedRig(t testing.TB, records []*group.KindRecord) *rig {
 }
 
 func TestKafkasGroupKeepsItsTasks(t *testing.T) {
-	r := importedRig(t, kafkasRecords(t))
+	r := importedFixture(t, kafkaRecords(t))
 	d := r.describe()
 	if d.State != group.Stable || d.Epoch != 4 || len(d.Members) != 2 || *d.Members[1].Endpoint != (Endpoint{"instance2", 8080}) {
 		t.Fatalf("%+v", d)
 	}
-	r.expect(beat(d.Members[0].MemberID, 4, nil), "5 active 0_0 1_0 2_0 standby 0_1 1_1 2_1")
-	r.expect(beat(d.Members[1].MemberID, 4, nil), "5 active 0_1 1_1 2_1 standby 0_0 1_0 2_0")
+	r.expect(nextHeartbeat(d.Members[0].MemberID, 4, nil), "5 active 0_0 1_0 2_0 standby 0_1 1_1 2_1")
+	r.expect(nextHeartbeat(d.Members[1].MemberID, 4, nil), "5 active 0_1 1_1 2_1 standby 0_0 1_0 2_0")
 }
 
 // FuzzLoad replaces one record of a running group. Its members must still get answers.
 func FuzzLoad(f *testing.F) {
-	records := kafkasRecords(f)
+	records := kafkaRecords(f)
 	for i, r := range records {
 		f.Add(uint8(i), r.Value)
 		f.Add(uint8(i), r.Value[:len(r.Value)/2])
 	}
 	f.Fuzz(func(t *testing.T, i uint8, value []byte) {
-		r := importedRig(t, records)
-		r.log = append(r.log, &group.KindRecord{Group: "app", Key: records[int(i)%len(records)].Key, Value: value})
+		r := importedFixture(t, records)
+		r.log = append(r.log, &group.MembershipRecord{Group: "app", Key: records[int(i)%len(records)].Key, Value: value})
 		r.failover()
 		for _, m := range r.describe().Members {
-			if a, err := r.send(beat(m.MemberID, m.Epoch, nil)); a == nil && err == nil {
+			if a, err := r.send(nextHeartbeat(m.MemberID, m.Epoch, nil)); a == nil && err == nil {
 				t.Error("no answer")
 			}
 		}

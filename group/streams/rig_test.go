@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// rig is the shell around one group. Writes and jobs wait until the test completes them.
-type rig struct {
+// fixture is the shell around one group. Writes and jobs wait until the test completes them.
+type fixture struct {
 	t        testing.TB
 	settings config.StreamsGroup
 	topics   map[string]int32
@@ -21,24 +21,24 @@ type rig struct {
 	log      []group.Record
 	writes   []group.Decision
 	jobs     []*group.Job
-	calls    []func(group.Answer, error) // by ticket, from 1
+	calls    []func(group.Response, error) // by ticket, from 1
 }
 
-func newRig(t testing.TB) *rig {
-	r := &rig{t: t, topics: map[string]int32{"lines": 2, "words": 2, "counts": 2}, now: group.Now{Wall: 1}}
+func newFixture(t testing.TB) *fixture {
+	r := &fixture{t: t, topics: map[string]int32{"lines": 2, "words": 2, "counts": 2}, now: group.Now{Wall: 1}}
 	r.settings.Membership = config.Membership{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, MaxSize: 100}
 	r.failover()
 	return r
 }
 
 // failover loads a new coordinator from the log.
-func (r *rig) failover() {
+func (r *fixture) failover() {
 	if r.g != nil {
 		r.take(group.Decision{Replies: r.g.Close(errMoved)})
 	}
 	env := Env{func() *config.StreamsGroup { return new(r.settings) }, func(name string) int32 { return r.topics[name] }}
 	conf := group.DefaultConfig()
-	conf.Kinds = map[group.Type]group.Loader{
+	conf.Loaders = map[group.Type]group.Loader{
 		group.Streams: func(_ string, now group.Now, rs group.Records) group.Membership { return Load(env, now, rs) },
 	}
 	r.g, r.writes, r.jobs = group.New("app", &conf), nil, nil
@@ -50,7 +50,7 @@ func (r *rig) failover() {
 
 var errMoved = fmt.Errorf("the coordinator moved")
 
-func (r *rig) take(d group.Decision) {
+func (r *fixture) take(d group.Decision) {
 	if d.Write != 0 {
 		r.writes = append(r.writes, d)
 	}
@@ -58,63 +58,63 @@ func (r *rig) take(d group.Decision) {
 		r.jobs = append(r.jobs, d.Job)
 	}
 	for _, reply := range d.Replies {
-		r.calls[reply.Ticket-1](reply.Answer, reply.Err)
+		r.calls[reply.Ticket-1](reply.Response, reply.Err)
 	}
 }
 
-func (r *rig) call(request group.Request, done func(group.Answer, error)) {
+func (r *fixture) call(request group.Request, done func(group.Response, error)) {
 	r.calls = append(r.calls, done)
 	r.take(r.g.Decide(r.now, group.Ticket(len(r.calls)), request))
 }
 
 // progress commits one write and finishes one job. It reports whether more are waiting.
-func (r *rig) progress() bool {
+func (r *fixture) progress() bool {
 	if len(r.writes) > 0 {
 		d := r.writes[0]
 		r.writes, r.log = r.writes[1:], append(r.log, d.Records...)
 		for _, record := range d.Records {
 			r.g.Apply(record)
 		}
-		r.take(r.g.Committed(r.now, d.Write))
+		r.take(r.g.WriteCommitted(r.now, d.Write))
 	}
 	if len(r.jobs) > 0 {
 		job := r.jobs[0]
 		r.jobs = r.jobs[1:]
 		job.Run()
-		r.take(r.g.Finish(r.now, job))
+		r.take(r.g.FinishJob(r.now, job))
 	}
 	return len(r.writes)+len(r.jobs) > 0
 }
 
-func (r *rig) drain() {
+func (r *fixture) drain() {
 	for r.progress() {
 	}
 }
 
-func (r *rig) advance(d time.Duration) {
+func (r *fixture) advance(d time.Duration) {
 	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.take(r.g.Tick(r.now))
 }
 
-func (r *rig) start(h *Heartbeat, done func(*Answer, error)) {
+func (r *fixture) start(h *Heartbeat, done func(*HeartbeatResponse, error)) {
 	if err := h.Check(); err != nil {
 		done(nil, err)
 		return
 	}
-	r.call(&group.KindRequest{Type: group.Streams, Create: h.Topology != nil, Body: h}, func(a group.Answer, err error) {
-		answer, _ := a.(*Answer)
-		done(answer, err)
+	r.call(&group.MembershipRequest{Type: group.Streams, Create: h.Topology != nil, Body: h}, func(a group.Response, err error) {
+		resp, _ := a.(*HeartbeatResponse)
+		done(resp, err)
 	})
 }
 
-func (r *rig) send(h *Heartbeat) (answer *Answer, err error) {
-	r.start(h, func(a *Answer, e error) { answer, err = a, e })
+func (r *fixture) send(h *Heartbeat) (resp *HeartbeatResponse, err error) {
+	r.start(h, func(a *HeartbeatResponse, e error) { resp, err = a, e })
 	r.drain()
-	return answer, err
+	return resp, err
 }
 
 // expect compares the answer's epoch, statuses and assignment.
-func (r *rig) expect(h *Heartbeat, want string) *Answer {
+func (r *fixture) expect(h *Heartbeat, want string) *HeartbeatResponse {
 	r.t.Helper()
 	a, err := r.send(h)
 	if err != nil {
@@ -133,8 +133,8 @@ func (r *rig) expect(h *Heartbeat, want string) *Answer {
 	return a
 }
 
-func (r *rig) describe() Description {
-	m, err := r.g.As(group.Streams)
+func (r *fixture) describe() Description {
+	m, err := r.g.MembershipAs(group.Streams)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -165,6 +165,6 @@ func join(id, process string) *Heartbeat {
 	}
 }
 
-func beat(id string, epoch int32, owned *Assignment) *Heartbeat {
+func nextHeartbeat(id string, epoch int32, owned *Assignment) *Heartbeat {
 	return &Heartbeat{MemberID: id, Epoch: epoch, RebalanceTimeout: -1, Owned: owned}
 }

@@ -23,13 +23,13 @@ func TestSimulation(t *testing.T) {
 		seeds = n
 	}
 	for seed := range seeds {
-		s := &sim{rig: newRig(t), seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), committed: map[int32]int64{}}
+		s := &sim{fixture: newFixture(t), seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), committed: map[int32]int64{}}
 		s.run()
 	}
 }
 
 type sim struct {
-	*rig
+	*fixture
 	seed      uint64
 	rng       *rand.Rand
 	threads   []*thread
@@ -42,7 +42,7 @@ type sim struct {
 type thread struct {
 	id, instance, process string
 	epoch                 int32
-	owned, told           taskRoles // it starts new tasks at once, and takes time to close old ones
+	owned, received       taskRoles // it starts new tasks at once, and takes time to close old ones
 	report, waiting       bool
 	pausedUntil           time.Duration
 }
@@ -91,13 +91,13 @@ func (s *sim) step(i int) {
 	case dice < 4:
 		s.restart(i)
 	case dice < 8:
-		h := beat(t.id, -1, nil)
+		h := nextHeartbeat(t.id, -1, nil)
 		h.InstanceID = t.instance
 		if t.instance != "" {
 			h.Epoch = -2
 		}
 		s.restart(i)
-		s.start(h, func(*Answer, error) {})
+		s.start(h, func(*HeartbeatResponse, error) {})
 	case dice < 9:
 		t.pausedUntil = s.now.Mono + time.Duration(s.rng.IntN(9))*time.Second
 	case dice < 10:
@@ -131,8 +131,8 @@ func (s *sim) crashCoordinator() {
 }
 
 func (s *sim) closeTasks(t *thread) {
-	if !t.owned.Equal(t.told) {
-		t.owned, t.report = t.told, true
+	if !t.owned.Equal(t.received) {
+		t.owned, t.report = t.received, true
 	}
 }
 
@@ -140,14 +140,14 @@ func (s *sim) heartbeat(t *thread) {
 	if t.waiting {
 		return
 	}
-	h := beat(t.id, t.epoch, nil)
+	h := nextHeartbeat(t.id, t.epoch, nil)
 	if t.epoch == 0 {
 		h = join(t.id, t.process)
 	} else if t.report {
 		h.Owned = new(assignmentOf(t.owned))
 	}
 	h.InstanceID, t.waiting, t.report = t.instance, true, false
-	s.start(h, func(a *Answer, err error) {
+	s.start(h, func(a *HeartbeatResponse, err error) {
 		t.waiting = false
 		switch {
 		case errors.Is(err, errMoved) || !s.calm && s.rng.IntN(12) == 0:
@@ -155,20 +155,20 @@ func (s *sim) heartbeat(t *thread) {
 		case errors.Is(err, group.ErrInvalidRequest):
 			s.fail("%s: %v", t.id, err)
 		case err != nil:
-			t.epoch, t.owned, t.told = 0, nil, nil
+			t.epoch, t.owned, t.received = 0, nil, nil
 		default:
 			s.accept(t, a)
 		}
 	})
 }
 
-func (s *sim) accept(t *thread, a *Answer) {
+func (s *sim) accept(t *thread, a *HeartbeatResponse) {
 	t.epoch = a.Epoch
 	if a.Assignment != nil {
-		t.told = a.Assignment.taskRoles()
-		t.report = t.report || len(t.told.Minus(t.owned)) > 0
+		t.received = a.Assignment.taskRoles()
+		t.report = t.report || len(t.received.Minus(t.owned)) > 0
 		t.owned = t.owned.Minus(nil)
-		for k, partitions := range t.told {
+		for k, partitions := range t.received {
 			t.owned.Add(k, partitions...)
 		}
 		s.checkExclusive(t)
@@ -176,8 +176,8 @@ func (s *sim) accept(t *thread, a *Answer) {
 	if len(t.owned) > 0 && s.topics["counts"] == 0 {
 		s.fail("%s runs tasks before the changelog exists", t.id)
 	}
-	if len(a.Create) > 0 && s.topics[a.Create[0].Name] == 0 {
-		s.topics[a.Create[0].Name] = a.Create[0].Partitions
+	if len(a.TopicsToCreate) > 0 && s.topics[a.TopicsToCreate[0].Name] == 0 {
+		s.topics[a.TopicsToCreate[0].Name] = a.TopicsToCreate[0].Partitions
 	}
 }
 
@@ -201,9 +201,9 @@ func (s *sim) commit(t *thread) {
 		s.serial++
 		offset, member := s.serial, s.member(t)
 		s.call(&group.Commit{
-			MemberID: t.id, Generation: t.epoch, KnowsEpochs: true, Retention: -1,
+			MemberID: t.id, Generation: t.epoch, SupportsMemberEpoch: true, Retention: -1,
 			Offsets: []group.CommitOffset{{Topic: "words", Partition: p, Offset: offset}},
-		}, func(_ group.Answer, err error) {
+		}, func(_ group.Response, err error) {
 			if !errors.Is(err, errMoved) && member != (err == nil) {
 				s.fail("commit of %s (member: %v): %v", t.id, member, err)
 			}
@@ -215,10 +215,10 @@ func (s *sim) commit(t *thread) {
 }
 
 func (s *sim) checkSettled() {
-	var clients []Client
+	var clients []ClientInfo
 	var owned []taskRoles
 	for _, t := range s.threads {
-		clients, owned = append(clients, Client{ProcessID: t.process}), append(owned, t.owned)
+		clients, owned = append(clients, ClientInfo{ProcessID: t.process}), append(owned, t.owned)
 	}
 	counts := map[string]int32{"0": s.topics["lines"], "1": s.topics["words"]}
 	if problem := checkTargets(counts, clients, owned, s.settings.Standbys); problem != "" || s.g.State() != group.Stable {

@@ -31,12 +31,12 @@ type Env struct {
 	Partitions func(topic string) int32
 }
 
-// Client is what a member reports about its process.
-type Client struct {
+// ClientInfo is what a member reports about its process.
+type ClientInfo struct {
 	TopologyEpoch int32
 	ProcessID     string
 	Endpoint      *Endpoint // application.server
-	Tags          []Pair
+	Tags          []KeyValue
 	// Offsets and EndOffsets hold, for each task of which the client has local state, the sum of
 	// the offsets in that task's changelogs. They are not stored.
 	Offsets, EndOffsets []TaskOffset
@@ -48,18 +48,18 @@ type TaskOffset struct {
 	Offset int64
 }
 
-func (c *Client) tag(key string) string {
-	if i := slices.IndexFunc(c.Tags, func(p Pair) bool { return p.Key == key }); i >= 0 {
+func (c *ClientInfo) tag(key string) string {
+	if i := slices.IndexFunc(c.Tags, func(p KeyValue) bool { return p.Key == key }); i >= 0 {
 		return c.Tags[i].Value
 	}
 	return ""
 }
 
-type member = roster.Member[taskRole, Client]
+type member = roster.Member[taskRole, ClientInfo]
 
 // Group is the group.Membership of a streams group.
 type Group struct {
-	*roster.Roster[taskRole, Client]
+	*roster.Tracker[taskRole, ClientInfo]
 	env   Env
 	basis assignmentBasis
 
@@ -69,8 +69,8 @@ type Group struct {
 	reader   map[string]string   // the subtopology of each input
 
 	layout     *layout
-	layoutHash int64      // of the partition counts that layout was made for
-	directory  *Directory // nil: out of date
+	layoutHash int64              // of the partition counts that layout was made for
+	directory  *EndpointDirectory // nil: out of date
 
 	delayUntil time.Duration // the first assignment waits for more members
 	shutdownBy string        // the member that asked the application to stop
@@ -80,10 +80,10 @@ type Group struct {
 func Load(env Env, now group.Now, rs group.Records) *Group {
 	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
-	g.Roster = roster.Load(roster.Schema[taskRole, Client]{
-		Member: roster.Codec[taskRole, Client]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
-		Target: roster.Codec[taskRole, Client]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
-		Current: roster.Codec[taskRole, Client]{
+	g.Tracker = roster.Load(roster.Schema[taskRole, ClientInfo]{
+		Member: roster.Codec[taskRole, ClientInfo]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
+		Target: roster.Codec[taskRole, ClientInfo]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
+		Current: roster.Codec[taskRole, ClientInfo]{
 			Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
 		},
 		TargetEpochType: typeTargetEpoch,
@@ -137,12 +137,12 @@ func hash(b []byte) int64 {
 func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	g.refreshLayout()
 	old := g.basis
-	g.basis = assignmentBasis{topicsHash: g.layoutHash, validated: -1, settings: []Pair{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}}}
+	g.basis = assignmentBasis{topicsHash: g.layoutHash, validated: -1, settings: []KeyValue{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}}}
 	if g.layout.problem == nil {
 		g.basis.validated = g.topology.Epoch
 	}
 	if len(conf.RackTags) > 0 {
-		g.basis.settings = append(g.basis.settings, Pair{"rack.aware.assignment.tags", strings.Join(conf.RackTags, ",")})
+		g.basis.settings = append(g.basis.settings, KeyValue{"rack.aware.assignment.tags", strings.Join(conf.RackTags, ",")})
 	}
 	return old.topicsHash != g.basis.topicsHash || !slices.Equal(old.settings, g.basis.settings)
 }
@@ -165,7 +165,7 @@ func (g *Group) State() group.State {
 	if g.Len() > 0 && (g.topology == nil || g.layout.problem != nil) {
 		return group.NotReady
 	}
-	return g.Roster.State()
+	return g.Tracker.State()
 }
 
 // Subscriptions lists the source and repartition topics while the group has members.

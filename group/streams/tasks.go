@@ -70,17 +70,17 @@ type epochs = *roster.Epochs[taskRole]
 // active tasks carry their epochs.
 func appendTaskRoles(w codec.Writer, c taskRoles, since epochs) codec.Writer {
 	a := assignmentOf(c)
-	return appendTasks(appendTasks(w, a.Active, since), a.Standby, nil).Count(0)
+	return appendTasks(appendTasks(w, a.Active, since), a.Standby, nil).ArrayLen(0)
 }
 
 func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
-	w = w.Count(len(tasks))
+	w = w.ArrayLen(len(tasks))
 	for _, id := range slices.Sorted(maps.Keys(tasks)) {
 		var tag codec.Writer
 		if since != nil {
-			tag = tag.Count(len(tasks[id]))
+			tag = tag.ArrayLen(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}))
+				tag = tag.Int32(since.Get(roster.Element[taskRole]{Key: inputRole(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -97,7 +97,7 @@ func readTaskRoles(r *codec.Reader, since epochs) taskRoles {
 }
 
 func readTasks(r *codec.Reader, into Tasks, since epochs) {
-	for range r.Count(3) {
+	for range r.ArrayLen(3) {
 		id, partitions := r.String(), r.Int32s()
 		into.Add(id, partitions...)
 		r.Tags(func(tag uint64, data []byte) {
@@ -106,7 +106,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
+				since.Set(roster.Element[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
 			}
 		})
 	}

@@ -30,11 +30,11 @@ type InternalTopic struct {
 	Name              string
 	Partitions        int32 // 0: derived from the topology
 	ReplicationFactor int16 // 0 or -1: the broker's default
-	Configs           []Pair
+	Configs           []KeyValue
 }
 
-// Pair is a setting or a client tag.
-type Pair struct{ Key, Value string }
+// KeyValue is a setting or a client tag.
+type KeyValue struct{ Key, Value string }
 
 // Copartition names, by their indexes in the subtopology, inputs that need the same number of partitions.
 type Copartition struct{ Sources, RepartitionSources []int16 }
@@ -67,7 +67,7 @@ func (t *Topology) check() error {
 	derived := t.derivePartitions(func(string) int32 { return 1 })
 	seen := map[string]bool{}
 	for _, s := range t.Subtopologies {
-		problem := s.whyInvalid(derived)
+		problem := s.validationProblem(derived)
 		if seen[s.ID] {
 			problem = "appears twice"
 		}
@@ -79,7 +79,7 @@ func (t *Topology) check() error {
 	return nil
 }
 
-func (s *Subtopology) whyInvalid(derived map[string]int32) string {
+func (s *Subtopology) validationProblem(derived map[string]int32) string {
 	if len(s.Changelogs) > 0 && len(s.inputs()) == 0 {
 		return "has changelog topics but reads no topic"
 	}

@@ -4,7 +4,7 @@
 // to. It reports the outcome of each attempt to the broker's Tracker. The metrics
 // karst_background_*, their alerts and doctor's findings all come from there.
 //
-// A failure must also end, or the finding would outlive its cause. It ends when the same Work
+// A failure must also end, or the finding would outlive its cause. It ends when the same Task
 // succeeds, when its Owner ends, or by its Expiry. Work that runs only for a client's request is
 // repeated by Retry, because otherwise nobody would notice that the cause is gone.
 package failing
@@ -24,18 +24,18 @@ import (
 )
 
 const (
-	// Failover is a value for Work.Grace that is longer than a change of leader takes.
-	Failover = 5 * time.Second
-	// Recent is a value for Work.Expiry that is longer than the pause between two retries.
-	Recent = 30 * time.Second
+	// FailoverGrace is a value for Task.Grace that is longer than a change of leader takes.
+	FailoverGrace = 5 * time.Second
+	// RetryExpiry is a value for Task.Expiry that is longer than the pause between two retries.
+	RetryExpiry = 30 * time.Second
 
 	retryInterval = time.Second
 )
 
-// Work identifies one job of a kind of background work (a Part). Reports with equal Work values are
+// Task identifies one job of a kind of background work (a Kind). Reports with equal Task values are
 // about the same job.
-type Work struct {
-	Part Part
+type Task struct {
+	Kind Kind
 	// Topic and Partition say which partition the job is for, if Topic is set.
 	Topic     string
 	Partition int32
@@ -53,14 +53,14 @@ type Work struct {
 }
 
 // Subject names the work in a message.
-func (w Work) Subject() string {
+func (w Task) Subject() string {
 	if w.Name != "" || w.Topic == "" {
 		return w.Name
 	}
 	return fmt.Sprintf("%s-%d", w.Topic, w.Partition)
 }
 
-// Owner is what a Work is done for, such as a log or a leadership. Its values must be comparable.
+// Owner is what a Task is done for, such as a log or a leadership. Its values must be comparable.
 type Owner interface {
 	// Ended reports whether the work is no longer wanted. It is called without any lock held.
 	Ended() bool
@@ -89,7 +89,7 @@ func (o contextOwner) Ended() bool {
 
 // Failure is work whose last attempt has failed.
 type Failure struct {
-	Work
+	Task
 	Err error         // of the last attempt
 	For time.Duration // since the first failed attempt after the last success
 }
@@ -101,8 +101,8 @@ type Tracker struct {
 
 	mu struct {
 		sync.Mutex
-		failed   map[Work]failedAttempts
-		retrying map[Work]bool
+		failed   map[Task]failedAttempts
+		retrying map[Task]bool
 	}
 }
 
@@ -112,11 +112,11 @@ type failedAttempts struct {
 	err         error
 }
 
-func (a failedAttempts) expired(w Work, now time.Time) bool {
+func (a failedAttempts) expired(w Task, now time.Time) bool {
 	return w.Expiry > 0 && now.Sub(a.last) > w.Expiry
 }
 
-func (a failedAttempts) outlastsGrace(w Work, now time.Time) bool {
+func (a failedAttempts) exceedsGrace(w Task, now time.Time) bool {
 	if w.Expiry > 0 {
 		now = a.last
 	}
@@ -126,7 +126,7 @@ func (a failedAttempts) outlastsGrace(w Work, now time.Time) bool {
 // NewTracker returns a Tracker without failures.
 func NewTracker() *Tracker {
 	t := &Tracker{retries: tasks.New()}
-	t.mu.failed, t.mu.retrying = map[Work]failedAttempts{}, map[Work]bool{}
+	t.mu.failed, t.mu.retrying = map[Task]failedAttempts{}, map[Task]bool{}
 	return t
 }
 
@@ -134,7 +134,7 @@ func NewTracker() *Tracker {
 func (t *Tracker) Run(ctx context.Context) error { return t.retries.Run(ctx) }
 
 // Report records the outcome of an attempt; nil is a success. The caller may hold any lock.
-func (t *Tracker) Report(w Work, err error) {
+func (t *Tracker) Report(w Task, err error) {
 	if t == nil || err == nil && t.count.Load() == 0 {
 		return
 	}
@@ -156,7 +156,7 @@ func (t *Tracker) Report(w Work, err error) {
 
 // Retry reports a failure, and then calls the function again once a second until the work succeeds
 // or its Owner ends. While such a retry runs, further calls of Retry only report.
-func (t *Tracker) Retry(w Work, err error, again func(context.Context) error) {
+func (t *Tracker) Retry(w Task, err error, attempt func(context.Context) error) {
 	if t == nil {
 		return
 	}
@@ -171,7 +171,7 @@ func (t *Tracker) Retry(w Work, err error, again func(context.Context) error) {
 		for tick.Sleep(ctx.Done(), retryInterval) {
 			var err error
 			if w.Owner == nil || !w.Owner.Ended() {
-				err = again(ctx)
+				err = attempt(ctx)
 			}
 			t.Report(w, err)
 			if t.endRetry(w) {
@@ -183,7 +183,7 @@ func (t *Tracker) Retry(w Work, err error, again func(context.Context) error) {
 
 // endRetry ends the retry of w, unless w is still failing, and reports whether it did. The next
 // failure can then start a new retry.
-func (t *Tracker) endRetry(w Work) bool {
+func (t *Tracker) endRetry(w Task) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, failed := t.mu.failed[w]; failed {
@@ -193,14 +193,14 @@ func (t *Tracker) endRetry(w Work) bool {
 	return true
 }
 
-// Failures lists the work that has been failing for at least its Work.Grace, oldest failure first.
+// Failures lists the work that has been failing for at least its Task.Grace, oldest failure first.
 func (t *Tracker) Failures() (out []Failure) {
 	if t == nil || t.count.Load() == 0 {
 		return nil
 	}
 	now := time.Now()
 	t.mu.Lock()
-	maps.DeleteFunc(t.mu.failed, func(w Work, a failedAttempts) bool { return a.expired(w, now) })
+	maps.DeleteFunc(t.mu.failed, func(w Task, a failedAttempts) bool { return a.expired(w, now) })
 	t.count.Store(int64(len(t.mu.failed)))
 	failed := maps.Clone(t.mu.failed)
 	t.mu.Unlock()
@@ -208,8 +208,8 @@ func (t *Tracker) Failures() (out []Failure) {
 		switch {
 		case w.Owner != nil && w.Owner.Ended():
 			t.Report(w, nil)
-		case a.outlastsGrace(w, now):
-			out = append(out, Failure{Work: w, Err: a.err, For: now.Sub(a.first)})
+		case a.exceedsGrace(w, now):
+			out = append(out, Failure{Task: w, Err: a.err, For: now.Sub(a.first)})
 		}
 	}
 	slices.SortFunc(out, func(a, b Failure) int {

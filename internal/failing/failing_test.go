@@ -22,8 +22,8 @@ func expect(t *testing.T, tr *Tracker, failures int) {
 
 func TestFailureHasItsStartAndItsLastError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, w := NewTracker(), Work{Part: Retention, Topic: "t", Partition: 3}
-		other := Work{Part: Retention, Topic: "u"}
+		tr, w := NewTracker(), Task{Kind: Retention, Topic: "t", Partition: 3}
+		other := Task{Kind: Retention, Topic: "u"}
 		tr.Report(w, errFirst)
 		time.Sleep(time.Minute)
 		tr.Report(other, errFirst)
@@ -43,8 +43,8 @@ func TestFailureHasItsStartAndItsLastError(t *testing.T) {
 func TestFailureEndsWithItsOwner(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tr := NewTracker()
-	tr.Report(Work{Part: Groups, Owner: Until(ctx)}, errFirst)
-	tr.Report(Work{Part: Groups, Owner: Until(ctx)}, errSecond)
+	tr.Report(Task{Kind: GroupCoordinator, Owner: Until(ctx)}, errFirst)
+	tr.Report(Task{Kind: GroupCoordinator, Owner: Until(ctx)}, errSecond)
 	expect(t, tr, 1)
 	cancel()
 	expect(t, tr, 0)
@@ -53,16 +53,16 @@ func TestFailureEndsWithItsOwner(t *testing.T) {
 func TestShortFailuresAreNotShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := NewTracker()
-		waits, repeats := Work{Part: Groups, Grace: Failover}, Work{Part: Markers, Grace: Failover, Expiry: Recent}
+		waits, repeats := Task{Kind: GroupCoordinator, Grace: FailoverGrace}, Task{Kind: TxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
 		tr.Report(waits, errFirst)
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 0)
-		time.Sleep(Failover)
+		time.Sleep(FailoverGrace)
 		expect(t, tr, 1) // one failed attempt says nothing of work that may have been dropped
 		tr.Report(waits, nil)
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 1)
-		time.Sleep(Recent + time.Second)
+		time.Sleep(RetryExpiry + time.Second)
 		tr.Report(repeats, errFirst) // it begins a new row
 		expect(t, tr, 0)
 	})
@@ -70,18 +70,18 @@ func TestShortFailuresAreNotShown(t *testing.T) {
 
 func TestRetryNoticesThatTheCauseIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, w := NewTracker(), Work{Part: Registry}
+		tr, w := NewTracker(), Task{Kind: SchemaRegistry}
 		defer testkit.Run(t, tr.Run)()
 		var calls atomic.Int32
-		again := func(context.Context) error {
+		attempt := func(context.Context) error {
 			if calls.Add(1)%3 != 0 {
 				return errSecond
 			}
 			return nil
 		}
 		for round := int32(1); round <= 2; round++ {
-			tr.Retry(w, errFirst, again)
-			tr.Retry(w, errFirst, again)
+			tr.Retry(w, errFirst, attempt)
+			tr.Retry(w, errFirst, attempt)
 			time.Sleep(5 * retryInterval / 2)
 			expect(t, tr, 1)
 			time.Sleep(time.Minute)

@@ -1,66 +1,66 @@
 package failing
 
-// Part is a kind of background work. Its text is a metric label, and must not change between
+// Kind is a kind of background work. Its text is a metric label, and must not change between
 // releases.
-type Part string
+type Kind string
 
 // The kinds of background work.
 const (
-	Groups       Part = "group-coordinator"
-	ShareGroups  Part = "share-coordinator"
-	Transactions Part = "transaction-coordinator"
-	Markers      Part = "transaction-markers"
-	Registry     Part = "schema-registry"
-	GroupWrites  Part = "group-writes"
-	DeadLetters  Part = "dead-letters"
-	Reads        Part = "reads"
-	LostRecords  Part = "lost-records"
-	Replication  Part = "replication"
-	Moves        Part = "moves"
-	Syncs        Part = "syncs"
-	Checkpoints  Part = "checkpoints"
-	Compaction   Part = "compaction"
-	Retention    Part = "retention"
-	Scrubber     Part = "scrubber"
-	Uploads      Part = "uploads"
-	ArchiveReads Part = "archive-reads"
-	Backups      Part = "backups"
-	Sweep        Part = "sweep"
-	Mirrors      Part = "mirrors"
-	Audit        Part = "audit-log"
-	History      Part = "history"
-	Certificates Part = "certificates"
-	Keys         Part = "keys"
-	Controller   Part = "controller"
-	Setup        Part = "setup"
-	Memory       Part = "memory"
+	GroupCoordinator Kind = "group-coordinator"
+	ShareCoordinator Kind = "share-coordinator"
+	TxnCoordinator   Kind = "transaction-coordinator"
+	TxnMarkers       Kind = "transaction-markers"
+	SchemaRegistry   Kind = "schema-registry"
+	GroupWrites      Kind = "group-writes"
+	DeadLetters      Kind = "dead-letters"
+	Reads            Kind = "reads"
+	LostRecords      Kind = "lost-records"
+	Replication      Kind = "replication"
+	ReplicaMoves     Kind = "moves"
+	Syncs            Kind = "syncs"
+	Checkpoints      Kind = "checkpoints"
+	Compaction       Kind = "compaction"
+	Retention        Kind = "retention"
+	Scrubber         Kind = "scrubber"
+	Uploads          Kind = "uploads"
+	ArchiveReads     Kind = "archive-reads"
+	Backups          Kind = "backups"
+	ArchiveGC        Kind = "sweep"
+	Mirrors          Kind = "mirrors"
+	AuditLog         Kind = "audit-log"
+	History          Kind = "history"
+	Certificates     Kind = "certificates"
+	KeyReload        Kind = "keys"
+	Controller       Kind = "controller"
+	InitialSetup     Kind = "setup"
+	Memory           Kind = "memory"
 
-	RegistrySpace Part = "registry-space"
-	Signs         Part = "signs-of-life"
-	Notifications Part = "notifications"
+	RegistrySpace  Kind = "registry-space"
+	StoreHeartbeat Kind = "signs-of-life"
+	Notifications  Kind = "notifications"
 
-	// These are reported while idle ones are dropped early. The Work.Name of TxnIDs is a pattern of ids.
-	TxnIDs    Part = "transactional-ids"
-	Producers Part = "producers"
+	// These are reported while idle ones are dropped early. The Task.Name of TxnIDs is a pattern of ids.
+	TxnIDs    Kind = "transactional-ids"
+	Producers Kind = "producers"
 )
 
-// Parts lists all parts.
-func Parts() []Part {
-	return []Part{
-		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
-		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications, GroupWrites, TxnIDs, Producers,
+// Kinds lists all parts.
+func Kinds() []Kind {
+	return []Kind{
+		GroupCoordinator, ShareCoordinator, TxnCoordinator, TxnMarkers, SchemaRegistry, DeadLetters, Reads, Replication, ReplicaMoves, Syncs, History,
+		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, ArchiveGC, Mirrors, AuditLog,
+		Certificates, KeyReload, Controller, InitialSetup, Memory, RegistrySpace, StoreHeartbeat, Notifications, GroupWrites, TxnIDs, Producers,
 	}
 }
 
-// NamesTopics is an error with a longer text that names topics, or what belongs to them. Its Error
+// TopicDetailError is an error with a longer text that names topics, or what belongs to them. Its Error
 // names none, because ACLs may hide them from the reader.
-type NamesTopics interface {
+type TopicDetailError interface {
 	error
 	TextFor(sees func(topic string) bool) string
 }
 
-// Summary is the failures of one Part: the oldest, and how many there are.
+// Summary is the failures of one Kind: the oldest, and how many there are.
 type Summary struct {
 	Failure
 	Count int
@@ -68,13 +68,13 @@ type Summary struct {
 
 // Summaries sums up Failures for each kind of work that has any.
 func (t *Tracker) Summaries() (out []Summary) {
-	at := map[Part]int{}
+	at := map[Kind]int{}
 	for _, f := range t.Failures() {
-		if _, seen := at[f.Part]; !seen {
-			at[f.Part] = len(out)
+		if _, seen := at[f.Kind]; !seen {
+			at[f.Kind] = len(out)
 			out = append(out, Summary{Failure: f})
 		}
-		out[at[f.Part]].Count++
+		out[at[f.Kind]].Count++
 	}
 	return out
 }

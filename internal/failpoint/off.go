@@ -19,8 +19,8 @@ const (
 // At blocks for as long as a test pauses the transactional id at the step.
 func At(step, id string) {}
 
-// Here reports whether a test pauses the transactional id at the step.
-func Here(step, id string) bool { return false }
+// Paused reports whether a test pauses the transactional id at the step.
+func Paused(step, id string) bool { return false }
 
-// Marker reports whether a test holds back the transaction's marker for a partition.
-func Marker(id, topic string, partition int32) bool { return false }
+// MarkerPaused reports whether a test holds back the transaction's marker for a partition.
+func MarkerPaused(id, topic string, partition int32) bool { return false }

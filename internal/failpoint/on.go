@@ -18,13 +18,13 @@ const (
 
 // At blocks for as long as a test pauses the transactional id at the step.
 func At(step, id string) {
-	for Here(step, id) {
+	for Paused(step, id) {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// Here reports whether a test pauses the transactional id at the step.
-func Here(step, id string) bool {
+// Paused reports whether a test pauses the transactional id at the step.
+func Paused(step, id string) bool {
 	dir := os.Getenv("KARST_TEST_FAILPOINTS")
 	if dir == "" {
 		return false
@@ -42,7 +42,7 @@ func Here(step, id string) bool {
 	return err == nil
 }
 
-// Marker reports whether a test holds back the transaction's marker for a partition.
-func Marker(id, topic string, partition int32) bool {
-	return Here("before-marker."+topic+"-"+strconv.Itoa(int(partition)), id)
+// MarkerPaused reports whether a test holds back the transaction's marker for a partition.
+func MarkerPaused(id, topic string, partition int32) bool {
+	return Paused("before-marker."+topic+"-"+strconv.Itoa(int(partition)), id)
 }

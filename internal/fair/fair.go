@@ -10,12 +10,12 @@ package fair
 
 import "sync"
 
-// Share returns how much a principal may hold once the limit is reached.
-func Share(limit int) int { return max(1, limit/16) }
+// PerPrincipal returns how much a principal may hold once the limit is reached.
+func PerPrincipal(limit int) int { return max(1, limit/16) }
 
-// Ledger records how much each principal holds. The zero value is empty. It is not safe for
+// Usage records how much each principal holds. The zero value is empty. It is not safe for
 // concurrent use.
-type Ledger struct {
+type Usage struct {
 	total int
 	held  map[string]int
 	// largest is the most that was added at once. The addition that passes the limit may pass it by
@@ -24,7 +24,7 @@ type Ledger struct {
 }
 
 // Add records that a principal holds n more, or less if n is negative.
-func (l *Ledger) Add(principal string, n int) {
+func (l *Usage) Add(principal string, n int) {
 	if l.held == nil {
 		l.held = map[string]int{}
 	}
@@ -35,30 +35,30 @@ func (l *Ledger) Add(principal string, n int) {
 }
 
 // Total returns what all principals hold.
-func (l *Ledger) Total() int { return l.total }
+func (l *Usage) Total() int { return l.total }
 
 // Allows reports whether a principal may take n more.
-func (l *Ledger) Allows(principal string, n, limit int) bool {
+func (l *Usage) Allows(principal string, n, limit int) bool {
 	reserve := max(1, limit/4) + l.largest - 1
-	return n <= 0 || l.total < limit || l.total+n <= limit+reserve && l.held[principal]+n <= Share(limit)
+	return n <= 0 || l.total < limit || l.total+n <= limit+reserve && l.held[principal]+n <= PerPrincipal(limit)
 }
 
-// Slots is a Ledger for things that are held for a while, such as streams. It is safe for
+// Slots is a Usage for things that are held for a while, such as streams. It is safe for
 // concurrent use.
 type Slots struct {
 	Limit int
 
-	mu     sync.Mutex
-	ledger Ledger
+	mu    sync.Mutex
+	usage Usage
 }
 
-// Take takes a slot, if the principal may have one more. The caller must give it back by Release.
-func (s *Slots) Take(principal string) bool {
+// TryAcquire takes a slot, if the principal may have one more. The caller must give it back by Release.
+func (s *Slots) TryAcquire(principal string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	allowed := s.ledger.Allows(principal, 1, s.Limit)
+	allowed := s.usage.Allows(principal, 1, s.Limit)
 	if allowed {
-		s.ledger.Add(principal, 1)
+		s.usage.Add(principal, 1)
 	}
 	return allowed
 }
@@ -67,12 +67,12 @@ func (s *Slots) Take(principal string) bool {
 func (s *Slots) Release(principal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ledger.Add(principal, -1)
+	s.usage.Add(principal, -1)
 }
 
-// Taken returns the number of slots that are held.
-func (s *Slots) Taken() int {
+// InUse returns the number of slots that are held.
+func (s *Slots) InUse() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ledger.Total()
+	return s.usage.Total()
 }

@@ -8,7 +8,7 @@ import (
 func TestOnePrincipalGetsTheLimitAndOthersAShare(t *testing.T) {
 	s := Slots{Limit: 160}
 	takeAll := func(principal string) (n int) {
-		for s.Take(principal) {
+		for s.TryAcquire(principal) {
 			n++
 		}
 		return n
@@ -19,13 +19,13 @@ func TestOnePrincipalGetsTheLimitAndOthersAShare(t *testing.T) {
 		}
 	}
 	s.Release("1")
-	if greedy, next := takeAll("0"), takeAll("5"); greedy != 0 || next != 1 || s.Taken() != 200 {
-		t.Errorf("of a free slot the first gets %d and a new one %d; %d are taken", greedy, next, s.Taken())
+	if greedy, next := takeAll("0"), takeAll("5"); greedy != 0 || next != 1 || s.InUse() != 200 {
+		t.Errorf("of a free slot the first gets %d and a new one %d; %d are taken", greedy, next, s.InUse())
 	}
 }
 
 func TestALargeLastAdditionLeavesTheReserve(t *testing.T) {
-	var l Ledger
+	var l Usage
 	for l.Allows("greedy", 79, 160) {
 		l.Add("greedy", 79)
 	}

@@ -52,7 +52,7 @@ func FetchMany(ctx context.Context, admin *kadm.Client, groups ...string) kadm.F
 			}
 			all[group] = r
 		}
-		if len(failed) == 0 || retries == maxRetries || !tick.Sleep(ctx.Done(), backoff.Pause(retries)) {
+		if len(failed) == 0 || retries == maxRetries || !tick.Sleep(ctx.Done(), backoff.Delay(retries)) {
 			return all
 		}
 		groups = failed

@@ -19,25 +19,25 @@ import (
 
 // A change that the service refuses must not reach the topic, so the broker gets another name of
 // the same length.
-const schemas, noSchemas = "_schemas", "_refused"
+const schemas, divertedSchemas = "_schemas", "_refused"
 
-func (s *Service) disarm(key int16, request []byte) []byte {
+func (s *Service) divertSchemasAlter(key int16, request []byte) []byte {
 	if s.fixedSchemas && (key == kmsg.IncrementalAlterConfigs.Int16() || key == kmsg.AlterConfigs.Int16()) {
-		return bytes.ReplaceAll(request, []byte(schemas), []byte(noSchemas))
+		return bytes.ReplaceAll(request, []byte(schemas), []byte(divertedSchemas))
 	}
 	return request
 }
 
-func refuseDisarmed(name *string, code *int16, message **string) {
-	if *name == noSchemas {
+func rejectDivertedAlter(name *string, code *int16, message **string) {
+	if *name == divertedSchemas {
 		*name, *code, *message = schemas, kerr.TopicAuthorizationFailed.Code, nil
 	}
 }
 
-func (s *Service) change(resp kmsg.Response) {
+func (s *Service) rewriteResponse(resp kmsg.Response) {
 	switch r := resp.(type) {
 	case *kmsg.ApiVersionsResponse:
-		r.ApiKeys = s.offered(r.ApiKeys)
+		r.ApiKeys = s.supportedAPIs(r.ApiKeys)
 	case *kmsg.MetadataResponse:
 		if s.clusterID != "" {
 			r.ClusterID = new(s.clusterID)
@@ -50,15 +50,15 @@ func (s *Service) change(resp kmsg.Response) {
 		})
 	case *kmsg.DescribeConfigsResponse:
 		for i := range r.Resources {
-			s.changeSettings(&r.Resources[i])
+			s.rewriteConfigs(&r.Resources[i])
 		}
 	case *kmsg.IncrementalAlterConfigsResponse:
 		for i := range r.Resources {
-			refuseDisarmed(&r.Resources[i].ResourceName, &r.Resources[i].ErrorCode, &r.Resources[i].ErrorMessage)
+			rejectDivertedAlter(&r.Resources[i].ResourceName, &r.Resources[i].ErrorCode, &r.Resources[i].ErrorMessage)
 		}
 	case *kmsg.AlterConfigsResponse:
 		for i := range r.Resources {
-			refuseDisarmed(&r.Resources[i].ResourceName, &r.Resources[i].ErrorCode, &r.Resources[i].ErrorMessage)
+			rejectDivertedAlter(&r.Resources[i].ResourceName, &r.Resources[i].ErrorCode, &r.Resources[i].ErrorMessage)
 		}
 	case *kmsg.DescribeClientQuotasResponse:
 		if s.noQuotasOrUsers {
@@ -70,14 +70,14 @@ func (s *Service) change(resp kmsg.Response) {
 		}
 	case *kmsg.DescribeACLsResponse:
 		for i := range r.Resources {
-			s.changeACLs(&r.Resources[i])
+			s.rewriteACLs(&r.Resources[i])
 		}
 	}
 }
 
-func (s *Service) offered(all []kmsg.ApiVersionsResponseApiKey) (kept []kmsg.ApiVersionsResponseApiKey) {
+func (s *Service) supportedAPIs(all []kmsg.ApiVersionsResponseApiKey) (kept []kmsg.ApiVersionsResponseApiKey) {
 	for _, k := range all {
-		if highest, ok := s.highest(k.ApiKey); ok {
+		if highest, ok := s.maxVersion(k.ApiKey); ok {
 			k.MaxVersion = min(k.MaxVersion, highest)
 			kept = append(kept, k)
 		}
@@ -85,11 +85,11 @@ func (s *Service) offered(all []kmsg.ApiVersionsResponseApiKey) (kept []kmsg.Api
 	return kept
 }
 
-func (s *Service) changeSettings(r *kmsg.DescribeConfigsResponseResource) {
+func (s *Service) rewriteConfigs(r *kmsg.DescribeConfigsResponseResource) {
 	type setting = kmsg.DescribeConfigsResponseResourceConfig
 	isTopic := r.ResourceType == kmsg.ConfigResourceTypeTopic
 	r.Configs = slices.DeleteFunc(r.Configs, func(c setting) bool {
-		return strings.HasPrefix(c.Name, "karst.") || s.shown != "" && !slices.Contains(strings.Fields(s.shown), c.Name)
+		return strings.HasPrefix(c.Name, "karst.") || s.visibleConfigs != "" && !slices.Contains(strings.Fields(s.visibleConfigs), c.Name)
 	})
 	if !isTopic && s.noBrokerSettings {
 		r.ErrorCode = kerr.InvalidRequest.Code
@@ -108,7 +108,7 @@ func (s *Service) changeSettings(r *kmsg.DescribeConfigsResponseResource) {
 	}
 }
 
-func (s *Service) changeACLs(r *kmsg.DescribeACLsResponseResource) {
+func (s *Service) rewriteACLs(r *kmsg.DescribeACLsResponseResource) {
 	escape := strings.NewReplacer(".", `\.`, "-", `\-`).Replace
 	if s.escapedACLs && r.ResourceType == kmsg.ACLResourceTypeTopic {
 		r.ResourceName = escape(r.ResourceName)
@@ -122,14 +122,14 @@ func (s *Service) changeACLs(r *kmsg.DescribeACLsResponseResource) {
 	}
 }
 
-// changeFetch returns the bytes of records that are left in the response.
-func (s *Service) changeFetch(ctx context.Context, r *kmsg.FetchResponse) int64 {
+// rewriteFetch returns the bytes of records that are left in the response.
+func (s *Service) rewriteFetch(ctx context.Context, r *kmsg.FetchResponse) int64 {
 	had, has := 0, 0
 	for _, t := range r.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			had += len(p.RecordBatches)
-			p.RecordBatches = s.changeBatches(p.RecordBatches)
+			p.RecordBatches = s.rewriteBatches(p.RecordBatches)
 			has += len(p.RecordBatches)
 		}
 	}
@@ -139,7 +139,7 @@ func (s *Service) changeFetch(ctx context.Context, r *kmsg.FetchResponse) int64 
 	return int64(has)
 }
 
-func (s *Service) changeBatches(rest []byte) []byte {
+func (s *Service) rewriteBatches(rest []byte) []byte {
 	const lengthAt, epochAt, magicAt = 8, 12, 16
 	kept := []byte{}
 	for len(rest) > magicAt {
@@ -148,7 +148,7 @@ func (s *Service) changeBatches(rest []byte) []byte {
 		if s.noEpochs {
 			binary.BigEndian.PutUint32(b[epochAt:], 1<<32-1)
 		}
-		if !s.hiddenBatches || !bytes.Contains(b, []byte(Fence)) {
+		if !s.hiddenBatches || !bytes.Contains(b, []byte(HiddenBatch)) {
 			kept = append(kept, b...)
 		}
 	}

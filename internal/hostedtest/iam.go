@@ -36,8 +36,8 @@ type IAM struct {
 		keys   map[string]accessKey // by id
 		newest map[kmsg.Key]int     // the highest serial of a key under which a request was sent
 
-		limit, refused int         // see Limit
-		admitted       []time.Time // the logins of the last second
+		limit, rejected int         // see SetRateLimit
+		admitted        []time.Time // the logins of the last second
 	}
 }
 
@@ -69,8 +69,8 @@ func StartIAM(t testing.TB) *IAM {
 // Env returns the variables with which a process has the role, and nothing of the machine's own.
 func (iam *IAM) Env() []string { return slices.Clone(iam.env) }
 
-// Enter sets Env in this process.
-func (iam *IAM) Enter(t testing.TB) *IAM {
+// SetEnv sets Env in this process.
+func (iam *IAM) SetEnv(t testing.TB) *IAM {
 	for _, variable := range iam.env {
 		name, value, _ := strings.Cut(variable, "=")
 		t.Setenv(name, value)
@@ -78,41 +78,41 @@ func (iam *IAM) Enter(t testing.TB) *IAM {
 	return iam
 }
 
-// Issued returns how many keys the role has got.
-func (iam *IAM) Issued() int {
+// IssuedKeys returns how many keys the role has got.
+func (iam *IAM) IssuedKeys() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	return len(iam.mu.keys) - 1
 }
 
-// Limit sets how many new connections may log in within a second.
-func (iam *IAM) Limit(n int) {
+// SetRateLimit sets how many new connections may log in within a second.
+func (iam *IAM) SetRateLimit(n int) {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	iam.mu.limit = n
 }
 
-// Refused returns how many logins were beyond the limit.
-func (iam *IAM) Refused() int {
+// Rejected returns how many logins were beyond the limit.
+func (iam *IAM) Rejected() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
-	return iam.mu.refused
+	return iam.mu.rejected
 }
 
 func (iam *IAM) admitLocked() bool {
 	iam.mu.admitted = slices.DeleteFunc(iam.mu.admitted,
 		func(at time.Time) bool { return time.Since(at) >= time.Second })
 	if len(iam.mu.admitted) >= iam.mu.limit {
-		iam.mu.refused++
+		iam.mu.rejected++
 		return false
 	}
 	iam.mu.admitted = append(iam.mu.admitted, time.Now())
 	return true
 }
 
-// Renewed returns a condition: such a request has come under a key that was issued after this call.
-func (iam *IAM) Renewed(request kmsg.Key) func() bool {
-	before := iam.Issued()
+// UsedNewKey returns a condition: such a request has come under a key that was issued after this call.
+func (iam *IAM) UsedNewKey(request kmsg.Key) func() bool {
+	before := iam.IssuedKeys()
 	return func() bool {
 		iam.mu.Lock()
 		defer iam.mu.Unlock()
@@ -140,7 +140,7 @@ type session struct {
 
 // intercept answers the requests of a login. Before the login it closes the connection, by a nil
 // answer, for any other request but ApiVersions.
-func (s *session) intercept(request []byte) (answer []byte, done bool) {
+func (s *session) intercept(request []byte) (response []byte, done bool) {
 	key := kmsg.Key(binary.BigEndian.Uint16(request))
 	if s.iam == nil || key == kmsg.ApiVersions {
 		return nil, false
@@ -149,7 +149,7 @@ func (s *session) intercept(request []byte) (answer []byte, done bool) {
 	defer s.iam.mu.Unlock()
 	switch {
 	case key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate:
-		return s.logInLocked(key.Request(), request), true
+		return s.authenticateLocked(key.Request(), request), true
 	case s.key == nil:
 		return nil, true
 	}
@@ -157,7 +157,7 @@ func (s *session) intercept(request []byte) (answer []byte, done bool) {
 	return nil, false
 }
 
-func (s *session) logInLocked(req kmsg.Request, frame []byte) []byte {
+func (s *session) authenticateLocked(req kmsg.Request, frame []byte) []byte {
 	r := kbin.Reader{Src: frame[2:]}
 	req.SetVersion(r.Int16())
 	head := slices.Clone(r.Span(4))

@@ -38,7 +38,7 @@ func Start(t testing.TB, broker string, s Service) *Proxy {
 		t.Fatal(err)
 	}
 	p := &Proxy{Addr: l.Addr().String(), broker: broker, port: int32(l.Addr().(*net.TCPAddr).Port)}
-	p.Become(s)
+	p.SetService(s)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -54,11 +54,11 @@ func Start(t testing.TB, broker string, s Service) *Proxy {
 	return p
 }
 
-// Become changes the answers from the next request on.
-func (p *Proxy) Become(s Service) { p.service.Store(&s) }
+// SetService changes the answers from the next request on.
+func (p *Proxy) SetService(s Service) { p.service.Store(&s) }
 
-// Fetched returns how many bytes of records the clients have received.
-func (p *Proxy) Fetched() int64 { return p.fetched.Load() }
+// FetchedBytes returns how many bytes of records the clients have received.
+func (p *Proxy) FetchedBytes() int64 { return p.fetched.Load() }
 
 func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
@@ -68,36 +68,36 @@ func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 	}
 	defer broker.Close()
 	defer context.AfterFunc(ctx, func() { _, _ = client.Close(), broker.Close() })()
-	login := session{iam: p.service.Load().IAM}
+	auth := session{iam: p.service.Load().IAM}
 	for request := read(client); len(request) >= 8; request = read(client) {
-		answer, done := login.intercept(request)
+		response, done := auth.intercept(request)
 		if !done {
-			answer = p.answer(ctx, broker, request)
+			response = p.respond(ctx, broker, request)
 		}
-		if answer == nil {
+		if response == nil {
 			return
 		}
-		write(client, answer)
+		write(client, response)
 	}
 }
 
-// answer returns nil to close the connection, as Kafka does after a request that it does not know.
-func (p *Proxy) answer(ctx context.Context, broker net.Conn, request []byte) []byte {
+// respond returns nil to close the connection, as Kafka does after a request that it does not know.
+func (p *Proxy) respond(ctx context.Context, broker net.Conn, request []byte) []byte {
 	s := p.service.Load()
 	key, version := int16(binary.BigEndian.Uint16(request)), int16(binary.BigEndian.Uint16(request[2:]))
-	highest, offered := s.highest(key)
+	highest, offered := s.maxVersion(key)
 	negotiates := key == kmsg.ApiVersions.Int16()
 	switch {
 	case !offered:
 		return nil
 	case negotiates && version > highest:
-		refusal := kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
-		refusal.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: key, MaxVersion: highest}}
-		return refusal.AppendTo(slices.Clone(request[4:8]))
+		rejection := kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
+		rejection.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: key, MaxVersion: highest}}
+		return rejection.AppendTo(slices.Clone(request[4:8]))
 	}
-	write(broker, s.disarm(key, request))
-	answer := read(broker)
-	if len(answer) < 6 {
+	write(broker, s.divertSchemasAlter(key, request))
+	response := read(broker)
+	if len(response) < 6 {
 		return nil
 	}
 	resp, head := kmsg.ResponseForKey(key), 4
@@ -105,18 +105,18 @@ func (p *Proxy) answer(ctx context.Context, broker net.Conn, request []byte) []b
 	if resp.IsFlexible() && !negotiates {
 		head++
 	}
-	if negotiates && answer[5] != 0 || resp.ReadFrom(answer[head:]) != nil {
-		return answer
+	if negotiates && response[5] != 0 || resp.ReadFrom(response[head:]) != nil {
+		return response
 	}
 	p.redirect(resp)
-	s.change(resp)
+	s.rewriteResponse(resp)
 	if r, ok := resp.(*kmsg.FetchResponse); ok {
-		p.fetched.Add(s.changeFetch(ctx, r))
+		p.fetched.Add(s.rewriteFetch(ctx, r))
 	}
 	if s.Edit != nil {
 		s.Edit(resp)
 	}
-	return resp.AppendTo(slices.Clone(answer[:head]))
+	return resp.AppendTo(slices.Clone(response[:head]))
 }
 
 // redirect advertises the proxy in place of the broker.

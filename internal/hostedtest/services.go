@@ -10,10 +10,10 @@ type Service struct {
 	// IAM, unless nil, is the login that each new connection needs.
 	IAM *IAM
 
-	clusterID string
-	versions  map[int16]int16 // the highest version by key; nil offers all of Kafka's requests
-	shown     string          // the settings that it shows; empty for all of Kafka's
-	defaults  string          // name=value, for the topics that do not set the name
+	clusterID      string
+	versions       map[int16]int16 // the highest version by key; nil offers all of Kafka's requests
+	visibleConfigs string          // the settings that it shows; empty for all of Kafka's
+	defaults       string          // name=value, for the topics that do not set the name
 
 	noEpochs, noBrokerSettings, noEmptyGroups bool
 	hiddenBatches, fixedSchemas               bool
@@ -21,26 +21,26 @@ type Service struct {
 	escapedACLs                               bool
 }
 
-// Fence marks a batch that Redpanda leaves out of its fetch responses, like the batch with which
+// HiddenBatch marks a batch that Redpanda leaves out of its fetch responses, like the batch with which
 // each transaction begins there. Produce it alone and without compression.
-const Fence = "(fence)"
+const HiddenBatch = "(fence)"
 
-const usual = "cleanup.policy retention.ms retention.bytes max.message.bytes delete.retention.ms " +
+const commonConfigs = "cleanup.policy retention.ms retention.bytes max.message.bytes delete.retention.ms " +
 	"message.timestamp.type compression.type min.compaction.lag.ms"
 
 var (
 	// EventHubs has no epochs, ACLs, quotas or changes of settings, and lists no empty group.
 	EventHubs = Service{
-		clusterID: "acme.hubs.invalid", shown: "cleanup.policy retention.ms",
+		clusterID: "acme.hubs.invalid", visibleConfigs: "cleanup.policy retention.ms",
 		noEpochs: true, noBrokerSettings: true, noEmptyGroups: true,
 		versions: map[int16]int16{
 			0: 7, 1: 6, 2: 7, 3: 5, 8: 8, 9: 8, 10: 1, 11: 7, 12: 4, 13: 4, 14: 5, 15: 5, 16: 4,
 			17: 1, 18: 3, 22: 4, 32: 2, 36: 1,
 		},
 	}
-	// Redpanda has its own defaults, hides each Fence, and lets nobody alter _schemas.
+	// Redpanda has its own defaults, hides each HiddenBatch, and lets nobody alter _schemas.
 	Redpanda = Service{
-		clusterID: "redpanda.6f1c0a52-3d0e-4b7a-9a53-0c2f5e7d8b11", shown: usual,
+		clusterID: "redpanda.6f1c0a52-3d0e-4b7a-9a53-0c2f5e7d8b11", visibleConfigs: commonConfigs,
 		hiddenBatches: true, fixedSchemas: true,
 		defaults: "delete.retention.ms=-1 flush.ms=100 flush.bytes=262144 max.compaction.lag.ms=9223372036854 " +
 			"max.message.bytes=1048576 message.timestamp.before.max.ms=9223372036854 min.cleanable.dirty.ratio=0.2 " +
@@ -50,9 +50,9 @@ var (
 			17: 1, 18: 3, 22: 3, 23: 4, 29: 2, 32: 4, 33: 2, 35: 2, 36: 2, 44: 1, 48: 1, 61: 0,
 		},
 	}
-	// Serverless has the requests and settings of MSK Serverless. Set IAM for its login.
-	Serverless = Service{
-		shown: usual + " max.compaction.lag.ms",
+	// MSKServerless has the requests and settings of MSK Serverless. Set IAM for its login.
+	MSKServerless = Service{
+		visibleConfigs: commonConfigs + " max.compaction.lag.ms",
 		versions: map[int16]int16{
 			0: 9, 1: 12, 2: 6, 3: 11, 8: 8, 9: 7, 10: 3, 11: 7, 12: 4, 13: 4, 14: 5, 15: 5, 16: 4,
 			17: 1, 18: 3, 22: 4, 23: 4, 32: 4, 36: 2, 44: 1,
@@ -69,8 +69,8 @@ var (
 	Aiven = Service{escapedACLs: true}
 )
 
-// highest returns the highest version of a request, and whether the service has the request.
-func (s *Service) highest(key int16) (int16, bool) {
+// maxVersion returns the highest version of a request, and whether the service has the request.
+func (s *Service) maxVersion(key int16) (int16, bool) {
 	switch {
 	case key == kmsg.ApiVersions.Int16():
 		return 3, true // later versions can name the cluster's id

@@ -16,9 +16,9 @@ import (
 const region = "eu-west-1"
 
 // signerOf returns the key that has signed a login for the proxy's host and region, or nil.
-func signerOf(login []byte, keys map[string]accessKey) *accessKey {
+func signerOf(authBytes []byte, keys map[string]accessKey) *accessKey {
 	var got map[string]string
-	if json.Unmarshal(login, &got) != nil || got["version"] != "2020_10_22" || got["host"] != host {
+	if json.Unmarshal(authBytes, &got) != nil || got["version"] != "2020_10_22" || got["host"] != host {
 		return nil
 	}
 	id, _, _ := strings.Cut(got["x-amz-credential"], "/")

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-var plainWord = pattern.Lazy(`^[\w.,:/-]+$`)
+var plainWord = pattern.New(`^[\w.,:/-]+$`)
 
-// ShellWord writes a text so that a shell reads it as one word, with exactly these characters.
-func ShellWord(s string) string {
+// ShellQuote writes a text so that a shell reads it as one word, with exactly these characters.
+func ShellQuote(s string) string {
 	if plainWord().MatchString(s) {
 		return s
 	}
@@ -34,7 +34,7 @@ func ShellWord(s string) string {
 func Command(format, name string, more ...any) string {
 	verb, rest, _ := strings.Cut(format, "%s")
 	rest = fmt.Sprintf(rest, more...)
-	word := ShellWord(name)
+	word := ShellQuote(name)
 	switch {
 	case !strings.HasPrefix(name, "-"):
 		return verb + word + rest

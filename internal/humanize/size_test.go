@@ -6,11 +6,11 @@ import (
 )
 
 func TestSizesAreRead(t *testing.T) {
-	const refused = "0 false false"
+	const rejected = "0 false false"
 	for in, want := range map[string]string{
 		"100": "100 true true", "1.5k": "1536 true true", "2 MB": "2097152 true true", "1.1KiB": "1126 false true",
-		"9223372036854775807b": "9223372036854775807 true true", "8388608TiB": refused,
-		"": refused, "k": refused, "-1k": refused, "1e3": refused, "1.2.3k": refused, "1,5k": refused, "1PiB": refused,
+		"9223372036854775807b": "9223372036854775807 true true", "8388608TiB": rejected,
+		"": rejected, "k": rejected, "-1k": rejected, "1e3": rejected, "1.2.3k": rejected, "1,5k": rejected, "1PiB": rejected,
 	} {
 		if got := fmt.Sprint(ParseSize(in)); got != want {
 			t.Errorf("%q: %s, want %s", in, got, want)

@@ -6,10 +6,10 @@ import (
 	"syscall"
 )
 
-const groupOutlivesProgram = false
+const groupIDValidAfterExit = false
 
-// ownSession leaves a process at the console, from which it gets Ctrl-C itself.
-func ownSession() *syscall.SysProcAttr { return nil }
+// newSession leaves a process at the console, from which it gets Ctrl-C itself.
+func newSession() *syscall.SysProcAttr { return nil }
 
 func signalGroup(pid int, sig syscall.Signal) {
 	if sig == syscall.SIGKILL {

@@ -15,8 +15,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if IsGuard(os.Args) {
-		Guard()
+	if IsSupervisor(os.Args) {
+		RunSupervisor()
 		return
 	}
 	m.Run()
@@ -54,10 +54,10 @@ func start(t *testing.T, script string, input []byte) (p *Program, rest func() s
 func TestProgramEndsWithItsChildren(t *testing.T) {
 	for name, end := range map[string]func(*Program){
 		"kill":     (*Program).Kill,
-		"deadline": func(p *Program) { p.Allow(time.Now()) },
+		"deadline": func(p *Program) { p.SetDeadline(time.Now()) },
 		"owner's end after a signal to all": func(p *Program) {
-			_ = p.leash.guard.Process.Signal(syscall.SIGTERM)
-			p.leash.Close()
+			_ = p.runner.supervisor.Process.Signal(syscall.SIGTERM)
+			p.runner.Close()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -73,8 +73,8 @@ func TestProgramEndsWithItsChildren(t *testing.T) {
 
 func TestInputStaysWholeForAProcessThatIsLetGo(t *testing.T) {
 	p, rest := start(t, "exec 3<&0; echo; (sleep 0.2; wc -c <&3) &", make([]byte, 588895))
-	p.LetGo()
-	p.leash.Close()
+	p.Detach()
+	p.runner.Close()
 	if out := rest(); out != "588895" {
 		t.Errorf("it has read %q bytes", out)
 	}
@@ -88,7 +88,7 @@ func TestGuardTellsOfItsSignals(t *testing.T) {
 		t.Error("it tells of a signal before the first")
 	}
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGKILL} {
-		check(t, l.guard.Process.Signal(signal))
+		check(t, l.supervisor.Process.Signal(signal))
 		testkit.Eventually(t, "it tells of "+signal.String(), l.Signalled)
 	}
 }

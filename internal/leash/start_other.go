@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-func programAttributes() *syscall.SysProcAttr { return ownSession() }
+func programAttributes() *syscall.SysProcAttr { return newSession() }
 
-func scratchFile() (f *os.File, discard func(), err error) {
+func tempInputFile() (f *os.File, discard func(), err error) {
 	if f, err = os.CreateTemp("", "kctl-input-"); err != nil {
 		return nil, nil, err
 	}

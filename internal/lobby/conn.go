@@ -5,27 +5,27 @@ import (
 	"sync/atomic"
 )
 
-// Conn is a connection whose reads and writes update its Seat: the bytes received, and whether it
+// Conn is a connection whose reads and writes update its Slot: the bytes received, and whether it
 // is waiting for its peer.
 type Conn struct {
 	net.Conn
-	Seat *Seat
+	Slot *Slot
 
 	handling atomic.Bool // an HTTP handler runs, and a read only watches for the end
 }
 
 func (c *Conn) Read(b []byte) (int, error) {
-	c.Seat.update(func() { // under the lock, or it could undo a concurrent call of handle
+	c.Slot.update(func() { // under the lock, or it could undo a concurrent call of handle
 		if !c.handling.Load() {
-			c.Seat.markWaitingLocked()
+			c.Slot.markWaitingLocked()
 		}
 	})
 	n, err := c.Conn.Read(b)
 	if n == 0 {
 		return 0, err
 	}
-	c.Seat.Work()
-	if err := c.Seat.Receive(n); err != nil {
+	c.Slot.MarkProcessing()
+	if err := c.Slot.ChargeReceived(n); err != nil {
 		return 0, err
 	}
 	return n, err
@@ -34,15 +34,15 @@ func (c *Conn) Read(b []byte) (int, error) {
 // markHandlerRunning records that a whole HTTP request has arrived and its handler runs.
 func (c *Conn) markHandlerRunning() {
 	c.handling.Store(true)
-	c.Seat.Work()
+	c.Slot.MarkProcessing()
 }
 
 func (c *Conn) Write(b []byte) (int, error) {
-	c.Seat.Wait()
+	c.Slot.MarkWaiting()
 	n, err := c.Conn.Write(b)
-	c.Seat.Answered()
+	c.Slot.MarkResponded()
 	if c.handling.Load() {
-		c.Seat.Work()
+		c.Slot.MarkProcessing()
 	}
 	return n, err
 }
@@ -55,8 +55,8 @@ func (c *Conn) CloseWrite() error {
 	return nil
 }
 
-// Close closes the connection and releases its Seat.
+// Close closes the connection and releases its Slot.
 func (c *Conn) Close() error {
-	c.Seat.Leave()
+	c.Slot.Release()
 	return c.Conn.Close()
 }

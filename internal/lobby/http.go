@@ -28,21 +28,21 @@ var (
 	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
 )
 
-// Guard sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
-// listener to serve. If secure is set, the caller must wrap that listener in TLS.
-func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Listener {
+// ConfigureHTTP sets the limits and hooks of an HTTP server, whose Handler must be set. It returns the
+// listener to serve. If secure is set, the caller must wrap that listener in TLSCost.
+func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bool) net.Listener {
 	server.MaxHeaderBytes = maxHeaderBytes
 	server.ReadHeaderTimeout, server.ReadTimeout, server.IdleTimeout = headerTimeout, requestTimeout, idleTimeout
 	server.ConnContext = func(ctx context.Context, nc net.Conn) context.Context {
 		c := unwrap(nc)
-		return context.WithValue(With(ctx, c.Seat), connKey{}, c)
+		return context.WithValue(NewContext(ctx, c.Slot), connKey{}, c)
 	}
 	server.ConnState = func(nc net.Conn, state http.ConnState) {
 		switch state {
 		case http.StateIdle:
-			unwrap(nc).Seat.endRequest(true)
+			unwrap(nc).Slot.endRequest(true)
 		case http.StateClosed, http.StateHijacked:
-			unwrap(nc).Seat.endRequest(false)
+			unwrap(nc).Slot.endRequest(false)
 		}
 	}
 	next := server.Handler
@@ -73,19 +73,19 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 	if secure {
 		cost = costHTTPS
 	}
-	return &listener{tcp, cancel, func(nc net.Conn) (*Seat, error) { return l.Enter(ctx, httpPort, nc, cost) }}
+	return &listener{tcp, cancel, func(nc net.Conn) (*Slot, error) { return l.Acquire(ctx, httpPort, nc, cost) }}
 }
 
 // Admit marks the HTTP request of ctx as authenticated, or as one that needs no login and may take
 // long. Its connection is then not closed to make room, unless such requests alone would exceed the
-// Lobby's limits.
+// Limiter's limits.
 func Admit(ctx context.Context) {
-	s := From(ctx)
+	s := FromContext(ctx)
 	s.update(func() {
-		size, all := s.lobby.size, &s.lobby.mu.admitted
-		if all.seats < size.seats && all.bytes+s.bytes <= size.bytes {
+		size, all := s.limiter.size, &s.limiter.mu.admitted
+		if all.slots < size.slots && all.bytes+s.bytes <= size.bytes {
 			s.releaseLocked()
-			s.admitted, all.seats, all.bytes = true, all.seats+1, all.bytes+s.bytes
+			s.admitted, all.slots, all.bytes = true, all.slots+1, all.bytes+s.bytes
 		}
 	})
 }
@@ -93,15 +93,15 @@ func Admit(ctx context.Context) {
 // Exempt is called after Admit for a request, such as a stream, that the caller counts against a
 // limit of its own. Unless its header is large, the request then takes no room from other requests.
 func Exempt(ctx context.Context) {
-	s := From(ctx)
+	s := FromContext(ctx)
 	if s == nil {
 		return
 	}
-	m := &s.lobby.mu
+	m := &s.limiter.mu
 	m.Lock()
 	defer m.Unlock()
 	switch {
-	case s.bytes > smallSeat:
+	case s.bytes > smallSlot:
 	case s.admitted:
 		s.releaseAdmittedLocked()
 		s.exempt = true
@@ -111,30 +111,32 @@ func Exempt(ctx context.Context) {
 	}
 }
 
-func (s *Seat) releaseAdmittedLocked() {
-	all := &s.lobby.mu.admitted
-	s.admitted, all.seats, all.bytes = false, all.seats-1, all.bytes-s.bytes
+func (s *Slot) releaseAdmittedLocked() {
+	all := &s.limiter.mu.admitted
+	s.admitted, all.slots, all.bytes = false, all.slots-1, all.bytes-s.bytes
 }
 
 // Charge charges the memory needed to answer the HTTP request of ctx, unless the request is
 // authenticated. It may wait for room.
-func Charge(ctx context.Context, bytes int) error { return From(ctx).Receive(bytes / costHTTP.PerByte) }
+func Charge(ctx context.Context, bytes int) error {
+	return FromContext(ctx).ChargeReceived(bytes / costHTTP.PerByte)
+}
 
 // endRequest resets the charge of the last HTTP request. The connection's timeout restarts only if
 // that request had logged in.
-func (s *Seat) endRequest(stays bool) {
-	m := &s.lobby.mu
+func (s *Slot) endRequest(keepAlive bool) {
+	m := &s.limiter.mu
 	m.Lock()
 	defer m.Unlock()
 	switch {
 	case s.exempt:
 		s.exempt = false
-		if stays {
+		if keepAlive {
 			s.acquireLocked()
 		}
 	case s.admitted:
 		s.releaseAdmittedLocked()
-		if stays {
+		if keepAlive {
 			s.acquireLocked()
 		}
 	case s.acquired.Load():
@@ -160,7 +162,7 @@ func (f trackedBody) Read(b []byte) (int, error) {
 
 type connKey struct{}
 
-// unwrap finds the connection that the listener made, below TLS.
+// unwrap finds the connection that the listener made, below TLSCost.
 func unwrap(nc net.Conn) *Conn {
 	for {
 		if c, ok := nc.(*Conn); ok {
@@ -172,8 +174,8 @@ func unwrap(nc net.Conn) *Conn {
 
 type listener struct {
 	net.Listener
-	cancel context.CancelFunc
-	enter  func(net.Conn) (*Seat, error)
+	cancel  context.CancelFunc
+	acquire func(net.Conn) (*Slot, error)
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -181,11 +183,11 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	seat, err := l.enter(nc)
+	slot, err := l.acquire(nc)
 	if err != nil {
 		return nil, net.ErrClosed
 	}
-	return &Conn{Conn: nc, Seat: seat}, nil
+	return &Conn{Conn: nc, Slot: slot}, nil
 }
 
 func (l *listener) Close() error {

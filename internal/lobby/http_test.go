@@ -30,7 +30,7 @@ func (p pipes) Accept() (net.Conn, error) {
 
 // serveHTTP returns a function that sends text on a new connection. /tail logs in, and has a line
 // after an hour. /login takes two seconds to check a form.
-func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
+func serveHTTP(t *testing.T, l *Limiter) func(text string) *bufio.Reader {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/login" && r.FormValue("user") != "" {
 			time.Sleep(2 * time.Second)
@@ -48,7 +48,7 @@ func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
 		}
 	})}
 	p := pipes{conns: make(chan net.Conn)}
-	guarded := l.Guard(server, p, false)
+	guarded := l.ConfigureHTTP(server, p, false)
 	go func() { _ = server.Serve(guarded) }() // it ends with the test
 	t.Cleanup(func() { _ = server.Close(); time.Sleep(time.Second) })
 	return func(text string) *bufio.Reader {
@@ -62,7 +62,7 @@ func serveHTTP(t *testing.T, l *Lobby) func(text string) *bufio.Reader {
 
 func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := New(Options{Seats: 10})
+		l := New(Options{Slots: 10})
 		send, start := serveHTTP(t, l), time.Now()
 		tail := send("GET /tail HTTP/1.1\r\nHost: x\r\n\r\n")
 		for range 30 {
@@ -82,15 +82,15 @@ func TestHTTPConnectionsEndButAStreamStays(t *testing.T) {
 			t.Errorf("the stream ended with %q", all)
 		}
 		synctest.Wait()
-		if seats, bytes := l.Used(); seats != 0 || bytes != 0 || l.mu.admitted != (usage{}) {
-			t.Errorf("%d seats, %d bytes and %+v are left", seats, bytes, l.mu.admitted)
+		if slots, bytes := l.Used(); slots != 0 || bytes != 0 || l.mu.admitted != (usage{}) {
+			t.Errorf("%d seats, %d bytes and %+v are left", slots, bytes, l.mu.admitted)
 		}
 	})
 }
 
 func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		send := serveHTTP(t, New(Options{Seats: 10}))
+		send := serveHTTP(t, New(Options{Slots: 10}))
 		login := send("POST /login HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-www-form-urlencoded\r\n" +
 			"Content-Length: 8\r\n\r\nuser=ann")
 		for range 15 {
@@ -104,7 +104,7 @@ func TestFormIsNotSilentWhileItIsChecked(t *testing.T) {
 
 func TestExemptStreamsTakeNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := New(Options{Seats: 10})
+		l := New(Options{Slots: 10})
 		send := serveHTTP(t, l)
 		var tails []*bufio.Reader
 		for _, query := range slices.Concat(slices.Repeat([]string{"exempt"}, 30), make([]string, 10), []string{"exempt"}) {
@@ -124,7 +124,7 @@ func TestExemptStreamsTakeNoRoom(t *testing.T) {
 
 func TestRequestThatWaitsForContinueIsAnsweredAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		send, start := serveHTTP(t, New(Options{Seats: 10})), time.Now()
+		send, start := serveHTTP(t, New(Options{Slots: 10})), time.Now()
 		response := send("POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 8\r\n\r\n")
 		status, err := response.ReadString('\n') // the handler does not ask for the body
 		if took := time.Since(start); !strings.Contains(status, "200") || took != 0 {

@@ -1,5 +1,5 @@
 // Package lobby limits the memory and the file descriptors of unauthenticated connections, on all
-// ports together. The Lobby is the set of connections that have not logged in yet, and a Seat is
+// ports together. The Limiter is the set of connections that have not logged in yet, and a Slot is
 // the slot that one such connection holds.
 //
 // A seat is charged with the connection's descriptor and an estimate of its memory. While there is
@@ -30,15 +30,15 @@ const (
 	// DefaultBytes is the default memory limit for unauthenticated connections. It allows for
 	// garbage collection: at the limit, they take about twice as much RSS.
 	DefaultBytes = 20 << 20
-	// spareSeats is how many connections each port may have even when the limit is reached, so that
+	// reservedSlots is how many connections each port may have even when the limit is reached, so that
 	// a flood on one port never delays another port.
-	spareSeats = 8
-	// A connection whose charge stays below smallSeat may use the last eighth of the memory limit.
+	reservedSlots = 8
+	// A connection whose charge stays below smallSlot may use the last eighth of the memory limit.
 	// Logins that have begun can thus finish.
-	smallSeat = 256 << 10
+	smallSlot = 256 << 10
 
 	// The silence limit is how long an unauthenticated peer may send nothing while other
-	// connections wait for room. Within each such period, the Lobby can replace all its connections
+	// connections wait for room. Within each such period, the Limiter can replace all its connections
 	// with new ones from the kernel's accept queue, which holds some thousand. A client's first
 	// bytes need no round trip, and arrive while it is in that queue.
 	maxSilenceLimit      = 500 * time.Millisecond
@@ -47,35 +47,35 @@ const (
 	silenceLimitDecrease = 2 * time.Millisecond   // for each eviction; a large connection counts as several
 	silenceLimitIncrease = 8 * time.Millisecond   // for each login
 	shortageDuration     = 10 * time.Second       // after the last eviction; also the pause between warnings
-	// maxSeatAge is the age from which an unauthenticated connection may be evicted, whatever its
+	// maxSlotAge is the age from which an unauthenticated connection may be evicted, whatever its
 	// state and its address's share.
-	maxSeatAge = 5 * time.Second
-	// retryPause is how often a connection that waits for room tries again to evict another one.
-	retryPause = 5 * time.Millisecond
+	maxSlotAge = 5 * time.Second
+	// retryInterval is how often a connection that waits for room tries again to evict another one.
+	retryInterval = 5 * time.Millisecond
 )
 
-// Options configures a Lobby. The zero value gives the defaults.
+// Options configures a Limiter. The zero value gives the defaults.
 type Options struct {
 	Bytes    int                   // 0: DefaultBytes
-	Seats    int                   // the most connections; 0: as many as Bytes allows
+	Slots    int                   // the most connections; 0: as many as Bytes allows
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: metrics are not registered
-	// Evicted is told of each connection that is closed to make room. It may be nil.
-	Evicted func(port string, host netip.Addr)
+	// OnEvict is told of each connection that is closed to make room. It may be nil.
+	OnEvict func(port string, host netip.Addr)
 }
 
-// Lobby tracks and limits the connections of one broker that have not logged in. It runs no
+// Limiter tracks and limits the connections of one broker that have not logged in. It runs no
 // goroutine.
-type Lobby struct {
-	size   usage
-	log    *slog.Logger
-	tell   func(port string, host netip.Addr)
-	closed *prometheus.CounterVec
-	freed  chan struct{} // capacity 1: signals that a seat was released
+type Limiter struct {
+	size    usage
+	log     *slog.Logger
+	onEvict func(port string, host netip.Addr)
+	closed  *prometheus.CounterVec
+	freed   chan struct{} // capacity 1: signals that a seat was released
 
 	mu struct {
 		sync.Mutex
-		seats    []*Seat
+		slots    []*Slot
 		bytes    int
 		shares   map[origin]*originUsage
 		growing  map[string]chan struct{} // by port: a lock for the one connection that evicts others to grow
@@ -87,7 +87,7 @@ type Lobby struct {
 	}
 }
 
-type usage struct{ seats, bytes int }
+type usage struct{ slots, bytes int }
 
 // originUsage is the number of connections and the memory that one origin holds.
 type originUsage struct {
@@ -101,65 +101,65 @@ type origin struct {
 	network netip.Addr
 }
 
-// New returns a Lobby without connections.
-func New(o Options) *Lobby {
-	l := &Lobby{
-		log:   cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
-		tell:  o.Evicted,
-		freed: make(chan struct{}, 1),
+// New returns a Limiter without connections.
+func New(o Options) *Limiter {
+	l := &Limiter{
+		log:     cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		onEvict: o.OnEvict,
+		freed:   make(chan struct{}, 1),
 	}
 	l.size.bytes = cmp.Or(o.Bytes, DefaultBytes)
-	l.size.seats = cmp.Or(o.Seats, l.size.bytes)
+	l.size.slots = cmp.Or(o.Slots, l.size.bytes)
 	l.mu.shares, l.mu.ports = map[origin]*originUsage{}, map[string]int{}
 	l.mu.growing = map[string]chan struct{}{}
 	l.register(o.Registry)
 	return l
 }
 
-// Enter registers a connection that was accepted on a port as unauthenticated. It waits while the
+// Acquire registers a connection that was accepted on a port as unauthenticated. It waits while the
 // limit is reached and no connection may be evicted yet. If ctx ends first, it closes the
 // connection.
-func (l *Lobby) Enter(ctx context.Context, port string, nc net.Conn, cost Cost) (*Seat, error) {
-	s := &Seat{lobby: l, origin: origin{port, peerNetwork(nc)}, cost: cost, evicted: make(chan struct{})}
-	s.close = func() { Reset(nc) }
+func (l *Limiter) Acquire(ctx context.Context, port string, nc net.Conn, cost Cost) (*Slot, error) {
+	s := &Slot{limiter: l, origin: origin{port, peerNetwork(nc)}, cost: cost, evicted: make(chan struct{})}
+	s.close = func() { ResetConn(nc) }
 	acquire := func() bool {
-		full := len(l.mu.seats) >= l.size.seats || !l.fitsLocked(cost.Base, false)
-		if full && l.mu.ports[port] >= spareSeats {
+		full := len(l.mu.slots) >= l.size.slots || !l.fitsLocked(cost.Base, false)
+		if full && l.mu.ports[port] >= reservedSlots {
 			return false
 		}
 		s.acquireLocked()
 		return true
 	}
 	if !l.makeRoom(ctx.Done(), acquire, nil) {
-		Reset(nc)
+		ResetConn(nc)
 		return nil, ctx.Err()
 	}
 	return s, nil
 }
 
-// Displace evicts an unauthenticated connection on one of the ports, to make room under a
+// EvictFromPorts evicts an unauthenticated connection on one of the ports, to make room under a
 // connection limit that the caller enforces. It waits until one may be evicted, and returns at once
 // if the ports have none.
-func (l *Lobby) Displace(ctx context.Context, ports []string) {
+func (l *Limiter) EvictFromPorts(ctx context.Context, ports []string) {
 	none := func() bool {
 		return !slices.ContainsFunc(ports, func(port string) bool { return l.mu.ports[port] > 0 })
 	}
 	match := func(o origin) bool { return slices.Contains(ports, o.port) }
 	for !l.tryReserve(none) && !l.evict(match, nil) {
-		if !l.pause(ctx.Done()) {
+		if !l.waitForRoom(ctx.Done()) {
 			return
 		}
 	}
 }
 
-// DisplaceFrom is Displace for a limit on connections from nc's address. It never waits, because
+// EvictFromAddr is EvictFromPorts for a limit on connections from nc's address. It never waits, because
 // other connections would wait behind it.
-func (l *Lobby) DisplaceFrom(nc net.Conn, ports []string) {
+func (l *Limiter) EvictFromAddr(nc net.Conn, ports []string) {
 	from := peerNetwork(nc)
 	l.evict(func(o origin) bool { return o.network == from && slices.Contains(ports, o.port) }, nil)
 }
 
-func (l *Lobby) fitsLocked(more int, small bool) bool {
+func (l *Limiter) fitsLocked(more int, small bool) bool {
 	if small {
 		return l.mu.bytes+more <= l.size.bytes
 	}
@@ -167,23 +167,23 @@ func (l *Lobby) fitsLocked(more int, small bool) bool {
 }
 
 // makeRoom evicts connections other than own until reserve, which runs under the lock, succeeds.
-func (l *Lobby) makeRoom(stop <-chan struct{}, reserve func() bool, own *Seat) bool {
+func (l *Limiter) makeRoom(stop <-chan struct{}, reserve func() bool, own *Slot) bool {
 	for !l.tryReserve(reserve) {
-		if !l.evict(func(origin) bool { return true }, own) && !l.pause(stop) {
+		if !l.evict(func(origin) bool { return true }, own) && !l.waitForRoom(stop) {
 			return false
 		}
 	}
 	return true
 }
 
-func (l *Lobby) tryReserve(reserve func() bool) bool {
+func (l *Limiter) tryReserve(reserve func() bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return reserve()
 }
 
-func (l *Lobby) pause(stop <-chan struct{}) bool {
-	timer := time.NewTimer(retryPause)
+func (l *Limiter) waitForRoom(stop <-chan struct{}) bool {
+	timer := time.NewTimer(retryInterval)
 	defer timer.Stop()
 	select {
 	case <-l.freed:
@@ -195,7 +195,7 @@ func (l *Lobby) pause(stop <-chan struct{}) bool {
 }
 
 // evict closes one unauthenticated connection of the matching origins, if any may be evicted.
-func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
+func (l *Limiter) evict(match func(origin) bool, own *Slot) bool {
 	l.mu.Lock()
 	now := time.Now()
 	if now.Sub(l.mu.closedAt) > shortageDuration {
@@ -206,20 +206,20 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 		l.mu.Unlock()
 		return false
 	}
-	held, closeSeat, warn := s.share.seats, s.close, now.Sub(l.mu.warnedAt) > shortageDuration
+	held, closeConn, warn := s.share.slots, s.close, now.Sub(l.mu.warnedAt) > shortageDuration
 	if warn {
 		l.mu.warnedAt = now
 	}
-	lost := silenceLimitDecrease * time.Duration(max(1, s.bytes/TLS.Base))
+	lost := silenceLimitDecrease * time.Duration(max(1, s.bytes/TLSCost.Base))
 	l.mu.closedAt, l.mu.silenceLimit = now, max(minSilenceLimit, l.mu.silenceLimit-lost)
 	s.releaseLocked()
 	l.mu.Unlock()
 
 	close(s.evicted)
-	closeSeat()
+	closeConn()
 	l.closed.WithLabelValues(s.origin.port).Inc()
-	if l.tell != nil {
-		l.tell(s.origin.port, s.origin.network)
+	if l.onEvict != nil {
+		l.onEvict(s.origin.port, s.origin.network)
 	}
 	if warn {
 		l.log.Warn("too many unauthenticated connections; closing those that have been idle the longest",
@@ -230,7 +230,7 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 
 // nextToEvictLocked returns the connection that is furthest past its time limit, or nil if none is
 // past it.
-func (l *Lobby) nextToEvictLocked(now time.Time, match func(origin) bool, own *Seat) (victim *Seat) {
+func (l *Limiter) nextToEvictLocked(now time.Time, match func(origin) bool, own *Slot) (victim *Slot) {
 	origins, bytes := 0, 0
 	for o, share := range l.mu.shares {
 		if match(o) {
@@ -238,8 +238,8 @@ func (l *Lobby) nextToEvictLocked(now time.Time, match func(origin) bool, own *S
 		}
 	}
 	most, mean := time.Duration(-1), bytes/max(1, origins)
-	for _, s := range l.mu.seats {
-		overdue := now.Sub(s.entered) - maxSeatAge
+	for _, s := range l.mu.slots {
+		overdue := now.Sub(s.acquiredAt) - maxSlotAge
 		if !s.since.IsZero() && 2*s.share.bytes >= mean {
 			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowedSilence(l.mu.silenceLimit))
 		}
@@ -264,9 +264,9 @@ func peerNetwork(nc net.Conn) netip.Addr {
 	return addr
 }
 
-// Reset closes a connection with a TCP reset, so that its client tries again at once. Some clients
+// ResetConn closes a connection with a TCP reset, so that its client tries again at once. Some clients
 // take an orderly close before their first response for a configuration error.
-func Reset(nc net.Conn) {
+func ResetConn(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // without it, the close is an orderly one
 	}

@@ -2,7 +2,7 @@ package lobby
 
 import "github.com/prometheus/client_golang/prometheus"
 
-func (l *Lobby) register(r prometheus.Registerer) {
+func (l *Limiter) register(r prometheus.Registerer) {
 	l.closed = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_lobby_closed_total",
 		Help: "Unauthenticated connections that were closed to make room for new ones, by port.",
@@ -14,7 +14,7 @@ func (l *Lobby) register(r prometheus.Registerer) {
 	r.MustRegister(l.closed,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "karst_lobby_connections", Help: "Open connections that are still unauthenticated.",
-		}, func() float64 { seats, _ := l.Used(); return float64(seats) }),
+		}, func() float64 { slots, _ := l.Used(); return float64(slots) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "karst_lobby_used_bytes", Help: "Memory reserved for unauthenticated connections.",
 		}, func() float64 { _, bytes := l.Used(); return float64(bytes) }),
@@ -22,8 +22,8 @@ func (l *Lobby) register(r prometheus.Registerer) {
 }
 
 // Used returns the number of unauthenticated connections, and the bytes that they are charged.
-func (l *Lobby) Used() (seats, bytes int) {
+func (l *Limiter) Used() (slots, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.mu.seats), l.mu.bytes
+	return len(l.mu.slots), l.mu.bytes
 }

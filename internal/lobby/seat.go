@@ -11,9 +11,9 @@ import (
 // ErrEvicted reports that an unauthenticated connection was closed to make room for others.
 var ErrEvicted = errors.New("the connection was closed before it authenticated, to make room for new connections")
 
-// maxAnswers is how many responses may restart an unauthenticated connection's timeout. No login
+// maxResponses is how many responses may restart an unauthenticated connection's timeout. No login
 // takes more round trips.
-const maxAnswers = 8
+const maxResponses = 8
 
 // Cost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
 // its login is charged, whether the connection keeps it or not.
@@ -25,60 +25,60 @@ type Cost struct {
 
 // Costs of a connection that speaks a binary protocol.
 var (
-	Plain = Cost{Base: 16 << 10, Free: 2 << 10, PerByte: 4}
-	TLS   = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
+	PlaintextCost = Cost{Base: 16 << 10, Free: 2 << 10, PerByte: 4}
+	TLSCost       = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
-// Seat is the slot that one unauthenticated connection holds in the Lobby. At first the peer counts
-// as waiting for the broker (see Work). The methods of a nil or released Seat do nothing.
-type Seat struct {
-	lobby    *Lobby
+// Slot is the slot that one unauthenticated connection holds in the Limiter. At first the peer counts
+// as waiting for the broker (see MarkProcessing). The methods of a nil or released Slot do nothing.
+type Slot struct {
+	limiter  *Limiter
 	origin   origin
 	cost     Cost
 	evicted  chan struct{}
-	acquired atomic.Bool // the slot is held; changes under the Lobby's lock
+	acquired atomic.Bool // the slot is held; changes under the Limiter's lock
 
 	// Guarded by the lobby's lock.
-	close    func()
-	index    int // in the lobby's seats
-	share    *originUsage
-	admitted bool
-	exempt   bool
-	bytes    int // the memory that the connection is charged
-	received int
-	answers  int
-	entered  time.Time
-	since    time.Time     // start of the current wait for the peer; zero while the broker works
-	waited   time.Duration // earlier waits for the peer since the last response
+	close      func()
+	index      int // in the lobby's seats
+	share      *originUsage
+	admitted   bool
+	exempt     bool
+	bytes      int // the memory that the connection is charged
+	received   int
+	responses  int
+	acquiredAt time.Time
+	since      time.Time     // start of the current wait for the peer; zero while the broker works
+	waited     time.Duration // earlier waits for the peer since the last response
 }
 
-// update runs change under the Lobby's lock, unless the seat has been released.
-func (s *Seat) update(change func()) {
+// update runs change under the Limiter's lock, unless the seat has been released.
+func (s *Slot) update(change func()) {
 	if s == nil || !s.acquired.Load() {
 		return
 	}
-	s.lobby.mu.Lock()
-	defer s.lobby.mu.Unlock()
+	s.limiter.mu.Lock()
+	defer s.limiter.mu.Unlock()
 	if s.acquired.Load() {
 		change()
 	}
 }
 
-// CloseWith sets the function that closes the connection when it is evicted.
-func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
+// SetCloseFunc sets the function that closes the connection when it is evicted.
+func (s *Slot) SetCloseFunc(f func()) { s.update(func() { s.close = f }) }
 
-// Wait records that the connection is waiting for its peer, or because of its peer.
-func (s *Seat) Wait() { s.update(s.markWaitingLocked) }
+// MarkWaiting records that the connection is waiting for its peer, or because of its peer.
+func (s *Slot) MarkWaiting() { s.update(s.markWaitingLocked) }
 
-func (s *Seat) markWaitingLocked() {
+func (s *Slot) markWaitingLocked() {
 	if s.since.IsZero() {
 		s.since = time.Now()
 	}
 }
 
-// Work records that the peer is waiting for the broker. That time does not count toward its
+// MarkProcessing records that the peer is waiting for the broker. That time does not count toward its
 // eviction.
-func (s *Seat) Work() {
+func (s *Slot) MarkProcessing() {
 	s.update(func() {
 		if !s.since.IsZero() {
 			s.waited, s.since = s.waited+time.Since(s.since), time.Time{}
@@ -86,41 +86,41 @@ func (s *Seat) Work() {
 	})
 }
 
-// Answered is like Wait, but also restarts the timeout, because a whole message was answered. Bytes
+// MarkResponded is like Wait, but also restarts the timeout, because a whole message was answered. Bytes
 // that trickle in do not count as progress.
-func (s *Seat) Answered() {
+func (s *Slot) MarkResponded() {
 	s.update(func() {
-		if s.answers < maxAnswers {
-			s.answers, s.waited, s.since = s.answers+1, 0, time.Now()
+		if s.responses < maxResponses {
+			s.responses, s.waited, s.since = s.responses+1, 0, time.Now()
 		}
 	})
-	s.Wait()
+	s.MarkWaiting()
 }
 
 // allowedSilence returns how long the peer may be silent. A peer that has been answered gets
 // longer.
-func (s *Seat) allowedSilence(silenceLimit time.Duration) time.Duration {
-	if s.answers > 0 {
+func (s *Slot) allowedSilence(silenceLimit time.Duration) time.Duration {
+	if s.responses > 0 {
 		return max(minRoundTrip, 2*silenceLimit)
 	}
 	return silenceLimit
 }
 
-// Receive charges n bytes that the peer has sent or announced. It waits for room, and may be
+// ChargeReceived charges n bytes that the peer has sent or announced. It waits for room, and may be
 // evicted meanwhile. No connection is charged more than a quarter of the memory limit, so any login
 // fits.
-func (s *Seat) Receive(n int) error {
+func (s *Slot) ChargeReceived(n int) error {
 	if s == nil || !s.acquired.Load() {
 		return nil
 	}
-	l := s.lobby
+	l := s.limiter
 	grow := func() bool {
 		if !s.acquired.Load() {
 			return true
 		}
 		paid := min(max(0, s.received+n-s.cost.Free), l.size.bytes)
 		bytes := max(s.bytes, min(s.cost.Base+s.cost.PerByte*paid, l.size.bytes/4))
-		if bytes > s.bytes && !l.fitsLocked(bytes-s.bytes, bytes < smallSeat) {
+		if bytes > s.bytes && !l.fitsLocked(bytes-s.bytes, bytes < smallSlot) {
 			return false
 		}
 		s.received = min(s.received+n, l.size.bytes)
@@ -130,8 +130,8 @@ func (s *Seat) Receive(n int) error {
 	if l.tryReserve(grow) {
 		return nil
 	}
-	s.Wait()
-	defer s.Work()
+	s.MarkWaiting()
+	defer s.MarkProcessing()
 	s.queueForMoreMemory(grow)
 	select {
 	case <-s.evicted:
@@ -144,9 +144,9 @@ func (s *Seat) Receive(n int) error {
 // queueForMoreMemory evicts other connections until reserve succeeds. Each port has its own queue
 // for that, with one entry for each address, so that nobody waits behind a whole flood from another
 // address.
-func (s *Seat) queueForMoreMemory(reserve func() bool) {
+func (s *Slot) queueForMoreMemory(reserve func() bool) {
 	var turns []chan struct{}
-	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
+	s.update(func() { turns = append(turns, s.share.growing, s.limiter.mu.growing[s.origin.port]) })
 	for _, turn := range turns {
 		select {
 		case turn <- struct{}{}:
@@ -155,30 +155,30 @@ func (s *Seat) queueForMoreMemory(reserve func() bool) {
 			return
 		}
 	}
-	s.lobby.makeRoom(s.evicted, reserve, s)
+	s.limiter.makeRoom(s.evicted, reserve, s)
 }
 
-// LoggedIn releases the seat after a successful login.
-func (s *Seat) LoggedIn() {
+// MarkAuthenticated releases the seat after a successful login.
+func (s *Slot) MarkAuthenticated() {
 	s.update(func() {
-		s.lobby.mu.silenceLimit = min(maxSilenceLimit, s.lobby.mu.silenceLimit+silenceLimitIncrease)
+		s.limiter.mu.silenceLimit = min(maxSilenceLimit, s.limiter.mu.silenceLimit+silenceLimitIncrease)
 		s.releaseLocked()
 	})
 }
 
-// Leave releases the seat.
-func (s *Seat) Leave() { s.update(s.releaseLocked) }
+// Release releases the seat.
+func (s *Slot) Release() { s.update(s.releaseLocked) }
 
 // Network is the peer's address, or its /64 with IPv6. It stays valid after the login.
-func (s *Seat) Network() netip.Addr {
+func (s *Slot) Network() netip.Addr {
 	if s == nil {
 		return netip.Addr{}
 	}
 	return s.origin.network
 }
 
-func (s *Seat) acquireLocked() {
-	m := &s.lobby.mu
+func (s *Slot) acquireLocked() {
+	m := &s.limiter.mu
 	if s.share = m.shares[s.origin]; s.share == nil {
 		s.share = &originUsage{growing: make(chan struct{}, 1)}
 		m.shares[s.origin] = s.share
@@ -186,48 +186,50 @@ func (s *Seat) acquireLocked() {
 	if m.growing[s.origin.port] == nil {
 		m.growing[s.origin.port] = make(chan struct{}, 1)
 	}
-	s.index, m.seats = len(m.seats), append(m.seats, s)
-	s.share.seats++
+	s.index, m.slots = len(m.slots), append(m.slots, s)
+	s.share.slots++
 	m.ports[s.origin.port]++
-	s.entered, s.since, s.waited = time.Now(), time.Time{}, 0
-	s.bytes, s.received, s.answers = 0, 0, 0
+	s.acquiredAt, s.since, s.waited = time.Now(), time.Time{}, 0
+	s.bytes, s.received, s.responses = 0, 0, 0
 	s.chargeLocked(s.cost.Base)
 	s.acquired.Store(true)
 }
 
-func (s *Seat) chargeLocked(bytes int) {
+func (s *Slot) chargeLocked(bytes int) {
 	s.share.bytes += bytes - s.bytes
-	s.lobby.mu.bytes += bytes - s.bytes
+	s.limiter.mu.bytes += bytes - s.bytes
 	s.bytes = bytes
 }
 
 // releaseLocked releases the seat. It keeps s.bytes, which Admit needs for an authenticated HTTP
 // request.
-func (s *Seat) releaseLocked() {
-	m := &s.lobby.mu
+func (s *Slot) releaseLocked() {
+	m := &s.limiter.mu
 	s.acquired.Store(false)
 	s.share.bytes -= s.bytes
 	m.bytes -= s.bytes
-	if s.share.seats--; s.share.seats == 0 {
+	if s.share.slots--; s.share.slots == 0 {
 		delete(m.shares, s.origin)
 	}
 	m.ports[s.origin.port]--
-	last := len(m.seats) - 1
-	m.seats[s.index], m.seats[last].index = m.seats[last], s.index
-	m.seats[last], m.seats = nil, m.seats[:last]
+	last := len(m.slots) - 1
+	m.slots[s.index], m.slots[last].index = m.slots[last], s.index
+	m.slots[last], m.slots = nil, m.slots[:last]
 	select {
-	case s.lobby.freed <- struct{}{}:
+	case s.limiter.freed <- struct{}{}:
 	default:
 	}
 }
 
-type seatKey struct{}
+type slotKey struct{}
 
-// With returns a context that carries the connection's Seat to the code that checks a password.
-func With(ctx context.Context, s *Seat) context.Context { return context.WithValue(ctx, seatKey{}, s) }
+// NewContext returns a context that carries the connection's Slot to the code that checks a password.
+func NewContext(ctx context.Context, s *Slot) context.Context {
+	return context.WithValue(ctx, slotKey{}, s)
+}
 
-// From returns the seat of a connection's context, or nil.
-func From(ctx context.Context) *Seat {
-	s, _ := ctx.Value(seatKey{}).(*Seat)
+// FromContext returns the seat of a connection's context, or nil.
+func FromContext(ctx context.Context) *Slot {
+	s, _ := ctx.Value(slotKey{}).(*Slot)
 	return s
 }

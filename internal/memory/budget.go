@@ -46,7 +46,7 @@ type Options struct {
 type Budget struct {
 	// Clients is for the clients' listeners. Brokers is the reserve for the cluster port, which
 	// carries replication, markers and metadata changes: clients cannot use it up.
-	Clients, Brokers *Connections
+	Clients, Brokers *ServerPools
 
 	// Validation is for decompressing, recompressing and converting produced records.
 	// SmallValidation serves small batches while it is busy.
@@ -57,27 +57,27 @@ type Budget struct {
 	// Console is for the records that pages of the console read. A batch above half of the pool is
 	// not shown.
 	Console *Pool
-	HTTP    HTTP
-	Schemas Schemas
+	HTTP    HTTPPools
+	Schemas SchemaBudget
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
 	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
 	// it. Both are nil without a store. StoreCache gets at most a sixteenth of the memory limit.
 	StoreCache, StoreUpload *Pool
 
-	// IdleBytes is the room of the transactional ids, and also that of the producers. Beyond it, idle
+	// ProducerStateBytes is the room of the transactional ids, and also that of the producers. Beyond it, idle
 	// ones are dropped.
-	IdleBytes int64
-	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
+	ProducerStateBytes int64
+	// ParkedFetchBytes bounds the partitions of waiting fetches, and FetchSessionBytes those of fetch sessions.
 	// Beyond them, a fetch is answered at once, or gets no session.
-	ParkedBytes, SessionBytes int64
+	ParkedFetchBytes, FetchSessionBytes int64
 	// RecordBytes bounds one decompressed record, where it is needed in one piece. It is 1/32 of
 	// the memory limit, but at least 16 MiB and at most 128 MiB.
 	RecordBytes int
 }
 
-// HTTP holds the memory pools of the HTTP API.
-type HTTP struct {
+// HTTPPools holds the memory pools of the HTTP API.
+type HTTPPools struct {
 	// Bodies is for requests, and the batches that they become. It comes before all other stages.
 	Bodies *Pool
 	// Reading is for a fetch response while it is turned into JSON.
@@ -87,8 +87,8 @@ type HTTP struct {
 	Pages *Pool
 }
 
-// Schemas is the schema registry's share of the budget.
-type Schemas struct {
+// SchemaBudget is the schema registry's share of the budget.
+type SchemaBudget struct {
 	// Calls is for large calls while they are parsed, compared and answered. It is reserved after
 	// HTTP.Bodies.
 	Calls *Pool
@@ -96,8 +96,8 @@ type Schemas struct {
 	ParsedBytes, StoredBytes int
 }
 
-// Connections holds the memory pools of one protocol server.
-type Connections struct {
+// ServerPools holds the memory pools of one protocol server.
+type ServerPools struct {
 	Requests Requests
 	// Calls is charged with requests that wait for their response.
 	Calls *Pool
@@ -140,22 +140,22 @@ func New(o Options) *Budget {
 	// schema registry's calls and the cache of parsed schemas.
 	rest := limit - (http+calls+parsed)/3*4
 	b := &Budget{
-		ParkedBytes: rest / 32, SessionBytes: rest / 32, Console: NewPool("console", rest/16),
-		HTTP:    HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)},
-		Schemas: Schemas{NewPool("schemas", calls), int(parsed), int(min(limit/24, maxStored))},
+		ParkedFetchBytes: rest / 32, FetchSessionBytes: rest / 32, Console: NewPool("console", rest/16),
+		HTTP:    HTTPPools{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)},
+		Schemas: SchemaBudget{NewPool("schemas", calls), int(parsed), int(min(limit/24, maxStored))},
 	}
-	b.IdleBytes = limit / 8
+	b.ProducerStateBytes = limit / 8
 	if o.Limit <= 0 {
-		b.IdleBytes = limit / 4
+		b.ProducerStateBytes = limit / 4
 		rest, b.Console.size = limit, limit/4
-		b.ParkedBytes, b.SessionBytes = math.MaxInt64, math.MaxInt64
+		b.ParkedFetchBytes, b.FetchSessionBytes = math.MaxInt64, math.MaxInt64
 		b.Schemas.ParsedBytes, b.Schemas.StoredBytes = maxParsed, defaultStored
 	}
 	clients, brokers := o.Requests, o.Requests
 	if o.Requests <= 0 {
 		clients, brokers = rest/4, rest/16
 	}
-	b.Clients, b.Brokers = newConnectionPools("", clients, rest), newConnectionPools("cluster_", brokers, rest/4)
+	b.Clients, b.Brokers = newServerPools("", clients, rest), newServerPools("cluster_", brokers, rest/4)
 	if o.Requests <= 0 { // small requests keep their eighth, so that slow senders do not fill it sooner
 		more := (limit - rest) / 8
 		b.Clients.Requests.Small.size += more
@@ -175,8 +175,8 @@ func New(o Options) *Budget {
 	return b
 }
 
-func newConnectionPools(prefix string, requests, limit int64) *Connections {
-	return &Connections{
+func newServerPools(prefix string, requests, limit int64) *ServerPools {
+	return &ServerPools{
 		Requests: newRequestPools(prefix, requests),
 		Calls:    NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
 		Buffers: NewPool(prefix+"buffers", limit/24),
@@ -194,7 +194,7 @@ func newRequestPools(prefix string, size int64) Requests {
 // more would not finish sooner, and would make small requests wait for a core.
 func newCPUWorkPool(name string, size, cores int64) *Pool {
 	p := NewPool(name, size)
-	p.least = size / max(2, cores)
+	p.minCharge = size / max(2, cores)
 	return p
 }
 
@@ -218,7 +218,7 @@ func (b *Budget) Usage() []Usage {
 	if b.StoreCache != nil {
 		pools = append(pools, b.StoreCache, b.StoreUpload)
 	}
-	for _, c := range []*Connections{b.Clients, b.Brokers} {
+	for _, c := range []*ServerPools{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}
 	all := make([]Usage, len(pools))

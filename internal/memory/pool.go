@@ -14,9 +14,9 @@ import (
 // waiter has been served on average so far, plus its own size. Small reservations therefore pass
 // large ones, and a large one still reaches the front.
 type Pool struct {
-	name  string
-	size  int64
-	least int64 // the smallest charge of a reservation, which limits their number
+	name      string
+	size      int64
+	minCharge int64 // the smallest charge of a reservation, which limits their number
 
 	used    atomic.Int64
 	waiting atomic.Int64 // length of the queue
@@ -31,22 +31,22 @@ type Pool struct {
 // NewPool makes a pool of size bytes. The name labels its metrics.
 func NewPool(name string, size int64) *Pool { return &Pool{name: name, size: size} }
 
-// Claim is a reservation of memory in a pool. The zero Claim holds nothing.
-type Claim struct {
+// Reservation is a reservation of memory in a pool. The zero Reservation holds nothing.
+type Reservation struct {
 	pool  *Pool
 	bytes int64
 }
 
 // Release gives the memory back. A second call does nothing.
-func (c *Claim) Release() {
+func (c *Reservation) Release() {
 	if c.pool != nil {
 		c.pool.add(-c.bytes)
-		*c = Claim{}
+		*c = Reservation{}
 	}
 }
 
 // Shrink gives back all but n bytes.
-func (c *Claim) Shrink(n int) {
+func (c *Reservation) Shrink(n int) {
 	if spare := c.bytes - int64(n); spare > 0 {
 		c.bytes -= spare
 		c.pool.add(-spare)
@@ -62,23 +62,23 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Waiting returns the number of reservations that wait for memory.
 func (p *Pool) Waiting() int { return int(p.waiting.Load()) }
 
-// Ample reports whether less than half of the pool is reserved.
-func (p *Pool) Ample() bool { return p.used.Load() < p.size/2 }
+// UnderHalfFull reports whether less than half of the pool is reserved.
+func (p *Pool) UnderHalfFull() bool { return p.used.Load() < p.size/2 }
 
 // Full reports whether all of the pool, or more, is reserved.
 func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
 // Try reserves n bytes if they are free and nobody waits.
-func (p *Pool) Try(n int) (Claim, bool) {
+func (p *Pool) Try(n int) (Reservation, bool) {
 	c := p.reservation(n)
 	if p.waiting.Load() > 0 || !p.tryReserveBytes(c.bytes) {
-		return Claim{}, false
+		return Reservation{}, false
 	}
 	return c, true
 }
 
 // Force reserves n bytes even if they are not free. It is for a buffer that replaces another.
-func (p *Pool) Force(n int) Claim {
+func (p *Pool) Force(n int) Reservation {
 	c := p.reservation(n)
 	p.add(c.bytes)
 	return c
@@ -86,25 +86,27 @@ func (p *Pool) Force(n int) Claim {
 
 // Wait reserves n bytes as soon as they are free. The caller must hold no other reservation in this
 // pool.
-func (p *Pool) Wait(ctx context.Context, n int) (Claim, error) { return p.WaitToWork(ctx, n, n) }
+func (p *Pool) Wait(ctx context.Context, n int) (Reservation, error) {
+	return p.WaitWeighted(ctx, n, n)
+}
 
-// WaitToWork is like Wait, but the rank in the queue depends on work, the bytes to be processed,
+// WaitWeighted is like Wait, but the rank in the queue depends on work, the bytes to be processed,
 // instead of n. A decoder needs the same window for a small batch as for a large one.
-func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
+func (p *Pool) WaitWeighted(ctx context.Context, n, work int) (Reservation, error) {
 	if c, ok := p.Try(n); ok {
 		return c, nil
 	}
 	t := p.queue(n, work)
 	select {
 	case <-t.Granted():
-		return t.Claim(), nil
+		return t.Reservation(), nil
 	case <-ctx.Done():
 		t.Cancel()
-		return Claim{}, ctx.Err()
+		return Reservation{}, ctx.Err()
 	}
 }
 
-func (p *Pool) reservation(n int) Claim { return Claim{p, max(int64(n), p.least)} }
+func (p *Pool) reservation(n int) Reservation { return Reservation{p, max(int64(n), p.minCharge)} }
 
 func (p *Pool) tryReserveBytes(n int64) bool {
 	for {
@@ -127,11 +129,11 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// Ticket is a reservation that waits in a pool's queue. Its holder either takes the Claim or calls
+// Ticket is a reservation that waits in a pool's queue. Its holder either takes the Reservation or calls
 // Cancel.
 type Ticket struct {
-	reservation Claim
-	asked       int64
+	reservation Reservation
+	work        int64
 	rank        int64
 	granted     chan struct{}
 }
@@ -140,10 +142,10 @@ type Ticket struct {
 func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
 
 func (p *Pool) queue(n, work int) *Ticket {
-	t := &Ticket{reservation: p.reservation(n), asked: int64(work), granted: make(chan struct{})}
+	t := &Ticket{reservation: p.reservation(n), work: int64(work), granted: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t.rank = p.mu.served + t.asked
+	t.rank = p.mu.served + t.work
 	i := len(p.mu.waiters)
 	for i > 0 && p.mu.waiters[i-1].rank > t.rank {
 		i--
@@ -157,7 +159,7 @@ func (p *Pool) queue(n, work int) *Ticket {
 func (p *Pool) grantLocked() {
 	for len(p.mu.waiters) > 0 && p.tryReserveBytes(p.mu.waiters[0].reservation.bytes) {
 		t := p.mu.waiters[0]
-		p.mu.served += 1 + t.asked/int64(len(p.mu.waiters))
+		p.mu.served += 1 + t.work/int64(len(p.mu.waiters))
 		p.mu.waiters = slices.Delete(p.mu.waiters, 0, 1)
 		p.waiting.Add(-1)
 		close(t.granted)
@@ -167,8 +169,8 @@ func (p *Pool) grantLocked() {
 // Granted is closed once the memory is reserved.
 func (t *Ticket) Granted() <-chan struct{} { return t.granted }
 
-// Claim is valid once Granted is closed.
-func (t *Ticket) Claim() Claim { return t.reservation }
+// Reservation is valid once Granted is closed.
+func (t *Ticket) Reservation() Reservation { return t.reservation }
 
 // Cancel leaves the queue, or gives the memory back if it was granted meanwhile.
 func (t *Ticket) Cancel() {

@@ -17,7 +17,7 @@ func granted(t *Ticket) bool {
 }
 
 func release(t *Ticket) {
-	c := t.Claim()
+	c := t.Reservation()
 	c.Release()
 }
 
@@ -108,14 +108,14 @@ func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
 	for _, limit := range []int64{128 << 20, 256 << 20, 512 << 20, 1 << 30, 2 << 30, 16 << 30} {
 		for cache, bound := range map[int64]int64{0: limit / 4 * 3, 1 << 40: limit / 6 * 5} {
 			b := New(Options{Limit: limit, Cache: cache})
-			sum := b.ParkedBytes + b.SessionBytes + int64(b.Schemas.ParsedBytes)
+			sum := b.ParkedFetchBytes + b.FetchSessionBytes + int64(b.Schemas.ParsedBytes)
 			for _, u := range b.Usage() {
 				sum += u.Size
 			}
 			if sum > bound {
 				t.Errorf("the pools of %d MiB add up to %d MiB (store: %v)", limit>>20, sum>>20, cache > 0)
 			}
-			if sum += int64(b.Schemas.StoredBytes); sum > CollectorLimit(limit) {
+			if sum += int64(b.Schemas.StoredBytes); sum > GCSoftLimit(limit) {
 				t.Errorf("a full registry makes that %d MiB of %d (store: %v)", sum>>20, limit>>20, cache > 0)
 			}
 		}

@@ -6,9 +6,9 @@ import (
 	"runtime/metrics"
 )
 
-// CollectorLimit is the limit to give Go's runtime so that the process stays below limit. The
+// GCSoftLimit is the limit to give Go's runtime so that the process stays below limit. The
 // runtime's limit is soft: the heap grows while a collection runs.
-func CollectorLimit(limit int64) int64 { return limit - limit/8 }
+func GCSoftLimit(limit int64) int64 { return limit - limit/8 }
 
 // RuntimeLimit is the limit that Go's runtime has now, or 0 if it has none.
 func RuntimeLimit() int64 {

@@ -15,11 +15,11 @@ import (
 // Reason returns the cause of err on one line. It leaves out what differs from one attempt to the
 // next, such as the local port, so that a caller can tell a new reason from a repeated one.
 func Reason(err error) string {
-	return cmp.Or(Known(err), strings.Join(strings.Fields(err.Error()), " "))
+	return cmp.Or(KnownReason(err), strings.Join(strings.Fields(err.Error()), " "))
 }
 
-// Known is Reason for the common causes, and otherwise empty. It never quotes err, or an address.
-func Known(err error) string {
+// KnownReason is Reason for the common causes, and otherwise empty. It never quotes err, or an address.
+func KnownReason(err error) string {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if dns.IsNotFound {
 			return "the host name cannot be resolved"
@@ -38,11 +38,11 @@ func Known(err error) string {
 	case is(os.ErrDeadlineExceeded), is(context.DeadlineExceeded):
 		return "timed out"
 	case is(io.EOF), is(syscall.ECONNRESET), is(syscall.EPIPE):
-		return Closed
+		return ReasonClosed
 	}
 	return ""
 }
 
-// Closed is the reason for a connection that the peer accepted and then closed without sending
+// ReasonClosed is the reason for a connection that the peer accepted and then closed without sending
 // anything.
-const Closed = "the peer closed the connection"
+const ReasonClosed = "the peer closed the connection"

@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	// Unlimited is the rate from which a Pacer applies no limit. Kafka's settings use the largest
+	// Unlimited is the rate from which a Limiter applies no limit. Kafka's settings use the largest
 	// int64 for that.
 	Unlimited = 1 << 50
-	// CatchUp is the value of Burst that keeps the average rate since the start, however long the
+	// UnlimitedBurst is the value of Burst that keeps the average rate since the start, however long the
 	// work has stalled.
-	CatchUp = time.Duration(math.MaxInt64)
-	// LongestPause is the longest pause that a Pacer asks for at once, so that a new rate takes
+	UnlimitedBurst = time.Duration(math.MaxInt64)
+	// MaxDelay is the longest pause that a Limiter asks for at once, so that a new rate takes
 	// effect soon.
-	LongestPause = time.Second
+	MaxDelay = time.Second
 )
 
-// Pacer is a rate limiter for the combined work of its callers. The zero value has no limit and
+// Limiter is a rate limiter for the combined work of its callers. The zero value has no limit and
 // saves up no idle time. Set the fields before the first use.
-type Pacer struct {
+type Limiter struct {
 	Burst time.Duration    // how much idle time is saved up for later
 	Slack time.Duration    // Wait lets shorter pauses accumulate instead of sleeping
 	Clock func() time.Time // the clock that Wait uses; nil: time.Now
@@ -45,7 +45,7 @@ type Pacer struct {
 }
 
 // SetRate changes the rate, also for callers that are waiting. A rate of 0 stops them.
-func (p *Pacer) SetRate(perSecond float64) {
+func (p *Limiter) SetRate(perSecond float64) {
 	if perSecond >= Unlimited {
 		p.rate.Store(nil)
 	} else {
@@ -53,12 +53,12 @@ func (p *Pacer) SetRate(perSecond float64) {
 	}
 }
 
-// Limits reports whether there is a limit.
-func (p *Pacer) Limits() bool { return p.rate.Load() != nil }
+// IsLimited reports whether there is a limit.
+func (p *Limiter) IsLimited() bool { return p.rate.Load() != nil }
 
 // Take counts n units without waiting. It returns how long the caller should pause to keep to the
 // rate, or 0.
-func (p *Pacer) Take(n int64, now time.Time) time.Duration {
+func (p *Limiter) Take(n int64, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
 		return 0
@@ -67,27 +67,27 @@ func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	defer p.mu.Unlock()
 	p.refillLocked(*rate, now)
 	p.mu.taken += float64(n)
-	return pauseFor(p.mu.taken-p.mu.earned, *rate)
+	return delayFor(p.mu.taken-p.mu.earned, *rate)
 }
 
-// Turn is a position in a Pacer's queue. The turn comes when the rate has covered all units before
+// Position is a position in a Limiter's queue. The turn comes when the rate has covered all units before
 // it.
-type Turn float64
+type Position float64
 
-// Queue counts n units and returns the position after them. It replaces Wait for a caller that
-// cannot sleep; see Until.
-func (p *Pacer) Queue(n int64, now time.Time) Turn {
+// Enqueue counts n units and returns the position after them. It replaces Wait for a caller that
+// cannot sleep; see DelayUntil.
+func (p *Limiter) Enqueue(n int64, now time.Time) Position {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if rate := p.rate.Load(); rate != nil {
 		p.refillLocked(*rate, now)
 		p.mu.taken += float64(n)
 	}
-	return Turn(p.mu.taken)
+	return Position(p.mu.taken)
 }
 
-// Until returns 0 if the turn has come, and otherwise the pause before the next call.
-func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
+// DelayUntil returns 0 if the turn has come, and otherwise the pause before the next call.
+func (p *Limiter) DelayUntil(pos Position, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
 		return 0
@@ -95,32 +95,32 @@ func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refillLocked(*rate, now)
-	return pauseFor(float64(turn)-p.mu.earned, *rate)
+	return delayFor(float64(pos)-p.mu.earned, *rate)
 }
 
 // Wait counts n units and returns when the rate has covered all units that were counted before
 // them, or when ctx ends. Callers therefore go in the order of their calls, and the first does not
 // wait.
-func (p *Pacer) Wait(ctx context.Context, n int64) error {
-	if ctx.Err() != nil || !p.Limits() {
+func (p *Limiter) Wait(ctx context.Context, n int64) error {
+	if ctx.Err() != nil || !p.IsLimited() {
 		return ctx.Err()
 	}
 	now := p.now()
-	turn := p.Queue(n, now) - Turn(n)
-	for pause := p.Until(turn, now); pause > p.Slack && ctx.Err() == nil; pause = p.Until(turn, p.now()) {
-		tick.Sleep(ctx.Done(), pause)
+	pos := p.Enqueue(n, now) - Position(n)
+	for delay := p.DelayUntil(pos, now); delay > p.Slack && ctx.Err() == nil; delay = p.DelayUntil(pos, p.now()) {
+		tick.Sleep(ctx.Done(), delay)
 	}
 	return ctx.Err()
 }
 
-func (p *Pacer) now() time.Time {
+func (p *Limiter) now() time.Time {
 	if p.Clock == nil {
 		return time.Now()
 	}
 	return p.Clock()
 }
 
-func (p *Pacer) refillLocked(rate float64, now time.Time) {
+func (p *Limiter) refillLocked(rate float64, now time.Time) {
 	if p.mu.at.IsZero() {
 		p.mu.at = now
 	}
@@ -131,9 +131,9 @@ func (p *Pacer) refillLocked(rate float64, now time.Time) {
 	p.mu.earned = min(p.mu.earned, p.mu.taken+p.Burst.Seconds()*rate)
 }
 
-func pauseFor(debt, rate float64) time.Duration {
-	if debt >= rate*LongestPause.Seconds() { // always so at a rate of 0
-		return LongestPause
+func delayFor(debt, rate float64) time.Duration {
+	if debt >= rate*MaxDelay.Seconds() { // always so at a rate of 0
+		return MaxDelay
 	}
 	return time.Duration(max(debt, 0) / rate * float64(time.Second))
 }

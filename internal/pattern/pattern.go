@@ -17,16 +17,16 @@ const (
 	maxClasses = 100
 )
 
-// Lazy is like regexp.MustCompile, but compiles at first use. It is for package variables:
+// New is like regexp.MustCompile, but compiles at first use. It is for package variables:
 // compiling all of them at startup would cost every command a millisecond.
-func Lazy(expr string) func() *regexp.Regexp {
+func New(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }
 
-// Compile is regexp.Compile with size limits, for an expression that a client sends. A short
+// CompileBounded is regexp.Compile with size limits, for an expression that a client sends. A short
 // expression can compile to a large program: a{1000} is a thousand instructions, and \pL five
 // kilobytes.
-func Compile(expr string) (*regexp.Regexp, error) {
+func CompileBounded(expr string) (*regexp.Regexp, error) {
 	if len(expr) > 2*maxTerms {
 		return nil, fmt.Errorf("the expression is longer than %d bytes", 2*maxTerms)
 	}

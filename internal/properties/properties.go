@@ -15,7 +15,7 @@ import (
 // Property is one entry of a file.
 type Property struct {
 	Name, Value string
-	Written     string // the value before its escapes are resolved
+	Raw         string // the value before its escapes are resolved
 	Line        int    // of its first character, from 1
 	Masked      bool   // see Mask
 
@@ -40,7 +40,7 @@ func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 		name, value := split(r.logical)
 		assigned := strings.HasPrefix(strings.TrimLeft(r.logical[len(name):], blanks), "=")
 		if r.verbatim {
-			out = append(out, Property{Name: name, Value: value, Written: value, Line: r.start, assigned: assigned})
+			out = append(out, Property{Name: name, Value: value, Raw: value, Line: r.start, assigned: assigned})
 			continue
 		}
 		n, err := unescape(name)
@@ -51,7 +51,7 @@ func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", r.start, err)
 		}
-		out = append(out, Property{Name: n, Value: v, Written: value, Line: r.start, assigned: assigned})
+		out = append(out, Property{Name: n, Value: v, Raw: value, Line: r.start, assigned: assigned})
 	}
 	return out, nil
 }
@@ -67,7 +67,7 @@ type reader struct {
 	verbatim bool // the logical line has no escapes
 }
 
-var neededEscape = pattern.Lazy(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
+var neededEscape = pattern.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
 
 // next reads the next logical line that is neither empty nor a comment.
 func (r *reader) next() bool {

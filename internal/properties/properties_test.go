@@ -123,7 +123,7 @@ type entry struct {
 
 func entries(lines []Property) (out []entry) {
 	for _, p := range lines {
-		out = append(out, entry{p.Name, p.Value, p.Written, p.Line})
+		out = append(out, entry{p.Name, p.Value, p.Raw, p.Line})
 	}
 	return out
 }

@@ -13,13 +13,13 @@ import (
 // becomes part of the value before it.
 
 var (
-	secretName = pattern.Lazy(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
-	gluedName  = pattern.Lazy(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
+	secretName     = pattern.New(`(?i)pass|pwd|secre|key|jaas|token|cert|credential|login`)
+	nameWithSecret = pattern.New(`(?i)(password|secret|passphrase|(keystore|secret)\.key|key\.pem|` +
 		`jaas\.config|\.token)[^.]`)
-	dottedName = pattern.Lazy(`^[^"'+/;]+\.[^"'+/;]*$`)
-	singleWord = pattern.Lazy(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
+	dottedName = pattern.New(`^[^"'+/;]+\.[^"'+/;]*$`)
+	singleWord = pattern.New(`^([A-Z][A-Z0-9_]*|[a-z_-]+|[a-z]+([A-Z][a-z]+)+)$`)
 
-	secretValue = pattern.Lazy(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
+	secretValue = pattern.New(`(?is)PRIVATE KEY-----|LoginModule\s+\w+\s|://[^/@\s]*:[^/@\s]*@|` +
 		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
 )
 
@@ -41,7 +41,7 @@ func Mask(lines []Property, known func(name string) bool) (out []Property) {
 		default:
 			out = append(out, Property{Name: fmt.Sprintf("line %d", p.Line), Line: p.Line, Masked: true})
 		}
-		afterSecret = masked || secretName().MatchString(p.Name) || HoldsSecret(p.Value)
+		afterSecret = masked || secretName().MatchString(p.Name) || ContainsSecret(p.Value)
 	}
 	return out
 }
@@ -49,7 +49,7 @@ func Mask(lines []Property, known func(name string) bool) (out []Property) {
 func (p Property) isName(afterSecret bool) bool {
 	dotted := dottedName().MatchString(p.Name)
 	switch {
-	case HasGluedSecret(p.Name):
+	case NameIncludesSecret(p.Name):
 		return false
 	case dotted && p.assigned:
 		return true
@@ -57,10 +57,10 @@ func (p Property) isName(afterSecret bool) bool {
 	return !afterSecret && strings.Trim(p.Value, "=") != "" && (dotted || singleWord().MatchString(p.Name))
 }
 
-// HasGluedSecret reports whether a name continues after the name of a secret setting, as happens
+// NameIncludesSecret reports whether a name continues after the name of a secret setting, as happens
 // when the '=' before the secret is missing.
-func HasGluedSecret(name string) bool { return gluedName().MatchString(name) }
+func NameIncludesSecret(name string) bool { return nameWithSecret().MatchString(name) }
 
-// HoldsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or
+// ContainsSecret reports whether a value contains a private key, a JAAS line, a URL with a password or
 // the setting of a secret.
-func HoldsSecret(value string) bool { return secretValue().MatchString(value) }
+func ContainsSecret(value string) bool { return secretValue().MatchString(value) }

@@ -29,7 +29,7 @@ const Setting = "config.providers"
 const kafkaPackage = "org.apache.kafka.common.config.provider."
 
 // reference is ${PROVIDER:[PATH:]KEY}.
-var reference = pattern.Lazy(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
+var reference = pattern.New(`\$\{([^}:]*):(?:([^}]*?):)?([^}]*)\}`)
 
 // Resolver resolves references with the providers that Settings configure.
 type Resolver struct {
@@ -67,8 +67,8 @@ func (r Resolver) Resolve(value string) (result Result, err error) {
 // HasReference reports whether a value contains something of the form ${PROVIDER:KEY}.
 func HasReference(value string) bool { return reference().MatchString(value) }
 
-// Honoured lists the names of the config providers' settings that take effect.
-func (r Resolver) Honoured() (names []string) {
+// UsedSettings lists the names of the config providers' settings that take effect.
+func (r Resolver) UsedSettings() (names []string) {
 	for _, provider := range splitList(r.Settings[Setting]) {
 		switch class := r.settingName(provider, "class"); r.Settings[class] {
 		case kafkaPackage + "EnvVarConfigProvider":

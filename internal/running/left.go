@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Left returns for how long the cluster must still run until a stamp is older than term. cutoff gives
+// TimeUntilExpiry returns for how long the cluster must still run until a stamp is older than term. cutoff gives
 // the time since which it has run for a duration. The stamp's distance from cutoff(term) would be too
 // long by each pause between the two.
-func Left(stamp time.Time, term time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
+func TimeUntilExpiry(stamp time.Time, term time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	distance := stamp.Sub(cutoff(term))
 	switch ahead := stamp.Sub(cutoff(0)); {
 	case distance <= 0:

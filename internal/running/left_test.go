@@ -15,7 +15,7 @@ func TestLeftSkipsAPause(t *testing.T) {
 		return now.Add(-term)
 	}
 	for age, want := range map[time.Duration]time.Duration{-1: 8, 0: 7, 4: 3, 20: 2, 36: 1, 37: 0, 50: 0} {
-		if got := Left(now.Add(-age*day), 7*day, cutoff); got != want*day {
+		if got := TimeUntilExpiry(now.Add(-age*day), 7*day, cutoff); got != want*day {
 			t.Errorf("a stamp of %d days ago has %s left, want %d days", age, got, want)
 		}
 	}

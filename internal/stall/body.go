@@ -31,7 +31,7 @@ type Body struct {
 	MaxBytes int
 	Copies   int // how many copies of the body exist while the request is handled
 
-	claim memory.Claim
+	reservation memory.Reservation
 }
 
 // Read returns the body.
@@ -46,7 +46,7 @@ func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error
 	if size > SmallBodyBytes {
 		ctx, cancel := context.WithTimeout(r.Context(), memoryWait)
 		defer cancel()
-		if b.claim, err = b.Pool.Wait(ctx, b.Copies*size); err != nil {
+		if b.reservation, err = b.Pool.Wait(ctx, b.Copies*size); err != nil {
 			return nil, ErrNoMemory
 		}
 		d := Watch(r.Context(), http.NewResponseController(w).SetReadDeadline, b.Pool)
@@ -57,12 +57,12 @@ func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error
 	if _, err = text.ReadFrom(in); err == nil && text.Len() > b.MaxBytes {
 		err = ErrTooLarge
 	}
-	b.claim.Shrink(b.Copies * text.Len())
+	b.reservation.Shrink(b.Copies * text.Len())
 	return text.Bytes(), err
 }
 
 // Release gives the memory back.
-func (b *Body) Release() { b.claim.Release() }
+func (b *Body) Release() { b.reservation.Release() }
 
 type watchedReader struct {
 	io.Reader
@@ -71,6 +71,6 @@ type watchedReader struct {
 
 func (r watchedReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
-	r.watchdog.Moved(n)
+	r.watchdog.RecordProgress(n)
 	return n, err
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// A client is disconnected after Limit without progress. While others wait for its memory, it must
+// A client is disconnected after IdleTimeout without progress. While others wait for its memory, it must
 // also sustain minRate once Grace has passed, as on the Kafka port. That is checked once in each
-// Interval.
+// CheckInterval.
 const (
-	Limit      = time.Minute
-	Grace      = 2 * time.Second
-	Interval   = 500 * time.Millisecond
-	minRate    = 256 << 10 // bytes per second
-	pieceBytes = 32 << 10
+	IdleTimeout   = time.Minute
+	Grace         = 2 * time.Second
+	CheckInterval = 500 * time.Millisecond
+	minRate       = 256 << 10 // bytes per second
+	chunkBytes    = 32 << 10
 )
 
 // Watchdog interrupts a transfer that is too slow, or whose request has ended.
 type Watchdog struct {
-	moved atomic.Int64
+	transferred atomic.Int64
 
 	mu    sync.Mutex
 	timer *time.Timer // nil: stopped
@@ -38,27 +38,27 @@ func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*mem
 	seen, progress := int64(0), begun
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.timer = time.AfterFunc(Interval, func() {
+	d.timer = time.AfterFunc(CheckInterval, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.timer == nil {
 			return
 		}
-		if moved := d.moved.Load(); moved > seen {
-			seen, progress = moved, time.Now()
+		if transferred := d.transferred.Load(); transferred > seen {
+			seen, progress = transferred, time.Now()
 		}
 		slow := time.Since(begun) > Grace+time.Duration(seen)*time.Second/minRate
-		wanted := slices.ContainsFunc(pools, func(p *memory.Pool) bool { return p.Waiting() > 0 })
-		if ctx.Err() != nil || time.Since(progress) >= Limit || slow && wanted {
+		contended := slices.ContainsFunc(pools, func(p *memory.Pool) bool { return p.Waiting() > 0 })
+		if ctx.Err() != nil || time.Since(progress) >= IdleTimeout || slow && contended {
 			_ = setDeadline(time.Now()) // a closed connection has ended the transfer too
 		}
-		d.timer.Reset(Interval)
+		d.timer.Reset(CheckInterval)
 	})
 	return d
 }
 
-// Moved records progress: bytes that were read or written.
-func (d *Watchdog) Moved(bytes int) { d.moved.Add(int64(bytes)) }
+// RecordProgress records progress: bytes that were read or written.
+func (d *Watchdog) RecordProgress(bytes int) { d.transferred.Add(int64(bytes)) }
 
 // Stop ends the watch. It may be called more than once.
 func (d *Watchdog) Stop() {
@@ -75,11 +75,11 @@ func Send(ctx context.Context, w http.ResponseWriter, text []byte, pools ...*mem
 	control := http.NewResponseController(w)
 	d := Watch(ctx, control.SetWriteDeadline, pools...)
 	defer d.Stop()
-	for piece := range slices.Chunk(text, pieceBytes) {
-		if _, err := w.Write(piece); err != nil {
+	for chunk := range slices.Chunk(text, chunkBytes) {
+		if _, err := w.Write(chunk); err != nil {
 			return err
 		}
-		d.Moved(len(piece))
+		d.RecordProgress(len(chunk))
 	}
 	return control.Flush()
 }

@@ -15,11 +15,11 @@ var hasLoopbackHosts = sync.OnceValue(func() bool {
 	return err == nil && l.Close() == nil
 })
 
-// NeedsLoopbackHosts is Unable on a machine whose only loopback address is 127.0.0.1.
+// NeedsLoopbackHosts is SkipOrFail on a machine whose only loopback address is 127.0.0.1.
 func NeedsLoopbackHosts(t testing.TB) {
 	t.Helper()
 	if !hasLoopbackHosts() {
-		Unable(t, "this test needs other loopback addresses than 127.0.0.1")
+		SkipOrFail(t, "this test needs other loopback addresses than 127.0.0.1")
 	}
 }
 

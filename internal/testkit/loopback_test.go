@@ -18,7 +18,7 @@ func TestReservedPortIsNotEphemeral(t *testing.T) {
 		}
 	}
 	if low < firstPort+portCount {
-		Unable(t, "this machine's ephemeral ports begin at %d", low)
+		SkipOrFail(t, "this machine's ephemeral ports begin at %d", low)
 	}
 	addr := ReserveAddr(t, "127.0.0.2")
 	if port := portOf(addr); low <= port && port <= high {

@@ -2,10 +2,10 @@ package testkit
 
 import "strings"
 
-// IsLossAlarm reports whether a log line is one of the two errors that a follower logs about
+// IsDataLossLogLine reports whether a log line is one of the two errors that a follower logs about
 // committed records: when it sets them aside, which raises a critical alert, and when it refuses
 // to truncate them.
-func IsLossAlarm(line string) bool {
+func IsDataLossLogLine(line string) bool {
 	return strings.Contains(line, "committed records that the leader is missing") ||
 		strings.Contains(line, "committed records that its leader lacks") // 0.7.0 and earlier
 }

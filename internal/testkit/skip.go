@@ -22,10 +22,10 @@ func SlowParallel(t *testing.T) {
 	t.Parallel()
 }
 
-// Unable skips a test that needs something of the machine, such as root or git history, and lacks
+// SkipOrFail skips a test that needs something of the machine, such as root or git history, and lacks
 // it. With KARST_NO_SKIP=1 the test fails instead, so that a machine which should run everything
 // cannot pass by running nothing.
-func Unable(t testing.TB, format string, args ...any) {
+func SkipOrFail(t testing.TB, format string, args ...any) {
 	t.Helper()
 	reason := fmt.Sprintf(format, args...)
 	if os.Getenv("KARST_NO_SKIP") == "1" {
@@ -34,18 +34,18 @@ func Unable(t testing.TB, format string, args ...any) {
 	t.Skip(reason)
 }
 
-// NeedsLinux is Unable on any other system.
+// NeedsLinux is SkipOrFail on any other system.
 func NeedsLinux(t testing.TB) {
 	t.Helper()
 	if runtime.GOOS != "linux" {
-		Unable(t, "this test needs Linux")
+		SkipOrFail(t, "this test needs Linux")
 	}
 }
 
-// NeedsRoot is Unable for any other user.
+// NeedsRoot is SkipOrFail for any other user.
 func NeedsRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		Unable(t, "this test needs root")
+		SkipOrFail(t, "this test needs root")
 	}
 }

@@ -34,12 +34,12 @@ func AwaitCostly(t testing.TB, check func() error) {
 	Poll(t, 200*time.Millisecond, timeout, check)
 }
 
-// Poll calls check until it returns nil. The pauses between calls grow from a tenth of maxPause to
-// maxPause. When the limit has passed, check's last error fails the test.
-func Poll(t testing.TB, maxPause, limit time.Duration, check func() error) {
+// Poll calls check until it returns nil. The pauses between calls grow from a tenth of maxInterval to
+// maxInterval. When the limit has passed, check's last error fails the test.
+func Poll(t testing.TB, maxInterval, limit time.Duration, check func() error) {
 	t.Helper()
 	deadline := time.Now().Add(limit)
-	for pause := maxPause / 10; ; pause = min(pause+pause/4, maxPause) {
+	for interval := maxInterval / 10; ; interval = min(interval+interval/4, maxInterval) {
 		err := check()
 		if err == nil {
 			return
@@ -47,12 +47,12 @@ func Poll(t testing.TB, maxPause, limit time.Duration, check func() error) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not within %v: %v", limit, err)
 		}
-		time.Sleep(pause)
+		time.Sleep(interval)
 	}
 }
 
-// Unless returns a formatted error unless ok is true. It makes a check for Await of a condition.
-func Unless(ok bool, format string, args ...any) error {
+// ErrorUnless returns a formatted error unless ok is true. It makes a check for Await of a condition.
+func ErrorUnless(ok bool, format string, args ...any) error {
 	if ok {
 		return nil
 	}

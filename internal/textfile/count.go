@@ -10,10 +10,10 @@ import (
 // decoded only after its values are counted. The count allocates nothing, and covers every list and
 // map at any depth, also those that a type gains later.
 
-// TooManyError refuses JSON with more values than its reader allows.
-type TooManyError struct{ Limit int }
+// TooManyValuesError refuses JSON with more values than its reader allows.
+type TooManyValuesError struct{ Limit int }
 
-func (e *TooManyError) Error() string {
+func (e *TooManyValuesError) Error() string {
 	return fmt.Sprintf("the JSON has more than %d values", e.Limit)
 }
 
@@ -34,17 +34,17 @@ func CountValues(text []byte) int {
 	return values
 }
 
-// CheckCount returns a *TooManyError if a JSON text has more than limit values.
-func CheckCount(text []byte, limit int) error {
+// CheckValueCount returns a *TooManyValuesError if a JSON text has more than limit values.
+func CheckValueCount(text []byte, limit int) error {
 	if len(text) >= limit && CountValues(text) > limit {
-		return &TooManyError{limit}
+		return &TooManyValuesError{limit}
 	}
 	return nil
 }
 
-// DecodeJSON is json.Unmarshal after CheckCount.
+// DecodeJSON is json.Unmarshal after CheckValueCount.
 func DecodeJSON[T any](text []byte, limit int, into *T) error {
-	if err := CheckCount(text, limit); err != nil {
+	if err := CheckValueCount(text, limit); err != nil {
 		return err
 	}
 	return json.Unmarshal(text, into)

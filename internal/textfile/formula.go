@@ -6,12 +6,12 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-var negativeNumber = pattern.Lazy(`^-\d+(\.\d+)?$`)
+var negativeNumber = pattern.New(`^-\d+(\.\d+)?$`)
 
-// WithoutFormula prepares text for a CSV cell. It puts an apostrophe wherever a spreadsheet could
+// EscapeFormula prepares text for a CSV cell. It puts an apostrophe wherever a spreadsheet could
 // read the text as a formula. That includes the positions after a semicolon, tab or line break,
 // where a spreadsheet that expects another separator starts a new cell. A number stays a number.
-func WithoutFormula(text string) string {
+func EscapeFormula(text string) string {
 	if negativeNumber().MatchString(text) {
 		return text
 	}

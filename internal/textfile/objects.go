@@ -10,17 +10,17 @@ import (
 	"slices"
 )
 
-// Objects reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
-type Objects struct {
+// ObjectReader reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
+type ObjectReader struct {
 	in      *countingReader
 	decoder *jsontext.Decoder
 	last    json.RawMessage
 }
 
-// NewObjects returns a reader of JSON objects. It refuses an object of more than about maxBytes.
-func NewObjects(r io.Reader, maxBytes int) *Objects {
+// NewObjectReader returns a reader of JSON objects. It refuses an object of more than about maxBytes.
+func NewObjectReader(r io.Reader, maxBytes int) *ObjectReader {
 	in := &countingReader{r: r, limit: maxBytes}
-	return &Objects{in: in, decoder: NewDecoder(in)}
+	return &ObjectReader{in: in, decoder: NewDecoder(in)}
 }
 
 // countingReader counts lines, and the bytes read for the current object.
@@ -41,7 +41,7 @@ func (m *countingReader) Read(p []byte) (n int, _ error) {
 }
 
 // Next returns the next object, or io.EOF.
-func (o *Objects) Next() (json.RawMessage, error) {
+func (o *ObjectReader) Next() (json.RawMessage, error) {
 	o.in.used = 0
 	value, err := o.read()
 	o.last = bytes.Clone(value)
@@ -59,7 +59,7 @@ func (o *Objects) Next() (json.RawMessage, error) {
 }
 
 // read returns the next value, and moves into and out of top-level arrays to reach it.
-func (o *Objects) read() (jsontext.Value, error) {
+func (o *ObjectReader) read() (jsontext.Value, error) {
 	for {
 		if kind := o.decoder.PeekKind(); kind != ']' && (kind != '[' || o.decoder.StackDepth() > 0) {
 			return o.decoder.ReadValue()
@@ -71,7 +71,7 @@ func (o *Objects) read() (jsontext.Value, error) {
 }
 
 // Line is the line on which the last object began.
-func (o *Objects) Line() int {
+func (o *ObjectReader) Line() int {
 	ahead := o.decoder.UnreadBuffer()
 	if o.last == nil { // the invalid object is still unread
 		const space = " \t\r\n"

@@ -176,9 +176,9 @@ func Unquote(quoted []byte) []byte {
 // FieldName returns a quoted name from Items in lower case.
 func FieldName(quoted []byte) string { return strings.ToLower(string(Unquote(quoted))) }
 
-// NestsDeeper reports whether a JSON text nests more than limit objects and arrays before its first
+// ExceedsDepth reports whether a JSON text nests more than limit objects and arrays before its first
 // syntax error, if it has one.
-func NestsDeeper(text []byte, limit int) bool {
+func ExceedsDepth(text []byte, limit int) bool {
 	if bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= limit {
 		return false
 	}

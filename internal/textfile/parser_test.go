@@ -97,7 +97,7 @@ func TestNestingIgnoresBracketsInStrings(t *testing.T) {
 	for text, want := range map[string]bool{
 		`[[1],[2],{}]`: false, `["[[["]`: false, `["]]]",{"a":[]}]`: true, `[[[`: true,
 	} {
-		if got := NestsDeeper([]byte(text), 2); got != want {
+		if got := ExceedsDepth([]byte(text), 2); got != want {
 			t.Errorf("%s: %t", text, got)
 		}
 	}

@@ -23,8 +23,8 @@ var ErrNoHeadings = errors.New("the table has no header row")
 type Layout struct {
 	// Column returns the canonical name for a trimmed heading, or "" if it is unknown.
 	Column func(heading string) string
-	// BareCells allows a table without headings if its first line has at least this many cells. 0 requires headings.
-	BareCells int
+	// HeaderlessMinCells allows a table without headings if its first line has at least this many cells. 0 requires headings.
+	HeaderlessMinCells int
 }
 
 // Table reads rows separated by commas, semicolons, tabs or bars. It skips a title above the headings, and empty rows.
@@ -153,7 +153,7 @@ func isNumber(cell string) bool { return cell != "" && strings.Trim(cell, "01234
 
 func (l Layout) separatorWithoutHeadings(line string) (rune, bool) {
 	for _, sep := range separators {
-		if l.BareCells > 0 && len(split(line, sep)) >= l.BareCells {
+		if l.HeaderlessMinCells > 0 && len(split(line, sep)) >= l.HeaderlessMinCells {
 			return sep, true
 		}
 	}

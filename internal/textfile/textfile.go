@@ -35,12 +35,12 @@ func ToUTF8(b []byte) []byte {
 	return text
 }
 
-// maxMarkBytes is the length of the longest byte order mark.
-const maxMarkBytes = 3
+// maxBOMBytes is the length of the longest byte order mark.
+const maxBOMBytes = 3
 
 // HasByteOrderMark reports whether decoding changes b.
 func HasByteOrderMark(b []byte) bool {
-	head := b[:min(len(b), maxMarkBytes)]
+	head := b[:min(len(b), maxBOMBytes)]
 	text, _, _ := transform.Bytes(toUTF8(), head) // see ToUTF8
 	return !bytes.Equal(text, head)
 }
@@ -68,7 +68,7 @@ type shortFirstLine struct {
 }
 
 func (t *shortFirstLine) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	flush := !t.started && len(src) < maxMarkBytes && bytes.ContainsAny(src, "\r\n")
+	flush := !t.started && len(src) < maxBOMBytes && bytes.ContainsAny(src, "\r\n")
 	nDst, nSrc, err = t.Transformer.Transform(dst, src, atEOF || flush)
 	t.started = t.started || nSrc > 0
 	return nDst, nSrc, err

@@ -24,7 +24,7 @@ func utf16(order unicode.Endianness, s string) string {
 }
 
 func readTable(text string) (rows [][]string, err error) {
-	layout := Layout{BareCells: 3, Column: func(h string) string { return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)] }}
+	layout := Layout{HeaderlessMinCells: 3, Column: func(h string) string { return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)] }}
 	table, err := NewTable(NewReader(iotest.OneByteReader(strings.NewReader(text))), layout, ignore)
 	for err == nil {
 		var r Row
@@ -40,7 +40,7 @@ func readTable(text string) (rows [][]string, err error) {
 
 const cleanTable = "key,value\na,ü😀\nb,\n"
 
-var savedTables = map[string]string{
+var tableVariants = map[string]string{
 	"clean":         cleanTable,
 	"semicolons":    strings.ReplaceAll(cleanTable, ",", ";"),
 	"tabs":          strings.ReplaceAll(cleanTable, ",", "\t"),
@@ -59,7 +59,7 @@ var savedTables = map[string]string{
 }
 
 func TestSavedTablesReadLikeTheCleanOne(t *testing.T) {
-	for name, text := range savedTables {
+	for name, text := range tableVariants {
 		if rows, err := readTable(text); err != nil || fmt.Sprintf("%q", rows) != `[["a" "ü😀"] ["b" ""]]` {
 			t.Errorf("%s: %q, %v", name, rows, err)
 		}
@@ -87,7 +87,7 @@ func TestTablesAreNotGuessed(t *testing.T) {
 
 // FuzzTable reads any text, and checks that any text survives as a cell under every separator.
 func FuzzTable(f *testing.F) {
-	for _, text := range savedTables {
+	for _, text := range tableVariants {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -108,7 +108,7 @@ func FuzzTable(f *testing.F) {
 }
 
 func readObjects(text string) (got string) {
-	for o := NewObjects(strings.NewReader(text), 4096); ; {
+	for o := NewObjectReader(strings.NewReader(text), 4096); ; {
 		raw, err := o.Next()
 		if err == nil {
 			err = Fields(raw, func(name string, v json.RawMessage) error {

@@ -20,14 +20,14 @@ type Backoff struct {
 	Jitter bool
 }
 
-// Pause returns the pause that follows n earlier ones.
-func (b Backoff) Pause(n int) time.Duration {
-	pause := cmp.Or(b.Max, math.MaxInt64)
-	if grown := float64(b.First) * math.Pow(cmp.Or(b.Factor, 2), float64(min(n, 64))); grown < float64(pause) {
-		pause = time.Duration(grown)
+// Delay returns the pause that follows n earlier ones.
+func (b Backoff) Delay(n int) time.Duration {
+	delay := cmp.Or(b.Max, math.MaxInt64)
+	if grown := float64(b.First) * math.Pow(cmp.Or(b.Factor, 2), float64(min(n, 64))); grown < float64(delay) {
+		delay = time.Duration(grown)
 	}
 	if b.Jitter {
-		pause -= rand.N(pause/2 + 1)
+		delay -= rand.N(delay/2 + 1)
 	}
-	return pause
+	return delay
 }

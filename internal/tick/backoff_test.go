@@ -21,7 +21,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 		{Backoff{First: time.Second}, 100, math.MaxInt64},
 		{Backoff{Max: 50}, math.MaxInt, 0},
 	} {
-		if got := c.b.Pause(c.n); got != c.want {
+		if got := c.b.Delay(c.n); got != c.want {
 			t.Errorf("%+v after %d pauses: %d, want %d", c.b, c.n, got, c.want)
 		}
 	}
@@ -30,7 +30,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 func TestJitterStaysInTheUpperHalf(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for range 1000 {
-		seen[Backoff{First: 1, Max: 4, Jitter: true}.Pause(9)] = true
+		seen[Backoff{First: 1, Max: 4, Jitter: true}.Delay(9)] = true
 	}
 	if len(seen) != 3 || !seen[2] || !seen[3] || !seen[4] {
 		t.Errorf("the pauses are %v, want 2, 3 and 4 ns", seen)

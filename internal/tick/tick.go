@@ -5,19 +5,19 @@ package tick
 
 import "time"
 
-// Base is the shortest interval of periodic work. All others are multiples of it.
-const Base = 100 * time.Millisecond
+// BaseInterval is the shortest interval of periodic work. All others are multiples of it.
+const BaseInterval = 100 * time.Millisecond
 
-// Since is the time from the last multiple of interval to now.
-func Since(now time.Time, interval time.Duration) time.Duration {
+// SinceTick is the time from the last multiple of interval to now.
+func SinceTick(now time.Time, interval time.Duration) time.Duration {
 	return time.Duration(now.UnixNano()) % interval
 }
 
-// Until is the time from now to the next multiple of interval. It skips a multiple that is less than an eighth of interval
+// UntilTick is the time from now to the next multiple of interval. It skips a multiple that is less than an eighth of interval
 // away: a timer that fired early would otherwise repeat its work. A step of the wall clock changes one wait by less than
 // interval.
-func Until(now time.Time, interval time.Duration) time.Duration {
-	left := interval - Since(now, interval)
+func UntilTick(now time.Time, interval time.Duration) time.Duration {
+	left := interval - SinceTick(now, interval)
 	if left < interval/8 {
 		left += interval
 	}
@@ -25,10 +25,10 @@ func Until(now time.Time, interval time.Duration) time.Duration {
 }
 
 // Sleep waits for d. It returns false as soon as stop is closed.
-func Sleep(stop <-chan struct{}, d time.Duration) bool { return SleepOr(stop, nil, d) }
+func Sleep(stop <-chan struct{}, d time.Duration) bool { return SleepOrWake(stop, nil, d) }
 
-// SleepOr is like Sleep, but also ends early, and returns false, when it receives from wake.
-func SleepOr(stop, wake <-chan struct{}, d time.Duration) bool {
+// SleepOrWake is like Sleep, but also ends early, and returns false, when it receives from wake.
+func SleepOrWake(stop, wake <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// program stands for all that the checks call. It notes its command line, and fails if that matches
+// fakeProgram stands for all that the checks call. It notes its command line, and fails if that matches
 // FAIL. Its first STARVED lives end as starved.
-const program = `#!/bin/sh
+const fakeProgram = `#!/bin/sh
 line="${0##*/} $*"
 case $line in "go env"* | "go list"*) exit ;; esac
 echo "$line" >>"$CALLS"
@@ -41,7 +41,7 @@ func runChecks(t *testing.T, line string) checkRun {
 	}
 	scripts, _ := filepath.Glob("../../scripts/*.sh") // the pattern is valid
 	for _, name := range append(scripts, "bin/go", "ci-bin/make") {
-		files[strings.TrimPrefix(name, "../../")] = program
+		files[strings.TrimPrefix(name, "../../")] = fakeProgram
 	}
 	dir := t.TempDir()
 	for name, text := range files {
@@ -112,10 +112,10 @@ func TestUnknownStepRunsNothing(t *testing.T) {
 }
 
 func TestOnlyAStarvedLifeIsRepeatedAndOnlyOnce(t *testing.T) {
-	for env, want := range map[string]struct{ lives, status int }{
+	for env, want := range map[string]struct{ soakRuns, status int }{
 		"STARVED=0": {1, 0}, "STARVED=1": {2, 0}, "STARVED=2": {2, 1}, "FAIL=life": {1, 1},
 	} {
-		if r := runChecks(t, env+" bash .ci/run life"); len(r.calls) != want.lives || r.status != want.status {
+		if r := runChecks(t, env+" bash .ci/run life"); len(r.calls) != want.soakRuns || r.status != want.status {
 			t.Errorf("%s: want %+v, got %+v", env, want, r)
 		}
 	}

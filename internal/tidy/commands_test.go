@@ -20,8 +20,8 @@ var (
 )
 
 // Tenants choose names, and administrators paste the commands that Karst prints. So each text that
-// is put into a command comes from humanize.ShellWord, or is the name of a humanize.Command.
-// notNames has the exceptions.
+// is put into a command comes from humanize.ShellQuote, or is the name of a humanize.Command.
+// quotingExceptions has the exceptions.
 func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
 	for _, s := range sources(t) {
 		if covers("test/...", s.pkg) {
@@ -29,8 +29,8 @@ func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
 		}
 		bare := map[ast.Expr]bool{}
 		for n := range ast.Preorder(s.file) {
-			for _, e := range putIntoCommands(n) {
-				bare[e] = !isQuoted(e) && !slices.Contains(notNames[s.path], types.ExprString(e))
+			for _, e := range interpolatedInCommands(n) {
+				bare[e] = !isQuoted(e) && !slices.Contains(quotingExceptions[s.path], types.ExprString(e))
 			}
 		}
 		for e, wrong := range bare {
@@ -47,13 +47,13 @@ func endsInCommand(text string) bool {
 
 func isQuoted(e ast.Expr) bool {
 	call, ok := e.(*ast.CallExpr)
-	return ok && slices.Contains(quoting, types.ExprString(call.Fun))
+	return ok && slices.Contains(quotingFuncs, types.ExprString(call.Fun))
 }
 
-// putIntoCommands returns the texts that a sum or a call with a format puts into a command.
-func putIntoCommands(n ast.Node) (values []ast.Expr) {
+// interpolatedInCommands returns the texts that a sum or a call with a format puts into a command.
+func interpolatedInCommands(n ast.Node) (values []ast.Expr) {
 	if sum, ok := n.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
-		if _, literal := sum.Y.(*ast.BasicLit); !literal && endsInCommand(textOfSum(sum.X)) {
+		if _, literal := sum.Y.(*ast.BasicLit); !literal && endsInCommand(concatenatedText(sum.X)) {
 			return []ast.Expr{sum.Y}
 		}
 	}
@@ -62,7 +62,7 @@ func putIntoCommands(n ast.Node) (values []ast.Expr) {
 		return nil
 	}
 	for i, arg := range call.Args {
-		format, next := textOfSum(arg), 0
+		format, next := concatenatedText(arg), 0
 		for _, at := range formatVerb.FindAllStringSubmatchIndex(format, -1) {
 			verb := format[at[4]:at[5]]
 			if at[2] >= 0 {
@@ -79,11 +79,11 @@ func putIntoCommands(n ast.Node) (values []ast.Expr) {
 	return values
 }
 
-// textOfSum joins the literals of a sum of texts, with an x for every other term.
-func textOfSum(e ast.Expr) string {
+// concatenatedText joins the literals of a sum of texts, with an x for every other term.
+func concatenatedText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BinaryExpr:
-		return textOfSum(e.X) + textOfSum(e.Y)
+		return concatenatedText(e.X) + concatenatedText(e.Y)
 	case *ast.BasicLit:
 		text, _ := strconv.Unquote(e.Value) // a number has none
 		return text
@@ -91,12 +91,12 @@ func textOfSum(e ast.Expr) string {
 	return "x"
 }
 
-// quoting are the functions whose results a shell can take as they are.
-var quoting = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
+// quotingFuncs are the functions whose results a shell can take as they are.
+var quotingFuncs = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf", "exactACLName"}
 
-// notNames has, for each file, what is no name: words of the program itself, and lists whose names
+// quotingExceptions has, for each file, what is no name: words of the program itself, and lists whose names
 // are quoted already.
-var notNames = map[string][]string{
+var quotingExceptions = map[string][]string{
 	"cmd/kctl/internal/admin/login_classes.go": {`strings.Join(classes, " or ")`},
 	"cmd/kctl/internal/admin/tls.go":           {"used"},
 	"cmd/kctl/internal/clustercmd/rotate.go":   {"step", "what"},

@@ -14,7 +14,7 @@ import (
 
 // The code has short words for some things. Texts for users have the words of Kafka's operators.
 // Patterns in this file meet texts in lower case.
-var usersWords = map[string]string{
+var preferredTerms = map[string]string{
 	`points?`:             "backup",
 	`store`:               "object store",
 	`swe(eps?|pt)`:        "garbage collection",
@@ -58,7 +58,7 @@ func TestTextsForUsersHaveKafkasWords(t *testing.T) {
 		}
 	}
 
-	for word, better := range usersWords {
+	for word, better := range preferredTerms {
 		short := regexp.MustCompile(word + `\b`) // a leading \b would make the search slow
 		for at, text := range texts {
 			for _, found := range short.FindAllStringIndex(text, -1) {

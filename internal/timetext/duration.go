@@ -25,8 +25,8 @@ var (
 	isoTimeUnits = map[string]time.Duration{"h": time.Hour, "m": time.Minute, "s": time.Second}
 
 	// A term is the digits before the point, the point with the digits after it, and a unit.
-	termForm = pattern.Lazy(`^(\d*)(\.\d*)?([^\d.]+)`)
-	capitalM = pattern.Lazy(`([\d.]+)[^\d.\pL]*M(?:\PL|$)`)
+	termForm = pattern.New(`^(\d*)(\.\d*)?([^\d.]+)`)
+	capitalM = pattern.New(`([\d.]+)[^\d.\pL]*M(?:\PL|$)`)
 
 	errSyntax  = errors.New("not a duration such as 500ms, 90s, 1h30m or 7d")
 	errTooLong = fmt.Errorf("longer than %d years", math.MaxInt64/(365*day))
@@ -41,7 +41,7 @@ func Duration(s string) (time.Duration, error) {
 		text += "ms"
 	}
 	if m := capitalM().FindStringSubmatch(text); m != nil {
-		return 0, fmt.Errorf("%q: M is ambiguous in a duration; %s", s, MonthsOrMinutes(m[1]))
+		return 0, fmt.Errorf("%q: M is ambiguous in a duration; %s", s, MonthsOrMinutesHint(m[1]))
 	}
 	total, _, err := nanoseconds(text, units)
 	if err == nil && !total.IsInt64() {
@@ -53,10 +53,10 @@ func Duration(s string) (time.Duration, error) {
 	return time.Duration(total.Int64()), nil
 }
 
-// Count reads what Duration reads, except for a bare number, and returns how many units that is.
+// DurationIn reads what Duration reads, except for a bare number, and returns how many units that is.
 // The duration may exceed the 292 years of a time.Duration. ok is false if the text is no duration,
 // or if the count is not a whole number ("1500ms" in seconds) or does not fit.
-func Count(s string, unit time.Duration) (n int64, ok bool) {
+func DurationIn(s string, unit time.Duration) (n int64, ok bool) {
 	total, roundedOff, err := nanoseconds(s, units)
 	if s == "" || err != nil || capitalM().MatchString(s) {
 		return 0, false
@@ -71,8 +71,8 @@ func Count(s string, unit time.Duration) (n int64, ok bool) {
 	return count.Int64(), count.IsInt64() && math.Abs(excess) <= tolerance
 }
 
-// MonthsOrMinutes says what to write in place of a number that is followed by a capital M.
-func MonthsOrMinutes(number string) string {
+// MonthsOrMinutesHint says what to write in place of a number that is followed by a capital M.
+func MonthsOrMinutesHint(number string) string {
 	months, _ := strconv.ParseFloat(number, 64) // only advice depends on it
 	return fmt.Sprintf("use %.0fd for months or %sm for minutes", math.Round(30*months), number)
 }

@@ -16,7 +16,7 @@ func TestFlagsAndSettingsReadTheSameDurations(t *testing.T) {
 		if got, err := Duration(text); err != nil || got != time.Duration(millis)*time.Millisecond {
 			t.Errorf("Duration(%q) = %s, %v", text, got, err)
 		}
-		if got, ok := Count(text, time.Millisecond); !ok || got != millis {
+		if got, ok := DurationIn(text, time.Millisecond); !ok || got != millis {
 			t.Errorf("Count(%q) = %d, %v", text, got, ok)
 		}
 	}
@@ -27,7 +27,7 @@ func TestFlagsAndSettingsReadTheSameDurations(t *testing.T) {
 		if got, err := Duration(text); err == nil {
 			t.Errorf("Duration(%q) = %s", text, got)
 		}
-		if got, ok := Count(text, time.Millisecond); ok {
+		if got, ok := DurationIn(text, time.Millisecond); ok {
 			t.Errorf("Count(%q) = %d", text, got)
 		}
 	}
@@ -42,29 +42,29 @@ func TestDurationTakesBareMillisecondsAndFractionsOfThem(t *testing.T) {
 }
 
 func TestCountIsExactBeyond292Years(t *testing.T) {
-	const refused = -1
+	const rejected = -1
 	for _, c := range []struct {
 		text string
 		unit time.Duration
 		want int64
 	}{
 		{"9223372036854775807ms", time.Millisecond, math.MaxInt64},
-		{"9223372036854775807ms1ms", time.Millisecond, refused},
-		{"9223372036854775001ms", time.Second, refused},
+		{"9223372036854775807ms1ms", time.Millisecond, rejected},
+		{"9223372036854775001ms", time.Second, rejected},
 		{"365000.5d", time.Millisecond, 365000*86400_000 + 43200_000},
 		{"1000.3333333333334d", time.Hour, 24008},
 		{"1h30m30m", time.Hour, 2},
-		{"1h30m", time.Hour, refused},
-		{"1500ms", time.Second, refused},
-		{"1.5ms", time.Millisecond, refused},
-		{"0.0000001ms", time.Millisecond, refused},
-		{"1.0000001ms", time.Millisecond, refused},
+		{"1h30m", time.Hour, rejected},
+		{"1500ms", time.Second, rejected},
+		{"1.5ms", time.Millisecond, rejected},
+		{"0.0000001ms", time.Millisecond, rejected},
+		{"1.0000001ms", time.Millisecond, rejected},
 		{"0.1s", time.Millisecond, 100},
 		{"0.007s", time.Millisecond, 7},
-		{"1ms1ns", time.Millisecond, refused},
-		{"1.0", time.Millisecond, refused},
+		{"1ms1ns", time.Millisecond, rejected},
+		{"1.0", time.Millisecond, rejected},
 	} {
-		if got, ok := Count(c.text, c.unit); ok != (c.want != refused) || ok && got != c.want {
+		if got, ok := DurationIn(c.text, c.unit); ok != (c.want != rejected) || ok && got != c.want {
 			t.Errorf("%s in units of %s: %d, %v", c.text, c.unit, got, ok)
 		}
 	}

@@ -30,7 +30,7 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 		return now.Add(-d), err
 	}
 	if digits := strings.TrimPrefix(s, "+"); digits != "" && strings.Trim(digits, "0123456789") == "" {
-		if err := RefuseDate(digits); err != nil {
+		if err := CheckNotDate(digits); err != nil {
 			return time.Time{}, err
 		}
 		ms, err := strconv.ParseInt(s, 10, 64)
@@ -43,10 +43,10 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	return dateIn(s, local)
 }
 
-// RefuseDate returns an error for a number that also reads as a date, such as 20240101000000. It is
+// CheckNotDate returns an error for a number that also reads as a date, such as 20240101000000. It is
 // not taken as that date either: scripts write it in their local zone, which it does not name. No
 // time between 1977 and 2286 has such a number of milliseconds.
-func RefuseDate(digits string) error {
+func CheckNotDate(digits string) error {
 	const layout = "20060102150405"
 	n := len(digits)
 	if n < len("20060102") || n > len(layout) || n%2 != 0 {
@@ -63,9 +63,9 @@ func RefuseDate(digits string) error {
 // maxAhead allows for "tomorrow" in any zone, and for a clock that is wrong.
 const maxAhead = 48 * time.Hour
 
-// Past is Time for a command that deletes or restores up to a time. It refuses a time far in the
+// PastTime is Time for a command that deletes or restores up to a time. It refuses a time far in the
 // future, which is a slip that would select everything.
-func Past(s string, now time.Time) (time.Time, error) {
+func PastTime(s string, now time.Time) (time.Time, error) {
 	t, err := Time(s, now)
 	if err == nil && t.After(now.Add(maxAhead)) {
 		return time.Time{}, fmt.Errorf("%.60s is interpreted as %s, which is more than two days in the future",
@@ -74,30 +74,30 @@ func Past(s string, now time.Time) (time.Time, error) {
 	return t, err
 }
 
-// OtherUnitWarning is the format of the warning for a text of which MayBeOtherUnit holds.
-const OtherUnitWarning = "%s is in 1970, because a number is interpreted as a Unix timestamp in milliseconds, " +
+// WrongUnitWarning is the format of the warning for a text of which MayBeSecondsOrYear holds.
+const WrongUnitWarning = "%s is in 1970, because a number is interpreted as a Unix timestamp in milliseconds, " +
 	"not seconds or years"
 
-// MayBeOtherUnit reports whether s is a number that would be a time of our days if it counted
+// MayBeSecondsOrYear reports whether s is a number that would be a time of our days if it counted
 // seconds or years. Time reads it as milliseconds, which is in 1970.
-func MayBeOtherUnit(s string) bool {
+func MayBeSecondsOrYear(s string) bool {
 	n, err := strconv.ParseInt(strings.TrimPrefix(s, "@"), 10, 64)
 	return err == nil && (n >= 1e9 && n < 1e10 || n > 2000 && n < 2100)
 }
 
 var (
-	dateForm = pattern.Lazy(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
+	dateForm = pattern.New(`^(\d{4}-\d\d-\d\d)(?:[Tt ] *(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)? *(.*))?$`)
 	// A name after an offset only repeats it: Go prints "+0100 CET", Java "+01:00[Europe/Paris]".
-	offsetForm = pattern.Lazy(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
-	utcForm    = pattern.Lazy(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
-	regionForm = pattern.Lazy(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
+	offsetForm = pattern.New(`^(?i:(?:UTC|GMT) ?)?([+-])(\d\d?|\d{4}|\d\d?:\d\d)(?: [A-Z]{3,5}| ?\[.+\]| \(.+\))?$`)
+	utcForm    = pattern.New(`^(?i:Z|UTC?|GMT)(?:\[.+\])?$`)
+	regionForm = pattern.New(`^\[?([A-Z][A-Za-z]+(?:/[A-Z][\w+-]+)+)\]?$`)
 )
 
 // Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.
 func Date(s string) (time.Time, error) { return dateIn(s, time.UTC) }
 
-// IsLocal reports whether s is written as a date without a zone.
-func IsLocal(s string) bool {
+// HasNoZone reports whether s is written as a date without a zone.
+func HasNoZone(s string) bool {
 	m := dateForm().FindStringSubmatch(strings.TrimPrefix(s, "@"))
 	return m != nil && m[4] == ""
 }

@@ -73,10 +73,10 @@ func TestADateInDigitsIsNeverMilliseconds(t *testing.T) {
 
 func TestPastRefusesTheFarFuture(t *testing.T) {
 	now := time.Date(2026, 10, 1, 23, 0, 0, 0, time.UTC)
-	for s, refused := range map[string]bool{
+	for s, rejected := range map[string]bool{
 		"-2h": false, "now": false, "2026-10-03": false, "2026-10-04": true, "2062-10-01": true, "20241301000000": true,
 	} {
-		if _, err := Past(s, now); (err != nil) != refused {
+		if _, err := PastTime(s, now); (err != nil) != rejected {
 			t.Errorf("%s: %v", s, err)
 		}
 	}

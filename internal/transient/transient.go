@@ -15,37 +15,37 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Poll reports whether an error of a poll is only a notice, after which franz-go continues by
+// PollError reports whether an error of a poll is only a notice, after which franz-go continues by
 // itself. Errors that every new attempt would meet again are not: authorization, a login, a fenced
 // static member, or a setting that the group does not accept.
-func Poll(err error) bool {
+func PollError(err error) bool {
 	if _, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
 		return true
 	}
 	if _, ok := errors.AsType[*kgo.ErrGroupSession](err); !ok {
 		return false
 	}
-	if refusal, ok := errors.AsType[*kerr.Error](err); ok {
-		return refusal.Retriable || Commit(err)
+	if kafkaErr, ok := errors.AsType[*kerr.Error](err); ok {
+		return kafkaErr.Retriable || CommitError(err)
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return !untrusted
 }
 
-// Metadata reports whether an error of a poll says that franz-go cannot load the cluster's metadata.
+// MetadataError reports whether an error of a poll says that franz-go cannot load the cluster's metadata.
 // It keeps trying, and the cause is often temporary although it looks like a wrong TLS or SASL
 // setting: a proxy or a port that Docker publishes closes new connections while the broker is down.
-func Metadata(e kgo.FetchError) bool {
+func MetadataError(e kgo.FetchError) bool {
 	ended := errors.Is(e.Err, kgo.ErrClientClosed) || errors.Is(e.Err, context.Canceled) ||
 		errors.Is(e.Err, context.DeadlineExceeded)
 	return e.Topic == "" && e.Partition == -1 && !ended
 }
 
-// Commit reports whether a commit failed because the group has rebalanced or dropped the member.
+// CommitError reports whether a commit failed because the group has rebalanced or dropped the member.
 // The member joins again, and the next owner of each partition starts at the last committed offset.
-func Commit(err error) bool {
-	refusal, _ := errors.AsType[*kerr.Error](err)
-	switch refusal {
+func CommitError(err error) bool {
+	kafkaErr, _ := errors.AsType[*kerr.Error](err)
+	switch kafkaErr {
 	case kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch,
 		kerr.FencedMemberEpoch:
 		return true

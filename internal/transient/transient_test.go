@@ -27,7 +27,7 @@ func TestOnlyReportsPass(t *testing.T) {
 		kerr.OffsetOutOfRange:                        false,
 		kgo.ErrClientClosed:                          false,
 	} {
-		if Poll(err) != want {
+		if PollError(err) != want {
 			t.Errorf("%v: passes is %t", err, !want)
 		}
 	}

@@ -20,9 +20,9 @@ var KeepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interva
 // connection to a paused peer whose receive window stays full.
 func LimitRetransmission(fd uintptr) { _ = limitRetransmission(fd, retransmitSeconds) }
 
-// Watch gives both options to the connections of a dialer. It is for clients whose requests are too
+// ConfigureDialer gives both options to the connections of a dialer. It is for clients whose requests are too
 // small to fill a window.
-func Watch(d *net.Dialer) {
+func ConfigureDialer(d *net.Dialer) {
 	d.KeepAliveConfig = KeepAlive
 	d.Control = func(_, _ string, c syscall.RawConn) error { return c.Control(LimitRetransmission) }
 }

@@ -26,7 +26,7 @@ func TestSyncOfTheDisk(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got, want)
 		}
 	}
-	if err := d.Sync(); !errors.Is(err, ErrDead) {
+	if err := d.Sync(); !errors.Is(err, ErrStaleFile) {
 		t.Errorf("a handle of before the cut: %v", err)
 	}
 }

@@ -21,30 +21,30 @@ var errAfterCrash = fmt.Errorf("%w before this operation", ErrCrashed)
 // Kind says what an operation does.
 type Kind string
 
-// The kinds of operations. Those in Changes alter what is on disk or what of it is durable.
+// The kinds of operations. Those in MutatingKinds alter what is on disk or what of it is durable.
 const (
-	Create   Kind = "create" // an open that makes the file
-	Open     Kind = "open"
-	Read     Kind = "read"
-	Write    Kind = "write"
-	Sync     Kind = "sync"
-	Truncate Kind = "truncate"
-	Map      Kind = "map"
-	Rename   Kind = "rename"
-	Remove   Kind = "remove"
-	Mkdir    Kind = "mkdir"
-	SyncDir  Kind = "syncdir"
-	ReadDir  Kind = "readdir"
-	Stat     Kind = "stat"
-	Lock     Kind = "lock"
-	SetTime  Kind = "settime"
-	Space    Kind = "space"
-	SyncDisk Kind = "syncdisk"
-	Reserve  Kind = "reserve"
+	Create      Kind = "create" // an open that makes the file
+	Open        Kind = "open"
+	Read        Kind = "read"
+	Write       Kind = "write"
+	Sync        Kind = "sync"
+	Truncate    Kind = "truncate"
+	Map         Kind = "map"
+	Rename      Kind = "rename"
+	Remove      Kind = "remove"
+	Mkdir       Kind = "mkdir"
+	SyncDir     Kind = "syncdir"
+	ReadDir     Kind = "readdir"
+	Stat        Kind = "stat"
+	Lock        Kind = "lock"
+	SetTime     Kind = "settime"
+	Space       Kind = "space"
+	SyncDisk    Kind = "syncdisk"
+	Preallocate Kind = "reserve"
 )
 
-// Changes are the kinds that alter what is on disk: the points at which a crash makes a difference.
-func Changes() []Kind {
+// MutatingKinds are the kinds that alter what is on disk: the points at which a crash makes a difference.
+func MutatingKinds() []Kind {
 	return []Kind{Create, Write, Sync, Truncate, Rename, Remove, Mkdir, SyncDir, SyncDisk}
 }
 
@@ -96,12 +96,12 @@ type nthFault struct {
 	crash bool
 }
 
-// NewFaulty wraps inner. It records Changes.
+// NewFaulty wraps inner. It records MutatingKinds.
 func NewFaulty(inner FS) *Faulty {
 	f := &Faulty{inner: inner}
 	f.mu.counts = map[Kind]int{}
 	f.mu.nth = map[int]nthFault{}
-	f.mu.record = Changes()
+	f.mu.record = MutatingKinds()
 	return f
 }
 
@@ -143,8 +143,8 @@ func (f *Faulty) Crashed() bool {
 	return f.mu.crashed
 }
 
-// Heal removes all planned faults and the hook, and undoes a simulated crash.
-func (f *Faulty) Heal() {
+// ClearFaults removes all planned faults and the hook, and undoes a simulated crash.
+func (f *Faulty) ClearFaults() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.hook = nil
@@ -441,11 +441,11 @@ func (f *faultyFile) beforeSync(n int64) error {
 	return err
 }
 
-func (f *faultyFile) Reserve(off, n int64) error {
-	if err := f.f.faultFor(Op{Kind: Reserve, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
+func (f *faultyFile) Preallocate(off, n int64) error {
+	if err := f.f.faultFor(Op{Kind: Preallocate, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
 		return err
 	}
-	return f.File.Reserve(off, n)
+	return f.File.Preallocate(off, n)
 }
 
 func (f *faultyFile) Truncate(size int64) error {

@@ -27,14 +27,14 @@ func ReadOnly(op Op) *Fault {
 	switch {
 	case op.Kind == SyncDisk:
 		return &Fault{Err: errIgnored}
-	case slices.Contains(Changes(), op.Kind):
+	case slices.Contains(MutatingKinds(), op.Kind):
 		return &Fault{Err: syscall.EROFS}
 	}
 	return nil
 }
 
-// Overlay refuses to rename the directories of fsys, as overlayfs does with those of a container's image.
-func Overlay(fsys FS) func(Op) *Fault {
+// FailDirRenames refuses to rename the directories of fsys, as overlayfs does with those of a container's image.
+func FailDirRenames(fsys FS) func(Op) *Fault {
 	return func(op Op) *Fault {
 		if op.Kind != Rename {
 			return nil
@@ -49,7 +49,7 @@ func Overlay(fsys FS) func(Op) *Fault {
 // StallUntil blocks every change until end is closed. Then they all succeed.
 func StallUntil(end <-chan struct{}) func(Op) *Fault {
 	return func(op Op) *Fault {
-		if slices.Contains(Changes(), op.Kind) {
+		if slices.Contains(MutatingKinds(), op.Kind) {
 			<-end
 		}
 		return nil

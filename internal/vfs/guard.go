@@ -5,23 +5,23 @@ import (
 	"runtime/debug"
 )
 
-// FaultError says that a read of mapped bytes failed: the file was truncated under the mapping, or the disk had an error.
+// MappingFaultError says that a read of mapped bytes failed: the file was truncated under the mapping, or the disk had an error.
 // Reading the file with pread tells which.
-type FaultError struct{ Addr uintptr }
+type MappingFaultError struct{ Addr uintptr }
 
-func (e *FaultError) Error() string {
+func (e *MappingFaultError) Error() string {
 	return fmt.Sprintf("memory fault at %#x in a mapped file", e.Addr)
 }
 
-// Guard runs f, which loads mapped bytes, on this goroutine. A fault (SIGBUS) in it becomes a *FaultError where it would
+// CatchMappingFault runs f, which loads mapped bytes, on this goroutine. A fault (SIGBUS) in it becomes a *MappingFaultError where it would
 // end the process otherwise. Other panics pass through.
-func Guard(f func()) (err error) {
+func CatchMappingFault(f func()) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
 		case interface{ Addr() uintptr }: // what the runtime panics with on a fault; nothing else has this method
-			err = &FaultError{r.Addr()}
+			err = &MappingFaultError{r.Addr()}
 		default:
 			panic(r)
 		}

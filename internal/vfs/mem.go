@@ -16,7 +16,7 @@ import (
 )
 
 // Mem is a file system in memory that simulates power failures. It tracks unsynced pages and
-// directory changes. PowerCut keeps a seeded subset of them, and may tear a page between two
+// directory changes. PowerLoss keeps a seeded subset of them, and may tear a page between two
 // sectors. It is stricter than ext4: syncing a file does not make its name durable.
 type Mem struct {
 	wall func() time.Time
@@ -29,10 +29,10 @@ type Mem struct {
 
 		ignoreCase bool
 	}
-	life           atomic.Int64 // incremented by each power failure and kill, which invalidates open files
+	generation     atomic.Int64 // incremented by each power failure and kill, which invalidates open files
 	boots          atomic.Int64 // simulated power failures so far
 	capacity, used atomic.Int64 // bytes
-	others         atomic.Int64 // bytes beyond the capacity, which other programs use
+	externalUsage  atomic.Int64 // bytes beyond the capacity, which other programs use
 }
 
 // reserveSpace reserves up to n bytes of the disk and says how many fit. A negative n gives bytes
@@ -105,8 +105,8 @@ func (m *Mem) SetClock(wall func() time.Time) { m.wall = wall }
 // SetCapacity sets the size of the disk in bytes. Writes beyond it fail with ENOSPC.
 func (m *Mem) SetCapacity(n int64) { m.capacity.Store(n) }
 
-// SetOthers makes the disk n bytes larger than its capacity, as if other programs' files took those.
-func (m *Mem) SetOthers(n int64) { m.others.Store(n) }
+// SetExternalUsage makes the disk n bytes larger than its capacity, as if other programs' files took those.
+func (m *Mem) SetExternalUsage(n int64) { m.externalUsage.Store(n) }
 
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
 
@@ -192,7 +192,7 @@ func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	if err != nil {
 		return nil, pathError("open", name, err)
 	}
-	f := &memFile{m: m, node: n, name: name, flag: flag, life: m.life.Load()}
+	f := &memFile{m: m, node: n, name: name, flag: flag, generation: m.generation.Load()}
 	if flag&os.O_TRUNC != 0 && flag&(os.O_WRONLY|os.O_RDWR) != 0 {
 		m.reserveSpace(n.truncate(0))
 	}
@@ -450,7 +450,7 @@ func (m *Mem) Space(name string) (total, free int64, err error) {
 		return 0, 0, pathError("statfs", name, err)
 	}
 	total = m.capacity.Load()
-	return total + m.others.Load(), max(0, total-m.used.Load()), nil
+	return total + m.externalUsage.Load(), max(0, total-m.used.Load()), nil
 }
 
 // OpenDisk implements FS.
@@ -460,21 +460,21 @@ func (m *Mem) OpenDisk(name string) (Disk, error) {
 	if _, err := m.lookupLocked(name); err != nil {
 		return nil, pathError("open", name, err)
 	}
-	return &memDisk{m: m, name: name, life: m.life.Load()}, nil
+	return &memDisk{m: m, name: name, generation: m.generation.Load()}, nil
 }
 
 type memDisk struct {
-	m    *Mem
-	name string
-	life int64
+	m          *Mem
+	name       string
+	generation int64
 }
 
 // Sync applies all changes of directories and syncs all files that have a name.
 func (d *memDisk) Sync() error {
 	d.m.mu.Lock()
 	defer d.m.mu.Unlock()
-	if d.life != d.m.life.Load() {
-		return pathError("syncfs", d.name, ErrDead)
+	if d.generation != d.m.generation.Load() {
+		return pathError("syncfs", d.name, ErrStaleFile)
 	}
 	d.m.eachLocked(func(dir *memDir) {
 		for _, c := range dir.pending {

@@ -14,19 +14,19 @@ func (m *Mem) KillProcess() {
 	m.invalidateOpenFilesLocked()
 }
 
-// PowerCut simulates a power failure. It keeps or loses each unsynced page and directory change,
+// PowerLoss simulates a power failure. It keeps or loses each unsynced page and directory change,
 // according to the seed. Open files and locks are gone. Everything that was kept counts as synced.
-func (m *Mem) PowerCut() {
+func (m *Mem) PowerLoss() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failPowerLocked(survivalChooser{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
+	m.losePowerLocked(survivalChooser{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
 // LoseUnsynced simulates a power failure that loses everything that was not synced.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failPowerLocked(survivalChooser{m.mu.rng, 0})
+	m.losePowerLocked(survivalChooser{m.mu.rng, 0})
 }
 
 // BootID identifies the boot of the machine that a Mem simulates: it changes with each power
@@ -51,11 +51,11 @@ type survivalChooser struct {
 func (k survivalChooser) keeps() bool { return k.p > 0 && k.rng.Float64() < k.p }
 
 func (m *Mem) invalidateOpenFilesLocked() {
-	m.life.Add(1)
+	m.generation.Add(1)
 	clear(m.mu.locks)
 }
 
-func (m *Mem) failPowerLocked(k survivalChooser) {
+func (m *Mem) losePowerLocked(k survivalChooser) {
 	m.boots.Add(1)
 	m.invalidateOpenFilesLocked()
 	var changes []*dirChange
@@ -107,7 +107,7 @@ func (d *memDir) survivingTree(k survivalChooser, inodes map[*inode]*inode) *mem
 			n.entries[name] = node.survivingTree(k, inodes)
 		case *inode:
 			if inodes[node] == nil {
-				inodes[node] = node.afterPowerFailure(k)
+				inodes[node] = node.afterPowerLoss(k)
 			}
 			n.entries[name] = inodes[node]
 		}

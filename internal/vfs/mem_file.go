@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// ErrDead says that the file was opened before the machine lost power, or by a process that was killed since.
-var ErrDead = errors.New("file belongs to a process that ended")
+// ErrStaleFile says that the file was opened before the machine lost power, or by a process that was killed since.
+var ErrStaleFile = errors.New("file belongs to a process that ended")
 
 const (
 	pageSize   = 4096
@@ -145,8 +145,8 @@ func (i *inode) freedLocked() int64 {
 	return int64(len(i.data))
 }
 
-// afterPowerFailure returns the file as a power failure leaves it.
-func (i *inode) afterPowerFailure(k survivalChooser) *inode {
+// afterPowerLoss returns the file as a power failure leaves it.
+func (i *inode) afterPowerLoss(k survivalChooser) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	size := i.synced
@@ -185,20 +185,20 @@ func (i *inode) afterPowerFailure(k survivalChooser) *inode {
 
 // memFile is an open file of Mem.
 type memFile struct {
-	m      *Mem
-	node   *inode
-	name   string
-	flag   int
-	life   int64
-	closed atomic.Bool
+	m          *Mem
+	node       *inode
+	name       string
+	flag       int
+	generation int64
+	closed     atomic.Bool
 }
 
 func (f *memFile) check(op string, need int) error {
 	switch {
 	case f.closed.Load():
 		return pathError(op, f.name, fs.ErrClosed)
-	case f.life != f.m.life.Load():
-		return pathError(op, f.name, ErrDead)
+	case f.generation != f.m.generation.Load():
+		return pathError(op, f.name, ErrStaleFile)
 	case need == os.O_WRONLY && f.flag&(os.O_WRONLY|os.O_RDWR) == 0, need == os.O_RDONLY && f.flag&os.O_WRONLY != 0:
 		return pathError(op, f.name, syscall.EBADF)
 	}
@@ -331,14 +331,14 @@ func (f *memFile) Size() (int64, error) {
 
 func (f *memFile) Name() string { return f.name }
 
-// Reserve does nothing in memory.
-func (f *memFile) Reserve(int64, int64) error { return nil }
+// Preallocate does nothing in memory.
+func (f *memFile) Preallocate(int64, int64) error { return nil }
 
-func (f *memFile) GainsFromReserve() bool { return true }
+func (f *memFile) PreallocationHelps() bool { return true }
 
-func (f *memFile) CacheBlock() int64 { return 16 << 10 }
+func (f *memFile) CacheBlockSize() int64 { return 16 << 10 }
 
-func (f *memFile) Sendfile() *os.File { return nil }
+func (f *memFile) OSFile() *os.File { return nil }
 
 func (f *memFile) Map(n int64) (Mapping, error) {
 	if err := f.check("mmap", os.O_RDONLY); err != nil {
@@ -357,7 +357,7 @@ func (f *memFile) Close() error {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
 	freed := f.node.countOpen(-1)
-	if f.life == f.m.life.Load() {
+	if f.generation == f.m.generation.Load() {
 		f.m.reserveSpace(-freed)
 	}
 	return nil

@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// others are the permission bits that OS clears on every new file and directory, whatever the
+// otherUsersPerm are the permission bits that OS clears on every new file and directory, whatever the
 // caller and the umask allow. Otherwise any local user could read records without a login. The
 // group's permissions stay, because backups and Kubernetes volumes rely on them. Existing files
 // keep their mode.
-const others fs.FileMode = 0o007
+const otherUsersPerm fs.FileMode = 0o007
 
 // OthersCanRead reports whether every user of this machine can read a file. With patterns, path is
 // a directory, each pattern matches the names of one level below it, and one readable file is

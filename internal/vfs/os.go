@@ -18,7 +18,7 @@ func OS() FS { return osFS{} }
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	perm &^= others
+	perm &^= otherUsersPerm
 	f, err := openWithoutAtime(name, flag, perm)
 	if flag&Direct != 0 && errors.Is(err, syscall.EINVAL) {
 		f, err = openWithoutAtime(name, flag&^Direct, perm)
@@ -57,10 +57,10 @@ func (osFS) ReadDir(name string) ([]fs.DirEntry, error) {
 }
 
 func (osFS) MkdirAll(name string, perm fs.FileMode) error {
-	if os.Mkdir(name, perm&^others) == nil { // the usual case, which needs no check of the parents
+	if os.Mkdir(name, perm&^otherUsersPerm) == nil { // the usual case, which needs no check of the parents
 		return nil
 	}
-	return os.MkdirAll(name, perm&^others)
+	return os.MkdirAll(name, perm&^otherUsersPerm)
 }
 
 func (osFS) Stat(name string) (fs.FileInfo, error)     { return os.Stat(name) }
@@ -90,7 +90,7 @@ type osFile struct {
 	raw syscall.RawConn
 }
 
-func (f *osFile) Sendfile() *os.File { return f.File }
+func (f *osFile) OSFile() *os.File { return f.File }
 
 func (f *osFile) Size() (int64, error) {
 	i, err := f.Stat()

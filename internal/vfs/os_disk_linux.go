@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wholeFilesystems are the types on which syncfs(2) is known to flush everything, including the disk's cache, and to
+// syncfsTypes are the types on which syncfs(2) is known to flush everything, including the disk's cache, and to
 // report write errors. overlayfs does not pass the errors up, and FUSE does not pass the call to its server.
-var wholeFilesystems = [...]uint32{
+var syncfsTypes = [...]uint32{
 	unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
 	unix.TMPFS_MAGIC,
 }
@@ -33,7 +33,7 @@ func (osFS) OpenDisk(name string) (Disk, error) {
 	if err := ignoringEINTR(func() error { return unix.Fstatfs(int(f.Fd()), &s) }); err != nil {
 		return nil, errors.Join(&fs.PathError{Op: "statfs", Path: name, Err: err}, f.Close())
 	}
-	if !slices.Contains(wholeFilesystems[:], uint32(s.Type)) || s.Type == unix.EXT4_SUPER_MAGIC && usesExt2Driver(f) {
+	if !slices.Contains(syncfsTypes[:], uint32(s.Type)) || s.Type == unix.EXT4_SUPER_MAGIC && usesExt2Driver(f) {
 		return nil, errors.Join(&fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}, f.Close())
 	}
 	return osDisk{f}, nil

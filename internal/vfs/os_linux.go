@@ -44,7 +44,7 @@ func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 func (f *osFile) WriteBack(off, n int64) error {
 	return f.control("sync_file_range", func(fd int) error {
 		// An empty set of flags does nothing, so its error cannot be that of a write.
-		if refused := unix.SyncFileRange(fd, off, n, 0) != nil; refused {
+		if unavailable := unix.SyncFileRange(fd, off, n, 0) != nil; unavailable {
 			return nil
 		}
 		err := ignoringEINTR(func() error { return unix.SyncFileRange(fd, off, n, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) })
@@ -64,16 +64,16 @@ func (f *osFile) fsType() uint32 {
 	return uint32(s.Type)
 }
 
-// Reserve is fallocate without a change of size. It returns an error where that is unsupported.
-func (f *osFile) Reserve(off, n int64) error {
+// Preallocate is fallocate without a change of size. It returns an error where that is unsupported.
+func (f *osFile) Preallocate(off, n int64) error {
 	return f.control("fallocate", func(fd int) error {
 		return ignoringEINTR(func() error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n) })
 	})
 }
 
-// GainsFromReserve reports whether preallocation makes appends faster. That was measured on ext4
+// PreallocationHelps reports whether preallocation makes appends faster. That was measured on ext4
 // and XFS.
-func (f *osFile) GainsFromReserve() bool {
+func (f *osFile) PreallocationHelps() bool {
 	t := f.fsType()
 	return t == unix.EXT4_SUPER_MAGIC || t == unix.XFS_SUPER_MAGIC
 }
@@ -85,9 +85,9 @@ const Direct = unix.O_DIRECT
 // noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
 const noAccessTime = unix.O_NOATIME
 
-// CacheBlock returns the size of the page cache's blocks on file systems whose buffered writes use
+// CacheBlockSize returns the size of the page cache's blocks on file systems whose buffered writes use
 // large folios. Blocks above 128 KiB gain nothing more.
-func (f *osFile) CacheBlock() int64 {
+func (f *osFile) CacheBlockSize() int64 {
 	if t := f.fsType(); t == unix.XFS_SUPER_MAGIC && kernelAtLeast(6, 6) || t == unix.EXT4_SUPER_MAGIC && kernelAtLeast(6, 16) {
 		return 128 << 10
 	}
@@ -130,10 +130,10 @@ func (f *osFile) CachedUntil(off, end int64) int64 {
 
 // Prefetch asks in pieces, because the kernel cuts each request to the device's read-ahead.
 func (f *osFile) Prefetch(off, n int64) {
-	const piece = 128 << 10
+	const chunk = 128 << 10
 	_ = f.control("fadvise", func(fd int) (err error) {
-		for end := off + n; off < end && err == nil; off += piece {
-			err = unix.Fadvise(fd, off, min(piece, end-off), unix.FADV_WILLNEED)
+		for end := off + n; off < end && err == nil; off += chunk {
+			err = unix.Fadvise(fd, off, min(chunk, end-off), unix.FADV_WILLNEED)
 		}
 		return err
 	})

@@ -26,9 +26,9 @@ func open(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// ExpectDescriptors makes room for n more open files. Otherwise Linux doubles the table of
+// GrowDescriptorTable makes room for n more open files. Otherwise Linux doubles the table of
 // descriptors step by step, and each step stops every open for tens of milliseconds.
-func ExpectDescriptors(n int) {
+func GrowDescriptorTable(n int) {
 	f, err := os.Open(os.DevNull)
 	if err != nil {
 		return

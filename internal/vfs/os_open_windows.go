@@ -11,5 +11,5 @@ func open(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.OpenFile(name, flag, perm)
 }
 
-// ExpectDescriptors does nothing.
-func ExpectDescriptors(int) {}
+// GrowDescriptorTable does nothing.
+func GrowDescriptorTable(int) {}

@@ -31,13 +31,13 @@ func (*osFile) CachedUntil(_, end int64) int64 { return end }
 
 func (*osFile) Prefetch(_, _ int64) {}
 
-func (*osFile) GainsFromReserve() bool { return false }
+func (*osFile) PreallocationHelps() bool { return false }
 
-func (*osFile) CacheBlock() int64 { return 0 }
+func (*osFile) CacheBlockSize() int64 { return 0 }
 
 const noAccessTime = 0
 
-func (f *osFile) Reserve(_, _ int64) error {
+func (f *osFile) Preallocate(_, _ int64) error {
 	return &fs.PathError{Op: "fallocate", Path: f.Name(), Err: errors.ErrUnsupported}
 }
 

@@ -25,7 +25,7 @@ func TestEvictedPagesAreNotCached(t *testing.T) {
 	if !f.Cached(2*unit+1) || f.Cached(7*unit) {
 		t.Errorf("cached: a written page %t, a hole %t", f.Cached(2*unit+1), f.Cached(7*unit))
 	}
-	if onDisk := f.GainsFromReserve(); onDisk && f.Cached(unit) { // tmpfs has nowhere else to keep it
+	if onDisk := f.PreallocationHelps(); onDisk && f.Cached(unit) { // tmpfs has nowhere else to keep it
 		t.Error("an evicted page is cached")
 	}
 }

@@ -14,7 +14,7 @@ func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
 	}
 	defer func() { _ = f.Close() }()
 	blocks := func() int64 {
-		info, err := f.Sendfile().Stat()
+		info, err := f.OSFile().Stat()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +23,7 @@ func TestReserveTakesRoomAndLeavesTheSize(t *testing.T) {
 	if _, err := f.WriteAt(make([]byte, 4096), 0); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Reserve(4096, 1<<20); err != nil {
+	if err := f.Preallocate(4096, 1<<20); err != nil {
 		t.Fatal(err)
 	}
 	if size, err := f.Size(); err != nil || size != 4096 {
@@ -46,7 +46,7 @@ func TestOtherFileSystemsGainNothingFromReserving(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if f.GainsFromReserve() {
+	if f.PreallocationHelps() {
 		t.Error("a file system that is neither ext4 nor XFS gets reservations")
 	}
 }

@@ -36,7 +36,7 @@ func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
 		t.Fatalf("file system %#x: supported %t, %v; want %t", kind, supported, err, want)
 	}
 	var pages unix.Cachestat_t
-	if !supported || unix.Cachestat(uint(f.Sendfile().Fd()), &unix.CachestatRange{Len: n}, &pages, 0) != nil {
+	if !supported || unix.Cachestat(uint(f.OSFile().Fd()), &unix.CachestatRange{Len: n}, &pages, 0) != nil {
 		t.Skip("needs ext4 or XFS, and cachestat(2) of Linux 6.5")
 	}
 	if pages.Dirty+pages.Writeback > 0 {
@@ -47,7 +47,7 @@ func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
 func TestWriteBackAndPrefetchKeepToTheirRange(t *testing.T) {
 	const n = 4 << 20
 	f := openOS(t, filepath.Join(t.TempDir(), "f"), os.O_RDWR)
-	if !f.GainsFromReserve() {
+	if !f.PreallocationHelps() {
 		t.Skip("needs ext4 or XFS")
 	}
 	if _, err := f.WriteAt(make([]byte, 2*n), 0); err != nil {
@@ -57,7 +57,7 @@ func TestWriteBackAndPrefetchKeepToTheirRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	var pages unix.Cachestat_t
-	_ = unix.Cachestat(uint(f.Sendfile().Fd()), &unix.CachestatRange{Off: n}, &pages, 0) // needs Linux 6.5
+	_ = unix.Cachestat(uint(f.OSFile().Fd()), &unix.CachestatRange{Off: n}, &pages, 0) // needs Linux 6.5
 	if pages.Dirty+pages.Writeback > 0 {
 		t.Errorf("pages of the range: %+v", pages)
 	}

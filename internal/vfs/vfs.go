@@ -82,20 +82,20 @@ type File interface {
 	CachedUntil(off, end int64) int64
 	// Prefetch starts to load n bytes from off on into the page cache, and no more. It is advice.
 	Prefetch(off, n int64)
-	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
-	Reserve(off, n int64) error
-	// GainsFromReserve reports whether appends should go to reserved space. btrfs would store them uncompressed there.
-	GainsFromReserve() bool
-	// CacheBlock is the size of an aligned write that the page cache stores as one block, or 0 if it keeps single pages.
-	CacheBlock() int64
+	// Preallocate allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
+	Preallocate(off, n int64) error
+	// PreallocationHelps reports whether appends should go to reserved space. btrfs would store them uncompressed there.
+	PreallocationHelps() bool
+	// CacheBlockSize is the size of an aligned write that the page cache stores as one block, or 0 if it keeps single pages.
+	CacheBlockSize() int64
 	Truncate(size int64) error
 	Size() (int64, error)
 	Name() string
-	// Map maps the first n bytes, read only. Loading mapped bytes can fault: see Guard. n 0 gives an empty mapping.
+	// Map maps the first n bytes, read only. Loading mapped bytes can fault: see CatchMappingFault. n 0 gives an empty mapping.
 	Map(n int64) (Mapping, error)
-	// Sendfile returns the operating system's file, also on systems without sendfile, or nil for a
+	// OSFile returns the operating system's file, also on systems without sendfile, or nil for a
 	// file in memory. It is closed with the File.
-	Sendfile() *os.File
+	OSFile() *os.File
 }
 
 // Mapping is a read-only view of a file's first bytes, valid until Close, even if the File is closed before.

@@ -147,12 +147,12 @@ func TestPowerCutKeepsExactlyWhatWasSyncedAtLeast(t *testing.T) {
 		_, err = f.WriteAt([]byte(strings.Repeat("b", 2*pageSize)), 2*pageSize)
 		must(t, err)
 		put(t, m, "/d/nameless", "x", true)
-		m.PowerCut()
+		m.PowerLoss()
 		got := get(t, m, "/d/synced")
 		if len(got) < 3*pageSize || got[:2*pageSize] != strings.Repeat("a", 2*pageSize) {
 			t.Fatalf("seed %d: synced bytes are gone", seed)
 		}
-		if _, err := f.WriteAt([]byte("x"), 0); !errors.Is(err, ErrDead) {
+		if _, err := f.WriteAt([]byte("x"), 0); !errors.Is(err, ErrStaleFile) {
 			t.Fatalf("seed %d: a file of the old life takes a write: %v", seed, err)
 		}
 		switch page := got[2*pageSize : 3*pageSize]; {
@@ -205,7 +205,7 @@ func TestRenameIsKeptWholeOrNotAtAll(t *testing.T) {
 		put(t, m, "/b", "B", true)
 		must(t, m.SyncDir("/"))
 		must(t, m.Rename("/a", "/b"))
-		m.PowerCut()
+		m.PowerLoss()
 		if got := get(t, m, "/a") + get(t, m, "/b"); got != "AB" && got != "-A" {
 			t.Fatalf("seed %d: %s", seed, got)
 		}
@@ -218,7 +218,7 @@ func TestPowerCutRepeatsUnderItsSeed(t *testing.T) {
 		for i := range 50 {
 			put(t, m, fmt.Sprint("/f", i), strings.Repeat("x", 100*i), i%2 == 0)
 		}
-		m.PowerCut()
+		m.PowerLoss()
 		out := ""
 		es, err := m.ReadDir("/")
 		must(t, err)
@@ -299,7 +299,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	for n := 1; ; n++ {
 		m := NewMem(1)
 		f := NewFaulty(m)
-		f.CrashAt(n, Changes()...)
+		f.CrashAt(n, MutatingKinds()...)
 		err := work(f)
 		if !f.Crashed() {
 			must(t, err)
@@ -393,8 +393,8 @@ func TestGuardTurnsAFaultIntoAnError(t *testing.T) {
 	must(t, err)
 	must(t, f.Truncate(0))
 	sum := 0
-	var fault *FaultError
-	if err := Guard(func() { sum += int(m.Bytes()[pageSize]) }); !errors.As(err, &fault) || fault.Addr == 0 {
+	var fault *MappingFaultError
+	if err := CatchMappingFault(func() { sum += int(m.Bytes()[pageSize]) }); !errors.As(err, &fault) || fault.Addr == 0 {
 		t.Errorf("loading behind the end gave %v, sum %d", err, sum)
 	}
 	must(t, m.Close())
@@ -404,7 +404,7 @@ func TestGuardTurnsAFaultIntoAnError(t *testing.T) {
 			t.Error("Guard swallowed a panic that is a bug")
 		}
 	}()
-	_ = Guard(func() { var p *int; *p = 1 })
+	_ = CatchMappingFault(func() { var p *int; *p = 1 })
 }
 
 func TestCloseNeverLetsAWriteReachAnotherFile(t *testing.T) {

@@ -8,14 +8,14 @@ import (
 )
 
 // Describe returns what this broker knows of the brokers' clocks and defaults.
-func (s *Service) Describe() *private.Agreement {
+func (s *Service) Describe() *private.ExpiryStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.read()
-	leap, atStart := s.state.Doubt(now)
+	leap, atStart := s.state.UnconfirmedJump(now)
 	skews, sure := s.state.Skews()
-	a := &private.Agreement{
-		Unsettled: !s.state.Settled(), LeapMs: leap.Milliseconds(), LeapAtStart: atStart,
+	a := &private.ExpiryStatus{
+		AwaitingPeers: !s.state.Ready(), ClockJumpMs: leap.Milliseconds(), JumpAtStartup: atStart,
 		SkewMs: map[int32]int64{}, NoMajority: !sure,
 	}
 	for id, skew := range skews {
@@ -24,8 +24,8 @@ func (s *Service) Describe() *private.Agreement {
 		}
 	}
 	for _, d := range s.state.Differences(s.o.Image(), now) {
-		out := private.Difference{
-			Names: d.BrokerNames(), Deletes: d.Deletes, InForce: d.InForce, ForMs: d.For.Milliseconds(),
+		out := private.DefaultMismatch{
+			Names: d.BrokerNames(), AffectsDeletion: d.ControlsDeletion, Effective: d.Effective, ForMs: d.UnchangedFor.Milliseconds(),
 			Values: map[int32]string{},
 		}
 		for id, value := range d.Values {
@@ -34,19 +34,19 @@ func (s *Service) Describe() *private.Agreement {
 		for _, id := range d.Dynamic {
 			out.Dynamic = append(out.Dynamic, int32(id))
 		}
-		for _, id := range d.Chosen {
-			out.Chosen = append(out.Chosen, int32(id))
+		for _, id := range d.Explicit {
+			out.Explicit = append(out.Explicit, int32(id))
 		}
-		a.Differences = append(a.Differences, out)
+		a.Mismatches = append(a.Mismatches, out)
 	}
 	return a
 }
 
 // warnings returns the lines for the broker's log. Each stays the same while its cause lasts.
-func warnings(a *private.Agreement) (lines []string) {
+func warnings(a *private.ExpiryStatus) (lines []string) {
 	switch {
-	case a.LeapMs == 0 || a.Unsettled:
-	case a.LeapAtStart:
+	case a.ClockJumpMs == 0 || a.AwaitingPeers:
+	case a.JumpAtStartup:
 		lines = append(lines, "the broker is starting after a long downtime; in case its clock is wrong, it waits "+
 			"five minutes before deleting the data that expired during the downtime")
 	default:
@@ -56,7 +56,7 @@ func warnings(a *private.Agreement) (lines []string) {
 	for id := range a.SkewMs {
 		lines = append(lines, fmt.Sprintf("the clock of broker %d is out of sync with the other brokers", id))
 	}
-	for _, d := range a.Differences {
+	for _, d := range a.Mismatches {
 		lines = append(lines, "brokers have different values for "+d.Names[0]+"; run `kctl doctor` to see them")
 	}
 	return lines

@@ -16,24 +16,24 @@ func encode(m agree.Message) *wire.PbAgree {
 	for id, r := range m.Reports {
 		p.Reports[int32(id)] = &wire.PbAgree_Report{Incarnation: r.Incarnation[:], Static: r.Static}
 	}
-	for _, pause := range m.Pauses {
-		p.Pauses = append(p.Pauses, &wire.PbAgree_Pause{From: pause.From.UnixMilli(), To: pause.To.UnixMilli()})
+	for _, downtime := range m.Pauses {
+		p.Pauses = append(p.Pauses, &wire.PbAgree_Pause{From: downtime.From.UnixMilli(), To: downtime.To.UnixMilli()})
 	}
 	return p
 }
 
 func decode(p *wire.PbAgree) agree.Message {
 	m := agree.Message{
-		Reports: map[metadata.BrokerID]agree.Report{}, Hash: agree.Hash(p.GetReportsHash()),
+		Reports: map[metadata.BrokerID]agree.SettingsReport{}, Hash: agree.Hash(p.GetReportsHash()),
 		Wall: time.UnixMilli(p.GetWall()), Steady: time.UnixMilli(p.GetSteady()), Ran: time.UnixMilli(p.GetRan()),
 	}
 	for id, r := range p.GetReports() {
-		report := agree.Report{Static: r.GetStatic()}
+		report := agree.SettingsReport{Static: r.GetStatic()}
 		copy(report.Incarnation[:], r.GetIncarnation())
 		m.Reports[metadata.BrokerID(id)] = report
 	}
-	for _, pause := range p.GetPauses() {
-		m.Pauses = append(m.Pauses, agree.Pause{From: time.UnixMilli(pause.GetFrom()), To: time.UnixMilli(pause.GetTo())})
+	for _, downtime := range p.GetPauses() {
+		m.Pauses = append(m.Pauses, agree.Downtime{From: time.UnixMilli(downtime.GetFrom()), To: time.UnixMilli(downtime.GetTo())})
 	}
 	return m
 }

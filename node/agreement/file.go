@@ -53,7 +53,7 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 		case <-wake:
 		}
 		s.mu.Lock()
-		m := s.state.Message(s.read())
+		m := s.state.StoredMessage(s.read())
 		s.mu.Unlock()
 		if !ended && m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
 			m.Hash == saved.Hash {
@@ -67,6 +67,6 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 			saved = m
 		}
 		// A full disk has its own finding, and an older file only makes the next start more careful.
-		s.o.Failures.Report(failing.Work{Part: failing.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
+		s.o.Failures.Report(failing.Task{Kind: failing.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // The pause between two rounds of calls is shorter until the state is settled.
-const roundPause, firstPause = 2 * time.Second, 50 * time.Millisecond
+const roundInterval, startupInterval = 2 * time.Second, 50 * time.Millisecond
 
 // Options configures a Service.
 type Options struct {
@@ -46,9 +46,9 @@ type Options struct {
 type Service struct {
 	o             Options
 	call, publish chan struct{} // capacity 1
-	settled       chan struct{} // closed once settled defaults are in force
+	ready         chan struct{} // closed once settled defaults are in force
 	defaults      atomic.Pointer[agree.Defaults]
-	wrong         atomic.Pointer[map[metadata.BrokerID]time.Duration]
+	skewed        atomic.Pointer[map[metadata.BrokerID]time.Duration]
 	checked       atomic.Pointer[checkedWall]
 
 	mu      sync.Mutex
@@ -60,12 +60,12 @@ type Service struct {
 // checkedWall is the wall clock after the last round of calls.
 type checkedWall struct {
 	wall, mono time.Time
-	right      bool
+	correct    bool
 }
 
 // Open reads what the broker's last run has stored.
 func Open(o Options) *Service {
-	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), settled: make(chan struct{})}
+	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), ready: make(chan struct{})}
 	s.state = agree.New(o.Self, o.Static, s.load(), s.read())
 	s.endRound()
 	s.defaults.Store(new(s.state.Defaults()))
@@ -73,33 +73,33 @@ func Open(o Options) *Service {
 }
 
 // read drops the wall clock's monotonic part, which would hide its steps.
-func (s *Service) read() agree.Reading {
-	return agree.Reading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
+func (s *Service) read() agree.ClockReading {
+	return agree.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
 }
 
 // Now is agree.State.Now.
-func (s *Service) Now() time.Time { return s.tell((*agree.State).Now) }
+func (s *Service) Now() time.Time { return s.readClock((*agree.State).Now) }
 
 // Cutoff is agree.State.Cutoff.
 func (s *Service) Cutoff(term time.Duration) time.Time {
-	return s.tell(func(state *agree.State, now agree.Reading) time.Time { return state.Cutoff(term, now) })
+	return s.readClock(func(state *agree.State, now agree.ClockReading) time.Time { return state.Cutoff(term, now) })
 }
 
-// Stamp is agree.State.Stamp. It takes no lock while the wall clock is right.
-func (s *Service) Stamp() time.Time {
-	if wall, c := s.o.Wall(), s.checked.Load(); c.right && !c.hasStepped(wall) {
+// Timestamp is agree.State.Timestamp. It takes no lock while the wall clock is right.
+func (s *Service) Timestamp() time.Time {
+	if wall, c := s.o.Wall(), s.checked.Load(); c.correct && !c.hasStepped(wall) {
 		return wall
 	}
-	return s.tell((*agree.State).Stamp)
+	return s.readClock((*agree.State).Timestamp)
 }
 
 func (c *checkedWall) hasStepped(wall time.Time) bool {
 	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > agree.MaxSkew
 }
 
-// tell reads one of the state's clocks. After a step of the wall clock, it has the others asked at
+// readClock reads one of the state's clocks. After a step of the wall clock, it has the others asked at
 // once whether theirs have stepped too.
-func (s *Service) tell(clock func(*agree.State, agree.Reading) time.Time) time.Time {
+func (s *Service) readClock(clock func(*agree.State, agree.ClockReading) time.Time) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.read()
@@ -113,12 +113,12 @@ func (s *Service) tell(clock func(*agree.State, agree.Reading) time.Time) time.T
 func (s *Service) Defaults() agree.Defaults { return *s.defaults.Load() }
 
 // WrongClocks is agree.State.WrongClocks after the last round of calls.
-func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.wrong.Load() }
+func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.skewed.Load() }
 
-// Await returns when the state is settled, or ctx has ended.
-func (s *Service) Await(ctx context.Context) {
+// WaitReady returns when the state is settled, or ctx has ended.
+func (s *Service) WaitReady(ctx context.Context) {
 	select {
-	case <-s.settled:
+	case <-s.ready:
 	case <-ctx.Done():
 	}
 }
@@ -132,15 +132,15 @@ func (s *Service) Run(ctx context.Context) error {
 	g.Go(func() { s.runPublishing(ctx, save) })
 	for {
 		s.round(ctx)
-		pause := roundPause
-		if s.Defaults().Unsettled {
-			pause = firstPause
+		interval := roundInterval
+		if s.Defaults().Incomplete {
+			interval = startupInterval
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.call:
-		case <-time.After(tick.Until(time.Now(), pause)):
+		case <-time.After(tick.UntilTick(time.Now(), interval)):
 		}
 	}
 }
@@ -155,10 +155,10 @@ func (s *Service) round(ctx context.Context) {
 	for id := range peers {
 		calls.Go(func() {
 			var q agree.Message
-			var sent agree.Reading
-			s.update(func(now agree.Reading) { q, sent = s.state.Call(id, now), now })
-			if a, err := wire.Agree.Call(ctx, s.o.Link, id, encode(q)); err == nil {
-				s.update(func(now agree.Reading) { s.state.Answered(id, decode(a), sent, now) })
+			var sent agree.ClockReading
+			s.update(func(now agree.ClockReading) { q, sent = s.state.RequestFor(id, now), now })
+			if a, err := wire.ExchangeExpiry.Call(ctx, s.o.Link, id, encode(q)); err == nil {
+				s.update(func(now agree.ClockReading) { s.state.HandleResponse(id, decode(a), sent, now) })
 			}
 		})
 	}
@@ -170,10 +170,10 @@ func (s *Service) endRound() {
 	s.mu.Lock()
 	s.track()
 	now := s.read()
-	s.state.Tick(now)
-	right := s.state.Settled() && s.state.Stamp(now).Equal(now.Wall)
-	s.checked.Store(&checkedWall{wall: now.Wall, mono: time.Now(), right: right})
-	s.wrong.Store(new(s.state.WrongClocks(s.o.Image())))
+	s.state.EndRound(now)
+	correct := s.state.Ready() && s.state.Timestamp(now).Equal(now.Wall)
+	s.checked.Store(&checkedWall{wall: now.Wall, mono: time.Now(), correct: correct})
+	s.skewed.Store(new(s.state.WrongClocks(s.o.Image())))
 	s.mu.Unlock()
 	before := s.logged
 	s.logged = warnings(s.Describe())
@@ -188,7 +188,7 @@ func (s *Service) endRound() {
 func (s *Service) track() agree.Cluster {
 	s.brokers = s.o.Image().Brokers() // read first, so that a concurrent change is tracked again
 	c := s.o.Cluster()
-	s.state.Track(c)
+	s.state.UpdateMembers(c)
 	tick.Wake(s.publish)
 	return c
 }
@@ -196,15 +196,15 @@ func (s *Service) track() agree.Cluster {
 // update calls f under the lock. It runs for every message, so it avoids work that grows with the
 // cluster: once the state is settled, it tracks the cluster only if a broker's registration has
 // changed. Other changes, such as the loss of the controller, are tracked twice in each round.
-func (s *Service) update(f func(agree.Reading)) {
+func (s *Service) update(f func(agree.ClockReading)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.state.Settled() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
+	if !s.state.Ready() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
 		s.track()
 	}
-	hash, settled := s.state.Hash(), s.state.Settled()
+	hash, settled := s.state.Hash(), s.state.Ready()
 	f(s.read())
-	if s.state.Hash() != hash || s.state.Settled() != settled {
+	if s.state.Hash() != hash || s.state.Ready() != settled {
 		tick.Wake(s.publish)
 	}
 }
@@ -212,7 +212,7 @@ func (s *Service) update(f func(agree.Reading)) {
 // runPublishing puts new defaults in force. It has a goroutine of its own, because that waits for
 // the replicas, and must not wait for a broker that does not answer.
 func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
-	settle := sync.OnceFunc(func() { close(s.settled) })
+	markReady := sync.OnceFunc(func() { close(s.ready) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -222,15 +222,15 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 		s.mu.Lock()
 		d := s.state.Defaults()
 		s.mu.Unlock()
-		if before := s.Defaults(); !d.Equal(before) || !maps.Equal(d.Runs, before.Runs) {
+		if before := s.Defaults(); !d.Equal(before) || !maps.Equal(d.Incarnations, before.Incarnations) {
 			s.defaults.Store(&d)
 			s.o.Reported()
 			if !d.Equal(before) {
 				s.o.Changed()
 			}
 		}
-		if !d.Unsettled {
-			settle()
+		if !d.Incomplete {
+			markReady()
 		}
 		tick.Wake(save)
 	}
@@ -238,11 +238,11 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 
 // PeerAPI answers the other brokers' calls.
 func (s *Service) PeerAPI() protocol.API {
-	return wire.Agree.Route(func(c *protocol.Call, q *wire.PbAgree) { wire.Agree.Reply(c, s.answer(q)) })
+	return wire.ExchangeExpiry.Route(func(c *protocol.Call, q *wire.PbAgree) { wire.ExchangeExpiry.Reply(c, s.respond(q)) })
 }
 
-func (s *Service) answer(q *wire.PbAgree) *wire.PbAgree {
+func (s *Service) respond(q *wire.PbAgree) *wire.PbAgree {
 	var a agree.Message
-	s.update(func(now agree.Reading) { a = s.state.Answer(decode(q), now) })
+	s.update(func(now agree.ClockReading) { a = s.state.HandleRequest(decode(q), now) })
 	return encode(a)
 }

@@ -74,13 +74,13 @@ func (c *cluster) Call(_ context.Context, to metadata.BrokerID, req kmsg.Request
 	if err := proto.Unmarshal(call, &q); err != nil {
 		return nil, err
 	}
-	answer, err := proto.Marshal(c.services[to].answer(&q))
+	encoded, err := proto.Marshal(c.services[to].respond(&q))
 	if err != nil {
 		return nil, err
 	}
-	c.bytes.Add(int64(len(call) + len(answer)))
+	c.bytes.Add(int64(len(call) + len(encoded)))
 	resp := req.ResponseKind()
-	return resp, resp.ReadFrom(answer)
+	return resp, resp.ReadFrom(encoded)
 }
 
 // round lets every broker call every other, and returns what that cost.
@@ -110,7 +110,7 @@ func TestAReportTakesEffectWithoutWaitingForTheReceiversRound(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	receiver := c.services[1]
 	defer testkit.Run(t, func(ctx context.Context) error { receiver.runPublishing(ctx, nil); return nil })()
-	receiver.Await(t.Context())
+	receiver.WaitReady(t.Context())
 
 	c.start(3, map[string]string{"log.retention.hours": "8760"})
 	c.services[3].round(t.Context())

@@ -28,44 +28,44 @@ import (
 
 const (
 	fileName = "karst.applied"
-	// A note that has changed is written within writePause, and synced within syncPause.
-	writePause = 50 * time.Millisecond
-	syncPause  = time.Second
+	// A note that has changed is written within writeInterval, and synced within syncInterval.
+	writeInterval = 50 * time.Millisecond
+	syncInterval  = time.Second
 	// stopTimeout limits the wait for a disk that hangs.
 	stopTimeout = time.Second
 )
 
-// Note is the content of the file: these fields in big-endian order, and their CRC-32. It has a
+// Checkpoint is the content of the file: these fields in big-endian order, and their CRC-32. It has a
 // fixed size and is overwritten in place, so it needs no room on a full disk.
-type Note struct {
+type Checkpoint struct {
 	Run uuid.UUID // the incarnation that wrote it
 	quorum.Position
 	// Ahead is the most by which a log's leader epoch exceeded that of its partition at the start.
 	Ahead metadata.LeaderEpoch
-	// Refused says that the broker has stopped for that. The proof itself would fade, as the other
+	// RollbackDetected says that the broker has stopped for that. The proof itself would fade, as the other
 	// brokers go on to use the same epochs.
-	Refused bool
+	RollbackDetected bool
 }
 
-// In returns the note in a directory, or the zero Note if it has none that can be read.
-func In(fsys vfs.FS, dir string) (n Note) {
+// Read returns the note in a directory, or the zero Note if it has none that can be read.
+func Read(fsys vfs.FS, dir string) (n Checkpoint) {
 	b, _, _ := vfs.ReadFile(fsys, filepath.Join(dir, fileName))
 	if _, err := binary.Decode(b, binary.BigEndian, &n); err != nil || string(n.encode()) != string(b) {
-		return Note{}
+		return Checkpoint{}
 	}
 	return n
 }
 
-func (n Note) encode() []byte {
+func (n Checkpoint) encode() []byte {
 	b, _ := binary.Append(nil, binary.BigEndian, n) // all fields have a fixed size
 	return binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
 }
 
-// Newest returns the newest note of the broker's last run, or the zero Note. If a release without
+// ReadNewest returns the newest note of the broker's last run, or the zero Note. If a release without
 // notes has run since, an earlier note no longer describes the logs.
-func Newest(fsys vfs.FS, data string, logDirs []string) (newest Note) {
+func ReadNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) {
 	for _, dir := range append([]string{data}, logDirs...) {
-		if n := In(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
+		if n := Read(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
 			newest = n
 		}
 	}
@@ -77,7 +77,7 @@ func Newest(fsys vfs.FS, data string, logDirs []string) (newest Note) {
 func IsLastRun(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	return slices.ContainsFunc(logDirs, func(dir string) bool {
 		r, _ := dirstate.ReadStart(fsys, dir) // opening the directory reports an error
-		return r != nil && (r.Incarnation == run || slices.Contains(r.Known, run))
+		return r != nil && (r.Incarnation == run || slices.Contains(r.KnownRuns, run))
 	})
 }
 
@@ -91,14 +91,14 @@ func Remove(fsys vfs.FS, dir string) error {
 }
 
 // Store durably writes the note into a directory.
-func (n Note) Store(fsys vfs.FS, dir string) error {
+func (n Checkpoint) Store(fsys vfs.FS, dir string) error {
 	if err := n.write(fsys, dir, os.O_CREATE, true); err != nil {
 		return err
 	}
 	return vfs.SyncDirIfPossible(fsys, dir)
 }
 
-func (n Note) write(fsys vfs.FS, dir string, flag int, sync bool) error {
+func (n Checkpoint) write(fsys vfs.FS, dir string, flag int, sync bool) error {
 	f, err := fsys.OpenFile(filepath.Join(dir, fileName), os.O_RDWR|flag, 0o600)
 	if err != nil {
 		return err
@@ -109,35 +109,35 @@ func (n Note) write(fsys vfs.FS, dir string, flag int, sync bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// Keeper keeps the note in one directory up to date.
-type Keeper struct {
+// Writer keeps the note in one directory up to date.
+type Writer struct {
 	FS      vfs.FS
 	Dir     string
-	Note    func() Note
+	Current func() Checkpoint
 	Changed <-chan struct{}
 	Logger  *slog.Logger
 }
 
 // Run works until ctx ends.
-func (k Keeper) Run(ctx context.Context) error {
+func (k Writer) Run(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() { // it ends with ctx, unless the disk hangs
 		defer close(done)
-		k.keep(ctx)
+		k.writeLoop(ctx)
 	}()
 	<-ctx.Done()
 	tick.Sleep(done, stopTimeout)
 	return nil
 }
 
-func (k Keeper) keep(ctx context.Context) {
+func (k Writer) writeLoop(ctx context.Context) {
 	var stored, failing bool
 	write := func(sync bool) {
 		var err error
 		if stored { // a directory that has lost its file may be a bare mount point by now
-			err = k.Note().write(k.FS, k.Dir, 0, sync)
+			err = k.Current().write(k.FS, k.Dir, 0, sync)
 		} else {
-			err = k.Note().Store(k.FS, k.Dir)
+			err = k.Current().Store(k.FS, k.Dir)
 		}
 		if err != nil && !failing {
 			k.Logger.Warn("cannot save the position of the last applied metadata log entry, which is used at "+
@@ -152,9 +152,9 @@ func (k Keeper) keep(ctx context.Context) {
 		case <-k.Changed:
 			write(false)
 			if syncDue == nil {
-				syncDue = time.After(syncPause)
+				syncDue = time.After(syncInterval)
 			}
-			tick.Sleep(ctx.Done(), writePause)
+			tick.Sleep(ctx.Done(), writeInterval)
 		case <-syncDue:
 			write(true)
 			syncDue = nil

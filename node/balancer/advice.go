@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// reuseFrom is the number of partitions from which planning takes a noticeable time. A smaller
+	// minCachedPartitions is the number of partitions from which planning takes a noticeable time. A smaller
 	// cluster gets a new plan for every request.
-	reuseFrom = 10_000
+	minCachedPartitions = 10_000
 	// maxPlanAge bounds the effect of the changes that planInputs ignores: those of the traffic, and
 	// those of partition sizes that leave the brokers' totals the same.
 	maxPlanAge = 10 * time.Minute
@@ -22,10 +22,10 @@ const (
 	tolerance = 50
 )
 
-// advice provides the rebalance plan that every health check asks for. Planning takes seconds in a
+// planCache provides the rebalance plan that every health check asks for. Planning takes seconds in a
 // large cluster, so the last plan is reused until its inputs change materially. No replica is moved
 // based on this plan: kctl and automatic balancing make their own.
-type advice struct {
+type planCache struct {
 	mu      sync.Mutex // held while planning, so that concurrent requests share one plan
 	summary *planner.Summary
 	inputs  planInputs
@@ -33,12 +33,12 @@ type advice struct {
 }
 
 // plan summarizes the plan for a request in which no broker leaves. The result is shared.
-func (a *advice) plan(r planner.Request, now time.Time) *planner.Summary {
+func (a *planCache) plan(r planner.Request, now time.Time) *planner.Summary {
 	inputs := inputsOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(r.Partitions) < reuseFrom || now.Sub(a.at) > maxPlanAge || !a.inputs.resemble(inputs) {
-		plan, _ := planner.Make(r) // no broker leaves, so everything fits
+	if len(r.Partitions) < minCachedPartitions || now.Sub(a.at) > maxPlanAge || !a.inputs.similarTo(inputs) {
+		plan, _ := planner.NewPlan(r) // no broker leaves, so everything fits
 		a.summary, a.inputs, a.at = new(plan.Summary), inputs, now
 	}
 	return a.summary
@@ -59,7 +59,7 @@ func inputsOf(r planner.Request) planInputs {
 	h.SetSeed(placementSeed)
 	for _, p := range r.Partitions {
 		maphash.WriteComparable(&h, p.Topic)
-		maphash.WriteComparable(&h, p.Bytes == planner.Unknown)
+		maphash.WriteComparable(&h, p.Bytes == planner.UnknownSize)
 		for _, id := range p.Replicas {
 			maphash.WriteComparable(&h, id)
 			in.bytes[id] += max(0, p.Bytes)
@@ -69,8 +69,8 @@ func inputsOf(r planner.Request) planInputs {
 	return in
 }
 
-// resemble reports whether the inputs differ only by small changes of sizes.
-func (in planInputs) resemble(other planInputs) bool {
+// similarTo reports whether the inputs differ only by small changes of sizes.
+func (in planInputs) similarTo(other planInputs) bool {
 	near := func(a, b, scale int64) bool { return max(a-b, b-a) <= scale/tolerance }
 	return in.placement == other.placement &&
 		maps.EqualFunc(in.bytes, other.bytes, func(a, b int64) bool { return near(a, b, a) }) &&

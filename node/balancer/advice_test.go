@@ -10,10 +10,10 @@ import (
 
 // layout describes brokers in three racks, with topics of ten partitions of different sizes.
 func layout(brokers, partitions int) planner.Request {
-	r := planner.Request{Goal: planner.Even}
+	r := planner.Request{Goal: planner.GoalEvenLoad}
 	for id := range int32(brokers) {
 		r.Brokers = append(r.Brokers, planner.Broker{
-			ID: id, Rack: fmt.Sprint("rack-", id%3), Role: planner.Open, Capacity: 1 << 40, Used: 1 << 38,
+			ID: id, Rack: fmt.Sprint("rack-", id%3), Role: planner.RoleOpen, Capacity: 1 << 40, Used: 1 << 38,
 		})
 	}
 	for i := range partitions {
@@ -34,8 +34,8 @@ func TestLargeClusterIsPlannedAgainOnlyAfterAMaterialChange(t *testing.T) {
 			}
 		}
 	}
-	var a advice
-	r, now := layout(3, reuseFrom), time.Unix(1e9, 0)
+	var a planCache
+	r, now := layout(3, minCachedPartitions), time.Unix(1e9, 0)
 	last := a.plan(r, now)
 	for _, step := range []struct {
 		name    string
@@ -50,7 +50,7 @@ func TestLargeClusterIsPlannedAgainOnlyAfterAMaterialChange(t *testing.T) {
 		{"a larger disk", func(r *planner.Request) { r.Brokers[0].Capacity *= 2 }, true},
 		{"another rack", func(r *planner.Request) { r.Brokers[0].Rack = "other" }, true},
 		{"another preferred leader", func(r *planner.Request) { r.Partitions[0].Replicas = []int32{1, 0, 2} }, true},
-		{"an unknown size", func(r *planner.Request) { r.Partitions[0].Bytes = planner.Unknown }, true},
+		{"an unknown size", func(r *planner.Request) { r.Partitions[0].Bytes = planner.UnknownSize }, true},
 		{"a new broker", func(r *planner.Request) { r.Brokers = append(r.Brokers, planner.Broker{ID: 3}) }, true},
 		{"an old plan", func(*planner.Request) { now = now.Add(maxPlanAge) }, true},
 		{"a small cluster", func(r *planner.Request) { r.Partitions = r.Partitions[:10] }, true},
@@ -71,10 +71,10 @@ func TestLargeClusterIsPlannedAgainOnlyAfterAMaterialChange(t *testing.T) {
 // 200,000 partitions, with and without an earlier plan to reuse.
 func BenchmarkScaleBalanceAdvice(b *testing.B) {
 	r, now := layout(99, 200_000), time.Now()
-	var a advice
+	var a planCache
 	b.Run("first", func(b *testing.B) {
 		for b.Loop() {
-			a = advice{}
+			a = planCache{}
 			a.plan(r, now)
 		}
 	})

@@ -27,14 +27,14 @@ func (c *contents) expire(oldest, now time.Time) bool {
 	return true
 }
 
-// thin drops events until the rest fits into room. The oldest events of the busiest sources go, so
+// evict drops events until the rest fits into room. The oldest events of the busiest sources go, so
 // that a flood pushes out only its own kind.
-func (c *contents) thin(room int) {
+func (c *contents) evict(room int) {
 	kept := map[*entry]bool{}
-	c.bytes = share(c.entries, room, 0, kept)
+	c.bytes = shareFairly(c.entries, room, 0, kept)
 	c.entries = slices.DeleteFunc(c.entries, func(e *entry) bool {
 		if !kept[e] {
-			c.Thinned = later(c.Thinned, e.Event.Time)
+			c.EvictedUntil = later(c.EvictedUntil, e.Event.Time)
 		}
 		return !kept[e]
 	})
@@ -51,9 +51,9 @@ func (e *entry) source() source {
 	return source{string(e.Event.Kind), e.Event.User, e.Event.Name, e.Event.Subject}
 }
 
-// share divides room equally among the sources that differ at depth, and gives what one does not
+// shareFairly divides room equally among the sources that differ at depth, and gives what one does not
 // need to the others. It marks the entries that fit, and returns their size.
-func share(entries []*entry, room, depth int, kept map[*entry]bool) (used int) {
+func shareFairly(entries []*entry, room, depth int, kept map[*entry]bool) (used int) {
 	if depth == len(source{}) {
 		return keepNewest(entries, room, kept)
 	}
@@ -63,13 +63,13 @@ func share(entries []*entry, room, depth int, kept map[*entry]bool) (used int) {
 		groups[key], sizes[key] = append(groups[key], e), sizes[key]+e.size
 	}
 	if len(groups)*minShare > room { // too many to tell apart
-		return share(entries, room, depth+1, kept)
+		return shareFairly(entries, room, depth+1, kept)
 	}
 	smallestFirst := slices.SortedFunc(maps.Keys(groups), func(a, b string) int {
 		return cmp.Or(cmp.Compare(sizes[a], sizes[b]), cmp.Compare(a, b))
 	})
 	for i, key := range smallestFirst {
-		used += share(groups[key], (room-used)/(len(groups)-i), depth+1, kept)
+		used += shareFairly(groups[key], (room-used)/(len(groups)-i), depth+1, kept)
 	}
 	return used
 }

@@ -21,7 +21,7 @@ const FileName = "karst.events"
 
 const (
 	syncDelay      = time.Second
-	retryPause     = 3 * time.Second
+	retryInterval  = 3 * time.Second
 	expiryInterval = 12 * time.Hour
 )
 
@@ -41,9 +41,9 @@ func (l *Log) Run(ctx context.Context) error {
 	var syncDue <-chan time.Time
 	l.expire()
 	for err := l.write(); ctx.Err() == nil; {
-		l.o.Failures.Report(failing.Work{Part: failing.History, Name: l.path()}, err)
+		l.o.Failures.Report(failing.Task{Kind: failing.History, Name: l.path()}, err)
 		if err != nil {
-			tick.Sleep(ctx.Done(), retryPause)
+			tick.Sleep(ctx.Done(), retryInterval)
 			tick.Wake(l.wake)
 		}
 		if syncDue == nil && l.file.open != nil {
@@ -65,7 +65,7 @@ func (l *Log) Run(ctx context.Context) error {
 }
 
 func (l *Log) expire() {
-	oldest, now := stamp(l.o.Cutoff(maxAge)), l.o.Wall()
+	oldest, now := normalizeTime(l.o.Cutoff(maxAge)), l.o.Wall()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.rewrite = l.mu.expire(oldest, now) || l.mu.rewrite
@@ -80,11 +80,11 @@ func (l *Log) load() error {
 	if err != nil {
 		return err
 	}
-	s, entries, intact := decode(b, stamp(l.o.Wall()))
+	s, entries, intact := decode(b, normalizeTime(l.o.Wall()))
 	l.file.size = int64(len(b))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.Thinned = later(s.Thinned, l.mu.Thinned)
+	s.EvictedUntil = later(s.EvictedUntil, l.mu.EvictedUntil)
 	meanwhile := l.mu.entries
 	l.mu.contents, l.mu.loaded, l.mu.saved = contents{state: s}, true, len(entries)
 	l.mu.rewrite = l.mu.rewrite || !intact

@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// OfFinding returns the event of a finding's beginning or end.
-func OfFinding(kind private.EventKind, id string, at time.Time, f health.Finding) private.Event {
-	return f.Into(private.Event{ID: id, Kind: kind, Time: at})
+// FromFinding returns the event of a finding's beginning or end.
+func FromFinding(kind private.EventKind, id string, at time.Time, f health.Finding) private.Event {
+	return f.ToEvent(private.Event{ID: id, Kind: kind, Time: at})
 }

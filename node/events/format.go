@@ -25,15 +25,15 @@ type entry struct {
 
 // state says what a log lacks.
 type state struct {
-	Begins  time.Time `json:"begins"`
-	Thinned time.Time `json:"thinned,omitzero"` // of the newest event that was dropped for room
-	Damaged time.Time `json:"damaged,omitzero"` // events before this time were lost to damage
+	Begins       time.Time `json:"begins"`
+	EvictedUntil time.Time `json:"thinned,omitzero"` // of the newest event that was dropped for room
+	CorruptUntil time.Time `json:"damaged,omitzero"` // events before this time were lost to damage
 }
 
 // gaps lists what is lacking after since.
 func (s state) gaps(broker int32, since time.Time) (gaps []private.EventGap) {
 	for reason, until := range map[private.GapReason]time.Time{
-		private.GapBegins: s.Begins, private.GapThinned: s.Thinned, private.GapDamaged: s.Damaged,
+		private.GapBeginsLater: s.Begins, private.GapSizeLimit: s.EvictedUntil, private.GapCorrupt: s.CorruptUntil,
 	} {
 		if !until.IsZero() && !until.Before(since) {
 			gaps = append(gaps, private.EventGap{Broker: broker, Reason: reason, Until: until})
@@ -60,7 +60,7 @@ func appendLine(b []byte, l line) []byte {
 // unfinished last line is what a crash leaves, and does not count as damage.
 func decode(b []byte, now time.Time) (s state, entries []*entry, intact bool) {
 	intact = true
-	afterDamage := false
+	afterCorruption := false
 	for text := range bytes.Lines(b) {
 		whole, finished := bytes.CutSuffix(text, []byte("\n"))
 		sum, body, _ := bytes.Cut(whole, []byte(" "))
@@ -69,19 +69,19 @@ func decode(b []byte, now time.Time) (s state, entries []*entry, intact bool) {
 		case !finished:
 			intact = false
 		case string(sum) != checksum(body) || json.Unmarshal(body, &l) != nil:
-			intact, afterDamage = false, true
+			intact, afterCorruption = false, true
 		case l.State != nil:
 			s = *l.State
 		case l.Event.ID != "":
 			l.size = len(text)
 			entries = append(entries, &l.entry)
-			if afterDamage {
-				s.Damaged, afterDamage = later(s.Damaged, l.Event.Time), false
+			if afterCorruption {
+				s.CorruptUntil, afterCorruption = later(s.CorruptUntil, l.Event.Time), false
 			}
 		}
 	}
-	if afterDamage {
-		s.Damaged = now
+	if afterCorruption {
+		s.CorruptUntil = now
 	}
 	if s.Begins.IsZero() {
 		s.Begins, intact = now, false

@@ -71,15 +71,15 @@ func (l *Log) Append(e private.Event) {
 	if e.Time.IsZero() {
 		e.Time = l.o.Wall()
 	}
-	e.Broker, e.Time, e.Since = l.o.Broker, stamp(e.Time), stamp(e.Since)
+	e.Broker, e.Time, e.Since = l.o.Broker, normalizeTime(e.Time), normalizeTime(e.Since)
 	for _, s := range []*string{&e.User, &e.ClientID} {
-		*s = cut(*s, maxName)
+		*s = truncate(*s, maxName)
 	}
-	if cut(e.Topic, maxText) != e.Topic || cut(e.Group, maxText) != e.Group {
-		e.Names = []private.EventName{{Type: int8(acl.Group)}} // ACLs cannot be matched with an altered name
+	if truncate(e.Topic, maxText) != e.Topic || truncate(e.Group, maxText) != e.Group {
+		e.Names = []private.EventResource{{Type: int8(acl.Group)}} // ACLs cannot be matched with an altered name
 	}
 	for _, s := range []*string{&e.Subject, &e.Text, &e.Fix, &e.Topic, &e.Group, &e.Mirror} {
-		*s = cut(*s, maxText)
+		*s = truncate(*s, maxText)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,18 +89,18 @@ func (l *Log) Append(e private.Event) {
 	tick.Wake(l.wake)
 }
 
-// LacksRun reports whether the log has starts or stops of the broker, but none of the run with
+// IsMissingRun reports whether the log has starts or stops of the broker, but none of the run with
 // whose id their IDs begin.
-func (l *Log) LacksRun(id string) (lacks bool) {
+func (l *Log) IsMissingRun(id string) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.mu.entries {
 		if strings.HasPrefix(e.Event.ID, id) {
 			return false
 		}
-		lacks = lacks || e.Event.Kind == private.EventBroker
+		missing = missing || e.Event.Kind == private.EventBroker
 	}
-	return lacks
+	return missing
 }
 
 // Recent returns this broker's events with a name since a time, in the order in which they were added.
@@ -119,16 +119,16 @@ func (l *Log) Recent(name string, since time.Time) (found []private.Event) {
 func (l *Log) add(entries ...*entry) {
 	l.mu.entries = append(l.mu.entries, entries...)
 	if l.mu.bytes += sizeOf(entries); l.mu.bytes > maxBytes {
-		l.mu.thin(maxBytes * 3 / 4) // with room to spare, so that the file is seldom rewritten
+		l.mu.evict(maxBytes * 3 / 4) // with room to spare, so that the file is seldom rewritten
 		l.mu.rewrite = true
 	}
 }
 
-// stamp returns a time as it is after a way through the file or to another broker.
-func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
+// normalizeTime returns a time as it is after a way through the file or to another broker.
+func normalizeTime(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
 
-// cut returns a copy, because the text may point into the buffer of a request.
-func cut(s string, limit int) string {
+// truncate returns a copy, because the text may point into the buffer of a request.
+func truncate(s string, limit int) string {
 	if len(s) > limit {
 		return strings.ToValidUTF8(s[:limit], "") + "…"
 	}
@@ -148,11 +148,11 @@ func (l *Log) page(q private.EventQuery) (page private.Events) {
 		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapUnreadable})
 	}
 	entries = slices.DeleteFunc(entries, func(e *entry) bool {
-		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Place().Compare(*q.Before) >= 0
+		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Cursor().Compare(*q.Before) >= 0
 	})
-	slices.SortFunc(entries, func(a, b *entry) int { return b.Event.Place().Compare(a.Event.Place()) })
+	slices.SortFunc(entries, func(a, b *entry) int { return b.Event.Cursor().Compare(a.Event.Cursor()) })
 	if len(entries) > maxPage {
-		entries, page.Next = entries[:maxPage], new(entries[maxPage-1].Event.Place())
+		entries, page.Next = entries[:maxPage], new(entries[maxPage-1].Event.Cursor())
 	}
 	for _, e := range entries {
 		page.Events = append(page.Events, e.Event)

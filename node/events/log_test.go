@@ -18,8 +18,8 @@ import (
 
 const day = 24 * time.Hour
 
-// rig runs a Log in a synctest bubble.
-type rig struct {
+// logFixture runs a Log in a synctest bubble.
+type logFixture struct {
 	*testing.T
 	log   *Log
 	mem   *vfs.Mem
@@ -28,9 +28,9 @@ type rig struct {
 	stop  func()
 }
 
-func withLog(t *testing.T, test func(*rig)) {
+func withLog(t *testing.T, test func(*logFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{T: t, mem: vfs.NewMem(1), stop: func() {}}
+		r := &logFixture{T: t, mem: vfs.NewMem(1), stop: func() {}}
 		r.disk = vfs.NewFaulty(r.mem)
 		r.restart()
 		defer func() { r.stop() }()
@@ -38,7 +38,7 @@ func withLog(t *testing.T, test func(*rig)) {
 	})
 }
 
-func (r *rig) restart() {
+func (r *logFixture) restart() {
 	r.stop()
 	shift := r.shift
 	log := Open(Options{
@@ -52,7 +52,7 @@ func (r *rig) restart() {
 	synctest.Wait()
 }
 
-func (r *rig) add(texts ...string) {
+func (r *logFixture) add(texts ...string) {
 	for _, text := range texts {
 		r.log.Append(private.Event{Kind: private.EventChange, Text: text})
 		time.Sleep(time.Millisecond)
@@ -60,7 +60,7 @@ func (r *rig) add(texts ...string) {
 	synctest.Wait()
 }
 
-func (r *rig) file() []byte {
+func (r *logFixture) file() []byte {
 	b, _, err := vfs.ReadFile(r.mem, "/"+FileName)
 	if err != nil {
 		r.Fatal(err)
@@ -68,7 +68,7 @@ func (r *rig) file() []byte {
 	return b
 }
 
-func (r *rig) setFile(b []byte) {
+func (r *logFixture) setFile(b []byte) {
 	r.stop()
 	if err := vfs.WriteAtomic(r.mem, "/"+FileName, b); err != nil {
 		r.Fatal(err)
@@ -77,7 +77,7 @@ func (r *rig) setFile(b []byte) {
 }
 
 // expect checks what a start would find after a kill, and the gaps besides that of the beginning.
-func (r *rig) expect(texts string, gaps ...private.GapReason) {
+func (r *logFixture) expect(texts string, gaps ...private.GapReason) {
 	r.Helper()
 	synctest.Wait()
 	page := Open(Options{FS: r.mem, Dir: "/", Wall: time.Now}).page(private.EventQuery{})
@@ -96,7 +96,7 @@ func textsOf(page private.Events) string {
 
 func reasonsOf(page private.Events) (reasons []private.GapReason) {
 	for _, g := range page.Gaps {
-		if g.Reason != private.GapBegins {
+		if g.Reason != private.GapBeginsLater {
 			reasons = append(reasons, g.Reason)
 		}
 	}
@@ -104,7 +104,7 @@ func reasonsOf(page private.Events) (reasons []private.GapReason) {
 }
 
 func TestEventsSurviveKillsAndPowerCuts(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		r.add("a", "b\nc")
 		r.expect("a b\nc")
 		time.Sleep(2 * syncDelay)
@@ -116,7 +116,7 @@ func TestEventsSurviveKillsAndPowerCuts(t *testing.T) {
 }
 
 func TestTornTailIsDroppedAndDamageIsTold(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		r.add("first", "second", "third")
 		whole := r.file()
 		for n := bytes.LastIndexByte(whole[:len(whole)-1], '\n') + 1; n < len(whole); n++ {
@@ -126,7 +126,7 @@ func TestTornTailIsDroppedAndDamageIsTold(t *testing.T) {
 		}
 		r.setFile(bytes.Replace(whole, []byte("second"), []byte("sekond"), 1))
 		r.add("next")
-		r.expect("first third next", private.GapDamaged)
+		r.expect("first third next", private.GapCorrupt)
 	})
 }
 
@@ -136,7 +136,7 @@ func TestFailingDiskIsReportedAndLosesNothing(t *testing.T) {
 		"syncs": vfs.FailSyncs(syscall.EIO),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withLog(t, func(r *rig) {
+			withLog(t, func(r *logFixture) {
 				r.add("a")
 				r.disk.SetHook(fault)
 				r.add("b", "c")
@@ -158,7 +158,7 @@ func TestFailingDiskIsReportedAndLosesNothing(t *testing.T) {
 }
 
 func TestUnreadableFileIsNotOverwritten(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		r.add("a")
 		r.stop()
 		r.disk.SetHook(func(op vfs.Op) *vfs.Fault {
@@ -179,7 +179,7 @@ func TestUnreadableFileIsNotOverwritten(t *testing.T) {
 }
 
 func TestAppendDoesNotWaitForTheDisk(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		end := make(chan struct{})
 		r.disk.SetHook(vfs.StallUntil(end))
 		r.add("a", "b")
@@ -190,7 +190,7 @@ func TestAppendDoesNotWaitForTheDisk(t *testing.T) {
 }
 
 func TestEventsExpireButNotByAWrongClock(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		r.add("old")
 		time.Sleep(20 * day)
 		r.add("young")
@@ -214,7 +214,7 @@ func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
 		return private.Event{Kind: private.EventChange, User: user, Name: name, Subject: subject}
 	}
 	finding := func(name, subject string) private.Event {
-		return private.Event{Kind: private.EventBegan, Name: name, Subject: subject}
+		return private.Event{Kind: private.EventFindingBegan, Name: name, Subject: subject}
 	}
 	for name, flood := range map[string]func(n string) private.Event{
 		"one user":      func(n string) private.Event { return change("bob", "topic-deleted", n) },
@@ -224,7 +224,7 @@ func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
 		"many findings": func(n string) private.Event { return finding("under-replicated", n) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withLog(t, func(r *rig) {
+			withLog(t, func(r *logFixture) {
 				for _, e := range []private.Event{change("ann", "topic-deleted", "t"), finding("group-stuck", "g")} {
 					e.Text = "rare"
 					r.log.Append(e)
@@ -239,7 +239,7 @@ func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
 				b, gaps := r.file(), reasonsOf(r.log.page(private.EventQuery{}))
 				rare, newest := bytes.Count(b, []byte(`"rare"`)), bytes.Contains(b, fmt.Append(nil, "number ", n))
 				if len(b) > maxBytes+200 || len(b) < maxBytes/2 || rare != 2 || !newest ||
-					!slices.Contains(gaps, private.GapThinned) {
+					!slices.Contains(gaps, private.GapSizeLimit) {
 					r.Errorf("%d bytes, %d rare events, the newest: %t, gaps %v", len(b), rare, newest, gaps)
 				}
 			})
@@ -261,7 +261,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		c := contents{state: s, entries: entries}
 		c.expire(now.Add(-day), now)
-		c.thin(len(b) / 2)
+		c.evict(len(b) / 2)
 		if c.bytes > len(b)/2 || c.bytes != sizeOf(c.entries) {
 			t.Fatal(c)
 		}

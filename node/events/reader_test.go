@@ -10,13 +10,13 @@ import (
 )
 
 func TestAnEventOfTwoBrokersIsToldOnceAndAWrongClockIsNamed(t *testing.T) {
-	withLog(t, func(r *rig) {
+	withLog(t, func(r *logFixture) {
 		r.shift = time.Hour
 		r.restart()
-		r.log.Append(private.Event{ID: "x", Kind: private.EventBegan, Text: "again"})
-		r.log.Append(private.Event{ID: "x", Kind: private.EventEnded, Text: "ended"})
-		own := private.Event{ID: "x", Kind: private.EventBegan, Time: time.Now(), Text: "began"}
-		all := private.MergeEvents(pageFromWire(1, r.log.answer(&wire.PbReadEvents{}), time.Now()),
+		r.log.Append(private.Event{ID: "x", Kind: private.EventFindingBegan, Text: "again"})
+		r.log.Append(private.Event{ID: "x", Kind: private.EventFindingEnded, Text: "ended"})
+		own := private.Event{ID: "x", Kind: private.EventFindingBegan, Time: time.Now(), Text: "began"}
+		all := private.MergeEvents(pageFromWire(1, r.log.respond(&wire.PbReadEvents{}), time.Now()),
 			private.Events{Events: []private.Event{own}})
 		if textsOf(all) != "began ended" || !slices.Equal(reasonsOf(all), []private.GapReason{private.GapClock}) {
 			r.Errorf("%+v", all)

@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	// The pause after an examination is pauseFactor times as long as one takes, within these bounds.
-	pauseFactor        = 200
-	minPause, maxPause = time.Second, 30 * time.Second
+	// The pause after an examination is intervalFactor times as long as one takes, within these bounds.
+	intervalFactor           = 200
+	minInterval, maxInterval = time.Second, 30 * time.Second
 	// costSamples is how many examinations the cost is taken from. The fastest of them counts,
 	// because one that has waited for a broker in trouble was slow but not costly.
 	costSamples = 8
 	timeout     = 30 * time.Second
-	// pausePerPartition bounds the pause for readers, so that the pages of a small cluster are
+	// intervalPerPartition bounds the pause for readers, so that the pages of a small cluster are
 	// current even if its machines are busy or far apart.
-	pausePerPartition = 3 * time.Millisecond
+	intervalPerPartition = 3 * time.Millisecond
 	// maxAge is how long a result counts. It allows for a scrape every two minutes.
 	maxAge = 150 * time.Second
 )
@@ -34,23 +34,23 @@ const (
 // Result is the outcome of one examination.
 type Result = health.Result
 
-// Options configure an Examiner.
+// Options configure an Checker.
 type Options struct {
-	// Examine makes one examination. It need not set Began.
-	Examine func(context.Context) Result
-	// Exports reports whether this broker has the metrics now.
-	Exports func() bool
+	// Check makes one examination. It need not set Began.
+	Check func(context.Context) Result
+	// ExportsMetrics reports whether this broker has the metrics now.
+	ExportsMetrics func() bool
 	// Interval is the pause between the examinations of the timer. Costly ones get up to three times
 	// as much. It also shortens the pause between those that readers order.
 	Interval time.Duration
-	// OnDuty reports whether the timer examines now. If it is nil, there is no timer.
-	OnDuty func() bool
+	// TimerActive reports whether the timer examines now. If it is nil, there is no timer.
+	TimerActive func() bool
 	// Observe gets each result, whoever has ordered it. It must not block, and may be nil.
 	Observe func(Result)
 }
 
-// Examiner makes examinations, one at a time, and holds the last result.
-type Examiner struct {
+// Checker makes examinations, one at a time, and holds the last result.
+type Checker struct {
 	o    Options
 	wake chan struct{}
 
@@ -58,21 +58,21 @@ type Examiner struct {
 	ended time.Time
 	took  []time.Duration
 
-	mu      sync.Mutex
-	last    Result
-	due     time.Time     // from when a reader can order the next examination
-	renewed chan struct{} // closed when last is replaced
+	mu        sync.Mutex
+	last      Result
+	due       time.Time     // from when a reader can order the next examination
+	refreshed chan struct{} // closed when last is replaced
 }
 
-// New returns an Examiner without a result.
-func New(o Options) *Examiner {
-	return &Examiner{o: o, wake: make(chan struct{}, 1), renewed: make(chan struct{})}
+// New returns an Checker without a result.
+func New(o Options) *Checker {
+	return &Checker{o: o, wake: make(chan struct{}, 1), refreshed: make(chan struct{})}
 }
 
 // Run makes the examinations that readers and the timer order, until ctx ends.
-func (e *Examiner) Run(ctx context.Context) error {
+func (e *Checker) Run(ctx context.Context) error {
 	var ticks <-chan time.Time
-	if e.o.OnDuty != nil { // it ticks more often than it examines, so that a new controller begins soon
+	if e.o.TimerActive != nil { // it ticks more often than it examines, so that a new controller begins soon
 		ticker := time.NewTicker(e.o.Interval / 5)
 		defer ticker.Stop()
 		ticks, e.ended = ticker.C, time.Now()
@@ -83,29 +83,29 @@ func (e *Examiner) Run(ctx context.Context) error {
 			return nil
 		case <-e.wake:
 			if _, due, _ := e.state(); due {
-				e.renew(ctx)
+				e.refresh(ctx)
 			}
 		case <-ticks:
-			if time.Since(e.ended) >= max(e.pause(), e.o.Interval)-e.o.Interval/5 && e.o.OnDuty() {
-				e.renew(ctx)
+			if time.Since(e.ended) >= max(e.costInterval(), e.o.Interval)-e.o.Interval/5 && e.o.TimerActive() {
+				e.refresh(ctx)
 			}
 		}
 	}
 }
 
-// pause is the time between two examinations that their cost asks for.
-func (e *Examiner) pause() time.Duration {
+// costInterval is the time between two examinations that their cost asks for.
+func (e *Checker) costInterval() time.Duration {
 	if len(e.took) == 0 {
 		return 0
 	}
-	return min(max(pauseFactor*slices.Min(e.took), minPause), 3*e.o.Interval, maxPause)
+	return min(max(intervalFactor*slices.Min(e.took), minInterval), 3*e.o.Interval, maxInterval)
 }
 
-func (e *Examiner) renew(ctx context.Context) {
+func (e *Checker) refresh(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := time.Now()
-	r := e.o.Examine(limited)
+	r := e.o.Check(limited)
 	if ctx.Err() != nil { // to a broker that stops, all others look dead
 		return
 	}
@@ -114,28 +114,28 @@ func (e *Examiner) renew(ctx context.Context) {
 	}
 	r.Began, e.ended = began, time.Now()
 	e.took = append(e.took[max(0, len(e.took)+1-costSamples):], e.ended.Sub(began))
-	pause := min(e.pause(), minPause+time.Duration(r.Partitions)*pausePerPartition)
+	interval := min(e.costInterval(), minInterval+time.Duration(r.Partitions)*intervalPerPartition)
 	e.mu.Lock()
-	close(e.renewed)
-	e.last, e.due, e.renewed = r, e.ended.Add(pause), make(chan struct{})
+	close(e.refreshed)
+	e.last, e.due, e.refreshed = r, e.ended.Add(interval), make(chan struct{})
 	e.mu.Unlock()
 	if e.o.Observe != nil {
 		e.o.Observe(r)
 	}
 }
 
-func (e *Examiner) state() (r Result, due bool, renewed <-chan struct{}) {
+func (e *Checker) state() (r Result, due bool, refreshed <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if time.Since(e.last.Began) <= maxAge {
 		r = e.last
 	}
-	return r, !time.Now().Before(e.due), e.renewed
+	return r, !time.Now().Before(e.due), e.refreshed
 }
 
 // Last returns the last result at once, and orders the next if that is due. It returns the zero
 // Result if there is none, or only one that is too old.
-func (e *Examiner) Last() Result {
+func (e *Checker) Last() Result {
 	r, _, _ := e.state()
 	tick.Wake(e.wake)
 	return r
@@ -143,11 +143,11 @@ func (e *Examiner) Last() Result {
 
 // Await is Last for a reader that will not ask again soon. If an examination is due, it waits for
 // that until ctx ends.
-func (e *Examiner) Await(ctx context.Context) Result {
-	if _, due, renewed := e.state(); due {
+func (e *Checker) Await(ctx context.Context) Result {
+	if _, due, refreshed := e.state(); due {
 		tick.Wake(e.wake)
 		select {
-		case <-renewed:
+		case <-refreshed:
 		case <-ctx.Done():
 		}
 	}

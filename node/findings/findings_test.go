@@ -16,10 +16,10 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-func demand(t *testing.T, e *Examiner, clearance health.Clearance, want string) {
+func expectMetrics(t *testing.T, e *Checker, clearance health.AccessLevel, want string) {
 	t.Helper()
 	r := prometheus.NewPedanticRegistry()
-	r.MustRegister(e.For(clearance))
+	r.MustRegister(e.Collector(clearance))
 	began := time.Now()
 	families, err := r.Gather()
 	var got []string
@@ -53,25 +53,25 @@ func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 			found := []health.Finding{down, down, {ID: "http-open"}, {ID: "mirror-wide-acls"}}
 			return Result{Findings: found, Partitions: 10_000}
 		}
-		e := New(Options{Examine: examine, Exports: func() bool { return !deposed.Load() }, Interval: 10 * time.Second})
+		e := New(Options{Check: examine, ExportsMetrics: func() bool { return !deposed.Load() }, Interval: 10 * time.Second})
 		go func() { _ = e.Run(t.Context()) }()
 		const current = " age_seconds=2 known=1"
 
-		demand(t, e, health.Anybody, "known=0")
+		expectMetrics(t, e, health.AccessAnonymous, "known=0")
 		time.Sleep(2 * time.Second)
-		demand(t, e, health.Anybody, "broker-down=2"+current)
-		demand(t, e, health.DescribesCluster, "broker-down=2 mirror-wide-acls=1"+current)
-		demand(t, e, health.DescribesSettings, "broker-down=2 http-open=1 mirror-wide-acls=1"+current)
+		expectMetrics(t, e, health.AccessAnonymous, "broker-down=2"+current)
+		expectMetrics(t, e, health.AccessDescribe, "broker-down=2 mirror-wide-acls=1"+current)
+		expectMetrics(t, e, health.AccessDescribeConfigs, "broker-down=2 http-open=1 mirror-wide-acls=1"+current)
 		time.Sleep(maxAge)
 		if n := examined.Load(); n != 1 {
 			t.Errorf("%d examinations", n)
 		}
-		demand(t, e, health.Anybody, "known=0")
+		expectMetrics(t, e, health.AccessAnonymous, "known=0")
 		time.Sleep(time.Minute)
-		demand(t, e, health.Anybody, "broker-down=2 age_seconds=60 known=1")
-		demand(t, e, health.Anybody, "known=0") // the third has failed
+		expectMetrics(t, e, health.AccessAnonymous, "broker-down=2 age_seconds=60 known=1")
+		expectMetrics(t, e, health.AccessAnonymous, "known=0") // the third has failed
 		deposed.Store(true)
-		demand(t, e, health.Anybody, "")
+		expectMetrics(t, e, health.AccessAnonymous, "")
 	})
 }
 
@@ -80,8 +80,8 @@ func TestTheTimerExaminesOnDutyAndPausesByCost(t *testing.T) {
 		var onDuty atomic.Bool
 		var takes, observed atomic.Int64
 		e := New(Options{
-			Interval: 10 * time.Second, OnDuty: onDuty.Load, Observe: func(Result) { observed.Add(1) },
-			Examine: func(ctx context.Context) Result {
+			Interval: 10 * time.Second, TimerActive: onDuty.Load, Observe: func(Result) { observed.Add(1) },
+			Check: func(ctx context.Context) Result {
 				tick.Sleep(ctx.Done(), time.Duration(takes.Load()))
 				return Result{}
 			},
@@ -105,12 +105,12 @@ func TestTheTimerExaminesOnDutyAndPausesByCost(t *testing.T) {
 
 func TestAnExaminationThatHangsHasCheckedNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Options{Interval: time.Second, Examine: func(ctx context.Context) Result {
+		e := New(Options{Interval: time.Second, Check: func(ctx context.Context) Result {
 			<-ctx.Done()
 			return Result{}
 		}})
 		go func() { _ = e.Run(t.Context()) }()
-		if r := e.Await(t.Context()); r.Err == nil || r.Checked(health.Finding{ID: "broker-down"}) {
+		if r := e.Await(t.Context()); r.Err == nil || r.WasChecked(health.Finding{ID: "broker-down"}) {
 			t.Errorf("%+v", r)
 		}
 	})

@@ -25,14 +25,14 @@ type series struct {
 	severity health.Severity
 }
 
-// For returns the metrics for a reader with a clearance.
-func (e *Examiner) For(clearance health.Clearance) prometheus.Collector {
+// Collector returns the metrics for a reader with a clearance.
+func (e *Checker) Collector(clearance health.AccessLevel) prometheus.Collector {
 	return collector{e, clearance}
 }
 
 type collector struct {
-	*Examiner
-	clearance health.Clearance
+	*Checker
+	clearance health.AccessLevel
 }
 
 // Describe implements prometheus.Collector.
@@ -44,14 +44,14 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	if !c.o.Exports() {
+	if !c.o.ExportsMetrics() {
 		return
 	}
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 	r := c.Last()
-	if !r.Known() {
+	if !r.Succeeded() {
 		gauge(knownDesc, 0)
 		return
 	}
@@ -65,7 +65,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		counts[series{f.ID, f.Severity}]++
 	}
 	for s, n := range counts {
-		if c.clearance >= health.ClearanceFor(s.id) {
+		if c.clearance >= health.RequiredAccess(s.id) {
 			gauge(findingsDesc, float64(n), s.id, string(s.severity))
 		}
 	}

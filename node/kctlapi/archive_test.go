@@ -10,17 +10,17 @@ import (
 )
 
 func TestStatusOfTheStoreHidesNamesAndKeepsFailures(t *testing.T) {
-	kept := &private.Restore{Topic: "salaries", Errors: []private.Note{{Topic: "salaries", Text: "salaries-0"}}}
+	kept := &private.RestoreStatus{Topic: "salaries", Errors: []private.Note{{Topic: "salaries", Text: "salaries-0"}}}
 	kept.Notes = kept.Errors
-	a := private.Archive{
+	a := private.ArchiveStatus{
 		Topics: []private.ArchivedTopic{{Name: "public"}, {
 			Name: "salaries", Error: "salaries-0",
 			Partitions: []private.ArchivedPartition{{Error: "salaries-0"}},
 		}},
-		Backups: &private.BackupStatus{Failed: kept.Errors, Lost: []private.Loss{{Note: kept.Errors[0]}}},
+		Backups: &private.BackupStatus{Failed: kept.Errors, Lost: []private.ArchiveLoss{{Note: kept.Errors[0]}}},
 		Restore: kept,
 	}
-	hideArchive(&a, denying{"salaries": acl.Describe})
+	hideArchive(&a, denyListCaller{"salaries": acl.Describe})
 	text, err := json.Marshal(a)
 	if err != nil || strings.Contains(string(text), "salaries") || a.Topics[0].Name != "public" ||
 		a.Topics[1].Error == "" || len(a.Backups.Failed) != 1 || len(a.Restore.Errors) != 1 {

@@ -13,23 +13,23 @@ import (
 
 func TestFailuresAreCountedForAllAndExplainedByRight(t *testing.T) {
 	failures := failing.NewTracker()
-	for cause, w := range map[string]failing.Work{
-		"anybody's":      {Part: failing.Groups, Topic: metadata.OffsetsTopic},
-		"visible":        {Part: failing.Retention, Topic: "public"},
-		"secret topic":   {Part: failing.Compaction, Topic: "salaries"},
-		"secret group":   {Part: failing.DeadLetters, Topic: "public", Group: "salaries"},
-		"secret setting": {Part: failing.Keys, Name: "salaries"},
+	for cause, w := range map[string]failing.Task{
+		"anybody's":      {Kind: failing.GroupCoordinator, Topic: metadata.OffsetsTopic},
+		"visible":        {Kind: failing.Retention, Topic: "public"},
+		"secret topic":   {Kind: failing.Compaction, Topic: "salaries"},
+		"secret group":   {Kind: failing.DeadLetters, Topic: "public", Group: "salaries"},
+		"secret setting": {Kind: failing.KeyReload, Name: "salaries"},
 	} {
 		failures.Report(w, errors.New(cause))
 	}
-	who := denying{"salaries": acl.All, acl.ClusterName: acl.DescribeConfigs}
+	who := denyListCaller{"salaries": acl.All, acl.ClusterName: acl.DescribeConfigs}
 	for _, c := range []struct {
-		sees  func(failing.Work) bool
+		sees  func(failing.Task) bool
 		shown int
 	}{
 		{isVisibleToAll, 1},
-		{func(w failing.Work) bool { return maySeeFailure(who, w) }, 2},
-		{func(w failing.Work) bool { return maySeeFailure(denying{}, w) }, 5},
+		{func(w failing.Task) bool { return maySeeFailure(who, w) }, 2},
+		{func(w failing.Task) bool { return maySeeFailure(denyListCaller{}, w) }, 5},
 	} {
 		parts, shown := failingParts(failures, c.sees, nil), 0
 		for _, p := range parts {

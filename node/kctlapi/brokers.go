@@ -22,39 +22,39 @@ func (h *Handlers) countReplicas(id metadata.BrokerID) (leaders, replicas int) {
 	return 0, 0
 }
 
-func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a private.Done) {
+func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a private.ChangeResponse) {
 	id := metadata.BrokerID(q.Broker)
 	_, known := h.o.Quorum.Image().Broker(id)
 	switch {
 	case !known:
-		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
-	case q.Again && !q.DryRun:
-		draining, err := h.o.Cluster.DrainAgain(ctx, id)
-		a.Undone, a.Failure = !draining && err == nil, broker.PrivateFailure(err)
+		a.Failure = broker.KctlFailure(&metadata.UnknownBrokerError{Broker: id})
+	case q.ContinueOnly && !q.DryRun:
+		draining, err := h.o.Cluster.ContinueDrain(ctx, id)
+		a.Cancelled, a.Failure = !draining && err == nil, broker.KctlFailure(err)
 	case !q.DryRun:
 		_, err := h.o.Cluster.Drain(ctx, id, !q.Undo)
-		a.Failure = broker.PrivateFailure(err)
+		a.Failure = broker.KctlFailure(err)
 	}
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	return a
 }
 
-func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a private.Done) {
+func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a private.ChangeResponse) {
 	id := metadata.BrokerID(q.Broker)
 	if q.Since != nil {
 		if cancelled, err := h.o.Cluster.DecommissionCancelled(ctx, id, *q.Since); err != nil || cancelled {
-			return private.Done{Undone: cancelled, Failure: broker.PrivateFailure(err)}
+			return private.ChangeResponse{Cancelled: cancelled, Failure: broker.KctlFailure(err)}
 		}
 	}
 	_, known := h.o.Quorum.Image().Broker(id)
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	switch {
 	case !known:
-		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
+		a.Failure = broker.KctlFailure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
-		a.Failure = broker.PrivateFailure(&cluster.NotEmptyError{})
+		a.Failure = broker.KctlFailure(&cluster.BrokerNotEmptyError{})
 		a.Reason = fmt.Sprintf("broker %d still has %s: ", id, humanize.Count(a.Replicas, "replica"))
-		if n := len(h.o.Cluster.View().Stranded(id)); n > 0 {
+		if n := len(h.o.Cluster.View().StrandedReplicas(id)); n > 0 {
 			a.Reason += fmt.Sprintf("the broker is unavailable, and %s cannot be moved. The safe choice is to "+
 				"restart the broker, or to wait for it to return. If it is permanently lost, run "+
 				"`kctl cluster decommission %d --give-up` to reassign the replicas that can be moved, abandon the "+
@@ -64,15 +64,15 @@ func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a
 			a.Reason += fmt.Sprintf("run `kctl cluster decommission %d` to reassign its replicas and remove the broker", id)
 		}
 	case q.DryRun:
-		a.Failure = broker.PrivateFailure(h.o.Cluster.CheckRemove(id))
+		a.Failure = broker.KctlFailure(h.o.Cluster.CheckRemove(id))
 	default:
-		a.Failure = broker.PrivateFailure(h.o.Cluster.RemoveBroker(ctx, id))
+		a.Failure = broker.KctlFailure(h.o.Cluster.RemoveBroker(ctx, id))
 	}
 	return a
 }
 
 // transferRaft makes another voter the controller. The request must go to the controller.
-func (h *Handlers) transferRaft(ctx context.Context, _ private.Empty) (a private.Done) {
-	a.Failure = broker.PrivateFailure(quorum.HandOver(ctx, h.o.Quorum))
+func (h *Handlers) transferRaft(ctx context.Context, _ private.Empty) (a private.ChangeResponse) {
+	a.Failure = broker.KctlFailure(quorum.TransferLeadershipWithRetry(ctx, h.o.Quorum))
 	return a
 }

@@ -29,10 +29,10 @@ func TestResponsesCarryTheirCause(t *testing.T) {
 		problem replica.Problem
 		want    private.Cause
 	}{
-		{replica.Problem{Unopened: &commitlog.EpochAheadError{}}, private.CauseMetadataOlderThanLog},
-		{replica.Problem{Unopened: &commitlog.EpochAheadError{Damage: other}}, ""},
-		{replica.Problem{Awaits: &replica.AwaitsArchiveError{Err: replica.ErrUnclaimed}}, private.CauseStoreUnclaimed},
-		{replica.Problem{Awaits: &replica.AwaitsArchiveError{Unclaimed: true, Err: other}}, ""},
+		{replica.Problem{OpenErr: &commitlog.EpochAheadError{}}, private.CauseMetadataOlderThanLog},
+		{replica.Problem{OpenErr: &commitlog.EpochAheadError{Corruption: other}}, ""},
+		{replica.Problem{AwaitsArchive: &replica.ArchiveCatchUpError{Err: replica.ErrStoreUnclaimed}}, private.CauseStoreUnclaimed},
+		{replica.Problem{AwaitsArchive: &replica.ArchiveCatchUpError{Unclaimed: true, Err: other}}, ""},
 	} {
 		l := describeProblem(c.problem)
 		check(c.want, l.Cause, l.Reason)
@@ -45,7 +45,7 @@ func TestResponsesCarryTheirCause(t *testing.T) {
 		f := storeFailure(err)
 		check(want, f.Cause, f.Reason)
 	}
-	large := refusal.Refusal{BatchTooLarge: true, Reason: new(batch.TooLargeError).Error()}
-	r := describeRefusals([]refusal.Streak{{Refusal: large}}, denying{})[0]
+	large := refusal.ClientError{BatchTooLarge: true, Reason: new(batch.TooLargeError).Error()}
+	r := describeRejections([]refusal.Streak{{ClientError: large}}, denyListCaller{})[0]
 	check(private.CauseBatchTooLarge, r.Cause, r.Reason)
 }

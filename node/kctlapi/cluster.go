@@ -34,7 +34,7 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 		leader = metadata.NoBroker
 	}
 	c := private.Cluster{
-		ClusterID: im.ClusterID().String(), Name: h.o.Name, AnsweredBy: int32(h.o.ID), Controller: int32(leader), Term: stats.Term,
+		ClusterID: im.ClusterID().String(), Name: h.o.Name, RespondingBroker: int32(h.o.ID), Controller: int32(leader), Term: stats.Term,
 		Commit: stats.CommitIndex, Applied: im.Index(), ContactMs: stats.LastContact.Milliseconds(),
 	}
 	c.Servers = h.servers(ctx, leader)
@@ -44,19 +44,19 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 		described, load := h.describeBroker(b, call.Conn().Listener, c.Servers), loads[b.ID]
 		described.Leaders, described.Replicas, described.OutOfSync = load.leaders, load.replicas, load.outOfSync
 		if b.Fenced && loads[metadata.NoBroker].leaders > 0 { // only leaderless partitions wait for a broker
-			described.Awaited, described.AwaitedTopics = controller.View{Image: im}.Awaiting(b.ID)
+			described.LeaderlessPartitions, described.LeaderlessTopics = controller.View{Image: im}.PartitionsAwaiting(b.ID)
 		}
 		c.Brokers = append(c.Brokers, described)
 	}
-	hideWaitingTopics(&c, h.o.Guard.Caller(call))
+	hideWaitingTopics(&c, h.o.Authorizer.Caller(call))
 	return c
 }
 
 // servers lists the quorum's servers. Their progress comes from the leader and is unknown without one.
-func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []private.Server {
+func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []private.RaftServer {
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	var out []private.Server
+	var out []private.RaftServer
 	info, err := h.o.Cluster.DescribeQuorum(ctx)
 	if err != nil {
 		list, _ := h.o.Quorum.Servers()
@@ -75,8 +75,8 @@ func (h *Handlers) servers(ctx context.Context, leader metadata.BrokerID) []priv
 	return out
 }
 
-func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, match int64, commit uint64, contact int64) private.Server {
-	out := private.Server{
+func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, match int64, commit uint64, contact int64) private.RaftServer {
+	out := private.RaftServer{
 		ID: s.ID, Broker: int32(s.Broker), Voter: s.Suffrage == quorum.Voter, Leader: s.Broker == leader, Match: match, Lag: notKnownIndex, ContactMs: contact,
 	}
 	if match >= 0 {
@@ -88,7 +88,7 @@ func (h *Handlers) describeServer(s quorum.Server, leader metadata.BrokerID, mat
 	return out
 }
 
-func (h *Handlers) describeBroker(b *metadata.Broker, listener string, servers []private.Server) private.Broker {
+func (h *Handlers) describeBroker(b *metadata.Broker, listener string, servers []private.RaftServer) private.Broker {
 	out := private.Broker{ID: int32(b.ID), Rack: b.Rack, State: "alive", Gossip: "not seen", ClusterAddr: b.ClusterAddr}
 	for _, e := range b.Endpoints {
 		if out.Addr == "" || e.Name == listener { // prefer the caller's listener, as Metadata does
@@ -148,7 +148,7 @@ func loadsOf(im *metadata.Image) map[metadata.BrokerID]brokerLoad {
 	return loads
 }
 
-func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
+func (h *Handlers) countPartitions(im *metadata.Image) private.PartitionCounts {
 	var n metadata.PartitionCounts
 	for t := range im.Topics() {
 		need := 1 // parsing is slow, so it is done only for a partition that lacks a replica
@@ -161,21 +161,21 @@ func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 			n.Add(&t.Partitions[i], need)
 		}
 	}
-	return private.Partitions{
+	return private.PartitionCounts{
 		Total: n.Partitions, Leaderless: n.Leaderless, UnderReplicated: n.UnderReplicated, UnderMinISR: n.UnderMinISR,
-		Moving: n.Moving,
+		Reassigning: n.Moving,
 	}
 }
 
 // describeNode adds to DescribeNode what depends on the caller's listener and permissions.
 func (h *Handlers) describeNode(c *protocol.Call, _ private.Empty) {
 	node := h.DescribeNode()
-	node.Refusals.Lasting = describeRefusals(h.o.Ledger.Lasting(), h.o.Guard.Caller(c))
-	node.Refusals.Denied = describeDenials(h.o.Guard.Denials(), h.o.Guard.Caller(c))
-	if c.Identity().Principal == protocol.Examiner {
-		node.Refusals.Begun = describeRefusals(h.o.Ledger.Begun(), h.o.Guard.Caller(c))
+	node.Refusals.Lasting = describeRejections(h.o.ErrorStats.Persistent(), h.o.Authorizer.Caller(c))
+	node.Refusals.Denied = describeDenials(h.o.Authorizer.Denials(), h.o.Authorizer.Caller(c))
+	if c.Identity().Principal == protocol.HealthCheckPrincipal {
+		node.Refusals.Begun = describeRejections(h.o.ErrorStats.Pending(), h.o.Authorizer.Caller(c))
 	}
-	if bound := h.o.Bound(c.Conn().Listener); bound != nil {
+	if bound := h.o.BoundAddr(c.Conn().Listener); bound != nil {
 		node.Bound = bound.String()
 	}
 	private.DescribeNode.Reply(c, node)
@@ -188,34 +188,34 @@ func (h *Handlers) DescribeNode() private.Node {
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
 		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
 		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Quorum.Image().Level()),
-		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil || replica.LacksStore(h.o.Set),
+		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil || replica.IsMissingObjectStore(h.o.Set),
 	}
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
-	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
-	if verdict, fresh := h.o.Cluster.Impairments(); fresh {
-		out.Impairments = readmodel.DescribeImpairments(verdict, h.o.Quorum.Image(), time.Now())
+	out.Background = &private.BackgroundStatus{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
+	if result, fresh := h.o.Cluster.Impairments(); fresh {
+		out.Impairments = readmodel.DescribeImpairments(result, h.o.Quorum.Image(), time.Now())
 	}
-	out.Refusals = &private.Refusals{}
-	out.Losses = len(h.o.Dirs.Losses())
-	out.LapsedLeaders = h.o.Set.LapsedLeaders()
+	out.Refusals = &private.ClientErrors{}
+	out.Losses = len(h.o.Dirs.LossReports())
+	out.LapsedLeaders = h.o.Set.ExpiredLeaderships()
 	out.OfflineReplicas, _ = h.o.Set.Offline()
-	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())
+	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.PartitionsAwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
-	out.Notify = &private.Notify{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
+	out.Notify = &private.NotifyConfig{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
 	out.Notify.NoMetrics = h.o.Config.HTTPAddr == ""
 	layers := h.o.Cluster.View().Layers()
 	accepted, _ := layers.BrokerValue(config.AcceptedFindings) // the option exists
-	out.Accepted, out.CrashesAgoMs = health.Digests(config.SplitList(accepted.Text)), h.o.Crashes()
+	out.Accepted, out.CrashesAgoMs = health.AcceptDigests(config.SplitList(accepted.Text)), h.o.RecentCrashes()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
-		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
+		out.DirProblems = append(out.DirProblems, private.DirProblem{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}
 	if h.o.Member != nil {
-		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.Strangers(), h.o.Member.AloneOf()
+		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.ForeignBrokers(), h.o.Member.UnmetBootstrapExpect()
 		out.GossipAddr = h.o.Member.Gossip().Addr()
-		out.RefusedHandshakes = h.o.Member.Link().RefusedHandshakes()
+		out.RefusedHandshakes = h.o.Member.Transport().TLSFailures()
 	}
 	for _, c := range h.o.Certs.Clients() {
 		out.ClientCertificates = append(out.ClientCertificates, private.ClientCertificate(c))
@@ -224,14 +224,14 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.Certificates = append(out.Certificates, private.Certificate(c))
 	}
 	withLogs := sync.OnceValue(h.o.Dirs.Describe) // it visits every partition
-	for i, d := range h.o.Dirs.Space() {
-		dir := private.Directory{
-			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.Lacks,
+	for i, d := range h.o.Dirs.DescribeSpace() {
+		dir := private.LogDir{
+			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.BytesToFree,
 			Reserve: d.Reserve,
 		}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()
-		} else if d.Lacks > 0 || float64(d.Usable) < (1-health.DiskWatched)*float64(d.Total) {
+		} else if d.BytesToFree > 0 || float64(d.Usable) < (1-health.DiskGrowthThreshold)*float64(d.Total) {
 			dir.LogBytes = new(int64)
 			for _, l := range withLogs()[i].Logs {
 				*dir.LogBytes += l.Size
@@ -242,7 +242,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	h.growth.observe(time.Now(), out.Dirs)
 	h.syncs.observe(syncReading{
 		at: time.Now(), overdue: h.o.Dirs.SyncsOverdue(),
-		written: replica.Load(h.o.Set).Written, copied: replica.CopiedBacklog(h.o.Set),
+		written: replica.BytesHandled(h.o.Set).Written, backlog: replica.CatchUpBytes(h.o.Set),
 	}, out.Dirs)
 	return out
 }
@@ -252,10 +252,10 @@ func (h *Handlers) DescribeNode() private.Node {
 func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *metadata.Image,
 ) (waitingLeaders, unrestored int) {
 	unopened := map[metadata.PartitionID]bool{}
-	if r := metadata.RestoreOf(im); r.UnderWay() {
-		for at, p := range plan.Unopened(r, im) {
+	if r := metadata.RestoreOf(im); r.InProgress() {
+		for at, p := range plan.UnopenedPartitions(r, im) {
 			unopened[metadata.PartitionID{Topic: r.Topics[at.Topic].ID, Partition: at.Partition}] = true
-			if r.Whole && !r.Runs() && p.Leader == self {
+			if r.WholeCluster && !r.IsRunning() && p.Leader == self {
 				unrestored++
 			}
 		}

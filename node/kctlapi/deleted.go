@@ -21,50 +21,50 @@ import (
 // deletedAPIs returns the routes for deleted topics. They wait for other brokers, so they do not use
 // the workers of status requests. Their handlers check the permissions on the topics.
 func (h *Handlers) deletedAPIs() []protocol.API {
-	w, busy := h.MirrorWorkers, broker.PrivateFailure(private.ErrBusy)
+	w, busy := h.MirrorWorkers, broker.KctlFailure(private.ErrBusy)
 	return []protocol.API{
 		private.ListDeleted.QueueCall(w, private.DeletedTopics{Failure: busy}, h.listDeleted),
-		private.Undelete.QueueCall(w, private.Undeleted{Failure: busy}, h.undelete),
-		private.Purge.QueueCall(w, private.Purged{Failure: busy}, h.purge),
+		private.Undelete.QueueCall(w, private.UndeleteResponse{Failure: busy}, h.undelete),
+		private.Purge.QueueCall(w, private.PurgeResponse{Failure: busy}, h.purge),
 	}
 }
 
 func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q private.ListDeletedRequest,
 ) private.DeletedTopics {
 	var a private.DeletedTopics
-	if len(h.o.Cluster.Support().Below(metadata.UndeleteLevel)) == 0 { // no promise during an upgrade
+	if len(h.o.Cluster.SupportedLevels().Below(metadata.UndeleteLevel)) == 0 { // no promise during an upgrade
 		a.GraceMs = h.o.Retained.Grace().Milliseconds()
 	}
 	if q.GraceOnly {
 		return a
 	}
 	if err := h.o.Quorum.Barrier(ctx); err != nil { // the topic may just have been deleted through another broker
-		return private.DeletedTopics{Failure: broker.PrivateFailure(err)}
+		return private.DeletedTopics{Failure: broker.KctlFailure(err)}
 	}
 	topics, silent := h.o.Retained.List(ctx, q.Topics)
-	a.Silent = reasonsOf(silent)
-	who, now := h.o.Guard.Caller(c), h.o.Wall()
+	a.Unresponsive = reasonsOf(silent)
+	who, now := h.o.Authorizer.Caller(c), h.o.Wall()
 	for _, t := range topics {
 		if who.Sees(acl.Topic, t.Name) {
 			a.Topics = append(a.Topics, private.DeletedTopic{
-				Name: t.Name, ID: t.ID.String(), Partitions: len(t.Copies), Replicas: t.ReplicationFactor,
-				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.Left()).UnixMilli(),
-				Incomplete: t.Incomplete(),
+				Name: t.Name, ID: t.ID.String(), Partitions: len(t.Logs), Replicas: t.ReplicationFactor,
+				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.TimeLeft()).UnixMilli(),
+				Incomplete: t.IncompletePartitions(),
 			})
 		}
 	}
 	return a
 }
 
-func reasonsOf(silent retained.Silent) (reasons []string) {
+func reasonsOf(silent retained.BrokerErrors) (reasons []string) {
 	for _, id := range silent.IDs() {
 		reasons = append(reasons, silent[id].Error())
 	}
 	return reasons
 }
 
-func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.UndeleteRequest) (a private.Undeleted) {
-	who, name := h.o.Guard.Caller(c), cmp.Or(q.As, q.Topic.Name)
+func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.UndeleteRequest) (a private.UndeleteResponse) {
+	who, name := h.o.Authorizer.Caller(c), cmp.Or(q.As, q.Topic.Name)
 	err := who.RequireUndelete(q)
 	if err == nil {
 		err = h.checkController()
@@ -89,31 +89,31 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q private.Und
 			err = restore.StaleGroupsError{Topic: stale.Topic, Groups: visible(stale.Groups)}
 		}
 		if err == nil && q.As != "" && who.Sees(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same
-			a.NewReaders = h.o.Guard.NewReaders(q.Topic.Name, q.As)
+			a.NewReaders = h.o.Authorizer.NewReaders(q.Topic.Name, q.As)
 		}
 	}
 	a.Failure = storeFailure(err)
 	return a
 }
 
-func (h *Handlers) purge(ctx context.Context, c *protocol.Call, q private.PurgeRequest) private.Purged {
+func (h *Handlers) purge(ctx context.Context, c *protocol.Call, q private.PurgeRequest) private.PurgeResponse {
 	if err := h.o.Quorum.Barrier(ctx); err != nil {
-		return private.Purged{Failure: broker.PrivateFailure(err)}
+		return private.PurgeResponse{Failure: broker.KctlFailure(err)}
 	}
 	topics, protects := map[uuid.UUID]string{}, controller.ProtectionOf(h.o.Cluster.View().Layers())
 	for _, t := range q.Topics {
-		if err := cmp.Or(h.o.Guard.Caller(c).RequirePurge(t, q.DryRun), protects.CheckDeletion(t.Name)); err != nil {
-			return private.Purged{Failure: broker.PrivateFailure(err)}
+		if err := cmp.Or(h.o.Authorizer.Caller(c).RequirePurge(t, q.DryRun), protects.CheckDeletion(t.Name)); err != nil {
+			return private.PurgeResponse{Failure: broker.KctlFailure(err)}
 		}
 		id, err := uuid.Parse(t.ID)
 		if err != nil || id.IsZero() {
 			invalid := &controller.RequestError{Reason: fmt.Sprintf("%q is not a topic id", t.ID)}
-			return private.Purged{Failure: broker.PrivateFailure(invalid)}
+			return private.PurgeResponse{Failure: broker.KctlFailure(invalid)}
 		}
 		topics[id] = t.Name
 	}
 	if q.DryRun || len(topics) == 0 {
-		return private.Purged{}
+		return private.PurgeResponse{}
 	}
-	return private.Purged{Silent: reasonsOf(h.o.Retained.Purge(ctx, topics))}
+	return private.PurgeResponse{Unresponsive: reasonsOf(h.o.Retained.Purge(ctx, topics))}
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ListEvents serves the history. It needs workers of its own, because without a quorum the others
+// ListEventsAPI serves the history. It needs workers of its own, because without a quorum the others
 // can all be waiting for the metadata log.
-func (h *Handlers) ListEvents(w *private.Workers, history *events.Reader) protocol.API {
+func (h *Handlers) ListEventsAPI(w *private.Workers, history *events.Reader) protocol.API {
 	serve := func(ctx context.Context, c *protocol.Call, q private.EventQuery) private.Events {
-		return history.Read(ctx, q, h.o.Guard.Caller(c).DecideForReader)
+		return history.Read(ctx, q, h.o.Authorizer.Caller(c).DecideForReader)
 	}
-	return private.ListEvents.QueueCall(w, private.Events{Failure: broker.PrivateFailure(private.ErrBusy)}, serve)
+	return private.ListEvents.QueueCall(w, private.Events{Failure: broker.KctlFailure(private.ErrBusy)}, serve)
 }

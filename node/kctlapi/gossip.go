@@ -8,7 +8,7 @@ import (
 // closedGossipPorts lists the live brokers whose gossip port this broker cannot reach. It does not
 // try those from which it is cut off anyway.
 func (h *Handlers) closedGossipPorts(ctx context.Context) (ids []int32) {
-	verdict, fresh := h.o.Cluster.Impairments()
+	result, fresh := h.o.Cluster.Impairments()
 	if h.o.Member == nil || !fresh {
 		return nil
 	}
@@ -16,8 +16,8 @@ func (h *Handlers) closedGossipPorts(ctx context.Context) (ids []int32) {
 	closed := make([]bool, len(brokers))
 	var wg sync.WaitGroup
 	for i, b := range brokers {
-		if _, bad := verdict.Link(b.ID, h.o.ID); !bad && b.ID != h.o.ID && !b.Fenced {
-			wg.Go(func() { closed[i] = !h.o.Member.Gossip().Reaches(ctx, int32(b.ID)) })
+		if _, bad := result.Link(b.ID, h.o.ID); !bad && b.ID != h.o.ID && !b.Fenced {
+			wg.Go(func() { closed[i] = !h.o.Member.Gossip().CanReach(ctx, int32(b.ID)) })
 		}
 	}
 	wg.Wait()

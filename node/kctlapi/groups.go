@@ -18,16 +18,16 @@ import (
 // describeGroups returns each group's lag, time lag and the last rebalances.
 func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q private.GroupsRequest) private.Groups {
 	a := private.Groups{Groups: []private.Group{}}
-	now, who := h.o.Wall(), h.o.Guard.Caller(c)
-	answered := map[string]bool{} // a repeated id would multiply the answer
-	term, _ := h.o.Groups.Term()
+	now, who := h.o.Wall(), h.o.Authorizer.Caller(c)
+	seen := map[string]bool{} // a repeated id would multiply the answer
+	term, _ := h.o.Groups.RetentionPolicy()
 	for _, id := range q.Groups {
-		if answered[id] {
+		if seen[id] {
 			continue
 		}
-		answered[id] = true
+		seen[id] = true
 		if err := who.Require(acl.Describe, acl.Group, id); err != nil {
-			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.PrivateFailure(err)})
+			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.KctlFailure(err)})
 			continue
 		}
 		g, copied := private.Group{Group: id}, map[group.TopicPartition]bool{}
@@ -39,25 +39,25 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 				g.State, isShare = v.State().String(), v.Type() == group.Share
 				former, topics = v.FormerTopics(term), topicsOf(v)
 				for _, o := range v.Offsets() {
-					copied[o.TopicPartition] = o.Copied
+					copied[o.TopicPartition] = o.Mirrored
 				}
 				for _, r := range v.History() {
 					g.Rebalances = append(g.Rebalances, readmodel.DescribeRebalance(r))
 				}
 			})
 		}
-		g.Failure = broker.PrivateFailure(err)
+		g.Failure = broker.KctlFailure(err)
 		for _, l := range lags {
 			p := private.GroupLag{
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
 			}
-			p.Copied = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
-			p.Former = slices.Contains(former, l.Topic)
+			p.Mirrored = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
+			p.NoLongerConsumed = slices.Contains(former, l.Topic)
 			p.Unread = isShare && l.LeaderEpoch <= 0 // setting a start offset stores no leader epoch
 			if l.Known {
 				at := l.Position()
-				p.End, p.Lag, p.TimeLagMs = at.End, at.Offsets(), at.AgeMs(now.UnixMilli())
-				p.Next, p.Back, p.Waits, p.GivenUp = l.Next, l.Back, l.Waits, l.GivenUp
+				p.End, p.Lag, p.TimeLagMs = at.End, at.OffsetLag(), at.TimeLagMs(now.UnixMilli())
+				p.Next, p.RewindTo, p.Deferred, p.Discarded = l.Next, l.RewindTo, l.Deferred, l.Discarded
 			}
 			g.Partitions = append(g.Partitions, p)
 		}
@@ -67,29 +67,29 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 	return a
 }
 
-func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupRequest) private.Done {
-	err := h.o.Guard.Caller(c).RequireForChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
+func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupLossesRequest) private.ChangeResponse {
+	err := h.o.Authorizer.Caller(c).RequireForChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
 	if err == nil {
-		_, err = h.o.Groups.Await(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
+		_, err = h.o.Groups.CallAndWait(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
 	}
-	return private.Done{Failure: broker.PrivateFailure(err)}
+	return private.ChangeResponse{Failure: broker.KctlFailure(err)}
 }
 
-func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q private.ResetGroupRequest) private.GroupReset {
-	var answer group.Answer
+func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q private.ResetGroupRequest) private.ResetGroupResponse {
+	var resp group.Response
 	r, err := h.checkReset(c, q)
 	if err == nil {
-		answer, err = h.o.Groups.Await(q.Group, r)
+		resp, err = h.o.Groups.CallAndWait(q.Group, r)
 	}
 	if err != nil {
-		return private.GroupReset{Failure: broker.PrivateFailure(err)}
+		return private.ResetGroupResponse{Failure: broker.KctlFailure(err)}
 	}
-	return private.GroupReset{Replaced: answer.(*group.CommitAnswer).Replaced}
+	return private.ResetGroupResponse{Previous: resp.(*group.CommitResponse).Replaced}
 }
 
 // checkReset refuses the whole request if one of its offsets may not be committed.
 func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*group.LiveReset, error) {
-	who, im := h.o.Guard.Caller(c), h.o.Set.Image()
+	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
 	if err := who.RequireReset(q); err != nil {
 		return nil, err
 	}
@@ -113,23 +113,23 @@ func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*g
 	return r, nil
 }
 
-// GroupLags returns the route that answers with the lags which measure finds. It is separate from
+// GroupLagsAPI returns the route that answers with the lags which measure finds. It is separate from
 // APIs, because the read model is built from these handlers.
-func (h *Handlers) GroupLags(
+func (h *Handlers) GroupLagsAPI(
 	measure func(ctx context.Context, q private.LagsRequest, group, topic func(string) bool) private.Lags,
 ) protocol.API {
 	serve := func(ctx context.Context, c *protocol.Call, q private.LagsRequest) private.Lags {
-		who := h.o.Guard.Caller(c)
+		who := h.o.Authorizer.Caller(c)
 		sees := func(kind acl.ResourceType) func(string) bool {
 			return func(name string) bool { return who.Sees(kind, name) }
 		}
 		a := measure(ctx, q, sees(acl.Group), sees(acl.Topic))
 		for i, p := range a.Progress {
-			a.Progress[i] = health.Visible(p, sees(acl.Topic), sees(acl.TransactionalID))
+			a.Progress[i] = health.RedactProgress(p, sees(acl.Topic), sees(acl.TransactionalID))
 		}
-		if q.Trouble {
+		if q.ProblemsOnly {
 			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p private.GroupProgress) bool {
-				return !health.HasFinding(p)
+				return !health.GroupHasFinding(p)
 			})
 		}
 		return a

@@ -26,36 +26,36 @@ import (
 
 // Options holds the components that the handlers use.
 type Options struct {
-	ID       metadata.BrokerID
-	Name     string // of the cluster
-	Version  string
-	Started  time.Time
-	Wall     func() time.Time
-	Quorum   *quorum.Quorum
-	Cluster  *cluster.Cluster
-	Member   *member.Member // nil if the broker runs alone
-	Set      *replica.Set
-	Dirs     *storage.Dirs
-	Groups   *coordinator.Coordinator
-	Certs    *certs.Watcher
-	Guard    *broker.Guard
-	Mirrors  *control.Service
-	Archive  *Archive // nil without a store
-	Restores Restores
-	Retained *retained.Service
-	Failures *failing.Tracker
-	Ledger   *refusal.Ledger
-	Crashes  func() []int64 // see private.Node.CrashesAgoMs
-	// Agreement describes the brokers' clocks and defaults.
-	Agreement func() *private.Agreement
-	// Bound returns the address on which a client listener listens; nil for an unknown name.
-	Bound func(listener string) net.Addr
+	ID            metadata.BrokerID
+	Name          string // of the cluster
+	Version       string
+	Started       time.Time
+	Wall          func() time.Time
+	Quorum        *quorum.Quorum
+	Cluster       *cluster.Cluster
+	Member        *member.Member // nil if the broker runs alone
+	Set           *replica.Set
+	Dirs          *storage.Dirs
+	Groups        *coordinator.Coordinator
+	Certs         *certs.Watcher
+	Authorizer    *broker.Authorizer
+	Mirrors       *control.Service
+	Archive       *Archive // nil without a store
+	Restores      Restores
+	Retained      *retained.Service
+	Failures      *failing.Tracker
+	ErrorStats    *refusal.Counters
+	RecentCrashes func() []int64 // see private.Node.CrashesAgoMs
+	// DescribeExpiry describes the brokers' clocks and defaults.
+	DescribeExpiry func() *private.ExpiryStatus
+	// BoundAddr returns the address on which a client listener listens; nil for an unknown name.
+	BoundAddr func(listener string) net.Addr
 	// EachConn describes the open connections of clients. It may be nil.
 	EachConn func(func(protocol.ConnUsage))
-	// UnknownPolicy lists the imported topics whose cleanup and retention settings are unknown and
+	// UnknownPolicyTopics lists the imported topics whose cleanup and retention settings are unknown and
 	// have not been set since. It may be nil.
-	UnknownPolicy func() []private.UnknownPolicy
-	Security      func() *private.Security // nil: not reported
+	UnknownPolicyTopics func() []private.UnknownPolicy
+	Security            func() *private.SecurityFacts // nil: not reported
 
 	Config *config.Broker // the static settings
 }
@@ -86,23 +86,23 @@ func New(o Options) *Handlers {
 
 // APIs returns the routes for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
-	w, reports, busy := h.Workers, h.ReportWorkers, broker.PrivateFailure(private.ErrBusy)
-	noLogs := private.Logs{Failure: busy, Broker: int32(h.o.ID), Logs: []private.Log{}}
+	w, reports, busy := h.Workers, h.ReportWorkers, broker.KctlFailure(private.ErrBusy)
+	noLogs := private.DescribeLogsResponse{Failure: busy, Broker: int32(h.o.ID), Logs: []private.LogProblem{}}
 	return append([]protocol.API{
-		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
+		private.DescribeCluster.QueueCall(w, private.Cluster{RespondingBroker: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(h.describeNode),
-		private.Drain.Queue(w, private.Done{Failure: busy}, h.drainBroker),
-		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
+		private.Drain.Queue(w, private.ChangeResponse{Failure: busy}, h.drainBroker),
+		private.Remove.Queue(w, private.ChangeResponse{Failure: busy}, h.removeBroker),
 		private.DescribeGroups.QueueCall(reports, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
-		private.DismissGroupLosses.QueueCall(w, private.Done{Failure: busy}, h.dismissGroupLosses),
-		private.ResetGroup.QueueCall(w, private.GroupReset{Failure: busy}, h.resetGroup),
+		private.DismissGroupLosses.QueueCall(w, private.ChangeResponse{Failure: busy}, h.dismissGroupLosses),
+		private.ResetGroup.QueueCall(w, private.ResetGroupResponse{Failure: busy}, h.resetGroup),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.DescribeTopics.QueueCall(reports, private.Topics{Failure: busy}, h.describeTopics),
-		private.DescribeWriters.QueueCall(reports, private.Writers{Failure: busy}, h.describeWriters),
+		private.DescribeProducerStats.QueueCall(reports, private.ProducerStatsResponse{Failure: busy}, h.describeWriters),
 		private.DescribeSegments.QueueCall(w, private.Segments{Failure: busy}, h.describeSegments),
-		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
-		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
-		private.DismissLosses.Queue(w, private.Losses{Failure: busy}, h.dismissLosses),
+		private.TransferRaft.Queue(w, private.ChangeResponse{Failure: busy}, h.transferRaft),
+		private.Prune.Queue(w, private.PruneResponse{Failure: busy}, h.pruneStrayLogs),
+		private.DismissLosses.Queue(w, private.LossList{Failure: busy}, h.dismissLosses),
 		private.Revoke.Route(h.revoke),
 	}, slices.Concat(h.mirrorAPIs(), h.archiveAPIs(), h.deletedAPIs())...)
 }

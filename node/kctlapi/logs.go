@@ -23,10 +23,10 @@ import (
 const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
-func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.Logs {
-	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, Agreement: h.o.Agreement()}
-	if !a.Agreement.LeapAtStart {
-		a.ClockJumpMs = a.Agreement.LeapMs
+func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.DescribeLogsResponse {
+	a := private.DescribeLogsResponse{Broker: int32(h.o.ID), Logs: []private.LogProblem{}, Expiry: h.o.DescribeExpiry()}
+	if !a.Expiry.JumpAtStartup {
+		a.ClockJumpMs = a.Expiry.ClockJumpMs
 	}
 	a.Settings, a.Strays = h.outdatedSettings(), h.sumStrays()
 	a.Ephemeral = h.o.Config.Ephemeral
@@ -36,19 +36,19 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.Logs = append(a.Logs, describeProblem(t))
 	}
 	a.Raised = raisedLimits(h.o.Cluster.View().Image)
-	if h.o.UnknownPolicy != nil {
-		a.UnknownPolicy = h.o.UnknownPolicy()
+	if h.o.UnknownPolicyTopics != nil {
+		a.UnknownPolicy = h.o.UnknownPolicyTopics()
 	}
-	a.UnknownPolicy = slices.Concat(a.UnknownPolicy, inheritedNoPolicy(h.o.Cluster.View().Image))
+	a.UnknownPolicy = slices.Concat(a.UnknownPolicy, inheritedUnknownPolicy(h.o.Cluster.View().Image))
 	if h.o.Security != nil {
 		a.Security = h.o.Security()
 	}
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
-	a.GossipUnreached = h.closedGossipPorts(ctx)
+	a.GossipUnreachable = h.closedGossipPorts(ctx)
 	kinds := []string{
-		private.LogDamaged, private.LogAhead, private.LogAwaits, private.LogUnopened, private.LogDiffers, private.LogHeld,
+		private.LogCorrupt, private.LogAheadOfLeader, private.LogAwaitsArchive, private.LogOpenFailed, private.LogDiffers, private.LogCleanupBlocked,
 	}
-	slices.SortFunc(a.Logs, func(x, y private.Log) int {
+	slices.SortFunc(a.Logs, func(x, y private.LogProblem) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
 	})
 	if len(a.Logs) > maxProblems {
@@ -56,20 +56,20 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.Logs = a.Logs[:maxProblems]
 	}
 	h.fillDirectories(a.Logs)
-	h.fillCopies(&a)
-	who := h.o.Guard.Caller(c)
+	h.fillOtherCopies(&a)
+	who := h.o.Authorizer.Caller(c)
 	hideLogs(&a, who)
-	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return maySeeFailure(who, w) }, who)
+	a.Failing = failingParts(h.o.Failures, func(w failing.Task) bool { return maySeeFailure(who, w) }, who)
 	return a
 }
 
 // fillDirectories fills in each log's directory, for the commands that work on its files.
-func (h *Handlers) fillDirectories(logs []private.Log) {
+func (h *Handlers) fillDirectories(logs []private.LogProblem) {
 	if len(logs) == 0 {
 		return
 	}
 	dirs := map[files.TopicPartition]string{}
-	for _, f := range h.o.Dirs.Found() {
+	for _, f := range h.o.Dirs.FoundLogs() {
 		dirs[f.TopicPartition] = f.Dir
 	}
 	for i, l := range logs {
@@ -80,25 +80,25 @@ func (h *Handlers) fillDirectories(logs []private.Log) {
 	}
 }
 
-func describeProblem(t replica.Problem) private.Log {
-	out := private.Log{Topic: t.Topic, Partition: t.Partition}
+func describeProblem(t replica.Problem) private.LogProblem {
+	out := private.LogProblem{Topic: t.Topic, Partition: t.Partition}
 	switch {
-	case t.Damage != nil:
-		out.Kind, out.From, out.To, out.Reason = private.LogDamaged, t.Damage.From, t.Damage.To, t.Damage.Err.Error()
-	case t.Unopened != nil:
-		out.Kind, out.Reason = private.LogUnopened, t.Unopened.Error()
-		if ahead, ok := errors.AsType[*commitlog.EpochAheadError](t.Unopened); ok && ahead.Damage == nil {
+	case t.Corruption != nil:
+		out.Kind, out.From, out.To, out.Reason = private.LogCorrupt, t.Corruption.From, t.Corruption.To, t.Corruption.Err.Error()
+	case t.OpenErr != nil:
+		out.Kind, out.Reason = private.LogOpenFailed, t.OpenErr.Error()
+		if ahead, ok := errors.AsType[*commitlog.EpochAheadError](t.OpenErr); ok && ahead.Corruption == nil {
 			out.Cause = private.CauseMetadataOlderThanLog
 		}
-	case t.Awaits != nil:
-		out.Kind, out.Reason = private.LogAwaits, t.Awaits.Error()
-		out.From, out.To = t.Awaits.End, t.Awaits.ArchiveEnd
-		if errors.Is(t.Awaits, replica.ErrUnclaimed) {
+	case t.AwaitsArchive != nil:
+		out.Kind, out.Reason = private.LogAwaitsArchive, t.AwaitsArchive.Error()
+		out.From, out.To = t.AwaitsArchive.End, t.AwaitsArchive.ArchiveEnd
+		if errors.Is(t.AwaitsArchive, replica.ErrStoreUnclaimed) {
 			out.Cause = private.CauseStoreUnclaimed
 		}
-	case t.Ahead != nil:
-		out.Kind, out.From, out.To = private.LogAhead, t.Ahead.From, t.Ahead.To
-		out.Reason = fmt.Sprintf("the leader, broker %d, is missing these committed records", t.Ahead.Leader)
+	case t.AheadOfLeader != nil:
+		out.Kind, out.From, out.To = private.LogAheadOfLeader, t.AheadOfLeader.From, t.AheadOfLeader.To
+		out.Reason = fmt.Sprintf("the leader, broker %d, is missing these committed records", t.AheadOfLeader.Leader)
 	case t.Differs != nil:
 		out.Kind, out.From, out.To = private.LogDiffers, t.Differs.From, t.Differs.To
 		out.Reason = t.Differs.Reason
@@ -106,8 +106,8 @@ func describeProblem(t replica.Problem) private.Log {
 			out.Reason = fmt.Sprintf("the leader, broker %d, has different records at these offsets", t.Differs.Leader)
 		}
 	default:
-		h := t.Held
-		out.Kind, out.From, out.To, out.Bytes = private.LogHeld, h.From, h.To, h.Bytes
+		h := t.CleanupBlocked
+		out.Kind, out.From, out.To, out.Bytes = private.LogCleanupBlocked, h.From, h.To, h.Bytes
 		if !h.Until.IsZero() {
 			out.UntilMs = h.Until.UnixMilli()
 		}
@@ -120,7 +120,7 @@ func describeProblem(t replica.Problem) private.Log {
 }
 
 // describeBlockage describes what blocks a log's cleanup.
-func describeBlockage(h *commitlog.Blockage) string {
+func describeBlockage(h *commitlog.CleanupBlocker) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:
 		return "some records were written with timestamps in the future"
@@ -134,14 +134,14 @@ func describeBlockage(h *commitlog.Blockage) string {
 	return string(h.Reason)
 }
 
-// inheritedNoPolicy lists the first topics that a restore or a mirror has taken from brokers whose
+// inheritedUnknownPolicy lists the first topics that a restore or a mirror has taken from brokers whose
 // default cleanup policies differed. Either policy could delete records that those brokers kept.
-func inheritedNoPolicy(im *metadata.Image) (topics []private.UnknownPolicy) {
-	none := config.Stored{As: config.Inherited}.Text()
+func inheritedUnknownPolicy(im *metadata.Image) (topics []private.UnknownPolicy) {
+	none := config.StoredValue{Origin: config.OriginInherited}.Text()
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
-		if own["cleanup.policy"] == none && !metadata.CopyOf(t).Foreign() && len(topics) < maxProblems {
-			topics = append(topics, private.UnknownPolicy{Topic: t.Name, Kept: true})
+		if own["cleanup.policy"] == none && !metadata.IngestOf(t).SourceOwnsLog() && len(topics) < maxProblems {
+			topics = append(topics, private.UnknownPolicy{Topic: t.Name, KeepsAll: true})
 		}
 	}
 	return topics
@@ -152,7 +152,7 @@ func raisedLimits(im *metadata.Image) (raised []private.RaisedLimit) {
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		for _, name := range slices.Sorted(maps.Keys(own)) {
-			if s := config.ParseStored(own[name]); s.As == config.Raised && !metadata.CopyOf(t).Foreign() {
+			if s := config.ParseStored(own[name]); s.Origin == config.OriginRaisedByRestore && !metadata.IngestOf(t).SourceOwnsLog() {
 				limit := private.RaisedLimit{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
 				raised = append(raised, limit)
 			}

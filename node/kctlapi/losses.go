@@ -16,11 +16,11 @@ import (
 
 // losses lists the losses that nobody has dismissed, with the strays that still have their records.
 func (h *Handlers) losses() (all []private.LostRecords) {
-	losses := h.o.Dirs.Losses()
+	losses := h.o.Dirs.LossReports()
 	if len(losses) == 0 {
 		return nil
 	}
-	strays := map[string]storage.Stray{}
+	strays := map[string]storage.StrayLog{}
 	for _, s := range h.o.Dirs.Strays() {
 		s.Path = absolute(s.Path)
 		strays[filepath.Base(s.Path)] = s
@@ -28,7 +28,7 @@ func (h *Handlers) losses() (all []private.LostRecords) {
 	for _, l := range losses {
 		all = append(all, private.LostRecords{
 			ID: l.ID, Topic: l.Topic, Partition: l.Partition, From: l.From, To: l.To, Certain: l.Certain,
-			Reason: l.Why, AtMs: l.At.UnixMilli(), Path: strays[l.Aside].Path, Bytes: strays[l.Aside].Bytes,
+			Reason: l.Reason, AtMs: l.At.UnixMilli(), Path: strays[l.StrayName].Path, Bytes: strays[l.StrayName].Bytes,
 		})
 	}
 	slices.SortFunc(all, func(a, b private.LostRecords) int {
@@ -43,24 +43,24 @@ func absolute(path string) string {
 	return cmp.Or(abs, path)
 }
 
-func (h *Handlers) dismissLosses(_ context.Context, q private.DismissRequest) (a private.Losses) {
+func (h *Handlers) dismissLosses(_ context.Context, q private.DismissLossesRequest) (a private.LossList) {
 	if err := h.o.Dirs.DismissLosses(q.IDs); err != nil {
-		a.Failure = broker.PrivateFailure(err)
+		a.Failure = broker.KctlFailure(err)
 	}
 	a.Losses = h.losses()
 	return a
 }
 
-// fillCopies says where else the damaged and the lost records may be.
-func (h *Handlers) fillCopies(a *private.Logs) {
+// fillOtherCopies says where else the damaged and the lost records may be.
+func (h *Handlers) fillOtherCopies(a *private.DescribeLogsResponse) {
 	const maxStandbys = 3
 	needed := len(a.Losses) > 0
 	for i, l := range a.Losses {
-		a.Losses[i].Copies = h.copiesOf(l.Topic, l.Partition)
+		a.Losses[i].OtherCopies = h.copiesOf(l.Topic, l.Partition)
 	}
 	for i, l := range a.Logs {
-		if l.Kind == private.LogDamaged {
-			a.Logs[i].Copies, needed = h.copiesOf(l.Topic, l.Partition), true
+		if l.Kind == private.LogCorrupt {
+			a.Logs[i].OtherCopies, needed = h.copiesOf(l.Topic, l.Partition), true
 		}
 	}
 	if !needed || h.o.EachConn == nil {
@@ -75,7 +75,7 @@ func (h *Handlers) fillCopies(a *private.Logs) {
 	a.Standbys = slices.Sorted(maps.Keys(hosts))[:min(len(hosts), maxStandbys)]
 }
 
-func (h *Handlers) copiesOf(topic string, partition int32) (c private.Copies) {
+func (h *Handlers) copiesOf(topic string, partition int32) (c private.OtherCopies) {
 	im := h.o.Set.Image()
 	t, ok := im.Topic(topic)
 	if !ok {
@@ -86,7 +86,7 @@ func (h *Handlers) copiesOf(topic string, partition int32) (c private.Copies) {
 	if p, err := h.o.Set.ByID(t.ID, partition); err == nil {
 		c.Backup = p.Settings().Topic.Archive.Backup
 	}
-	if m, copied, ok := metadata.MirrorsOf(im).Of(t); ok {
+	if m, copied, ok := metadata.MirrorsOf(im).ForTopic(t); ok {
 		c.Mirror, c.MirrorEnded = m.Name, copied.State.Ended()
 	}
 	return c

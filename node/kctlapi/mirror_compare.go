@@ -12,8 +12,8 @@ import (
 
 // compareMirror shows values of settings and quotas, so it needs the permissions of the Kafka
 // requests that show them.
-func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q private.CompareRequest) private.Comparison {
-	who := h.o.Guard.Caller(c)
+func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q private.CompareRequest) private.CompareResponse {
+	who := h.o.Authorizer.Caller(c)
 	var err error
 	if q.QuotasKnown {
 		err = who.Require(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
@@ -28,24 +28,24 @@ func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q privat
 	if err == nil {
 		found, err = h.o.Mirrors.Compare(ctx, q)
 	}
-	var missing []private.Missing
+	var missing []private.MissingItem
 	if err == nil && q.Missing {
-		missing, err = h.o.Mirrors.Missing(ctx, q.Name, q.Patterns)
+		missing, err = h.o.Mirrors.FindMissing(ctx, q.Name, q.Patterns)
 		missing = hideMissing(missing, who)
 	}
-	return private.Comparison{Failure: broker.PrivateFailure(err), Findings: found, Missing: missing}
+	return private.CompareResponse{Failure: broker.KctlFailure(err), Findings: found, Missing: missing}
 }
 
 // hideMissing empties the entries with names that the caller's ACLs hide. It never returns nil.
-func hideMissing(all []private.Missing, who caller) []private.Missing {
+func hideMissing(all []private.MissingItem, who caller) []private.MissingItem {
 	hides := func(t acl.ResourceType, names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return !who.Sees(t, name) })
 	}
-	shown := []private.Missing{}
+	shown := []private.MissingItem{}
 	for _, m := range all {
 		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) || hides(acl.TransactionalID, m.TransactionalIDs) {
-			m = private.Missing{
-				Kind: m.Kind, Unknown: m.Unknown, Waits: m.Waits,
+			m = private.MissingItem{
+				Kind: m.Kind, Unknown: m.Unknown, BlocksCutover: m.BlocksCutover,
 				Text: "details are hidden because you are not authorized to describe the resource",
 				Advice: "run the command as a user " +
 					"with the Describe permission",

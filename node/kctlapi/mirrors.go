@@ -23,14 +23,14 @@ const catchUpTimeout = time.Second
 // mirrorAPIs returns the routes for mirrors. Requests that change a mirror have their own workers,
 // because they wait for a source cluster that may not respond.
 func (h *Handlers) mirrorAPIs() []protocol.API {
-	busy := broker.PrivateFailure(private.ErrBusy)
+	busy := broker.KctlFailure(private.ErrBusy)
 	return []protocol.API{
 		private.DescribeMirrors.QueueCall(h.Workers, private.Mirrors{Failure: busy}, h.describeMirrors),
 		private.MirrorOrigins.QueueCall(h.Workers, private.Origins{Failure: busy}, h.mirrorOrigins),
-		private.CompareMirror.QueueCall(h.Workers, private.Comparison{Failure: busy}, h.compareMirror),
+		private.CompareMirror.QueueCall(h.Workers, private.CompareResponse{Failure: busy}, h.compareMirror),
 		private.CreateMirror.Queue(h.MirrorWorkers, private.MirrorPlan{Failure: busy}, h.createMirror),
-		private.ChangeMirror.Queue(h.MirrorWorkers, private.MirrorChanged{Failure: busy}, h.changeMirror),
-		private.MirrorBack.Queue(h.MirrorWorkers, private.BackState{Failure: busy}, h.mirrorBack),
+		private.ChangeMirror.Queue(h.MirrorWorkers, private.ChangeMirrorResponse{Failure: busy}, h.changeMirror),
+		private.MirrorFailback.Queue(h.MirrorWorkers, private.FailbackState{Failure: busy}, h.rollBackMirror),
 	}
 }
 
@@ -40,15 +40,15 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q priv
 		_ = h.o.Quorum.Barrier(limited) // an older status is better than none
 		cancel()
 	}
-	answer := h.o.Mirrors.Status(ctx, q)
-	if q.Name != "" && len(answer.Mirrors) == 0 {
-		answer.Failure = broker.PrivateFailure(&mirror.UnknownError{Name: q.Name})
+	resp := h.o.Mirrors.Status(ctx, q)
+	if q.Name != "" && len(resp.Mirrors) == 0 {
+		resp.Failure = broker.KctlFailure(&mirror.NotFoundError{Name: q.Name})
 	}
-	for i := range answer.Mirrors {
-		answer.Mirrors[i].Address = bootstrapList(h.o.Quorum.Image(), c.Conn().Listener)
-		hideMirror(&answer.Mirrors[i], h.o.Guard.Caller(c))
+	for i := range resp.Mirrors {
+		resp.Mirrors[i].Address = bootstrapList(h.o.Quorum.Image(), c.Conn().Listener)
+		hideMirror(&resp.Mirrors[i], h.o.Authorizer.Caller(c))
 	}
-	return answer
+	return resp
 }
 
 // mirrorOrigins answers from the newest metadata or not at all, because the caller removes and
@@ -57,9 +57,9 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q privat
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if err := h.o.Quorum.Barrier(limited); err != nil {
-		return private.Origins{Failure: broker.PrivateFailure(err)}
+		return private.Origins{Failure: broker.KctlFailure(err)}
 	}
-	origins, who := mirror.OriginsFor(h.o.Quorum.Image(), q), h.o.Guard.Caller(c)
+	origins, who := mirror.OriginsForRequest(h.o.Quorum.Image(), q), h.o.Authorizer.Caller(c)
 	isHidden := func(t private.OriginTopic) bool { return !who.Sees(acl.Topic, t.Name) }
 	if slices.ContainsFunc(origins.Topics, isHidden) { // the filters may name such a topic
 		origins.Topics, origins.Filters = slices.DeleteFunc(origins.Topics, isHidden), nil
@@ -71,11 +71,11 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q privat
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
 		origins.Rules = slices.DeleteFunc(origins.Rules, func(r mirror.OriginRule) bool {
-			_, isQuota := r.Record.(metadata.Quota)
+			_, isQuota := r.SecurityRecord.(metadata.Quota)
 			return isQuota
 		})
 	}
-	return origins.Answer()
+	return origins.Encode()
 }
 
 // bootstrapList names up to three brokers by their addresses on a listener.
@@ -94,19 +94,19 @@ func bootstrapList(im *metadata.Image, listener string) string {
 // with which a user can grant any permission anyway.
 func (h *Handlers) createMirror(ctx context.Context, q private.CreateMirrorRequest) private.MirrorPlan {
 	plan, err := h.o.Mirrors.Create(ctx, q)
-	plan.Failure = broker.PrivateFailure(err)
+	plan.Failure = broker.KctlFailure(err)
 	return plan
 }
 
-func (h *Handlers) changeMirror(ctx context.Context, q private.ChangeMirrorRequest) private.MirrorChanged {
-	answer, err := h.o.Mirrors.Change(ctx, q)
-	answer.Failure = broker.PrivateFailure(err)
-	return answer
+func (h *Handlers) changeMirror(ctx context.Context, q private.ChangeMirrorRequest) private.ChangeMirrorResponse {
+	resp, err := h.o.Mirrors.Change(ctx, q)
+	resp.Failure = broker.KctlFailure(err)
+	return resp
 }
 
-func (h *Handlers) mirrorBack(ctx context.Context, q private.BackRequest) private.BackState {
-	state, err := h.o.Mirrors.Back(ctx, q)
-	state.Failure = broker.PrivateFailure(err)
+func (h *Handlers) rollBackMirror(ctx context.Context, q private.FailbackRequest) private.FailbackState {
+	state, err := h.o.Mirrors.FailbackStep(ctx, q)
+	state.Failure = broker.KctlFailure(err)
 	return state
 }
 
@@ -118,24 +118,24 @@ func hideMirror(m *private.Mirror, who caller) {
 		if !who.Sees(acl.Topic, t.Name) {
 			hides = true
 			m.Topics[i] = private.MirrorTopic{
-				Name: private.Hidden, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
+				Name: private.HiddenName, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
 			}
-			m.Settings[mirror.TopicsInclude] = private.Hidden // it may name the topic
+			m.Settings[mirror.TopicsInclude] = private.HiddenName // it may name the topic
 		}
 	}
 	for i, name := range m.LateTopics {
 		if !who.Sees(acl.Topic, name) {
-			m.LateTopics[i] = private.Hidden
+			m.LateTopics[i] = private.HiddenName
 		}
 	}
-	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingRights} {
+	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingPermissions} {
 		for i, n := range notes {
 			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) ||
-				hides && n.Kind == private.NoteUnfreezable { // its advice can name any topic
+				hides && n.Kind == private.NoteFreezeFailed { // its advice can name any topic
 				notes[i] = private.MirrorNote{Text: "details are hidden because you are not authorized to describe " +
 					"the topic or group"}
 				if n.Kind != "" {
-					notes[i].Kind, notes[i].Topic = n.Kind, private.Hidden
+					notes[i].Kind, notes[i].Topic = n.Kind, private.HiddenName
 				}
 			}
 		}

@@ -14,14 +14,14 @@ func TestStatusOfAMirrorHidesNamesAndKeepsStates(t *testing.T) {
 		Settings: map[string]string{"topics.include": "public,salaries", "bootstrap.servers": "old:9092"},
 		Topics: []private.MirrorTopic{
 			{Name: "public"},
-			{Name: "salaries", State: private.Failed, Partitions: []private.MirrorPartition{{Error: "salaries"}}},
+			{Name: "salaries", State: private.StateFailed, Partitions: []private.MirrorPartition{{Error: "salaries"}}},
 		},
 		Waiting: []private.MirrorNote{{Topic: "salaries", Text: "salaries-0"}, {Group: "salaries", Text: "salaries"}},
 	}
-	hideMirror(&m, denying{"salaries": acl.Describe})
+	hideMirror(&m, denyListCaller{"salaries": acl.Describe})
 	text, err := json.Marshal(m)
 	if err != nil || strings.Contains(string(text), "salaries") || m.Topics[0].Name != "public" ||
-		m.Topics[1].State != private.Failed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
+		m.Topics[1].State != private.StateFailed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
 		t.Errorf("%s, %v", text, err)
 	}
 }

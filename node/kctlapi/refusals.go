@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// describeRefusals lists all the streaks, but with details only where the caller may see them.
-func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refused) {
+// describeRejections lists all the streaks, but with details only where the caller may see them.
+func describeRejections(streaks []refusal.Streak, who caller) (out []private.ErrorStreak) {
 	for _, s := range streaks {
-		bare := private.Refused{
-			Request: s.Request, Error: s.Error, ByCluster: s.Class.BlamesCluster(), BeforeLogin: s.Request == refusal.Connect,
+		bare := private.ErrorStreak{
+			Request: s.Request, Error: s.Error, ByCluster: s.Class.IsClusterFault(), BeforeLogin: s.Request == refusal.Connect,
 			Various: s.Various, Current: s.Current, Count: s.Count, ForMs: s.For.Milliseconds(), AgoMs: s.Ago.Milliseconds(),
 			Handshake: s.Handshake, Fencing: s.IsFencing(),
 		}
@@ -28,8 +28,8 @@ func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refus
 		for _, c := range s.Clients {
 			r.Clients = append(r.Clients, describeClient(c))
 		}
-		addPermission(&r, s.Lacks)
-		if !maySeeRefusal(who, r) {
+		addPermission(&r, s.MissingPermission)
+		if !maySeeRejection(who, r) {
 			r = bare
 			r.Hidden = true
 		}
@@ -39,13 +39,13 @@ func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refus
 }
 
 // describeDenials lists the denials whose names the caller may see.
-func describeDenials(denials []refusal.Denial, who caller) (out []private.Refused) {
+func describeDenials(denials []refusal.Denial, who caller) (out []private.ErrorStreak) {
 	for _, d := range denials {
-		r := private.Refused{
+		r := private.ErrorStreak{
 			Request: d.Request, Count: d.Count, AgoMs: d.Ago.Milliseconds(), Clients: []private.Client{describeClient(d.Caller)},
 		}
 		addPermission(&r, d.Permission)
-		if maySeeRefusal(who, r) {
+		if maySeeRejection(who, r) {
 			out = append(out, r)
 		}
 	}
@@ -54,7 +54,7 @@ func describeDenials(denials []refusal.Denial, who caller) (out []private.Refuse
 
 // addPermission adds the permission that was denied, if any, and the name of its resource, which
 // the response may have omitted.
-func addPermission(r *private.Refused, p refusal.Permission) {
+func addPermission(r *private.ErrorStreak, p refusal.Permission) {
 	if p.Operation == 0 {
 		return
 	}
@@ -71,7 +71,7 @@ func addPermission(r *private.Refused, p refusal.Permission) {
 	}
 }
 
-func maySeeRefusal(who caller, r private.Refused) bool {
+func maySeeRejection(who caller, r private.ErrorStreak) bool {
 	if r.NeedsSettings() {
 		return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
 	}
@@ -87,11 +87,11 @@ func describeClient(c refusal.Caller) private.Client {
 	return out
 }
 
-func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q private.WritersRequest) private.Writers {
-	who := h.o.Guard.Caller(c)
+func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q private.ProducerStatsRequest) private.ProducerStatsResponse {
+	who := h.o.Authorizer.Caller(c)
 	names := visibleTopics(h.o.Set.Image(), q.Topics, who)
-	writers, partial := h.o.Ledger.Writers(func(id uuid.UUID) bool { return names[id] != "" })
-	out, now := private.Writers{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
+	writers, partial := h.o.ErrorStats.Producers(func(id uuid.UUID) bool { return names[id] != "" })
+	out, now := private.ProducerStatsResponse{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
 	ago := func(t time.Time) int64 {
 		if t.IsZero() {
 			return -1
@@ -106,10 +106,10 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q privat
 		if !w.LastWrite.IsZero() {
 			acks = new(w.Acks)
 		}
-		out.Writers = append(out.Writers, private.Writer{
+		out.Producers = append(out.Producers, private.ProducerStats{
 			Client: describeClient(w.Caller), Topic: names[w.Topic], Records: w.Records, Bytes: w.Bytes,
 			RecordRate: w.RecordRate, ByteRate: w.ByteRate, WroteAgoMs: ago(w.LastWrite),
-			Refusals: w.Refusals, RefusedAgoMs: ago(w.LastRefusal), Error: w.Error,
+			ErrorCount: w.ErrorCount, ErrorAgoMs: ago(w.LastErrorAt), Error: w.Error,
 			Throttles: w.Throttles, ThrottledAgoMs: max(0, ago(w.LastThrottle)), Acks: acks,
 		})
 	}

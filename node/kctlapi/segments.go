@@ -21,7 +21,7 @@ const (
 )
 
 func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q private.SegmentsRequest) private.Segments {
-	who := h.o.Guard.Caller(c)
+	who := h.o.Authorizer.Caller(c)
 	var logs []*commitlog.Log
 	if len(q.Dirs) > 0 {
 		logs = h.largestLogs(q.Dirs, who)
@@ -34,7 +34,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q pri
 	}
 	a, count := private.Segments{Logs: []private.LogSegments{}}, 0
 	for _, l := range logs {
-		ends, sizes, idle, err := commitlog.FrontOf(l).Segments()
+		ends, sizes, idle, err := commitlog.StartState(l).SegmentStats()
 		count += len(ends)
 		if count > maxSegments || ctx.Err() != nil {
 			break
@@ -69,7 +69,7 @@ func (h *Handlers) largestLogs(dirs []string, who caller) (largest []*commitlog.
 	topics := slices.DeleteFunc(slices.Sorted(maps.Keys(logs)), func(name string) bool {
 		t, ok := h.o.Quorum.Image().Topic(name)
 		c := logs[name][0].Config()
-		return !ok || !c.Delete || c.Compact || c.Hold || c.Archive.Tiered || metadata.CopyOf(t).Foreign() ||
+		return !ok || !c.Delete || c.Compact || c.SuspendCleanup || c.Archive.Tiered || metadata.IngestOf(t).SourceOwnsLog() ||
 			!who.Sees(acl.Topic, name) || !who.May(acl.DescribeConfigs, acl.Topic, name)
 	})
 	slices.SortStableFunc(topics, func(a, b string) int { return cmp.Compare(sizes[b], sizes[a]) })

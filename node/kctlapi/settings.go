@@ -10,9 +10,9 @@ import (
 
 // outdatedSettings lists the values that keep the meaning of an earlier release, for kctl doctor.
 // DescribeConfigs shows them like any others.
-func (h *Handlers) outdatedSettings() (all []private.Setting) {
+func (h *Handlers) outdatedSettings() (all []private.LegacySetting) {
 	add := func(resource string, o config.Outdated) {
-		all = append(all, private.Setting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
+		all = append(all, private.LegacySetting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
 	}
 	for _, o := range h.o.Config.Outdated {
 		o.Set = "" // a command would hide the value in the broker's file, but not correct it

@@ -19,15 +19,15 @@ func (h *Handlers) sortedStrays() []replica.Stray {
 }
 
 // isProtected reports whether a stray does not expire, so that a plain prune leaves it too.
-func isProtected(s replica.Stray) bool { return s.Kept || s.ReplacedAt > 0 }
+func isProtected(s replica.Stray) bool { return s.HasKeepFile || s.RebuildIndex > 0 }
 
-func (h *Handlers) sumStrays() (sums []private.Strays) {
+func (h *Handlers) sumStrays() (sums []private.StrayLogSummary) {
 	for _, s := range h.sortedStrays() {
-		left := s.Left.Milliseconds()
+		left := s.ExpiresIn.Milliseconds()
 		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
-			sums = append(sums, private.Strays{
+			sums = append(sums, private.StrayLogSummary{
 				Topic: s.Topic, Reason: s.Reason, Kept: isProtected(s), ExpiresInMs: left, Path: absolute(s.Path),
-				Replaced: isProtected(s) && !s.Kept,
+				UntilRebuilt: isProtected(s) && !s.HasKeepFile,
 			})
 		}
 		sum := &sums[len(sums)-1]
@@ -39,7 +39,7 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 
 // pruneStrayLogs deletes stray logs. It deletes only paths that it lists itself, so a request
 // cannot name any other path. A path that is no longer a stray log is not an error.
-func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a private.Pruned) {
+func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a private.PruneResponse) {
 	for _, s := range h.sortedStrays() {
 		var err error
 		switch {
@@ -49,13 +49,13 @@ func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a 
 		case isProtected(s) && !q.Kept:
 			err = fmt.Errorf("deleting %s requires --kept, because %s", s.Path, s.Reason)
 		default:
-			err = h.o.Dirs.DeleteStray(s.Stray, "kctl broker prune")
+			err = h.o.Dirs.DeleteStray(s.StrayLog, "kctl broker prune")
 		}
 		if err != nil {
-			a.Failure = broker.PrivateFailure(err)
+			a.Failure = broker.KctlFailure(err)
 			return a
 		}
-		a.Strays = append(a.Strays, private.Stray{
+		a.Strays = append(a.Strays, private.StrayLog{
 			Path: s.Path, Topic: s.Topic, Partition: s.Partition, Bytes: s.Bytes, Reason: s.Reason, Kept: isProtected(s),
 		})
 	}

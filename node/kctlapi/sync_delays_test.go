@@ -28,7 +28,7 @@ func TestLateSyncsLastOnlyWithoutABreakOrABacklog(t *testing.T) {
 		{"it is synced", 640, 0, 602, 190, private.SyncDelay{}},
 		{"a later burst", 650, 2000, 700, 190, private.SyncDelay{OverdueMs: 2000}},
 	} {
-		dirs := []private.Directory{{Path: "/late"}, {Path: "/other"}}
+		dirs := []private.LogDir{{Path: "/late"}, {Path: "/other"}}
 		overdue := map[string]time.Duration{"/late": time.Duration(step.overdueMs) * time.Millisecond}
 		s.observe(syncReading{time.Unix(step.second, 0), overdue, step.written, step.copied}, dirs)
 		if *dirs[0].Syncs != step.want || *dirs[1].Syncs != (private.SyncDelay{}) {

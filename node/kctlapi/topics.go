@@ -26,7 +26,7 @@ type topicReports map[string]*private.Topic
 func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q private.TopicsRequest) (a private.Topics) {
 	ctx, cancel := context.WithTimeout(ctx, lastWriteBudget)
 	defer cancel()
-	who, im := h.o.Guard.Caller(c), h.o.Set.Image()
+	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
 	reports, names := topicReports{}, visibleTopics(im, q.Topics, who)
 	for id, name := range names {
 		t, _ := im.TopicByID(id)
@@ -34,7 +34,7 @@ func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q priva
 	}
 	if q.Usage {
 		// A log without records has no write time, but its producers may still be known.
-		writers, _ := h.o.Ledger.Writers(func(id uuid.UUID) bool { return names[id] != "" })
+		writers, _ := h.o.ErrorStats.Producers(func(id uuid.UUID) bool { return names[id] != "" })
 		for _, w := range writers {
 			r := reports[names[w.Topic]]
 			r.LastWriteMs = max(r.LastWriteMs, w.LastWrite.UnixMilli())
@@ -70,7 +70,7 @@ func (h *Handlers) describeLedLogs(ctx context.Context, t *metadata.Topic, lastW
 			if ctx.Err() != nil {
 				break
 			}
-			written := l.LastAppend()
+			written := l.LastAppendTime()
 			if written.IsZero() {
 				continue
 			}
@@ -89,7 +89,7 @@ func (h *Handlers) addGroups(reports topicReports, offsets *metadata.Topic, who 
 		if offsets.Partitions[i].Leader != h.o.ID {
 			continue
 		}
-		err := h.o.Groups.EachOf(int32(i), func(g *group.Group) {
+		err := h.o.Groups.EachGroupIn(int32(i), func(g *group.Group) {
 			if who.Sees(acl.Group, g.ID()) {
 				reports.addGroup(g, named)
 			}
@@ -113,7 +113,7 @@ func (reports topicReports) addGroup(g *group.Group, named bool) {
 		}
 		entry := private.TopicGroup{Group: g.ID(), Type: g.Type().String()}
 		if g.Subscribed(topic) {
-			entry.Members = g.Members()
+			entry.Members = g.MemberCount()
 		}
 		r.Groups = append(r.Groups, entry)
 	}

@@ -29,7 +29,7 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.Ope
 func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 	for t := range h.o.Set.Image().Topics() {
 		for i := range t.Partitions {
-			if t.Partitions[i].Leader != h.o.ID || t.Partitions[i].Copying.Foreign() {
+			if t.Partitions[i].Leader != h.o.ID || t.Partitions[i].Ingest.SourceOwnsLog() {
 				continue // the transactions in a copy are the source's
 			}
 			p, err := h.o.Set.ByID(t.ID, int32(i))
@@ -55,5 +55,5 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 // filterHanging returns those of the open transactions that are hanging according to the metadata
 // image.
 func filterHanging(im *metadata.Image, open []private.OpenTxn) []private.OpenTxn {
-	return slices.DeleteFunc(health.Consult(im, open), func(t private.OpenTxn) bool { return !health.Hangs(t) })
+	return slices.DeleteFunc(health.WithCoordinatorState(im, open), func(t private.OpenTxn) bool { return !health.IsHanging(t) })
 }

@@ -30,21 +30,21 @@ func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID
 
 // hideLogs removes the names and details that the caller's ACLs hide. The entries stay, because a
 // health check must not call a cluster healthy only because its user cannot see the damage.
-func hideLogs(a *private.Logs, who caller) {
+func hideLogs(a *private.DescribeLogsResponse, who caller) {
 	const reason = "in a topic that you are not authorized to describe"
 	for i, l := range a.Logs {
 		if !who.Sees(acl.Topic, l.Topic) {
-			a.Logs[i] = private.Log{Topic: private.Hidden, Kind: l.Kind, Reason: reason}
+			a.Logs[i] = private.LogProblem{Topic: private.HiddenName, Kind: l.Kind, Reason: reason}
 		}
 	}
 	for i, s := range a.Strays {
 		if !who.Sees(acl.Topic, s.Topic) {
-			a.Strays[i] = private.Strays{Topic: private.Hidden, Bytes: s.Bytes}
+			a.Strays[i] = private.StrayLogSummary{Topic: private.HiddenName, Bytes: s.Bytes}
 		}
 	}
 	for i, l := range a.Losses {
 		if !who.Sees(acl.Topic, l.Topic) {
-			a.Losses[i] = private.LostRecords{Topic: private.Hidden}
+			a.Losses[i] = private.LostRecords{Topic: private.HiddenName}
 		}
 	}
 	a.Raised = slices.DeleteFunc(a.Raised, func(r private.RaisedLimit) bool {
@@ -53,19 +53,19 @@ func hideLogs(a *private.Logs, who caller) {
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
 		if !who.Sees(acl.Topic, p.Topic) {
-			a.UnknownPolicy[i].Topic = private.Hidden
+			a.UnknownPolicy[i].Topic = private.HiddenName
 		}
 	}
 	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
 	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
 		if !who.Sees(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
-			a.Hanging[i] = private.OpenTxn{Topic: private.Hidden}
+			a.Hanging[i] = private.OpenTxn{Topic: private.HiddenName}
 		}
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
 		a.Security = nil
-		hideValues(a.Agreement)
+		hideValues(a.Expiry)
 		if a.Ephemeral != "" {
 			a.Ephemeral = "the broker's data will be lost when its container is removed"
 		}
@@ -76,17 +76,17 @@ func hideLogs(a *private.Logs, who caller) {
 			kind, name = acl.Topic, topic
 		}
 		if !who.May(acl.DescribeConfigs, kind, name) || !who.Sees(kind, name) {
-			a.Settings[i] = private.Setting{
-				Resource: "a setting", Name: private.Hidden, Reason: "in settings that you are not authorized to describe",
+			a.Settings[i] = private.LegacySetting{
+				Resource: "a setting", Name: private.HiddenName, Reason: "in settings that you are not authorized to describe",
 				Fix: "ask a user who has the DescribeConfigs permission",
 			}
 		}
 	}
 }
 
-func hideValues(a *private.Agreement) {
-	for i := 0; a != nil && i < len(a.Differences); i++ {
-		a.Differences[i] = private.Difference{Names: a.Differences[i].Names, ForMs: a.Differences[i].ForMs}
+func hideValues(a *private.ExpiryStatus) {
+	for i := 0; a != nil && i < len(a.Mismatches); i++ {
+		a.Mismatches[i] = private.DefaultMismatch{Names: a.Mismatches[i].Names, ForMs: a.Mismatches[i].ForMs}
 	}
 }
 
@@ -95,7 +95,7 @@ func hideValues(a *private.Agreement) {
 func hideWaitingTopics(c *private.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]
-		b.AwaitedTopics = slices.DeleteFunc(b.AwaitedTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })
+		b.LeaderlessTopics = slices.DeleteFunc(b.LeaderlessTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })
 	}
 }
 
@@ -113,10 +113,10 @@ func hideTopicsOf(g *private.Group, topics []string, who caller) {
 
 // hideArchive removes the names and error texts that the caller may not see. The figures stay, as
 // in hideLogs.
-func hideArchive(a *private.Archive, who caller) {
+func hideArchive(a *private.ArchiveStatus, who caller) {
 	for i, t := range a.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
-			a.Topics[i].Name, a.Topics[i].Partitions = private.Hidden, nil
+			a.Topics[i].Name, a.Topics[i].Partitions = private.HiddenName, nil
 			if t.Error != "" {
 				a.Topics[i].Error = hiddenNote
 			}
@@ -126,7 +126,7 @@ func hideArchive(a *private.Archive, who caller) {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
 		for i, l := range a.Backups.Lost {
 			if l.Topic != "" && !who.Sees(acl.Topic, l.Topic) {
-				a.Backups.Lost[i] = private.Loss{Topic: private.Hidden, Text: hiddenNote, Point: l.Point}
+				a.Backups.Lost[i] = private.ArchiveLoss{Topic: private.HiddenName, Text: hiddenNote, Backup: l.Backup}
 			}
 		}
 	}
@@ -136,11 +136,11 @@ func hideArchive(a *private.Archive, who caller) {
 		r.Lost = slices.Clone(r.Lost)
 		for i, l := range r.Lost {
 			if !who.Sees(acl.Topic, l.Topic) {
-				r.Lost[i] = private.LostOffsets{Topic: private.Hidden, Cause: hiddenNote}
+				r.Lost[i] = private.LostOffsets{Topic: private.HiddenName, Cause: hiddenNote}
 			}
 		}
 		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
-			r.Topic = private.Hidden
+			r.Topic = private.HiddenName
 		}
 		a.Restore = &r
 	}

@@ -154,7 +154,7 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		for _, r := range s.Records {
-			entry := metadata.Encode([]metadata.Command{metadata.AlterSecurity{Put: []metadata.Record{r}}})
+			entry := metadata.Encode([]metadata.Command{metadata.AlterSecurity{Put: []metadata.SecurityRecord{r}}})
 			if _, err := metadata.Decode(entry); err != nil {
 				t.Errorf("%v cannot be stored: %v", r, err)
 			}

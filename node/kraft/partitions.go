@@ -14,13 +14,13 @@ type Partition struct {
 	Replicas, ISR, ELR []int32
 	LeaderEpoch        int32
 
-	left map[int32]int64 // by broker: the batch that took it out of the ISR
+	leftISRAt map[int32]int64 // by broker: the batch that took it out of the ISR
 }
 
 // InSync reports whether a broker's replica had every committed record when the broker stopped. A
 // replica that left the ISR only because of that shutdown counts as in sync.
 func (s *State) InSync(p *Partition, broker int32) bool {
-	left, hasLeft := p.left[broker]
+	left, hasLeft := p.leftISRAt[broker]
 	stopped, hasStopped := s.stopped[broker]
 	return slices.Contains(p.Replicas, broker) && (len(p.Replicas) == 1 || slices.Contains(p.ISR, broker) ||
 		slices.Contains(p.ELR, broker) || hasLeft && hasStopped && left >= stopped)
@@ -92,10 +92,10 @@ func (p *Partition) setISR(isr []int32, batch int64) {
 		if slices.Contains(isr, broker) {
 			continue
 		}
-		if p.left == nil {
-			p.left = map[int32]int64{}
+		if p.leftISRAt == nil {
+			p.leftISRAt = map[int32]int64{}
 		}
-		p.left[broker] = batch
+		p.leftISRAt[broker] = batch
 	}
 	p.ISR = isr
 }

@@ -19,7 +19,7 @@ import (
 type State struct {
 	// Records holds ACLs, delegation tokens, users and quotas. The key is how Kafka identifies
 	// each: an ACL's id, a token's id, a userKey, or a quota without its value.
-	Records map[any]metadata.Record
+	Records map[any]metadata.SecurityRecord
 	Topics  map[uuid.UUID]string
 	Configs map[metadata.Resource]map[string]string
 	// Partitions are keyed by topic id and partition number.
@@ -52,7 +52,7 @@ type userKey struct {
 
 func newState() *State {
 	return &State{
-		Records: map[any]metadata.Record{}, Topics: map[uuid.UUID]string{}, Deleted: map[uuid.UUID]bool{},
+		Records: map[any]metadata.SecurityRecord{}, Topics: map[uuid.UUID]string{}, Deleted: map[uuid.UUID]bool{},
 		Configs: map[metadata.Resource]map[string]string{}, Partitions: map[uuid.UUID]map[int32]*Partition{},
 		stopped: map[int32]int64{},
 	}
@@ -65,8 +65,8 @@ const (
 	abortTransaction = 25
 )
 
-// lastType is the highest record type of Apache Kafka 4.4.
-const lastType = 29
+// maxRecordType is the highest record type of Apache Kafka 4.4.
+const maxRecordType = 29
 
 type decoder struct {
 	apply      func(*State, *kbin.Reader) error
@@ -110,7 +110,7 @@ func (s *State) apply(value []byte) error {
 		s.inTransaction, s.pending = kind == beginTransaction, nil
 	case kind == endTransaction:
 		return s.commitTxn()
-	case kind > lastType && !slices.Contains(s.UnknownTypes, kind):
+	case kind > maxRecordType && !slices.Contains(s.UnknownTypes, kind):
 		s.UnknownTypes = append(s.UnknownTypes, kind)
 	case decode.apply == nil:
 	case version > decode.maxVersion:

@@ -15,7 +15,7 @@ import (
 
 // placeholder matches a reference to one of Kafka's config providers. If it stayed unresolved, its
 // text would serve as a password.
-var placeholder = pattern.Lazy(`\$\{[\w.-]+:[^}]*\}`)
+var placeholder = pattern.New(`\$\{[\w.-]+:[^}]*\}`)
 
 // securitySettings selects the TLS and SASL settings from a broker's dynamic settings.
 func securitySettings(dynamic map[string]string) map[string]string {
@@ -29,10 +29,10 @@ func securitySettings(dynamic map[string]string) map[string]string {
 	return selected
 }
 
-// Effective returns the static settings combined with a broker's dynamic TLS and SASL settings. It
+// EffectiveConfig returns the static settings combined with a broker's dynamic TLS and SASL settings. It
 // leaves out the other dynamic settings, so that an error in those cannot bring back a removed user
 // or CA.
-func Effective(static, dynamic map[string]string) (*config.Broker, error) {
+func EffectiveConfig(static, dynamic map[string]string) (*config.Broker, error) {
 	merged := map[string]string{}
 	maps.Copy(merged, static)
 	maps.Copy(merged, securitySettings(dynamic))
@@ -51,7 +51,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 			return fmt.Errorf("%s: config providers cannot be used in dynamic settings; specify the literal value", name)
 		}
 	}
-	b, err := Effective(static, after)
+	b, err := EffectiveConfig(static, after)
 	if err != nil {
 		return err
 	}
@@ -69,14 +69,14 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	defer func() { _ = trial.Close() }()
 	for name, l := range ls.byName {
 		current := l.current.Load().settings
-		if reflect.DeepEqual(b.Logins[name], current) {
+		if reflect.DeepEqual(b.Security[name], current) {
 			continue
 		}
 		// A listener that already runs without a trust store can still rotate its certificate.
 		if err := b.CheckTrustStore(name); err != nil && (current.TLS == nil || !current.TLS.AcceptsAnyCA()) {
 			return err
 		}
-		if err := trial.configure(&listener{name: name, source: ls.o.Certs.Copy(l.source)}, b.Logins[name]); err != nil {
+		if err := trial.configure(&listener{name: name, source: ls.o.Certs.Clone(l.source)}, b.Security[name]); err != nil {
 			return err
 		}
 	}

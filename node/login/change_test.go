@@ -37,7 +37,7 @@ func TestUnusableRunTimeChangesAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	b.expect("afterwards", b.dial("SASL_SSL").login(alice), nil)
+	b.expect("afterwards", b.dial("SASL_SSL").saslAuth(alice), nil)
 }
 
 func TestClientCertificatesCannotBeEnabledWithoutATrustStore(t *testing.T) {
@@ -61,5 +61,5 @@ func TestConflictOfOtherSettingsKeepsNoRemovedUser(t *testing.T) {
 	b.expect("conflict", b.set("log.cleaner.min.compaction.lag.ms", "20"), nil)
 	b.logged("a dynamic setting conflicts")
 	b.alter("sasl_ssl", "plain.sasl.jaas.config="+plainModule+`user_carol="canary";`)
-	b.until("the removal", func() bool { return b.dial("SASL_SSL").login(alice) == refused })
+	b.until("the removal", func() bool { return b.dial("SASL_SSL").saslAuth(alice) == errAuthFailed })
 }

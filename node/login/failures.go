@@ -4,21 +4,21 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Failures counts the failed logins since the start.
-type Failures struct {
+// FailureCount counts the failed logins since the start.
+type FailureCount struct {
 	Listener, Mechanism string
 	Total               int64
 }
 
 // CountHTTPFailure counts a failed login on the HTTP port.
 func (ls *Listeners) CountHTTPFailure(mechanism string) {
-	ls.logins.WithLabelValues("http", mechanism, "failed").Inc()
+	ls.attempts.WithLabelValues("http", mechanism, "failed").Inc()
 }
 
-// Failures reads the metric of logins.
-func (ls *Listeners) Failures() (all []Failures) {
+// FailureCounts reads the metric of logins.
+func (ls *Listeners) FailureCounts() (all []FailureCount) {
 	only := prometheus.NewRegistry()
-	only.MustRegister(ls.logins)
+	only.MustRegister(ls.attempts)
 	families, _ := only.Gather() // one vector cannot be inconsistent
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
@@ -27,7 +27,7 @@ func (ls *Listeners) Failures() (all []Failures) {
 				labels[l.GetName()] = l.GetValue()
 			}
 			if labels["result"] == "failed" {
-				all = append(all, Failures{labels["listener"], labels["mechanism"], int64(m.GetCounter().GetValue())})
+				all = append(all, FailureCount{labels["listener"], labels["mechanism"], int64(m.GetCounter().GetValue())})
 			}
 		}
 	}

@@ -15,19 +15,19 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-// Port holds the TLS settings of the HTTP ports. It exists before the other listeners, because
+// HTTPSPort holds the TLS settings of the HTTP ports. It exists before the other listeners, because
 // health checks must answer while the broker waits for its cluster. Until Open takes it over, it
 // has only the static settings.
-type Port struct{ l *listener }
+type HTTPSPort struct{ l *listener }
 
-// OpenPort loads the TLS settings of the HTTP ports. It returns nil if no HTTP port has TLS. Of the
+// OpenHTTPSPort loads the TLS settings of the HTTP ports. It returns nil if no HTTP port has TLS. Of the
 // options, it uses only Certs and Logger.
-func OpenPort(static *config.Broker, o Options) (*Port, error) {
-	if static.Logins[config.HTTPListener].TLS == nil {
+func OpenHTTPSPort(static *config.Broker, o Options) (*HTTPSPort, error) {
+	if static.Security[config.HTTPListener].TLS == nil {
 		return nil, nil
 	}
 	l := &listener{name: config.HTTPListener}
-	s := &listenerSecurity{settings: config.Login{TLS: static.Logins[config.HTTPListener].TLS}}
+	s := &listenerSecurity{settings: config.ListenerSecurity{TLS: static.Security[config.HTTPListener].TLS}}
 	if err := errors.Join(check(l.name, s.settings)...); err != nil {
 		return nil, err
 	}
@@ -35,13 +35,13 @@ func OpenPort(static *config.Broker, o Options) (*Port, error) {
 		return nil, fmt.Errorf("listener %s: %w", l.name, err)
 	}
 	l.current.Store(s)
-	return &Port{l}, nil
+	return &HTTPSPort{l}, nil
 }
 
 // Listen adds TLS to a listener, unless p is nil. Each handshake takes the newest certificates and
 // settings. HTTP/2 is not offered: the port's limits count connections, and one connection could
 // carry hundreds of requests.
-func (p *Port) Listen(plain net.Listener) net.Listener {
+func (p *HTTPSPort) Listen(plain net.Listener) net.Listener {
 	if p == nil {
 		return plain
 	}
@@ -52,7 +52,7 @@ func (p *Port) Listen(plain net.Listener) net.Listener {
 
 // CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would. It asks
 // all of them before it waits for a key, so that one issuer's tokens never wait for another issuer.
-func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Holder, err error) {
+func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Identity, err error) {
 	noWait, cancel := context.WithCancel(ctx)
 	cancel()
 	var bearers []*sasl.Bearer
@@ -63,19 +63,19 @@ func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Hol
 	}
 	for _, ctx := range []context.Context{noWait, ctx} {
 		for _, bearer := range bearers {
-			claimed, refusal := bearer.AccessToken(ctx, token)
-			if refusal == nil {
+			claimed, rejection := bearer.AccessToken(ctx, token)
+			if rejection == nil {
 				return claimed, nil
 			}
 			if err == nil || errors.Is(err, sasl.ErrUnknownKey) || claimed.Principal != "" { // it says more
-				who, err = claimed, refusal
+				who, err = claimed, rejection
 			}
 		}
 	}
 	return who, cmp.Or(err, errors.New("no listener accepts signed OAUTHBEARER tokens"))
 }
 
-// CheckCertificate returns the principal of a connection that the Port accepted with a certificate.
+// CheckCertificate returns the principal of a connection that the HTTPSPort accepted with a certificate.
 // It verifies the certificate again for every request: a connection can outlive its validity, and
 // can be older than the trust store and the revocation lists.
 func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error) {

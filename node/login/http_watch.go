@@ -18,7 +18,7 @@ import (
 var errPasswordChanged = errors.New("the password was changed")
 
 // WatchPassword returns a check that fails once a user's password is no longer the present one.
-func (ls *Listeners) WatchPassword(user string) protocol.Ended {
+func (ls *Listeners) WatchPassword(user string) protocol.RevocationCheck {
 	before := ls.passwordsOf(user)
 	return func() error {
 		if !maps.Equal(before, ls.passwordsOf(user)) {
@@ -46,7 +46,7 @@ func (ls *Listeners) passwordsOf(user string) map[string]string {
 }
 
 // WatchCertificate returns a check that fails once CheckCertificate does.
-func (ls *Listeners) WatchCertificate(state *tls.ConnectionState) protocol.Ended {
+func (ls *Listeners) WatchCertificate(state *tls.ConnectionState) protocol.RevocationCheck {
 	l := ls.byName[config.HTTPListener]
 	settings, trusted := l.current.Load(), l.source.Current()
 	return func() error {

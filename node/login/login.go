@@ -31,7 +31,7 @@ type Options struct {
 	Store     sasl.Store
 	ClusterID string
 	Certs     *certs.Watcher
-	Port      *Port // nil: none was opened before
+	HTTPSPort *HTTPSPort // nil: none was opened before
 	Audit     *audit.Logger
 	Logger    *slog.Logger
 	Failures  *failing.Tracker
@@ -44,7 +44,7 @@ type Options struct {
 type Listeners struct {
 	o        Options
 	accounts *sasl.Accounts
-	logins   *prometheus.CounterVec
+	attempts *prometheus.CounterVec
 	byName   map[string]*listener
 	sso      *singleSignOn // nil: off
 
@@ -73,20 +73,20 @@ type listener struct {
 // settings.
 type listenerSecurity struct {
 	protocol.Security
-	settings config.Login
+	settings config.ListenerSecurity
 	users    map[string]string // passwords from JAAS
 	bearer   *sasl.Bearer      // verifies signed tokens; nil: none are accepted
 }
 
-// Check returns what is wrong with the settings, as *config.ConflictError. It reads no file.
-func Check(b *config.Broker) (errs []error) {
-	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
-		errs = append(errs, check(name, b.Logins[name])...)
+// ValidateConfig returns what is wrong with the settings, as *config.ConflictError. It reads no file.
+func ValidateConfig(b *config.Broker) (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(b.Security)) {
+		errs = append(errs, check(name, b.Security[name])...)
 	}
 	return append(errs, checkSingleSignOn(b)...)
 }
 
-func check(name string, settings config.Login) []error {
+func check(name string, settings config.ListenerSecurity) []error {
 	p := &settingErrors{listener: name}
 	for _, option := range slices.Sorted(maps.Keys(settings.Classes)) {
 		p.checkClass(option, settings.Classes[option], "BrokerJwtValidator")
@@ -135,7 +135,7 @@ func kafkaClass(class string) string {
 func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	ls := &Listeners{
 		o: o, accounts: sasl.NewAccounts(o.Store, o.ClusterID, time.Now), byName: map[string]*listener{},
-		logins: promauto.With(o.Registry).NewCounterVec(prometheus.CounterOpts{
+		attempts: promauto.With(o.Registry).NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_logins_total",
 			Help: "Authentication and re-authentication attempts, by listener, mechanism and result (ok or failed).",
 		}, []string{"listener", "mechanism", "result"}),
@@ -143,14 +143,14 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 		hasFirstUsers: len(static.FirstUsers) > 0,
 	}
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
-	for name, settings := range static.Logins {
+	for name, settings := range static.Security {
 		l := &listener{name: name}
-		if name == config.HTTPListener && o.Port != nil {
-			l = o.Port.l
+		if name == config.HTTPListener && o.HTTPSPort != nil {
+			l = o.HTTPSPort.l
 		}
 		ls.byName[name] = l
-		err := ls.configure(l, effective.Logins[name])
-		if err != nil && !reflect.DeepEqual(effective.Logins[name], settings) {
+		err := ls.configure(l, effective.Security[name])
+		if err != nil && !reflect.DeepEqual(effective.Security[name], settings) {
 			err = fmt.Errorf("%w; if this listener's dynamic settings are the cause, start the broker with a "+
 				"different listener, then connect to that listener and correct the settings", err)
 		}
@@ -176,22 +176,22 @@ func (ls *Listeners) Apply(b *config.Broker) {
 	ls.applying.Lock()
 	defer ls.applying.Unlock()
 	for name, l := range ls.byName {
-		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {
+		if reflect.DeepEqual(b.Security[name], l.current.Load().settings) {
 			continue
 		}
-		if err := ls.configure(l, b.Logins[name]); err != nil {
+		if err := ls.configure(l, b.Security[name]); err != nil {
 			ls.o.Logger.Error("failed to apply the changed security settings; correct them before the next restart",
 				"listener", name, "err", err)
 		}
 	}
 }
 
-func (ls *Listeners) configure(l *listener, settings config.Login) error {
+func (ls *Listeners) configure(l *listener, settings config.ListenerSecurity) error {
 	err := errors.Join(check(l.name, settings)...)
 	if err != nil {
 		return err
 	}
-	s := &listenerSecurity{settings: settings, Report: ls.reportLogin}
+	s := &listenerSecurity{settings: settings, Report: ls.reportAttempt}
 	if settings.SASL != nil {
 		err = ls.configureSASL(l, s)
 	}
@@ -201,7 +201,7 @@ func (ls *Listeners) configure(l *listener, settings config.Login) error {
 	if err != nil {
 		return fmt.Errorf("listener %s: %w", l.name, err)
 	}
-	ls.watchLogins(&s.Security)
+	ls.watchSessions(&s.Security)
 	l.current.Store(s)
 	return nil
 }
@@ -215,8 +215,8 @@ func (ls *Listeners) Security(name string) func() *protocol.Security {
 	return func() *protocol.Security { return &l.current.Load().Security }
 }
 
-// WarnIfOpen logs a warning if other machines can use a listener without a login.
-func (ls *Listeners) WarnIfOpen(name string, bound net.Addr) {
+// WarnIfUnauthenticated logs a warning if other machines can use a listener without a login.
+func (ls *Listeners) WarnIfUnauthenticated(name string, bound net.Addr) {
 	if l := ls.byName[name]; l != nil {
 		if s := l.current.Load().settings; s.SASL != nil || s.TLS.ClientAuth == "required" {
 			return
@@ -243,9 +243,9 @@ func (ls *Listeners) CheckPassword(ctx context.Context, user, password string) b
 	return !static && ls.accounts.CheckPassword(ctx, nil, user, password)
 }
 
-func (ls *Listeners) reportLogin(who protocol.Identity, clientID string, failure error) {
+func (ls *Listeners) reportAttempt(who protocol.Identity, clientID string, failure error) {
 	event := audit.Event{
-		Kind: audit.Login, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
+		Kind: audit.Authentication, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
 		Listener: who.Listener, Mechanism: who.Mechanism, ClientID: clientID,
 	}
 	result := "ok"
@@ -256,6 +256,6 @@ func (ls *Listeners) reportLogin(who protocol.Identity, clientID string, failure
 	} else {
 		event.Detail = strings.Join(who.Groups, ", ")
 	}
-	ls.logins.WithLabelValues(who.Listener, who.Mechanism, result).Inc()
+	ls.attempts.WithLabelValues(who.Listener, who.Mechanism, result).Inc()
 	ls.o.Audit.Log(event)
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/security/sasl"
 )
 
-// Placeholders lists the ${name} references in the JAAS options that the listeners take from a file.
+// JAASPlaceholders lists the ${name} references in the JAAS options that the listeners take from a file.
 // Java replaces them by system properties. Here they stay text, so they would serve as passwords.
 // A file that cannot be read is left to Open.
-func Placeholders(b *config.Broker, readFile func(string) ([]byte, error)) (found []config.Outdated) {
-	for _, listener := range slices.Sorted(maps.Keys(b.Logins)) {
-		settings := b.Logins[listener].SASL
+func JAASPlaceholders(b *config.Broker, readFile func(string) ([]byte, error)) (found []config.Outdated) {
+	for _, listener := range slices.Sorted(maps.Keys(b.Security)) {
+		settings := b.Security[listener].SASL
 		if settings == nil {
 			continue
 		}

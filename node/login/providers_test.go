@@ -14,7 +14,7 @@ func TestProvidersResolveFilesButNeverRequests(t *testing.T) {
 	b := start(t, "config.providers=file",
 		"config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider",
 		"num.partitions=${file:"+file+":partitions}", "sasl.jaas.config="+plainModule+`user_alice="`+secret+`";`)
-	b.expect("the password of the file", b.dial("SASL_SSL").login(alice), nil)
+	b.expect("the password of the file", b.dial("SASL_SSL").saslAuth(alice), nil)
 
 	adm := kadm.NewClient(b.client("PLAINTEXT"))
 	described := func(name string) (found kadm.Config) {

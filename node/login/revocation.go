@@ -21,14 +21,14 @@ type Revocations interface {
 	TokenExpiry(id string) int64 // 0: there is no such token
 }
 
-// Proof describes the credential with which a client has just authenticated.
-type Proof struct {
+// Credential describes the credential with which a client has just authenticated.
+type Credential struct {
 	Principal string
 	Bearer    bool      // the credential is a token of an OAuth issuer
 	Issued    time.Time // that token's iat claim; zero: it has none
 	TokenID   string    // the id of the delegation token, if one was used
 
-	Ended protocol.Ended // a further way in which the login can end; may be nil
+	Ended protocol.RevocationCheck // a further way in which the login can end; may be nil
 }
 
 var (
@@ -36,24 +36,24 @@ var (
 	errUserDeleted = errors.New("the user was deleted")
 	errTokenEnded  = errors.New("the delegation token has expired or was removed")
 	errOldBearer   = errors.New("the token was issued before its principal was revoked")
-	errUndated     = errors.New("the token's principal was revoked, and the token may predate the revocation: its " +
+	errNoIssueTime = errors.New("the token's principal was revoked, and the token may predate the revocation: its " +
 		"iat claim is missing or in the future; see kctl user revoke --undo")
 )
 
-// Admit refuses a credential that a revocation has made invalid. Otherwise it returns ended, which
+// CheckRevocation refuses a credential that a revocation has made invalid. Otherwise it returns ended, which
 // reports when the login is revoked later.
-func (ls *Listeners) Admit(p Proof) (ended protocol.Ended, err error) {
-	return admit(p, ls.o.Revocations(), ls.o.Revocations)
+func (ls *Listeners) CheckRevocation(p Credential) (ended protocol.RevocationCheck, err error) {
+	return checkRevocation(p, ls.o.Revocations(), ls.o.Revocations)
 }
 
-// admit implements Listeners.Admit. before must be the metadata from before the credential was
+// checkRevocation implements Listeners.CheckRevocation. before must be the metadata from before the credential was
 // checked, or a revocation in between could be missed.
-func admit(p Proof, before Revocations, current func() Revocations) (protocol.Ended, error) {
+func checkRevocation(p Credential, before Revocations, current func() Revocations) (protocol.RevocationCheck, error) {
 	known, stored := before.RevokedAt(p.Principal), before.HasUser(p.Principal)
 	switch {
 	case !p.Bearer || known == 0:
 	case p.Issued.IsZero():
-		return nil, errUndated
+		return nil, errNoIssueTime
 	case p.Issued.UnixMilli() <= known:
 		return nil, errOldBearer
 	}
@@ -74,38 +74,38 @@ func admit(p Proof, before Revocations, current func() Revocations) (protocol.En
 	return ended, ended()
 }
 
-// watchLogins makes all logins of a listener end when they are revoked.
-func (ls *Listeners) watchLogins(s *protocol.Security) {
-	s.ReportEnd = func(who protocol.Identity, cause error) {
+// watchSessions makes all logins of a listener end when they are revoked.
+func (ls *Listeners) watchSessions(s *protocol.Security) {
+	s.ReportRevoked = func(who protocol.Identity, cause error) {
 		ls.o.Audit.Log(audit.Event{
-			Kind: audit.Login, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
+			Kind: audit.Authentication, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
 			Mechanism: who.Mechanism, Detail: "connection ended: " + cause.Error(),
 		})
 	}
-	s.Watch = func(principal string) protocol.Ended {
-		ended, _ := ls.Admit(Proof{Principal: principal}) // ended reports the same error
+	s.WatchPrincipal = func(principal string) protocol.RevocationCheck {
+		ended, _ := ls.CheckRevocation(Credential{Principal: principal}) // ended reports the same error
 		return ended
 	}
 	for name, m := range s.SASL {
 		start := m.Start
-		m.Start = func() protocol.Exchange { return ls.withRevocationCheck(start()) }
+		m.Start = func() protocol.SASLExchange { return ls.withRevocationCheck(start()) }
 		s.SASL[name] = m
 	}
 }
 
-func (ls *Listeners) withRevocationCheck(exchange protocol.Exchange) protocol.Exchange {
-	return func(ctx context.Context, message []byte) protocol.Step {
+func (ls *Listeners) withRevocationCheck(exchange protocol.SASLExchange) protocol.SASLExchange {
+	return func(ctx context.Context, message []byte) protocol.SASLStep {
 		before := ls.o.Revocations()
 		step := exchange(ctx, message)
 		if !step.Done {
 			return step
 		}
 		var err error
-		proof := Proof{Principal: step.Principal, Bearer: step.Bearer, Issued: step.Issued, TokenID: step.TokenID}
-		proof.Ended = step.Ended
-		if step.Ended, err = admit(proof, before, ls.o.Revocations); err != nil {
-			return protocol.Step{
-				Principal: step.Principal, Failure: &protocol.LoginError{Message: "Authentication failed: " + err.Error()},
+		cred := Credential{Principal: step.Principal, Bearer: step.Bearer, Issued: step.Issued, TokenID: step.TokenID}
+		cred.Ended = step.CheckRevoked
+		if step.CheckRevoked, err = checkRevocation(cred, before, ls.o.Revocations); err != nil {
+			return protocol.SASLStep{
+				Principal: step.Principal, Failure: &protocol.AuthError{Message: "Authentication failed: " + err.Error()},
 			}
 		}
 		return step

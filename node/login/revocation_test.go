@@ -21,16 +21,16 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-var everyLogin = []string{
+var allAuthSettings = []string{
 	"sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512,OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true",
 	"listener.name.ssl.ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/",
 	"delegation.token.secret.key=canary", "karst.client.users=alice,bob", "karst.client.passwords=canary,canary",
 }
 
-func (b *broker) loggedIn(m sasl.Mechanism) *peer {
+func (b *broker) authenticated(m sasl.Mechanism) *peer {
 	b.t.Helper()
 	p := b.dial("SASL_PLAINTEXT")
-	if err := p.login(m); err != nil {
+	if err := p.saslAuth(m); err != nil {
 		b.t.Fatal(m.Name(), err)
 	}
 	return p
@@ -73,13 +73,13 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := start(t, everyLogin...)
+			b := start(t, allAuthSettings...)
 			bearer := unsigned(claims{"iat": time.Now().Unix()})
-			_, token := b.newToken(b.loggedIn(alice))
-			_, othersToken := b.newToken(b.loggedIn(password("bob", "canary")))
-			other, open := b.loggedIn(othersToken), map[string]*peer{
-				"PLAIN": b.loggedIn(alice), "OAuth": b.loggedIn(bearer), "token": b.loggedIn(token),
-				"SCRAM":       b.loggedIn(scram.Auth{User: "alice", Pass: "canary"}.AsSha512Mechanism()),
+			_, token := b.newToken(b.authenticated(alice))
+			_, othersToken := b.newToken(b.authenticated(password("bob", "canary")))
+			other, open := b.authenticated(othersToken), map[string]*peer{
+				"PLAIN": b.authenticated(alice), "OAuth": b.authenticated(bearer), "token": b.authenticated(token),
+				"SCRAM":       b.authenticated(scram.Auth{User: "alice", Pass: "canary"}.AsSha512Mechanism()),
 				"certificate": b.dial("SSL", presenting(ca.Issue("alice"))),
 			}
 			for kind, p := range open {
@@ -94,13 +94,13 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 			b.expect("another user", other.metadata(), nil)
 			b.logged(`"principal":"User:alice".*"mechanism":"SSL","detail":"connection ended: the`)
 
-			login := func(m sasl.Mechanism) error { return b.dial("SASL_PLAINTEXT").login(m) }
-			b.expect("the old bearer token", login(bearer), refused)
-			b.expect("a bearer token without iat", login(unsigned(nil)), refused)
-			b.expect("a future bearer token", login(unsigned(claims{"iat": time.Now().Unix() + 600})), refused)
+			tryAuth := func(m sasl.Mechanism) error { return b.dial("SASL_PLAINTEXT").saslAuth(m) }
+			b.expect("the old bearer token", tryAuth(bearer), errAuthFailed)
+			b.expect("a bearer token without iat", tryAuth(unsigned(nil)), errAuthFailed)
+			b.expect("a future bearer token", tryAuth(unsigned(claims{"iat": time.Now().Unix() + 600})), errAuthFailed)
 			// A new token is accepted as soon as its whole second is later than the revocation.
-			testkit.Await(t, func() error { return login(unsigned(claims{"iat": time.Now().Unix()})) })
-			if err := login(alice); (err == nil) != (name == "revoke") {
+			testkit.Await(t, func() error { return tryAuth(unsigned(claims{"iat": time.Now().Unix()})) })
+			if err := tryAuth(alice); (err == nil) != (name == "revoke") {
 				t.Errorf("the password: %v", err)
 			}
 			left := certstest.Must(kadm.NewClient(b.client("SASL_PLAINTEXT", kgo.SASL(password("bob", "canary")))).
@@ -109,15 +109,15 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 				t.Errorf("tokens left: %v", left)
 			}
 			b.expect("undo", b.revoke(private.RevokeRequest{Principal: "User:alice", Undo: true}), nil)
-			b.expect("the old bearer token after --undo", login(bearer), nil)
+			b.expect("the old bearer token after --undo", tryAuth(bearer), nil)
 		})
 	}
 }
 
 func TestRevocationEndsAParkedFetch(t *testing.T) {
-	b := start(t, everyLogin...)
+	b := start(t, allAuthSettings...)
 	certstest.Must(kadm.NewClient(b.client("PLAINTEXT")).CreateTopic(t.Context(), 1, 1, nil, "t"))
-	p := b.loggedIn(alice)
+	p := b.authenticated(alice)
 	fetch := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxWaitMillis: 3_600_000, MinBytes: 1, MaxBytes: 1 << 20}
 	fetch.Topics = []kmsg.FetchRequestTopic{
 		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}},
@@ -132,9 +132,9 @@ func TestRevocationEndsAParkedFetch(t *testing.T) {
 func TestAdministratorEndsAnyTokenAndGetsNoneForADeletedUser(t *testing.T) {
 	b := start(t, append([]string{
 		"authorizer.class.name=karst", "super.users=User:ANONYMOUS", "karst.admin.user=root", "karst.admin.password=canary",
-	}, everyLogin...)...)
-	created, token := b.newToken(b.loggedIn(alice))
-	p := b.loggedIn(token)
+	}, allAuthSettings...)...)
+	created, token := b.newToken(b.authenticated(alice))
+	p := b.authenticated(token)
 	as := func(user string) *kadm.Client {
 		return kadm.NewClient(b.client("SASL_PLAINTEXT", kgo.SASL(password(user, "canary"))))
 	}
@@ -172,7 +172,7 @@ func TestRevokedCertificateLosesItsConnections(t *testing.T) {
 	b.expect("revoked before the start", b.dial("SSL", presenting(old)).metadata(), errClosed)
 	byCertificate, byPassword := b.dial("SSL", presenting(ann)), b.dial("SASL_SSL", presenting(ann))
 	other := b.dial("SSL", presenting(bob))
-	b.expect("before", errors.Join(byCertificate.metadata(), byPassword.login(alice), other.metadata()), nil)
+	b.expect("before", errors.Join(byCertificate.metadata(), byPassword.saslAuth(alice), other.metadata()), nil)
 
 	certstest.Swap(t, file, ca.CRL(time.Now(), old, ann))
 	b.until("the connections end", func() bool { return byCertificate.metadata() != nil && byPassword.metadata() != nil })

@@ -70,7 +70,7 @@ func start(t *testing.T, sets ...string) *broker {
 	}
 	out := certstest.Must(os.Create(b.log))
 	log := slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	b.Node = node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Memory: true, Logger: log, Poison: true})
+	b.Node = node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, InMemory: true, Logger: log, PoisonBuffers: true})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -200,9 +200,9 @@ func (p *peer) authenticate(message []byte) ([]byte, error) {
 	return resp.SASLAuthBytes, cmp.Or(err, kerr.ErrorForCode(resp.ErrorCode))
 }
 
-func (p *peer) login(m sasl.Mechanism) error { return p.loginWith(1, p.authenticate, m) }
+func (p *peer) saslAuth(m sasl.Mechanism) error { return p.saslAuthWith(1, p.authenticate, m) }
 
-func (p *peer) loginWith(version int16, send func([]byte) ([]byte, error), m sasl.Mechanism) error {
+func (p *peer) saslAuthWith(version int16, send func([]byte) ([]byte, error), m sasl.Mechanism) error {
 	session, message, err := m.Authenticate(context.Background(), "")
 	err = cmp.Or(err, p.handshake(version, m.Name()))
 	for done := false; err == nil && !done; {

@@ -147,25 +147,25 @@ func (ls *Listeners) configureSASL(l *listener, s *listenerSecurity) error {
 	case settings.JAASFile != "" && len(modules) == 0:
 		ls.o.Logger.Warn("the JAAS file has no KafkaServer section", "listener", l.name, "file", settings.JAASFile)
 	}
-	s.SASL, s.MaxLoginBytes, s.FailureDelay = map[string]protocol.Mechanism{}, settings.MaxReceiveBytes, settings.FailureDelay
+	s.SASL, s.MaxPreauthBytes, s.FailureDelay = map[string]protocol.SASLMechanism{}, settings.MaxReceiveBytes, settings.FailureDelay
 	for _, m := range settings.Mechanisms {
 		options, err := jaasOptions(m, modules)
 		if err != nil {
 			return fmt.Errorf("JAAS file %s: %w", settings.JAASFile, err)
 		}
-		mechanism := protocol.Mechanism{MaxLifetime: m.MaxReauth}
+		mechanism := protocol.SASLMechanism{MaxLifetime: m.MaxReauth}
 		switch hash, isSCRAM := scram.ParseMechanism(m.Name); {
 		case isSCRAM:
-			mechanism.Start = func() protocol.Exchange { return ls.accounts.SCRAM(hash) }
+			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.SCRAM(hash) }
 		case m.Name == "PLAIN":
 			s.users = plainUsers(options)
-			mechanism.Start = func() protocol.Exchange { return ls.accounts.Plain(s.users) }
+			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.Plain(s.users) }
 		default:
 			bearer, err := ls.newBearer(l, m, settings.OAuth, options)
 			if err != nil {
 				return err
 			}
-			mechanism.Start = func() protocol.Exchange { return bearer.Step }
+			mechanism.Start = func() protocol.SASLExchange { return bearer.Step }
 			if !allowsUnsignedTokens(m, settings.OAuth) {
 				s.bearer = bearer
 			}

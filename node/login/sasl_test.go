@@ -31,7 +31,7 @@ import (
 
 const oauthPackage = "org.apache.kafka.common.security.oauthbearer."
 
-var refused = kerr.SaslAuthenticationFailed
+var errAuthFailed = kerr.SaslAuthenticationFailed
 
 func TestNothingIsAnsweredBeforeTheLogin(t *testing.T) {
 	b := start(t, users, "sasl.server.max.receive.size=1000")
@@ -55,24 +55,24 @@ func TestNothingIsAnsweredBeforeTheLogin(t *testing.T) {
 			p.Close()
 		}
 	}
-	b.expect("large message", b.dial("SASL_SSL").login(password("alice", strings.Repeat("x", 1000))), errClosed)
+	b.expect("large message", b.dial("SASL_SSL").saslAuth(password("alice", strings.Repeat("x", 1000))), errClosed)
 }
 
 func TestPlainLogin(t *testing.T) {
 	b := start(t, users, "connection.failed.authentication.delay.ms=150")
 	p := b.dial("SASL_SSL")
-	b.expect("escapes", p.login(password("bob", `b;ob "q" x`)), nil)
+	b.expect("escapes", p.saslAuth(password("bob", `b;ob "q" x`)), nil)
 	b.expect("second handshake", p.handshake(1, "PLAIN"), kerr.IllegalSaslState)
 	_, err := p.authenticate([]byte("\x00alice\x00canary"))
 	b.expect("second login", err, kerr.IllegalSaslState)
 	b.expect("after both", p.metadata(), nil)
 
 	p, began := b.dial("SASL_SSL"), time.Now()
-	b.expect("the module's own user", p.login(password("self", "canary")), refused)
+	b.expect("the module's own user", p.saslAuth(password("self", "canary")), errAuthFailed)
 	if time.Since(began) < 150*time.Millisecond {
 		t.Error("the failure was not delayed")
 	}
-	b.expect("second attempt", p.login(alice), errClosed)
+	b.expect("second attempt", p.saslAuth(alice), errClosed)
 	b.logged(`"event":"login","allowed":false,"principal":"User:self","host":"127.0.0.1","listener":"SASL_SSL","mechanism":"PLAIN"`)
 
 	p = b.dial("SASL_SSL")
@@ -81,10 +81,10 @@ func TestPlainLogin(t *testing.T) {
 
 	for _, listener := range []string{"SASL_SSL", "SASL_PLAINTEXT"} {
 		p = b.dial(listener)
-		b.expect("handshake v0", p.loginWith(0, p.exchange, alice), nil)
+		b.expect("handshake v0", p.saslAuthWith(0, p.exchange, alice), nil)
 		b.expect("after it", p.metadata(), nil)
 		p = b.dial(listener)
-		b.expect("handshake v0, wrong password", p.loginWith(0, p.exchange, password("alice", "x")), errClosed)
+		b.expect("handshake v0, wrong password", p.saslAuthWith(0, p.exchange, password("alice", "x")), errClosed)
 	}
 }
 
@@ -94,14 +94,14 @@ func TestStoredUsersAndTheirTokens(t *testing.T) {
 	user := kadm.UpsertSCRAM{User: "alice", Password: "canary", Mechanism: kadm.ScramSha512, Iterations: 4096}
 	b.expect("create", certstest.Must(adm.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user})).Error(), nil)
 	auth, p := scram.Auth{User: "alice", Pass: "canary"}, b.dial("SASL_SSL")
-	b.expect("PLAIN", b.dial("SASL_SSL").login(alice), nil)
-	b.expect("other hash", b.dial("SASL_SSL").login(auth.AsSha256Mechanism()), refused)
-	b.expect("SCRAM after handshake v0", p.loginWith(0, p.exchange, auth.AsSha512Mechanism()), nil)
+	b.expect("PLAIN", b.dial("SASL_SSL").saslAuth(alice), nil)
+	b.expect("other hash", b.dial("SASL_SSL").saslAuth(auth.AsSha256Mechanism()), errAuthFailed)
+	b.expect("SCRAM after handshake v0", p.saslAuthWith(0, p.exchange, auth.AsSha512Mechanism()), nil)
 
 	create := &kmsg.CreateDelegationTokenRequest{Version: 1, MaxLifetimeMillis: 3_600_000}
 	token := certstest.Must(create.RequestWith(t.Context(), p))
 	auth, p = scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}, b.dial("SASL_SSL")
-	if err := p.login(auth.AsSha256Mechanism()); err != nil || p.lifetime <= 0 || p.lifetime > 3_600_000 {
+	if err := p.saslAuth(auth.AsSha256Mechanism()); err != nil || p.lifetime <= 0 || p.lifetime > 3_600_000 {
 		t.Fatalf("%v, lifetime %d", err, p.lifetime)
 	}
 	b.logged(`"allowed":true,"principal":"User:alice".*"detail":"delegation token"`)
@@ -110,7 +110,7 @@ func TestStoredUsersAndTheirTokens(t *testing.T) {
 
 	deleted := certstest.Must(adm.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "alice", Mechanism: user.Mechanism}}, nil))
 	b.expect("delete", deleted.Error(), nil)
-	b.expect("deleted user", b.dial("SASL_SSL").login(alice), refused)
+	b.expect("deleted user", b.dial("SASL_SSL").saslAuth(alice), errAuthFailed)
 }
 
 func TestListenerSettingsAreDescribedWithoutSecrets(t *testing.T) {
@@ -135,10 +135,10 @@ func TestJAASFile(t *testing.T) {
 	b := start(t, "karst.sasl.jaas.file="+certstest.File(t, "\ufeff// users\r\nKafkaServer {\r\n"+plainModule+`user_alice="canary";
 		org.apache.kafka.common.security.scram.ScramLoginModule required user_carol="canary"; };
 		sasl_ssl.KafkaServer { `+plainModule+`user_carol="canary"; }; Client { org.apache.zookeeper.Module required; };`))
-	b.expect("general section", b.dial("SASL_PLAINTEXT").login(alice), nil)
-	b.expect("other module", b.dial("SASL_PLAINTEXT").login(password("carol", "canary")), refused)
-	b.expect("own section", b.dial("SASL_SSL").login(password("carol", "canary")), nil)
-	b.expect("hidden section", b.dial("SASL_SSL").login(alice), refused)
+	b.expect("general section", b.dial("SASL_PLAINTEXT").saslAuth(alice), nil)
+	b.expect("other module", b.dial("SASL_PLAINTEXT").saslAuth(password("carol", "canary")), errAuthFailed)
+	b.expect("own section", b.dial("SASL_SSL").saslAuth(password("carol", "canary")), nil)
+	b.expect("hidden section", b.dial("SASL_SSL").saslAuth(alice), errAuthFailed)
 }
 
 func TestAMissingJAASFileIsAnErrorOnlyIfItIsNeeded(t *testing.T) {
@@ -171,24 +171,24 @@ func TestAMissingJAASFileIsAnErrorOnlyIfItIsNeeded(t *testing.T) {
 func TestReauthentication(t *testing.T) {
 	b := start(t, users, "connections.max.reauth.ms=3600000", "listener.name.sasl_plaintext.plain.connections.max.reauth.ms=1",
 		"sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true")
-	loggedIn := func(listener string, m sasl.Mechanism) *peer {
+	authenticated := func(listener string, m sasl.Mechanism) *peer {
 		p := b.dial(listener)
-		b.expect("login", p.login(m), nil)
+		b.expect("login", p.saslAuth(m), nil)
 		return p
 	}
-	p := loggedIn("SASL_SSL", alice)
-	b.expect("same user", p.login(alice), nil)
+	p := authenticated("SASL_SSL", alice)
+	b.expect("same user", p.saslAuth(alice), nil)
 	if err := p.metadata(); err != nil || p.lifetime != 3600000 {
 		t.Errorf("%v, lifetime %d", err, p.lifetime)
 	}
-	b.expect("other user", loggedIn("SASL_SSL", alice).login(password("bob", `b;ob "q" x`)), refused)
-	b.expect("other mechanism", loggedIn("SASL_SSL", alice).login(unsigned(nil)), refused)
+	b.expect("other user", authenticated("SASL_SSL", alice).saslAuth(password("bob", `b;ob "q" x`)), errAuthFailed)
+	b.expect("other mechanism", authenticated("SASL_SSL", alice).saslAuth(unsigned(nil)), errAuthFailed)
 
-	late, expired := loggedIn("SASL_PLAINTEXT", alice), loggedIn("SASL_PLAINTEXT", alice)
+	late, expired := authenticated("SASL_PLAINTEXT", alice), authenticated("SASL_PLAINTEXT", alice)
 	time.Sleep(2 * time.Millisecond)
 	b.expect("request after the lifetime", expired.metadata(), errClosed)
-	b.expect("login after the lifetime", late.login(alice), nil)
-	if p = loggedIn("SASL_SSL", unsigned(nil)); p.lifetime <= 0 || p.lifetime > 600_000 {
+	b.expect("login after the lifetime", late.saslAuth(alice), nil)
+	if p = authenticated("SASL_SSL", unsigned(nil)); p.lifetime <= 0 || p.lifetime > 600_000 {
 		t.Errorf("lifetime %d with a token for 10 minutes", p.lifetime)
 	}
 }
@@ -221,10 +221,10 @@ func TestSignedTokens(t *testing.T) {
 	b := start(t, "sasl.enabled.mechanisms=OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url=file://"+file,
 		"sasl.oauthbearer.expected.issuer=idp", "sasl.oauthbearer.expected.audience=kafka,karst", "sasl.oauthbearer.sub.claim.name=name",
 		"sasl.oauthbearer.clock.skew.seconds=300", "karst.sasl.oauthbearer.unsecured=true")
-	login := func(m sasl.Mechanism) error { return b.dial("SASL_PLAINTEXT").login(m) }
+	tryAuth := func(m sasl.Mechanism) error { return b.dial("SASL_PLAINTEXT").saslAuth(m) }
 	now := time.Now().Unix()
 	for _, c := range []claims{nil, {"aud": []string{"x", "kafka"}}, {"nbf": now + 290}, {"exp": 1e30}} {
-		b.expect(fmt.Sprint(c), login(signed(jose.ES256, ca.Key, "k1", c)), nil)
+		b.expect(fmt.Sprint(c), tryAuth(signed(jose.ES256, ca.Key, "k1", c)), nil)
 	}
 	b.logged(`"allowed":true,"principal":"User:Ann"`)
 	for _, c := range []claims{
@@ -240,16 +240,16 @@ func TestSignedTokens(t *testing.T) {
 		{"name": ""},
 		{"name": 7},
 	} {
-		b.expect(fmt.Sprint(c), login(signed(jose.ES256, ca.Key, "k1", c)), refused)
+		b.expect(fmt.Sprint(c), tryAuth(signed(jose.ES256, ca.Key, "k1", c)), errAuthFailed)
 	}
-	b.expect("no key id", login(signed(jose.ES256, ca.Key, "", nil)), nil)
-	b.expect("other key", login(signed(jose.ES256, server.Key, "k1", nil)), refused)
-	b.expect("HS256", login(signed(jose.HS256, ca.Cert.RawSubjectPublicKeyInfo, "k1", nil)), refused)
-	b.expect("unsigned", login(unsigned(nil)), refused)
+	b.expect("no key id", tryAuth(signed(jose.ES256, ca.Key, "", nil)), nil)
+	b.expect("other key", tryAuth(signed(jose.ES256, server.Key, "k1", nil)), errAuthFailed)
+	b.expect("HS256", tryAuth(signed(jose.HS256, ca.Cert.RawSubjectPublicKeyInfo, "k1", nil)), errAuthFailed)
+	b.expect("unsigned", tryAuth(unsigned(nil)), errAuthFailed)
 
 	certstest.Swap(t, file, keySet(server, "k2"))
-	b.until("the new key", func() bool { return login(signed(jose.ES256, server.Key, "k2", nil)) == nil })
-	b.expect("removed key", login(signed(jose.ES256, ca.Key, "k1", nil)), refused)
+	b.until("the new key", func() bool { return tryAuth(signed(jose.ES256, server.Key, "k2", nil)) == nil })
+	b.expect("removed key", tryAuth(signed(jose.ES256, ca.Key, "k1", nil)), errAuthFailed)
 }
 
 func TestKeySetOverHTTPS(t *testing.T) {
@@ -272,7 +272,7 @@ func TestKeySetOverHTTPS(t *testing.T) {
 		"sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=10",
 		"sasl.jaas.config="+oauthPackage+`OAuthBearerLoginModule required ssl.truststore.location="`+trust+`";`)
 	b.logged("cannot load the OAUTHBEARER key set.*keys_in_use=1")
-	b.expect("while the issuer fails", b.dial("SASL_SSL").login(signed(jose.ES256, ca.Key, "k1", claims{"iss": nil, "aud": nil})), nil)
+	b.expect("while the issuer fails", b.dial("SASL_SSL").saslAuth(signed(jose.ES256, ca.Key, "k1", claims{"iss": nil, "aud": nil})), nil)
 }
 
 func TestUnsecuredTokensByHandlerClass(t *testing.T) {
@@ -280,9 +280,9 @@ func TestUnsecuredTokensByHandlerClass(t *testing.T) {
 		"sasl.server.callback.handler.class="+oauthPackage+"internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler",
 		"sasl.jaas.config="+oauthPackage+`OAuthBearerLoginModule required unsecuredValidatorRequiredScope="READ";`)
 	scope := claims{"scope": []string{"WRITE", "READ"}}
-	b.expect("with the scope", b.dial("SASL_SSL").login(unsigned(scope)), nil)
-	b.expect("without it", b.dial("SASL_SSL").login(unsigned(nil)), refused)
-	b.expect("signed", b.dial("SASL_SSL").login(signed(jose.ES256, ca.Key, "", scope)), refused)
+	b.expect("with the scope", b.dial("SASL_SSL").saslAuth(unsigned(scope)), nil)
+	b.expect("without it", b.dial("SASL_SSL").saslAuth(unsigned(nil)), errAuthFailed)
+	b.expect("signed", b.dial("SASL_SSL").saslAuth(signed(jose.ES256, ca.Key, "", scope)), errAuthFailed)
 
 	p := b.dial("SASL_SSL")
 	b.expect("handshake", p.handshake(1, "OAUTHBEARER"), nil)
@@ -332,7 +332,7 @@ func TestUnservableSettingsAreRefused(t *testing.T) {
 func TestUnusableRunTimeSettingsStopTheStart(t *testing.T) {
 	const listener = "listeners=SASL_PLAINTEXT://127.0.0.1:0"
 	static, changed := certstest.Must(load(listener, users)).Broker, certstest.Must(load(listener)).Broker
-	changed.Logins["SASL_PLAINTEXT"].SASL.Mechanisms[0].JAAS = "broken"
+	changed.Security["SASL_PLAINTEXT"].SASL.Mechanisms[0].JAAS = "broken"
 	if _, err := login.Open(static, changed, login.Options{}); !strings.Contains(fmt.Sprint(err), "listener's dynamic settings") {
 		t.Error(err)
 	}

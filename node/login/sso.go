@@ -21,8 +21,8 @@ type singleSignOn struct {
 // listenersWithIssuer returns the listeners from which single sign-on can take its OAuth issuer.
 // The HTTP port's own settings take precedence.
 func listenersWithIssuer(b *config.Broker) (names []string) {
-	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
-		s := b.Logins[name].SASL
+	for _, name := range slices.Sorted(maps.Keys(b.Security)) {
+		s := b.Security[name].SASL
 		signed := func(m config.Mechanism) bool { return m.Name == "OAUTHBEARER" && !allowsUnsignedTokens(m, s.OAuth) }
 		if s == nil || !slices.ContainsFunc(s.Mechanisms, signed) {
 			continue
@@ -45,9 +45,9 @@ func checkSingleSignOn(b *config.Broker) []error {
 		p.add(option, "single sign-on requires signed tokens; set listener.name.http.%s", keySetOption)
 		return p.errs
 	}
-	first := b.Logins[names[0]].SASL.OAuth
+	first := b.Security[names[0]].SASL.OAuth
 	for _, name := range names[1:] {
-		if o := b.Logins[name].SASL.OAuth; o.Issuer != first.Issuer || o.SubjectClaim != first.SubjectClaim {
+		if o := b.Security[name].SASL.OAuth; o.Issuer != first.Issuer || o.SubjectClaim != first.SubjectClaim {
 			p.add(option, "listeners %s and %s have different issuers or principal claims; choose the issuer for "+
 				"single sign-on by setting listener.name.http.%s and the matching sasl.oauthbearer.expected.issuer",
 				names[0], name, keySetOption)
@@ -96,15 +96,15 @@ func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, er
 }
 
 // FinishSignOn returns who has logged in at the provider.
-func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code string) (sasl.Holder, error) {
+func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code string) (sasl.Identity, error) {
 	if ls.sso == nil {
-		return sasl.Holder{}, errNoSingleSignOn
+		return sasl.Identity{}, errNoSingleSignOn
 	}
 	tokens, err := ls.sso.Exchange(ctx, a, code)
 	if err != nil {
-		return sasl.Holder{}, err
+		return sasl.Identity{}, err
 	}
-	return ls.sso.bearer.IDToken(ctx, sasl.SignOn{
+	return ls.sso.bearer.IDToken(ctx, sasl.OIDCResult{
 		IDToken: tokens.ID, ClientID: ls.sso.clientID, Nonce: a.Nonce,
 		UserInfo: func() ([]byte, error) { return ls.sso.UserInfo(ctx, tokens) },
 	})

@@ -90,8 +90,8 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 	return c, skipped, nil
 }
 
-// Stores says where the certificates of a listener are.
-func Stores(t *config.TLS) certs.Config {
+// CertConfig says where the certificates of a listener are.
+func CertConfig(t *config.TLS) certs.Config {
 	return certs.Config{
 		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM,
 		KeyStorePassword: t.KeyStorePassword, KeyPassword: t.KeyPassword,
@@ -115,13 +115,13 @@ func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 			"listener", l.name, "suites", skipped)
 	}
 	if l.source != nil {
-		err = ls.o.Certs.Reconfigure(l.source, Stores(t))
+		err = ls.o.Certs.Reconfigure(l.source, CertConfig(t))
 	} else {
-		l.source, err = ls.o.Certs.Open(l.name, Stores(t))
+		l.source, err = ls.o.Certs.Open(l.name, CertConfig(t))
 	}
 	s.TLS = withCertificates(base, l.source)
 	if t.CRL != "" || t.ClientAuth != "none" {
-		s.CheckCertificate = l.source.CheckOpen
+		s.CheckCertificate = l.source.CheckOpenConnection
 	}
 	s.Principal = func(cert *x509.Certificate) (string, error) {
 		user, err := rules.User(cert.RawSubject)
@@ -148,7 +148,7 @@ func withCertificates(base *tls.Config, source *certs.Source) func() *tls.Config
 			material, current = m, base.Clone()
 			current.Certificates, current.ClientCAs = []tls.Certificate{*m.Certificate}, m.Pool
 			current.VerifyConnection = func(s tls.ConnectionState) error {
-				if err := source.CheckNew(s); err != nil || base.VerifyConnection == nil {
+				if err := source.CheckHandshake(s); err != nil || base.VerifyConnection == nil {
 					return err
 				}
 				return base.VerifyConnection(s)

@@ -66,16 +66,16 @@ func TestClientCertificates(t *testing.T) {
 	b.expect("good", b.dial("SSL", presenting(ca.Issue("App-Billing"))).metadata(), nil)
 	b.logged(`"allowed":true,"principal":"User:billing".*"mechanism":"SSL"`)
 
-	b.expect("required, none", b.dial("SASL_SSL").login(alice), errClosed)
+	b.expect("required, none", b.dial("SASL_SSL").saslAuth(alice), errClosed)
 	b.expect("certificate instead of SASL", b.dial("SASL_SSL", presenting(ca.Issue("App-X"))).metadata(), errClosed)
-	b.expect("certificate and SASL", b.dial("SASL_SSL", presenting(ca.Issue("Other"))).login(alice), nil)
+	b.expect("certificate and SASL", b.dial("SASL_SSL", presenting(ca.Issue("Other"))).saslAuth(alice), nil)
 	b.logged(`"allowed":true,"principal":"User:alice"`)
 }
 
 func TestGeneralClientAuthLeavesSASLListenersAlone(t *testing.T) {
 	b := start(t, users, "ssl.client.auth=required")
 	b.expect("SSL", b.dial("SSL").metadata(), errClosed)
-	b.expect("SASL_SSL", b.dial("SASL_SSL").login(alice), nil)
+	b.expect("SASL_SSL", b.dial("SASL_SSL").saslAuth(alice), nil)
 }
 
 func TestWrongProtocolIsNamed(t *testing.T) {
@@ -158,10 +158,10 @@ func TestListenerSecurityChangesAtRunTime(t *testing.T) {
 	b.until("the separate key", b.serves("SASL_SSL", server))
 
 	b.alter("sasl_ssl", "sasl.enabled.mechanisms=PLAIN", "plain.sasl.jaas.config="+plainModule+`user_carol="canary";`)
-	b.until("the new user", func() bool { return b.dial("SASL_SSL").login(password("carol", "canary")) == nil })
-	b.expect("removed user", b.dial("SASL_SSL").login(alice), kerr.SaslAuthenticationFailed)
+	b.until("the new user", func() bool { return b.dial("SASL_SSL").saslAuth(password("carol", "canary")) == nil })
+	b.expect("removed user", b.dial("SASL_SSL").saslAuth(alice), kerr.SaslAuthenticationFailed)
 	b.expect("removed mechanism", b.dial("SASL_SSL").handshake(1, "SCRAM-SHA-256"), kerr.UnsupportedSaslMechanism)
-	b.expect("other listener", b.dial("SASL_PLAINTEXT").login(alice), nil)
+	b.expect("other listener", b.dial("SASL_PLAINTEXT").saslAuth(alice), nil)
 }
 
 func TestConnectionLimitOfOneListener(t *testing.T) {

@@ -37,25 +37,25 @@ func TestTokenCannotTakeAnotherUsersName(t *testing.T) {
 		"listener.name.ssl.ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/,DEFAULT")
 	b.addUser("admin")
 	for name, want := range map[string]error{
-		"admin": refused, "alice": refused, "ANONYMOUS": refused, "root": refused, "CN=app,O=x": refused,
+		"admin": errAuthFailed, "alice": errAuthFailed, "ANONYMOUS": errAuthFailed, "root": errAuthFailed, "CN=app,O=x": errAuthFailed,
 		"bob": nil, "ann": nil, "aGk=": nil,
 	} {
-		b.expect(name, b.dial("SASL_PLAINTEXT").login(issued(claims{"name": name})), want)
+		b.expect(name, b.dial("SASL_PLAINTEXT").saslAuth(issued(claims{"name": name})), want)
 	}
 	b.logged(`"allowed":false,"principal":"User:admin".*a user with a password.*karst.sasl.oauthbearer.shared.users`)
 
 	unverified := issued(claims{"name": "a@x", "email": "a@x", "email_verified": false})
-	b.expect("an unverified address", b.dial("SASL_PLAINTEXT").login(unverified), refused)
-	b.expect("where it is allowed", b.dial("SASL_SSL").login(unverified), nil)
+	b.expect("an unverified address", b.dial("SASL_PLAINTEXT").saslAuth(unverified), errAuthFailed)
+	b.expect("where it is allowed", b.dial("SASL_SSL").saslAuth(unverified), nil)
 
-	early := b.loggedIn(issued(claims{"name": "app"}))
+	early := b.authenticated(issued(claims{"name": "app"}))
 	b.addUser("app")
 	b.until("the login ends, since its name has a password", func() bool { return early.metadata() != nil })
 }
 
 func TestProgramKeepsItsNameWhenItMovesToOAuth(t *testing.T) {
 	b := startWithIssuer(t, "listener.name.sasl_ssl.plain."+users)
-	b.expect("a request", b.loggedIn(issued(claims{"sub": "alice"})).metadata(), nil)
+	b.expect("a request", b.authenticated(issued(claims{"sub": "alice"})).metadata(), nil)
 	b.logged("also used by a user with a password.*principal=User:alice")
 }
 
@@ -74,7 +74,7 @@ func TestGroupsFollowTheToken(t *testing.T) {
 		req := &kmsg.MetadataRequest{Version: 1, Topics: []kmsg.MetadataRequestTopic{{Topic: new("payroll")}}}
 		return kerr.ErrorForCode(certstest.Must(req.RequestWith(t.Context(), p)).Topics[0].ErrorCode)
 	}
-	p := b.loggedIn(in("staff"))
+	p := b.authenticated(in("staff"))
 	b.until("the group allows it", func() bool { return describe(p) == nil })
 
 	// The coordinator remembers which topics of a pattern a member may describe.
@@ -95,21 +95,21 @@ func TestGroupsFollowTheToken(t *testing.T) {
 		}
 	}
 	b.until("the member gets the topic", isAssigned(1))
-	b.expect("re-authentication", p.login(in("staff", "contractors")), nil)
+	b.expect("re-authentication", p.saslAuth(in("staff", "contractors")), nil)
 	b.expect("with the next token", describe(p), kerr.TopicAuthorizationFailed)
 	b.until("the member loses the topic", isAssigned(0))
 	b.logged(`"event":"login","allowed":true.*"detail":"Group:contractors, Group:staff"`)
 	b.logged(`"resource":"payroll","rule":"Deny Group:contractors `)
 
 	other := b.dial("SASL_SSL")
-	b.expect("on another listener", other.login(in("staff", "contractors")), nil)
+	b.expect("on another listener", other.saslAuth(in("staff", "contractors")), nil)
 	b.expect("its Deny", describe(other), kerr.TopicAuthorizationFailed)
-	b.expect("without the claim", b.dial("SASL_SSL").login(issued(nil)), refused)
+	b.expect("without the claim", b.dial("SASL_SSL").saslAuth(issued(nil)), errAuthFailed)
 
-	noGroups := b.loggedIn(in())
+	noGroups := b.authenticated(in())
 	created := certstest.Must((&kmsg.CreateDelegationTokenRequest{Version: 1}).RequestWith(t.Context(), noGroups))
 	b.expect("a new token", kerr.ErrorForCode(created.ErrorCode), kerr.DelegationTokenRequestNotAllowed)
-	older, _ := b.newToken(b.loggedIn(alice))
+	older, _ := b.newToken(b.authenticated(alice))
 	renew := &kmsg.RenewDelegationTokenRequest{Version: 1, HMAC: older.HMAC}
 	renewed := certstest.Must(renew.RequestWith(t.Context(), p))
 	b.expect("a renewal", kerr.ErrorForCode(renewed.ErrorCode), kerr.DelegationTokenRequestNotAllowed)

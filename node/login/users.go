@@ -22,8 +22,8 @@ func (ls *Listeners) HasPassword(principal string) bool {
 	return ls.o.Revocations().HasUser(principal) || ls.HasUser(strings.TrimPrefix(principal, "User:"))
 }
 
-// KindsFor returns the kinds of login that can give a principal on this broker. It is never nil.
-func (ls *Listeners) KindsFor(principal string) []string {
+// AuthMethodsFor returns the kinds of login that can give a principal on this broker. It is never nil.
+func (ls *Listeners) AuthMethodsFor(principal string) []string {
 	certificate, token := false, ls.signOn
 	for _, l := range ls.byName {
 		s := l.current.Load()
@@ -36,11 +36,11 @@ func (ls *Listeners) KindsFor(principal string) []string {
 	}
 	kinds := []string{}
 	for kind, possible := range map[string]bool{
-		private.ByPassword:    ls.o.Revocations().HasUser(principal),
-		private.ByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
-		private.ByNothing:     principal == protocol.Anonymous,
-		private.ByCertificate: certificate,
-		private.ByOAuth:       token,
+		private.AuthByPassword:    ls.o.Revocations().HasUser(principal),
+		private.AuthByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
+		private.AuthNone:          principal == protocol.Anonymous,
+		private.AuthByCertificate: certificate,
+		private.AuthByOAuth:       token,
 	} {
 		if possible {
 			kinds = append(kinds, kind)

@@ -53,42 +53,42 @@ func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 	a.mu.byID[id] = addr
 }
 
-// serveForm handles another broker's request that this broker agree to form a new cluster with it.
-func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
-	p := forming.Promise{ClusterID: toID(q.ClusterId), From: toID(q.From)}
+// serveBootstrap handles another broker's request that this broker agree to form a new cluster with it.
+func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
+	p := forming.Promise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
 	for _, m := range q.Members {
 		p.Members = append(p.Members, forming.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
 	}
 	a := &wire.PbFormed{Rack: m.o.Config.Rack}
-	err := m.forming.Promise(p)
-	if promised, ok := errors.AsType[*forming.PromisedError](err); ok {
+	err := m.bootstrapper.HandlePromiseRequest(p)
+	if promised, ok := errors.AsType[*forming.AlreadyPromisedError](err); ok {
 		a.Promised = fromID(promised.ClusterID)
 	}
 	if err != nil {
 		a.Refused = err.Error()
 	}
-	wire.Form.Reply(c, a)
+	wire.FormCluster.Reply(c, a)
 }
 
 // serveJoin responds at once if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
-		wire.Join.Reply(c, m.publicJoinAnswer())
+		wire.JoinCluster.Reply(c, m.publicJoinResponse())
 		return
 	}
 	select {
 	case m.admissions <- queuedJoin{c, q}:
 	default:
-		a := m.publicJoinAnswer()
+		a := m.publicJoinResponse()
 		a.Wait = "too many brokers are joining at the same time"
-		wire.Join.Reply(c, a)
+		wire.JoinCluster.Reply(c, a)
 	}
 }
 
-// publicJoinAnswer returns the part of a join response that even a broker outside the cluster may
+// publicJoinResponse returns the part of a join response that even a broker outside the cluster may
 // see.
-func (m *Member) publicJoinAnswer() *wire.PbJoined {
-	a := m.forming.Answer()
+func (m *Member) publicJoinResponse() *wire.PbJoined {
+	a := m.bootstrapper.OwnJoinResponse()
 	return &wire.PbJoined{
 		Directory: fromID(a.Directory), ClusterId: fromID(a.ClusterID), Promise: fromID(a.Promise),
 		Node: int32(metadata.NoBroker), Wait: a.Wait, Gossip: m.gossip.Addr(),
@@ -100,11 +100,11 @@ func (m *Member) runJoinQueue(ctx context.Context) error {
 	for {
 		select {
 		case a := <-m.admissions:
-			answer := m.publicJoinAnswer()
+			resp := m.publicJoinResponse()
 			limited, cancel := context.WithTimeout(ctx, admissionTimeout)
-			m.decideJoin(limited, a.q, answer)
+			m.decideJoin(limited, a.q, resp)
 			cancel()
-			wire.Join.Reply(a.call, answer)
+			wire.JoinCluster.Reply(a.call, resp)
 		case <-ctx.Done():
 			return nil
 		}
@@ -127,10 +127,10 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 	}
 	a.Wait = ""
 	id, err := m.admitBroker(ctx, q)
-	var refused *forming.RefusedError
+	var rejected *forming.RejectedError
 	switch {
-	case errors.As(err, &refused):
-		a.Refused = refused.Reason
+	case errors.As(err, &rejected):
+		a.Refused = rejected.Reason
 	case err != nil:
 		a.Wait = err.Error()
 	}
@@ -138,24 +138,24 @@ func (m *Member) decideJoin(ctx context.Context, q *wire.PbJoin, a *wire.PbJoine
 }
 
 // admitBroker gives a joining broker its id and, once that broker is ready, starts replicating the
-// metadata log to it. A *forming.RefusedError is final; other errors may be retried.
+// metadata log to it. A *forming.RejectedError is final; other errors may be retried.
 func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.BrokerID, error) {
 	if err := m.quorum.Load().Barrier(ctx); err != nil {
 		return metadata.NoBroker, err
 	}
 	directory, want := toID(q.Directory), metadata.BrokerID(q.Node)
 	if directory.IsZero() || want < metadata.NoBroker {
-		return metadata.NoBroker, &forming.RefusedError{Reason: "the join request has no directory id or an invalid broker id"}
+		return metadata.NoBroker, &forming.RejectedError{Reason: "the join request has no directory id or an invalid broker id"}
 	}
 	if want == metadata.NoBroker {
-		if err := refuseTakenAddress(m.quorum.Load().Image(), q.Addr); err != nil {
+		if err := rejectTakenAddress(m.quorum.Load().Image(), q.Addr); err != nil {
 			return metadata.NoBroker, err
 		}
 	}
 	if b, taken := m.quorum.Load().Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
-		return metadata.NoBroker, m.mayReplace(ctx, b, q.Addr)
+		return metadata.NoBroker, m.checkIDReuse(ctx, b, q.Addr)
 	}
-	id, err := m.cluster.Load().AllotID(ctx, directory, want)
+	id, err := m.cluster.Load().AssignBrokerID(ctx, directory, want)
 	if errors.As(err, new(*metadata.BrokerInUseError)) && m.isAbandoned(want, q.Addr) {
 		id, err = want, nil
 	}
@@ -174,14 +174,14 @@ func (m *Member) isAbandoned(id metadata.BrokerID, addr string) bool {
 	return known && b.Fenced && !slices.ContainsFunc(m.gossip.Members(), rival)
 }
 
-// refuseTakenAddress stops an empty broker without an id at the address of a registered one. That
+// rejectTakenAddress stops an empty broker without an id at the address of a registered one. That
 // is most likely the same machine with a new disk. Under a new id it would look like a replacement,
 // while the old id's replicas and vote stay missing. Only the operator knows whether the old disk
 // will return, so the old id is not handed out either.
-func refuseTakenAddress(im *metadata.Image, addr string) error {
+func rejectTakenAddress(im *metadata.Image, addr string) error {
 	for _, b := range im.Brokers() {
 		if b.ClusterAddr == addr {
-			return &forming.RefusedError{Reason: fmt.Sprintf("this broker has no data and no id, but uses the same "+
+			return &forming.RejectedError{Reason: fmt.Sprintf("this broker has no data and no id, but uses the same "+
 				"address as broker %d (%s); set node.id=%[1]d to replace that broker and copy its replicas, or set "+
 				"an unused node.id to join as a new broker", b.ID, addr)}
 		}
@@ -189,17 +189,17 @@ func refuseTakenAddress(im *metadata.Image, addr string) error {
 	return nil
 }
 
-// mayReplace handles a new data directory that asks for the id of an unfenced broker. It refuses if
+// checkIDReuse handles a new data directory that asks for the id of an unfenced broker. It refuses if
 // that broker responds, and otherwise returns a retriable error.
-func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker, from string) error {
-	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
+func (m *Member) checkIDReuse(ctx context.Context, b *metadata.Broker, from string) error {
+	conn, peer, err := m.transport.DialAddr(ctx, b.ClusterAddr, link.KafkaStream)
 	if err != nil {
 		return fmt.Errorf("broker %d at %s is not confirmed dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
 	asker := from == b.ClusterAddr && peer.Incarnation != b.Incarnation // a broker that rejoins has its id already
 	if b.ID == m.self.Load().Broker || peer.Broker == b.ID && !asker {
-		return &forming.RefusedError{Reason: fmt.Sprintf("broker %d at %s is alive; start this broker with a "+
+		return &forming.RejectedError{Reason: fmt.Sprintf("broker %d at %s is alive; start this broker with a "+
 			"different --id, or without --id", b.ID, b.ClusterAddr)}
 	}
 	return fmt.Errorf("broker %d at %s is not confirmed dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
@@ -226,33 +226,33 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 // peers calls other brokers for package forming.
 type peers struct{ m *Member }
 
-// Form implements forming.Peers.
-func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) (string, error) {
-	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.From)}
+// RequestPromise implements forming.Peers.
+func (p peers) RequestPromise(ctx context.Context, addr string, promise forming.Promise) (string, error) {
+	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.Initiator)}
 	for _, c := range promise.Members {
 		q.Members = append(q.Members, &wire.PbCandidate{Directory: fromID(c.Directory), Node: int32(c.Node), Addr: c.Addr})
 	}
-	a, err := wire.Form.CallAddr(ctx, p.m.link, addr, q)
+	a, err := wire.FormCluster.CallAddr(ctx, p.m.transport, addr, q)
 	switch {
 	case err != nil:
 		return "", err
 	case len(a.Promised) > 0:
-		return "", &forming.PromisedError{Addr: addr, ClusterID: toID(a.Promised)}
+		return "", &forming.AlreadyPromisedError{Addr: addr, ClusterID: toID(a.Promised)}
 	case a.Refused != "":
-		return "", &forming.RefusedError{Reason: a.Refused}
+		return "", &forming.RejectedError{Reason: a.Refused}
 	}
 	return a.Rack, nil
 }
 
 // Join implements forming.Peers.
-func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (forming.JoinAnswer, error) {
-	a, err := wire.Join.CallAddr(ctx, p.m.link, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
+func (p peers) Join(ctx context.Context, addr string, q forming.JoinRequest) (forming.JoinResponse, error) {
+	a, err := wire.JoinCluster.CallAddr(ctx, p.m.transport, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
 	if err != nil {
-		return forming.JoinAnswer{}, err
+		return forming.JoinResponse{}, err
 	}
-	return forming.JoinAnswer{
+	return forming.JoinResponse{
 		Directory: toID(a.Directory), ClusterID: toID(a.ClusterId), Promise: toID(a.Promise), Node: metadata.BrokerID(a.Node),
-		Leader: a.Leader, Wait: a.Wait, Refused: a.Refused,
+		Leader: a.Leader, Wait: a.Wait, Rejection: a.Refused,
 	}, nil
 }
 

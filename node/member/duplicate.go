@@ -18,10 +18,10 @@ const (
 	probeTimeout     = time.Second
 )
 
-// refuseDuplicate fails the start if a running broker has the same data directory id. Two servers with one id would vote twice and
+// rejectDuplicate fails the start if a running broker has the same data directory id. Two servers with one id would vote twice and
 // receive each other's messages. The check continues in the background during the start.
-func (m *Member) refuseDuplicate(ctx context.Context) error {
-	if !m.forming.Record().Settled {
+func (m *Member) rejectDuplicate(ctx context.Context) error {
+	if !m.bootstrapper.Membership().HasSeenLog {
 		return nil // the data directory is new
 	}
 	if len(m.seeds) > 0 {
@@ -72,7 +72,7 @@ func (m *Member) findRunning(ctx context.Context, match func(gossip.Member) bool
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
-		a, err := wire.Join.CallAddr(limited, m.link, g.ClusterAddr, &wire.PbJoin{Probe: true})
+		a, err := wire.JoinCluster.CallAddr(limited, m.transport, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
 		if err == nil && toID(a.Directory) == g.Directory && a.Gossip != m.gossip.Addr() {
 			return g.ClusterAddr

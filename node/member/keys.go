@@ -42,7 +42,7 @@ func (m *Member) watchKeyFiles(ctx context.Context) error {
 	for tick.Sleep(ctx.Done(), keysInterval) {
 		m.recheckPeers()
 		err := m.reloadGossipKeys()
-		m.o.Failures.Report(failing.Work{Part: failing.Keys, Name: "karst.gossip.key.file"}, err)
+		m.o.Failures.Report(failing.Task{Kind: failing.KeyReload, Name: "karst.gossip.key.file"}, err)
 		if err == nil {
 			rejected = ""
 		} else if err.Error() != rejected {
@@ -61,7 +61,7 @@ func (m *Member) recheckPeers() {
 		return
 	}
 	current := k.source.Current()
-	m.link.Recheck()
+	m.transport.RecheckCertificates()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mu.material = current

@@ -19,18 +19,18 @@ const explainInterval = 500 * time.Millisecond
 // withUnreachablePeers extends the reason for a wait with each peer that cannot be reached, and the
 // error for that peer.
 func (m *Member) withUnreachablePeers(reason string) string {
-	lines := slices.Concat(m.gossip.Failures(m.seeds), m.link.Failures())
+	lines := slices.Concat(m.gossip.Failures(m.seeds), m.transport.Failures())
 	return strings.Join(append([]string{reason}, lines...), "; ")
 }
 
-// Await runs wait, and meanwhile reports reason together with the peers that cannot be reached.
-func (m *Member) Await(ctx context.Context, reason string, wait func(context.Context) error) error {
-	m.o.Waiting(reason)
+// WaitWithReason runs wait, and meanwhile reports reason together with the peers that cannot be reached.
+func (m *Member) WaitWithReason(ctx context.Context, reason string, wait func(context.Context) error) error {
+	m.o.OnWaiting(reason)
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick.Sleep(done, explainInterval) {
-			m.o.Waiting(m.withUnreachablePeers(*cmp.Or(m.cause.Load(), &reason)))
+			m.o.OnWaiting(m.withUnreachablePeers(*cmp.Or(m.cause.Load(), &reason)))
 		}
 	})
 	defer wg.Wait()

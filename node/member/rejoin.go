@@ -22,41 +22,41 @@ import (
 // next start takes up what a crash has left:
 //
 //  1. Replace has the leader exchange the servers. The old one runs until then, so that several
-//     brokers that rejoin at once cannot destroy the majority. From then on the log is Replaced.
-//  2. The node sets the log aside. From then on it is Lost.
+//     brokers that rejoin at once cannot destroy the majority. From then on the log is ErrServerReplaced.
+//  2. The node sets the log aside. From then on it is ErrLogMissing.
 //  3. Renew stores the new identity. From then on the broker joins like any other.
 
-// Stale says why a broker's copy of the metadata log no longer counts.
-type Stale string
+// StaleLogError says why a broker's copy of the metadata log no longer counts.
+type StaleLogError string
 
-// A server with a Lost or Older log has forgotten votes and entries that others rely on.
+// A server with a ErrLogMissing or ErrLogOutdated log has forgotten votes and entries that others rely on.
 const (
-	Lost     Stale = "its metadata log is missing"
-	Replaced Stale = "it last ran with a different data directory"
-	Older    Stale = "its metadata log is an outdated copy"
+	ErrLogMissing     StaleLogError = "its metadata log is missing"
+	ErrServerReplaced StaleLogError = "it last ran with a different data directory"
+	ErrLogOutdated    StaleLogError = "its metadata log is an outdated copy"
 )
 
-func (s Stale) Error() string { return string(s) }
+func (s StaleLogError) Error() string { return string(s) }
 
-// ErrNeeded means that the quorum would have no majority without this broker's Older server.
-var ErrNeeded = errors.New("too few of the other voters are running")
+// ErrVoterNeeded means that the quorum would have no majority without this broker's ErrLogOutdated server.
+var ErrVoterNeeded = errors.New("too few of the other voters are running")
 
-// A broker that rejoins asks every rejoinPause. It gives the others rejoinPatience to start.
+// A broker that rejoins asks every rejoinInterval. It gives the others rejoinTimeout to start.
 const (
-	rejoinPause    = 200 * time.Millisecond
-	rejoinPatience = 15 * time.Second
+	rejoinInterval = 200 * time.Millisecond
+	rejoinTimeout  = 15 * time.Second
 )
 
-// hadOlderLog reports whether the cluster knows more of this server's past than its disk did. The
+// hadOutdatedLog reports whether the cluster knows more of this server's past than its disk did. The
 // server has caught up.
-func (m *Member) hadOlderLog(ctx context.Context, q *quorum.Quorum) bool {
+func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
 	me, registered := q.Image().Broker(m.Record().Node)
 	if !registered || me.RaftServer != q.ServerID() {
 		return false
 	}
 	// The other voters may commit a registration just as its broker is killed. But the log
 	// directories record each run before it registers.
-	if !slices.Contains(q.Stored().Runs, me.Incarnation) &&
+	if !slices.Contains(q.StateAtOpen().Incarnations, me.Incarnation) &&
 		!applied.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
@@ -67,10 +67,10 @@ func (m *Member) hadOlderLog(ctx context.Context, q *quorum.Quorum) bool {
 		return false // the leader is starting too
 	}
 	applied := raftServers(m.describeQuorum(ctx, id).GetServers()).of(me.ID).GetLogEnd()
-	return uint64(applied) > q.Stored().LastIndex
+	return uint64(applied) > q.StateAtOpen().LastIndex
 }
 
-// RunQuorum runs q. The removal that Replace asks for is no error.
+// RunQuorum runs q. The removal that ReplaceRaftServer asks for is no error.
 func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 	err := q.Run(ctx)
 	if m.replacing.Load() && errors.As(err, new(*quorum.RemovedError)) {
@@ -79,22 +79,22 @@ func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 	return err
 }
 
-// Replace has the leader exchange this broker's Raft server for that of a new directory id. It
-// changes nothing on the disk. Errors: ErrNeeded, *quorum.RemovedError if the broker is no member
+// ReplaceRaftServer has the leader exchange this broker's Raft server for that of a new directory id. It
+// changes nothing on the disk. Errors: ErrVoterNeeded, *quorum.RemovedError if the broker is no member
 // any more, and others that end the start.
-func (m *Member) Replace(ctx context.Context, why Stale, directory uuid.UUID) error {
+func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, directory uuid.UUID) error {
 	r, began := m.Record(), time.Now()
 	request := forming.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
-	for pause := time.Duration(0); tick.Sleep(ctx.Done(), pause); pause = rejoinPause {
+	for delay := time.Duration(0); tick.Sleep(ctx.Done(), delay); delay = rejoinInterval {
 		leader, servers := m.findLeader(ctx, 0)
-		late := time.Since(began) > rejoinPatience
+		late := time.Since(began) > rejoinTimeout
 		wait := "no leader of the metadata log responded; a majority of the voters must be running"
 		switch {
-		case why == Older && !quorum.Excluded(m.quorum.Load()) && !m.canSpare(servers):
-			wait = ErrNeeded.Error()
+		case why == ErrLogOutdated && !quorum.IsExcluded(m.quorum.Load()) && !m.hasMajorityWithoutSelf(servers):
+			wait = ErrVoterNeeded.Error()
 			if late {
 				m.replacing.Store(false)
-				return ErrNeeded
+				return ErrVoterNeeded
 			}
 		case leader == metadata.NoBroker:
 			if late && len(m.seeds)+len(m.gossip.Members()) == 0 {
@@ -109,7 +109,7 @@ func (m *Member) Replace(ctx context.Context, why Stale, directory uuid.UUID) er
 				return err
 			}
 		}
-		m.o.Waiting(m.withUnreachablePeers(fmt.Sprintf("this broker must rejoin the cluster because %s, and is "+
+		m.o.OnWaiting(m.withUnreachablePeers(fmt.Sprintf("this broker must rejoin the cluster because %s, and is "+
 			"waiting: %s", why, wait)))
 	}
 	return ctx.Err()
@@ -128,7 +128,7 @@ func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q form
 	switch {
 	case err != nil:
 		return fmt.Sprintf("broker %d did not respond: %v", leader, err), nil
-	case a.Refused != "":
+	case a.Rejection != "":
 		return "", errAlive(q.Node)
 	}
 	return a.Wait, nil
@@ -138,14 +138,14 @@ func errAlive(id metadata.BrokerID) error {
 	return fmt.Errorf("another process is running as broker %d; stop that process, then restart this one", id)
 }
 
-// canSpare reports whether a majority of the other voters run, which the removal of this broker's
+// hasMajorityWithoutSelf reports whether a majority of the other voters run, which the removal of this broker's
 // server needs.
-func (m *Member) canSpare(servers raftServers) bool {
+func (m *Member) hasMajorityWithoutSelf(servers raftServers) bool {
 	voters, running := 0, 0
 	for _, s := range servers {
 		if s.GetVoter() && s.GetBroker() != int32(m.Record().Node) {
 			voters++
-			if m.quorum.Load().Answers(s.GetId()) {
+			if m.quorum.Load().IsResponding(s.GetId()) {
 				running++
 			}
 		}
@@ -153,16 +153,16 @@ func (m *Member) canSpare(servers raftServers) bool {
 	return running > voters/2
 }
 
-// Renew gives this broker the identity that Replace has asked for. The old Raft server has stopped,
+// SetDirectoryID gives this broker the identity that ReplaceRaftServer has asked for. The old Raft server has stopped,
 // and its files are set aside. The start goes on with ConfigureQuorum.
-func (m *Member) Renew(directory uuid.UUID) error {
-	if err := m.forming.Renew(directory); err != nil {
+func (m *Member) SetDirectoryID(directory uuid.UUID) error {
+	if err := m.bootstrapper.ReplaceDirectoryID(directory); err != nil {
 		return err
 	}
-	m.found.Directory, m.found.Admit = directory, true
+	m.found.Directory, m.found.NeedsAdmission = directory, true
 	m.replacing.Store(false)
 	m.cause.Store(nil)
-	m.link.Reopen(link.Raft)
+	m.transport.ReopenListener(link.RaftStream)
 	meta := m.gossip.Meta()
 	meta.Directory = directory
 	return m.gossip.SetMeta(meta)

@@ -13,16 +13,16 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// removalCheck is how often a broker that waits for a leader checks whether it is still a member of
+// removalCheckInterval is how often a broker that waits for a leader checks whether it is still a member of
 // the cluster.
-const removalCheck = time.Second
+const removalCheckInterval = time.Second
 
 // Barrier waits for the metadata log, as quorum.Quorum.Barrier does. It returns
 // *quorum.RemovedError if this broker has been removed from its cluster, because then no leader
-// would ever contact it. It returns a Stale if the broker must rejoin.
+// would ever contact it. It returns a StaleLogError if the broker must rejoin.
 func (m *Member) Barrier(ctx context.Context) error {
 	q := m.quorum.Load()
-	if !m.Record().Settled { // the broker is still joining, and is not a Raft server yet
+	if !m.Record().HasSeenLog { // the broker is still joining, and is not a Raft server yet
 		return q.Barrier(ctx)
 	}
 	waiting, cancel := context.WithCancel(ctx)
@@ -33,8 +33,8 @@ func (m *Member) Barrier(ctx context.Context) error {
 	}()
 	err := q.Barrier(waiting)
 	cancel()
-	if err = cmp.Or(<-removed, err); err == nil && m.hadOlderLog(ctx, q) {
-		return Older
+	if err = cmp.Or(<-removed, err); err == nil && m.hadOutdatedLog(ctx, q) {
+		return ErrLogOutdated
 	}
 	return err
 }
@@ -43,9 +43,9 @@ func (m *Member) Barrier(ctx context.Context) error {
 // off. It would otherwise wait for ever, or go on giving clients its old metadata.
 func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 	q := m.quorum.Load()
-	for unled := 1; tick.Sleep(ctx.Done(), tick.Until(time.Now(), removalCheck)); unled++ {
+	for leaderless := 1; tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), removalCheckInterval)); leaderless++ {
 		if _, led := q.Leader(); led {
-			unled = 0
+			leaderless = 0
 			m.cause.Store(nil)
 			continue
 		}
@@ -56,8 +56,8 @@ func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 		switch own := servers.of(m.Record().Node); {
 		case servers.has(q.ServerID()):
 		case own != nil && starting:
-			return Replaced
-		case leader != metadata.NoBroker || unled > 3 && quorum.Excluded(q):
+			return ErrServerReplaced
+		case leader != metadata.NoBroker || leaderless > 3 && quorum.IsExcluded(q):
 			return &quorum.RemovedError{Server: q.ServerID()}
 		}
 	}
@@ -67,7 +67,7 @@ func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 // causeOfWait explains why no leader contacts this broker. It returns nil if the only known cause
 // is a lost majority.
 func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string {
-	if quorum.Excluded(q) {
+	if quorum.IsExcluded(q) {
 		return new("the last entry in this broker's metadata log removes the broker from the cluster")
 	}
 	if leader == metadata.NoBroker {
@@ -110,9 +110,9 @@ func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerI
 
 // describeQuorum returns nil unless the broker answers, which it does once it has the metadata log.
 func (m *Member) describeQuorum(ctx context.Context, id metadata.BrokerID) *wire.PbQuorum {
-	ctx, cancel := context.WithTimeout(ctx, 3*removalCheck)
+	ctx, cancel := context.WithTimeout(ctx, 3*removalCheckInterval)
 	defer cancel()
-	a, err := wire.DescribeQuorum.Call(ctx, m.link, id, &wire.PbDescribeQuorum{})
+	a, err := wire.DescribeQuorum.Call(ctx, m.transport, id, &wire.PbDescribeQuorum{})
 	if err != nil {
 		return nil
 	}

@@ -28,22 +28,22 @@ func (m *Member) searchMissing(ctx context.Context) error {
 			if _, busy := running.LoadOrStore(addr, true); !busy {
 				searches.Go(func() {
 					defer running.Delete(addr)
-					m.meet(ctx, addr)
+					m.dialGossip(ctx, addr)
 				})
 			}
 		}
-		if !tick.Sleep(ctx.Done(), tick.Until(time.Now(), searchBackoff.Pause(n))) {
+		if !tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), searchBackoff.Delay(n))) {
 			return nil
 		}
 	}
 }
 
-// meet asks a cluster port for its gossip address, and dials that. The link and gossip each keep
+// dialGossip asks a cluster port for its gossip address, and dials that. The link and gossip each keep
 // the reason for a failure.
-func (m *Member) meet(ctx context.Context, clusterAddr string) {
+func (m *Member) dialGossip(ctx context.Context, clusterAddr string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
-	a, err := wire.Join.CallAddr(ctx, m.link, clusterAddr, &wire.PbJoin{Probe: true})
+	a, err := wire.JoinCluster.CallAddr(ctx, m.transport, clusterAddr, &wire.PbJoin{Probe: true})
 	if err == nil && a.Gossip != "" {
 		_ = m.gossip.Redial(ctx, a.Gossip)
 	}

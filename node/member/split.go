@@ -14,10 +14,10 @@ import (
 // later. Such a broker keeps running, because it may hold records. It reports the signs that the
 // operator meant it to be part of a larger cluster.
 
-// AloneOf returns karst.bootstrap.expect if that is more than 1 and the broker has been the only
+// UnmetBootstrapExpect returns karst.bootstrap.expect if that is more than 1 and the broker has been the only
 // one since its start. Otherwise it returns 0. So a cluster that is being shrunk to one broker is
 // not reported before the next restart, at which the operator can change the setting.
-func (m *Member) AloneOf() int32 {
+func (m *Member) UnmetBootstrapExpect() int32 {
 	if !m.startedAlone.Load() || !m.isOnlyBroker() {
 		return 0
 	}
@@ -30,7 +30,7 @@ func (m *Member) isOnlyBroker() bool {
 	return len(servers) == 1 && len(q.Image().Brokers()) <= 1
 }
 
-func (m *Member) noteIfAlone() {
+func (m *Member) warnIfAlone() {
 	if expect := m.o.Config.Cluster.BootstrapExpect; expect > 1 && m.isOnlyBroker() {
 		m.startedAlone.Store(true)
 		m.o.Logger.Warn("this broker is running as a single-broker cluster, because karst.bootstrap.expect applies "+
@@ -38,22 +38,22 @@ func (m *Member) noteIfAlone() {
 	}
 }
 
-// Strangers lists the brokers of other clusters that gossip has met. Those at an address that this
+// ForeignBrokers lists the brokers of other clusters that gossip has met. Those at an address that this
 // broker dials come first.
-func (m *Member) Strangers() (all []private.Stranger) {
+func (m *Member) ForeignBrokers() (all []private.ForeignBroker) {
 	add := func(clusters map[string]uuid.UUID, visitor bool) {
 		for _, addr := range slices.Sorted(maps.Keys(clusters)) {
-			all = append(all, private.Stranger{Addr: addr, ClusterID: clusters[addr].String(), Visitor: visitor})
+			all = append(all, private.ForeignBroker{Addr: addr, ClusterID: clusters[addr].String(), Visitor: visitor})
 		}
 	}
-	add(m.gossip.Strangers(), false)
-	add(m.gossip.Visitors(time.Now()), true)
+	add(m.gossip.ForeignClusters(), false)
+	add(m.gossip.RejectedClusters(time.Now()), true)
 	return all
 }
 
-// Splits returns a message for each join address at which a broker of another cluster answers.
-func (m *Member) Splits() (lines []string) {
-	for _, s := range m.Strangers() {
+// SplitClusterWarnings returns a message for each join address at which a broker of another cluster answers.
+func (m *Member) SplitClusterWarnings() (lines []string) {
+	for _, s := range m.ForeignBrokers() {
 		if !s.Visitor {
 			lines = append(lines, fmt.Sprintf("the join address %s belongs to another cluster, %s", s.Addr, s.ClusterID))
 		}

@@ -31,7 +31,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
 		return nil, nil
 	}
-	source, err := m.o.Certs.Open(private.ClusterListener, settings.ClusterStores(m.o.Config))
+	source, err := m.o.Certs.Open(private.ClusterListener, settings.ClusterCertConfig(m.o.Config))
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
@@ -41,7 +41,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	host, _, _ := net.SplitHostPort(m.addr)
 	if leaf := source.Current().Certificate.Leaf; c.TLS == config.TLSAllow && leaf.VerifyHostname(host) != nil {
 		m.o.Logger.Error("the cluster port remains unencrypted until the broker is restarted: " +
-			settings.Uncovered(leaf, host))
+			settings.DescribeHostMismatch(leaf, host))
 		return nil, nil
 	}
 	m.keys.source, m.keys.mu.material = source, source.Current()

@@ -28,7 +28,7 @@ func TestSecondImportAfterKafkaRanAgain(t *testing.T) {
 	b.produce("t", "second")
 	karsts := b.newProducerID()
 	b.stop()
-	demand(t, k.says(), "Karst has used these directories more recently")
+	requireContains(t, k.dryRunOutput(), "Karst has used these directories more recently")
 
 	// Kafka goes on with its own leader epoch, which is below Karst's, and sets Karst's topic aside.
 	k.produce("t-0", batch.BuilderOptions{LeaderEpoch: 1}, "third")
@@ -42,14 +42,14 @@ func TestSecondImportAfterKafkaRanAgain(t *testing.T) {
 	if _, err := k.tryStart(vfs.OS(), data); err == nil {
 		t.Fatal("the broker starts with outdated metadata")
 	} else {
-		demand(t, err.Error(), "Kafka has used", "new --data")
+		requireContains(t, err.Error(), "Kafka has used", "new --data")
 	}
-	demand(t, k.says(), stray)
+	requireContains(t, k.dryRunOutput(), stray)
 	b = k.start(t.TempDir())
 	b.produce("t", "fourth")
 	b.expect("t", "first second third fourth")
-	demand(t, b.settings("t", "retention.ms"), "888888888888")
-	if id := b.newProducerID(); id < karsts+cluster.ProducerIDDistance {
+	requireContains(t, b.settings("t", "retention.ms"), "888888888888")
+	if id := b.newProducerID(); id < karsts+cluster.ProducerIDGap {
 		t.Errorf("producer id %d after %d", id, karsts)
 	}
 	k.deleteOne(b)

@@ -34,13 +34,13 @@ func (k *kafka) options(data string, sets ...string) migrate.Options {
 	return migrate.Options{FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now}
 }
 
-// says returns all that a dry run says.
-func (k *kafka) says(sets ...string) string {
+// dryRunOutput returns all that a dry run says.
+func (k *kafka) dryRunOutput(sets ...string) string {
 	p, err := k.options(k.t.TempDir(), sets...).Plan()
 	if err != nil {
 		return "impossible: " + err.Error()
 	}
-	return fmt.Sprint(strings.Join(p.Warnings(), "\n"), "\nrefusal: ", p.Refusal())
+	return fmt.Sprint(strings.Join(p.Warnings(), "\n"), "\nrefusal: ", p.CheckLosses())
 }
 
 // broker is a Karst that runs on Kafka's directory.
@@ -157,7 +157,7 @@ func (b *broker) newProducerID() int64 {
 	return id
 }
 
-func demand(t *testing.T, text string, words ...string) {
+func requireContains(t *testing.T, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if absent, not := strings.CutPrefix(w, "!"); strings.Contains(text, absent) == not {

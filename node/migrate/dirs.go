@@ -20,9 +20,9 @@ import (
 type usageHistory int8
 
 const (
-	kafkaOnly  usageHistory = iota // only Kafka has used them, or nothing has
-	karstLast                      // Kafka may have come before
-	kafkaAgain                     // Kafka has run after Karst
+	kafkaOnly       usageHistory = iota // only Kafka has used them, or nothing has
+	karstLast                           // Kafka may have come before
+	kafkaAfterKarst                     // Kafka has run after Karst
 )
 
 func readHistory(fsys vfs.FS, dirs []string) (usageHistory, error) {
@@ -34,7 +34,7 @@ func readHistory(fsys vfs.FS, dirs []string) (usageHistory, error) {
 		}
 		again, err := kafkaRanSince(fsys, dir, start)
 		if again || err != nil {
-			return kafkaAgain, err
+			return kafkaAfterKarst, err
 		}
 		h = karstLast
 	}
@@ -80,9 +80,9 @@ func findInDirs(fsys vfs.FS, dirs []string, name string) (string, bool) {
 	return "", false
 }
 
-// refuseRunning returns an error if a running Kafka has locked one of the directories. Karst's own
+// checkKafkaStopped returns an error if a running Kafka has locked one of the directories. Karst's own
 // lock would not detect that, because the two kinds of file lock do not conflict.
-func refuseRunning(fsys vfs.FS, dirs []string) error {
+func checkKafkaStopped(fsys vfs.FS, dirs []string) error {
 	for _, dir := range dirs {
 		if hasRecordLock(fsys, filepath.Join(dir, ".lock")) {
 			return fmt.Errorf("%s is in use by a running broker; stop Kafka first (%w)", dir, vfs.ErrLocked)
@@ -131,16 +131,16 @@ func BeginCopy(fsys vfs.FS, dir string) (done func() error, err error) {
 	}, vfs.WriteAtomic(fsys, path, nil)
 }
 
-// Imports reports whether a copy of the directories needs the log of a partition.
-func (p *Plan) Imports(tp files.TopicPartition) bool {
+// Includes reports whether a copy of the directories needs the log of a partition.
+func (p *Plan) Includes(tp files.TopicPartition) bool {
 	_, planned := slices.BinarySearchFunc(p.logs, tp, func(l partitionLog, tp files.TopicPartition) int { return l.Compare(tp) })
 	return planned && (tp.Topic != txnTopic || p.history != karstLast)
 }
 
 // PrepareLog readies the log of a partition, or a copy of it, for Karst.
 func (p *Plan) PrepareLog(dir string) error {
-	if p.history != kafkaAgain {
+	if p.history != kafkaAfterKarst {
 		return nil
 	}
-	return inspect.ImportLowerEpochs(p.o.FS, dir)
+	return inspect.LowerLeaderEpochs(p.o.FS, dir)
 }

@@ -43,10 +43,10 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 	if !s.found || !last.SameDisks || !last.Clean { // otherwise the logs hold no new ids, and stay unloaded
 		known := counter
 		if !s.found && last.SameDisks {
-			known = o.inspectEarlierImport(&s, c.View(), dirs.Found(), counter)
+			known = o.inspectEarlierImport(&s, c.View(), dirs.FoundLogs(), counter)
 		}
 		if known = raiseAboveLoggedIDs(known, dirs); known > counter {
-			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDDistance)
+			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDGap)
 		}
 	}
 	if !s.found || s.NextProducerID != before.NextProducerID || before.Unfinished != "" {
@@ -67,7 +67,7 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 // raiseAboveLoggedIDs returns next, raised above the producer ids in the open logs.
 func raiseAboveLoggedIDs(next int64, dirs *storage.Dirs) int64 {
 	var ids []int64
-	for _, f := range dirs.Found() {
+	for _, f := range dirs.FoundLogs() {
 		if l, ok := dirs.Get(f.TopicPartition); ok {
 			for _, info := range l.Producers() {
 				if info.ID >= next {
@@ -96,7 +96,7 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 			continue
 		}
 		listed := kafka != nil && kafka.Topics[t.ID] == t.Name
-		if !listed && !beganAtLaterEpoch(t) && !o.hasKafkasFiles(l) {
+		if !listed && !beganAtLaterEpoch(t) && !o.hasKafkaSnapshot(l) {
 			continue
 		}
 		imported = true
@@ -111,7 +111,7 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 			s.UnknownPolicy = append(s.UnknownPolicy, t.ID.String())
 		}
 	}
-	if !imported || next >= cluster.ProducerIDDistance {
+	if !imported || next >= cluster.ProducerIDGap {
 		return next
 	}
 	if kafka != nil {
@@ -125,13 +125,13 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 // The jump of a recovery is no such trace.
 func beganAtLaterEpoch(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
-		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch) && p.LeaderEpoch < metadata.RecoveryGap
+		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch) && p.LeaderEpoch < metadata.MinRecoveryEpochJump
 	})
 }
 
-// UnknownPolicy lists the topics that were imported without their cleanup and retention settings,
+// UnknownPolicyTopics lists the topics that were imported without their cleanup and retention settings,
 // and for which nobody has set them since.
-func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolicy) {
+func (o Options) UnknownPolicyTopics(v controller.View) (topics []private.UnknownPolicy) {
 	earlier := map[string]bool{}
 	for _, id := range o.loadState().UnknownPolicy {
 		earlier[id] = true
@@ -140,7 +140,7 @@ func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolic
 	for t := range v.Image.Topics() {
 		l.Topic = v.Image.Configs(topicResource(t.Name))
 		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !hasExplicitRetention(l) {
-			topics = append(topics, private.UnknownPolicy{Topic: t.Name, Kept: kept})
+			topics = append(topics, private.UnknownPolicy{Topic: t.Name, KeepsAll: kept})
 		}
 	}
 	return topics
@@ -155,10 +155,10 @@ func hasExplicitRetention(l config.Layers) bool {
 		retention.Source != config.SourceStatic && retention.Source != config.SourceDefault
 }
 
-// hasKafkasFiles reports whether a partition's directory has a producer snapshot that Kafka wrote.
-func (o Options) hasKafkasFiles(l storage.FoundLog) bool {
+// hasKafkaSnapshot reports whether a partition's directory has a producer snapshot that Kafka wrote.
+func (o Options) hasKafkaSnapshot(l storage.FoundLog) bool {
 	dir := filepath.Join(l.Dir, l.TopicPartition.String())
-	offsets, _ := inspect.ImportBases(o.FS, dir, files.SuffixSnapshot) // recovery reports a broken directory
+	offsets, _ := inspect.ListBaseOffsets(o.FS, dir, files.SuffixSnapshot) // recovery reports a broken directory
 	if len(offsets) == 0 {
 		return false
 	}

@@ -65,7 +65,7 @@ func (k *kafka) append(log string, o batch.BuilderOptions, records ...batch.Reco
 
 func (k *kafka) appendBatch(log string, b batch.Batch) {
 	k.must(os.MkdirAll(k.path(log), 0o755))
-	bases, err := inspect.ImportBases(vfs.OS(), k.path(log), files.SuffixLog)
+	bases, err := inspect.ListBaseOffsets(vfs.OS(), k.path(log), files.SuffixLog)
 	k.must(err)
 	b.SetBaseOffset(slices.Max(append(bases, 0)))
 	segment := files.SegmentPath(k.path(log), b.BaseOffset(), files.SuffixLog)

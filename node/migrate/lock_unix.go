@@ -17,6 +17,6 @@ func hasRecordLock(fsys vfs.FS, path string) bool {
 	}
 	defer func() { _ = f.Close() }()
 	lock := syscall.Flock_t{Type: syscall.F_WRLCK}
-	file := f.Sendfile()
+	file := f.OSFile()
 	return file != nil && syscall.FcntlFlock(file.Fd(), syscall.F_GETLK, &lock) == nil && lock.Type != syscall.F_UNLCK
 }

@@ -18,7 +18,7 @@ import (
 func TestDirectoryOfARunningKafkaIsRejected(t *testing.T) {
 	const variable = "KARST_TEST_LOCKED_DIR"
 	if dir := os.Getenv(variable); dir != "" {
-		if err := refuseRunning(vfs.OS(), []string{dir}); !errors.Is(err, vfs.ErrLocked) {
+		if err := checkKafkaStopped(vfs.OS(), []string{dir}); !errors.Is(err, vfs.ErrLocked) {
 			t.Fatalf("got %v, want %v", err, vfs.ErrLocked)
 		}
 		return
@@ -29,7 +29,7 @@ func TestDirectoryOfARunningKafkaIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = lock.Close() }()
-	if err := refuseRunning(vfs.OS(), []string{dir}); err != nil {
+	if err := checkKafkaStopped(vfs.OS(), []string{dir}); err != nil {
 		t.Fatalf("the directory of a stopped Kafka: %v", err)
 	}
 	if err := syscall.FcntlFlock(lock.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}); err != nil {

@@ -35,7 +35,7 @@ type Options struct {
 
 // Plan is what an import would do.
 type Plan struct {
-	Found inspect.Import
+	Found inspect.ImportSource
 	// MetadataDir is the directory of the metadata log that is imported, or empty.
 	MetadataDir string
 	// Notes say what is not imported as it was, and what to do about it.
@@ -50,8 +50,8 @@ type Plan struct {
 	// view is the metadata with the planned commands applied, so that each new command is checked
 	// against the earlier ones.
 	view     controller.View
-	commands []metadata.Command // topics and settings
-	records  []metadata.Record  // users, ACLs, quotas and tokens
+	commands []metadata.Command        // topics and settings
+	records  []metadata.SecurityRecord // users, ACLs, quotas and tokens
 	txns     []kafkaTxn
 	// logs are the partitions whose logs are imported, in order.
 	logs []partitionLog
@@ -61,16 +61,16 @@ type Plan struct {
 
 // Plan reads the directories and changes nothing. An error means that no import is possible.
 func (o Options) Plan() (*Plan, error) {
-	if err := refuseRunning(o.FS, o.dirs()); err != nil {
+	if err := checkKafkaStopped(o.FS, o.dirs()); err != nil {
 		return nil, err
 	}
 	if mark, found := findInDirs(o.FS, o.Config.LogDirs, copyingFile); found {
 		return nil, fmt.Errorf("%s is an incomplete copy; remove it and run kctl storage import again", filepath.Dir(mark))
 	}
-	if err := inspect.RefuseJournal(o.FS, o.Config.LogDirs); err != nil {
+	if err := inspect.CheckJournalReplayed(o.FS, o.Config.LogDirs); err != nil {
 		return nil, err
 	}
-	found, err := inspect.ImportScan(o.FS, o.Config.LogDirs)
+	found, err := inspect.ScanForImport(o.FS, o.Config.LogDirs)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (o Options) Plan() (*Plan, error) {
 		return nil, fmt.Errorf("the log directories belong to node %d, but this is node %d; start with --id %[1]d",
 			found.NodeID, o.Self)
 	}
-	p := &Plan{Found: found, o: o, view: controller.View{Image: metadata.Empty(), Self: o.Self, Static: o.Static}}
+	p := &Plan{Found: found, o: o, view: controller.View{Image: metadata.Empty(), Self: o.Self, StaticConfig: o.Static}}
 	if p.history, err = readHistory(o.FS, o.Config.LogDirs); err != nil {
 		return nil, err
 	}
@@ -96,8 +96,8 @@ func (o Options) Plan() (*Plan, error) {
 	return p, nil
 }
 
-// Refusal returns an error that lists the losses, unless there are none or they are accepted.
-func (p *Plan) Refusal() error {
+// CheckLosses returns an error that lists the losses, unless there are none or they are accepted.
+func (p *Plan) CheckLosses() error {
 	if len(p.Losses) == 0 || p.o.Config.AcceptLoss {
 		return nil
 	}

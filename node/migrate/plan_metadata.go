@@ -32,7 +32,7 @@ func (p *Plan) readMetadata() error {
 	default:
 		s, err := kraft.Read(p.o.FS, dir)
 		if err == nil {
-			err = p.refuseOutdatedMetadata(dir, s)
+			err = p.checkMetadataCurrent(dir, s)
 		}
 		if err == nil {
 			p.useMetadata(dir, s)
@@ -56,9 +56,9 @@ func (p *Plan) readMetadata() error {
 	return nil
 }
 
-// refuseOutdatedMetadata refuses a metadata log that is not the one with which Kafka last used the
+// checkMetadataCurrent refuses a metadata log that is not the one with which Kafka last used the
 // directories.
-func (p *Plan) refuseOutdatedMetadata(dir string, s *kraft.State) error {
+func (p *Plan) checkMetadataCurrent(dir string, s *kraft.State) error {
 	owner, err := files.ReadMetaProperties(p.o.FS, filepath.Dir(dir))
 	if err == nil && p.Found.ClusterID != "" && owner.ClusterID != p.Found.ClusterID {
 		return fmt.Errorf("%s belongs to cluster %s, but the logs belong to cluster %s",
@@ -97,7 +97,7 @@ func (p *Plan) planSecurity() error {
 	}
 	var invalid, denials []string
 	hasACL := false
-	p.records = slices.DeleteFunc(slices.Collect(maps.Values(p.kafka.Records)), func(r metadata.Record) bool {
+	p.records = slices.DeleteFunc(slices.Collect(maps.Values(p.kafka.Records)), func(r metadata.SecurityRecord) bool {
 		var name string
 		var err error
 		switch r := r.(type) {

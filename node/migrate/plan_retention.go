@@ -20,9 +20,9 @@ import (
 // retentionLimits are the limits that the logs could disprove. A negative value is no limit.
 type retentionLimits struct{ ms, bytes int64 }
 
-// disprovesRetention reports whether Kafka has kept records of a topic that these settings would
+// contradictsRetention reports whether Kafka has kept records of a topic that these settings would
 // have deleted, and adds a note if so.
-func (p *Plan) disprovesRetention(t topic, had config.Layers) (bool, error) {
+func (p *Plan) contradictsRetention(t topic, had config.Layers) (bool, error) {
 	policy, _ := had.TopicValue("cleanup.policy")
 	if !strings.Contains(policy.Value, "delete") {
 		return false, nil
@@ -32,8 +32,8 @@ func (p *Plan) disprovesRetention(t topic, had config.Layers) (bool, error) {
 		v, _ := had.TopicValue(name)
 		settings = append(settings, name+"="+v.Value)
 		n, err := strconv.ParseInt(v.Value, 10, 64)
-		inDoubt := v.Source == config.SourceStatic || t.Compacted && policy.Source == config.SourceStatic
-		if err != nil || !inDoubt {
+		unverified := v.Source == config.SourceStatic || t.Compacted && policy.Source == config.SourceStatic
+		if err != nil || !unverified {
 			return -1
 		}
 		return n
@@ -61,14 +61,14 @@ func (p *Plan) disprovesRetention(t topic, had config.Layers) (bool, error) {
 		p.note("the current settings would immediately delete %s of topic %s that Kafka retained, so retention is "+
 			"disabled for this topic for now. Check that the log.retention.* settings match Kafka's, because they "+
 			"also apply to the other topics. To delete the records, run `kctl topic alter %[2]s -c %s`",
-			humanize.Count(int(records), "record"), humanize.ShellWord(t.Name), strings.Join(settings, " -c "))
+			humanize.Count(int(records), "record"), humanize.ShellQuote(t.Name), strings.Join(settings, " -c "))
 	}
 	return records > 0, nil
 }
 
 // overdueEnd returns the offset below which a check at the given time would have deleted a log.
 func (p *Plan) overdueEnd(dir string, limits retentionLimits, check time.Time) (end int64, _ error) {
-	segments, err := inspect.ImportSegments(p.o.FS, dir)
+	segments, err := inspect.ListSegments(p.o.FS, dir)
 	if err != nil {
 		return 0, err
 	}
@@ -81,7 +81,7 @@ func (p *Plan) overdueEnd(dir string, limits retentionLimits, check time.Time) (
 	}
 	for _, s := range segments {
 		excess -= s.Bytes
-		next, overdue := s.Sealed()
+		next, overdue := s.Closed()
 		if overdue = overdue && excess >= 0; !overdue && limits.ms >= 0 {
 			overdue, next, err = s.OlderThan(time.UnixMilli(check.UnixMilli()-limits.ms), p.o.Wall())
 		}
@@ -95,7 +95,7 @@ func (p *Plan) overdueEnd(dir string, limits retentionLimits, check time.Time) (
 
 // sizeAt returns the size of a log at a check. A busy log outgrows its limit between two checks, so
 // the segments that were written to since do not count, if Kafka has deleted any segment at all.
-func (p *Plan) sizeAt(segments []inspect.ImportedSegment, check time.Time) (bytes int64, err error) {
+func (p *Plan) sizeAt(segments []inspect.SegmentFile, check time.Time) (bytes int64, err error) {
 	counts := len(segments) > 0 && segments[0].Base == 0
 	for _, s := range slices.Backward(segments) {
 		if !counts {

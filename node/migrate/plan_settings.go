@@ -18,8 +18,8 @@ func topicResource(name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
 }
 
-// runTimeSettings returns the run-time settings that were in force on one of Kafka's brokers.
-func runTimeSettings(s *kraft.State, broker metadata.BrokerID) map[string]string {
+// dynamicSettings returns the run-time settings that were in force on one of Kafka's brokers.
+func dynamicSettings(s *kraft.State, broker metadata.BrokerID) map[string]string {
 	values := map[string]string{}
 	maps.Copy(values, s.Configs[allBrokers])
 	maps.Copy(values, s.Configs[metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(broker))}])
@@ -33,7 +33,7 @@ func (p *Plan) planDefaults() error {
 	if p.kafka == nil {
 		return nil
 	}
-	values := runTimeSettings(p.kafka, p.o.Self)
+	values := dynamicSettings(p.kafka, p.o.Self)
 	// Kafka 4 stores this default by itself. Imported as an explicit setting, it would turn off
 	// Karst's safer default.
 	if _, static := p.o.Static["min.insync.replicas"]; !static && values["min.insync.replicas"] == "1" {
@@ -44,7 +44,7 @@ func (p *Plan) planDefaults() error {
 		o, ok := config.Lookup(config.ScopeBroker, name)
 		if !ok || o.Update != config.ClusterWide || o.Treatment != config.Honour || o.Sensitive ||
 			strings.HasPrefix(name, "listener.") || strings.HasPrefix(name, "karst.") ||
-			!config.CarryOf(config.ScopeBroker, name).Restored(true) {
+			!config.CarryPolicyOf(config.ScopeBroker, name).Restored(true) {
 			skipped = append(skipped, name) // only the name: the value may be a secret
 			delete(values, name)
 		}
@@ -94,7 +94,7 @@ func (p *Plan) validSettings(view controller.View, r metadata.Resource, values m
 	}
 	var all, valid []controller.ConfigOp
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if config.CarryOf(scope, name).Restored(true) {
+		if config.CarryPolicyOf(scope, name).Restored(true) {
 			all = append(all, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: new(values[name])})
 		}
 	}
@@ -132,11 +132,11 @@ func policyKnown(l config.Layers, compacts bool) bool {
 func samePolicy(a, b config.Layers) bool {
 	return !slices.ContainsFunc(config.Options(config.ScopeTopic), func(o config.Option) bool {
 		had, _ := a.TopicValue(o.Name)
-		return config.CarryOf(o.Scope, o.Name) == config.CarryRecords && !b.TopicHas(o.Name, had.Value)
+		return config.CarryPolicyOf(o.Scope, o.Name) == config.CarryRetention && !b.TopicValueEquals(o.Name, had.Value)
 	})
 }
 
 // kafkaLayers returns the settings that Kafka had for a topic, as far as they are known.
 func kafkaLayers(s *kraft.State, o Options, topic string) config.Layers {
-	return config.Layers{Topic: s.Configs[topicResource(topic)], Broker: runTimeSettings(s, o.Self), Static: o.Static}
+	return config.Layers{Topic: s.Configs[topicResource(topic)], Broker: dynamicSettings(s, o.Self), Static: o.Static}
 }

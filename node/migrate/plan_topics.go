@@ -42,14 +42,14 @@ func (p *Plan) planTopics() error {
 	var unknown []string
 	for _, t := range topics {
 		count, epoch := p.planPartitions(t)
-		if metadata.IsKafkasOwn(t.Name) || count == 0 {
+		if metadata.IsKafkaOnlyInternal(t.Name) || count == 0 {
 			continue
 		}
 		// The id of a topic from before Kafka 2.8 is derived, so that a repeated import plans the same.
 		sum := sha256.Sum256([]byte(p.Found.ClusterID + "/" + t.Name))
 		c, err := p.view.ImportTopic(controller.ImportTopic{Name: t.Name, ID: t.ID, Partitions: count, LeaderEpoch: epoch},
-			controller.Draw{ID: uuid.UUID(sum[:])})
-		if err == nil && !metadata.IsOwn(t.Name) {
+			controller.RandomInputs{ID: uuid.UUID(sum[:])})
+		if err == nil && !metadata.IsKarstInternal(t.Name) {
 			c.Configs, err = p.topicSettings(t, c, compacts)
 		}
 		if err == nil {
@@ -83,21 +83,21 @@ func (p *Plan) topics() []topic {
 		}
 	}
 	for _, found := range p.Found.Topics {
-		kafkas, listed := byName[found.Name]
+		inKafka, listed := byName[found.Name]
 		switch {
 		case p.kafka != nil && p.kafka.Deleted[found.ID]:
 			p.note("the directories of %s belong to a topic that was deleted in Kafka, and are not imported", found.Name)
 			continue
 		case listed && found.ID.IsZero():
-			found.ID = kafkas.ID
-		case p.kafka != nil && found.ID != kafkas.ID:
+			found.ID = inKafka.ID
+		case p.kafka != nil && found.ID != inKafka.ID:
 			p.note("Kafka's metadata does not list the logs of %s; the topic is imported, but it may have been "+
 				"deleted in Kafka", found.Name)
 			if renamed := p.kafka.Topics[found.ID]; len(byName[renamed].Partitions) == 0 {
 				delete(byName, renamed) // somebody renamed its directories
 			}
 		}
-		byName[found.Name] = topic{found, listed && found.ID == kafkas.ID}
+		byName[found.Name] = topic{found, listed && found.ID == inKafka.ID}
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b topic) int { return strings.Compare(a.Name, b.Name) })
 }
@@ -113,8 +113,8 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 		l.path, _ = findInDirs(p.o.FS, p.o.Config.LogDirs, l.String())
 		l.inSync = true
 		if t.listed {
-			kafkas := p.kafka.Partitions[t.ID][part.Partition]
-			l.inSync = kafkas == nil || p.kafka.InSync(kafkas, int32(p.o.Self))
+			inKafka := p.kafka.Partitions[t.ID][part.Partition]
+			l.inSync = inKafka == nil || p.kafka.InSync(inKafka, int32(p.o.Self))
 		}
 		if !l.inSync {
 			behind = append(behind, strconv.Itoa(int(part.Partition)))
@@ -123,8 +123,8 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 		count, epoch = part.Partition+1, max(epoch, 1, metadata.LeaderEpoch(part.LastEpoch+1))
 	}
 	if t.listed {
-		for number, kafkas := range p.kafka.Partitions[t.ID] {
-			count, epoch = max(count, number+1), max(epoch, metadata.LeaderEpoch(kafkas.LeaderEpoch))
+		for number, inKafka := range p.kafka.Partitions[t.ID] {
+			count, epoch = max(count, number+1), max(epoch, metadata.LeaderEpoch(inKafka.LeaderEpoch))
 		}
 	} else if t.Name == metadata.OffsetsTopic {
 		count = p.offsetsPartitions(t, count)
@@ -178,7 +178,7 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 	if !policyKnown(had, compacts) || !samePolicy(had, gets) {
 		return controller.WithUnknownPolicy(gets.Topic), nil
 	}
-	if disproved, err := p.disprovesRetention(t, had); disproved || err != nil {
+	if contradicted, err := p.contradictsRetention(t, had); contradicted || err != nil {
 		return controller.WithUnknownPolicy(gets.Topic), err
 	}
 	return gets.Topic, nil

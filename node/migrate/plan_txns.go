@@ -64,10 +64,10 @@ func (p *Plan) planProducers() error {
 		}
 	}
 	for _, l := range p.logs {
-		if metadata.IsKafkasOwn(l.Topic) {
+		if metadata.IsKafkaOnlyInternal(l.Topic) {
 			continue
 		}
-		producers, err := inspect.ImportProducers(p.o.FS, l.path, l.end)
+		producers, err := inspect.ReadProducers(p.o.FS, l.path, l.end)
 		if err != nil {
 			return fmt.Errorf("cannot read the producer state of %s: %w", l, err)
 		}
@@ -81,22 +81,22 @@ func (p *Plan) planProducers() error {
 				p.note("%s has an open transaction of producer %d whose outcome is unknown. The transaction blocks "+
 					"read_committed consumers; to abort it, run: kctl txn abort --topic %s --partition %d "+
 					"--start-offset %d",
-					l, info.ID, humanize.ShellWord(l.Topic), l.Partition, info.TxnFirst)
+					l, info.ID, humanize.ShellQuote(l.Topic), l.Partition, info.TxnFirst)
 			}
 		}
 	}
 	return nil
 }
 
-// producerIDReach limits how far one producer id found in a log may advance the counter. A client
+// maxProducerIDJump limits how far one producer id found in a log may advance the counter. A client
 // can write any id into a batch, and the counter advances by only a million per command. The
 // counter will never reach an id that is further away, so such an id is ignored.
-const producerIDReach = 100_000_000_000
+const maxProducerIDJump = 100_000_000_000
 
-// raiseAboveIDs returns next, raised above each of the ids that is within producerIDReach of it.
+// raiseAboveIDs returns next, raised above each of the ids that is within maxProducerIDJump of it.
 func raiseAboveIDs(next int64, ids ...int64) int64 {
 	for _, id := range ids {
-		if id >= next && id-next < producerIDReach {
+		if id >= next && id-next < maxProducerIDJump {
 			next = id + 1
 		}
 	}

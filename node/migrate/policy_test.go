@@ -48,7 +48,7 @@ func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
 		}, want: "compact 9000 -1"},
 		"the cleaner disproves the default": {kafka: func(k *kafka) {
 			k.set(ofTopic, "t", "retention.ms=5000")
-			k.write(files.CleanerPointFile, "0\n1\nt 0 0\n")
+			k.write(files.CleanerOffsetFile, "0\n1\nt 0 0\n")
 		}, want: keepsAll, unknown: true},
 		"ZooKeeper": {kafka: (*kafka).zooKeeper, static: []string{"log.retention.hours=1"}, want: keepsAll, unknown: true},
 		"unreadable metadata": {kafka: func(k *kafka) {
@@ -73,7 +73,7 @@ func TestPolicyIsKafkasOrKeepsEverything(t *testing.T) {
 			k.topic("t")
 			c.kafka(k)
 			if c.unknown {
-				demand(t, k.says(c.static...), "cleanup.policy or retention.ms: t")
+				requireContains(t, k.dryRunOutput(c.static...), "cleanup.policy or retention.ms: t")
 			}
 			b := k.start(t.TempDir(), c.static...)
 			got, unknown := b.settings("t", "cleanup.policy", "retention.ms", "retention.bytes"), b.unknown()
@@ -105,9 +105,9 @@ func TestRetentionSparesUnknownPoliciesUntilTheyAreSet(t *testing.T) {
 	b = k.start(data)
 	b.expect("forever", "old")
 	b.set("forever", "segment.ms", "100000")
-	demand(t, b.unknown(), "[{forever true}]")
+	requireContains(t, b.unknown(), "[{forever true}]")
 	b.set("forever", "retention.ms", "-1")
-	demand(t, b.unknown(), "[]")
+	requireContains(t, b.unknown(), "[]")
 }
 
 func TestRunTimeDefaultsAreImportedOrNamed(t *testing.T) {
@@ -115,9 +115,9 @@ func TestRunTimeDefaultsAreImportedOrNamed(t *testing.T) {
 	k.topic("t")
 	k.set(ofBroker, "", "message.max.bytes=5000000", "min.insync.replicas=2", "leader.replication.throttled.rate=5")
 	k.set(ofBroker, "1", "listener.name.x.ssl.key.password=secret")
-	demand(t, k.says(), "leader.replication.throttled.rate, listener.name.x.ssl.key.password", "!secret")
+	requireContains(t, k.dryRunOutput(), "leader.replication.throttled.rate, listener.name.x.ssl.key.password", "!secret")
 	b := k.start(t.TempDir())
-	demand(t, b.settings("t", "max.message.bytes", "min.insync.replicas"), "5000000 2")
+	requireContains(t, b.settings("t", "max.message.bytes", "min.insync.replicas"), "5000000 2")
 	b.produce("t", "one replica is enough for a partition that has only one")
 }
 
@@ -138,10 +138,10 @@ func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
 	b.stop()
 	k.must(os.Remove(data + "/import.json"))
 	b = k.start(data)
-	demand(t, b.unknown(), "[{old false}]")
-	demand(t, b.settings("old", "retention.ms"), "604800000")
+	requireContains(t, b.unknown(), "[{old false}]")
+	requireContains(t, b.settings("old", "retention.ms"), "604800000")
 	b.set("old", "cleanup.policy", "compact")
-	demand(t, b.unknown(), "[]")
+	requireContains(t, b.unknown(), "[]")
 }
 
 func TestImportKeepsWhatKafkaHadKept(t *testing.T) {
@@ -166,15 +166,15 @@ func TestImportKeepsWhatKafkaHadKept(t *testing.T) {
 		return k
 	}
 	aged := stoppedAfter(167 * time.Hour)
-	demand(t, aged.says(week), "!immediately", "!unknown")
-	demand(t, aged.says(week, "log.retention.bytes=10"), "immediately delete 2 records of topic t ")
-	demand(t, aged.says(week, "log.retention.bytes=100"), "!immediately")
+	requireContains(t, aged.dryRunOutput(week), "!immediately", "!unknown")
+	requireContains(t, aged.dryRunOutput(week, "log.retention.bytes=10"), "immediately delete 2 records of topic t ")
+	requireContains(t, aged.dryRunOutput(week, "log.retention.bytes=100"), "!immediately")
 
 	k, data := stoppedAfter(169*time.Hour), t.TempDir()
-	demand(t, k.says(week), held, "!of short", "-c cleanup.policy=delete -c retention.ms=604800000")
-	demand(t, k.says(week, "log.retention.check.interval.ms=2h"), "!immediately")
-	demand(t, k.says(week, "log.cleanup.policy=compact"), "!immediately")
-	demand(t, k.says("log.retention.ms=9223372036854775807"), "!immediately")
+	requireContains(t, k.dryRunOutput(week), held, "!of short", "-c cleanup.policy=delete -c retention.ms=604800000")
+	requireContains(t, k.dryRunOutput(week, "log.retention.check.interval.ms=2h"), "!immediately")
+	requireContains(t, k.dryRunOutput(week, "log.cleanup.policy=compact"), "!immediately")
+	requireContains(t, k.dryRunOutput("log.retention.ms=9223372036854775807"), "!immediately")
 	b := k.start(data, week)
 	awaitStart := func(topic string, offset int64) {
 		testkit.Eventually(t, "retention has run", func() bool {
@@ -185,7 +185,7 @@ func TestImportKeepsWhatKafkaHadKept(t *testing.T) {
 	awaitStart("short", 1)
 	b.stop()
 	b = k.start(data, week)
-	demand(t, b.unknown(), "[{t true}]")
+	requireContains(t, b.unknown(), "[{t true}]")
 	b.expect("t", "a b c")
 	b.set("t", "retention.ms", "604800000")
 	awaitStart("t", 3)

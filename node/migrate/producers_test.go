@@ -43,7 +43,7 @@ func TestNewProducersAreNotTakenForKafkas(t *testing.T) {
 			k.stop()
 			b := k.start(t.TempDir())
 			b.produce("t", "new")
-			if id := b.newProducerID(); id < c.known+cluster.ProducerIDDistance {
+			if id := b.newProducerID(); id < c.known+cluster.ProducerIDGap {
 				t.Fatalf("producer id %d", id)
 			}
 			b.expect("t", "old new")
@@ -65,12 +65,12 @@ func TestStartSkipsProducerIDsThatItsLogsRemember(t *testing.T) {
 		t.Errorf("an ordinary start skips to producer id %d", id)
 	}
 	b.stop()
-	if _, err := k.tryStart(vfs.OS(), backup, "karst.import=false"); !errors.As(err, new(*quorum.GoneBackError)) {
+	if _, err := k.tryStart(vfs.OS(), backup, "karst.import=false"); !errors.As(err, new(*quorum.RollbackError)) {
 		t.Fatalf("a broker that has noted the later metadata starts with %v", err)
 	}
 	k.must(applied.Remove(vfs.OS(), k.dir)) // as an earlier release leaves it
 	b = k.start(backup, "karst.import=false")
-	if id := b.newProducerID(); id < cluster.ProducerIDDistance {
+	if id := b.newProducerID(); id < cluster.ProducerIDGap {
 		t.Errorf("producer id %d", id)
 	}
 }
@@ -101,14 +101,14 @@ func TestTransactionsEndAsKafkaWouldEndThem(t *testing.T) {
 		k.txn(c.id, int64(i), c.state, c.id, c.started)
 	}
 	k.stop()
-	demand(t, k.says(), "recorded: aborted, committed", "--topic hanging --partition 0 --start-offset 1", "!--topic committed")
+	requireContains(t, k.dryRunOutput(), "recorded: aborted, committed", "--topic hanging --partition 0 --start-offset 1", "!--topic committed")
 	data := t.TempDir()
 	b := k.start(data)
 	b.produce("committed", "after")
 	b.expect("committed", "txn after")
 	b.stop()
 	// Kafka could still end the open ones.
-	demand(t, k.liveTxnIDs(), "continued", "replaced", "!hanging")
+	requireContains(t, k.liveTxnIDs(), "continued", "replaced", "!hanging")
 
 	b = k.start(data)
 	for _, id := range []string{"continued", "hanging"} { // the second is a retry

@@ -7,5 +7,5 @@ func TestImportKeepsConfluentsValidation(t *testing.T) {
 	k := newKafka(t)
 	k.topic("t")
 	k.set(ofTopic, "t", "confluent.value.schema.validation=true")
-	demand(t, k.start(t.TempDir()).settings("t", "confluent.value.schema.validation"), "true")
+	requireContains(t, k.start(t.TempDir()).settings("t", "confluent.value.schema.validation"), "true")
 }

@@ -47,7 +47,7 @@ type txnLog struct {
 
 // readTxnLog replays a partition. Unless Kafka stopped cleanly, it may end inside a batch.
 func readTxnLog(fsys vfs.FS, dir string, clean bool) (*txnLog, error) {
-	bases, err := inspect.ImportBases(fsys, dir, files.SuffixLog)
+	bases, err := inspect.ListBaseOffsets(fsys, dir, files.SuffixLog)
 	if err != nil {
 		return nil, err
 	}

@@ -19,8 +19,8 @@ const (
 	storeRetry   = 5 * time.Second
 )
 
-// file holds the ledger's state in the data directory.
-type file struct {
+// stateFile holds the ledger's state in the data directory.
+type stateFile struct {
 	fs       vfs.FS
 	path     string
 	failures *failing.Tracker
@@ -31,11 +31,11 @@ type file struct {
 	tried  chan struct{} // closed after the next attempt to write; nil unless run runs
 }
 
-func newFile(fs vfs.FS, dir string, failures *failing.Tracker) *file {
-	return &file{fs: fs, path: filepath.Join(dir, fileName), failures: failures, wake: make(chan struct{}, 1)}
+func newStateFile(fs vfs.FS, dir string, failures *failing.Tracker) *stateFile {
+	return &stateFile{fs: fs, path: filepath.Join(dir, fileName), failures: failures, wake: make(chan struct{}, 1)}
 }
 
-func (f *file) load(use func([]byte) error) error {
+func (f *stateFile) load(use func([]byte) error) error {
 	content, found, err := vfs.ReadFile(f.fs, f.path)
 	if err != nil || !found {
 		return err
@@ -44,7 +44,7 @@ func (f *file) load(use func([]byte) error) error {
 }
 
 // store orders a write. The channel is closed when there is nothing more to wait for.
-func (f *file) store(content []byte) <-chan struct{} {
+func (f *stateFile) store(content []byte) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.wanted = content
@@ -57,8 +57,8 @@ func (f *file) store(content []byte) <-chan struct{} {
 	return closed
 }
 
-func (f *file) run(ctx context.Context) error {
-	work := failing.Work{Part: failing.History, Name: fileName, Grace: failing.Failover}
+func (f *stateFile) run(ctx context.Context) error {
+	work := failing.Task{Kind: failing.History, Name: fileName, Grace: failing.FailoverGrace}
 	var written []byte
 	for {
 		isLast := ctx.Err() != nil

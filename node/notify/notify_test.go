@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// alone returns the service of a broker that is a cluster of its own.
-func alone(fs vfs.FS, c config.Notify) *Service {
+// newStandalone returns the service of a broker that is a cluster of its own.
+func newStandalone(fs vfs.FS, c config.Notify) *Service {
 	s := New(Options{
 		ClusterID: "id", Config: c, FS: fs, Dir: "/", Wall: time.Now, Logger: slog.New(slog.DiscardHandler),
 		Peers: func() []metadata.BrokerID { return nil }, Record: func(ledger.Change) {},
@@ -38,7 +38,7 @@ func receiver(t *testing.T, serve http.HandlerFunc) string {
 	return server.URL
 }
 
-var trouble = health.Result{
+var diskWarning = health.Result{
 	Began: time.Unix(1, 0), Findings: []health.Finding{{ID: "disk-filling", Severity: health.Warning}},
 }
 
@@ -53,7 +53,7 @@ func TestErrorsSayWhyButNotWhere(t *testing.T) {
 		"redirects are not followed": receiver(t, http.RedirectHandler(elsewhere, http.StatusFound).ServeHTTP),
 		"protocol":                   strings.Replace(elsewhere, "http", "https", 1),
 	} {
-		got := alone(vfs.NewMem(1), config.Notify{URL: address + "/s3cret"}).test(t.Context()).Reason
+		got := newStandalone(vfs.NewMem(1), config.Notify{URL: address + "/s3cret"}).test(t.Context()).Reason
 		if !strings.Contains(got, want) || strings.Contains(got, "s3cret") || strings.Contains(got, "127.0.0.1") {
 			t.Errorf("want %q, got %q", want, got)
 		}
@@ -62,7 +62,7 @@ func TestErrorsSayWhyButNotWhere(t *testing.T) {
 
 func TestAReceiverThatKnowsOnlyTextGetsIt(t *testing.T) {
 	texts := make(chan string, 2)
-	s := alone(vfs.NewMem(1), config.Notify{URL: receiver(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newStandalone(vfs.NewMem(1), config.Notify{URL: receiver(t, func(w http.ResponseWriter, r *http.Request) {
 		var m struct{ Text string }
 		strict := json.NewDecoder(r.Body)
 		strict.DisallowUnknownFields()
@@ -75,8 +75,8 @@ func TestAReceiverThatKnowsOnlyTextGetsIt(t *testing.T) {
 	if a := s.test(t.Context()); a.Err() != nil || !strings.Contains(<-texts, "test message") {
 		t.Errorf("%+v", a)
 	}
-	testkit.Run(t, s.Store, s.Run)
-	s.Observe(trouble)
+	testkit.Run(t, s.RunStateWriter, s.Run)
+	s.Observe(diskWarning)
 	testkit.Eventually(t, "the finding", func() bool { return len(texts) > 0 })
 }
 
@@ -88,10 +88,10 @@ func TestAStopAbandonsAHangingReceiverAndKeepsTheMessage(t *testing.T) {
 		<-r.Context().Done()
 	})}
 	for run := range 2 {
-		s := alone(disk, c)
+		s := newStandalone(disk, c)
 		s.client.Timeout = 0
-		stopStore, stop := testkit.Run(t, s.Store), testkit.Run(t, s.Run)
-		s.Observe(trouble)
+		stopStore, stop := testkit.Run(t, s.RunStateWriter), testkit.Run(t, s.Run)
+		s.Observe(diskWarning)
 		testkit.Eventually(t, "a request", func() bool { return len(ids) > run })
 		stop()
 		stopStore()
@@ -102,14 +102,14 @@ func TestAStopAbandonsAHangingReceiverAndKeepsTheMessage(t *testing.T) {
 }
 
 func TestOnlyAControllersSuccessfulExaminationIsASignOfLife(t *testing.T) {
-	s := alone(vfs.NewMem(1), config.Notify{})
+	s := newStandalone(vfs.NewMem(1), config.Notify{})
 	s.Observe(health.Result{Err: errors.New("timed out")})
-	s.Observe(health.Result{Began: trouble.Began, Controller: -1})
-	if len(s.examined) > 0 {
+	s.Observe(health.Result{Began: diskWarning.Began, Controller: -1})
+	if len(s.checked) > 0 {
 		t.Error("a heartbeat is ordered")
 	}
-	s.Observe(trouble)
-	if len(s.examined) == 0 {
+	s.Observe(diskWarning)
+	if len(s.checked) == 0 {
 		t.Error("no heartbeat is ordered")
 	}
 }

@@ -17,47 +17,47 @@ const exchangeTimeout = storeTimeout + time.Second
 // storedStatus returns this broker's status once its state is on the disk.
 func (s *Service) storedStatus() *wire.PbLedger {
 	s.mu.Lock()
-	status := s.ledger.Status()
+	status := s.tracker.Status()
 	stored := s.file.store(status.State) // under the lock, so that no older state follows a newer one
 	s.mu.Unlock()
 	tick.Sleep(stored, storeTimeout)
 	return &wire.PbLedger{
-		Ready: status.Ready, HasController: s.o.View().HasController, HasAddress: status.HasAddress,
+		Ready: status.Ready, HasController: s.o.View().HasController, HasAddress: status.HasWebhook,
 		Sending: status.Sending, State: status.State,
 	}
 }
 
 // exchange sends the status to all other brokers, and returns the answers that came.
-func (s *Service) exchange(ctx context.Context) (answers []ledger.Status) {
+func (s *Service) exchange(ctx context.Context) (responses []ledger.Status) {
 	own, peers := s.storedStatus(), s.o.Peers()
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	replies := make([]*wire.PbLedger, len(peers))
 	tasks.Each(len(peers), len(peers), func(i int) {
 		for try := 0; try < 2 && replies[i] == nil; try++ { // an idle connection may be from before a restart
-			replies[i], _ = wire.Ledger.Call(ctx, s.o.Link, peers[i], own)
+			replies[i], _ = wire.ExchangeAlerts.Call(ctx, s.o.Link, peers[i], own)
 		}
 	})
 	for i, a := range replies {
 		if a != nil {
-			answers = append(answers, ledger.Status{
+			responses = append(responses, ledger.Status{
 				Broker: int32(peers[i]), Ready: a.GetReady(), HasController: a.GetHasController(),
-				HasAddress: a.GetHasAddress(), Sending: a.GetSending(), State: a.GetState(),
+				HasWebhook: a.GetHasAddress(), Sending: a.GetSending(), State: a.GetState(),
 			})
 		}
 	}
-	return answers
+	return responses
 }
 
 // PeerAPI returns the route for the cluster port. It waits for the disk, so Options.Link must give
 // each call a connection of its own.
 func (s *Service) PeerAPI() protocol.API {
-	return wire.Ledger.Route(func(c *protocol.Call, q *wire.PbLedger) {
-		if err := locked(s, func(l *ledger.Ledger) error { return l.Merge(q.GetState()) }); err != nil {
+	return wire.ExchangeAlerts.Route(func(c *protocol.Call, q *wire.PbLedger) {
+		if err := locked(s, func(l *ledger.Tracker) error { return l.Merge(q.GetState()) }); err != nil {
 			c.Fail(err)
 			return
 		}
-		wire.Ledger.Reply(c, s.storedStatus())
+		wire.ExchangeAlerts.Reply(c, s.storedStatus())
 		tick.Wake(s.wake)
 	})
 }

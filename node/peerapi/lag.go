@@ -9,33 +9,33 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Measure asks a leader for the lag of groups on its partitions. It returns nil if the broker does not respond.
-func (c Client) Measure(ctx context.Context, leader metadata.BrokerID, places []coordinator.Place) []coordinator.Distance {
+// MeasureLag asks a leader for the lag of groups on its partitions. It returns nil if the broker does not respond.
+func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places []coordinator.LagQuery) []coordinator.LagResult {
 	if c.Link == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout)
 	defer cancel()
-	q := private.MeasureRequest{}
+	q := private.MeasureLagRequest{}
 	for _, p := range places {
-		q.Places = append(q.Places, private.Place(p))
+		q.Queries = append(q.Queries, private.LagQuery(p))
 	}
-	a, err := private.Measure.Call(ctx, peer{c.Link, leader}, q)
+	a, err := private.MeasureLag.Call(ctx, peer{c.Link, leader}, q)
 	if err != nil {
 		return nil
 	}
-	out := make([]coordinator.Distance, 0, len(a.Distances))
-	for _, d := range a.Distances {
-		out = append(out, coordinator.Distance(d))
+	out := make([]coordinator.LagResult, 0, len(a.Results))
+	for _, d := range a.Results {
+		out = append(out, coordinator.LagResult(d))
 	}
 	return out
 }
 
 // serveLag answers other brokers for partitions that are led here.
-func (s *Server) serveLag(c *protocol.Call, q private.MeasureRequest) {
-	a := private.Measured{Distances: []private.Distance{}}
-	for _, p := range q.Places {
-		a.Distances = append(a.Distances, private.Distance(s.groups.Measure(coordinator.Place(p))))
+func (s *Server) serveLag(c *protocol.Call, q private.MeasureLagRequest) {
+	a := private.MeasureLagResponse{Results: []private.LagResult{}}
+	for _, p := range q.Queries {
+		a.Results = append(a.Results, private.LagResult(s.groups.MeasureLag(coordinator.LagQuery(p))))
 	}
-	private.Measure.Reply(c, a)
+	private.MeasureLag.Reply(c, a)
 }

@@ -46,12 +46,12 @@ func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoord
 
 // APIs returns the routes for the cluster port.
 func (s *Server) APIs() []protocol.API {
-	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
+	busy := private.ChecksumResponse{Failure: broker.KctlFailure(private.ErrBusy)}
 	return []protocol.API{
-		wire.Mark.Route(s.serveTxnMarkers),
+		wire.TxnMarkers.Route(s.serveTxnMarkers),
 		wire.BeginTxn.Route(s.serveBegin),
 		wire.Handover.Route(s.serveHandover),
-		private.Measure.Route(s.serveLag),
+		private.MeasureLag.Route(s.serveLag),
 		private.Checksum.Queue(s.Workers, busy, s.serveChecksum),
 	}
 }

@@ -34,7 +34,7 @@ type addressChooser struct {
 // port.
 func (l *loader) chooseAddresses(b *config.Broker) {
 	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
-	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.Named}
+	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.AdvertisesHostName}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)
 	l.verifyCertificates(b, c.Enabled || member)
@@ -80,8 +80,8 @@ func (p *addressChooser) bindAll(clustered bool) {
 		all = append(all, l.Addr())
 	}
 	for i, l := range b.Listeners {
-		login := b.Logins[l.Name]
-		authenticated := login.SASL != nil || login.TLS != nil && login.TLS.ClientAuth == "required"
+		auth := b.Security[l.Name]
+		authenticated := auth.SASL != nil || auth.TLS != nil && auth.TLS.ClientAuth == "required"
 		b.Listeners[i].Host = hostOf(p.bind(portSpec{l.Addr(), "listeners", b.Advertised[i].Host, authenticated}, all))
 	}
 	bindHTTP := func(given *string, option string) {
@@ -179,8 +179,8 @@ func (p *addressChooser) advertiseGossip() {
 // is the host of karst.cluster.addr as the operator wrote it.
 func (p *addressChooser) clusterHosts(given string) []string {
 	c := p.b.Cluster
-	if told := hostOf(c.ClusterAdvertise); !isWildcard(told) {
-		return []string{told}
+	if advertised := hostOf(c.ClusterAdvertise); !isWildcard(advertised) {
+		return []string{advertised}
 	}
 	switch {
 	case p.widened && hostOf(c.ClusterAddr) == "":
@@ -263,25 +263,25 @@ func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 		return hosts[i]
 	}
 	const option = "karst.cluster.tls.cert"
-	c, text := &p.b.Cluster, Uncovered(leaf, hosts[0])
+	c, text := &p.b.Cluster, DescribeHostMismatch(leaf, hosts[0])
 	switch {
 	case p.l.existing || p.l.o.Embedded:
 		p.l.warn(text, option)
 	case c.TLS == config.TLSRequire || c.Bootstrap || len(c.Join) == 0:
-		p.l.refuse(text, option)
+		p.l.rejectWith(text, option)
 	default:
 		p.l.warn(text, option)
-		p.b.FoundingError = cmp.Or(p.b.FoundingError, fmt.Errorf("%s: %s", option, text))
+		p.b.BootstrapError = cmp.Or(p.b.BootstrapError, fmt.Errorf("%s: %s", option, text))
 	}
 	return hosts[0]
 }
 
-// Uncovered explains that a broker's certificate lacks the host which it advertises.
-func Uncovered(leaf *x509.Certificate, host string) string {
+// DescribeHostMismatch explains that a broker's certificate lacks the host which it advertises.
+func DescribeHostMismatch(leaf *x509.Certificate, host string) string {
 	return fmt.Sprintf("the certificate is valid for %s, but other brokers connect to this broker as %s and would "+
 		"reject it; issue a new certificate with `kctl cluster certs %[2]s`, or set --cluster-advertise to a host "+
 		"that the certificate covers",
-		describeHosts(leaf), humanize.ShellWord(host))
+		describeHosts(leaf), humanize.ShellQuote(host))
 }
 
 func describeHosts(leaf *x509.Certificate) string {

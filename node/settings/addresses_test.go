@@ -13,20 +13,20 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// placeCase is a start on testHost, which has 198.51.100.1 and, on the way to the others,
+// addressCase is a start on testHost, which has 198.51.100.1 and, on the way to the others,
 // 192.0.2.1.
-type placeCase struct {
-	name, file string
-	covers     string // hosts of the cluster port's certificate; empty: none
-	data       string // "release" or "own": who wrote the data of this member; empty: new data
-	busy       string // an address that another process listens on
-	forLater   bool
-	addrs      string // of the machine; empty: those of testHost
+type addressCase struct {
+	name, file   string
+	covers       string // hosts of the cluster port's certificate; empty: none
+	data         string // "release" or "own": who wrote the data of this member; empty: new data
+	busy         string // an address that another process listens on
+	validateOnly bool
+	addrs        string // of the machine; empty: those of testHost
 	// The listener, the HTTP port and the cluster port as they are bound, and the hosts that
 	// other brokers are told for the cluster port and for gossip.
-	binds, told     string
-	extra           string // the further hosts of the listener
-	refused, warned string
+	binds, advertised string
+	extra             string // the further hosts of the listener
+	wantErr, warned   string
 }
 
 func keyStore(t *testing.T, hosts string) string {
@@ -43,14 +43,14 @@ func keyStore(t *testing.T, hosts string) string {
 	return certstest.File(t, p.CertPEM+p.KeyPEM)
 }
 
-func (c placeCase) options(t *testing.T) Options {
+func (c addressCase) options(t *testing.T) Options {
 	file := "karst.data=/d " + c.file
 	if c.covers != "" {
 		file += strings.ReplaceAll(" karst.cluster.tls.cert=F karst.cluster.tls.key=F karst.cluster.tls.ca=F", "F",
 			keyStore(t, c.covers))
 	}
 	o := loadCase{file: strings.ReplaceAll(file, " ", "\n")}.options(t)
-	o.ForLater = c.forLater
+	o.ValidateOnly = c.validateOnly
 	if c.addrs != "" {
 		o.host.addrs = func() []netip.Addr { return addrs(c.addrs) }
 	}
@@ -62,7 +62,7 @@ func (c placeCase) options(t *testing.T) Options {
 		}[name])
 	}
 	if c.data != "" {
-		record := forming.Record{Directory: uuid.UUID{1}, Settled: true, Named: c.data == "own"}
+		record := forming.Membership{Directory: uuid.UUID{1}, HasSeenLog: true, AdvertisesHostName: c.data == "own"}
 		if err := forming.Save(o.host.files, "/d", record); err != nil {
 			t.Fatal(err)
 		}
@@ -73,12 +73,12 @@ func (c placeCase) options(t *testing.T) Options {
 	return o
 }
 
-func (c placeCase) check(t *testing.T) {
+func (c addressCase) check(t *testing.T) {
 	o := c.options(t)
 	l, err := Load(o)
-	if c.refused != "" || err != nil {
-		if c.refused == "" || err == nil || !strings.Contains(err.Error(), c.refused) {
-			t.Errorf("error %v, want %q", err, c.refused)
+	if c.wantErr != "" || err != nil {
+		if c.wantErr == "" || err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("error %v, want %q", err, c.wantErr)
 		}
 		return
 	}
@@ -98,13 +98,13 @@ func (c placeCase) check(t *testing.T) {
 		t.Errorf("also listens on %q, want %q", extra, c.extra)
 	}
 	cluster := b.Cluster.ClusterAdvertise
-	told := strings.TrimSpace(hostOf(cluster) + " " + hostOf(o.host.AdvertisedGossip(b.Cluster, cluster)))
-	if b.Cluster.Enabled && told != c.told {
-		t.Errorf("advertises %q, want %q", told, c.told)
+	advertised := strings.TrimSpace(hostOf(cluster) + " " + hostOf(o.host.AdvertisedGossip(b.Cluster, cluster)))
+	if b.Cluster.Enabled && advertised != c.advertised {
+		t.Errorf("advertises %q, want %q", advertised, c.advertised)
 	}
 }
 
-func checkPlaces(t *testing.T, cases []placeCase) {
+func checkAddresses(t *testing.T, cases []addressCase) {
 	for _, c := range cases {
 		t.Run(c.name, c.check)
 	}
@@ -116,52 +116,52 @@ func TestANameThatIsLoopbackHereListensWhereOthersReachIt(t *testing.T) {
 	const loopback, joins = "127.0.0.1 127.0.1.1", debian + "karst.join=debian:7946,k2:7946"
 	const unreachable = "debian resolves to 127.0.1.1 on this machine"
 	const late = debian + "karst.join=late:7946"
-	checkPlaces(t, []placeCase{
-		{name: "joins", file: joins, binds: route, extra: loopback, told: "debian"},
-		{name: "restarts", file: joins, data: "own", binds: route, extra: loopback, told: "debian"},
+	checkAddresses(t, []addressCase{
+		{name: "joins", file: joins, binds: route, extra: loopback, advertised: "debian"},
+		{name: "restarts", file: joins, data: "own", binds: route, extra: loopback, advertised: "debian"},
 		{
 			name: "advertises another address", file: joins + " advertised.listeners=PLAINTEXT://198.51.100.1:9092",
-			binds: route, extra: loopback + " 198.51.100.1", told: "debian",
+			binds: route, extra: loopback + " 198.51.100.1", advertised: "debian",
 		},
 		{
-			name: "only clients authenticate", binds: ":9092 :9644 192.0.2.1:9093", told: "debian",
+			name: "only clients authenticate", binds: ":9092 :9644 192.0.2.1:9093", advertised: "debian",
 			file: joins + " listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT karst.cluster.tls=off",
 		},
 		{
 			name: "only brokers authenticate", file: joins + " karst.gossip.key.file=/key", covers: "debian",
-			binds: "192.0.2.1:9092 192.0.2.1:9644 :9093", extra: loopback, told: "debian 192.0.2.1",
+			binds: "192.0.2.1:9092 192.0.2.1:9644 :9093", extra: loopback, advertised: "debian 192.0.2.1",
 		},
-		{name: "DNS is late", file: late, addrs: "192.0.2.1 2001:db8::1", binds: route, extra: loopback, told: "debian"},
+		{name: "DNS is late", file: late, addrs: "192.0.2.1 2001:db8::1", binds: route, extra: loopback, advertised: "debian"},
 		{
 			name: "DNS is late, private network", file: late, addrs: "10.0.0.1 192.0.2.1",
-			binds: "10.0.0.1:9092 10.0.0.1:9644 10.0.0.1:9093", extra: loopback, told: "debian",
+			binds: "10.0.0.1:9092 10.0.0.1:9644 10.0.0.1:9093", extra: loopback, advertised: "debian",
 		},
-		{name: "DNS is late, public networks", file: late, binds: narrow, told: "debian", warned: "no host in --join"},
+		{name: "DNS is late, public networks", file: late, binds: narrow, advertised: "debian", warned: "no host in --join"},
 		{name: "alone", file: debian, binds: narrow, warned: unreachable},
-		{name: "founds alone", file: debian + "karst.bootstrap=true", binds: narrow, told: "debian", warned: unreachable},
+		{name: "founds alone", file: debian + "karst.bootstrap=true", binds: narrow, advertised: "debian", warned: unreachable},
 		{
 			name: "one machine", file: debian + "karst.join=debian:7946,lo2:7946,gone:7946", binds: narrow,
-			told: "debian", warned: unreachable,
+			advertised: "debian", warned: unreachable,
 		},
 		{
 			name: "a proxy has the port", file: debian + "karst.join=k2:7946", busy: ":9644",
-			binds: "192.0.2.1:9092 debian:9644 192.0.2.1:9093", extra: loopback, told: "debian",
+			binds: "192.0.2.1:9092 debian:9644 192.0.2.1:9093", extra: loopback, advertised: "debian",
 			warned: "port 9644 is in use",
 		},
 		{
 			name: "validated beside the running broker", file: debian + "karst.join=k2:7946", busy: ":9092",
-			forLater: true, binds: route, extra: loopback, told: "debian",
+			validateOnly: true, binds: route, extra: loopback, advertised: "debian",
 		},
 		{
 			name: "two lines in hosts", file: "listeners=both:9092 karst.join=k2:7946",
-			binds: "192.0.2.1:9092 127.0.0.1:9644 192.0.2.1:9093", extra: loopback, told: "both",
+			binds: "192.0.2.1:9092 127.0.0.1:9644 192.0.2.1:9093", extra: loopback, advertised: "both",
 		},
 		{
 			name: "localhost stays", file: "listeners=localhost:9092 karst.cluster.addr=k1:9093 karst.join=k2:7946",
-			binds: "localhost:9092 127.0.0.1:9644 k1:9093", told: "k1",
+			binds: "localhost:9092 127.0.0.1:9644 k1:9093", advertised: "k1",
 		},
 		{
-			name: "advertised gossip", told: "192.0.2.1 192.0.2.1",
+			name: "advertised gossip", advertised: "192.0.2.1 192.0.2.1",
 			file: "listeners=:9092 karst.gossip.advertise=debian:7946 karst.join=k2:7946",
 		},
 	})
@@ -186,49 +186,49 @@ func TestLoopbackCannotJoinOtherMachines(t *testing.T) {
 
 func TestTheClusterPortAdvertisesWhatWasGiven(t *testing.T) {
 	const k1, everywhere = "listeners=k1:9092 karst.join=k2:7946", "listeners=0.0.0.0:9092 karst.join=k2:7946"
-	checkPlaces(t, []placeCase{
-		{name: "name", file: k1, told: "k1"},
-		{name: "name with TLS", file: k1, covers: "k1 192.0.2.1", told: "k1"},
-		{name: "restart", file: k1, data: "own", told: "k1"},
-		{name: "localhost", file: "listeners=localhost:9092 karst.bootstrap=true", covers: "localhost", told: "localhost"},
-		{name: "IPv6", file: "listeners=[2001:db8::1]:9092 karst.join=k2:7946", covers: "2001:db8::1", told: "2001:db8::1"},
-		{name: "IPv6 name", file: "listeners=six:9092 karst.join=k2:7946", covers: "six", told: "six"},
-		{name: "two addresses", file: "listeners=dual:9092 karst.join=k2:7946", told: "dual"},
+	checkAddresses(t, []addressCase{
+		{name: "name", file: k1, advertised: "k1"},
+		{name: "name with TLS", file: k1, covers: "k1 192.0.2.1", advertised: "k1"},
+		{name: "restart", file: k1, data: "own", advertised: "k1"},
+		{name: "localhost", file: "listeners=localhost:9092 karst.bootstrap=true", covers: "localhost", advertised: "localhost"},
+		{name: "IPv6", file: "listeners=[2001:db8::1]:9092 karst.join=k2:7946", covers: "2001:db8::1", advertised: "2001:db8::1"},
+		{name: "IPv6 name", file: "listeners=six:9092 karst.join=k2:7946", covers: "six", advertised: "six"},
+		{name: "two addresses", file: "listeners=dual:9092 karst.join=k2:7946", advertised: "dual"},
 		{
 			name: "a name of all brokers", file: "listeners=all:9092 karst.join=all:7946",
-			binds: "192.0.2.1:9092 127.0.0.1:9644 192.0.2.1:9093", told: "192.0.2.1",
+			binds: "192.0.2.1:9092 127.0.0.1:9644 192.0.2.1:9093", advertised: "192.0.2.1",
 		},
-		{name: "every interface", file: everywhere, told: "192.0.2.1 192.0.2.1"},
-		{name: "every interface with TLS", file: everywhere, covers: "k2 all k1", told: "k1 192.0.2.1"},
-		{name: "every interface on Debian", file: everywhere, covers: "localhost debian", told: "debian 192.0.2.1"},
-		{name: "advertised wildcard", file: k1 + " karst.cluster.advertise=0.0.0.0:9093", told: "k1"},
-		{name: "proxy", file: k1 + " karst.cluster.advertise=proxy:1", covers: "proxy k1", told: "proxy"},
+		{name: "every interface", file: everywhere, advertised: "192.0.2.1 192.0.2.1"},
+		{name: "every interface with TLS", file: everywhere, covers: "k2 all k1", advertised: "k1 192.0.2.1"},
+		{name: "every interface on Debian", file: everywhere, covers: "localhost debian", advertised: "debian 192.0.2.1"},
+		{name: "advertised wildcard", file: k1 + " karst.cluster.advertise=0.0.0.0:9093", advertised: "k1"},
+		{name: "proxy", file: k1 + " karst.cluster.advertise=proxy:1", covers: "proxy k1", advertised: "proxy"},
 	})
 }
 
 func TestAnUpgradeKeepsAnAddressThatWorks(t *testing.T) {
 	const named = "listeners=k1:9092 karst.join=k1:7946,k2:7946"
 	const unnamed = "listeners=k1:9092 karst.join=192.0.2.2:7946"
-	checkPlaces(t, []placeCase{
-		{name: "certificate for the address", file: named, data: "release", covers: "192.0.2.1", told: "192.0.2.1"},
-		{name: "a script founds with it", file: named, covers: "192.0.2.1", told: "192.0.2.1"},
-		{name: "the others know the name", file: named, data: "release", told: "k1"},
-		{name: "the others may not", file: unnamed, data: "release", told: "192.0.2.1"},
-		{name: "the certificate needs the name", file: unnamed, data: "release", covers: "k1", told: "k1"},
-		{name: "wildcard", file: "listeners=:9092 karst.join=k2:7946", data: "release", told: "198.51.100.1 198.51.100.1"},
+	checkAddresses(t, []addressCase{
+		{name: "certificate for the address", file: named, data: "release", covers: "192.0.2.1", advertised: "192.0.2.1"},
+		{name: "a script founds with it", file: named, covers: "192.0.2.1", advertised: "192.0.2.1"},
+		{name: "the others know the name", file: named, data: "release", advertised: "k1"},
+		{name: "the others may not", file: unnamed, data: "release", advertised: "192.0.2.1"},
+		{name: "the certificate needs the name", file: unnamed, data: "release", covers: "k1", advertised: "k1"},
+		{name: "wildcard", file: "listeners=:9092 karst.join=k2:7946", data: "release", advertised: "198.51.100.1 198.51.100.1"},
 	})
 }
 
 // A broker that others could not reach or would refuse founds no cluster.
 func TestACertificateMustCoverTheAdvertisedHost(t *testing.T) {
 	const k1, wrong = "listeners=k1:9092 karst.join=k2:7946", "valid for k2, but other brokers connect to this broker as k1"
-	checkPlaces(t, []placeCase{
-		{name: "founds", file: k1 + " karst.bootstrap.expect=3", covers: "k2", refused: wrong},
-		{name: "founds alone", file: k1 + " karst.bootstrap=true karst.cluster.tls=allow", covers: "k2", refused: wrong},
-		{name: "address", file: "listeners=192.0.2.1:9092 karst.bootstrap=true", covers: "k1", refused: "as 192.0.2.1"},
-		{name: "may join in plain text", file: k1 + " karst.cluster.tls=allow", covers: "k2", told: "k1", warned: wrong},
-		{name: "member", file: k1, data: "own", covers: "k2", told: "k1", warned: wrong},
-		{name: "off", file: k1 + " karst.cluster.tls=off", covers: "k2", told: "k1"},
+	checkAddresses(t, []addressCase{
+		{name: "founds", file: k1 + " karst.bootstrap.expect=3", covers: "k2", wantErr: wrong},
+		{name: "founds alone", file: k1 + " karst.bootstrap=true karst.cluster.tls=allow", covers: "k2", wantErr: wrong},
+		{name: "address", file: "listeners=192.0.2.1:9092 karst.bootstrap=true", covers: "k1", wantErr: "as 192.0.2.1"},
+		{name: "may join in plain text", file: k1 + " karst.cluster.tls=allow", covers: "k2", advertised: "k1", warned: wrong},
+		{name: "member", file: k1, data: "own", covers: "k2", advertised: "k1", warned: wrong},
+		{name: "off", file: k1 + " karst.cluster.tls=off", covers: "k2", advertised: "k1"},
 		{
 			name: "listener", file: "listeners=SSL://:9092 ssl.keystore.type=PEM ssl.keystore.location=" + keyStore(t, "k2"),
 			warned: "listener SSL is advertised as k1, but its certificate is valid for k2",

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/security/certs"
 )
 
-// ClusterStores says where the certificates of the cluster port are.
-func ClusterStores(b *config.Broker) certs.Config {
+// ClusterCertConfig says where the certificates of the cluster port are.
+func ClusterCertConfig(b *config.Broker) certs.Config {
 	c := b.Cluster
 	return certs.Config{
 		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, Role: certs.ClusterPort,
@@ -27,11 +27,11 @@ func ClusterStores(b *config.Broker) certs.Config {
 // verifyCertificates verifies the certificate of each port as its peers will.
 func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 	if clustered && b.Cluster.TLSCert != "" && b.Cluster.TLS != config.TLSOff {
-		l.verifyCertificate(ClusterStores(b), "other brokers",
+		l.verifyCertificate(ClusterCertConfig(b), "other brokers",
 			storeOptions{"karst.cluster.tls.cert", "karst.cluster.tls.ca", "karst.cluster.tls.crl"})
 	}
-	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
-		t := b.Logins[name].TLS
+	for _, name := range slices.Sorted(maps.Keys(b.Security)) {
+		t := b.Security[name].TLS
 		if t == nil {
 			continue
 		}
@@ -53,7 +53,7 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 				*option = own
 			}
 		}
-		leaf := l.verifyCertificate(login.Stores(t), "clients of listener "+name, options)
+		leaf := l.verifyCertificate(login.CertConfig(t), "clients of listener "+name, options)
 		for _, a := range b.Advertised {
 			// This is no error, because clients may be configured not to verify host names.
 			if a.Name == name && leaf != nil && certs.VerifyHost(leaf, a.Host) != nil {
@@ -80,15 +80,15 @@ func (o storeOptions) causeOf(err error) string {
 
 // verifyCertificate returns the certificate, or nil if the stores cannot be read.
 func (l *loader) verifyCertificate(stores certs.Config, peers string, options storeOptions) *x509.Certificate {
-	object := l.refuse
+	report := l.rejectWith
 	if l.existing || l.o.Embedded { // it may have run so, or have other stores that were set at run time
-		object = l.warn
+		report = l.warn
 	}
 	m, err := stores.Load()
 	if err != nil {
 		// Settings are also checked on machines that lack the files. The start reports that.
 		if !errors.As(err, new(*fs.PathError)) {
-			object(peers+" cannot connect: "+err.Error(), options.causeOf(err))
+			report(peers+" cannot connect: "+err.Error(), options.causeOf(err))
 		}
 		return nil
 	}
@@ -97,9 +97,9 @@ func (l *loader) verifyCertificate(stores certs.Config, peers string, options st
 	}
 	switch v := m.Verify(stores.Role, time.Now()); {
 	case v.Fault != nil:
-		object(peers+" would reject this broker's certificate: "+v.Fault.Error(), options.key)
-	case v.Doubt != nil:
-		l.warn(peers+" may reject this broker's certificate: "+v.Doubt.Error(), options.key)
+		report(peers+" would reject this broker's certificate: "+v.Fault.Error(), options.key)
+	case v.Warning != nil:
+		l.warn(peers+" may reject this broker's certificate: "+v.Warning.Error(), options.key)
 	}
 	return m.Certificate.Leaf
 }

@@ -20,16 +20,16 @@ var directoryOptions = []string{"karst.data", "log.dirs", "log.dir", "metadata.l
 var addressOptions = []string{"listeners", "advertised.listeners", "broker.rack", "karst.join", "karst.cluster.advertise", "karst.gossip.advertise"}
 
 var (
-	trailingComment = pattern.Lazy(`(?s)\s+(#|//|;\s).*$`)
-	pathEscape      = pattern.Lazy(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
-	driveLetter     = pattern.Lazy(`^[A-Za-z]:`)
-	placeholder     = pattern.Lazy(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
+	trailingComment = pattern.New(`(?s)\s+(#|//|;\s).*$`)
+	pathEscape      = pattern.New(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}`) // the escapes that a path needs
+	driveLetter     = pattern.New(`^[A-Za-z]:`)
+	placeholder     = pattern.New(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
 // syntaxHint recognizes the syntax of other file formats in a value. It returns a hint with the
 // correct line, to append to an error message.
 func (s setting) syntaxHint() string {
-	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
+	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.IsSecretValue(s.value) || s.secret {
 		return ""
 	}
 	value := strings.TrimSpace(s.value)
@@ -50,33 +50,33 @@ func (l *loader) checkLocations() {
 	for _, name := range directoryOptions {
 		s, value := l.raw[name], l.value(name)
 		switch {
-		case strings.Contains(pathEscape().ReplaceAllString(s.written, ""), `\`):
-			l.refuseAtFirstStart(fmt.Sprintf("a backslash is an escape character in a properties file, so this value "+
+		case strings.Contains(pathEscape().ReplaceAllString(s.rawText, ""), `\`):
+			l.rejectIfNewBroker(fmt.Sprintf("a backslash is an escape character in a properties file, so this value "+
 				"is read as the directory %q; write %s=%s",
-				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
+				value, name, strings.ReplaceAll(s.rawText, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
-			l.refuseAtFirstStart(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
+			l.rejectIfNewBroker(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
 		case strings.Contains(value, ";/") ||
 			strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.syntaxHint() == "":
-			l.refuseAtFirstStart(fmt.Sprintf("%q would be treated as one directory; separate directories with commas",
+			l.rejectIfNewBroker(fmt.Sprintf("%q would be treated as one directory; separate directories with commas",
 				value), name)
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; on this system it refers to a subdirectory of the working directory", name)
 		}
 	}
 	for _, name := range l.names() {
-		if slices.Contains(directoryOptions, name) || slices.Contains(addressOptions, name) || l.takesAnyText(name) {
+		if slices.Contains(directoryOptions, name) || slices.Contains(addressOptions, name) || l.isFreeForm(name) {
 			l.checkLiteral(name)
 		}
 	}
 }
 
-// takesAnyText reports whether a setting is a text or a list that was given, and is no secret. Its
+// isFreeForm reports whether a setting is a text or a list that was given, and is no secret. Its
 // own check may well accept a comment, quotes or a placeholder.
-func (l *loader) takesAnyText(name string) bool {
+func (l *loader) isFreeForm(name string) bool {
 	o, known := config.Lookup(config.ScopeBroker, name)
 	if !known || o.Treatment != config.Honour || o.Type != config.TypeString && o.Type != config.TypeList ||
-		o.Hides(l.value(name)) || l.raw[name].secret || !l.given(name) {
+		o.IsSecretValue(l.value(name)) || l.raw[name].secret || !l.given(name) {
 		return false
 	}
 	if name == "super.users" || strings.HasSuffix(name, "ssl.principal.mapping.rules") {
@@ -92,19 +92,19 @@ func (l *loader) checkLiteral(name string) {
 	}
 	value := l.value(name)
 	if fix := l.raw[name].syntaxHint(); fix != "" {
-		l.refuseAtFirstStart(strings.TrimPrefix(fix, "; "), name)
-	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
-		l.refuseAtFirstStart(textfile.ErrNotUTF8.Error(), name)
+		l.rejectIfNewBroker(strings.TrimPrefix(fix, "; "), name)
+	} else if !utf8.ValidString(value) && l.raw[name].rawText != "" {
+		l.rejectIfNewBroker(textfile.ErrNotUTF8.Error(), name)
 	} else if found := placeholder().FindString(value); found != "" && l.raw[name].source != flagSource {
-		l.refuseAtFirstStart(found+" is not expanded in this setting; specify the literal value", name)
+		l.rejectIfNewBroker(found+" is not expanded in this setting; specify the literal value", name)
 	}
 }
 
-// refuseUnmetStorageSettings refuses settings that ask for a storage location or a retention which
+// rejectUnsupportedStorage refuses settings that ask for a storage location or a retention which
 // Karst would not provide.
-func (l *loader) refuseUnmetStorageSettings() {
+func (l *loader) rejectUnsupportedStorage() {
 	if name := "confluent.tier.enable"; l.isTrue(name) {
-		l.refuseAtFirstStart("this setting does not enable tiered storage in Karst; set "+name+"=false, and use "+
+		l.rejectIfNewBroker("this setting does not enable tiered storage in Karst; set "+name+"=false, and use "+
 			"karst.store and remote.storage.enable instead",
 			name)
 	}
@@ -117,30 +117,30 @@ func (l *loader) refuseUnmetStorageSettings() {
 		{"brokerid", "set node.id=" + l.value("brokerid")},
 	} {
 		if l.has(s.name) {
-			l.refuseAtFirstStart("this setting is not supported; remove it and "+s.instead, s.name)
+			l.rejectIfNewBroker("this setting is not supported; remove it and "+s.instead, s.name)
 		}
 	}
 }
 
-// checkKindOfFile refuses a configuration file that holds environment variables or belongs to
+// checkFileKind refuses a configuration file that holds environment variables or belongs to
 // another program. With such a file, the broker would start with defaults only.
-func (l *loader) checkKindOfFile() {
+func (l *loader) checkFileKind() {
 	for _, name := range l.names() {
 		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")
 		if option, known := optionOf(rest); isVariable && known {
-			l.refuseAtFirstStart("this is the name of an environment variable; use "+option+" instead", name)
+			l.rejectIfNewBroker("this is the name of an environment variable; use "+option+" instead", name)
 		}
 	}
 	for _, name := range []string{"node.id", "broker.id", "log.dirs", "log.dir", "advertised.listeners"} {
-		if l.raw[name].written != "" {
+		if l.raw[name].rawText != "" {
 			return
 		}
 	}
 	for _, s := range []struct{ name, program string }{
 		{"clusters", "MirrorMaker 2"}, {"key.converter", "Kafka Connect"}, {"clientPort", "ZooKeeper"}, {"bootstrap.servers", "a client"},
 	} {
-		if l.raw[s.name].written != "" {
-			l.refuseAtFirstStart("this file configures "+s.program+", not a broker; specify the broker's "+
+		if l.raw[s.name].rawText != "" {
+			l.rejectIfNewBroker("this file configures "+s.program+", not a broker; specify the broker's "+
 				"server.properties", s.name)
 			return
 		}
@@ -154,7 +154,7 @@ func (l *loader) checkInitialTopics() {
 		l.rewrite(option, strings.ReplaceAll(l.value(option), separator, " "))
 	}
 	if _, err := config.ParseInitialTopics(l.value(option)); err != nil {
-		l.refuseAtFirstStart(err.Error()+l.raw[option].syntaxHint(), option)
+		l.rejectIfNewBroker(err.Error()+l.raw[option].syntaxHint(), option)
 		l.rewrite(option, "")
 	}
 }

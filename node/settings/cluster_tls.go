@@ -13,7 +13,7 @@ import (
 // else may connect.
 func (l *loader) secureCluster(b *config.Broker) {
 	l.guardClusterPort(b)
-	if l.o.ForMachine == "" {
+	if l.o.TargetHost == "" {
 		l.chooseAddresses(b)
 	}
 }

@@ -44,11 +44,11 @@ func dialectOf(variables []setting) dialect {
 	return found
 }
 
-// throughImage returns the value that Java reads after an image has written the variable into a
+// valueViaImage returns the value that Java reads after an image has written the variable into a
 // properties file. If the text does not make exactly one property there, it stays as it is, and
 // whole is false: Kafka would lose a part of it, or the next variable.
-func (s setting) throughImage() (value string, whole bool) {
-	if s.dialect() == anyImage || s.ofFile {
+func (s setting) valueViaImage() (value string, whole bool) {
+	if s.dialect() == anyImage || s.fromFile {
 		return s.value, true
 	}
 	props, err := properties.Parse("this=" + s.value + "\nnext=")
@@ -66,12 +66,12 @@ func (l *loader) warnOfDifferences() {
 		if o.Treatment != config.Honour || isOwnOption(o.Name) || l.raw[given.name].source != given.source {
 			continue
 		}
-		if _, whole := given.throughImage(); !whole {
+		if _, whole := given.valueViaImage(); !whole {
 			l.warn("Karst reads "+given.source+" literally, whereas Kafka's container images truncate a value at "+
 				"a line break and treat backslashes as escape characters", given.name)
 		}
-		text := given.written
-		if given.dialect() != anyImage && !given.ofFile {
+		text := given.rawText
+		if given.dialect() != anyImage && !given.fromFile {
 			text = given.value
 		} else if o.Sensitive {
 			text = "" // see checkSecret
@@ -79,11 +79,11 @@ func (l *loader) warnOfDifferences() {
 		if utf8.RuneCountInString(text) != len(text) {
 			l.warn("the value is read as UTF-8, but Kafka reads it as ISO 8859-1", given.name)
 		}
-		if l.isKafkas(given) && isThrottleRate(given.name) {
+		if l.isKafkaSource(given) && isThrottleRate(given.name) {
 			l.warn("Karst applies this setting from the static configuration, whereas Kafka accepts it only as a "+
 				"dynamic setting", given.name)
 		}
-		if given.afterMark {
+		if given.afterBOM {
 			l.warn("Karst applies this line, whereas Kafka ignores it because the file begins with a byte order mark",
 				given.name)
 		}

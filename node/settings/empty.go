@@ -10,7 +10,7 @@ import (
 // checkEmptyProtections reports the protections that an empty value turns off, whatever its source.
 // Earlier releases ran with such values, so they are treated as in outdated.go. b is nil if the
 // settings have other errors.
-func (l *outdatedReview) checkEmptyProtections(b *config.Broker) {
+func (l *misreadChecker) checkEmptyProtections(b *config.Broker) {
 	if b == nil {
 		return
 	}

@@ -75,10 +75,10 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 			t.Run(p.name+"/"+source, func(t *testing.T) {
 				c.file += "\n" + p.others
 				c.env += " KARST_DATA=/d"
-				said := []string{p.name + ": the value from", p.effect, "karst.allow.empty=" + p.name}
+				messages := []string{p.name + ": the value from", p.effect, "karst.allow.empty=" + p.name}
 				founds, upgraded, allowed := c, c, c
-				founds.refused = said
-				upgraded.dirs, upgraded.warned = "/d/raft", said
+				founds.wantErr = messages
+				upgraded.dirs, upgraded.warned = "/d/raft", messages
 				allowed.file += "\nkarst.allow.empty=" + p.name
 				for c, findings := range map[*loadCase]int{&founds: 0, &upgraded: 1, &allowed: 0} {
 					c.check(t, c.options(t))
@@ -95,17 +95,17 @@ func TestSlipsInAnySettingAreNamed(t *testing.T) {
 	const commented = "karst.store=s3://acme\nkarst.store.region=eu # Frankfurt"
 	const admin = "karst.admin.user=a\nkarst.admin.password="
 	runCases(t, []loadCase{
-		{name: "comment", file: commented, refused: []string{"write karst.store.region=eu "}},
-		{name: "quotes", file: `karst.cluster.name="shop"`, refused: []string{"write karst.cluster.name=shop"}},
-		{name: "unresolved", file: "karst.http.hosts=${HOST}", refused: []string{"${HOST} is not expanded"}},
-		{name: "users", file: "super.users=User:a;User:b # ops", refused: []string{"a comment"}},
+		{name: "comment", file: commented, wantErr: []string{"write karst.store.region=eu "}},
+		{name: "quotes", file: `karst.cluster.name="shop"`, wantErr: []string{"write karst.cluster.name=shop"}},
+		{name: "unresolved", file: "karst.http.hosts=${HOST}", wantErr: []string{"${HOST} is not expanded"}},
+		{name: "users", file: "super.users=User:a;User:b # ops", wantErr: []string{"a comment"}},
 		{name: "own syntax", file: "super.users=User:a;\nssl.principal.mapping.rules=RULE:^CN=(?<n>.{2,})$/${n}/"},
 		{
 			name: "ran before", file: commented, env: "KARST_DATA=/d", dirs: "/d/raft",
 			warned: []string{"a comment"},
 		},
-		{name: "password", file: admin + "${PASSWORD}", refused: []string{"was not substituted"}},
-		{name: "Kubernetes", env: "KAFKA_DELEGATION_TOKEN_SECRET_KEY=$(KEY)", refused: []string{"was not substituted"}},
+		{name: "password", file: admin + "${PASSWORD}", wantErr: []string{"was not substituted"}},
+		{name: "Kubernetes", env: "KAFKA_DELEGATION_TOKEN_SECRET_KEY=$(KEY)", wantErr: []string{"was not substituted"}},
 		{name: "quoted password", file: admin + `"hunter2"`, warned: []string{"part of the secret"}},
 		{name: "a dollar", file: admin + "$ecret"},
 	})
@@ -128,7 +128,7 @@ func TestASecretsFileIsReadAsEditorsSaveIt(t *testing.T) {
 		}
 	}
 	l, err := from("KARST_DELEGATION_TOKEN_SECRET_KEY_FILE", "\ufeffkey\n")
-	if err != nil || l.Broker.Tokens.SecretKey != "\ufeffkey" || len(l.Broker.Outdated) != 1 {
+	if err != nil || l.Broker.DelegationTokens.SecretKey != "\ufeffkey" || len(l.Broker.Outdated) != 1 {
 		t.Errorf("the key of existing tokens must stay, with a finding: %+v, %v", l, err)
 	}
 }

@@ -15,16 +15,16 @@ import (
 type setting struct {
 	name, value string
 	source      string // "flag", "--set", "KAFKA_NODE_ID", "server.properties:12"
-	written     string // the value as it stands in a file, with its escapes; empty for other sources
+	rawText     string // the value as it stands in a file, with its escapes; empty for other sources
 	derived     bool   // not given by the operator
 	secret      bool   // the value is a secret, whatever the option; see secrets.go
 	masked      bool   // name stands for lines of a file that may be part of a secret
 	layer       layer
-	ofFile      bool // the value is the content of a file that a _FILE variable names
-	afterMark   bool // a byte order mark precedes the name
-	// dispensable says that Kafka does not read the source in this way. If the value is refused, the
+	fromFile    bool // the value is the content of a file that a _FILE variable names
+	afterBOM    bool // a byte order mark precedes the name
+	// ignorable says that Kafka does not read the source in this way. If the value is refused, the
 	// start goes on without it.
-	dispensable bool
+	ignorable bool
 }
 
 const flagSource, setSource = "flag", "--set"
@@ -49,15 +49,15 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			continue
 		}
 		s, known, err := variable(name, value, readFile)
-		s.dispensable = namesOptionByChance(name, s.name)
-		if s.dispensable && (s.name == config.NotifyURL || s.name == config.HeartbeatURL) {
+		s.ignorable = mayBeForAnotherProgram(name, s.name)
+		if s.ignorable && (s.name == config.NotifyURL || s.name == config.HeartbeatURL) {
 			err = fmt.Errorf("this URL may be intended for another program; to use it for Karst, set %s",
 				ownVariableOf(s.name))
-		} else if s.dispensable && config.IsTopicPolicy(s.name) {
+		} else if s.ignorable && config.IsTopicPolicy(s.name) {
 			err = fmt.Errorf("it may be intended for another program; to use it for Karst, set %s", ownVariableOf(s.name))
 		}
 		switch {
-		case err != nil && s.dispensable:
+		case err != nil && s.ignorable:
 			text := "this environment variable is ignored: " + err.Error()
 			env.warnings = append(env.warnings, Warning{Names: []string{name}, Text: text})
 		case err != nil:
@@ -83,7 +83,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 
 // imageVariables matches the variables that Kafka's images and scripts keep for themselves. The
 // loader reads some by name, and the others are about Java or about logins between brokers.
-var imageVariables = pattern.Lazy(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
+var imageVariables = pattern.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
 	`ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT|CONF_FILE|(INTER_BROKER|CONTROLLER)_(USER|PASSWORD)(_FILE)?|` +
 	`TLS_(TYPE|TRUSTSTORE_FILE|(\w+_)?CLIENT_AUTH)|CERTIFICATE_PASSWORD(_FILE)?|` +
 	`SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)|CREATE_TOPICS_SEPARATOR|` +
@@ -102,10 +102,10 @@ func unknownVariable(name, option string) Warning {
 	return Warning{Names: []string{name}, Text: unknownOption + didYouMean(near)}
 }
 
-// namesOptionByChance reports whether a KAFKA_ variable leads to one of Karst's own options, but
+// mayBeForAnotherProgram reports whether a KAFKA_ variable leads to one of Karst's own options, but
 // may be meant for another program, as KAFKA_LOG_LEVEL is. Options of security do not count: a
 // broker that started without them would be open.
-func namesOptionByChance(variable, option string) bool {
+func mayBeForAnotherProgram(variable, option string) bool {
 	return strings.HasPrefix(variable, "KAFKA_") && !strings.Contains(variable, "_KARST_") &&
 		isOwnOption(option) && !isSecurity(option) &&
 		option != "karst.create.topics" && option != "karst.cluster.id" // Kafka's images have these
@@ -132,7 +132,7 @@ func isReservedVariable(name string) bool {
 		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
 
-var serviceLink = pattern.Lazy(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
+var serviceLink = pattern.New(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
 
 // fromOrchestrator says whether Kubernetes or Docker has made a variable for a service whose name
 // happens to begin with karst or kafka: KARST_SERVICE_HOST, KAFKA_UI_PORT_80_TCP_ADDR.
@@ -168,20 +168,20 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 			if err != nil {
 				return setting{name: option}, false, fmt.Errorf("cannot read the file specified by %s: %w", name, err)
 			}
-			return setting{name: option, value: valueOfFile(option, b), source: name, ofFile: true}, true, nil
+			return setting{name: option, value: valueOfFile(option, b), source: name, fromFile: true}, true, nil
 		}
 	}
 	return setting{name: spellAsOption(rest, apacheSpelling), value: value, source: name}, false, nil
 }
 
 // OptionOfVariable returns the option that an environment variable sets, or "" if there is none.
-// ofFile says that the variable names a file with the value.
-func OptionOfVariable(name string) (option string, ofFile bool) {
+// fromFile says that the variable names a file with the value.
+func OptionOfVariable(name string) (option string, fromFile bool) {
 	s, known, _ := variable(name, "-", func(string) ([]byte, error) { return nil, nil }) // only reading fails
 	if !known || isReservedVariable(name) {
 		return "", false
 	}
-	return s.name, s.ofFile
+	return s.name, s.fromFile
 }
 
 func looksLikePath(value string) bool {

@@ -178,8 +178,8 @@ func (h *Host) clusterNetworkAddrs(peers []string, names ...string) (addrs []str
 		return addrs
 	}
 	guess := netip.MustParseAddr(first)
-	rival := func(a netip.Addr) bool { return a != guess && a.IsGlobalUnicast() && a.Is4() == guess.Is4() }
-	if !guess.IsPrivate() && slices.ContainsFunc(h.addrs(), rival) {
+	isOther := func(a netip.Addr) bool { return a != guess && a.IsGlobalUnicast() && a.Is4() == guess.Is4() }
+	if !guess.IsPrivate() && slices.ContainsFunc(h.addrs(), isOther) {
 		return nil
 	}
 	return []string{first}

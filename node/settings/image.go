@@ -40,7 +40,7 @@ var otherConfigFiles = []string{
 
 // warnOfUnreadFiles names the files in an image that have a setting which the broker did not get.
 func (in *input) warnOfUnreadFiles() {
-	lacked := func(s setting) bool {
+	isMissing := func(s setting) bool {
 		return !slices.ContainsFunc(in.settings, func(got setting) bool { return got.name == s.name && got.value == s.value })
 	}
 	for _, name := range slices.Concat(imageConfigFiles, otherConfigFiles) {
@@ -48,7 +48,7 @@ func (in *input) warnOfUnreadFiles() {
 			continue
 		}
 		unread, err := Options{File: name, ReadFile: in.o.ReadFile}.readProperties()
-		if err != nil || slices.ContainsFunc(unread, lacked) {
+		if err != nil || slices.ContainsFunc(unread, isMissing) {
 			in.warnings = append(in.warnings, Warning{
 				Names: []string{name}, Text: "this file is ignored; the broker reads only one configuration file: " +
 					"the one specified by --config, or else " + imageConfigFiles[0],
@@ -98,7 +98,7 @@ func (l *loader) keepImageData() {
 			"the configured directory, or remove the setting ("+l.raw[name].source+")", name)
 		delete(l.raw, name)
 	}
-	mounted := func(name string) bool { return l.mountedFile && l.raw[name].written != "" }
+	mounted := func(name string) bool { return l.mountedFile && l.raw[name].rawText != "" }
 	fromVariable := l.getenv(l.raw["karst.data"].source) != ""
 	if l.has("karst.data") && (fromVariable || mounted("karst.data")) && !l.holdsBrokerData(l.dataDir()) {
 		drop("karst.data")
@@ -170,7 +170,7 @@ var commandVariables = []struct{ variable, option string }{
 }
 
 // commandPlaceholder stands for the output of the command in the variable that it names.
-var commandPlaceholder = pattern.Lazy(`_\{(HOSTNAME|PORT)_COMMAND\}`)
+var commandPlaceholder = pattern.New(`_\{(HOSTNAME|PORT)_COMMAND\}`)
 
 // runCommands fills in the settings that come from shell commands.
 func (l *loader) runCommands() {
@@ -215,9 +215,9 @@ func (l *loader) commandOutput(variable, option string) (string, bool) {
 	text := variable + " " + problem + "; to avoid using a command, set " + variableOf(option) +
 		" to a literal value instead"
 	if l.CompatImage {
-		l.refuse(text, option)
+		l.rejectWith(text, option)
 	} else {
-		l.refuseAtFirstStart(text, option)
+		l.rejectIfNewBroker(text, option)
 	}
 	return "", false
 }

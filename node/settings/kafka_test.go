@@ -48,7 +48,7 @@ type loadCase struct {
 	asKafka         bool
 	embedded        bool
 	want            string   // lines of --dry-run; "!name" says that the option is not set
-	refused, warned []string // parts of the error and of the warnings
+	wantErr, warned []string // parts of the error and of the warnings
 }
 
 func (c loadCase) options(t *testing.T) Options {
@@ -57,7 +57,7 @@ func (c loadCase) options(t *testing.T) Options {
 		table.WriteString("36 35 98:0 /volume " + m + " rw - ext4 /dev/vda rw\n")
 	}
 	o := Options{
-		File: "f", Environ: strings.Fields(c.env), AsKafka: c.asKafka, Embedded: c.embedded, host: testHost(),
+		File: "f", Environ: strings.Fields(c.env), KafkaCompat: c.asKafka, Embedded: c.embedded, host: testHost(),
 		ReadFile: files(map[string]string{
 			"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n", "/run/empty": "\n",
 		}),
@@ -72,8 +72,8 @@ func (c loadCase) options(t *testing.T) Options {
 
 func (c loadCase) check(t *testing.T, o Options) {
 	l, err := Load(o)
-	if l == nil || (err != nil) != (c.refused != nil) {
-		t.Fatalf("error %v, want %q", err, c.refused)
+	if l == nil || (err != nil) != (c.wantErr != nil) {
+		t.Fatalf("error %v, want %q", err, c.wantErr)
 	}
 	var warnings strings.Builder
 	for _, w := range l.Warnings {
@@ -81,7 +81,7 @@ func (c loadCase) check(t *testing.T, o Options) {
 	}
 	contains(t, warnings.String(), c.warned...)
 	if err != nil {
-		contains(t, err.Error(), c.refused...)
+		contains(t, err.Error(), c.wantErr...)
 		return
 	}
 	out, _, _ := strings.Cut(printed(t, l), "# Defaults")
@@ -169,9 +169,9 @@ func TestImageDefaultsAreTheWeakest(t *testing.T) {
 		{name: "a command alone", env: compat + "HOSTNAME_COMMAND=echo:pc", want: "advertised.listeners=PLAINTEXT://pc:9092"},
 		{
 			name: "a command fails", env: compat + "HOSTNAME_COMMAND=docker KAFKA_ADVERTISED_LISTENERS=OUT://_{HOSTNAME_COMMAND}:9094",
-			refused: []string{"HOSTNAME_COMMAND failed (not found)", "KAFKA_ADVERTISED_LISTENERS"},
+			wantErr: []string{"HOSTNAME_COMMAND failed (not found)", "KAFKA_ADVERTISED_LISTENERS"},
 		},
-		{name: "no shell", env: plain + "HOSTNAME_COMMAND=echo:pc", refused: []string{"-compat image"}},
+		{name: "no shell", env: plain + "HOSTNAME_COMMAND=echo:pc", wantErr: []string{"-compat image"}},
 		{name: "an id in a file", env: compat + "KAFKA_KRAFT_CLUSTER_ID_FILE=/run/id", want: "karst.cluster.id=4L6g3nShT-eMCtK--X86sw"},
 		{name: "a misspelled variable", env: plain + "KAFKA_ADVERTISED_LISTENER=pc:1", warned: []string{"did you mean KAFKA_ADVERTISED_LISTENERS?"}},
 	})
@@ -233,16 +233,16 @@ func TestKafkasQuorumBecomesTheJoinList(t *testing.T) {
 			name: "embedded", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", embedded: true,
 			want: alone, warned: []string{"runs standalone"},
 		},
-		{name: "Kafka's data", file: three, dirs: "/d/log/__cluster_metadata-0", refused: []string{"karst.import=true"}},
-		{name: "controller only", file: three + "process.roles=controller", refused: []string{"set process.roles=broker,controller"}},
-		{name: "TLS", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", refused: []string{"karst.cluster.tls.cert"}},
-		{name: "a voter on a client port", file: three + "listeners=k2:9093,C://k1:9093", refused: []string{"change one of the two ports"}},
-		{name: "no port", file: base + "controller.quorum.voters=1@k1,2@k2", refused: []string{`"1@k1" is not of the form`}},
-		{name: "repeated id", file: base + "controller.quorum.voters=1@k1:1,1@k2:1", refused: []string{"same id or address"}},
+		{name: "Kafka's data", file: three, dirs: "/d/log/__cluster_metadata-0", wantErr: []string{"karst.import=true"}},
+		{name: "controller only", file: three + "process.roles=controller", wantErr: []string{"set process.roles=broker,controller"}},
+		{name: "TLS", file: three + "listener.security.protocol.map=C:SSL,PLAINTEXT:PLAINTEXT", wantErr: []string{"karst.cluster.tls.cert"}},
+		{name: "a voter on a client port", file: three + "listeners=k2:9093,C://k1:9093", wantErr: []string{"change one of the two ports"}},
+		{name: "no port", file: base + "controller.quorum.voters=1@k1,2@k2", wantErr: []string{`"1@k1" is not of the form`}},
+		{name: "repeated id", file: base + "controller.quorum.voters=1@k1:1,1@k2:1", wantErr: []string{"same id or address"}},
 	})
 	restart := loadCase{file: three, dirs: "/d/raft", want: formed}
 	o := restart.options(t)
-	if err := forming.Save(o.host.files, "/d", forming.Record{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
+	if err := forming.Save(o.host.files, "/d", forming.Membership{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
 		t.Fatal(err)
 	}
 	restart.check(t, o)
@@ -274,7 +274,7 @@ func TestSettingsThatMisplaceClientsOrDataAreRefused(t *testing.T) {
 		"karst.create.topics=orders:six":                         "such as orders:6:1",
 	} {
 		runCases(t, []loadCase{
-			{name: "new", file: file, env: "KARST_DATA=/d", refused: []string{want, "(f:"}},
+			{name: "new", file: file, env: "KARST_DATA=/d", wantErr: []string{want, "(f:"}},
 			{name: "existing", file: file, env: "KARST_DATA=/d", dirs: "/d/raft", warned: []string{want}},
 		})
 	}
@@ -312,7 +312,7 @@ func TestAllProblemsComeInOneRound(t *testing.T) {
 	runCases(t, []loadCase{{
 		file: "num.partitions=3 # per topic\nlisteners=A://:1,B://:2\nlistener.security.protocol.map=A:SSL,B:SASL_SSL\n" +
 			"config.providers=x\nlistener.name.a-1.ssl.keystore.key=${x:y}\nnode.id=1\nbroker.id=2\nlog.dirs=~\ndelete.topic.enble=true",
-		refused: []string{
+		wantErr: []string{
 			"write num.partitions=3 and", "KARST_LISTENER_NAME_A___1_SSL_KEYSTORE_KEY_FILE",
 			"node.id and broker.id", "~ is not expanded",
 		},

@@ -37,17 +37,17 @@ type Options struct {
 	ReadFile func(name string) ([]byte, error)
 	// Strict refuses names that are not known instead of warning of them (--strict-config).
 	Strict bool
-	// AsKafka applies Kafka's default listener and its old host and port settings, for kafka-server-start.
-	AsKafka bool
+	// KafkaCompat applies Kafka's default listener and its old host and port settings, for kafka-server-start.
+	KafkaCompat bool
 	// Embedded is for a broker inside another program. Questionable settings then cause warnings,
 	// never errors.
 	Embedded bool
-	// ForLater says that the settings are only checked and no broker starts now. A port that is in
+	// ValidateOnly says that the settings are only checked and no broker starts now. A port that is in
 	// use is then no problem, because the broker with these settings may be the one that uses it.
-	ForLater bool
-	// ForMachine names another machine for which the settings are checked. The data, certificates and
+	ValidateOnly bool
+	// TargetHost names another machine for which the settings are checked. The data, certificates and
 	// network of this one then play no part, and no name is resolved.
-	ForMachine string
+	TargetHost string
 
 	host *Host // nil: this machine
 }
@@ -65,8 +65,8 @@ type Loaded struct {
 	IgnoredVariables int
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
-	// FirstStart says that the data directory holds no broker yet.
-	FirstStart bool
+	// FirstStartup says that the data directory holds no broker yet.
+	FirstStartup bool
 
 	redact    func(string) string // hides the secrets of secrets.go in a text
 	ambiguous bool                // see RecordInterpretation
@@ -94,11 +94,11 @@ type Class int8
 
 // The classes.
 const (
-	Honoured     Class = iota + 1 // it has its effect
-	NotYet                        // kept; has an effect in a later version
-	NoEffect                      // accepted, has none
-	UnknownName                   // no option; warned of, or refused with --strict-config
-	RejectedName                  // stops the start
+	Honoured       Class = iota + 1 // it has its effect
+	NotImplemented                  // kept; has an effect in a later version
+	NoEffect                        // accepted, has none
+	UnknownName                     // no option; warned of, or refused with --strict-config
+	RejectedName                    // stops the start
 )
 
 // String returns the word that `kctl config validate` prints.
@@ -122,10 +122,10 @@ func Load(o Options) (*Loaded, error) {
 		o.ReadFile = os.ReadFile
 	}
 	in := &input{o: o, host: cmp.Or(o.host, LocalHost())}
-	if o.ForMachine != "" {
-		in.host = otherHost(o.ForMachine)
+	if o.TargetHost != "" {
+		in.host = otherHost(o.TargetHost)
 	}
-	if o.ForLater {
+	if o.ValidateOnly {
 		in.host.inUse = func(string) bool { return false }
 	}
 	in.detectImage()
@@ -141,41 +141,41 @@ func Load(o Options) (*Loaded, error) {
 
 // interpretLeniently starts over as long as a source is refused at which Kafka would not stop.
 func (in *input) interpretLeniently() *loader {
-	refused := map[string]bool{}
+	skipped := map[string]bool{}
 	for {
-		l := in.interpret(refused)
-		i := slices.IndexFunc(l.blamed, func(s setting) bool { return s.dispensable && !refused[s.source] })
+		l := in.interpret(skipped)
+		i := slices.IndexFunc(l.errSettings, func(s setting) bool { return s.ignorable && !skipped[s.source] })
 		if i < 0 {
 			return l
 		}
-		refused[l.blamed[i].source] = true
+		skipped[l.errSettings[i].source] = true
 	}
 }
 
 // interpret checks the input. refused has the dispensable sources to do without.
-func (in *input) interpret(refused map[string]bool) *loader {
+func (in *input) interpret(skipped map[string]bool) *loader {
 	l := &loader{
 		Loaded: &Loaded{
 			Static: map[string]string{}, Sources: map[string]string{}, Warnings: slices.Clone(in.warnings),
 			IgnoredVariables: in.env.ignored, CompatImage: in.image == imageCompat,
 		},
-		input: in, refused: refused, raw: map[string]setting{}, used: map[string]bool{}, rejected: map[string]string{},
+		input: in, skipped: skipped, raw: map[string]setting{}, used: map[string]bool{}, rejected: map[string]string{},
 	}
 	l.merge()
 	l.warnOfDifferences()
 	secrets{l}.readSecrets(false)
 	l.translateKafkaSettings()
-	l.FirstStart = !l.existing
-	l.checkKindOfFile()
+	l.FirstStartup = !l.existing
+	l.checkFileKind()
 	l.checkInitialTopics()
-	old := &outdatedReview{loader: l}
+	old := &misreadChecker{loader: l}
 	storeMarker := old.translateStore()
 	old.checkAmbiguousUnits()
 	l.classifyAll()
 	b := l.parseBroker()
 	clusterID := l.clusterID()
 	l.checkLocations()
-	l.refuseUnmetStorageSettings()
+	l.rejectUnsupportedStorage()
 	old.checkKafkaDifferences(b)
 	old.checkEmptyProtections(b)
 	l.checkZooKeeper()
@@ -183,7 +183,7 @@ func (in *input) interpret(refused map[string]bool) *loader {
 	if len(l.errs) > 0 {
 		return l
 	}
-	b.ClusterID, b.SecretFiles, b.Store.Marker = clusterID, l.secretFiles(), storeMarker
+	b.ClusterID, b.SecretFiles, b.Store.MarkerFile = clusterID, l.secretFiles(), storeMarker
 	l.addHostDefaults(b)
 	old.noteOutdated(b)
 	l.checkReplication(b)
@@ -213,7 +213,7 @@ func (in *input) read() error {
 	if in.o.File != "" && len(file) == 0 && in.image == "" {
 		in.warnings = append(in.warnings, Warning{Names: []string{in.o.File}, Text: "the file contains no settings"})
 	}
-	if in.image != "" && !in.o.ForLater {
+	if in.image != "" && !in.o.ValidateOnly {
 		in.warnOfUnreadFiles()
 	}
 	in.warnOfRepeats(sets)
@@ -251,8 +251,8 @@ func (o Options) readProperties() ([]setting, error) {
 	for _, p := range properties.Mask(props, isSettingName) {
 		source := fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)
 		out = append(out, setting{
-			name: p.Name, value: p.Value, written: p.Written, source: source, masked: p.Masked,
-			afterMark: marked && p.Line == 1,
+			name: p.Name, value: p.Value, rawText: p.Raw, source: source, masked: p.Masked,
+			afterBOM: marked && p.Line == 1,
 		})
 	}
 	return out, nil
@@ -262,7 +262,7 @@ func splitSets(sets []string) ([]setting, error) {
 	var out []setting
 	for i, s := range sets {
 		name, value, ok := strings.Cut(s, "=")
-		if name = strings.TrimSpace(name); !ok || name == "" || !isSettingName(name) && properties.HasGluedSecret(name) {
+		if name = strings.TrimSpace(name); !ok || name == "" || !isSettingName(name) && properties.NameIncludesSecret(name) {
 			if name != "" && !isSettingName(name) { // it may be a secret
 				return nil, fmt.Errorf("invalid --set flag (occurrence %d): expected name=value", i+1)
 			}
@@ -307,7 +307,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 		return e, nil
 	}
 	empty := strings.TrimSpace(s.value) == ""
-	if o.Sensitive = o.Hides(s.value) || s.secret; o.Sensitive && !empty {
+	if o.Sensitive = o.IsSecretValue(s.value) || s.secret; o.Sensitive && !empty {
 		e.Value = hidden
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason
@@ -330,8 +330,8 @@ func classOf(t config.Treatment) Class {
 	switch t {
 	case config.Honour:
 		return Honoured
-	case config.Later:
-		return NotYet
+	case config.NotImplemented:
+		return NotImplemented
 	}
 	return NoEffect
 }
@@ -354,7 +354,7 @@ func (l *loader) finishEntries() {
 		case NoEffect:
 			text := "accepted but ignored: " + e.Reason
 			names[text] = append(names[text], e.Name)
-		case NotYet:
+		case NotImplemented:
 			text := "requires a feature that is not supported yet: " + e.Reason
 			names[text] = append(names[text], e.Name)
 		}
@@ -383,7 +383,7 @@ func (l *loader) parseBroker() *config.Broker {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		errs = joined.Unwrap()
 	} else if err == nil {
-		errs = login.Check(b)
+		errs = login.ValidateConfig(b)
 	}
 	for _, err := range errs {
 		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {
@@ -408,7 +408,7 @@ func (l *loader) addHostDefaults(b *config.Broker) {
 	b.OptionalAddrs = l.optional
 	// Kafka's settings give each broker on a machine its own ports, but have no setting for the
 	// HTTP port.
-	if !l.given("karst.http.addr") && (l.o.AsKafka || l.fromVoters || l.image != "") {
+	if !l.given("karst.http.addr") && (l.o.KafkaCompat || l.fromVoters || l.image != "") {
 		b.OptionalAddrs = append(b.OptionalAddrs, b.HTTPAddr)
 	}
 	b.Cluster.FromVoters, b.Cluster.AnyClusterPort = l.fromVoters, l.raw["karst.cluster.addr"].derived

@@ -33,8 +33,8 @@ type loader struct {
 	*input
 	raw map[string]setting // all sources merged, and the settings derived from them
 
-	refused     map[string]bool   // the dispensable sources that an earlier attempt has refused
-	unlikeKafka []config.Outdated // where Kafka's value is not used, because it may be less safe
+	skipped          map[string]bool   // the dispensable sources that an earlier attempt has refused
+	kafkaDifferences []config.Outdated // where Kafka's value is not used, because it may be less safe
 
 	existing   bool     // the data directory holds a broker already
 	fromVoters bool     // see config.Cluster.FromVoters
@@ -42,7 +42,7 @@ type loader struct {
 
 	used        map[string]bool   // settings that take effect through derived ones
 	rejected    map[string]string // the reason, by setting
-	blamed      []setting         // what the errors are about
+	errSettings []setting         // what the errors are about
 	errs        []error
 	secretTexts []string // see secrets.go
 }
@@ -72,11 +72,11 @@ func (l *loader) translateKafkaSettings() {
 	if l.image != "" {
 		l.deriveImageListeners()
 	}
-	if l.o.AsKafka && !l.has("advertised.listeners") {
+	if l.o.KafkaCompat && !l.has("advertised.listeners") {
 		l.derive("listeners", "PLAINTEXT://:9092", "Kafka default")
 	}
 	l.translateQuorum()
-	l.translateLogins()
+	l.translateAuthSettings()
 }
 
 // translateMetadataDir puts the data directory into metadata.log.dir, unless the metadata is somewhere else already.
@@ -113,7 +113,7 @@ func (l *loader) given(name string) bool {
 	return ok && !s.derived
 }
 
-func (l *loader) isDispensable(name string) bool { return l.raw[name].dispensable }
+func (l *loader) isIgnorable(name string) bool { return l.raw[name].ignorable }
 
 func (l *loader) isTrue(name string) bool { return strings.EqualFold(l.value(name), "true") }
 
@@ -181,7 +181,7 @@ func (l *loader) warn(text string, names ...string) {
 // where the first of those settings with a known source was set.
 func (l *loader) reject(err error, names ...string) {
 	for _, name := range names {
-		l.blamed = append(l.blamed, l.raw[name])
+		l.errSettings = append(l.errSettings, l.raw[name])
 		l.rejected[name] = strings.TrimPrefix(l.rejected[name]+"; "+err.Error(), "; ")
 	}
 	if i := slices.IndexFunc(names, func(name string) bool { return l.raw[name].source != "" }); i >= 0 {
@@ -190,16 +190,16 @@ func (l *loader) reject(err error, names ...string) {
 	l.errs = append(l.errs, err)
 }
 
-func (l *loader) refuse(text string, names ...string) {
+func (l *loader) rejectWith(text string, names ...string) {
 	l.reject(errors.New(Warning{Names: names, Text: text}.String()), names...)
 }
 
-// refuseAtFirstStart rejects settings, but only at a broker's first start. A broker that has data,
+// rejectIfNewBroker rejects settings, but only at a broker's first start. A broker that has data,
 // or that a program embeds, may have run with these settings under an earlier version; an upgrade
 // must not stop it, so it gets a warning. A dispensable source is dropped at every start.
-func (l *loader) refuseAtFirstStart(text string, names ...string) {
-	if slices.ContainsFunc(names, l.isDispensable) || !l.existing && !l.o.Embedded {
-		l.refuse(text, names...)
+func (l *loader) rejectIfNewBroker(text string, names ...string) {
+	if slices.ContainsFunc(names, l.isIgnorable) || !l.existing && !l.o.Embedded {
+		l.rejectWith(text, names...)
 		return
 	}
 	l.warn(text, names...)

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// translateLogins derives the TLS and SASL settings from the variables of Kafka's images and of the JVM.
-func (l *loader) translateLogins() {
+// translateAuthSettings derives the TLS and SASL settings from the variables of Kafka's images and of the JVM.
+func (l *loader) translateAuthSettings() {
 	var names []string
 	var hasTLS, hasSASL bool
 	controllers := config.SplitList(strings.ToUpper(l.value(controllerNamesOption)))
@@ -71,7 +71,7 @@ func (l *loader) respellListenerSettings(listeners, controllers []string) {
 		s := l.raw[name]
 		delete(l.raw, name)
 		s.name = prefixes[i] + option
-		if exact, set := l.raw[s.name]; !set || exact.written != "" && s.written == "" { // only a file is weaker
+		if exact, set := l.raw[s.name]; !set || exact.rawText != "" && s.rawText == "" { // only a file is weaker
 			l.raw[s.name] = s
 		}
 	}
@@ -127,7 +127,7 @@ func (l *loader) deriveFromFile(option, file, variable string) {
 	}
 	text, err := l.o.ReadFile(file)
 	if err != nil {
-		l.refuse(err.Error(), variable)
+		l.rejectWith(err.Error(), variable)
 	}
 	l.derive(option, valueOfFile(option, text), variable)
 }

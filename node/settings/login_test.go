@@ -7,10 +7,10 @@ func TestClientCertificatesRequireATrustStore(t *testing.T) {
 	const required = tls + "ssl.client.auth=required\n"
 	advice := []string{"no trust store is set", "/etc/ssl/certs/ca-certificates.crt"}
 	runCases(t, []loadCase{
-		{name: "required", file: required, refused: advice},
-		{name: "requested", file: tls + "ssl.client.auth=requested", refused: advice},
-		{name: "for one listener", file: tls + "listener.name.ssl.ssl.client.auth=required", refused: advice},
-		{name: "embedded", file: required, embedded: true, refused: advice},
+		{name: "required", file: required, wantErr: advice},
+		{name: "requested", file: tls + "ssl.client.auth=requested", wantErr: advice},
+		{name: "for one listener", file: tls + "listener.name.ssl.ssl.client.auth=required", wantErr: advice},
+		{name: "embedded", file: required, embedded: true, wantErr: advice},
 		{name: "upgrade", file: required, dirs: "/d/raft", warned: advice},
 		{name: "system bundle", file: required + "ssl.truststore.location=/etc/ssl/certs/ca-certificates.crt"},
 		{name: "trust store of the listener", file: required + "listener.name.ssl.ssl.truststore.location=/ca"},
@@ -41,7 +41,7 @@ func TestSecurityVariablesOfTheImages(t *testing.T) {
 			env:  "KAFKA_ADVERTISED_LISTENERS=SSL://k1:9093 KAFKA_SSL_KEYSTORE_FILENAME=k.jks KAFKA_SSL_KEY_CREDENTIALS=../../../run/id",
 			want: "ssl.keystore.location=/etc/kafka/secrets/k.jks ssl.key.password=[hidden] !sasl.enabled.mechanisms",
 		},
-		{name: "missing credentials", env: secure + "KAFKA_SSL_KEY_CREDENTIALS=none", refused: []string{"KAFKA_SSL_KEY_CREDENTIALS"}},
+		{name: "missing credentials", env: secure + "KAFKA_SSL_KEY_CREDENTIALS=none", wantErr: []string{"KAFKA_SSL_KEY_CREDENTIALS"}},
 		{
 			name: "unused without TLS", env: "KAFKA_SSL_KEY_CREDENTIALS=none KAFKA_OPTS=-Djava.security.auth.login.config=/j",
 			want: "!karst.sasl.jaas.file",

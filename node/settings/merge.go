@@ -29,40 +29,40 @@ const (
 // merge fills l.raw, without the sources that an earlier attempt has refused.
 func (l *loader) merge() {
 	for _, s := range l.settings {
-		if s.dispensable && l.refused[s.source] {
+		if s.ignorable && l.skipped[s.source] {
 			l.warn("this environment variable is ignored, because its value is not valid for "+s.name, s.source)
 		}
 	}
-	rivals := l.rivals(l.refused)
-	for _, name := range slices.Sorted(maps.Keys(rivals)) {
-		chosen := l.choose(rivals[name])
+	candidates := l.candidates(l.skipped)
+	for _, name := range slices.Sorted(maps.Keys(candidates)) {
+		chosen := l.choose(candidates[name])
 		for _, s := range chosen {
 			l.raw[s.name] = s
 		}
-		l.warnOfLosers(chosen[0], rivals[name])
+		l.warnOverridden(chosen[0], candidates[name])
 	}
 }
 
-// rivals groups the settings by option, without the dispensable ones that were refused.
-func (in *input) rivals(refused map[string]bool) map[string][]setting {
-	rivals := map[string][]setting{}
+// candidates groups the settings by option, without the dispensable ones that were refused.
+func (in *input) candidates(skipped map[string]bool) map[string][]setting {
+	candidates := map[string][]setting{}
 	for _, s := range in.settings {
-		if !s.dispensable || !refused[s.source] {
+		if !s.ignorable || !skipped[s.source] {
 			first := namesOf(s.name)[0]
-			rivals[first] = append(rivals[first], s)
+			candidates[first] = append(candidates[first], s)
 		}
 	}
-	return rivals
+	return candidates
 }
 
 // choose returns the settings that stay of the rivals for one option. The first one counts.
-func (l *loader) choose(rivals []setting) []setting {
-	literals, kafkas := literalSurvivors(rivals), l.readAsKafka(rivals)
+func (l *loader) choose(candidates []setting) []setting {
+	literals, kafkas := applyKarstPrecedence(candidates), l.readAsKafka(candidates)
 	literal, kafka := literals[0], kafkas[0]
-	if literal.meaning() == kafka.meaning() {
+	if literal.normalized() == kafka.normalized() {
 		return literals
 	}
-	if l.refused[literal.source] || !mayWeakenProtection(kafka, literal) {
+	if l.skipped[literal.source] || !mayWeakenProtection(kafka, literal) {
 		return kafkas
 	}
 	o := config.Outdated{
@@ -76,20 +76,20 @@ func (l *loader) choose(rivals []setting) []setting {
 		o.Fix = "set the intended value in " + ownVariableOf(literal.name) + ", which is read literally"
 	}
 	l.warn(o.Reason+"; "+o.Fix, o.Name)
-	l.unlikeKafka = append(l.unlikeKafka, o)
-	literals[0].dispensable = literal.source == kafka.source
+	l.kafkaDifferences = append(l.kafkaDifferences, o)
+	literals[0].ignorable = literal.source == kafka.source
 	return literals
 }
 
-// literalSurvivors is survivors by the rules of Karst's own sources.
-func literalSurvivors(rivals []setting) []setting {
-	return survivors(rivals, func(setting) bool { return true })
+// applyKarstPrecedence is survivors by the rules of Karst's own sources.
+func applyKarstPrecedence(candidates []setting) []setting {
+	return applyPrecedence(candidates, func(setting) bool { return true })
 }
 
-// survivors returns the last setting of each name, the finest unit first. A setting also removes
+// applyPrecedence returns the last setting of each name, the finest unit first. A setting also removes
 // the other names of earlier layers, if exclusive is true of either.
-func survivors(rivals []setting, exclusive func(setting) bool) (left []setting) {
-	for _, s := range rivals {
+func applyPrecedence(candidates []setting, exclusive func(setting) bool) (left []setting) {
+	for _, s := range candidates {
 		left = append(slices.DeleteFunc(left, func(earlier setting) bool {
 			return earlier.name == s.name || earlier.layer < s.layer && (exclusive(s) || exclusive(earlier))
 		}), s)
@@ -101,12 +101,12 @@ func survivors(rivals []setting, exclusive func(setting) bool) (left []setting) 
 
 // readAsKafka is survivors by the rules of the image for which the variables were written. If that
 // is not known, all variables count, and of two retentions the longer.
-func (in *input) readAsKafka(rivals []setting) []setting {
-	left := in.readAs(in.dialect, rivals)
+func (in *input) readAsKafka(candidates []setting) []setting {
+	left := in.readAs(in.dialect, candidates)
 	if in.dialect == anyImage && isRetention(left[0].name) {
 		for _, d := range []dialect{apache, bitnami} {
-			if slices.ContainsFunc(rivals, func(s setting) bool { return s.dialect() == d }) {
-				if other := in.readAs(d, rivals); isSafer(other[0], left[0]) {
+			if slices.ContainsFunc(candidates, func(s setting) bool { return s.dialect() == d }) {
+				if other := in.readAs(d, candidates); isSafer(other[0], left[0]) {
 					left = other
 				}
 			}
@@ -116,31 +116,31 @@ func (in *input) readAsKafka(rivals []setting) []setting {
 }
 
 // readAs leaves out the variables of the other image, unless nothing else gives the setting.
-func (in *input) readAs(d dialect, rivals []setting) []setting {
-	known := slices.DeleteFunc(slices.Clone(rivals), func(s setting) bool {
+func (in *input) readAs(d dialect, candidates []setting) []setting {
+	known := slices.DeleteFunc(slices.Clone(candidates), func(s setting) bool {
 		return d != anyImage && s.dialect() != anyImage && s.dialect() != d
 	})
 	if len(known) == 0 {
-		known = rivals
+		known = candidates
 	}
 	// Kafka does not start with two different ids, so there is no meaning to follow.
-	left := survivors(known, func(s setting) bool { return !in.isKafkas(s) || s.name == "node.id" })
+	left := applyPrecedence(known, func(s setting) bool { return !in.isKafkaSource(s) || s.name == "node.id" })
 	for i := range left {
-		left[i].value, _ = left[i].throughImage()
+		left[i].value, _ = left[i].valueViaImage()
 	}
 	return left
 }
 
-// isKafkas reports whether Kafka has the setting's source too.
-func (in *input) isKafkas(s setting) bool {
-	return s.layer <= inKafkaVariable || s.layer == inSet && in.o.AsKafka
+// isKafkaSource reports whether Kafka has the setting's source too.
+func (in *input) isKafkaSource(s setting) bool {
+	return s.layer <= inKafkaVariable || s.layer == inSet && in.o.KafkaCompat
 }
 
 // mayWeakenProtection reports whether Kafka's value may be less safe than the literal one.
 func mayWeakenProtection(kafka, literal setting) bool {
 	switch o, _ := config.Lookup(config.ScopeBroker, literal.name); {
 	case o.Sensitive:
-		return kafka.meaning() == ""
+		return kafka.normalized() == ""
 	case !isProtection(literal.name):
 		return false
 	case literal.source == kafka.source:
@@ -171,8 +171,8 @@ func isProtection(name string) bool {
 
 // isSafer reports whether a is known to keep more records than b, or to protect them better.
 func isSafer(a, b setting) bool {
-	x, errX := strconv.ParseInt(a.meaning(), 10, 64)
-	y, errY := strconv.ParseInt(b.meaning(), 10, 64)
+	x, errX := strconv.ParseInt(a.normalized(), 10, 64)
+	y, errY := strconv.ParseInt(b.normalized(), 10, 64)
 	switch numbers := errX == nil && errY == nil; {
 	case numbers && isRetention(a.name):
 		return y >= 0 && (x < 0 || x > y)
@@ -181,21 +181,21 @@ func isSafer(a, b setting) bool {
 	case numbers && hasAny(a.name, "flush."):
 		return x > 0 && x < y
 	case hasAny(a.name, "unclean.", "allow.everyone."):
-		return a.meaning() == "false"
+		return a.normalized() == "false"
 	}
-	return strings.HasSuffix(a.name, "ssl.client.auth") && a.meaning() == "required"
+	return strings.HasSuffix(a.name, "ssl.client.auth") && a.normalized() == "required"
 }
 
-// warnOfLosers says which of two spellings counts. It is no surprise that a variable replaces the
+// warnOverridden says which of two spellings counts. It is no surprise that a variable replaces the
 // same name in a file, or that Karst's own sources replace Kafka's.
-func (l *loader) warnOfLosers(winner setting, rivals []setting) {
-	if slices.ContainsFunc(l.unlikeKafka, func(o config.Outdated) bool { return o.Name == winner.name }) {
+func (l *loader) warnOverridden(winner setting, candidates []setting) {
+	if slices.ContainsFunc(l.kafkaDifferences, func(o config.Outdated) bool { return o.Name == winner.name }) {
 		return
 	}
-	for _, s := range rivals {
-		replaced := s.layer < winner.layer && !l.isKafkas(winner) ||
+	for _, s := range candidates {
+		replaced := s.layer < winner.layer && !l.isKafkaSource(winner) ||
 			s.name == winner.name && (s.layer != inKafkaVariable || s.source == winner.source || s.layer < winner.layer)
-		if !replaced && s.meaning() != winner.meaning() {
+		if !replaced && s.normalized() != winner.normalized() {
 			l.warn("Karst uses "+winner.origin()+", which takes precedence over "+s.origin(), winner.name)
 		}
 	}
@@ -212,8 +212,8 @@ func namesOf(name string) []string {
 	return []string{name}
 }
 
-// meaning returns a text that is the same for rivals with the same effect.
-func (s setting) meaning() string {
+// normalized returns a text that is the same for rivals with the same effect.
+func (s setting) normalized() string {
 	o, _ := config.Lookup(config.ScopeBroker, s.name)
 	value, err := o.Canonical(s.value)
 	if err != nil {

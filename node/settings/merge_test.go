@@ -71,8 +71,8 @@ func TestVariablesThatKafkaIgnoresStopNoStart(t *testing.T) {
 			name: "a Java topic policy", file: "create.topic.policy.class.name=a.B\nalter.config.policy.class.name=a.C",
 			warned: []string{"use karst.topic.min.replication.factor, karst.topic.max.partitions and karst.topic.protected"},
 		},
-		{name: "our own", env: "KARST_LOG_LEVEL=LOUD", refused: []string{"LOUD"}},
-		{name: "security", env: "KAFKA_CLUSTER_TLS_CERT=/c", refused: []string{"karst.cluster.tls.key"}},
+		{name: "our own", env: "KARST_LOG_LEVEL=LOUD", wantErr: []string{"LOUD"}},
+		{name: "security", env: "KAFKA_CLUSTER_TLS_CERT=/c", wantErr: []string{"karst.cluster.tls.key"}},
 	})
 }
 

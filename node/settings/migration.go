@@ -90,7 +90,7 @@ func (l *loader) changesFrom(name string, unreadable error) (old *loader, change
 	for _, e := range old.Entries {
 		was, now := old.effective(e.Name), l.effective(e.Name)
 		hasEffect := was.name == e.Name && (e.Class == Honoured || l.used[e.Name])
-		if pins[e.Source] && hasEffect && was.meaning() != now.meaning() {
+		if pins[e.Source] && hasEffect && was.normalized() != now.normalized() {
 			changes = append(changes, describeChange(was, now, unreadable))
 		}
 	}
@@ -104,9 +104,9 @@ func (l *loader) interpretAs(name string) (_ *loader, pins map[string]bool) {
 	for {
 		in := *l.input
 		in.settings, pins = slices.Clone(in.settings), map[string]bool{}
-		for _, rivals := range l.rivals(dropped) {
-			if s := literalSurvivors(rivals)[0]; !dropped[s.source] && l.needsPin(name, s, l.readAsKafka(rivals)[0]) {
-				s.layer, s.dispensable = inKarstVariable, false
+		for _, candidates := range l.candidates(dropped) {
+			if s := applyKarstPrecedence(candidates)[0]; !dropped[s.source] && l.needsPin(name, s, l.readAsKafka(candidates)[0]) {
+				s.layer, s.ignorable = inKarstVariable, false
 				in.settings, pins[s.source] = append(in.settings, s), true
 			}
 		}
@@ -125,8 +125,8 @@ func (l *loader) interpretAs(name string) (_ *loader, pins map[string]bool) {
 
 // needsPin reports whether another interpretation tried the literal value where l may not use it.
 func (l *loader) needsPin(name string, literal, kafka setting) bool {
-	if literal.meaning() == kafka.meaning() {
-		return l.refused[literal.source]
+	if literal.normalized() == kafka.normalized() {
+		return l.skipped[literal.source]
 	}
 	o, _ := config.Lookup(config.ScopeBroker, literal.name)
 	deletesRecords := isRetention(literal.name) || strings.HasPrefix(literal.name, "log.clean")
@@ -135,7 +135,7 @@ func (l *loader) needsPin(name string, literal, kafka setting) bool {
 
 // unusedPin returns a pinned source whose value the other interpretation did not accept, or "".
 func (l *loader) unusedPin(name string, old *loader, pins map[string]bool) string {
-	for _, s := range old.blamed {
+	for _, s := range old.errSettings {
 		if pins[s.source] {
 			return s.source
 		}
@@ -145,7 +145,7 @@ func (l *loader) unusedPin(name string, old *loader, pins map[string]bool) strin
 	}
 	// Of the variables that l ignores, a joiner accepted only those with an ambiguous value.
 	for _, s := range l.settings {
-		if s.dispensable && pins[s.source] &&
+		if s.ignorable && pins[s.source] &&
 			!slices.ContainsFunc(old.Broker.Outdated, func(o config.Outdated) bool { return o.Name == s.name }) {
 			return s.source
 		}
@@ -172,7 +172,7 @@ func describeChange(was, now setting, unreadable error) error {
 		return fmt.Errorf("%s: the previous value is unknown, because %w; set the intended value in %s",
 			was.name, unreadable, variable)
 	}
-	if was.ofFile {
+	if was.fromFile {
 		variable += "_FILE"
 	}
 	source := was.source

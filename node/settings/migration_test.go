@@ -95,8 +95,8 @@ func TestNewBrokersInterpretTheSameInputAlike(t *testing.T) {
 			for start := range 2 {
 				l := orFail(Load(o))(t)
 				got := inEffect(l, c.name)
-				if got != strings.Fields(c.want)[0] || l.FirstStart != (start == 0) || l.Broker.FoundingError != nil {
-					t.Errorf("%v %s, start %d: %s, %v", c, join, start, got, l.Broker.FoundingError)
+				if got != strings.Fields(c.want)[0] || l.FirstStartup != (start == 0) || l.Broker.BootstrapError != nil {
+					t.Errorf("%v %s, start %d: %s, %v", c, join, start, got, l.Broker.BootstrapError)
 				}
 				if err := l.RecordInterpretation(o.host.files); err != nil {
 					t.Fatal(err)
@@ -121,8 +121,8 @@ func TestMigrationChangesNoValue(t *testing.T) {
 				continue
 			}
 			if err != nil {
-				if said := fmt.Sprint(err, l.Warnings, l.Entries); regexp.MustCompile(`hu\\*sh|4L6g`).MatchString(said) {
-					t.Errorf("%v: a secret is in %s", c, said)
+				if messages := fmt.Sprint(err, l.Warnings, l.Entries); regexp.MustCompile(`hu\\*sh|4L6g`).MatchString(messages) {
+					t.Errorf("%v: a secret is in %s", c, messages)
 				}
 				o = followAdvice(o, err)
 			}
@@ -155,7 +155,7 @@ func TestMigrationReportsAllChangesAtOnce(t *testing.T) {
 	c := loadCase{
 		file: "log.retention.ms=5\nnum.partitions=x", dirs: "/d/raft",
 		env: `KARST_DATA=/d KAFKA_LOG_RETENTION_HOURS=1 KAFKA_SSL_KEY_PASSWORD=a\\b KAFKA_SCRUB_INTERVAL_MS=6M`,
-		refused: []string{
+		wantErr: []string{
 			"log.retention.hours: the value would change, because log.retention.ms=5 (f:1) now takes precedence " +
 				"over KAFKA_LOG_RETENTION_HOURS=1",
 			"ssl.key.password: the value would change, because the backslashes in KAFKA_SSL_KEY_PASSWORD",
@@ -187,7 +187,7 @@ func TestMigrationFindsDataThatTheNewRulesWouldMiss(t *testing.T) {
 func TestCorruptInterpretationFileMattersOnlyForAmbiguousInput(t *testing.T) {
 	c := loadCase{
 		file: "log.retention.ms=5", env: "KARST_DATA=/d KAFKA_LOG_RETENTION_HOURS=1",
-		refused: []string{"/d/settings.reading is corrupt", "set the intended value in KARST_LOG_RETENTION_HOURS"},
+		wantErr: []string{"/d/settings.reading is corrupt", "set the intended value in KARST_LOG_RETENTION_HOURS"},
 	}
 	o := c.options(t)
 	createData(t, o.host.files, "/d", "?")

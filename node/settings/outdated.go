@@ -19,16 +19,16 @@ import (
 // broker that joins a cluster, because it must behave like the members, which may have the same
 // configuration file.
 
-// outdatedReview collects, during one run of Load, the values that earlier releases misread.
-type outdatedReview struct {
+// misreadChecker collects, during one run of Load, the values that earlier releases misread.
+type misreadChecker struct {
 	*loader
 	kept []config.Outdated
 }
 
 // reportMisreadValue refuses or reports one value that an earlier release misread.
-func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
-	founds := l.isFirstStart() && !l.mayJoin()
-	if l.isDispensable(o.Name) || founds {
+func (l *misreadChecker) reportMisreadValue(o config.Outdated) {
+	founds := l.isFirstStartup() && !l.mayJoin()
+	if l.isIgnorable(o.Name) || founds {
 		l.reject(o, o.Name)
 		return
 	}
@@ -37,26 +37,26 @@ func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
 	l.kept = append(l.kept, o)
 }
 
-func (l *outdatedReview) isFirstStart() bool { return !l.existing && !l.o.Embedded }
+func (l *misreadChecker) isFirstStartup() bool { return !l.existing && !l.o.Embedded }
 
 // mayJoin reports whether the broker might join an existing cluster. That is possible even with
 // karst.bootstrap.expect, which a broker that lost its disk still has.
-func (l *outdatedReview) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
+func (l *misreadChecker) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
 // noteOutdated passes the values that earlier releases misread on to the node. Only the node learns
 // whether it forms a new cluster, and so whether to refuse those values.
-func (l *outdatedReview) noteOutdated(b *config.Broker) {
-	b.Outdated = slices.Concat(l.kept, l.unlikeKafka)
-	if l.isFirstStart() {
+func (l *misreadChecker) noteOutdated(b *config.Broker) {
+	b.Outdated = slices.Concat(l.kept, l.kafkaDifferences)
+	if l.isFirstStartup() {
 		for _, o := range l.kept {
-			b.FoundingError = errors.Join(b.FoundingError, o)
+			b.BootstrapError = errors.Join(b.BootstrapError, o)
 		}
 	}
 }
 
 // checkAmbiguousUnits finds durations such as 6M, and rewrites them to the minutes that earlier
 // releases took them for.
-func (l *outdatedReview) checkAmbiguousUnits() {
+func (l *misreadChecker) checkAmbiguousUnits() {
 	for _, name := range l.names() {
 		value := l.value(name)
 		o, _ := config.Lookup(config.ScopeBroker, name)
@@ -65,19 +65,19 @@ func (l *outdatedReview) checkAmbiguousUnits() {
 		}
 		l.rewrite(name, strings.ToLower(value))
 		l.reportMisreadValue(config.Outdated{
-			Name: name, Reason: value + " is ambiguous: M is read as minutes, not as months", Fix: config.UnitAdvice(value),
+			Name: name, Reason: value + " is ambiguous: M is read as minutes, not as months", Fix: config.AmbiguousUnitHint(value),
 		})
 	}
 }
 
 // checkKafkaDifferences reports zero values and secrets that Kafka interprets differently from
 // Karst. b is nil if the settings have other errors.
-func (l *outdatedReview) checkKafkaDifferences(b *config.Broker) {
+func (l *misreadChecker) checkKafkaDifferences(b *config.Broker) {
 	if b == nil {
 		return
 	}
 	layers := config.Layers{Static: l.Static}
-	for _, o := range append(layers.Outdated(), login.Placeholders(b, l.o.ReadFile)...) {
+	for _, o := range append(layers.Outdated(), login.JAASPlaceholders(b, l.o.ReadFile)...) {
 		l.reportMisreadValue(o)
 	}
 	for _, name := range l.names() {
@@ -89,13 +89,13 @@ func (l *outdatedReview) checkKafkaDifferences(b *config.Broker) {
 
 var (
 	// A bare $NAME is missing, because passwords look like that.
-	unfilledTemplate  = pattern.Lazy(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
-	quotedOrCommented = pattern.Lazy(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
+	unfilledTemplate  = pattern.New(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
+	quotedOrCommented = pattern.New(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
 )
 
 // checkSecret looks for slips in a secret, and for the characters at which Java's reading of it
 // differs from Karst's.
-func (l *outdatedReview) checkSecret(s setting) {
+func (l *misreadChecker) checkSecret(s setting) {
 	const escape = `write each non-ASCII character as \uXXXX`
 	switch {
 	case !s.secret && providers.HasReference(s.value):
@@ -115,15 +115,15 @@ func (l *outdatedReview) checkSecret(s setting) {
 			Name: s.name, Reason: "the key file begins with a byte order mark, which is read as part of the key",
 			Fix: "save the file as UTF-8 without a byte order mark on all brokers; note that this changes the key",
 		})
-	case !utf8.ValidString(s.written):
+	case !utf8.ValidString(s.rawText):
 		l.reportMisreadValue(config.Outdated{
 			Name: s.name, Reason: "the secret is not valid UTF-8 and is read as raw bytes, whereas Kafka reads it as " +
 				"ISO 8859-1", Fix: escape,
 		})
-	case utf8.RuneCountInString(s.written) != len(s.written):
+	case utf8.RuneCountInString(s.rawText) != len(s.rawText):
 		l.warn("the secret is read as UTF-8, but Java reads a properties file as ISO 8859-1; "+escape+", both in "+
 			"this file and in the configuration files of Java clients", s.name)
-	case s.written != "" && !s.secret && quotedOrCommented().MatchString(s.value):
+	case s.rawText != "" && !s.secret && quotedOrCommented().MatchString(s.value):
 		l.warn("surrounding quotes and trailing comments are treated as part of the secret", s.name)
 	}
 }

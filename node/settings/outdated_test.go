@@ -30,8 +30,8 @@ func TestMisreadValuesStopOnlyTheStartThatFounds(t *testing.T) {
 		{jaas: `user_b="\44{b}"`, message: "line 3"},
 	} {
 		for name, c := range map[string]loadCase{
-			"founds":     {refused: []string{v.message}},
-			"bootstraps": {env: "KARST_BOOTSTRAP=true KARST_JOIN=k2:7946", refused: []string{v.message}},
+			"founds":     {wantErr: []string{v.message}},
+			"bootstraps": {env: "KARST_BOOTSTRAP=true KARST_JOIN=k2:7946", wantErr: []string{v.message}},
 			"has data":   {env: "KARST_DATA=/d", dirs: "/d/raft"},
 			"joins":      {env: "KARST_JOIN=k2:7946"},
 			"may join":   {env: "KARST_JOIN=k2:7946 KARST_BOOTSTRAP_EXPECT=3"},
@@ -39,14 +39,14 @@ func TestMisreadValuesStopOnlyTheStartThatFounds(t *testing.T) {
 		} {
 			t.Run(v.message+"/"+name, func(t *testing.T) {
 				c.file = v.file
-				if c.refused == nil {
+				if c.wantErr == nil {
 					c.warned, c.want = []string{v.message}, v.kept
 				}
 				o := withJAAS(t, c, v.jaas)
 				c.check(t, o)
 				if l, err := Load(o); err == nil &&
-					(len(l.Broker.Outdated) != 1 || (l.Broker.FoundingError != nil) != strings.Contains(name, "join")) {
-					t.Errorf("%v, %v", l.Broker.Outdated, l.Broker.FoundingError)
+					(len(l.Broker.Outdated) != 1 || (l.Broker.BootstrapError != nil) != strings.Contains(name, "join")) {
+					t.Errorf("%v, %v", l.Broker.Outdated, l.Broker.BootstrapError)
 				}
 			})
 		}

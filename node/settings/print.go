@@ -22,7 +22,7 @@ func (l *Loaded) Print(w io.Writer) error {
 		if !isResolved {
 			value = v.Value
 		}
-		if shown, _ := layers.ShownBrokerValue(name); shown.Option.Sensitive && shown.Null {
+		if shown, _ := layers.RedactedBrokerValue(name); shown.Option.Sensitive && shown.Null {
 			value = hidden
 		} else if v.Source == config.SourceStatic || isResolved {
 			value = l.maskSecrets(value) // it may derive from a secret

@@ -61,18 +61,18 @@ func (l *loader) translateQuorum() {
 	case soleVoter && (l.existing || !l.othersCanJoin(q)):
 		return
 	case l.o.Embedded:
-		l.refuseAtFirstStart("not used by an embedded broker, which runs standalone unless karst.join or "+
+		l.rejectIfNewBroker("not used by an embedded broker, which runs standalone unless karst.join or "+
 			"karst.bootstrap is set",
 			q.option)
 		return
 	case l.existing:
-		l.refuseAtFirstStart("the data directory belongs to a cluster that was formed without this setting, and "+
+		l.rejectIfNewBroker("the data directory belongs to a cluster that was formed without this setting, and "+
 			"clusters cannot be merged. To form a single cluster, choose the broker whose data you want to keep, "+
 			"and set karst.bootstrap=true on it. Then start the other brokers with empty data directories and "+
 			"karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
-		l.refuse("Kafka's log directories cannot be imported on several brokers at once; "+ImportAdvice, q.option)
+		l.rejectWith("Kafka's log directories cannot be imported on several brokers at once; "+ImportAdvice, q.option)
 	}
 	l.checkQuorum(q)
 	l.deriveCluster(q)
@@ -80,14 +80,14 @@ func (l *loader) translateQuorum() {
 
 func (l *loader) checkQuorum(q kafkaQuorum) {
 	if protocol := l.controllerProtocol(); protocol != "PLAINTEXT" && !l.has("karst.cluster.tls.cert") && !l.has("karst.cluster.tls") {
-		l.refuse("the controller listener is configured for "+protocol+", but traffic between brokers would be "+
+		l.rejectWith("the controller listener is configured for "+protocol+", but traffic between brokers would be "+
 			"unencrypted; set karst.cluster.tls.cert, karst.cluster.tls.key, karst.cluster.tls.ca and "+
 			"karst.gossip.key.file (kctl cluster certs generates the files), or set karst.cluster.tls=off",
 			controllerNamesOption)
 	}
 	for _, own := range l.listeners("listeners") {
 		if own.Name != l.controllerName() && slices.ContainsFunc(q.voters, func(v voter) bool { return v.Addr() == own.Addr() }) {
-			l.refuse(own.String()+" is a client listener, but "+q.option+" assigns the same address to a "+
+			l.rejectWith(own.String()+" is a client listener, but "+q.option+" assigns the same address to a "+
 				"controller; change one of the two ports", "listeners")
 		}
 	}
@@ -112,12 +112,12 @@ func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	for _, entry := range config.SplitList(l.value(q.option)) {
 		v, ok := parseVoter(entry)
 		if !ok {
-			l.refuseAtFirstStart(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
+			l.rejectIfNewBroker(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
 				entry, l.raw[q.option].syntaxHint()), q.option)
 			return q, false
 		}
 		if slices.ContainsFunc(q.voters, func(o voter) bool { return o.Addr() == v.Addr() || o.id != "" && o.id == v.id }) {
-			l.refuseAtFirstStart(entry+" has the same id or address as another voter", q.option)
+			l.rejectIfNewBroker(entry+" has the same id or address as another voter", q.option)
 			return q, false
 		}
 		q.voters = append(q.voters, v)
@@ -277,7 +277,7 @@ func (l *loader) checkZooKeeper() {
 	} {
 		// Cluster managers number even a single broker from 101 or 1001.
 		if n := l.number(name); n > 1 && n < 100 && !l.isTrue("karst.import") && !l.existing {
-			l.refuseAtFirstStart(fmt.Sprintf("Karst does not use ZooKeeper, so this broker would form a separate "+
+			l.rejectIfNewBroker(fmt.Sprintf("Karst does not use ZooKeeper, so this broker would form a separate "+
 				"single-broker cluster, although %s=%d indicates a multi-broker cluster. %s", name, n, advice), option)
 			return
 		}

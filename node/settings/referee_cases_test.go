@@ -19,8 +19,8 @@ type configuration struct {
 	Oddity string `json:"oddity,omitempty"`
 	Odd    string `json:"odd,omitempty"`
 
-	Values  map[string]string `json:"values"` // see inEffect for the names
-	Refusal string            `json:"refusal,omitempty"`
+	Values    map[string]string `json:"values"` // see inEffect for the names
+	Rejection string            `json:"refusal,omitempty"`
 }
 
 // complete adds the variables without which Kafka does not start.
@@ -93,7 +93,7 @@ func generate(seed int) configuration {
 	contested := g.pick("log.retention.ms", "log.retention.ms", "log.roll.ms", "log.roll.jitter.ms", "log.dir")
 	for _, name := range namesOf(contested) {
 		for range g.IntN(3) {
-			g.set(name, g.rivalValue(name))
+			g.set(name, g.conflictingValue(name))
 		}
 	}
 	if g.IntN(2) == 0 {
@@ -117,7 +117,7 @@ func generate(seed int) configuration {
 	return g.configuration
 }
 
-func (g *generator) rivalValue(name string) string {
+func (g *generator) conflictingValue(name string) string {
 	switch {
 	case strings.HasPrefix(name, "log.dir"):
 		return g.pick("/a", "/b", "/c, /d")

@@ -39,7 +39,7 @@ func orFail[T any](v T, err error) func(*testing.T) T {
 func TestConfigurationsMeanWhatTheyMeanToKafka(t *testing.T) {
 	page := string(orFail(os.ReadFile("../../docs/compatibility.md"))(t))
 	counts := map[string]int{}
-	for _, c := range kafkasAnswers(t) {
+	for _, c := range kafkaResults(t) {
 		difference, listedAs := c.compare()
 		counts[listedAs]++
 		if difference != "" && (listedAs == "" || !strings.Contains(page, listedAs)) {
@@ -57,18 +57,18 @@ func TestConfigurationsMeanWhatTheyMeanToKafka(t *testing.T) {
 // compare returns how a new broker differs from Kafka, and the words under which the manual must
 // list that. There are none for another value of which the start says nothing.
 func (c configuration) compare() (difference, listedAs string) {
-	o := Options{File: "f", ReadFile: files(map[string]string{"f": c.File}), AsKafka: true, host: testHost()}
+	o := Options{File: "f", ReadFile: files(map[string]string{"f": c.File}), KafkaCompat: true, host: testHost()}
 	for name, value := range c.complete().Env {
 		o.Environ = append(o.Environ, name+"="+value)
 	}
 	l, err := Load(o)
 	switch {
-	case err != nil && c.Refusal != "":
+	case err != nil && c.Rejection != "":
 		return "", ""
 	case err != nil:
-		return c.listRefusal("only Karst refuses: " + err.Error())
-	case c.Refusal != "":
-		return c.listRefusal("only Kafka refuses: " + c.Refusal)
+		return c.classifyRejection("only Karst refuses: " + err.Error())
+	case c.Rejection != "":
+		return c.classifyRejection("only Kafka refuses: " + c.Rejection)
 	}
 	for name, want := range c.Values {
 		if got := inEffect(l, name); got != want {
@@ -81,8 +81,8 @@ func (c configuration) compare() (difference, listedAs string) {
 	return difference, c.Oddity
 }
 
-// refusals are the checks that only one side makes, by their words in the manual.
-var refusals = map[string]*regexp.Regexp{
+// rejections are the checks that only one side makes, by their words in the manual.
+var rejections = map[string]*regexp.Regexp{
 	"rejects some timeouts and intervals": regexp.MustCompile(`^only Kafka refuses: (group\.\S+\.ms must be|` +
 		`requirement failed: (replica|connection)\.\S+ should always be)`),
 	"rejects `log.cleaner.threads=0`": regexp.MustCompile(`^only Kafka refuses: (/ by zero|` +
@@ -91,16 +91,16 @@ var refusals = map[string]*regexp.Regexp{
 		`.* default.replication.factor: Value must|group.min.session.timeout.ms is larger|remote.log.storage.system).*$`),
 }
 
-func (c configuration) listRefusal(refusal string) (difference, listedAs string) {
-	for words, pattern := range refusals {
-		if pattern.MatchString(refusal) {
-			return refusal, words
+func (c configuration) classifyRejection(rejection string) (difference, listedAs string) {
+	for words, pattern := range rejections {
+		if pattern.MatchString(rejection) {
+			return rejection, words
 		}
 	}
-	return refusal, c.Oddity
+	return rejection, c.Oddity
 }
 
-func kafkasAnswers(t *testing.T) (all []configuration) {
+func kafkaResults(t *testing.T) (all []configuration) {
 	must := func(err error) { orFail(0, err)(t) }
 	if !*askKafka {
 		for line := range bytes.Lines(orFail(os.ReadFile(recording))(t)) {

@@ -69,14 +69,14 @@ func retiredReason(name string) (reason string, ok bool) {
 func (l *loader) translateHostAndPort() {
 	unset := func(name string) bool { return !l.has(name) }
 	bind := slices.DeleteFunc([]string{"port", "host.name"}, unset)
-	told := slices.DeleteFunc([]string{"advertised.host.name", "advertised.port"}, unset)
+	advertised := slices.DeleteFunc([]string{"advertised.host.name", "advertised.port"}, unset)
 	if l.has("advertised.listeners") {
-		told = nil
+		advertised = nil
 	}
 	if l.has("listeners") || len(l.listeners("advertised.listeners")) > 1 {
 		bind = nil
 	}
-	old := slices.Concat(bind, told)
+	old := slices.Concat(bind, advertised)
 	if len(old) == 0 {
 		return
 	}
@@ -87,14 +87,14 @@ func (l *loader) translateHostAndPort() {
 	} else if given := l.listeners("listeners"); len(given) > 0 {
 		_, port, _ = net.SplitHostPort(given[0].Addr())
 	}
-	if len(told) > 0 {
+	if len(advertised) > 0 {
 		lines = append(lines,
 			"advertised.listeners=PLAINTEXT://"+net.JoinHostPort(cmp.Or(l.value("advertised.host.name"), host), cmp.Or(l.value("advertised.port"), port)))
 	}
-	if l.image == "" && !l.o.AsKafka {
+	if l.image == "" && !l.o.KafkaCompat {
 		// Outside of an image, KAFKA_PORT is usually meant for an application's client.
 		if len(old) > 1 || l.raw["port"].source != "KAFKA_PORT" {
-			l.refuseAtFirstStart("removed in Kafka 3.0; instead, set "+strings.Join(lines, " and "), old...)
+			l.rejectIfNewBroker("removed in Kafka 3.0; instead, set "+strings.Join(lines, " and "), old...)
 		}
 		return
 	}

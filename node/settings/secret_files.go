@@ -20,7 +20,7 @@ func (l *loader) secretFiles() (files []string) {
 			files = append(files, l.value(name))
 		case strings.HasSuffix(s.source, "_FILE"):
 			files = append(files, l.getenv(s.source))
-		case s.written != "" && !strings.Contains(s.written, "${") &&
+		case s.rawText != "" && !strings.Contains(s.rawText, "${") &&
 			strings.HasPrefix(s.source, filepath.Base(l.o.File)+":"):
 			files = append(files, l.o.File)
 		}
@@ -38,9 +38,9 @@ const unitVariables = "/etc/default/karst"
 func (o Options) hasSecretFrom(file string) bool {
 	return slices.ContainsFunc(o.Environ, func(entry string) bool {
 		name, value, _ := strings.Cut(entry, "=")
-		option, ofFile := OptionOfVariable(name)
+		option, fromFile := OptionOfVariable(name)
 		known, _ := config.Lookup(config.ScopeBroker, option)
-		isPath := ofFile || option == "karst.store.key" && looksLikePath(value)
+		isPath := fromFile || option == "karst.store.key" && looksLikePath(value)
 		if value == "" || isPath || !known.Sensitive && name != "AWS_SECRET_ACCESS_KEY" {
 			return false
 		}

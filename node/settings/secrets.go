@@ -31,7 +31,7 @@ type secrets struct{ *loader }
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
 	if l.has(providers.Setting) {
-		l.markUsed(append(r.Honoured(), providers.Setting)...)
+		l.markUsed(append(r.UsedSettings(), providers.Setting)...)
 	}
 	for _, name := range l.names() {
 		o, known := config.Lookup(config.ScopeBroker, name)
@@ -41,7 +41,7 @@ func (l secrets) readSecrets(ofListeners bool) {
 		if l.has(providers.Setting) {
 			l.resolve(r, l.raw[name])
 		}
-		if !o.Sensitive && properties.HoldsSecret(l.raw[name].value) {
+		if !o.Sensitive && properties.ContainsSecret(l.raw[name].value) {
 			l.reportMisplacedSecret(l.raw[name])
 		}
 	}
@@ -78,15 +78,15 @@ func (l secrets) reportMisplacedSecret(s setting) {
 	switch {
 	case strings.Contains(s.value, "PRIVATE KEY-----"):
 		// No file has this name, and the error of opening it would print the key.
-		l.refuse("the value contains a private key; put an inline key in ssl.keystore.key instead", s.name)
+		l.rejectWith("the value contains a private key; put an inline key in ssl.keystore.key instead", s.name)
 	case !strings.Contains(s.value, "://") || strings.Contains(s.value, "="):
-		l.refuseAtFirstStart("the value appears to include another setting that contains a secret; check whether "+
+		l.rejectIfNewBroker("the value appears to include another setting that contains a secret; check whether "+
 			`the line ends with a backslash (\), which joins it to the next line`,
 			s.name)
 	}
 }
 
-var wordSeparators = pattern.Lazy(`[\s,;="'\\]+|://|@`)
+var wordSeparators = pattern.New(`[\s,;="'\\]+|://|@`)
 
 // redactor returns a function that hides the secrets in a text. A message may quote a value in
 // parts or in another letter case, so the function also looks for each word of a secret, ignoring
@@ -134,5 +134,5 @@ func (l secrets) hideSecrets() error {
 func isSettingName(name string) bool {
 	_, known := config.Lookup(config.ScopeBroker, name)
 	_, old := retiredReason(name)
-	return known || old && !properties.HasGluedSecret(name)
+	return known || old && !properties.NameIncludesSecret(name)
 }

@@ -45,13 +45,13 @@ broker.rack=${env:MY_RACK}
 	if err != nil || len(l.Warnings) > 0 {
 		t.Fatal(printed)
 	}
-	if b := l.Broker; b.Tokens.SecretKey != "Canary one" || b.FirstUsers[0].Password != "<Canary two>" ||
+	if b := l.Broker; b.DelegationTokens.SecretKey != "Canary one" || b.FirstUsers[0].Password != "<Canary two>" ||
 		l.Static["broker.rack"] != "Canary-rack" || l.Static["num.partitions"] != "7" {
 		t.Errorf("resolved: %v", l.Static)
 	}
 	layers := config.Layers{Static: l.Static}
 	for _, name := range []string{"broker.rack", "num.partitions"} {
-		v, _ := layers.ShownBrokerValue(name)
+		v, _ := layers.RedactedBrokerValue(name)
 		if !v.Null || !v.Option.Sensitive || v.Synonyms[0].Value != "" || !strings.Contains(printed, name+"=[hidden]\n") {
 			t.Errorf("%s is described as %+v", name, v)
 		}

@@ -28,7 +28,7 @@ var pluginOptions = [...]struct{ plugin, own string }{
 //
 // Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a
 // broker that has data derives its store only if it did at its first start.
-func (l *outdatedReview) translateStore() (marker string) {
+func (l *misreadChecker) translateStore() (marker string) {
 	if !l.has(storeOption) && l.isTrue(tieringOption) {
 		marker = filepath.Join(l.dataDir(), "store-from-rsm-config")
 		if l.existing && !l.host.exists(marker) || !l.derivePluginStore() {
@@ -55,13 +55,13 @@ func (l *outdatedReview) translateStore() (marker string) {
 		}
 	}
 	if name := pluginPrefix + "encryption.enabled"; l.isTrue(name) && !l.has("karst.store.key") {
-		l.refuse("Karst does not use the tiered storage plug-in's encryption keys, so objects would not be "+
+		l.rejectWith("Karst does not use the tiered storage plug-in's encryption keys, so objects would not be "+
 			"encrypted; set karst.store.key", name)
 	}
 	return marker
 }
 
-func (l *outdatedReview) derivePluginStore() bool {
+func (l *misreadChecker) derivePluginStore() bool {
 	const bucket, prefix = pluginPrefix + "storage.s3.bucket.name", pluginPrefix + "key.prefix"
 	if l.has(bucket) {
 		l.derive(storeOption, "s3://"+l.value(bucket)+"/"+l.value(prefix), "from "+bucket)
@@ -72,7 +72,7 @@ func (l *outdatedReview) derivePluginStore() bool {
 
 // ignoreTiering ignores the tiering settings of a broker without an object store. Earlier releases
 // neither checked nor used these settings, so a bad value must not stop their upgrade.
-func (l *outdatedReview) ignoreTiering() {
+func (l *misreadChecker) ignoreTiering() {
 	for _, name := range l.names() {
 		if !isAboutStore(name) {
 			continue
@@ -88,7 +88,7 @@ func (l *outdatedReview) ignoreTiering() {
 			})
 			l.rewrite(name, "false")
 		case o.Check(l.value(name)) != nil && !strings.HasPrefix(name, "karst."):
-			l.refuseAtFirstStart(o.Check(l.value(name)).Error(), name)
+			l.rejectIfNewBroker(o.Check(l.value(name)).Error(), name)
 			l.rewrite(name, o.Default)
 		}
 	}

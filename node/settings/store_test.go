@@ -33,7 +33,7 @@ func TestAnUpgradeDoesNotStartToUseThePluginsBucket(t *testing.T) {
 			t.Fatal(name, err)
 		}
 		s, shown := l.Broker.Store, &strings.Builder{}
-		got := fmt.Sprintln(s.URL, s.Region, s.SecretKey, s.Marker, l.Static[tieringOption], len(l.Broker.Outdated))
+		got := fmt.Sprintln(s.URL, s.Region, s.SecretKey, s.MarkerFile, l.Static[tieringOption], len(l.Broker.Outdated))
 		if got != c.want+"\n" {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
@@ -47,14 +47,14 @@ func TestAnUpgradeDoesNotStartToUseThePluginsBucket(t *testing.T) {
 func TestSettingsThatNeedAStore(t *testing.T) {
 	const old, store = "KARST_DATA=/d", "karst.store=file:///s\n"
 	runCases(t, []loadCase{
-		{name: "backup", file: "karst.backup=true", refused: []string{"set karst.store (--store)"}},
+		{name: "backup", file: "karst.backup=true", wantErr: []string{"set karst.store (--store)"}},
 		{name: "with a store", file: store + "karst.backup=true", want: "remote.log.storage.system.enable=true"},
-		{name: "half a login", file: store + "karst.store.access.key=a", refused: []string{"must be set together"}},
-		{name: "a comment", file: "karst.store=s3://acme/k # ours", refused: []string{"write karst.store=s3://acme/k "}},
-		{name: "local above total", file: store + "log.local.retention.ms=8d", refused: []string{"more than retention.ms"}},
+		{name: "half a login", file: store + "karst.store.access.key=a", wantErr: []string{"must be set together"}},
+		{name: "a comment", file: "karst.store=s3://acme/k # ours", wantErr: []string{"write karst.store=s3://acme/k "}},
+		{name: "local above total", file: store + "log.local.retention.ms=8d", wantErr: []string{"more than retention.ms"}},
 		{
 			name: "the plug-in's encryption", file: pluginFile + "rsm.config.encryption.enabled=true",
-			refused: []string{"set karst.store.key"},
+			wantErr: []string{"set karst.store.key"},
 		},
 		{
 			name: "a release checked nothing", env: old, dirs: "/d/raft", warned: []string{"log.local.retention.ms"},

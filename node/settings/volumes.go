@@ -23,7 +23,7 @@ type mounts map[string]mount
 var (
 	mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 	// Docker, Podman and containerd make such a volume for the image's /data if the user mounts none.
-	anonymousVolume = pattern.Lazy(`/volumes/[0-9a-f]{64}(/|$)`)
+	anonymousVolume = pattern.New(`/volumes/[0-9a-f]{64}(/|$)`)
 )
 
 func (in *input) readMounts() mounts {
@@ -70,7 +70,7 @@ func (m mount) whyEphemeral() string {
 // checkVolumes warns of data that will not outlast the container, and of a volume that was mounted
 // for data but gets none. It moves nothing, since the broker may have data already.
 func (l *loader) checkVolumes(b *config.Broker) {
-	if l.image == "" || l.o.ForLater {
+	if l.image == "" || l.o.ValidateOnly {
 		return
 	}
 	all := l.readMounts()

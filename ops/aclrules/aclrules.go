@@ -14,7 +14,7 @@ import (
 )
 
 // Operations are the operations that have a meaning for each resource type.
-var Operations = ops.Rights{
+var Operations = ops.Permissions{
 	acl.Topic: {acl.Read, acl.Write, acl.Create, acl.Describe, acl.Delete, acl.Alter, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Group: {acl.Read, acl.Describe, acl.Delete, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Cluster: {

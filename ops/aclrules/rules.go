@@ -14,7 +14,7 @@ import (
 )
 
 // listOfPrincipals matches a list, but no name with commas, such as a certificate's subject.
-var listOfPrincipals = pattern.Lazy(`[,;] *(User|Group):`)
+var listOfPrincipals = pattern.New(`[,;] *(User|Group):`)
 
 // ResourceFlags are the flags that name resources.
 var ResourceFlags = map[string]acl.ResourceType{
@@ -31,8 +31,8 @@ type Rules struct {
 	exact               bool
 }
 
-// Switches are the flags without a value.
-type Switches struct {
+// BoolFlags are the flags without a value.
+type BoolFlags struct {
 	Cluster, Prefix bool
 	// Exact takes every text as it stands, and accepts whatever a broker would store. It can express
 	// the ACLs of other tools, such as one for a group whose name ends in *.
@@ -40,7 +40,7 @@ type Switches struct {
 }
 
 // Parse reads rules. given returns the values of a flag.
-func Parse(given func(flag string) []string, is Switches) (r Rules, err error) {
+func Parse(given func(flag string) []string, is BoolFlags) (r Rules, err error) {
 	// An empty value stays in the list: an unset shell variable must not widen a rule.
 	list := func(flag string) (values []string) {
 		for _, v := range given(flag) {
@@ -80,7 +80,7 @@ func Parse(given func(flag string) []string, is Switches) (r Rules, err error) {
 	return r, err
 }
 
-func parseResource(t acl.ResourceType, name string, is Switches) Resource {
+func parseResource(t acl.ResourceType, name string, is BoolFlags) Resource {
 	switch {
 	case is.Exact && is.Prefix:
 		return Resource{Type: t, Name: name, Pattern: acl.Prefixed}

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// steps is a point of 100 bytes for each step. Step i has the problem or the error at i, if any.
-type steps struct {
-	Points
+// fakeBackup is a point of 100 bytes for each step. Step i has the problem or the error at i, if any.
+type fakeBackup struct {
+	BackupReader
 	problems []string
 	errs     map[int]error
 }
 
-func (s steps) VerifyStep(_ context.Context, q private.VerifyRequest) (private.Verified, error) {
+func (s fakeBackup) VerifyStep(_ context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
 	i, _ := strconv.Atoi(q.Next)
-	v := private.Verified{Point: private.Point{Name: "p", Bytes: 100 * int64(len(s.problems))}, Objects: 1, Bytes: 100}
-	if i > 0 && q.Point != "p" {
+	v := private.VerifyBackupResponse{Backup: private.Backup{Name: "p", Bytes: 100 * int64(len(s.problems))}, Objects: 1, Bytes: 100}
+	if i > 0 && q.Backup != "p" {
 		return v, errors.New("a later step would check a newer point")
 	}
 	if s.problems[i] != "" {
@@ -36,16 +36,16 @@ func (s steps) VerifyStep(_ context.Context, q private.VerifyRequest) (private.V
 
 func TestVerifyTakesEveryStep(t *testing.T) {
 	var percents []int64
-	point := steps{problems: []string{"first", "", "", "last"}}
-	sum, err := Verify(t.Context(), point, private.VerifyRequest{}, func(p Progress) {
+	backup := fakeBackup{problems: []string{"first", "", "", "last"}}
+	sum, err := Verify(t.Context(), backup, private.VerifyBackupRequest{}, func(p Progress) {
 		percents = append(percents, p.Percent())
 	})
 	if err != nil || sum.Objects != 4 || sum.Bytes != 400 || !slices.Equal(percents, []int64{25, 50, 75}) ||
 		!slices.Equal(sum.Problems, []private.Note{{Text: "first"}, {Text: "last"}}) {
 		t.Errorf("%+v, %v, progress %v", sum, err, percents)
 	}
-	point.errs = map[int]error{2: context.DeadlineExceeded}
-	if _, err := Verify(t.Context(), point, private.VerifyRequest{}, func(Progress) {}); err == nil {
+	backup.errs = map[int]error{2: context.DeadlineExceeded}
+	if _, err := Verify(t.Context(), backup, private.VerifyBackupRequest{}, func(Progress) {}); err == nil {
 		t.Error("a check that broke off has passed")
 	}
 }
@@ -53,7 +53,7 @@ func TestVerifyTakesEveryStep(t *testing.T) {
 func TestThrottledRequestIsRetried(t *testing.T) {
 	for cause, want := range map[private.Cause]bool{private.CauseStoreThrottles: true, "": false} {
 		c := Client{Timeout: time.Hour}
-		err := refusalError(private.Failure{Code: -1, Reason: "why", Cause: cause})
+		err := rejectionError(private.Failure{Code: -1, Reason: "why", Cause: cause})
 		if got := c.retriable(err); got != want || !errors.As(err, new(*fault.Error)) {
 			t.Errorf("cause %q: retriable is %v for %v", cause, got, err)
 		}
@@ -62,7 +62,7 @@ func TestThrottledRequestIsRetried(t *testing.T) {
 
 func TestOnlyDoneIsSuccess(t *testing.T) {
 	for _, state := range []string{private.RestoreDone, private.RestoreCancelled, private.RestoreFailed, "NEW"} {
-		if err := restoreOutcome(private.Restore{State: state}); (err == nil) != (state == private.RestoreDone) {
+		if err := restoreOutcome(private.RestoreStatus{State: state}); (err == nil) != (state == private.RestoreDone) {
 			t.Errorf("%s: %v", state, err)
 		}
 	}

@@ -17,66 +17,66 @@ import (
 
 const pollInterval = 100 * time.Millisecond
 
-// Points reads the backups (restore points) in an object store: through a cluster, or directly.
-type Points interface {
-	List(context.Context) ([]private.Point, error)
+// BackupReader reads the backups (restore points) in an object store: through a cluster, or directly.
+type BackupReader interface {
+	List(context.Context) ([]private.Backup, error)
 	// VerifyStep verifies the next part of a backup.
-	VerifyStep(context.Context, private.VerifyRequest) (private.Verified, error)
+	VerifyStep(context.Context, private.VerifyBackupRequest) (private.VerifyBackupResponse, error)
 }
 
-// List implements Points.
-func (c *Client) List(ctx context.Context) (all []private.Point, _ error) {
+// List implements BackupReader.
+func (c *Client) List(ctx context.Context) (all []private.Backup, _ error) {
 	for q := (private.ListBackupsRequest{Paged: true}); ; {
 		a, err := call(ctx, c, private.ListBackups, q)
 		if err != nil {
 			return nil, err
 		}
-		all, q.Next = append(all, a.Points...), a.Next
+		all, q.Next = append(all, a.Backups...), a.Next
 		if a.Next == "" {
-			slices.SortStableFunc(all, comparePoints)
+			slices.SortStableFunc(all, compareBackups)
 			return all, nil
 		}
 	}
 }
 
-// comparePoints gives the backups of several pages the order of one: oldest first, and those that
+// compareBackups gives the backups of several pages the order of one: oldest first, and those that
 // cannot be read last. Backups with the same metadata differ only in the last part of their names.
-func comparePoints(a, b private.Point) int {
+func compareBackups(a, b private.Backup) int {
 	if a.Error != "" || b.Error != "" {
 		return cmp.Compare(min(len(a.Error), 1), min(len(b.Error), 1))
 	}
 	first, _ := archive.ParseName(a.Name)
 	second, _ := archive.ParseName(b.Name)
-	return archive.ComparePoints(
-		archive.PointHead{Name: first, TimeMillis: a.TimeMs}, archive.PointHead{Name: second, TimeMillis: b.TimeMs})
+	return archive.CompareBackups(
+		archive.BackupHeader{Name: first, TimeMillis: a.TimeMs}, archive.BackupHeader{Name: second, TimeMillis: b.TimeMs})
 }
 
-// VerifyStep implements Points.
-func (c *Client) VerifyStep(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
+// VerifyStep implements BackupReader.
+func (c *Client) VerifyStep(ctx context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
 	return call(ctx, c, private.VerifyBackup, q)
 }
 
 // Verify checks a whole backup step by step, and returns the summed results of the steps.
-func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress func(Progress),
-) (sum private.Verified, _ error) {
+func Verify(ctx context.Context, from BackupReader, q private.VerifyBackupRequest, progress func(Progress),
+) (sum private.VerifyBackupResponse, _ error) {
 	for began := time.Now(); ; {
 		step, err := from.VerifyStep(ctx, q)
 		if err != nil {
 			return sum, err
 		}
-		sum.Point, sum.Objects, sum.Bytes = step.Point, sum.Objects+step.Objects, sum.Bytes+step.Bytes
+		sum.Backup, sum.Objects, sum.Bytes = step.Backup, sum.Objects+step.Objects, sum.Bytes+step.Bytes
 		sum.Problems = append(sum.Problems, step.Problems...)
-		sum.Damaged = append(sum.Damaged, step.Damaged...)
+		sum.CorruptObjects = append(sum.CorruptObjects, step.CorruptObjects...)
 		if step.Next == "" {
 			return sum, nil
 		}
-		q.Point, q.Next = step.Point.Name, step.Next
-		progress(Progress{"verifying", sum.Point.Bytes, max(0, sum.Point.Bytes-sum.Bytes), time.Since(began)})
+		q.Backup, q.Next = step.Backup.Name, step.Next
+		progress(Progress{"verifying", sum.Backup.Bytes, max(0, sum.Backup.Bytes-sum.Bytes), time.Since(began)})
 	}
 }
 
-// Gone reports whether Verify has failed because the backup is no longer in the object store.
-func Gone(err error) bool {
+// IsBackupGone reports whether Verify has failed because the backup is no longer in the object store.
+func IsBackupGone(err error) bool {
 	f, ok := errors.AsType[*fault.Error](err)
 	return ok && f.Kind == fault.NotFound
 }
@@ -88,7 +88,7 @@ func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress))
 	var most int64 // the most bytes that were ever left to upload
 	for began := time.Now(); ; {
 		a, err := call(ctx, c, private.CreateBackup, q)
-		if err != nil || a.Point != nil {
+		if err != nil || a.Backup != nil {
 			return a, err
 		}
 		most = max(most, a.LeftBytes)
@@ -100,13 +100,13 @@ func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress))
 }
 
 // Delete removes a backup from the object store.
-func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.Point, error) {
-	a, err := call(ctx, c, private.DeleteBackup, private.DeleteBackupRequest{Point: name, DryRun: dryRun})
-	return a.Point, err
+func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.Backup, error) {
+	a, err := call(ctx, c, private.DeleteBackup, private.DeleteBackupRequest{Backup: name, DryRun: dryRun})
+	return a.Backup, err
 }
 
-// PointState says in one word whether a backup can be restored.
-func PointState(p private.Point) string {
+// BackupState says in one word whether a backup can be restored.
+func BackupState(p private.Backup) string {
 	switch {
 	case p.Error != "":
 		return "unreadable"
@@ -116,16 +116,16 @@ func PointState(p private.Point) string {
 	return "complete"
 }
 
-// PointLabel is PointState for people, to whom it matters more that a backup is abandoned.
-func PointLabel(p private.Point) string {
+// BackupLabel is BackupState for people, to whom it matters more that a backup is abandoned.
+func BackupLabel(p private.Backup) string {
 	if p.Abandoned {
 		return "abandoned"
 	}
-	return PointState(p)
+	return BackupState(p)
 }
 
-// Schedule says when backups are made. b may be nil.
-func Schedule(b *private.BackupStatus) string {
+// ScheduleText says when backups are made. b may be nil.
+func ScheduleText(b *private.BackupStatus) string {
 	switch {
 	case b == nil:
 		return "unknown"

@@ -15,24 +15,24 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrRetainsNothing means that the brokers are Apache Kafka, or of the previous release.
-var ErrRetainsNothing error = &fault.Error{
+// ErrUndeleteUnsupported means that the brokers are Apache Kafka, or of the previous release.
+var ErrUndeleteUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "these brokers do not retain deleted topics, which requires Karst 0.9.0 or later",
 	Advice: "if the topic was backed up, use `kctl backup restore --topic`",
 }
 
 // askAnyBroker sends a request about deleted topics.
-func askAnyBroker[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, _ error) {
-	b, err := c.BrokerWith(ctx, m.Key(), ErrRetainsNothing)
+func askAnyBroker[Q any, A response](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, _ error) {
+	b, err := c.BrokerSupporting(ctx, m.Key(), ErrUndeleteUnsupported)
 	if err == nil {
 		a, err = m.Call(ctx, b, q)
 	}
-	return a, cmp.Or(err, refusalError(a.Refusal()))
+	return a, cmp.Or(err, rejectionError(a.AsFailure()))
 }
 
 // ListDeleted returns the deleted topics that have one of the given names or ids, or all of them.
 func (c *Client) ListDeleted(ctx context.Context, wanted ...string) (private.DeletedTopics, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	return askAnyBroker(ctx, c, private.ListDeleted, private.ListDeletedRequest{Topics: wanted})
 }
@@ -46,8 +46,8 @@ func DeleteGrace(ctx context.Context, c ops.Client) time.Duration {
 	return time.Duration(a.GraceMs) * time.Millisecond
 }
 
-// Named returns the deleted topics with a name, or else the one with that id.
-func Named(list private.DeletedTopics, nameOrID string) []private.DeletedTopic {
+// MatchDeleted returns the deleted topics with a name, or else the one with that id.
+func MatchDeleted(list private.DeletedTopics, nameOrID string) []private.DeletedTopic {
 	named := slices.DeleteFunc(slices.Clone(list.Topics), func(t private.DeletedTopic) bool { return t.Name != nameOrID })
 	if len(named) > 0 {
 		return named
@@ -59,7 +59,7 @@ func Named(list private.DeletedTopics, nameOrID string) []private.DeletedTopic {
 // newest is often one that a producer created after the deletion by mistake.
 func (c *Client) FindDeleted(ctx context.Context, nameOrID string) (private.DeletedTopic, error) {
 	list, err := c.ListDeleted(ctx, nameOrID)
-	found := Named(list, nameOrID)
+	found := MatchDeleted(list, nameOrID)
 	switch {
 	case err != nil:
 		return private.DeletedTopic{}, err
@@ -87,8 +87,8 @@ func notRetained(name string, list private.DeletedTopics) error {
 		Advice: "`kctl topic list --deleted` lists the retained topics. If the topic was backed up, use `kctl backup " +
 			"restore --topic NAME`",
 	}
-	if len(list.Silent) > 0 {
-		err.Text += ". It may be on a broker that is unavailable: " + strings.Join(list.Silent, "; ")
+	if len(list.Unresponsive) > 0 {
+		err.Text += ". It may be on a broker that is unavailable: " + strings.Join(list.Unresponsive, "; ")
 	}
 	return err
 }
@@ -96,19 +96,19 @@ func notRetained(name string, list private.DeletedTopics) error {
 // Purge erases deleted topics, and fails unless every broker has done so.
 func (c *Client) Purge(ctx context.Context, topics []private.TopicRef, dryRun bool) error {
 	a, err := askAnyBroker(ctx, c, private.Purge, private.PurgeRequest{Topics: topics, DryRun: dryRun})
-	if err != nil || len(a.Silent) == 0 {
+	if err != nil || len(a.Unresponsive) == 0 {
 		return err
 	}
 	return &fault.Error{
 		Kind: fault.Precondition,
-		Text: "the deleted records may still be on some brokers: " + strings.Join(a.Silent, "; "),
+		Text: "the deleted records may still be on some brokers: " + strings.Join(a.Unresponsive, "; "),
 		Advice: "run `kctl topic delete --purge` again when those brokers are available; otherwise they erase the " +
 			"records when karst.delete.grace has elapsed",
 	}
 }
 
-// Undeletion is the restore of a deleted topic from its plan to its end.
-type Undeletion struct {
+// UndeleteJob is the restore of a deleted topic from its plan to its end.
+type UndeleteJob struct {
 	Topic    private.TopicRef
 	As       string
 	Partial  bool
@@ -118,7 +118,7 @@ type Undeletion struct {
 }
 
 // Change plans the restore. It is confirmed when clients can use the topic on every broker.
-func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) {
+func (u *UndeleteJob) Change(ctx context.Context, c *Client) (ops.Change, error) {
 	q := private.UndeleteRequest{ID: rand.Text(), Topic: u.Topic, As: u.As, Partial: u.Partial}
 	start := func(ctx context.Context, dryRun bool) error {
 		for q.DryRun = dryRun; ; {
@@ -130,7 +130,7 @@ func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) 
 			u.Progress(Progress{Step: a.Waiting, Left: -1})
 		}
 	}
-	status := func(ctx context.Context) (*private.Restore, error) {
+	status := func(ctx context.Context) (*private.RestoreStatus, error) {
 		q := private.UndeleteRequest{ID: u.Plan.ID, Topic: u.Topic, As: u.As, Status: true}
 		a, err := call(ctx, c, private.Undelete, q)
 		return a.Status, err
@@ -143,7 +143,7 @@ func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) 
 			}
 			return c.WaitForRestored(ctx, u.Plan)
 		},
-		Running: ops.UntilConfirmed, Unbounded: true,
+		Running: ops.RunningUntilConfirmed, NoTimeout: true,
 	}
 	err := start(ctx, true)
 	if fault.IsUnsupported(err) {
@@ -153,7 +153,7 @@ func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) 
 		}
 	}
 	if len(u.Plan.NewReaders) > 0 && !u.Plan.Resumed {
-		ch.Losses, ch.Word, ch.Ordered = ops.Loses(exposure(u.Topic.Name, u.As, u.Plan.NewReaders)), u.As, true
+		ch.Losses, ch.ApprovalWord, ch.Explicit = ops.KnownLosses(exposureWarning(u.Topic.Name, u.As, u.Plan.NewReaders)), u.As, true
 	}
 	return ch, err
 }

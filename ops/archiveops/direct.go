@@ -16,51 +16,51 @@ import (
 
 const checkFrom = "check --from, and the karst.store.* settings in --config and --set"
 
-// Direct reads a store without a cluster, with the code that brokers use. It cannot write.
-type Direct struct{ store *objects.Client }
+// DirectReader reads a store without a cluster, with the code that brokers use. It cannot write.
+type DirectReader struct{ store *objects.Client }
 
 // OpenDirect returns a reader of an object store. It sends no request. The caller closes the
 // result.
-func OpenDirect(c config.Store, warn func(string)) (*Direct, error) {
-	store, err := open.Store(c, objects.Options{ReadOnly: true, Warn: warn})
+func OpenDirect(c config.Store, warn func(string)) (*DirectReader, error) {
+	store, err := open.Open(c, objects.Options{ReadOnly: true, Warn: warn})
 	if err != nil {
 		return nil, fault.Invalidf("%s", err)
 	}
-	return &Direct{store}, nil
+	return &DirectReader{store}, nil
 }
 
 // Close ends the connections.
-func (d *Direct) Close() { d.store.Close() }
+func (d *DirectReader) Close() { d.store.Close() }
 
-// List implements Points. A location that no cluster has ever written to gives an error and not an
+// List implements BackupReader. A location that no cluster has ever written to gives an error and not an
 // empty list, because the URL is probably wrong.
-func (d *Direct) List(ctx context.Context) ([]private.Point, error) {
+func (d *DirectReader) List(ctx context.Context) ([]private.Backup, error) {
 	list, err := points.List(ctx, d.store)
 	if err != nil || len(list) > 0 {
-		return list, storeFault(err)
+		return list, storeError(err)
 	}
 	owner, err := stored.ReadOwner(ctx, d.store)
 	if err == nil && owner == (archive.Owner{}) {
 		return nil, &fault.Error{Kind: fault.NotFound, Text: "no cluster has used this object store", Advice: checkFrom}
 	}
-	return nil, storeFault(err)
+	return nil, storeError(err)
 }
 
-// VerifyStep implements Points.
-func (d *Direct) VerifyStep(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
+// VerifyStep implements BackupReader.
+func (d *DirectReader) VerifyStep(ctx context.Context, q private.VerifyBackupRequest) (private.VerifyBackupResponse, error) {
 	step, err := points.Verify(ctx, d.store, q)
-	return step, storeFault(err)
+	return step, storeError(err)
 }
 
-// storeFault gives an error of the object store the same fault.Kind as when a broker reports that
+// storeError gives an error of the object store the same fault.Kind as when a broker reports that
 // error.
-func storeFault(err error) error {
+func storeError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, new(*archive.UnknownError)):
+	case errors.As(err, new(*archive.NotFoundError)):
 		return &fault.Error{Kind: fault.NotFound, Err: err}
-	case errors.As(err, new(*archive.RefusedError)):
+	case errors.As(err, new(*archive.RejectedError)):
 		return &fault.Error{Kind: fault.Precondition, Err: err}
 	}
 	return &fault.Error{Err: err, Advice: checkFrom}

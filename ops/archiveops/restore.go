@@ -36,17 +36,17 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 // FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
 // if the controller has reported this very restore as done.
 func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
-) (private.Restore, error) {
-	return c.follow(ctx, id, func(ctx context.Context) (*private.Restore, error) {
+) (private.RestoreStatus, error) {
+	return c.follow(ctx, id, func(ctx context.Context) (*private.RestoreStatus, error) {
 		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
 		return a.Restore, err
 	}, progress)
 }
 
 // follow is FollowRestore with the function that returns the controller's last restore.
-func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*private.Restore, error),
+func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*private.RestoreStatus, error),
 	progress func(Progress),
-) (last private.Restore, _ error) {
+) (last private.RestoreStatus, _ error) {
 	defer func() {
 		for _, l := range last.Lost {
 			c.Warn("%s-%d: offsets %d to %d could not be restored: %s",
@@ -57,7 +57,7 @@ func (c *Client) follow(ctx context.Context, id string, status func(context.Cont
 		r, err := status(ctx)
 		switch {
 		case err != nil:
-			return last, fault.About("the result of the restore is unknown", err)
+			return last, fault.Wrap("the result of the restore is unknown", err)
 		case r != nil && r.ID == id:
 			last, seen = *r, time.Now()
 			if last.State != private.RestoreRunning {
@@ -78,7 +78,7 @@ func (c *Client) follow(ctx context.Context, id string, status func(context.Cont
 	}
 }
 
-func restoreOutcome(r private.Restore) error {
+func restoreOutcome(r private.RestoreStatus) error {
 	switch r.State {
 	case private.RestoreDone:
 		return nil
@@ -107,8 +107,8 @@ func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 	return a.Restore.ID, err
 }
 
-// Subject describes in a few words what a restore restores.
-func Subject(r private.Restore) string {
+// RestoreSubject describes in a few words what a restore restores.
+func RestoreSubject(r private.RestoreStatus) string {
 	if r.Topic == "" {
 		return "the whole cluster"
 	}

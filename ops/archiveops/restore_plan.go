@@ -10,9 +10,9 @@ import (
 // UncheckedNote says what the plan of a restore does not show. A restore starts at once, so it
 // reads no records before it does. from is the URL of another object store, or empty.
 func UncheckedNote(backup, from string) private.Note {
-	verify := "kctl backup verify " + humanize.ShellWord(backup) + " --deep"
+	verify := "kctl backup verify " + humanize.ShellQuote(backup) + " --deep"
 	if from != "" {
-		verify += " --from " + humanize.ShellWord(from)
+		verify += " --from " + humanize.ShellQuote(from)
 	}
 	return private.Note{Text: "This plan does not check for missing or corrupt objects. Run `" + verify + "` to " +
 		"check for them."}

@@ -20,22 +20,22 @@ type usableSpace struct {
 	bytes  int64
 }
 
-// CheckRoom refuses the topics of a restore if they cannot fit on the disks, wherever their
+// CheckDiskSpace refuses the topics of a restore if they cannot fit on the disks, wherever their
 // replicas go. If the free space is unknown it only warns, because the restore of a lost cluster
 // must not wait for that figure.
-func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) error {
+func (c *Client) CheckDiskSpace(ctx context.Context, topics []private.RestoredTopic) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	ids, err := c.Brokers(ctx)
-	rooms := make([]usableSpace, len(ids))
+	spaces := make([]usableSpace, len(ids))
 	for i := 0; i < len(ids) && err == nil; i++ {
-		rooms[i], err = c.usableSpaceOf(ctx, ids[i])
+		spaces[i], err = c.usableSpaceOf(ctx, ids[i])
 	}
 	if err != nil {
 		c.Warn("could not check the free disk space: %s", err)
 		return nil
 	}
-	return checkFit(topics, rooms)
+	return checkFit(topics, spaces)
 }
 
 func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, error) {
@@ -64,28 +64,28 @@ func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, erro
 
 // diskReserveOf returns the disk space that a broker keeps free. It is zero for a user who may not
 // read the broker's settings.
-func (c *Client) diskReserveOf(ctx context.Context, id int32) (reserve config.Reserve) {
+func (c *Client) diskReserveOf(ctx context.Context, id int32) (reserve config.DiskReserve) {
 	described, _ := c.Admin.DescribeBrokerConfigs(ctx, id) // empty after an error
 	for _, broker := range described {
 		for _, setting := range broker.Configs {
 			if setting.Key == "karst.disk.reserve" {
-				reserve, _ = config.ParseReserve(setting.MaybeValue()) // the broker has checked it
+				reserve, _ = config.ParseDiskReserve(setting.MaybeValue()) // the broker has checked it
 			}
 		}
 	}
 	return reserve
 }
 
-func checkFit(topics []private.RestoredTopic, rooms []usableSpace) error {
+func checkFit(topics []private.RestoredTopic, spaces []usableSpace) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
 		need := t.CopyBytes - t.TieredBytes
-		inAll += need * int64(min(t.Replicas, len(rooms)))
-		if t.Replicas >= len(rooms) {
+		inAll += need * int64(min(t.Replicas, len(spaces)))
+		if t.Replicas >= len(spaces) {
 			onEach += need
 		}
 	}
-	for _, r := range rooms {
+	for _, r := range spaces {
 		free += r.bytes
 		if onEach > r.bytes {
 			return tooLarge(onEach, r.bytes, fmt.Sprint("on broker ", r.broker))

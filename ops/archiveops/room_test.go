@@ -9,7 +9,7 @@ import (
 )
 
 func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
-	rooms := []usableSpace{{1, 500}, {2, 100}, {3, 500}}
+	spaces := []usableSpace{{1, 500}, {2, 100}, {3, 500}}
 	for _, c := range []struct {
 		bytes    int64
 		replicas int
@@ -22,7 +22,7 @@ func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
 		{276, 2, "across all brokers"},
 	} {
 		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes + 1<<30, TieredBytes: 1 << 30, Replicas: c.replicas}
-		if got := fmt.Sprint(checkFit([]private.RestoredTopic{topic, topic}, rooms)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(checkFit([]private.RestoredTopic{topic, topic}, spaces)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

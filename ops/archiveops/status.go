@@ -21,13 +21,13 @@ var ErrNoStore error = &fault.Error{
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
 }
 
-// electionTime is how long Status waits for a controller.
-const electionTime = 5 * time.Second
+// electionWait is how long Status waits for a controller.
+const electionWait = 5 * time.Second
 
 // Status asks all live brokers for the status of tiering and backups. It asks again for a while if
 // the answers show a problem that may end by itself. It warns of brokers that do not answer, whose
 // figures are unknown.
-func (c *Client) Status(ctx context.Context) (health.Archive, error) {
+func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
 		return nil, err // one clear error for a missing permission or Apache Kafka
 	}
@@ -37,8 +37,8 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 			return nil, err
 		}
 		asked := time.Since(began)
-		reports, gaps := c.AskArchive(ctx, ids, private.ArchiveRequest{})
-		if asked < gracePeriod(reports) && tick.Sleep(ctx.Done(), 2*tick.Base) {
+		reports, gaps := c.QueryArchive(ctx, ids, private.ArchiveRequest{})
+		if asked < gracePeriod(reports) && tick.Sleep(ctx.Done(), 2*tick.BaseInterval) {
 			continue
 		}
 		for _, g := range gaps {
@@ -50,22 +50,22 @@ func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 
 // gracePeriod is how long Status keeps asking before it reports a missing controller or a finding.
 // It is 0 if the answers show neither.
-func gracePeriod(a health.Archive) time.Duration {
+func gracePeriod(a health.ArchiveReports) time.Duration {
 	if a.Store() != "" && a.Backups() == nil {
-		return electionTime
+		return electionWait
 	}
-	return (&health.Snapshot{Archive: a}).SecondLook(health.ArchiveChecks())
+	return (&health.Snapshot{Archive: a}).RecheckDelay(health.ArchiveChecks())
 }
 
 // statusOnly requests the status without the details of any topic: it names a topic that cannot
 // exist, which keeps the answer small.
-var statusOnly = private.ArchiveRequest{Topic: private.Hidden}
+var statusOnly = private.ArchiveRequest{Topic: private.HiddenName}
 
-// Topic is the status of one topic with its partitions. It is nil if the topic is not archived, or
+// TopicStatus is the status of one topic with its partitions. It is nil if the topic is not archived, or
 // if no broker tells.
-func Topic(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
+func TopicStatus(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
 	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
-	reports, _ := c.Optionally().AskArchive(ctx, ids, private.ArchiveRequest{Topic: name})
+	reports, _ := c.Optionally().QueryArchive(ctx, ids, private.ArchiveRequest{Topic: name})
 	if topics := reports.Topics(); len(topics) > 0 {
 		return &topics[0]
 	}
@@ -91,7 +91,7 @@ func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (not
 			notes = append(notes, fmt.Sprintf("the uploaded records of %s remain in the object store until the last "+
 				"backup that contains them expires; until then, you can restore them with `kctl backup restore "+
 				"--topic %[1]s --partial`",
-				humanize.ShellWord(t.Name)))
+				humanize.ShellQuote(t.Name)))
 		}
 	}
 	return notes
@@ -100,7 +100,7 @@ func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (not
 func archivedTopics(ctx context.Context, c ops.Client) []private.ArchivedTopic {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	b, err := c.BrokerWith(ctx, private.DescribeArchiveKey, ErrUnsupported)
+	b, err := c.BrokerSupporting(ctx, private.DescribeArchiveKey, ErrUnsupported)
 	if err != nil {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (c *Client) CheckStore(ctx context.Context) ([]private.StoreCheck, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	cluster, err := private.DescribeCluster.Call(ctx, c.last, private.Empty{})
 	if err != nil {
@@ -145,13 +145,13 @@ func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check priva
 	return check, err
 }
 
-// Claim makes the cluster the owner of its object store.
-func (c *Client) Claim(ctx context.Context, q private.ClaimRequest) (private.Claimed, error) {
+// ClaimStore makes the cluster the owner of its object store.
+func (c *Client) ClaimStore(ctx context.Context, q private.ClaimStoreRequest) (private.ClaimStoreResponse, error) {
 	return call(ctx, c, private.ClaimStore, q)
 }
 
-// Use returns in words why a topic is in the object store: tiering, backup or both.
-func Use(t private.ArchivedTopic) string {
+// ArchiveReason returns in words why a topic is in the object store: tiering, backup or both.
+func ArchiveReason(t private.ArchivedTopic) string {
 	switch {
 	case t.Tiered && t.Backup:
 		return "tiered and backed up"

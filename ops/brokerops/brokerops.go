@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Refusal turns a broker's answer to a change into an error of the kind that its code says.
-func Refusal(err error, f private.Failure) error {
+// ResponseError turns a broker's answer to a change into an error of the kind that its code says.
+func ResponseError(err error, f private.Failure) error {
 	if err != nil || f.Err() == nil {
 		return err
 	}

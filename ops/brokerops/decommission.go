@@ -14,36 +14,36 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Ask sends one request about the decommission of a broker.
-type Ask func(private.DecommissionRequest) (private.Progress, error)
+// DecommissionFunc sends one request about the decommission of a broker.
+type DecommissionFunc func(private.DecommissionRequest) (private.DecommissionProgress, error)
 
-// Evacuation moves all replicas off a broker and removes it. Its requests are idempotent, so they
+// Decommission moves all replicas off a broker and removes it. Its requests are idempotent, so they
 // are repeated after a timeout or a restart.
-type Evacuation struct {
+type Decommission struct {
 	Broker int32
 	// Progress is at first the answer to a dry run, and then the latest answer.
-	private.Progress
-	GiveUp []private.Stranded
-	Gone   bool // it may be unregistered already
+	private.DecommissionProgress
+	Abandon      []private.StrandedReplica
+	MayBeRemoved bool // it may be unregistered already
 
-	Ask        Ask
-	Remove     func(ctx context.Context, since private.Progress) error
-	Unanswered func(error) bool
-	Report     func() // is called while replicas move
+	Send      DecommissionFunc
+	Remove    func(ctx context.Context, since private.DecommissionProgress) error
+	Retriable func(error) bool
+	Report    func() // is called while replicas move
 
 	Total      int  // the replicas to move
 	Unfinished bool // only replicas that cannot move are left
-	out        bool
+	removed    bool
 }
 
-// Change returns the decommission. whenOut is the last part of its confirmation.
-func (e *Evacuation) Change(whenOut ops.Step) ops.Change {
+// Change returns the decommission. afterRemoval is the last part of its confirmation.
+func (e *Decommission) Change(afterRemoval ops.Step) ops.Change {
 	return ops.Change{
-		Losses: ops.Loses(decommissionEffects(e.Broker, e.Progress, e.GiveUp)...),
-		Word:   fmt.Sprint(e.Broker),
-		Rehearse: func(context.Context) error {
-			if len(e.GiveUp) < len(e.Stranded) {
-				return ops.Partly(1, strandedError(e.Broker, "", e.Progress)) // the plan stands
+		Losses:       ops.KnownLosses(decommissionEffects(e.Broker, e.DecommissionProgress, e.Abandon)...),
+		ApprovalWord: fmt.Sprint(e.Broker),
+		DryRun: func(context.Context) error {
+			if len(e.Abandon) < len(e.Stranded) {
+				return ops.PartialFailure(1, strandedError(e.Broker, "", e.DecommissionProgress)) // the plan stands
 			}
 			return nil
 		},
@@ -52,33 +52,33 @@ func (e *Evacuation) Change(whenOut ops.Step) ops.Change {
 			if err := e.follow(ctx); err != nil {
 				return err
 			}
-			return whenOut(ctx)
+			return afterRemoval(ctx)
 		},
-		Running:   func() bool { return !e.out },
-		Unbounded: true,
+		Running:   func() bool { return !e.removed },
+		NoTimeout: true,
 	}
 }
 
-func (e *Evacuation) start(ctx context.Context) (err error) {
-	if len(e.GiveUp) > 0 {
-		if _, err := e.step(ctx, private.DecommissionRequest{GiveUp: e.GiveUp}); err != nil {
+func (e *Decommission) start(ctx context.Context) (err error) {
+	if len(e.Abandon) > 0 {
+		if _, err := e.step(ctx, private.DecommissionRequest{Abandon: e.Abandon}); err != nil {
 			return err
 		}
 	}
-	e.Total = e.Left - len(e.GiveUp)
-	if e.Progress, err = e.step(ctx, private.DecommissionRequest{}); err != nil {
+	e.Total = e.Left - len(e.Abandon)
+	if e.DecommissionProgress, err = e.step(ctx, private.DecommissionRequest{}); err != nil {
 		return err
 	}
 	return e.removeIfEmpty(ctx)
 }
 
-func (e *Evacuation) follow(ctx context.Context) (err error) {
-	for err == nil && !e.out {
+func (e *Decommission) follow(ctx context.Context) (err error) {
+	for err == nil && !e.removed {
 		e.Report()
 		if !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
 			return ctx.Err()
 		}
-		if e.Progress, err = e.advance(ctx, e.Progress); err == nil {
+		if e.DecommissionProgress, err = e.advance(ctx, e.DecommissionProgress); err == nil {
 			err = e.removeIfEmpty(ctx)
 		}
 	}
@@ -86,81 +86,81 @@ func (e *Evacuation) follow(ctx context.Context) (err error) {
 }
 
 // removeIfEmpty removes the broker once it has no replica. It fails if that will never be so.
-func (e *Evacuation) removeIfEmpty(ctx context.Context) error {
+func (e *Decommission) removeIfEmpty(ctx context.Context) error {
 	e.Total, e.Unfinished = max(e.Total, e.Left), e.Left > 0 && e.Left == e.Stuck
 	switch {
 	case e.Unfinished:
-		return strandedError(e.Broker, humanize.Count(e.Total-e.Left, "replica")+" moved; ", e.Progress)
+		return strandedError(e.Broker, humanize.Count(e.Total-e.Left, "replica")+" moved; ", e.DecommissionProgress)
 	case e.Left > 0:
 		return nil
 	}
 	err := e.retry(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		err := e.Remove(ctx, e.Progress)
-		if e.Gone && isMissing(err) {
+		err := e.Remove(ctx, e.DecommissionProgress)
+		if e.MayBeRemoved && isMissing(err) {
 			return nil
 		}
-		e.Gone = true // only the answer may be lost
+		e.MayBeRemoved = true // only the answer may be lost
 		return err
 	})
-	e.out = err == nil
+	e.removed = err == nil
 	return err
 }
 
 // BytesLeft estimates how much of the plan is still to be copied.
-func (e *Evacuation) BytesLeft(ctx context.Context, c ops.Client, planned private.Plan) (left int64, known bool) {
+func (e *Decommission) BytesLeft(ctx context.Context, c ops.Client, planned private.RebalancePlan) (left int64, known bool) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	moves, _ := partitionops.RunningMoves(ctx, c, nil) // without them the caller counts partitions
-	moves = slices.DeleteFunc(moves, func(m partitionops.ReplicaMove) bool {
+	moves, _ := partitionops.RunningReassignments(ctx, c, nil) // without them the caller counts partitions
+	moves = slices.DeleteFunc(moves, func(m partitionops.PartitionReassignment) bool {
 		return !slices.Contains(partitionops.Without(m.From, m.To), e.Broker)
 	})
-	waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(max(0, e.Left-e.Moving-e.Stuck))
+	waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(max(0, e.Left-e.Reassigning-e.Stuck))
 	left, known = partitionops.BytesLeft(ctx, c, moves)
 	return waiting + left, known
 }
 
 // retry repeats an unanswered request for up to a minute.
-func (e *Evacuation) retry(ctx context.Context, ask func() error) error {
-	return ops.Retry{Retriable: e.Unanswered, Pause: time.Second, Timeout: time.Minute}.Do(ctx, ask)
+func (e *Decommission) retry(ctx context.Context, ask func() error) error {
+	return ops.Retry{Retriable: e.Retriable, Backoff: time.Second, Timeout: time.Minute}.Do(ctx, ask)
 }
 
 // step sends one request of the decommission, and repeats it until it is answered. That is
 // safe because the requests are idempotent.
-func (e *Evacuation) step(ctx context.Context, q private.DecommissionRequest) (p private.Progress, err error) {
+func (e *Decommission) step(ctx context.Context, q private.DecommissionRequest) (p private.DecommissionProgress, err error) {
 	err = e.retry(ctx, func() (err error) {
-		p, err = e.Ask(q)
+		p, err = e.Send(q)
 		return err
 	})
 	if isMissing(err) { // it was removed, and no partition names it any more
-		return private.Progress{}, nil
+		return private.DecommissionProgress{}, nil
 	}
 	return p, err
 }
 
 // advance continues a decommission that had come as far as before, unless it has been cancelled. It
 // asks for a change only if one is needed.
-func (e *Evacuation) advance(ctx context.Context, before private.Progress) (private.Progress, error) {
+func (e *Decommission) advance(ctx context.Context, before private.DecommissionProgress) (private.DecommissionProgress, error) {
 	p, err := e.step(ctx, private.DecommissionRequest{Status: true})
-	needed := p.Left > p.Moving || p.Incarnation != before.Incarnation
-	if err == nil && needed && !p.Reverses(before) {
+	needed := p.Left > p.Reassigning || p.Incarnation != before.Incarnation
+	if err == nil && needed && !p.CancelledSince(before) {
 		before = p
 		p, err = e.step(ctx, private.DecommissionRequest{Since: &before})
 	}
-	if err == nil && p.Reverses(before) {
-		err = Cancelled(e.Broker, p.Draining || p.Incarnation == "")
+	if err == nil && p.CancelledSince(before) {
+		err = CancelledError(e.Broker, p.Draining || p.Incarnation == "")
 	}
 	return p, err
 }
 
-// Cancelled says that a decommission has stopped. With onlyMoves, the broker may still be
+// CancelledError says that a decommission has stopped. With onlyReassignments, the broker may still be
 // draining.
-func Cancelled(id int32, onlyMoves bool) error {
+func CancelledError(id int32, onlyReassignments bool) error {
 	err := &fault.Error{
 		Kind: fault.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
 	}
-	if onlyMoves {
+	if onlyReassignments {
 		err.Text = fmt.Sprintf("a reassignment away from broker %d was cancelled or replaced; the broker remains in "+
 			"the cluster", id)
 		err.Advice = "run the same command again to continue, or add --cancel to let the broker lead partitions again"
@@ -170,10 +170,10 @@ func Cancelled(id int32, onlyMoves bool) error {
 
 // decommissionEffects describes what the decommission of a broker does, for the confirmation
 // prompt.
-func decommissionEffects(id int32, p private.Progress, givenUp []private.Stranded) []string {
+func decommissionEffects(id int32, p private.DecommissionProgress, abandoned []private.StrandedReplica) []string {
 	moves := fmt.Sprintf("broker %d will hand over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
 	switch {
-	case len(givenUp) > 0:
+	case len(abandoned) > 0:
 		return []string{moves + ", abandon the replicas listed above, and be removed from the cluster"}
 	case len(p.Stranded) > 0:
 		return []string{moves + ", and remain in the cluster with the replicas listed above"}
@@ -181,7 +181,7 @@ func decommissionEffects(id int32, p private.Progress, givenUp []private.Strande
 	return []string{moves + ", and then be removed from the cluster"}
 }
 
-func strandedError(id int32, prefix string, p private.Progress) error {
+func strandedError(id int32, prefix string, p private.DecommissionProgress) error {
 	return &fault.Error{
 		Kind: fault.Precondition,
 		Text: fmt.Sprintf("%sbroker %d remains in the cluster with %s that cannot be moved",

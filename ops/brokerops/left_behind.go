@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// WarnOfLeftBehind names what waits for a person on a live broker, and would leave the cluster with
+// WarnOfStraysAndLosses names what waits for a person on a live broker, and would leave the cluster with
 // it: logs that it has set aside for good, and losses that nobody has dismissed.
-func WarnOfLeftBehind(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
+func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
 	if _, live := cluster.Nodes[id]; !live {
 		return
 	}
@@ -30,7 +30,7 @@ func WarnOfLeftBehind(ctx context.Context, c ops.Client, cluster health.Cluster,
 		}
 	}
 	for _, l := range logs.Losses {
-		if l.Topic != private.Hidden {
+		if l.Topic != private.HiddenName {
 			c.Warn("this data loss report will be removed along with broker %d: %s", id, health.DescribeLoss(l))
 		}
 	}

@@ -15,18 +15,18 @@ import (
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
-// LeftOut is controller.LeftOut for a client. It warns where its choice is weaker than the topic's
+// ValuesForOmitted is controller.ConfigsKeptOnReplace for a client. It warns where its choice is weaker than the topic's
 // own value.
-func LeftOut(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
+func ValuesForOmitted(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, nil, "", anyBroker)
-	chosen := controller.LeftOut(l.Topic, topic, named)
+	chosen := controller.ConfigsKeptOnReplace(l.Topic, topic, named)
 	for _, key := range slices.Sorted(maps.Keys(chosen)) {
-		if harm := config.Weakening(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
+		if harm := config.DescribeWeakening(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
 			c.Warn("topic %s: omitting %s %s", topic, key, harm)
 		}
 	}
-	return chosen, fault.About("topic "+topic, err)
+	return chosen, fault.Wrap("topic "+topic, err)
 }
 
 // WarnOfWeakening names the protections that are lost by an unset. Call it before the change.
@@ -70,7 +70,7 @@ func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all
 	return "", failure
 }
 
-// weakening is config.Weakening for the unset a, which is made together with all other changes.
+// weakening is config.DescribeWeakening for the unset a, which is made together with all other changes.
 func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration, broker int32) (string, error) {
 	described, err := describe(ctx, c, a.Resource)
 	if err != nil {
@@ -81,16 +81,16 @@ func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Al
 		name = ""
 	}
 	was, is := layersOf(described, nil, name, broker), layersOf(described, all, name, broker)
-	return config.Weakening(a.Resource.Scope(), a.Key, was, is), nil
+	return config.DescribeWeakening(a.Resource.Scope(), a.Key, was, is), nil
 }
 
 func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, error) {
 	req := of.Describe(nil)
 	req.IncludeSynonyms = true
-	resp, err := req.RequestWith(ctx, c.Via(c.Kafka))
+	resp, err := req.RequestWith(ctx, c.RequestorFor(c.Kafka))
 	if err != nil || len(resp.Resources) == 0 {
-		return nil, cmp.Or(err, fault.ErrNoAnswer)
+		return nil, cmp.Or(err, fault.ErrNoResult)
 	}
 	r := resp.Resources[0]
-	return r.Configs, fault.Kafka(r.ErrorCode, r.ErrorMessage)
+	return r.Configs, fault.FromCode(r.ErrorCode, r.ErrorMessage)
 }

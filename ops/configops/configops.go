@@ -31,8 +31,8 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	created ...kmsg.CreateTopicsRequestTopic,
 ) ops.Change {
 	var sent []ops.Alteration
-	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
-		if err := refuseHalf(ctx, c, changes); err != nil {
+	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+		if err := rejectPartialChange(ctx, c, changes); err != nil {
 			return err
 		}
 		mirrorops.WarnOfOverwrites(ctx, c, changes)
@@ -42,23 +42,23 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		accepted(sent)
 		WarnOfDeadLetters(ctx, c, sent, created...)
 		c.WarnOfIneffective(ctx, sent)
-		return ops.Partly(len(sent), err)
+		return ops.PartialFailure(len(sent), err)
 	}, func(ctx context.Context) error {
 		WarnOfUnknown(c, sent)
 		defer warnOfLongWaits(ctx, c, sent)
 		return c.WaitForAlterations(ctx, sent)
 	})
 	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
-	ch.Check = func(ctx context.Context) error {
+	ch.Precheck = func(ctx context.Context) error {
 		if taken, err := validate(ctx, c, changes); len(taken) == 0 {
 			return err
 		}
 		return nil
 	}
-	ch.Word, ch.Ordered = "delete", true
+	ch.ApprovalWord, ch.Explicit = "delete", true
 	first := changes[0].Resource
 	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
-		ch.Word = first.Name
+		ch.ApprovalWord = first.Name
 	}
 	return ch
 }
@@ -69,9 +69,9 @@ func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]op
 	return ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
 }
 
-// refuseHalf returns an error if the brokers would take a default and refuse a setting that overrides
+// rejectPartialChange returns an error if the brokers would take a default and refuse a setting that overrides
 // it, or the reverse. The losses and warnings count on both.
-func refuseHalf(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
+func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
 	ofOther := func(a ops.Alteration) bool { return a.Resource != changes[0].Resource }
 	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
 		return nil
@@ -82,7 +82,7 @@ func refuseHalf(ctx context.Context, c ops.Client, changes []ops.Alteration) err
 		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
 		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)
 		if len(some) > 0 && len(some) < len(all) && slices.ContainsFunc(all, isOfBrokers) {
-			return fault.About("no settings were changed, because only some of the changes to "+key+
+			return fault.Wrap("no settings were changed, because only some of the changes to "+key+
 				" and to its broker default would succeed, and they must be applied together", err)
 		}
 	}
@@ -111,12 +111,12 @@ const (
 	// planTimeout keeps a cluster in trouble from holding up the change that is meant to free its
 	// disks.
 	planTimeout = 10 * time.Second
-	mostLines   = 20
+	maxLines    = 20
 )
 
 // Losses says what the changes would delete now, with a line for each topic.
 func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
-	return append(topicLosses(ctx, c, changes, nil), keptLosses(ctx, c, changes)...)
+	return append(topicLosses(ctx, c, changes, nil), deadLetterLosses(ctx, c, changes)...)
 }
 
 // topicLosses leaves out what accepted, a subset of the changes, would delete by itself.
@@ -129,26 +129,26 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/2))
 	defer cancel()
-	p := planner{Client: c, changes: changes}
-	cuts, unseen, err := p.cuts(ctx)
-	var acceptedCuts map[string]cut
+	p := lossPlanner{Client: c, changes: changes}
+	tightenings, unseen, err := p.tightenings(ctx)
+	var acceptedTightenings map[string]tightening
 	if err == nil && len(accepted) > 0 {
-		acceptedCuts, _, err = (&planner{Client: c, changes: accepted}).cuts(ctx)
+		acceptedTightenings, _, err = (&lossPlanner{Client: c, changes: accepted}).tightenings(ctx)
 	}
 	if err != nil {
 		return []string{"cannot determine which records this deletes: " + fault.Text(err)}
 	}
 	var losses []*loss
-	for _, topic := range slices.Sorted(maps.Keys(cuts)) {
-		if rest := cuts[topic].beyond(acceptedCuts[topic]); rest != (cut{}) {
-			losses = append(losses, &loss{cut: rest, topic: topic})
+	for _, topic := range slices.Sorted(maps.Keys(tightenings)) {
+		if rest := tightenings[topic].beyond(acceptedTightenings[topic]); rest != (tightening{}) {
+			losses = append(losses, &loss{tightening: rest, topic: topic})
 		}
 	}
 	losses = p.measure(ctx, losses)
-	for _, l := range losses[:min(len(losses), mostLines)] {
+	for _, l := range losses[:min(len(losses), maxLines)] {
 		lines = append(lines, l.String())
 	}
-	if more := len(losses) - mostLines; more > 0 {
+	if more := len(losses) - maxLines; more > 0 {
 		lines = append(lines, humanize.Count(more, "more topic")+" may also lose records")
 	}
 	if unseen {
@@ -157,18 +157,18 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 	return lines
 }
 
-// planner works out the losses of some changes.
-type planner struct {
+// lossPlanner works out the losses of some changes.
+type lossPlanner struct {
 	ops.Client
 	changes []ops.Alteration
 	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
 	usage   map[string]*ops.Usage        // of those topics; nil until it is needed
 }
 
-// cuts returns how the changes shorten each topic. Where each broker goes by its own defaults, the
+// tightenings returns how the changes shorten each topic. Where each broker goes by its own defaults, the
 // strictest counts, since any replica may come to lead. unseen says that a default gets shorter for
 // topics that are hidden from the user.
-func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _ error) {
+func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]tightening, unseen bool, _ error) {
 	var names []string
 	for _, a := range p.changes {
 		if isTopic(a.Resource) {
@@ -204,22 +204,22 @@ func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _
 			all, seesAll = p.peersOf(ctx, cluster, views), cluster.Partitions.Total <= partitions
 		}
 	}
-	cuts, held := map[string]cut{}, false
+	tightenings, held := map[string]tightening{}, false
 	for id, v := range views {
-		shorter := defaults && cutOf(v.broker, p.changes, "", id, all) != cut{}
-		held = held || defaults && !shorter && cutOf(v.broker, p.changes, "", id, nil) != cut{}
+		shorter := defaults && tighteningOf(v.broker, p.changes, "", id, all) != tightening{}
+		held = held || defaults && !shorter && tighteningOf(v.broker, p.changes, "", id, nil) != tightening{}
 		unseen = unseen || shorter && !seesAll
 		for _, name := range names {
 			settings, described := v.topics[name]
-			answers := slices.ContainsFunc(holders[name], func(id int32) bool { return views[id] != nil })
+			replies := slices.ContainsFunc(holders[name], func(id int32) bool { return views[id] != nil })
 			switch {
-			case answers && !slices.Contains(holders[name], id):
+			case replies && !slices.Contains(holders[name], id):
 			case described && needsDefaults:
-				cuts[name] = cuts[name].and(cutOf(slices.Concat(v.broker, settings), p.changes, name, id, all))
+				tightenings[name] = tightenings[name].combine(tighteningOf(slices.Concat(v.broker, settings), p.changes, name, id, all))
 			case described:
-				cuts[name] = cuts[name].and(cutOf(settings, p.changes, name, id, peersBehind(settings)))
+				tightenings[name] = tightenings[name].combine(tighteningOf(settings, p.changes, name, id, peersFromTopic(settings)))
 			case shorter: // a change of the topic itself is refused if its settings cannot be read
-				cuts[name] = cuts[name].and(cut{unknown: true})
+				tightenings[name] = tightenings[name].combine(tightening{unknown: true})
 			}
 		}
 	}
@@ -228,28 +228,28 @@ func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _
 			"the cluster uses the highest one. After the change, " +
 			"`kctl doctor --only settings-differ` shows each broker's value")
 	}
-	return cuts, unseen, nil
+	return tightenings, unseen, nil
 }
 
 // needsDefaults reports whether a default changes, or takes the place of a topic's own setting.
-func (p *planner) needsDefaults() bool {
+func (p *lossPlanner) needsDefaults() bool {
 	return slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) || a.To == nil })
 }
 
-// view holds the settings as one broker describes them.
-type view struct {
+// brokerView holds the settings as one broker describes them.
+type brokerView struct {
 	broker settings
 	topics map[string]settings
 }
 
 // describe asks all brokers at once, and fails only if none answers.
-func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseBroker, topics []string,
-) (map[int32]*view, error) {
+func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataResponseBroker, topics []string,
+) (map[int32]*brokerView, error) {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) })
 	needsDefaults := p.needsDefaults()
-	answers, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
+	replies, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
 	var asking sync.WaitGroup
 	for i, b := range brokers {
 		req := &kmsg.DescribeConfigsRequest{IncludeSynonyms: true}
@@ -259,20 +259,20 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 		for _, name := range topics {
 			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
 		}
-		to := ops.Piecewise(p.Kafka.Broker(int(b.NodeID)))
+		to := ops.Chunked(p.Kafka.Broker(int(b.NodeID)))
 		if needsDefaults && !changesBrokers { // whoever may change settings may also read them
 			to = ops.Optional(to)
 		}
-		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, to) })
+		asking.Go(func() { replies[i], errs[i] = req.RequestWith(ctx, to) })
 	}
 	asking.Wait()
-	views := map[int32]*view{}
+	views := map[int32]*brokerView{}
 	for i, b := range brokers {
 		if errs[i] != nil {
 			continue
 		}
-		v := &view{topics: map[string]settings{}}
-		for _, r := range answers[i].Resources {
+		v := &brokerView{topics: map[string]settings{}}
+		for _, r := range replies[i].Resources {
 			if r.ResourceType != kmsg.ConfigResourceTypeTopic {
 				v.broker = r.Configs
 			} else if r.ErrorCode == 0 {
@@ -282,7 +282,7 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 		views[b.NodeID] = v
 	}
 	if len(views) == 0 {
-		return nil, cmp.Or(append(errs, fault.ErrNoAnswer)...)
+		return nil, cmp.Or(append(errs, fault.ErrNoResult)...)
 	}
 	return views, nil
 }

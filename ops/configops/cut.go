@@ -47,21 +47,21 @@ type limit struct {
 
 func (l limit) below(other limit) bool { return l.set && (!other.set || l.n < other.n) }
 
-// cut holds the rules that a change makes stricter. The zero value deletes nothing new.
-type cut struct {
+// tightening holds the rules that a change makes stricter. The zero value deletes nothing new.
+type tightening struct {
 	ms, bytes                  limit
 	compacts, untiers, unknown bool
 }
 
-// and returns the stricter of each rule.
-func (c cut) and(other cut) cut {
+// combine returns the stricter of each rule.
+func (c tightening) combine(other tightening) tightening {
 	if other.ms.below(c.ms) {
 		c.ms = other.ms
 	}
 	if other.bytes.below(c.bytes) {
 		c.bytes = other.bytes
 	}
-	return cut{c.ms, c.bytes, c.compacts || other.compacts, c.untiers || other.untiers, c.unknown || other.unknown}
+	return tightening{c.ms, c.bytes, c.compacts || other.compacts, c.untiers || other.untiers, c.unknown || other.unknown}
 }
 
 // settings are described with their synonyms, which show the value that an unset uncovers.
@@ -106,8 +106,8 @@ func layersOf(described settings, changes []ops.Alteration, name string, broker 
 	return l
 }
 
-// cutOf compares what one broker keeps of a topic before and after the changes.
-func cutOf(described settings, changes []ops.Alteration, topic string, broker int32, all peers) (c cut) {
+// tighteningOf compares what one broker keeps of a topic before and after the changes.
+func tighteningOf(described settings, changes []ops.Alteration, topic string, broker int32, all peers) (c tightening) {
 	policyAfter := func(changes []ops.Alteration) policy {
 		l := layersOf(described, changes, topic, broker)
 		l.Peers = sync.OnceValue(func() []config.Peer { return all.after(changes) })

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// namedLetterTopic returns the dead-letter topic that a change gives a group, which may be none.
-func namedLetterTopic(a ops.Alteration) (topic string, ok bool) {
+// deadLetterTopicOf returns the dead-letter topic that a change gives a group, which may be none.
+func deadLetterTopicOf(a ops.Alteration) (topic string, ok bool) {
 	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopic
 	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
 }
@@ -35,7 +35,7 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
 	defer cancel()
 	for _, a := range changes {
-		topic, ok := namedLetterTopic(a)
+		topic, ok := deadLetterTopicOf(a)
 		if !ok || topic == "" {
 			continue
 		}
@@ -54,12 +54,12 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 			c.Warn("%s: cannot check whether the dead-letter topic is usable: %s", a.Resource, fault.Text(err))
 			continue
 		}
-		conf, known := letterRules(ctx, c, changes)
+		conf, known := deadLetterConfig(ctx, c, changes)
 		conf.Topic = topic
 		topics, _ := topicsOf(ctx, c, a.Resource.Name) // otherwise this is left to the diagnosis
 		read := slices.ContainsFunc(topics, func(t private.TopicProgress) bool { return t.Topic == topic })
-		if t := share.CheckDeadLetters(conf, layers, exists, read); t.Fault != "" {
-			s := health.ExplainLetters(a.Resource.Name, t)
+		if t := share.CheckDeadLetterTopic(conf, layers, exists, read); t.Fault != "" {
+			s := health.DiagnoseDeadLetterTopic(a.Resource.Name, t)
 			if !known {
 				s.Text += " This assumes the default broker settings, because the actual settings cannot be read."
 			}
@@ -68,9 +68,9 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 	}
 }
 
-// letterRules returns the brokers' part of the settings for dead letters as it is after the changes,
+// deadLetterConfig returns the brokers' part of the settings for dead letters as it is after the changes,
 // or the defaults if it is not known.
-func letterRules(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
+func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
 	var described settings
 	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
 		described, _ = describe(ctx, c.Optionally(), ops.BrokerResource(ids[0]))
@@ -91,16 +91,16 @@ func topicsOf(ctx context.Context, c ops.Client, group string) (topics []private
 	return p.Topics, p.AtMs != 0 && !p.Hidden && !p.Unsure
 }
 
-// mayHaveLetterTopic reports false if a group is known to have no dead-letter topic.
-func mayHaveLetterTopic(ctx context.Context, c ops.Client, group ops.Resource) bool {
+// mayHaveDeadLetterTopic reports false if a group is known to have no dead-letter topic.
+func mayHaveDeadLetterTopic(ctx context.Context, c ops.Client, group ops.Resource) bool {
 	rows, err := c.Optionally().ConfigRows(ctx, group, []string{config.DeadLetterTopic})
 	return err != nil || slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Value != nil && *r.Value != "" })
 }
 
-// keptLosses names the records that wait for a dead-letter topic which the changes unset.
-func keptLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+// deadLetterLosses names the records that wait for a dead-letter topic which the changes unset.
+func deadLetterLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
 	for _, a := range changes {
-		if topic, ok := namedLetterTopic(a); !ok || topic != "" || !mayHaveLetterTopic(ctx, c, a.Resource) {
+		if topic, ok := deadLetterTopicOf(a); !ok || topic != "" || !mayHaveDeadLetterTopic(ctx, c, a.Resource) {
 			continue
 		}
 		topics, whole := topicsOf(ctx, c, a.Resource.Name)

@@ -15,9 +15,9 @@ import (
 
 // Deletion deletes one or more topics. judge gets the outcome of each, as in ops.TopicCreation.
 func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
-	judge func(ops.TopicOutcome) error,
+	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
-	ch := deletion(ctx, c, topics, judge)
+	ch := deletion(ctx, c, topics, onOutcome)
 	if grace := archiveops.DeleteGrace(ctx, c); grace > 0 {
 		ch.Reversible = true
 		ch.Losses = withLosses(ch.Losses, "the console (Topics > Deleted) or `kctl topic undelete` can restore the "+
@@ -27,13 +27,13 @@ func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 }
 
 func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
-	judge func(ops.TopicOutcome) error,
+	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
 	var names []string
 	var losses []*loss
 	for _, t := range topics {
-		deed := "will be deleted with all records in its " + humanize.Count(len(t.Partitions), "partition")
-		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, deed: deed, whole: true})
+		action := "will be deleted with all records in its " + humanize.Count(len(t.Partitions), "partition")
+		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, action: action, whole: true})
 	}
 	undeletable := sync.OnceValues(func() ([]ops.TopicOutcome, error) { return ops.Undeletable(ctx, c, topics) })
 	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
@@ -43,11 +43,11 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 			}
 		}
 	}
-	mirrorops.WarnOfNewCopies(ctx, c, names)
-	ch := c.TopicDeletion(topics, undeletable, judge)
-	ch.Losses, ch.Counted, ch.Word = (&planner{Client: c, topics: topics}).lines(losses...), true, names[0]
+	mirrorops.WarnOfRecreatedTopics(ctx, c, names)
+	ch := c.TopicDeletion(topics, undeletable, onOutcome)
+	ch.Losses, ch.AlwaysShowLosses, ch.ApprovalWord = (&lossPlanner{Client: c, topics: topics}).lines(losses...), true, names[0]
 	if len(names) > 1 {
-		ch.Word = fmt.Sprintf("%d topics", len(names))
+		ch.ApprovalWord = fmt.Sprintf("%d topics", len(names))
 	}
 	return ch
 }

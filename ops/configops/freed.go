@@ -16,7 +16,7 @@ const noticeableBytes = 256 << 10
 
 // describeFreed returns a clause on the space that a lower retention frees. That can be much less
 // than the size of the records at stake. young has the first offsets that retention.ms keeps.
-func (l *loss) describeFreed(ctx context.Context, c ops.Client, young map[ops.TopicPartition]int64) string {
+func (l *loss) describeFreed(ctx context.Context, c ops.Client, firstRetained map[ops.TopicPartition]int64) string {
 	if !l.ms.set && !l.bytes.set || l.size < noticeableBytes {
 		return ""
 	}
@@ -34,7 +34,7 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, young map[ops.To
 	period := grace.Period(time.Duration(min(l.ms.n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond)
 	var freed, delayed int64
 	for partition, segments := range logs {
-		start := young[affected[partition]]
+		start := firstRetained[affected[partition]]
 		all := segments.Freed(start, keep)
 		if i := segments.FirstWrittenWithin(period.Milliseconds()); i >= 0 {
 			start = min(start, segments.Ends[i]-1)

@@ -17,11 +17,11 @@ func ImpliedLosses(ctx context.Context, c ops.Client, changes []ops.Alteration, 
 		accepted := slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !stated(a) })
 		lines = topicLosses(ctx, c, changes, accepted)
 	}
-	return append(lines, keptLosses(ctx, c, implied)...)
+	return append(lines, deadLetterLosses(ctx, c, implied)...)
 }
 
 // beyond returns the rules of c that are stricter than those of accepted.
-func (c cut) beyond(accepted cut) cut {
+func (c tightening) beyond(accepted tightening) tightening {
 	if !c.ms.below(accepted.ms) {
 		c.ms = limit{}
 	}

@@ -24,41 +24,41 @@ import (
 
 // loss is what a cut, a trim or a deletion takes from one topic.
 type loss struct {
-	cut
+	tightening
 	// A trim or a deletion has no cut. It says itself what it does, and takes the whole topic or the
 	// records before some offsets.
-	deed   string
+	action string
 	whole  bool
 	before map[ops.TopicPartition]int64
 
-	topic   string
-	ranges  []ops.PartitionLog // each End is that of the offsets at stake
-	records int64
-	size    int64
-	unsized bool
-	guessed bool  // records can be too few
-	err     error // why the records are unknown
-	unread  []string
+	topic     string
+	ranges    []ops.PartitionLog // each End is that of the offsets at stake
+	records   int64
+	size      int64
+	unsized   bool
+	estimated bool  // records can be too few
+	err       error // why the records are unknown
+	unread    []string
 	// hiddenGroups says that groups which are not in unread may not have read the records either.
 	hiddenGroups bool
 	freed        string // see describeFreed
 }
 
-// askedAtOnce is how many topics or groups a plan asks about at a time.
-const askedAtOnce = 8
+// maxConcurrentQueries is how many topics or groups a plan asks about at a time.
+const maxConcurrentQueries = 8
 
 // measure counts the records of some losses, and finds the groups that have not read them. It
 // returns the largest loss first, and leaves out the cuts that take nothing.
-func (p *planner) measure(ctx context.Context, losses []*loss) []*loss {
+func (p *lossPlanner) measure(ctx context.Context, losses []*loss) []*loss {
 	if len(losses) == 0 {
 		return nil
 	}
 	sizes := ops.LeaderSizes(ctx, p.Client, p.topics)
 	archived := archiveops.TieredBytes(ctx, p.Client)
-	tasks.Each(askedAtOnce, len(losses), func(i int) {
+	tasks.Each(maxConcurrentQueries, len(losses), func(i int) {
 		losses[i].err = losses[i].count(ctx, p.Client, sizes, archived[losses[i].topic])
 	})
-	losses = slices.DeleteFunc(losses, func(l *loss) bool { return l.deed == "" && l.err == nil && l.records == 0 })
+	losses = slices.DeleteFunc(losses, func(l *loss) bool { return l.action == "" && l.err == nil && l.records == 0 })
 	if slices.ContainsFunc(losses, func(l *loss) bool { return l.err == nil && l.records > 0 }) {
 		p.findUnread(ctx, losses)
 	}
@@ -67,7 +67,7 @@ func (p *planner) measure(ctx context.Context, losses []*loss) []*loss {
 }
 
 // lines returns Change.Losses for trims or deletions.
-func (p *planner) lines(losses ...*loss) func(context.Context) ([]string, error) {
+func (p *lossPlanner) lines(losses ...*loss) func(context.Context) ([]string, error) {
 	return func(ctx context.Context) (lines []string, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, min(planTimeout, p.Timeout/2))
 		defer cancel()
@@ -85,11 +85,11 @@ func (p *planner) lines(losses ...*loss) func(context.Context) ([]string, error)
 func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map[ops.TopicPartition]int64) {
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
 	defer cancel()
-	p := planner{Client: c}
+	p := lossPlanner{Client: c}
 	p.topics, _ = c.Topics(ctx, topics, true) // without them the sizes are unknown
 	var losses []*loss
 	for _, topic := range topics {
-		losses = append(losses, &loss{topic: topic, deed: "will lose records", whole: before == nil, before: before})
+		losses = append(losses, &loss{topic: topic, action: "will lose records", whole: before == nil, before: before})
 	}
 	for _, l := range p.measure(ctx, losses) {
 		if len(l.unread) > 0 {
@@ -107,10 +107,10 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archive
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	logs, err := c.Logs(ctx, []string{l.topic}, kgo.ReadUncommitted())
-	young := l.before
+	firstRetained := l.before
 	if err == nil && l.ms.set {
 		at, _ := ops.ParsePosition(ops.TimePosition(time.UnixMilli(max(0, c.Now().UnixMilli()-l.ms.n)))) // valid
-		young, err = c.Resolve(ctx, at, logs)
+		firstRetained, err = c.Resolve(ctx, at, logs)
 	}
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archive
 		held := g.End - g.Start
 		size, sized := sizes.Bytes[g.TopicPartition]
 		size, sized = max(size, fraction(archived, held, all)), sized && !sizes.Partial[l.topic]
-		lost := max(0, young[g.TopicPartition]-g.Start)
+		lost := max(0, firstRetained[g.TopicPartition]-g.Start)
 		switch {
 		case l.whole || l.compacts || l.untiers || lost >= held:
 			lost = held
@@ -135,7 +135,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archive
 		case l.bytes.set && size > l.bytes.n:
 			local, known := segments()[g.Partition]
 			lost = max(lost, held-fraction(held, l.bytes.n, size), firstKept(local, l.bytes.n)-g.Start)
-			l.guessed = l.guessed || !known || archived > 0
+			l.estimated = l.estimated || !known || archived > 0
 		}
 		if lost == 0 {
 			continue
@@ -144,7 +144,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archive
 		l.ranges, l.records = append(l.ranges, g), l.records+lost
 		l.size, l.unsized = l.size+fraction(size, lost, held), l.unsized || !sized
 	}
-	l.freed = l.describeFreed(ctx, c, young)
+	l.freed = l.describeFreed(ctx, c, firstRetained)
 	return nil
 }
 
@@ -155,7 +155,7 @@ func fraction(n, part, whole int64) int64 {
 
 // findUnread notes the groups that have not read the records. A group without a committed offset
 // has read none.
-func (p *planner) findUnread(ctx context.Context, losses []*loss) {
+func (p *lossPlanner) findUnread(ctx context.Context, losses []*loss) {
 	if p.usage == nil {
 		p.usage = groupops.TopicUsage(ctx, p.Client, p.topics, true)
 	}
@@ -172,7 +172,7 @@ func (p *planner) findUnread(ctx context.Context, losses []*loss) {
 	}
 	groups := slices.Sorted(maps.Keys(topicsOf))
 	offsets, errs := make([]map[ops.TopicPartition]int64, len(groups)), make([]error, len(groups))
-	tasks.Each(askedAtOnce, len(groups), func(i int) {
+	tasks.Each(maxConcurrentQueries, len(groups), func(i int) {
 		offsets[i], errs[i] = groupops.ResumeOffsets(ctx, p.Client, groups[i], topicsOf[groups[i]])
 	})
 	for i, committed := range offsets {
@@ -194,7 +194,7 @@ func (p *planner) findUnread(ctx context.Context, losses []*loss) {
 
 func (l *loss) String() string {
 	var rules []string
-	words := func(key string, l limit) string { return ops.TopicResource("").Explain(key, fmt.Sprint(l.n)).Words }
+	words := func(key string, l limit) string { return ops.TopicResource("").Explain(key, fmt.Sprint(l.n)).Display }
 	if l.ms.set {
 		rules = append(rules, "older than "+words(retentionTime, l.ms))
 	}
@@ -209,7 +209,7 @@ func (l *loss) String() string {
 	}
 	text := l.topic + " will lose the records that are " + strings.Join(rules, " or ")
 	if len(rules) == 0 {
-		text = l.topic + " " + cmp.Or(l.deed, "may lose records")
+		text = l.topic + " " + cmp.Or(l.action, "may lose records")
 	}
 	if l.err != nil {
 		return text + "; the number of records is unknown: " + fault.Text(l.err)
@@ -222,14 +222,14 @@ func (l *loss) String() string {
 		size = "size unknown"
 	}
 	bound := "up to"
-	if l.guessed {
+	if l.estimated {
 		bound = "about"
 	}
 	text += fmt.Sprintf(": %s %s, %s", bound, humanize.Count(int(l.records), "record"), size)
 	if len(l.unread) > 0 {
-		text += "; not yet consumed by group " + strings.Join(l.unread[:min(len(l.unread), mostLines)], ", group ")
+		text += "; not yet consumed by group " + strings.Join(l.unread[:min(len(l.unread), maxLines)], ", group ")
 	}
-	if more := len(l.unread) - mostLines; more > 0 {
+	if more := len(l.unread) - maxLines; more > 0 {
 		text += " and " + humanize.Count(more, "more group")
 	}
 	if l.hiddenGroups {

@@ -17,7 +17,7 @@ import (
 // Purge deletes topics as Deletion does, and erases their logs and those of some topics that are
 // already deleted.
 func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResponseTopic,
-	deleted []private.DeletedTopic, judge func(ops.TopicOutcome) error,
+	deleted []private.DeletedTopic, onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
 	var refs []private.TopicRef
 	var lines []string
@@ -26,21 +26,21 @@ func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResp
 		lines = append(lines, fmt.Sprintf("the topic %s that was deleted at %s (%s) will be erased",
 			t.Name, humanize.Timestamp(t.DeletedMs), humanize.Size(t.Bytes)))
 	}
-	ch := ops.Change{Losses: ops.Loses(), Counted: true}
+	ch := ops.Change{Losses: ops.KnownLosses(), AlwaysShowLosses: true}
 	if len(topics) > 0 {
 		ch = deletion(ctx, c.Client, topics, func(o ops.TopicOutcome) error {
 			i := slices.IndexFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return *t.Topic == o.Topic })
 			if i >= 0 && o.Err == nil {
 				refs = append(refs, private.TopicRef{Name: o.Topic, ID: ops.TopicID(topics[i].TopicID)})
 			}
-			return judge(o)
+			return onOutcome(o)
 		})
 	}
 	lines = append(lines, "`kctl topic undelete` cannot restore a purged topic")
 	if n := len(topics) + len(deleted); n > 1 {
-		ch.Word = fmt.Sprintf("%d topics", n)
+		ch.ApprovalWord = fmt.Sprintf("%d topics", n)
 	} else if len(deleted) == 1 {
-		ch.Word = deleted[0].Name
+		ch.ApprovalWord = deleted[0].Name
 	}
 	thenPurge := func(first ops.Step, dryRun bool) ops.Step {
 		return func(ctx context.Context) error {
@@ -49,7 +49,7 @@ func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResp
 		}
 	}
 	ch.Losses = withLosses(ch.Losses, lines...)
-	ch.Rehearse, ch.Apply = thenPurge(ch.Rehearse, true), thenPurge(ch.Apply, false)
+	ch.DryRun, ch.Apply = thenPurge(ch.DryRun, true), thenPurge(ch.Apply, false)
 	return ch
 }
 

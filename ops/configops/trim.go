@@ -30,7 +30,7 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 		// If the protection or the cleanup policy is unknown, the brokers decide.
 		protection, _ := c.Protection(ctx, topic)
 		policy, _ := c.Optionally().ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy})
-		err = cmp.Or(ops.PolicyViolation(protection.CheckTrim(topic)), refuseTrim(topics[0], policy))
+		err = cmp.Or(ops.PolicyViolation(protection.CheckTrim(topic)), checkTrimmable(topics[0], policy))
 	}
 	if err != nil {
 		return nil, ops.Change{}, err
@@ -47,35 +47,35 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 	if len(spans) == 0 {
 		return rows, ops.Change{}, err
 	}
-	if more := len(spans) - mostLines; more > 0 {
-		spans = append(spans[:mostLines], "and in "+humanize.Count(more, "more partition"))
+	if more := len(spans) - maxLines; more > 0 {
+		spans = append(spans[:maxLines], "and in "+humanize.Count(more, "more partition"))
 	}
-	l.deed = "will lose the records at offsets " + strings.Join(spans, ", ")
+	l.action = "will lose the records at offsets " + strings.Join(spans, ", ")
 	return rows, ops.Change{
 		Losses: func(ctx context.Context) ([]string, error) {
-			lines, err := (&planner{Client: c, topics: topics}).lines(l)(ctx)
+			lines, err := (&lossPlanner{Client: c, topics: topics}).lines(l)(ctx)
 			return append(lines, freedByTrim(ctx, c, topic, rows)), err
 		},
-		Counted: true, Word: topic,
-		Check: func(ctx context.Context) error {
+		AlwaysShowLosses: true, ApprovalWord: topic,
+		Precheck: func(ctx context.Context) error {
 			if ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, topic)[topic] {
-				return fault.About("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
+				return fault.Wrap("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
 			}
 			return nil
 		},
 		Apply: func(ctx context.Context) error {
 			// DeleteRecords has no topic id, and the user may have spent a long time at the question.
 			if now, err := c.Topics(ctx, []string{topic}, true); err == nil && now[0].TopicID != topics[0].TopicID {
-				return fault.About("topic "+topic, ops.ErrRecreated)
+				return fault.Wrap("topic "+topic, ops.ErrRecreated)
 			}
 			return trim(ctx, c, rows)
 		},
 	}, nil
 }
 
-// refuseTrim returns an error for a topic that the brokers would refuse to trim, so that a dry run
+// checkTrimmable returns an error for a topic that the brokers would refuse to trim, so that a dry run
 // fails too. The error says how to free space instead.
-func refuseTrim(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
+func checkTrimmable(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 	if t.IsInternal {
 		return &fault.Error{
 			Kind: fault.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
@@ -88,7 +88,7 @@ func refuseTrim(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 				Kind: fault.Precondition,
 				Text: "topic " + *t.Topic + " is compacted and cannot be trimmed, because that would delete the " +
 					"latest value of some keys",
-				Advice: "write tombstones, or allow deletion with `kctl topic alter " + humanize.ShellWord(*t.Topic) +
+				Advice: "write tombstones, or allow deletion with `kctl topic alter " + humanize.ShellQuote(*t.Topic) +
 					" -c cleanup.policy=compact,delete`, which also makes retention.ms apply",
 			}
 		}
@@ -137,12 +137,12 @@ func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
 		switch outcome, sent := trimmed[r.TopicPartition]; {
 		case outcome.Err != nil:
 			rows[i].Status, rows[i].NewStart = ops.Failed, r.Start
-			errs = append(errs, fault.About(r.String(), outcome.Err))
+			errs = append(errs, fault.Wrap(r.String(), outcome.Err))
 		case sent:
 			rows[i].Status, rows[i].NewStart = ops.Done, outcome.Start
 		}
 	}
-	return fault.All(errs...)
+	return fault.Join(errs...)
 }
 
 // freedByTrim says how much space a trim will free, and when.

@@ -10,16 +10,16 @@ import (
 
 func TestTrimNeverDeletesTheLastValueOfAKey(t *testing.T) {
 	for _, c := range []struct {
-		policy            string
-		internal, refused bool
+		policy             string
+		internal, rejected bool
 	}{
 		{"delete", false, false},
 		{"compact,delete", false, false},
 		{"compact", false, true},
 		{"delete", true, true},
 	} {
-		err := refuseTrim(kmsg.MetadataResponseTopic{Topic: new("t"), IsInternal: c.internal}, []ops.ConfigRow{{Value: &c.policy}})
-		if (err != nil) != c.refused {
+		err := checkTrimmable(kmsg.MetadataResponseTopic{Topic: new("t"), IsInternal: c.internal}, []ops.ConfigRow{{Value: &c.policy}})
+		if (err != nil) != c.rejected {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

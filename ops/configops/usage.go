@@ -57,7 +57,7 @@ func usageLines(topic string, u *ops.Usage, writers ops.Writers, now time.Time) 
 	return []string{written, "groups of " + topic + ": " + consumed}
 }
 
-func producerText(w private.Writer) string {
+func producerText(w private.ProducerStats) string {
 	if w.WroteAgoMs < 0 {
 		return ops.ClientText(w.Client) + " (all writes rejected)"
 	}
@@ -67,8 +67,8 @@ func producerText(w private.Writer) string {
 // listText joins the first items of a list. missing has the reasons why it may be incomplete, and
 // none is the text for a list that is known to be empty.
 func listText(items, missing []string, none string) string {
-	text, why := strings.Join(items[:min(len(items), mostLines)], ", "), strings.Join(missing, "; ")
-	if more := len(items) - mostLines; more > 0 {
+	text, why := strings.Join(items[:min(len(items), maxLines)], ", "), strings.Join(missing, "; ")
+	if more := len(items) - maxLines; more > 0 {
 		text += " and " + humanize.Number(int64(more)) + " more"
 	}
 	switch {

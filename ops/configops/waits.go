@@ -28,8 +28,8 @@ func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration
 	defer cancel()
 	lags, _ := private.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
 	for _, p := range lags.Progress {
-		for _, s := range health.Explain(p) {
-			if s.Reason == health.WillLose {
+		for _, s := range health.DiagnoseGroup(p) {
+			if s.Reason == health.ReasonLossImminent {
 				c.Warn("group %s: %s Advice: %s", p.Group, s.Text, s.Advice)
 			}
 		}

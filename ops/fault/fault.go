@@ -48,25 +48,25 @@ func Invalidf(format string, args ...any) error {
 	return &Error{Kind: Invalid, Text: fmt.Sprintf(format, args...)}
 }
 
-// About prefixes an error with its subject, keeping its kind and advice. It returns nil for nil.
-func About(thing string, err error) error {
+// Wrap prefixes an error with its subject, keeping its kind and advice. It returns nil for nil.
+func Wrap(thing string, err error) error {
 	if err == nil {
 		return nil
 	}
 	return &Error{Text: thing, Err: err}
 }
 
-// clientLacksController is the text of an error whose type franz-go does not export.
-const clientLacksController = "broker replied that the controller broker is not available"
+// noControllerText is the text of an error whose type franz-go does not export.
+const noControllerText = "broker replied that the controller broker is not available"
 
-// LacksController reports whether a request was not sent because no broker knew a controller.
-func LacksController(err error) bool {
-	return err != nil && strings.Contains(err.Error(), clientLacksController)
+// IsNoController reports whether a request was not sent because no broker knew a controller.
+func IsNoController(err error) bool {
+	return err != nil && strings.Contains(err.Error(), noControllerText)
 }
 
-// Text is the error with Kafka's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
+// Text is the error with FromCode's name and number in it: UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
-	text := Plain(err.Error())
+	text := Reword(err.Error())
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
 		return text
@@ -88,15 +88,15 @@ func (b *BrokerError) Error() string { return b.code.Message + ": " + b.Message 
 
 func (b *BrokerError) Unwrap() error { return b.code }
 
-// Kafka is the error of a response's code and message, nil for code 0.
-func Kafka(code int16, message *string) error {
+// FromCode is the error of a response's code and message, nil for code 0.
+func FromCode(code int16, message *string) error {
 	if message == nil {
 		return kerr.ErrorForCode(code)
 	}
 	return WithMessage(kerr.ErrorForCode(code), *message)
 }
 
-// WithMessage adds the broker's message to an error that has a Kafka code.
+// WithMessage adds the broker's message to an error that has a FromCode code.
 func WithMessage(err error, message string) error {
 	if k, ok := errors.AsType[*kerr.Error](err); ok && message != "" {
 		return &BrokerError{k, message}
@@ -104,17 +104,17 @@ func WithMessage(err error, message string) error {
 	return err
 }
 
-// ErrNoAnswer is the outcome of an item that a response leaves out.
-var ErrNoAnswer = errors.New("the broker's response has no result for this item")
+// ErrNoResult is the outcome of an item that a response leaves out.
+var ErrNoResult = errors.New("the broker's response has no result for this item")
 
-// Item returns the outcome for one item of a request, such as a topic. An item that is missing from
+// ItemError returns the outcome for one item of a request, such as a topic. An item that is missing from
 // the response has failed, with the error of the whole request if there is one.
-func Item(found bool, own, request error) error {
+func ItemError(found bool, own, request error) error {
 	if found {
 		return own
 	}
 	if request == nil {
-		return ErrNoAnswer
+		return ErrNoResult
 	}
 	return requestError{request}
 }
@@ -124,8 +124,8 @@ type requestError struct{ error }
 
 func (e requestError) Unwrap() error { return e.error }
 
-// foldRequests keeps one error of all that are About items of the same failed request.
-func foldRequests(errs Several) (out Several) {
+// mergeRequestErrors keeps one error of all that are Wrap items of the same failed request.
+func mergeRequestErrors(errs MultiError) (out MultiError) {
 	type folded struct {
 		*Error
 		more int
@@ -152,11 +152,11 @@ func foldRequests(errs Several) (out Several) {
 	return out
 }
 
-// Several is two or more independent errors. The first decides the kind. It does not unwrap, so
+// MultiError is two or more independent errors. The first decides the kind. It does not unwrap, so
 // that a caller who tolerates one cause does not overlook the others.
-type Several []error
+type MultiError []error
 
-func (s *Several) Error() string {
+func (s *MultiError) Error() string {
 	var texts []string
 	for _, err := range *s {
 		texts = append(texts, Text(err))
@@ -165,27 +165,27 @@ func (s *Several) Error() string {
 }
 
 // First is the error that decides the kind.
-func (s *Several) First() error { return (*s)[0] }
+func (s *MultiError) First() error { return (*s)[0] }
 
-// All combines the errors that are not nil.
-func All(errs ...error) error { return Each(errs, func(err error) error { return err }) }
+// Join combines the errors that are not nil.
+func Join(errs ...error) error { return ForEach(errs, func(err error) error { return err }) }
 
-// Each calls do for every element and combines the errors, so that one failure, such as a missing
-// topic, does not hide the others. The failure of a whole request (see Item) is told once.
-func Each[T any](things []T, do func(T) error) error {
-	var errs Several
+// ForEach calls do for every element and combines the errors, so that one failure, such as a missing
+// topic, does not hide the others. The failure of a whole request (see ItemError) is told once.
+func ForEach[T any](things []T, do func(T) error) error {
+	var errs MultiError
 	for _, t := range things {
 		if err := do(t); err != nil {
 			errs = append(errs, err)
 		}
 	}
-	if errs = foldRequests(errs); len(errs) < 2 {
+	if errs = mergeRequestErrors(errs); len(errs) < 2 {
 		return errors.Join(errs...)
 	}
 	return &errs
 }
 
-// ErrDenied matches a refusal that has no Kafka code, such as that of an OAuth issuer.
+// ErrDenied matches a refusal that has no FromCode code, such as that of an OAuth issuer.
 var ErrDenied = errors.New("denied")
 
 // IsDenied reports whether err is a refused login or a missing permission.

@@ -11,20 +11,20 @@ import (
 
 // Go and franz-go describe an unreachable broker in their own terms, and export no types for most
 // of these errors. All code that shows an error or a warning therefore passes its text through
-// Plain.
+// Reword.
 
 const (
-	clientLacksRequest = "broker is too old; the broker has already indicated it will not know how to handle the request"
-	clientLacksKey     = "request key is unknown"
-	clientCannotEncode = "request has a field too long to encode"
+	brokerTooOldText = "broker is too old; the broker has already indicated it will not know how to handle the request"
+	unknownKeyText   = "request key is unknown"
+	fieldTooLongText = "request has a field too long to encode"
 )
 
-// Plain replaces the error phrases of Go and franz-go in a text by plain words.
-func Plain(text string) string {
+// Reword replaces the error phrases of Go and franz-go in a text by plain words.
+func Reword(text string) string {
 	return strings.NewReplacer(
-		clientLacksController, "the cluster has no controller",
-		clientLacksRequest, "the broker does not support this request",
-		clientCannotEncode, "a name or value exceeds the Kafka protocol's limit of 32767 bytes",
+		noControllerText, "the cluster has no controller",
+		brokerTooOldText, "the broker does not support this request",
+		fieldTooLongText, "a name or value exceeds the Kafka protocol's limit of 32767 bytes",
 		"context deadline exceeded", "timed out",
 		"context canceled", "the request was cancelled before a response arrived",
 		"i/o timeout", "timed out",
@@ -39,23 +39,23 @@ func Plain(text string) string {
 	).Replace(text)
 }
 
-// IsUnsupported reports whether a broker lacks a request: it is Apache Kafka, or too old.
+// IsUnsupported reports whether a broker lacks a request: it is Apache FromCode, or too old.
 func IsUnsupported(err error) bool {
 	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) ||
-		strings.Contains(err.Error(), clientLacksRequest) || strings.Contains(err.Error(), clientLacksKey))
+		strings.Contains(err.Error(), brokerTooOldText) || strings.Contains(err.Error(), unknownKeyText))
 }
 
 // IsTooLong reports whether a request was not sent because one of its strings is too long.
 func IsTooLong(err error) bool {
-	return err != nil && strings.Contains(err.Error(), clientCannotEncode)
+	return err != nil && strings.Contains(err.Error(), fieldTooLongText)
 }
 
-var errorCode = pattern.Lazy(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
+var errorCode = pattern.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
-// WithoutCodes is Plain for a page. It also removes the names of Kafka's error codes, and keeps the
+// WithoutCodes is Reword for a page. It also removes the names of FromCode's error codes, and keeps the
 // descriptions that follow them.
 func WithoutCodes(text string) string {
-	return errorCode().ReplaceAllStringFunc(Plain(text), func(match string) string {
+	return errorCode().ReplaceAllStringFunc(Reword(text), func(match string) string {
 		name := match[:strings.IndexAny(match, " :")]
 		for code := int16(-1); code < 256; code++ {
 			if k := kerr.TypedErrorForCode(code); k != nil && k.Message == name {

@@ -51,7 +51,7 @@ func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[str
 	for _, topic := range topics {
 		req.Resources = append(req.Resources, ops.TopicResource(topic).Describe([]string{"cleanup.policy"}).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, ops.Optional(ops.Piecewise(c.Kafka)))
+	resp, err := req.RequestWith(ctx, ops.Optional(ops.Chunked(c.Kafka)))
 	if err != nil {
 		return nil
 	}
@@ -64,9 +64,9 @@ func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[str
 	return compacted
 }
 
-// Counted returns the partitions that count towards the group's lag: all except those of its
+// CountedPartitions returns the partitions that count towards the group's lag: all except those of its
 // Changelogs and FormerTopics.
-func (g *ConsumerGroup) Counted() []GroupPartition {
+func (g *ConsumerGroup) CountedPartitions() []GroupPartition {
 	if len(g.Changelogs)+len(g.FormerTopics) == 0 {
 		return g.Partitions
 	}

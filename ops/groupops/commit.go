@@ -16,26 +16,26 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-func MovesByGroup(moves []OffsetMove) map[string][]*OffsetMove {
-	out := map[string][]*OffsetMove{}
-	for i, m := range moves {
-		out[m.Group] = append(out[m.Group], &moves[i])
+func ChangesByGroup(changes []OffsetChange) map[string][]*OffsetChange {
+	out := map[string][]*OffsetChange{}
+	for i, m := range changes {
+		out[m.Group] = append(out[m.Group], &changes[i])
 	}
 	return out
 }
 
-// RefuseMembers returns an error if any of the groups has members. Callers use it before they
+// RequireNoMembers returns an error if any of the groups has members. Callers use it before they
 // change the first group.
-func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
-	return fault.Each(groups, func(group string) error {
+func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error {
+	return fault.ForEach(groups, func(group string) error {
 		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports a group that cannot be reached
-			return hasMembers(group, nil)
+			return hasMembersError(group, nil)
 		}
 		return nil
 	})
 }
 
-func hasMembers(group string, cause error) error {
+func hasMembersError(group string, cause error) error {
 	return &fault.Error{
 		Kind: fault.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed",
 		Err: cause,
@@ -45,12 +45,12 @@ func hasMembers(group string, cause error) error {
 	}
 }
 
-func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
-	byGroup := MovesByGroup(moves)
-	return fault.Each(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+func CommitChanges(ctx context.Context, c ops.Client, changes []OffsetChange) error {
+	byGroup := ChangesByGroup(changes)
+	return fault.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
 		var first error // every move needs its status, so a failure does not end the loop
-		size := func(m *OffsetMove) int { return len(group) + len(m.Topic) + len(m.metadata) }
-		for _, some := range ops.Pieces(byGroup[group], size) {
+		size := func(m *OffsetChange) int { return len(group) + len(m.Topic) + len(m.metadata) }
+		for _, some := range ops.Chunks(byGroup[group], size) {
 			first = cmp.Or(first, commitGroup(ctx, c, group, some))
 		}
 		return first
@@ -58,14 +58,14 @@ func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
 }
 
 // commitGroup commits a group's offsets without being a member, which a coordinator allows while
-// the group has no members. It sets the status of each OffsetMove from the response.
-func commitGroup(ctx context.Context, c ops.Client, group string, moves []*OffsetMove) error {
+// the group has no members. It sets the status of each OffsetChange from the response.
+func commitGroup(ctx context.Context, c ops.Client, group string, changes []*OffsetChange) error {
 	offsets := kadm.Offsets{}
-	for _, m := range moves {
+	for _, m := range changes {
 		offsets.Add(kadm.Offset{Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata})
 	}
 	var resp kadm.OffsetResponses
-	share := moves[0].share
+	share := changes[0].share
 	if !share {
 		share, _ = isShare(ctx, c, group) // the coordinator rejects a commit for the wrong type
 	}
@@ -77,42 +77,42 @@ func commitGroup(ctx context.Context, c ops.Client, group string, moves []*Offse
 		}
 		return cmp.Or(err, resp.Error())
 	})
-	for _, m := range moves {
+	for _, m := range changes {
 		m.restored = m.restored || share
-		m.Succeed("done")
+		m.MarkSucceeded("done")
 		r, ok := resp.Lookup(m.Topic, m.Partition)
-		if own := fault.Item(ok, r.Err, err); own != nil {
+		if own := fault.ItemError(ok, r.Err, err); own != nil {
 			m.Status, m.Note, err = "failed", fault.Text(own), cmp.Or(err, own)
 		}
 	}
 	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.RebalanceInProgress) ||
 		errors.Is(err, kerr.StaleMemberEpoch) || errors.Is(err, kerr.NonEmptyGroup) {
-		return hasMembers(group, err)
+		return hasMembersError(group, err)
 	}
-	return fault.About("group "+group, err)
+	return fault.Wrap("group "+group, err)
 }
 
 // Commit gives groups new offsets, and sets the status of each move. A dry run only warns of
 // members, since people plan a reset before they stop their consumers.
-func Commit(c ops.Client, moves []OffsetMove) ops.Change {
-	groups := slices.Sorted(maps.Keys(MovesByGroup(moves)))
+func Commit(c ops.Client, changes []OffsetChange) ops.Change {
+	groups := slices.Sorted(maps.Keys(ChangesByGroup(changes)))
 	return ops.Change{
-		Rehearse: func(ctx context.Context) error {
-			if err := RefuseMembers(ctx, c, groups); err != nil {
+		DryRun: func(ctx context.Context) error {
+			if err := RequireNoMembers(ctx, c, groups); err != nil {
 				c.Warn("%s", err)
 			}
 			warnOfUnseenConsumers(ctx, c, groups)
-			for i := range moves {
-				moves[i].Succeed(ops.Planned)
+			for i := range changes {
+				changes[i].MarkSucceeded(ops.Planned)
 			}
 			return nil
 		},
 		Apply: func(ctx context.Context) error {
-			if err := RefuseMembers(ctx, c, groups); err != nil {
+			if err := RequireNoMembers(ctx, c, groups); err != nil {
 				return err
 			}
 			warnOfUnseenConsumers(ctx, c, groups)
-			return CommitMoves(ctx, c, moves)
+			return CommitChanges(ctx, c, changes)
 		},
 	}
 }

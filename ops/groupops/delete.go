@@ -15,11 +15,11 @@ import (
 
 // Delete deletes groups with their offsets, and returns the outcome of each.
 func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error {
-	resp, err := ops.InPieces(ctx, c.Admin.DeleteGroups, names)
+	resp, err := ops.InChunks(ctx, c.Admin.DeleteGroups, names)
 	out := map[string]error{}
 	for _, name := range names {
 		r, found := resp[name]
-		out[name] = fault.Item(found, r.Err, err)
+		out[name] = fault.ItemError(found, r.Err, err)
 	}
 	return out
 }
@@ -28,7 +28,7 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 // ones.
 func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
 	var listed kadm.ListedGroups // once, because each DescribeGroups lists all groups
-	foresee := func(ctx context.Context, name string) error {
+	predict := func(ctx context.Context, name string) error {
 		if listed == nil && len(names) > 1 {
 			listed, _ = ListGroups(ctx, c) // DescribeGroups tells of a failure
 		}
@@ -41,18 +41,18 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			groups, err = DescribeGroups(ctx, c, []string{name})
 		}
 		if err == nil && len(groups[0].Members) > 0 {
-			return fault.About("group "+name, fault.WithMessage(kerr.NonEmptyGroup,
+			return fault.Wrap("group "+name, fault.WithMessage(kerr.NonEmptyGroup,
 				"a group with members cannot be deleted; stop its consumers first"))
 		}
 		return err
 	}
-	judge := func(outcome func(name string) error) error {
+	collect := func(outcome func(name string) error) error {
 		n := 0
-		err := fault.Each(names, func(name string) error {
+		err := fault.ForEach(names, func(name string) error {
 			err := outcome(name)
 			switch missing := errors.Is(err, kerr.GroupIDNotFound); {
 			case missing && !ifExists:
-				return Missing(name)
+				return MissingGroup(name)
 			case missing || err == nil:
 				n++
 				accepted(name, !missing)
@@ -60,44 +60,44 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			}
 			return err
 		})
-		return ops.Partly(n, err)
+		return ops.PartialFailure(n, err)
 	}
 	return ops.Change{
-		Word: names[0],
+		ApprovalWord: names[0],
 		Losses: func(ctx context.Context) (lines []string, _ error) {
 			for _, name := range names {
 				offsets, err := CommittedOffsets(ctx, c, name)
 				if err != nil {
 					return nil, err
 				}
-				if ifExists || len(offsets) > 0 || !errors.Is(foresee(ctx, name), kerr.GroupIDNotFound) {
+				if ifExists || len(offsets) > 0 || !errors.Is(predict(ctx, name), kerr.GroupIDNotFound) {
 					lines = append(lines, name+": the committed offsets for "+humanize.Count(len(offsets), "partition")+
 						" will be deleted")
 				}
 			}
 			if len(lines) == 0 {
-				return nil, fault.Each(names, Missing)
+				return nil, fault.ForEach(names, MissingGroup)
 			}
 			return lines, nil
 		},
-		Check: func(ctx context.Context) error {
+		Precheck: func(ctx context.Context) error {
 			var rejections []error
 			forbidden := ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Group, names...)
 			for _, name := range names {
 				if forbidden[name] {
-					rejections = append(rejections, fault.About("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
-				} else if err := foresee(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
+					rejections = append(rejections, fault.Wrap("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
+				} else if err := predict(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
 					rejections = append(rejections, err)
 				}
 			}
-			return c.Foreseen(len(names), rejections)
+			return c.PrecheckResult(len(names), rejections)
 		},
-		Rehearse: func(ctx context.Context) error {
-			return judge(func(name string) error { return foresee(ctx, name) })
+		DryRun: func(ctx context.Context) error {
+			return collect(func(name string) error { return predict(ctx, name) })
 		},
 		Apply: func(ctx context.Context) error {
 			outcomes := Delete(ctx, c, names...)
-			return judge(func(name string) error { return fault.About("group "+name, outcomes[name]) })
+			return collect(func(name string) error { return fault.Wrap("group "+name, outcomes[name]) })
 		},
 	}
 }

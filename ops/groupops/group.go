@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Compare sets the group's rates from the difference to an earlier sample of the same group.
-func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
+// SetRates sets the group's rates from the difference to an earlier sample of the same group.
+func (g *ConsumerGroup) SetRates(before *ConsumerGroup, took time.Duration) {
 	if before == nil || took <= 0 {
 		return
 	}
@@ -52,23 +52,23 @@ type ConsumerGroup struct {
 	Members      []GroupMember
 	Partitions   []GroupPartition
 	Rebalances   []private.Rebalance
-	Topics       int               // topics with an offset or an assignment
-	Changelogs   []string          // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
-	FormerTopics []string          // also excluded: the group has stopped consuming them
-	Why          []health.Sentence // the most urgent first; see Explain
-	// WhyMissing says why the coordinator's observations are not part of Why, and RebalancesMissing
+	Topics       int                // topics with an offset or an assignment
+	Changelogs   []string           // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
+	FormerTopics []string           // also excluded: the group has stopped consuming them
+	Diagnosis    []health.Diagnosis // the most urgent first; see Explain
+	// DiagnosisMissing says why the coordinator's observations are not part of Diagnosis, and RebalancesMissing
 	// why Rebalances is unknown. They are empty if nothing is missing.
-	WhyMissing, RebalancesMissing string
+	DiagnosisMissing, RebalancesMissing string
 
 	subscriptions []string // see subscribedTopics
 }
 
 // mergeCoordinatorReport merges the coordinator's report into g.
-func (g *ConsumerGroup) mergeCoordinatorReport(d report, now time.Time) {
+func (g *ConsumerGroup) mergeCoordinatorReport(d coordinatorReport, now time.Time) {
 	if g.Kind != Share { // a share group has no rebalances
 		g.Rebalances, g.RebalancesMissing = d.Rebalances, ""
 		if d.err != nil {
-			g.RebalancesMissing = ops.WhyUnavailable(g.Coordinator, d.err)
+			g.RebalancesMissing = ops.UnavailableReason(g.Coordinator, d.err)
 		}
 	}
 	for _, r := range d.Partitions {
@@ -77,8 +77,8 @@ func (g *ConsumerGroup) mergeCoordinatorReport(d report, now time.Time) {
 		if !ok {
 			continue
 		}
-		g.Partitions[i].takeReport(r, now)
-		if r.Former && !slices.Contains(g.FormerTopics, r.Topic) {
+		g.Partitions[i].applyReport(r, now)
+		if r.NoLongerConsumed && !slices.Contains(g.FormerTopics, r.Topic) {
 			g.FormerTopics = append(g.FormerTopics, r.Topic)
 		}
 		if g.Kind != Share && r.End >= 0 {
@@ -135,7 +135,7 @@ func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client,
 		}
 		g.addMember(GroupMember{
 			ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: Streams, Epoch: &m.MemberEpoch,
-			Thread: &Thread{m.ProcessID, m.TopologyEpoch, tasksOf(m.Assignment), tasksOf(m.TargetAssignment)},
+			Thread: &StreamsThread{m.ProcessID, m.TopologyEpoch, tasksOf(m.Assignment), tasksOf(m.TargetAssignment)},
 		}, assigned)
 	}
 	return nil
@@ -151,7 +151,7 @@ type GroupMember struct {
 	Protocol string               `json:"protocol"` // one of Types
 	Epoch    *int32               `json:"epoch"`
 	Target   Partitions           `json:"target_assignment"` // in a group of the consumer protocol
-	Thread   *Thread              `json:"streams"`
+	Thread   *StreamsThread       `json:"streams"`
 	Assigned []ops.TopicPartition `json:"-"`
 	Group    string               `json:"-"`
 }
@@ -171,7 +171,7 @@ func ListGroups(ctx context.Context, c ops.Client) (listed kadm.ListedGroups, er
 	return listed, err
 }
 
-func Missing(name string) error {
+func MissingGroup(name string) error {
 	return &fault.Error{
 		Text: "group " + name, Err: kerr.GroupIDNotFound,
 		Advice: "`kctl group list` shows the existing groups",

@@ -22,17 +22,17 @@ type SavedOffset struct {
 	Line        int    `json:"-"`
 }
 
-func (o SavedOffset) Place() ops.TopicPartition {
+func (o SavedOffset) TopicPartition() ops.TopicPartition {
 	return ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}
 }
 
 // OffsetsFile holds saved offsets by group. Rows that name no group are under the key "".
 type OffsetsFile map[string][]SavedOffset
 
-// Of returns the offsets to import for a group: its own rows if the file names the group, and
+// ForGroup returns the offsets to import for a group: its own rows if the file names the group, and
 // otherwise all rows, which copies another group's offsets. Two different offsets for one partition
 // are an error.
-func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error) {
+func (f OffsetsFile) ForGroup(group string) (map[ops.TopicPartition]SavedOffset, error) {
 	sources := []string{"", group}
 	if f[group] == nil {
 		sources = slices.Sorted(maps.Keys(f))
@@ -40,20 +40,20 @@ func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error
 	out := map[ops.TopicPartition]SavedOffset{}
 	for _, source := range sources {
 		for _, r := range f[source] {
-			if old, twice := out[r.Place()]; twice && old.Offset != r.Offset {
+			if old, twice := out[r.TopicPartition()]; twice && old.Offset != r.Offset {
 				return nil, fault.Invalidf("lines %d and %d specify conflicting offsets for group %s in %s: %d and %d",
-					old.Line, r.Line, group, r.Place(), old.Offset,
+					old.Line, r.Line, group, r.TopicPartition(), old.Offset,
 					r.Offset)
 			}
-			out[r.Place()] = r
+			out[r.TopicPartition()] = r
 		}
 	}
 	return out, nil
 }
 
-// WarnOfOthers names the rows that an import for these groups leaves out, since their group may be
+// WarnOfOtherGroups names the rows that an import for these groups leaves out, since their group may be
 // misspelt.
-func (f OffsetsFile) WarnOfOthers(c ops.Client, groups []string) {
+func (f OffsetsFile) WarnOfOtherGroups(c ops.Client, groups []string) {
 	others := maps.Clone(f)
 	delete(others, "")
 	for _, group := range groups {
@@ -72,7 +72,7 @@ func (f OffsetsFile) WarnOfOthers(c ops.Client, groups []string) {
 }
 
 // PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
-func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetMove, error) {
+func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetChange, error) {
 	topics := map[string]bool{}
 	for _, rows := range file {
 		for _, r := range rows {
@@ -83,10 +83,10 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 	if err != nil {
 		return nil, err
 	}
-	var moves []OffsetMove
+	var changes []OffsetChange
 	var errs []error
 	for _, group := range groups {
-		rows, err := file.Of(group)
+		rows, err := file.ForGroup(group)
 		if err != nil {
 			return nil, err
 		}
@@ -97,8 +97,8 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 		if own := file[group]; len(have) == 0 && own != nil {
 			c.Warn("group %q (line %d) has no offsets in this cluster, so it is either new or misspelled", group, own[0].Line)
 		}
-		for _, tp := range ops.SortedPlaces(rows) {
-			m := newMove(group, tp, have, rows[tp].Offset)
+		for _, tp := range ops.SortedPartitions(rows) {
+			m := newOffsetChange(group, tp, have, rows[tp].Offset)
 			m.epoch, m.metadata, m.restored = rows[tp].LeaderEpoch, rows[tp].Metadata, true
 			if g, ok := logs[tp]; ok {
 				m = m.clampedTo(g)
@@ -106,10 +106,10 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 				m.Note = "not checked: the leader did not respond"
 			} else {
 				m.Status, m.Note = "failed", "no such topic or partition"
-				errs = append(errs, fault.About(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
+				errs = append(errs, fault.Wrap(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
 			}
-			moves = append(moves, m)
+			changes = append(changes, m)
 		}
 	}
-	return moves, fault.About("nothing was changed", fault.All(errs...))
+	return changes, fault.Wrap("nothing was changed", fault.Join(errs...))
 }

@@ -32,12 +32,12 @@ type GroupPartition struct {
 	Client      *string       `json:"client_id"`
 	Host        *string       `json:"host"`
 	Waiting     *int64        `json:"waiting"` // this and the next two: null unless a share group's leader tells
-	GivenUp     *int64        `json:"given_up"`
+	Discarded   *int64        `json:"given_up"`
 	WindowFull  *bool         `json:"window_full"`
 	exists      bool          // false for an offset left over from a deleted topic
 	Rate        *float64      `json:"-"` // records consumed per second between two samples
 	at          *lag.Position // nil if the leader has not answered
-	atMost      bool          // GivenUp is an upper bound
+	upperBound  bool          // Discarded is an upper bound
 }
 
 func (p GroupPartition) topicPartition() ops.TopicPartition {
@@ -46,7 +46,7 @@ func (p GroupPartition) topicPartition() ops.TopicPartition {
 
 // fillPartitions measures each partition of the groups. It returns the groups that have no report from
 // their coordinator because ops.ResponseTimeout has passed.
-func (m *Meter) fillPartitions(ctx context.Context, c ops.Client,
+func (m *LagMeter) fillPartitions(ctx context.Context, c ops.Client,
 	groups []ConsumerGroup,
 ) (late []ConsumerGroup, _ error) {
 	logs, err := fillRows(ctx, c, groups)
@@ -59,14 +59,14 @@ func (m *Meter) fillPartitions(ctx context.Context, c ops.Client,
 	timedOut := asking.Err() != nil
 	cancel()
 
-	searches := map[place]*search{} // groups at one offset share a search
+	searches := map[offsetKey]*search{} // groups at one offset share a search
 	for i := range groups {
 		g := &groups[i]
 		reported := measuredPartitions(reports[g.ID].Group)
 		for _, p := range g.Partitions {
 			log, reachable := logs[p.topicPartition()]
 			if reachable && !reported[p.topicPartition()] && (!m.TotalsOnly || !g.inChangelog(p)) {
-				searches[p.place()] = newSearch(p.place().committed, log, m.searches[p.place()])
+				searches[p.offsetKey()] = newSearch(p.offsetKey().committed, log, m.searches[p.offsetKey()])
 			}
 		}
 	}
@@ -77,10 +77,10 @@ func (m *Meter) fillPartitions(ctx context.Context, c ops.Client,
 		g := &groups[i]
 		for j := range g.Partitions {
 			p := &g.Partitions[j]
-			if s := searches[p.place()]; s != nil {
+			if s := searches[p.offsetKey()]; s != nil {
 				p.setPosition(s.at, c.Now())
 			} else if log, ok := logs[p.topicPartition()]; ok {
-				p.setPosition(lag.At(p.place().committed, log.Start, log.End), c.Now())
+				p.setPosition(lag.At(p.offsetKey().committed, log.Start, log.End), c.Now())
 			}
 		}
 		g.mergeCoordinatorReport(reports[g.ID], c.Now())
@@ -150,7 +150,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 			g.Partitions, err = sharePartitions(ctx, c, g)
 		}
 		if err != nil {
-			return fault.About("group "+g.ID, err)
+			return fault.Wrap("group "+g.ID, err)
 		}
 	}
 	return nil
@@ -206,36 +206,38 @@ func addMissingPartitions(out []GroupPartition, counts map[string]int32) []Group
 // CaughtUp reports whether the group is known to have had all records of the partition.
 func (p GroupPartition) CaughtUp() bool { return p.at != nil && p.at.Behind() == 0 }
 
-// place is a group's offset in a partition.
-type place struct {
+// offsetKey is a group's offset in a partition.
+type offsetKey struct {
 	ops.TopicPartition
 	committed int64
 }
 
-func (p GroupPartition) place() place { return place{p.topicPartition(), orUnknown(p.Committed)} }
+func (p GroupPartition) offsetKey() offsetKey {
+	return offsetKey{p.topicPartition(), orUnknown(p.Committed)}
+}
 
 // setPosition fills in the row's figures. If it has a Lag already, that is the broker's, which
 // leaves out what a share group has finished out of order.
 func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	if p.Lag != nil {
-		at.Done = max(0, at.Offsets()-*p.Lag)
+		at.Done = max(0, at.OffsetLag()-*p.Lag)
 	}
 	p.at, p.Start, p.End = &at, &at.Start, &at.End
-	p.Lag, p.TimeLag = ifKnown(at.Offsets()), secondsIfKnown(at.AgeMs(now.UnixMilli()))
+	p.Lag, p.TimeLag = ifKnown(at.OffsetLag()), secondsIfKnown(at.TimeLagMs(now.UnixMilli()))
 	if at.Queue.Known {
-		givenUp := at.GivenUp(now.UnixMilli())
-		p.Waiting, p.GivenUp, p.WindowFull = new(at.Waiting()), &givenUp.Records, &at.Queue.Full
-		p.atMost = givenUp.AtMost()
+		discarded := at.Discarded(now.UnixMilli())
+		p.Waiting, p.Discarded, p.WindowFull = new(at.Waiting()), &discarded.Records, &at.Queue.Full
+		p.upperBound = discarded.IsUpperBound()
 	}
 }
 
-// takeReport prefers the coordinator's measurement to this client's, because it needs no permission
+// applyReport prefers the coordinator's measurement to this client's, because it needs no permission
 // to read the topic, and uses the clock that the console and the metrics use. If the coordinator
 // has not found the next record, this client's search counts.
-func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
-	searched := p.at != nil && !p.at.Searching() && r.Back == nil
-	queue := lag.QueueOf(r.Waits)
-	queue.GivenUp = r.GivenUp
+func (p *GroupPartition) applyReport(r private.GroupLag, now time.Time) {
+	searched := p.at != nil && !p.at.Searching() && r.RewindTo == nil
+	queue := lag.NewShareQueue(r.Deferred)
+	queue.Discarded = r.Discarded
 	if r.End < 0 {
 		return
 	}
@@ -245,7 +247,7 @@ func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
 		return
 	}
 	start := p.Start
-	at := lag.At(*cmp.Or(r.Back, &r.Committed), orUnknown(start), r.End)
+	at := lag.At(*cmp.Or(r.RewindTo, &r.Committed), orUnknown(start), r.End)
 	at.Next.Offset, at.Queue = *cmp.Or(r.Next, &at.Next.Offset), queue
 	if r.TimeLagMs >= 0 {
 		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs - queue.DelayMs
@@ -297,9 +299,9 @@ func reachableLogs(ctx context.Context, c ops.Client,
 	}
 	// Partitions of unresponsive brokers are left out.
 	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
-		return ops.InPieces(ctx, c.Admin.ListStartOffsets, names)
+		return ops.InChunks(ctx, c.Admin.ListStartOffsets, names)
 	})
-	ends, _ := ops.InPieces(ctx, c.Admin.ListEndOffsets, names)
+	ends, _ := ops.InChunks(ctx, c.Admin.ListEndOffsets, names)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.Topic, tp.Partition)
 		end, ok2 := ends.Lookup(tp.Topic, tp.Partition)

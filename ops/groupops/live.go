@@ -27,17 +27,17 @@ const LiveEffect = "The members are removed from the group, rejoin automatically
 
 // CommitLive is Commit for one group whose consumers run: its coordinator removes the members and
 // stores the offsets in one step. All moves succeed or fail together.
-func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
-	return ops.Validated(func(ctx context.Context, dry bool) error {
+func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
+	return ops.ValidatedChange(func(ctx context.Context, dry bool) error {
 		q := private.ResetGroupRequest{Group: group, DryRun: dry}
-		for _, m := range moves {
+		for _, m := range changes {
 			q.Offsets = append(q.Offsets,
 				private.ResetOffset{Topic: m.Topic, Partition: m.Partition, Offset: m.To, Expected: m.expected})
 		}
-		q.Offsets = append(q.Offsets, keepUncommitted(ctx, c, group, moves)...)
+		q.Offsets = append(q.Offsets, keepUncommitted(ctx, c, group, changes)...)
 		a, err := resetLive(ctx, c, q)
-		for i := range moves {
-			m := &moves[i]
+		for i := range changes {
+			m := &changes[i]
 			switch {
 			case err != nil:
 				m.Status = ops.Failed
@@ -45,8 +45,8 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 				m.Status = ops.Planned
 			default:
 				m.Status = ops.Done
-				if i < len(a.Replaced) && a.Replaced[i] >= 0 { // the members have committed since the plan
-					m.From = &a.Replaced[i]
+				if i < len(a.Previous) && a.Previous[i] >= 0 { // the members have committed since the plan
+					m.From = &a.Previous[i]
 				}
 			}
 		}
@@ -57,16 +57,16 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 // rejoinTimeout covers the default heartbeat intervals of clients, and the rebalance after them.
 const rejoinTimeout = 15 * time.Second
 
-// AwaitingRejoin returns the live change ch with a confirmation that waits for the members. The wait
+// WithRejoinWait returns the live change ch with a confirmation that waits for the members. The wait
 // has a time limit of its own within ctx, because the reset may use up that of the change.
-func AwaitingRejoin(ctx context.Context, c ops.Client, group string, ch ops.Change) ops.Change {
+func WithRejoinWait(ctx context.Context, c ops.Client, group string, ch ops.Change) ops.Change {
 	var members int
 	var unknown error
 	ch.Apply = ops.Step(func(ctx context.Context) error {
 		members, unknown = CountMembers(ctx, c, group)
 		return nil
 	}).Then(ch.Apply)
-	ch.Confirm = ops.Tell(func() {
+	ch.Confirm = ops.ProgressStep(func() {
 		if unknown != nil {
 			c.Warn("cannot determine how many members should rejoin the group after the reset; run `kctl group " +
 				"describe` to check that all consumers have reconnected")
@@ -84,7 +84,7 @@ func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 	asking, cancel := context.WithTimeout(ctx, limit+ops.ResponseTimeout)
 	defer cancel()
 	missing, errUnsettled := removed, errors.New("the group is not stable")
-	retry := ops.Retry{Retriable: func(error) bool { return true }, Pause: 200 * time.Millisecond, Timeout: limit}
+	retry := ops.Retry{Retriable: func(error) bool { return true }, Backoff: 200 * time.Millisecond, Timeout: limit}
 	err := retry.Do(asking, func() error {
 		g, err := describeAnyType(asking, c, group)
 		missing = removed - len(g.Members)
@@ -109,8 +109,8 @@ func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 // keepUncommitted is for the partitions that members hold without an offset, and that are not moved.
 // After the reset, auto.offset.reset=latest would skip what is written while the members rejoin. In an
 // empty partition their position is known, so it is returned. Of the others it can only warn.
-func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []OffsetMove) (keep []private.ResetOffset) {
-	logs, err := uncommittedLogs(ctx, c, group, moves)
+func keepUncommitted(ctx context.Context, c ops.Client, group string, changes []OffsetChange) (keep []private.ResetOffset) {
+	logs, err := uncommittedLogs(ctx, c, group, changes)
 	if err != nil {
 		c.Warn("cannot check whether all of the group's partitions have a committed offset, so its members may skip "+
 			"records in any partition that has none: %s",
@@ -130,12 +130,12 @@ func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []Of
 			"which replays those partitions from the start. If you do not need their existing records, run that "+
 			"command with `--to end` instead", topic, strings.Join(unknown[topic], ","),
 			humanize.Command("`kctl group reset %s --topic %s --to start --allow-new-topics --live --yes`",
-				group, humanize.ShellWord(topic+":"+strings.Join(unknown[topic], ","))))
+				group, humanize.ShellQuote(topic+":"+strings.Join(unknown[topic], ","))))
 	}
 	return keep
 }
 
-func uncommittedLogs(ctx context.Context, c ops.Client, group string, moves []OffsetMove) ([]ops.PartitionLog, error) {
+func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []OffsetChange) ([]ops.PartitionLog, error) {
 	if n, err := CountMembers(ctx, c, group); err != nil || n == 0 {
 		return nil, err
 	}
@@ -147,32 +147,32 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, moves []Of
 	if err != nil {
 		return nil, err
 	}
-	moved, lacking := kadm.TopicsSet{}, kadm.TopicsSet{}
-	for _, m := range moves {
-		moved.Add(m.Topic, m.Partition)
+	changed, uncommitted := kadm.TopicsSet{}, kadm.TopicsSet{}
+	for _, m := range changes {
+		changed.Add(m.Topic, m.Partition)
 	}
 	for _, m := range groups[0].Members {
 		for _, tp := range m.Assigned {
-			if _, has := committed[tp]; !has && !moved.Lookup(tp.Topic, tp.Partition) {
-				lacking.Add(tp.Topic, tp.Partition)
+			if _, has := committed[tp]; !has && !changed.Lookup(tp.Topic, tp.Partition) {
+				uncommitted.Add(tp.Topic, tp.Partition)
 			}
 		}
 	}
-	if len(lacking) == 0 {
+	if len(uncommitted) == 0 {
 		return nil, nil
 	}
-	logs, err := c.Logs(ctx, lacking.Topics(), kgo.ReadUncommitted())
-	return slices.DeleteFunc(logs, func(l ops.PartitionLog) bool { return !lacking.Lookup(l.Topic, l.Partition) }), err
+	logs, err := c.Logs(ctx, uncommitted.Topics(), kgo.ReadUncommitted())
+	return slices.DeleteFunc(logs, func(l ops.PartitionLog) bool { return !uncommitted.Lookup(l.Topic, l.Partition) }), err
 }
 
 // resetLive repeats the request while the coordinator changes or waits for transactions. A reset
 // that happens twice only repeats more work.
-func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (a private.GroupReset, _ error) {
+func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (a private.ResetGroupResponse, _ error) {
 	waited, unsure := false, false
 	again := func(err error) bool {
-		return lacksCoordinator(err) || ops.LostBroker(err) || errors.Is(err, kerr.UnstableOffsetCommit)
+		return isCoordinatorUnavailable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.UnstableOffsetCommit)
 	}
-	retry := ops.Retry{Retriable: again, Pause: 50 * time.Millisecond}
+	retry := ops.Retry{Retriable: again, Backoff: 50 * time.Millisecond}
 	if deadline, ok := ctx.Deadline(); ok { // so that the last attempt gets its answer
 		retry.Timeout = time.Until(deadline) * 9 / 10
 	}
@@ -182,7 +182,7 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 			return found.Err
 		}
 		a, err = private.ResetGroup.Call(ctx, c.Kafka.Broker(int(found.NodeID)), q)
-		err = cmp.Or(err, fault.Kafka(a.Code, &a.Reason))
+		err = cmp.Or(err, fault.FromCode(a.Code, &a.Reason))
 		waited = errors.Is(err, kerr.UnstableOffsetCommit)
 		unsure = unsure || !q.DryRun && !waited && (again(err) || ctx.Err() != nil)
 		return err
@@ -210,5 +210,5 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 			Advice: "`kctl txn list` shows the open transactions; increase --timeout to wait for them",
 		}
 	}
-	return a, fault.About(about, err)
+	return a, fault.Wrap(about, err)
 }

@@ -19,7 +19,7 @@ import (
 // Loss is what a group has lost of one topic, and has gone past.
 type Loss struct {
 	Group, Topic string
-	private.Missed
+	private.MissedRecords
 }
 
 // storedProgress asks a group's coordinator what it knows of the group's past.
@@ -29,9 +29,9 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none priva
 		return none, err
 	}
 	q := private.LagsRequest{Progress: true, Groups: []string{group}}
-	lags, err := private.GroupLags.Call(ctx, c.Via(c.Broker(groups[0].Coordinator)), q)
+	lags, err := private.GroupLags.Call(ctx, c.RequestorFor(c.Broker(groups[0].Coordinator)), q)
 	if err != nil || len(lags.Progress) == 0 {
-		return none, fault.About("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
+		return none, fault.Wrap("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
 	}
 	return lags.Progress[0], nil
 }
@@ -49,7 +49,7 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 		return nil, err
 	}
 	if progress.Hidden { // a dismissal covers all topics
-		return nil, fault.About("a topic of group "+group, kerr.TopicAuthorizationFailed)
+		return nil, fault.Wrap("a topic of group "+group, kerr.TopicAuthorizationFailed)
 	}
 	for _, t := range progress.Topics {
 		if t.Missed.Records > 0 {
@@ -66,22 +66,22 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 
 // Dismissal ends the telling of a group's losses. One that was noticed after them stays.
 func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
-	var all private.Missed
+	var all private.MissedRecords
 	for _, l := range losses {
-		all.Add(l.Missed, 0)
+		all.Add(l.MissedRecords, 0)
 	}
 	dismiss := func(ctx context.Context) error {
 		groups, err := DescribeGroups(ctx, c, []string{group})
 		if err != nil {
 			return err
 		}
-		q := private.DismissGroupRequest{Group: group, ThroughMs: all.LastMs}
+		q := private.DismissGroupLossesRequest{Group: group, ThroughMs: all.LastMs}
 		done, err := private.DismissGroupLosses.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
-		return fault.About("group "+group, cmp.Or(err, fault.Kafka(done.Code, &done.Reason)))
+		return fault.Wrap("group "+group, cmp.Or(err, fault.FromCode(done.Code, &done.Reason)))
 	}
 	return ops.Change{
-		Word: group, Losses: ops.Loses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),
-		Rehearse: func(ctx context.Context) error {
+		ApprovalWord: group, Losses: ops.KnownLosses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),
+		DryRun: func(ctx context.Context) error {
 			if ops.Forbidden(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
 				return ops.MissingPermission(acl.Describe, acl.Cluster)
 			}

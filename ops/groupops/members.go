@@ -75,7 +75,7 @@ func describeChosen(ctx context.Context, c ops.Client, choose func(kadm.ListedGr
 // findUnlistedGroup looks again for a group that no broker has listed, as happens while its
 // coordinator moves.
 func findUnlistedGroup(ctx context.Context, c ops.Client, name string, othersExist bool) (kadm.ListedGroup, error) {
-	missing := whyGroupIsUnlisted(ctx, c, name)
+	missing := unlistedGroupError(ctx, c, name)
 	if !errors.Is(missing, kerr.GroupIDNotFound) {
 		return kadm.ListedGroup{}, missing
 	}
@@ -99,18 +99,18 @@ func seesOffsetsTopic(ctx context.Context, c ops.Client) bool {
 	})
 }
 
-// whyGroupIsUnlisted finds out why no broker lists a group: it does not exist, or the user may not
+// unlistedGroupError finds out why no broker lists a group: it does not exist, or the user may not
 // describe it.
-func whyGroupIsUnlisted(ctx context.Context, c ops.Client, name string) error {
+func unlistedGroupError(ctx context.Context, c ops.Client, name string) error {
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = []string{name}
 	// Any broker will do, because each checks the permission first. Looking for the coordinator
 	// would create the offsets topic.
 	resp, err := req.RequestWith(ctx, c.Kafka.SeedBrokers()[0])
 	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
-		return fault.About("group "+name, kerr.GroupAuthorizationFailed)
+		return fault.Wrap("group "+name, kerr.GroupAuthorizationFailed)
 	}
-	return Missing(name)
+	return MissingGroup(name)
 }
 
 func describeListed(ctx context.Context, c ops.Client, listed []kadm.ListedGroup) ([]ConsumerGroup, error) {
@@ -140,7 +140,7 @@ func RequireType(ctx context.Context, c ops.Client, kind string, names []string)
 	if err != nil {
 		return err
 	}
-	return fault.Each(names, func(name string) error {
+	return fault.ForEach(names, func(name string) error {
 		if g, ok := listed[name]; ok && TypeOf(g) != kind {
 			return &fault.Error{
 				Kind: fault.Precondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
@@ -175,11 +175,11 @@ func idsOf(groups []*ConsumerGroup) (ids []string) {
 }
 
 func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InPieces(ctx, c.Admin.DescribeGroups, idsOf(groups))
+	described, err := ops.InChunks(ctx, c.Admin.DescribeGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.Item(ok, d.Err, err); err != nil {
-			return fault.About("group "+g.ID, err)
+		if err := fault.ItemError(ok, d.Err, err); err != nil {
+			return fault.Wrap("group "+g.ID, err)
 		}
 		g.State, g.ProtocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.ProtocolType), d.Protocol
 		for _, m := range d.Members {
@@ -199,11 +199,11 @@ func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 }
 
 func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InPieces(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
+	described, err := ops.InChunks(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.Item(ok, d.Err, err); err != nil {
-			return fault.About("group "+g.ID, err)
+		if err := fault.ItemError(ok, d.Err, err); err != nil {
+			return fault.Wrap("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.State, d.AssignorName, &d.Epoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()

@@ -10,23 +10,23 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Meter measures the lag of groups. It asks their coordinators first, and reads records only where
-// those report no time lag. A caller that polls reuses one Meter, which then does not repeat a search
+// LagMeter measures the lag of groups. It asks their coordinators first, and reads records only where
+// those report no time lag. A caller that polls reuses one LagMeter, which then does not repeat a search
 // from an unchanged position. The zero value is ready for use.
-type Meter struct {
+type LagMeter struct {
 	// TotalsOnly skips the search in changelog topics, whose partitions then have no time lag.
 	TotalsOnly bool
 
-	searches map[place]*search // of the last measurement
+	searches map[offsetKey]*search // of the last measurement
 }
 
-// FullGroups describes groups with the lag of all their partitions.
-func FullGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
-	return new(Meter).Groups(ctx, c, names)
+// DescribeWithLag describes groups with the lag of all their partitions.
+func DescribeWithLag(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
+	return new(LagMeter).Groups(ctx, c, names)
 }
 
 // Groups describes groups with their lag.
-func (m *Meter) Groups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
+func (m *LagMeter) Groups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
 	groups, err := DescribeGroups(ctx, c, names)
 	if err != nil {
 		return nil, err
@@ -45,25 +45,25 @@ func (m *Meter) Groups(ctx context.Context, c ops.Client, names []string) ([]Con
 	return groups, nil
 }
 
-// report is a coordinator's report on a group, or the reason why there is none.
-type report struct {
+// coordinatorReport is a coordinator's report on a group, or the reason why there is none.
+type coordinatorReport struct {
 	private.Group
 	err error
 }
 
 // askCoordinators returns a report for each group: the coordinator's own measurements, and the
 // recent rebalances. Only Karst supports the request.
-func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) map[string]report {
+func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) map[string]coordinatorReport {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
 		byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
 	}
-	reports := map[string]report{}
+	reports := map[string]coordinatorReport{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for id, names := range byCoordinator {
 		wg.Go(func() { // so that a slow coordinator does not use up the time of the others
-			for _, some := range ops.Pieces(names, ops.NameSize) {
+			for _, some := range ops.Chunks(names, ops.NameSize) {
 				coordinator := ops.Optional(c.Broker(id))
 				a, err := private.DescribeGroups.Call(ctx, coordinator, private.GroupsRequest{Groups: some})
 				if err == nil && len(a.Groups) == 1 { // a busy broker returns one failure for all groups
@@ -71,10 +71,10 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 				}
 				mu.Lock()
 				for _, name := range some {
-					reports[name] = report{err: cmp.Or(err, fault.ErrNoAnswer)}
+					reports[name] = coordinatorReport{err: cmp.Or(err, fault.ErrNoResult)}
 				}
 				for _, r := range a.Groups {
-					reports[r.Group] = report{r, r.Err()}
+					reports[r.Group] = coordinatorReport{r, r.Err()}
 				}
 				mu.Unlock()
 			}

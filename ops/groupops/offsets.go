@@ -36,7 +36,7 @@ func FetchOffsets(ctx context.Context, c ops.Client, group string) (fetched kadm
 func fetchError(fetched kadm.OffsetResponses) error {
 	for _, o := range fetched.Sorted() {
 		if o.Err != nil && !errors.Is(o.Err, kerr.UnknownTopicOrPartition) && !errors.Is(o.Err, kerr.UnknownTopicID) {
-			return fault.About(ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}.String(), o.Err)
+			return fault.Wrap(ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}.String(), o.Err)
 		}
 	}
 	return nil
@@ -50,7 +50,7 @@ func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.
 		return out, nil
 	}
 	if err != nil {
-		return nil, fault.About("group "+group, err)
+		return nil, fault.Wrap("group "+group, err)
 	}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		if o.Err == nil && o.At >= 0 {
@@ -67,7 +67,7 @@ func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 ) (map[ops.TopicPartition]int64, error) {
 	fetched, err := FetchOffsets(ctx, c, group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return nil, fault.About("group "+group, err)
+		return nil, fault.Wrap("group "+group, err)
 	}
 	out := map[ops.TopicPartition]int64{}
 	var epochs kadm.OffsetForLeaderEpochRequest
@@ -97,10 +97,10 @@ func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 
 // retryCoordinator retries while no coordinator is available, for example while the offsets topic is being created.
 func retryCoordinator(ctx context.Context, do func() error) error {
-	return ops.Retry{Retriable: lacksCoordinator, Pause: 50 * time.Millisecond}.Do(ctx, do)
+	return ops.Retry{Retriable: isCoordinatorUnavailable, Backoff: 50 * time.Millisecond}.Do(ctx, do)
 }
 
-func lacksCoordinator(err error) bool {
+func isCoordinatorUnavailable(err error) bool {
 	return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
 		errors.Is(err, kerr.NotCoordinator)
 }

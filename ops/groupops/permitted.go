@@ -30,7 +30,7 @@ func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGrou
 	}
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = listed.Groups()
-	resp, err := req.RequestWith(ctx, ops.Piecewise(c.Kafka.Broker(int(listed[req.Groups[0]].Coordinator))))
+	resp, err := req.RequestWith(ctx, ops.Chunked(c.Kafka.Broker(int(listed[req.Groups[0]].Coordinator))))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -12,13 +12,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Explain fills in the field Why of groups whose lag is measured: sentences on how each group
+// Explain fills in the field Diagnosis of groups whose lag is measured: sentences on how each group
 // progresses. It uses the coordinators' observations, which only Karst has. Without them it uses
-// only the lag and the members, sets WhyMissing, and warns.
+// only the lag and the members, sets DiagnosisMissing, and warns.
 func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	var names []string
 	for _, g := range groups {
-		if g.Why == nil {
+		if g.Diagnosis == nil {
 			names = append(names, g.ID)
 		}
 	}
@@ -29,19 +29,19 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
-	for _, some := range ops.Pieces(names, ops.NameSize) {
+	for _, some := range ops.Chunks(names, ops.NameSize) {
 		q := private.LagsRequest{Progress: true, Groups: some}
 		lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Broker(broker)), q)
 		if err != nil {
-			missing = ops.WhyUnavailable(broker, err)
+			missing = ops.UnavailableReason(broker, err)
 			break
 		}
 		explainFromLags(lags, groups)
 	}
 	var limited []string
 	for i := range groups {
-		if g := &groups[i]; g.Why == nil {
-			g.Why, g.WhyMissing, limited = health.Explain(g.progress(c.Now())), missing, append(limited, g.ID)
+		if g := &groups[i]; g.Diagnosis == nil {
+			g.Diagnosis, g.DiagnosisMissing, limited = health.DiagnoseGroup(g.progress(c.Now())), missing, append(limited, g.ID)
 		}
 	}
 	if len(limited) > 0 {
@@ -60,7 +60,7 @@ func explainFromLags(lags private.Lags, groups []ConsumerGroup) {
 	}
 	for i := range groups {
 		if p := observed[groups[i].ID]; p.AtMs != 0 {
-			groups[i].Why = health.Explain(p)
+			groups[i].Diagnosis = health.DiagnoseGroup(p)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func explainFromLags(lags private.Lags, groups []ConsumerGroup) {
 // coordinator's observations.
 func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 	out := private.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
-	for _, p := range g.Counted() { // sorted
+	for _, p := range g.CountedPartitions() { // sorted
 		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != p.Topic {
 			reads := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return len(m.Topics[p.Topic]) > 0 })
 			// Assignments are incomplete during a rebalance, so every topic then counts as
@@ -91,8 +91,8 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 // of 0 does not show them.
 func (g *ConsumerGroup) LossText() string {
 	var texts []string
-	for _, s := range g.Why {
-		if s.Reason == health.Lost || s.Reason == health.GaveUp || s.Reason == health.NoDeadLetters {
+	for _, s := range g.Diagnosis {
+		if s.Reason == health.ReasonLost || s.Reason == health.ReasonDiscarded || s.Reason == health.ReasonDLQUnusable {
 			texts = append(texts, s.Text)
 		}
 	}

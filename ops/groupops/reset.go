@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// OffsetMove is a partition whose committed offset changes.
-type OffsetMove struct {
+// OffsetChange is a partition whose committed offset changes.
+type OffsetChange struct {
 	Group string
 	ops.TopicPartition
 	From     *int64
@@ -36,7 +36,7 @@ type OffsetMove struct {
 }
 
 // Delta is To minus From, or nil if the group had no offset.
-func (m OffsetMove) Delta() *int64 {
+func (m OffsetChange) Delta() *int64 {
 	if m.From == nil {
 		return nil
 	}
@@ -44,14 +44,14 @@ func (m OffsetMove) Delta() *int64 {
 	return &d
 }
 
-// ReadAgain returns how many records the group will consume again.
-func (m OffsetMove) ReadAgain() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.To) }
+// Replayed returns how many records the group will consume again.
+func (m OffsetChange) Replayed() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.To) }
 
 // Skipped returns how many records the group will not consume.
-func (m OffsetMove) Skipped() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
+func (m OffsetChange) Skipped() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
 
 // clampedTo limits a move to the offsets that the log has.
-func (m OffsetMove) clampedTo(g ops.PartitionLog) OffsetMove {
+func (m OffsetChange) clampedTo(g ops.PartitionLog) OffsetChange {
 	m.start, m.End = g.Start, g.End
 	switch {
 	case m.To < g.Start:
@@ -62,18 +62,18 @@ func (m OffsetMove) clampedTo(g ops.PartitionLog) OffsetMove {
 	return m
 }
 
-// Succeed sets the status, or "unchanged" if the move changes nothing.
-func (m *OffsetMove) Succeed(status string) {
+// MarkSucceeded sets the status, or "unchanged" if the move changes nothing.
+func (m *OffsetChange) MarkSucceeded(status string) {
 	m.Status = status
 	if !m.restored && m.From != nil && *m.From == m.To {
 		m.Status = "unchanged"
 	}
 }
 
-// AsShare marks moves as those of share groups, which matters for groups that do not exist yet.
-func AsShare(moves []OffsetMove) {
-	for i := range moves {
-		moves[i].share = true
+// MarkShare marks moves as those of share groups, which matters for groups that do not exist yet.
+func MarkShare(changes []OffsetChange) {
+	for i := range changes {
+		changes[i].share = true
 	}
 }
 
@@ -106,7 +106,7 @@ func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[st
 }
 
 // PlanReset finds the offsets that a group would get.
-func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error) {
+func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetChange, error) {
 	have, err := CommittedOffsets(ctx, c, r.Group)
 	if err != nil {
 		return nil, err
@@ -121,10 +121,10 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 			return nil, err
 		}
 	}
-	var moves []OffsetMove
+	var changes []OffsetChange
 	for _, g := range logs {
 		if want, ok := to[g.TopicPartition]; ok {
-			moves = append(moves, newMove(r.Group, g.TopicPartition, have, want).clampedTo(g))
+			changes = append(changes, newOffsetChange(r.Group, g.TopicPartition, have, want).clampedTo(g))
 		} else if !explicit {
 			return nil, &fault.Error{
 				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s, so a relative "+
@@ -132,19 +132,19 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 			}
 		}
 	}
-	warnOfFinished(ctx, c, r.Group, moves)
-	return moves, nil
+	warnOfRedelivery(ctx, c, r.Group, changes)
+	return changes, nil
 }
 
 const leftOutWarning = "skipped %s in which the group has no committed offset; use --allow-new-topics to include them"
 
-// MoveTo is a move to an offset that was planned earlier.
-func MoveTo(group string, tp ops.TopicPartition, offset int64) OffsetMove {
-	return newMove(group, tp, nil, offset)
+// NewOffsetChange is a move to an offset that was planned earlier.
+func NewOffsetChange(group string, tp ops.TopicPartition, offset int64) OffsetChange {
+	return newOffsetChange(group, tp, nil, offset)
 }
 
-func newMove(group string, tp ops.TopicPartition, have map[ops.TopicPartition]int64, to int64) OffsetMove {
-	m := OffsetMove{Group: group, TopicPartition: tp, To: to, epoch: -1, Status: "skipped"}
+func newOffsetChange(group string, tp ops.TopicPartition, have map[ops.TopicPartition]int64, to int64) OffsetChange {
+	m := OffsetChange{Group: group, TopicPartition: tp, To: to, epoch: -1, Status: "skipped"}
 	if o, ok := have[tp]; ok {
 		m.From = &o
 	}
@@ -226,7 +226,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 		}
 		to = map[ops.TopicPartition]int64{}
 		for tp, o := range have {
-			to[tp] = ops.Shifted(o, by)
+			to[tp] = ops.ShiftOffset(o, by)
 		}
 		return to, false, nil
 	}
@@ -238,7 +238,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 	}
 	if at, err := timetext.Time(target, c.Now()); ops.IsTime(target) && err == nil && at.After(c.Now()) {
 		hint := ""
-		if timetext.IsLocal(target) {
+		if timetext.HasNoZone(target) {
 			hint = "; times without a time zone are interpreted as UTC"
 		}
 		c.Warn("%s is in the future, so the group will skip its backlog%s", target, hint)

@@ -11,31 +11,31 @@ import (
 )
 
 // Plan is PlanReset with the checks of `kctl group reset` and the console, which Kafka's tools lack.
-func (r Reset) Plan(ctx context.Context, c ops.Client) ([]OffsetMove, error) {
-	moves, err := PlanReset(ctx, c, r)
+func (r Reset) Plan(ctx context.Context, c ops.Client) ([]OffsetChange, error) {
+	changes, err := PlanReset(ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
-	if len(moves) == 0 {
+	if len(changes) == 0 {
 		return nil, &fault.Error{Kind: fault.NotFound, Text: "none of the group's partitions match the selection"}
 	}
-	warnOfTimestamp(c, r.Target, moves)
+	warnOfTimestamp(c, r.Target, changes)
 	if ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Group, r.Group)[r.Group] {
 		c.Warn("the reset will fail, because it requires the Read permission on group %s", r.Group)
 	}
-	topics := TopicsOf(moves)
+	topics := TopicsOf(changes)
 	forbidden := ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, topics...)
 	for _, topic := range topics {
 		if forbidden[topic] {
 			c.Warn("the reset will fail in topic %s, because it requires the Read permission on the topic", topic)
 		}
 	}
-	return moves, nil
+	return changes, nil
 }
 
 // TopicsOf returns the topics of a plan, sorted.
-func TopicsOf(moves []OffsetMove) (topics []string) {
-	for _, m := range moves {
+func TopicsOf(changes []OffsetChange) (topics []string) {
+	for _, m := range changes {
 		topics = append(topics, m.Topic)
 	}
 	slices.Sort(topics)
@@ -44,19 +44,19 @@ func TopicsOf(moves []OffsetMove) (topics []string) {
 
 // warnOfTimestamp warns of a target that rpk would read as a Unix timestamp. Here it is an offset,
 // and the group would skip its whole backlog.
-func warnOfTimestamp(c ops.Client, target string, moves []OffsetMove) {
+func warnOfTimestamp(c ops.Client, target string, changes []OffsetChange) {
 	n, err := strconv.ParseUint(target, 10, 63)
-	reached := func(m OffsetMove) bool { return m.To >= int64(n) }
-	if err == nil && n >= 1e9 && !slices.ContainsFunc(moves, reached) {
+	reached := func(m OffsetChange) bool { return m.To >= int64(n) }
+	if err == nil && n >= 1e9 && !slices.ContainsFunc(changes, reached) {
 		c.Warn("%s is interpreted as an offset, and is beyond the end of every partition; to reset by "+
 			"timestamp, specify a date, a relative time such as -2h, or @MILLISECONDS", target)
 	}
 }
 
-// AsReviewed gives a new plan the offsets that the user has reviewed in an earlier one. The plans
+// WithReviewedOffsets gives a new plan the offsets that the user has reviewed in an earlier one. The plans
 // differ on a busy topic, whose end moves on. It fails if a reviewed offset is no longer possible.
-func AsReviewed(moves []OffsetMove, reviewed map[ops.TopicPartition]int64) (same []OffsetMove, _ error) {
-	for _, m := range moves {
+func WithReviewedOffsets(changes []OffsetChange, reviewed map[ops.TopicPartition]int64) (same []OffsetChange, _ error) {
+	for _, m := range changes {
 		if to, ok := reviewed[m.TopicPartition]; ok && to >= m.start && to <= m.End {
 			m.To = to
 			same = append(same, m)

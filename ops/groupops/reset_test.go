@@ -43,8 +43,8 @@ func cluster(t *testing.T) ops.Client {
 }
 
 func commit(t *testing.T, c ops.Client, offset int64) error {
-	move := groupops.MoveTo("g", ops.TopicPartition{Topic: "t"}, offset)
-	return groupops.CommitMoves(t.Context(), c, []groupops.OffsetMove{move})
+	change := groupops.NewOffsetChange("g", ops.TopicPartition{Topic: "t"}, offset)
+	return groupops.CommitChanges(t.Context(), c, []groupops.OffsetChange{change})
 }
 
 func TestResetStaysWithinTheLog(t *testing.T) {
@@ -65,9 +65,9 @@ func TestResetStaysWithinTheLog(t *testing.T) {
 		{groupops.Reset{Target: ""}, groupops.ErrTarget.Error()},
 	} {
 		x.reset.Group = "g"
-		moves, err := groupops.PlanReset(t.Context(), c, x.reset)
+		changes, err := groupops.PlanReset(t.Context(), c, x.reset)
 		var got string
-		for _, m := range moves {
+		for _, m := range changes {
 			got += fmt.Sprintf("%s@%d ", m, m.To)
 		}
 		if got += fmt.Sprint(err); got != x.want {

@@ -28,7 +28,7 @@ type search struct {
 // the same offset whose result is still valid, the new search takes over that result.
 func newSearch(committed int64, log ops.PartitionLog, earlier *search) *search {
 	s := &search{log: log, at: lag.At(committed, log.Start, log.End)}
-	if earlier != nil && earlier.holds(log) {
+	if earlier != nil && earlier.isValidFor(log) {
 		s.at.Next, s.read, s.reread = earlier.at.Next, earlier.read, earlier.reread
 	}
 	return s
@@ -37,10 +37,10 @@ func newSearch(committed int64, log ops.PartitionLog, earlier *search) *search {
 // pending reports whether the search has neither a result nor reached its limit.
 func (s *search) pending() bool { return s.at.Searching() && s.read < lag.SearchBytes }
 
-// holds reports whether the result is still valid for a log. New records matter only if the search
+// isValidFor reports whether the result is still valid for a log. New records matter only if the search
 // ended at the log end or in an open transaction. A client cannot see compaction, which can only
 // make the remembered lag too large.
-func (s *search) holds(log ops.PartitionLog) bool {
+func (s *search) isValidFor(log ops.PartitionLog) bool {
 	next := s.at.Next
 	if s.pending() || log.ID != s.log.ID || log.Epoch != s.log.Epoch || log.Start > next.Offset {
 		return false
@@ -50,7 +50,7 @@ func (s *search) holds(log ops.PartitionLog) bool {
 
 // findNextRecords gives each pending search the batches that it needs. A search stays unfinished if
 // the partition cannot be read.
-func findNextRecords(ctx context.Context, c ops.Client, all map[place]*search) {
+func findNextRecords(ctx context.Context, c ops.Client, all map[offsetKey]*search) {
 	topics := map[string]bool{}
 	for p, s := range all {
 		if s.pending() {
@@ -97,11 +97,11 @@ func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 			for _, s := range chunk {
 				positions = append(positions, logread.At(s.log, s.at.Next.Offset))
 			}
-			answers, err := r.FetchAll(ctx, positions)
+			responses, err := r.FetchAll(ctx, positions)
 			if err != nil {
 				return false
 			}
-			for i, f := range answers {
+			for i, f := range responses {
 				if f != nil && f.ErrorCode == 0 && chunk[i].scan(f) {
 					again = append(again, chunk[i])
 				}
@@ -112,7 +112,7 @@ func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 }
 
 // scan reports whether the search needs another fetch.
-func (s *search) scan(f *logread.Fetched) bool {
+func (s *search) scan(f *logread.FetchResult) bool {
 	filter := logread.AbortFilter(f)
 	further := s.at.Scan(f.RecordBatches, filter.Aborted)
 	s.read += len(f.RecordBatches)

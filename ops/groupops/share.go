@@ -13,11 +13,11 @@ import (
 )
 
 func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InPieces(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
+	described, err := ops.InChunks(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
-		if err := fault.Item(ok, d.Err, err); err != nil {
-			return fault.About("group "+g.ID, err)
+		if err := fault.ItemError(ok, d.Err, err); err != nil {
+			return fault.Wrap("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()
@@ -45,7 +45,7 @@ func shareOffsets(ctx context.Context, c ops.Client,
 	err = retryCoordinator(ctx, func() error {
 		described, err := c.Admin.DescribeShareGroupOffsets(ctx, group)
 		d, ok := described[group]
-		if err := fault.Item(ok, d.Err, err); err != nil {
+		if err := fault.ItemError(ok, d.Err, err); err != nil {
 			return err
 		}
 		starts, fetched = d.Offsets, kadm.OffsetResponses{}
@@ -73,15 +73,15 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 	return partitions, err
 }
 
-// warnOfFinished tells what a share group has finished beyond its start offsets. A reset forgets
+// warnOfRedelivery tells what a share group has finished beyond its start offsets. A reset forgets
 // that, which the difference of the offsets does not show.
-func warnOfFinished(ctx context.Context, c ops.Client, group string, moves []OffsetMove) {
+func warnOfRedelivery(ctx context.Context, c ops.Client, group string, changes []OffsetChange) {
 	if share, _ := isShare(ctx, c, group); !share { // the plan has just read the group
 		return
 	}
 	starts, _, _ := shareOffsets(ctx, c, group) // the plan has just read them
 	var again int64
-	for _, m := range moves {
+	for _, m := range changes {
 		if s, ok := starts[m.Topic][m.Partition]; ok && s.StartOffset >= 0 && s.Lag >= 0 {
 			again += max(0, min(m.End-max(s.StartOffset, m.start)-s.Lag, m.End-m.To))
 		}
@@ -130,7 +130,7 @@ func DeleteOffsets(ctx context.Context, c ops.Client, group string,
 	if share, err := isShare(ctx, c, group); err != nil {
 		return nil, err
 	} else if !share {
-		return ops.SetInPieces(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
+		return ops.PartitionsInChunks(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
 			return c.Admin.DeleteOffsets(ctx, group, some)
 		}, set)
 	}

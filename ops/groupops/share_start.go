@@ -66,7 +66,7 @@ func NewGroupNotice(ctx context.Context, c ops.Client, group string, topics []st
 	var flags string
 	for _, name := range names {
 		slices.Sort(where[name])
-		flags += " --topic " + humanize.ShellWord(name+":"+humanize.IDs(where[name]))
+		flags += " --topic " + humanize.ShellQuote(name+":"+humanize.IDs(where[name]))
 	}
 	return fmt.Sprintf("group %s has not yet consumed from %s and will skip %s, %s; %s",
 		group, strings.Join(names, ", "), count, why, adviseReset(group, flags))

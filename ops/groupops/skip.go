@@ -87,16 +87,16 @@ func (s Skip) findRecord(level Isolation, next NextRecord) (int64, error) {
 // changes nothing if the group has members, or if its offset has moved since the plan.
 func (s Skip) Apply(ctx context.Context, c ops.Client) error {
 	// Members may commit until they have left, so the offset is compared after this check.
-	if err := RefuseMembers(ctx, c, []string{s.Group}); err != nil {
+	if err := RequireNoMembers(ctx, c, []string{s.Group}); err != nil {
 		return err
 	}
 	if err := s.expect(ctx, c, s.Committed); err != nil {
-		return fault.About("nothing was skipped", err)
+		return fault.Wrap("nothing was skipped", err)
 	}
-	if err := CommitMoves(ctx, c, []OffsetMove{MoveTo(s.Group, s.TopicPartition, s.To())}); err != nil {
+	if err := CommitChanges(ctx, c, []OffsetChange{NewOffsetChange(s.Group, s.TopicPartition, s.To())}); err != nil {
 		return err
 	}
-	return fault.About("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
+	return fault.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
 }
 
 // Change makes the skip with Apply or, if live, while the group's consumers run.
@@ -104,9 +104,9 @@ func (s Skip) Change(c ops.Client, live bool) ops.Change {
 	if !live {
 		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, c) }}
 	}
-	move := MoveTo(s.Group, s.TopicPartition, s.To())
-	move.expected = &s.Committed
-	return CommitLive(c, s.Group, []OffsetMove{move})
+	change := NewOffsetChange(s.Group, s.TopicPartition, s.To())
+	change.expected = &s.Committed
+	return CommitLive(c, s.Group, []OffsetChange{change})
 }
 
 func (s Skip) expect(ctx context.Context, c ops.Client, want int64) error {

@@ -19,8 +19,8 @@ type Topology struct {
 	Missing  []string `json:"missing_topics"`
 }
 
-// Thread holds the fields that only members of streams groups have.
-type Thread struct {
+// StreamsThread holds the fields that only members of streams groups have.
+type StreamsThread struct {
 	Process       string `json:"process_id"`
 	TopologyEpoch int32  `json:"topology_epoch"`
 	Tasks         Tasks  `json:"tasks"`
@@ -65,12 +65,12 @@ func describeStreams(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 		err := askCoordinator(ctx, c, g.ID, func(coordinator kmsg.Requestor) error {
 			resp, err := (&kmsg.StreamsGroupDescribeRequest{Groups: []string{g.ID}}).RequestWith(ctx, coordinator)
 			if err != nil || len(resp.Groups) == 0 {
-				return fault.Item(false, nil, err)
+				return fault.ItemError(false, nil, err)
 			}
 			return g.fillStreams(ctx, c, &resp.Groups[0])
 		})
 		if err != nil {
-			return fault.About("group "+g.ID, err)
+			return fault.Wrap("group "+g.ID, err)
 		}
 	}
 	return nil

@@ -26,7 +26,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 		coordinator := ops.Optional(c.Broker(groups[0].Coordinator))
 		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
 		if lags.LeftOut > 0 {
-			addLeftOut(ctx, c, &lags, groups)
+			addOmittedGroups(ctx, c, &lags, groups)
 		}
 		explainFromLags(lags, groups)
 	}
@@ -43,12 +43,12 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 			rest, at = append(rest, *g), append(at, i)
 		}
 	}
-	meter := Meter{TotalsOnly: true}
+	meter := LagMeter{TotalsOnly: true}
 	_, err := meter.fillPartitions(ctx, c, rest) // a list does not wait for a slow coordinator
 	for j, i := range at {
-		if err != nil && rest[j].Why == nil { // or it would seem to have nothing to read
-			rest[j].Why = []health.Sentence{
-				{Reason: health.NotKnown, Severity: health.Info, Text: "The group's lag could not be measured."},
+		if err != nil && rest[j].Diagnosis == nil { // or it would seem to have nothing to read
+			rest[j].Diagnosis = []health.Diagnosis{
+				{Reason: health.ReasonUnknown, Severity: health.Info, Text: "The group's lag could not be measured."},
 			}
 		}
 		groups[i] = rest[j]
@@ -56,8 +56,8 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	return err
 }
 
-// addLeftOut asks the coordinators by name for the groups that their budget has not reached.
-func addLeftOut(ctx context.Context, c ops.Client, lags *private.Lags, groups []ConsumerGroup) {
+// addOmittedGroups asks the coordinators by name for the groups that their budget has not reached.
+func addOmittedGroups(ctx context.Context, c ops.Client, lags *private.Lags, groups []ConsumerGroup) {
 	const perRequest = 500
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
@@ -78,11 +78,11 @@ func addLeftOut(ctx context.Context, c ops.Client, lags *private.Lags, groups []
 	}
 }
 
-// total combines a figure of the Counted partitions. It leaves out the offsets of deleted topics.
-func (g *ConsumerGroup) total(figure func(GroupPartition) int64) (t lag.Total) {
-	for _, p := range g.Counted() {
+// total combines a figure of the CountedPartitions partitions. It leaves out the offsets of deleted topics.
+func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
+	for _, p := range g.CountedPartitions() {
 		if p.at != nil {
-			t.Add(figure(p))
+			t.Add(value(p))
 		} else if p.exists {
 			t.Add(lag.Unknown)
 		}
@@ -92,17 +92,17 @@ func (g *ConsumerGroup) total(figure func(GroupPartition) int64) (t lag.Total) {
 
 // Lag sums the partitions' differences of offsets. It is nil if it is unknown; see lag.Total.
 func (g *ConsumerGroup) Lag() *int64 {
-	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Offsets() }).Sum())
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.OffsetLag() }).Sum())
 }
 
-// Behind is Lag without the offsets before each next record that hold nothing for the group.
+// EffectiveLag is Lag without the offsets before each next record that hold nothing for the group.
 // Verdicts go by this figure.
-func (g *ConsumerGroup) Behind() *int64 {
+func (g *ConsumerGroup) EffectiveLag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
 }
 
-// Due is Behind without the records that wait as a share group's settings order. Alarms go by it.
-func (g *ConsumerGroup) Due() *int64 {
+// DueLag is Behind without the records that wait as a share group's settings order. Alarms go by it.
+func (g *ConsumerGroup) DueLag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
 }
 
@@ -111,14 +111,14 @@ func (g *ConsumerGroup) Waiting() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
 }
 
-// GivenUp counts the records that a share group has given up, or is nil like Lag.
-func (g *ConsumerGroup) GivenUp() *int64 {
-	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.GivenUp) }).Sum())
+// Discarded counts the records that a share group has given up, or is nil like Lag.
+func (g *ConsumerGroup) Discarded() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
 
-// GivenUpAtMost reports whether GivenUp is an upper bound; see private.GivenUp.AtMost.
-func (g *ConsumerGroup) GivenUpAtMost() bool {
-	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.atMost })
+// DiscardedIsUpperBound reports whether Discarded is an upper bound; see private.DiscardedRecords.IsUpperBound.
+func (g *ConsumerGroup) DiscardedIsUpperBound() bool {
+	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.upperBound })
 }
 
 // TimeLag returns the largest time lag in seconds, or nil like Lag. It omits the partitions that
@@ -138,10 +138,10 @@ func (g *ConsumerGroup) ages() lag.Total {
 	})
 }
 
-// Untimed counts the records of Behind that are in the partitions which TimeLag omits.
-func (g *ConsumerGroup) Untimed() (records int64) {
+// UntimedLag counts the records of Behind that are in the partitions which TimeLag omits.
+func (g *ConsumerGroup) UntimedLag() (records int64) {
 	counts := g.countsInTimeLag()
-	for _, p := range g.Counted() {
+	for _, p := range g.CountedPartitions() {
 		if p.at != nil && !counts(p) {
 			records += max(0, p.at.Behind())
 		}
@@ -170,27 +170,27 @@ func (g *ConsumerGroup) countOffsets() (inTopic map[string]int, inGroup int) {
 
 // Unmeasured counts the partitions whose lag is unknown, and so is missing from the total.
 func (g *ConsumerGroup) Unmeasured() int {
-	silent, beyond := g.unmeasured()
-	return silent + beyond
+	unresponsive, beyond := g.unmeasured()
+	return unresponsive + beyond
 }
 
-func (g *ConsumerGroup) unmeasured() (silent, beyond int) {
-	for _, p := range g.Counted() {
+func (g *ConsumerGroup) unmeasured() (unresponsive, beyond int) {
+	for _, p := range g.CountedPartitions() {
 		if p.at == nil && p.exists {
-			silent++
-		} else if p.at != nil && p.at.Beyond() {
+			unresponsive++
+		} else if p.at != nil && p.at.BeyondLogEnd() {
 			beyond++
 		}
 	}
-	return silent, beyond
+	return unresponsive, beyond
 }
 
-// LeftOut describes the Unmeasured partitions in words.
-func (g *ConsumerGroup) LeftOut() string {
+// UnmeasuredText describes the Unmeasured partitions in words.
+func (g *ConsumerGroup) UnmeasuredText() string {
 	var where []string
-	silent, beyond := g.unmeasured()
-	if silent > 0 {
-		where = append(where, humanize.Count(silent, "partition")+" whose leader did not respond")
+	unresponsive, beyond := g.unmeasured()
+	if unresponsive > 0 {
+		where = append(where, humanize.Count(unresponsive, "partition")+" whose leader did not respond")
 	}
 	if beyond > 0 {
 		where = append(where, humanize.Count(beyond, "partition")+" whose log ends before the committed offset")
@@ -198,13 +198,13 @@ func (g *ConsumerGroup) LeftOut() string {
 	return strings.Join(where, " and ")
 }
 
-// Doubt says why the group may be further behind than its figures show, in words that follow its
+// Uncertainty says why the group may be further behind than its figures show, in words that follow its
 // name. It is empty if Behind is known in full, and with inTime, if TimeLag is too.
-func (g *ConsumerGroup) Doubt(inTime bool) string {
+func (g *ConsumerGroup) Uncertainty(inTime bool) string {
 	switch {
 	case g.Unmeasured() > 0:
-		return "has an unknown lag in " + g.LeftOut()
-	case g.Behind() == nil:
+		return "has an unknown lag in " + g.UnmeasuredText()
+	case g.EffectiveLag() == nil:
 		return "has no committed offsets"
 	case inTime && g.ages().Partial():
 		return "has an unknown time lag (its next record has no timestamp, or cannot be read)"

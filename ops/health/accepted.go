@@ -14,30 +14,30 @@ import (
 // ID:SUBJECT. Each broker reports them with its own description, so whoever examines the cluster
 // has the list without a further request or permission.
 
-// plainSubject spells a subject so that it survives a list with commas, a chat and a shell.
-func plainSubject(subject string) string {
-	return strings.Join(strings.FieldsFunc(Finding{Subject: subject}.name(), func(r rune) bool {
+// sanitizeSubject spells a subject so that it survives a list with commas, a chat and a shell.
+func sanitizeSubject(subject string) string {
+	return strings.Join(strings.FieldsFunc(Finding{Subject: subject}.baseSubject(), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:=", r)
 	}), " ")
 }
 
 // AcceptEntry returns the entry that accepts the findings with an id and a subject.
-func AcceptEntry(id, subject string) string { return id + ":" + plainSubject(subject) }
+func AcceptEntry(id, subject string) string { return id + ":" + sanitizeSubject(subject) }
 
 // AcceptCommand returns the command that accepts the findings with an id and any of the subjects.
 func AcceptCommand(id string, subjects []string) string {
 	var words []string
 	for _, subject := range subjects {
-		words = append(words, humanize.ShellWord(plainSubject(subject)))
+		words = append(words, humanize.ShellQuote(sanitizeSubject(subject)))
 	}
-	if slices.ContainsFunc(subjects, func(s string) bool { return strings.HasPrefix(plainSubject(s), "-") }) {
+	if slices.ContainsFunc(subjects, func(s string) bool { return strings.HasPrefix(sanitizeSubject(s), "-") }) {
 		id = "-- " + id
 	}
 	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
 }
 
-// Digests returns entries in the form of private.Node.Accepted. The result is never nil.
-func Digests(entries []string) []string {
+// AcceptDigests returns entries in the form of private.Node.Accepted. The result is never nil.
+func AcceptDigests(entries []string) []string {
 	out := make([]string, len(entries))
 	for i, entry := range entries {
 		if id, subject, ok := strings.Cut(entry, ":"); ok {
@@ -51,7 +51,7 @@ func Digests(entries []string) []string {
 
 // ExactSubject is the subject with the error and the user of a refusal. Whoever accepts that is
 // still told when another application fails in the same topic.
-func (f Finding) ExactSubject() string { return strings.TrimSpace(f.name() + " " + f.Kind) }
+func (f Finding) ExactSubject() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
 
 // idsAcceptedTogether returns the ids that share their entries with id, including id itself.
 func idsAcceptedTogether(id string) []string {
@@ -68,12 +68,12 @@ func ChecksAcceptedAs(id string) []Check {
 	})
 }
 
-// AcceptedBy lists the entries that accept the finding.
-func (f Finding) AcceptedBy() []string {
+// AcceptEntries lists the entries that accept the finding.
+func (f Finding) AcceptEntries() []string {
 	entries := []string{f.ID}
 	for _, id := range idsAcceptedTogether(f.ID) {
 		entries = append(entries, AcceptEntry(id, f.Subject), AcceptEntry(id, f.ExactSubject()))
-		if f.Group != "" && len(f.refusals) == 0 { // among refusals, a bare name is a topic's
+		if f.Group != "" && len(f.errorStreaks) == 0 { // among refusals, a bare name is a topic's
 			entries = append(entries, AcceptEntry(id, f.Group))
 		}
 	}
@@ -95,8 +95,8 @@ func (c Cluster) MarkAccepted(found []Finding) {
 	critical := slices.DeleteFunc(slices.Clone(found), func(f Finding) bool { return f.Severity != Critical })
 	for i, f := range found {
 		found[i].Accepted = f.Severity != Critical &&
-			slices.ContainsFunc(Digests(f.AcceptedBy()), func(digest string) bool { return listed[digest] }) &&
-			!slices.ContainsFunc(critical, func(effect Finding) bool { return effect.Follows(f) })
+			slices.ContainsFunc(AcceptDigests(f.AcceptEntries()), func(digest string) bool { return listed[digest] }) &&
+			!slices.ContainsFunc(critical, func(effect Finding) bool { return effect.IsCausedBy(f) })
 	}
 }
 

@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// rollingChange is how long a change of a setting may take from one broker to the next.
-	rollingChange = 30 * time.Minute
-	// longestSleep is the largest step of a clock that a machine's sleep explains: a long weekend.
-	longestSleep = 4 * 24 * time.Hour
-	setClock     = "correct the broker's clock, and run a time service such as chrony or ntpd on every machine"
+	// rollingChangeGrace is how long a change of a setting may take from one broker to the next.
+	rollingChangeGrace = 30 * time.Minute
+	// maxSuspendTime is the largest step of a clock that a machine's sleep explains: a long weekend.
+	maxSuspendTime = 4 * 24 * time.Hour
+	fixClockAdvice = "correct the broker's clock, and run a time service such as chrony or ntpd on every machine"
 )
 
-// agreement returns the view of the controller, or else of any broker that has one.
-func (s *Snapshot) agreement() (best private.Agreement) {
+// expiryStatus returns the view of the controller, or else of any broker that has one.
+func (s *Snapshot) expiryStatus() (best private.ExpiryStatus) {
 	for _, a := range s.Logs {
-		if a.Agreement != nil && !a.Agreement.Unsettled {
-			best = *a.Agreement
+		if a.Expiry != nil && !a.Expiry.AwaitingPeers {
+			best = *a.Expiry
 			if a.Broker == s.Controller {
 				break
 			}
@@ -37,11 +37,11 @@ func (s *Snapshot) agreement() (best private.Agreement) {
 }
 
 func clockSkew(s *Snapshot) (out []Finding) {
-	a := s.agreement()
+	a := s.expiryStatus()
 	for _, id := range slices.Sorted(maps.Keys(a.SkewMs)) {
 		off := impair.SkewText(time.Duration(a.SkewMs[id]) * time.Millisecond)
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(id), Fix: setClock,
+			Severity: Warning, Subject: BrokerSubject(id), Fix: fixClockAdvice,
 			Evidence: "the broker's clock is " + off + " the clocks of most other brokers; this does not cause data " +
 				"to be deleted early",
 		}
@@ -56,28 +56,28 @@ func clockSkew(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// deletionsWaiting names the brokers that do not delete by their wall clock.
-func deletionsWaiting(s *Snapshot) (out []Finding) {
+// retentionDeferred names the brokers that do not delete by their wall clock.
+func retentionDeferred(s *Snapshot) (out []Finding) {
 	for _, l := range s.Logs {
-		a := cmp.Or(l.Agreement, &private.Agreement{LeapMs: l.ClockJumpMs})
+		a := cmp.Or(l.Expiry, &private.ExpiryStatus{ClockJumpMs: l.ClockJumpMs})
 		f := Finding{Severity: Warning, Subject: BrokerSubject(l.Broker)}
 		switch {
-		case a.Unsettled && s.Nodes[l.Broker].UptimeMs > time.Minute.Milliseconds():
+		case a.AwaitingPeers && s.Nodes[l.Broker].UptimeMs > time.Minute.Milliseconds():
 			f.Evidence = "retention is suspended on this broker: since startup, it has not reached enough other " +
 				"brokers to verify its clock and its default retention settings"
 			f.Fix = "start the other brokers, and check that this broker can reach their cluster ports"
-		case a.Unsettled || a.LeapMs == 0 || a.SkewMs[l.Broker] != 0:
+		case a.AwaitingPeers || a.ClockJumpMs == 0 || a.SkewMs[l.Broker] != 0:
 			continue
-		case a.LeapAtStart:
-			f.Severity, f.Fix = Info, "if the broker was not down for that long, "+setClock
+		case a.JumpAtStartup:
+			f.Severity, f.Fix = Info, "if the broker was not down for that long, "+fixClockAdvice
 			f.Evidence = fmt.Sprintf("according to its clock, the broker was down for %s; data that expired during "+
-				"that time will not be deleted until five minutes after startup", millisText(a.LeapMs))
+				"that time will not be deleted until five minutes after startup", millisText(a.ClockJumpMs))
 		default:
 			f.Evidence = fmt.Sprintf("the system clock jumped by %s; time-based retention ignores the jump for 24 hours",
-				(time.Duration(a.LeapMs) * time.Millisecond).Round(time.Second))
+				(time.Duration(a.ClockJumpMs) * time.Millisecond).Round(time.Second))
 			f.Fix = "no action is needed if the new time is correct, for example after the machine was suspended; " +
-				"otherwise " + setClock
-			if a.LeapMs <= longestSleep.Milliseconds() {
+				"otherwise " + fixClockAdvice
+			if a.ClockJumpMs <= maxSuspendTime.Milliseconds() {
 				f.Severity = Info
 			}
 		}
@@ -87,13 +87,13 @@ func deletionsWaiting(s *Snapshot) (out []Finding) {
 }
 
 func settingsDiffer(s *Snapshot) (out []Finding) {
-	for _, d := range s.agreement().Differences {
-		f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true, For: s.ageOf(d)}
-		f.Evidence, f.Fix = describeDifference(d)
-		if f.For < rollingChange {
+	for _, d := range s.expiryStatus().Mismatches {
+		f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true, For: s.mismatchAge(d)}
+		f.Evidence, f.Fix = describeMismatch(d)
+		if f.For < rollingChangeGrace {
 			f.Severity = Info
 			f.Fix = "no action is needed during a rolling configuration change; this finding becomes a warning after " +
-				humanize.Duration(rollingChange) + " without progress. If no such change is in progress, " + f.Fix
+				humanize.Duration(rollingChangeGrace) + " without progress. If no such change is in progress, " + f.Fix
 		}
 		out = append(out, f)
 	}
@@ -102,10 +102,10 @@ func settingsDiffer(s *Snapshot) (out []Finding) {
 
 // settingsChanging does not let a cluster pass as ready while a difference is too new for a warning.
 func settingsChanging(s *Snapshot) (out []Finding) {
-	for _, d := range s.agreement().Differences {
-		if s.ageOf(d) < rollingChange {
+	for _, d := range s.expiryStatus().Mismatches {
+		if s.mismatchAge(d) < rollingChangeGrace {
 			f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true}
-			f.Evidence, f.Fix = describeDifference(d)
+			f.Evidence, f.Fix = describeMismatch(d)
 			f.Fix = "if this is a rolling configuration change, restart the remaining brokers with the new value. " +
 				"Otherwise, " + f.Fix
 			out = append(out, f)
@@ -114,10 +114,10 @@ func settingsChanging(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// ageOf asks the broker that has seen a difference for longest, so that a restart does not renew it.
-func (s *Snapshot) ageOf(d private.Difference) (age time.Duration) {
+// mismatchAge asks the broker that has seen a difference for longest, so that a restart does not renew it.
+func (s *Snapshot) mismatchAge(d private.DefaultMismatch) (age time.Duration) {
 	for _, l := range s.Logs {
-		for _, o := range cmp.Or(l.Agreement, &private.Agreement{}).Differences {
+		for _, o := range cmp.Or(l.Expiry, &private.ExpiryStatus{}).Mismatches {
 			if slices.Equal(o.Names, d.Names) && maps.Equal(o.Values, d.Values) {
 				age = max(age, time.Duration(o.ForMs)*time.Millisecond)
 			}
@@ -126,17 +126,17 @@ func (s *Snapshot) ageOf(d private.Difference) (age time.Duration) {
 	return age
 }
 
-func describeDifference(d private.Difference) (evidence, fix string) {
+func describeMismatch(d private.DefaultMismatch) (evidence, fix string) {
 	if d.Values == nil {
 		return "the brokers have different values for settings that you are not authorized to describe",
-			askAnother
+			askAuthorizedUser
 	}
 	var parts []string
-	var inForce camp
-	for _, c := range campsOf(d) {
+	var effective valueGroup
+	for _, c := range groupByValue(d) {
 		parts = append(parts, settingText(d.Names[0], c.value)+" on "+BrokerList(c.brokers))
-		if c.value == d.InForce {
-			inForce = c
+		if c.value == d.Effective {
+			effective = c
 		}
 	}
 	values := strings.Join(parts, ", but ")
@@ -146,20 +146,20 @@ func describeDifference(d private.Difference) (evidence, fix string) {
 	evidence = "the configured value is " + values
 	switch {
 	case config.IsTopicPolicy(d.Names[0]):
-		return evidence + "; all brokers enforce the strictest combination, which is " + d.InForce,
-			setForAll(d, d.InForce)
-	case !d.Deletes:
+		return evidence + "; all brokers enforce the strictest combination, which is " + d.Effective,
+			clusterWideAdvice(d, d.Effective)
+	case !d.AffectsDeletion:
 		evidence += "; clients see different behavior depending on which broker serves them"
-	case d.InForce == "":
+	case d.Effective == "":
 		evidence += "; until the values match, no records are deleted from topics that do not set cleanup.policy"
 	default:
-		evidence += "; all brokers use the value from " + BrokerList(inForce.brokers) +
+		evidence += "; all brokers use the value from " + BrokerList(effective.brokers) +
 			", because that value retains the most data"
 	}
 	if len(d.Names) > 1 {
 		evidence += ". The setting can also be configured as " + strings.Join(d.Names[1:], " or ")
 	}
-	return evidence, adviceForDifference(d)
+	return evidence, adviceForMismatch(d)
 }
 
 func settingText(name, value string) string {

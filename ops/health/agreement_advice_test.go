@@ -22,18 +22,18 @@ func TestAdviceSpreadsNoForgottenLine(t *testing.T) {
 		"a second broker keeps less":  {"7 9", "9", ""},
 		"a tie":                       {"1 9", "VALUE", "1"},
 	} {
-		d := private.Difference{Names: []string{"log.retention.ms"}, Deletes: true, Values: map[int32]string{}}
+		d := private.DefaultMismatch{Names: []string{"log.retention.ms"}, AffectsDeletion: true, Values: map[int32]string{}}
 		for id, value := range strings.Fields(c.values) {
-			d.Values[int32(id)], d.InForce = value, max(d.InForce, value)
+			d.Values[int32(id)], d.Effective = value, max(d.Effective, value)
 			if value != builtIn {
-				d.Chosen = append(d.Chosen, int32(id))
+				d.Explicit = append(d.Explicit, int32(id))
 			}
 		}
-		s := &Snapshot{Logs: []private.Logs{{Agreement: &private.Agreement{Differences: []private.Difference{d}}}}}
-		full := withRoomAdvice(s, Finding{}, 1, "/d")
-		for _, x := range [][2]string{{adviceForDifference(d), c.agree}, {full.Fix, c.makeRoom}} {
+		s := &Snapshot{Logs: []private.DescribeLogsResponse{{Expiry: &private.ExpiryStatus{Mismatches: []private.DefaultMismatch{d}}}}}
+		full := withSpaceAdvice(s, Finding{}, 1, "/d")
+		for _, x := range [][2]string{{adviceForMismatch(d), c.agree}, {full.Fix, c.makeRoom}} {
 			fix, want := strings.TrimSuffix(x[0], freeSpaceFix), x[1]
-			deletes := want != "" && want < d.InForce
+			deletes := want != "" && want < d.Effective
 			if printed(fix) != want || strings.Contains(fix, "deletes the records older than "+want+" ms") != deletes {
 				t.Errorf("%s: want the value %q in: %s", name, want, fix)
 			}

@@ -17,62 +17,62 @@ import (
 const uploadLagLimit = 5 * time.Minute
 
 const (
-	checkStore = "run `kctl store check` to test object store access from every broker"
-	claimStore = "unless another cluster has replaced this one, take ownership of the object store with `kctl store " +
+	checkStoreAdvice = "run `kctl store check` to test object store access from every broker"
+	claimStoreAdvice = "unless another cluster has replaced this one, take ownership of the object store with `kctl store " +
 		"claim --yes`"
 )
 
 // ArchiveChecks lists the checks of the store, backups and restores.
 func ArchiveChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot) []Finding) Check {
-		return Check{ID: id, Doc: doc, Needs: Store, run: rule}
+		return Check{ID: id, Doc: doc, Needs: PartStore, run: rule}
 	}
 	// These checks report only what a second snapshot shows too: a change of the store's owner
 	// takes a moment to reach the brokers, and one failed request proves nothing.
-	lasting := func(id, doc string, rule func(*Snapshot) []Finding) Check {
+	persistent := func(id, doc string, rule func(*Snapshot) []Finding) Check {
 		c := check(id, doc, func(s *Snapshot) []Finding {
 			if len(rule(s)) == 0 {
 				return nil
 			}
 			return rule(s.latest())
 		})
-		c.pause = func(s *Snapshot) time.Duration { return pauseIf(len(rule(s)) > 0) }
+		c.recheckDelay = func(s *Snapshot) time.Duration { return recheckIf(len(rule(s)) > 0) }
 		return c
 	}
 	// The last good backup is unknown for a moment after an election, and after a report of damage.
-	overdue := lasting("backup-overdue", "no backup has completed in three backup intervals", backupsOverdue)
-	overdue.pause = func(s *Snapshot) time.Duration {
+	overdue := persistent("backup-overdue", "no backup has completed in three backup intervals", backupsOverdue)
+	overdue.recheckDelay = func(s *Snapshot) time.Duration {
 		b := s.Archive.Backups()
-		return pauseIf(b != nil && b.Enabled && b.LastGoodMs < 0)
+		return recheckIf(b != nil && b.Enabled && b.LastGoodMs < 0)
 	}
 	return []Check{
 		check("store-missing", "brokers that have no object store configured, although other brokers do", storeMissing),
-		lasting("store-halted", "brokers that have stopped writing to the object store", storeHalted),
-		lasting("upload-failing", "partitions whose uploads to the object store are failing", uploadsFailing),
+		persistent("store-halted", "brokers that have stopped writing to the object store", storeHalted),
+		persistent("upload-failing", "partitions whose uploads to the object store are failing", uploadsFailing),
 		check("upload-behind", "uploads to the object store that are more than five minutes overdue", uploadsBehind),
 		check("archive-lost", "records that are missing from the object store and have not been uploaded again",
 			archiveLost),
-		lasting("archive-unchecked", "the check for missing objects in the object store is failing", archiveUnchecked),
-		check("backup-damaged", "backups with missing objects", backupRule(backupDamaged)),
-		lasting("backup-differs", "brokers that do not set karst.backup=true, although other brokers do", backupDiffers),
+		persistent("archive-unchecked", "the check for missing objects in the object store is failing", archiveCheckFailing),
+		check("backup-damaged", "backups with missing objects", backupRule(backupCorrupt)),
+		persistent("backup-differs", "brokers that do not set karst.backup=true, although other brokers do", backupDiffers),
 		overdue,
 		check("backup-failing", "the last backup failed or is incomplete", scheduleRule(backupFailing)),
 		check("backup-unencrypted", "backups that contain unencrypted password hashes", backupRule(backupUnencrypted)),
 		check("objects-unencrypted", "objects that were written before encryption was enabled", objectsUnencrypted),
-		check("sweep-failing", "garbage collection in the object store is failing", backupRule(sweepFailing)),
+		check("sweep-failing", "garbage collection in the object store is failing", backupRule(gcFailing)),
 		check("restore-unfinished", "a restore that is in progress or has failed", restoreUnfinished),
 	}
 }
 
 // Findings runs ArchiveChecks on the brokers' reports.
-func (a Archive) Findings(now time.Time) []Finding {
-	return Examine(&Snapshot{Archive: a, Taken: now, Gathered: Store}, ArchiveChecks())
+func (a ArchiveReports) Findings(now time.Time) []Finding {
+	return RunChecks(&Snapshot{Archive: a, Taken: now, Gathered: PartStore}, ArchiveChecks())
 }
 
 func storeMissing(s *Snapshot) (out []Finding) {
 	store := s.Archive.Store()
 	fix := "copy the other brokers' karst.store.* settings"
-	if slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return len(r.Keys) > 0 }) {
+	if slices.ContainsFunc(s.Archive, func(r private.ArchiveStatus) bool { return len(r.Keys) > 0 }) {
 		fix += " (including karst.store.key)"
 	}
 	fix += " and AWS_* variables to this broker"
@@ -81,7 +81,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker),
 				Evidence: "the broker has no object store configured, so it cannot upload segments or read archived records",
-				Fix:      fix + "; then start the broker with --store " + humanize.ShellWord(store),
+				Fix:      fix + "; then start the broker with --store " + humanize.ShellQuote(store),
 			})
 		}
 	}
@@ -112,18 +112,18 @@ func backupsOverdue(s *Snapshot) []Finding {
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		// The check storeMissing reports the other cases.
-		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
-			severity, fix := Critical, checkStore
+		if r.HaltReason != "" && (r.Store != "" || s.Archive.Store() == "") {
+			severity, fix := Critical, checkStoreAdvice
 			if r.Starting && s.isStarting() {
 				severity = Info
 			}
-			if r.HaltedBy.Is(private.CauseStoreUnclaimed, r.Halted) {
-				fix = claimStore
-			} else if r.HaltedBy.Is(private.CauseTakeOverCancelled, r.Halted) {
+			if r.HaltCause.Is(private.CauseStoreUnclaimed, r.HaltReason) {
+				fix = claimStoreAdvice
+			} else if r.HaltCause.Is(private.CauseTakeOverCancelled, r.HaltReason) {
 				fix = "run `kctl backup restore --take-over` to restart the takeover. To continue without the " +
 					"backups in this object store, set karst.store to an empty prefix on all brokers, and take " +
 					"ownership of that prefix with `kctl store claim`"
-			} else if b := s.Archive.Backups(); b != nil && b.Emptied {
+			} else if b := s.Archive.Backups(); b != nil && b.StoreEmptied {
 				fix = "if this is the correct object store and it was emptied, run `kctl store claim --yes` to " +
 					"upload the data from the local disks again. If the location is wrong, correct karst.store, or " +
 					"mount the directory that karst.store refers to"
@@ -131,14 +131,14 @@ func storeHalted(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: severity, Subject: BrokerSubject(r.Broker), Fix: fix,
 				Evidence: "uploads to the object store are suspended, so the broker keeps its local segments. " +
-					"Reason: " + r.Halted,
+					"Reason: " + r.HaltReason,
 			})
 		}
 	}
 	return out
 }
 
-const bringKeyBack = "add the previous encryption key to karst.store.key on all brokers, and restart them"
+const restoreKeyAdvice = "add the previous encryption key to karst.store.key on all brokers, and restart them"
 
 func archiveLost(s *Snapshot) (out []Finding) {
 	b := s.Archive.Backups()
@@ -146,19 +146,19 @@ func archiveLost(s *Snapshot) (out []Finding) {
 		return nil
 	}
 	for _, l := range b.Lost {
-		if l.Point != "" {
+		if l.Backup != "" {
 			continue
 		}
 		fix := fmt.Sprintf("restore the missing objects from the bucket's version history or from a copy. "+
 			"Alternatively, delete all records of the partition up to and including the last lost record: `kctl "+
 			"topic trim %s --before-offset %d:%d --yes`",
-			humanize.ShellWord(l.Topic), l.Partition, l.End)
-		if l.Keyless {
-			fix = bringKeyBack + ". If that key is permanently lost, " + fix
+			humanize.ShellQuote(l.Topic), l.Partition, l.End)
+		if l.KeyMissing {
+			fix = restoreKeyAdvice + ". If that key is permanently lost, " + fix
 		}
-		if l.Retried {
+		if l.RepairFailed {
 			fix = "the records may still be on a broker's disk. Fix the cause of the upload failure, and the " +
-				"cluster will retry the upload automatically; " + checkStore
+				"cluster will retry the upload automatically; " + checkStoreAdvice
 		}
 		out = append(out, Finding{
 			Severity: Critical, Subject: "topic " + l.Topic, Topic: l.Topic, Evidence: l.Text, Fix: fix,
@@ -170,41 +170,41 @@ func archiveLost(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// archiveUnchecked leaves a store that a broker may not use to the check storeHalted.
-func archiveUnchecked(s *Snapshot) []Finding {
+// archiveCheckFailing leaves a store that a broker may not use to the check storeHalted.
+func archiveCheckFailing(s *Snapshot) []Finding {
 	b := s.Archive.Backups()
-	halted := slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return r.Halted != "" })
+	halted := slices.ContainsFunc(s.Archive, func(r private.ArchiveStatus) bool { return r.HaltReason != "" })
 	if b == nil || b.CheckError == "" || halted {
 		return nil
 	}
 	return []Finding{{
-		Severity: Warning, Subject: "store", Fix: checkStore,
+		Severity: Warning, Subject: "store", Fix: checkStoreAdvice,
 		Evidence: "cannot check the object store for missing objects: " + b.CheckError,
 	}}
 }
 
-// backupDamaged reports the newest backup that is known to lack objects. That is critical while
+// backupCorrupt reports the newest backup that is known to lack objects. That is critical while
 // there is no good one.
-func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
-	i := slices.IndexFunc(b.Lost, func(l private.Loss) bool { return l.Point != "" })
+func backupCorrupt(b *private.BackupStatus, _ time.Time) Finding {
+	i := slices.IndexFunc(b.Lost, func(l private.ArchiveLoss) bool { return l.Backup != "" })
 	if i < 0 {
 		return Finding{}
 	}
 	l := b.Lost[i]
 	f := Finding{
 		Severity: Warning, Topic: l.Topic,
-		Evidence: "backup " + l.Point + andMore(b.DamagedBackups, "backup") + " cannot be fully restored: " + l.Text,
+		Evidence: "backup " + l.Backup + andMore(b.CorruptBackups, "backup") + " cannot be fully restored: " + l.Text,
 		Fix: "restore the missing objects from the bucket's version history or from a copy. If you cannot " +
 			"restore them, delete the backup or let it expire; any topics or records that exist only in this " +
 			"backup are then lost. To delete the backup, run " +
-			humanize.Command("`kctl backup delete %s --yes`", l.Point),
+			humanize.Command("`kctl backup delete %s --yes`", l.Backup),
 	}
 	if b.LastGoodMs == 0 && b.Enabled {
 		f.Severity, f.Fix = Critical, "no good backup remains; run `kctl backup create`, which creates a backup or "+
 			"reports why it cannot"
 	}
-	if l.Keyless {
-		f.Fix = bringKeyBack + ". If that key is permanently lost, " + f.Fix
+	if l.KeyMissing {
+		f.Fix = restoreKeyAdvice + ". If that key is permanently lost, " + f.Fix
 	}
 	return f
 }
@@ -236,7 +236,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 			return ""
 		}
 		return "topic " + t.Name + ": " + t.Error
-	}, checkStore)
+	}, checkStoreAdvice)
 }
 
 // uploadsBehind reports uploads that are late. Uploads that fail have a check of their own.
@@ -255,7 +255,7 @@ func uploadsBehind(s *Snapshot) []Finding {
 func (s *Snapshot) findingPerBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
-		if len(topics) > 0 && r.Halted == "" {
+		if len(topics) > 0 && r.HaltReason == "" {
 			out = append(out, Finding{
 				Severity: Warning, Subject: BrokerSubject(r.Broker), Topic: topics[0].Name,
 				Evidence: problem(topics[0]) + andMore(len(topics), "topic"), Fix: fix,
@@ -292,7 +292,7 @@ func scheduleRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Sna
 	return func(s *Snapshot) []Finding {
 		found := backupRule(rule)(s)
 		if len(found) > 0 && s.Archive.restoresCluster() {
-			found[0].toldBy = []string{"restore-unfinished"}
+			found[0].supersededBy = []string{"restore-unfinished"}
 		}
 		return found
 	}
@@ -303,11 +303,11 @@ func scheduleRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Sna
 func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	f := Finding{Severity: Warning, Fix: "run `kctl backup create`, which creates a backup or reports why it cannot"}
 	switch age := now.UnixMilli() - b.LastGoodMs; {
-	case !b.Enabled, b.LastGoodMs == 0 && b.DamagedBackups > 0: // backupDamaged reports the latter
+	case !b.Enabled, b.LastGoodMs == 0 && b.CorruptBackups > 0: // backupCorrupt reports the latter
 		return Finding{}
 	case b.LastGoodMs < 0:
 		f.Evidence = "the age of the last backup is unknown, because the controller has not checked the object store"
-		f.Fix = checkStore
+		f.Fix = checkStoreAdvice
 	case b.LastGoodMs == 0 && len(b.Failed) > 0:
 		f.Severity, f.Evidence = Critical, "there is no complete backup, and the last attempt did not produce one"
 	case b.LastGoodMs == 0:
@@ -328,22 +328,22 @@ func backupFailing(b *private.BackupStatus, _ time.Time) Finding {
 	}
 	return Finding{
 		Severity: Warning, Topic: b.Failed[0].Topic, Evidence: "the last backup failed or is incomplete: " +
-			firstOf(b.Failed),
+			firstNoteText(b.Failed),
 		Fix: "fix the cause, then run `kctl backup create`",
 	}
 }
 
-func firstOf(notes []private.Note) string {
+func firstNoteText(notes []private.Note) string {
 	return strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes), "problem")
 }
 
-func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {
-	if b.SweepError == "" {
+func gcFailing(b *private.BackupStatus, _ time.Time) Finding {
+	if b.GCError == "" {
 		return Finding{}
 	}
 	return Finding{
-		Severity: Warning, Fix: checkStore,
-		Evidence: "the last garbage collection in the object store failed: " + b.SweepError,
+		Severity: Warning, Fix: checkStoreAdvice,
+		Evidence: "the last garbage collection in the object store failed: " + b.GCError,
 	}
 }
 
@@ -358,7 +358,7 @@ func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
 	unrestored := r == nil && slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Node.Unrestored > 0 })
 	if unrestored { // the snapshot lacks the controller's report
-		r = &private.Restore{State: private.RestoreFailed}
+		r = &private.RestoreStatus{State: private.RestoreFailed}
 	}
 	if !r.Unfinished() {
 		return nil
@@ -373,7 +373,7 @@ func restoreUnfinished(s *Snapshot) []Finding {
 			"with `kctl backup cancel --yes`"
 	}
 	if len(r.Errors) > 0 {
-		f.Topic, f.Evidence = r.Errors[0].Topic, f.Evidence+". Error: "+firstOf(r.Errors)
+		f.Topic, f.Evidence = r.Errors[0].Topic, f.Evidence+". Error: "+firstNoteText(r.Errors)
 	} else if unrestored {
 		f.Evidence += "; `kctl backup status` shows the cause"
 	}

@@ -13,7 +13,7 @@ import (
 
 // EncryptionText says whether new objects are encrypted. Each broker has its own karst.store.key,
 // so the text names the brokers that it speaks of: those with a store that have answered.
-func (a Archive) EncryptionText() string {
+func (a ArchiveReports) EncryptionText() string {
 	const yes, no = "yes", "no, karst.store.key is not set"
 	brokers := map[string][]int32{}
 	for _, r := range a {
@@ -26,18 +26,18 @@ func (a Archive) EncryptionText() string {
 		}
 	}
 	var parts []string
-	for _, answer := range []string{no, yes} {
-		if ids := slices.Sorted(slices.Values(brokers[answer])); len(ids) == 1 {
-			parts = append(parts, answer+" (broker "+humanize.IDs(ids)+")")
+	for _, status := range []string{no, yes} {
+		if ids := slices.Sorted(slices.Values(brokers[status])); len(ids) == 1 {
+			parts = append(parts, status+" (broker "+humanize.IDs(ids)+")")
 		} else if len(ids) > 1 {
-			parts = append(parts, answer+" (brokers "+humanize.IDs(ids)+")")
+			parts = append(parts, status+" (brokers "+humanize.IDs(ids)+")")
 		}
 	}
 	return "new objects encrypted: " + strings.Join(parts, "; ")
 }
 
 // Encryption returns the controller's last count of the objects, or nil if it has made none.
-func (a Archive) Encryption() *private.Encryption {
+func (a ArchiveReports) Encryption() *private.EncryptionStatus {
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.CountedMs != 0 {
 		return b.Encryption
 	}
@@ -45,7 +45,7 @@ func (a Archive) Encryption() *private.Encryption {
 }
 
 // KeyLines says which keys the existing objects need, and what is not encrypted.
-func (a Archive) KeyLines() []string {
+func (a ArchiveReports) KeyLines() []string {
 	failure := ""
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.Error != "" {
 		failure = " (the latest refresh failed: " + b.Encryption.Error + ")"
@@ -59,7 +59,7 @@ func (a Archive) KeyLines() []string {
 	}
 	lines := []string{
 		"existing objects as of " + humanize.Timestamp(e.CountedMs) + failure + ":",
-		"  unencrypted: " + objectsText(e.Clear),
+		"  unencrypted: " + objectsText(e.Unencrypted),
 	}
 	ids := slices.Collect(maps.Keys(e.Keys))
 	for _, r := range a {
@@ -77,7 +77,7 @@ func (a Archive) KeyLines() []string {
 
 // keyText says what needs a key, and where it stands in the brokers' karst.store.key. Users know
 // their keys by that place, and not by their ids.
-func (a Archive) keyText(e *private.Encryption, id string) string {
+func (a ArchiveReports) keyText(e *private.EncryptionStatus, id string) string {
 	brokers := map[int][]int32{} // by the key's place
 	for _, r := range a {
 		if len(r.Keys) > 0 || r.Encrypts != nil && !*r.Encrypts { // else it does not tell
@@ -115,7 +115,7 @@ func objectsText(n private.ObjectCount) string {
 }
 
 func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
-	if b.Unsealed {
+	if b.HashesUnencrypted {
 		return Finding{
 			Severity: Warning, Setting: true, Fix: "set karst.store.key on every broker",
 			Evidence: "the backups contain users' password hashes, and are not encrypted",
@@ -128,7 +128,7 @@ func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
 	fix := "make sure that karst.store.key is set on every broker. Then either wait for the unencrypted backups to " +
 		"expire, or replace them: run `kctl backup create`"
 	for _, name := range e.FirstExposed {
-		fix += ", then `kctl backup delete " + humanize.ShellWord(name) + " --yes`"
+		fix += ", then `kctl backup delete " + humanize.ShellQuote(name) + " --yes`"
 	}
 	if e.Exposed > len(e.FirstExposed) {
 		fix += ", and so on"
@@ -142,13 +142,13 @@ func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
 // objectsUnencrypted only informs, because old records may have to stay for years.
 func objectsUnencrypted(s *Snapshot) []Finding {
 	e := s.Archive.Encryption()
-	hasKey := func(r private.Archive) bool { return len(r.Keys) > 0 }
-	if e == nil || e.Clear.Objects == 0 || !slices.ContainsFunc(s.Archive, hasKey) {
+	hasKey := func(r private.ArchiveStatus) bool { return len(r.Keys) > 0 }
+	if e == nil || e.Unencrypted.Objects == 0 || !slices.ContainsFunc(s.Archive, hasKey) {
 		return nil
 	}
 	return []Finding{{
 		Severity: Info, Subject: "object store", Setting: true,
-		Evidence: "karst.store.key is set, but older data is still unencrypted: " + objectsText(e.Clear),
+		Evidence: "karst.store.key is set, but older data is still unencrypted: " + objectsText(e.Unencrypted),
 		Fix: "wait until the records and backups in these objects have expired, or see \"Replace the old " +
 			"objects\" in docs/backup.md",
 	}}

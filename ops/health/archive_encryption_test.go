@@ -8,7 +8,7 @@ import (
 )
 
 func TestEncryptionIsToldForEachBroker(t *testing.T) {
-	a := Archive{
+	a := ArchiveReports{
 		{Broker: 4, Store: "s", Encrypts: new(true)},
 		{Broker: 1, Store: "s", Encrypts: new(true)},
 		{Broker: 2, Store: "s", Encrypts: new(false)},
@@ -21,22 +21,22 @@ func TestEncryptionIsToldForEachBroker(t *testing.T) {
 }
 
 func TestAKeyIsUnneededOnlyIfAllObjectsAreKnown(t *testing.T) {
-	e := &private.Encryption{Keys: map[string]private.ObjectCount{"new": {Objects: 1}}}
-	a := Archive{
+	e := &private.EncryptionStatus{Keys: map[string]private.ObjectCount{"new": {Objects: 1}}}
+	a := ArchiveReports{
 		{Broker: 1, Keys: []string{"new", "old"}, Backups: &private.BackupStatus{Encryption: e}},
 		{Broker: 2, Keys: []string{"old"}},
 		{Broker: 3, Encrypts: new(true)},
 	}
-	says := func(want string) {
+	expectText := func(want string) {
 		t.Helper()
 		if got := strings.Join(a.KeyLines(), "\n"); !strings.Contains(got, want) {
 			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
-	says("unknown")
+	expectText("unknown")
 	e.CountedMs = 1
-	says("MISSING on broker 2; encrypts new objects on broker 1")
-	says("key old: needed by no objects; encrypts new objects on broker 2; at position 2 in karst.store.key on broker 1")
+	expectText("MISSING on broker 2; encrypts new objects on broker 1")
+	expectText("key old: needed by no objects; encrypts new objects on broker 2; at position 2 in karst.store.key on broker 1")
 	e.Unknown.Objects = 1
-	says("key old: may be needed")
+	expectText("key old: may be needed")
 }

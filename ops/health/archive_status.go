@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Archive is the status of tiering, backups and restores: the reports of the brokers that answered.
-type Archive []private.Archive
+// ArchiveReports is the status of tiering, backups and restores: the reports of the brokers that answered.
+type ArchiveReports []private.ArchiveStatus
 
 // HasArchive reports whether a broker that answered has a store, or reports a restore.
 func (c Cluster) HasArchive() bool {
@@ -20,7 +20,7 @@ func (c Cluster) HasArchive() bool {
 }
 
 // Store is the URL of the store; "": no broker has one.
-func (a Archive) Store() string {
+func (a ArchiveReports) Store() string {
 	for _, r := range a {
 		if r.Store != "" {
 			return r.Store
@@ -30,12 +30,12 @@ func (a Archive) Store() string {
 }
 
 // backsUpByDefault reports whether some broker has karst.backup=true.
-func (a Archive) backsUpByDefault() bool {
-	return slices.ContainsFunc(a, func(r private.Archive) bool { return r.BackupDefault })
+func (a ArchiveReports) backsUpByDefault() bool {
+	return slices.ContainsFunc(a, func(r private.ArchiveStatus) bool { return r.BackupDefault })
 }
 
 // Backups is the controller's report; nil if it has not answered.
-func (a Archive) Backups() *private.BackupStatus {
+func (a ArchiveReports) Backups() *private.BackupStatus {
 	for _, r := range a {
 		if r.Backups != nil {
 			return r.Backups
@@ -45,7 +45,7 @@ func (a Archive) Backups() *private.BackupStatus {
 }
 
 // Restore is the last restore; nil if there is none, or the controller has not answered.
-func (a Archive) Restore() *private.Restore {
+func (a ArchiveReports) Restore() *private.RestoreStatus {
 	for _, r := range a {
 		if r.Restore != nil {
 			return r.Restore
@@ -55,26 +55,28 @@ func (a Archive) Restore() *private.Restore {
 }
 
 // restoresCluster reports whether a restore of the whole cluster runs or has failed.
-func (a Archive) restoresCluster() bool { return a.Restore().Unfinished() && a.Restore().Topic == "" }
+func (a ArchiveReports) restoresCluster() bool {
+	return a.Restore().Unfinished() && a.Restore().Topic == ""
+}
 
 // Topics merges the leaders' reports into one for each topic, sorted by name. The Upload of a topic
 // is unknown unless each of its partitions has exactly one leader that reported. Topics that the
 // user may not describe are left out.
-func (a Archive) Topics() (topics []private.ArchivedTopic) {
+func (a ArchiveReports) Topics() (topics []private.ArchivedTopic) {
 	sums := map[string]private.ArchivedTopic{}
 	for _, r := range a {
 		for _, t := range r.Topics {
 			if sum, ok := sums[t.Name]; ok {
-				t.Led, t.Upload = sum.Led+t.Led, addUploads(sum.Upload, t.Upload)
+				t.LedPartitions, t.UploadStatus = sum.LedPartitions+t.LedPartitions, addUploads(sum.UploadStatus, t.UploadStatus)
 				t.Partitions = slices.Concat(sum.Partitions, t.Partitions)
 			}
 			sums[t.Name] = t
 		}
 	}
-	delete(sums, private.Hidden)
+	delete(sums, private.HiddenName)
 	for _, name := range slices.Sorted(maps.Keys(sums)) {
 		t := sums[name]
-		t.Upload = uploadIfAllReported(t.Upload, t.Led, t.PartitionCount)
+		t.UploadStatus = uploadIfAllReported(t.UploadStatus, t.LedPartitions, t.PartitionCount)
 		slices.SortFunc(t.Partitions, func(p, q private.ArchivedPartition) int {
 			return cmp.Compare(p.Partition, q.Partition)
 		})
@@ -85,13 +87,13 @@ func (a Archive) Topics() (topics []private.ArchivedTopic) {
 
 // Total sums up all topics, including those that the user may not describe. Every broker's report
 // lists all topics, so their sizes are not added across brokers.
-func (a Archive) Total() (archivedBytes int64, u private.Upload) {
+func (a ArchiveReports) Total() (archivedBytes int64, u private.UploadStatus) {
 	var led, partitions int
 	for _, r := range a {
 		bytes, listed := int64(0), 0
 		for _, t := range r.Topics {
-			bytes, listed, led = bytes+t.ArchivedBytes, listed+t.PartitionCount, led+t.Led
-			u = addUploads(u, t.Upload)
+			bytes, listed, led = bytes+t.ArchivedBytes, listed+t.PartitionCount, led+t.LedPartitions
+			u = addUploads(u, t.UploadStatus)
 		}
 		archivedBytes, partitions = max(archivedBytes, bytes), max(partitions, listed)
 	}
@@ -100,21 +102,21 @@ func (a Archive) Total() (archivedBytes int64, u private.Upload) {
 
 // uploadIfAllReported marks the summed upload status as unknown, unless the number of reporting
 // leaders equals the number of partitions.
-func uploadIfAllReported(u private.Upload, led, partitions int) private.Upload {
+func uploadIfAllReported(u private.UploadStatus, led, partitions int) private.UploadStatus {
 	if led != partitions {
 		u.LocalBytes, u.LagBytes, u.LagMs = -1, -1, -1
 	}
 	return u
 }
 
-func addUploads(a, b private.Upload) private.Upload {
+func addUploads(a, b private.UploadStatus) private.UploadStatus {
 	ifKnown := func(x, y, result int64) int64 {
 		if x < 0 || y < 0 {
 			return -1
 		}
 		return result
 	}
-	return private.Upload{
+	return private.UploadStatus{
 		LocalBytes: ifKnown(a.LocalBytes, b.LocalBytes, a.LocalBytes+b.LocalBytes),
 		LagBytes:   ifKnown(a.LagBytes, b.LagBytes, a.LagBytes+b.LagBytes),
 		LagMs:      ifKnown(a.LagMs, b.LagMs, max(a.LagMs, b.LagMs)),
@@ -123,7 +125,7 @@ func addUploads(a, b private.Upload) private.Upload {
 }
 
 // Summary is the status in one line; "" without a store.
-func (a Archive) Summary(now time.Time) string {
+func (a ArchiveReports) Summary(now time.Time) string {
 	if a.Store() == "" {
 		return ""
 	}
@@ -133,7 +135,7 @@ func (a Archive) Summary(now time.Time) string {
 }
 
 // UploadText says in a few words where the records of some partitions are.
-func UploadText(archivedBytes int64, u private.Upload) string {
+func UploadText(archivedBytes int64, u private.UploadStatus) string {
 	size := func(n int64) string {
 		if n < 0 {
 			return "unknown"
@@ -154,7 +156,7 @@ func LastBackupText(b *private.BackupStatus, now time.Time) string {
 		return "unknown"
 	case b.LastGoodMs > 0:
 		return millisText(max(0, now.UnixMilli()-b.LastGoodMs)) + " ago"
-	case b.DamagedBackups > 0:
+	case b.CorruptBackups > 0:
 		return "none, backup objects are missing"
 	case b.Enabled:
 		return "none yet"

@@ -9,12 +9,12 @@ import (
 
 // archived adds a store in good order, and changes it. Brokers 1 and 2 lead one partition of t
 // each, and the last backup is a minute old.
-func archived(change func(a Archive, b *private.BackupStatus)) fault {
+func archived(change func(a ArchiveReports, b *private.BackupStatus)) fault {
 	return func(s *Snapshot) {
 		b := &private.BackupStatus{Enabled: true, IntervalMs: 900_000, LastGoodMs: s.Taken.UnixMilli() - 60_000}
 		for id := int32(1); id <= 2; id++ {
-			s.Archive = append(s.Archive, private.Archive{Broker: id, Store: "s3://b/p", Topics: []private.ArchivedTopic{{
-				Name: "t", PartitionCount: 2, ArchivedBytes: 900, Led: 1, LocalBytes: 100, LagBytes: 7,
+			s.Archive = append(s.Archive, private.ArchiveStatus{Broker: id, Store: "s3://b/p", Topics: []private.ArchivedTopic{{
+				Name: "t", PartitionCount: 2, ArchivedBytes: 900, LedPartitions: 1, LocalBytes: 100, LagBytes: 7,
 			}}})
 		}
 		s.Archive[0].Backups = b
@@ -22,71 +22,71 @@ func archived(change func(a Archive, b *private.BackupStatus)) fault {
 	}
 }
 
-func reported(change func(*private.Archive)) fault {
-	return archived(func(a Archive, _ *private.BackupStatus) { change(&a[1]) })
+func reported(change func(*private.ArchiveStatus)) fault {
+	return archived(func(a ArchiveReports, _ *private.BackupStatus) { change(&a[1]) })
 }
 
 func backedUp(change func(*private.BackupStatus)) fault {
-	return archived(func(_ Archive, b *private.BackupStatus) { change(b) })
+	return archived(func(_ ArchiveReports, b *private.BackupStatus) { change(b) })
 }
 
-var archiveFaults = []example{
-	{"store-missing", "critical broker 2: the broker has no object store", false, reported(func(r *private.Archive) {
+var archiveFaults = []faultCase{
+	{"store-missing", "critical broker 2: the broker has no object store", false, reported(func(r *private.ArchiveStatus) {
 		r.Store = ""
 	})},
-	{"store-halted", "local segments. Reason: why", false, reported(func(r *private.Archive) { r.Halted = "why" })},
-	{"store-halted", "`kctl store claim --yes`", false, reported(func(r *private.Archive) {
-		r.Halted, r.HaltedBy = "why", private.CauseStoreUnclaimed
+	{"store-halted", "local segments. Reason: why", false, reported(func(r *private.ArchiveStatus) { r.HaltReason = "why" })},
+	{"store-halted", "`kctl store claim --yes`", false, reported(func(r *private.ArchiveStatus) {
+		r.HaltReason, r.HaltCause = "why", private.CauseStoreUnclaimed
 	})},
-	{"store-halted", "to restart the takeover", false, reported(func(r *private.Archive) {
-		r.Halted, r.HaltedBy = "why", private.CauseTakeOverCancelled
+	{"store-halted", "to restart the takeover", false, reported(func(r *private.ArchiveStatus) {
+		r.HaltReason, r.HaltCause = "why", private.CauseTakeOverCancelled
 	})},
-	{"leader-behind-archive", "`kctl store claim --yes`", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogAwaits, Reason: "why", Cause: private.CauseStoreUnclaimed,
+	{"leader-behind-archive", "`kctl store claim --yes`", false, logFault(private.LogProblem{
+		Topic: "t", Kind: private.LogAwaitsArchive, Reason: "why", Cause: private.CauseStoreUnclaimed,
 	})},
-	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more topic)", false, reported(func(r *private.Archive) {
+	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more topic)", false, reported(func(r *private.ArchiveStatus) {
 		r.Topics[0].Error = "403"
 		r.Topics = append(r.Topics, r.Topics[0])
 	})},
-	{"upload-failing", "in a topic that you are not authorized to describe", false, reported(func(r *private.Archive) {
-		r.Topics[0].Name, r.Topics[0].Error = private.Hidden, "hidden"
+	{"upload-failing", "in a topic that you are not authorized to describe", false, reported(func(r *private.ArchiveStatus) {
+		r.Topics[0].Name, r.Topics[0].Error = private.HiddenName, "hidden"
 	})},
-	{"upload-behind", "overdue by 6m", false, reported(func(r *private.Archive) { r.Topics[0].LagMs = 360_000 })},
+	{"upload-behind", "overdue by 6m", false, reported(func(r *private.ArchiveStatus) { r.Topics[0].LagMs = 360_000 })},
 	{"backup-overdue", "critical backups: the last complete backup is 46m old", false, backedUp(
 		func(b *private.BackupStatus) { b.LastGoodMs -= 45 * 60_000 })},
 	{"backup-overdue", "no complete backup yet", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = 0 })},
 	{"backup-overdue", "critical backups: there is no complete", false, backedUp(
 		func(b *private.BackupStatus) { b.LastGoodMs, b.Failed = 0, []private.Note{{Text: "t-0 lags"}} })},
 	{"backup-differs", "critical broker 1: karst.backup=true is not set", false, reported(
-		func(r *private.Archive) { r.BackupDefault = true })},
+		func(r *private.ArchiveStatus) { r.BackupDefault = true })},
 	{"backup-overdue", "is unknown", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = -1 })},
 	{"backup-failing", "the last backup failed or is incomplete: t-0 lags", false, backedUp(
 		func(b *private.BackupStatus) { b.Failed = []private.Note{{Topic: "t", Text: "t-0 lags."}} })},
-	{"objects-unencrypted", "still unencrypted: 2 objects", false, archived(func(a Archive, b *private.BackupStatus) {
-		a[0].Keys, b.Encryption = []string{"k"}, &private.Encryption{CountedMs: 1, Clear: private.ObjectCount{Objects: 2}}
+	{"objects-unencrypted", "still unencrypted: 2 objects", false, archived(func(a ArchiveReports, b *private.BackupStatus) {
+		a[0].Keys, b.Encryption = []string{"k"}, &private.EncryptionStatus{CountedMs: 1, Unencrypted: private.ObjectCount{Objects: 2}}
 	})},
 	{"backup-unencrypted", "unencrypted in 1 backup", false, backedUp(func(b *private.BackupStatus) {
-		b.Encryption = &private.Encryption{Exposed: 1, FirstExposed: []string{"name"}}
+		b.Encryption = &private.EncryptionStatus{Exposed: 1, FirstExposed: []string{"name"}}
 	})},
-	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.Unsealed = true })},
+	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.HashesUnencrypted = true })},
 	{"archive-lost", "critical topic t: t-1 lacks offsets 5 to 9", false, backedUp(func(b *private.BackupStatus) {
-		b.Lost = []private.Loss{{Topic: "t", Text: "t-1 lacks offsets 5 to 9", Partition: 1, End: 10}}
+		b.Lost = []private.ArchiveLoss{{Topic: "t", Text: "t-1 lacks offsets 5 to 9", Partition: 1, End: 10}}
 	})},
 	{"archive-unchecked", "missing objects: 503", false, backedUp(func(b *private.BackupStatus) { b.CheckError = "503" })},
 	{"backup-damaged", "warning backups: backup p (and 1 more backup)", false, backedUp(func(b *private.BackupStatus) {
-		b.Lost, b.DamagedBackups = []private.Loss{{Point: "p"}}, 2
+		b.Lost, b.CorruptBackups = []private.ArchiveLoss{{Backup: "p"}}, 2
 	})},
 	{"backup-damaged", "critical backups: backup p cannot", false, backedUp(func(b *private.BackupStatus) {
-		b.Lost, b.DamagedBackups, b.LastGoodMs = []private.Loss{{Point: "p"}}, 1, 0
+		b.Lost, b.CorruptBackups, b.LastGoodMs = []private.ArchiveLoss{{Backup: "p"}}, 1, 0
 	})},
-	{"sweep-failing", "failed: why", false, backedUp(func(b *private.BackupStatus) { b.SweepError = "why" })},
+	{"sweep-failing", "failed: why", false, backedUp(func(b *private.BackupStatus) { b.GCError = "why" })},
 	{"restore-unfinished", "warning restore: a restore is in progress", false, reported(
-		func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreRunning} })},
+		func(r *private.ArchiveStatus) { r.Restore = &private.RestoreStatus{State: private.RestoreRunning} })},
 	{"restore-unfinished", "critical restore: the restore has failed", true, onBroker2(
 		func(n *private.Node) { n.Unrestored = 1 })},
 	{"restore-unfinished", "critical restore: the restore has failed; " + RestoreEffect + ". Error: gone", false, reported(
-		func(r *private.Archive) {
-			r.Restore = &private.Restore{State: private.RestoreFailed, Errors: []private.Note{{Text: "gone"}}}
+		func(r *private.ArchiveStatus) {
+			r.Restore = &private.RestoreStatus{State: private.RestoreFailed, Errors: []private.Note{{Text: "gone"}}}
 		})},
 }
 
@@ -95,16 +95,16 @@ func TestStoreInGoodOrderHasNoFindings(t *testing.T) {
 		"as it is":           backedUp(func(*private.BackupStatus) {}),
 		"backups are off":    backedUp(func(b *private.BackupStatus) { b.Enabled, b.LastGoodMs = false, 0 }),
 		"backups on request": backedUp(func(b *private.BackupStatus) { b.IntervalMs, b.LastGoodMs = 0, 1 }),
-		"a finished restore": reported(func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreDone} }),
+		"a finished restore": reported(func(r *private.ArchiveStatus) { r.Restore = &private.RestoreStatus{State: private.RestoreDone} }),
 		"a failure that passes": func(s *Snapshot) {
-			reported(func(r *private.Archive) { r.Topics[0].Error = "503" })(s)
-			s.Later = sound()
+			reported(func(r *private.ArchiveStatus) { r.Topics[0].Error = "503" })(s)
+			s.Later = healthySnapshot()
 		},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		cause(s)
-		if len(texts(s, "")) > 0 {
-			t.Errorf("%s: %q", name, texts(s, ""))
+		if len(findingTexts(s, "")) > 0 {
+			t.Errorf("%s: %q", name, findingTexts(s, ""))
 		}
 	}
 }
@@ -117,36 +117,36 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 		want  string
 	}{
 		{
-			"all report", reported(func(*private.Archive) {}),
+			"all report", reported(func(*private.ArchiveStatus) {}),
 			"local 200 B, archived 900 B, to upload 14 B; last good backup: 60s ago",
 		},
 		{
 			"the topic is hidden",
-			archived(func(a Archive, _ *private.BackupStatus) {
-				a[0].Topics[0].Name, a[1].Topics[0].Name = private.Hidden, private.Hidden
+			archived(func(a ArchiveReports, _ *private.BackupStatus) {
+				a[0].Topics[0].Name, a[1].Topics[0].Name = private.HiddenName, private.HiddenName
 			}),
 			"local 200 B, archived 900 B, to upload 14 B; last good backup: 60s ago",
 		},
-		{"a leader is silent", reported(func(r *private.Archive) { r.Topics = nil }), unknown + "60s ago"},
-		{"two lead one partition", reported(func(r *private.Archive) { r.Topics[0].Led = 2 }), unknown + "60s ago"},
+		{"a leader is silent", reported(func(r *private.ArchiveStatus) { r.Topics = nil }), unknown + "60s ago"},
+		{"two lead one partition", reported(func(r *private.ArchiveStatus) { r.Topics[0].LedPartitions = 2 }), unknown + "60s ago"},
 		{
 			"a leader does not know",
-			reported(func(r *private.Archive) { r.Topics[0].LocalBytes, r.Topics[0].LagBytes = -1, -1 }),
+			reported(func(r *private.ArchiveStatus) { r.Topics[0].LocalBytes, r.Topics[0].LagBytes = -1, -1 }),
 			unknown + "60s ago",
 		},
 		{
-			"the controller is silent", archived(func(a Archive, _ *private.BackupStatus) { a[0] = private.Archive{} }),
+			"the controller is silent", archived(func(a ArchiveReports, _ *private.BackupStatus) { a[0] = private.ArchiveStatus{} }),
 			unknown + "unknown",
 		},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		c.cause(s)
 		if s.Archive.Summary(s.Taken) != "object store s3://b/p: "+c.want {
 			t.Errorf("%s: %s", c.name, s.Archive.Summary(s.Taken))
 		}
 		for _, topic := range s.Archive.Topics() { // it is the only one
-			if _, total := s.Archive.Total(); topic.Upload != total {
-				t.Errorf("%s: the topic has %+v", c.name, topic.Upload)
+			if _, total := s.Archive.Total(); topic.UploadStatus != total {
+				t.Errorf("%s: the topic has %+v", c.name, topic.UploadStatus)
 			}
 		}
 	}
@@ -157,13 +157,13 @@ func TestOnlyARestoreOfTheClusterExplainsMissingBackups(t *testing.T) {
 		"":     {"restore-unfinished"},
 		"copy": {"restore-unfinished", "backup-overdue", "backup-failing"},
 	} {
-		s := sound()
-		archived(func(a Archive, b *private.BackupStatus) {
-			a[0].Restore = &private.Restore{State: private.RestoreFailed, Topic: topic}
+		s := healthySnapshot()
+		archived(func(a ArchiveReports, b *private.BackupStatus) {
+			a[0].Restore = &private.RestoreStatus{State: private.RestoreFailed, Topic: topic}
 			b.LastGoodMs, b.Failed = -1, []private.Note{{Text: "the object store belongs to another cluster"}}
 		})(s)
 		var got []string
-		for _, f := range Examine(s, ArchiveChecks()) {
+		for _, f := range RunChecks(s, ArchiveChecks()) {
 			got = append(got, f.ID)
 		}
 		if !slices.Equal(got, want) {

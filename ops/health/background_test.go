@@ -7,18 +7,18 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func partFails(part failing.Part, subject, reason string) fault {
+func partFails(part failing.Kind, subject, reason string) fault {
 	return onBroker2(func(n *private.Node) {
-		n.Background.Failing = []private.FailingPart{
+		n.Background.Failing = []private.FailingTask{
 			{Part: string(part), Count: 3, ForMs: 120_000, Subject: subject, Reason: reason},
 		}
 	})
 }
 
-var backgroundFaults = []example{
-	{"background-failing", "critical broker 2 group-coordinator: consumers", true, partFails(failing.Groups, "o-1", "why")},
+var backgroundFaults = []faultCase{
+	{"background-failing", "critical broker 2 group-coordinator: consumers", true, partFails(failing.GroupCoordinator, "o-1", "why")},
 	{"background-failing", "o-1: why (and 2 more failures)", false, partFails(failing.Compaction, "o-1", "why")},
-	{"background-failing", "run `kctl doctor` to see the cause", true, partFails(failing.Markers, "", "")},
+	{"background-failing", "run `kctl doctor` to see the cause", true, partFails(failing.TxnMarkers, "", "")},
 	{"background-failing", "warning broker 2 of-a-later-release", false, partFails("of-a-later-release", "", "why")},
 	{"readers-stuck", "archive-lost or log-damaged", true, partFails(failing.LostRecords, "", "")},
 	{"memory-over-limit", "mostly groups", false, partFails(failing.Memory, "", "mostly groups")},
@@ -28,8 +28,8 @@ var backgroundFaults = []example{
 }
 
 func TestEveryPartHasItsMeaning(t *testing.T) {
-	for _, part := range failing.Parts() {
-		if ruleOf(part).effect == ruleOf("").effect {
+	for _, part := range failing.Kinds() {
+		if ruleForTask(part).effect == ruleForTask("").effect {
 			t.Errorf("ruleOf does not know %s", part)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 const rebalanceFix = "run `kctl partition rebalance` to preview a rebalance"
 
 // BalanceNote says what karst.balance=auto does, or that a rebalance would help; "" if neither.
-func BalanceNote(b private.Balance) string {
+func BalanceNote(b private.BalanceStatus) string {
 	switch {
 	case b.Paused != "":
 		return pausedText(b)
@@ -23,14 +23,14 @@ func BalanceNote(b private.Balance) string {
 	return ""
 }
 
-func causeSuffix(b private.Balance) string {
+func causeSuffix(b private.BalanceStatus) string {
 	if b.Cause == "" {
 		return ""
 	}
 	return " (" + b.Cause + ")"
 }
 
-func pausedText(b private.Balance) string {
+func pausedText(b private.BalanceStatus) string {
 	text := "balancing is paused: " + b.Paused
 	if b.Cause != "" {
 		text += ". Balancing is needed because " + b.Cause
@@ -40,7 +40,7 @@ func pausedText(b private.Balance) string {
 
 // underloadedBrokerText describes the broker that gains most by a plan, if it gains enough to
 // matter: an eighth of its bytes and a MiB, or a quarter of its replicas and more than two.
-func underloadedBrokerText(p *private.Plan) (text string) {
+func underloadedBrokerText(p *private.RebalancePlan) (text string) {
 	if p == nil || p.Estimated > 0 {
 		return ""
 	}
@@ -77,6 +77,6 @@ func balancePaused(s *Snapshot) []Finding {
 	return []Finding{{
 		Severity: Info, Subject: theCluster, Evidence: pausedText(s.Balance),
 		Fix: "balancing resumes automatically once the cause is resolved", ownFix: true,
-		brokers: slices.DeleteFunc(s.blamedForCount(0), func(id int32) bool { return !s.isImpaired(id) }),
+		brokers: slices.DeleteFunc(s.causesForCount(0), func(id int32) bool { return !s.isImpaired(id) }),
 	}}
 }

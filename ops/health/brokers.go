@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-const startMajority = "start a majority of the voters (the brokers in the metadata quorum); if they are permanently " +
+const startMajorityAdvice = "start a majority of the voters (the brokers in the metadata quorum); if they are permanently " +
 	"lost, see \"Recover a lost quorum\" in docs/operations.md"
 
 func noController(s *Snapshot) []Finding {
@@ -23,9 +23,9 @@ func noController(s *Snapshot) []Finding {
 	f := Finding{
 		Severity: Critical, Subject: theCluster, unhealthy: true, Evidence: "the cluster has no controller, so " +
 			"partition leaders cannot be elected and metadata cannot be changed",
-		Fix: startMajority,
+		Fix: startMajorityAdvice,
 	}
-	f.brokers, f.ownFix = s.lostMajority(), true
+	f.brokers, f.ownFix = s.quorumLossCauses(), true
 	if voters := len(s.Voters()); voters > 0 {
 		f.Evidence += fmt.Sprintf("; %d of %d voters in the metadata quorum responded", s.LiveVoters(), voters)
 	}
@@ -36,7 +36,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 	if len(s.Nodes) == 0 {
 		return kafkaBrokersDown(s)
 	}
-	removal := s.removals()
+	removal := s.decommissionFacts()
 	for _, m := range s.Members() {
 		if m.Responded && m.State != "fenced" {
 			continue
@@ -58,9 +58,9 @@ func brokersDown(s *Snapshot) (out []Finding) {
 				"this machine; see the broker's log for details",
 		}
 		f.root, f.ownFix = !s.isImpaired(m.ID), true
-		switch causes := s.cutOffBy(m.ID); {
+		switch causes := s.isolationCauses(m.ID); {
 		case len(causes) > 0 && s.Relayed && m.State == "no answer": // the controller still hears it
-			f = Gap{What: BrokerSubject(m.ID), Why: "the broker is running, but cannot be queried through its " +
+			f = DataGap{What: BrokerSubject(m.ID), Why: "the broker is running, but cannot be queried through its " +
 				"cluster port"}.Finding()
 			f.brokers = causes
 		case len(causes) > 0:
@@ -74,13 +74,13 @@ func brokersDown(s *Snapshot) (out []Finding) {
 				"controller. If this persists, " + s.adviceForImpaired(m, impair.Unreachable)
 		case m.State == "dead":
 			f.Fix = removal.adviceForDeadBroker(m.ID)
-			if heir, ok := s.successorAtAddress(m); ok {
+			if successor, ok := s.successorAtAddress(m); ok {
 				f.Evidence += fmt.Sprintf("; broker %d now uses the same address, but does not host these replicas",
-					heir)
+					successor)
 				f.Fix = fmt.Sprintf("if broker %d replaces broker %d, run %s to reassign the replicas and remove "+
 					"the old broker from the cluster. A replacement broker with an empty disk takes over the "+
 					"replicas automatically only if it is started with --id %d",
-					heir, m.ID, removal.decommissionCommand(m.ID), m.ID)
+					successor, m.ID, removal.decommissionCommand(m.ID), m.ID)
 			}
 		}
 		out = append(out, f)
@@ -91,14 +91,14 @@ func brokersDown(s *Snapshot) (out []Finding) {
 // brokersCrashing finds the brokers that a supervisor restarts too quickly for brokersDown. The
 // finding ends when a broker has run for twice its usual time between crashes.
 func brokersCrashing(s *Snapshot) (out []Finding) {
-	const often, leastCalm = 3, 10 * time.Minute
+	const minCrashes, minQuietTime = 3, 10 * time.Minute
 	for _, m := range s.Members() {
 		ages := m.Node.CrashesAgoMs
-		if len(ages) < often {
+		if len(ages) < minCrashes {
 			continue
 		}
 		first, last := ages[0], ages[len(ages)-1]
-		if last < max(leastCalm.Milliseconds(), 2*(first-last)/int64(len(ages)-1)) {
+		if last < max(minQuietTime.Milliseconds(), 2*(first-last)/int64(len(ages)-1)) {
 			out = append(out, Finding{
 				Severity: Warning, Subject: BrokerSubject(m.ID), For: time.Duration(first) * time.Millisecond,
 				Evidence: fmt.Sprintf("the broker has restarted %d times in %s without a clean shutdown, most recently %s ago",
@@ -113,7 +113,7 @@ func brokersCrashing(s *Snapshot) (out []Finding) {
 }
 
 // adviceForDeadBroker lists the ways to deal with a dead broker, those that lose the least first.
-func (r removals) adviceForDeadBroker(id int32) string {
+func (r decommissionFacts) adviceForDeadBroker(id int32) string {
 	text := fmt.Sprintf("start the broker. If its disk or machine is lost, start a replacement broker with an empty "+
 		"disk and --id %d, which takes over the replicas and preserves the replication factor. To remove the "+
 		"broker permanently instead, ", id)
@@ -121,10 +121,10 @@ func (r removals) adviceForDeadBroker(id int32) string {
 		text += "first "
 	}
 	switch {
-	case r.lacksLeader[id]:
+	case r.hasLeaderless[id]:
 		return text + r.addBrokerFirst(id) + "run " + r.decommissionCommand(id) + ". Records that exist only on this " +
 			"broker are lost unless the broker comes back with its data intact"
-	case r.lacksSpare[id]:
+	case r.noSpareBroker[id]:
 		return text + fmt.Sprintf("add a broker, then run `kctl cluster decommission %d`. If you cannot add a "+
 			"broker, run %s, which reduces the replication factor of the affected partitions by one",
 			id, r.decommissionCommand(id))
@@ -165,15 +165,15 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// BrokerSilent is the id of the findings about live brokers that did not report their logs.
-const BrokerSilent = "broker-silent"
+// BrokerSilentID is the id of the findings about live brokers that did not report their logs.
+const BrokerSilentID = "broker-silent"
 
 func brokersSilent(s *Snapshot) (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
 		out = append(out, Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Evidence: "the broker did not report the state of its " +
 				"partition logs: " + s.Silent[id],
-			Fix: "check the broker's log output and its disks", brokers: s.cutOffBy(id),
+			Fix: "check the broker's log output and its disks", brokers: s.isolationCauses(id),
 		})
 	}
 	return out
@@ -204,15 +204,15 @@ func draining(s *Snapshot) (out []Finding) {
 }
 
 func electionWaits(s *Snapshot) (out []Finding) {
-	removal := s.removals()
+	removal := s.decommissionFacts()
 	for _, b := range s.Brokers {
-		if b.Awaited > 0 {
+		if b.LeaderlessPartitions > 0 {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID},
 				ownFix: !s.isImpaired(b.ID),
 				Evidence: fmt.Sprintf("leader election for %s is waiting for broker %d, which may have records that "+
 					"no other replica has",
-					humanize.Count(b.Awaited, "partition"), b.ID),
+					humanize.Count(b.LeaderlessPartitions, "partition"), b.ID),
 				Fix: "start the broker. " + s.adviceToElectWithout(b.ID, removal) + "If it is permanently lost, " +
 					removal.addBrokerFirst(b.ID) + "run " + removal.decommissionCommand(b.ID) +
 					" to remove it from the cluster; records that exist only on this broker are then lost",
@@ -225,7 +225,7 @@ func electionWaits(s *Snapshot) (out []Finding) {
 // adviceToElectWithout returns the advice that ends the wait for a broker without removing the
 // broker. It is empty if the election is known to be impossible, because there is no controller or
 // no live replica.
-func (s *Snapshot) adviceToElectWithout(id int32, removal removals) string {
+func (s *Snapshot) adviceToElectWithout(id int32, removal decommissionFacts) string {
 	if electable, waits := removal.electable[id]; s.Controller < 0 || waits && !electable {
 		return ""
 	}
@@ -237,9 +237,9 @@ func (s *Snapshot) adviceToElectWithout(id int32, removal removals) string {
 
 func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < first.Applied }
 
-func metadataLagPause(s *Snapshot) time.Duration {
+func metadataRecheckDelay(s *Snapshot) time.Duration {
 	lags := func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }
-	return pauseIf(slices.ContainsFunc(s.Members(), lags))
+	return recheckIf(slices.ContainsFunc(s.Members(), lags))
 }
 
 // metadataLag finds brokers that in the second snapshot still lack metadata that was applied at the
@@ -273,7 +273,7 @@ func levelHeldBack(s *Snapshot) []Finding {
 	}}
 }
 
-var hostName = pattern.Lazy(`^[\pL\pN_.-]+$`)
+var hostName = pattern.New(`^[\pL\pN_.-]+$`)
 
 // usableHost reports whether clients can connect to an advertised host. It is false also for a host
 // that Go would dial as the local machine, with which kctl works while other clients fail.

@@ -13,22 +13,22 @@ import (
 
 // A broker that is down or impaired, or a bad link, makes partitions leaderless and replicas late.
 // Those findings keep their ids, since scripts select by them. But they are listed below the root
-// finding, which is about the broker or the link, and Causes does not count them.
+// finding, which is about the broker or the link, and CountRootCauses does not count them.
 
-// badLinks stands among the ids of brokers for the links that no impaired broker explains.
-const badLinks = private.NeitherEnd
+// networkCauseID stands among the ids of brokers for the links that no impaired broker explains.
+const networkCauseID = private.NeitherBroker
 
-// badCertificates stands among them for the links whose TLS handshakes are refused.
-const badCertificates = badLinks - 1
+// certificateCauseID stands among them for the links whose TLS handshakes are refused.
+const certificateCauseID = networkCauseID - 1
 
-const brokerDown, noControllerID = "broker-down", "no-controller"
+const brokerDownID, noControllerID = "broker-down", "no-controller"
 
-// lostMajority lists the voters that do not answer, if their absence leaves the cluster without a
+// quorumLossCauses lists the voters that do not answer, if their absence leaves the cluster without a
 // controller. If the voters are not known, all brokers count as voters.
-func (c Cluster) lostMajority() (ids []int32) {
+func (c Cluster) quorumLossCauses() (ids []int32) {
 	voters := c.Voters()
 	for _, m := range c.Members() {
-		votes := slices.ContainsFunc(voters, func(v private.Server) bool { return v.Broker == m.ID })
+		votes := slices.ContainsFunc(voters, func(v private.RaftServer) bool { return v.Broker == m.ID })
 		if !m.Responded && (votes || len(voters) == 0) {
 			ids = append(ids, m.ID)
 		}
@@ -42,50 +42,50 @@ func (c Cluster) lostMajority() (ids []int32) {
 // isImpaired reports whether an entry of Finding.brokers needs a repair, and not a start.
 func (c Cluster) isImpaired(id int32) bool {
 	_, ok := c.impairment(id)
-	return ok || id == badLinks || id == badCertificates
+	return ok || id == networkCauseID || id == certificateCauseID
 }
 
-// cutOffBy lists what parts a broker from others: its own impairment, theirs, or badLinks.
-func (c Cluster) cutOffBy(id int32) (causes []int32) {
-	if b, ok := c.impairment(id); ok && isOutOfTouch(b) {
+// isolationCauses lists what parts a broker from others: its own impairment, theirs, or networkCauseID.
+func (c Cluster) isolationCauses(id int32) (causes []int32) {
+	if b, ok := c.impairment(id); ok && isUnreachableOrBehind(b) {
 		return []int32{id}
 	}
-	verdict, _ := c.Impairments()
-	for _, l := range verdict.Links {
-		if l.Touches(id) {
+	impairments, _ := c.Impairments()
+	for _, l := range impairments.Links {
+		if l.Involves(id) {
 			causes = append(causes, l.Blamed)
 		}
 	}
 	return causes
 }
 
-// blameFor returns who keeps a replica out of a partition's ISR. A healthy follower is not to blame
+// outOfSyncCause returns who keeps a replica out of a partition's ISR. A healthy follower is not to blame
 // for its link to the leader, or for a leader that is out of touch.
-func (s *Snapshot) blameFor(p Partition, replica int32) int32 {
+func (s *Snapshot) outOfSyncCause(p Partition, replica int32) int32 {
 	if p.Leader < 0 || s.isImpaired(replica) || !s.alive(replica) {
 		return replica
 	}
-	if b, ok := s.impairment(p.Leader); ok && isOutOfTouch(b) {
+	if b, ok := s.impairment(p.Leader); ok && isUnreachableOrBehind(b) {
 		return p.Leader
 	}
-	verdict, _ := s.Impairments()
-	for _, l := range verdict.Links {
-		if l.Touches(replica) && l.Touches(p.Leader) {
+	impairments, _ := s.Impairments()
+	for _, l := range impairments.Links {
+		if l.Involves(replica) && l.Involves(p.Leader) {
 			return l.Blamed
 		}
 	}
 	return replica
 }
 
-// blamedForOutOfSync is blameFor for all replicas of some partitions that are not in sync.
-func (s *Snapshot) blamedForOutOfSync(t Topic, indexes []int32) (ids []int32) {
+// outOfSyncCauses is outOfSyncCause for all replicas of some partitions that are not in sync.
+func (s *Snapshot) outOfSyncCauses(t Topic, indexes []int32) (ids []int32) {
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
 			continue
 		}
 		for _, id := range p.Replicas {
 			if p.Leader < 0 || !slices.Contains(p.ISR, id) {
-				ids = append(ids, s.blameFor(p, id))
+				ids = append(ids, s.outOfSyncCause(p, id))
 			}
 		}
 	}
@@ -93,15 +93,15 @@ func (s *Snapshot) blamedForOutOfSync(t Topic, indexes []int32) (ids []int32) {
 	return slices.Compact(ids)
 }
 
-// blamedForCount lists the faulty brokers and links, if they have enough replicas to explain that n
+// causesForCount lists the faulty brokers and links, if they have enough replicas to explain that n
 // partitions are in trouble.
-func (c Cluster) blamedForCount(n int) (ids []int32) {
+func (c Cluster) causesForCount(n int) (ids []int32) {
 	links := c.unexplainedLinks()
 	for _, m := range c.Members() {
 		if m.Replicas > 0 && (m.Broker.State == "fenced" || c.isImpaired(m.ID)) {
 			ids, n = append(ids, m.ID), n-m.Replicas
-		} else if slices.ContainsFunc(links, func(l private.ImpairedLink) bool { return l.Touches(m.ID) }) {
-			ids, n = append(ids, badLinks), n-m.Replicas
+		} else if slices.ContainsFunc(links, func(l private.ImpairedLink) bool { return l.Involves(m.ID) }) {
+			ids, n = append(ids, networkCauseID), n-m.Replicas
 		}
 	}
 	if n > 0 {
@@ -113,13 +113,13 @@ func (c Cluster) blamedForCount(n int) (ids []int32) {
 // causeText names the sorted entries of Finding.brokers.
 func causeText(ids []int32) string {
 	switch {
-	case ids[0] == badCertificates && len(ids) == 1:
+	case ids[0] == certificateCauseID && len(ids) == 1:
 		return "the certificates"
-	case ids[0] == badCertificates && ids[1] == badLinks && len(ids) > 2:
+	case ids[0] == certificateCauseID && ids[1] == networkCauseID && len(ids) > 2:
 		return BrokerList(ids[2:]) + ", the network and the certificates"
-	case ids[0] == badCertificates:
+	case ids[0] == certificateCauseID:
 		return causeText(ids[1:]) + " and the certificates"
-	case ids[0] != badLinks:
+	case ids[0] != networkCauseID:
 		return BrokerList(ids)
 	case len(ids) == 1:
 		return "the network"
@@ -127,9 +127,9 @@ func causeText(ids []int32) string {
 	return BrokerList(ids[1:]) + " and the network"
 }
 
-// remedy is the fix of a consequence. It never says to start a broker that runs.
-func (c Cluster) remedy(ids []int32) string {
-	if slices.ContainsFunc(ids, c.isImpaired) || slices.ContainsFunc(ids, c.brokerAnswers) {
+// fixForEffect is the fix of a consequence. It never says to start a broker that runs.
+func (c Cluster) fixForEffect(ids []int32) string {
+	if slices.ContainsFunc(ids, c.isImpaired) || slices.ContainsFunc(ids, c.hasResponded) {
 		return "resolve the other findings about " + causeText(ids)
 	}
 	return "start " + causeText(ids)
@@ -151,10 +151,10 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 			f.Cause = causeText(ids)
 		}
 		if !f.root && !f.ownFix && (f.Cause != "" || slices.ContainsFunc(ids, c.isImpaired)) {
-			f.Fix = c.remedy(ids)
+			f.Fix = c.fixForEffect(ids)
 		}
 		switch {
-		case f.Below():
+		case f.IsNested():
 			below[slices.Max(ids)] = append(below[slices.Max(ids)], f)
 		case f.Cause != "":
 			out = append(out, f)
@@ -173,20 +173,20 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 
 const dirFullID = "dir-full"
 
-// someBroker stands in Finding.needsRoom for a broker that is not known.
-const someBroker = -1
+// unknownBroker stands in Finding.needsSpaceOn for a broker that is not known.
+const unknownBroker = -1
 
-// belowFullDisks moves the effects of full disks below the last of those disks. Their own advice
+// groupUnderFullDisks moves the effects of full disks below the last of those disks. Their own advice
 // would be to bring back brokers that run.
-func belowFullDisks(found []Finding) []Finding {
+func groupUnderFullDisks(found []Finding) []Finding {
 	full := map[int32]bool{}
 	for _, f := range found {
 		if f.ID == dirFullID {
-			full[f.needsRoom[0]], full[someBroker] = true, true
+			full[f.needsSpaceOn[0]], full[unknownBroker] = true, true
 		}
 	}
 	follows := func(f Finding) bool {
-		return f.ID != dirFullID && slices.ContainsFunc(f.needsRoom, func(id int32) bool { return full[id] })
+		return f.ID != dirFullID && slices.ContainsFunc(f.needsSpaceOn, func(id int32) bool { return full[id] })
 	}
 	stopsCommits := slices.ContainsFunc(found, func(f Finding) bool {
 		return f.ID == "under-min-isr" && f.Topic == metadata.OffsetsTopic && follows(f)
@@ -194,7 +194,7 @@ func belowFullDisks(found []Finding) []Finding {
 	var rest, effects []Finding
 	at := 0
 	for _, f := range found {
-		if f.Cause == "" && (follows(f) || stopsCommits && f.Alarms() && slices.Contains(stalledGroupIDs, f.ID)) {
+		if f.Cause == "" && (follows(f) || stopsCommits && f.NeedsAttention() && slices.Contains(stalledGroupIDs, f.ID)) {
 			f.Cause, f.Fix, f.ownFix = dirFullID, "resolve the "+dirFullID+" finding", false
 			effects = append(effects, f)
 			continue
@@ -207,13 +207,13 @@ func belowFullDisks(found []Finding) []Finding {
 	return slices.Insert(rest, at, effects...)
 }
 
-// Below reports whether the finding is listed below the findings about its Cause. The finding about
+// IsNested reports whether the finding is listed below the findings about its Cause. The finding about
 // a missing controller is listed first instead, because without a controller all other findings may
 // be out of date.
-func (f Finding) Below() bool { return f.Cause != "" && f.ID != noControllerID }
+func (f Finding) IsNested() bool { return f.Cause != "" && f.ID != noControllerID }
 
-// Follows reports whether the finding is an effect of another one of the same examination.
-func (f Finding) Follows(cause Finding) bool {
+// IsCausedBy reports whether the finding is an effect of another one of the same examination.
+func (f Finding) IsCausedBy(cause Finding) bool {
 	switch {
 	case f.Cause == "" || cause.Cause != "":
 		return false
@@ -226,16 +226,16 @@ func (f Finding) Follows(cause Finding) bool {
 // IsRoot reports whether the finding is about a broker or link, below which its consequences stand.
 func (f Finding) IsRoot() bool { return f.root }
 
-// Advice is Fix, unless that only repeats the advice of the finding's cause.
-func (f Finding) Advice() string {
+// DisplayFix is Fix, unless that only repeats the advice of the finding's cause.
+func (f Finding) DisplayFix() string {
 	if f.Cause != "" && !f.ownFix {
 		return ""
 	}
 	return f.Fix
 }
 
-// Causes counts the findings that follow from no other.
-func Causes(found []Finding) (n int) {
+// CountRootCauses counts the findings that follow from no other.
+func CountRootCauses(found []Finding) (n int) {
 	for _, f := range found {
 		n += oneIf(f.Cause == "")
 	}
@@ -246,18 +246,18 @@ func Causes(found []Finding) (n int) {
 // consequences.
 // Losses that nobody has dismissed come with them.
 func Outages(c Cluster) []Finding {
-	return slices.DeleteFunc(QuickLook(c, time.Time{}), func(f Finding) bool {
+	return slices.DeleteFunc(QuickCheck(c, time.Time{}), func(f Finding) bool {
 		return !f.root && f.ID != recordsLostID && (f.Cause == "" || f.Cause == dirFullID || !f.unhealthy)
 	})
 }
 
-// Stale says why the cluster's description may be old. It is empty if there is a controller.
-func (c Cluster) Stale() string {
+// StaleWarning says why the cluster's description may be old. It is empty if there is a controller.
+func (c Cluster) StaleWarning() string {
 	if c.Controller >= 0 {
 		return ""
 	}
 	text := fmt.Sprintf("the cluster has no controller, so metadata cannot be changed; the information shown is "+
-		"the last state known to broker %d", c.AnsweredBy)
+		"the last state known to broker %d", c.RespondingBroker)
 	if c.ContactMs > 0 {
 		text += ", as of " + humanize.Duration(time.Duration(c.ContactMs)*time.Millisecond) + " ago"
 	}
@@ -267,7 +267,7 @@ func (c Cluster) Stale() string {
 	return text
 }
 
-func (c Cluster) brokerAnswers(id int32) bool {
+func (c Cluster) hasResponded(id int32) bool {
 	_, ok := c.Nodes[id]
 	return ok
 }

@@ -13,47 +13,47 @@ import (
 
 // The states of a certificate.
 const (
-	Valid    = "valid"
-	Expiring = "expiring"
-	Rejected = "renewal-rejected"
-	Invalid  = "invalid"
-	Expired  = "expired"
+	CertValid           = "valid"
+	CertExpiring        = "expiring"
+	CertRenewalRejected = "renewal-rejected"
+	CertInvalid         = "invalid"
+	CertExpired         = "expired"
 )
 
 // CertificateState is the worst state that applies to a certificate.
 func CertificateState(c private.Certificate, now time.Time) string {
 	switch {
 	case now.After(c.Expires):
-		return Expired
+		return CertExpired
 	case c.Fault != "":
-		return Invalid
+		return CertInvalid
 	case c.Rejected:
-		return Rejected
+		return CertRenewalRejected
 	case c.Expiring:
-		return Expiring
+		return CertExpiring
 	}
-	return Valid
+	return CertValid
 }
 
 const (
-	renewalSteps = "docs/credentials.md#rotate-broker-certificates"
-	renewIt      = "get a new certificate from your CA. If you created the certificate with `kctl cluster setup` or " +
+	renewalSteps    = "docs/credentials.md#rotate-broker-certificates"
+	renewCertAdvice = "get a new certificate from your CA. If you created the certificate with `kctl cluster setup` or " +
 		"`kctl cluster certs`, rerun that command in the same directory instead. Then replace the broker's " +
 		"certificate files; no restart is needed. See " + renewalSteps
-	repairHandshakes = "give each broker a valid certificate with its full chain (karst.cluster.tls.cert), and make " +
+	fixHandshakesAdvice = "give each broker a valid certificate with its full chain (karst.cluster.tls.cert), and make " +
 		"sure that every broker trusts the issuing CA (karst.cluster.tls.ca); no restart is needed. Also check that " +
 		"the brokers' clocks are correct. See " + renewalSteps
-	renewCA = "renew the CA certificate, and install it in the key stores and trust stores that contain the old one; " +
+	renewCAAdvice = "renew the CA certificate, and install it in the key stores and trust stores that contain the old one; " +
 		"to rotate to a new CA instead, see docs/credentials.md"
 )
 
-// certificates applies a rule to each certificate of each broker.
-func certificates(rule func(c private.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
+// eachCertificate applies a rule to each certificate of each broker.
+func eachCertificate(rule func(c private.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.Members() {
 			for _, c := range m.Node.Certificates {
 				now := s.Taken
-				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too, and Reasons has no other
+				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too, and UnhealthyFindings has no other
 					now = c.Expires.Add(time.Second)
 				}
 				if f, applies := rule(c, now); applies {
@@ -77,33 +77,33 @@ func portName(listener string) string {
 	return "listener " + listener
 }
 
-func validity(end, now time.Time) string {
+func expiryText(end, now time.Time) string {
 	if now.After(end) {
 		return "expired at " + end.UTC().Format(time.DateTime)
 	}
 	return "expires at " + end.UTC().Format(time.DateTime)
 }
 
-func endOfChain(severity Severity, ofLeaf, dueCA, fix string) Finding {
+func expiryFinding(severity Severity, ofLeaf, dueCA, fix string) Finding {
 	if dueCA != "" {
-		return Finding{Severity: severity, Evidence: "requires a CA renewal: " + dueCA, Fix: renewCA}
+		return Finding{Severity: severity, Evidence: "requires a CA renewal: " + dueCA, Fix: renewCAAdvice}
 	}
 	return Finding{Severity: severity, Evidence: ofLeaf, Fix: fix}
 }
 
 func certificateExpired(c private.Certificate, now time.Time) (Finding, bool) {
-	f := endOfChain(Critical, validity(c.Expires, now), c.DueCA, renewIt)
+	f := expiryFinding(Critical, expiryText(c.Expires, now), c.DueCA, renewCertAdvice)
 	f.unhealthy = c.Expired
 	return f, now.After(c.Expires)
 }
 
 func certificateExpiring(c private.Certificate, now time.Time) (Finding, bool) {
-	return endOfChain(Warning, validity(c.Expires, now), c.DueCA, renewIt), c.Expiring && !now.After(c.Expires)
+	return expiryFinding(Warning, expiryText(c.Expires, now), c.DueCA, renewCertAdvice), c.Expiring && !now.After(c.Expires)
 }
 
 func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
-	f := Finding{Severity: Critical, Evidence: "is in use, but fails verification: " + c.Fault, Fix: renewIt}
-	return f, CertificateState(c, now) == Invalid
+	f := Finding{Severity: Critical, Evidence: "is in use, but fails verification: " + c.Fault, Fix: renewCertAdvice}
+	return f, CertificateState(c, now) == CertInvalid
 }
 
 func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
@@ -114,7 +114,7 @@ func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
 	}
 	return Finding{
 		Severity: Warning,
-		Evidence: validity(c.Expires, now) + ", and remains in use because the new certificate files were rejected: " +
+		Evidence: expiryText(c.Expires, now) + ", and remains in use because the new certificate files were rejected: " +
 			cmp.Or(c.Rejection, "see the broker's log for the reason"),
 		Fix: fix + renewalSteps,
 	}, c.Rejected
@@ -156,7 +156,7 @@ func (c Cluster) clientsAtRisk(untrusted bool) (all []private.ClientCertificate)
 
 func clientsExpiring(s *Snapshot) (out []Finding) {
 	for _, c := range s.clientsAtRisk(false) {
-		f := endOfChain(Warning, validity(c.Expires, s.Taken), c.DueCA, "issue a new client certificate from your CA "+
+		f := expiryFinding(Warning, expiryText(c.Expires, s.Taken), c.DueCA, "issue a new client certificate from your CA "+
 			"or with `kctl cluster certs --client NAME`, and reconnect the client")
 		f.Subject, f.Evidence = "client "+c.Subject, "the client certificate used on "+portName(c.Listener)+" "+f.Evidence
 		out = append(out, f)
@@ -172,35 +172,35 @@ func clientsUntrusted(s *Snapshot) (out []Finding) {
 				"client cannot reconnect, but its open connections keep their permissions",
 			Fix: "to let the client reconnect, add the CA back to the trust store, or issue a new client " +
 				"certificate. To end the client's access instead, run `kctl user revoke " +
-				humanize.ShellWord(c.Subject) + "`. If SASL or a principal mapping rule gives the client a " +
+				humanize.ShellQuote(c.Subject) + "`. If SASL or a principal mapping rule gives the client a " +
 				"different user name, use that name in the command",
 		})
 	}
 	return out
 }
 
-// refusedLink is a connection between two brokers that fails in the TLS handshake.
-type refusedLink struct {
+// failedHandshake is a connection between two brokers that fails in the TLS handshake.
+type failedHandshake struct {
 	from, to int32
 	reason   string
 }
 
-// refusedLinks goes only by what brokers report of their own calls to registered brokers. So nobody
+// failedHandshakes goes only by what brokers report of their own calls to registered brokers. So nobody
 // can cause one by connecting to a cluster port.
-func (c Cluster) refusedLinks() (links []refusedLink) {
+func (c Cluster) failedHandshakes() (links []failedHandshake) {
 	for _, from := range c.Brokers {
-		refused := c.Nodes[from.ID].RefusedHandshakes
+		reasons := c.Nodes[from.ID].RefusedHandshakes
 		for _, to := range c.Brokers {
-			if reason := refused[to.ClusterAddr]; reason != "" {
-				links = append(links, refusedLink{from.ID, to.ID, reason})
+			if reason := reasons[to.ClusterAddr]; reason != "" {
+				links = append(links, failedHandshake{from.ID, to.ID, reason})
 			}
 		}
 	}
 	return links
 }
 
-func handshakesRefused(s *Snapshot) []Finding {
-	links := s.refusedLinks()
+func handshakesRejected(s *Snapshot) []Finding {
+	links := s.failedHandshakes()
 	if len(links) == 0 {
 		return nil
 	}
@@ -220,28 +220,28 @@ func handshakesRefused(s *Snapshot) []Finding {
 	}
 	return []Finding{{
 		Severity: Critical, Subject: "links of " + BrokerList(slices.Compact(ends)),
-		unhealthy: true, root: true, brokers: []int32{badCertificates},
-		Evidence: evidence, Fix: repairHandshakes,
+		unhealthy: true, root: true, brokers: []int32{certificateCauseID},
+		Evidence: evidence, Fix: fixHandshakesAdvice,
 	}}
 }
 
-// blameCertificates makes consequences of the findings that refused handshakes explain. Their own
+// attributeToCertificates makes consequences of the findings that refused handshakes explain. Their own
 // advice would be to repair the network, to start a broker that runs, or to give up records.
-func (c Cluster) blameCertificates(found []Finding) {
-	links := c.refusedLinks()
+func (c Cluster) attributeToCertificates(found []Finding) {
+	links := c.failedHandshakes()
 	if len(links) == 0 {
 		return
 	}
-	explained := map[int32]bool{badLinks: true}
+	explained := map[int32]bool{networkCauseID: true}
 	for _, l := range links {
 		for _, id := range []int32{l.from, l.to} {
 			b, impaired := c.impairment(id)
-			explained[id] = !impaired || isOutOfTouch(b)
+			explained[id] = !impaired || isUnreachableOrBehind(b)
 		}
 	}
 	for _, bad := range c.unexplainedLinks() {
-		if !slices.ContainsFunc(links, func(l refusedLink) bool { return bad.Touches(l.from) && bad.Touches(l.to) }) {
-			explained[badLinks] = false
+		if !slices.ContainsFunc(links, func(l failedHandshake) bool { return bad.Involves(l.from) && bad.Involves(l.to) }) {
+			explained[networkCauseID] = false
 		}
 	}
 	needLinks := []string{noControllerID, "leader-cut-off", leaderlessID, "under-min-isr", "under-replicated"}
@@ -249,7 +249,7 @@ func (c Cluster) blameCertificates(found []Finding) {
 		f := &found[i]
 		others := slices.DeleteFunc(slices.Clone(f.brokers), func(id int32) bool { return explained[id] })
 		if len(others) < len(f.brokers) || len(others) == 0 && slices.Contains(needLinks, f.ID) {
-			f.brokers, f.root, f.ownFix = append(others, badCertificates), false, false
+			f.brokers, f.root, f.ownFix = append(others, certificateCauseID), false, false
 		}
 	}
 }

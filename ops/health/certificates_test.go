@@ -15,7 +15,7 @@ func clientCertificate(untrusted bool) fault {
 	}
 }
 
-func refusedBy2(addr string) fault {
+func handshakeFailsOn2(addr string) fault {
 	return func(s *Snapshot) {
 		s.Brokers[2].ClusterAddr = "k3:9093"
 		onBroker2(func(n *private.Node) { n.RefusedHandshakes = map[string]string{addr: "x509: why"} })(s)
@@ -23,24 +23,24 @@ func refusedBy2(addr string) fault {
 }
 
 func TestRefusedHandshakeIsTheCause(t *testing.T) {
-	s := sound()
-	refusedBy2("stranger:9093")(s)
-	if found := texts(s, ""); len(found) > 0 {
+	s := healthySnapshot()
+	handshakeFailsOn2("stranger:9093")(s)
+	if found := findingTexts(s, ""); len(found) > 0 {
 		t.Errorf("an address of no broker: %q", found)
 	}
 	s.Controller = -1
 	for _, cause := range []fault{
-		refusedBy2("k3:9093"), deadBroker3, placed(-1, all[2:], all[2:]),
+		handshakeFailsOn2("k3:9093"), deadBroker3, placed(-1, all[2:], all[2:]),
 		onBroker2(func(n *private.Node) { n.LapsedLeaders = 1 }),
 	} {
 		cause(s)
 	}
 	byID := map[string]Finding{}
-	for _, f := range Examine(s, Checks()) {
+	for _, f := range RunChecks(s, Checks()) {
 		byID[f.ID] = f
 	}
-	for _, id := range []string{noControllerID, brokerDown, leaderlessID, "leader-cut-off"} {
-		if f := byID[id]; !f.Follows(byID["certificate-refused"]) || f.Fix != "resolve the other findings about the certificates" {
+	for _, id := range []string{noControllerID, brokerDownID, leaderlessID, "leader-cut-off"} {
+		if f := byID[id]; !f.IsCausedBy(byID["certificate-refused"]) || f.Fix != "resolve the other findings about the certificates" {
 			t.Errorf("%s: %+v", id, f)
 		}
 	}

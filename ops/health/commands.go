@@ -12,4 +12,4 @@ import (
 // what is lost by running it. The tests in test/advice run the commands as they are printed.
 
 // onlyTopic returns the pattern for a mirror command's --topics that matches exactly one topic.
-func onlyTopic(name string) string { return humanize.ShellWord(regexp.QuoteMeta(name)) }
+func onlyTopic(name string) string { return humanize.ShellQuote(regexp.QuoteMeta(name)) }

@@ -9,30 +9,30 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// otherCopy is a place apart from the replicas that has, or may have, damaged or lost records.
-type otherCopy struct {
-	has string // a clause that names it
-	fix string // how to get the records from there after the repair
+// recoverySource is a place apart from the replicas that has, or may have, damaged or lost records.
+type recoverySource struct {
+	description string // a clause that names it
+	fix         string // how to get the records from there after the repair
 }
 
-// otherCopies lists the copies of a partition's offsets from one offset up to another. The end is
+// recoverySources lists the copies of a partition's offsets from one offset up to another. The end is
 // unknown unless it is above from.
-func (s *Snapshot) otherCopies(topic string, c private.Copies, from, to int64) (all []otherCopy) {
+func (s *Snapshot) recoverySources(topic string, c private.OtherCopies, from, to int64) (all []recoverySource) {
 	source := "the source cluster of mirror " + c.Mirror
 	switch {
 	case c.Mirror == "":
 	case c.MirrorEnded:
 		has := source + " may still have the records that were mirrored from it"
-		all = append(all, otherCopy{has, has + ", so consume them from there"})
+		all = append(all, recoverySource{has, has + ", so consume them from there"})
 	default:
-		all = append(all, otherCopy{
+		all = append(all, recoverySource{
 			source + " has the records, unless they were deleted there",
 			"run " + humanize.Command("`kctl mirror recover %s --topics %s --yes`", c.Mirror, onlyTopic(topic)) + " " +
 				"to copy the records again, if the source cluster still has them",
 		})
 	}
 	if max(from, c.ArchivedFrom) < c.ArchivedTo && (to <= from || to > c.ArchivedFrom) {
-		all = append(all, archivedCopy(topic, c))
+		all = append(all, archiveRecoverySource(topic, c))
 	}
 	var hosts []string
 	for _, a := range s.Logs {
@@ -42,16 +42,16 @@ func (s *Snapshot) otherCopies(topic string, c private.Copies, from, to int64) (
 		slices.Sort(hosts)
 		has := "the standby cluster that connects from " + strings.Join(slices.Compact(hosts), ", ") + " may " +
 			"have mirrored the records before the loss"
-		all = append(all, otherCopy{has, has + ". If so, consume them from the standby, or cut over to the standby " +
+		all = append(all, recoverySource{has, has + ". If so, consume them from the standby, or cut over to the standby " +
 			"and fail back as described in docs/standby.md"})
 	}
 	return all
 }
 
-func archivedCopy(topic string, c private.Copies) otherCopy {
+func archiveRecoverySource(topic string, c private.OtherCopies) recoverySource {
 	offsets := fmt.Sprintf(" has offsets %d to %d", c.ArchivedFrom, c.ArchivedTo-1)
 	if !c.Backup {
-		return otherCopy{
+		return recoverySource{
 			"the object store" + offsets,
 			"records that were uploaded before the loss are still in the object store, and become readable again " +
 				"once local retention has removed their offsets from the broker's disk. Records that were not " +
@@ -63,16 +63,16 @@ func archivedCopy(topic string, c private.Copies) otherCopy {
 		fix = fmt.Sprintf("run `kctl backup restore --topic=%s --as=%.240[1]s-restored --yes` to restore the backup "+
 			"into a new topic. This recovers the records that were backed up before the loss; if the latest backup "+
 			"does not contain them, choose an earlier backup with --at",
-			humanize.ShellWord(topic))
+			humanize.ShellQuote(topic))
 	}
-	return otherCopy{"the backup" + offsets, fix}
+	return recoverySource{"the backup" + offsets, fix}
 }
 
-// nameCopies returns the words that go before the advice to repair a log.
-func nameCopies(copies []otherCopy) string {
+// recoverySourcesText returns the words that go before the advice to repair a log.
+func recoverySourcesText(copies []recoverySource) string {
 	var has []string
 	for _, c := range copies {
-		has = append(has, c.has)
+		has = append(has, c.description)
 	}
 	if len(has) == 0 {
 		return ""

@@ -8,19 +8,19 @@ import (
 )
 
 const (
-	lettersID = "dead-letters-unusable"
-	failingID = "records-failing"
+	deadLettersUnusableID = "dead-letters-unusable"
+	recordsFailingID      = "records-failing"
 )
 
-// deadLetters tells of a dead-letter topic that cannot work, and of a group whose records all go
+// deadLetterDiagnoses tells of a dead-letter topic that cannot work, and of a group whose records all go
 // there. Such a group has no lag, so nothing else shows that it gets no work done.
-func deadLetters(p private.GroupProgress) (all []Sentence) {
+func deadLetterDiagnoses(p private.GroupProgress) (all []Diagnosis) {
 	var kept int64
 	for _, t := range p.Topics {
 		kept += t.Queue.Kept
 		if t.Queue.Failed > 0 {
-			all = append(all, Sentence{
-				Reason: Failing, Severity: Warning, Topic: t.Topic, check: failingID, weight: float64(t.Queue.Failed),
+			all = append(all, Diagnosis{
+				Reason: ReasonRecordsFailing, Severity: Warning, Topic: t.Topic, findingID: recordsFailingID, weight: float64(t.Queue.Failed),
 				Text: fmt.Sprintf("The group failed to process %s in a row in topic %s; failed records go to the "+
 					"dead-letter topic.",
 					humanize.Count(t.Queue.Failed, "record"), t.Topic),
@@ -32,7 +32,7 @@ func deadLetters(p private.GroupProgress) (all []Sentence) {
 	if p.Letters.Fault == "" {
 		return all
 	}
-	s := ExplainLetters(p.Group, p.Letters)
+	s := DiagnoseDeadLetterTopic(p.Group, p.Letters)
 	if kept > 0 {
 		s.Text += fmt.Sprintf(" The group cannot write %s to the dead-letter topic. Failed records remain pending "+
 			"until that topic is fixed or retention deletes them.",
@@ -41,59 +41,59 @@ func deadLetters(p private.GroupProgress) (all []Sentence) {
 	return append(all, s)
 }
 
-// ExplainLetters says what is wrong with a group's dead-letter topic, and how to mend that.
-func ExplainLetters(group string, t private.LetterTopic) Sentence {
-	s := Sentence{
-		Reason: NoDeadLetters, Severity: Warning, check: lettersID,
-		Text: fmt.Sprintf("The group's dead-letter topic %s %s.", displayName(t.Name), letterFaultText(t.Fault)),
+// DiagnoseDeadLetterTopic says what is wrong with a group's dead-letter topic, and how to mend that.
+func DiagnoseDeadLetterTopic(group string, t private.DeadLetterTopic) Diagnosis {
+	s := Diagnosis{
+		Reason: ReasonDLQUnusable, Severity: Warning, findingID: deadLettersUnusableID,
+		Text: fmt.Sprintf("The group's dead-letter topic %s %s.", displayName(t.Name), deadLetterFaultText(t.Fault)),
 	}
 	switch t.Fault {
-	case lettersHidden:
+	case deadLetterFaultHidden:
 		s.Text, s.Advice = "The group's dead-letter topic is unusable, and you are not authorized to describe that topic.",
-			askAnother
-	case private.LettersMissing:
+			askAuthorizedUser
+	case private.DLQNotFound:
 		s.Advice = humanize.Command("`kctl topic create %s -c errors.deadletterqueue.group.enable=true`", t.Name)
-	case private.LettersDisabled:
+	case private.DLQDisabled:
 		s.Advice = humanize.Command("`kctl config set topic %s errors.deadletterqueue.group.enable=true`", t.Name)
-	case private.LettersCompacted:
+	case private.DLQCompacted:
 		s.Advice = "if it is acceptable for retention to delete old dead-letter records, disable compaction: " +
 			humanize.Command("`kctl topic alter %s -c cleanup.policy=delete --yes`", t.Name)
-	case private.LettersTooSmall:
+	case private.DLQMaxBytesTooSmall:
 		s.Advice = humanize.Command("`kctl config set topic %s max.message.bytes=16MiB`", t.Name)
-	case private.LettersLoop:
+	case private.DLQLoop:
 		s.Advice = "stop the group's consumers, remove the dead-letter topic from their subscription, and run " +
 			humanize.Command("`kctl share-group delete-offsets %s --topic %s --yes`", groupArgument(group),
-				humanize.ShellWord(t.Name))
-	case private.LettersMisnamed, private.LettersUnprefixed:
+				humanize.ShellQuote(t.Name))
+	case private.DLQInvalidName, private.DLQMissingPrefix:
 		name := t.Prefix + "NAME"
-		if t.Fault == private.LettersUnprefixed {
+		if t.Fault == private.DLQMissingPrefix {
 			name = t.Prefix + t.Name
 		}
 		s.Advice = "use a different dead-letter topic: " +
 			humanize.Command("`kctl topic create %s -c errors.deadletterqueue.group.enable=true --if-not-exists`", name) +
 			", then " +
 			humanize.Command("`kctl config set group %s errors.deadletterqueue.topic.name=%s`", groupArgument(group),
-				humanize.ShellWord(name))
+				humanize.ShellQuote(name))
 	}
 	return s
 }
 
-// letterFaultText rewords a fault for display. Brokers and scripts depend on the faults' own values.
-func letterFaultText(fault private.LetterFault) string {
+// deadLetterFaultText rewords a fault for display. Brokers and scripts depend on the faults' own values.
+func deadLetterFaultText(fault private.DeadLetterFault) string {
 	switch fault {
-	case private.LettersUnprefixed:
+	case private.DLQMissingPrefix:
 		return "does not start with the prefix required by the broker setting errors.deadletterqueue.topic.name.prefix"
-	case private.LettersDisabled:
+	case private.DLQDisabled:
 		return "does not have the setting errors.deadletterqueue.group.enable=true"
-	case private.LettersLoop:
+	case private.DLQLoop:
 		return "is consumed by the group itself"
-	case private.LettersCompacted:
+	case private.DLQCompacted:
 		return "is compacted, so it rejects dead-letter records without a key, and keeps only the latest record per key"
-	case private.LettersTooSmall:
+	case private.DLQMaxBytesTooSmall:
 		return "has a max.message.bytes that may be too small for the dead-letter headers"
 	}
 	return string(fault)
 }
 
-// lettersHidden replaces the fault of a topic that the user may not describe.
-const lettersHidden private.LetterFault = "cannot work"
+// deadLetterFaultHidden replaces the fault of a topic that the user may not describe.
+const deadLetterFaultHidden private.DeadLetterFault = "cannot work"

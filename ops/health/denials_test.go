@@ -8,12 +8,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func lacking(op acl.Operation, t acl.ResourceType) *private.Permission {
+func newPermission(op acl.Operation, t acl.ResourceType) *private.Permission {
 	return &private.Permission{Operation: int8(op), ResourceType: int8(t)}
 }
 
-func denied(user string, op acl.Operation, t acl.ResourceType, name string) private.Refused {
-	r := private.Refused{Request: "Metadata", Count: 1, Lacks: lacking(op, t), Clients: []private.Client{{User: user}}}
+func denied(user string, op acl.Operation, t acl.ResourceType, name string) private.ErrorStreak {
+	r := private.ErrorStreak{Request: "Metadata", Count: 1, Lacks: newPermission(op, t), Clients: []private.Client{{User: user}}}
 	*map[acl.ResourceType]*string{
 		acl.Topic: &r.Topic, acl.Group: &r.Group, acl.TransactionalID: &r.TxnID, acl.User: &r.Name, acl.Cluster: new(""),
 	}[t] = name
@@ -21,16 +21,16 @@ func denied(user string, op acl.Operation, t acl.ResourceType, name string) priv
 }
 
 // denialsOf returns the findings for the denials of brokers 1, 2 and so on.
-func denialsOf(byBroker ...private.Refused) []Finding {
-	s := sound()
+func denialsOf(byBroker ...private.ErrorStreak) []Finding {
+	s := healthySnapshot()
 	for i, r := range byBroker {
-		s.Nodes[int32(i+1)].Refusals.Denied = []private.Refused{r}
+		s.Nodes[int32(i+1)].Refusals.Denied = []private.ErrorStreak{r}
 	}
-	return Examine(s, Checks())
+	return RunChecks(s, Checks())
 }
 
 func TestGrantCommandAllowsOnlyWhatWasDenied(t *testing.T) {
-	for want, r := range map[string]private.Refused{
+	for want, r := range map[string]private.ErrorStreak{
 		"User:a --op describe-configs --topic t":      denied("User:a", acl.DescribeConfigs, acl.Topic, "t"),
 		"User:a --op idempotent-write --cluster":      denied("User:a", acl.IdempotentWrite, acl.Cluster, ""),
 		"User:a --op create-tokens --token-owner U:b": denied("User:a", acl.CreateTokens, acl.User, "U:b"),
@@ -76,7 +76,7 @@ func TestDenialIsHiddenFromReadersWhoMayNotSeeItsResource(t *testing.T) {
 }
 
 func TestGrantCommandTakesTheResourceTypeFromTheErrorIfNeeded(t *testing.T) {
-	k := refused{Request: "DeleteGroups", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g"}
+	k := mergedStreak{Request: "DeleteGroups", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g"}
 	if got := k.grantCommand(); !strings.HasSuffix(got, "--op OPERATION --group g`") {
 		t.Error(got)
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	diskAim   = 0.80 // the used share to which the advice brings a disk
-	diskRoomy = 0.70 // a disk below this can take partitions
+	diskTargetUsage = 0.80 // the used share to which the advice brings a disk
+	diskSpareUsage  = 0.70 // a disk below this can take partitions
 )
 
 // freeSpaceFix is the advice for a full disk if no command is known to free enough.
@@ -23,22 +23,22 @@ const freeSpaceFix = "add disk space, or lower retention.ms or retention.bytes (
 	"cleanup.policy=compact topics shrink only by compaction, after min.compaction.lag.ms. Also check the disk for " +
 	"non-Karst files"
 
-// Crowded is a disk that is full or nearly so.
-type Crowded struct {
+// LowSpaceDisk is a disk that is full or nearly so.
+type LowSpaceDisk struct {
 	Broker int32
 	private.Disk
 	Lacks   int64                 // the bytes that must be freed before producers can write
 	Largest []private.LogSegments // of the largest topics that retention.bytes would shrink
 }
 
-// CrowdedDisks lists the disks for which the checks will advise how to make room.
-func CrowdedDisks(s *Snapshot, checks []Check) (out []Crowded) {
-	if !slices.ContainsFunc(checks, func(c Check) bool { return isAboutRoom(c.ID) }) {
+// LowSpaceDisks lists the disks for which the checks will advise how to make room.
+func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
+	if !slices.ContainsFunc(checks, func(c Check) bool { return isAboutDiskSpace(c.ID) }) {
 		return nil
 	}
 	for _, m := range s.Members() {
 		for _, disk := range private.Disks(m.Node.Dirs) {
-			d := Crowded{Broker: m.ID, Disk: disk}
+			d := LowSpaceDisk{Broker: m.ID, Disk: disk}
 			for _, dir := range m.Node.Dirs {
 				if slices.Contains(d.Paths, dir.Path) {
 					d.Lacks = max(d.Lacks, dir.Lacks)
@@ -52,32 +52,32 @@ func CrowdedDisks(s *Snapshot, checks []Check) (out []Crowded) {
 	return out
 }
 
-func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-filling" }
+func isAboutDiskSpace(id string) bool { return id == "dir-full" || id == "disk-filling" }
 
-// withRoomAdvice gives a finding about a directory's space its fix. That begins with a command that
+// withSpaceAdvice gives a finding about a directory's space its fix. That begins with a command that
 // is enough, if one is known: a move if some disk has room, and only otherwise a deletion. But a
 // shorter default that is not in force yet comes first, since it is the likely cause. Stray logs come
 // before any record that is still served, and so do other programs' files if they fill the disk.
-func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
+func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	otherFiles := otherFilesFix(s.Nodes[broker].Dirs, path)
 	f.Fix = cmp.Or(otherFiles, freeSpaceFix)
-	disk := Crowded{Broker: broker, Paths: []string{path}} // of unknown content unless it is found
+	disk := LowSpaceDisk{Broker: broker, Paths: []string{path}} // of unknown content unless it is found
 	for _, d := range s.Crowded {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
 			disk = d
 		}
 	}
-	prune, topics := s.pruning(disk)
+	prune, topics := s.pruneAdvice(disk)
 	if names, fixes := s.shorterDefaults(); len(names) > 0 {
 		f.Evidence += "; the brokers have different values for " + strings.Join(names, " and ") + ", so the value " +
 			"that retains the most data is in effect"
 		f.Fix, f.Names = prune+strings.Join(fixes, ". Also ")+". Or "+f.Fix, append(f.Names, clusterResource(true))
-	} else if due := disk.dueBytes(); due > disk.needs() && due > 0 {
+	} else if due := disk.bytesDueForDeletion(); due > disk.bytesToFree() && due > 0 {
 		f.Fix = "wait for the next retention check, which runs every five minutes by default; retention.bytes " +
 			"should then free " + humanize.Size(due) + " on this disk. If the space is not freed, " + prune + f.Fix
-	} else if hasRoomElsewhere(s, broker, path, disk.smallestLarge()) {
+	} else if hasSpaceElsewhere(s, broker, path, disk.minUsefulMoveSize()) {
 		f.Fix = "run `kctl partition rebalance --yes` to move partitions to disks with more free space. Or " + prune + f.Fix
-	} else if advice, shrunk := disk.deletion(); advice != "" {
+	} else if advice, shrunk := disk.deletionAdvice(); advice != "" {
 		f.Fix, topics = prune+advice+". Or "+f.Fix, append(topics, shrunk...)
 		if otherFiles != "" { // the records are not the cause, so their deletion comes last
 			f.Fix = prune + otherFiles + ". Or " + advice
@@ -93,7 +93,7 @@ func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 
 // otherFilesFix is the advice for a disk of whose used space the broker's logs take less than a
 // tenth, as on a laptop. It is "" for other disks.
-func otherFilesFix(dirs []private.Directory, path string) string {
+func otherFilesFix(dirs []private.LogDir, path string) string {
 	disks := private.Disks(dirs)
 	i := slices.IndexFunc(disks, func(d private.Disk) bool { return slices.Contains(d.Paths, path) })
 	if i < 0 {
@@ -118,16 +118,16 @@ func otherFilesFix(dirs []private.Directory, path string) string {
 		humanize.Size(logs), humanize.Size(disks[i].Usable), humanize.Size(reserve))
 }
 
-// dueBytes returns what the present retention.bytes frees. A follower waits for its leader to do so.
-func (d Crowded) dueBytes() (n int64) {
+// bytesDueForDeletion returns what the present retention.bytes frees. A follower waits for its leader to do so.
+func (d LowSpaceDisk) bytesDueForDeletion() (n int64) {
 	for _, l := range d.Largest {
 		n += l.Freed(-1, l.RetentionBytes)
 	}
 	return n
 }
 
-// smallestLarge returns how large a log another disk must at least take for moves to help, or 0.
-func (d Crowded) smallestLarge() int64 {
+// minUsefulMoveSize returns how large a log another disk must at least take for moves to help, or 0.
+func (d LowSpaceDisk) minUsefulMoveSize() int64 {
 	var sizes []int64
 	for _, l := range d.Largest {
 		sizes = append(sizes, l.Freed(math.MaxInt64, -1))
@@ -141,15 +141,15 @@ func (d Crowded) smallestLarge() int64 {
 	return 0
 }
 
-// hasRoomElsewhere reports whether another disk of the broker has room for a log, or another broker
+// hasSpaceElsewhere reports whether another disk of the broker has room for a log, or another broker
 // that lacks some of its partitions.
-func hasRoomElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bool {
+func hasSpaceElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bool {
 	disks, others := s.fileSystems()
 	at := slices.IndexFunc(disks, func(d Disk) bool {
 		return d.Broker == broker && (d.Path == path || slices.Contains(others[d], path))
 	})
 	return at >= 0 && slices.ContainsFunc(disks, func(d Disk) bool {
-		if d.Used() > min(diskRoomy, disks[at].Used()-(diskAim-diskRoomy), diskAim-float64(logBytes)/float64(d.Total)) {
+		if d.Used() > min(diskSpareUsage, disks[at].Used()-(diskTargetUsage-diskSpareUsage), diskTargetUsage-float64(logBytes)/float64(d.Total)) {
 			return false
 		}
 		return d.Broker == broker || slices.ContainsFunc(s.Topics, func(t Topic) bool {
@@ -160,31 +160,33 @@ func hasRoomElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bo
 	})
 }
 
-// above returns the bytes that are used beyond a share of the disk.
-func (d Crowded) above(share float64) int64 { return int64((d.Used() - share) * float64(d.Total)) }
+// bytesAbove returns the bytes that are used beyond a share of the disk.
+func (d LowSpaceDisk) bytesAbove(share float64) int64 {
+	return int64((d.Used() - share) * float64(d.Total))
+}
 
-// needs returns the bytes that must be freed to end the refusals, or without any the warning.
-func (d Crowded) needs() int64 { return cmp.Or(d.Lacks, d.above(diskWarning)) }
+// bytesToFree returns the bytes that must be freed to end the refusals, or without any the warning.
+func (d LowSpaceDisk) bytesToFree() int64 { return cmp.Or(d.Lacks, d.bytesAbove(diskWarning)) }
 
-// deletion advises the mildest deletion that ends the trouble, if possible with room to spare. It
+// deletionAdvice advises the mildest deletion that ends the trouble, if possible with room to spare. It
 // advises none that would not be enough.
-func (d Crowded) deletion() (advice string, topics []string) {
+func (d LowSpaceDisk) deletionAdvice() (advice string, topics []string) {
 	if len(d.Largest) == 0 {
 		return "", nil
 	}
-	least := d.needs()
-	for _, wanted := range []int64{max(d.above(diskAim), least+d.Total/20), 2 * least, least} {
+	least := d.bytesToFree()
+	for _, wanted := range []int64{max(d.bytesAbove(diskTargetUsage), least+d.Total/20), 2 * least, least} {
 		if keep, freed, topics := d.retentionThatFrees(wanted); freed > 0 {
 			return fmt.Sprintf( // a follower frees less if its leader's segments end elsewhere
 				"run `%s` to free up to %s on this disk. This deletes the oldest records, whether consumed or not, "+
 					"and keeps %s per partition",
-				lowerRetention(topics, keep), humanize.Size(freed), humanize.Size(keep)), topics
+				lowerRetentionCommand(topics, keep), humanize.Size(freed), humanize.Size(keep)), topics
 		}
 	}
 	var freed int64
 	var ends []string
 	for _, l := range d.Largest {
-		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Lacks, d.above(diskAim)) {
+		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Lacks, d.bytesAbove(diskTargetUsage)) {
 			freed += l.Freed(math.MaxInt64, -1)
 			ends = append(ends, fmt.Sprint(l.Partition, ":", l.Ends[len(l.Ends)-1]))
 		}
@@ -194,7 +196,7 @@ func (d Crowded) deletion() (advice string, topics []string) {
 	}
 	return "run " +
 		humanize.Command("`kctl topic trim %s --before-offset %s --yes`", d.Largest[0].Topic,
-			humanize.ShellWord(strings.Join(ends, ","))) +
+			humanize.ShellQuote(strings.Join(ends, ","))) +
 		" to free " + humanize.Size(freed) + " on this disk. This deletes ALL records of " +
 		humanize.Count(len(ends), "partition") + ", whether consumed or not; the segments are too large for " +
 		"retention.bytes to help", []string{d.Largest[0].Topic}
@@ -202,7 +204,7 @@ func (d Crowded) deletion() (advice string, topics []string) {
 
 // retentionThatFrees finds about the highest retention.bytes that frees more than the wanted bytes,
 // and the topics that need it. freed is 0 if there is none.
-func (d Crowded) retentionThatFrees(wanted int64) (keep, freed int64, topics []string) {
+func (d LowSpaceDisk) retentionThatFrees(wanted int64) (keep, freed int64, topics []string) {
 	const unit = 64 << 10
 	for keep = d.Total / unit * unit; keep > 0; keep = keep / unit * 7 / 8 * unit {
 		freed, topics = 0, nil
@@ -218,8 +220,8 @@ func (d Crowded) retentionThatFrees(wanted int64) (keep, freed int64, topics []s
 	return 0, 0, nil
 }
 
-// lowerRetention is like humanize.Command for several topics, whose names need no quotes.
-func lowerRetention(topics []string, keep int64) string {
+// lowerRetentionCommand is like humanize.Command for several topics, whose names need no quotes.
+func lowerRetentionCommand(topics []string, keep int64) string {
 	names, flags := strings.Join(topics, " "), fmt.Sprintf("-c retention.bytes=%d --yes", keep)
 	if strings.Contains(" "+names, " -") {
 		return "kctl topic alter " + flags + " -- " + names

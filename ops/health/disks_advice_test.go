@@ -39,9 +39,9 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 		s := &Snapshot{
 			Disks:   append(c.others, Disk{1, "/d", 100 * gib, 4 * gib}),
 			Topics:  []Topic{{Name: "a", Partitions: []Partition{{Replicas: c.replicas}}}},
-			Crowded: []Crowded{{1, private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
+			Crowded: []LowSpaceDisk{{1, private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
 		}
-		f := withRoomAdvice(s, Finding{ID: "dir-full", Evidence: "full"}, 1, "/d")
+		f := withSpaceAdvice(s, Finding{ID: "dir-full", Evidence: "full"}, 1, "/d")
 		if !strings.HasPrefix(f.Fix, c.want) {
 			t.Errorf("the fix does not begin with %q: %s", c.want, f.Fix)
 		}
@@ -57,8 +57,8 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 func TestFillingDiskWaitsForRetentionThatIsDue(t *testing.T) {
 	due := private.LogSegments{Topic: "a", RetentionBytes: gib, Ends: []int64{1, 2}, Sizes: []int64{10 * gib, 80 * gib}}
 	disk := private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 9 * gib}
-	s := &Snapshot{Crowded: []Crowded{{Broker: 1, Disk: disk, Largest: []private.LogSegments{due}}}}
-	if fix := withRoomAdvice(s, Finding{}, 1, "/d").Fix; !strings.HasPrefix(fix, "wait for the next retention check") {
+	s := &Snapshot{Crowded: []LowSpaceDisk{{Broker: 1, Disk: disk, Largest: []private.LogSegments{due}}}}
+	if fix := withSpaceAdvice(s, Finding{}, 1, "/d").Fix; !strings.HasPrefix(fix, "wait for the next retention check") {
 		t.Error(fix)
 	}
 }

@@ -15,21 +15,21 @@ func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
 	var events []private.Event
 	add := func(second int64, kind private.EventKind, f Finding) {
 		e := private.Event{ID: fmt.Sprint(len(events)), Kind: kind, Time: time.Unix(second, 0)}
-		events = slices.Insert(events, 0, f.Into(e))
+		events = slices.Insert(events, 0, f.ToEvent(e))
 	}
 	late := func(topic string) Finding {
 		return Finding{ID: "under-replicated", Subject: topic, Topic: topic, Cause: "broker 12"}
 	}
-	add(0, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 12"})
-	add(1, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 1"})
-	add(2, private.EventBegan, Finding{ID: "disk-full", Subject: "broker 12"})
+	add(0, private.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 12"})
+	add(1, private.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 1"})
+	add(2, private.EventFindingBegan, Finding{ID: "disk-full", Subject: "broker 12"})
 	for topic := range strings.FieldsSeq("a b c d e") {
-		add(3, private.EventBegan, late(topic))
+		add(3, private.EventFindingBegan, late(topic))
 	}
-	add(9, private.EventEnded, late("a"))
-	add(900, private.EventBegan, late("f"))
+	add(9, private.EventFindingEnded, late("a"))
+	add(900, private.EventFindingBegan, late("f"))
 	var got []string
-	for _, in := range slices.Backward(FoldEvents(events)) {
+	for _, in := range slices.Backward(MergeEvents(events)) {
 		got = append(got, in.Subject)
 		for _, e := range in.Effects {
 			got = append(got, "- "+e.Subject)
@@ -42,11 +42,11 @@ func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
 }
 
 func TestEventsShowNothingThatTheReaderMayNotDescribe(t *testing.T) {
-	reader := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
+	viewer := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
 		return acl.Decision{Allowed: op == acl.Describe && name != "secret"}
 	}
-	const change, began = private.EventChange, private.EventBegan
-	names := []private.EventName{{Type: int8(acl.Topic), Name: "secret"}}
+	const change, began = private.EventChange, private.EventFindingBegan
+	names := []private.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for i, c := range []struct {
 		shown bool
 		private.Event
@@ -60,10 +60,10 @@ func TestEventsShowNothingThatTheReaderMayNotDescribe(t *testing.T) {
 		{true, private.Event{Kind: change, Mirror: "m", Setting: true}},
 		{true, private.Event{Kind: change, Mirror: "m", Names: names}},
 		{true, private.Event{Kind: began, Name: leaderlessID, Subject: "secret", Topic: "secret", Fix: "secret"}},
-		{true, private.Event{Kind: began, Name: brokerDown, Subject: "broker 1", Names: names}},
+		{true, private.Event{Kind: began, Name: brokerDownID, Subject: "broker 1", Names: names}},
 	} {
 		c.Text = "it has changed: secret"
-		got := RedactEvents([]private.Event{c.Event}, reader)
+		got := RedactEvents([]private.Event{c.Event}, viewer)
 		if len(got) == 1 != c.shown || strings.Contains(fmt.Sprint(got), "secret") {
 			t.Errorf("case %d: %+v", i, got)
 		}

@@ -11,62 +11,62 @@ import (
 )
 
 const (
-	// foldedNames is how many subjects a fold names. Up to that many equal findings stay apart.
-	foldedNames = 3
+	// maxNamedSubjects is how many subjects a fold names. Up to that many equal findings stay apart.
+	maxNamedSubjects = 3
 	// maxTargetBytes bounds the list of topics in a command, where the command can look them up.
 	maxTargetBytes = 1000
 )
 
-// Folded stands for equal findings. If there are several, its subject has their number and a few
+// MergedFinding stands for equal findings. If there are several, its subject has their number and a few
 // names, and its fix is for all of them.
-type Folded struct {
+type MergedFinding struct {
 	Finding
 	All []Finding
 }
 
-// Fold joins findings that differ only in names and figures, so that one cause in 500 topics does
+// MergeFindings joins findings that differ only in names and figures, so that one cause in 500 topics does
 // not bury the rest. It is for people; programs get the findings apart. A fold stands where its
 // first finding stood. Redact findings before they are folded.
-func Fold(found []Finding) (out []Folded) {
-	shapes, equal := make([]string, len(found)), map[string][]Finding{}
+func MergeFindings(found []Finding) (out []MergedFinding) {
+	mergeKeys, equal := make([]string, len(found)), map[string][]Finding{}
 	for i, f := range found {
-		shapes[i] = f.shape()
-		equal[shapes[i]] = append(equal[shapes[i]], f)
+		mergeKeys[i] = f.mergeKey()
+		equal[mergeKeys[i]] = append(equal[mergeKeys[i]], f)
 	}
 	done := map[string]bool{}
 	for i, f := range found {
-		switch all := equal[shapes[i]]; {
-		case len(all) <= foldedNames || f.root: // a root has its own consequences below it
-			out = append(out, Folded{f, found[i : i+1 : i+1]})
-		case !done[shapes[i]]:
-			out, done[shapes[i]] = append(out, Folded{join(all), all}), true
+		switch all := equal[mergeKeys[i]]; {
+		case len(all) <= maxNamedSubjects || f.root: // a root has its own consequences below it
+			out = append(out, MergedFinding{f, found[i : i+1 : i+1]})
+		case !done[mergeKeys[i]]:
+			out, done[mergeKeys[i]] = append(out, MergedFinding{mergeSimilar(all), all}), true
 		}
 	}
 	return out
 }
 
-// shape is what equal findings have in common.
-func (f Finding) shape() string {
+// mergeKey is what equal findings have in common.
+func (f Finding) mergeKey() string {
 	words := []string{f.ID, f.Label(), f.Cause, f.Mirror}
 	if target, fix := f.sharedFix(); target != "" {
 		return strings.Join(append(words, fix), " ")
 	}
 	for word := range strings.FieldsSeq(f.Evidence) {
 		word = strings.TrimRight(word, ".,:;")
-		isFigure := strings.ContainsFunc(word, unicode.IsDigit) || word == "B" || strings.HasSuffix(word, "iB")
+		isNumber := strings.ContainsFunc(word, unicode.IsDigit) || word == "B" || strings.HasSuffix(word, "iB")
 		isError := strings.Contains(word, "_") && word == strings.ToUpper(word) // such as HTTP_500
-		if (isError || !isFigure) && word != f.Topic && word != f.Group {
+		if (isError || !isNumber) && word != f.Topic && word != f.Group {
 			words = append(words, strings.TrimSuffix(word, "s"))
 		}
 	}
 	return strings.Join(words, " ")
 }
 
-func join(all []Finding) Finding {
+func mergeSimilar(all []Finding) Finding {
 	first := all[0]
 	f := Finding{
-		ID: first.ID, Severity: first.Severity, Subject: joinedSubject(all), Evidence: first.Evidence,
-		Fix: joinedFix(all), Mirror: first.Mirror, Cause: first.Cause, Weakness: first.Weakness, ownFix: first.ownFix,
+		ID: first.ID, Severity: first.Severity, Subject: mergedSubject(all), Evidence: first.Evidence,
+		Fix: mergedFix(all), Mirror: first.Mirror, Cause: first.Cause, Weakness: first.Weakness, ownFix: first.ownFix,
 		Accepted: first.Accepted,
 	}
 	for _, other := range all {
@@ -74,7 +74,7 @@ func join(all []Finding) Finding {
 	}
 	if slices.ContainsFunc(all, func(other Finding) bool { return other.Evidence != first.Evidence }) {
 		example := first.Evidence
-		if name := first.name(); !strings.HasPrefix(example, name+" ") && !strings.HasPrefix(example, name+":") {
+		if name := first.baseSubject(); !strings.HasPrefix(example, name+" ") && !strings.HasPrefix(example, name+":") {
 			example = name + ": " + example
 		}
 		f.Evidence = "for example, " + example
@@ -82,11 +82,11 @@ func join(all []Finding) Finding {
 	return f
 }
 
-func joinedSubject(all []Finding) string {
+func mergedSubject(all []Finding) string {
 	var names []string
 	seen, topics, groups := map[string]bool{}, true, true
 	for _, f := range all {
-		name := f.name()
+		name := f.baseSubject()
 		topics, groups = topics && name == f.Topic, groups && strings.HasPrefix(name, "group ")
 		if !seen[name] {
 			names, seen[name] = append(names, name), true
@@ -101,13 +101,13 @@ func joinedSubject(all []Finding) string {
 			names[i] = strings.TrimPrefix(names[i], "group ")
 		}
 	}
-	if len(names) > foldedNames {
-		names, more = names[:foldedNames], fmt.Sprintf(" and %d more", len(names)-foldedNames)
+	if len(names) > maxNamedSubjects {
+		names, more = names[:maxNamedSubjects], fmt.Sprintf(" and %d more", len(names)-maxNamedSubjects)
 	}
 	return count + ": " + strings.Join(names, ", ") + more
 }
 
-func joinedFix(all []Finding) string {
+func mergedFix(all []Finding) string {
 	first := all[0]
 	if !slices.ContainsFunc(all, func(f Finding) bool { return f.Fix != first.Fix }) {
 		return first.Fix
@@ -115,11 +115,11 @@ func joinedFix(all []Finding) string {
 	target, fix := first.sharedFix()
 	if target == "" {
 		return fmt.Sprintf("run `kctl doctor --only %s -o wide` to see the fix for each finding. The fix for %s is: %s",
-			first.ID, first.name(), first.Fix)
+			first.ID, first.baseSubject(), first.Fix)
 	}
 	var targets []string
 	for _, f := range all {
-		targets = append(targets, f.Target())
+		targets = append(targets, f.FixTarget())
 	}
 	list := strings.Join(targets, " ")
 	// One command mends all targets of these checks, so their id selects no topic too many.
@@ -134,7 +134,7 @@ func joinedFix(all []Finding) string {
 
 // targetsOf returns the last arguments of a command, which look up the targets of a check's findings.
 func targetsOf(id string) string {
-	return "-- $(kctl doctor --only " + humanize.ShellWord(id) + " -o 'go={{.target}}' 2>/dev/null)"
+	return "-- $(kctl doctor --only " + humanize.ShellQuote(id) + " -o 'go={{.target}}' 2>/dev/null)"
 }
 
 // targetMark stands in a shared fix for the list of topics.
@@ -142,7 +142,7 @@ const targetMark = "\x00"
 
 // sharedCommand matches the commands, as humanize.Command writes them, that have a form for many topics.
 // Those that give up records are left out on purpose: a person decides that for each topic.
-var sharedCommand = pattern.Lazy(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
+var sharedCommand = pattern.New(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
 	`|partition reassign (?:([\w.:,-]+) (-r \d+ --yes)|(-r \d+ --yes) -- ([\w.:,-]+)))`)
 
 // sharedFix splits a fix into the topic or partitions that it changes, and a text that serves for
@@ -163,9 +163,9 @@ func (f Finding) sharedFix() (target, fix string) {
 	return targets[0], fix
 }
 
-// Target is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
+// FixTarget is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
 // It is empty for other fixes.
-func (f Finding) Target() string {
+func (f Finding) FixTarget() string {
 	target, _ := f.sharedFix()
 	return target
 }

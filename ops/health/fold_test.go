@@ -15,40 +15,40 @@ func TestEqualFindingsAreFolded(t *testing.T) {
 	}
 	few := strings.Fields("a b c d")
 	lowMinimum := func(t *Topic) { t.MinISR = 1 }
-	oneCopy := func(t *Topic) {
+	addSingleReplica := func(t *Topic) {
 		t.Partitions = append(t.Partitions, Partition{Index: 1, Leader: 1, Replicas: []int32{1}, ISR: []int32{1}})
 	}
 	for _, c := range []struct {
 		names  []string
 		change func(*Topic)
-		folds  int
+		merged int
 		want   string
 	}{
 		{few[:3], lowMinimum, 3, "a | kctl config set topic a "},
-		{few[1:], oneCopy, 3, "b (1 of 2 partitions) | kctl partition reassign b:1 "},
+		{few[1:], addSingleReplica, 3, "b (1 of 2 partitions) | kctl partition reassign b:1 "},
 		{few, lowMinimum, 1, "4 topics: a, b, c and 1 more | kctl topic alter -c min.insync.replicas=2 a b c d"},
 		{append(few, "-e"), lowMinimum, 1, "=2 -- a b c d -e"},
-		{append(few, "-e"), oneCopy, 1, "| kctl partition reassign -r 3 --yes -- a:1 b:1 c:1 d:1 -e:1"},
+		{append(few, "-e"), addSingleReplica, 1, "| kctl partition reassign -r 3 --yes -- a:1 b:1 c:1 d:1 -e:1"},
 		{many, lowMinimum, 1, "497 more | kctl topic alter -c min.insync.replicas=2 -- $(kctl doctor --only "},
 		{many, func(t *Topic) { t.Partitions[0].Leader = -1 }, 1, "`kctl doctor --only leaderless -o wide` to see the fix"},
 		{many, func(t *Topic) { t.MinISR, t.Unclean = 1, true }, 2, "500 topics"},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		s.Topics = nil
 		for _, name := range c.names {
-			topic := sound().Topics[0]
+			topic := healthySnapshot().Topics[0]
 			topic.Name = name
 			c.change(&topic)
 			s.Topics = append(s.Topics, topic)
 		}
-		found := Examine(s, Checks())
-		folds, held := Fold(found), 0
-		for _, f := range folds {
+		found := RunChecks(s, Checks())
+		merged, held := MergeFindings(found), 0
+		for _, f := range merged {
 			held += len(f.All)
 		}
-		got := folds[0].Subject + " | " + folds[0].Fix
-		if len(folds) != c.folds || held != len(found) || !strings.Contains(got, c.want) {
-			t.Errorf("%d folds of %d findings, the first %q; want %d and %q", len(folds), held, got, c.folds, c.want)
+		got := merged[0].Subject + " | " + merged[0].Fix
+		if len(merged) != c.merged || held != len(found) || !strings.Contains(got, c.want) {
+			t.Errorf("%d folds of %d findings, the first %q; want %d and %q", len(merged), held, got, c.merged, c.want)
 		}
 	}
 }
@@ -61,9 +61,9 @@ func TestFindingsWithOtherReasonsOrCommandsStayApart(t *testing.T) {
 			Finding{Subject: "group " + name, Group: name, Evidence: fmt.Sprint([]string{"Stuck ", "Lost "}[i%2], i)},
 			Finding{Subject: name, Topic: name, Fix: humanize.Command("kctl config set topic %s a.b=%d", name, i%2)})
 	}
-	folds := Fold(found)
-	if len(folds) != 4 || folds[2].Subject != "4 groups: n1, n3, n5 and 1 more" ||
-		folds[3].Fix != "kctl topic alter -c a.b=1 n1 n3 n5 n7" {
-		t.Errorf("%+v", folds)
+	merged := MergeFindings(found)
+	if len(merged) != 4 || merged[2].Subject != "4 groups: n1, n3, n5 and 1 more" ||
+		merged[3].Fix != "kctl topic alter -c a.b=1 n1 n3 n5 n7" {
+		t.Errorf("%+v", merged)
 	}
 }

@@ -7,32 +7,32 @@ import (
 	"strings"
 )
 
-// NotChecked is the id of the findings about data that could not be gathered (Gap). These findings
+// NotCheckedID is the id of the findings about data that could not be gathered (Gap). These findings
 // are reported whichever checks are chosen.
-const NotChecked = "not-checked"
+const NotCheckedID = "not-checked"
 
-// HangingGap is Gap.What when the search for hanging transactions has failed.
-const HangingGap = "hanging transactions"
+// HangingTxnsGap is DataGap.What when the search for hanging transactions has failed.
+const HangingTxnsGap = "hanging transactions"
 
-// Gap is something that could not be gathered. The absence of a finding about it therefore proves
+// DataGap is something that could not be gathered. The absence of a finding about it therefore proves
 // nothing.
-type Gap struct {
+type DataGap struct {
 	What, Why string
 	// Excused says that nothing has failed: the user lacks a permission, or the broker does not
 	// support the request. That is the same at every run, so it causes no warning.
 	Excused bool `json:",omitempty"`
 	// Of are the parts that it leaves incomplete. None means all.
-	Of Parts `json:"-"`
+	Of SnapshotParts `json:"-"`
 	// Names is as in a Finding.
 	Names []Resource `json:"-"`
 }
 
 // Finding returns the finding that reports the gap. It is a warning, unless the gap is Excused.
-func (g Gap) Finding() Finding {
+func (g DataGap) Finding() Finding {
 	f := Finding{
-		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why,
+		ID: NotCheckedID, Severity: Warning, Subject: g.What, Evidence: g.Why,
 		Fix:   "run the check again; if the problem persists, fix the reported cause",
-		Names: g.Names, gapOf: cmp.Or(g.Of, AllParts),
+		Names: g.Names, missingParts: cmp.Or(g.Of, AllParts),
 	}
 	if g.Excused {
 		f.Severity, f.Fix = Info, "this is not a failure. If a permission is missing, run the check again as a user "+
@@ -42,11 +42,13 @@ func (g Gap) Finding() Finding {
 }
 
 // LeavesUnchecked reports whether the finding is about a failure to gather one of some parts.
-func (f Finding) LeavesUnchecked(parts Parts) bool { return f.Severity != Info && f.gapOf&parts != 0 }
+func (f Finding) LeavesUnchecked(parts SnapshotParts) bool {
+	return f.Severity != Info && f.missingParts&parts != 0
+}
 
-// ungathered returns the gap of the parts that checks need, and that nobody has asked the brokers for.
-func (s *Snapshot) ungathered(checks []Check) []Gap {
-	gap := Gap{Why: "this information was not requested from the brokers"}
+// ungatheredGaps returns the gap of the parts that checks need, and that nobody has asked the brokers for.
+func (s *Snapshot) ungatheredGaps(checks []Check) []DataGap {
+	gap := DataGap{Why: "this information was not requested from the brokers"}
 	for _, c := range checks {
 		gap.Of |= c.Needs &^ s.Gathered
 	}
@@ -65,55 +67,55 @@ func (s *Snapshot) ungathered(checks []Check) []Gap {
 	case s.Controller < 0:
 		gap.Why = "the cluster has no controller"
 	}
-	return []Gap{gap}
+	return []DataGap{gap}
 }
 
-// blinds reports whether a failure has kept input from a check, at either look.
-func (s *Snapshot) blinds(gaps []Gap, c Check) bool {
-	hits := func(g Gap) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
-	return slices.ContainsFunc(gaps, hits) || c.pause != nil && slices.ContainsFunc(s.latest().Gaps, hits)
+// hasIncompleteInput reports whether a failure has kept input from a check, at either look.
+func (s *Snapshot) hasIncompleteInput(gaps []DataGap, c Check) bool {
+	hits := func(g DataGap) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
+	return slices.ContainsFunc(gaps, hits) || c.recheckDelay != nil && slices.ContainsFunc(s.latest().Gaps, hits)
 }
 
-// gapFindings returns a finding for each Gap. If the cluster has lost its quorum, they are marked
+// gapFindings returns a finding for each DataGap. If the cluster has lost its quorum, they are marked
 // as consequences of that loss.
-func (s *Snapshot) gapFindings(gaps []Gap) (out []Finding) {
+func (s *Snapshot) gapFindings(gaps []DataGap) (out []Finding) {
 	for _, g := range gaps {
 		f := g.Finding()
 		if !g.Excused {
-			f.brokers = s.lostMajority()
+			f.brokers = s.quorumLossCauses()
 		}
-		if !g.Excused && g.Of == Groups { // a coordinator that cannot write does not answer
-			f.needsRoom = []int32{someBroker}
+		if !g.Excused && g.Of == PartGroups { // a coordinator that cannot write does not answer
+			f.needsSpaceOn = []int32{unknownBroker}
 		}
 		out = append(out, f)
 	}
 	return out
 }
 
-// BlindSpots returns the gaps that arise when only some checks are chosen. An absent broker or
+// SelectionGaps returns the gaps that arise when only some checks are chosen. An absent broker or
 // controller keeps other checks from seeing anything. If the check that reports the absence is not
 // among the chosen ones, those would wrongly pass.
-func (s *Snapshot) BlindSpots(checks []Check) (gaps []Gap) {
+func (s *Snapshot) SelectionGaps(checks []Check) (gaps []DataGap) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
-	readsMetadata := func(c Check) bool { return c.Needs&^(Logs|Disks) != 0 }
+	readsMetadata := func(c Check) bool { return c.Needs&^(PartLogs|PartDisks) != 0 }
 	readsBrokers := func(c Check) bool {
 		aboutMembers := []string{noControllerID, "voters-missing", drainingID, "election-waits", "cluster-level"}
-		return c.Needs&(Logs|Disks|Store) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
+		return c.Needs&(PartLogs|PartDisks|PartStore) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
 	}
 	if len(s.Nodes) > 0 && s.Controller < 0 && !chosen(noControllerID) && slices.ContainsFunc(checks, readsMetadata) {
-		gaps = append(gaps, Gap{What: "the present state of the cluster", Why: s.Stale()})
+		gaps = append(gaps, DataGap{What: "the present state of the cluster", Why: s.StaleWarning()})
 	}
 	if !slices.ContainsFunc(checks, readsBrokers) {
 		return gaps
 	}
 	for _, m := range s.Members() {
-		if !m.Responded && !chosen(brokerDown) {
-			gaps = append(gaps, Gap{What: BrokerSubject(m.ID), Why: "the broker did not respond"})
+		if !m.Responded && !chosen(brokerDownID) {
+			gaps = append(gaps, DataGap{What: BrokerSubject(m.ID), Why: "the broker did not respond"})
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
-		if !chosen(BrokerSilent) {
-			gaps = append(gaps, Gap{What: "logs of " + BrokerSubject(id), Why: s.Silent[id]})
+		if !chosen(BrokerSilentID) {
+			gaps = append(gaps, DataGap{What: "logs of " + BrokerSubject(id), Why: s.Silent[id]})
 		}
 	}
 	return gaps

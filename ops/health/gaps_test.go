@@ -16,15 +16,15 @@ func TestAChosenCheckDoesNotPassForLackOfAnswers(t *testing.T) {
 		{[]string{"dir-full"}, dead, "[broker 2]"},
 		{[]string{"log-damaged"}, func(s *Snapshot) { s.Silent = map[int32]string{3: "why"} }, "[logs of broker 3]"},
 		{[]string{"group-trouble"}, func(s *Snapshot) { s.Controller = -1 }, "[the present state of the cluster]"},
-		{[]string{"dir-full", brokerDown}, dead, "[]"},
+		{[]string{"dir-full", brokerDownID}, dead, "[]"},
 		{[]string{"leaderless", "election-waits"}, dead, "[]"},
 		{[]string{"dir-full", "log-damaged", "group-trouble"}, func(*Snapshot) {}, "[]"},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		c.cause(s)
 		var got []string
 		chosen := slices.DeleteFunc(Checks(), func(k Check) bool { return !slices.Contains(c.only, k.ID) })
-		for _, g := range s.BlindSpots(chosen) {
+		for _, g := range s.SelectionGaps(chosen) {
 			got = append(got, g.What)
 		}
 		if fmt.Sprint(got) != c.want {
@@ -34,15 +34,15 @@ func TestAChosenCheckDoesNotPassForLackOfAnswers(t *testing.T) {
 }
 
 func TestALostQuorumStandsFirstAndExplainsTheGaps(t *testing.T) {
-	s := sound()
-	s.Controller, s.Gaps = -1, []Gap{{What: "running moves"}}
+	s := healthySnapshot()
+	s.Controller, s.Gaps = -1, []DataGap{{What: "running moves"}}
 	delete(s.Nodes, 2)
 	delete(s.Nodes, 3)
-	found := Examine(s, Checks())
-	if first := found[0]; first.ID != noControllerID || first.Below() || first.Cause != "brokers 2 and 3" {
+	found := RunChecks(s, Checks())
+	if first := found[0]; first.ID != noControllerID || first.IsNested() || first.Cause != "brokers 2 and 3" {
 		t.Errorf("first: %+v", first)
 	}
-	if last := found[len(found)-1]; last.ID != NotChecked || !last.Below() || Causes(found) != 2 {
+	if last := found[len(found)-1]; last.ID != NotCheckedID || !last.IsNested() || CountRootCauses(found) != 2 {
 		t.Errorf("%+v", found)
 	}
 }

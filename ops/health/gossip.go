@@ -11,8 +11,8 @@ import (
 func (s *Snapshot) gossipUnreached() map[int32][]int32 {
 	by := map[int32][]int32{}
 	for _, l := range s.Logs {
-		for _, id := range l.GossipUnreached {
-			if s.brokerAnswers(id) && !s.isImpaired(l.Broker) { // its own network may be the cause
+		for _, id := range l.GossipUnreachable {
+			if s.hasResponded(id) && !s.isImpaired(l.Broker) { // its own network may be the cause
 				by[id] = append(by[id], l.Broker)
 			}
 		}
@@ -20,7 +20,7 @@ func (s *Snapshot) gossipUnreached() map[int32][]int32 {
 	return by
 }
 
-func gossipPause(s *Snapshot) time.Duration { return pauseIf(len(s.gossipUnreached()) > 0) }
+func gossipRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.gossipUnreached()) > 0) }
 
 // gossipUnreachable reports the gossip ports that are closed in both snapshots. A firewall may also
 // stop a broker's own connections, so its word does not count against one that more can reach.
@@ -32,7 +32,7 @@ func gossipUnreachable(s *Snapshot) (out []Finding) {
 		})
 		if len(from) > 0 {
 			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(m.ID), brokers: s.cutOffBy(m.ID),
+				Severity: Warning, Subject: BrokerSubject(m.ID), brokers: s.isolationCauses(m.ID),
 				Evidence: fmt.Sprintf("%s cannot connect to the gossip port of broker %d, so attempts to join the "+
 					"cluster through broker %d can fail", BrokerList(from), m.ID, m.ID),
 				Fix: fmt.Sprintf("allow TCP and UDP traffic from all brokers to %s, and from broker %d to the gossip "+

@@ -12,23 +12,23 @@ import (
 // The sentences about consumers that have gone, and about what they have missed.
 
 // stopped tells of consumers that have gone while records still arrive.
-func (t topicProgress) stopped() (s Sentence, ok bool) {
+func (t topicProgress) stopped() (s Diagnosis, ok bool) {
 	a := t.activity
 	// Consumers that are no members may be between two commits.
-	gone := a.Joined || a.Consumed() && t.now.UnixMilli()-a.LastMs >= lag.PatienceMs(a.Habit)
-	arrived := t.ArrivalMs >= a.LastMs && t.now.Sub(t.since) >= time.Minute
+	gone := a.Joined || a.UsedByConsumer() && t.now.UnixMilli()-a.LastMs >= lag.StallThresholdMs(a.Habit)
+	arrived := t.ArrivalMs >= a.LastMs && t.now.Sub(t.waitingSince) >= time.Minute
 	if t.members > 0 || !t.stalled && (t.replaced || !gone || !arrived) {
 		return s, false
 	}
-	s = t.unreadTopicSentence()
-	s.check, s.Severity = groupStoppedID, warningIf(t.stalled)
+	s = t.unconsumedDiagnosis()
+	s.findingID, s.Severity = groupStoppedID, warningIf(t.stalled)
 	s.Advice = "start the group's consumers, and check their logs; " +
 		humanize.Command("`kctl group describe %s` shows the backlog", groupArgument(t.group))
 	last := clockTime(time.UnixMilli(a.LastMs), t.now)
 	switch {
-	case !arrived || t.since.UnixMilli() < a.BackMs:
+	case !arrived || t.waitingSince.UnixMilli() < a.BackMs:
 		s.Text += fmt.Sprintf(" Its consumers were last active at %s, and records have been waiting since %s.",
-			last, clockTime(t.since, t.now))
+			last, clockTime(t.waitingSince, t.now))
 	case a.Joined:
 		s.Text += fmt.Sprintf(" Its last member left at %s, and new records have arrived since then.", last)
 	default:
@@ -42,13 +42,13 @@ func (t topicProgress) stopped() (s Sentence, ok bool) {
 }
 
 // dormant is the only sentence about a dormant group. No finding is made of it.
-func dormant(p private.GroupProgress) Sentence {
+func dormant(p private.GroupProgress) Diagnosis {
 	var unread int64
 	for _, t := range p.Topics {
 		unread += t.Lag
 	}
-	s := Sentence{
-		Reason: NoMembers, Severity: Info,
+	s := Diagnosis{
+		Reason: ReasonNoMembers, Severity: Info,
 		Text: "The group is dormant: it raises no alerts, and keeps its offsets while they are within the log.",
 	}
 	if unread > 0 {
@@ -59,7 +59,7 @@ func dormant(p private.GroupProgress) Sentence {
 
 // expiring foretells the expiry of offsets with unread records behind them. That is a warning for a
 // service or a periodic job, unless the job's usual pause ends before.
-func (t topicProgress) expiring() []Sentence {
+func (t topicProgress) expiring() []Diagnosis {
 	if t.ExpiresAtMs == 0 {
 		return nil
 	}
@@ -67,8 +67,8 @@ func (t topicProgress) expiring() []Sentence {
 	if left >= 1 {
 		when = "in " + roundedDuration(left)
 	}
-	s := Sentence{
-		Reason: WillExpire, Severity: Info, weight: -left, check: expiringID,
+	s := Diagnosis{
+		Reason: ReasonOffsetsExpiring, Severity: Info, weight: -left, findingID: offsetsExpiringID,
 		Text: fmt.Sprintf("The group's committed offsets%s will expire %s, with %s not yet consumed. Its consumers "+
 			"will then start at the position set by auto.offset.reset.",
 			t.topicPhrase("in"), when, humanize.Count(t.Lag-t.Uncommitted, "record")),
@@ -81,11 +81,11 @@ func (t topicProgress) expiring() []Sentence {
 	if t.activity.Established() && !t.replaced && !returnsInTime {
 		s.Severity = Warning
 	}
-	return []Sentence{s}
+	return []Diagnosis{s}
 }
 
 // missed tells of deleted records that the group has gone past.
-func (t topicProgress) missed() []Sentence {
+func (t topicProgress) missed() []Diagnosis {
 	records := max(t.Missed.Records, t.Queue.Deleted)
 	if records == 0 {
 		return nil
@@ -97,8 +97,8 @@ func (t topicProgress) missed() []Sentence {
 		text = fmt.Sprintf("The group has lost up to %s, deleted before being processed. This count is exact "+
 			"unless the topic used transactions or compaction.", lost)
 	}
-	return []Sentence{{
-		Reason: Lost, Severity: Warning, weight: float64(records), check: groupLostID, Text: text,
+	return []Diagnosis{{
+		Reason: ReasonLost, Severity: Warning, weight: float64(records), findingID: groupLostID, Text: text,
 		Advice: "increase the topic's retention, unless the topic was trimmed intentionally. If you need the lost " +
 			"records, check whether a backup still has them. " +
 			humanize.Command("Then run `kctl group dismiss-loss %s --yes` to clear this finding", groupArgument(t.group)),

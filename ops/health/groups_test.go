@@ -13,29 +13,29 @@ import (
 
 type topic = private.TopicProgress
 
-var evening = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
+var testNow = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
 
-func ago(d time.Duration) int64 { return evening.Add(-d).UnixMilli() }
+func ago(d time.Duration) int64 { return testNow.Add(-d).UnixMilli() }
 
 // busy is the habit of consumers that commit every few seconds.
-var busy = private.Habit{Rounds: 2}
+var busy = private.TypicalCommitDelay{Rounds: 2}
 
-func reading(topics ...topic) private.GroupProgress {
+func progressOf(topics ...topic) private.GroupProgress {
 	for i := range topics {
 		topics[i].Topic, topics[i].Subscribed = fmt.Sprint("t", i), true
 	}
 	return private.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics, Activity: private.Activity{Habit: busy}}
 }
 
-// late is ten minutes behind, with so many records read and arrived in the last minute.
-func late(read, arrived int64) topic {
+// lagging is ten minutes behind, with so many records read and arrived in the last minute.
+func lagging(read, arrived int64) topic {
 	return topic{Lag: 3600, TimeLagMs: 600_000, SpanMs: 60_000, Read: read, Arrived: arrived}
 }
 
-// oneLate is late in partition 4 only.
-func oneLate(read, arrived int64) topic {
-	t := late(read, arrived)
-	t.Slowest, t.OthersTimeLagMs = private.Standing{Partitions: 1, Partition: 4, Offset: 7}, 3000
+// oneLagging is late in partition 4 only.
+func oneLagging(read, arrived int64) topic {
+	t := lagging(read, arrived)
+	t.Slowest, t.OthersTimeLagMs = private.WaitingPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
 	return t
 }
 
@@ -47,7 +47,7 @@ func recent(read, arrived int64) topic {
 func with(t topic, change func(*topic)) topic { change(&t); return t }
 
 func departing(n int, every, last time.Duration, r private.Rebalance) private.GroupProgress {
-	p := reading(topic{})
+	p := progressOf(topic{})
 	for i := range n {
 		one := r
 		one.StartedMs = ago(last + time.Duration(n-1-i)*every)
@@ -60,59 +60,59 @@ func departing(n int, every, last time.Duration, r private.Rebalance) private.Gr
 // A group's sentence states only what was observed, and is the same in kctl and the console.
 func TestExplain(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
-		return with(late(0, 0), func(t *topic) {
-			t.Held = private.Standing{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
+		return with(lagging(0, 0), func(t *topic) {
+			t.Held = private.WaitingPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
 		})
 	}
-	expiring := func(t topic, age, size private.Retention) topic { t.ByAge, t.BySize = age, size; return t }
-	none, left := private.Retention{}, string(group.CauseLeft)
+	expiring := func(t topic, age, size private.RetentionUsage) topic { t.ByAge, t.BySize = age, size; return t }
+	none, left := private.RetentionUsage{}, string(group.CauseLeft)
 	java := private.Rebalance{
 		Cause: left, Reason: "consumer poll timeout has expired.", Member: "app-1-0000000#-1111-2222-3333-444444444444",
 	}
-	givenUp := reading(topic{}, expiring(topic{Lag: 5, Lost: 9}, private.Retention{Used: 1, PerSecond: 1}, none))
-	givenUp.Topics[1].Subscribed = false
-	byHand := private.GroupProgress{AtMs: ago(0), Topics: []topic{late(720, 120)}}
+	unsubscribed := progressOf(topic{}, expiring(topic{Lag: 5, Lost: 9}, private.RetentionUsage{Used: 1, PerSecond: 1}, none))
+	unsubscribed.Topics[1].Subscribed = false
+	byHand := private.GroupProgress{AtMs: ago(0), Topics: []topic{lagging(720, 120)}}
 	for _, c := range []struct {
 		p    private.GroupProgress
 		want string // "severity: text" of all sentences
 	}{
-		{reading(), "info: The group has members, but no committed offsets in any topic."},
-		{reading(topic{}), ": Up to date."},
-		{reading(recent(81, 90)), ": The group is keeping up, with a lag of 9 records."},
-		{reading(recent(46, 1800)), "info: The group has 1,754 new records to consume."},
-		{reading(topic{Lag: 9, TimeLagMs: 4000}), "info: The group has 9 new records to consume."},
-		{reading(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: the leader did not respond."},
-		{reading(topic{Lag: 4, Uncommitted: 4}), "info: The group's lag includes 4 records in partitions where it has not yet committed an offset."},
-		{reading(topic{Lag: 4, TimeLagMs: 600_000}), "info: The group is 4 records behind; its consumption rate is not known yet."},
-		{reading(late(600, 600)), "info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s."},
-		{reading(late(600, 610)), "info: The group is 3,600 records behind, and is not catching up: it consumes 10 records/s while producers write 10/s."},
+		{progressOf(), "info: The group has members, but no committed offsets in any topic."},
+		{progressOf(topic{}), ": Up to date."},
+		{progressOf(recent(81, 90)), ": The group is keeping up, with a lag of 9 records."},
+		{progressOf(recent(46, 1800)), "info: The group has 1,754 new records to consume."},
+		{progressOf(topic{Lag: 9, TimeLagMs: 4000}), "info: The group has 9 new records to consume."},
+		{progressOf(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: the leader did not respond."},
+		{progressOf(topic{Lag: 4, Uncommitted: 4}), "info: The group's lag includes 4 records in partitions where it has not yet committed an offset."},
+		{progressOf(topic{Lag: 4, TimeLagMs: 600_000}), "info: The group is 4 records behind; its consumption rate is not known yet."},
+		{progressOf(lagging(600, 600)), "info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s."},
+		{progressOf(lagging(600, 610)), "info: The group is 3,600 records behind, and is not catching up: it consumes 10 records/s while producers write 10/s."},
 		{
-			reading(late(1320, 1440)),
+			progressOf(lagging(1320, 1440)),
 			"info: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s.",
 		},
 		{
-			reading(oneLate(1320, 1440)),
+			progressOf(oneLagging(1320, 1440)),
 			"warning: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s. " +
 				"Partition 4 is 10 minutes behind, while most others are at most 3 seconds behind.",
 		},
 		{
-			reading(with(oneLate(0, 0), func(t *topic) { t.SpanMs = 0 })),
+			progressOf(with(oneLagging(0, 0), func(t *topic) { t.SpanMs = 0 })),
 			"info: The group is 3,600 records behind; its consumption rate is not known yet. " +
 				"Partition 4 is 10 minutes behind, while most others are at most 3 seconds behind.",
 		},
 		{
-			reading(with(oneLate(600, 600), func(t *topic) { t.OthersTimeLagMs = 200_000 })),
+			progressOf(with(oneLagging(600, 600), func(t *topic) { t.OthersTimeLagMs = 200_000 })),
 			"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
 		{
-			reading(with(oneLate(1320, 1440), func(t *topic) {
-				t.Stuck = private.Standing{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
+			progressOf(with(oneLagging(1320, 1440), func(t *topic) {
+				t.Stuck = private.WaitingPartition{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
 			})),
 			"warning: The group has made no progress on partition 4 since 19:00 UTC." +
 				"warning: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s.",
 		},
 		{
-			reading(with(recent(46, 1800), func(t *topic) { t.Throttled = 2 })),
+			progressOf(with(recent(46, 1800), func(t *topic) { t.Throttled = 2 })),
 			"info: The group is throttled by karst.replay.bytes.per.second in 2 partitions, where it reads older records from disk.",
 		},
 		{ // somebody else replays
@@ -120,37 +120,37 @@ func TestExplain(t *testing.T) {
 			"info: The group has no members, but still has 5 records left to consume.",
 		},
 		{
-			reading(late(1, 30)), "warning: The group consumes 0.017 records/s while producers write 0.5/s, so its " +
+			progressOf(lagging(1, 30)), "warning: The group consumes 0.017 records/s while producers write 0.5/s, so its " +
 				"lag is growing. The group is now 3,600 records behind.",
 		},
 		{byHand, ": The group will catch up in 6 minutes: it consumes 12 records/s while producers write 2/s."},
 		{ // timestamps in the future
-			reading(with(late(240, 480), func(t *topic) { t.TimeLagMs = 0 })),
+			progressOf(with(lagging(240, 480), func(t *topic) { t.TimeLagMs = 0 })),
 			"warning: The group consumes 4 records/s while producers write 8/s, so its lag is growing. The group is now 3,600 records behind.",
 		},
 		{ // the sum of both would seem to catch up
-			reading(late(7200, 0), late(240, 480)),
+			progressOf(lagging(7200, 0), lagging(240, 480)),
 			"warning: The group consumes 4 records/s while producers write 8/s, so its lag is growing. The group is now 3,600 records behind in topic t1." +
 				": The group will catch up with topic t0 in 30 seconds: it consumes 120 records/s while producers write 0/s.",
 		},
-		{givenUp, "info: No member of the group consumes topic t1, where the lag is 5 records."},
-		{reading(held("a\nb", time.Hour)), `warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
-		{reading(held("", 40*time.Second)), "info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0."},
+		{unsubscribed, "info: No member of the group consumes topic t1, where the lag is 5 records."},
+		{progressOf(held("a\nb", time.Hour)), `warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
+		{progressOf(held("", 40*time.Second)), "info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0."},
 		{
-			reading(topic{Lag: 9, Stuck: private.Standing{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
+			progressOf(topic{Lag: 9, Stuck: private.WaitingPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
 			"warning: The group has made no progress on partition 0 since 2030-01-01 14:00 UTC; 2 more partitions are stalled.",
 		},
 		{
-			reading(expiring(late(600, 600), none, private.Retention{Used: 0.7, PerSecond: 0.001})),
+			progressOf(expiring(lagging(600, 600), none, private.RetentionUsage{Used: 0.7, PerSecond: 0.001})),
 			"warning: Retention will delete unconsumed records in 5 minutes." +
 				"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
 		{ // a small rise, far from the limit
-			reading(expiring(late(600, 600), private.Retention{Used: 0.1, PerSecond: 0.001}, none)),
+			progressOf(expiring(lagging(600, 600), private.RetentionUsage{Used: 0.1, PerSecond: 0.001}, none)),
 			"info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s.",
 		},
 		{ // it gains
-			reading(expiring(late(720, 120), private.Retention{Used: 0.9, PerSecond: -0.001}, none)),
+			progressOf(expiring(lagging(720, 120), private.RetentionUsage{Used: 0.9, PerSecond: -0.001}, none)),
 			": The group will catch up in 6 minutes: it consumes 12 records/s while producers write 2/s.",
 		},
 		{departing(3, time.Minute, 0, java), "info: The group rebalances every minute because member app-1 exceeds max.poll.interval.ms."},
@@ -162,7 +162,7 @@ func TestExplain(t *testing.T) {
 			"info: The group rebalances every 5 minutes because member m exceeds max.poll.interval.ms.",
 		},
 		{
-			departing(3, time.Minute, 0, private.Rebalance{Cause: string(group.CauseSession), Member: "m"}),
+			departing(3, time.Minute, 0, private.Rebalance{Cause: string(group.CauseSessionTimeout), Member: "m"}),
 			"info: The group rebalances every minute because member m stops sending heartbeats.",
 		},
 		{
@@ -171,7 +171,7 @@ func TestExplain(t *testing.T) {
 		},
 	} {
 		var got string
-		for _, s := range Explain(c.p) {
+		for _, s := range DiagnoseGroup(c.p) {
 			got += fmt.Sprint(s.Severity, ": ", s.Text)
 		}
 		if got != c.want {
@@ -181,16 +181,16 @@ func TestExplain(t *testing.T) {
 }
 
 func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
-	slow := late(240, 480)
+	slow := lagging(240, 480)
 	for want, p := range map[string]topic{
 		"add consumers":                      slow,
-		"kctl consume t0 -p 4 -s 7":          oneLate(240, 480),
-		"has not committed offsets recently": late(0, 480),
+		"kctl consume t0 -p 4 -s 7":          oneLagging(240, 480),
+		"has not committed offsets recently": lagging(0, 480),
 		"kctl consume t0 -p 2":               with(slow, func(t *topic) { t.Stuck.Partitions, t.Stuck.Partition, t.Stalled = 1, 2, true }),
 		"karst.replay.bytes.per.second=0":    with(slow, func(t *topic) { t.Throttled = 1 }),
 	} {
-		s, _ := Trouble(reading(p))
-		all := fmt.Sprint(Explain(reading(p)))
+		s, _ := GroupProblem(progressOf(p))
+		all := fmt.Sprint(DiagnoseGroup(progressOf(p)))
 		if !strings.Contains(s.Advice, want) || strings.Contains(all, "add consumers") != (want == "add consumers") {
 			t.Errorf("the advice is %q, want %q, of %s", s.Advice, want, all)
 		}
@@ -201,16 +201,16 @@ func TestDeparturesAreEvidenceUnlessNoOffsetCanShowAStall(t *testing.T) {
 	loop := departing(8, 25*time.Second, 0, private.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
 	loop.Activity.BackMs = ago(time.Second)
 	for name, c := range map[string]struct {
-		topic topic
-		told  bool
+		topic        topic
+		wantReported bool
 	}{
 		"keeps up":        {recent(81, 90), false},
-		"stalled":         {topic{Lag: 9, Waiting: private.Standing{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
+		"stalled":         {topic{Lag: 9, Waiting: private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
 		"never committed": {topic{Lag: 9, Uncommitted: 9}, true},
 	} {
-		loop.Topics = reading(c.topic).Topics
-		found := fmt.Sprint(groupsInTrouble(&Snapshot{Groups: []private.GroupProgress{loop}}))
-		if strings.Contains(found, "The group rebalances every 25 seconds") != c.told {
+		loop.Topics = progressOf(c.topic).Topics
+		found := fmt.Sprint(groupProblems(&Snapshot{Groups: []private.GroupProgress{loop}}))
+		if strings.Contains(found, "The group rebalances every 25 seconds") != c.wantReported {
 			t.Errorf("%s: %s", name, found)
 		}
 	}
@@ -220,7 +220,7 @@ func TestTwoDeploymentsAreNoSeries(t *testing.T) {
 	left := private.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
 	p := departing(3, 10*time.Second, 12*time.Minute, left)
 	p.Rebalances = append(p.Rebalances, departing(3, 10*time.Second, 0, left).Rebalances...)
-	if s := Explain(p)[0]; s.Reason != UpToDate {
+	if s := DiagnoseGroup(p)[0]; s.Reason != ReasonUpToDate {
 		t.Errorf("%+v", s)
 	}
 }
@@ -236,12 +236,12 @@ func TestGroupArgument(t *testing.T) {
 }
 
 func TestSentencesNameNothingHidden(t *testing.T) {
-	p := reading(with(late(0, 0), func(t *topic) {
-		t.Held = private.Standing{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
+	p := progressOf(with(lagging(0, 0), func(t *topic) {
+		t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
 	}), topic{Lost: 5})
 	p.Rebalances = []private.Rebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
-	visible := Visible(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
-	text := fmt.Sprint(visible, Explain(visible))
+	visible := RedactProgress(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
+	text := fmt.Sprint(visible, DiagnoseGroup(visible))
 	if strings.Contains(text, "secret") || strings.Contains(text, "t1") || !strings.Contains(text, "an open transaction") {
 		t.Error(text)
 	}
@@ -251,19 +251,19 @@ func TestSentencesNameNothingHidden(t *testing.T) {
 }
 
 func TestManyGroupsInTroubleAreSummedUp(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	for i := range 25 {
-		p := reading(late(240, 480))
+		p := progressOf(lagging(240, 480))
 		p.Group = fmt.Sprint("g", i)
 		s.Groups = append(s.Groups, p)
 	}
-	if found := Examine(s, Checks()); len(found) != 25 || len(Fold(found)) != 1 {
+	if found := RunChecks(s, Checks()); len(found) != 25 || len(MergeFindings(found)) != 1 {
 		t.Errorf("%+v", found)
 	}
 }
 
 func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	delete(s.Nodes, 2)
 	s.Brokers[1].State, s.Live = "fenced", []Listener{s.Live[0], s.Live[2]}
 	s.Topics = []Topic{
@@ -271,7 +271,7 @@ func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
 		{Name: "b", MinISR: 2, Partitions: []Partition{{Leader: 1, Replicas: all, ISR: []int32{1}}}},
 	}
 	var got []string
-	for _, f := range Examine(s, Checks()) {
+	for _, f := range RunChecks(s, Checks()) {
 		got = append(got, f.ID+"<"+f.Cause)
 	}
 	// Broker 3 lives, and is late for a reason of its own.
@@ -282,33 +282,33 @@ func TestOnlyWhatADeadBrokerExplainsStandsBelowIt(t *testing.T) {
 }
 
 func TestLiveReplicaThatCannotLeadFollowsFromTheLostQuorum(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	delete(s.Nodes, 2)
 	delete(s.Nodes, 3)
 	s.Controller = -1
 	placed(-1, all, all)(s)
-	found := Examine(s, Checks())
+	found := RunChecks(s, Checks())
 	last := found[len(found)-1]
-	if Causes(found) != 2 || last.ID != "leaderless" || last.Fix != "start brokers 2 and 3" {
+	if CountRootCauses(found) != 2 || last.ID != "leaderless" || last.Fix != "start brokers 2 and 3" {
 		t.Errorf("%+v", found)
 	}
 }
 
 func TestOnlyAGroupWithoutLagIsUpToDate(t *testing.T) {
-	for read, want := range map[int64]Reason{1800: UpToDate, 1700: KeepsUp, 46: Behind} {
-		p := reading(recent(read, 1800))
-		pace, _ := PaceOf(p)
-		if got := Explain(p)[0].Reason; got != want || (pace.Left == 0) == (want == Behind) {
-			t.Errorf("%d of 1800 read: %s and caught up in %v, want %s", read, got, pace.Left, want)
+	for read, want := range map[int64]DiagnosisReason{1800: ReasonUpToDate, 1700: ReasonKeepingUp, 46: ReasonBehind} {
+		p := progressOf(recent(read, 1800))
+		rates, _ := GroupRatesOf(p)
+		if got := DiagnoseGroup(p)[0].Reason; got != want || (rates.TimeToCatchUp == 0) == (want == ReasonBehind) {
+			t.Errorf("%d of 1800 read: %s and caught up in %v, want %s", read, got, rates.TimeToCatchUp, want)
 		}
 	}
 }
 
 func TestUsualWaitsAreNoWarning(t *testing.T) {
 	const m = time.Minute
-	sink := private.Habit{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
+	sink := private.TypicalCommitDelay{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
 	for name, c := range map[string]struct {
-		habit        private.Habit
+		habit        private.TypicalCommitDelay
 		offset       int64
 		waited, lags time.Duration
 		warns        bool
@@ -322,9 +322,9 @@ func TestUsualWaitsAreNoWarning(t *testing.T) {
 		p := private.GroupProgress{AtMs: ago(0), Members: 1, Activity: private.Activity{Habit: c.habit}}
 		p.Topics = []private.TopicProgress{{
 			Subscribed: true, Lag: 100, TimeLagMs: c.lags.Milliseconds(), SpanMs: 60_000, Read: 75, Arrived: 100,
-			Waiting: private.Standing{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
+			Waiting: private.WaitingPartition{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
 		}}
-		if first := Explain(p)[0]; (first.Severity == Warning) != c.warns {
+		if first := DiagnoseGroup(p)[0]; (first.Severity == Warning) != c.warns {
 			t.Errorf("%s: %+v", name, first)
 		}
 	}

@@ -39,9 +39,9 @@ func Headline(c Cluster, offline string, now time.Time) string {
 	case c.Controller < 0:
 		parts = append(parts, "the cluster has no controller, so the state of its partitions is unknown")
 	case p.Leaderless == 1 && offline != "":
-		return sentence(parts, offline+" is offline")
+		return joinClauses(parts, offline+" is offline")
 	case p.Leaderless > 1 && offline != "":
-		return sentence(parts, offline+" and "+humanize.Count(p.Leaderless-1, "more partition")+" are offline")
+		return joinClauses(parts, offline+" and "+humanize.Count(p.Leaderless-1, "more partition")+" are offline")
 	case p.Leaderless > 0:
 		count(p.Leaderless, "is offline", "are offline")
 	case p.UnderMinISR > 0:
@@ -49,12 +49,12 @@ func Headline(c Cluster, offline string, now time.Time) string {
 	case p.UnderReplicated > 0:
 		count(p.UnderReplicated, "is under-replicated", "are under-replicated")
 	}
-	return sentence(parts)
+	return joinClauses(parts)
 }
 
-// sentence joins clauses into a sentence: first those in parts, then those in named. It capitalizes
+// joinClauses joins clauses into a sentence: first those in parts, then those in named. It capitalizes
 // the first clause only if it is from parts, because the clauses in named begin with a name.
-func sentence(parts []string, named ...string) string {
+func joinClauses(parts []string, named ...string) string {
 	if len(parts) > 0 {
 		parts[0] = strings.ToUpper(parts[0][:1]) + parts[0][1:]
 	} else if len(named) == 0 {
@@ -69,7 +69,7 @@ func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 		{"no answer", " is not responding", " are not responding", " has not responded"},
 	} {
 		away := slices.DeleteFunc(c.Members(), func(m Member) bool {
-			return m.State != words[0] || len(c.cutOffBy(m.ID)) > 0
+			return m.State != words[0] || len(c.isolationCauses(m.ID)) > 0
 		})
 		var ids []int32
 		for _, m := range away {
@@ -113,13 +113,13 @@ func downSince(c Cluster, m Member, now time.Time) (text string) {
 		text = at.Format(" since 2006-01-02 15:04 UTC")
 	}
 	for _, n := range c.Nodes {
-		if n.UptimeMs < m.FencedMs+startMargin.Milliseconds() {
+		if n.UptimeMs < m.FencedMs+startupMargin.Milliseconds() {
 			return text + " or earlier"
 		}
 	}
 	return text
 }
 
-// startMargin is how long a broker that has just started may take to learn which brokers are
+// startupMargin is how long a broker that has just started may take to learn which brokers are
 // fenced.
-const startMargin = 10 * time.Second
+const startupMargin = 10 * time.Second

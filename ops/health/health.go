@@ -39,7 +39,7 @@ type Finding struct {
 	// Names are the further topics, groups and transactional ids that the texts name.
 	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
-	// if any. It may also be the id of the finding that explains this one. See Below.
+	// if any. It may also be the id of the finding that explains this one. See IsNested.
 	Cause string
 	// Kind tells apart the incidents with one id and subject, such as the refusals of two users.
 	Kind string
@@ -54,23 +54,23 @@ type Finding struct {
 	// Pause is about how long a problem that shows only now and then has been seen to stay away.
 	Pause time.Duration
 
-	unhealthy bool      // see Reasons
-	brokers   []int32   // the finding follows from these, if each has a root finding; may hold badLinks
-	root      bool      // it reports what is wrong with brokers[0]
-	ownFix    bool      // Fix says more than to start or repair those brokers
-	needsRoom []int32   // a full disk on these brokers explains it; see belowFullDisks
-	toldBy    []string  // see withoutRepeats
-	refusals  []refused // see belowKnownCauses
-	gapOf     Parts     // see LeavesUnchecked
+	unhealthy    bool           // see UnhealthyFindings
+	brokers      []int32        // the finding follows from these, if each has a root finding; may hold networkCauseID
+	root         bool           // it reports what is wrong with brokers[0]
+	ownFix       bool           // Fix says more than to start or repair those brokers
+	needsSpaceOn []int32        // a full disk on these brokers explains it; see groupUnderFullDisks
+	supersededBy []string       // see withoutSuperseded
+	errorStreaks []mergedStreak // see groupUnderKnownCauses
+	missingParts SnapshotParts  // see LeavesUnchecked
 }
 
 // Check is the rule that produces the findings with one id.
 type Check struct {
 	ID, Doc string
-	Needs   Parts
+	Needs   SnapshotParts
 	run     func(*Snapshot) []Finding
-	// pause is the time until the second snapshot, if the check needs one. It may be nil.
-	pause func(*Snapshot) time.Duration
+	// recheckDelay is the time until the second snapshot, if the check needs one. It may be nil.
+	recheckDelay func(*Snapshot) time.Duration
 }
 
 // Checks lists all checks, in the order of their findings.
@@ -78,10 +78,10 @@ func Checks() []Check {
 	return slices.Concat([]Check{
 		{"no-controller", "the cluster has no controller (the metadata log has no leader)", 0, noController, nil},
 		{"voters-missing", "brokers are still being added as voters to the metadata quorum", 0, votersMissing, nil},
-		{"certificate-refused", "TLS handshakes between brokers are rejected", 0, handshakesRefused, nil},
-		{brokerDown, "brokers that are down, fenced or not responding", Topics, brokersDown, nil},
+		{"certificate-refused", "TLS handshakes between brokers are rejected", 0, handshakesRejected, nil},
+		{brokerDownID, "brokers that are down, fenced or not responding", PartTopics, brokersDown, nil},
 		{"broker-crashing", "brokers that restart repeatedly without a clean shutdown", 0, brokersCrashing, nil},
-		{"broker-impaired", "brokers that are partially unreachable or extremely slow", 0, brokersImpaired, verdictPause},
+		{"broker-impaired", "brokers that are partially unreachable or extremely slow", 0, brokersImpaired, impairmentRecheckDelay},
 		{"link-impaired", "network links between brokers that are down or losing packets", 0, linksImpaired, nil},
 		{
 			"leader-cut-off", "partition leaders that cannot serve clients because their followers are unreachable",
@@ -89,9 +89,9 @@ func Checks() []Check {
 		},
 		{
 			"gossip-unreachable", "brokers whose gossip port is unreachable from other brokers",
-			Logs, gossipUnreachable, gossipPause,
+			PartLogs, gossipUnreachable, gossipRecheckDelay,
 		},
-		{BrokerSilent, "live brokers that do not report the state of their partition logs", Logs, brokersSilent, nil},
+		{BrokerSilentID, "live brokers that do not report the state of their partition logs", PartLogs, brokersSilent, nil},
 		{drainingID, "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
 		{"election-waits", "unavailable brokers that block leader elections", 0, electionWaits, nil},
 		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(private.DirOffline), nil},
@@ -99,7 +99,7 @@ func Checks() []Check {
 		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(private.DirFull), nil},
 		{"replicas-offline", "brokers with offline replicas", 0, replicasOffline, nil},
 		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
-		{"metadata-lag", "brokers whose copy of the cluster metadata is out of date", 0, metadataLag, metadataLagPause},
+		{"metadata-lag", "brokers whose copy of the cluster metadata is out of date", 0, metadataLag, metadataRecheckDelay},
 		{"several-clusters", "the bootstrap addresses belong to different clusters", 0, severalClusters, nil},
 		{
 			"broker-alone", "a broker has formed a single-node cluster, although it expects other brokers", 0, brokersAlone,
@@ -107,24 +107,24 @@ func Checks() []Check {
 		},
 		{
 			"foreign-cluster", "a --join address belongs to a different cluster, or another cluster sends gossip",
-			0, otherCluster, nil,
+			0, foreignCluster, nil,
 		},
 		{
 			"cluster-level", "brokers that block an upgrade of the cluster level (like Kafka's metadata.version)",
 			0, levelHeldBack, nil,
 		},
-		{"settings-differ", "retention or durability defaults that differ between brokers", Logs, settingsDiffer, nil},
-		{"clock-skew", "brokers whose clocks differ from the majority by more than 5 s", Logs, clockSkew, nil},
+		{"settings-differ", "retention or durability defaults that differ between brokers", PartLogs, settingsDiffer, nil},
+		{"clock-skew", "brokers whose clocks differ from the majority by more than 5 s", PartLogs, clockSkew, nil},
 		{"notify-differs", "webhook or heartbeat URLs that are set on only some brokers", 0, notifyDiffers, nil},
-		{"certificate-expired", "ports whose certificate or CA has expired", 0, certificates(certificateExpired), nil},
-		{"certificate-invalid", "ports whose certificate fails verification", 0, certificates(certificateInvalid), nil},
+		{"certificate-expired", "ports whose certificate or CA has expired", 0, eachCertificate(certificateExpired), nil},
+		{"certificate-invalid", "ports whose certificate fails verification", 0, eachCertificate(certificateInvalid), nil},
 		{
 			"certificate-renewal-rejected", "ports whose new certificate files were rejected",
-			0, certificates(renewalRejected), nil,
+			0, eachCertificate(renewalRejected), nil,
 		},
-		{"certificate-expiring", "ports whose certificate or CA expires soon", 0, certificates(certificateExpiring), nil},
-		{"certificate-issuer-unknown", "certificates that clients may not trust", 0, certificates(issuerUnknown), nil},
-		{"certificate-weak", "certificates with a weak key or signature", 0, certificates(certificateWeak), nil},
+		{"certificate-expiring", "ports whose certificate or CA expires soon", 0, eachCertificate(certificateExpiring), nil},
+		{"certificate-issuer-unknown", "certificates that clients may not trust", 0, eachCertificate(issuerUnknown), nil},
+		{"certificate-weak", "certificates with a weak key or signature", 0, eachCertificate(certificateWeak), nil},
 		{"certificate-client-expiring", "client certificates that expire soon", 0, clientsExpiring, nil},
 		{
 			"certificate-client-untrusted", "connected clients whose CA was removed from the trust store",
@@ -133,160 +133,160 @@ func Checks() []Check {
 		{"crl-outdated", "listeners whose certificate revocation lists are invalid or out of date", 0, crlOutdated, nil},
 		{
 			"listener-unusable", "an advertised host is empty, a wildcard address or not a valid host name",
-			Topics, unusableListeners, nil,
+			PartTopics, unusableListeners, nil,
 		},
-		{"disk-filling", "log directories that are nearly full or filling up quickly", Disks, disksFilling, diskPause},
+		{"disk-filling", "log directories that are nearly full or filling up quickly", PartDisks, disksFilling, diskRecheckDelay},
 		{"sync-overdue", "disks that do not flush records within the configured flush interval", 0, syncsOverdue, nil},
 		{"disk-size-unknown", "file systems that do not report their size", 0, diskSizeUnknown, nil},
-		{recordsLostID, "data loss reports that have not been dismissed", Logs, recordsLost, nil},
-		{"stray-logs", "stray logs (partition logs no longer in use) that still occupy disk space", Logs, strayLogs, nil},
-		{"log-damaged", "replicas with corrupt logs", Logs | Topics, logsDamaged, nil},
-		{"readers-stuck", "consumers that are stuck at lost or corrupt records", Logs, readersStuck, nil},
-		{"log-unopened", "replicas whose logs cannot be opened", Logs, logsUnopened, nil},
-		{"replicas-differ", "replicas whose records differ from the leader's", Logs | Topics, replicasDiffer, nil},
+		{recordsLostID, "data loss reports that have not been dismissed", PartLogs, recordsLost, nil},
+		{"stray-logs", "stray logs (partition logs no longer in use) that still occupy disk space", PartLogs, strayLogs, nil},
+		{"log-damaged", "replicas with corrupt logs", PartLogs | PartTopics, logsCorrupt, nil},
+		{"readers-stuck", "consumers that are stuck at lost or corrupt records", PartLogs, consumersStuck, nil},
+		{"log-unopened", "replicas whose logs cannot be opened", PartLogs, logsFailedToOpen, nil},
+		{"replicas-differ", "replicas whose records differ from the leader's", PartLogs | PartTopics, replicasDiffer, nil},
 		{
 			"replica-ahead", "committed records that exist on an in-sync follower but are missing on the leader",
-			Logs, replicasAhead, nil,
+			PartLogs, replicasAhead, nil,
 		},
 		{
 			"leader-behind-archive", "partition leaders that must first download missing records from the object store",
-			Logs, leadersBehindArchive, nil,
+			PartLogs, leadersBehindArchive, nil,
 		},
-		{"background-failing", "coordinators and background tasks that are failing", Logs, backgroundFailures, nil},
-		{"memory-over-limit", "brokers whose memory usage stays above their limit", Logs, memoryOverLimit, nil},
-		{"dropped-early", "transactional ids and producer state that exceed their memory budget", Logs, droppedEarly, nil},
-		{"registry-full", "the schema registry has used at least 75% of its capacity", Logs, registryFull, nil},
-		{"retention-held", "logs whose retention or compaction is blocked", Logs | Topics, logsHeld, nil},
-		{"hanging-transaction", "open transactions that no coordinator will complete", Transactions, hanging, hangingPause},
-		{"policy-unknown", "imported or mirrored topics whose cleanup policy is unknown", Logs, unknownPolicies, nil},
+		{"background-failing", "coordinators and background tasks that are failing", PartLogs, backgroundFailures, nil},
+		{"memory-over-limit", "brokers whose memory usage stays above their limit", PartLogs, memoryOverLimit, nil},
+		{"dropped-early", "transactional ids and producer state that exceed their memory budget", PartLogs, evictedEarly, nil},
+		{"registry-full", "the schema registry has used at least 75% of its capacity", PartLogs, registryFull, nil},
+		{"retention-held", "logs whose retention or compaction is blocked", PartLogs | PartTopics, cleanupBlocked, nil},
+		{"hanging-transaction", "open transactions that no coordinator will complete", PartTransactions, hangingTxns, hangingRecheckDelay},
+		{"policy-unknown", "imported or mirrored topics whose cleanup policy is unknown", PartLogs, unknownPolicies, nil},
 		{
 			"retention-raised", "topics whose retention was extended by a restore and has not been reset",
-			Logs, raisedRetention, nil,
+			PartLogs, raisedRetention, nil,
 		},
-		{"data-outside-volume", "data that will be lost when the broker's container is removed", Logs, outsideVolume, nil},
+		{"data-outside-volume", "data that will be lost when the broker's container is removed", PartLogs, outsideVolume, nil},
 		{
 			"setting-outdated", "settings that still behave as they did in an older version of Karst",
-			Logs, outdated, nil,
+			PartLogs, settingsOutdated, nil,
 		},
-		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
+		{"leaderless", "partitions without a leader", PartTopics, leaderless, nil},
 		{
-			"under-min-isr", "partitions below min.insync.replicas, which reject writes with acks=all", Topics, underMinISR,
+			"under-min-isr", "partitions below min.insync.replicas, which reject writes with acks=all", PartTopics, underMinISR,
 			nil,
 		},
-		{"under-replicated", "replicas that stay out of sync", Topics, underReplicated, underReplicatedPause},
+		{"under-replicated", "replicas that stay out of sync", PartTopics, underReplicated, isrRecheckDelay},
 		{
 			"requests-failing", "requests that have been failing for at least a minute because of a cluster problem",
 			0, requestsFailing, nil,
 		},
 		{
 			"clients-refused", "requests that have been rejected for at least a minute due to a client error or a limit",
-			0, clientsRefused, nil,
+			0, clientsRejected, nil,
 		},
 		{
 			"connections-refused", "connections or authentication attempts that have been rejected for at least a minute",
-			0, connectionsRefused, nil,
+			0, connectionsRejected, nil,
 		},
 		{requestsDeniedID, "authorization failures of authenticated users in the last hour", 0, requestsDenied, nil},
-		{"unbalanced", "brokers that hold much less than their share of the data or replicas", Balance, unbalanced, nil},
-		{"balance-paused", "automatic balancing (karst.balance=auto) is needed but paused", Balance, balancePaused, nil},
-		{"single-replica", "topics with a single replica, which one disk failure would destroy", Topics, singleReplica, nil},
-		{"two-replicas", "topics with only two replicas", Topics, twoReplicas, nil},
+		{"unbalanced", "brokers that hold much less than their share of the data or replicas", PartBalance, unbalanced, nil},
+		{"balance-paused", "automatic balancing (karst.balance=auto) is needed but paused", PartBalance, balancePaused, nil},
+		{"single-replica", "topics with a single replica, which one disk failure would destroy", PartTopics, singleReplica, nil},
+		{"two-replicas", "topics with only two replicas", PartTopics, twoReplicas, nil},
 		{
 			lowMinISRID, "topics with min.insync.replicas=1, where an acks=all write may reach only one replica",
-			Topics, lowMinISR, nil,
+			PartTopics, lowMinISR, nil,
 		},
-		{"rack-shared", "partitions with too many replicas in one rack", Topics, rackShared, nil},
+		{"rack-shared", "partitions with too many replicas in one rack", PartTopics, rackShared, nil},
 		{"rack-holds-quorum", "a rack whose failure would leave the cluster without a controller", 0, rackHoldsQuorum, nil},
-		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
-		{"no-slack", "topics where one broker failure blocks writes with acks=all", Topics, minISRAtReplicaCount, nil},
+		{"too-few-brokers", "topics with more replicas than there are brokers", PartTopics, tooFewBrokers, nil},
+		{"no-slack", "topics where one broker failure blocks writes with acks=all", PartTopics, minISRAtReplicaCount, nil},
 		{
 			"unclean-elections", "topics that allow unclean leader election, which can lose acknowledged records",
-			Topics, uncleanElections, nil,
+			PartTopics, uncleanElections, nil,
 		},
-		{"group-trouble", "groups that are blocked, stalled, falling behind or losing records", Groups, groupsInTrouble, nil},
+		{"group-trouble", "groups that are blocked, stalled, falling behind or losing records", PartGroups, groupProblems, nil},
 		{
 			groupStoppedID, "groups whose consumers have stopped while new records arrive",
-			Groups, groupsWith(groupStoppedID), nil,
+			PartGroups, groupsWithDiagnosis(groupStoppedID), nil,
 		},
 		{
 			groupLostID, "groups that missed records because the records were deleted before being consumed",
-			Groups, groupsWith(groupLostID), nil,
+			PartGroups, groupsWithDiagnosis(groupLostID), nil,
 		},
 		{
-			expiringID, "groups that still have records to consume, but whose committed offsets expire soon",
-			Groups, groupsWith(expiringID), nil,
+			offsetsExpiringID, "groups that still have records to consume, but whose committed offsets expire soon",
+			PartGroups, groupsWithDiagnosis(offsetsExpiringID), nil,
 		},
 		{
-			givenUpID, "records discarded by a share group without being written to a dead-letter topic",
-			Groups, groupsWith(givenUpID), nil,
+			recordsDiscardedID, "records discarded by a share group without being written to a dead-letter topic",
+			PartGroups, groupsWithDiagnosis(recordsDiscardedID), nil,
 		},
-		{lettersID, "share groups whose dead-letter topic is unusable", Groups, groupsWith(lettersID), nil},
-		{failingID, "share groups that send all their records to the dead-letter topic", Groups, groupsWith(failingID), nil},
+		{deadLettersUnusableID, "share groups whose dead-letter topic is unusable", PartGroups, groupsWithDiagnosis(deadLettersUnusableID), nil},
+		{recordsFailingID, "share groups that send all their records to the dead-letter topic", PartGroups, groupsWithDiagnosis(recordsFailingID), nil},
 		{
 			"groups-left-out", "groups whose lag is not monitored because the cluster has too many groups",
-			Groups, groupsLeftOut, nil,
+			PartGroups, groupsLeftOut, nil,
 		},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{"not-checked", "checks that could not be completed, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})
 }
 
-// Examine runs checks and returns their findings, the most urgent first. A part that one of them
-// needs and the snapshot lacks is reported as NotChecked.
-func Examine(s *Snapshot, checks []Check) []Finding {
-	found, _ := s.examine(checks, s.ungathered(checks))
+// RunChecks runs checks and returns their findings, the most urgent first. A part that one of them
+// needs and the snapshot lacks is reported as NotCheckedID.
+func RunChecks(s *Snapshot, checks []Check) []Finding {
+	found, _ := s.runChecks(checks, s.ungatheredGaps(checks))
 	return found
 }
 
-// QuickLook returns the findings that a survey alone shows. It can bring only bad news: most checks
+// QuickCheck returns the findings that a survey alone shows. It can bring only bad news: most checks
 // need more, so an empty result does not mean that all is well.
-func QuickLook(c Cluster, now time.Time) []Finding {
-	found, _ := (&Snapshot{Cluster: c, Taken: now}).examine(Checks(), nil)
+func QuickCheck(c Cluster, now time.Time) []Finding {
+	found, _ := (&Snapshot{Cluster: c, Taken: now}).runChecks(Checks(), nil)
 	return found
 }
 
-// examine also returns the ids of the checks whose input a failure has left incomplete.
-func (s *Snapshot) examine(checks []Check, more []Gap) (found []Finding, blind map[string]bool) {
-	gaps, blind := slices.Concat(s.Gaps, more), map[string]bool{}
+// runChecks also returns the ids of the checks whose input a failure has left incomplete.
+func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, unchecked map[string]bool) {
+	gaps, unchecked := slices.Concat(s.Gaps, more), map[string]bool{}
 	for _, c := range checks {
-		blind[c.ID] = s.blinds(gaps, c)
+		unchecked[c.ID] = s.hasIncompleteInput(gaps, c)
 		for _, f := range c.run(s) {
 			f.ID = cmp.Or(f.ID, c.ID) // the finding about a gap has its own id
-			if f.ID == NotChecked && f.Severity != Info {
-				blind[c.ID] = true
+			if f.ID == NotCheckedID && f.Severity != Info {
+				unchecked[c.ID] = true
 			}
-			if f.Topic == private.Hidden {
-				f = c.inHiddenTopic(f)
+			if f.Topic == private.HiddenName {
+				f = c.forHiddenTopic(f)
 			}
 			found = append(found, f)
 		}
 	}
 	s.addNamesOfGroups(found)
-	found = append(withoutRepeats(found), s.gapFindings(gaps)...)
-	s.blameCertificates(found)
-	Sort(found)
-	found = belowKnownCauses(belowFullDisks(s.groupUnderCauses(found)))
+	found = append(withoutSuperseded(found), s.gapFindings(gaps)...)
+	s.attributeToCertificates(found)
+	SortFindings(found)
+	found = groupUnderKnownCauses(groupUnderFullDisks(s.groupUnderCauses(found)))
 	s.MarkAccepted(found)
-	return found, blind
+	return found, unchecked
 }
 
-// inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
+// forHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
 // broker has reported only the kind. The check's own texts would show zeros as partition and
 // offsets, and advise commands for a topic without a name.
-func (c Check) inHiddenTopic(f Finding) Finding {
-	what, rights := "describe", "Describe"
-	if c.Needs&Transactions != 0 { // a Deny of Read hides them too
-		what, rights = "describe or read", "Describe and Read"
+func (c Check) forHiddenTopic(f Finding) Finding {
+	what, permissions := "describe", "Describe"
+	if c.Needs&PartTransactions != 0 { // a Deny of Read hides them too
+		what, permissions = "describe or read", "Describe and Read"
 	}
 	f.Topic, f.Subject = "", theCluster
 	f.Evidence = c.summary() + ", in a topic that you are not authorized to " + what
-	f.Fix = "ask a user with " + rights + " permission on all topics to run `kctl doctor`"
+	f.Fix = "ask a user with " + permissions + " permission on all topics to run `kctl doctor`"
 	return f
 }
 
-// Sort puts a missing controller first, then faulty brokers and links with their consequences, and
+// SortFindings puts a missing controller first, then faulty brokers and links with their consequences, and
 // then the most urgent findings. Otherwise it keeps the order.
-func Sort(found []Finding) {
+func SortFindings(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
 	worst := map[string]int{} // by id
 	for _, f := range found {
@@ -309,8 +309,8 @@ func Sort(found []Finding) {
 	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// Worst returns the first critical finding, or else the first warning that is not accepted.
-func Worst(found []Finding) (_ Finding, ok bool) {
+// MostSevere returns the first critical finding, or else the first warning that is not accepted.
+func MostSevere(found []Finding) (_ Finding, ok bool) {
 	for _, severity := range []Severity{Critical, Warning} {
 		if i := slices.IndexFunc(found, func(f Finding) bool { return f.Severity == severity && !f.Accepted }); i >= 0 {
 			return found[i], true
@@ -320,13 +320,13 @@ func Worst(found []Finding) (_ Finding, ok bool) {
 }
 
 // Inputs returns the parts from which the finding's check makes it.
-func (f Finding) Inputs() Parts { return checksByID()[f.ID].Needs }
+func (f Finding) Inputs() SnapshotParts { return checksByID()[f.ID].Needs }
 
-// Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
+// UnhealthyFindings returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
 // decision are not among them. A slow broker or a bad link is listed only if it causes a reason.
-func Reasons(c Cluster) []Finding {
-	found := QuickLook(c, time.Time{})
+func UnhealthyFindings(c Cluster) []Finding {
+	found := QuickCheck(c, time.Time{})
 	var causes []int32
 	for _, f := range found {
 		if f.unhealthy {

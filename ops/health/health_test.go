@@ -12,8 +12,8 @@ import (
 
 const gib = 1 << 30
 
-// sound is a snapshot of three healthy brokers with one topic, looked at twice.
-func sound() *Snapshot {
+// healthySnapshot is a snapshot of three healthy brokers with one topic, looked at twice.
+func healthySnapshot() *Snapshot {
 	s := &Snapshot{Gathered: AllParts, Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
 		Name: "t", MinISR: 2, CleanupPolicy: "delete",
 		Partitions: []Partition{{Leader: 1, Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2, 3}}},
@@ -22,12 +22,12 @@ func sound() *Snapshot {
 	for id := int32(1); id <= 3; id++ {
 		s.Live = append(s.Live, Listener{Broker: id, Host: "kafka_1.example"})
 		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive"})
-		s.Servers = append(s.Servers, private.Server{Broker: id, Voter: true})
+		s.Servers = append(s.Servers, private.RaftServer{Broker: id, Voter: true})
 		s.Nodes[id] = private.Node{
-			ID: id, Applied: 9, SupportedLevel: 6, ClusterLevel: 6, Background: &private.Background{},
+			ID: id, Applied: 9, SupportedLevel: 6, ClusterLevel: 6, Background: &private.BackgroundStatus{},
 			Impairments:  &private.Impairments{},
-			Refusals:     &private.Refusals{},
-			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &private.SyncDelay{}}},
+			Refusals:     &private.ClientErrors{},
+			Dirs:         []private.LogDir{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &private.SyncDelay{}}},
 			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
 		}
 	}
@@ -50,27 +50,33 @@ func deadBroker3(s *Snapshot) {
 }
 
 func dirFault(kind string) fault {
-	return onBroker2(func(n *private.Node) { n.DirProblems = []private.Dir{{Path: "/d", Kind: kind, Reason: "the cause"}} })
+	return onBroker2(func(n *private.Node) {
+		n.DirProblems = []private.DirProblem{{Path: "/d", Kind: kind, Reason: "the cause"}}
+	})
 }
 
 func usable(bytes int64) fault { return onBroker2(func(n *private.Node) { n.Dirs[0].Usable = bytes }) }
 
 func advertising(host string) fault { return func(s *Snapshot) { s.Live[1].Host = host } }
 
-func logs(reports ...private.Logs) fault { return func(s *Snapshot) { s.Logs = reports } }
+func logs(reports ...private.DescribeLogsResponse) fault {
+	return func(s *Snapshot) { s.Logs = reports }
+}
 
 // differing is a difference that only the second broker to report it has seen for a while.
 func differing(age time.Duration) fault {
-	report := func(broker int32, age time.Duration) private.Logs {
-		return private.Logs{Broker: broker, Agreement: &private.Agreement{Differences: []private.Difference{{
+	report := func(broker int32, age time.Duration) private.DescribeLogsResponse {
+		return private.DescribeLogsResponse{Broker: broker, Expiry: &private.ExpiryStatus{Mismatches: []private.DefaultMismatch{{
 			Names: []string{"log.retention.ms"}, Values: map[int32]string{1: "-1", 2: "5", 3: "-1"},
-			Deletes: true, InForce: "-1", ForMs: age.Milliseconds(),
+			AffectsDeletion: true, Effective: "-1", ForMs: age.Milliseconds(),
 		}}}}
 	}
 	return logs(report(1, 0), report(2, age))
 }
 
-func logFault(l private.Log) fault { return logs(private.Logs{Broker: 2, Logs: []private.Log{l}}) }
+func logFault(l private.LogProblem) fault {
+	return logs(private.DescribeLogsResponse{Broker: 2, Logs: []private.LogProblem{l}})
+}
 
 func placed(leader int32, replicas, isr []int32) fault {
 	return func(s *Snapshot) { s.Topics[0].Partitions[0] = Partition{Leader: leader, Replicas: replicas, ISR: isr} }
@@ -78,17 +84,17 @@ func placed(leader int32, replicas, isr []int32) fault {
 
 var (
 	all        = []int32{1, 2, 3}
-	oldSetting = private.Logs{Settings: []private.Setting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
+	oldSetting = private.DescribeLogsResponse{Settings: []private.LegacySetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
 )
 
-// example causes one finding of its id. text is a part of "severity subject: evidence; fix".
-type example struct {
+// faultCase causes one finding of its id. text is a part of "severity subject: evidence; fix".
+type faultCase struct {
 	id, text  string
 	unhealthy bool
 	cause     fault
 }
 
-var faults = []example{
+var faults = []faultCase{
 	{"no-controller", "3 of 3 voters", true, func(s *Snapshot) { s.Controller = -1 }},
 	{"voters-missing", "info the cluster: the metadata quorum has 1 of 3 voters", true, func(s *Snapshot) { s.Servers = s.Servers[:1] }},
 	{"broker-down", "critical broker 2: broker 2: no answer", true, func(s *Snapshot) { delete(s.Nodes, 2) }},
@@ -101,20 +107,20 @@ var faults = []example{
 	{"broker-down", "first add a broker, then run `kctl cluster decommission 3`. If you cannot", true, deadBroker3},
 	{"election-waits", "add a broker to keep the replication factor; then run `kctl", true, func(s *Snapshot) {
 		deadBroker3(s)
-		s.Brokers[2].Awaited = 1
+		s.Brokers[2].LeaderlessPartitions = 1
 	}},
 	{"election-waits", "run `kctl partition elect --unclean --all`", true, func(s *Snapshot) {
 		together(deadBroker3, placed(-1, all, nil))(s)
-		s.Brokers[2].Awaited = 1
+		s.Brokers[2].LeaderlessPartitions = 1
 	}},
 	{"election-waits", "start the broker. If it is permanently lost", true, func(s *Snapshot) {
 		together(deadBroker3, placed(-1, all[2:], nil))(s) // no live replica to elect
-		s.Brokers[2].Awaited = 1
+		s.Brokers[2].LeaderlessPartitions = 1
 	}},
 	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
 	{"broker-draining", "broker 2 is draining, and", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
-	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
+	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].LeaderlessPartitions = 4 }},
 	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},
 	{"dir-stalled", "/d is stalled", true, dirFault(private.DirStalled)},
 	{"dir-full", "/d is full", true, dirFault(private.DirFull)},
@@ -122,17 +128,17 @@ var faults = []example{
 	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *private.Node) { n.MetadataError = "the cause" })},
 	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *private.Node) { n.Applied = 4 })},
 	{"several-clusters", "2 clusters, of which only the first is used: A at k1, k3; B at k2", true, func(s *Snapshot) {
-		s.Split = SplitOf([]Contact{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
+		s.Split = DetectSplit([]ContactedBroker{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
 	}},
 	{"broker-alone", "karst.bootstrap.expect is 3", true, onBroker2(func(n *private.Node) { n.AloneOf = 3 })},
 	{"foreign-cluster", "critical broker 2: the broker rejects gossip", false, onBroker2(func(n *private.Node) {
-		n.Strangers = []private.Stranger{{Addr: "h:7946", Visitor: true}}
+		n.Strangers = []private.ForeignBroker{{Addr: "h:7946", Visitor: true}}
 	})},
-	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
+	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.ForeignBroker{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 1", false, onBroker2(func(n *private.Node) { n.SupportedLevel++ })},
 	{"records-lost", "/t-0.1-stray on broker 2", false, logs(
-		private.Logs{Broker: 1, Losses: []private.LostRecords{{Topic: "t"}}},
-		private.Logs{Broker: 2, Strays: []private.Strays{
+		private.DescribeLogsResponse{Broker: 1, Losses: []private.LostRecords{{Topic: "t"}}},
+		private.DescribeLogsResponse{Broker: 2, Strays: []private.StrayLogSummary{
 			{Topic: "t", Partitions: []int32{0}, Paths: []string{"/t-0.1-stray"}},
 		}},
 	)},
@@ -140,14 +146,14 @@ var faults = []example{
 		"settings-differ", "info log.retention.ms: the configured value is -1 on brokers 1 and 3, but 5 ms on broker 2",
 		false, differing(0),
 	},
-	{"settings-differ", "warning log.retention.ms", false, differing(rollingChange)},
-	{"clock-skew", "warning broker 2: the broker's clock is 2h behind", false, logs(private.Logs{
-		Agreement: &private.Agreement{SkewMs: map[int32]int64{2: -7_200_000}},
+	{"settings-differ", "warning log.retention.ms", false, differing(rollingChangeGrace)},
+	{"clock-skew", "warning broker 2: the broker's clock is 2h behind", false, logs(private.DescribeLogsResponse{
+		Expiry: &private.ExpiryStatus{SkewMs: map[int32]int64{2: -7_200_000}},
 	})},
 	{"notify-differs", "set on broker 1, but not on broker 2", false, func(s *Snapshot) {
 		for id, has := range map[int32]bool{1: true, 2: false} {
 			n := s.Nodes[id]
-			n.Notify = &private.Notify{Webhook: has}
+			n.Notify = &private.NotifyConfig{Webhook: has}
 			s.Nodes[id] = n
 		}
 	}},
@@ -160,7 +166,7 @@ var faults = []example{
 	})},
 	{"certificate-client-expiring", "warning client CN=a b", false, clientCertificate(false)},
 	{"certificate-client-untrusted", "revoke 'CN=a b'", false, clientCertificate(true)},
-	{"certificate-refused", "broker 2 to broker 3 is rejected: x509: why", true, refusedBy2("k3:9093")},
+	{"certificate-refused", "broker 2 to broker 3 is rejected: x509: why", true, handshakeFailsOn2("k3:9093")},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
 	{"broker-crashing", "3 times in 60s", false, crashed(60, 40, 20)},
 	{"certificate-expiring", "of listener SSL expires at", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
@@ -170,7 +176,7 @@ var faults = []example{
 	},
 	{
 		"group-acls-ignored", "warning broker 1: ACLs for Group principals are not enforced", false,
-		secured(func(s *security) { s.GroupACLs, s.ReadsGroups = 1, true }),
+		secured(func(s *security) { s.GroupACLs, s.HasGroupClaims = 1, true }),
 	},
 	{"listener-unusable", `""`, false, advertising("")},
 	{"listener-unusable", "0.0.0.0", false, advertising("0.0.0.0")},
@@ -192,19 +198,19 @@ var faults = []example{
 	{"sync-overdue", "increase the disk's throughput", false, syncsLate(20, 300, true)},
 	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
 	{"disk-filling", "/a: 97% of 100 GiB used; other log directories on the same file system: /b;", false, onBroker2(func(n *private.Node) {
-		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
-			private.Directory{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
+		n.Dirs = append(n.Dirs, private.LogDir{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
+			private.LogDir{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
 	})},
-	{"records-lost", "t-4 has lost records within offsets 5 to 8 (detected 1970-01-01T", false, logs(private.Logs{
+	{"records-lost", "t-4 has lost records within offsets 5 to 8 (detected 1970-01-01T", false, logs(private.DescribeLogsResponse{
 		Broker: 2, Losses: []private.LostRecords{{Topic: "t", Partition: 4, From: 5, To: 9, Certain: true}},
 	})},
 	{"stray-logs", "info t on broker 2: the broker still stores 9 B in 2 stray logs that it no longer serves " +
-		"(partitions 0,4). Status of each log: why; the stray log data", false, logs(private.Logs{
-		Broker: 2, Strays: []private.Strays{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
+		"(partitions 0,4). Status of each log: why; the stray log data", false, logs(private.DescribeLogsResponse{
+		Broker: 2, Strays: []private.StrayLogSummary{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
 	})},
 	{"stray-logs", "warning t on broker 2", false, func(s *Snapshot) {
 		s.Nodes[2].Dirs[0].StrayBytes = 5 * gib
-		s.Logs = []private.Logs{{Broker: 2, Strays: []private.Strays{{Topic: "t", Kept: true}}}}
+		s.Logs = []private.DescribeLogsResponse{{Broker: 2, Strays: []private.StrayLogSummary{{Topic: "t", Kept: true}}}}
 	}},
 	{"leaderless", "lost, run `kctl partition elect --unclean t`", false, placed(-1, []int32{7, 1}, nil)},
 	{"leaderless", "lost, run `kctl cluster decommission 7 --give-up`", false, placed(-1, []int32{7, 8}, nil)},
@@ -213,30 +219,30 @@ var faults = []example{
 		s.Cluster = Cluster{}
 	}},
 	{"under-replicated", "removed from the cluster; run `kctl cluster decommission 7` to replace", false, placed(1, []int32{1, 2, 7}, all[:2])},
-	{"log-damaged", "t-0 on broker 2: offsets 3 to 8: bad; no repair is needed as long", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogDamaged, Reason: "bad", From: 3, To: 9,
+	{"log-damaged", "t-0 on broker 2: offsets 3 to 8: bad; no repair is needed as long", false, logFault(private.LogProblem{
+		Topic: "t", Kind: private.LogCorrupt, Reason: "bad", From: 3, To: 9,
 	})},
-	{"log-damaged", "kctl storage repair", false, logFault(private.Log{Topic: "alone", Kind: private.LogDamaged, Reason: "bad"})},
-	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.Log{Topic: "t", Kind: private.LogUnopened, Reason: "why"})},
-	{"log-unopened", "do not delete this log", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogUnopened, Reason: "why", Cause: private.CauseMetadataOlderThanLog,
+	{"log-damaged", "kctl storage repair", false, logFault(private.LogProblem{Topic: "alone", Kind: private.LogCorrupt, Reason: "bad"})},
+	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogOpenFailed, Reason: "why"})},
+	{"log-unopened", "do not delete this log", false, logFault(private.LogProblem{
+		Topic: "t", Kind: private.LogOpenFailed, Reason: "why", Cause: private.CauseMetadataOlderThanLog,
 	})},
-	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.Log{Topic: "t", Kind: private.LogDiffers, To: 6})},
-	{"replica-ahead", "offsets 3 to 6", false, logFault(private.Log{Topic: "t", Kind: private.LogAhead, From: 3, To: 7})},
+	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogDiffers, To: 6})},
+	{"replica-ahead", "offsets 3 to 6", false, logFault(private.LogProblem{Topic: "t", Kind: private.LogAheadOfLeader, From: 3, To: 7})},
 	{"leader-behind-archive", "cannot use 2 partitions until the leader", true, onBroker2(func(n *private.Node) { n.WaitingLeaders = 2 })},
-	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogAwaits, Reason: "why",
+	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(private.LogProblem{
+		Topic: "t", Kind: private.LogAwaitsArchive, Reason: "why",
 	})},
-	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
+	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(private.LogProblem{
+		Topic: "t", Kind: private.LogCleanupBlocked, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
-	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
-	{"retention-held", "warning broker 0: the system clock", false, logs(private.Logs{ClockJumpMs: 5 * 86_400_000})},
+	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(private.DescribeLogsResponse{ClockJumpMs: 7_200_000})},
+	{"retention-held", "warning broker 0: the system clock", false, logs(private.DescribeLogsResponse{ClockJumpMs: 5 * 86_400_000})},
 	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} }},
-	{"policy-unknown", "warning t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", Kept: true}}})},
-	{"policy-unknown", "critical t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},
-	{"retention-raised", "info t", false, logs(private.Logs{Raised: []private.RaisedLimit{{Topic: "t", Name: "n"}}})},
-	{"data-outside-volume", "/logs is in memory", false, logs(private.Logs{Ephemeral: "/logs is in memory"})},
+	{"policy-unknown", "warning t", false, logs(private.DescribeLogsResponse{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", KeepsAll: true}}})},
+	{"policy-unknown", "critical t", false, logs(private.DescribeLogsResponse{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},
+	{"retention-raised", "info t", false, logs(private.DescribeLogsResponse{Raised: []private.RaisedLimit{{Topic: "t", Name: "n"}}})},
+	{"data-outside-volume", "/logs is in memory", false, logs(private.DescribeLogsResponse{Ephemeral: "/logs is in memory"})},
 	{"setting-outdated", "warning topic t n: why; how", false, logs(oldSetting, oldSetting)},
 	{"leaderless", "critical t (1 of 1 partitions)", false, placed(-1, all, nil)},
 	{"leaderless", "critical the cluster: 1 of 1", true, func(s *Snapshot) { s.Partitions.Leaderless = 1 }},
@@ -245,11 +251,11 @@ var faults = []example{
 	{"under-replicated", "warning broker 3: the broker has 1 replica out of sync", false, placed(1, all, all[:2])},
 	{"under-replicated", "warning the cluster", true, func(s *Snapshot) { s.Partitions.UnderReplicated = 1 }},
 	{"unbalanced", "broker 4 has 0 B in 0 replicas, but would have 8.0 MiB in 9 replicas", false, func(s *Snapshot) {
-		share := private.Share{Broker: 4, After: private.Load{Replicas: 9, Bytes: 8 << 20}}
-		s.Balance.Plan = &private.Plan{Brokers: []private.Share{share}}
+		share := private.BrokerPlan{Broker: 4, After: private.BrokerLoad{Replicas: 9, Bytes: 8 << 20}}
+		s.Balance.Plan = &private.RebalancePlan{Brokers: []private.BrokerPlan{share}}
 	}},
 	{"balance-paused", "balancing is paused: that. Balancing is needed because why", false, func(s *Snapshot) {
-		s.Balance = private.Balance{Auto: true, Cause: "why", Paused: "that"}
+		s.Balance = private.BalanceStatus{Auto: true, Cause: "why", Paused: "that"}
 	}},
 	{"single-replica", "replication factor is 1 in a cluster of 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"single-replica", "3 brokers, so a single disk failure loses data; start the brokers that are down, then run " +
@@ -278,44 +284,44 @@ var faults = []example{
 	}},
 	{"unclean-elections", "warning t", false, func(s *Snapshot) { s.Topics[0].Unclean = true }},
 	{"group-trouble", "warning group g: The group consumes", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, reading(late(1, 9)))
+		s.Groups = append(s.Groups, progressOf(lagging(1, 9)))
 	}},
 	{"offsets-expiring", "warning group g: The group's committed offsets will expire in 24 hours", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, expiringTomorrow())
 	}},
 	{"group-stopped", "warning group g: The group has no members", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, goneFor(time.Hour))
+		s.Groups = append(s.Groups, stoppedFor(time.Hour))
 	}},
 	{"group-trouble", "warning group g: The group has lost 5", false, func(s *Snapshot) {
-		p := goneFor(0)
+		p := stoppedFor(0)
 		p.Topics[0].Lost = 5
 		s.Groups = append(s.Groups, p)
 	}},
 	{"group-lost-records", "warning group g: The group has lost 5", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, reading(topic{Missed: private.Missed{Records: 5}}))
+		s.Groups = append(s.Groups, progressOf(topic{Missed: private.MissedRecords{Records: 5}}))
 	}},
 	{"groups-left-out", "info the cluster", false, func(s *Snapshot) { s.GroupsLeftOut = 9 }},
 	{"groups-left-out", "warning the cluster", false, func(s *Snapshot) { s.GroupsLeftOut, s.LiveGroupsLeftOut = 9, 1 }},
 	{"dead-letters-unusable", "warning group g: The group's dead-letter topic dlq.t does not exist", false, func(s *Snapshot) {
-		g := reading(topic{})
-		g.Letters = private.LetterTopic{Name: "dlq.t", Fault: private.LettersMissing}
+		g := progressOf(topic{})
+		g.Letters = private.DeadLetterTopic{Name: "dlq.t", Fault: private.DLQNotFound}
 		s.Groups = append(s.Groups, g)
 	}},
 	{"records-failing", "warning group g: The group failed to process 20 records", false, func(s *Snapshot) {
-		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Failed: 20}}))
+		s.Groups = append(s.Groups, progressOf(topic{Queue: private.ShareProgress{Failed: 20}}))
 	}},
 	{"records-given-up", "warning group g: The group discarded 20 records", false, func(s *Snapshot) {
-		dropped := map[int32]private.Streak{0: {Records: 20}}
-		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Dropped: dropped}}))
+		dropped := map[int32]private.DiscardStreak{0: {Records: 20}}
+		s.Groups = append(s.Groups, progressOf(topic{Queue: private.ShareProgress{Dropped: dropped}}))
 	}},
-	{NotChecked, "warning this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Why: "that"}} }},
-	{NotChecked, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
-	{NotChecked, "info this", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Excused: true}} }},
+	{NotCheckedID, "warning this: that", false, func(s *Snapshot) { s.Gaps = []DataGap{{What: "this", Why: "that"}} }},
+	{NotCheckedID, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
+	{NotCheckedID, "info this", false, func(s *Snapshot) { s.Gaps = []DataGap{{What: "this", Excused: true}} }},
 }
 
-// texts lists the findings of an id, or all for "".
-func texts(s *Snapshot, id string) (out []string) {
-	for _, f := range Examine(s, Checks()) {
+// findingTexts lists the findings of an id, or all for "".
+func findingTexts(s *Snapshot, id string) (out []string) {
+	for _, f := range RunChecks(s, Checks()) {
 		if id == "" || f.ID == id {
 			out = append(out, fmt.Sprintf("%s %s: %s; %s", f.Severity, f.Subject, f.Evidence, f.Fix))
 		}
@@ -324,19 +330,19 @@ func texts(s *Snapshot, id string) (out []string) {
 }
 
 func TestEveryFaultHasItsFinding(t *testing.T) {
-	if found := texts(sound(), ""); len(found) > 0 {
+	if found := findingTexts(healthySnapshot(), ""); len(found) > 0 {
 		t.Errorf("a sound cluster: %q", found)
 	}
 	tried := map[string]bool{}
-	for _, c := range slices.Concat(faults, refusalFaults, impairments, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
-		s, later := sound(), sound()
+	for _, c := range slices.Concat(faults, clientErrorFaults, impairmentFaults, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
+		s, later := healthySnapshot(), healthySnapshot()
 		c.cause(s)
 		c.cause(later)
 		s.Later, tried[c.id] = later, true
-		if found := texts(s, c.id); len(found) != 1 || !strings.Contains(found[0], c.text) || strings.HasSuffix(found[0], "; ") {
+		if found := findingTexts(s, c.id); len(found) != 1 || !strings.Contains(found[0], c.text) || strings.HasSuffix(found[0], "; ") {
 			t.Errorf("%s: %q, want one with %q and a fix", c.id, found, c.text)
 		}
-		if reasons := Reasons(s.Cluster); (len(reasons) > 0) != c.unhealthy {
+		if reasons := UnhealthyFindings(s.Cluster); (len(reasons) > 0) != c.unhealthy {
 			t.Errorf("%s, %s: the reasons of cluster health are %v", c.id, c.text, reasons)
 		}
 	}
@@ -353,31 +359,31 @@ func TestWhatPassesByItselfIsNoFinding(t *testing.T) {
 		"a late replica": placed(1, all, all[:2]),
 		"a late marker":  func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} },
 	} {
-		s := sound()
+		s := healthySnapshot()
 		cause(s)
-		if pause := s.SecondLook(Checks()); pause != Settle {
-			t.Errorf("%s: second look after %s", name, pause)
+		if delay := s.RecheckDelay(Checks()); delay != SettleTime {
+			t.Errorf("%s: second look after %s", name, delay)
 		}
-		s.Later = sound()
+		s.Later = healthySnapshot()
 		s.Later.Applied = 20
-		if found := texts(s, ""); len(found) > 0 {
+		if found := findingTexts(s, ""); len(found) > 0 {
 			t.Errorf("%s: %q", name, found)
 		}
 	}
-	s := sound()
+	s := healthySnapshot()
 	s.Topics[0].Partitions[0] = Partition{Leader: 1, Replicas: all, ISR: all[:2], Adding: all[2:]}
-	if found := texts(s, ""); len(found) > 0 {
+	if found := findingTexts(s, ""); len(found) > 0 {
 		t.Errorf("a replica that is being added: %q", found)
 	}
 }
 
 func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
 	for perSecond, want := range map[int64]bool{15 << 20: true, 64 << 10: false, 1: false} {
-		s := sound()
-		s.Later = sound()
-		s.Later.Taken = s.Taken.Add(s.SecondLook(Checks()))
+		s := healthySnapshot()
+		s.Later = healthySnapshot()
+		s.Later.Taken = s.Taken.Add(s.RecheckDelay(Checks()))
 		usable(50*gib - perSecond)(s.Later)
-		found := texts(s, "disk-filling")
+		found := findingTexts(s, "disk-filling")
 		if slices.ContainsFunc(found, func(f string) bool { return strings.Contains(f, "full in 56m") }) != want || !want && found != nil {
 			t.Errorf("%d bytes a second: %q", perSecond, found)
 		}
@@ -385,46 +391,46 @@ func TestDiskThatGrowsFastIsReportedEarly(t *testing.T) {
 }
 
 func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	s.Growth = true
 	for id, grown := range map[int32]int64{1: 0, 2: 900 << 20, 3: -gib} {
 		s.Nodes[id].Dirs[0].Grown, s.Nodes[id].Dirs[0].GrownInMs = grown, 60_000
 	}
-	found, pause := texts(s, "disk-filling"), s.SecondLook(Checks())
-	if pause != 0 || len(found) != 1 || !strings.Contains(found[0], "full in 56m") {
-		t.Errorf("after %v: %q", pause, found)
+	found, delay := findingTexts(s, "disk-filling"), s.RecheckDelay(Checks())
+	if delay != 0 || len(found) != 1 || !strings.Contains(found[0], "full in 56m") {
+		t.Errorf("after %v: %q", delay, found)
 	}
 }
 
 func TestAllocationOfAJournalAfterStartupIsNoGrowth(t *testing.T) {
-	s := sound()
-	s.Growth, s.Later = true, sound()
+	s := healthySnapshot()
+	s.Growth, s.Later = true, healthySnapshot()
 	s.Later.Taken = s.Taken.Add(time.Second)
 	usable(50*gib - 32<<20)(s.Later)
-	if found := texts(s, "disk-filling"); found != nil {
+	if found := findingTexts(s, "disk-filling"); found != nil {
 		t.Errorf("%q", found)
 	}
 }
 
 func TestForecastEndsWhereProducersAreRefused(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	s.Growth = true
 	d := &s.Nodes[2].Dirs[0]
 	d.Grown, d.GrownInMs, d.Reserve = gib, 60_000, d.Usable-20*gib
-	if found := texts(s, "disk-filling"); len(found) != 1 || !strings.Contains(found[0], "full in 20m") {
+	if found := findingTexts(s, "disk-filling"); len(found) != 1 || !strings.Contains(found[0], "full in 20m") {
 		t.Errorf("%q", found)
 	}
 }
 
 func TestFullDiskGetsNoForecast(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	s.Growth = true
 	usable(gib)(s)
 	dirFault(private.DirFull)(s)
 	for _, n := range s.Nodes {
 		n.Dirs[0].Grown, n.Dirs[0].GrownInMs = 1<<20, 1000
 	}
-	if found := texts(s, "disk-filling"); len(found) != 1 || strings.Contains(found[0], "full in") {
+	if found := findingTexts(s, "disk-filling"); len(found) != 1 || strings.Contains(found[0], "full in") {
 		t.Errorf("%q", found)
 	}
 }
@@ -434,10 +440,10 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 		policy         string
 		internal, trim bool
 	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
-		s := sound()
+		s := healthySnapshot()
 		s.Topics[0].CleanupPolicy, s.Topics[0].Internal = c.policy, c.internal
-		logFault(private.Log{Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps"})(s)
-		if text := texts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
+		logFault(private.LogProblem{Topic: "t", Kind: private.LogCleanupBlocked, HeldBy: "timestamps"})(s)
+		if text := findingTexts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
 			t.Errorf("%+v: %s", c, text)
 		}
 	}
@@ -445,31 +451,31 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 
 // The open transaction has epoch 5.
 func TestHangingAndItsOutcome(t *testing.T) {
-	type known = private.TxnKnowledge
-	const live = Outcome("")
+	type known = private.CoordinatorTxnState
+	const live = TxnOutcome("")
 	for _, c := range []struct {
 		coordinator *known
-		want        Outcome
+		want        TxnOutcome
 	}{
-		{nil, Unknown},
+		{nil, TxnOutcomeUnknown},
 		{&known{State: "Ongoing", Epoch: 5, Includes: true}, live},
 		{&known{State: "PrepareCommit", Epoch: 5, Includes: true}, live},
 		{&known{State: "PrepareAbort", Epoch: 6, Includes: true, Version: 2}, live},
-		{&known{State: "Ongoing", Epoch: 6, Includes: true, Version: 2}, Unknown},
-		{&known{State: "Ongoing", Epoch: 5}, Unknown},
-		{&known{State: "PrepareCommit", Epoch: 6, Version: 2}, Unknown},
-		{&known{State: "Empty", Epoch: 6}, Unknown},
-		{&known{State: "CompleteCommit", Epoch: 6, Version: 2}, Committed},
-		{&known{State: "CompleteAbort", Epoch: 6, Version: 2}, Aborted},
-		{&known{State: "CompleteCommit", Epoch: 7, Version: 2}, Unknown},
-		{&known{State: "CompleteCommit", Epoch: 5}, ProbablyCommitted},
-		{&known{State: "CompleteCommit", Epoch: 6}, Unknown}, // of the producer's next process
-		{&known{State: "CompleteCommit", Epoch: 6, Version: -1}, ProbablyCommitted},
-		{&known{State: "CompleteAbort", Epoch: 6}, ProbablyAborted},
+		{&known{State: "Ongoing", Epoch: 6, Includes: true, Version: 2}, TxnOutcomeUnknown},
+		{&known{State: "Ongoing", Epoch: 5}, TxnOutcomeUnknown},
+		{&known{State: "PrepareCommit", Epoch: 6, Version: 2}, TxnOutcomeUnknown},
+		{&known{State: "Empty", Epoch: 6}, TxnOutcomeUnknown},
+		{&known{State: "CompleteCommit", Epoch: 6, Version: 2}, TxnCommitted},
+		{&known{State: "CompleteAbort", Epoch: 6, Version: 2}, TxnAborted},
+		{&known{State: "CompleteCommit", Epoch: 7, Version: 2}, TxnOutcomeUnknown},
+		{&known{State: "CompleteCommit", Epoch: 5}, TxnProbablyCommitted},
+		{&known{State: "CompleteCommit", Epoch: 6}, TxnOutcomeUnknown}, // of the producer's next process
+		{&known{State: "CompleteCommit", Epoch: 6, Version: -1}, TxnProbablyCommitted},
+		{&known{State: "CompleteAbort", Epoch: 6}, TxnProbablyAborted},
 	} {
 		open, got := private.OpenTxn{Epoch: 5, Coordinator: c.coordinator}, live
-		if Hangs(open) {
-			got = OutcomeOf(open)
+		if IsHanging(open) {
+			got = TxnOutcomeOf(open)
 		}
 		_, fix := ExplainHanging(open)
 		if got != c.want || strings.Contains(string(got), "committed") && strings.Contains(fix, "abort") {

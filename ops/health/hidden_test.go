@@ -8,19 +8,19 @@ import (
 )
 
 func TestFindingsInHiddenTopicsSayWhomToAsk(t *testing.T) {
-	s := sound()
-	report := private.Logs{Broker: 2, Settings: []private.Setting{{
-		Resource: "a setting", Name: private.Hidden, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",
+	s := healthySnapshot()
+	report := private.DescribeLogsResponse{Broker: 2, Settings: []private.LegacySetting{{
+		Resource: "a setting", Name: private.HiddenName, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",
 	}}}
 	for _, kind := range []string{
-		private.LogDamaged, private.LogUnopened, private.LogDiffers, private.LogAhead, private.LogHeld,
+		private.LogCorrupt, private.LogOpenFailed, private.LogDiffers, private.LogAheadOfLeader, private.LogCleanupBlocked,
 	} {
-		report.Logs = append(report.Logs, private.Log{Topic: private.Hidden, Kind: kind})
+		report.Logs = append(report.Logs, private.LogProblem{Topic: private.HiddenName, Kind: kind})
 	}
-	s.Logs, s.Hanging = []private.Logs{report}, []private.OpenTxn{{Topic: private.Hidden}}
+	s.Logs, s.Hanging = []private.DescribeLogsResponse{report}, []private.OpenTxn{{Topic: private.HiddenName}}
 	hidden := 0
-	for _, f := range Examine(s, Checks()) {
-		if strings.Contains(f.Subject+f.Evidence+f.Fix+f.Topic, private.Hidden) {
+	for _, f := range RunChecks(s, Checks()) {
+		if strings.Contains(f.Subject+f.Evidence+f.Fix+f.Topic, private.HiddenName) {
 			t.Errorf("shows the placeholder: %+v", f)
 		}
 		if strings.Contains(f.Evidence, "you are not authorized to describe") && strings.HasPrefix(f.Fix, "ask a user") {

@@ -17,7 +17,7 @@ func together(causes ...fault) fault {
 	}
 }
 
-func judged(change func(*private.Impairments)) fault {
+func withImpairments(change func(*private.Impairments)) fault {
 	return func(s *Snapshot) {
 		for i := range s.Brokers {
 			s.Brokers[i].ClusterAddr, s.Brokers[i].Replicas = fmt.Sprintf("k%d:9093", i+1), 1
@@ -27,38 +27,38 @@ func judged(change func(*private.Impairments)) fault {
 }
 
 func impaired3(cause string) fault {
-	return judged(func(v *private.Impairments) {
+	return withImpairments(func(v *private.Impairments) {
 		v.Brokers = []private.ImpairedBroker{{ID: 3, Cause: cause, Evidence: "measured", ForMs: 5000}}
 	})
 }
 
-func cut(a, b, blamed int32, blocked int) fault {
-	return judged(func(v *private.Impairments) {
+func brokenLink(a, b, blamed int32, blocked int) fault {
+	return withImpairments(func(v *private.Impairments) {
 		v.Links = append(v.Links, private.ImpairedLink{A: a, B: b, Cause: "unreachable", Blamed: blamed, Blocked: blocked})
 	})
 }
 
 var (
-	closedPort = together(impaired3("unreachable"), cut(1, 3, 3, 0), cut(2, 3, 3, 0))
-	namedOnly  = judged(func(v *private.Impairments) { v.NamedOnly = true })
-	mended     = judged(func(v *private.Impairments) { v.Brokers[0].Recovering = true })
-	lapsed2    = onBroker2(func(n *private.Node) { n.LapsedLeaders = 4 })
+	closedPort       = together(impaired3("unreachable"), brokenLink(1, 3, 3, 0), brokenLink(2, 3, 3, 0))
+	namedOnly        = withImpairments(func(v *private.Impairments) { v.NamedOnly = true })
+	recoveringBroker = withImpairments(func(v *private.Impairments) { v.Brokers[0].Recovering = true })
+	lapsed2          = onBroker2(func(n *private.Node) { n.LapsedLeaders = 4 })
 )
 
-var impairments = []example{
+var impairmentFaults = []faultCase{
 	{"broker-impaired", "between k3:9093 and its peers (k1:9093, k2:9093)", true, closedPort},
-	{"broker-impaired", "The problem is no longer detected. Last observed symptom: measured; wait", false, together(closedPort, mended)},
+	{"broker-impaired", "The problem is no longer detected. Last observed symptom: measured; wait", false, together(closedPort, recoveringBroker)},
 	{"broker-impaired", "controller can connect to k3:9093", true, impaired3("behind")},
 	{"broker-impaired", "impaired for 5s (starved): measured", false, impaired3("starved")},
 	{"broker-impaired", "disks that hold the data directory (--data) and /d", false, impaired3("slow-disk")},
 	{"broker-impaired", "avoid.enable is false", false, together(impaired3("packet-loss"), namedOnly)},
-	{"link-impaired", "between brokers 2 and 3", false, cut(2, 3, badLinks, 0)},
-	{"leader-cut-off", "at least 2 partitions", true, cut(2, 3, badLinks, 2)},
+	{"link-impaired", "between brokers 2 and 3", false, brokenLink(2, 3, networkCauseID, 0)},
+	{"leader-cut-off", "at least 2 partitions", true, brokenLink(2, 3, networkCauseID, 2)},
 	{"leader-cut-off", "broker 2 rejects requests for 4 partitions", true, lapsed2},
 	{"gossip-unreachable", "broker 3: brokers 1 and 2 cannot", false, logs(
-		private.Logs{Broker: 1, GossipUnreached: all[2:]}, private.Logs{Broker: 2, GossipUnreached: all[2:]},
-		private.Logs{Broker: 3, GossipUnreached: all[:2]})},
-	{NotChecked, "warning impaired", false, func(s *Snapshot) {
+		private.DescribeLogsResponse{Broker: 1, GossipUnreachable: all[2:]}, private.DescribeLogsResponse{Broker: 2, GossipUnreachable: all[2:]},
+		private.DescribeLogsResponse{Broker: 3, GossipUnreachable: all[:2]})},
+	{NotCheckedID, "warning impaired", false, func(s *Snapshot) {
 		for id, n := range s.Nodes {
 			n.Impairments = nil
 			s.Nodes[id] = n
@@ -88,21 +88,21 @@ func TestConsequencesOfAnImpairmentBlameNobodyElse(t *testing.T) {
 		{
 			"broker-impaired< broker-down<broker 3 election-waits<broker 3 leaderless<broker 3",
 			together(closedPort, deadBroker3, placed(-1, all[2:], nil), func(s *Snapshot) {
-				s.Brokers[2].Awaited, s.Live = 1, s.Live[:1]
+				s.Brokers[2].LeaderlessPartitions, s.Live = 1, s.Live[:1]
 			}),
 		},
-		{"link-impaired< under-replicated<the network", together(cut(2, 3, badLinks, 0), placed(2, all, all[:2]))},
-		{"link-impaired< leader-cut-off<the network", together(cut(2, 3, badLinks, 0), lapsed2)},
-		{"link-impaired< under-replicated<", together(cut(2, 3, badLinks, 0), placed(1, all, all[:2]))},
+		{"link-impaired< under-replicated<the network", together(brokenLink(2, 3, networkCauseID, 0), placed(2, all, all[:2]))},
+		{"link-impaired< leader-cut-off<the network", together(brokenLink(2, 3, networkCauseID, 0), lapsed2)},
+		{"link-impaired< under-replicated<", together(brokenLink(2, 3, networkCauseID, 0), placed(1, all, all[:2]))},
 		{"", impaired3("unwritable")},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		c.cause(s)
-		if got := outline(Examine(s, Checks())); got != c.want {
+		if got := outline(RunChecks(s, Checks())); got != c.want {
 			t.Errorf("got  %s\nwant %s", got, c.want)
 		}
 		for _, checks := range append(slices.Collect(slices.Chunk(Checks(), 1)), Checks()) { // also with --only
-			for _, f := range Examine(s, checks) {
+			for _, f := range RunChecks(s, checks) {
 				if strings.Contains(f.Fix, "start") || strings.Contains(f.Fix, "bring") {
 					t.Errorf("%s: %s advises: %s", c.want, f.ID, f.Fix)
 				}
@@ -112,13 +112,13 @@ func TestConsequencesOfAnImpairmentBlameNobodyElse(t *testing.T) {
 }
 
 func TestSlowBrokerIsAReasonOnlyAsTheCauseOfOne(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	impaired3("slow-disk")(s)
-	if got := outline(Outages(s.Cluster)); got != "broker-impaired<" || len(Reasons(s.Cluster)) > 0 {
-		t.Errorf("outages: %s; reasons: %v", got, Reasons(s.Cluster))
+	if got := outline(Outages(s.Cluster)); got != "broker-impaired<" || len(UnhealthyFindings(s.Cluster)) > 0 {
+		t.Errorf("outages: %s; reasons: %v", got, UnhealthyFindings(s.Cluster))
 	}
 	s.Partitions.UnderReplicated = 1
-	if got := outline(Reasons(s.Cluster)); got != "broker-impaired< under-replicated<broker 3" {
+	if got := outline(UnhealthyFindings(s.Cluster)); got != "broker-impaired< under-replicated<broker 3" {
 		t.Error(got)
 	}
 }

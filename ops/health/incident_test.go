@@ -18,18 +18,18 @@ func crashed(secondsAgo ...int64) fault {
 	})
 }
 
-func alarmsAfter(faults ...fault) []Finding {
-	s := sound()
+func alertsAfter(faults ...fault) []Finding {
+	s := healthySnapshot()
 	for _, cause := range faults {
 		cause(s)
 	}
-	return slices.DeleteFunc(Examine(s, Checks()), func(f Finding) bool { return !f.Alarms() })
+	return slices.DeleteFunc(RunChecks(s, Checks()), func(f Finding) bool { return !f.NeedsAttention() })
 }
 
 func TestCrashesAreAFindingWhileTheyGoOn(t *testing.T) {
 	for want, cases := range [][]fault{{crashed(40, 20), crashed(700, 680, 660)}, {crashed(2500, 1600, 700)}} {
 		for _, cause := range cases {
-			if found := alarmsAfter(cause); len(found) != want {
+			if found := alertsAfter(cause); len(found) != want {
 				t.Errorf("want %d findings: %+v", want, found)
 			}
 		}
@@ -37,27 +37,27 @@ func TestCrashesAreAFindingWhileTheyGoOn(t *testing.T) {
 }
 
 func TestAFullDiskIsTheOnlyCause(t *testing.T) {
-	found := alarmsAfter(dirFault(private.DirFull), usable(gib), placed(1, all[:2], all[:1]),
+	found := alertsAfter(dirFault(private.DirFull), usable(gib), placed(1, all[:2], all[:1]),
 		onBroker2(func(n *private.Node) {
-			n.Background.Failing = []private.FailingPart{{Part: string(failing.Replication)}}
+			n.Background.Failing = []private.FailingTask{{Part: string(failing.Replication)}}
 		}),
-		refusing(failedWrites("NOT_ENOUGH_REPLICAS")))
+		withClientErrors(failedWrites("NOT_ENOUGH_REPLICAS")))
 	for _, id := range []string{"disk-filling", "under-min-isr", "under-replicated", "background-failing", "requests-failing"} {
-		if !slices.ContainsFunc(found, func(f Finding) bool { return f.ID == id && f.Follows(found[0]) && f.Advice() == "" }) {
+		if !slices.ContainsFunc(found, func(f Finding) bool { return f.ID == id && f.IsCausedBy(found[0]) && f.DisplayFix() == "" }) {
 			t.Errorf("%s does not follow from the disk: %+v", id, found)
 		}
 	}
-	if found := alarmsAfter(dirFault(private.DirFull), placed(1, all, all[:2])); Causes(found) != 2 {
+	if found := alertsAfter(dirFault(private.DirFull), placed(1, all, all[:2])); CountRootCauses(found) != 2 {
 		t.Errorf("another broker's replica follows from the disk: %+v", found)
 	}
 }
 
 func TestAnotherErrorOrUserIsAnotherIncident(t *testing.T) {
 	keys := map[string]bool{}
-	for _, f := range alarmsAfter(onBroker2(func(n *private.Node) {
-		n.Accepted = Digests(nil)
+	for _, f := range alertsAfter(onBroker2(func(n *private.Node) {
+		n.Accepted = AcceptDigests(nil)
 		for _, who := range []private.Client{{User: "User:a"}, {User: "User:b"}, {Host: "h1"}, {Host: "h2"}} {
-			for _, r := range []private.Refused{
+			for _, r := range []private.ErrorStreak{
 				{Error: "LOGIN_FAILED", BeforeLogin: true},
 				{Error: "MESSAGE_TOO_LARGE", Topic: "t"},
 				{Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t"},
@@ -67,7 +67,7 @@ func TestAnotherErrorOrUserIsAnotherIncident(t *testing.T) {
 			}
 		}
 	})) {
-		keys[f.Key()] = true
+		keys[f.IncidentKey()] = true
 	}
 	if len(keys) != 9 {
 		t.Errorf("want three errors, each of two users and of strangers: %v", keys)
@@ -92,7 +92,7 @@ func TestWhatAnEntryAccepts(t *testing.T) {
 		{"dir-full", []Finding{{ID: "dir-full", Severity: Critical}}, false},
 		{slow.ID, []Finding{slow, {Severity: Critical, Cause: slow.ID}}, false},
 	} {
-		Cluster{Nodes: map[int32]private.Node{1: {Accepted: Digests([]string{c.entry})}}}.MarkAccepted(c.found)
+		Cluster{Nodes: map[int32]private.Node{1: {Accepted: AcceptDigests([]string{c.entry})}}}.MarkAccepted(c.found)
 		if c.found[0].Accepted != c.want {
 			t.Errorf("%q: %+v", c.entry, c.found)
 		}
@@ -101,8 +101,8 @@ func TestWhatAnEntryAccepts(t *testing.T) {
 
 func TestTheFirstSecondsOfAStoreAreNoAlarm(t *testing.T) {
 	for uptimeMs, want := range map[int64]int{3000: 0, 60_000: 2} {
-		found := alarmsAfter(onBroker2(func(n *private.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
-			s.Archive = Archive{{Store: "s3://b", Halted: "why", Starting: true, Backups: &private.BackupStatus{Enabled: true}}}
+		found := alertsAfter(onBroker2(func(n *private.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
+			s.Archive = ArchiveReports{{Store: "s3://b", HaltReason: "why", Starting: true, Backups: &private.BackupStatus{Enabled: true}}}
 		})
 		if len(found) != want {
 			t.Errorf("after %d ms: %+v", uptimeMs, found)
@@ -111,7 +111,7 @@ func TestTheFirstSecondsOfAStoreAreNoAlarm(t *testing.T) {
 }
 
 func TestAQuorumThatCertificatesCostNeedsNoRecovery(t *testing.T) {
-	f := LostQuorum(1, nil, time.Minute, "x509: why")
+	f := LostQuorumFinding(1, nil, time.Minute, "x509: why")
 	if !strings.Contains(f.Evidence, "x509: why") || !strings.HasPrefix(f.Fix, "give each broker a valid") {
 		t.Errorf("%+v", f)
 	}
@@ -119,11 +119,11 @@ func TestAQuorumThatCertificatesCostNeedsNoRecovery(t *testing.T) {
 
 func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
 	found := []Finding{
-		{ID: clientsRefusedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:a"},
-		{ID: clientsRefusedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
+		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:a"},
+		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
 	}
 	for subject, both := range map[string]bool{found[0].ExactSubject(): false, "pay": true} {
-		node := private.Node{Accepted: Digests([]string{AcceptEntry(clientsRefusedID, subject)})}
+		node := private.Node{Accepted: AcceptDigests([]string{AcceptEntry(clientsRejectedID, subject)})}
 		Cluster{Nodes: map[int32]private.Node{1: node}}.MarkAccepted(found)
 		if !found[0].Accepted || found[1].Accepted != both {
 			t.Errorf("with %q accepted: %+v", subject, found)
@@ -132,9 +132,9 @@ func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
 }
 
 func TestCompactionWithoutRoomIsAnEffectOfItsFullDisk(t *testing.T) {
-	s := &Snapshot{Logs: []private.Logs{{Broker: 2, Logs: []private.Log{{Kind: private.LogHeld, HeldBy: "room"}}}}}
-	found := belowFullDisks(append(logsHeld(s), Finding{ID: dirFullID, needsRoom: []int32{2}}))
-	if !found[1].Follows(found[0]) {
+	s := &Snapshot{Logs: []private.DescribeLogsResponse{{Broker: 2, Logs: []private.LogProblem{{Kind: private.LogCleanupBlocked, HeldBy: "room"}}}}}
+	found := groupUnderFullDisks(append(cleanupBlocked(s), Finding{ID: dirFullID, needsSpaceOn: []int32{2}}))
+	if !found[1].IsCausedBy(found[0]) {
 		t.Errorf("%+v", found)
 	}
 }

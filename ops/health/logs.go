@@ -13,7 +13,7 @@ import (
 )
 
 // logsOfKind makes a finding of each log with a kind of problem.
-func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private.Log) Finding) (out []Finding) {
+func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private.LogProblem) Finding) (out []Finding) {
 	for _, a := range s.Logs {
 		for _, l := range a.Logs {
 			if l.Kind == kind {
@@ -26,7 +26,7 @@ func (s *Snapshot) logsOfKind(kind string, describe func(broker int32, l private
 	return out
 }
 
-func (s *Snapshot) partitionOf(l private.Log) Partition {
+func (s *Snapshot) partitionOf(l private.LogProblem) Partition {
 	for _, p := range s.topic(l.Topic).Partitions {
 		if p.Index == l.Partition {
 			return p
@@ -35,15 +35,15 @@ func (s *Snapshot) partitionOf(l private.Log) Partition {
 	return Partition{}
 }
 
-func atOffsets(l private.Log) string {
+func atOffsets(l private.LogProblem) string {
 	if l.To <= l.From {
 		return l.Reason
 	}
 	return fmt.Sprintf("offsets %d to %d: %s", l.From, l.To-1, l.Reason)
 }
 
-func logsUnopened(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogUnopened, func(_ int32, l private.Log) Finding {
+func logsFailedToOpen(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogOpenFailed, func(_ int32, l private.LogProblem) Finding {
 		fix := "fix the cause, then restart the broker; no restart is needed if the cause is a full or stalled disk"
 		if l.Cause.Is(private.CauseMetadataOlderThanLog, l.Reason) {
 			fix = "do not delete this log: it is not corrupt. Stop all brokers, and recover the metadata with kctl " +
@@ -54,27 +54,27 @@ func logsUnopened(s *Snapshot) []Finding {
 }
 
 // directoryOf is the log's directory as a word of a shell.
-func directoryOf(l private.Log) string {
-	return humanize.ShellWord(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
+func directoryOf(l private.LogProblem) string {
+	return humanize.ShellQuote(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
 
-func logsDamaged(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogDamaged, func(broker int32, l private.Log) Finding {
+func logsCorrupt(s *Snapshot) []Finding {
+	return s.logsOfKind(private.LogCorrupt, func(broker int32, l private.LogProblem) Finding {
 		p := s.partitionOf(l)
 		fix := fmt.Sprintf("repair the log. Stop broker %d. On its machine, as the broker's user, run `kctl storage "+
 			"repair %s --dry-run` to list the unreadable records, and `kctl storage repair %[2]s --yes` to discard "+
 			"them. Then start the broker", broker, directoryOf(l))
-		copies, aside := s.otherCopies(l.Topic, l.Copies, l.From, l.To), s.rescueFromStrays(l)
+		copies, strayAdvice := s.recoverySources(l.Topic, l.OtherCopies, l.From, l.To), s.strayRecoveryAdvice(l)
 		switch {
-		case len(p.Replicas) <= 1 && len(copies) == 0 && aside == "":
+		case len(p.Replicas) <= 1 && len(copies) == 0 && strayAdvice == "":
 			fix = "this is the only known copy of the records, so " + fix
 		case len(p.Replicas) <= 1:
-			fix = aside + nameCopies(copies) + "the partition has no other replica, so " + fix
+			fix = strayAdvice + recoverySourcesText(copies) + "the partition has no other replica, so " + fix
 		case slices.ContainsFunc(p.ISR, func(id int32) bool { return id != broker }):
 			fix = "no repair is needed as long as another replica is in sync: the broker copies the log again from " +
 				"that replica. Check the disk for errors"
 		default:
-			fix = aside + nameCopies(copies) + "no other replica is in sync, so start any stopped brokers. If that " +
+			fix = strayAdvice + recoverySourcesText(copies) + "no other replica is in sync, so start any stopped brokers. If that " +
 				"does not help, " + fix + ". The most complete replica becomes the leader"
 		}
 		return Finding{Severity: Critical, Evidence: atOffsets(l), Fix: fix}
@@ -85,7 +85,7 @@ func logsDamaged(s *Snapshot) []Finding {
 // fix removes the wrong replica and adds it again, which also works when every broker has a
 // replica.
 func replicasDiffer(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.Log) Finding {
+	return s.logsOfKind(private.LogDiffers, func(broker int32, l private.LogProblem) Finding {
 		replicas, partition := max(2, len(s.partitionOf(l).Replicas)), fmt.Sprintf("%s:%d", l.Topic, l.Partition)
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
@@ -101,7 +101,7 @@ func replicasDiffer(s *Snapshot) []Finding {
 }
 
 func replicasAhead(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogAhead, func(_ int32, l private.Log) Finding {
+	return s.logsOfKind(private.LogAheadOfLeader, func(_ int32, l private.LogProblem) Finding {
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
 			Fix: "do not delete this replica's files, because they may be the only copy of these records. The " +
@@ -115,11 +115,11 @@ func replicasAhead(s *Snapshot) []Finding {
 // leadersBehindArchive names the partitions if the snapshot has the brokers' logs, and otherwise
 // counts them.
 func leadersBehindArchive(s *Snapshot) []Finding {
-	out := s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
+	out := s.logsOfKind(private.LogAwaitsArchive, func(_ int32, l private.LogProblem) Finding {
 		fix := "if the object store is responding, wait for the leader to download the records; otherwise run " +
 			"`kctl store check` to find the cause"
 		if l.Cause.Is(private.CauseStoreUnclaimed, l.Reason) {
-			fix = claimStore
+			fix = claimStoreAdvice
 		}
 		fix += ". Alternatively, to abandon the records in the object store and make the partition available, " +
 			"disable tiered storage and backup for the topic"
@@ -147,7 +147,7 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 
 // trimAdvice says how to get rid of the records that retention would have deleted. DeleteRecords is
 // refused on internal and compacted topics.
-func trimAdvice(t Topic, l private.Log) string {
+func trimAdvice(t Topic, l private.LogProblem) string {
 	switch {
 	case t.Internal:
 		return "these records cannot be deleted manually, because the topic is internal; only compaction removes them"
@@ -158,8 +158,8 @@ func trimAdvice(t Topic, l private.Log) string {
 		" to delete these records now"
 }
 
-func logsHeld(s *Snapshot) []Finding {
-	out := s.logsOfKind(private.LogHeld, func(broker int32, l private.Log) Finding {
+func cleanupBlocked(s *Snapshot) []Finding {
+	out := s.logsOfKind(private.LogCleanupBlocked, func(broker int32, l private.LogProblem) Finding {
 		f := Finding{
 			Severity: Warning,
 			Evidence: fmt.Sprintf("%s of records starting at offset %d cannot be deleted or compacted: %s",
@@ -176,26 +176,26 @@ func logsHeld(s *Snapshot) []Finding {
 		case "transaction":
 			f.Fix = fmt.Sprintf("run `kctl txn find-hanging --topic %s` to see whether the transaction is hanging, "+
 				"and how to end it",
-				humanize.ShellWord(l.Topic))
+				humanize.ShellQuote(l.Topic))
 		case "replicas":
 			f.Fix = "run " + humanize.Command("`kctl partition list %s`", l.Topic) + " to see the lagging replicas"
 		case "room":
 			f.Fix = "compaction temporarily needs more disk space: enlarge the disk, or delete records from " +
 				"other topics"
-			f.needsRoom = []int32{broker}
+			f.needsSpaceOn = []int32{broker}
 		default:
-			f.Fix, f.needsRoom = "see the broker's log for details", []int32{broker}
+			f.Fix, f.needsSpaceOn = "see the broker's log for details", []int32{broker}
 		}
 		return f
 	})
-	return append(out, deletionsWaiting(s)...)
+	return append(out, retentionDeferred(s)...)
 }
 
 func unknownPolicies(s *Snapshot) (out []Finding) {
 	running := map[string]bool{} // whether retention runs, by topic
 	for _, a := range s.Logs {
 		for _, p := range a.UnknownPolicy {
-			running[p.Topic] = running[p.Topic] || !p.Kept
+			running[p.Topic] = running[p.Topic] || !p.KeepsAll
 		}
 	}
 	for _, topic := range slices.Sorted(maps.Keys(running)) {
@@ -223,7 +223,7 @@ func raisedRetention(s *Snapshot) (out []Finding) {
 		for _, r := range a.Raised {
 			value, flag := r.Name+"="+r.Value, " --unset "+r.Name
 			if r.Before != "" {
-				flag = " -c " + r.Name + "=" + humanize.ShellWord(r.Before)
+				flag = " -c " + r.Name + "=" + humanize.ShellQuote(r.Before)
 			}
 			if !slices.Contains(values[r.Topic], value) { // every broker repeats them
 				values[r.Topic], flags[r.Topic] = append(values[r.Topic], value), flags[r.Topic]+flag
@@ -257,8 +257,8 @@ func outsideVolume(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func outdated(s *Snapshot) (out []Finding) {
-	seen := map[private.Setting]bool{} // every broker repeats those of topics and of the cluster
+func settingsOutdated(s *Snapshot) (out []Finding) {
+	seen := map[private.LegacySetting]bool{} // every broker repeats those of topics and of the cluster
 	for _, a := range s.Logs {
 		for _, v := range a.Settings {
 			if seen[v] {
@@ -266,7 +266,7 @@ func outdated(s *Snapshot) (out []Finding) {
 			}
 			seen[v] = true
 			f := Finding{Severity: Warning, Subject: v.Resource + " " + v.Name, Evidence: v.Reason, Fix: v.Fix, Setting: true}
-			if v.Name == private.Hidden {
+			if v.Name == private.HiddenName {
 				f.Subject = v.Resource
 			}
 			kind, name, _ := strings.Cut(v.Resource, " ")

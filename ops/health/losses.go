@@ -16,8 +16,8 @@ const recordsLostID = "records-lost"
 // metadataLog is the topic of a loss that concerns the whole cluster.
 const metadataLog = "__cluster_metadata"
 
-// namedLosses is how many losses of one topic and broker a finding describes.
-const namedLosses = 3
+// maxNamedLosses is how many losses of one topic and broker a finding describes.
+const maxNamedLosses = 3
 
 // recordsLost makes a finding for each topic and broker. A past loss keeps no client from working,
 // so it is no reason for an unhealthy cluster.
@@ -66,7 +66,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 	losses = slices.Clone(losses) // those with a log on the disk are named first
 	slices.SortStableFunc(losses, func(a, b private.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
 	for i, l := range losses {
-		if i < namedLosses {
+		if i < maxNamedLosses {
 			texts = append(texts, DescribeLoss(l))
 		}
 		if l.Path != "" {
@@ -74,12 +74,12 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 				"docs/operations.md#recover-records-from-a-stray-log")
 			continue
 		}
-		if places := s.straysOf(topic, l.Partition,
-			"%[2]s on broker %[1]d"); len(places) > 0 && len(fixes) < namedLosses {
+		if places := s.strayLocations(topic, l.Partition,
+			"%[2]s on broker %[1]d"); len(places) > 0 && len(fixes) < maxNamedLosses {
 			addFix("look for the records in the partition's stray (unused) logs: " + strings.Join(places, ", and ") +
 				". If you find them, recover them as described in docs/operations.md")
 		}
-		for _, c := range s.otherCopies(topic, l.Copies, l.From, l.To) {
+		for _, c := range s.recoverySources(topic, l.OtherCopies, l.From, l.To) {
 			addFix(c.fix)
 		}
 	}

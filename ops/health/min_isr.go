@@ -24,7 +24,7 @@ func (t Topic) minISR(p Partition) int {
 // lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would
 // stop the writes to some partition when one broker is lost.
 func lowMinISR(s *Snapshot) (out []Finding) {
-	few := func(p Partition) bool { return len(p.Replicas)-max(len(p.Adding), len(p.Removing)) < safeCopies }
+	few := func(p Partition) bool { return len(p.Replicas)-max(len(p.Adding), len(p.Removing)) < minRedundancy }
 	for _, t := range s.Topics {
 		if t.MinISR == 1 && !slices.ContainsFunc(t.Partitions, few) {
 			out = append(out, Finding{

@@ -20,7 +20,7 @@ func TestDefaultMinISRIsEvaluatedForEachPartition(t *testing.T) {
 		"the default of Kafka": {1, true, Partition{Replicas: three}, 0, 0, 1},
 	} {
 		c.partition.Leader, c.partition.ISR = 1, one
-		s := sound()
+		s := healthySnapshot()
 		s.Topics = []Topic{
 			{Name: "t", MinISR: c.reported, MinISRIsDefault: c.isDefault, Partitions: []Partition{c.partition}},
 		}

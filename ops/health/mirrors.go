@@ -22,13 +22,13 @@ const mirrorLagLimit = 5 * time.Minute
 // MirrorChecks lists the checks of mirrors.
 func MirrorChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot, private.Mirror) []Finding) Check {
-		return Check{ID: id, Doc: doc, Needs: Mirrors, run: eachMirror(rule)}
+		return Check{ID: id, Doc: doc, Needs: PartMirrors, run: eachMirror(rule)}
 	}
 	stalled := check("mirror-stalled", "mirror partitions that cannot fetch from the source cluster", mirrorStalled)
-	stalled.pause = func(s *Snapshot) time.Duration { return pauseIf(len(stalled.run(s)) > 0) }
+	stalled.recheckDelay = func(s *Snapshot) time.Duration { return recheckIf(len(stalled.run(s)) > 0) }
 	return []Check{
 		check("mirror-failed", "mirror partitions that have diverged from the source cluster", eachTopic(mirrorFailed)),
-		check("mirror-topic-uncopied", "topics that match a mirror's filters but cannot be copied", mirrorUncopied),
+		check("mirror-topic-uncopied", "topics that match a mirror's filters but cannot be copied", mirrorTopicsSkipped),
 		check("mirror-late-writes", "records written to the source cluster after mirroring of their topic ended",
 			mirrorLateWrites),
 		check("mirror-source-down", "mirrors that cannot read from their source cluster", mirrorSourceDown),
@@ -43,13 +43,13 @@ func MirrorChecks() []Check {
 		check("mirror-rights-missing", "permissions that a mirror is missing on its source cluster",
 			mirrorPermissionsMissing),
 		check("mirror-schemas-differ", "mirrors whose records would be decoded with different schemas in this cluster",
-			mirrorOtherSchemas),
+			mirrorSchemasDiffer),
 		check("mirror-filter-unresolved", "mirror filters that are empty or contain an unresolved variable",
 			mirrorFilterFaults),
 		check("mirror-token-url", "mirrors that fetch OAuth tokens from a URL that is not allowed", mirrorTokenURL),
 		check("mirror-incomplete", "items that a mirror cannot copy, and users that must be created manually",
 			mirrorIncomplete),
-		wideACLsCheck(),
+		broadACLsCheck(),
 	}
 }
 
@@ -86,7 +86,7 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 // parameter failed chooses between the partitions that have failed and those that have not.
 func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
-		if p.Error != "" && (p.State == private.Failed) == failed {
+		if p.Error != "" && (p.State == private.StateFailed) == failed {
 			ids = append(ids, p.Partition)
 			if first == "" {
 				first = p.Error
@@ -98,7 +98,7 @@ func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first
 
 func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 	ids, why := partitionsWithError(t, true)
-	if len(ids) == 0 && t.State != private.Failed { // a hidden topic has only its state
+	if len(ids) == 0 && t.State != private.StateFailed { // a hidden topic has only its state
 		return Finding{}
 	}
 	return Finding{
@@ -110,15 +110,15 @@ func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 			"mirroring. If the source topic no longer exists, or you need to keep those records, stop mirroring "+
 			"the topic instead: %s",
 			humanize.Command("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
-			humanize.Command("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failover(m, t.Name)),
+			humanize.Command("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failoverCommand(m, t.Name)),
 	}
 }
 
-func failover(m private.Mirror, topic string) string {
+func failoverCommand(m private.Mirror, topic string) string {
 	return humanize.Command("`kctl mirror failover %s --topics %s --yes`", m.Name, onlyTopic(topic))
 }
 
-func mirrorStatus(m private.Mirror) string {
+func mirrorStatusCommand(m private.Mirror) string {
 	return humanize.Command("`kctl mirror status %s`", m.Name)
 }
 
@@ -153,7 +153,7 @@ func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
 }
 
 func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
-	if m.SourceError == "" || !m.Copies() {
+	if m.SourceError == "" || !m.IsMirroring() {
 		return nil
 	}
 	evidence := m.SourceError
@@ -196,10 +196,10 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 
 func stallReason(t private.MirrorTopic) string {
 	switch ids, why := partitionsWithError(t, false); {
-	case t.Ended() || t.State == private.Paused:
+	case t.Ended() || t.State == private.StatePaused:
 	case len(ids) > 0:
 		return fmt.Sprintf("mirroring is stalled for %s: %s", partitionList(ids), why)
-	case t.LagRecords < 0 && t.State != private.Failed:
+	case t.LagRecords < 0 && t.State != private.StateFailed:
 		return "the mirror's lag is unknown, because a partition leader or the source cluster did not respond"
 	}
 	return ""
@@ -236,12 +236,12 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		p, deletes := pendingSetting(t)
 		f := Finding{Severity: Warning, Topic: t.Name}
 		switch {
-		case t.State != private.Paused || t.Unselected && t.Deleted:
+		case t.State != private.StatePaused || t.Unselected && t.Deleted:
 			continue
 		case t.Unselected:
 			f.Evidence = "mirroring is paused because the topic no longer matches the mirror's filters; the mirror " +
 				"topic remains read-only"
-			f.Fix = "convert the mirror topic to a regular topic with " + failover(m, t.Name) + ", or delete it " +
+			f.Fix = "convert the mirror topic to a regular topic with " + failoverCommand(m, t.Name) + ", or delete it " +
 				"from this cluster with " + humanize.Command("`kctl topic delete %s --yes`", t.Name)
 		case deletes:
 			f.Setting, f.Evidence = true, fmt.Sprintf("mirroring of the topic is paused, and %s=%s was set on the "+
@@ -258,7 +258,7 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		}
 		out = append(out, f)
 	}
-	if plain == 0 && m.State != private.Paused {
+	if plain == 0 && m.State != private.StatePaused {
 		return out
 	}
 	fix := humanize.Command("kctl mirror resume %s", m.Name)
@@ -267,9 +267,9 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		first = append(first, "resolve the mirror-paused findings that name individual topics")
 	}
 	if trimmed != "" {
-		first = append(first, "run "+mirrorStatus(m)+" to see which records the source cluster has deleted: "+
+		first = append(first, "run "+mirrorStatusCommand(m)+" to see which records the source cluster has deleted: "+
 			"resuming will delete them in this cluster too. To keep those records, fail over each affected topic, "+
-			"for example with "+failover(m, trimmed))
+			"for example with "+failoverCommand(m, trimmed))
 	}
 	if len(first) > 0 {
 		fix = "first " + strings.Join(first, ". Next, ") + ". Then run `" + fix + "`"
@@ -293,7 +293,7 @@ func mirrorMissed(m private.Mirror, t private.MirrorTopic) Finding {
 				"have missed tombstones. Until the keys in %s are reconciled with the source, deleted keys may "+
 				"reappear after a failover",
 				humanize.Count(t.UncheckedPartitions, "partition")),
-			Fix: "the mirror reconciles the keys automatically once it has caught up; run " + mirrorStatus(m) + " to " +
+			Fix: "the mirror reconciles the keys automatically once it has caught up; run " + mirrorStatusCommand(m) + " to " +
 				"see its progress",
 		}
 	}
@@ -306,10 +306,10 @@ func mirrorMissed(m private.Mirror, t private.MirrorTopic) Finding {
 }
 
 // pendingSetting returns a topic's pending change of a setting.
-func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
-	i := slices.IndexFunc(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" })
+func pendingSetting(t private.MirrorTopic) (private.MirrorPendingDeletion, bool) {
+	i := slices.IndexFunc(t.Pending, func(p private.MirrorPendingDeletion) bool { return p.Setting != "" })
 	if i < 0 {
-		return private.MirrorPending{}, false
+		return private.MirrorPendingDeletion{}, false
 	}
 	return t.Pending[i], true
 }
@@ -320,10 +320,10 @@ func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
 	pause := humanize.Command("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
 	switch trims := mirror.PendingTrims(t); {
-	case t.State == private.Paused || !pending && len(trims) == 0:
+	case t.State == private.StatePaused || !pending && len(trims) == 0:
 		return Finding{}
 	case len(trims) > 0:
-		due := slices.MinFunc(trims, func(a, b private.MirrorPending) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
+		due := slices.MinFunc(trims, func(a, b private.MirrorPendingDeletion) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
 		if pending {
 			due.DueAtMs = min(due.DueAtMs, p.DueAtMs)
 		}
@@ -343,7 +343,7 @@ func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-func trimText(trims []private.MirrorPending) string {
+func trimText(trims []private.MirrorPendingDeletion) string {
 	var ids []int32
 	var records int64
 	for _, p := range trims {
@@ -354,30 +354,30 @@ func trimText(trims []private.MirrorPending) string {
 }
 
 func mirrorPermissionsMissing(_ *Snapshot, m private.Mirror) (out []Finding) {
-	if len(m.MissingRights) == 0 || !m.Copies() {
+	if len(m.MissingPermissions) == 0 || !m.IsMirroring() {
 		return nil
 	}
-	return []Finding{firstNote(m, m.MissingRights, Warning)}
+	return []Finding{findingFromNotes(m, m.MissingPermissions, Warning)}
 }
 
 func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
-	if !m.Copies() {
+	if !m.IsMirroring() {
 		return nil
 	}
 	if notes := append(m.SkippedOfKind(private.NoteWarning), m.SkippedOfKind("")...); len(notes) > 0 {
-		out = append(out, firstNote(m, notes, Info))
+		out = append(out, findingFromNotes(m, notes, Info))
 	}
 	if n := len(m.UsersToCreate); n > 0 {
 		out = append(out, Finding{
 			Severity: Info,
 			Evidence: "this cluster has no password for " + humanize.Count(n, "user") + " of the source cluster",
-			Fix:      "run " + mirrorStatus(m) + " to list the users, and create them before you migrate their clients",
+			Fix:      "run " + mirrorStatusCommand(m) + " to list the users, and create them before you migrate their clients",
 		})
 	}
 	return out
 }
 
-func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
+func findingFromNotes(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
 	var names []Resource
 	if group := notes[0].Group; group != "" {
 		names = []Resource{{Type: acl.Group, Name: group}}
@@ -385,7 +385,7 @@ func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) 
 	return Finding{
 		Severity: severity, Topic: notes[0].Topic,
 		Evidence: strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes), "problem"),
-		Fix:      "run " + mirrorStatus(m) + " to see all of the mirror's problems", Names: names,
+		Fix:      "run " + mirrorStatusCommand(m) + " to see all of the mirror's problems", Names: names,
 	}
 }
 

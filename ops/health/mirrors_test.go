@@ -10,8 +10,8 @@ import (
 func mirrored(change func(*private.Mirror, *private.MirrorTopic)) fault {
 	return func(s *Snapshot) {
 		s.MirrorStatus = []private.Mirror{{
-			Name: "old", State: private.Mirroring, PolledMs: 3000,
-			Topics: []private.MirrorTopic{{Name: "t", State: private.Mirroring, PartitionCount: 3}},
+			Name: "old", State: private.StateMirroring, PolledMs: 3000,
+			Topics: []private.MirrorTopic{{Name: "t", State: private.StateMirroring, PartitionCount: 3}},
 		}}
 		change(&s.MirrorStatus[0], &s.MirrorStatus[0].Topics[0])
 	}
@@ -23,24 +23,24 @@ func mirroredPartition(p private.MirrorPartition) fault {
 	})
 }
 
-var mirrorFaults = []example{
+var mirrorFaults = []faultCase{
 	{
 		"mirror-failed", "critical mirror old, t: mirroring has FAILED for partition 2: why; the mirrored records remain readable",
-		false, mirroredPartition(private.MirrorPartition{Partition: 2, State: private.Failed, Error: "why"}),
+		false, mirroredPartition(private.MirrorPartition{Partition: 2, State: private.StateFailed, Error: "why"}),
 	},
 	{"mirror-failed", "in a topic that you are not authorized to describe", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) {
-			*t = private.MirrorTopic{Name: private.Hidden, State: private.Failed}
+			*t = private.MirrorTopic{Name: private.HiddenName, State: private.StateFailed}
 		})},
 	{"mirror-late-writes", "critical mirror old, t: this cluster is missing 7 records", false, mirrored(
 		func(m *private.Mirror, t *private.MirrorTopic) {
-			m.State, t.State, t.LateRecords = private.Stopped, private.Stopped, 7
+			m.State, t.State, t.LateRecords = private.StateStopped, private.StateStopped, 7
 		})},
 	{"mirror-source-down", "warning mirror old: refused; the source cluster last responded 3s ago", false, mirrored(
 		func(m *private.Mirror, t *private.MirrorTopic) { m.SourceError, t.LagRecords = "refused", -1 })},
 	{
 		"mirror-stalled", "mirroring is stalled for partition 0: denied", false,
-		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Error: "denied"}),
+		mirroredPartition(private.MirrorPartition{State: private.StateMirroring, Error: "denied"}),
 	},
 	{"mirror-stalled", "the mirror's lag is unknown", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) { t.LagRecords = -1 })},
@@ -51,29 +51,29 @@ var mirrorFaults = []example{
 		})},
 	{"mirror-paused", "paused for 1 of 1 topics", false, mirrored(
 		func(m *private.Mirror, t *private.MirrorTopic) {
-			m.State, t.State, t.LagRecords, m.SourceError = private.Paused, private.Paused, -1, "before the pause"
+			m.State, t.State, t.LagRecords, m.SourceError = private.StatePaused, private.StatePaused, -1, "before the pause"
 		})},
 	{
 		"mirror-missed-records", "deleted 5 records", false,
-		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Missed: 5}),
+		mirroredPartition(private.MirrorPartition{State: private.StateMirroring, Missed: 5}),
 	},
 	{"mirror-missed-records", "Until the keys in 2 partitions are reconciled", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) { t.UncheckedPartitions = 2 })},
 	{"mirror-deletion-pending", "retention.ms=1 was set on the source topic; this setting will be applied to the mirror topic at 1970-01-02", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) {
-			t.Pending = []private.MirrorPending{{Start: 9}, {Setting: "retention.ms", Value: "1", DueAtMs: 86_400_000}}
+			t.Pending = []private.MirrorPendingDeletion{{Start: 9}, {Setting: "retention.ms", Value: "1", DueAtMs: 86_400_000}}
 		})},
 	{"mirror-deletion-pending", "deleted 4 records from partition 2 earlier than this cluster's retention", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) {
-			t.Pending = []private.MirrorPending{{Start: 9}, {Partition: 2, Start: 9, Unexpired: 4}}
+			t.Pending = []private.MirrorPendingDeletion{{Start: 9}, {Partition: 2, Start: 9, Unexpired: 4}}
 		})},
 	{"mirror-rights-missing", "warning mirror old: Grant it (and 1 more problem)", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
-			m.MissingRights = []private.MirrorNote{{Text: "Grant it."}, {Text: "And that."}}
+			m.MissingPermissions = []private.MirrorNote{{Text: "Grant it."}, {Text: "And that."}}
 		})},
 	{"mirror-topic-uncopied", "critical mirror old, u: why", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
-			m.Skipped = []private.MirrorNote{{Kind: private.NoteUncopied, Topic: "u", Text: "why"}}
+			m.Skipped = []private.MirrorNote{{Kind: private.NoteNotMirrored, Topic: "u", Text: "why"}}
 		})},
 	{"mirror-schemas-differ", "warning mirror old, _schemas: why; no action", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
@@ -81,7 +81,7 @@ var mirrorFaults = []example{
 		})},
 	{"mirror-schemas-differ", "warning mirror old: why; no action", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
-			m.Skipped = []private.MirrorNote{private.Missing{Text: "why", Advice: "advice"}.Note(private.NoteOtherSchemas)}
+			m.Skipped = []private.MirrorNote{private.MissingItem{Text: "why", Advice: "advice"}.Note(private.NoteOtherSchemas)}
 		})},
 	{"mirror-filter-unresolved", "warning mirror old: topics.include is empty", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) { m.Settings = map[string]string{"topics.include": ","} })},
@@ -90,7 +90,7 @@ var mirrorFaults = []example{
 			m.Skipped = []private.MirrorNote{{Kind: private.NoteTokenURL}}
 		})},
 	{"mirror-wide-acls", "critical mirror old: the mirror copied an ACL that is not limited to", false, mirrored(
-		func(m *private.Mirror, _ *private.MirrorTopic) { m.WideACLs = []private.MirrorACL{{Type: "Cluster"}} })},
+		func(m *private.Mirror, _ *private.MirrorTopic) { m.BroadACLs = []private.MirrorACL{{Type: "Cluster"}} })},
 	{"mirror-incomplete", "info mirror old, t: Skipped", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
 			m.Skipped = []private.MirrorNote{{Topic: "t", Text: "Skipped."}}
@@ -101,10 +101,10 @@ var mirrorFaults = []example{
 
 func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
 	for _, c := range mirrorFaults {
-		s := sound()
+		s := healthySnapshot()
 		c.cause(s)
-		if len(texts(s, "")) != 1 {
-			t.Errorf("%s: %q", c.id, texts(s, ""))
+		if len(findingTexts(s, "")) != 1 {
+			t.Errorf("%s: %q", c.id, findingTexts(s, ""))
 		}
 	}
 }
@@ -112,28 +112,28 @@ func TestAFaultOfAMirrorMakesOneFinding(t *testing.T) {
 func TestASoundMirrorHasNoFinding(t *testing.T) {
 	for name, cause := range map[string]fault{
 		"ordinary retention": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
-			t.LagMs, t.Pending = 900, []private.MirrorPending{{Start: 9}}
+			t.LagMs, t.Pending = 900, []private.MirrorPendingDeletion{{Start: 9}}
 		}),
 		"the trims of Kafka Streams": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
-			t.Name, t.Pending = "app-x-repartition", []private.MirrorPending{{Start: 9, Unexpired: 9}}
+			t.Name, t.Pending = "app-x-repartition", []private.MirrorPendingDeletion{{Start: 9, Unexpired: 9}}
 		}),
 		"a source that was switched off after the move": mirrored(func(m *private.Mirror, t *private.MirrorTopic) {
-			m.State, t.State, m.SourceError = private.Stopped, private.Stopped, "refused"
-			m.MissingRights = []private.MirrorNote{{Text: "Grant it."}}
+			m.State, t.State, m.SourceError = private.StateStopped, private.StateStopped, "refused"
+			m.MissingPermissions = []private.MirrorNote{{Text: "Grant it."}}
 		}),
 		"a change of leader": func(s *Snapshot) {
-			mirroredPartition(private.MirrorPartition{State: private.Mirroring, Error: "not the leader"})(s)
-			if s.SecondLook(Checks()) == 0 {
+			mirroredPartition(private.MirrorPartition{State: private.StateMirroring, Error: "not the leader"})(s)
+			if s.RecheckDelay(Checks()) == 0 {
 				t.Error("no second look at a stalled partition")
 			}
-			s.Later = sound()
+			s.Later = healthySnapshot()
 			mirrored(func(*private.Mirror, *private.MirrorTopic) {})(s.Later)
 		},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		cause(s)
-		if len(texts(s, "")) > 0 {
-			t.Errorf("%s: %q", name, texts(s, ""))
+		if len(findingTexts(s, "")) > 0 {
+			t.Errorf("%s: %q", name, findingTexts(s, ""))
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// NotifyDiffers is the id of the finding that only some brokers have an address for notifications.
-const NotifyDiffers = "notify-differs"
+// NotifyDiffersID is the id of the finding that only some brokers have an address for notifications.
+const NotifyDiffersID = "notify-differs"
 
 // brokersByAddress splits the brokers by whether they have one of the addresses. Those that do not
 // say so are in neither list.
@@ -68,17 +68,17 @@ func noNotifications(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// LostQuorum is the finding no-controller as a broker makes it by itself, without an examination.
+// LostQuorumFinding is the finding no-controller as a broker makes it by itself, without an examination.
 // handshake is the TLS error of its connections to another broker, if any.
-func LostQuorum(broker int32, reached []int32, lasted time.Duration, handshake string) Finding {
+func LostQuorumFinding(broker int32, reached []int32, lasted time.Duration, handshake string) Finding {
 	others := "this broker cannot reach any other broker, so it may be isolated from an otherwise healthy cluster"
 	if len(reached) > 0 {
 		others = "this broker can still reach " + BrokerList(slices.Sorted(slices.Values(reached)))
 	}
-	fix := startMajority
+	fix := startMajorityAdvice
 	if handshake != "" {
 		others = "this broker's TLS handshake with another broker is rejected: " + handshake
-		fix = repairHandshakes
+		fix = fixHandshakesAdvice
 	}
 	return Finding{
 		ID: noControllerID, Severity: Critical, Subject: theCluster, For: lasted, Fix: fix,

@@ -54,9 +54,9 @@ func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many
 		f.Evidence += ", according to the last known metadata; the current number is unknown because the cluster " +
 			"has no controller"
 	}
-	f.brokers = s.blamedForCount(n)
+	f.brokers = s.causesForCount(n)
 	if s.Partitions.Leaderless == 0 {
-		f.needsRoom = []int32{someBroker}
+		f.needsSpaceOn = []int32{unknownBroker}
 	}
 	return []Finding{f}
 }
@@ -81,19 +81,19 @@ func partitionList(ids []int32) string {
 	return "partitions " + firstTenIDs(ids)
 }
 
-// Example returns the item that a message should mention, out of one or more. It prefers an
+// PickExample returns the item that a message should mention, out of one or more. It prefers an
 // application's topic, which means more to the reader than an internal one.
-func Example[T any](items []T, topic func(T) string) T {
+func PickExample[T any](items []T, topic func(T) string) T {
 	return items[max(0, slices.IndexFunc(items, func(item T) bool { return !metadata.IsInternal(topic(item)) }))]
 }
 
 const leaderlessID = "leaderless"
 
 func leaderless(s *Snapshot) []Finding {
-	removal, lost := s.removals(), s.lostMajority()
+	removal, lost := s.decommissionFacts(), s.quorumLossCauses()
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
-			Severity: Critical, Evidence: "no leader for " + partitionList(ids), brokers: s.blamedForOutOfSync(t, ids),
+			Severity: Critical, Evidence: "no leader for " + partitionList(ids), brokers: s.outOfSyncCauses(t, ids),
 			Fix: "start the brokers that host the replicas (see " +
 				humanize.Command("`kctl partition list %s`", t.Name) + ")" + s.adviceIfBrokersLost(t, removal),
 		}
@@ -104,12 +104,12 @@ func leaderless(s *Snapshot) []Finding {
 				humanize.Command("`kctl partition elect --unclean %s`", t.Name) + " to elect the replica with the " +
 				"longest log; any records that this replica is missing will be lost"
 		}
-		if len(lost) > 0 && slices.ContainsFunc(f.brokers, s.brokerAnswers) {
+		if len(lost) > 0 && slices.ContainsFunc(f.brokers, s.hasResponded) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
 		}
 		var absent []int32
 		for _, b := range s.Brokers {
-			if slices.Contains(b.AwaitedTopics, t.Name) {
+			if slices.Contains(b.LeaderlessTopics, t.Name) {
 				absent = append(absent, b.ID)
 			}
 		}
@@ -125,7 +125,7 @@ func leaderless(s *Snapshot) []Finding {
 
 // adviceIfBrokersLost says how the leaderless partitions of a topic can get leaders if their
 // brokers never return. An election needs a live replica in each partition.
-func (s *Snapshot) adviceIfBrokersLost(t Topic, removal removals) string {
+func (s *Snapshot) adviceIfBrokersLost(t Topic, removal decommissionFacts) string {
 	var down []int32
 	for _, p := range t.Partitions {
 		if p.Leader < 0 && !slices.ContainsFunc(p.Replicas, s.alive) {
@@ -161,23 +161,23 @@ func (s *Snapshot) isRemoved(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }
 
-// removals has what the advice to remove a broker depends on. Finding that out visits every
+// decommissionFacts has what the advice to remove a broker depends on. Finding that out visits every
 // partition, so a check does it once, and not for each of its findings.
-type removals struct {
-	lacksLeader map[int32]bool // one of the broker's replicas has no leader to be copied from
-	lacksSpare  map[int32]bool // one of the broker's replicas has no other broker to move to
-	incomplete  bool           // the snapshot does not list all partitions
+type decommissionFacts struct {
+	hasLeaderless map[int32]bool // one of the broker's replicas has no leader to be copied from
+	noSpareBroker map[int32]bool // one of the broker's replicas has no other broker to move to
+	incomplete    bool           // the snapshot does not list all partitions
 	// electable has the brokers with leaderless partitions, and whether one of those has a live replica.
 	electable map[int32]bool
 }
 
-func (s *Snapshot) removals() removals {
-	r := removals{
-		lacksLeader: map[int32]bool{}, lacksSpare: map[int32]bool{}, electable: map[int32]bool{},
-		incomplete: s.unlisted() > 0,
+func (s *Snapshot) decommissionFacts() decommissionFacts {
+	r := decommissionFacts{
+		hasLeaderless: map[int32]bool{}, noSpareBroker: map[int32]bool{}, electable: map[int32]bool{},
+		incomplete: s.unlistedPartitions() > 0,
 	}
 	for _, b := range s.Brokers {
-		r.lacksLeader[b.ID] = b.Awaited > 0
+		r.hasLeaderless[b.ID] = b.LeaderlessPartitions > 0
 	}
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
@@ -185,11 +185,11 @@ func (s *Snapshot) removals() removals {
 			noSpare := len(p.Adding) == 0 && !slices.ContainsFunc(s.Live, isSpare)
 			for _, id := range p.Replicas {
 				if p.Leader < 0 {
-					r.lacksLeader[id] = true
+					r.hasLeaderless[id] = true
 					r.electable[id] = r.electable[id] || slices.ContainsFunc(p.Replicas, s.alive)
 				}
 				if noSpare {
-					r.lacksSpare[id] = true
+					r.noSpareBroker[id] = true
 				}
 			}
 		}
@@ -199,8 +199,8 @@ func (s *Snapshot) removals() removals {
 
 // decommissionCommand returns the command that decommissions a broker which is down. The command
 // abandons replicas only if some are known to have no leader to copy from, or no broker to move to.
-func (r removals) decommissionCommand(id int32) string {
-	if r.lacksLeader[id] || r.lacksSpare[id] {
+func (r decommissionFacts) decommissionCommand(id int32) string {
+	if r.hasLeaderless[id] || r.noSpareBroker[id] {
 		return fmt.Sprintf("`kctl cluster decommission %d --give-up`", id)
 	}
 	return fmt.Sprintf("`kctl cluster decommission %d`", id)
@@ -208,8 +208,8 @@ func (r removals) decommissionCommand(id int32) string {
 
 // addBrokerFirst returns the step that must come before a decommissionCommand so that no partition
 // ends with fewer replicas. It is empty if the live brokers are known to be enough.
-func (r removals) addBrokerFirst(ids ...int32) string {
-	if slices.ContainsFunc(ids, func(id int32) bool { return r.lacksSpare[id] }) {
+func (r decommissionFacts) addBrokerFirst(ids ...int32) string {
+	if slices.ContainsFunc(ids, func(id int32) bool { return r.noSpareBroker[id] }) {
 		return "add a broker to keep the replication factor; then "
 	}
 	if r.incomplete {
@@ -225,7 +225,7 @@ func (r removals) addBrokerFirst(ids ...int32) string {
 func underMinISR(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.minISR(p) }
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		missing := s.blamedForOutOfSync(t, ids)
+		missing := s.outOfSyncCauses(t, ids)
 		fix := "check that the brokers with out-of-sync replicas are running and healthy; " +
 			humanize.Command("`kctl partition list %s`", t.Name) + " shows those replicas"
 		for _, b := range s.Brokers {
@@ -237,24 +237,24 @@ func underMinISR(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("the number of in-sync replicas is below "+
 				"min.insync.replicas=%d for %s, so writes with acks=all are rejected", t.MinISR, partitionList(ids)),
-			Fix: fix, brokers: missing, needsRoom: missing, Setting: true,
+			Fix: fix, brokers: missing, needsSpaceOn: missing, Setting: true,
 		}
 	})
 	// The brokers' count may include leaderless partitions. Whether it includes one is known only
 	// if the snapshot lists that partition.
-	others, doubtful := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
+	others, undetermined := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
 			if p.Leader >= 0 || t.MinISR == 0 && len(p.ISR) > 0 { // 0: the setting is hidden
 				continue
 			}
-			doubtful--
+			undetermined--
 			if len(p.ISR) < max(1, t.minISR(p)) {
 				others--
 			}
 		}
 	}
-	if others <= max(0, doubtful) {
+	if others <= max(0, undetermined) {
 		return out
 	}
 	return append(out, s.unlistedPartitionsFinding(others, Critical,
@@ -275,7 +275,7 @@ func (s *Snapshot) outOfSync() map[int32][]topicPartition {
 		for _, p := range t.Partitions {
 			for _, id := range p.Replicas {
 				if p.Leader >= 0 && !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) {
-					blamed := s.blameFor(p, id)
+					blamed := s.outOfSyncCause(p, id)
 					out[blamed] = append(out[blamed], topicPartition{t.Name, p.Index})
 				}
 			}
@@ -294,8 +294,8 @@ func (s *Snapshot) countedOutOfSync() int {
 	return s.Partitions.UnderReplicated
 }
 
-func underReplicatedPause(s *Snapshot) time.Duration {
-	return pauseIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
+func isrRecheckDelay(s *Snapshot) time.Duration {
+	return recheckIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
 }
 
 // underReplicated reports the replicas that are out of sync in both snapshots.
@@ -306,7 +306,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		return s.unlistedPartitionsFinding(n, Warning, "has replicas out of sync", "have replicas out of sync",
 			"check the followers' disks and network")
 	}
-	removal := s.removals()
+	removal := s.decommissionFacts()
 	for _, id := range slices.Sorted(maps.Keys(first)) {
 		still := map[topicPartition]bool{}
 		for _, p := range second[id] {
@@ -316,7 +316,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		if len(behind) == 0 {
 			continue
 		}
-		example := Example(behind, func(p topicPartition) string { return p.topic }).topic
+		example := PickExample(behind, func(p topicPartition) string { return p.topic }).topic
 		f := Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Topic: example, Fix: "start the broker",
 			Evidence: fmt.Sprintf("the broker has %s out of sync; affected topics include %s",
@@ -332,7 +332,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 				humanize.Count(len(behind), "replica"), example)
 			f.Fix = fmt.Sprintf("restart the broker after its maintenance, or run `kctl broker drain %d --undo`", id)
 		case s.alive(id):
-			f.needsRoom = []int32{id}
+			f.needsSpaceOn = []int32{id}
 			f.Fix = "resolve the other findings about this broker. If there are none, the broker may still be " +
 				"catching up. If the replicas stay out of sync, check the broker's log for the cause"
 		case s.isRemoved(id):
@@ -354,9 +354,9 @@ func partitionSelector(t Topic, ids []int32) string {
 	return t.Name + ":" + humanize.IDs(ids)
 }
 
-// adviceForSlack says how each of the given partitions, which have at least two replicas, can come
+// adviceToTolerateFailure says how each of the given partitions, which have at least two replicas, can come
 // to survive the loss of one. It offers min.insync.replicas=1 only as the last way.
-func (s *Snapshot) adviceForSlack(t Topic, ids []int32) string {
+func (s *Snapshot) adviceToTolerateFailure(t Topic, ids []int32) string {
 	least := t.MinISR
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(ids, p.Index); listed {
@@ -364,15 +364,15 @@ func (s *Snapshot) adviceForSlack(t Topic, ids []int32) string {
 		}
 	}
 	lower := humanize.Command("kctl config set topic %s min.insync.replicas=%d", t.Name, least-1)
-	grow := humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
+	grow := humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), minRedundancy)
 	risk := ". The alternative, `" + lower +
 		"`, puts acknowledged records at risk, because they may exist on only one replica"
 	switch {
-	case least >= safeCopies:
+	case least >= minRedundancy:
 		return lower
-	case t.MinISR >= safeCopies:
+	case t.MinISR >= minRedundancy:
 		return "increase the replication factor to 3, adding brokers if necessary, and set min.insync.replicas=2" + risk
-	case len(s.Live)-s.Count("draining") < safeCopies:
+	case len(s.Live)-s.CountInState("draining") < minRedundancy:
 		return "start or add a broker, then add a replica: `" + grow + "`" + risk
 	}
 	return grow
@@ -381,16 +381,16 @@ func (s *Snapshot) adviceForSlack(t Topic, ids []int32) string {
 // singleReplica reports topics with a single replica. A draining broker gets no new replicas, so it
 // does not count as a place for a second one.
 func singleReplica(s *Snapshot) []Finding {
-	usable := len(s.Live) - s.Count("draining")
+	usable := len(s.Live) - s.CountInState("draining")
 	brokers := max(len(s.Live), len(s.Brokers))
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && usable > 1 }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		grow := func(replicas int) string {
 			return humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), replicas)
 		}
-		fix := grow(min(safeCopies, usable))
-		if usable < safeCopies && brokers-s.Count("draining") >= safeCopies { // three replicas would be rejected now
-			fix = "start the brokers that are down, then run `" + grow(safeCopies) + "`. To add a second replica " +
+		fix := grow(min(minRedundancy, usable))
+		if usable < minRedundancy && brokers-s.CountInState("draining") >= minRedundancy { // three replicas would be rejected now
+			fix = "start the brokers that are down, then run `" + grow(minRedundancy) + "`. To add a second replica " +
 				"sooner, provided that the existing replica is online, run `" + fix + "`"
 		}
 		return Finding{
@@ -403,13 +403,13 @@ func singleReplica(s *Snapshot) []Finding {
 
 // twoReplicas leaves a partition with one replica to the check singleReplica.
 func twoReplicas(s *Snapshot) []Finding {
-	usable := len(s.Live) - s.Count("draining")
-	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 2 && usable >= safeCopies }
+	usable := len(s.Live) - s.CountInState("draining")
+	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 2 && usable >= minRedundancy }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning,
 			Evidence: "with two replicas, a broker failure either blocks writes or leaves new records on a single replica",
-			Fix:      humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies),
+			Fix:      humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), minRedundancy),
 		}
 	})
 	return append(out, s.hiddenPartitions()...)
@@ -420,22 +420,22 @@ const mayNotDescribe = "you are not authorized to describe their topics"
 // hiddenPartitions reports the partitions that the brokers count and do not list. The checks of
 // topics pass over them.
 func (s *Snapshot) hiddenPartitions() []Finding {
-	hidden := s.unlisted()
+	hidden := s.unlistedPartitions()
 	if hidden <= 0 || len(s.Live) == 0 { // without Live, the topics were not gathered
 		return nil
 	}
 	// The count and the list come from two requests, and a slow disk delays only the list.
 	why := mayNotDescribe + ", or the topics are being created or deleted"
-	return []Finding{Gap{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
+	return []Finding{DataGap{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
 }
 
-// HiddenPartitions is the finding that n partitions were not checked for lack of permissions.
-func HiddenPartitions(n int) Finding {
-	return Gap{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
+// HiddenPartitionsFinding is the finding that n partitions were not checked for lack of permissions.
+func HiddenPartitionsFinding(n int) Finding {
+	return DataGap{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
 }
 
-// unlisted counts the partitions that the brokers count and Topics lacks.
-func (s *Snapshot) unlisted() int {
+// unlistedPartitions counts the partitions that the brokers count and Topics lacks.
+func (s *Snapshot) unlistedPartitions() int {
 	n := s.Partitions.Total
 	for _, t := range s.Topics {
 		n -= len(t.Partitions)
@@ -464,7 +464,7 @@ func minISRAtReplicaCount(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.minISR(p) == len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
-			Severity: Warning, Fix: s.adviceForSlack(t, ids), Setting: true,
+			Severity: Warning, Fix: s.adviceToTolerateFailure(t, ids), Setting: true,
 			Evidence: fmt.Sprintf("min.insync.replicas=%d requires every replica to be in sync, so one broker "+
 				"failure blocks writes with acks=all",
 				t.MinISR),

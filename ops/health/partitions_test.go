@@ -8,20 +8,20 @@ import (
 )
 
 func TestFindingsGiveTheBrokersCountsAndSayWhenTheyAreOld(t *testing.T) {
-	s := sound()
-	s.Topics, s.Partitions = nil, private.Partitions{Total: 30, Leaderless: 1, UnderReplicated: 25}
-	says := func(id, want string) {
+	s := healthySnapshot()
+	s.Topics, s.Partitions = nil, private.PartitionCounts{Total: 30, Leaderless: 1, UnderReplicated: 25}
+	expectText := func(id, want string) {
 		t.Helper()
-		if got := texts(s, id); len(got) != 1 || !strings.Contains(got[0], want) {
+		if got := findingTexts(s, id); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("%s: %q, want %q", id, got, want)
 		}
 	}
-	says("under-replicated", "the cluster: 25 of 30")
+	expectText("under-replicated", "the cluster: 25 of 30")
 	s.Controller = -1
-	says("under-replicated", "25 of 30 partitions have replicas out of sync, according to the last known metadata")
-	says("leaderless", "the current number is unknown")
+	expectText("under-replicated", "25 of 30 partitions have replicas out of sync, according to the last known metadata")
+	expectText("leaderless", "the current number is unknown")
 	s.Partitions.UnderReplicated = 1
-	if len(texts(s, "under-replicated")) > 0 {
+	if len(findingTexts(s, "under-replicated")) > 0 {
 		t.Error("a leaderless partition has two findings")
 	}
 }
@@ -38,10 +38,10 @@ func TestLeaderlessPartitionsHideNoneThatRefusesWrites(t *testing.T) {
 		{[]Partition{{Leader: -1, Replicas: all}}, 1, 1, ""},
 		{[]Partition{{Leader: -1, Replicas: all}}, 1, 3, "2 of 30 partitions reject"},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		s.Topics[0].Partitions = c.listed
-		s.Partitions = private.Partitions{Total: 30, Leaderless: c.leaderless, UnderMinISR: c.counts}
-		got := strings.Join(texts(s, "under-min-isr"), "\n")
+		s.Partitions = private.PartitionCounts{Total: 30, Leaderless: c.leaderless, UnderMinISR: c.counts}
+		got := strings.Join(findingTexts(s, "under-min-isr"), "\n")
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: %q", c, got)
 		}

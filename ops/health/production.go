@@ -4,8 +4,8 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// safeCopies is how many brokers, replicas and racks it takes to lose one and still have two.
-const safeCopies = 3
+// minRedundancy is how many brokers, replicas and racks it takes to lose one and still have two.
+const minRedundancy = 3
 
 // ProductionChecks lists what the checklist in docs/production.md asks beyond Checks. They are not
 // part of Checks, because a cluster that fails them works, and may be meant that way. So they run
@@ -14,10 +14,10 @@ func ProductionChecks() []Check {
 	return []Check{
 		{"small-cluster", "fewer than three brokers", 0, smallCluster, nil},
 		{"rack-missing", "brokers without a rack", 0, rackMissing, nil},
-		{"settings-changing", "defaults that recently started to differ between brokers", Logs, settingsChanging, nil},
+		{"settings-changing", "defaults that recently started to differ between brokers", PartLogs, settingsChanging, nil},
 		{"no-memory-limit", "brokers without a memory limit", 0, noMemoryLimit, nil},
-		{"no-backups", "automatic backups are not enabled", Store, noBackups, nil},
-		{"topic-without-backup", "topics that are excluded from backups", Topics | Store, topicsWithoutBackup, nil},
+		{"no-backups", "automatic backups are not enabled", PartStore, noBackups, nil},
+		{"topic-without-backup", "topics that are excluded from backups", PartTopics | PartStore, topicsWithoutBackup, nil},
 		{"no-notifications", "no alert webhook or heartbeat URL is configured", 0, noNotifications, nil},
 	}
 }
@@ -25,18 +25,18 @@ func ProductionChecks() []Check {
 func smallCluster(s *Snapshot) []Finding {
 	if len(s.Nodes) == 0 {
 		return []Finding{{
-			ID: NotChecked, Severity: Info, Subject: "brokers, racks, memory limits and backups",
+			ID: NotCheckedID, Severity: Info, Subject: "brokers, racks, memory limits and backups",
 			Evidence: "only Karst brokers report this information", Fix: "review these with the cluster's own tools",
 		}}
 	}
-	if len(s.Brokers) >= safeCopies {
+	if len(s.Brokers) >= minRedundancy {
 		return nil
 	}
 	return []Finding{{
 		Severity: Warning, Subject: theCluster,
 		Evidence: "the cluster has " + humanize.Count(len(s.Brokers), "broker") + "; at least three are needed to " +
 			"tolerate a broker failure",
-		Fix: "add " + humanize.Count(safeCopies-len(s.Brokers), "broker") + " with --join; see docs/cluster.md",
+		Fix: "add " + humanize.Count(minRedundancy-len(s.Brokers), "broker") + " with --join; see docs/cluster.md",
 	}}
 }
 
@@ -76,7 +76,7 @@ func noMemoryLimit(s *Snapshot) []Finding {
 	}}
 }
 
-// noBackups finds nothing if the brokers have not reported on their object store. That is a Gap.
+// noBackups finds nothing if the brokers have not reported on their object store. That is a DataGap.
 func noBackups(s *Snapshot) []Finding {
 	f := Finding{Severity: Warning, Subject: "backups"}
 	switch b := s.Archive.Backups(); {

@@ -11,9 +11,9 @@ import (
 
 // ready is a sound cluster that passes the checklist for production.
 func ready() *Snapshot {
-	s := sound()
+	s := healthySnapshot()
 	inRacks("a", "b", "c")(s)
-	s.Archive = Archive{{
+	s.Archive = ArchiveReports{{
 		Broker: 1, Store: "s3://b", BackupDefault: true, Topics: []private.ArchivedTopic{{Name: "t", Backup: true}},
 		Backups: &private.BackupStatus{Enabled: true, IntervalMs: 1000},
 	}}
@@ -46,19 +46,19 @@ func TestChecklistForProduction(t *testing.T) {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
 		},
 		"no webhook": {
-			onBroker2(func(n *private.Node) { n.Notify = &private.Notify{Heartbeat: true} }),
+			onBroker2(func(n *private.Node) { n.Notify = &private.NotifyConfig{Heartbeat: true} }),
 			[]string{"no-notifications karst.notify.url"},
 		},
 		"neither a webhook nor metrics": {
 			func(s *Snapshot) {
 				for id, n := range s.Nodes {
-					n.Notify = &private.Notify{NoMetrics: true}
+					n.Notify = &private.NotifyConfig{NoMetrics: true}
 					s.Nodes[id] = n
 				}
 			},
 			[]string{"no-notifications will not trigger any alert"},
 		},
-		"no object store":   {func(s *Snapshot) { s.Archive = Archive{{}} }, []string{"no-backups no object store"}},
+		"no object store":   {func(s *Snapshot) { s.Archive = ArchiveReports{{}} }, []string{"no-backups no object store"}},
 		"no report from it": {func(s *Snapshot) { s.Archive = nil }, nil}, // the gatherer reports that
 		"backups are off": {
 			func(s *Snapshot) { s.Archive[0].BackupDefault = false }, []string{"no-backups karst.backup=true"},
@@ -73,7 +73,7 @@ func TestChecklistForProduction(t *testing.T) {
 	} {
 		s := ready()
 		c.cause(s)
-		found := Examine(s, ProductionChecks())
+		found := RunChecks(s, ProductionChecks())
 		if !slices.EqualFunc(found, c.want, func(f Finding, want string) bool {
 			id, text, _ := strings.Cut(want, " ")
 			tried[id] = true

@@ -15,9 +15,9 @@ import (
 // maxResets is the most partitions for which one advice has a command.
 const maxResets = 6
 
-// gaveUp tells of the records that were lately given up without a dead letter. That is a warning
+// discardedRecords tells of the records that were lately given up without a dead letter. That is a warning
 // even for a group without members, whom the records may have crashed.
-func gaveUp(p private.GroupProgress) []Sentence {
+func discardedRecords(p private.GroupProgress) []Diagnosis {
 	var records, lastMs int64
 	var topic string
 	var resets []string
@@ -26,7 +26,7 @@ func gaveUp(p private.GroupProgress) []Sentence {
 			s := t.Queue.Dropped[partition]
 			records, lastMs, topic = records+s.Records, max(lastMs, s.LastMs), t.Topic
 			resets = append(resets, humanize.Command("`kctl share-group reset %s --topic %s:%d --to %d --yes`",
-				groupArgument(p.Group), humanize.ShellWord(t.Topic), partition, s.From))
+				groupArgument(p.Group), humanize.ShellQuote(t.Topic), partition, s.From))
 		}
 	}
 	if records == 0 {
@@ -39,8 +39,8 @@ func gaveUp(p private.GroupProgress) []Sentence {
 	if p.Members > 0 {
 		again = "stop the group's consumers, then " + again
 	}
-	return []Sentence{{
-		Reason: GaveUp, Severity: Warning, Topic: topic, check: givenUpID,
+	return []Diagnosis{{
+		Reason: ReasonDiscarded, Severity: Warning, Topic: topic, findingID: recordsDiscardedID,
 		Text: fmt.Sprintf("The group discarded %s without saving a copy in a dead-letter topic, most recently at %s.",
 			humanize.Count(records, "record"),
 			clockTime(time.UnixMilli(lastMs), time.UnixMilli(p.AtMs))),
@@ -50,7 +50,7 @@ func gaveUp(p private.GroupProgress) []Sentence {
 	}}
 }
 
-func waiting(p private.GroupProgress) []Sentence {
+func deferredRecords(p private.GroupProgress) []Diagnosis {
 	var paused, delayed, kept int64
 	for _, t := range p.Topics {
 		paused, delayed, kept = paused+t.Queue.Paused, delayed+t.Queue.Delayed, kept+t.Queue.Kept
@@ -71,16 +71,16 @@ func waiting(p private.GroupProgress) []Sentence {
 	if p.Members == 0 {
 		parts = []string{listText(parts) + ", but it has no members"}
 	}
-	return []Sentence{{Reason: Waiting, Text: "The group has " + listText(parts) + "."}}
+	return []Diagnosis{{Reason: ReasonDeferred, Text: "The group has " + listText(parts) + "."}}
 }
 
-// windowFull leaves out a window that busy members fill for a moment.
-func (t topicProgress) windowFull() []Sentence {
+// inFlightLimitReached leaves out a window that busy members fill for a moment.
+func (t topicProgress) inFlightLimitReached() []Diagnosis {
 	if t.Queue.Full == 0 || t.Queue.Paused == 0 && (!t.isBehind() || t.Read > 0) {
 		return nil
 	}
-	s := Sentence{
-		Reason: WindowFull, Severity: Info, weight: float64(t.Lag),
+	s := Diagnosis{
+		Reason: ReasonInFlightLimit, Severity: Info, weight: float64(t.Lag),
 		Text: fmt.Sprintf("The group is receiving no new records from %s%s, because the limit on in-flight records "+
 			"has been reached.",
 			humanize.Count(t.Queue.Full, "partition"), t.topicPhrase("of")),
@@ -89,16 +89,16 @@ func (t topicProgress) windowFull() []Sentence {
 	if t.Queue.Paused > 0 && t.timeLag() >= time.Minute {
 		s.Severity = Warning
 	}
-	return []Sentence{s}
+	return []Diagnosis{s}
 }
 
-func (t topicProgress) waitsTooLong() []Sentence {
+func (t topicProgress) delayExceedsRetention() []Diagnosis {
 	q := t.Queue
 	if q.WaitsMs == 0 {
 		return nil
 	}
-	return []Sentence{{
-		Reason: WillLose, Severity: Warning,
+	return []Diagnosis{{
+		Reason: ReasonLossImminent, Severity: Warning,
 		Text: fmt.Sprintf("Retention can delete records before they are processed: retries and delays can take up to "+
 			"%s, but %s retains records for only %s.",
 			roundedDuration(float64(q.WaitsMs)/1000), t.Topic, roundedDuration(float64(q.RetentionMs)/1000)),
@@ -108,12 +108,12 @@ func (t topicProgress) waitsTooLong() []Sentence {
 	}}
 }
 
-func (t topicProgress) compacted() []Sentence {
+func (t topicProgress) compacted() []Diagnosis {
 	if !t.Queue.Compacted {
 		return nil
 	}
-	return []Sentence{{
-		Reason: Compacted, Severity: Warning,
+	return []Diagnosis{{
+		Reason: ReasonCompacted, Severity: Warning,
 		Text: fmt.Sprintf("The group can lose records without notice: %s is compacted, so an unprocessed record is "+
 			"deleted when a later record has the same key.",
 			t.Topic),
@@ -121,7 +121,7 @@ func (t topicProgress) compacted() []Sentence {
 	}}
 }
 
-func locksOf(p private.GroupProgress) (all private.Locks) {
+func locksOf(p private.GroupProgress) (all private.LockStats) {
 	for _, t := range p.Topics {
 		all.Add(t.Queue.Locks)
 	}
@@ -129,12 +129,12 @@ func locksOf(p private.GroupProgress) (all private.Locks) {
 }
 
 // locksExpire is no warning for a single expiry, as when the machine of a member has failed.
-func locksExpire(p private.GroupProgress, l private.Locks) []Sentence {
+func locksExpire(p private.GroupProgress, l private.LockStats) []Diagnosis {
 	if l.Expired == 0 || p.Members == 0 {
 		return nil
 	}
-	s := Sentence{
-		Reason: LocksExpire, Severity: Info,
+	s := Diagnosis{
+		Reason: ReasonLocksExpiring, Severity: Info,
 		Text: fmt.Sprintf("Records are being redelivered: %s expired recently, because consumers did not acknowledge "+
 			"the records within %s.",
 			humanize.Count(l.Expired, "record lock"), roundedDuration(float64(l.DurationMs)/1000)),
@@ -145,10 +145,10 @@ func locksExpire(p private.GroupProgress, l private.Locks) []Sentence {
 	if l.Again {
 		s.Severity = Warning
 	}
-	return []Sentence{s}
+	return []Diagnosis{s}
 }
 
-func working(p private.GroupProgress, l private.Locks) []Sentence {
+func longProcessing(p private.GroupProgress, l private.LockStats) []Diagnosis {
 	if l.Renewed == 0 {
 		return nil
 	}
@@ -156,7 +156,7 @@ func working(p private.GroupProgress, l private.Locks) []Sentence {
 	for _, t := range p.Topics {
 		others += t.Lag
 	}
-	s := Sentence{Reason: Working, Text: fmt.Sprintf("The group is processing %s (longest time so far: %s)",
+	s := Diagnosis{Reason: ReasonLongProcessing, Text: fmt.Sprintf("The group is processing %s (longest time so far: %s)",
 		humanize.Count(l.Renewed, "long-running record"), roundedDuration(float64(l.RunningMs)/1000))}
 	if others > 0 {
 		s.Text += ", and has " + humanize.Count(others, "more record") + " to consume"
@@ -166,11 +166,11 @@ func working(p private.GroupProgress, l private.Locks) []Sentence {
 		s.Severity, s.Advice = Info, "if processing should not take that long, restart the consumer that keeps "+
 			"renewing the record lock"
 	}
-	return []Sentence{s}
+	return []Diagnosis{s}
 }
 
 // waitsForLongJobs reports whether rates would mislead, because jobs take longer than a measurement.
 func (t topicProgress) waitsForLongJobs() bool {
 	return t.Lag <= t.Queue.Locks.Renewed ||
-		t.occupied && t.Read <= int64(t.members) && t.TimeLagMs < private.LongJobMs
+		t.membersBusy && t.Read <= int64(t.members) && t.TimeLagMs < private.LongJobMs
 }

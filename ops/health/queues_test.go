@@ -7,10 +7,10 @@ import (
 )
 
 func TestDiagnosisSpeaksOfLocks(t *testing.T) {
-	expired := private.Locks{Expired: 300, DurationMs: 15_000, Again: true}
-	long := private.Locks{Renewed: 1, RunningMs: 180_000}
+	expired := private.LockStats{Expired: 300, DurationMs: 15_000, Again: true}
+	long := private.LockStats{Renewed: 1, RunningMs: 180_000}
 	for _, c := range []struct {
-		locks     private.Locks
+		locks     private.LockStats
 		timeLagMs int64
 		severity  Severity
 		text      string
@@ -21,9 +21,9 @@ func TestDiagnosisSpeaksOfLocks(t *testing.T) {
 			"and has 99 more records to consume."},
 		{long, private.LongJobMs, Warning, "The group consumes 0 records/s while producers write 0.1/s, so its lag is growing. The group is now 100 records behind."},
 	} {
-		got := Explain(private.GroupProgress{Group: "g", AtMs: 1, Members: 1, Topics: []private.TopicProgress{{
+		got := DiagnoseGroup(private.GroupProgress{Group: "g", AtMs: 1, Members: 1, Topics: []private.TopicProgress{{
 			Topic: "jobs", Subscribed: true, Lag: 100, TimeLagMs: c.timeLagMs, SpanMs: 60_000, Arrived: 6,
-			Queue: private.QueueProgress{Measured: 1, Locks: c.locks},
+			Queue: private.ShareProgress{Measured: 1, Locks: c.locks},
 		}}})[0]
 		if got.Severity != c.severity || got.Text != c.text {
 			t.Errorf("got %s %q, want %s %q", got.Severity, got.Text, c.severity, c.text)

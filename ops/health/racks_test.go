@@ -18,7 +18,7 @@ func zones(racks string) fault {
 			node.ID = int32(i + 1)
 			rack := strings.Trim(string(unicode.ToLower(letter)), "x")
 			s.Brokers = append(s.Brokers, private.Broker{ID: node.ID, State: "alive", Rack: rack})
-			s.Servers = append(s.Servers, private.Server{Broker: node.ID, Voter: unicode.IsUpper(letter)})
+			s.Servers = append(s.Servers, private.RaftServer{Broker: node.ID, Voter: unicode.IsUpper(letter)})
 			s.Nodes[node.ID] = node
 		}
 	}
@@ -63,11 +63,11 @@ func TestRisksOfAGrownCluster(t *testing.T) {
 		"two replicas":            {[]fault{on(1, 2), minISR(1)}, "two-replicas -r 3"},
 		"the third is copied":     {[]fault{minISR(1), adding(3)}, ""},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		for _, cause := range c.causes {
 			cause(s)
 		}
-		found, want := Examine(s, checks), strings.FieldsFunc(c.want, func(r rune) bool { return r == ',' })
+		found, want := RunChecks(s, checks), strings.FieldsFunc(c.want, func(r rune) bool { return r == ',' })
 		if !slices.EqualFunc(found, want, func(f Finding, want string) bool {
 			id, text, _ := strings.Cut(want, " ")
 			return f.ID == id && strings.Contains(f.Fix, text) && f.unhealthy == (id == "voters-missing")

@@ -24,30 +24,30 @@ func missedPoll(r private.Rebalance) bool {
 }
 
 // A classic member's id is its client id and a UUID, which is new after each departure.
-var memberSuffix = pattern.Lazy(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+var memberSuffix = pattern.New(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 func departedMember(r private.Rebalance) string {
 	return memberSuffix().ReplaceAllString(cmp.Or(r.Late, r.Member), "")
 }
 
-// departure is a way in which a group loses members, or their assignments.
-type departure struct {
+// departureKind is a way in which a group loses members, or their assignments.
+type departureKind struct {
 	is                func(private.Rebalance) bool
 	one, many, advice string
-	orderly           bool // members also leave in this way in each deployment
+	graceful          bool // members also leave in this way in each deployment
 }
 
-func rebalancing(p private.GroupProgress) (all []Sentence) {
+func rebalancing(p private.GroupProgress) (all []Diagnosis) {
 	caused := func(cause group.Cause) func(private.Rebalance) bool {
 		return func(r private.Rebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
 	}
-	for _, d := range []departure{
+	for _, d := range []departureKind{
 		{
 			missedPoll, "exceeds max.poll.interval.ms", "exceed max.poll.interval.ms",
 			"lower max.poll.records, or increase max.poll.interval.ms", false,
 		},
 		{
-			caused(group.CauseSession), "stops sending heartbeats", "stop sending heartbeats",
+			caused(group.CauseSessionTimeout), "stops sending heartbeats", "stop sending heartbeats",
 			"check the consumers for crashes, long pauses and network problems, or increase the session timeout", false,
 		},
 		{
@@ -55,13 +55,13 @@ func rebalancing(p private.GroupProgress) (all []Sentence) {
 			"check the consumers' logs for restarts, or for gaps between polls that exceed max.poll.interval.ms", true,
 		},
 		{
-			caused(group.CauseUnwritten), "sends an assignment that cannot be stored", "send assignments that cannot be stored",
+			caused(group.CauseWriteFailed), "sends an assignment that cannot be stored", "send assignments that cannot be stored",
 			"look for a separate `kctl doctor` finding about rejected SyncGroup requests, which shows why the group " +
 				"coordinator cannot store the assignment", false,
 		},
 	} {
 		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r private.Rebalance) bool { return !d.is(r) })
-		all = append(all, d.recurringSentences(lastSeries(matching), p)...)
+		all = append(all, d.recurringDiagnoses(lastSeries(matching), p)...)
 	}
 	return all
 }
@@ -77,16 +77,16 @@ func lastSeries(rs []private.Rebalance) []private.Rebalance {
 	}
 	sorted := slices.Sorted(slices.Values(gaps))
 	for i, gap := range slices.Backward(gaps) {
-		if median := sorted[(len(sorted)-1)/2]; gap > 4*median+behindFrom.Milliseconds() && !missedPoll(rs[i]) {
+		if median := sorted[(len(sorted)-1)/2]; gap > 4*median+behindThreshold.Milliseconds() && !missedPoll(rs[i]) {
 			return rs[i+1:]
 		}
 	}
 	return rs
 }
 
-// recurringSentences reports departures that have repeated, unless the next one is overdue, which
+// recurringDiagnoses reports departures that have repeated, unless the next one is overdue, which
 // means that they have stopped.
-func (d departure) recurringSentences(rs []private.Rebalance, p private.GroupProgress) []Sentence {
+func (d departureKind) recurringDiagnoses(rs []private.Rebalance, p private.GroupProgress) []Diagnosis {
 	n := len(rs)
 	if n < 3 {
 		return nil
@@ -96,26 +96,26 @@ func (d departure) recurringSentences(rs []private.Rebalance, p private.GroupPro
 	period, quiet := span/time.Duration(n-1), time.Duration(p.AtMs-last.StartedMs-last.TookMs)*time.Millisecond
 	// A few departures within a minute may be a single event. But a fast loop fills the whole
 	// history in less than a minute, so many departures do count.
-	if span < time.Minute && n < manyDepartures || quiet > 2*period+behindFrom {
+	if span < time.Minute && n < manyDepartures || quiet > 2*period+behindThreshold {
 		return nil
 	}
 	why := "members " + d.many
 	if !slices.ContainsFunc(rs, func(r private.Rebalance) bool { return departedMember(r) != departedMember(last) }) {
 		why = "member " + displayName(departedMember(last)) + " " + d.one
 	}
-	s := Sentence{
-		Reason: Rebalancing, Advice: d.advice, weight: float64(n),
+	s := Diagnosis{
+		Reason: ReasonRebalancing, Advice: d.advice, weight: float64(n),
 		Text: fmt.Sprintf("The group rebalances every %s because %s.",
 			strings.TrimPrefix(roundedDuration(period.Seconds()), "1 "),
 			why),
 	}
 	// Departures are only evidence of a stall, unless the group has no offsets that could show one.
-	blind := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
+	noOffsets := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
 		return t.Uncommitted > 0 && t.Uncommitted == t.Lag && t.Read == 0 && p.Activity.MovedMs < rs[0].StartedMs
 	})
 	// Unlike a deployment, a loop keeps emptying the group. Unlike a job, it returns at once.
 	loops := n >= manyDepartures && p.Activity.BackMs > rs[n/2].StartedMs &&
-		p.Activity.PauseMs < behindFrom.Milliseconds()
-	s.Severity = warningIf(blind && (!d.orderly || loops))
-	return []Sentence{s}
+		p.Activity.PauseMs < behindThreshold.Milliseconds()
+	s.Severity = warningIf(noOffsets && (!d.graceful || loops))
+	return []Diagnosis{s}
 }

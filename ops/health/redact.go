@@ -18,20 +18,20 @@ type Resource struct {
 	Settings bool `json:"settings,omitempty"`
 }
 
-// Reader decides what one user may do. An empty name asks about all resources of the type.
-type Reader func(acl.Operation, acl.ResourceType, string) acl.Decision
+// AuthorizeFunc decides what one user may do. An empty name asks about all resources of the type.
+type AuthorizeFunc func(acl.Operation, acl.ResourceType, string) acl.Decision
 
-func (decide Reader) lacks(r Resource) bool {
-	lacksSome := func(t acl.ResourceType) bool { return !decide(acl.Describe, t, "").Allowed }
+func (decide AuthorizeFunc) cannotDescribe(r Resource) bool {
+	someHidden := func(t acl.ResourceType) bool { return !decide(acl.Describe, t, "").Allowed }
 	if r.Name == "" { // the type is unreliable too
-		return decide.lacks(clusterResource(true)) ||
-			slices.ContainsFunc([]acl.ResourceType{acl.Topic, acl.Group, acl.TransactionalID}, lacksSome)
+		return decide.cannotDescribe(clusterResource(true)) ||
+			slices.ContainsFunc([]acl.ResourceType{acl.Topic, acl.Group, acl.TransactionalID}, someHidden)
 	}
 	return !decide(acl.Describe, r.Type, r.Name).Allowed ||
 		r.Settings && !decide(acl.DescribeConfigs, r.Type, r.Name).Allowed
 }
 
-func (decide Reader) isDeniedReading(topic string) bool {
+func (decide AuthorizeFunc) isDeniedReading(topic string) bool {
 	d := decide(acl.Read, acl.Topic, topic)
 	return !d.Allowed && d.Reason == acl.MatchingACL
 }
@@ -46,17 +46,17 @@ var checksByID = sync.OnceValue(func() map[string]Check {
 	return all
 })
 
-const askAnother = "ask a user with the required permissions to run `kctl doctor`"
+const askAuthorizedUser = "ask a user with the required permissions to run `kctl doctor`"
 
 // Redact returns what `kctl doctor` would show a reader of a finding that was made with more
 // permissions, and false if that is nothing. Harm stays visible without its names, so that no
 // cluster looks healthy only because its reader may see little. Redact needs only the exported
 // fields, so it also serves findings that were stored.
-func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
-	if reader.lacks(clusterResource(ClearanceFor(f.ID) == DescribesSettings && f.ID != "security-unknown")) {
+func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
+	if viewer.cannotDescribe(clusterResource(RequiredAccess(f.ID) == AccessDescribeConfigs && f.ID != "security-unknown")) {
 		return Finding{}, false
 	}
-	if f.IsDenial() && slices.ContainsFunc(f.Names, reader.lacks) { // it reports no harm to the cluster
+	if f.IsDenial() && slices.ContainsFunc(f.Names, viewer.cannotDescribe) { // it reports no harm to the cluster
 		return Finding{}, false
 	}
 	check := checksByID()[f.ID]
@@ -64,20 +64,20 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 	if f.Topic != "" {
 		owner = Resource{acl.Topic, f.Topic, true}
 	}
-	hidden := Finding{ID: f.ID, Severity: f.Severity, Subject: theCluster, Fix: askAnother, Cause: f.Cause, For: f.For}
-	hidden.Mirror, hidden.root, hidden.gapOf, hidden.Accepted = f.Mirror, f.root, f.gapOf, f.Accepted
+	hidden := Finding{ID: f.ID, Severity: f.Severity, Subject: theCluster, Fix: askAuthorizedUser, Cause: f.Cause, For: f.For}
+	hidden.Mirror, hidden.root, hidden.missingParts, hidden.Accepted = f.Mirror, f.root, f.missingParts, f.Accepted
 	switch {
-	case f.Topic != "" && (reader.lacks(Resource{Type: acl.Topic, Name: f.Topic}) ||
-		check.Needs&Transactions != 0 && reader.isDeniedReading(f.Topic)):
-		hidden = check.inHiddenTopic(hidden)
-	case f.Group != "" && reader.lacks(Resource{Type: acl.Group, Name: f.Group}):
+	case f.Topic != "" && (viewer.cannotDescribe(Resource{Type: acl.Topic, Name: f.Topic}) ||
+		check.Needs&PartTransactions != 0 && viewer.isDeniedReading(f.Topic)):
+		hidden = check.forHiddenTopic(hidden)
+	case f.Group != "" && viewer.cannotDescribe(Resource{Type: acl.Group, Name: f.Group}):
 		hidden.Evidence = check.summary() + "; this affects a group that you are not authorized to describe"
-	case f.Setting && reader.lacks(owner):
+	case f.Setting && viewer.cannotDescribe(owner):
 		hidden.Evidence = "this finding concerns settings that you are not authorized to describe"
-	case isAboutRoom(f.ID) && slices.ContainsFunc(f.Names, reader.lacks): // only the fix names topics
+	case isAboutDiskSpace(f.ID) && slices.ContainsFunc(f.Names, viewer.cannotDescribe): // only the fix names topics
 		f.Fix, f.Names = freeSpaceFix, nil
 		return f, true
-	case slices.ContainsFunc(f.Names, reader.lacks):
+	case slices.ContainsFunc(f.Names, viewer.cannotDescribe):
 		if id, ok := f.Broker(); ok {
 			hidden.Subject = BrokerSubject(id)
 		} else if f.Group != "" {
@@ -89,7 +89,7 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 	default:
 		return f, true
 	}
-	if check.passesOverHidden() {
+	if check.skipsHidden() {
 		return Finding{}, false
 	}
 	return hidden, true
@@ -98,11 +98,11 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 // summary says what the check finds. A stored finding may be of a check that this release lacks.
 func (c Check) summary() string { return cmp.Or(c.Doc, "an unspecified problem") }
 
-// passesOverHidden reports whether brokers leave the topics and groups that a user may not describe
+// skipsHidden reports whether brokers leave the topics and groups that a user may not describe
 // out of the check's input. For the other checks they count them, or list them without names.
-func (c Check) passesOverHidden() bool {
+func (c Check) skipsHidden() bool {
 	counted := []string{leaderlessID, "under-min-isr", "under-replicated"}
-	return c.Needs&Groups != 0 || c.Needs == Topics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
+	return c.Needs&PartGroups != 0 || c.Needs == PartTopics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
 }
 
 // addNamesOfGroups fills in the further topics and transactional ids that findings about groups name.
@@ -121,8 +121,8 @@ func (s *Snapshot) addNamesOfGroups(found []Finding) {
 				found[i].Names = append(found[i].Names, Resource{Type: kind, Name: name})
 			}
 		}
-		letters := s.Groups[at].Letters.Name
-		add(acl.Topic, letters, displayName(letters))
+		deadLetterTopic := s.Groups[at].Letters.Name
+		add(acl.Topic, deadLetterTopic, displayName(deadLetterTopic))
 		for _, t := range s.Groups[at].Topics {
 			if t.Topic != f.Topic {
 				add(acl.Topic, t.Topic, t.Topic)

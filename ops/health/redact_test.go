@@ -11,8 +11,8 @@ import (
 )
 
 func TestRedactShowsOnlyWhatDoctorWould(t *testing.T) {
-	failure := func(names *private.FailureNames) Finding {
-		return sound().failureFinding(1, private.FailingPart{Reason: "secret", Names: names})
+	failure := func(names *private.FailureResources) Finding {
+		return healthySnapshot().failureFinding(1, private.FailingTask{Reason: "secret", Names: names})
 	}
 	ofGroup := func(topic private.TopicProgress) Finding {
 		found := []Finding{{ID: "group-trouble", Group: "g", Evidence: "secret"}}
@@ -28,7 +28,7 @@ func TestRedactShowsOnlyWhatDoctorWould(t *testing.T) {
 		on    acl.ResourceType
 		shown bool
 	}{
-		{Finding{ID: brokerDown}, acl.Describe, acl.Cluster, false},
+		{Finding{ID: brokerDownID}, acl.Describe, acl.Cluster, false},
 		{Finding{ID: "http-open"}, acl.DescribeConfigs, acl.Cluster, false},
 		{Finding{ID: "log-damaged", Topic: "secret"}, acl.Describe, acl.Topic, true},
 		{Finding{ID: leaderlessID, Topic: "secret"}, acl.Describe, acl.Topic, true},
@@ -40,10 +40,10 @@ func TestRedactShowsOnlyWhatDoctorWould(t *testing.T) {
 		{Finding{ID: "of-a-later-release", Group: "secret"}, acl.Describe, acl.Group, true},
 		{ofGroup(held), acl.Describe, acl.TransactionalID, true},
 		{ofGroup(private.TopicProgress{Topic: "secret"}), acl.Describe, acl.Topic, true},
-		{firstNote(private.Mirror{}, []private.MirrorNote{{Group: "secret"}}, Info), acl.Describe, acl.Group, true},
-		{failure(&private.FailureNames{Topics: []string{"secret"}}), acl.Describe, acl.Topic, true},
-		{failure(&private.FailureNames{Group: "secret"}), acl.Describe, acl.Group, true},
-		{failure(&private.FailureNames{Settings: true}), acl.DescribeConfigs, acl.Cluster, true},
+		{findingFromNotes(private.Mirror{}, []private.MirrorNote{{Group: "secret"}}, Info), acl.Describe, acl.Group, true},
+		{failure(&private.FailureResources{Topics: []string{"secret"}}), acl.Describe, acl.Topic, true},
+		{failure(&private.FailureResources{Group: "secret"}), acl.Describe, acl.Group, true},
+		{failure(&private.FailureResources{Settings: true}), acl.DescribeConfigs, acl.Cluster, true},
 		{failure(nil), acl.Describe, acl.Group, true},
 	} {
 		c.f.Subject, c.f.Evidence, c.f.Fix = "secret", "secret", "secret"

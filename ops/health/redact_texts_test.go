@@ -19,7 +19,7 @@ func describesAllButSecrets(op acl.Operation, _ acl.ResourceType, name string) a
 }
 
 func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
-	for _, r := range []private.Refused{
+	for _, r := range []private.ErrorStreak{
 		{Request: "Produce", Error: "KAFKA_STORAGE_ERROR", Topic: "t", ByCluster: true, Current: true},
 		{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", AgoMs: 4000},
 		{Request: "JoinGroup", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g", Current: true},
@@ -27,10 +27,10 @@ func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
 		{Error: "LOGIN_FAILED", BeforeLogin: true},
 	} {
 		r.Reason = "the secret reason (a secret detail)"
-		s := sound()
-		refusing(r)(s)
+		s := healthySnapshot()
+		withClientErrors(r)(s)
 		onBroker2(func(n *private.Node) { n.Accepted = []string{} })(s)
-		found := s.refusalFindings(subjectOfRefusal(r).ID)
+		found := s.clientErrorFindings(findingForStreak(r).ID)
 		if len(found) != 1 {
 			t.Fatalf("%s: got findings %+v", r.Error, found)
 		}
@@ -75,7 +75,7 @@ func TestWithoutUsersHidesTheClientsOfStoredFindings(t *testing.T) {
 
 // The texts are those that release bd831148 stored. Do not reword them.
 func TestStoredChangesHideTheirDetails(t *testing.T) {
-	names := []private.EventName{{Type: int8(acl.Topic), Name: "secret"}}
+	names := []private.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for _, c := range []struct {
 		kept, details string
 		private.Event
@@ -95,34 +95,34 @@ func TestStoredChangesHideTheirDetails(t *testing.T) {
 
 func TestFindingsAboutGroupsHideTheOtherNamesInTheirTexts(t *testing.T) {
 	heldBy := func(txn string) private.GroupProgress {
-		return reading(with(late(0, 0), func(t *topic) {
-			t.Held = private.Standing{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
+		return progressOf(with(lagging(0, 0), func(t *topic) {
+			t.Held = private.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
 			t.Throttled = 1 // so that there is a finding even without a stall
 		}))
 	}
-	gaveUp := reading(topic{}, topic{})
-	gaveUp.Topics[0].Topic = "secret"
-	for i := range gaveUp.Topics {
-		gaveUp.Topics[i].Queue.Dropped = map[int32]private.Streak{0: {Records: 1}}
+	discarding := progressOf(topic{}, topic{})
+	discarding.Topics[0].Topic = "secret"
+	for i := range discarding.Topics {
+		discarding.Topics[i].Queue.Dropped = map[int32]private.DiscardStreak{0: {Records: 1}}
 	}
-	groups := []private.GroupProgress{heldBy("secret"), heldBy("a \"secret\"\n" + strings.Repeat("x", 200)), gaveUp}
-	for _, fault := range []private.LetterFault{
-		private.LettersMisnamed, private.LettersUnprefixed, private.LettersMissing, private.LettersDisabled,
-		private.LettersLoop, private.LettersCompacted, private.LettersTooSmall,
+	groups := []private.GroupProgress{heldBy("secret"), heldBy("a \"secret\"\n" + strings.Repeat("x", 200)), discarding}
+	for _, fault := range []private.DeadLetterFault{
+		private.DLQInvalidName, private.DLQMissingPrefix, private.DLQNotFound, private.DLQDisabled,
+		private.DLQLoop, private.DLQCompacted, private.DLQMaxBytesTooSmall,
 	} {
-		p := reading(topic{})
-		p.Letters = private.LetterTopic{Name: "secret", Fault: fault}
+		p := progressOf(topic{})
+		p.Letters = private.DeadLetterTopic{Name: "secret", Fault: fault}
 		groups = append(groups, p)
 	}
 	for i, p := range groups {
-		s := sound()
+		s := healthySnapshot()
 		s.Groups = []private.GroupProgress{p}
-		found := Examine(s, Checks())
+		found := RunChecks(s, Checks())
 		if !slices.ContainsFunc(found, func(f Finding) bool { return strings.Contains(f.Evidence+f.Fix, "secret") }) {
 			t.Errorf("case %d: no finding has the name: %+v", i, found)
 		}
 		for _, f := range found {
-			events := RedactEvents([]private.Event{f.Into(private.Event{Kind: private.EventBegan})}, describesAllButSecrets)
+			events := RedactEvents([]private.Event{f.ToEvent(private.Event{Kind: private.EventFindingBegan})}, describesAllButSecrets)
 			if got, _ := Redact(f, describesAllButSecrets); strings.Contains(fmt.Sprint(got, events), "secret") {
 				t.Errorf("case %d: got %+v and %+v", i, got, events)
 			}

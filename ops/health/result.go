@@ -18,31 +18,31 @@ type Result struct {
 	Controller int32 // as the brokers reported it; -1 if they know none
 	Partitions int   // how many were examined
 
-	blind      map[string]bool // ids of the checks that lacked some of their input
-	begun      map[string]bool // see begunRefusals
-	unheard    []int32         // registered brokers whose reports are missing
-	unfenced   bool            // one of those may still serve clients
-	unsure     []string        // groups that were not measured completely
-	leaderless map[string]bool // for each topic, whether it has a partition that no leader reports on
+	unchecked        map[string]bool // ids of the checks that lacked some of their input
+	pendingErrors    map[string]bool // see pendingErrorKeys
+	unresponsive     []int32         // registered brokers whose reports are missing
+	mayStillServe    bool            // one of those may still serve clients
+	unmeasuredGroups []string        // groups that were not measured completely
+	leaderless       map[string]bool // for each topic, whether it has a partition that no leader reports on
 }
 
 // ResultOf examines a snapshot with all Checks.
 func ResultOf(s *Snapshot) Result {
 	r := Result{Began: s.Taken, Controller: s.Controller, Partitions: s.Partitions.Total, leaderless: map[string]bool{}}
-	r.Findings, r.blind = s.examine(Checks(), s.ungathered(Checks()))
-	r.begun, r.unsure = s.begunRefusals(), s.UnsureGroups
+	r.Findings, r.unchecked = s.runChecks(Checks(), s.ungatheredGaps(Checks()))
+	r.pendingErrors, r.unmeasuredGroups = s.pendingErrorKeys(), s.UnsureGroups
 	for _, m := range s.Members() {
 		if _, silent := s.Silent[m.ID]; silent || !m.Responded {
-			r.unheard, r.unfenced = append(r.unheard, m.ID), r.unfenced || m.Broker.State != "fenced"
+			r.unresponsive, r.mayStillServe = append(r.unresponsive, m.ID), r.mayStillServe || m.Broker.State != "fenced"
 		}
 	}
-	if s.Count("alive") < len(s.Brokers) { // these checks are silent while no broker could take a replica
+	if s.CountInState("alive") < len(s.Brokers) { // these checks are silent while no broker could take a replica
 		for _, id := range []string{"single-replica", "two-replicas", "rack-shared", "unbalanced"} {
-			r.blind[id] = true
+			r.unchecked[id] = true
 		}
 	}
 	if s.isStarting() {
-		r.blind["store-halted"], r.blind["backup-overdue"] = true, true
+		r.unchecked["store-halted"], r.unchecked["backup-overdue"] = true, true
 	}
 	for _, t := range s.Topics {
 		r.leaderless[t.Name] = false
@@ -55,39 +55,39 @@ func ResultOf(s *Snapshot) Result {
 	return r
 }
 
-// Known reports whether an examination was made, and has succeeded.
-func (r Result) Known() bool { return r.Err == nil && !r.Began.IsZero() }
+// Succeeded reports whether an examination was made, and has succeeded.
+func (r Result) Succeeded() bool { return r.Err == nil && !r.Began.IsZero() }
 
-// Checked reports whether the examination had all that it takes to make an earlier finding again.
+// WasChecked reports whether the examination had all that it takes to make an earlier finding again.
 // Only then does the finding's absence mean that it has ended: a full disk is not cured by the
 // death of its broker. But one dead broker does not keep the findings about the others open.
-func (r Result) Checked(f Finding) bool {
+func (r Result) WasChecked(f Finding) bool {
 	switch {
-	case !r.Known():
+	case !r.Succeeded():
 		return false
-	case f.ID == noControllerID || f.ID == brokerDown || f.ID == NotChecked: // the survey alone shows these
+	case f.ID == noControllerID || f.ID == brokerDownID || f.ID == NotCheckedID: // the survey alone shows these
 		return true
-	case r.Controller < 0 || r.begun[f.Key()] || r.leaderless[f.Topic],
-		slices.ContainsFunc(f.family().ids, func(id string) bool { return r.blind[id] }),
-		f.Group != "" && slices.Contains(r.unsure, f.Group):
+	case r.Controller < 0 || r.pendingErrors[f.IncidentKey()] || r.leaderless[f.Topic],
+		slices.ContainsFunc(f.incidentFamily().ids, func(id string) bool { return r.unchecked[id] }),
+		f.Group != "" && slices.Contains(r.unmeasuredGroups, f.Group):
 		return false
 	}
 	if id, ok := f.Broker(); ok {
-		return !slices.Contains(r.unheard, id)
+		return !slices.Contains(r.unresponsive, id)
 	}
-	return !r.unfenced
+	return !r.mayStillServe
 }
 
-// CheckedTopic reports whether a topic existed at the examination, and its settings, logs and
+// TopicWasChecked reports whether a topic existed at the examination, and its settings, logs and
 // transactions were checked.
-func (r Result) CheckedTopic(name string) bool {
+func (r Result) TopicWasChecked(name string) bool {
 	_, existed := r.leaderless[name]
-	return existed && r.Checked(Finding{ID: "log-damaged", Topic: name}) && !r.blind["hanging-transaction"]
+	return existed && r.WasChecked(Finding{ID: "log-damaged", Topic: name}) && !r.unchecked["hanging-transaction"]
 }
 
-// With returns the findings together with what is new in those of a later QuickLook. That look
+// WithQuickCheck returns the findings together with what is new in those of a later QuickCheck. That look
 // often has only a count where the examination has names, so the two are compared by id and broker.
-func (r Result) With(quick []Finding) []Finding {
+func (r Result) WithQuickCheck(quick []Finding) []Finding {
 	found := slices.Clone(r.Findings)
 	for _, q := range quick {
 		broker, onBroker := q.Broker()
@@ -102,32 +102,32 @@ func (r Result) With(quick []Finding) []Finding {
 			found = append(found, q)
 		}
 	}
-	found = withoutRepeats(found)
-	Sort(found)
+	found = withoutSuperseded(found)
+	SortFindings(found)
 	return found
 }
 
 // WithoutRecovered returns the findings, except those that a later survey disproves: a broker that was
-// down or draining is back in service. What that broker caused is left out too, because QuickLook
+// down or draining is back in service. What that broker caused is left out too, because QuickCheck
 // reports what remains of it.
 func (r Result) WithoutRecovered(later Cluster) []Finding {
 	var back []int32
 	for _, f := range r.Findings {
-		if id, ok := f.Broker(); ok && (f.ID == brokerDown || f.ID == drainingID) && later.stateOf(id) == "alive" {
+		if id, ok := f.Broker(); ok && (f.ID == brokerDownID || f.ID == drainingID) && later.stateOf(id) == "alive" {
 			back = append(back, id)
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
-		ofState := f.ID == brokerDown || f.ID == drainingID || f.ID == "under-replicated"
-		return f.ID != NotChecked && slices.ContainsFunc(back, func(id int32) bool {
+		ofState := f.ID == brokerDownID || f.ID == drainingID || f.ID == "under-replicated"
+		return f.ID != NotCheckedID && slices.ContainsFunc(back, func(id int32) bool {
 			return slices.Contains(f.brokers, id) || ofState && f.IsAboutBroker(id)
 		})
 	})
 }
 
 var (
-	brokerInSubject = pattern.Lazy(`^(?:\S+ on )?broker (\d+)\b`)
-	countInSubject  = pattern.Lazy(` \(\d+ of \d+ partitions\)$`)
+	brokerInSubject = pattern.New(`^(?:\S+ on )?broker (\d+)\b`)
+	countInSubject  = pattern.New(` \(\d+ of \d+ partitions\)$`)
 )
 
 // Broker returns the broker that the finding's subject is, or lies on.
@@ -149,5 +149,5 @@ func (f Finding) IsAboutBroker(id int32) bool {
 	return ok && only == id
 }
 
-// name is the subject without its count of partitions.
-func (f Finding) name() string { return countInSubject().ReplaceAllString(f.Subject, "") }
+// baseSubject is the subject without its count of partitions.
+func (f Finding) baseSubject() string { return countInSubject().ReplaceAllString(f.Subject, "") }

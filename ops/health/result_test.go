@@ -10,7 +10,7 @@ import (
 
 func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
 	dead := func(s *Snapshot) { delete(s.Nodes, 2); s.Brokers[1].State = "fenced" }
-	noMirrors := func(s *Snapshot) { s.Gaps = []Gap{{What: "mirrors", Of: Mirrors}} }
+	noMirrors := func(s *Snapshot) { s.Gaps = []DataGap{{What: "mirrors", Of: PartMirrors}} }
 	noQuorum := func(s *Snapshot) { s.Controller = -1 }
 	for _, c := range []struct {
 		id, subject string
@@ -26,18 +26,18 @@ func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
 		{"log-damaged", "t-0 on broker 3", func(s *Snapshot) { s.Silent = map[int32]string{3: "why"} }, false},
 		{"mirror-behind", "mirror m", noMirrors, false},
 		{"low-min-isr", "t", noMirrors, true},
-		{"mirror-stalled", "mirror m", func(s *Snapshot) { s.Later = sound(); noMirrors(s.Later) }, false},
-		{"group-trouble", "group g", func(s *Snapshot) { s.Gathered &^= Groups }, false},
+		{"mirror-stalled", "mirror m", func(s *Snapshot) { s.Later = healthySnapshot(); noMirrors(s.Later) }, false},
+		{"group-trouble", "group g", func(s *Snapshot) { s.Gathered &^= PartGroups }, false},
 		{"under-min-isr", "t", func(s *Snapshot) { s.Topics[0].Partitions[0].Leader = -1 }, false},
 		{"under-min-isr", "t", noQuorum, false},
-		{brokerDown, "broker 2", noQuorum, true},
+		{brokerDownID, "broker 2", noQuorum, true},
 	} {
-		s, f := sound(), Finding{ID: c.id, Subject: c.subject, Topic: "t"}
-		if !ResultOf(s).Checked(f) {
+		s, f := healthySnapshot(), Finding{ID: c.id, Subject: c.subject, Topic: "t"}
+		if !ResultOf(s).WasChecked(f) {
 			t.Errorf("%s is not checked in a sound cluster", c.id)
 		}
 		c.cause(s)
-		if got := ResultOf(s).Checked(f); got != c.want {
+		if got := ResultOf(s).WasChecked(f); got != c.want {
 			t.Errorf("%s of %s: checked is %v", c.id, c.subject, got)
 		}
 	}
@@ -45,14 +45,14 @@ func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
 
 func TestAPartThatWasNotGatheredIsNotChecked(t *testing.T) {
 	for i, name := range partNames {
-		s, part := sound(), Parts(1<<i)
+		s, part := healthySnapshot(), SnapshotParts(1<<i)
 		s.Gathered &^= part
-		found := Examine(s, Checks())
-		if len(found) != 1 || found[0].ID != NotChecked || found[0].Severity != Warning || found[0].Subject != name {
+		found := RunChecks(s, Checks())
+		if len(found) != 1 || found[0].ID != NotCheckedID || found[0].Severity != Warning || found[0].Subject != name {
 			t.Errorf("without %s: %+v", name, found)
 		}
 		others := slices.DeleteFunc(Checks(), func(c Check) bool { return c.Needs&part != 0 })
-		if found := Examine(s, others); len(found) > 0 {
+		if found := RunChecks(s, others); len(found) > 0 {
 			t.Errorf("without %s and its checks: %+v", name, found)
 		}
 	}
@@ -62,50 +62,50 @@ func TestAPartThatWasNotGatheredIsNotChecked(t *testing.T) {
 }
 
 func TestAKeyOutlastsChangingFigures(t *testing.T) {
-	key := func(subject string) string { return Finding{ID: leaderlessID, Subject: subject}.Key() }
+	key := func(subject string) string { return Finding{ID: leaderlessID, Subject: subject}.IncidentKey() }
 	if first := key("t (1 of 6 partitions)"); first != key("t (2 of 8 partitions)") || first == key("u") {
 		t.Errorf("%q", first)
 	}
 }
 
 func TestTheQuickLookOnlyAddsBadNews(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	s.Topics[0].Partitions[0].Leader, s.Partitions.Leaderless = -1, 1
 	delete(s.Nodes, 2)
 	r := ResultOf(s)
-	for _, c := range []Cluster{s.Cluster, sound().Cluster} {
-		if got := r.With(QuickLook(c, s.Taken)); outline(got) != outline(r.Findings) {
+	for _, c := range []Cluster{s.Cluster, healthySnapshot().Cluster} {
+		if got := r.WithQuickCheck(QuickCheck(c, s.Taken)); outline(got) != outline(r.Findings) {
 			t.Errorf("%s, want %s", outline(got), outline(r.Findings))
 		}
 	}
 	delete(s.Nodes, 3)
-	got := r.With(QuickLook(s.Cluster, s.Taken))
+	got := r.WithQuickCheck(QuickCheck(s.Cluster, s.Taken))
 	if len(got) != len(r.Findings)+1 || !got[1].IsAboutBroker(3) {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestTheQuickLookDoesNotAssumeASpareBroker(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	delete(s.Nodes, 3)
 	s.Brokers[2].State = "fenced"
-	if fix := QuickLook(s.Cluster, s.Taken)[0].Fix; !strings.Contains(fix, "add a broker") {
+	if fix := QuickCheck(s.Cluster, s.Taken)[0].Fix; !strings.Contains(fix, "add a broker") {
 		t.Error(fix)
 	}
 }
 
 func TestABrokerBehindAClosedClusterPortIsNeitherDownNorALeader(t *testing.T) {
-	s := sound()
+	s := healthySnapshot()
 	closedPort(s)
 	n := s.Nodes[3]
 	n.LapsedLeaders = 27
 	s.Nodes[3] = n
-	if f := Reasons(s.Cluster)[1]; !strings.Contains(f.Evidence, "leadership of 27 of them has moved") {
+	if f := UnhealthyFindings(s.Cluster)[1]; !strings.Contains(f.Evidence, "leadership of 27 of them has moved") {
 		t.Errorf("%+v", f)
 	}
 	delete(s.Nodes, 3)
 	s.Relayed = true
-	if got := outline(Examine(s, Checks())); got != "broker-impaired< not-checked<broker 3" {
+	if got := outline(RunChecks(s, Checks())); got != "broker-impaired< not-checked<broker 3" {
 		t.Error(got)
 	}
 }
@@ -116,7 +116,7 @@ func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
 		{ID: "clients-refused", Severity: Warning, Cause: "dir-full"},
 		{ID: "log-damaged", Severity: Critical},
 	}
-	Sort(found)
+	SortFindings(found)
 	if found[1].Cause != found[0].ID {
 		t.Error(outline(found))
 	}
@@ -124,9 +124,9 @@ func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
 
 func TestFindingsAboutABrokerThatIsBackAreDropped(t *testing.T) {
 	r := Result{Findings: []Finding{
-		{ID: brokerDown, Subject: "broker 2", brokers: []int32{2}},
+		{ID: brokerDownID, Subject: "broker 2", brokers: []int32{2}},
 		{ID: leaderlessID, Subject: "orders", brokers: []int32{2}},
-		{ID: brokerDown, Subject: "broker 3", brokers: []int32{3}},
+		{ID: brokerDownID, Subject: "broker 3", brokers: []int32{3}},
 		{ID: dirFullID, Subject: "broker 2"},
 	}}
 	later := Cluster{

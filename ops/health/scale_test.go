@@ -12,7 +12,7 @@ import (
 // large is a snapshot of healthy brokers in three racks, with topics of ten partitions. Each
 // partition has a replica in every rack.
 func large(brokers, partitions int) *Snapshot {
-	s := sound()
+	s := healthySnapshot()
 	node := s.Nodes[1]
 	s.Live, s.Brokers, s.Topics, s.Partitions.Total = nil, nil, nil, partitions
 	for id := int32(1); id <= int32(brokers); id++ {
@@ -105,7 +105,7 @@ func BenchmarkScaleHealthCheck(b *testing.B) {
 		b.Run(c.name+"-overview", func(b *testing.B) {
 			r := ResultOf(s)
 			for b.Loop() {
-				Fold(r.With(QuickLook(s.Cluster, s.Taken)))
+				MergeFindings(r.WithQuickCheck(QuickCheck(s.Cluster, s.Taken)))
 			}
 		})
 	}

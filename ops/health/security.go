@@ -23,7 +23,7 @@ func securityChecks() []Check {
 		securityCheck("no-trust-store", "listeners that accept client certificates from any public CA", noTrustStore),
 		securityCheck("no-authorizer", "authentication is enabled or ACLs exist, but ACLs are not enforced", noAuthorizer),
 		securityCheck("allow-everyone", "settings and ACLs that grant permissions to everyone", allowEveryone),
-		{"group-acls-ignored", "ACLs for Group principals that a broker does not enforce", Logs, groupACLsIgnored, nil},
+		{"group-acls-ignored", "ACLs for Group principals that a broker does not enforce", PartLogs, groupACLsIgnored, nil},
 		securityCheck("cluster-port-plain", "the cluster port accepts connections without a certificate", clusterPortPlain),
 		securityCheck("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
 		securityCheck("http-plain", "the console accepts credentials over plain HTTP", httpPlain),
@@ -32,36 +32,36 @@ func securityChecks() []Check {
 		securityCheck("data-readable", "data files that every user on a broker's machine can read", dataReadable),
 		securityCheck("secret-readable", "keys and passwords that every user on a broker's machine can read",
 			secretsReadable),
-		{"security-unknown", "brokers that do not report their security configuration", Logs, securityUnknown, nil},
+		{"security-unknown", "brokers that do not report their security configuration", PartLogs, securityUnknown, nil},
 	}
 }
 
-// AboutSecurity reports whether the findings with an id belong in a security review. That includes
+// IsAboutSecurity reports whether the findings with an id belong in a security review. That includes
 // the findings about brokers that do not answer, because their settings are unknown.
-func AboutSecurity(id string) bool {
-	return ClearanceFor(id) > Anybody || id == brokerDown || id == BrokerSilent
+func IsAboutSecurity(id string) bool {
+	return RequiredAccess(id) > AccessAnonymous || id == brokerDownID || id == BrokerSilentID
 }
 
-// Clearance says which findings about security a reader of the metrics may know of.
-type Clearance int
+// AccessLevel says which findings about security a reader of the metrics may know of.
+type AccessLevel int
 
-// The clearances, the lowest first. All but Anybody follow the permissions on the cluster
+// The clearances, the lowest first. All but AccessAnonymous follow the permissions on the cluster
 // that `kctl doctor` needs for the same findings.
 const (
-	Anybody           Clearance = iota // no login
-	DescribesCluster                   // Describe
-	DescribesSettings                  // also DescribeConfigs
+	AccessAnonymous       AccessLevel = iota // no login
+	AccessDescribe                           // Describe
+	AccessDescribeConfigs                    // also DescribeConfigs
 )
 
-// ClearanceFor returns the clearance that the findings with an id need.
-func ClearanceFor(id string) Clearance {
+// RequiredAccess returns the clearance that the findings with an id need.
+func RequiredAccess(id string) AccessLevel {
 	switch {
 	case slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }):
-		return DescribesSettings
+		return AccessDescribeConfigs
 	case strings.HasPrefix(id, "certificate-") || id == "crl-outdated" || id == "mirror-wide-acls":
-		return DescribesCluster
+		return AccessDescribe
 	}
-	return Anybody
+	return AccessAnonymous
 }
 
 // weakness is the evidence and the fix of a security finding, before the affected brokers are
@@ -70,8 +70,8 @@ type weakness struct{ evidence, fix string }
 
 // securityCheck makes a check from a rule that judges one broker. Brokers mostly have the same
 // settings, so brokers with the same weakness share a finding.
-func securityCheck(id, doc string, rule func(*private.Security) []weakness) Check {
-	return Check{ID: id, Doc: doc, Needs: Logs, run: func(s *Snapshot) (out []Finding) {
+func securityCheck(id, doc string, rule func(*private.SecurityFacts) []weakness) Check {
+	return Check{ID: id, Doc: doc, Needs: PartLogs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
 		brokers := map[weakness][]string{}
 		for _, a := range s.Logs {
@@ -107,14 +107,14 @@ func weaknessIf(holds bool, evidence, fix string) []weakness {
 }
 
 // weakListeners applies a rule to the listeners that other machines can reach.
-func weakListeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
+func weakListeners(s *private.SecurityFacts, weak func(private.PortSecurity) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
 		if strings.HasPrefix(l.Name, "karst.") { // a further HTTP port, by its setting
 			secure := "enable authentication and use an https:// address in " + l.Name
 			if l.Encrypted {
 				secure = "enable authentication"
-			} else if l.Login {
+			} else if l.RequiresAuth {
 				secure = "use an https:// address in " + l.Name
 			}
 			subject, fix = l.Name, secure+", or bind that port to 127.0.0.1"
@@ -124,58 +124,58 @@ func weakListeners(s *private.Security, weak func(private.Port) bool, evidence, 
 	return out
 }
 
-func hasExposedListener(s *private.Security) bool {
-	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed })
+func hasExposedListener(s *private.SecurityFacts) bool {
+	return slices.ContainsFunc(s.Listeners, func(l private.PortSecurity) bool { return l.Exposed })
 }
 
-func exposedLogins(s *private.Security) bool {
-	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed && l.Login })
+func hasExposedAuthListener(s *private.SecurityFacts) bool {
+	return slices.ContainsFunc(s.Listeners, func(l private.PortSecurity) bool { return l.Exposed && l.RequiresAuth })
 }
 
-const secureIt = "see docs/security.md"
+const seeSecurityDocs = "see docs/security.md"
 
-func listenersOpen(s *private.Security) []weakness {
-	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + secureIt
+func listenersOpen(s *private.SecurityFacts) []weakness {
+	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + seeSecurityDocs
 	return append(
-		weakListeners(s, func(l private.Port) bool { return !l.Login && !l.Encrypted },
+		weakListeners(s, func(l private.PortSecurity) bool { return !l.RequiresAuth && !l.Encrypted },
 			"accepts remote connections without authentication and without TLS", fix),
-		weakListeners(s, func(l private.Port) bool { return !l.Login && l.Encrypted },
+		weakListeners(s, func(l private.PortSecurity) bool { return !l.RequiresAuth && l.Encrypted },
 			"uses TLS, but accepts remote connections without authentication", fix)...)
 }
 
-func listenersUnencrypted(s *private.Security) []weakness {
-	return weakListeners(s, func(l private.Port) bool { return l.Login && !l.Encrypted },
+func listenersUnencrypted(s *private.SecurityFacts) []weakness {
+	return weakListeners(s, func(l private.PortSecurity) bool { return l.RequiresAuth && !l.Encrypted },
 		"does not use TLS, so records can be read and modified in transit", "use SASL_SSL instead of SASL_PLAINTEXT")
 }
 
-func passwordsInClear(s *private.Security) []weakness {
-	return weakListeners(s, func(l private.Port) bool { return l.Cleartext && !l.Encrypted },
+func passwordsInClear(s *private.SecurityFacts) []weakness {
+	return weakListeners(s, func(l private.PortSecurity) bool { return l.Cleartext && !l.Encrypted },
 		"offers PLAIN or OAUTHBEARER without TLS, so passwords and tokens can be read in transit",
 		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms. In either case, change the passwords "+
 			"afterwards, because they may have been exposed")
 }
 
-func noTrustStore(s *private.Security) []weakness {
-	return weakListeners(s, func(l private.Port) bool { return l.AnyCA },
+func noTrustStore(s *private.SecurityFacts) []weakness {
+	return weakListeners(s, func(l private.PortSecurity) bool { return l.AnyCA },
 		"has no trust store, so any CA that the system trusts can issue a client certificate for any user",
 		"set ssl.truststore.location to a trust store with your clients' CA")
 }
 
-func tokensUnverified(s *private.Security) []weakness {
-	return weakListeners(s, func(l private.Port) bool { return l.AnyToken },
+func tokensUnverified(s *private.SecurityFacts) []weakness {
+	return weakListeners(s, func(l private.PortSecurity) bool { return l.AnyToken },
 		"accepts OAuth tokens without verifying their signature, issuer or audience",
 		"set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience")
 }
 
-func noAuthorizer(s *private.Security) []weakness {
-	return weaknessIf(!s.Authorizer && (exposedLogins(s) || hasExposedListener(s) && s.ACLs > 0),
+func noAuthorizer(s *private.SecurityFacts) []weakness {
+	return weaknessIf(!s.Authorizer && (hasExposedAuthListener(s) || hasExposedListener(s) && s.ACLs > 0),
 		"ACLs are not enforced, so every client can perform any operation",
 		"add the existing users to super.users so that they keep their access, and "+
 			"set authorizer.class.name=karst. Then create ACLs for each user, and remove the user from super.users; "+
-			secureIt)
+			seeSecurityDocs)
 }
 
-func allowEveryone(s *private.Security) []weakness {
+func allowEveryone(s *private.SecurityFacts) []weakness {
 	if !s.Authorizer || !hasExposedListener(s) {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (c Cluster) hosts() string {
 				names = append(names, strings.Trim(addr[:colon], "[]"))
 			}
 		}
-		word := humanize.ShellWord(strings.Join(slices.Compact(names), ","))
+		word := humanize.ShellQuote(strings.Join(slices.Compact(names), ","))
 		if len(names) > 0 && !slices.Contains(words, word) {
 			words = append(words, word)
 		}
@@ -211,46 +211,46 @@ func (c Cluster) hosts() string {
 	return cmp.Or(strings.Join(words, " "), allHosts)
 }
 
-func clusterPortPlain(s *private.Security) []weakness {
-	return weaknessIf(s.Cluster.Exposed && !s.Cluster.Login, "the cluster port is unauthenticated, so anyone who can "+
+func clusterPortPlain(s *private.SecurityFacts) []weakness {
+	return weaknessIf(s.Cluster.Exposed && !s.Cluster.RequiresAuth, "the cluster port is unauthenticated, so anyone who can "+
 		"reach it has access to all records and metadata",
 		"create certificates with `kctl cluster certs "+allHosts+"`, and start each broker with the "+
-			"server.properties file generated for its host; "+secureIt)
+			"server.properties file generated for its host; "+seeSecurityDocs)
 }
 
-func noGossipKey(s *private.Security) []weakness {
-	return weaknessIf(s.Gossip.Exposed && !s.Gossip.Login, "gossip is unauthenticated, so anyone who can reach the "+
+func noGossipKey(s *private.SecurityFacts) []weakness {
+	return weaknessIf(s.Gossip.Exposed && !s.Gossip.RequiresAuth, "gossip is unauthenticated, so anyone who can reach the "+
 		"gossip port can disrupt the cluster",
-		"set karst.gossip.key.file; "+secureIt)
+		"set karst.gossip.key.file; "+seeSecurityDocs)
 }
 
-func httpPlain(s *private.Security) []weakness {
+func httpPlain(s *private.SecurityFacts) []weakness {
 	return weaknessIf(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
 		"the HTTP port accepts passwords without TLS, and the same passwords are valid on the Kafka listeners",
 		"use an https:// address in karst.http.addr, or bind the HTTP port to 127.0.0.1 behind a TLS proxy")
 }
 
-func httpOpen(s *private.Security) []weakness {
-	const fix = "bind karst.http.addr to 127.0.0.1, or enable authentication; " + secureIt
+func httpOpen(s *private.SecurityFacts) []weakness {
+	const fix = "bind karst.http.addr to 127.0.0.1, or enable authentication; " + seeSecurityDocs
 	switch {
 	case !s.HTTP.Exposed:
 		return nil
 	case s.ConsoleOpen:
 		return []weakness{{"the console lets unauthenticated users view records or make changes", fix}}
-	case !s.HTTP.Login:
+	case !s.HTTP.RequiresAuth:
 		return []weakness{{"the HTTP port shows topics and groups to unauthenticated users", fix}}
 	}
 	return weaknessIf(s.PublicMetrics, "/metrics exposes topic and group names to unauthenticated users",
 		"create a user for the metrics scraper, then remove karst.metrics.public")
 }
 
-func noAuditLog(s *private.Security) []weakness {
-	return weaknessIf(exposedLogins(s) && !s.Audit, "there is no audit log of authentication attempts, denied "+
+func noAuditLog(s *private.SecurityFacts) []weakness {
+	return weaknessIf(hasExposedAuthListener(s) && !s.Audit, "there is no audit log of authentication attempts, denied "+
 		"requests and changes",
 		"set karst.audit.log to a path or to stderr")
 }
 
-func dataReadable(s *private.Security) (out []weakness) {
+func dataReadable(s *private.SecurityFacts) (out []weakness) {
 	for _, dir := range s.ReadableData {
 		out = append(out, weakness{
 			"every user on the machine can read the records in " + dir, "on that machine, run " + restrictAccessAdvice(dir),
@@ -259,7 +259,7 @@ func dataReadable(s *private.Security) (out []weakness) {
 	return out
 }
 
-func secretsReadable(s *private.Security) (out []weakness) {
+func secretsReadable(s *private.SecurityFacts) (out []weakness) {
 	for _, file := range s.ReadableSecrets {
 		out = append(out, weakness{
 			"every user on the machine can read the secrets in " + file,
@@ -271,7 +271,7 @@ func secretsReadable(s *private.Security) (out []weakness) {
 }
 
 func restrictAccessAdvice(path string) string {
-	return "`chmod o-rwx " + humanize.ShellWord(path) + "`"
+	return "`chmod o-rwx " + humanize.ShellQuote(path) + "`"
 }
 
 // crlOutdated reports an outdated list of revoked certificates. Unlike the other security findings
@@ -298,13 +298,13 @@ func groupACLsIgnored(s *Snapshot) (out []Finding) {
 	for _, a := range s.Logs {
 		if a.Security != nil {
 			acls = max(acls, a.Security.GroupACLs)
-			if a.Security.ReadsGroups {
+			if a.Security.HasGroupClaims {
 				severity = Warning
 			}
 		}
 	}
-	out = securityCheck("", "", func(b *private.Security) []weakness {
-		return weaknessIf(b.Authorizer && !b.ReadsGroups && acls > 0, "ACLs for Group principals are not enforced, "+
+	out = securityCheck("", "", func(b *private.SecurityFacts) []weakness {
+		return weaknessIf(b.Authorizer && !b.HasGroupClaims && acls > 0, "ACLs for Group principals are not enforced, "+
 			"including Deny ACLs, because the broker does not read users' groups from OAuth tokens",
 			"set karst.sasl.oauthbearer.groups.claim.name on every broker, or delete the ACLs for Group principals")
 	}).run(s)

@@ -7,55 +7,55 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-type security = private.Security
+type security = private.SecurityFacts
 
 // secured reports brokers 1 to 3 as a review would like them, but for a change to brokers 2 and 3.
 func secured(change func(*security)) fault {
 	return func(s *Snapshot) {
-		safe := private.Port{Name: "L", Exposed: true, Encrypted: true, Login: true, Cleartext: true}
+		safe := private.PortSecurity{Name: "L", Exposed: true, Encrypted: true, RequiresAuth: true, Cleartext: true}
 		for _, id := range all {
 			report := &security{
-				Listeners: []private.Port{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true,
+				Listeners: []private.PortSecurity{safe}, HTTP: safe, Cluster: safe, Gossip: safe, Authorizer: true, Audit: true,
 			}
 			if id > 1 {
 				change(report)
 			}
-			s.Logs = append(s.Logs, private.Logs{Broker: id, Security: report})
+			s.Logs = append(s.Logs, private.DescribeLogsResponse{Broker: id, Security: report})
 		}
 	}
 }
 
-func listener(p private.Port) fault {
+func listener(p private.PortSecurity) fault {
 	p.Name, p.Exposed = "L", true
 	return secured(func(s *security) { s.Listeners[0] = p })
 }
 
-var weaknesses = []example{
+var weaknesses = []faultCase{
 	{
 		"listener-open", "info brokers 2, 3: listener L accepts remote connections without authentication and",
-		false, listener(private.Port{}),
+		false, listener(private.PortSecurity{}),
 	},
 	{"listener-open", ": karst.rest.addr accepts remote connections without", false, secured(func(s *security) {
-		s.Listeners = []private.Port{{Name: "karst.rest.addr", Exposed: true}}
+		s.Listeners = []private.PortSecurity{{Name: "karst.rest.addr", Exposed: true}}
 	})},
-	{"listener-open", "uses TLS, but", false, listener(private.Port{Encrypted: true})},
-	{"listener-unencrypted", "L does not use TLS", false, listener(private.Port{Login: true})},
-	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
+	{"listener-open", "uses TLS, but", false, listener(private.PortSecurity{Encrypted: true})},
+	{"listener-unencrypted", "L does not use TLS", false, listener(private.PortSecurity{RequiresAuth: true})},
+	{"password-in-clear", "PLAIN", false, listener(private.PortSecurity{RequiresAuth: true, Cleartext: true})},
 	{"no-trust-store", "any CA", false, secured(func(s *security) { s.Listeners[0].AnyCA = true })},
 	{"token-unverified", "without verifying their signature", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
 	{"no-authorizer", "ACLs are not enforced", false, secured(func(s *security) { s.Authorizer = false })},
 	{"group-acls-ignored", "info brokers 1, 2, 3: ACLs for Group principals", false, secured(func(s *security) { s.GroupACLs = 1 })},
 	{
 		"no-authorizer", "ACLs are not enforced", false,
-		secured(func(s *security) { s.Authorizer, s.Listeners[0].Login, s.ACLs = false, false, 1 }),
+		secured(func(s *security) { s.Authorizer, s.Listeners[0].RequiresAuth, s.ACLs = false, false, 1 }),
 	},
 	{"allow-everyone", "has no ACL", false, secured(func(s *security) { s.AllowIfNoACL = true })},
 	{"allow-everyone", "super user", false, secured(func(s *security) { s.AnonymousSuper = true })},
 	{"allow-everyone", "User:*", false, secured(func(s *security) { s.OpenACLs = 1 })},
-	{"cluster-port-plain", "all records", false, secured(func(s *security) { s.Cluster.Login = false })},
-	{"no-gossip-key", "gossip", false, secured(func(s *security) { s.Gossip.Login = false })},
+	{"cluster-port-plain", "all records", false, secured(func(s *security) { s.Cluster.RequiresAuth = false })},
+	{"no-gossip-key", "gossip", false, secured(func(s *security) { s.Gossip.RequiresAuth = false })},
 	{"http-plain", "https://", false, secured(func(s *security) { s.HTTP.Encrypted = false })},
-	{"http-open", "shows topics", false, secured(func(s *security) { s.HTTP.Login = false })},
+	{"http-open", "shows topics", false, secured(func(s *security) { s.HTTP.RequiresAuth = false })},
 	{"http-open", "view records", false, secured(func(s *security) { s.ConsoleOpen = true })},
 	{"http-open", "/metrics", false, secured(func(s *security) { s.PublicMetrics = true })},
 	{"no-audit-log", "no audit log", false, secured(func(s *security) { s.Audit = false })},
@@ -63,22 +63,22 @@ var weaknesses = []example{
 		"data-readable", `chmod o-rwx '/a b'\''s'`, false, secured(func(s *security) { s.ReadableData = []string{"/a b's"} }),
 	},
 	{"secret-readable", "in /key", false, secured(func(s *security) { s.ReadableSecrets = []string{"/key"} })},
-	{"security-unknown", "info broker 2", false, logs(private.Logs{Broker: 2})},
+	{"security-unknown", "info broker 2", false, logs(private.DescribeLogsResponse{Broker: 2})},
 	{"security-unknown", "only Karst", false, func(s *Snapshot) { s.Cluster = Cluster{} }},
 }
 
 func TestSecuredAndLocalBrokersHaveNoFinding(t *testing.T) {
 	for name, change := range map[string]func(*security){
 		"secured": func(*security) {},
-		"local":   func(s *security) { *s = security{Listeners: []private.Port{{}}, ConsoleOpen: true, ACLs: 1} },
+		"local":   func(s *security) { *s = security{Listeners: []private.PortSecurity{{}}, ConsoleOpen: true, ACLs: 1} },
 		"local with logins": func(s *security) {
-			weak := private.Port{Login: true, Cleartext: true, AnyToken: true}
-			*s = security{Listeners: []private.Port{weak}, HTTP: weak, Authorizer: true, AnonymousSuper: true}
+			weak := private.PortSecurity{RequiresAuth: true, Cleartext: true, AnyToken: true}
+			*s = security{Listeners: []private.PortSecurity{weak}, HTTP: weak, Authorizer: true, AnonymousSuper: true}
 		},
 	} {
-		s := sound()
+		s := healthySnapshot()
 		secured(change)(s)
-		if found := texts(s, ""); len(found) > 0 {
+		if found := findingTexts(s, ""); len(found) > 0 {
 			t.Errorf("%s: %q", name, found)
 		}
 	}
@@ -87,12 +87,12 @@ func TestSecuredAndLocalBrokersHaveNoFinding(t *testing.T) {
 // A warning would change the exit status of doctor for clusters that it has always passed.
 func TestWeaknessesAreOnlyInfo(t *testing.T) {
 	for _, c := range weaknesses {
-		s := sound()
+		s := healthySnapshot()
 		c.cause(s)
-		if slices.ContainsFunc(Examine(s, Checks()), func(f Finding) bool {
-			return f.Severity != Info || !AboutSecurity(f.ID)
+		if slices.ContainsFunc(RunChecks(s, Checks()), func(f Finding) bool {
+			return f.Severity != Info || !IsAboutSecurity(f.ID)
 		}) {
-			t.Errorf("%s: %q", c.id, texts(s, ""))
+			t.Errorf("%s: %q", c.id, findingTexts(s, ""))
 		}
 	}
 }

@@ -8,22 +8,22 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Parts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
+// SnapshotParts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
 // field Cluster is always filled.
-type Parts uint8
+type SnapshotParts uint8
 
 // The parts.
 const (
-	Topics       Parts = 1 << iota // Listeners and Topics
-	Logs                           // Logs and Silent
-	Disks                          // Disks and Growth; Karst's brokers report both in the Cluster
-	Transactions                   // Hanging
-	Mirrors                        // MirrorStatus
-	Store                          // Archive
-	Balance                        // Balance
-	Groups                         // Groups
+	PartTopics       SnapshotParts = 1 << iota // Listeners and Topics
+	PartLogs                                   // Logs and Silent
+	PartDisks                                  // Disks and Growth; Karst's brokers report both in the Cluster
+	PartTransactions                           // Hanging
+	PartMirrors                                // MirrorStatus
+	PartStore                                  // Archive
+	PartBalance                                // Balance
+	PartGroups                                 // Groups
 
-	AllParts Parts = 1<<iota - 1
+	AllParts SnapshotParts = 1<<iota - 1
 )
 
 // partNames says what each part holds, in their order.
@@ -37,24 +37,24 @@ type Snapshot struct {
 	Taken   time.Time  // on the gatherer's clock
 	Live    []Listener // the brokers that Metadata lists, by id
 	Topics  []Topic    // those that the user may describe, by name
-	Logs    []private.Logs
+	Logs    []private.DescribeLogsResponse
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
 	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
-	Crowded []Crowded        // see CrowdedDisks
+	Crowded []LowSpaceDisk   // see LowSpaceDisks
 	Hanging []private.OpenTxn
 	Groups  []private.GroupProgress // those that the user may describe
-	Gaps    []Gap
+	Gaps    []DataGap
 
 	// Gathered are the parts that were asked for. Gaps says what of them is missing.
-	Gathered Parts
+	Gathered SnapshotParts
 
 	GroupsLeftOut, LiveGroupsLeftOut int // see private.Lags
 	UnsureGroups                     []string
 
 	MirrorStatus []private.Mirror
-	Archive      Archive
-	Balance      private.Balance
+	Archive      ArchiveReports
+	Balance      private.BalanceStatus
 	// Later is a second snapshot, taken after a pause, or nil. Checks use it to rule out problems
 	// that end by themselves.
 	Later *Snapshot
@@ -101,23 +101,23 @@ func (d Disk) Used() float64 {
 	return 1 - float64(d.Usable)/float64(d.Total)
 }
 
-// SecondLook returns after which pause the second snapshot, Later, should be gathered for the
+// RecheckDelay returns after which pause the second snapshot, Later, should be gathered for the
 // checks. It is 0 if they need none.
-func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
+func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
 	for _, c := range checks {
-		if c.pause != nil {
-			pause = max(pause, c.pause(s))
+		if c.recheckDelay != nil {
+			delay = max(delay, c.recheckDelay(s))
 		}
 	}
-	return pause
+	return delay
 }
 
-// Settle is how long a replica, the metadata or a marker may be late without being reported.
-const Settle = 2 * time.Second
+// SettleTime is how long a replica, the metadata or a marker may be late without being reported.
+const SettleTime = 2 * time.Second
 
-func pauseIf(suspect bool) time.Duration {
+func recheckIf(suspect bool) time.Duration {
 	if suspect {
-		return Settle
+		return SettleTime
 	}
 	return 0
 }

@@ -11,31 +11,31 @@ import (
 // although it expects others, gossip meets another cluster, or the addresses that a client was
 // given answer with different cluster ids.
 
-// uniteClusters is the advice of all three findings about separate clusters. The brokers of the
+// separateClustersAdvice is the advice of all three findings about separate clusters. The brokers of the
 // other clusters must be stopped before an emptied broker starts, which would otherwise join
 // whichever cluster it meets first.
-const uniteClusters = "separate clusters cannot be merged. To end up with one cluster, choose the cluster to keep, " +
+const separateClustersAdvice = "separate clusters cannot be merged. To end up with one cluster, choose the cluster to keep, " +
 	"and copy the records that you need out of the others. Stop every broker of those other clusters, and only then " +
 	"move their data directories away. When you start those brokers again, they join the remaining cluster without " +
 	"their old data (see \"Separate clusters\" in docs/install.md). "
 
-// Contact is an address, and the cluster of the broker that has answered there.
-type Contact struct{ Addr, ClusterID string }
+// ContactedBroker is an address, and the cluster of the broker that has answered there.
+type ContactedBroker struct{ Addr, ClusterID string }
 
-// Split lists contacts that belong to more than one cluster. The cluster of the first is the one
+// SplitCluster lists contacts that belong to more than one cluster. The cluster of the first is the one
 // that is used and described.
-type Split []Contact
+type SplitCluster []ContactedBroker
 
-// SplitOf returns nil if all contacts belong to one cluster.
-func SplitOf(contacts []Contact) Split {
-	if !slices.ContainsFunc(contacts, func(c Contact) bool { return c.ClusterID != contacts[0].ClusterID }) {
+// DetectSplit returns nil if all contacts belong to one cluster.
+func DetectSplit(contacts []ContactedBroker) SplitCluster {
+	if !slices.ContainsFunc(contacts, func(c ContactedBroker) bool { return c.ClusterID != contacts[0].ClusterID }) {
 		return nil
 	}
 	return contacts
 }
 
-// Of lists the addresses of one cluster.
-func (s Split) Of(clusterID string) (addrs []string) {
+// AddrsOf lists the addresses of one cluster.
+func (s SplitCluster) AddrsOf(clusterID string) (addrs []string) {
 	for _, c := range s {
 		if c.ClusterID == clusterID && !slices.Contains(addrs, c.Addr) {
 			addrs = append(addrs, c.Addr)
@@ -45,10 +45,10 @@ func (s Split) Of(clusterID string) (addrs []string) {
 }
 
 // String names the clusters with their addresses.
-func (s Split) String() string {
+func (s SplitCluster) String() string {
 	var clusters []string
 	for _, c := range s {
-		text := fmt.Sprintf("%s at %s", c.ClusterID, strings.Join(s.Of(c.ClusterID), ", "))
+		text := fmt.Sprintf("%s at %s", c.ClusterID, strings.Join(s.AddrsOf(c.ClusterID), ", "))
 		if !slices.Contains(clusters, text) {
 			clusters = append(clusters, text)
 		}
@@ -63,7 +63,7 @@ func severalClusters(s *Snapshot) []Finding {
 	}
 	return []Finding{{
 		Severity: Critical, Subject: "the addresses", unhealthy: true, Evidence: s.Split.String(),
-		Fix: uniteClusters + "If the clusters are meant to be separate, configure each client with the addresses of " +
+		Fix: separateClustersAdvice + "If the clusters are meant to be separate, configure each client with the addresses of " +
 			"only one cluster",
 	}}
 }
@@ -75,7 +75,7 @@ func brokersAlone(s *Snapshot) (out []Finding) {
 				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
 				Evidence: fmt.Sprintf("the broker has formed a single-node cluster although karst.bootstrap.expect "+
 					"is %d; that setting applies only when the data directory is empty", m.Node.AloneOf),
-				Fix: uniteClusters + "If the broker is meant to run alone, remove karst.bootstrap.expect and " +
+				Fix: separateClustersAdvice + "If the broker is meant to run alone, remove karst.bootstrap.expect and " +
 					"restart the broker",
 			})
 		}
@@ -83,10 +83,10 @@ func brokersAlone(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// otherCluster reports brokers of another cluster that a broker has met. Only one at the broker's
+// foreignCluster reports brokers of another cluster that a broker has met. Only one at the broker's
 // own join addresses makes the cluster unhealthy. Anybody may connect from outside, and that must
 // not hold up a rolling restart.
-func otherCluster(s *Snapshot) (out []Finding) {
+func foreignCluster(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, other := range m.Node.Strangers {
 			evidence := "the broker is configured to join %s, but that address belongs to a different cluster, %s"
@@ -96,7 +96,7 @@ func otherCluster(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: !other.Visitor,
 				Evidence: fmt.Sprintf(evidence, other.Addr, other.ClusterID),
-				Fix: uniteClusters + "If the clusters are meant to be separate, make sure that each broker's --join " +
+				Fix: separateClustersAdvice + "If the clusters are meant to be separate, make sure that each broker's --join " +
 					"lists only brokers of its own cluster, and give each cluster its own --cluster-name",
 			})
 		}

@@ -20,7 +20,7 @@ func strayLogs(s *Snapshot) (out []Finding) {
 	for _, a := range s.Logs {
 		severity, replaced := Info, int64(0)
 		for _, strays := range a.Strays {
-			if strays.Replaced { // they go by themselves, so they make no warning of the others
+			if strays.UntilRebuilt { // they go by themselves, so they make no warning of the others
 				replaced += strays.Bytes
 			}
 		}
@@ -36,11 +36,11 @@ func strayLogs(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func strayFinding(a private.Logs, severity Severity, strays private.Strays) Finding {
+func strayFinding(a private.DescribeLogsResponse, severity Severity, strays private.StrayLogSummary) Finding {
 	prune := pruneCommand(a, strays)
 	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
 	expiry := "will be deleted automatically in " + humanize.Duration(left)
-	if strays.Replaced { // that needs nobody, and the advice for a full disk names them
+	if strays.UntilRebuilt { // that needs nobody, and the advice for a full disk names them
 		severity, expiry = Info, "will be deleted automatically when the new replica is in sync"
 	} else if strays.Kept {
 		expiry = "is never deleted automatically"
@@ -68,12 +68,12 @@ func strayFinding(a private.Logs, severity Severity, strays private.Strays) Find
 
 // pruneCommand deletes these strays of a broker and no others. If their topic has more, which may be
 // last copies, it names the directories.
-func pruneCommand(a private.Logs, strays private.Strays) string {
+func pruneCommand(a private.DescribeLogsResponse, strays private.StrayLogSummary) string {
 	names, flag := []string{strays.Topic}, ""
 	if strays.Kept {
 		flag = " --kept"
 	}
-	if len(strays.Paths) > 0 && slices.ContainsFunc(a.Strays, func(other private.Strays) bool {
+	if len(strays.Paths) > 0 && slices.ContainsFunc(a.Strays, func(other private.StrayLogSummary) bool {
 		return other.Topic == strays.Topic && other.Reason != strays.Reason && (strays.Kept || !other.Kept)
 	}) {
 		names = nil
@@ -83,7 +83,7 @@ func pruneCommand(a private.Logs, strays private.Strays) string {
 	}
 	var words string
 	for _, name := range names {
-		words += " " + humanize.ShellWord(name)
+		words += " " + humanize.ShellQuote(name)
 	}
 	if strings.HasPrefix(strays.Topic, "-") {
 		return fmt.Sprintf("`kctl broker prune %d%s --%s`", a.Broker, flag, words)
@@ -91,22 +91,22 @@ func pruneCommand(a private.Logs, strays private.Strays) string {
 	return fmt.Sprintf("`kctl broker prune %d%s%s`", a.Broker, words, flag)
 }
 
-// pruning begins the advice for a crowded disk with its largest stray logs, or returns "".
-func (s *Snapshot) pruning(d Crowded) (advice string, topics []string) {
-	at := slices.IndexFunc(s.Logs, func(a private.Logs) bool { return a.Broker == d.Broker })
+// pruneAdvice begins the advice for a crowded disk with its largest stray logs, or returns "".
+func (s *Snapshot) pruneAdvice(d LowSpaceDisk) (advice string, topics []string) {
+	at := slices.IndexFunc(s.Logs, func(a private.DescribeLogsResponse) bool { return a.Broker == d.Broker })
 	if at < 0 {
 		return "", nil
 	}
-	here := slices.DeleteFunc(slices.Clone(s.Logs[at].Strays), func(strays private.Strays) bool {
-		return !slices.ContainsFunc(strays.Paths, d.holds)
+	here := slices.DeleteFunc(slices.Clone(s.Logs[at].Strays), func(strays private.StrayLogSummary) bool {
+		return !slices.ContainsFunc(strays.Paths, d.containsLog)
 	})
-	slices.SortStableFunc(here, func(a, b private.Strays) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortStableFunc(here, func(a, b private.StrayLogSummary) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	var freed int64
-	for _, strays := range here[:min(len(here), namedLosses)] {
+	for _, strays := range here[:min(len(here), maxNamedLosses)] {
 		advice += fmt.Sprintf("run %s to free %s of stray log data, unless you need it: %s",
 			pruneCommand(s.Logs[at], strays), humanize.Size(strays.Bytes), strays.Reason)
 		topics = append(topics, strays.Topic)
-		if freed += strays.Bytes; freed > d.needs() {
+		if freed += strays.Bytes; freed > d.bytesToFree() {
 			return advice + ". Or ", topics
 		}
 		advice += ". For more space, "
@@ -114,8 +114,8 @@ func (s *Snapshot) pruning(d Crowded) (advice string, topics []string) {
 	return advice, topics
 }
 
-// holds reports whether a log's absolute path lies on the disk, whose own paths may be relative.
-func (d Crowded) holds(log string) bool {
+// containsLog reports whether a log's absolute path lies on the disk, whose own paths may be relative.
+func (d LowSpaceDisk) containsLog(log string) bool {
 	return slices.ContainsFunc(d.Paths, func(dir string) bool {
 		dir = filepath.Clean(dir)
 		return filepath.Dir(log) == dir ||
@@ -123,10 +123,10 @@ func (d Crowded) holds(log string) bool {
 	})
 }
 
-// rescueFromStrays begins the advice for a damaged log with the stray logs of its partition, such as
+// strayRecoveryAdvice begins the advice for a damaged log with the stray logs of its partition, such as
 // those of former replicas. It returns "" if there are none.
-func (s *Snapshot) rescueFromStrays(l private.Log) string {
-	places := s.straysOf(l.Topic, l.Partition, "run `kctl log dump --committed %[2]s` on the machine of broker %[1]d")
+func (s *Snapshot) strayRecoveryAdvice(l private.LogProblem) string {
+	places := s.strayLocations(l.Topic, l.Partition, "run `kctl log dump --committed %[2]s` on the machine of broker %[1]d")
 	if len(places) == 0 {
 		return ""
 	}
@@ -134,13 +134,13 @@ func (s *Snapshot) rescueFromStrays(l private.Log) string {
 		strings.Join(places, ", or ") + " (docs/operations.md shows how to produce them again). As for the corrupt log, "
 }
 
-// straysOf names the first stray logs of a partition. The format gets a broker and a path.
-func (s *Snapshot) straysOf(topic string, partition int32, format string) (places []string) {
+// strayLocations names the first stray logs of a partition. The format gets a broker and a path.
+func (s *Snapshot) strayLocations(topic string, partition int32, format string) (places []string) {
 	for _, a := range s.Logs {
 		for _, strays := range a.Strays {
 			for i, path := range strays.Paths {
-				if strays.Topic == topic && strays.Partitions[i] == partition && len(places) < namedLosses {
-					places = append(places, fmt.Sprintf(format, a.Broker, humanize.ShellWord(path)))
+				if strays.Topic == topic && strays.Partitions[i] == partition && len(places) < maxNamedLosses {
+					places = append(places, fmt.Sprintf(format, a.Broker, humanize.ShellQuote(path)))
 				}
 			}
 		}

@@ -15,9 +15,9 @@ import (
 // blocks read_committed consumers for good. The marker may have been lost after the producer was
 // told of a commit, so aborting is not always right: the advice follows what the coordinator knows.
 
-// Hangs reports whether no coordinator will end an open transaction. The caller reads the partition,
+// IsHanging reports whether no coordinator will end an open transaction. The caller reads the partition,
 // then the coordinator, then the partition again, so that t did not just begin or end.
-func Hangs(t private.OpenTxn) bool {
+func IsHanging(t private.OpenTxn) bool {
 	c := t.Coordinator
 	if c == nil || !c.Includes {
 		return true
@@ -28,17 +28,17 @@ func Hangs(t private.OpenTxn) bool {
 	return c.State == metadata.TxnOngoing.String() && c.Epoch > t.Epoch
 }
 
-// Consult returns open transactions together with their producers' state in the metadata. It leaves
+// WithCoordinatorState returns open transactions together with their producers' state in the metadata. It leaves
 // out transactions in deleted topics, and in mirrored topics, where the source cluster ends them.
 // It searches the transactional ids with an unfinished transaction first, and all ids only for the
 // producers that it has not found there.
-func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
+func WithCoordinatorState(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
 	known := map[int64]*metadata.Txn{}
 	for _, t := range open {
 		known[t.ProducerID] = nil
 	}
 	missing := len(known)
-	for _, ids := range []iter.Seq[*metadata.Txn]{im.BusyTxns(), im.Txns()} {
+	for _, ids := range []iter.Seq[*metadata.Txn]{im.ActiveTxns(), im.Txns()} {
 		for id := range ids {
 			if missing == 0 {
 				break
@@ -50,13 +50,13 @@ func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn)
 	}
 	for _, t := range open {
 		topic, ok := im.Topic(t.Topic)
-		if !ok || int(t.Partition) < len(topic.Partitions) && topic.Partitions[t.Partition].Copying.Foreign() {
+		if !ok || int(t.Partition) < len(topic.Partitions) && topic.Partitions[t.Partition].Ingest.SourceOwnsLog() {
 			continue
 		}
 		t.Coordinator = nil
 		if id := known[t.ProducerID]; id != nil {
 			includes := id.Has(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
-			t.Coordinator = &private.TxnKnowledge{
+			t.Coordinator = &private.CoordinatorTxnState{
 				State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version,
 			}
 		}
@@ -65,54 +65,54 @@ func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn)
 	return out
 }
 
-// Outcome is what the coordinator knows of how a hanging transaction was decided.
-type Outcome string
+// TxnOutcome is what the coordinator knows of how a hanging transaction was decided.
+type TxnOutcome string
 
 // The outcomes. The coordinator remembers only a producer's last transaction. That is certainly the
 // hanging one only if each transaction has an epoch of its own.
 const (
-	Committed         Outcome = "committed"
-	Aborted           Outcome = "aborted"
-	ProbablyCommitted Outcome = "probably committed"
-	ProbablyAborted   Outcome = "probably aborted"
-	Unknown           Outcome = "unknown"
+	TxnCommitted         TxnOutcome = "committed"
+	TxnAborted           TxnOutcome = "aborted"
+	TxnProbablyCommitted TxnOutcome = "probably committed"
+	TxnProbablyAborted   TxnOutcome = "probably aborted"
+	TxnOutcomeUnknown    TxnOutcome = "unknown"
 )
 
-// OutcomeOf is the outcome of a hanging transaction.
-func OutcomeOf(t private.OpenTxn) Outcome {
+// TxnOutcomeOf is the outcome of a hanging transaction.
+func TxnOutcomeOf(t private.OpenTxn) TxnOutcome {
 	c := t.Coordinator
 	if c == nil {
-		return Unknown
+		return TxnOutcomeUnknown
 	}
 	commit, abort := c.State == metadata.TxnCompleteCommit.String(), c.State == metadata.TxnCompleteAbort.String()
 	same, next := c.Epoch == t.Epoch, int(c.Epoch) == int(t.Epoch)+1
 	switch {
 	case commit && next && c.Version == 2:
-		return Committed
+		return TxnCommitted
 	case abort && next && c.Version == 2:
-		return Aborted
+		return TxnAborted
 	case commit && (same || next && c.Version < 0):
-		return ProbablyCommitted
+		return TxnProbablyCommitted
 	case abort && (same || next): // a timeout raises the epoch under every protocol
-		return ProbablyAborted
+		return TxnProbablyAborted
 	}
-	return Unknown
+	return TxnOutcomeUnknown
 }
 
 // ExplainHanging says what the coordinator knows of a hanging transaction, and how to end it.
 func ExplainHanging(t private.OpenTxn) (knows, fix string) {
 	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
-		humanize.ShellWord(t.Topic), t.Partition, t.Start)
+		humanize.ShellQuote(t.Topic), t.Partition, t.Start)
 	commit, abort := "`kctl txn commit "+where+"`", "`kctl txn abort "+where+"`"
 	const unless = "if the hanging transaction was the producer's last one, run "
-	switch OutcomeOf(t) {
-	case Committed:
+	switch TxnOutcomeOf(t) {
+	case TxnCommitted:
 		return "the coordinator committed the transaction, but the commit marker is missing", commit
-	case Aborted:
+	case TxnAborted:
 		return "the coordinator aborted the transaction, but the abort marker is missing", abort
-	case ProbablyCommitted:
+	case TxnProbablyCommitted:
 		return "the producer's last transaction, which is probably this one, was committed", unless + commit
-	case ProbablyAborted:
+	case TxnProbablyAborted:
 		return "the producer's last transaction, which is probably this one, was aborted", unless + abort
 	}
 	knows = "no transaction coordinator has a record of the producer"
@@ -137,13 +137,13 @@ func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
 	})
 }
 
-// hangingPause delays the second snapshot, which leaves time for the markers that a coordinator
+// hangingRecheckDelay delays the second snapshot, which leaves time for the markers that a coordinator
 // writes again after a start.
-func hangingPause(s *Snapshot) time.Duration { return pauseIf(len(s.Hanging) > 0) }
+func hangingRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.Hanging) > 0) }
 
-func hanging(s *Snapshot) (out []Finding) {
+func hangingTxns(s *Snapshot) (out []Finding) {
 	found := s.Hanging
-	if s.Later != nil && !slices.ContainsFunc(s.Later.Gaps, func(g Gap) bool { return g.What == HangingGap }) {
+	if s.Later != nil && !slices.ContainsFunc(s.Later.Gaps, func(g DataGap) bool { return g.What == HangingTxnsGap }) {
 		found = StillHanging(found, s.Later.Hanging)
 	}
 	for _, t := range found {

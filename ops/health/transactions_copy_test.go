@@ -9,11 +9,11 @@ import (
 )
 
 func TestTransactionsInACopyDoNotHang(t *testing.T) {
-	for want, state := range []*metadata.Copy{{Phase: metadata.CopyRunning}, nil} {
+	for want, state := range []*metadata.Ingest{{Phase: metadata.IngestRunning}, nil} {
 		im, _, err := metadata.Empty().Apply(1, metadata.CreateTopic{
-			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Copy: state,
+			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Ingest: state,
 		})
-		if got := Consult(im, []private.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {
+		if got := WithCoordinatorState(im, []private.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {
 			t.Errorf("with the copy state %v: %v, %v", state, got, err)
 		}
 	}

@@ -27,8 +27,8 @@ const (
 	recordLimit = 1
 	// renewVersion is the first version of ShareFetch whose locks can be renewed (KIP-1222).
 	renewVersion = 2
-	// gap acknowledges an offset that holds no record.
-	gap kgo.AckStatus = 0
+	// ackGap acknowledges an offset that holds no record.
+	ackGap kgo.AckStatus = 0
 )
 
 // session is the member's share session with one broker. Opening it again keeps the locks, but a
@@ -59,18 +59,18 @@ func (s *session) advance(err error) error {
 
 // Next acquires a record. It returns nil if none has come within about the given time. It asks one
 // broker after the other, and no fetch is under way when it has returned.
-func (m *Member) Next(ctx context.Context, patience time.Duration) (*Job, error) {
+func (m *Member) Next(ctx context.Context, maxWait time.Duration) (*Job, error) {
 	for began := time.Now(); ctx.Err() == nil; {
 		if job := m.takeAcquired(ctx); job != nil {
 			return job, nil
 		}
-		if err := m.groupError(); isLasting(err) {
+		if err := m.groupError(); isPermanent(err) {
 			return nil, err
 		}
-		if time.Since(began) >= patience {
+		if time.Since(began) >= maxWait {
 			break
 		}
-		if err := m.fetchFromNextBroker(ctx); isLasting(err) {
+		if err := m.fetchFromNextBroker(ctx); isPermanent(err) {
 			return nil, err
 		}
 	}
@@ -117,7 +117,7 @@ func (m *Member) fetchFromNextBroker(ctx context.Context) error {
 	}
 	s.failure, m.stale = err, m.stale || err != nil
 	if err != nil && len(m.acquired) == 0 { // a broker that hangs must not take most of the time
-		s.epoch, s.retryAt = openEpoch, time.Now().Add(max(retryPause, 2*time.Since(began)))
+		s.epoch, s.retryAt = openEpoch, time.Now().Add(max(retryBackoff, 2*time.Since(began)))
 	}
 	return err
 }
@@ -138,7 +138,7 @@ func (m *Member) fetch(ctx context.Context, s *session, partitions []partition, 
 	req.GroupID, req.MemberID, req.ShareSessionEpoch = &m.group, &m.id, s.epoch
 	resp, err := req.RequestWith(ctx, s.broker)
 	if err == nil {
-		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	return resp, s.advance(err)
 }
@@ -148,16 +148,16 @@ func (m *Member) collect(ctx context.Context, resp *kmsg.ShareFetchResponse, sen
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			job := Job{Topic: m.names[t.TopicID], Partition: p.Partition, topicID: t.TopicID}
-			job.locked(sent, resp.AcquisitionLockTimeoutMillis)
+			job.setLockDeadline(sent, resp.AcquisitionLockTimeoutMillis)
 			if resp.Version < renewVersion {
 				job.failure = errNoRenewal
 			}
-			err := fault.Kafka(p.ErrorCode, p.ErrorMessage)
+			err := fault.FromCode(p.ErrorCode, p.ErrorMessage)
 			if err == nil && len(p.AcquiredRecords) > 0 {
 				m.empty = 0
 				err = m.collectPartition(ctx, job, &p)
 			}
-			first = cmp.Or(first, fault.About(fmt.Sprintf("%s-%d", job.Topic, job.Partition), err))
+			first = cmp.Or(first, fault.Wrap(fmt.Sprintf("%s-%d", job.Topic, job.Partition), err))
 		}
 	}
 	return first
@@ -183,7 +183,7 @@ func (m *Member) collectPartition(ctx context.Context, job Job, p *kmsg.ShareFet
 			if found {
 				job.Value, job.Delivery = decoded.Records[i].Value, int(a.DeliveryCount)
 				m.acquired = append(m.acquired, new(job))
-			} else if m.send(ctx, &job, gap) != nil {
+			} else if m.send(ctx, &job, ackGap) != nil {
 				return nil // the rest comes again
 			}
 		}

@@ -40,8 +40,8 @@ func (j *Job) String() string {
 	return fmt.Sprintf("%s-%d offset %d, delivery %d", j.Topic, j.Partition, j.Offset, j.Delivery)
 }
 
-// locked counts from when the request was sent, since the broker's time began no earlier.
-func (j *Job) locked(sent time.Time, millis int32) {
+// setLockDeadline counts from when the request was sent, since the broker's time began no earlier.
+func (j *Job) setLockDeadline(sent time.Time, millis int32) {
 	if millis > 0 {
 		j.lockDuration = time.Duration(millis) * time.Millisecond
 	}
@@ -76,7 +76,7 @@ func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus
 	for {
 		// After a failure, a renewal finds out whether the lock still holds, also at a new leader.
 		err := m.send(ctx, job, status)
-		if err == nil || m.Renew(ctx, job) != nil || !tick.Sleep(ctx.Done(), retryPause) {
+		if err == nil || m.Renew(ctx, job) != nil || !tick.Sleep(ctx.Done(), retryBackoff) {
 			return err
 		}
 	}
@@ -112,13 +112,13 @@ func (m *Member) send(ctx context.Context, job *Job, status kgo.AckStatus) (err 
 	sent := time.Now()
 	resp, err := req.RequestWith(ctx, s.broker)
 	if err == nil {
-		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if s.advance(err) == nil {
 		err = outcomeOf(resp)
 	}
 	if err == nil && req.IsRenewAck {
-		job.locked(sent, resp.AcquisitionLockTimeoutMillis)
+		job.setLockDeadline(sent, resp.AcquisitionLockTimeoutMillis)
 	}
 	return err
 }
@@ -133,5 +133,5 @@ func outcomeOf(resp *kmsg.ShareAcknowledgeResponse) error {
 		strings.Contains(strings.ToLower(*p.ErrorMessage), "renew") {
 		return errNoRenewal
 	}
-	return fault.Kafka(p.ErrorCode, p.ErrorMessage)
+	return fault.FromCode(p.ErrorCode, p.ErrorMessage)
 }

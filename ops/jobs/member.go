@@ -32,8 +32,8 @@ import (
 const (
 	// requestTimeout bounds the requests that no lock bounds.
 	requestTimeout = 10 * time.Second
-	// retryPause follows a request that has failed.
-	retryPause = 200 * time.Millisecond
+	// retryBackoff follows a request that has failed.
+	retryBackoff = 200 * time.Millisecond
 	// leaveTimeout is short, since the brokers also notice a member that has just gone.
 	leaveTimeout = 3 * time.Second
 )
@@ -56,7 +56,7 @@ type Member struct {
 	group, id    string
 	topics       []string
 	stop         context.CancelFunc
-	beating      sync.WaitGroup
+	heartbeats   sync.WaitGroup
 	coordinator  *kgo.Broker // nil: unknown; only heartbeat uses it
 
 	names    map[[16]byte]string // of the topics
@@ -70,10 +70,10 @@ type Member struct {
 	empty    int    // fetches since the last record
 	acquired []*Job // more than one only from a broker that knows no hard limit of records
 
-	mu       sync.Mutex
-	assigned []partition
-	newEpoch bool  // since the leaders were last used; added partitions cause one
-	refusal  error // of the last heartbeat
+	mu           sync.Mutex
+	assigned     []partition
+	newEpoch     bool  // since the leaders were last used; added partitions cause one
+	heartbeatErr error // of the last heartbeat
 }
 
 // Join makes a member, which joins its group in the background and stays until Leave.
@@ -91,27 +91,27 @@ func Join(ctx context.Context, c ops.Client, group string, topics []string) (*Me
 	m := &Member{cl: cl, group: group, id: id.String(), topics: topics, sessions: map[int32]*session{}}
 	m.decompressor = kgo.DefaultDecompressor()
 	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
-	m.beating.Go(func() { m.stayInGroup(ctx) })
+	m.heartbeats.Go(func() { m.heartbeatLoop(ctx) })
 	return m, nil
 }
 
 // Leave releases the member's records, and leaves the group.
 func (m *Member) Leave(ctx context.Context) {
 	m.stop()
-	m.beating.Wait()
+	m.heartbeats.Wait()
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	_, _ = m.heartbeat(ctx, closeEpoch)
 	m.cl.Close() // the share sessions end with their connections
 }
 
-func (m *Member) stayInGroup(ctx context.Context) {
-	epoch, misses, backoff := int32(openEpoch), 0, tick.Backoff{First: retryPause / 2, Max: time.Second}
-	for pause := time.Duration(0); tick.Sleep(ctx.Done(), pause); {
+func (m *Member) heartbeatLoop(ctx context.Context) {
+	epoch, misses, backoff := int32(openEpoch), 0, tick.Backoff{First: retryBackoff / 2, Max: time.Second}
+	for delay := time.Duration(0); tick.Sleep(ctx.Done(), delay); {
 		resp, err := m.heartbeat(ctx, epoch)
-		pause, misses = backoff.Pause(misses), misses+1
+		delay, misses = backoff.Delay(misses), misses+1
 		m.mu.Lock()
-		m.refusal = fault.About("group "+m.group, err)
+		m.heartbeatErr = fault.Wrap("group "+m.group, err)
 		switch {
 		case err == nil:
 			m.newEpoch = m.newEpoch || resp.MemberEpoch != epoch
@@ -120,10 +120,10 @@ func (m *Member) stayInGroup(ctx context.Context) {
 				m.assigned = partitionsOf(resp.Assignment)
 			}
 			if len(m.assigned) > 0 {
-				pause, misses = max(retryPause, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
+				delay, misses = max(retryBackoff, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
 			}
-		case epoch != openEpoch && (transient.Commit(err) || errors.Is(err, kerr.GroupIDNotFound)):
-			epoch, m.assigned, m.refusal = openEpoch, nil, nil // the group has dropped the member
+		case epoch != openEpoch && (transient.CommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
+			epoch, m.assigned, m.heartbeatErr = openEpoch, nil, nil // the group has dropped the member
 		}
 		m.mu.Unlock()
 	}
@@ -151,7 +151,7 @@ func (m *Member) heartbeat(ctx context.Context, epoch int32) (*kmsg.ShareGroupHe
 	}
 	resp, err := req.RequestWith(ctx, m.coordinator)
 	if err == nil {
-		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
 		m.coordinator = nil
@@ -168,8 +168,8 @@ func partitionsOf(a *kmsg.ShareGroupHeartbeatResponseAssignment) (partitions []p
 	return partitions
 }
 
-// Trouble returns an error after which the member keeps trying, or nil if all is well.
-func (m *Member) Trouble() error {
+// RetriableError returns an error after which the member keeps trying, or nil if all is well.
+func (m *Member) RetriableError() error {
 	for broker := range m.partitionsByLeader() {
 		if err := m.session(broker).failure; err != nil {
 			return err
@@ -181,17 +181,17 @@ func (m *Member) Trouble() error {
 func (m *Member) groupError() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.refusal
+	return m.heartbeatErr
 }
 
-// isLasting reports whether every new attempt would meet the error again. UNKNOWN_SERVER_ERROR is
+// isPermanent reports whether every new attempt would meet the error again. UNKNOWN_SERVER_ERROR is
 // a broker's answer while a share partition has no state.
-func isLasting(err error) bool {
+func isPermanent(err error) bool {
 	switch code, _ := errors.AsType[*kerr.Error](err); code {
 	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
 		return false
 	}
-	return err != nil && !transient.Poll(&kgo.ErrGroupSession{Err: err})
+	return err != nil && !transient.PollError(&kgo.ErrGroupSession{Err: err})
 }
 
 // partitionsByLeader returns the partitions to fetch from. There are none while the member has no
@@ -213,7 +213,7 @@ func (m *Member) partitionsByLeader() map[int32][]partition {
 
 // findLeaders renews the leaders if they are in doubt. If that fails, the known ones stay.
 func (m *Member) findLeaders(ctx context.Context, timeout time.Duration) {
-	if !m.stale || time.Since(m.lookedUp) < retryPause {
+	if !m.stale || time.Since(m.lookedUp) < retryBackoff {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -54,14 +54,14 @@ func FromImage(t *metadata.Topic, partition int32) ops.PartitionLog {
 // Transport sends a request to a broker and returns the response.
 type Transport func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error)
 
-// Once returns a Transport that sends each request through a client, without retries.
-func Once(cl *kgo.Client) Transport {
+// NoRetry returns a Transport that sends each request through a client, without retries.
+func NoRetry(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).Request(ctx, req)
 	}
 }
 
-// Retrying is Once, but lets the client repeat a request whose connection fails.
+// Retrying is NoRetry, but lets the client repeat a request whose connection fails.
 func Retrying(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).RetriableRequest(ctx, req)
@@ -142,10 +142,10 @@ func (r Reader) Offsets(ctx context.Context, logs []ops.PartitionLog, timestamp 
 		req := kmsg.NewPtrListOffsetsRequest()
 		req.Version, req.IsolationLevel = listOffsetsVersion, r.isolationLevel()
 		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: logs[0].Topic, Partitions: asked}}
-		answer, err := r.send(ctx, leader, req)
-		resp, _ := answer.(*kmsg.ListOffsetsResponse)
+		raw, err := r.send(ctx, leader, req)
+		resp, _ := raw.(*kmsg.ListOffsetsResponse)
 		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(asked) {
-			failure = &PartitionError{asked[0].Partition, cmp.Or(err, fault.ErrNoAnswer)}
+			failure = &PartitionError{asked[0].Partition, cmp.Or(err, fault.ErrNoResult)}
 			continue
 		}
 		for _, p := range resp.Topics[0].Partitions {
@@ -195,17 +195,17 @@ func (r Reader) FetchRequest(positions []Position) *kmsg.FetchRequest {
 	return req
 }
 
-// Fetched is what a fetch response says about one partition.
-type Fetched = kmsg.FetchResponseTopicPartition
+// FetchResult is what a fetch response says about one partition.
+type FetchResult = kmsg.FetchResponseTopicPartition
 
 // FetchAll sends the FetchRequest for some positions, and returns their answers in the same order.
 // An answer is nil if the response leaves its partition out, and it may have an error code.
-func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*Fetched, error) {
-	answer, err := r.send(ctx, positions[0].Leader, r.FetchRequest(positions))
+func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*FetchResult, error) {
+	raw, err := r.send(ctx, positions[0].Leader, r.FetchRequest(positions))
 	if err != nil {
 		return nil, err
 	}
-	resp, all := answer.(*kmsg.FetchResponse), make([]*Fetched, len(positions))
+	resp, all := raw.(*kmsg.FetchResponse), make([]*FetchResult, len(positions))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			i := slices.IndexFunc(positions, func(at Position) bool { // newer versions name topics by id
@@ -219,15 +219,15 @@ func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*Fetched,
 	return all, kerr.ErrorForCode(resp.ErrorCode)
 }
 
-// ErrLeftOut means that a fetch response omits the partition, as the response to a throttled fetch
+// ErrPartitionOmitted means that a fetch response omits the partition, as the response to a throttled fetch
 // does.
-var ErrLeftOut = errors.New("the broker returned no records; a quota may have been exceeded")
+var ErrPartitionOmitted = errors.New("the broker returned no records; a quota may have been exceeded")
 
 // Fetch reads one partition from an offset on. The partition's error code is returned as an error.
-func (r Reader) Fetch(ctx context.Context, log ops.PartitionLog, offset int64) (*Fetched, error) {
+func (r Reader) Fetch(ctx context.Context, log ops.PartitionLog, offset int64) (*FetchResult, error) {
 	all, err := r.FetchAll(ctx, []Position{At(log, offset)})
 	if err != nil || all[0] == nil {
-		return nil, cmp.Or(err, ErrLeftOut)
+		return nil, cmp.Or(err, ErrPartitionOmitted)
 	}
 	return all[0], kerr.ErrorForCode(all[0].ErrorCode)
 }

@@ -29,11 +29,11 @@ func TestOffsetsAsksEachLeaderOnceAndKeepsWhatItGets(t *testing.T) {
 			if q.IsolationLevel != 1 || p.CurrentLeaderEpoch != 7 || p.Timestamp != End {
 				t.Errorf("the request is %+v", q)
 			}
-			answer := kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Offset: int64(leader)}
+			raw := kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Offset: int64(leader)}
 			if p.Partition == 3 {
-				answer.ErrorCode = kerr.OffsetNotAvailable.Code
+				raw.ErrorCode = kerr.OffsetNotAvailable.Code
 			}
-			topic.Partitions = append(topic.Partitions, answer)
+			topic.Partitions = append(topic.Partitions, raw)
 		}
 		return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{topic}}, nil
 	}
@@ -61,7 +61,7 @@ func TestFetchAllMatchesAnswersByNameOrByID(t *testing.T) {
 				}
 				for _, p := range asked.Partitions {
 					if p.Partition != 1 && p.CurrentLeaderEpoch == -1 && p.LastFetchedEpoch == -1 {
-						topic.Partitions = append(topic.Partitions, Fetched{HighWatermark: p.FetchOffset})
+						topic.Partitions = append(topic.Partitions, FetchResult{HighWatermark: p.FetchOffset})
 					}
 				}
 				resp.Topics = append(resp.Topics, topic)
@@ -73,7 +73,7 @@ func TestFetchAllMatchesAnswersByNameOrByID(t *testing.T) {
 		if err != nil || all[0].HighWatermark != 10 || all[1] != nil || all[2].HighWatermark != 30 {
 			t.Errorf("by id %t: %+v, %v", byID, all, err)
 		}
-		if _, err := r.Fetch(t.Context(), logOf("a", 1, 1), 0); !errors.Is(err, ErrLeftOut) {
+		if _, err := r.Fetch(t.Context(), logOf("a", 1, 1), 0); !errors.Is(err, ErrPartitionOmitted) {
 			t.Errorf("by id %t: %v", byID, err)
 		}
 	}
@@ -88,12 +88,12 @@ func TestAWalkEndsSilentlyAtATruncatedBatchButNotAtADamagedOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	damaged := slices.Clone(whole)
-	damaged[len(damaged)-2]++
-	for want, tail := range map[string]batch.Batch{"[1 2]": whole[:len(whole)-1], "[1 2 error]": damaged} {
+	corrupt := slices.Clone(whole)
+	corrupt[len(corrupt)-2]++
+	for want, tail := range map[string]batch.Batch{"[1 2]": whole[:len(whole)-1], "[1 2 error]": corrupt} {
 		var got []any
 		d := NewDecoder(ops.TopicPartition{}, 0)
-		for b, err := range Batches(&Fetched{RecordBatches: slices.Concat(whole, tail)}) {
+		for b, err := range Batches(&FetchResult{RecordBatches: slices.Concat(whole, tail)}) {
 			if err != nil {
 				got = append(got, "error")
 				continue

@@ -30,7 +30,7 @@ func genBatch(t *rapid.T) Batch {
 	if err != nil {
 		t.Fatal(err)
 	}
-	copy(b.Payload(), reuse.Damage(t, b.Payload()))
+	copy(b.Payload(), reuse.MaybeCorrupt(t, b.Payload()))
 	return Batch{Batch: b}
 }
 

@@ -14,7 +14,7 @@ import (
 
 // AbortFilter returns the filter for the batches of f. Only the response to a read_committed fetch
 // lists aborted transactions.
-func AbortFilter(f *Fetched) (filter batch.AbortFilter) {
+func AbortFilter(f *FetchResult) (filter batch.AbortFilter) {
 	for _, t := range f.AbortedTransactions {
 		filter.Add(t.ProducerID, t.FirstOffset)
 	}
@@ -29,7 +29,7 @@ type Batch struct {
 
 // Batches yields the batches of f, also markers and batches that compaction has emptied. It ends
 // silently at a batch that the fetch's limit has truncated, and with an error at a damaged one.
-func Batches(f *Fetched) iter.Seq2[Batch, error] {
+func Batches(f *FetchResult) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		filter := AbortFilter(f)
 		b, rest, err := batch.Next(f.RecordBatches)
@@ -93,7 +93,7 @@ func (d *Decoder) Err() error { return d.reader.Err() }
 // FirstRecord returns the first record of f, from an offset on, that a consumer would get. If there
 // is none, next is the offset to fetch next. It decodes with franz-go, because another cluster may
 // send the message formats from before batches.
-func (r Reader) FirstRecord(f *Fetched, from int64) (first *kgo.Record, next int64) {
+func (r Reader) FirstRecord(f *FetchResult, from int64) (first *kgo.Record, next int64) {
 	o := kgo.ProcessFetchPartitionOpts{Offset: from}
 	if r.Committed {
 		o.IsolationLevel = kgo.ReadCommitted()

@@ -50,12 +50,12 @@ func TestHiddenTopicsAreNotTakenForOpenOrGivenUp(t *testing.T) {
 		failover    bool
 		state, want string
 	}{
-		{false, private.Stopped, "result is unknown"},
-		{true, private.Stopping, "false <nil>"},
-		{true, private.Stopped, "true <nil>"},
+		{false, private.StateStopped, "result is unknown"},
+		{true, private.StateStopping, "false <nil>"},
+		{true, private.StateStopped, "true <nil>"},
 	} {
 		e := endWatch{failover: tt.failover, topics: []string{"a"}}
-		m := private.Mirror{Topics: []private.MirrorTopic{{Name: private.Hidden, State: tt.state}}}
+		m := private.Mirror{Topics: []private.MirrorTopic{{Name: private.HiddenName, State: tt.state}}}
 		if got := fmt.Sprint(e.update(m, time.Unix(0, 0))); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
@@ -68,7 +68,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 		sourceError string
 		want        bool
 	}{{0, "", true}, {10, "", true}, {11, "", false}, {-1, "", false}, {0, "connection refused", false}} {
-		m := mirrorIn(private.Mirroring)
+		m := mirrorIn(private.StateMirroring)
 		m.LagRecords, m.SourceError = tt.lag, tt.sourceError
 		if got, err := CaughtUp(m, 10, 0); got != tt.want || err != nil {
 			t.Errorf("%+v: %v, %v", tt, got, err)
@@ -79,7 +79,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 func TestNotesNameWhatTheFiguresHide(t *testing.T) {
 	m := private.Mirror{Name: "old", SourceError: "connection refused", PolledMs: 5000, Topics: []private.MirrorTopic{{
 		Name: "a", PartitionCount: 3, LateRecords: 2, Partitions: []private.MirrorPartition{{Partition: 1, Missed: 7}},
-		Pending: []private.MirrorPending{
+		Pending: []private.MirrorPendingDeletion{
 			{Partition: 0, Start: 9, DueAtMs: 9_000_000},
 			{Partition: 2, Start: 9, DueAtMs: 60_000},
 			{Setting: "retention.ms", Value: "1", DueAtMs: 7_200_000},
@@ -100,9 +100,9 @@ pending: a: the source has deleted old records in 2 of 3 partitions; the mirror 
 }
 
 func TestReasonsOfAnEndedCutoverAreCalledPast(t *testing.T) {
-	m := private.Mirror{State: private.Mirroring, Waiting: []private.MirrorNote{{Text: "g has members"}}}
+	m := private.Mirror{State: private.StateMirroring, Waiting: []private.MirrorNote{{Text: "g has members"}}}
 	for state, want := range map[string]string{
-		private.Stopping: "g has members", private.Mirroring: "the last cutover did not complete: g has members",
+		private.StateStopping: "g has members", private.StateMirroring: "the last cutover did not complete: g has members",
 	} {
 		m.Topics = []private.MirrorTopic{{Name: "t", State: state}}
 		if got := Notes(m, time.Unix(0, 0)); len(got) != 1 || got[0].Text != want {

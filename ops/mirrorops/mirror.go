@@ -29,17 +29,17 @@ type Client struct{ ops.Client }
 
 // Describe returns the status of all mirrors, or of the one that q names.
 func (c Client) Describe(ctx context.Context, q private.MirrorsRequest) (private.Mirrors, error) {
-	answer, err := ops.RetryLostBroker(ctx, c.Client, func() (private.Mirrors, error) {
-		b, err := c.BrokerWith(ctx, private.DescribeMirrorsKey, ErrUnsupported)
+	resp, err := ops.RetryLostBroker(ctx, c.Client, func() (private.Mirrors, error) {
+		b, err := c.BrokerSupporting(ctx, private.DescribeMirrorsKey, ErrUnsupported)
 		if err != nil {
 			return private.Mirrors{}, err
 		}
 		return private.DescribeMirrors.Call(ctx, b, q)
 	})
 	if err == nil {
-		err = refusalError(answer.Failure)
+		err = rejectionError(resp.Failure)
 	}
-	return answer, err
+	return resp, err
 }
 
 // Status returns the status of one mirror. It lists all partitions, or only those with an error.
@@ -66,7 +66,7 @@ func (c Client) status(ctx context.Context, q private.MirrorsRequest) (private.M
 func (c Client) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
 	plan, err := callWithFullTimeout(ctx, c, private.CreateMirror, private.CreateMirrorKey, q)
 	if err == nil {
-		err = refusalError(plan.Failure)
+		err = rejectionError(plan.Failure)
 	}
 	return plan, err
 }
@@ -75,16 +75,16 @@ func (c Client) Create(ctx context.Context, q private.CreateMirrorRequest) (priv
 func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) error {
 	var names []string
 	for _, t := range plan.Topics {
-		if t.Refused == "" {
+		if t.RejectReason == "" {
 			names = append(names, t.Name)
 		}
 	}
 	return c.WaitForLeaders(ctx, names)
 }
 
-// Action returns q as a change, which stores the brokers' answer in changed.
-func (c Client) Action(q private.ChangeMirrorRequest, changed *private.MirrorChanged) ops.Change {
-	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+// ActionChange returns q as a change, which stores the brokers' answer in changed.
+func (c Client) ActionChange(q private.ChangeMirrorRequest, changed *private.ChangeMirrorResponse) ops.Change {
+	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		if q.Action == private.MirrorResume {
 			c.WarnOfPendingDeletions(ctx, q.Name)
 		}
@@ -92,7 +92,7 @@ func (c Client) Action(q private.ChangeMirrorRequest, changed *private.MirrorCha
 		*changed, err = c.Change(ctx, q)
 		return err
 	}, c.WaitForMetadata)
-	ch.Word = q.Name
+	ch.ApprovalWord = q.Name
 	return ch
 }
 
@@ -114,12 +114,12 @@ func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) private
 }
 
 // Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.
-func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
-	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (private.MirrorChanged, error) {
+func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.ChangeMirrorResponse, error) {
+	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (private.ChangeMirrorResponse, error) {
 		return callWithFullTimeout(ctx, c, private.ChangeMirror, private.ChangeMirrorKey, q)
 	})
 	if err == nil {
-		err = refusalError(changed.Failure)
+		err = rejectionError(changed.Failure)
 	}
 	return changed, err
 }
@@ -133,7 +133,7 @@ func callWithFullTimeout[Q, A any](ctx context.Context, c Client, m private.Meth
 		return a, err
 	}
 	defer c.Kafka.Close()
-	b, err := c.BrokerWith(ctx, key, ErrUnsupported)
+	b, err := c.BrokerSupporting(ctx, key, ErrUnsupported)
 	if err != nil {
 		return a, err
 	}
@@ -142,17 +142,17 @@ func callWithFullTimeout[Q, A any](ctx context.Context, c Client, m private.Meth
 
 const listAdvice = "run `kctl mirror list` to see the mirrors"
 
-// refusalError turns a broker's failure into an error. The Kafka error code only decides the
+// rejectionError turns a broker's failure into an error. The Kafka error code only decides the
 // error's kind: the code's name and the usual advice would refer to topics or to this cluster,
 // although the failure is about the mirror or its source.
-func refusalError(f private.Failure) error {
+func rejectionError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil
 	}
 	err := &fault.Error{Text: f.Reason}
 	switch code := kerr.ErrorForCode(f.Code); {
 	case fault.IsDenied(code):
-		return fault.Kafka(f.Code, &f.Reason)
+		return fault.FromCode(f.Code, &f.Reason)
 	case isAny(code, kerr.ResourceNotFound, kerr.UnknownTopicOrPartition):
 		err.Kind, err.Advice = fault.NotFound, listAdvice
 	case isAny(code, kerr.DuplicateResource, kerr.TopicAlreadyExists):

@@ -59,12 +59,12 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
 			"the source rejects writes to %d of the mirror's topics, because of a cutover with --freeze; a failback "+
 				"(`kctl mirror back %s`) unblocks the writes",
-			frozen, humanize.ShellWord(m.Name))})
+			frozen, humanize.ShellQuote(m.Name))})
 	}
-	for _, f := range mirror.FilterFaults(m.Settings) {
+	for _, f := range mirror.InvalidFilters(m.Settings) {
 		notes = append(notes, Note{Kind: "warning", Text: f.Text + ", so the mirror may copy more than intended"})
 	}
-	return append(notes, Omissions(m.MirrorExtras)...)
+	return append(notes, Omissions(m.MirrorMetadata)...)
 }
 
 func problemNotes(t private.MirrorTopic) (notes []Note) {
@@ -73,7 +73,7 @@ func problemNotes(t private.MirrorTopic) (notes []Note) {
 	}
 	for _, p := range t.Partitions {
 		switch {
-		case p.State == private.Failed:
+		case p.State == private.StateFailed:
 			add("failed", "%s-%d: %s", t.Name, p.Partition, p.Error)
 		case p.Error != "":
 			add("retrying", "%s-%d: %s", t.Name, p.Partition, p.Error)
@@ -124,12 +124,12 @@ func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 
 // Omissions returns notes about what a mirror, existing or planned, does not copy, so that the
 // operator must do it.
-func Omissions(x private.MirrorExtras) []Note {
+func Omissions(x private.MirrorMetadata) []Note {
 	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n private.MirrorNote) bool {
-		return n.Kind == "" || n.Kind == private.NoteUncopied
+		return n.Kind == "" || n.Kind == private.NoteNotMirrored
 	})
-	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(private.NoteUncopied)), ofKind("warning", warnings),
-		ofKind("missing-right", x.MissingRights), ofKind("skipped", x.SkippedOfKind("")),
+	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(private.NoteNotMirrored)), ofKind("warning", warnings),
+		ofKind("missing-right", x.MissingPermissions), ofKind("skipped", x.SkippedOfKind("")),
 		ofKind("access", x.AccessEffects))
 	if len(x.UsersToCreate) > 0 {
 		notes = append(notes, Note{

@@ -9,16 +9,16 @@ import (
 )
 
 func TestFewerReplicasAreALoss(t *testing.T) {
-	move := func(topic string, partition int32, to ...int32) ReplicaMove {
+	reassignment := func(topic string, partition int32, to ...int32) PartitionReassignment {
 		tp := ops.TopicPartition{Topic: topic, Partition: partition}
-		return ReplicaMove{TopicPartition: tp, From: []int32{1, 2, 3}, To: to}
+		return PartitionReassignment{TopicPartition: tp, From: []int32{1, 2, 3}, To: to}
 	}
-	ch := Plan{Moves: []ReplicaMove{
-		move("a", 0, 4, 5, 6), move("a", 1, 1, 2, 3, 4), move("b", 0, 1, 2), move("b", 1, 3), move("b", 2, 2, 4),
+	ch := Plan{Reassignments: []PartitionReassignment{
+		reassignment("a", 0, 4, 5, 6), reassignment("a", 1, 1, 2, 3, 4), reassignment("b", 0, 1, 2), reassignment("b", 1, 3), reassignment("b", 2, 2, 4),
 	}}.Change(ops.Client{}, 0, nil)
 	lines, err := ch.Losses(t.Context())
 	want := regexp.MustCompile(`^2 partitions of b will be reduced from 3 replicas to 2\nb-1 .* to 1, .* brokers 1 and 2; writes with acks=all.*$`)
-	if err != nil || !want.MatchString(strings.Join(lines, "\n")) || ch.Word != "b" || !ch.Ordered {
+	if err != nil || !want.MatchString(strings.Join(lines, "\n")) || ch.ApprovalWord != "b" || !ch.Explicit {
 		t.Errorf("%q, %v, %+v", lines, err, ch)
 	}
 }

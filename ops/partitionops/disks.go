@@ -20,7 +20,7 @@ import (
 
 // DirMove is a replica that goes to another log directory of its broker.
 type DirMove struct {
-	ReplicaPlace
+	PartitionReplica
 	To      string
 	Bytes   int64
 	Running bool // it had begun before the plan was made
@@ -39,7 +39,7 @@ func DescribeDirMoves(moves []DirMove) string {
 // planDirMoves evens out the disks of a broker with the replicas that stay on it. While such moves
 // run there it returns only those, because the free space does not show their outcome yet.
 func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
-	moves []ReplicaMove,
+	moves []PartitionReassignment,
 ) (out []DirMove) {
 	leaves := map[ops.TopicPartition]bool{}
 	for _, m := range moves {
@@ -53,7 +53,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 				switch tp := (ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}); {
 				case leaves[tp]:
 				case p.IsFuture:
-					out = append(out, DirMove{ReplicaPlace: ReplicaPlace{tp, id}, To: d.Dir, Running: true})
+					out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: d.Dir, Running: true})
 				default:
 					sizes[tp] = p.Size
 					logs = append(logs, planner.Log{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
@@ -70,7 +70,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 		}
 		for _, l := range planner.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
 			tp := ops.TopicPartition{Topic: l.Topic, Partition: l.Index}
-			out = append(out, DirMove{ReplicaPlace: ReplicaPlace{tp, id}, To: l.Dir})
+			out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: l.Dir})
 		}
 	}
 	for i, m := range out {
@@ -81,12 +81,12 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 
 // start starts all moves of the plan. The throttle is for those between brokers.
 func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err error) {
-	if len(p.Moves) > 0 {
-		err = StartThrottled(ctx, c, p.Moves, throttle)
+	if len(p.Reassignments) > 0 {
+		err = StartThrottled(ctx, c, p.Reassignments, throttle)
 	}
 	for _, m := range p.DirMoves {
 		if err == nil && !m.Running { // a second request would begin the copy anew
-			err = fault.About(m.String(), StartDirMove(ctx, c, m.ReplicaPlace, m.To))
+			err = fault.Wrap(m.String(), StartDirMove(ctx, c, m.PartitionReplica, m.To))
 		}
 	}
 	return err
@@ -95,7 +95,7 @@ func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err erro
 // WaitForDirMoves waits until each replica is in its new directory. A broker gives a move up after
 // an error, and forgets it in a restart.
 func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
-	stopped := map[ReplicaPlace]bool{} // one look proves nothing: directories are described one by one
+	stopped := map[PartitionReplica]bool{} // one look proves nothing: directories are described one by one
 	for left := slices.Clone(moves); len(left) > 0; {
 		if !tick.Sleep(ctx.Done(), time.Second/2) {
 			if errors.Is(ctx.Err(), context.Canceled) {
@@ -108,17 +108,17 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 			}
 		}
 		dirs := ReplicaDirs(ctx, c)
-		left = slices.DeleteFunc(left, func(m DirMove) bool { return dirs[m.ReplicaPlace].Now == m.To })
+		left = slices.DeleteFunc(left, func(m DirMove) bool { return dirs[m.PartitionReplica].Now == m.To })
 		for _, m := range left {
-			at := dirs[m.ReplicaPlace]
+			at := dirs[m.PartitionReplica]
 			stays := at.Now != "" && at.Next != m.To
-			if stays && stopped[m.ReplicaPlace] {
+			if stays && stopped[m.PartitionReplica] {
 				return &fault.Error{
-					Kind: fault.Conflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.ReplicaPlace, m.To),
+					Kind: fault.Conflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.PartitionReplica, m.To),
 					Advice: "run `kctl doctor` to check for failures, then run the command again to create a new plan",
 				}
 			}
-			stopped[m.ReplicaPlace] = stays
+			stopped[m.PartitionReplica] = stays
 		}
 	}
 	return nil
@@ -128,12 +128,12 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 type ReplicaDir struct{ Now, Next string }
 
 // ReplicaDirs finds the directories of the replicas on the brokers that answer.
-func ReplicaDirs(ctx context.Context, c ops.Client) map[ReplicaPlace]ReplicaDir {
-	out := map[ReplicaPlace]ReplicaDir{}
+func ReplicaDirs(ctx context.Context, c ops.Client) map[PartitionReplica]ReplicaDir {
+	out := map[PartitionReplica]ReplicaDir{}
 	all, _ := c.Admin.DescribeAllLogDirs(ctx, nil)
 	all.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			place := ReplicaPlace{
+			place := PartitionReplica{
 				Topic: p.Topic, Partition: p.Partition, Broker: d.Broker,
 			}
 			dir := out[place]
@@ -149,7 +149,7 @@ func ReplicaDirs(ctx context.Context, c ops.Client) map[ReplicaPlace]ReplicaDir 
 }
 
 // StartDirMove asks one broker to take one replica to another of its directories.
-func StartDirMove(ctx context.Context, c ops.Client, r ReplicaPlace, dir string) error {
+func StartDirMove(ctx context.Context, c ops.Client, r PartitionReplica, dir string) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
 		Dir:    dir,

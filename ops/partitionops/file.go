@@ -12,27 +12,27 @@ import (
 // ReassignmentFile is the JSON file format of kafka-reassign-partitions.
 type ReassignmentFile struct {
 	Version    int                     `json:"version"`
-	Partitions []ReassignmentPartition `json:"partitions" required:"true"`
+	Partitions []ReassignmentFileEntry `json:"partitions" required:"true"`
 }
 
-type ReassignmentPartition struct {
+type ReassignmentFileEntry struct {
 	Topic     string   `json:"topic" required:"true"`
 	Partition int32    `json:"partition" required:"true"`
 	Replicas  []int32  `json:"replicas" required:"true"`
 	LogDirs   []string `json:"log_dirs,omitempty"`
 }
 
-// Reassignment is a parsed ReassignmentFile. A replica that is not in Dirs may use any log directory.
-type Reassignment struct {
+// ReassignmentSpec is a parsed ReassignmentFile. A replica that is not in Dirs may use any log directory.
+type ReassignmentSpec struct {
 	Replicas map[ops.TopicPartition][]int32
-	Dirs     map[ReplicaPlace]string
-	// Mistakes are errors in the file itself. CheckPlan reports them together with its own.
-	Mistakes []error
+	Dirs     map[PartitionReplica]string
+	// Errors are errors in the file itself. CheckPlan reports them together with its own.
+	Errors []error
 }
 
-func (f ReassignmentFile) Plan() Reassignment {
-	out := Reassignment{Replicas: map[ops.TopicPartition][]int32{}, Dirs: map[ReplicaPlace]string{}}
-	wrong := func(format string, args ...any) { out.Mistakes = append(out.Mistakes, fault.Invalidf(format, args...)) }
+func (f ReassignmentFile) Plan() ReassignmentSpec {
+	out := ReassignmentSpec{Replicas: map[ops.TopicPartition][]int32{}, Dirs: map[PartitionReplica]string{}}
+	wrong := func(format string, args ...any) { out.Errors = append(out.Errors, fault.Invalidf(format, args...)) }
 	if len(f.Partitions) == 0 {
 		wrong("the plan contains no partitions")
 	}
@@ -58,7 +58,7 @@ func (f ReassignmentFile) Plan() Reassignment {
 		}
 		for i, dir := range p.LogDirs {
 			if dir != "any" {
-				out.Dirs[ReplicaPlace{tp, p.Replicas[i]}] = dir
+				out.Dirs[PartitionReplica{tp, p.Replicas[i]}] = dir
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func (f ReassignmentFile) Plan() Reassignment {
 
 // CheckPlan returns the plan's partitions as they are now, or every error in the plan, so that a bad plan moves nothing.
 // A broker that is down still counts as known if it has a replica.
-func CheckPlan(ctx context.Context, c ops.Client, plan Reassignment) ([]PartitionRow, error) {
+func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]PartitionRow, error) {
 	all, err := PartitionRows(ctx, c, nil, true)
 	if err != nil {
 		return nil, err
@@ -79,29 +79,29 @@ func CheckPlan(ctx context.Context, c ops.Client, plan Reassignment) ([]Partitio
 	for _, r := range all {
 		brokers = append(brokers, Without(r.Replicas, brokers)...)
 	}
-	have, mistakes := RowsByPlace(all), slices.Clone(plan.Mistakes)
+	have, errs := RowsByPartition(all), slices.Clone(plan.Errors)
 	var rows []PartitionRow
-	for _, tp := range ops.SortedPlaces(plan.Replicas) {
+	for _, tp := range ops.SortedPartitions(plan.Replicas) {
 		r, ok := have[tp]
 		if !ok {
-			mistakes = append(mistakes, ops.MissingPartition(tp))
+			errs = append(errs, ops.MissingPartition(tp))
 		}
 		for _, b := range slices.Compact(Without(plan.Replicas[tp], brokers)) {
 			text := fmt.Sprintf("%s: Unknown broker id %d", tp, b)
-			mistakes = append(mistakes, &fault.Error{Kind: fault.NotFound, Text: text})
+			errs = append(errs, &fault.Error{Kind: fault.NotFound, Text: text})
 		}
 		rows = append(rows, r)
 	}
-	return rows, fault.All(mistakes...)
+	return rows, fault.Join(errs...)
 }
 
-// ReplicaPlace is a replica of a partition.
-type ReplicaPlace struct {
+// PartitionReplica is a replica of a partition.
+type PartitionReplica struct {
 	ops.TopicPartition
 	Broker int32
 }
 
 // String is the replica as Kafka's tool writes it.
-func (r ReplicaPlace) String() string {
+func (r PartitionReplica) String() string {
 	return fmt.Sprintf("%s-%d-%d", r.Topic, r.Partition, r.Broker)
 }

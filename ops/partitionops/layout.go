@@ -28,7 +28,7 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
 	}
 	var out []planner.Broker
 	for _, b := range resp.Brokers {
-		out = append(out, planner.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: planner.Open})
+		out = append(out, planner.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: planner.RoleOpen})
 	}
 	slices.SortFunc(out, func(a, b planner.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
@@ -51,15 +51,15 @@ func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
 	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
 		c.Warn("the plan does not take traffic into account: %s", fault.Text(err))
 	}
-	for _, away := range inputs.Away {
+	for _, away := range inputs.Unavailable {
 		r.Brokers = slices.DeleteFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == away.ID })
-		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.Closed, Away: true})
+		r.Brokers = append(r.Brokers, planner.Broker{ID: away.ID, Rack: away.Rack, Role: planner.RoleClosed, Unavailable: true})
 	}
 	r.Partitions = make([]planner.Partition, len(rows))
 	for i, row := range rows {
 		r.Partitions[i] = planner.Partition{
-			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.Unknown,
-			Traffic: inputs.Traffic[row.Topic], Holders: row.Removing,
+			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.UnknownSize,
+			Traffic: inputs.Traffic[row.Topic], Removing: row.Removing,
 		}
 	}
 	if err := readSizes(ctx, c, rows, r, dirs); err != nil {
@@ -75,17 +75,17 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner
 	defer cancel()
 	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
 		if shard.Err != nil {
-			err = cmp.Or(err, fault.About(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
+			err = cmp.Or(err, fault.Wrap(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
 			continue
 		}
 		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
-		err = cmp.Or(err, fault.Kafka(resp.ErrorCode, nil))
+		err = cmp.Or(err, fault.FromCode(resp.ErrorCode, nil))
 		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
 		if len(resp.Dirs) > 1 {
 			dirs[shard.Meta.NodeID] = resp
 		}
 		if at >= 0 {
-			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.Space(c.Directories(ctx, shard.Meta.NodeID, resp))
+			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.EffectiveDiskUsage(c.Directories(ctx, shard.Meta.NodeID, resp))
 		}
 		for _, d := range resp.Dirs {
 			for _, t := range d.Topics {
@@ -104,16 +104,16 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner
 }
 
 // replicaSizes returns the sizes of the replicas of some partitions, as far as brokers answer.
-func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[ReplicaPlace]int64 {
+func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[PartitionReplica]int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
-	sizes := map[ReplicaPlace]int64{}
-	for _, some := range ops.SetPieces(of) {
+	sizes := map[PartitionReplica]int64{}
+	for _, some := range ops.PartitionChunks(of) {
 		dirs, _ := c.Admin.DescribeAllLogDirs(ctx, some)
 		dirs.Each(func(d kadm.DescribedLogDir) {
 			d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
 				if !p.IsFuture {
-					sizes[ReplicaPlace{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
+					sizes[PartitionReplica{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
 				}
 			})
 		})
@@ -123,9 +123,9 @@ func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[Repl
 
 // BytesLeft is how many bytes the new replicas of running moves still lack. A replica that cannot
 // be measured counts as empty. known is false if no replica that is copied from can be measured.
-func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int64, known bool) {
+func BytesLeft(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (left int64, known bool) {
 	running := kadm.TopicsSet{}
-	for _, m := range moves {
+	for _, m := range reassignments {
 		if m.Status == "running" {
 			running.Add(m.Topic, m.Partition)
 		}
@@ -134,14 +134,14 @@ func BytesLeft(ctx context.Context, c ops.Client, moves []ReplicaMove) (left int
 		return 0, false
 	}
 	sizes := replicaSizes(ctx, c, running)
-	for _, m := range moves {
+	for _, m := range reassignments {
 		var whole int64
 		for _, id := range m.From {
-			whole = max(whole, sizes[ReplicaPlace{m.TopicPartition, id}])
+			whole = max(whole, sizes[PartitionReplica{m.TopicPartition, id}])
 		}
 		known = known || whole > 0
-		for _, id := range m.Moved() {
-			left += max(0, whole-sizes[ReplicaPlace{m.TopicPartition, id}])
+		for _, id := range m.AddedBrokers() {
+			left += max(0, whole-sizes[PartitionReplica{m.TopicPartition, id}])
 		}
 	}
 	return left, known

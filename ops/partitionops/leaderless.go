@@ -20,22 +20,22 @@ const waiting = "waiting"
 
 // MarkLeaderless warns of the moves that have no leader to copy from, and changes their status
 // unless they are only planned. The controller accepts such a move, as Kafka's does.
-func MarkLeaderless(ctx context.Context, c ops.Client, moves []ReplicaMove) {
+func MarkLeaderless(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
 		c.Warn("cannot check that the partitions have leaders to copy from: %s", fault.Text(err))
 		return
 	}
-	rows := RowsByPlace(PartitionsIn(topics))
-	var stalled []ReplicaMove
-	for i, m := range moves {
+	rows := RowsByPartition(PartitionsIn(topics))
+	var stalled []PartitionReassignment
+	for i, m := range reassignments {
 		r, listed := rows[m.TopicPartition]
-		if !listed || r.Leader >= 0 || m.Status == "failed" || len(m.Moved())+len(Without(m.From, m.To)) == 0 {
+		if !listed || r.Leader >= 0 || m.Status == "failed" || len(m.AddedBrokers())+len(Without(m.From, m.To)) == 0 {
 			continue
 		}
 		stalled = append(stalled, m)
 		if m.Status != "planned" {
-			moves[i].Status = waiting
+			reassignments[i].Status = waiting
 		}
 	}
 	if len(stalled) > 0 {
@@ -46,7 +46,7 @@ func MarkLeaderless(ctx context.Context, c ops.Client, moves []ReplicaMove) {
 const leaderAdvice = "`kctl doctor --only leaderless` explains how to restore a leader, even if the brokers are " +
 	"permanently lost"
 
-func withoutLeader(stalled []ReplicaMove) string {
+func withoutLeader(stalled []PartitionReassignment) string {
 	text := stalled[0].String() + " has no leader to copy from, so its reassignment is blocked"
 	if len(stalled) > 1 {
 		text += ", and the same applies to " + humanize.Count(len(stalled)-1, "other partition")
@@ -59,7 +59,7 @@ var errCatchingUp = errors.New("replicas are not in sync yet")
 // NotServing returns the partitions that lack a replica in sync or whose leader does not answer a
 // client, and the reason for one of them. A partition that was deleted is not among them.
 func NotServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
-	for _, some := range ops.Pieces(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
+	for _, some := range ops.Chunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
 		more, err := notServing(ctx, c, some)
 		rest, why = append(rest, more...), cmp.Or(why, err)
 	}
@@ -83,32 +83,32 @@ func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (res
 	for topic, partitions := range asked {
 		req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: partitions})
 	}
-	answers := map[ops.TopicPartition]error{}
+	responses := map[ops.TopicPartition]error{}
 	for _, shard := range c.Kafka.RequestSharded(ctx, req) {
 		if shard.Err != nil {
 			continue // its partitions stay without an answer
 		}
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
 			for _, p := range t.Partitions {
-				answers[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
+				responses[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
 			}
 		}
 	}
 	for _, tp := range of {
 		t := meta.Topics[tp.Topic]
-		err, answered := answers[tp]
+		err, responded := responses[tp]
 		switch p := t.Partitions[tp.Partition]; {
 		case errors.Is(t.Err, kerr.UnknownTopicOrPartition):
 			continue
 		case t.Err != nil || p.Err != nil:
 			err = cmp.Or(t.Err, p.Err)
-		case !answered:
-			err = fault.ErrNoAnswer
+		case !responded:
+			err = fault.ErrNoResult
 		case err == nil && len(p.ISR) < len(p.Replicas):
 			err = errCatchingUp
 		}
 		if err != nil {
-			rest, why = append(rest, tp), cmp.Or(why, fault.About(tp.String(), err))
+			rest, why = append(rest, tp), cmp.Or(why, fault.Wrap(tp.String(), err))
 		}
 	}
 	return rest, why

@@ -57,7 +57,7 @@ func Dismissal(c ops.Client, losses []Loss) ops.Change {
 		lines = append(lines, fmt.Sprintf("broker %d will no longer report that %s", l.Broker,
 			health.DescribeLoss(l.LostRecords)))
 	}
-	return ops.Change{Losses: ops.Loses(lines...), Word: losses[0].Topic, Apply: func(ctx context.Context) (all error) {
+	return ops.Change{Losses: ops.KnownLosses(lines...), ApprovalWord: losses[0].Topic, Apply: func(ctx context.Context) (all error) {
 		errs := map[int32]error{}
 		for broker := range ids {
 			_, errs[broker] = dismiss(ctx, c, broker, ids[broker])
@@ -71,7 +71,7 @@ func Dismissal(c ops.Client, losses []Loss) ops.Change {
 }
 
 func dismiss(ctx context.Context, c ops.Client, broker int32, ids []string) ([]private.LostRecords, error) {
-	a, err := private.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), private.DismissRequest{IDs: ids})
+	a, err := private.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), private.DismissLossesRequest{IDs: ids})
 	if err := cmp.Or(err, a.Err()); err != nil {
 		return nil, fmt.Errorf("broker %d: %w", broker, err)
 	}

@@ -18,68 +18,68 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// StartMoves starts reassignments and sets each move's status from the controller's answer.
-func StartMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
-	return alterReplicas(ctx, c, moves, "started", func(m ReplicaMove) []int32 { return m.To })
+// StartReassignments starts reassignments and sets each move's status from the controller's answer.
+func StartReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) error {
+	return alterReplicas(ctx, c, reassignments, "started", func(m PartitionReassignment) []int32 { return m.To })
 }
 
-// CancelMoves cancels reassignments, and waits until all brokers show the old replicas.
+// CancelReassignments cancels reassignments, and waits until all brokers show the old replicas.
 // A move that completed first keeps its new replicas and is an error.
-func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
-	err := alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
-	for i, m := range moves {
+func CancelReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) error {
+	err := alterReplicas(ctx, c, reassignments, "cancelled", func(PartitionReassignment) []int32 { return nil })
+	for i, m := range reassignments {
 		if m.Status == "cancelled" {
-			moves[i].To = m.From
+			reassignments[i].To = m.From
 		}
 	}
-	return fault.All(err, waitForReplicas(ctx, c, moves, "cancelled"))
+	return fault.Join(err, waitForReplicas(ctx, c, reassignments, "cancelled"))
 }
 
-func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, success string,
-	target func(ReplicaMove) []int32,
+func alterReplicas(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, success string,
+	target func(PartitionReassignment) []int32,
 ) error {
-	for i := range moves {
-		moves[i].Status = "failed"
+	for i := range reassignments {
+		reassignments[i].Status = "failed"
 	}
 	var errs []error
-	for _, some := range ops.Pieces(moves, func(m ReplicaMove) int { return len(m.Topic) }) {
+	for _, some := range ops.Chunks(reassignments, func(m PartitionReassignment) int { return len(m.Topic) }) {
 		req := kadm.AlterPartitionAssignmentsReq{}
 		for _, m := range some {
 			req.Assign(m.Topic, m.Partition, target(m))
 		}
 		resp, err := c.Admin.AlterPartitionAssignments(ctx, req)
 		if err != nil {
-			return fault.All(append(errs, err)...)
+			return fault.Join(append(errs, err)...)
 		}
 		for i, m := range some {
 			r, ok := resp[m.Topic][m.Partition]
-			err := fault.Item(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
+			err := fault.ItemError(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
 			if err == nil {
 				some[i].Status = success
 			}
-			errs = append(errs, fault.About(m.String(), err))
+			errs = append(errs, fault.Wrap(m.String(), err))
 		}
 	}
-	return fault.All(errs...)
+	return fault.Join(errs...)
 }
 
-// WaitForMoves waits until every move that has not failed has its new replicas, and updates the
+// WaitForReassignments waits until every move that has not failed has its new replicas, and updates the
 // statuses. It calls progress after each poll.
-func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progress func(left int)) error {
-	w := moveWatch{moves: moves, stopped: map[ops.TopicPartition]time.Time{}}
-	left, said := len(moves), time.Now()
+func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, progress func(left int)) error {
+	w := reassignmentWatch{reassignments: reassignments, stopped: map[ops.TopicPartition]time.Time{}}
+	left, lastWarning := len(reassignments), time.Now()
 	for {
 		rows, err := PartitionRows(ctx, c, nil, true)
 		if err == nil {
-			left = w.update(RowsByPlace(rows), time.Now())
+			left = w.update(RowsByPartition(rows), time.Now())
 		} else if fault.IsDenied(err) {
 			return err // other errors are retried: a long move outlives controllers and connections
 		}
 		if left == 0 {
-			return fault.All(append(w.errs, waitForReplicas(ctx, c, moves, "done"))...)
+			return fault.Join(append(w.errs, waitForReplicas(ctx, c, reassignments, "done"))...)
 		}
-		if err != nil && time.Since(said) > 10*time.Second {
-			said = time.Now()
+		if err != nil && time.Since(lastWarning) > 10*time.Second {
+			lastWarning = time.Now()
 			c.Warn("%s", fault.Text(err))
 		}
 		progress(left)
@@ -91,21 +91,21 @@ func WaitForMoves(ctx context.Context, c ops.Client, moves []ReplicaMove, progre
 				Kind: fault.Timeout,
 				Text: fmt.Sprintf("%d of %d partitions are still being reassigned after %s; the reassignments "+
 					"continue in the background",
-					left, len(moves), c.Timeout),
+					left, len(reassignments), c.Timeout),
 				Advice: "to wait longer, run `kctl partition reassign --status --wait --timeout 1h`",
 			}
-			stalled := slices.DeleteFunc(slices.Clone(moves), func(m ReplicaMove) bool { return m.Status != waiting })
+			stalled := slices.DeleteFunc(slices.Clone(reassignments), func(m PartitionReassignment) bool { return m.Status != waiting })
 			if len(stalled) > 0 {
 				late.Text, late.Advice = late.Text+", but "+withoutLeader(stalled), leaderAdvice
 			}
-			return fault.All(append(w.errs, late)...)
+			return fault.Join(append(w.errs, late)...)
 		}
 	}
 }
 
-// moveWatch follows moves to their end. A move that no longer runs is not necessarily done: someone may have cancelled it.
-type moveWatch struct {
-	moves []ReplicaMove
+// reassignmentWatch follows moves to their end. A move that no longer runs is not necessarily done: someone may have cancelled it.
+type reassignmentWatch struct {
+	reassignments []PartitionReassignment
 	// stopped is when a move was first seen neither running nor complete. A single poll proves
 	// nothing, since a broker's metadata may be stale.
 	stopped map[ops.TopicPartition]time.Time
@@ -113,13 +113,13 @@ type moveWatch struct {
 }
 
 // update returns the number of moves that have not ended.
-func (w *moveWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Time) (left int) {
-	for i := range w.moves {
-		m := &w.moves[i]
+func (w *reassignmentWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Time) (left int) {
+	for i := range w.reassignments {
+		m := &w.reassignments[i]
 		r, since := rows[m.TopicPartition], w.stopped[m.TopicPartition]
 		switch {
 		case m.Status == "done" || m.Status == "failed":
-		case r.Moving():
+		case r.Reassigning():
 			m.Status = "running"
 			if r.Leader < 0 {
 				m.Status = waiting
@@ -147,9 +147,9 @@ func (w *moveWatch) update(rows map[ops.TopicPartition]PartitionRow, now time.Ti
 }
 
 // waitForReplicas waits until every broker shows the new replicas of the moves with the given status.
-func waitForReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, status string) error {
+func waitForReplicas(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, status string) error {
 	want, topics := map[ops.TopicPartition][]int32{}, map[string]bool{}
-	for _, m := range moves {
+	for _, m := range reassignments {
 		if m.Status == status {
 			want[m.TopicPartition], topics[m.Topic] = m.To, true
 		}
@@ -157,7 +157,7 @@ func waitForReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, sta
 	if len(want) == 0 {
 		return nil
 	}
-	return c.WaitEverywhere(ctx, "the new replicas", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+	return c.WaitOnAllBrokers(ctx, "the new replicas", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
 		resp, err := ops.MetadataOf(ctx, b, slices.Sorted(maps.Keys(topics)))
 		if err != nil {
 			return false, err
@@ -169,19 +169,19 @@ func waitForReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, sta
 	})
 }
 
-// RunningMoves returns the running moves of the given partitions, or of all if only is empty.
-func RunningMoves(ctx context.Context, c ops.Client, only map[string][]int32) ([]ReplicaMove, error) {
+// RunningReassignments returns the running moves of the given partitions, or of all if only is empty.
+func RunningReassignments(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, error) {
 	running, err := ListReassignments(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	var out []ReplicaMove
+	var out []PartitionReassignment
 	for tp, r := range running {
 		if wanted, named := only[tp.Topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.Partition)) {
 			continue
 		}
-		out = append(out, ReplicaMove{tp, Without(r.Replicas, r.AddingReplicas), Without(r.Replicas, r.RemovingReplicas), "running"})
+		out = append(out, PartitionReassignment{tp, Without(r.Replicas, r.AddingReplicas), Without(r.Replicas, r.RemovingReplicas), "running"})
 	}
-	slices.SortFunc(out, func(a, b ReplicaMove) int { return a.Compare(b.TopicPartition) })
+	slices.SortFunc(out, func(a, b PartitionReassignment) int { return a.Compare(b.TopicPartition) })
 	return out, nil
 }

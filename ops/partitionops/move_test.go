@@ -13,8 +13,8 @@ import (
 
 func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 	tp, now := ops.TopicPartition{Topic: "t", Partition: 0}, time.Now()
-	w := moveWatch{
-		moves: []ReplicaMove{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[ops.TopicPartition]time.Time{},
+	w := reassignmentWatch{
+		reassignments: []PartitionReassignment{{tp, []int32{1}, []int32{2}, "started"}}, stopped: map[ops.TopicPartition]time.Time{},
 	}
 	old := PartitionRow{Replicas: []int32{1}}
 	moving := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
@@ -22,7 +22,7 @@ func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 	for _, r := range []PartitionRow{old, moving, old, old} { // the first look is stale
 		now = now.Add(ops.FailoverTimeout)
 		left := w.update(map[ops.TopicPartition]PartitionRow{tp: r}, now)
-		got += fmt.Sprintf("%s %d, ", w.moves[0].Status, left)
+		got += fmt.Sprintf("%s %d, ", w.reassignments[0].Status, left)
 	}
 	if got != "started 1, running 1, running 1, failed 0, " || len(w.errs) != 1 {
 		t.Error(got, w.errs)
@@ -30,21 +30,21 @@ func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 }
 
 func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
-	running := []ReplicaMove{{Topic: "a"}}
-	plan := private.Plan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []private.Share{{In: 10 << 20}}}
+	running := []PartitionReassignment{{Topic: "a"}}
+	plan := private.RebalancePlan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []private.BrokerPlan{{In: 10 << 20}}}
 	for _, c := range []struct {
-		throttles []private.Throttle
+		throttles []private.ReassignmentThrottle
 		own       bool
 		want      string
 	}{
-		{[]private.Throttle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment"},
-		{[]private.Throttle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
-		{[]private.Throttle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
-		{[]private.Throttle{}, false, "about 2s at 5.0 MiB/s"},
+		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment"},
+		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
+		{[]private.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
+		{[]private.ReassignmentThrottle{}, false, "about 2s at 5.0 MiB/s"},
 		{nil, false, "replica, at 5.0 MiB/s or less"},
 		{nil, true, "about 2s at 5.0 MiB/s"},
 	} {
-		got := Describe(plan, rateBeside(running, c.throttles, 5<<20, func(ReplicaMove) bool { return c.own }))
+		got := DescribePlan(plan, effectiveThrottle(running, c.throttles, 5<<20, func(PartitionReassignment) bool { return c.own }))
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
@@ -59,8 +59,8 @@ func TestPlanForAMovingPartition(t *testing.T) {
 		1: "0 running, 1 replaced, 0 bytes", 2: "1 running, 0 replaced, 0 bytes", 3: "0 running, 1 replaced, 100 bytes",
 	} {
 		r := planner.Request{
-			Brokers:    []planner.Broker{{ID: 2, Role: planner.Leaving}, {ID: to, Role: planner.Open}},
-			Partitions: []planner.Partition{{Replicas: row.Target(), Holders: row.Removing, Bytes: 100}},
+			Brokers:    []planner.Broker{{ID: 2, Role: planner.RoleLeaving}, {ID: to, Role: planner.RoleOpen}},
+			Partitions: []planner.Partition{{Replicas: row.Target(), Removing: row.Removing, Bytes: 100}},
 		}
 		if to == 2 {
 			r.Brokers = r.Brokers[1:]

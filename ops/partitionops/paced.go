@@ -39,39 +39,39 @@ func ParseThrottle(text string) (int64, error) {
 	return rate, nil
 }
 
-// Rate is the throttle of planned moves, in bytes per second. Brokers apply the lowest throttle of
+// EffectiveThrottle is the throttle of planned moves, in bytes per second. Brokers apply the lowest throttle of
 // all running moves to every move that has a throttle.
-type Rate struct {
-	Asked   int64 // 0: no throttle
-	Lower   int64 // the lowest throttle of the other moves, if it is below Asked
-	Unknown bool  // other moves may have a lower throttle
+type EffectiveThrottle struct {
+	Requested int64 // 0: no throttle
+	Lower     int64 // the lowest throttle of the other moves, if it is below Requested
+	Unknown   bool  // other moves may have a lower throttle
 }
 
-// Rate is RateOf for the plan's moves.
-func (p Plan) Rate(ctx context.Context, c ops.Client, throttle int64) Rate {
+// EffectiveThrottle is EffectiveThrottleOf for the plan's moves.
+func (p Plan) EffectiveThrottle(ctx context.Context, c ops.Client, throttle int64) EffectiveThrottle {
 	planned := map[ops.TopicPartition]bool{}
-	for _, m := range p.Moves {
+	for _, m := range p.Reassignments {
 		planned[m.TopicPartition] = true
 	}
-	return RateOf(ctx, c, throttle, func(m ReplicaMove) bool { return planned[m.TopicPartition] })
+	return EffectiveThrottleOf(ctx, c, throttle, func(m PartitionReassignment) bool { return planned[m.TopicPartition] })
 }
 
-// RateOf finds out what a throttle comes to beside the running moves. The function own accepts the
+// EffectiveThrottleOf finds out what a throttle comes to beside the running moves. The function own accepts the
 // running moves that will get this throttle in place of theirs.
-func RateOf(ctx context.Context, c ops.Client, throttle int64, own func(ReplicaMove) bool) Rate {
+func EffectiveThrottleOf(ctx context.Context, c ops.Client, throttle int64, own func(PartitionReassignment) bool) EffectiveThrottle {
 	if throttle == 0 {
-		return Rate{}
+		return EffectiveThrottle{}
 	}
-	running, err := RunningMoves(ctx, c, nil)
+	running, err := RunningReassignments(ctx, c, nil)
 	if err != nil || len(running) == 0 {
-		return Rate{Asked: throttle, Unknown: err != nil}
+		return EffectiveThrottle{Requested: throttle, Unknown: err != nil}
 	}
 	inputs, _ := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true}) // a failure leaves them unknown
-	return rateBeside(running, inputs.Throttles, throttle, own)
+	return effectiveThrottle(running, inputs.Throttles, throttle, own)
 }
 
-func rateBeside(running []ReplicaMove, throttles []private.Throttle, asked int64, own func(ReplicaMove) bool) Rate {
-	rate, replaced := Rate{Asked: asked}, map[ops.TopicPartition]bool{}
+func effectiveThrottle(running []PartitionReassignment, throttles []private.ReassignmentThrottle, asked int64, own func(PartitionReassignment) bool) EffectiveThrottle {
+	rate, replaced := EffectiveThrottle{Requested: asked}, map[ops.TopicPartition]bool{}
 	for _, m := range running {
 		if own(m) {
 			replaced[m.TopicPartition] = true
@@ -87,46 +87,46 @@ func rateBeside(running []ReplicaMove, throttles []private.Throttle, asked int64
 	return rate
 }
 
-// StartThrottled is StartMoves with a limit on the bytes per second that each broker sends and
+// StartThrottled is StartReassignments with a limit on the bytes per second that each broker sends and
 // fetches; 0 is none. The controller takes the throttle off when the moves end.
-func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, throttle int64) error {
+func StartThrottled(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, throttle int64) error {
 	if throttle == 0 {
-		return StartMoves(ctx, c, moves)
+		return StartReassignments(ctx, c, reassignments)
 	}
-	for i := range moves {
-		moves[i].Status = "failed"
+	for i := range reassignments {
+		reassignments[i].Status = "failed"
 	}
-	b, err := c.BrokerWith(ctx, private.StartMovesKey, ErrNoThrottle)
+	b, err := c.BrokerSupporting(ctx, private.StartReassignmentsKey, ErrNoThrottle)
 	if err != nil {
 		return err
 	}
 	const perRequest = 2000 // a broker must start these moves within private.Timeout
 	var errs []error
-	for part := range slices.Chunk(moves, perRequest) {
-		q := private.MovesRequest{Throttle: throttle}
+	for part := range slices.Chunk(reassignments, perRequest) {
+		q := private.ReassignRequest{Throttle: throttle}
 		for _, m := range part {
-			q.Moves = append(q.Moves, private.Move{Topic: m.Topic, Partition: m.Partition, To: m.To})
+			q.Reassignments = append(q.Reassignments, private.Reassignment{Topic: m.Topic, Partition: m.Partition, To: m.To})
 		}
-		a, err := private.StartMoves.Call(ctx, b, q)
-		if err = cmp.Or(err, fault.Kafka(a.Code, &a.Reason)); err != nil {
-			return fault.All(append(errs, err)...)
+		a, err := private.StartReassignments.Call(ctx, b, q)
+		if err = cmp.Or(err, fault.FromCode(a.Code, &a.Reason)); err != nil {
+			return fault.Join(append(errs, err)...)
 		}
-		for i, f := range a.Moves[:min(len(a.Moves), len(part))] {
+		for i, f := range a.Reassignments[:min(len(a.Reassignments), len(part))] {
 			if f.Code == 0 {
 				part[i].Status = "started"
 			}
-			errs = append(errs, fault.About(part[i].String(), fault.Kafka(f.Code, &f.Reason)))
+			errs = append(errs, fault.Wrap(part[i].String(), fault.FromCode(f.Code, &f.Reason)))
 		}
 	}
-	return fault.All(errs...)
+	return fault.Join(errs...)
 }
 
-// LeadAfter elects the preferred leaders of moved partitions, and returns the number of partitions
+// ElectPreferredLeaders elects the preferred leaders of moved partitions, and returns the number of partitions
 // whose preferred leader cannot lead yet. The controller retries those if automatic leader
 // balancing is enabled.
-func LeadAfter(ctx context.Context, c ops.Client, moves []ReplicaMove) (unavailable int, err error) {
+func ElectPreferredLeaders(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (unavailable int, err error) {
 	set := kadm.TopicsSet{}
-	for _, m := range moves {
+	for _, m := range reassignments {
 		set.Add(m.Topic, m.Partition)
 	}
 	results, err := ElectLeaders(ctx, c, kadm.ElectPreferredReplica, set)

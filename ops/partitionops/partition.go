@@ -28,7 +28,7 @@ func (p PartitionRow) Preferred() bool { return len(p.Replicas) > 0 && p.Leader 
 // UnderReplicated follows the rule of metadata.Partition: replicas that a move adds do not count.
 func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.Origin()) }
 
-func (p PartitionRow) Moving() bool { return len(p.Adding)+len(p.Removing) > 0 }
+func (p PartitionRow) Reassigning() bool { return len(p.Adding)+len(p.Removing) > 0 }
 
 // Origin and Target return the replicas before and after a running move. Replicas holds both.
 func (p PartitionRow) Origin() []int32 { return Without(p.Replicas, p.Adding) }
@@ -38,12 +38,12 @@ func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.Removing) 
 // PartitionRows lists the partitions of topics, all when none are named, with the reassignments that run. It asks for those
 // first: in the other order, a move that ends in between would leave its old and new replicas looking permanent.
 func PartitionRows(ctx context.Context, c ops.Client, names []string, internal bool) ([]PartitionRow, error) {
-	moving, err := reassignmentsUnlessLost(ctx, c)
+	moving, err := listUnlessQuorumLost(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	topics, err := c.Topics(ctx, names, internal)
-	return WithMoves(PartitionsIn(topics), moving), err
+	return WithReassignments(PartitionsIn(topics), moving), err
 }
 
 func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
@@ -63,7 +63,7 @@ func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
 	return rows
 }
 
-func WithMoves(rows []PartitionRow,
+func WithReassignments(rows []PartitionRow,
 	moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse,
 ) []PartitionRow {
 	for i := range rows {
@@ -74,7 +74,7 @@ func WithMoves(rows []PartitionRow,
 	return rows
 }
 
-func RowsByPlace(rows []PartitionRow) map[ops.TopicPartition]PartitionRow {
+func RowsByPartition(rows []PartitionRow) map[ops.TopicPartition]PartitionRow {
 	out := make(map[ops.TopicPartition]PartitionRow, len(rows))
 	for _, r := range rows {
 		out[r.TopicPartition] = r
@@ -88,15 +88,15 @@ func KnownReassignments(ctx context.Context,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, ops.FailoverTimeout))
 	defer cancel()
-	moving, err := reassignmentsUnlessLost(ctx, c.Optionally())
+	moving, err := listUnlessQuorumLost(ctx, c.Optionally())
 	if err != nil {
 		c.Warn("ongoing reassignments are not shown: %s", fault.Text(err))
 	}
 	return moving
 }
 
-// reassignmentsUnlessLost is ListReassignments that does not wait for a lost quorum.
-func reassignmentsUnlessLost(ctx context.Context, c ops.Client,
+// listUnlessQuorumLost is ListReassignments that does not wait for a lost quorum.
+func listUnlessQuorumLost(ctx context.Context, c ops.Client,
 ) (moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, err error) {
 	err = ops.UnlessQuorumLost(ctx, c, "the replica locations are", func(ctx context.Context) (err error) {
 		moving, err = ListReassignments(ctx, c)
@@ -110,12 +110,12 @@ func reassignmentsUnlessLost(ctx context.Context, c ops.Client,
 func ListReassignments(ctx context.Context,
 	c ops.Client,
 ) (map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, error) {
-	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Via(c.Kafka))
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.RequestorFor(c.Kafka))
 	if err == nil {
-		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+		err = fault.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
-		return nil, fault.About("list reassignments", err)
+		return nil, fault.Wrap("list reassignments", err)
 	}
 	out := map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse{}
 	for _, t := range resp.Topics {
@@ -134,7 +134,7 @@ func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow,
 	set kadm.TopicsSet,
 ) (map[ops.TopicPartition]error, error) {
 	all := map[ops.TopicPartition]error{}
-	for _, some := range ops.SetPieces(set) {
+	for _, some := range ops.PartitionChunks(set) {
 		results, err := electLeaders(ctx, c, how, some)
 		maps.Copy(all, results)
 		if err != nil {
@@ -157,18 +157,18 @@ func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 	}
 	results := map[ops.TopicPartition]error{}
 	set.Each(func(topic string, p int32) {
-		results[ops.TopicPartition{Topic: topic, Partition: p}] = fault.ErrNoAnswer
+		results[ops.TopicPartition{Topic: topic, Partition: p}] = fault.ErrNoResult
 	})
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			results[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = fault.Kafka(p.ErrorCode, p.ErrorMessage)
+			results[ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = fault.FromCode(p.ErrorCode, p.ErrorMessage)
 		}
 	}
-	return results, fault.Kafka(resp.ErrorCode, nil)
+	return results, fault.FromCode(resp.ErrorCode, nil)
 }
 
-// ElectionNeedless returns the test for partitions that an election would leave as they are.
-func ElectionNeedless(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow) func(PartitionRow) bool {
+// ElectionNotNeeded returns the test for partitions that an election would leave as they are.
+func ElectionNotNeeded(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow) func(PartitionRow) bool {
 	if how == kadm.ElectPreferredReplica {
 		return PartitionRow.Preferred
 	}

@@ -15,23 +15,23 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ReplicaMove is a partition whose replicas change.
-type ReplicaMove struct {
+// PartitionReassignment is a partition whose replicas change.
+type PartitionReassignment struct {
 	ops.TopicPartition
 	From, To []int32
 	Status   string
 }
 
-// Moved returns the brokers that must copy the partition.
-func (m ReplicaMove) Moved() []int32 { return Without(m.To, m.From) }
+// AddedBrokers returns the brokers that must copy the partition.
+func (m PartitionReassignment) AddedBrokers() []int32 { return Without(m.To, m.From) }
 
 // Plan has the moves of a plan. They include the moves that are running already, so that a repeated
 // command waits for those too. The plan's totals assume that the running moves have ended.
 type Plan struct {
-	Moves    []ReplicaMove
-	Running  int // how many of the moves are running already
-	Replaced int // how many replace a running move that has another target
-	private.Plan
+	Reassignments []PartitionReassignment
+	Running       int // how many of the moves are running already
+	Replaced      int // how many replace a running move that has another target
+	private.RebalancePlan
 	DirMoves []DirMove // only in a rebalance; the totals do not count them
 }
 
@@ -42,11 +42,11 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	r.Goal = planner.Even
+	r.Goal = planner.GoalEvenLoad
 	listed := map[int32]bool{}
 	for _, b := range r.Brokers {
 		listed[b.ID] = true
-		if b.Role != planner.Open {
+		if b.Role != planner.RoleOpen {
 			c.Warn("broker %d is down or draining, so it keeps its current replicas and is assigned no new ones", b.ID)
 		}
 	}
@@ -57,7 +57,7 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	plan, err := makePlan(rows, r, func(int) bool { return true })
 	for _, b := range r.Brokers {
 		if err == nil && dirs[b.ID] != nil {
-			plan.DirMoves = append(plan.DirMoves, planDirMoves(ctx, c, b.ID, dirs[b.ID], plan.Moves)...)
+			plan.DirMoves = append(plan.DirMoves, planDirMoves(ctx, c, b.ID, dirs[b.ID], plan.Reassignments)...)
 		}
 	}
 	return plan, err
@@ -81,8 +81,8 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 		return Plan{}, err
 	}
 	for _, id := range want.To {
-		r.Goal = planner.Spread
-		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id && b.Role == planner.Open }) {
+		r.Goal = planner.GoalSpreadTopics
+		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id && b.Role == planner.RoleOpen }) {
 			return Plan{}, &fault.Error{
 				Kind: fault.NotFound, Text: fmt.Sprintf("broker %d is not a live broker that can accept replicas", id),
 			}
@@ -92,13 +92,13 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	if err != nil {
 		return Plan{}, err
 	}
-	chosen := RowsByPlace(named)
+	chosen := RowsByPartition(named)
 	for i, row := range rows {
 		_, ok := chosen[row.TopicPartition]
-		r.Partitions[i].Fixed, r.Partitions[i].Factor = !ok, want.Factor
+		r.Partitions[i].Fixed, r.Partitions[i].ReplicationFactor = !ok, want.Factor
 		for _, id := range row.Replicas {
 			if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
-				r.Brokers = append(r.Brokers, planner.Broker{ID: id, Away: true})
+				r.Brokers = append(r.Brokers, planner.Broker{ID: id, Unavailable: true})
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	for i, b := range r.Brokers {
 		if len(want.To) > 0 && !slices.Contains(want.To, b.ID) || slices.Contains(want.AwayFrom, b.ID) ||
 			!slices.ContainsFunc(live, func(l planner.Broker) bool { return l.ID == b.ID }) {
-			r.Brokers[i].Role = planner.Leaving
+			r.Brokers[i].Role = planner.RoleLeaving
 		}
 	}
 	return makePlan(rows, r, func(i int) bool { return !r.Partitions[i].Fixed })
@@ -123,8 +123,8 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 // makePlan runs the planner and converts its result into moves. The rows must be in the order of
 // the request's partitions.
 func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool) (Plan, error) {
-	planned, err := planner.Make(r)
-	if _, ok := errors.AsType[*planner.FitError](err); ok {
+	planned, err := planner.NewPlan(r)
+	if _, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
 		err = &fault.Error{
 			Kind: fault.Precondition, Text: err.Error(),
 			Advice: "include more brokers in the plan, or lower the replication factor with -r",
@@ -133,17 +133,17 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 	if err != nil {
 		return Plan{}, err
 	}
-	plan, moves := Plan{Plan: planned.Summary}, planned.Moves
+	plan, reassignments := Plan{RebalancePlan: planned.Summary}, planned.Reassignments
 	for i, row := range rows {
 		to := r.Partitions[i].Replicas
-		if len(moves) > 0 && moves[0].Topic == row.Topic && moves[0].Index == row.Partition {
-			to, moves = moves[0].To, moves[1:]
+		if len(reassignments) > 0 && reassignments[0].Topic == row.Topic && reassignments[0].Index == row.Partition {
+			to, reassignments = reassignments[0].To, reassignments[1:]
 		}
 		if chosen(i) {
-			plan.Moves = AppendMove(plan.Moves, row, to)
-			if row.Moving() && slices.Equal(to, row.Target()) {
+			plan.Reassignments = AppendReassignment(plan.Reassignments, row, to)
+			if row.Reassigning() && slices.Equal(to, row.Target()) {
 				plan.Running++
-			} else if row.Moving() {
+			} else if row.Reassigning() {
 				plan.Replaced++
 			}
 		}
@@ -151,20 +151,20 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 	return plan, nil
 }
 
-// AppendMove adds a move unless the partition already has the target replicas. A move that is still
+// AppendReassignment adds a move unless the partition already has the target replicas. A move that is still
 // running is added, so that a repeated command waits for it.
-func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
-	if !r.Moving() && slices.Equal(to, r.Replicas) {
-		return moves
+func AppendReassignment(reassignments []PartitionReassignment, r PartitionRow, to []int32) []PartitionReassignment {
+	if !r.Reassigning() && slices.Equal(to, r.Replicas) {
+		return reassignments
 	}
-	return append(moves, ReplicaMove{r.TopicPartition, r.Origin(), to, "planned"})
+	return append(reassignments, PartitionReassignment{r.TopicPartition, r.Origin(), to, "planned"})
 }
 
-// Describe says how much a plan copies, and how long that takes at the given rate.
-func Describe(p private.Plan, rate Rate) string {
+// DescribePlan says how much a plan copies, and how long that takes at the given rate.
+func DescribePlan(p private.RebalancePlan, rate EffectiveThrottle) string {
 	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
 		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))
-	switch throttle := cmp.Or(rate.Lower, rate.Asked); {
+	switch throttle := cmp.Or(rate.Lower, rate.Requested); {
 	case p.Replicas == 0:
 	case throttle == 0:
 		text += ", without a throttle"
@@ -173,7 +173,7 @@ func Describe(p private.Plan, rate Rate) string {
 			"all of them",
 			humanize.Size(throttle))
 	default:
-		d, ends := planner.Duration(p, throttle)
+		d, ends := planner.EstimateDuration(p, throttle)
 		text += fmt.Sprintf(": about %s at %s/s", humanize.Duration(max(d, time.Second)), humanize.Size(throttle))
 		if !ends {
 			text += ", but only if producers slow down: their recent write rate is too high for this throttle"

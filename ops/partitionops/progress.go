@@ -50,25 +50,25 @@ type conditions struct {
 }
 
 // readConditions leaves out what the brokers do not report.
-func readConditions(ctx context.Context, c ops.Client, moves []ReplicaMove) (now conditions) {
+func readConditions(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (now conditions) {
 	topics, _ := c.Topics(ctx, nil, true)
-	now.rows = RowsByPlace(PartitionsIn(topics))
+	now.rows = RowsByPartition(PartitionsIn(topics))
 	now.live, _ = c.Brokers(ctx)
 	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
-	for _, b := range inputs.Away {
+	for _, b := range inputs.Unavailable {
 		now.away = append(now.away, b.ID)
 	}
 	now.ownThrottlesKnown = err == nil || errors.Is(err, ops.ErrNoBalancer)
-	now.throttles = throttlesInEffect(ctx, c, moves, inputs.Throttles, now)
+	now.throttles = throttlesInEffect(ctx, c, reassignments, inputs.Throttles, now)
 	return now
 }
 
 // obstacle says why a move cannot finish, or is empty.
-func (now conditions) obstacle(m ReplicaMove) string {
+func (now conditions) obstacle(m PartitionReassignment) string {
 	if r, listed := now.rows[m.TopicPartition]; listed && r.Leader < 0 {
 		return "the partition has no leader to copy from"
 	}
-	for _, id := range m.Moved() {
+	for _, id := range m.AddedBrokers() {
 		if now.live != nil && !slices.Contains(now.live, id) {
 			return health.BrokerSubject(id) + " is down"
 		} else if slices.Contains(now.away, id) {
@@ -80,14 +80,14 @@ func (now conditions) obstacle(m ReplicaMove) string {
 
 // warnOfAbsentTargets warns of the moves to brokers that are down. The controller accepts such a move,
 // as Kafka's does.
-func warnOfAbsentTargets(ctx context.Context, c ops.Client, moves []ReplicaMove) {
+func warnOfAbsentTargets(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	live, err := c.Brokers(ctx)
 	if err != nil {
 		return // the move itself reports a cluster that does not answer
 	}
 	blocked := map[int32]int{}
-	for _, m := range moves {
-		for _, id := range Without(m.Moved(), live) {
+	for _, m := range reassignments {
+		for _, id := range Without(m.AddedBrokers(), live) {
 			blocked[id]++
 		}
 	}
@@ -104,15 +104,15 @@ const (
 	rateWindow = 15 * time.Second
 	// stalledAfter is how long a move may copy nothing before it counts as stalled.
 	stalledAfter = 30 * time.Second
-	// forgetAfter is how long a Meter keeps the samples of a move that nobody has asked about.
-	forgetAfter = 2 * time.Minute
+	// sampleTTL is how long a ProgressMeter keeps the samples of a move that nobody has asked about.
+	sampleTTL = 2 * time.Minute
 	// fetchBytes is the default of replica.fetch.max.bytes.
 	fetchBytes = 1 << 20
 )
 
-// Meter measures running moves. Brokers report only sizes, so a rate takes two calls of Measure. The
+// ProgressMeter measures running moves. Brokers report only sizes, so a rate takes two calls of Measure. The
 // zero value is ready, and is safe for concurrent use.
-type Meter struct {
+type ProgressMeter struct {
 	mu     sync.Mutex
 	tracks map[ops.TopicPartition]*track
 }
@@ -131,19 +131,19 @@ type sample struct {
 }
 
 // Measure returns the progress of running moves.
-func (m *Meter) Measure(ctx context.Context, c ops.Client, moves []ReplicaMove) map[ops.TopicPartition]Progress {
-	if len(moves) == 0 {
+func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) map[ops.TopicPartition]Progress {
+	if len(reassignments) == 0 {
 		return nil
 	}
-	now, set := readConditions(ctx, c, moves), kadm.TopicsSet{}
-	for _, move := range moves {
-		set.Add(move.Topic, move.Partition)
+	now, set := readConditions(ctx, c, reassignments), kadm.TopicsSet{}
+	for _, reassignment := range reassignments {
+		set.Add(reassignment.Topic, reassignment.Partition)
 	}
 	at := time.Now() // a broker that does not answer delays only the result
-	return m.record(moves, now, replicaSizes(ctx, c, set), at)
+	return m.record(reassignments, now, replicaSizes(ctx, c, set), at)
 }
 
-func (m *Meter) record(moves []ReplicaMove, now conditions, sizes map[ReplicaPlace]int64, at time.Time,
+func (m *ProgressMeter) record(reassignments []PartitionReassignment, now conditions, sizes map[PartitionReplica]int64, at time.Time,
 ) map[ops.TopicPartition]Progress {
 	all := map[ops.TopicPartition]Progress{}
 	// The throttled moves of a broker share its throttle, in each direction.
@@ -153,66 +153,66 @@ func (m *Meter) record(moves []ReplicaMove, now conditions, sizes map[ReplicaPla
 	}
 	type load struct{ left, burst int64 }
 	loads := map[direction]load{}
-	directions := func(move ReplicaMove) []direction {
-		used := []direction{{now.rows[move.TopicPartition].Leader, false}}
-		for _, id := range move.Moved() {
+	directions := func(reassignment PartitionReassignment) []direction {
+		used := []direction{{now.rows[reassignment.TopicPartition].Leader, false}}
+		for _, id := range reassignment.AddedBrokers() {
 			used = append(used, direction{id, true})
 		}
 		return used
 	}
-	for _, move := range moves {
+	for _, reassignment := range reassignments {
 		p := UnknownProgress
-		p.Bytes, p.Copied = copiedBytes(move, sizes)
-		p.Throttle, p.Stalled = now.throttles[move.TopicPartition], now.obstacle(move)
-		all[move.TopicPartition] = p
+		p.Bytes, p.Copied = copiedBytes(reassignment, sizes)
+		p.Throttle, p.Stalled = now.throttles[reassignment.TopicPartition], now.obstacle(reassignment)
+		all[reassignment.TopicPartition] = p
 		if p.Throttle <= 0 || p.Copied < 0 {
 			continue
 		}
-		for _, d := range directions(move) {
+		for _, d := range directions(reassignment) {
 			replicas := int64(1)
 			if d.incoming {
-				replicas = int64(len(move.Moved()))
+				replicas = int64(len(reassignment.AddedBrokers()))
 			}
 			loads[d] = load{loads[d].left + (p.Bytes-p.Copied)/replicas, loads[d].burst + min(p.Bytes/replicas, fetchBytes)}
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.tracks, func(_ ops.TopicPartition, t *track) bool { return at.Sub(t.last().at) > forgetAfter })
-	for _, move := range moves {
-		p := all[move.TopicPartition]
+	maps.DeleteFunc(m.tracks, func(_ ops.TopicPartition, t *track) bool { return at.Sub(t.last().at) > sampleTTL })
+	for _, reassignment := range reassignments {
+		p := all[reassignment.TopicPartition]
 		if p.Copied < 0 {
 			continue
 		}
 		// A throttled replica fetches a burst, and then pauses until the throttle has covered it. A
 		// measurement that is shorter than that cycle would show only the burst or only the pause.
 		var cycle time.Duration
-		for _, d := range directions(move) {
+		for _, d := range directions(reassignment) {
 			if p.Throttle > 0 {
 				cycle = max(cycle, time.Duration(millisAt(loads[d].burst, float64(p.Throttle)))*time.Millisecond)
 				p.LeftMs = max(p.LeftMs, millisAt(loads[d].left, float64(p.Throttle)))
 			}
 		}
-		all[move.TopicPartition] = m.trackOf(move, p, at).measure(p, cycle, at)
+		all[reassignment.TopicPartition] = m.trackOf(reassignment, p, at).measure(p, cycle, at)
 	}
 	return all
 }
 
 // copiedBytes returns the size of a move's new replicas when they are complete, and their current
 // size.
-func copiedBytes(m ReplicaMove, sizes map[ReplicaPlace]int64) (bytes, copied int64) {
+func copiedBytes(m PartitionReassignment, sizes map[PartitionReplica]int64) (bytes, copied int64) {
 	whole := int64(-1)
 	for _, id := range m.From {
-		if size, known := sizes[ReplicaPlace{m.TopicPartition, id}]; known {
+		if size, known := sizes[PartitionReplica{m.TopicPartition, id}]; known {
 			whole = max(whole, size)
 		}
 	}
 	if whole < 0 {
 		return -1, -1
 	}
-	bytes = whole * int64(len(m.Moved()))
-	for _, id := range m.Moved() {
-		size, known := sizes[ReplicaPlace{m.TopicPartition, id}]
+	bytes = whole * int64(len(m.AddedBrokers()))
+	for _, id := range m.AddedBrokers() {
+		size, known := sizes[PartitionReplica{m.TopicPartition, id}]
 		if !known {
 			return bytes, -1
 		}
@@ -222,17 +222,17 @@ func copiedBytes(m ReplicaMove, sizes map[ReplicaPlace]int64) (bytes, copied int
 }
 
 // trackOf returns the track of a move. It starts a new one if the old samples no longer apply.
-func (m *Meter) trackOf(move ReplicaMove, p Progress, at time.Time) *track {
-	t := m.tracks[move.TopicPartition]
-	if t != nil && slices.Equal(t.to, move.To) && max(0, t.throttle) == max(0, p.Throttle) &&
+func (m *ProgressMeter) trackOf(reassignment PartitionReassignment, p Progress, at time.Time) *track {
+	t := m.tracks[reassignment.TopicPartition]
+	if t != nil && slices.Equal(t.to, reassignment.To) && max(0, t.throttle) == max(0, p.Throttle) &&
 		t.last().copied <= p.Copied {
 		return t
 	}
 	if m.tracks == nil {
 		m.tracks = map[ops.TopicPartition]*track{}
 	}
-	t = &track{move.To, p.Throttle, []sample{{at, p.Copied, p.Bytes - p.Copied}}, at}
-	m.tracks[move.TopicPartition] = t
+	t = &track{reassignment.To, p.Throttle, []sample{{at, p.Copied, p.Bytes - p.Copied}}, at}
+	m.tracks[reassignment.TopicPartition] = t
 	return t
 }
 
@@ -273,15 +273,15 @@ func millisAt(bytes int64, bytesPerSecond float64) int64 {
 	return int64(min(year, 1000*float64(bytes)/bytesPerSecond))
 }
 
-// Total sums up the progress of moves. Its Throttle is the lowest of theirs.
-func Total(moves map[ops.TopicPartition]Progress) (sum Progress) {
+// TotalProgress sums up the progress of moves. Its Throttle is the lowest of theirs.
+func TotalProgress(reassignments map[ops.TopicPartition]Progress) (sum Progress) {
 	combine := func(a, b, known int64) int64 {
 		if a < 0 || b < 0 {
 			return -1
 		}
 		return known
 	}
-	for _, p := range moves {
+	for _, p := range reassignments {
 		sum.Bytes = combine(sum.Bytes, p.Bytes, sum.Bytes+p.Bytes)
 		sum.Copied = combine(sum.Copied, p.Copied, sum.Copied+p.Copied)
 		sum.Rate = combine(sum.Rate, p.Rate, sum.Rate+p.Rate)

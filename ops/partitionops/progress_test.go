@@ -9,9 +9,9 @@ import (
 
 func TestMeterDistinguishesStalledAndThrottledMoves(t *testing.T) {
 	const mib, whole = 1 << 20, 100 << 20
-	move := ReplicaMove{Topic: "t", From: []int32{1}, To: []int32{1, 2}}
-	tp := move.TopicPartition
-	var meter Meter
+	reassignment := PartitionReassignment{Topic: "t", From: []int32{1}, To: []int32{1, 2}}
+	tp := reassignment.TopicPartition
+	var meter ProgressMeter
 	for _, step := range []struct {
 		second, copied, throttle int64
 		down                     bool
@@ -32,13 +32,13 @@ func TestMeterDistinguishesStalledAndThrottledMoves(t *testing.T) {
 			rows: map[ops.TopicPartition]PartitionRow{tp: {Leader: 1}}, live: []int32{1, 2},
 			throttles: map[ops.TopicPartition]int64{tp: step.throttle},
 		}
-		sizes := map[ReplicaPlace]int64{{tp, 1}: whole, {tp, 2}: step.copied}
+		sizes := map[PartitionReplica]int64{{tp, 1}: whole, {tp, 2}: step.copied}
 		if step.down {
 			now.live = []int32{1}
-			delete(sizes, ReplicaPlace{tp, 2})
+			delete(sizes, PartitionReplica{tp, 2})
 		}
 		want := Progress{whole, step.copied, step.rate, step.throttle, step.leftMs, step.stalled}
-		if got := meter.record([]ReplicaMove{move}, now, sizes, time.Unix(step.second, 0))[tp]; got != want {
+		if got := meter.record([]PartitionReassignment{reassignment}, now, sizes, time.Unix(step.second, 0))[tp]; got != want {
 			t.Errorf("after %d s: %+v, want %+v", step.second, got, want)
 		}
 	}

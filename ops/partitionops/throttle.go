@@ -20,16 +20,16 @@ const (
 	FollowerReplicas = "follower.replication.throttled.replicas"
 )
 
-// Copy holds the brokers that a moving partition is copied from and to.
-type Copy struct{ From, To []int32 }
+// Transfer holds the brokers that a moving partition is copied from and to.
+type Transfer struct{ From, To []int32 }
 
-// Copies holds a Copy for each moving partition.
-type Copies map[ops.TopicPartition]Copy
+// Transfers holds a Copy for each moving partition.
+type Transfers map[ops.TopicPartition]Transfer
 
 // Add records the source and destination brokers of moves. Add the running moves first, because a
 // move that replaces a running one keeps that move's sources.
-func (all Copies) Add(moves ...ReplicaMove) {
-	for _, m := range moves {
+func (all Transfers) Add(reassignments ...PartitionReassignment) {
+	for _, m := range reassignments {
 		c, moving := all[m.TopicPartition]
 		if !moving {
 			c.From = m.From
@@ -40,7 +40,7 @@ func (all Copies) Add(moves ...ReplicaMove) {
 }
 
 // Brokers returns all sources and destinations, sorted.
-func (all Copies) Brokers() (ids []int32) {
+func (all Transfers) Brokers() (ids []int32) {
 	for _, c := range all {
 		ids = append(append(ids, c.From...), c.To...)
 	}
@@ -48,10 +48,10 @@ func (all Copies) Brokers() (ids []int32) {
 	return slices.Compact(ids)
 }
 
-// Lists returns the config changes that put the moving replicas on their topics' lists of throttled
+// ThrottledReplicaConfigs returns the config changes that put the moving replicas on their topics' lists of throttled
 // replicas. They replace the lists, as Kafka's tool does. A list that would exceed the size limit of a
 // config value becomes allReplicas, which still delays only the replicas outside the ISR.
-func (all Copies) Lists() (changes []ops.Alteration) {
+func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
 	leaders, followers := map[string][]string{}, map[string][]string{}
 	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {
 		for _, id := range ids {
@@ -79,7 +79,7 @@ func (all Copies) Lists() (changes []ops.Alteration) {
 // allReplicas is the list of throttled replicas that covers a whole topic.
 const allReplicas = "*"
 
-// Rates returns the changes that limit a broker's throttled replication in both directions.
-func Rates(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {
+// ThrottleRateConfigs returns the changes that limit a broker's throttled replication in both directions.
+func ThrottleRateConfigs(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {
 	return broker.Set(fmt.Sprint(bytesPerSecond), LeaderRate, FollowerRate)
 }

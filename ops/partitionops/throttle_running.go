@@ -32,10 +32,10 @@ func ThrottleText(throttle int64) string {
 
 // ThrottleChange returns the running moves that copy data, and the change that gives them another
 // throttle. The throttle 0 removes theirs. The change warns if another rate is in effect afterwards.
-func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]ReplicaMove, ops.Change, error) {
-	moves, err := RunningMoves(ctx, c, nil)
-	moves = slices.DeleteFunc(moves, func(m ReplicaMove) bool { return len(m.Moved()) == 0 })
-	if err == nil && len(moves) == 0 {
+func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]PartitionReassignment, ops.Change, error) {
+	reassignments, err := RunningReassignments(ctx, c, nil)
+	reassignments = slices.DeleteFunc(reassignments, func(m PartitionReassignment) bool { return len(m.AddedBrokers()) == 0 })
+	if err == nil && len(reassignments) == 0 {
 		err = &fault.Error{
 			Kind: fault.Precondition, Text: "no reassignment is copying data; a throttle applies only to " +
 				"reassignments in progress, and ends with them",
@@ -44,7 +44,7 @@ func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]Replic
 	}
 	warnOfLower := func(ctx context.Context) error {
 		var lowest int64 = unlimited
-		for _, t := range readConditions(ctx, c, moves).throttles {
+		for _, t := range readConditions(ctx, c, reassignments).throttles {
 			if t > 0 {
 				lowest = min(lowest, t)
 			}
@@ -55,14 +55,14 @@ func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]Replic
 		}
 		return nil
 	}
-	return moves, ops.Change{Apply: ops.Step(func(ctx context.Context) error {
-		return StartThrottled(ctx, c, moves, cmp.Or(throttle, unlimited))
+	return reassignments, ops.Change{Apply: ops.Step(func(ctx context.Context) error {
+		return StartThrottled(ctx, c, reassignments, cmp.Or(throttle, unlimited))
 	}).Then(c.WaitForMetadata).Then(warnOfLower)}, err
 }
 
 // ThrottleResult describes a ThrottleChange that has succeeded.
-func ThrottleResult(moves []ReplicaMove, throttle int64) string {
-	whose := "the throttle of " + humanize.Count(len(moves), "reassignment")
+func ThrottleResult(reassignments []PartitionReassignment, throttle int64) string {
+	whose := "the throttle of " + humanize.Count(len(reassignments), "reassignment")
 	if throttle == 0 {
 		return whose + " was removed"
 	}
@@ -71,25 +71,25 @@ func ThrottleResult(moves []ReplicaMove, throttle int64) string {
 
 // throttlesInEffect returns the lowest throttle that applies to each move, as for ThrottleText. own
 // are the throttles that belong to running moves.
-func throttlesInEffect(ctx context.Context, c ops.Client, moves []ReplicaMove, own []private.Throttle,
+func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, own []private.ReassignmentThrottle,
 	now conditions,
 ) map[ops.TopicPartition]int64 {
 	var shared int64 = unlimited
-	paced := map[ops.TopicPartition]bool{}
+	throttled := map[ops.TopicPartition]bool{}
 	for _, t := range own {
-		shared, paced[ops.TopicPartition{Topic: t.Topic, Partition: t.Partition}] = min(shared, t.BytesPerSecond), true
+		shared, throttled[ops.TopicPartition{Topic: t.Topic, Partition: t.Partition}] = min(shared, t.BytesPerSecond), true
 	}
 	var topics []string
-	for _, m := range moves {
+	for _, m := range reassignments {
 		topics = append(topics, m.Topic)
 	}
 	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
 	leaders, _ := c.TopicValues(ctx, LeaderReplicas, topics...) // a missing list is unknown
 	followers, _ := c.TopicValues(ctx, FollowerReplicas, topics...)
 	settings, all := map[int32]map[string]string{}, map[ops.TopicPartition]int64{}
-	for _, m := range moves {
+	for _, m := range reassignments {
 		rate, unknown := int64(unlimited), !now.ownThrottlesKnown
-		if paced[m.TopicPartition] {
+		if throttled[m.TopicPartition] {
 			rate = shared
 		}
 		applySetting := func(lists map[string]string, broker int32, key string) {
@@ -107,7 +107,7 @@ func throttlesInEffect(ctx context.Context, c ops.Client, moves []ReplicaMove, o
 			}
 		}
 		applySetting(leaders, now.rows[m.TopicPartition].Leader, LeaderRate)
-		for _, id := range m.Moved() {
+		for _, id := range m.AddedBrokers() {
 			applySetting(followers, id, FollowerRate)
 		}
 		if rate < unlimited {

@@ -7,19 +7,19 @@ import (
 )
 
 func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
-	move := func(partition int32, from, to []int32) ReplicaMove {
-		return ReplicaMove{Topic: "t", Partition: partition, From: from, To: to}
+	reassignment := func(partition int32, from, to []int32) PartitionReassignment {
+		return PartitionReassignment{Topic: "t", Partition: partition, From: from, To: to}
 	}
-	copies := Copies{}
-	copies.Add(move(0, []int32{1, 2}, []int32{2, 3}), move(1, []int32{2}, []int32{4}))
-	copies.Add(move(0, []int32{1, 2, 3}, []int32{3, 5})) // replaces the first, so 3 is no source yet
+	transfers := Transfers{}
+	transfers.Add(reassignment(0, []int32{1, 2}, []int32{2, 3}), reassignment(1, []int32{2}, []int32{4}))
+	transfers.Add(reassignment(0, []int32{1, 2, 3}, []int32{3, 5})) // replaces the first, so 3 is no source yet
 	var got []string
-	for _, a := range copies.Lists() {
+	for _, a := range transfers.ThrottledReplicaConfigs() {
 		got = append(got, fmt.Sprint(a.Resource, " ", a.Key, "=", *a.To))
 	}
 	want := []string{"topic t " + LeaderReplicas + "=0:1,0:2,1:2", "topic t " + FollowerReplicas + "=0:3,0:5,1:4"}
-	if !slices.Equal(got, want) || !slices.Equal(copies.Brokers(), []int32{1, 2, 3, 4, 5}) {
-		t.Error(got, copies.Brokers())
+	if !slices.Equal(got, want) || !slices.Equal(transfers.Brokers(), []int32{1, 2, 3, 4, 5}) {
+		t.Error(got, transfers.Brokers())
 	}
 }
 

@@ -32,7 +32,7 @@ func testCodec() (c *Codec, calls *int) {
 	all := append(recordtest.Examples(),
 		recordtest.Example{Schema: `"string"`}, recordtest.Example{Schema: `["null","long"]`})
 	calls = new(int)
-	return NewCodec(schemaops.Over(func(_ context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
 		*calls++
 		id := 0
 		for _, form := range []string{
@@ -41,17 +41,17 @@ func testCodec() (c *Codec, calls *int) {
 			_, _ = fmt.Sscanf(strings.Replace(q.URI, "latest", "1", 1), form, &id) // at most one fits
 		}
 		if id == idDown {
-			return private.SchemaAnswer{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
+			return private.SchemaResponse{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
 		}
 		if id < 1 || id > len(all) {
-			return private.SchemaAnswer{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
+			return private.SchemaResponse{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
 		}
 		body, err := json.Marshal(map[string]any{"id": id, "schemaType": all[id-1].Type, "schema": all[id-1].Schema})
-		return private.SchemaAnswer{Status: 200, Body: body}, err
+		return private.SchemaResponse{Status: 200, Body: body}, err
 	})), calls
 }
 
-func encoder(t *testing.T, c *Codec, choice Choice) *Encoder {
+func encoder(t *testing.T, c *Codec, choice SchemaChoice) *Encoder {
 	t.Helper()
 	e, err := c.Encoder(t.Context(), "t", choice)
 	if err != nil {
@@ -60,7 +60,7 @@ func encoder(t *testing.T, c *Codec, choice Choice) *Encoder {
 	return e
 }
 
-func encoded(t *testing.T, c *Codec, choice Choice, key, value string) *kgo.Record {
+func encoded(t *testing.T, c *Codec, choice SchemaChoice, key, value string) *kgo.Record {
 	t.Helper()
 	r := &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(value), Timestamp: time.UnixMilli(1)}
 	if err := encoder(t, c, choice).Encode(r); err != nil {
@@ -81,7 +81,7 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 		if !json.Valid(line) || !bytes.Contains(line, []byte(want)) {
 			t.Errorf("%s lacks %s", line, want)
 		}
-		again, err := encoder(t, c, Choice{}).ParseJSON(t.Context(), line)
+		again, err := encoder(t, c, SchemaChoice{}).ParseJSON(t.Context(), line)
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -90,7 +90,7 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 		}
 	}
 	for i, x := range recordtest.Examples() {
-		r := encoded(t, c, Choice{Key: "4", Value: fmt.Sprint("id:", i+1), Message: x.Message}, "k", x.JSON)
+		r := encoded(t, c, SchemaChoice{Key: "4", Value: fmt.Sprint("id:", i+1), Message: x.Message}, "k", x.JSON)
 		want := fmt.Sprintf(`"value":%s,"value_schema_id":%d`, x.JSON, i+1)
 		check(r, `"key":"k","key_schema_id":4,"headers":[],`+want)
 
@@ -101,7 +101,7 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 			check(&kgo.Record{Value: r.Value[prefix:], Headers: headers}, want)
 		}
 	}
-	check(encoded(t, c, Choice{Value: "5"}, "k", "null"), `"value":null,"value_schema_id":5`)
+	check(encoded(t, c, SchemaChoice{Value: "5"}, "k", "null"), `"value":null,"value_schema_id":5`)
 	check(&kgo.Record{}, `"value":null}`)
 	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x63abcd")}, `"value_error":"schema id 99: not found`)
 	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\xff")},
@@ -114,11 +114,11 @@ func TestDecodedLinesReadBackExactly(t *testing.T) {
 func TestANewSchemaReplacesTheHeaderThatWouldHideIt(t *testing.T) {
 	c, _ := testCodec()
 	line := `{"value":7,"value_schema_id":4,"headers":[["__value_schema_id",{"b64":"AAAAAAQ="}],["a","b"]]}`
-	r, err := encoder(t, c, Choice{Value: "5"}).ParseJSON(t.Context(), []byte(line))
+	r, err := encoder(t, c, SchemaChoice{Value: "5"}).ParseJSON(t.Context(), []byte(line))
 	if err != nil || len(r.Headers) != 1 || string(c.View(t.Context(), r).Value().JSON) != "7" {
 		t.Errorf("%+v, %v", r, err)
 	}
-	r, err = encoder(t, c, Choice{Value: "5"}).ParseJSON(t.Context(), []byte(`{"value":null}`))
+	r, err = encoder(t, c, SchemaChoice{Value: "5"}).ParseJSON(t.Context(), []byte(`{"value":null}`))
 	if err != nil || r.Value != nil {
 		t.Errorf("a tombstone became %+v, %v", r, err)
 	}
@@ -127,18 +127,18 @@ func TestANewSchemaReplacesTheHeaderThatWouldHideIt(t *testing.T) {
 func TestRefusalsOfTheEncoderNameTheCause(t *testing.T) {
 	c, _ := testCodec()
 	for _, x := range []struct {
-		choice     Choice
+		choice     SchemaChoice
 		line, want string
 	}{
-		{Choice{Value: "latest"}, `{"value":{"id":"x","status":"","total":"1"}}`, `value: field "id"`},
-		{Choice{Key: "1"}, `{"key":{"id":1}}`, `status`},
-		{Choice{Value: "2", Message: "Nope"}, `{"value":{}}`, `Nope`},
-		{Choice{Value: "1", Message: "Order"}, `{}`, `only to Protobuf`},
-		{Choice{Message: "Order"}, `{}`, `without a schema`},
-		{Choice{Value: "id:latest"}, `{}`, ChoiceGrammar},
-		{Choice{Value: "0"}, `{}`, ChoiceGrammar},
-		{Choice{Value: "id:4294967297"}, `{}`, ChoiceGrammar},
-		{Choice{}, `{"value":1,"value_schema_id":"x"}`, `value_schema_id`},
+		{SchemaChoice{Value: "latest"}, `{"value":{"id":"x","status":"","total":"1"}}`, `value: field "id"`},
+		{SchemaChoice{Key: "1"}, `{"key":{"id":1}}`, `status`},
+		{SchemaChoice{Value: "2", Message: "Nope"}, `{"value":{}}`, `Nope`},
+		{SchemaChoice{Value: "1", Message: "Order"}, `{}`, `only to Protobuf`},
+		{SchemaChoice{Message: "Order"}, `{}`, `without a schema`},
+		{SchemaChoice{Value: "id:latest"}, `{}`, SchemaChoiceGrammar},
+		{SchemaChoice{Value: "0"}, `{}`, SchemaChoiceGrammar},
+		{SchemaChoice{Value: "id:4294967297"}, `{}`, SchemaChoiceGrammar},
+		{SchemaChoice{}, `{"value":1,"value_schema_id":"x"}`, `value_schema_id`},
 	} {
 		e, err := c.Encoder(t.Context(), "t", x.choice)
 		if err == nil {
@@ -171,8 +171,8 @@ func TestNumbersAreNotTakenForSchemaIDs(t *testing.T) {
 		t.Errorf("%d questions to the registry", *calls)
 	}
 	c, _ = testCodec()
-	r := encoded(t, c, Choice{Key: "4"}, "ab", "")
-	if len(r.Key) != 8 || string(c.View(t.Context(), r).Key().Shown()) != `"ab"` {
+	r := encoded(t, c, SchemaChoice{Key: "4"}, "ab", "")
+	if len(r.Key) != 8 || string(c.View(t.Context(), r).Key().DisplayValue()) != `"ab"` {
 		t.Errorf("the Avro key % x is not decoded", r.Key)
 	}
 	if _, ok := c.View(t.Context(), &kgo.Record{Key: []byte("order-17")}).Key().Number(); ok {
@@ -182,15 +182,15 @@ func TestNumbersAreNotTakenForSchemaIDs(t *testing.T) {
 
 func TestASearchSaysWhatItCouldNotDecode(t *testing.T) {
 	c, calls := testCodec()
-	f := Filter{Key: NewKey("ab")}
-	wants := f.Wants(t.Context(), c)
+	f := Filter{Key: NewKeyQuery("ab")}
+	wants := f.Matcher(t.Context(), c)
 	for range 100 {
 		if wants(&kgo.Record{Key: []byte{0, 0, 0, 0, idDown, 4, 'a', 'b'}}) {
 			t.Fatal("it matches")
 		}
 	}
-	if doubt := f.Doubt(); !strings.Contains(doubt, "100 records could not be decoded: schema id 6: no leader") ||
+	if uncertainty := f.Uncertainty(); !strings.Contains(uncertainty, "100 records could not be decoded: schema id 6: no leader") ||
 		*calls != 1 {
-		t.Errorf("%q after %d questions", doubt, *calls)
+		t.Errorf("%q after %d questions", uncertainty, *calls)
 	}
 }

@@ -69,8 +69,8 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 	c.constant = []byte(constant)
 	c.numeric = !quoted && isNumber(c.constant)
 	c.time, c.timeErr = timetext.Time(constant, now)
-	if timetext.MayBeOtherUnit(constant) {
-		c.timeErr = fmt.Errorf(timetext.OtherUnitWarning, constant)
+	if timetext.MayBeSecondsOrYear(constant) {
+		c.timeErr = fmt.Errorf(timetext.WrongUnitWarning, constant)
 	}
 	c.isTime = c.timeErr == nil && strings.Trim(strings.TrimLeft(constant, "+-"), "0123456789.") != ""
 	c.duration, c.isDuration = parseDuration(constant)
@@ -81,7 +81,7 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 // such a value in a record, it is read as UTC.
 func (c *Condition) TimeWithoutZone() (text string, ok bool) {
 	text = string(c.constant)
-	return text, c.isTime && timetext.IsLocal(text) && strings.Contains(text, ":")
+	return text, c.isTime && timetext.HasNoZone(text) && strings.Contains(text, ":")
 }
 
 // isRange reports whether the operator is one of <, <=, > and >=.
@@ -95,7 +95,7 @@ func (c *Condition) values(r *View) [][]byte {
 			return collectAtPath(nil, doc, c.path.steps, maxPathDepth)
 		}
 	}
-	return c.path.In(r)
+	return c.path.Select(r)
 }
 
 // fieldHistory is what a search has learned about the field of a condition.
@@ -120,10 +120,10 @@ func (c *Condition) mismatchWarning(seen fieldHistory) string {
 	return text
 }
 
-// holds reports whether the values of a field meet the condition: any of them, or of their elements,
+// matches reports whether the values of a field meet the condition: any of them, or of their elements,
 // must compare as asked. For !=, no value may be equal. A record without the field meets no
 // condition.
-func (c *Condition) holds(values [][]byte, seen *fieldHistory) bool {
+func (c *Condition) matches(values [][]byte, seen *fieldHistory) bool {
 	for _, v := range values {
 		if v[0] != '[' {
 			if c.accepts(v, seen) {
@@ -236,7 +236,7 @@ const maxNumberBytes = 400
 
 func isNumber(text []byte) bool {
 	return len(text) > 0 && len(text) <= maxNumberBytes && (text[0] == '-' || text[0]-'0' <= 9) &&
-		len(Document(text)) == len(text)
+		len(ValidJSON(text)) == len(text)
 }
 
 // compareNumbers is exact, also beyond the 53 bits of a float.

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/ops/logread"
 )
 
-// Letter is a record that a share group has written as a dead letter (KIP-1191).
-type Letter struct {
+// DeadLetter is a record that a share group has written as a dead letter (KIP-1191).
+type DeadLetter struct {
 	Topic string // that of the record that failed
 
 	record            *kgo.Record
@@ -30,58 +30,62 @@ type Letter struct {
 	omitted           bool
 }
 
-// AsLetter reports whether a record is a dead letter. One that has failed before has several sets of
+// AsDeadLetter reports whether a record is a dead letter. One that has failed before has several sets of
 // headers, of which the last counts.
-func AsLetter(r *kgo.Record) (l Letter, ok bool) {
+func AsDeadLetter(r *kgo.Record) (l DeadLetter, ok bool) {
 	for _, h := range r.Headers {
 		var err error
 		switch h.Key {
-		case share.LetterHeader + "topic":
-			l = Letter{Topic: string(h.Value), record: r, partition: -1, offset: -1}
-		case share.LetterHeader + "partition":
+		case share.DeadLetterHeaderPrefix + "topic":
+			l = DeadLetter{Topic: string(h.Value), record: r, partition: -1, offset: -1}
+		case share.DeadLetterHeaderPrefix + "partition":
 			l.partition, err = strconv.ParseInt(string(h.Value), 10, 32)
-		case share.LetterHeader + "offset":
+		case share.DeadLetterHeaderPrefix + "offset":
 			l.offset, err = strconv.ParseInt(string(h.Value), 10, 64)
-		case share.LetterOmitted:
+		case share.DeadLetterOmittedHeader:
 			l.omitted = true
 			continue
 		}
 		if err != nil {
 			l.Topic = ""
 		}
-		if IsLetterHeader(h) {
+		if IsDeadLetterHeader(h) {
 			l.own = append(l.own, h)
 		}
 	}
 	return l, l.Topic != "" && l.partition >= 0 && l.offset >= 0
 }
 
-// IsLetterHeader reports whether a broker has added a header to a dead letter.
-func IsLetterHeader(h kgo.RecordHeader) bool { return strings.HasPrefix(h.Key, share.LetterHeader) }
+// IsDeadLetterHeader reports whether a broker has added a header to a dead letter.
+func IsDeadLetterHeader(h kgo.RecordHeader) bool {
+	return strings.HasPrefix(h.Key, share.DeadLetterHeaderPrefix)
+}
 
-// HasCopy reports whether the letter holds the record that failed.
-func (l Letter) HasCopy() bool { return l.record.Value != nil || !l.omitted && !isBare(l.record) }
+// HasOriginal reports whether the letter holds the record that failed.
+func (l DeadLetter) HasOriginal() bool {
+	return l.record.Value != nil || !l.omitted && !isBare(l.record)
+}
 
 func isBare(r *kgo.Record) bool {
 	return r.Key == nil && r.Value == nil &&
-		!slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return !IsLetterHeader(h) })
+		!slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return !IsDeadLetterHeader(h) })
 }
 
 // ErrNoOriginal says that a letter cannot be completed, however often that is tried.
 var ErrNoOriginal = errors.New("the dead-letter record does not contain a copy of the original record")
 
-// Originals reads the records that the dead letters of one topic stand for.
-type Originals struct {
+// OriginalReader reads the records that the dead letters of one topic stand for.
+type OriginalReader struct {
 	ops.Client
 	logs []ops.PartitionLog
 	last []*kgo.Record // the rest of the last fetched batch, which the next letters often need
 }
 
 // Complete gives a letter without a copy the key, value and headers of its record.
-func (o *Originals) Complete(ctx context.Context, l Letter) error {
+func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 	var found *kgo.Record
 	retriable := func(err error) bool { return !errors.As(err, new(*kerr.Error)) || kerr.IsRetriable(err) }
-	err := ops.Retry{Retriable: retriable, Pause: 50 * time.Millisecond, Timeout: o.Timeout}.Do(ctx, func() (err error) {
+	err := ops.Retry{Retriable: retriable, Backoff: 50 * time.Millisecond, Timeout: o.Timeout}.Do(ctx, func() (err error) {
 		if found, err = o.read(ctx, l); err != nil {
 			o.logs = nil
 		}
@@ -93,7 +97,7 @@ func (o *Originals) Complete(ctx context.Context, l Letter) error {
 	case fault.IsDenied(err):
 		why = "cannot be read without the Read permission"
 	case err != nil:
-		return fault.About("reading "+place, err)
+		return fault.Wrap("reading "+place, err)
 	case found == nil:
 		why = "is no longer in the log, or is corrupt"
 	case isBare(found):
@@ -112,7 +116,7 @@ func (o *Originals) Complete(ctx context.Context, l Letter) error {
 }
 
 // read returns the record at a letter's offset, or nil if the log has none there.
-func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err error) {
+func (o *OriginalReader) read(ctx context.Context, l DeadLetter) (_ *kgo.Record, err error) {
 	if r := o.fetched(l); r != nil {
 		return r, nil
 	}
@@ -135,7 +139,7 @@ func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err erro
 	case err != nil:
 		return nil, err
 	case len(f.RecordBatches) == 0 && l.offset < f.HighWatermark: // it is being loaded from the object store
-		return nil, logread.ErrLeftOut
+		return nil, logread.ErrPartitionOmitted
 	}
 	from := kgo.ProcessFetchPartitionOpts{Offset: l.offset, Partition: int32(l.partition)}
 	decoded, _ := kgo.ProcessFetchPartition(from, f, kgo.DefaultDecompressor(), nil)
@@ -143,7 +147,7 @@ func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err erro
 	return o.fetched(l), nil
 }
 
-func (o *Originals) fetched(l Letter) *kgo.Record {
+func (o *OriginalReader) fetched(l DeadLetter) *kgo.Record {
 	i := sort.Search(len(o.last), func(i int) bool { return o.last[i].Offset >= l.offset })
 	if i == len(o.last) || o.last[i].Offset != l.offset || int64(o.last[i].Partition) != l.partition {
 		return nil

@@ -23,8 +23,8 @@ import (
 // Codec decodes and encodes records by their schemas. It asks the registry only when a record
 // names one, and is for one goroutine. A nil Codec decodes nothing.
 type Codec struct {
-	// Claim, if set, reserves the memory that encoding one key or value takes.
-	Claim func(bytes int) (memory.Claim, error)
+	// Reserve, if set, reserves the memory that encoding one key or value takes.
+	Reserve func(bytes int) (memory.Reservation, error)
 	// Unframed and UnframedKey, if set, are the messages of the values and keys that name no schema.
 	Unframed, UnframedKey *Unframed
 
@@ -36,14 +36,14 @@ type Codec struct {
 	// recent has the last schemas found, which spares most records a call of the registry's client.
 	recent [2]cachedSchema
 
-	patternTime schema.PatternTime
+	patternTime schema.PatternBudget
 }
 
 // NewCodec returns a codec that uses the given schema registry. It sends no request.
 func NewCodec(r *schemaops.Client) *Codec {
 	return &Codec{
 		registry: r, failures: map[schemaName]failedLookup{}, guesses: map[string]int{},
-		patternTime: schema.PatternTime{Now: time.Now},
+		patternTime: schema.PatternBudget{Now: time.Now},
 	}
 }
 
@@ -66,9 +66,9 @@ type failedLookup struct {
 }
 
 const (
-	lookupTime  = 8 * time.Second // outlasts the loss of a broker
-	failureTime = 10 * time.Second
-	maxFailures = 1000
+	lookupTimeout = 8 * time.Second // outlasts the loss of a broker
+	failureTTL    = 10 * time.Second
+	maxFailures   = 1000
 	// maxGuesses limits the lookups for 8-byte keys and values, which may be numbers that only look
 	// like a schema's prefix. Once this many ids were absent, a topic's 8-byte fields count as
 	// numbers without a lookup. Times in milliseconds, for example, begin with a zero byte and seem
@@ -76,16 +76,16 @@ const (
 	maxGuesses = 32
 )
 
-// part stands for the key or the value of records, with the name of the header that can name its
+// recordPart stands for the key or the value of records, with the name of the header that can name its
 // schema.
-type part struct{ name, header string }
+type recordPart struct{ name, header string }
 
-var keyPart, valuePart = part{"key", schema.KeyHeader}, part{"value", schema.ValueHeader}
+var keyPart, valuePart = recordPart{"key", schema.KeyHeader}, recordPart{"value", schema.ValueHeader}
 
-func (p part) subject(topic string) string { return topic + "-" + p.name }
+func (p recordPart) subject(topic string) string { return topic + "-" + p.name }
 
 // headerIn returns the header that names the part's schema, or nil.
-func (p part) headerIn(r *kgo.Record) (value []byte) {
+func (p recordPart) headerIn(r *kgo.Record) (value []byte) {
 	for _, h := range r.Headers {
 		if h.Key == p.header {
 			value = h.Value
@@ -132,8 +132,8 @@ func IsText(data []byte) bool {
 	})
 }
 
-// Shown is the field as people see and search it: decoded, a number's digits, or as it is.
-func (f *Field) Shown() []byte {
+// DisplayValue is the field as people see and search it: decoded, a number's digits, or as it is.
+func (f *Field) DisplayValue() []byte {
 	if f.JSON != nil {
 		return f.JSON
 	}
@@ -148,7 +148,7 @@ func (f *Field) find(steps []string) [][]byte {
 	if !f.checked {
 		f.doc, f.checked = f.JSON, true
 		if f.doc == nil {
-			f.doc = Document(f.Shown())
+			f.doc = ValidJSON(f.DisplayValue())
 		}
 	}
 	if f.doc == nil && len(steps) == 0 && f.Raw != nil && IsText(f.Raw) {
@@ -213,12 +213,12 @@ func (v *View) err() error {
 	return cmp.Or(v.value.Err, v.key.Err, v.value.searchErr, v.key.searchErr)
 }
 
-func (v *View) decode(f *Field, p part) {
+func (v *View) decode(f *Field, p recordPart) {
 	if v.codec == nil || f.Raw == nil {
 		return
 	}
 	header := p.headerIn(v.record)
-	frame, err := schema.Split(header, f.Raw)
+	frame, err := schema.ParseFrame(header, f.Raw)
 	if errors.Is(err, schema.ErrNoFrame) {
 		return
 	}
@@ -249,7 +249,7 @@ func isAbsent(err error) bool {
 	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
 }
 
-func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p part, topic string) (schemaTarget, error) {
+func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p recordPart, topic string) (schemaTarget, error) {
 	name := schemaName{f.ID, f.GUID, topic, p.name}
 	for i := range c.recent {
 		if c.recent[i].name == name {
@@ -259,7 +259,7 @@ func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p part, topic
 	if known, ok := c.failures[name]; ok && time.Now().Before(known.until) {
 		return schemaTarget{}, known.err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	parsed, err := c.registry.ParsedFrame(ctx, f, p.subject(topic))
 	if err == nil {
@@ -274,7 +274,7 @@ func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p part, topic
 	if len(c.failures) >= maxFailures {
 		clear(c.failures)
 	}
-	c.failures[name] = failedLookup{err, time.Now().Add(failureTime)}
+	c.failures[name] = failedLookup{err, time.Now().Add(failureTTL)}
 	return schemaTarget{}, err
 }
 
@@ -285,7 +285,7 @@ type schemaTarget struct {
 	message            string
 	inHeader           bool // the record has a header for it, and no prefix
 	unframed           bool // the record does not name it; see Unframed
-	standard, proxyKey bool // see Choice
+	standard, proxyKey bool // see SchemaChoice
 }
 
 // decodeFrame converts a frame's payload to JSON. It records the Protobuf message, and whether a
@@ -301,7 +301,7 @@ func (f *Field) decodeFrame(frame schema.Frame, inHeader bool) (err error) {
 	}
 	t.inHeader = inHeader
 	if t.schema.Type() == schema.Protobuf {
-		t.message = t.schema.RecordName(f.payload.Message)
+		t.message = t.schema.RecordName(f.payload.MessagePath)
 	}
 	return nil
 }
@@ -316,7 +316,7 @@ func AppendDecodedJSON(b []byte, v *View) []byte {
 	return append(appendField(b, valuePart, v.Value()), '}')
 }
 
-func appendField(b []byte, p part, f *Field) []byte {
+func appendField(b []byte, p recordPart, f *Field) []byte {
 	name := func(suffix string) []byte {
 		return append(append(append(append(b, `,"`...), p.name...), suffix...), `":`...)
 	}

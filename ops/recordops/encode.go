@@ -17,12 +17,12 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// ChoiceGrammar lists the ways to choose a schema.
-const ChoiceGrammar = "latest, a version, or id:N"
+// SchemaChoiceGrammar lists the ways to choose a schema.
+const SchemaChoiceGrammar = "latest, a version, or id:N"
 
-// Choice says by which schemas to encode. Versions are those of the subjects TOPIC-key and
+// SchemaChoice says by which schemas to encode. Versions are those of the subjects TOPIC-key and
 // TOPIC-value. A part without a choice stays as it is, unless the codec has an Unframed for it.
-type Choice struct {
+type SchemaChoice struct {
 	Key, Value string
 	Message    string // of a Protobuf value; empty: the first
 	KeyMessage string
@@ -37,7 +37,7 @@ type Choice struct {
 type Encoder struct {
 	codec      *Codec
 	topic      string
-	idContext  string       // see Choice.Context
+	idContext  string       // see SchemaChoice.Context
 	key, value schemaTarget // without a schema where none is chosen
 	// namedKeySchema is set if ParseJSON encoded the key of its last line.
 	namedKeySchema bool
@@ -46,25 +46,25 @@ type Encoder struct {
 	// KeysOnly allows it. DefaultKey says that the caller gives a key to the lines that have none.
 	KeysOnly, DefaultKey bool
 	// MaxHeaderValues, if set, limits the JSON values in a line's headers. ParseJSON counts them
-	// before it decodes them, and its error wraps a *textfile.TooManyError.
+	// before it decodes them, and its error wraps a *textfile.TooManyValuesError.
 	MaxHeaderValues int
 }
 
 // Encoder looks up the chosen schemas, so that all records get the same version.
-func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *Encoder, err error) {
+func (c *Codec) Encoder(ctx context.Context, topic string, choice SchemaChoice) (e *Encoder, err error) {
 	e = &Encoder{codec: c, topic: topic, idContext: choice.Context}
 	if e.key, err = e.lookUpChosenSchema(ctx, keyPart, choice.Key, choice.KeyMessage); err != nil {
-		return nil, fault.About("key schema", err)
+		return nil, fault.Wrap("key schema", err)
 	}
 	if e.value, err = e.lookUpChosenSchema(ctx, valuePart, choice.Value, choice.Message); err != nil {
-		return nil, fault.About("value schema", err)
+		return nil, fault.Wrap("value schema", err)
 	}
 	e.key.standard, e.value.standard = choice.Standard, choice.Standard
 	e.key.proxyKey = choice.ProxyKey
 	return e, nil
 }
 
-func (e *Encoder) lookUpChosenSchema(ctx context.Context, p part, choice, message string) (t schemaTarget, err error) {
+func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, message string) (t schemaTarget, err error) {
 	digits, byID := strings.CutPrefix(choice, "id:")
 	n, notNumber := strconv.ParseUint(digits, 10, 31)
 	switch plain := e.codec.unframed(p); {
@@ -76,9 +76,9 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p part, choice, messag
 		return t, nil
 	case choice == "":
 		return t, fault.Invalidf("a Protobuf message type is specified without a schema; also specify the schema (%s)",
-			ChoiceGrammar)
+			SchemaChoiceGrammar)
 	case choice != "latest" && (notNumber != nil || n == 0 && !byID):
-		return t, fault.Invalidf("invalid schema %.40q: expected %s", choice, ChoiceGrammar)
+		return t, fault.Invalidf("invalid schema %.40q: expected %s", choice, SchemaChoiceGrammar)
 	case byID && e.idContext != "":
 		parsed, err := e.codec.registry.ParsedFrame(ctx, schema.Frame{ID: int32(n)}, e.idContext)
 		if err != nil {
@@ -130,13 +130,13 @@ func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	if e.key.schema != nil && r.Key != nil {
 		if r.Key, err = e.encodeWithReservation(e.key.encodeKey, r.Key); err != nil {
-			return fault.About("key", err)
+			return fault.Wrap("key", err)
 		}
 		keyPart.dropHeader(r)
 	}
 	if e.value.schema != nil && r.Value != nil {
 		if r.Value, err = e.encodeWithReservation(e.value.encode, r.Value); err != nil {
-			return fault.About("value", err)
+			return fault.Wrap("value", err)
 		}
 		valuePart.dropHeader(r)
 	}
@@ -146,30 +146,30 @@ func (e *Encoder) Encode(r *kgo.Record) (err error) {
 // encodeWithReservation calls encode while memory is reserved for it. The registry is not asked
 // meanwhile, because it reserves memory too.
 func (e *Encoder) encodeWithReservation(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
-	if e.codec.Claim == nil {
+	if e.codec.Reserve == nil {
 		return encode(doc)
 	}
-	need, err := schema.CheckValues(doc)
+	need, err := schema.CheckValueCount(doc)
 	if err != nil {
 		return nil, fault.Invalidf("%s", err)
 	}
-	claim, err := e.codec.Claim(need)
+	reservation, err := e.codec.Reserve(need)
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
+	defer reservation.Release()
 	return encode(doc)
 }
 
 // dropHeader removes the header that names the part's schema, which would take precedence over a
 // new prefix.
-func (p part) dropHeader(r *kgo.Record) {
+func (p recordPart) dropHeader(r *kgo.Record) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == p.header })
 }
 
 func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	var payload schema.Payload
-	if s, ok := t.schema.(schema.Standard); ok && t.standard {
+	if s, ok := t.schema.(schema.StandardEncoder); ok && t.standard {
 		payload, err = s.EncodeStandard(doc)
 	} else if s, ok := t.schema.(schema.JSONSchema); ok && t.proxyKey {
 		payload, err = s.EncodeProxyKey(doc)
@@ -182,7 +182,7 @@ func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	case t.inHeader || t.unframed:
 		return append([]byte{}, payload.Bytes...), nil // empty is not null
 	}
-	return schema.Join(t.id, payload), nil
+	return schema.EncodeFrame(t.id, payload), nil
 }
 
 // encodeKey also takes a string without its quotes, which is how people write a key.
@@ -244,18 +244,18 @@ func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, erro
 		return nil, &fault.Error{Kind: fault.Invalid, Err: err}
 	}
 	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
-		return nil, fault.About("key", err)
+		return nil, fault.Wrap("key", err)
 	}
 	if value.json == nil && (r.Key != nil || e.DefaultKey) && !e.KeysOnly {
 		return nil, fault.Invalidf(`the value is missing; to write a tombstone, which deletes the key, use "value": null`)
 	}
 	if r.Value, err = e.bytesOf(ctx, r, valuePart, value); err != nil {
-		return nil, fault.About("value", err)
+		return nil, fault.Wrap("value", err)
 	}
 	return r, nil
 }
 
-func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPart) (data []byte, err error) {
+func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p recordPart, g inputPart) (data []byte, err error) {
 	t := e.value
 	if p == keyPart {
 		t = e.key
@@ -284,13 +284,13 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPar
 
 // schemaNamedByLine finds the schema that an input line names. As for a consumer, a schema named in
 // a header takes precedence over the id.
-func (e *Encoder) schemaNamedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t schemaTarget, err error) {
+func (e *Encoder) schemaNamedByLine(ctx context.Context, r *kgo.Record, p recordPart, id int32) (t schemaTarget, err error) {
 	if e.codec == nil {
 		return t, fault.Invalidf("the record specifies schema id %d, but no schema registry is available", id)
 	}
 	frame, header := schema.Frame{ID: id}, p.headerIn(r)
 	if len(header) > 0 {
-		if frame, err = schema.Split(header, nil); err != nil {
+		if frame, err = schema.ParseFrame(header, nil); err != nil {
 			return t, fault.Invalidf("%s", err)
 		}
 	}

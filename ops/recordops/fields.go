@@ -15,8 +15,8 @@ import (
 // keeps the order of fields and the digits of numbers, and spares a search the cost of building a
 // tree for every record.
 
-// Document returns data without the blanks around it if it is valid JSON, and otherwise nil.
-func Document(data []byte) []byte {
+// ValidJSON returns data without the blanks around it if it is valid JSON, and otherwise nil.
+func ValidJSON(data []byte) []byte {
 	data = bytes.Trim(data, " \t\r\n")
 	// Plain text usually fails the test of the first byte, which is much cheaper than a failed JSON
 	// validation.
@@ -27,7 +27,7 @@ func Document(data []byte) []byte {
 }
 
 // Members yields the fields of an object, or the elements of an array with nil for their names.
-// Names keep their quotes. doc comes from Document or Members; a scalar has no members.
+// Names keep their quotes. doc comes from ValidJSON or Members; a scalar has no members.
 func Members(doc []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		p := textfile.NewLenientParser(doc)
@@ -67,8 +67,8 @@ type Path struct {
 
 func (p Path) String() string { return p.text }
 
-// Step formats one field name as an element of a Path.
-func Step(name string) string {
+// PathStep formats one field name as an element of a Path.
+func PathStep(name string) string {
 	if name == "" || name == ofKey || name == ofHeader || strings.ContainsAny(name, pathEnds+`."[]`) {
 		return string(AppendString(nil, []byte(name)))
 	}
@@ -129,8 +129,8 @@ func cutWord(text, ends string) (word string, quoted bool, rest string) {
 	return text, false, ""
 }
 
-// In returns the JSON of each value that the path selects in a record.
-func (p Path) In(r *View) (values [][]byte) {
+// Select returns the JSON of each value that the path selects in a record.
+func (p Path) Select(r *View) (values [][]byte) {
 	if f := p.field(r); f != nil {
 		return f.find(p.steps)
 	}

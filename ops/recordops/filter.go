@@ -16,8 +16,8 @@ import (
 
 // Filter chooses records. All of its parts that are set must match. It is for one goroutine.
 type Filter struct {
-	Key   *Key
-	Text  *Text          // in the key, the value or a header, as they are shown
+	Key   *KeyQuery
+	Text  *TextQuery     // in the key, the value or a header, as they are shown
 	Regex *regexp.Regexp // likewise, or in their bytes
 	Where []Condition
 
@@ -50,8 +50,8 @@ func (f *Filter) Match(r *View) bool {
 	return ok != f.Invert
 }
 
-// Wants returns Match for a search through many records.
-func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
+// Matcher returns Match for a search through many records.
+func (f *Filter) Matcher(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	view := new(View)
 	return func(r *kgo.Record) bool {
 		*view = View{ctx: ctx, codec: c, record: r}
@@ -59,8 +59,8 @@ func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	}
 }
 
-// Doubt says why the filter may have missed matches, or is empty.
-func (f *Filter) Doubt() string {
+// Uncertainty says why the filter may have missed matches, or is empty.
+func (f *Filter) Uncertainty() string {
 	var reasons []string
 	for i, seen := range f.seen {
 		if reason := f.Where[i].mismatchWarning(seen); reason != "" {
@@ -121,10 +121,10 @@ func (f *Filter) match(r *View) (ok bool, uncertain error) {
 		}
 		values := c.values(r)
 		seen.exists = seen.exists || len(values) > 0
-		if ok && !c.holds(values, seen) {
+		if ok && !c.matches(values, seen) {
 			ok = false
 			if field := c.path.field(r); field != nil {
-				uncertain = field.obscures(c.path.steps, values)
+				uncertain = field.hiddenDataError(c.path.steps, values)
 			}
 		}
 	}
@@ -133,7 +133,7 @@ func (f *Filter) match(r *View) (ok bool, uncertain error) {
 
 func (f *Filter) regexMatches(r *View) bool {
 	inStored := func(field *Field) bool {
-		return !(f.DecodedOnly && field.JSON != nil) && !bytes.Equal(field.Shown(), field.Raw) && f.Regex.Match(field.Raw)
+		return !(f.DecodedOnly && field.JSON != nil) && !bytes.Equal(field.DisplayValue(), field.Raw) && f.Regex.Match(field.Raw)
 	}
 	return f.anyPartMatches(r, f.Regex.Match) || inStored(r.Key()) || inStored(r.Value())
 }
@@ -148,7 +148,7 @@ func (f *Filter) anyPartMatches(r *View, matches func([]byte) bool) bool {
 		f.unescaped = appendUnescaped(f.unescaped[:0], data)
 		return matches(f.unescaped)
 	}
-	if in(r.Value().Shown()) || in(r.Key().Shown()) {
+	if in(r.Value().DisplayValue()) || in(r.Key().DisplayValue()) {
 		return true
 	}
 	for _, h := range r.record.Headers {

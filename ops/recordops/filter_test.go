@@ -39,7 +39,7 @@ func TestConditionsCompareFields(t *testing.T) {
 	} {
 		for _, text := range texts {
 			where, err := ParseConditions(text, searchTime)
-			if f := (Filter{Where: where}); err != nil || f.Wants(t.Context(), nil)(r) != want {
+			if f := (Filter{Where: where}); err != nil || f.Matcher(t.Context(), nil)(r) != want {
 				t.Errorf("%s: want %v; %v", text, want, err)
 			}
 		}
@@ -61,8 +61,8 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 		1: {Key: []byte("customer-172"), Value: []byte(`[{"sku":1}]`)},
 		2: {Key: long(17), Headers: []kgo.RecordHeader{{Key: "Trace", Value: []byte("Größe")}}},
 		3: {Key: []byte("17")},
-		4: encoded(t, c, Choice{Key: "4", Value: "1"}, "customer-17", avro),
-		5: encoded(t, c, Choice{Key: "1"}, avro, ""),
+		4: encoded(t, c, SchemaChoice{Key: "4", Value: "1"}, "customer-17", avro),
+		5: encoded(t, c, SchemaChoice{Key: "1"}, avro, ""),
 		6: {Key: []byte{}},
 		7: {},
 		8: {Key: []byte("\x02x"), Headers: []kgo.RecordHeader{{Key: "__key_schema_id", Value: []byte{0, 0, 0, 0, 4}}}},
@@ -73,26 +73,26 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 		f    Filter
 		want string
 	}{
-		{Filter{Key: NewKey("customer-17")}, "04"},
-		{Filter{Key: NewKey("17")}, "23"},
-		{Filter{Key: NewKey("x")}, "8"},
-		{Filter{Key: NewKey("017")}, ""},
-		{Filter{Key: NewKey("")}, "6"},
-		{Filter{Key: NewKey(`{"total": "1.50", "status": "REFUNDED", "id": 9007199254740993}`)}, "5"},
-		{Filter{Key: NewKey(`{"total": "1.50", "status": "REFUNDED", "id": 9007199254740992}`)}, ""},
-		{Filter{Text: NewText(`"status":"refunded"`)}, "45"},
-		{Filter{Text: NewText(`[{"SKU"`)}, "01"},
-		{Filter{Text: NewText("MÜLLER")}, "0"},
-		{Filter{Text: NewText("grÖße")}, "2"},
-		{Filter{Text: NewText("trace")}, "2"},
-		{Filter{Text: NewText("\xff")}, ""},
-		{Filter{Text: NewText("17"), Key: NewKey("17")}, "23"},
+		{Filter{Key: NewKeyQuery("customer-17")}, "04"},
+		{Filter{Key: NewKeyQuery("17")}, "23"},
+		{Filter{Key: NewKeyQuery("x")}, "8"},
+		{Filter{Key: NewKeyQuery("017")}, ""},
+		{Filter{Key: NewKeyQuery("")}, "6"},
+		{Filter{Key: NewKeyQuery(`{"total": "1.50", "status": "REFUNDED", "id": 9007199254740993}`)}, "5"},
+		{Filter{Key: NewKeyQuery(`{"total": "1.50", "status": "REFUNDED", "id": 9007199254740992}`)}, ""},
+		{Filter{Text: NewTextQuery(`"status":"refunded"`)}, "45"},
+		{Filter{Text: NewTextQuery(`[{"SKU"`)}, "01"},
+		{Filter{Text: NewTextQuery("MÜLLER")}, "0"},
+		{Filter{Text: NewTextQuery("grÖße")}, "2"},
+		{Filter{Text: NewTextQuery("trace")}, "2"},
+		{Filter{Text: NewTextQuery("\xff")}, ""},
+		{Filter{Text: NewTextQuery("17"), Key: NewKeyQuery("17")}, "23"},
 		{Filter{Regex: regexp.MustCompile(`^\x00{4}\x04.`)}, "4"},
 		{Filter{Regex: regexp.MustCompile(`"total":"1\.5`)}, "45"},
 		{Filter{Where: where}, "4"},
 		{Filter{Where: byKey}, "014"},
 	} {
-		got, wants := "", x.f.Wants(t.Context(), c)
+		got, wants := "", x.f.Matcher(t.Context(), c)
 		for n, r := range records {
 			if wants(r) {
 				got += fmt.Sprint(n)
@@ -111,7 +111,7 @@ func TestTheSampleDecidesWhereAKeyIsSought(t *testing.T) {
 	c, _ := testCodec()
 	const count = 12
 	text := func(i int) []byte { return fmt.Append(nil, i) }
-	avro := func(i int) []byte { return encoded(t, c, Choice{Key: "4"}, fmt.Sprint(i), "").Key }
+	avro := func(i int) []byte { return encoded(t, c, SchemaChoice{Key: "4"}, fmt.Sprint(i), "").Key }
 	java := partitioners()[0]
 	librdkafka := func(key []byte, n int) int { return int(crc32.ChecksumIEEE(key) % uint32(n)) }
 	for name, x := range map[string]struct {
@@ -138,7 +138,7 @@ func TestTheSampleDecidesWhereAKeyIsSought(t *testing.T) {
 			if x.known {
 				want = []int32{int32(x.hash(x.key(i), count))}
 			}
-			if got := NewKey(fmt.Sprint(i)).placeAmong(t.Context(), c, sample, count); !slices.Equal(got.Partitions, want) {
+			if got := NewKeyQuery(fmt.Sprint(i)).locateInSample(t.Context(), c, sample, count); !slices.Equal(got.Partitions, want) {
 				t.Errorf("%s: key %d: %+v, want %v", name, i, got, want)
 			}
 		}
@@ -158,10 +158,10 @@ func FuzzFields(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, text string) {
 		where, _ := ParseConditions(text, searchTime)
 		_, _ = ParsePaths(text)
-		for _, filter := range []Filter{{Where: where}, {Text: NewText(text)}, {Key: NewKey(text)}} {
-			filter.Wants(t.Context(), nil)(&kgo.Record{Key: data, Value: data})
+		for _, filter := range []Filter{{Where: where}, {Text: NewTextQuery(text)}, {Key: NewKeyQuery(text)}} {
+			filter.Matcher(t.Context(), nil)(&kgo.Record{Key: data, Value: data})
 		}
-		doc := Document(data)
+		doc := ValidJSON(data)
 		if doc == nil || doc[0] != '{' && doc[0] != '[' {
 			return
 		}
@@ -192,7 +192,7 @@ func TestAFieldThatNoRecordHasIsNamed(t *testing.T) {
 			t.Fatalf("%s, before any record: %q, %v", text, f.MissingFields(), err)
 		}
 		for _, value := range []string{"{}", order, "text"} {
-			f.Wants(t.Context(), nil)(&kgo.Record{Value: []byte(value)})
+			f.Matcher(t.Context(), nil)(&kgo.Record{Value: []byte(value)})
 		}
 		if got := f.MissingFields(); !strings.HasSuffix(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q, want %q", text, got, want)

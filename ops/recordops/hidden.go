@@ -18,12 +18,12 @@ func (f *Field) comparableJSON(times bool) (doc []byte) {
 		return nil
 	}
 	var err error
-	if s, ok := f.by.schema.(schema.Timed); ok && times {
+	if s, ok := f.by.schema.(schema.TimeDecoder); ok && times {
 		if f.withTimes == nil {
 			f.withTimes, err = s.DecodeTimes(f.payload)
 		}
 		doc = f.withTimes
-	} else if s, ok := f.by.schema.(schema.Partial); ok {
+	} else if s, ok := f.by.schema.(schema.PartialDecoder); ok {
 		if f.withDefaults == nil {
 			f.withDefaults, err = s.DecodeDefaults(f.payload)
 		}
@@ -38,11 +38,11 @@ func (f *Field) comparableJSON(times bool) (doc []byte) {
 // opaqueMatches searches the parts of a Protobuf message that its JSON omits or shows in Base64. A
 // match in f.Raw is not enough, because a tag or a length can look like a character of the text.
 func (f *Field) opaqueMatches(in func([]byte) bool) bool {
-	s, ok := f.by.schema.(schema.Partial)
+	s, ok := f.by.schema.(schema.PartialDecoder)
 	if !ok || f.JSON == nil || !in(f.Raw) {
 		return false
 	}
-	parts, err := s.Opaque(f.payload)
+	parts, err := s.OpaqueBytes(f.payload)
 	if err != nil {
 		f.searchErr = err
 	}
@@ -51,7 +51,7 @@ func (f *Field) opaqueMatches(in func([]byte) bool) bool {
 
 // unknown returns the JSON list of the fields and types that the schema lacks, or nil.
 func (f *Field) unknown() []byte {
-	if _, ok := f.by.schema.(schema.Partial); !ok || !bytes.Contains(f.JSON, []byte(schema.UnknownKey)) {
+	if _, ok := f.by.schema.(schema.PartialDecoder); !ok || !bytes.Contains(f.JSON, []byte(schema.UnknownKey)) {
 		return nil
 	}
 	return bytes.Join(f.find([]string{schema.UnknownKey}), nil)
@@ -67,9 +67,9 @@ func (f *Field) unknownError() error {
 
 var errInvalidJSON = errors.New("the JSON is invalid")
 
-// obscures returns why the values that were found at a path may not be all that the field has there,
+// hiddenDataError returns why the values that were found at a path may not be all that the field has there,
 // or nil.
-func (f *Field) obscures(steps []string, values [][]byte) error {
+func (f *Field) hiddenDataError(steps []string, values [][]byte) error {
 	if f.JSON == nil {
 		if len(steps) > 0 && f.doc == nil && bytes.HasPrefix(bytes.TrimLeft(f.Raw, "\ufeff \t\r\n"), []byte(`{`)) &&
 			IsText(f.Raw) {

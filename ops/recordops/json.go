@@ -109,7 +109,7 @@ func isEmbeddableJSON(v []byte) bool {
 		return false // blanks behind it would be lost
 	}
 	_, ours := fromBase64(v)
-	return !ours && !textfile.NestsDeeper(v, maxDepth)
+	return !ours && !textfile.ExceedsDepth(v, maxDepth)
 }
 
 // maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
@@ -147,7 +147,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 		case "topic", "offset", "epoch": // consume writes them
 		case "partition":
 			if string(raw) != "null" {
-				r.Partition, err = textfile.WholeNumber[int32](strings.Trim(string(raw), `"`))
+				r.Partition, err = textfile.ParseInteger[int32](strings.Trim(string(raw), `"`))
 			}
 		case "timestamp":
 			r.Timestamp, err = timestampFromJSON(raw)
@@ -157,7 +157,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 			err = value.set(name[len("value"):], raw)
 		case "headers":
 			if e.MaxHeaderValues > 0 {
-				err = textfile.CheckCount(raw, e.MaxHeaderValues)
+				err = textfile.CheckValueCount(raw, e.MaxHeaderValues)
 			}
 			if err == nil {
 				err = AddHeaders(r, raw)
@@ -166,7 +166,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 			return fmt.Errorf("unknown field %q: expected key, value, headers, partition or timestamp; to send each "+
 				"line as the value, use --input lines, or input=lines over HTTP", name)
 		}
-		return fault.About(name, err)
+		return fault.Wrap(name, err)
 	})
 	return r, key, value, err
 }

@@ -39,7 +39,7 @@ func TestRecordsSurviveALineOfJSON(t *testing.T) {
 			})
 		}
 	}
-	check(t, &kgo.Record{Topic: "t", Key: recordtest.Deep, Value: recordtest.Deep[:9999], Timestamp: time.UnixMilli(1)})
+	check(t, &kgo.Record{Topic: "t", Key: recordtest.DeeplyNested, Value: recordtest.DeeplyNested[:9999], Timestamp: time.UnixMilli(1)})
 	for _, ms := range []int64{-1, 0, 1, 1700000000123, -9223372036854, 9223372036854} {
 		check(t, &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)})
 	}

@@ -10,18 +10,18 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-// Key is a key as a person writes it: its text, the number in its 8 or 4 bytes, or what its schema
+// KeyQuery is a key as a person writes it: its text, the number in its 8 or 4 bytes, or what its schema
 // decodes it to.
-type Key struct {
+type KeyQuery struct {
 	text   []byte
 	number []byte // the 8 bytes that are shown as text; nil if there are none
 	short  []byte // the same number in 4 bytes; nil if it does not fit, or if they are text
 	doc    []byte // text, if it is a JSON object or array
 }
 
-// NewKey reads a key.
-func NewKey(text string) *Key {
-	k := &Key{text: []byte(text)}
+// NewKeyQuery reads a key.
+func NewKeyQuery(text string) *KeyQuery {
+	k := &KeyQuery{text: []byte(text)}
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && strconv.FormatInt(n, 10) == text {
 		if raw := binary.BigEndian.AppendUint64(nil, uint64(n)); isLong(raw) {
 			k.number = raw
@@ -30,20 +30,20 @@ func NewKey(text string) *Key {
 			}
 		}
 	}
-	if doc := Document(k.text); doc != nil && (doc[0] == '{' || doc[0] == '[') {
+	if doc := ValidJSON(k.text); doc != nil && (doc[0] == '{' || doc[0] == '[') {
 		k.doc = sortedJSON(doc)
 	}
 	return k
 }
 
-func (k *Key) isRaw(key []byte) bool {
+func (k *KeyQuery) isRaw(key []byte) bool {
 	return key != nil && bytes.Equal(key, k.text) ||
 		len(key) > 0 && (bytes.Equal(key, k.number) || bytes.Equal(key, k.short))
 }
 
 // forms lets a search for many keys use an index. If the key matches a record, one of its forms is
 // the record's key or is among its decodedForms.
-func (k *Key) forms() [][]byte {
+func (k *KeyQuery) forms() [][]byte {
 	return slices.DeleteFunc([][]byte{k.text, k.number, k.short, k.doc}, func(form []byte) bool { return form == nil })
 }
 
@@ -59,12 +59,12 @@ func decodedForms(decoded []byte) [][]byte {
 
 // Excludes quickly rules out most record keys that do not match, namely those that cannot have a
 // schema. The parameter headers holds the record's headers in their stored form.
-func (k *Key) Excludes(key, headers []byte) bool {
+func (k *KeyQuery) Excludes(key, headers []byte) bool {
 	return (len(key) == 0 || key[0] != 0) && !k.isRaw(key) &&
 		(len(headers) < len(schema.KeyHeader) || !bytes.Contains(headers, []byte(schema.KeyHeader)))
 }
 
-func (k *Key) matches(r *View) bool {
+func (k *KeyQuery) matches(r *View) bool {
 	if k.isRaw(r.record.Key) {
 		return true
 	}
@@ -89,7 +89,7 @@ func sortedJSON(doc []byte) []byte {
 
 // encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of
 // the topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
-func (k *Key) encodedLike(sample *Field) (form []byte, ok bool) {
+func (k *KeyQuery) encodedLike(sample *Field) (form []byte, ok bool) {
 	switch {
 	case sample.Err != nil:
 		return nil, false

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// Erasure makes tombstones reach the records that they are meant to delete. Compaction compares
+// KeyEraser makes tombstones reach the records that they are meant to delete. Compaction compares
 // bytes within one partition, whereas a user names a key as a search shows it, and knows neither
 // the producers' serializer nor their partitioner. So one scan of the topic finds the stored keys
 // that match, as in Key.matches, and each of them gets a tombstone with its own bytes in its own
@@ -25,7 +25,7 @@ import (
 //
 // The caller passes each record to Add before it sends it. Once all are acknowledged, it calls
 // Search and writes the tombstones that Search returns. Then it may continue with Add.
-type Erasure struct {
+type KeyEraser struct {
 	Client        ops.Client
 	Codec         *Codec
 	Topic         string
@@ -40,37 +40,37 @@ type Erasure struct {
 	sampled, binaryKeys bool
 }
 
-// Origin says how the user specified a record.
-type Origin struct {
-	Placed  bool // the user chose the partition, so no other partition gets a tombstone
-	Copied  bool // it is a copy of a stored record, so no other encoding of the key gets a tombstone
-	Encoded bool // a schema encoded the key
+// RecordOrigin says how the user specified a record.
+type RecordOrigin struct {
+	ExplicitPartition bool // the user chose the partition, so no other partition gets a tombstone
+	Copied            bool // it is a copy of a stored record, so no other encoding of the key gets a tombstone
+	Encoded           bool // a schema encoded the key
 }
 
 type tombstone struct {
-	Origin
+	RecordOrigin
 	record *kgo.Record
-	key    *Key
+	key    *KeyQuery
 	held   bool // it was not sent as specified
 }
 
-// maxPendingKeys bounds the memory of an Erasure, which needs about 1 KiB for each key.
+// maxPendingKeys bounds the memory of an KeyEraser, which needs about 1 KiB for each key.
 const maxPendingKeys = 1_000_000
 
 // Pending returns how many tombstones wait for Search, and whether Search must run before more
 // records are added.
-func (e *Erasure) Pending() (n int, full bool) {
+func (e *KeyEraser) Pending() (n int, full bool) {
 	return len(e.pending), len(e.pending)+len(e.rewritten) >= maxPendingKeys
 }
 
 // Add reports whether the caller must send the record. It holds back a tombstone with a text key if
 // the topic has binary keys, because the consumers' key deserializer would fail on that record.
-func (e *Erasure) Add(ctx context.Context, r *kgo.Record, from Origin) (send bool) {
+func (e *KeyEraser) Add(ctx context.Context, r *kgo.Record, from RecordOrigin) (send bool) {
 	if r.Key == nil || r.Value != nil && len(e.pending) == 0 {
 		return true
 	}
 	id := storedKey{-1, string(r.Key)}
-	if from.Placed {
+	if from.ExplicitPartition {
 		id.partition = r.Partition
 	}
 	if r.Value != nil {
@@ -88,13 +88,13 @@ func (e *Erasure) Add(ctx context.Context, r *kgo.Record, from Origin) (send boo
 		e.rewritten = map[string]bool{}
 	}
 	delete(e.rewritten, string(r.Key))
-	t := &tombstone{Origin: from, record: r, held: isText && e.hasBinaryKeys(ctx)}
+	t := &tombstone{RecordOrigin: from, record: r, held: isText && e.hasBinaryKeys(ctx)}
 	e.pending[id] = t
 	return !t.held
 }
 
 // hasBinaryKeys is based on a sample. If the topic cannot be read, Search reports why.
-func (e *Erasure) hasBinaryKeys(ctx context.Context) bool {
+func (e *KeyEraser) hasBinaryKeys(ctx context.Context) bool {
 	if !e.sampled {
 		e.sampled = true
 		logs, err := logsWithID(ctx, e.Client, e.Topic)
@@ -107,7 +107,7 @@ func (e *Erasure) hasBinaryKeys(ctx context.Context) bool {
 }
 
 // Acknowledged notes a record that was written. It may run concurrently with Add.
-func (e *Erasure) Acknowledged(r *kgo.Record, from Origin) {
+func (e *KeyEraser) Acknowledged(r *kgo.Record, from RecordOrigin) {
 	if !from.Copied || e.NoAcks || r.Offset != e.copied[r.Partition] {
 		return
 	}
@@ -120,7 +120,7 @@ func (e *Erasure) Acknowledged(r *kgo.Record, from Origin) {
 // Search scans the topic for the keys of the pending tombstones, and returns the additional
 // tombstones, each with its partition. The caller must write them even if there is an error, which
 // means that some records may remain. Each warning is a clause.
-func (e *Erasure) Search(ctx context.Context) (more []*kgo.Record, warnings []string, err error) {
+func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []string, err error) {
 	if len(e.pending) == 0 {
 		return nil, nil, nil
 	}
@@ -131,7 +131,7 @@ func (e *Erasure) Search(ctx context.Context) (more []*kgo.Record, warnings []st
 		return nil, nil, nil // the topic contains only the copy
 	}
 	if err == nil && !mayRead(ctx, e.Client, e.Topic) {
-		err = fault.About("it requires the Read permission", kerr.TopicAuthorizationFailed)
+		err = fault.Wrap("it requires the Read permission", kerr.TopicAuthorizationFailed)
 	}
 	s := e.newKeySearch(ctx)
 	if err == nil {
@@ -140,7 +140,7 @@ func (e *Erasure) Search(ctx context.Context) (more []*kgo.Record, warnings []st
 	}
 	more, warnings, failure := s.outcome()
 	if err != nil {
-		return more, nil, fault.About("records with these keys may remain, because the search of "+e.Topic+
+		return more, nil, fault.Wrap("records with these keys may remain, because the search of "+e.Topic+
 			" did not finish", err)
 	}
 	return more, warnings, failure
@@ -148,11 +148,11 @@ func (e *Erasure) Search(ctx context.Context) (more []*kgo.Record, warnings []st
 
 // keySearch collects the stored keys that match the pending tombstones.
 type keySearch struct {
-	*Erasure
+	*KeyEraser
 	view    View
 	byForm  map[string][]*tombstone // by each of Key.forms
 	decodes bool                    // some tombstone can match a key that has a schema
-	found   map[storedKey]*finding
+	found   map[storedKey]*foundKey
 
 	undecoded int64
 	cause     error // of the first undecoded key
@@ -170,8 +170,8 @@ func (a storedKey) compare(b storedKey) int {
 	return cmp.Or(cmp.Compare(a.bytes, b.bytes), cmp.Compare(a.partition, b.partition))
 }
 
-// finding is a stored key that has at least one value.
-type finding struct {
+// foundKey is a stored key that has at least one value.
+type foundKey struct {
 	matches    []match
 	header     []byte // the header that names the key's schema, or nil
 	recordName string // of the key's schema, if the key is a JSON object
@@ -184,10 +184,10 @@ type match struct {
 	decoded bool // it matches what the key's schema decodes, rather than the bytes
 }
 
-func (e *Erasure) newKeySearch(ctx context.Context) *keySearch {
+func (e *KeyEraser) newKeySearch(ctx context.Context) *keySearch {
 	s := &keySearch{
-		Erasure: e, view: View{ctx: ctx, codec: e.Codec},
-		byForm: map[string][]*tombstone{}, found: map[storedKey]*finding{},
+		KeyEraser: e, view: View{ctx: ctx, codec: e.Codec},
+		byForm: map[string][]*tombstone{}, found: map[storedKey]*foundKey{},
 	}
 	for _, t := range e.pending {
 		text := t.record.Key
@@ -196,7 +196,7 @@ func (e *Erasure) newKeySearch(ctx context.Context) *keySearch {
 				text = Unquoted(doc)
 			}
 		}
-		t.key = NewKey(string(text))
+		t.key = NewKeyQuery(string(text))
 		s.decodes = s.decodes || t.Encoded || IsText(text) && !t.Copied
 		for _, form := range append(t.key.forms(), t.record.Key) {
 			if list := s.byForm[string(form)]; !slices.Contains(list, t) {
@@ -264,7 +264,7 @@ func (s *keySearch) examine(r *kgo.Record) {
 	if matches == nil {
 		return
 	}
-	f := &finding{matches: matches, header: slices.Clone(keyPart.headerIn(r)), ambiguous: ambiguous}
+	f := &foundKey{matches: matches, header: slices.Clone(keyPart.headerIn(r)), ambiguous: ambiguous}
 	if bytes.HasPrefix(key.JSON, []byte("{")) {
 		f.recordName = cmp.Or(key.by.message, key.by.schema.RecordName(nil))
 	}
@@ -309,7 +309,7 @@ func (s *keySearch) outcome() (more []*kgo.Record, warnings []string, err error)
 			switch {
 			case f.erased || written[at]:
 				reached = true
-			case !exact && (t.Copied || unclear[t]), t.Placed && at.partition != t.record.Partition:
+			case !exact && (t.Copied || unclear[t]), t.ExplicitPartition && at.partition != t.record.Partition:
 				left = true
 			default:
 				reached, written[at] = true, true

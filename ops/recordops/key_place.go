@@ -18,12 +18,12 @@ import (
 	"github.com/karstlog/karst/ops/logread"
 )
 
-// Place names the partitions in which a topic's producers put a key, as far as a sample of its
+// KeyLocation names the partitions in which a topic's producers put a key, as far as a sample of its
 // records shows. It decides only what a search reads first: a single record of another producer
 // can be in any partition.
-type Place struct {
+type KeyLocation struct {
 	Partitions []int32 // nil: the sample does not tell
-	Why        string  // a clause that names the Partitions, if there are any
+	Reason     string  // a clause that names the Partitions, if there are any
 }
 
 const (
@@ -32,11 +32,11 @@ const (
 	sampleBytes       = 16 << 10
 )
 
-// Place compares the oldest and newest keys of some partitions with the usual partitioners. Kafka
+// Locate compares the oldest and newest keys of some partitions with the usual partitioners. Kafka
 // does not record which one a producer uses, nor when partitions were added. logs are of one topic.
-func (k *Key) Place(ctx context.Context, c ops.Client, codec *Codec, logs []ops.PartitionLog) Place {
+func (k *KeyQuery) Locate(ctx context.Context, c ops.Client, codec *Codec, logs []ops.PartitionLog) KeyLocation {
 	if len(logs) < 2 {
-		return Place{}
+		return KeyLocation{}
 	}
 	all, err := logread.Leaders(ctx, c, logs[0].Topic)
 	var sample []*kgo.Record
@@ -44,21 +44,21 @@ func (k *Key) Place(ctx context.Context, c ops.Client, codec *Codec, logs []ops.
 		sample, err = sampleKeys(ctx, c.Kafka, all[0].ID, logs)
 	}
 	if err != nil {
-		return Place{}
+		return KeyLocation{}
 	}
-	return k.placeAmong(ctx, codec, sample, len(all))
+	return k.locateInSample(ctx, codec, sample, len(all))
 }
 
-func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) Place {
+func (k *KeyQuery) locateInSample(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) KeyLocation {
 	fitting := fittingPartitioners(sample, count)
 	if len(fitting) == 0 {
-		return Place{} // partitions were added, or producers choose in other ways
+		return KeyLocation{} // partitions were added, or producers choose in other ways
 	}
-	var p Place
+	var p KeyLocation
 	for _, r := range sample {
 		form, ok := k.encodedLike(codec.View(ctx, r).Key())
 		if !ok {
-			return Place{}
+			return KeyLocation{}
 		}
 		for _, hash := range fitting {
 			if form != nil {
@@ -67,10 +67,10 @@ func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record
 		}
 	}
 	if p.Partitions == nil {
-		return Place{}
+		return KeyLocation{}
 	}
 	p.Partitions = slices.Compact(slices.Sorted(slices.Values(p.Partitions)))
-	p.Why = fmt.Sprintf("%s of %d first, because this topic's producers appear to send this key there",
+	p.Reason = fmt.Sprintf("%s of %d first, because this topic's producers appear to send this key there",
 		joinPartitions(p.Partitions), count)
 	return p
 }
@@ -131,7 +131,7 @@ func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.Par
 // keysFrom returns records with only their keys and the headers that name the keys' schemas.
 func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int64) (keys []*kgo.Record, _ error) {
 	// The fetch waits only for records that the leader must load from the object store.
-	reader := logread.Reader{Send: logread.Once(cl), MaxBytes: sampleBytes, Wait: time.Second}
+	reader := logread.Reader{Send: logread.NoRetry(cl), MaxBytes: sampleBytes, Wait: time.Second}
 	f, err := reader.Fetch(ctx, g, from)
 	if err != nil || len(f.RecordBatches) == 0 {
 		return nil, cmp.Or(err, errNoRecords)

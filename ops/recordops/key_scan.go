@@ -53,16 +53,16 @@ func mayRead(ctx context.Context, c ops.Client, topic string) bool {
 // run reads each log from its Start to its End. If one fails, it still reads the others.
 func (s *scan) run(ctx context.Context, logs []ops.PartitionLog) error {
 	errs := make([]error, len(logs))
-	tasks.Each(scanWorkers, len(logs), func(i int) { errs[i] = fault.About(logs[i].String(), s.read(ctx, logs[i])) })
+	tasks.Each(scanWorkers, len(logs), func(i int) { errs[i] = fault.Wrap(logs[i].String(), s.read(ctx, logs[i])) })
 	return cmp.Or(errs...)
 }
 
 // read fails if it makes no progress for the client's timeout.
 func (s *scan) read(ctx context.Context, g ops.PartitionLog) (err error) {
 	decoder := logread.NewDecoder(g.TopicPartition, s.maxBatchBytes)
-	retry := ops.Retry{Pause: 200 * time.Millisecond, Retriable: func(err error) bool {
-		return kerr.IsRetriable(err) || ops.LostBroker(err) || errors.Is(err, kerr.OffsetOutOfRange) ||
-			errors.Is(err, logread.ErrLeftOut) || errors.Is(err, errNoRecords)
+	retry := ops.Retry{Backoff: 200 * time.Millisecond, Retriable: func(err error) bool {
+		return kerr.IsRetriable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.OffsetOutOfRange) ||
+			errors.Is(err, logread.ErrPartitionOmitted) || errors.Is(err, errNoRecords)
 	}}
 	for err == nil && g.Start < g.End {
 		ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.client.Timeout, ops.ResponseTimeout))

@@ -14,13 +14,13 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// WrittenKeys checks records written by hand against the topic's other producers. kctl and
+// WriteChecker checks records written by hand against the topic's other producers. kctl and
 // the console hash keys as Java does, but other clients do not, and partitions may have been added.
-// Compaction and order hold only within a partition. For tombstones, see Erasure.
+// Compaction and order hold only within a partition. For tombstones, see KeyEraser.
 //
 // The check comes after the write, so that neither a large topic nor a user without the right to
 // read keeps a record from its usual partition. The zero value is ready for use.
-type WrittenKeys struct {
+type WriteChecker struct {
 	first      *kgo.Record
 	partitions map[string]int32 // by key, of the first maxWrittenKeys
 
@@ -32,14 +32,14 @@ type WrittenKeys struct {
 
 const (
 	maxWrittenKeys = 1000
-	maxLook        = 3 * time.Second
+	checkTimeout   = 3 * time.Second
 	// A topic with more offsets is searched only if its sample gives cause.
 	smallTopic = 2000
 )
 
 // Add notes an acknowledged record whose partition the client has chosen. All are of one topic.
-func (w *WrittenKeys) Add(r *kgo.Record) {
-	w.AddPlaced(r)
+func (w *WriteChecker) Add(r *kgo.Record) {
+	w.AddExplicitPartition(r)
 	if r.Key == nil || r.Value == nil || len(w.partitions) == maxWrittenKeys {
 		return
 	}
@@ -50,13 +50,13 @@ func (w *WrittenKeys) Add(r *kgo.Record) {
 }
 
 // Check looks for the keys in other partitions. The warning is a clause, or empty.
-func (w *WrittenKeys) Check(ctx context.Context, c ops.Client) (warning string) {
+func (w *WriteChecker) Check(ctx context.Context, c ops.Client) (warning string) {
 	if w.first == nil {
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(maxLook, cmp.Or(c.Timeout, maxLook)))
+	ctx, cancel := context.WithTimeout(ctx, min(checkTimeout, cmp.Or(c.Timeout, checkTimeout)))
 	defer cancel()
-	found, expected, err := w.look(ctx, c)
+	found, expected, err := w.search(ctx, c)
 	if err != nil {
 		warning = "the search of the other partitions did not finish, so they may still contain records with the " +
 			"same key: " + fault.Text(err)
@@ -79,9 +79,9 @@ func (w *WrittenKeys) Check(ctx context.Context, c ops.Client) (warning string) 
 	return warning
 }
 
-// look returns the other partitions that have values of the keys, and those in which the topic's
+// search returns the other partitions that have values of the keys, and those in which the topic's
 // producers would put them. It is no error if the topic cannot be read at all.
-func (w *WrittenKeys) look(ctx context.Context, c ops.Client) (found, expected []int32, _ error) {
+func (w *WriteChecker) search(ctx context.Context, c ops.Client) (found, expected []int32, _ error) {
 	logs, err := logsWithID(ctx, c, w.first.Topic)
 	if err != nil || len(logs) < 2 || !mayRead(ctx, c, w.first.Topic) {
 		return nil, nil, nil

@@ -31,7 +31,7 @@ func checkSearches(t *testing.T, c *Codec, values []string, results map[string]s
 		f := Filter{DecodedOnly: true}
 		var err error
 		if text, ok := strings.CutPrefix(query, "text "); ok {
-			f.Text = NewText(text)
+			f.Text = NewTextQuery(text)
 		} else if expr, ok := strings.CutPrefix(query, "grep "); ok {
 			f.Regex = regexp.MustCompile(expr)
 		} else if f.Where, err = ParseConditions(query, searchTime); err != nil {
@@ -49,11 +49,11 @@ func checkSearches(t *testing.T, c *Codec, values []string, results map[string]s
 				t.Errorf("%s: the search and its inversion agree on value %d", query, i)
 			}
 		}
-		if f.Doubt() != "" {
+		if f.Uncertainty() != "" {
 			got += "?"
 		}
-		if got != want || (f.Doubt() == "") != (inverted.Doubt() == "") {
-			t.Errorf("%s: got %q, want %q; warning: %s", query, got, want, f.Doubt())
+		if got != want || (f.Uncertainty() == "") != (inverted.Uncertainty() == "") {
+			t.Errorf("%s: got %q, want %q; warning: %s", query, got, want, f.Uncertainty())
 		}
 	}
 }
@@ -254,15 +254,15 @@ func TestEveryJSONSpellingMatches(t *testing.T) {
 		shown := string(AppendString(nil, []byte(part)))
 		r := []*kgo.Record{{Value: doc}, {Key: doc}, {Headers: []kgo.RecordHeader{{Key: "h", Value: doc}}}}[rng.IntN(3)]
 		for name, f := range map[string]Filter{
-			"text": {Text: NewText(part)}, "other case": {Text: NewText(otherCase)},
-			"as the console shows it": {Text: NewText(shown[1 : len(shown)-1])},
+			"text": {Text: NewTextQuery(part)}, "other case": {Text: NewTextQuery(otherCase)},
+			"as the console shows it": {Text: NewTextQuery(shown[1 : len(shown)-1])},
 			"regex":                   {Regex: regexp.MustCompile(regexp.QuoteMeta(part))},
 		} {
-			if !f.Wants(t.Context(), nil)(r) {
+			if !f.Matcher(t.Context(), nil)(r) {
 				t.Fatalf("%s: %q is not found in %s", name, part, doc)
 			}
 		}
-		if !NewText(otherCase).Regex.Match(doc) {
+		if !NewTextQuery(otherCase).Regex.Match(doc) {
 			t.Fatalf("%q is not highlighted in %s", otherCase, doc)
 		}
 	}
@@ -270,7 +270,7 @@ func TestEveryJSONSpellingMatches(t *testing.T) {
 
 func TestFoldingASCIIChangesOnlyCapitalLetters(t *testing.T) {
 	var data, want []byte
-	text := NewText("a")
+	text := NewTextQuery("a")
 	for c := range 256 {
 		data = append(data, byte(c))
 		if 'A' <= c && c <= 'Z' {
@@ -294,8 +294,8 @@ func TestOnlyJSONEscapesAreResolved(t *testing.T) {
 func TestAnInvertedKeySearchSelectsAllOtherRecords(t *testing.T) {
 	c, _ := testCodec()
 	for _, key := range append([][]byte{{0, 0, 0, 0, idDown, 2, 'a'}}, recordtest.Samples...) {
-		f := Filter{Key: NewKey("a"), Invert: true}
-		if got := f.Wants(t.Context(), c)(&kgo.Record{Key: key}); got != (string(key) != "a") {
+		f := Filter{Key: NewKeyQuery("a"), Invert: true}
+		if got := f.Matcher(t.Context(), c)(&kgo.Record{Key: key}); got != (string(key) != "a") {
 			t.Errorf("the key %q is selected: %v", key, got)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 )
 
-// Text is plain text to search for, ignoring letter case.
-type Text struct {
+// TextQuery is plain text to search for, ignoring letter case.
+type TextQuery struct {
 	// Regex finds the text in every spelling that JSON allows. It is only for highlighting, because it
 	// is slow.
 	Regex *regexp.Regexp
@@ -24,8 +24,8 @@ type Text struct {
 	folded  []byte
 }
 
-// NewText returns nil for no text. Bytes that are not UTF-8 match any such byte.
-func NewText(text string) *Text {
+// NewTextQuery returns nil for no text. Bytes that are not UTF-8 match any such byte.
+func NewTextQuery(text string) *TextQuery {
 	if text == "" {
 		return nil
 	}
@@ -33,7 +33,7 @@ func NewText(text string) *Text {
 	if unescaped := string(appendUnescaped(nil, []byte(text))); unescaped != text {
 		forms = append(forms, unescaped)
 	}
-	t := &Text{isASCII: !strings.ContainsFunc(strings.Join(forms, ""), func(r rune) bool { return r >= utf8.RuneSelf })}
+	t := &TextQuery{isASCII: !strings.ContainsFunc(strings.Join(forms, ""), func(r rune) bool { return r >= utf8.RuneSelf })}
 	var spelled []string
 	for _, form := range forms {
 		t.forms, spelled = append(t.forms, bytes.Clone(t.fold([]byte(form)))), append(spelled, spellings(form))
@@ -62,14 +62,14 @@ func spellings(text string) string {
 	return expr.String()
 }
 
-func (t *Text) occursIn(data []byte) bool {
+func (t *TextQuery) occursIn(data []byte) bool {
 	data = t.fold(data)
 	return slices.ContainsFunc(t.forms, func(form []byte) bool { return bytes.Contains(data, form) })
 }
 
 // fold returns data in lower case. The result is valid until the next call. For an ASCII text, it
 // converts only ASCII letters, eight at a time, which is many times faster.
-func (t *Text) fold(data []byte) []byte {
+func (t *TextQuery) fold(data []byte) []byte {
 	if !t.isASCII {
 		return bytes.Map(func(r rune) rune { return unicode.ToLower(unicode.ToUpper(r)) }, data)
 	}

@@ -19,7 +19,7 @@ type Protobuf struct {
 
 // LatestProtobuf returns the latest version of a subject, which must be a Protobuf schema.
 func LatestProtobuf(ctx context.Context, registry *schemaops.Client, subject string) (Protobuf, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	parsed, err := registry.ParsedVersion(ctx, subject, state.Latest)
 	if err != nil {
@@ -32,11 +32,11 @@ func LatestProtobuf(ctx context.Context, registry *schemaops.Client, subject str
 }
 
 // Messages returns the full names of the schema's messages.
-func (p Protobuf) Messages() []string { return p.Schema.(schema.Named).Messages() }
+func (p Protobuf) Messages() []string { return p.Schema.(schema.MultiMessage).Messages() }
 
-// Message selects the message of the keys or values, as schema.Named does.
+// Message selects the message of the keys or values, as schema.MultiMessage does.
 func (p Protobuf) Message(name string) (*Unframed, error) {
-	s, path, err := p.Schema.(schema.Named).Message(name)
+	s, path, err := p.Schema.(schema.MultiMessage).Message(name)
 	if err != nil {
 		return nil, fault.Invalidf("%s", err)
 	}
@@ -50,7 +50,7 @@ type Unframed struct {
 	path []int
 }
 
-func (c *Codec) unframed(p part) *Unframed {
+func (c *Codec) unframed(p recordPart) *Unframed {
 	switch {
 	case c == nil:
 		return nil
@@ -66,7 +66,7 @@ func (u *Unframed) decode(f *Field) {
 	if u == nil || f.Raw == nil || f.JSON != nil || f.Err != nil {
 		return
 	}
-	f.payload = schema.Payload{Message: u.path, Bytes: f.Raw}
+	f.payload = schema.Payload{MessagePath: u.path, Bytes: f.Raw}
 	doc, err := u.by.schema.Decode(f.payload)
 	if err != nil {
 		f.Err = fmt.Errorf("not a valid %s message: %w", u.by.message, err)

@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/storage/grace"
 )
 
-// AddPlaced notes an acknowledged record for CheckSettings alone, because its key has not chosen
+// AddExplicitPartition notes an acknowledged record for CheckSettings alone, because its key has not chosen
 // its partition.
-func (w *WrittenKeys) AddPlaced(r *kgo.Record) {
+func (w *WriteChecker) AddExplicitPartition(r *kgo.Record) {
 	w.topic, w.deletes = r.Topic, w.deletes || r.Key != nil && r.Value == nil
 	if r.Timestamp.UnixMilli() >= 0 && (w.oldest.IsZero() || r.Timestamp.Before(w.oldest)) {
 		w.oldest = r.Timestamp
@@ -28,7 +28,7 @@ func (w *WrittenKeys) AddPlaced(r *kgo.Record) {
 // CheckSettings returns a clause for each way in which the topic's retention or cleanup policy
 // defeats the write. Ages count up to the time at which the write began, so that records which were
 // new when they were sent cost no request and give no warning.
-func (w *WrittenKeys) CheckSettings(ctx context.Context, c ops.Client, began time.Time) []string {
+func (w *WriteChecker) CheckSettings(ctx context.Context, c ops.Client, began time.Time) []string {
 	age := began.Sub(cmp.Or(w.oldest, began))
 	if !w.deletes && age < time.Second {
 		return nil
@@ -50,10 +50,10 @@ func (w *WrittenKeys) CheckSettings(ctx context.Context, c ops.Client, began tim
 			settings[row.Key] = strings.TrimSpace(*row.Value)
 		}
 	}
-	return w.defeatedBy(settings, age)
+	return w.settingsWarnings(settings, age)
 }
 
-func (w *WrittenKeys) defeatedBy(settings map[string]string, age time.Duration) (warnings []string) {
+func (w *WriteChecker) settingsWarnings(settings map[string]string, age time.Duration) (warnings []string) {
 	policy := settings["cleanup.policy"]
 	if w.deletes && !strings.Contains(policy, "compact") {
 		warnings = append(warnings, fmt.Sprintf("a tombstone deletes nothing in %s, because the topic is not "+

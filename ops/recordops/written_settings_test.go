@@ -26,8 +26,8 @@ func TestSettingsThatDefeatAWriteAreNamed(t *testing.T) {
 		{"compact", month, "CreateTime", 1000 * time.Hour, true, ""},
 		{"delete", day, "CreateTime", 0, true, "deletes nothing"},
 	} {
-		w := WrittenKeys{deletes: c.deletes}
-		got := strings.Join(w.defeatedBy(map[string]string{
+		w := WriteChecker{deletes: c.deletes}
+		got := strings.Join(w.settingsWarnings(map[string]string{
 			"cleanup.policy": c.policy, "retention.ms": c.retention, "message.timestamp.type": c.stamps,
 		}, c.age), ";")
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {

@@ -14,18 +14,18 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// Registered is the outcome of a Registration. New is false if the subject had the schema already.
-type Registered struct {
+// RegisterResult is the outcome of a RegisterChange. New is false if the subject had the schema already.
+type RegisterResult struct {
 	Version state.Version
 	New     bool
 }
 
-// Registration adds a version to a subject, and stores the outcome in made.
-func (c *Client) Registration(v state.Version, normalize bool, warn func(string, ...any), made *Registered) ops.Change {
-	return ops.Validated(func(ctx context.Context, dry bool) (err error) {
+// RegisterChange adds a version to a subject, and stores the outcome in made.
+func (c *Client) RegisterChange(v state.Version, normalize bool, warn func(string, ...any), made *RegisterResult) ops.Change {
+	return ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		add := c.Add
 		if dry {
-			add = c.rehearseAdd
+			add = c.dryRunAdd
 		}
 		made.Version, made.New, err = add(ctx, v, normalize)
 		for _, warning := range made.Version.Warnings {
@@ -35,8 +35,8 @@ func (c *Client) Registration(v state.Version, normalize bool, warn func(string,
 	}, nil)
 }
 
-// rehearseAdd answers as Add would, but for the new id and version number.
-func (c *Client) rehearseAdd(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
+// dryRunAdd answers as Add would, but for the new id and version number.
+func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
 	if found, ok, err := c.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
 		return found, false, err
 	}
@@ -47,7 +47,7 @@ func (c *Client) rehearseAdd(ctx context.Context, v state.Version, normalize boo
 	if v.ID != 0 {
 		needed = state.Import
 	}
-	switch mode, _, err := c.ModeInForce(ctx, v.Subject); {
+	switch mode, _, err := c.EffectiveMode(ctx, v.Subject); {
 	case err != nil:
 		return v, false, err
 	case mode != needed:
@@ -56,22 +56,22 @@ func (c *Client) rehearseAdd(ctx context.Context, v state.Version, normalize boo
 				v.Subject, mode, needed),
 		}
 	}
-	verdict, err := c.Compare(ctx, v.Subject, 0, v.Schema)
-	if err == nil && verdict.Err() != nil && needed != state.Import {
-		err = fmt.Errorf("%w: %s", verdict.Err(), strings.Join(verdict.Reasons, "; "))
+	result, err := c.Compare(ctx, v.Subject, 0, v.Schema)
+	if err == nil && result.Err() != nil && needed != state.Import {
+		err = fmt.Errorf("%w: %s", result.Err(), strings.Join(result.Reasons, "; "))
 	}
 	return v, true, err
 }
 
-// Removal carries out a planned deletion. Afterwards d has the versions that were deleted.
-func (c *Client) Removal(d *Deletion) ops.Change {
+// DeletionChange carries out a planned deletion. Afterwards d has the versions that were deleted.
+func (c *Client) DeletionChange(d *Deletion) ops.Change {
 	planned := map[int32]state.Version{}
 	for _, v := range d.Versions {
 		planned[v.Version] = v
 	}
 	loss := fmt.Sprintf("%s will lose version %s", d.Subject, humanize.IDs(slices.Sorted(maps.Keys(planned))))
 	return ops.Change{
-		Losses: ops.Loses(loss, strings.TrimSuffix(Consequence(d.Permanent), ".")), Word: d.Subject,
+		Losses: ops.KnownLosses(loss, strings.TrimSuffix(DeletionWarning(d.Permanent), ".")), ApprovalWord: d.Subject,
 		Apply: func(ctx context.Context) error {
 			numbers, err := c.Delete(ctx, d.Subject, d.Version, d.Permanent)
 			d.Versions = nil
@@ -89,7 +89,7 @@ func (c *Client) Removal(d *Deletion) ops.Change {
 // The change keeps now, the settings in force, up to date.
 func (c *Client) ConfigChange(subject string, reset bool, set state.Config, now *Settings) ops.Change {
 	ch := ops.Change{
-		Rehearse: func(ctx context.Context) error {
+		DryRun: func(ctx context.Context) error {
 			*now = Settings{
 				Own:   true,
 				Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
@@ -113,13 +113,13 @@ func (c *Client) ConfigChange(subject string, reset bool, set state.Config, now 
 }
 
 // ModeChange sets a subject's mode, or removes it if mode is empty. The change keeps now and own,
-// the results of ModeInForce, up to date.
+// the results of EffectiveMode, up to date.
 func (c *Client) ModeChange(subject string, mode state.Mode, force bool, now *state.Mode, own *bool) ops.Change {
 	if mode == "" && !*own {
 		return ops.Change{}
 	}
 	return ops.Change{
-		Rehearse: func(ctx context.Context) error {
+		DryRun: func(ctx context.Context) error {
 			err := c.CheckOwned(ctx)
 			if err == nil && mode == state.Import && *now != mode && !force {
 				err = c.checkEmpty(ctx, subject)
@@ -129,7 +129,7 @@ func (c *Client) ModeChange(subject string, mode state.Mode, force bool, now *st
 		},
 		Apply: func(ctx context.Context) error { return c.SetMode(ctx, subject, mode, force) },
 		Confirm: func(ctx context.Context) (err error) {
-			*now, *own, err = c.ModeInForce(ctx, subject)
+			*now, *own, err = c.EffectiveMode(ctx, subject)
 			return err
 		},
 	}

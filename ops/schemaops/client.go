@@ -37,8 +37,10 @@ type Client struct {
 // need backtracking.
 func (c *Client) AllPatterns() bool { return c.allPatterns.Load() }
 
-// Over returns a client that reaches the registry through the given transport.
-func Over(send Transport) *Client { return (&Client{send: send}).LimitCache(schema.MaxCacheBytes) }
+// NewWithTransport returns a client that reaches the registry through the given transport.
+func NewWithTransport(send Transport) *Client {
+	return (&Client{send: send}).LimitCache(schema.MaxCacheBytes)
+}
 
 // Code returns the API's error code in err, such as state.CodeNoSubject, or 0.
 func Code(err error) int {
@@ -49,22 +51,22 @@ func Code(err error) int {
 }
 
 // call sends one call with a body, which may be nil, and decodes the answer.
-func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (answer A, err error) {
-	a, err := c.send(ctx, private.SchemaCall{Method: method, URI: uri, Body: body})
+func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (resp A, err error) {
+	a, err := c.send(ctx, private.SchemaRequest{Method: method, URI: uri, Body: body})
 	if err != nil {
-		return answer, err
+		return resp, err
 	}
 	c.allPatterns.Store(a.AllPatterns)
 	if a.Status/100 != 2 {
-		return answer, refusalError(a)
+		return resp, rejectionError(a)
 	}
-	if err := json.Unmarshal(a.Body, &answer); err != nil {
-		return answer, fmt.Errorf("the response is not from a schema registry: %w", err)
+	if err := json.Unmarshal(a.Body, &resp); err != nil {
+		return resp, fmt.Errorf("the response is not from a schema registry: %w", err)
 	}
-	return answer, nil
+	return resp, nil
 }
 
-func refusalError(a private.SchemaAnswer) error {
+func rejectionError(a private.SchemaResponse) error {
 	e := &state.Error{}
 	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
 		e.Code, e.Message = a.Status, fmt.Sprintf("the registry returned %d %s", a.Status, http.StatusText(a.Status))
@@ -87,10 +89,10 @@ func refusalError(a private.SchemaAnswer) error {
 }
 
 // deniedError is a refusal that matches fault.ErrDenied.
-type deniedError struct{ refusal *state.Error }
+type deniedError struct{ cause *state.Error }
 
-func (d deniedError) Error() string   { return d.refusal.Message }
-func (d deniedError) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
+func (d deniedError) Error() string   { return d.cause.Message }
+func (d deniedError) Unwrap() []error { return []error{d.cause, fault.ErrDenied} }
 
 // escape encodes a subject for a URL's path. Proxies must not take a subject such as ".." for a
 // relative path.
@@ -154,13 +156,13 @@ func (c *Client) Version(ctx context.Context, subject string, n int32, deleted b
 	if err != nil {
 		return v, err
 	}
-	return c.unlessGuessed(ctx, subject, v, deleted)
+	return c.rejectOtherContext(ctx, subject, v, deleted)
 }
 
-// unlessGuessed refuses a version that the registry has found by searching other contexts, and
+// rejectOtherContext refuses a version that the registry has found by searching other contexts, and
 // keeps one to which an alias or the registry's URL leads. A request for the list of versions
 // searches no other context.
-func (c *Client) unlessGuessed(ctx context.Context, subject string, v state.Version,
+func (c *Client) rejectOtherContext(ctx context.Context, subject string, v state.Version,
 	deleted bool,
 ) (state.Version, error) {
 	if ContextOf(v.Subject) != ContextOf(subject) {
@@ -204,7 +206,7 @@ func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, nor
 	if err != nil {
 		return v, err
 	}
-	return c.unlessGuessed(ctx, subject, v, false)
+	return c.rejectOtherContext(ctx, subject, v, false)
 }
 
 // normalizeQuery returns the query that asks for normalization if on is true. Otherwise the
@@ -218,12 +220,12 @@ func normalizeQuery(on bool) string {
 
 // Check tests a schema's compatibility with one version of a subject. For version 0, it makes the
 // same tests as a registration would.
-func (c *Client) Check(ctx context.Context, subject string, n int32, s state.Schema) (routes.Compatibility, error) {
+func (c *Client) Check(ctx context.Context, subject string, n int32, s state.Schema) (routes.CompatibilityResponse, error) {
 	path := subjectPath(subject) + "/versions"
 	if n != 0 {
 		path = versionPath(subject, n)
 	}
-	return call[routes.Compatibility](ctx, c, http.MethodPost, "/compatibility"+path+flag("verbose", true), state.JSON(s))
+	return call[routes.CompatibilityResponse](ctx, c, http.MethodPost, "/compatibility"+path+flag("verbose", true), state.JSON(s))
 }
 
 // Delete deletes one version, or for version 0 the subject. It returns the deleted versions.
@@ -282,8 +284,8 @@ func (c *Client) Topic(ctx context.Context) (private.RegistryTopic, error) {
 	return call[private.RegistryTopic](ctx, c, http.MethodGet, private.RegistryTopicPath, nil)
 }
 
-// Own makes the built-in registry the owner of its topic, or releases the topic if owned is false.
-func (c *Client) Own(ctx context.Context, owned, dryRun bool) (private.RegistryTopic, error) {
+// SetOwned makes the built-in registry the owner of its topic, or releases the topic if owned is false.
+func (c *Client) SetOwned(ctx context.Context, owned, dryRun bool) (private.RegistryTopic, error) {
 	method := http.MethodDelete
 	if owned {
 		method = http.MethodPost

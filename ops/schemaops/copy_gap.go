@@ -15,7 +15,7 @@ import (
 
 // readHighestIDs returns the highest id of each context that has versions. A registry that knows
 // fetchMaxId also counts the ids that it has deleted, hidden or left out.
-func (c *Client) readHighestIDs(ctx context.Context, versions map[place]state.Version) (map[string]int32, error) {
+func (c *Client) readHighestIDs(ctx context.Context, versions map[versionKey]state.Version) (map[string]int32, error) {
 	highest, asked := map[string]int32{}, map[string]state.Version{}
 	for _, v := range importOrder(versions) {
 		name := ContextOf(v.Subject)
@@ -38,7 +38,7 @@ func (c *Client) readHighestIDs(ctx context.Context, versions map[place]state.Ve
 // addGaps follows the imports. In a context that needs none and lacks the gap, it imports a version
 // again that is already here.
 func (p *copyPlan) addGaps(ctx context.Context) {
-	for _, v := range importOrder(p.here.versions) {
+	for _, v := range importOrder(p.dest.versions) {
 		name := ContextOf(v.Subject)
 		theirs, copied := p.source.highest[name]
 		if !copied {
@@ -48,9 +48,9 @@ func (p *copyPlan) addGaps(ctx context.Context) {
 		if v.ID > theirs && v.ID-theirs < state.IDGap/2 {
 			p.note("do not register new schemas in the source registry, because it may assign ids that these "+
 				"versions already use in this cluster",
-				placeOf(v).String())
+				versionKeyOf(v).String())
 		}
-		if p.here.highest[name] >= state.EndOfGap(theirs) || v.Deleted || p.here.settings[v.Subject].Alias != nil ||
+		if p.dest.highest[name] >= state.IDGapEnd(theirs) || v.Deleted || p.dest.settings[v.Subject].Alias != nil ||
 			slices.ContainsFunc(p.writes, func(w write) bool { return ContextOf(w.subject) == name }) {
 			continue
 		}

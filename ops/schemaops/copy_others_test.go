@@ -11,62 +11,62 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-func moveOf(t *testing.T, versions ...state.Version) *move {
-	m := &move{T: t, source: newScratch(nil), here: newScratch(nil)}
+func fixtureWith(t *testing.T, versions ...state.Version) *copyFixture {
+	m := &copyFixture{T: t, source: newMemRegistry(nil), dest: newMemRegistry(nil)}
 	m.source.put(versions...)
 	return m
 }
 
 // wantNextID registers a new schema as an application does.
-func (m *move) wantNextID(at scratch, subject string, want int32) {
+func (m *copyFixture) wantNextID(at memRegistry, subject string, want int32) {
 	m.Helper()
 	v := state.Version{Subject: subject, Schema: fixed("", 0, want).Schema}
-	if got, err := Over(at.send).Register(m.Context(), v, false); err != nil || got.ID != want {
+	if got, err := NewWithTransport(at.send).Register(m.Context(), v, false); err != nil || got.ID != want {
 		m.Errorf("%s gets the id %d, want %d: %v", subject, got.ID, want, err)
 	}
 }
 
 func TestBothRegistriesTakeSchemasAfterACopy(t *testing.T) {
-	m := moveOf(t, fixed("stock", 1, 1), fixed("pay", 1, 2), fixed(":.test:pay", 1, 1))
+	m := fixtureWith(t, fixed("stock", 1, 1), fixed("pay", 1, 2), fixed(":.test:pay", 1, 1))
 	m.run(ops.Done)
 	m.run(ops.Unchanged)
-	m.wantNextID(m.here, "moved", 10003)
-	m.wantNextID(m.here, ":.test:moved", 10002)
+	m.wantNextID(m.dest, "moved", 10003)
+	m.wantNextID(m.dest, ":.test:moved", 10002)
 	m.wantNextID(m.source, "stayed", 3)
-	if got := m.run(ops.Done); got.Added != 1 || strings.TrimSpace(m.said) != "<nil>" {
-		t.Errorf("%+v: %s", got, m.said)
+	if got := m.run(ops.Done); got.Added != 1 || strings.TrimSpace(m.output) != "<nil>" {
+		t.Errorf("%+v: %s", got, m.output)
 	}
-	m.wantNextID(m.here, "later", 10004)
+	m.wantNextID(m.dest, "later", 10004)
 
 	// An application goes back with its schemas, and the source counts on from them.
 	m.source.put(fixed("moved", 1, 10003), fixed("later", 1, 10004))
 	m.run(ops.Done)
 	m.run(ops.Unchanged)
-	m.wantNextID(m.here, "last", 20005)
+	m.wantNextID(m.dest, "last", 20005)
 }
 
 func TestTheGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
-	for tells, next := range map[bool]int32{true: 20002, false: 10002} {
-		m := moveOf(t, fixed("a", 1, 1))
+	for reportsMaxID, next := range map[bool]int32{true: 20002, false: 10002} {
+		m := fixtureWith(t, fixed("a", 1, 1))
 		m.source.view.State.Apply(m.source.view.State.SkipIDs(10000)...)
-		if !tells {
-			m.answer(map[string]string{"/schemas/ids/1": noSubject})
+		if !reportsMaxID {
+			m.respondWith(map[string]string{"/schemas/ids/1": noSubject})
 		}
 		m.run(ops.Done)
-		m.wantNextID(m.here, "b", next)
+		m.wantNextID(m.dest, "b", next)
 	}
 }
 
 func TestACopyLeavesTheGapInARegistryThatHasSchemas(t *testing.T) {
-	m := moveOf(t, softDeleted(fixed("a", 1, 1)))
-	m.here.put(fixed("a", 1, 1), fixed("own", 1, 2))
+	m := fixtureWith(t, softDeleted(fixed("a", 1, 1)))
+	m.dest.put(fixed("a", 1, 1), fixed("own", 1, 2))
 	m.loseAt = 1 // as a broker does that knows no gap
 	m.run(ops.Done, "finish the upgrade", `do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
 	m.loseAt = 0
-	m.here.set("MODE", "own", `{"mode":"READONLY"}`)
+	m.dest.set("MODE", "own", `{"mode":"READONLY"}`)
 	m.run(ops.Done)
 	m.run(ops.Unchanged)
-	m.wantNextID(m.here, "b", 10002)
+	m.wantNextID(m.dest, "b", 10002)
 }
 
 const (
@@ -74,9 +74,9 @@ const (
 	noVersion = `{"error_code":40402,"message":"no version"}`
 )
 
-// answer replaces the source's answers for some paths.
-func (m *move) answer(bodies map[string]string) {
-	m.front = func(w http.ResponseWriter, r *http.Request) bool {
+// respondWith replaces the source's answers for some paths.
+func (m *copyFixture) respondWith(bodies map[string]string) {
+	m.intercept = func(w http.ResponseWriter, r *http.Request) bool {
 		body, ok := bodies[r.URL.Path]
 		if strings.Contains(body, "error_code") {
 			w.WriteHeader(http.StatusNotFound)
@@ -89,23 +89,23 @@ func (m *move) answer(bodies map[string]string) {
 }
 
 func TestAnOddSubjectIsNamedAndStaysBehind(t *testing.T) {
-	for name, arrange := range map[string]func(*move){
-		"Karapace": func(m *move) { m.answer(map[string]string{"/subjects": `["a","odd"]`}) },
-		"Apicurio": func(m *move) {
+	for name, arrange := range map[string]func(*copyFixture){
+		"Karapace": func(m *copyFixture) { m.respondWith(map[string]string{"/subjects": `["a","odd"]`}) },
+		"Apicurio": func(m *copyFixture) {
 			m.source.put(softDeleted(fixed("odd", 1, 2)))
-			m.answer(map[string]string{"/subjects/odd/versions/1": noVersion})
+			m.respondWith(map[string]string{"/subjects/odd/versions/1": noVersion})
 		},
-		"Apicurio with one list of versions": func(m *move) {
+		"Apicurio with one list of versions": func(m *copyFixture) {
 			m.source.put(softDeleted(fixed("odd", 1, 2)))
-			m.answer(map[string]string{"/subjects/odd/versions": "[1]", "/subjects/odd/versions/1": noVersion})
+			m.respondWith(map[string]string{"/subjects/odd/versions": "[1]", "/subjects/odd/versions/1": noVersion})
 		},
-		"Confluent": func(m *move) {
-			m.source.put(softDeleted(fixed("odd", 1, 2, place{"purged", 1})),
-				softDeleted(fixed("b", 1, 3, place{"odd", 1})))
+		"Confluent": func(m *copyFixture) {
+			m.source.put(softDeleted(fixed("odd", 1, 2, versionKey{"purged", 1})),
+				softDeleted(fixed("b", 1, 3, versionKey{"odd", 1})))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := moveOf(t, fixed("a", 1, 1))
+			m := fixtureWith(t, fixed("a", 1, 1))
 			arrange(m)
 			if got := m.run(ops.Done, `"odd"`); got.Added != 1 {
 				t.Errorf("%+v", got)
@@ -116,20 +116,20 @@ func TestAnOddSubjectIsNamedAndStaysBehind(t *testing.T) {
 }
 
 func TestNeitherALiveVersionNorAClashStaysBehind(t *testing.T) {
-	m := moveOf(t, fixed("a", 1, 1))
-	m.answer(map[string]string{"/subjects/a/versions/1": noVersion})
+	m := fixtureWith(t, fixed("a", 1, 1))
+	m.respondWith(map[string]string{"/subjects/a/versions/1": noVersion})
 	m.run(ops.Failed, "404 Not Found")
 
-	m = moveOf(t, softDeleted(fixed("odd", 1, 1, place{"purged", 1})))
-	m.wantNextID(m.here, "own", 1)
+	m = fixtureWith(t, softDeleted(fixed("odd", 1, 1, versionKey{"purged", 1})))
+	m.wantNextID(m.dest, "own", 1)
 	m.run(ops.Failed, "1 conflict")
 }
 
 func TestALevelThatIsNotInForceIsNotCopied(t *testing.T) {
-	m := moveOf(t, fixed("inherits", 1, 1), fixed("free", 1, 2))
+	m := fixtureWith(t, fixed("inherits", 1, 1), fixed("free", 1, 2))
 	m.source.set("CONFIG", "", `{"compatibilityLevel":"FULL"}`)
 	m.source.set("CONFIG", "free", `{"compatibilityLevel":"NONE"}`)
-	m.front = func(w http.ResponseWriter, r *http.Request) bool { // as Apicurio
+	m.intercept = func(w http.ResponseWriter, r *http.Request) bool { // as Apicurio
 		own := strings.HasPrefix(r.URL.Path, "/config/") && r.FormValue("defaultToGlobal") != "true"
 		if own {
 			_, _ = fmt.Fprint(w, `{"compatibilityLevel":"NONE"}`)
@@ -143,7 +143,7 @@ func TestALevelThatIsNotInForceIsNotCopied(t *testing.T) {
 func TestACopyNamesSchemasThatCannotBeParsed(t *testing.T) {
 	v := fixed("checked", 1, 1)
 	v.Type, v.Text = schema.Protobuf, `syntax = "proto3"; import "buf/validate/validate.proto"; message M {}`
-	m := moveOf(t, v)
+	m := fixtureWith(t, v)
 	for _, status := range []string{ops.Planned, ops.Done} {
 		m.run(status, "cannot parse", "checked", "buf/validate/validate.proto")
 	}

@@ -25,20 +25,20 @@ type write struct {
 
 // copyPlan has the writes that give a registry the contents of another.
 type copyPlan struct {
-	Copied
-	source, here *contents
+	CopyStats
+	source, dest *contents
 	trial        *Client // has the versions that are here, and the writes so far
 
-	writes            []write
-	clashes, replaced []string
-	notes             map[string][]string // the names that each warning is about
+	writes              []write
+	conflicts, replaced []string
+	notes               map[string][]string // the names that each warning is about
 }
 
-func planCopy(ctx context.Context, source, here *contents) *copyPlan {
-	trial := newScratch(here.versions)
+func planCopy(ctx context.Context, source, dest *contents) *copyPlan {
+	trial := newMemRegistry(dest.versions)
 	p := &copyPlan{
 		Subjects: len(source.subjects), Versions: len(source.versions),
-		source: source, here: here, trial: Over(trial.send), notes: map[string][]string{},
+		source: source, dest: dest, trial: NewWithTransport(trial.send), notes: map[string][]string{},
 	}
 	maps.Copy(p.notes, source.notes)
 	order := importOrder(source.versions)
@@ -57,13 +57,13 @@ func planCopy(ctx context.Context, source, here *contents) *copyPlan {
 	for _, name := range slices.Sorted(maps.Keys(source.settings)) { // last: an alias diverts writes
 		p.addSettings(ctx, name)
 	}
-	for setting, value := range members(source.global) {
-		if !slices.Equal(value, members(here.global)[setting]) {
+	for setting, value := range settingValues(source.global) {
+		if !slices.Equal(value, settingValues(dest.global)[setting]) {
 			p.note("the settings of the global context ("+globalContext+") are not copied; set them with "+
 				"`kctl schema config` if new contexts should inherit them", setting+"="+string(value))
 		}
 	}
-	for at, v := range here.versions {
+	for at, v := range dest.versions {
 		if _, shared := source.settings[at.subject]; shared && !v.Deleted && source.versions[at].ID == 0 {
 			p.note("these versions do not exist in the source registry, and are kept", at.String())
 		}
@@ -73,24 +73,24 @@ func planCopy(ctx context.Context, source, here *contents) *copyPlan {
 
 // importOrder puts each version after those that it references. Otherwise the highest ids come
 // first, so that a schema which is registered during an unfinished copy gets an id above them.
-func importOrder(versions map[place]state.Version) (order []state.Version) {
+func importOrder(versions map[versionKey]state.Version) (order []state.Version) {
 	waiting := maps.Clone(versions)
-	var visit func(place)
-	visit = func(at place) {
+	var visit func(versionKey)
+	visit = func(at versionKey) {
 		v, ok := waiting[at]
 		if !ok {
 			return
 		}
 		delete(waiting, at)
 		for _, r := range v.QualifiedReferences() {
-			visit(place{r.Subject, r.Version})
+			visit(versionKey{r.Subject, r.Version})
 		}
 		order = append(order, v)
 	}
 	for _, v := range slices.SortedFunc(maps.Values(versions), func(a, b state.Version) int {
 		return cmp.Or(cmp.Compare(b.ID, a.ID), cmp.Compare(a.Subject, b.Subject), cmp.Compare(b.Version, a.Version))
 	}) {
-		visit(placeOf(v))
+		visit(versionKeyOf(v))
 	}
 	return order
 }
@@ -101,7 +101,7 @@ func (p *copyPlan) note(warning, name string) { p.notes[warning] = append(p.note
 func (p *copyPlan) try(ctx context.Context, w write) bool {
 	err := w.send(ctx, p.trial)
 	if err != nil {
-		p.clashes = append(p.clashes, fmt.Sprintf("%s: %v", w.what, err))
+		p.conflicts = append(p.conflicts, fmt.Sprintf("%s: %v", w.what, err))
 	}
 	return err == nil
 }
@@ -115,12 +115,12 @@ func (p *copyPlan) add(ctx context.Context, count *int, w write) {
 }
 
 func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
-	at := placeOf(v)
+	at := versionKeyOf(v)
 	w := p.importOf(v)
-	switch old, exists := p.here.versions[at]; {
+	switch old, exists := p.dest.versions[at]; {
 	case v.ID < 1 || v.Version < 1: // the registry would choose a number itself
-		p.clashes = append(p.clashes, fmt.Sprintf("%s has id %d, but ids and versions must be at least 1", at, v.ID))
-	case !exists && v.Deleted && p.leavesBehind(ctx, v):
+		p.conflicts = append(p.conflicts, fmt.Sprintf("%s has id %d, but ids and versions must be at least 1", at, v.ID))
+	case !exists && v.Deleted && p.skipUnimportable(ctx, v):
 		return
 	case !exists:
 		p.add(ctx, &p.Added, w)
@@ -142,27 +142,27 @@ func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
 	}
 }
 
-// leavesBehind names a soft-deleted version that cannot be imported, and reports that. It is still a
+// skipUnimportable names a soft-deleted version that cannot be imported, and reports that. It is still a
 // clash if the id is taken here, since its records would then be decoded by another schema.
-func (p *copyPlan) leavesBehind(ctx context.Context, v state.Version) bool {
+func (p *copyPlan) skipUnimportable(ctx context.Context, v state.Version) bool {
 	err := p.importOf(v).send(ctx, p.trial)
 	if err == nil || Code(err) == state.CodeNotPermitted {
 		return false
 	}
-	for at, own := range p.here.versions {
+	for at, own := range p.dest.versions {
 		if own.ID == v.ID && ContextOf(at.subject) == ContextOf(v.Subject) && p.source.versions[at].ID != v.ID {
-			p.clashes = append(p.clashes, fmt.Sprintf("%s has id %d, which is already used by %s in this cluster",
-				placeOf(v), v.ID, at))
+			p.conflicts = append(p.conflicts, fmt.Sprintf("%s has id %d, which is already used by %s in this cluster",
+				versionKeyOf(v), v.ID, at))
 		}
 	}
-	p.note("these soft-deleted versions cannot be imported"+stayBehind, fmt.Sprintf("%s (%v)", placeOf(v), err))
+	p.note("these soft-deleted versions cannot be imported"+skippedSuffix, fmt.Sprintf("%s (%v)", versionKeyOf(v), err))
 	return true
 }
 
 func (p *copyPlan) importOf(v state.Version) write {
 	uri := fmt.Sprintf("%s/versions?import=true&sourceMaxId=%d",
 		subjectPath(v.Subject), p.source.highest[ContextOf(v.Subject)])
-	return write{subject: v.Subject, what: placeOf(v).String(), send: func(ctx context.Context, c *Client) error {
+	return write{subject: v.Subject, what: versionKeyOf(v).String(), send: func(ctx context.Context, c *Client) error {
 		body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
 		_, err := call[json.RawMessage](ctx, c, http.MethodPost, uri, body)
 		return err
@@ -170,8 +170,8 @@ func (p *copyPlan) importOf(v state.Version) write {
 }
 
 func (p *copyPlan) addDeletion(ctx context.Context, v state.Version) {
-	at := placeOf(v)
-	if old, exists := p.here.versions[at]; !exists || old.Deleted || !v.Deleted {
+	at := versionKeyOf(v)
+	if old, exists := p.dest.versions[at]; !exists || old.Deleted || !v.Deleted {
 		return
 	}
 	p.replaced = append(p.replaced, at.String()+" will be soft-deleted to match the source")
@@ -183,14 +183,14 @@ func (p *copyPlan) addDeletion(ctx context.Context, v state.Version) {
 }
 
 func (p *copyPlan) addSettings(ctx context.Context, name string) {
-	want, have, label := p.source.settings[name], p.here.settings[name], strconv.Quote(name)
+	want, have, label := p.source.settings[name], p.dest.settings[name], strconv.Quote(name)
 	if name == "" {
 		label = "the registry"
 	}
 	if have.Alias != nil && slices.ContainsFunc(p.writes, func(w write) bool { return w.subject == name }) {
-		p.clashes = append(p.clashes, fmt.Sprintf("%s is an alias of %q in this cluster", label, *have.Alias))
+		p.conflicts = append(p.conflicts, fmt.Sprintf("%s is an alias of %q in this cluster", label, *have.Alias))
 	}
-	for setting, value := range members(want.Foreign) {
+	for setting, value := range settingValues(want.ConfluentOnly) {
 		if string(value) != "false" {
 			p.note("Karst does not support the setting "+setting+", so it is not copied for", label)
 		}
@@ -198,16 +198,16 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 	if isContext(name) && want.Level == "" {
 		p.note("the source registry reports no compatibility level, so use `kctl schema config` to set one for", label)
 	}
-	want.Foreign, have.Foreign = state.Foreign{}, state.Foreign{}
-	update := members(want)
-	for setting, old := range members(have) {
+	want.ConfluentOnly, have.ConfluentOnly = state.ConfluentOnly{}, state.ConfluentOnly{}
+	update := settingValues(want)
+	for setting, old := range settingValues(have) {
 		if update[setting] == nil && !isContext(name) {
 			update[setting] = json.RawMessage("null") // removes it
 		}
 		switch value := update[setting]; {
 		case value == nil || slices.Equal(value, old):
 			delete(update, setting)
-		case !isContext(name) || len(p.here.versions) > 0:
+		case !isContext(name) || len(p.dest.versions) > 0:
 			p.replaced = append(p.replaced, fmt.Sprintf("%s of %s will change from %s to %s to match the source",
 				setting, label, old, value))
 		}
@@ -221,8 +221,8 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 	}
 }
 
-// members returns the settings that are set, by their names in the API.
-func members[T state.Config | state.Foreign](settings T) (set map[string]json.RawMessage) {
+// settingValues returns the settings that are set, by their names in the API.
+func settingValues[T state.Config | state.ConfluentOnly](settings T) (set map[string]json.RawMessage) {
 	_ = json.Unmarshal(state.JSON(settings), &set) // the text is made here
 	return set
 }

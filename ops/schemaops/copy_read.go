@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// readers is how many subjects are read at once. Hosted registries limit the rate of calls.
-	readers = 4
+	// readConcurrency is how many subjects are read at once. Hosted registries limit the rate of calls.
+	readConcurrency = 4
 	// maxCopyBytes bounds a registry's contents, and each of its lists. No broker holds more.
 	maxCopyBytes  = 1 << 30
 	entryOverhead = 1 << 10
@@ -26,20 +26,20 @@ const (
 
 var errTooLarge = fmt.Errorf("the registry contains more than %s of schemas", humanize.Size(maxCopyBytes))
 
-// place names one version of a subject.
-type place struct {
+// versionKey names one version of a subject.
+type versionKey struct {
 	subject string
 	version int32
 }
 
-func placeOf(v state.Version) place { return place{v.Subject, v.Version} }
+func versionKeyOf(v state.Version) versionKey { return versionKey{v.Subject, v.Version} }
 
-func (p place) String() string { return fmt.Sprintf("version %d of %q", p.version, p.subject) }
+func (p versionKey) String() string { return fmt.Sprintf("version %d of %q", p.version, p.subject) }
 
 // contents is what a registry shows through its API.
 type contents struct {
 	subjects []string
-	versions map[place]state.Version
+	versions map[versionKey]state.Version
 	// settings has each subject's own settings. For a context it has those in force, because
 	// registries differ in what a context inherits. The default context is "".
 	settings map[string]state.Config
@@ -48,7 +48,7 @@ type contents struct {
 	notes    map[string][]string // what is listed and cannot be read, as in copyPlan
 }
 
-const stayBehind = " and are skipped, so records that use them may not be decodable in this cluster"
+const skippedSuffix = " and are skipped, so records that use them may not be decodable in this cluster"
 
 // globalContext has the settings that all contexts inherit.
 const globalContext = ":.__GLOBAL:"
@@ -58,7 +58,7 @@ func (c *contents) absentIDs() (n int) {
 	const hostedBase = 100000 // Confluent Cloud's ids begin above it
 	byContext := map[string][]int{}
 	for at, v := range c.versions {
-		name := Beside(at.subject, "")
+		name := QualifySubject(at.subject, "")
 		byContext[name] = append(byContext[name], int(v.ID))
 	}
 	for _, ids := range byContext {
@@ -71,7 +71,7 @@ func (c *contents) absentIDs() (n int) {
 	return n
 }
 
-func isContext(name string) bool { return name == Beside(name, "") }
+func isContext(name string) bool { return name == QualifySubject(name, "") }
 
 // readContents reads a registry subject by subject, since not all have a complete list of schemas.
 // It also reads the settings of the subjects in more, which need not have a version.
@@ -82,28 +82,28 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 	}
 	names := []string{""}
 	for _, subject := range slices.Concat(subjects, more) {
-		names = append(names, subject, Beside(subject, ""))
+		names = append(names, subject, QualifySubject(subject, ""))
 	}
 	names = sortedSet(names)
 	global, err := c.readSettings(ctx, globalContext)
 	if err != nil && Code(err) == 0 { // registries without that context refuse its name in many ways
 		return nil, err
 	}
-	r := &reading{Client: c}
+	r := &contentsReader{Client: c}
 	r.liveSubjects = sync.OnceValues(func() ([]string, error) { return c.allSubjects(ctx, false) })
 	r.found = &contents{
 		subjects: subjects, global: global,
-		versions: map[place]state.Version{}, settings: map[string]state.Config{}, notes: map[string][]string{},
+		versions: map[versionKey]state.Version{}, settings: map[string]state.Config{}, notes: map[string][]string{},
 	}
-	if err := tasks.UntilError(readers, len(names), func(i int) error { return r.readName(ctx, names[i]) }); err != nil {
+	if err := tasks.UntilError(readConcurrency, len(names), func(i int) error { return r.readName(ctx, names[i]) }); err != nil {
 		return nil, err
 	}
 	r.found.highest, err = c.readHighestIDs(ctx, r.found.versions)
 	return r.found, err
 }
 
-// reading collects a registry's contents from several goroutines.
-type reading struct {
+// contentsReader collects a registry's contents from several goroutines.
+type contentsReader struct {
 	*Client
 	liveSubjects func() ([]string, error)
 
@@ -112,7 +112,7 @@ type reading struct {
 	found *contents
 }
 
-func (r *reading) readName(ctx context.Context, name string) error {
+func (r *contentsReader) readName(ctx context.Context, name string) error {
 	settings, err := r.readSettings(ctx, name)
 	if err == nil {
 		err = r.keep(len(state.JSON(settings)), func() { r.found.settings[name] = settings })
@@ -126,7 +126,7 @@ func (r *reading) readName(ctx context.Context, name string) error {
 	return r.readVersions(ctx, name)
 }
 
-func (r *reading) keep(bytes int, add func()) error {
+func (r *contentsReader) keep(bytes int, add func()) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.size += bytes
@@ -137,11 +137,11 @@ func (r *reading) keep(bytes int, add func()) error {
 	return nil
 }
 
-func (r *reading) keepVersion(v state.Version) error {
-	return r.keep(len(state.JSON(v))+entryOverhead, func() { r.found.versions[placeOf(v)] = v })
+func (r *contentsReader) keepVersion(v state.Version) error {
+	return r.keep(len(state.JSON(v))+entryOverhead, func() { r.found.versions[versionKeyOf(v)] = v })
 }
 
-func (r *reading) note(warning, name string) error {
+func (r *contentsReader) note(warning, name string) error {
 	return r.keep(len(name)+entryOverhead, func() { r.found.notes[warning] = append(r.found.notes[warning], name) })
 }
 
@@ -163,7 +163,7 @@ func (c *Client) allSubjects(ctx context.Context, deleted bool) ([]string, error
 	}
 	all := append(plain, others...)
 	for i := range all {
-		all[i] = Beside("", all[i])
+		all[i] = QualifySubject("", all[i])
 	}
 	return sortedSet(all), nil
 }
@@ -205,8 +205,8 @@ func (c *Client) readSettings(ctx context.Context, name string) (state.Config, e
 	if err != nil || inherited || settings.Level == "" {
 		return settings, err
 	}
-	inForce, err := c.askSettings(ctx, name, true)
-	if inForce.Level != "" && inForce.Level != settings.Level {
+	effective, err := c.askSettings(ctx, name, true)
+	if effective.Level != "" && effective.Level != settings.Level {
 		settings.Level = ""
 	}
 	return settings, err
@@ -226,7 +226,7 @@ func (c *Client) askSettings(ctx context.Context, name string, inherited bool) (
 }
 
 // readVersions tells the soft-deleted versions by the lists, since few registries mark them.
-func (r *reading) readVersions(ctx context.Context, subject string) error {
+func (r *contentsReader) readVersions(ctx context.Context, subject string) error {
 	all, err := r.listVersions(ctx, subject, true)
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func (r *reading) readVersions(ctx context.Context, subject string) error {
 			strconv.Quote(subject))
 	}
 	for _, n := range sortedSet(append(all, live...)) {
-		if err := r.readVersion(ctx, place{subject, n}, !slices.Contains(live, n)); err != nil {
+		if err := r.readVersion(ctx, versionKey{subject, n}, !slices.Contains(live, n)); err != nil {
 			return err
 		}
 	}
@@ -255,15 +255,15 @@ func (c *Client) listVersions(ctx context.Context, subject string, deleted bool)
 	return list, err
 }
 
-func (r *reading) readVersion(ctx context.Context, at place, deleted bool) error {
+func (r *contentsReader) readVersion(ctx context.Context, at versionKey, deleted bool) error {
 	v, err := r.Version(ctx, at.subject, at.version, true)
 	switch {
 	case isUnknownQuery(err) && (deleted || r.isDeleted(at.subject)):
-		return r.note("these soft-deleted versions cannot be read from the source registry"+stayBehind, at.String())
+		return r.note("these soft-deleted versions cannot be read from the source registry"+skippedSuffix, at.String())
 	case err != nil:
 		return err
-	case v.Version != at.version || v.Subject != "" && Beside(at.subject, v.Subject) != at.subject:
-		return fmt.Errorf("the registry returned %s instead of %s", placeOf(v), at)
+	case v.Version != at.version || v.Subject != "" && QualifySubject(at.subject, v.Subject) != at.subject:
+		return fmt.Errorf("the registry returned %s instead of %s", versionKeyOf(v), at)
 	}
 	v.Subject, v.Deleted = at.subject, deleted
 	return r.keepVersion(v)
@@ -271,7 +271,7 @@ func (r *reading) readVersion(ctx context.Context, at place, deleted bool) error
 
 // isDeleted reports whether a subject is known to be soft-deleted. In some releases of Apicurio,
 // the list of its versions does not tell that.
-func (r *reading) isDeleted(subject string) bool {
+func (r *contentsReader) isDeleted(subject string) bool {
 	live, err := r.liveSubjects()
 	return err == nil && !slices.Contains(live, subject)
 }

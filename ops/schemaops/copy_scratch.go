@@ -9,35 +9,35 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// scratch is a registry in memory, for one writer. A copy tries each write there first, and so
+// memRegistry is a registry in memory, for one writer. A copy tries each write there first, and so
 // finds what the brokers would refuse by their own rules.
-type scratch struct{ view state.View }
+type memRegistry struct{ view state.View }
 
-func newScratch(versions map[place]state.Version) scratch {
+func newMemRegistry(versions map[versionKey]state.Version) memRegistry {
 	s := state.New(schema.MaxCacheBytes)
 	for _, v := range versions {
 		s.Apply(v.Record())
 	}
-	return scratch{state.View{State: s}}
+	return memRegistry{state.View{State: s}}
 }
 
-func (s scratch) send(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+func (s memRegistry) send(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
 	a := routes.Serve(ctx, s, routes.Call{Method: q.Method, URI: q.URI, Body: q.Body})
-	return private.SchemaAnswer{Status: a.Status, Body: a.Body}, nil
+	return private.SchemaResponse{Status: a.Status, Body: a.Body}, nil
 }
 
-func (s scratch) Read(_ context.Context, _ bool, query func(state.View) error) error {
+func (s memRegistry) Read(_ context.Context, _ bool, query func(state.View) error) error {
 	return query(s.view)
 }
 
-func (s scratch) Write(_ context.Context, c state.Change) (state.Result, error) {
+func (s memRegistry) Write(_ context.Context, c state.Change) (state.Result, error) {
 	d, err := s.view.State.Decide(c)
 	s.view.State.Apply(d.Records...)
 	return d.Result, err
 }
 
-func (scratch) Admit(context.Context, func(state.View) error) error { return nil }
-func (scratch) Reserve(context.Context, int) error                  { return nil }
-func (scratch) ClusterID() string                                   { return "" }
-func (scratch) AllPatterns() bool                                   { return true }
-func (scratch) Warn(state.Version)                                  {}
+func (memRegistry) Admit(context.Context, func(state.View) error) error { return nil }
+func (memRegistry) Reserve(context.Context, int) error                  { return nil }
+func (memRegistry) ClusterID() string                                   { return "" }
+func (memRegistry) AllPatterns() bool                                   { return true }
+func (memRegistry) Warn(state.Version)                                  {}

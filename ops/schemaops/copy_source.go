@@ -20,21 +20,21 @@ import (
 
 // Source is a registry that is copied. It is only read.
 type Source struct {
-	URL   *url.URL // without a user and a password
-	Login http.Header
-	TLS   *tls.Config
-	Next  *Source // another server of the same registry, for when this one does not answer
+	URL        *url.URL // without a user and a password
+	AuthHeader http.Header
+	TLS        *tls.Config
+	Next       *Source // another server of the same registry, for when this one does not answer
 }
 
 // read returns all that the source has. The timeout is for one call with its repetitions.
 func (s Source) read(ctx context.Context, timeout time.Duration, warn func(string)) (*contents, error) {
 	client := &http.Client{CheckRedirect: s.checkRedirect, Transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readers,
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readConcurrency,
 	}}
 	defer client.CloseIdleConnections()
-	found, err := Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+	found, err := NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
 		return s.send(ctx, client, q)
-	}).within(timeout).readContents(ctx, nil)
+	}).withTimeout(timeout).readContents(ctx, nil)
 	if err != nil && s.Next != nil && ctx.Err() == nil && (Code(err) == 0 || isBusy(statusOf(err))) {
 		warn(fmt.Sprintf("cannot read the registry at %s, trying %s instead: %v", s.URL.Host, s.Next.URL.Host, err))
 		return s.Next.read(ctx, timeout, warn)
@@ -55,18 +55,18 @@ func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error
 }
 
 // send repeats a call while the source is busy or drops the connection.
-func (s Source) send(ctx context.Context, client *http.Client, q private.SchemaCall) (private.SchemaAnswer, error) {
+func (s Source) send(ctx context.Context, client *http.Client, q private.SchemaRequest) (private.SchemaResponse, error) {
 	backoff := tick.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for n := 0; ; n++ {
-		a, header, err := exchange(ctx, client, s.URL.String(), s.Login, q)
+		a, header, err := exchange(ctx, client, s.URL.String(), s.AuthHeader, q)
 		if err == nil && a.Status/100 != 2 { // the source's own message may quote the login
 			a.Body = state.JSON(state.Error{
-				Code:    Code(refusalError(a)),
+				Code:    Code(rejectionError(a)),
 				Message: fmt.Sprintf("the registry returned %d %s for %s", a.Status, http.StatusText(a.Status), q.URI),
 			})
 		}
 		dropped := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
-		if !dropped && !isBusy(a.Status) || !tick.Sleep(ctx.Done(), max(backoff.Pause(n), retryAfter(header))) {
+		if !dropped && !isBusy(a.Status) || !tick.Sleep(ctx.Done(), max(backoff.Delay(n), retryAfter(header))) {
 			return a, err
 		}
 	}

@@ -59,9 +59,9 @@ func parseReference(text string) (schema.Reference, error) {
 	return r, nil
 }
 
-// unwrapSavedAnswer returns the schema inside a saved answer of the API, or else the text itself.
+// unwrapSavedResponse returns the schema inside a saved answer of the API, or else the text itself.
 // If such an answer were taken for a JSON Schema, it would accept every record.
-func unwrapSavedAnswer(text string) state.Schema {
+func unwrapSavedResponse(text string) state.Schema {
 	var saved struct {
 		state.Schema
 		KctlType    schema.Type     `json:"schema_type"`
@@ -69,19 +69,19 @@ func unwrapSavedAnswer(text string) state.Schema {
 		OwnType     json.RawMessage `json:"type"`
 	}
 	if json.Unmarshal([]byte(text), &saved) != nil || saved.Text == "" || saved.OwnType != nil ||
-		formats.Guess(text) != "" {
+		formats.DetectType(text) != "" {
 		return state.Schema{Text: text}
 	}
 	saved.Type, saved.RuleSet = cmp.Or(saved.Type, saved.KctlType, schema.Avro), cmp.Or(saved.RuleSet, saved.KctlRuleSet)
 	return saved.Schema
 }
 
-// Complete returns the schema of a draft, with its type and references.
-func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err error) {
+// ResolveDraft returns the schema of a draft, with its type and references.
+func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err error) {
 	if !utf8.ValidString(d.Text) { // JSON would carry it with its letters replaced
 		return s, fault.Invalidf("%v", textfile.ErrNotUTF8)
 	}
-	if s = unwrapSavedAnswer(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
+	if s = unwrapSavedResponse(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
 		return s, fault.Invalidf("the schema is empty")
 	}
 	if err := schema.CheckSize(s.Text); err != nil {
@@ -96,7 +96,7 @@ func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err err
 		s.References = append(others, r)
 	}
 	byName := map[string]schema.Type{".avsc": schema.Avro, ".proto": schema.Protobuf}[strings.ToLower(path.Ext(d.File))]
-	if known := cmp.Or(schema.Type(d.Type), s.Type, byName, formats.Guess(s.Text)); known != "" {
+	if known := cmp.Or(schema.Type(d.Type), s.Type, byName, formats.DetectType(s.Text)); known != "" {
 		if s.Type, err = schema.ParseType(string(known)); err != nil {
 			return s, fault.Invalidf("%v", err)
 		}
@@ -113,8 +113,8 @@ func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err err
 	return s, err
 }
 
-// Verdict is the result of a comparison.
-type Verdict struct {
+// CompatibilityResult is the result of a comparison.
+type CompatibilityResult struct {
 	Reasons []string // why the schema is not compatible; empty if it is
 	// Text states the result in a sentence. It also says if there was nothing to compare with,
 	// because a misspelt subject would otherwise pass unnoticed.
@@ -124,7 +124,7 @@ type Verdict struct {
 }
 
 // Err is nil for a compatible schema.
-func (v Verdict) Err() error {
+func (v CompatibilityResult) Err() error {
 	if len(v.Reasons) == 0 {
 		return nil
 	}
@@ -133,34 +133,34 @@ func (v Verdict) Err() error {
 
 // Compare tests a schema's compatibility with one version of a subject. For version 0, it makes the
 // same tests as a registration would.
-func (c *Client) Compare(ctx context.Context, subject string, version int32, s state.Schema) (Verdict, error) {
-	answer, err := c.Check(ctx, subject, version, s)
+func (c *Client) Compare(ctx context.Context, subject string, version int32, s state.Schema) (CompatibilityResult, error) {
+	resp, err := c.Check(ctx, subject, version, s)
 	if err != nil {
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	}
 	config, err := c.Config(ctx, subject, true)
 	if err != nil {
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	}
 	under := subject + " (compatibility level " + string(config.Level) + ")"
 	if version > 0 {
 		under = "version " + strconv.Itoa(int(version)) + " of " + under
 	}
-	if !answer.IsCompatible {
-		if len(answer.Messages) == 0 {
-			answer.Messages = []string{"the registry did not give a reason"}
+	if !resp.IsCompatible {
+		if len(resp.Messages) == 0 {
+			resp.Messages = []string{"the registry did not give a reason"}
 		}
-		return Verdict{Reasons: answer.Messages, Text: "the schema is not compatible with " + under}, nil
+		return CompatibilityResult{Reasons: resp.Messages, Text: "the schema is not compatible with " + under}, nil
 	}
 	switch _, err := c.Versions(ctx, subject, false); {
 	case Code(err) == state.CodeNoSubject:
-		return Verdict{Text: "the schema is valid; " + subject + " has no versions to compare it with"}, nil
+		return CompatibilityResult{Text: "the schema is valid; " + subject + " has no versions to compare it with"}, nil
 	case err != nil:
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	case config.Level == "NONE":
-		return Verdict{Text: "the schema is valid; compatibility is not checked for " + under}, nil
+		return CompatibilityResult{Text: "the schema is valid; compatibility is not checked for " + under}, nil
 	}
-	return Verdict{Text: "the schema is compatible with " + under, Warnings: answer.Warnings}, nil
+	return CompatibilityResult{Text: "the schema is compatible with " + under, Warnings: resp.Warnings}, nil
 }
 
 // Existing returns the version under which a subject has the given schema, if there is one that is

@@ -75,7 +75,7 @@ func (c *Client) ParsedVersion(ctx context.Context, subject string, version int3
 func (c *Client) CheckReadable(ctx context.Context, v state.Version, hint string) error {
 	read, err := c.ByID(ctx, v.ID, hint)
 	if err != nil || ContextOf(read.Subject) == ContextOf(v.Subject) {
-		return fault.About(fmt.Sprintf("cannot check that the topic's consumers can resolve schema id %d of %s",
+		return fault.Wrap(fmt.Sprintf("cannot check that the topic's consumers can resolve schema id %d of %s",
 			v.ID, v.Subject), err)
 	}
 	ours, ourErr := c.source(ctx, v)

@@ -70,7 +70,7 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 // registry, or without Describe on the cluster.
 func (c *Client) CheckOwned(ctx context.Context) error {
 	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
-		return &fault.Error{Kind: fault.Precondition, Err: state.NotOwned(t.Name)}
+		return &fault.Error{Kind: fault.Precondition, Err: state.NewNotOwnedError(t.Name)}
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (c *Client) CheckWritable(ctx context.Context, subject string) error {
 	if err := c.CheckOwned(ctx); err != nil {
 		return err
 	}
-	mode, _, err := c.ModeInForce(ctx, subject)
+	mode, _, err := c.EffectiveMode(ctx, subject)
 	if err != nil || mode != state.ReadOnly {
 		return err
 	}
@@ -131,18 +131,18 @@ func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool
 	return ids, err
 }
 
-// Beside returns the full name, including the schema context, of a subject that a version of the
+// QualifySubject returns the full name, including the schema context, of a subject that a version of the
 // subject referrer references.
-func Beside(referrer, subject string) string {
+func QualifySubject(referrer, subject string) string {
 	v := state.Version{Subject: referrer, References: []schema.Reference{{Subject: subject}}}
 	return v.QualifiedReferences()[0].Subject
 }
 
 // ContextOf returns the context of a subject as ":.name:". The default context is ":.:".
-func ContextOf(subject string) string { return cmp.Or(Beside(subject, ""), ":.:") }
+func ContextOf(subject string) string { return cmp.Or(QualifySubject(subject, ""), ":.:") }
 
-// Consequence says what a deletion means for the records that were written with its schemas.
-func Consequence(permanent bool) string {
+// DeletionWarning says what a deletion means for the records that were written with its schemas.
+func DeletionWarning(permanent bool) string {
 	if permanent {
 		return "Records written with this schema can never be decoded again, unless another subject uses the same schema id."
 	}
@@ -161,7 +161,7 @@ func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err 
 		return s, err
 	}
 	if s.Policy == "" {
-		s.Policy = schema.Strict
+		s.Policy = schema.PolicyStrict
 	}
 	_, err = c.Config(ctx, subject, false)
 	s.Own = err == nil
@@ -171,8 +171,8 @@ func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err 
 	return s, err
 }
 
-// ModeInForce returns the mode, and whether it is the subject's own.
-func (c *Client) ModeInForce(ctx context.Context, subject string) (mode state.Mode, own bool, err error) {
+// EffectiveMode returns the mode, and whether it is the subject's own.
+func (c *Client) EffectiveMode(ctx context.Context, subject string) (mode state.Mode, own bool, err error) {
 	if mode, err = c.Mode(ctx, subject, false); Code(err) != state.CodeNoMode && Code(err) != state.CodeNoSubject {
 		return mode, true, err
 	}
@@ -184,7 +184,7 @@ func (c *Client) ModeInForce(ctx context.Context, subject string) (mode state.Mo
 func Modes() []state.Mode { return []state.Mode{state.ReadWrite, state.ReadOnly, state.Import} }
 
 // Policies returns the compatibility policies, the default first.
-func Policies() []schema.Policy { return []schema.Policy{schema.Strict, schema.Lenient} }
+func Policies() []schema.Policy { return []schema.Policy{schema.PolicyStrict, schema.PolicyLenient} }
 
 // Names returns levels, modes or policies as plain texts.
 func Names[T ~string](values []T) (names []string) {
@@ -194,8 +194,8 @@ func Names[T ~string](values []T) (names []string) {
 	return names
 }
 
-// OneOf reads a level, a mode or a policy in any letter case.
-func OneOf[T ~string](what, text string, values []T) (T, error) {
+// ParseEnum reads a level, a mode or a policy in any letter case.
+func ParseEnum[T ~string](what, text string, values []T) (T, error) {
 	value := T(strings.ToUpper(strings.ReplaceAll(text, "-", "_")))
 	if !slices.Contains(values, value) {
 		return "", fault.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(Names(values), ", "), text)

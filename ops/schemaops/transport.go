@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// maxAnswerBytes bounds what is read from another registry.
-const maxAnswerBytes = 256 << 20
+// maxResponseBytes bounds what is read from another registry.
+const maxResponseBytes = 256 << 20
 
 // ErrUnsupported means that the brokers are Apache Kafka.
 var ErrUnsupported error = &fault.Error{
@@ -29,15 +29,15 @@ var ErrUnsupported error = &fault.Error{
 }
 
 // Transport sends one call of the REST API as one user. A refusal is an answer, not an error.
-type Transport func(context.Context, private.SchemaCall) (private.SchemaAnswer, error)
+type Transport func(context.Context, private.SchemaRequest) (private.SchemaResponse, error)
 
 // New returns a client that reaches the brokers' own registry over Kafka's protocol, and retries
 // after the loss of a broker.
 func New(c ops.Client) *Client {
 	var last atomic.Pointer[kgo.Broker] // the broker that answered last
-	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
+	return NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (a private.SchemaResponse, err error) {
 		sent := false
-		failover := ops.Retry{Pause: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
+		failover := ops.Retry{Backoff: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
 		// A DELETE that was sent is not repeated: the second one could delete another version, or
 		// fail because the first has succeeded.
 		failover.Retriable = func(err error) bool {
@@ -46,7 +46,7 @@ func New(c ops.Client) *Client {
 		err = failover.Do(ctx, func() (err error) {
 			b := last.Load()
 			if b == nil {
-				if b, err = c.BrokerWith(ctx, private.SchemasKey, ErrUnsupported); err != nil {
+				if b, err = c.BrokerSupporting(ctx, private.SchemasKey, ErrUnsupported); err != nil {
 					return err
 				}
 			}
@@ -61,18 +61,18 @@ func New(c ops.Client) *Client {
 	})
 }
 
-// AtURL returns a client that reaches any registry over HTTP. A user and a password in the URL are
+// NewHTTP returns a client that reaches any registry over HTTP. A user and a password in the URL are
 // sent as HTTP Basic authentication.
-func AtURL(base string, client *http.Client) *Client {
-	return Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+func NewHTTP(base string, client *http.Client) *Client {
+	return NewWithTransport(func(ctx context.Context, q private.SchemaRequest) (private.SchemaResponse, error) {
 		a, _, err := exchange(ctx, client, base, nil, q)
 		return a, err
 	})
 }
 
 // exchange sends one call over HTTP with additional headers, and also returns those of the answer.
-func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q private.SchemaCall,
-) (a private.SchemaAnswer, _ http.Header, _ error) {
+func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q private.SchemaRequest,
+) (a private.SchemaResponse, _ http.Header, _ error) {
 	r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))
 	if err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" { // err would quote the password
 		return a, nil, fault.Invalidf("the registry address must be a URL such as http://localhost:8081")
@@ -86,8 +86,8 @@ func exchange(ctx context.Context, client *http.Client, base string, header http
 	}
 	defer resp.Body.Close()
 	a.Status = resp.StatusCode
-	if a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1)); len(a.Body) > maxAnswerBytes {
-		err = fmt.Errorf("the registry's response exceeds %d bytes", maxAnswerBytes)
+	if a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1)); len(a.Body) > maxResponseBytes {
+		err = fmt.Errorf("the registry's response exceeds %d bytes", maxResponseBytes)
 	}
 	return a, resp.Header, err
 }

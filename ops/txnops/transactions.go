@@ -54,15 +54,15 @@ func DescribeListed(ctx context.Context, c ops.Client, ids []string) ([]Transact
 }
 
 func describe(ctx context.Context, c ops.Client, ids []string, mayBeGone bool) ([]Transaction, error) {
-	described, requestErr := ops.InPieces(ctx, c.Admin.DescribeTransactions, ids)
+	described, requestErr := ops.InChunks(ctx, c.Admin.DescribeTransactions, ids)
 	var out []Transaction
-	err := fault.Each(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
+	err := fault.ForEach(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
 		d, ok := described[id]
 		if mayBeGone && errors.Is(d.Err, kerr.TransactionalIDNotFound) {
 			return nil
 		}
-		if err := fault.Item(ok, d.Err, requestErr); err != nil {
-			return fault.About(id, err)
+		if err := fault.ItemError(ok, d.Err, requestErr); err != nil {
+			return fault.Wrap(id, err)
 		}
 		out = append(out, NewTransaction(d))
 		return nil
@@ -92,7 +92,7 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())
 	// Fencing twice does no harm, so the request is also repeated while the coordinator changes.
-	retry := ops.Retry{Pause: 50 * time.Millisecond, Retriable: func(err error) bool {
+	retry := ops.Retry{Backoff: 50 * time.Millisecond, Retriable: func(err error) bool {
 		return errors.Is(err, kerr.ConcurrentTransactions) || kerr.IsRetriable(err)
 	}}
 	err := retry.Do(ctx, func() error {
@@ -103,7 +103,7 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
 	if err != nil {
-		return fault.About(t.ID, cmp.Or(ctx.Err(), err))
+		return fault.Wrap(t.ID, cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }
@@ -111,9 +111,9 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 // Abort is Fence as a change.
 func Abort(c ops.Client, t Transaction) ops.Change {
 	return ops.Change{
-		Losses: ops.Loses(fmt.Sprintf("%s: producer %d will be fenced, and its transaction (%s, %s) will be aborted",
+		Losses: ops.KnownLosses(fmt.Sprintf("%s: producer %d will be fenced, and its transaction (%s, %s) will be aborted",
 			t.ID, t.Producer, t.State, humanize.Count(t.Count, "partition"))),
-		Word:  t.ID,
-		Apply: func(ctx context.Context) error { return Fence(ctx, c, t) },
+		ApprovalWord: t.ID,
+		Apply:        func(ctx context.Context) error { return Fence(ctx, c, t) },
 	}
 }

@@ -29,10 +29,10 @@ type Rules struct {
 	// (message.timestamp.before.max.ms and after.max.ms). NoLimit switches a bound off; neither applies to records
 	// without a timestamp (-1) nor with LogAppendTime.
 	BeforeMax, AfterMax time.Duration
-	// Producer keeps the codec of the producer (compression.type=producer); otherwise batches of another codec are
+	// KeepProducerCodec keeps the codec of the producer (compression.type=producer); otherwise batches of another codec are
 	// recompressed with Target at Level.
-	Producer bool
-	Target   Codec
+	KeepProducerCodec bool
+	Target            Codec
 	// Level is the level of Target in its own scale, 0 for its default.
 	Level int
 	// HeaderOnly skips the validation of records: CRC and header are checked, records are not decompressed
@@ -95,7 +95,7 @@ func (r *Rules) skipsRecords() bool { return r.HeaderOnly && !r.Compacted && r.C
 
 // storedCodec is the codec that a batch of codec c is stored with.
 func (r *Rules) storedCodec(c Codec) Codec {
-	if r.Producer {
+	if r.KeepProducerCodec {
 		return c
 	}
 	return r.Target
@@ -183,7 +183,7 @@ func admitHeader(b Batch, r *Rules) (Admitted, error) {
 	bounds := r.bounds()
 	for _, ts := range [...]int64{b.BaseTimestamp(), b.MaxTimestamp()} {
 		if !bounds.contains(ts) {
-			return Admitted{}, &TimestampError{Records: []RecordError{{Message: bounds.refusal(ts)}}}
+			return Admitted{}, &TimestampError{Records: []RecordError{{Message: bounds.errorMessage(ts)}}}
 		}
 	}
 	r.stampTimestamps(b, b.MaxTimestamp(), false)
@@ -193,8 +193,8 @@ func admitHeader(b Batch, r *Rules) (Admitted, error) {
 // admitRecords validates each record, and recompresses in the same pass if the codec changes.
 func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	var s stream
-	repack := target != b.Codec()
-	if repack {
+	recompress := target != b.Codec()
+	if recompress {
 		s.tee = newCompressor(target, r.Level, append(make([]byte, 0, len(b)), b[:HeaderSize]...),
 			sizeLimitOrDefault(r.MaxBytes), false)
 		defer s.tee.drop()
@@ -204,7 +204,7 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	if err := c.check(&s, b); err != nil {
 		return Admitted{}, err
 	}
-	if repack {
+	if recompress {
 		out, err := tee.finish()
 		if err != nil {
 			return Admitted{}, err
@@ -212,8 +212,8 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 		b = Batch(out)
 		b.setCodec(target)
 	}
-	r.stampTimestamps(b, c.maxTimestamp, repack)
-	return Admitted{Batch: b, Records: int(b.RecordCount()), Rebuilt: repack}, nil
+	r.stampTimestamps(b, c.maxTimestamp, recompress)
+	return Admitted{Batch: b, Records: int(b.RecordCount()), Rebuilt: recompress}, nil
 }
 
 // setCodec puts length and codec into the header of a batch whose records were replaced; the CRC is stale afterwards.
@@ -235,5 +235,5 @@ func (r *Rules) stampTimestamps(b Batch, maxTimestamp int64, stale bool) {
 	}
 	binary.BigEndian.PutUint16(b[posAttrs:], uint16(attrs))
 	binary.BigEndian.PutUint64(b[posMaxTS:], uint64(maxTimestamp))
-	b.renewCRC()
+	b.updateCRC()
 }

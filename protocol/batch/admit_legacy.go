@@ -67,24 +67,24 @@ func newConverter(r *Rules, source Codec) *converter {
 func (c *converter) add(m *legacyRecord) error {
 	noKey := m.key == nil && c.compacted
 	if noKey || !c.bounds.contains(m.timestamp) {
-		c.refuse(false, noKey, m.timestamp)
+		c.reject(false, noKey, m.timestamp)
 	} else if c.content != nil {
-		if refusal := c.content.Check(m.key, m.value, nil); refusal != nil {
-			if err := c.refuseContent(refusal); err != nil {
+		if rejection := c.content.Check(m.key, m.value, nil); rejection != nil {
+			if err := c.rejectContent(rejection); err != nil {
 				return err
 			}
 		}
 	}
 	c.index++
-	if c.wrong > 0 {
+	if c.rejectedCount > 0 {
 		return nil
 	}
 	return c.w.Append(Record{Timestamp: m.timestamp, Key: m.key, Value: m.value})
 }
 
 func (c *converter) finish() (Admitted, error) {
-	defer c.w.Drop()
-	if err := c.refusedRecordsError(); err != nil {
+	defer c.w.Discard()
+	if err := c.rejectedRecordsError(); err != nil {
 		return Admitted{}, err
 	}
 	n := c.w.Len()
@@ -99,7 +99,7 @@ func (c *converter) finish() (Admitted, error) {
 // ignored.
 func admitUncompressedSet(set []byte, magic int8, r *Rules) (Admitted, error) {
 	c := newConverter(r, None)
-	defer c.w.Drop()
+	defer c.w.Discard()
 	for {
 		e, rest, err := cutEntry(set)
 		if err != nil {
@@ -150,7 +150,7 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 	defer s.close()
 	s.maxTake, s.maxRecord = r.MaxRecordBytes, r.MaxDecompressedRecordBytes
 	c := newConverter(r, wrapper.codec)
-	defer c.w.Drop()
+	defer c.w.Discard()
 	for {
 		e, err := s.takeEntry()
 		if err == io.EOF {

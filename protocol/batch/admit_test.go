@@ -22,7 +22,7 @@ func admit(t testing.TB, b Batch, r *Rules) Admitted {
 	return a
 }
 
-func refused[E error](t testing.TB, b []byte, r *Rules) E {
+func wantRejected[E error](t testing.TB, b []byte, r *Rules) E {
 	t.Helper()
 	_, err := Admit(b, r)
 	return wantError[E](t, err)
@@ -33,7 +33,7 @@ func TestAdmitLeavesAGoodBatchAsItIs(t *testing.T) {
 		for _, from := range []string{"java-v2-" + c.String() + "-20", "kafkapython-v2-" + c.String() + "-20"} {
 			file := clientFile(t, from)
 			want := slices.Clone(file)
-			a := admit(t, file, open())
+			a := admit(t, file, permissiveRules())
 			if a.Records != 20 || a.Rebuilt || &a.Batch[0] != &file[0] {
 				t.Errorf("%s: records %d, rebuilt %v", from, a.Records, a.Rebuilt)
 			}
@@ -45,7 +45,7 @@ func TestAdmitLeavesAGoodBatchAsItIs(t *testing.T) {
 func TestAdmitDropsStrayBytesAfterTheBatch(t *testing.T) {
 	one := unhex(t, oneRecordHex)
 	for n := range len(one) {
-		a := admit(t, append(slices.Clone(one), one[:n]...), open())
+		a := admit(t, append(slices.Clone(one), one[:n]...), permissiveRules())
 		if len(a.Batch) != len(one) {
 			t.Fatalf("%d stray bytes: batch of %d bytes", n, len(a.Batch))
 		}
@@ -59,7 +59,7 @@ func TestAdmitRefusesWhatIsNotExactlyOneBatch(t *testing.T) {
 		"null": nil, "no bytes": {}, "truncated": one[:len(one)-1], "only a length": one[:12], "two batches": append(slices.Clone(one), one...),
 		"magic 1": v1, "magic 0": clientFile(t, "java-v0-gzip-20"), "batch and message": append(slices.Clone(one), v1...),
 	} {
-		t.Run(name, func(t *testing.T) { _ = refused[*InvalidError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = wantRejected[*InvalidError](t, set, permissiveRules()) })
 	}
 }
 
@@ -74,19 +74,19 @@ func TestAdmitTellsDamage(t *testing.T) {
 	} {
 		c := slices.Clone(one)
 		f(c)
-		t.Run(name, func(t *testing.T) { _ = refused[*CorruptError](t, c, open()) })
+		t.Run(name, func(t *testing.T) { _ = wantRejected[*CorruptError](t, c, permissiveRules()) })
 	}
 	c := slices.Clone(one)
 	c[posMagic] = 3
-	if e := refused[*CorruptError](t, c, open()); e.Reason != "Invalid magic found in record: 3" {
+	if e := wantRejected[*CorruptError](t, c, permissiveRules()); e.Reason != "Invalid magic found in record: 3" {
 		t.Error(e)
 	}
 }
 
 func TestAdmitHoldsTheHeaderAgainstItself(t *testing.T) {
-	three := build(t, BuilderOptions{}, some(3)...)
+	three := build(t, BuilderOptions{}, smallRecords(3)...)
 	for _, headerOnly := range []bool{false, true} {
-		r := open()
+		r := permissiveRules()
 		r.HeaderOnly = headerOnly
 		for name, f := range map[string]func(Batch){
 			"more records than offsets": func(b Batch) { putInt32(b[posCount:], 4) },
@@ -99,17 +99,17 @@ func TestAdmitHoldsTheHeaderAgainstItself(t *testing.T) {
 			"codec 7":                   func(b Batch) { b[posAttrs+1] |= 7 },
 			"sequence missing":          func(b Batch) { b[posPID] = 0; b[posPEpoch] = 0 },
 		} {
-			t.Run(fmt.Sprint(name, headerOnly), func(t *testing.T) { _ = refused[*InvalidError](t, change(three, f), r) })
+			t.Run(fmt.Sprint(name, headerOnly), func(t *testing.T) { _ = wantRejected[*InvalidError](t, withHeaderEdit(three, f), r) })
 		}
-		noEpoch := change(three, func(b Batch) { b[posPID] = 0; putInt32(b[posSeq:], 0) })
+		noEpoch := withHeaderEdit(three, func(b Batch) { b[posPID] = 0; putInt32(b[posSeq:], 0) })
 		if _, err := Admit(noEpoch, r); err != ErrProducerEpoch {
 			t.Error(err)
 		}
 	}
-	admit(t, change(three, func(b Batch) { putInt32(b[posSeq:], 5) }), open()) // sequence without producer
-	admit(t, change(three, func(b Batch) { b.SetLeaderEpoch(12) }), open())    // somebody's epoch
-	admit(t, change(three, func(b Batch) { b[posAttrs+1] |= 0x80 }), open())   // bit 7 means nothing
-	r := open()
+	admit(t, withHeaderEdit(three, func(b Batch) { putInt32(b[posSeq:], 5) }), permissiveRules()) // sequence without producer
+	admit(t, withHeaderEdit(three, func(b Batch) { b.SetLeaderEpoch(12) }), permissiveRules())    // somebody's epoch
+	admit(t, withHeaderEdit(three, func(b Batch) { b[posAttrs+1] |= 0x80 }), permissiveRules())   // bit 7 means nothing
+	r := permissiveRules()
 	r.AllowControl = true
 	admit(t, EndTxnMarker(Marker{Timestamp: start}), r)
 }
@@ -145,10 +145,10 @@ func TestAdmitRefusesWrongRecordsWithEveryCodec(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				_ = refused[*InvalidError](t, withPayload(one, c, packed), open())
-				r := open()
-				r.Producer, r.Target = false, LZ4
-				_ = refused[*InvalidError](t, withPayload(one, c, packed), r)
+				_ = wantRejected[*InvalidError](t, withPayload(one, c, packed), permissiveRules())
+				r := permissiveRules()
+				r.KeepProducerCodec, r.Target = false, LZ4
+				_ = wantRejected[*InvalidError](t, withPayload(one, c, packed), r)
 			})
 		}
 	}
@@ -164,17 +164,17 @@ func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
 		}
 		return append(f, 0, 0, 0, 0)
 	}
-	admit(t, withPayload(one, LZ4, shred(one.Payload())), open())
+	admit(t, withPayload(one, LZ4, shred(one.Payload())), permissiveRules())
 	wantSame(t, records(t, withPayload(one, LZ4, shred(one.Payload()))), records(t, one))
 	for name, hex := range badRecords {
 		t.Run(name, func(t *testing.T) {
-			_ = refused[*InvalidError](t, withPayload(one, LZ4, shred(unhex(t, hex))), open())
+			_ = wantRejected[*InvalidError](t, withPayload(one, LZ4, shred(unhex(t, hex))), permissiveRules())
 		})
 	}
 	long := build(t, BuilderOptions{}, clientRecords(2, 300)...)
-	r := open()
+	r := permissiveRules()
 	r.Compacted = true
-	e := refused[*InvalidError](t, withPayload(long, LZ4, shred(long.Payload())), r)
+	e := wantRejected[*InvalidError](t, withPayload(long, LZ4, shred(long.Payload())), r)
 	if len(e.Records) != 60 || e.Records[1].Index != 9 {
 		t.Error(e.Records)
 	}
@@ -183,12 +183,12 @@ func TestRecordAcrossPiecesIsHeldToTheSameRules(t *testing.T) {
 func TestAdmitRefusesGarbageOfEveryCodec(t *testing.T) {
 	one := Batch(unhex(t, oneRecordHex))
 	for _, c := range allCodecs[1:] {
-		_ = refused[*InvalidError](t, withPayload(one, c, []byte("this is not compressed at all, I am afraid")), open())
-		_ = refused[*InvalidError](t, withPayload(one, c, nil), open())
-		whole, _ := Compress(nil, c, 0, build(t, BuilderOptions{}, some(50)...).Payload())
+		_ = wantRejected[*InvalidError](t, withPayload(one, c, []byte("this is not compressed at all, I am afraid")), permissiveRules())
+		_ = wantRejected[*InvalidError](t, withPayload(one, c, nil), permissiveRules())
+		whole, _ := Compress(nil, c, 0, build(t, BuilderOptions{}, smallRecords(50)...).Payload())
 		for n := range whole {
-			fifty := change(one, func(b Batch) { putInt32(b[posCount:], 50); putInt32(b[posLast:], 49) })
-			if _, err := Admit(withPayload(fifty, c, whole[:n]), open()); err == nil {
+			fifty := withHeaderEdit(one, func(b Batch) { putInt32(b[posCount:], 50); putInt32(b[posLast:], 49) })
+			if _, err := Admit(withPayload(fifty, c, whole[:n]), permissiveRules()); err == nil {
 				t.Errorf("%s: %d of %d bytes are enough", c, n, len(whole))
 			}
 		}
@@ -197,19 +197,19 @@ func TestAdmitRefusesGarbageOfEveryCodec(t *testing.T) {
 
 func TestAdmitCorrectsTheMaximumTimestamp(t *testing.T) {
 	for _, c := range allCodecs {
-		good := build(t, BuilderOptions{Codec: c}, some(9)...)
-		a := admit(t, change(good, func(b Batch) { b[posMaxTS+7] ^= 1 }), open())
+		good := build(t, BuilderOptions{Codec: c}, smallRecords(9)...)
+		a := admit(t, withHeaderEdit(good, func(b Batch) { b[posMaxTS+7] ^= 1 }), permissiveRules())
 		wantSame(t, a.Batch, good)
 	}
 }
 
 func TestAdmitClearsAppendTimeAndHorizonOfClients(t *testing.T) {
-	good := build(t, BuilderOptions{}, some(9)...)
+	good := build(t, BuilderOptions{}, smallRecords(9)...)
 	for _, bits := range []byte{bitAppend, bitHorizon, bitAppend | bitHorizon} {
 		for _, headerOnly := range []bool{false, true} {
-			r := open()
+			r := permissiveRules()
 			r.HeaderOnly = headerOnly
-			a := admit(t, change(good, func(b Batch) { b[posAttrs+1] |= bits }), r)
+			a := admit(t, withHeaderEdit(good, func(b Batch) { b[posAttrs+1] |= bits }), r)
 			wantSame(t, a.Batch, good)
 		}
 	}
@@ -217,7 +217,7 @@ func TestAdmitClearsAppendTimeAndHorizonOfClients(t *testing.T) {
 
 func TestAdmitStampsLogAppendTime(t *testing.T) {
 	for _, headerOnly := range []bool{false, true} {
-		r := &Rules{LogAppendTime: true, Now: start + 12345, Producer: true, HeaderOnly: headerOnly, AfterMax: 0}
+		r := &Rules{LogAppendTime: true, Now: start + 12345, KeepProducerCodec: true, HeaderOnly: headerOnly, AfterMax: 0}
 		a := admit(t, build(t, BuilderOptions{}, Record{Timestamp: start * 2}), r)
 		if !a.Batch.LogAppendTime() || a.Batch.MaxTimestamp() != r.Now || records(t, a.Batch)[0].Timestamp != r.Now {
 			t.Error(a.Batch.LogAppendTime(), a.Batch.MaxTimestamp())
@@ -227,31 +227,31 @@ func TestAdmitStampsLogAppendTime(t *testing.T) {
 
 // Future timestamps cannot block retention forever (KIP-937, KAFKA-6482).
 func TestAdmitBoundsTimestamps(t *testing.T) {
-	r := open()
+	r := permissiveRules()
 	r.AfterMax, r.BeforeMax = hour, 2*hour
 	at := func(d time.Duration) Record { return Record{Timestamp: start + d.Milliseconds()} }
 	for _, headerOnly := range []bool{false, true} {
 		r.HeaderOnly = headerOnly
 		admit(t, build(t, BuilderOptions{}, at(hour), at(-2*hour)), r)
 		admit(t, build(t, BuilderOptions{}, Record{Timestamp: -1}), r)
-		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, at(hour+time.Millisecond)), r)
-		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, at(-2*hour-time.Millisecond)), r)
-		_ = refused[*TimestampError](t, build(t, BuilderOptions{}, Record{Timestamp: 0}), r)
+		_ = wantRejected[*TimestampError](t, build(t, BuilderOptions{}, at(hour+time.Millisecond)), r)
+		_ = wantRejected[*TimestampError](t, build(t, BuilderOptions{}, at(-2*hour-time.Millisecond)), r)
+		_ = wantRejected[*TimestampError](t, build(t, BuilderOptions{}, Record{Timestamp: 0}), r)
 	}
 	r.HeaderOnly = false
-	e := refused[*TimestampError](t, build(t, BuilderOptions{}, at(0), at(2*hour), at(0), at(3*hour)), r)
+	e := wantRejected[*TimestampError](t, build(t, BuilderOptions{}, at(0), at(2*hour), at(0), at(3*hour)), r)
 	if len(e.Records) != 2 || e.Records[0].Index != 1 || e.Records[1].Index != 3 ||
 		!strings.Contains(e.Records[0].Message, fmt.Sprint(start+hour.Milliseconds())) {
 		t.Error(e.Records)
 	}
-	admit(t, build(t, BuilderOptions{}, Record{Timestamp: 0}, Record{Timestamp: -1}), open())
+	admit(t, build(t, BuilderOptions{}, Record{Timestamp: 0}, Record{Timestamp: -1}), permissiveRules())
 }
 
 func TestAdmitNamesRecordsWithoutKeyOnCompactedTopics(t *testing.T) {
 	for _, c := range allCodecs {
-		r := open()
+		r := permissiveRules()
 		r.Compacted, r.HeaderOnly = true, true // the header does not tell keys
-		e := refused[*InvalidError](t, build(t, BuilderOptions{Codec: c}, Record{Key: []byte{}}, Record{}, Record{Key: []byte("k")}), r)
+		e := wantRejected[*InvalidError](t, build(t, BuilderOptions{Codec: c}, Record{Key: []byte{}}, Record{}, Record{Key: []byte("k")}), r)
 		if len(e.Records) != 1 || e.Records[0].Index != 1 {
 			t.Error(e.Records)
 		}
@@ -261,31 +261,31 @@ func TestAdmitNamesRecordsWithoutKeyOnCompactedTopics(t *testing.T) {
 		_ = w.Append(Record{})
 	}
 	many, _ := w.Build()
-	r := open()
+	r := permissiveRules()
 	r.Compacted = true
-	if e := refused[*InvalidError](t, many, r); len(e.Records) != maxRecordErrors {
+	if e := wantRejected[*InvalidError](t, many, r); len(e.Records) != maxRecordErrors {
 		t.Error(len(e.Records))
 	}
 }
 
 func TestAdmitCountsTheWholeBatchForMaxBytes(t *testing.T) {
 	one := unhex(t, oneRecordHex)
-	r := open()
+	r := permissiveRules()
 	r.MaxBytes = len(one)
 	admit(t, one, r)
 	r.MaxBytes--
-	if e := refused[*TooLargeError](t, one, r); e.Size != len(one) || e.Max != len(one)-1 {
+	if e := wantRejected[*TooLargeError](t, one, r); e.Size != len(one) || e.Max != len(one)-1 {
 		t.Error(e)
 	}
 }
 
 func TestAdmitRefusesZstdForOldRequests(t *testing.T) {
-	r := open()
+	r := permissiveRules()
 	r.NoZstd = true
-	if e := refused[*UnsupportedCodecError](t, build(t, BuilderOptions{Codec: Zstd}, some(1)...), r); e.Codec != Zstd {
+	if e := wantRejected[*UnsupportedCodecError](t, build(t, BuilderOptions{Codec: Zstd}, smallRecords(1)...), r); e.Codec != Zstd {
 		t.Error(e)
 	}
-	admit(t, build(t, BuilderOptions{Codec: LZ4}, some(1)...), r)
+	admit(t, build(t, BuilderOptions{Codec: LZ4}, smallRecords(1)...), r)
 }
 
 func TestAdmitRepacksWithTheCodecOfTheTopic(t *testing.T) {
@@ -295,8 +295,8 @@ func TestAdmitRepacksWithTheCodecOfTheTopic(t *testing.T) {
 		for _, to := range allCodecs {
 			o.Codec = from
 			sent := build(t, o, rs...)
-			r := open()
-			r.Producer, r.Target, r.MaxBytes, r.HeaderOnly = false, to, 1<<20, true
+			r := permissiveRules()
+			r.KeepProducerCodec, r.Target, r.MaxBytes, r.HeaderOnly = false, to, 1<<20, true
 			a := admit(t, slices.Clone(sent), r)
 			if a.Batch.Codec() != to || a.Rebuilt != (from != to) || a.Records != 300 {
 				t.Fatal(from, to, a.Batch.Codec(), a.Rebuilt)
@@ -311,22 +311,22 @@ func TestAdmitRepacksWithTheCodecOfTheTopic(t *testing.T) {
 
 func TestRepackedBatchMustFitToo(t *testing.T) {
 	sent := build(t, BuilderOptions{Codec: Zstd}, clientRecords(2, 300)...)
-	r := open()
-	r.Producer, r.Target, r.MaxBytes = false, None, len(sent)+10
-	_ = refused[*TooLargeError](t, sent, r)
+	r := permissiveRules()
+	r.KeepProducerCodec, r.Target, r.MaxBytes = false, None, len(sent)+10
+	_ = wantRejected[*TooLargeError](t, sent, r)
 }
 
 func TestHeaderOnlyDoesNotLookAtRecords(t *testing.T) {
 	one := withPayload(unhex(t, oneRecordHex), LZ4, bytes.Repeat([]byte{7}, 40))
-	r := open()
+	r := permissiveRules()
 	r.HeaderOnly = true
 	admit(t, one, r)
 }
 
 func TestAdmitWalksWithoutAllocating(t *testing.T) {
 	for _, c := range allCodecs {
-		b := build(t, BuilderOptions{Codec: c}, some(2000)...)
-		r := open()
+		b := build(t, BuilderOptions{Codec: c}, smallRecords(2000)...)
+		r := permissiveRules()
 		admit(t, b, r) // fills the pools
 		// Nothing per record; a pool that the collector (or the race detector) emptied costs a few.
 		if n := testing.AllocsPerRun(50, func() { _, _ = Admit(b, r) }); n > 100 {
@@ -342,17 +342,17 @@ func TestDecompressedLimitIsForOneRecord(t *testing.T) {
 		for i := range ten {
 			ten[i].Offset = int64(i)
 		}
-		fits, tooLow := open(), open()
+		fits, tooLow := permissiveRules(), permissiveRules()
 		fits.MaxDecompressedRecordBytes, tooLow.MaxDecompressedRecordBytes = size+30, size
 		admit(t, build(t, BuilderOptions{}, ten...), tooLow)
 		for _, c := range allCodecs[1:] {
 			b := build(t, BuilderOptions{Codec: c}, ten...)
 			admit(t, b, fits)
-			_ = refused[*InvalidError](t, b, tooLow)
+			_ = wantRejected[*InvalidError](t, b, tooLow)
 		}
 		old := message(1, 0, start, nil, value)
 		set := wrap(t, legacyRecord{magic: 1, codec: Gzip}, 2, old, old, old)
 		admitLegacy(t, set, fits)
-		_ = refusedLegacy[*InvalidError](t, set, tooLow)
+		_ = wantLegacyRejected[*InvalidError](t, set, tooLow)
 	}
 }

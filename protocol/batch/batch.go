@@ -188,7 +188,7 @@ func (b Batch) SetLeaderEpoch(epoch int32) { binary.BigEndian.PutUint32(b[posEpo
 // SetBaseSequence stamps the sequence number of the first record and renews the CRC.
 func (b Batch) SetBaseSequence(sequence int32) {
 	putInt32(b[posSeq:], sequence)
-	b.renewCRC()
+	b.updateCRC()
 }
 
 // SetTimestamps stamps the timestamp type and MaxTimestamp (ms since 1970) and renews the CRC.
@@ -199,9 +199,9 @@ func (b Batch) SetTimestamps(logAppendTime bool, maxTimestamp int64) {
 	}
 	binary.BigEndian.PutUint16(b[posAttrs:], uint16(attrs))
 	binary.BigEndian.PutUint64(b[posMaxTS:], uint64(maxTimestamp))
-	b.renewCRC()
+	b.updateCRC()
 }
 
-func (b Batch) renewCRC() {
+func (b Batch) updateCRC() {
 	binary.BigEndian.PutUint32(b[posCRC:], crc32.Checksum(b[crcStart:], castagnoli))
 }

@@ -132,14 +132,14 @@ func TestCheckFindsEveryFlippedBitUnderTheCRC(t *testing.T) {
 }
 
 func TestSequenceWrapsToZero(t *testing.T) {
-	b := build(t, BuilderOptions{HasProducer: true, BaseSequence: 2147483646}, some(4)...)
+	b := build(t, BuilderOptions{HasProducer: true, BaseSequence: 2147483646}, smallRecords(4)...)
 	if b.LastSequence() != 1 || b.ProducerID() != 0 {
 		t.Error(b.LastSequence(), b.ProducerID())
 	}
 }
 
 func TestDeleteHorizonIsReadFromBaseTimestamp(t *testing.T) {
-	b := change(unhex(t, oneRecordHex), func(b Batch) { b[posAttrs+1] |= bitHorizon })
+	b := withHeaderEdit(unhex(t, oneRecordHex), func(b Batch) { b[posAttrs+1] |= bitHorizon })
 	if ms, ok := b.DeleteHorizon(); !ok || ms != start {
 		t.Error(ms, ok)
 	}
@@ -149,7 +149,7 @@ func TestDeleteHorizonIsReadFromBaseTimestamp(t *testing.T) {
 }
 
 func TestReaderTakesAppendTimeForEveryRecord(t *testing.T) {
-	b := build(t, BuilderOptions{LogAppendTime: true, AppendTime: start + 99}, some(3)...)
+	b := build(t, BuilderOptions{LogAppendTime: true, AppendTime: start + 99}, smallRecords(3)...)
 	for _, r := range records(t, b) {
 		if r.Timestamp != start+99 {
 			t.Error(r.Timestamp)
@@ -158,7 +158,7 @@ func TestReaderTakesAppendTimeForEveryRecord(t *testing.T) {
 }
 
 func TestBuilderKeepsOffsetsOfRecords(t *testing.T) {
-	rs := some(3)
+	rs := smallRecords(3)
 	rs[0].Offset, rs[1].Offset, rs[2].Offset = 11, 15, 40
 	b := build(t, BuilderOptions{BaseOffset: 10, KeepOffsets: true}, rs...)
 	wantSame(t, records(t, b), rs)

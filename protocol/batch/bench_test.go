@@ -43,7 +43,7 @@ func eachShape(b *testing.B, f func(b *testing.B, batch Batch)) {
 
 func BenchmarkAdmit(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &Rules{Producer: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour}
+		r := &Rules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour}
 		for b.Loop() {
 			if _, err := Admit(batch, r); err != nil {
 				b.Fatal(err)
@@ -54,7 +54,7 @@ func BenchmarkAdmit(b *testing.B) {
 
 func BenchmarkAdmitHeaderOnly(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &Rules{Producer: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour, HeaderOnly: true}
+		r := &Rules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour, HeaderOnly: true}
 		for b.Loop() {
 			if _, err := Admit(batch, r); err != nil {
 				b.Fatal(err)
@@ -112,7 +112,7 @@ func BenchmarkReader(b *testing.B) {
 func BenchmarkBuilder(b *testing.B) {
 	for _, c := range allCodecs {
 		b.Run(c.String(), func(b *testing.B) {
-			rs := some(1000)
+			rs := smallRecords(1000)
 			b.ReportAllocs()
 			for b.Loop() {
 				w := NewBuilder(BuilderOptions{Codec: c})
@@ -136,7 +136,7 @@ func BenchmarkDownConvert(b *testing.B) {
 			var dst []byte
 			for b.Loop() {
 				var err error
-				if dst, _, err = DownConvert(dst[:0], batch, 1, DownOptions{}); err != nil {
+				if dst, _, err = DownConvert(dst[:0], batch, 1, DownConvertOptions{}); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -33,10 +33,10 @@ type BuilderOptions struct {
 }
 
 // Builder makes a batch record by record. It compresses as it goes, so that it never holds more than the compressed bytes
-// and a block. Build or Drop must end it. Not safe for concurrent use.
+// and a block. Build or Discard must end it. Not safe for concurrent use.
 type Builder struct {
 	o             BuilderOptions
-	pack          *compressor
+	enc           *compressor
 	scratch       []byte
 	count         int32
 	lastDelta     int32
@@ -53,7 +53,7 @@ func NewBuilder(o BuilderOptions) *Builder {
 		w.o.ProducerID, w.o.ProducerEpoch, w.o.BaseSequence = -1, -1, -1
 	}
 	limit := sizeLimitOrDefault(o.MaxBytes)
-	w.pack = newCompressor(o.Codec, o.Level, make([]byte, HeaderSize, max(HeaderSize, min(limit, 512))), limit, false)
+	w.enc = newCompressor(o.Codec, o.Level, make([]byte, HeaderSize, max(HeaderSize, min(limit, 512))), limit, false)
 	if !o.Codec.known() {
 		w.err = invalidf("unknown %s", o.Codec)
 	}
@@ -135,13 +135,13 @@ func (w *Builder) appendField(p []byte, null bool) {
 	}
 	w.flush()
 	if w.err == nil {
-		w.err = w.pack.write(p)
+		w.err = w.enc.write(p)
 	}
 }
 
 func (w *Builder) flush() {
 	if w.err == nil {
-		w.err = w.pack.write(w.scratch)
+		w.err = w.enc.write(w.scratch)
 	}
 	w.scratch = w.scratch[:0]
 }
@@ -156,8 +156,8 @@ func fieldSize(p []byte) int {
 // Len is how many records were appended.
 func (w *Builder) Len() int { return int(w.count) }
 
-// Drop discards the batch and releases the builder.
-func (w *Builder) Drop() { w.pack.drop() }
+// Discard discards the batch and releases the builder.
+func (w *Builder) Discard() { w.enc.drop() }
 
 // Build finishes the batch, which is a new allocation, and ends the builder. A batch of no records is an *InvalidError.
 func (w *Builder) Build() (Batch, error) {
@@ -165,16 +165,16 @@ func (w *Builder) Build() (Batch, error) {
 		w.err = invalidf("batch has no records")
 	}
 	if w.err != nil {
-		w.Drop()
+		w.Discard()
 		return nil, w.err
 	}
-	out, err := w.pack.finish()
+	out, err := w.enc.finish()
 	if err != nil {
 		return nil, err
 	}
 	b := Batch(out)
 	w.writeHeader(b)
-	b.renewCRC()
+	b.updateCRC()
 	return b, nil
 }
 

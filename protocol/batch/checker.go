@@ -36,7 +36,7 @@ func (b timeBounds) contains(ts int64) bool {
 	return ts >= b.first && ts <= b.last || ts == noTimestamp
 }
 
-func (b timeBounds) refusal(ts int64) string {
+func (b timeBounds) errorMessage(ts int64) string {
 	return fmt.Sprintf("Timestamp %d of message is out of range. The timestamp should be within [%d, %d]",
 		ts, b.first, b.last)
 }
@@ -50,32 +50,32 @@ type checker struct {
 	maxRecord     int              // the largest record that the RecordCheck gets
 	key, value    lastAcceptedPart // of the last record that the RecordCheck accepted
 
-	maxUnpacked, maxUnpackedRecord int // of a compressed batch, and of each record in it
+	maxDecompressed, maxDecompressedRecord int // of a compressed batch, and of each record in it
 
 	index        int32 // of the next record
 	maxTimestamp int64
 
-	errs           []RecordError
-	wrong          int // how many records were refused
-	wrongTimestamp bool
+	errs             []RecordError
+	rejectedCount    int // how many records were refused
+	invalidTimestamp bool
 }
 
 func newChecker(b Batch, r *Rules) checker {
 	return checker{
 		bounds: r.bounds(), baseTimestamp: b.BaseTimestamp(), compacted: r.Compacted,
-		maxUnpacked: r.MaxDecompressedBytes, maxUnpackedRecord: r.MaxDecompressedRecordBytes, maxTimestamp: noTimestamp,
+		maxDecompressed: r.MaxDecompressedBytes, maxDecompressedRecord: r.MaxDecompressedRecordBytes, maxTimestamp: noTimestamp,
 		content: r.Check, maxRecord: r.checkedRecordLimit(),
 	}
 }
 
 // check walks all records of b; s is closed afterwards.
 func (c *checker) check(s *stream, b Batch) error {
-	if err := s.open(b.Codec(), b.Payload(), c.maxUnpacked); err != nil {
+	if err := s.open(b.Codec(), b.Payload(), c.maxDecompressed); err != nil {
 		return err
 	}
 	defer s.close()
 	if b.Codec() != None {
-		s.maxRecord = c.maxUnpackedRecord
+		s.maxRecord = c.maxDecompressedRecord
 	}
 	if err := c.checkRecords(s, b.RecordCount()); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (c *checker) check(s *stream, b Batch) error {
 	if !ended {
 		return invalidf("record batch has extra bytes after its %d records", b.RecordCount())
 	}
-	return c.refusedRecordsError()
+	return c.rejectedRecordsError()
 }
 
 func (c *checker) checkRecords(s *stream, count int32) error {
@@ -100,7 +100,7 @@ func (c *checker) checkRecords(s *stream, count int32) error {
 		if c.index == count {
 			break
 		}
-		h, n, bad := parseAnyHead(s.buf)
+		h, n, bad := parseSummarySlow(s.buf)
 		if bad != "" {
 			return c.malformed(bad)
 		}
@@ -139,40 +139,40 @@ func (c *checker) checkRecord(h recordSummary) {
 	ts := c.baseTimestamp + h.timestampDelta
 	c.maxTimestamp = max(c.maxTimestamp, ts)
 	if h.offsetDelta != c.index || h.nullKey && c.compacted || !c.bounds.contains(ts) {
-		c.refuse(h.offsetDelta != c.index, h.nullKey && c.compacted, ts)
+		c.reject(h.offsetDelta != c.index, h.nullKey && c.compacted, ts)
 	}
 	c.index++
 }
 
-// refuse notes the first reason for which the current record is refused, in Kafka's order.
-func (c *checker) refuse(wrongOffset, noKey bool, ts int64) {
+// reject notes the first reason for which the current record is refused, in Kafka's order.
+func (c *checker) reject(wrongOffset, noKey bool, ts int64) {
 	message := ""
 	switch {
 	case noKey:
 		message = "Compacted topic cannot accept message without key."
 	case !c.bounds.contains(ts):
-		message = c.bounds.refusal(ts)
-		c.wrongTimestamp = true
+		message = c.bounds.errorMessage(ts)
+		c.invalidTimestamp = true
 	case wrongOffset:
 		message = "Record offsets are not consecutive."
 	}
-	c.wrong++
+	c.rejectedCount++
 	if len(c.errs) < maxRecordErrors {
 		c.errs = append(c.errs, RecordError{Index: int(c.index), Message: message})
 	}
 }
 
-// refusedRecordsError is the error for the records that were refused.
-func (c *checker) refusedRecordsError() error {
-	if c.wrong == 0 {
+// rejectedRecordsError is the error for the records that were refused.
+func (c *checker) rejectedRecordsError() error {
+	if c.rejectedCount == 0 {
 		return nil
 	}
-	if c.wrongTimestamp {
+	if c.invalidTimestamp {
 		return &TimestampError{Records: c.errs}
 	}
 	return &InvalidError{
 		Reason: fmt.Sprintf("One or more records have been rejected: %d in total, the first at index %d: %s",
-			c.wrong, c.errs[0].Index, c.errs[0].Message),
+			c.rejectedCount, c.errs[0].Index, c.errs[0].Message),
 		Records: c.errs,
 	}
 }

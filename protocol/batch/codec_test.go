@@ -190,19 +190,19 @@ func bombRecord(size int) []byte {
 
 // bombs are about 256 KiB that unpack to a record of size bytes (and a bit) each.
 func bombs(size int) map[string][]byte {
-	const piece = 4 << 20
-	zeros := make([]byte, piece)
+	const chunk = 4 << 20
+	zeros := make([]byte, chunk)
 	first := bombRecord(size)
 	repeat := func(c Codec) []byte {
 		head, _ := Compress(nil, c, 0, first)
 		block, _ := Compress(nil, c, 0, zeros)
-		return append(head, bytes.Repeat(block, size/piece+1)...)
+		return append(head, bytes.Repeat(block, size/chunk+1)...)
 	}
-	lz4Block := make([]byte, lz4.CompressBlockBound(piece))
+	lz4Block := make([]byte, lz4.CompressBlockBound(chunk))
 	n, _ := lz4.CompressBlock(zeros, lz4Block, nil)
 	lz4Frame := []byte{0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73}
 	lz4Frame = append(binary.LittleEndian.AppendUint32(lz4Frame, lz4Raw|uint32(len(first))), first...)
-	for range size/piece + 1 {
+	for range size/chunk + 1 {
 		lz4Frame = append(binary.LittleEndian.AppendUint32(lz4Frame, uint32(n)), lz4Block[:n]...)
 	}
 	lz4Frame = append(lz4Frame, 0, 0, 0, 0)
@@ -241,10 +241,10 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 	for name, bomb := range bombs(128 << 20) {
 		c := codecOf(name)
 		b := withPayload(one, c, bomb)
-		r := open()
+		r := permissiveRules()
 		r.MaxDecompressedBytes = 64 << 20
 		t.Run("admit "+name, func(t *testing.T) {
-			n := allocated(func() { _ = refused[*InvalidError](t, b, r) })
+			n := allocated(func() { _ = wantRejected[*InvalidError](t, b, r) })
 			if n > bombBudget {
 				t.Errorf("%d KiB allocated", n>>10)
 			}
@@ -264,7 +264,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 		})
 		t.Run("repack "+name, func(t *testing.T) {
 			r := *r
-			r.Producer, r.Target, r.MaxBytes = false, None, 1<<20
+			r.KeepProducerCodec, r.Target, r.MaxBytes = false, None, 1<<20
 			n := allocated(func() {
 				if _, err := Admit(b, &r); err == nil {
 					t.Error("accepted")
@@ -276,7 +276,7 @@ func TestBombsAreRefusedInLittleMemory(t *testing.T) {
 		})
 		t.Run("down-convert "+name, func(t *testing.T) {
 			n := allocated(func() {
-				if _, _, err := DownConvert(nil, b, 1, DownOptions{MaxDecompressedBytes: 8 << 20}); err == nil {
+				if _, _, err := DownConvert(nil, b, 1, DownConvertOptions{MaxDecompressedBytes: 8 << 20}); err == nil {
 					t.Error("converted")
 				}
 			})
@@ -318,7 +318,7 @@ func TestLargePayloadWithinTheLimitStreams(t *testing.T) {
 		}
 		_ = p.write([]byte{0})
 		packed, _ = p.finish()
-		r := open()
+		r := permissiveRules()
 		b := withPayload(one, c, packed)
 		if n := allocated(func() { admit(t, b, r) }); n > 8<<20 {
 			t.Errorf("%s: %d KiB allocated", name, n>>10)
@@ -368,8 +368,8 @@ func TestAnyRecordsSurvive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := open()
-		r.Producer, r.Target = rapid.Bool().Draw(t, "keep"), Codec(rapid.IntRange(0, 4).Draw(t, "target"))
+		r := permissiveRules()
+		r.KeepProducerCodec, r.Target = rapid.Bool().Draw(t, "keep"), Codec(rapid.IntRange(0, 4).Draw(t, "target"))
 		a, err := Admit(b, r)
 		if err != nil {
 			t.Fatal(err)
@@ -423,8 +423,8 @@ func TestShortRecordsAreReadAsAllOthers(t *testing.T) {
 		if rapid.Bool().Draw(t, "sized") {
 			p = append(appendVarint(nil, int64(len(p))), p...)
 		}
-		h, n, bad := parseHead(p)
-		wantHead, wantN, wantBad := parseAnyHead(p)
+		h, n, bad := parseSummary(p)
+		wantHead, wantN, wantBad := parseSummarySlow(p)
 		if h != wantHead || n != wantN || bad != wantBad {
 			t.Fatal(h, n, bad, "want", wantHead, wantN, wantBad)
 		}

@@ -5,8 +5,8 @@ import (
 	"hash/crc32"
 )
 
-// Kept says what compaction leaves of a batch.
-type Kept struct {
+// FilterOptions says what compaction leaves of a batch.
+type FilterOptions struct {
 	// Keep is called for each record by its index in the batch, in order.
 	Keep func(index int) bool
 	// Horizon, in ms since 1970, becomes the time from which tombstones or the marker in the batch may be dropped (KIP-534).
@@ -16,11 +16,11 @@ type Kept struct {
 	MaxDecompressedBytes int
 }
 
-// Shrink returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
+// Filter returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
 // timestamps are unchanged (Kafka: MemoryRecords.filterTo). The base offset and last offset delta stay even if the first or
 // last record is removed. If no record is kept, the result equals that of WithoutRecords. Errors are *InvalidError and
 // *TooLargeError.
-func Shrink(b Batch, k Kept) (Batch, error) {
+func Filter(b Batch, k FilterOptions) (Batch, error) {
 	base := b.BaseTimestamp()
 	horizon, has := b.DeleteHorizon()
 	if k.Horizon >= 0 {
@@ -36,11 +36,11 @@ func Shrink(b Batch, k Kept) (Batch, error) {
 	})
 	w.baseTimestamp, w.baseFixed = base, true
 	if err := w.appendKept(b, k); err != nil {
-		w.Drop()
+		w.Discard()
 		return nil, err
 	}
 	if w.Len() == 0 {
-		w.Drop()
+		w.Discard()
 		return WithoutRecords(b), nil
 	}
 	out, err := w.Build()
@@ -51,11 +51,11 @@ func Shrink(b Batch, k Kept) (Batch, error) {
 	if has {
 		binary.BigEndian.PutUint16(out[posAttrs:], uint16(out.Attributes()|bitHorizon))
 	}
-	out.renewCRC()
+	out.updateCRC()
 	return out, nil
 }
 
-func (w *Builder) appendKept(b Batch, k Kept) error {
+func (w *Builder) appendKept(b Batch, k FilterOptions) error {
 	r := NewReader(k.MaxDecompressedBytes)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {

@@ -24,8 +24,8 @@ const (
 	StoredDecodeBytes = zstdStreamBytes
 )
 
-// AdmitBytes bounds what Admit or AdmitLegacy allocates for a set. It is 0 if they allocate nothing.
-func AdmitBytes(set []byte, r *Rules) int {
+// AdmitMemory bounds what Admit or AdmitLegacy allocates for a set. It is 0 if they allocate nothing.
+func AdmitMemory(set []byte, r *Rules) int {
 	if len(set) <= posMagic {
 		return 0
 	}

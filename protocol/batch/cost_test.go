@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// cold is what f allocates when the pools are empty.
-func cold(f func()) int {
+// coldAllocs is what f allocates when the pools are empty.
+func coldAllocs(f func()) int {
 	runtime.GC()
 	runtime.GC()
 	var before, after runtime.MemStats
@@ -36,7 +36,7 @@ func hugeRecord(t *testing.T, c Codec) Batch {
 func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
 	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
-	if n := AdmitBytes(one, open()); n != 0 {
+	if n := AdmitMemory(one, permissiveRules()); n != 0 {
 		t.Errorf("%d bytes for an uncompressed batch", n)
 	}
 	sets := map[string]Batch{}
@@ -48,9 +48,9 @@ func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
 	}
 	for name, b := range sets {
 		for _, limit := range []int{1 << 20, 0} {
-			r := open()
+			r := permissiveRules()
 			r.MaxDecompressedBytes = limit
-			if got, claimed := cold(func() { _, _ = Admit(b, r) }), AdmitBytes(b, r); got > claimed {
+			if got, claimed := coldAllocs(func() { _, _ = Admit(b, r) }), AdmitMemory(b, r); got > claimed {
 				t.Errorf("%s, limit %d: %d KiB allocated, %d KiB claimed", name, limit, got>>10, claimed>>10)
 			}
 		}
@@ -60,7 +60,7 @@ func TestAdmitBytesCoversWhatAdmitAllocates(t *testing.T) {
 func TestHugeRecordIsNotGathered(t *testing.T) {
 	b := hugeRecord(t, Gzip)
 	const few = 12 << 20
-	n := cold(func() {
+	n := coldAllocs(func() {
 		r := NewReader(0)
 		defer r.Close()
 		_ = r.Reset(b)
@@ -76,20 +76,20 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 	if n > few {
 		t.Errorf("positions: %d KiB allocated", n>>10)
 	}
-	n = cold(func() {
-		_, _, err := DownConvert(nil, b, 1, DownOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
+	n = coldAllocs(func() {
+		_, _, err := DownConvert(nil, b, 1, DownConvertOptions{MaxBytes: 1000, WholeFirst: true, MaxRecordBytes: 1 << 20})
 		_ = wantError[*TooLargeError](t, err)
 	})
 	if n > few {
 		t.Errorf("conversion for a consumer: %d KiB allocated", n>>10)
 	}
-	set, _, err := DownConvert(nil, b, 1, DownOptions{})
+	set, _, err := DownConvert(nil, b, 1, DownConvertOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := open()
+	r := permissiveRules()
 	r.MaxRecordBytes = 1 << 20
-	n = cold(func() {
+	n = coldAllocs(func() {
 		_, err := AdmitLegacy(set, r)
 		_ = wantError[*TooLargeError](t, err)
 	})
@@ -100,9 +100,9 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 
 func TestEncoderMemoryCoversEachLevelOfZstd(t *testing.T) {
 	for _, level := range []int{1, 0, 7, 22} {
-		got := cold(func() {
+		got := coldAllocs(func() {
 			p := newCompressor(Zstd, level, nil, 1<<20, false)
-			if err := p.write(make([]byte, 2*zstdPackWindow)); err != nil {
+			if err := p.write(make([]byte, 2*zstdEncoderWindow)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := p.finish(); err != nil {

@@ -5,8 +5,8 @@ import (
 	"errors"
 )
 
-// DownOptions bound a conversion to an old format.
-type DownOptions struct {
+// DownConvertOptions bound a conversion to an old format.
+type DownConvertOptions struct {
 	// From is the first offset that the client wants. Plain entries below it are left out; a compressed batch that holds
 	// it is converted whole, and the client skips what it did not ask for.
 	From int64
@@ -30,7 +30,7 @@ type DownOptions struct {
 //
 // If the first batch cannot be converted, it returns dst unchanged and an error: *UnsupportedCodecError for zstd,
 // *CorruptError, *InvalidError or *TooLargeError. A later such batch ends the set, and the client's next fetch starts there.
-func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) (set []byte, next int64, err error) {
+func DownConvert(dst []byte, batches []byte, magic int8, o DownConvertOptions) (set []byte, next int64, err error) {
 	d := downConverter{o: o, magic: magic, dst: dst, start: len(dst), r: NewReader(o.MaxDecompressedBytes)}
 	defer d.r.Close()
 	d.r.maxRecord, d.r.noHeaders = o.MaxRecordBytes, true
@@ -55,7 +55,7 @@ func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) (set []b
 var errFull = errors.New("message set is full")
 
 type downConverter struct {
-	o       DownOptions
+	o       DownConvertOptions
 	magic   int8
 	dst     []byte
 	start   int
@@ -123,13 +123,13 @@ func (d *downConverter) convertCompressed(b Batch) error {
 		room = start + max(d.o.MaxRecordBytes, d.o.MaxBytes, 2*len(b))
 	}
 	d.dst = append(d.dst, make([]byte, head)...)
-	pack := newCompressor(w.codec, 0, d.dst, room, d.magic == 0)
-	last, maxTimestamp, err := d.packMessages(pack)
+	enc := newCompressor(w.codec, 0, d.dst, room, d.magic == 0)
+	last, maxTimestamp, err := d.compressMessages(enc)
 	if err == nil {
-		d.dst, err = pack.finish()
+		d.dst, err = enc.finish()
 	}
 	if err != nil {
-		pack.drop()
+		enc.drop()
 		d.dst = d.dst[:start]
 		if errors.As(err, new(*TooLargeError)) && !capped && d.r.Err() == nil {
 			return errFull
@@ -148,9 +148,9 @@ func (d *downConverter) convertCompressed(b Batch) error {
 	return nil
 }
 
-// packMessages writes the current record and all after it as inner messages. Their offsets are relative to the first in
+// compressMessages writes the current record and all after it as inner messages. Their offsets are relative to the first in
 // magic 1 (KIP-31).
-func (d *downConverter) packMessages(pack *compressor) (last, maxTimestamp int64, err error) {
+func (d *downConverter) compressMessages(enc *compressor) (last, maxTimestamp int64, err error) {
 	base := d.r.Record().Offset
 	if d.magic == 0 {
 		base = 0
@@ -160,7 +160,7 @@ func (d *downConverter) packMessages(pack *compressor) (last, maxTimestamp int64
 		rec := d.r.Record()
 		m := d.message(rec)
 		d.scratch = appendEntry(d.scratch[:0], &m, rec.Offset-base)
-		if err := pack.write(d.scratch); err != nil {
+		if err := enc.write(d.scratch); err != nil {
 			return 0, 0, err
 		}
 		last, maxTimestamp = rec.Offset, max(maxTimestamp, rec.Timestamp)

@@ -30,13 +30,13 @@ func seed(f *testing.F, part string) {
 // fuzzLimit keeps what a fuzzed payload may unpack to small.
 const fuzzLimit = 1 << 20
 
-// renewed is p with a CRC that fits, so that the fuzzer comes past it.
-func renewed(p []byte) []byte {
+// withValidCRC is p with a CRC that fits, so that the fuzzer comes past it.
+func withValidCRC(p []byte) []byte {
 	p = slices.Clone(p)
 	if len(p) >= HeaderSize {
 		size, ok := PeekSize(p)
 		if ok && size >= HeaderSize && size <= len(p) {
-			Batch(p[:size]).renewCRC()
+			Batch(p[:size]).updateCRC()
 		}
 	}
 	return p
@@ -66,11 +66,11 @@ func FuzzAdmit(f *testing.F) {
 	seed(f, "")
 	f.Fuzz(func(t *testing.T, p []byte) {
 		for _, r := range []*Rules{
-			{Producer: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
+			{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
 			{Target: LZ4, LogAppendTime: true, Now: start, MaxBytes: fuzzLimit, MaxDecompressedBytes: fuzzLimit},
-			{Producer: true, Compacted: true, BeforeMax: hour, AfterMax: hour, Now: start, MaxDecompressedBytes: fuzzLimit},
+			{KeepProducerCodec: true, Compacted: true, BeforeMax: hour, AfterMax: hour, Now: start, MaxDecompressedBytes: fuzzLimit},
 		} {
-			a, err := Admit(renewed(p), r)
+			a, err := Admit(withValidCRC(p), r)
 			if err != nil {
 				continue
 			}
@@ -80,7 +80,7 @@ func FuzzAdmit(f *testing.F) {
 				t.Fatal("admitted, and not again:", err)
 			}
 		}
-		_, _ = Admit(renewed(p), &Rules{Producer: true, HeaderOnly: true})
+		_, _ = Admit(withValidCRC(p), &Rules{KeepProducerCodec: true, HeaderOnly: true})
 	})
 }
 
@@ -108,11 +108,11 @@ func FuzzAdmitLegacy(f *testing.F) {
 	seed(f, "")
 	f.Fuzz(func(t *testing.T, p []byte) {
 		for _, r := range []*Rules{
-			{Producer: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
+			{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
 			{Target: Snappy, Compacted: true, LogAppendTime: true, MaxBytes: fuzzLimit, MaxDecompressedBytes: fuzzLimit},
 		} {
 			set := slices.Clone(p)
-			renewSet(set)
+			updateSetCRCs(set)
 			a, err := AdmitLegacy(set, r)
 			if err == nil && a.Batch != nil {
 				readAll(t, a)
@@ -121,8 +121,8 @@ func FuzzAdmitLegacy(f *testing.F) {
 	})
 }
 
-// renewSet makes the CRCs of the entries fit.
-func renewSet(p []byte) {
+// updateSetCRCs makes the CRCs of the entries fit.
+func updateSetCRCs(p []byte) {
 	for {
 		e, rest, err := cutEntry(p)
 		if err != nil || e == nil {
@@ -131,7 +131,7 @@ func renewSet(p []byte) {
 		if e[posMagic] < magicV2 {
 			endEntry(e)
 		} else if len(e) >= HeaderSize {
-			Batch(e).renewCRC()
+			Batch(e).updateCRC()
 		}
 		p = rest
 	}
@@ -142,10 +142,10 @@ func FuzzDownConvert(f *testing.F) {
 	seed(f, "v2")
 	f.Fuzz(func(t *testing.T, p []byte) {
 		for magic := range int8(2) {
-			for _, o := range []DownOptions{
+			for _, o := range []DownConvertOptions{
 				{MaxDecompressedBytes: fuzzLimit}, {MaxBytes: 500, From: 3, WholeFirst: true, MaxDecompressedBytes: fuzzLimit},
 			} {
-				set, _, err := DownConvert(nil, renewed(p), magic, o)
+				set, _, err := DownConvert(nil, withValidCRC(p), magic, o)
 				if err != nil && len(set) > 0 {
 					t.Fatal("both an error and a set")
 				}

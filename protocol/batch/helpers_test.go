@@ -18,8 +18,10 @@ const start = 1700000000000 // ms: the timestamp of most records in these tests
 
 var allCodecs = []Codec{None, Gzip, Snappy, LZ4, Zstd}
 
-// open takes everything and changes nothing.
-func open() *Rules { return &Rules{Producer: true, BeforeMax: NoLimit, AfterMax: NoLimit, Now: start} }
+// permissiveRules takes everything and changes nothing.
+func permissiveRules() *Rules {
+	return &Rules{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, Now: start}
+}
 
 func unhex(t testing.TB, s string) []byte {
 	t.Helper()
@@ -108,8 +110,8 @@ func build(t testing.TB, o BuilderOptions, rs ...Record) Batch {
 	return b
 }
 
-// some makes n small records.
-func some(n int) []Record {
+// smallRecords makes n small records.
+func smallRecords(n int) []Record {
 	out := make([]Record, n)
 	for i := range out {
 		out[i] = Record{
@@ -120,11 +122,11 @@ func some(n int) []Record {
 	return out
 }
 
-// change edits the header of a copy of b and renews the CRC.
-func change(b Batch, f func(Batch)) Batch {
+// withHeaderEdit edits the header of a copy of b and renews the CRC.
+func withHeaderEdit(b Batch, f func(Batch)) Batch {
 	c := slices.Clone(b)
 	f(c)
-	c.renewCRC()
+	c.updateCRC()
 	return c
 }
 
@@ -132,7 +134,7 @@ func change(b Batch, f func(Batch)) Batch {
 func withPayload(b Batch, c Codec, payload []byte) Batch {
 	n := append(slices.Clone(b[:HeaderSize]), payload...)
 	n.setCodec(c)
-	n.renewCRC()
+	n.updateCRC()
 	return n
 }
 

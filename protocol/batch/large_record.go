@@ -23,20 +23,20 @@ func (r *Reader) NextWithin(limit int) bool {
 	}
 	if n := f.varint32(); n >= 0 {
 		r.rec.Value = []byte{}
-		f.visitChunks(int(n), func(p []byte) { r.cutSum = crc32.Update(r.cutSum, castagnoli, p) })
+		f.visitChunks(int(n), func(p []byte) { r.omittedCRC = crc32.Update(r.omittedCRC, castagnoli, p) })
 	}
 	f.skipHeaders()
 	r.err = f.err
 	return r.err == nil
 }
 
-// Cut reports whether NextWithin has left out the value and the headers of the current record.
-func (r *Reader) Cut() bool { return r.cut }
+// ValueOmitted reports whether NextWithin has left out the value and the headers of the current record.
+func (r *Reader) ValueOmitted() bool { return r.valueOmitted }
 
-// ValueSum is the CRC-32C of the current record's value, also if NextWithin has left the value out.
-func (r *Reader) ValueSum() uint32 {
-	if r.cut {
-		return r.cutSum
+// ValueCRC is the CRC-32C of the current record's value, also if NextWithin has left the value out.
+func (r *Reader) ValueCRC() uint32 {
+	if r.valueOmitted {
+		return r.omittedCRC
 	}
 	return crc32.Checksum(r.rec.Value, castagnoli)
 }
@@ -50,7 +50,7 @@ func (r *Reader) openLargeRecord(size int) *fieldReader {
 	if r.logAppendTime {
 		r.rec.Timestamp = r.appendTime
 	}
-	r.cut, r.cutSum = true, 0
+	r.valueOmitted, r.omittedCRC = true, 0
 	return f
 }
 
@@ -82,7 +82,7 @@ func (w *Builder) copyLargeRecord(r *Reader, size int, keep bool) error {
 	w.flush()
 	f.visitChunks(f.left, func(p []byte) {
 		if w.err == nil {
-			w.err = w.pack.write(p)
+			w.err = w.enc.write(p)
 		}
 	})
 	if f.err != nil {

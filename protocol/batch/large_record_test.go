@@ -31,11 +31,11 @@ func TestLargeRecordsPassInChunks(t *testing.T) {
 			if i < 3 {
 				want.Value, want.Headers = want.Value[:0], nil
 			}
-			if !r.NextWithin(WholeRecordBytes) || !same(*r.Record(), want) || r.Cut() != (i < 3) || r.ValueSum() != sum {
+			if !r.NextWithin(WholeRecordBytes) || !same(*r.Record(), want) || r.ValueOmitted() != (i < 3) || r.ValueCRC() != sum {
 				t.Fatalf("%s: record %d is read wrongly: %v", codec, i, r.Err())
 			}
 		}
-		if b, err = Shrink(b, Kept{Keep: func(i int) bool { return i > 0 }, Horizon: 5000}); err != nil {
+		if b, err = Filter(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: 5000}); err != nil {
 			t.Fatal(err)
 		}
 		_ = r.Reset(b)
@@ -49,8 +49,8 @@ func TestLargeRecordsPassInChunks(t *testing.T) {
 
 func TestShrinkDoesNotHoldAHugeRecord(t *testing.T) {
 	b := hugeRecord(t, LZ4)
-	n := cold(func() {
-		if _, err := Shrink(b, Kept{Keep: func(i int) bool { return i > 0 }, Horizon: -1}); err != nil {
+	n := coldAllocs(func() {
+		if _, err := Filter(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: -1}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -19,7 +19,7 @@ func admitLegacy(t testing.TB, set []byte, r *Rules) Admitted {
 	return a
 }
 
-func refusedLegacy[E error](t testing.TB, set []byte, r *Rules) E {
+func wantLegacyRejected[E error](t testing.TB, set []byte, r *Rules) E {
 	t.Helper()
 	a, err := AdmitLegacy(set, r)
 	if a.Batch != nil {
@@ -49,8 +49,8 @@ func wrap(t testing.TB, w legacyRecord, offset int64, inner ...[]byte) []byte {
 	return appendEntry(nil, &w, offset)
 }
 
-// resum edits an entry and renews its CRC.
-func resum(e []byte, f func([]byte)) []byte {
+// withEntryEdit edits an entry and renews its CRC.
+func withEntryEdit(e []byte, f func([]byte)) []byte {
 	c := slices.Clone(e)
 	f(c)
 	binary.BigEndian.PutUint32(c[legacyCRC:], crc32.ChecksumIEEE(c[legacyCRCStart:]))
@@ -70,7 +70,7 @@ func TestVectorsOfOldMessagesAreRead(t *testing.T) {
 		for range 12 {
 			value = append(value, "hello-karst-"...)
 		}
-		a := admitLegacy(t, append(set, value...), open())
+		a := admitLegacy(t, append(set, value...), permissiveRules())
 		wantSame(t, records(t, a.Batch), []Record{{Timestamp: v.ts, Key: []byte("k0"), Value: value}})
 	}
 }
@@ -85,7 +85,7 @@ func TestMessageSetsOfOtherClientsBecomeOneBatch(t *testing.T) {
 					}
 					name := fmt.Sprintf("%s-v%d-%s-%d", from, magic, c, n)
 					t.Run(name, func(t *testing.T) {
-						a := admitLegacy(t, clientFile(t, name), open())
+						a := admitLegacy(t, clientFile(t, name), permissiveRules())
 						want := clientRecords(magic, n)
 						wantSame(t, records(t, a.Batch), want)
 						if a.Records != n || !a.Rebuilt || a.Batch.Codec() != c || a.Batch.RecordCount() != int32(n) {
@@ -106,7 +106,7 @@ func TestSetOfThreeMessagesKeepsThreeOffsetsAndChecksEachCRC(t *testing.T) {
 	for i := range 3 {
 		set = append(set, message(1, int64(i), start, nil, fmt.Append(nil, "line ", i))...)
 	}
-	a := admitLegacy(t, set, open())
+	a := admitLegacy(t, set, permissiveRules())
 	if a.Records != 3 || a.Batch.LastOffset() != 2 {
 		t.Error(a.Records, a.Batch.LastOffset())
 	}
@@ -116,7 +116,7 @@ func TestSetOfThreeMessagesKeepsThreeOffsetsAndChecksEachCRC(t *testing.T) {
 		}
 		c := slices.Clone(set)
 		c[i] ^= 1
-		_ = refusedLegacy[*CorruptError](t, c, open())
+		_ = wantLegacyRejected[*CorruptError](t, c, permissiveRules())
 	}
 }
 
@@ -128,7 +128,7 @@ func TestWrapperTakesAsManyOffsetsAsItHasMessages(t *testing.T) {
 				inner = append(inner, message(magic, int64(i), start, nil, fmt.Append(nil, i)))
 			}
 			for _, offset := range []int64{0, 9, 77} { // kafka-python sends 0, Java the last one
-				a := admitLegacy(t, wrap(t, legacyRecord{magic: magic, codec: c}, offset, inner...), open())
+				a := admitLegacy(t, wrap(t, legacyRecord{magic: magic, codec: c}, offset, inner...), permissiveRules())
 				if a.Records != 10 || a.Batch.NextOffset() != 10 {
 					t.Error(c, magic, a.Records, a.Batch.NextOffset())
 				}
@@ -143,23 +143,23 @@ func TestEmptyMessageSetAppendsNothing(t *testing.T) {
 		if n == 12 {
 			continue
 		}
-		if a := admitLegacy(t, whole[:n], open()); a.Batch != nil || a.Records != 0 {
+		if a := admitLegacy(t, whole[:n], permissiveRules()); a.Batch != nil || a.Records != 0 {
 			t.Error(n, a)
 		}
 	}
-	a := admitLegacy(t, append(slices.Clone(whole), whole[:20]...), open())
+	a := admitLegacy(t, append(slices.Clone(whole), whole[:20]...), permissiveRules())
 	if a.Records != 1 {
 		t.Error("the truncated entry counts:", a.Records)
 	}
 }
 
 func TestBatchInOldRequestIsAdmittedAsOne(t *testing.T) {
-	a := admitLegacy(t, unhex(t, oneRecordHex), open())
+	a := admitLegacy(t, unhex(t, oneRecordHex), permissiveRules())
 	if a.Records != 1 || a.Rebuilt {
 		t.Error(a)
 	}
 	two := append(unhex(t, oneRecordHex), message(1, 0, 0, nil, nil)...)
-	_ = refusedLegacy[*InvalidError](t, two, open())
+	_ = wantLegacyRejected[*InvalidError](t, two, permissiveRules())
 }
 
 func TestAdmitLegacyRefusesMixtures(t *testing.T) {
@@ -177,41 +177,41 @@ func TestAdmitLegacyRefusesMixtures(t *testing.T) {
 		"batch in wrapper":   wrap(t, gzip1, 0, unhex(t, oneRecordHex)),
 		"wrapper in wrapper": wrap(t, gzip1, 0, wrapper),
 		"zstd":               wrap(t, legacyRecord{magic: 1, codec: Zstd}, 0, v1),
-		"codec 5":            resum(v1, func(e []byte) { e[legacyAttrs] = 5 }),
+		"codec 5":            withEntryEdit(v1, func(e []byte) { e[legacyAttrs] = 5 }),
 		"nothing inside":     wrap(t, gzip1, 0),
 		"no value":           appendEntry(nil, &gzip1, 0),
 		"garbage inside":     appendEntry(nil, &legacyRecord{magic: 1, codec: LZ4, value: []byte("garbage garbage")}, 0),
 		"inner entry cut":    wrap(t, gzip1, 0, v1, v1[:20]),
-		"key beyond the end": resum(v1, func(e []byte) { e[legacyV1Key+2] = 1 }),
-		"key of -2":          resum(v1, func(e []byte) { e[legacyV1Key+3] = 0xfe }),
-		"value short":        resum(v1, func(e []byte) { e[len(e)-2] = 0 }),
+		"key beyond the end": withEntryEdit(v1, func(e []byte) { e[legacyV1Key+2] = 1 }),
+		"key of -2":          withEntryEdit(v1, func(e []byte) { e[legacyV1Key+3] = 0xfe }),
+		"value short":        withEntryEdit(v1, func(e []byte) { e[len(e)-2] = 0 }),
 	} {
-		t.Run(name, func(t *testing.T) { _ = refusedLegacy[*InvalidError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = wantLegacyRejected[*InvalidError](t, set, permissiveRules()) })
 	}
 	for name, set := range map[string][]byte{
 		"inner CRC":    wrap(t, gzip1, 0, append(slices.Clone(v1[:len(v1)-1]), 'z')),
-		"magic 3":      resum(v1, func(e []byte) { e[posMagic] = 3 }),
-		"size 13":      resum(v1, func(e []byte) { putInt32(e[posSize:], 13) }),
-		"v1 below 22":  resum(v0, func(e []byte) { e[posMagic] = 1 }),
-		"inner size 3": wrap(t, gzip1, 0, resum(v1, func(e []byte) { putInt32(e[posSize:], 3) })),
+		"magic 3":      withEntryEdit(v1, func(e []byte) { e[posMagic] = 3 }),
+		"size 13":      withEntryEdit(v1, func(e []byte) { putInt32(e[posSize:], 13) }),
+		"v1 below 22":  withEntryEdit(v0, func(e []byte) { e[posMagic] = 1 }),
+		"inner size 3": wrap(t, gzip1, 0, withEntryEdit(v1, func(e []byte) { putInt32(e[posSize:], 3) })),
 	} {
-		t.Run(name, func(t *testing.T) { _ = refusedLegacy[*CorruptError](t, set, open()) })
+		t.Run(name, func(t *testing.T) { _ = wantLegacyRejected[*CorruptError](t, set, permissiveRules()) })
 	}
 	// magic 0 had absolute offsets inside, whatever they are
 	v0b := message(0, 99, -1, nil, []byte("b"))
-	if a := admitLegacy(t, wrap(t, legacyRecord{codec: Snappy}, 5, v0b, v0), open()); a.Records != 2 {
+	if a := admitLegacy(t, wrap(t, legacyRecord{codec: Snappy}, 5, v0b, v0), permissiveRules()); a.Records != 2 {
 		t.Error(a.Records)
 	}
 }
 
 func TestKeyOfWrapperIsLost(t *testing.T) {
 	set := wrap(t, legacyRecord{magic: 1, codec: Gzip, key: []byte("lost")}, 0, message(1, 0, start, nil, []byte("v")))
-	wantSame(t, records(t, admitLegacy(t, set, open()).Batch), []Record{{Timestamp: start, Value: []byte("v")}})
+	wantSame(t, records(t, admitLegacy(t, set, permissiveRules()).Batch), []Record{{Timestamp: start, Value: []byte("v")}})
 }
 
 func TestWrapperWithAppendTimeStampsItsMessages(t *testing.T) {
 	w := legacyRecord{magic: 1, codec: Gzip, logAppend: true, timestamp: start + 500}
-	a := admitLegacy(t, wrap(t, w, 0, message(1, 0, start, nil, nil)), open())
+	a := admitLegacy(t, wrap(t, w, 0, message(1, 0, start, nil, nil)), permissiveRules())
 	if ts := records(t, a.Batch)[0].Timestamp; ts != start+500 || a.Batch.LogAppendTime() {
 		t.Error(ts, a.Batch.LogAppendTime())
 	}
@@ -219,30 +219,30 @@ func TestWrapperWithAppendTimeStampsItsMessages(t *testing.T) {
 
 func TestRulesOfTheTopicHoldForMessageSets(t *testing.T) {
 	plain := append(message(1, 0, start, []byte("k"), nil), message(1, 1, start+3, nil, nil)...)
-	r := open()
+	r := permissiveRules()
 	r.Compacted = true
-	if e := refusedLegacy[*InvalidError](t, plain, r); len(e.Records) != 1 || e.Records[0].Index != 1 {
+	if e := wantLegacyRejected[*InvalidError](t, plain, r); len(e.Records) != 1 || e.Records[0].Index != 1 {
 		t.Error(e)
 	}
-	r = open()
+	r = permissiveRules()
 	r.AfterMax = 2e6
-	if e := refusedLegacy[*TimestampError](t, plain, r); len(e.Records) != 1 || e.Records[0].Index != 1 {
+	if e := wantLegacyRejected[*TimestampError](t, plain, r); len(e.Records) != 1 || e.Records[0].Index != 1 {
 		t.Error(e)
 	}
-	r = open()
+	r = permissiveRules()
 	r.MaxBytes = 20
-	_ = refusedLegacy[*TooLargeError](t, plain, r)
+	_ = wantLegacyRejected[*TooLargeError](t, plain, r)
 	r.MaxBytes = 60 // each entry fits, the batch does not
-	_ = refusedLegacy[*TooLargeError](t, plain, r)
+	_ = wantLegacyRejected[*TooLargeError](t, plain, r)
 
-	r = &Rules{Producer: true, LogAppendTime: true, Now: start + 1000}
+	r = &Rules{KeepProducerCodec: true, LogAppendTime: true, Now: start + 1000}
 	a := admitLegacy(t, plain, r)
 	if !a.Batch.LogAppendTime() || a.Batch.MaxTimestamp() != start+1000 {
 		t.Error("no append time")
 	}
 	for _, to := range allCodecs {
-		r = open()
-		r.Producer, r.Target = false, to
+		r = permissiveRules()
+		r.KeepProducerCodec, r.Target = false, to
 		if a := admitLegacy(t, clientFile(t, "java-v1-lz4-20"), r); a.Batch.Codec() != to {
 			t.Error(to, a.Batch.Codec())
 		}
@@ -264,12 +264,12 @@ func TestOldLZ4FramesHaveTheWrongChecksum(t *testing.T) {
 	if find(old) != 0x1a || find(now) != 0x82 {
 		t.Errorf("%x %x", find(old), find(now))
 	}
-	good := resum(old, func(e []byte) { e[slices.Index(e, 0x1a)] = 0x82 })
-	if a := admitLegacy(t, good, open()); a.Records != 1 {
+	good := withEntryEdit(old, func(e []byte) { e[slices.Index(e, 0x1a)] = 0x82 })
+	if a := admitLegacy(t, good, permissiveRules()); a.Records != 1 {
 		t.Error("a right checksum in magic 0 is refused")
 	}
-	bad := resum(now, func(e []byte) { e[slices.Index(e, 0x82)] = 0x1a })
-	_ = refusedLegacy[*InvalidError](t, bad, open())
+	bad := withEntryEdit(now, func(e []byte) { e[slices.Index(e, 0x82)] = 0x1a })
+	_ = wantLegacyRejected[*InvalidError](t, bad, permissiveRules())
 }
 
 func (e messageSetEntry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }
@@ -281,7 +281,7 @@ func TestInnerOffsetsAreIgnored(t *testing.T) {
 			for _, o := range offsets {
 				inner = append(inner, message(1, o, start, nil, []byte("v")))
 			}
-			a := admitLegacy(t, wrap(t, legacyRecord{magic: 1, codec: c}, 0, inner...), open())
+			a := admitLegacy(t, wrap(t, legacyRecord{magic: 1, codec: c}, 0, inner...), permissiveRules())
 			if a.Records != 3 || a.Batch.NextOffset() != 3 {
 				t.Error(c, offsets, a.Records, a.Batch.NextOffset())
 			}

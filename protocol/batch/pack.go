@@ -30,11 +30,11 @@ func newCompressor(c Codec, level int, dst []byte, max int, oldLZ4 bool) *compre
 	case Gzip:
 		p.startGzip()
 	case Snappy:
-		p.startBlockEncoder(snappyPackers.Get().(*snappyCompressor), &snappyPackers)
+		p.startBlockEncoder(snappyCompressors.Get().(*snappyCompressor), &snappyCompressors)
 	case LZ4:
-		w := lz4Packers.Get().(*lz4Compressor)
+		w := lz4Compressors.Get().(*lz4Compressor)
 		w.level, w.old = level, oldLZ4
-		p.startBlockEncoder(w, &lz4Packers)
+		p.startBlockEncoder(w, &lz4Compressors)
 	case Zstd:
 		p.startZstd()
 	}
@@ -82,14 +82,14 @@ type encoderOutput struct{ p *compressor }
 
 func (s encoderOutput) Write(b []byte) (int, error) { return s.p.append(b) }
 
-var gzipPackers [gzip.BestCompression + 1]sync.Pool // by level, 0 for the default
+var gzipCompressors [gzip.BestCompression + 1]sync.Pool // by level, 0 for the default
 
 func (p *compressor) startGzip() {
 	slot, level := p.level, p.level
 	if level < gzip.BestSpeed || level > gzip.BestCompression {
 		slot, level = 0, gzip.DefaultCompression
 	}
-	z, _ := gzipPackers[slot].Get().(*gzip.Writer)
+	z, _ := gzipCompressors[slot].Get().(*gzip.Writer)
 	if z == nil {
 		z, _ = gzip.NewWriterLevel(nil, level) // cannot fail: the level is valid
 	}
@@ -97,11 +97,11 @@ func (p *compressor) startGzip() {
 	p.encoder = z
 	p.release = func() {
 		z.Reset(nil)
-		gzipPackers[slot].Put(z)
+		gzipCompressors[slot].Put(z)
 	}
 }
 
-var zstdPackers [zstd.SpeedBestCompression + 1]sync.Pool // by the encoder's own levels
+var zstdCompressors [zstd.SpeedBestCompression + 1]sync.Pool // by the encoder's own levels
 
 // zstdEncoderLevel maps compression.zstd.level to a level of the encoder. It leaves out the
 // encoder's highest level, which is many times slower than the one below, while a producer waits.
@@ -114,11 +114,11 @@ func zstdEncoderLevel(level int) zstd.EncoderLevel {
 
 func (p *compressor) startZstd() {
 	level := zstdEncoderLevel(p.level)
-	z, _ := zstdPackers[level].Get().(*zstd.Encoder)
+	z, _ := zstdCompressors[level].Get().(*zstd.Encoder)
 	if z == nil {
 		var err error
 		z, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(level), zstd.WithEncoderConcurrency(1),
-			zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdPackWindow), zstd.WithZeroFrames(true))
+			zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(zstdEncoderWindow), zstd.WithZeroFrames(true))
 		if err != nil {
 			panic(err) // the options are constants
 		}
@@ -127,12 +127,12 @@ func (p *compressor) startZstd() {
 	p.encoder = z
 	p.release = func() {
 		z.Reset(nil)
-		zstdPackers[level].Put(z)
+		zstdCompressors[level].Put(z)
 	}
 }
 
-// zstdPackWindow is enough for a batch of the usual largest size and keeps encoders small.
-const zstdPackWindow = 1 << 20
+// zstdEncoderWindow is enough for a batch of the usual largest size and keeps encoders small.
+const zstdEncoderWindow = 1 << 20
 
 // blockEncoder is an encoder of ours that cuts its input into blocks.
 type blockEncoder interface {
@@ -151,13 +151,13 @@ func (p *compressor) startBlockEncoder(w blockEncoder, pool *sync.Pool) {
 
 // snappyCompressor writes the framing of snappy-java, which old Java clients need.
 type snappyCompressor struct {
-	to      *compressor
-	started bool
-	block   []byte
-	packed  []byte
+	to         *compressor
+	started    bool
+	block      []byte
+	compressed []byte
 }
 
-var snappyPackers = sync.Pool{New: func() any { return &snappyCompressor{block: make([]byte, 0, xerialBlock)} }}
+var snappyCompressors = sync.Pool{New: func() any { return &snappyCompressor{block: make([]byte, 0, xerialBlock)} }}
 
 func (w *snappyCompressor) reset(to *compressor) { w.to, w.started, w.block = to, false, w.block[:0] }
 
@@ -173,11 +173,11 @@ func (w *snappyCompressor) flush() error {
 	if len(w.block) == 0 {
 		return nil
 	}
-	w.packed = bufferOfSize(w.packed, s2.MaxEncodedLen(xerialBlock)+4)
-	n := len(s2.EncodeSnappy(w.packed[4:], w.block))
-	putInt32(w.packed, int32(n))
+	w.compressed = bufferOfSize(w.compressed, s2.MaxEncodedLen(xerialBlock)+4)
+	n := len(s2.EncodeSnappy(w.compressed[4:], w.block))
+	putInt32(w.compressed, int32(n))
 	w.block = w.block[:0]
-	_, err := w.to.append(w.packed[:4+n])
+	_, err := w.to.append(w.compressed[:4+n])
 	return err
 }
 

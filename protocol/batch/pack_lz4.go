@@ -18,17 +18,17 @@ const (
 // lz4Compressor writes frames as Java clients do and can read: independent blocks of 64 KiB, no
 // checksums.
 type lz4Compressor struct {
-	to       *compressor
-	level    int
-	old      bool
-	started  bool
-	block    []byte
-	packed   []byte
-	fast     lz4.Compressor
-	thorough *lz4.CompressorHC // made when first needed: it is large
+	to              *compressor
+	level           int
+	old             bool
+	started         bool
+	block           []byte
+	compressed      []byte
+	fast            lz4.Compressor
+	highCompression *lz4.CompressorHC // made when first needed: it is large
 }
 
-var lz4Packers = sync.Pool{New: func() any { return &lz4Compressor{block: make([]byte, 0, lz4SmallBlock)} }}
+var lz4Compressors = sync.Pool{New: func() any { return &lz4Compressor{block: make([]byte, 0, lz4SmallBlock)} }}
 
 func (w *lz4Compressor) reset(to *compressor) { w.to, w.started, w.block = to, false, w.block[:0] }
 
@@ -52,19 +52,19 @@ func (w *lz4Compressor) flush() error {
 	if len(w.block) == 0 {
 		return nil
 	}
-	w.packed = bufferOfSize(w.packed, 4+lz4.CompressBlockBound(lz4SmallBlock))
-	n, err := w.compress(w.packed[4:])
+	w.compressed = bufferOfSize(w.compressed, 4+lz4.CompressBlockBound(lz4SmallBlock))
+	n, err := w.compress(w.compressed[4:])
 	if err != nil {
 		return err
 	}
 	word := uint32(n)
 	if n == 0 || n >= len(w.block) {
-		n = copy(w.packed[4:], w.block)
+		n = copy(w.compressed[4:], w.block)
 		word = uint32(n) | lz4Raw
 	}
-	binary.LittleEndian.PutUint32(w.packed, word)
+	binary.LittleEndian.PutUint32(w.compressed, word)
 	w.block = w.block[:0]
-	_, err = w.to.append(w.packed[:4+n])
+	_, err = w.to.append(w.compressed[:4+n])
 	return err
 }
 
@@ -72,11 +72,11 @@ func (w *lz4Compressor) compress(dst []byte) (int, error) {
 	if w.level <= 0 || w.level == lz4DefaultLevel {
 		return w.fast.CompressBlock(w.block, dst)
 	}
-	if w.thorough == nil {
-		w.thorough = new(lz4.CompressorHC)
+	if w.highCompression == nil {
+		w.highCompression = new(lz4.CompressorHC)
 	}
-	w.thorough.Level = lz4.CompressionLevel(1 << (8 + min(w.level, lz4MaxLevel)))
-	return w.thorough.CompressBlock(w.block, dst)
+	w.highCompression.Level = lz4.CompressionLevel(1 << (8 + min(w.level, lz4MaxLevel)))
+	return w.highCompression.CompressBlock(w.block, dst)
 }
 
 // writeFrameHeader writes the frame's header. Old clients expect the checksum to cover the magic

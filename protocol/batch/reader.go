@@ -28,8 +28,8 @@ type Reader struct {
 	maxRecord int  // of a record that spans chunks; 0: no limit
 	noHeaders bool // headers are checked, but not returned
 
-	cut    bool   // see NextWithin
-	cutSum uint32 // checksum of the value that NextWithin left out
+	valueOmitted bool   // see NextWithin
+	omittedCRC   uint32 // checksum of the value that NextWithin left out
 
 	left          int32 // records to come
 	baseOffset    int64
@@ -73,7 +73,7 @@ func (r *Reader) nextSize() (int, bool) {
 	if err == nil && size < 0 {
 		err = &InvalidError{Reason: badSize}
 	}
-	r.err, r.cut = err, false
+	r.err, r.valueOmitted = err, false
 	return int(size), err == nil
 }
 
@@ -94,8 +94,8 @@ func (r *Reader) NextPosition() bool {
 		return false
 	}
 	r.left--
-	r.cut = false
-	h, n, bad := parseHead(r.s.buf)
+	r.valueOmitted = false
+	h, n, bad := parseSummary(r.s.buf)
 	if bad != "" {
 		r.err = &InvalidError{Reason: bad}
 		return false

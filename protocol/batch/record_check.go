@@ -96,7 +96,7 @@ func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 			return c.malformed(r.bad)
 		}
 		if err := c.content.Check(key, value, headers); err != nil {
-			if err := c.refuseContent(err); err != nil {
+			if err := c.rejectContent(err); err != nil {
 				return err
 			}
 			c.index++
@@ -121,12 +121,12 @@ func (c *checker) takeRecord(s *stream) ([]byte, error) {
 	return s.take(int(size))
 }
 
-// refuseContent notes a RecordCheck's refusal of the current record. It returns ErrUndecided.
-func (c *checker) refuseContent(err error) error {
+// rejectContent notes a RecordCheck's refusal of the current record. It returns ErrUndecided.
+func (c *checker) rejectContent(err error) error {
 	if errors.Is(err, ErrUndecided) {
 		return err
 	}
-	c.wrong++
+	c.rejectedCount++
 	if len(c.errs) < maxRecordErrors {
 		c.errs = append(c.errs, RecordError{Index: int(c.index), Message: err.Error()})
 	}

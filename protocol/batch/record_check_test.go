@@ -8,24 +8,24 @@ import (
 	"testing"
 )
 
-// witness keeps what it is shown, and answers for the value "bad".
-type witness struct {
+// recordingCheck keeps what it is shown, and answers for the value "bad".
+type recordingCheck struct {
 	seen []Record
 	bad  error
 	// prefixes makes it ask only for those of values.
 	prefixes bool
 }
 
-func (w *witness) Bytes() int { return 0 }
+func (w *recordingCheck) Bytes() int { return 0 }
 
-func (w *witness) Needs() (key, value Need) {
+func (w *recordingCheck) Needs() (key, value Need) {
 	if w.prefixes {
 		return NeedsNothing, NeedsPrefix
 	}
 	return NeedsAll, NeedsAll
 }
 
-func (w *witness) Check(key, value []byte, headers []Header) error {
+func (w *recordingCheck) Check(key, value []byte, headers []Header) error {
 	if len(headers) == 0 {
 		headers = nil
 	}
@@ -60,7 +60,7 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 		{Value: []byte("bad")},
 	}
 	for _, c := range allCodecs {
-		r, w := open(), &witness{}
+		r, w := permissiveRules(), &recordingCheck{}
 		r.Check, r.HeaderOnly = w, true
 		b := checkedBatch(t, c, records)
 		if _, err := Admit(slices.Clone(b), r); err != nil || !reflect.DeepEqual(w.seen, records) {
@@ -92,7 +92,7 @@ func TestRecordCheckIsSparedOnlyRepetitions(t *testing.T) {
 		{Value: []byte("bad")},
 		{Value: []byte("bad")},
 	}
-	r, w := open(), &witness{prefixes: true, bad: errors.New("no")}
+	r, w := permissiveRules(), &recordingCheck{prefixes: true, bad: errors.New("no")}
 	r.Check = w
 	_, err := Admit(checkedBatch(t, None, records), r)
 	if err == nil || len(w.seen) != len(records)-1 || w.seen[1].Key != nil {
@@ -105,7 +105,7 @@ func TestRecordCheckSeesEachNewPrefixOfAKey(t *testing.T) {
 	for _, key := range [][]byte{[]byte("12345"), []byte("12345+"), []byte("1234+"), nil, nil, {}, []byte("1"), nil} {
 		records = append(records, Record{Key: key, Value: []byte("the same value")})
 	}
-	r, w := open(), &keyWitness{}
+	r, w := permissiveRules(), &keyPrefixCheck{}
 	r.Check = w
 	_, err := Admit(checkedBatch(t, None, records), r)
 	if want := []Record{records[0], records[2], records[3], records[5], records[7]}; !reflect.DeepEqual(w.seen, want) {
@@ -113,15 +113,15 @@ func TestRecordCheckSeesEachNewPrefixOfAKey(t *testing.T) {
 	}
 }
 
-type keyWitness struct{ witness }
+type keyPrefixCheck struct{ recordingCheck }
 
-func (*keyWitness) Needs() (key, value Need) { return NeedsPrefix, NeedsNothing }
+func (*keyPrefixCheck) Needs() (key, value Need) { return NeedsPrefix, NeedsNothing }
 
 func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 	set := checkedBatch(b, None, slices.Repeat([]Record{{Value: make([]byte, 100)}}, 600))
-	for name, check := range map[string]RecordCheck{"none": nil, "prefixes": &witness{prefixes: true}} {
+	for name, check := range map[string]RecordCheck{"none": nil, "prefixes": &recordingCheck{prefixes: true}} {
 		b.Run(name, func(b *testing.B) {
-			r := open()
+			r := permissiveRules()
 			for r.Check = check; b.Loop(); {
 				if _, err := Admit(set, r); err != nil {
 					b.Fatal(err)
@@ -132,10 +132,10 @@ func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 }
 
 func TestRecordCheckGetsNoRecordAboveItsClaim(t *testing.T) {
-	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), open()
-	r.Check = &witness{}
-	if _, err := Admit(b, r); !errors.As(err, new(*TooLargeError)) || AdmitBytes(b, r) < checkedRecordBytes {
-		t.Errorf("%v, with a claim of %d bytes", err, AdmitBytes(b, r))
+	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), permissiveRules()
+	r.Check = &recordingCheck{}
+	if _, err := Admit(b, r); !errors.As(err, new(*TooLargeError)) || AdmitMemory(b, r) < checkedRecordBytes {
+		t.Errorf("%v, with a claim of %d bytes", err, AdmitMemory(b, r))
 	}
 }
 
@@ -144,15 +144,15 @@ func FuzzRecordCheck(f *testing.F) {
 	f.Add(checkedBatch(f, None, []Record{{Key: []byte("k"), Value: []byte("v")}, {}}).Payload(), uint8(2))
 	f.Add(checkedBatch(f, None, []Record{{Headers: []Header{{[]byte("a"), nil}}}}).Payload(), uint8(1))
 	f.Fuzz(func(t *testing.T, payload []byte, count uint8) {
-		verdict := func(check RecordCheck) (bool, int64) {
-			r := open()
+		outcome := func(check RecordCheck) (bool, int64) {
+			r := permissiveRules()
 			r.Check = check
 			c, s := newChecker(make(Batch, HeaderSize), r), stream{buf: payload}
-			ok := c.checkRecords(&s, int32(count)) == nil && c.refusedRecordsError() == nil && len(s.buf) == 0
+			ok := c.checkRecords(&s, int32(count)) == nil && c.rejectedRecordsError() == nil && len(s.buf) == 0
 			return ok, c.maxTimestamp
 		}
-		plain, newest := verdict(nil)
-		checked, got := verdict(&witness{prefixes: true})
+		plain, newest := outcome(nil)
+		checked, got := outcome(&recordingCheck{prefixes: true})
 		if len(payload) < 2*maxCheckedHeaders && (checked != plain || plain && got != newest) {
 			t.Errorf("admitted without a check: %v, with one: %v", plain, checked)
 		}

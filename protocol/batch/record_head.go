@@ -16,35 +16,35 @@ const (
 	badHeader  = "record header has no key"
 )
 
-// parseHead reads the record that begins p. n is its size in bytes with its length; 0 when p ends inside it. bad is the
+// parseSummary reads the record that begins p. n is its size in bytes with its length; 0 when p ends inside it. bad is the
 // reason if the record is malformed.
 //
 // Nearly every record has lengths below 8192 and no headers: those are read here, with numbers of at most two bytes, and
-// all others by parseAnyHead.
-func parseHead(p []byte) (h recordSummary, n int, bad string) {
+// all others by parseSummarySlow.
+func parseSummary(p []byte) (h recordSummary, n int, bad string) {
 	size, at := shortVarint(p, 0)
 	n = at + int(size>>1)
 	if at == 0 || size&1 != 0 || n > len(p) {
-		return parseAnyHead(p)
+		return parseSummarySlow(p)
 	}
 	r := p[:n]
 	ts, at := shortVarint(r, at+1) // behind the attributes, of which none is defined
 	offset, next := shortVarint(r, at)
 	if at == 0 || next == 0 {
-		return parseAnyHead(p)
+		return parseSummarySlow(p)
 	}
 	keySize, at := shortVarint(r, next)
 	if at == 0 || keySize&1 != 0 && keySize != 1 {
-		return parseAnyHead(p)
+		return parseSummarySlow(p)
 	}
 	at += int(keySize >> 1)
 	valueSize, at := shortVarint(r, at)
 	if at == 0 || valueSize&1 != 0 && valueSize != 1 {
-		return parseAnyHead(p)
+		return parseSummarySlow(p)
 	}
 	at += int(valueSize >> 1)
 	if at+1 != n || r[at] != 0 {
-		return parseAnyHead(p)
+		return parseSummarySlow(p)
 	}
 	h.timestampDelta = int64(ts>>1) ^ -int64(ts&1)
 	h.offsetDelta = int32(offset>>1) ^ -int32(offset&1)
@@ -67,11 +67,11 @@ func shortVarint(p []byte, at int) (u uint32, next int) {
 	return 0, 0
 }
 
-// parseAnyHead is parseHead for all records.
-func parseAnyHead(p []byte) (h recordSummary, n int, bad string) {
+// parseSummarySlow is parseSummary for all records.
+func parseSummarySlow(p []byte) (h recordSummary, n int, bad string) {
 	size, at := varint32(p)
 	if at <= 0 {
-		return h, 0, varintFault(at)
+		return h, 0, varintError(at)
 	}
 	if size < 0 {
 		return h, 0, badSize
@@ -109,7 +109,7 @@ func parseAnyHead(p []byte) (h recordSummary, n int, bad string) {
 	return h, n, skipHeaders(p)
 }
 
-func varintFault(n int) string {
+func varintError(n int) string {
 	if n < 0 {
 		return badVarint
 	}

@@ -35,7 +35,7 @@ func drawWalk(t *testing.T, rt *rapid.T, c Codec) walk {
 		payload = payload[xerialHeader+4:]
 	}
 	calls := rapid.SliceOfN(rapid.SampledFrom([]string{"Next", "NextWithin", "NextPosition"}), 1, 4)
-	return walk{withPayload(b, c, reuse.Damage(rt, payload)), calls.Draw(rt, "calls")}
+	return walk{withPayload(b, c, reuse.MaybeCorrupt(rt, payload)), calls.Draw(rt, "calls")}
 }
 
 // walked is what a reader shows after one call. The value's checksum stands for the value.
@@ -54,7 +54,7 @@ func (w walk) run(r *Reader) (all []walked, err error) {
 		if next[call]() {
 			record := *r.Record()
 			record.Value = nil
-			all = append(all, walked{record.Clone(), r.ValueSum(), r.Record().Value == nil, r.Cut()})
+			all = append(all, walked{record.Clone(), r.ValueCRC(), r.Record().Value == nil, r.ValueOmitted()})
 		}
 	}
 	return all, r.Err()
@@ -68,7 +68,7 @@ func TestReusedReaderAndDecompressorsKeepNothing(t *testing.T) {
 				return drawWalk(t, rt, rapid.SampledFrom([]Codec{c, c, None}).Draw(rt, "codec"))
 			}, func() func(walk) ([]walked, error) {
 				// reuse.EmptyPools would also drop the compressors, which are costly to make.
-				for _, pool := range []*sync.Pool{&gzipUnpackers, &snappyUnpackers, &lz4Unpackers, &zstdUnpackers} {
+				for _, pool := range []*sync.Pool{&gzipDecompressors, &snappyDecompressors, &lz4Decompressors, &zstdDecompressors} {
 					*pool = sync.Pool{New: pool.New}
 				}
 				r := NewReader(0)

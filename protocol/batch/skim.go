@@ -2,9 +2,9 @@ package batch
 
 import "encoding/binary"
 
-// skimBytes is what skipValidRecordsFast reads of a record's start without looking at its size: a
+// fastPathBytes is what skipValidRecordsFast reads of a record's start without looking at its size: a
 // size of two bytes, the attributes and one word.
-const skimBytes = 11
+const fastPathBytes = 11
 
 // skipValidRecordsFast is the fast path of validation. It skips the records at the start of p that
 // are usual and valid, up to the count-th record of the batch, and returns the rest. A usual record
@@ -14,7 +14,7 @@ const skimBytes = 11
 func (c *checker) skipValidRecordsFast(p []byte, count int32) []byte {
 	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
 	passed := ^uint64(0)                                // the last timestamp delta
-	for ; offset < end && len(p) >= skimBytes; offset += 2 {
+	for ; offset < end && len(p) >= fastPathBytes; offset += 2 {
 		size, at, word := uint64(p[0]), uint64(2), uint64(0)
 		if size < 0x80 {
 			word = binary.LittleEndian.Uint64(p[2:])

@@ -6,27 +6,27 @@ import (
 	"testing"
 )
 
-// checkSkim holds skim against the general parser, and returns how many records it passed.
-func checkSkim(t *testing.T, payload []byte, count int32, compacted bool) int32 {
+// checkFastPath holds skim against the general parser, and returns how many records it passed.
+func checkFastPath(t *testing.T, payload []byte, count int32, compacted bool) int32 {
 	t.Helper()
 	fast := checker{bounds: timeBounds{900, 1100}, baseTimestamp: 1000, compacted: compacted, maxTimestamp: noTimestamp}
 	slow, rest := fast, payload
 	got := fast.skipValidRecordsFast(payload, count)
 	for slow.index < fast.index {
-		h, n, bad := parseAnyHead(rest)
+		h, n, bad := parseSummarySlow(rest)
 		if n == 0 || bad != "" {
 			t.Fatalf("skim passed record %d of %x: %q", slow.index, payload, bad)
 		}
 		slow.checkRecord(h)
 		rest = rest[n:]
 	}
-	if slow.wrong > 0 || fast.index > count || len(got) != len(rest) || fast.maxTimestamp != slow.maxTimestamp {
+	if slow.rejectedCount > 0 || fast.index > count || len(got) != len(rest) || fast.maxTimestamp != slow.maxTimestamp {
 		t.Fatalf("%x: skim has %+v and leaves %d bytes, want %+v and %d", payload, fast, len(got), slow, len(rest))
 	}
 	return fast.index
 }
 
-func skimSample(t testing.TB) []byte {
+func fastPathSample(t testing.TB) []byte {
 	long := bytes.Repeat([]byte{1}, 70)
 	return checkedBatch(t, None, []Record{
 		{Timestamp: 1000, Key: []byte("k"), Value: []byte("v")},
@@ -37,29 +37,29 @@ func skimSample(t testing.TB) []byte {
 }
 
 func TestSkimPassesOnlyValidRecords(t *testing.T) {
-	sample := skimSample(t)
+	sample := fastPathSample(t)
 	many := checkedBatch(t, None, slices.Repeat([]Record{{Value: []byte("value")}}, 9000)).Payload()
 	got := []int32{
-		checkSkim(t, sample, 4, false), checkSkim(t, sample, 4, true), checkSkim(t, sample, 2, false),
-		checkSkim(t, many, 9000, false),
+		checkFastPath(t, sample, 4, false), checkFastPath(t, sample, 4, true), checkFastPath(t, sample, 2, false),
+		checkFastPath(t, many, 9000, false),
 	}
 	if want := []int32{4, 3, 2, 8192}; !slices.Equal(got, want) {
 		t.Errorf("it passed %v records, want %v", got, want)
 	}
 	for i, was := range sample {
-		checkSkim(t, sample[:i:i], 4, false)
+		checkFastPath(t, sample[:i:i], 4, false)
 		for b := range 256 {
 			sample[i] = byte(b)
-			checkSkim(t, sample, 4, false)
-			checkSkim(t, sample, 4, true)
+			checkFastPath(t, sample, 4, false)
+			checkFastPath(t, sample, 4, true)
 		}
 		sample[i] = was
 	}
 }
 
 func FuzzSkim(f *testing.F) {
-	f.Add(skimSample(f), uint8(4), false)
+	f.Add(fastPathSample(f), uint8(4), false)
 	f.Fuzz(func(t *testing.T, payload []byte, count uint8, compacted bool) {
-		checkSkim(t, payload, int32(count), compacted)
+		checkFastPath(t, payload, int32(count), compacted)
 	})
 }

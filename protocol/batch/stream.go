@@ -11,9 +11,9 @@ import (
 // and a small request would wait that long for each decoder ahead of it.
 const yieldBytes = 512 << 10
 
-// briefBytes is the decompression limit up to which a stream never yields the CPU. Such a stream
+// noYieldBytes is the decompression limit up to which a stream never yields the CPU. Such a stream
 // ends soon anyway. Yielding would only delay the small batches that wait for its memory.
-const briefBytes = 1 << 20
+const noYieldBytes = 1 << 20
 
 // errTruncated reports records that are shorter than their declared lengths.
 var errTruncated = errors.New("the batch's records are truncated")
@@ -48,7 +48,7 @@ func (s *stream) openAs(c Codec, payload []byte, limit int, oldLZ4 bool) error {
 	}
 	src, err := newDecompressor(c, payload, s.limit, oldLZ4)
 	if err != nil {
-		return s.unpackError(err)
+		return s.decompressError(err)
 	}
 	s.src = src
 	return nil
@@ -69,7 +69,7 @@ func (s *stream) teeChunk() error {
 	return s.tee.write(s.buf)
 }
 
-func (s *stream) unpackError(err error) error {
+func (s *stream) decompressError(err error) error {
 	return &InvalidError{Reason: fmt.Sprintf("payload cannot be decompressed with %s: %v", s.codec, err)}
 }
 
@@ -84,12 +84,12 @@ func (s *stream) loadNextChunk() error {
 		return err
 	}
 	if err != nil {
-		return s.unpackError(err)
+		return s.decompressError(err)
 	}
 	if s.total += len(p); s.total > s.limit {
 		return &InvalidError{Reason: fmt.Sprintf("payload decompresses to more than %d bytes", s.limit)}
 	}
-	if before := s.total - len(p); s.limit > briefBytes && before > 0 && before/yieldBytes != s.total/yieldBytes {
+	if before := s.total - len(p); s.limit > noYieldBytes && before > 0 && before/yieldBytes != s.total/yieldBytes {
 		runtime.Gosched()
 	}
 	s.buf = p

@@ -13,8 +13,8 @@ import (
 const (
 	// formatLimit is the largest array Java has, and Kafka's default for max.decompressed.message.bytes.
 	formatLimit = 2147483639
-	// keepBytes is the largest buffer that goes back to a pool; larger ones are left to the garbage collector.
-	keepBytes = 4<<20 + zstdSlack
+	// maxPooledBytes is the largest buffer that goes back to a pool; larger ones are left to the garbage collector.
+	maxPooledBytes = 4<<20 + zstdSlack
 	// gzipChunk is how much is decompressed at once. It stays in the L2 cache until the records are read.
 	gzipChunk = 64 << 10
 )
@@ -50,10 +50,10 @@ type gzipDecompressor struct {
 	buf [gzipChunk]byte
 }
 
-var gzipUnpackers = sync.Pool{New: func() any { return new(gzipDecompressor) }}
+var gzipDecompressors = sync.Pool{New: func() any { return new(gzipDecompressor) }}
 
 func newGzipDecompressor(src []byte) (decompressor, error) {
-	u := gzipUnpackers.Get().(*gzipDecompressor)
+	u := gzipDecompressors.Get().(*gzipDecompressor)
 	u.src.Reset(src)
 	if err := u.z.Reset(&u.src); err != nil {
 		u.release()
@@ -76,7 +76,7 @@ func (u *gzipDecompressor) next() ([]byte, error) {
 
 func (u *gzipDecompressor) release() {
 	u.src.Reset(nil)
-	gzipUnpackers.Put(u)
+	gzipDecompressors.Put(u)
 }
 
 // noEOF keeps a premature end from being mistaken for io.EOF.
@@ -97,7 +97,7 @@ func bufferOfSize(buf []byte, n int) []byte {
 
 // keepIfPoolable returns buf if it is small enough to be pooled.
 func keepIfPoolable(buf []byte) []byte {
-	if cap(buf) > keepBytes {
+	if cap(buf) > maxPooledBytes {
 		return nil
 	}
 	return buf[:0]

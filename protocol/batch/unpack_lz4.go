@@ -44,7 +44,7 @@ type lz4Decompressor struct {
 	buf      []byte
 }
 
-var lz4Unpackers = sync.Pool{New: func() any { return new(lz4Decompressor) }}
+var lz4Decompressors = sync.Pool{New: func() any { return new(lz4Decompressor) }}
 
 // newLZ4Decompressor reads the frame's header. If old is set, it ignores the header's checksum,
 // which clients computed over the wrong bytes in message sets of magic 0 (KIP-57).
@@ -66,7 +66,7 @@ func newLZ4Decompressor(src []byte, old bool) (decompressor, error) {
 	if !old && byte(xxh32(src[4:end])>>8) != src[end] {
 		return nil, errLZ4Checksum
 	}
-	u := lz4Unpackers.Get().(*lz4Decompressor)
+	u := lz4Decompressors.Get().(*lz4Decompressor)
 	u.rest, u.flags, u.ended = src[end+1:], flags, false
 	u.maxBlock = lz4SmallBlock << (2 * (block>>4 - 4))
 	return u, nil
@@ -84,7 +84,7 @@ func (u *lz4Decompressor) next() ([]byte, error) {
 			}
 			continue
 		}
-		out, err := u.unpack(block)
+		out, err := u.decompressBlock(block)
 		if err != nil || len(out) > 0 {
 			return out, err
 		}
@@ -125,8 +125,8 @@ func (u *lz4Decompressor) block() (block []byte, raw bool, err error) {
 	return block, word&lz4Raw != 0, nil
 }
 
-// unpack first tries a buffer that fits most blocks, then the largest that this block can need.
-func (u *lz4Decompressor) unpack(block []byte) ([]byte, error) {
+// decompressBlock first tries a buffer that fits most blocks, then the largest that this block can need.
+func (u *lz4Decompressor) decompressBlock(block []byte) ([]byte, error) {
 	most := min(u.maxBlock, lz4LargestRatio*len(block)+16)
 	usual := min(most, max(lz4SmallBlock, lz4UsualRatio*len(block)))
 	u.buf = bufferOfSize(u.buf, usual)
@@ -143,5 +143,5 @@ func (u *lz4Decompressor) unpack(block []byte) ([]byte, error) {
 
 func (u *lz4Decompressor) release() {
 	u.rest, u.buf = nil, keepIfPoolable(u.buf)
-	lz4Unpackers.Put(u)
+	lz4Decompressors.Put(u)
 }

@@ -22,7 +22,7 @@ const (
 
 var (
 	errSnappyBlock = errors.New("snappy block is corrupt")
-	errSnappyClaim = errors.New("snappy block declares an impossible decompressed size")
+	errSnappySize  = errors.New("snappy block declares an impossible decompressed size")
 )
 
 type snappyDecompressor struct {
@@ -32,10 +32,10 @@ type snappyDecompressor struct {
 	buf   []byte
 }
 
-var snappyUnpackers = sync.Pool{New: func() any { return new(snappyDecompressor) }}
+var snappyDecompressors = sync.Pool{New: func() any { return new(snappyDecompressor) }}
 
 func newSnappyDecompressor(src []byte, limit int) decompressor {
-	u := snappyUnpackers.Get().(*snappyDecompressor)
+	u := snappyDecompressors.Get().(*snappyDecompressor)
 	u.rest, u.limit, u.raw = src, limit, !isXerial(src)
 	if !u.raw {
 		u.rest = src[xerialHeader:]
@@ -51,7 +51,7 @@ func (u *snappyDecompressor) next() ([]byte, error) {
 	if u.raw {
 		block := u.rest
 		u.rest, u.raw = nil, false
-		out, err := u.unpack(block)
+		out, err := u.decompressBlock(block)
 		if err != nil || len(out) > 0 {
 			return out, err
 		}
@@ -70,7 +70,7 @@ func (u *snappyDecompressor) next() ([]byte, error) {
 		}
 		block := u.rest[4 : 4+size]
 		u.rest = u.rest[4+size:]
-		out, err := u.unpack(block)
+		out, err := u.decompressBlock(block)
 		if err != nil || len(out) > 0 {
 			return out, err
 		}
@@ -78,13 +78,13 @@ func (u *snappyDecompressor) next() ([]byte, error) {
 	return nil, io.EOF
 }
 
-func (u *snappyDecompressor) unpack(block []byte) ([]byte, error) {
+func (u *snappyDecompressor) decompressBlock(block []byte) ([]byte, error) {
 	size, err := s2.DecodedLen(block)
 	if err != nil {
 		return nil, err
 	}
 	if size > snappyRatio*len(block) {
-		return nil, errSnappyClaim
+		return nil, errSnappySize
 	}
 	if size > u.limit {
 		return nil, fmt.Errorf("snappy block decompresses to %d bytes, more than the limit of %d", size, u.limit)
@@ -150,5 +150,5 @@ func longLiteralSize(p []byte) int {
 
 func (u *snappyDecompressor) release() {
 	u.rest, u.buf = nil, keepIfPoolable(u.buf)
-	snappyUnpackers.Put(u)
+	snappyDecompressors.Put(u)
 }

@@ -49,7 +49,7 @@ const (
 	zstdEnded
 )
 
-var zstdUnpackers = sync.Pool{New: func() any {
+var zstdDecompressors = sync.Pool{New: func() any {
 	return &zstdDecompressor{whole: newZstdDecoder(zstdMaxWindow, true)}
 }}
 
@@ -64,7 +64,7 @@ func newZstdDecoder(window uint64, limitToCap bool) *zstd.Decoder {
 }
 
 func newZstdDecompressor(src []byte, limit int) decompressor {
-	u := zstdUnpackers.Get().(*zstdDecompressor)
+	u := zstdDecompressors.Get().(*zstdDecompressor)
 	u.src, u.limit, u.state = src, limit, zstdFresh
 	return u
 }
@@ -96,7 +96,7 @@ func (u *zstdDecompressor) begin() ([]byte, error) {
 		size = int(min(h.FrameContentSize, zstdWhole))
 	}
 	if u.limit <= zstdNoStream {
-		out, err := u.unpackWhole(u.limit)
+		out, err := u.decompressAll(u.limit)
 		if errors.Is(err, zstd.ErrDecoderSizeExceeded) {
 			err = fmt.Errorf("payload decompresses to more than %d bytes", u.limit)
 		}
@@ -106,7 +106,7 @@ func (u *zstdDecompressor) begin() ([]byte, error) {
 	if large && window <= zstdWindow {
 		return u.beginStream()
 	}
-	out, err := u.unpackWhole(size)
+	out, err := u.decompressAll(size)
 	if err == nil || err == io.EOF {
 		return out, err
 	}
@@ -115,7 +115,7 @@ func (u *zstdDecompressor) begin() ([]byte, error) {
 	if window <= zstdWindow {
 		return u.beginStream()
 	}
-	return u.unpackWhole(min(zstdMaxWhole, max(u.limit, size)))
+	return u.decompressAll(min(zstdMaxWhole, max(u.limit, size)))
 }
 
 func windowOf(h *zstd.Header) uint64 {
@@ -125,7 +125,7 @@ func windowOf(h *zstd.Header) uint64 {
 	return h.WindowSize
 }
 
-func (u *zstdDecompressor) unpackWhole(size int) ([]byte, error) {
+func (u *zstdDecompressor) decompressAll(size int) ([]byte, error) {
 	u.buf = bufferOfSize(u.buf, size+zstdSlack)
 	out, err := u.whole.DecodeAll(u.src, u.buf[:0:size+zstdSlack])
 	if err != nil {
@@ -169,5 +169,5 @@ func (u *zstdDecompressor) release() {
 		u.reader.Reset(nil)
 		_ = u.stream.Reset(nil) // releases the source; the error is expected
 	}
-	zstdUnpackers.Put(u)
+	zstdDecompressors.Put(u)
 }

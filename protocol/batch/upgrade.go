@@ -16,12 +16,12 @@ const plainRunBytes = 64 << 10
 // IsLegacy reports whether p begins with a message of format 0 or 1.
 func IsLegacy(p []byte) bool { return len(p) > posMagic && p[posMagic] < magicV2 }
 
-// Upgrade converts the start of a fetched message set of format 0 or 1 into one batch: a compressed
+// UpConvert converts the start of a fetched message set of format 0 or 1 into one batch: a compressed
 // message, or a run of plain ones. Offsets, timestamps and their type, and the codec stay. Messages
 // below from are left out, and b is nil if none remains. The batch has no leader epoch.
 //
 // Errors: ErrShort if set ends inside its first message, *CorruptError, *InvalidError.
-func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
+func UpConvert(set []byte, from int64) (b Batch, rest []byte, err error) {
 	e, rest, err := cutEntry(set)
 	if err != nil {
 		return nil, set, err
@@ -33,7 +33,7 @@ func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
 	if err != nil {
 		return nil, set, err
 	}
-	u := upgrader{from: from, like: first}
+	u := upConverter{from: from, like: first}
 	defer u.drop()
 	if first.codec == None {
 		rest, err = u.addUncompressedRun(set)
@@ -49,14 +49,14 @@ func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
 	return b, rest, nil
 }
 
-// upgrader builds a batch that begins at the first offset that it keeps.
-type upgrader struct {
+// upConverter builds a batch that begins at the first offset that it keeps.
+type upConverter struct {
 	from int64
 	like legacyRecord // the message whose codec and timestamp type the batch takes
 	w    *Builder
 }
 
-func (u *upgrader) add(offset int64, m *legacyRecord) error {
+func (u *upConverter) add(offset int64, m *legacyRecord) error {
 	if offset < u.from {
 		return nil
 	}
@@ -69,15 +69,15 @@ func (u *upgrader) add(offset int64, m *legacyRecord) error {
 	return u.w.Append(Record{Offset: offset, Timestamp: m.timestamp, Key: m.key, Value: m.value})
 }
 
-func (u *upgrader) drop() {
+func (u *upConverter) drop() {
 	if u.w != nil {
-		u.w.Drop()
+		u.w.Discard()
 	}
 }
 
 // addUncompressedRun adds consecutive uncompressed messages for as long as they fit in one batch.
-// It stops at a message that it cannot read, and the next call of Upgrade reports that message.
-func (u *upgrader) addUncompressedRun(set []byte) (rest []byte, err error) {
+// It stops at a message that it cannot read, and the next call of UpConvert reports that message.
+func (u *upConverter) addUncompressedRun(set []byte) (rest []byte, err error) {
 	base := Batch(set).BaseOffset()
 	for rest = set; len(set)-len(rest) < plainRunBytes; {
 		e, after, err := cutEntry(rest)
@@ -101,7 +101,7 @@ func (u *upgrader) addUncompressedRun(set []byte) (rest []byte, err error) {
 // addWrapped adds the messages inside a compressed one, whose own offset is that of its last
 // message. Their offsets are absolute in format 0 and relative in format 1 (KIP-31). Compaction
 // leaves holes in both, so the distance is known only after a first pass.
-func (u *upgrader) addWrapped(last int64) error {
+func (u *upConverter) addWrapped(last int64) error {
 	var shift int64
 	if u.like.magic == 1 {
 		err := eachWrapped(&u.like, func(offset int64, _ *legacyRecord) error {
@@ -144,20 +144,20 @@ func eachWrapped(wrapper *legacyRecord, visit func(offset int64, m *legacyRecord
 	}
 }
 
-// Empty returns a batch without records that takes the offsets [from, to). A batch spans 2^31
+// NewFiller returns a batch without records that takes the offsets [from, to). A batch spans 2^31
 // offsets at most, so for a longer range it takes the last ones.
-func Empty(from, to int64, epoch int32) Batch {
+func NewFiller(from, to int64, epoch int32) Batch {
 	from = max(from, to-math.MaxInt32)
 	w := NewBuilder(BuilderOptions{BaseOffset: from, LeaderEpoch: epoch})
-	defer w.Drop()
+	defer w.Discard()
 	w.lastDelta = int32(to - 1 - from)
 	b := make(Batch, HeaderSize)
 	w.writeHeader(b)
-	b.renewCRC()
+	b.updateCRC()
 	return b
 }
 
-// IsFiller reports whether b was made by Empty to fill a gap in the offsets. A batch that compaction
+// IsFiller reports whether b was made by NewFiller to fill a gap in the offsets. A batch that compaction
 // has emptied has no records either, but it keeps its timestamp.
 func (b Batch) IsFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
@@ -173,7 +173,7 @@ func Tail(b Batch, from int64) (Batch, error) {
 		HasProducer: true, ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), BaseSequence: sequence,
 		Transactional: b.Transactional(), LogAppendTime: b.LogAppendTime(), AppendTime: b.MaxTimestamp(),
 	})
-	defer w.Drop()
+	defer w.Discard()
 	r := NewReader(0)
 	defer r.Close()
 	err := r.Reset(b)
@@ -195,6 +195,6 @@ func Tail(b Batch, from int64) (Batch, error) {
 	out.SetBaseOffset(from)
 	putInt32(out[posLast:], int32(b.LastOffset()-from))
 	binary.BigEndian.PutUint32(out[posSeq:], uint32(sequence))
-	out.renewCRC()
+	out.updateCRC()
 	return out, nil
 }

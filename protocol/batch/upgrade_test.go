@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// upgradeAll converts a whole set, and returns its batches and their records.
-func upgradeAll(t *testing.T, set []byte, from int64) (all []Batch, got []Record) {
+// upConvertAll converts a whole set, and returns its batches and their records.
+func upConvertAll(t *testing.T, set []byte, from int64) (all []Batch, got []Record) {
 	t.Helper()
 	for {
-		b, rest, err := Upgrade(set, from)
+		b, rest, err := UpConvert(set, from)
 		if errors.Is(err, ErrShort) {
 			return all, got
 		}
@@ -38,7 +38,7 @@ func TestUpgradeKeepsWhatOtherClientsWrote(t *testing.T) {
 				if c != None {
 					Batch(set).SetBaseOffset(19) // as a broker does
 				}
-				all, got := upgradeAll(t, set, 0)
+				all, got := upConvertAll(t, set, 0)
 				wantSame(t, got, want)
 				if !IsLegacy(set) || IsLegacy(all[0]) || len(all) != 1 || all[0].Codec() != c {
 					t.Error(len(all), all[0].Codec())
@@ -58,7 +58,7 @@ func TestUpgradeKeepsTheOffsetsOfCompactedMessages(t *testing.T) {
 			message(1, 2, -1, nil, v), message(1, 5, -1, nil, v), message(1, 9, -1, nil, v)),
 	} {
 		for from, want := range map[int64][]int64{0: {102, 105, 109}, 103: {105, 109}, 110: nil} {
-			_, got := upgradeAll(t, append(slices.Clone(set), set[:20]...), from)
+			_, got := upConvertAll(t, append(slices.Clone(set), set[:20]...), from)
 			var offsets []int64
 			for _, r := range got {
 				offsets = append(offsets, r.Offset)
@@ -77,7 +77,7 @@ func TestUpgradeKeepsAppendTimes(t *testing.T) {
 	w := legacyRecord{magic: 1, codec: Snappy, logAppend: true, timestamp: 9}
 	set := slices.Concat(stamped(0, 7), stamped(1, 7), stamped(2, 8), message(1, 3, 1, nil, nil),
 		wrap(t, w, 4, message(1, 0, 2, nil, nil)))
-	all, got := upgradeAll(t, set, 0)
+	all, got := upConvertAll(t, set, 0)
 	wantSame(t, got, []Record{
 		{Timestamp: 7},
 		{Offset: 1, Timestamp: 7},
@@ -93,11 +93,11 @@ func TestUpgradeKeepsAppendTimes(t *testing.T) {
 func TestUpgradeStopsAtADamagedMessage(t *testing.T) {
 	set := slices.Concat(message(1, 0, 1, nil, nil), message(1, 1, 1, nil, []byte("v")))
 	set[len(set)-1]++
-	b, rest, err := Upgrade(set, 0)
+	b, rest, err := UpConvert(set, 0)
 	if err != nil || b.NextOffset() != 1 {
 		t.Fatal(b, err)
 	}
-	_, _, err = Upgrade(rest, 0)
+	_, _, err = UpConvert(rest, 0)
 	_ = wantError[*CorruptError](t, err)
 }
 
@@ -105,7 +105,7 @@ func FuzzUpgrade(f *testing.F) {
 	f.Add(clientFile(f, "java-v0-lz4-20"))
 	f.Add(clientFile(f, "java-v1-none-20"))
 	f.Fuzz(func(t *testing.T, set []byte) {
-		if b, rest, err := Upgrade(set, 0); err == nil && (len(rest) >= len(set) || b != nil && b.Check() != nil) {
+		if b, rest, err := UpConvert(set, 0); err == nil && (len(rest) >= len(set) || b != nil && b.Check() != nil) {
 			t.Fatal("no progress, or a damaged batch")
 		}
 	})
@@ -113,7 +113,7 @@ func FuzzUpgrade(f *testing.F) {
 
 func TestEmptyBatchEndsWhereItShould(t *testing.T) {
 	for _, to := range []int64{6, 1000, 1 << 40} {
-		b := Empty(5, to, 3)
+		b := NewFiller(5, to, 3)
 		if b.Check() != nil || b.NextOffset() != to || b.BaseOffset() != max(5, to-math.MaxInt32) ||
 			b.LeaderEpoch() != 3 || b.ProducerID() != -1 || len(records(t, b)) != 0 {
 			t.Errorf("to %d: %x", to, b)

@@ -1,25 +1,25 @@
 package private
 
-// Background is a broker's report on its background work.
-type Background struct {
-	Failing []FailingPart `json:"failing,omitempty"`
+// BackgroundStatus is a broker's report on its background work.
+type BackgroundStatus struct {
+	Failing []FailingTask `json:"failing,omitempty"`
 }
 
-// FailingPart sums up the failures of one kind of background work, and describes the oldest
+// FailingTask sums up the failures of one kind of background work, and describes the oldest
 // failure.
-type FailingPart struct {
-	Part  string `json:"part"` // a failing.Part
+type FailingTask struct {
+	Part  string `json:"part"` // a failing.Kind
 	Count int    `json:"count"`
 	ForMs int64  `json:"for_ms"`
 	// These fields are left empty if they could name a resource that the caller may not describe.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 	// Names says what those fields name.
-	Names *FailureNames `json:"names,omitempty"`
+	Names *FailureResources `json:"names,omitempty"`
 }
 
-// FailureNames is what a reader must be allowed to describe to see the details of a failure.
-type FailureNames struct {
+// FailureResources is what a reader must be allowed to describe to see the details of a failure.
+type FailureResources struct {
 	Topics   []string `json:"topics,omitempty"`
 	Group    string   `json:"group,omitempty"`
 	Settings bool     `json:"settings,omitempty"` // those of the cluster

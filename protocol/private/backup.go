@@ -4,16 +4,16 @@ package private
 // brokers answer NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done in
 // steps. Times are Unix milliseconds.
 var (
-	ListBackups   = Method[ListBackupsRequest, Backups]{10073}
+	ListBackups   = Method[ListBackupsRequest, BackupList]{10073}
 	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
-	VerifyBackup  = Method[VerifyRequest, Verified]{10075}
+	VerifyBackup  = Method[VerifyBackupRequest, VerifyBackupResponse]{10075}
 	DeleteBackup  = Method[DeleteBackupRequest, DeletedBackup]{10076}
 	StartRestore  = Method[RestoreRequest, RestorePlan]{10077}
 	CancelRestore = Method[CancelRestoreRequest, CancelledRestore]{10078}
 )
 
-// Point is a backup: the state of the cluster at one time.
-type Point struct {
+// Backup is a backup: the state of the cluster at one time.
+type Backup struct {
 	Name       string `json:"name"`
 	TimeMs     int64  `json:"time_ms"`
 	ExpiresMs  int64  `json:"expires_ms"` // 0: it is kept until somebody deletes it
@@ -42,12 +42,12 @@ type ListBackupsRequest struct {
 	Newest bool `json:"newest,omitempty"`
 }
 
-// Backups lists the backups in an object store, oldest first.
-type Backups struct {
+// BackupList lists the backups in an object store, oldest first.
+type BackupList struct {
 	Failure
-	Store  string  `json:"store"`
-	Points []Point `json:"points"`
-	Next   string  `json:"next,omitempty"`
+	Store   string   `json:"store"`
+	Backups []Backup `json:"points"`
+	Next    string   `json:"next,omitempty"`
 }
 
 // BackupStatus is what the controller knows about backups, without asking the store.
@@ -66,31 +66,31 @@ type BackupStatus struct {
 	SampledMs int64 `json:"sampled_ms,omitempty"`
 	// CheckError says why the last search for lost objects failed. A success clears it.
 	CheckError string `json:"check_error,omitempty"`
-	// Emptied says that the store has neither an owner object nor the cluster's current objects.
-	Emptied bool `json:"emptied,omitempty"`
+	// StoreEmptied says that the store has neither an owner object nor the cluster's current objects.
+	StoreEmptied bool `json:"emptied,omitempty"`
 	// Lost has the first losses that could not be mended. LostPartitions counts the partitions whose
-	// current archive has one, and DamagedBackups the backups that are known to have one.
-	Lost           []Loss `json:"lost,omitempty"`
-	LostPartitions int    `json:"lost_partitions,omitempty"`
-	DamagedBackups int    `json:"damaged_backups,omitempty"`
-	// SweepError says why the last sweep, which deletes unneeded objects from the store, failed. A
+	// current archive has one, and CorruptBackups the backups that are known to have one.
+	Lost           []ArchiveLoss `json:"lost,omitempty"`
+	LostPartitions int           `json:"lost_partitions,omitempty"`
+	CorruptBackups int           `json:"damaged_backups,omitempty"`
+	// GCError says why the last sweep, which deletes unneeded objects from the store, failed. A
 	// success clears it.
-	SweepError string `json:"sweep_error,omitempty"`
-	// Unsealed says that new backups hold password hashes and are not encrypted.
-	Unsealed   bool        `json:"unsealed,omitempty"`
-	Encryption *Encryption `json:"encryption,omitempty"`
+	GCError string `json:"sweep_error,omitempty"`
+	// HashesUnencrypted says that new backups hold password hashes and are not encrypted.
+	HashesUnencrypted bool              `json:"unsealed,omitempty"`
+	Encryption        *EncryptionStatus `json:"encryption,omitempty"`
 }
 
-// Encryption says how the objects that exist in the store are encrypted.
-type Encryption struct {
+// EncryptionStatus says how the objects that exist in the store are encrypted.
+type EncryptionStatus struct {
 	// CountedMs is when the last complete count began; 0: there is none. Error says why a later one
 	// has failed, or why objects are Unknown.
 	CountedMs int64  `json:"counted_ms"`
 	Error     string `json:"error,omitempty"`
 
-	Keys    map[string]ObjectCount `json:"keys"` // by the key's id
-	Clear   ObjectCount            `json:"clear"`
-	Unknown ObjectCount            `json:"unknown"` // encrypted with a key whose id was not read
+	Keys        map[string]ObjectCount `json:"keys"` // by the key's id
+	Unencrypted ObjectCount            `json:"clear"`
+	Unknown     ObjectCount            `json:"unknown"` // encrypted with a key whose id was not read
 
 	// Exposed counts the backups that hold password hashes in the clear, although the controller has
 	// a key. FirstExposed names the oldest ones.
@@ -105,22 +105,22 @@ type ObjectCount struct {
 	Backups int   `json:"backups"`
 }
 
-// Loss names the offsets of one partition whose objects are missing or damaged. Without a Topic,
+// ArchiveLoss names the offsets of one partition whose objects are missing or damaged. Without a Topic,
 // the object of the backup itself is damaged.
-type Loss struct {
+type ArchiveLoss struct {
 	Note
 	Partition int32 `json:"partition"`
 	End       int64 `json:"end"` // the offset after the last one that is lost
-	// Retried says that the mending has failed, so a disk may still have the records.
-	Retried bool `json:"retried,omitempty"`
-	// Keyless says that some of the objects are encrypted with a key that the controller lacks.
-	Keyless bool `json:"keyless,omitempty"`
-	// Point is the backup that needs the objects. It is empty if the cluster's own archive does.
-	Point string `json:"point,omitempty"`
+	// RepairFailed says that the mending has failed, so a disk may still have the records.
+	RepairFailed bool `json:"retried,omitempty"`
+	// KeyMissing says that some of the objects are encrypted with a key that the controller lacks.
+	KeyMissing bool `json:"keyless,omitempty"`
+	// Backup is the backup that needs the objects. It is empty if the cluster's own archive does.
+	Backup string `json:"point,omitempty"`
 }
 
 // CreateBackupRequest asks for a backup now. The client repeats it with the same Ticket until the
-// answer has a Point or a Failure. A controller that does not know the ticket begins a backup.
+// answer has a Backup or a Failure. A controller that does not know the ticket begins a backup.
 type CreateBackupRequest struct {
 	Ticket string `json:"ticket"`
 	Keep   bool   `json:"keep,omitempty"` // the backup does not expire
@@ -129,50 +129,50 @@ type CreateBackupRequest struct {
 // CreatedBackup is the state of a backup that a CreateBackupRequest asked for.
 type CreatedBackup struct {
 	Failure
-	Point     *Point `json:"point,omitempty"` // once it is in the store; it may be partial
-	LeftBytes int64  `json:"left_bytes"`      // still to upload; -1: unknown
-	Waiting   string `json:"waiting,omitempty"`
-	Notes     []Note `json:"notes,omitempty"`
+	Backup    *Backup `json:"point,omitempty"` // once it is in the store; it may be partial
+	LeftBytes int64   `json:"left_bytes"`      // still to upload; -1: unknown
+	Waiting   string  `json:"waiting,omitempty"`
+	Notes     []Note  `json:"notes,omitempty"`
 }
 
-// VerifyRequest checks a backup for a few seconds. The client repeats it, with the answer's Point
+// VerifyBackupRequest checks a backup for a few seconds. The client repeats it, with the answer's Backup
 // and Next, until Next is empty. No broker keeps state between two steps.
-type VerifyRequest struct {
-	Point string `json:"point,omitempty"` // "": the newest complete one
-	Deep  bool   `json:"deep,omitempty"`  // read every batch
-	Next  string `json:"next,omitempty"`
-	// After names a backup that was just checked with Deep, and Damaged has the Damaged of that check.
+type VerifyBackupRequest struct {
+	Backup string `json:"point,omitempty"` // "": the newest complete one
+	Deep   bool   `json:"deep,omitempty"`  // read every batch
+	Next   string `json:"next,omitempty"`
+	// After names a backup that was just checked with Deep, and CorruptObjects has the CorruptObjects of that check.
 	// The batches of its other objects are not read again.
-	After   string   `json:"after,omitempty"`
-	Damaged []string `json:"damaged,omitempty"`
+	After          string   `json:"after,omitempty"`
+	CorruptObjects []string `json:"damaged,omitempty"`
 }
 
-// MaxDamaged bounds the length of the lists named Damaged. A list of that length may be incomplete.
-const MaxDamaged = 1000
+// MaxCorruptObjects bounds the length of the lists named CorruptObjects. A list of that length may be incomplete.
+const MaxCorruptObjects = 1000
 
-// Verified is the result of one step. The counts and Problems cover only that step.
-type Verified struct {
+// VerifyBackupResponse is the result of one step. The counts and Problems cover only that step.
+type VerifyBackupResponse struct {
 	Failure
-	Point    Point  `json:"point"`
+	Backup   Backup `json:"point"`
 	Objects  int64  `json:"objects"`
-	Bytes    int64  `json:"bytes"` // over all steps, they add up to Point.Bytes
+	Bytes    int64  `json:"bytes"` // over all steps, they add up to Backup.Bytes
 	Problems []Note `json:"problems,omitempty"`
 	Next     string `json:"next,omitempty"`
-	// Damaged has the keys of the objects that Problems is about.
-	Damaged []string `json:"damaged,omitempty"`
+	// CorruptObjects has the keys of the objects that Problems is about.
+	CorruptObjects []string `json:"damaged,omitempty"`
 }
 
 // DeleteBackupRequest removes a backup. The next sweep of the object store removes the objects that
 // no other backup needs.
 type DeleteBackupRequest struct {
-	Point  string `json:"point"`
+	Backup string `json:"point"`
 	DryRun bool   `json:"dry_run,omitempty"`
 }
 
 // DeletedBackup names the backup that was deleted, or would be.
 type DeletedBackup struct {
 	Failure
-	Point Point `json:"point"`
+	Backup Backup `json:"point"`
 }
 
 // RestoreRequest starts the restore of a topic, or of the whole cluster if Topic is empty.
@@ -183,9 +183,9 @@ type RestoreRequest struct {
 	ID    string `json:"id"`
 	Topic string `json:"topic,omitempty"`
 	As    string `json:"as,omitempty"` // "": under its own name
-	// Point names the backup to restore. If it is empty, the newest backup up to AtMs is used, or
+	// Backup names the backup to restore. If it is empty, the newest backup up to AtMs is used, or
 	// the newest of all.
-	Point    string `json:"point,omitempty"`
+	Backup   string `json:"point,omitempty"`
 	AtMs     int64  `json:"at_ms,omitempty"`
 	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
 	Partial  bool   `json:"partial,omitempty"` // partial backups may be used, and lost objects passed
@@ -204,7 +204,7 @@ type RestorePlan struct {
 	Failure
 	ID      string          `json:"id"`
 	Store   string          `json:"store"`
-	Point   Point           `json:"point"`
+	Backup  Backup          `json:"point"`
 	Topics  []RestoredTopic `json:"topics"`
 	Users   int             `json:"users"`
 	ACLs    int             `json:"acls"`
@@ -246,11 +246,11 @@ const (
 	RestoreFailed    = "FAILED" // its topics refuse writes until it is resumed or cancelled
 )
 
-// Restore is the status of the last restore. A cluster runs one at a time.
-type Restore struct {
+// RestoreStatus is the status of the last restore. A cluster runs one at a time.
+type RestoreStatus struct {
 	ID         string `json:"id"`
 	Topic      string `json:"topic,omitempty"` // its name in this cluster; "": the whole cluster
-	Point      string `json:"point"`
+	Backup     string `json:"point"`
 	State      string `json:"state"`
 	Step       string `json:"step,omitempty"` // a phrase, such as "copying records"
 	StartedMs  int64  `json:"started_ms"`
@@ -258,7 +258,7 @@ type Restore struct {
 	Bytes      int64  `json:"bytes"`      // to copy in all
 	LeftBytes  int64  `json:"left_bytes"` // -1: unknown
 	Partitions int    `json:"partitions"`
-	Copying    int    `json:"copying"` // partitions that are not complete yet
+	Ingesting  int    `json:"copying"` // partitions that are not complete yet
 	// Errors say what delays the restore, or why it has failed. Notes say what the restore had to
 	// leave out.
 	Errors []Note `json:"errors,omitempty"`
@@ -277,7 +277,7 @@ type LostOffsets struct {
 }
 
 // Unfinished reports whether a restore runs or has failed. r may be nil.
-func (r *Restore) Unfinished() bool {
+func (r *RestoreStatus) Unfinished() bool {
 	return r != nil && (r.State == RestoreRunning || r.State == RestoreFailed)
 }
 

@@ -2,38 +2,38 @@ package private
 
 // The requests about replica moves (reassignments).
 var (
-	// StartMoves begins throttled reassignments. The throttle ends with them.
-	StartMoves = Method[MovesRequest, StartedMoves]{StartMovesKey}
+	// StartReassignments begins throttled reassignments. The throttle ends with them.
+	StartReassignments = Method[ReassignRequest, ReassignResponse]{StartReassignmentsKey}
 	// DescribeBalance asks the controller how evenly replicas are spread over the brokers, and
 	// which moves it makes or plans.
-	DescribeBalance = Method[BalanceRequest, Balance]{DescribeBalanceKey}
+	DescribeBalance = Method[BalanceRequest, BalanceStatus]{DescribeBalanceKey}
 )
 
 // The API keys of those requests. A client looks for them in the ApiVersions response.
 const (
-	StartMovesKey      = 10010
-	DescribeBalanceKey = 10011
+	StartReassignmentsKey = 10010
+	DescribeBalanceKey    = 10011
 )
 
 // MinThrottle is the lowest rate of a move, in bytes per second.
 const MinThrottle = 1024
 
-// MovesRequest assigns partitions to new sets of replicas.
-type MovesRequest struct {
-	Throttle int64  `json:"throttle"` // bytes per second that a broker sends, and fetches
-	Moves    []Move `json:"moves"`
+// ReassignRequest assigns partitions to new sets of replicas.
+type ReassignRequest struct {
+	Throttle      int64          `json:"throttle"` // bytes per second that a broker sends, and fetches
+	Reassignments []Reassignment `json:"moves"`
 }
 
-// Move is the target list of replicas of a partition, with the preferred leader first.
-type Move struct {
+// Reassignment is the target list of replicas of a partition, with the preferred leader first.
+type Reassignment struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	To        []int32 `json:"to"`
 }
 
-// StartedMoves has an outcome for each move, unless the whole request is refused.
-type StartedMoves struct {
-	Moves []Failure `json:"moves"`
+// ReassignResponse has an outcome for each move, unless the whole request is refused.
+type ReassignResponse struct {
+	Reassignments []Failure `json:"moves"`
 	Failure
 }
 
@@ -43,52 +43,52 @@ type BalanceRequest struct {
 	Inputs bool `json:"inputs"`
 }
 
-// Balance is the state of balancing.
-type Balance struct {
+// BalanceStatus is the state of balancing.
+type BalanceStatus struct {
 	Auto    bool   `json:"auto"`
 	Cause   string `json:"cause,omitempty"`  // why automatic balancing wants to move replicas
 	Paused  string `json:"paused,omitempty"` // why automatic balancing starts no move
 	Running int    `json:"running_moves"`
 	Waiting int    `json:"waiting_moves"`
 	// Plan is what a rebalance would do. It is nil while a broker is away or replicas move.
-	Plan *Plan `json:"plan,omitempty"`
+	Plan *RebalancePlan `json:"plan,omitempty"`
 
 	// These fields are the planner's inputs. Traffic is the bytes per second that are written into
 	// one partition of each topic.
-	Traffic map[string]int64 `json:"traffic,omitempty"`
-	Away    []RackedBroker   `json:"away,omitempty"` // the brokers that are fenced or draining
+	Traffic     map[string]int64 `json:"traffic,omitempty"`
+	Unavailable []BrokerRack     `json:"away,omitempty"` // the brokers that are fenced or draining
 	// Throttles lists the running moves that have a throttle.
-	Throttles []Throttle `json:"throttles,omitzero"`
+	Throttles []ReassignmentThrottle `json:"throttles,omitzero"`
 	Failure
 }
 
-// Throttle is the throttle of a running move.
-type Throttle struct {
+// ReassignmentThrottle is the throttle of a running move.
+type ReassignmentThrottle struct {
 	Topic          string `json:"topic"` // empty if the caller may not see the topic
 	Partition      int32  `json:"partition"`
 	BytesPerSecond int64  `json:"bytes_per_second"`
 }
 
-// RackedBroker is a broker with its rack.
-type RackedBroker struct {
+// BrokerRack is a broker with its rack.
+type BrokerRack struct {
 	ID   int32  `json:"id"`
 	Rack string `json:"rack"`
 }
 
-// Plan summarizes the replica moves of a rebalance. It names no topic.
-type Plan struct {
-	Brokers    []Share `json:"brokers"`       // by id
-	Partitions int     `json:"partitions"`    // that change
-	Replicas   int     `json:"replicas"`      // that are copied
-	Bytes      int64   `json:"bytes"`         // that are copied
-	Estimated  int     `json:"unknown_sizes"` // partitions whose size is taken from others
+// RebalancePlan summarizes the replica moves of a rebalance. It names no topic.
+type RebalancePlan struct {
+	Brokers    []BrokerPlan `json:"brokers"`       // by id
+	Partitions int          `json:"partitions"`    // that change
+	Replicas   int          `json:"replicas"`      // that are copied
+	Bytes      int64        `json:"bytes"`         // that are copied
+	Estimated  int          `json:"unknown_sizes"` // partitions whose size is taken from others
 }
 
-// Share is one broker's part in a rebalance plan.
-type Share struct {
-	Broker int32 `json:"broker"`
-	Before Load  `json:"before"`
-	After  Load  `json:"after"`
+// BrokerPlan is one broker's part in a rebalance plan.
+type BrokerPlan struct {
+	Broker int32      `json:"broker"`
+	Before BrokerLoad `json:"before"`
+	After  BrokerLoad `json:"after"`
 	// In and Out are the bytes that the broker fetches and sends. Traffic is what producers write
 	// each second into the replicas that it fetches.
 	In      int64 `json:"in_bytes"`
@@ -96,15 +96,15 @@ type Share struct {
 	Traffic int64 `json:"traffic"`
 }
 
-// Load is what a broker holds. Bytes includes estimates for unknown sizes.
-type Load struct {
+// BrokerLoad is what a broker holds. Bytes includes estimates for unknown sizes.
+type BrokerLoad struct {
 	Replicas int   `json:"replicas"`
 	Leaders  int   `json:"leaders"`
 	Bytes    int64 `json:"bytes"`
 }
 
-// Stranded is a replica whose broker is down, and that cannot be moved to another broker.
-type Stranded struct {
+// StrandedReplica is a replica whose broker is down, and that cannot be moved to another broker.
+type StrandedReplica struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	// Lost says that no other replica is known to have all committed records. The fields below it

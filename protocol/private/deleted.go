@@ -3,8 +3,8 @@ package private
 // The requests about deleted topics. The controller answers Undelete, and any broker the others.
 var (
 	ListDeleted = Method[ListDeletedRequest, DeletedTopics]{10087}
-	Undelete    = Method[UndeleteRequest, Undeleted]{10088}
-	Purge       = Method[PurgeRequest, Purged]{10089}
+	Undelete    = Method[UndeleteRequest, UndeleteResponse]{10088}
+	Purge       = Method[PurgeRequest, PurgeResponse]{10089}
 )
 
 // ListDeletedRequest asks for the deleted topics that have one of some names or ids, or for all.
@@ -19,8 +19,8 @@ type DeletedTopics struct {
 	Failure
 	Topics  []DeletedTopic `json:"topics"`
 	GraceMs int64          `json:"grace_ms"` // karst.delete.grace, or 0 unless all brokers retain logs
-	// Silent says why brokers, which may retain more, have not answered.
-	Silent []string `json:"silent,omitempty"`
+	// Unresponsive says why brokers, which may retain more, have not answered.
+	Unresponsive []string `json:"silent,omitempty"`
 }
 
 // DeletedTopic is a topic whose logs the brokers retain.
@@ -52,11 +52,11 @@ type UndeleteRequest struct {
 	Status bool `json:"status,omitempty"`
 }
 
-// Undeleted has the plan of an undelete, or its status. The status is nil if the controller's last
+// UndeleteResponse has the plan of an undelete, or its status. The status is nil if the controller's last
 // restore is another one.
-type Undeleted struct {
+type UndeleteResponse struct {
 	RestorePlan
-	Status *Restore `json:"status,omitempty"`
+	Status *RestoreStatus `json:"status,omitempty"`
 }
 
 // PurgeRequest erases deleted topics.
@@ -65,9 +65,9 @@ type PurgeRequest struct {
 	DryRun bool       `json:"dry_run,omitempty"`
 }
 
-// Purged is the answer to Purge.
-type Purged struct {
+// PurgeResponse is the answer to Purge.
+type PurgeResponse struct {
 	Failure
-	// Silent says why brokers, which may still retain the topics, have not erased them.
-	Silent []string `json:"silent,omitempty"`
+	// Unresponsive says why brokers, which may still retain the topics, have not erased them.
+	Unresponsive []string `json:"silent,omitempty"`
 }

@@ -19,8 +19,8 @@ func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 // they report the same size, and free space within 1 % of it, since they are not measured at the
 // same moment. The error is on the safe side: two like disks that are equally full seem smaller
 // than they are, and neither hides the other.
-func Disks(dirs []Directory) (disks []Disk) {
-	var first []Directory // the first directory of each disk
+func Disks(dirs []LogDir) (disks []Disk) {
+	var first []LogDir // the first directory of each disk
 	for _, d := range dirs {
 		if d.Error != "" || d.Total <= 0 || d.Usable < 0 {
 			continue
@@ -34,7 +34,7 @@ func Disks(dirs []Directory) (disks []Disk) {
 	return disks
 }
 
-func (d Directory) sharesDisk(other Directory) bool {
+func (d LogDir) sharesDisk(other LogDir) bool {
 	if d.Device != "" && other.Device != "" {
 		return d.Device == other.Device
 	}

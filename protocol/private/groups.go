@@ -4,14 +4,14 @@ package private
 var (
 	// DescribeGroups is answered by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
-	// Measure asks a leader how far offsets are from the ends of their logs. Brokers send it to
+	// MeasureLag asks a leader how far offsets are from the ends of their logs. Brokers send it to
 	// each other on the cluster port only. Its body stays JSON because the previous release uses
 	// it; new calls between brokers go in cluster/wire.
-	Measure = Method[MeasureRequest, Measured]{10021}
+	MeasureLag = Method[MeasureLagRequest, MeasureLagResponse]{10021}
 	// DismissGroupLosses is answered by the group's coordinator.
-	DismissGroupLosses = Method[DismissGroupRequest, Done]{10085}
+	DismissGroupLosses = Method[DismissGroupLossesRequest, ChangeResponse]{10085}
 	// ResetGroup is answered by the group's coordinator.
-	ResetGroup = Method[ResetGroupRequest, GroupReset]{10086}
+	ResetGroup = Method[ResetGroupRequest, ResetGroupResponse]{10086}
 )
 
 // ResetGroupRequest removes a group's members and commits offsets, in one step. It must be repeated
@@ -30,14 +30,14 @@ type ResetOffset struct {
 	Expected  *int64 `json:"expected,omitempty"` // nothing changes if another offset is committed
 }
 
-// GroupReset has the offsets before, in the order of the request; -1 means none.
-type GroupReset struct {
-	Replaced []int64 `json:"replaced"`
+// ResetGroupResponse has the offsets before, in the order of the request; -1 means none.
+type ResetGroupResponse struct {
+	Previous []int64 `json:"replaced"`
 	Failure
 }
 
-// DismissGroupRequest dismisses the losses of a group that were noticed up to a time.
-type DismissGroupRequest struct {
+// DismissGroupLossesRequest dismisses the losses of a group that were noticed up to a time.
+type DismissGroupLossesRequest struct {
 	Group     string `json:"group"`
 	ThroughMs int64  `json:"through_ms"`
 }
@@ -70,17 +70,17 @@ type GroupLag struct {
 	End         int64  `json:"end"`          // -1: not known
 	Lag         int64  `json:"lag"`          // records; -1: not known
 	TimeLagMs   int64  `json:"time_lag_ms"`  // -1: not known
-	// Copied says that a mirror wrote the offset, and no client. It is false for share groups.
-	Copied *bool `json:"copied,omitempty"`
+	// Mirrored says that a mirror wrote the offset, and no client. It is false for share groups.
+	Mirrored *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
-	// Former says that the group has stopped consuming the topic, which is excluded from its lag.
-	Former bool `json:"former,omitempty"`
-	// Next, Back and Waits are as in Distance.
-	Next    *int64  `json:"next,omitempty"`
-	Back    *int64  `json:"back,omitempty"`
-	Waits   *Waits  `json:"waits,omitempty"`
-	GivenUp GivenUp `json:"given_up,omitzero"`
+	// NoLongerConsumed says that the group has stopped consuming the topic, which is excluded from its lag.
+	NoLongerConsumed bool `json:"former,omitempty"`
+	// Next, RewindTo and Waits are as in LagResult.
+	Next      *int64           `json:"next,omitempty"`
+	RewindTo  *int64           `json:"back,omitempty"`
+	Deferred  *DeferredRecords `json:"waits,omitempty"`
+	Discarded DiscardedRecords `json:"given_up,omitzero"`
 }
 
 // Rebalance is a finished rebalance.
@@ -96,19 +96,19 @@ type Rebalance struct {
 	Late       string `json:"late_member_id,omitempty"` // one of the removed members
 }
 
-// MeasureRequest asks the leader of partitions how far some offsets are from the ends of their
+// MeasureLagRequest asks the leader of partitions how far some offsets are from the ends of their
 // logs.
-type MeasureRequest struct {
-	Places []Place `json:"places"`
+type MeasureLagRequest struct {
+	Queries []LagQuery `json:"places"`
 }
 
-// Place is an offset in a partition.
-type Place struct {
+// LagQuery is an offset in a partition.
+type LagQuery struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
-	// Unseen is a leader epoch from which on the group has read no record, or 0.
-	Unseen int32 `json:"unseen_epoch,omitempty"`
+	// UnseenEpoch is a leader epoch from which on the group has read no record, or 0.
+	UnseenEpoch int32 `json:"unseen_epoch,omitempty"`
 	// ShareGroup is set if Offset is a start offset. ResetMs is when its state was made or reset.
 	ShareGroup string `json:"share_group,omitempty"`
 	ResetMs    int64  `json:"reset_ms,omitempty"`
@@ -116,21 +116,21 @@ type Place struct {
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
 	// NewGroup names a share group that begins to read the partition.
 	NewGroup string `json:"new_group,omitempty"`
-	// Kept counts the records that wait for their dead letters in that state.
-	Kept int64 `json:"kept,omitempty"`
+	// AwaitingDLQ counts the records that wait for their dead letters in that state.
+	AwaitingDLQ int64 `json:"kept,omitempty"`
 	// A commit moves the group from the offset PassedFrom to PassedTo.
 	PassedFrom int64 `json:"passed_from,omitempty"`
 	PassedTo   int64 `json:"passed_to,omitempty"`
 }
 
-// Measured holds the results in request order.
-type Measured struct {
-	Distances []Distance `json:"distances"`
+// MeasureLagResponse holds the results in request order.
+type MeasureLagResponse struct {
+	Results []LagResult `json:"distances"`
 }
 
-// Distance holds a partition's end offset, and describes the next record that a group at a Place
+// LagResult holds a partition's end offset, and describes the next record that a group at a Place
 // would be given. -1 means unknown.
-type Distance struct {
+type LagResult struct {
 	Known     bool   `json:"known"`
 	End       int64  `json:"end"`
 	Timestamp int64  `json:"timestamp"`
@@ -139,15 +139,15 @@ type Distance struct {
 	Producer *int64 `json:"producer_id,omitempty"`
 	// Next is the offset below which the group gets nothing.
 	Next *int64 `json:"next,omitempty"`
-	// Back is where the group goes on, if records of an unseen epoch lie below the Place. They have
+	// RewindTo is where the group goes on, if records of an unseen epoch lie below the Place. They have
 	// taken the offsets of lost ones.
-	Back *int64 `json:"back,omitempty"`
-	// Waits is set for a share group. Next then leaves out its Retries.
-	Waits *Waits `json:"waits,omitempty"`
-	// RefusedBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
-	RefusedBelow int64 `json:"refused_below,omitempty"`
-	// Refused counts the passed offsets that a consumer has had to jump over.
-	Refused int64 `json:"refused,omitempty"`
+	RewindTo *int64 `json:"back,omitempty"`
+	// Deferred is set for a share group. Next then leaves out its Retries.
+	Deferred *DeferredRecords `json:"waits,omitempty"`
+	// OutOfRangeBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
+	OutOfRangeBelow int64 `json:"refused_below,omitempty"`
+	// Skipped counts the passed offsets that a consumer has had to jump over.
+	Skipped int64 `json:"refused,omitempty"`
 	// First is where the NewGroup begins.
 	First *int64 `json:"first,omitempty"`
 }

@@ -25,15 +25,15 @@ type ImpairedLink struct {
 	B          int32  `json:"b"`
 	Cause      string `json:"cause"`
 	Recovering bool   `json:"recovering,omitempty"`
-	// Blamed is the end whose impairment explains the link, or NeitherEnd.
+	// Blamed is the end whose impairment explains the link, or NeitherBroker.
 	Blamed int32 `json:"blamed"`
 	// Blocked counts the partitions that commit nothing, because one end leads them and cannot
 	// reach the other, which is in their ISR.
 	Blocked int `json:"blocked_partitions,omitempty"`
 }
 
-// NeitherEnd is ImpairedLink.Blamed if the fault lies between the brokers.
-const NeitherEnd = -1
+// NeitherBroker is ImpairedLink.Blamed if the fault lies between the brokers.
+const NeitherBroker = -1
 
 // Broker finds an impaired broker.
 func (v Impairments) Broker(id int32) (ImpairedBroker, bool) {
@@ -45,5 +45,5 @@ func (v Impairments) Broker(id int32) (ImpairedBroker, bool) {
 	return ImpairedBroker{}, false
 }
 
-// Touches reports whether a broker is one of the link's ends.
-func (l ImpairedLink) Touches(id int32) bool { return l.A == id || l.B == id }
+// Involves reports whether a broker is one of the link's ends.
+func (l ImpairedLink) Involves(id int32) bool { return l.A == id || l.B == id }

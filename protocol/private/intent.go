@@ -2,60 +2,60 @@ package private
 
 import "encoding/json"
 
-// Intent says what a request that needs the permission to change something is for.
-type Intent struct {
-	// Looks says that it changes nothing, as in a dry run.
-	Looks bool
-	// Starts says that the brokers go on working after the answer.
-	Starts bool
-	// Continues is set if kctl repeats an order while it waits. It is the body of the first request.
-	Continues []byte
+// RequestEffect says what a request that needs the permission to change something is for.
+type RequestEffect struct {
+	// ReadOnly says that it changes nothing, as in a dry run.
+	ReadOnly bool
+	// Async says that the brokers go on working after the answer.
+	Async bool
+	// FirstRequest is set if kctl repeats an order while it waits. It is the body of the first request.
+	FirstRequest []byte
 }
 
-// IntentOf reads a request's body as its handler will. So a field that the handler ignores cannot
+// EffectOf reads a request's body as its handler will. So a field that the handler ignores cannot
 // make a change pass for a dry run.
-func IntentOf(key int16, body []byte) (in Intent) {
+func EffectOf(key int16, body []byte) (in RequestEffect) {
 	switch key {
 	case Drain.key:
 		q := Drain.decode(body)
-		in = Intent{Looks: q.DryRun, Starts: !q.Undo}
-		if q.Again && !q.Undo {
-			q.Again = false
-			in.Continues, _ = json.Marshal(q) // it has only plain fields
+		in = RequestEffect{ReadOnly: q.DryRun, Async: !q.Undo}
+		if q.ContinueOnly && !q.Undo {
+			q.ContinueOnly = false
+			in.FirstRequest, _ = json.Marshal(q) // it has only plain fields
 		}
 	case Decommission.key:
 		q := Decommission.decode(body)
-		in = Intent{Looks: q.DryRun || q.Status, Starts: !q.Cancel}
+		in = RequestEffect{ReadOnly: q.DryRun || q.Status, Async: !q.Cancel}
 		if q.Since != nil && !q.Cancel {
 			q.Since = nil
-			in.Continues, _ = json.Marshal(q) // likewise
+			in.FirstRequest, _ = json.Marshal(q) // likewise
 		}
 	case Remove.key:
-		in.Looks = Remove.decode(body).DryRun
-	case StartMoves.key:
-		in.Starts = true
+		in.ReadOnly = Remove.decode(body).DryRun
+	case StartReassignments.key:
+		in.Async = true
 	case Prune.key:
-		in.Looks = len(Prune.decode(body).Paths) == 0
+		in.ReadOnly = len(Prune.decode(body).Paths) == 0
 	case DismissLosses.key:
-		in.Looks = len(DismissLosses.decode(body).IDs) == 0
+		in.ReadOnly = len(DismissLosses.decode(body).IDs) == 0
 	case CreateMirror.key:
-		in.Looks = CreateMirror.decode(body).DryRun
+		in.ReadOnly = CreateMirror.decode(body).DryRun
 	case ChangeMirror.key:
 		q := ChangeMirror.decode(body)
-		in.Looks = q.DryRun
-		in.Starts = q.Action == MirrorCutover || q.Action == MirrorFailover || q.Action == MirrorRecover
-	case MirrorBack.key:
-		in.Looks = MirrorBack.decode(body).Step == BackRead
+		in.ReadOnly = q.DryRun
+		in.Async = q.Action == MirrorCutover || q.Action == MirrorFailover || q.Action == MirrorRecover
+	case MirrorFailback.key:
+		in.ReadOnly = MirrorFailback.decode(body).Step == FailbackRead
 	case ClaimStore.key:
-		in.Looks = ClaimStore.decode(body).DryRun
+		in.ReadOnly = ClaimStore.decode(body).DryRun
 	case DeleteBackup.key:
-		in.Looks = DeleteBackup.decode(body).DryRun
+		in.ReadOnly = DeleteBackup.decode(body).DryRun
 	case StartRestore.key:
-		in = Intent{Looks: StartRestore.decode(body).DryRun, Starts: true}
+		in = RequestEffect{ReadOnly: StartRestore.decode(body).DryRun, Async: true}
 	case CancelRestore.key:
-		in.Looks = CancelRestore.decode(body).DryRun
+		in.ReadOnly = CancelRestore.decode(body).DryRun
 	case CheckStore.key, VerifyBackup.key, NotifyTest.key:
-		in.Looks = true
+		in.ReadOnly = true
 	}
 	return in
 }

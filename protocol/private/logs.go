@@ -3,29 +3,29 @@ package private
 // Requests about the logs of partitions.
 var (
 	// DescribeLogs is answered by each broker for the logs that it has.
-	DescribeLogs = Method[Empty, Logs]{10006}
+	DescribeLogs = Method[Empty, DescribeLogsResponse]{10006}
 	// Checksum is sent by followers to leaders, on the cluster port only. Its body stays JSON
 	// because the previous release uses it; new calls between brokers go in cluster/wire.
-	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
+	Checksum = Method[ChecksumRequest, ChecksumResponse]{10022}
 )
 
-// Hidden stands for the name of a topic or setting that the caller may not describe. No topic can
+// HiddenName stands for the name of a topic or setting that the caller may not describe. No topic can
 // have this name.
-const Hidden = "(hidden)"
+const HiddenName = "(hidden)"
 
-// Logs lists the logs that have a problem.
-type Logs struct {
+// DescribeLogsResponse lists the logs that have a problem.
+type DescribeLogsResponse struct {
 	Failure // the broker was too busy to look
 
-	Broker int32 `json:"broker"`
-	Logs   []Log `json:"logs"`
-	More   int   `json:"more"` // how many more logs have a problem but are not listed
+	Broker int32        `json:"broker"`
+	Logs   []LogProblem `json:"logs"`
+	More   int          `json:"more"` // how many more logs have a problem but are not listed
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
-	ClockJumpMs int64      `json:"clock_jump_ms"`
-	Agreement   *Agreement `json:"agreement,omitempty"`
+	ClockJumpMs int64         `json:"clock_jump_ms"`
+	Expiry      *ExpiryStatus `json:"agreement,omitempty"`
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
-	Settings []Setting `json:"settings,omitempty"`
+	Settings []LegacySetting `json:"settings,omitempty"`
 	// Ephemeral says which of the broker's directories will not outlast its container, and why.
 	Ephemeral string `json:"ephemeral,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
@@ -37,22 +37,22 @@ type Logs struct {
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 	// Security is nil for a user who may not describe settings.
-	Security *Security `json:"security,omitempty"`
+	Security *SecurityFacts `json:"security,omitempty"`
 	// Failing is Node.Background with the details that the caller may see.
-	Failing []FailingPart `json:"failing,omitempty"`
+	Failing []FailingTask `json:"failing,omitempty"`
 	// Strays sums up the stray logs, which are on disk but not served, by topic and reason.
-	Strays []Strays `json:"strays,omitempty"`
+	Strays []StrayLogSummary `json:"strays,omitempty"`
 	// Losses lists the first of the losses that Node.Losses counts.
 	Losses []LostRecords `json:"losses,omitempty"`
 	// Standbys lists some hosts from which mirrors are connected, by their client id.
 	Standbys []string `json:"standbys,omitempty"`
-	// GossipUnreached lists the live brokers to whose gossip port this one cannot connect.
-	GossipUnreached []int32 `json:"gossip_unreached,omitempty"`
+	// GossipUnreachable lists the live brokers to whose gossip port this one cannot connect.
+	GossipUnreachable []int32 `json:"gossip_unreached,omitempty"`
 }
 
-// Setting is a value that an earlier release stored or ran with, and that today would be refused or
+// LegacySetting is a value that an earlier release stored or ran with, and that today would be refused or
 // interpreted differently.
-type Setting struct {
+type LegacySetting struct {
 	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
 	Name     string `json:"name"`     // the option
 	Reason   string `json:"reason"`   // how it is read here, as a full clause without secrets
@@ -73,9 +73,9 @@ type RaisedLimit struct {
 // UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.
 type UnknownPolicy struct {
 	Topic string `json:"topic"`
-	// Kept is true if the import configured the topic to keep every record. Otherwise an earlier
+	// KeepsAll is true if the import configured the topic to keep every record. Otherwise an earlier
 	// release imported the topic, and retention runs with the broker's defaults.
-	Kept bool `json:"kept"`
+	KeepsAll bool `json:"kept"`
 }
 
 // The problems that a log directory can have.
@@ -85,8 +85,8 @@ const (
 	DirFull    = "full"    // its disk has reached the reserve
 )
 
-// Dir is a log directory that refuses writes.
-type Dir struct {
+// DirProblem is a log directory that refuses writes.
+type DirProblem struct {
 	Path   string `json:"path"`
 	Kind   string `json:"kind"`
 	Reason string `json:"reason"`
@@ -94,16 +94,16 @@ type Dir struct {
 
 // The problems that a log can have.
 const (
-	LogDamaged  = "damaged"  // bytes are not those that were written
-	LogUnopened = "unopened" // it cannot be opened, for another reason than damage
-	LogDiffers  = "differs"  // bytes are not the leader's
-	LogHeld     = "held"     // it is not deleted or compacted although it should be
-	LogAhead    = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
-	LogAwaits   = "awaits"   // a leader lacks archived records (From to To), and serves nobody until it has them
+	LogCorrupt        = "damaged"  // bytes are not those that were written
+	LogOpenFailed     = "unopened" // it cannot be opened, for another reason than damage
+	LogDiffers        = "differs"  // bytes are not the leader's
+	LogCleanupBlocked = "held"     // it is not deleted or compacted although it should be
+	LogAheadOfLeader  = "ahead"    // an in-sync follower refuses to truncate committed records (From to To) that its leader lacks
+	LogAwaitsArchive  = "awaits"   // a leader lacks archived records (From to To), and serves nobody until it has them
 )
 
-// Log describes the problem of one log.
-type Log struct {
+// LogProblem describes the problem of one log.
+type LogProblem struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Kind      string `json:"kind"`
@@ -113,11 +113,11 @@ type Log struct {
 	To        int64  `json:"to"`   // the offset after the last one that it affects
 	Bytes     int64  `json:"bytes"`
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
-	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction, room or failure.
+	// HeldBy is the cause of LogCleanupBlocked: timestamps, replicas, transaction, room or failure.
 	HeldBy string `json:"held_by,omitempty"`
 	// Dir is the absolute path of its directory, if the broker knows it.
-	Dir    string `json:"dir,omitempty"`
-	Copies Copies `json:"copies,omitzero"` // of a damaged log
+	Dir         string      `json:"dir,omitempty"`
+	OtherCopies OtherCopies `json:"copies,omitzero"` // of a damaged log
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.
@@ -129,9 +129,9 @@ type ChecksumRequest struct {
 	To        int64  `json:"to"`
 }
 
-// ChecksumAnswer is the checksum of the batch headers in a range of offsets. If compaction has
+// ChecksumResponse is the checksum of the batch headers in a range of offsets. If compaction has
 // removed part of the range, the checksum cannot be compared.
-type ChecksumAnswer struct {
+type ChecksumResponse struct {
 	From  int64  `json:"from"`
 	To    int64  `json:"to"`
 	CRC   uint32 `json:"crc"`

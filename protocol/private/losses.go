@@ -1,15 +1,15 @@
 package private
 
 // DismissLosses makes the answering broker forget losses that a person has seen.
-var DismissLosses = Method[DismissRequest, Losses]{10013}
+var DismissLosses = Method[DismissLossesRequest, LossList]{10013}
 
-// DismissRequest names losses by their ids. It may name none.
-type DismissRequest struct {
+// DismissLossesRequest names losses by their ids. It may name none.
+type DismissLossesRequest struct {
 	IDs []string `json:"ids,omitempty"`
 }
 
-// Losses lists the losses that remain.
-type Losses struct {
+// LossList lists the losses that remain.
+type LossList struct {
 	Losses []LostRecords `json:"losses"`
 	Failure
 }
@@ -25,16 +25,16 @@ type LostRecords struct {
 	Reason    string `json:"reason"` // a full clause
 	AtMs      int64  `json:"at_ms"`  // when it was noticed, since 1970
 	// Path is the stray log that has the records, and Bytes its size. Path is empty without one.
-	Path   string `json:"path,omitempty"`
-	Bytes  int64  `json:"bytes,omitempty"`
-	Copies Copies `json:"copies,omitzero"`
+	Path        string      `json:"path,omitempty"`
+	Bytes       int64       `json:"bytes,omitempty"`
+	OtherCopies OtherCopies `json:"copies,omitzero"`
 }
 
 // MirrorClientID is the client id with which a mirror connects to its source.
 const MirrorClientID = "karst-mirror"
 
-// Copies says where a partition's records are apart from its replicas.
-type Copies struct {
+// OtherCopies says where a partition's records are apart from its replicas.
+type OtherCopies struct {
 	// The object store has the offsets from ArchivedFrom up to ArchivedTo.
 	ArchivedFrom int64 `json:"archived_from,omitempty"`
 	ArchivedTo   int64 `json:"archived_to,omitempty"`

@@ -5,7 +5,7 @@ var (
 	// DescribeMirrors gives the whole status, gathered from the leaders and the controller.
 	DescribeMirrors = Method[MirrorsRequest, Mirrors]{DescribeMirrorsKey}
 	CreateMirror    = Method[CreateMirrorRequest, MirrorPlan]{CreateMirrorKey}
-	ChangeMirror    = Method[ChangeMirrorRequest, MirrorChanged]{ChangeMirrorKey}
+	ChangeMirror    = Method[ChangeMirrorRequest, ChangeMirrorResponse]{ChangeMirrorKey}
 )
 
 // The API keys of the requests for mirrors.
@@ -18,13 +18,13 @@ const (
 // The states of mirrors, topics and partitions, as KIP-1279 names them. STOPPING lasts until the
 // partitions take writes. RETURNING and RETURNED are Karst's, for `kctl mirror back`.
 const (
-	Mirroring = "MIRRORING"
-	Paused    = "PAUSED"
-	Stopping  = "STOPPING"
-	Stopped   = "STOPPED"
-	Failed    = "FAILED"
-	Returning = "RETURNING"
-	Returned  = "RETURNED"
+	StateMirroring = "MIRRORING"
+	StatePaused    = "PAUSED"
+	StateStopping  = "STOPPING"
+	StateStopped   = "STOPPED"
+	StateFailed    = "FAILED"
+	StateReturning = "RETURNING"
+	StateReturned  = "RETURNED"
 )
 
 // MirrorsRequest asks for one mirror, or for all if Name is empty.
@@ -40,8 +40,8 @@ type MirrorsRequest struct {
 type Mirrors struct {
 	Failure
 	Mirrors []Mirror `json:"mirrors"`
-	// Unreached are the brokers that did not report. The lag of their partitions is unknown.
-	Unreached []int32 `json:"unreached,omitempty"`
+	// Unreachable are the brokers that did not report. The lag of their partitions is unknown.
+	Unreachable []int32 `json:"unreached,omitempty"`
 }
 
 // Mirror is the status of one mirror.
@@ -58,15 +58,15 @@ type Mirror struct {
 	PolledMs    int64         `json:"polled_ms"`
 	Stale       bool          `json:"stale,omitempty"` // see MirrorsRequest.WithinMs
 	Topics      []MirrorTopic `json:"topics"`
-	MirrorExtras
+	MirrorMetadata
 	// Waiting is what a cut-over waits for, or what was still active when the cut-over gave up.
 	Waiting []MirrorNote `json:"waiting,omitempty"`
 	// LateTopics are the selected topics that were created at the source after the cut-over.
 	LateTopics []string `json:"late_topics,omitempty"`
 	// Address is this cluster's bootstrap list, on the listener of the request.
 	Address string `json:"address"`
-	// WideACLs are copied ACLs that reach more than the mirror's topics and groups.
-	WideACLs []MirrorACL `json:"wide_acls,omitempty"`
+	// BroadACLs are copied ACLs that reach more than the mirror's topics and groups.
+	BroadACLs []MirrorACL `json:"wide_acls,omitempty"`
 }
 
 // MirrorACL is an ACL that a mirror has copied. Its words are those of package acl.
@@ -81,15 +81,15 @@ type MirrorACL struct {
 	Text       string `json:"text"` // the whole ACL
 }
 
-// MirrorExtras reports what a mirror copies besides records (such as offsets, ACLs and quotas), and
+// MirrorMetadata reports what a mirror copies besides records (such as offsets, ACLs and quotas), and
 // what it cannot copy.
-type MirrorExtras struct {
-	Groups        int          `json:"groups"`
-	ACLs          int          `json:"acls"`
-	Quotas        int          `json:"quotas"`
-	UsersToCreate []string     `json:"users_to_create,omitempty"`
-	Skipped       []MirrorNote `json:"skipped,omitempty"`        // topics, settings, groups, ACLs, quotas
-	MissingRights []MirrorNote `json:"missing_rights,omitempty"` // at the source
+type MirrorMetadata struct {
+	Groups             int          `json:"groups"`
+	ACLs               int          `json:"acls"`
+	Quotas             int          `json:"quotas"`
+	UsersToCreate      []string     `json:"users_to_create,omitempty"`
+	Skipped            []MirrorNote `json:"skipped,omitempty"`        // topics, settings, groups, ACLs, quotas
+	MissingPermissions []MirrorNote `json:"missing_rights,omitempty"` // at the source
 	// AccessEffects is set only in the plan of a new mirror. It names the ACLs and quotas that the
 	// mirror removes here, and those that touch the cluster, a wildcard or something local.
 	AccessEffects []MirrorNote `json:"access_effects,omitempty"`
@@ -101,19 +101,19 @@ type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
-	// Kind sets apart the notes in MirrorExtras that need attention. Notes of an unknown kind are
+	// Kind sets apart the notes in MirrorMetadata that need attention. Notes of an unknown kind are
 	// shown like the others.
 	Kind string `json:"kind,omitempty"`
 }
 
 // The values of MirrorNote.Kind.
 const (
-	NoteUncopied     = "uncopied"      // a selected topic is not being copied
+	NoteNotMirrored  = "uncopied"      // a selected topic is not being copied
 	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has others here
 	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
-	NoteDeniedGroups = "denied-groups" // in MissingRights: offsets are not copied, which holds up a cut-over
-	NoteUnfreezable  = "unfreezable"   // in Waiting: the cut-over was given up, and Text says what to do
-	NoteJobs         = "jobs"          // a share group would run finished jobs again
+	NoteDeniedGroups = "denied-groups" // in MissingPermissions: offsets are not copied, which holds up a cut-over
+	NoteFreezeFailed = "unfreezable"   // in Waiting: the cut-over was given up, and Text says what to do
+	NoteRepeatedJobs = "jobs"          // a share group would run finished jobs again
 	NoteWarning      = "warning"       // anything else that can do harm
 )
 
@@ -155,15 +155,15 @@ type MirrorTopic struct {
 	Deleted        bool   `json:"deleted,omitempty"` // the topic was deleted in this cluster
 	PartitionCount int    `json:"partition_count"`
 	MirrorLag
-	Partitions []MirrorPartition `json:"partitions,omitempty"`
-	Pending    []MirrorPending   `json:"pending,omitempty"`
+	Partitions []MirrorPartition       `json:"partitions,omitempty"`
+	Pending    []MirrorPendingDeletion `json:"pending,omitempty"`
 	// Unselected says that the topic is paused because the mirror's changed patterns no longer
 	// select it.
 	Unselected bool `json:"unselected,omitempty"`
-	// Frozen says that the source topic has been made to refuse new records. ThawTo is the
+	// Frozen says that the source topic has been made to refuse new records. MaxBytesBeforeFreeze is the
 	// max.message.bytes that the topic had before, to be restored later; "" if it had none.
-	Frozen bool   `json:"frozen,omitempty"`
-	ThawTo string `json:"thaw_to,omitempty"`
+	Frozen               bool   `json:"frozen,omitempty"`
+	MaxBytesBeforeFreeze string `json:"thaw_to,omitempty"`
 	// FreezeUnknown says that the source did not tell whether a freeze holds, so Frozen is what the
 	// cut-over saw. The source is asked only for a request with Partitions.
 	FreezeUnknown bool `json:"freeze_unknown,omitempty"`
@@ -192,10 +192,10 @@ type MirrorPartition struct {
 	Error    string `json:"error,omitempty"` // why it has failed, or why its last fetch did
 }
 
-// MirrorPending is a change at the source that would delete data, and that the mirror applies only
+// MirrorPendingDeletion is a change at the source that would delete data, and that the mirror applies only
 // after karst.mirror.delete.delay.ms. It is a changed setting or, if Setting is empty, a
 // partition's new log start offset.
-type MirrorPending struct {
+type MirrorPendingDeletion struct {
 	Setting   string `json:"setting,omitempty"`
 	Value     string `json:"value,omitempty"`
 	Partition int32  `json:"partition"`
@@ -219,18 +219,18 @@ type MirrorPlan struct {
 	Failure
 	SourceID string         `json:"source_cluster_id"`
 	Topics   []PlannedTopic `json:"topics"`
-	MirrorExtras
-	Missing []Missing `json:"missing,omitempty"`
+	MirrorMetadata
+	Missing []MissingItem `json:"missing,omitempty"`
 }
 
 // PlannedTopic is a topic that the filters select. -1 is "unknown".
 type PlannedTopic struct {
-	Name       string `json:"name"`
-	Partitions int    `json:"partitions"`
-	Records    int64  `json:"records"` // counts offsets, including gaps
-	Bytes      int64  `json:"bytes"`
-	Adopted    bool   `json:"adopted,omitempty"` // it exists here with the same id, and becomes read-only
-	Refused    string `json:"refused,omitempty"` // why it cannot be copied
+	Name         string `json:"name"`
+	Partitions   int    `json:"partitions"`
+	Records      int64  `json:"records"` // counts offsets, including gaps
+	Bytes        int64  `json:"bytes"`
+	Adopted      bool   `json:"adopted,omitempty"` // it exists here with the same id, and becomes read-only
+	RejectReason string `json:"refused,omitempty"` // why it cannot be copied
 }
 
 // MirrorAction is the operation that ChangeMirror performs. Each one is safe to repeat.
@@ -278,8 +278,8 @@ const (
 	DeleteNothing     DeletionsChoice = "keep" // drop them, and keep the records
 )
 
-// MirrorChanged says what a change did, or would do.
-type MirrorChanged struct {
+// ChangeMirrorResponse says what a change did, or would do.
+type ChangeMirrorResponse struct {
 	Failure
 	Topics []string `json:"topics"` // the topics that the change affects
 	// Losses has an entry for each partition that a failover or a recovery affects.
@@ -287,10 +287,10 @@ type MirrorChanged struct {
 	Notes  []MirrorNote `json:"notes,omitempty"`
 	// Deletions are what a cut-over deletes here beyond the retention, or would delete if it were
 	// not refused. Keeps confirms DeleteNothing: the deletions are dropped.
-	Deletions []MirrorDeletion `json:"deletions,omitempty"`
-	Keeps     bool             `json:"keeps,omitempty"`
+	Deletions    []MirrorDeletion `json:"deletions,omitempty"`
+	KeepsRecords bool             `json:"keeps,omitempty"`
 	// Missing is what clients would miss after a cut-over at the time of the request.
-	Missing []Missing `json:"missing,omitempty"`
+	Missing []MissingItem `json:"missing,omitempty"`
 }
 
 // MirrorDeletion is a deletion that a cut-over takes over from the source. It is a changed setting
@@ -313,11 +313,11 @@ type MirrorLoss struct {
 	// transactions that the failover aborts.
 	LagRecords int64     `json:"lag_records"`
 	Aborted    []OpenTxn `json:"aborted,omitempty"`
-	// A recovery removes the local offsets from From up to To. If Anew is set, it copies the whole
+	// A recovery removes the local offsets from From up to To. If FromScratch is set, it copies the whole
 	// partition again.
-	From   int64  `json:"from"`
-	To     int64  `json:"to"`
-	Anew   bool   `json:"anew,omitempty"`
-	Reason string `json:"reason,omitempty"`
-	Cause  Cause  `json:"cause,omitempty"`
+	From        int64  `json:"from"`
+	To          int64  `json:"to"`
+	FromScratch bool   `json:"anew,omitempty"`
+	Reason      string `json:"reason,omitempty"`
+	Cause       Cause  `json:"cause,omitempty"`
 }

@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// Audited returns the body of a request as the audit log may show it. Of a mirror's settings it
+// RedactForAudit returns the body of a request as the audit log may show it. Of a mirror's settings it
 // keeps the names, and only those values that cannot be secrets, whatever the user has misspelt.
-func Audited(key int16, body []byte) []byte {
+func RedactForAudit(key int16, body []byte) []byte {
 	if key != CreateMirrorKey && key != ChangeMirrorKey {
 		return body
 	}
 	var q ChangeMirrorRequest    // it has all fields of CreateMirrorRequest
 	_ = json.Unmarshal(body, &q) // what does not decode is left out
-	q.Settings = AuditedSettings(q.Settings)
+	q.Settings = RedactSettings(q.Settings)
 	if key == CreateMirrorKey {
 		q.Action = "create"
 	}
@@ -23,15 +23,15 @@ func Audited(key int16, body []byte) []byte {
 	return shown
 }
 
-// AuditedSettings returns a mirror's settings as Audited shows them.
-func AuditedSettings(settings map[string]string) map[string]string {
+// RedactSettings returns a mirror's settings as RedactForAudit shows them.
+func RedactSettings(settings map[string]string) map[string]string {
 	shown := maps.Clone(settings)
 	for name, value := range shown {
 		switch filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude"); {
 		case name == "sasl.oauthbearer.token.endpoint.url":
 			shown[name] = withoutSecrets(value)
 		case !filter && name != "bootstrap.servers" && name != "security.protocol":
-			shown[name] = Hidden
+			shown[name] = HiddenName
 		}
 	}
 	return shown
@@ -42,7 +42,7 @@ func AuditedSettings(settings map[string]string) map[string]string {
 func withoutSecrets(address string) string {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || strings.Contains(u.Path, "@") {
-		return Hidden
+		return HiddenName
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }

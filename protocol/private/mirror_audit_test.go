@@ -11,7 +11,7 @@ func TestAuditShowsNoSecretOfAMirror(t *testing.T) {
 		`{"name":"old","Settings":{"bootstrap.servers":"k:1","pasword":"hunter2"},"other":"hunter2"}`,
 	} {
 		for _, key := range []int16{CreateMirrorKey, ChangeMirrorKey} {
-			if got := string(Audited(key, []byte(body))); strings.Contains(got, "hunter2") || !strings.Contains(got, "k:1") {
+			if got := string(RedactForAudit(key, []byte(body))); strings.Contains(got, "hunter2") || !strings.Contains(got, "k:1") {
 				t.Errorf("%d: %s", key, got)
 			}
 		}

@@ -4,7 +4,7 @@ import "fmt"
 
 // CompareMirror asks a broker how the settings, ACLs and quotas of its cluster differ from those
 // that the caller has read at a mirror's source. It changes nothing.
-var CompareMirror = Method[CompareRequest, Comparison]{CompareMirrorKey}
+var CompareMirror = Method[CompareRequest, CompareResponse]{CompareMirrorKey}
 
 // CompareMirrorKey is the API key of CompareMirror.
 const CompareMirrorKey = 10065
@@ -38,9 +38,9 @@ type SourceSettings struct {
 
 // SourceSetting is the value of one setting.
 type SourceSetting struct {
-	Value string `json:"value"`
-	Own   bool   `json:"own,omitempty"` // it is no default of the brokers
-	As    string `json:"as,omitempty"`  // the value of its config.SetterSynonym
+	Value        string `json:"value"`
+	Explicit     bool   `json:"own,omitempty"` // it is no default of the brokers
+	SynonymValue string `json:"as,omitempty"`  // the value of its config.OriginSynonym
 }
 
 // SourceGroupSettings are the settings that a group itself sets at the source.
@@ -52,11 +52,11 @@ type SourceGroupSettings struct {
 	UsedHere bool `json:"used_here,omitempty"` // it has members here, or has committed here
 }
 
-// Comparison is the answer to a CompareRequest.
-type Comparison struct {
+// CompareResponse is the answer to a CompareRequest.
+type CompareResponse struct {
 	Failure
 	Findings []MirrorFinding `json:"findings"`
-	Missing  []Missing       `json:"missing"` // nil if it was not asked for
+	Missing  []MissingItem   `json:"missing"` // nil if it was not asked for
 }
 
 // MirrorFinding is one thing in which a copy and its source are not known to be equal.

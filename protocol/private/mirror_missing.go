@@ -1,7 +1,7 @@
 package private
 
-// Missing is one thing that clients have at a mirror's source, and will miss in this cluster.
-type Missing struct {
+// MissingItem is one thing that clients have at a mirror's source, and will miss in this cluster.
+type MissingItem struct {
 	Kind MissingKind `json:"kind"`
 	// Topics and Groups have all names that the texts and the command mention.
 	Topics []string `json:"topics,omitempty"`
@@ -12,9 +12,9 @@ type Missing struct {
 	// TransactionalIDs has the ids that the entry takes from the source's list of transactions.
 	TransactionalIDs []string `json:"transactional_ids,omitempty"`
 	// Command carries out the end of the advice. The user replaces its words in capitals.
-	Command string `json:"command,omitempty"`
-	Unknown bool   `json:"unknown,omitempty"` // the source does not tell whether it is missing
-	Waits   bool   `json:"waits,omitempty"`   // it holds up a cut-over
+	Command       string `json:"command,omitempty"`
+	Unknown       bool   `json:"unknown,omitempty"` // the source does not tell whether it is missing
+	BlocksCutover bool   `json:"waits,omitempty"`   // it holds up a cut-over
 }
 
 // MissingKind says what is missing.
@@ -29,11 +29,11 @@ const (
 	MissingSchemas     MissingKind = "schemas"
 	MissingTopics      MissingKind = "topics"   // those that nobody has chosen to leave out
 	MissingSettings    MissingKind = "settings" // size limits that an earlier freeze hides
-	MissingAnswer      MissingKind = "answer"   // nothing could be checked
+	MissingUnchecked   MissingKind = "answer"   // nothing could be checked
 )
 
 // String returns the whole entry as one line.
-func (m Missing) String() string {
+func (m MissingItem) String() string {
 	if m.Command == "" {
 		return m.Note("").Text
 	}
@@ -42,7 +42,7 @@ func (m Missing) String() string {
 
 // Note returns the entry as a note for a mirror's status. A note can be hidden only for one topic
 // and one group, so it lacks the command, and the entry's texts must name no more than those.
-func (m Missing) Note(kind string) MirrorNote {
+func (m MissingItem) Note(kind string) MirrorNote {
 	n := MirrorNote{Kind: kind, Text: m.Text + "; " + m.Advice}
 	if len(m.Topics) == 1 {
 		n.Topic = m.Topics[0]

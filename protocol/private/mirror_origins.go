@@ -43,7 +43,7 @@ type OriginTopic struct {
 
 // EndedSettings are the settings that a topic had when its copy ended.
 type EndedSettings struct {
-	// Stored has the texts of config.Stored, without the inherited values.
+	// Stored has the texts of config.StoredValue, without the inherited values.
 	Stored map[string]string `json:"stored"`
 	// FailedOver says that the copy may have lacked the newest settings of its source.
 	FailedOver bool `json:"failed_over"`

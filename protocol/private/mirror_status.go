@@ -2,21 +2,21 @@ package private
 
 import "slices"
 
-// Copies reports whether the mirror is currently reading from its source cluster.
-func (m Mirror) Copies() bool {
-	return m.State == Mirroring || m.State == Failed || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
-		return m.State != Paused && t.State != Paused && !t.Ended()
+// IsMirroring reports whether the mirror is currently reading from its source cluster.
+func (m Mirror) IsMirroring() bool {
+	return m.State == StateMirroring || m.State == StateFailed || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
+		return m.State != StatePaused && t.State != StatePaused && !t.Ended()
 	})
 }
 
 // Ending reports whether a cut-over or a failover of some topics is under way.
 func (m Mirror) Ending() bool {
-	return m.State == Stopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == Stopping })
+	return m.State == StateStopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == StateStopping })
 }
 
 // Ended reports whether the topic's copy is over.
 func (t MirrorTopic) Ended() bool {
-	return t.EndedAtMs != 0 || t.State == Stopped || t.State == Returning || t.State == Returned
+	return t.EndedAtMs != 0 || t.State == StateStopped || t.State == StateReturning || t.State == StateReturned
 }
 
 // FailedOver reports whether a failover has ended the topic's copy.
@@ -31,14 +31,14 @@ func (t MirrorTopic) Missed() (n int64) {
 }
 
 // SkippedOfKind returns the notes in Skipped that have a kind.
-func (x MirrorExtras) SkippedOfKind(kind string) []MirrorNote {
+func (x MirrorMetadata) SkippedOfKind(kind string) []MirrorNote {
 	return slices.DeleteFunc(slices.Clone(x.Skipped), func(n MirrorNote) bool { return n.Kind != kind })
 }
 
-// Uncopied returns a note for each topic that a running mirror selects and does not copy.
-func (m Mirror) Uncopied() []MirrorNote {
-	if !m.Copies() {
+// NotMirrored returns a note for each topic that a running mirror selects and does not copy.
+func (m Mirror) NotMirrored() []MirrorNote {
+	if !m.IsMirroring() {
 		return nil
 	}
-	return m.SkippedOfKind(NoteUncopied)
+	return m.SkippedOfKind(NoteNotMirrored)
 }

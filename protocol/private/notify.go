@@ -3,7 +3,7 @@ package private
 import "time"
 
 // NotifyTest makes a broker send a test message to its webhook.
-var NotifyTest = Method[Empty, NotifyTested]{NotifyTestKey}
+var NotifyTest = Method[Empty, NotifyTestResponse]{NotifyTestKey}
 
 const (
 	// NotifyTestKey is the API key of NotifyTest.
@@ -12,14 +12,14 @@ const (
 	NotifyTestTimeout = 8 * time.Second
 )
 
-// NotifyTested is the answer to NotifyTest. Without a Failure, the receiver has taken the message.
-type NotifyTested struct {
+// NotifyTestResponse is the answer to NotifyTest. Without a Failure, the receiver has taken the message.
+type NotifyTestResponse struct {
 	Failure
 	ID string `json:"id,omitempty"` // of the message; empty if none was sent
 }
 
-// Notify says which addresses for notifications a broker has. The addresses themselves are secrets.
-type Notify struct {
+// NotifyConfig says which addresses for notifications a broker has. The addresses themselves are secrets.
+type NotifyConfig struct {
 	Webhook   bool `json:"webhook"`
 	Heartbeat bool `json:"heartbeat"`
 	// NoMetrics says that the broker has no HTTP port to scrape.

@@ -22,10 +22,10 @@ import (
 var (
 	DescribeCluster = Method[Empty, Cluster]{10000}
 	DescribeNode    = Method[Empty, Node]{10001}
-	Drain           = Method[DrainRequest, Done]{10002}
-	Decommission    = Method[DecommissionRequest, Progress]{10003}
-	Remove          = Method[RemoveRequest, Done]{10004}
-	TransferRaft    = Method[Empty, Done]{10005}
+	Drain           = Method[DrainRequest, ChangeResponse]{10002}
+	Decommission    = Method[DecommissionRequest, DecommissionProgress]{10003}
+	Remove          = Method[RemoveRequest, ChangeResponse]{10004}
+	TransferRaft    = Method[Empty, ChangeResponse]{10005}
 )
 
 // Empty is a request without parameters.
@@ -33,18 +33,18 @@ type Empty struct{}
 
 // Cluster is the responding broker's view of the cluster. It may be stale while the metadata log has no leader.
 type Cluster struct {
-	ClusterID  string     `json:"cluster_id"`
-	Name       string     `json:"name"`
-	AnsweredBy int32      `json:"answered_by"`
-	Controller int32      `json:"controller"` // -1: the metadata log has no leader, nothing can be changed
-	Term       uint64     `json:"term"`
-	Commit     uint64     `json:"commit_index"`
-	Applied    uint64     `json:"applied_index"` // by the broker that answers
-	ContactMs  int64      `json:"last_contact_ms"`
-	Brokers    []Broker   `json:"brokers"`
-	Servers    []Server   `json:"raft_servers"`
-	Partitions Partitions `json:"partitions"`
-	Mirrors    int        `json:"mirrors,omitempty"` // DescribeMirrors tells more
+	ClusterID        string          `json:"cluster_id"`
+	Name             string          `json:"name"`
+	RespondingBroker int32           `json:"answered_by"`
+	Controller       int32           `json:"controller"` // -1: the metadata log has no leader, nothing can be changed
+	Term             uint64          `json:"term"`
+	Commit           uint64          `json:"commit_index"`
+	Applied          uint64          `json:"applied_index"` // by the broker that answers
+	ContactMs        int64           `json:"last_contact_ms"`
+	Brokers          []Broker        `json:"brokers"`
+	Servers          []RaftServer    `json:"raft_servers"`
+	Partitions       PartitionCounts `json:"partitions"`
+	Mirrors          int             `json:"mirrors,omitempty"` // DescribeMirrors tells more
 }
 
 // Broker is a registered broker.
@@ -61,15 +61,15 @@ type Broker struct {
 	OutOfSync   int    `json:"replicas_out_of_sync"`
 	// FencedMs is how long the answering broker has known that this broker is fenced.
 	FencedMs int64 `json:"fenced_ms,omitempty"`
-	// Awaited counts the partitions that have no leader until this fenced broker returns.
-	// AwaitedTopics names their topics.
-	Awaited       int      `json:"awaited_partitions,omitempty"`
-	AwaitedTopics []string `json:"awaited_topics,omitempty"`
+	// LeaderlessPartitions counts the partitions that have no leader until this fenced broker returns.
+	// LeaderlessTopics names their topics.
+	LeaderlessPartitions int      `json:"awaited_partitions,omitempty"`
+	LeaderlessTopics     []string `json:"awaited_topics,omitempty"`
 }
 
-// Server is a member of the metadata log's quorum. Only the quorum's leader knows Match and
+// RaftServer is a member of the metadata log's quorum. Only the quorum's leader knows Match and
 // ContactMs; -1 means unknown.
-type Server struct {
+type RaftServer struct {
 	ID        string `json:"id"`
 	Broker    int32  `json:"broker"`
 	Addr      string `json:"address"`
@@ -80,33 +80,33 @@ type Server struct {
 	ContactMs int64  `json:"last_contact_ms"`
 }
 
-// Partitions holds partition counts.
-type Partitions struct {
+// PartitionCounts holds partition counts.
+type PartitionCounts struct {
 	Total           int `json:"total"`
 	Leaderless      int `json:"leaderless"`
 	UnderReplicated int `json:"under_replicated"`
 	UnderMinISR     int `json:"under_min_isr"`
-	Moving          int `json:"moving"`
+	Reassigning     int `json:"moving"`
 }
 
 // Node is what a broker says about itself.
 type Node struct {
-	ID       int32       `json:"id"`
-	Version  string      `json:"version"`
-	UptimeMs int64       `json:"uptime_ms"`
-	Dirs     []Directory `json:"log_dirs"`
-	Raft     string      `json:"raft_state"`
-	Applied  uint64      `json:"applied_index"`
-	Snapshot uint64      `json:"last_index"`
+	ID       int32    `json:"id"`
+	Version  string   `json:"version"`
+	UptimeMs int64    `json:"uptime_ms"`
+	Dirs     []LogDir `json:"log_dirs"`
+	Raft     string   `json:"raft_state"`
+	Applied  uint64   `json:"applied_index"`
+	Snapshot uint64   `json:"last_index"`
 
 	// SupportedLevel is the highest cluster level (Karst's feature version) that the broker's
 	// release supports, and ClusterLevel is the current level.
 	SupportedLevel int32 `json:"supported_level"`
 	ClusterLevel   int32 `json:"cluster_level"`
 
-	DirProblems   []Dir      `json:"log_dir_problems,omitempty"`
-	MetadataError string     `json:"metadata_error,omitempty"` // why its metadata log cannot be written
-	Strangers     []Stranger `json:"strangers,omitempty"`
+	DirProblems   []DirProblem    `json:"log_dir_problems,omitempty"`
+	MetadataError string          `json:"metadata_error,omitempty"` // why its metadata log cannot be written
+	Strangers     []ForeignBroker `json:"strangers,omitempty"`
 	// OfflineReplicas counts the replicas that the broker cannot serve. If such a replica is the
 	// last of its partition, the metadata still shows it as the leader.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
@@ -127,15 +127,15 @@ type Node struct {
 	Archive bool `json:"archive,omitempty"`
 	// Background reports the broker's background work, with only the details that any user may see.
 	// Logs.Failing has the details that its caller may see.
-	Background *Background `json:"background,omitempty"`
+	Background *BackgroundStatus `json:"background,omitempty"`
 	// AloneOf is the broker's karst.bootstrap.expect. It is set only if that value is above 1
 	// although the cluster has no other broker.
 	AloneOf int32 `json:"alone_of,omitempty"`
 	// Bound is the IP:PORT on which the caller's listener listens.
 	Bound string `json:"bound_address,omitempty"`
 	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
-	HasMemoryLimit *bool   `json:"has_memory_limit,omitempty"`
-	Notify         *Notify `json:"notify,omitempty"`
+	HasMemoryLimit *bool         `json:"has_memory_limit,omitempty"`
+	Notify         *NotifyConfig `json:"notify,omitempty"`
 	// Accepted has a digest of each entry of karst.findings.accepted, because the entries have
 	// names that the caller may not see.
 	Accepted []string `json:"accepted,omitzero"`
@@ -151,7 +151,7 @@ type Node struct {
 	// Losses counts the losses of records that nobody has dismissed.
 	Losses int `json:"losses,omitempty"`
 
-	Refusals *Refusals `json:"refusals,omitempty"`
+	Refusals *ClientErrors `json:"refusals,omitempty"`
 	// ClientCertificates are those whose next login is at risk.
 	ClientCertificates []ClientCertificate `json:"client_certificates,omitempty"`
 	// RefusedHandshakes has the TLS error for each cluster port to which the broker cannot connect,
@@ -193,9 +193,9 @@ type ClientCertificate struct {
 	Untrusted bool      `json:"untrusted,omitempty"` // its CA has left the trust store
 }
 
-// Stranger is a broker of another cluster, found at an address where a member of this cluster was
+// ForeignBroker is a broker of another cluster, found at an address where a member of this cluster was
 // expected.
-type Stranger struct {
+type ForeignBroker struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
 	// Visitor says that the foreign broker made the contact, from an address at which this broker
@@ -203,8 +203,8 @@ type Stranger struct {
 	Visitor bool `json:"visitor,omitempty"`
 }
 
-// Directory is a log directory.
-type Directory struct {
+// LogDir is a log directory.
+type LogDir struct {
 	Path   string `json:"path"`
 	Total  int64  `json:"total_bytes"`
 	Usable int64  `json:"usable_bytes"`
@@ -242,8 +242,8 @@ type DrainRequest struct {
 	Broker int32 `json:"broker"`
 	Undo   bool  `json:"undo"`
 	DryRun bool  `json:"dry_run"`
-	// Again only continues a drain: it changes nothing if the broker is no longer draining.
-	Again bool `json:"again,omitempty"`
+	// ContinueOnly only continues a drain: it changes nothing if the broker is no longer draining.
+	ContinueOnly bool `json:"again,omitempty"`
 }
 
 // DecommissionRequest moves all replicas of a broker to other brokers. Cancel stops the
@@ -256,36 +256,36 @@ type DecommissionRequest struct {
 	DryRun bool  `json:"dry_run"`
 	// Throttle limits the moves, in bytes per second.
 	Throttle int64 `json:"throttle,omitempty"`
-	// Partly must be set for a broker of 0.8.0, whose dry run otherwise fails if replicas are
+	// AllowStranded must be set for a broker of 0.8.0, whose dry run otherwise fails if replicas are
 	// stranded.
-	Partly bool `json:"partly,omitempty"`
-	// GiveUp lists the stranded replicas to abandon, exactly as a dry run reported them.
-	GiveUp []Stranded `json:"give_up,omitempty"`
+	AllowStranded bool `json:"partly,omitempty"`
+	// Abandon lists the stranded replicas to abandon, exactly as a dry run reported them.
+	Abandon []StrandedReplica `json:"give_up,omitempty"`
 	// Since is the last answer to a command that is waiting. The request then only continues the
 	// decommission: it changes nothing if the progress has been reversed since that answer.
-	Since *Progress `json:"since,omitempty"`
+	Since *DecommissionProgress `json:"since,omitempty"`
 }
 
-// Progress describes how far a decommission has come.
-type Progress struct {
-	Left   int `json:"replicas_left"`
-	Moving int `json:"replicas_moving"`
+// DecommissionProgress describes how far a decommission has come.
+type DecommissionProgress struct {
+	Left        int `json:"replicas_left"`
+	Reassigning int `json:"replicas_moving"`
 	// Plan answers a dry run, for the replicas that are not moving yet.
-	Plan *Plan `json:"plan,omitempty"`
+	Plan *RebalancePlan `json:"plan,omitempty"`
 	// Stuck counts the replicas among Left that are stranded (see Stranded). A dry run lists them.
-	Stuck    int        `json:"replicas_stranded,omitempty"`
-	Stranded []Stranded `json:"stranded,omitempty"`
+	Stuck    int               `json:"replicas_stranded,omitempty"`
+	Stranded []StrandedReplica `json:"stranded,omitempty"`
 	// Draining holds for one Incarnation of the broker, so a restart ends it.
 	Draining    bool   `json:"draining,omitempty"`
 	Incarnation string `json:"incarnation,omitempty"`
 	Failure
 }
 
-// Reverses reports whether somebody has cancelled the decommission since an earlier answer: the
+// CancelledSince reports whether somebody has cancelled the decommission since an earlier answer: the
 // broker has stopped draining without a restart, or a move has ended and left its replica there.
-func (p Progress) Reverses(before Progress) bool {
+func (p DecommissionProgress) CancelledSince(before DecommissionProgress) bool {
 	undrained := before.Draining && !p.Draining && p.Incarnation == before.Incarnation
-	return undrained || p.Moving < before.Moving && p.Left-p.Moving > before.Left-before.Moving
+	return undrained || p.Reassigning < before.Reassigning && p.Left-p.Reassigning > before.Left-before.Reassigning
 }
 
 // RemoveRequest unregisters a broker that is permanently lost.
@@ -295,16 +295,16 @@ type RemoveRequest struct {
 	Force  bool `json:"force"`
 	DryRun bool `json:"dry_run"`
 	// Since makes the removal the last step of a decommission; see DecommissionRequest.
-	Since *Progress `json:"since,omitempty"`
+	Since *DecommissionProgress `json:"since,omitempty"`
 }
 
-// Done is the answer to a request that changes something and returns no data.
-type Done struct {
+// ChangeResponse is the answer to a request that changes something and returns no data.
+type ChangeResponse struct {
 	Failure
 	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose
 	Replicas int `json:"replicas"` // replicas that the broker still has, or would lose
-	// Undone says that nothing was changed, because what the request continues has been cancelled.
-	Undone bool `json:"undone,omitempty"`
+	// Cancelled says that nothing was changed, because what the request continues has been cancelled.
+	Cancelled bool `json:"undone,omitempty"`
 }
 
 // Failure is the reason for a refusal. The zero value means success.
@@ -322,8 +322,8 @@ func (f Failure) Err() error {
 	return errors.New(f.Reason)
 }
 
-// Refusal gives generic code the Failure of any answer that embeds one.
-func (f Failure) Refusal() Failure { return f }
+// AsFailure gives generic code the Failure of any answer that embeds one.
+func (f Failure) AsFailure() Failure { return f }
 
 // Method is a private API with request type Q and response type A. Its methods are not inlined,
 // because the compiler would copy them into several wrappers for each API, in every package.
@@ -338,7 +338,7 @@ type Requester interface {
 //
 //go:noinline
 func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
-	a, err := call(ctx, to, &request{frame{protocol.OwnKey(m.key), q}, func() any { return new(A) }})
+	a, err := call(ctx, to, &request{frame{protocol.KarstAPIKey(m.key), q}, func() any { return new(A) }})
 	if err != nil {
 		var none A
 		return none, err
@@ -365,7 +365,7 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 //
 //go:noinline
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
-	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.OwnKey(m.key), new(Q)}} },
+	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.KarstAPIKey(m.key), new(Q)}} },
 		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
@@ -373,7 +373,7 @@ func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
 //
 //go:noinline
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
-	c.Reply(&response{frame: frame{protocol.OwnKey(m.key), a}})
+	c.Reply(&response{frame: frame{protocol.KarstAPIKey(m.key), a}})
 }
 
 // Key is the method's API key.
@@ -392,7 +392,7 @@ func (m Method[Q, A]) Bodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok
 // frame implements the part of kmsg's interfaces that requests and responses share, for a JSON body.
 // It has no type parameter, which would copy its code for each method.
 type frame struct {
-	protocol.OwnKey
+	protocol.KarstAPIKey
 	body any // a value to send, or a pointer to read into
 }
 
@@ -410,12 +410,12 @@ func (f *frame) ReadFrom(b []byte) error { return json.Unmarshal(b, f.body) }
 
 type request struct {
 	frame
-	newAnswer func() any // nil on the broker
+	newResponse func() any // nil on the broker
 }
 
 // ResponseKind is part of kmsg.Request.
 func (r *request) ResponseKind() kmsg.Response {
-	return &response{frame: frame{r.OwnKey, r.newAnswer()}}
+	return &response{frame: frame{r.KarstAPIKey, r.newResponse()}}
 }
 
 type response struct {
@@ -423,13 +423,13 @@ type response struct {
 	denied error
 }
 
-// Failure implements protocol.OwnResponse.
+// Failure implements protocol.KarstResponse.
 func (r *response) Failure() (code int16, reason string) {
-	body, ok := r.body.(interface{ Refusal() Failure })
-	if !ok || body.Refusal() == (Failure{}) {
+	body, ok := r.body.(interface{ AsFailure() Failure })
+	if !ok || body.AsFailure() == (Failure{}) {
 		return 0, ""
 	}
-	return cmp.Or(body.Refusal().Code, kerr.UnknownServerError.Code), body.Refusal().Reason
+	return cmp.Or(body.AsFailure().Code, kerr.UnknownServerError.Code), body.AsFailure().Reason
 }
 
 // RequestKind is part of kmsg.Response. Karst never calls it.

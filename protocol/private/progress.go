@@ -22,7 +22,7 @@ type GroupProgress struct {
 	// Unsure says that the group may have a warning which this measurement could not show.
 	Unsure bool `json:"unsure,omitempty"`
 	// Letters is set if the dead-letter topic of a share group cannot work.
-	Letters LetterTopic `json:"letters,omitzero"`
+	Letters DeadLetterTopic `json:"letters,omitzero"`
 }
 
 // Activity is what a coordinator stores about the coming and going of a group's consumers.
@@ -40,32 +40,36 @@ type Activity struct {
 	Joined bool `json:"joined,omitempty"`
 	// OnceLong says that RanLong held before a pause was taken off RanMs, or that a busy member died.
 	OnceLong bool `json:"once_long,omitempty"`
-	// Returns counts how often the consumers have come back, up to SeveralReturns.
+	// Returns counts how often the consumers have come back, up to MinRegularReturns.
 	Returns int8 `json:"returns,omitempty"`
 	// BackMs is when their last run began, and MovedMs when a commit last changed an offset; 0: not known.
-	BackMs  int64 `json:"back_ms,omitempty"`
-	MovedMs int64 `json:"moved_ms,omitempty"`
-	Habit   Habit `json:"habit,omitzero"`
+	BackMs  int64              `json:"back_ms,omitempty"`
+	MovedMs int64              `json:"moved_ms,omitempty"`
+	Habit   TypicalCommitDelay `json:"habit,omitzero"`
 }
 
-// Habit is how long records usually wait for a commit while a group's consumers run.
-type Habit struct {
+// TypicalCommitDelay is how long records usually wait for a commit while a group's consumers run.
+type TypicalCommitDelay struct {
 	WaitMs int64 `json:"wait_ms,omitempty"`
-	Rounds int8  `json:"rounds,omitempty"` // from which it was learned; see lag.Round
+	Rounds int8  `json:"rounds,omitempty"` // from which it was learned; see lag.CommitDelayEstimator
 	// OpenMs is a long wait of the present round. The commit that ends it takes it into WaitMs, because
 	// the next chance to store it may be days away.
 	OpenMs int64 `json:"-"`
 }
 
-// SeveralReturns is the number of returns from which a group is no experiment.
-const SeveralReturns = 3
+// MinRegularReturns is the number of returns from which a group is no experiment.
+const MinRegularReturns = 3
 
-// Consumed reports whether the group was last used by a consumer. A single commit without a member
+// UsedByConsumer reports whether the group was last used by a consumer. A single commit without a member
 // is that of a tool, unless it recurs.
-func (a Activity) Consumed() bool { return a.Joined || a.RanMs > 0 || a.Returns >= SeveralReturns }
+func (a Activity) UsedByConsumer() bool {
+	return a.Joined || a.RanMs > 0 || a.Returns >= MinRegularReturns
+}
 
-// Expected reports whether consumers that have gone should come back, unlike those of an experiment.
-func (a Activity) Expected() bool { return a.Consumed() && a.RanLong() || a.Returns >= SeveralReturns }
+// ExpectedToReturn reports whether consumers that have gone should come back, unlike those of an experiment.
+func (a Activity) ExpectedToReturn() bool {
+	return a.UsedByConsumer() && a.RanLong() || a.Returns >= MinRegularReturns
+}
 
 // CommitGapMs is how long after its last commit a consumer that is no member counts as running.
 const CommitGapMs = 6 * 60_000
@@ -76,14 +80,14 @@ func (a Activity) RanLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
 // Established reports whether the consumers have run for long, or have come back over half a day.
 func (a Activity) Established() bool { return a.RanLong() || a.LastMs-a.FirstMs >= 12*3_600_000 }
 
-// Missed counts records that were deleted before a group read them, and that it has gone past.
-type Missed struct {
+// MissedRecords counts records that were deleted before a group read them, and that it has gone past.
+type MissedRecords struct {
 	Records int64 `json:"records"`
 	LastMs  int64 `json:"last_ms"` // when that was last noticed, since 1970
 }
 
 // Add counts another loss, unless it is dismissed.
-func (m *Missed) Add(other Missed, dismissedMs int64) {
+func (m *MissedRecords) Add(other MissedRecords, dismissedMs int64) {
 	if other.LastMs > dismissedMs {
 		m.Records, m.LastMs = m.Records+other.Records, max(m.LastMs, other.LastMs)
 	}
@@ -97,7 +101,7 @@ type TopicProgress struct {
 	Lag        int64 `json:"lag,omitempty"`
 	Unmeasured int   `json:"unmeasured,omitempty"` // partitions
 	// Uncommitted is the part of Lag in partitions without a committed offset. The group may have
-	// begun reading at their end, so TimeLagMs, Retention and Stuck ignore those partitions.
+	// begun reading at their end, so TimeLagMs, RetentionUsage and Stuck ignore those partitions.
 	Uncommitted int64 `json:"uncommitted,omitempty"`
 	TimeLagMs   int64 `json:"time_lag_ms,omitempty"`
 	Lost        int64 `json:"lost,omitempty"` // records between the offsets and the log starts
@@ -108,12 +112,12 @@ type TopicProgress struct {
 	Read    int64 `json:"read,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 
-	ByAge  Retention `json:"by_age,omitzero"`
-	BySize Retention `json:"by_size,omitzero"`
-	Stuck  Standing  `json:"stuck,omitzero"` // with a member, and an unusually long wait
-	Held   Standing  `json:"held,omitzero"`  // at an open transaction
+	ByAge  RetentionUsage   `json:"by_age,omitzero"`
+	BySize RetentionUsage   `json:"by_size,omitzero"`
+	Stuck  WaitingPartition `json:"stuck,omitzero"` // with a member, and an unusually long wait
+	Held   WaitingPartition `json:"held,omitzero"`  // at an open transaction
 	// Waiting has all partitions with due records beyond a committed offset, also without members.
-	Waiting Standing `json:"waiting,omitzero"`
+	Waiting WaitingPartition `json:"waiting,omitzero"`
 	// Stalled says that lag.Stalled has held, and that a wait of that time still goes on.
 	Stalled bool `json:"stalled,omitempty"`
 	// Unobserved means that a client has measured the lag itself, so the rates will stay unknown.
@@ -122,8 +126,8 @@ type TopicProgress struct {
 	// Slowest is the partition with the largest time lag, which is TimeLagMs. OthersTimeLagMs is
 	// the median time lag of the other partitions with a committed offset. Slowest.Partitions is 0
 	// if there are none, and otherwise 1.
-	Slowest         Standing `json:"slowest,omitzero"`
-	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
+	Slowest         WaitingPartition `json:"slowest,omitzero"`
+	OthersTimeLagMs int64            `json:"others_time_lag_ms,omitempty"`
 	// WatchedMs is how long the coordinator has been measuring.
 	WatchedMs int64 `json:"watched_ms,omitempty"`
 	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
@@ -134,18 +138,18 @@ type TopicProgress struct {
 	// watermark: those in Beyond, and those whose records are still being copied.
 	Ahead int `json:"ahead,omitempty"`
 
-	Missed Missed `json:"missed,omitzero"`
+	Missed MissedRecords `json:"missed,omitzero"`
 	// ArrivalMs is set if the group's consumers have gone. A record has arrived then or later.
 	ArrivalMs int64 `json:"arrival_ms,omitempty"`
 	// ExpiresAtMs is when the first offset with unread records behind it expires, if that is soon.
 	ExpiresAtMs int64 `json:"expires_at_ms,omitempty"`
 
-	Queue QueueProgress `json:"queue,omitzero"`
+	Queue ShareProgress `json:"queue,omitzero"`
 }
 
-// Retention says how close a group's unread records are to a retention limit. When Used reaches 1,
+// RetentionUsage says how close a group's unread records are to a retention limit. When Used reaches 1,
 // they may be deleted.
-type Retention struct {
+type RetentionUsage struct {
 	Used float64 `json:"used"`
 	// PerSecond is how fast Used rises.
 	PerSecond float64 `json:"per_second"`
@@ -153,9 +157,9 @@ type Retention struct {
 	Limit int64 `json:"limit,omitempty"`
 }
 
-// Standing describes the partition in which a group's committed offset has not moved for the
+// WaitingPartition describes the partition in which a group's committed offset has not moved for the
 // longest time.
-type Standing struct {
+type WaitingPartition struct {
 	Partitions int    `json:"partitions"` // how many partitions make no progress; 0: none
 	Partition  int32  `json:"partition"`
 	Offset     int64  `json:"offset"`

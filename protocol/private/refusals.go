@@ -2,8 +2,8 @@ package private
 
 import "strconv"
 
-// DescribeWriters asks a broker who has written to topics on it since it started.
-var DescribeWriters = Method[WritersRequest, Writers]{10095}
+// DescribeProducerStats asks a broker who has written to topics on it since it started.
+var DescribeProducerStats = Method[ProducerStatsRequest, ProducerStatsResponse]{10095}
 
 // Client is a client, as far as the broker knows it.
 type Client struct {
@@ -12,17 +12,17 @@ type Client struct {
 	Host     string `json:"host"`
 }
 
-// Refusals is a broker's report on the errors that its clients get.
-type Refusals struct {
-	Lasting []Refused `json:"lasting,omitempty"`
+// ClientErrors is a broker's report on the errors that its clients get.
+type ClientErrors struct {
+	Lasting []ErrorStreak `json:"lasting,omitempty"`
 	// Begun has those that have not lasted yet. Only the brokers' own examination gets them.
-	Begun []Refused `json:"begun,omitempty"`
+	Begun []ErrorStreak `json:"begun,omitempty"`
 	// Denied has the recent authorization failures that the caller may see; see refusal.Denial.
-	Denied []Refused `json:"denied,omitempty"`
+	Denied []ErrorStreak `json:"denied,omitempty"`
 }
 
-// MaxRefusedName is the length in bytes at which brokers truncate the names in a Refused.
-const MaxRefusedName = 256
+// MaxErrorNameBytes is the length in bytes at which brokers truncate the names in a Refused.
+const MaxErrorNameBytes = 256
 
 // Permission is the permission that a request lacked. The Refused has the name of the resource.
 type Permission struct {
@@ -31,14 +31,14 @@ type Permission struct {
 	DenyACL      string `json:"deny_acl,omitempty"` // empty if no ACL matched
 }
 
-// Refused describes a run of equal refusals; see refusal.Streak.
-type Refused struct {
+// ErrorStreak describes a run of equal refusals; see refusal.Streak.
+type ErrorStreak struct {
 	Request     string `json:"request"`
 	Error       string `json:"error"`
 	ByCluster   bool   `json:"by_cluster,omitempty"` // otherwise a client's error, or a configured limit
 	BeforeLogin bool   `json:"before_login,omitempty"`
 	Handshake   bool   `json:"handshake,omitempty"` // of TLS
-	Fencing     bool   `json:"fencing,omitempty"`   // see refusal.Refusal.IsFencing
+	Fencing     bool   `json:"fencing,omitempty"`   // see refusal.ClientError.IsFencing
 	Various     bool   `json:"various,omitempty"`
 	Current     bool   `json:"current,omitempty"`
 	Count       int64  `json:"count"`
@@ -60,36 +60,36 @@ type Refused struct {
 
 // NeedsSettings reports whether a reader needs DescribeConfigs on the cluster. It does if no ACL of
 // a topic, group or transactional id covers the reason, which may then name users or settings.
-func (r Refused) NeedsSettings() bool { return r.Topic == "" && r.Group == "" && r.TxnID == "" }
+func (r ErrorStreak) NeedsSettings() bool { return r.Topic == "" && r.Group == "" && r.TxnID == "" }
 
-// WritersRequest names topics. Those that the caller may not describe are left out of the answer.
-type WritersRequest struct {
+// ProducerStatsRequest names topics. Those that the caller may not describe are left out of the answer.
+type ProducerStatsRequest struct {
 	Topics []string `json:"topics"`
 }
 
-// Writers is the answer to DescribeWriters.
-type Writers struct {
+// ProducerStatsResponse is the answer to DescribeProducerStats.
+type ProducerStatsResponse struct {
 	Failure
-	Writers []Writer `json:"writers"`
+	Producers []ProducerStats `json:"writers"`
 	// Partial says that the broker has more writers than it can count.
 	Partial bool `json:"partial,omitempty"`
 	// OwnOnly means that the caller may not see other users, whose clients are omitted.
 	OwnOnly bool `json:"own_only,omitempty"`
 }
 
-// Writer is what one client has written to one topic. Its times are ages, so that they do not
+// ProducerStats is what one client has written to one topic. Its times are ages, so that they do not
 // depend on the broker's clock. -1 means never.
-type Writer struct {
+type ProducerStats struct {
 	Client
-	Topic        string  `json:"topic"`
-	Records      int64   `json:"records"`
-	Bytes        int64   `json:"bytes"`
-	RecordRate   float64 `json:"records_per_second"`
-	ByteRate     float64 `json:"bytes_per_second"`
-	WroteAgoMs   int64   `json:"wrote_ago_ms"`
-	Refusals     int64   `json:"refusals"`
-	RefusedAgoMs int64   `json:"refused_ago_ms"`
-	Error        string  `json:"error,omitempty"` // of the last refusal
+	Topic      string  `json:"topic"`
+	Records    int64   `json:"records"`
+	Bytes      int64   `json:"bytes"`
+	RecordRate float64 `json:"records_per_second"`
+	ByteRate   float64 `json:"bytes_per_second"`
+	WroteAgoMs int64   `json:"wrote_ago_ms"`
+	ErrorCount int64   `json:"refusals"`
+	ErrorAgoMs int64   `json:"refused_ago_ms"`
+	Error      string  `json:"error,omitempty"` // of the last refusal
 	// Throttles counts the batches after which a quota has made the client wait. Without any,
 	// ThrottledAgoMs means nothing.
 	Throttles      int64 `json:"throttles,omitempty"`
@@ -100,7 +100,7 @@ type Writer struct {
 }
 
 // AcksText returns Acks as producers spell the setting, or "unknown".
-func (w Writer) AcksText() string {
+func (w ProducerStats) AcksText() string {
 	switch {
 	case w.Acks == nil:
 		return "unknown"

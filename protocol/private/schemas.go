@@ -2,20 +2,20 @@ package private
 
 // Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
 // registry checks the permissions for each subject.
-var Schemas = Method[SchemaCall, SchemaAnswer]{SchemasKey}
+var Schemas = Method[SchemaRequest, SchemaResponse]{SchemasKey}
 
 // SchemasKey is the API key of Schemas.
 const SchemasKey = 10080
 
-// SchemaCall is an HTTP request without its headers.
-type SchemaCall struct {
+// SchemaRequest is an HTTP request without its headers.
+type SchemaRequest struct {
 	Method string `json:"method"`
 	URI    string `json:"uri"` // the escaped path and the query
 	Body   []byte `json:"body,omitempty"`
 }
 
-// SchemaAnswer is an HTTP response without its headers.
-type SchemaAnswer struct {
+// SchemaResponse is an HTTP response without its headers.
+type SchemaResponse struct {
 	Status int    `json:"status"`
 	Body   []byte `json:"body,omitempty"`
 	// AllPatterns tells encoders, who may not describe settings, that karst.json.confluent is true.

@@ -1,13 +1,13 @@
 package private
 
-// Security is what a broker knows about its own protection. It holds facts, without secrets or
+// SecurityFacts is what a broker knows about its own protection. It holds facts, without secrets or
 // principals; package health judges them.
-type Security struct {
-	Listeners []Port `json:"listeners"`
+type SecurityFacts struct {
+	Listeners []PortSecurity `json:"listeners"`
 	// The other ports are zero if they are not open.
-	HTTP    Port `json:"http"`
-	Cluster Port `json:"cluster"`
-	Gossip  Port `json:"gossip"`
+	HTTP    PortSecurity `json:"http"`
+	Cluster PortSecurity `json:"cluster"`
+	Gossip  PortSecurity `json:"gossip"`
 
 	Authorizer     bool `json:"authorizer"`
 	AllowIfNoACL   bool `json:"allow_if_no_acl"`
@@ -17,8 +17,8 @@ type Security struct {
 	OpenACLs int  `json:"open_acls"`
 	Audit    bool `json:"audit"`
 
-	GroupACLs   int  `json:"group_acls,omitempty"`   // the ACLs whose principal is a group
-	ReadsGroups bool `json:"reads_groups,omitempty"` // tokens give groups
+	GroupACLs      int  `json:"group_acls,omitempty"`   // the ACLs whose principal is a group
+	HasGroupClaims bool `json:"reads_groups,omitempty"` // tokens give groups
 
 	ConsoleOpen   bool `json:"console_open"` // it shows records or makes changes without a login
 	PublicMetrics bool `json:"public_metrics"`
@@ -29,12 +29,12 @@ type Security struct {
 	ReadableSecrets []string `json:"readable_secrets,omitempty"`
 }
 
-// Port is the protection of one port.
-type Port struct {
-	Name      string `json:"name,omitempty"` // of a listener
-	Exposed   bool   `json:"exposed"`        // other machines can reach it
-	Encrypted bool   `json:"encrypted"`      // TLS is required, not optional
-	Login     bool   `json:"login"`          // every peer must log in
+// PortSecurity is the protection of one port.
+type PortSecurity struct {
+	Name         string `json:"name,omitempty"` // of a listener
+	Exposed      bool   `json:"exposed"`        // other machines can reach it
+	Encrypted    bool   `json:"encrypted"`      // TLS is required, not optional
+	RequiresAuth bool   `json:"login"`          // every peer must log in
 	// Cleartext says that the port allows a login that sends the password or the token itself, such
 	// as PLAIN. SCRAM does not send it.
 	Cleartext bool `json:"cleartext,omitempty"`

@@ -1,13 +1,13 @@
 package private
 
-// Waits is what a partition's leader knows of records that a share group's settings hold back.
-type Waits struct {
+// DeferredRecords is what a partition's leader knows of records that a share group's settings hold back.
+type DeferredRecords struct {
 	// Retries counts the unfinished records that the group has gone past: those that have begun a
 	// pause, whose lock was renewed, or that were deleted while locked. Paused are still in a pause.
 	Retries int64 `json:"retries,omitempty"`
 	Paused  int64 `json:"paused,omitempty"`
-	// Kept records wait for their dead letters. Retries counts them too, since others pass them.
-	Kept int64 `json:"kept,omitempty"`
+	// AwaitingDLQ records wait for their dead letters. Retries counts them too, since others pass them.
+	AwaitingDLQ int64 `json:"kept,omitempty"`
 	// Failed counts the records that have failed for good since one was accepted, if they are many.
 	Failed int64 `json:"failed,omitempty"`
 	// OverdueMs is the longest time for which one of the other Retries has been due.
@@ -18,15 +18,15 @@ type Waits struct {
 	// Full says that the window has no room for the next record of the log.
 	Full bool `json:"full,omitempty"`
 
-	Locks Locks `json:"locks,omitzero"`
+	Locks LockStats `json:"locks,omitzero"`
 	// Counted is newer than the stored counts, and covers all deleted records. Without it, Counting
 	// says that the leader is about to count those.
-	Counted  *GivenUp `json:"counted,omitempty"`
-	Counting bool     `json:"counting,omitempty"`
+	Counted  *DiscardedRecords `json:"counted,omitempty"`
+	Counting bool              `json:"counting,omitempty"`
 }
 
-// Locks tells how the members of a share group fare with their locks.
-type Locks struct {
+// LockStats tells how the members of a share group fare with their locks.
+type LockStats struct {
 	// Renewed counts the records that are held under a renewed lock, the oldest for RunningMs.
 	Renewed   int64 `json:"renewed,omitempty"`
 	RunningMs int64 `json:"running_ms,omitempty"`
@@ -37,7 +37,7 @@ type Locks struct {
 }
 
 // Add includes the locks of another partition.
-func (l *Locks) Add(o Locks) {
+func (l *LockStats) Add(o LockStats) {
 	l.Renewed, l.RunningMs = l.Renewed+o.Renewed, max(l.RunningMs, o.RunningMs)
 	l.Expired, l.DurationMs, l.Again = l.Expired+o.Expired, max(l.DurationMs, o.DurationMs), l.Again || o.Again
 }
@@ -45,57 +45,59 @@ func (l *Locks) Add(o Locks) {
 // LongJobMs is for how long a running job explains why other records wait.
 const LongJobMs = 3_600_000
 
-// Occupy reports whether long jobs explain why members take no other records. Half of the members are
+// KeepMembersBusy reports whether long jobs explain why members take no other records. Half of the members are
 // enough, because a job shows only from its first renewal on.
-func (l Locks) Occupy(members int) bool {
+func (l LockStats) KeepMembersBusy(members int) bool {
 	return l.Renewed > 0 && 2*l.Renewed >= int64(members) && l.RunningMs < LongJobMs
 }
 
-// GivenUp counts the records of a partition that a share group has finished without accepting them,
+// DiscardedRecords counts the records of a partition that a share group has finished without accepting them,
 // since its last reset.
-type GivenUp struct {
+type DiscardedRecords struct {
 	Records int64 `json:"records,omitempty"`
 	// Dropped are the latest that ran out of deliveries without a dead letter, or whose dead letter
 	// was refused.
-	Dropped Streak `json:"dropped,omitzero"`
+	Dropped DiscardStreak `json:"dropped,omitzero"`
 	// Deleted left the log unfinished. It lasts until a user dismisses it, which keeps only LastMs.
-	Deleted Streak `json:"deleted,omitzero"`
+	Deleted DiscardStreak `json:"deleted,omitzero"`
 }
 
-// AtMost reports whether Records includes deleted offsets, some of which may have held no record.
-func (g GivenUp) AtMost() bool { return g.Deleted.LastMs != 0 }
+// IsUpperBound reports whether Records includes deleted offsets, some of which may have held no record.
+func (g DiscardedRecords) IsUpperBound() bool { return g.Deleted.LastMs != 0 }
 
-// Streak counts records that were given up with less than StreakMs between one and the next.
-type Streak struct {
+// DiscardStreak counts records that were given up with less than DiscardStreakMs between one and the next.
+type DiscardStreak struct {
 	Records int64 `json:"records"`
 	From    int64 `json:"from"`    // the lowest of their offsets
 	LastMs  int64 `json:"last_ms"` // since 1970
 }
 
-// StreakMs is how long a Streak lasts after its last record.
-const StreakMs = 3_600_000
+// DiscardStreakMs is how long a DiscardStreak lasts after its last record.
+const DiscardStreakMs = 3_600_000
 
-// Lasts reports whether the streak has begun and not ended.
-func (s Streak) Lasts(nowMs int64) bool { return s.Records > 0 && nowMs-s.LastMs < StreakMs }
+// IsOngoing reports whether the streak has begun and not ended.
+func (s DiscardStreak) IsOngoing(nowMs int64) bool {
+	return s.Records > 0 && nowMs-s.LastMs < DiscardStreakMs
+}
 
-// QueueProgress is the part of a TopicProgress that only share groups have.
-type QueueProgress struct {
+// ShareProgress is the part of a TopicProgress that only share groups have.
+type ShareProgress struct {
 	// Paused and Delayed records wait as the group's settings order. They are no part of Lag.
 	Paused  int64 `json:"paused,omitempty"`
 	Delayed int64 `json:"delayed,omitempty"`
 	Full    int   `json:"full,omitempty"` // partitions whose window is full
 	GivenUp int64 `json:"given_up,omitempty"`
-	AtMost  bool  `json:"at_most,omitempty"` // see GivenUp.AtMost
+	AtMost  bool  `json:"at_most,omitempty"` // see GivenUp.IsUpperBound
 	// Dropped has the streaks that last, by partition. A reset to a streak's From skips no unfinished
 	// record. Deleted are lost and not dismissed, and Uncounted of them are still to be stored.
-	Uncounted int64            `json:"uncounted,omitempty"`
-	Dropped   map[int32]Streak `json:"dropped,omitempty"`
-	Deleted   int64            `json:"deleted,omitempty"`
+	Uncounted int64                   `json:"uncounted,omitempty"`
+	Dropped   map[int32]DiscardStreak `json:"dropped,omitempty"`
+	Deleted   int64                   `json:"deleted,omitempty"`
 	// Measured counts the partitions whose leader has reported these figures.
 	Measured int `json:"measured,omitempty"`
 
-	Locks     Locks `json:"locks,omitzero"`
-	Compacted bool  `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
+	Locks     LockStats `json:"locks,omitzero"`
+	Compacted bool      `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
 	// Kept and Failed are the sums of those in Waits. Kept records are no part of Lag.
 	Kept   int64 `json:"kept,omitempty"`
 	Failed int64 `json:"failed,omitempty"`

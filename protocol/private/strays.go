@@ -1,7 +1,7 @@
 package private
 
 // Prune deletes the stray logs of the answering broker.
-var Prune = Method[PruneRequest, Pruned]{10012}
+var Prune = Method[PruneRequest, PruneResponse]{10012}
 
 // PruneRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
 // stray logs.
@@ -11,15 +11,15 @@ type PruneRequest struct {
 	Paths []string `json:"paths,omitempty"`
 }
 
-// Pruned lists the stray logs that were deleted, even if a later deletion failed. For a request
+// PruneResponse lists the stray logs that were deleted, even if a later deletion failed. For a request
 // without Paths it lists all stray logs.
-type Pruned struct {
-	Strays []Stray `json:"strays"`
+type PruneResponse struct {
+	Strays []StrayLog `json:"strays"`
 	Failure
 }
 
-// Stray is a stray log: a log on disk that the broker has set aside and does not serve.
-type Stray struct {
+// StrayLog is a stray log: a log on disk that the broker has set aside and does not serve.
+type StrayLog struct {
 	Path      string `json:"path"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
@@ -28,8 +28,8 @@ type Stray struct {
 	Kept      bool   `json:"kept,omitempty"` // it does not expire, and only --kept deletes it
 }
 
-// Strays sums up the stray logs of one topic that are kept for the same reason.
-type Strays struct {
+// StrayLogSummary sums up the stray logs of one topic that are kept for the same reason.
+type StrayLogSummary struct {
 	Topic       string  `json:"topic"`
 	Partitions  []int32 `json:"partitions"` // one entry for each stray
 	Bytes       int64   `json:"bytes"`
@@ -39,6 +39,6 @@ type Strays struct {
 	Path        string  `json:"path,omitempty"` // of the first log
 	// Paths has the directory for each entry of Partitions.
 	Paths []string `json:"paths,omitempty"`
-	// Replaced says that the logs are Kept only until their replicas have been copied again.
-	Replaced bool `json:"replaced,omitempty"`
+	// UntilRebuilt says that the logs are Kept only until their replicas have been copied again.
+	UntilRebuilt bool `json:"replaced,omitempty"`
 }

@@ -9,12 +9,12 @@ type OpenTxn struct {
 	Start      int64  `json:"start_offset"`
 	// Coordinator is the transaction coordinator's state for the producer, or nil if the
 	// coordinator does not know the producer.
-	Coordinator *TxnKnowledge `json:"coordinator,omitempty"`
+	Coordinator *CoordinatorTxnState `json:"coordinator,omitempty"`
 }
 
-// TxnKnowledge is the coordinator's state of a producer's transactional id. It leaves out the id
+// CoordinatorTxnState is the coordinator's state of a producer's transactional id. It leaves out the id
 // itself, which has ACLs of its own.
-type TxnKnowledge struct {
+type CoordinatorTxnState struct {
 	State    string `json:"state"` // Kafka's name
 	Epoch    int16  `json:"producer_epoch"`
 	Includes bool   `json:"includes_partition"` // in its present transaction

@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// scripted is a connection that answers with fixed bytes, and records what is written to it.
-type scripted struct {
+// fakeConn is a connection that answers with fixed bytes, and records what is written to it.
+type fakeConn struct {
 	net.Conn
 	responses, requests bytes.Buffer
 }
 
-func (s *scripted) Read(p []byte) (int, error)  { return s.responses.Read(p) }
-func (s *scripted) Write(p []byte) (int, error) { return s.requests.Write(p) }
+func (s *fakeConn) Read(p []byte) (int, error)  { return s.responses.Read(p) }
+func (s *fakeConn) Write(p []byte) (int, error) { return s.requests.Write(p) }
 
-func answering(frame []byte) (*Conn, *scripted) {
-	s := &scripted{}
+func connRespondingWith(frame []byte) (*Conn, *fakeConn) {
+	s := &fakeConn{}
 	s.responses.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(frame))), frame...))
 	return &Conn{Conn: s, ClientID: "me", MaxResponseBytes: 100}, s
 }
@@ -47,7 +47,7 @@ func TestEachKindOfResponseHeaderIsSkipped(t *testing.T) {
 			&kmsg.ApiVersionsResponse{Version: 3, ErrorCode: 35},
 		},
 	} {
-		c, s := answering(x.want.AppendTo(append(make([]byte, 4), x.tags...)))
+		c, s := connRespondingWith(x.want.AppendTo(append(make([]byte, 4), x.tags...)))
 		got := kmsg.ResponseForKey(x.req.Key())
 		if err := c.Call(x.req, got); err != nil || !bytes.Equal(got.AppendTo(nil), x.want.AppendTo(nil)) {
 			t.Errorf("%s: %+v, %v", x.name, got, err)
@@ -61,7 +61,7 @@ func TestEachKindOfResponseHeaderIsSkipped(t *testing.T) {
 
 func TestResponsesOfAWrongSizeAreRefused(t *testing.T) {
 	for _, size := range []int{0, 3, 5, 101} {
-		c, _ := answering(make([]byte, size))
+		c, _ := connRespondingWith(make([]byte, size))
 		if err := c.Receive(&kmsg.HeartbeatResponse{Version: 4}); err == nil || cap(c.buffer) > 100 {
 			t.Errorf("%d bytes: %v, with a buffer of %d", size, err, cap(c.buffer))
 		}

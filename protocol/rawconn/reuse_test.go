@@ -12,11 +12,11 @@ import (
 func TestReusedBufferKeepsNothing(t *testing.T) {
 	reuse.Check(t, func(t *rapid.T) []byte {
 		resp := kmsg.SyncGroupResponse{MemberAssignment: rapid.SliceOf(rapid.Byte()).Draw(t, "assignment")}
-		return reuse.Damage(t, resp.AppendTo(make([]byte, 4)))
+		return reuse.MaybeCorrupt(t, resp.AppendTo(make([]byte, 4)))
 	}, func() func([]byte) ([]byte, error) {
 		c := Conn{MaxResponseBytes: 100}
 		return func(frame []byte) ([]byte, error) {
-			_, c.Conn = answering(frame)
+			_, c.Conn = connRespondingWith(frame)
 			var resp kmsg.SyncGroupResponse
 			err := c.Receive(&resp)
 			return resp.MemberAssignment, err

@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	maxOwnDenials, maxDenials = 64, 1024
-	// denialLife is how long a denial is listed after its last occurrence.
-	denialLife = time.Hour
+	maxDenialsPerUser, maxDenials = 64, 1024
+	// denialTTL is how long a denial is listed after its last occurrence.
+	denialTTL = time.Hour
 )
 
 // Permission is an operation on a resource that the ACLs did not allow.
 type Permission struct {
 	Operation, ResourceType int8 // the values of package acl
 	Resource                string
-	DenyACL                 string // the Deny ACL that matched; empty if no ACL matched
+	DenyACL                 string // the AddDenial ACL that matched; empty if no ACL matched
 }
 
 // Denial describes the requests of one user that failed for lack of one permission. Unlike a
@@ -41,12 +41,12 @@ type denials struct {
 	total  int
 }
 
-// Deny records an authorization failure. It ignores clients that have not authenticated.
-func (l *Ledger) Deny(d Denial) {
+// AddDenial records an authorization failure. It ignores clients that have not authenticated.
+func (l *Counters) AddDenial(d Denial) {
 	if l == nil || d.Principal == "" {
 		return
 	}
-	d.Resource, d.ClientID = strings.Clone(cut(d.Resource, maxName)), printable(d.ClientID, maxName)
+	d.Resource, d.ClientID = strings.Clone(truncate(d.Resource, maxName)), printable(d.ClientID, maxName)
 	d.Count, d.last = 1, l.now()
 	t := &l.denials
 	t.mu.Lock()
@@ -57,11 +57,11 @@ func (l *Ledger) Deny(d Denial) {
 	})
 	switch {
 	case same >= 0:
-		if d.last.Sub(own[same].last) < denialLife {
+		if d.last.Sub(own[same].last) < denialTTL {
 			d.Count += own[same].Count
 		}
 		t.removeLocked(d.Principal, same)
-	case len(own) == maxOwnDenials:
+	case len(own) == maxDenialsPerUser:
 		t.removeLocked(d.Principal, 0)
 	case t.total == maxDenials:
 		t.removeLocked(t.userToEvictLocked(d.last), 0)
@@ -76,7 +76,7 @@ func (t *denials) userToEvictLocked(now time.Time) (user string) {
 	var most []*Denial
 	for name, own := range t.byUser {
 		switch {
-		case now.Sub(own[0].last) >= denialLife:
+		case now.Sub(own[0].last) >= denialTTL:
 			return name
 		case len(own) > len(most), len(own) == len(most) && own[0].last.Before(most[0].last):
 			user, most = name, own
@@ -93,7 +93,7 @@ func (t *denials) removeLocked(user string, i int) {
 }
 
 // Denials lists the recent denials, ordered by user and then from the oldest to the newest.
-func (l *Ledger) Denials() (all []Denial) {
+func (l *Counters) Denials() (all []Denial) {
 	if l == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (l *Ledger) Denials() (all []Denial) {
 	for _, user := range slices.Sorted(maps.Keys(t.byUser)) {
 		for _, d := range t.byUser[user] {
 			out := *d
-			if out.Ago = max(0, now.Sub(d.last)); out.Ago < denialLife {
+			if out.Ago = max(0, now.Sub(d.last)); out.Ago < denialTTL {
 				all = append(all, out)
 			}
 		}

@@ -3,7 +3,7 @@
 //
 // Checks for known causes miss the causes that nobody has thought of, although the broker itself
 // sends the errors. So health also begins here, from the effect. ClassOf says whose fault a reason
-// is, and the Ledger reports the refusals that go on.
+// is, and the Counters reports the refusals that go on.
 //
 // Clients choose the names that are counted. So each login, or each address without a login, has a
 // bounded number of entries. Refusals beyond that are still counted, without their names as a key.
@@ -31,9 +31,9 @@ const Connect = "Connect"
 const produce = "Produce"
 
 const (
-	maxOwnStreaks, maxStreaks = 64, 2048
-	maxName, maxReason        = 256, 400 // bytes; see private.MaxRefusedName
-	sweepInterval             = 5 * time.Second
+	maxStreaksPerOwner, maxStreaks = 64, 2048
+	maxName, maxReason             = 256, 400 // bytes; see private.MaxErrorNameBytes
+	sweepInterval                  = 5 * time.Second
 )
 
 // Caller is a client, as far as it is known.
@@ -43,8 +43,8 @@ type Caller struct {
 	ClientID  string
 }
 
-// Refusal is one error that a client got.
-type Refusal struct {
+// ClientError is one error that a client got.
+type ClientError struct {
 	Caller
 	// Request and Error name the API and the error. Neither may be a text that the client chose.
 	Request, Error string
@@ -56,7 +56,7 @@ type Refusal struct {
 	Topic, Group, TxnID string
 	Name                string // of anything else, such as a subject of the registry
 	Partition           int32
-	Lacks               Permission // zero unless the request failed authorization
+	MissingPermission   Permission // zero unless the request failed authorization
 	// WritesTo is the id of Topic if that exists and a write to it was refused.
 	WritesTo uuid.UUID
 	Waited   time.Duration // for the answer
@@ -65,7 +65,7 @@ type Refusal struct {
 // IsFencing reports whether a transactional producer has lost its epoch. Once is a step of each
 // deployment. But two instances with one id take turns, and learn of it at any of their requests,
 // so these refusals are counted by the transactional id alone.
-func (r *Refusal) IsFencing() bool {
+func (r *ClientError) IsFencing() bool {
 	return r.TxnID != "" && (r.Error == "PRODUCER_FENCED" || r.Error == "INVALID_PRODUCER_EPOCH")
 }
 
@@ -93,38 +93,38 @@ func (c Caller) owner() owner {
 	return owner{host: c.Host}
 }
 
-// shares counts the entries of each owner.
-type shares map[owner]int
+// ownerCounts counts the entries of each owner.
+type ownerCounts map[owner]int
 
-func (s shares) release(o owner) {
+func (s ownerCounts) release(o owner) {
 	if s[o]--; s[o] <= 0 {
 		delete(s, o)
 	}
 }
 
-// Ledger holds one broker's counts. A nil Ledger counts nothing. It runs no goroutine.
-type Ledger struct {
+// Counters holds one broker's counts. A nil Counters counts nothing. It runs no goroutine.
+type Counters struct {
 	// HasUser reports whether a principal is a user with a password. Set it before the first use.
 	HasUser func(principal string) bool
 
-	now     func() time.Time
-	log     *slog.Logger
-	total   *prometheus.CounterVec
-	writers writers
-	denials denials
+	now       func() time.Time
+	log       *slog.Logger
+	total     *prometheus.CounterVec
+	producers producerTable
+	denials   denials
 
 	mu sync.Mutex
 	// named has the streaks with names in their keys, and unnamed the others. The latter need no
 	// bound, because the broker has only so many requests and errors.
 	named, unnamed map[streakKey]*streak
-	shares         shares
+	ownerCounts    ownerCounts
 	swept          time.Time
 }
 
-// NewLedger returns a Ledger without counts.
-func NewLedger(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Ledger {
-	l := &Ledger{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, shares: shares{}}
-	l.writers.all, l.writers.shares = map[writerKey]*writer{}, shares{}
+// NewCounters returns a Counters without counts.
+func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Counters {
+	l := &Counters{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, ownerCounts: ownerCounts{}}
+	l.producers.all, l.producers.ownerCounts = map[producerKey]*producerEntry{}, ownerCounts{}
 	l.denials.byUser = map[string][]*Denial{}
 	l.total = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_refusals_total",
@@ -135,40 +135,40 @@ func NewLedger(now func() time.Time, log *slog.Logger, registry prometheus.Regis
 	return l
 }
 
-// TurnedAway counts a connection or a login that is refused. A failed login keeps its name only if
+// AddRejectedConn counts a connection or a login that is refused. A failed login keeps its name only if
 // that user exists: a stranger can invent any number of names, and a name may be a misplaced password.
-func (l *Ledger) TurnedAway(who Caller, name, reason string) {
-	if l != nil && name == LoginFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
+func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
+	if l != nil && name == AuthFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
 		who.Principal = ""
 	}
-	l.Add(Refusal{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
+	l.Add(ClientError{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
 }
 
-// FailedHandshake counts a TLS handshake that either side has refused.
-func (l *Ledger) FailedHandshake(who Caller, reason string) {
-	l.Add(Refusal{Caller: who, Request: Connect, Error: LoginFailed, Class: Client, Reason: reason, Handshake: true})
+// AddFailedHandshake counts a TLS handshake that either side has refused.
+func (l *Counters) AddFailedHandshake(who Caller, reason string) {
+	l.Add(ClientError{Caller: who, Request: Connect, Error: AuthFailed, Class: ClientFault, Reason: reason, Handshake: true})
 }
 
 // Add counts a refusal.
-func (l *Ledger) Add(r Refusal) {
+func (l *Counters) Add(r ClientError) {
 	if l == nil {
 		return
 	}
 	l.total.WithLabelValues(r.Request, r.Error, r.Class.String()).Inc()
-	if r.Class == Step || r.Class == Unentitled {
+	if r.Class == Expected || r.Class == DeniedListing {
 		return
 	}
 	now, sender := l.now(), r.Caller
-	r.Caller, r.Reason = r.Caller.kept(), printable(r.Reason, maxReason)
-	for _, name := range []*string{&r.Topic, &r.Group, &r.TxnID, &r.Name, &r.Lacks.Resource} {
-		*name = strings.Clone(cut(*name, maxName))
+	r.Caller, r.Reason = r.Caller.sanitized(), printable(r.Reason, maxReason)
+	for _, name := range []*string{&r.Topic, &r.Group, &r.TxnID, &r.Name, &r.MissingPermission.Resource} {
+		*name = strings.Clone(truncate(*name, maxName))
 	}
 	l.mu.Lock()
 	s, began := l.addLocked(now, &r)
-	counts := r.Class != Stuck || s != nil && s.lasting
+	counts := r.Class != ExpectedOnce || s != nil && s.persistent
 	l.mu.Unlock()
 	if !r.WritesTo.IsZero() && counts {
-		l.writers.refused(now, sender, &r, s)
+		l.producers.addError(now, sender, &r, s)
 	}
 	if began {
 		l.log.Warn("client requests have been rejected with the same error for a minute",
@@ -178,18 +178,18 @@ func (l *Ledger) Add(r Refusal) {
 }
 
 // addLocked returns the refusal's own streak, if it has one, and whether a streak has now lasted.
-func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) {
+func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began bool) {
 	if now.Sub(l.swept).Abs() >= sweepInterval {
 		l.sweepLocked(now)
 	}
 	add := func(s *streak) *streak {
-		if s.Count > 0 && s.over(now) {
+		if s.Count > 0 && s.endedBy(now) {
 			*s = streak{owner: s.owner}
 		}
-		before := s.lasting
-		if s.Count == 0 || s.isAbout(r) {
+		before := s.persistent
+		if s.Count == 0 || s.isContinuedBy(r) {
 			s.add(now, r)
-			began = began || s.lasting && !before
+			began = began || s.persistent && !before
 		}
 		return s
 	}
@@ -197,7 +197,7 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 	own = l.namedLocked(key, r)
 	continues := own != nil && add(own).Count > 1
 	// Each failover has steps for many names, and each topic is unknown before it is created.
-	if continues || r.Class == Stuck || r.Error == unknownTopic {
+	if continues || r.Class == ExpectedOnce || r.Error == unknownTopic {
 		return own, began
 	}
 	if l.unnamed[key] == nil {
@@ -208,7 +208,7 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 }
 
 // namedLocked finds or makes the streak for a refusal's names. It returns nil if there is no room.
-func (l *Ledger) namedLocked(key streakKey, r *Refusal) *streak {
+func (l *Counters) namedLocked(key streakKey, r *ClientError) *streak {
 	key.who.Principal, key.topic, key.group = r.Principal, r.Topic, r.Group
 	o := r.owner()
 	switch {
@@ -217,36 +217,36 @@ func (l *Ledger) namedLocked(key streakKey, r *Refusal) *streak {
 	case r.Request == Connect && r.Principal == "": // only the client tells these apart, and anybody can cause them
 		key.who, o = r.Caller, owner{}
 	}
-	if l.named[key] == nil && l.shares[o] < maxOwnStreaks && len(l.named) < maxStreaks {
+	if l.named[key] == nil && l.ownerCounts[o] < maxStreaksPerOwner && len(l.named) < maxStreaks {
 		l.named[key] = &streak{owner: o}
-		l.shares[o]++
+		l.ownerCounts[o]++
 	}
 	return l.named[key]
 }
 
-func (l *Ledger) sweepLocked(now time.Time) {
+func (l *Counters) sweepLocked(now time.Time) {
 	l.swept = now
-	maps.DeleteFunc(l.unnamed, func(_ streakKey, s *streak) bool { return s.over(now) })
+	maps.DeleteFunc(l.unnamed, func(_ streakKey, s *streak) bool { return s.endedBy(now) })
 	for key, s := range l.named {
-		if s.over(now) {
+		if s.endedBy(now) {
 			delete(l.named, key)
-			l.shares.release(s.owner)
+			l.ownerCounts.release(s.owner)
 		}
 	}
 }
 
-// Lasting lists the refusals that go on: the cluster's first, and then the oldest.
-func (l *Ledger) Lasting() []Streak {
-	return l.list(func(s *streak, _ time.Duration) bool { return s.lasting })
+// Persistent lists the refusals that go on: the cluster's first, and then the oldest.
+func (l *Counters) Persistent() []Streak {
+	return l.list(func(s *streak, _ time.Duration) bool { return s.persistent })
 }
 
-// Begun lists the refusals that may yet last. After a restart or a change of leaders, they show
+// Pending lists the refusals that may yet last. After a restart or a change of leaders, they show
 // that the trouble which another ledger has reported is not over.
-func (l *Ledger) Begun() []Streak {
-	return l.list(func(s *streak, ago time.Duration) bool { return !s.lasting && ago <= max(Lasting/2, 2*s.pause) })
+func (l *Counters) Pending() []Streak {
+	return l.list(func(s *streak, ago time.Duration) bool { return !s.persistent && ago <= max(ReportAfter/2, 2*s.gap) })
 }
 
-func (l *Ledger) list(chosen func(s *streak, ago time.Duration) bool) (all []Streak) {
+func (l *Counters) list(chosen func(s *streak, ago time.Duration) bool) (all []Streak) {
 	if l == nil {
 		return nil
 	}
@@ -267,12 +267,12 @@ func (l *Ledger) list(chosen func(s *streak, ago time.Duration) bool) (all []Str
 	return all
 }
 
-// kept returns a copy of bounded size that can be shown.
-func (c Caller) kept() Caller {
+// sanitized returns a copy of bounded size that can be shown.
+func (c Caller) sanitized() Caller {
 	return Caller{printable(c.Principal, maxName), c.Host, printable(c.ClientID, maxName)}
 }
 
-func cut(s string, n int) string { return s[:min(len(s), n)] }
+func truncate(s string, n int) string { return s[:min(len(s), n)] }
 
 // printable copies the start of a text, without the characters that would steer a terminal.
 func printable(s string, n int) string {
@@ -281,5 +281,5 @@ func printable(s string, n int) string {
 			return unicode.ReplacementChar
 		}
 		return r
-	}, cut(s, n)))
+	}, truncate(s, n)))
 }

@@ -12,25 +12,25 @@ type Class uint8
 
 // The classes. A reason that the table lacks is the cluster's.
 const (
-	// Cluster is a failure of the cluster.
-	Cluster Class = iota
-	// Passing is a failure of the cluster that every failover causes for a moment. Clients retry it
+	// ClusterFault is a failure of the cluster.
+	ClusterFault Class = iota
+	// Transient is a failure of the cluster that every failover causes for a moment. Clients retry it
 	// at once, so it counts only while it has no pause.
-	Passing
-	// Client is a client's own error, or a limit that an operator has set.
-	Client
-	// Stuck is a step of the protocol that a client takes once, such as finding a new leader. It is
+	Transient
+	// ClientFault is a client's own error, or a limit that an operator has set.
+	ClientFault
+	// ExpectedOnce is a step of the protocol that a client takes once, such as finding a new leader. It is
 	// the client's error if one client gets it for one thing without a pause.
-	Stuck
-	// Step is an ordinary step of the protocol, or the answer to a question.
-	Step
-	// Unentitled is an administrative listing that the user may not see. UIs and exporters ask for
+	ExpectedOnce
+	// Expected is an ordinary step of the protocol, or the answer to a question.
+	Expected
+	// DeniedListing is an administrative listing that the user may not see. UIs and exporters ask for
 	// all that they could show, and work without it, so it is counted but never reported.
-	Unentitled
+	DeniedListing
 )
 
-// BlamesCluster reports whether the cluster itself keeps the client from its work.
-func (c Class) BlamesCluster() bool { return c == Cluster || c == Passing }
+// IsClusterFault reports whether the cluster itself keeps the client from its work.
+func (c Class) IsClusterFault() bool { return c == ClusterFault || c == Transient }
 
 // String is the class as a label of the metric.
 func (c Class) String() string {
@@ -39,11 +39,11 @@ func (c Class) String() string {
 
 // Refusals for which Kafka's protocol has no error code.
 const (
-	LoginFailed     = "LOGIN_FAILED"
-	ConnectionLimit = "CONNECTION_LIMIT" // one that an operator has set
-	NoDescriptors   = "NO_FILE_DESCRIPTORS"
-	CrowdedOut      = "TOO_MANY_LOGINS"
-	BadRequest      = "CONNECTION_CLOSED" // the request cannot be answered, even with an error
+	AuthFailed        = "LOGIN_FAILED"
+	ConnectionLimit   = "CONNECTION_LIMIT" // one that an operator has set
+	NoFileDescriptors = "NO_FILE_DESCRIPTORS"
+	PreauthEvicted    = "TOO_MANY_LOGINS"
+	BadRequest        = "CONNECTION_CLOSED" // the request cannot be answered, even with an error
 )
 
 // KafkaError names one of Kafka's error codes.
@@ -69,39 +69,39 @@ func ClassOf(request, name string) Class {
 		"SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "UNKNOWN_SUBSCRIPTION_ID",
 		"TOPIC_ALREADY_EXISTS", "ELECTION_NOT_NEEDED", "NO_REASSIGNMENT_IN_PROGRESS", "REPLICA_NOT_AVAILABLE",
 		"RESOURCE_NOT_FOUND", "TRANSACTIONAL_ID_NOT_FOUND",
-		"SASL_AUTHENTICATION_FAILED": // counted as LoginFailed, with the cause that the client is not told
-		return Step
+		"SASL_AUTHENTICATION_FAILED": // counted as AuthFailed, with the cause that the client is not told
+		return Expected
 
 	case "UNSUPPORTED_VERSION":
-		return stepIf(request == "ApiVersions", Client)
-	case "UNSUPPORTED_SASL_MECHANISM": // also counted as LoginFailed
-		return stepIf(request == "SaslHandshake", Client)
+		return expectedIf(request == "ApiVersions", ClientFault)
+	case "UNSUPPORTED_SASL_MECHANISM": // also counted as AuthFailed
+		return expectedIf(request == "SaslHandshake", ClientFault)
 	case "GROUP_ID_NOT_FOUND", "SECURITY_DISABLED", "DELEGATION_TOKEN_AUTH_DISABLED":
-		return stepIf(IsQuestion(request) || request == "OffsetFetch" || request == "DeleteGroups", Client)
+		return expectedIf(IsAdminQuery(request) || request == "OffsetFetch" || request == "DeleteGroups", ClientFault)
 	case "UNKNOWN_MEMBER_ID":
-		return stepIf(request != "OffsetCommit" && request != "TxnOffsetCommit", Stuck)
+		return expectedIf(request != "OffsetCommit" && request != "TxnOffsetCommit", ExpectedOnce)
 	case unknownTopic, "UNKNOWN_TOPIC_ID":
-		return stepIf(IsQuestion(request) || request == "DeleteTopics", Client)
+		return expectedIf(IsAdminQuery(request) || request == "DeleteTopics", ClientFault)
 
 	case "NOT_LEADER_OR_FOLLOWER", "NOT_COORDINATOR", "FENCED_LEADER_EPOCH", "UNKNOWN_LEADER_EPOCH",
 		"REBOOTSTRAP_REQUIRED", "OFFSET_OUT_OF_RANGE", "INCONSISTENT_TOPIC_ID", "FENCED_STATE_EPOCH",
 		"OUT_OF_ORDER_SEQUENCE_NUMBER", "UNKNOWN_PRODUCER_ID", "INVALID_PRODUCER_ID_MAPPING", "INVALID_PRODUCER_EPOCH",
 		"PRODUCER_FENCED", "TRANSACTION_ABORTABLE", "INVALID_TXN_STATE", "FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID",
 		"INVALID_RECORD_STATE", "PREFERRED_LEADER_NOT_AVAILABLE", "HTTP_404":
-		return Stuck
+		return ExpectedOnce
 
 	case "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED", "CLUSTER_AUTHORIZATION_FAILED",
 		"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "DELEGATION_TOKEN_AUTHORIZATION_FAILED":
-		if IsQuestion(request) && request != "DescribeTopicPartitions" { // applications use that one like Metadata
-			return Unentitled
+		if IsAdminQuery(request) && request != "DescribeTopicPartitions" { // applications use that one like Metadata
+			return DeniedListing
 		}
-		return Client
+		return ClientFault
 
 	case "CORRUPT_MESSAGE":
 		if request == "Fetch" || request == "ShareFetch" {
-			return Cluster
+			return ClusterFault
 		}
-		return Client
+		return ClientFault
 
 	case "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP",
 		"INVALID_REQUIRED_ACKS", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION", "INVALID_REQUEST",
@@ -114,30 +114,30 @@ func ClassOf(request, name string) Class {
 		"STALE_BROKER_EPOCH", "DUPLICATE_BROKER_REGISTRATION", "BROKER_ID_NOT_REGISTERED", "MISMATCHED_ENDPOINT_TYPE",
 		"DELEGATION_TOKEN_NOT_FOUND", "DELEGATION_TOKEN_OWNER_MISMATCH", "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED",
 		"DELEGATION_TOKEN_EXPIRED", "INVALID_PRINCIPAL_TYPE", "DUPLICATE_RESOURCE", "UNACCEPTABLE_CREDENTIAL",
-		"TELEMETRY_TOO_LARGE", "ILLEGAL_SASL_STATE", LoginFailed, ConnectionLimit, CrowdedOut, BadRequest, "HTTP_501":
-		return Client
+		"TELEMETRY_TOO_LARGE", "ILLEGAL_SASL_STATE", AuthFailed, ConnectionLimit, PreauthEvicted, BadRequest, "HTTP_501":
+		return ClientFault
 
 	case "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
 		"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER", "REQUEST_TIMED_OUT",
 		"HTTP_500", "HTTP_503", "HTTP_504": // the registry answers 500 while its topic has no leader
-		return Passing
+		return Transient
 	}
 	if strings.HasPrefix(name, "HTTP_4") {
-		return Client
+		return ClientFault
 	}
-	return Cluster
+	return ClusterFault
 }
 
 const unknownTopic = "UNKNOWN_TOPIC_OR_PARTITION"
 
-func stepIf(ordinary bool, otherwise Class) Class {
+func expectedIf(ordinary bool, otherwise Class) Class {
 	if ordinary {
-		return Step
+		return Expected
 	}
 	return otherwise
 }
 
-// IsQuestion reports whether a request only asks about the cluster, as admin tools do.
-func IsQuestion(request string) bool {
+// IsAdminQuery reports whether a request only asks about the cluster, as admin tools do.
+func IsAdminQuery(request string) bool {
 	return strings.Contains(request, "Describe") || strings.Contains(request, "List") && request != "ListOffsets"
 }

@@ -11,59 +11,59 @@ import (
 )
 
 const (
-	maxOwnWriters, maxWriters = 2048, 16384
-	// A writer is forgotten after writerLife without a write. Where room is short, those that have
-	// been silent for idleWriter give way.
-	writerLife, idleWriter = 7 * 24 * time.Hour, time.Minute
+	maxProducersPerOwner, maxProducers = 2048, 16384
+	// A writer is forgotten after producerTTL without a write. Where room is short, those that have
+	// been silent for producerIdleTime give way.
+	producerTTL, producerIdleTime = 7 * 24 * time.Hour, time.Minute
 
 	// Rates are taken over the last rateSlots slots of slotSeconds each.
 	rateSlots, slotSeconds = 6, 10
 )
 
-// Writer is what one client has written to one topic on this broker.
-type Writer struct {
+// ProducerStats is what one client has written to one topic on this broker.
+type ProducerStats struct {
 	Caller
-	Topic                    uuid.UUID
-	Records, Bytes, Refusals int64
-	RecordRate, ByteRate     float64 // a second, over about the last minute
-	LastWrite, LastRefusal   time.Time
-	Error                    string // of the last refusal
-	Throttles                int64  // the batches after which a quota has made it wait
-	LastThrottle             time.Time
-	Acks                     int16 // of the last write
+	Topic                      uuid.UUID
+	Records, Bytes, ErrorCount int64
+	RecordRate, ByteRate       float64 // a second, over about the last minute
+	LastWrite, LastErrorAt     time.Time
+	Error                      string // of the last refusal
+	Throttles                  int64  // the batches after which a quota has made it wait
+	LastThrottle               time.Time
+	Acks                       int16 // of the last write
 }
 
-type writerKey struct {
+type producerKey struct {
 	Caller
 	topic uuid.UUID
 }
 
-func keyOf(who Caller, topic uuid.UUID) writerKey {
-	return writerKey{Caller{cut(who.Principal, maxName), who.Host, cut(who.ClientID, maxName)}, topic}
+func keyOf(who Caller, topic uuid.UUID) producerKey {
+	return producerKey{Caller{truncate(who.Principal, maxName), who.Host, truncate(who.ClientID, maxName)}, topic}
 }
 
-type writer struct {
-	key     writerKey
+type producerEntry struct {
+	key     producerKey
 	first   time.Time
 	dropped atomic.Bool
 
 	mu sync.Mutex
-	Writer
+	ProducerStats
 	slots [rateSlots]struct{ number, records, bytes int64 }
 	// failing is the streak in which the cluster last failed this writer, in the partition failed.
 	failing *streak
 	failed  int32
 }
 
-type writers struct {
+type producerTable struct {
 	mu            sync.RWMutex
-	all           map[writerKey]*writer
-	shares        shares
+	all           map[producerKey]*producerEntry
+	ownerCounts   ownerCounts
 	swept, missed time.Time // missed: when a writer last found no room
 }
 
-// Cache spares a connection the search for its writer, and so a lock that all connections share.
-type Cache struct{ last atomic.Pointer[writer] }
+// ProducerCache spares a connection the search for its writer, and so a lock that all connections share.
+type ProducerCache struct{ last atomic.Pointer[producerEntry] }
 
 // Write is a batch that a partition has accepted.
 type Write struct {
@@ -75,27 +75,27 @@ type Write struct {
 	Acks           int16
 }
 
-// Wrote counts a write. It allocates only for a writer that is new.
-func (l *Ledger) Wrote(cache *Cache, who Caller, b Write) {
+// AddWrite counts a write. It allocates only for a writer that is new.
+func (l *Counters) AddWrite(cache *ProducerCache, who Caller, b Write) {
 	if l == nil {
 		return
 	}
 	key, w := keyOf(who, b.Topic), cache.last.Load()
 	if w == nil || w.key != key || w.dropped.Load() {
-		if w = l.writers.find(b.At, key); w == nil {
+		if w = l.producers.find(b.At, key); w == nil {
 			return
 		}
 		cache.last.Store(w)
 	}
-	if cured := w.add(b); cured != nil {
+	if recovered := w.add(b); recovered != nil {
 		l.mu.Lock()
-		cured.cured = true
+		recovered.recovered = true
 		l.mu.Unlock()
 	}
 }
 
 // add returns the streak that the write has disproved, if any.
-func (w *writer) add(b Write) (cured *streak) {
+func (w *producerEntry) add(b Write) (recovered *streak) {
 	number := b.At.Unix() / slotSeconds
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -109,26 +109,26 @@ func (w *writer) add(b Write) (cured *streak) {
 	}
 	slot.records, slot.bytes = slot.records+b.Records, slot.bytes+b.Bytes
 	if w.failing != nil && w.failed == b.Partition {
-		cured, w.failing = w.failing, nil
+		recovered, w.failing = w.failing, nil
 	}
-	return cured
+	return recovered
 }
 
-func (t *writers) refused(now time.Time, who Caller, r *Refusal, s *streak) {
+func (t *producerTable) addError(now time.Time, who Caller, r *ClientError, s *streak) {
 	w := t.find(now, keyOf(who, r.WritesTo))
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.Refusals, w.LastRefusal, w.Error = w.Refusals+1, now, r.Error
-	if r.Class.BlamesCluster() {
+	w.ErrorCount, w.LastErrorAt, w.Error = w.ErrorCount+1, now, r.Error
+	if r.Class.IsClusterFault() {
 		w.failing, w.failed = s, r.Partition
 	}
 }
 
 // find returns a writer, which it makes if necessary. It returns nil if there is no room.
-func (t *writers) find(now time.Time, key writerKey) *writer {
+func (t *producerTable) find(now time.Time, key producerKey) *producerEntry {
 	t.mu.RLock()
 	w := t.all[key]
 	t.mu.RUnlock()
@@ -148,26 +148,26 @@ func (t *writers) find(now time.Time, key writerKey) *writer {
 		return nil
 	}
 	key.Principal, key.ClientID = strings.Clone(key.Principal), strings.Clone(key.ClientID)
-	w = &writer{key: key, first: now}
+	w = &producerEntry{key: key, first: now}
 	t.all[key] = w
-	t.shares[key.owner()]++
+	t.ownerCounts[key.owner()]++
 	return w
 }
 
-func (t *writers) fullLocked(o owner) bool {
-	return t.shares[o] >= maxOwnWriters || len(t.all) >= maxWriters
+func (t *producerTable) fullLocked(o owner) bool {
+	return t.ownerCounts[o] >= maxProducersPerOwner || len(t.all) >= maxProducers
 }
 
 // makeRoomLocked drops the half of the idle writers that has been silent longest, among those whose
 // owners have no room.
-func (t *writers) makeRoomLocked(now time.Time) {
+func (t *producerTable) makeRoomLocked(now time.Time) {
 	type candidate struct {
-		*writer
+		*producerEntry
 		last time.Time
 	}
 	var idle []candidate
 	for key, w := range t.all {
-		if last := w.lastSeen(); t.fullLocked(key.owner()) && now.Sub(last) > idleWriter {
+		if last := w.lastSeen(); t.fullLocked(key.owner()) && now.Sub(last) > producerIdleTime {
 			idle = append(idle, candidate{w, last})
 		}
 	}
@@ -175,36 +175,36 @@ func (t *writers) makeRoomLocked(now time.Time) {
 	for _, w := range idle[:(len(idle)+1)/2] {
 		w.dropped.Store(true)
 		delete(t.all, w.key)
-		t.shares.release(w.key.owner())
+		t.ownerCounts.release(w.key.owner())
 	}
 	t.swept = now
 }
 
-func (w *writer) lastSeen() time.Time {
+func (w *producerEntry) lastSeen() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.MaxFunc([]time.Time{w.first, w.LastWrite, w.LastRefusal}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{w.first, w.LastWrite, w.LastErrorAt}, time.Time.Compare)
 }
 
-// Writers lists the writers of the chosen topics. The list is partial if a writer of any topic has
+// Producers lists the writers of the chosen topics. The list is partial if a writer of any topic has
 // lately found no room.
-func (l *Ledger) Writers(chosen func(uuid.UUID) bool) (all []Writer, partial bool) {
-	now, t := l.now(), &l.writers
+func (l *Counters) Producers(chosen func(uuid.UUID) bool) (all []ProducerStats, partial bool) {
+	now, t := l.now(), &l.producers
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for key, w := range t.all {
-		if chosen(key.topic) && now.Sub(w.lastSeen()) < writerLife {
+		if chosen(key.topic) && now.Sub(w.lastSeen()) < producerTTL {
 			all = append(all, w.report(now))
 		}
 	}
 	return all, now.Sub(t.missed) < time.Hour
 }
 
-func (w *writer) report(now time.Time) Writer {
+func (w *producerEntry) report(now time.Time) ProducerStats {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	out, oldest := w.Writer, now.Unix()/slotSeconds-rateSlots+1
-	out.Caller, out.Topic = w.key.kept(), w.key.topic
+	out, oldest := w.ProducerStats, now.Unix()/slotSeconds-rateSlots+1
+	out.Caller, out.Topic = w.key.sanitized(), w.key.topic
 	seconds := max(time.Second, min(now.Sub(w.first), now.Sub(time.Unix(oldest*slotSeconds, 0)))).Seconds()
 	for _, slot := range w.slots {
 		if slot.number >= oldest {

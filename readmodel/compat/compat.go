@@ -28,7 +28,7 @@ const scrapeBytes = 2 << 20
 // scrape timeout.
 const viewWait = 5 * time.Second
 
-var sets = map[string]func(*scrape){
+var compatSets = map[string]func(*scrape){
 	"exporter": (*scrape).addExporterMetrics,
 	"kminion":  (*scrape).addKminionMetrics,
 	"jmx":      (*scrape).addJMXMetrics,
@@ -36,11 +36,11 @@ var sets = map[string]func(*scrape){
 
 // Source is the running broker whose metrics are served.
 type Source struct {
-	ID      int32
-	Version string
-	Model   *readmodel.Model
-	Set     *replica.Set
-	Quorum  *quorum.Quorum
+	ID          int32
+	Version     string
+	ClusterView *readmodel.Service
+	Set         *replica.Set
+	Quorum      *quorum.Quorum
 }
 
 // Handler serves the native metrics and the sets that ?compat= names. Each topic and group is
@@ -56,17 +56,17 @@ type Handler struct {
 
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	query, names := r.URL.Query(), h.Sets
-	whole := query.Get("scope") == "cluster"
+	clusterScope := query.Get("scope") == "cluster"
 	if query.Has("compat") {
 		names = config.SplitList(strings.ToLower(strings.Join(query["compat"], ",")))
-	} else if whole {
+	} else if clusterScope {
 		names = []string{"exporter", "kminion"}
 	}
 	if err := checkCompatAndScope(names, query.Get("scope")); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if whole && h.Source() == nil {
+	if clusterScope && h.Source() == nil {
 		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
 		return
 	}
@@ -74,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return // the connection is closed
 	}
 	gather := func() ([]*dto.MetricFamily, error) {
-		all, err := h.gather(r.Context(), names, whole)
+		all, err := h.gather(r.Context(), names, clusterScope)
 		return withoutHidden(r.Context(), all), err
 	}
 	promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
@@ -85,7 +85,7 @@ func checkCompatAndScope(names []string, scope string) error {
 		return fmt.Errorf("unknown scope %q: use broker or cluster", scope)
 	}
 	for _, name := range names {
-		if sets[name] == nil {
+		if compatSets[name] == nil {
 			return fmt.Errorf("unknown compat %q: use exporter, kminion or jmx", name)
 		}
 		if name == "jmx" && scope == "cluster" {
@@ -95,24 +95,24 @@ func checkCompatAndScope(names []string, scope string) error {
 	return nil
 }
 
-func (h *Handler) gather(ctx context.Context, names []string, whole bool) (all []*dto.MetricFamily, err error) {
-	if !whole {
+func (h *Handler) gather(ctx context.Context, names []string, clusterScope bool) (all []*dto.MetricFamily, err error) {
+	if !clusterScope {
 		all, err = gatherNative(ctx, h.Native)
 	}
 	source := h.Source()
 	if err != nil || source == nil || len(names) == 0 {
 		return all, err
 	}
-	s := &scrape{Source: source, whole: whole, cpu: &h.cpu, all: all, byName: map[string]*dto.MetricFamily{}}
+	s := &scrape{Source: source, clusterScope: clusterScope, cpu: &h.cpu, all: all, byName: map[string]*dto.MetricFamily{}}
 	for _, f := range all {
 		s.byName[f.GetName()] = f
 	}
-	if s.view, err = source.Model.ViewWithin(ctx, viewWait); err != nil {
+	if s.view, err = source.ClusterView.ViewWithin(ctx, viewWait); err != nil {
 		return nil, err
 	}
-	s.detailed = s.view.Image.PartitionCount() <= readmodel.MaxDetailed
+	s.detailed = s.view.Image.PartitionCount() <= readmodel.MaxDetailedPartitions
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		sets[name](s)
+		compatSets[name](s)
 	}
 	return s.all, nil
 }
@@ -120,19 +120,19 @@ func (h *Handler) gather(ctx context.Context, names []string, whole bool) (all [
 // scrape collects the metrics of one request.
 type scrape struct {
 	*Source
-	view     *readmodel.View
-	whole    bool
-	detailed bool // the scrape has series for single partitions
-	cpu      *cpuMeter
-	all      []*dto.MetricFamily
-	byName   map[string]*dto.MetricFamily
-	labels   []string // the labels of the series that was added last
-	pairs    []*dto.LabelPair
+	view         *readmodel.View
+	clusterScope bool
+	detailed     bool // the scrape has series for single partitions
+	cpu          *cpuMeter
+	all          []*dto.MetricFamily
+	byName       map[string]*dto.MetricFamily
+	labels       []string // the labels of the series that was added last
+	pairs        []*dto.LabelPair
 }
 
 // includesOwner reports whether this scrape includes the topics and groups that the given broker
 // owns.
-func (s *scrape) includesOwner(owner int32) bool { return s.whole || owner == s.ID }
+func (s *scrape) includesOwner(owner int32) bool { return s.clusterScope || owner == s.ID }
 
 // add takes labels as pairs of name and value. Prometheus treats an empty value as no label.
 func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...string) {
@@ -157,7 +157,7 @@ func (s *scrape) labelPairs(labels []string) []*dto.LabelPair {
 		s.labels, s.pairs = append(s.labels[:0], labels...), make([]*dto.LabelPair, 0, len(labels)/2)
 		for pair := range slices.Chunk(labels, 2) {
 			if pair[1] != "" {
-				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.Label(pair[1]))})
+				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(readmodel.LabelValue(pair[1]))})
 			}
 		}
 	}

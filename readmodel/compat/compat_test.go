@@ -58,7 +58,7 @@ func scrapeOf(t *testing.T, v *readmodel.View, id int32) *scrape {
 	dirs := logkit.OpenDirs(t, storage.DirsOptions{})
 	t.Cleanup(func() { _ = dirs.Close() }) // they are in memory and empty
 	source := &Source{ID: id, Version: "1", Set: replica.NewSet(replica.Options{Dirs: dirs})}
-	return &scrape{Source: source, view: v, whole: id == 0, detailed: true, byName: map[string]*dto.MetricFamily{}}
+	return &scrape{Source: source, view: v, clusterScope: id == 0, detailed: true, byName: map[string]*dto.MetricFamily{}}
 }
 
 // series returns the sorted lines of a scrape: the name, the values of the labels, the value.
@@ -210,7 +210,7 @@ func TestRequestsAreSpelledAsInKafka(t *testing.T) {
 		45: "AlterPartitionReassignments", 51: "AlterUserScramCredentials",
 	} {
 		v := sampleView(t)
-		v.Brokers[0].Requests = []readmodel.Requests{{API: key.Name(), Total: 7}}
+		v.Brokers[0].Requests = []readmodel.RequestStats{{API: key.Name(), Total: 7}}
 		s := scrapeOf(t, v, 1)
 		s.byName["karst_requests_total"] = &dto.MetricFamily{Metric: []*dto.Metric{{
 			Label:   []*dto.LabelPair{{Name: new("api"), Value: new(key.Name())}},

@@ -14,28 +14,28 @@ type Hidden struct{ Topic, Group func(name string) bool }
 
 type hiddenKey struct{}
 
-// Without returns a request that the Handler answers without the series of hidden topics and
+// WithHidden returns a request that the Handler answers without the series of hidden topics and
 // groups.
-func Without(r *http.Request, h Hidden) *http.Request {
+func WithHidden(r *http.Request, h Hidden) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
 }
 
-// Unhidden undoes Without, for a scraper that would get all series without its login.
-func Unhidden(r *http.Request) *http.Request {
+// ClearHidden undoes WithHidden, for a scraper that would get all series without its login.
+func ClearHidden(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, nil))
 }
 
-type ownKey struct{}
+type collectorsKey struct{}
 
-// With returns a request for which the collectors replace the native metrics of the same names.
+// WithCollectors returns a request for which the collectors replace the native metrics of the same names.
 // It is for series that only some scrapers may see.
-func With(r *http.Request, own ...prometheus.Collector) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), ownKey{}, own))
+func WithCollectors(r *http.Request, own ...prometheus.Collector) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), collectorsKey{}, own))
 }
 
 func gatherNative(ctx context.Context, native prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	all, err := native.Gather()
-	collectors, _ := ctx.Value(ownKey{}).([]prometheus.Collector)
+	collectors, _ := ctx.Value(collectorsKey{}).([]prometheus.Collector)
 	if err != nil || len(collectors) == 0 {
 		return all, err
 	}

@@ -214,7 +214,7 @@ func (s *scrape) jmxConnections() {
 		s.gauge(strimzi+"connection_count", n, "listener", listener)
 		s.gauge(confluent+"connection_count", n, "listener", listener)
 	}
-	for k, n := range s.Model.ConnectionsBySoftware() {
+	for k, n := range s.ClusterView.ConnectionsBySoftware() {
 		s.gaugeIfKnown(strimzi+"connections_software", n,
 			"listener", k.Listener, "clientSoftwareName", k.Name, "clientSoftwareVersion", k.Version)
 		s.gaugeIfKnown(confluent+"connections", n, "listener", k.Listener, "client_software_name", k.Name,

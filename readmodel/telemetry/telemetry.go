@@ -24,12 +24,12 @@ import (
 
 // Reasons for refusing a push.
 var (
-	ErrInstance     = errors.New("the client instance id is missing, has been terminated or belongs to another user")
-	ErrSubscription = errors.New("the telemetry subscription has changed")
-	ErrTooEarly     = errors.New("the client pushed metrics again before its push interval had elapsed")
-	ErrTooLarge     = errors.New("the metrics exceed telemetry.max.bytes")
-	ErrCodec        = errors.New("the metrics use an unknown compression type")
-	ErrMalformed    = errors.New("the metrics are not in OpenTelemetry (OTLP) format")
+	ErrInvalidInstance     = errors.New("the client instance id is missing, has been terminated or belongs to another user")
+	ErrSubscriptionChanged = errors.New("the telemetry subscription has changed")
+	ErrTooEarly            = errors.New("the client pushed metrics again before its push interval had elapsed")
+	ErrTooLarge            = errors.New("the metrics exceed telemetry.max.bytes")
+	ErrUnknownCodec        = errors.New("the metrics use an unknown compression type")
+	ErrMalformed           = errors.New("the metrics are not in OpenTelemetry (OTLP) format")
 )
 
 const (
@@ -117,8 +117,8 @@ func (r *Receiver) Configure(im *metadata.Image) {
 	r.rules.Store(&rules)
 }
 
-// Wanted reports whether any subscription to client metrics exists.
-func (r *Receiver) Wanted() bool { return len(*r.rules.Load()) > 0 }
+// HasSubscriptions reports whether any subscription to client metrics exists.
+func (r *Receiver) HasSubscriptions() bool { return len(*r.rules.Load()) > 0 }
 
 func (r rule) matches(c Client) bool {
 	values := map[string]string{
@@ -169,9 +169,9 @@ func (r *Receiver) Accept(now time.Time, c Client, req Request) error {
 	r.mu.Unlock()
 	switch {
 	case c.Instance.IsZero() || last.terminated || !last.At.IsZero() && last.Principal != c.Principal:
-		return ErrInstance
+		return ErrInvalidInstance
 	case req.Subscription != s.ID:
-		return ErrSubscription
+		return ErrSubscriptionChanged
 	case !req.Terminating && last.subscription == s.ID && now.Sub(last.At) < s.Interval/2: // clients add jitter
 		return ErrTooEarly
 	case len(s.Metrics) == 0:
@@ -201,7 +201,7 @@ func (s Subscription) covers(name string) bool {
 func (r *Receiver) read(req Request) ([]Metric, error) {
 	switch {
 	case req.Compression < 0 || req.Compression > int8(batch.Zstd):
-		return nil, ErrCodec
+		return nil, ErrUnknownCodec
 	case len(req.Data) > int(r.MaxBytes):
 		return nil, ErrTooLarge
 	case req.Compression == 0 || len(req.Data) == 0:

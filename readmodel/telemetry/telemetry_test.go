@@ -54,8 +54,8 @@ func TestPushes(t *testing.T) {
 		}
 	}
 	data := slices.Concat(gauge("a.avg", 1, 2, 6), gauge("a.max", 5, 3), gauge("a.total", 1, 2, math.NaN()), gauge("unasked", 1))
-	push(Request{Subscription: 1}, ErrSubscription)
-	push(Request{Compression: 9}, ErrCodec)
+	push(Request{Subscription: 1}, ErrSubscriptionChanged)
+	push(Request{Compression: 9}, ErrUnknownCodec)
 	push(Request{Data: make([]byte, 1001)}, ErrTooLarge)
 	push(Request{Data: data[:9]}, ErrMalformed)
 	push(Request{Data: data, Compression: 1}, ErrMalformed)
@@ -65,10 +65,10 @@ func TestPushes(t *testing.T) {
 		t.Errorf("stored %v", got)
 	}
 	c.Principal = "User:other"
-	push(Request{Terminating: true}, ErrInstance)
+	push(Request{Terminating: true}, ErrInvalidInstance)
 	c.Principal = ""
 	push(Request{Data: data, Terminating: true}, nil)
-	push(Request{}, ErrInstance)
+	push(Request{}, ErrInvalidInstance)
 	if got := r.Pushes(now); len(got) > 0 {
 		t.Errorf("a terminated client is listed: %v", got)
 	}

@@ -62,27 +62,27 @@ type node struct {
 	imported bool // a reference defines it
 	isError  bool // a record that was written as "error"
 
-	fields   []field
-	symbols  []string
-	fallback *jsontree.Value // an enum's default
-	branches []*node
-	index    map[string]int           // of fields, symbols or branches, by name
-	shapes   [jsontree.Object + 1]int // for each kind of JSON value, the union branches that look like it
-	item     *node                    // of an array or a map
-	size     int                      // of a fixed
+	fields         []field
+	symbols        []string
+	defaultValue   *jsontree.Value // an enum's default
+	branches       []*node
+	index          map[string]int           // of fields, symbols or branches, by name
+	branchesByKind [jsontree.Object + 1]int // for each kind of JSON value, the union branches that look like it
+	item           *node                    // of an array or a map
+	size           int                      // of a fixed
 
 	logical          string
 	precision, scale int // precision is 0 unless this is a valid decimal
 }
 
 type field struct {
-	name     string
-	typ      *node
-	doc      *jsontree.Value
-	fallback *jsontree.Value // the default
-	order    string          // "" for ascending
-	aliases  []string
-	props    []jsontree.Value
+	name         string
+	typ          *node
+	doc          *jsontree.Value
+	defaultValue *jsontree.Value // the default
+	order        string          // "" for ascending
+	aliases      []string
+	props        []jsontree.Value
 }
 
 func (n *node) isNamed() bool { return n.name.short != "" }
@@ -116,7 +116,7 @@ func (n *node) jsonKind() jsontree.Kind {
 func (n *node) String() string {
 	switch {
 	case n.isNamed():
-		return string(n.kind) + " " + jsontree.Clip(n.branchName())
+		return string(n.kind) + " " + jsontree.Truncate(n.branchName())
 	case n.kind != kindUnion:
 		return string(n.kind)
 	}
@@ -127,7 +127,7 @@ func (n *node) String() string {
 		} else if i > 0 {
 			list += ", "
 		}
-		list += jsontree.Clip(b.branchName())
+		list += jsontree.Truncate(b.branchName())
 	}
 	return "union [" + list + "]"
 }
@@ -145,7 +145,7 @@ func Parse(src schema.Source) (schema.Schema, error) {
 			return nil, fmt.Errorf("reference %q: %w", im.Name, err)
 		}
 	}
-	p.imported, p.isNew, p.lax = false, src.New, src.Lax
+	p.imported, p.isNew, p.lax = false, src.IsNew, src.Lax
 	p.previous, _ = src.Previous.(*parsed)
 	root, err := p.document(src.Text)
 	if err != nil {
@@ -156,8 +156,8 @@ func Parse(src schema.Source) (schema.Schema, error) {
 	}
 	s := &parsed{root: root, names: p.names}
 	// A type that is used before its definition is printed at that use, which can nest it deeper.
-	if src.New && len(p.early) > 0 {
-		if _, err := jsontree.Parse([]byte(s.Text(schema.Stored)), schema.MaxDepth); err != nil {
+	if src.IsNew && len(p.forwardRefs) > 0 {
+		if _, err := jsontree.Parse([]byte(s.Text(schema.FormStored)), schema.MaxDepth); err != nil {
 			return nil, fmt.Errorf("the schema uses types before it defines them; with each definition moved to its "+
 				"first use, %w", err)
 		}
@@ -169,21 +169,21 @@ func (*parsed) Type() schema.Type { return schema.Avro }
 
 func (s *parsed) Text(form schema.Form) string {
 	switch form {
-	case schema.Normalized:
+	case schema.FormNormalized:
 		return s.print(printer{style: jsontree.Sorted})
-	case schema.Lossy:
-		return s.print(printer{reprint: withLosses})
+	case schema.FormLossy:
+		return s.print(printer{rewrite: rewriteLossy})
 	}
-	return s.print(printer{expand: form == schema.Resolved})
+	return s.print(printer{expand: form == schema.FormResolved})
 }
 
 // Key includes docs, defaults, aliases and properties, but ignores their order. So it is not Avro's
 // Parsing Canonical Form, under which a changed default would not make a new version.
 func (s *parsed) Key(normalize bool) string {
 	if normalize {
-		return s.print(printer{style: jsontree.Canonical, reprint: byNormalizing})
+		return s.print(printer{style: jsontree.Canonical, rewrite: rewriteNormalize})
 	}
-	return s.print(printer{style: jsontree.Canonical, reprint: byJava})
+	return s.print(printer{style: jsontree.Canonical, rewrite: rewriteJava})
 }
 
 func (s *parsed) RecordName([]int) string { return s.root.name.String() }

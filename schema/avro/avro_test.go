@@ -21,7 +21,7 @@ func member(name, typ string, more ...string) string {
 }
 
 func source(text string, imports ...string) schema.Source {
-	src := schema.Source{Type: schema.Avro, Text: quoted(text), New: true}
+	src := schema.Source{Type: schema.Avro, Text: quoted(text), IsNew: true}
 	for i, text := range imports {
 		src.Imports = append(src.Imports, schema.Import{Name: fmt.Sprint("r", i), Text: quoted(text)})
 	}
@@ -70,7 +70,7 @@ var storedForms = [][2]string{
 
 func TestStoredForm(t *testing.T) {
 	for _, c := range storedForms {
-		if got := parse(t, c[0]).Text(schema.Stored); got != quoted(c[1]) {
+		if got := parse(t, c[0]).Text(schema.FormStored); got != quoted(c[1]) {
 			t.Errorf("got  %s\nwant %s", got, quoted(c[1]))
 		}
 	}
@@ -126,7 +126,7 @@ func TestOnlyNewSchemasNeedValidNamesAndDefaults(t *testing.T) {
 		src := source(record("R", field))
 		_, err := Parse(src)
 		wantError(t, field, err, want)
-		src.New = false
+		src.IsNew = false
 		if _, err := Parse(src); err != nil {
 			t.Errorf("stored: %v", err)
 		}
@@ -146,12 +146,12 @@ func TestReferences(t *testing.T) {
 	left, right := record("Left", member("m", money)), record("Right", member("m", money))
 	text := record("Top", member("l", "'Left'"), member("r", "'Right'"), member("m", "'m.Money'"))
 	s := parse(t, text, left, right)
-	if got := s.Text(schema.Stored); got != quoted(text) {
+	if got := s.Text(schema.FormStored); got != quoted(text) {
 		t.Errorf("stored as %s", got)
 	}
 	expanded := record("Top", member("l", left), member("r", record("Right", member("m", "'m.Money'"))),
 		member("m", "'m.Money'"))
-	if got, want := s.Text(schema.Resolved), parse(t, expanded).Text(schema.Stored); got != want {
+	if got, want := s.Text(schema.FormResolved), parse(t, expanded).Text(schema.FormStored); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if got := parse(t, "'m.Money'", money).RecordName(nil); got != "m.Money" {
@@ -163,12 +163,12 @@ func TestReferences(t *testing.T) {
 
 func reads(t *testing.T, reader, writer string) string {
 	t.Helper()
-	refusals, err := parse(t, reader).Reads(parse(t, writer), schema.Strict)
+	incompatibilities, err := parse(t, reader).CheckCanRead(parse(t, writer), schema.PolicyStrict)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var lines []string
-	for _, r := range refusals {
+	for _, r := range incompatibilities {
 		lines = append(lines, r.Rule+" "+r.Path)
 	}
 	return strings.Join(lines, ", ")
@@ -227,8 +227,8 @@ func TestAFailedBranchLeavesNoAssumptions(t *testing.T) {
 	}
 }
 
-// doubling is a union of records; each holds the one before it twice, so the last has 2^n leaves.
-func doubling(n int, leaf string) string {
+// exponentialSchema is a union of records; each holds the one before it twice, so the last has 2^n leaves.
+func exponentialSchema(n int, leaf string) string {
 	types := []string{record("T0", member("a", leaf))}
 	for i := range n {
 		below := fmt.Sprintf("'T%d'", i)
@@ -238,10 +238,10 @@ func doubling(n int, leaf string) string {
 }
 
 func TestComparisonsAreBounded(t *testing.T) {
-	if got := reads(t, doubling(2000, "'long'"), doubling(2000, "'int'")); got != "" {
+	if got := reads(t, exponentialSchema(2000, "'long'"), exponentialSchema(2000, "'int'")); got != "" {
 		t.Errorf("shared types: %s", got)
 	}
-	if got := reads(t, doubling(60, "'int'"), doubling(60, "'long'")); strings.Count(got, ",") != schema.MaxRefusals-1 {
+	if got := reads(t, exponentialSchema(60, "'int'"), exponentialSchema(60, "'long'")); strings.Count(got, ",") != schema.MaxIncompatibilities-1 {
 		t.Errorf("2^60 refusals: %.200s", got)
 	}
 	alike := func(space string) schema.Schema {
@@ -251,7 +251,7 @@ func TestComparisonsAreBounded(t *testing.T) {
 		}
 		return parse(t, "["+strings.Join(types, ",")+"]")
 	}
-	if _, err := alike("a").Reads(alike("b"), schema.Strict); !errors.Is(err, schema.ErrTooComplex) {
+	if _, err := alike("a").CheckCanRead(alike("b"), schema.PolicyStrict); !errors.Is(err, schema.ErrTooComplex) {
 		t.Errorf("every branch against every other: %v", err)
 	}
 }
@@ -260,32 +260,32 @@ func FuzzParse(f *testing.F) {
 	for _, c := range storedForms {
 		f.Add(quoted(c[0]))
 	}
-	f.Add(quoted(everything))
+	f.Add(quoted(allTypesSchema))
 	for _, alias := range []string{"a", "b", "c"} {
 		f.Add(quoted(record("R", member("a", "'int'", "'aliases':['"+alias+"']"), member("b", "'int'"))))
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		s, err := Parse(schema.Source{Text: text, New: true})
+		s, err := Parse(schema.Source{Text: text, IsNew: true})
 		if err != nil {
 			return
 		}
-		for _, form := range []schema.Form{schema.Stored, schema.Normalized} {
+		for _, form := range []schema.Form{schema.FormStored, schema.FormNormalized} {
 			again, err := Parse(schema.Source{Text: s.Text(form)})
 			if err != nil || again.Text(form) != s.Text(form) || again.Key(false) != s.Key(false) {
 				t.Fatalf("%s does not parse as itself: %v", s.Text(form), err)
 			}
-			refusals, _ := again.Reads(s, schema.Strict)
-			ambiguous := aliasNamesANeighbour(s) && strings.Contains(fmt.Sprint(refusals), "AMBIGUOUS_FIELD")
-			if len(refusals) > 0 && !ambiguous {
-				t.Fatalf("it does not read itself: %v", refusals)
+			incompatibilities, _ := again.CheckCanRead(s, schema.PolicyStrict)
+			ambiguous := aliasMatchesSiblingField(s) && strings.Contains(fmt.Sprint(incompatibilities), "AMBIGUOUS_FIELD")
+			if len(incompatibilities) > 0 && !ambiguous {
+				t.Fatalf("it does not read itself: %v", incompatibilities)
 			}
 		}
 	})
 }
 
-// aliasNamesANeighbour reports whether a field has an alias that is the name of another field of
+// aliasMatchesSiblingField reports whether a field has an alias that is the name of another field of
 // its record. Java then cannot read the schema's own data.
-func aliasNamesANeighbour(s schema.Schema) bool {
+func aliasMatchesSiblingField(s schema.Schema) bool {
 	for _, n := range s.(*parsed).names {
 		for _, f := range n.fields {
 			for _, alias := range f.aliases {

@@ -17,29 +17,29 @@ func (n *node) isBigDecimal() bool { return n.logical == "big-decimal" && n.kind
 func (n *node) isDecimal() bool { return n.precision > 0 || n.isBigDecimal() }
 
 // decimalBytes encodes a number, or the text of one. It never rounds.
-func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fault) {
+func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fieldError) {
 	number, err := jsontree.Parse([]byte(v.Text), 0)
 	if err != nil || number.Kind != jsontree.Number {
-		return nil, jsontree.Faultf(`a decimal must be a number such as "1.50", not %s`, v.Brief())
+		return nil, jsontree.Errorf(`a decimal must be a number such as "1.50", not %s`, v.Summary())
 	}
 	if n.isBigDecimal() {
 		return bigDecimalBytes(number)
 	}
 	i, ok := number.Decimal().Scaled(n.scale, n.precision)
 	if !ok {
-		return nil, jsontree.Faultf("%s does not fit a decimal with precision %d and scale %d",
-			v.Brief(), n.precision, n.scale)
+		return nil, jsontree.Errorf("%s does not fit a decimal with precision %d and scale %d",
+			v.Summary(), n.precision, n.scale)
 	}
 	return twosComplement(i, n.size), nil
 }
 
-func bigDecimalBytes(number *jsontree.Value) ([]byte, fault) {
+func bigDecimalBytes(number *jsontree.Value) ([]byte, fieldError) {
 	mantissa, power, _ := strings.Cut(strings.ToLower(number.Text), "e")
 	whole, fraction, _ := strings.Cut(mantissa, ".")
 	exponent, _ := strconv.ParseInt(power, 10, 48) // 0 for none, and the nearest if out of range
 	scale := int64(len(fraction)) - exponent
 	if int64(int32(scale)) != scale {
-		return nil, jsontree.Faultf("the exponent of %s is too large for a big-decimal", number.Brief())
+		return nil, jsontree.Errorf("the exponent of %s is too large for a big-decimal", number.Summary())
 	}
 	i, _ := new(big.Int).SetString(whole+fraction, 10)
 	var e encoder
@@ -49,11 +49,11 @@ func bigDecimalBytes(number *jsontree.Value) ([]byte, fault) {
 }
 
 // checkPrecision refuses the bytes of a decimal that has too many digits.
-func (n *node) checkPrecision(v *jsontree.Value, b []byte) fault {
+func (n *node) checkPrecision(v *jsontree.Value, b []byte) fieldError {
 	if len(b) > maxPrecision || len(strings.TrimPrefix(formatDecimal(b, 0), "-")) > n.precision {
-		return jsontree.Faultf("the string %s is read as the raw bytes of a decimal, and the result has more "+
+		return jsontree.Errorf("the string %s is read as the raw bytes of a decimal, and the result has more "+
 			"than %d digits (the schema's precision); write the number without quotes",
-			v.Brief(), n.precision)
+			v.Summary(), n.precision)
 	}
 	return nil
 }
@@ -71,16 +71,16 @@ func twosComplement(i *big.Int, size int) []byte {
 	return b
 }
 
-func (d *decoder) bigDecimal(b []byte) fault {
+func (d *decoder) bigDecimal(b []byte) fieldError {
 	inner := decoder{in: b}
 	unscaled, _ := inner.lengthPrefixed(false) // empty after a fault
 	scale, n := binary.Varint(inner.in)
 	switch {
 	case len(unscaled) == 0 || n <= 0 || n < len(inner.in) || int64(int32(scale)) != scale:
-		return jsontree.Faultf("the bytes are not a valid big-decimal (an unscaled value followed by a scale)")
+		return jsontree.Errorf("the bytes are not a valid big-decimal (an unscaled value followed by a scale)")
 	case !d.print:
 	case len(unscaled) > maxPrecision:
-		return jsontree.Faultf("a big-decimal of %d bytes is too long to print", len(unscaled))
+		return jsontree.Errorf("a big-decimal of %d bytes is too long to print", len(unscaled))
 	default:
 		d.emit(`"` + javanum.BigDecimal(formatDecimal(unscaled, 0)+"e"+strconv.FormatInt(-scale, 10)) + `"`)
 	}

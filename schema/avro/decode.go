@@ -19,20 +19,20 @@ import (
 // names can make the JSON far larger than the record. These bounds tie the work to the record's
 // size.
 const (
-	freeValues    = 4096
+	baseValues    = 4096
 	valuesPerByte = 32
-	freeJSONBytes = 64 << 20
+	baseJSONBytes = 64 << 20
 	jsonPerByte   = 8
 )
 
-type fault = *jsontree.Fault
+type fieldError = *jsontree.FieldError
 
 // Decode prints Avro's JSON encoding, with two changes that Encode accepts: a decimal is a string
 // such as "1.50", and a union's value is not wrapped in its branch name unless it would be
 // ambiguous.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) { return s.decode(p, false) }
 
-// DecodeTimes implements schema.Timed. It treats a local timestamp as UTC.
+// DecodeTimes implements schema.TimeDecoder. It treats a local timestamp as UTC.
 func (s *parsed) DecodeTimes(p schema.Payload) ([]byte, error) { return s.decode(p, true) }
 
 func (s *parsed) decode(p schema.Payload, times bool) ([]byte, error) {
@@ -60,7 +60,7 @@ type decoder struct {
 }
 
 func (d *decoder) run(root *node, in []byte) error {
-	d.in, d.values, d.maxOut = in, freeValues+valuesPerByte*len(in), freeJSONBytes+jsonPerByte*len(in)
+	d.in, d.values, d.maxOut = in, baseValues+valuesPerByte*len(in), baseJSONBytes+jsonPerByte*len(in)
 	if f := d.value(root); f != nil {
 		return f.Err()
 	}
@@ -76,12 +76,12 @@ func (d *decoder) emit(s string) {
 	}
 }
 
-func (d *decoder) value(n *node) (f fault) {
+func (d *decoder) value(n *node) (f fieldError) {
 	if d.values--; d.values < 0 || len(d.out) > d.maxOut {
-		return jsontree.Faultf("the record expands to too many values relative to its encoded size")
+		return jsontree.Errorf("the record expands to too many values relative to its encoded size")
 	}
 	if d.depth++; d.depth > jsontree.MaxRecordDepth {
-		return jsontree.Faultf("the record is nested deeper than %d levels", jsontree.MaxRecordDepth)
+		return jsontree.Errorf("the record is nested deeper than %d levels", jsontree.MaxRecordDepth)
 	}
 	switch n.kind {
 	case kindNull:
@@ -118,20 +118,20 @@ func (d *decoder) value(n *node) (f fault) {
 	return f
 }
 
-func (d *decoder) long() (int64, fault) {
+func (d *decoder) long() (int64, fieldError) {
 	v, n := binary.Varint(d.in)
 	if n == 0 {
-		return 0, jsontree.Faultf("unexpected end of record")
+		return 0, jsontree.Errorf("unexpected end of record")
 	} else if n < 0 {
-		return 0, jsontree.Faultf("a number is larger than 64 bits")
+		return 0, jsontree.Errorf("a number is larger than 64 bits")
 	}
 	d.in = d.in[n:]
 	return v, nil
 }
 
-func (d *decoder) take(n int64) ([]byte, fault) {
+func (d *decoder) take(n int64) ([]byte, fieldError) {
 	if n < 0 || n > int64(len(d.in)) {
-		return nil, jsontree.Faultf("the value requires %d bytes, but only %d remain", n, len(d.in))
+		return nil, jsontree.Errorf("the value requires %d bytes, but only %d remain", n, len(d.in))
 	}
 	b := d.in[:n]
 	d.in = d.in[n:]
@@ -139,43 +139,43 @@ func (d *decoder) take(n int64) ([]byte, fault) {
 }
 
 // lengthPrefixed reads a length, and then that many bytes.
-func (d *decoder) lengthPrefixed(isText bool) ([]byte, fault) {
+func (d *decoder) lengthPrefixed(isText bool) ([]byte, fieldError) {
 	n, f := d.long()
 	if f != nil {
 		return nil, f
 	}
 	b, f := d.take(n)
 	if isText && !utf8.Valid(b) {
-		return nil, jsontree.Faultf("the string is not valid UTF-8")
+		return nil, jsontree.Errorf("the string is not valid UTF-8")
 	}
 	return b, f
 }
 
 // readIndex reads the index of a symbol or a branch.
-func (d *decoder) readIndex(n *node, count int) (int, fault) {
+func (d *decoder) readIndex(n *node, count int) (int, fieldError) {
 	i, f := d.long()
 	if f == nil && (i < 0 || i >= int64(count)) {
-		f = jsontree.Faultf("the %s has no entry with index %d", n, i)
+		f = jsontree.Errorf("the %s has no entry with index %d", n, i)
 	}
 	return int(i), f
 }
 
-func (d *decoder) boolean() fault {
+func (d *decoder) boolean() fieldError {
 	b, f := d.take(1)
 	if f != nil {
 		return f
 	}
 	if b[0] > 1 {
-		return jsontree.Faultf("a boolean must be 0 or 1, not %d", b[0])
+		return jsontree.Errorf("a boolean must be 0 or 1, not %d", b[0])
 	}
 	d.emit(strconv.FormatBool(b[0] == 1))
 	return nil
 }
 
-func (d *decoder) integer(n *node) fault {
+func (d *decoder) integer(n *node) fieldError {
 	v, f := d.long()
 	if n.kind == kindInt && int64(int32(v)) != v {
-		return jsontree.Faultf("%d is out of range for int", v)
+		return jsontree.Errorf("%d is out of range for int", v)
 	}
 	if d.times && n.logical != "" {
 		d.out = appendTime(d.out, n, v)
@@ -207,7 +207,7 @@ func appendTime(out []byte, n *node, v int64) []byte {
 	return append(t.UTC().AppendFormat(append(out, '"'), time.RFC3339Nano), '"')
 }
 
-func (d *decoder) float(bits int) fault {
+func (d *decoder) float(bits int) fieldError {
 	b, f := d.take(int64(bits / 8))
 	if f != nil || !d.print {
 		return f
@@ -231,7 +231,7 @@ func (d *decoder) float(bits int) fault {
 	return nil
 }
 
-func (d *decoder) text(n *node) (f fault) {
+func (d *decoder) text(n *node) (f fieldError) {
 	var b []byte
 	if n.kind == kindFixed {
 		b, f = d.take(int64(n.size))
@@ -240,7 +240,7 @@ func (d *decoder) text(n *node) (f fault) {
 	}
 	switch {
 	case n.precision > 0 && len(b) > maxPrecision:
-		return jsontree.Faultf("a decimal with precision %d cannot be %d bytes long", n.precision, len(b))
+		return jsontree.Errorf("a decimal with precision %d cannot be %d bytes long", n.precision, len(b))
 	case f == nil && n.isBigDecimal():
 		return d.bigDecimal(b)
 	case f != nil || !d.print:
@@ -268,7 +268,7 @@ func appendLatin1(out, b []byte) []byte {
 	return append(out, '"')
 }
 
-func (d *decoder) record(n *node) fault {
+func (d *decoder) record(n *node) fieldError {
 	d.emit("{")
 	for i := range n.fields {
 		field := &n.fields[i]
@@ -276,7 +276,7 @@ func (d *decoder) record(n *node) fault {
 			d.out = jsontree.AppendName(d.out, field.name)
 		}
 		if f := d.value(field.typ); f != nil {
-			return f.In(field.name)
+			return f.InField(field.name)
 		}
 	}
 	d.emit("}")
@@ -284,7 +284,7 @@ func (d *decoder) record(n *node) fault {
 }
 
 // arrayOrMap reads an array or a map. A negative count is followed by the size of its block.
-func (d *decoder) arrayOrMap(n *node) fault {
+func (d *decoder) arrayOrMap(n *node) fieldError {
 	for index := 0; ; {
 		count, f := d.long()
 		if f != nil || count == 0 {
@@ -296,7 +296,7 @@ func (d *decoder) arrayOrMap(n *node) fault {
 				return f
 			}
 			if count = -count; count < 0 || size < 0 {
-				return jsontree.Faultf("a block of the %s has an invalid count or size", n)
+				return jsontree.Errorf("a block of the %s has an invalid count or size", n)
 			}
 		}
 		before := len(d.in)
@@ -306,18 +306,18 @@ func (d *decoder) arrayOrMap(n *node) fault {
 			}
 		}
 		if read := int64(before - len(d.in)); size >= 0 && size != read {
-			return jsontree.Faultf("a block of the %s declares %d bytes but contains %d", n, size, read)
+			return jsontree.Errorf("a block of the %s declares %d bytes but contains %d", n, size, read)
 		}
 	}
 }
 
-func (d *decoder) item(n *node, index int) fault {
+func (d *decoder) item(n *node, index int) fieldError {
 	if n.kind == kindArray {
 		if index > 0 {
 			d.emit(",")
 		}
 		if f := d.value(n.item); f != nil {
-			return f.At(index)
+			return f.AtIndex(index)
 		}
 		return nil
 	}
@@ -329,12 +329,12 @@ func (d *decoder) item(n *node, index int) fault {
 		d.out = jsontree.AppendName(d.out, string(key))
 	}
 	if f := d.value(n.item); f != nil {
-		return f.In(string(key))
+		return f.InField(string(key))
 	}
 	return nil
 }
 
-func (d *decoder) union(n *node) fault {
+func (d *decoder) union(n *node) fieldError {
 	i, f := d.readIndex(n, len(n.branches))
 	if f != nil {
 		return f
@@ -353,10 +353,10 @@ func (d *decoder) union(n *node) fault {
 // another branch of the union n.
 func (n *node) isAmbiguous(branch *node, json []byte) bool {
 	switch shape := branch.jsonKind(); {
-	case n.shapes[shape] > 1:
+	case n.branchesByKind[shape] > 1:
 		return true
 	case branch.kind == kindFloat || branch.kind == kindDouble:
-		return json[0] == '"' && n.shapes[jsontree.String] > 0 // "NaN"
+		return json[0] == '"' && n.branchesByKind[jsontree.String] > 0 // "NaN"
 	case branch.kind == kindMap || len(branch.fields) == 1:
 		first, _, _ := bytes.Cut(json[2:], []byte(`"`))
 		_, namesBranch := n.index[string(first)]

@@ -17,14 +17,14 @@ import (
 // a number, and a date or a timestamp as RFC 3339 text. A field that is left out gets its default.
 func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) { return s.encode(json, false) }
 
-// EncodeStandard implements schema.Standard: text for a decimal is its bytes, so "12" is 0x3132.
+// EncodeStandard implements schema.StandardEncoder: text for a decimal is its bytes, so "12" is 0x3132.
 func (s *parsed) EncodeStandard(json []byte) (schema.Payload, error) { return s.encode(json, true) }
 
 func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
-	if _, err := schema.CheckValues(json); err != nil {
+	if _, err := schema.CheckValueCount(json); err != nil {
 		return schema.Payload{}, err
 	}
-	v, err := jsontree.ParseWhole(json)
+	v, err := jsontree.ParseStrict(json)
 	if err != nil {
 		return schema.Payload{}, err
 	}
@@ -66,14 +66,14 @@ func (e *encoder) lengthPrefixed(b []byte) {
 	e.out = append(e.out, b...)
 }
 
-func (e *encoder) value(n *node, v *jsontree.Value) fault {
+func (e *encoder) value(n *node, v *jsontree.Value) fieldError {
 	e.steps -= 1 + len(v.Text)/16 + len(n.fields)/16
 	if e.steps < 0 || e.depth >= jsontree.MaxRecordDepth {
 		e.steps = -1
-		return jsontree.Faultf("the value is too complex to encode")
+		return jsontree.Errorf("the value is too complex to encode")
 	}
 	if !e.fits(n, v) {
-		return jsontree.Faultf("%s is not a valid value for type %s", v.Brief(), n)
+		return jsontree.Errorf("%s is not a valid value for type %s", v.Summary(), n)
 	}
 	e.depth++
 	defer func() { e.depth-- }()
@@ -94,8 +94,8 @@ func (e *encoder) value(n *node, v *jsontree.Value) fault {
 	case kindEnum:
 		i, ok := n.index[v.Text]
 		if !ok && e.mode != checkDefault {
-			return jsontree.Faultf("%s is not a symbol of the %s (%s)", v.Brief(), n,
-				jsontree.Clip(strings.Join(n.symbols[:min(len(n.symbols), 60)], ", ")))
+			return jsontree.Errorf("%s is not a symbol of the %s (%s)", v.Summary(), n,
+				jsontree.Truncate(strings.Join(n.symbols[:min(len(n.symbols), 60)], ", ")))
 		}
 		e.long(int64(i))
 	case kindRecord:
@@ -138,45 +138,45 @@ func (n *node) timeUnit() time.Duration {
 	return 0
 }
 
-func (e *encoder) integer(n *node, v *jsontree.Value) fault {
+func (e *encoder) integer(n *node, v *jsontree.Value) fieldError {
 	if v.Kind == jsontree.String {
 		return e.time(n, v)
 	}
 	i, ok := v.Decimal().Scaled(0, 19)
 	if !ok || !i.IsInt64() || n.kind == kindInt && int64(int32(i.Int64())) != i.Int64() {
-		return jsontree.Faultf("%s is not a valid value for type %s", v.Brief(), n)
+		return jsontree.Errorf("%s is not a valid value for type %s", v.Summary(), n)
 	}
 	e.long(i.Int64())
 	return nil
 }
 
-func (e *encoder) time(n *node, v *jsontree.Value) fault {
+func (e *encoder) time(n *node, v *jsontree.Value) fieldError {
 	unit, example := n.timeUnit(), "2006-01-02T15:04:05Z"
 	if unit == day {
 		example = time.DateOnly
 	}
 	t, exact, err := v.Time()
 	if err != nil {
-		return jsontree.Faultf("a %s must be a number or a string such as %q, not %s", n.logical, example, v.Brief())
+		return jsontree.Errorf("a %s must be a number or a string such as %q, not %s", n.logical, example, v.Summary())
 	}
 	count := big.NewInt(t.Unix())
 	count.Mul(count, big.NewInt(int64(time.Second))).Add(count, big.NewInt(int64(t.Nanosecond())))
 	_, rest := count.QuoRem(count, big.NewInt(int64(unit)), new(big.Int))
 	if !exact || rest.Sign() != 0 || !count.IsInt64() {
-		return jsontree.Faultf("a %s cannot represent %s exactly", n.logical, v.Brief())
+		return jsontree.Errorf("a %s cannot represent %s exactly", n.logical, v.Summary())
 	}
 	e.long(count.Int64())
 	return nil
 }
 
-func (e *encoder) float(n *node, v *jsontree.Value) fault {
+func (e *encoder) float(n *node, v *jsontree.Value) fieldError {
 	bits := 64
 	if n.kind == kindFloat {
 		bits = 32
 	}
 	f, err := strconv.ParseFloat(v.Text, bits)
 	if err != nil && (e.mode == userValue || !math.IsInf(f, 0)) {
-		return jsontree.Faultf("%s is not a valid value for type %s", v.Brief(), n)
+		return jsontree.Errorf("%s is not a valid value for type %s", v.Summary(), n)
 	}
 	if bits == 32 {
 		e.out = binary.LittleEndian.AppendUint32(e.out, math.Float32bits(float32(f)))
@@ -186,7 +186,7 @@ func (e *encoder) float(n *node, v *jsontree.Value) fault {
 	return nil
 }
 
-func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
+func (e *encoder) bytes(n *node, v *jsontree.Value) (f fieldError) {
 	var b []byte
 	switch {
 	case e.mode == checkDefault:
@@ -204,62 +204,62 @@ func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
 	case n.kind == kindBytes:
 		e.lengthPrefixed(b)
 	case len(b) != n.size:
-		return jsontree.Faultf("type %s has %d bytes, but the value %s encodes to %d", n, n.size, v.Brief(), len(b))
+		return jsontree.Errorf("type %s has %d bytes, but the value %s encodes to %d", n, n.size, v.Summary(), len(b))
 	default:
 		e.out = append(e.out, b...)
 	}
 	return nil
 }
 
-func latin1(s string) ([]byte, fault) {
+func latin1(s string) ([]byte, fieldError) {
 	b := make([]byte, 0, len(s))
 	for _, r := range s {
 		if r > 0xff {
-			return nil, jsontree.Faultf(`bytes must be written as characters from \u0000 to \u00ff, but %q is outside that range`, r)
+			return nil, jsontree.Errorf(`bytes must be written as characters from \u0000 to \u00ff, but %q is outside that range`, r)
 		}
 		b = append(b, byte(r))
 	}
 	return b, nil
 }
 
-func (e *encoder) record(n *node, v *jsontree.Value) fault {
+func (e *encoder) record(n *node, v *jsontree.Value) fieldError {
 	given := make([]*jsontree.Value, len(n.fields))
 	e.steps -= len(v.Items) / 4
 	for i := range v.Items {
 		if at, ok := n.index[v.Items[i].Name]; ok {
 			given[at] = &v.Items[i]
 		} else if e.mode == userValue {
-			return jsontree.Faultf("the %s has no such field", n).In(v.Items[i].Name)
+			return jsontree.Errorf("the %s has no such field", n).InField(v.Items[i].Name)
 		}
 	}
 	for i := range n.fields {
 		if f := e.field(&n.fields[i], given[i]); f != nil {
-			return f.In(n.fields[i].name)
+			return f.InField(n.fields[i].name)
 		}
 	}
 	return nil
 }
 
-func (e *encoder) field(f *field, v *jsontree.Value) fault {
+func (e *encoder) field(f *field, v *jsontree.Value) fieldError {
 	switch {
 	case v != nil:
 		return e.value(f.typ, v)
-	case f.fallback == nil:
-		return jsontree.Faultf("the field is missing and has no default")
+	case f.defaultValue == nil:
+		return jsontree.Errorf("the field is missing and has no default")
 	case e.mode == checkDefault:
 		return nil
 	}
 	outer := e.mode
 	e.mode = useDefault
-	bad := e.value(f.typ, f.fallback)
+	bad := e.value(f.typ, f.defaultValue)
 	e.mode = outer
 	if bad != nil && outer == userValue {
-		return jsontree.Faultf("the field is missing and its default cannot be used: %v", bad.Err())
+		return jsontree.Errorf("the field is missing and its default cannot be used: %v", bad.Err())
 	}
 	return bad
 }
 
-func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
+func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fieldError {
 	if len(v.Items) > 0 {
 		e.long(int64(len(v.Items)))
 	}
@@ -269,9 +269,9 @@ func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
 			e.lengthPrefixed([]byte(item.Name))
 		}
 		if f := e.value(n.item, item); f != nil && n.kind == kindMap {
-			return f.In(item.Name)
+			return f.InField(item.Name)
 		} else if f != nil {
-			return f.At(i)
+			return f.AtIndex(i)
 		}
 	}
 	e.long(0)
@@ -281,14 +281,14 @@ func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
 // union encodes v as a union. It uses the branch that v names, or else the best-ranked branch that
 // can hold v. Two such branches are a fault, unless both are plain numbers: the choice then changes
 // no value. A default takes the first.
-func (e *encoder) union(n *node, v *jsontree.Value) fault {
-	var faults []fault
+func (e *encoder) union(n *node, v *jsontree.Value) fieldError {
+	var fieldErrs []fieldError
 	try := func(i int, v *jsontree.Value) bool {
 		start := len(e.out)
 		e.long(int64(i))
 		f := e.value(n.branches[i], v)
 		if f != nil {
-			e.out, faults = e.out[:start], append(faults, f)
+			e.out, fieldErrs = e.out[:start], append(fieldErrs, f)
 		}
 		return f == nil
 	}
@@ -308,22 +308,22 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 				chosen = branch
 			default:
 				e.ambiguous = true
-				return jsontree.Faultf("%s matches both %s and %s; specify the union branch, as in {%[2]q: ...}",
-					v.Brief(), chosen.branchName(), branch.branchName())
+				return jsontree.Errorf("%s matches both %s and %s; specify the union branch, as in {%[2]q: ...}",
+					v.Summary(), chosen.branchName(), branch.branchName())
 			}
 		}
 	}
 	switch {
 	case e.steps < 0:
-		return jsontree.Faultf("the value is too complex to encode")
+		return jsontree.Errorf("the value is too complex to encode")
 	case e.ambiguous:
-		return faults[len(faults)-1]
+		return fieldErrs[len(fieldErrs)-1]
 	case chosen != nil:
 		return nil
-	case len(faults) == 0:
-		return jsontree.Faultf("%s is not a valid value for type %s", v.Brief(), n)
+	case len(fieldErrs) == 0:
+		return jsontree.Errorf("%s is not a valid value for type %s", v.Summary(), n)
 	}
-	return slices.MaxFunc(faults, func(a, b fault) int { return a.Depth() - b.Depth() })
+	return slices.MaxFunc(fieldErrs, func(a, b fieldError) int { return a.Depth() - b.Depth() })
 }
 
 func (n *node) isPlainNumber() bool { return n.jsonKind() == jsontree.Number && n.logical == "" }
@@ -361,7 +361,7 @@ func (e *encoder) rankBranch(union *node, i int, v *jsontree.Value) int {
 	switch {
 	case err != nil || !printsAsGiven(-1):
 		return rounded
-	case union.shapes[jsontree.Number] > 1 && !printsAsGiven(allDigits):
+	case union.branchesByKind[jsontree.Number] > 1 && !printsAsGiven(allDigits):
 		return near
 	}
 	return rankUsual

@@ -30,9 +30,9 @@ type parser struct {
 	previous   *parsed
 
 	// These can be checked only once all names are defined.
-	early   []*node // named types that were used before their definition
-	unions  []*node
-	records []*node // whose defaults are to be checked
+	forwardRefs []*node // named types that were used before their definition
+	unions      []*node
+	records     []*node // whose defaults are to be checked
 }
 
 func (p *parser) document(text string) (*node, error) {
@@ -82,7 +82,7 @@ func (p *parser) parse(v *jsontree.Value, space string) (*node, error) {
 	case jsontree.Object:
 		return p.object(v, space)
 	}
-	return nil, fmt.Errorf("a type must be a name, an object or an array, not %s", v.Brief())
+	return nil, fmt.Errorf("a type must be a name, an object or an array, not %s", v.Summary())
 }
 
 // lookUpType returns the type of a name. A name without a dot is looked up in the namespace space,
@@ -102,7 +102,7 @@ func (p *parser) lookUpType(text, space string) (*node, error) {
 		return n, nil
 	}
 	n := &node{name: full}
-	p.names[full], p.early = n, append(p.early, n)
+	p.names[full], p.forwardRefs = n, append(p.forwardRefs, n)
 	return n, nil
 }
 
@@ -149,7 +149,7 @@ func (p *parser) union(v *jsontree.Value, space string) (*node, error) {
 }
 
 func (p *parser) object(v *jsontree.Value, space string) (*node, error) {
-	typ, ok := v.Str("type")
+	typ, ok := v.GetString("type")
 	if !ok {
 		return nil, errors.New(`a type object must have a "type" attribute that is a string`)
 	}
@@ -197,7 +197,7 @@ func withoutKeys(members []jsontree.Value, reserved ...string) (rest []jsontree.
 // readLogicalType reads a type's logicalType. It ignores an invalid one, as the specification
 // demands.
 func (n *node) readLogicalType(v *jsontree.Value) {
-	n.logical, _ = v.Str("logicalType")
+	n.logical, _ = v.GetString("logicalType")
 	if n.logical != "decimal" || n.kind != kindBytes && n.kind != kindFixed {
 		return
 	}
@@ -258,11 +258,11 @@ func (p *parser) defineNamedType(n *node, v *jsontree.Value, space string) (*nod
 }
 
 func (p *parser) readNameAndAliases(n *node, v *jsontree.Value, space string) error {
-	text, ok := v.Str("name")
+	text, ok := v.GetString("name")
 	if !ok {
 		return fmt.Errorf(`type %s requires a "name"`, n.kind)
 	}
-	if own, ok := v.Str("namespace"); ok {
+	if own, ok := v.GetString("namespace"); ok {
 		space = own
 	}
 	var err error
@@ -314,7 +314,7 @@ func (p *parser) record(n *node, v *jsontree.Value) error {
 	n.fields, n.index = make([]field, len(fields.Items)), make(map[string]int, len(fields.Items))
 	for i := range fields.Items {
 		f, ok := &n.fields[i], false
-		if f.name, ok = fields.Items[i].Str("name"); !ok {
+		if f.name, ok = fields.Items[i].GetString("name"); !ok {
 			return fmt.Errorf(`field %d requires a "name"`, i+1)
 		}
 		if _, twice := n.index[f.name]; twice {
@@ -335,7 +335,7 @@ func (p *parser) record(n *node, v *jsontree.Value) error {
 }
 
 func (p *parser) field(f *field, v *jsontree.Value, space string) (err error) {
-	f.doc, f.fallback = docOf(v), v.Get("default")
+	f.doc, f.defaultValue = docOf(v), v.Get("default")
 	f.props = withoutKeys(v.Items, "name", "type", "doc", "default", "order", "aliases")
 	if order := v.Get("order"); order != nil && !strings.EqualFold(order.Text, "ascending") {
 		if f.order = strings.ToLower(order.Text); f.order != "descending" && f.order != "ignore" {
@@ -371,8 +371,8 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 			return err
 		}
 	}
-	if symbol, ok := v.Str("default"); ok {
-		n.fallback = v.Get("default")
+	if symbol, ok := v.GetString("default"); ok {
+		n.defaultValue = v.Get("default")
 		if _, known := n.index[symbol]; !known && p.isNew {
 			return fmt.Errorf("invalid enum: the default %s is not one of its symbols", jsontree.Quote(symbol))
 		}
@@ -396,24 +396,24 @@ func sameTypeReference(a, b *node) bool {
 }
 
 func (p *parser) finish() error {
-	for _, n := range p.early {
+	for _, n := range p.forwardRefs {
 		if n.kind == "" {
 			return fmt.Errorf("type %s is not defined in this schema or its references", jsontree.Quote(n.branchName()))
 		}
 	}
 	for _, u := range p.unions {
 		for _, branch := range u.branches {
-			u.shapes[branch.jsonKind()]++
+			u.branchesByKind[branch.jsonKind()]++
 		}
 	}
 	e := encoder{mode: checkDefault, steps: schema.MaxSteps}
 	for _, n := range p.records {
 		for _, f := range n.fields {
-			if f.fallback == nil {
+			if f.defaultValue == nil {
 				continue
 			}
-			if fault := e.value(f.typ, f.fallback); fault != nil && !p.toleratesDefault(&e, n, &f) {
-				return fmt.Errorf("%s: the default of field %q is invalid: %w", n, f.name, fault.Err())
+			if fieldErr := e.value(f.typ, f.defaultValue); fieldErr != nil && !p.toleratesDefault(&e, n, &f) {
+				return fmt.Errorf("%s: the default of field %q is invalid: %w", n, f.name, fieldErr.Err())
 			}
 		}
 	}
@@ -422,8 +422,8 @@ func (p *parser) finish() error {
 
 // toleratesDefault reports whether a record's field may keep its invalid default.
 func (p *parser) toleratesDefault(e *encoder, record *node, f *field) bool {
-	if f.hasTextForFloat() {
-		_, ok := javaDouble(f.fallback.Text)
+	if f.hasStringFloatDefault() {
+		_, ok := javaDouble(f.defaultValue.Text)
 		return ok // else no Java client could parse the schema
 	}
 	if p.lax || p.previous == nil {
@@ -434,10 +434,10 @@ func (p *parser) toleratesDefault(e *encoder, record *node, f *field) bool {
 		return false
 	}
 	i, ok := was.index[f.name]
-	if !ok || was.fields[i].fallback == nil {
+	if !ok || was.fields[i].defaultValue == nil {
 		return false
 	}
 	old := &was.fields[i]
-	return bytes.Equal(old.fallback.Append(nil, jsontree.Canonical), f.fallback.Append(nil, jsontree.Canonical)) &&
-		e.value(old.typ, old.fallback) != nil && e.steps >= 0
+	return bytes.Equal(old.defaultValue.Append(nil, jsontree.Canonical), f.defaultValue.Append(nil, jsontree.Canonical)) &&
+		e.value(old.typ, old.defaultValue) != nil && e.steps >= 0
 }

@@ -12,7 +12,7 @@ import (
 type printer struct {
 	out     []byte
 	style   jsontree.Style
-	reprint reprint
+	rewrite rewriteLevel
 	expand  bool // define the types of references too
 	names   map[name]*node
 	defined map[*node]bool
@@ -33,7 +33,7 @@ func (p *printer) node(n *node, space string) {
 	case n.kind == kindUnion:
 		p.out = append(p.out, '[')
 		for _, branch := range n.branches {
-			p.out = jsontree.Comma(p.out)
+			p.out = jsontree.AppendComma(p.out)
 			p.node(branch, space)
 		}
 		p.out = append(p.out, ']')
@@ -46,7 +46,7 @@ func (p *printer) node(n *node, space string) {
 			p.out = jsontree.AppendName(p.out, n.itemKey())
 			p.node(n.item, space)
 		}
-		p.out = append(jsontree.AppendMembers(p.out, p.reprint.properties(n.props), p.style), '}')
+		p.out = append(jsontree.AppendMembers(p.out, p.rewrite.properties(n.props), p.style), '}')
 	}
 }
 
@@ -63,16 +63,16 @@ func (p *printer) shortestName(n name, space string) string {
 
 func (p *printer) printNamedType(n *node, space string) {
 	p.defined[n], p.out = true, append(p.out, '{')
-	if n.isError && p.reprint < byNormalizing {
+	if n.isError && p.rewrite < rewriteNormalize {
 		p.text("type", "error")
 	} else {
 		p.text("type", string(n.kind))
 	}
 	p.text("name", n.name.short)
-	if n.name.space != space && (n.name.space != "" || p.reprint < withLosses) {
+	if n.name.space != space && (n.name.space != "" || p.rewrite < rewriteLossy) {
 		p.text("namespace", n.name.space)
 	}
-	if n.doc != nil && (n.doc.Text != "" || p.reprint < byNormalizing) {
+	if n.doc != nil && (n.doc.Text != "" || p.rewrite < rewriteNormalize) {
 		p.value("doc", n.doc)
 	}
 	switch n.kind {
@@ -84,15 +84,15 @@ func (p *printer) printNamedType(n *node, space string) {
 		p.out = append(p.out, ']')
 	case kindEnum:
 		p.list("symbols", n.symbols)
-		p.value("default", n.fallback)
+		p.value("default", n.defaultValue)
 	default:
 		p.out = strconv.AppendInt(jsontree.AppendName(p.out, "size"), int64(n.size), 10)
 	}
-	p.out = jsontree.AppendMembers(p.out, p.reprint.properties(n.props), p.style)
+	p.out = jsontree.AppendMembers(p.out, p.rewrite.properties(n.props), p.style)
 	aliases := make([]string, len(n.aliases))
 	for i, alias := range n.aliases {
 		aliases[i] = alias.short
-		if alias.space != n.name.space && (alias.space != "" || p.reprint < byJava) {
+		if alias.space != n.name.space && (alias.space != "" || p.rewrite < rewriteJava) {
 			aliases[i] = alias.space + "." + alias.short
 		}
 	}
@@ -101,17 +101,17 @@ func (p *printer) printNamedType(n *node, space string) {
 }
 
 func (p *printer) field(f *field, space string) {
-	p.out = append(jsontree.Comma(p.out), '{')
+	p.out = append(jsontree.AppendComma(p.out), '{')
 	p.text("name", f.name)
 	p.out = jsontree.AppendName(p.out, "type")
 	p.node(f.typ, space)
 	p.value("doc", f.doc)
-	p.value("default", p.reprint.fieldDefault(f))
+	p.value("default", p.rewrite.fieldDefault(f))
 	if f.order != "" {
 		p.text("order", f.order)
 	}
 	p.aliases(f.aliases)
-	p.out = append(jsontree.AppendMembers(p.out, p.reprint.properties(f.props), p.style), '}')
+	p.out = append(jsontree.AppendMembers(p.out, p.rewrite.properties(f.props), p.style), '}')
 }
 
 func (p *printer) aliases(aliases []string) {
@@ -136,7 +136,7 @@ func (p *printer) value(key string, v *jsontree.Value) {
 func (p *printer) list(key string, items []string) {
 	p.out = append(jsontree.AppendName(p.out, key), '[')
 	for _, item := range items {
-		p.out = jsontree.AppendString(jsontree.Comma(p.out), item)
+		p.out = jsontree.AppendString(jsontree.AppendComma(p.out), item)
 	}
 	p.out = append(p.out, ']')
 }

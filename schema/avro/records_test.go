@@ -19,7 +19,7 @@ const (
 	texts = "{'type':'map','values':'string'}"
 )
 
-var everything = record("x.All",
+var allTypesSchema = record("x.All",
 	member("id", "'long'"), member("ok", "'boolean'"), member("price", price),
 	member("state", "{'type':'enum','name':'State','symbols':['NEW','DONE']}"),
 	member("any", "{'type':'array','items':['null','int','double','string','bytes','State',"+texts+",'All']}"),
@@ -159,7 +159,7 @@ func TestADecimalGivenAsBytesMustBeOne(t *testing.T) {
 		{exact, `'\u0002\u0001\u0000'`, ""},
 		{exact, "'1.50'", "not a valid big-decimal"},
 	} {
-		_, err := parse(t, c[0]).(schema.Standard).EncodeStandard([]byte(quoted(c[1])))
+		_, err := parse(t, c[0]).(schema.StandardEncoder).EncodeStandard([]byte(quoted(c[1])))
 		if c[2] != "" {
 			wantError(t, c[1], err, c[2])
 		} else if err != nil {
@@ -186,7 +186,7 @@ func TestBadBytesAreRefusedQuickly(t *testing.T) {
 		{"{'type':'array','items':'null'}", huge + "\x00", "too many values"},
 		{"{'type':'array','items':'int'}", "\x01\x04\x02\x00", "declares 2 bytes but contains 1"},
 		{texts, huge, "unexpected end of record"},
-		{doubling(60, "'null'"), "\x78", "too many values"},
+		{exponentialSchema(60, "'null'"), "\x78", "too many values"},
 		{record("R", member("r", "'R'")), "", "nested deeper"},
 	} {
 		s, p := parse(t, c[0]), schema.Payload{Bytes: []byte(c[1])}
@@ -204,7 +204,7 @@ const sample = "{'id':1,'ok':true,'price':'1.50','state':'NEW','ratio':0.5,'mac'
 	"'any':[null,{'int':1},{'string':'x'},{'map':{'k':'v'}}]}"
 
 func TestValidateDoesNotAllocate(t *testing.T) {
-	s := parse(t, everything)
+	s := parse(t, allTypesSchema)
 	p, err := s.Encode([]byte(quoted(sample)), "")
 	if allocs := testing.AllocsPerRun(10, func() { err = s.Validate(p) }); allocs > 0 || err != nil {
 		t.Fatalf("%v allocations, %v", allocs, err)
@@ -242,7 +242,7 @@ func drawAll(t *rapid.T, depth int) map[string]any {
 
 // An Avro record comes back from its JSON byte for byte; a decimal is never rounded.
 func TestBytesOfAnotherLibraryComeBackExactly(t *testing.T) {
-	s, other := parse(t, everything), twmb.MustParse(quoted(everything))
+	s, other := parse(t, allTypesSchema), twmb.MustParse(quoted(allTypesSchema))
 	rapid.Check(t, func(t *rapid.T) {
 		want, err := other.Encode(drawAll(t, 2))
 		if err != nil {
@@ -280,7 +280,7 @@ func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	s := parse(f, everything)
+	s := parse(f, allTypesSchema)
 	seed, err := s.Encode([]byte(quoted(sample)), "")
 	if err != nil {
 		f.Fatal(err)

@@ -10,48 +10,48 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// reprint says how many of the changes of Confluent's registry a printer makes. That registry
+// rewriteLevel says how many of the changes of Confluent's registry a printer makes. That registry
 // stores its own print of a schema, and clients still send the original. Each includes the earlier.
-type reprint uint8
+type rewriteLevel uint8
 
 const (
-	unchanged reprint = iota
-	// byJava reads fractions as doubles, and prints an alias without a namespace as a short name.
-	byJava
-	// byNormalizing drops a type's empty doc, turns an error into a record, and converts a default
+	rewriteNone rewriteLevel = iota
+	// rewriteJava reads fractions as doubles, and prints an alias without a namespace as a short name.
+	rewriteJava
+	// rewriteNormalize drops a type's empty doc, turns an error into a record, and converts a default
 	// to its field's type.
-	byNormalizing
-	// withLosses drops empty namespaces, and the defaults that cannot be converted.
-	withLosses
+	rewriteNormalize
+	// rewriteLossy drops empty namespaces, and the defaults that cannot be converted.
+	rewriteLossy
 )
 
 // fieldDefault returns the default to print, or nil.
-func (r reprint) fieldDefault(f *field) *jsontree.Value {
-	if f.fallback == nil || r == unchanged {
-		return f.fallback
+func (r rewriteLevel) fieldDefault(f *field) *jsontree.Value {
+	if f.defaultValue == nil || r == rewriteNone {
+		return f.defaultValue
 	}
-	v := *f.fallback
-	if f.hasTextForFloat() {
+	v := *f.defaultValue
+	if f.hasStringFloatDefault() {
 		v = rounded(v, 64)
-	} else if r == withLosses && !converts(&v, f.typ.firstBranch()) {
+	} else if r == rewriteLossy && !javaCanConvert(&v, f.typ.firstBranch()) {
 		return nil
 	}
-	if r == byJava {
-		return new(reprinted(v, &node{}))
+	if r == rewriteJava {
+		return new(asJavaValue(v, &node{}))
 	}
-	return new(reprinted(v, f.typ))
+	return new(asJavaValue(v, f.typ))
 }
 
-func (r reprint) properties(props []jsontree.Value) []jsontree.Value {
-	if r == unchanged {
+func (r rewriteLevel) properties(props []jsontree.Value) []jsontree.Value {
+	if r == rewriteNone {
 		return props
 	}
-	return reprinted(jsontree.Value{Items: props}, &node{}).Items
+	return asJavaValue(jsontree.Value{Items: props}, &node{}).Items
 }
 
-// hasTextForFloat reports whether Java reads the default as a number already when it parses.
-func (f *field) hasTextForFloat() bool {
-	return f.fallback.Kind == jsontree.String && f.typ.isFloating()
+// hasStringFloatDefault reports whether Java reads the default as a number already when it parses.
+func (f *field) hasStringFloatDefault() bool {
+	return f.defaultValue.Kind == jsontree.String && f.typ.isFloating()
 }
 
 func (n *node) isFloating() bool { return n.kind == kindFloat || n.kind == kindDouble }
@@ -68,8 +68,8 @@ func isFraction(v *jsontree.Value) bool {
 	return v.Kind == jsontree.Number && strings.ContainsAny(v.Text, ".eE")
 }
 
-// converts reports whether Java can convert a default. It checks only numbers and strings.
-func converts(v *jsontree.Value, n *node) bool {
+// javaCanConvert reports whether Java can convert a default. It checks only numbers and strings.
+func javaCanConvert(v *jsontree.Value, n *node) bool {
 	switch {
 	case isFraction(v):
 		return n.isFloating()
@@ -80,8 +80,8 @@ func converts(v *jsontree.Value, n *node) bool {
 	return v.Kind != jsontree.String || n.jsonKind() == v.Kind
 }
 
-// reprinted returns a copy of v as Java holds a value of the type n. An empty node is any type.
-func reprinted(v jsontree.Value, n *node) jsontree.Value {
+// asJavaValue returns a copy of v as Java holds a value of the type n. An empty node is any type.
+func asJavaValue(v jsontree.Value, n *node) jsontree.Value {
 	switch n = n.firstBranch(); {
 	case v.Kind == jsontree.Number && n.kind == kindFloat:
 		return rounded(v, 32)
@@ -103,7 +103,7 @@ func reprinted(v jsontree.Value, n *node) jsontree.Value {
 		} else if n.item != nil {
 			of = n.item
 		}
-		v.Items[i] = reprinted(item, of)
+		v.Items[i] = asJavaValue(item, of)
 	}
 	return v
 }

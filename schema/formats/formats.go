@@ -27,24 +27,24 @@ func Parse(src schema.Source) (schema.Schema, error) {
 		return nil, fmt.Errorf("unknown schema type %q", src.Type)
 	}
 	s, err := parse(src)
-	if err != nil || !src.New {
+	if err != nil || !src.IsNew {
 		return s, err
 	}
 	// Printing can make a text longer, and what is stored must parse again.
-	if err := schema.CheckSize(s.Text(schema.Stored)); err != nil {
+	if err := schema.CheckSize(s.Text(schema.FormStored)); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// Reads returns why reader cannot read data written with writer, also if their formats differ.
+// CheckCanRead returns why reader cannot read data written with writer, also if their formats differ.
 // BACKWARD is Reads(new, old), and FORWARD is Reads(old, new).
-func Reads(reader, writer schema.Schema, p schema.Policy) ([]schema.Refusal, error) {
+func CheckCanRead(reader, writer schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
 	if reader.Type() != writer.Type() {
 		message := fmt.Sprintf("the reader schema is %s but the writer schema is %s; changing the schema type "+
 			"requires compatibility level NONE",
 			reader.Type(), writer.Type())
-		return []schema.Refusal{{Rule: "SCHEMA_TYPE_CHANGED", Path: "/", Message: message}}, nil
+		return []schema.Incompatibility{{Rule: "SCHEMA_TYPE_CHANGED", Path: "/", Message: message}}, nil
 	}
-	return reader.Reads(writer, p)
+	return reader.CheckCanRead(writer, p)
 }

@@ -13,7 +13,7 @@ import (
 
 func parse(t *testing.T, typ schema.Type, text string) schema.Schema {
 	t.Helper()
-	s, err := Parse(schema.Source{Type: typ, Text: text, New: true})
+	s, err := Parse(schema.Source{Type: typ, Text: text, IsNew: true})
 	if err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
@@ -21,9 +21,9 @@ func parse(t *testing.T, typ schema.Type, text string) schema.Schema {
 }
 
 func TestAnotherFormatIsRefused(t *testing.T) {
-	refusals, err := Reads(parse(t, schema.JSON, `{}`), parse(t, schema.Avro, `"int"`), schema.Strict)
-	if err != nil || len(refusals) != 1 || refusals[0].Rule != "SCHEMA_TYPE_CHANGED" {
-		t.Fatalf("got %v, %v", refusals, err)
+	incompatibilities, err := CheckCanRead(parse(t, schema.JSON, `{}`), parse(t, schema.Avro, `"int"`), schema.PolicyStrict)
+	if err != nil || len(incompatibilities) != 1 || incompatibilities[0].Rule != "SCHEMA_TYPE_CHANGED" {
+		t.Fatalf("got %v, %v", incompatibilities, err)
 	}
 }
 
@@ -48,13 +48,13 @@ func TestLimits(t *testing.T) {
 func TestTextThatGrowsPastTheLimitIsNotStored(t *testing.T) {
 	head, tail := `{"type":"fixed","name":"n.F","size":1,"doc":"`, `"}`
 	text := head + strings.Repeat("x", schema.MaxBytes-len(head)-len(tail)) + tail
-	if _, err := Parse(schema.Source{Type: schema.Avro, Text: text, New: true}); !errors.Is(err, schema.ErrTooLarge) {
+	if _, err := Parse(schema.Source{Type: schema.Avro, Text: text, IsNew: true}); !errors.Is(err, schema.ErrTooLarge) {
 		t.Fatalf("got %v", err)
 	}
 }
 
-// recorded is a line of the files with Confluent's verdicts: a pair, or a row of a grid.
-type recorded struct {
+// recordedResult is a line of the files with Confluent's verdicts: a pair, or a row of a grid.
+type recordedResult struct {
 	Type              schema.Type
 	Name, Old, New    string
 	Backward, Forward bool
@@ -62,14 +62,14 @@ type recorded struct {
 	Reads             string // for each row of its type: 1 if this one reads it, 0 if not, ? if open
 }
 
-func readRecorded(t *testing.T, path string) (rows []recorded) {
+func readRecorded(t *testing.T, path string) (rows []recordedResult) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range bytes.Lines(text) {
-		var row recorded
+		var row recordedResult
 		if err := json.Unmarshal(line, &row); err != nil {
 			t.Fatal(err)
 		}
@@ -81,13 +81,13 @@ func readRecorded(t *testing.T, path string) (rows []recorded) {
 // The files have the verdicts that Confluent's Schema Registry 8.3.1 gave. A "?" is left open,
 // because that registry does not compare a field that moves into or out of a oneof.
 func TestRecordedVerdicts(t *testing.T) {
-	verdicts := 0
+	results := 0
 	check := func(reader, writer schema.Schema, want bool) {
 		t.Helper()
-		verdicts++
-		if refusals, err := Reads(reader, writer, schema.Strict); err != nil || (len(refusals) == 0) != want {
+		results++
+		if incompatibilities, err := CheckCanRead(reader, writer, schema.PolicyStrict); err != nil || (len(incompatibilities) == 0) != want {
 			t.Errorf("%s reads %s: want %t, got %v, %v",
-				reader.Text(schema.Stored), writer.Text(schema.Stored), want, refusals, err)
+				reader.Text(schema.FormStored), writer.Text(schema.FormStored), want, incompatibilities, err)
 		}
 	}
 	for _, pair := range readRecorded(t, "testdata/schema_pairs.jsonl") {
@@ -107,8 +107,8 @@ func TestRecordedVerdicts(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d verdicts", verdicts)
-	if verdicts == 0 {
+	t.Logf("%d verdicts", results)
+	if results == 0 {
 		t.Fatal("the files hold no verdicts")
 	}
 }
@@ -120,7 +120,7 @@ func TestGuess(t *testing.T) {
 		`{"$schema":"x","type":"string"}`: schema.JSON, "// \"fields\"\nsyntax=\"proto3\";": schema.Protobuf,
 		`{"type":"string"}`: "", `{"type":"array","items":{"type":"boolean"}}`: "", `{"id":1}`: "",
 	} {
-		if got := Guess(text); got != want {
+		if got := DetectType(text); got != want {
 			t.Errorf("%s: got %q, want %q", text, got, want)
 		}
 	}
@@ -129,7 +129,7 @@ func TestGuess(t *testing.T) {
 func TestIndent(t *testing.T) {
 	const want = "{\n  \"type\": \"record\",\n  \"name\": \"R\",\n  \"fields\": [\n" +
 		"    {\"name\":\"a\",\"type\":\"int\"},\n    {\"name\":\"b\",\"type\":[\"null\",\"R\"]}\n  ]\n}"
-	if got := Indent(parse(t, schema.Avro, want).Text(schema.Stored)); got != want {
+	if got := Indent(parse(t, schema.Avro, want).Text(schema.FormStored)); got != want {
 		t.Errorf("got %s", got)
 	}
 	deep := strings.Repeat("[", 99) + strings.Repeat("0,", 100_000) + "0" + strings.Repeat("]", 99)
@@ -141,8 +141,8 @@ func TestIndent(t *testing.T) {
 // Two bytes of JSON become a hundred in memory.
 func TestARecordHasALimitOfValues(t *testing.T) {
 	record := func(value string) []byte { return []byte(`{"a":[` + value + `]}`) }
-	many := record(strings.Repeat(`"",`, schema.MaxValues) + `""`)
-	oneText := record(`"\"` + strings.Repeat(",", schema.MaxValues) + `"`)
+	many := record(strings.Repeat(`"",`, schema.MaxJSONValues) + `""`)
+	oneText := record(`"\"` + strings.Repeat(",", schema.MaxJSONValues) + `"`)
 	for kind, text := range map[schema.Type]string{
 		schema.Avro:     `{"type":"map","values":{"type":"array","items":"string"}}`,
 		schema.Protobuf: `syntax = "proto3"; message M { repeated string a = 1; }`,

@@ -17,12 +17,12 @@ func Indent(text string) string {
 	return string(v.AppendIndented(nil, 0))
 }
 
-// Guess returns the format of a text, also of one with mistakes. It returns "" if it cannot tell:
+// DetectType returns the format of a text, also of one with mistakes. It returns "" if it cannot tell:
 // {"type": "string"} is both Avro and JSON Schema.
-func Guess(text string) schema.Type {
+func DetectType(text string) schema.Type {
 	v, err := jsontree.Parse([]byte(text), schema.MaxDepth)
 	if err == nil {
-		return guessFromJSON(v)
+		return detectFromJSON(v)
 	}
 	for line := range strings.Lines(text) {
 		word, _, _ := strings.Cut(strings.ReplaceAll(strings.TrimSpace(line), "=", " "), " ")
@@ -39,8 +39,8 @@ func Guess(text string) schema.Type {
 	return ""
 }
 
-func guessFromJSON(v *jsontree.Value) schema.Type {
-	typ, _ := v.Str("type")
+func detectFromJSON(v *jsontree.Value) schema.Type {
+	typ, _ := v.GetString("type")
 	switch {
 	case v.Kind == jsontree.String || v.Kind == jsontree.Array:
 		return schema.Avro
@@ -55,7 +55,7 @@ func guessFromJSON(v *jsontree.Value) schema.Type {
 		}
 	}
 	if items := v.Get("items"); items != nil {
-		return guessFromJSON(items)
+		return detectFromJSON(items)
 	}
 	return ""
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// Reads compares structure, with the verdicts of Confluent's registry. It does not decide whether
+// CheckCanRead compares structure, with the verdicts of Confluent's registry. It does not decide whether
 // one schema accepts all values of another: it refuses some harmless changes, such as const to
 // enum, and leaves some keywords to Warnings.
-func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, error) {
-	return s.compare(old, comparison{lenient: p == schema.Lenient})
+func (s *parsed) CheckCanRead(old schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
+	return s.compare(old, comparison{lenient: p == schema.PolicyLenient})
 }
 
-func (s *parsed) compare(old schema.Schema, c comparison) ([]schema.Refusal, error) {
+func (s *parsed) compare(old schema.Schema, c comparison) ([]schema.Incompatibility, error) {
 	writer, ok := old.(*parsed)
 	if !ok {
 		return nil, fmt.Errorf("a JSON schema cannot be compared with one of type %s", old.Type())
@@ -25,31 +25,31 @@ func (s *parsed) compare(old schema.Schema, c comparison) ([]schema.Refusal, err
 	return c.Result("#", c.compareNodes(s.root, writer.root))
 }
 
-type refusals = compare.Refusals
+type incompatibilities = compare.Incompatibilities
 
 // comparison checks whether a reader's schema r accepts everything that a writer's schema w allows.
 type comparison struct {
-	compare.Run[*shape]
-	shapes  shapes
-	lenient bool
-	warns   bool // also refuse what only deserves a warning
+	compare.State[*shape]
+	shapes       shapes
+	lenient      bool
+	withWarnings bool // also refuse what only deserves a warning
 }
 
-func (c *comparison) compareNodes(r, w *node) refusals {
+func (c *comparison) compareNodes(r, w *node) incompatibilities {
 	return c.checkReadable(c.shapes.shapeOf(r), c.shapes.shapeOf(w))
 }
 
-func (c *comparison) checkReadable(r, w *shape) refusals {
-	if !c.Spend(1) || w.kind == kindNever {
+func (c *comparison) checkReadable(r, w *shape) incompatibilities {
+	if !c.AddSteps(1) || w.kind == kindNever {
 		return nil
 	}
 	if r.kind == kindAny {
 		return c.compareIgnored(r, w)
 	}
 	if !r.isCombined() && !w.isCombined() && r.family() != w.family() {
-		return c.refuseOtherType(r, w)
+		return c.rejectTypeChange(r, w)
 	}
-	return c.Pair(r, w, func() refusals {
+	return c.CheckPair(r, w, func() incompatibilities {
 		switch {
 		case len(r.branches) == 1:
 			return c.checkReadable(r.branches[0], w)
@@ -58,25 +58,25 @@ func (c *comparison) checkReadable(r, w *shape) refusals {
 		case r.isCombined() && w.isCombined():
 			return c.compareCombinators(r, w)
 		case r.kind == kindAnyOf || r.kind == kindOneOf:
-			return c.checkAnyPairReadable(r.branches, []*shape{w}, func() refusals { return c.refuseOtherType(r, w) })
+			return c.checkAnyPairReadable(r.branches, []*shape{w}, func() incompatibilities { return c.rejectTypeChange(r, w) })
 		case w.kind == kindAllOf:
-			return c.checkAnyPairReadable([]*shape{r}, w.branches, func() refusals { return c.refuseOtherType(r, w) })
+			return c.checkAnyPairReadable([]*shape{r}, w.branches, func() incompatibilities { return c.rejectTypeChange(r, w) })
 		case r.family() != w.family():
-			return c.refuseOtherType(r, w)
+			return c.rejectTypeChange(r, w)
 		}
 		return c.Add(c.compareKeywords(r, w), "", c.compareIgnored(r, w))
 	})
 }
 
-func (c *comparison) refuseOtherType(r, w *shape) refusals {
-	return c.Refuse("TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
+func (c *comparison) rejectTypeChange(r, w *shape) incompatibilities {
+	return c.Reject("TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
 }
 
 // checkAnyPairReadable passes if any of the readers can read any of the writers. Otherwise it
 // prefers the refusals of a pair from the same family, which are more informative than those that
 // the function unlike returns.
-func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func() refusals) refusals {
-	var nearest refusals
+func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func() incompatibilities) incompatibilities {
+	var nearest incompatibilities
 	for _, r := range readers {
 		for _, w := range writers {
 			found := c.checkReadable(r, w)
@@ -94,16 +94,16 @@ func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func
 	return nearest
 }
 
-func (c *comparison) compareCombinators(r, w *shape) refusals {
+func (c *comparison) compareCombinators(r, w *shape) incompatibilities {
 	switch {
 	case r.kind != w.kind && r.kind != kindAnyOf:
-		return c.Refuse("COMBINED_TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
+		return c.Reject("COMBINED_TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
 	case r.kind == kindAllOf && len(r.branches) > len(w.branches):
-		return c.Refuse("PRODUCT_TYPE_EXTENDED", "the reader's %s is more restrictive than the writer's %s", r, w)
+		return c.Reject("PRODUCT_TYPE_EXTENDED", "the reader's %s is more restrictive than the writer's %s", r, w)
 	case w.kind != kindAllOf && len(r.branches) < len(w.branches):
-		return c.Refuse("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
+		return c.Reject("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
 	}
-	short, long, reads := w.branches, r.branches, func(a, b *shape) refusals { return c.checkReadable(b, a) }
+	short, long, reads := w.branches, r.branches, func(a, b *shape) incompatibilities { return c.checkReadable(b, a) }
 	if len(long) < len(short) {
 		short, long, reads = long, short, c.checkReadable
 	}
@@ -111,15 +111,15 @@ func (c *comparison) compareCombinators(r, w *shape) refusals {
 		return len(reads(short[i], long[j])) == 0
 	}}
 	for i, branch := range short {
-		if !c.Spend(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
+		if !c.AddSteps(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
 			continue
 		}
-		for k := 0; c.warns && k < len(long); k++ {
+		for k := 0; c.withWarnings && k < len(long); k++ {
 			if found := onlyWarnings(reads(branch, long[(i+k)%len(long)])); len(found) > 0 {
 				return found
 			}
 		}
-		found := c.Refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+		found := c.Reject("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
 			"the branches of the reader's %s cannot be matched one-to-one with those of the writer's %s", r, w)
 		for j, other := range long {
 			if m.partner[j] == 0 && other.family() == branch.family() {
@@ -156,7 +156,7 @@ func (m *branchMatching) findPartner(i int, tried []bool) bool {
 }
 
 // compareKeywords compares two shapes of one family.
-func (c *comparison) compareKeywords(r, w *shape) refusals {
+func (c *comparison) compareKeywords(r, w *shape) incompatibilities {
 	rn, wn := r.node, w.node
 	switch r.family() {
 	case kindEnum:
@@ -165,14 +165,14 @@ func (c *comparison) compareKeywords(r, w *shape) refusals {
 		return c.compareValues("ENUM_ARRAY_CHANGED", rn.constant, wn.constant)
 	case kindNot:
 		if len(c.compareNodes(wn.not, rn.not)) > 0 {
-			return c.Refuse("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
+			return c.Reject("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
 		}
 	case "string":
 		return c.Add(c.compareBounds(rn, wn, jsontree.String), "", c.comparePatterns(rn.pattern, wn.pattern))
 	case "number":
 		found := c.Add(c.compareBounds(rn, wn, jsontree.Number), "", c.compareMultipleOf(rn.multipleOf, wn.multipleOf))
 		if r.kind == "integer" && w.kind == "number" {
-			found = c.Add(found, "", c.Refuse("TYPE_NARROWED",
+			found = c.Add(found, "", c.Reject("TYPE_NARROWED",
 				"the reader's type is integer, but the writer's type is number"))
 		}
 		return found
@@ -189,31 +189,31 @@ func (c *comparison) compareKeywords(r, w *shape) refusals {
 	return nil
 }
 
-func (c *comparison) compareValues(rule string, r, w *enumValues) refusals {
-	c.Spend(len(w.keys) / 4)
+func (c *comparison) compareValues(rule string, r, w *enumValues) incompatibilities {
+	c.AddSteps(len(w.keys) / 4)
 	for i, key := range w.keys {
 		if !r.has[key] {
-			return c.Refuse(rule, "the writer allows %s, and the reader does not", w.list[i].Brief())
+			return c.Reject(rule, "the writer allows %s, and the reader does not", w.list[i].Summary())
 		}
 	}
 	return nil
 }
 
-func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found refusals) {
+func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found incompatibilities) {
 	for _, b := range r.bounds {
 		if b.of != of {
 			continue
 		}
 		i := slices.IndexFunc(w.bounds, func(old bound) bool { return old.keyword == b.keyword })
 		if i < 0 {
-			found = append(found, c.Refuse(b.rule+"_ADDED", "the reader has a %s of %s, and the writer has none",
+			found = append(found, c.Reject(b.rule+"_ADDED", "the reader has a %s of %s, and the writer has none",
 				b.keyword, b.text)...)
 		} else if old := w.bounds[i]; old.limit.Compare(b.limit) == b.sign {
 			rule := b.rule + "_INCREASED"
 			if b.sign > 0 {
 				rule = b.rule + "_DECREASED"
 			}
-			found = append(found, c.Refuse(rule, "the reader's %s is %s, and the writer's is %s",
+			found = append(found, c.Reject(rule, "the reader's %s is %s, and the writer's is %s",
 				b.keyword, b.text, old.text)...)
 		}
 	}
@@ -222,9 +222,9 @@ func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found refusals
 
 // compareContains compares minContains and maxContains. Confluent's registry does so in every
 // draft, and from 2019 on it takes "contains" to imply a minimum of 1.
-func (c *comparison) compareContains(r, w *node) refusals {
+func (c *comparison) compareContains(r, w *node) incompatibilities {
 	counts := func(n *node) *node {
-		c.Spend(len(n.text.Items) / 16)
+		c.AddSteps(len(n.text.Items) / 16)
 		var only node
 		for _, keyword := range []string{"minContains", "maxContains"} {
 			limit := n.text.Get(keyword)
@@ -233,7 +233,7 @@ func (c *comparison) compareContains(r, w *node) refusals {
 				limit = &jsontree.Value{Kind: jsontree.Number, Text: "1"}
 			}
 			if limit != nil && limit.Kind == jsontree.Number {
-				only.bounds = append(only.bounds, bound{keyword, limit.Brief(), limit.Decimal(), kind})
+				only.bounds = append(only.bounds, bound{keyword, limit.Summary(), limit.Decimal(), kind})
 			}
 		}
 		return &only
@@ -241,24 +241,24 @@ func (c *comparison) compareContains(r, w *node) refusals {
 	return c.compareBounds(counts(r), counts(w), jsontree.Null)
 }
 
-func (c *comparison) comparePatterns(r, w *pattern) refusals {
+func (c *comparison) comparePatterns(r, w *pattern) incompatibilities {
 	switch {
 	case r == nil || w != nil && r.text == w.text:
 		return nil
 	case w == nil:
-		return c.Refuse("PATTERN_ADDED", "the reader has the pattern %s, and the writer has none", jsontree.Quote(r.text))
+		return c.Reject("PATTERN_ADDED", "the reader has the pattern %s, and the writer has none", jsontree.Quote(r.text))
 	}
-	return c.Refuse("PATTERN_CHANGED", "the reader's pattern is %s, and the writer's is %s",
+	return c.Reject("PATTERN_CHANGED", "the reader's pattern is %s, and the writer's is %s",
 		jsontree.Quote(r.text), jsontree.Quote(w.text))
 }
 
-func (c *comparison) compareMultipleOf(r, w *jsontree.Value) refusals {
+func (c *comparison) compareMultipleOf(r, w *jsontree.Value) incompatibilities {
 	switch {
-	case r == nil || w != nil && c.Spend(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
+	case r == nil || w != nil && c.AddSteps(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
 		return nil
 	case w == nil:
-		return c.Refuse("MULTIPLE_OF_ADDED", "the reader has a multipleOf of %s, and the writer has none", r.Brief())
+		return c.Reject("MULTIPLE_OF_ADDED", "the reader has a multipleOf of %s, and the writer has none", r.Summary())
 	}
-	return c.Refuse("MULTIPLE_OF_CHANGED", "the reader's multipleOf %s does not divide the writer's %s",
-		r.Brief(), w.Brief())
+	return c.Reject("MULTIPLE_OF_CHANGED", "the reader's multipleOf %s does not divide the writer's %s",
+		r.Summary(), w.Summary())
 }

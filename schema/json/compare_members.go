@@ -12,7 +12,7 @@ import (
 // If so, a writer's unevaluatedItems or unevaluatedProperties does not limit what a reader without
 // such subschemas must accept.
 func (n *node) hasCombinators() bool {
-	return n.ref != nil || n.when != nil || len(n.allOf)+len(n.anyOf)+len(n.oneOf) > 0 ||
+	return n.ref != nil || n.ifSchema != nil || len(n.allOf)+len(n.anyOf)+len(n.oneOf) > 0 ||
 		n.array != nil && n.array.contains != nil ||
 		n.object != nil && slices.ContainsFunc(n.object.dependents, func(d dependent) bool { return d.schema != nil })
 }
@@ -39,20 +39,20 @@ func (o *objectRules) forComparison(closes bool) *objectRules {
 	return &rules
 }
 
-func (c *comparison) compareArrays(r, w *arrayRules) (found refusals) {
+func (c *comparison) compareArrays(r, w *arrayRules) (found incompatibilities) {
 	if r.unique && !w.unique {
-		found = c.Refuse("UNIQUE_ITEMS_ADDED", "the reader requires unique items, and the writer does not")
+		found = c.Reject("UNIQUE_ITEMS_ADDED", "the reader requires unique items, and the writer does not")
 	}
 	found = c.Add(found, "/items", c.compareNodes(r.items, w.items))
-	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.Spend(1); i++ {
+	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.AddSteps(1); i++ {
 		changes := c.compareNodes(r.tupleSchemaAt(i), w.tupleSchemaAt(i))
 		switch {
 		case len(changes) == 0:
 		case i >= len(w.tuple) && c.shapes.shapeOf(w.additional).kind == kindAny:
-			changes = c.Refuse("ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
+			changes = c.Reject("ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
 				"the reader restricts the array item at this position, but the writer allows any value")
 		case i >= len(r.tuple) && c.shapes.shapeOf(r.additional).kind == kindNever:
-			changes = c.Refuse("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+			changes = c.Reject("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
 				"the writer defines an array item at this position, but the reader does not allow one")
 		}
 		found = c.Add(found, "/items/"+strconv.Itoa(i), changes)
@@ -61,22 +61,22 @@ func (c *comparison) compareArrays(r, w *arrayRules) (found refusals) {
 }
 
 // compareAdditional compares the schemas for the items or properties that are not listed.
-func (c *comparison) compareAdditional(rule string, r, w *node) refusals {
+func (c *comparison) compareAdditional(rule string, r, w *node) incompatibilities {
 	found := c.compareNodes(r, w)
 	if len(found) > 0 && c.shapes.shapeOf(r).kind == kindNever {
-		return c.Refuse(rule, "the writer allows additional properties or items, and the reader does not")
+		return c.Reject(rule, "the writer allows additional properties or items, and the reader does not")
 	}
 	return found
 }
 
-func (c *comparison) compareObjects(r, w *objectRules) (found refusals) {
-	if !c.Spend((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
+func (c *comparison) compareObjects(r, w *objectRules) (found incompatibilities) {
+	if !c.AddSteps((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
 		return nil
 	}
 	required, wasRequired := setOf(r.required), setOf(w.required)
-	add := func(name string, changes refusals) {
+	add := func(name string, changes incompatibilities) {
 		if len(changes) > 0 {
-			found = c.Add(found, "/properties/"+jsontree.Clip(name), changes)
+			found = c.Add(found, "/properties/"+jsontree.Truncate(name), changes)
 		}
 	}
 	for _, p := range r.properties {
@@ -93,7 +93,7 @@ func (c *comparison) compareObjects(r, w *objectRules) (found refusals) {
 	}
 	for _, name := range r.required {
 		if !wasRequired[name] && !hasDefault(r.byName[name]) {
-			add(name, c.Refuse("REQUIRED_ATTRIBUTE_ADDED",
+			add(name, c.Reject("REQUIRED_ATTRIBUTE_ADDED",
 				"the reader requires %s and has no default for it, but the writer may omit it", jsontree.Quote(name)))
 		}
 	}
@@ -114,45 +114,45 @@ func hasDefault(n *node) bool { return n != nil && (n.hasDefault || n.target().h
 // schemaForUnlisted returns the schema for a property that o does not list.
 func (c *comparison) schemaForUnlisted(o *objectRules, name string) *node {
 	for _, p := range o.patterns {
-		if !c.Spend(p.pattern.matchCost(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
+		if !c.AddSteps(p.pattern.matchCost(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
 			return p.schema
 		}
 	}
 	return o.additional
 }
 
-func (c *comparison) checkAddedProperty(p property, w *objectRules) refusals {
+func (c *comparison) checkAddedProperty(p property, w *objectRules) incompatibilities {
 	old := c.schemaForUnlisted(w, p.name)
 	switch {
 	case len(c.compareNodes(p.schema, old)) == 0:
 		return nil
 	case c.shapes.shapeOf(old).kind == kindAny:
-		return c.Refuse("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader defines %s, and the writer's open "+
+		return c.Reject("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader defines %s, and the writer's open "+
 			"content model allows any value for that property; set \"additionalProperties\": false from the first "+
 			"version of a schema, or set the compatibility policy to LENIENT", jsontree.Quote(p.name))
 	}
-	return c.Refuse("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+	return c.Reject("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
 		"only the reader defines %s, and the reader rejects values that the writer allows for that property",
 		jsontree.Quote(p.name))
 }
 
-func (c *comparison) checkRemovedProperty(p property, r *objectRules) refusals {
+func (c *comparison) checkRemovedProperty(p property, r *objectRules) incompatibilities {
 	now := c.schemaForUnlisted(r, p.name)
 	switch {
 	case len(c.compareNodes(now, p.schema)) == 0:
 		return nil
 	case c.shapes.shapeOf(now).kind == kindNever:
-		return c.Refuse("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+		return c.Reject("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
 			"only the writer defines %s, and the reader does not allow additional properties", jsontree.Quote(p.name))
 	}
-	return c.Refuse("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+	return c.Reject("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
 		"only the writer defines %s, and the reader rejects values that the writer allows for that property",
 		jsontree.Quote(p.name))
 }
 
 // compareUnlisted compares patternProperties and additionalProperties.
-func (c *comparison) compareUnlisted(r, w *objectRules) (found refusals) {
-	if !c.Spend(len(r.patterns) * len(w.patterns) / 16) {
+func (c *comparison) compareUnlisted(r, w *objectRules) (found incompatibilities) {
+	if !c.AddSteps(len(r.patterns) * len(w.patterns) / 16) {
 		return nil
 	}
 	under := func(o *objectRules, p *pattern) (*node, bool) {
@@ -163,12 +163,12 @@ func (c *comparison) compareUnlisted(r, w *objectRules) (found refusals) {
 	}
 	for _, p := range r.patterns {
 		if old, both := under(w, p.pattern); both || !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.compareNodes(p.schema, old))
+			found = c.Add(found, "/patternProperties/"+jsontree.Truncate(p.pattern.text), c.compareNodes(p.schema, old))
 		}
 	}
 	for _, p := range w.patterns {
 		if now, both := under(r, p.pattern); !both && !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.compareNodes(now, p.schema))
+			found = c.Add(found, "/patternProperties/"+jsontree.Truncate(p.pattern.text), c.compareNodes(now, p.schema))
 		}
 	}
 	if c.lenient && c.shapes.shapeOf(r.additional).kind == kindNever {
@@ -178,13 +178,13 @@ func (c *comparison) compareUnlisted(r, w *objectRules) (found refusals) {
 		c.compareAdditional("ADDITIONAL_PROPERTIES_REMOVED", r.additional, w.additional))
 }
 
-func (c *comparison) compareDependents(r, w *objectRules) (found refusals) {
+func (c *comparison) compareDependents(r, w *objectRules) (found incompatibilities) {
 	if len(r.dependents) == 0 {
 		return nil
 	}
 	schemas, requires := map[string][]*node{}, map[[2]string]bool{}
 	for _, d := range w.dependents {
-		c.Spend(1 + len(d.required))
+		c.AddSteps(1 + len(d.required))
 		if d.schema != nil {
 			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may give one each
 		}
@@ -200,15 +200,15 @@ func (c *comparison) compareDependents(r, w *objectRules) (found refusals) {
 			}
 		}
 		if len(changes) > 0 && schemas[d.name] == nil {
-			changes = c.Refuse("DEPENDENCY_SCHEMA_ADDED",
+			changes = c.Reject("DEPENDENCY_SCHEMA_ADDED",
 				"only the reader has a dependent schema that applies when %s is present", jsontree.Quote(d.name))
 		}
-		c.Spend(len(d.required))
+		c.AddSteps(len(d.required))
 		if i := slices.IndexFunc(d.required, func(name string) bool { return !requires[[2]string{d.name, name}] }); i >= 0 {
-			changes = c.Refuse("DEPENDENCY_ARRAY_EXTENDED", "only the reader requires %s when %s is present",
+			changes = c.Reject("DEPENDENCY_ARRAY_EXTENDED", "only the reader requires %s when %s is present",
 				jsontree.Quote(d.required[i]), jsontree.Quote(d.name))
 		}
-		found = c.Add(found, "/dependencies/"+jsontree.Clip(d.name), changes)
+		found = c.Add(found, "/dependencies/"+jsontree.Truncate(d.name), changes)
 	}
 	return found
 }

@@ -16,14 +16,14 @@ import (
 // what the root schema uses, so an unused definition may be invalid.
 type compiler struct {
 	catalog
-	nodes       map[*jsontree.Value]*node
-	queue       []compileTask // every node, in the order in which they are filled
-	patterns    map[string]*pattern
-	patternSize int
-	slowBytes   int // of the patterns that need backtracking
-	unenforced  map[string]bool
-	at          int   // index of the current task
-	err         error // the first error
+	nodes             map[*jsontree.Value]*node
+	queue             []compileTask // every node, in the order in which they are filled
+	patterns          map[string]*pattern
+	patternSize       int
+	backtrackingBytes int // of the patterns that need backtracking
+	unenforced        map[string]bool
+	at                int   // index of the current task
+	err               error // the first error
 }
 
 type compileTask struct {
@@ -68,7 +68,7 @@ func (c *compiler) fail(format string, args ...any) {
 	}
 	path := ""
 	for i := c.at; i >= 0; i = c.queue[i].parent {
-		path = jsontree.Clip(c.queue[i].step) + path
+		path = jsontree.Truncate(c.queue[i].step) + path
 	}
 	c.err = fmt.Errorf("at %s: %s", path, fmt.Sprintf(format, args...))
 }
@@ -106,7 +106,7 @@ func (c *compiler) subschemas(v *jsontree.Value) []*node {
 // not.
 func (c *compiler) expectKind(v *jsontree.Value, kind jsontree.Kind) bool {
 	if v.Kind != kind {
-		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Brief())
+		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Summary())
 	}
 	return v.Kind == kind
 }
@@ -130,7 +130,7 @@ func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	if v.Kind != jsontree.Object {
 		n.never = v.Text == "false"
 		if v.Kind != jsontree.Bool {
-			c.fail("a schema must be an object or a boolean, not %s", v.Brief())
+			c.fail("a schema must be an object or a boolean, not %s", v.Summary())
 		}
 		return
 	}
@@ -139,7 +139,7 @@ func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	if ref := v.Get("$ref"); ref != nil {
 		n.ref = c.ref(ref, n.resource)
 		if d <= 7 { // before 2019, the other keywords beside $ref do not count
-			c.noteBesideRef(v, d)
+			c.noteRefSiblings(v, d)
 			return
 		}
 	}
@@ -160,17 +160,17 @@ func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	}
 }
 
-// noteBesideRef names the rules that a $ref hides.
-func (c *compiler) noteBesideRef(v *jsontree.Value, d draft) {
+// noteRefSiblings names the rules that a $ref hides.
+func (c *compiler) noteRefSiblings(v *jsontree.Value, d draft) {
 	for i := range v.Items {
-		if name := v.Items[i].Name; isRule(name) {
+		if name := v.Items[i].Name; isConstraint(name) {
 			c.unenforced[fmt.Sprintf("the keyword %s, which draft %d ignores next to $ref,", name, d)] = true
 		}
 	}
 }
 
-// isRule reports whether a keyword other than $ref can refuse a value in some draft.
-func isRule(keyword string) bool {
+// isConstraint reports whether a keyword other than $ref can refuse a value in some draft.
+func isConstraint(keyword string) bool {
 	switch keyword {
 	case "type", "enum", "multipleOf", "pattern", "format", "allOf", "anyOf", "oneOf", "not", "items", "additionalItems",
 		"uniqueItems", "properties", "patternProperties", "additionalProperties", "required", "dependencies":
@@ -202,11 +202,11 @@ func (c *compiler) ref(k *jsontree.Value, from *resource) *node {
 	}
 	v, r, err := c.find(k.Text, from)
 	if err != nil {
-		c.fail("%s %s: %v", k.Name, k.Brief(), err)
+		c.fail("%s %s: %v", k.Name, k.Summary(), err)
 		return nil
 	}
 	if v == nil {
-		c.unenforced["the metaschema "+k.Brief()] = true
+		c.unenforced["the metaschema "+k.Summary()] = true
 		return &node{resource: r, isMetaschema: true}
 	}
 	return c.enqueue(compileTask{text: v, parent: -1, step: k.Text}, r)
@@ -243,9 +243,9 @@ func (c *compiler) compileKeyword(n *node, k, v *jsontree.Value) {
 			n.pattern = c.pattern(k.Text)
 		}
 	case "default":
-		n.fallback = k
+		n.defaultValue = k
 	case "format":
-		n.hasFormat, c.unenforced["the format "+k.Brief()] = true, true
+		n.hasFormat, c.unenforced["the format "+k.Summary()] = true, true
 	case "contentEncoding", "contentMediaType", "contentSchema":
 		c.unenforced["the keyword "+k.Name] = true
 	case "allOf":
@@ -257,11 +257,11 @@ func (c *compiler) compileKeyword(n *node, k, v *jsontree.Value) {
 	case "not":
 		n.not = c.subschema(k, k.Name)
 	case "if":
-		n.when = c.subschema(k, k.Name)
+		n.ifSchema = c.subschema(k, k.Name)
 	case "then":
-		n.then = c.subschema(k, k.Name)
+		n.thenSchema = c.subschema(k, k.Name)
 	case "else":
-		n.otherwise = c.subschema(k, k.Name)
+		n.elseSchema = c.subschema(k, k.Name)
 	case "items", "prefixItems", "additionalItems", "contains", "uniqueItems", "unevaluatedItems":
 		n.array = cmp.Or(n.array, &arrayRules{})
 		c.arrayKeyword(n.array, k)
@@ -300,8 +300,8 @@ func newEnumValues(list []jsontree.Value) *enumValues {
 func (c *compiler) pattern(text string) *pattern {
 	if c.patterns[text] == nil && c.err == nil {
 		c.patterns[text] = newPattern(text, maxPatternSize-c.patternSize)
-		if p := c.patterns[text]; p.re == nil && len(text) <= min(maxPatternBytes, maxSlowBytes-c.slowBytes) {
-			c.slowBytes += len(text)
+		if p := c.patterns[text]; p.re == nil && len(text) <= min(maxPatternBytes, maxBacktrackingBytes-c.backtrackingBytes) {
+			c.backtrackingBytes += len(text)
 			p.backtracking = sync.OnceValue(p.compileBacktracking)
 		}
 		if c.patternSize += c.patterns[text].size; c.patternSize > maxPatternSize {
@@ -355,7 +355,7 @@ func (c *compiler) compileBound(n *node, k, v *jsontree.Value) {
 		}
 	}
 	if c.expectKind(limit, jsontree.Number) {
-		n.bounds = append(n.bounds, bound{k.Name, jsontree.Clip(limit.Text), limit.Decimal(), kind})
+		n.bounds = append(n.bounds, bound{k.Name, jsontree.Truncate(limit.Text), limit.Decimal(), kind})
 	}
 }
 

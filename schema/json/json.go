@@ -23,7 +23,7 @@ type node struct {
 	resource   *resource
 	text       *jsontree.Value
 
-	fallback *jsontree.Value // the default, where it counts
+	defaultValue *jsontree.Value // the default, where it counts
 	// A format, and a metaschema that the node stands for, are not enforced.
 	hasFormat, isMetaschema bool
 
@@ -36,8 +36,8 @@ type node struct {
 	multipleOf     *jsontree.Value
 	pattern        *pattern
 
-	allOf, anyOf, oneOf        []*node
-	not, when, then, otherwise *node
+	allOf, anyOf, oneOf                   []*node
+	not, ifSchema, thenSchema, elseSchema *node
 
 	array  *arrayRules
 	object *objectRules
@@ -106,7 +106,7 @@ type boundKind struct {
 func (n *node) isAlias() bool {
 	return n.ref != nil && n.types == nil && n.enum == nil && n.constant == nil && n.bounds == nil &&
 		n.multipleOf == nil && n.pattern == nil && n.allOf == nil && n.anyOf == nil && n.oneOf == nil &&
-		n.not == nil && n.when == nil && n.array == nil && n.object == nil
+		n.not == nil && n.ifSchema == nil && n.array == nil && n.object == nil
 }
 
 type parsed struct {
@@ -114,9 +114,9 @@ type parsed struct {
 	root  *node
 	nodes int // the number of nodes
 
-	patterns    map[string]*pattern
-	unenforced  map[string]bool     // the other rules that are skipped, in words
-	patternTime *schema.PatternTime // nil: patterns that need backtracking are skipped
+	patterns      map[string]*pattern
+	unenforced    map[string]bool       // the other rules that are skipped, in words
+	patternBudget *schema.PatternBudget // nil: patterns that need backtracking are skipped
 }
 
 // Parse parses a JSON Schema. Without $schema it is of draft 7. A $ref resolves only within the
@@ -136,10 +136,12 @@ func Parse(src schema.Source) (schema.Schema, error) {
 
 func (*parsed) Type() schema.Type { return schema.JSON }
 
-func (s *parsed) Text(form schema.Form) string { return printed(*s.text, form == schema.Normalized) }
+func (s *parsed) Text(form schema.Form) string {
+	return printed(*s.text, form == schema.FormNormalized)
+}
 
 // Key spells numbers as Confluent's registry stores them, and as Java's clients send them.
-func (s *parsed) Key(normalize bool) string { return printed(withJavasNumbers(*s.text), normalize) }
+func (s *parsed) Key(normalize bool) string { return printed(withJavaNumbers(*s.text), normalize) }
 
 func printed(v jsontree.Value, normalize bool) string {
 	if normalize {
@@ -148,19 +150,19 @@ func printed(v jsontree.Value, normalize bool) string {
 	return string(v.Append(nil, jsontree.AsGiven))
 }
 
-func withJavasNumbers(v jsontree.Value) jsontree.Value {
+func withJavaNumbers(v jsontree.Value) jsontree.Value {
 	if v.Kind == jsontree.Number {
 		v.Text = javanum.BigDecimal(v.Text)
 	}
 	v.Items = slices.Clone(v.Items)
 	for i, item := range v.Items {
-		v.Items[i] = withJavasNumbers(item)
+		v.Items[i] = withJavaNumbers(item)
 	}
 	return v
 }
 
 func (s *parsed) RecordName([]int) string {
-	title, _ := s.text.Str("title")
+	title, _ := s.text.GetString("title")
 	return title
 }
 

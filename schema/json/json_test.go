@@ -17,7 +17,7 @@ var quoted = strings.NewReplacer("'", `"`,
 
 // source takes the references as pairs of name and text.
 func source(text string, imports ...string) schema.Source {
-	src := schema.Source{Type: schema.JSON, Text: quoted(text), New: true}
+	src := schema.Source{Type: schema.JSON, Text: quoted(text), IsNew: true}
 	for i := 0; i < len(imports); i += 2 {
 		src.Imports = append(src.Imports, schema.Import{Name: imports[i], Text: quoted(imports[i+1])})
 	}
@@ -42,10 +42,10 @@ func wantError(t *testing.T, about string, err error, want string) {
 
 func TestText(t *testing.T) {
 	s := parse(t, "{ 'title': 'T', 'maximum': 1.50, 'default': {'b': 1, 'a': 2} }")
-	if got := s.Text(schema.Stored); got != quoted("{'title':'T','maximum':1.50,'default':{'b':1,'a':2}}") {
+	if got := s.Text(schema.FormStored); got != quoted("{'title':'T','maximum':1.50,'default':{'b':1,'a':2}}") {
 		t.Errorf("stored as %s", got)
 	}
-	if got := s.Text(schema.Normalized); got != quoted("{'default':{'a':2,'b':1},'maximum':1.50,'title':'T'}") {
+	if got := s.Text(schema.FormNormalized); got != quoted("{'default':{'a':2,'b':1},'maximum':1.50,'title':'T'}") {
 		t.Errorf("normalized as %s", got)
 	}
 	if s.RecordName(nil) != "T" {
@@ -104,12 +104,12 @@ func TestRefsReachTheirTarget(t *testing.T) {
 
 func reads(t *testing.T, reader, writer string, p schema.Policy) string {
 	t.Helper()
-	refusals, err := parse(t, reader).Reads(parse(t, writer), p)
+	found, err := parse(t, reader).CheckCanRead(parse(t, writer), p)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var lines []string
-	for _, r := range refusals {
+	for _, r := range found {
 		lines = append(lines, r.Rule+" "+r.Path)
 	}
 	return strings.Join(lines, ", ")
@@ -174,7 +174,7 @@ func TestReads(t *testing.T) {
 		{tree("$defs", number), tree("definitions", whole), ""},
 		{tree("$defs", whole), tree("definitions", number), "TYPE_NARROWED #/properties/b/properties/n"},
 	} {
-		if got := reads(t, c[0], c[1], schema.Strict); got != c[2] {
+		if got := reads(t, c[0], c[1], schema.PolicyStrict); got != c[2] {
 			t.Errorf("%s reads %s: got %q, want %q", c[0], c[1], got, c[2])
 		}
 	}
@@ -196,7 +196,7 @@ func TestUnevaluatedKeywordsCloseAnObjectOrAnArray(t *testing.T) {
 		{"{" + ends + "}", "{'type':'array'}", "TYPE_CHANGED #/items"},
 		{"{'items':" + text + "}", "{" + ends + ",'contains':" + whole + "}", "TYPE_CHANGED #/items"},
 	} {
-		if got := reads(t, c[0], c[1], schema.Strict); got != c[2] {
+		if got := reads(t, c[0], c[1], schema.PolicyStrict); got != c[2] {
 			t.Errorf("%s reads %s: got %q, want %q", c[0], c[1], got, c[2])
 		}
 	}
@@ -210,14 +210,14 @@ func TestLenient(t *testing.T) {
 		object("'a':" + whole):                 "TYPE_CHANGED #/properties/a",
 		object("", "'required':['b']"):         "REQUIRED_ATTRIBUTE_ADDED #/properties/b",
 	} {
-		if got := reads(t, reader, writer, schema.Lenient); got != want {
+		if got := reads(t, reader, writer, schema.PolicyLenient); got != want {
 			t.Errorf("%s: got %q, want %q", reader, got, want)
 		}
 	}
 }
 
-// doubling has n definitions that each use the next one twice.
-func doubling(n int, keyword, leaf string) string {
+// exponentialSchema has n definitions that each use the next one twice.
+func exponentialSchema(n int, keyword, leaf string) string {
 	s := "{'$ref':'#/0'"
 	for i := range n {
 		s += fmt.Sprintf(",'%d':{'%s':[{'$ref':'#/%d'},{'$ref':'#/%[3]d'}]}", i, keyword, i+1)
@@ -226,7 +226,7 @@ func doubling(n int, keyword, leaf string) string {
 }
 
 func TestComparisonsAreBounded(t *testing.T) {
-	if got := reads(t, doubling(200, "anyOf", number), doubling(200, "anyOf", whole), schema.Strict); got != "" {
+	if got := reads(t, exponentialSchema(200, "anyOf", number), exponentialSchema(200, "anyOf", whole), schema.PolicyStrict); got != "" {
 		t.Errorf("shared definitions: %s", got)
 	}
 	constants := func(from, step int) schema.Schema {
@@ -236,10 +236,10 @@ func TestComparisonsAreBounded(t *testing.T) {
 		}
 		return parse(t, "{'oneOf':["+strings.Join(list, ",")+"]}")
 	}
-	if refusals, err := constants(0, 1).Reads(constants(0, 1), schema.Strict); len(refusals) > 0 || err != nil {
-		t.Errorf("unchanged branches: %v, %v", refusals, err)
+	if found, err := constants(0, 1).CheckCanRead(constants(0, 1), schema.PolicyStrict); len(found) > 0 || err != nil {
+		t.Errorf("unchanged branches: %v, %v", found, err)
 	}
-	if _, err := constants(0, 1).Reads(constants(1999, -1), schema.Strict); !errors.Is(err, schema.ErrTooComplex) {
+	if _, err := constants(0, 1).CheckCanRead(constants(1999, -1), schema.PolicyStrict); !errors.Is(err, schema.ErrTooComplex) {
 		t.Errorf("every branch against every other: %v", err)
 	}
 }
@@ -253,12 +253,12 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := Parse(schema.Source{Text: s.Text(schema.Stored)})
+		again, err := Parse(schema.Source{Text: s.Text(schema.FormStored)})
 		if err != nil || again.Key(false) != s.Key(false) {
-			t.Fatalf("%s does not parse as itself: %v", s.Text(schema.Stored), err)
+			t.Fatalf("%s does not parse as itself: %v", s.Text(schema.FormStored), err)
 		}
-		if refusals, _ := again.Reads(s, schema.Strict); len(refusals) > 0 {
-			t.Fatalf("it does not read itself: %v", refusals)
+		if found, _ := again.CheckCanRead(s, schema.PolicyStrict); len(found) > 0 {
+			t.Fatalf("it does not read itself: %v", found)
 		}
 		if p, err := s.Encode([]byte(record), ""); err == nil {
 			if json, err := s.Decode(p); err != nil || string(json) != string(p.Bytes) {

@@ -18,8 +18,8 @@ const (
 	// maxPatternBytes bounds the parser's memory: \pL alone takes 5 KB. Longer patterns are not
 	// enforced.
 	maxPatternBytes = 16 << 10
-	// maxSlowBytes does the same for all patterns of a schema that need backtracking.
-	maxSlowBytes = 64 << 10
+	// maxBacktrackingBytes does the same for all patterns of a schema that need backtracking.
+	maxBacktrackingBytes = 64 << 10
 )
 
 // pattern is a regular expression. One that Go cannot compile, such as one that looks ahead, needs
@@ -31,8 +31,8 @@ type pattern struct {
 	// exact is re with the usual meaning of dots and classes, or nil if that is the same.
 	// Comparisons and upgraded clusters use re.
 	exact func() *regexp.Regexp
-	// misread says that re has another meaning than the pattern, which is therefore not enforced.
-	misread bool
+	// meaningDiffers says that re has another meaning than the pattern, which is therefore not enforced.
+	meaningDiffers bool
 	// backtracking stands in for a nil re. It returns nil if the pattern cannot be enforced.
 	backtracking func() *regexp2.Regexp
 }
@@ -50,11 +50,11 @@ func newPattern(text string, maxSize int) *pattern {
 	if p.size = sizeOf(tree); p.size <= maxSize {
 		p.re, _ = regexp.Compile(source) // it has just been parsed
 	}
-	spelled, ok := spellOut(text, true)
-	p.misread = !ok
-	if ok && spelled != text {
+	rewritten, ok := rewritePattern(text, true)
+	p.meaningDiffers = !ok
+	if ok && rewritten != text {
 		p.exact = sync.OnceValue(func() *regexp.Regexp {
-			re, _ := regexp.Compile(goSyntax(spelled)) // it differs from re only in its classes
+			re, _ := regexp.Compile(goSyntax(rewritten)) // it differs from re only in its classes
 			return cmp.Or(re, p.re)
 		})
 	}
@@ -64,12 +64,12 @@ func newPattern(text string, maxSize int) *pattern {
 // compileBacktracking tries the syntax that JSON Schema prescribes, and then one that is close to
 // Java's, which allows escapes such as \_ and possessive repeats.
 func (p *pattern) compileBacktracking() *regexp2.Regexp {
-	spelled, ok := spellOut(p.text, false)
+	rewritten, ok := rewritePattern(p.text, false)
 	if !ok {
 		return nil
 	}
 	for _, dialect := range []regexp2.RegexOptions{regexp2.ECMAScript | regexp2.Unicode, regexp2.RE2} {
-		if re, err := regexp2.Compile(spelled, dialect); err == nil {
+		if re, err := regexp2.Compile(rewritten, dialect); err == nil {
 			re.MatchTimeout = schema.MaxPatternTime
 			return re
 		}

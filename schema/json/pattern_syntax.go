@@ -3,12 +3,12 @@ package jsonschema
 import (
 	"strings"
 
-	lazy "github.com/karstlog/karst/internal/pattern"
+	lazyregexp "github.com/karstlog/karst/internal/pattern"
 )
 
 // patternToken matches a quotation, an escape, a group's flags, a POSIX class, && or one character.
 // The two escapes of a surrogate pair are one token.
-var patternToken = lazy.Lazy(`(?s)\\Q.*?(\\E|$)|\\u(?i:d[89ab]..\]?\[?\\ud[c-f])|\\[pP]\{[\w-]+\}|\\x\{|\\.|` +
+var patternToken = lazyregexp.New(`(?s)\\Q.*?(\\E|$)|\\u(?i:d[89ab]..\]?\[?\\ud[c-f])|\\[pP]\{[\w-]+\}|\\x\{|\\.|` +
 	`\(\?[a-zA-Z-]+[:)]|\[:\^?[a-z]+:\]|&&|.`)
 
 // classMembers writes out the escapes that mean other characters in Java. Each text begins with one
@@ -35,10 +35,10 @@ func classMembers(escape string) string {
 	return ""
 }
 
-// spellOut rewrites the parts of a pattern that the engines here would read otherwise than its
+// rewritePattern rewrites the parts of a pattern that the engines here would read otherwise than its
 // author does. It returns false if that cannot be done, as for Java's intersections and unions of
 // classes. forGo says that the engine is Go's, which refuses the escapes that it does not know.
-func spellOut(text string, forGo bool) (string, bool) {
+func rewritePattern(text string, forGo bool) (string, bool) {
 	var b strings.Builder
 	dotAll := []bool{false}    // the flag s of each open group
 	class, nested := -1, false // where the open class begins in b, and whether a class had a [
@@ -49,7 +49,7 @@ func spellOut(text string, forGo bool) (string, bool) {
 			token = members
 		case members != "":
 			token = "[" + members + "]"
-		case !forGo && needsGo(token), token == "&&" && class >= 0, token == "]" && class < 0 && nested:
+		case !forGo && needsGoEngine(token), token == "&&" && class >= 0, token == "]" && class < 0 && nested:
 			return "", false
 		case strings.Count(token, `\u`) == 2, classMembers(strings.Replace(token, `\P`, `\p`, 1)) != "":
 			return "", false
@@ -86,8 +86,8 @@ func spellOut(text string, forGo bool) (string, bool) {
 	return b.String(), class < 0
 }
 
-// needsGo reports whether the backtracking engine would take a token for plain characters.
-func needsGo(token string) bool {
+// needsGoEngine reports whether the backtracking engine would take a token for plain characters.
+func needsGoEngine(token string) bool {
 	return strings.HasPrefix(token, "[:") || token == `\x{` ||
 		len(token) > 1 && token[0] == '\\' && strings.Contains("CEFHIJKLMNOQRTUVXYgijlmoqy", token[1:2])
 }

@@ -11,7 +11,7 @@ import (
 // withAllPatterns parses a schema for a clock on which each match takes the given time.
 func withAllPatterns(t *testing.T, text string, each time.Duration) schema.Schema {
 	var now time.Time
-	return parse(t, text).(schema.JSONSchema).WithAllPatterns(&schema.PatternTime{Now: func() time.Time {
+	return parse(t, text).(schema.JSONSchema).WithAllPatterns(&schema.PatternBudget{Now: func() time.Time {
 		now = now.Add(each)
 		return now
 	}})
@@ -42,8 +42,8 @@ func TestPatternsThatBacktrackAreEnforcedOrRefuseNothing(t *testing.T) {
 				t.Errorf("%s for %s: %v", c[0], record, err)
 			}
 		}
-		if s := skipping.(schema.JSONSchema); len(s.Unenforced(false)) != 1 || len(s.Unenforced(true)) != 0 {
-			t.Errorf("%s: the notes are %q and %q", c[0], s.Unenforced(false), s.Unenforced(true))
+		if s := skipping.(schema.JSONSchema); len(s.UnenforcedRules(false)) != 1 || len(s.UnenforcedRules(true)) != 0 {
+			t.Errorf("%s: the notes are %q and %q", c[0], s.UnenforcedRules(false), s.UnenforcedRules(true))
 		}
 	}
 }
@@ -64,7 +64,7 @@ func TestRulesThatAreNeverEnforcedAreNamedAndRefuseNothing(t *testing.T) {
 		"{'$ref':'http://json-schema.org/draft-07/schema#'}": "the metaschema",
 	} {
 		s := withAllPatterns(t, "{'oneOf':["+rule+",true],'not':"+rule+"}", 0)
-		notes := s.(schema.JSONSchema).Unenforced(true)
+		notes := s.(schema.JSONSchema).UnenforcedRules(true)
 		if err := s.Validate(payload("'x'")); err != nil || len(notes) != 1 || !strings.HasPrefix(notes[0], quoted(name)) {
 			t.Errorf("%s: %v, with the notes %q", rule, err, notes)
 		}
@@ -92,7 +92,7 @@ func TestDotsAndSpacesHaveTheirUsualMeaning(t *testing.T) {
 				t.Errorf("%s: %v for %s, and %v for %s", text, err, c[1], s.Validate(bad), c[2])
 			}
 			upgraded := parse(t, text)
-			notes := upgraded.(schema.JSONSchema).Unenforced(false)
+			notes := upgraded.(schema.JSONSchema).UnenforcedRules(false)
 			if err := upgraded.Validate(bad); err != nil || len(notes) != 1 {
 				t.Errorf("%s after an upgrade: %v, with the notes %q", text, err, notes)
 			}
@@ -106,8 +106,8 @@ func TestKeywordsThatTheDraftIgnoresAreNamed(t *testing.T) {
 		"$dynamicRef": "'#/a'", "maxLength": "1,'$ref':'#/a','title':'t'",
 	} {
 		members := "'a':{},'" + keyword + "':" + rest + "}"
-		notes := parse(t, "{"+members).(schema.JSONSchema).Unenforced(true)
-		later := parse(t, "{DRAFT2020,"+members).(schema.JSONSchema).Unenforced(true)
+		notes := parse(t, "{"+members).(schema.JSONSchema).UnenforcedRules(true)
+		later := parse(t, "{DRAFT2020,"+members).(schema.JSONSchema).UnenforcedRules(true)
 		if len(notes) != 1 || !strings.Contains(notes[0], keyword+", which draft 7") || len(later) != 0 {
 			t.Errorf("%s: the notes are %q, and with a later draft %q", keyword, notes, later)
 		}
@@ -117,13 +117,13 @@ func TestKeywordsThatTheDraftIgnoresAreNamed(t *testing.T) {
 func TestBacktrackingIsBounded(t *testing.T) {
 	s := withAllPatterns(t, "{'not':{'pattern':'^(?=a)(a|aa)+$'}}", 0)
 	wantError(t, "one match", s.Validate(payload("'"+strings.Repeat("a", 90)+"!'")), "takes too long")
-	for each, refused := range map[time.Duration]bool{10 * time.Microsecond: false, time.Millisecond: true} {
+	for each, rejected := range map[time.Duration]bool{10 * time.Microsecond: false, time.Millisecond: true} {
 		s := withAllPatterns(t, "{'pattern':'(?=a)'}", each)
 		var err error
 		for i := 0; err == nil && i < 2000; i++ {
 			err = s.Validate(payload("'a'"))
 		}
-		if (err != nil) != refused {
+		if (err != nil) != rejected {
 			t.Errorf("many matches of %v: %v", each, err)
 		}
 	}

@@ -28,11 +28,11 @@ func (s *parsed) EncodeProxyKey(text []byte) (schema.Payload, error) {
 		return schema.Payload{}, err
 	}
 	w := s.newValidator(text)
-	w.collects = s.root.resource.draft <= 7 && (v.Kind == jsontree.Object || v.Kind == jsontree.Array)
+	w.collectObjects = s.root.resource.draft <= 7 && (v.Kind == jsontree.Object || v.Kind == jsontree.Array)
 	if err := w.validate(s.root, v); err != nil {
 		return schema.Payload{}, err
 	}
-	if w.collects {
+	if w.collectObjects {
 		c := keyCopier{defaults: map[*jsontree.Value][]jsontree.Value{}}
 		if err := c.findDefaults(w.objects); err != nil {
 			return schema.Payload{}, err
@@ -54,10 +54,10 @@ func (c keyCopier) findDefaults(objects []visit) error {
 	for _, o := range objects {
 		for _, p := range o.schema.object.properties {
 			added := jsontree.Value{Kind: jsontree.Object, Items: c.defaults[o.value]}
-			if p.schema.fallback == nil || o.value.Get(p.name) != nil || added.Get(p.name) != nil {
+			if p.schema.defaultValue == nil || o.value.Get(p.name) != nil || added.Get(p.name) != nil {
 				continue
 			}
-			member := *p.schema.fallback
+			member := *p.schema.defaultValue
 			member.Name = p.name
 			if size += len(p.name) + len(member.Append(nil, jsontree.AsGiven)); size > maxDefaultBytes {
 				return errors.New("applying the schema's defaults adds more than 16 KiB of data")
@@ -93,7 +93,7 @@ func sortAsHashMap(members []jsontree.Value) {
 	bucket := make(map[string]uint32, len(members))
 	for _, m := range members {
 		var hash uint32
-		for _, c := range jsontree.JavaChars(m.Name) {
+		for _, c := range jsontree.UTF16(m.Name) {
 			hash = 31*hash + uint32(c)
 		}
 		bucket[m.Name] = (hash ^ hash>>16) % uint32(buckets)

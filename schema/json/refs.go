@@ -20,7 +20,7 @@ type draft int
 // draftOf reads the keyword $schema. For an unknown value it returns outer, the draft of the
 // enclosing schema.
 func draftOf(v *jsontree.Value, outer draft) draft {
-	uri, _ := v.Str("$schema")
+	uri, _ := v.GetString("$schema")
 	_, path, _ := strings.Cut(uri, "://json-schema.org/")
 	switch strings.TrimSuffix(path, "#") {
 	case "draft-04/schema":
@@ -120,11 +120,11 @@ func (c *catalog) scanForIDs(v *jsontree.Value, r *resource) error {
 // registerIDAndAnchors notes the id and the anchors of v, and returns the resource that v belongs
 // to.
 func (c *catalog) registerIDAndAnchors(v *jsontree.Value, r *resource) (*resource, error) {
-	id, _ := v.Str("$id")
+	id, _ := v.GetString("$id")
 	if r.draft == 4 {
-		id, _ = v.Str("id")
+		id, _ = v.GetString("id")
 	}
-	if _, isRef := v.Str("$ref"); isRef && r.draft <= 7 && v != r.root {
+	if _, isRef := v.GetString("$ref"); isRef && r.draft <= 7 && v != r.root {
 		id = ""
 	}
 	base, anchor, _ := strings.Cut(id, "#")
@@ -141,10 +141,10 @@ func (c *catalog) registerIDAndAnchors(v *jsontree.Value, r *resource) (*resourc
 	if anchor != "" {
 		r.anchors[anchor] = v
 	}
-	if name, ok := v.Str("$anchor"); ok {
+	if name, ok := v.GetString("$anchor"); ok {
 		r.anchors[name] = v
 	}
-	if name, ok := v.Str("$dynamicAnchor"); ok {
+	if name, ok := v.GetString("$dynamicAnchor"); ok {
 		r.anchors[name], r.dynamic[name] = v, nil
 	}
 	if recursive := v.Get("$recursiveAnchor"); recursive != nil && recursive.Text == "true" && v == r.root {

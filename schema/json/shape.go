@@ -89,7 +89,7 @@ func (all shapes) parts(n *node) (parts []*shape) {
 	add(n.enum != nil, kindEnum)
 	add(n.constant != nil, kindConst)
 	add(n.not != nil, kindNot)
-	add(n.when != nil, kindIf)
+	add(n.ifSchema != nil, kindIf)
 	add(n.allOf != nil, kindAllOf, n.allOf...)
 	add(n.anyOf != nil, kindAnyOf, n.anyOf...)
 	add(n.oneOf != nil, kindOneOf, n.oneOf...)

@@ -16,18 +16,18 @@ import (
 // A validation's limit of steps, and so its time, grows with the sizes of the schema and the
 // record.
 const (
-	freeSteps    = 4096
+	baseSteps    = 4096
 	stepsPerNode = 8
 	stepsPerByte = 128
 	// maxCallDepth allows a few $refs and combinators at each level of the deepest record.
 	maxCallDepth = 5 * jsontree.MaxRecordDepth
 )
 
-type fault = *jsontree.Fault
+type fieldError = *jsontree.FieldError
 
-// Validate enforces all keywords but those of Unenforced.
+// Validate enforces all keywords but those of UnenforcedRules.
 func (s *parsed) Validate(p schema.Payload) error {
-	if _, err := schema.CheckValues(p.Bytes); err != nil {
+	if _, err := schema.CheckValueCount(p.Bytes); err != nil {
 		return err
 	}
 	v, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth)
@@ -39,10 +39,10 @@ func (s *parsed) Validate(p schema.Payload) error {
 }
 
 func (s *parsed) newValidator(record []byte) validator {
-	if s.patternTime != nil {
-		s.patternTime.Earn(len(record))
+	if s.patternBudget != nil {
+		s.patternBudget.StartRecord(len(record))
 	}
-	return validator{steps: freeSteps + stepsPerNode*s.nodes + stepsPerByte*len(record), patternTime: s.patternTime}
+	return validator{steps: baseSteps + stepsPerNode*s.nodes + stepsPerByte*len(record), patternBudget: s.patternBudget}
 }
 
 func (w *validator) validate(root *node, v *jsontree.Value) error {
@@ -59,26 +59,26 @@ type validator struct {
 	steps int // how many are left; below 0, no result counts
 	depth int
 	scope []*resource // enclosing resources that have dynamic anchors, outermost first
-	// trying counts the open branches that may fail without failing the record. Several of them
+	// openBranches counts the open branches that may fail without failing the record. Several of them
 	// often check the same value against the same definition, so the field known caches those
 	// results.
-	trying int
-	known  map[visit]outcome
-	// guesses counts the skipped rules that were taken to hold. A branch that passes by a guess is
+	openBranches int
+	refResults   map[visit]outcome
+	// assumptions counts the skipped rules that were taken to hold. A branch that passes by a guess is
 	// never the reason for a refusal, as under "not".
-	guesses int
+	assumptions int
 
-	patternTime *schema.PatternTime
-	tooSlow     *pattern
+	patternBudget *schema.PatternBudget
+	tooSlow       *pattern
 
 	// If collects is set, objects lists each object with the schemas that it has matched.
-	collects bool
-	objects  []visit
+	collectObjects bool
+	objects        []visit
 }
 
 type outcome struct {
-	fault   fault
-	guesses int
+	err         fieldError
+	assumptions int
 }
 
 type visit struct {
@@ -98,7 +98,7 @@ func (m evaluatedItems) set(i int) {
 
 // check validates the value v against the schema n. If v is valid, it marks the evaluated items in
 // seen.
-func (w *validator) check(n *node, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) check(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
 	w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64
 	if w.depth > maxCallDepth {
 		w.steps = -1
@@ -107,7 +107,7 @@ func (w *validator) check(n *node, v *jsontree.Value, seen evaluatedItems) fault
 	case n == nil || w.steps < 0:
 		return nil
 	case n.never:
-		return jsontree.Faultf("the schema does not allow any value here")
+		return jsontree.Errorf("the schema does not allow any value here")
 	}
 	var own evaluatedItems
 	rest := n.unevaluated(v)
@@ -142,7 +142,7 @@ func (n *node) unevaluated(v *jsontree.Value) *node {
 }
 
 // checkItem validates the item or member i of v against the schema n, unless n is nil.
-func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedItems) fault {
+func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedItems) fieldError {
 	if n == nil {
 		return nil
 	}
@@ -151,32 +151,32 @@ func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedI
 	if f == nil {
 		return nil
 	} else if v.Kind == jsontree.Array {
-		return f.At(i)
+		return f.AtIndex(i)
 	}
-	return f.In(v.Items[i].Name)
+	return f.InField(v.Items[i].Name)
 }
 
 // checkBranch validates v like check, for a schema whose failure does not make the whole record
 // invalid. sure says that v matches without a guess.
-func (w *validator) checkBranch(n *node, v *jsontree.Value, seen evaluatedItems) (sure bool, f fault) {
-	guesses, objects := w.guesses, len(w.objects)
-	w.trying++
+func (w *validator) checkBranch(n *node, v *jsontree.Value, seen evaluatedItems) (sure bool, f fieldError) {
+	assumptions, objects := w.assumptions, len(w.objects)
+	w.openBranches++
 	f = w.check(n, v, seen)
-	w.trying--
+	w.openBranches--
 	if f != nil {
-		w.guesses, w.objects = guesses, w.objects[:objects]
+		w.assumptions, w.objects = assumptions, w.objects[:objects]
 	}
-	return f == nil && w.guesses == guesses, f
+	return f == nil && w.assumptions == assumptions, f
 }
 
-func (w *validator) checkKeywords(n *node, v *jsontree.Value, seen evaluatedItems) fault {
-	f := w.plain(n, v)
+func (w *validator) checkKeywords(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
+	f := w.checkSimpleKeywords(n, v)
 	if f == nil && v.Kind == jsontree.Array && n.array != nil {
 		f = w.checkArray(n, v, seen)
 	}
 	if f == nil && v.Kind == jsontree.Object && n.object != nil {
 		f = w.checkObject(n.object, v, seen)
-		if w.collects { // the steps are those of looking for absent properties, and of the entry's memory
+		if w.collectObjects { // the steps are those of looking for absent properties, and of the entry's memory
 			w.objects = append(w.objects, visit{n, v})
 			w.steps -= 16 + len(n.object.properties)*(1+len(v.Items)/64)
 		}
@@ -194,32 +194,32 @@ func hasType(v *jsontree.Value, name string) bool {
 	return name == v.Kind.String() || name == "integer" && v.Kind == jsontree.Number && v.Decimal().IsInteger()
 }
 
-// plain checks a value against the keywords that have no subschemas.
-func (w *validator) plain(n *node, v *jsontree.Value) fault {
+// checkSimpleKeywords checks a value against the keywords that have no subschemas.
+func (w *validator) checkSimpleKeywords(n *node, v *jsontree.Value) fieldError {
 	if n.types != nil && !slices.ContainsFunc(n.types, func(t string) bool { return hasType(v, t) }) {
-		return jsontree.Faultf("%s is not of type %s", v.Brief(), strings.Join(n.types, " or "))
+		return jsontree.Errorf("%s is not of type %s", v.Summary(), strings.Join(n.types, " or "))
 	}
 	for _, allowed := range [...]*enumValues{n.enum, n.constant} {
 		if allowed != nil && !allowed.has[w.key(v)] {
-			return jsontree.Faultf("%s is not among the allowed values: %s", v.Brief(), allowed)
+			return jsontree.Errorf("%s is not among the allowed values: %s", v.Summary(), allowed)
 		}
 	}
 	for i := range n.bounds {
 		if b := &n.bounds[i]; b.of == v.Kind && b.of != jsontree.Null && !b.allows(numberOrLength(v)) {
-			return jsontree.Faultf("%s violates the %s of %s", v.Brief(), b.keyword, b.text)
+			return jsontree.Errorf("%s violates the %s of %s", v.Summary(), b.keyword, b.text)
 		}
 	}
 	if m := n.multipleOf; m != nil && v.Kind == jsontree.Number {
 		w.steps -= len(m.Text)
 		if !v.Decimal().IsMultipleOf(m.Decimal()) {
-			return jsontree.Faultf("%s is not a multiple of %s", v.Brief(), m.Brief())
+			return jsontree.Errorf("%s is not a multiple of %s", v.Summary(), m.Summary())
 		}
 	}
 	if n.isMetaschema || n.hasFormat && v.Kind == jsontree.String {
-		w.guesses++
+		w.assumptions++
 	}
 	if p := n.pattern; p != nil && v.Kind == jsontree.String && !w.mayMatch(p, v.Text) {
-		return jsontree.Faultf("%s does not match the pattern %s", v.Brief(), jsontree.Quote(p.text))
+		return jsontree.Errorf("%s does not match the pattern %s", v.Summary(), jsontree.Quote(p.text))
 	}
 	return nil
 }
@@ -227,7 +227,7 @@ func (w *validator) plain(n *node, v *jsontree.Value) fault {
 func (set *enumValues) String() string {
 	var shown []string
 	for i := range set.list[:min(len(set.list), 8)] {
-		shown = append(shown, set.list[i].Brief())
+		shown = append(shown, set.list[i].Summary())
 	}
 	if len(set.list) > len(shown) {
 		shown = append(shown, "...")
@@ -246,16 +246,16 @@ func (w *validator) mayMatch(p *pattern, s string) (matches bool) {
 	switch w.steps -= p.matchCost(s); {
 	case w.steps < 0:
 		return false
-	case p.exact != nil && w.patternTime != nil:
+	case p.exact != nil && w.patternBudget != nil:
 		return p.exact().MatchString(s)
-	case p.re != nil && !p.misread:
+	case p.re != nil && !p.meaningDiffers:
 		return p.re.MatchString(s)
-	case w.patternTime == nil || p.backtracking() == nil:
-		w.guesses++
+	case w.patternBudget == nil || p.backtracking() == nil:
+		w.assumptions++
 		return true
 	}
 	var err error
-	if !w.patternTime.Spend(func() { matches, err = p.backtracking().MatchString(s) }) || err != nil {
+	if !w.patternBudget.RunMatch(func() { matches, err = p.backtracking().MatchString(s) }) || err != nil {
 		w.steps, w.tooSlow = -1, p
 	}
 	return matches
@@ -279,42 +279,42 @@ func (b *bound) allows(d jsontree.Decimal) bool {
 	return beyond < 0 || beyond == 0 && !b.exclusive
 }
 
-func (w *validator) checkRef(n *node, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) checkRef(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
 	target := n.ref
 	for i := len(w.scope) - 1; n.dynamic != nil && i >= 0; i-- {
 		target = cmp.Or(w.scope[i].dynamic[*n.dynamic], target)
 	}
-	if w.trying == 0 || len(v.Items) == 0 || seen != nil || len(w.scope) > 0 || w.collects {
+	if w.openBranches == 0 || len(v.Items) == 0 || seen != nil || len(w.scope) > 0 || w.collectObjects {
 		return w.check(target, v, seen)
 	}
-	before := w.guesses
-	o, ok := w.known[visit{target, v}]
+	before := w.assumptions
+	o, ok := w.refResults[visit{target, v}]
 	if !ok {
-		o.fault = w.check(target, v, nil)
-		o.guesses = min(1, w.guesses-before)
-		if w.known == nil {
-			w.known = map[visit]outcome{}
+		o.err = w.check(target, v, nil)
+		o.assumptions = min(1, w.assumptions-before)
+		if w.refResults == nil {
+			w.refResults = map[visit]outcome{}
 		}
-		if len(w.known) == maxKnown {
-			clear(w.known)
+		if len(w.refResults) == maxRefResults {
+			clear(w.refResults)
 		}
-		w.known[visit{target, v}] = o
+		w.refResults[visit{target, v}] = o
 	}
-	w.guesses = before + o.guesses
-	return o.fault
+	w.assumptions = before + o.assumptions
+	return o.err
 }
 
-// maxKnown bounds the memory of validator.known.
-const maxKnown = 1 << 14
+// maxRefResults bounds the memory of validator.refResults.
+const maxRefResults = 1 << 14
 
-func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
 	for _, branch := range n.allOf {
 		if f := w.check(branch, v, seen); f != nil {
 			return f
 		}
 	}
 	if n.anyOf != nil {
-		if _, f := w.countMatchingBranches(n.anyOf, v, seen, seen == nil && !w.collects); f != nil {
+		if _, f := w.countMatchingBranches(n.anyOf, v, seen, seen == nil && !w.collectObjects); f != nil {
 			return f
 		}
 	}
@@ -322,24 +322,24 @@ func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedI
 		if passed, f := w.countMatchingBranches(n.oneOf, v, seen, false); f != nil {
 			return f
 		} else if passed > 1 {
-			return jsontree.Faultf("%s matches %d branches of a oneOf, but must match exactly one", v.Brief(), passed)
+			return jsontree.Errorf("%s matches %d branches of a oneOf, but must match exactly one", v.Summary(), passed)
 		}
 	}
 	if n.not != nil {
 		if sure, _ := w.checkBranch(n.not, v, nil); sure {
-			return jsontree.Faultf(`%s is forbidden by the schema's "not" keyword`, v.Brief())
+			return jsontree.Errorf(`%s is forbidden by the schema's "not" keyword`, v.Summary())
 		}
 	}
-	if n.when == nil {
+	if n.ifSchema == nil {
 		return nil
 	}
-	if sure, f := w.checkBranch(n.when, v, seen); sure {
-		return w.check(n.then, v, seen)
+	if sure, f := w.checkBranch(n.ifSchema, v, seen); sure {
+		return w.check(n.thenSchema, v, seen)
 	} else if f != nil {
-		return w.check(n.otherwise, v, seen)
+		return w.check(n.elseSchema, v, seen)
 	}
-	_, then := w.checkBranch(n.then, v, seen)
-	if _, otherwise := w.checkBranch(n.otherwise, v, seen); otherwise == nil {
+	_, then := w.checkBranch(n.thenSchema, v, seen)
+	if _, otherwise := w.checkBranch(n.elseSchema, v, seen); otherwise == nil {
 		return nil
 	}
 	return then
@@ -348,9 +348,9 @@ func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedI
 // countMatchingBranches counts the schemas in list that v surely matches. If it can match none, the
 // fault is the one that lies deepest within v.
 func (w *validator) countMatchingBranches(list []*node, v *jsontree.Value, seen evaluatedItems, oneIsEnough bool,
-) (int, fault) {
+) (int, fieldError) {
 	passed, depth, possible := 0, 0, false
-	var deepest fault
+	var deepest fieldError
 	for _, branch := range list {
 		if sure, f := w.checkBranch(branch, v, seen); f == nil {
 			possible = true
@@ -370,7 +370,7 @@ func (w *validator) countMatchingBranches(list []*node, v *jsontree.Value, seen 
 	case deepest != nil:
 		return 0, deepest
 	}
-	return 0, jsontree.Faultf("%s matches none of the %d alternatives", v.Brief(), len(list))
+	return 0, jsontree.Errorf("%s matches none of the %d alternatives", v.Summary(), len(list))
 }
 
 // namesTypeOf reports whether n names the type of v.
@@ -378,7 +378,7 @@ func (n *node) namesTypeOf(v *jsontree.Value) bool {
 	return slices.ContainsFunc(n.target().types, func(t string) bool { return hasType(v, t) })
 }
 
-func (w *validator) checkArray(n *node, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) checkArray(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
 	a := n.array
 	for i := range v.Items {
 		if f := w.checkItem(cmp.Or(a.items, a.tupleSchemaAt(i)), v, i, seen); f != nil {
@@ -390,7 +390,7 @@ func (w *validator) checkArray(n *node, v *jsontree.Value, seen evaluatedItems) 
 		for i := 0; i < len(v.Items) && w.steps >= 0; i++ {
 			key := w.key(&v.Items[i])
 			if j, ok := first[key]; ok {
-				return jsontree.Faultf("the item is a duplicate of item %d, but items must be unique", j).At(i)
+				return jsontree.Errorf("the item is a duplicate of item %d, but items must be unique", j).AtIndex(i)
 			}
 			first[key] = i
 		}
@@ -409,7 +409,7 @@ func (a *arrayRules) tupleSchemaAt(i int) *node {
 	return a.additional
 }
 
-func (w *validator) checkContains(n *node, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) checkContains(n *node, v *jsontree.Value, seen evaluatedItems) fieldError {
 	count, surely, needsOne := 0, 0, true
 	for i := range v.Items {
 		if sure, f := w.checkBranch(n.array.contains, &v.Items[i], nil); f == nil {
@@ -426,16 +426,16 @@ func (w *validator) checkContains(n *node, v *jsontree.Value, seen evaluatedItem
 		}
 		needsOne = needsOne && b.sign > 0
 		if !b.allows(decimal(count)) && !b.allows(decimal(surely)) {
-			return jsontree.Faultf(`%d items match "contains", which violates the %s of %s`, count, b.keyword, b.text)
+			return jsontree.Errorf(`%d items match "contains", which violates the %s of %s`, count, b.keyword, b.text)
 		}
 	}
 	if needsOne && count == 0 {
-		return jsontree.Faultf(`no item matches "contains"`)
+		return jsontree.Errorf(`no item matches "contains"`)
 	}
 	return nil
 }
 
-func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluatedItems) fault {
+func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluatedItems) fieldError {
 	has := func(name string) bool { return v.Get(name) != nil }
 	if len(v.Items) > 32 && len(o.required)+len(o.dependents) > 0 {
 		names := make(map[string]bool, len(v.Items))
@@ -447,7 +447,7 @@ func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluate
 	w.steps -= (len(o.required) + len(o.dependents)) / 16
 	for _, name := range o.required {
 		if !has(name) {
-			return jsontree.Faultf("the required field is missing").In(name)
+			return jsontree.Errorf("the required field is missing").InField(name)
 		}
 	}
 	for i := range v.Items {
@@ -461,8 +461,8 @@ func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluate
 		}
 		w.steps -= len(d.required) / 16
 		if i := slices.IndexFunc(d.required, func(name string) bool { return !has(name) }); i >= 0 {
-			return jsontree.Faultf("the field is missing, but is required when %s is present",
-				jsontree.Quote(d.name)).In(d.required[i])
+			return jsontree.Errorf("the field is missing, but is required when %s is present",
+				jsontree.Quote(d.name)).InField(d.required[i])
 		}
 		if f := w.check(d.schema, v, seen); f != nil {
 			return f
@@ -471,19 +471,19 @@ func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluate
 	return nil
 }
 
-func (w *validator) checkMember(o *objectRules, v *jsontree.Value, i int, seen evaluatedItems) fault {
+func (w *validator) checkMember(o *objectRules, v *jsontree.Value, i int, seen evaluatedItems) fieldError {
 	name := v.Items[i].Name
 	if o.names != nil {
 		if f := w.check(o.names, &jsontree.Value{Kind: jsontree.String, Text: name}, nil); f != nil {
-			return f.In(name)
+			return f.InField(name)
 		}
 	}
 	own := o.byName[name]
 	f, covered := w.checkItem(own, v, i, seen), own != nil
 	for j := 0; f == nil && j < len(o.patterns) && w.steps >= 0; j++ {
-		p, before := o.patterns[j], w.guesses
+		p, before := o.patterns[j], w.assumptions
 		matches := w.mayMatch(p.pattern, name)
-		if w.guesses > before { // the member is let through
+		if w.assumptions > before { // the member is let through
 			covered = true
 			seen.set(i)
 		} else if matches {

@@ -59,7 +59,7 @@ func TestValidationIsBounded(t *testing.T) {
 	validate := func(text, record string) error {
 		return parse(t, text).Validate(schema.Payload{Bytes: []byte(quoted(record))})
 	}
-	wantError(t, "2^60 paths", validate(doubling(60, "allOf", whole), "1"), "too many steps")
+	wantError(t, "2^60 paths", validate(exponentialSchema(60, "allOf", whole), "1"), "too many steps")
 	wantError(t, "under not", validate("{'not':{'not':{'allOf':[{'$ref':'#'}]}}}", "1"), "too many steps")
 	wantError(t, "deep", validate("true", strings.Repeat("[", 1<<20)), "nested deeper")
 	wantError(t, "duplicate key", validate("true", "1 2"), "not valid JSON")
@@ -75,7 +75,7 @@ func TestValidationIsBounded(t *testing.T) {
 // The reasons why records do not go through the library. When this fails, think again.
 func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
 	// theirs counts allocations as a measure of work.
-	theirs := func(text, record string) (work float64, err error) {
+	libraryCost := func(text, record string) (work float64, err error) {
 		var s google.Schema
 		var v any
 		if err := errors.Join(json.Unmarshal([]byte(quoted(text)), &s), json.Unmarshal([]byte(record), &v)); err != nil {
@@ -88,13 +88,13 @@ func TestWhereTheOtherLibraryFallsShort(t *testing.T) {
 		work = testing.AllocsPerRun(1, func() { err = resolved.Validate(v) })
 		return work, err
 	}
-	if _, err := theirs("{'multipleOf':0.01}", "19.99"); err == nil {
+	if _, err := libraryCost("{'multipleOf':0.01}", "19.99"); err == nil {
 		t.Error("it takes 19.99")
 	}
 	const tree = "{'oneOf':[{'items':{'$ref':'#'},'maxItems':1},{'items':{'$ref':'#'},'minItems':2}]}"
 	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
-	five, err5 := theirs(tree, nested(5))
-	ten, err10 := theirs(tree, nested(10))
+	five, err5 := libraryCost(tree, nested(5))
+	ten, err10 := libraryCost(tree, nested(10))
 	if err5 != nil || err10 != nil || ten < 16*five {
 		t.Errorf("its work grows from %v to %v: %v, %v", five, ten, err5, err10)
 	}

@@ -9,26 +9,26 @@ import (
 
 const notCompared = "NOT_COMPARED"
 
-// Warnings implements schema.Warner. It repeats the comparison with the keywords that Reads leaves
+// Warnings implements schema.WarningChecker. It repeats the comparison with the keywords that CheckCanRead leaves
 // out, under the strictest policy that passes.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
-	refused, _ := s.Reads(earlier, schema.Strict) // an error comes again below
-	return compare.Warnings(s.compare(earlier, comparison{lenient: len(refused) > 0, warns: true}))
+	rejected, _ := s.CheckCanRead(earlier, schema.PolicyStrict) // an error comes again below
+	return compare.Warnings(s.compare(earlier, comparison{lenient: len(rejected) > 0, withWarnings: true}))
 }
 
-func onlyWarnings(found refusals) refusals {
-	return slices.DeleteFunc(slices.Clone(found), func(r schema.Refusal) bool { return r.Rule != notCompared })
+func onlyWarnings(found incompatibilities) incompatibilities {
+	return slices.DeleteFunc(slices.Clone(found), func(r schema.Incompatibility) bool { return r.Rule != notCompared })
 }
 
 // compareIgnored names the keywords that decide no verdict, and through which the reader may refuse
 // the writer's records.
-func (c *comparison) compareIgnored(r, w *shape) (found refusals) {
-	if !c.warns || r.node == nil {
+func (c *comparison) compareIgnored(r, w *shape) (found incompatibilities) {
+	if !c.withWarnings || r.node == nil {
 		return nil
 	}
 	warn := func(keyword string, applies bool) {
 		if applies {
-			found = c.Add(found, "/"+keyword, c.Refuse(notCompared,
+			found = c.Add(found, "/"+keyword, c.Reject(notCompared,
 				"the reader's %q may reject records that the writer allows", keyword))
 		}
 	}
@@ -36,9 +36,9 @@ func (c *comparison) compareIgnored(r, w *shape) (found refusals) {
 	rn, wn := r.node, w.node
 	switch r.kind {
 	case kindIf:
-		warn("if", narrows(rn.when, wn.when) || narrows(wn.when, rn.when))
-		warn("then", narrows(rn.then, wn.then))
-		warn("else", narrows(rn.otherwise, wn.otherwise))
+		warn("if", narrows(rn.ifSchema, wn.ifSchema) || narrows(wn.ifSchema, rn.ifSchema))
+		warn("then", narrows(rn.thenSchema, wn.thenSchema))
+		warn("else", narrows(rn.elseSchema, wn.elseSchema))
 	case "array":
 		now, old := rn.array.forComparison(false), wn.array.forComparison(false)
 		warn("contains", now.contains != nil && (old.contains == nil || narrows(now.contains, old.contains) ||
@@ -57,8 +57,8 @@ func (c *comparison) compareIgnored(r, w *shape) (found refusals) {
 }
 
 func (c *comparison) textOf(n *node, keyword string) (text string) {
-	if n != nil && c.Spend(len(n.text.Items)/16) {
-		text, _ = n.text.Str(keyword)
+	if n != nil && c.AddSteps(len(n.text.Items)/16) {
+		text, _ = n.text.GetString(keyword)
 	}
 	return text
 }

@@ -16,7 +16,7 @@ type comparison struct {
 	reader, writer map[string]message
 	queue          [][2]message // pairs of the reader's and the writer's message, still to compare
 	queued         map[[2]*messageProto]bool
-	refusals       []schema.Refusal
+	found          []schema.Incompatibility
 	warnings       []string
 }
 
@@ -26,12 +26,12 @@ type field struct {
 	in message
 }
 
-func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, error) {
+func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Incompatibility, error) {
 	c, err := s.compare(old)
 	if err != nil {
 		return nil, err
 	}
-	return c.refusals, nil
+	return c.found, nil
 }
 
 // Warnings names the fields that have become required without a refusal.
@@ -50,12 +50,12 @@ func (s *parsed) compare(old schema.Schema) (*comparison, error) {
 	}
 	c := &comparison{reader: s.messages(), writer: writer.messages(), queued: map[[2]*messageProto]bool{}}
 	if r, w := s.root.GetPackage(), writer.root.GetPackage(); r != w {
-		c.refuse("PACKAGE_CHANGED", "package",
+		c.reject("PACKAGE_CHANGED", "package",
 			"the reader's package is %q and the writer's is %q; do not change the package name", r, w)
 	}
 	c.enqueuePair(message{&messageProto{NestedType: s.root.MessageType}, s.root.GetPackage(), s.protocRoot},
 		message{&messageProto{NestedType: writer.root.MessageType}, writer.root.GetPackage(), writer.protocRoot})
-	for steps := 0; len(c.queue) > 0 && len(c.refusals) < schema.MaxRefusals; c.queue = c.queue[1:] {
+	for steps := 0; len(c.queue) > 0 && len(c.found) < schema.MaxIncompatibilities; c.queue = c.queue[1:] {
 		r, w := c.queue[0][0], c.queue[0][1]
 		if steps += 1 + len(r.Field) + len(w.Field) + len(r.NestedType) + len(w.NestedType); steps > schema.MaxSteps {
 			return nil, schema.ErrTooComplex
@@ -73,9 +73,9 @@ func (c *comparison) enqueuePair(r, w message) {
 	}
 }
 
-func (c *comparison) refuse(rule, path, format string, args ...any) {
-	if len(c.refusals) < schema.MaxRefusals {
-		c.refusals = append(c.refusals, schema.Refusal{Rule: rule, Path: path, Message: fmt.Sprintf(format, args...)})
+func (c *comparison) reject(rule, path, format string, args ...any) {
+	if len(c.found) < schema.MaxIncompatibilities {
+		c.found = append(c.found, schema.Incompatibility{Rule: rule, Path: path, Message: fmt.Sprintf(format, args...)})
 	}
 }
 
@@ -88,7 +88,7 @@ func (c *comparison) compareNested(r, w message) {
 		if found := c.reader[join(r.name, m.GetName())]; found.file == r.file {
 			c.enqueuePair(found, c.writer[name])
 		} else {
-			c.refuse("MESSAGE_REMOVED", name,
+			c.reject("MESSAGE_REMOVED", name,
 				"the writer's message %s is missing from the reader schema; both schemas must define it", m.GetName())
 		}
 	}
@@ -103,7 +103,7 @@ func (c *comparison) compareFields(r, w message) {
 		if wf, ok := writers[f.GetNumber()]; ok {
 			c.compareField(rf, wf)
 		} else if rf.label() == "required" {
-			c.refuse("REQUIRED_FIELD_ADDED", rf.path(),
+			c.reject("REQUIRED_FIELD_ADDED", rf.path(),
 				"the reader requires %s, which is missing from the writer schema; make it optional", rf)
 		}
 	}
@@ -111,11 +111,11 @@ func (c *comparison) compareFields(r, w message) {
 		wf := field{f, w}
 		rf, ok := readers[f.GetNumber()]
 		if !ok && wf.label() == "required" {
-			c.refuse("REQUIRED_FIELD_REMOVED", wf.path(), "the required %s is missing from the reader schema; both "+
+			c.reject("REQUIRED_FIELD_REMOVED", wf.path(), "the required %s is missing from the reader schema; both "+
 				"schemas must define it", wf)
 		}
 		if name := wf.oneof(); name != "" && oneofs[name] && (!ok || rf.oneof() != name) {
-			c.refuse("ONEOF_FIELD_REMOVED", wf.path(),
+			c.reject("ONEOF_FIELD_REMOVED", wf.path(),
 				"the writer has %s in oneof %s, and the reader does not; the field must be in that oneof in both schemas",
 				wf, name)
 		}
@@ -141,7 +141,7 @@ func (c *comparison) checkMovesIntoOneofs(r message, writers map[int32]field) {
 			if wf.oneof() == other.oneof() {
 				rule = "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
 			}
-			c.refuse(rule, join(r.name, rf.oneof()), "the writer can set both %s and %s, but the reader has them in "+
+			c.reject(rule, join(r.name, rf.oneof()), "the writer can set both %s and %s, but the reader has them in "+
 				"the same oneof; use new field numbers for the oneof", other, wf)
 		}
 	}
@@ -156,7 +156,7 @@ func (c *comparison) compareField(r, w field) {
 		} else if rt.kind == wt.kind {
 			rule = "FIELD_NAMED_TYPE_CHANGED"
 		}
-		c.refuse(rule, r.path(), "%s is %s for the reader and %s for the writer; use a new field number to change the type",
+		c.reject(rule, r.path(), "%s is %s for the reader and %s for the writer; use a new field number to change the type",
 			r, rt.name, wt.name)
 		return
 	}
@@ -164,9 +164,9 @@ func (c *comparison) compareField(r, w field) {
 		c.enqueuePair(rt.message, wt.message)
 	}
 	if rl, wl := r.label(), w.label(); rt.kind == "scalar" && rt.class != "bytes" && rl != "" && wl != "" && rl != wl {
-		c.refuse("FIELD_NUMERIC_LABEL_CHANGED", r.path(),
+		c.reject("FIELD_NUMERIC_LABEL_CHANGED", r.path(),
 			"%s is %s for the reader and %s for the writer; use a new field number to change the label", r, rl, wl)
-	} else if rl == "required" && wl != rl && len(c.warnings) < schema.MaxRefusals {
+	} else if rl == "required" && wl != rl && len(c.warnings) < schema.MaxIncompatibilities {
 		c.warnings = append(c.warnings,
 			r.path()+" is required only for the reader, so records without it cannot be read; keep it optional")
 	}

@@ -9,14 +9,14 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-func verdict(t *testing.T, reader, writer schema.Schema) string {
+func compatibilityResult(t *testing.T, reader, writer schema.Schema) string {
 	t.Helper()
-	refusals, err := reader.Reads(writer, "")
+	found, err := reader.CheckCanRead(writer, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var parts []string
-	for _, r := range refusals {
+	for _, r := range found {
 		parts = append(parts, r.Rule+" "+r.Path)
 	}
 	return strings.Join(parts, ", ")
@@ -73,7 +73,7 @@ func TestReads(t *testing.T) {
 		parse := func(body string) schema.Schema {
 			return mustParse(t, c.head+"message M { "+body+" } message N {} enum E { Z = 0; }")
 		}
-		if got := verdict(t, parse(c.reader), parse(c.writer)); got != c.want {
+		if got := compatibilityResult(t, parse(c.reader), parse(c.writer)); got != c.want {
 			t.Errorf("{%s} reads {%s}: got %q, want %q", c.reader, c.writer, got, c.want)
 		}
 	}
@@ -81,14 +81,14 @@ func TestReads(t *testing.T) {
 
 func TestRefusalSaysWhy(t *testing.T) {
 	reader := mustParse(t, proto3+"message M { string total = 4; }")
-	refusals, _ := reader.Reads(mustParse(t, proto3+"message M { int64 total = 4; }"), "")
+	found, _ := reader.CheckCanRead(mustParse(t, proto3+"message M { int64 total = 4; }"), "")
 	want := "[FIELD_SCALAR_KIND_CHANGED at p.M.total: field total = 4 is string for the reader " +
 		"and int64 for the writer; use a new field number to change the type]"
-	if got := fmt.Sprint(refusals); got != want {
+	if got := fmt.Sprint(found); got != want {
 		t.Error(got)
 	}
 	moved := mustParse(t, `syntax = "proto3"; package q; message M { string total = 4; }`)
-	if got := verdict(t, moved, reader); got != "PACKAGE_CHANGED package" {
+	if got := compatibilityResult(t, moved, reader); got != "PACKAGE_CHANGED package" {
 		t.Error(got)
 	}
 }
@@ -99,10 +99,10 @@ func TestReadsFollowsImports(t *testing.T) {
 			"part", `syntax = "proto3"; package `+pkg+"; message Part { Part next = 1; "+part)
 	}
 	writer := with("v1", "int32 n = 2; } message Unused {}")
-	if got := verdict(t, with("v2", "int64 n = 2; }"), writer); got != "" {
+	if got := compatibilityResult(t, with("v2", "int64 n = 2; }"), writer); got != "" {
 		t.Error(got)
 	}
-	if got := verdict(t, with("v1", "string n = 2; }"), writer); got != "FIELD_SCALAR_KIND_CHANGED v1.Part.n" {
+	if got := compatibilityResult(t, with("v1", "string n = 2; }"), writer); got != "FIELD_SCALAR_KIND_CHANGED v1.Part.n" {
 		t.Error(got)
 	}
 }
@@ -110,7 +110,7 @@ func TestReadsFollowsImports(t *testing.T) {
 // A message that moves into an import keeps its name, but records can no longer name it.
 func TestMessageMovedToAnImportIsRemoved(t *testing.T) {
 	reader := mustParse(t, proto3+`import "n"; message M {}`, "n", proto3+"message N {}")
-	if got := verdict(t, reader, mustParse(t, proto3+"message M {} message N {}")); got != "MESSAGE_REMOVED p.N" {
+	if got := compatibilityResult(t, reader, mustParse(t, proto3+"message M {} message N {}")); got != "MESSAGE_REMOVED p.N" {
 		t.Error(got)
 	}
 }
@@ -133,12 +133,12 @@ func TestComparisonIsBounded(t *testing.T) {
 		"message N {"+numbered(schema.MaxSteps/packages, "bool f# = #;")+"}")
 	writer := mustParse(t, proto3+numbered(packages, `import "#";`)+
 		"message M {"+numbered(packages, "q#.N f# = #;")+"}", imports...)
-	if _, err := reader.Reads(writer, ""); !errors.Is(err, schema.ErrTooComplex) {
+	if _, err := reader.CheckCanRead(writer, ""); !errors.Is(err, schema.ErrTooComplex) {
 		t.Errorf("got %v", err)
 	}
 	changed := mustParse(t, proto3+"message N {"+numbered(99, "float f# = #;")+"}")
-	if refusals, _ := reader.Reads(changed, ""); len(refusals) != schema.MaxRefusals {
-		t.Errorf("got %d refusals", len(refusals))
+	if found, _ := reader.CheckCanRead(changed, ""); len(found) != schema.MaxIncompatibilities {
+		t.Errorf("got %d refusals", len(found))
 	}
 }
 
@@ -146,8 +146,8 @@ func TestAFieldThatBecomesRequiredGetsAWarning(t *testing.T) {
 	const fields = `message M { optional string a = 1; optional N b = 2; required bytes c = 3; } message N {}`
 	old := mustParse(t, proto2+fields).(*parsed)
 	strict := mustParse(t, proto2+strings.ReplaceAll(fields, "optional", "required")).(*parsed)
-	if refusals, err := strict.Reads(old, ""); len(refusals) > 0 || err != nil {
-		t.Error(refusals, err)
+	if found, err := strict.CheckCanRead(old, ""); len(found) > 0 || err != nil {
+		t.Error(found, err)
 	}
 	got := strict.Warnings(old)
 	if len(got) != 2 || !strings.HasPrefix(got[0], "p.M.a is required only") || !strings.HasPrefix(got[1], "p.M.b ") {

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// sentAs is what Confluent's print of a schema depends on, and our text of it does not show.
-type sentAs struct {
+// submittedForm is what Confluent's print of a schema depends on, and our text of it does not show.
+type submittedForm struct {
 	descriptor bool
 	jsonNames  bool // the descriptor has JSON names that no option has set
 }
 
-func hasUsualJSONNames(file *fileProto) (found bool) {
+func hasDefaultJSONNames(file *fileProto) (found bool) {
 	eachMessage(file, func(m message) {
 		for _, f := range m.Field {
 			found = found || f.GetJsonName() == jsonName(f.GetName())
@@ -26,23 +26,23 @@ func hasUsualJSONNames(file *fileProto) (found bool) {
 	return found
 }
 
-// Finds implements schema.Finder.
-func (s *parsed) Finds(normalize bool) []string {
-	kept := s.asConfluentKeeps(normalize)
+// LookupKeys implements schema.EquivalenceFinder.
+func (s *parsed) LookupKeys(normalize bool) []string {
+	kept := s.asConfluentStores(normalize)
 	return []string{
-		keyOf(s.origins.arranged(s.file, normalize), style{normalized: normalize}),
+		keyOf(s.origins.inStoredOrder(s.file, normalize), style{normalized: normalize}),
 		keyOf(kept, style{normalized: normalize, rounded: normalize}),
 	}
 }
 
-// Closest implements schema.Finder. A print changes the order and the layout of a text, but it
+// ClosestText implements schema.EquivalenceFinder. A print changes the order and the layout of a text, but it
 // keeps the words and the dots in the names of types.
-func (s *parsed) Closest(texts []string, normalize bool) int {
+func (s *parsed) ClosestText(texts []string, normalize bool) int {
 	spellings := []map[string]int{countWords(s.text)}
-	if normalize || s.sent.descriptor {
-		how := style{normalized: normalize, jsonNames: s.sent.jsonNames}
+	if normalize || s.submitted.descriptor {
+		how := style{normalized: normalize, jsonNames: s.submitted.jsonNames}
 		spellings = []map[string]int{
-			countWords(printFile(s.file, how)), countWords(printFile(s.asConfluentKeeps(normalize), how)),
+			countWords(printFile(s.file, how)), countWords(printFile(s.asConfluentStores(normalize), how)),
 		}
 	}
 	distances := slices.Repeat([]int{math.MaxInt}, len(texts))
@@ -71,11 +71,11 @@ func countWords(text string) map[string]int {
 	return counts
 }
 
-// asConfluentKeeps returns the schema with those changes of Confluent's print that alter its key.
-func (s *parsed) asConfluentKeeps(normalize bool) *fileProto {
+// asConfluentStores returns the schema with those changes of Confluent's print that alter its key.
+func (s *parsed) asConfluentStores(normalize bool) *fileProto {
 	file, implied := proto.CloneOf(s.file), s.origins
 	dropWeakImports(file)
-	if s.sent.descriptor {
+	if s.submitted.descriptor {
 		reduceDescriptor(file)
 		implied = nil
 	}
@@ -95,7 +95,7 @@ func (s *parsed) asConfluentKeeps(normalize bool) *fileProto {
 			}
 		}
 	})
-	return implied.arranged(file, normalize)
+	return implied.inStoredOrder(file, normalize)
 }
 
 func dropWeakImports(file *fileProto) {

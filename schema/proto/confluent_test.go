@@ -30,7 +30,7 @@ func eachRecording(t *testing.T, test func(*testing.T, recording)) {
 
 func TestPositionsAreJavas(t *testing.T) {
 	eachRecording(t, func(t *testing.T, r recording) {
-		form := map[bool]schema.Form{true: schema.Normalized}[r.Normalize]
+		form := map[bool]schema.Form{true: schema.FormNormalized}[r.Normalize]
 		for _, text := range []string{r.Stored, mustParse(t, r.Sent).Text(form)} {
 			s := mustParse(t, text)
 			for name, path := range r.Positions {
@@ -55,11 +55,11 @@ func TestAPathThatJavaCannotReadKeepsItsMessage(t *testing.T) {
 	implied := mustParse(t, proto3+`message M { map<bool, bool> m = 1;`+nested)
 	written := mustParse(t, proto3+`message M { repeated MEntry m = 1;
 message MEntry { option map_entry = true; bool key = 1; bool value = 2; }`+nested)
-	if err := implied.Validate(schema.Payload{Message: []int{0, 2}, Bytes: []byte{16, 1}}); err != nil {
+	if err := implied.Validate(schema.Payload{MessagePath: []int{0, 2}, Bytes: []byte{16, 1}}); err != nil {
 		t.Errorf("B as Python counts it: %v", err)
 	}
-	if err := written.Validate(schema.Payload{Message: []int{0, 0}, Bytes: []byte{8, 1}}); err != nil {
+	if err := written.Validate(schema.Payload{MessagePath: []int{0, 0}, Bytes: []byte{8, 1}}); err != nil {
 		t.Errorf("A as JavaScript counts it: %v", err)
 	}
-	wantError(t, implied.Validate(schema.Payload{Message: []int{0, 1}, Bytes: []byte{8, 1}}), "p.M.B: the schema has no")
+	wantError(t, implied.Validate(schema.Payload{MessagePath: []int{0, 1}, Bytes: []byte{8, 1}}), "p.M.B: the schema has no")
 }

@@ -30,18 +30,18 @@ func (s *parsed) Decode(p schema.Payload) ([]byte, error) { return s.decode(p, &
 
 func (s *parsed) decode(p schema.Payload, notes *decodeNotes) (_ []byte, err error) {
 	defer recoverPanic(&err)
-	if p.Pathless != nil && s.RecordName(p.Message) == "" {
+	if p.AfterID != nil && s.RecordName(p.MessagePath) == "" {
 		// Accept the bytes only if they match the first message completely. Otherwise any bytes
 		// would be shown as unknown fields.
-		if first := (schema.Payload{Bytes: p.Pathless}); s.Validate(first) == nil {
+		if first := (schema.Payload{Bytes: p.AfterID}); s.Validate(first) == nil {
 			p = first
 		}
 	}
-	descriptor, types, err := s.messageAt(p.Message)
+	descriptor, types, err := s.messageAt(p.MessagePath)
 	if err != nil {
 		return nil, err
 	}
-	w := &payloadChecker{types: types, view: notes}
+	w := &payloadChecker{types: types, notes: notes}
 	m, err := w.decode(descriptor, p.Bytes, 0)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (s *parsed) decode(p schema.Payload, notes *decodeNotes) (_ []byte, err err
 	if err := json.Compact(&out, spaced); err != nil {
 		return nil, err
 	}
-	return w.view.annotate(out.Bytes())
+	return w.notes.annotate(out.Bytes())
 }
 
 func (w *payloadChecker) decode(descriptor protoreflect.MessageDescriptor, b []byte, depth int,
@@ -68,7 +68,7 @@ func (w *payloadChecker) decode(descriptor protoreflect.MessageDescriptor, b []b
 	if err := (proto.UnmarshalOptions{Resolver: w.types, AllowPartial: true}).Unmarshal(b, m); err != nil {
 		return nil, withoutProtoPrefix(err)
 	}
-	if !w.view.hasAny && w.view.visit == nil {
+	if !w.notes.hasAny && w.notes.visit == nil {
 		return m, nil
 	}
 	return m, w.walk(m, depth)
@@ -84,11 +84,11 @@ func (w *payloadChecker) walk(m protoreflect.Message, depth int) error {
 			return w.unpack(m, t.Descriptor(), depth)
 		}
 		if len(content) > 0 {
-			w.view.note("%s", url)
+			w.notes.note("%s", url)
 		}
 	}
-	if w.view.visit != nil {
-		if err := w.view.visit(m); err != nil {
+	if w.notes.visit != nil {
+		if err := w.notes.visit(m); err != nil {
 			return err
 		}
 	}
@@ -106,11 +106,11 @@ func (w *payloadChecker) walk(m protoreflect.Message, depth int) error {
 func (w *payloadChecker) unpack(m protoreflect.Message, descriptor protoreflect.MessageDescriptor, depth int) error {
 	field := m.Descriptor().Fields().ByNumber(2)
 	content := m.Get(field).Bytes()
-	if err := w.view.countGrowth(len(content)); err != nil { // each level copies it
+	if err := w.notes.countGrowth(len(content)); err != nil { // each level copies it
 		return err
 	}
 	inner, err := w.decode(descriptor, content, depth+1)
-	if err != nil || w.view.visit == nil {
+	if err != nil || w.notes.visit == nil {
 		return err
 	}
 	content, err = proto.MarshalOptions{AllowPartial: true}.Marshal(inner)

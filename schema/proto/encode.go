@@ -18,7 +18,7 @@ import (
 // Encode reads Protobuf's own JSON mapping. A field has its name in the schema or its JSON name.
 func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) {
 	defer recoverPanic(&err)
-	if _, err := schema.CheckValues(text); err != nil {
+	if _, err := schema.CheckValueCount(text); err != nil {
 		return schema.Payload{}, err
 	}
 	path, err := s.pathOf(name)
@@ -46,7 +46,7 @@ func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) 
 	if err := (&payloadChecker{types: types}).checkMessage(descriptor, b, 0); err != nil {
 		return schema.Payload{}, err
 	}
-	return schema.Payload{Message: path, Bytes: b}, nil
+	return schema.Payload{MessagePath: path, Bytes: b}, nil
 }
 
 // withFieldPath replaces the position in an error of protojson by the path of the field there.

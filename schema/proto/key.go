@@ -15,7 +15,7 @@ import (
 // Key is a hash of the printed descriptor, which has no comments, file name or default JSON names.
 // It includes the position of each message.
 func (s *parsed) Key(normalize bool) string {
-	file := s.origins.positioned(s.file, false)
+	file := s.origins.inIndexOrder(s.file, false)
 	if normalize {
 		file = sorted(file)
 	}
@@ -62,13 +62,13 @@ func (p *printer) canonical(options []string) []string {
 			values[name] = append(values[name], option.Val)
 		}
 	}
-	return p.leaves("", values)
+	return p.flattenOptions("", values)
 }
 
-// leaves returns "path = value" for each scalar in the fields of a message. The elements of a list
+// flattenOptions returns "path = value" for each scalar in the fields of a message. The elements of a list
 // stay whole if they have several scalars; Confluent's registry makes a list out of the single
 // ones in (a).b.c = 1, (a).b.d = 2.
-func (p *printer) leaves(prefix string, fields map[string][]ast.ValueNode) (list []string) {
+func (p *printer) flattenOptions(prefix string, fields map[string][]ast.ValueNode) (list []string) {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		var elements []ast.ValueNode
 		for _, v := range fields[name] {
@@ -83,7 +83,7 @@ func (p *printer) leaves(prefix string, fields map[string][]ast.ValueNode) (list
 			path = fmt.Sprintf("%x", sha256.Sum256([]byte(path)))
 		}
 		for i, element := range elements {
-			leaves := p.leavesOf(path, element)
+			leaves := p.flattenValue(path, element)
 			if len(elements) > 1 && len(leaves) > 1 {
 				leaves = []string{fmt.Sprintf("%s = %d {%s}", path, i, strings.Join(leaves, ", "))}
 			}
@@ -108,7 +108,7 @@ func mergeLeaves(resolved, unresolved []string) []string {
 	return list
 }
 
-func (p *printer) leavesOf(path string, node ast.ValueNode) []string {
+func (p *printer) flattenValue(path string, node ast.ValueNode) []string {
 	value := "{}"
 	switch v := node.Value().(type) {
 	case []*ast.MessageFieldNode:
@@ -116,7 +116,7 @@ func (p *printer) leavesOf(path string, node ast.ValueNode) []string {
 		for _, f := range v {
 			fields[f.Name.Value()] = append(fields[f.Name.Value()], f.Val)
 		}
-		if leaves := p.leaves(path, fields); len(leaves) > 0 {
+		if leaves := p.flattenOptions(path, fields); len(leaves) > 0 {
 			return leaves
 		}
 	case string:

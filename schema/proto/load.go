@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	ownName        = "default" // the file name of the schema itself
+	rootFileName   = "default" // the file name of the schema itself
 	descriptorName = "google/protobuf/descriptor.proto"
 	metaName       = "confluent/meta.proto"
 	metaNumber     = 1088 // of each option in that file
@@ -48,15 +48,15 @@ var descriptorFile = sync.OnceValues(func() (linker.File, *fileProto) {
 
 // loader links a schema and the files that it imports.
 type loader struct {
-	texts   map[string]string
-	linked  map[string]linker.File // nil while a file's imports are loaded
-	visible map[string]int         // how many files an import makes visible, counted once for each path
-	symbols linker.Symbols
-	files   []*fileProto // each after its imports
-	bytes   int          // of all texts so far
-	cost    float64
-	origins origins
-	sent    sentAs
+	texts     map[string]string
+	linked    map[string]linker.File // nil while a file's imports are loaded
+	visible   map[string]int         // how many files an import makes visible, counted once for each path
+	symbols   linker.Symbols
+	files     []*fileProto // each after its imports
+	bytes     int          // of all texts so far
+	cost      float64
+	origins   origins
+	submitted submittedForm
 }
 
 func newLoader(imports []schema.Import) *loader {
@@ -100,8 +100,8 @@ func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 	if err := checkPrintable(file); err != nil {
 		return "", err
 	}
-	if name == ownName {
-		l.sent = sentAs{descriptor: true, jsonNames: hasUsualJSONNames(file)}
+	if name == rootFileName {
+		l.submitted = submittedForm{descriptor: true, jsonNames: hasDefaultJSONNames(file)}
 	}
 	custom := false
 	eachOptions(file.ProtoReflect(), func(o protoreflect.Message) {
@@ -269,7 +269,7 @@ func Imports(text string) (_ []string, err error) {
 	if err := schema.CheckSize(text); err != nil {
 		return nil, err
 	}
-	file, err := parse(ownName, text)
+	file, err := parse(rootFileName, text)
 	if err != nil {
 		return nil, err
 	}

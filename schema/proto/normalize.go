@@ -8,12 +8,12 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// arranged returns a file in the order of the text that a registration stores.
-func (o origins) arranged(file *fileProto, normalize bool) *fileProto {
+// inStoredOrder returns a file in the order of the text that a registration stores.
+func (o origins) inStoredOrder(file *fileProto, normalize bool) *fileProto {
 	if normalize {
-		return sorted(o.positioned(file, true))
+		return sorted(o.inIndexOrder(file, true))
 	}
-	return o.positioned(file, false)
+	return o.inIndexOrder(file, false)
 }
 
 // sorted returns a copy of a file in which the lists whose order means nothing are sorted.

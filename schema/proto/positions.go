@@ -29,9 +29,9 @@ const (
 // blocks.
 type origins map[string]origin
 
-// placeSuffix names the empty message block that holds the position of a group. The print of a
+// groupPlaceholderSuffix names the empty message block that holds the position of a group. The print of a
 // descriptor needs one where other messages follow the group, because its sender counts the group.
-const placeSuffix = "_GroupPosition"
+const groupPlaceholderSuffix = "_GroupPosition"
 
 // add notes the implied messages of a file, and puts each group in the place that is held for it.
 func (o origins) add(text parser.Result) {
@@ -43,7 +43,7 @@ func (o origins) add(text parser.Result) {
 func (o origins) addScope(text parser.Result, scope string, list []*messageProto) []*messageProto {
 	places := map[string]int{}
 	for i, m := range list {
-		if group, ok := strings.CutSuffix(m.GetName(), placeSuffix); ok && proto.Equal(m, &messageProto{Name: m.Name}) {
+		if group, ok := strings.CutSuffix(m.GetName(), groupPlaceholderSuffix); ok && proto.Equal(m, &messageProto{Name: m.Name}) {
 			places[group] = i
 		}
 	}
@@ -63,9 +63,9 @@ func (o origins) addScope(text parser.Result, scope string, list []*messageProto
 	return slices.DeleteFunc(placed, func(m *messageProto) bool { return m == nil })
 }
 
-// positioned returns a file with each message at its position. A normalized text has map<K, V> for
+// inIndexOrder returns a file with each message at its position. A normalized text has map<K, V> for
 // every map, so there an entry that was a message block is behind the others too.
-func (o origins) positioned(file *fileProto, normalize bool) *fileProto {
+func (o origins) inIndexOrder(file *fileProto, normalize bool) *fileProto {
 	if len(o) == 0 && !normalize {
 		return file
 	}
@@ -108,13 +108,13 @@ func nameAt(file *fileProto, path []int, countEntries bool) string {
 	return name
 }
 
-// Miscounts implements schema.Counted.
-func (s *parsed) Miscounts() (notes []string) {
+// IndexMismatches implements schema.MessageIndexChecker.
+func (s *parsed) IndexMismatches() (notes []string) {
 	for _, client := range []struct {
 		name, does   string
 		countEntries bool
 	}{{"Python", "write", true}, {"JavaScript", "write and read", false}} {
-		name := firstMiscounted(s.root.MessageType, s.protocRoot.MessageType, client.countEntries)
+		name := firstIndexMismatch(s.root.MessageType, s.protocRoot.MessageType, client.countEntries)
 		if name != "" {
 			notes = append(notes, fmt.Sprintf("with this schema id, Confluent's %s client may %s records of the "+
 				"nested message %.200s as the wrong message type; if a nested message is used as a record type, "+
@@ -125,8 +125,8 @@ func (s *parsed) Miscounts() (notes []string) {
 	return notes
 }
 
-// firstMiscounted returns the name of the first message that has another position for a client.
-func firstMiscounted(positioned, counted []*messageProto, countEntries bool) string {
+// firstIndexMismatch returns the name of the first message that has another position for a client.
+func firstIndexMismatch(positioned, counted []*messageProto, countEntries bool) string {
 	if !countEntries {
 		counted = slices.DeleteFunc(slices.Clone(counted), isMapEntry)
 	}
@@ -137,7 +137,7 @@ func firstMiscounted(positioned, counted []*messageProto, countEntries bool) str
 		if i >= len(counted) || counted[i].GetName() != m.GetName() {
 			return m.GetName()
 		}
-		if inner := firstMiscounted(m.NestedType, counted[i].NestedType, countEntries); inner != "" {
+		if inner := firstIndexMismatch(m.NestedType, counted[i].NestedType, countEntries); inner != "" {
 			return join(m.GetName(), inner)
 		}
 	}
@@ -155,10 +155,10 @@ func (s *parsed) pathOf(name string) ([]int, error) {
 			return path, nil
 		}
 	}
-	return nil, fmt.Errorf("the schema has no message %q; %s", name, available(messageNames(s.root)))
+	return nil, fmt.Errorf("the schema has no message %q; %s", name, formatAvailableMessages(messageNames(s.root)))
 }
 
-// Messages implements schema.Named. It omits the messages of built-in imports.
+// Messages implements schema.MultiMessage. It omits the messages of built-in imports.
 func (s *parsed) Messages() []string {
 	names := messageNames(s.root)
 	for _, file := range s.files {
@@ -178,15 +178,15 @@ func messageNames(file *fileProto) (names []string) {
 	return names
 }
 
-func available(names []string) string {
+func formatAvailableMessages(names []string) string {
 	return "available messages: " + strings.Join(names[:min(len(names), 20)], ", ")
 }
 
-// Message implements schema.Named. It does not default to the first of several messages, because
+// Message implements schema.MultiMessage. It does not default to the first of several messages, because
 // bytes often decode as the wrong message without an error.
 func (s *parsed) Message(name string) (schema.Schema, []int, error) {
 	if all := s.Messages(); name == "" && len(s.root.MessageType) != 1 && len(all) > 0 {
-		return nil, nil, fmt.Errorf("the schema has several messages, so you must specify one; %s", available(all))
+		return nil, nil, fmt.Errorf("the schema has several messages, so you must specify one; %s", formatAvailableMessages(all))
 	}
 	path, err := s.pathOf(name)
 	if err != nil && name != "" {
@@ -214,7 +214,7 @@ func (s *parsed) rootedAt(name string) (*parsed, error) {
 	}
 	switch len(files) {
 	case 0:
-		return nil, fmt.Errorf("the schema has no message %q; %s", name, available(s.Messages()))
+		return nil, fmt.Errorf("the schema has no message %q; %s", name, formatAvailableMessages(s.Messages()))
 	case 1:
 		rooted := *s
 		rooted.root, rooted.protocRoot = files[0], files[0]

@@ -156,7 +156,7 @@ func (p *printer) members(name string, m *messageProto) {
 	for i, nested := range m.NestedType {
 		printUpTo(i)
 		if isGroup[i] && i < last {
-			p.line("message %s%s {}", nested.GetName(), placeSuffix)
+			p.line("message %s%s {}", nested.GetName(), groupPlaceholderSuffix)
 		} else if !isGroup[i] && p.maps["."+join(name, nested.GetName())] == nil {
 			if p.key {
 				p.line("at %d", i)

@@ -46,7 +46,7 @@ type parsed struct {
 	root       *fileProto
 	protocRoot *fileProto // root in the order of protoc
 	origins    origins
-	sent       sentAs
+	submitted  submittedForm
 	messages   func() map[string]message // the messages of all files, by full name
 	types      func() (*dynamicpb.Types, error)
 	defaults   func() defaultedFields
@@ -67,16 +67,16 @@ func Parse(source schema.Source) (_ schema.Schema, err error) {
 		return nil, errors.New("the schema is empty")
 	}
 	l := newLoader(source.Imports)
-	file, text, err := l.load(ownName, source.Text)
+	file, text, err := l.load(rootFileName, source.Text)
 	if err != nil {
 		return nil, err
 	}
-	s := &parsed{text: text, file: file, files: l.files, root: file, origins: l.origins, sent: l.sent}
+	s := &parsed{text: text, file: file, files: l.files, root: file, origins: l.origins, submitted: l.submitted}
 	for len(s.root.MessageType) == 0 && len(s.root.PublicDependency) == 1 {
 		name := s.root.Dependency[s.root.PublicDependency[0]]
 		s.root = s.files[slices.IndexFunc(s.files, func(f *fileProto) bool { return f.GetName() == name })]
 	}
-	s.protocRoot, s.root = s.root, s.origins.positioned(s.root, false)
+	s.protocRoot, s.root = s.root, s.origins.inIndexOrder(s.root, false)
 	s.messages, s.types = sync.OnceValue(s.index), sync.OnceValues(s.buildTypes)
 	s.defaults = sync.OnceValue(s.findDefaults)
 	return s, nil
@@ -94,11 +94,11 @@ func (s *parsed) Type() schema.Type { return schema.Protobuf }
 
 func (s *parsed) Text(form schema.Form) string {
 	switch form {
-	case schema.Normalized:
-		return printFile(s.origins.arranged(s.file, true), style{normalized: true})
-	case schema.Serialized:
+	case schema.FormNormalized:
+		return printFile(s.origins.inStoredOrder(s.file, true), style{normalized: true})
+	case schema.FormSerialized:
 		// Runtimes in C++ refuse a descriptor with an option that they cannot resolve.
-		file := proto.CloneOf(s.origins.positioned(s.file, false))
+		file := proto.CloneOf(s.origins.inIndexOrder(s.file, false))
 		eachOptions(file.ProtoReflect(), func(options protoreflect.Message) {
 			options.Clear(options.Descriptor().Fields().ByNumber(uninterpretedOption))
 		})

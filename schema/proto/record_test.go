@@ -41,7 +41,7 @@ func payload(t testing.TB, text string) schema.Payload {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return schema.Payload{Message: []int{0}, Bytes: b}
+	return schema.Payload{MessagePath: []int{0}, Bytes: b}
 }
 
 func roundTrip(t *testing.T, s schema.Schema, message, json string) schema.Payload {
@@ -76,11 +76,11 @@ func TestRecordsOfProtoc(t *testing.T) {
 func TestMessagesByNameAndPosition(t *testing.T) {
 	s := sample(t, "order.proto")
 	for _, name := range []string{"Order.Line", "com.acme.shop.Order.Line", ".com.acme.shop.Order.Line"} {
-		if p := roundTrip(t, s, name, `{"n":1}`); fmt.Sprint(p.Message) != "[0 0]" {
-			t.Errorf("%s has the path %v", name, p.Message)
+		if p := roundTrip(t, s, name, `{"n":1}`); fmt.Sprint(p.MessagePath) != "[0 0]" {
+			t.Errorf("%s has the path %v", name, p.MessagePath)
 		}
 	}
-	if p := roundTrip(t, s, "Nothing", `{}`); p.Bytes == nil || fmt.Sprint(p.Message) != "[1]" {
+	if p := roundTrip(t, s, "Nothing", `{}`); p.Bytes == nil || fmt.Sprint(p.MessagePath) != "[1]" {
 		t.Errorf("an empty message is %#v", p)
 	}
 	if got := s.RecordName([]int{0, 0}); got != "com.acme.shop.Order.Line" {
@@ -88,7 +88,7 @@ func TestMessagesByNameAndPosition(t *testing.T) {
 	}
 	_, err := s.Encode([]byte(`{}`), "Line")
 	wantError(t, err, `no message "Line"; available messages: com.acme.shop.Order, com.acme.shop.Order.Line, com.acme.shop.Nothing`)
-	wantError(t, s.Validate(schema.Payload{Message: []int{0, 2}}), "no message at index path [0 2]")
+	wantError(t, s.Validate(schema.Payload{MessagePath: []int{0, 2}}), "no message at index path [0 2]")
 	_, err = mustParse(t, proto3).Encode([]byte(`{}`), "")
 	wantError(t, err, "does not define any messages")
 
@@ -104,7 +104,7 @@ func TestRecordWithoutAPathIsShownButNotValid(t *testing.T) {
 		"0a06626262626262": `{"s":"bbbbbb","n":0}`, // it reads as a path of five indexes
 		"1801":             "",
 	} {
-		frame, _ := schema.Split(nil, payload(t, "0000000001"+body).Bytes)
+		frame, _ := schema.ParseFrame(nil, payload(t, "0000000001"+body).Bytes)
 		p, err := frame.Payload(schema.Protobuf)
 		if got, _ := s.Decode(p); err != nil || string(got) != want {
 			t.Errorf("%s: got %s, %v", body, got, err)
@@ -222,9 +222,9 @@ func FuzzRecords(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
 		s := schemas[int(which)%len(schemas)]
-		_, refused := s.Encode(b, "")
+		_, encodeErr := s.Encode(b, "")
 		json, err := s.Decode(schema.Payload{Bytes: b})
-		if text := fmt.Sprint(refused, err); strings.Contains(text, "cannot handle") {
+		if text := fmt.Sprint(encodeErr, err); strings.Contains(text, "cannot handle") {
 			t.Fatal(text)
 		}
 		if s.Validate(schema.Payload{Bytes: b}) == nil && err == nil && !bytes.Contains(json, []byte(`"@`)) {

@@ -42,7 +42,7 @@ func (s *parsed) findDefaults() defaultedFields {
 	return all
 }
 
-// DecodeDefaults implements schema.Partial. A message that is unset stays absent.
+// DecodeDefaults implements schema.PartialDecoder. A message that is unset stays absent.
 func (s *parsed) DecodeDefaults(p schema.Payload) ([]byte, error) {
 	defaults := s.defaults()
 	if len(defaults) == 0 {
@@ -62,9 +62,9 @@ func (s *parsed) DecodeDefaults(p schema.Payload) ([]byte, error) {
 	return s.decode(p, notes)
 }
 
-// Opaque implements schema.Partial. It returns the unknown fields and the values of type bytes,
+// OpaqueBytes implements schema.PartialDecoder. It returns the unknown fields and the values of type bytes,
 // which include the content of an Any whose type the schema lacks.
-func (s *parsed) Opaque(p schema.Payload) (parts [][]byte, err error) {
+func (s *parsed) OpaqueBytes(p schema.Payload) (parts [][]byte, err error) {
 	add := func(v protoreflect.Value) {
 		if b, ok := v.Interface().([]byte); ok && len(b) > 0 {
 			parts = append(parts, b)

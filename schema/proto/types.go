@@ -21,7 +21,7 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	for _, file := range s.files {
 		built := descriptorpb.File_google_protobuf_descriptor_proto
 		if _, builtin := descriptorFile(); file != builtin {
-			built, err = protodesc.NewFile(withoutToleratedFaults(file), &files)
+			built, err = protodesc.NewFile(withoutToleratedErrors(file), &files)
 		}
 		if err == nil {
 			err = files.RegisterFile(built)
@@ -33,10 +33,10 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	return dynamicpb.NewTypes(&files), nil
 }
 
-// withoutToleratedFaults returns a copy of a file without the faults that the registry accepts and
+// withoutToleratedErrors returns a copy of a file without the faults that the registry accepts and
 // protoc does not: an enum without 0 first, allow_alias without aliases, a JSON name that is a
 // field name too.
-func withoutToleratedFaults(file *fileProto) *fileProto {
+func withoutToleratedErrors(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)
 	enums := slices.Clone(file.EnumType)
 	eachMessage(file, func(m message) {

@@ -17,7 +17,7 @@ var errRecordTooDeep = fmt.Errorf("the record is nested deeper than %d levels", 
 // Validate reads the payload in one pass and builds no message. It refuses fields that the schema
 // lacks; otherwise most bytes would match most schemas. The content of an Any is not checked.
 func (s *parsed) Validate(p schema.Payload) error {
-	m, types, err := s.messageAt(p.Message)
+	m, types, err := s.messageAt(p.MessagePath)
 	if err != nil {
 		return err
 	}
@@ -27,15 +27,15 @@ func (s *parsed) Validate(p schema.Payload) error {
 // payloadChecker checks the bytes of a message against its descriptor.
 type payloadChecker struct {
 	types *dynamicpb.Types
-	// view is set when the record is to be shown. Then what the schema lacks is noted, not refused.
-	view *decodeNotes
+	// notes is set when the record is to be shown. Then what the schema lacks is noted, not refused.
+	notes *decodeNotes
 }
 
 func (w *payloadChecker) checkMessage(m protoreflect.MessageDescriptor, b []byte, depth int) error {
 	if depth >= schema.MaxDepth {
 		return errRecordTooDeep
 	}
-	if err := w.view.enter(m); err != nil {
+	if err := w.notes.enter(m); err != nil {
 		return err
 	}
 	required := m.RequiredNumbers()
@@ -84,8 +84,8 @@ func (w *payloadChecker) findField(m protoreflect.MessageDescriptor, number prot
 			return t.TypeDescriptor(), nil
 		}
 	}
-	if w.view != nil {
-		w.view.note("%s.%d", m.FullName(), number)
+	if w.notes != nil {
+		w.notes.note("%s.%d", m.FullName(), number)
 	} else if !extension {
 		return nil, fmt.Errorf("%s: the schema has no field number %d", m.FullName(), number)
 	}
@@ -126,10 +126,10 @@ func (w *payloadChecker) checkNumbers(f protoreflect.FieldDescriptor, b []byte) 
 		if enum != nil {
 			v, _ := protowire.ConsumeVarint(b)
 			if value := enum.Values().ByNumber(protoreflect.EnumNumber(v)); value != nil {
-				if err := w.view.countGrowth(len(value.Name())); err != nil {
+				if err := w.notes.countGrowth(len(value.Name())); err != nil {
 					return err
 				}
-			} else if enum.IsClosed() && w.view == nil {
+			} else if enum.IsClosed() && w.notes == nil {
 				return fmt.Errorf("%s: %s has no value %d", f.FullName(), enum.FullName(), int32(v))
 			}
 		}

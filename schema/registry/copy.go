@@ -41,24 +41,24 @@ func (s *snapshot) hasOtherOwner() bool { return !s.owned && !s.topic.IsZero() }
 // localCopy is this broker's copy of the registry. It changes only by replaying committed records,
 // and only when a request asks for it, so an idle registry costs nothing.
 type localCopy struct {
-	leader *leaderClient
-	shown  atomic.Pointer[snapshot] // nil before the first load
-	loads  atomic.Int64
+	leader    *leaderClient
+	published atomic.Pointer[snapshot] // nil before the first load
+	loads     atomic.Int64
 
 	// Concurrent requests share one read from the leader, but only a read that began after they
 	// arrived. An earlier read may lack a write that was acknowledged meanwhile. begun counts the
 	// reads.
-	begun atomic.Uint64
-	turn  tasks.Semaphore // guards the rest
+	readsStarted atomic.Uint64
+	readLock     tasks.Semaphore // guards the rest
 	// The numbers of the last successful reads from the leader: of any read, and of a read for
 	// which the leader confirmed its leadership.
-	done, doneStrict uint64
+	lastRead, lastStrictRead uint64
 
 	// The state into which the next page of records is replayed. If a request gives up during a
 	// load, the next request continues it.
 	building *state.State
 	topic    uuid.UUID
-	at       *wire.PbSchemaPosition
+	position *wire.PbSchemaPosition
 	epoch    metadata.LeaderEpoch
 }
 
@@ -69,17 +69,17 @@ var errLeaderBusy = errors.New("earlier requests are still waiting for the leade
 // the call. Unless strict is set, a leader that has just been cut off may answer, which is good
 // enough to find a schema by its id.
 func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapshot, error) {
-	arrived := c.begun.Load()
-	if c.turn.Acquire(ctx) != nil {
+	arrived := c.readsStarted.Load()
+	if c.readLock.Acquire(ctx) != nil {
 		return nil, errLeaderBusy
 	}
-	defer c.turn.Release()
-	if c.doneStrict > arrived || !strict && c.done > arrived {
-		return c.shown.Load(), nil
+	defer c.readLock.Release()
+	if c.lastStrictRead > arrived || !strict && c.lastRead > arrived {
+		return c.published.Load(), nil
 	}
-	round := c.begun.Add(1)
+	round := c.readsStarted.Add(1)
 	if err := c.read(ctx, strict); err != nil {
-		c.leader.o.Failures.Retry(c.failingWork(), err, func(ctx context.Context) error {
+		c.leader.o.Failures.Retry(c.healthTask(), err, func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests wait for their turn meanwhile
 			defer cancel()
 			_, err := c.catchUpWithLeader(ctx, strict)
@@ -87,17 +87,17 @@ func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapsh
 		})
 		return nil, err
 	}
-	c.leader.o.Failures.Report(c.failingWork(), nil)
+	c.leader.o.Failures.Report(c.healthTask(), nil)
 	c.reportSpace()
-	c.done = round
+	c.lastRead = round
 	if strict {
-		c.doneStrict = round
+		c.lastStrictRead = round
 	}
-	return c.shown.Load(), nil
+	return c.published.Load(), nil
 }
 
-func (c *localCopy) failingWork() failing.Work {
-	return failing.Work{Part: failing.Registry, Topic: c.leader.o.Topic, Grace: failing.Failover}
+func (c *localCopy) healthTask() failing.Task {
+	return failing.Task{Kind: failing.SchemaRegistry, Topic: c.leader.o.Topic, Grace: failing.FailoverGrace}
 }
 
 func (c *localCopy) read(ctx context.Context, strict bool) error {
@@ -108,7 +108,7 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	if t == nil {
 		if c.building == nil || !c.topic.IsZero() {
 			c.resetForTopic(uuid.UUID{})
-			c.shown.Store(&snapshot{state: c.building})
+			c.published.Store(&snapshot{state: c.building})
 		}
 		return nil
 	}
@@ -120,7 +120,7 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	var batches []byte
 	var pending pendingRecords
 	for {
-		page, err := c.leader.read(ctx, t, &wire.PbSchemaRead{Topic: t.ID[:], From: c.at, Strict: strict}, batches[:0])
+		page, err := c.leader.read(ctx, t, &wire.PbSchemaRead{Topic: t.ID[:], From: c.position, Strict: strict}, batches[:0])
 		if err != nil {
 			return err
 		}
@@ -132,10 +132,10 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 			c.resetForTopic(t.ID)
 			return fmt.Errorf("the schemas topic cannot be read: %w", err)
 		}
-		c.at = page.GetTo()
+		c.position = page.GetTo()
 		if !page.GetMore() {
-			c.shown.Store(&snapshot{
-				state: c.building, topic: t.ID, owned: page.GetOwned(), end: c.at.GetNext(), epoch: c.epoch,
+			c.published.Store(&snapshot{
+				state: c.building, topic: t.ID, owned: page.GetOwned(), end: c.position.GetNext(), epoch: c.epoch,
 			})
 			return nil
 		}
@@ -143,7 +143,7 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 }
 
 func (c *localCopy) resetForTopic(topic uuid.UUID) {
-	c.building, c.topic, c.at, c.epoch = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil, noRecords
+	c.building, c.topic, c.position, c.epoch = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil, noRecords
 	if !topic.IsZero() {
 		c.loads.Add(1)
 	}

@@ -11,8 +11,8 @@ import (
 
 // record adds a change to the cluster's history.
 func (u *userCall) record(e private.Event) {
-	if u.o.Record != nil {
-		u.o.Record(private.ChangeBy(&u.who, u.clientID, e))
+	if u.o.RecordEvent != nil {
+		u.o.RecordEvent(private.NewChangeEvent(&u.who, u.clientID, e))
 	}
 }
 
@@ -45,9 +45,9 @@ func changeText(c state.Change, r state.Result) string {
 	case state.DeleteSubject:
 		return "was " + deleted
 	case state.SetConfig:
-		c.Config.Foreign = state.Foreign{} // rules and metadata can hold secrets
-		if c.Config.Alias != nil {         // it names a subject that the reader may not see
-			c.Config.Alias = new(private.Hidden)
+		c.Config.ConfluentOnly = state.ConfluentOnly{} // rules and metadata can hold secrets
+		if c.Config.Alias != nil {                     // it names a subject that the reader may not see
+			c.Config.Alias = new(private.HiddenName)
 		}
 		text := "got new settings: " + string(state.JSON(c.Config))
 		if len(c.Unset) > 0 {

@@ -23,16 +23,16 @@ const (
 )
 
 var (
-	errPageFull = errors.New("response size limit reached: the page of records is full")
-	errChanged  = errors.New("the schemas topic was modified concurrently")
+	errPageFull         = errors.New("response size limit reached: the page of records is full")
+	errConcurrentChange = errors.New("the schemas topic was modified concurrently")
 )
 
 // leader is the registry's role on the broker that leads its topic: it serves the log to other
 // brokers, and is the only writer.
 type leader struct {
-	o       *Options
-	copy    *localCopy
-	writing tasks.Semaphore
+	o         *Options
+	copy      *localCopy
+	writeLock tasks.Semaphore
 }
 
 // partition returns the local replica of the schemas topic, provided that its high watermark covers
@@ -47,7 +47,7 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 	}
 	ends, err := p.ConfirmedEnds(-1)
 	if err == nil {
-		err = ends.Behind
+		err = ends.HighWatermarkErr
 	}
 	return p, ends, err
 }
@@ -55,7 +55,7 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 // confirmLeadership checks that no later leader has committed anything. Asking the followers is
 // fastest. If too few followers are left, it asks the metadata log.
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
-	if !replica.Unrivalled(p) {
+	if !replica.VerifyLeader(p) {
 		if err := l.o.Barrier(ctx); err != nil {
 			return fmt.Errorf("broker %d cannot confirm that it leads the schemas topic: %w", l.o.Self, err)
 		}
@@ -77,7 +77,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	if err != nil {
 		return nil, err
 	}
-	removedBelow, removals := replica.RemovalsOf(p)
+	removedBelow, removals := replica.CompactionRemovals(p)
 	from := q.GetFrom().GetNext()
 	page := &wire.PbSchemaPage{Owned: p.Settings().Topic.Schemas.Owner, Batches: buf}
 	// An unclean election or a mirror may have truncated records that the caller has already read.
@@ -87,7 +87,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 		from, page.Restart = 0, true
 	}
 	next := ends.HighWatermark
-	err = replica.Scan(ctx, p, ends.Epoch, from, next, scanBytes, func(b batch.Batch) error {
+	err = replica.ScanCommitted(ctx, p, ends.Epoch, from, next, scanBytes, func(b batch.Batch) error {
 		if len(page.Batches) >= pageBytes {
 			next, page.More = b.BaseOffset(), true
 			return errPageFull
@@ -98,8 +98,8 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	if err != nil && !page.More {
 		return nil, err
 	}
-	if _, after := replica.RemovalsOf(p); after != removals {
-		return nil, errChanged
+	if _, after := replica.CompactionRemovals(p); after != removals {
+		return nil, errConcurrentChange
 	}
 	page.To = &wire.PbSchemaPosition{Next: next, Epoch: int32(p.EpochAt(next - 1)), Removals: removals}
 	if q.GetStrict() && !page.More {
@@ -120,8 +120,8 @@ func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchem
 	if err == nil {
 		a.Result = state.JSON(result)
 	}
-	if refusal, ok := errors.AsType[*state.Error](err); ok {
-		a.Code, a.Message = int32(refusal.Code), refusal.Message
+	if rejection, ok := errors.AsType[*state.Error](err); ok {
+		a.Code, a.Message = int32(rejection.Code), rejection.Message
 	} else if err != nil {
 		a.Failure = err.Error()
 	}
@@ -142,20 +142,20 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
 		return none, err
 	}
-	if w.writing.Acquire(ctx) != nil {
+	if w.writeLock.Acquire(ctx) != nil {
 		return none, errLeaderBusy
 	}
-	defer w.writing.Release()
+	defer w.writeLock.Release()
 	if err := w.awaitFullReplay(ctx, q.GetTopic()); err != nil {
 		return none, err
 	}
 	if !w.base.owned {
-		return none, state.NotOwned(w.o.Topic)
+		return none, state.NewNotOwnedError(w.o.Topic)
 	}
 	if w.epoch-w.base.epoch >= metadata.EpochGap { // a mirror or a restore of the topic has ended
 		// A recovery leaves out more ids the later it is, as it does with leader epochs, so that two
 		// recoveries of the same disks differ.
-		extra := int32(max(0, w.epoch-w.base.epoch-metadata.RecoveryGap))
+		extra := int32(max(0, w.epoch-w.base.epoch-metadata.MinRecoveryEpochJump))
 		if err := w.append(ctx, w.base.state.SkipIDs(state.IDGap+extra)...); err != nil {
 			return none, err
 		}
@@ -187,7 +187,7 @@ func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
 		err = w.base.state.CheckSpace(c, d, w.o.Memory.Schemas.StoredBytes)
 	}
 	if c.Principal != "" && w.o.RevokedAt(c.Principal) > c.RevokedAt {
-		err = state.Errorf(codeLoginEnded, "The credentials were revoked during the request")
+		err = state.Errorf(codeCredentialsRevoked, "The credentials were revoked during the request")
 	}
 	return d, err
 }
@@ -210,7 +210,7 @@ func (w *writeAttempt) awaitFullReplay(ctx context.Context, topic []byte) error 
 		return err
 	}
 	if w.base.topic != p.TopicID() || w.base.owned != owned || owned && w.base.end != ends.End {
-		return errChanged
+		return errConcurrentChange
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 		return err
 	}
 	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
-	if errors.As(err, new(*metadata.CopyingError)) { // the topic is being copied back to a mirror's source
+	if errors.As(err, new(*metadata.IngestingError)) { // the topic is being copied back to a mirror's source
 		return state.Errorf(state.CodeNotPermitted, "%v", err)
 	} else if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 		return fmt.Errorf("the change has not been replicated yet: %w", err)
 	}
 	if a.First != w.base.end { // a producer passed its check just before the adoption
-		return errChanged
+		return errConcurrentChange
 	}
 	return nil
 }
@@ -240,9 +240,9 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 // buildBatch makes the batch for the records. It obeys max.message.bytes, because a mirror's
 // cut-over uses that setting to stop writes at its source.
 func (w *writeAttempt) buildBatch(records []state.Record, now time.Time) (batch.Batch, error) {
-	limit := w.p.Rules().MaxBytes
+	limit := w.p.BatchRules().MaxBytes
 	builder := batch.NewBuilder(batch.BuilderOptions{})
-	defer builder.Drop()
+	defer builder.Discard()
 	for _, r := range records {
 		record := batch.Record{Timestamp: now.UnixMilli(), Key: r.Key, Value: r.Value}
 		if r.Principal != "" {

@@ -32,7 +32,7 @@ func (c *leaderClient) topic(ctx context.Context) (*metadata.Topic, error) {
 			return nil, nil
 		}
 	}
-	if copying := metadata.CopyOf(t); copying != nil && copying.Hold {
+	if copying := metadata.IngestOf(t); copying != nil && copying.HoldRetention {
 		return nil, errors.New("the schemas topic is being restored")
 	}
 	return t, nil

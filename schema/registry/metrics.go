@@ -14,7 +14,7 @@ func (s *Service) Collect(to chan<- prometheus.Metric) {
 	}
 	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 	var versions, bytes, skipped int
-	if now := s.copy.shown.Load(); now != nil {
+	if now := s.copy.published.Load(); now != nil {
 		c := now.state.Counts()
 		versions, bytes, skipped = c.Versions, now.state.StoredBytes(), c.Skipped
 	}

@@ -21,19 +21,19 @@ func (u *userCall) countDenial(q acl.Request) {
 	if u.isConsole {
 		return
 	}
-	u.o.Refusals.Deny(refusal.Denial{
+	u.o.ErrorStats.AddDenial(refusal.Denial{
 		Caller: u.who.Caller(u.clientID), Groups: q.Groups, Request: "Registry",
 		Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name,
 	})
 }
 
-// countRefusal enters an answer into the broker's ledger of refusals, if it is one.
-func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time.Time) {
+// countErrorResponse enters an answer into the broker's ledger of refusals, if it is one.
+func (u *userCall) countErrorResponse(ctx context.Context, a routes.Response, began time.Time) {
 	e := a.Err
 	if e == nil || ctx.Err() != nil {
 		return
 	}
-	r := refusal.Refusal{
+	r := refusal.ClientError{
 		Caller: u.who.Caller(u.clientID), Request: "Registry", Error: refusal.HTTPError(a.Status),
 		Reason: fmt.Sprintf("error %d: %s", e.Code, e.Message), Name: u.method + " " + u.path, Waited: time.Since(began),
 	}
@@ -46,11 +46,11 @@ func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time
 	r.Class = refusal.ClassOf(r.Request, r.Error)
 	switch {
 	case (e.Code == state.CodeNoRoute || e.Code == state.CodeNoMethod) && u.method != http.MethodPost: // a port check
-		r.Class = refusal.Step
+		r.Class = refusal.Expected
 	case e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode: // the subject has no setting of its own
-		r.Class = refusal.Step
+		r.Class = refusal.Expected
 	case e.Busy: // karst.memory.limit, which one client's calls can reach
-		r.Class = refusal.Client
+		r.Class = refusal.ClientFault
 	}
-	u.o.Refusals.Add(r)
+	u.o.ErrorStats.Add(r)
 }

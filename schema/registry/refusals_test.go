@@ -16,15 +16,15 @@ import (
 )
 
 func TestBusyRegistryIsNotAClusterFailure(t *testing.T) {
-	busy := state.AsError(state.Busy())
+	busy := state.AsError(state.NewBusyError())
 	busy.Message = "other words"
 	for err, want := range map[error]bool{busy: false, state.Errorf(busy.Code, "no leader"): true} {
-		s := openService(memory.New(memory.Options{}))
+		s := newTestService(memory.New(memory.Options{}))
 		now := time.Now()
-		s.o.Refusals = refusal.NewLedger(func() time.Time { return now }, slog.New(slog.DiscardHandler),
+		s.o.ErrorStats = refusal.NewCounters(func() time.Time { return now }, slog.New(slog.DiscardHandler),
 			prometheus.NewRegistry())
-		s.newUser(protocol.Identity{}, http.MethodPut, "/mode").countRefusal(t.Context(), routes.Refusal(err), now)
-		if got := s.o.Refusals.Begun(); len(got) == 0 || got[0].Class.BlamesCluster() != want {
+		s.newUserCall(protocol.Identity{}, http.MethodPut, "/mode").countErrorResponse(t.Context(), routes.ErrorResponse(err), now)
+		if got := s.o.ErrorStats.Pending(); len(got) == 0 || got[0].Class.IsClusterFault() != want {
 			t.Errorf("%v: recorded %+v", err, got)
 		}
 	}

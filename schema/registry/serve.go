@@ -27,30 +27,30 @@ const (
 // API returns the route for the client listeners. Its handler blocks the connection, like the
 // handlers that change topics.
 func (s *Service) API() protocol.API {
-	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
-		u := s.newUser(*c.Identity(), q.Method, q.URI)
+	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaRequest) {
+		u := s.newUserCall(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
 		u.isConsole = c.Conn().ClientName == "kctl" && c.Conn().ClientVersion == "console"
 		c.ReleaseBody()
-		c.Hold(len(q.Body))
+		c.ChargeMemory(len(q.Body))
 		a := u.serve(c.Ctx(), q)
 		if q.Method != http.MethodGet { // kctl and the console also look for schemas that need not exist
-			u.countRefusal(c.Ctx(), a, c.Received())
+			u.countErrorResponse(c.Ctx(), a, c.Received())
 		}
 		private.Schemas.Reply(c, u.encode(a))
 	})
 }
 
 // Serve answers a call for a user who has logged in elsewhere.
-func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
-	u := s.newUser(who, q.Method, q.URI)
+func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaRequest) private.SchemaResponse {
+	u := s.newUserCall(who, q.Method, q.URI)
 	defer u.reservation.Release()
 	return u.encode(u.serve(ctx, q))
 }
 
-func (u *userCall) encode(a routes.Answer) private.SchemaAnswer {
-	return private.SchemaAnswer{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
+func (u *userCall) encode(a routes.Response) private.SchemaResponse {
+	return private.SchemaResponse{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
 }
 
 // AllPatterns reports whether the patterns of JSON Schemas that need backtracking are enforced.
@@ -61,33 +61,33 @@ func (s *Service) AllPatterns() bool {
 
 // ServeHTTP is Serve for a request whose path begins at the API's root. See routes.ServeHTTP.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol.Identity) {
-	u := s.newUser(who, r.Method, r.URL.EscapedPath())
+	u := s.newUserCall(who, r.Method, r.URL.EscapedPath())
 	defer u.reservation.Release()
 	// The error is dropped, because not every ResponseWriter supports deadlines.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
 	if u.path == private.RegistryTopicPath {
-		u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
+		u.serve(r.Context(), private.SchemaRequest{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
 		return
 	}
 	began := time.Now()
-	u.countRefusal(r.Context(), routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u, s.o.Memory.HTTP.Bodies), began)
+	u.countErrorResponse(r.Context(), routes.ServeHTTP(slowClientWriter{w, r, s.o.Memory}, r, u, s.o.Memory.HTTP.Bodies), began)
 }
 
-func (s *Service) newUser(who protocol.Identity, method, uri string) *userCall {
+func (s *Service) newUserCall(who protocol.Identity, method, uri string) *userCall {
 	s.calls.Add(1)
 	uri, _, _ = strings.Cut(uri, "?")
 	return &userCall{Service: s, who: who, revokedAt: s.o.RevokedAt(who.Principal), method: method, path: uri}
 }
 
-func (u *userCall) serve(ctx context.Context, q private.SchemaCall) routes.Answer {
+func (u *userCall) serve(ctx context.Context, q private.SchemaRequest) routes.Response {
 	if u.path != private.RegistryTopicPath {
 		return routes.Serve(ctx, u, routes.Call(q))
 	}
 	t, err := u.serveOwnership(ctx, q.URI)
 	if err != nil {
-		return routes.Refusal(err)
+		return routes.ErrorResponse(err)
 	}
-	return routes.Answer{Status: http.StatusOK, Body: state.JSON(t)}
+	return routes.Response{Status: http.StatusOK, Body: state.JSON(t)}
 }
 
 // Reserve implements routes.Backend. It makes a large call wait for its share of the memory budget,
@@ -99,14 +99,14 @@ func (u *userCall) Reserve(ctx context.Context, bytes int) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, bytes); err != nil {
-		return state.Busy()
+		return state.NewBusyError()
 	}
 	u.reserved = true
 	return nil
 }
 
-// answerBytes is about the memory that the answer of a call takes, if that is a list.
-func (u *userCall) answerBytes(s *state.State) int {
+// responseBytes is about the memory that the answer of a call takes, if that is a list.
+func (u *userCall) responseBytes(s *state.State) int {
 	switch path.Base(u.path) {
 	case "schemas":
 		return 2 * s.StoredBytes()
@@ -116,17 +116,17 @@ func (u *userCall) answerBytes(s *state.State) int {
 	return 0
 }
 
-// watchedAnswer is a response writer that disconnects a client which does not read while other
+// slowClientWriter is a response writer that disconnects a client which does not read while other
 // calls wait for its memory.
-type watchedAnswer struct {
+type slowClientWriter struct {
 	http.ResponseWriter
 	request *http.Request
 	memory  *memory.Budget
 }
 
-func (a watchedAnswer) Write(p []byte) (int, error) {
+func (a slowClientWriter) Write(p []byte) (int, error) {
 	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }
 
 // Unwrap lets http.NewResponseController set deadlines.
-func (a watchedAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a slowClientWriter) Unwrap() http.ResponseWriter { return a.ResponseWriter }

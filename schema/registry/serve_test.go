@@ -19,26 +19,26 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// stalled is a connection whose client neither sends nor reads.
-type stalled struct{ net.Conn }
+// stalledConn is a connection whose client neither sends nor reads.
+type stalledConn struct{ net.Conn }
 
-func (stalled) Header() http.Header { return http.Header{} }
-func (stalled) WriteHeader(int)     {}
+func (stalledConn) Header() http.Header { return http.Header{} }
+func (stalledConn) WriteHeader(int)     {}
 
-// openService returns a registry that admits every body, and has no leader.
-func openService(budget *memory.Budget) *Service {
+// newTestService returns a registry that admits every body, and has no leader.
+func newTestService(budget *memory.Budget) *Service {
 	s := New(Options{
 		Memory: budget, RevokedAt: func(string) int64 { return 0 }, Registry: prometheus.NewRegistry(),
-		Decide: func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
+		Authorize: func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
 	})
-	s.copy.shown.Store(&snapshot{state: state.New(0)})
+	s.copy.published.Store(&snapshot{state: state.New(0)})
 	return s
 }
 
 func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
-	s := openService(memory.New(memory.Options{}))
+	s := newTestService(memory.New(memory.Options{}))
 	s.o.RevokedAt = func(string) int64 { return 20 }
-	w := writeAttempt{leader: s.leader.local, base: s.copy.shown.Load()}
+	w := writeAttempt{leader: s.leader.local, base: s.copy.published.Load()}
 	for known, allowed := range map[int64]bool{0: false, 10: false, 20: true, 30: true} {
 		c := state.Change{Kind: state.SetMode, Mode: state.ReadOnly, Principal: "User:a", RevokedAt: known}
 		_, err := w.decide(c)
@@ -51,7 +51,7 @@ func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
 func TestStalledClientsGiveWay(t *testing.T) {
 	for _, sends := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := openService(memory.New(memory.Options{}))
+			s := newTestService(memory.New(memory.Options{}))
 			conn, client := net.Pipe()
 			defer client.Close()
 			r := httptest.NewRequest(http.MethodPut, "/mode", conn)
@@ -59,7 +59,7 @@ func TestStalledClientsGiveWay(t *testing.T) {
 				blanks := strings.Repeat(" ", 2*stall.SmallBodyBytes)
 				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(blanks))
 			}
-			go s.ServeHTTP(stalled{conn}, r, protocol.Identity{})
+			go s.ServeHTTP(stalledConn{conn}, r, protocol.Identity{})
 			time.Sleep(5 * stall.Grace)
 			pool := s.o.Memory.HTTP.Bodies
 			if pool.Used() == 0 {

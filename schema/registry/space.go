@@ -12,14 +12,14 @@ import (
 
 const (
 	// warnPercent is how full the registry is when the finding and the alert begin.
-	warnPercent   = 75
-	namedSubjects = 5
+	warnPercent       = 75
+	maxListedSubjects = 5
 )
 
 // reportSpace tells the tracker whether this broker's copy is nearly full. While it is, the copy is
 // renewed once a second, so that a deletion through another broker ends the report.
 func (c *localCopy) reportSpace() {
-	failures, work := c.leader.o.Failures, failing.Work{Part: failing.RegistrySpace}
+	failures, work := c.leader.o.Failures, failing.Task{Kind: failing.RegistrySpace}
 	err := c.checkSpace()
 	if err == nil {
 		failures.Report(work, nil)
@@ -35,28 +35,28 @@ func (c *localCopy) reportSpace() {
 
 // checkSpace ignores a topic that Karst only reads, because the limit refuses nothing there.
 func (c *localCopy) checkSpace() error {
-	now, limit := c.shown.Load(), c.leader.o.Memory.Schemas.StoredBytes
+	now, limit := c.published.Load(), c.leader.o.Memory.Schemas.StoredBytes
 	if !now.owned || now.state.StoredBytes() < limit/100*warnPercent {
 		return nil
 	}
-	return nearlyFull{now.state, limit}
+	return nearlyFullError{now.state, limit}
 }
 
-// nearlyFull is a failing.NamesTopics.
-type nearlyFull struct {
+// nearlyFullError is a failing.TopicDetailError.
+type nearlyFullError struct {
 	state *state.State
 	limit int
 }
 
-func (e nearlyFull) Error() string {
+func (e nearlyFullError) Error() string {
 	return fmt.Sprintf("schemas and settings use %s of %s",
 		humanize.Size(int64(e.state.StoredBytes())), humanize.Size(int64(e.limit)))
 }
 
-func (e nearlyFull) TextFor(sees func(topic string) bool) string {
-	view := state.View{State: e.state, May: func(n state.Need) bool { return sees(n.Topic) }}
+func (e nearlyFullError) TextFor(sees func(topic string) bool) string {
+	view := state.View{State: e.state, Allowed: func(n state.Permission) bool { return sees(n.Topic) }}
 	var named []string
-	for _, s := range view.LargestSubjects(namedSubjects) {
+	for _, s := range view.LargestSubjects(maxListedSubjects) {
 		named = append(named, fmt.Sprintf("%.200q (%s)", s.Subject, humanize.Size(int64(s.Bytes))))
 	}
 	if len(named) == 0 {

@@ -23,8 +23,8 @@ const (
 	// AnyGroup is the principal that matches every user who is in a group.
 	AnyGroup = GroupPrefix + Wildcard
 
-	// maxText is the longest string that every version of the protocol can carry.
-	maxText = 1<<15 - 1
+	// maxStringBytes is the longest string that every version of the protocol can carry.
+	maxStringBytes = 1<<15 - 1
 )
 
 // ErrInvalid is wrapped by the errors of Binding.Check and Filter.Check.
@@ -56,8 +56,8 @@ func (b Binding) Check() error {
 		return fmt.Errorf("%w: operation %s is not allowed in an ACL", ErrInvalid, b.Operation)
 	case b.Permission != Allow && b.Permission != Deny:
 		return fmt.Errorf("%w: permission must be Allow or Deny, got %s", ErrInvalid, b.Permission)
-	case max(len(b.Name), len(b.Principal), len(b.Host)) > maxText:
-		return fmt.Errorf("%w: the name, principal or host is longer than %d bytes", ErrInvalid, maxText)
+	case max(len(b.Name), len(b.Principal), len(b.Host)) > maxStringBytes:
+		return fmt.Errorf("%w: the name, principal or host is longer than %d bytes", ErrInvalid, maxStringBytes)
 	case b.Name == "":
 		return fmt.Errorf("%w: the resource name is empty", ErrInvalid)
 	case b.Type == Cluster && b.Name != ClusterName:
@@ -66,16 +66,16 @@ func (b Binding) Check() error {
 		return fmt.Errorf("%w: principal %q has no type; use User:NAME", ErrInvalid, b.Principal)
 	case b.Host == "":
 		return fmt.Errorf("%w: the host is empty; use * for all hosts", ErrInvalid)
-	case strings.Contains(b.Host, "/") && !network(b.Host).IsValid():
+	case strings.Contains(b.Host, "/") && !hostNetwork(b.Host).IsValid():
 		return fmt.Errorf("%w: host %q is not a valid CIDR range, such as 10.0.0.0/8 or 2001:db8::/32",
 			ErrInvalid, b.Host)
 	}
 	return nil
 }
 
-// network returns the range of addresses that an ACL's host (an IP address or a CIDR network)
+// hostNetwork returns the range of addresses that an ACL's host (an IP address or a CIDR network)
 // matches. For any other text it returns an invalid prefix, which contains no address.
-func network(host string) netip.Prefix {
+func hostNetwork(host string) netip.Prefix {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return netip.PrefixFrom(a, a.BitLen())
 	}

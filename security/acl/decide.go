@@ -94,7 +94,7 @@ func (p *Policy) Decide(s *Set, q Request) Decision {
 
 // AllowsAny reports whether the operation is allowed on at least one name of the resource type. It ignores q.Name.
 func (p *Policy) AllowsAny(s *Set, q Request) bool {
-	q.Name = unused
+	q.Name = unusedNameSuffix
 	allowed := p.Decide(s, q).Allowed
 	if allowed {
 		return true
@@ -110,7 +110,7 @@ func (p *Policy) AllowsAny(s *Set, q Request) bool {
 }
 
 func (p *Policy) decideAllNames(s *Set, q Request) Decision {
-	q.AllNames, q.Name = false, unused
+	q.AllNames, q.Name = false, unusedNameSuffix
 	d := p.Decide(s, q)
 	s.each(q.Type, func(rs rules) {
 		if d.Allowed {
@@ -121,13 +121,13 @@ func (p *Policy) decideAllNames(s *Set, q Request) Decision {
 	return d
 }
 
-// unused is part of no real name, so only prefixes and the wildcard cover a name that ends with it.
-const unused = "\x00"
+// unusedNameSuffix is part of no real name, so only prefixes and the wildcard cover a name that ends with it.
+const unusedNameSuffix = "\x00"
 
 // sampleName returns a name that the rules' pattern covers, and that no narrower pattern covers.
 func (rs rules) sampleName() string {
 	if rs[0].Pattern == Prefixed {
-		return rs[0].Name + unused
+		return rs[0].Name + unusedNameSuffix
 	}
 	return rs[0].Name
 }

@@ -59,7 +59,7 @@ func (s *Set) Has(b Binding) bool {
 func (s *Set) With(bindings ...Binding) *Set {
 	for _, b := range bindings {
 		if rs, at, found := s.locate(b); !found {
-			s = s.replace(b, slices.Concat(rs[:at], rules{{b, network(b.Host)}}, rs[at:]), 1)
+			s = s.replace(b, slices.Concat(rs[:at], rules{{b, hostNetwork(b.Host)}}, rs[at:]), 1)
 		}
 	}
 	return s

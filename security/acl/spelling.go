@@ -8,15 +8,15 @@ import (
 )
 
 var (
-	subjectForm = pattern.Lazy(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
+	subjectForm = pattern.New(`^(?:CN|OU?|C|L|ST|DC|UID) *=`)
 	// Keytool and OpenSSL print blanks around an attribute's name. A login's subject has none.
-	attributeName = pattern.Lazy(`(^|[^\\],) *([A-Z]+) *= *`)
+	attributeName = pattern.New(`(^|[^\\],) *([A-Z]+) *= *`)
 )
 
-// LikelyMeant returns a principal without what copying and pasting add to it: invisible characters,
+// NormalizePrincipal returns a principal without what copying and pasting add to it: invisible characters,
 // blanks at its ends, and blanks between the parts of a certificate's subject. Principals are
 // compared exactly, so one with such a slip denies and revokes nothing.
-func LikelyMeant(principal string) string {
+func NormalizePrincipal(principal string) string {
 	visible := strings.Map(func(r rune) rune {
 		if unicode.In(r, unicode.Cc, unicode.Cf) {
 			return -1

@@ -11,7 +11,7 @@ func TestLikelyMeant(t *testing.T) {
 		"User:CN=x, O=Acme": "User:CN=x,O=Acme", "User:CN = x, O = A B": "User:CN=x,O=A B",
 		`User:CN=x,O=Acme\, A=1`: "", "User:Doe, Ann": "", "User:*": "", "Group:CN=x, O=y": "",
 	} {
-		if got := LikelyMeant(given); got != cmp.Or(want, given) {
+		if got := NormalizePrincipal(given); got != cmp.Or(want, given) {
 			t.Errorf("%q: got %q", given, got)
 		}
 	}

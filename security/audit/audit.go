@@ -20,9 +20,9 @@ type Kind string
 
 // The kinds of events.
 const (
-	Login  Kind = "login"  // an authentication, successful or not
-	Access Kind = "access" // a refused request that is no change, a dry run, or a read over HTTP
-	Change Kind = "change" // an administrative request, allowed or refused
+	Authentication Kind = "login"  // an authentication, successful or not
+	Access         Kind = "access" // a refused request that is no change, a dry run, or a read over HTTP
+	Change         Kind = "change" // an administrative request, allowed or refused
 )
 
 // Outcome says what a change has come to.
@@ -35,7 +35,7 @@ const (
 	Partial Outcome = "partial"
 	Failed  Outcome = "failed"
 	Unknown Outcome = "unknown" // it may still take effect, as after a timeout
-	Refused Outcome = "refused" // it was not allowed
+	Denied  Outcome = "refused" // it was not allowed
 )
 
 // Event is one line of the log. No field may hold a secret.
@@ -61,9 +61,9 @@ type Event struct {
 	// Call identifies the request that caused the event, if it is set. Identical events of one
 	// request are written as one line.
 	Call CallID `json:"-"`
-	// Trial marks a validate-only request. Such a request changes nothing, and gets only one line
+	// ValidateOnly marks a validate-only request. Such a request changes nothing, and gets only one line
 	// in the log.
-	Trial bool `json:"-"`
+	ValidateOnly bool `json:"-"`
 }
 
 // CallID identifies a request within this process.
@@ -125,7 +125,7 @@ type Logger struct {
 	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
 
 	recurring map[Event]time.Time       // when LogRecurring last recorded each event
-	series    budgetRefillTimes[uint64] // see Samples
+	series    budgetRefillTimes[uint64] // see ShouldSample
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
@@ -142,7 +142,7 @@ func (l *Logger) Log(e Event) {
 	if l == nil {
 		return
 	}
-	e.clip()
+	e.truncateFields()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.logLocked(e)
@@ -160,7 +160,7 @@ func (l *Logger) logUnlessWithin(interval time.Duration, e Event) {
 	if l == nil {
 		return
 	}
-	e.clip()
+	e.truncateFields()
 	key, now := e, l.now()
 	key.Request, key.Call = "", CallID{}
 	l.mu.Lock()
@@ -174,7 +174,7 @@ func (l *Logger) logUnlessWithin(interval time.Duration, e Event) {
 	l.recurring[key] = now
 }
 
-func (e *Event) clip() {
+func (e *Event) truncateFields() {
 	for _, s := range [...]*string{
 		&e.Principal, &e.Mechanism, &e.ClientID, &e.Request, &e.Resource, &e.Rule, &e.Detail, &e.Error,
 	} {
@@ -187,7 +187,7 @@ func (e *Event) clip() {
 // logLocked reports whether the event has a line.
 func (l *Logger) logLocked(e Event) bool {
 	if e.Kind == Change && !e.Allowed {
-		e.Outcome = Refused
+		e.Outcome = Denied
 	}
 	key := e.callKey()
 	if l.inCall[key] {
@@ -208,8 +208,8 @@ func (l *Logger) logLocked(e Event) bool {
 
 // callKey is equal for the events of a request that share a line.
 func (e Event) callKey() Event {
-	if e.Trial {
-		return Event{Call: e.Call, Allowed: e.Allowed, Trial: true}
+	if e.ValidateOnly {
+		return Event{Call: e.Call, Allowed: e.Allowed, ValidateOnly: true}
 	}
 	return e
 }
@@ -227,20 +227,20 @@ func (l *Logger) admit(e Event) (account, bool) {
 	}
 	e.Call = CallID{}
 	switch {
-	case l.own.isExhausted(who, who.allowance(), now):
+	case l.own.isExhausted(who, who.budget(), now):
 		return who, false
 	case l.counts[counted] >= most:
 		return counted, false
-	case l.repeats[e] >= maxRepeats, !e.Allowed && l.shared.isExhausted(e.Kind, refusalAllowance, now):
+	case l.repeats[e] >= maxRepeats, !e.Allowed && l.shared.isExhausted(e.Kind, denialBudget, now):
 		return everybody, false
 	}
 	l.counts[counted]++
 	if who.eventClass != changes {
 		l.repeats[e]++
 	}
-	l.own.charge(who, who.allowance(), e.size(), now)
+	l.own.charge(who, who.budget(), e.size(), now)
 	if !e.Allowed {
-		l.shared.charge(e.Kind, refusalAllowance, e.size(), now)
+		l.shared.charge(e.Kind, denialBudget, e.size(), now)
 	}
 	return who, true
 }
@@ -334,7 +334,7 @@ func (l *Logger) write() {
 	if err != nil && !failedBefore {
 		l.log.Error("cannot write the audit log; events are being lost", "err", err)
 	}
-	l.Failures.Report(failing.Work{Part: failing.Audit}, err)
+	l.Failures.Report(failing.Task{Kind: failing.AuditLog}, err)
 }
 
 // writeLostEventCounts says in the log how many events of each class could not be written.

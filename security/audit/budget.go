@@ -16,17 +16,17 @@ import (
 type budgetSize struct{ burst, perSecond int }
 
 var (
-	changeAllowance  = budgetSize{16 << 20, 2 << 10} // one request may create tens of thousands of ACLs
-	loginAllowance   = budgetSize{4 << 20, 4 << 10}  // enough for many clients with one user to restart
-	otherAllowance   = budgetSize{1 << 20, 1 << 10}
-	refusalAllowance = budgetSize{4 << 20, 16 << 10} // shared by all principals
+	changeBudget         = budgetSize{16 << 20, 2 << 10} // one request may create tens of thousands of ACLs
+	authenticationBudget = budgetSize{4 << 20, 4 << 10}  // enough for many clients with one user to restart
+	otherBudget          = budgetSize{1 << 20, 1 << 10}
+	denialBudget         = budgetSize{4 << 20, 16 << 10} // shared by all principals
 )
 
 // eventClass is a set of events that is limited apart from the others.
 type eventClass struct {
-	kind    Kind
-	allowed bool
-	trial   bool // of a request that is only validated
+	kind         Kind
+	allowed      bool
+	validateOnly bool // of a request that is only validated
 }
 
 var changes = eventClass{kind: Change, allowed: true}
@@ -41,8 +41,8 @@ type account struct {
 // account returns whom an event is charged to. A failed login is charged to its address, because
 // its user name is unverified.
 func (e Event) account() account {
-	a := account{eventClass: eventClass{e.Kind, e.Allowed, e.Trial}}
-	if e.Kind != Login || e.Allowed {
+	a := account{eventClass: eventClass{e.Kind, e.Allowed, e.ValidateOnly}}
+	if e.Kind != Authentication || e.Allowed {
 		a.principal = e.Principal
 	} else if addr, err := netip.ParseAddr(e.Host); err == nil && addr.Is6() {
 		a.host = netip.PrefixFrom(addr, 64).Masked().String() // one machine has a whole /64
@@ -52,14 +52,14 @@ func (e Event) account() account {
 	return a
 }
 
-func (c eventClass) allowance() budgetSize {
+func (c eventClass) budget() budgetSize {
 	switch c {
 	case changes:
-		return changeAllowance
-	case eventClass{kind: Login, allowed: true}:
-		return loginAllowance
+		return changeBudget
+	case eventClass{kind: Authentication, allowed: true}:
+		return authenticationBudget
 	}
-	return otherAllowance
+	return otherBudget
 }
 
 // budgetRefillTimes holds the time at which each budget will be full again.

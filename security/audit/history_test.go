@@ -16,12 +16,12 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 	var out bytes.Buffer
 	record(t, func() io.Writer { return &out }, func(l *Logger) {
 		for i := range 4000 {
-			l.Log(Event{Kind: Login, Principal: fmt.Sprint(i), Request: strings.Repeat("\x01", 2*maxField)})
+			l.Log(Event{Kind: Authentication, Principal: fmt.Sprint(i), Request: strings.Repeat("\x01", 2*maxField)})
 			time.Sleep(time.Millisecond)
 		}
 		l.Log(Event{Kind: Access, Resource: "another kind"})
 		time.Sleep(time.Minute)
-		l.Log(Event{Kind: Login, Principal: "after the flood"})
+		l.Log(Event{Kind: Authentication, Principal: "after the flood"})
 	})
 	if out.Len() > 5<<20 {
 		t.Errorf("%d bytes in four seconds", out.Len())
@@ -36,12 +36,12 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
 	testkit.Slow(t)
 	for _, c := range []eventClass{
-		changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false},
+		changes, {Change, true, true}, {Change, false, false}, {Authentication, true, false}, {Access, true, false},
 	} {
 		var out bytes.Buffer
 		event := func(principal, request, resource string) Event {
 			return Event{
-				Kind: c.kind, Allowed: c.allowed, Trial: c.trial, Principal: principal, Request: request, Resource: resource,
+				Kind: c.kind, Allowed: c.allowed, ValidateOnly: c.validateOnly, Principal: principal, Request: request, Resource: resource,
 			}
 		}
 		record(t, func() io.Writer { return &out }, func(l *Logger) {
@@ -56,7 +56,7 @@ func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
 			time.Sleep(time.Minute)
 			l.Log(event("User:flood", "AlterConfigs", "after the flood"))
 		})
-		if most := c.allowance().burst + 64<<10; out.Len() > most {
+		if most := c.budget().burst + 64<<10; out.Len() > most {
 			t.Errorf("%+v: %d bytes in four seconds, more than %d", c, out.Len(), most)
 		}
 		gap := `"principal":"User:flood","dropped"`
@@ -75,10 +75,10 @@ func TestGuessingFromOneAddressHidesNoOther(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 3000 {
 			name := fmt.Sprint(i, strings.Repeat("x", maxField))
-			l.Log(Event{Kind: Login, Principal: name + name, Mechanism: name, Host: fmt.Sprintf("2001:db8::%x", i)})
+			l.Log(Event{Kind: Authentication, Principal: name + name, Mechanism: name, Host: fmt.Sprintf("2001:db8::%x", i)})
 			time.Sleep(time.Millisecond)
 		}
-		l.Log(Event{Kind: Login, Principal: "User:ann", Host: "192.0.2.1"})
+		l.Log(Event{Kind: Authentication, Principal: "User:ann", Host: "192.0.2.1"})
 	})
 	var ann, gap bool
 	for _, l := range lines {
@@ -92,7 +92,7 @@ func TestGuessingFromOneAddressHidesNoOther(t *testing.T) {
 func TestRequestThatChangesNothingMakesOneLine(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 100 {
-			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 1}, Trial: true, Resource: fmt.Sprint(i)})
+			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 1}, ValidateOnly: true, Resource: fmt.Sprint(i)})
 			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 2}, Resource: "repeated"})
 			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 3}, Resource: fmt.Sprint(i)})
 		}

@@ -10,7 +10,7 @@ func TestRoutineCommitsAreSampledAndHideNoReset(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	l := New(io.Discard, nil, func() time.Time { return now })
 	commit := func(group string, conn uint64, outcome Outcome) bool {
-		return l.Samples(Event{Request: "OffsetCommit", Resource: group, Outcome: outcome, Call: CallID{Conn: conn}})
+		return l.ShouldSample(Event{Request: "OffsetCommit", Resource: group, Outcome: outcome, Call: CallID{Conn: conn}})
 	}
 	lines := map[string]int{}
 	for i := range uint64(3600) {

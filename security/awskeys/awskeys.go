@@ -21,8 +21,8 @@ import (
 const (
 	// requestTimeout is the timeout of one request for a role's credentials.
 	requestTimeout = 5 * time.Second
-	// renewalPause is the time between two attempts to renew credentials that are still valid.
-	renewalPause = 30 * time.Second
+	// refreshRetryInterval is the time between two attempts to renew credentials that are still valid.
+	refreshRetryInterval = 30 * time.Second
 )
 
 // Options says where a Chain looks.
@@ -48,7 +48,7 @@ func (e *MissingError) Error() string { return "no credentials: " + e.Reason }
 type Chain struct {
 	o Options
 
-	turn    tasks.Semaphore      // guards the fields below
+	lock    tasks.Semaphore      // guards the fields below
 	found   credentials.Provider // nil: the last search has failed
 	last    credentials.Value    // the result of the last search that succeeded
 	retryAt time.Time            // until when last is used after a failed search
@@ -56,14 +56,14 @@ type Chain struct {
 }
 
 // New returns a Chain. It does no I/O.
-func New(o Options) *Chain { return &Chain{o: o, turn: make(tasks.Semaphore, 1)} }
+func New(o Options) *Chain { return &Chain{o: o, lock: make(tasks.Semaphore, 1)} }
 
 // Get returns the current credentials.
 func (c *Chain) Get(ctx context.Context) (credentials.Value, error) {
-	if err := c.turn.Acquire(ctx); err != nil {
+	if err := c.lock.Acquire(ctx); err != nil {
 		return credentials.Value{}, roleError(err)
 	}
-	defer c.turn.Release()
+	defer c.lock.Release()
 	if c.found != nil && !c.found.IsExpired() || time.Now().Before(c.retryAt) {
 		return c.last, nil
 	}
@@ -76,13 +76,13 @@ func (c *Chain) Get(ctx context.Context) (credentials.Value, error) {
 	if left <= 0 {
 		return v, err
 	}
-	c.retryAt = time.Now().Add(min(left, renewalPause))
+	c.retryAt = time.Now().Add(min(left, refreshRetryInterval))
 	return c.last, nil
 }
 
 func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 	c.found = nil
-	cc := &credentials.CredContext{Context: ctx, Client: &http.Client{Transport: guard(c.o), Timeout: requestTimeout}}
+	cc := &credentials.CredContext{Context: ctx, Client: &http.Client{Transport: roleOnlyTransport(c.o), Timeout: requestTimeout}}
 	providers := []credentials.Provider{
 		&credentials.Static{
 			AccessKeyID: c.o.AccessKey, SecretAccessKey: c.o.SecretKey, SignerType: credentials.SignatureV4,
@@ -109,10 +109,10 @@ func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 	if c.o.Role {
 		c.warnOfProfile(ctx)
 	}
-	return c.askForRole(cc)
+	return c.roleCredentials(cc)
 }
 
-func (c *Chain) askForRole(cc *credentials.CredContext) (credentials.Value, error) {
+func (c *Chain) roleCredentials(cc *credentials.CredContext) (credentials.Value, error) {
 	ofInstance := os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" &&
 		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == ""
 	switch {
@@ -142,11 +142,11 @@ func roleError(err error) error {
 	return fmt.Errorf("cannot get credentials for the IAM role: %s", err)
 }
 
-// guard refuses all requests to credential services unless Options.Role is set. Without it, a
+// roleOnlyTransport refuses all requests to credential services unless Options.Role is set. Without it, a
 // profile in the shared AWS file could also cause such a request.
-type guard Options
+type roleOnlyTransport Options
 
-func (g guard) RoundTrip(r *http.Request) (*http.Response, error) {
+func (g roleOnlyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !g.Role {
 		return nil, errors.New("only static credentials are allowed")
 	}

@@ -17,47 +17,49 @@ type Chain []*x509.Certificate
 
 // LongestLasting returns the chain that ends last, since a peer needs only one of them.
 func LongestLasting(chains [][]*x509.Certificate) Chain {
-	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return Chain(a).end().Compare(Chain(b).end()) })
+	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return Chain(a).expiry().Compare(Chain(b).expiry()) })
 }
 
 func (c Chain) top() *x509.Certificate { return c[len(c)-1] }
 
-func (c Chain) firstToEnd() *x509.Certificate { return slices.MinFunc(c, byEnd) }
+func (c Chain) firstToExpire() *x509.Certificate { return slices.MinFunc(c, byExpiry) }
 
-func (c Chain) end() time.Time { return c.firstToEnd().NotAfter }
+func (c Chain) expiry() time.Time { return c.firstToExpire().NotAfter }
 
-func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// Notice is how long before its end a certificate should have been renewed. It is shorter than what
+// RenewalLeadTime is how long before its end a certificate should have been renewed. It is shorter than what
 // tools leave: cert-manager is often set to 15 of 90 days, and Vault's agent leaves as little as 7 %.
-func Notice(c *x509.Certificate) time.Duration {
-	switch life := c.NotAfter.Sub(c.NotBefore); {
-	case life <= 35*day: // nobody renews these by hand
-		return life / 20
-	case life < 120*day:
-		return min(14*day, life/4)
+func RenewalLeadTime(c *x509.Certificate) time.Duration {
+	switch lifetime := c.NotAfter.Sub(c.NotBefore); {
+	case lifetime <= 35*day: // nobody renews these by hand
+		return lifetime / 20
+	case lifetime < 120*day:
+		return min(14*day, lifetime/4)
 	}
 	return expiryWarning
 }
 
-// NoticeOf is Notice for a certificate of the chain. An authority gets at least the notice of the
+// RenewalLeadTimeOf is RenewalLeadTime for a certificate of the chain. An authority gets at least the notice of the
 // leaf, whose life it cuts short.
-func (c Chain) NoticeOf(x *x509.Certificate) time.Duration { return max(Notice(x), Notice(c[0])) }
+func (c Chain) RenewalLeadTimeOf(x *x509.Certificate) time.Duration {
+	return max(RenewalLeadTime(x), RenewalLeadTime(c[0]))
+}
 
-// due returns the certificate that must be renewed first, or nil if there is still time.
-func (c Chain) due(now time.Time) (first *x509.Certificate) {
+// dueForRenewal returns the certificate that must be renewed first, or nil if there is still time.
+func (c Chain) dueForRenewal(now time.Time) (first *x509.Certificate) {
 	for _, x := range c {
-		if x.NotAfter.Sub(now) < c.NoticeOf(x) && (first == nil || byEnd(x, first) < 0) {
+		if x.NotAfter.Sub(now) < c.RenewalLeadTimeOf(x) && (first == nil || byExpiry(x, first) < 0) {
 			first = x
 		}
 	}
 	return first
 }
 
-// dueAuthority names the authority that is due, with its end. It is empty if none is, or if the
+// describeDueCA names the authority that is due, with its end. It is empty if none is, or if the
 // leaf is due before it.
-func (c Chain) dueAuthority(now time.Time) string {
-	if x := c.due(now); x != nil && x != c[0] {
+func (c Chain) describeDueCA(now time.Time) string {
+	if x := c.dueForRenewal(now); x != nil && x != c[0] {
 		verb := "is valid until"
 		if now.After(x.NotAfter) {
 			verb = "expired at"
@@ -79,9 +81,9 @@ func (c Chain) checkDates(now time.Time) error {
 	return nil
 }
 
-// extended adds the issuers that are among some certificates, valid or not. Of several copies of an
+// withIssuers adds the issuers that are among some certificates, valid or not. Of several copies of an
 // issuer it prefers one that is valid, and then the one that ends last.
-func (c Chain) extended(among []*x509.Certificate, now time.Time) Chain {
+func (c Chain) withIssuers(among []*x509.Certificate, now time.Time) Chain {
 	for !hasSigned(c.top(), c.top()) {
 		issuers := slices.DeleteFunc(slices.Clone(among), func(x *x509.Certificate) bool {
 			return !hasSigned(x, c.top()) || slices.ContainsFunc(c, x.Equal)
@@ -94,7 +96,7 @@ func (c Chain) extended(among []*x509.Certificate, now time.Time) Chain {
 		} else if len(issuers) == 0 {
 			break
 		}
-		c = append(slices.Clip(c), slices.MaxFunc(issuers, byEnd))
+		c = append(slices.Clip(c), slices.MaxFunc(issuers, byExpiry))
 	}
 	return c
 }

@@ -40,8 +40,8 @@ type clientAtRisk struct {
 	seen, until time.Time
 }
 
-// CheckNew is Check for a client's handshake. It also notes a certificate that ends soon.
-func (s *Source) CheckNew(state tls.ConnectionState) error {
+// CheckHandshake is Check for a client's handshake. It also notes a certificate that ends soon.
+func (s *Source) CheckHandshake(state tls.ConnectionState) error {
 	err := s.Check(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
 		s.clients.noteUse(LongestLasting(state.VerifiedChains), time.Now())
@@ -49,8 +49,8 @@ func (s *Source) CheckNew(state tls.ConnectionState) error {
 	return err
 }
 
-// CheckOpen is CheckNew for a connection that is open. Call it about once a second.
-func (s *Source) CheckOpen(state tls.ConnectionState) error {
+// CheckOpenConnection is CheckHandshake for a connection that is open. Call it about once a second.
+func (s *Source) CheckOpenConnection(state tls.ConnectionState) error {
 	err := s.Check(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
 		s.clients.noteOpen(state.VerifiedChains, s.Current().Trusted, time.Now())
@@ -59,7 +59,7 @@ func (s *Source) CheckOpen(state tls.ConnectionState) error {
 }
 
 func (cs *clientsAtRisk) noteUse(chain Chain, now time.Time) {
-	if chain.due(now) != nil {
+	if chain.dueForRenewal(now) != nil {
 		cs.add(chain, false, now)
 		return
 	}
@@ -74,7 +74,7 @@ func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x50
 	chains := stillTrusted(verified, trusted)
 	if len(chains) == 0 {
 		cs.add(verified[0], true, now)
-	} else if chain := LongestLasting(chains); Notice(chain[0]) == expiryWarning || chain.due(now) == nil {
+	} else if chain := LongestLasting(chains); RenewalLeadTime(chain[0]) == expiryWarning || chain.dueForRenewal(now) == nil {
 		cs.noteUse(chain, now)
 	}
 }
@@ -103,21 +103,21 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 	key := string(chain[0].RawSubject)
 	c := cs.bySubject[key]
 	switch {
-	case c == nil && !cs.makeRoom(chain.end(), now):
+	case c == nil && !cs.makeRoom(chain.expiry(), now):
 		return
-	case c != nil && c.Untrusted == untrusted && c.Expires.Equal(chain.end()):
-	case c != nil && now.Sub(c.seen) < stillOpen && (c.Untrusted || !untrusted && c.Expires.Before(chain.end())):
+	case c != nil && c.Untrusted == untrusted && c.Expires.Equal(chain.expiry()):
+	case c != nil && now.Sub(c.seen) < stillOpen && (c.Untrusted || !untrusted && c.Expires.Before(chain.expiry())):
 		return // another instance of the client is worse off
 	default:
 		c = &clientAtRisk{
-			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.end(), DueCA: chain.dueAuthority(now),
+			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.expiry(), DueCA: chain.describeDueCA(now),
 			Untrusted: untrusted,
 		}
 		cs.bySubject[key] = c
 	}
 	c.seen, c.until = now, now.Add(stillOpen)
 	if !untrusted {
-		c.until = c.until.Add(Notice(chain.due(now)) / 4)
+		c.until = c.until.Add(RenewalLeadTime(chain.dueForRenewal(now)) / 4)
 	}
 }
 
@@ -139,7 +139,7 @@ func (cs *clientsAtRisk) makeRoom(end, now time.Time) bool {
 	return len(cs.bySubject) < maxClients
 }
 
-func (cs *clientsAtRisk) forget() {
+func (cs *clientsAtRisk) reset() {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	clear(cs.bySubject)

@@ -42,7 +42,7 @@ type revocationList struct {
 	number                 *big.Int
 	thisUpdate, nextUpdate time.Time
 	serials                map[string]bool
-	kept                   bool // it comes from an earlier version of the file
+	fromEarlierFile        bool // it comes from an earlier version of the file
 }
 
 // isIssuedBy reports whether the list comes from this issuer. It compares key ids too, because the
@@ -92,7 +92,7 @@ func (c Config) readRevocations(old *revocations, trusted []*x509.Certificate) (
 		return old, fmt.Errorf("%w %s: %w", ErrRevocationList, c.CRL, err)
 	}
 	if old != nil {
-		renewed = renewed.keeping(old.lists)
+		renewed = renewed.mergeWith(old.lists)
 	}
 	return renewed, nil
 }
@@ -176,8 +176,8 @@ func (l revocationList) issuersAmong(trusted []*x509.Certificate) []*x509.Certif
 	})
 }
 
-// keeping returns r with those of the earlier lists that none of its own replaces.
-func (r *revocations) keeping(earlier []revocationList) *revocations {
+// mergeWith returns r with those of the earlier lists that none of its own replaces.
+func (r *revocations) mergeWith(earlier []revocationList) *revocations {
 	all := &revocations{text: r.text, lists: slices.Clone(r.lists)}
 	for _, before := range earlier {
 		replaces := func(l revocationList) bool {
@@ -185,7 +185,7 @@ func (r *revocations) keeping(earlier []revocationList) *revocations {
 				cmp.Or(l.thisUpdate.Compare(before.thisUpdate), l.number.Cmp(before.number)) >= 0
 		}
 		if !slices.ContainsFunc(r.lists, replaces) {
-			before.kept = true
+			before.fromEarlierFile = true
 			all.lists = append(all.lists, before)
 		}
 	}
@@ -199,14 +199,14 @@ func (r *revocations) checkCurrent(path string, trusted []*x509.Certificate, now
 		return nil
 	}
 	for _, l := range r.lists {
-		inFile := func(other revocationList) bool { return !other.kept && other.isIssuedBy(l.issuer, l.keyID) }
+		inFile := func(other revocationList) bool { return !other.fromEarlierFile && other.isIssuedBy(l.issuer, l.keyID) }
 		var problem string
 		switch {
-		case l.kept && slices.ContainsFunc(r.lists, inFile):
+		case l.fromEarlierFile && slices.ContainsFunc(r.lists, inFile):
 			problem = "is older than the one in use"
-		case l.kept && len(l.issuersAmong(trusted)) > 0:
+		case l.fromEarlierFile && len(l.issuersAmong(trusted)) > 0:
 			problem = "is missing"
-		case !l.kept && !l.nextUpdate.IsZero() && now.After(l.nextUpdate):
+		case !l.fromEarlierFile && !l.nextUpdate.IsZero() && now.After(l.nextUpdate):
 			problem = "was due for an update at " + l.nextUpdate.Format(time.RFC3339)
 		default:
 			continue

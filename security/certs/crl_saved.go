@@ -28,7 +28,7 @@ func (w *Watcher) restoreLists(s *Source) error {
 		return fmt.Errorf("cannot load the saved revocation lists: %w; if %s is up to date, delete %s",
 			err, s.config.CRL, path)
 	}
-	s.publish(s.Current(), s.Current().revoked.keeping(saved))
+	s.publish(s.Current(), s.Current().revoked.mergeWith(saved))
 	return nil
 }
 
@@ -43,17 +43,17 @@ func (w *Watcher) readSavedLists(path string) ([]revocationList, error) {
 // saveLists saves the lists in force if they have changed. Open leaves that to the first reload,
 // because it may run before the data directory is made and locked.
 func (w *Watcher) saveLists(s *Source) error {
-	path, inForce := w.savedListsPath(s), s.Current().revoked
-	if path == "" || inForce == s.saved {
+	path, current := w.savedListsPath(s), s.Current().revoked
+	if path == "" || current == s.saved {
 		return nil
 	}
 	var text []byte
-	for _, l := range inForce.lists {
+	for _, l := range current.lists {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: pemList, Bytes: l.der})...)
 	}
 	if err := vfs.WriteAtomic(w.FS, path, text); err != nil {
 		return fmt.Errorf("cannot save the revocation lists: %w", err)
 	}
-	s.saved = inForce
+	s.saved = current
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // Verify judges the certificate against the trust store and, between brokers, the revocation lists.
-func (m *Material) Verify(role Role, now time.Time) Verdict {
+func (m *Material) Verify(role Role, now time.Time) VerifyResult {
 	v := Verify(m.presented, m.Trusted, role, now)
 	if v.Fault == nil && role == ClusterPort {
 		v.Fault = m.Check(tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{v.Chain}})
@@ -31,7 +31,7 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 		return nil
 	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may put up with an old fault
 		return is.Fault
-	case c.Role == Listener && now.After(was.Chain.end()): // no client accepts the old one
+	case c.Role == Listener && now.After(was.Chain.expiry()): // no client accepts the old one
 		return nil
 	case c.Role == Listener && !is.trusted && Verify(old.presented, renewed.Trusted, c.Role, now).trusted:
 		return fmt.Errorf("the new certificate's issuer %q is unknown, although the old certificate's issuer was "+
@@ -40,7 +40,7 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	case !c.AllowDNChanges && from.Subject.String() != to.Subject.String():
 		return fmt.Errorf("the subject would change from %q to %q with the new certificate; to allow this, set "+
 			"ssl.allow.dn.changes=true or restart the broker", from.Subject, to.Subject)
-	case !was.trusted && len(is.Chain) == 1 && is.Doubt != nil && slices.ContainsFunc(old.presented, isIntermediate):
+	case !was.trusted && len(is.Chain) == 1 && is.Warning != nil && slices.ContainsFunc(old.presented, isIntermediate):
 		return fmt.Errorf("the intermediate certificate %q was in the old key store but is missing from the new one; "+
 			"add it to the new key store. If all clients already have the intermediate certificate, you can restart "+
 			"the broker instead", to.Issuer)
@@ -59,60 +59,60 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	return nil
 }
 
-// judgement is the verdict on the material that a source has in use.
+// verification is the verdict on the material that a source has in use.
 //
 // A listener whose trust store lacks its old CA cannot tell a planned change of that CA from a slip.
 // So it takes the new certificate, and warns for a day.
 // It also warns of a certificate that is weaker than the old one.
-type judgement struct {
-	Verdict
-	of *Material
+type verification struct {
+	VerifyResult
+	material *Material
 
-	former  *Material // what was in use before such a change; nil: there is none to warn of
-	changed time.Time
+	previous *Material // what was in use before such a change; nil: there is none to warn of
+	changed  time.Time
 }
 
 // update judges the material again if the outcome can have changed, and reports whether it is new.
-func (j *judgement) update(m *Material, role Role, now time.Time) (isNew bool) {
+func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool) {
 	if now.Sub(j.changed) > day {
-		j.former = nil
+		j.previous = nil
 	}
-	isNew = m != j.of
+	isNew = m != j.material
 	if !isNew && j.Fault == nil && j.Chain.checkDates(now) == nil {
 		return false
 	}
-	if isNew && j.former == nil && role == Listener {
-		j.former, j.changed = j.of, now
+	if isNew && j.previous == nil && role == Listener {
+		j.previous, j.changed = j.material, now
 	}
-	j.of, j.Verdict = m, m.Verify(role, now)
-	if j.former != nil && (needSameTrust(j.former, m, now) ||
-		j.trusted && j.Doubt == nil && Verify(j.former.presented, m.Trusted, role, now).trusted) {
-		j.former = nil
+	j.material, j.VerifyResult = m, m.Verify(role, now)
+	if j.previous != nil && (haveSameCA(j.previous, m, now) ||
+		j.trusted && j.Warning == nil && Verify(j.previous.presented, m.Trusted, role, now).trusted) {
+		j.previous = nil
 	}
 	return isNew
 }
 
-// needSameTrust reports whether the CA at which the old key store ends also vouches for the new one.
-func needSameTrust(old, renewed *Material, now time.Time) bool {
+// haveSameCA reports whether the CA at which the old key store ends also vouches for the new one.
+func haveSameCA(old, renewed *Material, now time.Time) bool {
 	top := Verify(old.presented, nil, Listener, now).Chain.top()
 	keyID := top.AuthorityKeyId
 	if hasSigned(top, top) {
 		keyID = top.SubjectKeyId
 	}
-	chain := Chain{renewed.presented[0]}.extended(renewed.presented, now)
+	chain := Chain{renewed.presented[0]}.withIssuers(renewed.presented, now)
 	return slices.ContainsFunc(chain, func(x *x509.Certificate) bool {
 		return hasSigned(top, x) && hasSigned(top, top) ||
 			bytes.Equal(x.RawIssuer, top.RawIssuer) && bytes.Equal(x.AuthorityKeyId, keyID) && !hasSigned(x, x)
 	})
 }
 
-// doubt says why clients may refuse the certificate. It is empty if there is no reason.
-func (j *judgement) doubt() string {
-	if j.Doubt == nil && j.former != nil {
+// warning says why clients may refuse the certificate. It is empty if there is no reason.
+func (j *verification) warning() string {
+	if j.Warning == nil && j.previous != nil {
 		return fmt.Sprintf("the new certificate was issued by a different CA, %q, which clients might not trust",
 			j.Chain.top().Issuer)
 	}
-	return textOf(j.Doubt)
+	return textOf(j.Warning)
 }
 
 func textOf(err error) string {

@@ -158,7 +158,7 @@ type Source struct {
 		material *Material
 		err      error
 	}
-	judged       judgement
+	verified     verification
 	failure      string // why the last reload failed
 	crlProblem   string // see Status.CRLProblem
 	warned       time.Time
@@ -209,7 +209,7 @@ func (s *Source) publish(stores *Material, revoked *revocations) {
 		m.revoked = revoked
 		s.current.Store(&m)
 		if old != nil && !slices.EqualFunc(old.Trusted, m.Trusted, (*x509.Certificate).Equal) {
-			s.clients.forget() // their chains may end otherwise now
+			s.clients.reset() // their chains may end otherwise now
 		}
 	}
 }

@@ -11,9 +11,9 @@ type Status struct {
 	CRLProblem        string    // why the revocation lists are not up to date; the last good ones stay in force
 	Rejection         string    // why the renewal was rejected
 	DueCA             string    // says which CA ends when, if that is what must be renewed
-	Fault, Doubt      string    // see Verdict
+	Fault, Doubt      string    // see VerifyResult
 	NewIssuer         bool      // the doubt has come with a recent renewal
-	Weak              bool      // see Verdict
+	Weak              bool      // see VerifyResult
 	Expired           bool      // Expires has passed
 }
 
@@ -22,13 +22,13 @@ func (w *Watcher) Status() (all []Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.sources {
-		j, now := &s.judged, time.Now()
+		j, now := &s.verified, time.Now()
 		all = append(all, Status{
-			Listener: s.name, Subject: j.Chain[0].Subject.String(), Expires: j.Chain.end(),
-			Expiring: j.Chain.due(now) != nil, DueCA: j.Chain.dueAuthority(now),
+			Listener: s.name, Subject: j.Chain[0].Subject.String(), Expires: j.Chain.expiry(),
+			Expiring: j.Chain.dueForRenewal(now) != nil, DueCA: j.Chain.describeDueCA(now),
 			Rejected: s.failure != "", Rejection: s.failure, CRLProblem: s.crlProblem,
-			Fault: textOf(j.Fault), Doubt: j.doubt(), NewIssuer: j.former != nil, Weak: j.Weak,
-			Expired: now.After(j.Chain.end()),
+			Fault: textOf(j.Fault), Doubt: j.warning(), NewIssuer: j.previous != nil, Weak: j.Weak,
+			Expired: now.After(j.Chain.expiry()),
 		})
 	}
 	return all

@@ -29,38 +29,38 @@ const (
 	AnyRole
 )
 
-// Verdict is what a peer will make of a certificate.
-type Verdict struct {
-	Chain Chain // as far as it is known; never empty
-	Fault error // why peers refuse it
-	Doubt error // why they may refuse it, depending on what they trust
-	Weak  bool  // the doubt is about a key or a signature, and not about the issuer
+// VerifyResult is what a peer will make of a certificate.
+type VerifyResult struct {
+	Chain   Chain // as far as it is known; never empty
+	Fault   error // why peers refuse it
+	Warning error // why they may refuse it, depending on what they trust
+	Weak    bool  // the doubt is about a key or a signature, and not about the issuer
 
 	trusted bool // the chain leads to an authority of the trust store or of the system
 }
 
 // Verify judges a certificate as its peer will. presented is the certificate and then the others of
 // its key store, of which only those count that the best chain needs.
-func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Verdict {
+func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) VerifyResult {
 	strict := role == ClusterPort && len(trusted) > 0
 	o := x509.VerifyOptions{
 		Roots: poolOf(trusted), Intermediates: poolOf(presented[1:]), CurrentTime: now,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	}
-	chains, refusal := presented[0].Verify(o)
-	forbidden := forbiddenByIssuer(refusal)
-	if refusal != nil && !strict {
+	chains, verifyErr := presented[0].Verify(o)
+	forbidden := forbiddenByIssuer(verifyErr)
+	if verifyErr != nil && !strict {
 		o.Roots = nil // the system's
-		chains, refusal = presented[0].Verify(o)
+		chains, verifyErr = presented[0].Verify(o)
 	}
 	// Go returns no chain with its error, and does not say which certificate is at fault.
-	v := Verdict{Chain: Chain{presented[0]}.extended(slices.Concat(trusted, presented), now)}
-	if refusal == nil {
+	v := VerifyResult{Chain: Chain{presented[0]}.withIssuers(slices.Concat(trusted, presented), now)}
+	if verifyErr == nil {
 		v.Chain = LongestLasting(chains)
 	}
-	v.trusted = refusal == nil || slices.ContainsFunc(trusted, v.Chain.top().Equal)
+	v.trusted = verifyErr == nil || slices.ContainsFunc(trusted, v.Chain.top().Equal)
 	if !v.trusted && (strict || !hasSigned(v.Chain.top(), v.Chain.top())) {
-		v.Doubt = fmt.Errorf("the issuer %q is unknown: an intermediate certificate is missing, or the CA is not trusted",
+		v.Warning = fmt.Errorf("the issuer %q is unknown: an intermediate certificate is missing, or the CA is not trusted",
 			v.Chain.top().Issuer)
 	}
 	if !strict {
@@ -68,25 +68,25 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 	}
 	for _, c := range v.Chain {
 		if role == Listener && !slices.ContainsFunc(presented, c.Equal) && !bytes.Equal(c.RawSubject, c.RawIssuer) {
-			v.Doubt = fmt.Errorf("the intermediate certificate %q is only in the trust store, so it is not sent to peers",
+			v.Warning = fmt.Errorf("the intermediate certificate %q is only in the trust store, so it is not sent to peers",
 				c.Subject)
 		}
 	}
 	v.Fault = cmp.Or(v.Chain.checkDates(now), CheckUsage(presented[0], role))
 	if strict {
-		v.Fault, v.Doubt = cmp.Or(v.Fault, v.Doubt, refusal, checkBothEnds(presented[0], o)), nil
+		v.Fault, v.Warning = cmp.Or(v.Fault, v.Warning, verifyErr, checkBothEnds(presented[0], o)), nil
 	} else if role != ClusterPort {
 		weakness := v.Chain.checkStrength()
-		v.Fault, v.Doubt, v.Weak = cmp.Or(v.Fault, forbidden), cmp.Or(weakness, v.Doubt), weakness != nil
+		v.Fault, v.Warning, v.Weak = cmp.Or(v.Fault, forbidden), cmp.Or(weakness, v.Warning), weakness != nil
 	}
 	return v
 }
 
 // forbiddenByIssuer returns a refusal if a CA's path length or name constraints have caused it.
-func forbiddenByIssuer(refusal error) error {
-	e, ok := errors.AsType[x509.CertificateInvalidError](refusal)
+func forbiddenByIssuer(verifyErr error) error {
+	e, ok := errors.AsType[x509.CertificateInvalidError](verifyErr)
 	if ok && (e.Reason == x509.TooManyIntermediates || e.Reason == x509.CANotAuthorizedForThisName) {
-		return refusal
+		return verifyErr
 	}
 	return nil
 }
@@ -111,13 +111,13 @@ func (c Chain) checkStrength() error {
 // allowForOtherTrust adapts the chain to peers whose trust store is not known. OpenSSL goes on to
 // the root even if it trusts an intermediate. And an outdated certificate above the issuer may be
 // the cross-signed copy of a root that the peers have in a newer form.
-func (v *Verdict) allowForOtherTrust(trusted []*x509.Certificate, now time.Time) {
-	if whole := v.Chain.extended(trusted, now); whole.checkDates(now) == nil {
+func (v *VerifyResult) allowForOtherTrust(trusted []*x509.Certificate, now time.Time) {
+	if whole := v.Chain.withIssuers(trusted, now); whole.checkDates(now) == nil {
 		v.Chain = whole
 	}
 	for i := 2; i < len(v.Chain) && !v.trusted; i++ {
 		if err := v.Chain[i : i+1].checkDates(now); err != nil && !hasSigned(v.Chain[i], v.Chain[i]) {
-			v.Chain, v.Doubt = v.Chain[:i], fmt.Errorf("%w, and no alternative certificate chain was found", err)
+			v.Chain, v.Warning = v.Chain[:i], fmt.Errorf("%w, and no alternative certificate chain was found", err)
 		}
 	}
 }
@@ -136,16 +136,16 @@ func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
 // CheckUsage returns an error if a certificate was not issued for a role. On the cluster port, that
 // keeps out most client certificates if one authority signs both kinds.
 func CheckUsage(leaf *x509.Certificate, role Role) error {
-	lacks := func(usage x509.ExtKeyUsage) bool {
+	isMissing := func(usage x509.ExtKeyUsage) bool {
 		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&
 			!slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
 	}
 	switch key, _ := leaf.PublicKey.(*ecdsa.PublicKey); {
 	case key != nil && key.Curve == elliptic.P224():
 		return fmt.Errorf("the certificate %q has a P-224 key, which is not supported for TLS", leaf.Subject)
-	case (role == Listener || role == ClusterPort) && lacks(x509.ExtKeyUsageServerAuth):
+	case (role == Listener || role == ClusterPort) && isMissing(x509.ExtKeyUsageServerAuth):
 		return fmt.Errorf("the certificate %q lacks the extended key usage serverAuth", leaf.Subject)
-	case (role == Client || role == ClusterPort) && lacks(x509.ExtKeyUsageClientAuth):
+	case (role == Client || role == ClusterPort) && isMissing(x509.ExtKeyUsageClientAuth):
 		return fmt.Errorf("the certificate %q lacks the extended key usage clientAuth", leaf.Subject)
 	case role == ClusterPort && len(Hosts(leaf)) == 0:
 		return errors.New("the certificate has no host name or IP address in its subject alternative names")

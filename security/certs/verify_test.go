@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	days    = certstest.Days
+	days    = certstest.ValidDays
 	root    = certstest.NewCA("root", days(-900, 900))
 	issuing = root.Issue("issuing", certstest.AsCA, days(-800, 800))
 )
@@ -54,7 +54,7 @@ func outcome(s Status) string {
 	return "good: "
 }
 
-func demandOutcome(t *testing.T, name string, s Status, want string) {
+func requireOutcome(t *testing.T, name string, s Status, want string) {
 	t.Helper()
 	kind, cause, _ := strings.Cut(want, " ")
 	if got := outcome(s); !strings.HasPrefix(got, kind+":") || !strings.Contains(got, cause) {
@@ -63,12 +63,12 @@ func demandOutcome(t *testing.T, name string, s Status, want string) {
 }
 
 func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
-	old, leaf := issuing.Issue("k").Store(issuing), issuing.Issue("k")
+	old, leaf := issuing.Issue("k").KeyStore(issuing), issuing.Issue("k")
 	other, retired := certstest.NewCA("root"), certstest.NewCA("retired", days(-900, -1))
 	ended := root.Certify(issuing.Key, "issuing", certstest.AsCA, days(-900, -1))
 	crossed := retired.Certify(root.Key, "root", certstest.AsCA, days(-900, -1))
 	next := root.Issue("next", certstest.AsCA)
-	server, client := certstest.Only(x509.ExtKeyUsageServerAuth), certstest.Only(x509.ExtKeyUsageClientAuth)
+	server, client := certstest.OnlyUsage(x509.ExtKeyUsageServerAuth), certstest.OnlyUsage(x509.ExtKeyUsageClientAuth)
 	limited := root.Issue("servers", certstest.AsCA, server)
 	flat := root.Issue("flat", certstest.AsCA, func(c *x509.Certificate) { c.MaxPathLenZero = true })
 	below := flat.Issue("below", certstest.AsCA)
@@ -77,56 +77,56 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 	signsNothing := func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign }
 	p224 := certstest.Must(ecdsa.GenerateKey(elliptic.P224(), nil))
 	for _, c := range []struct{ name, store, trust, cluster, listener string }{
-		{"renewed", leaf.Store(issuing), "", "good", "good"},
-		{"another intermediate", next.Issue("k").Store(next), "", "good", "good"},
-		{"surplus", leaf.Store(ended, crossed, retired, issuing), retired.CertPEM + root.CertPEM, "good", "good"},
-		{"rotation", other.Issue("k").Store(), root.CertPEM + other.CertPEM, "good", "good"},
-		{"no intermediate", leaf.Store(), "", "rejected CN=issuing", "rejected CN=issuing"},
-		{"only trusted", leaf.Store(), root.CertPEM + issuing.CertPEM, "good", "warned is not sent"},
-		{"wrong intermediate", next.Issue("k").Store(issuing), "", "rejected CN=next", "rejected CN=next"},
-		{"no new intermediate", next.Issue("k").Store(), "", "rejected CN=next", "rejected CN=next"},
-		{"ended intermediate", leaf.Store(ended), "", `rejected issuing" expired`, `rejected issuing" expired`},
-		{"for servers", issuing.Issue("k", server).Store(issuing), "", "rejected clientAuth", "good"},
-		{"for clients", issuing.Issue("k", client).Store(issuing), "", "rejected serverAuth", "rejected serverAuth"},
-		{"CA for servers", limited.Issue("k").Store(limited), "", "rejected the certificate's CAs", "good"},
-		{"too deep", below.Issue("k").Store(below, flat), "", "rejected path length", "rejected path length"},
-		{"address as a name", issuing.Issue("k", asName).Store(issuing), "", "rejected 127.0.0.1", "rejected 127.0.0.1"},
-		{"SHA-1", issuing.Issue("k", sha1).Store(issuing), "", "rejected SHA1", "warned SHA1"},
-		{"key usage", issuing.Issue("k", signsNothing).Store(issuing), "", "good", "warned digitalSignature"},
-		{"curve", issuing.Certify(p224, "k").Store(issuing), "", "rejected P-224", "rejected P-224"},
-		{"foreign", other.Issue("k").Store(other), "", "rejected unknown", "rejected unknown"},
-		{"self-signed", certstest.NewCA("k").Store(), "", "rejected unknown", "rejected unknown"},
+		{"renewed", leaf.KeyStore(issuing), "", "good", "good"},
+		{"another intermediate", next.Issue("k").KeyStore(next), "", "good", "good"},
+		{"surplus", leaf.KeyStore(ended, crossed, retired, issuing), retired.CertPEM + root.CertPEM, "good", "good"},
+		{"rotation", other.Issue("k").KeyStore(), root.CertPEM + other.CertPEM, "good", "good"},
+		{"no intermediate", leaf.KeyStore(), "", "rejected CN=issuing", "rejected CN=issuing"},
+		{"only trusted", leaf.KeyStore(), root.CertPEM + issuing.CertPEM, "good", "warned is not sent"},
+		{"wrong intermediate", next.Issue("k").KeyStore(issuing), "", "rejected CN=next", "rejected CN=next"},
+		{"no new intermediate", next.Issue("k").KeyStore(), "", "rejected CN=next", "rejected CN=next"},
+		{"ended intermediate", leaf.KeyStore(ended), "", `rejected issuing" expired`, `rejected issuing" expired`},
+		{"for servers", issuing.Issue("k", server).KeyStore(issuing), "", "rejected clientAuth", "good"},
+		{"for clients", issuing.Issue("k", client).KeyStore(issuing), "", "rejected serverAuth", "rejected serverAuth"},
+		{"CA for servers", limited.Issue("k").KeyStore(limited), "", "rejected the certificate's CAs", "good"},
+		{"too deep", below.Issue("k").KeyStore(below, flat), "", "rejected path length", "rejected path length"},
+		{"address as a name", issuing.Issue("k", asName).KeyStore(issuing), "", "rejected 127.0.0.1", "rejected 127.0.0.1"},
+		{"SHA-1", issuing.Issue("k", sha1).KeyStore(issuing), "", "rejected SHA1", "warned SHA1"},
+		{"key usage", issuing.Issue("k", signsNothing).KeyStore(issuing), "", "good", "warned digitalSignature"},
+		{"curve", issuing.Certify(p224, "k").KeyStore(issuing), "", "rejected P-224", "rejected P-224"},
+		{"foreign", other.Issue("k").KeyStore(other), "", "rejected unknown", "rejected unknown"},
+		{"self-signed", certstest.NewCA("k").KeyStore(), "", "rejected unknown", "rejected unknown"},
 		{"other CA file", old, other.CertPEM, "rejected unknown", "noted unknown"},
 		{"half a CA file", old, root.CertPEM[:200], "rejected no END", "rejected no END"},
-		{"old CA removed", leaf.Store(), other.CertPEM, "rejected unknown", "warned unknown"},
-		{"all new", other.Issue("k").Store(), other.CertPEM, "good", "warned a different CA"},
+		{"old CA removed", leaf.KeyStore(), other.CertPEM, "rejected unknown", "warned unknown"},
+		{"all new", other.Issue("k").KeyStore(), other.CertPEM, "good", "warned a different CA"},
 	} {
 		for role, want := range map[Role]string{ClusterPort: c.cluster, Listener: c.listener} {
 			w, replace := watched(t, role, old, root.CertPEM)
 			before := w.sources[0].Current()
 			got := replace(c.store, cmp.Or(c.trust, root.CertPEM))
-			demandOutcome(t, fmt.Sprint(c.name, ", role ", role), got, want)
+			requireOutcome(t, fmt.Sprint(c.name, ", role ", role), got, want)
 			if got.Rejected != (w.sources[0].Current() == before) {
 				t.Errorf("%s: rejected is %v, but other files are in use", c.name, got.Rejected)
 			}
 			if got.Rejected || got.NewIssuer || got.Weak {
-				demandOutcome(t, c.name+", undone", replace(old, root.CertPEM), "good")
+				requireOutcome(t, c.name+", undone", replace(old, root.CertPEM), "good")
 			}
 		}
 	}
 
 	w, replace := watched(t, Listener, old, "")
-	demandOutcome(t, "only the leaf", replace(leaf.Store(), ""), "rejected is missing")
-	demandOutcome(t, "no trust store", replace(next.Issue("k").Store(next), ""), "noted CN=root")
-	demandOutcome(t, "cross-signed", replace(leaf.Store(issuing, crossed), ""), "noted no alternative certificate chain")
-	demandOutcome(t, "with its root", replace(leaf.Store(issuing, root), ""), "good")
-	demandOutcome(t, "foreign", replace(other.Issue("k").Store(), ""), "warned unknown")
+	requireOutcome(t, "only the leaf", replace(leaf.KeyStore(), ""), "rejected is missing")
+	requireOutcome(t, "no trust store", replace(next.Issue("k").KeyStore(next), ""), "noted CN=root")
+	requireOutcome(t, "cross-signed", replace(leaf.KeyStore(issuing, crossed), ""), "noted no alternative certificate chain")
+	requireOutcome(t, "with its root", replace(leaf.KeyStore(issuing, root), ""), "good")
+	requireOutcome(t, "foreign", replace(other.Issue("k").KeyStore(), ""), "warned unknown")
 	w.reload(time.Now().Add(2 * day))
-	demandOutcome(t, "later", w.Status()[0], "noted unknown")
+	requireOutcome(t, "later", w.Status()[0], "noted unknown")
 
-	w, replace = watched(t, ClusterPort, leaf.Store(), root.CertPEM)
-	demandOutcome(t, "started so", w.Status()[0], "faulty CN=issuing")
-	demandOutcome(t, "mended", replace(old, ""), "good")
+	w, replace = watched(t, ClusterPort, leaf.KeyStore(), root.CertPEM)
+	requireOutcome(t, "started so", w.Status()[0], "faulty CN=issuing")
+	requireOutcome(t, "mended", replace(old, ""), "good")
 }
 
 func TestOnlyTheClusterPortKeepsAnExpiredCertificate(t *testing.T) {
@@ -136,8 +136,8 @@ func TestOnlyTheClusterPortKeepsAnExpiredCertificate(t *testing.T) {
 		"CA": certstest.NewCA("other", valid).Issue("k", valid),
 	} {
 		for _, role := range []Role{Listener, ClusterPort} {
-			w, replace := watched(t, role, root.Issue("k", days(-9, 1)).Store(), root.CertPEM)
-			demandOutcome(t, "another "+name, replace(renewed.Store(), ""), "rejected")
+			w, replace := watched(t, role, root.Issue("k", days(-9, 1)).KeyStore(), root.CertPEM)
+			requireOutcome(t, "another "+name, replace(renewed.KeyStore(), ""), "rejected")
 			w.reload(time.Now().Add(2 * day))
 			if got := w.Status()[0]; got.Rejected != (role == ClusterPort) {
 				t.Errorf("another %s, role %d, after the expiry: %s", name, role, outcome(got))
@@ -162,13 +162,13 @@ func TestACertificateEndsWithItsChain(t *testing.T) {
 		{"all short-lived", [2]int{-3, 4}, [2]int{0, 1}, "good"},
 		{"an ended CA", [2]int{-900, -1}, [2]int{-9, 300}, `faulty ca" expired`},
 	} {
-		life := days(c.ca[0], c.ca[1])
-		top, middle := certstest.NewCA("ca", life), root.Issue("ca", certstest.AsCA, life)
-		life = days(c.leaf[0], c.leaf[1])
-		for _, store := range []string{top.Issue("k", life).Store(), middle.Issue("k", life).Store(middle)} {
+		lifetime := days(c.ca[0], c.ca[1])
+		top, middle := certstest.NewCA("ca", lifetime), root.Issue("ca", certstest.AsCA, lifetime)
+		lifetime = days(c.leaf[0], c.leaf[1])
+		for _, store := range []string{top.Issue("k", lifetime).KeyStore(), middle.Issue("k", lifetime).KeyStore(middle)} {
 			for _, role := range []Role{Listener, ClusterPort} {
 				w, _ := watched(t, role, store, top.CertPEM+root.CertPEM)
-				demandOutcome(t, c.name, w.Status()[0], c.want)
+				requireOutcome(t, c.name, w.Status()[0], c.want)
 				if left := time.Until(w.Status()[0].Expires).Round(day); int(left/day) != min(c.ca[1], c.leaf[1]) {
 					t.Errorf("%s: %s are left", c.name, left)
 				}

@@ -83,8 +83,8 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	return s.switchTo(c, time.Now())
 }
 
-// Copy returns an unwatched copy of a source, on which a change can be tried. The copy of nil is nil.
-func (w *Watcher) Copy(s *Source) *Source {
+// Clone returns an unwatched copy of a source, on which a change can be tried. The copy of nil is nil.
+func (w *Watcher) Clone(s *Source) *Source {
 	if s == nil {
 		return nil
 	}
@@ -121,7 +121,7 @@ func (w *Watcher) reload(now time.Time) {
 		err, listsErr := s.reload(now)
 		w.report(s, err, now)
 		if s.Current() != old {
-			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", s.judged.Chain.end())
+			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", s.verified.Chain.expiry())
 		}
 		w.reportLists(s, cmp.Or(listsErr, w.saveLists(s)), now)
 	}
@@ -131,7 +131,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 	if err == nil {
 		err = s.Current().revoked.checkCurrent(s.config.CRL, s.Current().Trusted, now)
 	}
-	w.Failures.Report(failing.Work{Part: failing.Certificates, Name: "the revocation lists of " + s.name}, err)
+	w.Failures.Report(failing.Task{Kind: failing.Certificates, Name: "the revocation lists of " + s.name}, err)
 	if err == nil {
 		s.crlProblem = ""
 		w.listProblem.WithLabelValues(s.name).Set(0)
@@ -144,7 +144,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 }
 
 func (w *Watcher) report(s *Source, err error, now time.Time) {
-	w.Failures.Report(failing.Work{Part: failing.Certificates, Name: s.name}, err)
+	w.Failures.Report(failing.Task{Kind: failing.Certificates, Name: s.name}, err)
 	if err == nil {
 		s.failure = ""
 		w.failed.WithLabelValues(s.name).Set(0)
@@ -154,20 +154,20 @@ func (w *Watcher) report(s *Source, err error, now time.Time) {
 		w.log.Error("rejected the new TLS certificates; the previous certificates remain in use",
 			"listener", s.name, "err", err)
 	}
-	if s.judged.update(s.Current(), s.config.Role, now) && (s.judged.former != nil || s.judged.Weak) {
-		w.log.Warn("clients may reject the new TLS certificate", "listener", s.name, "reason", s.judged.doubt())
+	if s.verified.update(s.Current(), s.config.Role, now) && (s.verified.previous != nil || s.verified.Weak) {
+		w.log.Warn("clients may reject the new TLS certificate", "listener", s.name, "reason", s.verified.warning())
 	}
 	warning := s.Current().TrustWarning
 	if warning != "" && warning != s.trustWarning {
 		w.log.Warn("ignoring certificates in the trust store", "listener", s.name, "reason", warning)
 	}
 	s.trustWarning = warning
-	w.reportEnd(s, now)
+	w.reportExpiry(s, now)
 }
 
-func (w *Watcher) reportEnd(s *Source, now time.Time) {
-	w.expiry.WithLabelValues(s.name).Set(float64(s.judged.Chain.end().Sub(now)) / float64(day))
-	due := s.judged.Chain.due(now)
+func (w *Watcher) reportExpiry(s *Source, now time.Time) {
+	w.expiry.WithLabelValues(s.name).Set(float64(s.verified.Chain.expiry().Sub(now)) / float64(day))
+	due := s.verified.Chain.dueForRenewal(now)
 	if due == nil {
 		w.due.WithLabelValues(s.name).Set(0)
 		return

@@ -42,7 +42,7 @@ type Token struct {
 }
 
 // Issuer applies a broker's settings to tokens.
-type Issuer config.Tokens
+type Issuer config.DelegationTokens
 
 // HMAC is the secret that the holder of a token presents.
 func (i Issuer) HMAC(id string) []byte { return scram.TokenHMAC(i.SecretKey, id) }

@@ -18,7 +18,7 @@ import (
 
 const testKey = "0123456789abcdef0123456789abcdef"
 
-func login() Settings {
+func testSettings() Settings {
 	return Settings{
 		Bootstrap: "127.0.0.1:1", Protocol: "SASL_SSL", Mechanism: "PLAIN", Username: "u", Password: "hunter2",
 		"topics.include": "a",
@@ -40,7 +40,7 @@ func wantError(t *testing.T, err error, want string) {
 
 func TestSecretsAreSealedAndOpenWithTheKey(t *testing.T) {
 	pair := certstest.NewCA("ca")
-	given := with(with(login(), Key, pair.KeyPEM), Chain, pair.CertPEM)
+	given := with(with(testSettings(), Key, pair.KeyPEM), Chain, pair.CertPEM)
 	stored := certstest.Must(Seal(testKey, nil, given))
 	for _, text := range []string{fmt.Sprint(stored), fmt.Sprint(given.Redacted())} {
 		if strings.Contains(text, "hunter2") || strings.Contains(text, "PRIVATE KEY") {
@@ -66,7 +66,7 @@ func TestSecretsAreSealedAndOpenWithTheKey(t *testing.T) {
 }
 
 func TestAStoredSealKeepsOpening(t *testing.T) {
-	got, err := Open(testKey, with(login(), Password, "sealed:1:S2xqUB/gy5fuzuWEJiWCGu1Qk1eQ8l9hBt2ZNSVYWPhyRqw"))
+	got, err := Open(testKey, with(testSettings(), Password, "sealed:1:S2xqUB/gy5fuzuWEJiWCGu1Qk1eQ8l9hBt2ZNSVYWPhyRqw"))
 	if err != nil || got[Password] != "hunter2" {
 		t.Errorf("%v, %v", got, err)
 	}
@@ -74,7 +74,7 @@ func TestAStoredSealKeepsOpening(t *testing.T) {
 
 func TestASecretNeedsAKey(t *testing.T) {
 	for _, key := range []string{"", "short"} {
-		_, err := Seal(key, nil, login())
+		_, err := Seal(key, nil, testSettings())
 		wantError(t, err, "openssl rand -base64 32")
 	}
 	if _, err := Seal("", nil, Settings{Bootstrap: "127.0.0.1:1"}); err != nil {
@@ -84,10 +84,10 @@ func TestASecretNeedsAKey(t *testing.T) {
 
 // A secret is never stored or shown in the clear, and opens only for its connection.
 func TestASecretIsBoundToWhereItGoes(t *testing.T) {
-	stored := certstest.Must(Seal(testKey, nil, login()))
+	stored := certstest.Must(Seal(testKey, nil, testSettings()))
 	for name, value := range map[string]string{
 		Bootstrap: "127.0.0.1:2", Protocol: "SASL_PLAINTEXT", Verification: "false", Mechanism: "SCRAM-SHA-256",
-		Trusted: certstest.NewCA("other").CertPEM,
+		TrustedCAs: certstest.NewCA("other").CertPEM,
 	} {
 		_, err := Open(testKey, with(stored, name, value))
 		wantError(t, err, "cannot be decrypted")
@@ -99,7 +99,7 @@ func TestASecretIsBoundToWhereItGoes(t *testing.T) {
 		}
 	}
 	filtered := certstest.Must(Seal("", stored, Settings{"topics.include": "b"}))
-	if diff := cmp.Diff(with(login(), "topics.include", "b"), certstest.Must(Open(testKey, filtered))); diff != "" {
+	if diff := cmp.Diff(with(testSettings(), "topics.include", "b"), certstest.Must(Open(testKey, filtered))); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -110,14 +110,14 @@ func TestOnlyPlainValuesAreAccepted(t *testing.T) {
 		{"sasl.jaas.config", "M required password=hunter2;", "do not read files"},
 		{TokenEndpoint, "file:token", "http or https"},
 		{TokenEndpoint, "https://u:hunter2@127.0.0.1:1", "without a user"},
-		{Trusted, "ca.pem", "no PEM certificate"},
+		{TrustedCAs, "ca.pem", "no PEM certificate"},
 		{Key, "hunter2", Key},
 		{Bootstrap, " , ", "lists no brokers"},
 		{Protocol, "TLS", "expected PLAINTEXT"},
 		{Mechanism, "GSSAPI", "Kerberos"},
 		{Username, "", "needs sasl.username"},
 	} {
-		_, err := Seal(testKey, nil, with(login(), tt.name, tt.value))
+		_, err := Seal(testKey, nil, with(testSettings(), tt.name, tt.value))
 		wantError(t, err, tt.want)
 	}
 }
@@ -130,11 +130,11 @@ func TestTLSChecksWhatTheSettingsSay(t *testing.T) {
 		settings Settings
 		works    bool
 	}{
-		{Settings{Trusted: ca.CertPEM, ServerName: "127.0.0.1"}, true},
-		{Settings{Trusted: ca.CertPEM, ServerName: "wrong"}, false},
-		{Settings{Trusted: ca.CertPEM, ServerName: "wrong", HostCheck: NoHostCheck}, true},
-		{Settings{Trusted: other.CertPEM, HostCheck: NoHostCheck}, false},
-		{Settings{Trusted: other.CertPEM, Verification: "false"}, true},
+		{Settings{TrustedCAs: ca.CertPEM, ServerName: "127.0.0.1"}, true},
+		{Settings{TrustedCAs: ca.CertPEM, ServerName: "wrong"}, false},
+		{Settings{TrustedCAs: ca.CertPEM, ServerName: "wrong", HostCheck: NoHostCheck}, true},
+		{Settings{TrustedCAs: other.CertPEM, HostCheck: NoHostCheck}, false},
+		{Settings{TrustedCAs: other.CertPEM, Verification: "false"}, true},
 	} {
 		l := certstest.Must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}}))
 		done := make(chan struct{})
@@ -147,7 +147,7 @@ func TestTLSChecksWhatTheSettingsSay(t *testing.T) {
 		}()
 		c := certstest.Must(net.Dial("tcp", l.Addr().String()))
 		if err := tls.Client(c, certstest.Must(tt.settings.TLS())).Handshake(); (err == nil) != tt.works {
-			t.Errorf("%v: %v", with(tt.settings, Trusted, "..."), err)
+			t.Errorf("%v: %v", with(tt.settings, TrustedCAs, "..."), err)
 		}
 		_, _ = c.Close(), l.Close()
 		<-done
@@ -167,12 +167,12 @@ func TestIssuedTokensAreKeptAndRefusalsHideTheirBody(t *testing.T) {
 	}))
 	defer issuer.Close()
 	s := Settings{TokenEndpoint: issuer.URL, ClientID: "c", ClientSecret: "right"}
-	tokens := certstest.Must(s.Tokens())
+	tokens := certstest.Must(s.TokenSource())
 	for range 2 {
 		if got, err := tokens(t.Context()); got != "t1" {
 			t.Errorf("%q, %v", got, err)
 		}
 	}
-	_, err := certstest.Must(with(s, ClientSecret, "hunter2").Tokens())(t.Context())
+	_, err := certstest.Must(with(s, ClientSecret, "hunter2").TokenSource())(t.Context())
 	wantError(t, err, "401 Unauthorized invalid_client")
 }

@@ -31,7 +31,7 @@ const keysTimeout = 4 * time.Second
 func (s Settings) UsesOwnAWSKeys() bool { return s.usesIAM() && s[Username] == "" }
 
 func (s Settings) usesIAM() bool {
-	_, withSASL, _ := s.Layers() // a wrong protocol makes no login
+	_, withSASL, _ := s.UsesTLSAndSASL() // a wrong protocol makes no login
 	return withSASL && strings.ToUpper(s[Mechanism]) == IAM
 }
 
@@ -40,10 +40,10 @@ func WarnTo(warn func(string)) kgo.Opt {
 	return kgo.WithContext(awskeys.WithWarnings(context.Background(), warn))
 }
 
-// CheckLending returns an error if a broker would log in with its own AWS credentials at an address
+// CheckAWSHostAllowed returns an error if a broker would log in with its own AWS credentials at an address
 // that its operator has not allowed. Any user who may create a mirror could otherwise read all that
 // the broker's role may read, and the server would learn the role's session token.
-func (s Settings) CheckLending(allowed HostPatterns, addrs ...string) error {
+func (s Settings) CheckAWSHostAllowed(allowed HostPatterns, addrs ...string) error {
 	for _, addr := range addrs {
 		if s.UsesOwnAWSKeys() && !allowed.match(addr) {
 			return fmt.Errorf("brokers are not allowed to use their own AWS credentials for %.300q; add that host to "+
@@ -95,22 +95,22 @@ func (keys AWSKeys) Authenticate(ctx context.Context, addr string) (sasl.Session
 	if err != nil {
 		return nil, nil, err
 	}
-	session, login, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
+	session, message, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
 	if err != nil { // only the region can be lacking
 		return nil, nil, fmt.Errorf("%s: %w; %w", IAM, err, ErrNoRegion)
 	}
-	return session, login, nil
+	return session, message, nil
 }
 
-// lending checks the address at each login, because a source can advertise any address at any time.
-type lending struct {
+// awsHostGuard checks the address at each login, because a source can advertise any address at any time.
+type awsHostGuard struct {
 	sasl.Mechanism
 	settings Settings
 	allowed  HostPatterns
 }
 
-func (l lending) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
-	if err := l.settings.CheckLending(l.allowed, addr); err != nil {
+func (l awsHostGuard) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
+	if err := l.settings.CheckAWSHostAllowed(l.allowed, addr); err != nil {
 		return nil, nil, err
 	}
 	return l.Mechanism.Authenticate(ctx, addr)

@@ -18,32 +18,32 @@ import (
 )
 
 const (
-	// limitText is all that tells MSK's limit from wrong credentials: the error code is the same.
-	limitText = "Too many connects"
-	// limitPause is the pause that AWS advises.
-	limitPause     = time.Second
-	maxLoginAnswer = 1 << 20
+	// rateLimitText is all that tells MSK's limit from wrong credentials: the error code is the same.
+	rateLimitText = "Too many connects"
+	// rateLimitBackoff is the pause that AWS advises.
+	rateLimitBackoff     = time.Second
+	maxAuthResponseBytes = 1 << 20
 )
 
-// LimitError says that a broker of MSK took no new connection for as long as a login may wait.
-type LimitError struct{}
+// RateLimitError says that a broker of MSK took no new connection for as long as a login may wait.
+type RateLimitError struct{}
 
-func (LimitError) Error() string {
-	return "the broker is rate-limiting new IAM connections: " + limitText
+func (RateLimitError) Error() string {
+	return "the broker is rate-limiting new IAM connections: " + rateLimitText
 }
 
 // Temporary lets franz-go retry.
-func (LimitError) Temporary() bool { return true }
+func (RateLimitError) Temporary() bool { return true }
 
-// Func opens a connection to a broker, as kgo.Dialer wants it.
-type Func = func(ctx context.Context, network, addr string) (net.Conn, error)
+// DialFunc opens a connection to a broker, as kgo.Dialer wants it.
+type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// WaitOutLimit returns a Func whose connections repeat an IAM login that MSK has refused for its
+// RetryOnRateLimit returns a DialFunc whose connections repeat an IAM login that MSK has refused for its
 // limit on new connections. Each refusal calls onLimit. For other logins it returns connect.
 //
 // That happens below franz-go, because any request can open a connection, and franz-go and its
 // callers take a refused login as final.
-func (s Settings) WaitOutLimit(connect Func, onLimit func()) Func {
+func (s Settings) RetryOnRateLimit(connect DialFunc, onLimit func()) DialFunc {
 	if !s.usesIAM() {
 		return connect
 	}
@@ -75,18 +75,18 @@ type iamConn struct {
 		conn                net.Conn
 		readBy              time.Time
 		versions, handshake []byte   // the last requests of these kinds
-		login               [][]byte // all requests of a login whose last response is still to be read
+		authRequests        [][]byte // all requests of a login whose last response is still to be read
 	}
 }
 
 func (c *iamConn) Write(request []byte) (int, error) {
 	if len(request) >= 6 {
-		c.keep(kmsg.Key(binary.BigEndian.Uint16(request[4:])), request)
+		c.recordRequest(kmsg.Key(binary.BigEndian.Uint16(request[4:])), request)
 	}
 	return c.current().Write(request)
 }
 
-func (c *iamConn) keep(key kmsg.Key, request []byte) {
+func (c *iamConn) recordRequest(key kmsg.Key, request []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch key {
@@ -95,25 +95,25 @@ func (c *iamConn) keep(key kmsg.Key, request []byte) {
 	case kmsg.SASLHandshake:
 		c.mu.handshake = slices.Clone(request)
 	case kmsg.SASLAuthenticate:
-		c.mu.login = [][]byte{c.mu.versions, c.mu.handshake, slices.Clone(request)}
+		c.mu.authRequests = [][]byte{c.mu.versions, c.mu.handshake, slices.Clone(request)}
 	}
 }
 
 func (c *iamConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
-	conn, login := c.mu.conn, c.mu.login
-	c.mu.login = nil
+	conn, authRequests := c.mu.conn, c.mu.authRequests
+	c.mu.authRequests = nil
 	c.mu.Unlock()
-	if login != nil {
-		answer, err := readFrame(conn)
-		for err == nil && bytes.Contains(answer, []byte(limitText)) {
+	if authRequests != nil {
+		resp, err := readFrame(conn)
+		for err == nil && bytes.Contains(resp, []byte(rateLimitText)) {
 			c.onLimit()
-			answer, err = c.repeat(login)
+			resp, err = c.retryAuth(authRequests)
 		}
 		if err != nil {
 			return 0, err
 		}
-		c.unread.Reset(answer)
+		c.unread.Reset(resp)
 	}
 	if c.unread.Len() > 0 {
 		return c.unread.Read(p)
@@ -121,28 +121,28 @@ func (c *iamConn) Read(p []byte) (int, error) {
 	return conn.Read(p)
 }
 
-// repeat pauses, sends a login on a new connection, and returns its last response.
-func (c *iamConn) repeat(login [][]byte) (answer []byte, _ error) {
+// retryAuth pauses, sends a login on a new connection, and returns its last response.
+func (c *iamConn) retryAuth(authRequests [][]byte) (resp []byte, _ error) {
 	_ = c.current().Close() // the broker closes it too
-	if !tick.Sleep(c.closed, limitPause) {
+	if !tick.Sleep(c.closed, rateLimitBackoff) {
 		return nil, net.ErrClosed
 	}
-	if c.timeLeft() < limitPause { // a timeout would hide the cause
-		return nil, LimitError{}
+	if c.timeLeft() < rateLimitBackoff { // a timeout would hide the cause
+		return nil, RateLimitError{}
 	}
 	conn, err := c.redial()
 	if err == nil {
 		err = c.use(conn)
 	}
-	for _, request := range login {
+	for _, request := range authRequests {
 		if err == nil {
 			_, err = conn.Write(request)
 		}
 		if err == nil {
-			answer, err = readFrame(conn)
+			resp, err = readFrame(conn)
 		}
 	}
-	return answer, err
+	return resp, err
 }
 
 // readFrame reads a response with its size.
@@ -151,7 +151,7 @@ func readFrame(conn net.Conn) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if size > maxLoginAnswer {
+	if size > maxAuthResponseBytes {
 		return nil, errors.New("the authentication response is too large")
 	}
 	frame := make([]byte, 4+size)

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func iamLogin() Settings {
+func iamSettings() Settings {
 	return Settings{Bootstrap: "127.0.0.1:1", Protocol: "sasl_ssl", Mechanism: "aws_msk_iam"}
 }
 
@@ -25,12 +25,12 @@ func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
 	}
 	client := certstest.Must(kgo.NewClient(append(opts, kgo.DisableClientMetrics())...))
 	defer client.Close()
-	_, login, err := client.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), addr)
-	return fmt.Sprint(string(login), err)
+	_, message, err := client.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), addr)
+	return fmt.Sprint(string(message), err)
 }
 
 func TestBrokerLendsItsRoleOnlyToAllowedHosts(t *testing.T) {
-	iam := hostedtest.StartIAM(t).Enter(t)
+	iam := hostedtest.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct {
 		pattern, addr string
 		lends         bool
@@ -46,20 +46,20 @@ func TestBrokerLendsItsRoleOnlyToAllowedHosts(t *testing.T) {
 		{"*", "[::1]:9098", false},
 		{"", "a.invalid:9098", false},
 	} {
-		before := iam.Issued()
-		got := signFor(t, iamLogin(), tt.addr, "127.0.0.1:1", tt.pattern)
+		before := iam.IssuedKeys()
+		got := signFor(t, iamSettings(), tt.addr, "127.0.0.1:1", tt.pattern)
 		if strings.Contains(got, "x-amz-signature") != tt.lends || strings.Contains(got, "allowed.hosts") == tt.lends ||
-			(iam.Issued() > before) != tt.lends {
+			(iam.IssuedKeys() > before) != tt.lends {
 			t.Errorf("%+v: %s", tt, got)
 		}
 	}
-	_, err := iamLogin().BrokerOptions(nil)
+	_, err := iamSettings().BrokerOptions(nil)
 	wantError(t, err, "allowed.hosts")
 }
 
 func TestIAMLoginsOfABroker(t *testing.T) {
-	hostedtest.StartIAM(t).Enter(t)
-	key := with(with(iamLogin(), Username, "AKIA1"), Password, "hunter2")
+	hostedtest.StartIAM(t).SetEnv(t)
+	key := with(with(iamSettings(), Username, "AKIA1"), Password, "hunter2")
 	check := func(s Settings, host, want string) {
 		t.Helper()
 		if got := signFor(t, s, host+":9098"); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
@@ -69,15 +69,15 @@ func TestIAMLoginsOfABroker(t *testing.T) {
 	check(key, "a.invalid", "AKIA1/")
 	check(key, "a.invalid", "/eu-west-1/")
 	check(key, "b-1.a.kafka.us-east-2.amazonaws.com", "/us-east-2/")
-	check(with(iamLogin(), Username, "AKIA1"), "a.invalid", "both or neither") // and not the role
-	check(with(with(iamLogin(), Username, "ASIA1"), Password, "hunter2"), "a.invalid", "would expire")
-	check(with(iamLogin(), AWSProfile, "default"), "a.invalid", "do not read files")
+	check(with(iamSettings(), Username, "AKIA1"), "a.invalid", "both or neither") // and not the role
+	check(with(with(iamSettings(), Username, "ASIA1"), Password, "hunter2"), "a.invalid", "would expire")
+	check(with(iamSettings(), AWSProfile, "default"), "a.invalid", "do not read files")
 	t.Setenv("AWS_REGION", "")
 	check(key, "a.invalid", "AWS_REGION")
 }
 
 func TestOnlyAProfileThatFailsIsNamed(t *testing.T) {
-	hostedtest.StartIAM(t).Enter(t)
+	hostedtest.StartIAM(t).SetEnv(t)
 	for _, tt := range []struct{ profile, file, want string }{
 		{"", "[default]\nregion=eu-west-1", ""},
 		{"", "[profile other]\nrole_arn=r", ""},
@@ -92,13 +92,13 @@ func TestOnlyAProfileThatFailsIsNamed(t *testing.T) {
 	} {
 		t.Setenv("AWS_PROFILE", tt.profile)
 		t.Setenv("AWS_CONFIG_FILE", certstest.File(t, tt.file+"\n"))
-		var said string
-		key, err := certstest.Must(iamLogin().AWSKeys())(awskeys.WithWarnings(t.Context(), func(s string) { said += s }))
+		var message string
+		key, err := certstest.Must(iamSettings().AWSKeys())(awskeys.WithWarnings(t.Context(), func(s string) { message += s }))
 		if err != nil || key.SessionToken == "" {
 			t.Errorf("%+v: the role is not used: %v", tt, err)
 		}
-		if (said == "") != (tt.want == "") || !strings.Contains(said, tt.want) || strings.Contains(said, "hunter2") {
-			t.Errorf("%+v: %s", tt, said)
+		if (message == "") != (tt.want == "") || !strings.Contains(message, tt.want) || strings.Contains(message, "hunter2") {
+			t.Errorf("%+v: %s", tt, message)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (s Settings) SASL() (sasl.Mechanism, error) { return s.mechanism(nil) }
 // redirectPolicy is http.Client.CheckRedirect for a token endpoint. nil follows redirects.
 type redirectPolicy func(*http.Request, []*http.Request) error
 
-func refuseRedirect(*http.Request, []*http.Request) error { return errRedirect }
+func rejectRedirect(*http.Request, []*http.Request) error { return errRedirect }
 
 var errRedirect = errors.New("the token endpoint responded with a redirect, which brokers do not follow; set " +
 	TokenEndpoint + " to the final URL")
@@ -52,44 +52,44 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 		return nil, err
 	}
 	name := strings.ToUpper(s[Mechanism])
-	login := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
+	auth := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
 	switch {
 	case name == "OAUTHBEARER":
 		tokens, err := s.tokens(redirects)
 		return s.Bearer(tokens), err
 	case name == IAM:
 		return s.AWSKeys()
-	case login.User == "":
+	case auth.User == "":
 		return nil, fmt.Errorf("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)",
 			s[Protocol])
 	case name == "PLAIN":
-		return plain.Auth{User: login.User, Pass: login.Pass}.AsMechanism(), nil
+		return plain.Auth{User: auth.User, Pass: auth.Pass}.AsMechanism(), nil
 	case name == "SCRAM-SHA-256":
-		return login.AsSha256Mechanism(), nil
+		return auth.AsSha256Mechanism(), nil
 	case name == "SCRAM-SHA-512":
-		return login.AsSha512Mechanism(), nil
+		return auth.AsSha512Mechanism(), nil
 	}
 	return nil, errors.New("sasl.mechanism is missing; use " + mechanisms)
 }
 
-// Tokens returns a current OAuth token. It is safe for concurrent use.
-type Tokens func(context.Context) (string, error)
+// TokenSource returns a current OAuth token. It is safe for concurrent use.
+type TokenSource func(context.Context) (string, error)
 
 // Bearer returns the OAUTHBEARER mechanism. It gets a token for each login, so that a client
 // outlives its first token.
-func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
-	extensions := s.withPrefixStripped(ExtensionName)
+func (s Settings) Bearer(tokens TokenSource) sasl.Mechanism {
+	extensions := s.withPrefixStripped(ExtensionPrefix)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
 		token, err := tokens(ctx)
 		return oauth.Auth{Token: token, Extensions: extensions}, err
 	})
 }
 
-// Tokens returns the source of tokens that the settings describe.
-func (s Settings) Tokens() (Tokens, error) { return s.tokens(nil) }
+// TokenSource returns the source of tokens that the settings describe.
+func (s Settings) TokenSource() (TokenSource, error) { return s.tokens(nil) }
 
-func (s Settings) tokens(redirects redirectPolicy) (Tokens, error) {
-	switch token, claims := s[Token], s.withPrefixStripped(ClaimName); {
+func (s Settings) tokens(redirects redirectPolicy) (TokenSource, error) {
+	switch token, claims := s[Token], s.withPrefixStripped(ClaimPrefix); {
 	case token != "":
 		return func(context.Context) (string, error) { return token, nil }, nil
 	case s[TokenEndpoint] != "":
@@ -100,15 +100,15 @@ func (s Settings) tokens(redirects redirectPolicy) (Tokens, error) {
 	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + Token + " or " + TokenEndpoint)
 }
 
-// RefusedError is a token endpoint's refusal, without its body, which may repeat the secret.
-type RefusedError struct{ Status, Code string }
+// RejectedError is a token endpoint's refusal, without its body, which may repeat the secret.
+type RejectedError struct{ Status, Code string }
 
-func (e *RefusedError) Error() string {
+func (e *RejectedError) Error() string {
 	return strings.TrimSpace("the token endpoint returned " + e.Status + " " + e.Code)
 }
 
 // issuedTokens uses the client credentials grant, and keeps a token until it is about to expire.
-func (s Settings) issuedTokens(redirects redirectPolicy) (Tokens, error) {
+func (s Settings) issuedTokens(redirects redirectPolicy) (TokenSource, error) {
 	if s[ClientID] == "" {
 		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)
 	}
@@ -127,8 +127,8 @@ func (s Settings) issuedTokens(redirects redirectPolicy) (Tokens, error) {
 			return token.AccessToken, nil
 		}
 		token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
-		if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-			return "", &RefusedError{Status: refusal.Response.Status, Code: refusal.ErrorCode}
+		if rejection, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+			return "", &RejectedError{Status: rejection.Response.Status, Code: rejection.ErrorCode}
 		}
 		if errors.Is(err, errRedirect) { // err also has the redirect's address, which may hold a secret
 			return "", errRedirect

@@ -45,16 +45,16 @@ const (
 	ClientSecret  = OAuthPrefix + "client.secret"
 	Scope         = OAuthPrefix + "scope"
 
-	Trusted       = "ssl.truststore.certificates"    // PEM; without it, the system's authorities
-	Chain         = "ssl.keystore.certificate.chain" // PEM, the leaf first
-	Key           = "ssl.keystore.key"               // PEM, not encrypted
-	HostCheck     = "ssl.endpoint.identification.algorithm"
-	Verification  = "enable.ssl.certificate.verification"
-	ServerName    = "ssl.server.name"
-	NoHostCheck   = "none"              // a value of HostCheck
-	OAuthPrefix   = "sasl.oauthbearer." // also before a TLS setting, which then is the token endpoint's
-	ExtensionName = OAuthPrefix + "extension."
-	ClaimName     = OAuthPrefix + "unsecured.claim."
+	TrustedCAs      = "ssl.truststore.certificates"    // PEM; without it, the system's authorities
+	Chain           = "ssl.keystore.certificate.chain" // PEM, the leaf first
+	Key             = "ssl.keystore.key"               // PEM, not encrypted
+	HostCheck       = "ssl.endpoint.identification.algorithm"
+	Verification    = "enable.ssl.certificate.verification"
+	ServerName      = "ssl.server.name"
+	NoHostCheck     = "none"              // a value of HostCheck
+	OAuthPrefix     = "sasl.oauthbearer." // also before a TLS setting, which then is the token endpoint's
+	ExtensionPrefix = OAuthPrefix + "extension."
+	ClaimPrefix     = OAuthPrefix + "unsecured.claim."
 )
 
 const dialTimeout = 10 * time.Second
@@ -75,16 +75,16 @@ func isKnown(name string) bool {
 		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth, AWSProfile,
 		Token, TokenEndpoint, ClientID, ClientSecret, Scope,
 	}, name) ||
-		slices.Contains([]string{Trusted, Chain, Key, HostCheck, Verification, ServerName},
+		slices.Contains([]string{TrustedCAs, Chain, Key, HostCheck, Verification, ServerName},
 			strings.TrimPrefix(name, OAuthPrefix)) ||
-		strings.HasPrefix(name, ExtensionName) || strings.HasPrefix(name, ClaimName)
+		strings.HasPrefix(name, ExtensionPrefix) || strings.HasPrefix(name, ClaimPrefix)
 }
 
 // SecurityProtocol is the protocol in upper case, with its default.
 func (s Settings) SecurityProtocol() string { return strings.ToUpper(cmp.Or(s[Protocol], "PLAINTEXT")) }
 
-// Layers says whether the protocol has TLS and SASL.
-func (s Settings) Layers() (withTLS, withSASL bool, err error) {
+// UsesTLSAndSASL says whether the protocol has TLS and SASL.
+func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
 	p := s.SecurityProtocol()
 	if !slices.Contains([]string{"PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"}, p) {
 		return false, false, fmt.Errorf("security.protocol=%s: expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", p)
@@ -121,14 +121,14 @@ func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
 		return nil, errors.New(AWSProfile + ": AWS profiles are stored in files, and brokers do not read files on " +
 			"behalf of users; pass the JAAS option awsProfileName to kctl, which sends the profile's access key instead")
 	}
-	if err := s.CheckLending(awsHosts, Seeds(s[Bootstrap])...); err != nil {
+	if err := s.CheckAWSHostAllowed(awsHosts, Seeds(s[Bootstrap])...); err != nil {
 		return nil, err
 	}
 	dialer := &net.Dialer{Timeout: dialTimeout}
-	vanish.Watch(dialer)
+	vanish.ConfigureDialer(dialer)
 	return s.options(func() (sasl.Mechanism, error) {
-		m, err := s.mechanism(refuseRedirect)
-		return lending{m, s, awsHosts}, err
+		m, err := s.mechanism(rejectRedirect)
+		return awsHostGuard{m, s, awsHosts}, err
 	}, dialer)
 }
 
@@ -140,7 +140,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 	if len(seeds) == 0 { // franz-go would turn to localhost
 		return nil, errors.New("bootstrap.servers lists no brokers")
 	}
-	withTLS, withSASL, err := s.Layers()
+	withTLS, withSASL, err := s.UsesTLSAndSASL()
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 			return secure.DialContext(ctx, network, addr)
 		}
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(s.WaitOutLimit(connect, func() {}))}
+	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(s.RetryOnRateLimit(connect, func() {}))}
 	if withSASL {
 		m, err := mechanism()
 		if err != nil {

@@ -18,10 +18,10 @@ import (
 func (s Settings) TLS() (*tls.Config, error) {
 	certs.AcceptNegativeSerials()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[ServerName]}
-	if s[Trusted] != "" {
+	if s[TrustedCAs] != "" {
 		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM([]byte(s[Trusted])) {
-			return nil, errors.New(Trusted + " contains no PEM certificate")
+		if !c.RootCAs.AppendCertsFromPEM([]byte(s[TrustedCAs])) {
+			return nil, errors.New(TrustedCAs + " contains no PEM certificate")
 		}
 	}
 	if s[Chain] != "" || s[Key] != "" {
@@ -92,17 +92,17 @@ func verifyBroker(roots *x509.CertPool, presented []*x509.Certificate, host stri
 	return certs.VerifyHost(presented[0], host)
 }
 
-// Trust adds certificate authorities to the trusted ones.
-func (s Settings) Trust(authorities []*x509.Certificate) {
+// AddTrustedCAs adds certificate authorities to the trusted ones.
+func (s Settings) AddTrustedCAs(authorities []*x509.Certificate) {
 	var text strings.Builder
 	for _, a := range authorities {
 		text.WriteString(toPEM("CERTIFICATE", a.Raw))
 	}
-	s[Trusted] += text.String()
+	s[TrustedCAs] += text.String()
 }
 
-// Present sets the client's own certificate and key.
-func (s Settings) Present(pair *tls.Certificate) error {
+// SetClientCertificate sets the client's own certificate and key.
+func (s Settings) SetClientCertificate(pair *tls.Certificate) error {
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func TestABrokersNameIsCheckedAsInJava(t *testing.T) {
 		"another authority":   {certstest.NewCA("other").Issue("k1.test", names()), "k1.test", false},
 		"beyond the limits":   {limited.Issue("k1.test", names()), "k1.test", false},
 	} {
-		settings := certstest.Must(Settings{Trusted: ca.CertPEM + limited.CertPEM}.TLS())
+		settings := certstest.Must(Settings{TrustedCAs: ca.CertPEM + limited.CertPEM}.TLS())
 		state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{c.broker.Cert}}
 		if err := ForBroker(settings, net.JoinHostPort(c.host, "9093")).VerifyConnection(state); (err == nil) != c.works {
 			t.Errorf("%s: %v", name, err)

@@ -49,7 +49,7 @@ func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
 		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
 	})
 	if err != nil {
-		testkit.Unable(t, "no packet filter on a socket: %v", err)
+		testkit.SkipOrFail(t, "no packet filter on a socket: %v", err)
 	}
 	select {
 	case err := <-ended:

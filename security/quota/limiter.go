@@ -72,9 +72,9 @@ func (l *Limiter) Charge(now time.Time, limit Limit, amount float64) time.Durati
 	return m.delay(b)
 }
 
-// Allowance returns either how many bytes a fetch may return or how long its connection must pause. A connection that has
+// FetchAllowance returns either how many bytes a fetch may return or how long its connection must pause. A connection that has
 // paused is served next time whatever the balance, so that consumers with one quota cannot starve each other.
-func (l *Limiter) Allowance(now time.Time, limit Limit, connection uint64) (bytes int, delay time.Duration) {
+func (l *Limiter) FetchAllowance(now time.Time, limit Limit, connection uint64) (bytes int, delay time.Duration) {
 	m := &l.meters[limit.Kind]
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -95,7 +95,7 @@ func TestDelaysAreKafkas(t *testing.T) {
 type connection struct {
 	user      string
 	size      int
-	pause     time.Duration // between requests
+	interval  time.Duration // between requests
 	next      time.Time
 	bytes     int
 	latencies []time.Duration
@@ -107,7 +107,7 @@ func earliest(conns []*connection) *connection {
 
 // produceFor simulates a broker that serves 100 MB/s in order of arrival, and measures 100 s after a warm-up.
 func produceFor(r *Rules) (greedyRate float64, modestP99 time.Duration) {
-	modest := &connection{user: "modest", size: 1000, pause: 13 * time.Millisecond, next: start}
+	modest := &connection{user: "modest", size: 1000, interval: 13 * time.Millisecond, next: start}
 	conns := []*connection{modest}
 	for range 50 {
 		conns = append(conns, &connection{user: "greedy", size: 100_000, next: start})
@@ -123,7 +123,7 @@ func produceFor(r *Rules) (greedyRate float64, modestP99 time.Duration) {
 		if now.Sub(start) > 10*time.Second {
 			c.bytes, c.latencies = c.bytes+c.size, append(c.latencies, now.Sub(c.next)+delay)
 		}
-		c.next = now.Add(delay + c.pause)
+		c.next = now.Add(delay + c.interval)
 	}
 	for _, c := range conns[1:] {
 		greedyRate += float64(c.bytes) / 100
@@ -144,11 +144,11 @@ func TestGreedyClientDoesNotSlowOthers(t *testing.T) {
 
 func TestConsumersShareAQuotaFairly(t *testing.T) {
 	l, limit := NewLimiter(defaults), Limit{Kind: Fetch, Rate: 3000}
-	conns := []*connection{{pause: time.Millisecond, next: start}, {pause: 5 * time.Millisecond, next: start}}
+	conns := []*connection{{interval: time.Millisecond, next: start}, {interval: 5 * time.Millisecond, next: start}}
 	for c := conns[0]; c.next.Sub(start) < 1000*time.Second; c = earliest(conns) {
-		bytes, delay := l.Allowance(c.next, limit, uint64(slices.Index(conns, c)))
+		bytes, delay := l.FetchAllowance(c.next, limit, uint64(slices.Index(conns, c)))
 		l.Charge(c.next, limit, float64(bytes))
-		c.bytes, c.next = c.bytes+bytes, c.next.Add(delay+c.pause)
+		c.bytes, c.next = c.bytes+bytes, c.next.Add(delay+c.interval)
 	}
 	for i, c := range conns {
 		if math.Abs(float64(c.bytes)/1.5e6-1) > 0.05 {

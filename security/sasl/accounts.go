@@ -51,7 +51,7 @@ type Accounts struct {
 	saltSeed []byte
 	cacheKey []byte
 	slots    chan struct{} // one for each running key derivation; half of the cores stay free
-	guesses  guessThrottle
+	throttle authThrottle
 
 	mu      sync.Mutex
 	derived map[string]scram.Credential // of correct passwords, by a keyed hash of the derivation's input
@@ -68,9 +68,9 @@ func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
 
 // CheckPassword verifies a password against static, the users of a JAAS line, or else against the
 // stored user. Failed attempts are throttled by the client's address, which ctx carries (see
-// lobby.With).
+// lobby.NewContext).
 func (a *Accounts) CheckPassword(ctx context.Context, static map[string]string, user, password string) bool {
-	return a.guesses.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
+	return a.throttle.attempt(ctx, user, func() bool { return a.matches(ctx, static, user, password) })
 }
 
 // matches checks a password. It spends one key derivation on every failure, so that its duration
@@ -93,9 +93,9 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 
 // runThrottledStep runs the step of a login that checks the client's proof, and throttles failures
 // as CheckPassword does.
-func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
+func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.SASLStep) protocol.SASLStep {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
-	a.guesses.attempt(ctx, user, func() bool {
+	a.throttle.attempt(ctx, user, func() bool {
 		step = check()
 		return step.Done
 	})
@@ -118,7 +118,7 @@ func (a *Accounts) derive(
 	if c, ok := a.cached(key); ok {
 		return c, correct(c)
 	}
-	leave, ok := a.guesses.queueForKeyDerivation(ctx, like.Salt)
+	leave, ok := a.throttle.queueForKeyDerivation(ctx, like.Salt)
 	if !ok {
 		return like, false
 	}
@@ -157,7 +157,7 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
-		lobby.From(ctx).Wait() // this wait counts against the client: anybody can name an unknown token
+		lobby.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown token
 		tick.Sleep(ctx.Done(), tokenPollInterval)
 	}
 	return Token{}, false
@@ -165,8 +165,8 @@ func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
 
 const otherAuthorizationID = "Authentication failed: Client requested an authorization id that is different from username"
 
-func failed(principal, message, cause string) protocol.Step {
-	return protocol.Step{Principal: principal, Failure: &protocol.LoginError{Message: message, Cause: cause}}
+func failed(principal, message, cause string) protocol.SASLStep {
+	return protocol.SASLStep{Principal: principal, Failure: &protocol.AuthError{Message: message, Cause: cause}}
 }
 
 func invalidCredentials(mechanism string) string {

@@ -25,27 +25,27 @@ import (
 // Each user has one position in that queue, and loses it by disconnecting.
 
 const (
-	// A queue lets freeFailures failures pass without delay, and then one in each failurePause. The
+	// A queue lets failureBurst failures pass without delay, and then one in each failureDelay. The
 	// shared queue applies to an address after as many early disconnects.
-	freeFailures = 50
-	failurePause = 200 * time.Millisecond
-	// sharedPause is the cost of a failure in the queue that all users of an address share. It is
+	failureBurst = 50
+	failureDelay = 200 * time.Millisecond
+	// sharedFailureDelay is the cost of a failure in the queue that all users of an address share. It is
 	// shorter, so that the outdated passwords of a few users do not use up the rate.
-	sharedPause = 50 * time.Millisecond
-	// hangUpsLast is the longest time for which early disconnects count against an address.
-	hangUpsLast = 5 * time.Minute
+	sharedFailureDelay = 50 * time.Millisecond
+	// maxDisconnectPenalty is the longest time for which early disconnects count against an address.
+	maxDisconnectPenalty = 5 * time.Minute
 	// maxQueues is the number of login queues at which the empty queues are removed.
 	maxQueues = 10_000
 )
 
-// guessThrottle throttles password guessing. It holds the queues in which logins wait. The zero
+// authThrottle throttles password guessing. It holds the queues in which logins wait. The zero
 // value is ready to use.
-type guessThrottle struct {
+type authThrottle struct {
 	mu struct {
 		sync.Mutex
-		queues   map[queueKey]*loginQueue
-		familiar map[queueKey]bool
-		hungUp   map[netip.Addr]time.Time // by address: when its early disconnects stop counting
+		queues            map[queueKey]*authQueue
+		knownGood         map[queueKey]bool
+		disconnectPenalty map[netip.Addr]time.Time // by address: when its early disconnects stop counting
 	}
 }
 
@@ -56,21 +56,21 @@ type queueKey struct {
 	shared   bool // the queue shared by all users of an address that disconnects early
 }
 
-// loginQueue lets one login pass at a time.
-type loginQueue struct {
-	turn    chan struct{}
-	pause   time.Duration // the delay that each failure causes
-	members int           // guarded by guessThrottle.mu
-	paidAt  time.Time     // when the delay for past failures ends; guarded by turn
+// authQueue lets one login pass at a time.
+type authQueue struct {
+	turn         chan struct{}
+	delay        time.Duration // the delay that each failure causes
+	members      int           // guarded by authThrottle.mu
+	delayedUntil time.Time     // when the delay for past failures ends; guarded by turn
 }
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
-func (g *guessThrottle) attempt(ctx context.Context, user string, check func() bool) bool {
-	if lobby.From(ctx) == nil { // the login did not come from a network connection
+func (g *authThrottle) attempt(ctx context.Context, user string, check func() bool) bool {
+	if lobby.FromContext(ctx) == nil { // the login did not come from a network connection
 		return check()
 	}
-	from := lobby.From(ctx).Network()
-	if g.checkInTurn(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
+	from := lobby.FromContext(ctx).Network()
+	if g.checkInUserQueue(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
 	if l, leave := g.awaitTurn(ctx, queueKey{from: from}); l != nil {
@@ -80,34 +80,34 @@ func (g *guessThrottle) attempt(ctx context.Context, user string, check func() b
 		}
 	}
 	if ctx.Err() != nil {
-		g.noteHangUp(from)
+		g.noteEarlyDisconnect(from)
 	}
 	return false
 }
 
-func (g *guessThrottle) noteHangUp(from netip.Addr) {
+func (g *authThrottle) noteEarlyDisconnect(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxQueues {
-		g.mu.hungUp = map[netip.Addr]time.Time{}
+	if g.mu.disconnectPenalty == nil || len(g.mu.disconnectPenalty) >= maxQueues {
+		g.mu.disconnectPenalty = map[netip.Addr]time.Time{}
 	}
-	owed := max(0, time.Until(g.mu.hungUp[from])) + failurePause
-	g.mu.hungUp[from] = time.Now().Add(min(owed, hangUpsLast))
+	owed := max(0, time.Until(g.mu.disconnectPenalty[from])) + failureDelay
+	g.mu.disconnectPenalty[from] = time.Now().Add(min(owed, maxDisconnectPenalty))
 }
 
 // checkInAddressQueue runs check. If the address often disconnects before the answer, the check
 // waits in the queue that all its users share.
-func (g *guessThrottle) checkInAddressQueue(ctx context.Context, from netip.Addr, check func() bool) bool {
+func (g *authThrottle) checkInAddressQueue(ctx context.Context, from netip.Addr, check func() bool) bool {
 	g.mu.Lock()
-	hangsUp := time.Until(g.mu.hungUp[from]) > freeFailures*failurePause
+	disconnectsEarly := time.Until(g.mu.disconnectPenalty[from]) > failureBurst*failureDelay
 	g.mu.Unlock()
-	if !hangsUp {
+	if !disconnectsEarly {
 		return check()
 	}
 	return g.checkInQueue(ctx, queueKey{from: from, shared: true}, check)
 }
 
-func (g *guessThrottle) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
+func (g *authThrottle) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
 	l, leave := g.awaitTurn(ctx, key)
 	if l == nil {
 		return false
@@ -123,11 +123,11 @@ func (g *guessThrottle) checkInQueue(ctx context.Context, key queueKey, check fu
 	return true
 }
 
-func (g *guessThrottle) checkInTurn(ctx context.Context, key queueKey, check func() bool) bool {
+func (g *authThrottle) checkInUserQueue(ctx context.Context, key queueKey, check func() bool) bool {
 	g.mu.Lock()
-	familiar := g.mu.familiar[key]
+	knownGood := g.mu.knownGood[key]
 	g.mu.Unlock()
-	if familiar {
+	if knownGood {
 		return check()
 	}
 	if !g.checkInQueue(ctx, key, func() bool { return g.checkInAddressQueue(ctx, key.from, check) }) {
@@ -135,17 +135,17 @@ func (g *guessThrottle) checkInTurn(ctx context.Context, key queueKey, check fun
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.familiar == nil || len(g.mu.familiar) >= maxCached {
-		g.mu.familiar = map[queueKey]bool{}
+	if g.mu.knownGood == nil || len(g.mu.knownGood) >= maxCached {
+		g.mu.knownGood = map[queueKey]bool{}
 	}
-	g.mu.familiar[key] = true
+	g.mu.knownGood[key] = true
 	return true
 }
 
 // queueForKeyDerivation waits for a key derivation. Each address has one position in the queue for
 // derivations, and its users take turns for that position. The salt tells users apart.
-func (g *guessThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
-	from := lobby.From(ctx).Network()
+func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
+	from := lobby.FromContext(ctx).Network()
 	user, leaveUser := g.awaitTurn(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
@@ -159,11 +159,11 @@ func (g *guessThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) 
 }
 
 // awaitTurn waits for the turn in a login queue. It returns nil if ctx ends first.
-func (g *guessThrottle) awaitTurn(ctx context.Context, key queueKey) (l *loginQueue, leave func()) {
+func (g *authThrottle) awaitTurn(ctx context.Context, key queueKey) (l *authQueue, leave func()) {
 	l = g.joinQueue(key)
-	loginSlot := lobby.From(ctx)
-	loginSlot.Wait() // otherwise waiting guessers could not be evicted
-	defer loginSlot.Work()
+	slot := lobby.FromContext(ctx)
+	slot.MarkWaiting() // otherwise waiting guessers could not be evicted
+	defer slot.MarkProcessing()
 	select {
 	case l.turn <- struct{}{}:
 		return l, func() {
@@ -176,20 +176,20 @@ func (g *guessThrottle) awaitTurn(ctx context.Context, key queueKey) (l *loginQu
 	}
 }
 
-func (g *guessThrottle) joinQueue(key queueKey) *loginQueue {
+func (g *authThrottle) joinQueue(key queueKey) *authQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.mu.queues[key]
 	if l == nil {
 		if g.mu.queues == nil {
-			g.mu.queues = map[queueKey]*loginQueue{}
+			g.mu.queues = map[queueKey]*authQueue{}
 		}
 		if len(g.mu.queues) >= maxQueues {
-			maps.DeleteFunc(g.mu.queues, func(_ queueKey, l *loginQueue) bool { return l.members == 0 })
+			maps.DeleteFunc(g.mu.queues, func(_ queueKey, l *authQueue) bool { return l.members == 0 })
 		}
-		l = &loginQueue{turn: make(chan struct{}, 1), pause: failurePause}
+		l = &authQueue{turn: make(chan struct{}, 1), delay: failureDelay}
 		if key.shared {
-			l.pause = sharedPause
+			l.delay = sharedFailureDelay
 		}
 		g.mu.queues[key] = l
 	}
@@ -197,29 +197,29 @@ func (g *guessThrottle) joinQueue(key queueKey) *loginQueue {
 	return l
 }
 
-func (g *guessThrottle) leaveQueue(key queueKey, l *loginQueue) {
+func (g *authThrottle) leaveQueue(key queueKey, l *authQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if l.members--; l.members == 0 && !l.paidAt.After(time.Now()) {
+	if l.members--; l.members == 0 && !l.delayedUntil.After(time.Now()) {
 		delete(g.mu.queues, key)
 	}
 }
 
 // await waits until the queue's rate limit allows another failure. It reports false if ctx ends
 // first.
-func (l *loginQueue) await(ctx context.Context) bool {
-	if wait := time.Until(l.paidAt.Add(-(freeFailures - 1) * l.pause)); wait > 0 {
-		loginSlot := lobby.From(ctx)
-		loginSlot.Wait()
-		defer loginSlot.Work()
+func (l *authQueue) await(ctx context.Context) bool {
+	if wait := time.Until(l.delayedUntil.Add(-(failureBurst - 1) * l.delay)); wait > 0 {
+		slot := lobby.FromContext(ctx)
+		slot.MarkWaiting()
+		defer slot.MarkProcessing()
 		tick.Sleep(ctx.Done(), wait)
 	}
 	return ctx.Err() == nil
 }
 
-func (l *loginQueue) fail() {
-	if now := time.Now(); l.paidAt.Before(now) {
-		l.paidAt = now
+func (l *authQueue) fail() {
+	if now := time.Now(); l.delayedUntil.Before(now) {
+		l.delayedUntil = now
 	}
-	l.paidAt = l.paidAt.Add(l.pause)
+	l.delayedUntil = l.delayedUntil.Add(l.delay)
 }

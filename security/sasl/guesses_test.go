@@ -21,41 +21,41 @@ type addressed struct {
 func (a addressed) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, a.last)} }
 
 func fromAddress(t *testing.T, last byte) context.Context {
-	loginSlot, err := lobby.New(lobby.Options{}).Enter(t.Context(), "client", addressed{last: last}, lobby.Plain)
+	slot, err := lobby.New(lobby.Options{}).Acquire(t.Context(), "client", addressed{last: last}, lobby.PlaintextCost)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return lobby.With(t.Context(), loginSlot)
+	return lobby.NewContext(t.Context(), slot)
 }
 
 func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 	right := func() bool { return true }
-	for _, familiar := range []bool{false, true} {
+	for _, knownGood := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			var g guessThrottle
+			var g authThrottle
 			here, elsewhere := fromAddress(t, 1), fromAddress(t, 2)
-			if familiar {
+			if knownGood {
 				g.attempt(here, "admin", right)
 			}
 			ctx, hangUp := context.WithCancel(here)
-			var checked, answered atomic.Int64
+			var checked, responded atomic.Int64
 			var guessers sync.WaitGroup
 			for range 500 {
 				guessers.Go(func() {
 					g.attempt(ctx, "admin", func() bool { checked.Add(1); return false })
-					answered.Add(1)
+					responded.Add(1)
 				})
 			}
 			time.Sleep(10 * time.Second)
 			synctest.Wait()
-			if answered.Load() != 100 || !familiar && checked.Load() != 100 {
-				t.Errorf("familiar %v: %d guesses checked and %d answered in 10 s", familiar, checked.Load(), answered.Load())
+			if responded.Load() != 100 || !knownGood && checked.Load() != 100 {
+				t.Errorf("familiar %v: %d guesses checked and %d answered in 10 s", knownGood, checked.Load(), responded.Load())
 			}
 			start := time.Now()
 			ok := g.attempt(here, "alice", right) && g.attempt(elsewhere, "admin", right) &&
-				!g.attempt(elsewhere, "admin", func() bool { return false }) && (!familiar || g.attempt(here, "admin", right))
+				!g.attempt(elsewhere, "admin", func() bool { return false }) && (!knownGood || g.attempt(here, "admin", right))
 			if !ok || time.Since(start) > 0 {
-				t.Errorf("familiar %v: honest logins: %v after %v", familiar, ok, time.Since(start))
+				t.Errorf("familiar %v: honest logins: %v after %v", knownGood, ok, time.Since(start))
 			}
 			hangUp()
 			guessers.Wait()
@@ -65,7 +65,7 @@ func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 
 func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g guessThrottle
+		var g authThrottle
 		here, right := fromAddress(t, 1), func() bool { return true }
 		g.attempt(here, "admin", right)
 		attack, stop := context.WithCancel(here)
@@ -103,7 +103,7 @@ func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
 func TestGuessersHaveOnePlaceInTheQueueOfDerivations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const derivation = 10 * time.Millisecond
-		var g guessThrottle
+		var g authThrottle
 		derive := func(ctx context.Context, salt string) {
 			if leave, ok := g.queueForKeyDerivation(ctx, []byte(salt)); ok {
 				time.Sleep(derivation)

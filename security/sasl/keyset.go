@@ -80,17 +80,17 @@ func OpenKeySet(ctx context.Context, o KeySetOptions, log *slog.Logger) (*KeySet
 
 // Run refreshes the keys until ctx ends.
 func (k *KeySet) Run(ctx context.Context) {
-	const minPause = 10 * time.Millisecond
-	backoff := tick.Backoff{First: max(k.o.Backoff, minPause), Max: max(k.o.MaxBackoff, minPause)}
+	const minInterval = 10 * time.Millisecond
+	backoff := tick.Backoff{First: max(k.o.Backoff, minInterval), Max: max(k.o.MaxBackoff, minInterval)}
 	for failures := 0; ctx.Err() == nil; k.refresh(ctx) {
 		if k.failed {
-			tick.Sleep(ctx.Done(), backoff.Pause(failures))
+			tick.Sleep(ctx.Done(), backoff.Delay(failures))
 			failures++
 			continue
 		}
 		failures = 0
 		due := time.After(k.o.Refresh)
-		tick.Sleep(ctx.Done(), max(min(k.o.Refresh, minFetchInterval), minPause))
+		tick.Sleep(ctx.Done(), max(min(k.o.Refresh, minFetchInterval), minInterval))
 		select {
 		case <-due:
 		case <-k.unknown:
@@ -109,7 +109,7 @@ func (k *KeySet) refresh(ctx context.Context) {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)
 	}
 	k.failed = err != nil
-	k.o.Failures.Report(failing.Work{Part: failing.Keys, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
+	k.o.Failures.Report(failing.Task{Kind: failing.KeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
 // load fetches the keys, and wakes the logins that wait for that.
@@ -211,7 +211,7 @@ func (k *KeySet) Verify(ctx context.Context, token string) ([]byte, error) {
 		if !errors.Is(err, ErrUnknownKey) || ctx.Err() != nil {
 			return nil, err
 		}
-		lobby.From(ctx).Wait() // this wait counts against the client: anybody can name an unknown key
+		lobby.FromContext(ctx).MarkWaiting() // this wait counts against the client: anybody can name an unknown key
 		select {
 		case <-current.replaced:
 		case <-ctx.Done():

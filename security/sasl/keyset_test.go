@@ -101,32 +101,32 @@ func TestFirstLoginAfterARotationWaitsForOneFetch(t *testing.T) {
 		var running sync.WaitGroup
 		running.Go(func() { keys.Run(ctx) })
 		// logins returns how long a crowd with one token takes, and how many fetches it causes.
-		logins := func(by *certstest.Pair, id string, want error) (time.Duration, int64) {
+		authenticateMany := func(by *certstest.Pair, id string, want error) (time.Duration, int64) {
 			start, before, token := time.Now(), keys.fetches.Load(), signedBy(jose.ES256, by.Key, id)
-			var crowd sync.WaitGroup
+			var clients sync.WaitGroup
 			for range 5 {
-				crowd.Go(func() {
+				clients.Go(func() {
 					if _, err := keys.Verify(t.Context(), token); !errors.Is(err, want) {
 						t.Errorf("key %s: %v, want %v", id, err, want)
 					}
 				})
 			}
-			crowd.Wait()
+			clients.Wait()
 			return time.Since(start), keys.fetches.Load() - before
 		}
-		if took, fetches := logins(old, "1", nil); took != 0 || fetches != 0 {
+		if took, fetches := authenticateMany(old, "1", nil); took != 0 || fetches != 0 {
 			t.Errorf("a known key: %v, %d fetches", took, fetches)
 		}
 		certstest.Swap(t, file, `{"keys":[`+keyText(renewed, "2")+`]}`)
-		if took, fetches := logins(renewed, "2", nil); took != minFetchInterval || fetches != 1 {
+		if took, fetches := authenticateMany(renewed, "2", nil); took != minFetchInterval || fetches != 1 {
 			t.Errorf("a new key: %v, %d fetches", took, fetches)
 		}
-		if took, fetches := logins(old, "1", ErrUnknownKey); took != minFetchInterval || fetches != 1 {
+		if took, fetches := authenticateMany(old, "1", ErrUnknownKey); took != minFetchInterval || fetches != 1 {
 			t.Errorf("a removed key: %v, %d fetches", took, fetches)
 		}
 		stop()
 		running.Wait()
-		if took, _ := logins(old, "1", ErrUnknownKey); took != fetchTimeout {
+		if took, _ := authenticateMany(old, "1", ErrUnknownKey); took != fetchTimeout {
 			t.Errorf("without an end of the fetch: %v", took)
 		}
 	})

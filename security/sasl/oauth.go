@@ -36,41 +36,41 @@ type Bearer struct {
 	CheckName func(principal string) error
 }
 
-var bearerField = pattern.Lazy(`^[A-Za-z]+=`)
+var bearerField = pattern.New(`^[A-Za-z]+=`)
 
-// Step is the protocol.Exchange of OAUTHBEARER.
-func (b *Bearer) Step(ctx context.Context, message []byte) protocol.Step {
+// Step is the protocol.SASLExchange of OAUTHBEARER.
+func (b *Bearer) Step(ctx context.Context, message []byte) protocol.SASLStep {
 	authorizationID, token, ok := parseBearer(string(message))
 	if !ok {
 		return failed("", invalidCredentials("OAUTHBEARER"), "malformed message")
 	}
 	c, err := b.validate(ctx, token)
 	if err = cmp.Or(err, b.checkHasName(c)); err != nil {
-		return challenge("", `{"status":"invalid_token"}`, err.Error())
+		return errorChallenge("", `{"status":"invalid_token"}`, err.Error())
 	}
 	user := c.text(b.SubjectClaim)
 	principal := userPrefix + user
 	for _, scope := range b.Scopes {
 		if !slices.Contains(c.list(b.ScopeClaim), scope) {
 			status := fmt.Sprintf(`{"status":"insufficient_scope", "scope":"[%s]"}`, strings.Join(b.Scopes, ", "))
-			return challenge(principal, status, "the token lacks the scope "+scope)
+			return errorChallenge(principal, status, "the token lacks the scope "+scope)
 		}
 	}
 	if authorizationID != "" && authorizationID != user {
 		return failed(principal, fmt.Sprintf("Authentication failed: Client requested an authorization id (%.200s)"+
 			" that is different from the token's principal name (%.200s)", authorizationID, user), "")
 	}
-	who, err := b.holder(c)
+	who, err := b.identity(c)
 	if err != nil { // the token is authentic, so its holder may learn why
 		return failed(principal, "Authentication failed: "+err.Error(), "")
 	}
-	return protocol.Step{
+	return protocol.SASLStep{
 		Principal: principal, Groups: who.Groups, Done: true, Bearer: true, Issued: who.Issued, Expires: who.Expires,
-		Ended: who.Ended,
+		CheckRevoked: who.Ended,
 	}
 }
 
-func challenge(principal, status, cause string) protocol.Step {
+func errorChallenge(principal, status, cause string) protocol.SASLStep {
 	step := failed(principal, status, cause)
 	step.Reply = []byte(status)
 	return step

@@ -13,50 +13,50 @@ import (
 )
 
 // AccessToken validates a token outside of SASL, as in an HTTP header.
-func (b *Bearer) AccessToken(ctx context.Context, token string) (Holder, error) {
+func (b *Bearer) AccessToken(ctx context.Context, token string) (Identity, error) {
 	c, err := b.validate(ctx, token)
 	if err != nil {
-		return Holder{}, err
+		return Identity{}, err
 	}
-	return b.holder(c)
+	return b.identity(c)
 }
 
-// SignOn is what a login by OpenID Connect has brought.
-type SignOn struct {
+// OIDCResult is what a login by OpenID Connect has brought.
+type OIDCResult struct {
 	IDToken         string
 	ClientID, Nonce string                 // what the token must have been issued for
 	UserInfo        func() ([]byte, error) // asks the provider for the person's claims
 }
 
 // IDToken validates the result of a login by OpenID Connect (Core 1.0, 3.1.3.7).
-func (b *Bearer) IDToken(ctx context.Context, s SignOn) (Holder, error) {
+func (b *Bearer) IDToken(ctx context.Context, s OIDCResult) (Identity, error) {
 	forClient, clientID, nonce := *b, s.ClientID, s.Nonce
 	forClient.Audiences = []string{clientID}
 	c, err := forClient.validate(ctx, s.IDToken)
 	switch {
 	case err != nil:
-		return Holder{}, err
+		return Identity{}, err
 	case subtle.ConstantTimeCompare([]byte(c.text("nonce")), []byte(nonce)) != 1:
-		return Holder{}, errors.New("the token belongs to a different login attempt: its nonce does not match")
+		return Identity{}, errors.New("the token belongs to a different login attempt: its nonce does not match")
 	case (c["azp"] != nil || len(c.list("aud")) > 1) && c.text("azp") != clientID:
-		return Holder{}, errors.New("the token was issued to another client")
+		return Identity{}, errors.New("the token was issued to another client")
 	case c.time("iat").IsZero():
-		return Holder{}, errors.New("the token has no iat claim")
+		return Identity{}, errors.New("the token has no iat claim")
 	}
 	_, noGroups := b.groups(c)
-	lack := cmp.Or(b.checkHasName(c), noGroups)
-	if lack == nil {
-		return b.holder(c)
+	missingClaim := cmp.Or(b.checkHasName(c), noGroups)
+	if missingClaim == nil {
+		return b.identity(c)
 	}
 	profile, err := b.userInfo(ctx, s, c.text("sub"))
 	if err != nil {
-		return Holder{}, fmt.Errorf("%w, and the UserInfo lookup failed: %w", lack, err)
+		return Identity{}, fmt.Errorf("%w, and the UserInfo lookup failed: %w", missingClaim, err)
 	}
-	return b.holder(c, profile)
+	return b.identity(c, profile)
 }
 
 // userInfo returns the claims that a provider keeps out of its ID tokens (Core 1.0, 5.3 and 5.4).
-func (b *Bearer) userInfo(ctx context.Context, s SignOn, subject string) (profile claims, err error) {
+func (b *Bearer) userInfo(ctx context.Context, s OIDCResult, subject string) (profile claims, err error) {
 	text, err := s.UserInfo()
 	if err != nil {
 		return nil, err

@@ -13,19 +13,19 @@ import (
 // maxGroupBytes bounds the principals of a login's groups, which travel with relayed requests.
 const maxGroupBytes = 32 << 10
 
-// Holder describes the user for whom a valid token was issued. After a refusal it may have the
+// Identity describes the user for whom a valid token was issued. After a refusal it may have the
 // principal that the token claims.
-type Holder struct {
+type Identity struct {
 	Principal       string
-	Groups          []string       // as in protocol.Identity
-	Issued, Expires time.Time      // Issued is zero without a credible claim iat
-	Ended           protocol.Ended // reports when the name has gone to another user; nil: it cannot
+	Groups          []string                 // as in protocol.Identity
+	Issued, Expires time.Time                // Issued is zero without a credible claim iat
+	Ended           protocol.RevocationCheck // reports when the name has gone to another user; nil: it cannot
 }
 
-// holder says who logs in with an authentic token. Every kind of token comes through here, so that
+// identity says who logs in with an authentic token. Every kind of token comes through here, so that
 // no way to log in escapes a Deny of a group or takes another user's name. The first source is the
 // token; the others give only the claims that it lacks.
-func (b *Bearer) holder(sources ...claims) (who Holder, err error) {
+func (b *Bearer) identity(sources ...claims) (who Identity, err error) {
 	token, c := sources[0], claims{}
 	for _, source := range slices.Backward(sources) {
 		for name, value := range source {
@@ -39,7 +39,7 @@ func (b *Bearer) holder(sources ...claims) (who Holder, err error) {
 	}
 	name := c.text(b.SubjectClaim)
 	principal := userPrefix + name
-	who = Holder{Principal: principal, Issued: token.time("iat"), Expires: token.time("exp")}
+	who = Identity{Principal: principal, Issued: token.time("iat"), Expires: token.time("exp")}
 	if who.Issued.After(b.Now().Add(b.ClockSkew)) { // it would count as issued after every revocation
 		who.Issued = time.Time{}
 	}

@@ -21,7 +21,7 @@ func testBearer(groupsClaim string) *Bearer {
 	return &Bearer{Verify: Unsecured, Now: now, SubjectClaim: "name", GroupsClaim: groupsClaim}
 }
 
-func outcome(who Holder, err error) string {
+func outcome(who Identity, err error) string {
 	if err != nil {
 		return "refused: " + err.Error()
 	}
@@ -58,9 +58,9 @@ func TestWhoHoldsAToken(t *testing.T) {
 		} else if (step.Groups != nil) != (c.groupsClaim != "") {
 			t.Errorf("%s: the groups are %#v", c.claims, step.Groups)
 		}
-		signOn := SignOn{token, "console", "n", func() ([]byte, error) { return []byte(`{"sub":"42"}`), nil }}
+		signOn := OIDCResult{token, "console", "n", func() ([]byte, error) { return []byte(`{"sub":"42"}`), nil }}
 		for way, got := range map[string]string{
-			"SASL":    outcome(Holder{Principal: step.Principal, Groups: step.Groups}, failure),
+			"SASL":    outcome(Identity{Principal: step.Principal, Groups: step.Groups}, failure),
 			"header":  outcome(b.AccessToken(t.Context(), token)),
 			"sign-on": outcome(b.IDToken(t.Context(), signOn)),
 		} {
@@ -100,7 +100,7 @@ func TestUserInfoGivesOnlyWhatTheIDTokenLacks(t *testing.T) {
 			`{"sub":"42","name":"a@x","email":"a@x","email_verified":false}`, "not verified",
 		},
 	} {
-		s := SignOn{unsignedToken(c.claims), "console", "n", func() ([]byte, error) {
+		s := OIDCResult{unsignedToken(c.claims), "console", "n", func() ([]byte, error) {
 			if c.userInfo == "" {
 				return nil, errors.New("down")
 			}

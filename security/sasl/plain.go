@@ -9,8 +9,8 @@ import (
 )
 
 // Plain starts a PLAIN login (RFC 4616). static holds the passwords of a JAAS line by user. The messages are Kafka's.
-func (a *Accounts) Plain(static map[string]string) protocol.Exchange {
-	return func(ctx context.Context, message []byte) protocol.Step {
+func (a *Accounts) Plain(static map[string]string) protocol.SASLExchange {
+	return func(ctx context.Context, message []byte) protocol.SASLStep {
 		fields := bytes.SplitN(message, []byte{0}, 4)
 		if len(fields) != 3 {
 			return failed("", fmt.Sprintf("Invalid SASL/PLAIN response: expected 3 tokens, got %d", len(fields)), "")
@@ -27,6 +27,6 @@ func (a *Accounts) Plain(static map[string]string) protocol.Exchange {
 		case authorizationID != "" && authorizationID != user:
 			return failed(principal, otherAuthorizationID, "")
 		}
-		return protocol.Step{Principal: principal, Done: true}
+		return protocol.SASLStep{Principal: principal, Done: true}
 	}
 }

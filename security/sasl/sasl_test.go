@@ -55,10 +55,10 @@ const (
 
 func TestSCRAMFollowsRFC7677(t *testing.T) {
 	a, s := newAccounts()
-	begin := func(nonce string) *scramLogin {
-		login := &scramLogin{accounts: a, mechanism: scram.SHA256, nonce: nonce}
-		login.handleClientFirst(t.Context(), rfcFirst)
-		return login
+	begin := func(nonce string) *scramExchange {
+		exchange := &scramExchange{accounts: a, mechanism: scram.SHA256, nonce: nonce}
+		exchange.handleClientFirst(t.Context(), rfcFirst)
+		return exchange
 	}
 	if got := begin(rfcNonce).handleClientFinal(rfcFinal); !got.Done || string(got.Reply) != "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=" {
 		t.Errorf("%+v", got)
@@ -66,15 +66,15 @@ func TestSCRAMFollowsRFC7677(t *testing.T) {
 	if begin("other").handleClientFinal(rfcFinal).Done {
 		t.Error("a replay succeeded")
 	}
-	login := begin(rfcNonce)
+	exchange := begin(rfcNonce)
 	clear(s.users)
-	if login.handleClientFinal(rfcFinal).Done {
+	if exchange.handleClientFinal(rfcFinal).Done {
 		t.Error("a user who was deleted during the login got in")
 	}
 }
 
-// converse returns the salt and iteration count that the server showed, and its last step.
-func converse(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.Step) {
+// runSCRAMExchange returns the salt and iteration count that the server showed, and its last step.
+func runSCRAMExchange(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.SASLStep) {
 	hash, _ := scram.ParseMechanism(m.Name())
 	exchange := a.SCRAM(hash)
 	session, message, _ := m.Authenticate(t.Context(), "")
@@ -95,14 +95,14 @@ func converse(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.S
 func TestSCRAMDoesNotRevealUsers(t *testing.T) {
 	a, s := newAccounts()
 	s.set("a,=2C", "pw", scram.SHA512)
-	_, got := converse(t, a, clientscram.Auth{User: "a,=2C", Pass: "pw"}.AsSha512Mechanism())
+	_, got := runSCRAMExchange(t, a, clientscram.Auth{User: "a,=2C", Pass: "pw"}.AsSha512Mechanism())
 	if !got.Done || got.Principal != "User:a,=2C" {
 		t.Errorf("%+v", got)
 	}
 	nobody := clientscram.Auth{User: "nobody", Pass: "x"}.AsSha256Mechanism()
-	_, wrong := converse(t, a, clientscram.Auth{User: "user", Pass: "x"}.AsSha256Mechanism())
-	salt, unknown := converse(t, a, nobody)
-	elsewhere, _ := converse(t, NewAccounts(s, "cluster", time.Now), nobody)
+	_, wrong := runSCRAMExchange(t, a, clientscram.Auth{User: "user", Pass: "x"}.AsSha256Mechanism())
+	salt, unknown := runSCRAMExchange(t, a, nobody)
+	elsewhere, _ := runSCRAMExchange(t, NewAccounts(s, "cluster", time.Now), nobody)
 	if wrong.Failure.Message != unknown.Failure.Message || salt != elsewhere {
 		t.Errorf("%v, %v; salts %s, %s", wrong.Failure, unknown.Failure, salt, elsewhere)
 	}
@@ -114,7 +114,7 @@ func TestDelegationTokenLogin(t *testing.T) {
 		s.arrives = time.Now().Add(300 * time.Millisecond)
 		token := clientscram.Auth{User: "id", Pass: "mac", IsToken: true}
 		for _, m := range []client.Mechanism{token.AsSha256Mechanism(), token.AsSha512Mechanism()} {
-			_, got := converse(t, a, m)
+			_, got := runSCRAMExchange(t, a, m)
 			if !got.Done || !got.ViaToken || got.Principal != "User:owner" || !got.Expires.Equal(s.token.Expires) {
 				t.Errorf("%+v", got)
 			}
@@ -122,7 +122,7 @@ func TestDelegationTokenLogin(t *testing.T) {
 		for _, bad := range []clientscram.Auth{
 			{User: "id", Pass: "mac"}, {User: "id", Pass: "x", IsToken: true}, {User: "user", Pass: "pencil", IsToken: true},
 		} {
-			if _, got := converse(t, a, bad.AsSha256Mechanism()); got.Done {
+			if _, got := runSCRAMExchange(t, a, bad.AsSha256Mechanism()); got.Done {
 				t.Errorf("%+v got in", bad)
 			}
 		}
@@ -130,7 +130,7 @@ func TestDelegationTokenLogin(t *testing.T) {
 			t.Error("the cached token works as a password")
 		}
 		time.Sleep(time.Hour)
-		if _, got := converse(t, a, token.AsSha256Mechanism()); got.Done {
+		if _, got := runSCRAMExchange(t, a, token.AsSha256Mechanism()); got.Done {
 			t.Error("an expired token got in")
 		}
 	})
@@ -203,9 +203,9 @@ func FuzzLoginMessages(f *testing.F) {
 	cancel()
 	keys := certstest.Must(OpenKeySet(ctx, KeySetOptions{File: certstest.File(f, `{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`)}, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		for i, exchange := range []protocol.Exchange{
+		for i, exchange := range []protocol.SASLExchange{
 			a.Plain(nil),
-			(&scramLogin{accounts: a, mechanism: scram.SHA256, nonce: rfcNonce}).step,
+			(&scramExchange{accounts: a, mechanism: scram.SHA256, nonce: rfcNonce}).step,
 			(&Bearer{Verify: keys.Verify, Now: time.Now, SubjectClaim: "sub"}).Step,
 			(&Bearer{Verify: Unsecured, Now: time.Now, SubjectClaim: "sub", Issuer: "not in any seed"}).Step,
 		} {

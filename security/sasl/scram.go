@@ -21,11 +21,11 @@ const maxSCRAMBytes = 8 << 10
 
 // SCRAM starts a SCRAM login (RFC 5802) of a user or, with the extension tokenauth=true, of a delegation token.
 // An unknown user goes through the same steps as a wrong password.
-func (a *Accounts) SCRAM(m scram.Mechanism) protocol.Exchange {
-	return (&scramLogin{accounts: a, mechanism: m, nonce: rand.Text()}).step
+func (a *Accounts) SCRAM(m scram.Mechanism) protocol.SASLExchange {
+	return (&scramExchange{accounts: a, mechanism: m, nonce: rand.Text()}).step
 }
 
-type scramLogin struct {
+type scramExchange struct {
 	accounts  *Accounts
 	mechanism scram.Mechanism
 	nonce     string // the server's part; after the first message, the whole
@@ -39,17 +39,17 @@ type scramLogin struct {
 	transcript string // the first two messages
 }
 
-func (s *scramLogin) step(ctx context.Context, message []byte) protocol.Step {
+func (s *scramExchange) step(ctx context.Context, message []byte) protocol.SASLStep {
 	switch {
 	case len(message) > maxSCRAMBytes:
 		return s.fail("the message is too long")
 	case s.transcript == "":
 		return s.handleClientFirst(ctx, string(message))
 	}
-	return s.accounts.runThrottledStep(ctx, s.name, func() protocol.Step { return s.handleClientFinal(string(message)) })
+	return s.accounts.runThrottledStep(ctx, s.name, func() protocol.SASLStep { return s.handleClientFinal(string(message)) })
 }
 
-func (s *scramLogin) fail(cause string) protocol.Step {
+func (s *scramExchange) fail(cause string) protocol.SASLStep {
 	return failed(s.principal, invalidCredentials(s.mechanism.String()), cause)
 }
 
@@ -63,12 +63,12 @@ const (
 )
 
 var (
-	firstMessage = pattern.Lazy(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
+	firstMessage = pattern.New(`^(n,(?:a=(` + saslName + `))?,)(n=(` + saslName + `),` +
 		`r=(` + printable + `)(` + extensions + `))$`)
-	finalMessage = pattern.Lazy(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
+	finalMessage = pattern.New(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
 )
 
-func (s *scramLogin) handleClientFirst(ctx context.Context, message string) protocol.Step {
+func (s *scramExchange) handleClientFirst(ctx context.Context, message string) protocol.SASLStep {
 	fields := firstMessage().FindStringSubmatch(message)
 	if fields == nil || !utf8.ValidString(message) {
 		return s.fail("malformed first message")
@@ -95,10 +95,10 @@ func (s *scramLogin) handleClientFirst(ctx context.Context, message string) prot
 	}
 	reply := fmt.Sprintf("r=%s,s=%s,i=%d", s.nonce, base64.StdEncoding.EncodeToString(s.credential.Salt), s.credential.Iterations)
 	s.transcript = bare + "," + reply
-	return protocol.Step{Reply: []byte(reply)}
+	return protocol.SASLStep{Reply: []byte(reply)}
 }
 
-func (s *scramLogin) handleClientFinal(message string) protocol.Step {
+func (s *scramExchange) handleClientFinal(message string) protocol.SASLStep {
 	m := s.mechanism
 	fields := finalMessage().FindStringSubmatch(message)
 	if fields == nil || !utf8.ValidString(message) {
@@ -124,7 +124,7 @@ func (s *scramLogin) handleClientFinal(message string) protocol.Step {
 	case !correct:
 		return s.fail("wrong password")
 	}
-	done := protocol.Step{
+	done := protocol.SASLStep{
 		Reply:     base64.StdEncoding.AppendEncode([]byte("v="), m.HMAC(s.credential.ServerKey, signed)),
 		Principal: s.principal, Done: true, ViaToken: s.viaToken,
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// loginAsWritten sends two messages with a correct proof of the password "pencil". NONCE stands for
+// authenticateRaw sends two messages with a correct proof of the password "pencil". NONCE stands for
 // the nonce of the server's reply, and PROOF for the proof.
-func loginAsWritten(t *testing.T, a *Accounts, first, final string) bool {
+func authenticateRaw(t *testing.T, a *Accounts, first, final string) bool {
 	exchange := a.SCRAM(scram.SHA256)
 	reply := exchange(t.Context(), []byte(first))
 	if reply.Failure != nil {
@@ -67,7 +67,7 @@ func TestSCRAMRefusesWhatItsGrammarDoes(t *testing.T) {
 		{first, "c=biws,r=NONCE,junk,p=PROOF", false},
 		{first, final + "\n", false},
 	} {
-		if got := loginAsWritten(t, a, c.first, c.final); got != c.want {
+		if got := authenticateRaw(t, a, c.first, c.final); got != c.want {
 			t.Errorf("%q, %q: logged in %v", c.first, c.final, got)
 		}
 	}

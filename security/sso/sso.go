@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	maxAnswerBytes    = 1 << 20
+	maxResponseBytes  = 1 << 20
 	discoveryLifetime = time.Hour
 	maxCalls          = 4 // concurrent calls to the provider; unauthenticated clients can cause them
 )
@@ -47,9 +47,9 @@ type Attempt struct {
 
 // Provider talks to one OpenID provider.
 type Provider struct {
-	o     Options
-	calls tasks.Semaphore
-	known atomic.Pointer[endpoints]
+	o          Options
+	calls      tasks.Semaphore
+	discovered atomic.Pointer[endpoints]
 }
 
 // endpoints is the part of the discovery document that the flow needs.
@@ -96,29 +96,29 @@ func (p *Provider) Exchange(ctx context.Context, a Attempt, code string) (Tokens
 	if err != nil {
 		return Tokens{}, err
 	}
-	var answer *oauth2.Token
+	var issued *oauth2.Token
 	err = p.call(ctx, func() (err error) {
-		answer, err = c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, p.o.Client),
+		issued, err = c.Exchange(context.WithValue(ctx, oauth2.HTTPClient, p.o.Client),
 			code, oauth2.VerifierOption(a.Verifier))
 		return err
 	})
-	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its text would quote the whole body
+	if rejection, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its text would quote the whole body
 		return Tokens{}, fmt.Errorf("the identity provider rejected the authorization code: %s %.100s",
-			refusal.Response.Status, refusal.ErrorCode)
+			rejection.Response.Status, rejection.ErrorCode)
 	} else if err != nil {
 		return Tokens{}, fmt.Errorf("cannot request a token from the identity provider: %w", err)
 	}
-	token, _ := answer.Extra("id_token").(string)
+	token, _ := issued.Extra("id_token").(string)
 	if token == "" {
 		return Tokens{}, errors.New("the identity provider returned no ID token")
 	}
-	return Tokens{ID: token, Access: answer.AccessToken}, nil
+	return Tokens{ID: token, Access: issued.AccessToken}, nil
 }
 
 // UserInfo returns what the provider says about the person to whom Exchange has given the tokens.
 // The caller checks that it is about the subject of the ID token.
 func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
-	address := p.known.Load().UserInfo
+	address := p.discovered.Load().UserInfo
 	if address == "" {
 		return nil, errors.New("the identity provider has no UserInfo endpoint")
 	}
@@ -129,12 +129,12 @@ func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
 }
 
 func (p *Provider) config(ctx context.Context, a Attempt) (*oauth2.Config, error) {
-	if e := p.known.Load(); e == nil || time.Since(e.fetched) > discoveryLifetime {
+	if e := p.discovered.Load(); e == nil || time.Since(e.fetched) > discoveryLifetime {
 		if err := p.discover(ctx); err != nil {
 			return nil, fmt.Errorf("cannot read the OpenID configuration of %s: %w", p.o.Issuer, err)
 		}
 	}
-	e, style := p.known.Load(), oauth2.AuthStyleInHeader
+	e, style := p.discovered.Load(), oauth2.AuthStyleInHeader
 	if p.o.ClientSecret == "" || len(e.Methods) > 0 && !slices.Contains(e.Methods, "client_secret_basic") {
 		style = oauth2.AuthStyleInParams
 	}
@@ -171,7 +171,7 @@ func (p *Provider) get(ctx context.Context, address string, header http.Header) 
 		if resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("the identity provider returned HTTP status %s", resp.Status)
 		}
-		body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
+		body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 		return err
 	})
 	return body, err
@@ -192,6 +192,6 @@ func (p *Provider) discover(ctx context.Context) error {
 	if err := errors.Join(CheckURL(e.Authorization), CheckURL(e.Token)); err != nil {
 		return err
 	}
-	p.known.Store(e)
+	p.discovered.Store(e)
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Appended is the result of an append.
-type Appended struct {
+// AppendResult is the result of an append.
+type AppendResult struct {
 	First, Last int64 // offsets of the batch's first and last record; -1 for none
 	Duplicate   bool  // the batch was a retry and was not written; the offsets are the original's
 	AppendTime  int64 // ms; -1 without log-append time. For a retry, the stored batch's largest timestamp
@@ -44,15 +44,15 @@ var ErrHeld = errors.New("appends are on hold")
 // CheckMarker, *producer.TxnStateError if b does not match o.Marker, *producer.TxnChangedError for
 // o.Guard, *files.FullError, *files.StallError, *files.OfflineError or *files.CorruptError. Any
 // other error is a failed write that was rolled back.
-func (l *Log) Append(b batch.Batch, o AppendOptions) (Appended, error) {
+func (l *Log) Append(b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if err := l.readyToWrite(); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	m, err := markerOf(b, o.Marker)
 	if err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
-	var a Appended
+	var a AppendResult
 	l.writer.mu.Lock()
 	if o.Marker {
 		a, err = l.writer.appendMarkerLocked(b, m, o)
@@ -63,8 +63,8 @@ func (l *Log) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return l.afterAppend(a, err)
 }
 
-// Idle reports whether no append is in progress. It does not wait, even if the disk hangs.
-func (l *Log) Idle() bool {
+// WriterIdle reports whether no append is in progress. It does not wait, even if the disk hangs.
+func (l *Log) WriterIdle() bool {
 	idle := l.writer.mu.TryLock()
 	if idle {
 		l.writer.mu.Unlock()
@@ -97,14 +97,14 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	l.writer.forgetCopiedLocked(l.writer.epochFence.Load() - 1)
+	l.writer.dropIngestedProducersLocked(l.writer.epochFence.Load() - 1)
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 
-// Unwritable returns a *StallError or a *FullError while the log's directory refuses producers. It
+// CheckWritable returns a *StallError or a *FullError while the log's directory refuses producers. It
 // takes no lock. Callers can poll it, because no append is needed to notice that the disk is
 // writable again.
-func (l *Log) Unwritable() error {
+func (l *Log) CheckWritable() error {
 	h := l.dir()
 	return cmp.Or(h.stallError(), h.fullError(forProducer, 0))
 }
@@ -119,13 +119,13 @@ func (l *Log) readyToWrite() error {
 }
 
 // afterAppend does the slow work outside the append lock: it syncs for flush.messages and reports a failed directory.
-func (l *Log) afterAppend(a Appended, err error) (Appended, error) {
+func (l *Log) afterAppend(a AppendResult, err error) (AppendResult, error) {
 	if n := l.config.Load().FlushMessages; err == nil && n > 0 && l.end.Load()-l.durable.Load() >= n {
 		err = l.Sync()
 	}
 	if err != nil {
 		l.health.reportOffline()
-		return Appended{First: -1, Last: -1, AppendTime: -1, LogStart: l.start.Load(), End: l.end.Load()}, err
+		return AppendResult{First: -1, Last: -1, AppendTime: -1, LogStart: l.start.Load(), End: l.end.Load()}, err
 	}
 	return a, nil
 }

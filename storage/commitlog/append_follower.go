@@ -19,11 +19,11 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	return appendBatches(l, forFollower, epoch, p)
 }
 
-// AppendInSync is AppendAsFollower for a follower that the high watermark waits for. A marker cannot
+// AppendAsInSyncFollower is AppendAsFollower for a follower that the high watermark waits for. A marker cannot
 // overtake the records before it, so these may use more of the disk's reserve while a transaction
 // is to be ended.
-func AppendInSync(l *Log, epoch int32, p []byte) (end int64, err error) {
-	if l.dir().space.Full() && (l.txns.Load().FirstUndecided() >= 0 || hasControlBatch(p)) {
+func AppendAsInSyncFollower(l *Log, epoch int32, p []byte) (end int64, err error) {
+	if l.dir().space.Full() && (l.txns.Load().FirstUnstableOffset() >= 0 || hasControlBatch(p)) {
 		return appendBatches(l, forOpenTxn, epoch, p)
 	}
 	return l.AppendAsFollower(epoch, p)
@@ -38,7 +38,7 @@ func hasControlBatch(p []byte) bool {
 	return false
 }
 
-func appendBatches(l *Log, why purpose, epoch int32, p []byte) (end int64, err error) {
+func appendBatches(l *Log, why writePurpose, epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}
@@ -69,7 +69,7 @@ func appendBatches(l *Log, why purpose, epoch int32, p []byte) (end int64, err e
 		batches = batches[n:]
 	}
 	l.writer.mu.Unlock()
-	a, err := l.afterAppend(Appended{}, err)
+	a, err := l.afterAppend(AppendResult{}, err)
 	if err == nil {
 		a.End = l.end.Load()
 	}
@@ -90,7 +90,7 @@ func lastGapEnd(end int64, batches []batch.Batch) (base int64) {
 
 // startsInside reports whether an empty log starts inside the first batch of p, and returns that batch's base offset.
 // After DeleteRecords the leader's log may start there, but it sends the whole batch. The follower restarts its log at the
-// batch, and its caller must raise the start again; see Front.Follow.
+// batch, and its caller must raise the start again; see LogStartState.FollowLeader.
 func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	start := w.start.Load()
 	if start != w.end.Load() {
@@ -139,7 +139,7 @@ func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, err
 // writeBatchesLocked writes the first batches with one system call, as many as fit into the active
 // segment, and returns their number. A control batch is written alone. p holds the same batches as
 // bytes.
-func (w *writer) writeBatchesLocked(why purpose, p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
+func (w *writer) writeBatchesLocked(why writePurpose, p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
 	if err := w.makeRoomLocked(why, batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err
 	}

@@ -46,10 +46,10 @@ func TestEpochsEndWhereTheCopiedLogEnds(t *testing.T) {
 		}
 		at = end
 	}
-	if got := l.EndOf(6); got != (EpochEnd{6, at}) {
+	if got := l.EndOffsetForEpoch(6); got != (EpochEnd{6, at}) {
 		t.Errorf("end of epoch 6: %+v, log end %d", got, at)
 	}
-	if got := l.EndOf(7); got != (EpochEnd{7, at}) {
+	if got := l.EndOffsetForEpoch(7); got != (EpochEnd{7, at}) {
 		t.Errorf("end of epoch 7: %+v, log end %d", got, at)
 	}
 }
@@ -68,7 +68,7 @@ func TestCopyBeginsWithABatchThatHoldsTheStart(t *testing.T) {
 	if err := l.AdvanceStart(22); err != nil || l.Start() != 22 {
 		t.Fatalf("log start %d, %v", l.Start(), err)
 	}
-	if got := logtest.Bases(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
+	if got := logtest.BaseOffsets(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
 		t.Errorf("batches at %v", got)
 	}
 	// With something in the log it is a late answer.
@@ -97,7 +97,7 @@ func TestLeadershipEndsWhileAWriteHangs(t *testing.T) {
 	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(5)); err != nil {
 		t.Fatal(err)
 	}
-	if got := l.EndOf(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {
+	if got := l.EndOffsetForEpoch(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {
 		t.Errorf("end of the new one: %+v", got)
 	}
 }

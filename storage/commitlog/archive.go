@@ -23,9 +23,9 @@ import (
 //   - karst.archived-epochs has their leader epochs, with a checksum, as no batch can verify them;
 //   - the producer snapshot at the first segment has their producers and open transactions.
 
-// Archive is what a log knows about its copy in the object store. The zero Archive means that there
+// ArchiveConfig is what a log knows about its copy in the object store. The zero Archive means that there
 // is no such copy.
-type Archive struct {
+type ArchiveConfig struct {
 	// Exists says that End and LastEpoch are set. Compaction then stops at End, so that the archive
 	// misses no tombstone.
 	Exists    bool
@@ -38,15 +38,15 @@ type Archive struct {
 	LocalBytes int64         // local.retention.bytes: -1 for no bound
 	LocalAge   time.Duration // local.retention.ms: negative for no bound
 	// Restoring is set while a restore fills a tiered log. Retention then deletes each segment as
-	// soon as the archive has it, in spite of Config.Hold, so the log may be larger than the disk.
+	// soon as the archive has it, in spite of Config.SuspendCleanup, so the log may be larger than the disk.
 	Restoring bool
 	// Owned reports whether the object store is known to belong to this cluster. Local retention
 	// deletes nothing unless it does. It must not block. Nil means no.
 	Owned func() bool
 
-	// Predates says that the archive's catalog is older than the topic's settings; see
-	// Source.MayRevive.
-	Predates bool
+	// CatalogOutdated says that the archive's catalog is older than the topic's settings; see
+	// UploadSource.MayResurrectRecords.
+	CatalogOutdated bool
 
 	// Dropped says that the archive no longer serves this log. The next run of retention then
 	// raises the log start offset to LocalStart.
@@ -73,29 +73,31 @@ func (s *state) localStart() int64 {
 // archivedEnd returns the offset below which local retention may delete segments; 0 for none. The
 // leader epoch at the archive's end must match too: a replica that has diverged has other records
 // at those offsets, and must find that out before it deletes them.
-func (s *state) archivedEnd(a *Archive) int64 {
+func (s *state) archivedEnd(a *ArchiveConfig) int64 {
 	if !a.Exists || s.end.Load() < a.End || s.epochs.Load().at(a.End-1) != a.LastEpoch {
 		return 0
 	}
-	if a.Owned == nil || !a.Owned() || s.mayRevive(a) {
+	if a.Owned == nil || !a.Owned() || s.mayResurrectRecords(a) {
 		return 0
 	}
 	return a.End
 }
 
-// MayRevive reports whether a tiered log keeps its segments because the archive may have records
+// MayResurrectRecords reports whether a tiered log keeps its segments because the archive may have records
 // that compaction has removed from them: a backup may have uploaded those before the topic was
 // tiered. The leader ends that state with a new catalog. The log must be loaded.
-func (l Source) MayRevive() bool { return l.mayRevive(&l.config.Load().Archive) }
-
-func (s *state) mayRevive(a *Archive) bool {
-	start := s.start.Load()
-	return a.Predates && start >= s.localStart() && s.removals.Compacted() > start
+func (l UploadSource) MayResurrectRecords() bool {
+	return l.mayResurrectRecords(&l.config.Load().Archive)
 }
 
-// EpochAtRest is Log.EpochAt, but reads only the epoch file of a log that is not loaded. That file
+func (s *state) mayResurrectRecords(a *ArchiveConfig) bool {
+	start := s.start.Load()
+	return a.CatalogOutdated && start >= s.localStart() && s.removals.CompactedBelow() > start
+}
+
+// CheckpointedEpochAt is Log.EpochAt, but reads only the epoch file of a log that is not loaded. That file
 // has no checksum, so confirm an answer with Log.EpochAt before you remove records because of it.
-func EpochAtRest(l *Log, offset int64) int32 {
+func CheckpointedEpochAt(l *Log, offset int64) int32 {
 	if l.segments.loaded() || offset >= l.End() {
 		return l.EpochAt(offset)
 	}
@@ -104,35 +106,35 @@ func EpochAtRest(l *Log, offset int64) int32 {
 	return files.EpochAt(starts, offset)
 }
 
-// Archived is the state of a log at the end of its archive: offsets, leader epochs and producers.
-type Archived struct {
+// ArchivedState is the state of a log at the end of its archive: offsets, leader epochs and producers.
+type ArchivedState struct {
 	Start, End int64
 	Epochs     []files.EpochStart
 	Producers  []byte // as producer.EncodeSnapshot writes them
 }
 
-// RestartAfter empties a log and continues it at a.End, as if local retention had deleted all
+// RestartAfterArchive empties a log and continues it at a.End, as if local retention had deleted all
 // offsets from a.Start to a.End. The epoch is checked as in TruncateTo.
 //
 // The change takes effect on disk when the new segment is created. A crash before that leaves a
 // prefix of the old log, or an empty log at offset 0.
-func RestartAfter(l *Log, epoch int32, a Archived) error {
+func RestartAfterArchive(l *Log, epoch int32, a ArchivedState) error {
 	ps, _, ok := producer.DecodeSnapshot(a.Producers, l.config.Load().MaxProducers)
 	if !ok || a.Start < 0 || a.Start > a.End {
 		return fmt.Errorf("the object store's metadata for offsets %d to %d is invalid: its producer snapshot "+
 			"cannot be decoded, or the offset range is invalid", a.Start, a.End)
 	}
-	ps.Date(0, l.o.Wall().UnixMilli())
+	ps.FillWriteTimes(0, l.o.Wall().UnixMilli())
 	ps.BackfillLeaderEpoch(func() int32 { return files.EpochAt(a.Epochs, a.End-1) })
 	return l.restartAt(epoch, a.End, func(int64) error {
-		if err := l.truncator.restartAfterLocked(a, ps); err != nil {
+		if err := l.truncator.restartAfterArchiveLocked(a, ps); err != nil {
 			return err
 		}
 		return l.removals.afterTruncation()
 	})
 }
 
-func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
+func (t *truncator) restartAfterArchiveLocked(a ArchivedState, ps *producer.State) error {
 	if err := t.removeAllLocked(a.End); err != nil {
 		return err
 	}
@@ -141,7 +143,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 	for _, step := range []func() error{
 		dir.dropAllSnapshots,
 		func() error { return vfs.WriteAtomic(dir.fs, dir.snapshotPath(a.End), a.Producers) },
-		func() error { return files.WriteSealedEpochs(dir.fs, dir.archivedEpochsPath(), history.starts) },
+		func() error { return files.WriteArchivedEpochs(dir.fs, dir.archivedEpochsPath(), history.starts) },
 		func() error { return t.gaps.deleted.set(dir.fs, dir.path, a.Start) },
 		func() error { return t.gaps.archived.raise(dir.fs, dir.path, a.End) },
 	} {
@@ -169,11 +171,11 @@ func (d *partitionDir) archivedEpochsPath() string {
 func (s *state) saveArchivedEpochs(base int64) error {
 	path, start := s.dir().archivedEpochsPath(), s.start.Load()
 	want := s.epochs.Load().truncateEnd(base).truncateStart(start).starts
-	stored, err := files.ReadSealedEpochs(s.fs(), path)
+	stored, err := files.ReadArchivedEpochs(s.fs(), path)
 	if err == nil && slices.Equal((&epochList{starts: stored}).truncateStart(start).starts, want) {
 		return nil
 	}
-	return files.WriteSealedEpochs(s.fs(), path, want)
+	return files.WriteArchivedEpochs(s.fs(), path, want)
 }
 
 // archivedEpochs returns the leader epochs of the offsets below the first segment. If
@@ -181,7 +183,7 @@ func (s *state) saveArchivedEpochs(base int64) error {
 // content of the ordinary epoch file.
 func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error) {
 	path := r.dir.archivedEpochsPath()
-	starts, err := files.ReadSealedEpochs(r.dir.fs, path)
+	starts, err := files.ReadArchivedEpochs(r.dir.fs, path)
 	if files.IsCorrupt(err) || errors.Is(err, fs.ErrNotExist) {
 		r.o.Logger.Warn("cannot read the leader epochs of tiered records; using the leader epoch checkpoint instead",
 			"file", path, "err", err)

@@ -20,15 +20,15 @@ import (
 )
 
 // archivedTo is an archive of a log up to end, of which nothing is to stay on the disk.
-func archivedTo(l *Log, end int64) Archive {
-	return Archive{
+func archivedTo(l *Log, end int64) ArchiveConfig {
+	return ArchiveConfig{
 		Exists: true, End: end, LastEpoch: l.EpochAt(end - 1), Tiered: true, LocalBytes: -1,
 		Owned: func() bool { return true },
 	}
 }
 
 // retainWith applies retention a day after all records were written.
-func retainWith(l *Log, a Archive) error {
+func retainWith(l *Log, a ArchiveConfig) error {
 	c := l.Config()
 	c.Archive = a
 	l.SetConfig(c)
@@ -50,27 +50,27 @@ func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
 // the store is its cluster's.
 func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(*Archive, *Config)
+		change func(*ArchiveConfig, *Config)
 		local  int64
 	}{
-		"up to the pointer":       {func(*Archive, *Config) {}, 12},
-		"a pointer in a segment":  {func(a *Archive, _ *Config) { a.End = 11 }, 10},
-		"the idle active segment": {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 20, 4 }, 20},
-		"young records":           {func(a *Archive, _ *Config) { a.LocalAge = 24 * time.Hour }, 0},
-		"by size":                 {func(a *Archive, _ *Config) { a.LocalAge, a.LocalBytes = -1, 21_000 }, 6},
-		"during a restore":        {func(_ *Archive, c *Config) { c.Hold = true }, 0},
-		"no pointer":              {func(a *Archive, _ *Config) { a.Exists = false }, 0},
-		"another epoch there":     {func(a *Archive, _ *Config) { a.LastEpoch = 3 }, 0},
-		"a shorter log":           {func(a *Archive, _ *Config) { a.End, a.LastEpoch = 22, 4 }, 0},
-		"a foreign store":         {func(a *Archive, _ *Config) { a.Owned = func() bool { return false } }, 0},
-		"no owner check":          {func(a *Archive, _ *Config) { a.Owned = nil }, 0},
+		"up to the pointer":       {func(*ArchiveConfig, *Config) {}, 12},
+		"a pointer in a segment":  {func(a *ArchiveConfig, _ *Config) { a.End = 11 }, 10},
+		"the idle active segment": {func(a *ArchiveConfig, _ *Config) { a.End, a.LastEpoch = 20, 4 }, 20},
+		"young records":           {func(a *ArchiveConfig, _ *Config) { a.LocalAge = 24 * time.Hour }, 0},
+		"by size":                 {func(a *ArchiveConfig, _ *Config) { a.LocalAge, a.LocalBytes = -1, 21_000 }, 6},
+		"during a restore":        {func(_ *ArchiveConfig, c *Config) { c.SuspendCleanup = true }, 0},
+		"no pointer":              {func(a *ArchiveConfig, _ *Config) { a.Exists = false }, 0},
+		"another epoch there":     {func(a *ArchiveConfig, _ *Config) { a.LastEpoch = 3 }, 0},
+		"a shorter log":           {func(a *ArchiveConfig, _ *Config) { a.End, a.LastEpoch = 22, 4 }, 0},
+		"a foreign store":         {func(a *ArchiveConfig, _ *Config) { a.Owned = func() bool { return false } }, 0},
+		"no owner check":          {func(a *ArchiveConfig, _ *Config) { a.Owned = nil }, 0},
 	} {
 		l := tenSegments(t, fixture.NewDisk(1))
 		a, config := archivedTo(l, 12), l.Config()
 		config.RetentionAge, config.RetentionBytes = 1, 1 // they are the uploader's business
 		c.change(&a, &config)
 		l.SetConfig(config)
-		if err := retainWith(l, a); err != nil || l.Start() != 0 || l.LocalStart() != c.local || l.Blockage() != nil {
+		if err := retainWith(l, a); err != nil || l.Start() != 0 || l.LocalStart() != c.local || l.CleanupBlocker() != nil {
 			t.Errorf("%s: starts %d and %d, want 0 and %d: %v", name, l.Start(), l.LocalStart(), c.local, err)
 		}
 		_, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1})
@@ -81,9 +81,9 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 }
 
 func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
-	var space Space
+	var space DiskSpace
 	asked := 0
-	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.OnTrimmed = &space, func(*Log) { asked++ } })
+	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.OnRetentionDue = &space, func(*Log) { asked++ } })
 	for i, end := range []int64{4, 8} {
 		if err := retainWith(l, archivedTo(l, end)); err != nil || asked != i || l.LocalStart() != end {
 			t.Errorf("asked %d times, and the local start is %d: %v", asked, l.LocalStart(), err)
@@ -101,10 +101,10 @@ func TestOnlyADroppedArchiveRaisesTheStart(t *testing.T) {
 	c := l.Config()
 	c.RetentionBytes = 7000
 	l.SetConfig(c)
-	if err := retainWith(l, Archive{}); err != nil || l.Start() != 0 || l.LocalStart() != 12 {
+	if err := retainWith(l, ArchiveConfig{}); err != nil || l.Start() != 0 || l.LocalStart() != 12 {
 		t.Fatalf("settings from before the tiering leave %d and %d: %v", l.Start(), l.LocalStart(), err)
 	}
-	if err := retainWith(l, Archive{Dropped: true}); err != nil || l.Start() != 14 || l.LocalStart() != 14 {
+	if err := retainWith(l, ArchiveConfig{Dropped: true}); err != nil || l.Start() != 14 || l.LocalStart() != 14 {
 		t.Fatalf("without tiering the log starts at %d and %d: %v", l.Start(), l.LocalStart(), err)
 	}
 }
@@ -118,12 +118,12 @@ func TestArchivedOffsetsOutliveTheCheckpoints(t *testing.T) {
 			if err := errors.Join(l.AdvanceStart(3), retainWith(l, archivedTo(l, end)), l.Sync()); err != nil {
 				t.Fatal(err)
 			}
-			disk.PowerCut()
+			disk.PowerLoss()
 			if lost != "" {
-				logtest.Flip(t, disk, lost, 6, 0)
+				logtest.FlipBit(t, disk, lost, 6, 0)
 			}
-			l = openTest(t, disk, func(o *Options) { o.Tracked = true })
-			got := fmt.Sprint(l.Start(), l.LocalStart(), l.HighWatermark(), l.EpochAt(3), l.EndOf(1).End, l.LastEpoch())
+			l = openTest(t, disk, func(o *Options) { o.GapsTracked = true })
+			got := fmt.Sprint(l.Start(), l.LocalStart(), l.HighWatermark(), l.EpochAt(3), l.EndOffsetForEpoch(1).End, l.LastEpoch())
 			if want := fmt.Sprint(3, end, end, 0, 8, 4); got != want {
 				t.Errorf("without %q: %v, want %v", lost, got, want)
 			}
@@ -137,10 +137,10 @@ func TestIdleLogKnowsItsLocalStartAndEpochs(t *testing.T) {
 	if err := retainWith(l, archivedTo(l, 12)); err != nil {
 		t.Fatal(err)
 	}
-	l = openTest(t, disk, cleanly(mustClose(t, l)))
-	if l.Start() != 0 || l.LocalStart() != 12 || EpochAtRest(l, 11) != 2 || l.segments.loaded() {
+	l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
+	if l.Start() != 0 || l.LocalStart() != 12 || CheckpointedEpochAt(l, 11) != 2 || l.segments.loaded() {
 		t.Errorf("starts %d and %d, epoch %d, loaded: %v",
-			l.Start(), l.LocalStart(), EpochAtRest(l, 11), l.segments.loaded())
+			l.Start(), l.LocalStart(), CheckpointedEpochAt(l, 11), l.segments.loaded())
 	}
 }
 
@@ -150,7 +150,7 @@ func TestLostProducersOfArchivedRecordsAreDamage(t *testing.T) {
 	if err := errors.Join(retainWith(l, archivedTo(l, 12)), l.Close()); err != nil {
 		t.Fatal(err)
 	}
-	logtest.Flip(t, disk, files.SegmentName(12)+files.SuffixSnapshot, 3, 0)
+	logtest.FlipBit(t, disk, files.SegmentName(12)+files.SuffixSnapshot, 3, 0)
 	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
 		t.Fatalf("open: %v", err)
 	}
@@ -170,14 +170,14 @@ func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	}
 	mustAppend(t, l, fixture.Spec{})
 	mustAppend(t, l, fixture.Spec{})
-	m := NewMove(l, disk, moved)
+	m := StartMove(l, disk, moved)
 	err := m.Complete(t.Context(), Options{FS: disk, Dir: moved}, func() error { return disk.SyncDir("/logs") })
 	m.Close()
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk.PowerCut()
-	l = openTest(t, disk, func(o *Options) { o.Dir, o.Tracked = moved, true })
+	disk.PowerLoss()
+	l = openTest(t, disk, func(o *Options) { o.Dir, o.GapsTracked = moved, true })
 	if err := l.TruncateTo(0, 3); err != nil || l.Start() != 0 || l.LocalStart() != 2 || l.StableOffset() != 1 {
 		t.Fatalf("starts %d and %d, stable offset %d: %v", l.Start(), l.LocalStart(), l.StableOffset(), err)
 	}
@@ -191,12 +191,12 @@ func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for _, value := range []string{"a", "b", "", "c"} {
 		putAll(t, l, fixture.KV{Key: "k", Value: value})
-		if err := settleLog(l); err != nil {
+		if err := makeCleanable(l); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c := l.Config()
-	c.Archive = Archive{Exists: true, End: 2}
+	c.Archive = ArchiveConfig{Exists: true, End: 2}
 	l.SetConfig(c)
 	resume, ok := l.Compactor().Pause()
 	if stats := cleanLogAt(t, l, fixture.T0); !ok || stats.To != 0 {
@@ -212,13 +212,13 @@ func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
 		},
 	})
 	got := fmt.Sprint(logtest.MustConsume(t, l))
-	if err != nil || got != "[1:k=b 2:k= 3:k=c]" || l.Compactor().Reach() != 2 {
-		t.Errorf("%s, reach %d: %v", got, l.Compactor().Reach(), err)
+	if err != nil || got != "[1:k=b 2:k= 3:k=c]" || l.Compactor().CompactedUpTo() != 2 {
+		t.Errorf("%s, reach %d: %v", got, l.Compactor().CompactedUpTo(), err)
 	}
 }
 
 // archivedState is what a catalog says of a log that has these batches.
-func archivedState(start int64, batches []batch.Batch) Archived {
+func archivedState(start int64, batches []batch.Batch) ArchivedState {
 	epochs, ps := &epochList{last: -1}, producer.NewState(100)
 	for _, b := range batches {
 		epochs = epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset())
@@ -229,7 +229,7 @@ func archivedState(start int64, batches []batch.Batch) Archived {
 		}
 	}
 	end := batches[len(batches)-1].NextOffset()
-	return Archived{Start: start, End: end, Epochs: epochs.starts, Producers: producer.EncodeSnapshot(ps)}
+	return ArchivedState{Start: start, End: end, Epochs: epochs.starts, Producers: producer.EncodeSnapshot(ps)}
 }
 
 // Offload archives the log up to some committed offset, and applies local retention.
@@ -245,12 +245,12 @@ func (x *logMachine) Offload(t *rapid.T) {
 	}
 }
 
-// Skip restarts the log after an archive that is ahead of it.
-func (x *logMachine) Skip(t *rapid.T) {
+// RestartAfterArchive restarts the log after an archive that is ahead of it.
+func (x *logMachine) RestartAfterArchive(t *rapid.T) {
 	x.m.epoch += rapid.Int32Range(0, 1).Draw(t, "epochs")
 	x.m.batches = append(x.m.batches, fixture.Spec{N: 3, At: x.m.end, Leader: x.m.epoch}.Build())
 	a := archivedState(x.m.start, x.m.batches)
-	if err := RestartAfter(x.log, fixture.AnyEpoch, a); err != nil {
+	if err := RestartAfterArchive(x.log, fixture.AnyEpoch, a); err != nil {
 		t.Fatalf("restart: %v", err)
 	}
 	x.m.end, x.m.hw, x.m.local = a.End, a.End, a.End
@@ -258,11 +258,11 @@ func (x *logMachine) Skip(t *rapid.T) {
 
 func TestTieredLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: func(o *Options) { o.Tracked = true }}
+		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: func(o *Options) { o.GapsTracked = true }}
 		x.open(t)
 		t.Repeat(map[string]func(*rapid.T){
-			"append": x.Append, "copy": x.CopyBatches, "truncate": x.Truncate, "watermark": x.Watermark,
-			"deleteRecords": x.DeleteRecords, "offload": x.Offload, "skip": x.Skip, "restart": x.Restart,
+			"append": x.Append, "copy": x.AppendAsFollower, "truncate": x.Truncate, "watermark": x.Watermark,
+			"deleteRecords": x.DeleteRecords, "offload": x.Offload, "skip": x.RestartAfterArchive, "restart": x.Restart,
 			"kill": x.Kill, "truncateAll": x.TruncateAll, "": x.Check,
 		})
 	})
@@ -286,19 +286,19 @@ func atEveryOperation(t *testing.T, prepare, step func(*history, *Log) error, ch
 		for n, done := 1, false; !done; n++ {
 			mem := fixture.NewDisk(uint64(n))
 			faulty, h := vfs.NewFaulty(mem), &history{seqs: map[int64]int32{}}
-			l := openTest(t, faulty, h.on)
+			l := openTest(t, faulty, h.applyOptions)
 			if err := prepare(h, l); err != nil {
 				t.Fatal(err)
 			}
-			faulty.CrashAt(n, vfs.Changes()...)
+			faulty.CrashAt(n, vfs.MutatingKinds()...)
 			if done = step(h, l) == nil && !faulty.Crashed(); !done && !faulty.Crashed() {
 				t.Fatalf("operation %d: the step fails by itself", n)
 			}
 			mem.KillProcess()
 			if power {
-				mem.PowerCut()
+				mem.PowerLoss()
 			}
-			l, err := tryOpen(mem, h.on, func(o *Options) { o.SameBoot = !power })
+			l, err := tryOpen(mem, h.applyOptions, func(o *Options) { o.SameBoot = !power })
 			if err == nil {
 				err = check(h, l, done)
 			}
@@ -339,10 +339,10 @@ func TestCrashAtEveryOperationOfARestartAfterTheArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := archivedState(0, ahead.batches)
-	if leader.txns.Load().FirstUndecided() < 0 {
+	if leader.txns.Load().FirstUnstableOffset() < 0 {
 		t.Fatal("no transaction is open at the archive's end")
 	}
-	step := func(_ *history, l *Log) error { return RestartAfter(l, fixture.AnyEpoch, a) }
+	step := func(_ *history, l *Log) error { return RestartAfterArchive(l, fixture.AnyEpoch, a) }
 	atEveryOperation(t, offloadedOnce, step, func(h *history, l *Log, done bool) error {
 		if done || l.End() == a.End {
 			if l.LocalStart() != a.End || l.LastEpoch() != leader.LastEpoch() || l.StableOffset() >= a.End {

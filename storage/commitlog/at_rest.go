@@ -9,16 +9,16 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// EndAtRest returns the end offset of a log that is not open, and the leader epoch of its last
+// ReadEndOffline returns the end offset of a log that is not open, and the leader epoch of its last
 // batch. It is {-1, 0} for a log without records. It changes nothing, so a torn tail is an error:
 // only recovery can tell it from damage that hides later records.
-func EndAtRest(fsys vfs.FS, dir string) (EpochEnd, error) {
+func ReadEndOffline(fsys vfs.FS, dir string) (EpochEnd, error) {
 	last := EpochEnd{Epoch: -1}
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return last, err
 	}
-	y, err := readLayout(entries)
+	y, err := parseDirListing(entries)
 	for _, base := range slices.Backward(y.Bases) {
 		if err != nil || last.End > 0 {
 			break
@@ -28,8 +28,8 @@ func EndAtRest(fsys vfs.FS, dir string) (EpochEnd, error) {
 	return last, err
 }
 
-// AgreedStartAtRest is Front.Agreed for a log that is not open.
-func AgreedStartAtRest(fsys vfs.FS, dir string) (int64, error) {
+// ReadAgreedStartOffline is LogStartState.AgreedStart for a log that is not open.
+func ReadAgreedStartOffline(fsys vfs.FS, dir string) (int64, error) {
 	entries, err := fsys.ReadDir(dir)
 	agreed := &newGapMarks().agreed
 	agreed.read(entries)

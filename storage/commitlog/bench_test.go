@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// sized is a batch of about that many bytes in records of 100 bytes.
-func sized(bytes int) batch.Batch {
+// batchOfSize is a batch of about that many bytes in records of 100 bytes.
+func batchOfSize(bytes int) batch.Batch {
 	return fixture.Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
 }
 
@@ -19,7 +19,7 @@ func BenchmarkAppend(b *testing.B) {
 		for _, idempotent := range []bool{false, true} {
 			b.Run(fmt.Sprintf("bytes=%d/idempotent=%v", size, idempotent), func(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 256 << 20 }))
-				p := sized(size)
+				p := batchOfSize(size)
 				if idempotent {
 					p = fixture.Spec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
 				}
@@ -54,7 +54,7 @@ func setSequence(p batch.Batch, i int) {
 // BenchmarkRead follows the log's end, walks it from the start in pieces that cut batches, and reads at random.
 func BenchmarkRead(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 64 << 20 }))
-	p := sized(16 << 10)
+	p := batchOfSize(16 << 10)
 	for l.Size() < 128<<20 {
 		if _, err := l.Append(p, inEpoch(0)); err != nil {
 			b.Fatal(err)
@@ -125,12 +125,12 @@ func BenchmarkClean(b *testing.B) {
 	const records = 600_000
 	for _, codec := range []batch.Codec{batch.None, batch.LZ4, batch.Zstd} {
 		for _, keys := range []int{records / 15, records} {
-			b.Run(fmt.Sprintf("%s/%d", codec, keys), func(b *testing.B) { benchmarkClean(b, codec, records, keys) })
+			b.Run(fmt.Sprintf("%s/%d", codec, keys), func(b *testing.B) { benchmarkCompaction(b, codec, records, keys) })
 		}
 	}
 }
 
-func benchmarkClean(b *testing.B, codec batch.Codec, records, keys int) {
+func benchmarkCompaction(b *testing.B, codec batch.Codec, records, keys int) {
 	for b.Loop() {
 		b.StopTimer()
 		l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); compacting(c); c.SegmentBytes = 16 << 20 }))
@@ -144,7 +144,7 @@ func benchmarkClean(b *testing.B, codec batch.Codec, records, keys int) {
 				b.Fatal(err)
 			}
 		}
-		if err := settleLog(l); err != nil {
+		if err := makeCleanable(l); err != nil {
 			b.Fatal(err)
 		}
 		size := l.Size()

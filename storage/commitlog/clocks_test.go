@@ -11,7 +11,7 @@ func TestTombstoneGetsItsWholeTimeWhateverTheClocksDo(t *testing.T) {
 	var ran time.Duration
 	l := openTest(t, fixture.NewDisk(1), with(compacting), func(o *Options) {
 		o.Wall = func() time.Time { return fixture.T0 }
-		o.Cutoff = func(term time.Duration) time.Time { return fixture.T0.Add(ran - term) }
+		o.ExpiryCutoff = func(term time.Duration) time.Time { return fixture.T0.Add(ran - term) }
 	})
 	putAll(t, l, kv("k", "v"), kv("k", ""))
 	cleanLogAt(t, l, time.Unix(0, 0)) // the time of expiry stands far behind

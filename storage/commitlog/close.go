@@ -24,12 +24,12 @@ func (l *Log) Close() error {
 		return err
 	}
 	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
-	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.writer.saveWriteTimeLocked()
 	// Apache Kafka, which may open the log next, forgets no producers by itself, so those of a copy
 	// that has ended stay out of the snapshot.
-	if c := l.config.Load(); c.KeepProducersBelow == 0 && !c.Hold {
-		l.writer.forgetCopiedLocked(l.writer.epochFence.Load() - 1)
+	if c := l.config.Load(); c.KeepProducersBelow == 0 && !c.SuspendCleanup {
+		l.writer.dropIngestedProducersLocked(l.writer.epochFence.Load() - 1)
 	}
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
@@ -82,16 +82,16 @@ func (sy *syncer) closeFiles() error {
 // Abandon closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
-	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.releaseFiles()
 }
 
 func (l *Log) releaseFiles() {
-	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	if l.segments.loaded() {
 		for _, s := range l.segments.all() {
 			s.retire()
 		}
 	}
-	l.reader.hints.forget()
+	l.reader.hints.reset()
 }

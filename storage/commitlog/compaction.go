@@ -28,16 +28,16 @@ type Compactor struct {
 	trash  *Trash
 	log    *Log
 
-	mu       sync.Mutex            // held during a compaction pass or a move
-	failure  atomic.Pointer[error] // why the last pass failed
-	pauses   atomic.Int32          // number of Pause calls that are not resumed yet
-	released atomic.Int64          // see Release
+	mu           sync.Mutex            // held during a compaction pass or a move
+	failure      atomic.Pointer[error] // why the last pass failed
+	pauses       atomic.Int32          // number of Pause calls that are not resumed yet
+	allowedBelow atomic.Int64          // see Release
 }
 
 // Compactor returns the log's compactor.
 func (l *Log) Compactor() *Compactor { return &l.compactor }
 
-// SetFailure records why compaction fails, for Log.Blockage to report. nil clears it.
+// SetFailure records why compaction fails, for Log.CleanupBlocker to report. nil clears it.
 func (cp *Compactor) SetFailure(err error) {
 	if err == nil {
 		cp.failure.Store(nil)
@@ -57,18 +57,18 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	return func() { cp.pauses.Add(-1) }, true
 }
 
-// Release lets a log with Config.Copied compact the records below an offset. That holds until the
+// AllowBelow lets a log with Config.Ingesting compact the records below an offset. That holds until the
 // log is closed, or truncated below the offset.
-func (cp *Compactor) Release(below int64) { cp.released.Store(min(below, cp.end.Load())) }
+func (cp *Compactor) AllowBelow(below int64) { cp.allowedBelow.Store(min(below, cp.end.Load())) }
 
-// Released returns the offset of Release, or 0.
-func (cp *Compactor) Released() int64 { return cp.released.Load() }
+// AllowedBelow returns the offset of Release, or 0.
+func (cp *Compactor) AllowedBelow() int64 { return cp.allowedBelow.Load() }
 
-// Reach returns how far compaction has reached, including a pass that still runs or was interrupted.
+// CompactedUpTo returns how far compaction has reached, including a pass that still runs or was interrupted.
 // Below that offset the log may lack tombstones, and records that later records have replaced. The
 // log must be loaded.
-func (cp *Compactor) Reach() int64 {
-	return min(cp.end.Load(), max(cp.gaps.reach.get(), cp.cleaned.Load(), cp.removals.below.Load()))
+func (cp *Compactor) CompactedUpTo() int64 {
+	return min(cp.end.Load(), max(cp.gaps.compactionReach.get(), cp.cleaned.Load(), cp.removals.below.Load()))
 }
 
 // CompactStats says what one compaction of a log did.
@@ -77,7 +77,7 @@ type CompactStats struct {
 	Read, Written int64 // bytes, including the scan for keys
 	Before, After int64 // size of the compacted segments before and after the pass
 	Keys          int   // distinct keys in [From, To)
-	Full          bool  // the key map filled up before the end of the log
+	KeyMapFull    bool  // the key map filled up before the end of the log
 }
 
 // CompactOptions are the clock and the limits of one compaction.
@@ -95,20 +95,20 @@ type CompactOptions struct {
 // first rolls an active segment that holds such old records (KIP-354), or that a hurried disk needs
 // compacted.
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
-	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
+	if cp.corruption.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
 	}
 	if err := cp.log.Load(); err != nil {
 		return 0, 0, err
 	}
 	if cp.config.Load().MaxCompactionLag != math.MaxInt64 {
-		if err := cp.writer.rollAged(cp.wallAt(now)); err != nil {
+		if err := cp.writer.rollIfTooOld(cp.wallClockAtLeast(now)); err != nil {
 			return 0, 0, err
 		}
 	}
 	c, err := cp.rollEarly(now)
 	if err != nil || c.dirtyBytes == 0 {
-		return 0, 0, asErrReplaced(err)
+		return 0, 0, asErrSegmentReplaced(err)
 	}
 	switch ratio := c.ratio(); {
 	case c.forced:
@@ -124,7 +124,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 // aborted records and expired tombstones and markers. Offsets do not change. After an error, completed segments stay
 // compacted and the others are unchanged.
 //
-// Errors: *files.CorruptError, *files.FullError, ErrReplaced, I/O errors and the error of ctx.
+// Errors: *files.CorruptError, *files.FullError, ErrSegmentReplaced, I/O errors and the error of ctx.
 func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, error) {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
@@ -144,8 +144,8 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 		return CompactStats{}, err
 	}
 	p, term := &compactionPass{cp: cp, ctx: ctx, o: o, c: c}, cp.config.Load().DeleteRetention
-	p.horizon = cp.wallAt(o.Now).Add(term).UnixMilli()
-	p.passed = cp.withoutPauses(o.Now, term).UnixMilli()
+	p.horizon = cp.wallClockAtLeast(o.Now).Add(term).UnixMilli()
+	p.expiredUpTo = cp.excludeDowntime(o.Now, term).UnixMilli()
 	p.stats.From = c.dirty
 	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
 		return p.stats, err
@@ -164,16 +164,16 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 			return p.stats, err
 		}
 	}
-	if p.noRoom != nil {
-		return p.stats, p.noRoom
+	if p.noSpace != nil {
+		return p.stats, p.noSpace
 	}
 	cp.cleaned.Store(p.upper)
 	p.stats.To, p.stats.Keys = p.upper, keys
 	return p.stats, nil
 }
 
-// ErrReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
-var ErrReplaced = errors.New("operation interrupted: the log was truncated or deleted concurrently")
+// ErrSegmentReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
+var ErrSegmentReplaced = errors.New("operation interrupted: the log was truncated or deleted concurrently")
 
 // cleanableRange is the range of a log that may be compacted.
 type cleanableRange struct {
@@ -200,13 +200,13 @@ func (c *cleanableRange) ratio() float64 {
 func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 	c := cleanableRange{segs: cp.segments.all()}
 	limit := min(cp.stableOffset(), cp.durable.Load())
-	if config := cp.config.Load(); config.Hold || cp.pauses.Load() > 0 {
+	if config := cp.config.Load(); config.SuspendCleanup || cp.pauses.Load() > 0 {
 		limit = -1
 	} else if config.Archive.Exists {
 		limit = min(limit, config.Archive.End)
 	}
-	if cp.config.Load().Copied {
-		limit = min(limit, cp.Released())
+	if cp.config.Load().Ingesting {
+		limit = min(limit, cp.AllowedBelow())
 	}
 	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {

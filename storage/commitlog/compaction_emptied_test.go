@@ -53,7 +53,7 @@ func emptyMarkers(t *testing.T, disk vfs.FS, commit bool) *Log {
 	return l
 }
 
-func demandAllCommitted(t *testing.T, what string, l *Log) {
+func wantAllCommitted(t *testing.T, what string, l *Log) {
 	t.Helper()
 	l.SetHighWatermark(l.End())
 	got := fmt.Sprint(logtest.MustConsume(t, l), l.Aborted(0, l.End()), l.stableOffset())
@@ -71,11 +71,11 @@ func TestEmptiedMarkersEndNothingInFollowersAndRecovery(t *testing.T) {
 		}
 		for disk, l := range map[vfs.FS]*Log{leaderDisk: leader, followerDisk: follower} {
 			name := fmt.Sprintf("commit %v, leader %v", commit, l == leader)
-			demandAllCommitted(t, name, l)
+			wantAllCommitted(t, name, l)
 			l.Abandon()
 			deleteFiles(t, disk, files.SuffixSnapshot)
 			l = openTest(t, disk, with(compacting))
-			demandAllCommitted(t, name+", recovered", l)
+			wantAllCommitted(t, name+", recovered", l)
 			mustClose(t, l)
 			if _, problems, err := DeepVerify(disk, fixture.Dir); len(problems) > 0 || err != nil {
 				t.Errorf("%s: %v, %v", name, problems, err)
@@ -95,5 +95,5 @@ func TestAnIndexEntryForAnEmptiedMarkerIsDropped(t *testing.T) {
 	if _, problems, err := DeepVerify(disk, fixture.Dir); len(problems) != 1 || err != nil {
 		t.Errorf("the verification finds %v, %v", problems, err)
 	}
-	demandAllCommitted(t, "after a start", openTest(t, disk, with(compacting), cleanly(ends), point(10)))
+	wantAllCommitted(t, "after a start", openTest(t, disk, with(compacting), afterCleanShutdown(ends), recoveryPointAt(10)))
 }

@@ -25,7 +25,7 @@ func putAll(t testing.TB, l *Log, records ...fixture.KV) {
 	}
 }
 
-func putBatch(t testing.TB, l *Log, k fixture.KVBatch) Appended {
+func putBatch(t testing.TB, l *Log, k fixture.KVBatch) AppendResult {
 	t.Helper()
 	a, err := l.Append(k.Build(), inEpoch(0))
 	if err != nil {
@@ -41,8 +41,8 @@ func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	}
 }
 
-// settleLog makes all that was written cleanable: closed, replicated, on disk.
-func settleLog(l *Log) error {
+// makeCleanable makes all that was written cleanable: closed, replicated, on disk.
+func makeCleanable(l *Log) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func settleLog(l *Log) error {
 
 func cleanLogAt(t testing.TB, l *Log, now time.Time) CompactStats {
 	t.Helper()
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	stats, err := l.compactor.Run(context.Background(), CompactOptions{Now: now, MaxBytes: 1 << 20})

@@ -47,7 +47,7 @@ func TestCleanLeavesExactlyTheLastRecords(t *testing.T) {
 
 func cleanToEnd(t *testing.T, l *Log, maxBytes int64) {
 	t.Helper()
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	for l.cleaned.Load() < l.End() {

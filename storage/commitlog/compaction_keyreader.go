@@ -16,7 +16,7 @@ type keyReader struct{ ahead [64]recordKey }
 // read visits the records of b with their indexes, until visit fails. keys is the map in which the
 // caller will look them up. If it is nil, the records have no hashes.
 func (k *keyReader) read(b batch.Batch, keys *keyMap, visit func(int, *recordKey) error) error {
-	r := batch.NewReader(maxUnpacked)
+	r := batch.NewReader(maxDecompressedBytes)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {
 		return err

@@ -96,7 +96,7 @@ func (m *kvModel) commit(rs []logtest.Record) {
 func (m *kvModel) step(l *Log, r *rand.Rand) error {
 	switch r.IntN(12) {
 	case 0:
-		return settleLog(l)
+		return makeCleanable(l)
 	case 1:
 		for pid, rs := range m.pending {
 			if len(rs) == 0 || r.IntN(2) == 0 {
@@ -154,7 +154,7 @@ func (m *kvModel) endAll(l *Log) error {
 			}
 		}
 	}
-	return settleLog(l)
+	return makeCleanable(l)
 }
 
 // checkLog reads the log and holds it against the model; everything must be decided and replicated.
@@ -169,7 +169,7 @@ func (m *kvModel) checkLog(l *Log, tombstonesStay bool) error {
 // checkProducers: the last batch of each is known as a duplicate, and the next one is taken.
 func (m *kvModel) checkProducers(l *Log) error {
 	for pid, w := range m.windows {
-		recent := l.writer.mu.producers.Recent(pid)
+		recent := l.writer.mu.producers.RecentBatches(pid)
 		if len(recent) == 0 {
 			return fmt.Errorf("producer %d is forgotten", pid)
 		}
@@ -202,7 +202,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 		m := newKVModel()
 		for range rapid.IntRange(1, 5).Draw(t, "lives") {
 			for range rapid.IntRange(1, 4).Draw(t, "rounds") {
-				stop := readBeside(m, l, tombstonesStay)
+				stop := readConcurrently(m, l, tombstonesStay)
 				cleaned := make(chan error, 1)
 				go func() { // beside the appends below
 					_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 64 * keySlotBytes})
@@ -236,18 +236,18 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 				removeAll(disk, files.SuffixSnapshot)
 			}
 			end := l.End()
-			if l, err = tryOpen(disk, with(config), point(end), func(o *Options) { o.HighWatermark = end }); err != nil {
+			if l, err = tryOpen(disk, with(config), recoveryPointAt(end), func(o *Options) { o.HighWatermark = end }); err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(m.checkLog(l, tombstonesStay), m.checkProducers(l), verified(disk)); err != nil {
+			if err := errors.Join(m.checkLog(l, tombstonesStay), m.checkProducers(l), verifyOffline(disk)); err != nil {
 				t.Fatalf("after a restart: %v", err)
 			}
 		}
 	})
 }
 
-// readBeside reads the log over and over in another goroutine; the result stops it and says what was wrong.
-func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
+// readConcurrently reads the log over and over in another goroutine; the result stops it and says what was wrong.
+func readConcurrently(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 	var ended atomic.Bool
 	done := make(chan error, 1)
 	go func() {
@@ -260,7 +260,7 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 			}
 			m.mu.Unlock()
 			got, err := logtest.Consume(l, l.Start())
-			for err == nil && !ended.Load() && m.behind(got) {
+			for err == nil && !ended.Load() && m.isBehind(got) {
 				time.Sleep(10 * time.Microsecond) // the writer has not told the model yet
 			}
 			if err == nil {
@@ -279,8 +279,8 @@ func readBeside(m *kvModel, l *Log, tombstonesStay bool) (stop func() error) {
 	}
 }
 
-// behind tells that the model does not know yet of something that was read.
-func (m *kvModel) behind(got []logtest.Record) bool {
+// isBehind tells that the model does not know yet of something that was read.
+func (m *kvModel) isBehind(got []logtest.Record) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	known := map[int64]bool{}
@@ -299,8 +299,8 @@ func removeAll(disk vfs.FS, suffix string) {
 	}
 }
 
-// verified: kctl storage verify finds nothing wrong.
-func verified(disk vfs.FS) error {
+// verifyOffline: kctl storage verify finds nothing wrong.
+func verifyOffline(disk vfs.FS) error {
 	_, problems, err := DeepVerify(disk, fixture.Dir)
 	for file, reason := range problems {
 		if !strings.HasSuffix(file, files.SuffixSnapshot) { // those are not synced
@@ -346,7 +346,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	disk := fixture.NewDisk(uint64(n))
 	end := func() {
 		if power {
-			disk.PowerCut()
+			disk.PowerLoss()
 		} else {
 			disk.KillProcess()
 		}
@@ -382,10 +382,10 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	mustClose(t, l)
 	at := func(o *Options) {
 		o.RecoveryPoint, o.HighWatermark, o.Cleaned = l.End(), l.End(), l.cleaned.Load()
-		o.Tracked, o.SameBoot = true, !power
+		o.GapsTracked, o.SameBoot = true, !power
 	}
 	faulty := vfs.NewFaulty(disk)
-	faulty.CrashAt(n, vfs.Changes()...)
+	faulty.CrashAt(n, vfs.MutatingKinds()...)
 	l2, err := tryOpen(faulty, with(config), at)
 	if err == nil {
 		err = errors.Join(pass(l2), l2.ApplyRetention(now))
@@ -402,7 +402,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	end()
 	if second > 0 {
 		faulty = vfs.NewFaulty(disk)
-		faulty.CrashAt(second, vfs.Changes()...)
+		faulty.CrashAt(second, vfs.MutatingKinds()...)
 		_, _ = tryOpen(faulty, with(config), at)
 		end()
 	}
@@ -411,7 +411,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 		t.Fatalf("crash at %d: open: %v", n, err)
 	}
 	check := func(l *Log) {
-		if err := errors.Join(m.checkLog(l, false), m.checkProducers(l), verified(disk), leftovers(disk)); err != nil {
+		if err := errors.Join(m.checkLog(l, false), m.checkProducers(l), verifyOffline(disk), checkNoLeftovers(disk)); err != nil {
 			t.Fatalf("crash at %d: %v", n, err)
 		}
 	}
@@ -424,8 +424,8 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	return done
 }
 
-// leftovers: no file of an unfinished change stays behind.
-func leftovers(disk vfs.FS) error {
+// checkNoLeftovers: no file of an unfinished change stays behind.
+func checkNoLeftovers(disk vfs.FS) error {
 	es, err := disk.ReadDir(fixture.Dir)
 	for _, e := range es {
 		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s != suffixRemoved &&

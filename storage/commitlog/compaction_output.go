@@ -28,14 +28,14 @@ type outputWriter struct {
 
 // outputSegment is a segment that compaction is writing, with its index and write buffer.
 type outputSegment struct {
-	segment *segment
-	file    vfs.File // open until the output is in place
-	paced   vfs.File // the same file, for writes that take turns
-	x       *memIndex
-	size    int64 // bytes so far, including those in buf
-	next    int64 // offset after the last batch
-	buf     []byte
-	aborted []files.TxnEntry
+	segment   *segment
+	file      vfs.File // open until the output is in place
+	scheduled vfs.File // the same file, for writes that take turns
+	x         *memIndex
+	size      int64 // bytes so far, including those in buf
+	next      int64 // offset after the last batch
+	buf       []byte
+	aborted   []files.TxnEntry
 }
 
 func newOutputWriter(p *compactionPass, group []*segment) (*outputWriter, error) {
@@ -51,7 +51,7 @@ func (w *outputWriter) begin(base int64) error {
 	if err != nil {
 		return err
 	}
-	o.file, o.paced = f, dir.queue.Upkeep(f)
+	o.file, o.scheduled = f, dir.queue.BackgroundFile(f)
 	w.outs, w.cur = append(w.outs, o), o
 	return nil
 }
@@ -96,7 +96,7 @@ func (w *outputWriter) flush(o *outputSegment) error {
 		return nil
 	}
 	n := len(o.buf)
-	if _, err := o.paced.WriteAt(o.buf, o.size-int64(n)); err != nil {
+	if _, err := o.scheduled.WriteAt(o.buf, o.size-int64(n)); err != nil {
 		return err
 	}
 	o.buf = o.buf[:0]
@@ -153,7 +153,7 @@ func (w *outputWriter) complete(o *outputSegment, written time.Time) error {
 	if written.UnixMilli() > 0 {
 		err = errors.Join(err, fsys.SetModTime(s.path+files.SuffixCleaned, written))
 	}
-	return errors.Join(err, o.paced.Sync())
+	return errors.Join(err, o.scheduled.Sync())
 }
 
 func (w *outputWriter) size() (n int64) {

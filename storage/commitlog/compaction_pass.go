@@ -16,24 +16,24 @@ import (
 
 // compactionPass is the state of one call of Compactor.Run.
 type compactionPass struct {
-	cp      *Compactor
-	ctx     context.Context // the context of that call
-	o       CompactOptions
-	c       cleanableRange
-	keys    *keyMap
-	upper   int64 // the key map holds all keys of the offsets [c.dirty, upper)
-	aborted []files.TxnEntry
-	txns    *txnTracker
-	lastOf  map[int64]producer.LastBatch // each producer's last batch, by producer id
-	markers map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
-	horizon int64                        // ms: delete horizon for tombstones that have none yet
-	passed  int64                        // ms: the delete horizons up to this one have passed
-	epoch   int32                        // leader epoch of the previously read batch
-	stats   CompactStats
-	records keyReader
-	// noRoom says that a group was passed over for lack of space. It may hold records that later
+	cp          *Compactor
+	ctx         context.Context // the context of that call
+	o           CompactOptions
+	c           cleanableRange
+	keys        *keyMap
+	upper       int64 // the key map holds all keys of the offsets [c.dirty, upper)
+	aborted     []files.TxnEntry
+	txns        *txnTracker
+	lastOf      map[int64]producer.LastBatch // each producer's last batch, by producer id
+	markers     map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
+	horizon     int64                        // ms: delete horizon for tombstones that have none yet
+	expiredUpTo int64                        // ms: the delete horizons up to this one have passed
+	epoch       int32                        // leader epoch of the previously read batch
+	stats       CompactStats
+	records     keyReader
+	// noSpace says that a group was passed over for lack of space. It may hold records that later
 	// tombstones delete, so from then on no tombstone is removed or begins to expire.
-	noRoom error
+	noSpace error
 
 	// In the dirty range, a record is the last of its key exactly if its offset is in the key map.
 	// So from there on, latest may take the place of keys, which becomes nil. Then no key is hashed
@@ -62,7 +62,7 @@ func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, err
 		}
 		entries, err := r.abortedIn(segs, i)
 		if errors.Is(err, errRetired) {
-			err = ErrReplaced
+			err = ErrSegmentReplaced
 		}
 		if err != nil {
 			return nil, err
@@ -87,7 +87,7 @@ func (p *compactionPass) collectKeys() error {
 			return p.ctx.Err()
 		})
 		if err != nil {
-			return asErrReplaced(err)
+			return asErrSegmentReplaced(err)
 		}
 	}
 	p.keys = newKeyMap(records, p.o.MaxBytes, p.o.LoadFactor)
@@ -105,7 +105,7 @@ func (p *compactionPass) collectKeys() error {
 			return p.addKeys(b)
 		})
 		if errors.Is(err, errMapFull) {
-			p.stats.Full, p.byOffset = true, false
+			p.stats.KeyMapFull, p.byOffset = true, false
 			return nil
 		}
 		if err != nil {
@@ -146,10 +146,10 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 func (p *compactionPass) visitBatches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
-		return asErrReplaced(err)
+		return asErrSegmentReplaced(err)
 	}
 	defer s.file.release()
-	sc := newScan(s.dir.queue.Upkeep(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
+	sc := newScan(s.dir.queue.BackgroundFile(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	for {
 		if err := p.ctx.Err(); err != nil {
@@ -194,11 +194,11 @@ func (p *compactionPass) countBytes(n int64, counter *int64) error {
 	return p.o.Throttle(p.ctx, n)
 }
 
-// asErrReplaced turns errRetired into ErrReplaced, the error that callers outside this package
+// asErrSegmentReplaced turns errRetired into ErrSegmentReplaced, the error that callers outside this package
 // know. Other errors pass unchanged.
-func asErrReplaced(err error) error {
+func asErrSegmentReplaced(err error) error {
 	if errors.Is(err, errRetired) {
-		return ErrReplaced
+		return ErrSegmentReplaced
 	}
 	return err
 }
@@ -212,7 +212,7 @@ func (p *compactionPass) groups() [][]*segment {
 	for n > 1 && segs[n-1].base >= p.upper { // leave out the segments whose keys did not fit into the key map
 		n--
 	}
-	most := min(p.cp.segmentBytes(), p.cp.dir().compactionRoom())
+	most := min(p.cp.segmentBytes(), p.cp.dir().compactionSpace())
 	var out [][]*segment
 	for i := 0; i < n; {
 		size, index := int64(0), 0
@@ -274,10 +274,10 @@ func (s *segment) indexSize() int {
 // compactGroup rewrites a group of segments, if that is worth it and the disk has the room.
 func (p *compactionPass) compactGroup(g []*segment) error {
 	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
-	if p.noRoom != nil {
+	if p.noSpace != nil {
 		p.keepFrom = 0
 	}
-	rewrite, bytes, err := p.tryGroup(g)
+	rewrite, bytes, err := p.dryRunGroup(g)
 	p.stats.Before += totalSize(g)
 	p.stats.After += totalSize(g)
 	if err != nil || !rewrite {
@@ -323,7 +323,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		drop = txnEmpty && ok && h <= p.passed && b.BaseOffset() < p.keepFrom && !p.isProducersLastMarker(b)
+		drop = txnEmpty && ok && h <= p.expiredUpTo && b.BaseOffset() < p.keepFrom && !p.isProducersLastMarker(b)
 	}
 	if drop && b.Control() {
 		entry, p.removedBelow = nil, b.NextOffset()
@@ -340,21 +340,21 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 		return headerOnlyIf(needed, b), entry, nil
 	}
 	_, marked := b.DeleteHorizon()
-	mark := !marked && (tombstones || txnEmpty) && p.noRoom == nil
+	mark := !marked && (tombstones || txnEmpty) && p.noSpace == nil
 	if kept == int(b.RecordCount()) && !mark {
 		return b, entry, nil
 	}
-	k := batch.Kept{Keep: keep.has, Horizon: -1}
+	k := batch.FilterOptions{Keep: keep.has, Horizon: -1}
 	if mark {
 		k.Horizon = p.horizon
 	}
-	out, err := batch.Shrink(b, k)
+	out, err := batch.Filter(b, k)
 	return out, entry, err
 }
 
 // isProducersLastMarker reports whether a marker may be the last one of a known producer and
 // carries the id of the coordinator's decision. Such a marker stays: when the producer state is
-// rebuilt from the log, it tells which transaction is open after it (producer.TxnGuard.Ended).
+// rebuilt from the log, it tells which transaction is open after it (producer.TxnGuard.LastDecision).
 func (p *compactionPass) isProducersLastMarker(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
@@ -405,7 +405,7 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 		}
 	}
 	h, marked := b.DeleteHorizon()
-	expired := marked && h <= p.passed
+	expired := marked && h <= p.expiredUpTo
 	keep = make(recordSet, (max(0, b.RecordCount())+63)/64)
 	err = p.records.read(b, p.keys, func(i int, rec *recordKey) error {
 		if b.Control() {

@@ -19,7 +19,7 @@ func overwrittenLate(t *testing.T, disk vfs.FS) *Log {
 		putAll(t, l, kv(strconv.Itoa(i), "v"))
 	}
 	putAll(t, l, kv("k", "2"))
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -30,20 +30,20 @@ func hasOffsetZero(t *testing.T, l *Log) bool {
 	return first.BaseOffset() == 0 && first.RecordCount() > 0
 }
 
-// A follower copies its log again only if it must truncate below Compacted.
+// A follower copies its log again only if it must truncate below CompactedBelow.
 func TestInterruptedCompactionRemembersItsReach(t *testing.T) {
 	for n, done := 1, false; !done; n++ {
 		disk := fixture.NewDisk(uint64(n))
 		faulty := vfs.NewFaulty(disk)
 		l := overwrittenLate(t, faulty)
 		at := l.Checkpoint()
-		faulty.CrashAt(n, vfs.Changes()...)
+		faulty.CrashAt(n, vfs.MutatingKinds()...)
 		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
 		done = err == nil && !faulty.Crashed()
-		disk.PowerCut()
-		l = openTest(t, disk, with(compacting), tracked, point(at.RecoveryPoint))
-		if gone := !hasOffsetZero(t, l); gone && l.Removals().Compacted() != l.End() || done && !gone {
-			t.Fatalf("cut at step %d: k=1 is gone: %v; compacted to %d of %d", n, gone, l.Removals().Compacted(), l.End())
+		disk.PowerLoss()
+		l = openTest(t, disk, with(compacting), tracked, recoveryPointAt(at.RecoveryPoint))
+		if gone := !hasOffsetZero(t, l); gone && l.TombstoneRemovals().CompactedBelow() != l.End() || done && !gone {
+			t.Fatalf("cut at step %d: k=1 is gone: %v; compacted to %d of %d", n, gone, l.TombstoneRemovals().CompactedBelow(), l.End())
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestTruncationDuringCompactionCostsNoKey(t *testing.T) {
 		return err
 	}
 	_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, Throttle: afterTheKeys})
-	if !errors.Is(err, ErrReplaced) || !hasOffsetZero(t, l) {
+	if !errors.Is(err, ErrSegmentReplaced) || !hasOffsetZero(t, l) {
 		t.Errorf("k=1 is there: %v, after %v", hasOffsetZero(t, l), err)
 	}
 }

@@ -22,7 +22,7 @@ func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
 	if space.Full() && !cp.config.Load().Internal {
 		return newBytes > 0
 	}
-	return space.Hurried() && newBytes >= max(minEarlyBytes, cleanBytes/16)
+	return space.RunningOut() && newBytes >= max(minEarlyBytes, cleanBytes/16)
 }
 
 // rollEarly closes the active segment if an early pass should include it, and returns the cleanable
@@ -35,7 +35,7 @@ func (cp *Compactor) rollEarly(now time.Time) (cleanableRange, error) {
 	}
 	cp.writer.mu.Lock()
 	if err = cp.health.check(); err == nil {
-		err = files.IgnoreDiskFull(cp.writer.rollLocked(cp.end.Load(), cp.wallAt(now)))
+		err = files.IgnoreDiskFull(cp.writer.rollLocked(cp.end.Load(), cp.wallClockAtLeast(now)))
 	}
 	cp.writer.mu.Unlock()
 	if err := errors.Join(err, cp.log.Sync()); err != nil {
@@ -46,12 +46,12 @@ func (cp *Compactor) rollEarly(now time.Time) (cleanableRange, error) {
 
 var errWorthRewriting = errors.New("the segments change, and their output fits")
 
-// tryGroup reads a group of segments, without writing, until it knows whether to rewrite them and
+// dryRunGroup reads a group of segments, without writing, until it knows whether to rewrite them and
 // how many bytes that may take. It passes over a group in which nothing changes, and one whose
 // output does not fit on the disk: the later groups may free the room for it.
-func (p *compactionPass) tryGroup(g []*segment) (rewrite bool, bytes int64, err error) {
-	size, room := totalSize(g), p.cp.dir().compactionRoom()
-	if len(g) > 1 && size <= room && (len(g) > 3 || !p.cp.dir().space.Tight()) { // merging small segments pays too
+func (p *compactionPass) dryRunGroup(g []*segment) (rewrite bool, bytes int64, err error) {
+	size, room := totalSize(g), p.cp.dir().compactionSpace()
+	if len(g) > 1 && size <= room && (len(g) > 3 || !p.cp.dir().space.NearlyFull()) { // merging small segments pays too
 		return true, size, nil
 	}
 	trial, changed := *p, false
@@ -75,8 +75,8 @@ func (p *compactionPass) tryGroup(g []*segment) (rewrite bool, bytes int64, err 
 	if changed && bytes <= max(room, pageSize) {
 		return true, bytes, nil
 	}
-	if changed && p.noRoom == nil {
-		p.noRoom = &files.FullError{Dir: p.cp.path(), Err: fmt.Errorf(
+	if changed && p.noSpace == nil {
+		p.noSpace = &files.FullError{Dir: p.cp.path(), Err: fmt.Errorf(
 			"%s of disk space must be freed to compact the segment at offset %d", humanize.Size(bytes-room), g[0].base)}
 	}
 	p.txns, p.epoch, p.latest = trial.txns, trial.epoch, trial.latest
@@ -96,7 +96,7 @@ func (t *txnTracker) clone() *txnTracker {
 
 // freeReplaced unlinks the segments that the pass has replaced, if the disk needs their space.
 func (p *compactionPass) freeReplaced() {
-	if dir := p.cp.dir(); dir.space.Tight() {
+	if dir := p.cp.dir(); dir.space.NearlyFull() {
 		_ = p.cp.trash.Unlink(time.Time{}) // retention retries, and reports a failure
 		dir.remeasure()
 	}

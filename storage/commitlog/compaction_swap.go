@@ -40,7 +40,7 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	// A truncation may have spared the group, but removed the later records that replace its own.
 	newestKeys := w.p.c.segs[segmentOf(w.p.c.segs, w.p.upper-1)]
 	if at < 0 || !slices.Contains(segs, newestKeys) {
-		return ErrReplaced
+		return ErrSegmentReplaced
 	}
 	if err := cp.finishRolls(segs); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := cp.gaps.reach.raise(cp.fs(), cp.path(), w.p.upper); err != nil {
+	if err := cp.gaps.compactionReach.raise(cp.fs(), cp.path(), w.p.upper); err != nil {
 		return err
 	}
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
@@ -141,13 +141,13 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 		s.retireFully()
 	}
 	cp.segments.bytes.Add(after)
-	cp.reader.hints.forget()
+	cp.reader.hints.reset()
 }
 
 // finishReplace renames the files of the replaced segments to .deleted, and gives compaction's
 // .swap files their final names.
 func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
-	due := cp.wallAt(now).Add(cp.config.Load().FileDeleteDelay)
+	due := cp.wallClockAtLeast(now).Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
 		if i > 0 { // the first segment keeps its producer snapshot, because the output has the same base

@@ -16,11 +16,11 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		disk := fixture.NewDisk(1)
 		l := openTest(t, disk, with(compacting))
 		putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: "2"})
-		if err := settleLog(l); err != nil {
+		if err := makeCleanable(l); err != nil {
 			t.Fatal(err)
 		}
 		putAll(t, l, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: "3"})
-		if err := settleLog(l); err != nil {
+		if err := makeCleanable(l); err != nil {
 			t.Fatal(err)
 		}
 		putAll(t, l, fixture.KV{Key: "c", Value: "1"})
@@ -33,7 +33,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 			}
 			names[name] = p
 		}
-		l = openTest(t, disk, with(compacting), point(5), func(o *Options) { o.HighWatermark = 5 })
+		l = openTest(t, disk, with(compacting), recoveryPointAt(5), func(o *Options) { o.HighWatermark = 5 })
 		cleanLogAt(t, l, fixture.T0)
 		out, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, files.SegmentName(0)+files.SuffixLog))
 		if err != nil {
@@ -90,9 +90,9 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			l := openTest(t, disk, with(compacting), point(5), func(o *Options) { o.HighWatermark = 5 })
+			l := openTest(t, disk, with(compacting), recoveryPointAt(5), func(o *Options) { o.HighWatermark = 5 })
 			wantSeen(t, l, x.want...)
-			if err := leftovers(disk); err != nil {
+			if err := checkNoLeftovers(disk); err != nil {
 				t.Error(err)
 			}
 		})

@@ -40,7 +40,7 @@ func TestCleanKeepsTheLastRecordOfEachKey(t *testing.T) {
 			bs := logtest.ReadAll(t, l, 0)
 			if len(bs) != 3 || bs[0].Codec() != codec || bs[0].BaseOffset() != 0 || bs[0].LastOffsetDelta() != 2 || bs[0].RecordCount() != 1 ||
 				bs[1].LastOffset() != 4 || bs[1].BaseTimestamp() != fixture.T0.UnixMilli() {
-				t.Fatalf("batches %v", logtest.Bases(bs))
+				t.Fatalf("batches %v", logtest.BaseOffsets(bs))
 			}
 			putAll(t, l, fixture.KV{Key: "a", Value: "3"})
 			cleanLogAt(t, l, fixture.T0)
@@ -160,11 +160,11 @@ func TestCleanRemovesAbortedRecords(t *testing.T) {
 func TestCleanStopsAtTheStableOffset(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: "2"})
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "undecided"}}, PID: 7, Txn: true})
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	putAll(t, l, fixture.KV{Key: "a", Value: "4"})
@@ -185,7 +185,7 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 	wantSeen(t, l, "3:a=3", "4:b=2")
 	bs := logtest.ReadAll(t, l, 0)
 	if len(bs) != 3 || len(bs[0]) != batch.HeaderSize || bs[0].BaseOffset() != 1 || bs[0].LastSequence() != 2 || bs[0].ProducerID() != 7 {
-		t.Fatalf("batches %v", logtest.Bases(bs))
+		t.Fatalf("batches %v", logtest.BaseOffsets(bs))
 	}
 	mustClose(t, l)
 	deleteFiles(t, disk, files.SuffixSnapshot)
@@ -197,7 +197,7 @@ func TestCleanKeepsTheLastBatchOfAProducer(t *testing.T) {
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "4"}}, PID: 7, Seq: 3})
 	cleanLogAt(t, l, fixture.T0)
 	if bs := logtest.ReadAll(t, l, 0); bs[0].BaseOffset() != 4 {
-		t.Fatalf("batches %v: the old last batch is not needed", logtest.Bases(bs))
+		t.Fatalf("batches %v: the old last batch is not needed", logtest.BaseOffsets(bs))
 	}
 }
 
@@ -218,7 +218,7 @@ func TestCleanInSeveralPasses(t *testing.T) {
 	for i := range 400 {
 		putAll(t, l, fixture.KV{Key: fmt.Sprint(i % 130), Value: fmt.Sprint(i)})
 	}
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	passes, last := 0, int64(0)
@@ -242,11 +242,11 @@ func TestCleanInSeveralPasses(t *testing.T) {
 func TestWhatIsCleanable(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.MinCompactionLag, c.MaxCompactionLag = time.Minute, time.Hour }))
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, Time: fixture.T0})
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}}, Time: fixture.T0.Add(30 * time.Second)})
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []struct {

@@ -56,8 +56,8 @@ func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.T
 
 func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
-	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
-		return false, nil // keep this marker: it ends no transaction, or belongs to producer.ForgetID
+	if !ok || m.ProducerID == producer.ResetProducerID && t.open[m.ProducerID] == nil {
+		return false, nil // keep this marker: it ends no transaction, or belongs to producer.ResetProducerID
 	}
 	if m.Commit {
 		txnEmpty = !t.committed[m.ProducerID]

@@ -25,7 +25,7 @@ func guardAfterKill(t *testing.T, l *Log, disk vfs.FS, from int64) producer.TxnG
 	for at := from; at <= end; at++ {
 		_ = disk.Remove(files.SegmentPath(fixture.Dir, at, files.SuffixSnapshot)) // most do not exist
 	}
-	g, err := openTest(t, disk, with(compacting), point(end)).TxnGuard(7)
+	g, err := openTest(t, disk, with(compacting), recoveryPointAt(end)).TxnGuard(7)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func guardAfterKill(t *testing.T, l *Log, disk vfs.FS, from int64) producer.TxnG
 func TestCompactionSyncsTheMarkersThatItReliesOn(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putInTxn(t, l, 0)
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	endTxnOf(t, l, 7, false)
@@ -57,7 +57,7 @@ func TestCompactionKeepsTheLastDecisionOfAProducer(t *testing.T) {
 		}
 	}
 	putAll(t, l, kv("a", "1"))
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	putInTxn(t, l, 3) // stays open, and is now the producer's last batch
@@ -66,7 +66,7 @@ func TestCompactionKeepsTheLastDecisionOfAProducer(t *testing.T) {
 		cleanLogAt(t, l, fixture.T0.Add(hours*time.Hour))
 	}
 	wantRemovedBelow(t, l, 4) // the two markers before the last
-	if g := guardAfterKill(t, l, disk, 0); g.First != 7 || g.Ended != 12 {
+	if g := guardAfterKill(t, l, disk, 0); g.First != 7 || g.LastDecision != 12 {
 		t.Errorf("a replay gives %+v, want a transaction at 7 after decision 12", g)
 	}
 }
@@ -75,7 +75,7 @@ func TestReplaySkipsASnapshotWhoseMarkerWasRemoved(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	putInTxn(t, l, 0)
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	path := files.SegmentPath(fixture.Dir, 1, files.SuffixSnapshot)

@@ -16,15 +16,15 @@ type dirListing struct {
 	Size         int64         // bytes of all .log files
 	infos        []fs.FileInfo // the file info of each .log file, in the order of Bases
 	hasEpochFile bool          // there is an epoch file, so the log has held records
-	disputed     bool          // the file that marks the last batch's leader epoch as damaged exists
+	suspectEpoch bool          // the file that marks the last batch's leader epoch as damaged exists
 	repaired     bool          // a repair has replaced a segment and left a .damaged file
 }
 
-func readLayout(entries []fs.DirEntry) (dirListing, error) {
+func parseDirListing(entries []fs.DirEntry) (dirListing, error) {
 	var y dirListing
 	for _, e := range entries {
 		y.hasEpochFile = y.hasEpochFile || e.Name() == files.EpochFile
-		y.disputed = y.disputed || e.Name() == disputedFile
+		y.suspectEpoch = y.suspectEpoch || e.Name() == suspectEpochFile
 		switch base, suffix, ok := files.ParseSegmentName(e.Name()); {
 		case !ok:
 		case suffix == files.SuffixLog:
@@ -36,7 +36,7 @@ func readLayout(entries []fs.DirEntry) (dirListing, error) {
 			y.infos = append(y.infos, info)
 		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
 			y.orphans = append(y.orphans, base)
-		case suffix == files.SuffixLog+files.SuffixDamaged:
+		case suffix == files.SuffixLog+files.SuffixCorrupt:
 			y.repaired = true
 		}
 	}
@@ -62,7 +62,7 @@ func (y *dirListing) orphanIndexIn(from, to int64) (base int64, ok bool) {
 //
 // So the checks compare the files with what was recorded about them: the checkpoints, the marker of
 // a clean shutdown, the gap marks, and index files whose segment is gone. Each check returns nil or
-// the damage, and changes nothing. Open and the offline Survey share the checks, so that they agree
+// the damage, and changes nothing. Open and the offline CorruptionScan share the checks, so that they agree
 // on what is damage.
 type completenessCheck struct {
 	dirListing
@@ -82,7 +82,7 @@ func (c *completenessCheck) errMissingOffsets(from, to int64) *files.CorruptErro
 // requiredStart returns the offset from which the local segments must have the log's records.
 func (c *completenessCheck) requiredStart() int64 {
 	start := c.recordedStart()
-	if c.o.CleanEnd == nil {
+	if c.o.AtShutdown == nil {
 		start = max(start, c.gaps.deleted.get())
 	}
 	return max(start, c.gaps.archived.get())
@@ -90,8 +90,8 @@ func (c *completenessCheck) requiredStart() int64 {
 
 // recordedStart returns the log start offset from the clean shutdown marker or the checkpoint.
 func (c *completenessCheck) recordedStart() int64 {
-	if c.o.CleanEnd != nil {
-		return c.o.CleanEnd.Start
+	if c.o.AtShutdown != nil {
+		return c.o.AtShutdown.Start
 	}
 	return c.o.LogStart
 }
@@ -110,8 +110,8 @@ func (c *completenessCheck) lowestStart(first int64) int64 {
 // records below it need not be synced.
 func (c *completenessCheck) recordedEnd() (int64, string) {
 	switch o := c.o; {
-	case o.CleanEnd != nil:
-		return o.CleanEnd.End, "end offset at the last clean shutdown"
+	case o.AtShutdown != nil:
+		return o.AtShutdown.End, "end offset at the last clean shutdown"
 	case o.SameBoot && o.HighWatermark > o.RecoveryPoint:
 		return o.HighWatermark, "recorded high watermark"
 	}
@@ -120,7 +120,7 @@ func (c *completenessCheck) recordedEnd() (int64, string) {
 
 // offsetsGuaranteed reports whether the log must match the offsets in the checkpoints and the
 // shutdown marker. Otherwise those offsets are only hints.
-func (c *completenessCheck) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
+func (c *completenessCheck) offsetsGuaranteed() bool { return c.o.GapsTracked || c.o.AtShutdown != nil }
 
 func (c *completenessCheck) checkStart() *files.CorruptError {
 	// Only Karst, and not Kafka, writes the file that records segments deleted by local retention.
@@ -158,7 +158,7 @@ func (c *completenessCheck) checkEnd(base int64, t tail) *files.CorruptError {
 	}
 	// A truncation removes a segment's index files before its .log file. So without a power cut,
 	// which can reorder the removals, an index file beyond the end proves that a segment was lost.
-	if orphan, ok := c.orphanIndexIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
+	if orphan, ok := c.orphanIndexIn(t.next, noLimit); ok && c.o.GapsTracked && c.o.SameBoot && !c.o.CleanShutdown {
 		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, but its index exists"}
 	}
 	return nil
@@ -168,7 +168,7 @@ func (c *completenessCheck) checkEnd(base int64, t tail) *files.CorruptError {
 // the compacted part of a log, where gaps in the offsets prove nothing. A log that an earlier
 // version has repaired is exempt: that repair shrank files and left the shutdown marker.
 func (c *completenessCheck) checkSize() *files.CorruptError {
-	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
+	if e := c.o.AtShutdown; e != nil && c.Size < e.Size && (c.o.GapsTracked || !c.repaired) {
 		return &files.CorruptError{
 			Path: c.o.Dir, Pos: -1, Reason: "segments are smaller than at the last clean shutdown", Want: e.Size,
 			Got: c.Size,

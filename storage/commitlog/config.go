@@ -35,18 +35,18 @@ type Config struct {
 	MaxProducers       int           // the most producers per log; beyond it, the longest idle are dropped
 
 	// Replicated says that the log is a partition's replica. retention.ms and retention.bytes then
-	// apply only while it leads; see Front.SetLeads.
+	// apply only while it leads; see LogStartState.SetIsLeader.
 	Replicated bool
 	// Internal says that the broker keeps its own state in the log, which may use the disk's reserve.
 	Internal bool
 
 	// The next three fields are no topic settings. They come from the state of a partition
 	// that copies its records from another cluster or from a backup.
-	Hold               bool  // neither retention nor compaction removes anything
-	Copied             bool  // compaction stops at Compactor.Released
+	SuspendCleanup     bool  // neither retention nor compaction removes anything
+	Ingesting          bool  // compaction stops at Compactor.AllowedBelow
 	KeepProducersBelow int64 // producers with a lower id do not expire
 
-	Archive Archive
+	Archive ArchiveConfig
 }
 
 const (
@@ -95,9 +95,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Ends holds a log's offsets and size. It is recorded at a clean shutdown, so that the next start
+// ShutdownState holds a log's offsets and size. It is recorded at a clean shutdown, so that the next start
 // need not open the log.
-type Ends struct {
+type ShutdownState struct {
 	Start, End    int64
 	HighWatermark int64
 	Stable        int64 // first offset of the oldest open or unreplicated transaction, -1 when there is none
@@ -107,54 +107,54 @@ type Ends struct {
 
 // Options says where a log is and what is known about it.
 type Options struct {
-	FS        vfs.FS
-	Dir       string // the partition's directory; made when it is missing
-	Named     bool   // the directory's entry in its parent is durable
-	Topic     string
-	Partition int32
-	TopicID   uuid.UUID // the creator of the directory writes it to partition.metadata
-	Config    Config
+	FS              vfs.FS
+	Dir             string // the partition's directory; made when it is missing
+	DirEntryDurable bool   // the directory's entry in its parent is durable
+	Topic           string
+	Partition       int32
+	TopicID         uuid.UUID // the creator of the directory writes it to partition.metadata
+	Config          Config
 
 	// These offsets come from the log directory's checkpoint files. Each is 0 if its file is missing
 	// or damaged.
 	RecoveryPoint, LogStart, HighWatermark int64
 	Cleaned                                int64 // compaction has processed all offsets below this one
 
-	Clean    bool  // the last shutdown was clean, so no batches are verified
-	CleanEnd *Ends // the log's offsets at a clean stop; no file is then opened until the log is used
+	CleanShutdown bool           // the last shutdown was clean, so no batches are verified
+	AtShutdown    *ShutdownState // the log's offsets at a clean stop; no file is then opened until the log is used
 
 	// SameBoot says that there was no power cut and no failed sync since the log was last opened. All that was written
 	// must then be there, and recovery may remove only an incomplete last batch.
 	SameBoot bool
-	// Tracked says that the last program to write the log recorded each intended gap (gaps.go), and
+	// GapsTracked says that the last program to write the log recorded each intended gap (gaps.go), and
 	// lowered the checkpoints before each truncation. Any other gap, or an end below the
 	// checkpoints, is then damage. Kafka and earlier versions of Karst do neither.
-	Tracked bool
+	GapsTracked bool
 
-	// Durable says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
+	// AlreadySynced says that the whole file system was synced since the previous process last wrote. Recovery then syncs only its
 	// own changes.
-	Durable bool
-	// SyncFollows weakens Durable: the caller syncs the file system only after Open, but before it
+	AlreadySynced bool
+	// SyncAfterOpen weakens AlreadySynced: the caller syncs the file system only after Open, but before it
 	// uses the log. It needs SameBoot. Open then fails unless the log has only a few bytes above
 	// its recovery point, and none of them are torn. After an error, open the log again once the
 	// sync is done.
-	SyncFollows bool
-	// Empty says that Dir was just made, and that the caller syncs the whole file system before it
+	SyncAfterOpen bool
+	// NewDir says that Dir was just made, and that the caller syncs the whole file system before it
 	// uses the log. Open then reads nothing and syncs nothing.
-	Empty bool
+	NewDir bool
 
 	Configs *ConfigPool // shared by the logs of a process; may be nil
 	// Limits the open files of a process's logs; nil gives this log its own cache.
 	Cache *FileCache
 	// Queue gives background work its turns on the log's disk. It may be nil.
 	Queue   *diskqueue.Queue
-	Space   *Space                            // says which appends are refused with FullError; nil refuses none
+	Space   *DiskSpace                        // says which appends are refused with FullError; nil refuses none
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now
-	// Cutoff returns the time of Wall since which the cluster has run for a term. Producers and
+	// ExpiryCutoff returns the time of Wall since which the cluster has run for a term. Producers and
 	// tombstones expire by it. nil: it always ran.
-	Cutoff func(term time.Duration) time.Time
-	Logger *slog.Logger // nil discards
+	ExpiryCutoff func(term time.Duration) time.Time
+	Logger       *slog.Logger // nil discards
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)
@@ -168,12 +168,12 @@ type Options struct {
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
-	// OnTrimmed is called when ApplyRetention should run soon: AdvanceStart has left a whole
+	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStart has left a whole
 	// segment to delete, or the archive of a log on a full disk has grown. It must not block.
-	OnTrimmed func(l *Log)
-	// OnDamaged is called, without locks, when a read finds damaged batches, or files have vanished.
-	OnDamaged func(l *Log, d Damage)
-	// Offline is called once, without locks, with the first I/O error after which the directory
+	OnRetentionDue func(l *Log)
+	// OnCorruption is called, without locks, when a read finds damaged batches, or files have vanished.
+	OnCorruption func(l *Log, d Corruption)
+	// OnOffline is called once, without locks, with the first I/O error after which the directory
 	// cannot be trusted.
-	Offline func(error)
+	OnOffline func(error)
 }

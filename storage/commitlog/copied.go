@@ -8,15 +8,15 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// CopyEpochError refuses a copied batch whose leader epoch is not below the partition's.
-type CopyEpochError struct{ Copied, Own int32 }
+// IngestEpochError refuses a copied batch whose leader epoch is not below the partition's.
+type IngestEpochError struct{ Ingested, Own int32 }
 
-func (e *CopyEpochError) Error() string {
+func (e *IngestEpochError) Error() string {
 	return fmt.Sprintf("cannot mirror records yet: the mirror partition's leader epoch (%d) must be higher than the "+
-		"source's (%d)", e.Own, e.Copied)
+		"source's (%d)", e.Own, e.Ingested)
 }
 
-// AppendCopied is AppendAsFollower for a leader that copies from another cluster, in its own leader
+// AppendIngested is AppendAsFollower for a leader that copies from another cluster, in its own leader
 // epoch. It also returns the number of records and of bytes in p's whole batches.
 //
 // The copied epochs must be below the leader's own, because a batch with that epoch would look as
@@ -24,8 +24,8 @@ func (e *CopyEpochError) Error() string {
 // batch before it, or 0. Otherwise followers would truncate to their high watermark at each
 // election, and lose committed records.
 //
-// Errors: *CopyEpochError, before anything is written; those of AppendAsFollower.
-func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error) {
+// Errors: *IngestEpochError, before anything is written; those of AppendAsFollower.
+func (l *Log) AppendIngested(epoch int32, p []byte) (records, bytes int, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return 0, 0, err
 	}
@@ -42,7 +42,7 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 		records, bytes = records+int(b.RecordCount()), bytes+len(b)
 	}
 	if last >= epoch {
-		return 0, 0, &CopyEpochError{Copied: last, Own: epoch}
+		return 0, 0, &IngestEpochError{Ingested: last, Own: epoch}
 	}
 	l.writer.mu.Lock()
 	// On a leader, the offset below which tombstones were removed must not exceed the log end; see
@@ -57,30 +57,30 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 	return records, bytes, err
 }
 
-// ForgetCopiedProducers forgets the producers of a copy that has ended before the given leader
-// epoch; see producer.CopyGap. Otherwise the first batch of that epoch does so.
-func (l *Log) ForgetCopiedProducers(epoch int32) error {
+// DropIngestedProducers forgets the producers of a copy that has ended before the given leader
+// epoch; see producer.IngestEpochGap. Otherwise the first batch of that epoch does so.
+func (l *Log) DropIngestedProducers(epoch int32) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	l.writer.forgetCopiedLocked(epoch)
-	if l.writer.mu.producers.ForgetFormer() {
+	l.writer.dropIngestedProducersLocked(epoch)
+	if l.writer.mu.producers.DropFormer() {
 		l.writer.mu.snapshotAt = -1
 	}
 	return nil
 }
 
-func (w *writer) forgetCopiedLocked(epoch int32) {
-	if w.mu.producers.ForgetCopied(epoch) {
+func (w *writer) dropIngestedProducersLocked(epoch int32) {
+	if w.mu.producers.DropIngested(epoch) {
 		w.mu.snapshotAt = -1 // a snapshot at the log's end still has those producers
 	}
 }
 
-// LastAppend returns the modification time of the last segment that has a batch; zero if there is
+// LastAppendTime returns the modification time of the last segment that has a batch; zero if there is
 // none or the log cannot be read.
-func (l *Log) LastAppend() time.Time {
+func (l *Log) LastAppendTime() time.Time {
 	if l.Load() != nil {
 		return time.Time{}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // localEpoch is the lowest leader epoch after a copy whose batches have the epoch 0.
-const localEpoch = producer.CopyGap
+const localEpoch = producer.IngestEpochGap
 
 // firstBatchOf describes the first batch of a producer.
 func firstBatchOf(id int64, epoch int16, at int64) fixture.Spec {
@@ -33,14 +33,14 @@ func reopenWithOldSnapshot(t *testing.T, disk vfs.FS, l *Log) *Log {
 	if err := vfs.WriteAtomic(disk, path, p); err != nil {
 		t.Fatal(err)
 	}
-	return openTest(t, disk, cleanly(ends))
+	return openTest(t, disk, afterCleanShutdown(ends))
 }
 
 // reopenings are the ways in which a log gets its producer state anew.
 var reopenings = map[string]func(*testing.T, vfs.FS, *Log) *Log{
 	"no restart": func(_ *testing.T, _ vfs.FS, l *Log) *Log { return l },
 	"snapshot": func(t *testing.T, disk vfs.FS, l *Log) *Log {
-		return openTest(t, disk, cleanly(mustClose(t, l)))
+		return openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 	},
 	"snapshot of an earlier release": reopenWithOldSnapshot,
 	"no snapshot": func(t *testing.T, disk vfs.FS, l *Log) *Log {
@@ -53,20 +53,20 @@ var reopenings = map[string]func(*testing.T, vfs.FS, *Log) *Log{
 		if err := errors.Join(l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0)); err != nil {
 			t.Fatal(err)
 		}
-		return openTest(t, disk, cleanly(mustClose(t, l)))
+		return openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 	},
 }
 
 func TestJumpOfTheEpochForgetsCopiedProducers(t *testing.T) {
 	for name, reopen := range reopenings {
-		for _, leads := range []bool{true, false} {
+		for _, isLeader := range []bool{true, false} {
 			disk := fixture.NewDisk(1)
 			l := openTest(t, disk)
-			mustCopy(t, l, firstBatchOf(1, 0, 0), firstBatchOf(2, 0, 1), firstBatchOf(3, 9, 2))
+			mustIngest(t, l, firstBatchOf(1, 0, 0), firstBatchOf(2, 0, 1), firstBatchOf(3, 9, 2))
 			l = reopen(t, disk, l)
 			local := firstBatchOf(1, 0, 3)
 			local.Leader = localEpoch
-			if leads {
+			if isLeader {
 				mustAppend(t, l, local)
 			} else if _, err := l.AppendAsFollower(localEpoch, local.Build()); err != nil {
 				t.Fatal(err)
@@ -76,7 +76,7 @@ func TestJumpOfTheEpochForgetsCopiedProducers(t *testing.T) {
 			for id := range int64(3) { // a retry, a batch like the copied one, and one of a lower producer epoch
 				a, err := l.Append(firstBatchOf(1+id, 0, 0).Build(), inEpoch(localEpoch+1))
 				if err != nil || a.Duplicate != (id == 0) || a.First != 3+id {
-					t.Errorf("%s, leads %t: producer %d gets %+v, %v", name, leads, 1+id, a, err)
+					t.Errorf("%s, leads %t: producer %d gets %+v, %v", name, isLeader, 1+id, a, err)
 				}
 			}
 		}
@@ -85,7 +85,7 @@ func TestJumpOfTheEpochForgetsCopiedProducers(t *testing.T) {
 
 func TestCoordinatorSeesNoCopiedProducer(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	mustCopy(t, l, firstBatchOf(1, 9, 0))
+	mustIngest(t, l, firstBatchOf(1, 9, 0))
 	err := l.SetEpoch(localEpoch)
 	if guard, guardErr := l.TxnGuard(1); errors.Join(err, guardErr) != nil || guard.Epoch != -1 {
 		t.Errorf("the guard is %+v: %v, %v", guard, err, guardErr)
@@ -96,12 +96,12 @@ func TestCoordinatorSeesNoCopiedProducer(t *testing.T) {
 func TestSnapshotOfAnEndedCopyHasNoCopiedProducer(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustCopy(t, l, firstBatchOf(1, 0, 0))
-	l = openTest(t, disk, cleanly(mustClose(t, l)))
+	mustIngest(t, l, firstBatchOf(1, 0, 0))
+	l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 	if err := errors.Join(l.Load(), l.SetEpoch(localEpoch)); err != nil {
 		t.Fatal(err)
 	}
-	if got := openTest(t, disk, cleanly(mustClose(t, l))).Producers(); len(got) > 0 {
+	if got := openTest(t, disk, afterCleanShutdown(mustClose(t, l))).Producers(); len(got) > 0 {
 		t.Errorf("the snapshot has %+v", got)
 	}
 }

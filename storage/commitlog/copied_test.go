@@ -13,15 +13,15 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// copyingEpoch is the leader epoch of the copying logs in these tests.
-const copyingEpoch = 100
+// ingestEpoch is the leader epoch of the copying logs in these tests.
+const ingestEpoch = 100
 
-func mustCopy(t *testing.T, l *Log, specs ...fixture.Spec) {
+func mustIngest(t *testing.T, l *Log, specs ...fixture.Spec) {
 	t.Helper()
-	err := l.SetEpoch(max(copyingEpoch, l.epochs.Load().newest()))
+	err := l.SetEpoch(max(ingestEpoch, l.epochs.Load().newest()))
 	for _, s := range specs {
-		_, _, copyErr := l.AppendCopied(l.epochs.Load().newest(), s.Build())
-		err = errors.Join(err, copyErr)
+		_, _, appendErr := l.AppendIngested(l.epochs.Load().newest(), s.Build())
+		err = errors.Join(err, appendErr)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -31,15 +31,15 @@ func mustCopy(t *testing.T, l *Log, specs ...fixture.Spec) {
 
 func TestCopiedEpochsStayBelowTheLeaders(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	mustCopy(t, l, fixture.Spec{Leader: -1}, fixture.Spec{At: 1, Leader: 7}, fixture.Spec{At: 2, Leader: -1})
+	mustIngest(t, l, fixture.Spec{Leader: -1}, fixture.Spec{At: 1, Leader: 7}, fixture.Spec{At: 2, Leader: -1})
 	if got := []int32{l.EpochAt(0), l.EpochAt(1), l.EpochAt(2)}; !slices.Equal(got, []int32{0, 7, 7}) {
 		t.Errorf("batches without an epoch got %v", got)
 	}
-	if got := l.EndOf(7); got != (EpochEnd{7, 3}) {
+	if got := l.EndOffsetForEpoch(7); got != (EpochEnd{7, 3}) {
 		t.Errorf("the last copied epoch ends at %+v", got)
 	}
-	both := slices.Concat(fixture.Spec{At: 3, Leader: 7}.Build(), fixture.Spec{At: 4, Leader: copyingEpoch}.Build())
-	if _, _, err := l.AppendCopied(copyingEpoch, both); !errors.As(err, new(*CopyEpochError)) || l.End() != 3 {
+	both := slices.Concat(fixture.Spec{At: 3, Leader: 7}.Build(), fixture.Spec{At: 4, Leader: ingestEpoch}.Build())
+	if _, _, err := l.AppendIngested(ingestEpoch, both); !errors.As(err, new(*IngestEpochError)) || l.End() != 3 {
 		t.Errorf("a batch of the leader's own epoch: %v, and the log ends at %d", err, l.End())
 	}
 }
@@ -48,15 +48,15 @@ func TestCopyKeepsGapsAndLargeBatches(t *testing.T) {
 	for _, first := range []int64{1000, 5 << 30} {
 		disk := fixture.NewDisk(1)
 		l := openTest(t, disk)
-		mustCopy(t, l, fixture.Spec{At: first, Size: 2 * int(small().SegmentBytes)})
+		mustIngest(t, l, fixture.Spec{At: first, Size: 2 * int(small().SegmentBytes)})
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
 		l.Abandon()
-		disk.PowerCut()
-		l = openTest(t, disk, func(o *Options) { o.Tracked = true })
-		if l.Start() != 0 || l.End() != first+1 || l.LastAppend().IsZero() {
-			t.Errorf("a gap up to %d: the log runs from %d to %d, written %v", first, l.Start(), l.End(), l.LastAppend())
+		disk.PowerLoss()
+		l = openTest(t, disk, func(o *Options) { o.GapsTracked = true })
+		if l.Start() != 0 || l.End() != first+1 || l.LastAppendTime().IsZero() {
+			t.Errorf("a gap up to %d: the log runs from %d to %d, written %v", first, l.Start(), l.End(), l.LastAppendTime())
 		}
 	}
 }
@@ -69,10 +69,10 @@ func TestClosedCopyForgetsItsProducersForGood(t *testing.T) {
 	first := fixture.KVBatch{PID: 3, Records: []fixture.KV{{Key: "a", Value: "copied"}}}
 	putBatch(t, l, first)
 	putBatch(t, l, fixture.KVBatch{PID: 9, Txn: true, Records: []fixture.KV{{Key: "b", Value: "open"}}})
-	if got := producer.ClosingMarkers(l.Producers(), 3, 0); len(got) != 1 {
+	if got := producer.IngestEndMarkers(l.Producers(), 3, 0); len(got) != 1 {
 		t.Errorf("%d markers, although no id can collide", len(got))
 	}
-	for _, b := range producer.ClosingMarkers(l.Producers(), 4, 0) {
+	for _, b := range producer.IngestEndMarkers(l.Producers(), 4, 0) {
 		if _, err := l.Append(b, markerIn(0)); err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +94,7 @@ func TestClosedCopyForgetsItsProducersForGood(t *testing.T) {
 
 func TestHeldCopyLosesNeitherRecordsNorCollidingIDs(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) {
-		c.Delete, c.RetentionAge, c.RetentionBytes, c.Hold, c.KeepProducersBelow = true, time.Hour, 1, true, 2
+		c.Delete, c.RetentionAge, c.RetentionBytes, c.SuspendCleanup, c.KeepProducersBelow = true, time.Hour, 1, true, 2
 	}))
 	for id := range int64(2) {
 		putBatch(t, l, fixture.KVBatch{PID: 1 + id, Records: []fixture.KV{{Key: "k", Value: "v"}}})
@@ -110,20 +110,20 @@ func TestHeldCopyLosesNeitherRecordsNorCollidingIDs(t *testing.T) {
 }
 
 func TestRewindHappensOnce(t *testing.T) {
-	created := Rewind{Epoch: copyingEpoch}
+	created := Rewind{Epoch: ingestEpoch}
 	for name, c := range map[string]struct {
 		rewind    Rewind
 		compacted bool
 		end       int64
 	}{
-		"truncates":                   {Rewind{101, copyingEpoch, 2}, false, 2},
-		"begins anew":                 {Rewind{101, copyingEpoch, 0}, false, 0},
+		"truncates":                   {Rewind{101, ingestEpoch, 2}, false, 2},
+		"begins anew":                 {Rewind{101, ingestEpoch, 0}, false, 0},
 		"has missed the one before":   {Rewind{102, 101, 2}, false, 0},
-		"has dropped replaced values": {Rewind{101, copyingEpoch, 2}, true, 0},
+		"has dropped replaced values": {Rewind{101, ingestEpoch, 2}, true, 0},
 	} {
 		disk := fixture.NewDisk(1)
 		l := openTest(t, disk, with(compacting))
-		_, err := l.Rewind(copyingEpoch, created)
+		_, err := l.Rewind(ingestEpoch, created)
 		putAll(t, l, slices.Repeat([]fixture.KV{{Key: "k", Value: "v"}}, 4)...)
 		if c.compacted {
 			cleanLogAt(t, l, fixture.T0)
@@ -133,8 +133,8 @@ func TestRewindHappensOnce(t *testing.T) {
 		if errors.Join(err, rewindErr) != nil || before != 4 || l.End() != c.end {
 			t.Fatalf("%s: from %d to %d: %v, %v", name, before, l.End(), err, rewindErr)
 		}
-		mustCopy(t, l, fixture.Spec{At: c.end, N: 5})
-		l = openTest(t, disk, cleanly(mustClose(t, l)))
+		mustIngest(t, l, fixture.Spec{At: c.end, N: 5})
+		l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 		if _, err := l.Rewind(c.rewind.Epoch, c.rewind); err != nil || l.End() != c.end+5 || l.segments.loaded() {
 			t.Errorf("%s: after a restart the log ends at %d, loaded %v: %v", name, l.End(), l.segments.loaded(), err)
 		}
@@ -144,7 +144,7 @@ func TestRewindHappensOnce(t *testing.T) {
 func TestRewindSparesLocalRecordsIfItsMarkIsLost(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{Leader: 10_100})
-	if _, err := l.Rewind(10_100, Rewind{Epoch: copyingEpoch}); err != nil || l.End() != 1 {
+	if _, err := l.Rewind(10_100, Rewind{Epoch: ingestEpoch}); err != nil || l.End() != 1 {
 		t.Errorf("the log ends at %d: %v", l.End(), err)
 	}
 }
@@ -163,13 +163,13 @@ func TestLogDoesNotEndInAGapWhenTheBatchAfterItIsLost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return openTest(t, disk, func(o *Options) { o.Tracked, o.SameBoot = true, sameBoot })
+		return openTest(t, disk, func(o *Options) { o.GapsTracked, o.SameBoot = true, sameBoot })
 	}
 	for name, lose := range map[string]func(*testing.T, *Log, *vfs.Mem) *Log{
 		"power cut": func(t *testing.T, l *Log, disk *vfs.Mem) *Log { return reopen(t, l, disk, false) },
 		"kill":      func(t *testing.T, l *Log, disk *vfs.Mem) *Log { return reopen(t, l, disk, true) },
 		"truncation": func(t *testing.T, l *Log, _ *vfs.Mem) *Log {
-			if err := l.TruncateTo(copyingEpoch, far); err != nil {
+			if err := l.TruncateTo(ingestEpoch, far); err != nil {
 				t.Fatal(err)
 			}
 			return l
@@ -178,20 +178,20 @@ func TestLogDoesNotEndInAGapWhenTheBatchAfterItIsLost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			disk := fixture.NewDisk(1)
 			l := openTest(t, disk)
-			mustCopy(t, l, fixture.Spec{})
-			if _, _, err := l.AppendCopied(copyingEpoch, fixture.Spec{At: far}.Build()); err != nil {
+			mustIngest(t, l, fixture.Spec{})
+			if _, _, err := l.AppendIngested(ingestEpoch, fixture.Spec{At: far}.Build()); err != nil {
 				t.Fatal(err)
 			}
 			if l = lose(t, l, disk); l.End() != 1 {
 				t.Fatalf("the log ends at %d, and its last batch at 1", l.End())
 			}
-			mustCopy(t, l, fixture.Spec{At: 1}, fixture.Spec{At: far})
+			mustIngest(t, l, fixture.Spec{At: 1}, fixture.Spec{At: far})
 			if err := l.Sync(); err != nil {
 				t.Fatal(err)
 			}
 			l.Abandon()
-			disk.PowerCut()
-			if l = openTest(t, disk, func(o *Options) { o.Tracked = true }); l.End() != far+1 {
+			disk.PowerLoss()
+			if l = openTest(t, disk, func(o *Options) { o.GapsTracked = true }); l.End() != far+1 {
 				t.Errorf("after copying again, the log ends at %d", l.End())
 			}
 		})

@@ -23,13 +23,13 @@ import (
 
 // history is what was done to a log, for comparing with what a crash left.
 type history struct {
-	batches []batch.Batch // appended without an error
-	pending []batch.Batch // whose append failed: may be there or not
-	synced  int64
-	point   int64 // recovery point on record
-	start   int64 // log start on record
-	seqs    map[int64]int32
-	durable bool // the disk was synced since the process was killed
+	batches       []batch.Batch // appended without an error
+	pending       []batch.Batch // whose append failed: may be there or not
+	synced        int64
+	recoveryPoint int64 // recovery point on record
+	start         int64 // log start on record
+	seqs          map[int64]int32
+	durable       bool // the disk was synced since the process was killed
 }
 
 const txnProducer = 9 // the one of these producers that has transactions
@@ -73,8 +73,8 @@ func (h *history) mark(l *Log, commit bool) error {
 	return nil
 }
 
-// cut cuts a log and its history.
-func (h *history) cut(l *Log, to int64) error {
+// truncate cuts a log and its history.
+func (h *history) truncate(l *Log, to int64) error {
 	if err := l.TruncateTo(fixture.AnyEpoch, to); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 		switch r.IntN(16) {
 		case 15:
 			if r.IntN(3) == 0 {
-				err = h.cut(l, l.Start()+r.Int64N(l.End()-l.Start()+1))
+				err = h.truncate(l, l.Start()+r.Int64N(l.End()-l.Start()+1))
 			}
 		case 14:
 			if r.IntN(3) == 0 {
@@ -116,7 +116,7 @@ func (h *history) run(l *Log, r *rand.Rand, steps int) error {
 				h.synced = l.SyncedEnd()
 			}
 		case 2:
-			h.point = l.SyncedEnd() // the checkpoint is written, synced
+			h.recoveryPoint = l.SyncedEnd() // the checkpoint is written, synced
 		default:
 			err = h.append(l, h.nextBatch(r))
 		}
@@ -203,8 +203,8 @@ func persistentState() cmp.Option {
 	}
 }
 
-// settle makes what is there after a crash the new beginning.
-func (h *history) settle(l *Log) {
+// rebase makes what is there after a crash the new beginning.
+func (h *history) rebase(l *Log) {
 	got, err := logtest.TryReadAll(l, l.LocalStart(), 1<<20)
 	if err != nil { // a read that failed
 		got, _ = logtest.TryReadAll(l, l.LocalStart(), 1<<20)
@@ -212,7 +212,7 @@ func (h *history) settle(l *Log) {
 	gone := slices.DeleteFunc(h.batches, func(b batch.Batch) bool { return b.LastOffset() >= l.LocalStart() })
 	h.batches, h.pending = append(gone, got...), nil
 	h.sequences()
-	h.synced, h.point = l.SyncedEnd(), min(h.point, l.End())
+	h.synced, h.recoveryPoint = l.SyncedEnd(), min(h.recoveryPoint, l.End())
 }
 
 func (h *history) sequences() {
@@ -224,12 +224,12 @@ func (h *history) sequences() {
 	}
 }
 
-// on opens the log of this history as its directory's owner would.
-func (h *history) on(o *Options) {
-	o.RecoveryPoint, o.LogStart, o.Durable = h.point, h.start, h.durable
-	o.Tracked = true
+// applyOptions opens the log of this history as its directory's owner would.
+func (h *history) applyOptions(o *Options) {
+	o.RecoveryPoint, o.LogStart, o.AlreadySynced = h.recoveryPoint, h.start, h.durable
+	o.GapsTracked = true
 	h.durable = false
-	h.beforeCut(o)
+	h.beforeTruncate(o)
 }
 
 // syncDisk is what Dirs.syncDisks does before it opens many logs.
@@ -246,32 +246,32 @@ func (h *history) syncDisk(fs vfs.FS) error {
 func TestPowerCutLeavesASyncedPrefix(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
-		powerCuts(t, seed, rapid.IntRange(1, 4).Draw(t, "crashes"), rapid.IntRange(1, 60).Draw(t, "steps"))
+		runPowerLosses(t, seed, rapid.IntRange(1, 4).Draw(t, "crashes"), rapid.IntRange(1, 60).Draw(t, "steps"))
 	})
 }
 
 // The power cut of this seed takes the last 7 bytes of a marker, in which one bit was set.
-func TestLostSectorWithOneSetBitIsNoDamage(t *testing.T) { powerCuts(t, 3774, 1, 12) }
+func TestLostSectorWithOneSetBitIsNoDamage(t *testing.T) { runPowerLosses(t, 3774, 1, 12) }
 
 type failer interface {
 	Fatalf(string, ...any)
 	Helper()
 }
 
-func powerCuts(t failer, seed uint64, crashes, steps int) {
+func runPowerLosses(t failer, seed uint64, crashes, steps int) {
 	t.Helper()
 	mem := fixture.NewDisk(seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	h := &history{seqs: map[int64]int32{}}
 	for c := range crashes {
-		l, err := tryOpen(mem, h.on)
+		l, err := tryOpen(mem, h.applyOptions)
 		if err != nil {
 			t.Fatalf("seed %d crash %d: open: %v", seed, c, err)
 		}
 		if err := h.check(l); err != nil {
 			t.Fatalf("seed %d crash %d: %v", seed, c, err)
 		}
-		h.settle(l)
+		h.rebase(l)
 		if err := h.run(l, r, steps); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -284,10 +284,10 @@ func powerCuts(t failer, seed uint64, crashes, steps int) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		default:
-			mem.PowerCut()
+			mem.PowerLoss()
 		}
 	}
-	l, err := tryOpen(mem, h.on)
+	l, err := tryOpen(mem, h.applyOptions)
 	if err != nil {
 		t.Fatalf("seed %d: open: %v", seed, err)
 	}
@@ -319,10 +319,10 @@ func TestCrashAtEveryOperation(t *testing.T) {
 func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 	mem := fixture.NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
-	faulty.CrashAt(n, vfs.Changes()...)
+	faulty.CrashAt(n, vfs.MutatingKinds()...)
 	h := &history{seqs: map[int64]int32{}}
 	work := func() error {
-		l, err := tryOpen(faulty, h.on)
+		l, err := tryOpen(faulty, h.applyOptions)
 		if err != nil {
 			return err
 		}
@@ -335,7 +335,7 @@ func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 				return err
 			}
 		}
-		if l, err = tryOpen(faulty, h.on); err != nil {
+		if l, err = tryOpen(faulty, h.applyOptions); err != nil {
 			return err
 		}
 		if err := h.run(l, rand.New(rand.NewPCG(3, 4)), 10); err != nil {
@@ -352,12 +352,12 @@ func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 		return true
 	}
 	if power {
-		mem.PowerCut()
+		mem.PowerLoss()
 	} else {
 		mem.KillProcess()
 	}
 	h.durable = false
-	l, err := tryOpen(mem, h.on, func(o *Options) { o.SameBoot = !power })
+	l, err := tryOpen(mem, h.applyOptions, func(o *Options) { o.SameBoot = !power })
 	if err != nil {
 		t.Fatalf("crash at %d: open: %v", n, err)
 	}
@@ -397,20 +397,20 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 			failed = true
 		}
 	}
-	for life := range 3 {
-		l, err := tryOpen(faulty, h.on, func(o *Options) { o.Offline = func(error) { offline++ } })
+	for attempt := range 3 {
+		l, err := tryOpen(faulty, h.applyOptions, func(o *Options) { o.OnOffline = func(error) { offline++ } })
 		if err != nil {
 			note(err)
-			if l, err = tryOpen(faulty, h.on); err != nil {
-				t.Fatalf("operation %d, life %d: second open: %v", n, life, err)
+			if l, err = tryOpen(faulty, h.applyOptions); err != nil {
+				t.Fatalf("operation %d, life %d: second open: %v", n, attempt, err)
 			}
 		}
 		if err := h.check(l); err != nil {
 			if err = h.check(l); err != nil { // a read that failed
-				t.Fatalf("operation %d, life %d: %v", n, life, err)
+				t.Fatalf("operation %d, life %d: %v", n, attempt, err)
 			}
 		}
-		h.settle(l)
+		h.rebase(l)
 		for range 12 {
 			err := h.run(l, r, 4)
 			note(err)
@@ -424,8 +424,8 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 				h.pending = nil
 			}
 		}
-		if life == 1 {
-			note(h.cut(l, max(l.Start(), l.End()*3/4)))
+		if attempt == 1 {
+			note(h.truncate(l, max(l.Start(), l.End()*3/4)))
 			note(h.run(l, r, 5))
 		}
 		err = l.Close()
@@ -435,7 +435,7 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 		}
 		mem.KillProcess()
 	}
-	l, err := tryOpen(mem, h.on)
+	l, err := tryOpen(mem, h.applyOptions)
 	if err != nil {
 		t.Fatalf("operation %d: open: %v", n, err)
 	}
@@ -446,9 +446,9 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 }
 
 // beforeTruncate keeps the recovery point on record below a cut, as the owner of the directory does.
-func (h *history) beforeCut(o *Options) {
+func (h *history) beforeTruncate(o *Options) {
 	o.BeforeTruncate = func(_ *Log, to int64) error {
-		h.point, h.synced = min(h.point, to), min(h.synced, to)
+		h.recoveryPoint, h.synced = min(h.recoveryPoint, to), min(h.synced, to)
 		return nil
 	}
 }

@@ -36,7 +36,7 @@ func TestReadersHoldAShareOfTheFiles(t *testing.T) {
 			}
 			held = append(held, s)
 		}
-		if n := cache.Open(); n > 16 {
+		if n := cache.OpenCount(); n > 16 {
 			t.Fatalf("round %d: %d files open while %d are held", round, n, len(held))
 		}
 		if len(held) == 0 || round > 10 {
@@ -84,7 +84,7 @@ func TestSyncWithoutADescriptorIsTriedAgain(t *testing.T) {
 			t.Fatalf("operation %d: the next sync: %v", n, err)
 		}
 		disk.LoseUnsynced()
-		again := openTest(t, disk, point(2))
+		again := openTest(t, disk, recoveryPointAt(2))
 		if got := len(logtest.ReadAll(t, again, 0)); got != 2 {
 			t.Errorf("operation %d: %d of 2 batches after a power cut", n, got)
 		}
@@ -113,7 +113,7 @@ func TestRetentionWithoutADescriptorIsTriedAgain(t *testing.T) {
 			faulty.FailNth(n+i, syscall.EMFILE, kinds...)
 		}
 		err := l.ApplyRetention(fixture.T0)
-		faulty.Heal()
+		faulty.ClearFaults()
 		if faulty.Count(kinds...)-before < n {
 			break
 		}

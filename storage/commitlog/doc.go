@@ -29,7 +29,7 @@
 //   - A consumer's range of 512 B to 128 KiB goes from a mapping to sendmsg. All partitions of a
 //     response then leave in one system call, with one copy, and a bad page gives EFAULT and no
 //     signal.
-//   - TLS encrypts ranges of 64 KiB or more from a mapping, under vfs.Guard, which saves a copy.
+//   - TLS encrypts ranges of 64 KiB or more from a mapping, under vfs.CatchMappingFault, which saves a copy.
 //   - Larger ranges without TLS use sendfile, which copies nothing. Followers get it from 64 KiB
 //     on.
 //   - Recovery, compaction, scrubbing, searches and all other fetches use pread. Its errors are

@@ -10,7 +10,7 @@ import (
 
 // epochList is the immutable history of a log's leader epochs (KIP-101).
 //
-// A follower uses it to find where its log diverges from the leader's; see Log.EndOf. Epochs and
+// A follower uses it to find where its log diverges from the leader's; see Log.EndOffsetForEpoch. Epochs and
 // their start offsets both ascend. A change makes a new list, so readers need no lock. The epoch
 // file is only a cache of what the batch headers say. An append does not write it; the next sync
 // does, before the recovery point moves. Recovery verifies the file against the batches, and
@@ -66,7 +66,7 @@ func (e *epochList) truncateStart(start int64) *epochList {
 	return c
 }
 
-// endOf implements Log.EndOf.
+// endOf implements Log.EndOffsetForEpoch.
 func (e *epochList) endOf(epoch int32, logEnd int64) EpochEnd {
 	if epoch < 0 || epoch > e.newest() {
 		return EpochEnd{-1, -1}
@@ -92,10 +92,10 @@ func (e *epochList) at(offset int64) int32 { return files.EpochAt(e.starts, offs
 // LastEpoch is the leader epoch of the last batch, -1 for an empty log.
 func (l *Log) LastEpoch() int32 { return l.epochs.Load().last }
 
-// EndOf finds where a follower's log diverges: it returns the largest epoch <= epoch in this log, and its end offset. A
+// EndOffsetForEpoch finds where a follower's log diverges: it returns the largest epoch <= epoch in this log, and its end offset. A
 // follower asks with its last epoch and truncates to the smaller of the two ends. Truncating to the high watermark would
 // lose committed records (KIP-101, KIP-279). The result is -1, -1 if epoch is older or newer than all known ones.
-func (l *Log) EndOf(epoch int32) EpochEnd {
+func (l *Log) EndOffsetForEpoch(epoch int32) EpochEnd {
 	if l.Load() != nil {
 		return EpochEnd{-1, -1}
 	}

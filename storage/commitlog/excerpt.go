@@ -9,26 +9,26 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Excerpt is the end of a log, from some batch on. It has the marker of each of its transactions
+// TailView is the end of a log, from some batch on. It has the marker of each of its transactions
 // that has ended, so it can be read without the rest.
-type Excerpt struct {
+type TailView struct {
 	segments []*segment
 	first    locatedBatch
 	Bytes    int64
 }
 
-// ExcerptFrom finds the batches that have offsets from the given one on.
-func ExcerptFrom(l *Log, from int64) (Excerpt, error) {
+// TailFrom finds the batches that have offsets from the given one on.
+func TailFrom(l *Log, from int64) (TailView, error) {
 	if err := l.Load(); err != nil {
-		return Excerpt{}, err
+		return TailView{}, err
 	}
 	all := l.segments.all()
 	from = max(from, all[0].base)
-	x := Excerpt{segments: all[segmentOf(all, from):]}
+	x := TailView{segments: all[segmentOf(all, from):]}
 	s := x.segments[0]
 	first, found, err := s.find(from, s.size.Load())
 	if err != nil && !files.IsCorrupt(err) {
-		return Excerpt{}, err
+		return TailView{}, err
 	}
 	x.first = first
 	if err != nil || !found {
@@ -38,9 +38,9 @@ func ExcerptFrom(l *Log, from int64) (Excerpt, error) {
 	return x, nil
 }
 
-// Write copies the batches into segments in dir, and syncs those. It fails if one of the log's
+// WriteToDir copies the batches into segments in dir, and syncs those. It fails if one of the log's
 // segments was replaced meanwhile.
-func (x Excerpt) Write(ctx context.Context, fsys vfs.FS, dir string) error {
+func (x TailView) WriteToDir(ctx context.Context, fsys vfs.FS, dir string) error {
 	for i, s := range x.segments {
 		first := locatedBatch{base: s.base}
 		if i == 0 {

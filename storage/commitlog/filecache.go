@@ -15,7 +15,7 @@ import (
 // nobody wait. It closes files without unsynced writes first. Any other file is synced before it is
 // closed, because a write-back error would be lost with the descriptor.
 type FileCache struct {
-	Evictions Evictions // turns evictions from the kernel's page cache on, and counts them
+	Evictions PageCacheEvictions // turns evictions from the kernel's page cache on, and counts them
 
 	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
@@ -28,10 +28,10 @@ type FileCache struct {
 	paths pathStore
 	mu    struct {
 		sync.Mutex
-		ring    []evictable
-		hand    int
-		pending int // number of entries that are reserved and not added yet
-		hasty   int // number of coming evictions that make only a short search
+		ring          []evictable
+		hand          int
+		pending       int // number of entries that are reserved and not added yet
+		shortSearches int // number of coming evictions that make only a short search
 	}
 }
 
@@ -58,10 +58,10 @@ func (c *FileCache) SetMax(maxOpen int) {
 	}
 }
 
-// Open is the number of files and mappings that are open now.
-func (c *FileCache) Open() (n int) {
+// OpenCount is the number of files and mappings that are open now.
+func (c *FileCache) OpenCount() (n int) {
 	if c.indexes != c {
-		n = c.indexes.Open()
+		n = c.indexes.OpenCount()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,8 +124,8 @@ func (c *FileCache) takeIdleResource() evictable {
 	}
 	whole := 2 * len(c.mu.ring)
 	search := whole
-	if c.mu.hasty > 0 {
-		c.mu.hasty--
+	if c.mu.shortSearches > 0 {
+		c.mu.shortSearches--
 		search = min(whole, shortSearch)
 	}
 	for step := range 3 * len(c.mu.ring) {
@@ -135,7 +135,7 @@ func (c *FileCache) takeIdleResource() evictable {
 		v := c.mu.ring[c.mu.hand]
 		if v.canEvict(step >= search) {
 			if step >= whole {
-				c.mu.hasty = len(c.mu.ring) / shortSearch
+				c.mu.shortSearches = len(c.mu.ring) / shortSearch
 			}
 			c.dropLocked(v)
 			return v

@@ -13,11 +13,11 @@ func TestFullCacheOfUnsyncedFilesIsNotSearchedWholeEachTime(t *testing.T) {
 		r.dirty = func() bool { visits++; return true }
 		r.adopt(io.NopCloser(nil))
 	}
-	if c.Open() != limit || visits/limit > 4*shortSearch {
-		t.Errorf("%d files are open, after %d visits for each eviction", c.Open(), visits/limit)
+	if c.OpenCount() != limit || visits/limit > 4*shortSearch {
+		t.Errorf("%d files are open, after %d visits for each eviction", c.OpenCount(), visits/limit)
 	}
 	c.SetMax(100)
-	if c.Open() > 100 {
-		t.Errorf("%d files are open under a limit of 100", c.Open())
+	if c.OpenCount() > 100 {
+		t.Errorf("%d files are open under a limit of 100", c.OpenCount())
 	}
 }

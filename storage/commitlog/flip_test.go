@@ -15,15 +15,15 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
-// damageEach flips a bit in the middle of every file with that suffix.
-func damageEach(t *testing.T, fs vfs.FS, suffix string) {
+// corruptEach flips a bit in the middle of every file with that suffix.
+func corruptEach(t *testing.T, fs vfs.FS, suffix string) {
 	t.Helper()
 	n := 0
 	for _, name := range logtest.ListFiles(t, fs) {
 		if strings.HasSuffix(name, suffix) {
-			p := logtest.Contents(t, fs, name)
+			p := logtest.ReadFile(t, fs, name)
 			if len(p) > 0 {
-				logtest.Flip(t, fs, name, int64(len(p)/2), 4)
+				logtest.FlipBit(t, fs, name, int64(len(p)/2), 4)
 				n++
 			}
 		}
@@ -34,7 +34,7 @@ func damageEach(t *testing.T, fs vfs.FS, suffix string) {
 }
 
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
-func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e Ends) {
+func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e ShutdownState) {
 	l := openTest(t, mem)
 	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
 		_, err := l.Append(b, AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})
@@ -58,7 +58,7 @@ func TestEveryFlippedBit(t *testing.T) {
 			want, epochs, aborted, e := flipLog(t, mem)
 			for _, name := range logtest.ListFiles(t, mem) {
 				if !strings.HasSuffix(name, files.SuffixLog) {
-					flipBeside(t, mem, name, clean, func(l *Log) error { return sameLog(l, want, epochs, aborted) }, e)
+					flipInAuxiliaryFile(t, mem, name, clean, func(l *Log) error { return sameLog(l, want, epochs, aborted) }, e)
 				}
 			}
 		})
@@ -72,7 +72,7 @@ func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []fi
 		return err
 	}
 	if !slices.EqualFunc(want, got, func(a, b batch.Batch) bool { return slices.Equal(a, b) }) {
-		return fmt.Errorf("other batches: %v", logtest.Bases(got))
+		return fmt.Errorf("other batches: %v", logtest.BaseOffsets(got))
 	}
 	if got := l.epochs.Load().starts; !slices.Equal(got, epochs) {
 		return fmt.Errorf("epochs %v, want %v", got, epochs)
@@ -97,21 +97,21 @@ func sameLog(l *Log, want []batch.Batch, epochs []files.EpochStart, aborted []fi
 	return nil
 }
 
-func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*Log) error, e Ends) {
-	p := logtest.Contents(t, mem, name)
+func flipInAuxiliaryFile(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*Log) error, e ShutdownState) {
+	p := logtest.ReadFile(t, mem, name)
 	saved := map[string][]byte{}
 	for _, n := range logtest.ListFiles(t, mem) {
-		saved[n] = logtest.Contents(t, mem, n)
+		saved[n] = logtest.ReadFile(t, mem, n)
 	}
 	for at := range p {
 		for bit := range 8 {
 			if len(p) > 70 && bit != at%8 {
 				continue
 			}
-			logtest.Flip(t, mem, name, int64(at), bit)
-			how := point(e.End)
+			logtest.FlipBit(t, mem, name, int64(at), bit)
+			how := recoveryPointAt(e.End)
 			if clean {
-				how = cleanly(e)
+				how = afterCleanShutdown(e)
 			}
 			l, err := tryOpen(mem, how)
 			if err == nil {
@@ -127,7 +127,7 @@ func flipBeside(t *testing.T, mem *vfs.Mem, name string, clean bool, same func(*
 				}
 			}
 			for n, p := range saved {
-				logtest.Put(t, mem, n, p)
+				logtest.WriteFile(t, mem, n, p)
 			}
 		}
 	}
@@ -140,10 +140,10 @@ func flipInLog(t *testing.T) {
 		if !strings.HasSuffix(name, files.SuffixLog) {
 			continue
 		}
-		p := logtest.Contents(t, mem, name)
+		p := logtest.ReadFile(t, mem, name)
 		saved := map[string][]byte{}
 		for _, n := range logtest.ListFiles(t, mem) {
-			saved[n] = logtest.Contents(t, mem, n)
+			saved[n] = logtest.ReadFile(t, mem, n)
 		}
 		headers := map[int]bool{}
 		for rest := p; len(rest) > 0; {
@@ -157,7 +157,7 @@ func flipInLog(t *testing.T) {
 			if !headers[at] && at%7 != 0 {
 				continue
 			}
-			logtest.Flip(t, mem, name, int64(at), at%8)
+			logtest.FlipBit(t, mem, name, int64(at), at%8)
 			checkFlipped(t, mem, fmt.Sprintf("%s byte %d", name, at), want)
 			mem.KillProcess()
 			for _, n := range logtest.ListFiles(t, mem) {
@@ -166,7 +166,7 @@ func flipInLog(t *testing.T) {
 				}
 			}
 			for n, p := range saved {
-				logtest.Put(t, mem, n, p)
+				logtest.WriteFile(t, mem, n, p)
 			}
 		}
 	}

@@ -7,33 +7,33 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Front is the start of a log as replication sees it: on whose word it has moved, and what
+// LogStartState is the start of a log as replication sees it: on whose word it has moved, and what
 // retention would still keep. Package partition compares the replicas by that.
-type Front struct{ l *Log }
+type LogStartState struct{ l *Log }
 
-// FrontOf returns the front of a log.
-func FrontOf(l *Log) Front { return Front{l} }
+// StartState returns the front of a log.
+func StartState(l *Log) LogStartState { return LogStartState{l} }
 
-// SetLeads gives a log with Config.Replicated its role. Retention calls leads once in each run,
+// SetIsLeader gives a log with Config.Replicated its role. Retention calls leads once in each run,
 // without locks.
-func (f Front) SetLeads(leads func() bool) { f.l.retention.leads.Store(&leads) }
+func (f LogStartState) SetIsLeader(isLeader func() bool) { f.l.retention.isLeader.Store(&isLeader) }
 
-// Hurried is Space.Hurried of the log's disk.
-func (f Front) Hurried() bool { return f.l.dir().space.Hurried() }
+// DiskRunningOut is Space.RunningOut of the log's disk.
+func (f LogStartState) DiskRunningOut() bool { return f.l.dir().space.RunningOut() }
 
-// decides reports whether this log's own retention may raise its start.
-func (r *retention) decides() bool {
-	leads := r.leads.Load()
-	return !r.config.Load().Replicated || leads != nil && (*leads)()
+// mayRaiseStart reports whether this log's own retention may raise its start.
+func (r *retention) mayRaiseStart() bool {
+	isLeader := r.isLeader.Load()
+	return !r.config.Load().Replicated || isLeader != nil && (*isLeader)()
 }
 
-// Agreed returns the offset below which the records were deleted by AdvanceStart or by a leader's
+// AgreedStart returns the offset below which the records were deleted by AdvanceStart or by a leader's
 // retention. The start is higher if an earlier release, Kafka or a loss has raised it. Agreed does
 // not load the log.
-func (f Front) Agreed() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
+func (f LogStartState) AgreedStart() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
 
-// Sync makes Agreed survive a power cut.
-func (f Front) Sync() error {
+// Sync makes AgreedStart survive a power cut.
+func (f LogStartState) Sync() error {
 	f.l.syncing.Lock() // so that a move cannot switch directories meanwhile
 	defer f.l.syncing.Unlock()
 	if err := f.l.health.check(); err != nil {
@@ -42,10 +42,10 @@ func (f Front) Sync() error {
 	return f.l.dir().sync()
 }
 
-// Follow raises the start and Agreed, each at most to the high watermark. It does not load the log
+// FollowLeader raises the start and AgreedStart, each at most to the high watermark. It does not load the log
 // if both are there already.
-func (f Front) Follow(start, agreed int64) error {
-	if agreed = min(agreed, f.l.HighWatermark()); agreed > f.Agreed() {
+func (f LogStartState) FollowLeader(start, agreed int64) error {
+	if agreed = min(agreed, f.l.HighWatermark()); agreed > f.AgreedStart() {
 		if err := f.l.AdvanceStart(agreed); err != nil {
 			return err
 		}
@@ -64,18 +64,18 @@ func (f Front) Follow(start, agreed int64) error {
 
 // DropArchived raises the start to the local start, as Archive.Dropped allows. Only a leader's is
 // agreed, since a follower may have kept fewer local records.
-func (f Front) DropArchived(leads bool) error {
+func (f LogStartState) DropArchived(isLeader bool) error {
 	if err := f.l.readyToWrite(); err != nil {
 		return err
 	}
-	f.l.writer.dropArchived(leads)
+	f.l.writer.dropArchived(isLeader)
 	return nil
 }
 
-func (w *writer) dropArchived(leads bool) {
+func (w *writer) dropArchived(isLeader bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if to := w.localStart(); leads && to > w.start.Load() {
+	if to := w.localStart(); isLeader && to > w.start.Load() {
 		w.agreeStartLocked(to)
 	} else {
 		w.raiseStartLocked(to)
@@ -95,10 +95,10 @@ func (w *writer) agreeStartLocked(to int64) {
 }
 
 const (
-	// maxEarly is how long before its time another replica may have deleted a record, as clocks differ.
-	maxEarly = time.Minute
-	// maxGrowth is how many times larger than its own a log takes the records beyond its end to be.
-	maxGrowth = 4
+	// maxClockSkew is how long before its time another replica may have deleted a record, as clocks differ.
+	maxClockSkew = time.Minute
+	// maxSizeFactor is how many times larger than its own a log takes the records beyond its end to be.
+	maxSizeFactor = 4
 )
 
 // Retains reports whether retention would keep a record from offset from up to to, however the log
@@ -106,14 +106,14 @@ const (
 //
 // It goes by the wall clock. The clock of ApplyRetention stands still after a start, when every
 // deletion by another replica would look like a loss.
-func (f Front) Retains(from, to, end int64) (bool, error) {
+func (f LogStartState) Retains(from, to, end int64) (bool, error) {
 	l, c := f.l, f.l.config.Load()
 	_, rest, err := f.locate(to)
 	if err != nil {
 		return false, err
 	}
 	if own := l.End() - l.segments.all()[0].base; own > 0 {
-		rest += maxGrowth * max(0, end-l.End()) * (l.Size() / own)
+		rest += maxSizeFactor * max(0, end-l.End()) * (l.Size() / own)
 	}
 	if c.Delete && c.RetentionBytes >= 0 && rest >= c.RetentionBytes {
 		return false, nil
@@ -122,15 +122,15 @@ func (f Front) Retains(from, to, end int64) (bool, error) {
 		first, _, err := f.locate(from)
 		return first < to, err
 	}
-	return f.hasYounger((c.RetentionAge - min(maxEarly, c.RetentionAge/10)).Milliseconds(), from, to)
+	return f.hasUnexpired((c.RetentionAge - min(maxClockSkew, c.RetentionAge/10)).Milliseconds(), from, to)
 }
 
-// hasYounger reports whether a record from offset from up to to has never been older than age, in
+// hasUnexpired reports whether a record from offset from up to to has never been older than age, in
 // milliseconds. While a segment has a timestamp in the future, retention goes by its file's age.
-func (f Front) hasYounger(age, from, to int64) (bool, error) {
+func (f LogStartState) hasUnexpired(age, from, to int64) (bool, error) {
 	l, now := f.l, f.l.o.Wall().UnixMilli()
 	for {
-		record, found, err := l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+		record, found, err := l.reader.retryIfReplaced(func() (TimestampOffset, bool, error) {
 			return l.reader.searchByTime(max(0, now-age), from, to)
 		})
 		if !found || err != nil {
@@ -151,14 +151,14 @@ func (f Front) hasYounger(age, from, to int64) (bool, error) {
 }
 
 // SplitsBatch reports whether an offset is known to lie inside a batch, after its first record.
-func (f Front) SplitsBatch(offset int64) bool {
+func (f LogStartState) SplitsBatch(offset int64) bool {
 	base, _, err := f.locate(offset)
 	return err == nil && base < offset
 }
 
 // locate returns the base offset of the first batch that reaches offset, or noLimit, and the bytes
 // from that batch to the log's end.
-func (f Front) locate(offset int64) (base, rest int64, err error) {
+func (f LogStartState) locate(offset int64) (base, rest int64, err error) {
 	if err := f.l.Load(); err != nil {
 		return 0, 0, err
 	}
@@ -172,9 +172,9 @@ func (f Front) locate(offset int64) (base, rest int64, err error) {
 	return noLimit, 0, nil
 }
 
-// Segments returns the end offset, the size and the time since the last write (in ms) of each
+// SegmentStats returns the end offset, the size and the time since the last write (in ms) of each
 // segment, the oldest first.
-func (f Front) Segments() (ends, sizes, idleMillis []int64, err error) {
+func (f LogStartState) SegmentStats() (ends, sizes, idleMillis []int64, err error) {
 	if f.l.Size() == 0 { // not worth loading
 		return nil, nil, nil, nil
 	}

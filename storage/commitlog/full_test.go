@@ -20,7 +20,7 @@ func TestFullDiskAtAnyMoment(t *testing.T) {
 	for room := int64(0); room < 9000; room += 151 {
 		for _, crash := range []bool{false, true} {
 			f := &fullDisk{T: t, disk: fixture.NewDisk(uint64(room)), room: room, want: map[int64]string{}}
-			f.live(crash)
+			f.run(crash)
 			if t.Failed() {
 				t.Fatalf("with room for %d bytes, crash %v", room, crash)
 			}
@@ -47,7 +47,7 @@ func (f *fullDisk) open(change ...func(*Options)) bool {
 		c.Compact, c.Delete, c.MinDirtyRatio, c.SegmentBytes = true, false, 0, 1500
 	}), func(o *Options) {
 		o.HighWatermark = 1 << 40
-		o.Offline = func(err error) { f.Errorf("offline: %v", err) }
+		o.OnOffline = func(err error) { f.Errorf("offline: %v", err) }
 	})...)
 	if err != nil {
 		f.Errorf("open: %v", err)
@@ -60,7 +60,7 @@ func (f *fullDisk) open(change ...func(*Options)) bool {
 // tolerate tells whether an operation went well, and complains unless it failed for want of room.
 func (f *fullDisk) tolerate(what string, err error) bool {
 	f.Helper()
-	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, ErrReplaced) {
+	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, ErrSegmentReplaced) {
 		f.Errorf("%s: %v", what, err)
 	}
 	return err == nil
@@ -129,7 +129,7 @@ func (f *fullDisk) check() {
 	}
 }
 
-func (f *fullDisk) live(crash bool) {
+func (f *fullDisk) run(crash bool) {
 	if !f.open() {
 		return
 	}
@@ -142,14 +142,14 @@ func (f *fullDisk) live(crash bool) {
 		f.step(6 + i)
 		f.check()
 	}
-	point := f.l.SyncedEnd()
+	recoveryPoint := f.l.SyncedEnd()
 	if crash {
 		f.l.Abandon()
 		f.disk.KillProcess()
 	} else if err := f.l.Close(); !f.tolerate("close", err) {
 		f.disk.KillProcess()
 	}
-	if !f.open(func(o *Options) { o.RecoveryPoint = point }) {
+	if !f.open(func(o *Options) { o.RecoveryPoint = recoveryPoint }) {
 		return
 	}
 	f.check()
@@ -161,7 +161,7 @@ func (f *fullDisk) live(crash bool) {
 		f.Errorf("with room again: %v, synced up to %d of %d", err, f.l.SyncedEnd(), f.l.End())
 	}
 	ends := mustClose(f.T, f.l)
-	if f.open(cleanly(ends)) {
+	if f.open(afterCleanShutdown(ends)) {
 		f.check()
 		f.l.Abandon()
 	}

@@ -13,7 +13,7 @@ package commitlog
 func (r *recovery) endsInGap(i int) bool {
 	s := r.segs[i]
 	reached, _ := r.recordedEnd()
-	return r.o.Tracked && i == len(r.segs)-1 && s.size.Load() == 0 && s.base > max(r.tail.next, reached)
+	return r.o.GapsTracked && i == len(r.segs)-1 && s.size.Load() == 0 && s.base > max(r.tail.next, reached)
 }
 
 // dropEmptySegment removes the last segment, after its snapshot, which alone would suggest a loss.

@@ -19,7 +19,7 @@ import (
 //
 // So each kind of gap has a mark: an offset that is made durable before the gap is. A gap that no
 // mark explains is damage. Kafka and earlier versions write no marks, so the first recovery of
-// their logs accepts the gaps that it finds and marks them (Options.Tracked).
+// their logs accepts the gaps that it finds and marks them (Options.GapsTracked).
 type gapMarks struct {
 	deleted   gapMark // retention has deleted segments: the first segment may begin at this offset or below
 	archived  gapMark // like deleted, for segments that only the archive has; 0 if the log was never tiered
@@ -30,12 +30,12 @@ type gapMarks struct {
 	skipped gapMark
 	// rewound is not an offset but the leader epoch of the last Log.Rewind. It is kept here because
 	// it is stored in the same way as the marks.
-	rewound gapMark
-	mended  gapMark // likewise the leader epoch of a mark.Break; see Holes
-	agreed  gapMark // explains no gap either; see Front.Agreed
+	rewound       gapMark
+	holesRepaired gapMark // likewise the leader epoch of a mark.LossPoint; see Holes
+	agreed        gapMark // explains no gap either; see LogStartState.AgreedStart
 	// Compaction may have dropped a record in favour of any later one below this offset. That can lie
 	// far beyond the segments that an interrupted pass has replaced, so it excuses no gap.
-	reach gapMark
+	compactionReach gapMark
 
 	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
 }
@@ -70,7 +70,7 @@ func newGapMarks() *gapMarks {
 // all lists the log's gap marks, in the order of their file name prefixes.
 func (g *gapMarks) all() []*gapMark {
 	return []*gapMark{
-		&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended, &g.agreed, &g.reach,
+		&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.holesRepaired, &g.agreed, &g.compactionReach,
 	}
 }
 
@@ -118,7 +118,7 @@ func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last, end int64) erro
 			err = g.compacted.set(fsys, dir, last)
 		}
 	}
-	err = errors.Join(err, g.reach.set(fsys, dir, min(g.reach.get(), end)))
+	err = errors.Join(err, g.compactionReach.set(fsys, dir, min(g.compactionReach.get(), end)))
 	err = errors.Join(err, g.archived.set(fsys, dir, min(g.archived.get(), max(1, first))))
 	return files.IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
 }

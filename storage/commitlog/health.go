@@ -23,10 +23,10 @@ func (h *health) dir() *partitionDir { return h.state.dir() }
 
 // failure is why a log refuses all calls: damage, a failed sync, or Close.
 type failure struct {
-	err      error
-	offline  bool        // the directory is at fault: call Options.Offline
-	vanished bool        // files were taken away: call Options.OnDamaged
-	reported atomic.Bool // that call was made
+	err          error
+	offline      bool        // the directory is at fault: call Options.OnOffline
+	filesMissing bool        // files were taken away: call Options.OnCorruption
+	reported     atomic.Bool // that call was made
 }
 
 // check returns an error if the log has failed or is closed.
@@ -37,8 +37,8 @@ func (h *health) check() error {
 	return nil
 }
 
-// refuseAllCalls makes all later calls on the log fail with err. The log directory stays online.
-func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
+// rejectAllCalls makes all later calls on the log fail with err. The log directory stays online.
+func (h *health) rejectAllCalls(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
 // caller must call reportOffline as soon as it holds no lock.
@@ -46,7 +46,7 @@ func (h *health) fail(err error) error {
 	already, ok := errors.AsType[*files.OfflineError](err) // the log directory may be offline already
 	if !ok {
 		if errors.Is(err, fs.ErrNotExist) { // no fault of the disk, so its other logs go on
-			h.failVanished(errVanished(h.dir().path, "completely or partly removed"))
+			h.failFilesMissing(errFilesMissing(h.dir().path, "completely or partly removed"))
 		}
 		already = &files.OfflineError{Dir: h.dir().path, Err: err}
 	}
@@ -54,23 +54,23 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// failVanished makes the log refuse all calls as damaged. The caller must call reportOffline too.
-func (h *health) failVanished(bad *files.CorruptError) {
-	h.failed.CompareAndSwap(nil, &failure{err: bad, vanished: true})
+// failFilesMissing makes the log refuse all calls as damaged. The caller must call reportOffline too.
+func (h *health) failFilesMissing(bad *files.CorruptError) {
+	h.failed.CompareAndSwap(nil, &failure{err: bad, filesMissing: true})
 }
 
-// reportOffline calls Options.Offline if fail has recorded an I/O error, or Options.OnDamaged if
+// reportOffline calls Options.OnOffline if fail has recorded an I/O error, or Options.OnCorruption if
 // files have vanished. It does so at most once.
 func (h *health) reportOffline() {
 	f := h.failed.Load()
-	if f == nil || !f.offline && !f.vanished || f.reported.Swap(true) {
+	if f == nil || !f.offline && !f.filesMissing || f.reported.Swap(true) {
 		return
 	}
 	switch d := h.dir(); {
 	case f.offline && d.offline != nil:
 		d.offline(f.err)
-	case f.vanished && h.state.o.OnDamaged != nil:
-		h.state.o.OnDamaged(d.log, Damage{From: d.log.Start(), To: d.log.End(), Err: f.err})
+	case f.filesMissing && h.state.o.OnCorruption != nil:
+		h.state.o.OnCorruption(d.log, Corruption{From: d.log.Start(), To: d.log.End(), Err: f.err})
 	}
 }
 

@@ -34,15 +34,15 @@ func tryOpen(fs vfs.FS, change ...func(*Options)) (*Log, error) {
 	return Open(o)
 }
 
-func point(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
+func recoveryPointAt(at int64) func(*Options) { return func(o *Options) { o.RecoveryPoint = at } }
 
-func cleanly(e Ends) func(*Options) {
-	return func(o *Options) { o.Clean, o.CleanEnd = true, &e }
+func afterCleanShutdown(e ShutdownState) func(*Options) {
+	return func(o *Options) { o.CleanShutdown, o.AtShutdown = true, &e }
 }
 
 func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Config) } }
 
-func mustAppend(t testing.TB, l *Log, s fixture.Spec) Appended {
+func mustAppend(t testing.TB, l *Log, s fixture.Spec) AppendResult {
 	t.Helper()
 	a, err := l.Append(s.Build(), inEpoch(max(s.Leader, l.epochs.Load().newest(), 0)))
 	if err != nil {
@@ -51,12 +51,12 @@ func mustAppend(t testing.TB, l *Log, s fixture.Spec) Appended {
 	return a
 }
 
-func mustClose(t testing.TB, l *Log) Ends {
+func mustClose(t testing.TB, l *Log) ShutdownState {
 	t.Helper()
 	if err := l.Close(); err != nil {
 		t.Fatalf("close: %v", err)
 	}
-	return l.Ends()
+	return l.ShutdownState()
 }
 
 func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
@@ -68,7 +68,7 @@ func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
 func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
 	all, err := l.AbortedTxns(from, before)
 	if err != nil {
-		l.health.refuseAllCalls(err)
+		l.health.rejectAllCalls(err)
 	}
 	return all
 }

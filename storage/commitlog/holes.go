@@ -14,26 +14,26 @@ import (
 // they may have the last copy of those records. So the log start passes a hole only when it would
 // have passed the records.
 
-// Holes returns a range that spans the log's holes. It is empty if there are none, or after
-// MarkMended. Only a log that has had holes is loaded for it.
-func Holes(l *Log) mark.Range {
+// HoleRange returns a range that spans the log's holes. It is empty if there are none, or after
+// MarkHolesRepaired. Only a log that has had holes is loaded for it.
+func HoleRange(l *Log) mark.Range {
 	m := l.Mark()
 	all := m.AllHoles()
-	if all.To <= l.Start() || !m.HasHoles() && l.Load() == nil && l.gaps.mended.get() >= int64(m.Break.Epoch) {
+	if all.To <= l.Start() || !m.HasHoles() && l.Load() == nil && l.gaps.holesRepaired.get() >= int64(m.LossPoint.Epoch) {
 		return mark.Range{}
 	}
 	return all
 }
 
-// MarkMended records that a search of Holes has found no hole left, so that a restart does not
-// repeat it. The mark.Break must stay, for replicas that return later.
-func MarkMended(l *Log) error {
+// MarkHolesRepaired records that a search of Holes has found no hole left, so that a restart does not
+// repeat it. The mark.LossPoint must stay, for replicas that return later.
+func MarkHolesRepaired(l *Log) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
 	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 	defer l.writer.mu.Unlock()
-	return l.gaps.mended.raise(l.fs(), l.path(), int64(l.Mark().Break.Epoch))
+	return l.gaps.holesRepaired.raise(l.fs(), l.path(), int64(l.Mark().LossPoint.Epoch))
 }
 
 // hasExpired reports whether the first of segs, which ends at the offset end, is older than age. If
@@ -57,10 +57,10 @@ func (r *retention) hasExpired(segs []*segment, end int64, age time.Duration, no
 	return segs[1].olderThan(age, now)
 }
 
-// readFrontFromArchive removes the fillers that a repair has just put before a tiered log's first
+// dropFillersOverArchive removes the fillers that a repair has just put before a tiered log's first
 // segment, because they would hide the archived records from readers. The repair itself cannot
 // always tell that a log is tiered.
-func (r *recovery) readFrontFromArchive() error {
+func (r *recovery) dropFillersOverArchive() error {
 	first, m := r.gaps.lost.get(), r.dir.log.Mark()
 	n := slices.Index(r.Bases, first)
 	if !r.o.Config.Archive.Tiered || n < 0 || !m.HasHoles() || r.recordedStart() >= first {

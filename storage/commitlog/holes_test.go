@@ -22,12 +22,12 @@ func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
 	}
 	ends := mustClose(t, l)
 	err := errors.Join(l.gaps.compacted.raise(disk, fixture.Dir, 6), removeFiles(disk, fixture.Dir, 2))
-	s, surveyErr := NewSurvey(Options{FS: disk, Dir: fixture.Dir, Tracked: true, CleanEnd: &ends}, false)
+	s, scanErr := NewCorruptionScan(Options{FS: disk, Dir: fixture.Dir, GapsTracked: true, AtShutdown: &ends}, false)
 	for i := range s.Bases {
-		err = errors.Join(err, s.Segment(i))
+		err = errors.Join(err, s.ScanSegment(i))
 	}
 	s.Finish()
-	if err = errors.Join(err, surveyErr, s.FillGaps(0)); err != nil {
+	if err = errors.Join(err, scanErr, s.FillGaps(0)); err != nil {
 		t.Fatal(err)
 	}
 	// The segments must merge, because the last batch of each stays anyway.
@@ -43,12 +43,12 @@ func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
 func TestHoleLongerThanASegmentIsFilled(t *testing.T) {
 	const end = 2*files.MaxRelOffset + 5
 	disk := fixture.NewDisk(1)
-	s, err := NewSurvey(Options{FS: disk, Dir: fixture.Dir, HighWatermark: end}, true)
+	s, err := NewCorruptionScan(Options{FS: disk, Dir: fixture.Dir, HighWatermark: end}, true)
 	s.Finish()
 	if err = errors.Join(err, files.MakeDir(disk, fixture.Dir), s.FillGaps(end)); err != nil {
 		t.Fatal(err)
 	}
-	l := openTest(t, disk, func(o *Options) { o.Tracked = true })
+	l := openTest(t, disk, func(o *Options) { o.GapsTracked = true })
 	defer l.Abandon()
 	if l.Start() != 0 || l.End() != end {
 		t.Errorf("the log has the offsets %d to %d", l.Start(), l.End())
@@ -59,12 +59,12 @@ func TestMendedHolesAreForgottenUntilTheNextRepair(t *testing.T) {
 	disk, holes := fixture.NewDisk(1), mark.Range{From: 2, To: 4}
 	l := openTest(t, disk)
 	for epoch := range int32(2) {
-		err := l.ChangeMark(mark.Mark{Break: mark.Break{Epoch: 1 + epoch, Holes: holes}}.Merge)
-		before := Holes(l)
-		err = errors.Join(err, MarkMended(l), l.Close())
+		err := l.ChangeMark(mark.Mark{LossPoint: mark.LossPoint{Epoch: 1 + epoch, Holes: holes}}.Merge)
+		before := HoleRange(l)
+		err = errors.Join(err, MarkHolesRepaired(l), l.Close())
 		l = openTest(t, disk)
-		if err != nil || before != holes || !Holes(l).Empty() {
-			t.Errorf("the holes %v became %v, %v", before, Holes(l), err)
+		if err != nil || before != holes || !HoleRange(l).Empty() {
+			t.Errorf("the holes %v became %v, %v", before, HoleRange(l), err)
 		}
 	}
 	l.Abandon()

@@ -8,33 +8,33 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// IdleProducers is the producers of a log that may be forgotten; see producer.State.Forget. Its
+// IdleProducers is the producers of a log that may be forgotten; see producer.State.DropIdle. Its
 // methods do not load the log, and call their functions under the append lock.
 type IdleProducers struct{ l *Log }
 
-// IdleProducersOf returns the idle producers of a log.
-func IdleProducersOf(l *Log) IdleProducers { return IdleProducers{l} }
+// IdleProducerSet returns the idle producers of a log.
+func IdleProducerSet(l *Log) IdleProducers { return IdleProducers{l} }
 
 // Each visits each producer with the time of its last write.
 func (p IdleProducers) Each(visit func(id, wroteMs int64)) {
-	p.Forget(func(id, wroteMs int64) bool { visit(id, wroteMs); return false })
+	p.Drop(func(id, wroteMs int64) bool { visit(id, wroteMs); return false })
 }
 
-// Forget forgets the chosen producers, also beyond a restart, and returns their number.
-func (p IdleProducers) Forget(chosen func(id, wroteMs int64) bool) int {
-	return p.forget(1, func(ps *producer.State, keepBelow int64) int { return ps.Forget(keepBelow, chosen) })
+// Drop forgets the chosen producers, also beyond a restart, and returns their number.
+func (p IdleProducers) Drop(chosen func(id, wroteMs int64) bool) int {
+	return p.drop(1, func(ps *producer.State, keepBelow int64) int { return ps.DropIdle(keepBelow, chosen) })
 }
 
-// ForgottenBelow is producer.Txns.ForgottenBelow. It takes no lock.
-func (p IdleProducers) ForgottenBelow() int64 { return p.l.txns.Load().ForgottenBelow() }
+// DroppedBelow is producer.Txns.DroppedBelow. It takes no lock.
+func (p IdleProducers) DroppedBelow() int64 { return p.l.txns.Load().DroppedBelow() }
 
-// ForgetBelow is producer.State.ForgetBelow, once there are enough producers to be worth a snapshot.
-func (p IdleProducers) ForgetBelow(offset int64) {
+// DropBelow is producer.State.DropIdleBelow, once there are enough producers to be worth a snapshot.
+func (p IdleProducers) DropBelow(offset int64) {
 	const enough = 100
-	p.forget(enough, func(ps *producer.State, keepBelow int64) int { return ps.ForgetBelow(offset, keepBelow) })
+	p.drop(enough, func(ps *producer.State, keepBelow int64) int { return ps.DropIdleBelow(offset, keepBelow) })
 }
 
-func (p IdleProducers) forget(least int, from func(ps *producer.State, keepBelow int64) int) int {
+func (p IdleProducers) drop(least int, from func(ps *producer.State, keepBelow int64) int) int {
 	if p.l.ProducerCount() < least {
 		return 0
 	}
@@ -43,14 +43,14 @@ func (p IdleProducers) forget(least int, from func(ps *producer.State, keepBelow
 	n := from(w.mu.producers, w.config.Load().KeepProducersBelow)
 	w.mu.Unlock()
 	if n > 0 {
-		w.saveAges()
+		w.snapshotProducers()
 	}
 	return n
 }
 
-// saveAges writes a snapshot at the log's end. If that fails, a crash only makes producers last
+// snapshotProducers writes a snapshot at the log's end. If that fails, a crash only makes producers last
 // longer, so it is only logged.
-func (w *writer) saveAges() {
+func (w *writer) snapshotProducers() {
 	w.syncing.Lock()
 	defer w.syncing.Unlock()
 	if w.health.check() != nil {
@@ -75,7 +75,7 @@ func (w *writer) writeSnapshotAtEnd() error {
 	if end == active.base { // the batches that this snapshot stands for may be gone
 		write = vfs.WriteAtomic
 	}
-	if err := write(w.fs(), w.dir().snapshotPath(end), producer.EncodeDatedSnapshot(w.mu.producers)); err != nil {
+	if err := write(w.fs(), w.dir().snapshotPath(end), producer.EncodeSnapshotWithTimes(w.mu.producers)); err != nil {
 		return err
 	}
 	w.mu.snapshotAt, w.mu.snapshotSize = end, active.size.Load()
@@ -100,8 +100,8 @@ func (d *partitionDir) laterSnapshot(segs []*segment, snapshots []int64, above i
 			break
 		}
 		p, _ := files.ReadIfExists(d.fs, d.snapshotPath(at)) // an unreadable one counts as damaged
-		if ps, _, ok := producer.DecodeSnapshot(p, DefaultMaxProducers); ok && ps.Dated(epochBefore(segs, at)) {
-			ps.Date(0, d.log.o.Wall().UnixMilli())
+		if ps, _, ok := producer.DecodeSnapshot(p, DefaultMaxProducers); ok && ps.HasWriteTimes(epochBefore(segs, at)) {
+			ps.FillWriteTimes(0, d.log.o.Wall().UnixMilli())
 			return laterState{ps, at}
 		}
 	}

@@ -30,7 +30,7 @@ func TestProducersKeepTheirAgeAndStayForgotten(t *testing.T) {
 				}
 				now = now.Add(5 * time.Hour)
 			}
-			if n := IdleProducersOf(l).Forget(func(id, _ int64) bool { return id == 6 || id == 99 }); n != 1 {
+			if n := IdleProducerSet(l).Drop(func(id, _ int64) bool { return id == 6 || id == 99 }); n != 1 {
 				t.Fatalf("%d forgotten", n)
 			}
 			if names, _ := l.dir().names(); len(snapshotsIn(names)) > 2 {
@@ -40,20 +40,20 @@ func TestProducersKeepTheirAgeAndStayForgotten(t *testing.T) {
 			switch how {
 			case "stop":
 				err = l.Close()
-				l = openTest(t, mem, options, cleanly(l.Ends()))
+				l = openTest(t, mem, options, afterCleanShutdown(l.ShutdownState()))
 			case "kill":
 				mem.KillProcess()
 				l = openTest(t, mem, options)
 			case "kill after a checkpoint":
 				err = l.Sync()
 				mem.KillProcess()
-				l = openTest(t, mem, options, point(l.End()))
+				l = openTest(t, mem, options, recoveryPointAt(l.End()))
 			case "truncation":
 				err = l.TruncateTo(0, l.End()-3)
 				want = map[int64]int64{7: want[7]}
 			}
 			all, got := l.Producers(), map[int64]int64{}
-			IdleProducersOf(l).Each(func(id, wrote int64) { got[id] = wrote })
+			IdleProducerSet(l).Each(func(id, wrote int64) { got[id] = wrote })
 			if err != nil || !maps.Equal(got, want) || len(all) != len(want)+1 {
 				t.Errorf("of %d producers these are idle: %v, want %v: %v", len(all), got, want, err)
 			}
@@ -81,9 +81,9 @@ func TestForgottenOffsetStaysBelowEveryRememberedProducer(t *testing.T) {
 	for id := range int64(6) {
 		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: id + 1})
 	}
-	IdleProducersOf(l).Forget(func(id, _ int64) bool { return id != 4 })
+	IdleProducerSet(l).Drop(func(id, _ int64) bool { return id != 4 })
 	mem.KillProcess()
-	if got := IdleProducersOf(openTest(t, mem)).ForgottenBelow(); got != 3 {
+	if got := IdleProducerSet(openTest(t, mem)).DroppedBelow(); got != 3 {
 		t.Errorf("forgotten below %d, but the producer of offset 3 is the oldest that stays", got)
 	}
 }

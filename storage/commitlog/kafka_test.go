@@ -33,7 +33,7 @@ func openKafka(t *testing.T, fs vfs.FS, name string, change ...func(*Options)) *
 func TestDirectoriesOfKafkaOpen(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		disk := fixture.NewDisk(1)
-		fixture.KafkaDir(t, disk, "/kafka")
+		fixture.UnpackKafkaDir(t, disk, "/kafka")
 		dirs, err := disk.ReadDir("/kafka")
 		if err != nil {
 			t.Fatal(err)
@@ -58,7 +58,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 				start = before[0].Start
 			}
 			l := openKafka(t, faulty, d.Name(), func(o *Options) {
-				o.Clean, o.LogStart, o.Config.Compact = clean, start, strings.HasPrefix(d.Name(), "compacted")
+				o.CleanShutdown, o.LogStart, o.Config.Compact = clean, start, strings.HasPrefix(d.Name(), "compacted")
 			})
 			if l.End() != end {
 				t.Fatalf("%s: ends at %d, want %d", d.Name(), l.End(), end)
@@ -97,7 +97,7 @@ func TestDirectoriesOfKafkaOpen(t *testing.T) {
 func TestPreallocatedFilesOfKafka(t *testing.T) {
 	for _, clean := range []bool{false, true} {
 		disk := fixture.NewDisk(1)
-		fixture.KafkaDir(t, disk, "/kafka")
+		fixture.UnpackKafkaDir(t, disk, "/kafka")
 		dir := "/kafka/txn-0/" + files.SegmentName(0)
 		for suffix, size := range map[string]int{files.SuffixIndex: 10485760, files.SuffixTime: 10485756, files.SuffixLog: 1 << 20} {
 			p, err := files.ReadIfExists(disk, dir+suffix)
@@ -108,7 +108,7 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		l := openKafka(t, disk, "txn-0", func(o *Options) { o.Clean = clean })
+		l := openKafka(t, disk, "txn-0", func(o *Options) { o.CleanShutdown = clean })
 		if l.End() != 36 {
 			t.Fatalf("ends at %d", l.End())
 		}
@@ -124,7 +124,7 @@ func TestPreallocatedFilesOfKafka(t *testing.T) {
 // The index bytes are Kafka's: made anew from Kafka's log they are the same.
 func TestIndexesAreKafkas(t *testing.T) {
 	disk := fixture.NewDisk(1)
-	fixture.KafkaDir(t, disk, "/kafka")
+	fixture.UnpackKafkaDir(t, disk, "/kafka")
 	dirs, _ := disk.ReadDir("/kafka")
 	compared := 0
 	for _, d := range dirs {
@@ -160,8 +160,8 @@ func TestIndexesAreKafkas(t *testing.T) {
 // Transactions, and what a snapshot of Kafka's lacks: the batches before the last one.
 func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 	disk := fixture.NewDisk(1)
-	fixture.KafkaDir(t, disk, "/kafka")
-	l := openKafka(t, disk, "txn-0", func(o *Options) { o.Clean = true })
+	fixture.UnpackKafkaDir(t, disk, "/kafka")
+	l := openKafka(t, disk, "txn-0", func(o *Options) { o.CleanShutdown = true })
 	all, err := logtest.TryReadAll(l, 0, 1<<20)
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestSnapshotOfKafkaIsCompletedFromTheLog(t *testing.T) {
 				want = min(want+1, 5)
 			}
 		}
-		if known := len(l.writer.mu.producers.Recent(p.ID)); known > 0 && known < want {
+		if known := len(l.writer.mu.producers.RecentBatches(p.ID)); known > 0 && known < want {
 			t.Errorf("producer %d: %d batches known, the log has %d", p.ID, known, want)
 		}
 	}
@@ -187,7 +187,7 @@ func TestOffsetForTimeIsRecordExact(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	stamps := [][]int64{{100, 200}, {150, 400, 300}, {10, 99, 20}, {500}, {500, 450}}
 	for _, s := range stamps {
-		mustAppend(t, l, fixture.Spec{Stamps: s, Size: 1200})
+		mustAppend(t, l, fixture.Spec{Timestamps: s, Size: 1200})
 	}
 	tests := []struct {
 		ts, before int64
@@ -231,8 +231,8 @@ func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
 	if _, ok, err := l.OffsetForTime(1, noLimit); ok || err != nil {
 		t.Fatal("an empty log has a record", err)
 	}
-	mustAppend(t, l, fixture.Spec{Stamps: []int64{10, 99, 20}, Codec: 4})
-	if got, ok, err := l.MaxTimestamp(); err != nil || !ok || got != (TimeOffset{1, 99, 0}) {
+	mustAppend(t, l, fixture.Spec{Timestamps: []int64{10, 99, 20}, Codec: 4})
+	if got, ok, err := l.MaxTimestamp(); err != nil || !ok || got != (TimestampOffset{1, 99, 0}) {
 		t.Fatalf("%+v %v %v", got, ok, err)
 	}
 }
@@ -249,14 +249,14 @@ func TestEndOfEpoch(t *testing.T) {
 		epoch int32
 		want  EpochEnd
 	}{{9, EpochEnd{-1, -1}}, {2, EpochEnd{1, 10}}, {1, EpochEnd{1, 10}}, {3, EpochEnd{3, 20}}, {0, EpochEnd{-1, -1}}, {-1, EpochEnd{-1, -1}}} {
-		if got := l.EndOf(tt.epoch); got != tt.want {
+		if got := l.EndOffsetForEpoch(tt.epoch); got != tt.want {
 			t.Errorf("epoch %d: %+v, want %+v", tt.epoch, got, tt.want)
 		}
 	}
 	if err := l.SetEpoch(5); err != nil { // a leadership without data yet
 		t.Fatal(err)
 	}
-	if a, b := l.EndOf(5), l.EndOf(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
+	if a, b := l.EndOffsetForEpoch(5), l.EndOffsetForEpoch(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
 		t.Errorf("%+v %+v", a, b)
 	}
 	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(4)); err == nil {
@@ -268,7 +268,7 @@ func TestEndOfEpoch(t *testing.T) {
 	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil { // cuts no batch
 		t.Fatal(err)
 	}
-	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOf(3) != (EpochEnd{1, 10}) || l.EndOf(1) != (EpochEnd{1, 10}) {
-		t.Errorf("after the cut: %+v %+v %v", l.EndOf(3), l.EndOf(1), err)
+	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOffsetForEpoch(3) != (EpochEnd{1, 10}) || l.EndOffsetForEpoch(1) != (EpochEnd{1, 10}) {
+		t.Errorf("after the cut: %+v %+v %v", l.EndOffsetForEpoch(3), l.EndOffsetForEpoch(1), err)
 	}
 }

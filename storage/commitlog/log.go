@@ -19,7 +19,7 @@ import (
 //  1. Start <= LocalStart <= HighWatermark <= End, and RecoveryPoint <= SyncedEnd <= End.
 //  2. Bytes below a segment's size never change; a truncation replaces the segment.
 //  3. The recovery point moves only after a sync that covered everything below it.
-//  4. After a failed sync nothing is written, and the directory goes offline (Options.Offline).
+//  4. After a failed sync nothing is written, and the directory goes offline (Options.OnOffline).
 //
 // Lock order: Compactor.mu, state.syncing, the journal, loader.mu, writer.mu.
 type Log struct {
@@ -46,8 +46,8 @@ func (l *Log) SetConfig(c Config) {
 	awaited := grown && (c.Archive.Restoring || d.space.Full())
 	// So does a user who shortens the retention to relieve a disk.
 	shorter := isBelow(c.RetentionBytes, old.RetentionBytes) || isBelow(int64(c.RetentionAge), int64(old.RetentionAge))
-	if (awaited || shorter && d.space.Tight()) && d.trimmed != nil {
-		d.trimmed(l)
+	if (awaited || shorter && d.space.NearlyFull()) && d.retentionDue != nil {
+		d.retentionDue(l)
 	}
 }
 
@@ -95,7 +95,7 @@ func (l *Log) SetHighWatermark(hw int64) {
 			break
 		}
 	}
-	l.txns.Load().Replicated(hw)
+	l.txns.Load().AdvanceHighWatermark(hw)
 }
 
 // StableOffset is the last stable offset: the first one that is not decided yet, because it lies at or above the high
@@ -117,10 +117,10 @@ func (l *Log) OldestUnsynced() time.Time {
 // Size is the bytes of all segments.
 func (l *Log) Size() int64 { return l.segments.bytes.Load() }
 
-// Ends returns the value for Options.CleanEnd. It is valid after a successful Close.
-func (l *Log) Ends() Ends {
-	return Ends{
-		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().FirstUndecided(),
+// ShutdownState returns the value for Options.AtShutdown. It is valid after a successful Close.
+func (l *Log) ShutdownState() ShutdownState {
+	return ShutdownState{
+		Start: l.start.Load(), End: l.end.Load(), HighWatermark: l.hw.Load(), Stable: l.txns.Load().FirstUnstableOffset(),
 		Epoch: l.LastEpoch(), Size: l.segments.bytes.Load(),
 	}
 }
@@ -128,7 +128,7 @@ func (l *Log) Ends() Ends {
 // Checkpoint is what a log directory may record about an open log.
 type Checkpoint struct {
 	RecoveryPoint, HighWatermark, Start, Cleaned int64
-	Tracked                                      bool // see Options.Tracked
+	GapsTracked                                  bool // see Options.GapsTracked
 }
 
 // Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
@@ -141,7 +141,7 @@ func (l *Log) Checkpoint() Checkpoint {
 		HighWatermark: min(limit, l.HighWatermark(), l.End()),
 		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
 		Cleaned:       min(limit, l.cleaned.Load()),
-		Tracked:       l.gaps.tracked.Load(),
+		GapsTracked:   l.gaps.tracked.Load(),
 	}
 }
 

@@ -37,7 +37,7 @@ func TestAppendStampsAndReadReturnsTheBytes(t *testing.T) {
 	for from := range l.End() { // every offset finds its batch
 		got, err := logtest.TryReadAll(l, from, 1)
 		if err != nil || got[0].BaseOffset() > from || got[0].LastOffset() < from {
-			t.Fatalf("from %d: %v, %v", from, logtest.Bases(got), err)
+			t.Fatalf("from %d: %v, %v", from, logtest.BaseOffsets(got), err)
 		}
 	}
 }
@@ -98,12 +98,12 @@ func TestCleanCloseOpensLazily(t *testing.T) {
 	}
 
 	faulty := vfs.NewFaulty(mem)
-	l = openTest(t, faulty, cleanly(e))
+	l = openTest(t, faulty, afterCleanShutdown(e))
 	if err := l.SetEpoch(3); err != nil {
 		t.Fatal(err)
 	}
 	l.SetHighWatermark(80)
-	if got := l.Ends(); got.End != 120 || got.HighWatermark != 80 || l.Size() != e.Size || l.LastEpoch() != 0 || l.SyncedEnd() != 120 {
+	if got := l.ShutdownState(); got.End != 120 || got.HighWatermark != 80 || l.Size() != e.Size || l.LastEpoch() != 0 || l.SyncedEnd() != 120 {
 		t.Fatalf("ends %+v", got)
 	}
 	if err := l.Sync(); err != nil {

@@ -14,7 +14,7 @@ func TestNewerBatchShowsThePreviousRewindIfItsMarkIsLost(t *testing.T) {
 	for range 2 {
 		mustAppend(t, l, fixture.Spec{Leader: localEpoch})
 	}
-	next := Rewind{Epoch: localEpoch + 2, Previous: copyingEpoch, To: 1}
+	next := Rewind{Epoch: localEpoch + 2, Previous: ingestEpoch, To: 1}
 	if _, err := l.Rewind(next.Epoch, next); err != nil || l.End() != 1 {
 		t.Errorf("the log ends at %d: %v", l.End(), err)
 	}

@@ -18,9 +18,9 @@ const (
 	// growthBytes is how far a mapping reaches beyond the end of its file, so that it covers later
 	// appends.
 	growthBytes = 64 << 20
-	// mapAtOnceBytes is the read size from which a file is mapped at once. A smaller read maps the
+	// eagerMapBytes is the read size from which a file is mapped at once. A smaller read maps the
 	// file only if it is not the file's first read since all mappings were last retired.
-	mapAtOnceBytes = 64 << 10
+	eagerMapBytes = 64 << 10
 )
 
 // mappings manages the memory mappings of .log files. Fetches send records from them, so that all
@@ -33,10 +33,10 @@ const (
 // files that are busy then get new ones. The addresses of an ended mapping stay valid until its
 // last reader releases it.
 type mappings struct {
-	round   atomic.Uint32
-	touched atomic.Int64 // bytes that readers have touched since all mappings were last retired
-	open    atomic.Int32 // number of mappings, including retired ones that a reader still holds
-	refused atomic.Bool  // an mmap call has failed since all mappings were last retired
+	round      atomic.Uint32
+	touched    atomic.Int64 // bytes that readers have touched since all mappings were last retired
+	open       atomic.Int32 // number of mappings, including retired ones that a reader still holds
+	mmapFailed atomic.Bool  // an mmap call has failed since all mappings were last retired
 
 	mu struct {
 		sync.Mutex
@@ -75,7 +75,7 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	if m == nil || !m.retain() {
 		round := all.round.Load() + 1
 		m = nil
-		if slot.requestedIn.Swap(round) == round || n >= mapAtOnceBytes {
+		if slot.requestedIn.Swap(round) == round || n >= eagerMapBytes {
 			m = all.create(file, end)
 		}
 	}
@@ -93,7 +93,7 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 // create maps a file that has at least end bytes, or returns nil. The caller releases the mapping.
 func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	f := zeroCopyFile(file.v)
-	if f == nil || all.refused.Load() || all.open.Load() >= maxMappings {
+	if f == nil || all.mmapFailed.Load() || all.open.Load() >= maxMappings {
 		return nil
 	}
 	size, err := file.v.Size()
@@ -107,7 +107,7 @@ func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	m := &mapping{all: all, slot: &file.mapped}
 	if m.bytes, err = mapFile(f, size+growthBytes); err != nil {
 		all.open.Add(-1)
-		all.refused.Store(true)
+		all.mmapFailed.Store(true)
 		return nil
 	}
 	m.touched = make([]atomic.Uint32, len(m.bytes)/touchBytes/32+1)
@@ -127,7 +127,7 @@ func (all *mappings) retireAll() {
 		return // another reader has already retired the mappings
 	}
 	all.round.Add(1)
-	all.refused.Store(false)
+	all.mmapFailed.Store(false)
 	all.mu.Lock()
 	made := all.mu.made
 	all.mu.made = nil

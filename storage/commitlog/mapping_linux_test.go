@@ -68,7 +68,7 @@ func mustMap(t *testing.T, s *Slice) []byte {
 
 // guardedCopy is nil after a fault.
 func guardedCopy(mapped []byte) (content []byte) {
-	_ = vfs.Guard(func() { content = bytes.Clone(mapped) })
+	_ = vfs.CatchMappingFault(func() { content = bytes.Clone(mapped) })
 	return content
 }
 
@@ -88,15 +88,15 @@ func TestMappedBytesLastUntilTheirSliceEnds(t *testing.T) {
 			return nil
 		},
 		"deletion": func(_ *testing.T, l *Log) error {
-			return errors.Join(settleLog(l), l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0))
+			return errors.Join(makeCleanable(l), l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0))
 		},
 		"trimming": func(_ *testing.T, l *Log) error {
 			l.ReleaseSpace()
-			return settleLog(l)
+			return makeCleanable(l)
 		},
 		"move": func(t *testing.T, l *Log) error {
 			from, to := l.Dir(), t.TempDir()
-			m := NewMove(l, vfs.OS(), to)
+			m := StartMove(l, vfs.OS(), to)
 			defer m.Close()
 			return m.Complete(t.Context(), Options{FS: vfs.OS(), Dir: to}, func() error { return os.RemoveAll(from) })
 		},
@@ -116,7 +116,7 @@ func TestMappedBytesLastUntilTheirSliceEnds(t *testing.T) {
 				putAll(t, l, fixture.KV{Key: "k", Value: strings.Repeat(fmt.Sprint(i), 1000)})
 			}
 			whole, want := readFrom(t, l, 0)
-			part := whole.Part(100, 100) // as a share fetch makes them
+			part := whole.Subslice(100, 100) // as a share fetch makes them
 			if !part.Extend(whole, 200, whole.Len()-200) {
 				t.Fatal("not extended")
 			}
@@ -151,7 +151,7 @@ func sparseFile(t *testing.T, c *FileCache, path string, size int64, flag int) f
 	}
 	t.Cleanup(func() { file.release(); file.retire() })
 	return func(pos int64, n int) *Slice {
-		s := (&Slice{file: file, n: int(size)}).Part(int(pos), n)
+		s := (&Slice{file: file, n: int(size)}).Subslice(int(pos), n)
 		t.Cleanup(s.Release)
 		return &s
 	}
@@ -193,7 +193,7 @@ func TestFileOutgrowsItsMapping(t *testing.T) {
 	if _, err := s.file.v.WriteAt([]byte("late"), 3<<30); err != nil {
 		t.Fatal(err)
 	}
-	late := s.Part(3<<30, 4)
+	late := s.Subslice(3<<30, 4)
 	defer late.Release()
 	if got := guardedCopy(mustMap(t, &late)); string(got) != "late" || len(guardedCopy(early)) != 1000 {
 		t.Errorf("read %q", got)
@@ -202,9 +202,9 @@ func TestFileOutgrowsItsMapping(t *testing.T) {
 
 func TestNoMappingWhereItIsRefusedOrAddressesAreScarce(t *testing.T) {
 	dir, cache := t.TempDir(), NewFileCache(8)
-	refused := sparseFile(t, cache, filepath.Join(dir, "a.log"), 1<<20, os.O_WRONLY)
+	unmappable := sparseFile(t, cache, filepath.Join(dir, "a.log"), 1<<20, os.O_WRONLY)
 	sound := sparseFile(t, cache, filepath.Join(dir, "b.log"), 1<<20, os.O_RDWR)
-	if refused(0, 1<<20).Mapped() != nil || cache.maps.open.Load() != 0 {
+	if unmappable(0, 1<<20).Mapped() != nil || cache.maps.open.Load() != 0 {
 		t.Fatal("mapped a file that cannot be read")
 	}
 	for reads := 0; sound(0, 1<<20).Mapped() == nil; reads++ {
@@ -235,7 +235,7 @@ func TestReadersShareMappingsThatEnd(t *testing.T) {
 	for range 4 {
 		readers.Go(func() {
 			for i := range 2000 {
-				s := whole.Part(0, whole.Len())
+				s := whole.Subslice(0, whole.Len())
 				if b := s.Mapped(); b != nil && !bytes.Equal(guardedCopy(b), want) {
 					t.Error("wrong bytes")
 				}
@@ -346,7 +346,7 @@ func TestDeviceFailsUnderReaders(t *testing.T) {
 	}
 	const mount = `truncate -s 32M "$0"; mkfs.ext4 -q -O ^has_journal "$0"; mount -o loop "$0" "$1"`
 	if out, err := shell(mount); err != nil {
-		testkit.Unable(t, "it needs loop devices and ext4: %s", out)
+		testkit.SkipOrFail(t, "it needs loop devices and ext4: %s", out)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	disk := vfs.NewFaulty(vfs.OS())

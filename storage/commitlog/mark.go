@@ -13,14 +13,14 @@ import (
 // A log's mark is the name of an empty file, like a gapMark. So it needs no room, and a start finds
 // it in the listing that it reads anyway.
 
-var whole mark.Mark // shared by all logs without a mark
+var noMark mark.Mark // shared by all logs without a mark
 
 // Mark returns what is known about records that the log lacks. It does not load the log.
 func (l *Log) Mark() mark.Mark {
 	if m := l.mark.Load(); m != nil {
 		return *m
 	}
-	return whole
+	return noMark
 }
 
 // ChangeMark changes the log's mark durably. After an error the log has its old mark.
@@ -37,7 +37,7 @@ func (l *Log) ChangeMark(change func(mark.Mark) mark.Mark) error {
 		return err
 	}
 	next := change(l.Mark())
-	err := ChangeMarkAtRest(l.fs(), l.path(), func(mark.Mark) mark.Mark { return next })
+	err := ChangeMarkOffline(l.fs(), l.path(), func(mark.Mark) mark.Mark { return next })
 	if err == nil {
 		l.mark.Store(&next)
 	}
@@ -49,7 +49,7 @@ func (s *state) loadMark(entries []fs.DirEntry) {
 	if m, names := markIn(entries); len(names) > 0 {
 		s.mark.CompareAndSwap(nil, new(m))
 	}
-	s.mark.CompareAndSwap(nil, &whole)
+	s.mark.CompareAndSwap(nil, &noMark)
 }
 
 // markIn returns the mark in a listing, and its files. An interrupted change leaves several.
@@ -62,15 +62,15 @@ func markIn(entries []fs.DirEntry) (all mark.Mark, names []string) {
 	return all, names
 }
 
-// MarkAtRest returns the mark of a log that is not open.
-func MarkAtRest(fsys vfs.FS, dir string) (mark.Mark, error) {
+// ReadMarkOffline returns the mark of a log that is not open.
+func ReadMarkOffline(fsys vfs.FS, dir string) (mark.Mark, error) {
 	entries, err := fsys.ReadDir(dir)
 	m, _ := markIn(entries)
 	return m, err
 }
 
-// ChangeMarkAtRest durably changes the mark of a log that is not open.
-func ChangeMarkAtRest(fsys vfs.FS, dir string, change func(mark.Mark) mark.Mark) error {
+// ChangeMarkOffline durably changes the mark of a log that is not open.
+func ChangeMarkOffline(fsys vfs.FS, dir string, change func(mark.Mark) mark.Mark) error {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return err

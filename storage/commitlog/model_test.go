@@ -26,7 +26,7 @@ type model struct {
 	epoch   int32
 }
 
-func (m *model) cut(to int64) {
+func (m *model) truncate(to int64) {
 	m.end = m.first
 	for i, b := range m.batches {
 		if b.LastOffset() >= to {
@@ -56,7 +56,7 @@ type logMachine struct {
 }
 
 func (x *logMachine) open(t *rapid.T, change ...func(*Options)) {
-	l, err := tryOpen(x.fs, append([]func(*Options){x.opt, point(x.m.end), func(o *Options) {
+	l, err := tryOpen(x.fs, append([]func(*Options){x.opt, recoveryPointAt(x.m.end), func(o *Options) {
 		o.LogStart, o.HighWatermark = x.m.start, x.m.hw
 	}}, change...)...)
 	if err != nil {
@@ -78,7 +78,7 @@ func (x *logMachine) Append(t *rapid.T) {
 	x.m.end = b.NextOffset()
 }
 
-func (x *logMachine) CopyBatches(t *rapid.T) {
+func (x *logMachine) AppendAsFollower(t *rapid.T) {
 	var p []byte
 	var bs []batch.Batch
 	at := x.m.end
@@ -103,7 +103,7 @@ func (x *logMachine) Truncate(t *rapid.T) {
 	if to < x.m.local {
 		x.m = model{first: x.m.start, start: x.m.start, end: x.m.start, hw: x.m.start, epoch: x.m.epoch}
 	} else if to < x.m.end {
-		x.m.cut(to)
+		x.m.truncate(to)
 		x.m.start = min(x.m.start, x.m.end)
 	}
 }
@@ -125,7 +125,7 @@ func (x *logMachine) DeleteRecords(t *rapid.T) {
 	x.m.start = to
 }
 
-func (x *logMachine) Tend(t *rapid.T) {
+func (x *logMachine) ApplyRetention(t *rapid.T) {
 	x.now = x.now.Add(time.Duration(rapid.IntRange(0, 20).Draw(t, "minutes")) * time.Minute)
 	if err := x.log.ApplyRetention(x.now); err != nil {
 		t.Fatalf("tend: %v", err)
@@ -146,7 +146,7 @@ func (x *logMachine) Restart(t *rapid.T) {
 	if err := x.log.Close(); err != nil {
 		t.Fatalf("close: %v", err)
 	}
-	x.open(t, cleanly(x.log.Ends()))
+	x.open(t, afterCleanShutdown(x.log.ShutdownState()))
 }
 
 func (x *logMachine) Kill(t *rapid.T) {
@@ -185,7 +185,7 @@ func (x *logMachine) Check(t *rapid.T) {
 	if err != nil && len(want) > 0 { // behind the last batch there may be a gap left by a copy that was cut
 		t.Fatalf("read from %d: %v", from, err)
 	}
-	if diff := cmp.Diff(logtest.Bases(want), logtest.Bases(got)); diff != "" {
+	if diff := cmp.Diff(logtest.BaseOffsets(want), logtest.BaseOffsets(got)); diff != "" {
 		t.Fatalf("from %d: %s", from, diff)
 	}
 	for i := range got {
@@ -211,8 +211,8 @@ func TestLogEqualsItsModel(t *testing.T) {
 		})}
 		x.open(t)
 		t.Repeat(map[string]func(*rapid.T){
-			"append": x.Append, "copy": x.CopyBatches, "truncate": x.Truncate, "watermark": x.Watermark, "deleteRecords": x.DeleteRecords,
-			"tend": x.Tend, "sync": x.Sync, "restart": x.Restart, "kill": x.Kill, "truncateAll": x.TruncateAll, "": x.Check,
+			"append": x.Append, "copy": x.AppendAsFollower, "truncate": x.Truncate, "watermark": x.Watermark, "deleteRecords": x.DeleteRecords,
+			"tend": x.ApplyRetention, "sync": x.Sync, "restart": x.Restart, "kill": x.Kill, "truncateAll": x.TruncateAll, "": x.Check,
 		})
 	})
 }
@@ -265,10 +265,10 @@ func TestOffsetsFarApartGoToAnotherSegment(t *testing.T) {
 	}
 	mem.KillProcess()
 	l = openTest(t, mem, compact)
-	if diff := cmp.Diff(want, logtest.Bases(logtest.ReadAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
+	if diff := cmp.Diff(want, logtest.BaseOffsets(logtest.ReadAll(t, l, 0))); diff != "" || len(l.Segments()) != 3 {
 		t.Fatal(diff, l.Segments())
 	}
 	if got, _ := logtest.TryReadAll(l, 5, 100); len(got) != 2 {
-		t.Fatalf("from inside the gap: %v", logtest.Bases(got))
+		t.Fatalf("from inside the gap: %v", logtest.BaseOffsets(got))
 	}
 }

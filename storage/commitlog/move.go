@@ -41,9 +41,9 @@ const moveRounds = 20
 // appends wait.
 const finalCopyBytes = 1 << 20
 
-// NewMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
+// StartMove starts to move a loaded log into the existing directory tmp. It waits for a running compaction. The caller
 // calls Copy, Complete and, in any case, Close.
-func NewMove(l *Log, to vfs.FS, tmp string) *Move {
+func StartMove(l *Log, to vfs.FS, tmp string) *Move {
 	l.compactor.mu.Lock()
 	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
 }
@@ -53,7 +53,7 @@ func (m *Move) Close() { m.l.compactor.mu.Unlock() }
 
 // MoveHooks throttle and observe Move.Copy.
 type MoveHooks struct {
-	Pace      func(bytes int64) error // returns when more may be copied
+	Throttle  func(bytes int64) error // returns when more may be copied
 	Throttled func() bool
 	Progress  func(lagOffsets, copiedBytes int64)
 	Queue     *diskqueue.Queue // of the new directory's disk; may be nil
@@ -63,7 +63,7 @@ type MoveHooks struct {
 // throttled move ignores moveRounds and copies until it has caught up. A segment that is deleted
 // meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
-	m.throttle, m.reads, m.writes = h.Pace, m.l.dir().queue, h.Queue
+	m.throttle, m.reads, m.writes = h.Throttle, m.l.dir().queue, h.Queue
 	defer func() { m.throttle, m.reads, m.writes = nil, nil, nil }() // appends wait for Complete
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
 		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
@@ -121,8 +121,8 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 	if err != nil {
 		return err
 	}
-	to = m.writes.Upkeep(to)
-	err = m.copyRange(ctx, m.reads.Upkeep(from), to, have, size)
+	to = m.writes.BackgroundFile(to)
+	err = m.copyRange(ctx, m.reads.BackgroundFile(from), to, have, size)
 	if err == nil {
 		err = to.Truncate(size)
 	}
@@ -210,7 +210,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 		return err
 	}
 	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp),
-		l.removals.copyTo(m.to, m.tmp), ChangeMarkAtRest(m.to, m.tmp, l.Mark().Merge))
+		l.removals.copyTo(m.to, m.tmp), ChangeMarkOffline(m.to, m.tmp, l.Mark().Merge))
 	if err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (m *Move) removeStaleCopies() error {
 			continue
 		}
 		if bases[s.base] { // the segment was replaced since it was copied, so the copy may be too long
-			return ErrReplaced
+			return ErrSegmentReplaced
 		}
 		for _, suffix := range segmentSuffixes() {
 			if err := m.to.Remove(m.path(s, suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -246,7 +246,7 @@ func (m *Move) removeStaleCopies() error {
 
 func (m *Move) writeProducerSnapshot() error {
 	end := m.l.end.Load()
-	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeDatedSnapshot(m.l.writer.mu.producers))
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshotWithTimes(m.l.writer.mu.producers))
 }
 
 // copyDeletedSegmentState copies the two files that describe deleted segments: the producer
@@ -288,9 +288,9 @@ func (m *Move) switchTo(d *partitionDir) {
 	l.currentDir.Store(d)
 	l.segments.replace(segs)
 	l.writer.mu.epochsDirty = true
-	l.retention.unlisted = nil
+	l.retention.pendingTrash = nil
 	_ = l.trash.take(time.Time{})
-	l.reader.hints.forget()
+	l.reader.hints.reset()
 	for _, s := range old {
 		s.retireFully()
 	}

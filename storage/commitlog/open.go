@@ -11,13 +11,13 @@ import (
 )
 
 // Open opens the log in o.Dir, or creates one that starts at o.LogStart. After a crash it reads the log from the recovery
-// point on and truncates a torn tail. Damage is a *files.CorruptError and is left untouched. With o.CleanEnd it only lists
+// point on and truncates a torn tail. Damage is a *files.CorruptError and is left untouched. With o.AtShutdown it only lists
 // the directory: if the sizes match, it opens no file until the log is used.
 func Open(o Options) (*Log, error) {
 	l := newLog(&o)
-	if o.Clean && o.CleanEnd != nil {
-		l.loader.restoreOffsets(*o.CleanEnd)
-		if l.loader.unchangedSinceStop() {
+	if o.CleanShutdown && o.AtShutdown != nil {
+		l.loader.restoreOffsets(*o.AtShutdown)
+		if l.loader.unchangedSinceShutdown() {
 			return l, nil
 		}
 	}
@@ -45,12 +45,12 @@ func newLog(o *Options) *Log {
 	l := &Log{gaps: newGapMarks()}
 	o.Logger = slog.New(partitionNameHandler{o.Logger.Handler(), &l.o})
 	l.o = retainedOptions{
-		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Cutoff: o.Cutoff, Logger: o.Logger, Configs: o.Configs,
-		OnSynced: o.OnSynced, OnDamaged: o.OnDamaged,
+		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, ExpiryCutoff: o.ExpiryCutoff, Logger: o.Logger, Configs: o.Configs,
+		OnSynced: o.OnSynced, OnCorruption: o.OnCorruption,
 	}
 	st := &l.state
 	l.health.state = st
-	l.removals = &Removals{log: l}
+	l.removals = &TombstoneRemovals{log: l}
 	l.removals.publishNewVersion(func() {})
 	l.loader = loader{log: l, o: o}
 	l.writer = writer{state: st}
@@ -61,7 +61,7 @@ func newLog(o *Options) *Log {
 	l.retention = retention{state: st, writer: &l.writer, trash: &l.trash, compactor: &l.compactor}
 	l.truncator = truncator{state: st, writer: &l.writer, reader: &l.reader, retention: &l.retention}
 
-	l.gaps.tracked.Store(o.Tracked)
+	l.gaps.tracked.Store(o.GapsTracked)
 	l.truncator.maxCheckpoint.Store(noLimit)
 	l.config.Store(o.Configs.get(o.Config))
 	l.currentDir.Store(newPartitionDir(l, o))
@@ -81,7 +81,7 @@ type loader struct {
 
 // restoreOffsets sets the offsets of a log that is not loaded to those in the clean shutdown
 // marker.
-func (ld *loader) restoreOffsets(e Ends) {
+func (ld *loader) restoreOffsets(e ShutdownState) {
 	l := ld.log
 	l.start.Store(e.Start)
 	l.setEnd(e.End)
@@ -92,8 +92,8 @@ func (ld *loader) restoreOffsets(e Ends) {
 	l.txns.Store(producer.NewTxns(e.Stable))
 }
 
-// unchangedSinceStop reports whether the segments of a cleanly closed log still have their size. It opens no file.
-func (ld *loader) unchangedSinceStop() bool {
+// unchangedSinceShutdown reports whether the segments of a cleanly closed log still have their size. It opens no file.
+func (ld *loader) unchangedSinceShutdown() bool {
 	o := ld.o
 	entries, err := o.FS.ReadDir(o.Dir)
 	if err != nil {
@@ -101,11 +101,11 @@ func (ld *loader) unchangedSinceStop() bool {
 	}
 	ld.log.loadMark(entries)
 	ld.log.gaps.agreed.read(entries)
-	y, err := readLayout(entries)
+	y, err := parseDirListing(entries)
 	if len(y.Bases) > 0 {
 		ld.log.segments.base.Store(y.Bases[0])
 	}
-	return err == nil && y.Size == o.CleanEnd.Size && !y.disputed
+	return err == nil && y.Size == o.AtShutdown.Size && !y.suspectEpoch
 }
 
 // Load opens the log's files if Open has deferred that; other methods do so as needed. It returns an error if the log has
@@ -128,12 +128,12 @@ func (ld *loader) loadOnce() error {
 		return l.health.check()
 	}
 	if err := ld.load(); err != nil {
-		l.health.refuseAllCalls(err)
+		l.health.rejectAllCalls(err)
 	} else if last, current := l.LastEpoch(), l.writer.epochFence.Load()-1; current >= 0 && last > current {
 		// SetEpoch ran before the log was loaded, and could check only the epoch in the shutdown
 		// marker. The last epoch is read before the current one, because a newer leader may be
 		// appending already.
-		l.health.refuseAllCalls(l.DisputeEpoch(current))
+		l.health.rejectAllCalls(l.ReportEpochAhead(current))
 	}
 	return l.health.check()
 }
@@ -161,7 +161,7 @@ func (ld *loader) publishRecovered(r *recovery) error {
 	l, o := ld.log, ld.o
 	// Leave the writing of the leader epoch file to the next sync, which is cheaper when many logs are
 	// opened.
-	epochsDirty := r.epochsNew && o.Durable
+	epochsDirty := r.epochsNew && o.AlreadySynced
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
 		// On a full disk a later sync writes the leader epoch file, and the recovery point does not move
@@ -179,7 +179,7 @@ func (ld *loader) publishRecovered(r *recovery) error {
 	l.segments.bytes.Store(totalSize(r.segs))
 	l.writer.mu.producers, l.writer.mu.snapshotAt, l.writer.mu.epochsDirty = r.producers, r.snapshotAt, epochsDirty
 	l.epochs.Store(&epochList{starts: r.epochs, current: l.epochs.Load().current, last: r.tail.epoch})
-	if o.CleanEnd == nil || !o.Clean {
+	if o.AtShutdown == nil || !o.CleanShutdown {
 		start := r.logStart()
 		l.start.Store(start)
 		l.setEnd(r.tail.next)
@@ -191,10 +191,10 @@ func (ld *loader) publishRecovered(r *recovery) error {
 		}
 	}
 	active.durableSize.Store(active.size.Load()) // recovery has synced what it found
-	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, o.Tracked)); err != nil {
+	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, o.GapsTracked)); err != nil {
 		return err
 	}
-	r.producers.Txns.Replicated(l.hw.Load())
+	r.producers.Txns.AdvanceHighWatermark(l.hw.Load())
 	l.txns.Store(r.producers.Txns)
 	l.segments.replace(r.segs)
 	return nil

@@ -11,14 +11,14 @@ import (
 // retainedOptions is the part of Options that a log needs for as long as it is open. The other
 // options are dropped once the log is loaded, to save memory: a broker may have 100,000 logs.
 type retainedOptions struct {
-	Topic     string
-	Partition int32
-	Wall      func() time.Time
-	Cutoff    func(time.Duration) time.Time
-	Logger    *slog.Logger
-	Configs   *ConfigPool
-	OnSynced  func(l *Log, end int64)
-	OnDamaged func(l *Log, d Damage)
+	Topic        string
+	Partition    int32
+	Wall         func() time.Time
+	ExpiryCutoff func(time.Duration) time.Time
+	Logger       *slog.Logger
+	Configs      *ConfigPool
+	OnSynced     func(l *Log, end int64)
+	OnCorruption func(l *Log, d Corruption)
 }
 
 // ConfigPool lets logs with equal settings share one copy of their Config. It remembers only the

@@ -18,10 +18,10 @@ import (
 // a block that an eviction covers only in part.
 const evictUnit = 2 << 20
 
-// Evictions switches the eviction of pages on for all logs of a FileCache, and counts it.
-type Evictions struct {
-	On             atomic.Bool
-	Written, Stale atomic.Int64 // bytes evicted after they were appended, and after a reader of old records passed them
+// PageCacheEvictions switches the eviction of pages on for all logs of a FileCache, and counts it.
+type PageCacheEvictions struct {
+	Enabled               atomic.Bool
+	AfterWrite, AfterRead atomic.Int64 // bytes evicted after they were appended, and after a reader of old records passed them
 }
 
 // bytePos is a byte position in a log: the base offset of a segment, and a position in its file. It

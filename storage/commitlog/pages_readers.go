@@ -21,9 +21,9 @@ const (
 	// probeDistance is how far ahead of a reader the page cache is checked. It lies beyond the
 	// kernel's read-ahead, so a page that is cached there was not loaded for this reader.
 	probeDistance = 16 << 20
-	// handOverBytes is a distance in the log. If a second reader follows within that distance, the
+	// trailingReaderBytes is a distance in the log. If a second reader follows within that distance, the
 	// first reader evicts no pages and leaves that to the second.
-	handOverBytes = 128 << 20
+	trailingReaderBytes = 128 << 20
 )
 
 // firstFollowerReader is the lowest ReadOptions.Reader of a follower. Lower values, except for 0,
@@ -89,7 +89,7 @@ func (ps *readerTracker) limitToSlowest(to bytePos, now time.Time) bytePos {
 // the read reaches the end of what this reader may read in s.
 func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool) (cold bool) {
 	cache := r.dir().cache
-	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a read of a single header does not count
+	if n <= batch.HeaderSize || !cache.Evictions.Enabled.Load() { // a read of a single header does not count
 		return false
 	}
 	if r.tracker.Load() == nil {
@@ -119,7 +119,7 @@ func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool)
 	}
 	if from, ok := r.tracker.Load().recordDiskRead(segs, read, ahead); ok {
 		_, evicted := r.evict(segs, from, read.at)
-		r.dir().cache.Evictions.Stale.Add(evicted)
+		r.dir().cache.Evictions.AfterRead.Add(evicted)
 	}
 	return ahead != read.at
 }
@@ -198,7 +198,7 @@ func (ps *readerTracker) recordDiskRead(segs []*segment, read trackedReader, ahe
 	p.coldFrom, p.coldTo = at, later(p.coldTo, ahead)
 	for i := range ps.all {
 		q := &ps.all[i]
-		if !ok || !q.active(read.readAt) || !q.at.before(at) || advance(segs, q.at, handOverBytes).before(from) {
+		if !ok || !q.active(read.readAt) || !q.at.before(at) || advance(segs, q.at, trailingReaderBytes).before(from) {
 			continue
 		}
 		if !q.coldFrom.before(q.coldTo) {

@@ -19,11 +19,11 @@ func yieldProcessor() { runtime.Gosched() }
 // must be loaded from the disk.
 func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 	for sent < int64(s.n) && err == nil {
-		piece := Slice{file: s.file, pos: s.pos + sent, n: min(coldChunkBytes, s.n-int(sent))}
+		chunk := Slice{file: s.file, pos: s.pos + sent, n: min(coldChunkBytes, s.n-int(sent))}
 		yieldProcessor()
-		s.load(sent, piece.n)
+		s.load(sent, chunk.n)
 		var n int64
-		n, err = piece.WriteTo(w)
+		n, err = chunk.WriteTo(w)
 		sent += n
 	}
 	return sent, err
@@ -33,6 +33,6 @@ func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 // index at on.
 func (s *Slice) load(at int64, n int) {
 	if s.cold {
-		s.queue.Load(turns.Replay, s.file.v, s.pos+at, int64(n))
+		s.queue.Prefetch(turns.ColdRead, s.file.v, s.pos+at, int64(n))
 	}
 }

@@ -16,62 +16,62 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// pagesRig is a log whose batches have 1 MiB each, so that an offset is also a position in MiB. Its
+// pageCacheFixture is a log whose batches have 1 MiB each, so that an offset is also a position in MiB. Its
 // file system records which batches are out of the page cache.
-type pagesRig struct {
+type pageCacheFixture struct {
 	*vfs.Faulty
 	t       *testing.T
 	l       *Log
-	w       *Window
+	w       *CacheWindow
 	now     time.Time
 	mib     batch.Batch
 	reader  uint64
 	evicted [64]bool
 }
 
-func newPagesRig(t *testing.T, segmentMiB int32) *pagesRig {
-	r := &pagesRig{Faulty: vfs.NewFaulty(vfs.NewMem(1)), t: t, now: fixture.T0}
+func newPageCacheFixture(t *testing.T, segmentMiB int32) *pageCacheFixture {
+	r := &pageCacheFixture{Faulty: vfs.NewFaulty(vfs.NewMem(1)), t: t, now: fixture.T0}
 	r.mib = fixture.Spec{Size: 1<<20 - 100}.Build()
 	r.mib = fixture.Spec{Size: 2<<20 - 100 - len(r.mib)}.Build()
 	r.l = openTest(t, r, func(o *Options) {
 		o.Config.SegmentBytes, o.Wall = segmentMiB<<20, func() time.Time { return r.now }
 	})
-	r.l.dir().cache.Evictions.On.Store(true)
-	r.w = NewWindow(r.l, r.now)
+	r.l.dir().cache.Evictions.Enabled.Store(true)
+	r.w = NewCacheWindow(r.l, r.now)
 	return r
 }
 
-type pagesFile struct {
+type pageCacheFile struct {
 	vfs.File
 	evicted []bool // from the segment's base on
 }
 
-func (r *pagesRig) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+func (r *pageCacheFixture) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	f, err := r.Faulty.OpenFile(name, flag, perm)
 	stem, isLog := strings.CutSuffix(name, files.SuffixLog)
 	if err != nil || !isLog {
 		return f, err
 	}
 	base, err := strconv.Atoi(stem[len(stem)-2:])
-	return &pagesFile{f, r.evicted[base:]}, err
+	return &pageCacheFile{f, r.evicted[base:]}, err
 }
 
-func (f *pagesFile) Cached(off int64) bool { return !f.evicted[off>>20] }
+func (f *pageCacheFile) Cached(off int64) bool { return !f.evicted[off>>20] }
 
-func (f *pagesFile) Evict(off, n int64) {
+func (f *pageCacheFile) Evict(off, n int64) {
 	for i := off >> 20; i<<20 < off+n; i++ {
 		f.evicted[i] = true
 	}
 }
 
 // write appends n batches, and commits and syncs them.
-func (r *pagesRig) write(n int) {
+func (r *pageCacheFixture) write(n int) {
 	r.append(n)
 	r.l.SetHighWatermark(r.l.End())
 	r.must(r.l.Sync())
 }
 
-func (r *pagesRig) append(n int) {
+func (r *pageCacheFixture) append(n int) {
 	for range n {
 		_, err := r.l.Append(r.mib, inEpoch(0))
 		r.must(err)
@@ -79,7 +79,7 @@ func (r *pagesRig) append(n int) {
 }
 
 // read fetches the offsets from one to before, one at a time.
-func (r *pagesRig) read(from, before int64) {
+func (r *pageCacheFixture) read(from, before int64) {
 	for ; from < before; from++ {
 		s, err := r.l.Read(ReadOptions{From: from, Before: noLimit, MaxBytes: 1 << 20, Reader: r.reader})
 		r.must(err)
@@ -88,23 +88,23 @@ func (r *pagesRig) read(from, before int64) {
 	}
 }
 
-func (r *pagesRig) must(err error) {
+func (r *pageCacheFixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// trimsTo trims all that may go. That must be the offsets before end, less the rounding.
-func (r *pagesRig) trimsTo(end int) {
+// evictsTo trims all that may go. That must be the offsets before end, less the rounding.
+func (r *pageCacheFixture) evictsTo(end int) {
 	r.t.Helper()
 	size, _ := r.w.Measure(r.now)
-	r.w.Trim(size)
+	r.w.Evict(size)
 	r.evictedUpTo(end-2, end)
 }
 
 // evictedUpTo checks that the offsets before least are evicted, and none from most on.
-func (r *pagesRig) evictedUpTo(least, most int) {
+func (r *pageCacheFixture) evictedUpTo(least, most int) {
 	r.t.Helper()
 	if slices.Contains(r.evicted[:max(0, least)], false) || slices.Contains(r.evicted[most:r.l.End()], true) {
 		r.t.Fatalf("want the first %d to %d evicted, got %v", least, most, r.evicted[:r.l.End()])
@@ -112,56 +112,56 @@ func (r *pagesRig) evictedUpTo(least, most int) {
 }
 
 func TestWindowEvictsItsOldestBytes(t *testing.T) {
-	r := newPagesRig(t, 5)
+	r := newPageCacheFixture(t, 5)
 	r.write(12)
-	if n := r.w.Trim(8 << 20); n != 7<<20 { // a whole segment, and a whole unit of the next
+	if n := r.w.Evict(8 << 20); n != 7<<20 { // a whole segment, and a whole unit of the next
 		t.Errorf("trimmed %d bytes", n)
 	}
 	r.evictedUpTo(7, 7)
-	if size, alive := r.w.Measure(r.now); size != 5<<20 || !alive || r.l.dir().cache.Evictions.Written.Load() != 7<<20 {
+	if size, alive := r.w.Measure(r.now); size != 5<<20 || !alive || r.l.dir().cache.Evictions.AfterWrite.Load() != 7<<20 {
 		t.Errorf("%d bytes are left, alive %t", size, alive)
 	}
 }
 
 func TestOnlySyncedPagesAreEvicted(t *testing.T) {
-	r := newPagesRig(t, 4)
+	r := newPageCacheFixture(t, 4)
 	r.write(7)
 	r.append(6)
 	r.l.SetHighWatermark(r.l.End())
-	r.trimsTo(7)
+	r.evictsTo(7)
 	r.must(r.l.Sync())
-	r.trimsTo(13)
+	r.evictsTo(13)
 }
 
 func TestNothingIsEvictedAfterAFailedSync(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(6)
 	r.append(1)
 	r.FailNth(1, syscall.EIO, vfs.Sync)
 	if r.l.Sync() == nil {
 		t.Fatal("the sync did not fail")
 	}
-	r.trimsTo(0)
+	r.evictsTo(0)
 }
 
 func TestRecordsThatReplaceTruncatedOnesAreNotEvictedBeforeTheirSync(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(9)
-	r.trimsTo(9)
+	r.evictsTo(9)
 	r.must(r.l.TruncateTo(0, 3))
 	clear(r.evicted[2:])
-	r.trimsTo(3)
+	r.evictsTo(3)
 	r.append(6)
 	r.l.SetHighWatermark(r.l.End())
-	r.trimsTo(3)
+	r.evictsTo(3)
 	r.must(r.l.Sync())
-	r.trimsTo(9)
+	r.evictsTo(9)
 }
 
 // Pages stay for followers, active readers, uploads and slow logs.
 func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
-	configured := func(change func(*Config)) func(*pagesRig) {
-		return func(r *pagesRig) {
+	configured := func(change func(*Config)) func(*pageCacheFixture) {
+		return func(r *pageCacheFixture) {
 			r.write(6)
 			c := r.l.Config()
 			change(&c)
@@ -170,30 +170,30 @@ func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name string
-		then func(*pagesRig)
+		then func(*pageCacheFixture)
 		want int
 	}{
-		{"followers in the ISR", func(r *pagesRig) { r.append(6); r.must(r.l.Sync()) }, 3},
-		{"readers of an open transaction", func(r *pagesRig) {
+		{"followers in the ISR", func(r *pageCacheFixture) { r.append(6); r.must(r.l.Sync()) }, 3},
+		{"readers of an open transaction", func(r *pageCacheFixture) {
 			mustAppend(t, r.l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
 			r.write(6)
 		}, 3},
-		{"an upload", configured(func(c *Config) { c.Archive = Archive{Exists: true, End: 5} }), 5},
+		{"an upload", configured(func(c *Config) { c.Archive = ArchiveConfig{Exists: true, End: 5} }), 5},
 		{"the first upload", configured(func(c *Config) { c.Archive.Tiered = true }), 0},
 		{"the cleaner", configured(func(c *Config) { c.Compact = true }), 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newPagesRig(t, 64)
+			r := newPageCacheFixture(t, 64)
 			r.t = t
 			r.write(3)
 			c.then(r)
-			r.trimsTo(c.want)
+			r.evictsTo(c.want)
 		})
 	}
 }
 
 func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
-	r := newPagesRig(t, 4)
+	r := newPageCacheFixture(t, 4)
 	r.write(14)
 	for offset := range int64(6) { // two readers in step, across a roll; one repeats its reads
 		for _, r.reader = range []uint64{1, 2, 2} {
@@ -203,35 +203,35 @@ func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
 	r.read(6, 11)
 	r.now = r.now.Add(consumerTimeout - time.Second)
 	r.read(11, 12)
-	r.trimsTo(5)
+	r.evictsTo(5)
 	r.now = r.now.Add(time.Second)
-	r.trimsTo(11)
+	r.evictsTo(11)
 }
 
 func TestDeadFollowerHoldsNoPages(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(9)
 	r.reader = FollowerReader(2)
 	r.read(0, 3)
-	r.trimsTo(2)
+	r.evictsTo(2)
 	r.now = r.now.Add(readerTimeout)
-	r.trimsTo(9)
+	r.evictsTo(9)
 }
 
 func TestSlowestOfManyReadersIsFollowed(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(2*maxTrackedReaders + 8)
 	for offset := r.l.End() - 1; offset >= 3; offset -= 2 {
 		r.read(offset, offset+1)
 	}
-	r.trimsTo(3)
+	r.evictsTo(3)
 	if n := len(r.l.reader.tracker.Load().all); n != maxTrackedReaders {
 		t.Errorf("%d positions", n)
 	}
 }
 
 func TestOldBytesAreLeftToTheKernel(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(4)
 	for _, want := range []struct {
 		size  int64
@@ -242,11 +242,11 @@ func TestOldBytesAreLeftToTheKernel(t *testing.T) {
 			t.Fatalf("%d bytes, alive %t; want %+v", size, alive, want)
 		}
 	}
-	r.trimsTo(0)
+	r.evictsTo(0)
 }
 
 func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
-	r := newPagesRig(t, 10)
+	r := newPageCacheFixture(t, 10)
 	r.write(60)
 	restart := func(cold int) {
 		r.now = r.now.Add(readerTimeout)
@@ -271,7 +271,7 @@ func TestReaderEvictsOnlyWhatItLoaded(t *testing.T) {
 	r.evictedUpTo(30-cacheCheckBytes>>20, 30)
 
 	restart(40)
-	r.l.dir().cache.Evictions.On.Store(false)
+	r.l.dir().cache.Evictions.Enabled.Store(false)
 	r.read(0, 60)
 	r.evictedUpTo(0, 0)
 }
@@ -290,7 +290,7 @@ func (c *breakingSocket) Write(p []byte) (int, error) {
 }
 
 func TestColdReaderGetsTheSameBytes(t *testing.T) {
-	r := newPagesRig(t, 64)
+	r := newPageCacheFixture(t, 64)
 	r.write(20)
 	for _, cold := range []bool{false, true} {
 		r.reader++

@@ -2,31 +2,31 @@ package commitlog
 
 import "time"
 
-// windowAge is how long written bytes stay in a Window: at least that long, and less than twice as
+// windowAge is how long written bytes stay in a CacheWindow: at least that long, and less than twice as
 // long. Older bytes are left to the kernel, so a slow log keeps its pages for as long as there is
 // memory.
 const windowAge = time.Minute
 
-// Window is the newest bytes of a busy log that are still in the page cache. The caller evicts the
-// oldest of them with Trim, so that appends reuse those pages instead of taking fresh ones. A
+// CacheWindow is the newest bytes of a busy log that are still in the page cache. The caller evicts the
+// oldest of them with Evict, so that appends reuse those pages instead of taking fresh ones. A
 // Window is not safe for concurrent use.
-type Window struct {
+type CacheWindow struct {
 	l        *Log
 	from     bytePos
 	mark     bytePos // the log's end at the time markedAt
 	markedAt time.Time
 }
 
-// NewWindow returns an empty window at the end of a log that has been written to.
-func NewWindow(l *Log, now time.Time) *Window {
+// NewCacheWindow returns an empty window at the end of a log that has been written to.
+func NewCacheWindow(l *Log, now time.Time) *CacheWindow {
 	end := endPos(l.segments.all())
-	return &Window{l: l, from: end, mark: end, markedAt: now}
+	return &CacheWindow{l: l, from: end, mark: end, markedAt: now}
 }
 
 // Measure drops the bytes that are older than windowAge from the window, without evicting them, and
 // returns how many bytes are left. alive is false if the log is idle, has failed or is closed; the
 // caller then discards the window.
-func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
+func (w *CacheWindow) Measure(now time.Time) (bytes int64, alive bool) {
 	segs := w.l.segments.all()
 	end := endPos(segs)
 	alive = w.l.health.check() == nil
@@ -38,9 +38,9 @@ func (w *Window) Measure(now time.Time) (bytes int64, alive bool) {
 	return bytesBetween(segs, w.from, end), alive
 }
 
-// Trim evicts up to n of the window's oldest bytes and returns how many. It stops at the first
+// Evict evicts up to n of the window's oldest bytes and returns how many. It stops at the first
 // record that is unsynced or that somebody is going to read.
-func (w *Window) Trim(n int64) int64 {
+func (w *CacheWindow) Evict(n int64) int64 {
 	l, c := w.l, w.l.config.Load()
 	if c.Compact { // compaction will read all these records
 		return 0
@@ -53,6 +53,6 @@ func (w *Window) Trim(n int64) int64 {
 	to := earlier(advance(segs, w.from, n), posBelow(segs, needed))
 	to = l.reader.tracker.Load().limitToSlowest(to, l.o.Wall())
 	w.from, n = l.evict(segs, w.from, to)
-	l.dir().cache.Evictions.Written.Add(n)
+	l.dir().cache.Evictions.AfterWrite.Add(n)
 	return n
 }

@@ -17,14 +17,14 @@ type partitionDir struct {
 	path  string
 	cache *FileCache
 	log   *Log
-	space *Space
+	space *DiskSpace
 
 	// These fields are copied from Options, and each may be nil.
 	queue          *diskqueue.Queue
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(l *Log, to int64) error
 	leaveJournal   func(*Log) error
-	trimmed        func(*Log)
+	retentionDue   func(*Log)
 	offline        func(error)
 }
 
@@ -32,10 +32,10 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
 		fs: o.FS, cache: o.Cache, log: l,
 		queue: o.Queue, space: o.Space, stalled: o.Stalled,
-		beforeTruncate: o.BeforeTruncate, leaveJournal: o.LeaveJournal, trimmed: o.OnTrimmed, offline: o.Offline,
+		beforeTruncate: o.BeforeTruncate, leaveJournal: o.LeaveJournal, retentionDue: o.OnRetentionDue, offline: o.OnOffline,
 	}
 	if d.space == nil {
-		d.space = new(Space)
+		d.space = new(DiskSpace)
 	}
 	if before := l.dir(); before != nil { // the log is moving to another directory, and keeps its file cache
 		d.cache = before.cache
@@ -61,7 +61,7 @@ func (d *partitionDir) stallError() error {
 }
 
 // fullError refuses an append of n bytes for which the disk has no room.
-func (d *partitionDir) fullError(p purpose, n int) error {
+func (d *partitionDir) fullError(p writePurpose, n int) error {
 	if !d.space.admits(p, n) {
 		return &files.FullError{Dir: d.path}
 	}

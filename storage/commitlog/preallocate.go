@@ -47,7 +47,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 		defer s.prealloc.mu.Unlock()
 		size, limit := s.size.Load(), l.segmentBytes()
 		from := max(size, s.prealloc.mu.reserved)
-		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
+		if size < reserveFrom || from >= min(size+ahead, limit) || !f.PreallocationHelps() {
 			return
 		}
 		// Set before the check below, so that a concurrent roll or Close trims the file.
@@ -55,7 +55,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 		if s != l.segments.active() || l.health.check() != nil {
 			return
 		}
-		if n := min(ahead, reserveStep, limit-from); f.Reserve(from, n) == nil {
+		if n := min(ahead, reserveStep, limit-from); f.Preallocate(from, n) == nil {
 			s.prealloc.mu.reserved, added = from+n, true
 		}
 	})
@@ -71,7 +71,7 @@ func (l *Log) SetPadding(block int64) {
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {
 		if block != s.prealloc.block.Load() {
-			s.prealloc.block.Store(min(block, f.CacheBlock(), int64(len(padding))))
+			s.prealloc.block.Store(min(block, f.CacheBlockSize(), int64(len(padding))))
 		}
 	})
 }

@@ -30,7 +30,7 @@ func BenchmarkPadding(b *testing.B) {
 		for _, block := range []int64{0, 128 << 10} {
 			b.Run(fmt.Sprintf("bytes=%d/block=%d", size, block), func(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.FileDeleteDelay = 0 }))
-				p, before := sized(size), cpuTime(b)
+				p, before := batchOfSize(size), cpuTime(b)
 				for b.Loop() {
 					l.SetPadding(block)
 					for range round / len(p) {

@@ -42,8 +42,8 @@ func TestZerosDoNotComeBackIntoAClosedSegment(t *testing.T) {
 		if len(l.Segments()) != 2 {
 			t.Fatal("not rolled")
 		}
-		disk.PowerCut()
-		l = openTest(t, disk, preallocated, point(at))
+		disk.PowerLoss()
+		l = openTest(t, disk, preallocated, recoveryPointAt(at))
 		if n := int64(len(logtest.ReadAll(t, l, 0))); n < at {
 			t.Fatalf("seed %d: %d batches of %d can be read", seed, n, at)
 		}
@@ -60,13 +60,13 @@ func TestZerosAfterAKillAreNoDamage(t *testing.T) {
 	}
 	end, size := l.End(), l.Size()
 	disk.KillProcess()
-	var said bytes.Buffer
-	l = openTest(t, disk, preallocated, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&said, nil)) })
+	var logged bytes.Buffer
+	l = openTest(t, disk, preallocated, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&logged, nil)) })
 	if l.End() != end || l.Size() != size {
 		t.Errorf("log of %d bytes up to %d, want %d up to %d", l.Size(), l.End(), size, end)
 	}
-	if strings.Contains(said.String(), "incomplete write") {
-		t.Errorf("said %s", said.String())
+	if strings.Contains(logged.String(), "incomplete write") {
+		t.Errorf("said %s", logged.String())
 	}
 	mustAppend(t, l, fixture.Spec{Size: 1000})
 	if n := int64(len(logtest.ReadAll(t, l, 0))); n != end+1 {
@@ -85,31 +85,31 @@ func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
 	for seed := range seeds {
 		r, mem := rand.New(rand.NewPCG(seed, 7)), fixture.NewDisk(seed)
 		h, sameBoot := &history{seqs: map[int64]int32{}}, true
-		mustClose(t, openTest(t, mem, h.on))
-		for life := range 6 {
+		mustClose(t, openTest(t, mem, h.applyOptions))
+		for attempt := range 6 {
 			faulty, left := vfs.NewFaulty(mem), r.IntN(12<<r.IntN(5))
 			faulty.SetHook(func(op vfs.Op) *vfs.Fault {
-				if slices.Contains(vfs.Changes(), op.Kind) {
+				if slices.Contains(vfs.MutatingKinds(), op.Kind) {
 					if left--; left < 0 {
 						faulty.Crash()
 					}
 				}
 				return nil
 			})
-			l, err := tryOpen(faulty, h.on, func(o *Options) { o.SameBoot = sameBoot }, change)
+			l, err := tryOpen(faulty, h.applyOptions, func(o *Options) { o.SameBoot = sameBoot }, change)
 			if err == nil {
 				sameBoot, err = true, h.check(l)
 			}
 			if err == nil {
-				h.settle(l)
+				h.rebase(l)
 				err = runPadded(h, l, r)
 			}
 			if !faulty.Crashed() {
-				t.Fatalf("seed %d, life %d: %v", seed, life, err)
+				t.Fatalf("seed %d, life %d: %v", seed, attempt, err)
 			}
 			mem.KillProcess()
 			if r.IntN(2) == 0 {
-				mem.PowerCut()
+				mem.PowerLoss()
 				sameBoot = false
 			}
 		}
@@ -138,7 +138,7 @@ func TestFlippedBitBeforePaddingIsDamage(t *testing.T) {
 	l.SetPadding(1024)
 	mustAppend(t, l, fixture.Spec{Size: 2000, Content: strings.Repeat("\x00", 1999) + "x"}) // looks like a hole
 	disk.KillProcess()
-	logtest.Flip(t, disk, files.SegmentName(0)+files.SuffixLog, 100, 3)
+	logtest.FlipBit(t, disk, files.SegmentName(0)+files.SuffixLog, 100, 3)
 	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
 		t.Errorf("open: %v, want damage", err)
 	}
@@ -148,7 +148,7 @@ func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
 	disk, name := fixture.NewDisk(1), files.SegmentName(5)+files.SuffixTxn
 	mustAppend(t, openTest(t, disk), fixture.Spec{N: 5})
 	disk.KillProcess()
-	logtest.Put(t, disk, name, files.EncodeTxns(nil, []files.TxnEntry{{ProducerID: 1, First: 5, Last: 6, Stable: 7}}))
+	logtest.WriteFile(t, disk, name, files.EncodeTxns(nil, []files.TxnEntry{{ProducerID: 1, First: 5, Last: 6, Stable: 7}}))
 	openTest(t, disk)
 	if names := logtest.ListFiles(t, disk); slices.Contains(names, name) {
 		t.Errorf("files: %v", names)
@@ -162,7 +162,7 @@ func TestRollLeavesNoZerosBehind(t *testing.T) {
 	mustAppend(t, l, fixture.Spec{Size: 1500})
 	want := l.Size()
 	mustAppend(t, l, fixture.Spec{Size: 3000})
-	if got := len(logtest.Contents(t, disk, files.SegmentName(0)+files.SuffixLog)); int64(got) != want {
+	if got := len(logtest.ReadFile(t, disk, files.SegmentName(0)+files.SuffixLog)); int64(got) != want {
 		t.Errorf("the closed segment has %d bytes, want %d", got, want)
 	}
 }
@@ -193,7 +193,7 @@ func (d compressingDisk) OpenFile(name string, flag int, perm fs.FileMode) (vfs.
 
 type compressingFile struct{ vfs.File }
 
-func (compressingFile) GainsFromReserve() bool { return false }
+func (compressingFile) PreallocationHelps() bool { return false }
 
 func TestSpaceIsReservedOnlyWhereThatGains(t *testing.T) {
 	for disk, want := range map[vfs.FS]bool{fixture.NewDisk(1): true, compressingDisk{fixture.NewDisk(1)}: false} {

@@ -119,7 +119,7 @@ func TestDeletingItsDataDoesNotForgetAProducer(t *testing.T) {
 		if restart {
 			rp := l.SyncedEnd()
 			mem.KillProcess()
-			l = openTest(t, mem, point(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
+			l = openTest(t, mem, recoveryPointAt(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
 		}
 		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), inEpoch(0)); err != nil || !a.Duplicate || a.First != 0 {
 			t.Fatalf("restart %v: %+v, %v", restart, a, err)
@@ -143,7 +143,7 @@ func TestProducersAreBounded(t *testing.T) {
 }
 
 // appendMarkerOf appends the end of the transaction of a producer.
-func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
+func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) AppendResult {
 	t.Helper()
 	a, err := l.Append(fixture.EndTxn(pid, epoch, commit, 1), markerIn(0))
 	if err != nil {
@@ -245,18 +245,18 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 	same("crash", l)
 	rp := l.SyncedEnd()
 	mem.KillProcess()
-	l = openTest(t, mem, point(rp))
+	l = openTest(t, mem, recoveryPointAt(rp))
 	same("crash with recovery point", l)
-	l = openTest(t, mem, cleanly(mustClose(t, l)))
+	l = openTest(t, mem, afterCleanShutdown(mustClose(t, l)))
 	same("clean", l)
 	e := mustClose(t, l)
-	damageEach(t, mem, files.SuffixTxn)
-	l = openTest(t, mem, cleanly(e))
+	corruptEach(t, mem, files.SuffixTxn)
+	l = openTest(t, mem, afterCleanShutdown(e))
 	same("damaged, clean", l)
 	rp = l.SyncedEnd()
 	mem.KillProcess()
-	damageEach(t, mem, files.SuffixTxn)
-	l = openTest(t, mem, point(rp))
+	corruptEach(t, mem, files.SuffixTxn)
+	l = openTest(t, mem, recoveryPointAt(rp))
 	same("damaged, crash", l)
 
 	cut := want[len(want)-2].Last + 1
@@ -291,7 +291,7 @@ func TestRecoveryMakesAbortedDurable(t *testing.T) {
 	l = openTest(t, mem)
 	rp := l.SyncedEnd()
 	mem.LoseUnsynced()
-	l = openTest(t, mem, point(rp))
+	l = openTest(t, mem, recoveryPointAt(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" {
 		t.Fatal(diff)
 	}
@@ -315,7 +315,7 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 	}
 	rp := l.SyncedEnd()
 	mem.LoseUnsynced()
-	l = openTest(t, mem, point(rp))
+	l = openTest(t, mem, recoveryPointAt(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" || l.End() != 4 {
 		t.Fatalf("end %d: %s", l.End(), diff)
 	}
@@ -325,21 +325,21 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 //
 // A retry of a stored or in-flight batch is never refused as out of order.
 func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
-	for _, damage := range []bool{false, true} {
+	for _, corruption := range []bool{false, true} {
 		mem := fixture.NewDisk(1)
 		l := openTest(t, mem)
 		for i := range 30 {
 			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
 		}
 		mem.KillProcess()
-		if damage {
-			damageEach(t, mem, files.SuffixSnapshot)
+		if corruption {
+			corruptEach(t, mem, files.SuffixSnapshot)
 		}
 		l = openTest(t, mem)
 		for i := 25; i < 30; i++ {
 			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), inEpoch(0))
 			if err != nil || !a.Duplicate || a.First != int64(3*i) {
-				t.Fatalf("damage %v, batch %d: %+v, %v", damage, i, a, err)
+				t.Fatalf("damage %v, batch %d: %+v, %v", corruption, i, a, err)
 			}
 		}
 		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: 90})

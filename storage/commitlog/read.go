@@ -16,8 +16,8 @@ type ReadOptions struct {
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
 
-	Reader uint64  // identifies the reader, and whether it is a follower (FollowerReader); 0 if anonymous
-	Replay *Replay // limits a read of uncached records; nil for no limit
+	Reader uint64       // identifies the reader, and whether it is a follower (FollowerReader); 0 if anonymous
+	Replay *ReplayLimit // limits a read of uncached records; nil for no limit
 }
 
 // Read returns a range of one segment's file, beginning with the batch that holds o.From. The
@@ -118,9 +118,9 @@ func (r *reader) readSegment(s segmentRead, o ReadOptions) (slice Slice, found b
 // the file and verifies the batches.
 func (r *reader) slice(s segmentRead, b locatedBatch, o ReadOptions) (Slice, error) {
 	limit := s.limit
-	available := int32(min(limit-b.pos, Plenty))
+	available := int32(min(limit-b.pos, MaxAvailable))
 	if s.end < s.before {
-		available = Plenty
+		available = MaxAvailable
 	}
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
@@ -258,8 +258,8 @@ func (h *positionHints) put(s *segment, offset, pos int64) {
 	h.next = (h.next + 1) % len(h.items)
 }
 
-// forget drops all cached read positions, which would keep replaced segments in memory.
-func (h *positionHints) forget() {
+// reset drops all cached read positions, which would keep replaced segments in memory.
+func (h *positionHints) reset() {
 	h.Lock()
 	defer h.Unlock()
 	h.items = nil

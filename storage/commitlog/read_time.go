@@ -9,35 +9,35 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// TimeOffset is the result of a search by timestamp.
-type TimeOffset struct {
+// TimestampOffset is the result of a search by timestamp.
+type TimestampOffset struct {
 	Offset    int64
 	Timestamp int64 // ms
 	Epoch     int32 // leader epoch of its batch
 }
 
-// maxUnpacked is the size limit for decompressing stored batches: none. The topic's limit applied
+// maxDecompressedBytes is the size limit for decompressing stored batches: none. The topic's limit applied
 // when they were appended.
-const maxUnpacked = 0
+const maxDecompressedBytes = 0
 
 // OffsetForTime finds the first record that has at least the given timestamp, among the offsets
 // less than the parameter before. It returns false if there is none. The result is the record's own
 // offset, not that of its batch. Like MaxTimestamp it searches from LocalStart on.
-func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
+func (l *Log) OffsetForTime(timestamp, before int64) (TimestampOffset, bool, error) {
 	if err := l.Load(); err != nil {
-		return TimeOffset{}, false, err
+		return TimestampOffset{}, false, err
 	}
-	return l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+	return l.reader.retryIfReplaced(func() (TimestampOffset, bool, error) {
 		return l.reader.searchByTime(timestamp, l.start.Load(), min(before, l.end.Load()))
 	})
 }
 
 // MaxTimestamp finds the first record that has the log's largest timestamp; false for a log without timestamps.
-func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
+func (l *Log) MaxTimestamp() (TimestampOffset, bool, error) {
 	if err := l.Load(); err != nil {
-		return TimeOffset{}, false, err
+		return TimestampOffset{}, false, err
 	}
-	return l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+	return l.reader.retryIfReplaced(func() (TimestampOffset, bool, error) {
 		t, ok, err := l.reader.findMaxTimestamp(false)
 		if ok || err != nil {
 			return t, ok, err
@@ -49,7 +49,7 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 // findMaxTimestamp finds the first record with the largest timestamp. It takes that timestamp from
 // the indexes or, if scan is true, from the batch headers. The indexes can mislead: they also count
 // batches that compaction has emptied, whose timestamp no record has.
-func (r *reader) findMaxTimestamp(scan bool) (TimeOffset, bool, error) {
+func (r *reader) findMaxTimestamp(scan bool) (TimestampOffset, bool, error) {
 	start, end := r.start.Load(), r.end.Load()
 	largest := int64(-1)
 	segs := r.segments.all()
@@ -59,12 +59,12 @@ func (r *reader) findMaxTimestamp(scan bool) (TimeOffset, bool, error) {
 			t, err = s.maxTimeFrom(start)
 		}
 		if err != nil {
-			return TimeOffset{}, false, err
+			return TimestampOffset{}, false, err
 		}
 		largest = max(largest, t)
 	}
 	if largest < 0 {
-		return TimeOffset{}, false, nil
+		return TimestampOffset{}, false, nil
 	}
 	return r.searchByTime(largest, start, end)
 }
@@ -81,7 +81,7 @@ func (s *segment) maxTimeFrom(start int64) (largest int64, err error) {
 	return largest, err
 }
 
-func (r *reader) retryIfReplaced(f func() (TimeOffset, bool, error)) (TimeOffset, bool, error) {
+func (r *reader) retryIfReplaced(f func() (TimestampOffset, bool, error)) (TimestampOffset, bool, error) {
 	for {
 		t, ok, err := f()
 		if !errors.Is(err, errRetired) {
@@ -89,17 +89,17 @@ func (r *reader) retryIfReplaced(f func() (TimeOffset, bool, error)) (TimeOffset
 			return t, ok, err
 		}
 		if err := r.health.check(); err != nil {
-			return TimeOffset{}, false, err
+			return TimestampOffset{}, false, err
 		}
 	}
 }
 
-func (r *reader) searchByTime(timestamp, start, before int64) (TimeOffset, bool, error) {
+func (r *reader) searchByTime(timestamp, start, before int64) (TimestampOffset, bool, error) {
 	segs := r.segments.all()
 	for i := segmentOf(segs, start); i < len(segs) && segs[i].base < before; i++ {
 		largest, _, err := segs[i].maxTime()
 		if err != nil {
-			return TimeOffset{}, false, err
+			return TimestampOffset{}, false, err
 		}
 		if largest < timestamp {
 			continue
@@ -109,14 +109,14 @@ func (r *reader) searchByTime(timestamp, start, before int64) (TimeOffset, bool,
 			return t, ok, err
 		}
 	}
-	return TimeOffset{}, false, nil
+	return TimestampOffset{}, false, nil
 }
 
 // searchTime finds the first record of the segment in [start, before) with at least that timestamp.
-func (s *segment) searchTime(timestamp, start, before int64) (TimeOffset, bool, error) {
+func (s *segment) searchTime(timestamp, start, before int64) (TimestampOffset, bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
-		return TimeOffset{}, false, err
+		return TimestampOffset{}, false, err
 	}
 	defer s.file.release()
 	for try := 0; ; try++ {
@@ -125,32 +125,32 @@ func (s *segment) searchTime(timestamp, start, before int64) (TimeOffset, bool, 
 			return t, ok, err
 		}
 		if err := s.rebuildIndex(f); err != nil {
-			return TimeOffset{}, false, err
+			return TimestampOffset{}, false, err
 		}
 	}
 }
 
-func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (TimeOffset, bool, error) {
+func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (TimestampOffset, bool, error) {
 	pos, err := s.timePosition(timestamp, start)
 	if err != nil {
-		return TimeOffset{}, false, err
+		return TimestampOffset{}, false, err
 	}
 	sc := newScan(f, s.path, pos, s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
 	for {
 		h, err := sc.header()
 		if err == io.EOF || err == nil && h.BaseOffset() >= before {
-			return TimeOffset{}, false, nil
+			return TimestampOffset{}, false, nil
 		}
 		if err != nil {
-			return TimeOffset{}, false, err
+			return TimestampOffset{}, false, err
 		}
 		if h.MaxTimestamp() >= timestamp && h.LastOffset() >= start {
 			b, err := sc.wholeBatch(h)
 			if err != nil {
-				return TimeOffset{}, false, err
+				return TimestampOffset{}, false, err
 			}
-			if t, ok, err := FirstRecord(b, timestamp, start, before); ok || err != nil {
+			if t, ok, err := FirstRecordAtOrAfter(b, timestamp, start, before); ok || err != nil {
 				return t, ok, err
 			}
 			h = b
@@ -180,12 +180,12 @@ func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 	return b.pos, nil
 }
 
-// FirstRecord finds the first record of b in [start, before) with at least that timestamp.
-func FirstRecord(b batch.Batch, timestamp, start, before int64) (TimeOffset, bool, error) {
-	r := batch.NewReader(maxUnpacked)
+// FirstRecordAtOrAfter finds the first record of b in [start, before) with at least that timestamp.
+func FirstRecordAtOrAfter(b batch.Batch, timestamp, start, before int64) (TimestampOffset, bool, error) {
+	r := batch.NewReader(maxDecompressedBytes)
 	defer r.Close()
 	if err := r.Reset(b); err != nil {
-		return TimeOffset{}, false, err
+		return TimestampOffset{}, false, err
 	}
 	for r.NextPosition() {
 		rec := r.Record()
@@ -193,8 +193,8 @@ func FirstRecord(b batch.Batch, timestamp, start, before int64) (TimeOffset, boo
 			break
 		}
 		if rec.Offset >= start && rec.Timestamp >= timestamp {
-			return TimeOffset{Offset: rec.Offset, Timestamp: rec.Timestamp, Epoch: b.LeaderEpoch()}, true, nil
+			return TimestampOffset{Offset: rec.Offset, Timestamp: rec.Timestamp, Epoch: b.LeaderEpoch()}, true, nil
 		}
 	}
-	return TimeOffset{}, false, r.Err()
+	return TimestampOffset{}, false, r.Err()
 }

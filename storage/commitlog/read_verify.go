@@ -17,7 +17,7 @@ import (
 // which verifies what it appends. Neither is exempt if there is a reason to suspect the log.
 
 // CorruptBatchError is the result of a read that begins at a corrupt batch. The log remains usable.
-type CorruptBatchError struct{ Damage }
+type CorruptBatchError struct{ Corruption }
 
 func (e *CorruptBatchError) Error() string {
 	return fmt.Sprintf("offsets %d to %d are corrupt: %v", e.From, max(e.From, e.To-1), e.Err)
@@ -42,7 +42,7 @@ func (r *reader) verify(slice *Slice, s segmentRead, b locatedBatch, o ReadOptio
 	sliceEnd := slice.pos + int64(slice.n)
 	stop := sliceEnd
 	switch now := r.o.Wall(); {
-	case r.repeats.note(o.From, now), r.damage.Load() != nil, b.base > b.expected && r.isGapUnexplained(b.base):
+	case r.repeats.note(o.From, now), r.corruption.Load() != nil, b.base > b.expected && r.isGapUnexplained(b.base):
 	case o.Reader >= firstFollowerReader:
 		return nil
 	default:
@@ -103,7 +103,7 @@ func (s segmentRead) skipIntact(sc *scan, expected int64) error {
 
 // isGapUnexplained reports whether no offsets may be missing before the given base offset.
 func (r *reader) isGapUnexplained(base int64) bool {
-	return r.gaps.tracked.Load() && !r.gaps.allowsGapBefore(base) && base > r.removals.Compacted()
+	return r.gaps.tracked.Load() && !r.gaps.allowsGapBefore(base) && base > r.removals.CompactedBelow()
 }
 
 // findIntact is segment.find for a segment with corrupt batches. It trusts no header that it has
@@ -134,7 +134,7 @@ func (r *reader) findIntact(s segmentRead, offset int64) (locatedBatch, bool, er
 			return locatedBatch{}, false, err
 		}
 		if sc.next > offset {
-			return locatedBatch{}, false, r.reportCorrupt(s.segment, Damage{From: from, To: sc.next, Err: err})
+			return locatedBatch{}, false, r.reportCorrupt(s.segment, Corruption{From: from, To: sc.next, Err: err})
 		}
 	}
 }
@@ -177,14 +177,14 @@ func (s segmentRead) skipCorrupt(sc *scan) error {
 
 // reportCorrupt tells the log's owner of a corrupt range, and returns the error for the read. The
 // range replaces any known one, because it is exact and a reader is waiting at it.
-func (r *reader) reportCorrupt(s *segment, d Damage) error {
+func (r *reader) reportCorrupt(s *segment, d Corruption) error {
 	if s.file.retired() {
 		return errRetired
 	}
-	if r.damage.Load() != nil {
-		r.damage.Store(&d)
-	} else if r.o.OnDamaged != nil {
-		r.o.OnDamaged(r.dir().log, d)
+	if r.corruption.Load() != nil {
+		r.corruption.Store(&d)
+	} else if r.o.OnCorruption != nil {
+		r.o.OnCorruption(r.dir().log, d)
 	}
 	return &CorruptBatchError{d}
 }

@@ -36,11 +36,11 @@ func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 				continue
 			}
 			mem, now := fixture.NewDisk(1), fixture.T0
-			var reported []Damage
+			var reported []Corruption
 			l := openTest(t, mem, with(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 2048, 400 }),
 				func(o *Options) {
 					o.Wall = func() time.Time { return now }
-					o.OnDamaged = func(l *Log, d Damage) { reported = append(reported, d); l.MarkDamaged(d) }
+					o.OnCorruption = func(l *Log, d Corruption) { reported = append(reported, d); l.MarkCorrupt(d) }
 				})
 			for i := range batches {
 				mustAppend(t, l, fixture.Spec{N: 1 + i%3, Size: 30})
@@ -50,7 +50,7 @@ func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 			segs := l.segments.all()
 			s := segs[segmentOf(segs, from)]
 			b, _, _ := s.find(from, s.size.Load())
-			logtest.Flip(t, mem, filepath.Base(s.path), b.pos+int64(at), (at+victim)%8)
+			logtest.FlipBit(t, mem, filepath.Base(s.path), b.pos+int64(at), (at+victim)%8)
 			now = now.Add(recentAge)
 
 			for i, first := range want {
@@ -58,11 +58,11 @@ func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 				got, err := readWholeBatches(l, o)
 				if i == victim {
 					if bad, ok := errors.AsType[*CorruptBatchError](err); !ok || bad.From != from || bad.To != to {
-						t.Fatalf("batch %d, byte %d: got %v and %v", victim, at, logtest.Bases(got), err)
+						t.Fatalf("batch %d, byte %d: got %v and %v", victim, at, logtest.BaseOffsets(got), err)
 					}
 				} else if err != nil || len(got) == 0 || !slices.EqualFunc(got, want[i:i+len(got)], slices.Equal) {
 					t.Fatalf("batch %d, byte %d: the read of batch %d got %v and %v",
-						victim, at, i, logtest.Bases(got), err)
+						victim, at, i, logtest.BaseOffsets(got), err)
 				}
 			}
 			if len(reported) != 1 || reported[0].From != from || reported[0].To != to || l.Err() != nil {
@@ -92,12 +92,12 @@ func TestOnlyRecentAppendsAndFollowersAreExemptFromVerification(t *testing.T) {
 				mustAppend(t, l, fixture.Spec{Size: 300})
 			}
 			if c.reopen {
-				l = openTest(t, mem, clock, cleanly(mustClose(t, l)))
+				l = openTest(t, mem, clock, afterCleanShutdown(mustClose(t, l)))
 			}
 			now = now.Add(c.age)
 			// A later append does not make the earlier ones recent again.
 			mustAppend(t, l, fixture.Spec{})
-			logtest.Flip(t, mem, filepath.Base(l.segments.all()[0].path), 200, 0)
+			logtest.FlipBit(t, mem, filepath.Base(l.segments.all()[0].path), 200, 0)
 			_, err := readWholeBatches(l, ReadOptions{Before: l.End(), MaxBytes: 1000, Reader: c.reader})
 			if errors.As(err, new(*CorruptBatchError)) != c.verified {
 				t.Errorf("the read returns %v", err)

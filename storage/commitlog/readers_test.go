@@ -194,7 +194,7 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	err = vfs.Guard(func() {
+	err = vfs.CatchMappingFault(func() {
 		if e, ok := files.SearchOffsets(offsets.Bytes(), d.nOffsets, files.MaxRelOffset); !ok || int64(e.Rel) < 5 {
 			t.Errorf("last offset entry: %+v, %v", e, ok)
 		}
@@ -354,13 +354,13 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := cache.Open(); n > 8 {
+	if n := cache.OpenCount(); n > 8 {
 		t.Fatalf("%d files open", n)
 	}
 	for _, l := range logs {
 		mustClose(t, l)
 	}
-	if n := cache.Open(); n != 0 {
+	if n := cache.OpenCount(); n != 0 {
 		t.Fatalf("%d files left open", n)
 	}
 }
@@ -369,13 +369,13 @@ func TestFewDescriptorsForManySegments(t *testing.T) {
 func TestOperationsOnDisk(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, faulty)
-	faulty.Record(vfs.Changes()...)
+	faulty.Record(vfs.MutatingKinds()...)
 	ops := func() []string {
 		var all []string
 		for _, op := range faulty.Ops() {
 			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), fixture.Dir, "D"), "000000000000000000", "~"))
 		}
-		faulty.Record(vfs.Changes()...)
+		faulty.Record(vfs.MutatingKinds()...)
 		return all
 	}
 	check := func(step string, want ...string) {

@@ -37,8 +37,8 @@ type recovery struct {
 	producers *producer.State
 	epochs    []files.EpochStart
 
-	indexFiles      []int64 // the base of each offset index and each time index, ascending
-	strayTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
+	indexFiles       []int64 // the base of each offset index and each time index, ascending
+	orphanTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
 
 	removedBelow int64 // the offset below which tombstones were removed; -1 if its file is missing
 
@@ -59,20 +59,20 @@ type recovery struct {
 // the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
 	r := &recovery{
-		o: o, gaps: gaps, dir: dir, health: h, renamed: !o.Durable,
+		o: o, gaps: gaps, dir: dir, health: h, renamed: !o.AlreadySynced,
 		removedBelow: -1,
 	}
 	if err := r.listSegments(); err != nil {
 		return r, err
 	}
-	if err := r.readFrontFromArchive(); err != nil {
+	if err := r.dropFillersOverArchive(); err != nil {
 		return r, err
 	}
 	if err := r.restoreArchivedMark(); err != nil {
 		return r, err
 	}
 	locateEnd := r.recoverFromCrash
-	if o.Clean {
+	if o.CleanShutdown {
 		locateEnd = r.loadTail
 	}
 	if err := locateEnd(); err != nil {
@@ -90,7 +90,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := r.loadEpochs(); err != nil {
 		return r, err
 	}
-	if !o.Clean {
+	if !o.CleanShutdown {
 		if err := r.sync(); err != nil {
 			return r, h.fail(err)
 		}
@@ -101,7 +101,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 // listSegments finds the segments, makes the first one in a new directory, and removes what an
 // interrupted change left behind.
 func (r *recovery) listSegments() error {
-	if r.o.Empty {
+	if r.o.NewDir {
 		s, err := r.dir.createSegment(0)
 		if err == nil {
 			s.created, r.segs = r.dir.log.o.Wall().UnixMilli(), []*segment{s}
@@ -120,7 +120,7 @@ func (r *recovery) listSegments() error {
 	}
 	r.gaps.read(entries)
 	r.dir.log.loadMark(entries)
-	if r.dirListing, err = readLayout(entries); err != nil {
+	if r.dirListing, err = parseDirListing(entries); err != nil {
 		return err
 	}
 	aborted := map[int64]bool{}
@@ -153,12 +153,12 @@ func (r *recovery) listSegments() error {
 		s.hasAborted.Store(aborted[s.base])
 		delete(aborted, s.base)
 	}
-	r.strayTxnIndexes = slices.Sorted(maps.Keys(aborted))
+	r.orphanTxnIndexes = slices.Sorted(maps.Keys(aborted))
 	if len(r.segs) == 0 {
 		if err := r.checkEmpty(); err != nil {
 			return err
 		}
-		if !r.o.Named { // make the new directory's name durable before it gets a segment
+		if !r.o.DirEntryDurable { // make the new directory's name durable before it gets a segment
 			if err := r.dir.fs.SyncDir(filepath.Dir(r.dir.path)); err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func (r *recovery) loadTail() error {
 	if err != nil {
 		return err
 	}
-	if want := r.o.CleanEnd; want != nil && want.End != t.next {
+	if want := r.o.AtShutdown; want != nil && want.End != t.next {
 		return &files.CorruptError{
 			Path: s.path, Pos: t.pos, Reason: "log end differs from the end recorded at shutdown", Want: want.End, Got: t.next,
 		}
@@ -389,8 +389,8 @@ func (s *segment) visitFromLastIndexEntry(visit func(locatedBatch)) error {
 // logStart returns the recorded log start offset, limited to the offsets that the log has.
 func (r *recovery) logStart() int64 {
 	first := r.lowestStart(r.segs[0].base)
-	if r.o.CleanEnd != nil {
-		return max(first, min(r.o.CleanEnd.Start, r.tail.next))
+	if r.o.AtShutdown != nil {
+		return max(first, min(r.o.AtShutdown.Start, r.tail.next))
 	}
 	if r.o.LogStart > r.tail.next {
 		r.o.Logger.Warn("ignoring a log start offset beyond the log end", "offset", r.o.LogStart, "end", r.tail.next)
@@ -404,7 +404,7 @@ func (r *recovery) logStart() int64 {
 func (r *recovery) sync() error {
 	for _, s := range r.segs[segmentOf(r.segs, r.scannedFrom):] {
 		s.unsynced.Store(r.unsynced)
-		if r.o.Durable { // the caller's sync of the file system covers an unchanged transaction index
+		if r.o.AlreadySynced { // the caller's sync of the file system covers an unchanged transaction index
 			s.abortedDirty.Store(false)
 		}
 		if err := errors.Join(s.sync(), s.syncIndex()); err != nil {

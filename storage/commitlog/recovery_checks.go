@@ -19,7 +19,7 @@ func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
 // compaction does.
 func (r *recovery) mayHaveGaps() bool {
-	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.compacted)
+	return !r.o.GapsTracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.compacted)
 }
 
 // checkEmpty decides whether a directory without segments may get a new log.
@@ -45,7 +45,7 @@ func (r *recovery) checkClosedSegments(n int) error {
 	} else if err != nil {
 		return err
 	}
-	if e := r.o.CleanEnd; e != nil && e.Size == r.Size && r.o.Tracked {
+	if e := r.o.AtShutdown; e != nil && e.Size == r.Size && r.o.GapsTracked {
 		return nil
 	}
 	for i, s := range r.segs[:n] {
@@ -57,17 +57,17 @@ func (r *recovery) checkClosedSegments(n int) error {
 }
 
 func (r *recovery) checkClosedSegment(s *segment, next int64) error {
-	if orphan, ok := r.orphanIndexIn(s.base, next); ok && r.o.Tracked {
+	if orphan, ok := r.orphanIndexIn(s.base, next); ok && r.o.GapsTracked {
 		return r.errMissingOffsets(orphan, next)
 	} else if !ok && (r.mayHaveGaps() || next <= max(r.gaps.compacted.get(), r.requiredStart())) {
 		r.lastSegmentGap = next
 		return nil
 	}
 	t, err := s.findEnd(next)
-	if err != nil && (r.o.Tracked || !files.IsCorrupt(err)) {
+	if err != nil && (r.o.GapsTracked || !files.IsCorrupt(err)) {
 		return err
 	}
-	if bad := r.checkBoundary(s.base, t, next, !r.o.Tracked); bad != nil {
+	if bad := r.checkBoundary(s.base, t, next, !r.o.GapsTracked); bad != nil {
 		return bad
 	}
 	if t.next == next {
@@ -76,7 +76,7 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	// Accept the gap: the topic may once have been compacted by a program that does not record its
 	// offset gaps, such as Kafka.
 	r.lastSegmentGap = next
-	if r.o.Clean || r.mayHaveGaps() {
+	if r.o.CleanShutdown || r.mayHaveGaps() {
 		return nil
 	}
 	return r.reportPossibleLoss("%s ends at offset %d, and the next segment begins at %d", s.path, t.next, next)
@@ -113,11 +113,11 @@ func (r *recovery) markKnownGaps() error {
 	fsys, dir := r.o.FS, r.o.Dir
 	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
 	var err error
-	if r.disputed {
-		err = fsys.Remove(filepath.Join(dir, disputedFile))
+	if r.suspectEpoch {
+		err = fsys.Remove(filepath.Join(dir, suspectEpochFile))
 	}
 	// A later segment with the same base offset must not inherit this index.
-	for _, base := range r.strayTxnIndexes {
+	for _, base := range r.orphanTxnIndexes {
 		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxn)), fsys.SyncDir(dir))
 	}
 	for _, base := range r.orphans {
@@ -125,7 +125,7 @@ func (r *recovery) markKnownGaps() error {
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))
 		}
 	}
-	if !r.o.Tracked {
+	if !r.o.GapsTracked {
 		if r.mayHaveGaps() {
 			r.lastJump = r.tail.next
 		}

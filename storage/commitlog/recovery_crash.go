@@ -28,7 +28,7 @@ func (r *recovery) recoverFromCrash() error {
 	if err := r.checkClosedSegments(segmentOf(r.segs, recoveryPoint)); err != nil {
 		return err
 	}
-	if r.o.SyncFollows && recoveryPoint < r.segs[len(r.segs)-1].base {
+	if r.o.SyncAfterOpen && recoveryPoint < r.segs[len(r.segs)-1].base {
 		return errSyncFirst
 	}
 	if err := r.resumeRolls(recoveryPoint); err != nil {
@@ -68,7 +68,7 @@ func (r *recovery) recoverFromCrash() error {
 // files, and removes the padding of a segment that ends exactly at the recovery point.
 func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	i := segmentOf(r.segs, recoveryPoint)
-	if i+1 < len(r.segs) && !r.o.Durable {
+	if i+1 < len(r.segs) && !r.o.AlreadySynced {
 		if err := r.dir.sync(); err != nil {
 			return r.health.syncDirFailed(err)
 		}
@@ -89,7 +89,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	}
 	defer s.file.release()
 	size := s.size.Load()
-	if zeros, err := zeroFrom(f, t.pos, size); err != nil || !zeros || t.pos == size && r.o.Durable {
+	if zeros, err := zeroFrom(f, t.pos, size); err != nil || !zeros || t.pos == size && r.o.AlreadySynced {
 		return err
 	}
 	if t.pos < size {
@@ -115,16 +115,16 @@ func (r *recovery) recoverSegment(i int, recoveryPoint int64) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
-	if r.o.SyncFollows {
+	if r.o.SyncAfterOpen {
 		err = s.rewriteTail(f, pos, recoveryPoint)
 	} else {
-		err = r.health.syncDirFailed(s.bypassCache(f, pos, recoveryPoint, r.o.Durable))
+		err = r.health.syncDirFailed(s.bypassCache(f, pos, recoveryPoint, r.o.AlreadySynced))
 	}
 	if err != nil {
 		return tail{}, err
 	}
 	t, err := r.checkBatches(s, x, f, pos, recoveryPoint)
-	if files.IsCorrupt(err) && !r.o.SyncFollows {
+	if files.IsCorrupt(err) && !r.o.SyncAfterOpen {
 		err = r.truncateTornTail(i, f, t, err)
 	} else if err == nil && size >= reserveFrom {
 		// Frees reserved blocks, which the file's size does not show.
@@ -177,7 +177,7 @@ func (s *scan) skipBelow(offset int64) error {
 	return err
 }
 
-// errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
+// errSyncFirst refuses a log that cannot be recovered with Options.SyncAfterOpen.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
 // maxRewriteBytes is the most bytes above the recovery point that rewriteTail writes again.
@@ -329,7 +329,7 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 		return bad
 	}
 	if !r.o.SameBoot {
-		if lost, err := rest.lostInPowerCut(later); err != nil || !lost {
+		if lost, err := rest.explainedByPowerLoss(later); err != nil || !lost {
 			return cmp.Or(err, bad)
 		}
 		return nil

@@ -17,7 +17,7 @@ import (
 //
 // They ask what the crash can have left. A killed process leaves at most one incomplete batch at
 // the end of the file (isInterruptedWrite). A power cut can also leave holes: sectors that were
-// never written and read as zeros, perhaps with valid batches after them (lostInPowerCut). If the
+// never written and read as zeros, perhaps with valid batches after them (explainedByPowerLoss). If the
 // checksum shows that a batch was once written whole, it is damage (wasFullyWritten).
 type badTail struct {
 	tail
@@ -136,9 +136,9 @@ func (b *badTail) isInterruptedWrite() bool {
 	return b.isAllZeros() || b.incomplete(pageSize) && !b.wasFullyWritten()
 }
 
-// lostInPowerCut reports whether a power cut can have left the invalid bytes at the segment's end.
+// explainedByPowerLoss reports whether a power cut can have left the invalid bytes at the segment's end.
 // Nothing after a hole was synced, so valid batches that follow a hole may be removed too.
-func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
+func (b *badTail) explainedByPowerLoss(later []*segment) (bool, error) {
 	switch {
 	case b.isAllZeros() || b.beginsWithHole():
 		return true, nil

@@ -19,26 +19,26 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 	padded := func(change func([]byte) []byte) func([]byte) []byte {
 		return func(p []byte) []byte { return append(change(p), make([]byte, 9000)...) }
 	}
-	const damage = -1
+	const corruption = -1
 	for name, c := range map[string]struct {
 		change      func([]byte) []byte
 		kill, power int64 // the log's end
-		doubt       bool  // after a kill
+		suspect     bool  // after a kill
 	}{
 		"unused room":              {func(p []byte) []byte { return append(p, make([]byte, 9000)...) }, 5, 5, false},
 		"ends at a page":           {func(p []byte) []byte { return p[:2*pageSize] }, 2, 2, false},
 		"ends elsewhere":           {func(p []byte) []byte { return p[:9000] }, 2, 2, true},
 		"zeros from a page on":     {zero(2*pageSize, 5*size), 2, 2, false},
-		"zeros from a sector on":   {zero(3*pageSize+sectorSize, 5*size), damage, 4, false},
-		"one zero before a page":   {zero(pageSize-1, pageSize), damage, damage, false},
-		"63 zeros before a page":   {zero(pageSize-63, pageSize), damage, damage, false},
-		"64 zeros before a page":   {zero(pageSize-64, pageSize), damage, 1, false},
-		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), damage, 1, false},
-		"a byte of the last batch": {zero(5*size-9, 5*size-8), damage, damage, false},
-		"the same, before padding": {padded(zero(5*size-9, 5*size-8)), damage, damage, false},
-		"a torn sector":            {padded(zero(5*size-40, 5*size)), damage, 4, false},
-		"one with two zeros":       {padded(zero(5*size-2, 5*size)), damage, 4, false},
-		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, damage, 5, false},
+		"zeros from a sector on":   {zero(3*pageSize+sectorSize, 5*size), corruption, 4, false},
+		"one zero before a page":   {zero(pageSize-1, pageSize), corruption, corruption, false},
+		"63 zeros before a page":   {zero(pageSize-63, pageSize), corruption, corruption, false},
+		"64 zeros before a page":   {zero(pageSize-64, pageSize), corruption, 1, false},
+		"a sector of zeros":        {zero(pageSize, pageSize+sectorSize), corruption, 1, false},
+		"a byte of the last batch": {zero(5*size-9, 5*size-8), corruption, corruption, false},
+		"the same, before padding": {padded(zero(5*size-9, 5*size-8)), corruption, corruption, false},
+		"a torn sector":            {padded(zero(5*size-40, 5*size)), corruption, 4, false},
+		"one with two zeros":       {padded(zero(5*size-2, 5*size)), corruption, 4, false},
+		"garbage behind the end":   {func(p []byte) []byte { return append(p, bytes.Repeat([]byte{7}, 99)...) }, corruption, 5, false},
 	} {
 		for sameBoot, want := range map[bool]int64{true: c.kill, false: c.power} {
 			disk := fixture.NewDisk(1)
@@ -48,15 +48,15 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 			}
 			disk.KillProcess()
 			file := files.SegmentName(0) + files.SuffixLog
-			before := c.change(logtest.Contents(t, disk, file))
-			logtest.Put(t, disk, file, before)
+			before := c.change(logtest.ReadFile(t, disk, file))
+			logtest.WriteFile(t, disk, file, before)
 			l, err := tryOpen(disk, func(o *Options) {
-				o.SameBoot, o.Tracked = sameBoot, true
+				o.SameBoot, o.GapsTracked = sameBoot, true
 			})
-			doubt := err == nil && l.Mark().Causes != 0
-			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.Contents(t, disk, file))) ||
-				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
-				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)
+			suspect := err == nil && l.Mark().Causes != 0
+			if want == corruption && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.ReadFile(t, disk, file))) ||
+				want != corruption && (err != nil || l.End() != want || suspect != (c.suspect && sameBoot)) {
+				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, suspect, want)
 			}
 		}
 	}

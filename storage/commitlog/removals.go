@@ -12,19 +12,19 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// suffixRemoved is the suffix of the empty file whose name stores Removals.below, as a segment's
+// suffixRemoved is the suffix of the empty file whose name stores TombstoneRemovals.below, as a segment's
 // name stores its base offset. It ends in .tmp on purpose: earlier versions compact without raising
 // the offset, and they delete .tmp files when they load a log. So the file is never out of date,
 // only missing.
 const suffixRemoved = ".removed" + files.SuffixTmp
 
-// Removals records how far compaction has removed tombstones and transaction markers from a log.
+// TombstoneRemovals records how far compaction has removed tombstones and transaction markers from a log.
 //
 // A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
 // open transaction, for ever. So a leader sends the offset and the version from Get with every
 // fetch response, and package partition decides whether the follower must copy the log again. The
 // offset is durable before anything is removed, so a restart cannot hide a removal.
-type Removals struct {
+type TombstoneRemovals struct {
 	log *Log
 
 	// below is one past the highest offset of a removed tombstone or marker. A follower takes this
@@ -32,8 +32,8 @@ type Removals struct {
 	// the log's end while the follower is still copying.
 	below atomic.Int64
 	// the leader's removal version in the last copied response; 0 for none
-	copiedAt atomic.Int64
-	keepFrom atomic.Pointer[func() int64]
+	inheritedVersion atomic.Int64
+	keepFrom         atomic.Pointer[func() int64]
 
 	// version changes with every removal, even if below stays the same. It is random, so that no
 	// other replica and no other run of the process has the same value. The lock makes it change
@@ -48,23 +48,23 @@ type Removals struct {
 	}
 }
 
-// Removals returns the state that says how far compaction has removed tombstones and transaction
+// TombstoneRemovals returns the state that says how far compaction has removed tombstones and transaction
 // markers from the log.
-func (l *Log) Removals() *Removals { return l.removals }
+func (l *Log) TombstoneRemovals() *TombstoneRemovals { return l.removals }
 
 // Get returns one past the highest offset at which a tombstone or marker may be missing, and a
 // positive version that changes with each removal. If two calls return the same result, nothing was
 // removed during a read between them. below is 0 until the log is loaded.
-func (r *Removals) Get() (below, version int64) {
+func (r *TombstoneRemovals) Get() (below, version int64) {
 	r.version.Lock()
 	defer r.version.Unlock()
 	return min(r.below.Load(), r.log.End()), r.version.n
 }
 
-// Inherit must be called before a follower appends a fetch response. If the response has records
+// InheritFromLeader must be called before a follower appends a fetch response. If the response has records
 // from below the leader's removal offset (see Get), below is that offset, and otherwise 0. version
-// is the leader's version, which CopiedAt returns later.
-func (r *Removals) Inherit(below, version int64) error {
+// is the leader's version, which InheritedVersion returns later.
+func (r *TombstoneRemovals) InheritFromLeader(below, version int64) error {
 	if below > 0 {
 		l := r.log
 		if err := l.readyToWrite(); err != nil {
@@ -79,29 +79,29 @@ func (r *Removals) Inherit(below, version int64) error {
 		}
 		r.publishNewVersion(func() {})
 	}
-	r.copiedAt.Store(version)
+	r.inheritedVersion.Store(version)
 	return nil
 }
 
-// CopiedAt returns the leader's removal version that was last passed to Inherit. It is 0 after a
+// InheritedVersion returns the leader's removal version that was last passed to InheritFromLeader. It is 0 after a
 // restart or a truncation.
-func (r *Removals) CopiedAt() int64 { return r.copiedAt.Load() }
+func (r *TombstoneRemovals) InheritedVersion() int64 { return r.inheritedVersion.Load() }
 
-// Compacted returns the offset below which this log may lack records because later records replaced
+// CompactedBelow returns the offset below which this log may lack records because later records replaced
 // them, by compaction here or on the leader from which it was copied. The log must be loaded.
-func (r *Removals) Compacted() int64 {
+func (r *TombstoneRemovals) CompactedBelow() int64 {
 	l := r.log
 	// Only committed records are compacted. But in a log that Kafka wrote, gaps are recorded as
 	// possible up to the log end.
 	copied := min(l.gaps.skipped.get(), l.HighWatermark())
-	return min(l.End(), max(l.compactor.Reach(), l.gaps.compacted.get(), copied))
+	return min(l.End(), max(l.compactor.CompactedUpTo(), l.gaps.compacted.get(), copied))
 }
 
 // SetKeepFrom makes compaction keep the tombstones and markers from the offset that f returns. It
 // calls f before each group of segments, with no lock but the compactor's.
-func (r *Removals) SetKeepFrom(f func() int64) { r.keepFrom.Store(&f) }
+func (r *TombstoneRemovals) SetKeepFrom(f func() int64) { r.keepFrom.Store(&f) }
 
-func (r *Removals) keptFrom() int64 {
+func (r *TombstoneRemovals) keptFrom() int64 {
 	if f := r.keepFrom.Load(); f != nil {
 		return (*f)()
 	}
@@ -111,7 +111,7 @@ func (r *Removals) keptFrom() int64 {
 // publishNewVersion calls the function publish, which removes records, and picks a new removal
 // version, both under the version's lock. Get therefore never returns the old version once readers
 // can see what publish has changed.
-func (r *Removals) publishNewVersion(publish func()) {
+func (r *TombstoneRemovals) publishNewVersion(publish func()) {
 	r.version.Lock()
 	defer r.version.Unlock()
 	publish()
@@ -120,26 +120,26 @@ func (r *Removals) publishNewVersion(publish func()) {
 
 // load sets the offset below which tombstones were removed. found is the offset in the name of the
 // .removed.tmp file, or -1 if there is no such file. Without the file, another program may have
-// removed tombstones wherever it compacted. The same holds unless Options.Tracked is set, because
+// removed tombstones wherever it compacted. The same holds unless Options.GapsTracked is set, because
 // Kafka compacts and leaves the file as it is.
-func (r *Removals) load(found int64, tracked bool) error {
+func (r *TombstoneRemovals) load(found int64, tracked bool) error {
 	r.file.Lock()
 	defer r.file.Unlock()
 	r.file.stored = found >= 0
 	r.below.Store(max(0, found))
 	switch {
 	case found < 0:
-		r.below.Store(r.Compacted())
+		r.below.Store(r.CompactedBelow())
 	case !tracked:
-		return r.setLocked(max(found, r.Compacted()))
+		return r.setLocked(max(found, r.CompactedBelow()))
 	}
 	return nil
 }
 
 // raise stores a new offset below which tombstones were removed, unless a higher one is known.
 // raise(0) only ensures that the file exists. It must precede anything that changes the result of
-// Compacted, or the next start would estimate the offset from that result.
-func (r *Removals) raise(below int64) error {
+// CompactedBelow, or the next start would estimate the offset from that result.
+func (r *TombstoneRemovals) raise(below int64) error {
 	r.file.Lock()
 	defer r.file.Unlock()
 	return r.setLocked(max(below, r.below.Load()))
@@ -147,7 +147,7 @@ func (r *Removals) raise(below int64) error {
 
 // lowerTo lowers the offset below which tombstones were removed to the log end offset end, if it is
 // higher. New records will be written from end on, and compaction has removed none of those.
-func (r *Removals) lowerTo(end int64) error {
+func (r *TombstoneRemovals) lowerTo(end int64) error {
 	if r.below.Load() <= end {
 		return nil
 	}
@@ -158,13 +158,13 @@ func (r *Removals) lowerTo(end int64) error {
 
 // afterTruncation updates the state of removed tombstones and markers after a truncation of the
 // log.
-func (r *Removals) afterTruncation() error {
-	r.copiedAt.Store(0)
+func (r *TombstoneRemovals) afterTruncation() error {
+	r.inheritedVersion.Store(0)
 	r.publishNewVersion(func() {})
 	return files.IgnoreDiskFull(r.lowerTo(r.log.End()))
 }
 
-func (r *Removals) setLocked(below int64) error {
+func (r *TombstoneRemovals) setLocked(below int64) error {
 	old := r.below.Load()
 	if r.file.stored && below == old {
 		return nil
@@ -186,7 +186,7 @@ func (r *Removals) setLocked(below int64) error {
 
 // copyTo stores the offset below which tombstones were removed in the directory that the log moves
 // to.
-func (r *Removals) copyTo(fsys vfs.FS, dir string) error {
+func (r *TombstoneRemovals) copyTo(fsys vfs.FS, dir string) error {
 	r.file.Lock()
 	defer r.file.Unlock()
 	if !r.file.stored && r.below.Load() == 0 {

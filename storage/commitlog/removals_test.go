@@ -14,7 +14,7 @@ import (
 
 func kv(key, value string) fixture.KV { return fixture.KV{Key: key, Value: value} }
 
-func tracked(o *Options) { o.Tracked = true }
+func tracked(o *Options) { o.GapsTracked = true }
 
 // compactAfter writes another key, so that there is something to do, and compacts so many hours after T0.
 func compactAfter(t *testing.T, l *Log, hours int) {
@@ -28,15 +28,15 @@ func compactAfter(t *testing.T, l *Log, hours int) {
 
 func wantRemovedBelow(t *testing.T, l *Log, want int64) (version int64) {
 	t.Helper()
-	below, version := l.Removals().Get()
+	below, version := l.TombstoneRemovals().Get()
 	if below != want {
 		t.Fatalf("removed below %d, want %d", below, want)
 	}
 	return version
 }
 
-// copyLog appends to a follower what the leader has from its end on.
-func copyLog(t *testing.T, follower, leader *Log) {
+// replicateLog appends to a follower what the leader has from its end on.
+func replicateLog(t *testing.T, follower, leader *Log) {
 	t.Helper()
 	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
 		if _, err := follower.AppendAsFollower(fixture.AnyEpoch, b); err != nil {
@@ -81,7 +81,7 @@ func TestCompactionKeepsTombstonesThatAFollowerNeeds(t *testing.T) {
 	putAll(t, l, kv("a", ""), kv("b", ""))
 	endTxnOf(t, l, 7, true)
 	from := int64(1)
-	l.Removals().SetKeepFrom(func() int64 { return from })
+	l.TombstoneRemovals().SetKeepFrom(func() int64 { return from })
 	compactAfter(t, l, 0)
 	compactAfter(t, l, 2)
 	wantRemovedBelow(t, l, 1)
@@ -99,16 +99,16 @@ func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
 		putAll(t, l, kv("k", "v"), kv("k", ""))
 		compactAfter(t, l, 0)
 		putAll(t, l, kv("x", "1"))
-		if err := settleLog(l); err != nil {
+		if err := makeCleanable(l); err != nil {
 			t.Fatal(err)
 		}
 		at := l.Checkpoint()
-		faulty.CrashAt(n, vfs.Changes()...)
+		faulty.CrashAt(n, vfs.MutatingKinds()...)
 		_, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.T0.Add(2 * time.Hour), MaxBytes: 1 << 20})
 		done = err == nil && !faulty.Crashed()
-		disk.PowerCut()
-		l = openTest(t, disk, with(compacting), tracked, point(at.RecoveryPoint), func(o *Options) { o.Cleaned = at.Cleaned })
-		below, _ := l.Removals().Get()
+		disk.PowerLoss()
+		l = openTest(t, disk, with(compacting), tracked, recoveryPointAt(at.RecoveryPoint), func(o *Options) { o.Cleaned = at.Cleaned })
+		below, _ := l.TombstoneRemovals().Get()
 		if gone := logtest.ReadAll(t, l, 0)[0].BaseOffset() > 1; gone && below != 2 || below > 2 || done && !gone {
 			t.Fatalf("cut at step %d: the tombstone is gone: %v; removed below %d", n, gone, below)
 		}
@@ -131,7 +131,7 @@ func TestRemovalsOfOtherProgramsAreEstimated(t *testing.T) {
 			if c.deleted {
 				deleteFiles(t, disk, suffixRemoved)
 			}
-			l = openTest(t, disk, with(compacting), cleanly(ends), func(o *Options) { o.Tracked = !c.kafka })
+			l = openTest(t, disk, with(compacting), afterCleanShutdown(ends), func(o *Options) { o.GapsTracked = !c.kafka })
 			if err := l.Load(); err != nil {
 				t.Fatal(err)
 			}
@@ -150,24 +150,24 @@ func TestInheritedRemovalsSurviveAPowerCutAndAMove(t *testing.T) {
 	compactAfter(t, leader, 2)
 	disk := fixture.NewDisk(2)
 	l := openTest(t, disk, with(compacting))
-	if err := l.Removals().Inherit(leader.Removals().Get()); err != nil {
+	if err := l.TombstoneRemovals().InheritFromLeader(leader.TombstoneRemovals().Get()); err != nil {
 		t.Fatal(err)
 	}
-	copyLog(t, l, leader)
-	if _, version := leader.Removals().Get(); l.Removals().CopiedAt() != version || wantRemovedBelow(t, l, 2) == version {
+	replicateLog(t, l, leader)
+	if _, version := leader.TombstoneRemovals().Get(); l.TombstoneRemovals().InheritedVersion() != version || wantRemovedBelow(t, l, 2) == version {
 		t.Error("the follower must remember the leader's version, and have its own")
 	}
 	const moved = "/other/t-0"
 	if err := disk.MkdirAll(moved, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := NewMove(l, disk, moved)
+	m := StartMove(l, disk, moved)
 	defer m.Close()
 	err := m.Complete(context.Background(), Options{FS: disk, Dir: moved}, func() error { return nil })
 	if err := errors.Join(err, disk.SyncDir("/other"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)
 	}
-	disk.PowerCut()
+	disk.PowerLoss()
 	l = openTest(t, disk, with(compacting), tracked, func(o *Options) { o.Dir = moved })
 	wantRemovedBelow(t, l, 2)
 }
@@ -179,7 +179,7 @@ func TestRemovalsNeverCoverNewRecords(t *testing.T) {
 	} {
 		l := openTest(t, fixture.NewDisk(1), with(compacting))
 		putAll(t, l, kv("a", "1"))
-		if err := errors.Join(l.Removals().Inherit(100, 5), end(l)); err != nil {
+		if err := errors.Join(l.TombstoneRemovals().InheritFromLeader(100, 5), end(l)); err != nil {
 			t.Fatal(name, err)
 		}
 		putAll(t, l, kv("b", "1"), kv("c", "1"))
@@ -198,9 +198,9 @@ func TestCopyOfACompactedLogKnowsWhereEpochsEnd(t *testing.T) {
 	compactAfter(t, leader, 0)
 	compactAfter(t, leader, 2)
 	l := openTest(t, fixture.NewDisk(2), with(compacting))
-	copyLog(t, l, leader)
+	replicateLog(t, l, leader)
 	for epoch := range int32(3) {
-		if got, want := l.EndOf(epoch), leader.EndOf(epoch); got != want {
+		if got, want := l.EndOffsetForEpoch(epoch), leader.EndOffsetForEpoch(epoch); got != want {
 			t.Errorf("epoch %d ends at %v in the copy, and at %v in the leader", epoch, got, want)
 		}
 	}

@@ -30,14 +30,14 @@ type retention struct {
 	trash     *Trash
 	compactor *Compactor
 	// Segments that have left the list, but are not in the trash yet; guarded by state.syncing.
-	unlisted []*segment
-	blocked  atomic.Pointer[Blockage]
-	leads    atomic.Pointer[func() bool]
-	bound    writeTimeBound
+	pendingTrash []*segment
+	blocked      atomic.Pointer[CleanupBlocker]
+	isLeader     atomic.Pointer[func() bool]
+	bound        writeTimeBound
 }
 
 // AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
-// segments below it. The offset counts as agreed, so other replicas adopt it; see Front.Agreed.
+// segments below it. The offset counts as agreed, so other replicas adopt it; see LogStartState.AgreedStart.
 func (l *Log) AdvanceStart(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
@@ -49,8 +49,8 @@ func (l *Log) AdvanceStart(to int64) error {
 	}
 	l.writer.agreeStartLocked(to)
 	first := l.segments.all()[0]
-	if trimmed := l.dir().trimmed; trimmed != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
-		trimmed(l)
+	if retentionDue := l.dir().retentionDue; retentionDue != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
+		retentionDue(l)
 	}
 	return nil
 }
@@ -85,49 +85,49 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	l.writer.mu.Lock()
 	l.writer.saveWriteTimeLocked()
 	l.writer.mu.Unlock()
-	decides := l.retention.decides()
-	err := l.retention.deleteOldSegments(now, decides)
+	mayRaiseStart := l.retention.mayRaiseStart()
+	err := l.retention.deleteOldSegments(now, mayRaiseStart)
 	c, aged := l.config.Load(), false
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
-		err = l.writer.rollAgedLocked(l.wallAt(now))
-		aged = l.writer.mu.producers.Expire(l.withoutPauses(now, c.ProducerExpiry), c.ProducerExpiry, c.KeepProducersBelow)
+		err = l.writer.rollIfTooOldLocked(l.wallClockAtLeast(now))
+		aged = l.writer.mu.producers.Expire(l.excludeDowntime(now, c.ProducerExpiry), c.ProducerExpiry, c.KeepProducersBelow)
 	}
 	l.writer.mu.Unlock()
 	if aged {
-		l.writer.saveAges()
+		l.writer.snapshotProducers()
 	}
 	if err == nil {
 		err = l.FinishRolls()
 	}
 	at := l.OldestUnsynced()
-	if err == nil && c.FlushInterval > 0 && !at.IsZero() && l.wallAt(now).Sub(at) >= c.FlushInterval {
+	if err == nil && c.FlushInterval > 0 && !at.IsZero() && l.wallClockAtLeast(now).Sub(at) >= c.FlushInterval {
 		err = l.Sync()
 	}
 	if err == nil {
-		l.retention.updateBlockage(now, decides)
+		l.retention.updateBlocker(now, mayRaiseStart)
 	}
-	return errors.Join(err, l.trash.Unlink(l.wallAt(now)))
+	return errors.Join(err, l.trash.Unlink(l.wallClockAtLeast(now)))
 }
 
 // deleteOldSegments deletes the segments that findExpired selects.
-func (r *retention) deleteOldSegments(now time.Time, decides bool) error {
+func (r *retention) deleteOldSegments(now time.Time, mayRaiseStart bool) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
-	if len(r.unlisted) > 0 {
+	if len(r.pendingTrash) > 0 {
 		if err := r.trashRemovedSegments(now); err != nil {
 			return err
 		}
 	}
 	if r.config.Load().Archive.Dropped {
-		r.writer.dropArchived(decides)
+		r.writer.dropArchived(mayRaiseStart)
 	}
-	if !decides {
+	if !mayRaiseStart {
 		if err := r.rollAtStart(); err != nil {
 			return err
 		}
 	}
-	limits := r.limits(decides)
+	limits := r.limits(mayRaiseStart)
 	if limits.local { // record that the log is tiered, so that a repair keeps its start offset
 		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
 			return err
@@ -139,7 +139,7 @@ func (r *retention) deleteOldSegments(now time.Time, decides bool) error {
 	}
 	r.writer.mu.Lock()
 	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
-		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, r.wallAt(now)))
+		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, r.wallClockAtLeast(now)))
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
@@ -234,8 +234,8 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 		}
 		return err
 	}
-	noRoom := record()
-	if err := files.IgnoreDiskFull(noRoom); err != nil {
+	noSpace := record()
+	if err := files.IgnoreDiskFull(noSpace); err != nil {
 		return err
 	}
 	r.writer.mu.Lock()
@@ -247,11 +247,11 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
-		if noRoom != nil { // if this fails too, recording the deletion fails below and reports the error
+		if noSpace != nil { // if this fails too, recording the deletion fails below and reports the error
 			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
-	if err := r.moveToTrash(segs[:n], reasons, now); err != nil || noRoom == nil {
+	if err := r.moveToTrash(segs[:n], reasons, now); err != nil || noSpace == nil {
 		return err
 	}
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
@@ -285,36 +285,36 @@ type expiredSegments struct {
 	reasons  []string
 }
 
-// limits are the size and the age that one run of retention enforces.
-type limits struct {
+// retentionLimits are the size and the age that one run of retention enforces.
+type retentionLimits struct {
 	bytes int64         // negative for no bound
 	age   time.Duration // negative for no bound
 	below int64         // the limits delete only segments that end at or below this offset
 	local bool          // the limits are local.retention.*, which keep the log start offset
 }
 
-func (r *retention) limits(decides bool) limits {
+func (r *retention) limits(mayRaiseStart bool) retentionLimits {
 	switch c := r.config.Load(); {
 	case c.Archive.Restoring:
-		return limits{below: r.archivedEnd(&c.Archive), local: true}
-	case c.Hold:
-		return limits{local: c.Archive.Tiered}
+		return retentionLimits{below: r.archivedEnd(&c.Archive), local: true}
+	case c.SuspendCleanup:
+		return retentionLimits{local: c.Archive.Tiered}
 	case c.Archive.Tiered:
 		a := &c.Archive
-		return limits{bytes: a.LocalBytes, age: a.LocalAge, below: r.archivedEnd(a), local: true}
-	case !c.Delete || !decides:
-		return limits{}
+		return retentionLimits{bytes: a.LocalBytes, age: a.LocalAge, below: r.archivedEnd(a), local: true}
+	case !c.Delete || !mayRaiseStart:
+		return retentionLimits{}
 	case r.start.Load() < r.localStart():
 		// The log has archived offsets although its settings do not say that it is tiered. The settings
 		// may come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped give
 		// up archived records.
-		return limits{}
+		return retentionLimits{}
 	default:
-		return limits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
+		return retentionLimits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
 	}
 }
 
-func (l limits) name() string {
+func (l retentionLimits) name() string {
 	if l.local {
 		return "local.retention"
 	}
@@ -322,7 +322,7 @@ func (l limits) name() string {
 }
 
 // findExpired selects the oldest segments that lie below the log start or exceed the limits.
-func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err error) {
+func (r *retention) findExpired(l retentionLimits, now time.Time) (x expiredSegments, err error) {
 	logEnd := r.end.Load() // read before the segments, so that it covers no record that the loop does not see
 	segs := r.segments.all()
 	excess := int64(-1)
@@ -360,7 +360,7 @@ func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err
 
 // exceedsAge reports whether the age limit deletes the first of segs, which ends at the offset end.
 // Local retention has no grace period, because the records remain in the object store.
-func (r *retention) exceedsAge(segs []*segment, end int64, l limits, now time.Time) (bool, error) {
+func (r *retention) exceedsAge(segs []*segment, end int64, l retentionLimits, now time.Time) (bool, error) {
 	if old, err := r.hasExpired(segs, end, l.age, now); err != nil || !old || l.local {
 		return old, err
 	}
@@ -383,14 +383,14 @@ func (r *retention) moveToTrash(segs []*segment, reasons []string, now time.Time
 	r.segments.bytes.Add(-size)
 	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
 		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
-	r.unlisted = append(r.unlisted, segs...)
+	r.pendingTrash = append(r.pendingTrash, segs...)
 	return r.trashRemovedSegments(now)
 }
 
 func (r *retention) trashRemovedSegments(now time.Time) error {
-	due := r.wallAt(now).Add(r.config.Load().FileDeleteDelay)
-	for ; len(r.unlisted) > 0; r.unlisted = r.unlisted[1:] {
-		s := r.unlisted[0]
+	due := r.wallClockAtLeast(now).Add(r.config.Load().FileDeleteDelay)
+	for ; len(r.pendingTrash) > 0; r.pendingTrash = r.pendingTrash[1:] {
+		s := r.pendingTrash[0]
 		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
 		for _, f := range names {
 			if err := r.trash.put(f, due); err != nil {

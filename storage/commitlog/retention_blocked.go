@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Blockage says why retention or compaction cannot shrink a log as configured. ApplyRetention updates it.
-type Blockage struct {
+// CleanupBlocker says why retention or compaction cannot shrink a log as configured. ApplyRetention updates it.
+type CleanupBlocker struct {
 	Reason   BlockReason
 	From, To int64     // offsets of the affected segments
 	Bytes    int64     // bytes of those segments
@@ -32,27 +32,27 @@ const (
 // within transaction.max.timeout.ms, 15 minutes by default.
 const longTransaction = time.Hour
 
-// Blockage returns what blocks retention or compaction, or nil.
-func (l *Log) Blockage() *Blockage { return l.retention.blocked.Load() }
+// CleanupBlocker returns what blocks retention or compaction, or nil.
+func (l *Log) CleanupBlocker() *CleanupBlocker { return l.retention.blocked.Load() }
 
-// updateBlockage records what keeps retention or compaction from shrinking the log. It runs after
+// updateBlocker records what keeps retention or compaction from shrinking the log. It runs after
 // retention, and keeps the previous result if a segment cannot be read.
-func (r *retention) updateBlockage(now time.Time, decides bool) {
+func (r *retention) updateBlocker(now time.Time, mayRaiseStart bool) {
 	c, segs := r.config.Load(), r.segments.all()
-	var h *Blockage
+	var h *CleanupBlocker
 	var err error
-	if decides && c.Delete && !c.Archive.Tiered { // a tiered log waits for its uploads, whose lag is reported elsewhere
-		h, err = r.blockage(segs, now)
+	if mayRaiseStart && c.Delete && !c.Archive.Tiered { // a tiered log waits for its uploads, whose lag is reported elsewhere
+		h, err = r.findBlocker(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {
-		h, err = r.compactor.blockage(segs, now)
+		h, err = r.compactor.findBlocker(segs, now)
 	}
 	if err == nil {
 		r.blocked.Store(h)
 	}
 }
 
-func (r *retention) blockage(segs []*segment, now time.Time) (h *Blockage, err error) {
+func (r *retention) findBlocker(segs []*segment, now time.Time) (h *CleanupBlocker, err error) {
 	c := r.config.Load()
 	excess := int64(-1)
 	if c.RetentionBytes >= 0 {
@@ -80,7 +80,7 @@ func (r *retention) blockage(segs []*segment, now time.Time) (h *Blockage, err e
 			end = segs[i+1].base
 		}
 		if h == nil {
-			if h, err = r.whyKept(s, end, now); h == nil {
+			if h, err = r.blockerFor(s, end, now); h == nil {
 				return nil, err
 			}
 		}
@@ -90,10 +90,10 @@ func (r *retention) blockage(segs []*segment, now time.Time) (h *Blockage, err e
 	return h, nil
 }
 
-// whyKept says why a segment that ends before offset end was not deleted; nil when it will be.
-func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Blockage, error) {
+// blockerFor says why a segment that ends before offset end was not deleted; nil when it will be.
+func (r *retention) blockerFor(s *segment, end int64, now time.Time) (*CleanupBlocker, error) {
 	if end > r.hw.Load() {
-		return &Blockage{Reason: BlockedByReplicas, From: s.base}, nil
+		return &CleanupBlocker{Reason: BlockedByReplicas, From: s.base}, nil
 	}
 	t, _, timeErr := s.maxTime()
 	written, fileErr := s.modified()
@@ -102,15 +102,15 @@ func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Blockage, er
 	// A segment that has expired by the wall clock waits for a clock in doubt, and a young one has only
 	// just exceeded retention.bytes.
 	isYoung := age < 0 || now.UnixMilli()-written <= age.Milliseconds()
-	if err := cmp.Or(timeErr, fileErr); err != nil || t < 0 || isYoung || !until.After(r.wallAt(now)) {
+	if err := cmp.Or(timeErr, fileErr); err != nil || t < 0 || isYoung || !until.After(r.wallClockAtLeast(now)) {
 		return nil, err
 	}
-	return &Blockage{Reason: BlockedByTimestamps, From: s.base, Until: until}, nil
+	return &CleanupBlocker{Reason: BlockedByTimestamps, From: s.base, Until: until}, nil
 }
 
-func (cp *Compactor) blockage(segs []*segment, now time.Time) (h *Blockage, err error) {
+func (cp *Compactor) findBlocker(segs []*segment, now time.Time) (h *CleanupBlocker, err error) {
 	if err := cp.failure.Load(); err != nil {
-		return &Blockage{Reason: BlockedByFailure, From: segs[0].base, To: cp.end.Load(), Bytes: cp.segments.bytes.Load(), Err: *err}, nil
+		return &CleanupBlocker{Reason: BlockedByFailure, From: segs[0].base, To: cp.end.Load(), Bytes: cp.segments.bytes.Load(), Err: *err}, nil
 	}
 	stable, hw := cp.stableOffset(), cp.hw.Load()
 	for i, s := range segs[:len(segs)-1] {
@@ -126,7 +126,7 @@ func (cp *Compactor) blockage(segs []*segment, now time.Time) (h *Blockage, err 
 			break
 		}
 		if h == nil {
-			h = &Blockage{Reason: BlockedByTransaction, From: stable}
+			h = &CleanupBlocker{Reason: BlockedByTransaction, From: stable}
 		}
 		h.To = end
 		h.Bytes += s.size.Load()

@@ -22,7 +22,7 @@ func TestWhatHoldsALog(t *testing.T) {
 		config func(*Config)
 		do     func(*testing.T, *Log)
 		apply  time.Time
-		want   *Blockage
+		want   *CleanupBlocker
 	}{
 		{"nothing", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
@@ -36,20 +36,20 @@ func TestWhatHoldsALog(t *testing.T) {
 			fill(t, l, 3, now.Add(day))
 			fill(t, l, 6, now)
 			l.SetHighWatermark(9)
-		}, now.Add(2*day + time.Hour), &Blockage{Reason: BlockedByTimestamps, From: 0, To: 9, Until: now.Add(3 * day)}},
+		}, now.Add(2*day + time.Hour), &CleanupBlocker{Reason: BlockedByTimestamps, From: 0, To: 9, Until: now.Add(3 * day)}},
 		{"followers", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
 			l.SetHighWatermark(4)
-		}, now.Add(2 * day), &Blockage{Reason: BlockedByReplicas, From: 3, To: 9}},
+		}, now.Add(2 * day), &CleanupBlocker{Reason: BlockedByReplicas, From: 3, To: 9}},
 		{"followers, by size", func(c *Config) { c.RetentionBytes = 1000 }, func(t *testing.T, l *Log) {
 			fill(t, l, 9, now)
-		}, now, &Blockage{Reason: BlockedByReplicas, From: 0, To: 6}},
+		}, now, &CleanupBlocker{Reason: BlockedByReplicas, From: 0, To: 6}},
 		{"an open transaction", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
 			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(13)
-		}, now.Add(2 * time.Hour), &Blockage{Reason: BlockedByTransaction, From: 3, To: 10}},
+		}, now.Add(2 * time.Hour), &CleanupBlocker{Reason: BlockedByTransaction, From: 3, To: 10}},
 		{"an open transaction that is young", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
@@ -59,7 +59,7 @@ func TestWhatHoldsALog(t *testing.T) {
 			fill(t, l, 3, now)
 			err := errors.New("no")
 			l.compactor.failure.Store(&err)
-		}, now, &Blockage{Reason: BlockedByFailure, From: 0, To: 3}},
+		}, now, &CleanupBlocker{Reason: BlockedByFailure, From: 0, To: 3}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1), with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
@@ -67,7 +67,7 @@ func TestWhatHoldsALog(t *testing.T) {
 			if err := l.ApplyRetention(tt.apply); err != nil {
 				t.Fatal(err)
 			}
-			got := l.Blockage()
+			got := l.CleanupBlocker()
 			if (got == nil) != (tt.want == nil) {
 				t.Fatalf("%+v, want %+v", got, tt.want)
 			}
@@ -79,8 +79,8 @@ func TestWhatHoldsALog(t *testing.T) {
 				t.Errorf("%+v, want %+v", got, tt.want)
 			}
 			if tt.want.Reason == BlockedByTimestamps {
-				if err := l.ApplyRetention(got.Until.Add(time.Minute)); err != nil || l.Blockage() != nil || l.Start() == 0 {
-					t.Errorf("after its time: %+v, %v", l.Blockage(), err)
+				if err := l.ApplyRetention(got.Until.Add(time.Minute)); err != nil || l.CleanupBlocker() != nil || l.Start() == 0 {
+					t.Errorf("after its time: %+v, %v", l.CleanupBlocker(), err)
 				}
 			}
 		})
@@ -93,7 +93,7 @@ func TestAClockInDoubtIsNotBlamedOnTimestamps(t *testing.T) {
 		func(o *Options) { o.Wall = func() time.Time { return wall } })
 	mustAppend(t, l, fixture.Spec{Size: 10, Time: wall.Add(-time.Minute).UnixMilli()})
 	l.SetHighWatermark(1)
-	if err := l.ApplyRetention(time.Now().Add(time.Minute)); err != nil || l.Start() != 0 || l.Blockage() != nil {
-		t.Errorf("it starts at %d, and is held by %+v: %v", l.Start(), l.Blockage(), err)
+	if err := l.ApplyRetention(time.Now().Add(time.Minute)); err != nil || l.Start() != 0 || l.CleanupBlocker() != nil {
+		t.Errorf("it starts at %d, and is held by %+v: %v", l.Start(), l.CleanupBlocker(), err)
 	}
 }

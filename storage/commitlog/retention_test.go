@@ -237,13 +237,13 @@ func TestFullDisk(t *testing.T) {
 	}
 	disk.SetCapacity(1 << 30)
 	mustAppend(t, l, fixture.Spec{Size: 1000})
-	if got := logtest.Bases(logtest.ReadAll(t, l, 0)); len(got) != 2 {
+	if got := logtest.BaseOffsets(logtest.ReadAll(t, l, 0)); len(got) != 2 {
 		t.Fatal(got)
 	}
 }
 
 func TestReserveRefusesAppends(t *testing.T) {
-	space := new(Space)
+	space := new(DiskSpace)
 	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space = space })
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
 	space.Set(1<<30, 1<<20, 50<<20)
@@ -271,10 +271,10 @@ func TestReserveRefusesAppends(t *testing.T) {
 // is tried, which would succeed.
 func TestFailedSyncIsFinal(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
-	var told []error
+	var reported []error
 	synced := int64(-1)
 	l := openTest(t, faulty, func(o *Options) {
-		o.Offline = func(err error) { told = append(told, err) }
+		o.OnOffline = func(err error) { reported = append(reported, err) }
 		o.OnSynced = func(_ *Log, end int64) { synced = end }
 	})
 	mustAppend(t, l, fixture.Spec{})
@@ -298,8 +298,8 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("read: %v", err)
 	}
-	if err := l.Close(); err == nil || len(told) != 1 || synced != 1 || l.SyncedEnd() != 1 {
-		t.Fatalf("close %v, told %v, synced %d", err, told, synced)
+	if err := l.Close(); err == nil || len(reported) != 1 || synced != 1 || l.SyncedEnd() != 1 {
+		t.Fatalf("close %v, told %v, synced %d", err, reported, synced)
 	}
 }
 
@@ -370,7 +370,7 @@ func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
 	}
 	later := fixture.T0.Add(2 * time.Hour)
 	disk.SetHook(func(vfs.Op) *vfs.Fault {
-		disk.Heal()
+		disk.ClearFaults()
 		mustAppend(t, l, fixture.Spec{Time: later.UnixMilli()})
 		return nil
 	})

@@ -23,7 +23,7 @@ func genSegmentBytes(t *rapid.T) (file []byte) {
 		}
 		file = append(file, b...)
 	}
-	return reuse.Damage(t, file)
+	return reuse.MaybeCorrupt(t, file)
 }
 
 func scanSegmentBytes(file []byte) (batches []string, err error) {

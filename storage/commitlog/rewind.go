@@ -9,7 +9,7 @@ type Rewind struct {
 // Rewind carries out a metadata.Rewind: it truncates the log at r.To, at most once for each
 // r.Epoch. It empties the log instead if the log has also missed the previous rewind, or if
 // compaction has dropped records in favour of records above r.To. The caller must have passed
-// current to SetEpoch. Unless it has seen the rewind happen, it must ask RewindUnknown first.
+// current to SetEpoch. Unless it has seen the rewind happen, it must ask RewindUnconfirmed first.
 //
 // It returns where the log ended before, or -1 if it has dropped nothing.
 func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
@@ -32,9 +32,9 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	return before, l.raiseRewoundMark(r.Epoch)
 }
 
-// RewindUnknown reports whether Rewind would drop records only because the log has no mark of any
+// RewindUnconfirmed reports whether Rewind would drop records only because the log has no mark of any
 // rewind. The log may then have carried out r, and have lost the file that said so.
-func (l *Log) RewindUnknown(r Rewind) (bool, error) {
+func (l *Log) RewindUnconfirmed(r Rewind) (bool, error) {
 	if due, err := l.rewindDue(r); !due {
 		return false, err
 	}
@@ -74,7 +74,7 @@ func (l *Log) hasRewoundFile(epoch int32) bool {
 }
 
 func (l *Log) rewindEmpties(r Rewind) bool {
-	return r.To == 0 || !l.isPastRewind(r.Previous) || l.config.Load().Compact && r.To < l.removals.Compacted()
+	return r.To == 0 || !l.isPastRewind(r.Previous) || l.config.Load().Compact && r.To < l.removals.CompactedBelow()
 }
 
 func (l *Log) raiseRewoundMark(epoch int32) error {

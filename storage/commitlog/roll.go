@@ -191,20 +191,20 @@ func (s *segment) jitter(maximum time.Duration) time.Duration {
 	return time.Duration(h.Sum64() % uint64(maximum))
 }
 
-// rollAged takes the append lock, and rolls the active segment if it is older than segment.ms.
-func (w *writer) rollAged(now time.Time) error {
+// rollIfTooOld takes the append lock, and rolls the active segment if it is older than segment.ms.
+func (w *writer) rollIfTooOld(now time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.health.check(); err != nil {
 		return err
 	}
-	return w.rollAgedLocked(now)
+	return w.rollIfTooOldLocked(now)
 }
 
-// rollAgedLocked rolls the active segment when it is older than segment.ms by the clock. Old record
+// rollIfTooOldLocked rolls the active segment when it is older than segment.ms by the clock. Old record
 // timestamps do not make it older: a producer that writes historical records would otherwise get a
 // new segment at every check.
-func (w *writer) rollAgedLocked(now time.Time) error {
+func (w *writer) rollIfTooOldLocked(now time.Time) error {
 	s := w.segments.active()
 	if s.size.Load() == 0 {
 		return nil

@@ -17,37 +17,37 @@ import (
 // show that two replicas hold different batches, so it also hands out a Sum of each intact range
 // for comparison.
 
-// Damage is a range of a log whose bytes have changed since they were written.
-type Damage struct {
+// Corruption is a range of a log whose bytes have changed since they were written.
+type Corruption struct {
 	From, To int64 // offsets that cannot be trusted; only a read finds the exact range
 	Err      error // a *CorruptError
 }
 
-// Damaged returns the damage that the scrubber, compaction or a read has found, or nil.
+// KnownCorruption returns the damage that the scrubber, compaction or a read has found, or nil.
 // TruncateFully clears it, and so does the deletion of the damaged segments.
-func (l *Log) Damaged() *Damage {
-	d := l.damage.Load()
+func (l *Log) KnownCorruption() *Corruption {
+	d := l.corruption.Load()
 	if d != nil && d.From < d.To && l.segments.loaded() && l.segments.all()[0].base >= d.To {
-		l.damage.CompareAndSwap(d, nil)
+		l.corruption.CompareAndSwap(d, nil)
 		return nil
 	}
 	return d
 }
 
-// MarkDamaged records damage and reports whether the log had no known damage before.
-func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
+// MarkCorrupt records damage and reports whether the log had no known damage before.
+func (l *Log) MarkCorrupt(d Corruption) bool { return l.corruption.CompareAndSwap(nil, &d) }
 
 // ScrubHooks throttle and observe Log.Scrub.
 type ScrubHooks struct {
-	Pace     func(bytes int64) error // returns when the next bytes may be read
-	Verified func(Sum)               // receives each intact range
+	Throttle func(bytes int64) error // returns when the next bytes may be read
+	Verified func(RangeChecksum)     // receives each intact range
 	Active   bool                    // also verify what the active segment has so far
 }
 
 // Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
 // known to be damaged, and stops without an error when ctx ends.
-func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
-	if l.Size() == 0 || l.Damaged() != nil || l.Load() != nil {
+func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Corruption, error) {
+	if l.Size() == 0 || l.KnownCorruption() != nil || l.Load() != nil {
 		return nil, nil
 	}
 	for _, s := range l.segments.all() {
@@ -58,15 +58,15 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 			break
 		}
 		var pos int64
-		dmg, err := s.scrub(end, ScrubHooks{Verified: w.Verified, Pace: func(n int64) error {
+		corruption, err := s.scrub(end, ScrubHooks{Verified: w.Verified, Throttle: func(n int64) error {
 			l.reader.noteRead(0, s, pos, n, false)
 			pos += n
-			return w.Pace(n)
+			return w.Throttle(n)
 		}})
 		switch {
-		case dmg != nil && !s.file.retired():
-			dmg.To = min(dmg.To, l.End())
-			return dmg, nil
+		case corruption != nil && !s.file.retired():
+			corruption.To = min(corruption.To, l.End())
+			return corruption, nil
 		case ctx.Err() != nil:
 			return nil, nil
 		case err != nil && !errors.Is(err, errRetired):
@@ -77,29 +77,29 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 }
 
 // scrub checks every batch of a segment, which ends before offset end.
-func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
+func (s *segment) scrub(end int64, w ScrubHooks) (*Corruption, error) {
 	f, err := s.file.acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer s.file.release()
-	sc := newScan(s.dir.queue.Upkeep(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
+	sc := newScan(s.dir.queue.BackgroundFile(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
-	sum, from := newSum(s.base), int64(0)
+	sum, from := newRangeChecksum(s.base), int64(0)
 	for {
 		h, err := sc.verifiedBatchBelow(end)
-		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
+		if sc.pos > from && (err == io.EOF || sc.pos-from >= checksumRangeBytes) {
 			w.Verified(sum)
-			sum, from = newSum(sum.To), sc.pos
+			sum, from = newRangeChecksum(sum.To), sc.pos
 		}
 		if err == io.EOF {
 			return nil, nil
 		}
 		if files.IsCorrupt(err) {
-			return &Damage{From: sc.next, To: end, Err: err}, nil
+			return &Corruption{From: sc.next, To: end, Err: err}, nil
 		}
 		if err == nil {
-			err = w.Pace(int64(len(h)))
+			err = w.Throttle(int64(len(h)))
 		}
 		if err != nil {
 			return nil, err

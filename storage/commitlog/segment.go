@@ -249,7 +249,7 @@ func (s *segment) searchIndex(inMemory func(*memIndex), onDisk func(*diskIndex) 
 }
 
 func isUnreadableIndex(err error) bool {
-	_, fault := errors.AsType[*vfs.FaultError](err)
+	_, fault := errors.AsType[*vfs.MappingFaultError](err)
 	return fault || errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex)
 }
 
@@ -263,7 +263,7 @@ func readMapped(file *resource[vfs.Mapping], entries int, read func([]byte)) err
 		return err
 	}
 	defer file.release()
-	return vfs.Guard(func() { read(m.Bytes()) })
+	return vfs.CatchMappingFault(func() { read(m.Bytes()) })
 }
 
 // modified returns the modification time of the .log file, in ms.

@@ -36,9 +36,9 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 		"time":       {files.SuffixTime, search},
 		"truncation": {files.SuffixIndex, func(l *Log) error { _, err := l.segments.all()[0].endBefore(0, 5); return err }},
 	} {
-		var said bytes.Buffer
+		var logged bytes.Buffer
 		l := openTest(t, vfs.OS(), func(o *Options) {
-			o.Dir, o.Logger = filepath.Join(t.TempDir(), "t-0"), slog.New(slog.NewTextHandler(&said, nil))
+			o.Dir, o.Logger = filepath.Join(t.TempDir(), "t-0"), slog.New(slog.NewTextHandler(&logged, nil))
 		})
 		for i := range int64(20) {
 			mustAppend(t, l, fixture.Spec{Size: 300, Time: fixture.T0.UnixMilli() + i})
@@ -53,12 +53,12 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 		if err := os.Truncate(path, 0); err != nil {
 			t.Fatal(err)
 		}
-		l.reader.hints.forget()
+		l.reader.hints.reset()
 		if err := c.use(l); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if info, err := os.Stat(path); err != nil || info.Size() == 0 || strings.Count(said.String(), "memory fault") != 1 {
-			t.Errorf("%s: the index is not rebuilt (%v), or the log does not say so once: %s", name, err, &said)
+		if info, err := os.Stat(path); err != nil || info.Size() == 0 || strings.Count(logged.String(), "memory fault") != 1 {
+			t.Errorf("%s: the index is not rebuilt (%v), or the log does not say so once: %s", name, err, &logged)
 		}
 		mustClose(t, l)
 	}

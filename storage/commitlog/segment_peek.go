@@ -87,16 +87,16 @@ func (s *segment) peekMaxTime() (bool, error) {
 		}
 		from = ends.last
 	}
-	t, ok := s.maxTimeBehind(f, from, ends)
+	t, ok := s.maxTimeAfter(f, from, ends)
 	if ok {
 		s.closedMax.Store(&t)
 	}
 	return ok, nil
 }
 
-// maxTimeBehind raises ends.max by the batches from an index entry on. It gives up where the offset
+// maxTimeAfter raises ends.max by the batches from an index entry on. It gives up where the offset
 // index should long have had another entry.
-func (s *segment) maxTimeBehind(f vfs.File, from files.OffsetEntry, ends indexEnds) (files.TimeEntry, bool) {
+func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnds) (files.TimeEntry, bool) {
 	sc := newScan(f, s.path, int64(from.Pos), s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
 	sc.sparse = true

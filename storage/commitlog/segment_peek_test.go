@@ -21,7 +21,7 @@ var timeShapes = map[string]struct {
 	"peak near the end": {func(i int64) int64 { return max(i, only(995, 5000)(i)) }, 995},
 }
 
-func closedSegment(t *testing.T, after func(int64) int64) (*vfs.Faulty, Ends) {
+func closedSegment(t *testing.T, after func(int64) int64) (*vfs.Faulty, ShutdownState) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, largeSegments)
 	fillWithTimes(t, l, after)
@@ -32,7 +32,7 @@ func closedSegment(t *testing.T, after func(int64) int64) (*vfs.Faulty, Ends) {
 func TestSearchByTimeReadsOnlyTheEndsOfOlderIndexes(t *testing.T) {
 	for name, shape := range timeShapes {
 		disk, e := closedSegment(t, shape.after)
-		l := openTest(t, disk, largeSegments, cleanly(e))
+		l := openTest(t, disk, largeSegments, afterCleanShutdown(e))
 		disk.Record(vfs.Read)
 		got, _, err := l.OffsetForTime(fixture.T0.UnixMilli()+5001, noLimit)
 		read := map[string]int{}
@@ -57,12 +57,12 @@ func TestSearchByTimeSurvivesWrongEndsOfIndexes(t *testing.T) {
 		disk, e := closedSegment(t, shape.after)
 		for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
 			file, path := files.SegmentName(0)+suffix, files.SegmentPath(fixture.Dir, 0, suffix)
-			good := logtest.Contents(t, disk, file)
+			good := logtest.ReadFile(t, disk, file)
 			info, err := disk.Stat(path)
 			if err != nil {
 				t.Fatal(err)
 			}
-			wrong := [][]byte{{}, good[:len(good)/48*24], slices.Concat(good, make([]byte, 48)), logtest.Contents(t, other, file)}
+			wrong := [][]byte{{}, good[:len(good)/48*24], slices.Concat(good, make([]byte, 48)), logtest.ReadFile(t, other, file)}
 			for i := max(0, len(good)-24); i < len(good); i++ {
 				wrong = append(wrong, good[:i])
 				for _, bit := range []byte{1, 0x80} {
@@ -70,11 +70,11 @@ func TestSearchByTimeSurvivesWrongEndsOfIndexes(t *testing.T) {
 				}
 			}
 			for i, p := range append(wrong, good) {
-				logtest.Put(t, disk, file, p)
+				logtest.WriteFile(t, disk, file, p)
 				if err := disk.SetModTime(path, info.ModTime()); err != nil {
 					t.Fatal(err)
 				}
-				l := openTest(t, disk, largeSegments, cleanly(e))
+				l := openTest(t, disk, largeSegments, afterCleanShutdown(e))
 				want := fixture.T0.UnixMilli() + 5000
 				largest := l.Segments()[0].MaxTimestamp
 				if got, _, err := l.OffsetForTime(want, noLimit); err != nil || got.Offset != shape.peak || largest != want {
@@ -89,15 +89,15 @@ func TestSearchByTimeSurvivesWrongEndsOfIndexes(t *testing.T) {
 func TestIndexMappingsStayBoundedWithManyDescriptors(t *testing.T) {
 	disk, e := closedSegment(t, only(0, 0))
 	cache := NewFileCache(500_000)
-	l := openTest(t, disk, largeSegments, cleanly(e), func(o *Options) { o.Cache = cache })
+	l := openTest(t, disk, largeSegments, afterCleanShutdown(e), func(o *Options) { o.Cache = cache })
 	l.Segments()
-	before := cache.Open()
+	before := cache.OpenCount()
 	for range maxIndexMappings + 10 {
 		if err := readMapped(l.segments.all()[0].indexMapping(files.SuffixIndex, 8), 1, func([]byte) {}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := cache.Open() - before; n != maxIndexMappings {
+	if n := cache.OpenCount() - before; n != maxIndexMappings {
 		t.Errorf("%d mappings", n)
 	}
 }
@@ -108,7 +108,7 @@ func TestOpeningALogLoadsNoIndexForItsLeaderEpochs(t *testing.T) {
 	for i := range int32(200) {
 		mustAppend(t, l, fixture.Spec{Size: 100, Leader: i / 7})
 	}
-	l = openTest(t, disk, cleanly(mustClose(t, l)))
+	l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 	if n := len(l.Segments()); n < 5 || l.LastEpoch() != 28 {
 		t.Fatalf("%d segments, epoch %d", n, l.LastEpoch())
 	}

@@ -36,7 +36,7 @@ func rollByAge(t *testing.T, l *Log) {
 
 // firstUse opens a log and reads in its first segment. It returns the number of reads from files,
 // and the segment's largest timestamp after T0.
-func firstUse(t *testing.T, disk *vfs.Faulty, how func(*Options)) (reads int, largest int64, e Ends) {
+func firstUse(t *testing.T, disk *vfs.Faulty, how func(*Options)) (reads int, largest int64, e ShutdownState) {
 	t.Helper()
 	before := disk.Count(vfs.Read)
 	l := openTest(t, disk, largeSegments, how)
@@ -85,7 +85,7 @@ func TestFirstReadDoesNotWalkTheSegment(t *testing.T) {
 				}
 				e := mustClose(t, l)
 				for start := range 2 {
-					if reads, largest, _ := firstUse(t, disk, cleanly(e)); reads > fewReads || largest != c.largest {
+					if reads, largest, _ := firstUse(t, disk, afterCleanShutdown(e)); reads > fewReads || largest != c.largest {
 						t.Errorf("start %d: %d reads, largest timestamp %d, want %d", start, reads, largest, c.largest)
 					}
 				}
@@ -112,16 +112,16 @@ func TestTimeIndexThatLostItsEndIsNotTrusted(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				logtest.Put(t, disk, name, logtest.Contents(t, disk, name)[:kept])
+				logtest.WriteFile(t, disk, name, logtest.ReadFile(t, disk, name)[:kept])
 				if err := disk.SetModTime(path, info.ModTime()); err != nil {
 					t.Fatal(err)
 				}
-				how := point(e.End)
+				how := recoveryPointAt(e.End)
 				if clean {
-					how = cleanly(e)
+					how = afterCleanShutdown(e)
 				}
 				_, largest, e := firstUse(t, disk, how)
-				if reads, _, _ := firstUse(t, disk, cleanly(e)); largest != 5000 || reads > fewReads {
+				if reads, _, _ := firstUse(t, disk, afterCleanShutdown(e)); largest != 5000 || reads > fewReads {
 					t.Errorf("rolled %t, clean %t, %d bytes kept: largest timestamp %d, and %d reads at the next start",
 						rolled, clean, kept, largest, reads)
 				}
@@ -140,8 +140,8 @@ func TestSegmentWithoutASealIsWalkedOnce(t *testing.T) {
 	if err := disk.SetModTime(files.SegmentPath(fixture.Dir, 0, files.SuffixTime), fixture.T0); err != nil {
 		t.Fatal(err)
 	}
-	first, _, _ := firstUse(t, disk, cleanly(e))
-	if second, _, _ := firstUse(t, disk, cleanly(e)); first < sealBatches/2 || second > fewReads {
+	first, _, _ := firstUse(t, disk, afterCleanShutdown(e))
+	if second, _, _ := firstUse(t, disk, afterCleanShutdown(e)); first < sealBatches/2 || second > fewReads {
 		t.Errorf("%d reads, then %d", first, second)
 	}
 }
@@ -152,7 +152,7 @@ func TestCompactedSegmentIsNotWalked(t *testing.T) {
 	for i := range sealBatches {
 		putAll(t, l, fixture.KV{Key: fmt.Sprint(i % (sealBatches - 1)), Value: string(make([]byte, 2000))})
 	}
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	written := l.segments.all()[0]
@@ -160,7 +160,7 @@ func TestCompactedSegmentIsNotWalked(t *testing.T) {
 	if l.segments.all()[0] == written {
 		t.Fatal("the segment was not replaced")
 	}
-	if reads, _, _ := firstUse(t, disk, cleanly(mustClose(t, l))); reads > fewReads {
+	if reads, _, _ := firstUse(t, disk, afterCleanShutdown(mustClose(t, l))); reads > fewReads {
 		t.Errorf("%d reads", reads)
 	}
 }

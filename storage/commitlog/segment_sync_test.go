@@ -67,7 +67,7 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 						t.Fatalf("synced up to %d in %d steps (%v), want %d in %d", l.SyncedEnd(), steps, err, end, c.steps)
 					}
 				}
-				mem.PowerCut()
+				mem.PowerLoss()
 				if end := openTest(t, mem, inSteps).End(); end < l.SyncedEnd() {
 					t.Fatalf("seed %d: the log ends at %d, but was synced up to %d", seed, end, l.SyncedEnd())
 				}
@@ -89,7 +89,7 @@ func TestSyncOfAPrefixSurvivesAPowerCut(t *testing.T) {
 			return nil
 		})
 		err := l.Sync()
-		mem.PowerCut()
+		mem.PowerLoss()
 		if got := openTest(t, mem, inSteps).End(); err != nil || got < end {
 			t.Fatalf("seed %d: the log ends at %d, but was synced up to %d (%v)", seed, got, end, err)
 		}

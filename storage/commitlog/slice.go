@@ -29,16 +29,16 @@ type Slice struct {
 // change any more.
 func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
 
-// Plenty is the result of Available if more segments follow. No fetch can ask for more.
-const Plenty = math.MaxInt32
+// MaxAvailable is the result of Available if more segments follow. No fetch can ask for more.
+const MaxAvailable = math.MaxInt32
 
 // Available returns how many bytes Log.Read found from the Slice's start on, before its limits cut
 // the Slice short. A fetch that waits for a minimum counts these.
 func (s *Slice) Available() int { return int(s.available) }
 
-// Held returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
+// HeapBytes returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
 // range of a file.
-func (s *Slice) Held() int {
+func (s *Slice) HeapBytes() int {
 	if s.memory == nil {
 		return 0
 	}
@@ -82,10 +82,10 @@ func (s *Slice) Append(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// SliceEnd returns an upper bound, exclusive, for the offsets of the records in s. from and before
+// SliceEndOffset returns an upper bound, exclusive, for the offsets of the records in s. from and before
 // are the offsets with which s was read. The bound is as exact as the sparse offset index, and
 // never exceeds before.
-func (l *Log) SliceEnd(s Slice, from, before int64) int64 {
+func (l *Log) SliceEndOffset(s Slice, from, before int64) int64 {
 	segs := l.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
 		if segs[i].file != s.file {

@@ -5,10 +5,10 @@ import (
 	"io"
 )
 
-// Part returns the n bytes of s that begin at index at. The result holds the file open by itself,
+// Subslice returns the n bytes of s that begin at index at. The result holds the file open by itself,
 // and must be released too. A part of a Slice in memory is a copy, so that it does not keep the
 // whole buffer alive.
-func (s *Slice) Part(at, n int) Slice {
+func (s *Slice) Subslice(at, n int) Slice {
 	if s.memory != nil {
 		return MemorySlice(new(bytes.Clone(s.bytes()[at:at+n])), 0, n)
 	}

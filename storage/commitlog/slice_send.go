@@ -71,7 +71,7 @@ func zeroCopyFile(f vfs.File) *os.File {
 	if d, ok := f.(SendfileDisabler); ok && d.SendfileDisabled() {
 		return nil
 	}
-	return f.Sendfile()
+	return f.OSFile()
 }
 
 // writeTCP sends the bytes with sendfile. If it returns early without an error, the caller must
@@ -107,7 +107,7 @@ func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 			m.release()
 			break
 		}
-		fault := vfs.Guard(func() {
+		fault := vfs.CatchMappingFault(func() {
 			n, err = w.Write(m.bytes[pos:][:n])
 			sent += int64(n)
 		})

@@ -39,7 +39,7 @@ func (s *segment) trimToBatches(slice *Slice, from, before int64) (next int64, o
 // indexedBelow returns the position of a late batch that ends at or below position cut, or 0. It
 // looks at the offsets in [from, before).
 func (s *segment) indexedBelow(cut, from, before int64) int64 {
-	above := from + int64(sort.Search(int(min(before-from, Plenty)), func(i int) bool {
+	above := from + int64(sort.Search(int(min(before-from, MaxAvailable)), func(i int) bool {
 		e, _, err := s.lookup(from + int64(i) - s.base)
 		return err != nil || int64(e.Pos) > cut
 	}))

@@ -24,7 +24,7 @@ import (
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
-	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeDatedSnapshot(w.mu.producers))
+	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeSnapshotWithTimes(w.mu.producers))
 	if err == nil {
 		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
 	}
@@ -40,7 +40,7 @@ func (w *writer) dueSnapshotLocked() []byte {
 	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
 		return nil
 	}
-	return producer.EncodeDatedSnapshot(w.mu.producers)
+	return producer.EncodeSnapshotWithTimes(w.mu.producers)
 }
 
 // writeInterimSnapshot writes a snapshot between two rolls and removes the previous such snapshot. It only speeds up
@@ -120,10 +120,10 @@ func (d *partitionDir) replayProducers(
 	}
 	now := d.log.o.Wall().UnixMilli()
 	if ps.Len() > 0 {
-		ps.Date(d.modifiedMillis(d.snapshotPath(from)), now)
+		ps.FillWriteTimes(d.modifiedMillis(d.snapshotPath(from)), now)
 	}
 	if from < later.at {
-		ps.AgeAllAs(later.State, to)
+		ps.CopyWriteTimes(later.State, to)
 	}
 	if from >= to {
 		return ps, from, nil
@@ -135,9 +135,9 @@ func (d *partitionDir) replayProducers(
 			index, modified = w.index, d.modifiedMillis(segs[w.index].path)
 		}
 		if w.header.BaseOffset() < later.at {
-			defer ps.AgeAs(later.State, id)
+			defer ps.CopyWriteTime(later.State, id)
 		}
-		wrote := producer.WroteBy(w.header.MaxTimestamp(), modified, now)
+		wrote := producer.EstimateWriteTime(w.header.MaxTimestamp(), modified, now)
 		if !w.header.Control() {
 			ps.Apply(w.header, wrote)
 			return nil
@@ -150,7 +150,7 @@ func (d *partitionDir) replayProducers(
 		if !ok {
 			return nil
 		}
-		if e, ok := ps.Aborts(m); ok && each != nil {
+		if e, ok := ps.AbortedTxnEntry(m); ok && each != nil {
 			each(w.index, e)
 		}
 		ps.ApplyMarker(m, wrote)
@@ -179,7 +179,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 			continue
 		}
 		// Compaction may have removed the marker of a transaction that is open in the snapshot.
-		if at < to && ps.Txns.FirstUndecided() >= 0 {
+		if at < to && ps.Txns.FirstUnstableOffset() >= 0 {
 			compacted, err := d.compactedBelow()
 			if err != nil {
 				return nil, 0, err

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Space is the free space of a log directory's disk, and the rule for who may use it. The logs of
+// DiskSpace is the free space of a log directory's disk, and the rule for who may use it. The logs of
 // the directory share it. The zero value is a disk of unknown size that has room.
 //
 // Producers stop at the reserve (karst.disk.reserve). The reserve is for what gets a cluster out of
@@ -14,109 +14,109 @@ import (
 //
 // Asking the file system at each append would be too slow, so writes count the free bytes down
 // between two measurements.
-type Space struct {
+type DiskSpace struct {
 	total, free, reserve atomic.Int64
-	recent               atomic.Int64 // about the bytes that were written in the last hurryAhead
+	recent               atomic.Int64 // about the bytes that were written in the last runningOutLeadTime
 	compacting           atomic.Int64 // bytes that running compactions may still write
-	reached              atomic.Bool  // producers have reached the reserve
+	reserveReached       atomic.Bool  // producers have reached the reserve
 	exhausted            atomic.Bool
 }
 
-// purpose says what a write is for, and thereby how much of the reserve it may use.
-type purpose uint8
+// writePurpose says what a write is for, and thereby how much of the reserve it may use.
+type writePurpose uint8
 
 const (
-	forProducer   purpose = iota // records of a client, a mirror or a restore
-	forFollower                  // records that a leader has accepted; disks never fill at the same moment
-	forOpenTxn                   // the same, if the end of a transaction waits for them
-	forBroker                    // markers, and the state of groups
-	forCompaction                // it frees more than it writes, also when groups have used up their part
+	forProducer   writePurpose = iota // records of a client, a mirror or a restore
+	forFollower                       // records that a leader has accepted; disks never fill at the same moment
+	forOpenTxn                        // the same, if the end of a transaction waits for them
+	forBroker                         // markers, and the state of groups
+	forCompaction                     // it frees more than it writes, also when groups have used up their part
 )
 
 const (
 	unlimitedSpace = 1 << 62
-	// maxLastPart bounds the part of the reserve that no append may use.
-	maxLastPart = 512 << 20
-	// maxEarlyStart bounds how far above the reserve a disk is tight.
-	maxEarlyStart = 4 << 30
-	// hurryAhead is how long before producers would be refused a disk is hurried.
-	hurryAhead = 10 * time.Second
+	// maxProtectedBytes bounds the part of the reserve that no append may use.
+	maxProtectedBytes = 512 << 20
+	// maxNearlyFullMargin bounds how far above the reserve a disk is tight.
+	maxNearlyFullMargin = 4 << 30
+	// runningOutLeadTime is how long before producers would be refused a disk is hurried.
+	runningOutLeadTime = 10 * time.Second
 )
 
-// leaves returns the bytes that a write must leave free.
-func (s *Space) leaves(p purpose) int64 {
+// minFree returns the bytes that a write must leave free.
+func (s *DiskSpace) minFree(p writePurpose) int64 {
 	reserve := s.reserve.Load()
-	last := min(reserve/4, s.total.Load()/64, maxLastPart)
+	last := min(reserve/4, s.total.Load()/64, maxProtectedBytes)
 	return [...]int64{
 		forProducer: reserve, forFollower: reserve / 3 * 2, forOpenTxn: 2 * last, forBroker: last,
 		forCompaction: last / 2,
 	}[p]
 }
 
-func (s *Space) room(p purpose) int64 {
+func (s *DiskSpace) available(p writePurpose) int64 {
 	if s.total.Load() == 0 {
 		return unlimitedSpace
 	}
-	return s.free.Load() - s.leaves(p)
+	return s.free.Load() - s.minFree(p)
 }
 
 // admits reports whether n bytes may be appended.
-func (s *Space) admits(p purpose, n int) bool {
-	return !s.Full() || p != forProducer && !s.exhausted.Load() && s.room(p) >= int64(n)
+func (s *DiskSpace) admits(p writePurpose, n int) bool {
+	return !s.Full() || p != forProducer && !s.exhausted.Load() && s.available(p) >= int64(n)
 }
 
 // Set stores a measurement. total is 0 if the file system reports no size.
-func (s *Space) Set(total, free, reserve int64) {
+func (s *DiskSpace) Set(total, free, reserve int64) {
 	s.free.Store(free)
 	s.reserve.Store(reserve)
 	s.total.Store(total)
-	s.reached.Store(s.Budget() < 0)
+	s.reserveReached.Store(s.ProducerBudget() < 0)
 	s.exhausted.Store(false)
 }
 
-// Wrote counts n written bytes.
-func (s *Space) Wrote(n int) {
+// RecordWrite counts n written bytes.
+func (s *DiskSpace) RecordWrite(n int) {
 	s.free.Add(-int64(n))
 	s.recent.Add(int64(n))
-	if !s.reached.Load() && s.room(forProducer) < 0 {
-		s.reached.Store(true)
+	if !s.reserveReached.Load() && s.available(forProducer) < 0 {
+		s.reserveReached.Store(true)
 	}
 }
 
-// Passed lets the writes so far count less towards the present rate, because time has passed.
-func (s *Space) Passed(d time.Duration) {
-	s.recent.Add(-int64(float64(s.recent.Load()) * min(1, d.Seconds()/hurryAhead.Seconds())))
+// DecayWriteRate lets the writes so far count less towards the present rate, because time has passed.
+func (s *DiskSpace) DecayWriteRate(d time.Duration) {
+	s.recent.Add(-int64(float64(s.recent.Load()) * min(1, d.Seconds()/runningOutLeadTime.Seconds())))
 }
 
 // SetExhausted says whether the file system refuses writes whatever space it reports, as under a
 // quota. No append is tried then, until the next measurement.
-func (s *Space) SetExhausted(is bool) { s.exhausted.Store(is) }
+func (s *DiskSpace) SetExhausted(is bool) { s.exhausted.Store(is) }
 
 // Full reports whether producers are refused.
-func (s *Space) Full() bool { return s.reached.Load() || s.exhausted.Load() }
+func (s *DiskSpace) Full() bool { return s.reserveReached.Load() || s.exhausted.Load() }
 
-// Budget returns the bytes that producers may still write, or minus those that must be freed first.
+// ProducerBudget returns the bytes that producers may still write, or minus those that must be freed first.
 // They resume only slightly above the reserve, to avoid flapping.
-func (s *Space) Budget() int64 {
-	room := s.room(forProducer)
+func (s *DiskSpace) ProducerBudget() int64 {
+	room := s.available(forProducer)
 	if s.Full() {
 		room -= max(min(s.reserve.Load()/20, 64<<20), min(s.total.Load()/400, 1<<20))
 	}
 	return room
 }
 
-// Tight reports whether the disk is full or close to it. Files that no reader can reach any more
+// NearlyFull reports whether the disk is full or close to it. Files that no reader can reach any more
 // are then unlinked without their delay, and a shortened retention is applied at once.
-func (s *Space) Tight() bool {
-	return s.Full() || s.Budget() < min(s.total.Load()/8, maxEarlyStart)
+func (s *DiskSpace) NearlyFull() bool {
+	return s.Full() || s.ProducerBudget() < min(s.total.Load()/8, maxNearlyFullMargin)
 }
 
-// Hurried reports whether producers are refused, or are about to be at their present rate. Only then
+// RunningOut reports whether producers are refused, or are about to be at their present rate. Only then
 // do retention and compaction run ahead of their intervals. The settings allow that at any time, but
 // the reader of a backfill or of a change stream needs the time between two rounds, and a disk can
 // stay well filled for years.
-func (s *Space) Hurried() bool {
-	return s.Full() || s.room(forProducer) < min(s.recent.Load(), s.total.Load()/32, maxEarlyStart)
+func (s *DiskSpace) RunningOut() bool {
+	return s.Full() || s.available(forProducer) < min(s.recent.Load(), s.total.Load()/32, maxNearlyFullMargin)
 }
 
 // remeasure renews the free bytes, because the count does not show what has been freed.
@@ -128,10 +128,10 @@ func (d *partitionDir) remeasure() {
 	}
 }
 
-// compactionRoom returns the bytes that compaction may write.
-func (d *partitionDir) compactionRoom() int64 {
+// compactionSpace returns the bytes that compaction may write.
+func (d *partitionDir) compactionSpace() int64 {
 	d.remeasure()
-	return d.space.room(forCompaction) - d.space.compacting.Load()
+	return d.space.available(forCompaction) - d.space.compacting.Load()
 }
 
 const (

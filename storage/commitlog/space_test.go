@@ -23,14 +23,14 @@ func TestEachPurposeHasItsPartOfTheReserve(t *testing.T) {
 		write  func(l *Log) error
 	}{
 		"producer": {60, produce},
-		"mirror":   {60, func(l *Log) error { _, _, err := l.AppendCopied(5, data()); return err }},
-		"follower": {40, func(l *Log) error { _, err := AppendInSync(l, 5, data()); return err }},
+		"mirror":   {60, func(l *Log) error { _, _, err := l.AppendIngested(5, data()); return err }},
+		"follower": {40, func(l *Log) error { _, err := AppendAsInSyncFollower(l, 5, data()); return err }},
 		"lagging":  {40, func(l *Log) error { _, err := l.AppendAsFollower(5, slices.Concat(data(), marker)); return err }},
-		"ending":   {30, func(l *Log) error { _, err := AppendInSync(l, 5, slices.Concat(data(), marker)); return err }},
+		"ending":   {30, func(l *Log) error { _, err := AppendAsInSyncFollower(l, 5, slices.Concat(data(), marker)); return err }},
 		"marker":   {15, func(l *Log) error { _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); return err }},
 		"group":    {15, produce},
 	} {
-		var space Space
+		var space DiskSpace
 		l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.Config.Internal = &space, name == "group" })
 		space.Set(1200<<20, (c.leaves-1)<<20, 60<<20)
 		if err := c.write(l); !errors.As(err, new(*files.FullError)) {
@@ -80,13 +80,13 @@ func TestCompactionWritesNothingIfNothingGoes(t *testing.T) {
 // The first segment is too large to be rewritten. The garbage behind it goes all the same, but not
 // the tombstone for one of its records.
 func TestCompactionPassesOverWhatDoesNotFit(t *testing.T) {
-	disk, space := fixture.NewDisk(1), new(Space)
+	disk, space := fixture.NewDisk(1), new(DiskSpace)
 	l := openTest(t, disk, with(compacting), func(o *Options) { o.Space, o.Config.SegmentBytes = space, 1<<20 })
 	putAll(t, l, largeValues(200, func(i int) string { return fmt.Sprint(i) })...)
 	cleanLogAt(t, l, fixture.T0)
 	putAll(t, l, fixture.KV{Key: "0"})
 	putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
-	if err := settleLog(l); err != nil {
+	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
 	total, free, _ := disk.Space("/")
@@ -119,14 +119,14 @@ func TestOnlyAHurriedDiskMakesCompactionDue(t *testing.T) {
 		"which have ended":                       {55, 10, time.Minute, 0},
 		"a full disk":                            {49, 0, time.Minute, 1},
 	} {
-		var space Space
+		var space DiskSpace
 		l := openTest(t, fixture.NewDisk(1), func(o *Options) {
 			o.Space, o.Config = &space, Config{Compact: true, MinDirtyRatio: 1}
 		})
 		putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
 		l.SetHighWatermark(l.End())
-		space.Wrote(c.writtenMiB << 20)
-		space.Passed(c.ago)
+		space.RecordWrite(c.writtenMiB << 20)
+		space.DecayWriteRate(c.ago)
 		space.Set(1<<30, int64(c.freeMiB)<<20, 50<<20)
 		if need, _, err := l.compactor.Urgency(fixture.T0); err != nil || need != c.want {
 			t.Errorf("%s: the need is %v: %v", name, need, err)

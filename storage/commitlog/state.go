@@ -15,12 +15,12 @@ type state struct {
 	currentDir atomic.Pointer[partitionDir] // replaced by a move
 	config     atomic.Pointer[Config]
 	health     health
-	damage     atomic.Pointer[Damage]
+	corruption atomic.Pointer[Corruption]
 	mark       atomic.Pointer[mark.Mark] // nil until the directory was listed
 
 	segments segmentList
 	gaps     *gapMarks
-	removals *Removals
+	removals *TombstoneRemovals
 	epochs   atomic.Pointer[epochList]
 	txns     atomic.Pointer[producer.Txns]
 	offsets
@@ -64,7 +64,7 @@ func (s *state) path() string       { return s.dir().path }
 
 func (s *state) stableOffset() int64 {
 	hw := s.hw.Load() // read first, so that a transaction that begins meanwhile lies above it
-	if first := s.txns.Load().FirstUndecided(); first >= 0 && first < hw {
+	if first := s.txns.Load().FirstUnstableOffset(); first >= 0 && first < hw {
 		return max(first, s.start.Load())
 	}
 	return hw

@@ -10,38 +10,40 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Sum is a checksum of a range of batches, for comparing replicas. It covers the batch headers, which contain the
+// RangeChecksum is a checksum of a range of batches, for comparing replicas. It covers the batch headers, which contain the
 // checksums of the records.
-type Sum struct {
+type RangeChecksum struct {
 	From, To int64 // the range of offsets; To is exclusive
 	CRC      uint32
-	// Whole says that the range has no gap and no rewritten batch. Otherwise replicas may differ, because each compacts on its
+	// Comparable says that the range has no gap and no rewritten batch. Otherwise replicas may differ, because each compacts on its
 	// own.
-	Whole bool
+	Comparable bool
 }
 
-// sumBytes is about how many bytes of batches the scrubber puts into one checksum for comparing
+// checksumRangeBytes is about how many bytes of batches the scrubber puts into one checksum for comparing
 // replicas.
-const sumBytes = 8 << 20
+const checksumRangeBytes = 8 << 20
 
-func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }
+func newRangeChecksum(from int64) RangeChecksum {
+	return RangeChecksum{From: from, To: from, Comparable: true}
+}
 
 // add extends the checksum by the next batch. h need only hold its header.
-func (s *Sum) add(h batch.Batch) {
+func (s *RangeChecksum) add(h batch.Batch) {
 	s.CRC = crc32.Update(s.CRC, castagnoli, h[:batch.HeaderSize])
-	s.Whole = s.Whole && h.BaseOffset() == s.To && !Rewritten(h)
+	s.Comparable = s.Comparable && h.BaseOffset() == s.To && !RewrittenByCompaction(h)
 	s.To = h.NextOffset()
 }
 
-// Rewritten reports whether compaction has changed a batch. h need only hold its header.
-func Rewritten(h batch.Batch) bool {
+// RewrittenByCompaction reports whether compaction has changed a batch. h need only hold its header.
+func RewrittenByCompaction(h batch.Batch) bool {
 	_, horizon := h.DeleteHorizon()
 	return horizon || h.RecordCount() != h.LastOffsetDelta()+1
 }
 
-// HeaderFrom returns the header of the first batch on the disk that has offsets in [from, to), or
+// FirstBatchHeader returns the header of the first batch on the disk that has offsets in [from, to), or
 // nil.
-func HeaderFrom(l *Log, from, to int64) (h batch.Batch, err error) {
+func FirstBatchHeader(l *Log, from, to int64) (h batch.Batch, err error) {
 	for err = l.Load(); err == nil; err = l.health.check() {
 		segs := l.segments.all()
 		err = walk(segs, max(from, segs[0].base), to, func(b *visitedBatch) error {
@@ -58,15 +60,15 @@ func HeaderFrom(l *Log, from, to int64) (h batch.Batch, err error) {
 	return nil, err
 }
 
-// Sum returns the checksum of the batches in [from, to). It reads only headers.
+// Checksum returns the checksum of the batches in [from, to). It reads only headers.
 //
 // Errors: *OffsetRangeError if the log lacks part of the range, those of Read, and the error of ctx.
-func (l *Log) Sum(ctx context.Context, from, to int64) (Sum, error) {
+func (l *Log) Checksum(ctx context.Context, from, to int64) (RangeChecksum, error) {
 	if err := l.Load(); err != nil {
-		return Sum{}, err
+		return RangeChecksum{}, err
 	}
 	for {
-		sum, err := l.reader.sumOnce(ctx, from, to)
+		sum, err := l.reader.checksumOnce(ctx, from, to)
 		if errors.Is(err, errRetired) && l.health.check() == nil {
 			continue // a segment was replaced: retry
 		}
@@ -74,30 +76,30 @@ func (l *Log) Sum(ctx context.Context, from, to int64) (Sum, error) {
 	}
 }
 
-func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
+func (r *reader) checksumOnce(ctx context.Context, from, to int64) (RangeChecksum, error) {
 	segs, end := r.segments.all(), r.end.Load()
 	if start := r.start.Load(); from < start || from >= to || to > end {
-		return Sum{}, &OffsetRangeError{Offset: from, Start: start, End: end}
+		return RangeChecksum{}, &OffsetRangeError{Offset: from, Start: start, End: end}
 	}
 	if err := r.checkLocal(segs, from); err != nil {
-		return Sum{}, err
+		return RangeChecksum{}, err
 	}
-	sum := newSum(from)
+	sum := newRangeChecksum(from)
 	for i := segmentOf(segs, from); i < len(segs) && sum.To < to; i++ {
 		limit, err := r.readLimitPos(segs, i, to, end)
 		if err != nil {
 			return sum, err
 		}
-		if err := segs[i].sum(ctx, &sum, limit); err != nil {
+		if err := segs[i].addToChecksum(ctx, &sum, limit); err != nil {
 			return sum, err
 		}
 	}
 	return sum, nil
 }
 
-// sum adds a segment's batches to the checksum, from the batch that holds offset sum.To up to file
+// addToChecksum adds a segment's batches to the checksum, from the batch that holds offset sum.To up to file
 // position limit.
-func (s *segment) sum(ctx context.Context, sum *Sum, limit int64) error {
+func (s *segment) addToChecksum(ctx context.Context, sum *RangeChecksum, limit int64) error {
 	b, ok, err := s.find(sum.To, limit)
 	if err != nil || !ok {
 		return err
@@ -107,7 +109,7 @@ func (s *segment) sum(ctx context.Context, sum *Sum, limit int64) error {
 		return err
 	}
 	defer s.file.release()
-	sc := newScan(s.dir.queue.Upkeep(f), s.path, b.pos, limit, s.base, recoverChunk)
+	sc := newScan(s.dir.queue.BackgroundFile(f), s.path, b.pos, limit, s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
 	for {

@@ -26,10 +26,10 @@ func TestSumsOfRanges(t *testing.T) {
 	fill(a, 60, -1)
 	fill(b, 60, -1)
 	fill(c, 60, 41)
-	sum := func(l *Log, from, to int64) Sum {
+	sum := func(l *Log, from, to int64) RangeChecksum {
 		t.Helper()
-		s, err := l.Sum(t.Context(), from, to)
-		if err != nil || !s.Whole || s.From != from || s.To != to {
+		s, err := l.Checksum(t.Context(), from, to)
+		if err != nil || !s.Comparable || s.From != from || s.To != to {
 			t.Fatalf("sum of %d-%d: %+v, %v", from, to, s, err)
 		}
 		return s
@@ -43,15 +43,15 @@ func TestSumsOfRanges(t *testing.T) {
 		t.Error("the difference was not found where it is")
 	}
 	var out *OffsetRangeError
-	if _, err := a.Sum(t.Context(), 0, 121); !errors.As(err, &out) {
+	if _, err := a.Checksum(t.Context(), 0, 121); !errors.As(err, &out) {
 		t.Errorf("beyond the end: %v", err)
 	}
-	if _, err := a.Sum(t.Context(), 5, 5); !errors.As(err, &out) {
+	if _, err := a.Checksum(t.Context(), 5, 5); !errors.As(err, &out) {
 		t.Errorf("of nothing: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := a.Sum(ctx, 0, 120); !errors.Is(err, context.Canceled) {
+	if _, err := a.Checksum(ctx, 0, 120); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of the context: %v", err)
 	}
 }
@@ -69,7 +69,7 @@ func TestSumOfACompactedRangeIsNotWhole(t *testing.T) {
 	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := l.Sum(t.Context(), 0, 30); err != nil || s.Whole {
+	if s, err := l.Checksum(t.Context(), 0, 30); err != nil || s.Comparable {
 		t.Errorf("%+v, %v", s, err)
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Survey reads every batch of a log that is not in use, and lists the damage. The offline tools
+// CorruptionScan reads every batch of a log that is not in use, and lists the damage. The offline tools
 // Verify and Repair of package inspect share it, so that Repair fixes exactly what Verify reports.
 //
 // Recovery stops at the first damage and trusts what lies below the recovery point. A survey does
 // neither: after damage it searches for the next valid batch and goes on, so that a repair gives up
-// only the records that cannot be read. Use NewSurvey, then Segment for each segment, then Finish.
+// only the records that cannot be read. Use NewCorruptionScan, then Segment for each segment, then Finish.
 // Only FillGaps changes files.
-type Survey struct {
+type CorruptionScan struct {
 	completenessCheck
 	Entries  []fs.DirEntry
 	absent   bool       // the directory is missing
@@ -33,18 +33,18 @@ type Survey struct {
 	end            tail  // how far the survey has come; its epoch is that of the last valid batch
 	compacted      bool  // the log shows signs of compaction
 	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
-	Found          []Finding
+	Found          []RepairTarget
 	bounded        int // how many of Found have a valid batch after them
 
-	front mark.Range // the offsets that are lost before the first segment
-	// between has the gaps between segments that compaction explains. If the log has shrunk, any of
+	lostPrefix mark.Range // the offsets that are lost before the first segment
+	// compactionGaps has the gaps between segments that compaction explains. If the log has shrunk, any of
 	// them may be a lost segment instead.
-	between []Finding
-	shrunk  bool
+	compactionGaps []RepairTarget
+	shrunk         bool
 }
 
-// DamagedRange is a range of offsets whose records cannot be read.
-type DamagedRange struct {
+// CorruptRange is a range of offsets whose records cannot be read.
+type CorruptRange struct {
 	File     string // name within the directory; empty for the directory itself
 	Pos      int64  // where the damage begins
 	Bytes    int64  // size of the damage
@@ -52,19 +52,19 @@ type DamagedRange struct {
 	Reason   string
 }
 
-// Finding is one damaged range, with what a repair needs to know about it.
-type Finding struct {
-	DamagedRange
+// RepairTarget is one damaged range, with what a repair needs to know about it.
+type RepairTarget struct {
+	CorruptRange
 	Segment   int64 // base offset of the segment that a repair must rewrite; -1 for none
 	At        int64 // position in that segment
 	Epoch     int32 // leader epoch of the batch before the damage
 	nextEpoch int32 // of the batch after it, or the highest that the log can have
 }
 
-// NewSurvey lists the partition's directory. absent says that it is known to be missing.
-func NewSurvey(o Options, absent bool) (s *Survey, err error) {
+// NewCorruptionScan lists the partition's directory. absent says that it is known to be missing.
+func NewCorruptionScan(o Options, absent bool) (s *CorruptionScan, err error) {
 	fsys, dir := o.FS, o.Dir
-	s = &Survey{o: &o, gaps: newGapMarks(), absent: absent, end: tail{epoch: -1}}
+	s = &CorruptionScan{o: &o, gaps: newGapMarks(), absent: absent, end: tail{epoch: -1}}
 	if s.Entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}
@@ -73,42 +73,44 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	// The leader epoch file is optional here: it only helps to tell which batch is damaged.
 	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
-	if s.dirListing, err = readLayout(s.Entries); err != nil {
+	if s.dirListing, err = parseDirListing(s.Entries); err != nil {
 		return nil, err
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
-		s.addDamage(bad, -1, tail{next: s.requiredStart(), epoch: -1}, s.Bases[0], 0)
-		s.front = mark.Range{From: s.requiredStart(), To: s.Bases[0]}
+		s.addCorruption(bad, -1, tail{next: s.requiredStart(), epoch: -1}, s.Bases[0], 0)
+		s.lostPrefix = mark.Range{From: s.requiredStart(), To: s.Bases[0]}
 	}
 	bad, err := s.checkArchivedProducers()
 	if bad != nil {
-		s.addDamage(bad, -1, tail{next: s.Bases[0]}, s.Bases[0], 0)
+		s.addCorruption(bad, -1, tail{next: s.Bases[0]}, s.Bases[0], 0)
 	}
 	return s, err
 }
 
-// addDamage records n damaged bytes that begin at t, in the segment with that base offset. to is
+// addCorruption records n damaged bytes that begin at t, in the segment with that base offset. to is
 // the offset at which the log continues.
-func (s *Survey) addDamage(bad *files.CorruptError, base int64, t tail, to, n int64) {
-	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
+func (s *CorruptionScan) addCorruption(bad *files.CorruptError, base int64, t tail, to, n int64) {
+	r := CorruptRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
 	}
 	highest := s.stored.at(noLimit)
-	if s.disputed {
+	if s.suspectEpoch {
 		highest = t.epoch
-	} else if s.o.CleanEnd != nil {
-		highest = s.o.CleanEnd.Epoch
+	} else if s.o.AtShutdown != nil {
+		highest = s.o.AtShutdown.Epoch
 	}
-	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch, highest})
+	s.Found = append(s.Found, RepairTarget{r, base, t.pos, t.epoch, highest})
 }
 
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
 // compaction does.
-func (s *Survey) mayHaveGaps() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.compacted) }
+func (s *CorruptionScan) mayHaveGaps() bool {
+	return !s.o.GapsTracked && (s.o.Cleaned > 0 || s.compacted)
+}
 
 // expectedEndOf is the offset up to which segment i should reach; 0 if that is unknown.
-func (s *Survey) expectedEndOf(i int) int64 {
+func (s *CorruptionScan) expectedEndOf(i int) int64 {
 	if i+1 < len(s.Bases) {
 		return s.Bases[i+1]
 	}
@@ -120,7 +122,7 @@ func (s *Survey) expectedEndOf(i int) int64 {
 }
 
 // scan opens segment i and passes a scan of its batches to the function use.
-func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
+func (s *CorruptionScan) scan(i, chunk int, use func(*scan) error) error {
 	path := s.path(s.Bases[i])
 	f, err := s.o.FS.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
@@ -136,8 +138,8 @@ func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
 	return use(sc)
 }
 
-// Segment surveys segment i. Call it for each of Bases in order, then call Finish.
-func (s *Survey) Segment(i int) error {
+// ScanSegment surveys segment i. Call it for each of Bases in order, then call Finish.
+func (s *CorruptionScan) ScanSegment(i int) error {
 	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.checkBatches(i, sc) }); err != nil {
 		return err
 	}
@@ -146,16 +148,16 @@ func (s *Survey) Segment(i int) error {
 	}
 	next := s.Bases[i+1]
 	if bad := s.checkBoundary(s.Bases[i], s.end, next, s.mayHaveGaps()); bad != nil {
-		s.addDamage(bad, s.Bases[i], s.end, next, 0)
+		s.addCorruption(bad, s.Bases[i], s.end, next, 0)
 	} else if s.end.next < next {
 		s.lastSegmentGap = next
-		gap := DamagedRange{From: s.end.next, To: next}
-		s.between = append(s.between, Finding{DamagedRange: gap, Epoch: s.end.epoch, nextEpoch: s.end.epoch})
+		gap := CorruptRange{From: s.end.next, To: next}
+		s.compactionGaps = append(s.compactionGaps, RepairTarget{CorruptRange: gap, Epoch: s.end.epoch, nextEpoch: s.end.epoch})
 	}
 	return nil
 }
 
-func (s *Survey) checkBatches(i int, sc *scan) error {
+func (s *CorruptionScan) checkBatches(i int, sc *scan) error {
 	for {
 		s.end.pos, s.end.next = sc.pos, sc.next
 		b, err := s.nextBatch(i, sc)
@@ -179,7 +181,7 @@ func (s *Survey) checkBatches(i int, sc *scan) error {
 			if unused, err := zeroFrom(sc.f, sc.pos, sc.end); err != nil || unused {
 				return err
 			}
-			if err := s.skipDamage(i, sc, bad); err != nil {
+			if err := s.skipCorruption(i, sc, bad); err != nil {
 				return err
 			}
 		}
@@ -188,7 +190,7 @@ func (s *Survey) checkBatches(i int, sc *scan) error {
 
 // nextBatch returns the current batch if it is valid. The checksum covers neither base offset nor leader epoch, so these
 // are compared with the neighbours.
-func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
+func (s *CorruptionScan) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	end := int64(noLimit)
 	if i+1 < len(s.Bases) && !s.swapping {
 		end = s.Bases[i+1]
@@ -212,7 +214,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	case ok && after.base < this.next && after.base >= sc.next+this.next-this.base,
 		!ok && this.base > sc.next && !s.gaps.allowsGapBefore(this.base) && !s.mayHaveGaps():
 		return nil, sc.errCorrupt("unexpected gap in offsets", sc.next, this.base)
-	case s.disputed && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
+	case s.suspectEpoch && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
 		return nil, sc.errCorrupt("leader epoch is newer than the partition's", 0, 0)
 	case ok && after.epoch >= max(0, epoch) && after.epoch < this.epoch && s.stored.at(this.base) != this.epoch:
 		return nil, sc.errCorrupt("unexpected jump in leader epoch", int64(after.epoch), int64(this.epoch))
@@ -221,7 +223,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 }
 
 // batchAfter describes the batch after b, which may be in the next segment.
-func (s *Survey) batchAfter(i int, sc *scan, b batch.Batch) (after locatedBatch, ok bool, err error) {
+func (s *CorruptionScan) batchAfter(i int, sc *scan, b batch.Batch) (after locatedBatch, ok bool, err error) {
 	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.Bases) {
 		return sc.peek(b)
 	}
@@ -235,8 +237,8 @@ func (s *Survey) batchAfter(i int, sc *scan, b batch.Batch) (after locatedBatch,
 	return after, true, err
 }
 
-// skipDamage records the current damage and moves on to the next valid batch.
-func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error) {
+// skipCorruption records the current damage and moves on to the next valid batch.
+func (s *CorruptionScan) skipCorruption(i int, sc *scan, bad *files.CorruptError) (err error) {
 	if sc.pos, err = nextValidBatch(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
 	}
@@ -248,13 +250,13 @@ func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error
 		}
 		to = h.BaseOffset()
 	}
-	s.addDamage(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
+	s.addCorruption(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
 	sc.next = max(sc.next, to)
 	return nil
 }
 
 // Finish compares the end of the log with the checkpoints and the clean shutdown marker.
-func (s *Survey) Finish() {
+func (s *CorruptionScan) Finish() {
 	last, named := int64(-1), s.o.LogStart
 	if n := len(s.Bases); n > 0 {
 		last, named = s.Bases[n-1], s.Bases[n-1]
@@ -263,26 +265,26 @@ func (s *Survey) Finish() {
 	}
 	bad, to := s.checkEnd(named, s.end), s.expectedEndOf(len(s.Bases))
 	if s.absent {
-		bad, to = files.MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
+		bad, to = files.MissingDirectoryError(s.o.Dir), max(to, s.o.HighWatermark)
 	}
 	if bad != nil {
-		s.addDamage(bad, last, s.end, to, 0)
+		s.addCorruption(bad, last, s.end, to, 0)
 		if last < 0 {
-			s.front = mark.Range{From: s.requiredStart(), To: to}
+			s.lostPrefix = mark.Range{From: s.requiredStart(), To: to}
 		}
 	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
-		s.addDamage(bad, -1, s.end, 0, 0)
+		s.addCorruption(bad, -1, s.end, 0, 0)
 		s.shrunk = true
 	}
 }
 
 // End returns the offset up to which the survey has read the log.
-func (s *Survey) End() int64 { return s.end.next }
+func (s *CorruptionScan) End() int64 { return s.end.next }
 
 // Fillers returns the empty batches that take the offsets of a finding. They get the leader epochs
 // of the lost records, as far as the epoch file tells them. A backup or a mirror compares epochs,
 // and would take others for a log that has diverged.
-func (s *Survey) Fillers(f Finding) (batches []byte) {
+func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
 	for from := f.From; from < f.To; {
 		to := f.To
 		for _, e := range s.stored.starts {
@@ -291,14 +293,14 @@ func (s *Survey) Fillers(f Finding) (batches []byte) {
 			}
 		}
 		f.Epoch = max(f.Epoch, min(s.stored.at(from), f.nextEpoch))
-		batches, from = append(batches, batch.Empty(from, to, f.Epoch)...), to
+		batches, from = append(batches, batch.NewFiller(from, to, f.Epoch)...), to
 	}
 	return batches
 }
 
 // fillSegments writes the fillers of a finding as segments of their own. It begins with the last,
 // so that an interruption leaves a shorter gap in the same place.
-func (s *Survey) fillSegments(f Finding) error {
+func (s *CorruptionScan) fillSegments(f RepairTarget) error {
 	for from := f.From; from < f.To; f.To = f.From {
 		f.From = max(from, f.To-files.MaxRelOffset)
 		if err := vfs.WriteAtomic(s.o.FS, s.path(f.From), s.Fillers(f)); err != nil {
@@ -310,18 +312,18 @@ func (s *Survey) fillSegments(f Finding) error {
 
 // FillGaps puts fillers in the place of lost segments, and records the offset gaps that remain, so
 // that Open accepts them. first is the base offset of the first segment that is left.
-func (s *Survey) FillGaps(first int64) error {
-	var lost []Finding
+func (s *CorruptionScan) FillGaps(first int64) error {
+	var lost []RepairTarget
 	var err error
 	if s.shrunk {
-		lost = s.between
+		lost = s.compactionGaps
 	}
-	if first > s.requiredStart() { // see readFrontFromArchive
+	if first > s.requiredStart() { // see dropFillersOverArchive
 		err = errors.Join(s.ensureSnapshot(first), s.gaps.lost.set(s.o.FS, s.o.Dir, first))
 	}
-	if !s.front.Empty() {
+	if !s.lostPrefix.Empty() {
 		f := s.Found[0]
-		f.From, first = s.front.From, s.front.From
+		f.From, first = s.lostPrefix.From, s.lostPrefix.From
 		lost = append(lost, f)
 	}
 	if s.gaps.archived.get() > 0 {
@@ -340,7 +342,7 @@ func (s *Survey) FillGaps(first int64) error {
 
 // ensureSnapshot writes an empty producer snapshot at offset first, unless an intact one is there.
 // The producers of the earlier records are then forgotten.
-func (s *Survey) ensureSnapshot(first int64) error {
+func (s *CorruptionScan) ensureSnapshot(first int64) error {
 	path := files.SegmentPath(s.o.Dir, first, files.SuffixSnapshot)
 	if intact, err := snapshotIntact(s.o.FS, path); intact || err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 type syncer struct {
 	*state
 	writer   *writer
-	progress progress
+	progress syncProgress
 }
 
 // Sync makes all earlier appends durable and moves the recovery point. Appends continue meanwhile. A failed sync takes the
@@ -130,7 +130,7 @@ func (sy *syncer) keepUnsynced(since int64) {
 func (st *state) syncSegments(segs []*segment) error {
 	queue := st.dir().queue
 	if st.config.Load().appendsSync() {
-		defer queue.Urgent()()
+		defer queue.BeginClientIO()()
 		queue = nil
 	}
 	for _, s := range segs[segmentOf(segs, st.synced.Load()):] {

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// progress tracks the syncs of a log that are in flight. A sync of the segments and several commits
+// syncProgress tracks the syncs of a log that are in flight. A sync of the segments and several commits
 // of the journal can run at the same time, and may cover the same records. Its lock is taken last.
-type progress struct {
+type syncProgress struct {
 	mu       sync.Mutex
 	inFlight []*runningSync // in the order in which they began
 	// oldest is the earliest since among inFlight whose records are not durable yet, or 0.

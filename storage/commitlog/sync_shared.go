@@ -11,7 +11,7 @@ import (
 // such sync is much cheaper than a sync of each file. The result is the same as that of Log.Sync:
 // the recovery point moves only to the end that the log had before the sync began.
 //
-// The caller calls NewSharedSync for each log, SyncTogether once, and then Finish for each log.
+// The caller calls BeginSharedSync for each log, SyncFileSystem once, and then Finish for each log.
 // Each log's state.syncing is held until then. Notify comes last, when no log is locked, because it
 // runs callbacks.
 type SharedSync struct {
@@ -26,10 +26,10 @@ type SharedSync struct {
 // minWriteBack is the size below which a write of its own would cost more than it spares others.
 const minWriteBack = 32 << 10
 
-// NewSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
+// BeginSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
 // partition directory in which the caller expects the log. The result is nil if the log needs no
 // sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
-func NewSharedSync(l *Log, dir string) *SharedSync {
+func BeginSharedSync(l *Log, dir string) *SharedSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}
@@ -95,7 +95,7 @@ func (sy *syncer) postpone(p *SharedSync) {
 	}
 }
 
-// WriteBack writes the log's records to the disk in turns, before SyncTogether would write those of
+// WriteBack writes the log's records to the disk in turns, before SyncFileSystem would write those of
 // all logs at once. An error is that of a failed sync, and goes to Finish.
 func (p *SharedSync) WriteBack() error {
 	for _, r := range p.dirty {
@@ -135,8 +135,8 @@ func (p *SharedSync) Notify() error {
 	return p.err
 }
 
-// SyncTogether syncs the file system. If there are new epoch files, it then renames them and syncs again.
-func SyncTogether(disk vfs.Disk, shares []*SharedSync) error {
+// SyncFileSystem syncs the file system. If there are new epoch files, it then renames them and syncs again.
+func SyncFileSystem(disk vfs.Disk, shares []*SharedSync) error {
 	if err := disk.Sync(); err != nil {
 		return err
 	}

@@ -35,9 +35,9 @@ func TestWriteOvertakenByASyncIsSyncedByTheNext(t *testing.T) {
 				if err := l.Sync(); err != nil {
 					t.Fatal(err)
 				}
-				want := logtest.Contents(t, mem, name)
-				mem.PowerCut()
-				if got := logtest.Contents(t, mem, name); !bytes.Equal(got, want) {
+				want := logtest.ReadFile(t, mem, name)
+				mem.PowerLoss()
+				if got := logtest.ReadFile(t, mem, name); !bytes.Equal(got, want) {
 					t.Fatalf("seed %d: the power cut left %x of the synced %x", seed, got, want)
 				}
 			}

@@ -7,10 +7,10 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func openTable(t *testing.T, l *Log) *Table {
+func openView(t *testing.T, l *Log) *KeyValueView {
 	t.Helper()
 	l.SetHighWatermark(l.End())
-	table, err := OpenTable(l)
+	table, err := OpenKeyValueView(l)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -18,17 +18,17 @@ func openTable(t *testing.T, l *Log) *Table {
 	return table
 }
 
-func sumTable(t *testing.T, table *Table, p TablePart, maxBytes int64) TableSum {
+func viewChecksum(t *testing.T, table *KeyValueView, p KeyValuePart, maxBytes int64) KeyValueChecksum {
 	t.Helper()
-	sum, err := table.Sum(t.Context(), p, maxBytes, func(int64) error { return nil })
+	sum, err := table.Checksum(t.Context(), p, maxBytes, func(int64) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	return sum
 }
 
-// tableHistory writes five live keys, a deleted one and one of an aborted transaction, unless told otherwise.
-func tableHistory(t *testing.T, deletion, last string, commit bool) *Log {
+// keyValueLog writes five live keys, a deleted one and one of an aborted transaction, unless told otherwise.
+func keyValueLog(t *testing.T, deletion, last string, commit bool) *Log {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	for i := range 200 {
 		putAll(t, l, kv(fmt.Sprint("key", i%4), fmt.Sprint(i)))
@@ -41,36 +41,36 @@ func tableHistory(t *testing.T, deletion, last string, commit bool) *Log {
 }
 
 func TestTableDependsOnWhatConsumersSeeAndNotOnCompaction(t *testing.T) {
-	l := tableHistory(t, "", "v", false)
-	all := TablePart{To: l.End(), Parts: 1}
-	before := openTable(t, l)
-	want := sumTable(t, before, all, 1<<20)
+	l := keyValueLog(t, "", "v", false)
+	all := KeyValuePart{To: l.End(), Parts: 1}
+	before := openView(t, l)
+	want := viewChecksum(t, before, all, 1<<20)
 	if want.Keys != 5 {
 		t.Fatalf("%+v", want)
 	}
 	for name, other := range map[string]*Log{
-		"a missed deletion": tableHistory(t, "v", "v", false), "another value": tableHistory(t, "", "w", false),
-		"a missed abort": tableHistory(t, "", "v", true),
+		"a missed deletion": keyValueLog(t, "v", "v", false), "another value": keyValueLog(t, "", "w", false),
+		"a missed abort": keyValueLog(t, "", "v", true),
 	} {
-		if sumTable(t, openTable(t, other), all, 1<<20) == want {
+		if viewChecksum(t, openView(t, other), all, 1<<20) == want {
 			t.Errorf("%s does not show", name)
 		}
 	}
 	for _, hours := range []int{0, 1, 3} {
 		compactAfter(t, l, hours)
-		if got := sumTable(t, before, all, 1<<20); got != want {
+		if got := viewChecksum(t, before, all, 1<<20); got != want {
 			t.Fatalf("an open table has changed: %+v, want %+v", got, want)
 		}
 	}
-	uncompacted := tableHistory(t, "", "v", false)
+	uncompacted := keyValueLog(t, "", "v", false)
 	putAll(t, uncompacted, kv("other", "x"), kv("other", "x"), kv("other", "x"))
-	after := openTable(t, l)
-	if after.Compacted != l.End() {
-		t.Errorf("compacted to %d of %d", after.Compacted, l.End())
+	after := openView(t, l)
+	if after.CompactedBelow != l.End() {
+		t.Errorf("compacted to %d of %d", after.CompactedBelow, l.End())
 	}
 	for _, from := range []int64{0, 198, 201, 204} {
-		p := TablePart{From: from, To: l.End(), Parts: 1}
-		if got, want := sumTable(t, after, p, 1<<20), sumTable(t, openTable(t, uncompacted), p, 1<<20); got != want {
+		p := KeyValuePart{From: from, To: l.End(), Parts: 1}
+		if got, want := viewChecksum(t, after, p, 1<<20), viewChecksum(t, openView(t, uncompacted), p, 1<<20); got != want {
 			t.Errorf("from %d: %+v, without compaction %+v", from, got, want)
 		}
 	}
@@ -81,19 +81,19 @@ func TestLargeTableIsSummedInParts(t *testing.T) {
 	for i := range 500 {
 		putAll(t, l, kv(fmt.Sprint(i), "v"))
 	}
-	table := openTable(t, l)
+	table := openView(t, l)
 	const maxBytes = 200 * keySlotBytes
-	all := TablePart{To: l.End(), Parts: 1}
-	parts, err := table.Parts(maxBytes, func(int64) error { return nil })
-	if err != nil || parts != 4 || !sumTable(t, table, all, maxBytes).TooLarge {
+	all := KeyValuePart{To: l.End(), Parts: 1}
+	parts, err := table.CountParts(maxBytes, func(int64) error { return nil })
+	if err != nil || parts != 4 || !viewChecksum(t, table, all, maxBytes).TooLarge {
 		t.Fatalf("%d parts, %v", parts, err)
 	}
-	var total TableSum
+	var total KeyValueChecksum
 	for i := range parts {
-		sum := sumTable(t, table, TablePart{To: l.End(), Part: i, Parts: parts}, maxBytes)
+		sum := viewChecksum(t, table, KeyValuePart{To: l.End(), Part: i, Parts: parts}, maxBytes)
 		total.Hash, total.Keys = total.Hash+sum.Hash, total.Keys+sum.Keys
 	}
-	if want := sumTable(t, table, all, 1<<20); total != want || want.Keys != 500 {
+	if want := viewChecksum(t, table, all, 1<<20); total != want || want.Keys != 500 {
 		t.Errorf("the parts add up to %+v, want %+v", total, want)
 	}
 }

@@ -74,7 +74,7 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 // Unlink unlinks the files whose delay is over, or all files if the disk is tight. A file that
 // cannot be unlinked stays in the trash for the next call.
 func (t *Trash) Unlink(now time.Time) error {
-	if t.dir().space.Tight() {
+	if t.dir().space.NearlyFull() {
 		now = time.Time{}
 	}
 	var err error

@@ -232,8 +232,8 @@ func (t *truncator) lowerOffsets(end int64) {
 	t.durable.Store(min(t.durable.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
-	t.retention.compactor.Release(min(t.retention.compactor.Released(), end))
-	t.reader.hints.forget()
+	t.retention.compactor.AllowBelow(min(t.retention.compactor.AllowedBelow(), end))
+	t.reader.hints.reset()
 }
 
 // truncateSegment returns a shorter segment to replace s. It truncates an idle file. A file with readers is replaced by a
@@ -342,7 +342,7 @@ func (t *truncator) publishTruncatedLocked(segs []*segment, end int64) error {
 	if err != nil {
 		return err
 	}
-	ps.Txns.Replicated(t.hw.Load())
+	ps.Txns.AdvanceHighWatermark(t.hw.Load())
 	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, at, 0
 	t.txns.Store(ps.Txns)
 	t.segments.bytes.Store(totalSize(segs))
@@ -384,8 +384,8 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 // removeAllLocked removes all segments, the newest first. next is the offset at which the log will
 // restart.
 func (t *truncator) removeAllLocked(next int64) error {
-	old := append(slices.Clone(t.retention.unlisted), t.segments.all()...)
-	t.retention.unlisted = nil
+	old := append(slices.Clone(t.retention.pendingTrash), t.segments.all()...)
+	t.retention.pendingTrash = nil
 	t.lowerOffsets(min(next, t.end.Load()))
 	for _, o := range slices.Backward(old) {
 		o.retireFully()
@@ -402,7 +402,7 @@ func (t *truncator) publishEmptyLogLocked(s *segment, start int64, ps *producer.
 	t.txns.Store(ps.Txns)
 	t.start.Store(start) // before the segments change, or the offsets below s would look archived
 	t.segments.replace([]*segment{s})
-	t.damage.Store(nil)
+	t.corruption.Store(nil)
 	t.segments.bytes.Store(0)
 	t.setEnd(s.base)
 	t.hw.Store(s.base)

@@ -57,7 +57,7 @@ func (p *txnPair) step() {
 	case n < 50:
 		p.write(leader)
 	case n < 72:
-		p.copy(leader, follower)
+		p.replicate(leader, follower)
 	case n < 80:
 		p.lead, p.epoch = 1-p.lead, p.epoch+1
 		p.must(leader.TruncateTo(p.epoch, follower.End()))
@@ -71,7 +71,7 @@ func (p *txnPair) step() {
 		p.restart(1-p.lead, func(i int) { p.disks[i].LoseUnsynced() })
 	default:
 		i := p.rand.IntN(2)
-		p.logs[i] = p.open[i](cleanly(mustClose(p.t, p.logs[i])))
+		p.logs[i] = p.open[i](afterCleanShutdown(mustClose(p.t, p.logs[i])))
 	}
 }
 
@@ -86,7 +86,7 @@ func (p *txnPair) restart(i int, end func(int)) {
 	l := p.logs[i]
 	rp, hw := l.SyncedEnd(), l.HighWatermark()
 	end(i)
-	p.logs[i] = p.open[i](point(p.rand.Int64N(rp+1)), func(o *Options) { o.HighWatermark = hw })
+	p.logs[i] = p.open[i](recoveryPointAt(p.rand.Int64N(rp+1)), func(o *Options) { o.HighWatermark = hw })
 }
 
 // write adds a record to a transaction, or ends one with the next epoch.
@@ -112,7 +112,7 @@ func (p *txnPair) write(l *Log) {
 	p.must(err)
 }
 
-func (p *txnPair) copy(from, to *Log) {
+func (p *txnPair) replicate(from, to *Log) {
 	if to.End() == from.End() {
 		return
 	}

@@ -9,28 +9,28 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Source is the view of a log through which the archive's uploader reads it. All offsets passed to
+// UploadSource is the view of a log through which the archive's uploader reads it. All offsets passed to
 // its methods must lie in the log's local segments.
 //
 // The uploader cannot use Log.Read, which verifies nothing. The archive may become the only copy of
 // the records, so damage on a disk must never reach it. Verify therefore checks checksums and
 // offsets before it returns a Slice, which the uploader then streams from the file. The other
 // methods give what the archive stores beside the batches: times, leader epochs and producer state.
-type Source struct{ *Log }
+type UploadSource struct{ *Log }
 
-// Span is a range of offsets in one segment.
-type Span struct {
-	Start, End int64
-	Bytes      int64
-	Millis     int64 // the time from which retention counts the segment's age
-	Closed     bool  // the span reaches the end of a closed segment
+// SegmentSpan is a range of offsets in one segment.
+type SegmentSpan struct {
+	Start, End      int64
+	Bytes           int64
+	TimestampMillis int64 // the time from which retention counts the segment's age
+	Closed          bool  // the span reaches the end of a closed segment
 	// WrittenMillis is the time from which the segment's grace period is measured.
 	WrittenMillis int64
 }
 
 // readWithRetry loads the log and calls read. It calls read again if a segment was replaced
 // meanwhile.
-func (l Source) readWithRetry(read func(segs []*segment) error) error {
+func (l UploadSource) readWithRetry(read func(segs []*segment) error) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (l Source) readWithRetry(read func(segs []*segment) error) error {
 
 // locateRange returns the file positions in segment i between which lie the batches of the offsets
 // [from, before). The batch that holds from is included whole.
-func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
+func (l UploadSource) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
 	if limit, err = l.reader.readLimitPos(segs, i, before, l.End()); err != nil || from <= segs[i].base {
 		return 0, limit, err
 	}
@@ -55,23 +55,25 @@ func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, li
 	return b.pos, limit, err
 }
 
-// Rolled reports whether the active segment is empty, so that all records lie in closed segments.
+// ActiveSegmentEmpty reports whether the active segment is empty, so that all records lie in closed segments.
 // It does not load the log.
-func (l Source) Rolled() bool { return l.segments.loaded() && l.segments.active().size.Load() == 0 }
+func (l UploadSource) ActiveSegmentEmpty() bool {
+	return l.segments.loaded() && l.segments.active().size.Load() == 0
+}
 
 // Spans divides [from, before) by segments. It reads a few headers at most.
-func (l Source) Spans(from, before int64) (spans []Span, err error) {
+func (l UploadSource) Spans(from, before int64) (spans []SegmentSpan, err error) {
 	now := l.o.Wall()
 	err = l.readWithRetry(func(segs []*segment) error {
 		spans = nil
 		for i := segmentOf(segs, from); i < len(segs) && max(from, segs[i].base) < before; i++ {
-			s := Span{Start: max(from, segs[i].base), End: before}
+			s := SegmentSpan{Start: max(from, segs[i].base), End: before}
 			if i+1 < len(segs) && segs[i+1].base <= before {
 				s.End, s.Closed = segs[i+1].base, true
 			}
 			pos, limit, err := l.locateRange(segs, i, from, before)
 			if err == nil {
-				s.Millis, err = segs[i].ageMillis(now.UnixMilli())
+				s.TimestampMillis, err = segs[i].ageMillis(now.UnixMilli())
 			}
 			if err == nil {
 				s.WrittenMillis, err = l.retention.writeTime(segs[i], s.End, now)
@@ -87,12 +89,12 @@ func (l Source) Spans(from, before int64) (spans []Span, err error) {
 	return spans, err
 }
 
-// Verify verifies consecutive batches of one segment, passes each to visit, and returns them as a
+// ReadVerified verifies consecutive batches of one segment, passes each to visit, and returns them as a
 // Slice. It begins with the batch that holds o.From, and stops at o.Before or once it has
 // o.MaxBytes. The Slice is empty only if no batch is left. The caller releases it.
 //
 // A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
-func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
+func (l UploadSource) ReadVerified(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		if o.From < segs[0].base {
 			return &OffsetRangeError{Offset: o.From, Start: segs[0].base, End: l.End()}
@@ -115,12 +117,12 @@ func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, e
 	return s, err
 }
 
-func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(batch.Batch) error) (Slice, error) {
+func (l UploadSource) verify(s *segment, pos, limit int64, o ReadOptions, visit func(batch.Batch) error) (Slice, error) {
 	f, err := s.file.acquire()
 	if err != nil {
 		return Slice{}, err
 	}
-	sc := newScan(s.dir.queue.Upkeep(f), s.path, pos, limit, s.base, recoverChunk)
+	sc := newScan(s.dir.queue.BackgroundFile(f), s.path, pos, limit, s.base, recoverChunk)
 	defer sc.close()
 	for next := o.From; err == nil && sc.pos-pos < int64(o.MaxBytes); next = sc.next {
 		var b batch.Batch
@@ -138,31 +140,31 @@ func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(b
 		l.reader.noteRead(o.Reader, s, pos, sc.pos-pos, false)
 		return Slice{file: s.file, pos: pos, n: int(sc.pos - pos)}, nil
 	}
-	if files.IsCorrupt(err) && !s.file.retired() && l.o.OnDamaged != nil {
-		l.o.OnDamaged(l.dir().log, Damage{From: max(sc.next, o.From), To: l.segments.endOf(s, l.End()), Err: err})
+	if files.IsCorrupt(err) && !s.file.retired() && l.o.OnCorruption != nil {
+		l.o.OnCorruption(l.dir().log, Corruption{From: max(sc.next, o.From), To: l.segments.endOf(s, l.End()), Err: err})
 	}
 	s.file.release()
 	return Slice{}, err
 }
 
 // explainsGap reports whether the offsets before end may be missing on purpose.
-func (l Source) explainsGap(end int64) bool {
-	return !l.gaps.tracked.Load() || end <= l.removals.Compacted()
+func (l UploadSource) explainsGap(end int64) bool {
+	return !l.gaps.tracked.Load() || end <= l.removals.CompactedBelow()
 }
 
-// GaveUp reports whether a repair has accepted the loss of the segments before localStart.
-func (l Source) GaveUp(localStart int64) bool {
+// LossAccepted reports whether a repair has accepted the loss of the segments before localStart.
+func (l UploadSource) LossAccepted(localStart int64) bool {
 	return l.Load() == nil && l.gaps.lost.get() == localStart
 }
 
 // Epochs returns the leader epoch history. Do not modify it.
-func (l Source) Epochs() ([]files.EpochStart, error) {
+func (l UploadSource) Epochs() ([]files.EpochStart, error) {
 	err := l.Load()
 	return l.epochs.Load().starts, err
 }
 
 // ProducersAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
-func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
+func (l UploadSource) ProducersAt(offset int64) (ps *producer.State, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		names, err := l.dir().names()
 		if err == nil {

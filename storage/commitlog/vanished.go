@@ -14,11 +14,11 @@ import (
 // It costs one stat for each segment. It first looks without a lock, so it may see a change that
 // the log itself is making. Only a second look counts, which excludes such changes.
 func (l *Log) CheckFiles() {
-	if l.Err() == nil && l.findVanished() != nil {
+	if l.Err() == nil && l.findMissingFiles() != nil {
 		l.syncing.Lock()
 		l.loader.mu.Lock()
-		if bad := l.findVanished(); bad != nil {
-			l.health.failVanished(bad)
+		if bad := l.findMissingFiles(); bad != nil {
+			l.health.failFilesMissing(bad)
 		}
 		l.loader.mu.Unlock()
 		l.syncing.Unlock()
@@ -26,38 +26,38 @@ func (l *Log) CheckFiles() {
 	l.health.reportOffline()
 }
 
-// Vanished reports whether the log has failed because its files were taken away.
-func (l *Log) Vanished() bool {
+// FilesMissing reports whether the log has failed because its files were taken away.
+func (l *Log) FilesMissing() bool {
 	f := l.health.failed.Load()
-	return f != nil && f.vanished
+	return f != nil && f.filesMissing
 }
 
-func errVanished(path, how string) *files.CorruptError {
+func errFilesMissing(path, how string) *files.CorruptError {
 	return &files.CorruptError{Path: path, Pos: -1, Reason: "it was " + how + " while the broker was running"}
 }
 
-// findVanished returns the first difference between the log and its files. An error of the disk is
+// findMissingFiles returns the first difference between the log and its files. An error of the disk is
 // not its business.
-func (s *state) findVanished() *files.CorruptError {
+func (s *state) findMissingFiles() *files.CorruptError {
 	if !s.segments.loaded() {
-		return s.findVanishedBySize()
+		return s.findMissingFilesBySize()
 	}
 	for _, seg := range s.segments.all() {
 		size := seg.size.Load() // before the stat, because appends go on
 		info, err := seg.dir.fs.Stat(seg.path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return errVanished(seg.path, "removed")
+			return errFilesMissing(seg.path, "removed")
 		case err != nil:
 		case info.Size() < size || seg.hasOtherFileOpen(info):
-			return errVanished(seg.path, "replaced or shortened")
+			return errFilesMissing(seg.path, "replaced or shortened")
 		}
 	}
 	return nil
 }
 
-// findVanishedBySize checks a log that is not loaded, of which only the size is known.
-func (s *state) findVanishedBySize() *files.CorruptError {
+// findMissingFilesBySize checks a log that is not loaded, of which only the size is known.
+func (s *state) findMissingFilesBySize() *files.CorruptError {
 	size := s.segments.bytes.Load()
 	first, err := s.fs().Stat(files.SegmentPath(s.path(), s.segments.base.Load(), files.SuffixLog))
 	if err == nil && first.Size() == size {
@@ -65,10 +65,10 @@ func (s *state) findVanishedBySize() *files.CorruptError {
 	}
 	entries, err := s.fs().ReadDir(s.path())
 	if errors.Is(err, fs.ErrNotExist) {
-		return errVanished(s.path(), "removed")
+		return errFilesMissing(s.path(), "removed")
 	}
-	if y, lerr := readLayout(entries); err == nil && lerr == nil && y.Size < size {
-		return errVanished(s.path(), "partly removed")
+	if y, lerr := parseDirListing(entries); err == nil && lerr == nil && y.Size < size {
+		return errFilesMissing(s.path(), "partly removed")
 	}
 	return nil
 }
@@ -81,6 +81,6 @@ func (s *segment) hasOtherFileOpen(named fs.FileInfo) bool {
 	if r.state.Load() == 0 || r.retired() {
 		return false
 	}
-	open, err := r.v.Sendfile().Stat() // an error if there is no descriptor
+	open, err := r.v.OSFile().Stat() // an error if there is no descriptor
 	return err == nil && !os.SameFile(open, named)
 }

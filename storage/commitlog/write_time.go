@@ -34,10 +34,10 @@ func (s *segment) resize(f vfs.File, size int64) error {
 	return err
 }
 
-// writeTimeBound is a grace.Bound that retention and the uploader can use concurrently.
+// writeTimeBound is a grace.WriteTimeBound that retention and the uploader can use concurrently.
 type writeTimeBound struct {
 	sync.Mutex
-	grace.Bound
+	grace.WriteTimeBound
 }
 
 // writeTime returns the time, in ms, from which the grace period of a segment is measured. end is

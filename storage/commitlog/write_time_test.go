@@ -39,15 +39,15 @@ func (b *backfill) write(n int) {
 }
 
 func (b *backfill) restart() {
-	b.Log = openTest(b.t, b.disk, append(b.options, cleanly(mustClose(b.t, b.Log)))...)
+	b.Log = openTest(b.t, b.disk, append(b.options, afterCleanShutdown(mustClose(b.t, b.Log)))...)
 }
 
 // wantStart applies retention at the given time after fixture.T0.
 func (b *backfill) wantStart(after time.Duration, want int64) {
 	b.t.Helper()
 	b.now = fixture.T0.Add(after)
-	if err := b.ApplyRetention(b.now); err != nil || b.Start() != want || b.Blockage() != nil {
-		b.t.Fatalf("after %v the start is %d, want %d; blockage %+v, %v", after, b.Start(), want, b.Blockage(), err)
+	if err := b.ApplyRetention(b.now); err != nil || b.Start() != want || b.CleanupBlocker() != nil {
+		b.t.Fatalf("after %v the start is %d, want %d; blockage %+v, %v", after, b.Start(), want, b.CleanupBlocker(), err)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestALateCopyDoesNotRetainWhatItsLeaderDeleted(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1))
 	b.write(4)
 	b.wantStart(time.Hour, 0)
-	if retained, err := FrontOf(b.Log).Retains(0, 4, 4); retained || err != nil {
+	if retained, err := StartState(b.Log).Retains(0, 4, 4); retained || err != nil {
 		t.Errorf("the deletion by a leader that wrote earlier would be reported as a loss: %t, %v", retained, err)
 	}
 }
@@ -122,7 +122,7 @@ func TestRestartAndMoveDoNotRenewTheGracePeriod(t *testing.T) {
 	if err := b.disk.MkdirAll(to, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := NewMove(b.Log, b.disk, to)
+	m := StartMove(b.Log, b.disk, to)
 	err := m.Complete(t.Context(), Options{FS: b.disk, Dir: to}, func() error { return nil })
 	m.Close()
 	if err != nil {

@@ -39,18 +39,18 @@ type writer struct {
 	}
 }
 
-func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) {
+func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if o.Held != nil && o.Held.Load() { // before the epoch is checked, since a new leadership clears Held
-		return Appended{}, ErrHeld
+		return AppendResult{}, ErrHeld
 	}
 	if o.Guard != nil {
 		if err := w.mu.producers.CheckNotEnded(b.ProducerID(), *o.Guard); err != nil {
-			return Appended{}, err
+			return AppendResult{}, err
 		}
 	}
 	epoch, now := o.Epoch, o.Now
 	if err := w.checkAppendLocked(b, epoch); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	dup, isDup, err := w.mu.producers.Check(b)
 	if err != nil {
@@ -58,43 +58,43 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) 
 		if gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err); ok && gap.Sequence > gap.Last {
 			err = cmp.Or(w.dir().fullError(forProducer, len(b)), err)
 		}
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	if isDup {
-		return Appended{
+		return AppendResult{
 			First: dup.FirstOffset(), Last: dup.LastOffset, Duplicate: true, AppendTime: dup.Timestamp,
 			LogStart: w.start.Load(), End: w.end.Load(),
 		}, nil
 	}
 	if err := w.putLocked(b, epoch, now); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	w.mu.producers.Apply(b, now.UnixMilli())
 	w.publishLocked(b)
 	return w.appendResult(b), nil
 }
 
-func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOptions) (Appended, error) {
+func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOptions) (AppendResult, error) {
 	if o.Guard != nil {
 		if err := w.mu.producers.CheckUnchanged(m.ProducerID, *o.Guard); err != nil {
-			return Appended{}, err
+			return AppendResult{}, err
 		}
 	}
 	epoch, now := o.Epoch, o.Now
 	if err := w.checkAppendLocked(b, epoch); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	if err := w.mu.producers.CheckMarker(m); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	if err := w.makeRoomLocked(forBroker, b, w.end.Load(), now); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	m.Offset, m.LeaderEpoch = w.end.Load(), epoch
 	b.SetBaseOffset(m.Offset)
 	b.SetLeaderEpoch(epoch)
 	if err := w.writeMarkerLocked(b, m, now); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	w.publishLocked(b)
 	return w.appendResult(b), nil
@@ -118,7 +118,7 @@ func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
-	w.forgetCopiedLocked(epoch)
+	w.dropIngestedProducersLocked(epoch)
 	return nil
 }
 
@@ -144,7 +144,7 @@ func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 
 // makeRoomLocked refuses b if the disk has no room for its purpose (see Space), and rolls the active
 // segment if b does not fit.
-func (w *writer) makeRoomLocked(p purpose, b batch.Batch, first int64, now time.Time) error {
+func (w *writer) makeRoomLocked(p writePurpose, b batch.Batch, first int64, now time.Time) error {
 	if b.Control() || w.config.Load().Internal {
 		p = forBroker
 	}
@@ -209,8 +209,8 @@ func (w *writer) publishLocked(b batch.Batch) {
 	w.end.Store(b.NextOffset())
 }
 
-func (w *writer) appendResult(b batch.Batch) Appended {
-	a := Appended{
+func (w *writer) appendResult(b batch.Batch) AppendResult {
+	a := AppendResult{
 		First: b.BaseOffset(), Last: b.LastOffset(), AppendTime: -1, LogStart: w.start.Load(), End: w.end.Load(),
 	}
 	if b.LogAppendTime() {
@@ -223,7 +223,7 @@ func (w *writer) appendResult(b batch.Batch) Appended {
 // entry without a marker can be removed, but a marker without an entry would make aborted records look committed.
 func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) error {
 	s := w.segments.active()
-	e, aborts := w.mu.producers.Aborts(m)
+	e, aborts := w.mu.producers.AbortedTxnEntry(m)
 	if aborts {
 		if err := s.appendTxnEntry(e); err != nil {
 			return w.health.writeFailed(errors.Join(err, w.removeLastTxnEntry(s)))

@@ -15,7 +15,7 @@ const (
 	RecoveryPoint = iota
 	HighWatermark
 	LogStart
-	CleanerPoint
+	CleanerOffset
 	CheckpointKinds
 )
 
@@ -27,7 +27,7 @@ func NoOffsets() Offsets { return Offsets{-1, -1, -1, -1} }
 
 // CheckpointFile returns the file name of a kind of checkpoint.
 func CheckpointFile(kind int) string {
-	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerPointFile}[kind]
+	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerOffsetFile}[kind]
 }
 
 // readCheckpoints reads the checkpoints of a directory. It treats a damaged one as missing.
@@ -35,9 +35,9 @@ func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.To
 	all := map[files.TopicPartition]Offsets{}
 	for kind := range CheckpointKinds {
 		m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, CheckpointFile(kind)))
-		var damaged *files.CorruptError
+		var corrupt *files.CorruptError
 		switch {
-		case errors.As(err, &damaged):
+		case errors.As(err, &corrupt):
 			logger.Warn("ignoring a corrupt checkpoint file", "dir", dir, "err", err)
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			return nil, err

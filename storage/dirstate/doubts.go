@@ -15,29 +15,29 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// doubtsFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
-const doubtsFile = "karst.doubts"
+// suspectedLossesFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
+const suspectedLossesFile = "karst.doubts"
 
-// maxDoubts limits how many mere suspicions are stored for a log directory. A single one already
+// maxSuspectedLosses limits how many mere suspicions are stored for a log directory. A single one already
 // has the full effect.
-const maxDoubts = 16
+const maxSuspectedLosses = 16
 
-// These suffixes must not change: they classify the lines that are stored in doubtsFile.
+// These suffixes must not change: they classify the lines that are stored in suspectedLossesFile.
 const (
-	wasRepaired = " was repaired" // follows a partition's directory
-	// WasDamaged ends the line about a corrupt journal.
-	WasDamaged = " was damaged"
+	repairedSuffix = " was repaired" // follows a partition's directory
+	// CorruptJournalSuffix ends the line about a corrupt journal.
+	CorruptJournalSuffix = " was damaged"
 )
 
-// Doubts are signs that a log directory has lost records, on their way to the marks of its logs.
+// SuspectedLosses are signs that a log directory has lost records, on their way to the marks of its logs.
 // They are stored until the cluster has registered a later run of the broker.
-type Doubts struct {
+type SuspectedLosses struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]
 }
 
 // List returns the reasons to suspect that the log directory has lost records. It takes no lock.
-func (x *Doubts) List() []string {
+func (x *SuspectedLosses) List() []string {
 	if p := x.reasons.Load(); p != nil {
 		return *p
 	}
@@ -45,13 +45,13 @@ func (x *Doubts) List() []string {
 }
 
 // CausesFor returns what the doubts mean for one of the directory's logs.
-func (x *Doubts) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
+func (x *SuspectedLosses) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
 	for _, reason := range x.List() {
-		switch dir, repaired := strings.CutSuffix(reason, wasRepaired); {
+		switch dir, repaired := strings.CutSuffix(reason, repairedSuffix); {
 		case repaired && files.PartitionOf(dir) == tp:
 			causes |= mark.Repaired
-		case strings.HasSuffix(reason, WasDamaged):
-			causes |= mark.Salvaged
+		case strings.HasSuffix(reason, CorruptJournalSuffix):
+			causes |= mark.JournalSalvaged
 		default:
 			causes |= mark.Suspect
 		}
@@ -60,8 +60,8 @@ func (x *Doubts) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
 }
 
 // Load reads the reasons to suspect lost records that earlier runs of the broker have stored.
-func (x *Doubts) Load(fsys vfs.FS, dir string) error {
-	b, err := files.ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
+func (x *SuspectedLosses) Load(fsys vfs.FS, dir string) error {
+	b, err := files.ReadIfExists(fsys, filepath.Join(dir, suspectedLossesFile))
 	if b != nil {
 		reasons := strings.Split(cmp.Or(strings.Trim(string(b), "\n\x00"), "an earlier start found signs of loss in "+dir), "\n")
 		x.reasons.Store(&reasons)
@@ -70,33 +70,35 @@ func (x *Doubts) Load(fsys vfs.FS, dir string) error {
 }
 
 // Add durably stores a reason to suspect lost records. On a full disk the file may stay empty.
-func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
+func (x *SuspectedLosses) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 	reasons := x.List()
-	if len(reasons) >= maxDoubts && !strings.HasSuffix(reason, WasDamaged) || slices.Contains(reasons, reason) {
+	if len(reasons) >= maxSuspectedLosses && !strings.HasSuffix(reason, CorruptJournalSuffix) || slices.Contains(reasons, reason) {
 		return nil
 	}
 	reasons = append(slices.Clip(reasons), reason)
 	x.reasons.Store(&reasons)
-	err := vfs.WriteSynced(fsys, filepath.Join(dir, doubtsFile), []byte(strings.Join(reasons, "\n")+"\n"))
+	err := vfs.WriteSynced(fsys, filepath.Join(dir, suspectedLossesFile), []byte(strings.Join(reasons, "\n")+"\n"))
 	return errors.Join(files.IgnoreDiskFull(err), fsys.SyncDir(dir))
 }
 
 // AddInMemory records a reason to suspect lost records for this run only, unless a reason is known
 // already. It never waits for the disk.
-func (x *Doubts) AddInMemory(reason string) { x.reasons.CompareAndSwap(nil, &[]string{reason}) }
+func (x *SuspectedLosses) AddInMemory(reason string) {
+	x.reasons.CompareAndSwap(nil, &[]string{reason})
+}
 
 // Clear removes all reasons to suspect lost records. The caller syncs the directory.
-func (x *Doubts) Clear(fsys vfs.FS, dir string) error {
+func (x *SuspectedLosses) Clear(fsys vfs.FS, dir string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 	if x.reasons.Swap(nil) == nil {
 		return nil
 	}
-	return fsys.RemoveAll(filepath.Join(dir, doubtsFile))
+	return fsys.RemoveAll(filepath.Join(dir, suspectedLossesFile))
 }
 
-// FailureMark names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
+// FailureMarkerName names the empty file that says that a log directory had an I/O error. The kernel may then have dropped
 // pages, as a power cut does. The mark needs no sync: it matters only within one boot.
-func FailureMark(dir uuid.UUID) string { return "karst.failed-" + dir.String() }
+func FailureMarkerName(dir uuid.UUID) string { return "karst.failed-" + dir.String() }

@@ -33,15 +33,15 @@ func FuzzStartRecord(f *testing.F) {
 }
 
 func FuzzStopRecord(f *testing.F) {
-	r := stopRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {
+	r := shutdownRecord{uuid.UUID{2}, "boot", 7, map[files.TopicPartition]ClosedLog{{Topic: "orders", Partition: 0}: {
 		uuid.UUID{3},
-		commitlog.Ends{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999},
+		commitlog.ShutdownState{Start: 0, End: 10, HighWatermark: 9, Stable: -1, Epoch: 4, Size: 999},
 	}}}
 	f.Add(string(r.encode()))
 	f.Fuzz(func(t *testing.T, s string) {
 		for _, b := range [][]byte{[]byte(s), withChecksum(s)} {
-			if got, err := parseStopRecord(b); err == nil {
-				if back, err := parseStopRecord(got.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(got) {
+			if got, err := parseShutdownRecord(b); err == nil {
+				if back, err := parseShutdownRecord(got.encode()); err != nil || fmt.Sprint(back) != fmt.Sprint(got) {
 					t.Fatalf("%v comes back as %v: %v", got, back, err)
 				}
 			}
@@ -50,7 +50,7 @@ func FuzzStopRecord(f *testing.F) {
 }
 
 func FuzzManifest(f *testing.F) {
-	entry := ManifestEntry{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, Trust{Tracked: true}}
+	entry := ManifestEntry{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, RecoveryFlags{Tracked: true}}
 	text, _ := verifyChecksum(Manifest{Logs: []ManifestEntry{entry}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {

@@ -26,12 +26,12 @@ type Manifest struct {
 type ManifestEntry struct {
 	Partition files.TopicPartition
 	ID        uuid.UUID
-	Trust
+	RecoveryFlags
 }
 
-// Trust says how strictly a log is checked when it is opened.
-type Trust struct {
-	Tracked  bool // see commitlog.Options.Tracked
+// RecoveryFlags says how strictly a log is checked when it is opened.
+type RecoveryFlags struct {
+	Tracked  bool // see commitlog.Options.GapsTracked
 	SameBoot bool // see commitlog.Options.SameBoot
 }
 
@@ -39,7 +39,7 @@ type Trust struct {
 //
 //	karst.partitions 1                            the version
 //	run ID                                        twice; see Manifest.Runs
-//	log TOPIC PARTITION TOPICID TRACKED SAMEBOOT  for each partition; see Trust
+//	log TOPIC PARTITION TOPICID TRACKED SAMEBOOT  for each partition; see RecoveryFlags
 //	crc CHECKSUM
 func (m Manifest) Encode() []byte {
 	b := make([]byte, 0, 64*(2+len(m.Logs)))
@@ -72,7 +72,7 @@ func parseManifest(b []byte) (m Manifest, err error) {
 			m.Logs = append(m.Logs, ManifestEntry{
 				files.TopicPartition{Topic: w[0], Partition: int32(partition)},
 				id,
-				Trust{w[3] == "true", w[4] == "true"},
+				RecoveryFlags{w[3] == "true", w[4] == "true"},
 			})
 			return errors.Join(perr, err)
 		})

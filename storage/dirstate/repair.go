@@ -15,8 +15,8 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // the log is a copy outside any log directory
 	}
-	var d Doubts
-	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+wasRepaired), RemoveShutdownMarkers(fsys, s.path))
+	var d SuspectedLosses
+	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+repairedSuffix), RemoveShutdownMarkers(fsys, s.path))
 }
 
 // EndRepair writes the clean shutdown marker again, without the repaired log. The marker's offsets
@@ -27,5 +27,5 @@ func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	return writeStopRecord(fsys, s.path, s.Start, logs)
+	return writeShutdownRecord(fsys, s.path, s.Start, logs)
 }

@@ -30,8 +30,8 @@ func HasJournalList(entries []fs.DirEntry) bool {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ShutdownFile && e.IsDir() })
 }
 
-// kafkaStop is the content of Kafka's clean shutdown marker, with an unknown broker epoch.
-const kafkaStop = `{"version":0,"brokerEpoch":-1}`
+// kafkaShutdownContent is the content of Kafka's clean shutdown marker, with an unknown broker epoch.
+const kafkaShutdownContent = `{"version":0,"brokerEpoch":-1}`
 
 // Shutdown describes how the last run ended. The zero value means a crash.
 type Shutdown struct {
@@ -44,18 +44,18 @@ type Shutdown struct {
 // ClosedLog is one log as a clean shutdown left it.
 type ClosedLog struct {
 	ID   uuid.UUID
-	Ends commitlog.Ends
+	Ends commitlog.ShutdownState
 }
 
-// stopRecord is the content of Karst's clean shutdown marker.
-type stopRecord struct {
+// shutdownRecord is the content of Karst's clean shutdown marker.
+type shutdownRecord struct {
 	incarnation  uuid.UUID // the run that stopped; if karst.start names another, a later run crashed
 	boot         string
 	rootFilesSum uint32 // see rootFilesChecksum; it no longer matches if Kafka has run here since
 	logs         map[files.TopicPartition]ClosedLog
 }
 
-func (r stopRecord) encode() []byte {
+func (r shutdownRecord) encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n",
 		ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
@@ -67,12 +67,12 @@ func (r stopRecord) encode() []byte {
 	return withChecksum(b.String())
 }
 
-func parseStopRecord(b []byte) (stopRecord, error) {
+func parseShutdownRecord(b []byte) (shutdownRecord, error) {
 	text, err := verifyChecksum(b)
 	if err != nil {
-		return stopRecord{}, err
+		return shutdownRecord{}, err
 	}
-	r := stopRecord{logs: map[files.TopicPartition]ClosedLog{}}
+	r := shutdownRecord{logs: map[files.TopicPartition]ClosedLog{}}
 	f := lineParser{rest: text}
 	f.field(ShutdownFile, func(s string) error { return expect(s, "1") })
 	f.field("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseID(s); return err })
@@ -88,7 +88,7 @@ func parseStopRecord(b []byte) (stopRecord, error) {
 	return r, f.err
 }
 
-func (r *stopRecord) addLog(line string) error {
+func (r *shutdownRecord) addLog(line string) error {
 	w := strings.Split(line, " ")
 	if len(w) != 9 || !files.ValidTopic(w[0]) {
 		return fmt.Errorf("invalid entry for a log: %.60q", line)
@@ -101,15 +101,15 @@ func (r *stopRecord) addLog(line string) error {
 		return n
 	}
 	tp := files.TopicPartition{Topic: strings.Clone(w[0]), Partition: int32(num(1, 32))}
-	r.logs[tp] = ClosedLog{id, commitlog.Ends{
+	r.logs[tp] = ClosedLog{id, commitlog.ShutdownState{
 		Start: num(3, 64), End: num(4, 64), HighWatermark: num(5, 64), Stable: num(6, 64), Epoch: int32(num(7, 32)), Size: num(8, 64),
 	}}
 	return errors.Join(errs...)
 }
 
-// readCleanStop determines how the last run ended. Karst's marker counts if it is intact, belongs to the last run and
+// readShutdown determines how the last run ended. Karst's marker counts if it is intact, belongs to the last run and
 // matches the checkpoints. Kafka's marker counts only where Karst never ran. Anything else is a crash.
-func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
+func readShutdown(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, ShutdownFile), files.MaxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {
 		_, err := fsys.Stat(filepath.Join(dir, KafkaShutdownFile))
@@ -124,7 +124,7 @@ func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Log
 	if err != nil {
 		return Shutdown{}, err
 	}
-	stop, perr := parseStopRecord(b)
+	stop, perr := parseShutdownRecord(b)
 	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
 		return Shutdown{}, err
@@ -163,17 +163,17 @@ func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 // WriteShutdownMarkers records that this run has shut down cleanly. The markers must be the last
 // files that the run writes.
 func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
-	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
+	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaShutdownContent)); err != nil {
 		return err
 	}
-	return writeStopRecord(fsys, dir, run, logs)
+	return writeShutdownRecord(fsys, dir, run, logs)
 }
 
-func writeStopRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
+func writeShutdownRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
 	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
-	r := stopRecord{incarnation: run.Incarnation, boot: run.Boot, rootFilesSum: roots, logs: logs}
+	r := shutdownRecord{incarnation: run.Incarnation, boot: run.Boot, rootFilesSum: roots, logs: logs}
 	return vfs.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
 }

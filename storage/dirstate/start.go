@@ -26,24 +26,24 @@ type StartRecord struct {
 	Incarnation uuid.UUID            // the random id of this run of the process
 	Boot        string               // the kernel's boot id during this run
 	Siblings    map[string]uuid.UUID // the ids of all log directories of the node, including this one, by path
-	// Known has the ids of earlier runs of the broker: the last run that the cluster registered, and
+	// KnownRuns has the ids of earlier runs of the broker: the last run that the cluster registered, and
 	// all later runs.
-	Known    []uuid.UUID
-	Broken   bool         // unsynced data may have been lost since the cluster last registered a run
-	Previous *StartRecord // the previous run's karst.start; kept only in memory
+	KnownRuns           []uuid.UUID
+	MayHaveLostUnsynced bool         // unsynced data may have been lost since the cluster last registered a run
+	Previous            *StartRecord // the previous run's karst.start; kept only in memory
 }
 
-const brokenLine = "broken yes"
+const lostUnsyncedLine = "broken yes"
 
 func (r StartRecord) encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\ncluster %s\nnode %d\ndirectory %s\nincarnation %s\nboot %s\n",
 		StartFile, strconv.Quote(r.Meta.ClusterID), r.Meta.NodeID, r.Meta.DirectoryID, r.Incarnation, strconv.Quote(r.Boot))
-	for _, id := range r.Known {
+	for _, id := range r.KnownRuns {
 		fmt.Fprintf(&b, "known %s\n", id)
 	}
-	if r.Broken {
-		fmt.Fprintln(&b, brokenLine)
+	if r.MayHaveLostUnsynced {
+		fmt.Fprintln(&b, lostUnsyncedLine)
 	}
 	for _, path := range slices.Sorted(maps.Keys(r.Siblings)) {
 		fmt.Fprintf(&b, "sibling %s %s\n", r.Siblings[path], strconv.Quote(path))
@@ -71,12 +71,12 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 	for strings.HasPrefix(f.rest, "known ") && f.err == nil {
 		f.field("known", func(s string) error {
 			id, err := files.ParseID(s)
-			r.Known = append(r.Known, id)
+			r.KnownRuns = append(r.KnownRuns, id)
 			return err
 		})
 	}
-	if rest, ok := strings.CutPrefix(f.rest, brokenLine+"\n"); ok {
-		f.rest, r.Broken = rest, true
+	if rest, ok := strings.CutPrefix(f.rest, lostUnsyncedLine+"\n"); ok {
+		f.rest, r.MayHaveLostUnsynced = rest, true
 	}
 	for f.rest != "" && f.err == nil {
 		f.field("sibling", func(s string) error {

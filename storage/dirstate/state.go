@@ -18,16 +18,16 @@ import (
 
 // State is what the files in the root of a log directory record about its partitions.
 type State struct {
-	path        string
-	Start       *StartRecord // the start record of the last run; nil if Karst never ran here
-	Shutdown    Shutdown
-	Checkpoints map[files.TopicPartition]Offsets
-	Listed      map[files.TopicPartition]ManifestEntry // nil without a valid manifest
-	// Absent has the topic ids of the partitions that should have a directory but have none.
-	Absent   map[files.TopicPartition]uuid.UUID
-	Entries  []fs.DirEntry
-	sameBoot bool // the machine has not rebooted since the last run
-	Failed   bool // the last run had an I/O error here
+	path            string
+	Start           *StartRecord // the start record of the last run; nil if Karst never ran here
+	Shutdown        Shutdown
+	Checkpoints     map[files.TopicPartition]Offsets
+	ManifestEntries map[files.TopicPartition]ManifestEntry // nil without a valid manifest
+	// MissingPartitions has the topic ids of the partitions that should have a directory but have none.
+	MissingPartitions map[files.TopicPartition]uuid.UUID
+	Entries           []fs.DirEntry
+	sameBoot          bool // the machine has not rebooted since the last run
+	HadIOError        bool // the last run had an I/O error here
 }
 
 // Read reads the state of a log directory that is not in use, and changes nothing.
@@ -49,7 +49,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 		return nil, err
 	}
 	if !HasJournalList(s.Entries) {
-		if s.Shutdown, err = readCleanStop(fsys, path, s.Start, logger); err != nil {
+		if s.Shutdown, err = readShutdown(fsys, path, s.Start, logger); err != nil {
 			return nil, err
 		}
 	}
@@ -57,7 +57,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 		return s, err
 	}
 	s.sameBoot = boot != "" && s.Start.Boot == boot
-	s.Failed = slices.ContainsFunc(s.Entries, func(e fs.DirEntry) bool { return e.Name() == FailureMark(s.Start.Meta.DirectoryID) })
+	s.HadIOError = slices.ContainsFunc(s.Entries, func(e fs.DirEntry) bool { return e.Name() == FailureMarkerName(s.Start.Meta.DirectoryID) })
 	if err := s.readManifest(fsys, logger); err != nil {
 		return nil, err
 	}
@@ -65,8 +65,8 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	return s, nil
 }
 
-// CacheSurvived reports whether all that the last run wrote is still there, synced or not.
-func (s *State) CacheSurvived() bool { return s.sameBoot && !s.Failed }
+// PageCacheSurvived reports whether all that the last run wrote is still there, synced or not.
+func (s *State) PageCacheSurvived() bool { return s.sameBoot && !s.HadIOError }
 
 // readManifest reads the manifest, unless an earlier version or Kafka has used the directory since it was written.
 func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
@@ -87,9 +87,9 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 		}
 	}
 	if slices.Contains(m.Runs[:], s.Start.Incarnation) {
-		s.Listed = make(map[files.TopicPartition]ManifestEntry, len(m.Logs))
+		s.ManifestEntries = make(map[files.TopicPartition]ManifestEntry, len(m.Logs))
 		for _, e := range m.Logs {
-			s.Listed[e.Partition] = e
+			s.ManifestEntries[e.Partition] = e
 		}
 	}
 	return nil
@@ -98,43 +98,43 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 // findMissing finds the recorded partitions that have no directory. It leaves out deleted
 // partitions, which may still be listed while their renamed directory waits to be unlinked.
 func (s *State) findMissing(fsys vfs.FS) {
-	s.Absent = map[files.TopicPartition]uuid.UUID{}
-	for tp, e := range s.Listed {
-		s.Absent[tp] = e.ID
+	s.MissingPartitions = map[files.TopicPartition]uuid.UUID{}
+	for tp, e := range s.ManifestEntries {
+		s.MissingPartitions[tp] = e.ID
 	}
 	for tp, l := range s.Shutdown.Logs {
-		s.Absent[tp] = l.ID
+		s.MissingPartitions[tp] = l.ID
 	}
 	stem := func(name string) string { return name[:strings.LastIndexByte(name, '.')] }
 	deleted := map[string][]string{}
 	for _, e := range s.Entries {
 		if tp, kind := files.ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
-			delete(s.Absent, tp)
+			delete(s.MissingPartitions, tp)
 		} else if kind == files.SuffixDelete || files.IsRetained(e.Name()) {
 			deleted[stem(e.Name())] = append(deleted[stem(e.Name())], e.Name())
 		}
 	}
-	maps.DeleteFunc(s.Absent, func(tp files.TopicPartition, id uuid.UUID) bool {
-		return slices.ContainsFunc(deleted[stem(files.AsideName(tp, id, files.SuffixDelete))], func(name string) bool {
+	maps.DeleteFunc(s.MissingPartitions, func(tp files.TopicPartition, id uuid.UUID) bool {
+		return slices.ContainsFunc(deleted[stem(files.SuffixedDirName(tp, id, files.SuffixDelete))], func(name string) bool {
 			m, err := files.ReadPartitionMetadata(fsys, filepath.Join(s.path, name))
 			return err != nil || m.TopicID == id
 		})
 	})
 }
 
-// Missing lists the paths of the partition directories that should exist and do not, in order.
-func (s *State) Missing() []string {
+// MissingDirs lists the paths of the partition directories that should exist and do not, in order.
+func (s *State) MissingDirs() []string {
 	var out []string
-	for _, tp := range slices.SortedFunc(maps.Keys(s.Absent), files.TopicPartition.Compare) {
+	for _, tp := range slices.SortedFunc(maps.Keys(s.MissingPartitions), files.TopicPartition.Compare) {
 		out = append(out, filepath.Join(s.path, tp.String()))
 	}
 	return out
 }
 
-// Records reports whether the log directory's files list the partition whose directory is dir, even
+// ListsPartition reports whether the log directory's files list the partition whose directory is dir, even
 // if dir is missing.
-func (s *State) Records(dir string) bool {
-	_, listed := s.Listed[files.PartitionOf(dir)]
+func (s *State) ListsPartition(dir string) bool {
+	_, listed := s.ManifestEntries[files.PartitionOf(dir)]
 	_, closed := s.Shutdown.Logs[files.PartitionOf(dir)]
 	return listed || closed
 }
@@ -143,7 +143,7 @@ func (s *State) Records(dir string) bool {
 func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missing bool) {
 	tp := files.PartitionOf(dir)
 	h := s.Hints(tp)
-	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
+	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.MissingPartitions[tp]}), h.Missing
 }
 
 // Hints returns all that the log directory's checkpoints, manifest and shutdown marker say about
@@ -153,14 +153,14 @@ func (s *State) Hints(tp files.TopicPartition) Hints {
 	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
-		h.Offsets = Offsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CleanerPoint]}
+		h.Offsets = Offsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CleanerOffset]}
 	}
-	e, ok := s.Listed[tp]
+	e, ok := s.ManifestEntries[tp]
 	if !ok { // not in the manifest: after a power cut, the last run may have ended before it recovered this log
-		e.SameBoot = s.Start != nil && !s.Start.Broken
+		e.SameBoot = s.Start != nil && !s.Start.MayHaveLostUnsynced
 	}
-	h.Trust = Trust{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.CacheSurvived()}
-	_, h.Missing = s.Absent[tp]
+	h.RecoveryFlags = RecoveryFlags{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.PageCacheSurvived()}
+	_, h.Missing = s.MissingPartitions[tp]
 	return h
 }
 
@@ -175,9 +175,9 @@ func (s *State) Offsets(tp files.TopicPartition) Offsets {
 // Hints is what the directory's files say about a log before it is opened.
 type Hints struct {
 	Offsets Offsets
-	Clean   bool            // the last stop was clean
-	Ends    *commitlog.Ends // the log's offsets in the clean shutdown marker, or nil
-	Trust
+	Clean   bool                     // the last stop was clean
+	Ends    *commitlog.ShutdownState // the log's offsets in the clean shutdown marker, or nil
+	RecoveryFlags
 	Missing bool // the partition's directory is gone
 	Created bool // the log was created in this run
 }
@@ -185,7 +185,7 @@ type Hints struct {
 // Apply copies what the log directory's files say about a log into the log's options.
 func (h *Hints) Apply(o commitlog.Options) commitlog.Options {
 	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[RecoveryPoint]), max(0, h.Offsets[HighWatermark])
-	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerPoint])
-	o.Clean, o.CleanEnd, o.SameBoot, o.Tracked = h.Clean, h.Ends, h.SameBoot, h.Tracked
+	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerOffset])
+	o.CleanShutdown, o.AtShutdown, o.SameBoot, o.GapsTracked = h.Clean, h.Ends, h.SameBoot, h.Tracked
 	return o
 }

@@ -20,8 +20,8 @@ const probeWorkers = 8
 // call DiscardWriteErrors.
 func (s *State) WritesFailed(fsys vfs.FS) bool {
 	simulated := vfs.BootID(fsys) != ""
-	if !s.CacheSurvived() || s.Shutdown.Clean || simulated {
-		return s.Failed
+	if !s.PageCacheSurvived() || s.Shutdown.Clean || simulated {
+		return s.HadIOError
 	}
 	var failed atomic.Bool
 	dirs := s.partitionDirs(fsys)
@@ -46,13 +46,13 @@ func (s *State) WritesFailed(fsys vfs.FS) bool {
 // The errors are the evidence that pages were dropped, so the last run is first marked as failed.
 // Recovery then trusts no cached page, and its own syncs show whether the disk works.
 func (s *State) DiscardWriteErrors(fsys vfs.FS) error {
-	if !s.Failed && s.Start != nil {
-		mark := filepath.Join(s.path, FailureMark(s.Start.Meta.DirectoryID))
-		if err := files.WriteUnsynced(fsys, mark, nil); err != nil {
+	if !s.HadIOError && s.Start != nil {
+		marker := filepath.Join(s.path, FailureMarkerName(s.Start.Meta.DirectoryID))
+		if err := files.WriteUnsynced(fsys, marker, nil); err != nil {
 			return err
 		}
 	}
-	s.Failed = true
+	s.HadIOError = true
 	_ = s.SyncFiles(fsys)
 	if disk, err := fsys.OpenDisk(s.path); err == nil {
 		_, _ = disk.Sync(), disk.Close()

@@ -69,7 +69,7 @@ func (w *writeBack) run(class turns.Class) error {
 	return nil
 }
 
-func (w *writeBack) step(t turns.Turn) error {
+func (w *writeBack) step(t turns.Grant) error {
 	defer w.q.end(t)
 	from := w.next.Add(t.Bytes) - t.Bytes
 	n := min(t.Bytes, w.end-from)
@@ -80,7 +80,7 @@ func (w *writeBack) step(t turns.Turn) error {
 		return err
 	}
 	if n == t.Bytes {
-		w.q.transferred(t)
+		w.q.recordTransfer(t)
 	}
 	// Near the end of the range, the caller's sync is about to flush anyway.
 	if w.q.unflushed.Add(n) < w.flushAt || w.end-(from+n) < w.flushAt {
@@ -91,52 +91,52 @@ func (w *writeBack) step(t turns.Turn) error {
 	return err
 }
 
-// Load keeps between loadAhead and loadAhead+maxLoad bytes cached beyond a read.
-const loadAhead, maxLoad = 512 << 10, 2 << 20
+// Load keeps between prefetchAhead and prefetchAhead+maxPrefetch bytes cached beyond a read.
+const prefetchAhead, maxPrefetch = 512 << 10, 2 << 20
 
-// Load brings n bytes from off on into the page cache in turns, unless the disk has nothing more
+// Prefetch brings n bytes from off on into the page cache in turns, unless the disk has nothing more
 // urgent to do. The caller's own read cannot be the turn: it may wait for a slow client, and a miss
 // starts the kernel's read-ahead, which queues megabytes. Loading ahead keeps that from starting.
-func (q *Queue) Load(class turns.Class, f vfs.File, off, n int64) {
+func (q *Queue) Prefetch(class turns.Class, f vfs.File, off, n int64) {
 	if !q.Contended() {
 		return
 	}
 	size, err := f.Size() // the caller's own read reports any error
-	for end := min(off+n+loadAhead, size); off < end && err == nil; {
+	for end := min(off+n+prefetchAhead, size); off < end && err == nil; {
 		if off = f.CachedUntil(off, end); off == end {
 			return
 		}
-		t := q.begin(turns.Request{Class: class, Bytes: min(maxLoad, size-off)})
+		t := q.begin(turns.Request{Class: class, Bytes: min(maxPrefetch, size-off)})
 		f.Prefetch(off, t.Bytes)
 		off += t.Bytes
 		_, err = f.ReadAt(make([]byte, 1), off-1) // waits for the disk
-		q.transferred(t)
+		q.recordTransfer(t)
 		q.end(t)
 	}
 }
 
-// Upkeep returns f for one goroutine that reads or writes it from front to back in the background.
+// BackgroundFile returns f for one goroutine that reads or writes it from front to back in the background.
 // After a failed write the file must be discarded.
-func (q *Queue) Upkeep(f vfs.File) vfs.File {
+func (q *Queue) BackgroundFile(f vfs.File) vfs.File {
 	if q == nil {
 		return f
 	}
-	return &upkeepFile{File: f, q: q}
+	return &backgroundFile{File: f, q: q}
 }
 
-type upkeepFile struct {
+type backgroundFile struct {
 	vfs.File
 	q          *Queue
 	end, dirty int64 // the last dirty bytes before the position end are not written back yet
 }
 
-func (f *upkeepFile) ReadAt(p []byte, off int64) (int, error) {
-	f.q.Load(turns.Upkeep, f.File, off, int64(len(p)))
+func (f *backgroundFile) ReadAt(p []byte, off int64) (int, error) {
+	f.q.Prefetch(turns.Maintenance, f.File, off, int64(len(p)))
 	return f.File.ReadAt(p, off)
 }
 
 // WriteAt leaves few dirty bytes, which the kernel might otherwise write all at once.
-func (f *upkeepFile) WriteAt(p []byte, off int64) (int, error) {
+func (f *backgroundFile) WriteAt(p []byte, off int64) (int, error) {
 	n, err := f.File.WriteAt(p, off)
 	f.end, f.dirty = off+int64(n), f.dirty+int64(n)
 	if err == nil && f.dirty >= f.q.flushBytes {
@@ -145,9 +145,9 @@ func (f *upkeepFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-func (f *upkeepFile) Sync() error {
+func (f *backgroundFile) Sync() error {
 	if f.dirty > turns.MinStep {
-		if err := f.q.WriteBack(turns.Upkeep, f.File, max(0, f.end-f.dirty), f.end); err != nil {
+		if err := f.q.WriteBack(turns.Maintenance, f.File, max(0, f.end-f.dirty), f.end); err != nil {
 			return err
 		}
 	}

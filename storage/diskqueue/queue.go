@@ -21,9 +21,9 @@ import (
 // Devices has one Queue for each device. The zero value is ready for use.
 type Devices struct{ queues sync.Map }
 
-// Of returns the Queue of the device that holds a directory. If the device is unknown, the
+// QueueFor returns the Queue of the device that holds a directory. If the device is unknown, the
 // directory has a Queue of its own.
-func (d *Devices) Of(fsys vfs.FS, dir string) *Queue {
+func (d *Devices) QueueFor(fsys vfs.FS, dir string) *Queue {
 	key := dir
 	if info, err := fsys.Stat(dir); err == nil && vfs.Device(info) != "" {
 		key = vfs.Device(info)
@@ -41,14 +41,14 @@ type Queue struct {
 	mu struct {
 		sync.Mutex
 		disk    turns.Disk
-		waiting [turns.Classes][]waiter
+		waiting [turns.NumClasses][]waiter
 		retry   *time.Timer // runs only while a turn waits for a time
 	}
 }
 
 type waiter struct {
 	turns.Request
-	granted chan turns.Turn
+	granted chan turns.Grant
 }
 
 // New returns a Queue that flushes the disk's own cache after every flushBytes. A disk may serve
@@ -59,29 +59,29 @@ func New(flushBytes int64) *Queue {
 	return q
 }
 
-// Urgent announces I/O for which a client waits. The caller calls done when that has ended.
-func (q *Queue) Urgent() (done func()) {
+// BeginClientIO announces I/O for which a client waits. The caller calls done when that has ended.
+func (q *Queue) BeginClientIO() (done func()) {
 	if q == nil {
 		return func() {}
 	}
 	began := time.Now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.disk.ClientBegins()
-	return func() { q.change(func(now time.Time) { q.mu.disk.ClientEnds(began, now) }) }
+	q.mu.disk.BeginClientIO()
+	return func() { q.change(func(now time.Time) { q.mu.disk.EndClientIO(began, now) }) }
 }
 
-// Awaited is Urgent for a sync that takes turns, and needs all of the disk's throughput.
-func (q *Queue) Awaited() (done func()) {
+// BeginAwaitedSync is BeginClientIO for a sync that takes turns, and needs all of the disk's throughput.
+func (q *Queue) BeginAwaitedSync() (done func()) {
 	if q == nil {
 		return func() {}
 	}
-	q.change(func(time.Time) { q.mu.disk.AwaitedSyncBegins() })
-	return func() { q.change(func(time.Time) { q.mu.disk.AwaitedSyncEnds() }) }
+	q.change(func(time.Time) { q.mu.disk.BeginAwaitedSync() })
+	return func() { q.change(func(time.Time) { q.mu.disk.EndAwaitedSync() }) }
 }
 
-// Behind reports whether the syncs need all of the disk's time.
-func (q *Queue) Behind() bool { return q.is((*turns.Disk).Behind) }
+// SyncsBehind reports whether the syncs need all of the disk's time.
+func (q *Queue) SyncsBehind() bool { return q.is((*turns.Disk).SyncsBehind) }
 
 // Contended reports whether clients have waited for the disk lately, or the syncs are behind.
 func (q *Queue) Contended() bool { return q.is((*turns.Disk).Contended) }
@@ -96,19 +96,19 @@ func (q *Queue) is(state func(*turns.Disk, time.Time) bool) bool {
 }
 
 // begin waits for a turn. The caller passes it to end, and waits only for the disk meanwhile.
-func (q *Queue) begin(r turns.Request) turns.Turn {
-	w := waiter{r, make(chan turns.Turn, 1)}
+func (q *Queue) begin(r turns.Request) turns.Grant {
+	w := waiter{r, make(chan turns.Grant, 1)}
 	q.change(func(time.Time) { q.mu.waiting[r.Class] = append(q.mu.waiting[r.Class], w) })
 	return <-w.granted
 }
 
-func (q *Queue) transferred(t turns.Turn) {
+func (q *Queue) recordTransfer(t turns.Grant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.disk.Transferred(t, time.Now())
+	q.mu.disk.RecordTransfer(t, time.Now())
 }
 
-func (q *Queue) end(t turns.Turn) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
+func (q *Queue) end(t turns.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
 
 // change applies an event under the lock, and then grants all turns that may begin.
 func (q *Queue) change(event func(now time.Time)) {
@@ -117,7 +117,7 @@ func (q *Queue) change(event func(now time.Time)) {
 	now := time.Now()
 	event(now)
 	var soonest time.Duration
-	for class := range turns.Classes {
+	for class := range turns.NumClasses {
 		if retry := q.grantLocked(class, now); retry > 0 && (soonest == 0 || retry < soonest) {
 			soonest = retry
 		}
@@ -132,8 +132,8 @@ func (q *Queue) change(event func(now time.Time)) {
 }
 
 func (q *Queue) grantLocked(class turns.Class, now time.Time) time.Duration {
-	for line := &q.mu.waiting[class]; len(*line) > 0; *line = (*line)[1:] {
-		first := (*line)[0]
+	for waiters := &q.mu.waiting[class]; len(*waiters) > 0; *waiters = (*waiters)[1:] {
+		first := (*waiters)[0]
 		t, retry, ok := q.mu.disk.Begin(first.Request, now)
 		if !ok {
 			return retry

@@ -52,7 +52,7 @@ func (*coldFile) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
 // compete runs endless work of the classes beside a client that makes four requests in a row after
 // each pause. It returns the client's median time, and each class's share of the volume's bytes.
-func compete(t *testing.T, v *volume, pause time.Duration, classes ...turns.Class) (time.Duration, []float64) {
+func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...turns.Class) (time.Duration, []float64) {
 	t.Helper()
 	const length = 10 * time.Second
 	var took []time.Duration
@@ -60,7 +60,7 @@ func compete(t *testing.T, v *volume, pause time.Duration, classes ...turns.Clas
 	synctest.Test(t, func(*testing.T) {
 		q, end, buf := New(turns.MaxStep), time.Now().Add(length), make([]byte, 1<<20)
 		q.mu.disk = turns.New(4)
-		q.Urgent()()
+		q.BeginClientIO()()
 		var wg sync.WaitGroup
 		repeat := func(work func()) {
 			wg.Go(func() {
@@ -73,20 +73,20 @@ func compete(t *testing.T, v *volume, pause time.Duration, classes ...turns.Clas
 		for _, class := range classes {
 			f := &coldFile{v: v}
 			files = append(files, f)
-			for range []int{turns.Sync: 1, turns.Replay: 4, turns.Upkeep: 4}[class] {
-				out := q.Upkeep(f)
+			for range []int{turns.Sync: 1, turns.ColdRead: 4, turns.Maintenance: 4}[class] {
+				out := q.BackgroundFile(f)
 				repeat([]func(){
-					turns.Sync:   func() { _ = q.Sync(f, 0, 256<<20) },
-					turns.Replay: func() { q.Load(turns.Replay, f, 0, 1) },
-					turns.Upkeep: func() { _, _ = out.WriteAt(buf, 1<<30) },
+					turns.Sync:        func() { _ = q.Sync(f, 0, 256<<20) },
+					turns.ColdRead:    func() { q.Prefetch(turns.ColdRead, f, 0, 1) },
+					turns.Maintenance: func() { _, _ = out.WriteAt(buf, 1<<30) },
 				}[class])
 			}
 		}
 		repeat(func() {
-			<-time.After(pause)
+			<-time.After(thinkTime)
 			began := time.Now()
 			for range 4 {
-				done := q.Urgent()
+				done := q.BeginClientIO()
 				v.serve(4096)
 				done()
 			}
@@ -107,7 +107,7 @@ func compete(t *testing.T, v *volume, pause time.Duration, classes ...turns.Clas
 }
 
 func TestAClientPassesEachKindOfWork(t *testing.T) {
-	for class := range turns.Classes {
+	for class := range turns.NumClasses {
 		took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, class)
 		if took > 15*ms || shares[0] < 0.85 {
 			t.Errorf("class %d: want at most 15 ms and a share of 0.85", class)
@@ -128,7 +128,7 @@ func TestSyncsKeepAnyDiskBusyBesideAClientThatNeverPauses(t *testing.T) {
 }
 
 func TestSyncsGoFirstAndStarveNobody(t *testing.T) {
-	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, turns.Sync, turns.Replay, turns.Upkeep)
+	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, turns.Sync, turns.ColdRead, turns.Maintenance)
 	if took > 20*ms || shares[0] < 0.7 || slices.Min(shares) < 0.02 {
 		t.Error("want at most 20 ms, a share of 0.7 for the syncs, and 0.02 for each other class")
 	}
@@ -137,7 +137,7 @@ func TestSyncsGoFirstAndStarveNobody(t *testing.T) {
 // The kernel reports a write error once, so the sync after a failed write-back succeeds.
 func TestAFailedWriteBackFailsTheSync(t *testing.T) {
 	q, f := New(1<<20), &coldFile{v: &volume{perSecond: 1e12}, err: syscall.EIO}
-	_, copyErr := q.Upkeep(f).WriteAt(make([]byte, 1<<20), 0)
+	_, copyErr := q.BackgroundFile(f).WriteAt(make([]byte, 1<<20), 0)
 	if err := q.Sync(f, 0, 1<<20); !errors.Is(err, syscall.EIO) || !errors.Is(copyErr, syscall.EIO) {
 		t.Errorf("sync: %v; copy: %v", err, copyErr)
 	}
@@ -146,9 +146,9 @@ func TestAFailedWriteBackFailsTheSync(t *testing.T) {
 func TestReadsTakeTurnsOnlyAfterAClientHasWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, f := New(1<<20), &coldFile{v: &volume{perSecond: 1e9}}
-		q.Urgent()()
+		q.BeginClientIO()()
 		for _, want := range []bool{true, false} {
-			_, _ = q.Upkeep(f).ReadAt(make([]byte, 1), 0)
+			_, _ = q.BackgroundFile(f).ReadAt(make([]byte, 1), 0)
 			if got := f.moved.Swap(0) > 0; got != want {
 				t.Errorf("took a turn: %t, want %t", got, want)
 			}
@@ -160,10 +160,10 @@ func TestReadsTakeTurnsOnlyAfterAClientHasWaited(t *testing.T) {
 func TestDirectoriesOfOneDeviceShareAQueue(t *testing.T) {
 	var d Devices
 	a, b := t.TempDir(), t.TempDir()
-	if d.Of(vfs.OS(), a) != d.Of(vfs.OS(), b) {
+	if d.QueueFor(vfs.OS(), a) != d.QueueFor(vfs.OS(), b) {
 		t.Error("one device has two queues")
 	}
-	if mem := vfs.NewMem(1); d.Of(mem, "/a") == d.Of(mem, "/b") {
+	if mem := vfs.NewMem(1); d.QueueFor(mem, "/a") == d.QueueFor(mem, "/b") {
 		t.Error("unknown devices share a queue")
 	}
 }

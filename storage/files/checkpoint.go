@@ -19,7 +19,7 @@ const (
 	RecoveryPointFile = "recovery-point-offset-checkpoint"
 	HighWatermarkFile = "replication-offset-checkpoint"
 	LogStartFile      = "log-start-offset-checkpoint"
-	CleanerPointFile  = "cleaner-offset-checkpoint"
+	CleanerOffsetFile = "cleaner-offset-checkpoint"
 )
 
 // ChecksumName replaces the topic in the last line of an offset checkpoint that Karst wrote. That line's offset is a
@@ -144,15 +144,15 @@ func WriteEpochFile(fs vfs.FS, path string, es []EpochStart) error {
 // partition's directory. It is a CRC-32C, followed by the content of a leader-epoch-checkpoint.
 const ArchivedEpochsFile = "karst.archived-epochs"
 
-// WriteSealedEpochs replaces an ArchivedEpochsFile atomically and durably.
-func WriteSealedEpochs(fs vfs.FS, path string, es []EpochStart) error {
+// WriteArchivedEpochs replaces an ArchivedEpochsFile atomically and durably.
+func WriteArchivedEpochs(fs vfs.FS, path string, es []EpochStart) error {
 	b := EncodeEpochs(make([]byte, 4), es)
 	binary.BigEndian.PutUint32(b, Checksum(b[4:]))
 	return vfs.WriteAtomic(fs, path, b)
 }
 
-// ReadSealedEpochs reads an ArchivedEpochsFile. Damage is a *CorruptError.
-func ReadSealedEpochs(fs vfs.FS, path string) ([]EpochStart, error) {
+// ReadArchivedEpochs reads an ArchivedEpochsFile. Damage is a *CorruptError.
+func ReadArchivedEpochs(fs vfs.FS, path string) ([]EpochStart, error) {
 	b, err := Read(fs, path, MaxCheckpointBytes)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ import (
 
 func TestKafkaCheckpointsAreRead(t *testing.T) {
 	m := vfs.NewMem(1)
-	fixture.KafkaDir(t, m, "/k")
+	fixture.UnpackKafkaDir(t, m, "/k")
 	points, err := ReadCheckpoint(m, "/k/"+RecoveryPointFile)
 	if err != nil || len(points) != 59 || points[TopicPartition{"plain", 0}] != 3000 || points[TopicPartition{"txn", 0}] != 36 {
 		t.Errorf("%d recovery points, %v, %v", len(points), points, err)
@@ -133,11 +133,11 @@ func TestDamageIsTyped(t *testing.T) {
 	if err := vfs.WriteAtomic(m, "/c", []byte("0\n1\nhalf a li")); err != nil {
 		t.Fatal(err)
 	}
-	var damage *CorruptError
-	if _, err := ReadCheckpoint(m, "/c"); !errors.As(err, &damage) || damage.Path != "/c" {
+	var corruption *CorruptError
+	if _, err := ReadCheckpoint(m, "/c"); !errors.As(err, &corruption) || corruption.Path != "/c" {
 		t.Error(err)
 	}
-	if _, err := ReadEpochFile(m, "/c"); !errors.As(err, &damage) {
+	if _, err := ReadEpochFile(m, "/c"); !errors.As(err, &corruption) {
 		t.Error(err)
 	}
 }
@@ -152,9 +152,9 @@ func TestAtomicWriteAtEveryCrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			f := vfs.NewFaulty(m)
-			f.CrashAt(n, vfs.Changes()...)
+			f.CrashAt(n, vfs.MutatingKinds()...)
 			err := vfs.WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
-			m.PowerCut()
+			m.PowerLoss()
 			got := fixture.ReadFile(t, m, "/c")
 			if got != "old" && len(got) != 15000 || err == nil && got == "old" {
 				t.Fatalf("crash at %d, seed %d: %d bytes, %v", n, seed, len(got), err)

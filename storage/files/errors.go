@@ -43,8 +43,8 @@ func IsCorrupt(err error) bool {
 	return ok
 }
 
-// MissingDirectory is the error for a recorded partition whose directory is gone.
-func MissingDirectory(path string) *CorruptError {
+// MissingDirectoryError is the error for a recorded partition whose directory is gone.
+func MissingDirectoryError(path string) *CorruptError {
 	return &CorruptError{Path: path, Pos: -1, Reason: "the partition's directory is missing"}
 }
 

@@ -82,9 +82,9 @@ func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
 	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxMetaBytes, parseMetaProperties)
 }
 
-// FirstOwned returns the first log directory whose meta.properties names a broker. It skips a file
+// FirstDirWithNodeID returns the first log directory whose meta.properties names a broker. It skips a file
 // that cannot be read, which is reported when the directory is opened.
-func FirstOwned(fs vfs.FS, dirs []string) (dir string, m MetaProperties, ok bool) {
+func FirstDirWithNodeID(fs vfs.FS, dirs []string) (dir string, m MetaProperties, ok bool) {
 	for _, dir := range dirs {
 		if m, err := ReadMetaProperties(fs, dir); err == nil && m.NodeID >= 0 {
 			return dir, m, true
@@ -187,10 +187,10 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsDamagedID reports whether the topic id got is the id want with one or two damaged characters.
+// IsCorruptID reports whether the topic id got is the id want with one or two damaged characters.
 // Two random ids differ in about half of their bits. Without this check the log would be set aside
 // as another topic's.
-func IsDamagedID(got, want uuid.UUID) bool {
+func IsCorruptID(got, want uuid.UUID) bool {
 	// Compare only random (version 4) ids, because two hand-made ids may differ in just a few bits.
 	random := want[6]>>4 == 4 && want[8]>>6 == 2
 	differ := 0

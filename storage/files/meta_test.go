@@ -17,7 +17,7 @@ import (
 
 func TestKafkaMetaFilesAreReadAndWrittenByteForByte(t *testing.T) {
 	m := vfs.NewMem(1)
-	fixture.KafkaDir(t, m, "/k")
+	fixture.UnpackKafkaDir(t, m, "/k")
 	meta, err := ReadMetaProperties(m, "/k")
 	want := MetaProperties{Version: 1, ClusterID: "MkU3OEVBNTcwNTJENDM2Qg", NodeID: 1, DirectoryID: fixture.ParseUUID(t, "2zlywZe3jBHgzrbVHmA-LQ")}
 	if d := cmp.Diff(want, meta); d != "" || err != nil {
@@ -82,7 +82,7 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 		bad := append([]byte(nil), good...)
 		bad[i/8] ^= 1 << (i % 8)
 		got, err := parsePartitionMetadata(bad)
-		if err == nil && (got.TopicID == id || !IsDamagedID(got.TopicID, id)) {
+		if err == nil && (got.TopicID == id || !IsCorruptID(got.TopicID, id)) {
 			t.Errorf("bit %d: %q passes as another topic", i, bad)
 		}
 	}
@@ -98,7 +98,7 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 	if _, err := ReadPartitionMetadata(m, "/"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if IsDamagedID(uuid.UUID{1}, uuid.UUID{2}) || IsDamagedID(id, id) || IsDamagedID(uuid.UUID{}, id) {
+	if IsCorruptID(uuid.UUID{1}, uuid.UUID{2}) || IsCorruptID(id, id) || IsCorruptID(uuid.UUID{}, id) {
 		t.Error("ids that are no damage of each other")
 	}
 }

@@ -45,8 +45,8 @@ const (
 	SuffixTmp      = ".tmp"     // half-written file, or the copy that replaces a truncated segment
 )
 
-// SuffixDamaged ends the name under which Repair keeps a file that it replaced.
-const SuffixDamaged = ".damaged"
+// SuffixCorrupt ends the name under which Repair keeps a file that it replaced.
+const SuffixCorrupt = ".damaged"
 
 // EpochFile is the name of the leader epoch history in a partition's directory.
 const EpochFile = "leader-epoch-checkpoint"
@@ -110,9 +110,9 @@ func PartitionOf(dir string) TopicPartition {
 	return tp
 }
 
-// PartitionAside returns the partition of a directory that was renamed with AsideName. A very long
+// PartitionOfSuffixedDir returns the partition of a directory that was renamed with SuffixedDirName. A very long
 // topic name may have been shortened.
-func PartitionAside(dir string) TopicPartition {
+func PartitionOfSuffixedDir(dir string) TopicPartition {
 	name := filepath.Base(dir)
 	return PartitionOf(name[:max(0, strings.LastIndexByte(name, '.'))])
 }
@@ -124,7 +124,7 @@ const retainedPrefix = "de1e7ed0"
 // a restore. It is the name of a stray log, so that Kafka and earlier releases leave the directory
 // alone. Its prefix lets a starting broker skip any number of these directories without reading them.
 func RetainedName(tp TopicPartition, unique uuid.UUID) string {
-	name := AsideName(tp, unique, SuffixDelete)
+	name := SuffixedDirName(tp, unique, SuffixDelete)
 	at := strings.LastIndexByte(name, '.') + 1
 	return name[:at] + retainedPrefix + strings.TrimSuffix(name[at+len(retainedPrefix):], SuffixDelete) + SuffixStray
 }
@@ -135,9 +135,9 @@ func IsRetained(name string) bool {
 	return kind == SuffixStray && strings.HasPrefix(name[strings.LastIndexByte(name, '.')+1:], retainedPrefix)
 }
 
-// AsideName returns a new name for the directory of a partition that is deleted, stray or being
+// SuffixedDirName returns a new name for the directory of a partition that is deleted, stray or being
 // moved. The name is unique, and fits the file system's limit of 255 bytes.
-func AsideName(tp TopicPartition, unique uuid.UUID, suffix string) string {
+func SuffixedDirName(tp TopicPartition, unique uuid.UUID, suffix string) string {
 	tail := fmt.Sprintf(".%x%s", unique[:], suffix)
 	partition := "-" + strconv.Itoa(int(tp.Partition))
 	topic := tp.Topic[:min(len(tp.Topic), 255-len(tail)-len(partition))]

@@ -23,11 +23,11 @@ func TestNamesOfPartitionDirectories(t *testing.T) {
 			t.Errorf("%.40s is read as %v %q, want %q", name, tp, got, want)
 		}
 	}
-	aside := AsideName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, SuffixDelete)
-	if _, kind := ParseDirName(aside); len(aside) != 255 || kind != SuffixDelete {
-		t.Errorf("%d bytes: %s", len(aside), aside)
+	suffixed := SuffixedDirName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, SuffixDelete)
+	if _, kind := ParseDirName(suffixed); len(suffixed) != 255 || kind != SuffixDelete {
+		t.Errorf("%d bytes: %s", len(suffixed), suffixed)
 	}
-	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", AsideName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, SuffixStray)); d != "" {
+	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", SuffixedDirName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, SuffixStray)); d != "" {
 		t.Error(d)
 	}
 }

@@ -23,24 +23,24 @@ func HasEnded(writtenMillis int64, retention time.Duration, now time.Time) bool 
 	return now.UnixMilli()-writtenMillis >= Period(retention).Milliseconds()
 }
 
-// Bound limits write times that lie in the future, because a clock was wrong when they were stored.
+// WriteTimeBound limits write times that lie in the future, because a clock was wrong when they were stored.
 // Trusting such a time could suspend retention for years, and ignoring it would cancel the grace
-// period. Bound instead remembers a time at which the records already existed. One Bound serves a
+// period. Bound instead remembers a time at which the records already existed. One WriteTimeBound serves a
 // whole log, so that its segments wait together. Losing it only restarts that wait.
 //
 // The zero value is ready for use.
-type Bound struct {
+type WriteTimeBound struct {
 	end, millis int64 // the offsets below end existed at the time millis
 }
 
 // WriteTime returns the time from which to measure the grace period of the records below the offset
 // end. storedMillis is their stored write time, and committed is the log's high watermark.
-func (b *Bound) WriteTime(storedMillis, end, committed int64, now time.Time) int64 {
+func (b *WriteTimeBound) WriteTime(storedMillis, end, committed int64, now time.Time) int64 {
 	if storedMillis <= now.Add(maxSkew).UnixMilli() {
 		return storedMillis
 	}
 	if end > b.end || b.millis > now.UnixMilli() {
-		*b = Bound{end: committed, millis: now.UnixMilli()}
+		*b = WriteTimeBound{end: committed, millis: now.UnixMilli()}
 	}
 	return b.millis
 }

@@ -17,15 +17,15 @@ import (
 type DumpEntry struct {
 	Pos int64 // byte position of batches and index entries
 
-	Batch    batch.Batch // valid until visit returns
-	Bad      error       // if Batch is set, its checksum is wrong; otherwise the rest of the file is unreadable
-	Offset   *IndexEntry
-	Time     *TimeIndexEntry
-	Aborted  *files.AbortedTxn
-	Producer *producer.Info
-	Epoch    *files.EpochStart
-	TopicID  *files.PartitionMetadata
-	Ends     map[files.TopicPartition]int64 // all offsets of a checkpoint file
+	Batch      batch.Batch // valid until visit returns
+	Err        error       // if Batch is set, its checksum is wrong; otherwise the rest of the file is unreadable
+	Offset     *IndexEntry
+	Time       *TimeIndexEntry
+	Aborted    *files.AbortedTxn
+	Producer   *producer.Info
+	Epoch      *files.EpochStart
+	TopicID    *files.PartitionMetadata
+	Checkpoint map[files.TopicPartition]int64 // all offsets of a checkpoint file
 }
 
 // IndexEntry is an entry of an offset index.
@@ -52,7 +52,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 		if err != nil {
 			return err
 		}
-		return visit(DumpEntry{Ends: m})
+		return visit(DumpEntry{Checkpoint: m})
 	}
 	base, suffix, ok := files.ParseSegmentName(name)
 	if !ok {
@@ -62,7 +62,7 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	switch "." + suffix {
 	case files.SuffixLog:
 		return commitlog.WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
-			return visit(DumpEntry{Pos: pos, Batch: b, Bad: bad})
+			return visit(DumpEntry{Pos: pos, Batch: b, Err: bad})
 		})
 	case files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixSnapshot:
 		p, err := files.ReadIfExists(fsys, path)
@@ -124,7 +124,7 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 		}
 	}
 	if !whole {
-		all = append(all, DumpEntry{Pos: -1, Bad: &files.CorruptError{Path: path, Pos: -1, Reason: "the rest of the file is invalid"}})
+		all = append(all, DumpEntry{Pos: -1, Err: &files.CorruptError{Path: path, Pos: -1, Reason: "the rest of the file is invalid"}})
 	}
 	for _, e := range all {
 		if err := visit(e); err != nil {

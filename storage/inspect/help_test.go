@@ -36,11 +36,11 @@ func tryOpen(fs vfs.FS, change ...func(*commitlog.Options)) (*commitlog.Log, err
 	return commitlog.Open(o)
 }
 
-func point(at int64) func(*commitlog.Options) {
+func recoveryPointAt(at int64) func(*commitlog.Options) {
 	return func(o *commitlog.Options) { o.RecoveryPoint = at }
 }
 
-func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Appended {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.AppendResult {
 	t.Helper()
 	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
 	if err != nil {
@@ -49,15 +49,15 @@ func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.Append
 	return a
 }
 
-func mustClose(t testing.TB, l *commitlog.Log) commitlog.Ends {
+func mustClose(t testing.TB, l *commitlog.Log) commitlog.ShutdownState {
 	t.Helper()
 	if err := l.Close(); err != nil {
 		t.Fatalf("close: %v", err)
 	}
-	return l.Ends()
+	return l.ShutdownState()
 }
 
-func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.Ends) {
+func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.ShutdownState) {
 	l := openTest(t, mem)
 	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
 		_, err := l.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Import describes log directories that Apache Kafka wrote.
-type Import struct {
+// ImportSource describes log directories that Apache Kafka wrote.
+type ImportSource struct {
 	ClusterID string          // empty if no log directory names a cluster
 	NodeID    int32           // -1 if no log directory names a node
 	Topics    []ImportedTopic // by name, including internal topics
@@ -37,14 +37,14 @@ type ImportedPartition struct {
 	LastEpoch  int32 // newest leader epoch, -1 when unknown
 }
 
-// ImportScan reads log directories that Apache Kafka wrote, and changes nothing. It skips missing and empty ones. It fails
+// ScanForImport reads log directories that Apache Kafka wrote, and changes nothing. It skips missing and empty ones. It fails
 // if they belong to different clusters or nodes, a topic has two ids, a partition has two directories, or an identity file
 // is damaged.
-func ImportScan(fsys vfs.FS, paths []string) (Import, error) {
-	scan := importScan{fs: fsys, out: Import{NodeID: -1}, topics: map[string]*ImportedTopic{}}
+func ScanForImport(fsys vfs.FS, paths []string) (ImportSource, error) {
+	scan := importScan{fs: fsys, out: ImportSource{NodeID: -1}, topics: map[string]*ImportedTopic{}}
 	for _, path := range paths {
 		if err := scan.scanLogDir(path); err != nil {
-			return Import{}, fmt.Errorf("scan %s: %w", path, err)
+			return ImportSource{}, fmt.Errorf("scan %s: %w", path, err)
 		}
 	}
 	for _, t := range scan.topics {
@@ -57,7 +57,7 @@ func ImportScan(fsys vfs.FS, paths []string) (Import, error) {
 
 type importScan struct {
 	fs     vfs.FS
-	out    Import
+	out    ImportSource
 	topics map[string]*ImportedTopic
 }
 
@@ -81,7 +81,7 @@ func (c *importScan) scanLogDir(path string) error {
 	if err != nil {
 		return err
 	}
-	cleaned, err := readOptionalCheckpoint(c.fs, path, files.CleanerPointFile)
+	cleaned, err := readOptionalCheckpoint(c.fs, path, files.CleanerOffsetFile)
 	if err != nil {
 		return err
 	}

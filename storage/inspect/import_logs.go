@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// ImportBases lists the offsets in the names of a partition's files with one suffix, ascending.
-func ImportBases(fsys vfs.FS, dir, suffix string) (bases []int64, err error) {
+// ListBaseOffsets lists the offsets in the names of a partition's files with one suffix, ascending.
+func ListBaseOffsets(fsys vfs.FS, dir, suffix string) (bases []int64, err error) {
 	entries, err := fsys.ReadDir(dir)
 	for _, e := range entries { // sorted by name, and the names have leading zeros
 		if base, s, ok := files.ParseSegmentName(e.Name()); ok && s == suffix {
@@ -26,14 +26,14 @@ func ImportBases(fsys vfs.FS, dir, suffix string) (bases []int64, err error) {
 	return bases, err
 }
 
-// ImportProducers returns the producers that a log remembers, and changes nothing. end is the log
+// ReadProducers returns the producers that a log remembers, and changes nothing. end is the log
 // end offset, or -1 if it is unknown. It skips damaged batches, which recovery reports.
-func ImportProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error) {
+func ReadProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error) {
 	state, from, err := newestSnapshot(fsys, dir)
 	if err != nil {
 		return nil, err
 	}
-	bases, err := ImportBases(fsys, dir, files.SuffixLog)
+	bases, err := ListBaseOffsets(fsys, dir, files.SuffixLog)
 	for i, base := range bases {
 		if from == end || i+1 < len(bases) && bases[i+1] <= from {
 			continue
@@ -50,7 +50,7 @@ func ImportProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error
 }
 
 func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
-	offsets, err := ImportBases(fsys, dir, files.SuffixSnapshot)
+	offsets, err := ListBaseOffsets(fsys, dir, files.SuffixSnapshot)
 	for _, at := range slices.Backward(offsets) {
 		p, err := files.ReadIfExists(fsys, files.SegmentPath(dir, at, files.SuffixSnapshot))
 		if err != nil {
@@ -63,12 +63,12 @@ func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
 	return producer.NewState(math.MaxInt), 0, err
 }
 
-// ImportLowerEpochs makes a log's leader epochs ascend again after Kafka has taken it back from
+// LowerLeaderEpochs makes a log's leader epochs ascend again after Kafka has taken it back from
 // Karst. Kafka goes on with its own epochs, which can be below those that Karst wrote meanwhile,
 // and drops the higher ones from its epoch file. Recovery and followers take an epoch that goes
 // back for damage, so those batches get the epoch that the file gives them. No checksum covers
 // the field. The function can be repeated after a crash.
-func ImportLowerEpochs(fsys vfs.FS, dir string) error {
+func LowerLeaderEpochs(fsys vfs.FS, dir string) error {
 	epochs, err := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	if len(epochs) == 0 && (err == nil || errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err)) {
 		return nil
@@ -76,7 +76,7 @@ func ImportLowerEpochs(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	bases, err := ImportBases(fsys, dir, files.SuffixLog)
+	bases, err := ListBaseOffsets(fsys, dir, files.SuffixLog)
 	for _, base := range bases {
 		err = errors.Join(err, lowerEpochs(fsys, files.SegmentPath(dir, base, files.SuffixLog), base, epochs))
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ImportedSegment is a segment of a log that is not open.
-type ImportedSegment struct {
+// SegmentFile is a segment of a log that is not open.
+type SegmentFile struct {
 	Base, Bytes int64
 
 	fs       vfs.FS
@@ -19,15 +19,15 @@ type ImportedSegment struct {
 	modified time.Time
 }
 
-// ImportSegments lists a log's segments that are not empty, oldest first.
-func ImportSegments(fsys vfs.FS, dir string) (all []ImportedSegment, _ error) {
-	bases, err := ImportBases(fsys, dir, files.SuffixLog)
+// ListSegments lists a log's segments that are not empty, oldest first.
+func ListSegments(fsys vfs.FS, dir string) (all []SegmentFile, _ error) {
+	bases, err := ListBaseOffsets(fsys, dir, files.SuffixLog)
 	for i, base := range bases {
 		info, err := fsys.Stat(files.SegmentPath(dir, base, files.SuffixLog))
 		if err != nil {
 			return nil, err
 		}
-		s := ImportedSegment{Base: base, Bytes: info.Size(), fs: fsys, dir: dir, modified: info.ModTime()}
+		s := SegmentFile{Base: base, Bytes: info.Size(), fs: fsys, dir: dir, modified: info.ModTime()}
 		if i+1 < len(bases) {
 			s.next = bases[i+1]
 		}
@@ -38,13 +38,13 @@ func ImportSegments(fsys vfs.FS, dir string) (all []ImportedSegment, _ error) {
 	return all, err
 }
 
-// Sealed reports whether a later segment follows, and returns its base.
-func (s ImportedSegment) Sealed() (end int64, ok bool) { return s.next, s.next > 0 }
+// Closed reports whether a later segment follows, and returns its base.
+func (s SegmentFile) Closed() (end int64, ok bool) { return s.next, s.next > 0 }
 
 // OlderThan reports whether retention at the time now would date the segment before limit. If so,
 // end is the offset after it. The records are read only if the time index cannot decide: that of
 // the last segment lacks the newest records after a crash.
-func (s ImportedSegment) OlderThan(limit, now time.Time) (older bool, end int64, err error) {
+func (s SegmentFile) OlderThan(limit, now time.Time) (older bool, end int64, err error) {
 	isOlder := func(newest int64) bool {
 		if newest < 0 || newest > now.UnixMilli() {
 			return s.modified.Before(limit)

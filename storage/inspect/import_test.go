@@ -16,20 +16,20 @@ import (
 
 func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	disk := vfs.NewMem(1)
-	fixture.KafkaDir(t, disk, "/k")
+	fixture.UnpackKafkaDir(t, disk, "/k")
 	f := vfs.NewFaulty(disk)
-	if err := files.WriteCheckpoint(disk, "/k/"+files.CleanerPointFile,
+	if err := files.WriteCheckpoint(disk, "/k/"+files.CleanerOffsetFile,
 		map[files.TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
 	}
-	got, err := ImportScan(f, []string{"/missing", "/k"})
+	got, err := ScanForImport(f, []string{"/missing", "/k"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if ops := f.Ops(); len(ops) != 0 {
 		t.Errorf("the scan changed something: %v", ops)
 	}
-	if got.ClusterID != fixture.KafkaCluster || got.NodeID != 1 || len(got.Topics) != 10 {
+	if got.ClusterID != fixture.KafkaClusterID || got.NodeID != 1 || len(got.Topics) != 10 {
 		t.Errorf("cluster %s, node %d, %d topics", got.ClusterID, got.NodeID, len(got.Topics))
 	}
 	var names []string
@@ -58,7 +58,7 @@ func TestImportScanReadsWhatKafkaLeft(t *testing.T) {
 	if err := disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := ImportScan(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
+	if got, _ := ScanForImport(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
 		t.Error("an end is claimed after a crash")
 	}
 }
@@ -70,7 +70,7 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 	for name, break_ := range map[string]func(m *vfs.Mem) error{
 		"other cluster": func(m *vfs.Mem) error { return files.WriteMetaProperties(m, "/l", meta("x", 1), fixture.T0) },
 		"other node": func(m *vfs.Mem) error {
-			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaCluster, 2), fixture.T0)
+			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaClusterID, 2), fixture.T0)
 		},
 		"damaged": func(m *vfs.Mem) error { return vfs.WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
@@ -79,11 +79,11 @@ func TestImportScanRefusesWhatDoesNotFit(t *testing.T) {
 		"two places": func(m *vfs.Mem) error { return m.MkdirAll("/l/plain-0", 0o755) },
 	} {
 		m := vfs.NewMem(1)
-		fixture.KafkaDir(t, m, "/k")
+		fixture.UnpackKafkaDir(t, m, "/k")
 		if err := errors.Join(m.MkdirAll("/l", 0o755), break_(m)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ImportScan(m, []string{"/k", "/l"}); err == nil || !strings.Contains(err.Error(), "/l") {
+		if _, err := ScanForImport(m, []string{"/k", "/l"}); err == nil || !strings.Contains(err.Error(), "/l") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

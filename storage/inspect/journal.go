@@ -19,13 +19,13 @@ func ReplayJournal(fsys vfs.FS, root string) error {
 	return err
 }
 
-// RefuseJournal returns an error if the segments in one of the log directories may lack records,
+// CheckJournalReplayed returns an error if the segments in one of the log directories may lack records,
 // because its journal has not been replayed.
-func RefuseJournal(fsys vfs.FS, roots []string) error {
+func CheckJournalReplayed(fsys vfs.FS, roots []string) error {
 	for _, root := range roots {
 		if entries, err := fsys.ReadDir(root); err == nil && journal.Exists(entries) {
 			return fmt.Errorf("log directory %s was not shut down cleanly, and its journal has not been replayed; "+
-				"run `kctl storage repair %s` first", root, humanize.ShellWord(root))
+				"run `kctl storage repair %s` first", root, humanize.ShellQuote(root))
 		}
 	}
 	return nil

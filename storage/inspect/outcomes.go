@@ -9,23 +9,23 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Outcome says what became of the records of a batch.
-type Outcome int
+// TxnOutcome says what became of the records of a batch.
+type TxnOutcome int
 
 // A batch outside any transaction is Committed. A transaction is Undecided if the log ends before
 // its marker. So are its batches before a damaged place: their marker may have been there, and the
 // producer's next marker may then belong to another transaction.
 const (
-	Undecided Outcome = iota
+	Undecided TxnOutcome = iota
 	Committed
 	Aborted
 )
 
-// Outcomes passes each intact batch of the log in dir to visit, except control batches. It reads on
+// WalkTxnOutcomes passes each intact batch of the log in dir to visit, except control batches. It reads on
 // after damage, and returns the damaged places. It needs only the .log files, which may begin at
 // any offset, and reads them twice.
-func Outcomes(fsys vfs.FS, dir string, visit func(batch.Batch, Outcome) error) ([]commitlog.DamagedRange, error) {
-	outcomes := map[int64]Outcome{} // by the first offset of the transaction
+func WalkTxnOutcomes(fsys vfs.FS, dir string, visit func(batch.Batch, TxnOutcome) error) ([]commitlog.CorruptRange, error) {
+	outcomes := map[int64]TxnOutcome{} // by the first offset of the transaction
 	_, err := walkTransactions(fsys, dir, func(b batch.Batch, first int64) error {
 		switch kind, _, _ := batch.ParseControl(b); kind { // a marker that cannot be read decides nothing
 		case batch.ControlCommit:
@@ -52,8 +52,8 @@ func Outcomes(fsys vfs.FS, dir string, visit func(batch.Batch, Outcome) error) (
 // walkTransactions passes each intact batch to visit, with the first offset of its transaction.
 // Damage ends all transactions.
 func walkTransactions(fsys vfs.FS, dir string, visit func(b batch.Batch, first int64) error,
-) (damage []commitlog.DamagedRange, err error) {
-	s, err := commitlog.NewSurvey(commitlog.Options{FS: fsys, Dir: dir}, false)
+) (corruption []commitlog.CorruptRange, err error) {
+	s, err := commitlog.NewCorruptionScan(commitlog.Options{FS: fsys, Dir: dir}, false)
 	if err != nil {
 		return nil, err
 	}
@@ -78,14 +78,14 @@ func walkTransactions(fsys vfs.FS, dir string, visit func(b batch.Batch, first i
 		}
 	}
 	for i := 0; i < len(s.Bases) && err == nil; i++ {
-		if unread := s.Segment(i); unread != nil {
+		if unread := s.ScanSegment(i); unread != nil {
 			name := filepath.Base(files.SegmentPath(dir, s.Bases[i], files.SuffixLog))
-			rest := commitlog.DamagedRange{File: name, Reason: unread.Error()}
-			s.Found = append(s.Found, commitlog.Finding{DamagedRange: rest})
+			rest := commitlog.CorruptRange{File: name, Reason: unread.Error()}
+			s.Found = append(s.Found, commitlog.RepairTarget{CorruptRange: rest})
 		}
 	}
 	for _, f := range s.Found {
-		damage = append(damage, f.DamagedRange)
+		corruption = append(corruption, f.CorruptRange)
 	}
-	return damage, err
+	return corruption, err
 }

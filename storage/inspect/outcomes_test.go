@@ -22,8 +22,8 @@ func TestOutcomesOfBareAndDamagedSegments(t *testing.T) {
 		b.SetLeaderEpoch(0)
 	}
 	// Without its marker, the first transaction must not pass for a part of the committed one.
-	for damaged, first := range []Outcome{Aborted, Undecided} {
-		log[4][9] ^= byte(damaged) // the length
+	for corrupt, first := range []TxnOutcome{Aborted, Undecided} {
+		log[4][9] ^= byte(corrupt) // the length
 		disk := vfs.NewMem(1)
 		write := func(bs []batch.Batch) error {
 			path := files.SegmentPath("/x", bs[0].BaseOffset(), files.SuffixLog)
@@ -32,14 +32,14 @@ func TestOutcomesOfBareAndDamagedSegments(t *testing.T) {
 		if err := errors.Join(disk.MkdirAll("/x", 0o755), write(log[:2]), write(log[2:])); err != nil {
 			t.Fatal(err)
 		}
-		var got []Outcome
-		damage, err := Outcomes(disk, "/x", func(_ batch.Batch, o Outcome) error {
+		var got []TxnOutcome
+		corruption, err := WalkTxnOutcomes(disk, "/x", func(_ batch.Batch, o TxnOutcome) error {
 			got = append(got, o)
 			return nil
 		})
-		want := []Outcome{first, Committed, Committed, Committed, Undecided}
-		if err != nil || len(damage) != damaged || !slices.Equal(got, want) {
-			t.Errorf("outcomes %v, want %v; damage %v, %v", got, want, damage, err)
+		want := []TxnOutcome{first, Committed, Committed, Committed, Undecided}
+		if err != nil || len(corruption) != corrupt || !slices.Equal(got, want) {
+			t.Errorf("outcomes %v, want %v; damage %v, %v", got, want, corruption, err)
 		}
 	}
 }

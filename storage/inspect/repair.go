@@ -20,10 +20,10 @@ import (
 // original of a rewritten file is kept with the suffix .damaged. The next start reads the whole log
 // and rebuilds its indexes. If check is true, Repair only reports the damage. The log must not be in
 // use.
-func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
+func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.CorruptRange, error) {
 	root := filepath.Join(dir, "..")
 	if !check { // a later replay would write to positions that the repair has moved
-		if err := RefuseJournal(fsys, []string{root}); err != nil {
+		if err := CheckJournalReplayed(fsys, []string{root}); err != nil {
 			return nil, err
 		}
 	}
@@ -32,24 +32,24 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 		return nil, err
 	}
 	o, missing := state.LogOptions(fsys, dir)
-	s, err := commitlog.NewSurvey(o, missing)
+	s, err := commitlog.NewCorruptionScan(o, missing)
 	if err != nil {
 		return nil, err
 	}
 	for i, base := range s.Bases {
-		if err := s.Segment(i); err != nil {
+		if err := s.ScanSegment(i); err != nil {
 			return nil, fmt.Errorf("read %s: %w", files.SegmentName(base), err)
 		}
 	}
 	s.Finish()
-	var out []commitlog.DamagedRange
+	var out []commitlog.CorruptRange
 	for _, f := range s.Found {
-		out = append(out, f.DamagedRange)
+		out = append(out, f.CorruptRange)
 	}
 	if check || len(out) == 0 {
 		return out, nil
 	}
-	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
+	r := repair{scan: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
 		r.begin, r.mark, r.ensureSegment, r.rewriteAll, r.fillGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
 	} {
@@ -60,10 +60,10 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	return out, nil
 }
 
-// repair rewrites a log's files without the damage that a commitlog.Survey has found. If it is
+// repair rewrites a log's files without the damage that a commitlog.CorruptionScan has found. If it is
 // interrupted, it can be run again.
 type repair struct {
-	survey    *commitlog.Survey
+	scan      *commitlog.CorruptionScan
 	state     *dirstate.State
 	o         commitlog.Options
 	bases     []int64 // base offsets of the segments
@@ -76,16 +76,16 @@ func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 // mark records what the log is about to lose.
 func (r *repair) mark() error {
 	m := mark.Mark{Causes: mark.Repaired}
-	for _, f := range r.survey.Found {
+	for _, f := range r.scan.Found {
 		m.Holes = m.Holes.Span(mark.Range{From: f.From, To: f.To})
-		if f.To >= r.survey.End() && r.o.CleanEnd == nil {
-			m.Causes |= mark.Shortened
+		if f.To >= r.scan.End() && r.o.AtShutdown == nil {
+			m.Causes |= mark.EndUnknown
 		}
 	}
 	if err := files.MakeDir(r.fs, r.dir); err != nil {
 		return err
 	}
-	return commitlog.ChangeMarkAtRest(r.fs, r.dir, m.Merge)
+	return commitlog.ChangeMarkOffline(r.fs, r.dir, m.Merge)
 }
 
 // ensureSegment gives a log that lost all its segments an empty segment at the end offset that the
@@ -99,24 +99,24 @@ func (r *repair) ensureSegment() error {
 			return err
 		}
 	}
-	r.bases = []int64{r.survey.Found[0].To}
+	r.bases = []int64{r.scan.Found[0].To}
 	return vfs.WriteAtomic(r.fs, files.SegmentPath(r.dir, r.bases[0], files.SuffixLog), nil)
 }
 
 func (r *repair) rewriteAll() error {
 	for _, base := range r.bases {
-		damage := slices.DeleteFunc(slices.Clone(r.survey.Found), func(f commitlog.Finding) bool { return f.Segment != base })
-		if len(damage) == 0 {
+		corruption := slices.DeleteFunc(slices.Clone(r.scan.Found), func(f commitlog.RepairTarget) bool { return f.Segment != base })
+		if len(corruption) == 0 {
 			continue
 		}
-		if err := r.rewrite(files.SegmentPath(r.dir, base, files.SuffixLog), damage); err != nil {
+		if err := r.rewrite(files.SegmentPath(r.dir, base, files.SuffixLog), corruption); err != nil {
 			return fmt.Errorf("repair %s: %w", files.SegmentName(base), err)
 		}
 	}
 	return nil
 }
 
-func (r *repair) fillGaps() error { return r.survey.FillGaps(r.bases[0]) }
+func (r *repair) fillGaps() error { return r.scan.FillGaps(r.bases[0]) }
 
 // resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
 // point on, and without them aborted records would count as committed.
@@ -136,7 +136,7 @@ func (r *repair) resetRecoveryPoint() error {
 func (r *repair) end() error { return r.state.EndRepair(r.fs, r.dir) }
 
 // rewrite replaces a segment file by one without the damaged ranges.
-func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
+func (r *repair) rewrite(path string, corruption []commitlog.RepairTarget) error {
 	f, err := r.fs.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -156,12 +156,12 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 		at += end - from
 		return err
 	}
-	for _, d := range damage {
+	for _, d := range corruption {
 		if err = copyTo(d.At); err != nil {
 			break
 		}
 		if d.To > d.From {
-			empty := r.survey.Fillers(d)
+			empty := r.scan.Fillers(d)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
@@ -175,7 +175,7 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	if err = errors.Join(err, to.Sync(), to.Close()); err != nil {
 		return err
 	}
-	if err := keepCopy(r.fs, f, path+files.SuffixDamaged, size); err != nil {
+	if err := saveOriginal(r.fs, f, path+files.SuffixCorrupt, size); err != nil {
 		return err
 	}
 	if err := r.fs.Rename(path+files.SuffixTmp, path); err != nil {
@@ -184,10 +184,10 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	return r.fs.SyncDir(r.dir)
 }
 
-// keepCopy copies the file f to path. Renaming f instead would leave the log without that segment
+// saveOriginal copies the file f to path. Renaming f instead would leave the log without that segment
 // for a moment, and if the repair were interrupted then, the next one would give up the whole
 // segment.
-func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
+func saveOriginal(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	to, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return err
@@ -198,11 +198,11 @@ func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 // removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshots up to
 // the first segment, which describe deleted segments.
 func (r *repair) removeRebuildableFiles() error {
-	for _, e := range r.survey.Entries {
+	for _, e := range r.scan.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
-		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||
+		rebuildable := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||
 			suffix == files.SuffixSnapshot && base > r.bases[0])
-		if !cache && e.Name() != files.EpochFile {
+		if !rebuildable && e.Name() != files.EpochFile {
 			continue
 		}
 		if err := r.fs.Remove(filepath.Join(r.dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -65,12 +65,12 @@ func TestRepairGivesUpOnlyTheDamage(t *testing.T) {
 	if found[0].To-found[0].From != 2 || found[1].To != bases[2] || found[2].To != found[2].From {
 		t.Fatalf("%+v", found)
 	}
-	if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || r.Damaged() {
+	if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || r.Corrupt() {
 		t.Fatalf("%+v %v", r.Problems, err)
 	}
 	kept := 0
 	for _, n := range logtest.ListFiles(t, disk) {
-		if strings.HasSuffix(n, files.SuffixDamaged) {
+		if strings.HasSuffix(n, files.SuffixCorrupt) {
 			kept++
 		}
 	}
@@ -145,9 +145,9 @@ func TestZerosBehindTheLastBatchAreNoDamage(t *testing.T) {
 func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 	for name, lost := range map[string]string{"segment": files.SuffixLog, "producers": files.SuffixSnapshot} {
 		disk := fixture.NewDisk(1)
-		tracked := func(o *commitlog.Options) { o.Tracked = true }
+		tracked := func(o *commitlog.Options) { o.GapsTracked = true }
 		l := openTest(t, disk, func(o *commitlog.Options) {
-			o.Config.Archive = commitlog.Archive{Exists: true, End: 4, Tiered: true, Owned: func() bool { return true }}
+			o.Config.Archive = commitlog.ArchiveConfig{Exists: true, End: 4, Tiered: true, Owned: func() bool { return true }}
 		})
 		for i := range 5 {
 			mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: int32(i / 2)})
@@ -177,7 +177,7 @@ func TestRepairKeepsTheStartAndTheEpochsOfLostSegments(t *testing.T) {
 	for tiered, onDisk := range map[bool]int64{true: 4, false: 0} {
 		disk := repairedWithout(t, 0, 2)
 		for range 2 {
-			l := openTest(t, disk, func(o *commitlog.Options) { o.Tracked, o.Config.Archive.Tiered = true, tiered })
+			l := openTest(t, disk, func(o *commitlog.Options) { o.GapsTracked, o.Config.Archive.Tiered = true, tiered })
 			if l.Start() != 0 || l.LocalStart() != onDisk || l.End() != 10 {
 				t.Errorf("tiered %v: offsets %d to %d, on the disk from %d", tiered, l.Start(), l.End(), l.LocalStart())
 			}
@@ -202,14 +202,14 @@ func repairedWithout(t *testing.T, bases ...int64) *vfs.Mem {
 	for _, base := range bases {
 		err = errors.Join(err, disk.Remove(files.SegmentPath(fixture.Dir, base, files.SuffixLog)))
 	}
-	o := commitlog.Options{FS: disk, Dir: fixture.Dir, Tracked: true, CleanEnd: &ends}
-	s, surveyErr := commitlog.NewSurvey(o, false)
+	o := commitlog.Options{FS: disk, Dir: fixture.Dir, GapsTracked: true, AtShutdown: &ends}
+	s, scanErr := commitlog.NewCorruptionScan(o, false)
 	for i := range s.Bases {
-		err = errors.Join(err, s.Segment(i))
+		err = errors.Join(err, s.ScanSegment(i))
 	}
 	s.Finish()
-	r := repair{survey: s, o: o, bases: s.Bases, fs: disk, dir: fixture.Dir}
-	err = errors.Join(err, surveyErr, r.mark(), r.ensureSegment(), r.rewriteAll(), r.fillGaps(),
+	r := repair{scan: s, o: o, bases: s.Bases, fs: disk, dir: fixture.Dir}
+	err = errors.Join(err, scanErr, r.mark(), r.ensureSegment(), r.rewriteAll(), r.fillGaps(),
 		r.removeRebuildableFiles(), disk.SetModTime(files.SegmentPath(fixture.Dir, 0, files.SuffixLog), hour(10)))
 	if err != nil {
 		t.Fatal(err)
@@ -228,7 +228,7 @@ func TestHoleExpiresWithTheNextSegmentOrItsRepair(t *testing.T) {
 		"first": {[]int64{0}, 1, 4}, "second": {[]int64{2}, 2, 6}, "all": {[]int64{0, 2, 4, 6, 8}, 10, 10},
 	} {
 		l := openTest(t, repairedWithout(t, c.lost...), func(o *commitlog.Options) {
-			o.Tracked, o.Config.RetentionAge = true, 72*time.Hour
+			o.GapsTracked, o.Config.RetentionAge = true, 72*time.Hour
 		})
 		l.SetHighWatermark(l.End())
 		if err := l.ApplyRetention(hour(72 + c.due).Add(-time.Minute)); err != nil || l.Start() != 0 {

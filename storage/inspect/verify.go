@@ -29,8 +29,8 @@ type Problem struct {
 	File   string // name within the directory; empty for the directory itself
 	Pos    int64  // byte position, -1 for the whole file
 	Reason string
-	// Cache says that the file can be rebuilt from the log: an index, a snapshot or the epochs. Other problems are damage.
-	Cache bool
+	// Rebuildable says that the file can be rebuilt from the log: an index, a snapshot or the epochs. Other problems are damage.
+	Rebuildable bool
 }
 
 // Report is what Verify found in one partition's directory.
@@ -44,9 +44,9 @@ type Report struct {
 	Problems      []Problem // damage first, each kind in the order of the files' names
 }
 
-// Damaged reports whether there is a problem in the log itself.
-func (r *Report) Damaged() bool {
-	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Cache })
+// Corrupt reports whether there is a problem in the log itself.
+func (r *Report) Corrupt() bool {
+	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Rebuildable })
 }
 
 // Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and snapshots, and that no
@@ -59,7 +59,7 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 			return Report{}, err
 		}
 	}
-	s, err := commitlog.NewSurvey(o.State.LogOptions(fsys, dir))
+	s, err := commitlog.NewCorruptionScan(o.State.LogOptions(fsys, dir))
 	if err != nil {
 		return Report{}, err
 	}
@@ -78,11 +78,11 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 		}
 	}
 	s.Finish()
-	var damage []Problem
+	var corruption []Problem
 	for _, f := range s.Found {
-		damage = append(damage, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
+		corruption = append(corruption, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
 	}
-	v.r.Bytes, v.r.Problems = s.Size, append(damage, v.r.Problems...)
+	v.r.Bytes, v.r.Problems = s.Size, append(corruption, v.r.Problems...)
 	err = v.checkEpochFile()
 	return v.r, err
 }
@@ -103,11 +103,11 @@ type verifier struct {
 	maxTime int64
 }
 
-func (v *verifier) addProblem(file string, pos int64, cache bool, format string, args ...any) {
-	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), cache})
+func (v *verifier) addProblem(file string, pos int64, rebuildable bool, format string, args ...any) {
+	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), rebuildable})
 }
 
-func (v *verifier) checkSegment(s *commitlog.Survey, file fs.DirEntry) error {
+func (v *verifier) checkSegment(s *commitlog.CorruptionScan, file fs.DirEntry) error {
 	info, err := file.Info()
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (v *verifier) checkSegment(s *commitlog.Survey, file fs.DirEntry) error {
 	if err := v.readIndexes(info.Size()); err != nil {
 		return err
 	}
-	if err := s.Segment(v.r.Segments); err != nil {
+	if err := s.ScanSegment(v.r.Segments); err != nil {
 		return err
 	}
 	v.r.Segments++

@@ -20,16 +20,16 @@ func TestVerifyFindsDamageInEveryFile(t *testing.T) {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	for _, name := range logtest.ListFiles(t, mem) {
-		p := logtest.Contents(t, mem, name)
+		p := logtest.ReadFile(t, mem, name)
 		if len(p) == 0 {
 			continue
 		}
-		logtest.Flip(t, mem, name, int64(len(p)/2), 3)
+		logtest.FlipBit(t, mem, name, int64(len(p)/2), 3)
 		r, err := Verify(mem, fixture.Dir, VerifyOptions{})
-		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Damaged() != strings.HasSuffix(name, files.SuffixLog) {
+		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Corrupt() != strings.HasSuffix(name, files.SuffixLog) {
 			t.Fatalf("%s: %+v, %v", name, r, err)
 		}
-		logtest.Put(t, mem, name, p)
+		logtest.WriteFile(t, mem, name, p)
 	}
 }
 
@@ -40,8 +40,8 @@ func TestDumpShowsEveryFile(t *testing.T) {
 	for _, name := range logtest.ListFiles(t, mem) {
 		err := Dump(mem, fixture.Dir+"/"+name, func(e DumpEntry) error {
 			switch {
-			case e.Bad != nil:
-				return e.Bad
+			case e.Err != nil:
+				return e.Err
 			case e.Batch != nil:
 				counts["batch"]++
 			case e.Aborted != nil:
@@ -76,8 +76,8 @@ func FuzzRecover(f *testing.F) {
 	sampleLog(f, mem)
 	for _, name := range logtest.ListFiles(f, mem) {
 		if name == files.SegmentName(0)+files.SuffixLog {
-			f.Add(logtest.Contents(f, mem, name), logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixIndex),
-				logtest.Contents(f, mem, files.SegmentName(0)+files.SuffixTime))
+			f.Add(logtest.ReadFile(f, mem, name), logtest.ReadFile(f, mem, files.SegmentName(0)+files.SuffixIndex),
+				logtest.ReadFile(f, mem, files.SegmentName(0)+files.SuffixTime))
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {
@@ -85,13 +85,13 @@ func FuzzRecover(f *testing.F) {
 		if err := mem.MkdirAll(fixture.Dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixLog, log)
-		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
-		logtest.Put(t, mem, files.SegmentName(0)+files.SuffixTime, times)
+		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixLog, log)
+		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
+		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixTime, times)
 		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
-		for _, how := range []func(*commitlog.Options){point(0), point(5), func(o *commitlog.Options) { o.Clean = true }} {
+		for _, how := range []func(*commitlog.Options){recoveryPointAt(0), recoveryPointAt(5), func(o *commitlog.Options) { o.CleanShutdown = true }} {
 			l, err := tryOpen(mem, how)
 			if err != nil {
 				if !errors.As(err, new(*files.CorruptError)) {

@@ -11,9 +11,9 @@ import (
 // Request asks for the sync of a log.
 type Request struct {
 	Log *commitlog.Log
-	// Stored is the result: all earlier appends to the log are durable, or belong to an earlier
+	// Synced is the result: all earlier appends to the log are durable, or belong to an earlier
 	// request that is still in flight. Otherwise the log needs a sync of its own.
-	Stored bool
+	Synced bool
 
 	name string // of the partition's directory
 	part commitlog.JournalSync
@@ -50,7 +50,7 @@ func (c *commit) wait() error {
 }
 
 // Sync makes the appends to the logs durable, as far as the journal takes them, and calls their
-// OnSynced. After an error, the requests that are not Stored are as if Sync had not been called.
+// OnSynced. After an error, the requests that are not Synced are as if Sync had not been called.
 func (j *Journal) Sync(requests []Request) error {
 	for len(requests) > 0 {
 		var c *commit
@@ -77,14 +77,14 @@ func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
 		return nil, nil
 	}
 	c = j.newCommitLocked()
-	room := j.o.MaxLogs - len(j.mu.held)
+	room := j.o.MaxLogs - len(j.mu.journaled)
 	for ; len(requests) > 0 && int64(len(c.entries)) < j.o.MinFileBytes/2; requests = requests[1:] {
 		r := &requests[0]
 		path := r.Log.Dir()
 		dir, name := filepath.Split(path)
 		r.name = name
-		held := j.mu.held[name] != nil
-		if dir == j.prefix && (held || room > 0) && j.add(c, r, path) && !held {
+		journaled := j.mu.journaled[name] != nil
+		if dir == j.prefix && (journaled || room > 0) && j.add(c, r, path) && !journaled {
 			room--
 		}
 	}
@@ -98,10 +98,10 @@ func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
 	}
 	j.placeLocked(c)
 	for _, r := range c.requests { // a commit that fails may be replayed all the same
-		h := j.mu.held[r.name]
+		h := j.mu.journaled[r.name]
 		if h == nil {
-			h = &heldLog{name: r.name, first: c.place.ID}
-			j.mu.held[r.name] = h
+			h = &journaledLog{name: r.name, first: c.place.ID}
+			j.mu.journaled[r.name] = h
 		}
 		h.log, h.end, h.last = r.Log, r.part.End(), c.place.ID
 	}
@@ -135,8 +135,8 @@ func (j *Journal) add(c *commit, r *Request, path string) bool {
 		}
 	}
 	if err != nil || p.Size() == 0 {
-		r.Stored = err == nil
-		p.Finish(r.Stored)
+		r.Synced = err == nil
+		p.Finish(r.Synced)
 		return false
 	}
 	c.entries, c.requests = entries, append(c.requests, r)
@@ -182,7 +182,7 @@ func (j *Journal) write(c *commit) error {
 
 func (j *Journal) finishLocked(c *commit, stored bool) {
 	for _, r := range c.requests {
-		r.Stored = stored
+		r.Synced = stored
 		r.part.Finish(stored)
 	}
 	j.mu.idle, c.buffers = append(j.mu.idle, c.buffers), nil
@@ -201,7 +201,7 @@ func (j *Journal) Release(name string) error {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	delete(j.mu.held, name)
+	delete(j.mu.journaled, name)
 	return nil
 }
 
@@ -210,7 +210,7 @@ func (j *Journal) Release(name string) error {
 func (j *Journal) placeRelease(name string) (c *commit, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for j.mu.held[name] != nil && err == nil {
+	for j.mu.journaled[name] != nil && err == nil {
 		if j.mu.current != nil && !j.mu.failed {
 			c = j.newCommitLocked()
 			c.entries = (&entry{log: name, base: released}).appendHead(c.entries, 0)

@@ -41,15 +41,15 @@ type Journal struct {
 
 	mu struct { // never held while a file is written or synced
 		sync.Mutex
-		sealed  []*file // the files that take no more commits, the oldest first
-		current *file   // takes the commits
-		next    *file   // prepared to follow current
-		spares  []*file // retired files that can be overwritten
-		nextID  wal.ID
-		held    map[string]*heldLog // by the name of the partition's directory
-		last    *commit             // the newest commit in flight
-		failed  bool                // a commit has failed, and those behind it are still in flight
-		idle    []*buffers
+		sealed    []*file // the files that take no more commits, the oldest first
+		current   *file   // takes the commits
+		next      *file   // prepared to follow current
+		spares    []*file // retired files that can be overwritten
+		nextID    wal.ID
+		journaled map[string]*journaledLog // by the name of the partition's directory
+		last      *commit                  // the newest commit in flight
+		failed    bool                     // a commit has failed, and those behind it are still in flight
+		idle      []*buffers
 	}
 }
 
@@ -66,8 +66,8 @@ type file struct {
 	last     *commit // the file's newest commit
 }
 
-// heldLog is a log that has records in the journal.
-type heldLog struct {
+// journaledLog is a log that has records in the journal.
+type journaledLog struct {
 	log         *commitlog.Log
 	name        string
 	end         int64  // the offset after those records
@@ -79,7 +79,7 @@ func New(o Options) *Journal {
 	j := &Journal{o: o}
 	j.prefix, _ = filepath.Split(filepath.Join(o.Dir, "partition"))
 	j.mu.nextID = wal.ID(binary.BigEndian.Uint32(o.Run[:])) << 32
-	j.mu.held = map[string]*heldLog{}
+	j.mu.journaled = map[string]*journaledLog{}
 	return j
 }
 
@@ -89,24 +89,24 @@ func (j *Journal) Bytes() int64 { return j.bytes.Load() }
 // Ready reports whether the journal has a file that takes commits.
 func (j *Journal) Ready() bool { return j.ready.Load() }
 
-// Files describes the files of a journal that are not retired.
-type Files struct {
-	Length      int64 // the disk space of all of them
+// FileStats describes the files of a journal that are not retired.
+type FileStats struct {
+	TotalSize   int64 // the disk space of all of them
 	SealedBytes int64 // the size of the commits in those that take no more
 	HasCurrent  bool  // a file takes commits
 	HasNext     bool  // a file is prepared to follow that one
 }
 
-// Files returns the present state of the files.
-func (j *Journal) Files() Files {
+// FileStats returns the present state of the files.
+func (j *Journal) FileStats() FileStats {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := Files{HasCurrent: j.mu.current != nil, HasNext: j.mu.next != nil}
+	s := FileStats{HasCurrent: j.mu.current != nil, HasNext: j.mu.next != nil}
 	for _, f := range j.mu.sealed {
 		s.SealedBytes += f.size
 	}
 	for _, f := range j.listedLocked() {
-		s.Length += f.length
+		s.TotalSize += f.length
 	}
 	return s
 }
@@ -138,11 +138,11 @@ func (j *Journal) path(id fileID) string { return filepath.Join(j.o.Dir, id.name
 
 // Close retires all files. No other call may run or follow.
 func (j *Journal) Close() error {
-	r := j.Retire(All)
+	r := j.Retire(RetireAll)
 	if r == nil {
 		return nil
 	}
-	for i := range r.Logs() {
+	for i := range r.NumLogs() {
 		if err := r.SyncLog(i, (*commitlog.Log).Sync); err != nil {
 			return err
 		}

@@ -48,9 +48,9 @@ func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFi
 // suffixRetired marks a file that is no longer needed.
 const suffixRetired = ".retired"
 
-// setAside gives a file's name a suffix, durably. That comes before unlist, so a file without a
+// renameWithSuffix gives a file's name a suffix, durably. That comes before unlist, so a file without a
 // suffix is needed even if somebody has removed the list.
-func setAside(fsys vfs.FS, dir string, id fileID, suffix string) error {
+func renameWithSuffix(fsys vfs.FS, dir string, id fileID, suffix string) error {
 	path := filepath.Join(dir, id.name())
 	if err := ignoreMissing(fsys.Rename(path, path+suffix)); err != nil {
 		return err

@@ -18,20 +18,20 @@ import (
 // Pending is the journal that a crash has left in a log directory. Until it is replayed, the
 // segments may lack records that counted as synced.
 type Pending struct {
-	// Damage has the first damage of each file. The commits there are lost, and nothing says which
+	// Corruptions has the first damage of each file. The commits there are lost, and nothing says which
 	// logs they belonged to.
-	Damage []*files.CorruptError
+	Corruptions []*files.CorruptError
 
-	fs         vfs.FS
-	dir        string
-	ids        []fileID // of the files that exist or are listed, the oldest first
-	listed     []fileID
-	retired    []fileID // if one is still listed, its retirement was interrupted
-	hasList    bool
-	partitions map[string]bool  // the exact names of the directories in dir
-	voidBelow  map[string]int64 // for each released log, the number of entries before its last release
+	fs           vfs.FS
+	dir          string
+	ids          []fileID // of the files that exist or are listed, the oldest first
+	listed       []fileID
+	retired      []fileID // if one is still listed, its retirement was interrupted
+	hasList      bool
+	partitions   map[string]bool  // the exact names of the directories in dir
+	invalidBelow map[string]int64 // for each released log, the number of entries before its last release
 
-	unreadable map[fileID]map[int64]bool // see patchyFile
+	unreadable map[fileID]map[int64]bool // see badSectorFile
 }
 
 // Exists reports whether the entries of a log directory include a journal or a part of one.
@@ -46,7 +46,7 @@ func Read(fsys vfs.FS, dir string) (*Pending, error) {
 	if err != nil || !Exists(entries) {
 		return nil, err
 	}
-	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, voidBelow: map[string]int64{}}
+	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, invalidBelow: map[string]int64{}}
 	p.unreadable = map[fileID]map[int64]bool{}
 	for _, e := range entries {
 		p.partitions[e.Name()] = vfs.IsDir(fsys, dir, e)
@@ -62,10 +62,10 @@ func Read(fsys vfs.FS, dir string) (*Pending, error) {
 	p.ids = append(journalFiles(entries, ""), p.listed...)
 	slices.SortFunc(p.ids, fileID.compare)
 	p.ids = slices.Compact(p.ids)
-	p.retired = append(journalFiles(entries, suffixRetired), journalFiles(entries, files.SuffixDamaged)...)
-	p.Damage, err = p.eachEntry(func(n int64, e entry) error {
+	p.retired = append(journalFiles(entries, suffixRetired), journalFiles(entries, files.SuffixCorrupt)...)
+	p.Corruptions, err = p.eachEntry(func(n int64, e entry) error {
 		if e.base == released {
-			p.voidBelow[e.log] = n
+			p.invalidBelow[e.log] = n
 		}
 		return nil
 	})
@@ -84,7 +84,7 @@ func journalFiles(entries []fs.DirEntry, suffix string) (ids []fileID) {
 }
 
 // eachEntry passes all intact entries to visit, with their number.
-func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files.CorruptError, err error) {
+func (p *Pending) eachEntry(visit func(n int64, e entry) error) (corruptions []*files.CorruptError, err error) {
 	var n int64
 	visitCommit := func(commit []byte) error {
 		for ; len(commit) > 0; n++ {
@@ -105,7 +105,7 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 		path, before := filepath.Join(p.dir, id.name()), n
 		f, err := p.fs.OpenFile(path, os.O_RDONLY, 0)
 		if errors.Is(err, fs.ErrNotExist) {
-			damage = append(damage, &files.CorruptError{Path: path, Pos: -1, Reason: "journal file is missing"})
+			corruptions = append(corruptions, &files.CorruptError{Path: path, Pos: -1, Reason: "journal file is missing"})
 			continue
 		} else if err != nil {
 			return nil, err
@@ -119,10 +119,10 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 				dirstate.ShutdownFile + ", so another program may have changed the logs"}
 		}
 		if bad != nil {
-			damage = append(damage, bad)
+			corruptions = append(corruptions, bad)
 		}
 	}
-	return damage, nil
+	return corruptions, nil
 }
 
 // readFile is wal.Read, for which a sector that stays unreadable is damage.
@@ -131,7 +131,7 @@ func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) erro
 	if firstPass {
 		p.unreadable[id] = map[int64]bool{}
 	}
-	bad, err := wal.Read(patchyFile{f, p.unreadable[id], firstPass}, id.format, id.number, visit)
+	bad, err := wal.Read(badSectorFile{f, p.unreadable[id], firstPass}, id.format, id.number, visit)
 	if at := slices.Sorted(maps.Keys(p.unreadable[id])); len(at) > 0 {
 		bad = &files.CorruptError{Path: f.Name(), Pos: at[0], Reason: "a sector cannot be read"}
 	}
@@ -144,10 +144,10 @@ func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) erro
 func (p *Pending) Remove() error {
 	for _, id := range p.ids {
 		suffix, path := suffixRetired, filepath.Join(p.dir, id.name())
-		if slices.ContainsFunc(p.Damage, func(d *files.CorruptError) bool { return d.Path == path }) {
-			suffix = files.SuffixDamaged
+		if slices.ContainsFunc(p.Corruptions, func(d *files.CorruptError) bool { return d.Path == path }) {
+			suffix = files.SuffixCorrupt
 		}
-		if err := setAside(p.fs, p.dir, id, suffix); err != nil {
+		if err := renameWithSuffix(p.fs, p.dir, id, suffix); err != nil {
 			return err
 		}
 	}

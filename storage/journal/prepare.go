@@ -7,15 +7,15 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// NextLength returns the length of the file that Prepare would add. It follows the bytes that wait
+// NextFileSize returns the length of the file that Prepare would add. It follows the bytes that wait
 // for retirement, so that a quiet journal is small and a busy one changes files seldom.
-func (j *Journal) NextLength() int64 {
+func (j *Journal) NextFileSize() int64 {
 	return min(max(int64(1)<<bits.Len64(uint64(j.Bytes())), j.o.MinFileBytes), j.o.MaxFileBytes)
 }
 
 // Prepare adds a file, unless one is prepared already. The file takes commits immediately if no
 // other does, and otherwise when the current one is full.
-func (j *Journal) Prepare() error { return j.prepare(j.NextLength()) }
+func (j *Journal) Prepare() error { return j.prepare(j.NextFileSize()) }
 
 func (j *Journal) prepare(length int64) error {
 	j.listing.Lock()

@@ -31,15 +31,15 @@ func Recover(fsys vfs.FS, dir string, last *dirstate.State) ([]*files.CorruptErr
 		}
 	}
 	if err != nil {
-		return p.Damage, err
+		return p.Corruptions, err
 	}
-	return p.Damage, p.Remove()
+	return p.Corruptions, p.Remove()
 }
 
 // losesRecords reports whether the journal's damage may have cost records. After a mere kill the
 // segments have them all, unless another program has run since.
 func (p *Pending) losesRecords(last *dirstate.State) bool {
-	return len(p.Damage) > 0 && (!last.CacheSurvived() || !p.hasList)
+	return len(p.Corruptions) > 0 && (!last.PageCacheSurvived() || !p.hasList)
 }
 
 // restore makes durable in the segments what is left of the journal's records.
@@ -51,14 +51,14 @@ func (p *Pending) restore(last *dirstate.State) error {
 		disk = nil
 	}
 	switch {
-	case len(p.Damage) == 0:
+	case len(p.Corruptions) == 0:
 	case p.losesRecords(last):
 		// Nothing says which logs the lost commits belonged to, so all are in doubt.
-		var d dirstate.Doubts
+		var d dirstate.SuspectedLosses
 		if err := d.Load(p.fs, p.dir); err != nil {
 			return err
 		}
-		if err := d.Add(p.fs, p.dir, "the journal of "+p.dir+dirstate.WasDamaged); err != nil {
+		if err := d.Add(p.fs, p.dir, "the journal of "+p.dir+dirstate.CorruptJournalSuffix); err != nil {
 			return err
 		}
 	case disk != nil:

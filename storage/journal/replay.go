@@ -36,7 +36,7 @@ func (p *Pending) Replay(disk vfs.Disk) error {
 		}
 	}
 	_, err := p.eachEntry(func(n int64, e entry) error {
-		if e.base == released || n < p.voidBelow[e.log] || !p.partitions[e.log] {
+		if e.base == released || n < p.invalidBelow[e.log] || !p.partitions[e.log] {
 			return nil
 		}
 		return r.add(e)
@@ -77,7 +77,7 @@ type segmentReplay struct {
 	lost     bool  // bytes below size are in neither the segment nor the journal
 }
 
-func (r *replay) salvaging() bool { return len(r.Damage) > 0 }
+func (r *replay) salvaging() bool { return len(r.Corruptions) > 0 }
 
 func (r *replay) add(e entry) (err error) {
 	id := segmentID{e.log, e.base}
@@ -146,7 +146,7 @@ func (r *replay) write(s *segmentReplay) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	if r.salvaging() {
-		if s.skipped, err = contradicts(f, p, pos); s.skipped || err != nil {
+		if s.skipped, err = conflictsWith(f, p, pos); s.skipped || err != nil {
 			return err
 		}
 	}
@@ -159,8 +159,8 @@ func (r *replay) write(s *segmentReplay) (err error) {
 	return err
 }
 
-// contradicts reports whether the file has other bytes than p at pos, apart from zeros.
-func contradicts(f vfs.File, p []byte, pos int64) (bool, error) {
+// conflictsWith reports whether the file has other bytes than p at pos, apart from zeros.
+func conflictsWith(f vfs.File, p []byte, pos int64) (bool, error) {
 	have := make([]byte, len(p))
 	n, err := f.ReadAt(have, pos)
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -10,16 +10,16 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Scope says which files a Retirement ends.
-type Scope int
+// RetireScope says which files a Retirement ends.
+type RetireScope int
 
 const (
-	// Sealed is the files that take no more commits. Those that were filled are kept to be overwritten.
-	Sealed Scope = iota
-	// Used also includes the current file. No file is kept, so that its records leave the disk.
-	Used
-	// All also includes the prepared file, so that the journal ends.
-	All
+	// RetireSealed is the files that take no more commits. Those that were filled are kept to be overwritten.
+	RetireSealed RetireScope = iota
+	// RetireUsed also includes the current file. No file is kept, so that its records leave the disk.
+	RetireUsed
+	// RetireAll also includes the prepared file, so that the journal ends.
+	RetireAll
 )
 
 // Retirement ends the oldest files of a journal, once their logs are synced. The caller syncs the
@@ -27,14 +27,14 @@ const (
 // at a time, but one may be given up at any point.
 type Retirement struct {
 	j      *Journal
-	scope  Scope
+	scope  RetireScope
 	files  []*file
 	unused []*file
-	logs   []heldLog
+	logs   []journaledLog
 }
 
 // Retire seals the files of a scope and returns their Retirement, or nil if there are none.
-func (j *Journal) Retire(scope Scope) *Retirement {
+func (j *Journal) Retire(scope RetireScope) *Retirement {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for range scope {
@@ -44,17 +44,17 @@ func (j *Journal) Retire(scope Scope) *Retirement {
 		return nil
 	}
 	r := &Retirement{j: j, scope: scope, files: slices.Clone(j.mu.sealed)}
-	for _, h := range j.mu.held {
+	for _, h := range j.mu.journaled {
 		if h.first <= r.files[len(r.files)-1].id.number {
 			r.logs = append(r.logs, *h)
 		}
 	}
-	slices.SortFunc(r.logs, func(a, b heldLog) int { return cmp.Compare(a.name, b.name) })
+	slices.SortFunc(r.logs, func(a, b journaledLog) int { return cmp.Compare(a.name, b.name) })
 	return r
 }
 
-// Logs is the number of logs that have records in the files.
-func (r *Retirement) Logs() int { return len(r.logs) }
+// NumLogs is the number of logs that have records in the files.
+func (r *Retirement) NumLogs() int { return len(r.logs) }
 
 // SyncLog syncs log i by calling sync, unless it has been synced meanwhile. It can be called for
 // several logs at a time, and again after an error.
@@ -105,7 +105,7 @@ func (r *Retirement) unlist(f *file) error {
 		return nil
 	}
 	f.close()
-	if err := setAside(j.o.FS, j.o.Dir, f.id, suffixRetired); err != nil {
+	if err := renameWithSuffix(j.o.FS, j.o.Dir, f.id, suffixRetired); err != nil {
 		return err
 	}
 	if err := unlist(j.o.FS, j.o.Dir, f.id); err != nil {
@@ -120,12 +120,12 @@ func (r *Retirement) unlist(f *file) error {
 	defer j.mu.Unlock()
 	j.mu.sealed = slices.Delete(j.mu.sealed, 0, 1)
 	j.bytes.Add(-f.size)
-	for name, h := range j.mu.held {
+	for name, h := range j.mu.journaled {
 		if h.first = max(h.first, f.id.number+1); h.first > h.last {
-			delete(j.mu.held, name)
+			delete(j.mu.journaled, name)
 		}
 	}
-	if r.scope == Sealed && f.filled && len(listed) > 1 {
+	if r.scope == RetireSealed && f.filled && len(listed) > 1 {
 		j.mu.spares = append(j.mu.spares, f)
 		return nil
 	}

@@ -9,12 +9,12 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// patchyFile reads zeros in place of the sectors of a journal's file that stay unreadable. Reads
+// badSectorFile reads zeros in place of the sectors of a journal's file that stay unreadable. Reads
 // must begin at a sector.
 //
 // The journal is read twice, and both passes must see the same entries. So only the first pass
 // adds to the unreadable sectors, and the second one does not try them again.
-type patchyFile struct {
+type badSectorFile struct {
 	vfs.File
 	unreadable map[int64]bool // by position
 	firstPass  bool
@@ -25,7 +25,7 @@ func isUnreadable(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
 }
 
-func (f patchyFile) ReadAt(p []byte, off int64) (n int, err error) {
+func (f badSectorFile) ReadAt(p []byte, off int64) (n int, err error) {
 	if len(f.unreadable) == 0 {
 		if n, err := f.File.ReadAt(p, off); !isUnreadable(err) {
 			return n, err
@@ -44,7 +44,7 @@ func (f patchyFile) ReadAt(p []byte, off int64) (n int, err error) {
 	return min(n, len(p)), err
 }
 
-func (f patchyFile) readSector(s []byte, pos int64) error {
+func (f badSectorFile) readSector(s []byte, pos int64) error {
 	if !f.unreadable[pos] {
 		if _, err := f.File.ReadAt(s, pos); !isUnreadable(err) || !f.firstPass {
 			return err

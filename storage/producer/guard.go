@@ -9,16 +9,16 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
-	// Ended identifies the coordinator's commit or abort decision (batch.Marker.Decision) in the
+	// LastDecision identifies the coordinator's commit or abort decision (batch.Marker.Decision) in the
 	// producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such marker,
-	// and EndedUnknown if the id is not known. If a transaction is open, it began after that decision.
+	// and DecisionUnknown if the id is not known. If a transaction is open, it began after that decision.
 	// The value is derived from the log, and snapshots store it.
-	Ended uint64
+	LastDecision uint64
 }
 
-// EndedUnknown is the value of TxnGuard.Ended if the last marker has no decision id, or if the log
+// DecisionUnknown is the value of TxnGuard.LastDecision if the last marker has no decision id, or if the log
 // may have lost that marker.
-const EndedUnknown = math.MaxUint64
+const DecisionUnknown = math.MaxUint64
 
 // Guard returns the current transaction state of a producer.
 func (ps *State) Guard(producerID int64) TxnGuard {
@@ -26,7 +26,7 @@ func (ps *State) Guard(producerID int64) TxnGuard {
 	if p == nil {
 		return TxnGuard{Epoch: -1, First: -1, Marker: -1}
 	}
-	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker, Ended: p.ended}
+	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker, LastDecision: p.lastDecision}
 }
 
 // CheckNotEnded returns a *TxnChangedError if a transaction of the producer has ended since g was taken.

@@ -58,8 +58,8 @@ func (ps *State) CheckMarker(m Marker) error {
 	return nil
 }
 
-// Aborts returns the transaction index entry for m, if m aborts an open transaction. Call it before ApplyMarker.
-func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
+// AbortedTxnEntry returns the transaction index entry for m, if m aborts an open transaction. Call it before ApplyMarker.
+func (ps *State) AbortedTxnEntry(m Marker) (files.TxnEntry, bool) {
 	p := ps.byID[m.ProducerID]
 	if m.Commit || p == nil || p.txnFirst < 0 {
 		return files.TxnEntry{}, false
@@ -75,14 +75,14 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	ps.noteOffsets(m.Offset, m.Offset)
 	ps.noteLeaderEpoch(m.LeaderEpoch)
-	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {
-		ps.forgetProducers()
+	if p := ps.byID[m.ProducerID]; m.ProducerID == ResetProducerID && (p == nil || p.txnFirst < 0) {
+		ps.dropProducers()
 		return -1
 	}
 	p := ps.getOrCreate(m.ProducerID, m.Epoch, nowMs)
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
-	p.timestamp, p.touched, p.marker, p.offset = m.Timestamp, nowMs, m.Offset, m.Offset
-	p.ended = cmp.Or(m.Decision, EndedUnknown)
+	p.timestamp, p.lastWrite, p.marker, p.offset = m.Timestamp, nowMs, m.Offset, m.Offset
+	p.lastDecision = cmp.Or(m.Decision, DecisionUnknown)
 	first, p.txnFirst = p.txnFirst, -1
 	if first < 0 {
 		return -1

@@ -12,13 +12,13 @@ import (
 // of a copy, after which another producer can have the same id. So they become former producers,
 // who count as unknown except that their retries are recognized.
 
-// RecoveryGap is a distance between leader epochs that is more than the end of a copy adds. Every
+// RecoveryEpochGap is a distance between leader epochs that is more than the end of a copy adds. Every
 // recovery makes it, also for a log that has later epochs than the recovered metadata.
-const RecoveryGap = 250_000
+const RecoveryEpochGap = 250_000
 
-// retireProducers makes former producers of those without an open transaction, and reports whether
+// markProducersFormer makes former producers of those without an open transaction, and reports whether
 // that has changed any.
-func (ps *State) retireProducers() (changed bool) {
+func (ps *State) markProducersFormer() (changed bool) {
 	for _, p := range ps.byID {
 		if p.txnFirst < 0 && !p.former {
 			p.former, changed = true, true
@@ -27,9 +27,9 @@ func (ps *State) retireProducers() (changed bool) {
 	return changed
 }
 
-// ForgetFormer forgets the former producers, and reports whether there were any. It is for a leader
+// DropFormer forgets the former producers, and reports whether there were any. It is for a leader
 // that knows that the jump has ended a copy.
-func (ps *State) ForgetFormer() bool {
+func (ps *State) DropFormer() bool {
 	before := len(ps.byID)
 	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.former })
 	return len(ps.byID) < before
@@ -51,21 +51,21 @@ func (ps *State) resume(b batch.Batch) {
 	}
 }
 
-// retried returns the remembered batch of which b is a retry.
+// findDuplicate returns the remembered batch of which b is a retry.
 //
 // Sequences alone do not show that where the producer's id and epoch may have been given out twice:
 // after a recovery, and for the first batch of an epoch whose transaction has ended. The timestamp
 // must then match too. If the broker sets the timestamps, only the first batch is in doubt, since
 // another producer would have begun with it.
-func (p *entry) retried(b batch.Batch) (Batch, bool) {
+func (p *entry) findDuplicate(b batch.Batch) (BatchMetadata, bool) {
 	first := b.BaseSequence()
 	for _, s := range p.batches() {
 		if b.ProducerEpoch() != p.epoch || s.FirstSeq != first || s.LastSeq != b.LastSequence() {
 			continue
 		}
 		ended := b.Transactional() && (p.txnFirst < 0 || s.LastOffset < p.txnFirst)
-		inDoubt := first == 0 && (ended || p.former) || p.former && !b.LogAppendTime()
-		return s, !inDoubt || s.Timestamp == b.MaxTimestamp()
+		ambiguous := first == 0 && (ended || p.former) || p.former && !b.LogAppendTime()
+		return s, !ambiguous || s.Timestamp == b.MaxTimestamp()
 	}
-	return Batch{}, false
+	return BatchMetadata{}, false
 }

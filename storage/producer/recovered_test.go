@@ -25,16 +25,16 @@ func TestRetriesAcrossARecovery(t *testing.T) {
 	}
 	ps.Apply(stamped(fixture.Idempotent(1, 0, 1), 100, 0), 0)
 	ps.Apply(stamped(fixture.Idempotent(1, 1, 1), 101, 0), 0)
-	ps.Apply(stamped(fixture.Spec{}, 102, RecoveryGap), 0)
+	ps.Apply(stamped(fixture.Spec{}, 102, RecoveryEpochGap), 0)
 	want("a retry", 1, 0, 100, true)
 	want("other records", 1, 1, 200, false)
 	want("after lost batches", 1, 9, 200, false)
 	want("another producer with the id", 0, 0, 100, false)
 
-	ps.Apply(stamped(fixture.Idempotent(1, 2, 1), 103, RecoveryGap), 0)
+	ps.Apply(stamped(fixture.Idempotent(1, 2, 1), 103, RecoveryEpochGap), 0)
 	want("a retry after the next batch", 1, 1, 101, true)
 
-	ps.Apply(stamped(fixture.Idempotent(1, 0, 1), 300, 2*RecoveryGap), 0)
+	ps.Apply(stamped(fixture.Idempotent(1, 0, 1), 300, 2*RecoveryEpochGap), 0)
 	want("the second batch of another producer", 1, 1, 301, false)
 }
 

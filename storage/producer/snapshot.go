@@ -20,12 +20,12 @@ import (
 // that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
 // that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
 //
-// If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value
+// If any producer's TxnGuard.LastDecision may be needed, a second block follows: "ENDED", then that value
 // for each producer, as a uint64.
 //
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 //
-// A log's own snapshots go on with "WROTE", then Txns.ForgottenBelow, and the time and the offset of
+// A log's own snapshots go on with "WROTE", then Txns.DroppedBelow, and the time and the offset of
 // each producer's last write, all as int64.
 //
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
@@ -46,9 +46,9 @@ const (
 // differ.
 func EncodeSnapshot(ps *State) []byte { return encodeSnapshot(ps, false) }
 
-// EncodeDatedSnapshot is the content of a .snapshot file with the producers' ages, which then count
+// EncodeSnapshotWithTimes is the content of a .snapshot file with the producers' ages, which then count
 // as saved.
-func EncodeDatedSnapshot(ps *State) []byte { return encodeSnapshot(ps, true) }
+func EncodeSnapshotWithTimes(ps *State) []byte { return encodeSnapshot(ps, true) }
 
 func encodeSnapshot(ps *State, dated bool) []byte {
 	all := ps.sorted()
@@ -73,19 +73,19 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 			p = appendBatchEntry(p, s, s.Timestamp)
 		}
 	}
-	if slices.ContainsFunc(all, (*entry).needsEndedBlock) {
+	if slices.ContainsFunc(all, (*entry).needsDecisionBlock) {
 		p = append(p, endedMagic...)
 		for _, e := range all {
-			p = be.AppendUint64(p, e.ended)
+			p = be.AppendUint64(p, e.lastDecision)
 		}
 	}
 	if ps.leaderEpoch >= 0 {
 		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
 	}
 	if dated {
-		p = be.AppendUint64(append(p, wroteMagic...), uint64(ps.Txns.ForgottenBelow()))
+		p = be.AppendUint64(append(p, wroteMagic...), uint64(ps.Txns.DroppedBelow()))
 		for _, e := range all {
-			p, e.saved = be.AppendUint64(be.AppendUint64(p, uint64(e.touched)), uint64(e.offset)), true
+			p, e.saved = be.AppendUint64(be.AppendUint64(p, uint64(e.lastWrite)), uint64(e.offset)), true
 		}
 	}
 	if former := slices.DeleteFunc(all, func(e *entry) bool { return !e.former }); len(former) > 0 {
@@ -98,14 +98,14 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 	return p
 }
 
-// needsEndedBlock reports whether a snapshot must store the id of the producer's last commit or
+// needsDecisionBlock reports whether a snapshot must store the id of the producer's last commit or
 // abort decision (p.ended). It must if the producer uses transactions and the id is known. A
-// snapshot without that block implies EndedUnknown.
-func (p *entry) needsEndedBlock() bool {
-	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
+// snapshot without that block implies DecisionUnknown.
+func (p *entry) needsDecisionBlock() bool {
+	return p.lastDecision != DecisionUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
 
-func appendBatchEntry(p []byte, s Batch, timestamp int64) []byte {
+func appendBatchEntry(p []byte, s BatchMetadata, timestamp int64) []byte {
 	p = binary.BigEndian.AppendUint32(p, uint32(s.LastSeq))
 	p = binary.BigEndian.AppendUint64(p, uint64(s.LastOffset))
 	p = binary.BigEndian.AppendUint32(p, uint32(s.OffsetDelta))
@@ -138,7 +138,7 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	ps.restoreOpenTxns()
 	if p, earlier = decodeEarlierBatches(p[n*snapshotEntrySize:], order); earlier {
 		ps.leaderEpoch, p = decodeLeaderEpoch(decodeTxnDecisions(p, order))
-		ps.decodeFormer(ps.decodeAges(p, order))
+		ps.decodeFormer(ps.decodeWriteTimes(p, order))
 	}
 	return ps, earlier, true
 }
@@ -149,7 +149,7 @@ func decodeTxnDecisions(p []byte, order []*entry) (rest []byte) {
 		return p
 	}
 	for i, e := range order {
-		e.ended = binary.BigEndian.Uint64(block[8*i:])
+		e.lastDecision = binary.BigEndian.Uint64(block[8*i:])
 	}
 	return block[8*len(order):]
 }
@@ -161,7 +161,7 @@ func decodeLeaderEpoch(p []byte) (epoch int32, rest []byte) {
 	return -1, p
 }
 
-func (ps *State) decodeAges(p []byte, order []*entry) (rest []byte) {
+func (ps *State) decodeWriteTimes(p []byte, order []*entry) (rest []byte) {
 	rest, ok := bytes.CutPrefix(p, []byte(wroteMagic))
 	if !ok || len(rest) < 8+16*len(order) {
 		return p
@@ -170,9 +170,9 @@ func (ps *State) decodeAges(p []byte, order []*entry) (rest []byte) {
 		n, rest = int64(binary.BigEndian.Uint64(rest)), rest[8:]
 		return n
 	}
-	ps.Txns.forgottenBelow.Store(next())
+	ps.Txns.droppedBelow.Store(next())
 	for _, e := range order {
-		e.touched, e.offset, e.saved = next(), next(), true
+		e.lastWrite, e.offset, e.saved = next(), next(), true
 	}
 	ps.dated = true
 	return rest
@@ -199,9 +199,9 @@ func decodeProducer(p []byte) *entry {
 	return e
 }
 
-func decodeBatchEntry(p []byte) Batch {
+func decodeBatchEntry(p []byte) BatchMetadata {
 	be := binary.BigEndian
-	s := Batch{
+	s := BatchMetadata{
 		LastSeq: int32(be.Uint32(p)), LastOffset: int64(be.Uint64(p[4:])),
 		OffsetDelta: int32(be.Uint32(p[12:])), Timestamp: int64(be.Uint64(p[16:])),
 	}

@@ -19,8 +19,8 @@ func TestSnapshotOfKafka(t *testing.T) {
 	}
 	want := newEntry(2, 0)
 	want.timestamp, want.offset = 0x18bcfe58b28, 999
-	want.remember(Batch{FirstSeq: 900, LastSeq: 999, LastOffset: 999, OffsetDelta: 99, Timestamp: want.timestamp})
-	if diff := cmp.Diff(want, ps.byID[2], cmp.AllowUnexported(entry{}, Batch{})); diff != "" {
+	want.remember(BatchMetadata{FirstSeq: 900, LastSeq: 999, LastOffset: 999, OffsetDelta: 99, Timestamp: want.timestamp})
+	if diff := cmp.Diff(want, ps.byID[2], cmp.AllowUnexported(entry{}, BatchMetadata{})); diff != "" {
 		t.Fatal(diff)
 	}
 	p := EncodeSnapshot(ps)
@@ -43,16 +43,16 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 		ps.Apply(b, 0)
 	}
 	ps.ApplyMarker(Marker{ProducerID: 7, Epoch: 1, CoordinatorEpoch: 4, Offset: at, Timestamp: 5}, 0)
-	got, earlier, ok := DecodeSnapshot(EncodeDatedSnapshot(ps), 10)
+	got, earlier, ok := DecodeSnapshot(EncodeSnapshotWithTimes(ps), 10)
 	if !ok || !earlier {
 		t.Fatalf("ok %v, earlier %v", ok, earlier)
 	}
 	ps.byID[7].marker = -1 // not in the file
-	if diff := cmp.Diff(ps.byID, got.byID, cmp.AllowUnexported(entry{}, Batch{})); diff != "" {
+	if diff := cmp.Diff(ps.byID, got.byID, cmp.AllowUnexported(entry{}, BatchMetadata{})); diff != "" {
 		t.Fatal(diff)
 	}
-	if got.Txns.FirstUndecided() != 0 {
-		t.Fatalf("open transaction lost: %d", got.Txns.FirstUndecided())
+	if got.Txns.FirstUnstableOffset() != 0 {
+		t.Fatalf("open transaction lost: %d", got.Txns.FirstUnstableOffset())
 	}
 	p := EncodeSnapshot(ps)
 	for i := range p {
@@ -71,7 +71,7 @@ func FuzzSnapshot(f *testing.F) {
 	ps := NewState(10)
 	ps.Apply(fixture.Transactional(fixture.Idempotent(3, 4, 2)).Build(), 0)
 	f.Add(EncodeSnapshot(ps))
-	f.Add(EncodeDatedSnapshot(ps))
+	f.Add(EncodeSnapshotWithTimes(ps))
 	f.Fuzz(func(t *testing.T, p []byte) {
 		ps, _, ok := DecodeSnapshot(p, 10)
 		if !ok {

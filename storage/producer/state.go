@@ -12,8 +12,8 @@ import (
 // (KIP-98, ProducerStateEntry.NUM_BATCHES_TO_RETAIN).
 const dedupeWindow = 5
 
-// Batch is the metadata of an appended batch, enough to recognize a retry and respond to it.
-type Batch struct {
+// BatchMetadata is the metadata of an appended batch, enough to recognize a retry and respond to it.
+type BatchMetadata struct {
 	FirstSeq, LastSeq int32
 	LastOffset        int64
 	OffsetDelta       int32 // last offset minus first
@@ -21,39 +21,39 @@ type Batch struct {
 }
 
 // FirstOffset returns the batch's base offset.
-func (s Batch) FirstOffset() int64 { return s.LastOffset - int64(s.OffsetDelta) }
+func (s BatchMetadata) FirstOffset() int64 { return s.LastOffset - int64(s.OffsetDelta) }
 
 // entry is the state of one producer id.
 type entry struct {
 	id               int64
 	epoch            int16
 	n                int8 // number of batches in the field window
-	former           bool // it has not written since a recovery; see RecoveryGap
+	former           bool // it has not written since a recovery; see RecoveryEpochGap
 	saved            bool // a snapshot has the time of its last write
-	window           [dedupeWindow]Batch
+	window           [dedupeWindow]BatchMetadata
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
 	txnFirst         int64  // first offset of the open transaction, -1 for none
 	marker           int64  // offset of the last transaction marker since the log was opened, -1 for none; see TxnGuard
-	ended            uint64 // see TxnGuard.Ended
+	lastDecision     uint64 // see TxnGuard.LastDecision
 	timestamp        int64  // of the last batch or marker, ms, as the snapshot stores it
 	offset           int64  // of the last batch or marker; 0 if that is unknown
-	touched          int64  // wall clock of the last write, ms; expiry does not trust the client's timestamps
+	lastWrite        int64  // wall clock of the last write, ms; expiry does not trust the client's timestamps
 }
 
 func newEntry(id int64, epoch int16) *entry {
-	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, ended: EndedUnknown, timestamp: -1}
+	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, lastDecision: DecisionUnknown, timestamp: -1}
 }
 
-func (p *entry) batches() []Batch { return p.window[:p.n] }
+func (p *entry) batches() []BatchMetadata { return p.window[:p.n] }
 
-func (p *entry) last() (Batch, bool) {
+func (p *entry) last() (BatchMetadata, bool) {
 	if p.n == 0 {
-		return Batch{FirstSeq: -1, LastSeq: -1, LastOffset: -1}, false
+		return BatchMetadata{FirstSeq: -1, LastSeq: -1, LastOffset: -1}, false
 	}
 	return p.window[p.n-1], true
 }
 
-func (p *entry) remember(s Batch) {
+func (p *entry) remember(s BatchMetadata) {
 	if p.n == dedupeWindow {
 		copy(p.window[:], p.window[1:])
 		p.n--
@@ -73,7 +73,7 @@ type State struct {
 	// compaction has removed batches before it.
 	next    int64
 	skipped bool
-	// leaderEpoch is that of the last batch that was applied, or -1 if it is unknown; see CopyGap.
+	// leaderEpoch is that of the last batch that was applied, or -1 if it is unknown; see IngestEpochGap.
 	leaderEpoch int32
 	dated       bool // it was read from a snapshot with ages
 }
@@ -95,42 +95,42 @@ func (ps *State) put(p *entry) {
 //
 // Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because its state may have
 // expired (KIP-360).
-func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
+func (ps *State) Check(b batch.Batch) (dup BatchMetadata, isDup bool, err error) {
 	if b.ProducerID() < 0 {
-		return Batch{}, false, nil
+		return BatchMetadata{}, false, nil
 	}
 	p := ps.byID[b.ProducerID()]
 	if p == nil {
-		return Batch{}, false, nil
+		return BatchMetadata{}, false, nil
 	}
-	if s, ok := p.retried(b); ok {
+	if s, ok := p.findDuplicate(b); ok {
 		return s, true, nil
 	}
 	if p.former {
-		return Batch{}, false, nil
+		return BatchMetadata{}, false, nil
 	}
 	epoch, first := b.ProducerEpoch(), b.BaseSequence()
 	if epoch < p.epoch {
-		return Batch{}, false, &EpochError{p.id, epoch, p.epoch}
+		return BatchMetadata{}, false, &EpochError{p.id, epoch, p.epoch}
 	}
 	if p.txnFirst >= 0 && !b.Transactional() {
-		return Batch{}, false, &TxnStateError{p.id, "non-transactional batch received while a transaction is open in " +
+		return BatchMetadata{}, false, &TxnStateError{p.id, "non-transactional batch received while a transaction is open in " +
 			"this partition"}
 	}
 	if p.txnFirst >= 0 && epoch > p.epoch {
-		return Batch{}, false, &OpenTxnError{ProducerID: p.id, Epoch: epoch, OpenEpoch: p.epoch, First: p.txnFirst}
+		return BatchMetadata{}, false, &OpenTxnError{ProducerID: p.id, Epoch: epoch, OpenEpoch: p.epoch, First: p.txnFirst}
 	}
 	if first < 0 { // written by a coordinator, whose batches have an epoch but no sequence
-		return Batch{}, false, nil
+		return BatchMetadata{}, false, nil
 	}
 	last := int32(-1)
 	if s, ok := p.last(); ok && epoch == p.epoch {
 		last = s.LastSeq
 	}
 	if first != nextSequence(last) {
-		return Batch{}, false, &OutOfOrderSequenceError{p.id, epoch, first, last}
+		return BatchMetadata{}, false, &OutOfOrderSequenceError{p.id, epoch, first, last}
 	}
-	return Batch{}, false, nil
+	return BatchMetadata{}, false, nil
 }
 
 // nextSequence returns the sequence number after s. The sequence after 2147483647 is 0.
@@ -152,22 +152,22 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	ps.resume(b)
 	p := ps.getOrCreate(id, b.ProducerEpoch(), nowMs)
 	if !b.Transactional() { // snapshots drop this field for producers without transactions, so do the same here
-		p.ended = EndedUnknown
+		p.lastDecision = DecisionUnknown
 	}
 	if b.BaseSequence() >= 0 {
 		// A gap in the sequences means that batches were deleted, and perhaps markers too. That matters
 		// only if no marker of this producer has been applied. Retention deletes the oldest batches and
 		// compaction keeps the last marker, so a marker that was applied is the right one.
 		last, _ := p.last()
-		if ps.skipped && p.ended == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
-			p.ended = EndedUnknown
+		if ps.skipped && p.lastDecision == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
+			p.lastDecision = DecisionUnknown
 		}
-		p.remember(Batch{
+		p.remember(BatchMetadata{
 			FirstSeq: b.BaseSequence(), LastSeq: b.LastSequence(),
 			LastOffset: b.LastOffset(), OffsetDelta: b.LastOffsetDelta(), Timestamp: b.MaxTimestamp(),
 		})
 	}
-	p.timestamp, p.touched, p.offset = b.MaxTimestamp(), nowMs, b.LastOffset()
+	p.timestamp, p.lastWrite, p.offset = b.MaxTimestamp(), nowMs, b.LastOffset()
 	if b.Transactional() && p.txnFirst < 0 {
 		p.txnFirst = b.BaseOffset()
 		ps.Txns.begin(openTxn{p.txnFirst, id})
@@ -186,12 +186,12 @@ func (ps *State) getOrCreate(id int64, epoch int16, nowMs int64) *entry {
 	if p == nil {
 		ps.evict()
 		p = newEntry(id, epoch)
-		p.touched, p.ended = nowMs, 0
+		p.lastWrite, p.lastDecision = nowMs, 0
 		ps.put(p)
 	}
 	p.saved = false
 	if epoch > p.epoch {
-		p.epoch, p.n, p.ended = epoch, 0, 0
+		p.epoch, p.n, p.lastDecision = epoch, 0, 0
 	}
 	return p
 }
@@ -208,7 +208,7 @@ func (ps *State) evict() {
 		}
 	}
 	slices.SortFunc(idle, func(a, b *entry) int {
-		return cmp.Or(cmp.Compare(a.touched, b.touched), cmp.Compare(a.id, b.id))
+		return cmp.Or(cmp.Compare(a.lastWrite, b.lastWrite), cmp.Compare(a.id, b.id))
 	})
 	for _, p := range idle[:min(len(idle), 1+ps.max/10)] {
 		delete(ps.byID, p.id)
@@ -258,8 +258,8 @@ func (ps *State) Infos() []Info {
 	return infos
 }
 
-// Recent returns the remembered batches of a producer, oldest first. The slice is valid until the state changes.
-func (ps *State) Recent(producerID int64) []Batch {
+// RecentBatches returns the remembered batches of a producer, oldest first. The slice is valid until the state changes.
+func (ps *State) RecentBatches(producerID int64) []BatchMetadata {
 	if p := ps.byID[producerID]; p != nil {
 		return p.batches()
 	}

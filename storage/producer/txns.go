@@ -17,9 +17,9 @@ type doneTxn struct{ first, marker int64 }
 // Txns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
 // move during an append.
 type Txns struct {
-	forgottenBelow atomic.Int64 // see ForgottenBelow; it is here because it is read without the lock too
+	droppedBelow atomic.Int64 // see DroppedBelow; it is here because it is read without the lock too
 
-	first atomic.Int64 // see FirstUndecided
+	first atomic.Int64 // see FirstUnstableOffset
 	mu    struct {
 		sync.Mutex
 		open []openTxn // ordered by first offset
@@ -27,7 +27,7 @@ type Txns struct {
 	}
 }
 
-// NewTxns returns an empty list. first is what FirstUndecided reports until the list changes: -1, or the value
+// NewTxns returns an empty list. first is what FirstUnstableOffset reports until the list changes: -1, or the value
 // from the last clean shutdown.
 func NewTxns(first int64) *Txns {
 	t := &Txns{}
@@ -35,9 +35,9 @@ func NewTxns(first int64) *Txns {
 	return t
 }
 
-// FirstUndecided returns the first offset of the oldest transaction that is open or whose marker is not replicated, or -1.
+// FirstUnstableOffset returns the first offset of the oldest transaction that is open or whose marker is not replicated, or -1.
 // Kafka: ProducerStateManager.firstUnstableOffset.
-func (t *Txns) FirstUndecided() int64 { return t.first.Load() }
+func (t *Txns) FirstUnstableOffset() int64 { return t.first.Load() }
 
 func (t *Txns) begin(o openTxn) {
 	t.mu.Lock()
@@ -55,8 +55,8 @@ func (t *Txns) end(producerID int64, d doneTxn) {
 	t.updateFirstLocked()
 }
 
-// Replicated drops transactions whose marker lies below the high watermark.
-func (t *Txns) Replicated(highWatermark int64) {
+// AdvanceHighWatermark drops transactions whose marker lies below the high watermark.
+func (t *Txns) AdvanceHighWatermark(highWatermark int64) {
 	if t.first.Load() < 0 {
 		return
 	}

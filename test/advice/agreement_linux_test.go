@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func startOnSmallDisks(t *testing.T, n int, settings ...string) site {
-	s := site{proc.NewClusterOf(t, n, func(int) proc.Options {
+func startOnSmallDisks(t *testing.T, n int, settings ...string) testCluster {
+	s := testCluster{proc.NewClusterOf(t, n, func(int) proc.Options {
 		return proc.Options{Settings: append([]string{smallDisk(t)}, settings...)}
 	}), t}
 	s.Start()
@@ -21,24 +21,24 @@ func startOnSmallDisks(t *testing.T, n int, settings ...string) site {
 	return s
 }
 
-// pour writes records that are three days old to the first partition of t.
-func (s site) pour(megabytes int) {
+// produceOldRecords writes records that are three days old to the first partition of t.
+func (s testCluster) produceOldRecords(megabytes int) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
 	cl := s.client()
 	for range 20 * megabytes {
-		r := noise("t", 0)
+		r := randomRecord("t", 0)
 		r.Timestamp = time.Now().AddDate(0, 0, -3)
 		s.must(cl.ProduceSync(ctx, r).FirstErr())
 	}
 }
 
-// overfill leaves the small disks of three brokers below their reserve.
-func (s site) overfill() {
+// fillBeyondReserve leaves the small disks of three brokers below their reserve.
+func (s testCluster) fillBeyondReserve() {
 	s.t.Helper()
 	s.kctl("topic create t --assignments 0:1,2,3")
-	s.pour(12)
+	s.produceOldRecords(12)
 	s.kctl("config set broker default karst.disk.reserve=24000000")
 	s.AwaitFinding("dir-full")
 }
@@ -46,7 +46,7 @@ func (s site) overfill() {
 func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startOnSmallDisks(t, 3)
-	s.overfill()
+	s.fillBeyondReserve()
 	plan := s.MustShell("kctl config set broker 3 log.retention.ms=3600000 --dry-run")
 	if strings.Contains(plan, "will lose") || !strings.Contains(plan, "the new default deletes no records") {
 		t.Errorf("the plan for one broker is: %s", plan)
@@ -55,11 +55,11 @@ func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
 		s.restart(id, "log.retention.hours=24")
 		s.EndGracePeriod()
 		b := s.Broker(id)
-		b.Await("become ready", func() bool { status, _ := b.Ready(); return status == http.StatusOK })
+		b.Await("become ready", func() bool { status, _ := b.Readyz(); return status == http.StatusOK })
 		if id < 3 {
 			testkit.AwaitCostly(t, func() error {
-				out, said, _ := s.Kctl("cluster", "health")
-				return testkit.Unless(strings.Contains(out+said, "log.retention.ms=86400000"), "%s%s", out, said)
+				out, printed, _ := s.Kctl("cluster", "health")
+				return testkit.ErrorUnless(strings.Contains(out+printed, "log.retention.ms=86400000"), "%s%s", out, printed)
 			})
 		}
 	}
@@ -75,15 +75,15 @@ func TestAddedBrokerWithoutTheRetentionIsOverruled(t *testing.T) {
 	added.Start()
 	s.AwaitFinding("settings-differ")
 	added.Stop()
-	s.overfill()
-	const cure = "kctl config set broker default log.retention.bytes=4194304"
+	s.fillBeyondReserve()
+	const fixCommand = "kctl config set broker default log.retention.bytes=4194304"
 	for _, id := range []string{"settings-differ", "dir-full"} {
-		if f := s.AwaitFinding(id); f.Commands()[0] != cure || !strings.Contains(f.Fix, "deletes the oldest records") {
+		if f := s.AwaitFinding(id); f.Commands()[0] != fixCommand || !strings.Contains(f.Fix, "deletes the oldest records") {
 			t.Errorf("the fix of %s is: %s", id, f.Fix)
 		}
 	}
-	s.demandText(s.MustShell("kctl topic alter t -c retention.bytes=4194304 --dry-run"), "t will lose the records")
-	s.demandText(s.MustShell(cure), "t will lose the records")
+	s.requireText(s.MustShell("kctl topic alter t -c retention.bytes=4194304 --dry-run"), "t will lose the records")
+	s.requireText(s.MustShell(fixCommand), "t will lose the records")
 	added.Start()
 	s.AwaitNoFinding("dir-full")
 }
@@ -97,5 +97,5 @@ func TestLeaderWithoutAControllerFreesItsDisk(t *testing.T) {
 	s.kctl(fmt.Sprint("topic create t -c retention.bytes=4194304 --assignments 0:", 3-voter))
 	s.Broker(voter).Stop()
 	s.AwaitFinding("no-controller")
-	s.pour(100)
+	s.produceOldRecords(100)
 }

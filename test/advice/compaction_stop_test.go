@@ -13,7 +13,7 @@ import (
 // unclean election then loses k=2, so only broker 2 still has a value for the key.
 func TestAnInterruptedCompactionCostsNoKey(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, "log.cleaner.io.max.bytes.per.second=2000000", "log.cleaner.backoff.ms=100")
+	s := startCluster(t, 3, "log.cleaner.io.max.bytes.per.second=2000000", "log.cleaner.backoff.ms=100")
 	s.kctl("topic create t --assignments 0:1,2 -c segment.bytes=1048576 -c min.insync.replicas=1 -c flush.messages=1")
 	write := func(first string, others int) {
 		s.MustShell(fmt.Sprintf(`(echo %s; seq -f '%d-%%g:%s' %[2]d) | kctl produce t --parse '%%k:%%v\n'`,

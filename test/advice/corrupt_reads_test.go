@@ -17,8 +17,8 @@ import (
 )
 
 // startWithCorruptLeader writes three records, and then changes the second on the leader's disk.
-func startWithCorruptLeader(t *testing.T, brokers int, replicas string) site {
-	s := startSite(t, brokers)
+func startWithCorruptLeader(t *testing.T, brokers int, replicas string) testCluster {
+	s := startCluster(t, brokers)
 	s.kctl("topic create t --assignments 0:" + replicas)
 	s.write("t", "a amount=100100 c")
 	b := s.Broker(1)
@@ -30,14 +30,14 @@ func startWithCorruptLeader(t *testing.T, brokers int, replicas string) site {
 	b.Start()
 	s.AwaitHealth()
 	testkit.AwaitCostly(t, func() error {
-		_, said, status := s.Kctl("partition", "elect", "t", "--yes")
-		return testkit.Unless(status == 0, "broker 1 does not lead: %s", said)
+		_, printed, status := s.Kctl("partition", "elect", "t", "--yes")
+		return testkit.ErrorUnless(status == 0, "broker 1 does not lead: %s", printed)
 	})
 	return s
 }
 
 // consumeUnchecked reads like a client that verifies no checksums, until an error or the last record.
-func (s site) consumeUnchecked(options ...kgo.Opt) (values string, err error) {
+func (s testCluster) consumeUnchecked(options ...kgo.Opt) (values string, err error) {
 	cl := s.client(append(options, kgo.ConsumeTopics("t"), kgo.DisableFetchCRCValidation())...)
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
@@ -69,7 +69,7 @@ func TestNoInterfaceReturnsACorruptRecordOfTheOnlyReplica(t *testing.T) {
 			t.Errorf("the %s client gets %q and %v", name, values, err)
 		}
 	}
-	s.demandText(s.AwaitFinding("log-damaged").Evidence, "offsets 1 to 1")
+	s.requireText(s.AwaitFinding("log-damaged").Evidence, "offsets 1 to 1")
 
 	s.kctl("config set group workers share.auto.offset.reset=earliest")
 	jobs := s.MustShell("timeout 5 kctl share-group work workers --topic t -- cat 2>&1 || true")

@@ -16,14 +16,14 @@ const (
 	createLetters = "topic create dlq.jobs -p 1 -c errors.deadletterqueue.group.enable=true"
 )
 
-// said returns all that a command line prints, and its status.
-func (s site) said(line string) string {
+// outputAndStatus returns all that a command line prints, and its status.
+func (s testCluster) outputAndStatus(line string) string {
 	s.t.Helper()
 	return s.MustShell("(" + line + "\n) 2>&1; echo status $?")
 }
 
-func startQueue(t *testing.T) site {
-	s := startSite(t, 1, quickShares...)
+func startQueue(t *testing.T) testCluster {
+	s := startCluster(t, 1, quickShares...)
 	s.kctl("topic create jobs -p 1")
 	s.kctl("config set group workers share.auto.offset.reset=earliest share.delivery.count.limit=2")
 	return s
@@ -42,21 +42,21 @@ func TestJobsWaitForTheirDeadLetters(t *testing.T) {
 		{"dlq.tiny", "too small"},
 		{"dlq.jobs", "does not exist"},
 	} {
-		s.demandText(s.said("kctl "+nameLetters+c[0]), c[1])
+		s.requireText(s.outputAndStatus("kctl "+nameLetters+c[0]), c[1])
 		s.write("jobs", "bad good")
 		s.work("workers", 3, "bad")
 		s.await("share-group describe workers", "The group cannot write 1 failed record")
-		s.demandText(s.said("kctl check lag workers"), "WARNING")
+		s.requireText(s.outputAndStatus("kctl check lag workers"), "WARNING")
 		if i == 0 {
 			s.restart(1) // no worker comes to load the partition again
 		}
-		s.demandText(s.FollowAdvice("dead-letters-unusable").Evidence, c[1])
+		s.requireText(s.ApplyDoctorFix("dead-letters-unusable").Evidence, c[1])
 		s.await("consume dlq."+strings.TrimPrefix(c[0], "dlq.")+" -f %h{%k=%v,}", fmt.Sprintf("offset=%d,", 2*i))
 		s.kctl("group wait workers")
 	}
 	s.MustShell("kctl share-group work workers --topic dlq.jobs -n 1 -- sh -c 'exit 65'")
 	s.await("share-group describe workers", "is consumed by the group itself. The group cannot write 1")
-	s.FollowAdvice("dead-letters-unusable")
+	s.ApplyDoctorFix("dead-letters-unusable")
 }
 
 func TestPuttingLettersBackMakesNoEmptyJobs(t *testing.T) {
@@ -73,12 +73,12 @@ func TestPuttingLettersBackMakesNoEmptyJobs(t *testing.T) {
 	}
 	s.write("jobs", "a b c d e f g h i j")
 	fail(10)
-	s.FollowAdviceBy("records-failing", func(proc.Finding) {
+	s.ApplyDoctorFixWith("records-failing", func(proc.Finding) {
 		s.kctl("topic trim jobs --before-offset 0:1 --yes")
-		said := s.said(putBack)
-		s.demandText(said, "offset 0 of partition 0 of jobs is no longer in the log")
-		s.demandText(said, "status 1")
-		s.demandText(s.work("workers", 9, "none"), "b c d e f g h i j")
+		printed := s.outputAndStatus(putBack)
+		s.requireText(printed, "offset 0 of partition 0 of jobs is no longer in the log")
+		s.requireText(printed, "status 1")
+		s.requireText(s.work("workers", 9, "none"), "b c d e f g h i j")
 	})
 
 	s.kctl("config set group workers errors.deadletterqueue.copy.record.enable=true")
@@ -87,9 +87,9 @@ func TestPuttingLettersBackMakesNoEmptyJobs(t *testing.T) {
 		s.kctl("config set topic dlq.jobs max.message.bytes=" + limit)
 		s.MustShell("head -c 4920 /dev/urandom | kctl produce jobs --input raw -k key")
 		job := fail(1)[:4920]
-		letter := s.kctl("consume dlq.jobs -s -1 --exit -f %k,%h{%k,}")
-		if !strings.HasPrefix(letter, "key,") || strings.Contains(letter, "value.omitted") == (limit == "9000") {
-			t.Fatalf("with a limit of %s, the letter has %s", limit, letter)
+		deadLetter := s.kctl("consume dlq.jobs -s -1 --exit -f %k,%h{%k,}")
+		if !strings.HasPrefix(deadLetter, "key,") || strings.Contains(deadLetter, "value.omitted") == (limit == "9000") {
+			t.Fatalf("with a limit of %s, the letter has %s", limit, deadLetter)
 		}
 		s.MustShell(putBack)
 		if got := s.work("workers", 1, "none"); got != job {
@@ -100,6 +100,6 @@ func TestPuttingLettersBackMakesNoEmptyJobs(t *testing.T) {
 	s.kctl("topic delete jobs --yes")
 	s.kctl("topic create jobs -p 1")
 	s.write("jobs", "another")
-	s.demandText(s.said("kctl consume dlq.jobs -s start -n 1 -o jsonl | kctl produce jobs --input jsonl"),
+	s.requireText(s.outputAndStatus("kctl consume dlq.jobs -s start -n 1 -o jsonl | kctl produce jobs --input jsonl"),
 		"may be a different record")
 }

@@ -21,7 +21,7 @@ func diskOf(t *testing.T, size string) string {
 	testkit.NeedsRoot(t)
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
-		testkit.Unable(t, "this test mounts a tmpfs: %v", err)
+		testkit.SkipOrFail(t, "this test mounts a tmpfs: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
@@ -32,7 +32,7 @@ func diskOf(t *testing.T, size string) string {
 }
 
 // fill writes 29 MB to the four partitions of t, which is 86 % of a small disk.
-func (s site) fill() {
+func (s testCluster) fill() {
 	s.t.Helper()
 	for p := range 4 {
 		s.MustShell(fmt.Sprint("head -c 5400000 /dev/urandom | base64 -w 10000 | kctl produce t -z none -p ", p))
@@ -43,7 +43,7 @@ func (s site) fill() {
 func TestOtherFilesFillTheDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := diskOf(t, "64m")
-	s := startSite(t, 1, "log.dirs="+dir)
+	s := startCluster(t, 1, "log.dirs="+dir)
 	// A download goes on while doctor looks, so the first finding is about a half-empty disk's growth.
 	film := filepath.Dir(dir) + "/film"
 	s.MustShell("head -c 30M /dev/zero >" + film)
@@ -52,15 +52,15 @@ func TestOtherFilesFillTheDisk(t *testing.T) {
 	if err := download.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.demandText(s.AwaitFinding("disk-filling").Fix, "other files")
+	s.requireText(s.AwaitFinding("disk-filling").Fix, "other files")
 	if err := download.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	s.demandText(s.AwaitFinding("disk-filling").Fix, "other files")
+	s.requireText(s.AwaitFinding("disk-filling").Fix, "other files")
 	s.AwaitHealth()
 	s.kctl("config set broker default karst.disk.reserve=8000000")
-	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
-		s.demandText(f.Fix, "karst.disk.reserve")
+	s.ApplyDoctorFixWith("dir-full", func(f proc.Finding) {
+		s.requireText(f.Fix, "karst.disk.reserve")
 		s.kctl("config set broker default karst.disk.reserve=1000000")
 	})
 	s.AwaitHealth()
@@ -68,13 +68,13 @@ func TestOtherFilesFillTheDisk(t *testing.T) {
 
 func TestSpaceIsFreed(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")
+	s := startCluster(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")
 	s.kctl("topic create t -p 4")
 	s.fill()
 	s.kctl("config set broker default karst.disk.reserve=8000000")
-	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
-		s.demandText(s.RunAdvice(f, "topic list"), "MiB")
-		s.RunAdvice(choose(f, "TOPIC", "t", "TIME", "now"), "topic trim")
+	s.ApplyDoctorFixWith("dir-full", func(f proc.Finding) {
+		s.requireText(s.RunFixCommands(f, "topic list"), "MiB")
+		s.RunFixCommands(fillPlaceholders(f, "TOPIC", "t", "TIME", "now"), "topic trim")
 	})
 	s.write("t", "a")
 	s.awaitRecords("t", "a")
@@ -83,8 +83,8 @@ func TestSpaceIsFreed(t *testing.T) {
 	s.fill()
 	s.Add(2, smallDisk(t)).Start()
 	s.await("broker list -o go={{.id}}{{.state}}", "2alive")
-	s.FollowAdvice("disk-filling", "rebalance")
-	s.awaitSound("single-replica")
+	s.ApplyDoctorFix("disk-filling", "rebalance")
+	s.awaitNoFindings("single-replica")
 	if n := strings.Count(s.kctl("consume t -s start --exit"), "\n"); n != 4*720+1 {
 		t.Errorf("t has %d records", n)
 	}

@@ -17,7 +17,7 @@ func (withOwnRetention) MaxVersion() int16 { return 4 }
 
 func TestExpiringOffsetsAreKept(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create -p 2 -- -t")
 	s.write("-t", "a b c")
 	s.kctl("group reset --topic=-t:0 --to start --allow-new-topics --yes -- -g")
@@ -30,15 +30,15 @@ func TestExpiringOffsetsAreKept(t *testing.T) {
 	s.must(err)
 	s.must(kerr.ErrorForCode(resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode))
 
-	s.demandText(s.FollowAdvice("offsets-expiring").Evidence, "with 1 record not yet consumed")
-	s.demandText(s.kctl("consume --group=-g -s start -n 1 -- -t"), "c")
-	s.awaitSound()
+	s.requireText(s.ApplyDoctorFix("offsets-expiring").Evidence, "with 1 record not yet consumed")
+	s.requireText(s.kctl("consume --group=-g -s start -n 1 -- -t"), "c")
+	s.awaitNoFindings()
 }
 
 // Only broker 1 has the right settings. It leads neither the partitions nor the cluster.
 func TestBrokersThatLackTheirSettingsDeleteNoBackup(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
+	s := startCluster(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"karst.store.sweep.interval.ms=200", "karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=50")
 	for _, id := range []int{2, 3} {
 		s.restart(id, "karst.backup=false", "karst.backup.retention.ms=1", "log.retention.ms=1")

@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func noise(topic string, i int) *kgo.Record {
+func randomRecord(topic string, i int) *kgo.Record {
 	value := make([]byte, 50_000)
 	_, _ = rand.Read(value) // it never fails
 	return &kgo.Record{Topic: topic, Partition: int32(i % 3), Key: fmt.Append(nil, i%6), Value: value}
 }
 
-// workOff reads in a group until it has seen n different records of a topic, and commits.
-func (s site) workOff(ctx context.Context, group, topic string, n int) {
+// consumeAndCommit reads in a group until it has seen n different records of a topic, and commits.
+func (s testCluster) consumeAndCommit(ctx context.Context, group, topic string, n int) {
 	s.t.Helper()
 	cl := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
@@ -38,7 +38,7 @@ func (s site) workOff(ctx context.Context, group, topic string, n int) {
 // Each disk also holds its broker's metadata log, and no group has run before they are full.
 func TestThreeDisksFillTogether(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := site{proc.NewClusterOf(t, 3, func(int) proc.Options {
+	s := testCluster{proc.NewClusterOf(t, 3, func(int) proc.Options {
 		return proc.Options{Data: diskOf(t, "64m"), Settings: []string{"group.initial.rebalance.delay.ms=0"}}
 	}), t}
 	s.Start()
@@ -50,7 +50,7 @@ func TestThreeDisksFillTogether(t *testing.T) {
 	open := func(id string) *kgo.Client {
 		cl := s.client(kgo.TransactionalID(id), kgo.TransactionTimeout(10*time.Minute))
 		s.must(cl.BeginTransaction())
-		s.must(cl.ProduceSync(ctx, noise("events", 0), noise("events", 1), noise("events", 2)).FirstErr())
+		s.must(cl.ProduceSync(ctx, randomRecord("events", 0), randomRecord("events", 1), randomRecord("events", 2)).FirstErr())
 		return cl
 	}
 	commits, aborts := open("commits"), open("aborts")
@@ -73,7 +73,7 @@ func TestThreeDisksFillTogether(t *testing.T) {
 		}
 	}
 	for ; ; written++ {
-		event, row := noise("events", written), noise("table", written)
+		event, row := randomRecord("events", written), randomRecord("table", written)
 		go func() { acked <- producer.ProduceSync(ctx, event, row).FirstErr() }()
 		if isFull() {
 			break
@@ -82,40 +82,40 @@ func TestThreeDisksFillTogether(t *testing.T) {
 
 	s.must(commits.EndTransaction(ctx, kgo.TryCommit))
 	s.must(aborts.EndTransaction(ctx, kgo.TryAbort))
-	s.workOff(ctx, "first", "events", written+3)
+	s.consumeAndCommit(ctx, "first", "events", written+3)
 	for _, b := range s.Brokers {
 		b.Kill()
 	}
 	s.Start()
-	s.workOff(ctx, "second", "events", written+3)
+	s.consumeAndCommit(ctx, "second", "events", written+3)
 	s.kctl("group delete first --yes")
 	s.kctl("topic delete spare --yes")
 
 	advice := s.AwaitFinding("dir-full")
-	s.demandText(s.MustShell(advice.Commands()[0]), "MiB per replica")
+	s.requireText(s.MustShell(advice.Commands()[0]), "MiB per replica")
 	s.must(<-acked)
 	s.AwaitNoFinding("dir-full")
 	s.AwaitHealth()
 	s.write("events", "again")
-	s.workOff(ctx, "third", "events", written/2)
-	s.workOff(ctx, "fourth", "table", 6)
+	s.consumeAndCommit(ctx, "third", "events", written/2)
+	s.consumeAndCommit(ctx, "fourth", "table", 6)
 }
 
 func TestSecondDiskIsFilled(t *testing.T) {
 	testkit.SlowParallel(t)
 	first := smallDisk(t)
-	s := startSite(t, 1, first)
+	s := startCluster(t, 1, first)
 	s.kctl("topic create t -p 4")
 	s.fill()
 	second := diskOf(t, "32m")
 	s.restart(1, first+","+second)
 	s.kctl("config set broker 1 cordoned.log.dirs=" + second)
-	s.demandText(s.MustShell("kctl partition rebalance"), "nothing to move")
+	s.requireText(s.MustShell("kctl partition rebalance"), "nothing to move")
 	s.kctl("config unset broker 1 cordoned.log.dirs")
-	s.FollowAdviceBy("disk-filling", func(f proc.Finding) {
-		s.demandText(s.MustShell(f.Commands()[0]+" --wait --timeout 2m"), "2 replicas (")
+	s.ApplyDoctorFixWith("disk-filling", func(f proc.Finding) {
+		s.requireText(s.MustShell(f.Commands()[0]+" --wait --timeout 2m"), "2 replicas (")
 	})
-	s.demandText(s.MustShell("kctl partition rebalance"), "nothing to move")
+	s.requireText(s.MustShell("kctl partition rebalance"), "nothing to move")
 	if n := strings.Count(s.kctl("consume t -s start --exit"), "\n"); n != 4*720 {
 		t.Errorf("t has %d records", n)
 	}

@@ -14,7 +14,7 @@ import (
 var holeTopics = []string{"-first", "second", "all"}
 
 // fillForHoles gives each of holeTopics the records "a b c", in a segment each.
-func (s site) fillForHoles() {
+func (s testCluster) fillForHoles() {
 	for _, topic := range holeTopics {
 		s.kctl("topic create -c segment.ms=1 -- " + topic)
 		s.write(topic, "a b c")
@@ -22,7 +22,7 @@ func (s site) fillForHoles() {
 }
 
 // loseAndRepair damages holeTopics, and follows the advice, which must first name another copy.
-func (s site) loseAndRepair(otherCopy string) {
+func (s testCluster) loseAndRepair(otherCopy string) {
 	s.t.Helper()
 	b := s.Broker(1)
 	b.Stop()
@@ -38,32 +38,32 @@ func (s site) loseAndRepair(otherCopy string) {
 			before, _, _ := strings.Cut(f.Fix, "kctl storage repair")
 			ok = ok && strings.Contains(before, otherCopy)
 		}
-		return testkit.Unless(ok, "doctor does not name %s for each topic: %+v", otherCopy, found)
+		return testkit.ErrorUnless(ok, "doctor does not name %s for each topic: %+v", otherCopy, found)
 	})
 	b.Stop()
 	for _, f := range found {
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 	}
 }
 
-func (s site) awaitHoles() {
+func (s testCluster) awaitHoles() {
 	s.t.Helper()
 	for i, left := range []string{"b c", "a c", ""} {
 		s.awaitRecords(holeTopics[i], left)
 	}
 }
 
-func (s site) awaitNoHoles() {
+func (s testCluster) awaitNoHoles() {
 	s.t.Helper()
 	for _, topic := range holeTopics {
 		s.awaitRecords(topic, "a b c")
 	}
 }
 
-func startStandby(t *testing.T) (main, standby site) {
+func startStandby(t *testing.T) (main, standby testCluster) {
 	testkit.SlowParallel(t)
 	quick := []string{"mirror.metadata.refresh.interval.ms=200", "karst.mirror.delete.delay.ms=0"}
-	main, standby = startSite(t, 1, quick...), startSite(t, 1, quick...)
+	main, standby = startCluster(t, 1, quick...), startCluster(t, 1, quick...)
 	main.fillForHoles()
 	standby.await("mirror create main --from "+main.Broker(1).Addr, "")
 	standby.awaitNoHoles()
@@ -75,12 +75,12 @@ func TestHolesOfAMirrorAreFilledFromItsSource(t *testing.T) {
 	s.loseAndRepair("the source cluster of mirror main")
 	s.Broker(1).Start()
 	for _, line := range []string{"mirror status main --wait", "mirror cutover main --yes"} {
-		if out, said, status := s.Kctl(strings.Fields(line)...); status == 0 || !strings.Contains(said, "has failed") {
-			t.Fatalf("%s: status %d\n%s%s", line, status, out, said)
+		if out, printed, status := s.Kctl(strings.Fields(line)...); status == 0 || !strings.Contains(printed, "has failed") {
+			t.Fatalf("%s: status %d\n%s%s", line, status, out, printed)
 		}
 	}
 	s.awaitHoles()
-	s.FollowAdvice("records-lost")
+	s.ApplyDoctorFix("records-lost")
 	s.awaitNoHoles()
 	s.restart(1)
 	s.kctl("mirror status main --wait")
@@ -98,11 +98,11 @@ func TestADamagedCopyHasNotCaughtUp(t *testing.T) {
 	s.Broker(1).Start()
 	s.AwaitFinding("log-damaged")
 	testkit.AwaitCostly(t, func() error {
-		out, said, status := s.Kctl("mirror", "status", "main", "--wait", "--timeout", "2s")
+		out, printed, status := s.Kctl("mirror", "status", "main", "--wait", "--timeout", "2s")
 		if status == 0 {
-			t.Fatalf("it has caught up:\n%s%s", out, said)
+			t.Fatalf("it has caught up:\n%s%s", out, printed)
 		}
-		return testkit.Unless(strings.Contains(out+said, "corrupt"), "the cause is not named:\n%s%s", out, said)
+		return testkit.ErrorUnless(strings.Contains(out+printed, "corrupt"), "the cause is not named:\n%s%s", out, printed)
 	})
 }
 
@@ -122,7 +122,7 @@ func TestStandbyKeepsWhatTheMainSiteHasLostAndGivesItBack(t *testing.T) {
 
 func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.fillForHoles()
 	s.await("backup create", "complete")
 	s.write("all", "lost")
@@ -131,17 +131,17 @@ func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
 	for _, topic := range holeTopics {
 		s.write(topic, "d")
 	}
-	s.demandText(s.kctl("consume all -s 4 --exit"), "d") // no offset is assigned twice
+	s.requireText(s.kctl("consume all -s 4 --exit"), "d") // no offset is assigned twice
 	s.await("backup create", "complete")
-	s.FollowAdvice("records-lost")
+	s.ApplyDoctorFix("records-lost")
 	s.awaitRecords("-first-restored", "a b c d")
 	s.awaitRecords("second-restored", "a b c d")
-	s.demandText(s.kctl("consume all -s start --exit"), "a\nb\nc\n")
+	s.requireText(s.kctl("consume all -s start --exit"), "a\nb\nc\n")
 }
 
 func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
 	testkit.SlowParallel(t)
-	root, s := t.TempDir(), newSite(t, 1)
+	root, s := t.TempDir(), newCluster(t, 1)
 	both := "log.dirs=" + root + "/1," + root + "/2"
 	s.Broker(1).AddSettings(both)
 	s.Start()
@@ -153,23 +153,23 @@ func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
 	}
 	s.restart(1, "log.dirs="+root+other)
 	s.write("t", "c")
-	s.demandText(s.AwaitFinding("records-lost").Fix, "log.dirs")
+	s.requireText(s.AwaitFinding("records-lost").Fix, "log.dirs")
 	s.restart(1, both)
 	s.awaitRecords("t", "a b")
-	s.FollowAdviceBy("records-lost", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("records-lost", func(f proc.Finding) {
 		_, path, _ := strings.Cut(f.Evidence, "the records were saved in ")
 		path, _, _ = strings.Cut(path, " (")
 		s.MustShell("kctl log dump --committed " + path + " | kctl produce t --input jsonl")
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 	})
 	s.awaitRecords("t", "a b c")
-	s.FollowAdvice("stray-logs")
+	s.ApplyDoctorFix("stray-logs")
 }
 
 // The filler of a lost directory has no leader epoch.
 func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1 -r 1")
 	s.write("t", "a b")
 	b := s.Broker(1)
@@ -194,11 +194,11 @@ func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
 
 func TestARescueBringsNoTrimmedRecordBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create t")
 	s.write("t", "a b c")
 	s.kctl("topic trim t --before-offset 2 --yes")
 	dump := "kctl log dump --committed " + filepath.Join(s.Broker(1).Data, "log", "t-0")
-	s.demandText(s.MustShell(dump), "1 committed record,")
-	s.demandText(s.MustShell(dump+" --from 0"), "3 committed records")
+	s.requireText(s.MustShell(dump), "1 committed record,")
+	s.requireText(s.MustShell(dump+" --from 0"), "3 committed records")
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func (s site) client(more ...kgo.Opt) *kgo.Client {
+func (s testCluster) client(more ...kgo.Opt) *kgo.Client {
 	more = append(more, kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	cl, err := kgo.NewClient(more...)
 	s.must(err)
@@ -24,7 +24,7 @@ func (s site) client(more ...kgo.Opt) *kgo.Client {
 }
 
 // segments lists the files with the records of partition 0, in whichever directory below root.
-func (s site) segments(root, topic string) []string {
+func (s testCluster) segments(root, topic string) []string {
 	s.t.Helper()
 	found, err := filepath.Glob(filepath.Join(root, "*", topic+"-0", "*.log"))
 	if err != nil || len(found) == 0 {
@@ -36,7 +36,7 @@ func (s site) segments(root, topic string) []string {
 func TestOnlyCopyIsRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
 	root := oddDirectory(t)
-	s := newSite(t, 1)
+	s := newCluster(t, 1)
 	here, err := os.Getwd()
 	s.must(err)
 	relative, err := filepath.Rel(here, root)
@@ -56,22 +56,22 @@ func TestOnlyCopyIsRepaired(t *testing.T) {
 	s.must(os.RemoveAll(filepath.Dir(s.segments(root, "gone")[0])))
 	b.Start()
 
-	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("log-damaged", func(f proc.Finding) {
 		b.Stop()
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 		b.Start()
 	})
 	for topic, want := range map[string]string{"-cut": "a c", "gone": "c", "sound": "a b c"} {
 		s.write(topic, "c")
 		s.awaitRecords(topic, want)
 	}
-	s.FollowAdvice("records-lost")
-	s.awaitSound()
+	s.ApplyDoctorFix("records-lost")
+	s.awaitNoFindings()
 }
 
 func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create -p 2 -c retention.ms=1h -c message.timestamp.after.max.ms=30d -- -t")
 	cl := s.client()
 	produce := func(partition int32, value string, ahead time.Duration) error {
@@ -83,16 +83,16 @@ func TestRecordsFromTheFutureHoldRetention(t *testing.T) {
 	s.must(produce(0, "held", 0))
 	s.backdate("-t")
 
-	s.FollowAdvice("retention-held")
+	s.ApplyDoctorFix("retention-held")
 	if err := produce(0, "refused", 2*time.Hour); err == nil {
 		t.Error("the next record from the future was accepted")
 	}
 	s.awaitRecords("-t", "kept")
-	s.awaitSound()
+	s.awaitNoFindings()
 }
 
 // backdate makes the segments of partition 0 two hours old.
-func (s site) backdate(topic string) {
+func (s testCluster) backdate(topic string) {
 	s.t.Helper()
 	b := s.Broker(1)
 	b.Stop()
@@ -103,19 +103,19 @@ func (s site) backdate(topic string) {
 	b.Start()
 }
 
-// unverified is a Produce request too old to add its partition to a transaction.
-type unverified struct{ *kmsg.ProduceRequest }
+// produceV11 is a Produce request too old to add its partition to a transaction.
+type produceV11 struct{ *kmsg.ProduceRequest }
 
-func (unverified) MaxVersion() int16 { return 11 }
+func (produceV11) MaxVersion() int16 { return 11 }
 
-// hang writes a record in a transaction that no coordinator knows.
-func (s site) hang(topic string, producer int64) {
+// leaveHangingTxn writes a record in a transaction that no coordinator knows.
+func (s testCluster) leaveHangingTxn(topic string, producer int64) {
 	s.t.Helper()
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: true})
 	s.must(build.Append(batch.Record{Key: []byte("k"), Value: []byte("open"), Timestamp: time.Now().UnixMilli()}))
 	records, err := build.Build()
 	s.must(err)
-	resp, err := s.client().Broker(1).Request(s.t.Context(), unverified{&kmsg.ProduceRequest{
+	resp, err := s.client().Broker(1).Request(s.t.Context(), produceV11{&kmsg.ProduceRequest{
 		TransactionID: new("lost"), Acks: -1, TimeoutMillis: 60_000,
 		Topics: []kmsg.ProduceRequestTopic{
 			{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: records}}},
@@ -127,31 +127,31 @@ func (s site) hang(topic string, producer int64) {
 
 func TestHangingTransactionIsEnded(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, "transaction.partition.verification.enable=false")
+	s := startCluster(t, 1, "transaction.partition.verification.enable=false")
 	s.kctl("topic create -- -t")
-	s.hang("-t", 1)
+	s.leaveHangingTxn("-t", 1)
 	s.write("-t", "a")
-	s.FollowAdvice("hanging-transaction", "txn commit")
+	s.ApplyDoctorFix("hanging-transaction", "txn commit")
 	s.awaitRecords("-t", "open a")
 
 	// In a compacted topic it also holds the cleaner, whose finding leads to the same commands.
 	s.kctl("topic create -c cleanup.policy=compact -c segment.ms=1 -- -table")
-	s.hang("-table", 2)
+	s.leaveHangingTxn("-table", 2)
 	testkit.Eventually(t, "the transaction's segment is closed", func() bool {
 		return len(s.segments(s.Broker(1).Data, "-table")) > 1
 	})
 	s.backdate("-table")
-	s.FollowAdviceBy("retention-held", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("retention-held", func(f proc.Finding) {
 		f.Fix = s.MustShell(f.Commands()[0] + "; test $? = 10")
-		s.RunAdvice(f, "txn abort")
+		s.RunFixCommands(f, "txn abort")
 	})
 	s.awaitRecords("-table", "")
-	s.awaitSound()
+	s.awaitNoFindings()
 }
 
 func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
+	s := newCluster(t, 1, "log.cleaner.backoff.ms=6M")
 	s.SetBinary(proc.Release(t, "0.2.0"))
 	s.Start()
 	s.kctl("topic create -c max.message.bytes=0 -c retention.ms=0 -c retention.bytes=0 -- -t")
@@ -162,17 +162,17 @@ func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
 	s.write("plain", "a")
 	s.Upgrade()
 
-	s.FollowAdviceBy("setting-outdated", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("setting-outdated", func(f proc.Finding) {
 		if f.Subject == "broker 1 log.cleaner.backoff.ms" {
-			s.demandText(f.Fix, "6m")
+			s.requireText(f.Fix, "6m")
 			s.restart(1, "log.cleaner.backoff.ms=6m")
 		} else {
-			s.RunAdvice(f)
+			s.RunFixCommands(f)
 		}
 	})
 	for _, topic := range []string{"-t", "plain"} {
 		s.write(topic, "b")
 		s.awaitRecords(topic, "a b")
 	}
-	s.awaitSound("data-readable") // the release made the files
+	s.awaitNoFindings("data-readable") // the release made the files
 }

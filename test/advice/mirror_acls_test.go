@@ -13,7 +13,7 @@ func TestWideACLsOfAMirrorAreAcceptedOrDeleted(t *testing.T) {
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 		"mirror.metadata.refresh.interval.ms=200",
 	}
-	source, here := startSite(t, 1, settings...), startSite(t, 1, settings...)
+	source, here := startCluster(t, 1, settings...), startCluster(t, 1, settings...)
 	source.kctl("topic create -- -a.b")
 	source.kctl("acl create --allow $ann's --op describe-configs --topic -a* --cluster")
 	source.kctl("acl create --deny * --host 10.0.0.0/8 --op read --group *")
@@ -22,9 +22,9 @@ func TestWideACLsOfAMirrorAreAcceptedOrDeleted(t *testing.T) {
 
 	// A filter leaves the mirror with the ACLs that an earlier release would have copied for it.
 	here.kctl("mirror alter --topics -a.b -- -old")
-	here.FollowAdvice("mirror-wide-acls", "mirror alter")
+	here.ApplyDoctorFix("mirror-wide-acls", "mirror alter")
 	here.kctl("mirror alter -c acls.include= -- -old")
-	here.FollowAdvice("mirror-wide-acls", "acl delete")
+	here.ApplyDoctorFix("mirror-wide-acls", "acl delete")
 	here.await("acl list", "-a.b")
 	if left := here.kctl("acl list --no-headers"); strings.Count(left, "\n") != 1 {
 		t.Errorf("more than the narrowed ACL is left:\n%s", left)

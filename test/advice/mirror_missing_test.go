@@ -19,13 +19,13 @@ import (
 )
 
 // awaitMissing runs a command until it lists entries of exactly these kinds.
-func (s site) awaitMissing(line, kinds string) (all []private.Missing) {
+func (s testCluster) awaitMissing(line, kinds string) (all []private.MissingItem) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
-		out, said, _ := s.Kctl(strings.Fields(line + " -o jsonl")...)
+		out, printed, _ := s.Kctl(strings.Fields(line + " -o jsonl")...)
 		all = nil
 		for text := range strings.Lines(out) {
-			var row struct{ Missing []private.Missing }
+			var row struct{ Missing []private.MissingItem }
 			s.must(json.Unmarshal([]byte(text), &row))
 			all = append(all, row.Missing...)
 		}
@@ -34,23 +34,23 @@ func (s site) awaitMissing(line, kinds string) (all []private.Missing) {
 			got = append(got, string(m.Kind))
 		}
 		if out == "" || strings.Join(got, " ") != kinds {
-			return fmt.Errorf("kctl %s lists %s, want %q\n%s", line, all, kinds, said)
+			return fmt.Errorf("kctl %s lists %s, want %q\n%s", line, all, kinds, printed)
 		}
 		return nil
 	})
 	return all
 }
 
-func (s site) runCommands(missing []private.Missing) {
+func (s testCluster) runCommands(missing []private.MissingItem) {
 	s.t.Helper()
 	for _, m := range missing {
 		filled := strings.NewReplacer("USER", "alice", "GROUPS", "nightly").Replace(m.Command)
-		s.RunAdvice(proc.Finding{Fix: "`" + filled + "`"})
+		s.RunFixCommands(proc.Finding{Fix: "`" + filled + "`"})
 	}
 }
 
 // writeBytes writes a value more often than one sample has records.
-func (s site) writeBytes(topic, value string) {
+func (s testCluster) writeBytes(topic, value string) {
 	s.t.Helper()
 	producer, err := kgo.NewClient(kgo.SeedBrokers(s.Broker(1).Addr), kgo.DefaultProduceTopic(topic))
 	s.must(err)
@@ -70,8 +70,8 @@ func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
 		authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 		superUser  = "super.users=User:ANONYMOUS"
 	)
-	source := startSite(t, 1, authorizer, superUser, "allow.everyone.if.no.acl.found=true")
-	here := startSite(t, 1, authorizer, superUser, quickMirror)
+	source := startCluster(t, 1, authorizer, superUser, "allow.everyone.if.no.acl.found=true")
+	here := startCluster(t, 1, authorizer, superUser, quickMirror)
 	source.kctl("topic create open pay __connect")
 	source.kctl("acl create --allow * --op read --topic pay --topic __connect")
 	source.kctl("acl create --deny RedpandaRole:interns --op describe-configs --topic pay")
@@ -86,7 +86,7 @@ func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
 
 func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, here := startSite(t, 1), startSite(t, 1, quickMirror)
+	source, here := startCluster(t, 1), startCluster(t, 1, quickMirror)
 	source.kctl("topic create pay unread -p 1")
 	source.writeBytes("unread", "\x00binary")
 	proxy := hostedtest.Start(t, source.Broker(1).Addr, hostedtest.Service{})
@@ -94,15 +94,15 @@ func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
 	here.awaitMissing(create+" --dry-run", "")
 
 	source.writeBytes("pay", "\x00\x00\x00\x00\x01\x02")
-	proxy.Become(hostedtest.EventHubs)
+	proxy.SetService(hostedtest.EventHubs)
 	here.kctl(create)
 	missing := here.awaitMissing("mirror cutover old --dry-run", "groups permissions schemas")
-	here.demandText(missing[0].Text, "no known group consumes topics pay, unread")
+	here.requireText(missing[0].Text, "no known group consumes topics pay, unread")
 	here.runCommands(missing[:2])
 	schema := filepath.Join(t.TempDir(), "schema.avsc")
 	here.must(os.WriteFile(schema, []byte(`"int"`), 0o600))
 	here.await("schema register shelves-value "+schema, "")
-	here.demandText(here.awaitMissing("mirror verify old", "schemas")[0].Text, "unrelated topic")
+	here.requireText(here.awaitMissing("mirror verify old", "schemas")[0].Text, "unrelated topic")
 	here.kctl("schema register pay-value " + schema)
 	here.awaitMissing("mirror verify old", "")
 }
@@ -110,8 +110,8 @@ func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
 func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	testkit.SlowParallel(t)
 	const small = "share.coordinator.state.topic.num.partitions=1"
-	source := startSite(t, 1, small, "group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100")
-	here := startSite(t, 1, small, quickMirror)
+	source := startCluster(t, 1, small, "group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100")
+	here := startCluster(t, 1, small, quickMirror)
 	source.kctl("topic create jobs -p 1")
 	source.kctl("config set group workers share.auto.offset.reset=earliest karst.share.retry.backoff.ms=600000")
 	source.write("jobs", "a b c d")
@@ -137,13 +137,13 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	here.await("mirror verify old", jobs)
 	here.await("mirror status old", jobs)
 	for line, want := range map[string]int{"failover old --dry-run": 0, "cutover old --keep-records": 7} {
-		_, said, status := here.Kctl(strings.Fields("mirror " + line)...)
-		if status != want || !strings.Contains(said, jobs) {
-			t.Fatalf("%s ends with status %d: %s", line, status, said)
+		_, printed, status := here.Kctl(strings.Fields("mirror " + line)...)
+		if status != want || !strings.Contains(printed, jobs) {
+			t.Fatalf("%s ends with status %d: %s", line, status, printed)
 		}
 	}
 	here.kctl("mirror cutover old --no-wait")
 	here.await("mirror status old -o jsonl", `"kind":"waiting","topic":"jobs","group":"workers","text":"share group`)
-	here.demandText(here.awaitMissing("mirror cutover old --yes", "jobs")[0].Text, jobs)
+	here.requireText(here.awaitMissing("mirror cutover old --yes", "jobs")[0].Text, jobs)
 	here.await("mirror status old", "STOPPED")
 }

@@ -11,7 +11,7 @@ import (
 
 func TestDamageInTheLastReplicaLeadsToTheFormerOnes(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1 -r 3")
 	s.write("t", "first second third")
 	b := s.Broker(1)
@@ -25,11 +25,11 @@ func TestDamageInTheLastReplicaLeadsToTheFormerOnes(t *testing.T) {
 	s.must(file.Close())
 	s.kctl("partition reassign t -r 1 --to 1 --wait --yes")
 
-	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("log-damaged", func(f proc.Finding) {
 		s.kctl("topic create rescued -p 1")
 		s.MustShell(f.Commands()[0] + " | kctl produce rescued --input jsonl")
 		b.Stop()
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 		b.Start()
 	})
 	s.awaitRecords("rescued", "first second third")

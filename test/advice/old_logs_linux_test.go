@@ -16,7 +16,7 @@ import (
 
 // missTombstone fills the compacted topic table on the brokers 1 and 2. It stops broker 2, and
 // returns when the leader has removed a tombstone, so that broker 2 will have to copy the log again.
-func (s site) missTombstone(keys int) {
+func (s testCluster) missTombstone(keys int) {
 	s.kctl("topic create table -p 1 -r 2 -c cleanup.policy=compact -c min.insync.replicas=1 -c segment.bytes=1048576")
 	s.kctl("partition reassign table --to 1,2 --wait --yes")
 	cl := s.client()
@@ -24,7 +24,7 @@ func (s site) missTombstone(keys int) {
 		s.must(cl.ProduceSync(s.t.Context(), &kgo.Record{Topic: "table", Key: []byte(key), Value: value}).FirstErr())
 	}
 	for i := range keys {
-		put(fmt.Sprint("key-", i), noise("table", 0).Value)
+		put(fmt.Sprint("key-", i), randomRecord("table", 0).Value)
 	}
 	s.Broker(2).Stop()
 	put("deleted", nil)
@@ -32,40 +32,40 @@ func (s site) missTombstone(keys int) {
 	testkit.AwaitCostly(s.t, func() error {
 		put("filler", []byte("v"))
 		read := s.kctl(fmt.Sprint("consume table --exit -o jsonl -s ", keys))
-		return testkit.Unless(!strings.Contains(read, "deleted"), "the tombstone is still there")
+		return testkit.ErrorUnless(!strings.Contains(read, "deleted"), "the tombstone is still there")
 	})
 	s.kctl("topic alter table -c min.cleanable.dirty.ratio=0.9 --yes")
 }
 
 func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 	testkit.SlowParallel(t)
-	dir, s := diskOf(t, "32m"), newSite(t, 3, "log.cleaner.backoff.ms=50", "log.segment.delete.delay.ms=0")
+	dir, s := diskOf(t, "32m"), newCluster(t, 3, "log.cleaner.backoff.ms=50", "log.segment.delete.delay.ms=0")
 	s.Broker(1).AddSettings(smallDisk(t))
 	s.Broker(2).AddSettings("log.dirs=" + dir)
 	s.Broker(3).AddSettings(smallDisk(t))
 	s.Start()
 	s.AwaitHealth()
 	s.kctl("topic create t -p 1 -r 3 -c segment.bytes=1048576")
-	s.pour(14)
+	s.produceOldRecords(14)
 	s.missTombstone(220)
 	lastCopy := filepath.Join(dir, "table-0.0123456789abcdef0123456789abcdef-stray")
 	s.MustShell(fmt.Sprintf("mkdir '%s' && touch '%[1]s/karst.keep'", lastCopy))
 	s.Broker(2).Start()
-	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("dir-full", func(f proc.Finding) {
 		before, _, _ := strings.Cut(f.Fix, "retention.")
-		s.demandText(before, "`kctl broker prune 2 table")
-		s.demandText(s.kctl("doctor --only stray-logs -o json"), "being rebuilt")
-		s.demandText(s.kctl("broker prune 2 --yes -o go={{.status}}"), "kept")
-		s.RunAdvice(f, "prune")
+		s.requireText(before, "`kctl broker prune 2 table")
+		s.requireText(s.kctl("doctor --only stray-logs -o json"), "being rebuilt")
+		s.requireText(s.kctl("broker prune 2 --yes -o go={{.status}}"), "kept")
+		s.RunFixCommands(f, "prune")
 	})
 	s.AwaitHealth()
-	s.demandText(s.kctl("broker prune 2 --yes -o go={{.path}}"), lastCopy)
+	s.requireText(s.kctl("broker prune 2 --yes -o go={{.path}}"), lastCopy)
 }
 
 func TestOldLogThatIsTheLastCopyStaysAlsoWithThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
-	s := startSite(t, 3, "log.cleaner.backoff.ms=50")
+	s := startCluster(t, 3, "log.cleaner.backoff.ms=50")
 	s.missTombstone(5)
 	leader, follower := s.Broker(1), s.Broker(2)
 	leader.Stop()
@@ -84,10 +84,10 @@ func TestOldLogThatIsTheLastCopyStaysAlsoWithThePreviousRelease(t *testing.T) {
 	testkit.Eventually(t, "the log is replaced", func() bool { return has("karst.replaced") })
 
 	var dump string
-	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("log-damaged", func(f proc.Finding) {
 		dump = f.Commands()[0]
 		leader.Stop()
-		s.RunAdvice(f, "repair")
+		s.RunFixCommands(f, "repair")
 		leader.Start()
 	})
 	s.AwaitHealth()
@@ -98,6 +98,6 @@ func TestOldLogThatIsTheLastCopyStaysAlsoWithThePreviousRelease(t *testing.T) {
 	follower.SetBinary(released)
 	s.restart(2)
 	s.AwaitHealth()
-	s.demandText(s.kctl("broker prune 2 --yes -o go={{.status}}"), "kept")
-	s.demandText(s.MustShell(dump), "key-2")
+	s.requireText(s.kctl("broker prune 2 --yes -o go={{.status}}"), "kept")
+	s.requireText(s.MustShell(dump), "key-2")
 }

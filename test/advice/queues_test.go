@@ -20,7 +20,7 @@ var quickShares = []string{
 
 // work joins a share group for n deliveries of the topic jobs, and returns their values. It
 // releases the jobs that begin with failing.
-func (s site) work(group string, n int, failing string) string {
+func (s testCluster) work(group string, n int, failing string) string {
 	s.t.Helper()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ShareGroup(group), kgo.ConsumeTopics("jobs"),
 		kgo.FetchMaxWait(20*time.Millisecond))
@@ -46,29 +46,29 @@ func (s site) work(group string, n int, failing string) string {
 
 func TestRecordsThatAShareGroupGaveUp(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, quickShares...)
+	s := startCluster(t, 1, quickShares...)
 	s.kctl("topic create jobs -p 1")
 	s.kctl("config set -- group -a.b share.auto.offset.reset=earliest")
-	for _, letters := range []string{"", "dlq.missing"} {
-		s.kctl("config set -- group -a.b errors.deadletterqueue.topic.name=" + letters)
+	for _, dlqTopic := range []string{"", "dlq.missing"} {
+		s.kctl("config set -- group -a.b errors.deadletterqueue.topic.name=" + dlqTopic)
 		s.write("jobs", "good bad1 bad2")
 		s.work("-a.b", 11, "bad")
-		if letters != "" {
+		if dlqTopic != "" {
 			s.await("share-group describe -- -a.b", "The group cannot write 2 failed records")
-			s.demandText(s.said("kctl config unset -- group -a.b errors.deadletterqueue.topic.name"),
+			s.requireText(s.outputAndStatus("kctl config unset -- group -a.b errors.deadletterqueue.topic.name"),
 				"will discard 2 failed records from jobs")
 		}
 		s.await("share-group describe -- -a.b", "given up 2")
-		s.demandText(s.Broker(1).Log(), "without writing them to a dead-letter topic")
+		s.requireText(s.Broker(1).Log(), "without writing them to a dead-letter topic")
 		s.restart(1)
-		s.FollowAdvice("records-given-up")
-		s.demandText(s.work("-a.b", 2, "none"), "bad1 bad2")
+		s.ApplyDoctorFix("records-given-up")
+		s.requireText(s.work("-a.b", 2, "none"), "bad1 bad2")
 	}
 }
 
 func TestRecipeOfTheWorkQueue(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, quickShares...)
+	s := startCluster(t, 1, quickShares...)
 	page, err := os.ReadFile("../../docs/groups.md")
 	s.must(err)
 	_, recipe, _ := strings.Cut(string(page), "### Set up a work queue")
@@ -76,8 +76,8 @@ func TestRecipeOfTheWorkQueue(t *testing.T) {
 	step := func(n int) string { return s.MustShell("set -e; cd " + dir + "\n" + blocks[n-1][1]) }
 	step(1)
 	s.kctl("config set group workers karst.share.retry.backoff.ms=1 karst.share.retry.backoff.max.ms=2")
-	putBack := func(job, givenUp string) {
-		s.await("share-group describe workers", "given up "+givenUp)
+	putBack := func(job, discarded string) {
+		s.await("share-group describe workers", "given up "+discarded)
 		s.kctl("group wait workers")
 		s.AwaitNoFinding("records-given-up")
 		step(3)
@@ -85,16 +85,16 @@ func TestRecipeOfTheWorkQueue(t *testing.T) {
 			t.Fatalf("the jobs that came back are %q", got)
 		}
 	}
-	s.demandText(step(2), "delivery 2: accepted")
+	s.requireText(step(2), "delivery 2: accepted")
 	putBack("bad", "1")
 	s.write("jobs", "bad2")
 	s.work("workers", 10, "bad")
 	putBack("bad2", "2")
 
 	s.kctl("config set group workers karst.share.delivery.delay.ms=8d")
-	s.FollowAdvice("group-trouble")
-	_, said, _ := s.Kctl("config", "set", "group", "workers", "karst.share.delivery.delay.ms=20d")
-	s.demandText(said, "can take up to 20 days, but jobs retains records for only 10 days")
-	_, said, _ = s.Kctl("config", "set", "group", "workers", "karst.share.retry.backoff.ms=-1")
-	s.demandText(said, "0 to 31536000000")
+	s.ApplyDoctorFix("group-trouble")
+	_, printed, _ := s.Kctl("config", "set", "group", "workers", "karst.share.delivery.delay.ms=20d")
+	s.requireText(printed, "can take up to 20 days, but jobs retains records for only 10 days")
+	_, printed, _ = s.Kctl("config", "set", "group", "workers", "karst.share.retry.backoff.ms=-1")
+	s.requireText(printed, "0 to 31536000000")
 }

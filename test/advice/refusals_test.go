@@ -12,7 +12,7 @@ import (
 
 func TestRefusedRecordsAreTakenAfterTheAdvice(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create t -c max.message.bytes=1000")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	s.must(err)
@@ -22,10 +22,10 @@ func TestRefusedRecordsAreTakenAfterTheAdvice(t *testing.T) {
 	}
 	testkit.Poll(t, time.Second, 3*time.Minute, func() error {
 		found, _, _ := s.Findings("clients-refused")
-		return testkit.Unless(write() != nil && len(found) > 0, "the refusals are no finding yet")
+		return testkit.ErrorUnless(write() != nil && len(found) > 0, "the refusals are no finding yet")
 	})
-	s.FollowAdviceBy("clients-refused", func(f proc.Finding) {
-		s.RunAdvice(choose(f, "BYTES", "5000"))
+	s.ApplyDoctorFixWith("clients-refused", func(f proc.Finding) {
+		s.RunFixCommands(fillPlaceholders(f, "BYTES", "5000"))
 		s.must(write())
 	})
 }

@@ -18,28 +18,28 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// site is a cluster and its operator.
-type site struct {
+// testCluster is a cluster and its operator.
+type testCluster struct {
 	*proc.Cluster
 	t *testing.T
 }
 
-// newSite makes n brokers and does not start them.
-func newSite(t *testing.T, n int, settings ...string) site {
+// newCluster makes n brokers and does not start them.
+func newCluster(t *testing.T, n int, settings ...string) testCluster {
 	t.Helper()
 	quick := []string{"offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100"}
-	return site{proc.NewCluster(t, n, append(quick, settings...)...), t}
+	return testCluster{proc.NewCluster(t, n, append(quick, settings...)...), t}
 }
 
-func startSite(t *testing.T, n int, settings ...string) site {
+func startCluster(t *testing.T, n int, settings ...string) testCluster {
 	t.Helper()
-	s := newSite(t, n, settings...)
+	s := newCluster(t, n, settings...)
 	s.Start()
 	s.AwaitHealth()
 	return s
 }
 
-func (s site) must(err error) {
+func (s testCluster) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -47,23 +47,23 @@ func (s site) must(err error) {
 }
 
 // kctl runs a command whose arguments have no spaces.
-func (s site) kctl(line string) string {
+func (s testCluster) kctl(line string) string {
 	s.t.Helper()
 	return s.MustKctl(strings.Fields(line)...)
 }
 
 // await repeats a command until it succeeds and prints a text.
-func (s site) await(line, text string) {
+func (s testCluster) await(line, text string) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
-		out, said, status := s.Kctl(strings.Fields(line)...)
+		out, printed, status := s.Kctl(strings.Fields(line)...)
 		ok := status == 0 && strings.Contains(out, text)
-		return testkit.Unless(ok, "kctl %s does not print %q:\n%s%s", line, text, out, said)
+		return testkit.ErrorUnless(ok, "kctl %s does not print %q:\n%s%s", line, text, out, printed)
 	})
 }
 
 // restart starts a broker again, with further settings.
-func (s site) restart(id int, settings ...string) {
+func (s testCluster) restart(id int, settings ...string) {
 	s.t.Helper()
 	b := s.Broker(id)
 	b.Stop()
@@ -72,7 +72,7 @@ func (s site) restart(id int, settings ...string) {
 }
 
 // write produces each word as a batch of its own, to partition 0.
-func (s site) write(topic, words string) {
+func (s testCluster) write(topic, words string) {
 	s.t.Helper()
 	for word := range strings.FieldsSeq(words) {
 		s.MustShell("echo " + word + " | kctl produce -p 0 -- " + topic)
@@ -80,33 +80,33 @@ func (s site) write(topic, words string) {
 }
 
 // awaitRecords waits until the committed records of a topic are exactly these words.
-func (s site) awaitRecords(topic, words string) {
+func (s testCluster) awaitRecords(topic, words string) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
-		out, said, status := s.Kctl("consume", "-s", "start", "--exit", "--isolation", "read_committed", "--", topic)
+		out, printed, status := s.Kctl("consume", "-s", "start", "--exit", "--isolation", "read_committed", "--", topic)
 		ok := status == 0 && slices.Equal(strings.Fields(out), strings.Fields(words))
-		return testkit.Unless(ok, "the records of %s are not %q:\n%s%s", topic, words, out, said)
+		return testkit.ErrorUnless(ok, "the records of %s are not %q:\n%s%s", topic, words, out, printed)
 	})
 }
 
-// ofThisMachine are the findings that depend on where the tests run.
-var ofThisMachine = []string{"listener-loopback", "disk-filling", "clock-skew"}
+// hostDependentFindings are the findings that depend on where the tests run.
+var hostDependentFindings = []string{"listener-loopback", "disk-filling", "clock-skew"}
 
-// awaitSound waits until doctor finds nothing but these ids, so a fix has caused no other finding.
-func (s site) awaitSound(but ...string) {
+// awaitNoFindings waits until doctor finds nothing but these ids, so a fix has caused no other finding.
+func (s testCluster) awaitNoFindings(but ...string) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
-		out, said, _ := s.Kctl("doctor", "-o", "json")
+		out, printed, _ := s.Kctl("doctor", "-o", "json")
 		var found []proc.Finding
 		err := json.Unmarshal([]byte(out), &found)
 		ok := err == nil && !slices.ContainsFunc(found, func(f proc.Finding) bool {
-			return !slices.Contains(ofThisMachine, f.ID) && !slices.Contains(but, f.ID)
+			return !slices.Contains(hostDependentFindings, f.ID) && !slices.Contains(but, f.ID)
 		})
-		return testkit.Unless(ok, "doctor finds something else:\n%s%s", out, said)
+		return testkit.ErrorUnless(ok, "doctor finds something else:\n%s%s", out, printed)
 	})
 }
 
-func (s site) demandText(got, want string) {
+func (s testCluster) requireText(got, want string) {
 	s.t.Helper()
 	if !strings.Contains(got, want) {
 		s.t.Fatalf("%q is not in:\n%s", want, got)
@@ -125,8 +125,8 @@ func oddDirectoryIn(t *testing.T, parent string) string {
 	return dir
 }
 
-// choose puts the user's values in the place of a fix's words in capitals.
-func choose(f proc.Finding, wordsAndValues ...string) proc.Finding {
+// fillPlaceholders puts the user's values in the place of a fix's words in capitals.
+func fillPlaceholders(f proc.Finding, wordsAndValues ...string) proc.Finding {
 	f.Fix = strings.NewReplacer(wordsAndValues...).Replace(f.Fix)
 	return f
 }

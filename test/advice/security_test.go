@@ -17,7 +17,7 @@ const gossipKey = "AAAAAAAAAAAAAAAAAAAAAA=="
 func TestOpenBrokerIsSecured(t *testing.T) {
 	testkit.SlowParallel(t)
 	const open = "0.0.0.0:0"
-	s := newSite(t, 1, "super.users=User:ANONYMOUS", "karst.cluster.tls=off")
+	s := newCluster(t, 1, "super.users=User:ANONYMOUS", "karst.cluster.tls=off")
 	b := s.Broker(1)
 	host, _, _ := strings.Cut(b.Addr, ":")
 	listen := func(protocol string) {
@@ -33,44 +33,44 @@ func TestOpenBrokerIsSecured(t *testing.T) {
 	s.write("t", "a")
 	by := func(word string, settings ...string) func(proc.Finding) {
 		return func(f proc.Finding) {
-			s.demandText(f.Fix, word)
+			s.requireText(f.Fix, word)
 			s.restart(1, settings...)
 		}
 	}
 	b.HTTP = host + ":0"
-	s.FollowAdviceBy("http-open", by("bind karst.http.addr"))
+	s.ApplyDoctorFixWith("http-open", by("bind karst.http.addr"))
 
 	dir := t.TempDir()
 	key := filepath.Join(dir, "gossip.key")
 	s.must(os.WriteFile(key, []byte(gossipKey), 0o600))
-	s.FollowAdviceBy("no-gossip-key", by("karst.gossip.key.file", "karst.gossip.key.file="+key))
+	s.ApplyDoctorFixWith("no-gossip-key", by("karst.gossip.key.file", "karst.gossip.key.file="+key))
 
 	b.HTTP = open
-	s.FollowAdviceBy("cluster-port-plain", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("cluster-port-plain", func(f proc.Finding) {
 		s.MustShell("cd " + dir + " && " + f.Commands()[0])
 		b.SetFlags(append(flags, "--config", filepath.Join(dir, "certs", host, "server.properties"))...)
 		s.restart(1, "karst.cluster.tls=require")
 	})
 	b.HTTP = "https://" + open
-	s.FollowAdviceBy("http-plain", by("https://"))
+	s.ApplyDoctorFixWith("http-plain", by("https://"))
 
 	listen("SSL")
 	s.restart(1)
-	s.FollowAdviceBy("listener-open", by("ssl.client.auth=required", "ssl.client.auth=required"))
+	s.ApplyDoctorFixWith("listener-open", by("ssl.client.auth=required", "ssl.client.auth=required"))
 	s.restart(1, "ssl.truststore.location=", "karst.allow.empty=ssl.truststore.location")
-	s.FollowAdviceBy("no-trust-store",
+	s.ApplyDoctorFixWith("no-trust-store",
 		by("ssl.truststore.location", "ssl.truststore.location="+filepath.Join(dir, "certs", "ca.pem")))
 
 	listen("SASL_PLAINTEXT")
 	s.restart(1, "authorizer.class.name=", "karst.audit.log=off")
-	s.FollowAdviceBy("password-in-clear", by("only SCRAM", "sasl.enabled.mechanisms=SCRAM-SHA-512"))
+	s.ApplyDoctorFixWith("password-in-clear", by("only SCRAM", "sasl.enabled.mechanisms=SCRAM-SHA-512"))
 	listen("SASL_SSL")
-	s.FollowAdviceBy("listener-unencrypted", by("SASL_SSL"))
-	s.FollowAdviceBy("no-audit-log", by("karst.audit.log", "karst.audit.log=stderr"))
-	s.FollowAdviceBy("no-authorizer", by("set authorizer.class.name=karst. Then create", "authorizer.class.name=karst"))
+	s.ApplyDoctorFixWith("listener-unencrypted", by("SASL_SSL"))
+	s.ApplyDoctorFixWith("no-audit-log", by("karst.audit.log", "karst.audit.log=stderr"))
+	s.ApplyDoctorFixWith("no-authorizer", by("set authorizer.class.name=karst. Then create", "authorizer.class.name=karst"))
 	s.kctl("acl create --allow app --op read --topic t")
 	s.awaitRecords("t", "a")
-	s.awaitSound("allow-everyone") // that is kctl's own anonymous super user
+	s.awaitNoFindings("allow-everyone") // that is kctl's own anonymous super user
 }
 
 func TestFilesAreClosedToOtherUsers(t *testing.T) {
@@ -79,12 +79,12 @@ func TestFilesAreClosedToOtherUsers(t *testing.T) {
 	const public = "/tmp"
 	root, err := os.MkdirTemp(public, "karst")
 	if err != nil {
-		testkit.Unable(t, "this test needs a directory that other users can reach: %v", err)
+		testkit.SkipOrFail(t, "this test needs a directory that other users can reach: %v", err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(root) })
 	dir := oddDirectoryIn(t, root)
 	key := filepath.Join(dir, "gossip.key")
-	s := newSite(t, 1, "log.dirs="+filepath.Join(dir, "log"), "karst.gossip.key.file="+key)
+	s := newCluster(t, 1, "log.dirs="+filepath.Join(dir, "log"), "karst.gossip.key.file="+key)
 	s.must(os.WriteFile(key, []byte(gossipKey), 0o600))
 	s.Start()
 	s.kctl("topic create t")
@@ -94,9 +94,9 @@ func TestFilesAreClosedToOtherUsers(t *testing.T) {
 			s.must(os.Chmod(path, 0o755))
 		}
 	}
-	s.FollowAdvice("data-readable")
-	s.FollowAdvice("secret-readable")
+	s.ApplyDoctorFix("data-readable")
+	s.ApplyDoctorFix("secret-readable")
 	s.restart(1)
 	s.awaitRecords("t", "a")
-	s.awaitSound()
+	s.awaitNoFindings()
 }

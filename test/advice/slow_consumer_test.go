@@ -15,7 +15,7 @@ import (
 // A consumer that fetches far ahead commits each jump long after the log start has moved on.
 func TestLossOfASlowConsumerIsCountedWhole(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create t -p 1")
 	s.MustShell("seq 100 | kctl produce t")
 	admin := kadm.NewClient(s.client())
@@ -37,5 +37,5 @@ func TestLossOfASlowConsumerIsCountedWhole(t *testing.T) {
 	for _, offset := range []int64{8, 35, 60, 65, 100} {
 		commit(offset)
 	}
-	s.demandText(s.AwaitFinding("group-lost-records").Evidence, "The group has lost 50 records")
+	s.requireText(s.AwaitFinding("group-lost-records").Evidence, "The group has lost 50 records")
 }

@@ -15,7 +15,7 @@ import (
 
 func TestStepsAfterALeakedKey(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true", "karst.store.sweep.interval.ms=500")...)
+	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true", "karst.store.sweep.interval.ms=500")...)
 	page, err := os.ReadFile("../../docs/backup.md")
 	s.must(err)
 	section := regexp.MustCompile(`(?s)\n## Rotate a leaked encryption key.*?\n## `).FindString(string(page))
@@ -25,11 +25,11 @@ func TestStepsAfterALeakedKey(t *testing.T) {
 	}
 	run := func(block int) {
 		agreed := strings.ReplaceAll(blocks[block][1], " delete ", " delete --yes ")
-		s.MustShell("set -e; cd " + humanize.ShellWord(dir) + "\n" + agreed)
+		s.MustShell("set -e; cd " + humanize.ShellQuote(dir) + "\n" + agreed)
 	}
 	shows := func(pattern string) error {
-		_, said, _ := s.Kctl("store", "status")
-		return testkit.Unless(regexp.MustCompile(pattern).MatchString(said), "store status lacks %s:\n%s", pattern, said)
+		_, printed, _ := s.Kctl("store", "status")
+		return testkit.ErrorUnless(regexp.MustCompile(pattern).MatchString(printed), "store status lacks %s:\n%s", pattern, printed)
 	}
 	backUp := func(word string) {
 		s.write("orders", word)
@@ -53,7 +53,7 @@ func TestStepsAfterALeakedKey(t *testing.T) {
 	testkit.AwaitCostly(t, func() error {
 		return shows(`(?s)unencrypted: \d+ objects.*needed by \d+ [^;]*; at position 2`)
 	})
-	s.FollowAdviceBy("objects-unencrypted", func(proc.Finding) {
+	s.ApplyDoctorFixWith("objects-unencrypted", func(proc.Finding) {
 		run(2)
 		testkit.AwaitCostly(t, func() (err error) { // the page says to repeat if the wait was too short
 			run(3)

@@ -19,8 +19,8 @@ func storeSettings(dir string) []string {
 	}
 }
 
-// hide moves the objects with a suffix out of a store. mend brings them back.
-func (s site) hide(store, suffix string) (mend func()) {
+// hideObjects moves the objects with a suffix out of a store. mend brings them back.
+func (s testCluster) hideObjects(store, suffix string) (putObjectsBack func()) {
 	s.t.Helper()
 	hidden := map[string][]byte{}
 	s.must(filepath.WalkDir(store, func(path string, _ fs.DirEntry, err error) error {
@@ -44,16 +44,16 @@ func (s site) hide(store, suffix string) (mend func()) {
 
 func TestRetentionOfARestoreIsSetBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.kctl("topic create plain")
 	s.kctl("topic create own -c retention.ms=1h")
 	s.write("own", "a b")
 	s.await("backup create", "complete")
 	for _, topic := range []string{"plain", "own"} {
 		s.kctl("backup restore --topic " + topic + " --as " + topic + "2")
-		s.FollowAdvice("retention-raised")
+		s.ApplyDoctorFix("retention-raised")
 		got := strings.ReplaceAll(s.kctl("config get topic "+topic+"2 retention.ms -o json"), topic+"2", topic)
-		s.demandText(got, s.kctl("config get topic "+topic+" retention.ms -o json"))
+		s.requireText(got, s.kctl("config get topic "+topic+" retention.ms -o json"))
 	}
 	s.awaitRecords("own2", "a b")
 }
@@ -61,102 +61,102 @@ func TestRetentionOfARestoreIsSetBack(t *testing.T) {
 func TestBackupsAreMadeAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
-	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true")...)
+	s := startCluster(t, 1, append(storeSettings(store), "karst.backup=true")...)
 	s.kctl("topic create t")
 	s.write("t", "a b")
 	s.AwaitNoFinding("store-halted")
-	s.FollowAdvice("backup-overdue", "backup create")
+	s.ApplyDoctorFix("backup-overdue", "backup create")
 
-	mend := s.hide(store, ".piece")
+	putObjectsBack := s.hideObjects(store, ".piece")
 	for _, way := range []string{"backup cancel", "backup restore"} {
-		if _, said, status := s.Kctl("backup", "restore", "--topic", "t", "--as", "copy"); status == 0 {
-			t.Fatal("a restore without its records has succeeded:", said)
+		if _, printed, status := s.Kctl("backup", "restore", "--topic", "t", "--as", "copy"); status == 0 {
+			t.Fatal("a restore without its records has succeeded:", printed)
 		}
 		if way == "backup restore" {
-			mend()
+			putObjectsBack()
 		}
-		s.FollowAdvice("restore-unfinished", way)
+		s.ApplyDoctorFix("restore-unfinished", way)
 	}
 	s.awaitRecords("copy", "a b")
-	if _, said, status := s.Kctl("backup", "restore", "--resume"); status != 3 {
-		t.Errorf("without a restore to resume: status %d, %s", status, said)
+	if _, printed, status := s.Kctl("backup", "restore", "--resume"); status != 3 {
+		t.Errorf("without a restore to resume: status %d, %s", status, printed)
 	}
 
-	points := filepath.Join(store, "points")
-	s.must(os.Rename(points, points+".away"))
-	s.must(os.WriteFile(points, nil, 0o600))
+	backupsDir := filepath.Join(store, "points")
+	s.must(os.Rename(backupsDir, backupsDir+".away"))
+	s.must(os.WriteFile(backupsDir, nil, 0o600))
 	s.kctl("config set broker default karst.backup.interval.ms=1")
-	s.FollowAdviceBy("backup-failing", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("backup-failing", func(f proc.Finding) {
 		s.kctl("config unset broker default karst.backup.interval.ms") // so that only the command makes one
-		s.must(os.Remove(points))
-		s.must(os.Rename(points+".away", points))
-		s.RunAdvice(f)
+		s.must(os.Remove(backupsDir))
+		s.must(os.Rename(backupsDir+".away", backupsDir))
+		s.RunFixCommands(f)
 	})
 
 	s.MustShell("echo secret | kctl user create ann --password-file -")
 	s.await("backup create", "complete")
-	s.demandText(s.AwaitFinding("backup-unencrypted").Fix, "set karst.store.key")
+	s.requireText(s.AwaitFinding("backup-unencrypted").Fix, "set karst.store.key")
 	s.restart(1, "karst.store.key="+strings.Repeat("5a", 32))
-	s.FollowAdvice("backup-unencrypted") // the last backup still has the hashes
+	s.ApplyDoctorFix("backup-unencrypted") // the last backup still has the hashes
 	s.write("t", "c")
 	s.await("backup create", "complete")
 	s.kctl("backup restore --topic t --as sealed")
 	s.awaitRecords("sealed", "a b c")
-	s.FollowAdvice("retention-raised")
-	s.awaitSound("objects-unencrypted")
+	s.ApplyDoctorFix("retention-raised")
+	s.awaitNoFindings("objects-unencrypted")
 }
 
 func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := oddDirectory(t)
-	s := newSite(t, 2)
+	s := newCluster(t, 2)
 	s.Broker(1).AddSettings(append(storeSettings(store), "karst.backup=true")...)
 	s.Start()
-	s.FollowAdviceBy("store-missing", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("store-missing", func(f proc.Finding) {
 		s.kctl("topic create lone --assignments 0:2")
 		testkit.AwaitCostly(t, func() error {
-			out, said, _ := s.Kctl("backup", "create")
-			return testkit.Unless(strings.Contains(out+said, "backup: the broker has no object store"), "%s%s", out, said)
+			out, printed, _ := s.Kctl("backup", "create")
+			return testkit.ErrorUnless(strings.Contains(out+printed, "backup: the broker has no object store"), "%s%s", out, printed)
 		})
 		s.kctl("topic delete lone --yes")
-		s.demandText(f.Fix, "karst.store.* settings")
+		s.requireText(f.Fix, "karst.store.* settings")
 		_, flags, _ := strings.Cut(f.Fix, "start the broker with ")
 		words := s.MustShell(`printf '%s\n' ` + flags)
-		s.Broker(2).SetFlags(append(strings.Split(strings.TrimSpace(words), "\n"), "--join", s.Seeds())...)
+		s.Broker(2).SetFlags(append(strings.Split(strings.TrimSpace(words), "\n"), "--join", s.GossipSeeds())...)
 		s.restart(2)
 	})
 	s.AwaitHealth()
-	s.FollowAdvice("settings-differ")
+	s.ApplyDoctorFix("settings-differ")
 	s.kctl("topic create t -r 2 -c min.insync.replicas=1")
 	s.write("t", "a")
 	s.await("backup create", "complete")
-	s.awaitSound()
+	s.awaitNoFindings()
 }
 
 func TestCopiesOfATopicWithoutAnAgreedPolicyAreNamed(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 2, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s := newCluster(t, 2, append(storeSettings(t.TempDir()), "karst.backup=true")...)
 	s.Broker(2).AddSettings("log.cleanup.policy=compact")
 	s.Start()
 	s.AwaitFinding("settings-differ")
 	s.kctl("topic create t")
 	s.write("t", "a")
 	s.await("backup create", "complete")
-	standby := startSite(t, 1)
+	standby := startCluster(t, 1)
 	standby.kctl("mirror create m --yes --from " + s.Broker(1).Addr)
 	standby.kctl("mirror cutover m --yes")
-	standby.FollowAdvice("policy-unknown")
+	standby.ApplyDoctorFix("policy-unknown")
 
-	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "=compact", "=delete")) })
+	s.ApplyDoctorFixWith("settings-differ", func(f proc.Finding) { s.RunFixCommands(fillPlaceholders(f, "=compact", "=delete")) })
 	s.kctl("backup restore --topic t --as again --yes")
-	s.FollowAdvice("policy-unknown")
+	s.ApplyDoctorFix("policy-unknown")
 	s.awaitRecords("again", "a")
 }
 
 // The metadata is recovered from a copy that is older than the archive.
 func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, storeSettings(t.TempDir())...)
+	s := startCluster(t, 1, storeSettings(t.TempDir())...)
 	b := s.Broker(1)
 	s.await("topic create t -c remote.storage.enable=true -c local.retention.ms=1", "")
 	tier := func(words string) {
@@ -177,25 +177,25 @@ func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	}
 	tier("a")
 	recoverOldCopy("b")
-	s.FollowAdvice("store-halted", "claim")
+	s.ApplyDoctorFix("store-halted", "claim")
 	recoverOldCopy("c")
 	testkit.AwaitCostly(t, func() error {
-		out, said, status := s.Kctl("cluster", "health", "--wait", "--timeout", "1s")
+		out, printed, status := s.Kctl("cluster", "health", "--wait", "--timeout", "1s")
 		ok := status != 0 && strings.Contains(out, "leader-behind-archive")
-		return testkit.Unless(ok, "the health of a cluster whose leader serves nobody: %s%s", out, said)
+		return testkit.ErrorUnless(ok, "the health of a cluster whose leader serves nobody: %s%s", out, printed)
 	})
-	s.FollowAdvice("leader-behind-archive", "claim")
+	s.ApplyDoctorFix("leader-behind-archive", "claim")
 	s.AwaitHealth()
 	tier("d")
 	s.awaitRecords("t", "a b c d")
-	s.FollowAdvice("records-lost", "dismiss-loss")
-	s.awaitSound()
+	s.ApplyDoctorFix("records-lost", "dismiss-loss")
+	s.awaitNoFindings()
 }
 
 func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
-	s := startSite(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
+	s := startCluster(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
 	s.await("topic create old -c remote.storage.enable=true -c local.retention.ms=1", "")
 	s.kctl("topic create t -c karst.backup=true")
 	s.write("old", "a b")
@@ -203,15 +203,15 @@ func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
 	s.write("t", "c d")
 	s.await("backup create", "complete")
 
-	s.hide(store, ".piece")
-	_, said, status := s.Kctl("backup", "create")
-	if status != 7 || !strings.Contains(said, "old-0 is missing offsets 0 to 1") {
-		t.Fatalf("a backup without the tiered records: status %d, %s", status, said)
+	s.hideObjects(store, ".piece")
+	_, printed, status := s.Kctl("backup", "create")
+	if status != 7 || !strings.Contains(printed, "old-0 is missing offsets 0 to 1") {
+		t.Fatalf("a backup without the tiered records: status %d, %s", status, printed)
 	}
-	s.FollowAdvice("archive-lost")
-	s.FollowAdviceBy("backup-damaged", func(f proc.Finding) {
-		s.RunAdvice(f) // makes a good backup, after which the damaged one is only a warning
-		s.FollowAdvice("backup-damaged", "backup delete")
+	s.ApplyDoctorFix("archive-lost")
+	s.ApplyDoctorFixWith("backup-damaged", func(f proc.Finding) {
+		s.RunFixCommands(f) // makes a good backup, after which the damaged one is only a warning
+		s.ApplyDoctorFix("backup-damaged", "backup delete")
 	})
 	s.kctl("backup verify --deep")
 
@@ -221,24 +221,24 @@ func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
 	for _, name := range []string{"owner", "points", "topics"} {
 		s.must(os.RemoveAll(filepath.Join(store, name)))
 	}
-	if _, said, status := s.Kctl("backup", "create"); status == 0 {
-		t.Fatal("a backup went to a store without an owner:", said)
+	if _, printed, status := s.Kctl("backup", "create"); status == 0 {
+		t.Fatal("a backup went to a store without an owner:", printed)
 	}
-	s.FollowAdvice("store-halted", "claim")
+	s.ApplyDoctorFix("store-halted", "claim")
 	s.await("backup create", "complete")
 	s.kctl("backup verify --deep")
 	s.kctl("backup restore --topic t --as copy")
 	s.awaitRecords("copy", "c d")
 	s.awaitRecords("old", "e")
-	s.FollowAdvice("retention-raised")
-	s.awaitSound()
+	s.ApplyDoctorFix("retention-raised")
+	s.awaitNoFindings()
 }
 
 // The repair cannot tell that a log is tiered if its directory is gone. The records that were not
 // uploaded are lost, and readers must get past them at once.
 func TestRepairKeepsTieredRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, append(storeSettings(t.TempDir()), "log.retention.check.interval.ms=100")...)
+	s := startCluster(t, 1, append(storeSettings(t.TempDir()), "log.retention.check.interval.ms=100")...)
 	b, topics := s.Broker(1), []string{"directory", "segments"}
 	for _, topic := range topics {
 		s.kctl("topic create " + topic + " -c remote.storage.enable=true -c local.retention.ms=1 -c segment.ms=1")
@@ -257,9 +257,9 @@ func TestRepairKeepsTieredRecords(t *testing.T) {
 	}
 	b.AddSettings("karst.store.upload.interval.ms=3600000", "log.retention.check.interval.ms=3600000")
 	b.Start()
-	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("log-damaged", func(f proc.Finding) {
 		b.Stop()
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 		b.Start()
 	})
 	for _, topic := range topics {
@@ -270,8 +270,8 @@ func TestRepairKeepsTieredRecords(t *testing.T) {
 	for _, topic := range topics {
 		s.awaitRecords(topic, "a b c")
 	}
-	s.FollowAdvice("records-lost")
-	s.awaitSound()
+	s.ApplyDoctorFix("records-lost")
+	s.awaitNoFindings()
 }
 
 func TestBrokerWithoutItsKeyWritesNoBackup(t *testing.T) {
@@ -284,21 +284,21 @@ func TestBrokerWithoutItsKeyWritesNoBackup(t *testing.T) {
 func startWithoutKey(t *testing.T, records string) {
 	store := t.TempDir()
 	key := "karst.store.key=" + strings.Repeat("01", 32)
-	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true", key)...)
+	s := startCluster(t, 1, append(storeSettings(store), "karst.backup=true", key)...)
 	s.kctl("topic create orders")
 	s.write("orders", records)
 	s.await("backup create", "complete")
 	objects := func() []string {
 		found, _ := filepath.Glob(filepath.Join(store, "points", "*.point"))
-		pieces, _ := filepath.Glob(filepath.Join(store, "topics", "*", "0", "*.piece"))
-		return append(found, pieces...)
+		dataObjects, _ := filepath.Glob(filepath.Join(store, "topics", "*", "0", "*.piece"))
+		return append(found, dataObjects...)
 	}
 	before := objects()
 	for _, other := range []string{"", strings.Repeat("02", 32)} {
 		s.restart(1, "karst.store.key="+other)
 		s.write("orders", "secret")
-		if _, said, status := s.Kctl("backup", "create"); status == 0 || !strings.Contains(said, "karst.store.key") {
-			t.Errorf("status %d: %s", status, said)
+		if _, printed, status := s.Kctl("backup", "create"); status == 0 || !strings.Contains(printed, "karst.store.key") {
+			t.Errorf("status %d: %s", status, printed)
 		}
 		if now := objects(); len(before) == 0 || len(now) != len(before) {
 			t.Fatalf("the store had %q, and has %q", before, now)

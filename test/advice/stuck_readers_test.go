@@ -14,7 +14,7 @@ import (
 )
 
 // keepReading starts a consumer of the topic t that retries after every error.
-func (s site) keepReading() (stop func()) {
+func (s testCluster) keepReading() (stop func()) {
 	cl, done := s.client(kgo.ConsumeTopics("t")), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -25,55 +25,55 @@ func (s site) keepReading() (stop func()) {
 	return cl.Close
 }
 
-// demandStuck demands that health fails, and that a read ends with the records before the loss and
+// requireStuck demands that health fails, and that a read ends with the records before the loss and
 // with its cause.
-func (s site) demandStuck(records, cause string, flags ...string) {
+func (s testCluster) requireStuck(records, cause string, flags ...string) {
 	s.t.Helper()
 	s.AwaitFinding("readers-stuck")
 	for _, command := range []string{"cluster health", "cluster health --wait --timeout 2s"} {
-		out, said, status := s.Kctl(strings.Fields(command)...)
+		out, printed, status := s.Kctl(strings.Fields(command)...)
 		if status == 0 || !strings.Contains(out, "readers-stuck") || !strings.Contains(out, "move the consumers") {
-			s.t.Fatalf("kctl %s: status %d\n%s%s", command, status, out, said)
+			s.t.Fatalf("kctl %s: status %d\n%s%s", command, status, out, printed)
 		}
 	}
-	out, said, status := s.Kctl(append([]string{"consume", "t", "--exit", "--timeout", "4s"}, flags...)...)
-	if status != 6 || out != records || strings.Contains(said, "a quota") {
-		s.t.Fatalf("the read ends with status %d\n%s%s", status, out, said)
+	out, printed, status := s.Kctl(append([]string{"consume", "t", "--exit", "--timeout", "4s"}, flags...)...)
+	if status != 6 || out != records || strings.Contains(printed, "a quota") {
+		s.t.Fatalf("the read ends with status %d\n%s%s", status, out, printed)
 	}
-	s.demandText(strings.Join(strings.Fields(said), " "), "(--timeout): t-0 cannot be read")
-	s.demandText(said, cause)
+	s.requireText(strings.Join(strings.Fields(printed), " "), "(--timeout): t-0 cannot be read")
+	s.requireText(printed, cause)
 }
 
-func startWithLostObjects(t *testing.T) (s site, mend func()) {
+func startWithLostObjects(t *testing.T) (s testCluster, putObjectsBack func()) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
-	s = startSite(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
+	s = startCluster(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
 	s.await("topic create t -c remote.storage.enable=true -c local.retention.ms=1", "")
 	s.write("t", "a b")
 	s.await("store status -o go=<{{.topic}}{{.local_bytes}}>", "<t0>")
-	mend = s.hide(store, ".piece")
+	putObjectsBack = s.hideObjects(store, ".piece")
 	s.keepReading()
-	return s, mend
+	return s, putObjectsBack
 }
 
 func TestReadersAreStuckUntilLostObjectsAreGivenUp(t *testing.T) {
 	s, _ := startWithLostObjects(t)
-	s.demandStuck("", ".piece")
-	s.RunAdvice(s.AwaitFinding("archive-lost"))
+	s.requireStuck("", ".piece")
+	s.RunFixCommands(s.AwaitFinding("archive-lost"))
 	s.kctl("cluster health")
 }
 
 func TestReadersAreStuckUntilLostObjectsAreBack(t *testing.T) {
-	s, mend := startWithLostObjects(t)
-	s.demandStuck("", ".piece", "--group", "g")
-	mend()
+	s, putObjectsBack := startWithLostObjects(t)
+	s.requireStuck("", ".piece", "--group", "g")
+	putObjectsBack()
 	s.awaitRecords("t", "a b")
 	s.AwaitHealth()
 }
 
 func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	b := s.Broker(1)
 	s.kctl("topic create t")
 	s.write("t", "a rotten c")
@@ -82,12 +82,12 @@ func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 	s.must(err)
 	s.must(os.WriteFile(segment, bytes.Replace(whole, []byte("rotten"), []byte("ROTTEN"), 1), 0o600))
 	stop := s.keepReading()
-	s.demandStuck("a\n", ".log")
+	s.requireStuck("a\n", ".log")
 	if got := s.kctl("consume t -s 2 --exit"); got != "c\n" {
 		t.Errorf("the records after the damage are %q", got)
 	}
 	s.kctl("consume t -g g -n 1")
-	s.FollowAdviceBy("readers-stuck", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("readers-stuck", func(f proc.Finding) {
 		commands := f.Commands()
 		s.MustShell(strings.Replace(commands[len(commands)-1], "GROUP", "g", 1))
 		if got := s.kctl("consume t -g g --exit"); got != "c\n" {
@@ -96,13 +96,13 @@ func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 		stop()
 	})
 	s.AwaitHealth()
-	said := s.MustShell("kctl cluster health 2>&1")
-	if !strings.Contains(said, "log-damaged") || strings.HasSuffix(said, "\nHEALTHY\n") {
-		t.Errorf("a loss without readers is told as:\n%s", said)
+	printed := s.MustShell("kctl cluster health 2>&1")
+	if !strings.Contains(printed, "log-damaged") || strings.HasSuffix(printed, "\nHEALTHY\n") {
+		t.Errorf("a loss without readers is told as:\n%s", printed)
 	}
-	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("log-damaged", func(f proc.Finding) {
 		b.Stop()
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 		b.Start()
 	})
 	s.awaitRecords("t", "a c")
@@ -110,12 +110,12 @@ func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 
 func TestReadEndsWhenItsPartitionStaysWithoutALeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("kafka-topics --create --topic t --replica-assignment 3 --bootstrap-server " + s.Broker(1).Addr)
 	s.write("t", "a")
-	said := s.MustShell(fmt.Sprintf(`{ kctl consume t -s start -e 5 --timeout 6s 2>&1 || echo "status $?"; } |
+	printed := s.MustShell(fmt.Sprintf(`{ kctl consume t -s start -e 5 --timeout 6s 2>&1 || echo "status $?"; } |
 		{ read -r first; kill -9 %d; cat; }`, s.Broker(3).PID()))
 	for _, text := range []string{"t-0 cannot be read", "LEADER_NOT_AVAILABLE", "status 6"} {
-		s.demandText(said, text)
+		s.requireText(printed, text)
 	}
 }

@@ -12,14 +12,14 @@ import (
 
 func TestSettingsAndReplicasOfTopics(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create -r 3 -c unclean.leader.election.enable=true -- -a.b plain")
 	s.write("-a.b", "a")
-	s.FollowAdvice("unclean-elections")
+	s.ApplyDoctorFix("unclean-elections")
 
 	s.kctl("topic alter -c min.insync.replicas=3 plain")
 	s.kctl("topic alter -c min.insync.replicas=5 -- -a.b")
-	s.FollowAdvice("no-slack")
+	s.ApplyDoctorFix("no-slack")
 	s.await("config get topic plain min.insync.replicas -o go={{.value}}", "2")
 
 	s.kctl("topic create -r 1 -p 2 -c min.insync.replicas=2 -- -single")
@@ -31,17 +31,17 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 	s.kctl("partition reassign --to 1 --wait --yes -- -single:0")
 	s.kctl("partition reassign -r 3 --wait --yes -- -single:1")
 	s.kctl("broker drain 3")
-	s.FollowAdvice("single-replica")
-	s.FollowAdvice("broker-draining", "--undo")
-	s.awaitSound("two-replicas")
+	s.ApplyDoctorFix("single-replica")
+	s.ApplyDoctorFix("broker-draining", "--undo")
+	s.awaitNoFindings("two-replicas")
 	s.await("partition list -o go={{.replicas|len}} -- -single", "2\n3\n")
 
 	// Kafka's way to forget a broker leaves its replicas in the partitions.
 	s.Broker(3).Stop()
 	s.await("kafka-cluster unregister --id 3 --bootstrap-server "+s.Broker(1).Addr, "")
-	s.FollowAdvice("too-few-brokers")
-	s.FollowAdvice("no-slack", "config set")
-	s.awaitSound()
+	s.ApplyDoctorFix("too-few-brokers")
+	s.ApplyDoctorFix("no-slack", "config set")
+	s.awaitNoFindings()
 	for _, topic := range []string{"-a.b", "-single"} {
 		s.write(topic, "b")
 		s.awaitRecords(topic, "a b")
@@ -50,51 +50,51 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 
 func TestDecommissionIsTakenBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create t -p 3 -r 2")
 	s.MustShell("for p in 0 1 2; do head -c 1000000 /dev/urandom | base64 | kctl produce t -p $p; done")
 	s.kctl("cluster decommission 3 --throttle 1KiB/s --detach --yes")
-	s.FollowAdvice("broker-draining", "--cancel")
-	if moves := s.kctl("partition reassign --status -o json"); strings.Contains(moves, "running") {
-		t.Errorf("the broker still loses its replicas:\n%s", moves)
+	s.ApplyDoctorFix("broker-draining", "--cancel")
+	if reassignments := s.kctl("partition reassign --status -o json"); strings.Contains(reassignments, "running") {
+		t.Errorf("the broker still loses its replicas:\n%s", reassignments)
 	}
-	s.awaitSound("two-replicas", "unbalanced") // the topic may have been placed unevenly
+	s.awaitNoFindings("two-replicas", "unbalanced") // the topic may have been placed unevenly
 }
 
 func TestNewBrokerGetsItsShare(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	s.kctl("topic create t -p 12")
 	s.write("t", "a b")
 	s.Add(2).Start()
 	s.AwaitHealth()
-	s.FollowAdvice("unbalanced")
-	s.awaitSound("single-replica")
+	s.ApplyDoctorFix("unbalanced")
+	s.awaitNoFindings("single-replica")
 	s.awaitRecords("t", "a b")
 }
 
 // The follower is dead, so the high watermark stays behind the records that acks=1 lets in.
 func TestRetentionWaitsForAReplica(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create --assignments 0:1,2 -c min.insync.replicas=2 -c retention.ms=1 -- -t")
 	s.Broker(2).Stop()
 	s.MustShell("echo a | kctl produce --acks 1 -- -t")
-	s.FollowAdviceBy("retention-held", func(f proc.Finding) {
-		s.demandText(s.RunAdvice(f, "partition list"), "-t")
-		s.FollowAdviceBy("under-min-isr", func(proc.Finding) { s.Broker(2).Start() })
+	s.ApplyDoctorFixWith("retention-held", func(f proc.Finding) {
+		s.requireText(s.RunFixCommands(f, "partition list"), "-t")
+		s.ApplyDoctorFixWith("under-min-isr", func(proc.Finding) { s.Broker(2).Start() })
 	})
-	s.FollowAdvice("no-slack")
-	s.awaitSound()
+	s.ApplyDoctorFix("no-slack")
+	s.awaitNoFindings()
 }
 
 func TestDrainedBrokerIsNeededAgain(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create t -p 1")
 	s.kctl("broker drain 2")
 	s.Broker(3).Stop()
-	s.FollowAdvice("under-min-isr", "--undo")
+	s.ApplyDoctorFix("under-min-isr", "--undo")
 	s.write("t", "a")
 	s.awaitRecords("t", "a")
 }
@@ -102,7 +102,7 @@ func TestDrainedBrokerIsNeededAgain(t *testing.T) {
 // No advice brings these records back, but the operator must learn that they are gone.
 func TestEmptyBrokerNamesTheRecordsThatWentWithItsDisk(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.kctl("topic create single --assignments 0:3")
 	s.kctl("topic create short --assignments 0:3,2")
 	s.kctl("topic create safe --assignments 0:3,1")
@@ -119,9 +119,9 @@ func TestEmptyBrokerNamesTheRecordsThatWentWithItsDisk(t *testing.T) {
 	s.awaitRecords("safe", "a")
 
 	var named []string
-	s.FollowAdviceBy("records-lost", func(f proc.Finding) {
+	s.ApplyDoctorFixWith("records-lost", func(f proc.Finding) {
 		named = append(named, strings.Fields(f.Subject)[0])
-		s.RunAdvice(f)
+		s.RunFixCommands(f)
 	})
 	slices.Sort(named)
 	const counter = "karst_cluster_unclean_elections_total"

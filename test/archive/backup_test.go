@@ -28,11 +28,11 @@ import (
 
 // backup reads a point straight from the store, without a restore.
 type backup struct {
-	*site
-	*archive.Point
+	*testCluster
+	*archive.Backup
 }
 
-func (s *site) openBackup(name string) backup {
+func (s *testCluster) openBackup(name string) backup {
 	s.T.Helper()
 	parsed, err := points.ParseName(name)
 	s.Must(err)
@@ -54,7 +54,7 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 		return nil, 0
 	}
 	id := metadata.PartitionID{Topic: t.ID, Partition: partition}
-	cut, _ := b.Cut(id)
+	cut, _ := b.RangeOf(id)
 	open, epochs := map[int64][]backedUpRecord{}, map[int64]int16{}
 	b.eachBatch(cut, func(next batch.Batch) {
 		producer := next.ProducerID()
@@ -73,14 +73,14 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 		}
 	})
 	for producer, left := range open {
-		if b.Commits(id, producer, epochs[producer]) {
+		if b.ShouldCommit(id, producer, epochs[producer]) {
 			records = append(records, left...)
 		}
 	}
 	return records, cut.End
 }
 
-func (b backup) eachBatch(cut archive.Cut, each func(batch.Batch)) {
+func (b backup) eachBatch(cut archive.BackupRange, each func(batch.Batch)) {
 	b.T.Helper()
 	if cut.Start == cut.End {
 		return
@@ -116,17 +116,17 @@ func (b backup) recordsOf(of batch.Batch) (records []backedUpRecord) {
 	return records
 }
 
-func (s *site) listBackups() []private.Point {
+func (s *testCluster) listBackups() []private.Backup {
 	s.T.Helper()
-	a, err := askController(s, private.ListBackups, private.ListBackupsRequest{})
+	a, err := callController(s, private.ListBackups, private.ListBackupsRequest{})
 	s.Must(err)
-	return a.Points
+	return a.Backups
 }
 
-func (s *site) verifyBackup(name string) {
+func (s *testCluster) verifyBackup(name string) {
 	s.T.Helper()
-	for q := (private.VerifyRequest{Point: name, Deep: true}); ; {
-		a, err := askController(s, private.VerifyBackup, q)
+	for q := (private.VerifyBackupRequest{Backup: name, Deep: true}); ; {
+		a, err := callController(s, private.VerifyBackup, q)
 		s.Must(err)
 		if len(a.Problems) > 0 {
 			s.T.Fatalf("backup %s: %v", name, a.Problems)
@@ -138,7 +138,7 @@ func (s *site) verifyBackup(name string) {
 }
 
 // keepRunning repeats work until the returned function is called, or the test ends.
-func (s *site) keepRunning(work ...func(context.Context)) (stop func()) {
+func (s *testCluster) keepRunning(work ...func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, w := range work {
@@ -196,7 +196,7 @@ func (b backup) checkTable() (records int, end int64) {
 // In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
 func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("karst.store.sweep.interval.ms=200"),
+	s := startCluster(t, 1, rig.Set("karst.store.sweep.interval.ms=200"),
 		rig.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0", "karst.backup=true")
@@ -209,7 +209,7 @@ func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testi
 		for ctx, end := s.Ctx(), n+30; n < end; n++ {
 			s.Client.Produce(ctx, compactedRecord(n), nil)
 		}
-		names = append(names, s.completePoint().Name)
+		names = append(names, s.createCompleteBackup().Name)
 		s.Must(s.Client.Flush(s.Ctx()))
 		if records, end := s.openBackup(names[len(names)-1]).checkTable(); len(names) < 6 || int64(records) > end/2 {
 			return fmt.Errorf("the backup has %d of %d records: its compacted log was not uploaded", records, end)
@@ -218,18 +218,18 @@ func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testi
 	})
 	_, err := s.Admin.DeleteTopic(s.Ctx(), "dropped")
 	s.Must(err)
-	last := s.completePoint().Name
+	last := s.createCompleteBackup().Name
 	for _, name := range names { // each deletion moves the horizon
 		s.verifyBackup(name)
 		s.openBackup(name).checkTable()
-		_, err := askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: name})
+		_, err := callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: name})
 		s.Must(err)
 	}
 	s.Eventually(func() error {
-		last = s.completePoint().Name
+		last = s.createCompleteBackup().Name
 		for _, p := range s.listBackups() {
 			if p.Name != last { // the sweep may be faster with an interim point
-				_, _ = askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: p.Name})
+				_, _ = callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: p.Name})
 			}
 		}
 		if got, want := s.list(archive.TopicsPrefix), s.openBackup(last).objects(); !slices.Equal(got, want) {
@@ -247,8 +247,8 @@ func (b backup) objects() (keys []string) {
 		c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)
 		b.Must(err)
 		keys = append(keys, archive.CatalogKey(id, p.Catalog))
-		for _, piece := range c.Pieces {
-			keys = append(keys, archive.PieceKey(id, piece.Name))
+		for _, dataObject := range c.DataObjects {
+			keys = append(keys, archive.DataObjectKey(id, dataObject.Name))
 		}
 	}
 	slices.Sort(keys)
@@ -258,17 +258,17 @@ func (b backup) objects() (keys []string) {
 func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 	t.Parallel()
 	backedUp := rig.Set("karst.backup=true")
-	first := startSite(t, 1, backedUp)
+	first := startCluster(t, 1, backedUp)
 	first.CreateTopic("t", 1)
 	first.fill("t", 0, 0, 30)
-	point, objects := first.completePoint().Name, first.list("")
+	savedBackup, objects := first.createCompleteBackup().Name, first.list("")
 
-	second := startSiteOn(t, first.where, 1, backedUp, rig.Set("karst.store.sweep.interval.ms=10"))
+	second := startClusterOn(t, first.where, 1, backedUp, rig.Set("karst.store.sweep.interval.ms=10"))
 	second.CreateTopic("t", 1)
 	second.fill("t", 0, 0, 30)
-	_, create := askController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
-	_, claim := askController(second, private.ClaimStore, private.ClaimRequest{})
-	_, remove := askController(second, private.DeleteBackup, private.DeleteBackupRequest{Point: point})
+	_, create := callController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
+	_, claim := callController(second, private.ClaimStore, private.ClaimStoreRequest{})
+	_, remove := callController(second, private.DeleteBackup, private.DeleteBackupRequest{Backup: savedBackup})
 	for _, err := range []error{create, claim, remove} {
 		if !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
 			t.Errorf("the second cluster said %v", err)
@@ -289,7 +289,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
-	s := startSite(t, 1, rig.OnDisk(dir), rig.Set("karst.store.sweep.interval.ms=100"))
+	s := startCluster(t, 1, rig.OnDisk(dir), rig.Set("karst.store.sweep.interval.ms=100"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)
@@ -301,17 +301,17 @@ func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
 	s.Brokers[0].Stop()
 	s.Must(os.RemoveAll(filepath.Join(dir, "raft")))
 	s.Must(os.Rename(old, filepath.Join(dir, "raft")))
-	if r, err := node.Recover(dir, false); err != nil || !r.ReleasesStore {
+	if r, err := node.RecoverQuorum(dir, false); err != nil || !r.ReleasesStore {
 		t.Fatalf("recover: %+v, %v", r, err)
 	}
 	s.Brokers[0].Restart()
 	s.Eventually(func() error {
-		if halted := s.describe("")[0].Halted; !strings.Contains(halted, "claim") {
+		if halted := s.describe("")[0].HaltReason; !strings.Contains(halted, "claim") {
 			return fmt.Errorf("the recovered broker says %q", halted)
 		}
 		return nil
 	})
-	if a, err := askController(s, private.ClaimStore, private.ClaimRequest{}); err != nil || a.Partitions != 1 {
+	if a, err := callController(s, private.ClaimStore, private.ClaimStoreRequest{}); err != nil || a.Partitions != 1 {
 		t.Fatalf("claim: %+v, %v", a, err)
 	}
 	s.awaitOwner()

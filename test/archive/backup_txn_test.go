@@ -25,11 +25,11 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// teller makes transfers with one of the two transaction protocols, and copies all transfers to a
+// transferApp makes transfers with one of the two transaction protocols, and copies all transfers to a
 // topic of its name, in a group of its name. A transfer is one value in each partition of
 // "transfers".
-type teller struct {
-	*site
+type transferApp struct {
+	*testCluster
 	name      string
 	versions  *kversion.Versions
 	committed sync.Map // the transfers that were acknowledged
@@ -38,7 +38,7 @@ type teller struct {
 
 const transferPartitions = 3
 
-func (w *teller) options(role string) []kgo.Opt {
+func (w *transferApp) options(role string) []kgo.Opt {
 	return []kgo.Opt{
 		kgo.SeedBrokers(w.Addresses()...), kgo.MaxVersions(w.versions), kgo.TransactionalID(w.name + role),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(10 * time.Millisecond), kgo.ProducerLinger(0),
@@ -57,7 +57,7 @@ func closeWith(ctx context.Context, closeClient func()) func() {
 }
 
 // transfer goes on until something fails. It aborts every fourth transfer.
-func (w *teller) transfer(ctx context.Context) {
+func (w *transferApp) transfer(ctx context.Context) {
 	c, err := kgo.NewClient(w.options("-transfers")...)
 	if err != nil {
 		panic(err)
@@ -82,7 +82,7 @@ func (w *teller) transfer(ctx context.Context) {
 }
 
 // copy writes the partition and the offset of each transfer's records.
-func (w *teller) copy(ctx context.Context) {
+func (w *transferApp) copy(ctx context.Context) {
 	s, err := kgo.NewGroupTransactSession(append(w.options("-copies"),
 		kgo.ConsumerGroup(w.name), kgo.InstanceID(w.name), kgo.ConsumeTopics("transfers"),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))...)
@@ -143,14 +143,14 @@ func (b backup) checkTransfers() map[string]int {
 	}
 	for value, n := range parts {
 		if n != transferPartitions || value == "aborted" {
-			b.T.Fatalf("%s has %d parts of transfer %s", archive.PointKey(b.Name), n, value)
+			b.T.Fatalf("%s has %d parts of transfer %s", archive.BackupKey(b.Name), n, value)
 		}
 	}
 	return parts
 }
 
-// checkCopies checks that the group would go on exactly where its copies end.
-func (b backup) checkCopies(group string) {
+// checkCopiedTransfers checks that the group would go on exactly where its copies end.
+func (b backup) checkCopiedTransfers(group string) {
 	b.T.Helper()
 	var got, want []string
 	copies, _ := b.committed(group, 0)
@@ -178,7 +178,7 @@ func (b backup) checkCopies(group string) {
 // A complete backup has each transaction whole or not at all, and groups go on exactly once.
 func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, rig.Set("karst.backup=true"),
+	s := startCluster(t, 3, rig.Set("karst.backup=true"),
 		rig.Set("group.initial.rebalance.delay.ms=0"),
 		rig.Set("karst.store.upload.interval.ms=3600000"),
 		rig.Set("karst.store.piece.bytes=1048576"))
@@ -187,15 +187,15 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 	old.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
 	old.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 3)
 	old.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 3)
-	tellers := []*teller{{site: s, name: "old", versions: old}, {site: s, name: "new", versions: kversion.Stable()}}
-	for _, w := range tellers {
+	transferApps := []*transferApp{{testCluster: s, name: "old", versions: old}, {testCluster: s, name: "new", versions: kversion.Stable()}}
+	for _, w := range transferApps {
 		s.CreateTopic(w.name, 1)
 	}
-	stop := s.keepRunning(tellers[0].transfer, tellers[0].copy, tellers[1].transfer, tellers[1].copy)
+	stop := s.keepRunning(transferApps[0].transfer, transferApps[0].copy, transferApps[1].transfer, transferApps[1].copy)
 
 	acknowledged := map[string][]string{} // before each backup was asked for
 	backUp := func(times int) {
-		for _, w := range tellers {
+		for _, w := range transferApps {
 			before := w.copies.Load()
 			s.Eventually(func() error {
 				if w.copies.Load() == before {
@@ -206,14 +206,14 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 		}
 		for range times {
 			var before []string
-			for _, w := range tellers {
+			for _, w := range transferApps {
 				w.committed.Range(func(value, _ any) bool { before = append(before, value.(string)); return true })
 			}
-			acknowledged[s.completePoint().Name] = before
+			acknowledged[s.createCompleteBackup().Name] = before
 		}
 	}
 	backUp(8)
-	s.stopControllerInACut()
+	s.stopControllerDuringBackup()
 	backUp(4)
 	stop()
 
@@ -226,8 +226,8 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 				t.Fatalf("%s lacks transfer %s, which was committed before", name, value)
 			}
 		}
-		for _, w := range tellers {
-			b.checkCopies(w.name)
+		for _, w := range transferApps {
+			b.checkCopiedTransfers(w.name)
 		}
 		for x := range b.Image.Txns() {
 			versions[x.Version] = true
@@ -242,8 +242,8 @@ func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *test
 	}
 }
 
-// stopControllerInACut stops it while the leaders upload to its cut.
-func (s *site) stopControllerInACut() {
+// stopControllerDuringBackup stops it while the leaders upload to its cut.
+func (s *testCluster) stopControllerDuringBackup() {
 	controller := s.controller()
 	uploading, stopped := make(chan struct{}), make(chan struct{})
 	arrived := sync.OnceFunc(func() { close(uploading) })
@@ -255,7 +255,7 @@ func (s *site) stopControllerInACut() {
 		return f
 	})
 	s.Eventually(func() error {
-		_, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: rand.Text()})
+		_, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: rand.Text()})
 		select {
 		case <-uploading:
 			return err

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// awaitSweep returns after a whole garbage collection. With so short an interval, each one begins by
+// awaitGC returns after a whole garbage collection. With so short an interval, each one begins by
 // writing a point.
-func (s *site) awaitSweep() {
+func (s *testCluster) awaitGC() {
 	for range 3 {
 		before := s.list("points/")
 		s.Eventually(func() error {
 			written := slices.ContainsFunc(s.list("points/"), func(p string) bool { return !slices.Contains(before, p) })
-			return testkit.Unless(written, "no garbage collection runs")
+			return testkit.ErrorUnless(written, "no garbage collection runs")
 		})
 	}
 }
@@ -29,7 +29,7 @@ func TestStartWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testkit.SlowParallel(t)
 			var shift atomic.Int64
-			s := startSite(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.backup=true"),
+			s := startCluster(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.backup=true"),
 				rig.Set("karst.store.sweep.interval.ms=100"),
 				rig.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
 			s.CreateTopic("tiered", 1, tiered, keepsNone)
@@ -37,18 +37,18 @@ func TestStartWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 			s.fill("tiered", 0, 0, 50)
 			s.fill("late", 0, 0, 50)
 			s.awaitTiered("tiered", 0, 50)
-			made := []private.Point{s.completePoint(), s.completePoint()}
+			made := []private.Backup{s.createCompleteBackup(), s.createCompleteBackup()}
 
 			s.Brokers[0].Stop()
 			shift.Store(int64(off))
 			s.Brokers[0].Restart()
 			s.Connect()
 			s.awaitOwner()
-			s.Alter("late", "remote.copy.lag.ms=0", "remote.copy.lag.bytes=0")
+			s.AlterConfigs("late", "remote.copy.lag.ms=0", "remote.copy.lag.bytes=0")
 			s.awaitArchived("late", 0, 50)
 			for range 2 {
-				made = append(made, s.completePoint(), s.completePoint())
-				s.awaitSweep()
+				made = append(made, s.createCompleteBackup(), s.createCompleteBackup())
+				s.awaitGC()
 				shift.Store(0)
 			}
 			for _, p := range made {
@@ -56,7 +56,7 @@ func TestStartWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 			}
 			s.checkFilled("tiered", 0, 0, 50)
 			s.checkFilled("late", 0, 0, 50)
-			s.Alter("tiered", "retention.ms=1")
+			s.AlterConfigs("tiered", "retention.ms=1")
 			s.awaitOffset("tiered", 0, logStart, 50)
 		})
 	}

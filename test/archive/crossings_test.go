@@ -32,15 +32,15 @@ import (
 )
 
 // operator is what kctl uses.
-func (s *site) operator() *archiveops.Client {
+func (s *testCluster) operator() *archiveops.Client {
 	return &archiveops.Client{
 		Kafka: s.Client, Admin: s.Admin, Timeout: rig.Timeout, Now: time.Now, Warn: s.T.Logf,
 	}
 }
 
-// startGuarded starts a broker that asks for logins. The site's client is the super user.
-func startGuarded(t *testing.T, where map[string]string, pairs ...string) *site {
-	s := startSiteOn(t, where, 1, restorable(rig.Set(append(pairs,
+// startWithAuth starts a broker that asks for logins. The site's client is the super user.
+func startWithAuth(t *testing.T, where map[string]string, pairs ...string) *testCluster {
+	s := startClusterOn(t, where, 1, restorable(rig.Set(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
@@ -50,22 +50,22 @@ func startGuarded(t *testing.T, where map[string]string, pairs ...string) *site 
 	return s
 }
 
-func (s *site) clientOf(user string) *kgo.Client {
+func (s *testCluster) clientOf(user string) *kgo.Client {
 	return s.NewClient(kgo.SASL(plain.Auth{User: user, Pass: user + "-secret"}.AsMechanism()))
 }
 
 func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startGuarded(t, directory(t))
+	old := startWithAuth(t, directory(t))
 	old.CreateTopic("t", 1)
-	old.completePoint()
+	old.createCompleteBackup()
 	token, err := old.Admin.CreateDelegationToken(old.Ctx(), kadm.CreateDelegationToken{})
 	old.Must(err)
-	point := old.completePoint()
-	old.lose()
+	savedBackup := old.createCompleteBackup()
+	old.loseCluster()
 
 	audit := filepath.Join(t.TempDir(), "audit.log")
-	s := startGuarded(t, old.where, "karst.audit.log="+audit)
+	s := startWithAuth(t, old.where, "karst.audit.log="+audit)
 	s.restore(private.RestoreRequest{TakeOver: true})
 	holder := scram.Auth{User: token.TokenID, Pass: base64.StdEncoding.EncodeToString(token.HMAC), IsToken: true}
 	c := s.NewClient(kgo.SASL(holder.AsSha256Mechanism()))
@@ -75,12 +75,12 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	for user, allowed := range map[string]bool{"root": true, "ann": false} {
 		b, ctx := s.clientOf(user).SeedBrokers()[0], s.Ctx()
 		_, _ = private.CreateBackup.Call(ctx, b, private.CreateBackupRequest{Ticket: "ticket"})
-		_, _ = private.DeleteBackup.Call(ctx, b, private.DeleteBackupRequest{Point: point.Name})
-		_, _ = private.ClaimStore.Call(ctx, b, private.ClaimRequest{})
+		_, _ = private.DeleteBackup.Call(ctx, b, private.DeleteBackupRequest{Backup: savedBackup.Name})
+		_, _ = private.ClaimStore.Call(ctx, b, private.ClaimStoreRequest{})
 		_, _ = private.StartRestore.Call(ctx, b, private.RestoreRequest{Topic: "no-such-topic"})
 		_, _ = private.CancelRestore.Call(ctx, b, private.CancelRestoreRequest{ID: "no-such-restore"})
 		for request, detail := range map[string]string{
-			"CreateBackup": "ticket", "DeleteBackup": point.Name, "ClaimStore": "",
+			"CreateBackup": "ticket", "DeleteBackup": savedBackup.Name, "ClaimStore": "",
 			"StartRestore": "no-such-topic", "CancelRestore": "no-such-restore",
 		} {
 			who := fmt.Sprintf(`"allowed":%v,"principal":"User:%s"`, allowed, user)
@@ -100,14 +100,14 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("5e", 32)
-	s := startSite(t, 1, restorable(rig.Set("karst.store.key="+key))...)
+	s := startCluster(t, 1, restorable(rig.Set("karst.store.key="+key))...)
 	s.where["karst.store.key"] = key
 	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
 	s.CreateTopic("t", 1, tiered)
 	s.Produce("t", 0, "a")
 	s.Eventually(func() error {
 		status := fmt.Sprint(s.describe("t"))
-		return testkit.Unless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
+		return testkit.ErrorUnless(strings.Contains(status, objects.ErrDenied.Error()), "the status is %s", status)
 	})
 
 	c, bundle := s.operator(), &ops.Bundle{}
@@ -131,11 +131,11 @@ func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 
 func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, restorable()...)
+	old := startCluster(t, 1, restorable()...)
 	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 	old.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put, objects.Delete)
 
 	from := old.where["karst.store"]
@@ -144,27 +144,27 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 	for name, value := range old.where {
 		opts = append(opts, rig.Set(name+"="+value))
 	}
-	s := startSiteOn(t, nil, 1, opts...)
+	s := startClusterOn(t, nil, 1, opts...)
 	s.restore(private.RestoreRequest{From: from})
 	s.checkFilled("t", 0, 0, 30)
 
 	plan, err := s.startRestore(private.RestoreRequest{From: from, Topic: "t", As: "u", DryRun: true})
-	s.Must(errors.Join(err, s.operator().CheckRoom(s.Ctx(), plan.Topics)))
-	s.Alter("", "karst.disk.reserve=1024TiB")
+	s.Must(errors.Join(err, s.operator().CheckDiskSpace(s.Ctx(), plan.Topics)))
+	s.AlterConfigs("", "karst.disk.reserve=1024TiB")
 	s.Eventually(func() error {
-		err := s.operator().CheckRoom(s.Ctx(), plan.Topics)
-		return testkit.Unless(strings.Contains(fmt.Sprint(err), "on broker 1, but only 0 B"), "without room: %v", err)
+		err := s.operator().CheckDiskSpace(s.Ctx(), plan.Topics)
+		return testkit.ErrorUnless(strings.Contains(fmt.Sprint(err), "on broker 1, but only 0 B"), "without room: %v", err)
 	})
 }
 
 func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	root := t.TempDir()
-	old := startSiteOn(t, rig.Settings("karst.store=file://"+root), 1, restorable()...)
+	old := startClusterOn(t, rig.ParseSettings("karst.store=file://"+root), 1, restorable()...)
 	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 	old.Must(os.RemoveAll(filepath.Join(root, ".tmp")))
 	chmod := func(mode fs.FileMode) {
 		old.Must(filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
@@ -179,29 +179,29 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	direct, err := archiveops.OpenDirect(store, nil)
 	old.Must(err)
 	defer direct.Close()
-	v, err := archiveops.Verify(old.Ctx(), direct, private.VerifyRequest{Deep: true}, func(archiveops.Progress) {})
+	v, err := archiveops.Verify(old.Ctx(), direct, private.VerifyBackupRequest{Deep: true}, func(archiveops.Progress) {})
 	if err != nil || v.Objects == 0 || len(v.Problems) > 0 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
-	s := startSiteOn(t, nil, 1)
+	s := startClusterOn(t, nil, 1)
 	s.restore(private.RestoreRequest{From: store.URL})
 	s.checkFilled("t", 0, 0, 30)
 }
 
 func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 	t.Parallel()
-	s := startSiteOn(t, directory(t), 1, restorable()...)
+	s := startClusterOn(t, directory(t), 1, restorable()...)
 	s.CreateTopic("t", 1, "karst.backup=false")
 	s.CreateTopic("other", 1)
 	s.Produce("t", 0, "deleted", "a")
 	s.dropBelow("t", 0, 1)
-	at := s.completePoint().TimeMs
-	s.Alter("t", "karst.backup=true")
+	at := s.createCompleteBackup().TimeMs
+	s.AlterConfigs("t", "karst.backup=true")
 	for i, value := range []string{"b", "c"} {
 		r := &kgo.Record{Topic: "t", Value: []byte(value), Timestamp: time.UnixMilli(at + int64(i))}
 		s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 	}
-	s.completePoint()
+	s.createCompleteBackup()
 	s.restore(private.RestoreRequest{Topic: "t", As: "u", AtMs: at, Exact: true})
 	s.wantValues("u", "a", "b")
 }
@@ -210,7 +210,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
-	s := startSiteOn(t, directory(t), 1, restorable(rig.Set("karst.memory.limit=128MiB",
+	s := startClusterOn(t, directory(t), 1, restorable(rig.Set("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
 		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000"))...)
 	s.CreateTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
@@ -219,13 +219,13 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 		r := &kgo.Record{Topic: "t", Value: bytes.Repeat([]byte{byte(i)}, recordBytes)}
 		s.Must(c.ProduceSync(s.Ctx(), r).FirstErr())
 		if i == 0 {
-			readSite{site: s}.keepFrom("t", 1)
+			readCluster{testCluster: s}.keepFrom("t", 1)
 		}
 	}
-	s.verifyBackup(s.completePoint().Name)
+	s.verifyBackup(s.createCompleteBackup().Name)
 	s.Eventually(func() error { // a second round has begun
 		scrubbed := s.Metric(0, "karst_storage_scrubbed_bytes_total", "")
-		return testkit.Unless(scrubbed > 2*recordBytes, "nothing is scrubbed")
+		return testkit.ErrorUnless(scrubbed > 2*recordBytes, "nothing is scrubbed")
 	})
 	logs, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
 	s.Must(err)
@@ -243,7 +243,7 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 // As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
 func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, restorable(rig.Set("karst.store.upload.interval.ms=3600000"))...)
+	s := startCluster(t, 1, restorable(rig.Set("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")
 	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup
@@ -257,17 +257,17 @@ func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
 			err := app.ProduceSync(ctx, r).FirstErr()
 			var below kadm.Offsets
 			below.AddOffset(r.Topic, 0, r.Offset, -1)
-			deleted, refused := kadm.NewClient(app).DeleteRecords(ctx, below)
-			if err := errors.Join(err, refused, deleted.Error()); err != nil {
+			deleted, deleteErr := kadm.NewClient(app).DeleteRecords(ctx, below)
+			if err := errors.Join(err, deleteErr, deleted.Error()); err != nil {
 				t.Error(err)
 			}
 		})
 		return objectstest.Fault{Delay: 100 * time.Millisecond} // for the request to arrive
 	})
-	point := s.completePoint()
+	savedBackup := s.createCompleteBackup()
 	s.s3.SetFaults(nil)
 	purging.Wait()
-	if records, _ := s.openBackup(point.Name).committed("repartition", 0); len(records) == 0 {
+	if records, _ := s.openBackup(savedBackup.Name).committed("repartition", 0); len(records) == 0 {
 		t.Error("the backup has no record")
 	}
 	if s.offset("repartition", 0, logStart) == 0 {

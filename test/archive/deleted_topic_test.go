@@ -13,7 +13,7 @@ import (
 
 func TestTieredTopicThatWasDeletedWithoutTheStoreIsRestoredWhole(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.store.sweep.interval.ms=200"))
+	s := startCluster(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.store.sweep.interval.ms=200"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 50)
 	s.awaitTiered("t", 0, 50)
@@ -24,8 +24,8 @@ func TestTieredTopicThatWasDeletedWithoutTheStoreIsRestoredWhole(t *testing.T) {
 	s.s3.SetFaults(nil)
 	s.Eventually(func() error {
 		l, err := points.Scan(s.Ctx(), s.store)
-		swept := len(l.Heads) > 1 && l.Heads[0].Deletion
-		return testkit.Unless(swept, "the points are %+v, %v", l.Heads, err)
+		swept := len(l.Headers) > 1 && l.Headers[0].Deletion
+		return testkit.ErrorUnless(swept, "the points are %+v, %v", l.Headers, err)
 	})
 	s.restore(private.RestoreRequest{Topic: "t", As: "again", Partial: true})
 	s.checkFilled("again", 0, 0, 50)

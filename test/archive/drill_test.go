@@ -16,13 +16,13 @@ import (
 func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
 	testkit.SlowParallel(t)
 	const records = 200 // ten pieces
-	old := startSiteOn(t, directory(t), 1, restorable()...)
+	old := startClusterOn(t, directory(t), 1, restorable()...)
 	old.CreateTopic("t", 1, tiered)
 	old.fill("t", 0, 0, records)
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 
-	s := startSite(t, 1, rig.Set("log.retention.check.interval.ms=3600000"),
+	s := startCluster(t, 1, rig.Set("log.retention.check.interval.ms=3600000"),
 		rig.Set("karst.store.upload.interval.ms=3600000"))
 	hold := make(chan struct{})
 	s.s3.SetFault(objectstest.Fault{Hold: hold}, objects.Put)
@@ -46,13 +46,13 @@ func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
 
 func TestClusterThatRunsKeepsItsStoreOrGetsItBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	a := startSite(t, 1, restorable()...)
+	a := startCluster(t, 1, restorable()...)
 	a.CreateTopic("t", 1, tiered, keepsNone)
 	a.fill("t", 0, 0, 30)
-	own := a.completePoint()
+	own := a.createCompleteBackup()
 
 	b := a.successor(1, restorable()...)
-	_, err := askController(b, private.StartRestore, private.RestoreRequest{ID: "drill", TakeOver: true, DryRun: true})
+	_, err := callController(b, private.StartRestore, private.RestoreRequest{ID: "drill", TakeOver: true, DryRun: true})
 	if !strings.Contains(fmt.Sprint(err), "owns the object store and is still running") {
 		t.Fatalf("the take-over of a running cluster gives %v", err)
 	}
@@ -60,34 +60,34 @@ func TestClusterThatRunsKeepsItsStoreOrGetsItBack(t *testing.T) {
 	for range 20 {
 		b.Produce("t", 0, "only in the drill")
 	}
-	b.completePoint()
+	b.createCompleteBackup()
 	a.wantNoBackup()
 	a.fill("t", 0, 30, 40)
 
-	_, err = askController(a, private.ClaimStore, private.ClaimRequest{})
+	_, err = callController(a, private.ClaimStore, private.ClaimStoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), "`kctl store claim --other-loses-store`") {
 		t.Errorf("a plain claim gives %v", err)
 	}
-	claimed, err := askController(a, private.ClaimStore, private.ClaimRequest{OtherLosesStore: true})
+	claimed, err := callController(a, private.ClaimStore, private.ClaimStoreRequest{OtherLosesStore: true})
 	a.Must(err)
 	a.wantNote(claimed.Notes, "loses ownership of the object store")
 	b.wantNoBackup()
-	b.lose()
+	b.loseCluster()
 	a.awaitTiered("t", 0, 40)
 	a.checkFilled("t", 0, 0, 40)
 
 	// The newest complete backup is the drill's.
-	if v, err := askController(a, private.VerifyBackup, private.VerifyRequest{}); err != nil || v.Point.Name != own.Name {
-		t.Errorf("verify takes %s, want %s: %v", v.Point.Name, own.Name, err)
+	if v, err := callController(a, private.VerifyBackup, private.VerifyBackupRequest{}); err != nil || v.Backup.Name != own.Name {
+		t.Errorf("verify takes %s, want %s: %v", v.Backup.Name, own.Name, err)
 	}
 	plan := a.restore(private.RestoreRequest{Topic: "t", As: "copy"})
-	if end := a.offset("copy", 0, logEnd); plan.Point.Name != own.Name || end != 30 {
-		t.Errorf("the restore takes %s with %d records, want %s", plan.Point.Name, end, own.Name)
+	if end := a.offset("copy", 0, logEnd); plan.Backup.Name != own.Name || end != 30 {
+		t.Errorf("the restore takes %s with %d records, want %s", plan.Backup.Name, end, own.Name)
 	}
-	a.lose()
+	a.loseCluster()
 
 	c := a.successor(1, restorable()...)
-	c.refusesRestore(private.RestoreRequest{TakeOver: true}, "add --partial")
+	c.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, "add --partial")
 	c.restore(private.RestoreRequest{TakeOver: true, Partial: true})
 	c.checkFilled("t", 0, 0, 40)
 }

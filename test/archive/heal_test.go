@@ -22,32 +22,32 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// nextPoint makes one backup, which may be partial.
-func (s *site) nextPoint() private.Point {
+// createBackup makes one backup, which may be partial.
+func (s *testCluster) createBackup() private.Backup {
 	s.T.Helper()
 	for q := (private.CreateBackupRequest{Ticket: rand.Text()}); ; {
-		a, err := askController(s, private.CreateBackup, q)
+		a, err := callController(s, private.CreateBackup, q)
 		s.Must(err)
-		if a.Point != nil {
-			return *a.Point
+		if a.Backup != nil {
+			return *a.Backup
 		}
 	}
 }
 
-// piecesOf returns the pieces that a backup has of partition 0 of a topic, by their keys.
-func (b backup) piecesOf(topic string) map[string]archive.Piece {
+// dataObjectsOf returns the pieces that a backup has of partition 0 of a topic, by their keys.
+func (b backup) dataObjectsOf(topic string) map[string]archive.DataObject {
 	t, _ := b.Image.Topic(topic)
-	id, pieces := metadata.PartitionID{Topic: t.ID}, map[string]archive.Piece{}
+	id, dataObjects := metadata.PartitionID{Topic: t.ID}, map[string]archive.DataObject{}
 	c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), b.Pointer(id).Catalog)
 	b.Must(err)
-	for _, p := range c.Pieces {
-		pieces[archive.PieceKey(id, p.Name)] = p
+	for _, p := range c.DataObjects {
+		dataObjects[archive.DataObjectKey(id, p.Name)] = p
 	}
-	return pieces
+	return dataObjects
 }
 
-// damage deletes an object, or changes a byte of it. undo brings it back.
-func (s *site) damage(key string, deletes bool) (undo func()) {
+// corruptObject deletes an object, or changes a byte of it. undo brings it back.
+func (s *testCluster) corruptObject(key string, deletes bool) (undo func()) {
 	s.T.Helper()
 	object, err := s.store.Get(s.Ctx(), key)
 	s.Must(err)
@@ -63,25 +63,25 @@ func (s *site) damage(key string, deletes bool) (undo func()) {
 
 // awaitLoss waits until doctor has a critical finding that begins with a text, and no backup is
 // called good.
-func (s *site) awaitLoss(text string) {
+func (s *testCluster) awaitLoss(text string) {
 	s.T.Helper()
 	s.Eventually(func() error {
-		status := health.Archive(s.describe(""))
+		status := health.ArchiveReports(s.describe(""))
 		found := status.Findings(time.Now())
 		named := slices.ContainsFunc(found, func(f health.Finding) bool {
 			return f.ID == "archive-lost" && f.Severity == health.Critical && strings.HasPrefix(f.Evidence, text)
 		})
-		return testkit.Unless(named && status.Backups().LastGoodMs == 0, "want %q: %+v, %+v", text, found, status.Backups())
+		return testkit.ErrorUnless(named && status.Backups().LastGoodMs == 0, "want %q: %+v, %+v", text, found, status.Backups())
 	})
 }
 
-func lacks(topic string, start, end int64) string {
+func missingRangeText(topic string, start, end int64) string {
 	return fmt.Sprintf("%s-0 is missing offsets %d to %d:", topic, start, end-1)
 }
 
 func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=10"))
+	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("txn", 1, "karst.backup=true")
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
@@ -106,22 +106,22 @@ func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
 		s.awaitArchived("table", 0, n)
 	}
 
-	last := s.openBackup(s.completePoint().Name)
+	last := s.openBackup(s.createCompleteBackup().Name)
 	keys := func() []string { // mending a compacted topic changes its objects
-		return append(last.objects(), archive.OwnerKey, archive.PointKey(last.Name))
+		return append(last.objects(), archive.OwnerKey, archive.BackupKey(last.Name))
 	}
 	for _, deletes := range []bool{true, false} {
 		for i := 0; i < len(keys()); i++ {
-			key, onlyInStore := keys()[i], last.piecesOf("old")
-			undo := s.damage(key, deletes)
-			next := s.nextPoint()
+			key, onlyInStore := keys()[i], last.dataObjectsOf("old")
+			undo := s.corruptObject(key, deletes)
+			next := s.createBackup()
 			if p, lost := onlyInStore[key]; lost {
-				if !next.Partial || !strings.HasPrefix(next.Lagging[0].Text, lacks("old", p.Start, p.End)) {
+				if !next.Partial || !strings.HasPrefix(next.Lagging[0].Text, missingRangeText("old", p.Start, p.End)) {
 					t.Fatalf("without %s (deleted: %v), the backup is %+v", key, deletes, next)
 				}
-				s.awaitLoss(lacks("old", p.Start, p.End))
+				s.awaitLoss(missingRangeText("old", p.Start, p.End))
 				undo()
-				next = s.nextPoint()
+				next = s.createBackup()
 			}
 			if next.Partial {
 				t.Fatalf("after the loss of %s (deleted: %v), the backup is %+v", key, deletes, next)
@@ -139,7 +139,7 @@ func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
 
 func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	s.CreateTopic("old", 1, tiered, keepsNone, "karst.backup=true")
 	s.CreateTopic("t", 3, "karst.backup=true")
 	s.fill("old", 0, 0, 5)
@@ -147,20 +147,20 @@ func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 	for partition := range int32(3) {
 		s.fill("t", partition, 0, 5)
 	}
-	first := s.openBackup(s.completePoint().Name)
-	onlyInStore := first.piecesOf("old")
+	first := s.openBackup(s.createCompleteBackup().Name)
+	onlyInStore := first.dataObjectsOf("old")
 
 	// Reading the tiered topic needs its catalog, and verify finds the other objects.
 	for _, key := range first.objects() {
 		if _, ok := onlyInStore[key]; !ok {
-			s.damage(key, strings.HasSuffix(key, ".catalog"))
+			s.corruptObject(key, strings.HasSuffix(key, ".catalog"))
 		}
 	}
 	s.checkFilled("old", 0, 0, 5)
 	s.Eventually(func() error {
-		q := private.VerifyRequest{Point: archive.FormatName(first.Name), Deep: true}
-		a, err := askController(s, private.VerifyBackup, q)
-		return testkit.Unless(err == nil && a.Next == "" && len(a.Problems) == 0, "%+v, %v", a, err)
+		q := private.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
+		a, err := callController(s, private.VerifyBackup, q)
+		return testkit.ErrorUnless(err == nil && a.Next == "" && len(a.Problems) == 0, "%+v, %v", a, err)
 	})
 
 	// No broker has this topic in its cache, and no follower is late in deleting its segment.
@@ -170,44 +170,44 @@ func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 	s.AwaitImage()
 	s.fill("unread", 0, 0, 1)
 	s.awaitTiered("unread", 0, 1)
-	_, err = askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: archive.FormatName(first.Name)})
+	_, err = callController(s, private.DeleteBackup, private.DeleteBackupRequest{Backup: archive.FormatName(first.Name)})
 	s.Must(err)
-	for key := range s.openBackup(s.completePoint().Name).piecesOf("unread") {
-		s.damage(key, false)
+	for key := range s.openBackup(s.createCompleteBackup().Name).dataObjectsOf("unread") {
+		s.corruptObject(key, false)
 	}
 	reader := s.NewClient(kgo.ConsumeTopics("unread"))
 	stop := s.keepRunning(func(ctx context.Context) { reader.PollFetches(ctx) })
-	s.awaitLoss(lacks("unread", 0, 1))
+	s.awaitLoss(missingRangeText("unread", 0, 1))
 	stop()
 	reader.Close()
 	s.controller().Stop()
-	s.awaitLoss(lacks("unread", 0, 1))
+	s.awaitLoss(missingRangeText("unread", 0, 1))
 }
 
 // For each piece that the owner writes, the store has an abandoned one of equal offsets and size.
 func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	topics, written := []string{"old", "t"}, time.Now()
-	a := startSiteOn(t, directory(t), 1, restorable()...)
+	a := startClusterOn(t, directory(t), 1, restorable()...)
 	a.CreateTopic("old", 1, tiered, keepsNone)
 	a.CreateTopic("t", 1)
-	write := func(s *site, from int64, value func(int64) string) backup {
+	write := func(s *testCluster, from int64, value func(int64) string) backup {
 		for _, topic := range topics {
 			r := &kgo.Record{Topic: topic, Value: []byte(value(from)), Timestamp: written}
 			s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
 		}
 		s.awaitTiered("old", 0, from+1)
-		return s.openBackup(s.completePoint().Name)
+		return s.openBackup(s.createCompleteBackup().Name)
 	}
 	shared := write(a, 0, valueAt)
 	write(a, 1, func(offset int64) string { return valueAt(-offset) })
-	a.lose()
+	a.loseCluster()
 	s := a.successor(1, restorable()...)
-	s.restore(private.RestoreRequest{TakeOver: true, Point: archive.FormatName(shared.Name)})
+	s.restore(private.RestoreRequest{TakeOver: true, Backup: archive.FormatName(shared.Name)})
 	last := write(s, 1, valueAt)
 
 	wantSound := func(after string) {
-		next := s.nextPoint()
+		next := s.createBackup()
 		if next.Partial {
 			t.Fatalf("after the loss of %s, the backup is %+v", after, next)
 		}
@@ -227,13 +227,13 @@ func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 	loseCatalogs := func() {
 		for _, key := range s.list(archive.TopicsPrefix) {
 			if strings.HasSuffix(key, ".catalog") && strings.Contains(key, "/00000002-") {
-				s.damage(key, true)
+				s.corruptObject(key, true)
 			}
 		}
 	}
 
-	for key := range last.piecesOf("t") {
-		s.damage(key, true)
+	for key := range last.dataObjectsOf("t") {
+		s.corruptObject(key, true)
 	}
 	wantSound("the adopted and the own pieces")
 	loseCatalogs()
@@ -242,20 +242,20 @@ func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 	// Only the disk of t still has the second record.
 	var undo func()
 	for _, topic := range topics {
-		for key, p := range last.piecesOf(topic) {
+		for key, p := range last.dataObjectsOf(topic) {
 			if p.Start == 1 && topic == "old" {
-				undo = s.damage(key, true)
+				undo = s.corruptObject(key, true)
 			} else if p.Start == 1 {
-				s.damage(key, true)
+				s.corruptObject(key, true)
 			}
 		}
 	}
 	loseCatalogs()
-	if next := s.nextPoint(); !next.Partial || len(next.Lagging) != 1 ||
-		!strings.HasPrefix(next.Lagging[0].Text, lacks("old", 1, 2)) {
+	if next := s.createBackup(); !next.Partial || len(next.Lagging) != 1 ||
+		!strings.HasPrefix(next.Lagging[0].Text, missingRangeText("old", 1, 2)) {
 		t.Fatalf("without a tiered piece and its catalog, the backup is %+v", next)
 	}
-	s.awaitLoss(lacks("old", 1, 2))
+	s.awaitLoss(missingRangeText("old", 1, 2))
 	reader, read := s.NewClient(kgo.ConsumeTopics("old")), 0
 	poll := func(records int) {
 		for ctx := s.Ctx(); read < records; s.Must(ctx.Err()) {
@@ -273,7 +273,7 @@ func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
 	testkit.SlowParallel(t)
 	server := s3test.StartReal(t)
-	s := startSiteOn(t, server.Settings(), 1, rig.Set("karst.store.sweep.interval.ms=500"))
+	s := startClusterOn(t, server.Settings(), 1, rig.Set("karst.store.sweep.interval.ms=500"))
 	s.awaitOwner()
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("t", 2, "karst.backup=true")
@@ -281,18 +281,18 @@ func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
 	s.awaitTiered("old", 0, 5)
 	s.fill("t", 0, 0, 5)
 	s.fill("t", 1, 0, 5) // and never again, so its catalog expires too
-	first := s.openBackup(s.completePoint().Name)
-	expired := append(first.objects(), archive.OwnerKey, archive.PointKey(first.Name))
+	first := s.openBackup(s.createCompleteBackup().Name)
+	expired := append(first.objects(), archive.OwnerKey, archive.BackupKey(first.Name))
 	s.fill("old", 0, 5, 10)
 	s.awaitTiered("old", 0, 10)
 	s.fill("t", 0, 5, 10)
-	s.completePoint()
+	s.createCompleteBackup()
 
 	s.Must(s.store.Delete(s.Ctx(), expired...))
-	s.awaitLoss(lacks("old", 0, 5))
+	s.awaitLoss(missingRangeText("old", 0, 5))
 	s.dropBelow("old", 0, 5)
 	s.awaitOwner()
-	next := s.openBackup(s.completePoint().Name)
+	next := s.openBackup(s.createCompleteBackup().Name)
 	s.verifyBackup(archive.FormatName(next.Name))
 	for partition, want := range []int{10, 5} {
 		if records, _ := next.committed("t", int32(partition)); len(records) != want {

@@ -24,19 +24,19 @@ const (
 	keepsNone = "local.retention.ms=1"
 )
 
-// site is a cluster with a store and a client. Its methods fail the test on any error.
-type site struct {
+// testCluster is a cluster with a store and a client. Its methods fail the test on any error.
+type testCluster struct {
 	rig.Cluster
-	s3    *s3test.Server // sets faults and counts the brokers' requests; nil after startSiteOn
+	s3    *s3test.Server // sets faults and counts the brokers' requests; nil after startClusterOn
 	store objects.Store  // the test's own way into the store: it meets no fault
 	where map[string]string
 }
 
-// startSite starts n brokers on an S3 server of their own, and waits until they may upload.
-func startSite(t *testing.T, n int, opts ...rig.Option) *site {
+// startCluster starts n brokers on an S3 server of their own, and waits until they may upload.
+func startCluster(t *testing.T, n int, opts ...rig.Option) *testCluster {
 	t.Helper()
 	server := s3test.Start(t)
-	s := startSiteOn(t, server.Settings(), n, opts...)
+	s := startClusterOn(t, server.Settings(), n, opts...)
 	s.s3, s.store = server, server.Store(nil)
 	s.awaitOwner()
 	return s
@@ -47,10 +47,10 @@ func directory(t *testing.T) map[string]string {
 	return map[string]string{"karst.store": "file://" + t.TempDir()}
 }
 
-// startSiteOn starts n brokers on the store that where names, such as another site's; nil is no
+// startClusterOn starts n brokers on the store that where names, such as another site's; nil is no
 // store. It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and
 // points are made only on request. The caller's options come last, and win.
-func startSiteOn(t *testing.T, where map[string]string, n int, opts ...rig.Option) *site {
+func startClusterOn(t *testing.T, where map[string]string, n int, opts ...rig.Option) *testCluster {
 	t.Helper()
 	all := []string{
 		"karst.store.piece.bytes=4096", "karst.store.block.bytes=1024", "karst.store.upload.interval.ms=50",
@@ -59,16 +59,16 @@ func startSiteOn(t *testing.T, where map[string]string, n int, opts ...rig.Optio
 	for name, value := range where {
 		all = append(all, name+"="+value)
 	}
-	s := &site{where: where}
+	s := &testCluster{where: where}
 	if where != nil {
 		s.store = s3test.Open(t, where)
 	}
-	s.Cluster = rig.Start(t, n, rig.Loopback, rig.Light, rig.Set(all...), rig.All(opts...))
+	s.Cluster = rig.Start(t, n, rig.Loopback, rig.Lightweight, rig.Set(all...), rig.Combine(opts...))
 	return s
 }
 
 // with returns the site for a subtest.
-func (s *site) with(t *testing.T) *site {
+func (s *testCluster) with(t *testing.T) *testCluster {
 	sub := *s
 	sub.T = t
 	return &sub
@@ -78,7 +78,7 @@ func (s *site) with(t *testing.T) *site {
 func valueAt(offset int64) string { return fmt.Sprintf("%0200d", offset) }
 
 // fill writes the offsets [from, end), at which the partition must stand, in batches of up to five.
-func (s *site) fill(topic string, partition int32, from, end int64) {
+func (s *testCluster) fill(topic string, partition int32, from, end int64) {
 	s.T.Helper()
 	for ctx := s.Ctx(); from < end; {
 		var records []*kgo.Record
@@ -90,7 +90,7 @@ func (s *site) fill(topic string, partition int32, from, end int64) {
 }
 
 // checkFilled checks that a partition begins with the records that fill wrote at [from, end).
-func (s *site) checkFilled(topic string, partition int32, from, end int64) {
+func (s *testCluster) checkFilled(topic string, partition int32, from, end int64) {
 	s.T.Helper()
 	for i, r := range s.Records(topic, partition, int(end-from)) {
 		if want := from + int64(i); r.Offset != want || string(r.Value) != valueAt(want) {
@@ -108,7 +108,7 @@ const (
 )
 
 // offset answers ListOffsets. It waits out a change of the leader.
-func (s *site) offset(topic string, partition int32, timestamp int64) (offset int64) {
+func (s *testCluster) offset(topic string, partition int32, timestamp int64) (offset int64) {
 	s.T.Helper()
 	p := kmsg.NewListOffsetsRequestTopicPartition()
 	p.Partition, p.Timestamp = partition, timestamp
@@ -126,7 +126,7 @@ func (s *site) offset(topic string, partition int32, timestamp int64) (offset in
 }
 
 // awaitOffset waits until ListOffsets gives want.
-func (s *site) awaitOffset(topic string, partition int32, timestamp, want int64) {
+func (s *testCluster) awaitOffset(topic string, partition int32, timestamp, want int64) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		if got := s.offset(topic, partition, timestamp); got != want {
@@ -137,7 +137,7 @@ func (s *site) awaitOffset(topic string, partition int32, timestamp, want int64)
 }
 
 // describe returns the status of each running broker. With a topic, it has that topic's partitions.
-func (s *site) describe(topic string) (all []private.Archive) {
+func (s *testCluster) describe(topic string) (all []private.ArchiveStatus) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 	defer cancel()
@@ -154,23 +154,23 @@ func (s *site) describe(topic string) (all []private.Archive) {
 }
 
 // controller returns the controller once the brokers agree on one.
-func (s *site) controller() *rig.Broker {
+func (s *testCluster) controller() *rig.Broker {
 	s.T.Helper()
-	var claims []private.Archive
+	var claims []private.ArchiveStatus
 	s.Eventually(func() error {
-		claims = slices.DeleteFunc(s.describe(""), func(a private.Archive) bool { return a.Backups == nil })
-		return testkit.Unless(len(claims) == 1, "%d brokers are the controller", len(claims))
+		claims = slices.DeleteFunc(s.describe(""), func(a private.ArchiveStatus) bool { return a.Backups == nil })
+		return testkit.ErrorUnless(len(claims) == 1, "%d brokers are the controller", len(claims))
 	})
 	return s.Brokers[claims[0].Broker-1]
 }
 
 // awaitOwner waits until every broker knows that the store is this cluster's.
-func (s *site) awaitOwner() {
+func (s *testCluster) awaitOwner() {
 	s.T.Helper()
 	s.Eventually(func() error {
 		for _, a := range s.describe("") {
-			if a.Halted != "" {
-				return fmt.Errorf("broker %d is halted: %s", a.Broker, a.Halted)
+			if a.HaltReason != "" {
+				return fmt.Errorf("broker %d is halted: %s", a.Broker, a.HaltReason)
 			}
 		}
 		return nil
@@ -178,7 +178,7 @@ func (s *site) awaitOwner() {
 }
 
 // await returns the first status that a partition's leader gives and for which ok holds.
-func (s *site) await(topic string, partition int32, what string, ok func(private.ArchivedPartition) bool,
+func (s *testCluster) await(topic string, partition int32, what string, ok func(private.ArchivedPartition) bool,
 ) (found private.ArchivedPartition) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -198,21 +198,21 @@ func (s *site) await(topic string, partition int32, what string, ok func(private
 }
 
 // awaitArchived waits until the records below end are in the store.
-func (s *site) awaitArchived(topic string, partition int32, end int64) private.ArchivedPartition {
+func (s *testCluster) awaitArchived(topic string, partition int32, end int64) private.ArchivedPartition {
 	s.T.Helper()
 	return s.await(topic, partition, fmt.Sprint("the archived end ", end),
 		func(p private.ArchivedPartition) bool { return p.ArchivedEnd >= end })
 }
 
 // awaitTiered waits until the records below end have left the leader's disk.
-func (s *site) awaitTiered(topic string, partition int32, end int64) private.ArchivedPartition {
+func (s *testCluster) awaitTiered(topic string, partition int32, end int64) private.ArchivedPartition {
 	s.T.Helper()
 	return s.await(topic, partition, fmt.Sprint("the local start ", end),
 		func(p private.ArchivedPartition) bool { return min(p.LocalStart, p.ArchivedEnd) >= end })
 }
 
 // list returns the sorted names of the objects below dir, which is empty or ends in a slash.
-func (s *site) list(dir string) (names []string) {
+func (s *testCluster) list(dir string) (names []string) {
 	s.T.Helper()
 	s.Must(s.store.List(s.Ctx(), dir, func(o objects.Object) error {
 		names = append(names, o.Name)

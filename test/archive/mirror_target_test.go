@@ -16,14 +16,14 @@ import (
 // At each start a mirror compares its last record with the source's. Here only the store has it.
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSiteOn(t, nil, 1)
-	s := startSiteOn(t, directory(t), 1, rig.OnDisk(t.TempDir()),
+	source := startClusterOn(t, nil, 1)
+	s := startClusterOn(t, directory(t), 1, rig.OnDisk(t.TempDir()),
 		rig.Set("mirror.metadata.refresh.interval.ms=100"))
 	source.CreateTopic("t", 1)
 	source.fill("t", 0, 0, 10)
 	s.mirror(source)
 	s.checkFilled("t", 0, 0, 10)
-	s.Alter("t", tiered, keepsNone)
+	s.AlterConfigs("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 10)
 	s.Brokers[0].Restart()
 	source.fill("t", 0, 10, 20)
@@ -31,9 +31,9 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 }
 
 // mirror creates the mirror m.
-func (s *site) mirror(source *site, pairs ...string) {
+func (s *testCluster) mirror(source *testCluster, pairs ...string) {
 	s.T.Helper()
-	from := rig.Settings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
+	from := rig.ParseSettings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
 	attempts := 0
 	s.Eventually(func() error {
 		attempts++
@@ -46,7 +46,7 @@ func (s *site) mirror(source *site, pairs ...string) {
 }
 
 // changeMirror repeats an action on the mirror m until it affects a partition.
-func (s *site) changeMirror(action private.MirrorAction) (a private.MirrorChanged) {
+func (s *testCluster) changeMirror(action private.MirrorAction) (a private.ChangeMirrorResponse) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
 		a, err = private.ChangeMirror.Call(s.Ctx(), s.Client, private.ChangeMirrorRequest{Name: "m", Action: action})
@@ -63,8 +63,8 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 	for name, settings := range map[string][]string{"tiered": {tiered, keepsNone}, "backed up": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			main := startSiteOn(t, directory(t), 3, restorable(rig.OnDisk(t.TempDir()))...)
-			standby := startSiteOn(t, nil, 1)
+			main := startClusterOn(t, directory(t), 3, restorable(rig.OnDisk(t.TempDir()))...)
+			standby := startClusterOn(t, nil, 1)
 			main.awaitOwner()
 			main.CreateTopic("t", 1, "karst.backup=false") // so that the fork comes to lie within a piece
 			main.fill("t", 0, 0, 52)
@@ -72,7 +72,7 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 			standby.awaitOffset("t", 0, logEnd, 52)
 			standby.changeMirror(private.MirrorFailover)
 			main.Produce("t", 0, "never copied")
-			main.Alter("t", append(settings, "karst.backup=true")...)
+			main.AlterConfigs("t", append(settings, "karst.backup=true")...)
 			main.awaitArchived("t", 0, 53)
 			if settings != nil {
 				main.awaitTiered("t", 0, 53)
@@ -82,7 +82,7 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 			standby.Must(errors.Join(err, trimmed.Error()))
 
 			main.mirror(standby)
-			if l := main.changeMirror(private.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.Anew {
+			if l := main.changeMirror(private.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.FromScratch {
 				t.Fatalf("the recovery removes %+v", l)
 			}
 			main.awaitArchived("t", 0, 60)
@@ -90,7 +90,7 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 				b.Restart()
 				main.checkFilled("t", 0, 0, 60)
 			}
-			main.completePoint()
+			main.createCompleteBackup()
 			main.restore(private.RestoreRequest{Topic: "t", As: "restored"})
 			main.checkFilled("restored", 0, 0, 60)
 		})

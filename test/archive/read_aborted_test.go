@@ -20,30 +20,30 @@ import (
 // at the archive's end.
 func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startReadSite(t, 3)
+	s := startReadCluster(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
-	s.moveTo("t", 2)
+	s.reassignTo("t", 2)
 	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*rig.Timeout))
 	s.Must(producer.BeginTransaction())
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
 	s.awaitTiered("t", 0, 200)
-	s.moveTo("t", 1)
+	s.reassignTo("t", 1)
 	s.fill("t", 0, 200, 300)
 	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the points to check its key
 	var requests atomic.Int32
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
 		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
 			requests.Add(1)
-		} else if r.Op == objects.List && strings.HasPrefix(r.Name, archive.PointsPrefix) {
-			f.Err = objectstest.ErrAway // or a new controller would go on to read a sample of the pieces
+		} else if r.Op == objects.List && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
+			f.Err = objectstest.ErrUnavailable // or a new controller would go on to read a sample of the pieces
 		}
 		return f
 	})
 	s.fill("t", 0, 300, 2500)
 	s.Must(producer.EndTransaction(s.Ctx(), kgo.TryAbort))
 	s.awaitTiered("t", 0, 2501)
-	if n := len(s.pieces()); n < 100 {
+	if n := len(s.dataObjects()); n < 100 {
 		t.Fatalf("there are only %d pieces", n)
 	}
 
@@ -59,19 +59,19 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 	s.checkFilled("t", 0, 1, 2500)
 }
 
-// moveTo leaves a topic's first partition with one replica, and waits until all brokers know that.
-func (s readSite) moveTo(topic string, broker int32) {
+// reassignTo leaves a topic's first partition with one replica, and waits until all brokers know that.
+func (s readCluster) reassignTo(topic string, broker int32) {
 	s.T.Helper()
 	var q kadm.AlterPartitionAssignmentsReq
 	q.Assign(topic, 0, []int32{broker})
-	answers, err := s.Admin.AlterPartitionAssignments(s.Ctx(), q)
+	results, err := s.Admin.AlterPartitionAssignments(s.Ctx(), q)
 	s.Must(err)
-	s.Must(answers.Error())
+	s.Must(results.Error())
 	s.Eventually(func() error {
 		topics, err := s.Admin.ListTopics(s.Ctx(), topic)
 		p := topics[topic].Partitions[0]
 		moved := p.Leader == broker && slices.Equal(p.Replicas, []int32{broker})
-		return testkit.Unless(err == nil && moved, "the partition is %+v: %v", p, err)
+		return testkit.ErrorUnless(err == nil && moved, "the partition is %+v: %v", p, err)
 	})
 	s.AwaitImage()
 }

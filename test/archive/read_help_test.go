@@ -16,25 +16,25 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// readSite is a site whose tests make their own Fetch and ListOffsets requests.
-type readSite struct {
-	*site
+// readCluster is a site whose tests make their own Fetch and ListOffsets requests.
+type readCluster struct {
+	*testCluster
 	raw *kgo.Broker // the first broker, at the last Fetch version that names topics
 }
 
-func startReadSite(t *testing.T, n int, pairs ...string) readSite {
-	return readSite{site: startSite(t, n, rig.Set(pairs...))}.sub(t)
+func startReadCluster(t *testing.T, n int, pairs ...string) readCluster {
+	return readCluster{testCluster: startCluster(t, n, rig.Set(pairs...))}.sub(t)
 }
 
 // sub returns the site for a subtest, with a connection of its own.
-func (s readSite) sub(t *testing.T) readSite {
-	s.site = s.with(t)
+func (s readCluster) sub(t *testing.T) readCluster {
+	s.testCluster = s.with(t)
 	s.raw = s.upTo(kmsg.Fetch, 12).SeedBrokers()[0]
 	return s
 }
 
 // upTo returns a client that knows an API only up to a version.
-func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client {
+func (s readCluster) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), 11)
 	versions.SetMaxKeyVersion(int16(key), version)
@@ -43,7 +43,7 @@ func (s readSite) upTo(key kmsg.Key, version int16, opts ...kgo.Opt) *kgo.Client
 
 // tier makes a topic whose records below archived are only in the store. Those up to end stay
 // local.
-func (s readSite) tier(topic string, archived, end int64) {
+func (s readCluster) tier(topic string, archived, end int64) {
 	s.T.Helper()
 	s.CreateTopic(topic, 1, tiered, keepsNone)
 	s.fill(topic, 0, 0, archived)
@@ -52,14 +52,14 @@ func (s readSite) tier(topic string, archived, end int64) {
 }
 
 // keepFrom waits until a log has nothing local, and then ends its local retention.
-func (s readSite) keepFrom(topic string, end int64) {
+func (s readCluster) keepFrom(topic string, end int64) {
 	s.T.Helper()
 	s.awaitTiered(topic, 0, end)
-	s.Alter(topic, "local.retention.ms=-2")
+	s.AlterConfigs(topic, "local.retention.ms=-2")
 }
 
-// holdPieces makes reads of the topics' objects hang until the result is called.
-func (s readSite) holdPieces() (release func()) {
+// blockObjectReads makes reads of the topics' objects hang until the result is called.
+func (s readCluster) blockObjectReads() (release func()) {
 	hold := make(chan struct{})
 	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
 		if r.Op == "get" && strings.HasSuffix(r.Name, ".piece") {
@@ -84,7 +84,7 @@ func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	return q
 }
 
-func (s readSite) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicPartition) {
+func (s readCluster) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicPartition) {
 	s.T.Helper()
 	a, err := q.RequestWith(s.Ctx(), s.raw)
 	s.Must(err)
@@ -112,7 +112,7 @@ func lookupOf(topic string, timestamp int64) *kmsg.ListOffsetsRequest {
 	return q
 }
 
-func (s readSite) lookUp(q *kmsg.ListOffsetsRequest) kmsg.ListOffsetsResponseTopicPartition {
+func (s readCluster) lookUp(q *kmsg.ListOffsetsRequest) kmsg.ListOffsetsResponseTopicPartition {
 	s.T.Helper()
 	a, err := q.RequestWith(s.Ctx(), s.raw)
 	s.Must(err)
@@ -120,7 +120,7 @@ func (s readSite) lookUp(q *kmsg.ListOffsetsRequest) kmsg.ListOffsetsResponseTop
 }
 
 // poll returns the next n records.
-func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
+func (s readCluster) poll(c *kgo.Client, n int) (got []*kgo.Record) {
 	s.T.Helper()
 	for ctx := s.Ctx(); len(got) < n; {
 		fetches := c.PollRecords(ctx, n-len(got))
@@ -133,7 +133,7 @@ func (s readSite) poll(c *kgo.Client, n int) (got []*kgo.Record) {
 }
 
 // pollFilled checks that a client gets the first n records that fill wrote.
-func (s readSite) pollFilled(c *kgo.Client, n int) []*kgo.Record {
+func (s readCluster) pollFilled(c *kgo.Client, n int) []*kgo.Record {
 	s.T.Helper()
 	got := s.poll(c, n)
 	for i, r := range got {
@@ -145,9 +145,9 @@ func (s readSite) pollFilled(c *kgo.Client, n int) []*kgo.Record {
 }
 
 // metric returns a counter or a gauge of the first broker, with the given value of its only label.
-func (s readSite) metric(name, label string) float64 { return s.Metric(0, name, label) }
+func (s readCluster) metric(name, label string) float64 { return s.Metric(0, name, label) }
 
-func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
+func (s readCluster) awaitMetric(name, label string, ok func(float64) bool) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		if v := s.metric(name, label); !ok(v) {
@@ -157,14 +157,14 @@ func (s readSite) awaitMetric(name, label string, ok func(float64) bool) {
 	})
 }
 
-func (s readSite) equal(got, want any) {
+func (s readCluster) equal(got, want any) {
 	s.T.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		s.T.Errorf("got %v, want %v", got, want)
 	}
 }
 
-// pieces returns the names of all pieces.
-func (s readSite) pieces() []string {
+// dataObjects returns the names of all pieces.
+func (s readCluster) dataObjects() []string {
 	return slices.DeleteFunc(s.list("topics/"), func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }

@@ -23,12 +23,12 @@ import (
 // A read never waits for the store; local partitions of the same fetch are answered meanwhile.
 func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 	t.Parallel()
-	s := startReadSite(t, 1)
+	s := startReadCluster(t, 1)
 	s.tier("a", 40, 45)
 	s.tier("b", 40, 40)
 	s.CreateTopic("local", 1)
 	s.fill("local", 0, 0, 5)
-	release := s.holdPieces()
+	release := s.blockObjectReads()
 
 	got := s.fetch(fetchOf(0, "a", "local", "b"))
 	for i, want := range []bool{false, true, false} {
@@ -75,7 +75,7 @@ func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 }
 
 // sendUnread sends requests on a new connection, and reads no response.
-func (s readSite) sendUnread(requests ...kmsg.Request) net.Conn {
+func (s readCluster) sendUnread(requests ...kmsg.Request) net.Conn {
 	s.T.Helper()
 	conn, err := net.Dial("tcp", s.Addresses()[0])
 	s.Must(err)
@@ -89,11 +89,11 @@ func (s readSite) sendUnread(requests ...kmsg.Request) net.Conn {
 
 func TestADamagedOrMissingPieceIsAStorageErrorUntilItIsBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startReadSite(t, 1)
+	s := startReadCluster(t, 1)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.Produce("t", 0, valueAt(0))
 	s.keepFrom("t", 1)
-	name := s.pieces()[0]
+	name := s.dataObjects()[0]
 	s.fill("t", 0, 1, 10)
 	whole, err := s.store.Get(s.Ctx(), name)
 	s.Must(err)
@@ -115,7 +115,7 @@ func TestADamagedOrMissingPieceIsAStorageErrorUntilItIsBack(t *testing.T) {
 func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 	t.Parallel()
 	const recordBytes = 500 << 10
-	s := startReadSite(t, 1, "karst.memory.limit=128MiB")
+	s := startReadCluster(t, 1, "karst.memory.limit=128MiB")
 	s.equal(s.metric("karst_memory_size_bytes", "store_cache"), float64(8<<20))
 	topics := []string{"a", "b", "c"}
 	for _, topic := range topics {
@@ -145,7 +145,7 @@ func TestArchivedRecordsCountInTheMemoryBudget(t *testing.T) {
 
 func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startReadSite(t, 1, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+	s := startReadCluster(t, 1, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"allow.everyone.if.no.acl.found=true", "remote.log.manager.fetch.max.bytes.per.second=1")
 	for _, topic := range []string{"secret", "quota", "rate"} {
 		s.tier(topic, 100, 100)
@@ -163,13 +163,13 @@ func TestRightsQuotasAndTheRateLimitApplyToArchivedRecords(t *testing.T) {
 		if from == 100 {
 			t.Error("all records were loaded at 1 byte a second")
 		}
-		s.Alter("", "remote.log.manager.fetch.max.bytes.per.second=1000000000")
+		s.AlterConfigs("", "remote.log.manager.fetch.max.bytes.per.second=1000000000")
 		s.checkFilled("rate", 0, 0, 100)
 	})
 	t.Run("a right that ends during the load", func(t *testing.T) {
 		s := s.sub(t)
 		s.awaitMetric("karst_archive_read_loads", "", func(n float64) bool { return n == 0 })
-		release := s.holdPieces()
+		release := s.blockObjectReads()
 		var denying sync.WaitGroup
 		defer denying.Wait()
 		denying.Go(func() {

@@ -25,34 +25,34 @@ import (
 // Each reader has a topic of its own, and finds nothing in the cache.
 func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	site := startReadSite(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
+	sharedCluster := startReadCluster(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
 		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
-	site.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
+	sharedCluster.s3.SetFault(objectstest.Fault{Delay: 5 * time.Millisecond}, objects.Get)
 	for _, c := range []struct {
 		name string
-		read func(readSite, string)
+		read func(readCluster, string)
 	}{
 		// The console comes first. It waits for less time than the cache keeps what a reader has left.
-		{"console", readSite.consolePages},
-		{"consumer", readSite.consumerInASession},
-		{"old-consumer", readSite.oldConsumers},
-		{"no-wait", readSite.fetchesWithoutWaiting},
-		{"offsets", readSite.specialOffsets},
-		{"times", readSite.searchesByTime},
-		{"share", readSite.shareGroupWithDeadLetters},
-		{"transactions", readSite.abortedTransactions},
+		{"console", readCluster.consolePages},
+		{"consumer", readCluster.consumerInASession},
+		{"old-consumer", readCluster.oldConsumers},
+		{"no-wait", readCluster.fetchesWithoutWaiting},
+		{"offsets", readCluster.specialOffsets},
+		{"times", readCluster.searchesByTime},
+		{"share", readCluster.shareGroupWithDeadLetters},
+		{"transactions", readCluster.abortedTransactions},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.read(site.sub(t), c.name) })
+		t.Run(c.name, func(t *testing.T) { c.read(sharedCluster.sub(t), c.name) })
 	}
 }
 
-func (s readSite) consumerInASession(topic string) {
+func (s readCluster) consumerInASession(topic string) {
 	s.tier(topic, 200, 220)
 	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*rig.Timeout), kgo.FetchMaxPartitionBytes(1500))
 	s.pollFilled(c, 220)
 }
 
-func (s readSite) oldConsumers(topic string) {
+func (s readCluster) oldConsumers(topic string) {
 	s.tier(topic, 60, 70)
 	for _, version := range []int16{1, 3, 4} {
 		s.pollFilled(s.upTo(kmsg.Fetch, version, kgo.ConsumeTopics(topic)), 70)
@@ -61,7 +61,7 @@ func (s readSite) oldConsumers(topic string) {
 	s.equal(s.lookUp(lookupOf(topic, logEnd)).OldStyleOffsets, []int64{70, 60, 0})
 }
 
-func (s readSite) fetchesWithoutWaiting(topic string) {
+func (s readCluster) fetchesWithoutWaiting(topic string) {
 	s.tier(topic, 60, 60)
 	from := int64(0)
 	s.Eventually(func() error {
@@ -82,7 +82,7 @@ func (s readSite) fetchesWithoutWaiting(topic string) {
 	}
 }
 
-func (s readSite) specialOffsets(topic string) {
+func (s readCluster) specialOffsets(topic string) {
 	all := func(topic string) (got []string) {
 		for _, timestamp := range []int64{-2, -4, -5, -6} {
 			p := s.lookUp(lookupOf(topic, timestamp))
@@ -108,14 +108,14 @@ func (s readSite) specialOffsets(topic string) {
 	s.checkFilled(topic, 0, 13, 45)
 }
 
-func (s readSite) deleteBefore(topic string, offset int64) {
+func (s readCluster) deleteBefore(topic string, offset int64) {
 	s.T.Helper()
 	deleted, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{topic: {0: {Topic: topic, At: offset}}})
 	s.Must(err)
 	s.Must(deleted.Error())
 }
 
-func (s readSite) searchesByTime(topic string) {
+func (s readCluster) searchesByTime(topic string) {
 	base := time.Now().Add(-time.Hour).UnixMilli()
 	write := func(times ...int64) {
 		for _, ms := range times {
@@ -138,7 +138,7 @@ func (s readSite) searchesByTime(topic string) {
 }
 
 // One transaction is aborted in the archive, and one begins there and is aborted in the local log.
-func (s readSite) abortedTransactions(topic string) {
+func (s readCluster) abortedTransactions(topic string) {
 	s.CreateTopic(topic, 1, tiered, keepsNone)
 	begin := func(id string) *kgo.Client {
 		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*rig.Timeout))
@@ -169,19 +169,19 @@ func (s readSite) abortedTransactions(topic string) {
 	})
 	s.equal(open, "[2]")
 
-	s.Alter(topic, "remote.log.copy.disable=true")
+	s.AlterConfigs(topic, "remote.log.copy.disable=true")
 	s.Must(late.EndTransaction(s.Ctx(), kgo.TryAbort))
 	want := []string{"1:kept", "3:" + valueAt(3)}
 	s.equal(s.Read(topic, 0, 2), want)
-	s.Alter(topic, "remote.log.copy.disable=false", keepsNone)
+	s.AlterConfigs(topic, "remote.log.copy.disable=false", keepsNone)
 	s.awaitTiered(topic, 0, 66)
 	s.equal(s.Read(topic, 0, 2), want)
 	s.equal(string(s.poll(s.NewClient(kgo.ConsumeTopics(topic)), 3)[2].Value), "late")
 }
 
-func (s readSite) shareGroupWithDeadLetters(topic string) {
+func (s readCluster) shareGroupWithDeadLetters(topic string) {
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: topic}
-	for name, value := range rig.Settings("share.auto.offset.reset=by_duration:PT1H",
+	for name, value := range rig.ParseSettings("share.auto.offset.reset=by_duration:PT1H",
 		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true") {
 		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 	}
@@ -210,7 +210,7 @@ func (s readSite) shareGroupWithDeadLetters(topic string) {
 	s.equal(string(s.poll(s.NewClient(kgo.ConsumeTopics("dlq.jobs")), 1)[0].Value), valueAt(1))
 }
 
-func (s readSite) consolePages(topic string) {
+func (s readCluster) consolePages(topic string) {
 	get := func(path string) io.Reader {
 		address := "http://" + s.Brokers[0].Node().HTTPAddr().String() + path + "&name=" + topic
 		q, err := http.NewRequestWithContext(s.Ctx(), http.MethodGet, address, nil)
@@ -236,7 +236,7 @@ func (s readSite) consolePages(topic string) {
 	has("/topic/record?partition=0&offset=200", 200)
 	has("/topic/messages?from=time&at=-1h", 0)
 
-	s.Alter(topic, keepsNone)
+	s.AlterConfigs(topic, keepsNone)
 	lines := bufio.NewScanner(get("/topic/tail?as=text"))
 	s.Produce(topic, 0, "seen-live")
 	for lines.Scan() && !strings.Contains(lines.Text(), "seen-live") {
@@ -247,8 +247,8 @@ func (s readSite) consolePages(topic string) {
 // KAFKA-15388. A mirror that still compacts its copy must not take a slow read for such a gap.
 func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startReadSite(t, 1, "log.cleaner.backoff.ms=10")
-	target := startSiteOn(t, nil, 1, rig.Set("mirror.metadata.refresh.interval.ms=100"))
+	s := startReadCluster(t, 1, "log.cleaner.backoff.ms=10")
+	target := startClusterOn(t, nil, 1, rig.Set("mirror.metadata.refresh.interval.ms=100"))
 	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for i := range 9 {
 		s.Produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
@@ -267,7 +267,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 		s.Must(a.Err())
 	}
 	s.Eventually(func() error {
-		q := private.CreateMirrorRequest{Name: "m", Settings: rig.Settings("bootstrap.servers=" + s.Addresses()[0])}
+		q := private.CreateMirrorRequest{Name: "m", Settings: rig.ParseSettings("bootstrap.servers=" + s.Addresses()[0])}
 		plan, err := private.CreateMirror.Call(s.Ctx(), target.Client, q)
 		s.Must(err)
 		return plan.Err()
@@ -275,8 +275,8 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 	s.equal(target.Read("t", 0, len(want)), want)
 
 	change(private.MirrorPause)
-	s.Alter("t", "cleanup.policy=delete")
-	s.Alter("t", tiered, keepsNone)
+	s.AlterConfigs("t", "cleanup.policy=delete")
+	s.AlterConfigs("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 9)
 	for from, next := range map[int64]int64{1: 4, 5: 6} {
 		if first, _ := spanOf(s.fetch(fetchOf(from, "t"))[0]); first != next {
@@ -291,7 +291,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 		before := s.metric("karst_archive_read_misses_total", "")
 		s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= before+more })
 	}
-	release := s.holdPieces()
+	release := s.blockObjectReads()
 	change(private.MirrorResume)
 	awaitMisses(1)
 	s.Produce("t", 0, "g") // a session answers for a partition only if it has changed
@@ -302,7 +302,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 
 func TestFollowersAndNewLeadersServeArchivedRecordsAndTheirEpochs(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startReadSite(t, 3)
+	s := startReadCluster(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)

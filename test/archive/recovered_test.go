@@ -19,7 +19,7 @@ import (
 func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
-	s := startSiteOn(t, where, 1, rig.OnDisk(original))
+	s := startClusterOn(t, where, 1, rig.OnDisk(original))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.CreateTopic("orders", 1, "karst.backup=true")
 	write := func(from, end int64) {
@@ -31,18 +31,18 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	}
 	write(0, 1)
 	s.Must(os.CopyFS(saved, os.DirFS(original)))
-	s = startSiteOn(t, where, 1, rig.OnDisk(original))
+	s = startClusterOn(t, where, 1, rig.OnDisk(original))
 	write(1, 3)
 
-	s = startSiteOn(t, nil, 1, rig.OnDisk(original))
-	if halted := s.describe("")[0].Halted; !strings.Contains(halted, "karst.store is not set") {
+	s = startClusterOn(t, nil, 1, rig.OnDisk(original))
+	if halted := s.describe("")[0].HaltReason; !strings.Contains(halted, "karst.store is not set") {
 		t.Errorf("without its store, the broker reports %q", halted)
 	}
 	s.Brokers[0].Stop()
 
-	_, err := node.Recover(saved, false)
+	_, err := node.RecoverQuorum(saved, false)
 	s.Must(err)
-	s = startSiteOn(t, where, 1, rig.OnDisk(saved))
+	s = startClusterOn(t, where, 1, rig.OnDisk(saved))
 	s.Produce("orders", 0, "new")
 	s.Eventually(func() error {
 		a, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
@@ -51,7 +51,7 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 		}
 		return nil
 	})
-	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
 	s.Must(err)
 	s.fill("clicks", 0, 3, 4)
 	s.awaitTiered("clicks", 0, 4)

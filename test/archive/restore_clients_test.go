@@ -19,7 +19,7 @@ import (
 )
 
 // joinConsumers waits until a new member of a KIP-848 group has the partition of the topic t.
-func (s *site) joinConsumers(member string) {
+func (s *testCluster) joinConsumers(member string) {
 	s.T.Helper()
 	q, ctx := kmsg.NewPtrConsumerGroupHeartbeatRequest(), s.Ctx()
 	q.Group, q.MemberID, q.RebalanceTimeoutMillis, q.SubscribedTopicNames = "consumers", member, 600_000, []string{"t"}
@@ -29,12 +29,12 @@ func (s *site) joinConsumers(member string) {
 		if err != nil {
 			return err
 		}
-		return testkit.Unless(a.Assignment != nil && len(a.Assignment.Topics) > 0, "%s is told %+v", member, a)
+		return testkit.ErrorUnless(a.Assignment != nil && len(a.Assignment.Topics) > 0, "%s is told %+v", member, a)
 	})
 }
 
 // joinStreams is joinConsumers for a streams group.
-func (s *site) joinStreams(member string) {
+func (s *testCluster) joinStreams(member string) {
 	s.T.Helper()
 	q, ctx := kmsg.NewPtrStreamsGroupHeartbeatRequest(), s.Ctx()
 	q.Group, q.MemberID, q.ProcessID, q.RebalanceTimeoutMillis = "app", member, &member, 600_000
@@ -49,7 +49,7 @@ func (s *site) joinStreams(member string) {
 		if err != nil {
 			return err
 		}
-		return testkit.Unless(len(a.ActiveTasks) > 0, "%s is told %+v", member, a)
+		return testkit.ErrorUnless(len(a.ActiveTasks) > 0, "%s is told %+v", member, a)
 	})
 }
 
@@ -57,15 +57,15 @@ func (s *site) joinStreams(member string) {
 func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
-	old := startSiteOn(t, directory(t), 1, restorable(rig.Set(quick...))...)
+	old := startClusterOn(t, directory(t), 1, restorable(rig.Set(quick...))...)
 	old.CreateTopic("t", 1)
 	old.Produce("t", 0, "a", "b")
 	old.commitOffset("consumers", "t", 1)
 	old.commitOffset("app", "t", 2)
 	old.joinConsumers("old")
 	old.joinStreams("old")
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 
 	for _, kind := range []string{"group.consumer.", "group.streams."} {
 		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
@@ -82,7 +82,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 // Nobody has restarted the producers, and the new cluster answers at the old one's address.
 func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
 	t.Parallel()
-	s := startSiteOn(t, directory(t), 1, restorable()...)
+	s := startClusterOn(t, directory(t), 1, restorable()...)
 	var address atomic.Pointer[string]
 	address.Store(&s.Addresses()[0])
 	follows := kgo.Dialer(func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -114,10 +114,10 @@ func TestProducersThatOutliveTheirClusterLoseAndDoubleNothing(t *testing.T) {
 	level, ahead := s.NewClient(follows, kgo.DefaultProduceTopic("plain")),
 		s.NewClient(follows, kgo.DefaultProduceTopic("plain"))
 	s.Must(errors.Join(write(level, "a"), write(ahead, "b")))
-	s.completePoint()
+	s.createCompleteBackup()
 	s.Must(write(ahead, "after the point"))
 	address.Store(nil)
-	s.lose()
+	s.loseCluster()
 
 	s = s.successor(1, restorable()...)
 	s.restore(private.RestoreRequest{TakeOver: true})

@@ -28,35 +28,35 @@ import (
 )
 
 // successor starts a new, empty cluster on the store of s.
-func (s *site) successor(n int, opts ...rig.Option) *site {
+func (s *testCluster) successor(n int, opts ...rig.Option) *testCluster {
 	s.T.Helper()
-	next := startSiteOn(s.T, s.where, n, opts...)
+	next := startClusterOn(s.T, s.where, n, opts...)
 	next.s3 = s.s3
 	return next
 }
 
-// lose stops all brokers, whose data is in memory.
-func (s *site) lose() {
+// loseCluster stops all brokers, whose data is in memory.
+func (s *testCluster) loseCluster() {
 	for _, b := range s.Brokers {
 		b.Stop()
 	}
 }
 
 // imageAt returns the metadata in a point.
-func (s *site) imageAt(p private.Point) *metadata.Image {
+func (s *testCluster) imageAt(p private.Backup) *metadata.Image {
 	s.T.Helper()
 	name, _ := archive.ParseName(p.Name)
-	point, err := points.Read(s.Ctx(), s.store, name)
+	savedBackup, err := points.Read(s.Ctx(), s.store, name)
 	s.Must(err)
-	return point.Image
+	return savedBackup.Image
 }
 
-func (s *site) wantNoBackup() {
+func (s *testCluster) wantNoBackup() {
 	s.T.Helper()
 	s.Eventually(func() error {
-		a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "refused"})
-		if a.Point != nil {
-			s.T.Fatalf("a cluster that does not own the store has made the backup %+v", a.Point)
+		a, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "refused"})
+		if a.Backup != nil {
+			s.T.Fatalf("a cluster that does not own the store has made the backup %+v", a.Backup)
 		} else if err == nil {
 			return fmt.Errorf("the backup is not refused: %+v", a)
 		}
@@ -64,7 +64,7 @@ func (s *site) wantNoBackup() {
 	})
 }
 
-func (s *site) addUser(name, password string) {
+func (s *testCluster) addUser(name, password string) {
 	s.T.Helper()
 	altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
 		[]kadm.UpsertSCRAM{{User: name, Password: password, Mechanism: kadm.ScramSha256, Iterations: 4096}})
@@ -73,27 +73,27 @@ func (s *site) addUser(name, password string) {
 
 func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, restorable(rig.Set("log.retention.hours=-1"))...)
+	old := startCluster(t, 1, restorable(rig.Set("log.retention.hours=-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("scratch", 1, "karst.backup=false")
 	old.fill("cold", 0, 0, 100)
 	old.awaitTiered("cold", 0, 100)
 	old.Produce("hot", 0, "shared")
-	old.takeShared("workers", "hot", 1)
+	old.consumeInShareGroup("workers", "hot", 1)
 	old.Produce("hot", 0, "plain")
 	old.leaveOpen("hot", "undecided", 1)
 	old.leaveOpen("hot", "decided", 2)
 	old.leaveOpen("cold", "cold-undecided", 1)
 	old.commitOffset("billing", "cold", 70)
-	old.Alter("", "log.segment.bytes=2000000", "message.max.bytes=1234")
+	old.AlterConfigs("", "log.segment.bytes=2000000", "message.max.bytes=1234")
 	old.addUser("ann", "old")
 	old.addUser("root", "old")
-	point := old.completePoint()
-	old.decideCommit(point.Name, "decided")
-	old.editPoint(point.Name, func(*metadata.Image) []metadata.Command {
+	savedBackup := old.createCompleteBackup()
+	old.decideCommit(savedBackup.Name, "decided")
+	old.editBackup(savedBackup.Name, func(*metadata.Image) []metadata.Command {
 		return []metadata.Command{
-			metadata.AlterSecurity{Put: []metadata.Record{
+			metadata.AlterSecurity{Put: []metadata.SecurityRecord{
 				metadata.ACL{Type: 2, Name: "hot", Pattern: 3, Principal: "User:ann", Host: "*", Operation: 3, Permission: 3},
 				metadata.Quota{Key: "producer_byte_rate", Value: 1e9, Entity: metadata.QuotaEntity{
 					User: metadata.QuotaName{Scope: metadata.QuotaExact, Name: "ann"},
@@ -102,20 +102,20 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 			}},
 			metadata.SetConfigs{
 				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"},
-				Set:      rig.Settings("message.max.bytes=99"),
+				Set:      rig.ParseSettings("message.max.bytes=99"),
 			},
 		}
 	})
-	before := old.imageAt(point)
+	before := old.imageAt(savedBackup)
 	hot, cold := old.detailOf("hot"), old.idOf("cold")
-	old.lose()
+	old.loseCluster()
 
 	s := old.successor(3, restorable(rig.Set("offsets.topic.num.partitions=3"))...)
 	s.addUser("root", "new")
-	s.Alter("", "message.max.bytes=4321")
+	s.AlterConfigs("", "message.max.bytes=4321")
 	s.CreateTopic("early", 1)
 	s.commitOffset("early", "early", 0)
-	s.refusesRestore(private.RestoreRequest{TakeOver: true}, "such as early")
+	s.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, "such as early")
 	s.dropTopic("early")
 	plan := s.restore(private.RestoreRequest{TakeOver: true})
 	if plan.Users != 1 || plan.ACLs != 1 || plan.Quotas != 1 || plan.Tokens != 1 || plan.Topics[2].CopyBytes != 0 {
@@ -132,7 +132,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	if now.ID != hot.ID || s.idOf("cold") != cold || now.Partitions[0].LeaderEpoch < hot.Partitions[0].LeaderEpoch+10_000 {
 		t.Errorf("hot was %+v and is %+v", hot, now)
 	}
-	for name, want := range rig.Settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
+	for name, want := range rig.ParseSettings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
 		"leader.replication.throttled.replicas=") {
 		if got := s.settingOf("hot", name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -141,16 +141,16 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	s.wantOffset("billing", "cold", 70)
 	s.wantOffset("decided", "hot", 2)
 	s.wantOffset("undecided", "hot", -1)
-	if got := s.takeShared("workers", "hot", 1); got[0] != "plain" {
+	if got := s.consumeInShareGroup("workers", "hot", 1); got[0] != "plain" {
 		t.Errorf("the share group goes on with %q", got)
 	}
 	s.Produce("cold", 0, "new")
 	s.commitOffset("billing", "cold", 101)
 	s.leaveOpen("scratch", "decided", 0) // the transactional id is free
 	s.awaitTiered("cold", 0, s.offset("cold", 0, logEnd))
-	after := s.imageAt(s.completePoint())
+	after := s.imageAt(s.createCompleteBackup())
 	wantAdded(t, before, after)
-	s.lose()
+	s.loseCluster()
 
 	third := old.successor(1, restorable()...)
 	third.restore(private.RestoreRequest{TakeOver: true})
@@ -187,17 +187,17 @@ func wantAdded(t *testing.T, before, after *metadata.Image) {
 func TestRestoreOfAnOldPoint(t *testing.T) {
 	t.Parallel()
 	const age = 30 * 24 * time.Hour
-	old := startSiteOn(t, directory(t), 1, restorable()...)
+	old := startClusterOn(t, directory(t), 1, restorable()...)
 	old.CreateTopic("t", 1, "retention.ms=3600000")
 	old.fill("t", 0, 0, 30)
 	old.commitOffset("g", "t", 20)
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 	objects := old.list("")
 
-	s := startSiteOn(t, nil, 1, rig.Clock(func() time.Time { return time.Now().Add(age) }),
+	s := startClusterOn(t, nil, 1, rig.Clock(func() time.Time { return time.Now().Add(age) }),
 		rig.Set("offsets.retention.check.interval.ms=20"))
-	s.refusesRestore(private.RestoreRequest{}, "has no object store")
+	s.wantRestoreRejected(private.RestoreRequest{}, "has no object store")
 	s.wantNote(s.restore(private.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
 	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
 		t.Errorf("retention.ms is %d", ms)
@@ -230,15 +230,15 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 		where["karst.store.key"] = strings.Repeat(digit, 64)
 		return where
 	}
-	old := startSiteOn(t, sealed(directory(t), "1"), 1, restorable()...)
+	old := startClusterOn(t, sealed(directory(t), "1"), 1, restorable()...)
 	old.CreateTopic("t", 1, tiered, keepsNone)
 	old.fill("t", 0, 0, 30)
-	point := old.completePoint()
-	old.lose()
+	savedBackup := old.createCompleteBackup()
+	old.loseCluster()
 
-	wrong := startSiteOn(t, sealed(old.where, "2"), 1)
-	wrong.refusesRestore(private.RestoreRequest{TakeOver: true}, point.Name+" cannot be read")
-	wrong.refusesRestore(private.RestoreRequest{TakeOver: true}, "a key that is not in karst.store.key")
+	wrong := startClusterOn(t, sealed(old.where, "2"), 1)
+	wrong.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, savedBackup.Name+" cannot be read")
+	wrong.wantRestoreRejected(private.RestoreRequest{TakeOver: true}, "a key that is not in karst.store.key")
 	s := old.successor(1, restorable()...)
 	s.restore(private.RestoreRequest{TakeOver: true})
 	s.checkFilled("t", 0, 0, 30)
@@ -250,58 +250,58 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 // load restored groups after all other topics.
 func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, restorable()...)
-	pieces := map[string]string{}
+	old := startCluster(t, 1, restorable()...)
+	dataObjects := map[string]string{}
 	for topic, pairs := range map[string][]string{"cold": {tiered}, "hot": nil} {
 		old.CreateTopic(topic, 1, pairs...)
 		old.fill(topic, 0, 0, 1)
 	}
 	old.commitOffset("g", "hot", 1)
-	old.completePoint()
+	old.createCompleteBackup()
 	for _, topic := range []string{"cold", "hot"} {
-		pieces[topic] = old.piecesOf(old.idOf(topic), 0)[0]
+		dataObjects[topic] = old.dataObjectsOf(old.idOf(topic), 0)[0]
 	}
-	old.lose()
+	old.loseCluster()
 
 	s := old.successor(1, restorable()...)
-	fails := func(topic string) (id string, mend func()) {
-		whole, err := s.store.Get(s.Ctx(), pieces[topic])
-		s.Must(errors.Join(err, s.store.Delete(s.Ctx(), pieces[topic])))
+	fails := func(topic string) (id string, repairObject func()) {
+		whole, err := s.store.Get(s.Ctx(), dataObjects[topic])
+		s.Must(errors.Join(err, s.store.Delete(s.Ctx(), dataObjects[topic])))
 		plan, err := s.startRestore(private.RestoreRequest{TakeOver: true})
 		s.Must(err)
-		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, pieces[topic])
-		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), pieces[topic], objects.Bytes(whole))) }
+		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, dataObjects[topic])
+		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), dataObjects[topic], objects.Bytes(whole))) }
 	}
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) { // so it fails as the store's owner
 		if strings.HasSuffix(r.Name, ".catalog") && !s.isTakenOver() {
-			f.Err = objectstest.ErrAway
+			f.Err = objectstest.ErrUnavailable
 		}
 		return f
 	})
-	id, mend := fails("cold")
+	id, repairObject := fails("cold")
 	q := kmsg.NewPtrOffsetFetchRequest()
 	q.Groups = []kmsg.OffsetFetchRequestGroup{{Group: "g", MemberEpoch: -1}}
 	if a, err := q.RequestWith(s.Ctx(), s.Client.SeedBrokers()[0]); err != nil ||
 		a.Groups[0].ErrorCode != kerr.CoordinatorLoadInProgress.Code {
 		t.Errorf("the coordinator has loaded before the topics: %+v, %v", a, err)
 	}
-	_, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
+	_, err := callController(s, private.CancelRestore, private.CancelRestoreRequest{ID: id})
 	s.Must(err)
 	s.wantNoBackup() // it would be the newest, and empty
-	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
 		t.Errorf("after a cancelled take-over, a claim gave %v", err)
 	}
-	found := health.Archive(s.describe("")).Findings(time.Now())
-	_, err = askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "cancelled"})
-	for _, said := range []string{fmt.Sprint(found), fmt.Sprint(err)} {
-		if !strings.Contains(said, "kctl backup restore --take-over") || strings.Contains(said, "recovered") {
-			t.Errorf("after a cancelled take-over, the advice is %s", said)
+	found := health.ArchiveReports(s.describe("")).Findings(time.Now())
+	_, err = callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "cancelled"})
+	for _, message := range []string{fmt.Sprint(found), fmt.Sprint(err)} {
+		if !strings.Contains(message, "kctl backup restore --take-over") || strings.Contains(message, "recovered") {
+			t.Errorf("after a cancelled take-over, the advice is %s", message)
 		}
 	}
-	mend()
+	repairObject()
 	s.restore(private.RestoreRequest{Topic: "hot", As: "copy"})
-	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	_, err = callController(s, private.ClaimStore, private.ClaimStoreRequest{})
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
 		t.Fatalf("after a cancelled take-over and another restore, a claim gave %v", err)
 	}
@@ -315,7 +315,7 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 }
 
 // isTakenOver reports whether the store has left its first generation.
-func (s *site) isTakenOver() bool {
+func (s *testCluster) isTakenOver() bool {
 	owner, err := stored.ReadOwner(s.T.Context(), s.store)
 	return err == nil && owner.Generation > 1
 }
@@ -323,22 +323,22 @@ func (s *site) isTakenOver() bool {
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
 func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, restorable(rig.Set("karst.backup.retention.ms=1"))...)
+	old := startCluster(t, 1, restorable(rig.Set("karst.backup.retention.ms=1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("hot", 1)
 	old.fill("cold", 0, 0, 50)
 	old.Produce("hot", 0, "early")
-	first := old.completePoint()
+	first := old.createCompleteBackup()
 	old.dropBelow("cold", 0, 50)
 	old.fill("cold", 0, 50, 80)
 	old.Produce("hot", 0, "late")
-	old.completePoint()
-	pieces := old.piecesOf(old.idOf("cold"), 0)
+	old.createCompleteBackup()
+	dataObjects := old.dataObjectsOf(old.idOf("cold"), 0)
 
 	s := old.successor(1, restorable(rig.Set("karst.store.sweep.interval.ms=20"),
 		rig.Set("karst.backup.retention.ms=2000"))...)
-	release := s.holdReads(old.idOf("hot"), 0, 0)
-	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
+	release := s.blockReads(old.idOf("hot"), 0, 0)
+	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Backup: first.Name})
 	s.Must(err)
 	s.awaitOwner()
 	old.Produce("hot", 0, "fenced")
@@ -346,9 +346,9 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	release()
 	s.restoreEnds(plan.ID, private.RestoreDone)
 	s.Produce("cold", 0, "new")
-	s.completePoint()
+	s.createCompleteBackup()
 	s.Eventually(func() error {
-		if last := pieces[len(pieces)-1]; slices.Contains(s.list(archive.TopicsPrefix), last) {
+		if last := dataObjects[len(dataObjects)-1]; slices.Contains(s.list(archive.TopicsPrefix), last) {
 			return fmt.Errorf("%s came after the restored point, and stays: %+v", last, s.describe("")[0].Backups)
 		}
 		return nil
@@ -359,7 +359,7 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 
 func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSiteOn(t, directory(t), 1, restorable()...)
+	old := startClusterOn(t, directory(t), 1, restorable()...)
 	write := func(topic, value string, at int64) {
 		r := &kgo.Record{Topic: topic, Value: []byte(value), Timestamp: time.UnixMilli(at)}
 		old.Must(old.Client.ProduceSync(old.Ctx(), r).FirstErr())
@@ -368,15 +368,15 @@ func TestRestoreOfAClusterToAnExactTime(t *testing.T) {
 	old.CreateTopic("gone", 1)
 	old.Produce("cold", 0, "a")
 	old.Produce("gone", 0, "a")
-	at := old.completePoint().TimeMs
+	at := old.createCompleteBackup().TimeMs
 	old.CreateTopic("young", 1)
 	for _, topic := range []string{"cold", "young"} {
 		write(topic, "b", at)
 		write(topic, "c", at+1)
 	}
 	old.dropTopic("gone")
-	old.completePoint()
-	old.lose()
+	old.createCompleteBackup()
+	old.loseCluster()
 
 	s := old.successor(1, restorable()...)
 	s.wantNote(s.restore(private.RestoreRequest{TakeOver: true, AtMs: at, Exact: true}).Notes,

@@ -34,19 +34,19 @@ func restorable(more ...rig.Option) []rig.Option {
 	}, more...)
 }
 
-// completePoint makes a backup.
-func (s *site) completePoint() private.Point {
+// createCompleteBackup makes a backup.
+func (s *testCluster) createCompleteBackup() private.Backup {
 	s.T.Helper()
-	var p private.Point
+	var p private.Backup
 	s.Eventually(func() error { // a partial one comes of an election, which the tests provoke
 		ticket := rand.Text()
 		for {
-			a, err := askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket})
+			a, err := callController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket})
 			if err != nil {
 				return err
-			} else if a.Point == nil {
+			} else if a.Backup == nil {
 				continue
-			} else if p = *a.Point; p.Partial {
+			} else if p = *a.Backup; p.Partial {
 				return fmt.Errorf("the point is partial: %v", p.Lagging)
 			}
 			return nil
@@ -55,8 +55,8 @@ func (s *site) completePoint() private.Point {
 	return p
 }
 
-// askController sends a request to each running broker until one is the controller.
-func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q,
+// callController sends a request to each running broker until one is the controller.
+func callController[Q any, A interface{ AsFailure() private.Failure }](s *testCluster, m private.Method[Q, A], q Q,
 ) (a A, err error) {
 	s.T.Helper()
 	s.Eventually(func() error {
@@ -67,7 +67,7 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 			if err != nil {
 				continue
 			}
-			f := a.Refusal()
+			f := a.AsFailure()
 			failover := f.Code == kerr.NotController.Code || f.Code == kerr.RequestTimedOut.Code // as for kctl
 			err = f.Err()
 			if !failover {
@@ -79,14 +79,14 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 	return a, err
 }
 
-func (s *site) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *testCluster) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
 	s.T.Helper()
 	q.ID, q.OwnerIsGone = rand.Text(), q.TakeOver // the watch of the owner takes 30 s
-	return askController(s, private.StartRestore, q)
+	return callController(s, private.StartRestore, q)
 }
 
 // awaitRestore returns the controller's first status for which ok holds.
-func (s *site) awaitRestore(what string, ok func(private.Restore) bool) (r private.Restore) {
+func (s *testCluster) awaitRestore(what string, ok func(private.RestoreStatus) bool) (r private.RestoreStatus) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		for _, a := range s.describe("") {
@@ -102,9 +102,9 @@ func (s *site) awaitRestore(what string, ok func(private.Restore) bool) (r priva
 }
 
 // restoreEnds waits until the restore with this id has stopped, which must be in the given state.
-func (s *site) restoreEnds(id, state string) private.Restore {
+func (s *testCluster) restoreEnds(id, state string) private.RestoreStatus {
 	s.T.Helper()
-	r := s.awaitRestore("the end", func(r private.Restore) bool { return r.ID == id && r.State != private.RestoreRunning })
+	r := s.awaitRestore("the end", func(r private.RestoreStatus) bool { return r.ID == id && r.State != private.RestoreRunning })
 	if r.State != state {
 		s.T.Fatalf("the restore has ended as %+v, want %s", r, state)
 	}
@@ -114,7 +114,7 @@ func (s *site) restoreEnds(id, state string) private.Restore {
 }
 
 // restore returns the plan of a restore that is done, with the notes of its end.
-func (s *site) restore(q private.RestoreRequest) private.RestorePlan {
+func (s *testCluster) restore(q private.RestoreRequest) private.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startRestore(q)
 	s.Must(err)
@@ -122,22 +122,22 @@ func (s *site) restore(q private.RestoreRequest) private.RestorePlan {
 	return plan
 }
 
-func (s *site) refusesRestore(q private.RestoreRequest, words string) {
+func (s *testCluster) wantRestoreRejected(q private.RestoreRequest, words string) {
 	s.T.Helper()
 	if _, err := s.startRestore(q); err == nil || !strings.Contains(err.Error(), words) {
 		s.T.Errorf("%+v: %v, want a refusal with %q", q, err, words)
 	}
 }
 
-func (s *site) wantNote(notes []private.Note, words string) {
+func (s *testCluster) wantNote(notes []private.Note, words string) {
 	s.T.Helper()
 	if !slices.ContainsFunc(notes, func(n private.Note) bool { return strings.Contains(n.Text, words) }) {
 		s.T.Errorf("no note has %q: %v", words, notes)
 	}
 }
 
-// editPoint applies commands to the image in a point. That makes states which last only a moment.
-func (s *site) editPoint(name string, commands func(*metadata.Image) []metadata.Command) {
+// editBackup applies commands to the image in a point. That makes states which last only a moment.
+func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []metadata.Command) {
 	s.T.Helper()
 	parsed, _ := archive.ParseName(name)
 	p, err := points.Read(s.Ctx(), s.store, parsed)
@@ -148,13 +148,13 @@ func (s *site) editPoint(name string, commands func(*metadata.Image) []metadata.
 	}
 	object, err := p.Encode()
 	s.Must(err)
-	s.Must(s.store.Put(s.Ctx(), archive.PointKey(parsed), objects.Bytes(object)))
+	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objects.Bytes(object)))
 }
 
 // decideCommit makes a point look as if its cut had come between a commit and the markers.
-func (s *site) decideCommit(point, transactionalID string) {
+func (s *testCluster) decideCommit(savedBackup, transactionalID string) {
 	s.T.Helper()
-	s.editPoint(point, func(im *metadata.Image) []metadata.Command {
+	s.editBackup(savedBackup, func(im *metadata.Image) []metadata.Command {
 		t, _ := im.Txn(transactionalID)
 		return []metadata.Command{metadata.PrepareTxn{
 			ID: t.ID, Revision: t.Revision, Commit: true, Epoch: t.Epoch + 1, LastEpoch: t.Epoch, NextProducerID: -1,
@@ -164,7 +164,7 @@ func (s *site) decideCommit(point, transactionalID string) {
 
 // leaveOpen writes a value to partition 0, and an offset for the group, in a transaction that stays
 // open. Both the group and the transactional id have the value as their name.
-func (s *site) leaveOpen(topic, value string, offset int64) {
+func (s *testCluster) leaveOpen(topic, value string, offset int64) {
 	s.T.Helper()
 	c := s.NewClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
 	s.Must(c.BeginTransaction())
@@ -186,7 +186,7 @@ func (s *site) leaveOpen(topic, value string, offset int64) {
 	})
 }
 
-func (s *site) detailOf(topic string) kadm.TopicDetail {
+func (s *testCluster) detailOf(topic string) kadm.TopicDetail {
 	s.T.Helper()
 	q := kmsg.NewPtrMetadataRequest()
 	q.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
@@ -200,7 +200,7 @@ func (s *site) detailOf(topic string) kadm.TopicDetail {
 	return d
 }
 
-func (s *site) idOf(topic string) (id uuid.UUID) {
+func (s *testCluster) idOf(topic string) (id uuid.UUID) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		d := s.detailOf(topic)
@@ -210,16 +210,16 @@ func (s *site) idOf(topic string) (id uuid.UUID) {
 	return id
 }
 
-// piecesOf names the pieces of a partition.
-func (s *site) piecesOf(topic uuid.UUID, partition int32) []string {
+// dataObjectsOf names the pieces of a partition.
+func (s *testCluster) dataObjectsOf(topic uuid.UUID, partition int32) []string {
 	s.T.Helper()
 	names := s.list(archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition}))
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".piece") })
 }
 
-// holdReads makes the brokers wait for the pieces of a partition, except for the first few
+// blockReads makes the brokers wait for the pieces of a partition, except for the first few
 // that they ask for. A new leader may read those again.
-func (s *site) holdReads(topic uuid.UUID, partition int32, few int) (release func()) {
+func (s *testCluster) blockReads(topic uuid.UUID, partition int32, few int) (release func()) {
 	prefix := archive.PartitionPrefix(metadata.PartitionID{Topic: topic, Partition: partition})
 	hold := make(chan struct{})
 	var mu sync.Mutex
@@ -243,7 +243,7 @@ func (s *site) holdReads(topic uuid.UUID, partition int32, few int) (release fun
 	return release
 }
 
-func (s *site) settingOf(topic, name string) string {
+func (s *testCluster) settingOf(topic, name string) string {
 	s.T.Helper()
 	described, err := s.Admin.DescribeTopicConfigs(s.Ctx(), topic)
 	s.Must(errors.Join(err, described[0].Err))
@@ -252,7 +252,7 @@ func (s *site) settingOf(topic, name string) string {
 }
 
 // commitOffset commits in partition 0.
-func (s *site) commitOffset(group, topic string, offset int64) {
+func (s *testCluster) commitOffset(group, topic string, offset int64) {
 	s.T.Helper()
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: topic, At: offset, LeaderEpoch: -1, Metadata: "by " + group})
@@ -260,7 +260,7 @@ func (s *site) commitOffset(group, topic string, offset int64) {
 }
 
 // wantOffset checks the stable offset of a group in partition 0; -1 is none.
-func (s *site) wantOffset(group, topic string, want int64) {
+func (s *testCluster) wantOffset(group, topic string, want int64) {
 	s.T.Helper()
 	var fetched kadm.OffsetResponses
 	s.Eventually(func() (err error) {
@@ -277,7 +277,7 @@ func (s *site) wantOffset(group, topic string, want int64) {
 
 // wantValues checks the committed values of partition 0, after writing one more. So the topic takes
 // records, no transaction is open in it, and it has no others.
-func (s *site) wantValues(topic string, want ...string) {
+func (s *testCluster) wantValues(topic string, want ...string) {
 	s.T.Helper()
 	last := "last-" + rand.Text()
 	c := s.NewClient()
@@ -298,9 +298,9 @@ func (s *site) wantValues(topic string, want ...string) {
 	}
 }
 
-// takeShared reads and accepts n records as the only member of a share group, which starts at the
+// consumeInShareGroup reads and accepts n records as the only member of a share group, which starts at the
 // beginning of a topic that is new to it.
-func (s *site) takeShared(group, topic string, n int) (values []string) {
+func (s *testCluster) consumeInShareGroup(group, topic string, n int) (values []string) {
 	s.T.Helper()
 	q := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	q.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -326,7 +326,7 @@ func (s *site) takeShared(group, topic string, n int) (values []string) {
 }
 
 // awaitRetention returns once retention has run on the one broker of a site.
-func (s *site) awaitRetention() {
+func (s *testCluster) awaitRetention() {
 	s.T.Helper()
 	topic := "probe-" + rand.Text()
 	s.CreateTopic(topic, 1, "retention.ms=1", "karst.backup=false")

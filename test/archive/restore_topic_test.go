@@ -26,7 +26,7 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-func (s *site) dropTopic(topic string) {
+func (s *testCluster) dropTopic(topic string) {
 	s.T.Helper()
 	_, err := s.Admin.DeleteTopic(s.Ctx(), topic)
 	s.Must(err)
@@ -34,7 +34,7 @@ func (s *site) dropTopic(topic string) {
 	s.AwaitImage()
 }
 
-func (s *site) dropBelow(topic string, partition int32, offset int64) {
+func (s *testCluster) dropBelow(topic string, partition int32, offset int64) {
 	s.T.Helper()
 	var below kadm.Offsets
 	below.AddOffset(topic, partition, offset, -1)
@@ -44,7 +44,7 @@ func (s *site) dropBelow(topic string, partition int32, offset int64) {
 
 func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, restorable()...)
+	s := startCluster(t, 3, restorable()...)
 	s.CreateTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
 	s.fill("orders", 0, 0, 60)
 	s.fill("orders", 1, 0, 10)
@@ -52,19 +52,19 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	s.dropBelow("orders", 1, 10)
 	s.commitOffset("billing", "orders", 41)
 	s.commitOffset("ahead", "orders", 1000)
-	old, point := s.idOf("orders"), s.completePoint()
+	old, savedBackup := s.idOf("orders"), s.createCompleteBackup()
 	s.fill("orders", 0, 60, 65)
-	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "--as")
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "orders"}, "--as")
 	s.dropTopic("orders")
-	s.completePoint()
+	s.createCompleteBackup()
 
 	plan, err := s.startRestore(private.RestoreRequest{Topic: "orders", DryRun: true})
 	s.Must(err)
-	if plan.Point.Name != point.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
-		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", point.Name, plan)
+	if plan.Backup.Name != savedBackup.Name || len(plan.Topics) != 1 || s.detailOf("orders").Err == nil {
+		t.Fatalf("the dry run has made the topic, or not gone back to %s: %+v", savedBackup.Name, plan)
 	}
 	s.restore(private.RestoreRequest{Topic: "orders"})
-	s.refusesRestore(private.RestoreRequest{Topic: "orders"}, "created by the last restore")
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "orders"}, "created by the last restore")
 	s.Connect() // the old client keeps the old id
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
@@ -84,7 +84,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	// It goes on, and is backed up again.
 	s.fill("orders", 1, 10, 70)
 	s.fill("orders", 2, 0, 60)
-	s.completePoint()
+	s.createCompleteBackup()
 	s.restoreAcrossAnElection(private.RestoreRequest{Topic: "orders", As: "again"})
 	s.checkFilled("again", 0, 27, 60)
 	s.checkFilled("again", 1, 10, 70)
@@ -94,13 +94,13 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 
 // restoreAcrossAnElection stops the controller when each partition has copied one piece. With as
 // many partitions as brokers, it leads one.
-func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
+func (s *testCluster) restoreAcrossAnElection(q private.RestoreRequest) {
 	s.T.Helper()
 	hold := make(chan struct{})
 	var first sync.Map // piece by partition
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
 		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
-			if piece, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); piece != r.Name {
+			if dataObject, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); dataObject != r.Name {
 				f.Hold = hold
 			}
 		}
@@ -124,42 +124,42 @@ func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
 // The subtests share a broker, which runs one restore at a time.
 func TestRestoreOfATopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, restorable(rig.Set("log.cleaner.backoff.ms=20"))...)
+	s := startCluster(t, 1, restorable(rig.Set("log.cleaner.backoff.ms=20"))...)
 	for _, c := range []struct {
 		name string
-		run  func(*site)
+		run  func(*testCluster)
 	}{
-		{"refusals", restoreRefuses},
+		{"refusals", restoreRejectsInvalidRequests},
 		{"at and exact", restoreAtATime},
 		{"created again", restoreNamesTheOlderTopic},
 		{"transactions", restoreEndsTransactions},
-		{"live producer", restoreForgetsProducers},
+		{"live producer", restoreDropsProducerState},
 		{"groups in use", restoreLeavesMembersAlone},
 		{"share group", restoreSharedOffsets},
 		{"compacted", restoreCompacted},
 		{"tiered", restoreTiered},
-		{"nothing is deleted meanwhile", restoreHoldsRetention},
-		{"damage", restoreFailsByName},
+		{"nothing is deleted meanwhile", restoreSuspendsRetention},
+		{"damage", restoreNamesTheBadObject},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(s.with(t)) })
 	}
 }
 
-func restoreRefuses(s *site) {
-	s.refusesRestore(private.RestoreRequest{Topic: "t"}, "contains no backups")
+func restoreRejectsInvalidRequests(s *testCluster) {
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "t"}, "contains no backups")
 	s.CreateTopic("plain", 1, "karst.backup=false")
-	s.completePoint()
+	s.createCompleteBackup()
 	for words, q := range map[string]private.RestoreRequest{
 		"no backup contains topic plain": {Topic: "plain", As: "x"},
 		"no backup at or before 1970":    {Topic: "plain", As: "x", AtMs: 1},
-		"backup \"nope\" not found":      {Topic: "plain", As: "x", Point: "nope"},
+		"backup \"nope\" not found":      {Topic: "plain", As: "x", Backup: "nope"},
 		"a cluster without topics":       {},
 		"internal topic":                 {Topic: "plain", As: metadata.OffsetsTopic},
 		"--from is read-only":            {TakeOver: true, From: "file:///elsewhere"},
 		"karst.store.endpoint":           {From: "http://127.0.0.1:1/bucket"},
 		"karst.store.access.key":         {From: "s3://key:secret@bucket/prefix"},
 	} {
-		s.refusesRestore(q, words)
+		s.wantRestoreRejected(q, words)
 	}
 	nowhere := filepath.Join(s.T.TempDir(), "typo")
 	_, err := s.startRestore(private.RestoreRequest{Topic: "plain", As: "x", From: "file://" + nowhere})
@@ -168,19 +168,19 @@ func restoreRefuses(s *site) {
 	}
 }
 
-func restoreAtATime(s *site) {
+func restoreAtATime(s *testCluster) {
 	s.CreateTopic("timed", 1)
 	write := func(value string, at time.Time) {
 		s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: "timed", Value: []byte(value), Timestamp: at}).FirstErr())
 	}
 	write("a", time.Now().Add(30*time.Minute)) // from a producer with a wrong clock
 	write("b", time.Now())
-	at := s.completePoint().TimeMs
+	at := s.createCompleteBackup().TimeMs
 	write("c", time.UnixMilli(at))
 	write("d", time.UnixMilli(at+1))
 	write("e", time.UnixMilli(at))
-	s.refusesRestore(private.RestoreRequest{Topic: "timed", As: "x", AtMs: at, Exact: true}, "kctl backup create")
-	s.completePoint()
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "timed", As: "x", AtMs: at, Exact: true}, "kctl backup create")
+	s.createCompleteBackup()
 
 	s.restore(private.RestoreRequest{Topic: "timed", As: "timed-at", AtMs: at})
 	s.wantValues("timed-at", "a", "b")
@@ -190,16 +190,16 @@ func restoreAtATime(s *site) {
 }
 
 // A client has created the deleted topic anew, and the backups went on.
-func restoreNamesTheOlderTopic(s *site) {
+func restoreNamesTheOlderTopic(s *testCluster) {
 	s.CreateTopic("twice", 1)
 	s.Produce("twice", 0, "older")
-	s.completePoint()
+	s.createCompleteBackup()
 	s.Produce("twice", 0, "old")
-	last := s.completePoint()
+	last := s.createCompleteBackup()
 	s.dropTopic("twice")
 	s.CreateTopic("twice", 1)
 	for range 3 { // so that the last backup of the old topic is not 1, 2 or 4 before the newest
-		s.completePoint()
+		s.createCompleteBackup()
 	}
 
 	q := private.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
@@ -207,20 +207,20 @@ func restoreNamesTheOlderTopic(s *site) {
 	s.Must(err)
 	s.wantNote(plan.Notes, "--point "+last.Name)
 	s.wantNote(plan.Notes, humanize.Timestamp(last.TimeMs)) // a time in whole seconds chooses an older backup
-	q.Point, q.DryRun = last.Name, false
+	q.Backup, q.DryRun = last.Name, false
 	if notes := fmt.Sprint(s.restore(q).Notes); strings.Contains(notes, "re-created") {
 		s.T.Errorf("the notes of the old topic are %s", notes)
 	}
 	s.wantValues("twice-2", "older", "old")
 }
 
-func restoreEndsTransactions(s *site) {
+func restoreEndsTransactions(s *testCluster) {
 	s.CreateTopic("txn", 1)
 	s.Produce("txn", 0, "before")
 	s.leaveOpen("txn", "undecided", 1)
 	s.leaveOpen("txn", "decided", 1)
 	s.Produce("txn", 0, "after")
-	s.decideCommit(s.completePoint().Name, "decided")
+	s.decideCommit(s.createCompleteBackup().Name, "decided")
 
 	s.restore(private.RestoreRequest{Topic: "txn", As: "txn-2"})
 	s.wantValues("txn-2", "before", "decided", "after")
@@ -229,9 +229,9 @@ func restoreEndsTransactions(s *site) {
 }
 
 // A producer's first batch in the restored topic has the id and the sequence of one in the backup.
-func restoreForgetsProducers(s *site) {
+func restoreDropsProducerState(s *testCluster) {
 	s.CreateTopic("ids", 1)
-	s.completePoint()
+	s.createCompleteBackup()
 	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-0"}) // it moves the counter, if no other has
 	recent := s.NewClient()
 	write := func(topic, value string) {
@@ -241,7 +241,7 @@ func restoreForgetsProducers(s *site) {
 	}
 	s.Must(recent.ProduceSync(s.Ctx(), &kgo.Record{Topic: "ids-0", Value: []byte("old")}).FirstErr())
 	write("ids", "old")
-	s.completePoint()
+	s.createCompleteBackup()
 	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-1"})
 	if end := s.offset("ids-1", 0, -1); end != 2 {
 		s.T.Errorf("the restored topic ends at %d, so it has got a marker", end)
@@ -253,11 +253,11 @@ func restoreForgetsProducers(s *site) {
 	s.wantValues("ids-2", "old", "new", "new")
 }
 
-func restoreLeavesMembersAlone(s *site) {
+func restoreLeavesMembersAlone(s *testCluster) {
 	s.CreateTopic("read", 1)
 	s.Produce("read", 0, "a", "b")
 	s.commitOffset("busy", "read", 1)
-	s.completePoint()
+	s.createCompleteBackup()
 	member := s.NewClient(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
 	s.Must(member.PollRecords(s.Ctx(), 1).Err0())
 
@@ -266,20 +266,20 @@ func restoreLeavesMembersAlone(s *site) {
 	s.wantOffset("busy", "read", 1)
 }
 
-func restoreSharedOffsets(s *site) {
+func restoreSharedOffsets(s *testCluster) {
 	s.CreateTopic("jobs", 1)
 	s.Produce("jobs", 0, "done")
-	s.takeShared("workers", "jobs", 1)
+	s.consumeInShareGroup("workers", "jobs", 1)
 	s.Produce("jobs", 0, "waiting")
-	s.completePoint()
+	s.createCompleteBackup()
 
 	s.restore(private.RestoreRequest{Topic: "jobs", As: "jobs-2"})
-	if got := s.takeShared("workers", "jobs-2", 1); !slices.Equal(got, []string{"waiting"}) {
+	if got := s.consumeInShareGroup("workers", "jobs-2", 1); !slices.Equal(got, []string{"waiting"}) {
 		s.T.Errorf("the share group goes on with %q", got)
 	}
 }
 
-func restoreCompacted(s *site) {
+func restoreCompacted(s *testCluster) {
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=20", "min.cleanable.dirty.ratio=0.01",
 		"delete.retention.ms=1")
 	put := func(key string, value []byte) {
@@ -299,8 +299,8 @@ func restoreCompacted(s *site) {
 		return nil
 	})
 	put("end", []byte("."))
-	s.Alter("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
-	s.completePoint()
+	s.AlterConfigs("table", "delete.retention.ms=86400000") // so that the copy keeps a tombstone for its reader
+	s.createCompleteBackup()
 
 	s.restore(private.RestoreRequest{Topic: "table", As: "table-2"})
 	from := map[string]map[int32]kgo.Offset{"table-2": {0: kgo.NewOffset().AtStart()}}
@@ -318,16 +318,16 @@ func restoreCompacted(s *site) {
 	}
 }
 
-func restoreTiered(s *site) {
+func restoreTiered(s *testCluster) {
 	s.CreateTopic("cold", 1, tiered, keepsNone)
 	s.CreateTopic("only-cold", 1, tiered, keepsNone, "karst.backup=false")
 	for _, topic := range []string{"cold", "only-cold"} {
 		s.fill(topic, 0, 0, 50)
 		s.awaitTiered(topic, 0, 50)
 	}
-	s.completePoint()
+	s.createCompleteBackup()
 
-	s.refusesRestore(private.RestoreRequest{Topic: "only-cold", As: "x"}, "--partial")
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "only-cold", As: "x"}, "--partial")
 	s.restore(private.RestoreRequest{Topic: "only-cold", As: "only-cold-2", Partial: true})
 	s.checkFilled("only-cold-2", 0, 0, 50)
 	s.restore(private.RestoreRequest{Topic: "cold", As: "cold-2"})
@@ -337,32 +337,32 @@ func restoreTiered(s *site) {
 	s.checkFilled("cold-2", 0, 0, 50)
 }
 
-func restoreHoldsRetention(s *site) {
+func restoreSuspendsRetention(s *testCluster) {
 	s.CreateTopic("short", 2)
 	s.fill("short", 0, 0, 30)
 	s.fill("short", 1, 0, 30)
-	s.editPoint(s.completePoint().Name, func(*metadata.Image) []metadata.Command {
+	s.editBackup(s.createCompleteBackup().Name, func(*metadata.Image) []metadata.Command {
 		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
-		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: rig.Settings("retention.ms=1")}}
+		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: rig.ParseSettings("retention.ms=1")}}
 	})
-	release := s.holdReads(s.idOf("short"), 1, 0)
+	release := s.blockReads(s.idOf("short"), 1, 0)
 	q := private.RestoreRequest{Topic: "short", As: "short-2"}
 	plan, err := s.startRestore(q)
 	s.Must(err)
-	r := s.awaitRestore("one partition", func(r private.Restore) bool {
-		return r.ID == plan.ID && r.Copying == 1 && r.LeftBytes > 0
+	r := s.awaitRestore("one partition", func(r private.RestoreStatus) bool {
+		return r.ID == plan.ID && r.Ingesting == 1 && r.LeftBytes > 0
 	})
 	if r.LeftBytes >= r.Bytes || r.Bytes != plan.Topics[0].CopyBytes {
 		s.T.Errorf("with one of two partitions copied, the status is %+v", r)
 	}
-	s.Alter("short-2", "retention.ms=1") // without the point's age
+	s.AlterConfigs("short-2", "retention.ms=1") // without the point's age
 	s.awaitRetention()
 	s.checkFilled("short-2", 0, 0, 30)
 	err = s.NewClient().ProduceSync(s.Ctx(), &kgo.Record{Topic: "short-2"}).FirstErr()
 	if !errors.Is(err, kerr.PolicyViolation) {
 		s.T.Errorf("a write during the restore: %v", err)
 	}
-	s.refusesRestore(private.RestoreRequest{Topic: "short", As: "other"}, "is in progress")
+	s.wantRestoreRejected(private.RestoreRequest{Topic: "short", As: "other"}, "is in progress")
 	if again, err := s.startRestore(q); err != nil || again.ID != plan.ID || !again.Resumed {
 		s.T.Errorf("the same request again: %+v, %v", again, err)
 	}
@@ -371,13 +371,13 @@ func restoreHoldsRetention(s *site) {
 	s.awaitOffset("short-2", 0, logStart, s.offset("short-2", 0, logEnd))
 }
 
-func restoreFailsByName(s *site) {
+func restoreNamesTheBadObject(s *testCluster) {
 	s.CreateTopic("frail", 1)
 	s.fill("frail", 0, 0, 10)
 	s.commitOffset("frail", "frail", 1)
-	s.completePoint()
-	piece := s.piecesOf(s.idOf("frail"), 0)[0]
-	whole, err := s.store.Get(s.Ctx(), piece)
+	s.createCompleteBackup()
+	dataObject := s.dataObjectsOf(s.idOf("frail"), 0)[0]
+	whole, err := s.store.Get(s.Ctx(), dataObject)
 	s.Must(err)
 	flipped := slices.Clone(whole)
 	flipped[100] ^= 1
@@ -385,12 +385,12 @@ func restoreFailsByName(s *site) {
 	fails := func() string {
 		plan, err := s.startRestore(q)
 		s.Must(err)
-		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, piece)
+		s.wantNote(s.restoreEnds(plan.ID, private.RestoreFailed).Errors, dataObject)
 		return plan.ID
 	}
 
-	s.Must(s.store.Put(s.Ctx(), piece, objects.Bytes(flipped)))
-	cancelled, err := askController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
+	s.Must(s.store.Put(s.Ctx(), dataObject, objects.Bytes(flipped)))
+	cancelled, err := callController(s, private.CancelRestore, private.CancelRestoreRequest{ID: fails()})
 	s.Must(err)
 	if !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
 		s.T.Errorf("the cancelled restore has deleted %v", cancelled.Topics)
@@ -401,20 +401,20 @@ func restoreFailsByName(s *site) {
 		}
 		return nil
 	})
-	s.Must(s.store.Delete(s.Ctx(), piece))
+	s.Must(s.store.Delete(s.Ctx(), dataObject))
 	id := fails()
 
 	// An outage is no failure, and the mended restore goes on.
-	s.Must(s.store.Put(s.Ctx(), piece, objects.Bytes(whole)))
+	s.Must(s.store.Put(s.Ctx(), dataObject, objects.Bytes(whole)))
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
-		if strings.HasSuffix(r.Name, piece) {
-			f.Err = objectstest.ErrAway
+		if strings.HasSuffix(r.Name, dataObject) {
+			f.Err = objectstest.ErrUnavailable
 		}
 		return f
 	})
 	_, err = s.startRestore(q)
 	s.Must(err)
-	s.awaitRestore("the outage", func(r private.Restore) bool {
+	s.awaitRestore("the outage", func(r private.RestoreStatus) bool {
 		return r.State == private.RestoreRunning && len(r.Errors) > 0
 	})
 	s.s3.SetFaults(nil)
@@ -423,8 +423,8 @@ func restoreFailsByName(s *site) {
 
 	// Lost offsets of groups must not lock the records away.
 	groups := s.idOf(metadata.OffsetsTopic)
-	s.Must(s.store.Delete(s.Ctx(), slices.Concat(s.piecesOf(groups, 0), s.piecesOf(groups, 1))...))
-	q.As, piece = "frail-3", "--resume --partial"
+	s.Must(s.store.Delete(s.Ctx(), slices.Concat(s.dataObjectsOf(groups, 0), s.dataObjectsOf(groups, 1))...))
+	q.As, dataObject = "frail-3", "--resume --partial"
 	fails()
 	q.Partial = true
 	s.wantNote(s.restore(q).Notes, "groups may be restored with older offsets")

@@ -20,7 +20,7 @@ import (
 )
 
 // storeCheck returns the steps of the first broker's check that did not succeed.
-func (s *site) storeCheck() string {
+func (s *testCluster) storeCheck() string {
 	s.T.Helper()
 	a, err := private.CheckStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
 	s.Must(err)
@@ -43,11 +43,11 @@ func (s *site) storeCheck() string {
 
 func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered)
 	s.Produce("clicks", 0, "a")
 	s.awaitArchived("clicks", 0, 1)
-	says := func(want string) {
+	wantReported := func(want string) {
 		t.Helper()
 		s.Eventually(func() error { // on a busy machine, any request may take a second
 			if got := s.storeCheck(); !strings.HasPrefix(got, want) || want == "" && got != "" {
@@ -56,34 +56,34 @@ func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 			return nil
 		})
 	}
-	says("")
+	wantReported("")
 	for op, want := range map[objects.Op]string{
 		objects.Put: "put needs s3:PutObject; get is skipped", objects.List: "list needs s3:ListBucket",
 		objects.Get: "get needs s3:GetObject", objects.Delete: "delete needs s3:DeleteObject",
 	} {
 		s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, op)
-		says(want)
+		wantReported(want)
 	}
 	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})})
 	if got := s.storeCheck(); !strings.Contains(got, "did not respond within 1s; get is skipped") {
 		t.Errorf("with a silent store, the check says %q", got)
 	}
 	s.s3.SetFaults(nil)
-	says("")
+	wantReported("")
 	if left := s.list(objects.CheckDir); len(left) > 0 {
 		t.Errorf("the checks have left %v", left)
 	}
 	s.Must(s.store.Delete(s.Ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
-	says("owner: the object store has no record of which cluster owns it")
+	wantReported("owner: the object store has no record of which cluster owns it")
 }
 
 func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 	t.Parallel()
-	with, without := startSiteOn(t, directory(t), 1), startSiteOn(t, nil, 1)
+	with, without := startClusterOn(t, directory(t), 1), startClusterOn(t, nil, 1)
 	with.CreateTopic("clicks", 1, tiered)
 	without.CreateTopic("clicks", 1)
 	for _, c := range []struct {
-		s                    *site
+		s                    *testCluster
 		topic, setting, want string
 	}{
 		{without, "clicks", tiered, "Tiered Storage functionality is disabled"},
@@ -95,25 +95,25 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 	} {
 		name, value, _ := strings.Cut(c.setting, "=")
 		change := []kadm.AlterConfig{{Name: name, Value: &value}}
-		var answers kadm.AlterConfigsResponses
+		var results kadm.AlterConfigsResponses
 		var err error
 		if c.topic == "" {
-			answers, err = c.s.Admin.AlterBrokerConfigs(c.s.Ctx(), change)
+			results, err = c.s.Admin.AlterBrokerConfigs(c.s.Ctx(), change)
 		} else {
-			answers, err = c.s.Admin.AlterTopicConfigs(c.s.Ctx(), change, c.topic)
+			results, err = c.s.Admin.AlterTopicConfigs(c.s.Ctx(), change, c.topic)
 		}
 		c.s.Must(err)
-		if !strings.Contains(answers[0].ErrMessage, c.want) {
-			t.Errorf("%s: %+v; want %s", c.setting, answers[0], c.want)
+		if !strings.Contains(results[0].ErrMessage, c.want) {
+			t.Errorf("%s: %+v; want %s", c.setting, results[0], c.want)
 		}
 	}
-	with.Alter("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+	with.AlterConfigs("clicks", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 }
 
 func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSiteOn(t, directory(t), 1)
-	s.Alter("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
+	s := startClusterOn(t, directory(t), 1)
+	s.AlterConfigs("", "log.remote.copy.lag.ms=1h", "log.remote.copy.lag.bytes=1MiB")
 	s.CreateTopic("delayed", 1, tiered, "segment.ms=1")
 	s.fill("delayed", 0, 0, 50)
 	for topic, own := range map[string]string{"prompt": "remote.copy.lag.bytes=0", "soon": "remote.copy.lag.ms=1"} {
@@ -124,27 +124,27 @@ func TestTieredTopicsTakeTheBrokersDefaults(t *testing.T) {
 	if got := s.offset("delayed", 0, lastArchived); got != -1 {
 		t.Errorf("offset %d is uploaded before its time", got)
 	}
-	s.Alter("", "log.remote.copy.lag.bytes=0", "log.local.retention.bytes=0")
+	s.AlterConfigs("", "log.remote.copy.lag.bytes=0", "log.local.retention.bytes=0")
 	s.fill("delayed", 0, 50, 51) // in a new segment
 	s.awaitTiered("delayed", 0, 50)
-	s.Alter("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
+	s.AlterConfigs("", "log.local.retention.ms=1", "log.remote.copy.lag.ms=0")
 	s.awaitTiered("prompt", 0, 50)
 	s.checkFilled("delayed", 0, 0, 50)
 }
 
 func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSiteOn(t, directory(t), 1)
+	s := startClusterOn(t, directory(t), 1)
 	s.CreateTopic("orders", 1, "karst.backup=true")
 	s.Produce("orders", 0, "a")
-	s.Alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
+	s.AlterConfigs("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
 	s.Eventually(func() error {
 		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ListBackupsRequest{})
 		s.Must(err)
-		if len(a.Points) < 2 {
+		if len(a.Backups) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
 		}
-		p := a.Points[len(a.Points)-1] // its retention counts from the end of its uploads
+		p := a.Backups[len(a.Backups)-1] // its retention counts from the end of its uploads
 		lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond
 		if lasts.Round(2*rig.Timeout) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
@@ -156,15 +156,15 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 	testkit.SlowParallel(t)
 	server, dir := s3test.Start(t), rig.OnDisk(t.TempDir())
-	start := func() *site {
+	start := func() *testCluster {
 		opts := []rig.Option{dir, rig.Set("remote.log.storage.system.enable=true")}
-		for name, value := range rig.Settings(
+		for name, value := range rig.ParseSettings(
 			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
 			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
 		) {
 			opts = append(opts, rig.Set("rsm.config."+name+"="+value))
 		}
-		return startSiteOn(t, nil, 1, opts...)
+		return startClusterOn(t, nil, 1, opts...)
 	}
 	s := start()
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
@@ -175,10 +175,10 @@ func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 }
 
 // takeOverAll takes the store over, and waits until it is done.
-func (s *site) takeOverAll() error {
+func (s *testCluster) takeOverAll() error {
 	s.T.Helper()
 	q := private.RestoreRequest{ID: "layouts", TakeOver: true, OwnerIsGone: true}
-	if _, err := askController(s, private.StartRestore, q); err != nil {
+	if _, err := callController(s, private.StartRestore, q); err != nil {
 		return err
 	}
 	s.Eventually(func() error {
@@ -191,9 +191,9 @@ func (s *site) takeOverAll() error {
 }
 
 // verifyAll returns the problems that a deep verification of the newest point finds.
-func (s *site) verifyAll() (problems string) {
+func (s *testCluster) verifyAll() (problems string) {
 	s.T.Helper()
-	for q := (private.VerifyRequest{Deep: true}); ; {
+	for q := (private.VerifyBackupRequest{Deep: true}); ; {
 		a, err := private.VerifyBackup.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		s.Must(err)
 		if a.Code != 0 {
@@ -202,7 +202,7 @@ func (s *site) verifyAll() (problems string) {
 		for _, p := range a.Problems {
 			problems += p.Text
 		}
-		q.Point, q.Next = a.Point.Name, a.Next
+		q.Backup, q.Next = a.Backup.Name, a.Next
 		if a.Next == "" {
 			return problems
 		}
@@ -213,14 +213,14 @@ func (s *site) verifyAll() (problems string) {
 func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	testkit.SlowParallel(t)
 	key, root := strings.Repeat("01", 32), t.TempDir()
-	old := startSiteOn(t, rig.Settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
+	old := startClusterOn(t, rig.ParseSettings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
 	old.awaitOwner()
 	old.CreateTopic("orders", 1)
 	old.CreateTopic("clicks", 1, tiered, keepsNone)
 	old.fill("orders", 0, 0, 50)
 	old.fill("clicks", 0, 0, 50)
 	old.awaitTiered("clicks", 0, 50)
-	old.completePoint()
+	old.createCompleteBackup()
 	old.Brokers[0].Stop()
 
 	server, files := s3test.StartReal(t), map[string][]byte{".tmp/leftover": []byte("half")}
@@ -236,10 +236,10 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	for name, content := range files {
 		server.SetRaw(name, content)
 	}
-	startWithKey := func(key string) *site {
+	startWithKey := func(key string) *testCluster {
 		where := server.Settings()
 		where["karst.store.key"] = key
-		return startSiteOn(t, where, 1)
+		return startClusterOn(t, where, 1)
 	}
 	for key, want := range map[string]error{"": objects.ErrNoKey, strings.Repeat("02", 32): objects.ErrWrongKey} {
 		s := startWithKey(key)
@@ -262,7 +262,7 @@ func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 		}
 	}
 	flip()
-	if !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrDamaged.Error()) {
+	if !strings.Contains(s.verifyAll(), ".piece: "+objects.ErrCorrupt.Error()) {
 		t.Errorf("with flipped bytes, verify says: %s", s.verifyAll())
 	}
 	flip()

@@ -16,40 +16,40 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// startPlainSite starts n brokers that have no store, and can be killed and restarted.
-func startPlainSite(t *testing.T, n int, opts ...rig.Option) *site {
+// startWithoutStore starts n brokers that have no store, and can be killed and restarted.
+func startWithoutStore(t *testing.T, n int, opts ...rig.Option) *testCluster {
 	t.Helper()
 	quickGroups := rig.Set("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
 		"group.initial.rebalance.delay.ms=0")
-	return &site{Cluster: rig.Start(t, n, quickGroups, rig.All(opts...))}
+	return &testCluster{Cluster: rig.Start(t, n, quickGroups, rig.Combine(opts...))}
 }
 
 // deletedTopics lists the deleted topics, once all running brokers answer.
-func (s *site) deletedTopics(names ...string) (list private.DeletedTopics) {
+func (s *testCluster) deletedTopics(names ...string) (list private.DeletedTopics) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
-		if list, err = askController(s, private.ListDeleted, private.ListDeletedRequest{Topics: names}); err != nil {
+		if list, err = callController(s, private.ListDeleted, private.ListDeletedRequest{Topics: names}); err != nil {
 			return err
 		}
-		return testkit.Unless(len(list.Silent) <= len(s.Brokers)-len(s.Running()), "%q", list.Silent)
+		return testkit.ErrorUnless(len(list.Unresponsive) <= len(s.Brokers)-len(s.Running()), "%q", list.Unresponsive)
 	})
 	return list
 }
 
 // awaitDeleted waits until exactly these deleted topics can be restored.
-func (s *site) awaitDeleted(want ...string) {
+func (s *testCluster) awaitDeleted(want ...string) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		var got []string
 		for _, t := range s.deletedTopics().Topics {
 			got = append(got, t.Name)
 		}
-		return testkit.Unless(fmt.Sprint(got) == fmt.Sprint(want), "the deleted topics are %q, want %q", got, want)
+		return testkit.ErrorUnless(fmt.Sprint(got) == fmt.Sprint(want), "the deleted topics are %q, want %q", got, want)
 	})
 }
 
 // deletedTopic returns the one deleted topic with a name.
-func (s *site) deletedTopic(name string) private.TopicRef {
+func (s *testCluster) deletedTopic(name string) private.TopicRef {
 	s.T.Helper()
 	list := s.deletedTopics(name)
 	if len(list.Topics) != 1 {
@@ -58,13 +58,13 @@ func (s *site) deletedTopic(name string) private.TopicRef {
 	return list.Topics[0].TopicRef
 }
 
-func (s *site) startUndelete(q private.UndeleteRequest) (private.RestorePlan, error) {
+func (s *testCluster) startUndelete(q private.UndeleteRequest) (private.RestorePlan, error) {
 	s.T.Helper()
 	q.ID = rand.Text()
 	if q.Topic.ID == "" {
 		q.Topic = s.deletedTopic(q.Topic.Name)
 	}
-	a, err := askController(s, private.Undelete, q)
+	a, err := callController(s, private.Undelete, q)
 	return a.RestorePlan, err
 }
 
@@ -73,7 +73,7 @@ func undeleteOf(topic string) private.UndeleteRequest {
 }
 
 // undelete returns the plan of an undelete that is done.
-func (s *site) undelete(q private.UndeleteRequest) private.RestorePlan {
+func (s *testCluster) undelete(q private.UndeleteRequest) private.RestorePlan {
 	s.T.Helper()
 	plan, err := s.startUndelete(q)
 	s.Must(err)
@@ -82,7 +82,7 @@ func (s *site) undelete(q private.UndeleteRequest) private.RestorePlan {
 }
 
 // rejectsUndelete checks that an undelete fails, and that it has created no topic.
-func (s *site) rejectsUndelete(q private.UndeleteRequest, words string) {
+func (s *testCluster) rejectsUndelete(q private.UndeleteRequest, words string) {
 	s.T.Helper()
 	before := s.detailOf(q.Topic.Name).ID
 	if _, err := s.startUndelete(q); err == nil || !strings.Contains(err.Error(), words) {
@@ -123,7 +123,7 @@ func retainedSegments(b *rig.Broker, prefix string) (paths []string) {
 }
 
 // corruptRetained changes a byte of a record in a broker's retained log.
-func (s *site) corruptRetained(b *rig.Broker, partition string) {
+func (s *testCluster) corruptRetained(b *rig.Broker, partition string) {
 	s.T.Helper()
 	f, err := b.Disk.OpenFile(retainedSegments(b, partition+".")[0], os.O_RDWR, fs.ModePerm)
 	s.Must(err)
@@ -133,7 +133,7 @@ func (s *site) corruptRetained(b *rig.Broker, partition string) {
 }
 
 // filesWith returns the files on the brokers' disks that contain a text.
-func (s *site) filesWith(text string) (paths []string) {
+func (s *testCluster) filesWith(text string) (paths []string) {
 	for _, b := range s.Brokers {
 		for _, path := range filesOn(b) {
 			if content, _, _ := vfs.ReadFile(b.Disk, path); strings.Contains(string(content), text) {

@@ -20,17 +20,17 @@ import (
 
 func TestUndeleteAfterAllBrokersWereKilledAndOneStaysDown(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3)
+	s := startWithoutStore(t, 3)
 	s.CreateTopic("orders", 3, "max.message.bytes=5000", "retention.ms=-1")
 	s.fill("orders", 0, 0, 60)
 	s.fill("orders", 1, 0, 10)
 	s.dropBelow("orders", 0, 27) // inside a batch
 	s.commitOffset("billing", "orders", 42)
-	s.takeShared("workers", "orders", 43)
+	s.consumeInShareGroup("workers", "orders", 43)
 	s.dropTopic("orders")
 	s.wantOffset("billing", "orders", -1)
 	s.Kill(s.Brokers...)
-	s.Boot(s.Brokers[1:]...)
+	s.StartBrokers(s.Brokers[1:]...)
 
 	listed := s.deletedTopics().Topics[0]
 	if left := time.Until(time.UnixMilli(listed.ExpiresMs)); listed.Partitions != 3 || listed.Replicas != 3 ||
@@ -48,11 +48,11 @@ func TestUndeleteAfterAllBrokersWereKilledAndOneStaysDown(t *testing.T) {
 		t.Errorf("max.message.bytes is %s", got)
 	}
 	s.fill("orders", 2, 0, 1)
-	if got := s.takeShared("workers", "orders", 1); !slices.Equal(got, []string{valueAt(0)}) {
+	if got := s.consumeInShareGroup("workers", "orders", 1); !slices.Equal(got, []string{valueAt(0)}) {
 		t.Errorf("the share group gets %d records, want only the new one", len(got))
 	}
 
-	s.Boot(s.Brokers[0])
+	s.StartBrokers(s.Brokers[0])
 	s.AwaitInSync()
 	if replicas := s.detailOf("orders").Partitions[0].Replicas; len(replicas) != 3 {
 		t.Errorf("the replicas are %v", replicas)
@@ -62,7 +62,7 @@ func TestUndeleteAfterAllBrokersWereKilledAndOneStaysDown(t *testing.T) {
 
 func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 1, rig.Topic("orders", 2))
+	s := startWithoutStore(t, 1, rig.Topic("orders", 2))
 	s.fill("orders", 0, 0, 20)
 	s.commitOffset("billing", "orders", 12)
 	s.dropTopic("orders")
@@ -87,7 +87,7 @@ func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 // The consumer would skip the records that it has not read if its offset were missing for a moment.
 func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Topic("orders", 1))
+	s := startWithoutStore(t, 3, rig.Topic("orders", 1))
 	s.fill("orders", 0, 0, 100)
 	s.commitOffset("billing", "orders", 40)
 	s.dropTopic("orders")
@@ -96,7 +96,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 		kgo.MetadataMaxAge(50*time.Millisecond))
 	s.Eventually(func() error {
 		member, _ := consumer.GroupMetadata()
-		return testkit.Unless(member == "", "the consumer has joined without a topic")
+		return testkit.ErrorUnless(member == "", "the consumer has joined without a topic")
 	})
 
 	// The copy is held back, so that the consumer joins while the topic is incomplete.
@@ -104,7 +104,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 	release := sync.OnceFunc(func() { close(hold) })
 	defer release()
 	for _, b := range s.Brokers {
-		b.Files.SetHook(func(op vfs.Op) *vfs.Fault {
+		b.FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
 			if op.Kind == vfs.Write && strings.Contains(op.Path, "/orders-0/0") && strings.HasSuffix(op.Path, ".log") {
 				<-hold
 			}
@@ -126,7 +126,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 		}
 		err = kerr.ErrorForCode(a.Topics[0].Partitions[0].ErrorCode)
 		member, _ := consumer.GroupMetadata()
-		return testkit.Unless(member != "" && kerr.IsRetriable(err), "member %q; the end of the log: %v", member, err)
+		return testkit.ErrorUnless(member != "" && kerr.IsRetriable(err), "member %q; the end of the log: %v", member, err)
 	})
 	release()
 	s.restoreEnds(plan.ID, private.RestoreDone)
@@ -143,7 +143,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 // A consumer that knows topics only by name would continue at its position in the other topic.
 func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 1, rig.Topic("orders", 1))
+	s := startWithoutStore(t, 1, rig.Topic("orders", 1))
 	s.fill("orders", 0, 0, 100)
 	s.dropTopic("orders")
 	q := private.UndeleteRequest{ID: "first", Topic: s.deletedTopic("orders")}
@@ -158,7 +158,7 @@ func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 		if !a.Busy() {
 			t.Fatalf("the restore has not waited: %+v, %v", a, err)
 		}
-		return testkit.Unless(strings.Contains(a.Waiting, "waiting for consumers"), "the restore is %s", a.Waiting)
+		return testkit.ErrorUnless(strings.Contains(a.Waiting, "waiting for consumers"), "the restore is %s", a.Waiting)
 	})
 	consumer.Close()
 	s.restoreEnds(q.ID, private.RestoreDone)
@@ -167,7 +167,7 @@ func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 
 func TestUndeleteEndsTheTransactionsThatWereOpen(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Topic("orders", 1))
+	s := startWithoutStore(t, 3, rig.Topic("orders", 1))
 	begin := func(value string) *kgo.Client {
 		c := s.NewClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
 		s.Must(c.BeginTransaction())
@@ -197,13 +197,13 @@ func TestUndeleteEndsTheTransactionsThatWereOpen(t *testing.T) {
 
 func TestUndeleteRestoresACompactedTopicWithItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Set("log.cleaner.backoff.ms=20"),
+	s := startWithoutStore(t, 3, rig.Set("log.cleaner.backoff.ms=20"),
 		rig.Topic("state", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"))
 	s.Produce("state", 0, "a", "b", "a", "a", "c")
 	s.Eventually(func() error {
 		s.Produce("state", 0, "z")
 		got := s.Read("state", 0, 3)
-		return testkit.Unless(slices.Equal(got, []string{"1:b", "3:a", "4:c"}), "the topic begins with %q", got)
+		return testkit.ErrorUnless(slices.Equal(got, []string{"1:b", "3:a", "4:c"}), "the topic begins with %q", got)
 	})
 	end := s.offset("state", 0, logEnd)
 	s.dropTopic("state")
@@ -216,7 +216,7 @@ func TestUndeleteRestoresACompactedTopicWithItsGaps(t *testing.T) {
 
 func TestUndeleteChecksEveryLogBeforeItChangesAnything(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Topic("one", 1), rig.Topic("all", 2))
+	s := startWithoutStore(t, 3, rig.Topic("one", 1), rig.Topic("all", 2))
 	s.fill("one", 0, 0, 50)
 	s.fill("all", 0, 0, 50)
 	s.fill("all", 1, 0, 50)
@@ -243,14 +243,16 @@ func TestUndeleteChecksEveryLogBeforeItChangesAnything(t *testing.T) {
 
 func TestUndeleteDoesNotTrustAReplicaThatWasOutOfSync(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Topic("orders", 1))
+	s := startWithoutStore(t, 3, rig.Topic("orders", 1))
 	s.fill("orders", 0, 0, 10)
 	behind := s.Brokers[2]
 	behind.Stop()
 	s.fill("orders", 0, 10, 20)
 	s.dropTopic("orders")
 	behind.Restart()
-	s.Eventually(func() error { return testkit.Unless(len(retainedSegments(behind, "orders-0.")) > 0, "not retained") })
+	s.Eventually(func() error {
+		return testkit.ErrorUnless(len(retainedSegments(behind, "orders-0.")) > 0, "not retained")
+	})
 	for _, b := range s.Brokers[:2] {
 		s.corruptRetained(b, "orders-0")
 	}
@@ -263,7 +265,7 @@ func TestUndeleteDoesNotTrustAReplicaThatWasOutOfSync(t *testing.T) {
 
 func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("karst.store.sweep.interval.ms=200"))
+	s := startCluster(t, 1, rig.Set("karst.store.sweep.interval.ms=200"))
 	s.CreateTopic("local", 1, tiered)
 	s.CreateTopic("remote", 1, tiered, keepsNone)
 	s.fill("local", 0, 0, 50)
@@ -286,13 +288,13 @@ func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 
 func TestDeletedTopicExpires(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 1, rig.Topic("old", 1), rig.Topic("new", 1))
+	s := startWithoutStore(t, 1, rig.Topic("old", 1), rig.Topic("new", 1))
 	s.Produce("old", 0, "a")
 	s.Produce("new", 0, "a")
 	s.dropTopic("old")
 	s.Brokers[0].Restart()
 	s.awaitDeleted("old")
-	s.Alter("", "karst.delete.grace=500")
+	s.AlterConfigs("", "karst.delete.grace=500")
 	s.dropTopic("new")
 	s.awaitDeleted()
 	if left := retainedSegments(s.Brokers[0], ""); len(left) > 0 {
@@ -302,7 +304,7 @@ func TestDeletedTopicExpires(t *testing.T) {
 
 func TestEmptyTopicsAreNotRetained(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 3, rig.Topic("replicated", 2), rig.Topic("trimmed", 1))
+	s := startWithoutStore(t, 3, rig.Topic("replicated", 2), rig.Topic("trimmed", 1))
 	for _, topic := range []string{"spread", "sparse"} {
 		_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, topic)
 		s.Must(err)
@@ -320,13 +322,13 @@ func TestEmptyTopicsAreNotRetained(t *testing.T) {
 	for _, b := range s.Brokers {
 		s.Eventually(func() error {
 			left := retainedSegments(b, "")
-			return testkit.Unless(len(left) == 0, "these files are left: %q", left)
+			return testkit.ErrorUnless(len(left) == 0, "these files are left: %q", left)
 		})
 	}
 }
 
 // write produces about that many MiB to partition 0, and fails if a write is rejected even once.
-func (s *site) write(topic string, mebibytes int) {
+func (s *testCluster) write(topic string, mebibytes int) {
 	s.T.Helper()
 	c := s.NewClient(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordRetries(0))
 	defer c.Close()
@@ -347,7 +349,7 @@ func (l noDiskWarnings) Write(line []byte) (int, error) {
 
 func TestDeletedTopicsAreEvictedBeforeAWriteFails(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startPlainSite(t, 1, rig.Logs(noDiskWarnings{t}), func(b *rig.Broker) { b.Disk.SetCapacity(200 << 20) },
+	s := startWithoutStore(t, 1, rig.Logs(noDiskWarnings{t}), func(b *rig.Broker) { b.Disk.SetCapacity(200 << 20) },
 		rig.Topic("first", 1), rig.Topic("second", 1), rig.Topic("live", 1))
 	s.write("first", 30)
 	s.dropTopic("first")
@@ -364,7 +366,7 @@ func TestDeletedTopicsAreEvictedBeforeAWriteFails(t *testing.T) {
 func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	const secret = "a personal detail"
-	s := startPlainSite(t, 3, rig.Topic("people", 4), rig.Topic("other", 1))
+	s := startWithoutStore(t, 3, rig.Topic("people", 4), rig.Topic("other", 1))
 	for i := range int32(40) {
 		s.Produce("people", i%4, fmt.Sprint(secret, i))
 	}
@@ -372,31 +374,31 @@ func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	s.dropTopic("people")
 	s.dropTopic("other")
 	people := s.deletedTopic("people")
-	purge := func(ref private.TopicRef) (private.Purged, error) {
-		return askController(s, private.Purge, private.PurgeRequest{Topics: []private.TopicRef{ref}})
+	purge := func(ref private.TopicRef) (private.PurgeResponse, error) {
+		return callController(s, private.Purge, private.PurgeRequest{Topics: []private.TopicRef{ref}})
 	}
 
-	if a, _ := purge(private.TopicRef{Name: "other", ID: people.ID}); len(a.Silent) != 3 {
+	if a, _ := purge(private.TopicRef{Name: "other", ID: people.ID}); len(a.Unresponsive) != 3 {
 		t.Errorf("a purge under the name of another topic: %+v", a)
 	}
-	s.Alter("", "karst.topic.protected=peo.*")
+	s.AlterConfigs("", "karst.topic.protected=peo.*")
 	if a, _ := purge(people); a.Code != kerr.PolicyViolation.Code {
 		t.Errorf("the purge of a protected topic: %+v", a)
 	}
-	s.Alter("", "karst.topic.protected")
+	s.AlterConfigs("", "karst.topic.protected")
 	s.awaitDeleted("other", "people")
 
 	s.Brokers[2].Stop()
-	if a, err := purge(people); err != nil || len(a.Silent) != 1 || len(s.filesWith(secret)) == 0 {
+	if a, err := purge(people); err != nil || len(a.Unresponsive) != 1 || len(s.filesWith(secret)) == 0 {
 		t.Errorf("a purge while a broker is down: %+v, %v", a, err)
 	}
-	grace, err := askController(s, private.ListDeleted, private.ListDeletedRequest{GraceOnly: true})
-	if err != nil || len(grace.Silent) > 0 || len(grace.Topics) > 0 {
+	grace, err := callController(s, private.ListDeleted, private.ListDeletedRequest{GraceOnly: true})
+	if err != nil || len(grace.Unresponsive) > 0 || len(grace.Topics) > 0 {
 		t.Errorf("a request for the grace period has asked the other brokers: %+v, %v", grace, err)
 	}
 	s.Brokers[2].Restart()
 	s.awaitDeleted("other", "people")
-	if a, err := purge(people); err != nil || len(a.Silent) > 0 {
+	if a, err := purge(people); err != nil || len(a.Unresponsive) > 0 {
 		t.Fatalf("%+v, %v", a, err)
 	}
 	if left := s.filesWith(secret); len(left) > 0 {

@@ -20,11 +20,11 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-func sweepsOften() rig.Option { return rig.Set("karst.store.sweep.interval.ms=100") }
+func frequentGC() rig.Option { return rig.Set("karst.store.sweep.interval.ms=100") }
 
 // awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
 // else. With 0 bytes it may also be empty.
-func (s *site) awaitNoGarbage(bytes int64) {
+func (s *testCluster) awaitNoGarbage(bytes int64) {
 	s.T.Helper()
 	ctx := s.Ctx()
 	s.Eventually(func() error {
@@ -38,8 +38,8 @@ func (s *site) awaitNoGarbage(bytes int64) {
 				return err
 			}
 			want = append(want, names[i])
-			for _, p := range c.Pieces {
-				want, sum = append(want, archive.PieceKey(key.Partition, p.Name)), sum+p.Bytes
+			for _, p := range c.DataObjects {
+				want, sum = append(want, archive.DataObjectKey(key.Partition, p.Name)), sum+p.Bytes
 			}
 		}
 		slices.Sort(want)
@@ -50,12 +50,12 @@ func (s *site) awaitNoGarbage(bytes int64) {
 	})
 }
 
-func (s *site) leaderOf(topic string) int32 {
+func (s *testCluster) leaderOf(topic string) int32 {
 	s.T.Helper()
 	leader := int32(-1)
 	s.Eventually(func() error {
 		for _, a := range s.describe(topic) {
-			if len(a.Topics) > 0 && a.Topics[0].Led > 0 {
+			if len(a.Topics) > 0 && a.Topics[0].LedPartitions > 0 {
 				leader = a.Broker
 				return nil
 			}
@@ -67,7 +67,7 @@ func (s *site) leaderOf(topic string) int32 {
 
 func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, sweepsOften())
+	s := startCluster(t, 3, frequentGC())
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 100)
 	s.awaitTiered("clicks", 0, 100)
@@ -82,7 +82,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 		return objectstest.Fault{}
 	})
 	s.fill("clicks", 0, 100, 150)
-	s.Eventually(func() error { return testkit.Unless(len(held) == 1, "no catalog is being written") })
+	s.Eventually(func() error { return testkit.ErrorUnless(len(held) == 1, "no catalog is being written") })
 	s.Brokers[s.leaderOf("clicks")-1].Stop()
 	s.fill("clicks", 0, 150, 200)
 	bytes := s.awaitTiered("clicks", 0, 200).ArchivedBytes
@@ -91,14 +91,14 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 	// The sweep must wait, or it could take the late catalog before the test has seen it.
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
 		if r.Op != objects.Get {
-			f.Err = objectstest.ErrAway
+			f.Err = objectstest.ErrUnavailable
 		}
 		return f
 	})
 	close(release)
 	late := <-held
 	s.Eventually(func() error {
-		return testkit.Unless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed")
+		return testkit.ErrorUnless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed")
 	})
 	s.s3.SetFaults(nil)
 	s.awaitNoGarbage(bytes)
@@ -107,7 +107,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 
 func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
 	s.fill("clicks", 0, 0, 100)
@@ -121,7 +121,7 @@ func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 
 	s.s3.SetFaults(nil)
 	s.await("clicks", 0, "the end of the lag", func(p private.ArchivedPartition) bool {
-		return p.LocalStart == 150 && p.Upload == private.Upload{}
+		return p.LocalStart == 150 && p.UploadStatus == private.UploadStatus{}
 	})
 	s.checkFilled("clicks", 0, 0, 150)
 }
@@ -129,20 +129,20 @@ func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 func TestCopyRateChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
-	s := startSite(t, 1, rig.Set(rate+"=1")) // one piece passes, and the next takes an hour
+	s := startCluster(t, 1, rig.Set(rate+"=1")) // one piece passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 300 })
 	if written := s.s3.Bytes(objects.Put); written > 10_000 {
 		t.Errorf("%d bytes were written at one a second", written)
 	}
-	s.Alter("", rate+"=100000000")
+	s.AlterConfigs("", rate+"=100000000")
 	s.awaitArchived("clicks", 0, 100)
 }
 
 func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, sweepsOften(), rig.Set("karst.backup.retention.ms=1000"))
+	s := startCluster(t, 1, frequentGC(), rig.Set("karst.backup.retention.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)
@@ -152,7 +152,7 @@ func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	s.Must(deleted.Error())
 	s.checkFilled("clicks", 0, 52, 200)
 
-	s.Alter("clicks", "retention.bytes=10000")
+	s.AlterConfigs("clicks", "retention.bytes=10000")
 	kept := s.await("clicks", 0, "retention", func(p private.ArchivedPartition) bool { return p.ArchivedBytes < 16_000 })
 	start := s.offset("clicks", 0, logStart)
 	if kept.ArchivedBytes < 10_000 || start <= 52 {
@@ -161,11 +161,11 @@ func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	s.awaitNoGarbage(kept.ArchivedBytes)
 	s.checkFilled("clicks", 0, start, 200)
 
-	s.Alter("clicks", "retention.bytes=-1", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
+	s.AlterConfigs("clicks", "retention.bytes=-1", "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 	s.awaitOffset("clicks", 0, logStart, 200)
 	s.awaitNoGarbage(0)
 	s.fill("clicks", 0, 200, 250)
-	s.Alter("clicks", tiered)
+	s.AlterConfigs("clicks", tiered)
 	s.awaitNoGarbage(s.awaitTiered("clicks", 0, 250).ArchivedBytes)
 	s.checkFilled("clicks", 0, 200, 250)
 
@@ -193,7 +193,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	where, elsewhere := directory(t), t.TempDir()
 	shared := rig.Set("karst.store=" + where["karst.store"])
 	own := rig.Set("karst.store=file://" + elsewhere)
-	s := startSiteOn(t, where, 2, inTurn(shared, own))
+	s := startClusterOn(t, where, 2, inTurn(shared, own))
 	s.CreateTopic("clicks", 2, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
 	s.fill("clicks", 1, 0, 50)
@@ -203,14 +203,14 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 			return fmt.Errorf("the status is %+v", all)
 		}
 		first, second := all[0].Topics[0], all[1].Topics[0]
-		ok := first.Led+second.Led == 2 && strings.Contains(all[1].Halted, "the same mounted shared directory")
+		ok := first.LedPartitions+second.LedPartitions == 2 && strings.Contains(all[1].HaltReason, "the same mounted shared directory")
 		for _, p := range first.Partitions {
 			ok = ok && p.LocalStart == 50
 		}
 		for _, p := range second.Partitions {
-			ok = ok && p.Error == all[1].Halted && p.LocalStart == 0
+			ok = ok && p.Error == all[1].HaltReason && p.LocalStart == 0
 		}
-		return testkit.Unless(ok, "the status is %+v", all)
+		return testkit.ErrorUnless(ok, "the status is %+v", all)
 	})
 	if written, err := os.ReadDir(elsewhere); len(written) > 0 || err != nil {
 		t.Errorf("the second broker's directory has %v (%v)", written, err)
@@ -228,7 +228,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=20"))
+	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=20"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string
 	for i := range 60 { // only every seventh key stays
@@ -243,11 +243,11 @@ func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	}
 	compacted := func() error {
 		got := s.Read("table", 0, len(want))
-		return testkit.Unless(slices.Equal(got, want), "the topic has %v", got)
+		return testkit.ErrorUnless(slices.Equal(got, want), "the topic has %v", got)
 	}
 	s.Eventually(compacted)
-	s.Alter("table", "cleanup.policy=delete")
-	s.Alter("table", tiered, keepsNone)
+	s.AlterConfigs("table", "cleanup.policy=delete")
+	s.AlterConfigs("table", tiered, keepsNone)
 	s.awaitTiered("table", 0, 60)
 	s.Must(compacted())
 }

@@ -26,7 +26,7 @@ var waitForIdle = flag.Bool("idle", false, "run the test that waits for minutes,
 // jobID is long, so that 2,000 ids fill their share of 128 MiB.
 func jobID(i int) string { return fmt.Sprint("job-", i, "-", strings.Repeat("x", 3900)) }
 
-func (s *site) initIDs(from, to int) {
+func (s *testCluster) initIDs(from, to int) {
 	cl := s.client()
 	defer cl.Close()
 	for i := from; i < to; i++ {
@@ -50,27 +50,27 @@ func commitOne(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) erro
 
 func TestIdleIDsGiveWay(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &site{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: failing.TxnIDs}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: failing.TxnIDs}
 	s.Start()
 	s.createTopic("t")
 	quiet := s.client(kgo.TransactionalID("quiet"))
-	_, _, err := quiet.ProducerID(s.patience())
+	_, _, err := quiet.ProducerID(s.timeoutContext())
 	s.must(err)
 	s.initIDs(0, 2400)
 	testkit.AwaitCostly(t, func() error {
 		ids := s.Broker(1).Metric("karst_txn_ids")
-		return testkit.Unless(ids > 1700 && ids < 2100, "%v ids", ids)
+		return testkit.ErrorUnless(ids > 1700 && ids < 2100, "%v ids", ids)
 	})
 	if f := s.AwaitFinding("dropped-early"); !strings.Contains(f.Evidence, ": job-*: ") {
 		t.Errorf("the prefix is not named: %+v", f)
 	}
 	s.AwaitHealth()
-	s.must(commitOne(s.patience(), quiet, &kgo.Record{Topic: "t"}))
+	s.must(commitOne(s.timeoutContext(), quiet, &kgo.Record{Topic: "t"}))
 }
 
 func TestNewReplicaGetsNoProducersThatItsLeaderHasForgotten(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &site{T: t, Cluster: proc.NewCluster(t, 3, "log.retention.check.interval.ms=200")}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 3, "log.retention.check.interval.ms=200")}
 	s.Start()
 	s.MustKctl("topic", "create", "t", "-p", "1", "-r", "1")
 	awaitProducers := func(want float64) {
@@ -79,7 +79,7 @@ func TestNewReplicaGetsNoProducersThatItsLeaderHasForgotten(t *testing.T) {
 			for _, b := range s.Brokers {
 				sum += b.Metric("karst_txn_producers")
 			}
-			return testkit.Unless(sum == want, "the brokers have %v producers, want %v", sum, want)
+			return testkit.ErrorUnless(sum == want, "the brokers have %v producers, want %v", sum, want)
 		})
 	}
 	for range 120 {
@@ -101,7 +101,7 @@ func TestExactlyOnceBesideACrowd(t *testing.T) {
 		t.Skip("slow: `make crowd` runs it")
 	}
 	const partitions = 100
-	s := &site{T: t, Cluster: proc.NewCluster(t, 3, "karst.memory.limit=128MiB", "log.retention.check.interval.ms=5000")}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 3, "karst.memory.limit=128MiB", "log.retention.check.interval.ms=5000")}
 	s.Start()
 	s.createTopic("in")
 	s.MustKctl("topic", "create", "out", "-p", fmt.Sprint(partitions))
@@ -112,7 +112,7 @@ func TestExactlyOnceBesideACrowd(t *testing.T) {
 	writing, stopWriting := context.WithCancel(ctx)
 	defer stopWriting()
 	running.Go(func() { s.copyNumbers(ctx) })
-	running.Go(func() { s.leaveIDsBehind(writing, partitions) })
+	running.Go(func() { s.churnTransactionalIDs(writing, partitions) })
 	written, numbers := make(chan int, 1), s.client()
 	running.Go(func() {
 		n := 0
@@ -124,9 +124,9 @@ func TestExactlyOnceBesideACrowd(t *testing.T) {
 		written <- n
 	})
 	awaitDrops := func() *proc.Broker {
-		id, _ := proc.Quorum(t, func(r kmsg.Request) (kmsg.Response, error) { return numbers.Request(ctx, r) })
+		id, _ := proc.DescribeQuorum(t, func(r kmsg.Request) (kmsg.Response, error) { return numbers.Request(ctx, r) })
 		for _, name := range []string{"karst_txn_dropped_ids_total", "karst_txn_dropped_producers_total"} {
-			before, until := s.Broker(id).Metric(name), time.Now().Add(3*txn.LiveFor)
+			before, until := s.Broker(id).Metric(name), time.Now().Add(3*txn.MinIdleTime)
 			for s.Broker(id).Metric(name) == before && tick.Sleep(ctx.Done(), time.Second) {
 				if time.Now().After(until) || t.Failed() {
 					t.Fatalf("%s stays at %v", name, before)
@@ -148,18 +148,18 @@ func TestExactlyOnceBesideACrowd(t *testing.T) {
 	found, _, _ := s.Findings("dropped-early")
 	for _, f := range found {
 		if strings.HasSuffix(f.Subject, " producers") {
-			s.RunAdvice(f)
+			s.RunFixCommands(f)
 		}
 	}
 	s.part = failing.Producers
-	for until := time.Now().Add(3 * txn.LiveFor); s.metric("karst_background_failures") > 0; time.Sleep(time.Second) {
+	for until := time.Now().Add(3 * txn.MinIdleTime); s.metric("karst_background_failures") > 0; time.Sleep(time.Second) {
 		if time.Now().After(until) {
 			t.Fatalf("the advice does not end the finding: %+v", found)
 		}
 	}
 }
 
-func (s *site) leaveIDsBehind(ctx context.Context, partitions int32) {
+func (s *testCluster) churnTransactionalIDs(ctx context.Context, partitions int32) {
 	for i := 0; tick.Sleep(ctx.Done(), 200*time.Millisecond); i++ {
 		var records []*kgo.Record
 		for p := range partitions {
@@ -174,7 +174,7 @@ func (s *site) leaveIDsBehind(ctx context.Context, partitions int32) {
 }
 
 // copyNumbers has an id with the neighbour's prefix.
-func (s *site) copyNumbers(ctx context.Context) {
+func (s *testCluster) copyNumbers(ctx context.Context) {
 	app, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Bootstrap()...), kgo.TransactionalID("job-live"),
 		kgo.ConsumerGroup("app"), kgo.ConsumeTopics("in"))
 	if err != nil {
@@ -196,7 +196,7 @@ func (s *site) copyNumbers(ctx context.Context) {
 	}
 }
 
-func (s *site) expectEachNumberOnce(count int) {
+func (s *testCluster) expectEachNumberOnce(count int) {
 	s.MustKctl("group", "wait", "app")
 	testkit.AwaitCostly(s.T, func() error {
 		seen := map[int]int{}

@@ -14,7 +14,7 @@ import (
 
 func TestMemoryOverTheLimit(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &site{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: failing.Memory}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: failing.Memory}
 	s.Start()
 	const partitions = 100
 	s.MustKctl("topic", "create", "t", "-p", fmt.Sprint(partitions))
@@ -27,10 +27,10 @@ func TestMemoryOverTheLimit(t *testing.T) {
 			offsets.Add(kadm.Offset{Topic: "t", Partition: p, Metadata: fmt.Sprintf("%04000d", g*partitions+int(p))})
 		}
 		groups = append(groups, fmt.Sprint("g", g))
-		s.must(admin.CommitAllOffsets(s.patience(), groups[g], offsets))
+		s.must(admin.CommitAllOffsets(s.timeoutContext(), groups[g], offsets))
 	}
 	testkit.AwaitCostly(t, func() error {
-		return testkit.Unless(s.metric("karst_background_failures") == 1, "the metric does not show one failure")
+		return testkit.ErrorUnless(s.metric("karst_background_failures") == 1, "the metric does not show one failure")
 	})
 	found, status, _ := s.Findings("memory-over-limit")
 	if status != 10 || len(found) != 1 || !strings.Contains(found[0].Evidence, "the largest share is used by groups") {
@@ -39,9 +39,9 @@ func TestMemoryOverTheLimit(t *testing.T) {
 	if !strings.Contains(s.Broker(1).Log(), "memory usage exceeds its memory limit") {
 		t.Error("the log does not say so")
 	}
-	deleted, err := admin.DeleteGroups(s.patience(), groups...)
+	deleted, err := admin.DeleteGroups(s.timeoutContext(), groups...)
 	s.must(err)
 	s.must(deleted.Error())
 	s.AwaitNoFinding("memory-over-limit")
-	s.recovers()
+	s.awaitRecovery()
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-func receiverIsDown(s *site) {
+func receiverIsDown(s *testCluster) {
 	var isUp, hasMessage atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if isUp.Load() {
@@ -24,10 +24,10 @@ func receiverIsDown(s *site) {
 	s.createTopic("t")
 	s.breakDiskIf(func(op vfs.Op) bool { return strings.Contains(op.Path, "findings.json") })
 	s.MustKctl("config", "set", "topic", "t", "unclean.leader.election.enable=true")
-	s.fails("karst.notify.url: the endpoint returned 503", working)
+	s.awaitFailure("karst.notify.url: the endpoint returned 503", working)
 	s.produce("t", "a")
 	isUp.Store(true)
 	testkit.Eventually(s.T, "the message, although it cannot be stored", hasMessage.Load)
-	s.mend()
-	s.recovers()
+	s.repairDisk()
+	s.awaitRecovery()
 }

@@ -12,40 +12,40 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var cases = map[failing.Part][]func(*site){
-	failing.Groups:       {groupsDoNotLoad},
-	failing.ShareGroups:  {shareStateDoesNotLoad},
-	failing.Transactions: {markerIsNotWritten},
-	failing.Markers:      {markerIsNotWritten},
-	failing.Registry:     {schemasDoNotLoad},
-	failing.GroupWrites:  {commitIsTooLarge},
-	failing.DeadLetters:  {deadLetterIsNotWritten},
-	failing.Reads:        {segmentCannotBeOpened},
-	failing.Replication:  {followerCannotWrite},
-	failing.Moves:        {newReplicaCannotWrite, logCannotChangeDirectory},
-	failing.Syncs:        {syncFails},
-	failing.Checkpoints:  {checkpointIsNotWritten},
-	failing.Compaction:   {compactionFails},
-	failing.Retention:    {segmentIsNotDeleted, segmentIsNotUnlinked},
-	failing.Scrubber:     {scrubberCannotRead},
-	failing.Uploads:      {uploadFails},
-	failing.ArchiveReads: {archiveCannotBeRead},
-	failing.Backups:      {backupFails, requestedBackupFails},
-	failing.Signs:        {bucketIsLocked},
-	failing.Sweep:        {sweepFails},
-	failing.Mirrors:      {sourceIsDown, sourceCannotRead},
-	failing.History:      {historyIsNotWritten},
-	failing.Audit:        {auditLogCannotBeWritten},
-	failing.Certificates: {renewalIsRejected},
-	failing.Keys:         {keySetIsBroken, gossipKeyIsBroken},
-	failing.Setup:        {initialTopicLacksBrokers},
+var cases = map[failing.Kind][]func(*testCluster){
+	failing.GroupCoordinator: {groupsDoNotLoad},
+	failing.ShareCoordinator: {shareStateDoesNotLoad},
+	failing.TxnCoordinator:   {markerIsNotWritten},
+	failing.TxnMarkers:       {markerIsNotWritten},
+	failing.SchemaRegistry:   {schemasDoNotLoad},
+	failing.GroupWrites:      {commitIsTooLarge},
+	failing.DeadLetters:      {deadLetterIsNotWritten},
+	failing.Reads:            {segmentCannotBeOpened},
+	failing.Replication:      {followerCannotWrite},
+	failing.ReplicaMoves:     {newReplicaCannotWrite, logCannotChangeDirectory},
+	failing.Syncs:            {syncFails},
+	failing.Checkpoints:      {checkpointIsNotWritten},
+	failing.Compaction:       {compactionFails},
+	failing.Retention:        {segmentIsNotDeleted, segmentIsNotUnlinked},
+	failing.Scrubber:         {scrubberCannotRead},
+	failing.Uploads:          {uploadFails},
+	failing.ArchiveReads:     {archiveCannotBeRead},
+	failing.Backups:          {backupFails, requestedBackupFails},
+	failing.StoreHeartbeat:   {bucketIsLocked},
+	failing.ArchiveGC:        {garbageCollectionFails},
+	failing.Mirrors:          {sourceIsDown, sourceCannotRead},
+	failing.History:          {historyIsNotWritten},
+	failing.AuditLog:         {auditLogCannotBeWritten},
+	failing.Certificates:     {renewalIsRejected},
+	failing.KeyReload:        {keySetIsBroken, gossipKeyIsBroken},
+	failing.InitialSetup:     {initialTopicHasTooFewBrokers},
 
 	failing.RegistrySpace: {registryFillsUp},
 	failing.Notifications: {receiverIsDown},
 }
 
 // testedElsewhere has the parts that cannot be made to fail here.
-var testedElsewhere = map[failing.Part]string{
+var testedElsewhere = map[failing.Kind]string{
 	failing.LostRecords: "package advice loses the records, and follows the fix",
 	failing.Memory:      "TestMemoryOverTheLimit needs a process of its own",
 	failing.TxnIDs:      "TestIdleIDsGiveWay needs a process of its own",
@@ -54,7 +54,7 @@ var testedElsewhere = map[failing.Part]string{
 }
 
 func TestEveryPartHasACase(t *testing.T) {
-	for _, part := range failing.Parts() {
+	for _, part := range failing.Kinds() {
 		if len(cases[part]) == 0 && testedElsewhere[part] == "" {
 			t.Errorf("no test makes %s fail", part)
 		}
@@ -68,7 +68,7 @@ func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 	for part, tests := range cases {
 		for i, test := range tests {
 			all.Go(func() {
-				t.Run(fmt.Sprint(part, "-", i+1), func(t *testing.T) { test(&site{T: t, part: part}) })
+				t.Run(fmt.Sprint(part, "-", i+1), func(t *testing.T) { test(&testCluster{T: t, part: part}) })
 			})
 		}
 	}
@@ -77,11 +77,11 @@ func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 
 func TestEveryPartHasAnAlert(t *testing.T) {
 	rules := proc.NewCluster(t, 1).MustKctl("metrics", "rules")
-	var selected []failing.Part
+	var selected []failing.Kind
 	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!~)"([^"]+)"\}`)
 	for _, m := range selector.FindAllStringSubmatch(rules, -1) {
 		matches := regexp.MustCompile("^(" + m[2] + ")$")
-		parts := slices.DeleteFunc(failing.Parts(), func(p failing.Part) bool {
+		parts := slices.DeleteFunc(failing.Kinds(), func(p failing.Kind) bool {
 			return matches.MatchString(string(p)) == (m[1] == "!~")
 		})
 		if len(parts) == 0 {
@@ -89,7 +89,7 @@ func TestEveryPartHasAnAlert(t *testing.T) {
 		}
 		selected = append(selected, parts...)
 	}
-	for _, part := range failing.Parts() {
+	for _, part := range failing.Kinds() {
 		if !slices.Contains(selected, part) {
 			t.Errorf("no alert for %s", part)
 		}

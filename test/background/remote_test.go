@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func (s *site) startWithStore(extra ...string) *s3test.Server {
+func (s *testCluster) startWithStore(extra ...string) *s3test.Server {
 	store := s3test.Start(s.T)
 	all := []string{
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=100", "karst.backup.interval.ms=0",
@@ -27,8 +27,8 @@ func (s *site) startWithStore(extra ...string) *s3test.Server {
 
 var denied = objectstest.Fault{Err: objects.ErrDenied}
 
-// toldOnceBy checks that doctor leaves the failure to the finding that says more about it.
-func (s *site) toldOnceBy(id string) {
+// reportedOnlyBy checks that doctor leaves the failure to the finding that says more about it.
+func (s *testCluster) reportedOnlyBy(id string) {
 	s.Helper()
 	out, _, _ := s.Kctl("doctor", "--only", "background-failing,"+id)
 	if !strings.Contains(out, id) || strings.Contains(out, "broker 1 "+string(s.part)) {
@@ -36,27 +36,27 @@ func (s *site) toldOnceBy(id string) {
 	}
 }
 
-func uploadFails(s *site) {
+func uploadFails(s *testCluster) {
 	store := s.startWithStore()
 	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1")
 	store.SetFault(denied, objects.Put)
 	s.segments("t", 3)
-	s.fails("t-0", working)
-	s.toldOnceBy("upload-failing")
+	s.awaitFailure("t-0", working)
+	s.reportedOnlyBy("upload-failing")
 	store.SetFaults(nil)
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func archiveCannotBeRead(s *site) {
+func archiveCannotBeRead(s *testCluster) {
 	store := s.startWithStore()
 	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1", "local.retention.ms=1")
 	s.produce("t", "old")
 	s.segments("t", 3)
 	admin := kadm.NewClient(s.client())
 	testkit.AwaitCostly(s.T, func() error {
-		starts, err := admin.ListLocalLogStartOffsets(s.patience(), "t")
+		starts, err := admin.ListLocalLogStartOffsets(s.timeoutContext(), "t")
 		start, _ := starts.Lookup("t", 0)
-		return testkit.Unless(err == nil && start.Offset > 0, "the first record is still local: %v", err)
+		return testkit.ErrorUnless(err == nil && start.Offset > 0, "the first record is still local: %v", err)
 	})
 	store.SetFaults(func(r objectstest.Request) objectstest.Fault {
 		if r.Op == objects.Get && r.Name != "owner" {
@@ -71,55 +71,55 @@ func archiveCannotBeRead(s *site) {
 		}
 	}()
 	s.Cleanup(func() { <-read })
-	s.fails("t-0", working)
+	s.awaitFailure("t-0", working)
 	store.SetFaults(nil)
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func backupFails(s *site) {
+func backupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true", "karst.backup.interval.ms=1000")
 	s.createTopic("t")
 	store.SetFault(denied, objects.Put)
-	s.fails("backups are not completing", working)
-	s.toldOnceBy("backup-failing")
+	s.awaitFailure("backups are not completing", working)
+	s.reportedOnlyBy("backup-failing")
 	store.SetFaults(nil)
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func requestedBackupFails(s *site) {
+func requestedBackupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true")
 	s.createTopic("t")
 	store.SetFault(denied, objects.Put)
 	if _, _, status := s.Kctl("backup", "create"); status == 0 {
 		s.Fatal("the backup has succeeded")
 	}
-	s.fails("backups are not completing", working)
+	s.awaitFailure("backups are not completing", working)
 	store.SetFaults(nil)
 	s.MustKctl("backup", "create")
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func bucketIsLocked(s *site) {
+func bucketIsLocked(s *testCluster) {
 	store := s.startWithStore()
 	store.SetFault(denied, objects.Put)
 	s.stop() // a new controller gives a sign at once
 	s.boot()
-	s.fails("cannot write its heartbeat", working)
+	s.awaitFailure("cannot write its heartbeat", working)
 	store.SetFaults(nil)
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func sweepFails(s *site) {
+func garbageCollectionFails(s *testCluster) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
 	store.SetFault(denied, objects.List)
-	s.fails("cannot be deleted from the object store", working)
-	s.toldOnceBy("sweep-failing")
+	s.awaitFailure("cannot be deleted from the object store", working)
+	s.reportedOnlyBy("sweep-failing")
 	store.SetFaults(nil)
-	s.recovers()
+	s.awaitRecovery()
 }
 
-func sourceIsDown(s *site) {
-	source := &site{T: s.T}
+func sourceIsDown(s *testCluster) {
+	source := &testCluster{T: s.T}
 	source.start(1)
 	source.createTopic("t")
 	source.produce("t", "a")
@@ -127,25 +127,25 @@ func sourceIsDown(s *site) {
 	s.MustKctl("mirror", "create", "old", "--from", source.Broker(1).Addr)
 	s.poll(s.client(kgo.ConsumeTopics("t")), "a")
 	source.stop()
-	s.fails("cannot replicate from its source", working)
+	s.awaitFailure("cannot replicate from its source", working)
 	source.boot()
-	s.recovers()
+	s.awaitRecovery()
 
 	source.stop() // a mirror that is given up no longer fails
-	s.fails("cannot replicate from its source", working)
+	s.awaitFailure("cannot replicate from its source", working)
 	s.MustKctl("mirror", "failover", "old", "--yes")
-	s.recovers()
+	s.awaitRecovery()
 }
 
 // The source answers every request, but for the fetch of one segment.
-func sourceCannotRead(s *site) {
-	source := &site{T: s.T}
+func sourceCannotRead(s *testCluster) {
+	source := &testCluster{T: s.T}
 	source.start(1, "log.retention.check.interval.ms=3600000")
 	source.restartWithout(1)
 	s.start(1)
 	s.MustKctl("mirror", "create", "old", "--from", source.Broker(1).Addr)
-	s.fails("t-0", working)
-	source.mend()
-	s.recovers()
+	s.awaitFailure("t-0", working)
+	source.repairDisk()
+	s.awaitRecovery()
 	s.poll(s.client(kgo.ConsumeTopics("t")), "last")
 }

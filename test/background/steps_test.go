@@ -28,17 +28,17 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// site is a cluster at the addresses of a proc.Cluster, whose processes are never started.
-type site struct {
+// testCluster is a cluster at the addresses of a proc.Cluster, whose processes are never started.
+type testCluster struct {
 	*testing.T
 	*proc.Cluster
-	part  failing.Part
+	part  failing.Kind
 	nodes rig.Cluster
 }
 
 // start starts n brokers. In a setting, {data} stands for the broker's data directory, {addr} for
 // its address, and {spare} for a free one.
-func (s *site) start(n int, extra ...string) {
+func (s *testCluster) start(n int, extra ...string) {
 	s.Cluster = proc.NewCluster(s.T, n)
 	settings := append([]string{
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
@@ -56,10 +56,10 @@ func (s *site) start(n int, extra ...string) {
 	s.Cleanup(s.stop)
 }
 
-func (s *site) boot() { s.nodes.Boot(s.nodes.Brokers...) }
+func (s *testCluster) boot() { s.nodes.StartBrokers(s.nodes.Brokers...) }
 
-func (s *site) stop() {
-	s.mend()
+func (s *testCluster) stop() {
+	s.repairDisk()
 	for _, b := range s.nodes.Brokers {
 		if err := b.TryStop(); !errors.Is(err, errDisk) { // a log that could not be opened spoils the stop
 			s.must(err)
@@ -67,7 +67,7 @@ func (s *site) stop() {
 	}
 }
 
-func (s *site) must(err error) {
+func (s *testCluster) must(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
@@ -78,12 +78,12 @@ func (s *site) must(err error) {
 const errDisk = syscall.EMFILE
 
 // breakDisk fails the last broker's operations of one kind on the paths that contain text.
-func (s *site) breakDisk(kind vfs.Kind, text string) {
+func (s *testCluster) breakDisk(kind vfs.Kind, text string) {
 	s.breakDiskIf(func(op vfs.Op) bool { return op.Kind == kind && strings.Contains(op.Path, text) })
 }
 
-func (s *site) breakDiskIf(fails func(vfs.Op) bool) {
-	s.nodes.Brokers[len(s.Brokers)-1].Files.SetHook(func(op vfs.Op) *vfs.Fault {
+func (s *testCluster) breakDiskIf(fails func(vfs.Op) bool) {
+	s.nodes.Brokers[len(s.Brokers)-1].FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
 		if fails(op) {
 			return &vfs.Fault{Err: errDisk}
 		}
@@ -91,19 +91,19 @@ func (s *site) breakDiskIf(fails func(vfs.Op) bool) {
 	})
 }
 
-func (s *site) mend() {
+func (s *testCluster) repairDisk() {
 	for _, b := range s.nodes.Brokers {
-		b.Files.SetHook(nil)
+		b.FaultyFS.SetHook(nil)
 	}
 }
 
-func (s *site) patience() context.Context {
+func (s *testCluster) timeoutContext() context.Context {
 	ctx, cancel := context.WithTimeout(s.Context(), 2*time.Minute)
 	s.Cleanup(cancel)
 	return ctx
 }
 
-func (s *site) client(opts ...kgo.Opt) *kgo.Client {
+func (s *testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	s.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(s.Bootstrap()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(0),
@@ -116,7 +116,7 @@ func (s *site) client(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (s *site) createTopic(name string, configs ...string) {
+func (s *testCluster) createTopic(name string, configs ...string) {
 	s.Helper()
 	args := []string{"topic", "create", name, "-p", "1"}
 	for _, c := range configs {
@@ -126,19 +126,19 @@ func (s *site) createTopic(name string, configs ...string) {
 }
 
 // produce writes each value in a batch of its own, with the same key.
-func (s *site) produce(topic string, values ...string) {
+func (s *testCluster) produce(topic string, values ...string) {
 	s.Helper()
 	cl := s.client()
 	defer cl.Close()
 	for _, v := range values {
-		s.must(cl.ProduceSync(s.patience(), &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(v)}).FirstErr())
+		s.must(cl.ProduceSync(s.timeoutContext(), &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(v)}).FirstErr())
 	}
 }
 
 // poll waits for a record with a value.
-func (s *site) poll(cl *kgo.Client, value string) *kgo.Record {
+func (s *testCluster) poll(cl *kgo.Client, value string) *kgo.Record {
 	s.Helper()
-	for ctx := s.patience(); ctx.Err() == nil; {
+	for ctx := s.timeoutContext(); ctx.Err() == nil; {
 		for _, r := range cl.PollFetches(ctx).Records() {
 			if string(r.Value) == value {
 				return r
@@ -150,26 +150,26 @@ func (s *site) poll(cl *kgo.Client, value string) *kgo.Record {
 }
 
 // metric is the sum over all brokers, for the part under test.
-func (s *site) metric(name string) (sum float64) {
+func (s *testCluster) metric(name string) (sum float64) {
 	for _, b := range s.Brokers {
 		sum += b.Metric(fmt.Sprintf("%s{part=%q}", name, s.part))
 	}
 	return sum
 }
 
-func (s *site) findings() (found []proc.Finding, status int, ok bool) {
+func (s *testCluster) findings() (found []proc.Finding, status int, ok bool) {
 	found, status, ok = s.Findings("background-failing")
 	return slices.DeleteFunc(found, func(f proc.Finding) bool {
 		return !strings.HasSuffix(f.Subject, " "+string(s.part))
 	}), status, ok
 }
 
-// fails waits until the part is reported with a cause. If that stops clients, the cluster must be
+// awaitFailure waits until the part is reported with a cause. If that stops clients, the cluster must be
 // unhealthy.
-func (s *site) fails(cause string, clients effect) {
+func (s *testCluster) awaitFailure(cause string, clients clientImpact) {
 	s.Helper()
 	testkit.AwaitCostly(s.T, func() error {
-		return testkit.Unless(s.metric("karst_background_failures") > 0, "the metric shows no failure")
+		return testkit.ErrorUnless(s.metric("karst_background_failures") > 0, "the metric shows no failure")
 	})
 	if s.metric("karst_background_failing_seconds") <= 0 {
 		s.Error("the failure has no age")
@@ -190,20 +190,20 @@ func (s *site) fails(cause string, clients effect) {
 	}
 }
 
-// effect says whether a failure stops clients.
-type effect bool
+// clientImpact says whether a failure stops clients.
+type clientImpact bool
 
-const stopped, working effect = true, false
+const stopped, working clientImpact = true, false
 
-// recovers waits until nothing is reported as failing.
-func (s *site) recovers() {
+// awaitRecovery waits until nothing is reported as failing.
+func (s *testCluster) awaitRecovery() {
 	s.Helper()
 	testkit.AwaitCostly(s.T, func() error {
 		sum := s.metric("karst_background_failures") + s.metric("karst_background_failing_seconds")
-		return testkit.Unless(sum == 0, "the metrics still show a failure")
+		return testkit.ErrorUnless(sum == 0, "the metrics still show a failure")
 	})
 	testkit.AwaitCostly(s.T, func() error {
 		found, status, ok := s.Findings("background-failing")
-		return testkit.Unless(ok && status == 0 && len(found) == 0, "doctor exits with %d: %+v", status, found)
+		return testkit.ErrorUnless(ok && status == 0 && len(found) == 0, "doctor exits with %d: %+v", status, found)
 	})
 }

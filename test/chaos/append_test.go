@@ -23,15 +23,15 @@ import (
 // time, and are counted.
 func TestListAppendUnderKills(t *testing.T) {
 	testkit.Slow(t)
-	h, a := underKills(t, 4, func(l *load, i int, seed uint64) worker {
+	h, a := runWithKills(t, 4, func(l *load, i int, seed uint64) worker {
 		return &appender{load: l, id: fmt.Sprint("append-", i), process: i + 1, random: rand.New(rand.NewPCG(seed, uint64(i)))}
 	})
-	judgeTransactions(t, h, a.kills)
+	checkTransactions(t, h, a.kills)
 }
 
-func judgeTransactions(t *testing.T, h check.History, kills int) {
+func checkTransactions(t *testing.T, h check.History, kills int) {
 	t.Helper()
-	workload.Judge(t, h)
+	workload.CheckHistory(t, h)
 	found := check.Transactions(h)
 	outcomes := map[string]int{}
 	for _, x := range h.Txns {
@@ -48,7 +48,7 @@ func judgeTransactions(t *testing.T, h check.History, kills int) {
 		t.Error("nothing was committed or nothing read: the load did not run")
 	}
 	t.Logf("%d kills; %d transactions %v, %d appends, %d reads; legal circles: %d of writes, %d of writes and reads; illegal anomalies: %d", kills, len(h.Txns),
-		outcomes, len(h.Writes), len(h.Reads), len(check.Of(found, check.WriteCycle)), len(check.Of(found, check.MixedCycle)), len(check.Illegal(found)))
+		outcomes, len(h.Writes), len(h.Reads), len(check.OfKind(found, check.WriteCycle)), len(check.OfKind(found, check.MixedCycle)), len(check.Illegal(found)))
 }
 
 // appender is a client whose transactions read and append.
@@ -125,14 +125,14 @@ func (w *appender) transact(id int64) bool {
 func (w *appender) append(ctx context.Context, txn int64) error {
 	partition := w.random.Int32N(w.partitions)
 	sender := check.Write{Process: w.process, Acks: -1, Idempotent: true, Txn: txn}
-	var answers kgo.FirstErrPromise
+	var responses kgo.FirstErrPromise
 	for range 1 + w.random.IntN(3) {
-		w.Send(ctx, w.producer, sender, &kgo.Record{Topic: topic, Partition: partition}, answers.Promise())
+		w.Send(ctx, w.producer, sender, &kgo.Record{Topic: topic, Partition: partition}, responses.Promise())
 	}
 	if err := w.producer.Flush(ctx); err != nil {
 		return err
 	}
-	return answers.Err()
+	return responses.Err()
 }
 
 // read goes on up to the stable offsets as they are now, or as far as it gets in a while: brokers may be down.
@@ -148,7 +148,7 @@ func (w *appender) read(ctx context.Context, txn int64) {
 	stable.Each(func(o kadm.ListedOffset) {
 		if o.Err == nil {
 			ends[o.Partition] = o.Offset
-			w.Recorder.Sight(check.Sight{
+			w.Recorder.Observation(check.Observation{
 				Process: w.process, Bound: check.StableOffset, Partition: check.Partition{Topic: topic, Index: o.Partition},
 				Offset: o.Offset, Invoke: asked, Complete: w.Now(),
 			})

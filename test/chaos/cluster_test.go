@@ -30,7 +30,7 @@ var (
 	seed   = flag.Uint64("seed", 0, "seed of the schedule; 0 takes one from the clock")
 )
 
-func schedule(t testing.TB) uint64 {
+func scheduleSeed(t testing.TB) uint64 {
 	if *seed == 0 {
 		*seed = uint64(time.Now().UnixNano())
 	}
@@ -66,11 +66,11 @@ func leaderOf(t testing.TB, l *load, partition int32) int {
 	return 0
 }
 
-// judge gives a history to the judges. faults are when something was broken on purpose.
-func judge(t *testing.T, h check.History, faults []check.Fault) {
+// checkHistory gives a history to the judges. faults are when something was broken on purpose.
+func checkHistory(t *testing.T, h check.History, faults []check.Fault) {
 	t.Helper()
-	workload.Judge(t, h)
-	workload.Report(t, check.Liveness(h, check.LivenessOptions{Faults: faults, Grace: 10 * time.Second}))
+	workload.CheckHistory(t, h)
+	workload.ReportAnomalies(t, check.Liveness(h, check.LivenessOptions{Faults: faults, Grace: 10 * time.Second}))
 }
 
 var replicaName = regexp.MustCompile("^" + topic + `-\d+$`)
@@ -93,7 +93,7 @@ func compareReplicas(t *testing.T, brokers []*proc.Broker) {
 			if !replicaName.MatchString(filepath.Base(dir)) {
 				continue // what a replica left that moved away
 			}
-			h.Dumps = append(h.Dumps, dump(t, dir, int32(i+1)))
+			h.Dumps = append(h.Dumps, dumpLog(t, dir, int32(i+1)))
 		}
 	}
 	for _, a := range check.Order(h) {
@@ -102,19 +102,19 @@ func compareReplicas(t *testing.T, brokers []*proc.Broker) {
 	t.Logf("%d logs compared", len(h.Dumps))
 }
 
-// dump reads a log that nobody has open. After a clean stop all of it is committed.
-func dump(t *testing.T, dir string, broker int32) check.Dump {
+// dumpLog reads a log that nobody has open. After a clean stop all of it is committed.
+func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 	t.Helper()
 	var index int32
 	if _, err := fmt.Sscanf(filepath.Base(dir), topic+"-%d", &index); err != nil {
 		t.Fatal(err)
 	}
-	log, err := commitlog.Open(commitlog.Options{FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: commitlog.DefaultConfig(), Clean: true})
+	log, err := commitlog.Open(commitlog.Options{FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: commitlog.DefaultConfig(), CleanShutdown: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Abandon()
-	d := check.Dump{Broker: broker, Partition: check.Partition{Topic: topic, Index: index}, Start: log.Start(), HighWatermark: log.End()}
+	d := check.ReplicaDump{Broker: broker, Partition: check.Partition{Topic: topic, Index: index}, Start: log.Start(), HighWatermark: log.End()}
 	in := batch.NewReader(1 << 20)
 	defer in.Close()
 	for at := log.Start(); at < log.End(); {
@@ -149,11 +149,11 @@ func dump(t *testing.T, dir string, broker int32) check.Dump {
 	return d
 }
 
-// anyPartition asks gapAfter for the worst of all partitions.
+// anyPartition asks longestGap for the worst of all partitions.
 const anyPartition = -1
 
-// gapAfter is the longest time without a success in a partition that overlaps a stretch of time.
-func gapAfter(h check.History, partition int32, from, to time.Duration) time.Duration {
+// longestGap is the longest time without a success in a partition that overlaps a stretch of time.
+func longestGap(h check.History, partition int32, from, to time.Duration) time.Duration {
 	longest := time.Duration(0)
 	for _, g := range check.Gaps(h) {
 		if (partition == anyPartition || g.Partition.Index == partition) && g.To >= from && g.From <= to {
@@ -171,7 +171,7 @@ func median(ds []time.Duration) time.Duration {
 	return s[len(s)/2]
 }
 
-func tell(t *testing.T, what string, gaps []time.Duration) {
+func logDurations(t *testing.T, what string, gaps []time.Duration) {
 	t.Helper()
 	if len(gaps) == 0 {
 		return

@@ -16,45 +16,45 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-const fleetGroup = "fleet"
+const loadGroup = "fleet"
 
-// fleet is the members of one group under load. It fails the test if a partition has two owners, a record is skipped, or a
+// groupLoad is the members of one group under load. It fails the test if a partition has two owners, a record is skipped, or a
 // record is read again after its commit was answered.
-type fleet struct {
+type groupLoad struct {
 	t       *testing.T
 	c       *proc.Cluster
 	l       *load
 	client  *kgo.Client
-	members []*fleetMember
+	members []*groupMember
 
 	mu         sync.Mutex
-	partitions []fleetPartition
+	partitions []groupPartition
 	repeated   int
 }
 
-type fleetPartition struct {
-	owner     *fleetMember
-	next      int64 // all records below were read
-	committed int64
-	lastRead  time.Time
-	pause     time.Duration // the longest time between two reads
-	revoked   bool
+type groupPartition struct {
+	owner        *groupMember
+	next         int64 // all records below were read
+	committed    int64
+	lastRead     time.Time
+	longestStall time.Duration // the longest time between two reads
+	revoked      bool
 }
 
-type fleetMember struct {
+type groupMember struct {
 	stop func()
 	gone bool // it polls no more; guarded by fleet.mu
 }
 
-func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
+func newGroupLoad(t *testing.T, members int, consumerProtocol bool) *groupLoad {
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
 		"group.consumer.min.heartbeat.interval.ms=500", "group.consumer.heartbeat.interval.ms=500")
 	c.Start()
 	c.AwaitHealth()
-	f := &fleet{t: t, c: c, l: newLoad(t, c.Bootstrap(), int32(2*members)), partitions: make([]fleetPartition, 2*members)}
+	f := &groupLoad{t: t, c: c, l: newLoad(t, c.Bootstrap(), int32(2*members)), partitions: make([]groupPartition, 2*members)}
 	f.l.createTopic(3)
 	f.client = f.l.Client()
-	f.l.start(loadOptions{Producers: 1, Pace: 2 * time.Millisecond})
+	f.l.start(loadOptions{Producers: 1, Interval: 2 * time.Millisecond})
 	t.Cleanup(func() {
 		f.l.Stop()
 		for _, m := range f.members {
@@ -71,9 +71,9 @@ func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
 	return f
 }
 
-func (f *fleet) join(consumerProtocol bool) {
-	m := &fleetMember{}
-	hand := func(to *fleetMember) func(context.Context, *kgo.Client, map[string][]int32) {
+func (f *groupLoad) join(consumerProtocol bool) {
+	m := &groupMember{}
+	hand := func(to *groupMember) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -90,7 +90,7 @@ func (f *fleet) join(consumerProtocol bool) {
 		}
 	}
 	opts := []kgo.Opt{
-		kgo.ConsumerGroup(fleetGroup), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.ConsumerGroup(loadGroup), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.HeartbeatInterval(100 * time.Millisecond), kgo.FetchMaxWait(200 * time.Millisecond),
 		kgo.OnPartitionsAssigned(hand(m)), kgo.OnPartitionsRevoked(hand(nil)), kgo.OnPartitionsLost(hand(nil)),
 	}
@@ -117,7 +117,7 @@ func (f *fleet) join(consumerProtocol bool) {
 
 // release takes the partitions from a member that has stopped polling. A client that is closed
 // during a rebalance may not report them all as revoked.
-func (f *fleet) release(m *fleetMember) {
+func (f *groupLoad) release(m *groupMember) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m.gone = true
@@ -128,12 +128,12 @@ func (f *fleet) release(m *fleetMember) {
 	}
 }
 
-func (f *fleet) leave() {
+func (f *groupLoad) leave() {
 	f.members[0].stop()
 	f.members = f.members[1:]
 }
 
-func (f *fleet) process(m *fleetMember, cl *kgo.Client, records []*kgo.Record) {
+func (f *groupLoad) process(m *groupMember, cl *kgo.Client, records []*kgo.Record) {
 	f.mu.Lock()
 	for _, r := range records {
 		p := &f.partitions[r.Partition]
@@ -144,7 +144,7 @@ func (f *fleet) process(m *fleetMember, cl *kgo.Client, records []*kgo.Record) {
 		if r.Offset < p.next {
 			f.repeated++
 		}
-		p.next, p.pause, p.lastRead = max(p.next, r.Offset+1), max(p.pause, time.Since(p.lastRead)), time.Now()
+		p.next, p.longestStall, p.lastRead = max(p.next, r.Offset+1), max(p.longestStall, time.Since(p.lastRead)), time.Now()
 	}
 	f.mu.Unlock()
 	if len(records) == 0 || cl.CommitRecords(f.t.Context(), records...) != nil {
@@ -157,7 +157,7 @@ func (f *fleet) process(m *fleetMember, cl *kgo.Client, records []*kgo.Record) {
 	}
 }
 
-func (f *fleet) snapshot() []fleetPartition {
+func (f *groupLoad) snapshot() []groupPartition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.partitions)
@@ -165,7 +165,7 @@ func (f *fleet) snapshot() []fleetPartition {
 
 // await waits longer than testkit.Eventually. A member whose leave was lost keeps its partitions for a session timeout of
 // 45 s, which starts again with each new coordinator.
-func (f *fleet) await(what string, ok func() bool) {
+func (f *groupLoad) await(what string, ok func() bool) {
 	f.t.Helper()
 	for deadline := time.Now().Add(3 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -175,22 +175,22 @@ func (f *fleet) await(what string, ok func() bool) {
 }
 
 // settle waits until the partitions are spread evenly and each has a new commit.
-func (f *fleet) settle() {
+func (f *groupLoad) settle() {
 	f.t.Helper()
 	before := f.snapshot()
 	f.await("an even assignment with progress", func() bool {
-		owned, share := map[*fleetMember]int{}, len(before)/len(f.members)
+		owned, share := map[*groupMember]int{}, len(before)/len(f.members)
 		for i, p := range f.snapshot() {
 			owned[p.owner]++
 			if p.owner == nil || p.committed <= before[i].committed {
 				return false
 			}
 		}
-		return !slices.ContainsFunc(f.members, func(m *fleetMember) bool { return owned[m] < share || owned[m] > share+1 })
+		return !slices.ContainsFunc(f.members, func(m *groupMember) bool { return owned[m] < share || owned[m] > share+1 })
 	})
 }
 
-func (f *fleet) awaitType(want string) {
+func (f *groupLoad) awaitType(want string) {
 	f.t.Helper()
 	f.await("a stable "+want+" group", func() bool {
 		resp, err := kmsg.NewPtrListGroupsRequest().RequestWith(f.t.Context(), f.client)
@@ -199,7 +199,7 @@ func (f *fleet) awaitType(want string) {
 }
 
 // finish stops the producer and waits until every record is read.
-func (f *fleet) finish() {
+func (f *groupLoad) finish() {
 	f.l.Stop()
 	var total int64
 	f.await("the last records", func() bool {
@@ -221,10 +221,10 @@ func (f *fleet) finish() {
 // Each fault hits the coordinator, which also leads partitions, while one member replaces another.
 func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 	testkit.Slow(t)
-	f := newFleet(t, 4, true)
+	f := newGroupLoad(t, 4, true)
 	adm := kadm.NewClient(f.client)
 	for round := range max(*rounds, 3) {
-		b := f.c.Broker(coordinatorOf(t, t.Context(), adm, fleetGroup))
+		b := f.c.Broker(coordinatorOf(t, t.Context(), adm, loadGroup))
 		f.leave()
 		f.join(true)
 		switch round % 3 {
@@ -243,9 +243,9 @@ func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 				f.c.AwaitHealth()
 			}
 		}
-		answered := f.snapshot()[0].committed
-		if at, err := committedOf(t.Context(), adm, fleetGroup); err != nil || at < answered {
-			t.Errorf("round %d: the offset is %d (%v) after a commit of %d", round, at, err, answered)
+		acknowledged := f.snapshot()[0].committed
+		if at, err := committedOf(t.Context(), adm, loadGroup); err != nil || at < acknowledged {
+			t.Errorf("round %d: the offset is %d (%v) after a commit of %d", round, at, err, acknowledged)
 		}
 		f.c.AwaitHealth()
 		f.settle()
@@ -258,7 +258,7 @@ func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
 	testkit.Slow(t)
 	const members, batch = 20, 5
-	f := newFleet(t, members, false)
+	f := newGroupLoad(t, members, false)
 	for _, protocol := range []string{"consumer", "classic"} {
 		for i := range members {
 			f.leave()
@@ -275,7 +275,7 @@ func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
 // The pauses are reported, not judged. Each partition gets a record every 80 ms.
 func TestJoinAndLeaveDoNotStopOtherPartitions(t *testing.T) {
 	testkit.Slow(t)
-	f := newFleet(t, 20, true)
+	f := newGroupLoad(t, 20, true)
 	for _, step := range []struct {
 		name  string
 		do    func()
@@ -284,22 +284,22 @@ func TestJoinAndLeaveDoNotStopOtherPartitions(t *testing.T) {
 		f.awaitType("consumer")
 		f.mu.Lock()
 		for i := range f.partitions {
-			f.partitions[i].pause, f.partitions[i].revoked, f.partitions[i].lastRead = 0, false, time.Now()
+			f.partitions[i].longestStall, f.partitions[i].revoked, f.partitions[i].lastRead = 0, false, time.Now()
 		}
 		f.mu.Unlock()
 		step.do()
 		for range 3 {
 			f.settle()
 		}
-		moved, pause := 0, time.Duration(0)
+		moved, longestStall := 0, time.Duration(0)
 		for _, p := range f.snapshot() {
 			if p.revoked {
 				moved++
 			} else {
-				pause = max(pause, p.pause)
+				longestStall = max(longestStall, p.longestStall)
 			}
 		}
-		t.Logf("%s: %d partitions moved; longest pause of the others %v", step.name, moved, pause.Round(time.Millisecond))
+		t.Logf("%s: %d partitions moved; longest pause of the others %v", step.name, moved, longestStall.Round(time.Millisecond))
 		if moved > step.moves {
 			t.Errorf("%s: %d moves would have been enough", step.name, step.moves)
 		}

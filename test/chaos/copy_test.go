@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	copyTopic = "copy"
-	copyGroup = "copiers"
-	copied    = int64(1) << 40 // what an output's value is above its input's
+	copyTopic        = "copy"
+	copyGroup        = "copiers"
+	outputValueShift = int64(1) << 40 // what an output's value is above its input's
 )
 
 // TestCopyExactlyOnceUnderKills copies one topic into another in transactions that commit the offsets too, by members of a
@@ -33,11 +33,11 @@ const (
 // has one output, in order (KIP-98, KIP-447).
 func TestCopyExactlyOnceUnderKills(t *testing.T) {
 	testkit.Slow(t)
-	c, l := transactional(t, 4, "group.min.session.timeout.ms=1000", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=4")
+	c, l := startTxnCluster(t, 4, "group.min.session.timeout.ms=1000", "group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=4")
 	c.MustKctl("topic", "create", copyTopic, "-p", "4", "-r", "3", "-c", "min.insync.replicas=2")
 	c.AwaitHealth()
-	l.start(loadOptions{Producers: 2, Pace: 4 * time.Millisecond})
-	seed := schedule(t)
+	l.start(loadOptions{Producers: 2, Interval: 4 * time.Millisecond})
+	seed := scheduleSeed(t)
 	g := &copiers{load: l, cluster: c, random: rand.New(rand.NewPCG(seed, 1)), eager: seed%2 == 0, log: clientLog(t)}
 	for range 2 {
 		g.join()
@@ -49,18 +49,18 @@ func TestCopyExactlyOnceUnderKills(t *testing.T) {
 		defer close(churned)
 		g.churn(ctx)
 	}()
-	a := newAssailant(t, c, l, seed)
-	a.inRounds()
-	calm()
+	a := newKiller(t, c, l, seed)
+	a.killInRounds()
+	runWithoutFaults()
 	l.Stop()
 	stop()
 	<-churned
-	s := check.Stage{Source: func(out int64) int64 { return out - copied }}
+	s := check.PipelineStage{Source: func(out int64) int64 { return out - outputValueShift }}
 	for p := range l.partitions {
 		s.In = append(s.In, check.Partition{Topic: topic, Index: p})
 		s.Out = append(s.Out, check.Partition{Topic: copyTopic, Index: p})
 	}
-	s.Offsets = g.arrived()
+	s.Offsets = g.awaitCommittedEnds()
 	g.end()
 	h := l.ReadBack()
 	outputs := 0
@@ -68,7 +68,7 @@ func TestCopyExactlyOnceUnderKills(t *testing.T) {
 		h.Final[p] = es
 		outputs += len(es)
 	}
-	workload.Report(t, check.Pipeline(h, s))
+	workload.ReportAnomalies(t, check.Pipeline(h, s))
 	if outputs == 0 {
 		t.Error("nothing was copied: the load did not run")
 	}
@@ -117,7 +117,7 @@ func (g *copiers) join() {
 	for id := range 4 {
 		if free[id] {
 			ctx, cancel := context.WithCancel(context.Background())
-			m := &copier{copiers: g, id: id, ctx: ctx, cancel: cancel, asked: make(chan struct{})}
+			m := &copier{copiers: g, id: id, ctx: ctx, cancel: cancel, leaveRequested: make(chan struct{})}
 			g.members = append(g.members, m)
 			g.running.Go(m.run)
 			g.joined++
@@ -134,7 +134,7 @@ func (g *copiers) pick() *copier {
 }
 
 func (g *copiers) leave() {
-	close(g.pick().asked)
+	close(g.pick().leaveRequested)
 	g.left++
 }
 
@@ -143,8 +143,8 @@ func (g *copiers) die() {
 	g.died++
 }
 
-// arrived waits until the group has committed the ends of its inputs, and returns what it has committed.
-func (g *copiers) arrived() map[check.Partition]int64 {
+// awaitCommittedEnds waits until the group has committed the ends of its inputs, and returns what it has committed.
+func (g *copiers) awaitCommittedEnds() map[check.Partition]int64 {
 	g.T.Helper()
 	ends := map[int32]int64{}
 	for p, inputs := range g.Read(topic) {
@@ -172,7 +172,7 @@ func (g *copiers) arrived() map[check.Partition]int64 {
 		}
 	}
 	g.T.Logf("the copying does not come to its end: it is at %v, the inputs end at %v", at, ends)
-	explain(g.T, g.cluster)
+	saveDiagnostics(g.T, g.cluster)
 	return at
 }
 
@@ -186,10 +186,10 @@ func (g *copiers) end() {
 // copier is one member. It dies like a process that is killed: its connections are gone at once and nothing is said.
 type copier struct {
 	*copiers
-	id     int
-	ctx    context.Context //nolint:containedctx // of the member's life
-	cancel context.CancelFunc
-	asked  chan struct{} // closed: it should leave
+	id             int
+	ctx            context.Context //nolint:containedctx // of the member's life
+	cancel         context.CancelFunc
+	leaveRequested chan struct{} // closed: it should leave
 
 	mu struct {
 		sync.Mutex
@@ -233,7 +233,7 @@ func (m *copier) run() {
 	defer stop()
 	go func() {
 		select {
-		case <-m.asked:
+		case <-m.leaveRequested:
 			stop()
 		case <-polling.Done():
 		}
@@ -260,11 +260,11 @@ func (m *copier) sessionOptions() []kgo.Opt {
 	if m.eager {
 		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))
 	}
-	return m.patientSession(opts...)
+	return m.baseOptions(opts...)
 }
 
-// patientSession is patient without the dial timeout, which excludes a dialer.
-func (m *copier) patientSession(more ...kgo.Opt) []kgo.Opt {
+// baseOptions is patient without the dial timeout, which excludes a dialer.
+func (m *copier) baseOptions(more ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
 		kgo.WithLogger(kgo.BasicLogger(m.log, kgo.LogLevelDebug, func() string { return fmt.Sprintf("%s copy-%d ", m.Now(), m.id) })),
 		kgo.SeedBrokers(m.Seeds...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
@@ -288,7 +288,7 @@ func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 		if err != nil {
 			m.T.Error(err)
 		}
-		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.Payload(v + copied)}, func(_ *kgo.Record, err error) {
+		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.Payload(v + outputValueShift)}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				failed.Store(true)
 			}

@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// damages are ways to damage a partition's folder, given its segment files in order.
-var damages = []struct {
+// corruptions are ways to damage a partition's folder, given its segment files in order.
+var corruptions = []struct {
 	name string
 	do   func(segments []string) error
 }{
@@ -71,8 +71,8 @@ func rewrite(path string, change func([]byte) []byte) error {
 func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 3, 28 // of 100 kB: three segments
-	for _, damage := range damages {
-		t.Run(damage.name, func(t *testing.T) {
+	for _, corruption := range corruptions {
+		t.Run(corruption.name, func(t *testing.T) {
 			c := proc.NewCluster(t, 3, "log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=3600000")
 			c.Start()
 			c.AwaitHealth()
@@ -86,13 +86,13 @@ func TestDamageAndKillOfAllLoseNothing(t *testing.T) {
 				if len(segments) != 3 {
 					t.Fatalf("segments: %v", segments)
 				}
-				if err := damage.do(segments); err != nil {
+				if err := corruption.do(segments); err != nil {
 					t.Fatal(err)
 				}
 			}
 			c.Broker(1).Launch()
 			c.Broker(2).Start()
-			c.Broker(1).Await("start", c.Broker(1).Served)
+			c.Broker(1).Await("start", c.Broker(1).ReportedReady)
 			c.Start()
 			l.produceLarge(each, each+1)
 			c.AwaitHealth()
@@ -165,12 +165,12 @@ func expectOnEveryReplica(t *testing.T, c *proc.Cluster, partitions, n int) {
 	for i, b := range c.Brokers {
 		for p := range partitions {
 			dir := filepath.Join(b.Data, "log", fmt.Sprintf("%s-%d", topic, p))
-			entries := dump(t, dir, int32(i+1)).Entries
+			entries := dumpLog(t, dir, int32(i+1)).Entries
 			if len(entries) != n || slices.ContainsFunc(entries, func(e check.Entry) bool { return e.Value != e.Offset }) {
 				t.Errorf("broker %d has %d of %d records of partition %d: %v", i+1, len(entries), n, p, entries)
 			}
 		}
-		if testkit.IsLossAlarm(b.Log()) {
+		if testkit.IsDataLossLogLine(b.Log()) {
 			t.Errorf("broker %d reports a loss", i+1)
 		}
 	}

@@ -96,7 +96,7 @@ func commitAt(t *testing.T, c *proc.Cluster, l *load, group string, offset int64
 // The leader's last follower is elected, and forms a new ISR with the broker that was down.
 func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 3)
+	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
 	id := leaderOf(t, l, 0)
@@ -110,14 +110,14 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 	l.produceLarge(0, 3)
 	read := consumeWithKcat(t, old)
 	old.Await("serve librdkafka", func() bool { return read() == 3 })
-	deafen(t, id)
+	dropInbound(t, id)
 	away.Start()
 	l.Seeds = []string{away.Addr}
 	l.produceLarge(3, 6)
 	commitAt(t, c, l, group, 2)
 
 	old.Await("be not ready", func() bool {
-		status, why := old.Ready()
+		status, why := old.Readyz()
 		return status == http.StatusServiceUnavailable &&
 			strings.Contains(why, "no follower or controller has confirmed that this broker is still the leader")
 	})
@@ -147,13 +147,13 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 		t.Errorf("no reason is logged:\n%s", old.Log())
 	}
 	network.Heal(t)
-	old.Await("be ready again", func() bool { status, _ := old.Ready(); return status == http.StatusOK })
+	old.Await("be ready again", func() bool { status, _ := old.Readyz(); return status == http.StatusOK })
 }
 
 // Without a quorum nobody is fenced, however busy the machine of this test is.
 func TestOSPausedLeaderGoesOnWithoutErrorAndWithoutQuorum(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 5)
+	c := startNetworkedCluster(t, 5)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(2)
 	l.produceLarge(0, 1)

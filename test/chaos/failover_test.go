@@ -10,59 +10,59 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// underLoad is a cluster of three with writers on it.
-func underLoad(t *testing.T, step time.Duration) (*proc.Cluster, *load) {
+// startLoadedCluster is a cluster of three with writers on it.
+func startLoadedCluster(t *testing.T, step time.Duration) (*proc.Cluster, *load) {
 	t.Helper()
 	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 6)
-	l.Options = patient(step)
+	l.Options = retryOptions(step)
 	l.createTopic(3)
 	c.AwaitHealth()
-	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
+	l.start(loadOptions{Producers: 2, Consumers: 1, Interval: time.Millisecond})
 	return c, l
 }
 
-// calm lets the load run for a while without faults; not a wait for anything.
-func calm() { time.Sleep(time.Second) }
+// runWithoutFaults lets the load run for a while without faults; not a wait for anything.
+func runWithoutFaults() { time.Sleep(time.Second) }
 
 // TestKilledLeaderIsReplaced measures how long writers wait when the leader of a partition is killed.
 func TestKilledLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
-	c, l := underLoad(t, shortStep)
+	c, l := startLoadedCluster(t, shortTimeout)
 	w := &timeline{t: t, c: c, l: l}
 	var faults []check.Fault
 	var victims []int32
 	for round := range *rounds {
-		calm()
+		runWithoutFaults()
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
 		from := l.Now()
 		c.Broker(id).Kill()
 		leaderOf(t, l, p)
-		calm()
+		runWithoutFaults()
 		w.end(p)
 		faults, victims = append(faults, check.Fault{What: "kill", From: from, To: l.Now()}), append(victims, p)
 		c.Broker(id).Start()
 		c.AwaitHealth()
 	}
 	l.Stop()
-	w.tell()
-	report(t, l, "kill -9 of a leader", faults, victims)
+	w.logSummary()
+	reportFailovers(t, l, "kill -9 of a leader", faults, victims)
 	compareReplicas(t, c.Brokers)
 }
 
 // TestStoppedLeaderIsReplaced measures the same for a leader that stands still, and lets it go on afterwards.
 func TestStoppedLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
-	c, l := underLoad(t, shortStep)
+	c, l := startLoadedCluster(t, shortTimeout)
 	w := &timeline{t: t, c: c, l: l}
 	var faults []check.Fault
 	var victims []int32
 	for round := range *rounds {
-		calm()
+		runWithoutFaults()
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
@@ -75,20 +75,20 @@ func TestStoppedLeaderIsReplaced(t *testing.T) {
 		c.AwaitHealth()
 	}
 	l.Stop()
-	w.tell()
-	report(t, l, "SIGSTOP of a leader", faults, victims)
+	w.logSummary()
+	reportFailovers(t, l, "SIGSTOP of a leader", faults, victims)
 	compareReplicas(t, c.Brokers)
 }
 
 // TestRollingRestart restarts all brokers in turn: no client sees an error, and writers hardly wait.
 func TestRollingRestart(t *testing.T) {
 	testkit.Slow(t)
-	c, l := underLoad(t, longStep)
+	c, l := startLoadedCluster(t, longTimeout)
 	var faults []check.Fault
 	var victims []int32
 	for range *rounds {
 		for i, b := range c.Brokers {
-			calm()
+			runWithoutFaults()
 			from := l.Now()
 			stopped := b.Stop()
 			started := b.Start()
@@ -98,24 +98,24 @@ func TestRollingRestart(t *testing.T) {
 		}
 	}
 	l.Stop()
-	l.DemandNoErrors()
-	report(t, l, "rolling restart", faults, victims)
+	l.RequireNoErrors()
+	reportFailovers(t, l, "rolling restart", faults, victims)
 	compareReplicas(t, c.Brokers)
 }
 
-// report judges the history and tells the longest gap of the partition concerned in each fault.
-func report(t *testing.T, l *load, what string, faults []check.Fault, victims []int32) {
+// reportFailovers judges the history and tells the longest gap of the partition concerned in each fault.
+func reportFailovers(t *testing.T, l *load, what string, faults []check.Fault, victims []int32) {
 	t.Helper()
 	h := l.ReadBack()
-	judge(t, h, faults)
+	checkHistory(t, h, faults)
 	var gaps []time.Duration
 	for i, f := range faults {
-		gaps = append(gaps, gapAfter(h, victims[i], f.From, f.To))
+		gaps = append(gaps, longestGap(h, victims[i], f.From, f.To))
 		for _, g := range check.Gaps(h) {
 			if g.From <= f.To && g.To >= f.From && g.Len() > 500*time.Millisecond {
 				t.Logf("%s %d: %s waits from %s to %s", f.What, i, g.Partition, (g.From - f.From).Round(time.Millisecond), (g.To - f.From).Round(time.Millisecond))
 			}
 		}
 	}
-	tell(t, what, gaps)
+	logDurations(t, what, gaps)
 }

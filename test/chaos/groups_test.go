@@ -18,11 +18,11 @@ import (
 
 // committer commits one offset after the other for a group without members.
 type committer struct {
-	group           string
-	adm             *kadm.Client
-	tried, answered atomic.Int64
-	last            atomic.Int64 // when the last commit was answered, on the test's clock
-	gap             atomic.Int64 // the longest time between two answers since reset
+	group               string
+	adm                 *kadm.Client
+	tried, acknowledged atomic.Int64
+	last                atomic.Int64 // when the last commit was answered, on the test's clock
+	gap                 atomic.Int64 // the longest time between two answers since reset
 }
 
 func (c *committer) run(ctx context.Context, l *load) {
@@ -39,7 +39,7 @@ func (c *committer) run(ctx context.Context, l *load) {
 				err = resp.Error()
 			}
 			if err == nil {
-				c.answered.Store(n)
+				c.acknowledged.Store(n)
 				now := int64(l.Now())
 				c.gap.Store(max(c.gap.Load(), now-c.last.Swap(now)))
 				break
@@ -80,11 +80,11 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 		id, generation = member.GroupMetadata()
 		time.Sleep(10 * time.Millisecond)
 	}
-	l.start(loadOptions{Producers: 1, Consumers: 0, Pace: time.Millisecond})
+	l.start(loadOptions{Producers: 1, Consumers: 0, Interval: time.Millisecond})
 	adm := kadm.NewClient(l.Client())
 	var gaps []time.Duration
 	for round := range *rounds {
-		calm()
+		runWithoutFaults()
 		name := all[round%groups].group
 		if round%3 == 2 {
 			name = "members"
@@ -95,7 +95,7 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 		}
 		least := map[string]int64{}
 		for _, k := range all {
-			least[k.group] = k.answered.Load()
+			least[k.group] = k.acknowledged.Load()
 		}
 		c.Broker(coordinator).Kill()
 		killed := int64(l.Now())
@@ -112,10 +112,10 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 			if g := time.Duration(k.gap.Load()); g > 5*time.Second {
 				t.Errorf("round %d: %s waited %v", round, k.group, g)
 			}
-			answered := k.answered.Load()
+			acknowledged := k.acknowledged.Load()
 			at, err := committedOf(ctx, adm, k.group)
-			if err != nil || at < max(answered, least[k.group]) || at > k.tried.Load() {
-				t.Errorf("round %d: %s is at %d (%v); %d was answered, %d tried", round, k.group, at, err, answered, k.tried.Load())
+			if err != nil || at < max(acknowledged, least[k.group]) || at > k.tried.Load() {
+				t.Errorf("round %d: %s is at %d (%v); %d was answered, %d tried", round, k.group, at, err, acknowledged, k.tried.Load())
 			}
 		}
 		c.Broker(coordinator).Start()
@@ -127,7 +127,7 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 	stop()
 	wg.Wait()
 	l.Stop()
-	tell(t, "kill -9 of a coordinator, longest pause of a group's commits", gaps)
+	logDurations(t, "kill -9 of a coordinator, longest pause of a group's commits", gaps)
 }
 
 var errNoOffset = errors.New("no offset")

@@ -21,7 +21,7 @@ import (
 )
 
 func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
-	c := networked(t, 3, "karst.console=true")
+	c := startNetworkedCluster(t, 3, "karst.console=true")
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	closed, others := c.Broker(3), []int{1, 2}
 
@@ -56,14 +56,14 @@ func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
 }
 
 func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
-	c := networked(t, 3, "replica.lag.time.max.ms=1000")
+	c := startNetworkedCluster(t, 3, "replica.lag.time.max.ms=1000")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.DefaultProduceTopic("t"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
 	// Only the controller can still change an ISR when nobody reaches it.
-	closed, _ := proc.Quorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
+	closed, _ := proc.DescribeQuorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
 	one, other := closed%3+1, (closed+1)%3+1
 	c.MustKctl("topic", "create", "t", "--assignments", fmt.Sprintf("0:%d,%d,%d", closed, one, other),
 		"-c", "min.insync.replicas=1")
@@ -88,8 +88,8 @@ func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
 }
 
 func TestOSBrokerThatWasRemovedWhileCutOffStops(t *testing.T) {
-	c := networked(t, 4)
-	network.Apart(t, []int{4}, []int{1, 2, 3})
+	c := startNetworkedCluster(t, 4)
+	network.Partition(t, []int{4}, []int{1, 2, 3})
 	c.AwaitFinding("broker-down")
 	c.MustShell("kctl cluster decommission 4 --yes -b " + c.Broker(1).Addr)
 	for _, b := range c.Brokers[:3] { // so that no message about the removal is still on its way

@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// transactional is a cluster of three with a topic, whose overdue transactions are aborted soon.
-func transactional(t *testing.T, partitions int32, settings ...string) (*proc.Cluster, *load) {
+// startTxnCluster is a cluster of three with a topic, whose overdue transactions are aborted soon.
+func startTxnCluster(t *testing.T, partitions int32, settings ...string) (*proc.Cluster, *load) {
 	t.Helper()
 	c := newCluster(t, append(settings, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")...)
 	c.Start()
@@ -30,7 +30,7 @@ func transactional(t *testing.T, partitions int32, settings ...string) (*proc.Cl
 	c.AwaitHealth()
 	t.Cleanup(func() {
 		if t.Failed() {
-			explain(t, c)
+			saveDiagnostics(t, c)
 		}
 	})
 	return c, l
@@ -39,28 +39,28 @@ func transactional(t *testing.T, partitions int32, settings ...string) (*proc.Cl
 // worker is a client that runs transactions until ctx ends.
 type worker interface{ run(ctx context.Context) }
 
-// underKills lets four workers run while brokers are killed. It returns what they saw, with what is committed in the end.
-func underKills(t *testing.T, partitions int32, start func(l *load, i int, seed uint64) worker) (check.History, *assailant) {
+// runWithKills lets four workers run while brokers are killed. It returns what they saw, with what is committed in the end.
+func runWithKills(t *testing.T, partitions int32, start func(l *load, i int, seed uint64) worker) (check.History, *killer) {
 	t.Helper()
-	c, l := transactional(t, partitions)
+	c, l := startTxnCluster(t, partitions)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var workers sync.WaitGroup
-	seed := schedule(t)
+	seed := scheduleSeed(t)
 	for i := range 4 {
 		w := start(l, i, seed)
 		workers.Go(func() { w.run(ctx) })
 	}
-	a := newAssailant(t, c, l, seed)
-	a.inRounds()
-	calm()
+	a := newKiller(t, c, l, seed)
+	a.killInRounds()
+	runWithoutFaults()
 	stop()
 	workers.Wait()
 	return l.ReadBack(), a
 }
 
-// assailant kills brokers and lets them come back.
-type assailant struct {
+// killer kills brokers and lets them come back.
+type killer struct {
 	t       *testing.T
 	cluster *proc.Cluster
 	load    *load
@@ -68,12 +68,12 @@ type assailant struct {
 	kills   int // how often something was killed
 }
 
-func newAssailant(t *testing.T, c *proc.Cluster, l *load, seed uint64) *assailant {
-	return &assailant{t: t, cluster: c, load: l, random: rand.New(rand.NewPCG(seed, 99))}
+func newKiller(t *testing.T, c *proc.Cluster, l *load, seed uint64) *killer {
+	return &killer{t: t, cluster: c, load: l, random: rand.New(rand.NewPCG(seed, 99))}
 }
 
-// inRounds kills, each round, the broker that coordinates transactions, one at random, and all at once.
-func (a *assailant) inRounds() {
+// killInRounds kills, each round, the broker that coordinates transactions, one at random, and all at once.
+func (a *killer) killInRounds() {
 	for range *rounds {
 		a.kill(a.coordinator)
 		a.kill(a.one)
@@ -82,14 +82,14 @@ func (a *assailant) inRounds() {
 }
 
 // kill kills whom victims names after a calm while, and waits until they are back and all is well.
-func (a *assailant) kill(victims func() []*proc.Broker) {
-	calm()
+func (a *killer) kill(victims func() []*proc.Broker) {
+	runWithoutFaults()
 	brokers := victims()
 	for _, b := range brokers {
 		b.Kill()
 	}
 	if len(brokers) == 1 {
-		calm() // the others go on
+		runWithoutFaults() // the others go on
 	}
 	for _, b := range brokers {
 		b.Launch()
@@ -98,14 +98,14 @@ func (a *assailant) kill(victims func() []*proc.Broker) {
 	a.kills++
 }
 
-func (a *assailant) all() []*proc.Broker { return a.cluster.Brokers }
+func (a *killer) all() []*proc.Broker { return a.cluster.Brokers }
 
-func (a *assailant) one() []*proc.Broker {
+func (a *killer) one() []*proc.Broker {
 	return []*proc.Broker{a.cluster.Broker(1 + a.random.IntN(len(a.cluster.Brokers)))}
 }
 
 // coordinator asks who coordinates transactions, until somebody does.
-func (a *assailant) coordinator() []*proc.Broker {
+func (a *killer) coordinator() []*proc.Broker {
 	a.t.Helper()
 	cl := a.load.Client()
 	defer cl.Close()
@@ -121,9 +121,9 @@ func (a *assailant) coordinator() []*proc.Broker {
 	return nil
 }
 
-// explain keeps, besides the logs, what the cluster says about itself and what everybody waits for, for one who looks for
+// saveDiagnostics keeps, besides the logs, what the cluster says about itself and what everybody waits for, for one who looks for
 // the reason of a failure (go test -artifacts).
-func explain(t testing.TB, c *proc.Cluster) {
+func saveDiagnostics(t testing.TB, c *proc.Cluster) {
 	dir := filepath.Join(t.ArtifactDir(), fmt.Sprint("at-", time.Now().UnixMilli()))
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Error(err)
@@ -149,8 +149,8 @@ func explain(t testing.TB, c *proc.Cluster) {
 			{"txn", "producers", topic},
 			{"txn", "producers", "__consumer_offsets"},
 		} {
-			out, said, _ := c.Kctl(args...)
-			if _, err := fmt.Fprintf(w, "kctl %v:\n%s%s\n", args, out, said); err != nil {
+			out, output, _ := c.Kctl(args...)
+			if _, err := fmt.Fprintf(w, "kctl %v:\n%s%s\n", args, out, output); err != nil {
 				return err
 			}
 		}

@@ -27,36 +27,36 @@ type load struct {
 // loadOptions say how many clients there are.
 type loadOptions struct {
 	Producers, Consumers int
-	Pace                 time.Duration // between the records of a producer
+	Interval             time.Duration // between the records of a producer
 }
 
 func newLoad(t testing.TB, seeds []string, partitions int32) *load {
-	return &load{workload.New(t, seeds, patient(longStep)...), partitions}
+	return &load{workload.New(t, seeds, retryOptions(longTimeout)...), partitions}
 }
 
 // Clients that measure take short steps: what they wait for a broker that stands still is in the figure, besides what the
 // cluster needs. A step below what a busy machine takes to answer would have them begin anew all the time.
 const (
-	longStep  = time.Second
-	shortStep = 200 * time.Millisecond
+	longTimeout  = time.Second
+	shortTimeout = 200 * time.Millisecond
 )
 
-// patient are the options of clients that find a new leader soon and never give a record up before the test does.
+// retryOptions are the options of clients that find a new leader soon and never give a record up before the test does.
 // step is how long they wait for a broker that says nothing before they ask another.
-func patient(step time.Duration) []kgo.Opt {
+func retryOptions(step time.Duration) []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.MetadataMinAge(step / 20), kgo.MetadataMaxAge(5 * time.Second), kgo.RetryTimeout(2 * time.Minute),
 		kgo.DialTimeout(step), kgo.RequestTimeoutOverhead(step), kgo.ProduceRequestTimeout(step),
 	}
-	if step < longStep { // up to ten dials to a broker that is cut off stand in line before the question who leads now
-		opts = append(opts, kgo.MaxVersions(unasked()), kgo.DialTimeout(step/4))
+	if step < longTimeout { // up to ten dials to a broker that is cut off stand in line before the question who leads now
+		opts = append(opts, kgo.MaxVersions(pinnedVersions()), kgo.DialTimeout(step/4))
 	}
 	return opts
 }
 
-// unasked are versions that a client speaks without asking for them first: franz-go asks three times, each for as long as a
+// pinnedVersions are versions that a client speaks without asking for them first: franz-go asks three times, each for as long as a
 // step, before it says that a broker cannot be reached, and all requests for that broker wait behind it.
-func unasked() *kversion.Versions {
+func pinnedVersions() *kversion.Versions {
 	v := kversion.V4_1_0()
 	v.SetMaxKeyVersion((&kmsg.ApiVersionsRequest{}).Key(), -1)
 	return v
@@ -84,7 +84,7 @@ func (l *load) createTopic(replicas int16) {
 // start lets the clients loose.
 func (l *load) start(o loadOptions) {
 	for range o.Producers {
-		l.Stream(topic, l.partitions, o.Pace, kgo.MaxBufferedRecords(2000))
+		l.Stream(topic, l.partitions, o.Interval, kgo.MaxBufferedRecords(2000))
 	}
 	for range o.Consumers {
 		l.Go(l.consume)
@@ -110,7 +110,7 @@ func (l *load) read(r *kgo.Record, process int, seq int64, asked time.Duration) 
 	v, err := check.Value(r.Value)
 	return check.Read{
 		Process: process, Session: 1, Seq: seq, Partition: check.Partition{Topic: topic, Index: r.Partition}, Offset: r.Offset,
-		Value: v, Damaged: err != nil, Invoke: asked, Complete: l.Now(),
+		Value: v, Corrupt: err != nil, Invoke: asked, Complete: l.Now(),
 	}
 }
 
@@ -129,7 +129,7 @@ func (l *load) watchEnds(ctx context.Context) {
 			ends.Each(func(o kadm.ListedOffset) {
 				if o.Err == nil && o.LeaderEpoch >= epochs[o.Partition] {
 					epochs[o.Partition] = o.LeaderEpoch
-					l.Recorder.Sight(check.Sight{
+					l.Recorder.Observation(check.Observation{
 						Process: process, Bound: check.HighWatermark, Partition: check.Partition{Topic: topic, Index: o.Partition},
 						Offset: o.Offset, Invoke: asked, Complete: l.Now(),
 					})

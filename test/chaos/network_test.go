@@ -19,10 +19,10 @@ import (
 
 func run(m *testing.M) int { return network.Main(m, 5) }
 
-// networked is a cluster whose brokers have a namespace each.
-func networked(t *testing.T, n int, settings ...string) *proc.Cluster {
+// startNetworkedCluster is a cluster whose brokers have a namespace each.
+func startNetworkedCluster(t *testing.T, n int, settings ...string) *proc.Cluster {
 	t.Helper()
-	c := proc.NewClusterOf(t, n, network.On)
+	c := proc.NewClusterOf(t, n, network.OptionsFor)
 	for _, b := range c.Brokers {
 		b.AddSettings(settings...)
 	}
@@ -41,7 +41,7 @@ type nemesis struct {
 	rng *rand.Rand
 }
 
-func (n *nemesis) some() int { return 1 + n.rng.IntN(len(n.c.Brokers)) }
+func (n *nemesis) randomBroker() int { return 1 + n.rng.IntN(len(n.c.Brokers)) }
 
 func (n *nemesis) others(id int) (out []int) {
 	for i := range n.c.Brokers {
@@ -52,9 +52,9 @@ func (n *nemesis) others(id int) (out []int) {
 	return out
 }
 
-// strike begins a fault and returns its name and its end.
-func (n *nemesis) strike() (string, func()) {
-	id := n.some()
+// inject begins a fault and returns its name and its end.
+func (n *nemesis) inject() (string, func()) {
+	id := n.randomBroker()
 	if n.rng.IntN(2) == 0 {
 		id = leaderOf(n.t, n.l, n.rng.Int32N(n.l.partitions))
 	}
@@ -73,15 +73,15 @@ func (n *nemesis) strike() (string, func()) {
 		b.Signal(syscall.SIGSTOP)
 		return fmt.Sprintf("stop %d", id), func() { b.Signal(syscall.SIGCONT) }
 	case 3:
-		network.Apart(n.t, []int{id}, n.others(id))
+		network.Partition(n.t, []int{id}, n.others(id))
 		return fmt.Sprintf("isolate %d from brokers", id), heal
 	case 4:
-		network.Apart(n.t, []int{id}, n.others(id))
+		network.Partition(n.t, []int{id}, n.others(id))
 		network.CutClients(n.t, id)
 		return fmt.Sprintf("isolate %d", id), heal
 	case 5:
 		to := n.others(id)[n.rng.IntN(len(n.c.Brokers)-1)]
-		network.Cut(n.t, id, to)
+		network.CutOneWay(n.t, id, to)
 		return fmt.Sprintf("cut %d to %d, one way", id, to), heal
 	case 6:
 		k := len(n.c.Brokers) / 2
@@ -94,7 +94,7 @@ func (n *nemesis) strike() (string, func()) {
 				right = append(right, x+1)
 			}
 		}
-		network.Apart(n.t, left, right)
+		network.Partition(n.t, left, right)
 		return fmt.Sprintf("halves %v and %v", left, right), heal
 	default:
 		b.Stop()
@@ -107,48 +107,48 @@ var duration = flag.Duration("duration", 20*time.Second, "how long TestOSChaosOf
 // TestOSChaosOfFive has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
 func TestOSChaosOfFive(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 5)
+	c := startNetworkedCluster(t, 5)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.createTopic(3)
 	c.AwaitHealth()
-	l.start(loadOptions{Producers: 3, Consumers: 2, Pace: time.Millisecond})
-	n := &nemesis{t, c, l, rand.New(rand.NewPCG(schedule(t), 1))}
+	l.start(loadOptions{Producers: 3, Consumers: 2, Interval: time.Millisecond})
+	n := &nemesis{t, c, l, rand.New(rand.NewPCG(scheduleSeed(t), 1))}
 	var faults []check.Fault
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
-		calm()
+		runWithoutFaults()
 		from := l.Now()
-		what, over := n.strike()
+		what, over := n.inject()
 		t.Logf("%8.3f %s", from.Seconds(), what)
 		time.Sleep(time.Duration(500+n.rng.IntN(4500)) * time.Millisecond) // how long it lasts
 		over()
 		faults = append(faults, check.Fault{What: what, From: from, To: l.Now()})
 	}
 	c.AwaitHealth()
-	calm()
+	runWithoutFaults()
 	l.Stop()
-	judge(t, l.ReadBack(), faults)
+	checkHistory(t, l.ReadBack(), faults)
 	compareReplicas(t, c.Brokers)
 }
 
 // TestOSCutLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
 func TestOSCutLeaderIsReplaced(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 3)
+	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
-	l.Options = patient(shortStep)
+	l.Options = retryOptions(shortTimeout)
 	l.createTopic(3)
 	c.AwaitHealth()
-	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
+	l.start(loadOptions{Producers: 2, Consumers: 1, Interval: time.Millisecond})
 	w := &timeline{t: t, c: c, l: l}
 	var faults []check.Fault
 	var victims []int32
 	for round := range *rounds {
-		calm()
+		runWithoutFaults()
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
 		from := l.Now()
-		network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
+		network.Partition(t, []int{id}, (&nemesis{c: c}).others(id))
 		network.CutClients(t, id)
 		time.Sleep(6 * time.Second) // how long it lasts
 		network.Heal(t)
@@ -157,43 +157,43 @@ func TestOSCutLeaderIsReplaced(t *testing.T) {
 		c.AwaitHealth()
 	}
 	l.Stop()
-	w.tell()
-	report(t, l, "a leader cut off", faults, victims)
+	w.logSummary()
+	reportFailovers(t, l, "a leader cut off", faults, victims)
 	compareReplicas(t, c.Brokers)
 }
 
-// apartFor is for a run by hand: a cut of 2 minutes, after which gossip has forgotten the dead for long.
-var apartFor = flag.Duration("apart", 6*time.Second, "how long TestOSHealedCutIsWholeAgain cuts the network")
+// partitionDuration is for a run by hand: a cut of 2 minutes, after which gossip has forgotten the dead for long.
+var partitionDuration = flag.Duration("apart", 6*time.Second, "how long TestOSHealedCutIsWholeAgain cuts the network")
 
 // TestOSHealedCutIsWholeAgain cuts one broker off from the others, while clients reach all: what kctl says is what the others
 // hold of it. When the network heals, all members see each other again.
 func TestOSHealedCutIsWholeAgain(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 3)
+	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.createTopic(3)
 	c.AwaitHealth()
-	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
-	calm()
+	l.start(loadOptions{Producers: 2, Consumers: 1, Interval: time.Millisecond})
+	runWithoutFaults()
 	from, id := l.Now(), leaderOf(t, l, 0)
-	network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
+	network.Partition(t, []int{id}, (&nemesis{c: c}).others(id))
 	for began := time.Now(); !strings.Contains(c.MustKctl("cluster", "status"), "brokers 2/3 alive"); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("broker %d is cut off, and kctl says: %s", id, c.MustKctl("cluster", "status"))
 		}
 	}
 	t.Logf("broker %d was cut off: told after %s", id, (l.Now() - from).Round(time.Millisecond))
-	out, said, code := c.Kctl("cluster", "health")
-	if want := fmt.Sprintf("broker %d ", id); code != 10 || !strings.Contains(out+said, want) {
-		t.Errorf("cluster health: status %d, %s%s", code, out, said)
+	out, output, code := c.Kctl("cluster", "health")
+	if want := fmt.Sprintf("broker %d ", id); code != 10 || !strings.Contains(out+output, want) {
+		t.Errorf("cluster health: status %d, %s%s", code, out, output)
 	}
-	time.Sleep(max(0, *apartFor-(l.Now()-from))) // how long it lasts
+	time.Sleep(max(0, *partitionDuration-(l.Now()-from))) // how long it lasts
 	network.Heal(t)
 	c.AwaitHealth()
 	for _, b := range c.Brokers {
 		b.Await("see the others by gossip", func() bool { return b.Metric("karst_gossip_members") == 2 })
 	}
 	l.Stop()
-	report(t, l, "a cut that heals", []check.Fault{{What: "cut", From: from, To: l.Now()}}, []int32{anyPartition})
+	reportFailovers(t, l, "a cut that heals", []check.Fault{{What: "cut", From: from, To: l.Now()}}, []int32{anyPartition})
 	compareReplicas(t, c.Brokers)
 }

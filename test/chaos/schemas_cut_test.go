@@ -11,11 +11,11 @@ import (
 
 // Clients still reach the leader that is cut off, and ask it for what its successor has written.
 func TestOSSchemasUnderCutsOfTheirLeader(t *testing.T) {
-	r := startRegistrars(t, networked(t, 3))
+	r := startRegistryLoad(t, startNetworkedCluster(t, 3))
 	for range *rounds {
-		r.strike("cut", func(id int) {
-			network.Apart(t, []int{id}, slices.DeleteFunc([]int{1, 2, 3}, func(other int) bool { return other == id }))
+		r.failLeader("cut", func(id int) {
+			network.Partition(t, []int{id}, slices.DeleteFunc([]int{1, 2, 3}, func(other int) bool { return other == id }))
 		}, func(int) { network.Heal(t) })
 	}
-	r.judge()
+	r.checkSchemas()
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// registrars are eight writers of the schema registry, and a reader for each broker.
-type registrars struct {
+// registryLoad are eight writers of the schema registry, and a reader for each broker.
+type registryLoad struct {
 	t       *testing.T
 	c       *proc.Cluster
 	stop    context.CancelFunc
@@ -33,9 +33,9 @@ type registrars struct {
 	times []time.Time // of acked
 }
 
-func startRegistrars(t *testing.T, c *proc.Cluster) *registrars {
+func startRegistryLoad(t *testing.T, c *proc.Cluster) *registryLoad {
 	ctx, stop := context.WithCancel(t.Context())
-	r := &registrars{t: t, c: c, stop: stop}
+	r := &registryLoad{t: t, c: c, stop: stop}
 	t.Cleanup(func() { stop(); r.running.Wait() })
 	for w := range 8 {
 		r.running.Go(func() { r.write(ctx, w) })
@@ -47,7 +47,7 @@ func startRegistrars(t *testing.T, c *proc.Cluster) *registrars {
 	return r
 }
 
-func (r *registrars) connect(b *proc.Broker) *kgo.Client {
+func (r *registryLoad) connect(b *proc.Broker) *kgo.Client {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Addr), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"),
 		kgo.RequestTimeoutOverhead(time.Minute))
 	if err != nil {
@@ -57,34 +57,34 @@ func (r *registrars) connect(b *proc.Broker) *kgo.Client {
 }
 
 // callRegistry returns status 0 if the broker does not answer.
-func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, answer []byte) {
-	a, _ := private.Schemas.Call(ctx, cl.SeedBrokers()[0], private.SchemaCall{Method: method, URI: uri, Body: body})
+func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, respBody []byte) {
+	a, _ := private.Schemas.Call(ctx, cl.SeedBrokers()[0], private.SchemaRequest{Method: method, URI: uri, Body: body})
 	return a.Status, a.Body
 }
 
 // write moves on to another schema after a failure, whose outcome so stays unknown. Writers share
 // subjects, so they compete for versions too.
-func (r *registrars) write(ctx context.Context, w int) {
+func (r *registryLoad) write(ctx context.Context, w int) {
 	cl := r.connect(r.c.Brokers[w%3])
 	defer cl.Close()
 	for i := 0; ctx.Err() == nil; i++ {
 		text := fmt.Sprintf(`{"type":"record","name":"r","doc":"%d of %d","fields":[]}`, i, w)
 		uri := fmt.Sprintf("/subjects/s%d/versions", i/4)
-		status, answer := callRegistry(ctx, cl, "POST", uri, state.JSON(state.Schema{Text: text}))
+		status, respBody := callRegistry(ctx, cl, "POST", uri, state.JSON(state.Schema{Text: text}))
 		var v state.Version
-		if status == http.StatusOK && json.Unmarshal(answer, &v) == nil && v.Text == text {
+		if status == http.StatusOK && json.Unmarshal(respBody, &v) == nil && v.Text == text {
 			r.mu.Lock()
 			r.acked, r.times = append(r.acked, v), append(r.times, time.Now())
 			r.mu.Unlock()
 		} else if status != 0 && status < 500 {
-			r.t.Errorf("POST %s: %s", uri, answer)
+			r.t.Errorf("POST %s: %s", uri, respBody)
 		}
 		time.Sleep(30 * time.Millisecond) // paces the load
 	}
 }
 
 // read asks for the newest acknowledged id, which a stale broker is most likely to lack.
-func (r *registrars) read(ctx context.Context, b *proc.Broker) {
+func (r *registryLoad) read(ctx context.Context, b *proc.Broker) {
 	cl := r.connect(b)
 	defer cl.Close()
 	for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
@@ -95,28 +95,28 @@ func (r *registrars) read(ctx context.Context, b *proc.Broker) {
 				uri = fmt.Sprintf("/subjects/%s/versions/%d/schema", v.Subject, v.Version)
 			}
 			short, cancel := context.WithTimeout(ctx, 200*time.Millisecond) // asks again during a fault
-			status, answer := callRegistry(short, cl, "GET", uri, nil)
+			status, respBody := callRegistry(short, cl, "GET", uri, nil)
 			cancel()
-			if status != 0 && status < 500 && string(answer) != v.Text {
-				r.t.Errorf("GET %s at %s: %s, and %s was acknowledged", uri, b.Addr, answer, v.Text)
+			if status != 0 && status < 500 && string(respBody) != v.Text {
+				r.t.Errorf("GET %s at %s: %s, and %s was acknowledged", uri, b.Addr, respBody, v.Text)
 			}
 		}
 	}
 }
 
-func (r *registrars) snapshot() []state.Version {
+func (r *registryLoad) snapshot() []state.Version {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clip(r.acked)
 }
 
-func (r *registrars) awaitWrites() {
+func (r *registryLoad) awaitWrites() {
 	n := len(r.snapshot())
 	testkit.Eventually(r.t, "schemas are registered", func() bool { return len(r.snapshot()) >= n+24 })
 }
 
-// strike lets a fault hit the leader of the registry's topic until the others have gone on.
-func (r *registrars) strike(what string, begin, end func(id int)) {
+// failLeader lets a fault hit the leader of the registry's topic until the others have gone on.
+func (r *registryLoad) failLeader(what string, begin, end func(id int)) {
 	r.c.AwaitHealth()
 	cl := r.connect(r.c.Brokers[0])
 	defer cl.Close()
@@ -131,17 +131,17 @@ func (r *registrars) strike(what string, begin, end func(id int)) {
 	begin(leader)
 	r.awaitWrites()
 	r.mu.Lock()
-	var pause time.Duration
+	var longestStall time.Duration
 	for i := from; i < len(r.times); i++ {
-		pause = max(pause, r.times[i].Sub(r.times[i-1]))
+		longestStall = max(longestStall, r.times[i].Sub(r.times[i-1]))
 	}
 	r.mu.Unlock()
-	r.t.Logf("%s of the leader, broker %d: no write for %v", what, leader, short(pause))
+	r.t.Logf("%s of the leader, broker %d: no write for %v", what, leader, roundMillis(longestStall))
 	end(leader)
 }
 
-// judge compares what each broker has with what was acknowledged.
-func (r *registrars) judge() {
+// checkSchemas compares what each broker has with what was acknowledged.
+func (r *registryLoad) checkSchemas() {
 	r.c.AwaitHealth()
 	r.awaitWrites()
 	r.stop()
@@ -150,8 +150,8 @@ func (r *registrars) judge() {
 		cl := r.connect(b)
 		var stored []state.Version
 		testkit.Eventually(r.t, "the registry lists its schemas", func() bool {
-			status, answer := callRegistry(r.t.Context(), cl, "GET", "/schemas", nil)
-			return status == http.StatusOK && json.Unmarshal(answer, &stored) == nil
+			status, respBody := callRegistry(r.t.Context(), cl, "GET", "/schemas", nil)
+			return status == http.StatusOK && json.Unmarshal(respBody, &stored) == nil
 		})
 		cl.Close()
 		byID := map[int32]state.Version{}
@@ -175,11 +175,11 @@ func TestSchemasUnderKillsAndPausesOfTheirLeader(t *testing.T) {
 	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()
-	r := startRegistrars(t, c)
+	r := startRegistryLoad(t, c)
 	signal := func(s syscall.Signal) func(int) { return func(id int) { c.Broker(id).Signal(s) } }
 	for range *rounds {
-		r.strike("kill -9", func(id int) { c.Broker(id).Kill() }, func(id int) { c.Broker(id).Start() })
-		r.strike("SIGSTOP", signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
+		r.failLeader("kill -9", func(id int) { c.Broker(id).Kill() }, func(id int) { c.Broker(id).Start() })
+		r.failLeader("SIGSTOP", signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
 	}
-	r.judge()
+	r.checkSchemas()
 }

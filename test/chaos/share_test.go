@@ -96,7 +96,7 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	defer readers.Wait()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	letters := client(kgo.ConsumeTopics("dlq.jobs"))
+	deadLetters := client(kgo.ConsumeTopics("dlq.jobs"))
 	l.Stream(topic, l.partitions, 2*time.Millisecond, kgo.UnknownTopicRetries(-1), kgo.MetadataMaxAge(time.Second))
 	for range 6 {
 		worker := client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
@@ -104,7 +104,7 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	}
 	readers.Go(func() {
 		for ctx.Err() == nil {
-			for _, r := range letters.PollFetches(ctx).Records() {
+			for _, r := range deadLetters.PollFetches(ctx).Records() {
 				j.Lock()
 				j.dead[jobOf(r)] = true
 				j.Unlock()
@@ -149,7 +149,7 @@ func TestShareGroupUnderFaults(t *testing.T) {
 			j.written = append(j.written, w.Value)
 		}
 	}
-	testkit.Eventually(t, "a lag of 0", func() bool { return drained(ctx, letters) })
+	testkit.Eventually(t, "a lag of 0", func() bool { return drained(ctx, deadLetters) })
 	testkit.Eventually(t, "every job", func() bool { return len(j.missing()) == 0 })
 	stop()
 	readers.Wait()

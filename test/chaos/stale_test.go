@@ -57,23 +57,23 @@ func fetchAt(t *testing.T, b *proc.Broker, offset int64) kmsg.FetchResponseTopic
 	}})().Topics[0].Partitions[0]
 }
 
-// deafen drops everything that the other brokers send to one.
-func deafen(t *testing.T, id int) {
+// dropInbound drops everything that the other brokers send to one.
+func dropInbound(t *testing.T, id int) {
 	t.Helper()
-	network.Cut(t, id%3+1, id)
-	network.Cut(t, (id+1)%3+1, id)
+	network.CutOneWay(t, id%3+1, id)
+	network.CutOneWay(t, (id+1)%3+1, id)
 }
 
 func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 3)
+	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
 	l.produceLarge(0, 3)
 	id := leaderOf(t, l, 0)
 	old := c.Broker(id)
 	old.Await("answer out of range", func() bool { return fetchAt(t, old, 5).ErrorCode == kerr.OffsetOutOfRange.Code })
-	deafen(t, id)
+	dropInbound(t, id)
 	expect := func(what string, got int16, want *kerr.Error) {
 		t.Helper()
 		if got != want.Code {
@@ -103,7 +103,7 @@ func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {
 // The request waits in the socket of a stopped coordinator. That cannot receive the news when it continues, either.
 func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, 3)
+	c := startNetworkedCluster(t, 3)
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
 	commit := func(offset int64) (coordinator int) {
@@ -128,7 +128,7 @@ func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
 	l.Seeds = slices.Delete(l.Seeds, id-1, id)
 	commit(2)
 	response := send[*kmsg.OffsetFetchResponse](t, old, &kmsg.OffsetFetchRequest{Version: 2, Group: "g"})
-	deafen(t, id)
+	dropInbound(t, id)
 	old.Signal(syscall.SIGCONT)
 	if got := response(); got.ErrorCode != kerr.NotCoordinator.Code {
 		t.Errorf("%v, offsets %+v", kerr.ErrorForCode(got.ErrorCode), got.Topics)

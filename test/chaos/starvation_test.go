@@ -19,31 +19,31 @@ var starve = flag.Duration("starve", 5*time.Second, "how long other processes ta
 // machine may take more than the lease of 250 ms.
 func TestStarvedClusterFencesNobody(t *testing.T) {
 	testkit.Slow(t)
-	c, l := underLoad(t, longStep)
-	was, fenced := leadership(t, c), fences(c)
-	stop := burn(t, 2*runtime.NumCPU())
+	c, l := startLoadedCluster(t, longTimeout)
+	was, fenced := quorumLeadership(t, c), fenceCount(c)
+	stop := burnCPU(t, 2*runtime.NumCPU())
 	elections := 0
 	for end := time.Now().Add(*starve); time.Now().Before(end); time.Sleep(time.Second) { // how long it lasts
-		if now := leadership(t, c); now != was {
+		if now := quorumLeadership(t, c); now != was {
 			elections++
 			t.Logf("after %s: %s, before %s", l.Now().Round(time.Second), now, was)
 			was = now
 		}
 	}
 	stop()
-	fenced = fences(c) - fenced
+	fenced = fenceCount(c) - fenced
 	t.Logf("%s of busy processors: the metadata log changed its leader %d times, %v brokers were taken for dead", *starve, elections, fenced)
 	if fenced > 0 {
 		t.Error("busy processors alone must end nobody")
 	}
 	l.Stop()
-	l.DemandNoErrors()
-	report(t, l, "busy processors", nil, nil)
+	l.RequireNoErrors()
+	reportFailovers(t, l, "busy processors", nil, nil)
 	compareReplicas(t, c.Brokers)
 }
 
-// burn keeps processors busy until it is stopped.
-func burn(t *testing.T, processes int) (stop func()) {
+// burnCPU keeps processors busy until it is stopped.
+func burnCPU(t *testing.T, processes int) (stop func()) {
 	t.Helper()
 	var burners []*exec.Cmd
 	stop = func() {
@@ -64,14 +64,14 @@ func burn(t *testing.T, processes int) (stop func()) {
 	return stop
 }
 
-// leadership is who leads the metadata log, and in which term.
-func leadership(t *testing.T, c *proc.Cluster) string {
+// quorumLeadership is who leads the metadata log, and in which term.
+func quorumLeadership(t *testing.T, c *proc.Cluster) string {
 	t.Helper()
 	return regexp.MustCompile(`controller [^\n]*`).FindString(c.MustKctl("cluster", "status"))
 }
 
-// fences is how often brokers were taken for dead.
-func fences(c *proc.Cluster) (n float64) {
+// fenceCount is how often brokers were taken for dead.
+func fenceCount(c *proc.Cluster) (n float64) {
 	for _, b := range c.Brokers {
 		n += b.Metric("karst_cluster_brokers_fenced_total")
 	}

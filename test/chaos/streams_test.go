@@ -27,8 +27,8 @@ type streamsApp struct {
 
 const streamsTasks = 12
 
-// ask uses a new connection, because a client keeps a broker's list of APIs.
-func (a *streamsApp) ask(req kmsg.Request) (kmsg.Response, error) {
+// request uses a new connection, because a client keeps a broker's list of APIs.
+func (a *streamsApp) request(req kmsg.Request) (kmsg.Response, error) {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(a.brokers[a.at].Addr), kgo.MaxVersions(nil), kgo.RequestTimeoutOverhead(time.Second))
 	if err != nil {
 		a.t.Fatal(err)
@@ -52,8 +52,8 @@ func (a *streamsApp) add() {
 // heartbeat tries the brokers in turn. No member may be fenced, and no epoch may go back.
 func (a *streamsApp) heartbeat(req *kmsg.StreamsGroupHeartbeatRequest) (resp *kmsg.StreamsGroupHeartbeatResponse) {
 	testkit.Eventually(a.t, "a coordinator", func() bool {
-		if answer, err := a.ask(req); err == nil {
-			if resp = answer.(*kmsg.StreamsGroupHeartbeatResponse); !kerr.IsRetriable(kerr.ErrorForCode(resp.ErrorCode)) {
+		if reply, err := a.request(req); err == nil {
+			if resp = reply.(*kmsg.StreamsGroupHeartbeatResponse); !kerr.IsRetriable(kerr.ErrorForCode(resp.ErrorCode)) {
 				return true
 			}
 		}
@@ -117,7 +117,7 @@ func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
 		fault.end(coordinator)
 	}
 	c.AwaitHealth()
-	if said := c.MustKctl("group", "describe", "app"); !strings.Contains(said, "members 4") {
-		t.Error(said)
+	if output := c.MustKctl("group", "describe", "app"); !strings.Contains(output, "members 4") {
+		t.Error(output)
 	}
 }

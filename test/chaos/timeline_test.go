@@ -41,9 +41,9 @@ func (w *timeline) end(partition int32) {
 	var logs strings.Builder
 	fenced, by := time.Duration(-1), 0
 	for i, b := range w.c.Brokers {
-		said := b.Log()[w.from[i]:]
-		fmt.Fprintf(&logs, "broker %d:\n%s\n", i+1, said)
-		if at, ok := fencedAt(said, w.victim); ok && (fenced < 0 || at.Sub(w.at) < fenced) {
+		output := b.Log()[w.from[i]:]
+		fmt.Fprintf(&logs, "broker %d:\n%s\n", i+1, output)
+		if at, ok := fencedAt(output, w.victim); ok && (fenced < 0 || at.Sub(w.at) < fenced) {
 			fenced, by = at.Sub(w.at), i+1
 		}
 	}
@@ -54,10 +54,10 @@ func (w *timeline) end(partition int32) {
 	w.fenced = append(w.fenced, fenced)
 	written, ok := w.firstWrite(partition, fenced)
 	if !ok {
-		w.t.Logf("broker %d struck: fenced by broker %d after %s, nothing written yet", w.victim, by, short(fenced))
+		w.t.Logf("broker %d struck: fenced by broker %d after %s, nothing written yet", w.victim, by, roundMillis(fenced))
 		written = time.Since(w.at)
 	} else {
-		w.t.Logf("broker %d struck: fenced by broker %d after %s, first write after %s", w.victim, by, short(fenced), short(written))
+		w.t.Logf("broker %d struck: fenced by broker %d after %s, first write after %s", w.victim, by, roundMillis(fenced), roundMillis(written))
 	}
 	if written <= w.worst {
 		return
@@ -69,7 +69,7 @@ func (w *timeline) end(partition int32) {
 	}
 }
 
-func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
+func roundMillis(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 
 // firstWrite is how long after the fault the first write was acknowledged that completed after the fence; false when none is
 // yet.
@@ -101,5 +101,5 @@ func fencedAt(log string, victim int) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// tell sums up.
-func (w *timeline) tell() { tell(w.t, "from the fault to the fence", w.fenced) }
+// logSummary sums up.
+func (w *timeline) logSummary() { logDurations(w.t, "from the fault to the fence", w.fenced) }

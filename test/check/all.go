@@ -6,12 +6,12 @@ import "slices"
 // even with acks=1. It needs Final.
 func All(h History) []Anomaly {
 	never := func(Write) bool { return false }
-	return slices.Concat(Set(h, SetOptions{MayLose: never}), Order(h), Illegal(Transactions(h)), holes(h))
+	return slices.Concat(Durability(h, DurabilityOptions{MayLose: never}), Order(h), Illegal(Transactions(h)), offsetGaps(h))
 }
 
-// holes finds unused offsets. It passes over partitions with transactions, whose markers and aborted
+// offsetGaps finds unused offsets. It passes over partitions with transactions, whose markers and aborted
 // records are not in Final.
-func holes(h History) []Anomaly {
+func offsetGaps(h History) []Anomaly {
 	transactional := map[Partition]bool{}
 	for _, w := range h.Writes {
 		if w.Txn != 0 {
@@ -23,7 +23,7 @@ func holes(h History) []Anomaly {
 		next := int64(0)
 		for _, e := range h.Final[p] {
 			if e.Offset != next && !transactional[p] {
-				r.add(Hole, p, "offset %d follows %d", e.Offset, next-1)
+				r.add(OffsetGap, p, "offset %d follows %d", e.Offset, next-1)
 			}
 			next = e.Offset + 1
 		}

@@ -13,10 +13,10 @@ func TestAllHoldsEachProducerToItsGuarantees(t *testing.T) {
 	}{
 		"all is there":           {Write{Idempotent: true}, []int64{1, 2}, nil},
 		"lost with acks=1":       {Write{Acks: 1}, []int64{1}, []Kind{Lost}},
-		"an unused offset":       {Write{}, []int64{1, 0, 2}, []Kind{Hole}},
-		"a late start":           {Write{}, []int64{0, 1, 2}, []Kind{Hole}},
+		"an unused offset":       {Write{}, []int64{1, 0, 2}, []Kind{OffsetGap}},
+		"a late start":           {Write{}, []int64{0, 1, 2}, []Kind{OffsetGap}},
 		"a marker":               {Write{Txn: 1}, []int64{1, 0, 2}, nil},
-		"half a transaction":     {Write{Txn: 1}, []int64{1}, []Kind{Torn}},
+		"half a transaction":     {Write{Txn: 1}, []int64{1}, []Kind{PartialTransaction}},
 		"an idempotent retry":    {Write{Idempotent: true}, []int64{1, 1, 2}, []Kind{Duplicate}},
 		"a plain retry":          {Write{InOrder: true}, []int64{1, 2, 1, 2}, nil},
 		"one request in flight":  {Write{InOrder: true}, []int64{2, 1}, []Kind{Reordered}},

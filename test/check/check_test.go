@@ -60,11 +60,11 @@ func saw(seq, offset, value int64, change ...func(*Read)) Read {
 	return x
 }
 
-func within1(txn int64) func(*Read) { return func(x *Read) { x.Txn = txn } }
-func from(p Partition) func(*Read)  { return func(x *Read) { x.Partition = p } }
+func inTxn(txn int64) func(*Read)  { return func(x *Read) { x.Txn = txn } }
+func from(p Partition) func(*Read) { return func(x *Read) { x.Partition = p } }
 
-func told(b Bound, p Partition, offset int64, at time.Duration) Sight {
-	return Sight{Bound: b, Partition: p, Offset: offset, Invoke: at - time.Millisecond, Complete: at}
+func observed(b Bound, p Partition, offset int64, at time.Duration) Observation {
+	return Observation{Bound: b, Partition: p, Offset: offset, Invoke: at - time.Millisecond, Complete: at}
 }
 
 func ended(id int64, o Outcome, commit bool) Txn {
@@ -78,63 +78,63 @@ func decided(t Txn, s int64) Txn {
 
 func logs(a, b []Entry) map[Partition][]Entry { return map[Partition][]Entry{pa: a, pb: b} }
 
-func set(h History) []Anomaly { return Set(h, SetOptions{}) }
+func durability(h History) []Anomaly { return Durability(h, DurabilityOptions{}) }
 
 func stage(h History) []Anomaly {
-	return Pipeline(h, Stage{In: []Partition{pa}, Out: []Partition{pb}, Source: func(v int64) int64 { return v - 100 }, Offsets: map[Partition]int64{pa: 2}})
+	return Pipeline(h, PipelineStage{In: []Partition{pa}, Out: []Partition{pb}, Source: func(v int64) int64 { return v - 100 }, Offsets: map[Partition]int64{pa: 2}})
 }
 
 func live(h History) []Anomaly {
-	return Liveness(h, LivenessOptions{Faults: []Fault{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, Hang: 30 * time.Second})
+	return Liveness(h, LivenessOptions{Faults: []Fault{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
 }
 
 // TestAnomalies holds each judge to the smallest history that is bad in one way, and to one that is as near to it as a
 // good one can be.
 func TestAnomalies(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		judge func(History) []Anomaly
-		kind  Kind
-		bad   History
-		good  History
+		name    string
+		checker func(History) []Anomaly
+		kind    Kind
+		bad     History
+		good    History
 	}{
 		{
-			"an acknowledged record is gone", set, Lost,
+			"an acknowledged record is gone", durability, Lost,
 			History{Writes: []Write{wrote(1, 0), wrote(2, 1)}, Final: logs(final(1), nil)},
 			History{Writes: []Write{wrote(1, 0), wrote(2, -1, outcome(Unknown))}, Final: logs(final(1), nil)},
 		},
 		{
-			"acks=1 promises less", set, Lost,
+			"acks=1 promises less", durability, Lost,
 			History{Writes: []Write{wrote(1, 0, acks(-1))}, Final: logs(nil, nil)},
 			History{Writes: []Write{wrote(1, 0, acks(1))}, Final: logs(nil, nil)},
 		},
 		{
-			"a record lies elsewhere than told", set, Misplaced,
+			"a record lies elsewhere than told", durability, Misplaced,
 			History{Writes: []Write{wrote(1, 1), wrote(2, 1)}, Final: logs(final(1, 2), nil)},
 			History{Writes: []Write{wrote(1, 0), wrote(2, 1)}, Final: logs(final(1, 2), nil)},
 		},
 		{
-			"what was refused is there", set, Undead,
+			"what was refused is there", durability, FailedWriteVisible,
 			History{Writes: []Write{wrote(1, -1, outcome(Failed))}, Final: logs(final(1), nil)},
 			History{Writes: []Write{wrote(1, -1, outcome(Unknown))}, Final: logs(final(1), nil)},
 		},
 		{
-			"what nobody sent is there", set, Invented,
+			"what nobody sent is there", durability, Phantom,
 			History{Writes: []Write{wrote(1, 0)}, Final: logs(final(1, 7), nil)},
 			History{Writes: []Write{wrote(1, 0), wrote(7, -1, outcome(Unknown))}, Final: logs(final(1, 7), nil)},
 		},
 		{
-			"a record of another partition", set, Invented,
+			"a record of another partition", durability, Phantom,
 			History{Writes: []Write{wrote(1, 0, to(pb))}, Final: logs(final(1), final(1))},
 			History{Writes: []Write{wrote(1, 0, to(pb))}, Final: logs(nil, final(1))},
 		},
 		{
-			"a payload is damaged", set, Damaged,
-			History{Reads: []Read{saw(1, 0, 0, func(x *Read) { x.Damaged = true })}},
+			"a payload is damaged", durability, Corrupt,
+			History{Reads: []Read{saw(1, 0, 0, func(x *Read) { x.Corrupt = true })}},
 			History{Writes: []Write{wrote(1, 0)}, Reads: []Read{saw(1, 0, 1)}, Final: logs(final(1), nil)},
 		},
 		{
-			"an offset held two records", Order, TwoValues,
+			"an offset held two records", Order, ConflictingValues,
 			History{Reads: []Read{saw(1, 0, 1)}, Final: logs(final(2), nil)},
 			History{Reads: []Read{saw(1, 0, 2)}, Final: logs(final(2), nil)},
 		},
@@ -154,26 +154,26 @@ func TestAnomalies(t *testing.T) {
 			History{Reads: []Read{saw(1, 0, 1), saw(2, 2, 3)}, Final: logs(final(1, -1, 3), nil)},
 		},
 		{
-			"a session went backwards", Order, Backwards,
+			"a session went backwards", Order, NonMonotonicRead,
 			History{Reads: []Read{saw(1, 1, 2), saw(2, 1, 2)}, Final: logs(final(1, 2), nil)},
 			History{Reads: []Read{saw(1, 1, 2), saw(2, 1, 2, func(x *Read) { x.Session = 2 })}, Final: logs(final(1, 2), nil)},
 		},
 		{
-			"the high watermark went back", Order, WentBack,
-			History{Sights: []Sight{told(HighWatermark, pa, 5, time.Second), told(HighWatermark, pa, 4, 2*time.Second)}},
-			History{Sights: []Sight{ // asked at the same time: either answer may be the older one
-				told(HighWatermark, pa, 5, time.Second), {0, HighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
+			"the high watermark went back", Order, BoundRegressed,
+			History{Observations: []Observation{observed(HighWatermark, pa, 5, time.Second), observed(HighWatermark, pa, 4, 2*time.Second)}},
+			History{Observations: []Observation{ // asked at the same time: either answer may be the older one
+				observed(HighWatermark, pa, 5, time.Second), {0, HighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
 			}},
 		},
 		{
 			"replicas differ below the high watermark", Order, Diverged,
-			History{Dumps: []Dump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1, 3)}}},
-			History{Dumps: []Dump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 1, final(1, 3)}}},
+			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1, 3)}}},
+			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 1, final(1, 3)}}},
 		},
 		{
 			"a replica lacks a committed record", Order, Diverged,
-			History{Dumps: []Dump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1)}}},
-			History{Dumps: []Dump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 1, 2, final(-1, 2)}}},
+			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1)}}},
+			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 1, 2, final(-1, 2)}}},
 		},
 		{
 			"an aborted record was read", Transactions, AbortedRead,
@@ -189,46 +189,46 @@ func TestAnomalies(t *testing.T) {
 			"a part of a transaction was seen", Transactions, IntermediateRead,
 			History{
 				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 1, time.Second)}, Final: logs(final(1, 2), nil),
+				Observations: []Observation{observed(StableOffset, pa, 1, time.Second)}, Final: logs(final(1, 2), nil),
 			},
 			History{
 				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 0, time.Second), told(StableOffset, pa, 2, time.Second)}, Final: logs(final(1, 2), nil),
+				Observations: []Observation{observed(StableOffset, pa, 0, time.Second), observed(StableOffset, pa, 2, time.Second)}, Final: logs(final(1, 2), nil),
 			},
 		},
 		{
 			"a part of a transaction was seen up to a plain record", Transactions, IntermediateRead,
 			History{
 				Txns: []Txn{ended(1, OK, true), ended(2, OK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1), wrote(3, 2, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, 2, 3), nil),
+				Observations: []Observation{observed(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, 2, 3), nil),
 			},
 			History{
 				Txns: []Txn{ended(1, OK, true), ended(2, OK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 2, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, -1, 3), nil),
+				Observations: []Observation{observed(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, -1, 3), nil),
 			},
 		},
 		{
 			"a part of a transaction was seen up to the middle of another", Transactions, IntermediateRead,
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, Unknown, true)},
-				Writes: []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, 2, in(2)), wrote(3, 3, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, 2, 3), nil),
+				Txns:         []Txn{ended(1, OK, true), ended(2, Unknown, true)},
+				Writes:       []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, 2, in(2)), wrote(3, 3, in(1))},
+				Observations: []Observation{observed(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, 2, 3), nil),
 			},
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, Unknown, true)},
-				Writes: []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, -1, in(2), outcome(Unknown)), wrote(3, 3, in(1))},
-				Sights: []Sight{told(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, -1, 3), nil),
+				Txns:         []Txn{ended(1, OK, true), ended(2, Unknown, true)},
+				Writes:       []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, -1, in(2), outcome(Unknown)), wrote(3, 3, in(1))},
+				Observations: []Observation{observed(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, -1, 3), nil),
 			},
 		},
 		{
 			"two transactions read each other", Transactions, CyclicFlow,
 			History{
 				Txns: []Txn{ended(1, OK, true), ended(2, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
-				Reads: []Read{saw(1, 0, 1, within1(2)), saw(2, 0, 2, within1(1), from(pb))}, Final: logs(final(1), final(2)),
+				Reads: []Read{saw(1, 0, 1, inTxn(2)), saw(2, 0, 2, inTxn(1), from(pb))}, Final: logs(final(1), final(2)),
 			},
 			History{
 				Txns: []Txn{ended(1, OK, true), ended(2, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
-				Reads: []Read{saw(1, 0, 1, within1(2)), saw(2, 0, 2, within1(3), from(pb))}, Final: logs(final(1), final(2)),
+				Reads: []Read{saw(1, 0, 1, inTxn(2)), saw(2, 0, 2, inTxn(3), from(pb))}, Final: logs(final(1), final(2)),
 			},
 		},
 		{
@@ -247,13 +247,13 @@ func TestAnomalies(t *testing.T) {
 			History{
 				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true), ended(3, Unknown, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 0, in(3), to(pb))},
-				Reads:  []Read{saw(1, 0, 1, within1(2)), saw(2, 1, 2, within1(3)), saw(3, 0, 3, within1(1), from(pb))},
+				Reads:  []Read{saw(1, 0, 1, inTxn(2)), saw(2, 1, 2, inTxn(3)), saw(3, 0, 3, inTxn(1), from(pb))},
 				Final:  logs(final(1, 2), final(3)),
 			},
 			History{
 				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true), ended(3, Unknown, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 0, in(3), to(pb))},
-				Reads:  []Read{saw(1, 0, 1, within1(2)), saw(2, 1, 2, within1(3)), saw(3, 0, 1, within1(3), from(pa))},
+				Reads:  []Read{saw(1, 0, 1, inTxn(2)), saw(2, 1, 2, inTxn(3)), saw(3, 0, 1, inTxn(3), from(pa))},
 				Final:  logs(final(1, 2), final(3)),
 			},
 		},
@@ -274,7 +274,7 @@ func TestAnomalies(t *testing.T) {
 			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
 		},
 		{
-			"a later transaction lies before one that had ended", Transactions, Overtaken,
+			"a later transaction lies before one that had ended", Transactions, RealTimeViolation,
 			History{
 				Txns: []Txn{ended(1, OK, true), ended(3, OK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
 				Final: logs(final(3, 1), nil),
@@ -289,12 +289,12 @@ func TestAnomalies(t *testing.T) {
 			History{
 				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb)), wrote(3, 1, in(1), to(pb))},
-				Reads:  []Read{saw(1, 0, 1, within1(2))}, Final: logs(final(1), final(2, 3)),
+				Reads:  []Read{saw(1, 0, 1, inTxn(2))}, Final: logs(final(1), final(2, 3)),
 			},
 			History{
 				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2), to(pb)), wrote(3, 0, in(1), to(pb))},
-				Reads:  []Read{saw(1, 0, 1, within1(2))}, Final: logs(final(1), final(3, 2)),
+				Reads:  []Read{saw(1, 0, 1, inTxn(2))}, Final: logs(final(1), final(3, 2)),
 			},
 		},
 		{
@@ -311,22 +311,22 @@ func TestAnomalies(t *testing.T) {
 			},
 		},
 		{
-			"a committed transaction lacks a record", Transactions, Torn,
+			"a committed transaction lacks a record", Transactions, PartialTransaction,
 			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
 			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), final(2))},
 		},
 		{
-			"half of an undecided transaction", Transactions, Torn,
+			"half of an undecided transaction", Transactions, PartialTransaction,
 			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
 			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(nil, nil)},
 		},
 		{
 			"a transaction is open for ever", Transactions, OpenTransaction,
-			History{Open: []Pending{{pa, 7, 3}}},
+			History{Open: []OpenTxn{{pa, 7, 3}}},
 			History{},
 		},
 		{
-			"an acknowledged record of a committed transaction", set, Lost,
+			"an acknowledged record of a committed transaction", durability, Lost,
 			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
 			History{Txns: []Txn{ended(1, OK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
 		},
@@ -367,10 +367,10 @@ func TestAnomalies(t *testing.T) {
 		},
 	} {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
-			if found := c.judge(c.bad); len(Of(found, c.kind)) == 0 {
+			if found := c.checker(c.bad); len(OfKind(found, c.kind)) == 0 {
 				t.Errorf("bad history: no %q in %v", c.kind, found)
 			}
-			if found := c.judge(c.good); len(found) > 0 {
+			if found := c.checker(c.good); len(found) > 0 {
 				t.Errorf("good history: %v", found)
 			}
 		})
@@ -379,7 +379,7 @@ func TestAnomalies(t *testing.T) {
 
 // TestIllegal: in Kafka's model writes of concurrent transactions may lie in any order.
 func TestIllegal(t *testing.T) {
-	all := []Anomaly{{Kind: WriteCycle}, {Kind: CyclicFlow}, {Kind: MixedCycle}, {Kind: Overtaken}}
+	all := []Anomaly{{Kind: WriteCycle}, {Kind: CyclicFlow}, {Kind: MixedCycle}, {Kind: RealTimeViolation}}
 	if d := cmp.Diff([]Anomaly{all[1], all[3]}, Illegal(all)); d != "" {
 		t.Error(d)
 	}
@@ -407,7 +407,7 @@ func TestHistorySurvivesItsFile(t *testing.T) {
 	r.Write(wrote(1, -1, outcome(Unknown)))
 	r.Write(w)
 	r.Read(saw(1, 0, 1))
-	r.Sight(told(HighWatermark, pa, 1, time.Second))
+	r.Observation(observed(HighWatermark, pa, 1, time.Second))
 	r.Txn(ended(1, OK, true))
 	want, err := r.History()
 	if err != nil || len(want.Writes) != 1 {

@@ -39,35 +39,35 @@ type Kind string
 
 // The anomalies of single records.
 const (
-	Lost      Kind = "lost"      // acknowledged and in no log
-	Misplaced Kind = "misplaced" // acknowledged at an offset that holds something else
-	Undead    Kind = "undead"    // refused for certain, and read
-	Invented  Kind = "invented"  // read, and never sent
-	Damaged   Kind = "damaged"   // the payload does not fit its checksum
+	Lost               Kind = "lost"      // acknowledged and in no log
+	Misplaced          Kind = "misplaced" // acknowledged at an offset that holds something else
+	FailedWriteVisible Kind = "undead"    // refused for certain, and read
+	Phantom            Kind = "invented"  // read, and never sent
+	Corrupt            Kind = "damaged"   // the payload does not fit its checksum
 )
 
 // The anomalies of order.
 const (
-	TwoValues Kind = "two values" // one offset, two records
-	Duplicate Kind = "duplicate"  // a record of an idempotent producer twice
-	Reordered Kind = "reordered"  // records of an idempotent producer out of order
-	Hole      Kind = "hole"       // a log passes over an offset
-	Skipped   Kind = "skipped"    // a session passed over a record
-	Backwards Kind = "backwards"  // a session was given an offset at or below one it had
-	WentBack  Kind = "went back"  // high watermark, stable offset or log start
-	Diverged  Kind = "diverged"   // replicas differ below the high watermark
+	ConflictingValues Kind = "two values" // one offset, two records
+	Duplicate         Kind = "duplicate"  // a record of an idempotent producer twice
+	Reordered         Kind = "reordered"  // records of an idempotent producer out of order
+	OffsetGap         Kind = "hole"       // a log passes over an offset
+	Skipped           Kind = "skipped"    // a session passed over a record
+	NonMonotonicRead  Kind = "backwards"  // a session was given an offset at or below one it had
+	BoundRegressed    Kind = "went back"  // high watermark, stable offset or log start
+	Diverged          Kind = "diverged"   // replicas differ below the high watermark
 )
 
 // The anomalies of transactions, after Adya and Elle.
 const (
-	AbortedRead      Kind = "G1a"             // a record of an aborted transaction was read
-	IntermediateRead Kind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
-	CyclicFlow       Kind = "G1c"             // a cycle of write-read dependencies
-	WriteCycle       Kind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
-	MixedCycle       Kind = "G1c with writes" // a cycle of reads and of the order of writes; legal like WriteCycle
-	Overtaken        Kind = "overtaken"       // records lie before those of a transaction that had ended before; never legal
-	Torn             Kind = "torn"            // only a part of a transaction is in the final logs
-	OpenTransaction  Kind = "open"            // still undecided after the workload has ended
+	AbortedRead        Kind = "G1a"             // a record of an aborted transaction was read
+	IntermediateRead   Kind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
+	CyclicFlow         Kind = "G1c"             // a cycle of write-read dependencies
+	WriteCycle         Kind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
+	MixedCycle         Kind = "G1c with writes" // a cycle of reads and of the order of writes; legal like WriteCycle
+	RealTimeViolation  Kind = "overtaken"       // records lie before those of a transaction that had ended before; never legal
+	PartialTransaction Kind = "torn"            // only a part of a transaction is in the final logs
+	OpenTransaction    Kind = "open"            // still undecided after the workload has ended
 )
 
 // The anomalies of pipelines and of progress.
@@ -80,10 +80,10 @@ const (
 
 // The anomalies of readers and of retention.
 const (
-	Missed   Kind = "missed"   // a reader that keeps up was not given a record
-	Replayed Kind = "replayed" // a reader that begins at the end was given an older record
-	Overdue  Kind = "overdue"  // a record is still there long after it has expired
-	Returned Kind = "returned" // a deleted record, or the value of a deleted key, is there again
+	Missed      Kind = "missed"   // a reader that keeps up was not given a record
+	Replayed    Kind = "replayed" // a reader that begins at the end was given an older record
+	Overdue     Kind = "overdue"  // a record is still there long after it has expired
+	Resurrected Kind = "returned" // a deleted record, or the value of a deleted key, is there again
 )
 
 // Anomaly is one violated guarantee.
@@ -104,7 +104,7 @@ func (r *report) add(k Kind, p Partition, format string, args ...any) {
 	*r = append(*r, Anomaly{Kind: k, Partition: p, Text: fmt.Sprintf(format, args...)})
 }
 
-// Of selects the anomalies of some kinds.
-func Of(as []Anomaly, kinds ...Kind) []Anomaly {
+// OfKind selects the anomalies of some kinds.
+func OfKind(as []Anomaly, kinds ...Kind) []Anomaly {
 	return slices.DeleteFunc(slices.Clone(as), func(a Anomaly) bool { return !slices.Contains(kinds, a.Kind) })
 }

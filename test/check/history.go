@@ -36,7 +36,7 @@ type Read struct {
 	Partition Partition     `json:"partition"`
 	Offset    int64         `json:"offset"`
 	Value     int64         `json:"value"`
-	Damaged   bool          `json:"damaged"`
+	Corrupt   bool          `json:"damaged"`
 	Committed bool          `json:"committed"` // at isolation read_committed
 	Txn       int64         `json:"txn"`       // transaction that read it, 0 for none
 	Invoke    time.Duration `json:"invoke"`
@@ -53,9 +53,9 @@ const (
 	LogStart      Bound = "start"
 )
 
-// Sight is a client's observation of a bound. Bounds never go back for one process, because it rejects leaders older than the
+// Observation is a client's observation of a bound. Bounds never go back for one process, because it rejects leaders older than the
 // newest that it knows (KIP-320).
-type Sight struct {
+type Observation struct {
 	Process   int           `json:"process"`
 	Bound     Bound         `json:"bound"`
 	Partition Partition     `json:"partition"`
@@ -71,8 +71,8 @@ type Entry struct {
 	Epoch  int32 // of the leader; -1 when it is not known
 }
 
-// Dump is the log of one replica, read when the workload had ended.
-type Dump struct {
+// ReplicaDump is the log of one replica, read when the workload had ended.
+type ReplicaDump struct {
 	Broker        int32
 	Partition     Partition
 	Start         int64
@@ -96,8 +96,8 @@ func (t *Txn) committed() bool { return t.Outcome == OK && t.Commit }
 // aborted reports whether t certainly did not commit. Only its producer can request a commit.
 func (t *Txn) aborted() bool { return t.Outcome == Failed || !t.Commit }
 
-// Pending is a transaction that is still open in a partition.
-type Pending struct {
+// OpenTxn is a transaction that is still open in a partition.
+type OpenTxn struct {
 	Partition  Partition
 	ProducerID int64
 	First      int64 // offset
@@ -106,14 +106,14 @@ type Pending struct {
 // History is what clients did and saw. Final is each partition's log as a fresh reader found it in the end, at isolation
 // read_committed if there were transactions.
 type History struct {
-	Writes []Write
-	Reads  []Read
-	Sights []Sight
-	Dumps  []Dump
-	Txns   []Txn
-	Open   []Pending // after the workload had ended
-	Final  map[Partition][]Entry
-	End    time.Duration // when the history was closed
+	Writes       []Write
+	Reads        []Read
+	Observations []Observation
+	Dumps        []ReplicaDump
+	Txns         []Txn
+	Open         []OpenTxn // after the workload had ended
+	Final        map[Partition][]Entry
+	End          time.Duration // when the history was closed
 }
 
 // Recorder keeps a history in memory and in a file, with one JSON line per invocation and completion. The file survives a killed
@@ -135,10 +135,10 @@ type opKey struct {
 
 // line is one line of a history file.
 type line struct {
-	Write *Write `json:"write,omitempty"`
-	Read  *Read  `json:"read,omitempty"`
-	Sight *Sight `json:"sight,omitempty"`
-	Txn   *Txn   `json:"txn,omitempty"`
+	Write       *Write       `json:"write,omitempty"`
+	Read        *Read        `json:"read,omitempty"`
+	Observation *Observation `json:"sight,omitempty"`
+	Txn         *Txn         `json:"txn,omitempty"`
 }
 
 // NewRecorder returns a recorder that appends to out; nil keeps the history in memory only.
@@ -164,12 +164,12 @@ func (r *Recorder) Read(x Read) {
 	r.putLocked(line{Read: &x})
 }
 
-// Sight adds a bound that a client observed.
-func (r *Recorder) Sight(s Sight) {
+// Observation adds a bound that a client observed.
+func (r *Recorder) Observation(s Observation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.history.Sights = append(r.mu.history.Sights, s)
-	r.putLocked(line{Sight: &s})
+	r.mu.history.Observations = append(r.mu.history.Observations, s)
+	r.putLocked(line{Observation: &s})
 }
 
 // Txn records how a transaction ended.
@@ -196,7 +196,7 @@ func (r *Recorder) History() (History, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.mu.history
-	h.Reads, h.Sights, h.Txns = slices.Clone(h.Reads), slices.Clone(h.Sights), slices.Clone(h.Txns)
+	h.Reads, h.Observations, h.Txns = slices.Clone(h.Reads), slices.Clone(h.Observations), slices.Clone(h.Txns)
 	h.Writes = sortedWrites(r.mu.writes)
 	return h, r.mu.err
 }
@@ -227,8 +227,8 @@ func Load(in io.Reader) (History, error) {
 			r.Write(*l.Write)
 		case l.Read != nil:
 			r.Read(*l.Read)
-		case l.Sight != nil:
-			r.Sight(*l.Sight)
+		case l.Observation != nil:
+			r.Observation(*l.Observation)
 		case l.Txn != nil:
 			r.Txn(*l.Txn)
 		}

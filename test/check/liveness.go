@@ -14,9 +14,9 @@ type Fault struct {
 
 // LivenessOptions say what progress was promised.
 type LivenessOptions struct {
-	Faults []Fault       // while one lasts, nothing is promised
-	Grace  time.Duration // from the end of the last fault to a successful write
-	Hang   time.Duration // longest that any request may take; 0 is not checked
+	Faults     []Fault       // while one lasts, nothing is promised
+	Grace      time.Duration // from the end of the last fault to a successful write
+	MaxLatency time.Duration // longest that any request may take; 0 is not checked
 }
 
 // Liveness checks progress: with enough of the cluster whole, writes succeed again in time, and no request hangs. Only partitions
@@ -24,12 +24,12 @@ type LivenessOptions struct {
 func Liveness(h History, o LivenessOptions) []Anomaly {
 	var r report
 	for _, w := range h.Writes {
-		if took := w.Complete - w.Invoke; o.Hang > 0 && took > o.Hang {
+		if took := w.Complete - w.Invoke; o.MaxLatency > 0 && took > o.MaxLatency {
 			r.add(Stuck, w.Partition, "value %d of producer %d was answered after %s", w.Value, w.Process, took)
 		}
 	}
 	for _, g := range Gaps(h) {
-		if n := longestCalm(g, o.Faults); n > o.Grace {
+		if n := longestFaultFree(g, o.Faults); n > o.Grace {
 			r.add(Stuck, g.Partition, "no write succeeded from %s to %s, %s of it without a fault", g.From, g.To, n)
 		}
 	}
@@ -86,8 +86,8 @@ func firstAttempt(ws []Write, from, to time.Duration) (time.Duration, bool) {
 	return 0, false
 }
 
-// longestCalm is the longest part of a gap in which there was no fault.
-func longestCalm(g Gap, faults []Fault) time.Duration {
+// longestFaultFree is the longest part of a gap in which there was no fault.
+func longestFaultFree(g Gap, faults []Fault) time.Duration {
 	fs := slices.SortedFunc(slices.Values(faults), func(a, b Fault) int { return cmp.Compare(a.From, b.From) })
 	longest, at := time.Duration(0), g.From
 	for _, f := range fs {

@@ -20,13 +20,13 @@ func Order(h History) []Anomaly {
 
 // oneValue compares all that anybody saw at an offset.
 func (r *report) oneValue(h History) {
-	first := map[place]int64{}
+	first := map[recordLocation]int64{}
 	see := func(p Partition, offset, value int64) {
-		old, ok := first[place{p, offset}]
+		old, ok := first[recordLocation{p, offset}]
 		if !ok {
-			first[place{p, offset}] = value
+			first[recordLocation{p, offset}] = value
 		} else if old != value {
-			r.add(TwoValues, p, "offset %d held %d and %d", offset, old, value)
+			r.add(ConflictingValues, p, "offset %d held %d and %d", offset, old, value)
 		}
 	}
 	for _, p := range partitionsOf(h.Final) {
@@ -35,7 +35,7 @@ func (r *report) oneValue(h History) {
 		}
 	}
 	for _, x := range h.Reads {
-		if !x.Damaged {
+		if !x.Corrupt {
 			see(x.Partition, x.Offset, x.Value)
 		}
 	}
@@ -88,7 +88,7 @@ func (r *report) sessions(h History) {
 		k := sessionKey{x.Process, x.Session, x.Partition}
 		prev, began := last[k]
 		if began && x.Offset <= prev {
-			r.add(Backwards, x.Partition, "session %d of %d was given %d after %d", x.Session, x.Process, x.Offset, prev)
+			r.add(NonMonotonicRead, x.Partition, "session %d of %d was given %d after %d", x.Session, x.Process, x.Offset, prev)
 		}
 		if began && x.Offset > prev+1 {
 			if e, ok := between(h.Final[x.Partition], prev+1, x.Offset); ok {
@@ -122,9 +122,9 @@ type boundKey struct {
 
 // bounds checks that no response is lower than one received before its request was sent.
 func (r *report) bounds(h History) {
-	byKey := map[boundKey][]Sight{}
+	byKey := map[boundKey][]Observation{}
 	var keys []boundKey
-	for _, s := range h.Sights {
+	for _, s := range h.Observations {
 		k := boundKey{s.Process, s.Bound, s.Partition}
 		if byKey[k] == nil {
 			keys = append(keys, k)
@@ -133,17 +133,17 @@ func (r *report) bounds(h History) {
 	}
 	for _, k := range keys {
 		asked := byKey[k]
-		told := slices.SortedStableFunc(slices.Values(asked), func(a, b Sight) int { return cmp.Compare(a.Complete, b.Complete) })
-		slices.SortStableFunc(asked, func(a, b Sight) int { return cmp.Compare(a.Invoke, b.Invoke) })
-		n, high := 0, Sight{Offset: -1}
+		completed := slices.SortedStableFunc(slices.Values(asked), func(a, b Observation) int { return cmp.Compare(a.Complete, b.Complete) })
+		slices.SortStableFunc(asked, func(a, b Observation) int { return cmp.Compare(a.Invoke, b.Invoke) })
+		n, high := 0, Observation{Offset: -1}
 		for _, s := range asked {
-			for ; n < len(told) && told[n].Complete < s.Invoke; n++ {
-				if told[n].Offset > high.Offset {
-					high = told[n]
+			for ; n < len(completed) && completed[n].Complete < s.Invoke; n++ {
+				if completed[n].Offset > high.Offset {
+					high = completed[n]
 				}
 			}
 			if s.Offset < high.Offset {
-				r.add(WentBack, k.partition, "%s %d, asked at %s, was %d at %s", k.bound, s.Offset, s.Invoke, high.Offset, high.Complete)
+				r.add(BoundRegressed, k.partition, "%s %d, asked at %s, was %d at %s", k.bound, s.Offset, s.Invoke, high.Offset, high.Complete)
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func (r *report) bounds(h History) {
 
 // replicas compares the dumps of a partition with each other, as far as both know their records to be committed.
 func (r *report) replicas(h History) {
-	byPartition := map[Partition][]Dump{}
+	byPartition := map[Partition][]ReplicaDump{}
 	for _, d := range h.Dumps {
 		byPartition[d.Partition] = append(byPartition[d.Partition], d)
 	}
@@ -165,7 +165,7 @@ func (r *report) replicas(h History) {
 	}
 }
 
-func (r *report) pair(a, b Dump) {
+func (r *report) pair(a, b ReplicaDump) {
 	start, end := max(a.Start, b.Start), min(a.HighWatermark, b.HighWatermark)
 	as, bs := within(a.Entries, start, end), within(b.Entries, start, end)
 	for i := range max(len(as), len(bs)) {

@@ -1,7 +1,7 @@
 package check
 
-// Stage reads partitions and writes one record for each it read, in transactions that commit the offsets too.
-type Stage struct {
+// PipelineStage reads partitions and writes one record for each it read, in transactions that commit the offsets too.
+type PipelineStage struct {
 	In, Out []Partition
 	Source  func(out int64) (in int64) // value of the record that an output was made from
 	Offsets map[Partition]int64        // committed in the end, by input partition
@@ -9,12 +9,12 @@ type Stage struct {
 
 // Pipeline checks a stage after it has come to rest: each input has one output, in order, and the offsets are the inputs' ends. It
 // needs Final at read_committed of both sides.
-func Pipeline(h History, s Stage) []Anomaly {
+func Pipeline(h History, s PipelineStage) []Anomaly {
 	var r report
-	from := map[int64]place{}
+	from := map[int64]recordLocation{}
 	for _, p := range s.In {
 		for _, e := range h.Final[p] {
-			from[e.Value] = place{p, e.Offset}
+			from[e.Value] = recordLocation{p, e.Offset}
 		}
 	}
 	times := map[int64]int{}
@@ -24,7 +24,7 @@ func Pipeline(h History, s Stage) []Anomaly {
 			in := s.Source(e.Value)
 			source, known := from[in]
 			if !known {
-				r.add(Invented, p, "output %d at %d has no input", e.Value, e.Offset)
+				r.add(Phantom, p, "output %d at %d has no input", e.Value, e.Offset)
 				continue
 			}
 			if times[in]++; times[in] > 1 {

@@ -9,10 +9,10 @@ type Reader struct {
 	Topic   string
 	// It is owed the records that were sent from From on, and acknowledged before To. 0 is no limit.
 	From, To time.Duration
-	// Began, unless 0, is when it began at the topic's end. It must get nothing older.
-	Began time.Duration
-	// Within, unless 0, is the longest time from a record's acknowledgement to its first delivery.
-	Within time.Duration
+	// StartedAtEnd, unless 0, is when it began at the topic's end. It must get nothing older.
+	StartedAtEnd time.Duration
+	// MaxDelay, unless 0, is the longest time from a record's acknowledgement to its first delivery.
+	MaxDelay time.Duration
 }
 
 // Deliveries checks that readers were given what they are owed. It does not need Final, so it also
@@ -39,12 +39,12 @@ func Deliveries(h History, readers ...Reader) []Anomaly {
 			}
 			at, given := first[delivery{c.Process, w.Value}]
 			switch {
-			case given && w.Complete < c.Began:
-				r.add(Replayed, w.Partition, "%s began at %s, and got offset %d of %s", c.Name, c.Began, w.Offset, w.Complete)
+			case given && w.Complete < c.StartedAtEnd:
+				r.add(Replayed, w.Partition, "%s began at %s, and got offset %d of %s", c.Name, c.StartedAtEnd, w.Offset, w.Complete)
 			case w.Invoke < c.From, c.To > 0 && w.Complete >= c.To:
 			case !given:
 				r.add(Missed, w.Partition, "%s never got offset %d of %s", c.Name, w.Offset, w.Complete)
-			case c.Within > 0 && at-w.Complete > c.Within:
+			case c.MaxDelay > 0 && at-w.Complete > c.MaxDelay:
 				r.add(Stuck, w.Partition, "%s got offset %d of %s only at %s", c.Name, w.Offset, w.Complete, at)
 			}
 		}

@@ -36,11 +36,11 @@ func TestReadersGetWhatTheyAreOwed(t *testing.T) {
 		{"a plain record is missing", Reader{}, []int64{2}, "missed"},
 		{"a committed record is missing", Reader{}, []int64{1}, "missed"},
 		{"another reader got them", Reader{Process: 1}, []int64{1, 2}, "missed missed"},
-		{"it came later", Reader{Began: 12, From: 15}, []int64{2}, ""},
+		{"it came later", Reader{StartedAtEnd: 12, From: 15}, []int64{2}, ""},
 		{"it left earlier", Reader{To: 15}, []int64{1}, ""},
-		{"an older record", Reader{Began: 12, From: 15}, []int64{1, 2}, "replayed"},
-		{"late", Reader{Within: 18}, []int64{1, 2}, "stuck"},
-		{"only a repeat is late", Reader{Within: 19}, []int64{1, 2, 1}, ""},
+		{"an older record", Reader{StartedAtEnd: 12, From: 15}, []int64{1, 2}, "replayed"},
+		{"late", Reader{MaxDelay: 18}, []int64{1, 2}, "stuck"},
+		{"only a repeat is late", Reader{MaxDelay: 19}, []int64{1, 2, 1}, ""},
 	} {
 		h := History{Writes: writes, Txns: []Txn{{ID: 1, Commit: true, Outcome: OK}, {ID: 2, Outcome: OK}}}
 		for i, value := range c.given {

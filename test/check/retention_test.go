@@ -28,18 +28,18 @@ func TestRecordsGoInTimeAndStayGone(t *testing.T) {
 		{"the tombstone stays", true, 0, 121, [][]int64{{1, 2}}, "overdue"},
 		{"the tombstone has gone first", true, 0, 101, [][]int64{{0, 1}}, "returned lost"},
 	} {
-		r, now := Retention{Compacted: c.compacted, Keep: 10 * time.Second, Slack: 5 * time.Second}, time.Unix(100, 0)
-		r.Wrote(now, 0, time.Unix(1, 0), "deleted", false)
-		r.Wrote(now, 1, now, "kept", false)
-		r.Wrote(now, 2, now, "deleted", true)
-		r.Trimmed(c.trim)
+		r, now := Retention{Compacted: c.compacted, Period: 10 * time.Second, Slack: 5 * time.Second}, time.Unix(100, 0)
+		r.AddWrite(now, 0, time.Unix(1, 0), "deleted", false)
+		r.AddWrite(now, 1, now, "kept", false)
+		r.AddWrite(now, 2, now, "deleted", true)
+		r.AddTrim(c.trim)
 		var found []Anomaly
 		for _, look := range c.looks {
 			offsets := map[int64]bool{}
 			for _, offset := range look {
 				offsets[offset] = true
 			}
-			found = append(found, r.Found(time.Unix(c.at, 0), offsets)...)
+			found = append(found, r.CheckOffsets(time.Unix(c.at, 0), offsets)...)
 		}
 		wantKinds(t, c.name, found, c.want)
 	}
@@ -47,10 +47,10 @@ func TestRecordsGoInTimeAndStayGone(t *testing.T) {
 
 func TestANewReplicaMayCompactLater(t *testing.T) {
 	r, now := Retention{Compacted: true, Slack: 5 * time.Second}, time.Unix(100, 0)
-	r.Wrote(now, 0, now, "k", false)
-	r.Wrote(now, 1, now, "k", false)
-	r.Copied(time.Unix(104, 0))
+	r.AddWrite(now, 0, now, "k", false)
+	r.AddWrite(now, 1, now, "k", false)
+	r.AddRebuild(time.Unix(104, 0))
 	both := map[int64]bool{0: true, 1: true}
-	wantKinds(t, "in time", r.Found(time.Unix(110, 0), both), "")
-	wantKinds(t, "too late", r.Found(time.Unix(111, 0), both), "overdue")
+	wantKinds(t, "in time", r.CheckOffsets(time.Unix(110, 0), both), "")
+	wantKinds(t, "too late", r.CheckOffsets(time.Unix(111, 0), both), "overdue")
 }

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// SetOptions says what a history promises about its acknowledged records.
-type SetOptions struct {
+// DurabilityOptions says what a history promises about its acknowledged records.
+type DurabilityOptions struct {
 	// MayLose excuses an acknowledged record that is gone: with acks 0 or 1, or younger than a power cut's window. nil
 	// excuses what was sent with acks other than all. Records of a transaction that was not committed are always excused.
 	MayLose func(w Write) bool
 }
 
-// Set compares the writes with the logs: acknowledged records are at their offsets, and refused or unsent records are absent. It
+// Durability compares the writes with the logs: acknowledged records are at their offsets, and refused or unsent records are absent. It
 // needs Final.
-func Set(h History, o SetOptions) []Anomaly {
+func Durability(h History, o DurabilityOptions) []Anomaly {
 	mayLose := o.MayLose
 	if mayLose == nil {
 		mayLose = func(w Write) bool { return w.Acks != -1 }
@@ -27,11 +27,11 @@ func Set(h History, o SetOptions) []Anomaly {
 	for i := range h.Writes {
 		sent[h.Writes[i].Value] = &h.Writes[i]
 	}
-	at := map[place]int64{}
+	at := map[recordLocation]int64{}
 	present := map[int64]bool{}
 	for _, p := range partitionsOf(h.Final) {
 		for _, e := range h.Final[p] {
-			at[place{p, e.Offset}] = e.Value
+			at[recordLocation{p, e.Offset}] = e.Value
 			present[e.Value] = true
 			r.checkSource(sent, p, e)
 		}
@@ -43,8 +43,8 @@ func Set(h History, o SetOptions) []Anomaly {
 		}
 	}
 	for _, x := range h.Reads {
-		if x.Damaged {
-			r.add(Damaged, x.Partition, "offset %d, read by %d", x.Offset, x.Process)
+		if x.Corrupt {
+			r.add(Corrupt, x.Partition, "offset %d, read by %d", x.Offset, x.Process)
 			continue
 		}
 		if !present[x.Value] {
@@ -54,13 +54,13 @@ func Set(h History, o SetOptions) []Anomaly {
 	return r
 }
 
-type place struct {
+type recordLocation struct {
 	partition Partition
 	offset    int64
 }
 
 type lookup struct {
-	at      map[place]int64
+	at      map[recordLocation]int64
 	present map[int64]bool
 }
 
@@ -68,11 +68,11 @@ type lookup struct {
 func (r *report) checkSource(sent map[int64]*Write, p Partition, e Entry) {
 	switch w := sent[e.Value]; {
 	case w == nil:
-		r.add(Invented, p, "value %d at %d was never sent", e.Value, e.Offset)
+		r.add(Phantom, p, "value %d at %d was never sent", e.Value, e.Offset)
 	case w.Partition != p:
-		r.add(Invented, p, "value %d at %d was sent to %s", e.Value, e.Offset, w.Partition)
+		r.add(Phantom, p, "value %d at %d was sent to %s", e.Value, e.Offset, w.Partition)
 	case w.Outcome == Failed:
-		r.add(Undead, p, "value %d of producer %d is at %d although it was refused", e.Value, w.Process, e.Offset)
+		r.add(FailedWriteVisible, p, "value %d of producer %d is at %d although it was refused", e.Value, w.Process, e.Offset)
 	}
 }
 
@@ -80,7 +80,7 @@ func (r *report) checkAcked(w Write, l lookup, excused bool, end time.Duration) 
 	if excused {
 		return
 	}
-	other, occupied := l.at[place{w.Partition, w.Offset}]
+	other, occupied := l.at[recordLocation{w.Partition, w.Offset}]
 	switch {
 	case !l.present[w.Value]:
 		text := fmt.Sprintf("value %d of producer %d, acknowledged at %d after %s", w.Value, w.Process, w.Offset, w.Complete)

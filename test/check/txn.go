@@ -10,19 +10,19 @@ import (
 // is the order of its offsets, so nothing has to be guessed. It needs Final at read_committed.
 //
 // WriteCycle and MixedCycle are legal in Kafka's model, where transactions of several producers interleave in a partition: Illegal
-// leaves them out. What no model allows is Overtaken: a write cycle with real time in it.
+// leaves them out. What no model allows is RealTimeViolation: a write cycle with real time in it.
 func Transactions(h History) []Anomaly {
 	g := newTxnGraph(h)
 	var r report
 	g.aborted(&r)
-	g.torn(&r)
+	g.atomicity(&r)
 	g.intermediate(&r)
-	g.future(&r)
-	g.overtaken(&r)
-	flows, order := g.flows(), g.writeOrder()
+	g.prematureReads(&r)
+	g.realTimeOrder(&r)
+	flows, order := g.readDependencies(), g.writeOrder()
 	g.cycles(&r, CyclicFlow, flows)
 	g.cycles(&r, WriteCycle, order)
-	g.mixed(&r, flows, order)
+	g.mixedCycles(&r, flows, order)
 	for _, o := range h.Open {
 		r.add(OpenTransaction, o.Partition, "producer %d has a transaction open since offset %d", o.ProducerID, o.First)
 	}
@@ -74,7 +74,7 @@ func (g *txnGraph) isAborted(id int64) bool { return g.txns[id] != nil && g.txns
 // aborted reports read_committed reads of records of aborted transactions.
 func (g *txnGraph) aborted(r *report) {
 	for _, x := range g.h.Reads {
-		if w := g.writer[x.Value]; w != nil && x.Committed && !x.Damaged && g.isAborted(w.Txn) {
+		if w := g.writer[x.Value]; w != nil && x.Committed && !x.Corrupt && g.isAborted(w.Txn) {
 			r.add(AbortedRead, x.Partition, "value %d at %d of transaction %d, read by %d", x.Value, x.Offset, w.Txn, x.Process)
 		}
 	}
@@ -87,9 +87,9 @@ func (g *txnGraph) aborted(r *report) {
 	}
 }
 
-// torn checks that each transaction is in the final logs entirely or not at all. If its outcome is unknown, only acknowledged
+// atomicity checks that each transaction is in the final logs entirely or not at all. If its outcome is unknown, only acknowledged
 // records count: the others may not have been part of it.
-func (g *txnGraph) torn(r *report) {
+func (g *txnGraph) atomicity(r *report) {
 	for _, id := range g.ids() {
 		t := g.txns[id]
 		committed := t != nil && t.committed()
@@ -107,9 +107,9 @@ func (g *txnGraph) torn(r *report) {
 		switch {
 		case missing == nil:
 		case committed:
-			r.add(Torn, missing.Partition, "transaction %d was committed without value %d", id, missing.Value)
+			r.add(PartialTransaction, missing.Partition, "transaction %d was committed without value %d", id, missing.Value)
 		case there != nil:
-			r.add(Torn, missing.Partition, "transaction %d has value %d in %s, and value %d is missing", id, there.Value, there.Partition, missing.Value)
+			r.add(PartialTransaction, missing.Partition, "transaction %d has value %d in %s, and value %d is missing", id, there.Value, there.Partition, missing.Value)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (g *txnGraph) spans() map[Partition][]span {
 func (g *txnGraph) intermediate(r *report) {
 	spans := g.spans()
 	begins := g.acknowledgedAt()
-	for _, s := range g.h.Sights {
+	for _, s := range g.h.Observations {
 		if s.Bound != StableOffset {
 			continue
 		}
@@ -159,11 +159,11 @@ func (g *txnGraph) intermediate(r *report) {
 }
 
 // acknowledgedAt finds records by where they are, also those of aborted transactions.
-func (g *txnGraph) acknowledgedAt() map[place]*Write {
-	out := map[place]*Write{}
+func (g *txnGraph) acknowledgedAt() map[recordLocation]*Write {
+	out := map[recordLocation]*Write{}
 	for i := range g.h.Writes {
 		if w := &g.h.Writes[i]; w.Outcome == OK {
-			out[place{w.Partition, w.Offset}] = w
+			out[recordLocation{w.Partition, w.Offset}] = w
 		}
 	}
 	return out
@@ -171,8 +171,8 @@ func (g *txnGraph) acknowledgedAt() map[place]*Write {
 
 // mayBeHeldAt reports whether a transaction other than id may begin at a stable offset. An EndTxn response proves nothing, because
 // the markers follow it. An unacknowledged record may belong to any transaction.
-func (g *txnGraph) mayBeHeldAt(at map[place]*Write, s Sight, id int64) bool {
-	w := at[place{s.Partition, s.Offset}]
+func (g *txnGraph) mayBeHeldAt(at map[recordLocation]*Write, s Observation, id int64) bool {
+	w := at[recordLocation{s.Partition, s.Offset}]
 	if w == nil {
 		return true
 	}
@@ -181,11 +181,11 @@ func (g *txnGraph) mayBeHeldAt(at map[place]*Write, s Sight, id int64) bool {
 	})
 }
 
-// future reports read_committed reads that precede the start of the writing transaction, or its commit request.
-func (g *txnGraph) future(r *report) {
+// prematureReads reports read_committed reads that precede the start of the writing transaction, or its commit request.
+func (g *txnGraph) prematureReads(r *report) {
 	for _, x := range g.h.Reads {
 		w := g.writer[x.Value]
-		if w == nil || !x.Committed || x.Damaged {
+		if w == nil || !x.Committed || x.Corrupt {
 			continue
 		}
 		switch t := g.txns[w.Txn]; {
@@ -201,8 +201,8 @@ func (g *txnGraph) future(r *report) {
 // edges lead from a transaction to those that come after it.
 type edges map[int64][]int64
 
-// flows are the pairs (writer, reader): the reader saw what the writer committed.
-func (g *txnGraph) flows() edges {
+// readDependencies are the pairs (writer, reader): the reader saw what the writer committed.
+func (g *txnGraph) readDependencies() edges {
 	out := edges{}
 	for _, x := range g.h.Reads {
 		w := g.writer[x.Value]
@@ -232,8 +232,8 @@ func (g *txnGraph) writeOrder() edges {
 	return out
 }
 
-// overtaken checks real-time order: a transaction that committed before another began has the lower offsets.
-func (g *txnGraph) overtaken(r *report) {
+// realTimeOrder checks real-time order: a transaction that committed before another began has the lower offsets.
+func (g *txnGraph) realTimeOrder(r *report) {
 	for _, p := range partitionsOf(g.h.Final) {
 		var newest *Txn // of those with records so far, the one that began last
 		for _, e := range g.h.Final[p] {
@@ -243,7 +243,7 @@ func (g *txnGraph) overtaken(r *report) {
 			}
 			t := g.txns[w.Txn]
 			if newest != nil && t.committed() && newest.Invoke > t.Complete {
-				r.add(Overtaken, p, "value %d at %d of transaction %d, which ended at %s, comes after transaction %d, which began at %s",
+				r.add(RealTimeViolation, p, "value %d at %d of transaction %d, which ended at %s, comes after transaction %d, which began at %s",
 					e.Value, e.Offset, t.ID, t.Complete, newest.ID, newest.Invoke)
 			}
 			if newest == nil || t.Invoke > newest.Invoke {
@@ -253,8 +253,8 @@ func (g *txnGraph) overtaken(r *report) {
 	}
 }
 
-// mixed are the cycles that need both kinds of edges.
-func (g *txnGraph) mixed(r *report, flows, order edges) {
+// mixedCycles are the cycles that need both kinds of edges.
+func (g *txnGraph) mixedCycles(r *report, flows, order edges) {
 	both := edges{}
 	for _, e := range []edges{flows, order} {
 		for v, to := range e {

@@ -63,7 +63,7 @@ var (
 )
 
 // The sides of a comparison, in the order of a result's fields.
-const sideOurs, sideRival, sideEarlier = 0, 1, 2
+const sideOurs, sideBaseline, sideEarlier = 0, 1, 2
 
 // comparison is the programs that are measured side by side.
 type comparison struct {
@@ -75,7 +75,7 @@ type comparison struct {
 func newComparison(t *testing.T) comparison {
 	c := comparison{[3]targetKind{karstFromDisk(t, proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
 	if !*benchKafka {
-		c.kinds[sideRival], *pagePath = nil, ""
+		c.kinds[sideBaseline], *pagePath = nil, ""
 	}
 	switch *benchEarlier {
 	case "none":
@@ -113,7 +113,7 @@ func (c comparison) measureStart(t *testing.T) {
 }
 
 // clusters starts a cluster for each side that takes part.
-func (c comparison) clusters(t *testing.T, s site, brokers int) map[int]target {
+func (c comparison) clusters(t *testing.T, s deployment, brokers int) map[int]target {
 	targets := map[int]target{}
 	for side, kind := range c.kinds {
 		if kind != nil {
@@ -135,14 +135,14 @@ func roundsOf(side, rounds int) int {
 
 // measureParts starts a cluster of each program, which all the parts use.
 func (c comparison) measureParts(t *testing.T, n *lan, brokers int, parts []part) {
-	targets := c.clusters(t, site{lan: n}, brokers)
+	targets := c.clusters(t, deployment{lan: n}, brokers)
 	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
 			all, rounds := p.workloads(t), min(*benchRounds, cmp.Or(p.maxRounds, *benchRounds))
-			warmUpKafka(t, targets[sideRival], all, p.warmUps)
+			warmUpKafka(t, targets[sideBaseline], all, p.warmUps)
 			results := c.inRounds(t, rounds, all, func(w workload, side int) sample { return w.run(t, targets[side]) })
 			if p.logOnly {
-				c.judge(t, results)
+				c.checkResults(t, results)
 			} else {
 				c.conclude(t, p.block, results)
 			}
@@ -165,7 +165,7 @@ func (c comparison) inRounds(t *testing.T, rounds int, all []workload, run func(
 	syscall.Sync()
 	samples := make([][3][]sample, len(all))
 	for round := range rounds {
-		order := []int{sideOurs, sideRival, sideEarlier}
+		order := []int{sideOurs, sideBaseline, sideEarlier}
 		order = slices.Concat(order[round/2%3:], order[:round/2%3])
 		if round%2 == 1 {
 			slices.Reverse(order)
@@ -189,7 +189,7 @@ func (c comparison) inRounds(t *testing.T, rounds int, all []workload, run func(
 	for i, w := range all {
 		for _, g := range w.gauges {
 			of := func(side int) []float64 { return valuesOf(samples[i][side], g) }
-			results = append(results, result{w.name, g, of(sideOurs), of(sideRival), of(sideEarlier)})
+			results = append(results, result{w.name, g, of(sideOurs), of(sideBaseline), of(sideEarlier)})
 		}
 	}
 	return results
@@ -208,15 +208,15 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 
 // conclude judges the results, and writes their table.
 func (c comparison) conclude(t *testing.T, block string, results []result) {
-	c.judge(t, results)
-	table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
+	c.checkResults(t, results)
+	table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
 	publish(t, block, table+footer(t, len(results[0].ours)))
 }
 
-// judge logs the results with their goals, and fails the test for each regression.
-func (c comparison) judge(t *testing.T, results []result) {
+// checkResults logs the results with their goals, and fails the test for each regression.
+func (c comparison) checkResults(t *testing.T, results []result) {
 	earlier := c.names[sideEarlier]
-	t.Logf("results:\n%s", perfpage.Markdown(judgedTable(results, c.names[sideOurs], c.names[sideRival], earlier)))
+	t.Logf("results:\n%s", perfpage.Markdown(tableWithGoals(results, c.names[sideOurs], c.names[sideBaseline], earlier)))
 	for _, r := range results {
 		if r.regressed() {
 			t.Errorf("%s: %s is %.4g, and was %.4g with %s", r.workload, r.name, r.ours, r.earlier, earlier)

@@ -16,30 +16,30 @@ import (
 
 var partitionCount = flag.Int("partitions", 10_000, "partitions of TestManyPartitionsOnOneBroker, in thousands")
 
-// crowd is one broker with many topics of crowdTopicSize partitions.
-type crowd struct {
+// largeBroker is one broker with many topics of partitionsPerTopic partitions.
+type largeBroker struct {
 	*proc.Broker
 	t      *testing.T
 	topics []string
 	rounds int64 // records in each partition
 }
 
-const crowdTopicSize = 1000
+const partitionsPerTopic = 1000
 
 func TestManyPartitionsOnOneBroker(t *testing.T) {
-	f := report(t, "partitions")
-	c := &crowd{Broker: startKarst(t).Broker(1), t: t}
-	for i := range *partitionCount / crowdTopicSize {
+	f := newMetricTable(t, "partitions")
+	c := &largeBroker{Broker: startKarst(t).Broker(1), t: t}
+	for i := range *partitionCount / partitionsPerTopic {
 		c.topics = append(c.topics, fmt.Sprint("many-", i))
 	}
-	n, pid := len(c.topics)*crowdTopicSize, process(c.PID())
+	n, pid := len(c.topics)*partitionsPerTopic, process(c.PID())
 	what := thousands(int64(n)) + " partitions: "
 
 	admin := kadm.NewClient(connect(t, c.Addr))
 	admin.SetTimeoutMillis(120_000)
 	cpu, empty := pid.cpu(t), pid.residentMiB(t)
 	for _, topic := range c.topics {
-		_, err := admin.CreateTopic(t.Context(), crowdTopicSize, 1, nil, topic)
+		_, err := admin.CreateTopic(t.Context(), partitionsPerTopic, 1, nil, topic)
 		must(t, err)
 	}
 	c.write()
@@ -55,7 +55,7 @@ func TestManyPartitionsOnOneBroker(t *testing.T) {
 }
 
 // restart kills the broker, and returns the milliseconds from its start until all is written.
-func (c *crowd) restart() float64 {
+func (c *largeBroker) restart() float64 {
 	c.Kill()
 	began := time.Now()
 	c.Start()
@@ -64,12 +64,12 @@ func (c *crowd) restart() float64 {
 }
 
 // write adds a record to each partition. Its offset shows that no earlier one was lost.
-func (c *crowd) write() {
+func (c *largeBroker) write() {
 	client := connect(c.t, c.Addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite(),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(*partitionCount))
 	var records []*kgo.Record
 	for _, topic := range c.topics {
-		for i := range int32(crowdTopicSize) {
+		for i := range int32(partitionsPerTopic) {
 			records = append(records, &kgo.Record{Topic: topic, Partition: i, Value: make([]byte, 100)})
 		}
 	}

@@ -7,26 +7,26 @@ import (
 	"testing"
 )
 
-// stage is a test whose end, log and failures can be looked at.
-type stage struct {
+// fakeTB is a test whose end, log and failures can be looked at.
+type fakeTB struct {
 	testing.TB
 	end    func()
 	log    string
 	failed bool
 }
 
-func (s *stage) Cleanup(f func())                { s.end = f }
-func (s *stage) Failed() bool                    { return s.failed }
-func (s *stage) Logf(format string, args ...any) { s.log += fmt.Sprintf(format, args...) }
-func (s *stage) Errorf(string, ...any)           { s.failed = true }
+func (s *fakeTB) Cleanup(f func())                { s.end = f }
+func (s *fakeTB) Failed() bool                    { return s.failed }
+func (s *fakeTB) Logf(format string, args ...any) { s.log += fmt.Sprintf(format, args...) }
+func (s *fakeTB) Errorf(string, ...any)           { s.failed = true }
 
 func TestLogMarksAMissedGoalAndNoTestFails(t *testing.T) {
-	s := &stage{TB: t}
-	f := report(s, "a")
+	s := &fakeTB{TB: t}
+	f := newMetricTable(s, "a")
 	f.add("idle", 2.45, "%").atMost(2)
 	f.add("rate", 84_321, "").atLeast(50_000)
-	f.beside("time", 1, 4, "s").atMost(0.5).oursAtMost(5)
-	f.beside("nothing measured", 0, 0, "s").atLeast(1)
+	f.addPair("time", 1, 4, "s").atMost(0.5).oursAtMost(5)
+	f.addPair("nothing measured", 0, 0, "s").atLeast(1)
 	s.end()
 	want := `a:
 | figure | Karst | Kafka | ratio | goal |
@@ -42,8 +42,8 @@ func TestLogMarksAMissedGoalAndNoTestFails(t *testing.T) {
 }
 
 func TestLogTellsOfABrokenRun(t *testing.T) {
-	s := &stage{TB: t}
-	report(s, "new").add("start", 44, "ms")
+	s := &fakeTB{TB: t}
+	newMetricTable(s, "new").add("start", 44, "ms")
 	s.Errorf("the broker has ended")
 	s.end()
 	if !strings.HasSuffix(s.log, "| start | 44.0 ms | |\n\nThis measurement ended with an error.\n") {

@@ -11,16 +11,16 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-// figures is a table for the log.
-type figures struct {
-	rival string // heads the column of what beside is given
-	rows  []*figure
+// metricTable is a table for the log.
+type metricTable struct {
+	baseline string // heads the column of what beside is given
+	rows     []*metricRow
 }
 
-// report returns a table that is logged when the test ends. A missed goal is marked there, and
+// newMetricTable returns a table that is logged when the test ends. A missed goal is marked there, and
 // fails no test. Its methods are for one goroutine.
-func report(t testing.TB, name string) *figures {
-	f := &figures{rival: "Kafka"}
+func newMetricTable(t testing.TB, name string) *metricTable {
+	f := &metricTable{baseline: "Kafka"}
 	t.Cleanup(func() {
 		if t.Skipped() {
 			return
@@ -34,56 +34,56 @@ func report(t testing.TB, name string) *figures {
 	return f
 }
 
-// figure is a row.
-type figure struct {
+// metricRow is a row.
+type metricRow struct {
 	what, unit   string
 	ours, theirs float64
-	hasRival     bool
+	hasBaseline  bool
 	goal         string
 	missed       bool
 }
 
 // add adds a figure of Karst alone. The unit may be empty.
-func (f *figures) add(what string, value float64, unit string) *figure {
-	f.rows = append(f.rows, &figure{what: what, unit: unit, ours: value})
+func (f *metricTable) add(what string, value float64, unit string) *metricRow {
+	f.rows = append(f.rows, &metricRow{what: what, unit: unit, ours: value})
 	return f.rows[len(f.rows)-1]
 }
 
-// beside adds a figure of Karst and of the rival. Its goal is one for the ratio ours/theirs.
-func (f *figures) beside(what string, ours, theirs float64, unit string) *figure {
+// addPair adds a figure of Karst and of the rival. Its goal is one for the ratio ours/theirs.
+func (f *metricTable) addPair(what string, ours, theirs float64, unit string) *metricRow {
 	r := f.add(what, ours, unit)
-	r.theirs, r.hasRival = theirs, true
+	r.theirs, r.hasBaseline = theirs, true
 	return r
 }
 
-func (r *figure) atMost(goal float64) *figure {
-	return r.aim(goalText("≤", goal, r.judgedUnit()), r.judged() <= goal)
+func (r *metricRow) atMost(goal float64) *metricRow {
+	return r.setGoal(goalText("≤", goal, r.goalUnit()), r.goalValue() <= goal)
 }
 
-func (r *figure) atLeast(goal float64) *figure {
-	return r.aim(goalText("≥", goal, r.judgedUnit()), r.judged() >= goal)
+func (r *metricRow) atLeast(goal float64) *metricRow {
+	return r.setGoal(goalText("≥", goal, r.goalUnit()), r.goalValue() >= goal)
 }
 
 // oursAtMost is a goal for Karst's own figure in a row with a rival.
-func (r *figure) oursAtMost(goal float64) *figure {
-	return r.aim(goalText("≤", goal, r.unit), r.ours <= goal)
+func (r *metricRow) oursAtMost(goal float64) *metricRow {
+	return r.setGoal(goalText("≤", goal, r.unit), r.ours <= goal)
 }
 
-func (r *figure) judged() float64 {
-	if r.hasRival {
+func (r *metricRow) goalValue() float64 {
+	if r.hasBaseline {
 		return r.ours / r.theirs
 	}
 	return r.ours
 }
 
-func (r *figure) judgedUnit() string {
-	if r.hasRival {
+func (r *metricRow) goalUnit() string {
+	if r.hasBaseline {
 		return ""
 	}
 	return r.unit
 }
 
-func (r *figure) aim(goal string, met bool) *figure {
+func (r *metricRow) setGoal(goal string, met bool) *metricRow {
 	r.goal, r.missed = strings.TrimPrefix(r.goal+"; "+goal, "; "), r.missed || !met
 	return r
 }
@@ -96,24 +96,24 @@ func goalText(sign string, goal float64, unit string) string {
 	return strings.TrimSpace(sign + " " + text + " " + unit)
 }
 
-func verdict(goal string, missed bool) string {
+func goalStatus(goal string, missed bool) string {
 	if missed {
 		return goal + ": **missed**"
 	}
 	return goal
 }
 
-func (f *figures) table() string {
-	rival := slices.ContainsFunc(f.rows, func(r *figure) bool { return r.hasRival })
-	lines := [][]string{{"figure", "Karst", f.rival, "ratio", "goal"}}
+func (f *metricTable) table() string {
+	baseline := slices.ContainsFunc(f.rows, func(r *metricRow) bool { return r.hasBaseline })
+	lines := [][]string{{"figure", "Karst", f.baseline, "ratio", "goal"}}
 	for _, r := range f.rows {
-		line := []string{r.what, quantity(r.ours, r.unit), "", "", verdict(r.goal, r.missed)}
-		if r.hasRival {
-			line[2], line[3] = quantity(r.theirs, r.unit), digits(r.judged())
+		line := []string{r.what, quantity(r.ours, r.unit), "", "", goalStatus(r.goal, r.missed)}
+		if r.hasBaseline {
+			line[2], line[3] = quantity(r.theirs, r.unit), digits(r.goalValue())
 		}
 		lines = append(lines, line)
 	}
-	if !rival {
+	if !baseline {
 		for i := range lines {
 			lines[i] = slices.Delete(lines[i], 2, 4)
 		}

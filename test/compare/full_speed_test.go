@@ -106,8 +106,8 @@ func (c target) bench(t *testing.T, topic, args string) sample {
 	}
 	args = fmt.Sprint("bench ", args, " -o json -b ", c.addr, " ", topic)
 	cmd := inside(c.lan.clients, exec.Command(proc.Binary(t), strings.Fields(args)...))
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
+	var out, errOut bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &errOut
 	done := make(chan error, 1)
 	go func() { done <- cmd.Run() }()
 	s := sample{}
@@ -118,7 +118,7 @@ func (c target) bench(t *testing.T, topic, args string) sample {
 			continue
 		case err := <-done:
 			if err != nil {
-				t.Fatalf("kctl %s: %v\n%s", args, err, &said)
+				t.Fatalf("kctl %s: %v\n%s", args, err, &errOut)
 			}
 		}
 		var figures map[string]any

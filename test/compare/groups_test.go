@@ -22,7 +22,7 @@ import (
 
 // TestMemoryOfManyGroups gives each group one member and ten offsets. All share a few connections.
 func TestMemoryOfManyGroups(t *testing.T) {
-	f := report(t, "groups")
+	f := newMetricTable(t, "groups")
 	const groups, warmUp, goal = 10_000, 200, 8
 	for _, protocol := range []string{"classic", "consumer"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -98,8 +98,8 @@ func (m members) start(first, n int) {
 	}
 }
 
-// ask returns an empty response if the request fails.
-func (m members) ask(req kmsg.Request) kmsg.Response {
+// request returns an empty response if the request fails.
+func (m members) request(req kmsg.Request) kmsg.Response {
 	resp, err := m.client.Broker(1).Request(m.t.Context(), req)
 	if err != nil {
 		m.t.Error(err)
@@ -120,13 +120,13 @@ func (m members) joinClassic(group string) (id string, generation int32) {
 		Group: group, SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 600_000, ProtocolType: "consumer",
 		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
 	}
-	join.MemberID = m.ask(join).(*kmsg.JoinGroupResponse).MemberID
-	joined := m.ask(join).(*kmsg.JoinGroupResponse)
+	join.MemberID = m.request(join).(*kmsg.JoinGroupResponse).MemberID
+	joined := m.request(join).(*kmsg.JoinGroupResponse)
 	m.succeeds(joined.ErrorCode)
 	owned := kmsg.ConsumerMemberAssignment{
 		Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: tenPartitions}},
 	}
-	m.succeeds(m.ask(&kmsg.SyncGroupRequest{
+	m.succeeds(m.request(&kmsg.SyncGroupRequest{
 		Group: group, Generation: joined.Generation, MemberID: join.MemberID,
 		ProtocolType: joined.ProtocolType, Protocol: joined.Protocol,
 		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{
@@ -141,14 +141,14 @@ func (m members) joinConsumer(group string) (id string, epoch int32) {
 		Group: group, MemberID: rand.Text()[:22], RebalanceTimeoutMillis: 600_000,
 		SubscribedTopicNames: []string{"orders"}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
 	}
-	joined := m.ask(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
+	joined := m.request(beat).(*kmsg.ConsumerGroupHeartbeatResponse)
 	m.succeeds(joined.ErrorCode)
 	if joined.Assignment == nil || len(joined.Assignment.Topics) != 1 {
 		m.t.Errorf("%s got the assignment %v", group, joined.Assignment)
 	}
 	beat.MemberEpoch = joined.MemberEpoch
 	beat.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: m.topic, Partitions: tenPartitions}}
-	m.succeeds(m.ask(beat).(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode)
+	m.succeeds(m.request(beat).(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode)
 	return beat.MemberID, beat.MemberEpoch
 }
 
@@ -158,7 +158,7 @@ func (m members) commit(req *kmsg.OffsetCommitRequest) {
 		topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: 1})
 	}
 	req.Topics = append(req.Topics, topic)
-	for _, topic := range m.ask(req).(*kmsg.OffsetCommitResponse).Topics {
+	for _, topic := range m.request(req).(*kmsg.OffsetCommitResponse).Topics {
 		for _, p := range topic.Partitions {
 			m.succeeds(p.ErrorCode)
 		}

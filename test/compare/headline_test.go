@@ -4,7 +4,7 @@ import "github.com/karstlog/karst/test/internal/perfpage"
 
 // headlineRows are the rows of the table of pairings that the README repeats, in plainer words.
 // It omits results with three brokers, because three JVMs lack CPU time on the test machine.
-var headlineRows = []struct{ label, workload, figure string }{
+var headlineRows = []struct{ label, workload, metric string }{
 	{"1 KiB records produced per second", pairedLargeRecords, "records/s"},
 	{"Broker CPU time per GiB under that load", pairedLargeRecords, "CPU per GiB"},
 	{"Broker memory under that load", pairedLargeRecords, "memory"},
@@ -23,7 +23,7 @@ func headline(page string) string {
 		line := []string{want.label}
 		for _, pairing := range pairings {
 			for _, r := range rowsOf(page, "pairings") {
-				if r.workload == pairedName(pairing, want.workload) && r.figure == want.figure {
+				if r.workload == pairedName(pairing, want.workload) && r.metric == want.metric {
 					line = append(line, r.ours+" / "+r.kafka)
 				}
 			}
@@ -33,7 +33,7 @@ func headline(page string) string {
 		}
 	}
 	for _, r := range rowsOf(page, "start") {
-		if r.figure == "time" {
+		if r.metric == "time" {
 			lines = append(lines, []string{headlineStart, "", "", r.ours + " / " + r.kafka})
 		}
 	}

@@ -113,16 +113,16 @@ func (s *httpServer) do(method, path, contentType string, body []byte) []byte {
 		return nil
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
+	respBody, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode/100 != 2 {
-		s.t.Errorf("%s: %s %.200s %v", r.URL, resp.Status, answer, err)
+		s.t.Errorf("%s: %s %.200s %v", r.URL, resp.Status, respBody, err)
 	}
-	return answer
+	return respBody
 }
 
 func (s *httpServer) write(c httpCall, body []byte, records int) {
-	if answer := s.do("POST", c.path, c.contentType, body); bytes.Count(answer, []byte(c.written)) != records {
-		s.t.Errorf("%s has not written %d records: %.300s", s.url, records, answer)
+	if respBody := s.do("POST", c.path, c.contentType, body); bytes.Count(respBody, []byte(c.written)) != records {
+		s.t.Errorf("%s has not written %d records: %.300s", s.url, records, respBody)
 	}
 }
 
@@ -196,11 +196,11 @@ func warmProxy(t *testing.T) *httpServer {
 // The clients share the cores with the servers. Confluent's REST Proxy is in no public package
 // registry, so only a user who has one can compare with it. The two then take turns.
 func TestHTTPProduce(t *testing.T) {
-	f, beside := report(t, "http"), &figures{}
+	f, beside := newMetricTable(t, "http"), &metricTable{}
 	var proxy *httpServer
 	if *proxyURL != "" {
-		beside, proxy = report(t, "rest-proxy"), warmProxy(t)
-		beside.rival = "REST Proxy and Kafka"
+		beside, proxy = newMetricTable(t, "rest-proxy"), warmProxy(t)
+		beside.baseline = "REST Proxy and Kafka"
 	}
 	addr := freeAddrs(t)[0]
 	cluster := proc.NewCluster(t, 1, "karst.rest.addr="+addr)
@@ -225,9 +225,9 @@ func TestHTTPProduce(t *testing.T) {
 		f.add(one, middle(a.p50), "ms").atMost(1)
 		f.add(batches, middle(a.rate), "records/s").atLeast(50_000)
 		if b.p50 != nil {
-			beside.beside(one, middle(a.p50), middle(b.p50), "ms").atMost(1)
-			beside.beside(batches, middle(a.rate), middle(b.rate), "records/s").atLeast(1)
-			beside.beside(batches+": CPU per record", middle(a.cpu), middle(b.cpu), "µs").atMost(1)
+			beside.addPair(one, middle(a.p50), middle(b.p50), "ms").atMost(1)
+			beside.addPair(batches, middle(a.rate), middle(b.rate), "records/s").atLeast(1)
+			beside.addPair(batches+": CPU per record", middle(a.cpu), middle(b.cpu), "µs").atMost(1)
 		}
 	}
 }

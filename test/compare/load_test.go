@@ -30,20 +30,20 @@ func createTopics(t testing.TB, c *kgo.Client, partitions int32, names ...string
 		must(t, err)
 	}
 	await(t, "the topics have leaders", func() bool {
-		_, answered := ends(t, c, names...)
-		return answered == int(partitions)*len(names)
+		_, responded := ends(t, c, names...)
+		return responded == int(partitions)*len(names)
 	})
 }
 
 // ends returns the sum of the topics' high watermarks, and how many partitions have answered.
-func ends(t testing.TB, c *kgo.Client, topics ...string) (sum int64, answered int) {
+func ends(t testing.TB, c *kgo.Client, topics ...string) (sum int64, responded int) {
 	listed, _ := kadm.NewClient(c).ListEndOffsets(t.Context(), topics...) // callers wait for the count
 	listed.Each(func(o kadm.ListedOffset) {
 		if o.Err == nil && o.Offset >= 0 {
-			sum, answered = sum+o.Offset, answered+1
+			sum, responded = sum+o.Offset, responded+1
 		}
 	})
-	return sum, answered
+	return sum, responded
 }
 
 // event is about 1 KB of JSON, which lz4 compresses to a little over half.

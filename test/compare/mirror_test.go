@@ -36,8 +36,8 @@ func (c cost) String() string {
 // and CPU count from the first copied record, without its start, and without the broker that it
 // writes to. Karst's count from the command on, and are those of the whole broker.
 func TestMirrorBesideMirrorMaker(t *testing.T) {
-	f, kafka := report(t, "mirror"), startKafka(t)
-	f.rival = "MirrorMaker 2"
+	f, kafka := newMetricTable(t, "mirror"), startKafka(t)
+	f.baseline = "MirrorMaker 2"
 	source := connect(t, kafka)
 	createTopics(t, source, bulkPartitions, "bulk")
 	createTopics(t, source, livePartitions, "live", "live-karst", "live-mm2")
@@ -67,11 +67,11 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 		t.Logf("%v", theirs)
 	})
 	if ours.seconds > 0 && theirs.seconds > 0 {
-		f.beside("catching up with "+thousands(*backlogMiB)+" MiB", ours.seconds, theirs.seconds, "s").atMost(0.33)
-		f.beside("CPU for catching up", ours.cpuSeconds, theirs.cpuSeconds, "s").atMost(0.2)
-		f.beside("peak memory without mapped files", ours.peakMiB, theirs.peakMiB, "MiB").atMost(0.1)
-		f.beside("lag p50 at 10,000 records/s", millis(ours.p50), millis(theirs.p50), "ms")
-		f.beside("lag p99 at 10,000 records/s", millis(ours.p99), millis(theirs.p99), "ms").oursAtMost(50)
+		f.addPair("catching up with "+thousands(*backlogMiB)+" MiB", ours.seconds, theirs.seconds, "s").atMost(0.33)
+		f.addPair("CPU for catching up", ours.cpuSeconds, theirs.cpuSeconds, "s").atMost(0.2)
+		f.addPair("peak memory without mapped files", ours.peakMiB, theirs.peakMiB, "MiB").atMost(0.1)
+		f.addPair("lag p50 at 10,000 records/s", millis(ours.p50), millis(theirs.p50), "ms")
+		f.addPair("lag p99 at 10,000 records/s", millis(ours.p99), millis(theirs.p99), "ms").oursAtMost(50)
 	}
 	t.Run("cutover", func(t *testing.T) { timeCutOver(t, f, kafka, source) })
 }
@@ -118,7 +118,7 @@ func mirrorAll(t *testing.T, from string, topics []string) karst {
 	return k
 }
 
-func timeCutOver(t *testing.T, f *figures, kafka string, source *kgo.Client) {
+func timeCutOver(t *testing.T, f *metricTable, kafka string, source *kgo.Client) {
 	topics := spread(t, kafka, source, *cutOver)
 	k := mirrorAll(t, kafka, topics)
 	began := time.Now()
@@ -134,7 +134,7 @@ func timeCutOver(t *testing.T, f *figures, kafka string, source *kgo.Client) {
 // The source is Karst, because Kafka takes minutes to create as many partitions. The figure is that
 // of the whole copying broker, which is also the controller that polls the source.
 func TestIdleMirror(t *testing.T) {
-	f, from := report(t, "idle-mirror"), startKarst(t)
+	f, from := newMetricTable(t, "idle-mirror"), startKarst(t)
 	k := mirrorAll(t, from.addr, spread(t, from.addr, connect(t, from.addr), *idle))
 	share := func(span time.Duration) float64 {
 		before := k.cpu(t)

@@ -57,15 +57,15 @@ type zones struct {
 }
 
 func newZones(t *testing.T) *zones {
-	network.Open(t)
-	z := &zones{clients: network.On(0).Namespace}
+	network.OpenHub(t)
+	z := &zones{clients: network.OptionsFor(0).Namespace}
 	useReno(t, z.clients)
 	z.host = func(t *testing.T, index int) proc.Options {
-		host := network.Add(t)
+		host := network.AddHost(t)
 		z.hosts[index] = append(z.hosts[index], host)
-		network.Widen(t, host)
-		useReno(t, network.On(host).Namespace)
-		return network.On(host)
+		network.EnableJumboFrames(t, host)
+		useReno(t, network.OptionsFor(host).Namespace)
+		return network.OptionsFor(host)
 	}
 	return z
 }
@@ -93,7 +93,7 @@ func (n *lan) dialer(secure bool) kgo.Opt {
 			return conn, err
 		}
 		host, _, _ := strings.Cut(addr, ":")
-		return tls.Client(conn, &tls.Config{RootCAs: authority.Pool(), ServerName: host}), nil
+		return tls.Client(conn, &tls.Config{RootCAs: testCA.Pool(), ServerName: host}), nil
 	})
 }
 

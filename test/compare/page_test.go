@@ -36,7 +36,7 @@ func readFile(t testing.TB, path string) string {
 }
 
 // row is a line of a resultsTable.
-type row struct{ workload, figure, ours, kafka string }
+type row struct{ workload, metric, ours, kafka string }
 
 // rowsOf returns the rows of one of the page's blocks.
 func rowsOf(page, block string) (rows []row) {

@@ -24,7 +24,7 @@ func pairedClusters() []pairedCluster {
 			benched(pairedTransactions, 6, "produce --transaction 1 --size 100 --clients 16"+spans(false), commitsGauge(0)),
 		}},
 		{test: "three", brokers: 3, warmUps: 40, workloads: []workload{
-			{pairedSmallWrite, []gauge{{name: latencyFigure, unit: "ms"}}, onNewTopic(1, timeSmallWrites)},
+			{pairedSmallWrite, []gauge{{name: latencyMetric, unit: "ms"}}, onNewTopic(1, timeSmallWrites)},
 		}},
 	}
 }
@@ -41,8 +41,8 @@ func (c comparison) measurePairings(t *testing.T, n *lan) {
 	clusters, measured := pairedClusters(), 0
 	for _, p := range clusters {
 		t.Run(p.test, func(t *testing.T) {
-			targets := c.clusters(t, site{lan: n}, p.brokers)
-			warmUpKafka(t, targets[sideRival], p.workloads, p.warmUps)
+			targets := c.clusters(t, deployment{lan: n}, p.brokers)
+			warmUpKafka(t, targets[sideBaseline], p.workloads, p.warmUps)
 			var all []workload
 			for _, w := range p.workloads {
 				all = append(all, inPairing(bothSync, w), inPairing(neitherSyncs, w))
@@ -56,7 +56,7 @@ func (c comparison) measurePairings(t *testing.T, n *lan) {
 	if measured == len(clusters) {
 		c.conclude(t, "pairings", allPairings(results))
 	} else if measured > 0 {
-		c.judge(t, allPairings(results))
+		c.checkResults(t, allPairings(results))
 	}
 }
 

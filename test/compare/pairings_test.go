@@ -36,7 +36,7 @@ func allPairings(measured []result) []result {
 	}
 	for i, r := range synced {
 		name := bothDefaults + strings.TrimPrefix(r.workload, bothSync)
-		defaults = append(defaults, result{workload: name, gauge: r.gauge, ours: r.ours, rival: unsynced[i].rival})
+		defaults = append(defaults, result{workload: name, gauge: r.gauge, ours: r.ours, baseline: unsynced[i].baseline})
 	}
 	return slices.Concat(defaults, synced, unsynced)
 }

@@ -76,11 +76,11 @@ func launch(t testing.TB, cmd *exec.Cmd) process {
 // output runs a program that must succeed, and returns its standard output.
 func output(t testing.TB, cmd *exec.Cmd) []byte {
 	t.Helper()
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	var errOut bytes.Buffer
+	cmd.Stderr = &errOut
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, out[max(0, len(out)-2000):], &said)
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out[max(0, len(out)-2000):], &errOut)
 	}
 	return out
 }

@@ -50,7 +50,7 @@ func TestReplayBesideTailReaders(t *testing.T) {
 		}
 		return
 	}
-	f := report(t, "replay")
+	f := newMetricTable(t, "replay")
 	cluster := proc.NewCluster(t, 1, fmt.Sprint("karst.page.cache.window.bytes=", *replayWindow<<20),
 		fmt.Sprint("karst.replay.bytes.per.second=", *replayRate))
 	cluster.Start()
@@ -111,8 +111,8 @@ func replay(t *testing.T, addr, topic string, partitions int32) {
 		_, err = io.ReadFull(conn, buf[:4])
 		must(t, err)
 		frame := buf[:binary.BigEndian.Uint32(buf)]
-		for piece := range slices.Chunk(frame, 64<<10) {
-			_, err = io.ReadFull(conn, piece)
+		for chunk := range slices.Chunk(frame, 64<<10) {
+			_, err = io.ReadFull(conn, chunk)
 			must(t, err)
 		}
 		resp := kmsg.FetchResponse{Version: 4}

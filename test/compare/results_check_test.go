@@ -23,13 +23,13 @@ func someResults() []result {
 
 // block returns the results as a page has them.
 func block(name string, results ...result) string {
-	return perfpage.Start(name) + perfpage.Markdown(resultsTable(results, "Karst", "Kafka")) + perfpage.End
+	return perfpage.StartMarker(name) + perfpage.Markdown(resultsTable(results, "Karst", "Kafka")) + perfpage.EndMarker
 }
 
 func TestTableTakesRatiosWithinRounds(t *testing.T) {
 	slow := result{"sync", gauge{name: "p99", unit: "ms", within: 5}, []float64{8}, []float64{2}, nil}
 	bulk := result{"bulk", gauge{name: "MB/s", oursAtLeast: 55}, []float64{20}, []float64{2}, nil}
-	table := perfpage.Markdown(judgedTable(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
+	table := perfpage.Markdown(tableWithGoals(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
 	for _, want := range []string{
 		"| write | records/s | 40.0 | 10.0 | **3.00** | 1.00–4.00 | ≥ 2 | 20.0 |\n",
 		"| | CPU | 1.00 s | 2.00 s | **0.50** | 0.50–0.50 | ≤ 0.4: **missed** | NaN s |\n",
@@ -42,14 +42,14 @@ func TestTableTakesRatiosWithinRounds(t *testing.T) {
 			t.Errorf("%q is not in\n%s", want, table)
 		}
 	}
-	if table := perfpage.Markdown(judgedTable(someResults(), "Karst", "Kafka", "")); strings.Contains(table, "20.0") {
+	if table := perfpage.Markdown(tableWithGoals(someResults(), "Karst", "Kafka", "")); strings.Contains(table, "20.0") {
 		t.Errorf("a column for no earlier binary:\n%s", table)
 	}
 }
 
 func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
 	for _, c := range []struct {
-		why, figure   string
+		why, metric   string
 		ours, earlier []float64
 		want          bool
 	}{
@@ -63,7 +63,7 @@ func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
 		{"unknown noise", "CPU", []float64{20}, []float64{10}, false},
 		{"no earlier binary", "CPU", []float64{12, 13, 12}, nil, false},
 	} {
-		if got := (result{name: c.figure, ours: c.ours, earlier: c.earlier}).regressed(); got != c.want {
+		if got := (result{name: c.metric, ours: c.ours, earlier: c.earlier}).regressed(); got != c.want {
 			t.Errorf("%s: regressed is %v", c.why, got)
 		}
 	}
@@ -82,8 +82,8 @@ func TestHeadlineFindsEachOfItsRowsOnThePage(t *testing.T) {
 }
 
 func TestDefaultsPairKarstWithSyncsAndKafkaWithout(t *testing.T) {
-	measured := func(pairing, figure string, karst, kafka float64) result {
-		return result{pairedName(pairing, pairedLargeRecords), gauge{name: figure}, []float64{karst}, []float64{kafka}, nil}
+	measured := func(pairing, metricName string, karst, kafka float64) result {
+		return result{pairedName(pairing, pairedLargeRecords), gauge{name: metricName}, []float64{karst}, []float64{kafka}, nil}
 	}
 	got := headline(block("pairings", allPairings([]result{
 		measured(bothSync, "records/s", 10, 20), measured(bothSync, "memory", 11, 21),

@@ -17,13 +17,13 @@ type gauge struct {
 }
 
 // isCost reports whether less of a figure is better. That holds for all but rates.
-func isCost(figure string) bool { return !strings.HasSuffix(figure, "/s") }
+func isCost(metricName string) bool { return !strings.HasSuffix(metricName, "/s") }
 
 // result is a gauge in each round. A run that did not take place is NaN.
 type result struct {
 	workload string
 	gauge
-	ours, rival, earlier []float64
+	ours, baseline, earlier []float64
 }
 
 // spreadOf returns the lowest, the median and the highest of the values that are numbers.
@@ -49,20 +49,20 @@ func perRound(a, b []float64) (ratios []float64) {
 	return ratios
 }
 
-func (r result) judge() figure {
-	f := figure{ours: median(r.ours), unit: r.unit}
-	ratio := median(perRound(r.ours, r.rival))
+func (r result) evaluate() metricRow {
+	f := metricRow{ours: median(r.ours), unit: r.unit}
+	ratio := median(perRound(r.ours, r.baseline))
 	switch {
 	case r.goal > 0 && isCost(r.name):
-		f.aim(goalText("≤", r.goal, ""), ratio <= r.goal)
+		f.setGoal(goalText("≤", r.goal, ""), ratio <= r.goal)
 	case r.goal > 0:
-		f.aim(goalText("≥", r.goal, ""), ratio >= r.goal)
+		f.setGoal(goalText("≥", r.goal, ""), ratio >= r.goal)
 	case r.oursAtMost > 0:
 		f.oursAtMost(r.oursAtMost)
 	case r.oursAtLeast > 0:
-		f.aim(goalText("≥", r.oursAtLeast, cmp.Or(r.unit, r.name)), f.ours >= r.oursAtLeast)
+		f.setGoal(goalText("≥", r.oursAtLeast, cmp.Or(r.unit, r.name)), f.ours >= r.oursAtLeast)
 	case r.within > 0:
-		f.aim(goalText("≤", r.within, r.unit+" more"), f.ours <= median(r.rival)+r.within)
+		f.setGoal(goalText("≤", r.within, r.unit+" more"), f.ours <= median(r.baseline)+r.within)
 	}
 	return f
 }
@@ -83,25 +83,25 @@ func (r result) regressed() bool {
 }
 
 // resultsTable returns the cells of a table for the page.
-func resultsTable(results []result, ours, rival string) [][]string {
-	lines := [][]string{{"workload", "metric", ours, rival, "ratio", "range"}}
+func resultsTable(results []result, ours, baseline string) [][]string {
+	lines := [][]string{{"workload", "metric", ours, baseline, "ratio", "range"}}
 	for i, r := range results {
-		low, mid, high := spreadOf(perRound(r.ours, r.rival))
+		low, mid, high := spreadOf(perRound(r.ours, r.baseline))
 		if i > 0 && results[i-1].workload == r.workload {
 			r.workload = ""
 		}
 		lines = append(lines, []string{
-			r.workload, r.name, quantity(median(r.ours), r.unit), quantity(median(r.rival), r.unit),
+			r.workload, r.name, quantity(median(r.ours), r.unit), quantity(median(r.baseline), r.unit),
 			"**" + digits(mid) + "**", digits(low) + "–" + digits(high),
 		})
 	}
 	return lines
 }
 
-// judgedTable is the table for the log. It adds the goals, and the earlier binary if that has a
+// tableWithGoals is the table for the log. It adds the goals, and the earlier binary if that has a
 // name.
-func judgedTable(results []result, ours, rival, earlier string) [][]string {
-	lines := resultsTable(results, ours, rival)
+func tableWithGoals(results []result, ours, baseline, earlier string) [][]string {
+	lines := resultsTable(results, ours, baseline)
 	add := func(line int, goal, before string) {
 		lines[line] = append(lines[line], goal)
 		if earlier != "" {
@@ -110,11 +110,11 @@ func judgedTable(results []result, ours, rival, earlier string) [][]string {
 	}
 	add(0, "goal (a ratio, unless it has a unit)", "Karst "+earlier)
 	for i, r := range results {
-		f, before := r.judge(), quantity(median(r.earlier), r.unit)
+		f, before := r.evaluate(), quantity(median(r.earlier), r.unit)
 		if r.regressed() {
 			before += ": **regression**"
 		}
-		add(i+1, verdict(f.goal, f.missed), before)
+		add(i+1, goalStatus(f.goal, f.missed), before)
 	}
 	return lines
 }

@@ -82,7 +82,7 @@ func fillRegistry(t *testing.T, c *proc.Cluster, schemas int) (leader int) {
 // The calls go to a broker that does not lead the topic, if there is one.
 func TestRegistryWithTenThousandSchemas(t *testing.T) {
 	const schemas = 10_000
-	f := report(t, "schemas")
+	f := newMetricTable(t, "schemas")
 	for i, name := range []string{"one broker", "three brokers"} {
 		t.Run(name, func(t *testing.T) {
 			c := proc.NewCluster(t, 1+2*i)
@@ -126,7 +126,7 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 
 // The two topics take turns, and the median ratio of their times counts.
 func TestValidationOfIDsBesideNone(t *testing.T) {
-	f := report(t, "schema-ids")
+	f := newMetricTable(t, "schema-ids")
 	k := startKarst(t)
 	cl := connect(t, k.addr)
 	createTopics(t, cl, 1, "plain", "checked")
@@ -143,7 +143,7 @@ func TestValidationOfIDsBesideNone(t *testing.T) {
 		w, r := batch.NewBuilder(batch.BuilderOptions{Codec: load.codec, LeaderEpoch: -1}), rand.New(rand.NewPCG(1, 2))
 		for range 64_000 / load.bytes {
 			v := event(r)
-			v = schema.Join(1, schema.Payload{Bytes: v[:min(len(v), load.bytes)]})
+			v = schema.EncodeFrame(1, schema.Payload{Bytes: v[:min(len(v), load.bytes)]})
 			must(t, w.Append(batch.Record{Timestamp: time.Now().UnixMilli(), Value: v}))
 		}
 		b, err := w.Build()

@@ -62,10 +62,10 @@ func writesBackLate(t *testing.T) bool {
 	return centiseconds > 3000
 }
 
-// tally counts the bytes that are written to it.
-type tally struct{ atomic.Int64 }
+// byteCounter counts the bytes that are written to it.
+type byteCounter struct{ atomic.Int64 }
 
-func (n *tally) Write(b []byte) (int, error) {
+func (n *byteCounter) Write(b []byte) (int, error) {
 	n.Add(int64(len(b)))
 	return len(b), nil
 }
@@ -74,7 +74,7 @@ func (n *tally) Write(b []byte) (int, error) {
 // It returns a sample for each round, after one that is not counted.
 func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sample) {
 	const perTick, perRecord = slowRate / 100, 64 // a reader prints that many bytes, which fill its buffer soon
-	read := make([]tally, 3)
+	read := make([]byteCounter, 3)
 	for i := range read {
 		reader := c.kcat("", "-C -t %s -o end -q -f %s", topic, strings.Repeat(".", perRecord))
 		reader.Stdout, reader.Stderr = &read[i], os.Stderr

@@ -35,7 +35,7 @@ func startWith(t *testing.T, settings ...string) (*proc.Cluster, *kgo.Client) {
 }
 
 func TestTieringFromADistantStore(t *testing.T) {
-	f := report(t, "distant-store")
+	f := newMetricTable(t, "distant-store")
 	store, settings := s3test.Start(t), []string{"log.retention.check.interval.ms=1000"}
 	for name, value := range store.Settings() {
 		settings = append(settings, name+"="+value)
@@ -54,8 +54,8 @@ func TestTieringFromADistantStore(t *testing.T) {
 // The producer writes 32 MB/s, so a piece is uploaded every two seconds. Spans with and without
 // uploads alternate. The store shares the broker's disk.
 func TestTieringBesideAProducer(t *testing.T) {
-	f := report(t, "uploads")
-	f.rival = "without uploads"
+	f := newMetricTable(t, "uploads")
+	f.baseline = "without uploads"
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=1000")
 	createOnFirst(t, c, "plain", 1)
 	createOnFirst(t, c, "tiered", 1, "remote.storage.enable=true")
@@ -70,7 +70,7 @@ func TestTieringBesideAProducer(t *testing.T) {
 		}
 	}
 	plain, tiered := percentile99(latencies["plain"]), percentile99(latencies["tiered"])
-	f.beside("produce p99 at 32 MB/s, with uploads", millis(tiered), millis(plain), "ms").atMost(1.2)
+	f.addPair("produce p99 at 32 MB/s, with uploads", millis(tiered), millis(plain), "ms").atMost(1.2)
 	if cluster.Broker(1).Metric(`karst_store_bytes_total{op="put"}`) == 0 {
 		t.Error("nothing was uploaded")
 	}
@@ -81,20 +81,20 @@ func produceSteadily(t *testing.T, c *kgo.Client, topic string, span time.Durati
 	value := make([]byte, 32_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
 	latencies, began := make([]time.Duration, span/time.Millisecond), time.Now()
-	var answers sync.WaitGroup
+	var pendingAcks sync.WaitGroup
 	for i := range latencies {
 		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Millisecond)))
 		sent := time.Now()
-		answers.Add(1)
+		pendingAcks.Add(1)
 		c.Produce(t.Context(), &kgo.Record{Topic: topic, Value: value}, func(_ *kgo.Record, err error) {
-			defer answers.Done()
+			defer pendingAcks.Done()
 			latencies[i] = time.Since(sent)
 			if err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	answers.Wait()
+	pendingAcks.Wait()
 	return latencies
 }
 
@@ -106,7 +106,7 @@ func percentile99(d []time.Duration) time.Duration {
 // One partition in a hundred has records. A producer commits all the time.
 func TestBackupHoldsCommitsBriefly(t *testing.T) {
 	const backups, perTopic = 5, 1000
-	f := report(t, "backup")
+	f := newMetricTable(t, "backup")
 	cluster, c := startWith(t, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")
 	var records []*kgo.Record
 	for i := range *cutPartitions / perTopic {
@@ -131,8 +131,8 @@ func TestBackupHoldsCommitsBriefly(t *testing.T) {
 	for range backups {
 		before, done := held(), make(chan string, 1)
 		go func() {
-			_, said, status := cluster.Kctl("backup", "create")
-			done <- fmt.Sprint(status, " ", said)
+			_, errOut, status := cluster.Kctl("backup", "create")
+			done <- fmt.Sprint(status, " ", errOut)
 		}()
 		for len(done) == 0 {
 			longestCommit = max(longestCommit, commit().Seconds())

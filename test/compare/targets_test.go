@@ -28,7 +28,7 @@ import (
 // target is a running cluster that workloads are aimed at.
 type target struct {
 	addr, tlsAddr string
-	site          // without a lan: loopback
+	deployment    // without a lan: loopback
 	kind          targetKind
 	processes     []process
 	dirs          []string
@@ -36,8 +36,8 @@ type target struct {
 	replicas      []int32 // of every new partition; nil: the cluster chooses
 }
 
-// site says where and how a cluster runs.
-type site struct {
+// deployment says where and how a cluster runs.
+type deployment struct {
 	lan      *lan
 	zones    bool // each broker has a rack of its own, and a write needs two replicas
 	tls      bool // between the brokers, and for the clients in this process
@@ -46,7 +46,7 @@ type site struct {
 	apart    bool     // Karst's log.dirs is not on the volume of karst.data
 }
 
-func (s site) dir(t *testing.T) string {
+func (s deployment) dir(t *testing.T) string {
 	if s.volumes != nil {
 		return s.volumes.add(t)
 	}
@@ -59,7 +59,7 @@ func (s site) dir(t *testing.T) string {
 // targetKind starts clusters of one program. They do not sync a write before they acknowledge it
 // until setSyncing is called.
 type targetKind interface {
-	cluster(t *testing.T, s site, brokers int) target
+	cluster(t *testing.T, s deployment, brokers int) target
 	// empty prepares one broker without data on loopback, which launch starts.
 	empty(t *testing.T) (addr string, launch func() process)
 	// syncSetting returns the broker setting that decides whether acknowledgements wait for a sync.
@@ -87,13 +87,13 @@ func (c target) setSyncing(t *testing.T, syncs bool) {
 // disk before the next run, and a compaction begins at once.
 var targetSettings = []string{"log.segment.delete.delay.ms=50", "log.cleaner.backoff.ms=200"}
 
-// authority has issued the certificates of all brokers.
-var authority = certstest.NewCA("compare")
+// testCA has issued the certificates of all brokers.
+var testCA = certstest.NewCA("compare")
 
-// admit makes the broker on that host the one that clients ask first. It returns its listeners, the
+// configureBroker makes the broker on that host the one that clients ask first. It returns its listeners, the
 // file with its key and certificate, and the settings that both programs take.
-func (c *target) admit(t *testing.T, host string) (listeners, pem string, settings []string) {
-	own := authority.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
+func (c *target) configureBroker(t *testing.T, host string) (listeners, pem string, settings []string) {
+	own := testCA.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
 	pem = certstest.File(t, own.KeyPEM+own.CertPEM)
 	c.addr, c.tlsAddr = host+":9092", host+":9094"
 	settings = append([]string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + pem}, targetSettings...)
@@ -122,15 +122,15 @@ func karstFromDisk(t *testing.T, path string) targetKarst {
 
 func (targetKarst) syncSetting() (name, on, off string) { return "karst.durability", "fsync", "cache" }
 
-func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
-	c, hosts := target{site: s}, s.lan.take(t, brokers)
+func (binary targetKarst) cluster(t *testing.T, s deployment, brokers int) target {
+	c, hosts := target{deployment: s}, s.lan.take(t, brokers)
 	started := proc.NewClusterOf(t, brokers, func(id int) proc.Options {
 		o := hosts[id-1]
 		o.Binary, o.Data = string(binary), filepath.Join(s.dir(t), "data")
 		return o
 	})
 	for i, b := range started.Brokers {
-		listeners, pem, settings := c.admit(t, hosts[i].Host)
+		listeners, pem, settings := c.configureBroker(t, hosts[i].Host)
 		b.Listeners = listeners
 		b.AddSettings(append(settings, withoutSyncs)...)
 		c.dirs = append(c.dirs, filepath.Join(b.Data, "log"))
@@ -139,7 +139,7 @@ func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
 			b.AddSettings("log.dirs=" + c.dirs[i])
 		}
 		if s.tls {
-			b.EncryptPeers(pem, certstest.File(t, authority.CertPEM))
+			b.EncryptPeers(pem, certstest.File(t, testCA.CertPEM))
 		}
 	}
 	started.Start()
@@ -194,19 +194,19 @@ func (targetKafka) syncSetting() (name, on, off string) {
 	return "log.flush.interval.messages", "1", "9223372036854775807"
 }
 
-func (targetKafka) cluster(t *testing.T, s site, brokers int) target {
-	c, hosts := target{site: s}, s.lan.take(t, brokers)
+func (targetKafka) cluster(t *testing.T, s deployment, brokers int) target {
+	c, hosts := target{deployment: s}, s.lan.take(t, brokers)
 	var voters, configs []string
 	for i, h := range hosts {
 		voters = append(voters, fmt.Sprint(i+1, "@", h.Host, ":9093"))
 	}
 	for i, h := range hosts {
-		listeners, _, settings := c.admit(t, h.Host) // of two lines with one name, the last counts
+		listeners, _, settings := c.configureBroker(t, h.Host) // of two lines with one name, the last counts
 		if s.zones {
 			settings = append(settings, kafkaInZones)
 		}
 		if s.tls {
-			settings = append(settings, kafkaPeersWithTLS+certstest.File(t, authority.CertPEM))
+			settings = append(settings, kafkaPeersWithTLS+certstest.File(t, testCA.CertPEM))
 		}
 		c.dirs = append(c.dirs, s.dir(t))
 		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, h.Host+":9093",

@@ -39,7 +39,7 @@ type fleetPartition struct {
 }
 
 func TestFailoverOfManyPartitions(t *testing.T) {
-	figures := report(t, "fleet")
+	figures := newMetricTable(t, "fleet")
 	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
 	f := &fleet{Cluster: c, t: t, acked: map[fleetPartition]int64{}}
 	f.Start()
@@ -59,7 +59,7 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 			millis(all), "ms").atMost(1000)
 		f.step("return", func() {
 			f.Broker(int(victim)).Launch()
-			f.awaitWhole()
+			f.awaitFullISR()
 		})
 	}
 	f.step("read back", func() { f.inParts(f.readBack) })
@@ -95,9 +95,9 @@ func (f *fleet) step(name string, do func()) (took, cpu time.Duration) {
 
 // connect returns a client that looks for a new leader every 50 ms. By default it would wait 5 s.
 func (f *fleet) connect() *kgo.Client {
-	const pause = 50 * time.Millisecond
+	const delay = 50 * time.Millisecond
 	c, err := kgo.NewClient(kgo.SeedBrokers(f.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.MetadataMinAge(pause), kgo.RetryBackoffFn(func(int) time.Duration { return pause }),
+		kgo.MetadataMinAge(delay), kgo.RetryBackoffFn(func(int) time.Duration { return delay }),
 		kgo.ProduceRequestTimeout(2*time.Minute), kgo.MaxBufferedRecords(*fleetSize))
 	must(f.t, err)
 	f.t.Cleanup(c.Close)
@@ -116,7 +116,7 @@ func (f *fleet) create() {
 		must(f.t, err)
 		must(f.t, made.Error())
 	}
-	f.awaitWhole()
+	f.awaitFullISR()
 }
 
 // inParts gives all topics to clients of their own, each with a share that it handles quickly.
@@ -165,8 +165,8 @@ func count(resp *kmsg.MetadataResponse, match func(*kmsg.MetadataResponseTopicPa
 	return n
 }
 
-// awaitWhole waits until all brokers show whole ISRs, and the preferred replicas lead.
-func (f *fleet) awaitWhole() {
+// awaitFullISR waits until all brokers show whole ISRs, and the preferred replicas lead.
+func (f *fleet) awaitFullISR() {
 	whole := func(p *kmsg.MetadataResponseTopicPartition) bool {
 		return len(p.ISR) == 3 && p.Leader == p.Replicas[0]
 	}

@@ -37,7 +37,7 @@ type tiering struct{ inSync, readMBps float64 }
 // and segments, which only shorten the preparation. Its time to get in sync grows with the data,
 // and a tenth of that is enough for the goal.
 func TestTieringBesideKafka(t *testing.T) {
-	f := report(t, "tiering")
+	f := newMetricTable(t, "tiering")
 	var ours, theirs tiering
 	t.Run("karst", func(t *testing.T) {
 		store := t.TempDir()
@@ -55,9 +55,9 @@ func TestTieringBesideKafka(t *testing.T) {
 	if ours.inSync == 0 || theirs.inSync == 0 {
 		return
 	}
-	f.beside(fmt.Sprintf("time until a new replica is in sync (Karst: %s MiB, Kafka: %s MiB)",
+	f.addPair(fmt.Sprintf("time until a new replica is in sync (Karst: %s MiB, Kafka: %s MiB)",
 		thousands(*archivedMiB), thousands(*archivedMiB/10)), ours.inSync, theirs.inSync, "s").atMost(0.2).oursAtMost(5)
-	f.beside("one reader of archived records, best of six reads", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
+	f.addPair("one reader of archived records, best of six reads", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
 }
 
 func measureTiering(t *testing.T, addr, store string, archived int64) (m tiering) {
@@ -75,9 +75,9 @@ func measureTiering(t *testing.T, addr, store string, archived int64) (m tiering
 	assign(t, admin, 1)
 
 	keepNone := []kadm.AlterConfig{{Name: "local.retention.ms", Value: new("1")}}
-	answers, err := admin.AlterTopicConfigs(t.Context(), keepNone, "bulk")
+	pendingAcks, err := admin.AlterTopicConfigs(t.Context(), keepNone, "bulk")
 	must(t, err)
-	must(t, answers[0].Err)
+	must(t, pendingAcks[0].Err)
 	size := min(*readMiB, *archivedMiB/20) << 20
 	awaitRemote(t, c, "bulk")
 	syscall.Sync()
@@ -104,8 +104,8 @@ func createOnFirst(t *testing.T, c *kgo.Client, topic string, partitions int32, 
 	must(t, err)
 	must(t, kerr.ErrorForCode(a.Topics[0].ErrorCode))
 	await(t, "the topic has leaders", func() bool {
-		_, answered := ends(t, c, topic)
-		return answered == int(partitions)
+		_, responded := ends(t, c, topic)
+		return responded == int(partitions)
 	})
 }
 
@@ -141,9 +141,9 @@ func assign(t *testing.T, admin *kadm.Client, replicas ...int32) time.Duration {
 		q.Assign("bulk", p, replicas)
 	}
 	began := time.Now()
-	answers, err := admin.AlterPartitionAssignments(t.Context(), q)
+	pendingAcks, err := admin.AlterPartitionAssignments(t.Context(), q)
 	must(t, err)
-	must(t, answers.Error())
+	must(t, pendingAcks.Error())
 	await(t, "the replicas are in sync", func() bool {
 		topics, err := admin.ListTopics(t.Context(), "bulk")
 		return err == nil && !slices.ContainsFunc(topics["bulk"].Partitions.Sorted(),
@@ -196,7 +196,7 @@ func readRate(t *testing.T, c *kgo.Client, topic string, partitions int32, size 
 }
 
 // timeTakeOver replaces a cluster, and measures until a client has read from it and written to it.
-func timeTakeOver(t *testing.T, f *figures, lost *proc.Cluster, settings []string) {
+func timeTakeOver(t *testing.T, f *metricTable, lost *proc.Cluster, settings []string) {
 	lost.MustKctl("topic", "alter", "bulk", "-c", "karst.backup=true")
 	lost.MustKctl("backup", "create")
 	records, _ := ends(t, connect(t, lost.Broker(1).Addr), "bulk")

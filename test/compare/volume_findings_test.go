@@ -39,7 +39,7 @@ func TestSlowDiskIsToldAndAQuotaRelievesIt(t *testing.T) {
 	c, v, first := lastOnVolume(t, 1)
 	v.limit(t, volumeModel{10e6, 3000, time.Millisecond})
 	ctx, stop := context.WithCancel(t.Context())
-	write := pacedWriter(zoneLoad{target: first}.producer(t, "t", kgo.MaxBufferedRecords(50)), 20e6, 100_000, 1)
+	write := rateLimitedProducer(zoneLoad{target: first}.producer(t, "t", kgo.MaxBufferedRecords(50)), 20e6, 100_000, 1)
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer stop()
@@ -48,14 +48,14 @@ func TestSlowDiskIsToldAndAQuotaRelievesIt(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	c.FollowAdviceBy("sync-overdue", func(f proc.Finding) {
+	c.ApplyDoctorFixWith("sync-overdue", func(f proc.Finding) {
 		t.Logf("%+v", f)
 		if f.Severity != "info" {
 			t.Error("a burst causes a warning")
 		}
 		c.MustKctl("cluster", "health")
 		f.Fix = strings.ReplaceAll(f.Fix, "RATE", "2MiB/s")
-		c.RunAdvice(f)
+		c.RunFixCommands(f)
 	})
 	testkit.Eventually(t, "the disk keeps up", func() bool {
 		return c.Broker(1).Metric("karst_storage_sync_overdue_seconds") == 0
@@ -84,5 +84,5 @@ func TestSlowDiskImpairsABrokerButCatchingUpDoesNot(t *testing.T) {
 	})
 	c.AwaitHealth()
 	v.limit(t, volumeModel{20e6, 3000, 300 * time.Millisecond})
-	testkit.AwaitCostly(t, func() error { return testkit.Unless(blamed(), "the slow disk is not found") })
+	testkit.AwaitCostly(t, func() error { return testkit.ErrorUnless(blamed(), "the slow disk is not found") })
 }

@@ -39,7 +39,7 @@ func newVolumeLoad(t *testing.T, c target, m volumeModel) *volumeLoad {
 // probe is a client that repeats a step, with a pause before each.
 type probe struct {
 	name  string
-	pause time.Duration
+	delay time.Duration
 	actor actor
 }
 
@@ -50,7 +50,7 @@ func (l *volumeLoad) run(t *testing.T, v volumeCase) sample {
 	return onNewTopic(v.partitions, func(t *testing.T, _ target, topic string) sample {
 		bulk := l.producer(t, topic, kgo.MaxBufferedBytes(32<<20))
 		defer bulk.Close()
-		jobs := []job{pacedWriter(bulk, v.share*l.model.bytes, v.size, v.partitions)}
+		jobs := []job{rateLimitedProducer(bulk, v.share*l.model.bytes, v.size, v.partitions)}
 		if !v.brief {
 			jobs = append(jobs, l.writeBack(t))
 		}
@@ -74,7 +74,7 @@ func (l *volumeLoad) run(t *testing.T, v volumeCase) sample {
 	})(t, l.target)
 }
 
-const readFigure = "MB/s from the disk"
+const readMetric = "MB/s from the disk"
 
 // measure runs jobs side by side. The disk's bytes include what is still unsynced at the end.
 func (l *volumeLoad) measure(t *testing.T, jobs []job) sample {
@@ -93,7 +93,7 @@ func (l *volumeLoad) measure(t *testing.T, jobs []job) sample {
 	must(t, errors.Join(errs...))
 	l.volumes.flush(t)
 	written, read := l.volumes.traffic(t)
-	all := sample{diskFigure: caseRate(written - writtenBefore), readFigure: caseRate(read - readBefore)}
+	all := sample{diskMetric: caseRate(written - writtenBefore), readMetric: caseRate(read - readBefore)}
 	for _, s := range samples {
 		maps.Copy(all, s)
 	}
@@ -110,7 +110,7 @@ func (l *volumeLoad) writeBack(t *testing.T) job {
 	var syncing sync.WaitGroup
 	t.Cleanup(syncing.Wait)
 	return func(ctx context.Context) (sample, error) {
-		for pause := min(*volumeTime, period) / 2; tick.Sleep(ctx.Done(), pause); pause = period {
+		for delay := min(*volumeTime, period) / 2; tick.Sleep(ctx.Done(), delay); delay = period {
 			syncing.Go(func() { l.volumes.flush(t) })
 		}
 		return nil, nil
@@ -128,7 +128,7 @@ func (p probe) timed(t *testing.T, step func(context.Context) error) job {
 	must(t, once())
 	return func(ctx context.Context) (sample, error) {
 		var took []time.Duration
-		for tick.Sleep(ctx.Done(), p.pause) || len(took) == 0 {
+		for tick.Sleep(ctx.Done(), p.delay) || len(took) == 0 {
 			began := time.Now()
 			if err := once(); err != nil {
 				return nil, fmt.Errorf("%s: %w", p.name, err)
@@ -170,9 +170,9 @@ func (l *volumeLoad) tailReader(t *testing.T, index int) (*kgo.Client, func(cont
 	}
 }
 
-// pacedWriter writes some bytes a second to the partitions in turn. Its records are zeros, for
+// rateLimitedProducer writes some bytes a second to the partitions in turn. Its records are zeros, for
 // which the volume needs no memory.
-func pacedWriter(c *kgo.Client, rate float64, size, partitions int) job {
+func rateLimitedProducer(c *kgo.Client, rate float64, size, partitions int) job {
 	return func(ctx context.Context) (sample, error) {
 		var acknowledged atomic.Int64
 		var failure atomic.Pointer[error]
@@ -192,7 +192,7 @@ func pacedWriter(c *kgo.Client, rate float64, size, partitions int) job {
 		if err := failure.Load(); err != nil {
 			return nil, *err
 		}
-		return sample{takenFigure: caseRate(float64(acknowledged.Load()))}, nil
+		return sample{ackedMetric: caseRate(float64(acknowledged.Load()))}, nil
 	}
 }
 
@@ -228,7 +228,7 @@ func (l *volumeLoad) measureCold(t *testing.T, jobs []job) sample {
 		defer client.Close()
 		compaction := func(context.Context) (sample, error) { return nil, beginCompaction(t.Context(), client, table) }
 		s := l.measure(t, append(jobs, compaction, replayer(client, l.old)))
-		if s[readFigure] < 0.9*s[replayedFigure] {
+		if s[readMetric] < 0.9*s[replayedMetric] {
 			t.Errorf("the replay came from the page cache: %v", s)
 		}
 		s["% compacted away"] = 100 - 100*float64(c.logBytes(table))/float64(full)
@@ -243,7 +243,7 @@ func replayer(c *kgo.Client, topic string) job {
 		for bytes := 0; ; {
 			fetches := c.PollFetches(ctx)
 			if ctx.Err() != nil {
-				return sample{replayedFigure: caseRate(float64(bytes))}, nil
+				return sample{replayedMetric: caseRate(float64(bytes))}, nil
 			}
 			if err := fetches.Err(); err != nil {
 				return nil, err

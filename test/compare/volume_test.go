@@ -36,8 +36,8 @@ type volumeCase struct {
 
 const (
 	txnMedian, txnTail         = "transaction p50", "transaction p99"
-	diskFigure, replayedFigure = "bytes to the disk", "old records in MB/s"
-	takenFigure                = "acknowledged MB/s"
+	diskMetric, replayedMetric = "bytes to the disk", "old records in MB/s"
+	ackedMetric                = "acknowledged MB/s"
 )
 
 func volumeCases(m volumeModel) map[string]volumeCase {
@@ -52,7 +52,7 @@ func volumeCases(m volumeModel) map[string]volumeCase {
 		"burst": {
 			name: "a burst of " + rate(1.5), share: 1.5, size: 100_000, partitions: 12, brief: true, timesIdle: 3,
 			gauges: []gauge{
-				ms(txnMedian, 0), ms(txnTail, 150), {name: "new topic p50", unit: "ms", goal: 1}, {name: takenFigure},
+				ms(txnMedian, 0), ms(txnTail, 150), {name: "new topic p50", unit: "ms", goal: 1}, {name: ackedMetric},
 			},
 		},
 		"synced": {
@@ -61,12 +61,12 @@ func volumeCases(m volumeModel) map[string]volumeCase {
 		},
 		"spread": {
 			name: rate(0.1) + " over 300 partitions", share: 0.1, size: 10_000, partitions: 300,
-			gauges: []gauge{{name: diskFigure, unit: "MB/s", goal: 1.4}},
+			gauges: []gauge{{name: diskMetric, unit: "MB/s", goal: 1.4}},
 		},
 		"replay": {
 			name:  "a replay and compaction during writes of " + rate(0.1),
 			share: 0.1, size: 100_000, partitions: 12, cold: true,
-			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 0), ms("delivery p99", 0), {name: replayedFigure}},
+			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 0), ms("delivery p99", 0), {name: replayedMetric}},
 		},
 	}
 }
@@ -92,21 +92,21 @@ func (c comparison) measureVolume(t *testing.T, n *lan) {
 	loads := map[int]*volumeLoad{}
 	for side, kind := range c.kinds {
 		if kind != nil {
-			s := site{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}, apart: *volumeApart}
+			s := deployment{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}, apart: *volumeApart}
 			loads[side] = newVolumeLoad(t, kind.cluster(t, s, *volumeBrokers), model)
 		}
 	}
 	if *benchKafka && *benchWarm {
-		loads[sideRival].warmUp(t)
+		loads[sideBaseline].warmUp(t)
 	}
 	results := c.inRounds(t, *benchRounds, all, func(w workload, side int) sample {
 		return loads[side].run(t, cases[w.name])
 	})
-	aimByIdle(results, cases)
-	c.judge(t, results)
+	setGoalsFromIdle(results, cases)
+	c.checkResults(t, results)
 	variants := []string{"volume-model", "volume-fs", "volume-brokers", "volume-cases", "volume-apart", "volume-topics"}
 	if !slices.ContainsFunc(variants, isChanged) {
-		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
+		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
 		publish(t, "volume", fmt.Sprintf("%s\nEach workload runs for %.0f s.\n%s", table, volumeTime.Seconds(), footer(t, *benchRounds)))
 	}
 }
@@ -116,8 +116,8 @@ func isChanged(name string) bool {
 	return f.Value.String() != f.DefValue
 }
 
-// aimByIdle sets the goals that are multiples of a transaction on the idle volume, if that has run.
-func aimByIdle(results []result, cases map[string]volumeCase) {
+// setGoalsFromIdle sets the goals that are multiples of a transaction on the idle volume, if that has run.
+func setGoalsFromIdle(results []result, cases map[string]volumeCase) {
 	idle := slices.IndexFunc(results, func(r result) bool { return cases[r.workload].share == 0 })
 	for i, r := range results {
 		if idle >= 0 && r.name == txnMedian {

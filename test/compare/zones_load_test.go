@@ -22,7 +22,7 @@ import (
 var zoneTime = flag.Duration("zone-time", 500*time.Millisecond,
 	"measured time of a run across zones, to which 20 round trips are added")
 
-const latencyFigure, bulkFigure = "p50", "MB/s"
+const latencyMetric, bulkMetric = "p50", "MB/s"
 
 // writers is the most clients of a run. Each has a partition of its own.
 const writers = 8
@@ -60,7 +60,7 @@ func (l zoneLoad) placed(t *testing.T) zoneLoad {
 func (l zoneLoad) controller(t *testing.T) int32 {
 	client := l.connect(t)
 	defer client.Close()
-	id, _ := proc.Quorum(t, func(req kmsg.Request) (kmsg.Response, error) { return client.Request(t.Context(), req) })
+	id, _ := proc.DescribeQuorum(t, func(req kmsg.Request) (kmsg.Response, error) { return client.Request(t.Context(), req) })
 	return int32(id)
 }
 
@@ -105,7 +105,7 @@ func (l zoneLoad) bulk(t *testing.T) sample {
 	return l.duringBulk(t, 1, func(acknowledged *atomic.Int64) sample {
 		began, before := time.Now(), acknowledged.Load()
 		time.Sleep(l.window())
-		return sample{bulkFigure: float64(acknowledged.Load()-before) / 1e6 / time.Since(began).Seconds()}
+		return sample{bulkMetric: float64(acknowledged.Load()-before) / 1e6 / time.Since(began).Seconds()}
 	})
 }
 
@@ -143,7 +143,7 @@ func (l zoneLoad) transactor(t *testing.T, index int) (*kgo.Client, func(context
 
 // latency returns the median time of the clients' steps. Each client's first step connects, and is
 // not counted. Then they begin at different times within a round trip, and pause before each step.
-func (l zoneLoad) latency(t *testing.T, clients int, pause time.Duration, newActor actor) sample {
+func (l zoneLoad) latency(t *testing.T, clients int, delay time.Duration, newActor actor) sample {
 	const leastSteps = 3
 	ctx, cancel := context.WithTimeout(t.Context(), l.window()+time.Minute)
 	defer cancel()
@@ -159,7 +159,7 @@ func (l zoneLoad) latency(t *testing.T, clients int, pause time.Duration, newAct
 			connected.Wait()
 			time.Sleep(l.roundTrip * time.Duration(i) / time.Duration(clients))
 			for end := time.Now().Add(l.window()); err == nil && (len(took[i]) < leastSteps || time.Now().Before(end)); {
-				time.Sleep(pause)
+				time.Sleep(delay)
 				began := time.Now()
 				err = step(ctx)
 				took[i] = append(took[i], millis(time.Since(began)))
@@ -170,7 +170,7 @@ func (l zoneLoad) latency(t *testing.T, clients int, pause time.Duration, newAct
 		})
 	}
 	running.Wait()
-	return sample{latencyFigure: median(slices.Concat(took...))}
+	return sample{latencyMetric: median(slices.Concat(took...))}
 }
 
 // duringBulk writes records of 100 kB to a new topic as fast as it takes them. It calls measure,

@@ -21,12 +21,12 @@ type zoneRow struct {
 // writesPlus is the goal of a latency: as long as some small writes, and some milliseconds.
 func writesPlus(writes, ms float64) func(time.Duration, float64) gauge {
 	return func(_ time.Duration, write float64) gauge {
-		return gauge{name: latencyFigure, unit: "ms", oursAtMost: writes*write + ms}
+		return gauge{name: latencyMetric, unit: "ms", oursAtMost: writes*write + ms}
 	}
 }
 
 func bulkGauge(roundTrip time.Duration, _ float64) gauge {
-	return gauge{name: bulkFigure, oursAtLeast: map[int64]float64{10: 110, 40: 55}[roundTrip.Milliseconds()]}
+	return gauge{name: bulkMetric, oursAtLeast: map[int64]float64{10: 110, 40: 55}[roundTrip.Milliseconds()]}
 }
 
 var (
@@ -34,7 +34,7 @@ var (
 	eightWriters = zoneRow{"eight", "eight producers", zoneLoad.eightWriters, writesPlus(1.2, 0)}
 	besideBulk   = zoneRow{"beside", "one small write during a bulk load", zoneLoad.besideBulk, writesPlus(1, 10)}
 	bulkAlone    = zoneRow{"bulk", "bulk load on one partition", zoneLoad.bulk, bulkGauge}
-	afterPause   = zoneRow{"txn-paused", "a transaction after a pause", zoneLoad.spacedTransactions, writesPlus(4.5, 0)}
+	afterDelay   = zoneRow{"txn-paused", "a transaction after a pause", zoneLoad.spacedTransactions, writesPlus(4.5, 0)}
 	backToBack   = zoneRow{"txn-next", "back-to-back transactions", zoneLoad.transactionsInARow, writesPlus(6, 0)}
 )
 
@@ -49,7 +49,7 @@ type zoneVariant struct {
 var zoneVariants = []zoneVariant{
 	{
 		test: "plain", distances: []int{2, 10, 40},
-		rows: []zoneRow{eightWriters, besideBulk, bulkAlone, afterPause, backToBack},
+		rows: []zoneRow{eightWriters, besideBulk, bulkAlone, afterDelay, backToBack},
 	},
 	{test: "tls", suffix: ", TLS", tls: true, distances: []int{10}, rows: []zoneRow{besideBulk, bulkAlone, backToBack}},
 	{
@@ -67,7 +67,7 @@ func (c comparison) measureZones(t *testing.T) {
 	rows := 0
 	for _, v := range zoneVariants {
 		if v.fsync {
-			t.Run(v.test, func(t *testing.T) { c.judge(t, c.measureVariant(t, v)) })
+			t.Run(v.test, func(t *testing.T) { c.checkResults(t, c.measureVariant(t, v)) })
 			continue
 		}
 		rows += len(v.distances) * (1 + len(v.rows))
@@ -76,19 +76,19 @@ func (c comparison) measureZones(t *testing.T) {
 	if len(results) == rows {
 		c.conclude(t, "distance", results)
 	} else if len(results) > 0 {
-		c.judge(t, results)
+		c.checkResults(t, results)
 	}
 }
 
 func (c comparison) measureVariant(t *testing.T, v zoneVariant) (results []result) {
 	z, loads := newZones(t), map[int]zoneLoad{}
-	for side, on := range c.clusters(t, site{lan: &z.lan, zones: true, tls: v.tls, inMemory: !v.fsync}, len(z.hosts)) {
+	for side, on := range c.clusters(t, deployment{lan: &z.lan, zones: true, tls: v.tls, inMemory: !v.fsync}, len(z.hosts)) {
 		if v.fsync {
 			on.setSyncing(t, true)
 		}
 		loads[side] = zoneLoad{target: on}
 	}
-	if kafka, ok := loads[sideRival]; ok && *benchWarm {
+	if kafka, ok := loads[sideBaseline]; ok && *benchWarm {
 		kafka.placed(t).warmUp(t)
 	}
 	for _, ms := range v.distances {

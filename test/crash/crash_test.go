@@ -60,7 +60,7 @@ func TestKillUnderLoadLosesNothingAcknowledged(t *testing.T) {
 		b.Start()
 	}
 	l.Verify(b.Addr)
-	l.DemandNoErrors()
+	l.RequireNoErrors()
 	b.Kill()
 	verifyFiles(t, b)
 }

@@ -27,14 +27,14 @@ func kctl(t *testing.T, status int, stdin string, args ...string) (stdout, stder
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var out, said strings.Builder
+	var out, errOut strings.Builder
 	cmd := exec.CommandContext(ctx, proc.Binary(t), args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &said
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errOut
 	err := cmd.Run()
 	if cmd.ProcessState.ExitCode() != status {
-		t.Fatalf("kctl %v: %v, want status %d\n%s", args, err, status, &said)
+		t.Fatalf("kctl %v: %v, want status %d\n%s", args, err, status, &errOut)
 	}
-	return out.String(), said.String()
+	return out.String(), errOut.String()
 }
 
 // fillTopic creates a topic with the segments 0, 2 and 4, and waits for the checkpoint of its high watermark.
@@ -58,7 +58,7 @@ func fillTopic(t *testing.T, b *proc.Broker, name string) {
 	})
 }
 
-func demandRecords(t *testing.T, b *proc.Broker, name string, want int) {
+func requireRecords(t *testing.T, b *proc.Broker, name string, want int) {
 	t.Helper()
 	out, _ := kctl(t, 0, "", "consume", name, "-s", "start", "--exit", "-b", b.Addr)
 	if got := strings.Count(out, "\n"); got != want {
@@ -90,8 +90,8 @@ func changeByte(dir string) error {
 func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 	testkit.Slow(t)
 	cases := map[string]struct {
-		damage func(dir string) error
-		left   int
+		corruption func(dir string) error
+		left       int
 	}{
 		"byte":   {changeByte, 5},
 		"short":  {func(dir string) error { return os.Truncate(segment(dir, 4), 500_000) }, 5},
@@ -115,21 +115,21 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 			}
 			dirOf := func(name string) string { return filepath.Join(b.Data, "log", name+"-0") }
 			for name, c := range cases {
-				if err := c.damage(dirOf(name)); err != nil {
+				if err := c.corruption(dirOf(name)); err != nil {
 					t.Fatal(err)
 				}
 			}
 			b.Launch()
-			b.Await("start", b.Served)
-			demandRecords(t, b, "sound", records)
-			if out, said := kctl(t, 10, "", "cluster", "health", "-b", b.Addr); !strings.Contains(out+said, "cannot serve") {
-				t.Errorf("health does not name the offline replicas:\n%s%s", out, said)
+			b.Await("start", b.ReportedReady)
+			requireRecords(t, b, "sound", records)
+			if out, errOut := kctl(t, 10, "", "cluster", "health", "-b", b.Addr); !strings.Contains(out+errOut, "cannot serve") {
+				t.Errorf("health does not name the offline replicas:\n%s%s", out, errOut)
 			}
 			b.Stop()
-			_, said := kctl(t, 10, "", "storage", "verify", "--data", b.Data)
+			_, errOut := kctl(t, 10, "", "storage", "verify", "--data", b.Data)
 			for name := range cases {
-				if !strings.Contains(said, "damaged: "+dirOf(name)) {
-					t.Errorf("verify does not name %s:\n%s", name, said)
+				if !strings.Contains(errOut, "damaged: "+dirOf(name)) {
+					t.Errorf("verify does not name %s:\n%s", name, errOut)
 				}
 				if unread := clean && name == "byte"; !unread && !strings.Contains(b.Log(), "corrupt file "+dirOf(name)) {
 					t.Errorf("the broker does not name %s", name)
@@ -139,9 +139,9 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 			kctl(t, 0, "", "storage", "repair", "--yes", "--data", b.Data)
 			b.Start()
 			for name, c := range cases {
-				demandRecords(t, b, name, c.left)
+				requireRecords(t, b, name, c.left)
 				kctl(t, 0, "new\n", "produce", name, "-b", b.Addr)
-				demandRecords(t, b, name, c.left+1)
+				requireRecords(t, b, name, c.left+1)
 			}
 			b.Stop()
 			kctl(t, 0, "", "storage", "verify", "--deep", "--data", b.Data)
@@ -159,7 +159,7 @@ func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
 		fillTopic(t, b, fmt.Sprint("t", turn))
 		if turn >= 1 {
 			name := fmt.Sprint("t", turn-1)
-			demandRecords(t, b, name, records)
+			requireRecords(t, b, name, records)
 			kctl(t, 0, "", "topic", "trim", name, "--before-offset", "2", "--yes", "-b", b.Addr)
 			b.Await("deletion of a segment", func() bool {
 				_, err := os.Stat(segment(filepath.Join(b.Data, "log", name+"-0"), 0))
@@ -168,7 +168,7 @@ func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
 		}
 		if turn >= 2 {
 			name := fmt.Sprint("t", turn-2)
-			demandRecords(t, b, name, records-2)
+			requireRecords(t, b, name, records-2)
 			kctl(t, 0, "", "topic", "delete", name, "--yes", "-b", b.Addr)
 		}
 		if turn < 3 {

@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// loseCacheAndDamageJournal makes the log directory of a killed broker look as after a failed sync
+// dropCacheAndCorruptJournal makes the log directory of a killed broker look as after a failed sync
 // that took all records from the segments of the topic slow, and changes a byte of its journal.
-func loseCacheAndDamageJournal(dir string) error {
+func dropCacheAndCorruptJournal(dir string) error {
 	meta, err := files.ReadMetaProperties(vfs.OS(), dir)
 	segments, _ := filepath.Glob(filepath.Join(dir, "slow-*", "*.log")) // the patterns are valid
 	journals, _ := filepath.Glob(filepath.Join(dir, "karst.journal-*"))
@@ -32,7 +32,7 @@ func loseCacheAndDamageJournal(dir string) error {
 	p, readErr := os.ReadFile(journals[0])
 	p[strings.Index(string(p), "record 3")] ^= 1
 	return errors.Join(err, readErr, os.WriteFile(journals[0], p, 0o644),
-		os.WriteFile(filepath.Join(dir, dirstate.FailureMark(meta.DirectoryID)), nil, 0o644))
+		os.WriteFile(filepath.Join(dir, dirstate.FailureMarkerName(meta.DirectoryID)), nil, 0o644))
 }
 
 // The start salvages the journal, and the broker copies what that has lost.
@@ -59,7 +59,7 @@ func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 	}
 	b.Kill()
 	dir := filepath.Join(b.Data, "log")
-	if err := loseCacheAndDamageJournal(dir); err != nil {
+	if err := dropCacheAndCorruptJournal(dir); err != nil {
 		t.Fatal(err)
 	}
 	b.Start()

@@ -22,62 +22,62 @@ var (
 	settings  = flag.String("settings", "", "additional NAME=VALUE settings, separated by spaces, for the brokers that lose power")
 )
 
-// situation is a kind of power loss. run cuts the power of all machines while the load is running,
+// powerLossCase is a kind of power loss. run cuts the power of all machines while the load is running,
 // and reports whether it has observed the situation on the first of them.
-type situation struct {
+type powerLossCase struct {
 	name string
-	run  func(s *site, machines []*machine) (occurred bool)
+	run  func(s *testCluster, machines []*machine) (occurred bool)
 }
 
-var situations = []situation{
-	{"a torn commit in the journal of the log directory", func(s *site, ms []*machine) bool {
-		return s.cutAtSyncOf(ms[0].logJournal(), ms)
+var powerLossCases = []powerLossCase{
+	{"a torn commit in the journal of the log directory", func(s *testCluster, ms []*machine) bool {
+		return s.cutPowerAtSyncOf(ms[0].logJournal(), ms)
 	}},
-	{"a torn commit in the journal of the metadata log", func(s *site, ms []*machine) bool {
-		return s.cutAtSyncOf(ms[0].metadataJournal(), ms)
+	{"a torn commit in the journal of the metadata log", func(s *testCluster, ms []*machine) bool {
+		return s.cutPowerAtSyncOf(ms[0].metadataJournal(), ms)
 	}},
-	{"a torn write to raft.db", func(s *site, ms []*machine) bool {
-		return s.cutAtSyncOf(ms[0].metadataLog(), ms)
+	{"a torn write to raft.db", func(s *testCluster, ms []*machine) bool {
+		return s.cutPowerAtSyncOf(ms[0].metadataLog(), ms)
 	}},
-	{"a torn write to a segment", func(s *site, ms []*machine) bool {
-		return s.cutAtSyncOf(ms[0].segments(), ms)
+	{"a torn write to a segment", func(s *testCluster, ms []*machine) bool {
+		return s.cutPowerAtSyncOf(ms[0].segments(), ms)
 	}},
-	{"further cuts during the replay of both journals", (*site).cutDuringReplays},
-	{"a second cut during startup", (*site).cutDuringStartup},
-	{"a full disk", (*site).cutWithFullDisk},
+	{"further cuts during the replay of both journals", (*testCluster).cutPowerDuringReplays},
+	{"a second cut during startup", (*testCluster).cutPowerDuringStartup},
+	{"a full disk", (*testCluster).cutPowerWithFullDisk},
 }
 
 // With default settings, a power loss of all machines loses nothing that was acknowledged or
 // consumed. A seed determines one cluster's situations and damage, but not its timing.
 func TestPowerLoss(t *testing.T) {
 	testkit.SlowParallel(t)
-	for brokers, few := range map[int]int{1: len(situations), 3: 3} {
+	for brokers, few := range map[int]int{1: len(powerLossCases), 3: 3} {
 		t.Run(fmt.Sprint("brokers=", brokers), func(t *testing.T) {
 			t.Parallel()
-			counts := newTally(t)
-			for seed, left := *firstSeed, cmp.Or(*cuts, few); left > 0; seed, left = seed+1, left-len(situations) {
+			counts := newCaseCounts(t)
+			for seed, left := *firstSeed, cmp.Or(*cuts, few); left > 0; seed, left = seed+1, left-len(powerLossCases) {
 				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 					t.Parallel()
-					newSite(t, brokers, seed).survive(min(left, len(situations)), seed%4 == 0, counts)
+					newCluster(t, brokers, seed).runPowerLosses(min(left, len(powerLossCases)), seed%4 == 0, counts)
 				})
 			}
 		})
 	}
 }
 
-// survive takes a new cluster through n different situations. If long is set, the last one follows
+// runPowerLosses takes a new cluster through n different situations. If long is set, the last one follows
 // the retirement of a journal file, which takes up to half a minute.
-func (s *site) survive(n int, long bool, counts *tally) {
+func (s *testCluster) runPowerLosses(n int, long bool, counts *caseCounts) {
 	s.open()
-	for round, i := range s.random.Perm(len(situations))[:n] {
+	for round, i := range s.random.Perm(len(powerLossCases))[:n] {
 		first := s.random.IntN(len(s.machines))
 		s.load.start()
-		s.load.Progress(50 << s.random.IntN(5))
+		s.load.AwaitAcks(50 << s.random.IntN(5))
 		if long && round == n-1 {
 			s.awaitRetirement(s.machines[first])
 		}
-		s.t.Logf("broker %d: %s", first+1, situations[i].name)
-		counts.add(situations[i].name, situations[i].run(s, slices.Concat(s.machines[first:], s.machines[:first])))
+		s.t.Logf("broker %d: %s", first+1, powerLossCases[i].name)
+		counts.add(powerLossCases[i].name, powerLossCases[i].run(s, slices.Concat(s.machines[first:], s.machines[:first])))
 		s.recoverAndVerify()
 	}
 	h := s.load.History()
@@ -85,27 +85,27 @@ func (s *site) survive(n int, long bool, counts *tally) {
 		len(h.Writes), len(h.Txns), s.load.offset.acknowledged, s.load.revision.acknowledged)
 }
 
-func (s *site) awaitRetirement(m *machine) {
+func (s *testCluster) awaitRetirement(m *machine) {
 	s.t.Helper()
 	var before float64
 	testkit.AwaitCostly(s.t, func() error {
 		now := m.Metric("karst_storage_journal_bytes")
 		defer func() { before = now }()
-		return testkit.Unless(now < before, "no journal file was retired")
+		return testkit.ErrorUnless(now < before, "no journal file was retired")
 	})
 }
 
-// tally counts how often each situation was attempted, and how often it occurred.
-type tally struct {
+// caseCounts counts how often each situation was attempted, and how often it occurred.
+type caseCounts struct {
 	mu                  sync.Mutex
 	attempted, occurred map[string]int
 }
 
-// newTally fails the test at its end if a situation has never occurred.
-func newTally(t *testing.T) *tally {
-	c := &tally{attempted: map[string]int{}, occurred: map[string]int{}}
+// newCaseCounts fails the test at its end if a situation has never occurred.
+func newCaseCounts(t *testing.T) *caseCounts {
+	c := &caseCounts{attempted: map[string]int{}, occurred: map[string]int{}}
 	t.Cleanup(func() {
-		for _, s := range situations {
+		for _, s := range powerLossCases {
 			t.Logf("%s: occurred in %d of %d attempts", s.name, c.occurred[s.name], c.attempted[s.name])
 			if c.attempted[s.name] > 0 && c.occurred[s.name] == 0 {
 				t.Errorf("%s has never occurred", s.name)
@@ -115,7 +115,7 @@ func newTally(t *testing.T) *tally {
 	return c
 }
 
-func (c *tally) add(name string, occurred bool) {
+func (c *caseCounts) add(name string, occurred bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.attempted[name]++
@@ -124,9 +124,9 @@ func (c *tally) add(name string, occurred bool) {
 	}
 }
 
-// cutAtSyncOf cuts the power just before data in the files that match a pattern would become
+// cutPowerAtSyncOf cuts the power just before data in the files that match a pattern would become
 // durable. It reports whether only a part of that data has survived.
-func (s *site) cutAtSyncOf(pattern string, machines []*machine) (torn bool) {
+func (s *testCluster) cutPowerAtSyncOf(pattern string, machines []*machine) (torn bool) {
 	s.t.Helper()
 	var extents []blockdev.Extent
 	disk, polls := machines[0].disk, 0
@@ -141,41 +141,41 @@ func (s *site) cutAtSyncOf(pattern string, machines []*machine) (torn bool) {
 		}
 		return disk.Failed()
 	})
-	damage := s.cut(extents, machines...)
-	return damage.Kept > 0 && damage.Lost > 0
+	corruption := s.cutPower(extents, machines...)
+	return corruption.Kept > 0 && corruption.Lost > 0
 }
 
-// cutStartup starts the brokers, and cuts their power at a trigger. It reports false, and leaves
+// cutPowerAtStartupTrigger starts the brokers, and cuts their power at a trigger. It reports false, and leaves
 // them running, if the first one serves clients before that.
-func (s *site) cutStartup(at blockdev.Trigger, machines []*machine) bool {
+func (s *testCluster) cutPowerAtStartupTrigger(at blockdev.Trigger, machines []*machine) bool {
 	s.t.Helper()
 	m := machines[0]
 	s.devices.Arm(at, disksOf(machines)...)
 	s.launch()
-	m.Await("serve clients or lose power", func() bool { return m.disk.Failed() || m.Served() })
+	m.Await("serve clients or lose power", func() bool { return m.disk.Failed() || m.ReportedReady() })
 	s.devices.Disarm()
 	if !m.disk.Failed() {
 		return false
 	}
-	s.cut(at.Extents, machines...)
+	s.cutPower(at.Extents, machines...)
 	return true
 }
 
-func (s *site) cutDuringStartup(machines []*machine) bool {
-	s.cut(nil, machines...)
-	return s.cutStartup(blockdev.Trigger{Skip: s.random.IntN(30)}, machines)
+func (s *testCluster) cutPowerDuringStartup(machines []*machine) bool {
+	s.cutPower(nil, machines...)
+	return s.cutPowerAtStartupTrigger(blockdev.Trigger{Skip: s.random.IntN(30)}, machines)
 }
 
-// cutDuringReplays interrupts the replay into the segments. It then interrupts each following
+// cutPowerDuringReplays interrupts the replay into the segments. It then interrupts each following
 // startup three syncs of raft.db later, until the journal of the metadata log is gone. Emptying that
 // journal takes four syncs, so a cut hits at least one of them.
-func (s *site) cutDuringReplays(machines []*machine) bool {
+func (s *testCluster) cutPowerDuringReplays(machines []*machine) bool {
 	m := machines[0]
-	s.cutAtSyncOf(m.logJournal(), machines)
+	s.cutPowerAtSyncOf(m.logJournal(), machines)
 	interrupt := func(journal, target string, skip int) bool {
 		before := s.contents(journal)
 		return len(before) > 0 &&
-			s.cutStartup(blockdev.Trigger{Sectors: 1, Extents: m.disk.Extents(target), Skip: skip}, machines) &&
+			s.cutPowerAtStartupTrigger(blockdev.Trigger{Sectors: 1, Extents: m.disk.Extents(target), Skip: skip}, machines) &&
 			bytes.Equal(s.contents(journal), before)
 	}
 	if !interrupt(m.logJournal(), m.segments(), 0) {
@@ -190,7 +190,7 @@ func (s *site) cutDuringReplays(machines []*machine) bool {
 }
 
 // contents concatenates the files that match the patterns.
-func (s *site) contents(patterns ...string) (all []byte) {
+func (s *testCluster) contents(patterns ...string) (all []byte) {
 	for _, pattern := range patterns {
 		paths, _ := filepath.Glob(pattern) // the patterns are valid
 		for _, path := range paths {
@@ -202,9 +202,9 @@ func (s *site) contents(patterns ...string) (all []byte) {
 	return all
 }
 
-// cutWithFullDisk cuts the power when another program has filled some of the disks. It frees the
+// cutPowerWithFullDisk cuts the power when another program has filled some of the disks. It frees the
 // space only after the brokers have tried to start without any.
-func (s *site) cutWithFullDisk(machines []*machine) bool {
+func (s *testCluster) cutPowerWithFullDisk(machines []*machine) bool {
 	full, m := machines[:1+s.random.IntN(len(machines))], machines[0]
 	fill := func() {
 		for _, m := range full {
@@ -216,19 +216,19 @@ func (s *site) cutWithFullDisk(machines []*machine) bool {
 		defer fill() // also afterwards, because the broker deletes its ballast file
 		return strings.Contains(m.Log()[from:], "the disk is full")
 	})
-	s.cut(nil, machines...)
+	s.cutPower(nil, machines...)
 	fill()
 	from = len(m.Log())
 	s.launch()
 	m.Await("serve clients or ask for space", func() bool {
-		return m.Served() || strings.Contains(m.Log()[from:], "space")
+		return m.ReportedReady() || strings.Contains(m.Log()[from:], "space")
 	})
 	for _, m := range full {
 		s.must(os.Remove(m.filler()))
 	}
 	testkit.Eventually(s.t, "the brokers serve clients", func() bool {
 		s.launch() // as a service manager does for a broker that has exited for lack of space
-		return !slices.ContainsFunc(machines, func(m *machine) bool { return !m.Served() })
+		return !slices.ContainsFunc(machines, func(m *machine) bool { return !m.ReportedReady() })
 	})
 	return true
 }

@@ -38,8 +38,8 @@ type load struct {
 	brokers int16
 	random  *rand.Rand // for the producer of large records
 
-	cancel             context.CancelFunc
-	retrying, givingUp sync.WaitGroup
+	cancel                context.CancelFunc
+	retrying, nonRetrying sync.WaitGroup
 
 	// Each of these belongs to one client, and to verify while the clients are stopped.
 	nextKey          int
@@ -102,7 +102,7 @@ func (l *load) start() {
 	var ctx context.Context
 	ctx, l.cancel = context.WithCancel(l.T.Context())
 	successes := map[string]*atomic.Int64{}
-	repeat := func(name string, running *sync.WaitGroup, pause time.Duration, step func() error, end func()) {
+	repeat := func(name string, running *sync.WaitGroup, interval time.Duration, step func() error, end func()) {
 		n := new(atomic.Int64)
 		successes[name] = n
 		running.Go(func() {
@@ -111,13 +111,13 @@ func (l *load) start() {
 				if step() == nil {
 					n.Add(1)
 				}
-				tick.Sleep(ctx.Done(), pause)
+				tick.Sleep(ctx.Done(), interval)
 			}
 		})
 	}
-	produce := func(name string, pause time.Duration, records func() []*kgo.Record, options ...kgo.Opt) {
+	produce := func(name string, interval time.Duration, records func() []*kgo.Record, options ...kgo.Opt) {
 		p := l.NewProducer(l.T.Context(), l.NewProcess(), options...)
-		repeat(name, &l.retrying, pause, func() error { return p.Write(l.T.Context(), records()...) }, p.Close)
+		repeat(name, &l.retrying, interval, func() error { return p.Write(l.T.Context(), records()...) }, p.Close)
 	}
 	produce("small records", 5*time.Millisecond, smallRecords)
 	produce("small records, second producer", 5*time.Millisecond, smallRecords)
@@ -125,15 +125,15 @@ func (l *load) start() {
 	produce("large records", 100*time.Millisecond, l.largeRecord)
 	produce("compacted records", 5*time.Millisecond, l.compactedRecord)
 
-	administer := func(name string, pause time.Duration, step func(context.Context, *kadm.Client) error) {
+	administer := func(name string, interval time.Duration, step func(context.Context, *kadm.Client) error) {
 		admin := kadm.NewClient(l.Client())
-		repeat(name, &l.givingUp, pause, func() error { return step(ctx, admin) }, admin.Close)
+		repeat(name, &l.nonRetrying, interval, func() error { return step(ctx, admin) }, admin.Close)
 	}
 	administer("offset commits", 5*time.Millisecond, l.commitOffset)
 	administer("configuration changes", 10*time.Millisecond, l.revise)
 	administer("topic changes", 50*time.Millisecond, l.changeTopic)
 	x := &transferrer{load: l, process: l.NewProcess()}
-	repeat("transactions", &l.givingUp, time.Millisecond, func() error { return x.transfer(ctx) }, x.close)
+	repeat("transactions", &l.nonRetrying, time.Millisecond, func() error { return x.transfer(ctx) }, x.close)
 	for name, n := range successes {
 		testkit.Eventually(l.T, name+" succeed", func() bool { return n.Load() > 0 })
 	}
@@ -141,7 +141,7 @@ func (l *load) start() {
 
 func (l *load) interrupt() {
 	l.cancel()
-	l.givingUp.Wait()
+	l.nonRetrying.Wait()
 }
 
 func smallRecords() (records []*kgo.Record) {
@@ -266,7 +266,7 @@ func (l *load) consume(ctx context.Context) {
 			value, err := check.Value(r.Value)
 			read.Seq++
 			read.Partition, read.Offset = check.Partition{Topic: r.Topic, Index: r.Partition}, r.Offset
-			read.Value, read.Damaged = value, err != nil
+			read.Value, read.Corrupt = value, err != nil
 			l.Recorder.Read(read)
 		})
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// site is a cluster whose machines can lose power, and its clients.
-type site struct {
+// testCluster is a cluster whose machines can lose power, and its clients.
+type testCluster struct {
 	*proc.Cluster
 	t        *testing.T
 	random   *rand.Rand
@@ -55,9 +55,9 @@ func (m *machine) fillDisk() error {
 	return errors.Join(err, f.Close())
 }
 
-// newSite prepares brokers without starting them. No setting affects what they sync.
-func newSite(t *testing.T, brokers int, seed uint64) *site {
-	s := &site{t: t, random: rand.New(rand.NewPCG(seed, uint64(brokers))), devices: blockdev.Start(t)}
+// newCluster prepares brokers without starting them. No setting affects what they sync.
+func newCluster(t *testing.T, brokers int, seed uint64) *testCluster {
+	s := &testCluster{t: t, random: rand.New(rand.NewPCG(seed, uint64(brokers))), devices: blockdev.Start(t)}
 	s.Cluster = proc.NewClusterOf(t, brokers, func(id int) proc.Options {
 		m := &machine{id: int32(id), disk: s.devices.AddDisk(1 << 30)}
 		s.machines = append(s.machines, m)
@@ -74,13 +74,13 @@ func newSite(t *testing.T, brokers int, seed uint64) *site {
 }
 
 // open starts the brokers for the first time, and creates the topics.
-func (s *site) open() {
+func (s *testCluster) open() {
 	s.Start()
 	s.AwaitHealth()
 	s.load = newLoad(s.t, s.Bootstrap(), s.random.Uint64())
 }
 
-func (s *site) must(err error) {
+func (s *testCluster) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -94,34 +94,34 @@ func disksOf(machines []*machine) (disks []*blockdev.Disk) {
 	return disks
 }
 
-// cut takes the power from machines, unless a trigger already has, and boots them without starting
+// cutPower takes the power from machines, unless a trigger already has, and boots them without starting
 // their brokers. It tears the unsynced data in some extents of the first machine's disk.
-func (s *site) cut(tear []blockdev.Extent, machines ...*machine) blockdev.Damage {
+func (s *testCluster) cutPower(tear []blockdev.Extent, machines ...*machine) blockdev.TornSectors {
 	s.t.Helper()
 	s.devices.Fail(disksOf(machines)...)
 	for _, m := range machines {
 		m.Signal(syscall.SIGKILL)
 	}
 	s.load.interrupt()
-	var damage blockdev.Damage
+	var corruption blockdev.TornSectors
 	for i, m := range machines {
 		m.disk.Release()
 		m.Kill()
-		loss := blockdev.Loss{Seed: s.random.Uint64(), Keep: []float64{0, 0.1, 0.5, 0.9, 1}[s.random.IntN(5)]}
+		loss := blockdev.LossOptions{Seed: s.random.Uint64(), Keep: []float64{0, 0.1, 0.5, 0.9, 1}[s.random.IntN(5)]}
 		if i == 0 {
 			loss.Tear = tear
-			damage = m.disk.Restore(loss)
+			corruption = m.disk.Restore(loss)
 		} else {
 			m.disk.Restore(loss)
 		}
 		s.must(os.RemoveAll(m.filler())) // Reboot needs space
 		m.Reboot()
 	}
-	return damage
+	return corruption
 }
 
 // launch starts the brokers that are not running, and does not wait for them.
-func (s *site) launch() {
+func (s *testCluster) launch() {
 	for _, m := range s.machines {
 		if !m.Running() {
 			m.Launch()
@@ -131,11 +131,11 @@ func (s *site) launch() {
 
 // recoverAndVerify starts the brokers that are not running, and checks that nothing was lost. The
 // test ends if something was, because every later check would repeat that.
-func (s *site) recoverAndVerify() {
+func (s *testCluster) recoverAndVerify() {
 	s.t.Helper()
 	s.launch()
 	for _, m := range s.machines {
-		m.Await("serve clients", m.Served)
+		m.Await("serve clients", m.ReportedReady)
 	}
 	s.AwaitHealth()
 	s.load.verify()
@@ -146,7 +146,7 @@ func (s *site) recoverAndVerify() {
 }
 
 // verifyNoAlarm checks that no broker has mistaken a power loss for data loss or corruption.
-func (s *site) verifyNoAlarm() {
+func (s *testCluster) verifyNoAlarm() {
 	s.t.Helper()
 	const findings = "records-lost,log-damaged,log-unopened,dir-offline,replicas-differ,replica-ahead,stray-logs"
 	if out := s.MustKctl("doctor", "--only", findings, "-o", "jsonl"); out != "" {

@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func onlyWithCuts(t *testing.T) {
+func skipWithoutCutsFlag(t *testing.T) {
 	if *cuts == 0 {
 		t.Skip("slow: `make blackouts` runs it")
 	}
 }
 
-// newReleasedSite starts brokers of the previous release, whose default durability is cache.
-func newReleasedSite(t *testing.T, brokers int, settings ...string) *site {
+// newReleasedCluster starts brokers of the previous release, whose default durability is cache.
+func newReleasedCluster(t *testing.T, brokers int, settings ...string) *testCluster {
 	released := proc.PreviousRelease(t)
 	t.Parallel()
-	s := newSite(t, brokers, *firstSeed)
+	s := newCluster(t, brokers, *firstSeed)
 	for _, m := range s.machines {
 		m.SetBinary(released)
 		m.AddSettings(settings...)
@@ -33,7 +33,7 @@ func newReleasedSite(t *testing.T, brokers int, settings ...string) *site {
 }
 
 // upgrade restarts a broker with this build.
-func (s *site) upgrade(m *machine) {
+func (s *testCluster) upgrade(m *machine) {
 	s.t.Helper()
 	m.Stop()
 	m.SetBinary(proc.Binary(s.t))
@@ -41,13 +41,13 @@ func (s *site) upgrade(m *machine) {
 	s.AwaitHealth()
 }
 
-// cutUnnoticed cuts one machine's power under load, and installs this build on it. The other brokers
+// cutPowerUnnoticed cuts one machine's power under load, and installs this build on it. The other brokers
 // are killed at the same instant and keep their page caches. They would otherwise remove it from
 // the ISRs, and its claim that its logs are complete would not matter.
-func (s *site) cutUnnoticed(m *machine) {
+func (s *testCluster) cutPowerUnnoticed(m *machine) {
 	s.t.Helper()
 	s.load.start()
-	s.load.Progress(500)
+	s.load.AwaitAcks(500)
 	s.devices.Fail(m.disk)
 	time.Sleep(300 * time.Millisecond) // the load runs as far as it can without this disk; not a wait for anything
 	for _, other := range s.machines {
@@ -55,13 +55,13 @@ func (s *site) cutUnnoticed(m *machine) {
 			other.Kill()
 		}
 	}
-	s.cut(nil, m)
+	s.cutPower(nil, m)
 	m.SetBinary(proc.Binary(s.t))
 }
 
-// cutOneOfTwoInSync cuts the power of one of the last two in-sync replicas. The other, which runs the
+// cutPowerOfOneOfTwoInSync cuts the power of one of the last two in-sync replicas. The other, which runs the
 // previous release, starts last. Its partitions must wait for it, because only it has all records.
-func (s *site) cutOneOfTwoInSync(cut, intact, outOfSync *machine) {
+func (s *testCluster) cutPowerOfOneOfTwoInSync(cut, intact, outOfSync *machine) {
 	s.t.Helper()
 	admin := kadm.NewClient(s.load.Client())
 	defer admin.Close()
@@ -75,10 +75,10 @@ func (s *site) cutOneOfTwoInSync(cut, intact, outOfSync *machine) {
 	}
 	outOfSync.Stop()
 	before := awaitTwoBrokers()
-	s.cutUnnoticed(cut)
+	s.cutPowerUnnoticed(cut)
 	cut.Launch()
 	outOfSync.Start()
-	cut.Await("serve clients", cut.Served)
+	cut.Await("serve clients", cut.ReportedReady)
 	for i, p := range awaitTwoBrokers() {
 		if before[i].Leader == intact.id && p.Leader != -1 {
 			s.t.Errorf("broker %d leads partition %d, although it may lack committed records", p.Leader, i)
@@ -89,19 +89,19 @@ func (s *site) cutOneOfTwoInSync(cut, intact, outOfSync *machine) {
 
 // The broker now has the default fsync, but its logs were written with cache.
 func TestUpgradeDistrustsABrokerThatLostPowerBefore(t *testing.T) {
-	s := newReleasedSite(t, 3)
-	s.cutOneOfTwoInSync(s.machines[0], s.machines[1], s.machines[2])
+	s := newReleasedCluster(t, 3)
+	s.cutPowerOfOneOfTwoInSync(s.machines[0], s.machines[1], s.machines[2])
 }
 
 // A leader of the previous release commits records without waiting for its followers' syncs.
 func TestUpgradedFollowerLosesPowerBeforeAFailover(t *testing.T) {
-	onlyWithCuts(t)
-	s := newReleasedSite(t, 3)
+	skipWithoutCutsFlag(t)
+	s := newReleasedCluster(t, 3)
 	leader, follower, third := s.machines[0], s.machines[1], s.machines[2]
 	s.upgrade(follower)
-	s.cutOneOfTwoInSync(follower, leader, third)
+	s.cutPowerOfOneOfTwoInSync(follower, leader, third)
 
-	s.cutUnnoticed(follower)
+	s.cutPowerUnnoticed(follower)
 	follower.Launch()
 	third.Start()
 	s.load.verify() // after the failover, while the leader is still down
@@ -109,11 +109,11 @@ func TestUpgradedFollowerLosesPowerBeforeAFailover(t *testing.T) {
 }
 
 func TestUpgradeReplaysTheJournalOfThePreviousRelease(t *testing.T) {
-	s := newReleasedSite(t, 1, "karst.durability=fsync", "karst.journal.min.partitions=1")
+	s := newReleasedCluster(t, 1, "karst.durability=fsync", "karst.journal.min.partitions=1")
 	m := s.machines[0]
 	s.load.start()
-	s.load.Progress(1000)
-	if !s.cutAtSyncOf(m.logJournal(), s.machines) {
+	s.load.AwaitAcks(1000)
+	if !s.cutPowerAtSyncOf(m.logJournal(), s.machines) {
 		t.Fatal("no commit of the journal was torn")
 	}
 	m.SetBinary(proc.Binary(t))
@@ -122,19 +122,19 @@ func TestUpgradeReplaysTheJournalOfThePreviousRelease(t *testing.T) {
 
 // Each machine loses power while it first starts this build, and all do when the last is upgraded.
 func TestPowerLossDuringAndAfterAnUpgrade(t *testing.T) {
-	onlyWithCuts(t)
-	s := newReleasedSite(t, 3)
+	skipWithoutCutsFlag(t)
+	s := newReleasedCluster(t, 3)
 	s.load.start()
 	for _, m := range s.machines {
 		m.Stop()
 		m.SetBinary(proc.Binary(t))
-		if !s.cutStartup(blockdev.Trigger{Skip: s.random.IntN(10)}, []*machine{m}) {
+		if !s.cutPowerAtStartupTrigger(blockdev.Trigger{Skip: s.random.IntN(10)}, []*machine{m}) {
 			t.Fatal("the startup was not interrupted")
 		}
 		s.recoverAndVerify()
 		s.load.start()
 	}
-	s.cut(nil, s.machines...)
+	s.cutPower(nil, s.machines...)
 	s.recoverAndVerify()
 }
 
@@ -145,20 +145,20 @@ func TestPreviousReleaseOpensTheDataOnlyAfterACleanShutdown(t *testing.T) {
 	for name, logDir := range map[string]string{"default log.dirs": "data/log", "log.dirs elsewhere": "logs"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 1, *firstSeed)
+			s := newCluster(t, 1, *firstSeed)
 			m := s.machines[0]
 			if dir := filepath.Join(m.disk.Dir, logDir); dir != m.LogDir() {
 				m.AddSettings("log.dirs=" + dir)
 			}
 			s.open()
 			s.load.start()
-			s.load.Progress(1000)
-			s.cutAtSyncOf(m.logJournal(), s.machines)
+			s.load.AwaitAcks(1000)
+			s.cutPowerAtSyncOf(m.logJournal(), s.machines)
 
 			stored := func() []byte { return s.contents(m.logJournal(), m.segments(), m.metadataJournal()) }
 			before := stored()
 			m.SetBinary(released)
-			t.Log(m.Refuse())
+			t.Log(m.ExpectStartFailure())
 			if !bytes.Equal(stored(), before) {
 				t.Error("the previous release has changed a journal or a segment")
 			}

@@ -20,12 +20,12 @@ import (
 func (l *load) verify() {
 	l.T.Helper()
 	l.interrupt()
-	answered := make(chan struct{}, 1)
+	responded := make(chan struct{}, 1)
 	go func() {
 		l.retrying.Wait()
-		answered <- struct{}{}
+		responded <- struct{}{}
 	}()
-	testkit.Eventually(l.T, "the producers' retries succeed", func() bool { return len(answered) > 0 })
+	testkit.Eventually(l.T, "the producers' retries succeed", func() bool { return len(responded) > 0 })
 	l.endOpenTransaction()
 	h := l.ReadBack()
 	l.verifyRecords(h)
@@ -70,12 +70,12 @@ func (l *load) verifyRecords(h check.History) {
 	mayLose := func(w check.Write) bool {
 		return w.Acks != -1 || w.Partition.Topic == compacted && w.Value < oldestNeeded
 	}
-	workload.Report(l.T, slices.Concat(check.Set(h, check.SetOptions{MayLose: mayLose}), check.Order(h),
-		check.Illegal(check.Transactions(h)), vanished(h)))
+	workload.ReportAnomalies(l.T, slices.Concat(check.Durability(h, check.DurabilityOptions{MayLose: mayLose}), check.Order(h),
+		check.Illegal(check.Transactions(h)), consumedButLost(h)))
 }
 
-// vanished finds records that the consumer has received and that the logs no longer have.
-func vanished(h check.History) (found []check.Anomaly) {
+// consumedButLost finds records that the consumer has received and that the logs no longer have.
+func consumedButLost(h check.History) (found []check.Anomaly) {
 	byOffset := func(e check.Entry, offset int64) int { return cmp.Compare(e.Offset, offset) }
 	for _, r := range h.Reads {
 		if _, ok := slices.BinarySearchFunc(h.Final[r.Partition], r.Offset, byOffset); !ok {

@@ -12,36 +12,36 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// disk is a broker's data at one moment.
-type disk struct {
-	logs
+// diskState is a broker's data at one moment.
+type diskState struct {
+	diskLogs
 	path    string        // of a snapshot
 	at      time.Duration // shortly before that moment
 	changes int           // story.changes then
 }
 
-// logs is what the segment files of a broker hold.
-type logs struct {
-	replicas map[check.Partition][]stored
-	kept     map[int64]bool // the values in stray logs that wait for a person
+// diskLogs is what the segment files of a broker hold.
+type diskLogs struct {
+	replicas    map[check.Partition][]storedBatch
+	quarantined map[int64]bool // the values in stray logs that wait for a person
 }
 
-// stored is a batch: a marker, or the one record that the producers put into a batch.
-type stored struct {
+// storedBatch is a batch: a marker, or the one record that the producers put into a batch.
+type storedBatch struct {
 	offset      int64
 	leaderEpoch int32
-	producer    identity
+	producer    producerIdentity
 	value       int64 // 0 for a marker
 	commit      bool
 }
 
-type identity struct {
+type producerIdentity struct {
 	id    int64
 	epoch int16
 }
 
-func readLogs(t *testing.T, data string) logs {
-	l := logs{replicas: map[check.Partition][]stored{}, kept: map[int64]bool{}}
+func readLogs(t *testing.T, data string) diskLogs {
+	l := diskLogs{replicas: map[check.Partition][]storedBatch{}, quarantined: map[int64]bool{}}
 	segments, err := filepath.Glob(filepath.Join(data, "log", "[a-z]*-*", "*.log"))
 	must(t, err)
 	for _, path := range segments {
@@ -52,7 +52,7 @@ func readLogs(t *testing.T, data string) logs {
 			l.replicas[p] = append(l.replicas[p], readSegment(t, path)...)
 		} else if _, err := os.Stat(filepath.Join(dir, "karst.keep")); err == nil {
 			for _, b := range readSegment(t, path) {
-				l.kept[b.value] = true
+				l.quarantined[b.value] = true
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func readLogs(t *testing.T, data string) logs {
 }
 
 // readSegment reads up to the first batch that is not whole.
-func readSegment(t *testing.T, path string) (batches []stored) {
+func readSegment(t *testing.T, path string) (batches []storedBatch) {
 	rest, err := os.ReadFile(path)
 	must(t, err)
 	records := batch.NewReader(1 << 20)
@@ -70,8 +70,8 @@ func readSegment(t *testing.T, path string) (batches []stored) {
 		if b, rest, err = batch.Next(rest); err != nil || b.Check() != nil {
 			return batches
 		}
-		s := stored{offset: b.BaseOffset(), leaderEpoch: b.LeaderEpoch()}
-		s.producer = identity{b.ProducerID(), b.ProducerEpoch()}
+		s := storedBatch{offset: b.BaseOffset(), leaderEpoch: b.LeaderEpoch()}
+		s.producer = producerIdentity{b.ProducerID(), b.ProducerEpoch()}
 		must(t, records.Reset(b))
 		if b.Control() {
 			kind, _, err := batch.ParseControl(b)
@@ -86,7 +86,7 @@ func readSegment(t *testing.T, path string) (batches []stored) {
 }
 
 // hasCommitMarker reports whether the first batch's transaction is committed by a later batch.
-func hasCommitMarker(batches []stored) bool {
+func hasCommitMarker(batches []storedBatch) bool {
 	for _, b := range batches {
 		if b.value == 0 && b.producer.id == batches[0].producer.id {
 			return b.commit

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// verdict has what a story is judged by.
-type verdict struct {
-	*story
+// checker has what a story is judged by.
+type checker struct {
+	*scenario
 	history check.History
 	writes  map[int64]check.Write // by value
 	txns    map[int64]check.Txn
-	disks   []logs // as they are now
+	disks   []diskLogs // as they are now
 }
 
-func (s *story) judge() {
-	v := verdict{story: s, writes: map[int64]check.Write{}, txns: map[int64]check.Txn{}}
+func (s *scenario) checkOutcome() {
+	v := checker{scenario: s, writes: map[int64]check.Write{}, txns: map[int64]check.Txn{}}
 	v.history = s.History()
 	v.history.Final = s.Read(s.awaitInSync().Names()...)
 	for _, w := range v.history.Writes {
@@ -34,22 +34,22 @@ func (s *story) judge() {
 	for _, b := range s.Brokers {
 		v.disks = append(v.disks, readLogs(s.t, b.Data))
 	}
-	v.newRecordsAreReadOnce()
-	v.replicasAreEqual()
-	v.noNumberIsReused()
-	kept, settingLost := v.oldRecordsAreServedOrKept(), v.settingWentBack()
-	s.tell("%d records were sent, %d are only kept aside; a setting went back: %t", len(v.writes), kept, settingLost)
+	v.checkNewRecordsReadOnce()
+	v.checkReplicasEqual()
+	v.checkNoIDOrEpochReused()
+	inStrayLogs, settingLost := v.checkOldRecordsServedOrQuarantined(), v.settingRolledBack()
+	s.logf("%d records were sent, %d are only kept aside; a setting went back: %t", len(v.writes), inStrayLogs, settingLost)
 	if s.t.Failed() {
 		return
 	}
-	if kept > 0 || settingLost || s.recovered || len(s.refused) > 0 {
+	if inStrayLogs > 0 || settingLost || s.recovered || len(s.failedStarts) > 0 {
 		s.AwaitFinding("records-lost")
 	}
 	s.AwaitHealth()
 }
 
 // acknowledged returns when the producer was told that a record is stored, or committed.
-func (v *verdict) acknowledged(w check.Write) (at time.Duration, ok bool) {
+func (v *checker) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	if w.Txn != 0 {
 		x := v.txns[w.Txn]
 		return x.Complete, x.Commit && x.Outcome == check.OK
@@ -57,25 +57,25 @@ func (v *verdict) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	return w.Complete, w.Outcome == check.OK
 }
 
-// newRecordsAreReadOnce also demands that no record of any time is doubled, or read although aborted.
-func (v *verdict) newRecordsAreReadOnce() {
+// checkNewRecordsReadOnce also demands that no record of any time is doubled, or read although aborted.
+func (v *checker) checkNewRecordsReadOnce() {
 	old := func(w check.Write) bool {
 		at, ok := v.acknowledged(w)
 		return w.Invoke < v.restarted && (!ok || at < v.restarted)
 	}
 	afterwards := v.history
 	afterwards.Writes = slices.DeleteFunc(slices.Clone(afterwards.Writes), old)
-	workload.Report(v.t, slices.Concat(
-		check.Set(v.history, check.SetOptions{MayLose: old}),
+	workload.ReportAnomalies(v.t, slices.Concat(
+		check.Durability(v.history, check.DurabilityOptions{MayLose: old}),
 		check.Order(v.history),
-		check.Of(check.Transactions(v.history), check.AbortedRead),
-		check.Of(check.Transactions(afterwards), check.Torn),
+		check.OfKind(check.Transactions(v.history), check.AbortedRead),
+		check.OfKind(check.Transactions(afterwards), check.PartialTransaction),
 	))
 }
 
-// replicasAreEqual compares the files, at least as far as the consumer has read. Beyond that, a
+// checkReplicasEqual compares the files, at least as far as the consumer has read. Beyond that, a
 // marker may be on its way.
-func (v *verdict) replicasAreEqual() {
+func (v *checker) checkReplicasEqual() {
 	for p, read := range v.history.Final {
 		for i, d := range v.disks {
 			j := (i + 1) % len(v.disks)
@@ -93,13 +93,13 @@ func (v *verdict) replicasAreEqual() {
 	}
 }
 
-// noNumberIsReused compares the new batches with all that were ever written. After a plain start,
+// checkNoIDOrEpochReused compares the new batches with all that were ever written. After a plain start,
 // the cluster can know only of those on the disks that have taken part.
-func (v *verdict) noNumberIsReused() {
+func (v *checker) checkNoIDOrEpochReused() {
 	known := v.past
 	if !v.recovered {
 		present := maps.Clone(v.returned)
-		for _, b := range v.refused {
+		for _, b := range v.failedStarts {
 			delete(present, b)
 		}
 		known = slices.Collect(maps.Values(present))
@@ -108,7 +108,7 @@ func (v *verdict) noNumberIsReused() {
 		partition check.Partition
 		epoch     int32
 	}
-	led, owners := map[leadership]bool{}, map[identity]int{}
+	led, owners := map[leadership]bool{}, map[producerIdentity]int{}
 	for _, d := range known {
 		for p, batches := range d.replicas {
 			for _, b := range batches {
@@ -137,9 +137,9 @@ func (v *verdict) noNumberIsReused() {
 	}
 }
 
-// oldRecordsAreServedOrKept looks for each record that was acknowledged when a returned disk had it,
+// checkOldRecordsServedOrQuarantined looks for each record that was acknowledged when a returned disk had it,
 // with its commit marker if it needs one. It returns how many of them consumers do not get.
-func (v *verdict) oldRecordsAreServedOrKept() (kept int) {
+func (v *checker) checkOldRecordsServedOrQuarantined() (inStrayLogs int) {
 	settled := map[int64]bool{}
 	for _, entries := range v.history.Final {
 		for _, e := range entries {
@@ -156,20 +156,22 @@ func (v *verdict) oldRecordsAreServedOrKept() (kept int) {
 				}
 				settled[b.value] = true
 				// A transaction whose marker came back too late is aborted, and its records stay in the log.
-				keeps := func(l logs) bool { return l.kept[b.value] || w.Txn != 0 && slices.Contains(l.replicas[p], b) }
+				keeps := func(l diskLogs) bool {
+					return l.quarantined[b.value] || w.Txn != 0 && slices.Contains(l.replicas[p], b)
+				}
 				if slices.ContainsFunc(v.disks, keeps) {
-					kept++
+					inStrayLogs++
 				} else {
 					v.t.Errorf("%s: broker %d came back with %+v, which is neither served nor kept", p, v.id(broker), b)
 				}
 			}
 		}
 	}
-	return kept
+	return inStrayLogs
 }
 
-// settingWentBack reports whether a returned disk knew a later value of the topic's setting.
-func (v *verdict) settingWentBack() bool {
+// settingRolledBack reports whether a returned disk knew a later value of the topic's setting.
+func (v *checker) settingRolledBack() bool {
 	admin := kadm.NewClient(v.Client())
 	defer admin.Close()
 	described, err := admin.DescribeTopicConfigs(v.t.Context(), topic)

@@ -41,7 +41,7 @@ func newLoad(t *testing.T, brokers []string) *load {
 		kgo.UnknownTopicRetries(-1), kgo.ProducerBatchCompression(kgo.NoCompression()))}
 }
 
-func (l *load) ask(r kmsg.Request) (kmsg.Response, error) {
+func (l *load) sendRequest(r kmsg.Request) (kmsg.Response, error) {
 	cl := l.Client()
 	defer cl.Close()
 	return cl.Request(l.T.Context(), r)
@@ -61,12 +61,12 @@ func (l *load) addWriters(random *rand.Rand) {
 	}
 }
 
-// visit writes to each partition with a producer that never returns, not even to end a transaction.
-func (l *load) visit(topic, txnID string) {
+// produceAndAbandon writes to each partition with a producer that never returns, not even to end a transaction.
+func (l *load) produceAndAbandon(topic, txnID string) {
 	w := &writer{load: l, topic: topic, txnID: txnID, opts: []kgo.Opt{kgo.TransactionTimeout(5 * time.Second)}}
 	w.start()
 	defer w.stop()
-	w.order(partitions)
+	w.allowSteps(partitions)
 	testkit.Await(l.T, w.idle)
 }
 
@@ -77,10 +77,10 @@ func (l *load) restartWriters() {
 	}
 }
 
-// order lets each producer take more steps, and does not wait for them.
-func (l *load) order(steps int) {
+// allowSteps lets each producer take more steps, and does not wait for them.
+func (l *load) allowSteps(steps int) {
 	for _, w := range l.writers {
-		w.order(steps)
+		w.allowSteps(steps)
 	}
 }
 
@@ -101,14 +101,14 @@ func (l *load) awaitWriters() {
 // finishWriters lets each producer write for two more transactions, and leaves none open.
 func (l *load) finishWriters() {
 	l.T.Helper()
-	l.order(2 * txnSteps)
+	l.allowSteps(2 * txnSteps)
 	l.awaitWriters()
 	for _, w := range l.writers {
 		testkit.Await(l.T, func() error {
 			if err := w.idle(); err != nil || !w.producer.InTransaction() {
 				return err
 			}
-			w.order(1)
+			w.allowSteps(1)
 			return fmt.Errorf("%s cannot end its transaction", w.txnID)
 		})
 	}
@@ -120,7 +120,7 @@ type writer struct {
 	topic, txnID string
 	opts         []kgo.Opt
 	abortEvery   int
-	due          atomic.Int64 // the steps that have yet to succeed
+	pendingSteps atomic.Int64 // the steps that have yet to succeed
 	wake         chan struct{}
 	stop         func()
 
@@ -135,7 +135,7 @@ func (w *writer) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	w.wake = make(chan struct{}, 1)
-	w.due.Store(0)
+	w.pendingSteps.Store(0)
 	running.Go(func() { w.run(ctx) })
 	w.stop = func() {
 		cancel()
@@ -144,12 +144,14 @@ func (w *writer) start() {
 	w.T.Cleanup(w.stop)
 }
 
-func (w *writer) order(steps int) {
-	w.due.Add(int64(steps))
+func (w *writer) allowSteps(steps int) {
+	w.pendingSteps.Add(int64(steps))
 	tick.Wake(w.wake)
 }
 
-func (w *writer) idle() error { return testkit.Unless(w.due.Load() == 0, "it cannot write") }
+func (w *writer) idle() error {
+	return testkit.ErrorUnless(w.pendingSteps.Load() == 0, "it cannot write")
+}
 
 func (w *writer) run(ctx context.Context) {
 	for ctx.Err() == nil {
@@ -171,7 +173,7 @@ func (w *writer) produce(ctx context.Context) error {
 	w.producer = w.NewProducer(ctx, w.process, opts...)
 	defer w.producer.Close()
 	for {
-		for ; w.due.Load() > 0; w.due.Add(-1) {
+		for ; w.pendingSteps.Load() > 0; w.pendingSteps.Add(-1) {
 			if err := w.step(ctx); err != nil {
 				return err
 			}

@@ -29,12 +29,12 @@ var (
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
 // disasters take turns, so that a few seeds in a row have different ones.
-var disasters = []func(*story){
-	(*story).restoreOnlyRaft,
-	(*story).restoreAllPlainly,
-	(*story).restoreAllByTheManual,
-	(*story).recoverStaleSurvivor,
-	(*story).restoreSome,
+var disasters = []func(*scenario){
+	(*scenario).restoreOnlyRaft,
+	(*scenario).restoreAllAndRestart,
+	(*scenario).restoreAllAndRecover,
+	(*scenario).recoverStaleSurvivor,
+	(*scenario).restoreSome,
 }
 
 func TestOlderDisks(t *testing.T) {
@@ -42,23 +42,23 @@ func TestOlderDisks(t *testing.T) {
 	for seed := *first; seed < *first+*seeds; seed++ {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			t.Parallel()
-			s := newStory(t, seed)
+			s := newScenario(t, seed)
 			for _, b := range s.shuffled() {
-				s.goOn()
-				s.amidWrites()
+				s.advance()
+				s.startWrites()
 				s.snapshots[b] = s.snapshot(b)
 			}
-			s.goOn()
-			s.survive(disasters[seed%len(disasters)])
+			s.advance()
+			s.runDisaster(disasters[seed%len(disasters)])
 			if s.oneIn(3) && !t.Failed() {
-				s.survive((*story).restoreAllByTheManual)
+				s.runDisaster((*scenario).restoreAllAndRecover)
 			}
 		})
 	}
 }
 
-// story is the run of one seed.
-type story struct {
+// scenario is the run of one seed.
+type scenario struct {
 	*proc.Cluster
 	*load
 	t         *testing.T
@@ -66,18 +66,18 @@ type story struct {
 	admin     *kadm.Client
 	reboots   bool // false: restored volumes are mounted on machines that have kept running
 	changes   int  // how often the topic's setting was raised
-	snapshots map[*proc.Broker]disk
-	past      []disk // every state of a disk that the story has seen
+	snapshots map[*proc.Broker]diskState
+	past      []diskState // every state of a disk that the story has seen
 
 	// The rest is about the latest disaster.
-	returned  map[*proc.Broker]disk // the logs with which each broker starts
-	restarted time.Duration         // when the first broker was started
-	recovered bool                  // `cluster recover` has run before that
-	refused   []*proc.Broker
+	returned     map[*proc.Broker]diskState // the logs with which each broker starts
+	restarted    time.Duration              // when the first broker was started
+	recovered    bool                       // `cluster recover` has run before that
+	failedStarts []*proc.Broker
 }
 
-func newStory(t *testing.T, seed int) *story {
-	s := &story{t: t, random: rand.New(rand.NewPCG(uint64(seed), 0)), snapshots: map[*proc.Broker]disk{}}
+func newScenario(t *testing.T, seed int) *scenario {
+	s := &scenario{t: t, random: rand.New(rand.NewPCG(uint64(seed), 0)), snapshots: map[*proc.Broker]diskState{}}
 	s.reboots = seed%4 != 0
 	s.Cluster = proc.NewCluster(t, 3, "min.insync.replicas=2", "offsets.topic.num.partitions=1",
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms=1000")
@@ -86,30 +86,30 @@ func newStory(t *testing.T, seed int) *story {
 	s.admin = kadm.NewClient(s.Client())
 	t.Cleanup(s.admin.Close)
 	testkit.AwaitCostly(t, func() error {
-		_, voters := proc.Quorum(t, s.ask)
-		return testkit.Unless(len(voters) == len(s.Brokers), "the voters are %v", voters)
+		_, voters := proc.DescribeQuorum(t, s.sendRequest)
+		return testkit.ErrorUnless(len(voters) == len(s.Brokers), "the voters are %v", voters)
 	})
 	s.kctl("topic", "create", topic, "-p", strconv.Itoa(partitions), "-r", "3", "-c", s.setting())
 	s.addWriters(s.random)
 	return s
 }
 
-func (s *story) tell(format string, args ...any) {
+func (s *scenario) logf(format string, args ...any) {
 	s.t.Helper()
 	s.t.Log(time.Now().UTC().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
-func (s *story) kctl(args ...string) {
+func (s *scenario) kctl(args ...string) {
 	s.t.Helper()
-	s.tell("kctl %v", args)
+	s.logf("kctl %v", args)
 	s.MustKctl(append(args, "--timeout", "60s")...)
 }
 
-func (s *story) oneIn(n int) bool { return s.random.IntN(n) == 0 }
+func (s *scenario) oneIn(n int) bool { return s.random.IntN(n) == 0 }
 
-func (s *story) id(b *proc.Broker) int { return slices.Index(s.Brokers, b) + 1 }
+func (s *scenario) id(b *proc.Broker) int { return slices.Index(s.Brokers, b) + 1 }
 
-func (s *story) shuffled() []*proc.Broker {
+func (s *scenario) shuffled() []*proc.Broker {
 	brokers := slices.Clone(s.Brokers)
 	s.random.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	return brokers
@@ -118,72 +118,72 @@ func (s *story) shuffled() []*proc.Broker {
 // firstRetention is the topic's retention.ms. Each change adds one.
 const firstRetention = 1_000_000_000
 
-func (s *story) setting() string { return fmt.Sprint("retention.ms=", firstRetention+s.changes) }
+func (s *scenario) setting() string { return fmt.Sprint("retention.ms=", firstRetention+s.changes) }
 
-// goOn lets the cluster give out numbers, and store records, that older disks do not know.
-func (s *story) goOn() {
+// advance lets the cluster give out numbers, and store records, that older disks do not know.
+func (s *scenario) advance() {
 	s.awaitWriters()
 	if s.oneIn(2) {
 		b := s.shuffled()[0]
-		s.tell("broker %d restarts, which moves leaders", s.id(b))
+		s.logf("broker %d restarts, which moves leaders", s.id(b))
 		b.Stop()
 		b.Start()
 	}
 	topics := s.awaitInSync()
 	if s.oneIn(2) {
-		s.tell("the preferred replicas are elected")
+		s.logf("the preferred replicas are elected")
 		_, err := s.admin.ElectLeaders(s.t.Context(), kadm.ElectPreferredReplica, topics.TopicsSet())
 		must(s.t, err)
 	}
 	if s.oneIn(3) {
 		name := fmt.Sprint("later", len(s.past))
 		s.kctl("topic", "create", name, "-p", strconv.Itoa(partitions), "-r", "3")
-		s.visit(name, "")
+		s.produceAndAbandon(name, "")
 	}
 	if s.oneIn(3) {
 		s.changes++
 		s.kctl("topic", "alter", topic, "-c", s.setting())
 	}
 	if s.oneIn(3) {
-		s.tell("a producer leaves a transaction open for good")
-		s.visit(topic, fmt.Sprint("visitor", len(s.past)))
+		s.logf("a producer leaves a transaction open for good")
+		s.produceAndAbandon(topic, fmt.Sprint("visitor", len(s.past)))
 	}
 	if s.oneIn(2) {
-		s.tell("the producers restart")
+		s.logf("the producers restart")
 		s.restartWriters()
 	}
-	s.order(1 + s.random.IntN(2*txnSteps))
+	s.allowSteps(1 + s.random.IntN(2*txnSteps))
 	s.awaitWriters()
 }
 
-// amidWrites returns at a moment when requests are likely to be in flight.
-func (s *story) amidWrites() {
-	s.order(1 + s.random.IntN(txnSteps))
+// startWrites returns at a moment when requests are likely to be in flight.
+func (s *scenario) startWrites() {
+	s.allowSteps(1 + s.random.IntN(txnSteps))
 	time.Sleep(time.Duration(s.random.IntN(5000)) * time.Microsecond)
 }
 
-func (s *story) snapshot(b *proc.Broker) disk {
-	s.tell("the disk of broker %d is copied", s.id(b))
-	d := disk{
+func (s *scenario) snapshot(b *proc.Broker) diskState {
+	s.logf("the disk of broker %d is copied", s.id(b))
+	d := diskState{
 		at: s.Now(), changes: s.changes,
 		path: b.Snapshot(),
 	}
-	d.logs = readLogs(s.t, d.path)
+	d.diskLogs = readLogs(s.t, d.path)
 	s.past = append(s.past, d)
 	return d
 }
 
-// survive kills all brokers, lets a disaster change their disks, and judges what becomes of it.
-func (s *story) survive(disaster func(*story)) {
-	s.amidWrites()
-	s.tell("all brokers are killed")
-	s.returned, s.recovered, s.refused = map[*proc.Broker]disk{}, false, nil
+// runDisaster kills all brokers, lets a disaster change their disks, and judges what becomes of it.
+func (s *scenario) runDisaster(disaster func(*scenario)) {
+	s.startWrites()
+	s.logf("all brokers are killed")
+	s.returned, s.recovered, s.failedStarts = map[*proc.Broker]diskState{}, false, nil
 	killed := s.Now()
 	for _, b := range s.Brokers {
 		b.Kill()
 	}
 	for _, b := range s.Brokers {
-		s.returned[b] = disk{at: killed, changes: s.changes, logs: readLogs(s.t, b.Data)}
+		s.returned[b] = diskState{at: killed, changes: s.changes, diskLogs: readLogs(s.t, b.Data)}
 		s.past = append(s.past, s.returned[b])
 	}
 	disaster(s)
@@ -192,12 +192,12 @@ func (s *story) survive(disaster func(*story)) {
 		s.addWriters(s.random)
 	}
 	s.finishWriters()
-	s.judge()
+	s.checkOutcome()
 }
 
-func (s *story) restore(brokers ...*proc.Broker) {
+func (s *scenario) restore(brokers ...*proc.Broker) {
 	for _, b := range brokers {
-		s.tell("broker %d gets its older disk; its machine boots: %t", s.id(b), s.reboots)
+		s.logf("broker %d gets its older disk; its machine boots: %t", s.id(b), s.reboots)
 		s.returned[b] = s.snapshots[b]
 		b.Restore(s.snapshots[b].path, ".")
 		if s.reboots {
@@ -206,43 +206,43 @@ func (s *story) restore(brokers ...*proc.Broker) {
 	}
 }
 
-func (s *story) restoreAllPlainly() {
+func (s *scenario) restoreAllAndRestart() {
 	s.restore(s.Brokers...)
-	s.startPlainly()
+	s.startWithoutRecovery()
 }
 
-func (s *story) restoreAllByTheManual() {
+func (s *scenario) restoreAllAndRecover() {
 	s.restore(s.Brokers...)
 	s.recoverAndStart(s.Brokers...)
 }
 
-func (s *story) restoreSome() {
+func (s *scenario) restoreSome() {
 	s.restore(s.shuffled()[:1+s.random.IntN(2)]...)
 	if s.oneIn(2) {
-		s.startPlainly()
+		s.startWithoutRecovery()
 	} else {
 		s.recoverAndStart(s.Brokers...)
 	}
 }
 
-func (s *story) restoreOnlyRaft() {
+func (s *scenario) restoreOnlyRaft() {
 	b := s.shuffled()[0]
-	s.tell("broker %d gets its older raft/", s.id(b))
+	s.logf("broker %d gets its older raft/", s.id(b))
 	b.Restore(s.snapshots[b].path, "raft")
-	s.startPlainly()
+	s.startWithoutRecovery()
 }
 
 // recoverStaleSurvivor recovers a broker that has died before the others. Each of those is replaced
 // by an empty broker, or returns with its newer logs.
-func (s *story) recoverStaleSurvivor() {
+func (s *scenario) recoverStaleSurvivor() {
 	brokers := s.shuffled()
 	survivor := brokers[0]
-	s.tell("broker %d is as if it had died when it was copied", s.id(survivor))
+	s.logf("broker %d is as if it had died when it was copied", s.id(survivor))
 	s.returned[survivor] = s.snapshots[survivor]
 	survivor.Restore(s.snapshots[survivor].path, ".")
 	for _, b := range brokers[1:] {
 		if s.oneIn(3) {
-			s.tell("broker %d gets an empty disk", s.id(b))
+			s.logf("broker %d gets an empty disk", s.id(b))
 			delete(s.returned, b)
 			must(s.t, os.RemoveAll(b.Data))
 		}
@@ -251,31 +251,31 @@ func (s *story) recoverStaleSurvivor() {
 }
 
 // recoverAndStart takes the manual's steps, while the old producers go on trying.
-func (s *story) recoverAndStart(candidates ...*proc.Broker) {
+func (s *scenario) recoverAndStart(candidates ...*proc.Broker) {
 	survivor := s.Recover(candidates...)
-	s.tell("broker %d is recovered", s.id(survivor))
+	s.logf("broker %d is recovered", s.id(survivor))
 	s.recovered, s.restarted = true, s.Now()
 	s.startRecovered(survivor)
 }
 
-func (s *story) startRecovered(survivor *proc.Broker) {
+func (s *scenario) startRecovered(survivor *proc.Broker) {
 	order := s.shuffled()
-	if refused := s.startAll(order, s.oneIn(2) && order[2] != survivor); len(refused) > 0 {
-		s.t.Fatalf("broker %d refuses to start after the recovery", s.id(refused[0]))
+	if failedStarts := s.startAll(order, s.oneIn(2) && order[2] != survivor); len(failedStarts) > 0 {
+		s.t.Fatalf("broker %d refuses to start after the recovery", s.id(failedStarts[0]))
 	}
 }
 
-// startPlainly restarts the producers and the brokers. If one refuses, it takes that broker's steps.
-func (s *story) startPlainly() {
+// startWithoutRecovery restarts the producers and the brokers. If one refuses, it takes that broker's steps.
+func (s *scenario) startWithoutRecovery() {
 	s.restartWriters()
 	s.restarted = s.Now()
-	s.refused = s.startAll(s.shuffled(), s.oneIn(3))
-	if len(s.refused) == 0 {
+	s.failedStarts = s.startAll(s.shuffled(), s.oneIn(3))
+	if len(s.failedStarts) == 0 {
 		return
 	}
 	var ran []*proc.Broker
 	for _, b := range s.Brokers {
-		if b.Running() && b.Served() {
+		if b.Running() && b.ReportedReady() {
 			ran = append(ran, b)
 			b.Stop()
 		}
@@ -285,59 +285,59 @@ func (s *story) startPlainly() {
 		ran = s.Brokers
 	}
 	survivor := s.Recover(ran...)
-	s.tell("broker %d has refused, and broker %d is recovered", s.id(s.refused[0]), s.id(survivor))
+	s.logf("broker %d has refused, and broker %d is recovered", s.id(s.failedStarts[0]), s.id(survivor))
 	s.startRecovered(survivor)
 }
 
-// lateness is the longest that a late broker stays away after the others serve. Partitions may
+// maxStartDelay is the longest that a late broker stays away after the others serve. Partitions may
 // rightly wait for it, so the producers' progress cannot be demanded.
-const lateness = 8 * time.Second
+const maxStartDelay = 8 * time.Second
 
 // startAll starts the brokers with producers at the door, and returns those that have refused. If
 // the last one is late, the others take records without it.
-func (s *story) startAll(order []*proc.Broker, late bool) (refused []*proc.Broker) {
-	s.order(2 * txnSteps)
+func (s *scenario) startAll(order []*proc.Broker, late bool) (failedStarts []*proc.Broker) {
+	s.allowSteps(2 * txnSteps)
 	for i, b := range order {
 		time.Sleep(time.Duration(i*s.random.IntN(500)) * time.Millisecond)
 		if late && i == len(order)-1 {
-			if refused = s.awaitStarts(order[:i]); len(refused) > 0 {
-				return refused
+			if failedStarts = s.awaitStarts(order[:i]); len(failedStarts) > 0 {
+				return failedStarts
 			}
-			for since := time.Now(); s.writersIdle() != nil && time.Since(since) < lateness; {
+			for since := time.Now(); s.writersIdle() != nil && time.Since(since) < maxStartDelay; {
 				time.Sleep(50 * time.Millisecond)
 			}
-			s.tell("the last broker is late; the producers have finished without it: %t", s.writersIdle() == nil)
+			s.logf("the last broker is late; the producers have finished without it: %t", s.writersIdle() == nil)
 		}
-		s.tell("broker %d starts on %s", s.id(b), b.Addr)
+		s.logf("broker %d starts on %s", s.id(b), b.Addr)
 		b.Launch()
 	}
 	return s.awaitStarts(order)
 }
 
 // awaitStarts waits until all the brokers serve, or some have refused.
-func (s *story) awaitStarts(brokers []*proc.Broker) (refused []*proc.Broker) {
+func (s *scenario) awaitStarts(brokers []*proc.Broker) (failedStarts []*proc.Broker) {
 	testkit.AwaitCostly(s.t, func() (err error) {
 		for _, b := range brokers {
 			switch {
-			case b.Running() && b.Served():
+			case b.Running() && b.ReportedReady():
 			case b.Running():
 				err = fmt.Errorf("broker %d does not serve", s.id(b))
-			case b.RefusedOlderMetadata():
-				refused = append(refused, b)
+			case b.DetectedMetadataRollback():
+				failedStarts = append(failedStarts, b)
 			default:
-				s.t.Fatalf("broker %d has ended with status %d", s.id(b), b.Status())
+				s.t.Fatalf("broker %d has ended with status %d", s.id(b), b.AwaitExit())
 			}
 		}
-		if len(refused) > 0 {
+		if len(failedStarts) > 0 {
 			return nil
 		}
 		return err
 	})
-	return refused
+	return failedStarts
 }
 
 // awaitInSync waits until every partition has three replicas in sync, and returns the topics.
-func (s *story) awaitInSync() (topics kadm.TopicDetails) {
+func (s *scenario) awaitInSync() (topics kadm.TopicDetails) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() (err error) {
 		topics, err = s.admin.ListTopics(s.t.Context())

@@ -19,20 +19,20 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// site has the topic t with three partitions of one replica.
-type site struct {
+// testCluster has the topic t with three partitions of one replica.
+type testCluster struct {
 	rig.Cluster
 	dir      string
 	versions *kversion.Versions
 }
 
-func withBothProtocols(t *testing.T, brokers int, run func(*site)) {
+func withBothProtocols(t *testing.T, brokers int, run func(*testCluster)) {
 	testkit.SlowParallel(t)
 	for name, versions := range map[string]*kversion.Versions{"old": kversion.V3_5_0(), "2": kversion.Stable()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := &site{dir: t.TempDir(), versions: versions}
-			s.Cluster = rig.Start(t, brokers, rig.Light, rig.OnDisk(s.dir))
+			s := &testCluster{dir: t.TempDir(), versions: versions}
+			s.Cluster = rig.Start(t, brokers, rig.Lightweight, rig.OnDisk(s.dir))
 			_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, "t")
 			s.Must(err)
 			s.AwaitImage()
@@ -41,12 +41,12 @@ func withBothProtocols(t *testing.T, brokers int, run func(*site)) {
 	}
 }
 
-func (s *site) producer(id string) *kgo.Client {
+func (s *testCluster) producer(id string) *kgo.Client {
 	return s.NewClient(kgo.TransactionalID(id), kgo.MaxVersions(s.versions))
 }
 
 // write begins a transaction with a record in each partition.
-func (s *site) write(p *kgo.Client, value string) *kgo.Client {
+func (s *testCluster) write(p *kgo.Client, value string) *kgo.Client {
 	s.T.Helper()
 	s.Must(p.BeginTransaction())
 	for i := range int32(3) {
@@ -55,13 +55,13 @@ func (s *site) write(p *kgo.Client, value string) *kgo.Client {
 	return p
 }
 
-func (s *site) commit(p *kgo.Client) {
+func (s *testCluster) commit(p *kgo.Client) {
 	s.T.Helper()
 	s.Must(p.EndTransaction(s.Ctx(), kgo.TryCommit))
 }
 
 // addOffset adds the offset 7 of the group g to the transaction of the id x.
-func (s *site) addOffset(p *kgo.Client) {
+func (s *testCluster) addOffset(p *kgo.Client) {
 	id, epoch, err := p.ProducerID(s.Ctx())
 	s.Must(err)
 	old := s.NewClient(kgo.MaxVersions(kversion.V3_5_0()))
@@ -83,7 +83,7 @@ func (s *site) addOffset(p *kgo.Client) {
 	})
 }
 
-func (s *site) wantRead(want ...string) {
+func (s *testCluster) wantRead(want ...string) {
 	s.T.Helper()
 	for i := range int32(3) {
 		var got []string
@@ -96,7 +96,7 @@ func (s *site) wantRead(want ...string) {
 	}
 }
 
-func (s *site) wantTold(want int) {
+func (s *testCluster) wantReported(want int) {
 	s.T.Helper()
 	got := 0
 	for _, path := range s.find("karst.losses") {
@@ -109,7 +109,7 @@ func (s *site) wantTold(want int) {
 	}
 }
 
-func (s *site) find(name string) (paths []string) {
+func (s *testCluster) find(name string) (paths []string) {
 	for _, depth := range []string{"", "*", "*/*"} {
 		found, err := filepath.Glob(filepath.Join(s.dir, depth, name))
 		s.Must(err)
@@ -119,7 +119,7 @@ func (s *site) find(name string) (paths []string) {
 }
 
 // snapshot copies a directory of a broker that has no work, and returns what puts the copy back.
-func (s *site) snapshot(dir string) (restore func()) {
+func (s *testCluster) snapshot(dir string) (restore func()) {
 	var copied string
 	s.Eventually(func() error { // a temporary file may vanish
 		copied = s.T.TempDir()
@@ -132,7 +132,7 @@ func (s *site) snapshot(dir string) (restore func()) {
 }
 
 func TestRecoveryEndsTransactionsAsOtherBrokersMarkersSay(t *testing.T) {
-	withBothProtocols(t, 3, func(s *site) {
+	withBothProtocols(t, 3, func(s *testCluster) {
 		p := s.write(s.producer("x"), "committed")
 		undecided := s.write(s.producer("y"), "undecided")
 		s.AwaitImage()
@@ -143,31 +143,31 @@ func TestRecoveryEndsTransactionsAsOtherBrokersMarkersSay(t *testing.T) {
 			b.Stop()
 		}
 		restore()
-		_, err := node.Recover(filepath.Join(s.dir, "1"), false)
+		_, err := node.RecoverQuorum(filepath.Join(s.dir, "1"), false)
 		s.Must(err)
 		for _, name := range []string{"2/raft", "2/cluster.json", "3/raft", "3/cluster.json"} {
 			s.Must(os.RemoveAll(filepath.Join(s.dir, name)))
 		}
-		s.Boot(s.Brokers...)
+		s.StartBrokers(s.Brokers...)
 		s.AwaitInSync()
 		if undecided.EndTransaction(s.Ctx(), kgo.TryCommit) == nil {
 			s.T.Error("a producer from before the recovery has committed")
 		}
 		s.commit(s.write(s.producer("x"), "after"))
 		s.wantRead("committed", "after")
-		s.wantTold(3 + 2)
+		s.wantReported(3 + 2)
 	})
 }
 
 func TestLogThatIsAheadOfTheMetadata(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		t.Run(fmt.Sprint("recovers=", recovers), func(t *testing.T) {
-			withBothProtocols(t, 1, func(s *site) { logAhead(s, recovers) })
+			withBothProtocols(t, 1, func(s *testCluster) { logAhead(s, recovers) })
 		})
 	}
 }
 
-func logAhead(s *site, recovers bool) {
+func logAhead(s *testCluster, recovers bool) {
 	p := s.write(s.producer("x"), "committed")
 	s.addOffset(p)
 	restoreAll := s.snapshot(s.dir)
@@ -178,13 +178,13 @@ func logAhead(s *site, recovers bool) {
 	restoreAll()
 	restoreLog()
 	if recovers {
-		_, err := node.Recover(s.dir, false)
+		_, err := node.RecoverQuorum(s.dir, false)
 		s.Must(err)
 	}
 	s.Brokers[0].Restart()
 	s.commit(s.write(s.producer("x"), "after"))
 	s.wantRead("committed", "after")
-	s.wantTold(1)
+	s.wantReported(1)
 	s.Eventually(func() error {
 		offsets, err := groupoffsets.Fetch(s.Ctx(), s.Admin, "g")
 		if o, _ := offsets.Lookup("t", 0); err == nil && o.At != 7 {
@@ -195,7 +195,7 @@ func logAhead(s *site, recovers bool) {
 }
 
 func TestTransactionOutlivesAKill(t *testing.T) {
-	withBothProtocols(t, 1, func(s *site) {
+	withBothProtocols(t, 1, func(s *testCluster) {
 		p := s.producer("x")
 		s.commit(s.write(p, "first"))
 		s.write(p, "second")
@@ -205,6 +205,6 @@ func TestTransactionOutlivesAKill(t *testing.T) {
 		s.Brokers[0].Restart()
 		s.commit(p)
 		s.wantRead("first", "second")
-		s.wantTold(0)
+		s.wantReported(0)
 	})
 }

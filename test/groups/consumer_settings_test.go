@@ -12,14 +12,14 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-func startWire(t *testing.T, opts ...karsttest.Option) *wire {
-	w := &wire{t: t, group: "g", addr: karsttest.Start(t, append(opts, wireSettings...)...).Bootstrap()[0]}
+func startRawClient(t *testing.T, opts ...karsttest.Option) *rawClient {
+	w := &rawClient{t: t, group: "g", addr: karsttest.Start(t, append(opts, wireSettings...)...).Bootstrap()[0]}
 	w.connect()
 	return w
 }
 
 func TestBrokerMakesTheMemberIDInVersionZero(t *testing.T) {
-	w := startWire(t)
+	w := startRawClient(t)
 	w.client = w.dial(kgo.MaxVersions(kversion.V3_9_0()))
 	a := w.join("")
 	if a.Version != 0 || a.ErrorCode != 0 || w.beat(*a.MemberID, a.MemberEpoch).ErrorCode != 0 {
@@ -28,10 +28,10 @@ func TestBrokerMakesTheMemberIDInVersionZero(t *testing.T) {
 }
 
 func TestSettingsOfOneConsumerGroup(t *testing.T) {
-	w := startWire(t, karsttest.Setting("group.consumer.min.heartbeat.interval.ms", "1"),
+	w := startRawClient(t, karsttest.Setting("group.consumer.min.heartbeat.interval.ms", "1"),
 		karsttest.Setting("group.consumer.min.session.timeout.ms", "1"), karsttest.Setting("group.consumer.session.timeout.ms", "3600000"),
 		karsttest.Setting("group.consumer.max.session.timeout.ms", "3600000"))
-	ask[*kmsg.AlterConfigsResponse](w, w.client, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
+	sendRequest[*kmsg.AlterConfigsResponse](w, w.client, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: w.group, Configs: []kmsg.AlterConfigsRequestResourceConfig{
 			{Name: "consumer.heartbeat.interval.ms", Value: new("7")},
 			{Name: "consumer.session.timeout.ms", Value: new("200")},
@@ -47,7 +47,7 @@ func TestSettingsOfOneConsumerGroup(t *testing.T) {
 
 func TestConsumerProtocolCanBeSwitchedOff(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Setting("group.coordinator.rebalance.protocols", "classic"))
-	w := &wire{t: t, group: "g", addr: b.Bootstrap()[0]}
+	w := &rawClient{t: t, group: "g", addr: b.Bootstrap()[0]}
 	w.client = w.dial()
 	if got := name(w.join("m").ErrorCode); got != "UNSUPPORTED_VERSION" {
 		t.Fatal(got)
@@ -55,7 +55,7 @@ func TestConsumerProtocolCanBeSwitchedOff(t *testing.T) {
 }
 
 func TestConsumerGroupsHideTopicsWithoutTheRightToDescribe(t *testing.T) {
-	w := startWire(t, karsttest.Topic("wide-open", 1), karsttest.Setting("allow.everyone.if.no.acl.found", "true"),
+	w := startRawClient(t, karsttest.Topic("wide-open", 1), karsttest.Setting("allow.everyone.if.no.acl.found", "true"),
 		karsttest.Setting("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"))
 	deny := kadm.NewACLs().Deny("User:ANONYMOUS").Topics(w.topic).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll)
 	_, err := kadm.NewClient(w.client).CreateACLs(t.Context(), deny)
@@ -64,7 +64,7 @@ func TestConsumerGroupsHideTopicsWithoutTheRightToDescribe(t *testing.T) {
 	if a := w.join("m", regex("w.*")).Assignment; a == nil || len(a.Topics) != 1 || a.Topics[0].TopicID == w.topicID {
 		t.Errorf("assignment by regular expression: %+v", a)
 	}
-	g := ask[*kmsg.ConsumerGroupDescribeResponse](w, w.client, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{w.topic}}).Groups[0]
+	g := sendRequest[*kmsg.ConsumerGroupDescribeResponse](w, w.client, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{w.topic}}).Groups[0]
 	if name(g.ErrorCode) != "TOPIC_AUTHORIZATION_FAILED" || len(g.Members) > 0 {
 		t.Errorf("group that reads the topic: %+v", g)
 	}

@@ -35,12 +35,12 @@ var wireSettings = []karsttest.Option{
 // The transcript holds the answers of Apache Kafka 4.4, and the bytes of the records that it wrote.
 func TestConsumerProtocolMatchesKafka(t *testing.T) {
 	const path = "testdata/consumer-kafka-4.4.txt"
-	w := &wire{t: t, addr: *kafka}
+	w := &rawClient{t: t, addr: *kafka}
 	if w.addr == "" {
 		w.addr = karsttest.Start(t, wireSettings...).Bootstrap()[0]
 	}
 	w.connect()
-	for i, scenario := range []func(*wire){handOver, oddInput, staticMember, regularExpression, upgradeAndDowngrade, emptyGroups} {
+	for i, scenario := range []func(*rawClient){partitionTransfer, unusualRequests, staticMember, regularExpression, upgradeAndDowngrade, emptyGroups} {
 		w.group = fmt.Sprintf("%s-%d", w.topic, i)
 		scenario(w)
 		w.log("")
@@ -56,7 +56,7 @@ func TestConsumerProtocolMatchesKafka(t *testing.T) {
 	}
 }
 
-func handOver(w *wire) {
+func partitionTransfer(w *rawClient) {
 	w.join("m1")
 	w.records()
 	w.beat("m1", 2, w.owns(0, 1, 2, 3))
@@ -94,7 +94,7 @@ func handOver(w *wire) {
 	w.commit("", -1, 0)
 }
 
-func oddInput(w *wire) {
+func unusualRequests(w *rawClient) {
 	w.beat("m1", 1)
 	w.beat("m1", -1)
 	w.beat("m1", -3)
@@ -116,7 +116,7 @@ func oddInput(w *wire) {
 	w.describe()
 }
 
-func staticMember(w *wire) {
+func staticMember(w *rawClient) {
 	w.join("m1", instance("i"), func(r *heartbeat) { r.ServerAssignor = new("range") })
 	w.records()
 	w.join("m2", instance("i"))
@@ -130,14 +130,14 @@ func staticMember(w *wire) {
 	w.beat("m1", 2)
 	w.records()
 	leave := &kmsg.LeaveGroupRequest{Group: w.group, Members: []kmsg.LeaveGroupRequestMember{{InstanceID: new("i")}}}
-	w.log("remove instance: %s", name(ask[*kmsg.LeaveGroupResponse](w, w.client, leave).Members[0].ErrorCode))
+	w.log("remove instance: %s", name(sendRequest[*kmsg.LeaveGroupResponse](w, w.client, leave).Members[0].ErrorCode))
 	w.describe()
 	w.delete()
 	w.records()
 }
 
 // Kafka resolves the expression after it has answered, so only the outcome is compared.
-func regularExpression(w *wire) {
+func regularExpression(w *rawClient) {
 	before := len(w.lines)
 	a := w.join("m1", regex(w.topic+"|w"))
 	testkit.Eventually(w.t, "partitions", func() bool {
@@ -153,7 +153,7 @@ func regularExpression(w *wire) {
 	w.records(5, 7, 16)
 }
 
-func upgradeAndDowngrade(w *wire) {
+func upgradeAndDowngrade(w *rawClient) {
 	id, generation := w.classicJoin("")
 	w.classicSync(id, generation, 0, 1, 2, 3)
 	w.describe()
@@ -182,7 +182,7 @@ func upgradeAndDowngrade(w *wire) {
 	w.describe()
 }
 
-func emptyGroups(w *wire) {
+func emptyGroups(w *rawClient) {
 	w.commit("", -1, 1)
 	w.describe()
 	w.join("m1")
@@ -193,8 +193,8 @@ func emptyGroups(w *wire) {
 	w.commit("", -1, 1)
 }
 
-// wire sends raw requests and keeps a transcript.
-type wire struct {
+// rawClient sends raw requests and keeps a transcript.
+type rawClient struct {
 	t            *testing.T
 	addr         string
 	client, old  *kgo.Client // old speaks the versions from before member epochs
@@ -212,14 +212,14 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func (w *wire) dial(opts ...kgo.Opt) *kgo.Client {
+func (w *rawClient) dial(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(w.addr))...)
 	check(w.t, err)
 	w.t.Cleanup(cl.Close)
 	return cl
 }
 
-func (w *wire) connect() {
+func (w *rawClient) connect() {
 	w.client, w.old = w.dial(kgo.MaxVersions(nil)), w.dial(kgo.MaxVersions(kversion.V3_0_0()))
 	w.topic = fmt.Sprintf("w%06d", time.Now().Unix()%1e6)
 	created, err := kadm.NewClient(w.client).CreateTopic(w.t.Context(), 4, 1, nil, w.topic)
@@ -229,22 +229,22 @@ func (w *wire) connect() {
 	w.mask(string(w.topicID[:]), "<id>")
 	init := &kmsg.InitProducerIDRequest{TransactionalID: &w.topic, TransactionTimeoutMillis: 600_000, ProducerID: -1, ProducerEpoch: -1}
 	testkit.Eventually(w.t, "coordinators that know the topic", func() bool {
-		w.producer = ask[*kmsg.InitProducerIDResponse](w, w.client, init)
+		w.producer = sendRequest[*kmsg.InitProducerIDResponse](w, w.client, init)
 		a := w.join("probe", func(r *heartbeat) { r.Group = w.topic }).Assignment
 		return w.producer.ErrorCode == 0 && a != nil && len(a.Topics) > 0
 	})
 	w.lines = nil
 }
 
-func (w *wire) mask(text, placeholder string) {
+func (w *rawClient) mask(text, placeholder string) {
 	w.masks = append(w.masks, text, placeholder, hex.EncodeToString([]byte(text)), placeholder)
 }
 
-func (w *wire) log(format string, args ...any) {
+func (w *rawClient) log(format string, args ...any) {
 	w.lines = append(w.lines, fmt.Sprintf(format, args...))
 }
 
-func ask[R kmsg.Response](w *wire, cl *kgo.Client, req kmsg.Request) R {
+func sendRequest[R kmsg.Response](w *rawClient, cl *kgo.Client, req kmsg.Request) R {
 	w.t.Helper()
 	var resp kmsg.Response
 	var err error
@@ -271,26 +271,26 @@ func regex(s string) func(*heartbeat) {
 	return func(r *heartbeat) { r.SubscribedTopicNames, r.SubscribedTopicRegex = nil, &s }
 }
 
-func (w *wire) subscribes(r *heartbeat) {
+func (w *rawClient) subscribes(r *heartbeat) {
 	r.RebalanceTimeoutMillis, r.SubscribedTopicNames = 600_000, []string{w.topic}
 }
 
-func (w *wire) owns(partitions ...int32) func(*heartbeat) {
+func (w *rawClient) owns(partitions ...int32) func(*heartbeat) {
 	return func(r *heartbeat) {
 		r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{TopicID: w.topicID, Partitions: partitions}}[:min(1, len(partitions))]
 	}
 }
 
-func (w *wire) join(member string, with ...func(*heartbeat)) *kmsg.ConsumerGroupHeartbeatResponse {
+func (w *rawClient) join(member string, with ...func(*heartbeat)) *kmsg.ConsumerGroupHeartbeatResponse {
 	return w.beat(member, 0, append([]func(*heartbeat){w.subscribes, w.owns()}, with...)...)
 }
 
-func (w *wire) beat(member string, epoch int32, with ...func(*heartbeat)) *kmsg.ConsumerGroupHeartbeatResponse {
+func (w *rawClient) beat(member string, epoch int32, with ...func(*heartbeat)) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := &heartbeat{Group: w.group, MemberID: member, MemberEpoch: epoch, RebalanceTimeoutMillis: -1}
 	for _, f := range with {
 		f(r)
 	}
-	a := ask[*kmsg.ConsumerGroupHeartbeatResponse](w, w.client, r)
+	a := sendRequest[*kmsg.ConsumerGroupHeartbeatResponse](w, w.client, r)
 	assigned := "null"
 	if a.Assignment != nil {
 		assigned = "none"
@@ -303,18 +303,18 @@ func (w *wire) beat(member string, epoch int32, with ...func(*heartbeat)) *kmsg.
 }
 
 // commit commits plainly and in a transaction, each in the newest version and an old one, and then fetches the offset.
-func (w *wire) commit(member string, epoch, partition int32) {
+func (w *rawClient) commit(member string, epoch, partition int32) {
 	p := w.producer
 	add := &kmsg.AddOffsetsToTxnRequest{TransactionalID: w.topic, ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, Group: w.group}
-	check(w.t, kerr.ErrorForCode(ask[*kmsg.AddOffsetsToTxnResponse](w, w.client, add).ErrorCode))
+	check(w.t, kerr.ErrorForCode(sendRequest[*kmsg.AddOffsetsToTxnResponse](w, w.client, add).ErrorCode))
 	var results []string
 	for _, cl := range []*kgo.Client{w.client, w.old} {
-		plain := ask[*kmsg.OffsetCommitResponse](w, cl, &kmsg.OffsetCommitRequest{
+		plain := sendRequest[*kmsg.OffsetCommitResponse](w, cl, &kmsg.OffsetCommitRequest{
 			Group: w.group, MemberID: member, Generation: epoch, Topics: []kmsg.OffsetCommitRequestTopic{{
 				Topic: w.topic, TopicID: w.topicID, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: 10 + int64(epoch)}},
 			}},
 		})
-		txn := ask[*kmsg.TxnOffsetCommitResponse](w, cl, &kmsg.TxnOffsetCommitRequest{
+		txn := sendRequest[*kmsg.TxnOffsetCommitResponse](w, cl, &kmsg.TxnOffsetCommitRequest{
 			TransactionalID: w.topic, ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch,
 			Group: w.group, MemberID: member, Generation: epoch, Topics: []kmsg.TxnOffsetCommitRequestTopic{{
 				Topic: w.topic, TopicID: w.topicID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: partition}},
@@ -330,7 +330,7 @@ func (w *wire) commit(member string, epoch, partition int32) {
 	if member != "" {
 		q.MemberID = &member
 	}
-	g := ask[*kmsg.OffsetFetchResponse](w, w.client, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{q}}).Groups[0]
+	g := sendRequest[*kmsg.OffsetFetchResponse](w, w.client, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{q}}).Groups[0]
 	if g.ErrorCode != 0 {
 		w.log("  fetch: %s", name(g.ErrorCode))
 		return
@@ -338,16 +338,16 @@ func (w *wire) commit(member string, epoch, partition int32) {
 	w.log("  fetch: %d", g.Topics[0].Partitions[0].Offset)
 }
 
-func (w *wire) delete() {
-	offsets := ask[*kmsg.OffsetDeleteResponse](w, w.client, &kmsg.OffsetDeleteRequest{
+func (w *rawClient) delete() {
+	offsets := sendRequest[*kmsg.OffsetDeleteResponse](w, w.client, &kmsg.OffsetDeleteRequest{
 		Group: w.group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: w.topic, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}},
 	})
-	a := ask[*kmsg.DeleteGroupsResponse](w, w.client, &kmsg.DeleteGroupsRequest{Groups: []string{w.group}})
+	a := sendRequest[*kmsg.DeleteGroupsResponse](w, w.client, &kmsg.DeleteGroupsRequest{Groups: []string{w.group}})
 	w.log("delete offset: %s, group: %s", name(offsets.Topics[0].Partitions[0].ErrorCode), name(a.Groups[0].ErrorCode))
 }
 
-func (w *wire) describe() {
-	g := ask[*kmsg.ConsumerGroupDescribeResponse](w, w.client, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{w.group}}).Groups[0]
+func (w *rawClient) describe() {
+	g := sendRequest[*kmsg.ConsumerGroupDescribeResponse](w, w.client, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{w.group}}).Groups[0]
 	w.log("describe: %s %q epochs %d %d %q", name(g.ErrorCode), g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName)
 	partitions := func(a kmsg.Assignment) (s string) {
 		for _, t := range a.TopicPartitions {
@@ -361,21 +361,21 @@ func (w *wire) describe() {
 	}
 	slices.Sort(w.lines[len(w.lines)-len(g.Members):])
 	for _, cl := range []*kgo.Client{w.client, w.old} {
-		a := ask[*kmsg.DescribeGroupsResponse](w, cl, &kmsg.DescribeGroupsRequest{Groups: []string{w.group}})
+		a := sendRequest[*kmsg.DescribeGroupsResponse](w, cl, &kmsg.DescribeGroupsRequest{Groups: []string{w.group}})
 		w.log("  classic v%d: %s %s", a.Version, name(a.Groups[0].ErrorCode), a.Groups[0].State)
 	}
-	for _, l := range ask[*kmsg.ListGroupsResponse](w, w.client, &kmsg.ListGroupsRequest{}).Groups {
+	for _, l := range sendRequest[*kmsg.ListGroupsResponse](w, w.client, &kmsg.ListGroupsRequest{}).Groups {
 		if l.Group == w.group {
 			w.log("  listed: %s %q %s", l.GroupType, l.ProtocolType, l.GroupState)
 		}
 	}
 }
 
-func (w *wire) classicJoin(member string, owned ...int32) (id string, generation int32) {
+func (w *rawClient) classicJoin(member string, owned ...int32) (id string, generation int32) {
 	sub := kmsg.ConsumerMemberMetadata{
 		Version: 1, Topics: []string{w.topic}, OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: w.topic, Partitions: owned}},
 	}
-	a := ask[*kmsg.JoinGroupResponse](w, w.client, &kmsg.JoinGroupRequest{
+	a := sendRequest[*kmsg.JoinGroupResponse](w, w.client, &kmsg.JoinGroupRequest{
 		Group: w.group, MemberID: member, SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 600_000, ProtocolType: "consumer",
 		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "sticky", Metadata: sub.AppendTo(nil)}},
 	})
@@ -387,28 +387,28 @@ func (w *wire) classicJoin(member string, owned ...int32) (id string, generation
 	return a.MemberID, a.Generation
 }
 
-func (w *wire) classicSync(member string, generation int32, assign ...int32) {
+func (w *rawClient) classicSync(member string, generation int32, assign ...int32) {
 	own := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: w.topic, Partitions: assign}}}
-	a := ask[*kmsg.SyncGroupResponse](w, w.client, &kmsg.SyncGroupRequest{
+	a := sendRequest[*kmsg.SyncGroupResponse](w, w.client, &kmsg.SyncGroupRequest{
 		Group: w.group, MemberID: member, Generation: generation, ProtocolType: new("consumer"), Protocol: new("sticky"),
 		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member, MemberAssignment: own.AppendTo(nil)}},
 	})
 	w.log("SyncGroup: %s %x", name(a.ErrorCode), a.MemberAssignment)
 }
 
-func (w *wire) classicBeat(member string, generation int32) {
-	a := ask[*kmsg.HeartbeatResponse](w, w.client, &kmsg.HeartbeatRequest{Group: w.group, MemberID: member, Generation: generation})
+func (w *rawClient) classicBeat(member string, generation int32) {
+	a := sendRequest[*kmsg.HeartbeatResponse](w, w.client, &kmsg.HeartbeatRequest{Group: w.group, MemberID: member, Generation: generation})
 	w.log("Heartbeat generation %d: %s", generation, name(a.ErrorCode))
 }
 
 // varying matches the hash, time and metadata version at the end of the records that have them.
 var varying = regexp.MustCompile(`^(record [36] .*010008).{16}$|^(record 16 .*).{32}(00)$`)
 
-// ownTag matches an assignment epoch with group.TagActivity or group.TagCounts, which Kafka skips.
+// ownTag matches an assignment epoch with group.TagActivity or group.TagPartitionCounts, which Kafka skips.
 var ownTag = regexp.MustCompile(`^(record 6 .*)0[23](0008.{16})(?:6643.{134})?(?:68..(?:.{40})+)?$`)
 
 // records logs the newest value of each key of the group, for the given record types or all.
-func (w *wire) records(types ...int16) {
+func (w *rawClient) records(types ...int16) {
 	const topic = "__consumer_offsets"
 	ends, err := kadm.NewClient(w.client).ListEndOffsets(w.t.Context(), topic)
 	check(w.t, err)
@@ -420,7 +420,7 @@ func (w *wire) records(types ...int16) {
 		for _, raw := range fetches.Records() {
 			next = raw.Offset + 1
 			decoded, _ := group.DecodeRecord(raw.Key, raw.Value) // fails for transaction markers
-			if r, ok := decoded.(*group.KindRecord); ok && r.Group == w.group && (types == nil || slices.Contains(types, r.Type)) {
+			if r, ok := decoded.(*group.MembershipRecord); ok && r.Group == w.group && (types == nil || slices.Contains(types, r.Type)) {
 				line := ownTag.ReplaceAllString(fmt.Sprintf("record %d %x %x", r.Type, raw.Key, raw.Value), "${1}01$2")
 				newest[r.Key] = varying.ReplaceAllString(line, "$1$2...$3")
 				if r.Tombstone() {

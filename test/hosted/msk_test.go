@@ -15,16 +15,16 @@ const atMSK = `msk() { KCTL_BOOTSTRAP_SERVER= kctl "$@" --command-config source.
 
 func TestALimitOnNewConnectionsIsWaitedFor(t *testing.T) {
 	testkit.SlowParallel(t)
-	m := startMove(t, services[0])
-	m.iam.Limit(0)
+	m := startMigration(t, services[0])
+	m.iam.SetRateLimit(0)
 	m.wantMatch(m.sh(atMSK+"msk topic list --timeout 4s || echo status $?"), "(?s)Too many connects.*status 6")
-	if n := m.iam.Refused(); n > 12 {
+	if n := m.iam.Rejected(); n > 12 {
 		t.Errorf("%d logins in one command", n)
 	}
-	m.iam.Limit(1)
+	m.iam.SetRateLimit(1)
 	m.wantMatch(m.sh(atMSK+"echo a | msk produce shop.carts; msk consume shop.carts -s start -n 1"), "(?m)^a$")
 
-	m.iam.Limit(4) // as MSK's smallest brokers
+	m.iam.SetRateLimit(4) // as MSK's smallest brokers
 	const lists = "schema IDs .* does not have"
 	m.wantMatch(m.sh("kctl mirror create old --mirror-config source.properties --dry-run"), lists)
 	m.sh("kctl mirror create old --mirror-config source.properties; kctl consume shop.carts -s start -n 1")
@@ -35,18 +35,18 @@ func TestALimitOnNewConnectionsIsWaitedFor(t *testing.T) {
 
 func TestAFailingAWSProfileIsNamedAndTheRoleIsUsed(t *testing.T) {
 	testkit.SlowParallel(t)
-	m := startMove(t, services[0])
+	m := startMigration(t, services[0])
 	m.sh(`mkdir ~/.aws; printf '[default]\ncredential_process = false canary\n' >~/.aws/config
 		kctl mirror create old --mirror-config source.properties; kctl consume orders -s start -n 6`)
 	store := httptest.NewServer(http.NotFoundHandler())
 	defer store.Close()
-	for who, said := range map[string]string{
+	for who, printed := range map[string]string{
 		"kctl": m.sh(atMSK + "msk topic list"), "verify": m.sh("kctl mirror verify old"), "the broker": m.karst.Log(),
 		"the store": m.sh("kctl backup list --from s3://none --set karst.store.credentials=role " +
 			"--set karst.store.endpoint=" + store.URL + " || true"),
 	} {
-		if !strings.Contains(said, "credential_process") || strings.Contains(said, "canary") {
-			t.Errorf("%s says: %s", who, said)
+		if !strings.Contains(printed, "credential_process") || strings.Contains(printed, "canary") {
+			t.Errorf("%s says: %s", who, printed)
 		}
 	}
 }

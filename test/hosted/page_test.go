@@ -39,15 +39,15 @@ type service struct {
 }
 
 var services = []service{
-	{"Amazon MSK Serverless", hostedtest.Serverless, "AWS_MSK_IAM", "mirror", false, "ACL"},
+	{"Amazon MSK Serverless", hostedtest.MSKServerless, "AWS_MSK_IAM", "mirror", false, "ACL"},
 	{"Confluent Cloud", hostedtest.Confluent, "PLAIN", "mirror", false, "kctl schema copy"},
 	{"Azure Event Hubs", hostedtest.EventHubs, "PLAIN", "$ConnectionString", false, "--groups"},
 	{"Redpanda", hostedtest.Redpanda, "SCRAM-SHA-512", "mirror", true, "RedpandaRole"},
 	{"Aiven", hostedtest.Aiven, "SCRAM-SHA-512", "mirror", true, `shop\\`},
 }
 
-// move is a reader of the page, with a rented cluster and a Karst.
-type move struct {
+// migration is a reader of the page, with a rented cluster and a Karst.
+type migration struct {
 	*testing.T
 	service
 	iam           *hostedtest.IAM
@@ -65,20 +65,20 @@ func TestMovePageThroughEachImitation(t *testing.T) {
 	}
 	page, _, _ := strings.Cut(string(text), "\n## Import a stopped broker\n")
 	// The page asks for these changes if the source needs a login.
-	const login = "--mirror-config source.properties"
-	page = strings.NewReplacer("--from kafka1:9092,kafka2:9092", login, "k1:9092", "$KARST",
-		"mirror verify old", "mirror verify old "+login, "mirror back old", "mirror back old "+login,
+	const authFlag = "--mirror-config source.properties"
+	page = strings.NewReplacer("--from kafka1:9092,kafka2:9092", authFlag, "k1:9092", "$KARST",
+		"mirror verify old", "mirror verify old "+authFlag, "mirror back old", "mirror back old "+authFlag,
 		"mirror delete old", "mirror delete old --yes").Replace(page)
 	for _, s := range services {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			startMove(t, s).follow(page)
+			startMigration(t, s).follow(page)
 		})
 	}
 }
 
 // commandsOfRow returns the commands in the last two cells of the service's row.
-func (m *move) commandsOfRow(page string) (prepare, cutOver string) {
+func (m *migration) commandsOfRow(page string) (prepare, cutOver string) {
 	cells := regexp.MustCompile(`\n\| ` + m.name + ` \|.*\|(.*)\|(.*)\|\n`).FindStringSubmatch(page)
 	if cells == nil {
 		m.Fatal("the table has no such row")
@@ -89,7 +89,7 @@ func (m *move) commandsOfRow(page string) (prepare, cutOver string) {
 	return commands(cells[1]), commands(cells[2])
 }
 
-func (m *move) follow(page string) {
+func (m *migration) follow(page string) {
 	prepare, ownCutOver := m.commandsOfRow(page)
 	billing := m.startBilling()
 	takeSchemas, moved := "kctl schema adopt", false
@@ -111,7 +111,7 @@ func (m *move) follow(page string) {
 			m.read(billing, 2)
 			billing.Close()
 			m.sh(cmp.Or(ownCutOver, block) + "\n" + takeSchemas)
-			m.checkMoved()
+			m.checkMigrated()
 			moved = true
 		case has("mirror back"):
 			if m.schemasTopic { // as the page says for a source that is Karst
@@ -128,8 +128,8 @@ func (m *move) follow(page string) {
 	}
 }
 
-// checkMoved compares the clusters, and lets the clients go on in Karst.
-func (m *move) checkMoved() {
+// checkMigrated compares the clusters, and lets the clients go on in Karst.
+func (m *migration) checkMigrated() {
 	m.wantEqual(4, 1)
 	m.wantMatch(m.sh("kctl schema config orders-value"), "FULL")
 	m.karst.Stop() // the gap above the source's four ids must outlast a restart
@@ -147,7 +147,7 @@ func (m *move) checkMoved() {
 }
 
 // wantEqual compares the records with their offsets, and the offsets of both groups.
-func (m *move) wantEqual(billing, nightly int) {
+func (m *migration) wantEqual(billing, nightly int) {
 	show := func(b *proc.Broker) string {
 		text := m.sh(`kctl consume orders -s start --exit -f '%o %v\n' 2>/dev/null -b ` + b.Addr + " | cat -v")
 		adm, err := kadm.NewOptClient(kgo.SeedBrokers(b.Addr))
@@ -167,7 +167,7 @@ func (m *move) wantEqual(billing, nightly int) {
 }
 
 // writeOrders registers another version of the schema, and writes three records with it.
-func (m *move) writeOrders(kctl string) {
+func (m *migration) writeOrders(kctl string) {
 	m.sh(fmt.Sprintf(`echo '{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
 		{"name":"f%d","type":"int","default":0}]}' | %s schema register orders-value -f -
 		printf '{"id":%%d}\n' {%[1]d..%[3]d} | %[2]s produce orders --value-schema latest`, m.orders, kctl, m.orders+2))
@@ -175,7 +175,7 @@ func (m *move) writeOrders(kctl string) {
 }
 
 // startBilling returns a member that stays in its group until the cut-over.
-func (m *move) startBilling() *kgo.Client {
+func (m *migration) startBilling() *kgo.Client {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(m.source.Addr), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
 		kgo.DisableAutoCommit())
 	m.check(err)
@@ -184,7 +184,7 @@ func (m *move) startBilling() *kgo.Client {
 	return cl
 }
 
-func (m *move) read(cl *kgo.Client, records int) {
+func (m *migration) read(cl *kgo.Client, records int) {
 	ctx, cancel := context.WithTimeout(m.Context(), 2*time.Minute)
 	defer cancel()
 	for range records {
@@ -194,27 +194,27 @@ func (m *move) read(cl *kgo.Client, records int) {
 	}
 }
 
-func startMove(t *testing.T, s service) *move {
-	m := &move{T: t, service: s, home: t.TempDir(), iam: hostedtest.StartIAM(t)}
+func startMigration(t *testing.T, s service) *migration {
+	m := &migration{T: t, service: s, home: t.TempDir(), iam: hostedtest.StartIAM(t)}
 	o := proc.Options{Env: m.iam.Env(), Settings: []string{
 		"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0", "authorizer.class.name=karst",
 		"super.users=User:ANONYMOUS;User:" + s.user, "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"karst.mirror.key=" + strings.Repeat("k", 32), "mirror.metadata.refresh.interval.ms=500",
 	}}
 	m.source, m.karst = proc.New(t, o), proc.New(t, o)
-	withLogin := proc.FreeAddrs(t)[0]
-	m.source.Listeners = "PLAINTEXT://" + m.source.Addr + ",SASL_PLAINTEXT://" + withLogin
-	login := "sasl.username=" + s.user + "\nsasl.password=canary"
+	saslAddr := proc.FreeAddrs(t)[0]
+	m.source.Listeners = "PLAINTEXT://" + m.source.Addr + ",SASL_PLAINTEXT://" + saslAddr
+	authFlag := "sasl.username=" + s.user + "\nsasl.password=canary"
 	if s.mechanism == "AWS_MSK_IAM" { // the imitation checks this login itself
-		s.imitation.IAM, withLogin = m.iam, m.source.Addr
-		login = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
+		s.imitation.IAM, saslAddr = m.iam, m.source.Addr
+		authFlag = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	}
-	rented := hostedtest.Start(t, withLogin, s.imitation).Addr
-	m.karst.AddSettings("karst.mirror.aws.allowed.hosts=" + rented)
+	managedAddr := hostedtest.Start(t, saslAddr, s.imitation).Addr
+	m.karst.AddSettings("karst.mirror.aws.allowed.hosts=" + managedAddr)
 	m.source.Start()
 	m.karst.Start()
-	m.write("source.properties", "bootstrap.servers="+rented, "security.protocol=SASL_PLAINTEXT",
-		"sasl.mechanism="+s.mechanism, login)
+	m.write("source.properties", "bootstrap.servers="+managedAddr, "security.protocol=SASL_PLAINTEXT",
+		"sasl.mechanism="+s.mechanism, authFlag)
 	if !s.schemasTopic {
 		m.startRegistry()
 	}
@@ -231,7 +231,7 @@ func startMove(t *testing.T, s service) *move {
 }
 
 // startRegistry starts one outside the cluster, behind TLS and a password.
-func (m *move) startRegistry() {
+func (m *migration) startRegistry() {
 	b := proc.New(m.T, proc.Options{})
 	b.Start()
 	inner := &url.URL{Scheme: "http", Host: b.HTTP, Path: "/registry"}
@@ -253,11 +253,11 @@ func (m *move) startRegistry() {
 		"basic.auth.user.info=key:canary", "schema.registry.ssl.truststore.location=ca.pem")
 }
 
-func (m *move) write(name string, lines ...string) {
+func (m *migration) write(name string, lines ...string) {
 	m.check(os.WriteFile(filepath.Join(m.home, name), []byte(strings.Join(lines, "\n")), 0o600))
 }
 
-func (m *move) sh(script string) string {
+func (m *migration) sh(script string) string {
 	m.Helper()
 	const prelude = `set -eo pipefail
 		kctl() { "$KCTL" "$@"; }
@@ -278,14 +278,14 @@ func (m *move) sh(script string) string {
 	return string(out)
 }
 
-func (m *move) wantMatch(text, pattern string) {
+func (m *migration) wantMatch(text, pattern string) {
 	m.Helper()
 	if !regexp.MustCompile(pattern).MatchString(text) {
 		m.Errorf("that does not match %s", pattern)
 	}
 }
 
-func (m *move) check(err error) {
+func (m *migration) check(err error) {
 	m.Helper()
 	if err != nil {
 		m.Fatal(err)

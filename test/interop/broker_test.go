@@ -41,7 +41,7 @@ func stop(t *testing.T, b *proc.Broker) {
 	if b.Running() && b.Stop() > 30*time.Second {
 		t.Error("the broker took more than 30 seconds to stop")
 	}
-	if status := b.Status(); status != 0 {
+	if status := b.AwaitExit(); status != 0 {
 		t.Errorf("the broker ended with status %d", status)
 	}
 }

@@ -60,8 +60,8 @@ func (b *busyGroups) groupsOf(client string) (names []string) {
 
 func (b *busyGroups) startProgram(client, program string, args ...string) {
 	cmd := exec.CommandContext(b.t.Context(), program, append(args, b.groupsOf(client)...)...)
-	var said strings.Builder
-	cmd.Stderr = &said
+	var printed strings.Builder
+	cmd.Stderr = &printed
 	out, err := cmd.StdoutPipe()
 	b.must(err)
 	b.must(cmd.Start())
@@ -75,7 +75,7 @@ func (b *busyGroups) startProgram(client, program string, args ...string) {
 		}
 		err := cmd.Wait()
 		if b.t.Context().Err() == nil {
-			b.t.Errorf("%s has ended: %v\n%s", client, err, tail(said.String()))
+			b.t.Errorf("%s has ended: %v\n%s", client, err, tail(printed.String()))
 		}
 	})
 }
@@ -141,7 +141,7 @@ func (b *busyGroups) awaitRead(from, to int64, partitions ...int32) {
 	testkit.Await(b.t, func() error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		var lacking []delivery
+		var missing []delivery
 		for _, group := range b.names {
 			for _, p := range partitions {
 				d := delivery{group, p, from}
@@ -149,11 +149,11 @@ func (b *busyGroups) awaitRead(from, to int64, partitions ...int32) {
 					d.offset++
 				}
 				if d.offset < to {
-					lacking = append(lacking, d)
+					missing = append(missing, d)
 				}
 			}
 		}
-		return testkit.Unless(lacking == nil, "not read: %v", lacking)
+		return testkit.ErrorUnless(missing == nil, "not read: %v", missing)
 	})
 }
 

@@ -26,7 +26,7 @@ func (c *cluster) bootstrap() string { return strings.Join(c.Bootstrap(), ",") }
 // the test if a broker has ended, where AwaitHealth would count only the others.
 func (c *cluster) awaitHealthy() {
 	for _, b := range c.Brokers {
-		b.Await("keep running and serve clients", func() bool { return b.Running() && b.Served() })
+		b.Await("keep running and serve clients", func() bool { return b.Running() && b.ReportedReady() })
 	}
 	c.AwaitHealth()
 }

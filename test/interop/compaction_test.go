@@ -48,7 +48,7 @@ func TestApacheReadsOurCompactedFiles(t *testing.T) {
 		}
 		return n
 	}
-	testkit.AwaitCostly(t, func() error { return testkit.Unless(size() <= 3<<20, "%d bytes are left", size()) })
+	testkit.AwaitCostly(t, func() error { return testkit.ErrorUnless(size() <= 3<<20, "%d bytes are left", size()) })
 	last := map[string]string{}
 	out := run(t, nil, tool(t, "KCAT"), "-C", "-b", s.Addr, "-t", topic, "-e", "-q", "-o", "beginning", "-X", "check.crcs=true", "-f", "%k\t%s\n")
 	for line := range strings.Lines(out) {
@@ -143,7 +143,7 @@ func TestOldJavaClients(t *testing.T) {
 				t.Fatalf("%d of 1000 records were acknowledged", n)
 			}
 			if strings.HasPrefix(version, "0.") {
-				readUntilTold(t, s, version, topic, 1000)
+				readUntilSignaled(t, s, version, topic, 1000)
 				return
 			}
 			seen := java("VerifiableConsumer", "--group-id", "g", "--max-messages", "1000", "--verbose", "--reset-policy", "earliest")
@@ -154,9 +154,9 @@ func TestOldJavaClients(t *testing.T) {
 	}
 }
 
-// readUntilTold reads n records with the verifiable consumer of a release in which it never looks at --max-messages again
+// readUntilSignaled reads n records with the verifiable consumer of a release in which it never looks at --max-messages again
 // once it polls, but ends well when it is told to: leaving its group and closing take no time.
-func readUntilTold(t *testing.T, s *proc.Broker, version, topic string, n int) {
+func readUntilSignaled(t *testing.T, s *proc.Broker, version, topic string, n int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -171,7 +171,7 @@ func readUntilTold(t *testing.T, s *proc.Broker, version, topic string, n int) {
 		t.Fatal(err)
 	}
 	seen, committed, closed := map[string]bool{}, false, false
-	var told time.Time
+	var signaledAt time.Time
 	for sc := bufio.NewScanner(out); sc.Scan(); {
 		var e struct {
 			Name      string
@@ -187,8 +187,8 @@ func readUntilTold(t *testing.T, s *proc.Broker, version, topic string, n int) {
 			seen[fmt.Sprint(e.Partition, "/", e.Offset)] = true
 		case "offsets_committed":
 			committed = e.Success
-			if told.IsZero() && len(seen) >= n {
-				told = time.Now()
+			if signaledAt.IsZero() && len(seen) >= n {
+				signaledAt = time.Now()
 				_ = cmd.Process.Signal(syscall.SIGTERM)
 			}
 		case "shutdown_complete":
@@ -199,7 +199,7 @@ func readUntilTold(t *testing.T, s *proc.Broker, version, topic string, n int) {
 	if len(seen) != n || !committed || !closed {
 		t.Fatalf("%d of %d records came back; committed: %t, closed: %t", len(seen), n, committed, closed)
 	}
-	if took := time.Since(told); took > 20*time.Second { // request.timeout.ms, at which it gives up, is more
+	if took := time.Since(signaledAt); took > 20*time.Second { // request.timeout.ms, at which it gives up, is more
 		t.Errorf("it took %s to close", took)
 	}
 }

@@ -115,17 +115,17 @@ func (m *copyBatch) copy() error {
 	if err != nil {
 		return err
 	}
-	if err := again(ctx, func() error { return m.producer.SendOffsetsToTransaction(ctx, offsets, group) }); err != nil {
+	if err := retryRetriable(ctx, func() error { return m.producer.SendOffsetsToTransaction(ctx, offsets, group) }); err != nil {
 		return fmt.Errorf("offsets: %w", err)
 	}
-	if err := again(ctx, func() error { return m.producer.CommitTransaction(ctx) }); err != nil {
+	if err := retryRetriable(ctx, func() error { return m.producer.CommitTransaction(ctx) }); err != nil {
 		return fmt.Errorf("commit: %w", err)
 	}
 	return nil
 }
 
-// again repeats what the client says may be repeated.
-func again(ctx context.Context, call func() error) error {
+// retryRetriable repeats what the client says may be repeated.
+func retryRetriable(ctx context.Context, call func() error) error {
 	for {
 		err := call()
 		var e kafka.Error

@@ -58,8 +58,8 @@ func TestJavaCopiesExactlyOnce(t *testing.T) {
 	})
 }
 
-// copying is a group of two processes at work. One that ends is started again.
-type copying struct {
+// copyGroup is a group of two processes at work. One that ends is started again.
+type copyGroup struct {
 	c       *cluster
 	member  func(bootstrap, id string) *exec.Cmd
 	running sync.WaitGroup
@@ -69,23 +69,23 @@ type copying struct {
 		stopped bool
 		cmds    map[string]*exec.Cmd
 		starts  int
-		said    string // by the one that ended last
+		printed string // by the one that ended last
 	}
 }
 
-func (g *copying) run(id string) {
+func (g *copyGroup) run(id string) {
 	defer g.running.Done()
 	for {
 		cmd := g.member(g.c.bootstrap(), id)
-		var said strings.Builder
-		cmd.Stderr = &said
+		var printed strings.Builder
+		cmd.Stderr = &printed
 		g.mu.Lock()
 		if g.mu.stopped {
 			g.mu.Unlock()
 			return
 		}
 		if err := cmd.Start(); err != nil {
-			g.mu.said = err.Error()
+			g.mu.printed = err.Error()
 			g.mu.Unlock()
 			return
 		}
@@ -94,13 +94,13 @@ func (g *copying) run(id string) {
 		g.mu.Unlock()
 		_ = cmd.Wait()
 		g.mu.Lock()
-		g.mu.said = tail(said.String())
+		g.mu.printed = tail(printed.String())
 		g.mu.Unlock()
 		time.Sleep(100 * time.Millisecond) // one that cannot start does not keep the machine busy
 	}
 }
 
-func (g *copying) kill(id string) {
+func (g *copyGroup) kill(id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if cmd := g.mu.cmds[id]; cmd != nil {
@@ -108,7 +108,7 @@ func (g *copying) kill(id string) {
 	}
 }
 
-func (g *copying) stop() {
+func (g *copyGroup) stop() {
 	g.mu.Lock()
 	g.mu.stopped = true
 	g.mu.Unlock()
@@ -134,30 +134,30 @@ func copyUnderKills(t *testing.T, member func(bootstrap, id string) *exec.Cmd) {
 		run(t, strings.NewReader(in.String()), kctl(t), "produce", "in", "-b", c.bootstrap(), "--acks", "all")
 	}
 	feed(500)
-	g := &copying{c: c, member: member}
+	g := &copyGroup{c: c, member: member}
 	g.mu.cmds = map[string]*exec.Cmd{}
 	t.Cleanup(g.stop)
 	for _, id := range []string{"copy-0", "copy-1"} {
 		g.running.Add(1)
 		go g.run(id)
 	}
-	awaitCopies(t, c, g, 100)
+	awaitCopied(t, c, g, 100)
 	for round, victims := range [][]*proc.Broker{c.Brokers[:1], c.Brokers[1:2], c.Brokers[2:], c.Brokers} {
 		feed(500)
 		if round%2 == 0 {
 			g.kill(fmt.Sprint("copy-", round/2))
 		}
 		c.restart(victims...)
-		awaitCopies(t, c, g, sent-600)
+		awaitCopied(t, c, g, sent-600)
 	}
-	awaitCopies(t, c, g, sent)
+	awaitCopied(t, c, g, sent)
 	g.stop()
-	judgeCopies(t, c, sent)
+	checkCopiedOnce(t, c, sent)
 	t.Logf("%d records, %d starts of members", sent, g.mu.starts)
 }
 
-// copies are the records of the output by partition, as a reader of committed records finds them.
-func copies(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
+// copiedRecords are the records of the output by partition, as a reader of committed records finds them.
+func copiedRecords(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
 	t.Helper()
 	out := run(t, nil, kctl(t), "consume", "out", "-s", "start", "--exit", "--isolation", "read_committed", "-f", `%p %v\n`, "-b", c.bootstrap())
 	byPartition = map[string][]int{}
@@ -173,20 +173,20 @@ func copies(t *testing.T, c *cluster) (byPartition map[string][]int, n int) {
 	return byPartition, n
 }
 
-func awaitCopies(t *testing.T, c *cluster, g *copying, n int) {
+func awaitCopied(t *testing.T, c *cluster, g *copyGroup, n int) {
 	t.Helper()
 	testkit.Poll(t, 300*time.Millisecond, 2*time.Minute, func() error {
-		_, have := copies(t, c)
+		_, have := copiedRecords(t, c)
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		return testkit.Unless(have >= n, "%d of %d records are copied; the member that ended last said: %s",
-			have, n, g.mu.said)
+		return testkit.ErrorUnless(have >= n, "%d of %d records are copied; the member that ended last said: %s",
+			have, n, g.mu.printed)
 	})
 }
 
-func judgeCopies(t *testing.T, c *cluster, sent int) {
+func checkCopiedOnce(t *testing.T, c *cluster, sent int) {
 	t.Helper()
-	byPartition, n := copies(t, c)
+	byPartition, n := copiedRecords(t, c)
 	times := make([]int, sent)
 	for p, values := range byPartition {
 		last := -1

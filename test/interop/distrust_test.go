@@ -15,7 +15,7 @@ import (
 func TestClientThatDistrustsTheBrokerGetsAdviceAboutCertificates(t *testing.T) {
 	t.Parallel()
 	own, addr := certstest.NewCA("ca").Issue("broker"), proc.FreeAddrs(t)[0]
-	c := proc.NewCluster(t, 1, "ssl.keystore.location="+certstest.File(t, own.Store()))
+	c := proc.NewCluster(t, 1, "ssl.keystore.location="+certstest.File(t, own.KeyStore()))
 	c.Broker(1).Listeners = "PLAINTEXT://" + c.Broker(1).Addr + ",SSL://" + addr
 	c.Start()
 	trust := "ssl.ca.location=" + certstest.File(t, certstest.NewCA("another").CertPEM)
@@ -24,7 +24,7 @@ func TestClientThatDistrustsTheBrokerGetsAdviceAboutCertificates(t *testing.T) {
 		kcat := exec.Command(tool(t, "KCAT"), "-L", "-m", "1", "-b", addr, "-X", "security.protocol=SSL", "-X", trust)
 		out, err := kcat.CombinedOutput()
 		found, _, _ = c.Findings("connections-refused")
-		return testkit.Unless(len(found) > 0, "there is no finding; kcat ends with %v: %s", err, out)
+		return testkit.ErrorUnless(len(found) > 0, "there is no finding; kcat ends with %v: %s", err, out)
 	})
 	if !strings.Contains(found[0].Fix, "both certificates") {
 		t.Errorf("%+v", found[0])

@@ -70,8 +70,8 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 		testkit.Await(t, func() error { return post(topic(n)+"/records", "") })
 	}
 	browser := httpBrowser(t, "stream", page, "http://"+c.Brokers[0].HTTP)
-	var said strings.Builder
-	browser.Stderr = &said
+	var printed strings.Builder
+	browser.Stderr = &printed
 	out, err := browser.StdoutPipe()
 	if err != nil || browser.Start() != nil {
 		t.Fatalf("the browser does not start: %v", err)
@@ -83,7 +83,7 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 				return
 			}
 		}
-		t.Fatalf("the page has not reached %s: %v\n%s", line, browser.Wait(), &said)
+		t.Fatalf("the page has not reached %s: %v\n%s", line, browser.Wait(), &printed)
 	}
 	repeated := 0 // records whose request has failed, and which may be written twice
 	write := func(from, to, partitions int) {
@@ -118,7 +118,7 @@ func TestEventSourceMissesNoRecord(t *testing.T) {
 	write(70_000, 100_000, 4)
 	reached("100000")
 	if err := browser.Wait(); err != nil {
-		t.Fatalf("%v\n%s", err, &said)
+		t.Fatalf("%v\n%s", err, &printed)
 	}
 
 	testkit.Await(t, func() error {

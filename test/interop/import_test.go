@@ -26,8 +26,8 @@ import (
 func TestMigrationFromKafkaAndBack(t *testing.T) {
 	for name, release := range map[string]string{"KRaft": kafka4, "ZooKeeper": kafka3} {
 		t.Run(name, func(t *testing.T) {
-			m := &migration{realKafka: newRealKafka(t, release), want: map[string]string{}}
-			for _, step := range []func(){m.useKafka, m.importIt, m.goOn, m.cleanUp, m.goBack, m.importAgain} {
+			m := &importMigration{realKafka: newRealKafka(t, release), want: map[string]string{}}
+			for _, step := range []func(){m.useKafka, m.importIt, m.continueOnKarst, m.cleanUp, m.rollBackToKafka, m.importAgain} {
 				step()
 				if t.Failed() {
 					return
@@ -37,7 +37,7 @@ func TestMigrationFromKafkaAndBack(t *testing.T) {
 	}
 }
 
-type migration struct {
+type importMigration struct {
 	*realKafka
 	karst *proc.Broker
 	// These clients of the user alice live from Kafka's time into Karst's.
@@ -45,13 +45,13 @@ type migration struct {
 	want                          map[string]string // the committed values of each topic
 }
 
-func (m *migration) admin() *kadm.Client { return kadm.NewClient(m.client(m.plain)) }
+func (m *importMigration) admin() *kadm.Client { return kadm.NewClient(m.client(m.plain)) }
 
-func (m *migration) alice(opts ...kgo.Opt) *kgo.Client {
+func (m *importMigration) alice(opts ...kgo.Opt) *kgo.Client {
 	return m.client(m.sasl, append(opts, kgo.SASL(scram.Auth{User: "alice", Pass: "secret"}.AsSha256Mechanism()))...)
 }
 
-func (m *migration) kctl(args ...string) string {
+func (m *importMigration) kctl(args ...string) string {
 	flag := "-b"
 	if strings.HasPrefix(args[0], "kafka-") {
 		flag = "--bootstrap-server"
@@ -60,20 +60,20 @@ func (m *migration) kctl(args ...string) string {
 }
 
 // send writes a record that is a month old.
-func (m *migration) send(cl *kgo.Client, topic, value string) {
+func (m *importMigration) send(cl *kgo.Client, topic, value string) {
 	m.t.Helper()
 	r := &kgo.Record{Topic: topic, Key: []byte("key"), Value: []byte(value), Timestamp: time.Now().AddDate(0, -1, 0)}
 	m.must(cl.ProduceSync(m.within(), r).FirstErr())
 }
 
 // add sends a record that must be readable in the end.
-func (m *migration) add(cl *kgo.Client, topic, value string) {
+func (m *importMigration) add(cl *kgo.Client, topic, value string) {
 	m.t.Helper()
 	m.send(cl, topic, value)
 	m.want[topic] = strings.TrimSpace(m.want[topic] + " " + value)
 }
 
-func (m *migration) begin(id string, timeout time.Duration) *kgo.Client {
+func (m *importMigration) begin(id string, timeout time.Duration) *kgo.Client {
 	cl := m.alice(kgo.TransactionalID(id), kgo.TransactionTimeout(timeout))
 	m.must(cl.BeginTransaction())
 	return cl
@@ -91,14 +91,14 @@ func poll(ctx context.Context, cl *kgo.Client, want string) error {
 	return nil
 }
 
-func (m *migration) read(ctx context.Context, topic string) error {
+func (m *importMigration) read(ctx context.Context, topic string) error {
 	cl := m.alice(kgo.ConsumeTopics(topic))
 	defer cl.Close()
 	return poll(ctx, cl, m.want[topic])
 }
 
 // check compares every topic, and the offsets of the groups.
-func (m *migration) check(offsets string) {
+func (m *importMigration) check(offsets string) {
 	m.t.Helper()
 	for topic := range m.want {
 		if err := m.read(m.within(), topic); err != nil {
@@ -126,13 +126,13 @@ func (m *migration) check(offsets string) {
 	})
 }
 
-func (m *migration) createAlice() {
+func (m *importMigration) createAlice() {
 	m.kctl("kafka-configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config", "SCRAM-SHA-256=[password=secret]")
-	for _, rights := range []*kadm.ACLBuilder{
+	for _, builder := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Topics("*").Groups("*").TransactionalIDs("*").Allow("User:alice"),
 		kadm.NewACLs().Topics("secret").Deny("User:alice"),
 	} {
-		_, err := m.admin().CreateACLs(m.within(), rights.ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll))
+		_, err := m.admin().CreateACLs(m.within(), builder.ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll))
 		m.must(err)
 	}
 	retryUntilDone(m.t, "alice has her rights", func(ctx context.Context) error {
@@ -147,7 +147,7 @@ func (m *migration) createAlice() {
 }
 
 // commitOffset adds an offset to a client's open transaction, for the group with the name of its id.
-func (m *migration) commitOffset(cl *kgo.Client, id string) {
+func (m *importMigration) commitOffset(cl *kgo.Client, id string) {
 	producer, epoch, err := cl.ProducerID(m.within())
 	m.must(err)
 	versions := kversion.Stable()
@@ -168,7 +168,7 @@ func (m *migration) commitOffset(cl *kgo.Client, id string) {
 	m.must(kerr.ErrorForCode(done.Topics[0].Partitions[0].ErrorCode))
 }
 
-func (m *migration) useKafka() {
+func (m *importMigration) useKafka() {
 	m.start()
 	m.kctl("kafka-configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", "log.retention.ms=-1")
 	for topic, configs := range map[string]map[string]*string{
@@ -207,7 +207,7 @@ func (m *migration) useKafka() {
 }
 
 // leaveDecided commits a transaction whose marker Kafka cannot write, because it is above the topic's size limit.
-func (m *migration) leaveDecided() {
+func (m *importMigration) leaveDecided() {
 	cl := m.begin("decided", 10*time.Minute)
 	m.add(cl, "decided", "d1")
 	m.kctl("topic", "alter", "decided", "-c", "max.message.bytes=64")
@@ -226,25 +226,25 @@ func (m *migration) leaveDecided() {
 	m.must(cl.EndTransaction(m.within(), kgo.TryCommit))
 }
 
-func (m *migration) karstArgs() []string {
+func (m *importMigration) karstArgs() []string {
 	return []string{
 		"--config", m.config, "--import", "--http-addr", "", "--set", "log.retention.check.interval.ms=200",
 		"--set", "log.cleaner.backoff.ms=200", "--set", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500",
 	}
 }
 
-func (m *migration) startKarst(args ...string) {
+func (m *importMigration) startKarst(args ...string) {
 	m.karst = serveOn(m.t, m.plain, append(m.karstArgs(), args...)...)
 	if m.zooKeeper != "" && len(args) == 0 {
 		m.createAlice()
 	}
 }
 
-func (m *migration) importIt() {
+func (m *importMigration) importIt() {
 	out, err := exec.Command(kctl(m.t), "storage", "import", "--dry-run", "--config", m.config, m.dir).CombinedOutput()
-	said := string(out)
-	if err != nil || !strings.Contains(said, "that Kafka recorded: decided") || strings.Contains(said, "is unknown") != (m.zooKeeper != "") {
-		m.t.Fatalf("%v: %s", err, said)
+	printed := string(out)
+	if err != nil || !strings.Contains(printed, "that Kafka recorded: decided") || strings.Contains(printed, "is unknown") != (m.zooKeeper != "") {
+		m.t.Fatalf("%v: %s", err, printed)
 	}
 	m.startKarst()
 	if m.zooKeeper == "" {
@@ -257,12 +257,12 @@ func (m *migration) importIt() {
 	m.kctl("topic", "alter", "short", "-c", "retention.ms=60000")
 }
 
-func (m *migration) doctor() string {
+func (m *importMigration) doctor() string {
 	out, _ := exec.Command(kctl(m.t), "doctor", "-b", m.plain).CombinedOutput() // findings are a status
 	return string(out)
 }
 
-func (m *migration) goOn() {
+func (m *importMigration) continueOnKarst() {
 	m.add(m.producer, "orders", "o2")
 	m.add(m.alice(), "orders", "o3") // its first batch has the sequence of Kafka's first producer
 	m.must(poll(m.within(), m.consumer, "o2 o3"))
@@ -283,7 +283,7 @@ func (m *migration) goOn() {
 }
 
 // cleanUp waits until retention and compaction have run, which must leave the other topics alone.
-func (m *migration) cleanUp() {
+func (m *importMigration) cleanUp() {
 	m.kctl("topic", "alter", "table", "-c", "max.compaction.lag.ms=1")
 	adm := m.admin()
 	retryUntilDone(m.t, "retention and compaction", func(ctx context.Context) error {
@@ -297,7 +297,7 @@ func (m *migration) cleanUp() {
 	m.check("[3 1 -1]")
 }
 
-func (m *migration) goBack() {
+func (m *importMigration) rollBackToKafka() {
 	// Each start raises Karst's leader epochs further above Kafka's.
 	data := m.karst.Data
 	for _, value := range []string{"o4", "o5"} {
@@ -328,7 +328,7 @@ func (m *migration) goBack() {
 }
 
 // javaMember reads on in the group app with Kafka's own client, which checks leader epochs.
-func (m *migration) javaMember(want string) {
+func (m *importMigration) javaMember(want string) {
 	got := run(m.t, nil, "java", javaArgs(tool(m.t, "KAFKA_JARS"), "org.apache.kafka.tools.consumer.ConsoleConsumer",
 		"--bootstrap-server", m.plain, "--group", "app", "--topic", "orders", "--timeout-ms", "30000",
 		"--max-messages", fmt.Sprint(len(strings.Fields(want))))...)
@@ -337,7 +337,7 @@ func (m *migration) javaMember(want string) {
 	}
 }
 
-func (m *migration) importAgain() {
+func (m *importMigration) importAgain() {
 	m.startKarst()
 	m.add(m.alice(), "orders", "o7")
 	m.check("[6 1 -1]")

@@ -177,6 +177,6 @@ func retryUntilDone(t *testing.T, what string, try func(context.Context) error) 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err := try(ctx)
-		return testkit.Unless(err == nil, "%s: %v", what, err)
+		return testkit.ErrorUnless(err == nil, "%s: %v", what, err)
 	})
 }

@@ -20,7 +20,7 @@ import (
 	xdgscram "github.com/xdg-go/scram"
 )
 
-func (a attempt) tlsConfig() *tls.Config {
+func (a authAttempt) tlsConfig() *tls.Config {
 	c := &tls.Config{RootCAs: x509.NewCertPool()}
 	c.RootCAs.AppendCertsFromPEM(orPanic(os.ReadFile(a.ca)))
 	if a.method == byCertificate {
@@ -29,8 +29,8 @@ func (a attempt) tlsConfig() *tls.Config {
 	return c
 }
 
-// loginOutcome classifies an error by the library's own two. The Go libraries pass a TLS alert on as it is.
-func loginOutcome(err, authentication, authorization error) string {
+// authOutcome classifies an error by the library's own two. The Go libraries pass a TLS alert on as it is.
+func authOutcome(err, authentication, authorization error) string {
 	switch {
 	case err == nil:
 		return written
@@ -42,7 +42,7 @@ func loginOutcome(err, authentication, authorization error) string {
 	return err.Error()
 }
 
-func franzClient(a attempt) *kgo.Client {
+func franzClient(a authAttempt) *kgo.Client {
 	opts := []kgo.Opt{kgo.SeedBrokers(a.addr), kgo.DialTLSConfig(a.tlsConfig())}
 	user := (scram.Auth{User: a.user, Pass: a.secret, IsToken: a.method == byDelegationToken})
 	switch a.method {
@@ -58,19 +58,19 @@ func franzClient(a attempt) *kgo.Client {
 	return orPanic(kgo.NewClient(opts...))
 }
 
-func franzLogin(ctx context.Context, a attempt) string {
+func franzAuthenticate(ctx context.Context, a authAttempt) string {
 	cl := franzClient(a)
 	defer cl.Close()
 	err := cl.Ping(ctx)
 	if err == nil {
 		err = cl.ProduceSync(ctx, &kgo.Record{Topic: a.topic, Value: []byte("v")}).FirstErr()
 	}
-	return loginOutcome(err, kerr.SaslAuthenticationFailed, kerr.TopicAuthorizationFailed)
+	return authOutcome(err, kerr.SaslAuthenticationFailed, kerr.TopicAuthorizationFailed)
 }
 
 // saramaSecret supplies the SCRAM exchange and the token, which sarama leaves to its user.
 type saramaSecret struct {
-	attempt
+	authAttempt
 	*xdgscram.ClientConversation
 }
 
@@ -87,23 +87,23 @@ func (s *saramaSecret) Begin(user, password, authzID string) error {
 	return nil
 }
 
-func saramaLogin(_ context.Context, a attempt) string {
+func saramaAuthenticate(_ context.Context, a authAttempt) string {
 	c := sarama.NewConfig()
 	c.Producer.Return.Successes, c.Metadata.Retry.Max = true, 0
 	c.Net.TLS.Enable, c.Net.TLS.Config = true, a.tlsConfig()
 	s := &c.Net.SASL
 	s.Enable, s.Mechanism, s.User, s.Password = a.method != byCertificate, sarama.SASLMechanism(a.method), a.user, a.secret
-	s.TokenProvider = &saramaSecret{attempt: a}
-	s.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaSecret{attempt: a} }
+	s.TokenProvider = &saramaSecret{authAttempt: a}
+	s.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaSecret{authAttempt: a} }
 	p, err := sarama.NewSyncProducer([]string{a.addr}, c)
 	if err == nil {
 		defer p.Close()
 		_, _, err = p.SendMessage(&sarama.ProducerMessage{Topic: a.topic, Value: sarama.StringEncoder("v")})
 	}
-	return loginOutcome(err, sarama.ErrSASLAuthenticationFailed, sarama.ErrTopicAuthorizationFailed)
+	return authOutcome(err, sarama.ErrSASLAuthenticationFailed, sarama.ErrTopicAuthorizationFailed)
 }
 
-func kafkaGoLogin(ctx context.Context, a attempt) string {
+func kafkaGoAuthenticate(ctx context.Context, a authAttempt) string {
 	d := &kafkago.Dialer{TLS: a.tlsConfig()}
 	switch a.method {
 	case "PLAIN":
@@ -118,5 +118,5 @@ func kafkaGoLogin(ctx context.Context, a attempt) string {
 		defer conn.Close()
 		_, err = conn.WriteMessages(kafkago.Message{Value: []byte("v")})
 	}
-	return loginOutcome(err, kafkago.SASLAuthenticationFailed, kafkago.TopicAuthorizationFailed)
+	return authOutcome(err, kafkago.SASLAuthenticationFailed, kafkago.TopicAuthorizationFailed)
 }

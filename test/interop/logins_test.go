@@ -40,8 +40,8 @@ const (
 	byDelegationToken = "delegation-token" // over SCRAM-SHA-256
 )
 
-// attempt is a login over TLS followed by one write. The secret of a certificate is the path of a PEM file with its key.
-type attempt struct {
+// authAttempt is a login over TLS followed by one write. The secret of a certificate is the path of a PEM file with its key.
+type authAttempt struct {
 	addr, ca, method, user, secret, topic string
 	want                                  string
 }
@@ -52,22 +52,22 @@ func TestLogins(t *testing.T) {
 	all, admin := securedBroker(t)
 	python := []string{tool(t, "PYTHON"), filepath.Join("clients", "logins.py")}
 	for _, c := range []struct {
-		name  string
-		try   func(*testing.T, []attempt) []string
-		lacks string // methods that the client does not support
+		name        string
+		try         func(*testing.T, []authAttempt) []string
+		unsupported string // methods that the client does not support
 	}{
 		{"java", inProcess(append([]string{"java"}, javaArgs(tool(t, "KAFKA_JARS"), "clients/Logins.java")...)...), ""},
-		{"kcat", oneByOne(kcatLogin), byDelegationToken + " OAUTHBEARER"},
+		{"kcat", oneByOne(kcatAuthenticate), byDelegationToken + " OAUTHBEARER"},
 		{"confluent-kafka-python", inProcess(append(python, "confluent")...), byDelegationToken},
 		{"kafka-python", inProcess(append(python, "kafka-python")...), byDelegationToken},
 		{"kafkajs", inProcess("node", filepath.Join(tool(t, "NODE_CLIENTS"), "kafkajs_logins.js")), byDelegationToken},
-		{"franz-go", oneByOne(franzLogin), ""},
-		{"sarama", oneByOne(saramaLogin), byDelegationToken},
-		{"kafka-go", oneByOne(kafkaGoLogin), byDelegationToken + " OAUTHBEARER"},
+		{"franz-go", oneByOne(franzAuthenticate), ""},
+		{"sarama", oneByOne(saramaAuthenticate), byDelegationToken},
+		{"kafka-go", oneByOne(kafkaGoAuthenticate), byDelegationToken + " OAUTHBEARER"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			end := func() int64 { return orPanic(admin.ListEndOffsets(t.Context(), "allowed"))["allowed"][0].Offset }
-			attempts := slices.DeleteFunc(slices.Clone(all), func(a attempt) bool { return strings.Contains(c.lacks, a.method) })
+			attempts := slices.DeleteFunc(slices.Clone(all), func(a authAttempt) bool { return strings.Contains(c.unsupported, a.method) })
 			wantEnd := end()
 			outcomes := c.try(t, attempts)
 			if len(outcomes) != len(attempts) {
@@ -92,8 +92,8 @@ func TestLogins(t *testing.T) {
 }
 
 // inProcess runs a program that reads one attempt per line and prints one outcome per line.
-func inProcess(command ...string) func(*testing.T, []attempt) []string {
-	return func(t *testing.T, attempts []attempt) []string {
+func inProcess(command ...string) func(*testing.T, []authAttempt) []string {
+	return func(t *testing.T, attempts []authAttempt) []string {
 		var in bytes.Buffer
 		for _, a := range attempts {
 			fmt.Fprintln(&in, strings.Join([]string{a.addr, a.ca, a.method, a.user, a.secret, a.topic}, "\t"))
@@ -102,8 +102,8 @@ func inProcess(command ...string) func(*testing.T, []attempt) []string {
 	}
 }
 
-func oneByOne(try func(context.Context, attempt) string) func(*testing.T, []attempt) []string {
-	return func(t *testing.T, attempts []attempt) (outcomes []string) {
+func oneByOne(try func(context.Context, authAttempt) string) func(*testing.T, []authAttempt) []string {
+	return func(t *testing.T, attempts []authAttempt) (outcomes []string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		for _, a := range attempts {
@@ -113,7 +113,7 @@ func oneByOne(try func(context.Context, attempt) string) func(*testing.T, []atte
 	}
 }
 
-func kcatLogin(ctx context.Context, a attempt) string {
+func kcatAuthenticate(ctx context.Context, a authAttempt) string {
 	settings := []string{"security.protocol=SASL_SSL", "sasl.mechanism=" + a.method, "sasl.username=" + a.user, "sasl.password=" + a.secret}
 	if a.method == byCertificate {
 		settings = []string{"security.protocol=SSL", "ssl.certificate.location=" + a.secret, "ssl.key.location=" + a.secret}
@@ -136,7 +136,7 @@ func kcatLogin(ctx context.Context, a attempt) string {
 }
 
 // securedBroker starts a broker on which alice may write one topic, and returns the attempts and a super user's client.
-func securedBroker(t *testing.T) ([]attempt, *kadm.Client) {
+func securedBroker(t *testing.T) ([]authAttempt, *kadm.Client) {
 	addrs := proc.FreeAddrs(t)
 	plain, sasl, ssl, ssl12 := addrs[0], addrs[1], addrs[2], addrs[3]
 	host, _, _ := net.SplitHostPort(plain)
@@ -168,7 +168,7 @@ func securedBroker(t *testing.T) ([]attempt, *kadm.Client) {
 		orPanic(admin.AlterUserSCRAMs(t.Context(), nil,
 			[]kadm.UpsertSCRAM{{User: "alice", Mechanism: m, Iterations: 4096, Password: password}}))
 	}
-	attempts := []attempt{
+	attempts := []authAttempt{
 		{sasl, is.caFile, "PLAIN", "alice", password, "forbidden", notAuthorized},
 		{ssl, is.caFile, byCertificate, "-", is.certificate("alice", time.Hour), "allowed", written},
 		// Under TLS 1.3 the alert follows the handshake, and a client may see the closed connection first.
@@ -184,8 +184,8 @@ func securedBroker(t *testing.T) ([]attempt, *kadm.Client) {
 		{"OAUTHBEARER", "alice", signedJWT(is.key), signedJWT(newRSAKey())},
 		{byDelegationToken, token.TokenID, base64.StdEncoding.EncodeToString(token.HMAC), "wrong"},
 	} {
-		attempts = append(attempts, attempt{sasl, is.caFile, m.method, m.user, m.right, "allowed", written},
-			attempt{sasl, is.caFile, m.method, m.user, m.wrong, "allowed", notAuthenticated})
+		attempts = append(attempts, authAttempt{sasl, is.caFile, m.method, m.user, m.right, "allowed", written},
+			authAttempt{sasl, is.caFile, m.method, m.user, m.wrong, "allowed", notAuthenticated})
 	}
 	return attempts, admin
 }
@@ -228,10 +228,10 @@ func (is *issuer) file(parts ...[]byte) string {
 }
 
 // certificate returns the path of a PEM file with a new key and its certificate.
-func (is *issuer) certificate(name string, life time.Duration) string {
+func (is *issuer) certificate(name string, validity time.Duration) string {
 	key := newRSAKey()
 	der := orPanic(x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: is.ca.NotBefore, NotAfter: time.Now().Add(life),
+		Subject: pkix.Name{CommonName: name}, NotBefore: is.ca.NotBefore, NotAfter: time.Now().Add(validity),
 		IPAddresses: []net.IP{is.host}, DNSNames: []string{is.host.String()}, // older librdkafka compares an address as a name
 	}, is.ca, key.Public(), is.key))
 	return is.file(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: orPanic(x509.MarshalPKCS8PrivateKey(key))}),

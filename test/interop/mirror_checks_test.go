@@ -15,7 +15,7 @@ import (
 
 // What the mirror's test expects. A check fails on the first difference; only an await waits.
 
-func (m *move) logs(bootstrap string, committed bool, topics ...string) (logs partitionLogs) {
+func (m *mirrorMigration) logs(bootstrap string, committed bool, topics ...string) (logs partitionLogs) {
 	m.t.Helper()
 	retryUntilDone(m.t, "reading "+bootstrap, func(context.Context) (err error) {
 		logs, err = readLogs(m.within(), bootstrap, committed, topics...)
@@ -24,8 +24,8 @@ func (m *move) logs(bootstrap string, committed bool, topics ...string) (logs pa
 	return logs
 }
 
-// awaitCopy waits until Karst has all that Kafka has now.
-func (m *move) awaitCopy() {
+// awaitMirrored waits until Karst has all that Kafka has now.
+func (m *mirrorMigration) awaitMirrored() {
 	m.t.Helper()
 	var want kadm.ListedOffsets
 	retryUntilDone(m.t, "Kafka's ends", func(ctx context.Context) (err error) {
@@ -46,7 +46,7 @@ func (m *move) awaitCopy() {
 }
 
 // awaitMarkers waits until no transaction is open. The answer to a commit precedes its markers.
-func (m *move) awaitMarkers() {
+func (m *mirrorMigration) awaitMarkers() {
 	admin := m.admin(m.serving)
 	retryUntilDone(m.t, "the last transactions end", func(ctx context.Context) error {
 		ends, endErr := admin.ListEndOffsets(ctx)
@@ -61,14 +61,14 @@ func (m *move) awaitMarkers() {
 	})
 }
 
-func (m *move) statusOnFailure() {
+func (m *mirrorMigration) statusOnFailure() {
 	if m.t.Failed() {
 		_, _ = m.mirror("status") // it is logged
 	}
 }
 
 // awaitReaders waits until the members and the Streams application have seen all records so far.
-func (m *move) awaitReaders() {
+func (m *mirrorMigration) awaitReaders() {
 	m.t.Helper()
 	written := m.writers.committed()
 	retryUntilDone(m.t, "the readers catch up", func(context.Context) error {
@@ -105,9 +105,9 @@ func countsIn(logs partitionLogs) map[string][]string {
 	return counts
 }
 
-// checkCopy compares both sides record by record, as a reader of everything and as one of committed
+// checkMirrored compares both sides record by record, as a reader of everything and as one of committed
 // records. Each side compacts at its own pace.
-func (m *move) checkCopy() {
+func (m *mirrorMigration) checkMirrored() {
 	for _, committed := range []bool{false, true} {
 		kafka, karst := m.logs(m.plain, committed), m.logs(m.karst, committed)
 		if len(karst) != len(kafka) {
@@ -133,7 +133,7 @@ func (m *move) checkCopy() {
 	}
 }
 
-func (m *move) checkGroupOffsets() {
+func (m *mirrorMigration) checkGroupOffsets() {
 	offsets := func(admin *kadm.Client, group string) (list []kadm.Offset) {
 		retryUntilDone(m.t, "offsets of "+group, func(ctx context.Context) error {
 			fetched, err := admin.FetchOffsets(ctx, group)
@@ -162,7 +162,7 @@ func (m *move) checkGroupOffsets() {
 }
 
 // checkTopics compares the ids, and the settings that decide which records stay.
-func (m *move) checkTopics() {
+func (m *mirrorMigration) checkTopics() {
 	describe := func(admin *kadm.Client) (list []string) {
 		topics, err := admin.ListTopics(m.within())
 		m.must(err)
@@ -188,13 +188,13 @@ func (m *move) checkTopics() {
 	}
 }
 
-// awaitRights waits until Karst has the ACLs and quotas of Kafka, in which present has both and
+// awaitACLsAndQuotas waits until Karst has the ACLs and quotas of Kafka, in which present has both and
 // absent has neither.
-func (m *move) awaitRights(present, absent string) {
+func (m *mirrorMigration) awaitACLsAndQuotas(present, absent string) {
 	karst := m.admin(m.karst)
 	retryUntilDone(m.t, "ACLs and quotas", func(ctx context.Context) error {
-		want, kafkaErr := listRights(ctx, m.source)
-		got, karstErr := listRights(ctx, karst)
+		want, kafkaErr := listACLsAndQuotas(ctx, m.source)
+		got, karstErr := listACLsAndQuotas(ctx, karst)
 		if text := fmt.Sprint(want); strings.Count(text, present) != 2 || strings.Contains(text, absent) {
 			return errors.Join(fmt.Errorf("the source has %s", text), kafkaErr)
 		}
@@ -202,7 +202,7 @@ func (m *move) awaitRights(present, absent string) {
 	})
 }
 
-func listRights(ctx context.Context, admin *kadm.Client) (list []string, err error) {
+func listACLsAndQuotas(ctx context.Context, admin *kadm.Client) (list []string, err error) {
 	acls, err := admin.DescribeACLs(ctx, kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).
 		Allow().AllowHosts().Deny().DenyHosts().Operations())
 	for _, result := range acls {
@@ -225,7 +225,7 @@ func listRights(ctx context.Context, admin *kadm.Client) (list []string, err err
 
 // checkApplications holds the logs against what was acknowledged, and what the readers saw against
 // the logs: a beginning of each, without a gap or a repetition. With finished it must be all.
-func (m *move) checkApplications(finished bool) {
+func (m *mirrorMigration) checkApplications(finished bool) {
 	logs, written := m.logs(m.serving, true), m.writers.committed()
 	read := map[string]map[string][]string{}
 	for _, group := range readingGroups {
@@ -273,7 +273,7 @@ func withoutRetries(id partitionID, values []string) []string {
 }
 
 // checkCounts expects 1, 2, 3 and so on for each key, up to the number of its records.
-func (m *move) checkCounts(logs partitionLogs, finished bool) {
+func (m *mirrorMigration) checkCounts(logs partitionLogs, finished bool) {
 	want := map[string][]string{}
 	for number := range int32(2) {
 		for _, r := range logs[partitionID{"shop.txn-0", number}].records {
@@ -295,9 +295,9 @@ func (m *move) checkCounts(logs partitionLogs, finished bool) {
 	}
 }
 
-// checkWayBack compares what an application reads on both sides. Offsets may differ only where
+// checkRollback compares what an application reads on both sides. Offsets may differ only where
 // markers or compaction have left gaps.
-func (m *move) checkWayBack() {
+func (m *mirrorMigration) checkRollback() {
 	kafka, karst := m.logs(m.plain, true), m.logs(m.karst, true)
 	for id, want := range karst {
 		got := kafka[id]

@@ -19,12 +19,12 @@ import (
 type javaApplications struct {
 	mu      sync.Mutex // one command at a time
 	stdin   io.Writer
-	answers *bufio.Scanner
+	replies *bufio.Scanner
 }
 
 func startJavaApplications(t *testing.T) *javaApplications {
 	cmd := exec.Command("java", javaArgs(tool(t, "KAFKA_JARS"), "clients/MirrorApplications.java")...)
-	j := &javaApplications{stdin: orPanic(cmd.StdinPipe()), answers: bufio.NewScanner(orPanic(cmd.StdoutPipe()))}
+	j := &javaApplications{stdin: orPanic(cmd.StdinPipe()), replies: bufio.NewScanner(orPanic(cmd.StdoutPipe()))}
 	cmd.Stderr = t.Output()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -41,8 +41,8 @@ func (j *javaApplications) do(fields ...string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	fmt.Fprintln(j.stdin, strings.Join(fields, "\t"))
-	if !j.answers.Scan() || j.answers.Text() != "ok" {
-		return fmt.Errorf("the Java applications answer %s with %q", fields[0], j.answers.Text())
+	if !j.replies.Scan() || j.replies.Text() != "ok" {
+		return fmt.Errorf("the Java applications answer %s with %q", fields[0], j.replies.Text())
 	}
 	return nil
 }

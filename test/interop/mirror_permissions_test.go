@@ -41,10 +41,10 @@ var mirrorPermissions = []permission{
 // permissionCase is a login that lacks one permission. The user, its topic, its group and its
 // mirror have the same name.
 type permissionCase struct {
-	name    string
-	lacks   permission
-	preview string // what the preview says; "": no permission is missing for the move
-	moves   bool   // whether the move is complete nevertheless
+	name     string
+	missing  permission
+	preview  string // what the preview says; "": no permission is missing for the move
+	migrates bool   // whether the move is complete nevertheless
 }
 
 // Each permission is taken away in turn. The preview names it, or the move is complete.
@@ -76,7 +76,7 @@ func TestMirrorWithEachPermissionMissing(t *testing.T) {
 	var all sync.WaitGroup // the cut-overs mostly wait
 	defer all.Wait()
 	for _, c := range cases {
-		all.Go(func() { t.Run(c.name, func(t *testing.T) { c.move(t, k, karst) }) })
+		all.Go(func() { t.Run(c.name, func(t *testing.T) { c.migrate(t, k, karst) }) })
 	}
 }
 
@@ -101,7 +101,7 @@ func (c permissionCase) prepare(k *realKafka, source *kadm.Client) {
 		default:
 			acls.Clusters()
 		}
-		if p == c.lacks { // other permissions imply Describe and DescribeConfigs, so it takes a Deny
+		if p == c.missing { // other permissions imply Describe and DescribeConfigs, so it takes a Deny
 			acls.Deny("User:" + c.name)
 		} else {
 			acls.Allow("User:" + c.name)
@@ -128,7 +128,7 @@ func (c permissionCase) file(k *realKafka) string {
 	return filepath.Join(filepath.Dir(k.config), c.name+".properties")
 }
 
-func (c permissionCase) move(t *testing.T, k *realKafka, karst string) {
+func (c permissionCase) migrate(t *testing.T, k *realKafka, karst string) {
 	mirror := func(command string, args ...string) (string, error) {
 		args = append([]string{"mirror", command, c.name, "-b", karst, "--timeout", "2m"}, args...)
 		out, err := exec.CommandContext(t.Context(), kctl(t), args...).CombinedOutput()
@@ -145,12 +145,12 @@ func (c permissionCase) move(t *testing.T, k *realKafka, karst string) {
 				(!strings.HasPrefix(line, "missing:") || !strings.Contains(line, "grant Describe"))
 		})
 		named := slices.ContainsFunc(missing, func(line string) bool { return strings.Contains(line, c.preview) })
-		if c.preview != "" && !named || c.preview == "" && len(missing) > 0 || c.moves && err != nil {
+		if c.preview != "" && !named || c.preview == "" && len(missing) > 0 || c.migrates && err != nil {
 			return errors.Join(fmt.Errorf("it says:\n%s", out), err)
 		}
 		return nil
 	})
-	if !c.moves {
+	if !c.migrates {
 		return
 	}
 	retryUntilDone(t, "create", func(context.Context) error {

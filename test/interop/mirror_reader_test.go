@@ -126,11 +126,11 @@ func quoted(b []byte) string {
 }
 
 // anyLZ4 also reads the frames of message format 0, whose header has a wrong checksum (KIP-57).
-var anyLZ4 = lz4Mender{kgo.DefaultDecompressor()}
+var anyLZ4 = lz4ChecksumFixer{kgo.DefaultDecompressor()}
 
-type lz4Mender struct{ kgo.Decompressor }
+type lz4ChecksumFixer struct{ kgo.Decompressor }
 
-func (d lz4Mender) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+func (d lz4ChecksumFixer) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
 	const wrong, right = "\x04\x22\x4d\x18\x60\x40\x1a", "\x04\x22\x4d\x18\x60\x40\x82"
 	if rest, ok := bytes.CutPrefix(src, []byte(wrong)); ok {
 		src = append([]byte(right), rest...)

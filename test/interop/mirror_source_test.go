@@ -15,7 +15,7 @@ import (
 
 // What the mirror's test does to Kafka besides writing and reading.
 
-func (m *move) createTopics() {
+func (m *mirrorMigration) createTopics() {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	for _, topic := range m.writers.topics {
 		t := kmsg.CreateTopicsRequestTopic{Topic: topic.name, NumPartitions: 2, ReplicationFactor: 1}
@@ -44,7 +44,7 @@ func (m *move) createTopics() {
 }
 
 // produce writes n records that no group reads.
-func (m *move) produce(n int, topic string, partition int32) {
+func (m *mirrorMigration) produce(n int, topic string, partition int32) {
 	retryUntilDone(m.t, "the partition exists", func(ctx context.Context) error {
 		cl := m.client(m.plain)
 		defer cl.Close()
@@ -62,7 +62,7 @@ func (m *move) produce(n int, topic string, partition int32) {
 	m.must(cl.ProduceSync(m.within(), records...).FirstErr())
 }
 
-func (m *move) trim(topic string, start int64) {
+func (m *mirrorMigration) trim(topic string, start int64) {
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, start, -1)
 	trimmed, err := m.source.DeleteRecords(m.within(), offsets)
@@ -74,7 +74,7 @@ var highEpochTopics = []string{"shop.none", "shop.txn-0", "shop.format1-gzip", "
 
 // raiseEpochs saves those elections by writing their result into ZooKeeper. A reassignment that
 // changes nothing then makes the controller read it and add one.
-func (m *move) raiseEpochs(epoch int32) {
+func (m *mirrorMigration) raiseEpochs(epoch int32) {
 	if m.zooKeeper == "" {
 		return
 	}
@@ -101,7 +101,7 @@ func (m *move) raiseEpochs(epoch int32) {
 }
 
 // setFormat upgrades the message format of topics, whose logs then have several.
-func (m *move) setFormat(version string, topics ...string) {
+func (m *mirrorMigration) setFormat(version string, topics ...string) {
 	if m.release != kafka2 {
 		return
 	}
@@ -114,7 +114,7 @@ func (m *move) setFormat(version string, topics ...string) {
 }
 
 // createShareGroup gives the share group work a start offset.
-func (m *move) createShareGroup() {
+func (m *mirrorMigration) createShareGroup() {
 	var offsets kadm.Offsets
 	offsets.AddOffset("grown", 0, 3, -1)
 	retryUntilDone(m.t, "the share group is created", func(ctx context.Context) error {
@@ -132,7 +132,7 @@ func checkShareGroup(ctx context.Context, admin *kadm.Client) error {
 }
 
 // awaitCompaction waits until the mirror will meet gaps, in each kind of batch.
-func (m *move) awaitCompaction() {
+func (m *mirrorMigration) awaitCompaction() {
 	for _, topic := range []string{"table.format0", "table.format1", "table.lz4", "table.txn-10"} {
 		retryUntilDone(m.t, "Kafka compacts", func(context.Context) error {
 			if log := m.logs(m.plain, false, topic)[partitionID{topic, 0}]; int64(len(log.records)) >= log.end {
@@ -147,7 +147,7 @@ func compacted(topic string) bool {
 	return strings.HasPrefix(topic, "table.") || strings.HasSuffix(topic, "-changelog")
 }
 
-func (m *move) createACLs(all ...*kadm.ACLBuilder) {
+func (m *mirrorMigration) createACLs(all ...*kadm.ACLBuilder) {
 	for _, acls := range all {
 		results, err := m.source.CreateACLs(m.within(), acls)
 		m.must(err)
@@ -157,7 +157,7 @@ func (m *move) createACLs(all ...*kadm.ACLBuilder) {
 	}
 }
 
-func (m *move) setQuota(op kadm.AlterClientQuotaOp, entity ...kadm.ClientQuotaEntityComponent) {
+func (m *mirrorMigration) setQuota(op kadm.AlterClientQuotaOp, entity ...kadm.ClientQuotaEntityComponent) {
 	entries := []kadm.AlterClientQuotaEntry{{Entity: entity, Ops: []kadm.AlterClientQuotaOp{op}}}
 	altered, err := m.source.AlterClientQuotas(m.within(), entries)
 	m.must(err)
@@ -176,7 +176,7 @@ func quotaOf(kind, name string) kadm.ClientQuotaEntityComponent {
 	return kadm.ClientQuotaEntityComponent{Type: kind, Name: &name}
 }
 
-func (m *move) createRights() {
+func (m *mirrorMigration) createACLsAndQuotas() {
 	m.createACLs(
 		bobsACL(),
 		literalACLs().Topics("shop.none").Deny("User:alice").DenyHosts("127.0.0.9").Operations(kadm.OpAll),
@@ -192,8 +192,8 @@ func (m *move) createRights() {
 	m.setQuota(kadm.AlterClientQuotaOp{Key: "consumer_byte_rate", Value: 1 << 10}, quotaOf("user", "bob"))
 }
 
-// changeRights revokes what bob has and gives something to carol.
-func (m *move) changeRights() {
+// changeACLsAndQuotas revokes what bob has and gives something to carol.
+func (m *mirrorMigration) changeACLsAndQuotas() {
 	deleted, err := m.source.DeleteACLs(m.within(), bobsACL())
 	m.must(err)
 	if len(deleted[0].Deleted) != 1 {
@@ -204,8 +204,8 @@ func (m *move) changeRights() {
 	m.setQuota(kadm.AlterClientQuotaOp{Key: "producer_byte_rate", Value: 1 << 21}, quotaOf("user", "carol"))
 }
 
-// createLogin returns a file with the login of a user who may only copy, freeze and go back.
-func (m *move) createLogin() (file string) {
+// createMirrorUser returns a file with the login of a user who may only copy, freeze and go back.
+func (m *mirrorMigration) createMirrorUser() (file string) {
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "secret"}
 	altered, err := m.source.AlterUserSCRAMs(m.within(), nil, []kadm.UpsertSCRAM{user})
 	m.must(errors.Join(err, altered.Error()))

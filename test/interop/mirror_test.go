@@ -28,9 +28,9 @@ func TestMirrorFromKafkaAndBack(t *testing.T) {
 	for _, release := range []string{kafka2, kafka3, kafka4} {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			m := newMove(t, release, java)
+			m := newMirrorMigration(t, release, java)
 			for _, step := range []func(){
-				m.useKafka, m.startMirror, m.changeSource, m.tryTooEarly, m.cutOver, m.goOn, m.goBack,
+				m.useKafka, m.startMirror, m.changeSource, m.tryEarlyCutover, m.cutOver, m.continueOnKarst, m.rollBackToKafka,
 			} {
 				step()
 				if t.Failed() {
@@ -41,12 +41,12 @@ func TestMirrorFromKafkaAndBack(t *testing.T) {
 	}
 }
 
-type move struct {
+type mirrorMigration struct {
 	*realKafka
-	release string
-	source  *kadm.Client
-	karst   string   // the bootstrap servers
-	login   []string // flags of kctl for the source
+	release   string
+	source    *kadm.Client
+	karst     string   // the bootstrap servers
+	authFlags []string // flags of kctl for the source
 
 	writers *writers
 	java    *javaApplications
@@ -63,8 +63,8 @@ var (
 
 const oneSharePartition = "share.coordinator.state.topic.num.partitions=1"
 
-func newMove(t *testing.T, release string, java *javaApplications) *move {
-	m := &move{
+func newMirrorMigration(t *testing.T, release string, java *javaApplications) *mirrorMigration {
+	m := &mirrorMigration{
 		realKafka: newRealKafka(t, release, "log.cleaner.backoff.ms=500", oneSharePartition,
 			"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1"),
 		release: release, writers: newWriters(sourceTopics(release)), java: java, dir: t.TempDir(),
@@ -75,13 +75,13 @@ func newMove(t *testing.T, release string, java *javaApplications) *move {
 	return m
 }
 
-func (m *move) admin(bootstrap string) *kadm.Client {
+func (m *mirrorMigration) admin(bootstrap string) *kadm.Client {
 	first, _, _ := strings.Cut(bootstrap, ",")
 	return kadm.NewClient(m.client(first))
 }
 
 // mirror runs a command of `kctl mirror` on the mirror named old.
-func (m *move) mirror(command string, args ...string) (string, error) {
+func (m *mirrorMigration) mirror(command string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Minute)
 	defer cancel()
 	args = append([]string{"mirror", command, "old", "-b", m.karst}, args...)
@@ -91,21 +91,21 @@ func (m *move) mirror(command string, args ...string) (string, error) {
 	return string(out), err
 }
 
-func (m *move) mustMirror(command string, args ...string) string {
+func (m *mirrorMigration) mustMirror(command string, args ...string) string {
 	m.t.Helper()
 	out, err := m.mirror(command, args...)
 	m.must(err)
 	return out
 }
 
-func (m *move) startWriters(bootstrap string) {
+func (m *mirrorMigration) startWriters(bootstrap string) {
 	m.serving = bootstrap
 	m.stopWriters = m.writers.start(m.t.Context(), bootstrap, func(err error) { m.t.Error(err) })
 	m.t.Cleanup(m.stopWriters)
 }
 
 // awaitRounds waits until the writers have done n more rounds.
-func (m *move) awaitRounds(n int) {
+func (m *mirrorMigration) awaitRounds(n int) {
 	m.t.Helper()
 	want := m.writers.rounds() + n
 	retryUntilDone(m.t, "the writers go on", func(context.Context) error {
@@ -120,7 +120,7 @@ func (m *move) awaitRounds(n int) {
 }
 
 // startReaders starts both members, and the Streams application with a directory for its stores.
-func (m *move) startReaders(stores string) {
+func (m *mirrorMigration) startReaders(stores string) {
 	topics := m.writers.topicsOf("java")
 	file, protocol := filepath.Join(m.dir, "java"), "classic"
 	if m.release == kafka4 {
@@ -137,7 +137,7 @@ func (m *move) startReaders(stores string) {
 }
 
 // stopApplications stops the readers first, so that the groups stand in the middle of the logs.
-func (m *move) stopApplications() {
+func (m *mirrorMigration) stopApplications() {
 	m.awaitReaders()
 	m.stopReaders()
 	m.awaitRounds(4)
@@ -145,11 +145,11 @@ func (m *move) stopApplications() {
 	m.awaitMarkers()
 }
 
-func (m *move) useKafka() {
+func (m *mirrorMigration) useKafka() {
 	m.start()
 	m.source = m.admin(m.plain)
 	m.createTopics()
-	m.createRights()
+	m.createACLsAndQuotas()
 	m.startWriters(m.plain)
 	m.awaitRounds(4)
 	m.trim("shop.trimmed", 2) // inside a batch
@@ -162,7 +162,7 @@ func (m *move) useKafka() {
 	m.awaitCompaction()
 }
 
-func (m *move) startMirror() {
+func (m *mirrorMigration) startMirror() {
 	settings := []string{
 		"mirror.metadata.refresh.interval.ms=3000", "karst.mirror.key=" + rand.Text() + rand.Text(),
 		"authorizer.class.name=karst", "super.users=User:ANONYMOUS", "group.initial.rebalance.delay.ms=0",
@@ -181,8 +181,8 @@ func (m *move) startMirror() {
 	}
 	from := []string{"--from", m.plain}
 	if m.release == kafka3 {
-		m.login = []string{"--mirror-config", m.createLogin()}
-		from = m.login
+		m.authFlags = []string{"--mirror-config", m.createMirrorUser()}
+		from = m.authFlags
 	}
 	// The brokers give the source a few seconds for its first answer, which a busy JVM may miss.
 	for _, args := range [][]string{append(from, "--dry-run"), from} {
@@ -194,11 +194,11 @@ func (m *move) startMirror() {
 			return err
 		})
 	}
-	m.awaitCopy()
+	m.awaitMirrored()
 }
 
 // changeSource does to the source what happens in the days before a cut-over.
-func (m *move) changeSource() {
+func (m *mirrorMigration) changeSource() {
 	m.raiseEpochs(700)
 	m.setFormat("2.8", "shop.upgraded")
 	_, err := m.source.CreateTopic(m.within(), 1, 1, nil, "late")
@@ -207,15 +207,15 @@ func (m *move) changeSource() {
 	m.must(errors.Join(err, grown.Error()))
 	m.produce(1, "late", 0)
 	m.produce(1, "grown", 2)
-	m.awaitRights("bob", "carol")
-	m.changeRights()
+	m.awaitACLsAndQuotas("bob", "carol")
+	m.changeACLsAndQuotas()
 	m.awaitRounds(2)
-	m.awaitCopy()
-	m.awaitRights("carol", "bob")
+	m.awaitMirrored()
+	m.awaitACLsAndQuotas("carol", "bob")
 }
 
-// tryTooEarly cuts over while only the members of the groups are left at the source.
-func (m *move) tryTooEarly() {
+// tryEarlyCutover cuts over while only the members of the groups are left at the source.
+func (m *mirrorMigration) tryEarlyCutover() {
 	m.stopWriters()
 	m.awaitReaders()
 	// On a busy machine the time may be over before the source has stood still.
@@ -236,20 +236,20 @@ func (m *move) tryTooEarly() {
 	m.startWriters(m.plain)
 }
 
-func (m *move) cutOver() {
+func (m *mirrorMigration) cutOver() {
 	m.stopApplications()
 	m.mustMirror("cutover", "--freeze", "--timeout", "2m")
-	m.checkCopy()
+	m.checkMirrored()
 	m.checkGroupOffsets()
 	m.checkTopics()
-	m.mustMirror("verify", m.login...)
+	m.mustMirror("verify", m.authFlags...)
 	late := &kgo.Record{Topic: "late", Value: []byte(rand.Text())}
 	if err := m.client(m.plain).ProduceSync(m.within(), late).FirstErr(); !errors.Is(err, kerr.MessageTooLarge) {
 		m.t.Errorf("a late producer gets %v from the frozen source", err)
 	}
 }
 
-func (m *move) goOn() {
+func (m *mirrorMigration) continueOnKarst() {
 	m.startWriters(m.karst)
 	m.startReaders("stores")
 	m.awaitRounds(4)
@@ -257,13 +257,13 @@ func (m *move) goOn() {
 	m.checkApplications(false)
 }
 
-func (m *move) goBack() {
+func (m *mirrorMigration) rollBackToKafka() {
 	if m.release == kafka2 {
 		m.leaveOldFormats()
 	} else {
-		m.mustMirror("back", m.login...)
+		m.mustMirror("back", m.authFlags...)
 	}
-	m.checkWayBack()
+	m.checkRollback()
 	m.startWriters(m.plain)
 	// Transactions have other offsets in Kafka, so the store on disk no longer fits its changelog.
 	m.startReaders("new-stores")
@@ -276,7 +276,7 @@ func (m *move) goBack() {
 
 // leaveOldFormats goes back in two steps, since the old formats have no idempotent writes: the
 // command fails for their topics, and resumes once the user has followed its advice.
-func (m *move) leaveOldFormats() {
+func (m *mirrorMigration) leaveOldFormats() {
 	if out, err := m.mirror("back"); err == nil || !strings.Contains(out, "message.format.version") {
 		m.t.Fatalf("the way back into old formats: %v", err)
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// movePage is a reader of docs/migration.md, with a Kafka and a Karst.
-type movePage struct {
+// migrationPage is a reader of docs/migration.md, with a Kafka and a Karst.
+type migrationPage struct {
 	*realKafka
 	karst    *proc.Broker
 	home     string
@@ -30,7 +30,7 @@ type movePage struct {
 // over and goes back, and then imports that Kafka's directory and goes back again.
 func TestMovePage(t *testing.T) {
 	t.Parallel()
-	p := &movePage{
+	p := &migrationPage{
 		realKafka: newRealKafka(t, kafka4, "num.partitions=1"), home: t.TempDir(),
 		karst: serve(t, "--set", "karst.mirror.key="+strings.Repeat("k", 32), "--set", "offsets.topic.num.partitions=1",
 			"--set", "group.initial.rebalance.delay.ms=0"),
@@ -73,7 +73,7 @@ func TestMovePage(t *testing.T) {
 		test "$(kctl consume orders -s start -n 6 -o value | tr -d '\n')" = abcdef`)
 }
 
-func (p *movePage) useKafka() {
+func (p *migrationPage) useKafka() {
 	p.start()
 	p.commands = p.plain
 	p.sh(`kctl topic create orders clicks _schemas
@@ -86,11 +86,11 @@ func (p *movePage) useKafka() {
 	p.write(filepath.Join(p.home, "source.properties"), "bootstrap.servers="+p.sasl+
 		"\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n"+
 		"sasl.username=mirror\nsasl.password=secret\n")
-	login := p.client(p.sasl, kgo.SASL(scram.Auth{User: "mirror", Pass: "secret"}.AsSha256Mechanism()))
-	retryUntilDone(p.t, "the user can log in", login.Ping)
+	authFlags := p.client(p.sasl, kgo.SASL(scram.Auth{User: "mirror", Pass: "secret"}.AsSha256Mechanism()))
+	retryUntilDone(p.t, "the user can log in", authFlags.Ping)
 }
 
-func (p *movePage) sh(script string) {
+func (p *migrationPage) sh(script string) {
 	p.t.Helper()
 	tool := javaArgs(p.jars, toolClass["kafka-consumer-groups"])
 	prelude := fmt.Sprintf(`set -eo pipefail

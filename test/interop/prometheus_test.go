@@ -149,17 +149,17 @@ func promQuery(addr, query string) error {
 		return err
 	}
 	defer resp.Body.Close()
-	var answer struct {
+	var promResp struct {
 		Error string
 		Data  struct {
 			Result []struct{ Metric map[string]string }
 		}
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil || len(answer.Data.Result) == 0 {
-		return errors.Join(err, fmt.Errorf("empty: %s %s", query, answer.Error))
+	if err := json.NewDecoder(resp.Body).Decode(&promResp); err != nil || len(promResp.Data.Result) == 0 {
+		return errors.Join(err, fmt.Errorf("empty: %s %s", query, promResp.Error))
 	}
 	labels := map[string]bool{}
-	for _, r := range answer.Data.Result {
+	for _, r := range promResp.Data.Result {
 		for name := range r.Metric {
 			labels[name] = true
 		}

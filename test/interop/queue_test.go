@@ -43,8 +43,8 @@ func (w *queueWorker) delivered(offset int64, delivery int32, ageMs int64, done 
 // runProgram runs a worker that prints the arguments of delivered, until the test ends.
 func (w *queueWorker) runProgram(name string, args ...string) {
 	cmd := exec.CommandContext(w.t.Context(), name, append(args, w.group, w.database)...)
-	var said strings.Builder
-	cmd.Stderr = &said
+	var printed strings.Builder
+	cmd.Stderr = &printed
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -62,7 +62,7 @@ func (w *queueWorker) runProgram(name string, args ...string) {
 	}
 	err = cmd.Wait()
 	if w.t.Context().Err() == nil {
-		w.t.Errorf("%s has ended: %v\n%s", w.group, err, tail(said.String()))
+		w.t.Errorf("%s has ended: %v\n%s", w.group, err, tail(printed.String()))
 	}
 }
 
@@ -107,7 +107,7 @@ func TestLongOutageOfWorkersLosesNoJob(t *testing.T) {
 			testkit.Await(t, func() error {
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				return testkit.Unless(w.most >= deliveries && len(w.done) == done,
+				return testkit.ErrorUnless(w.most >= deliveries && len(w.done) == done,
 					"%s is at delivery %d, and has done %d jobs", w.group, w.most, len(w.done))
 			})
 		}

@@ -97,7 +97,7 @@ func TestRunbookBesideKafkasTools(t *testing.T) {
 		var stdout bytes.Buffer
 		cmd.Stdin, cmd.Stdout = strings.NewReader(stdin), &stdout
 		err := cmd.Run()
-		return normal(stdout.String(), who), err != nil
+		return normalizeOutput(stdout.String(), who), err != nil
 	}
 	for _, step := range steps {
 		theirs, theyFail := call("theirs", step.command, step.stdin)
@@ -119,8 +119,8 @@ var (
 	addresses = regexp.MustCompile(`\d+\.\d+\.\d+\.\d+:\d+`)
 )
 
-// normal takes out what differs by nature: names, ids, the width of columns, the order of lines and of json's keys.
-func normal(out, who string) string {
+// normalizeOutput takes out what differs by nature: names, ids, the width of columns, the order of lines and of json's keys.
+func normalizeOutput(out, who string) string {
 	out = strings.NewReplacer("topic-"+who, "TOPIC", "group-"+who, "GROUP").Replace(out)
 	out = addresses.ReplaceAllString(topicIDs.ReplaceAllString(out, "TopicId: ID"), "ADDRESS")
 	var lines []string

@@ -23,9 +23,9 @@ func TestJavaShareConsumer(t *testing.T) {
 	admin(jobs, "produce jobs")
 	read := java("consumer.ConsoleShareConsumer",
 		"--bootstrap-server", s.Addr, "--topic", "jobs", "--group", "work", "--max-messages", "3", "--reject")
-	letters := run(t, nil, tool(t, "KCAT"), "-C", "-q", "-c", "3", "-b", s.Addr, "-t", "dlq.jobs")
-	if !strings.Contains(read, jobs) || letters != jobs {
-		t.Errorf("the consumer read %q, and the dead letters are %q", read, letters)
+	deadLetters := run(t, nil, tool(t, "KCAT"), "-C", "-q", "-c", "3", "-b", s.Addr, "-t", "dlq.jobs")
+	if !strings.Contains(read, jobs) || deadLetters != jobs {
+		t.Errorf("the consumer read %q, and the dead letters are %q", read, deadLetters)
 	}
 	stop(t, s)
 	segment := filepath.Join(s.Data, "log", "__share_group_state-0", "00000000000000000000.log")

@@ -72,27 +72,27 @@ func TestSignOnPage(t *testing.T) {
 	}
 	const signOn = "/login/sso?next=/topics"
 	ann := browser(console, "id-1")
-	ann.sees(signOn, 200, ">orders<")
-	ann.sees("/topic/messages?name=orders", 200, "")
-	ann.sees("/topic/messages?name=payroll", 403, "Group:contractors")
-	ann.sees("/users", 403, "")
+	ann.requirePage(signOn, 200, ">orders<")
+	ann.requirePage("/topic/messages?name=orders", 200, "")
+	ann.requirePage("/topic/messages?name=payroll", 403, "Group:contractors")
+	ann.requirePage("/users", 403, "")
 	bob := browser(console, "id-2")
-	bob.sees(signOn, 200, ">payroll<")
-	bob.sees("/users", 200, "admin")
+	bob.requirePage(signOn, 200, ">payroll<")
+	bob.requirePage("/users", 200, "admin")
 
-	stranger := browser(console, "id-3") // his preferred_username is admin
-	stranger.sees(signOn, 200, ">id-3<")
-	stranger.sees("/users", 403, "")
-	browser(console, "admin").sees(signOn, 401, "a user with a password")
-	browser("admin:secret@"+console, "").sees("/v1/topics", 401, "karst.http.passwords")
+	otherUser := browser(console, "id-3") // his preferred_username is admin
+	otherUser.requirePage(signOn, 200, ">id-3<")
+	otherUser.requirePage("/users", 403, "")
+	browser(console, "admin").requirePage(signOn, 401, "a user with a password")
+	browser("admin:secret@"+console, "").requirePage("/v1/topics", 401, "karst.http.passwords")
 
-	login := certstest.File(t, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
+	authFlags := certstest.File(t, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
 		"sasl.oauthbearer.token.endpoint.url=https://"+provider+"/token\n"+
 		"sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required "+
 		`clientId="reports" clientSecret="SECRET" ssl.truststore.location="`+authority+`";`)
 	programSees := func(want string) {
 		t.Helper()
-		got := run(t, nil, kctl(t), "topic", "list", "-o", "name", "-b", withTokens, "--command-config", login)
+		got := run(t, nil, kctl(t), "topic", "list", "-o", "name", "-b", withTokens, "--command-config", authFlags)
 		if got != want {
 			t.Errorf("the program sees %q, want %q", got, want)
 		}
@@ -102,13 +102,13 @@ func TestSignOnPage(t *testing.T) {
 	for _, change := range []string{"/rotate", "/groups?person=id-1&group=staff", "/groups?person=reports&group=staff"} {
 		_ = orPanic(ann.client.Post("https://"+provider+change, "", nil)).Body.Close()
 	}
-	ann.sees(signOn, 200, ">payroll<")
+	ann.requirePage(signOn, 200, ">payroll<")
 	programSees("orders\npayroll\n")
 
 	// Names that people choose, from UserInfo.
 	start(other[0], other[1], "listeners=PLAINTEXT://"+other[0]+"\nsasl.oauthbearer.sub.claim.name=preferred_username\n")
-	browser(other[1], "id-1").sees(signOn, 200, ">ann<")
-	browser(other[1], "id-3").sees(signOn, 401, "a user with a password")
+	browser(other[1], "id-1").requirePage(signOn, 200, ">ann<")
+	browser(other[1], "id-3").requirePage(signOn, 401, "a user with a password")
 }
 
 func startProvider(t *testing.T, addr, pem string, consoles ...string) {
@@ -138,8 +138,8 @@ type visitor struct {
 	client *http.Client
 }
 
-// sees opens a page once, and follows its redirects.
-func (v visitor) sees(path string, status int, text string) {
+// requirePage opens a page once, and follows its redirects.
+func (v visitor) requirePage(path string, status int, text string) {
 	v.t.Helper()
 	resp, err := v.client.Get(v.base + path)
 	if err != nil {

@@ -114,7 +114,7 @@ func (s *spreadJobs) add(batches, size, millis int) {
 
 func (s *spreadJobs) awaitRuns(n int64) {
 	testkit.Poll(s.t, 50*time.Millisecond, 2*time.Minute, func() error {
-		return testkit.Unless(s.runs.Load() >= n, "%d of %d jobs have run", s.runs.Load(), n)
+		return testkit.ErrorUnless(s.runs.Load() >= n, "%d of %d jobs have run", s.runs.Load(), n)
 	})
 }
 
@@ -125,9 +125,9 @@ func TestLongSpreadJobsRunOnceInJava(t *testing.T) {
 	s.MustKctl("config", "set", "group", s.name, "share.record.lock.duration.ms=6000")
 	s.add(jobs, 1, 4000)
 	s.awaitRuns(jobs)
-	_, said, status := s.Kctl("group", "wait", s.name, "--timeout", "30s")
+	_, printed, status := s.Kctl("group", "wait", s.name, "--timeout", "30s")
 	if runs := s.runs.Load(); runs != jobs || status != 0 {
-		t.Errorf("%d jobs ran %d times. %s", jobs, runs, said)
+		t.Errorf("%d jobs ran %d times. %s", jobs, runs, printed)
 	}
 }
 

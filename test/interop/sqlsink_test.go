@@ -103,8 +103,8 @@ func (d database) serve(name string, args ...string) {
 	d.t.Helper()
 	server := exec.Command(name, args...)
 	server.SysProcAttr, server.Dir = d.as, d.dir
-	var said strings.Builder
-	server.Stderr = &said
+	var printed strings.Builder
+	server.Stderr = &printed
 	if err := server.Start(); err != nil {
 		d.t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func (d database) serve(name string, args ...string) {
 		_ = server.Process.Signal(syscall.SIGTERM)
 		_ = server.Wait()
 		if d.t.Failed() {
-			d.t.Logf("%s said:\n%s", name, tail(said.String()))
+			d.t.Logf("%s said:\n%s", name, tail(printed.String()))
 		}
 	})
 }

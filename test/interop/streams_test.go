@@ -28,14 +28,14 @@ func TestKafkaStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = app.Wait() })
-	said := bufio.NewScanner(stdout)
+	printed := bufio.NewScanner(stdout)
 	awaitLine := func(want string) {
 		t.Helper()
-		for said.Scan() {
-			if said.Text() == want {
+		for printed.Scan() {
+			if printed.Text() == want {
 				return
 			}
-			t.Log(said.Text())
+			t.Log(printed.Text())
 		}
 		t.Fatalf("the application ended before it printed %q", want)
 	}

@@ -26,43 +26,43 @@ const lossFinding = "records-lost"
 // lossCounters are behind the alert KarstRecordsMayBeLost.
 var lossCounters = []string{"karst_cluster_unclean_elections_total", "karst_replica_committed_truncations_total"}
 
-// ruleWindow is the most that an alerting rule waits, or looks back.
-const ruleWindow = 12 * time.Second
+// maxRuleWindow is the most that an alerting rule waits, or looks back.
+const maxRuleWindow = 12 * time.Second
 
 type interval struct{ from, to time.Time }
 
-// watch holds the product to claims 4 and 6 to 8.
-type watch struct {
-	suspicions []interval // in which the main site may tell of lost records
-	borne      []string   // findings that have been refuted because they never go
-	lastError  time.Time
-	errorLine  string
+// monitor holds the product to claims 4 and 6 to 8.
+type monitor struct {
+	lossAlarmWindows  []interval // in which the main site may tell of lost records
+	unfixableFindings []string   // findings that have been refuted because they never go
+	lastError         time.Time
+	errorLine         string
 
-	counted  time.Time          // when the counters were last read
-	counters map[string]float64 // by process and metric
-	backups  map[string]bool    // that the store had after the last round
-	young    map[string]float64 // the largest figures of the brokers after the set-up
+	countersReadAt time.Time          // when the counters were last read
+	counters       map[string]float64 // by process and metric
+	backups        map[string]bool    // that the store had after the last round
+	baseline       map[string]float64 // the largest figures of the brokers after the set-up
 
-	pulse      *app
-	beats      [probePartitions]time.Time // its last writes; the ledger's lock guards them
-	stallsFrom time.Time                  // the end of the last excuse for a stall
+	canary          *app
+	canaryWrites    [probePartitions]time.Time // its last writes; the ledger's lock guards them
+	stallClockStart time.Time                  // the end of the last excuse for a stall
 
-	deployed     *app
-	unsettled    string // the last step, until its round has settled
-	refusalBegan time.Time
-	endRefusal   func() // nil unless the guest is being refused
+	redeployedApp      *app
+	unsettledStep      string // the last step, until its round has settled
+	rejectionsBegan    time.Time
+	stopRejectedClient func() // nil unless the guest is being refused
 }
 
-// judgeLoss judges an alarm about lost records that was raised within an interval.
-func (w *world) judgeLoss(s *site, raised interval, alarm string) {
+// checkLossAlarm judges an alarm about lost records that was raised within an interval.
+func (w *world) checkLossAlarm(s *site, raised interval, alarm string) {
 	overlaps := func(i interval) bool { return raised.to.After(i.from) && raised.from.Before(i.to) }
-	if s != w.main || !slices.ContainsFunc(w.suspicions, overlaps) {
-		w.refute(alarms, s.name, "an alarm tells of lost records: "+alarm)
+	if s != w.main || !slices.ContainsFunc(w.lossAlarmWindows, overlaps) {
+		w.reportViolations(invAlarms, s.name, "an alarm tells of lost records: "+alarm)
 	}
 }
 
-// judgeLogs reads what the brokers have logged since the last time.
-func (w *world) judgeLogs() {
+// checkBrokerLogs reads what the brokers have logged since the last time.
+func (w *world) checkBrokerLogs() {
 	for _, b := range w.brokers() {
 		text := b.Log()
 		text = text[:strings.LastIndexByte(text, '\n')+1]
@@ -72,7 +72,7 @@ func (w *world) judgeLogs() {
 				Level string
 			}
 			if strings.HasPrefix(line, "panic:") || strings.HasPrefix(line, "fatal error:") {
-				w.refute(recovers, b.String(), line)
+				w.reportViolations(invRecovery, b.String(), line)
 			}
 			if json.Unmarshal([]byte(line), &entry) != nil || entry.Level != "ERROR" {
 				continue
@@ -80,47 +80,47 @@ func (w *world) judgeLogs() {
 			if entry.Time.After(w.lastError) {
 				w.lastError, w.errorLine = entry.Time, fmt.Sprint(b, ": ", line)
 			}
-			if testkit.IsLossAlarm(line) {
-				w.judgeLoss(b.site, interval{entry.Time, entry.Time}, line)
+			if testkit.IsDataLossLogLine(line) {
+				w.checkLossAlarm(b.site, interval{entry.Time, entry.Time}, line)
 			}
 		}
 		b.logRead = len(text)
 	}
 }
 
-// calmDown waits, with both sites and all applications at work, until no alarm of any kind remains.
-func (w *world) calmDown() {
+// awaitNoAlarms waits, with both sites and all applications at work, until no alarm of any kind remains.
+func (w *world) awaitNoAlarms() {
 	const silence = 10 * time.Second // without an ERROR line
 	if !w.mirrored {
-		w.mirrorAgain()
+		w.recreateMirror()
 		w.settle()
 	}
 	firing := w.startPrometheus()
-	err := w.within(2*patience, func() error {
-		w.judgeLogs()
-		remains := unless(time.Since(w.lastError) > silence, "errors are still logged: %s", w.errorLine)
+	err := w.retryFor(2*recoveryTimeout, func() error {
+		w.checkBrokerLogs()
+		remains := errorUnless(time.Since(w.lastError) > silence, "errors are still logged: %s", w.errorLine)
 		for _, alert := range firing() {
-			if !w.intendsAlert(alert) {
+			if !w.expectsAlert(alert) {
 				remains = fmt.Errorf("an alert keeps firing: %v", alert)
 			}
 		}
 		if remains != nil {
-			w.write(remains.Error())
+			w.logDetail(remains.Error())
 			w.makeHealthy(w.other) // a copy may find only now that it has missed a tombstone
-			w.pass(time.Second)
+			w.sleepFor(time.Second)
 		}
 		return remains
 	})
 	if err != nil {
-		w.tooLate(alarms, "after healing", err)
+		w.reportTimeout(invAlarms, "after healing", err)
 	}
 }
 
 // ruleTimes finds the durations of alerting rules: how long they wait, and how far they look back.
 var ruleTimes = regexp.MustCompile(`(for: |\[|:)(\d+[smhd])\b`)
 
-// shorten makes a rule's minute last two seconds.
-func shorten(rules string) string {
+// shortenAlertRules makes a rule's minute last two seconds.
+func shortenAlertRules(rules string) string {
 	rules = strings.ReplaceAll(rules, "* 3600", "* 120")
 	return ruleTimes.ReplaceAllStringFunc(rules, func(found string) string {
 		m := ruleTimes.FindStringSubmatch(found)
@@ -129,7 +129,7 @@ func shorten(rules string) string {
 		if m[1] == ":" { // the step of a subquery, whose window needs several
 			least = time.Second
 		}
-		return fmt.Sprintf("%s%.0fs", m[1], min(max(least, d/30), ruleWindow).Seconds())
+		return fmt.Sprintf("%s%.0fs", m[1], min(max(least, d/30), maxRuleWindow).Seconds())
 	})
 }
 
@@ -141,11 +141,11 @@ func (w *world) startPrometheus() (firing func() []map[string]string) {
 		program, _ = exec.LookPath("prometheus")
 	}
 	if program == "" {
-		w.leaveOut("without Prometheus", "alerts")
+		w.skip("without Prometheus", "alerts")
 		return func() []map[string]string { return nil }
 	}
 	in := func(name string) string { return filepath.Join(w.dir, name) }
-	w.check(os.WriteFile(in("rules.yml"), []byte(shorten(w.run(nil, "metrics", "rules").out)), 0o600))
+	w.must(os.WriteFile(in("rules.yml"), []byte(shortenAlertRules(w.runKctl(nil, "metrics", "rules").out)), 0o600))
 	config := "global: {scrape_interval: 3s, evaluation_interval: 3s}\nrule_files: [rules.yml]\nscrape_configs:\n"
 	for _, s := range []*site{w.main, w.standby} {
 		var targets []string
@@ -155,34 +155,34 @@ func (w *world) startPrometheus() (firing func() []map[string]string) {
 		config += fmt.Sprintf("- {job_name: %s, scheme: https, tls_config: {ca_file: %q},"+
 			" static_configs: [{targets: [%s]}]}\n", s.name, w.certs(s)+"/ca.pem", strings.Join(targets, ", "))
 	}
-	w.check(os.WriteFile(in("prometheus.yml"), []byte(config), 0o600))
+	w.must(os.WriteFile(in("prometheus.yml"), []byte(config), 0o600))
 	address := proc.FreeAddrs(w.t)[0]
 	cmd := exec.Command(program, "--config.file", in("prometheus.yml"), "--storage.tsdb.path", in("prometheus"),
 		"--web.listen-address", address)
 	cmd.Env = w.environment()
-	w.check(cmd.Start())
+	w.must(cmd.Start())
 	w.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
 	ask := func(query string) (series []map[string]string) {
-		var answer struct {
+		var resp struct {
 			Data struct {
 				Result []struct{ Metric map[string]string }
 			}
 		}
-		w.check(w.within(patience, func() error {
-			return w.call(w.t.Context(), "http://"+address+"/api/v1/query?query="+url.QueryEscape(query), nil, &answer)
+		w.must(w.retryFor(recoveryTimeout, func() error {
+			return w.httpCall(w.t.Context(), "http://"+address+"/api/v1/query?query="+url.QueryEscape(query), nil, &resp)
 		}))
-		for _, r := range answer.Data.Result {
+		for _, r := range resp.Data.Result {
 			series = append(series, r.Metric)
 		}
 		return series
 	}
-	w.until(alarms, func() error {
-		w.pass(time.Second)
-		return unless(len(ask("karst_ready")) == len(w.brokers()), "Prometheus cannot scrape all brokers")
+	w.retryUntil(invAlarms, func() error {
+		w.sleepFor(time.Second)
+		return errorUnless(len(ask("karst_ready")) == len(w.brokers()), "Prometheus cannot scrape all brokers")
 	})
-	w.pass(ruleWindow)
+	w.sleepFor(maxRuleWindow)
 	return func() (alerts []map[string]string) { return ask("ALERTS") }
 }

@@ -31,8 +31,8 @@ const (
 )
 
 const (
-	shareGroup = "workers"
-	pace       = 400 * time.Millisecond // between two writes of an application
+	shareGroup    = "workers"
+	writeInterval = 400 * time.Millisecond // between two writes of an application
 )
 
 // app is an application. It works in sessions, each with a new client, and is idle between them.
@@ -43,7 +43,7 @@ type app struct {
 	length  time.Duration // of a session; 0 draws it
 	session func(*session)
 
-	dice  *rand.Rand
+	rng   *rand.Rand
 	begun bool
 	keys  int    // how many it has made up
 	stop  func() // nil while it is stopped
@@ -54,43 +54,43 @@ func (a *app) hasOffsets() bool { return a.name == "copier" || strings.Contains(
 // session is one run of an application. It ends at its first error.
 type session struct {
 	*app
-	w     *world
-	id    int
-	seeds []string
-	urls  []string
-	ports []string        // all addresses of the seeds' brokers
-	over  context.Context // ends when it should stop cleanly
-	ctx   context.Context // ends when it must give up
+	w        *world
+	id       int
+	seeds    []string
+	urls     []string
+	ports    []string        // all addresses of the seeds' brokers
+	stopping context.Context // ends when it should stop cleanly
+	ctx      context.Context // ends when it must give up
 }
 
 func (w *world) newApps() {
 	add := func(name string, idle float64, run func(*session), topics ...string) {
-		dice := rand.New(rand.NewPCG(w.seed, uint64(2+len(w.apps))))
-		w.apps = append(w.apps, &app{name: name, topics: topics, idle: idle, session: run, dice: dice})
+		rng := rand.New(rand.NewPCG(w.seed, uint64(2+len(w.apps))))
+		w.apps = append(w.apps, &app{name: name, topics: topics, idle: idle, session: run, rng: rng})
 	}
-	w.clerk = &app{name: "clerk", dice: rand.New(rand.NewPCG(w.seed, math.MaxUint32))}
+	w.operatorApp = &app{name: "clerk", rng: rand.New(rand.NewPCG(w.seed, math.MaxUint32))}
 	add("shop", 1, (*session).produce, orders, table, jobs)
 	add("sensors", 1, (*session).produce, clicks)
 	add("nightly", 60, (*session).produce, orders, table)
-	add("loader", 1, (*session).load, orders, clicks, state)
-	add("meter", 1, (*session).measure, jobs)
-	add("pulse", 0.3, (*session).beat)
-	w.pulse = w.apps[len(w.apps)-1]
+	add("loader", 1, (*session).produceBursts, orders, clicks, state)
+	add("meter", 1, (*session).produceAcrossExpiry, jobs)
+	add("pulse", 0.3, (*session).writeCanaries)
+	w.canary = w.apps[len(w.apps)-1]
 	add("bank", 1, (*session).transact, payments, state)
 	add("monthly", 60, (*session).transact, payments, clicks)
-	add("copier", 8, (*session).copy, payments, copies)
-	add(shareGroup, 10, (*session).work, jobs)
-	add("browser", 5, (*session).post, webTopic)
+	add("copier", 8, (*session).copyExactlyOnce, payments, copies)
+	add(shareGroup, 10, (*session).runShareConsumer, jobs)
+	add("browser", 5, (*session).produceOverHTTP, webTopic)
 	add("classic-steady", 1, (*session).consume, orders, clicks)
-	add("classic-once", 20, (*session).abandon, jobs)
+	add("classic-once", 20, (*session).commitAndAbandon, jobs)
 	for i, idle := range []float64{20, 40, 60} {
 		protocol := []string{"consumer", "classic"}[i%2]
-		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
+		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.rng, table, state, webTopic))
 	}
-	add("balancer", 0.3, (*session).checkPorts)
+	add("balancer", 0.3, (*session).runPortChecks)
 	add(deployedGroup, 10, (*session).deploy, jobs)
-	w.deployed = w.apps[len(w.apps)-1]
-	w.deployed.length = 5 * time.Minute
+	w.redeployedApp = w.apps[len(w.apps)-1]
+	w.redeployedApp.length = 5 * time.Minute
 }
 
 // startApps starts the applications that are stopped, with the live site's addresses. Those that
@@ -111,7 +111,7 @@ func (w *world) startApps() {
 		s, done := session{app: a, w: w, seeds: w.live.seeds, urls: urls, ports: ports, ctx: aborted}, make(chan struct{})
 		go func() {
 			defer close(done)
-			for !a.begun || sleep(stopped, seconds(a.dice, 0.2, a.idle)) {
+			for !a.begun || sleep(stopped, randomSeconds(a.rng, 0.2, a.idle)) {
 				a.begun = true
 				s.run(stopped)
 			}
@@ -136,7 +136,7 @@ func (w *world) stopApps(names ...string) {
 			stops, a.stop = append(stops, a.stop), nil
 		}
 	}
-	together(stops...)
+	runConcurrently(stops...)
 }
 
 func sleep(ctx context.Context, d time.Duration) bool {
@@ -148,24 +148,24 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 func (s session) run(stopped context.Context) {
-	length := cmp.Or(s.length, seconds(s.dice, 10, 40))
+	length := cmp.Or(s.length, randomSeconds(s.rng, 10, 40))
 	if s.idle >= 20 {
-		length = seconds(s.dice, 2, 5)
+		length = randomSeconds(s.rng, 2, 5)
 	}
 	var end, abort context.CancelFunc
-	s.over, end = context.WithTimeout(stopped, length)
+	s.stopping, end = context.WithTimeout(stopped, length)
 	defer end()
-	s.ctx, abort = context.WithTimeout(s.ctx, length+2*requestTime)
+	s.ctx, abort = context.WithTimeout(s.ctx, length+2*requestTimeout)
 	defer abort()
-	s.id = s.dice.Int()
+	s.id = s.rng.Int()
 	s.session(&s)
 }
 
 // clientOptions are those of a client that finds a new leader soon.
-func (w *world) clientOptions(ctx context.Context, seeds []string, login scram.Auth, more ...kgo.Opt) []kgo.Opt {
+func (w *world) clientOptions(ctx context.Context, seeds []string, auth scram.Auth, more ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
 		kgo.WithContext(ctx), kgo.SeedBrokers(seeds...), kgo.DialTLSConfig(w.tls()), kgo.DisableClientMetrics(),
-		kgo.SASL(login.AsSha256Mechanism()),
+		kgo.SASL(auth.AsSha256Mechanism()),
 		kgo.MetadataMinAge(200 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }),
 		kgo.DialTimeout(2 * time.Second), kgo.RequestTimeoutOverhead(3 * time.Second),
@@ -176,7 +176,7 @@ func (w *world) clientOptions(ctx context.Context, seeds []string, login scram.A
 }
 
 func (s *session) options(more ...kgo.Opt) []kgo.Opt {
-	codec := pick(s.dice, kgo.NoCompression(), kgo.SnappyCompression(), kgo.Lz4Compression())
+	codec := pick(s.rng, kgo.NoCompression(), kgo.SnappyCompression(), kgo.Lz4Compression())
 	return s.w.clientOptions(s.ctx, s.seeds, admin, append(more, kgo.ProducerBatchCompression(codec))...)
 }
 
@@ -191,28 +191,28 @@ func newClient(options []kgo.Opt) *kgo.Client {
 
 // transactional returns the options of a transactional producer, of the old protocol or the new.
 func (s *session) transactional(more ...kgo.Opt) []kgo.Opt {
-	if s.dice.IntN(2) == 0 {
+	if s.rng.IntN(2) == 0 {
 		more = append(more, kgo.MaxVersions(kversion.V3_9_0()))
 	}
 	return s.options(append(more, kgo.TransactionalID(s.name), kgo.TransactionTimeout(5*time.Second))...)
 }
 
-// draw makes up a record for a topic, and enters it in the ledger before it is sent. Each
+// newWrite makes up a record for a topic, and enters it in the ledger before it is sent. Each
 // application has keys of its own. Most keys of the table are written once, and the others often.
-func (s *session) draw(name string, outcome check.Outcome) *write {
-	w := &write{sent: time.Now(), stamp: time.Now().Truncate(time.Millisecond), brokersStamp: name == webTopic}
-	key := s.dice.IntN(8)
+func (s *session) newWrite(name string, outcome check.Outcome) *write {
+	w := &write{sent: time.Now(), timestamp: time.Now().Truncate(time.Millisecond), brokerTimestamp: name == webTopic}
+	key := s.rng.IntN(8)
 	if name == table {
-		key = s.dice.IntN(s.keys + 1)
-		if s.dice.IntN(4) > 0 {
+		key = s.rng.IntN(s.keys + 1)
+		if s.rng.IntN(4) > 0 {
 			s.keys++
 			key = s.keys
 		}
 	}
 	w.key = fmt.Sprint(s.name, "-", key)
-	w.tombstone = (name == table || name == state) && s.dice.IntN(8) == 0
+	w.tombstone = (name == table || name == state) && s.rng.IntN(8) == 0
 	if name == clicks { // late, early, or equal to its neighbours
-		w.stamp = pick(s.dice, w.stamp.Add(-8*time.Second), w.stamp.Add(4*time.Second), w.stamp.Truncate(4*time.Second))
+		w.timestamp = pick(s.rng, w.timestamp.Add(-8*time.Second), w.timestamp.Add(4*time.Second), w.timestamp.Truncate(4*time.Second))
 	}
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(w.key))
@@ -230,7 +230,7 @@ func (s *session) draw(name string, outcome check.Outcome) *write {
 
 // record gives a tombstone its payload in a header.
 func (w *write) record() *kgo.Record {
-	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.stamp}
+	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.timestamp}
 	r.Value = check.Payload(w.Value)
 	if w.tombstone {
 		r.Value, r.Headers = nil, []kgo.RecordHeader{{Key: "payload", Value: r.Value}}
@@ -251,16 +251,16 @@ func (s *session) send(cl *kgo.Client, writes ...*write) error {
 	defer s.w.Unlock()
 	for i, w := range writes {
 		// A broker that has forgotten the producer may store a retry again.
-		w.Offset, w.Idempotent = records[i].Offset, time.Since(w.stamp) < producersLast
+		w.Offset, w.Idempotent = records[i].Offset, time.Since(w.timestamp) < producerExpiry
 	}
 	return nil
 }
 
-// store writes some new records to a topic, outside a transaction.
-func (s *session) store(cl *kgo.Client, name string, n int) error {
+// writeRecords writes some new records to a topic, outside a transaction.
+func (s *session) writeRecords(cl *kgo.Client, name string, n int) error {
 	writes := make([]*write, n)
 	for i := range writes {
-		writes[i] = s.draw(name, check.Unknown)
+		writes[i] = s.newWrite(name, check.Unknown)
 	}
 	err := s.send(cl, writes...)
 	if err == nil {
@@ -306,50 +306,50 @@ func (s *session) confirm(writes ...*write) {
 func (s *session) produce() {
 	cl := newClient(s.options())
 	defer cl.Close()
-	for sleep(s.over, pace/time.Duration(len(s.topics))) && s.store(cl, pick(s.dice, s.topics...), 1) == nil {
+	for sleep(s.stopping, writeInterval/time.Duration(len(s.topics))) && s.writeRecords(cl, pick(s.rng, s.topics...), 1) == nil {
 	}
 }
 
-// load sends bursts that fill several compressed batches, of which some are on their way at once.
-func (s *session) load() {
-	codec := pick(s.dice, kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression())
+// produceBursts sends bursts that fill several compressed batches, of which some are on their way at once.
+func (s *session) produceBursts() {
+	codec := pick(s.rng, kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression())
 	cl := newClient(append(s.options(), kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(4096),
 		kgo.ProducerLinger(20*time.Millisecond)))
 	defer cl.Close()
-	for s.store(cl, pick(s.dice, s.topics...), 200) == nil && sleep(s.over, 15*pace) {
+	for s.writeRecords(cl, pick(s.rng, s.topics...), 200) == nil && sleep(s.stopping, 15*writeInterval) {
 	}
 }
 
-// measure writes again after the brokers have forgotten its producer.
-func (s *session) measure() {
+// produceAcrossExpiry writes again after the brokers have forgotten its producer.
+func (s *session) produceAcrossExpiry() {
 	cl := newClient(s.options())
 	defer cl.Close()
-	if s.store(cl, jobs, 8) == nil && sleep(s.over, producersLast+5*time.Second) && s.store(cl, jobs, 8) == nil {
-		s.w.period("a producer expires", s.id)
+	if s.writeRecords(cl, jobs, 8) == nil && sleep(s.stopping, producerExpiry+5*time.Second) && s.writeRecords(cl, jobs, 8) == nil {
+		s.w.countEvent("a producer expires", s.id)
 	}
 }
 
-// beat writes to each partition of the probe's topic on its own, and notes when that has succeeded.
-func (s *session) beat() {
+// writeCanaries writes to each partition of the probe's topic on its own, and notes when that has succeeded.
+func (s *session) writeCanaries() {
 	cl := newClient(s.options())
 	defer cl.Close()
 	var lanes []func()
 	for p := range int32(probePartitions) {
 		lanes = append(lanes, func() {
-			for sleep(s.over, 4*pace) && produce(s.ctx, cl, &kgo.Record{Topic: probeTopic, Partition: p}) == nil {
+			for sleep(s.stopping, 4*writeInterval) && produce(s.ctx, cl, &kgo.Record{Topic: probeTopic, Partition: p}) == nil {
 				s.w.Lock()
-				s.w.beats[p] = time.Now()
+				s.w.canaryWrites[p] = time.Now()
 				s.w.Unlock()
 			}
 		})
 	}
-	together(lanes...)
+	runConcurrently(lanes...)
 }
 
 // commit sends the records of a transaction that has begun, and ends it. It reports whether the
 // transaction is known to have ended, and whether it is committed.
 func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) (bool, error)) (ended, committed bool) {
-	wanted := s.dice.IntN(5) > 0
+	wanted := s.rng.IntN(5) > 0
 	for _, w := range writes {
 		wanted = s.send(cl, w) == nil && wanted
 	}
@@ -372,28 +372,28 @@ func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) 
 func (s *session) transact() {
 	cl := newClient(s.transactional())
 	defer cl.Close()
-	for ended := true; ended && sleep(s.over, 2*pace) && cl.BeginTransaction() == nil; {
+	for ended := true; ended && sleep(s.stopping, 2*writeInterval) && cl.BeginTransaction() == nil; {
 		var writes []*write
 		for _, name := range s.topics {
-			writes = append(writes, s.draw(name, check.Failed))
+			writes = append(writes, s.newWrite(name, check.Failed))
 		}
 		ended, _ = s.commit(cl, writes, func(commit bool) (bool, error) {
-			sleep(s.over, pace/2) // so that faults and steps find it open
+			sleep(s.stopping, writeInterval/2) // so that faults and steps find it open
 			return commit, cl.EndTransaction(s.ctx, kgo.TransactionEndTry(commit))
 		})
 	}
 }
 
-// copy copies the payments exactly once.
-func (s *session) copy() {
+// copyExactlyOnce copies the payments exactly once.
+func (s *session) copyExactlyOnce() {
 	options := s.transactional(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(payments))
 	group, err := kgo.NewGroupTransactSession(options...)
 	if err != nil {
 		panic(err)
 	}
 	defer group.Close()
-	for ended := true; ended && sleep(s.over, 2*pace); {
-		records := group.PollRecords(s.over, 50).Records()
+	for ended := true; ended && sleep(s.stopping, 2*writeInterval); {
+		records := group.PollRecords(s.stopping, 50).Records()
 		if len(records) == 0 {
 			continue
 		}
@@ -402,13 +402,13 @@ func (s *session) copy() {
 		}
 		var writes []*write
 		for _, r := range records {
-			w := s.draw(copies, check.Failed)
+			w := s.newWrite(copies, check.Failed)
 			s.w.Lock()
 			w.source, w.Partition.Index = recordOf(r).Value, r.Partition
 			s.w.Unlock()
 			writes = append(writes, w)
 		}
-		confirm, committed := s.askOffsets(records), false
+		confirm, committed := s.beginOffsetChanges(records), false
 		ended, committed = s.commit(group.Client(), writes, func(commit bool) (bool, error) {
 			return group.End(s.ctx, kgo.TransactionEndTry(commit))
 		})
@@ -418,17 +418,17 @@ func (s *session) copy() {
 	}
 }
 
-// askOffsets notes that the group is about to commit the offsets after these records.
-func (s *session) askOffsets(records []*kgo.Record) (confirm func()) {
+// beginOffsetChanges notes that the group is about to commit the offsets after these records.
+func (s *session) beginOffsetChanges(records []*kgo.Record) (confirm func()) {
 	next := map[string]string{}
 	for _, r := range records {
 		next[offsetName(s.name, r.Topic, r.Partition)] = fmt.Sprint(r.Offset + 1)
 	}
 	var confirms []func()
 	for name, value := range next {
-		confirms = append(confirms, s.w.ask(name, value))
+		confirms = append(confirms, s.w.beginChange(name, value))
 	}
-	return func() { together(confirms...) }
+	return func() { runConcurrently(confirms...) }
 }
 
 // consume is a member of a group of the protocol that its name begins with.
@@ -440,13 +440,13 @@ func (s *session) consume() {
 	}
 	cl := newClient(options)
 	defer cl.Close()
-	for pause := 2 * pace; sleep(s.over, pause); {
-		fetches := cl.PollFetches(s.over)
-		pause = 2 * pace
+	for pollDelay := 2 * writeInterval; sleep(s.stopping, pollDelay); {
+		fetches := cl.PollFetches(s.stopping)
+		pollDelay = 2 * writeInterval
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			// A fetch ends with its segment, and those are small. With pauses, a group would never catch up.
 			if n := len(p.Records); n > 0 && p.HighWatermark-p.Records[n-1].Offset > 200 {
-				pause = 0
+				pollDelay = 0
 			}
 		})
 		records := fetches.Records()
@@ -463,7 +463,7 @@ func (s *session) consume() {
 			})
 		}
 		s.w.Unlock()
-		confirm := s.askOffsets(records)
+		confirm := s.beginOffsetChanges(records)
 		if cl.CommitRecords(s.ctx, records...) != nil {
 			return
 		}
@@ -472,53 +472,53 @@ func (s *session) consume() {
 	}
 }
 
-// abandon consumes until its group has an offset, and then leaves that to expire.
-func (s *session) abandon() {
+// commitAndAbandon consumes until its group has an offset, and then leaves that to expire.
+func (s *session) commitAndAbandon() {
 	if !s.w.hasCommitted(s.name) {
 		s.consume()
 	}
 }
 
-// post writes records over HTTP, and registers a schema now and then.
-func (s *session) post() {
-	for sleep(s.over, 2*pace) {
-		url, w := pick(s.dice, s.urls...), s.draw(webTopic, check.Unknown)
+// produceOverHTTP writes records over HTTP, and registers a schema now and then.
+func (s *session) produceOverHTTP() {
+	for sleep(s.stopping, 2*writeInterval) {
+		url, w := pick(s.rng, s.urls...), s.newWrite(webTopic, check.Unknown)
 		var stored struct{ Offsets []struct{ Offset int64 } }
 		target := fmt.Sprintf("%s/v1/topics/%s/records?key=%s&partition=%d", url, webTopic, w.key, w.Partition.Index)
-		if s.w.call(s.ctx, target, check.Payload(w.Value), &stored) != nil {
+		if s.w.httpCall(s.ctx, target, check.Payload(w.Value), &stored) != nil {
 			return
 		}
 		s.w.Lock()
 		w.Offset = stored.Offsets[0].Offset
 		s.w.Unlock()
 		s.confirm(w)
-		if s.dice.IntN(10) == 0 {
-			_ = s.w.register(s.ctx, url, fmt.Sprint("R", w.Value)) // an unknown id is no fact
+		if s.rng.IntN(10) == 0 {
+			_ = s.w.registerSchema(s.ctx, url, fmt.Sprint("R", w.Value)) // an unknown id is no fact
 		}
 	}
 }
 
-// register stores a new schema under a subject of its own. The fact is its id.
-func (w *world) register(ctx context.Context, url, subject string) error {
+// registerSchema stores a new schema under a subject of its own. The fact is its id.
+func (w *world) registerSchema(ctx context.Context, url, subject string) error {
 	var stored struct{ ID int }
 	body := fmt.Sprintf(`{"schema":"{\"type\":\"record\",\"name\":\"%s\",\"fields\":[]}"}`, subject)
-	if err := w.call(ctx, url+"/registry/subjects/"+subject+"/versions", []byte(body), &stored); err != nil {
+	if err := w.httpCall(ctx, url+"/registry/subjects/"+subject+"/versions", []byte(body), &stored); err != nil {
 		return err
 	}
-	w.ask(schemaKind+subject, fmt.Sprint(stored.ID))()
+	w.beginChange(schemaKind+subject, fmt.Sprint(stored.ID))()
 	w.tally.add(workHeading, "schemas", 1)
 	return nil
 }
 
-// registerAt is register for the operator.
-func (w *world) registerAt(s *site) error {
-	return w.as(s, admin, func(ctx context.Context, _ *kgo.Client) error {
-		return w.register(ctx, s.brokers[0].HTTP, fmt.Sprint("T", time.Now().UnixNano()))
+// registerSchemaAt is register for the operator.
+func (w *world) registerSchemaAt(s *site) error {
+	return w.withClient(s, admin, func(ctx context.Context, _ *kgo.Client) error {
+		return w.registerSchema(ctx, s.brokers[0].HTTP, fmt.Sprint("T", time.Now().UnixNano()))
 	})
 }
 
-// call makes a request as the administrator, and decodes the answer. With a body it is a POST.
-func (w *world) call(ctx context.Context, url string, body []byte, result any) error {
+// httpCall makes a request as the administrator, and decodes the answer. With a body it is a POST.
+func (w *world) httpCall(ctx context.Context, url string, body []byte, result any) error {
 	method := http.MethodGet
 	if body != nil {
 		method = http.MethodPost
@@ -533,7 +533,7 @@ func (w *world) call(ctx context.Context, url string, body []byte, result any) e
 	} else {
 		request.Header.Set("Content-Type", "application/octet-stream")
 	}
-	response, err := w.web.Do(request)
+	response, err := w.httpClient.Do(request)
 	if err != nil {
 		return err
 	}

@@ -18,12 +18,12 @@ import (
 
 const pendingFinding, missedFinding = "mirror-deletion-pending", "mirror-missed-records"
 
-// intends reports whether a finding is intended now. No excuse outlasts the applications' topics,
+// expectsFinding reports whether a finding is intended now. No excuse outlasts the applications' topics,
 // but that of the guest's refusals, whose end claim 8 judges.
-func (l *ledger) intends(f proc.Finding) bool {
+func (l *model) expectsFinding(f proc.Finding) bool {
 	l.Lock()
 	defer l.Unlock()
-	if f.ID == refusedFinding {
+	if f.ID == rejectedFinding {
 		return strings.Contains(f.Subject+f.Evidence, guest)
 	}
 	if f.ID == "broker-crashing" { // the story kills brokers often
@@ -33,31 +33,31 @@ func (l *ledger) intends(f proc.Finding) bool {
 		return false
 	}
 	name := f.Subject[strings.LastIndexByte(f.Subject, ' ')+1:] // of "group G", or of "mirror M, T"
-	t, unjudged := l.topics[name], slices.Contains([]string{probeTopic, annals, restoredTopic}, name)
+	t, unmodelled := l.topics[name], slices.Contains([]string{probeTopic, annals, restoredTopic}, name)
 	switch f.ID {
 	case "low-min-isr":
 		return name == notes
 	case "retention-held":
 		return strings.HasPrefix(f.Subject, clicks) || strings.HasPrefix(f.Subject, restoredTopic)
 	case pendingFinding:
-		return unjudged || t != nil && t.mayContradictCopy()
+		return unmodelled || t != nil && t.mayBlockMirror()
 	case missedFinding: // the count stays until the copy ends
-		return unjudged || slices.Contains(changeable, name) || t != nil && t.trimmed
+		return unmodelled || slices.Contains(changeableTopics, name) || t != nil && t.trimmed
 	case "group-lost-records":
 		return name != shareGroup && name != deployedGroup || l.topics[jobs].trimmed
 	}
 	return f.ID == "group-trouble" || f.ID == "offsets-expiring"
 }
 
-// intendsAlert is intends for the labels of an alert. KarstFinding has no subject, so it passes if
+// expectsAlert is intends for the labels of an alert. KarstFinding has no subject, so it passes if
 // its finding can be intended. The subject is judged when doctor names it.
-func (l *ledger) intendsAlert(labels map[string]string) bool {
+func (l *model) expectsAlert(labels map[string]string) bool {
 	id := cmp.Or(labels["id"], map[string]string{
 		"KarstMirrorDeletionPending": pendingFinding, "KarstMirrorTrimPending": pendingFinding,
 		"KarstMirrorMissedRecords": missedFinding,
 	}[labels["alertname"]])
 	return slices.ContainsFunc([]string{notes, clicks, guest}, func(subject string) bool {
-		return l.intends(proc.Finding{ID: id, Subject: cmp.Or(labels["topic"], subject)})
+		return l.expectsFinding(proc.Finding{ID: id, Subject: cmp.Or(labels["topic"], subject)})
 	})
 }
 
@@ -74,16 +74,16 @@ func (t *topic) compactionExplains(partition int32, differences int64) bool {
 }
 
 func TestEarlierCompactionExplainsNoLaterDifference(t *testing.T) {
-	topic := written(policy{compact: true}, "a", "a", "a")
-	topic.policies = append(topic.policies, reign{})
-	topic.noteCopy(at(1))
+	topic := topicWith(cleanupPolicy{compact: true}, "a", "a", "a")
+	topic.policies = append(topic.policies, policyPeriod{})
+	topic.markMirrored(at(1))
 	if !topic.compactionExplains(0, 1) || topic.compactionExplains(0, 3) {
 		t.Error("only the first of three records may differ")
 	}
 }
 
 func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
-	l := &ledger{topics: map[string]*topic{jobs: written(policy{}), clicks: written(policy{retention: time.Second})}}
+	l := &model{topics: map[string]*topic{jobs: topicWith(cleanupPolicy{}), clicks: topicWith(cleanupPolicy{retention: time.Second})}}
 	for _, c := range []struct{ id, intended, other string }{
 		{"retention-held", "clicks-0 on broker 1", "jobs-0 on broker 1"},
 		{pendingFinding, "mirror main, clicks", "mirror main, jobs"},
@@ -92,54 +92,54 @@ func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
 		{"low-min-isr", notes, jobs},
 	} {
 		f := proc.Finding{ID: c.id, Subject: c.intended}
-		if !l.intends(f) || !l.intendsAlert(map[string]string{"id": c.id}) {
+		if !l.expectsFinding(f) || !l.expectsAlert(map[string]string{"id": c.id}) {
 			t.Errorf("%s is not intended for %s", c.id, c.intended)
 		}
-		if l.intends(proc.Finding{ID: c.id, Subject: c.other}) || new(ledger).intends(f) {
+		if l.expectsFinding(proc.Finding{ID: c.id, Subject: c.other}) || new(model).expectsFinding(f) {
 			t.Errorf("%s is intended for %s, or without topics", c.id, c.other)
 		}
 	}
 }
 
 func TestTrimExcusesAMirrorOnlyForAWhile(t *testing.T) {
-	topic := written(policy{})
+	topic := topicWith(cleanupPolicy{})
 	want := func(when string, excused bool) {
 		t.Helper()
-		if topic.mayContradictCopy() != excused {
+		if topic.mayBlockMirror() != excused {
 			t.Errorf("%s: excused is not %t", when, excused)
 		}
 	}
 	topic.trimmed = true
-	topic.noteCopy(at(1000))
+	topic.markMirrored(at(1000))
 	want("at the first comparison", true)
-	topic.noteCopy(at(1001).Add(copySettles))
+	topic.markMirrored(at(1001).Add(mirrorDeletionLag))
 	want("long after it", false)
-	topic.move(nil, at(2000))
+	topic.switchSite(nil, at(2000))
 	want("at the other site", true)
 }
 
 func TestMoveExcusesOnlyGapsAmongEarlierRecords(t *testing.T) {
 	for moved, want := range map[int]string{0: "lost", 2: ""} {
-		topic := written(policy{retention: time.Second}, "a", "b", "c")
-		topic.move(nil, at(moved))
-		wantWrong(t, "a gap", topic.judge(holding(topic, 0, 3, 0, 2), at(60), at(60)), want)
+		topic := topicWith(cleanupPolicy{retention: time.Second}, "a", "b", "c")
+		topic.switchSite(nil, at(moved))
+		wantProblem(t, "a gap", topic.checkLogs(logWith(topic, 0, 3, 0, 2), at(60), at(60)), want)
 	}
 }
 
 func TestReturnMayDiscardOnlyWhatWasUnderCompaction(t *testing.T) {
-	topic := written(policy{compact: true}, "a", "a", "a")
-	topic.policies = append(topic.policies, reign{})
-	topic.noteCopy(at(1))
-	before := holding(topic, 0, 3, 0, 1, 2)
-	wantWrong(t, "an earlier record", topic.judgeAdoption(before, holding(topic, 0, 3, 1, 2)), "")
-	wantWrong(t, "a later one", topic.judgeAdoption(before, holding(topic, 0, 3, 0, 1)), "discarded")
+	topic := topicWith(cleanupPolicy{compact: true}, "a", "a", "a")
+	topic.policies = append(topic.policies, policyPeriod{})
+	topic.markMirrored(at(1))
+	before := logWith(topic, 0, 3, 0, 1, 2)
+	wantProblem(t, "an earlier record", topic.checkFailback(before, logWith(topic, 0, 3, 1, 2)), "")
+	wantProblem(t, "a later one", topic.checkFailback(before, logWith(topic, 0, 3, 0, 1)), "discarded")
 }
 
 func TestWriteWithoutAnAnswerMayArriveOnlyForAWhile(t *testing.T) {
 	for absent, want := range map[int]string{30: "", 600: "undead"} {
-		topic := written(policy{}, "a")
+		topic := topicWith(cleanupPolicy{}, "a")
 		topic.writes[1].Outcome, topic.writes[1].Offset = check.Unknown, -1
-		topic.learn(holding(topic, 0, 0), at(absent))
-		wantWrong(t, "a late record", topic.judge(holding(topic, 0, 1, 0), at(700), at(700)), want)
+		topic.resolveUnknownWrites(logWith(topic, 0, 0), at(absent))
+		wantProblem(t, "a late record", topic.checkLogs(logWith(topic, 0, 1, 0), at(700), at(700)), want)
 	}
 }

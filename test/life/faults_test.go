@@ -12,13 +12,13 @@ import (
 
 // nemesis brings the faults, one at a time. None of them may lose an acknowledged record.
 type nemesis struct {
-	faultDice *rand.Rand
-	fault     *fault    // that lasts
-	due       time.Time // when the next one begins; zero if none is planned
-	healed    time.Time
-	// audible is when TCP has tried again on every connection that a cut has silenced.
-	audible time.Time
-	spared  []*broker // that the present step stops and starts
+	faultRNG *rand.Rand
+	fault    *fault    // that lasts
+	due      time.Time // when the next one begins; zero if none is planned
+	healed   time.Time
+	// tcpRecoveredAt is when TCP has tried again on every connection that a cut has silenced.
+	tcpRecoveredAt time.Time
+	protected      []*broker // that the present step stops and starts
 }
 
 type fault struct {
@@ -29,33 +29,33 @@ type fault struct {
 	heal      func()
 }
 
-// strike hurts a broker, or more, and returns how that ends.
-type strike func(w *world, b *broker) (heal func())
+// faultFunc hurts a broker, or more, and returns how that ends.
+type faultFunc func(w *world, b *broker) (heal func())
 
 // briefFault can come during any step.
 type briefFault struct {
 	name        string
-	size        size
+	size        runSize
 	least, most float64 // how many seconds it lasts
-	strike      strike
+	inject      faultFunc
 	needsRoot   bool
 }
 
-const powerCut = "power cut"
+const powerLossFault = "power cut"
 
 func briefFaults() []briefFault {
 	return []briefFault{
 		{"kill", short, 0, 4, (*world).kill, false},
 		{"kill all", short, 0, 3, (*world).killSite, false},
-		{"pause", short, 1, 6, (*world).pause, false},
+		{"pause", short, 1, 6, (*world).pauseBroker, false},
 		{"long absence", full, 12, 25, func(w *world, b *broker) func() {
-			return pick(w.faultDice, w.pause, w.pause, w.kill)(b)
+			return pick(w.faultRNG, w.pauseBroker, w.pauseBroker, w.kill)(b)
 		}, false},
-		{"cut", full, 2, 8, (*world).cut, true},
+		{"cut", full, 2, 8, (*world).partitionBroker, true},
 		{"full disk", full, 3, 10, (*world).fillDisk, true},
 		{"failing store", full, 3, 15, (*world).failStore, false},
-		{powerCut, short, 0, 4, func(w *world, b *broker) func() {
-			w.cutPower(b)
+		{powerLossFault, short, 0, 4, func(w *world, b *broker) func() {
+			w.losePower(b)
 			return b.Launch
 		}, true},
 	}
@@ -77,7 +77,7 @@ func (w *world) killAll(brokers ...*broker) (heal func()) {
 	}
 }
 
-func (w *world) pause(b *broker) (heal func()) {
+func (w *world) pauseBroker(b *broker) (heal func()) {
 	b.Signal(syscall.SIGSTOP)
 	return func() { b.Signal(syscall.SIGCONT) }
 }
@@ -94,34 +94,34 @@ func (w *world) allBut(brokers ...*broker) []int {
 	return hostsOf(slices.DeleteFunc(w.brokers(), func(b *broker) bool { return slices.Contains(brokers, b) })...)
 }
 
-// mendNetwork returns what ends the cuts that have just begun.
-func (w *world) mendNetwork() (heal func()) {
+// networkHealer returns what ends the cuts that have just begun.
+func (w *world) networkHealer() (heal func()) {
 	began, hosts := time.Now(), w.allBut()
 	return func() {
 		network.Heal(w.t, hosts...)
-		w.audible = time.Now().Add(min(time.Since(began), silenceNoticed))
+		w.tcpRecoveredAt = time.Now().Add(min(time.Since(began), mirrorSilenceTimeout))
 	}
 }
 
-// cut cuts a broker off from all other brokers, from one of them in one direction, or from all
+// partitionBroker cuts a broker off from all other brokers, from one of them in one direction, or from all
 // brokers and the clients.
-func (w *world) cut(b *broker) (heal func()) {
+func (w *world) partitionBroker(b *broker) (heal func()) {
 	others := w.allBut(b)
-	switch w.faultDice.IntN(3) {
+	switch w.faultRNG.IntN(3) {
 	case 0:
-		network.Cut(w.t, b.host, pick(w.faultDice, others...))
+		network.CutOneWay(w.t, b.host, pick(w.faultRNG, others...))
 	case 1:
 		network.CutClients(w.t, b.host) // the hub has the store too
 		fallthrough
 	default:
-		network.Apart(w.t, hostsOf(b), others)
+		network.Partition(w.t, hostsOf(b), others)
 	}
-	return w.mendNetwork()
+	return w.networkHealer()
 }
 
 func (w *world) failStore(*broker) (heal func()) {
-	return w.breakStore(pick(w.faultDice,
-		objectstest.Fault{Err: objectstest.ErrAway}, objectstest.Fault{Lose: true},
+	return w.breakStore(pick(w.faultRNG,
+		objectstest.Fault{Err: objectstest.ErrUnavailable}, objectstest.Fault{LoseResponse: true},
 		objectstest.Fault{Delay: 4 * time.Second, Late: true}))
 }
 
@@ -134,24 +134,24 @@ func (w *world) breakStore(f objectstest.Fault) (heal func()) {
 // victims are the brokers of a site that a fault may hit.
 func (w *world) victims(s *site) []*broker {
 	return slices.DeleteFunc(slices.Clone(s.brokers), func(b *broker) bool {
-		return !b.Running() || slices.Contains(w.spared, b)
+		return !b.Running() || slices.Contains(w.protected, b)
 	})
 }
 
 // planFault lets the next fault begin within some seconds.
 func (w *world) planFault() {
 	if len(w.required[faultsHeading]) > 0 {
-		w.due = time.Now().Add(seconds(w.faultDice, 0, 6))
+		w.due = time.Now().Add(randomSeconds(w.faultRNG, 0, 6))
 	}
 }
 
 // tick ends and begins the faults that are due, and watches the writers, the jobs and the messages.
 func (w *world) tick() {
-	if w.over() {
-		panic(worldEnds{})
+	if w.stoppedEarly() {
+		panic(abortWorld{})
 	}
-	w.judgePulse()
-	w.judgeJobs()
+	w.checkCanary()
+	w.checkJobs()
 	w.watchMessages()
 	if w.fault != nil && !w.fault.until.IsZero() && time.Now().After(w.fault.until) {
 		w.heal()
@@ -162,33 +162,33 @@ func (w *world) tick() {
 	w.due = time.Time{}
 	names, s := w.missing()[faultsHeading], w.main
 	if len(names) == 0 {
-		names, s = w.required[faultsHeading], pick(w.faultDice, w.live, w.live, w.other)
+		names, s = w.required[faultsHeading], pick(w.faultRNG, w.live, w.live, w.other)
 	}
-	name := pick(w.faultDice, names...)
-	if name == powerCut {
+	name := pick(w.faultRNG, names...)
+	if name == powerLossFault {
 		s = w.main // a standby may have only one broker
 	}
-	w.strikeBriefly(name, s)
+	w.injectBriefFault(name, s)
 }
 
-func (w *world) strikeBriefly(name string, s *site) {
+func (w *world) injectBriefFault(name string, s *site) {
 	all := briefFaults()
 	kind, victims := all[slices.IndexFunc(all, func(f briefFault) bool { return f.name == name })], w.victims(s)
-	if kind.needsRoot && !network.Joined() {
-		w.leaveOut("without root", name)
+	if kind.needsRoot && !network.InHub() {
+		w.skip("without root", name)
 	} else if len(victims) > 0 {
-		b, lasts := pick(w.faultDice, victims...), seconds(w.faultDice, kind.least, kind.most)
-		w.tell("FAULT %s: %s, for %s", name, b, lasts)
+		b, lasts := pick(w.faultRNG, victims...), randomSeconds(w.faultRNG, kind.least, kind.most)
+		w.logStep("FAULT %s: %s, for %s", name, b, lasts)
 		if s == w.main {
 			w.tally.add(faultsHeading, name, 1)
 		} else {
 			w.tally.add("faults at the standby", name, 1)
 		}
-		w.begin(kind.strike, b).until = time.Now().Add(lasts)
+		w.beginFault(kind.inject, b).until = time.Now().Add(lasts)
 	}
 }
 
-func (w *world) begin(s strike, b *broker) *fault {
+func (w *world) beginFault(s faultFunc, b *broker) *fault {
 	w.fault = &fault{brokers: []*broker{b}}
 	w.fault.heal = s(w, b)
 	return w.fault
@@ -197,41 +197,43 @@ func (w *world) begin(s strike, b *broker) *fault {
 func (w *world) heal() {
 	w.fault.heal()
 	w.fault, w.healed = nil, time.Now()
-	w.write("the fault ends")
+	w.logDetail("the fault ends")
 }
 
 // endFault lets the present fault, or the planned one, run its course.
 func (w *world) endFault() {
-	w.spared = nil
+	w.protected = nil
 	if !w.due.IsZero() {
 		w.due = time.Now()
 	}
 	for w.fault != nil || !w.due.IsZero() {
-		w.pass(50 * time.Millisecond)
+		w.sleepFor(50 * time.Millisecond)
 	}
 }
 
 // disturbed reports whether a fault or the machine's starvation may have delayed the brokers since
 // then.
 func (w *world) disturbed(since time.Time) bool {
-	return w.fault != nil || w.healed.After(since) || w.audible.After(since) || w.starved(since)
+	return w.fault != nil || w.healed.After(since) || w.tcpRecoveredAt.After(since) || w.starved(since)
 }
 
-func (w *world) suffers(b *broker) bool { return w.fault != nil && slices.Contains(w.fault.brokers, b) }
+func (w *world) hasFault(b *broker) bool {
+	return w.fault != nil && slices.Contains(w.fault.brokers, b)
+}
 
-// spare keeps faults from the brokers that a step is about to stop or start.
-func (w *world) spare(brokers ...*broker) {
-	w.spared = brokers
-	if slices.ContainsFunc(brokers, w.suffers) {
+// protect keeps faults from the brokers that a step is about to stop or start.
+func (w *world) protect(brokers ...*broker) {
+	w.protected = brokers
+	if slices.ContainsFunc(brokers, w.hasFault) {
 		w.heal()
 		w.start(slices.DeleteFunc(slices.Clone(brokers), func(b *broker) bool { return !b.Running() })...)
 	}
 }
 
-// killAtOnce follows a "done" now and then.
-func (w *world) killAtOnce(s *site) {
-	name := pick(w.faultDice, "kill", "kill all")
-	if w.faultDice.IntN(4) == 0 && w.fault == nil && w.requires(faultsHeading, name) {
-		w.strikeBriefly(name, s)
+// maybeKillNow follows a "done" now and then.
+func (w *world) maybeKillNow(s *site) {
+	name := pick(w.faultRNG, "kill", "kill all")
+	if w.faultRNG.IntN(4) == 0 && w.fault == nil && w.requires(faultsHeading, name) {
+		w.injectBriefFault(name, s)
 	}
 }

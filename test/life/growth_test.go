@@ -15,27 +15,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// periodCounters are the metrics that count periods.
-var periodCounters = map[string]string{
+// eventCounters are the metrics that count periods.
+var eventCounters = map[string]string{
 	"karst_txn_expired_ids_total":         "a transactional id expires",
 	"karst_archive_uploaded_pieces_total": "an upload",
 	"karst_backup_deleted_objects_total":  "garbage collection deletes an object",
 }
 
-// allowances say by how much a figure of an old and idle broker may exceed that of a young one at
+// growthAllowances say by how much a figure of an old and idle broker may exceed that of a young one at
 // work.
-var allowances = map[string]float64{
+var growthAllowances = map[string]float64{
 	"go_goroutines": 50, "process_open_fds": 50, "go_memstats_heap_inuse_bytes": 48 << 20,
 }
 
-// leftBytes is what the logs on a disk, or the objects in the store, may hold once the topics are
+// maxLeftoverBytes is what the logs on a disk, or the objects in the store, may hold once the topics are
 // deleted: the internal topics and the last backups of them.
-const leftBytes = 1 << 20
+const maxLeftoverBytes = 1 << 20
 
 // metrics returns the sum of each metric's series, or nothing if the broker does not answer.
 func (w *world) metrics(b *broker) map[string]float64 {
 	sums, text := map[string]float64{}, ""
-	_ = w.call(w.t.Context(), b.HTTP+"/metrics", nil, &text)
+	_ = w.httpCall(w.t.Context(), b.HTTP+"/metrics", nil, &text)
 	for line := range strings.Lines(text) {
 		if end := strings.IndexAny(line, "{ "); end > 0 && line[0] != '#' {
 			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
@@ -45,9 +45,9 @@ func (w *world) metrics(b *broker) map[string]float64 {
 	return sums
 }
 
-// countPeriods counts what has happened since the last round. It misses what a killed broker had
+// countPeriodicEvents counts what has happened since the last round. It misses what a killed broker had
 // counted, and files that came and went within a round.
-func (w *world) countPeriods() {
+func (w *world) countPeriodicEvents() {
 	for _, b := range w.brokers() {
 		if !b.Running() {
 			continue
@@ -59,33 +59,33 @@ func (w *world) countPeriods() {
 			w.counters[key] = max(before, sums[metric])
 			return int(w.counters[key] - before)
 		}
-		for metric, name := range periodCounters {
-			w.tally.add(periodsHeading, name, increase(metric))
+		for metric, name := range eventCounters {
+			w.tally.add(eventsHeading, name, increase(metric))
 		}
 		for _, metric := range lossCounters {
 			if increase(metric) > 0 {
-				w.judgeLoss(b.site, interval{w.counted, time.Now()}, fmt.Sprint(metric, " of ", b))
+				w.checkLossAlarm(b.site, interval{w.countersReadAt, time.Now()}, fmt.Sprint(metric, " of ", b))
 			}
 		}
 		walk(b.Data, func(path string, _ int64) {
 			if base, err := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")); err == nil && base > 0 {
-				w.period("a segment rolls", b.site.name, filepath.Base(filepath.Dir(path)), filepath.Base(path))
+				w.countEvent("a segment rolls", b.site.name, filepath.Base(filepath.Dir(path)), filepath.Base(path))
 			} else if strings.Contains(path, "/snapshots/") {
-				w.period("a snapshot of Raft", filepath.Dir(path))
+				w.countEvent("a snapshot of Raft", filepath.Dir(path))
 			}
 		})
 	}
-	w.counted = time.Now()
+	w.countersReadAt = time.Now()
 	present := map[string]bool{}
 	for _, o := range w.listStore() {
 		if strings.HasPrefix(o.Name, "points/") {
 			present[o.Name] = true
-			w.period("a backup", o.Name)
+			w.countEvent("a backup", o.Name)
 		}
 	}
 	for name := range w.backups {
 		if !present[name] {
-			w.period("a backup goes", name)
+			w.countEvent("a backup goes", name)
 		}
 	}
 	w.backups = present
@@ -104,35 +104,35 @@ func walk(dir string, each func(path string, bytes int64)) {
 	})
 }
 
-func (w *world) noteYouth() {
-	w.young = map[string]float64{}
+func (w *world) recordBaseline() {
+	w.baseline = map[string]float64{}
 	for _, b := range w.brokers() {
 		for metric, value := range w.metrics(b) {
-			w.young[metric] = max(w.young[metric], value)
+			w.baseline[metric] = max(w.baseline[metric], value)
 		}
 	}
 }
 
-// churn lets many short-lived clients come and go. The same processes must then be as small as
+// churnClients lets many short-lived clients come and go. The same processes must then be as small as
 // before.
-func (w *world) churn() {
+func (w *world) churnClients() {
 	const clients, allowance = 120, 75
 	w.makeHealthy(w.live)
 	before := map[*broker]map[string]float64{}
 	for _, b := range w.live.brokers {
-		before[b] = w.burden(b)
+		before[b] = w.clientResources(b)
 	}
 	for range clients {
-		w.until(usable, func() error {
-			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+		w.retryUntil(invUsability, func() error {
+			return w.withClient(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
 				_, err := kadm.NewClient(cl).ListEndOffsets(ctx, probeTopic)
 				return err
 			})
 		})
 	}
-	w.until(bounded, func() error {
+	w.retryUntil(invBoundedGrowth, func() error {
 		for b, then := range before {
-			for what, now := range w.burden(b) {
+			for what, now := range w.clientResources(b) {
 				if now > then[what]+allowance {
 					return fmt.Errorf("the %s of %s have grown from %.0f to %.0f", what, b, then[what], now)
 				}
@@ -142,12 +142,12 @@ func (w *world) churn() {
 	})
 }
 
-// burden counts what a client could leave behind. Other descriptors grow with the segments.
-func (w *world) burden(b *broker) map[string]float64 {
+// clientResources counts what a client could leave behind. Other descriptors grow with the segments.
+func (w *world) clientResources(b *broker) map[string]float64 {
 	counts := map[string]float64{}
-	w.until(usable, func() error {
+	w.retryUntil(invUsability, func() error {
 		counts["goroutines"] = w.metrics(b)["go_goroutines"]
-		return unless(counts["goroutines"] > 0, "%s has no metrics", b)
+		return errorUnless(counts["goroutines"] > 0, "%s has no metrics", b)
 	})
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", b.PID())) // the pattern is valid
 	for _, path := range descriptors {
@@ -158,9 +158,9 @@ func (w *world) burden(b *broker) map[string]float64 {
 	return counts
 }
 
-// judgeGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
+// checkGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
 // left of the life, and no alarm that was intended.
-func (w *world) judgeGrowth() {
+func (w *world) checkGrowth() {
 	w.stopApps()
 	w.catchUp()
 	if w.mirrored {
@@ -173,23 +173,23 @@ func (w *world) judgeGrowth() {
 		w.kctl(s, append([]string{"topic", "delete", "--yes", probeTopic}, w.topicNames()...)...)
 		w.kctl(s, "config", "set", "broker", "default", "karst.delete.grace=1s")
 	}
-	w.attempt(finaleHeading, step{name: "prune", take: (*world).prune})
-	w.until(bounded, func() error {
+	w.runAndCount(finalHeading, step{name: "prune", perform: (*world).prune})
+	w.retryUntil(invBoundedGrowth, func() error {
 		var stored int64
 		for _, o := range w.listStore() {
 			stored += o.Size
 		}
-		if stored > leftBytes {
+		if stored > maxLeftoverBytes {
 			return fmt.Errorf("the store keeps %d bytes", stored)
 		}
 		for _, b := range w.brokers() {
-			if err := w.outgrown(b); err != nil {
+			if err := w.checkBrokerGrowth(b); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	w.pass(aftermath + toldWithin) // for the messages that are on their way
+	w.sleepFor(aftermath + maxNotifyLag) // for the messages that are on their way
 	w.Lock()
 	clear(w.topics)
 	w.Unlock()
@@ -204,7 +204,7 @@ func (w *world) prune() {
 	}
 }
 
-func (w *world) outgrown(b *broker) error {
+func (w *world) checkBrokerGrowth(b *broker) error {
 	var logs int64
 	byPartition := map[string]int64{}
 	walk(filepath.Join(b.Data, "log"), func(path string, bytes int64) { // audit.log is no segment
@@ -213,13 +213,13 @@ func (w *world) outgrown(b *broker) error {
 			byPartition[filepath.Base(filepath.Dir(path))] += bytes
 		}
 	})
-	if logs > leftBytes {
+	if logs > maxLeftoverBytes {
 		return fmt.Errorf("the logs of %s keep %d bytes: %v", b, logs, byPartition)
 	}
 	sums := w.metrics(b)
-	for metric, allowance := range allowances {
-		if now, ok := sums[metric]; !ok || now > w.young[metric]+allowance {
-			return fmt.Errorf("%s of %s has grown from %.0f to %.0f", metric, b, w.young[metric], now)
+	for metric, allowance := range growthAllowances {
+		if now, ok := sums[metric]; !ok || now > w.baseline[metric]+allowance {
+			return fmt.Errorf("%s of %s has grown from %.0f to %.0f", metric, b, w.baseline[metric], now)
 		}
 	}
 	return nil

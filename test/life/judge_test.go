@@ -17,8 +17,8 @@ import (
 
 const (
 	probePartitions = 6 // so that each broker can lead one
-	// selfHealing is how long the operator gives a finding to go by itself.
-	selfHealing = 12 * time.Second
+	// selfHealingTime is how long the operator gives a finding to go by itself.
+	selfHealingTime = 12 * time.Second
 )
 
 // settle follows every round of steps: the faults end, the sites become healthy, and the judge
@@ -26,29 +26,29 @@ const (
 func (w *world) settle() {
 	w.endFault()
 	w.makeHealthy(w.live)
-	w.demandUsable()
-	w.repeatWrite()
-	w.judgeExpiry(w.judgeLiveSite(keeps)) // first, or its copy would be blamed for what it has lost
-	w.judgeSettings()
+	w.requireUsable()
+	w.forceProduceRetry()
+	w.checkExpiry(w.checkLiveSite(invDurability)) // first, or its copy would be blamed for what it has lost
+	w.checkSettings()
 	if !w.other.lost {
 		w.makeHealthy(w.other)
 	}
-	w.unsettled = ""
-	w.judgeLogs()
-	w.countPeriods()
+	w.unsettledStep = ""
+	w.checkBrokerLogs()
+	w.countPeriodicEvents()
 }
 
-// examine returns doctor's warnings and critical findings.
-func (w *world) examine(s *site) (open []proc.Finding, err error) {
-	doctor := w.run(s, "doctor", "-o", "json")
+// runDoctor returns doctor's warnings and critical findings.
+func (w *world) runDoctor(s *site) (open []proc.Finding, err error) {
+	doctor := w.runKctl(s, "doctor", "-o", "json")
 	if doctor.status != 0 && doctor.status != unhealthyStatus || doctor.out == "" {
-		return nil, refusal{doctor}
+		return nil, commandError{doctor}
 	}
 	for _, f := range decode[[]proc.Finding](w, doctor) {
 		if f.ID == lossFinding {
-			w.judgeLoss(s, interval{doctor.began, doctor.began}, f.Subject+": "+f.Evidence)
+			w.checkLossAlarm(s, interval{doctor.began, doctor.began}, f.Subject+": "+f.Evidence)
 		}
-		if f.Severity != "info" && !w.intends(f) && !slices.Contains(w.borne, f.ID) {
+		if f.Severity != "info" && !w.expectsFinding(f) && !slices.Contains(w.unfixableFindings, f.ID) {
 			open = append(open, f)
 		}
 	}
@@ -61,27 +61,27 @@ func (w *world) makeHealthy(s *site) {
 	since, followed := map[string]time.Time{}, map[string]int{}
 	attempt := func() (unhealthy, remaining error) {
 		unhealthy = w.awaitBrokers(s)
-		open, err := w.examine(s)
+		open, err := w.runDoctor(s)
 		for _, f := range open {
 			id := f.ID + f.Subject
 			if since[id].IsZero() {
 				since[id] = time.Now()
 			}
-			if f.ID != "mirror-failed" && f.ID != lossFinding && time.Since(since[id]) < selfHealing {
+			if f.ID != "mirror-failed" && f.ID != lossFinding && time.Since(since[id]) < selfHealingTime {
 				continue
 			}
 			delete(since, id)
 			if followed[id]++; followed[id] > 3 {
-				w.tooLate(alarms, s.name, fmt.Errorf("a finding outlasts its fix: %+v", f))
-				w.borne = append(w.borne, f.ID)
+				w.reportTimeout(invAlarms, s.name, fmt.Errorf("a finding outlasts its fix: %+v", f))
+				w.unfixableFindings = append(w.unfixableFindings, f.ID)
 				continue
 			}
-			w.follow(s, f)
+			w.applyFix(s, f)
 		}
-		return unhealthy, cmp.Or(err, unless(len(open) == 0, "doctor on %s keeps finding %+v", s.name, open))
+		return unhealthy, cmp.Or(err, errorUnless(len(open) == 0, "doctor on %s keeps finding %+v", s.name, open))
 	}
-	w.until(alarms, func() (remaining error) {
-		w.until(recovers, func() (unhealthy error) {
+	w.retryUntil(invAlarms, func() (remaining error) {
+		w.retryUntil(invRecovery, func() (unhealthy error) {
 			unhealthy, remaining = attempt()
 			return unhealthy
 		})
@@ -89,45 +89,45 @@ func (w *world) makeHealthy(s *site) {
 	})
 }
 
-// follow runs a fix as it is printed. That of a mirror offers a choice, which the manual explains.
-func (w *world) follow(s *site, f proc.Finding) {
+// applyFix runs a fix as it is printed. That of a mirror offers a choice, which the manual explains.
+func (w *world) applyFix(s *site, f proc.Finding) {
 	w.tally.add("fixes", f.ID, 1)
 	if strings.HasPrefix(f.ID, "mirror-") && w.mirrored {
 		w.catchUp()
 		return
 	}
 	for _, line := range f.Commands() {
-		w.tell("%s: %s, as %s advises", s.name, line, f.ID)
-		w.noteTrim(line)
+		w.logStep("%s: %s, as %s advises", s.name, line, f.ID)
+		w.recordTrim(line)
 		if strings.Contains(line, "share-group reset") {
-			w.forgetAnswers()
+			w.clearJobAcks()
 		}
-		if a := w.paste(s, line); a.status != 0 && strings.Contains(a.said, "needs a confirmation") {
-			w.paste(s, line+" --yes")
+		if a := w.runShellLine(s, line); a.status != 0 && strings.Contains(a.stderr, "needs a confirmation") {
+			w.runShellLine(s, line+" --yes")
 		}
 	}
 }
 
-// demandUsable holds a live site that has just called itself healthy to claim 3.
-func (w *world) demandUsable() {
+// requireUsable holds a live site that has just called itself healthy to claim 3.
+func (w *world) requireUsable() {
 	err := w.probe(w.live)
 	if err != nil { // a leader that returned just then may have ended the first transaction
-		w.write(fmt.Sprint("the first probe fails: ", err))
+		w.logDetail(fmt.Sprint("the first probe fails: ", err))
 		err = w.probe(w.live)
 	}
 	if err != nil {
-		w.tooLate(usable, w.live.name, fmt.Errorf("it calls itself healthy, but a new client fails: %w", err))
+		w.reportTimeout(invUsability, w.live.name, fmt.Errorf("it calls itself healthy, but a new client fails: %w", err))
 	}
 	w.tally.add("judged", "probes", 1)
 }
 
-// judgeExpiry demands that records go which were expired or replaced long before a view.
-func (w *world) judgeExpiry(v view) {
-	then, first := time.Now().Add(-patience/2), true
+// checkExpiry demands that records go which were expired or replaced long before a view.
+func (w *world) checkExpiry(v siteView) {
+	then, first := time.Now().Add(-recoveryTimeout/2), true
 	try := func() (err error) {
 		if !first {
-			w.pass(time.Second)
-			v, err = w.look(w.live)
+			w.sleepFor(time.Second)
+			v, err = w.observe(w.live)
 		}
 		first = false
 		w.Lock()
@@ -138,31 +138,31 @@ func (w *world) judgeExpiry(v view) {
 		return err
 	}
 	// A leader that has just copied a log keeps it for the grace period, which is the retention here.
-	const longestRetention = time.Minute // see drawPolicy
-	if w.within(longestRetention, try) != nil {
-		w.until(bounded, try)
+	const longestRetention = time.Minute // see randomPolicy
+	if w.retryFor(longestRetention, try) != nil {
+		w.retryUntil(invBoundedGrowth, try)
 	}
 }
 
-func (w *world) judgeSettings() {
+func (w *world) checkSettings() {
 	for _, name := range w.topicNames() {
 		var own map[string]string
-		w.until(usable, func() error {
-			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+		w.retryUntil(invUsability, func() error {
+			return w.withClient(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
 				own, err = readSettings(ctx, cl, name)
 				return err
 			})
 		})
-		w.refute(keeps, w.live.name, w.topics[name].judgeSettings(own, atMain(w))...)
+		w.reportViolations(invDurability, w.live.name, w.topics[name].checkSettings(own, atMain(w))...)
 	}
 }
 
-// see reads a site. If that keeps failing, the operator asks doctor.
-func (w *world) see(s *site) (v view, began time.Time) {
+// observeWithRetry reads a site. If that keeps failing, the operator asks doctor.
+func (w *world) observeWithRetry(s *site) (v siteView, began time.Time) {
 	asked := time.Now()
-	w.until(usable, func() (err error) {
+	w.retryUntil(invUsability, func() (err error) {
 		began = time.Now()
-		if v, err = w.look(s); err != nil && w.fault == nil && time.Since(asked) > selfHealing {
+		if v, err = w.observe(s); err != nil && w.fault == nil && time.Since(asked) > selfHealingTime {
 			w.makeHealthy(s)
 			asked = time.Now()
 		}
@@ -171,57 +171,57 @@ func (w *world) see(s *site) (v view, began time.Time) {
 	return v, began
 }
 
-// judgeView holds what a site shows against all that was known at since.
-func (w *world) judgeView(c claim, where string, v view, since time.Time, isCopy bool) {
+// checkView holds what a site shows against all that was known at since.
+func (w *world) checkView(c invariant, where string, v siteView, since time.Time, isMirror bool) {
 	w.Lock()
 	defer w.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(v.logs)) {
 		for p := range v.logs[name] {
-			v.logs[name][p].copied = isCopy
+			v.logs[name][p].isMirror = isMirror
 		}
-		w.refute(c, where, w.topics[name].judge(v.logs[name], since, time.Now())...)
+		w.reportViolations(c, where, w.topics[name].checkLogs(v.logs[name], since, time.Now())...)
 	}
-	if v.facts == nil {
+	if v.registers == nil {
 		return
 	}
-	w.refute(keeps, where, w.judgeUngranted(v.facts)...)
-	wrong, expired := w.judgeFacts(v.site, v.facts, since, time.Now(), isCopy)
-	w.refute(c, where, wrong...)
+	w.reportViolations(invDurability, where, w.checkUngrantedPermissions(v.registers)...)
+	problems, expired := w.checkRegisters(v.site, v.registers, since, time.Now(), isMirror)
+	w.reportViolations(c, where, problems...)
 	for _, name := range expired {
-		w.period("an offset expires", name, w.facts[name].possible(since)[0].sent)
+		w.countEvent("an offset expires", name, w.registers[name].possible(since)[0].sent)
 	}
 	ids := map[string]string{}
-	for name, id := range v.facts {
+	for name, id := range v.registers {
 		if strings.HasPrefix(name, schemaKind) {
 			if ids[id] != "" {
-				w.refute(c, where, fmt.Sprintf("%s and %s have the id %s", ids[id], name, id))
+				w.reportViolations(c, where, fmt.Sprintf("%s and %s have the id %s", ids[id], name, id))
 			}
 			ids[id] = name
 		}
 	}
 }
 
-func (w *world) judgeLiveSite(c claim) view {
-	v, began := w.see(w.live)
-	w.judgeLiveView(c, v, began)
+func (w *world) checkLiveSite(c invariant) siteView {
+	v, began := w.observeWithRetry(w.live)
+	w.checkLiveView(c, v, began)
 	return v
 }
 
-func (w *world) judgeLiveView(c claim, v view, since time.Time) {
+func (w *world) checkLiveView(c invariant, v siteView, since time.Time) {
 	w.Lock()
 	for name, logs := range v.logs {
-		w.topics[name].learn(logs, time.Now())
+		w.topics[name].resolveUnknownWrites(logs, time.Now())
 	}
 	w.Unlock()
-	w.judgeView(c, w.live.name, v, since, false)
+	w.checkView(c, w.live.name, v, since, false)
 	w.Lock()
 	defer w.Unlock()
 	for name, logs := range v.logs {
 		t := w.topics[name]
-		w.refute(c, w.live.name, t.judgeLive(logs)...)
+		w.reportViolations(c, w.live.name, t.checkLive(logs)...)
 		for p, l := range logs {
-			if l.start > t.mayStart[int32(p)] {
-				w.period("retention", name, p, l.start)
+			if l.start > t.maxLogStart[int32(p)] {
+				w.countEvent("retention", name, p, l.start)
 			}
 		}
 		newest := map[string]int64{}
@@ -233,23 +233,23 @@ func (w *world) judgeLiveView(c claim, v view, since time.Time) {
 				continue
 			}
 			if sent.tombstone && sent.Value == newest[sent.key] {
-				w.period("a tombstone goes", sent.Value)
+				w.countEvent("a tombstone goes", sent.Value)
 			} else {
-				w.period("compaction", sent.Value)
+				w.countEvent("compaction", sent.Value)
 			}
 		}
 	}
-	w.refute(c, w.live.name, w.judgeCopier(v.logs[payments], v.logs[copies], false)...)
+	w.reportViolations(c, w.live.name, w.checkCopier(v.logs[payments], v.logs[copies], false)...)
 	w.tally.add("judged", "live sites", 1)
 }
 
-// drain stops the producers, and demands that the copier and the share group finish their work and
+// drainApps stops the producers, and demands that the copier and the share group finish their work and
 // that no transaction stays open.
-func (w *world) drain() {
-	w.tell("the producers stop")
+func (w *world) drainApps() {
+	w.logStep("the producers stop")
 	w.stopApps("shop", "sensors", "nightly", "loader", "meter", "bank", "monthly", "browser")
-	w.until(keeps, func() error {
-		v, _ := w.see(w.live)
+	w.retryUntil(invDurability, func() error {
+		v, _ := w.observeWithRetry(w.live)
 		w.Lock()
 		defer w.Unlock()
 		for name, logs := range v.logs {
@@ -264,9 +264,9 @@ func (w *world) drain() {
 				}
 			}
 		}
-		wrong := w.judgeCopier(v.logs[payments], v.logs[copies], true)
-		return unless(len(wrong) == 0, "the copier does not finish: %.500s", strings.Join(wrong, "; "))
+		problems := w.checkCopier(v.logs[payments], v.logs[copies], true)
+		return errorUnless(len(problems) == 0, "the copier does not finish: %.500s", strings.Join(problems, "; "))
 	})
 	w.stopApps()
-	w.judgeLiveSite(keeps)
+	w.checkLiveSite(invDurability)
 }

@@ -32,147 +32,149 @@ func TestMain(m *testing.M) {
 	os.Exit(network.Main(m, 0))
 }
 
-// life is one run of the test. It has more than one world only after a dead end.
-type life struct {
+// soakRun is one run of the test. It has more than one world only after a dead end.
+type soakRun struct {
 	*plan
-	*hunger
-	theft     *hunger
-	subject   string    // the binary under test
-	least     time.Time // until when it goes on in any case
-	latest    time.Time // by when all that it requires must have occurred
-	endsAt    func(refutation) bool
-	refuted   []refutation
-	notJudged string // what the machine's starvation has kept from being judged
+	*starvationMeter
+	stealTime       *starvationMeter
+	binaryUnderTest string    // the binary under test
+	minEnd          time.Time // until when it goes on in any case
+	maxEnd          time.Time // by when all that it requires must have occurred
+	stopsAt         func(violation) bool
+	violations      []violation
+	inconclusive    string // what the machine's starvation has kept from being judged
 }
 
-func newLife(t *testing.T, subject, requirements string, least time.Duration) *life {
+func newSoakRun(t *testing.T, subject, requirements string, least time.Duration) *soakRun {
 	p, err := newPlan(requirements)
 	if err != nil {
 		t.Fatal(err)
 	}
 	end, overtime := time.Now().Add(least), time.Duration(5+len(p.required[stepsHeading]))*time.Minute
-	return &life{
-		plan: p, hunger: watchHunger(t), theft: watchTheft(t), subject: subject, least: end,
-		latest: end.Add(overtime), endsAt: func(refutation) bool { return false },
+	return &soakRun{
+		plan: p, starvationMeter: watchSchedulingDelay(t), stealTime: watchStealTime(t), binaryUnderTest: subject, minEnd: end,
+		maxEnd: end.Add(overtime), stopsAt: func(violation) bool { return false },
 	}
 }
 
 func TestLifeWithUpgrades(t *testing.T) {
 	testkit.Slow(t)
-	l := newLife(t, proc.Binary(t), *required, *duration)
+	l := newSoakRun(t, proc.Binary(t), *required, *duration)
 	t.Logf("seed %d; this life requires:%s", *seed, l.required)
 	began := time.Now()
 	l.run(t, *seed)
-	if missing := l.missing(); l.notJudged == "" && len(missing) > 0 && l.slowed(began) {
-		l.notJudged = "there was no time for" + missing.String()
+	if missing := l.missing(); l.inconclusive == "" && len(missing) > 0 && l.machineWasSlow(began) {
+		l.inconclusive = "there was no time for" + missing.String()
 	}
 	t.Logf("seed %d has had:%s\nthe test itself has waited %s for the machine", *seed, l.tally, l.lost(began))
-	for _, r := range l.refuted {
-		t.Errorf("FALSE is claim %s\n  %s", r.claim, r.text)
+	for _, r := range l.violations {
+		t.Errorf("FALSE is claim %s\n  %s", r.invariant, r.text)
 	}
 	switch missing := l.missing(); {
 	case t.Failed():
-	case l.notJudged != "":
+	case l.inconclusive != "":
 		// .ci/run looks for this file, because make does not pass on an exit status.
 		if err := os.WriteFile(filepath.Join(t.ArtifactDir(), "starved"), nil, 0o600); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("NOT JUDGED, because the machine has starved the test: %s", l.notJudged)
+		t.Errorf("NOT JUDGED, because the machine has starved the test: %s", l.inconclusive)
 	case len(missing) > 0:
 		t.Errorf("INCOMPLETE, because these have not occurred:%s", missing)
-	case l.leftOut() != "" && os.Getenv("KARST_NO_SKIP") == "1":
-		t.Errorf("KARST_NO_SKIP=1 forbids leaving out%s", l.leftOut())
+	case l.skippedForEnvironment() != "" && os.Getenv("KARST_NO_SKIP") == "1":
+		t.Errorf("KARST_NO_SKIP=1 forbids leaving out%s", l.skippedForEnvironment())
 	}
 }
 
 // run lives in one world. After a dead end, a world with the next seed takes the rest.
-func (l *life) run(t *testing.T, seed uint64) {
+func (l *soakRun) run(t *testing.T, seed uint64) {
 	for left := len(l.missing()[stepsHeading]) + 1; ; seed++ {
-		var lived bool
+		var completed bool
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			defer func() {
-				if p := recover(); p != nil && p != (worldEnds{}) {
+				if p := recover(); p != nil && p != (abortWorld{}) {
 					panic(p)
 				}
 			}()
-			newWorld(t, l, seed).grow()
-			lived = true
+			newWorld(t, l, seed).runToEnd()
+			completed = true
 		})
 		now := len(l.missing()[stepsHeading])
-		if lived || t.Failed() || l.over() || now == 0 || now >= left {
+		if completed || t.Failed() || l.stoppedEarly() || now == 0 || now >= left {
 			return
 		}
 		left = now
 	}
 }
 
-// worldEnds is the value of the panic that leaves a world.
-type worldEnds struct{}
+// abortWorld is the value of the panic that leaves a world.
+type abortWorld struct{}
 
-// slowed reports whether the machine may be why something has taken too long since then.
-func (l *life) slowed(since time.Time) bool { return l.starved(since) || l.theft.starved(since) }
-
-// over reports whether the life ends before its time.
-func (l *life) over() bool {
-	return l.notJudged != "" || len(l.refuted) > 0 && l.endsAt(l.refuted[len(l.refuted)-1])
+// machineWasSlow reports whether the machine may be why something has taken too long since then.
+func (l *soakRun) machineWasSlow(since time.Time) bool {
+	return l.starved(since) || l.stealTime.starved(since)
 }
 
-// grow takes a world from its first start to its end.
-func (w *world) grow() {
+// stoppedEarly reports whether the life ends before its time.
+func (l *soakRun) stoppedEarly() bool {
+	return l.inconclusive != "" || len(l.violations) > 0 && l.stopsAt(l.violations[len(l.violations)-1])
+}
+
+// runToEnd takes a world from its first start to its end.
+func (w *world) runToEnd() {
 	w.setUp()
-	for (len(w.missing(roundHeadings...)) > 0 || time.Now().Before(w.least)) && time.Now().Before(w.latest) {
+	for (len(w.missing(roundHeadings...)) > 0 || time.Now().Before(w.minEnd)) && time.Now().Before(w.maxEnd) {
 		w.round()
 	}
-	for _, s := range finale() {
-		if w.requires(finaleHeading, s.name) {
-			w.attempt(finaleHeading, s)
+	for _, s := range finalSteps() {
+		if w.requires(finalHeading, s.name) {
+			w.runAndCount(finalHeading, s)
 		}
 	}
-	w.judgeLogs()
+	w.checkBrokerLogs()
 }
 
 // nextProcedure prefers what has not occurred yet. Once the time is up it takes no other procedure,
 // but for those that lead to where the missing ones apply.
 func (w *world) nextProcedure() (step, bool) {
-	procedure, ok := w.next(procedures(), true)
-	switch back := w.wayBack(); {
-	case back != nil && (!ok || w.dice.IntN(3) > 0):
+	procedure, ok := w.nextStep(procedures(), true)
+	switch back := w.nextFailbackStep(); {
+	case back != nil && (!ok || w.rng.IntN(3) > 0):
 		return *back, true
 	case ok:
 		return procedure, true
-	case time.Now().Before(w.least):
-		return w.next(procedures(), false)
+	case time.Now().Before(w.minEnd):
+		return w.nextStep(procedures(), false)
 	case slices.Contains(w.missing()[stepsHeading], "return"): // a failover has led back in its place
-		return w.next(moves(), false)
+		return w.nextStep(siteSwitches(), false)
 	}
 	return step{}, false
 }
 
 func (w *world) round() {
 	procedure, ok := w.nextProcedure()
-	if !procedure.alone {
+	if !procedure.withoutFaults {
 		w.planFault()
 	}
-	for range 1 + w.dice.IntN(2) {
-		chore, found := w.next(chores(), true)
+	for range 1 + w.rng.IntN(2) {
+		quickStep, found := w.nextStep(quickSteps(), true)
 		if !found {
-			chore, found = w.next(chores(), false)
+			quickStep, found = w.nextStep(quickSteps(), false)
 		}
 		if found {
-			w.take(chore)
+			w.runStep(quickStep)
 		}
 	}
 	if ok {
-		w.take(procedure)
+		w.runStep(procedure)
 	} else {
 		w.catchUp()
 	}
 	w.settle()
 }
 
-// next draws a required step that applies now, and with fresh one that has not occurred yet.
-func (w *world) next(all []step, fresh bool) (step, bool) {
-	w.dice.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+// nextStep draws a required step that applies now, and with fresh one that has not occurred yet.
+func (w *world) nextStep(all []step, fresh bool) (step, bool) {
+	w.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for _, s := range all {
 		if w.requires(stepsHeading, s.name) && !(fresh && w.occurred(stepsHeading, s.name)) && s.applies(w) {
 			return s, true
@@ -181,9 +183,9 @@ func (w *world) next(all []step, fresh bool) (step, bool) {
 	return step{}, false
 }
 
-// wayBack returns the next step towards a live main site with a standby, if it is not so.
-func (w *world) wayBack() *step {
-	for _, s := range returns() {
+// nextFailbackStep returns the next step towards a live main site with a standby, if it is not so.
+func (w *world) nextFailbackStep() *step {
+	for _, s := range failbackSteps() {
 		if s.applies(w) {
 			return &s
 		}
@@ -191,34 +193,34 @@ func (w *world) wayBack() *step {
 	return nil
 }
 
-// take takes a step, and starts the applications that it has stopped.
-func (w *world) take(s step) {
-	w.attempt(stepsHeading, s)
+// runStep takes a step, and starts the applications that it has stopped.
+func (w *world) runStep(s step) {
+	w.runAndCount(stepsHeading, s)
 	w.startApps()
 }
 
-// attempt takes a step and counts it.
-func (w *world) attempt(heading string, s step) {
+// runAndCount takes a step and counts it.
+func (w *world) runAndCount(heading string, s step) {
 	defer func() {
-		w.spared = nil
+		w.protected = nil
 		switch p := recover().(type) {
 		case nil:
-		case worldEnds:
-			w.leaveOut("after a dead end", s.name)
+		case abortWorld:
+			w.skip("after a dead end", s.name)
 			panic(p)
 		default:
 			panic(p)
 		}
 	}()
-	if s.needsRoot && !network.Joined() {
-		w.leaveOut("without root", s.name)
+	if s.needsRoot && !network.InHub() {
+		w.skip("without root", s.name)
 		return
 	}
-	w.tell("STEP %s", strings.ToUpper(s.name[:1])+s.name[1:])
-	if s.alone {
+	w.logStep("STEP %s", strings.ToUpper(s.name[:1])+s.name[1:])
+	if s.withoutFaults {
 		w.endFault()
 	}
-	w.unsettled = s.name
-	s.take(w)
+	w.unsettledStep = s.name
+	s.perform(w)
 	w.tally.add(heading, s.name, 1)
 }

@@ -24,14 +24,14 @@ func (w *world) shell(line string, args ...string) {
 	}
 }
 
-// makeHall makes the directory of all machines. Each broker has a copy of the test's mounts. This
+// makeMachinesDir makes the directory of all machines. Each broker has a copy of the test's mounts. This
 // one is shared, so that a disk that is unmounted below it also leaves those copies.
-func (w *world) makeHall() {
-	hall := filepath.Join(w.dir, "machines")
-	w.check(os.Mkdir(hall, 0o700))
-	if network.Joined() {
-		w.shell(`mount -t tmpfs tmpfs "$1"; mount --make-shared "$1"`, hall)
-		w.t.Cleanup(func() { w.shell(`umount -l "$1"`, hall) })
+func (w *world) makeMachinesDir() {
+	machinesDir := filepath.Join(w.dir, "machines")
+	w.must(os.Mkdir(machinesDir, 0o700))
+	if network.InHub() {
+		w.shell(`mount -t tmpfs tmpfs "$1"; mount --make-shared "$1"`, machinesDir)
+		w.t.Cleanup(func() { w.shell(`umount -l "$1"`, machinesDir) })
 	}
 }
 
@@ -39,12 +39,12 @@ func (b *broker) disk() string { return filepath.Join(b.machine, "disk") }
 
 func (w *world) buildMachine(b *broker) {
 	b.machine = filepath.Join(w.dir, "machines", rand.Text())
-	w.check(os.MkdirAll(b.disk(), 0o700))
-	if !network.Joined() {
+	w.must(os.MkdirAll(b.disk(), 0o700))
+	if !network.InHub() {
 		return
 	}
-	b.host = network.Add(w.t)
-	w.boot(b)
+	b.host = network.AddHost(w.t)
+	w.newBootID(b)
 	if b.site.name == mainSite {
 		w.shell(`cd "$1"; mkfs.ext4 -q -b 4096 -m 0 -J size=16 -E lazy_itable_init=0 image $2; mount -o loop image disk`,
 			b.machine, diskSize)
@@ -53,47 +53,47 @@ func (w *world) buildMachine(b *broker) {
 	}
 }
 
-// scrap ends a broker, and frees its disk.
-func (w *world) scrap(b *broker) {
+// destroyMachine ends a broker, and frees its disk.
+func (w *world) destroyMachine(b *broker) {
 	b.Kill()
-	if network.Joined() {
+	if network.InHub() {
 		w.shell(`umount "$1"`, b.disk())
 	}
-	w.check(os.RemoveAll(b.machine))
+	w.must(os.RemoveAll(b.machine))
 }
 
 // install sets the binary of a broker's next start.
 func (w *world) install(b *broker, binary string) {
-	if network.Joined() {
-		w.check(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
+	if network.InHub() {
+		w.must(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
 		script, err := filepath.Abs("testdata/boot.sh")
-		w.check(err)
+		w.must(err)
 		binary = script
 	}
 	b.SetBinary(binary)
 }
 
-func (w *world) boot(b *broker) {
-	w.check(os.WriteFile(filepath.Join(b.machine, "boot_id"), fmt.Appendln(nil, rand.Text()), 0o600))
+func (w *world) newBootID(b *broker) {
+	w.must(os.WriteFile(filepath.Join(b.machine, "boot_id"), fmt.Appendln(nil, rand.Text()), 0o600))
 }
 
-// cutPower ends some brokers at once, drops all that their disks have not synced, and boots them.
-func (w *world) cutPower(brokers ...*broker) {
+// losePower ends some brokers at once, drops all that their disks have not synced, and boots them.
+func (w *world) losePower(brokers ...*broker) {
 	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
 	var kills []func()
 	for _, b := range brokers {
 		kills = append(kills, b.Kill)
 	}
-	together(kills...)
+	runConcurrently(kills...)
 	for _, b := range brokers {
 		disk, err := os.Open(b.disk())
-		w.check(err)
-		w.check(unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, withoutFlush))
-		w.check(disk.Close())
+		w.must(err)
+		w.must(unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, withoutFlush))
+		w.must(disk.Close())
 	}
 	for _, b := range brokers {
 		w.shell(`cd "$1"; umount disk; mount -o loop image disk`, b.machine)
-		w.boot(b)
+		w.newBootID(b)
 	}
 }
 
@@ -102,7 +102,7 @@ func (w *world) fillDisk(b *broker) (heal func()) {
 	w.shell(`cd "$1"; fallocate -l $(($(stat -f -c '%a * %S' .) - 65536)) filler 2>/dev/null || true
 		cat /dev/zero >>filler 2>/dev/null || true`, b.disk())
 	return func() {
-		w.check(os.Remove(filepath.Join(b.disk(), "filler")))
+		w.must(os.Remove(filepath.Join(b.disk(), "filler")))
 		if !b.Running() { // it may end when its metadata log cannot grow
 			b.Launch()
 		}

@@ -12,12 +12,12 @@ import (
 // times for that, because those decide whether routine work wakes a person.
 
 const (
-	// toldAfter is how long a problem lasts before it is told.
-	toldAfter = time.Minute
+	// notifyDelay is how long a problem lasts before it is told.
+	notifyDelay = time.Minute
 	// aftermath is how long a fault's effects may outlast it.
 	aftermath = 20 * time.Second
-	// toldWithin is how long a message may take after its cause is gone.
-	toldWithin = time.Minute
+	// maxNotifyLag is how long a message may take after its cause is gone.
+	maxNotifyLag = time.Minute
 )
 
 const beganEvent, endedEvent = "began", "ended"
@@ -26,14 +26,14 @@ const unexplained = "nothing in the story explains "
 
 type message struct {
 	ID, Text, Event string
-	Findings        []toldFinding
+	Findings        []reportedFinding
 	arrived         time.Time
 }
 
-type toldFinding struct{ ID, Severity, Subject, Topic, Group, Mirror, Evidence, Incident string }
+type reportedFinding struct{ ID, Severity, Subject, Topic, Group, Mirror, Evidence, Incident string }
 
 // key leaves out the count of partitions with which some subjects end.
-func (f toldFinding) key() string {
+func (f reportedFinding) key() string {
 	subject, _, _ := strings.Cut(f.Subject, " (")
 	return strings.Join([]string{f.ID, subject, f.Group, f.Mirror, f.Incident}, "/")
 }
@@ -41,19 +41,19 @@ func (f toldFinding) key() string {
 // cause is something that the story has done to a site, and that explains some findings.
 type cause struct {
 	interval
-	explains func(toldFinding) bool
+	explains func(reportedFinding) bool
 }
 
 // covers reports whether the cause had lasted long enough for a message, and was still recent.
 func (c *cause) covers(arrived time.Time) bool {
 	lasted := min(arrived.Sub(c.from), c.to.Sub(c.from)+aftermath)
-	return lasted >= toldAfter && arrived.Sub(c.to) <= aftermath+toldWithin
+	return lasted >= notifyDelay && arrived.Sub(c.to) <= aftermath+maxNotifyLag
 }
 
-func anyFinding(toldFinding) bool { return true }
+func anyFinding(reportedFinding) bool { return true }
 
-func withPrefix(prefixes ...string) func(toldFinding) bool {
-	return func(f toldFinding) bool {
+func withPrefix(prefixes ...string) func(reportedFinding) bool {
+	return func(f reportedFinding) bool {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(f.ID, prefix) })
 	}
 }
@@ -65,11 +65,11 @@ type inbox struct {
 	crashes  []time.Time // of controllers
 }
 
-// judge lists what is wrong with the messages, and the findings whose end has not been told.
-func (in *inbox) judge() (wrong []string, open map[string]toldFinding) {
-	open, arrived := map[string]toldFinding{}, map[string]time.Time{}
+// checkMessages lists what is wrong with the messages, and the findings whose end has not been told.
+func (in *inbox) checkMessages() (problems []string, open map[string]reportedFinding) {
+	open, arrived := map[string]reportedFinding{}, map[string]time.Time{}
 	for _, m := range in.messages {
-		fail := func(why string) { wrong = append(wrong, fmt.Sprintf("%s: %s", why, m.Text)) }
+		fail := func(why string) { problems = append(problems, fmt.Sprintf("%s: %s", why, m.Text)) }
 		before, isRepeat := arrived[m.ID]
 		arrived[m.ID] = m.arrived
 		if m.ID == "" || m.Text == "" || len(m.Findings) == 0 || m.Event != beganEvent && m.Event != endedEvent {
@@ -83,11 +83,11 @@ func (in *inbox) judge() (wrong []string, open map[string]toldFinding) {
 			continue
 		}
 		for _, f := range m.Findings {
-			switch told, isOpen := open[f.key()]; {
+			switch reported, isOpen := open[f.key()]; {
 			case m.Event == endedEvent && !isOpen:
 				fail("the end of " + f.ID + " is told without its beginning")
 			case m.Event == endedEvent:
-			case isOpen && (told.Severity == "critical" || f.Severity != "critical"):
+			case isOpen && (reported.Severity == "critical" || f.Severity != "critical"):
 				fail(f.ID + " is told again with another id")
 			case !slices.ContainsFunc(in.causes, func(c *cause) bool { return c.explains(f) && c.covers(m.arrived) }):
 				fail(unexplained + f.ID)
@@ -100,24 +100,24 @@ func (in *inbox) judge() (wrong []string, open map[string]toldFinding) {
 			}
 		}
 	}
-	return wrong, open
+	return problems, open
 }
 
 // crashedBetween allows for a first message that was on its way during the crash.
 func (in *inbox) crashedBetween(first, second time.Time) bool {
 	return slices.ContainsFunc(in.crashes, func(at time.Time) bool {
-		return at.After(first.Add(-requestTime)) && at.Before(second)
+		return at.After(first.Add(-requestTimeout)) && at.Before(second)
 	})
 }
 
 func TestMessagesNeedACauseAndComeOnce(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
-	told := func(second int64, id, event, severity string) message {
+	reported := func(second int64, id, event, severity string) message {
 		subject := fmt.Sprintf("t (%d of 999 partitions)", second)
-		return message{id, "text", event, []toldFinding{{ID: "leaderless", Severity: severity, Subject: subject}}, at(second)}
+		return message{id, "text", event, []reportedFinding{{ID: "leaderless", Severity: severity, Subject: subject}}, at(second)}
 	}
-	began := func(second int64, id string) message { return told(second, id, beganEvent, "warning") }
-	ended := func(second int64, id string) message { return told(second, id, endedEvent, "warning") }
+	began := func(second int64, id string) message { return reported(second, id, beganEvent, "warning") }
+	ended := func(second int64, id string) message { return reported(second, id, endedEvent, "warning") }
 	causes := []*cause{
 		{interval{at(0), at(200)}, anyFinding},
 		{interval{at(400), at(425)}, anyFinding},
@@ -125,12 +125,12 @@ func TestMessagesNeedACauseAndComeOnce(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		messages []message
-		wrong    string
+		problems string
 		open     int
 	}{
 		"a long fault":            {[]message{began(70, "a"), ended(300, "b")}, "", 0},
 		"it returns":              {[]message{began(70, "a"), ended(80, "b"), began(190, "c")}, "", 1},
-		"it gets worse":           {[]message{began(70, "a"), told(90, "b", beganEvent, "critical")}, "", 1},
+		"it gets worse":           {[]message{began(70, "a"), reported(90, "b", beganEvent, "critical")}, "", 1},
 		"too early":               {[]message{began(30, "a")}, "nothing in the story", 1},
 		"long after":              {[]message{began(300, "a")}, "nothing in the story", 1},
 		"a failover that heals":   {[]message{began(465, "a")}, "nothing in the story", 1},
@@ -142,9 +142,9 @@ func TestMessagesNeedACauseAndComeOnce(t *testing.T) {
 		"two ends":                {[]message{began(70, "a"), ended(99, "b"), ended(120, "c")}, "without its", 0},
 		"no id":                   {[]message{began(70, "")}, "malformed", 0},
 	} {
-		wrong, open := (&inbox{c.messages, causes, []time.Time{at(100)}}).judge()
-		if len(wrong) != min(1, len(c.wrong)) || !strings.Contains(fmt.Sprint(wrong), c.wrong) || len(open) != c.open {
-			t.Errorf("%s: %q with %d open, want %q with %d", name, wrong, len(open), c.wrong, c.open)
+		problems, open := (&inbox{c.messages, causes, []time.Time{at(100)}}).checkMessages()
+		if len(problems) != min(1, len(c.problems)) || !strings.Contains(fmt.Sprint(problems), c.problems) || len(open) != c.open {
+			t.Errorf("%s: %q with %d open, want %q with %d", name, problems, len(open), c.problems, c.open)
 		}
 	}
 }

@@ -12,147 +12,149 @@ import (
 // This file judges when the share group gets its jobs: never early, and not again once a broker has
 // confirmed that they are accepted.
 
-// queue is what the share group's workers were given and told. The ledger's lock guards it.
-type queue struct {
-	delay, pause time.Duration // before a job's first delivery, and after its release
-	delayedFrom  time.Time     // they hold for the jobs that were written since
-	delivered    map[int64]bool
-	answered     map[jobPlace]jobAnswer
-	wrong        []string // not yet reported
+// shareGroupModel is what the share group's workers were given and told. The ledger's lock guards it.
+type shareGroupModel struct {
+	delay, retryBackoff time.Duration // before a job's first delivery, and after its release
+	delayedFrom         time.Time     // they hold for the jobs that were written since
+	delivered           map[int64]bool
+	acknowledged        map[jobLocation]jobAck
+	problems            []string // not yet reported
 }
 
-func newQueue() queue { return queue{delivered: map[int64]bool{}, answered: map[jobPlace]jobAnswer{}} }
+func newQueue() shareGroupModel {
+	return shareGroupModel{delivered: map[int64]bool{}, acknowledged: map[jobLocation]jobAck{}}
+}
 
-type jobPlace struct {
+type jobLocation struct {
 	partition int32
 	offset    int64
 }
 
 // delivery is a job that a worker has got.
 type delivery struct {
-	jobPlace
+	jobLocation
 	session      int
 	written, got time.Time
 }
 
-// jobAnswer is an acknowledgement that a broker has confirmed.
-type jobAnswer struct {
+// jobAck is an acknowledgement that a broker has confirmed.
+type jobAck struct {
 	delivery
 	accepted        bool // or else released
 	repeated        bool // the job had been accepted before
 	sent, confirmed time.Time
 }
 
-// waits returns the delay and the pause of a job.
-func (q *queue) waits(d delivery) (delay, pause time.Duration) {
+// delaysFor returns the delay and the pause of a job.
+func (q *shareGroupModel) delaysFor(d delivery) (delay, retryBackoff time.Duration) {
 	if d.written.Before(q.delayedFrom) {
 		return 0, 0
 	}
-	return q.delay, q.pause
+	return q.delay, q.retryBackoff
 }
 
-// judge lists what is wrong with a delivery.
-func (q *queue) judge(d delivery) (wrong []string) {
-	const rounding, onItsWay = 20 * time.Millisecond, 100 * time.Millisecond
+// checkDelivery lists what is wrong with a delivery.
+func (q *shareGroupModel) checkDelivery(d delivery) (problems []string) {
+	const rounding, inFlight = 20 * time.Millisecond, 100 * time.Millisecond
 	fail := func(what string, after time.Time) {
-		wrong = append(wrong, fmt.Sprintf("a job comes %s: offset %d of %s-%d, after %s",
+		problems = append(problems, fmt.Sprintf("a job comes %s: offset %d of %s-%d, after %s",
 			what, d.offset, jobs, d.partition, d.got.Sub(after)))
 	}
-	delay, pause := q.waits(d)
+	delay, retryBackoff := q.delaysFor(d)
 	if d.got.Sub(d.written) < delay-rounding {
 		fail("before its delay is over", d.written)
 	}
-	switch last, ok := q.answered[d.jobPlace]; {
+	switch last, ok := q.acknowledged[d.jobLocation]; {
 	case !ok:
 	// If the lock may have run out before the answer, the client may have fetched the job again by
 	// then. That excuse ends with the client.
-	case last.session == d.session && last.confirmed.Sub(d.written) > delay+locksLast-rounding:
+	case last.session == d.session && last.confirmed.Sub(d.written) > delay+shareLockDuration-rounding:
 	// A lock also ends with its leader or connection. What the client has fetched then comes at once.
-	case last.session == d.session && last.accepted && !last.repeated && d.got.Sub(last.confirmed) < onItsWay:
+	case last.session == d.session && last.accepted && !last.repeated && d.got.Sub(last.confirmed) < inFlight:
 	case last.accepted:
 		fail("again although it is accepted", last.confirmed)
-	case d.got.Sub(last.sent) < pause-rounding:
+	case d.got.Sub(last.sent) < retryBackoff-rounding:
 		fail("before its pause is over", last.sent)
 	}
-	return wrong
+	return problems
 }
 
-// forgetAnswers lets each job come again until it is answered anew. That follows a reset, and a
+// clearJobAcks lets each job come again until it is answered anew. That follows a reset, and a
 // change of sites, because a mirror copies only the group's start offsets.
-func (l *ledger) forgetAnswers() {
+func (l *model) clearJobAcks() {
 	l.Lock()
 	defer l.Unlock()
-	clear(l.queue.answered)
+	clear(l.queue.acknowledged)
 }
 
-// work is a member of a share group. It mostly waits for jobs, so that it knows when they come.
-func (s *session) work() {
-	var refused atomic.Bool
+// runShareConsumer is a member of a share group. It mostly waits for jobs, so that it knows when they come.
+func (s *session) runShareConsumer() {
+	var rejected atomic.Bool
 	cl := newClient(s.options(kgo.ShareGroup(s.name), kgo.ConsumeTopics(jobs),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
-			refused.CompareAndSwap(false, !results.Ok())
+			rejected.CompareAndSwap(false, !results.Ok())
 		})))
 	defer cl.Close()
-	for s.over.Err() == nil {
-		records := cl.PollFetches(s.over).Records()
-		answers := s.take(records)
-		if s.dice.IntN(4) == 0 {
-			sleep(s.over, 2*pace) // so that faults and steps find them locked
+	for s.stopping.Err() == nil {
+		records := cl.PollFetches(s.stopping).Records()
+		acks := s.checkDeliveries(records)
+		if s.rng.IntN(4) == 0 {
+			sleep(s.stopping, 2*writeInterval) // so that faults and steps find them locked
 		}
 		sent := time.Now()
 		for i, r := range records {
-			if answers[i].accepted {
+			if acks[i].accepted {
 				r.Ack(kgo.AckAccept)
 			} else {
 				r.Ack(kgo.AckRelease)
 			}
 		}
-		if cl.FlushAcks(s.over) == nil && !refused.Swap(false) {
-			s.noteAnswers(answers, sent)
+		if cl.FlushAcks(s.stopping) == nil && !rejected.Swap(false) {
+			s.recordAcks(acks, sent)
 		}
 	}
 }
 
-// take judges the jobs that have just come, and decides on each.
-func (s *session) take(records []*kgo.Record) (answers []jobAnswer) {
+// checkDeliveries judges the jobs that have just come, and decides on each.
+func (s *session) checkDeliveries(records []*kgo.Record) (acks []jobAck) {
 	got, q := time.Now(), &s.w.queue
 	s.w.Lock()
 	defer s.w.Unlock()
 	for _, r := range records {
-		d := delivery{jobPlace{r.Partition, r.Offset}, s.id, r.Timestamp, got}
+		d := delivery{jobLocation{r.Partition, r.Offset}, s.id, r.Timestamp, got}
 		accepted := r.Offset%50 != 0 || r.DeliveryCount() > 1
-		q.wrong, answers = append(q.wrong, q.judge(d)...), append(answers, jobAnswer{delivery: d, accepted: accepted})
+		q.problems, acks = append(q.problems, q.checkDelivery(d)...), append(acks, jobAck{delivery: d, accepted: accepted})
 		if accepted {
 			q.delivered[recordOf(r).Value] = true
 		}
 	}
-	return answers
+	return acks
 }
 
-func (s *session) noteAnswers(answers []jobAnswer, sent time.Time) {
+func (s *session) recordAcks(acks []jobAck, sent time.Time) {
 	s.w.Lock()
 	defer s.w.Unlock()
-	for _, a := range answers {
-		a.sent, a.confirmed, a.repeated = sent, time.Now(), s.w.queue.answered[a.jobPlace].accepted
-		s.w.queue.answered[a.jobPlace] = a
+	for _, a := range acks {
+		a.sent, a.confirmed, a.repeated = sent, time.Now(), s.w.queue.acknowledged[a.jobLocation].accepted
+		s.w.queue.acknowledged[a.jobLocation] = a
 	}
-	s.w.tally.add(workHeading, s.name, len(answers))
+	s.w.tally.add(workHeading, s.name, len(acks))
 }
 
-// judgeJobs reports what the workers have found.
-func (w *world) judgeJobs() {
+// checkJobs reports what the workers have found.
+func (w *world) checkJobs() {
 	w.Lock()
 	defer w.Unlock()
-	w.refute(keeps, shareGroup, w.queue.wrong...)
-	w.queue.wrong = nil
+	w.reportViolations(invDurability, shareGroup, w.queue.problems...)
+	w.queue.problems = nil
 }
 
 func TestJobsComeNeitherEarlyNorAgain(t *testing.T) {
 	for what, c := range map[string]struct {
-		written, answered, got int // seconds; 0 for no answer
-		accepted               bool
-		session                int // the answer is of session 0
-		want                   string
+		written, acknowledged, got int // seconds; 0 for no answer
+		accepted                   bool
+		session                    int // the answer is of session 0
+		want                       string
 	}{
 		"after its delay":           {10, 0, 12, false, 0, ""},
 		"within its delay":          {10, 0, 11, false, 0, "its delay"},
@@ -164,18 +166,18 @@ func TestJobsComeNeitherEarlyNorAgain(t *testing.T) {
 		"after its pause":           {10, 13, 17, false, 0, ""},
 	} {
 		q := newQueue()
-		q.delay, q.pause, q.delayedFrom = 2*time.Second, 4*time.Second, at(5)
-		if c.answered > 0 {
-			q.answered[jobPlace{}] = jobAnswer{accepted: c.accepted, sent: at(c.answered), confirmed: at(c.answered)}
+		q.delay, q.retryBackoff, q.delayedFrom = 2*time.Second, 4*time.Second, at(5)
+		if c.acknowledged > 0 {
+			q.acknowledged[jobLocation{}] = jobAck{accepted: c.accepted, sent: at(c.acknowledged), confirmed: at(c.acknowledged)}
 		}
-		wantWrong(t, what, q.judge(delivery{session: c.session, written: at(c.written), got: at(c.got)}), c.want)
+		wantProblem(t, what, q.checkDelivery(delivery{session: c.session, written: at(c.written), got: at(c.got)}), c.want)
 	}
 }
 
 func TestJobThatWasFetchedAheadComesOnlyOnceMore(t *testing.T) {
 	for repeated, want := range map[bool]string{false: "", true: "again"} {
 		q := newQueue()
-		q.answered[jobPlace{}] = jobAnswer{accepted: true, repeated: repeated, confirmed: at(1)}
-		wantWrong(t, "at once", q.judge(delivery{written: at(0), got: at(1)}), want)
+		q.acknowledged[jobLocation{}] = jobAck{accepted: true, repeated: repeated, confirmed: at(1)}
+		wantProblem(t, "at once", q.checkDelivery(delivery{written: at(0), got: at(1)}), want)
 	}
 }

@@ -24,7 +24,7 @@ func (s *session) deploy() {
 	var running sync.WaitGroup
 	defer running.Wait()
 	start := func() (stop func()) {
-		ctx, stop := context.WithCancel(s.over)
+		ctx, stop := context.WithCancel(s.stopping)
 		cl := newClient(s.options(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.topics...),
 			kgo.AutoCommitInterval(time.Second)))
 		running.Go(func() {
@@ -36,7 +36,7 @@ func (s *session) deploy() {
 		return stop
 	}
 	stops := [members]func(){start(), start(), start()}
-	for i := 0; i < 2*members && sleep(s.over, between); i++ {
+	for i := 0; i < 2*members && sleep(s.stopping, between); i++ {
 		stops[i%members]()
 		stops[i%members] = start()
 		if i%members == members-1 {
@@ -45,16 +45,16 @@ func (s *session) deploy() {
 	}
 }
 
-// checkPorts connects and says nothing, as a load balancer does. Some of those end with a reset.
-func (s *session) checkPorts() {
+// runPortChecks connects and says nothing, as a load balancer does. Some of those end with a reset.
+func (s *session) runPortChecks() {
 	dialer := net.Dialer{Timeout: time.Second}
-	for sleep(s.over, 2*time.Second) {
+	for sleep(s.stopping, 2*time.Second) {
 		for _, address := range s.ports {
-			conn, err := dialer.DialContext(s.over, "tcp", address)
+			conn, err := dialer.DialContext(s.stopping, "tcp", address)
 			if err != nil {
 				continue
 			}
-			_ = conn.(*net.TCPConn).SetLinger(pick(s.dice, -1, 0))
+			_ = conn.(*net.TCPConn).SetLinger(pick(s.rng, -1, 0))
 			_ = conn.Close()
 			s.w.tally.add(workHeading, portChecks, 1)
 		}

@@ -20,15 +20,15 @@ const restoredTopic = "restored"
 
 type backup struct {
 	Name, State string
-	asked       time.Time // it has all that was known then
+	requestedAt time.Time // it has all that was known then
 }
 
 // backUp makes a complete backup, which stays until it is deleted.
 func (w *world) backUp() (b backup) {
-	w.tell("main: kctl backup create --keep")
+	w.logStep("main: kctl backup create --keep")
 	asked := time.Now()
-	w.until(recovers, func() error {
-		a := w.run(w.main, "backup", "create", "--keep", "-o", "json")
+	w.retryUntil(invRecovery, func() error {
+		a := w.runKctl(w.main, "backup", "create", "--keep", "-o", "json")
 		if a.out != "" {
 			b = decode[[]backup](w, a)[0]
 		}
@@ -38,10 +38,10 @@ func (w *world) backUp() (b backup) {
 		if w.fault == nil {
 			w.makeHealthy(w.main)
 		}
-		return refusal{a}
+		return commandError{a}
 	})
-	b.asked = asked
-	w.killAtOnce(w.main)
+	b.requestedAt = asked
+	w.maybeKillNow(w.main)
 	return b
 }
 
@@ -50,34 +50,34 @@ func (w *world) backUp() (b backup) {
 func (w *world) loseObjects() {
 	const listingTime = 8 * time.Second
 	var names []string
-	w.until(recovers, func() error {
+	w.retryUntil(invRecovery, func() error {
 		for _, o := range w.listStore() {
 			if strings.HasSuffix(o.Name, ".piece") || strings.HasSuffix(o.Name, ".catalog") {
 				names = append(names, o.Name)
 			}
 		}
-		return unless(len(names) > 0, "nothing is uploaded")
+		return errorUnless(len(names) > 0, "nothing is uploaded")
 	})
 	slices.Sort(names)
 	for range 3 { // many are needed only by old backups
-		name := pick(w.faultDice, names...)
-		w.tell("FAULT lost object: %s", name)
-		w.check(w.objects.Delete(context.Background(), name))
+		name := pick(w.faultRNG, names...)
+		w.logStep("FAULT lost object: %s", name)
+		w.must(w.objects.Delete(context.Background(), name))
 	}
-	w.pass(listingTime)
+	w.sleepFor(listingTime)
 	noticed := time.Now()
 	w.drill(func() (b backup) {
-		w.until(recovers, func() error {
+		w.retryUntil(invRecovery, func() error {
 			w.makeHealthy(w.main)
 			good := decode[struct {
 				Name string    `json:"last_good_point"`
 				Time time.Time `json:"last_good_time"`
 			}](w, w.kctl(w.main, "backup", "status", "-o", "json"))
-			b = backup{Name: good.Name, asked: noticed}
-			w.pass(time.Second)
-			return unless(good.Time.After(noticed.Add(time.Second)), "no backup is good since %s", good.Time)
+			b = backup{Name: good.Name, requestedAt: noticed}
+			w.sleepFor(time.Second)
+			return errorUnless(good.Time.After(noticed.Add(time.Second)), "no backup is good since %s", good.Time)
 		})
-		w.bucket.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Delete) // it would expire in seconds
+		w.bucket.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Delete) // it would expire in seconds
 		return b
 	})
 	w.bucket.SetFaults(nil)
@@ -94,62 +94,62 @@ func (w *world) dropBackups() {
 		done := w.kctl(w.main, "backup", "delete", b.Name, "--yes")
 		isBackup := func(o objects.Object) bool { return strings.HasPrefix(o.Name, "points/"+b.Name) }
 		if slices.ContainsFunc(w.listStore(), isBackup) {
-			w.refute(truthful, w.main.name, fmt.Sprintf("`%s` is done, but the store still has the backup", done.command))
+			w.reportViolations(invAccurateStatus, w.main.name, fmt.Sprintf("`%s` is done, but the store still has the backup", done.command))
 		}
 	}
 }
 
 // restore runs a restore until it is done, and returns its notes. After an interruption the brokers
 // go on with it.
-func (w *world) restore(s *site, args ...string) (said string) {
+func (w *world) restore(s *site, args ...string) (output string) {
 	args = slices.Concat([]string{"backup", "restore", "--yes"}, args)
-	w.tell("%s: kctl %s", s.name, strings.Join(args, " "))
+	w.logStep("%s: kctl %s", s.name, strings.Join(args, " "))
 	again := false
-	w.until(truthful, func() error {
-		a := w.run(s, args...)
+	w.retryUntil(invAccurateStatus, func() error {
+		a := w.runKctl(s, args...)
 		if again && a.status == existsStatus {
-			a = w.run(s, "backup", "status", "--wait")
+			a = w.runKctl(s, "backup", "status", "--wait")
 		}
-		again, said = true, said+a.said+a.out
+		again, output = true, output+a.stderr+a.out
 		return a.err()
 	})
-	return said
+	return output
 }
 
 // restoreDeleted deletes a topic, and brings it back.
 func (w *world) restoreDeleted() {
-	name := pick(w.dice, changeable...)
+	name := pick(w.rng, changeableTopics...)
 	w.stopApps(name)
 	b := w.backUp()
 	w.deleteTopic(name)
-	w.topics[name].reborn = true
-	said := w.restore(w.main, "--topic", name, "--point", b.Name)
+	w.topics[name].recreated = true
+	output := w.restore(w.main, "--topic", name, "--point", b.Name)
 	for _, a := range w.apps { // a member that could not leave stays until its session ends
-		if strings.Contains(said, fmt.Sprintf("%q has active members", a.name)) {
-			w.forget(" " + a.name + " in " + name + "-")
+		if strings.Contains(output, fmt.Sprintf("%q has active members", a.name)) {
+			w.deleteOffsets(" " + a.name + " in " + name + "-")
 		}
 	}
-	w.killAtOnce(w.main)
-	w.judgeLiveSite(truthful)
+	w.maybeKillNow(w.main)
+	w.checkLiveSite(invAccurateStatus)
 	w.applyPolicy(w.topics[name]) // the restore has raised the retention
 	w.dropBackups()
 	w.startApps()
 	w.catchUp()
 }
 
-// restoreBeside restores a topic under another name.
-func (w *world) restoreBeside() {
-	name := pick(w.dice, changeable...)
+// restoreUnderNewName restores a topic under another name.
+func (w *world) restoreUnderNewName() {
+	name := pick(w.rng, changeableTopics...)
 	b := w.backUp()
 	w.restore(w.main, "--topic", name, "--as", restoredTopic, "--point", b.Name)
 	var logs []log
-	w.until(truthful, func() error {
-		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+	w.retryUntil(invAccurateStatus, func() error {
+		return w.withClient(w.main, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
 			logs, err = readTopic(ctx, cl, restoredTopic, w.topics[name].partitions)
 			return err
 		})
 	})
-	w.judgeView(truthful, "the restored "+name, view{logs: map[string][]log{name: logs}}, b.asked, false)
+	w.checkView(invAccurateStatus, "the restored "+name, siteView{logs: map[string][]log{name: logs}}, b.requestedAt, false)
 	w.deleteTopic(restoredTopic)
 	w.dropBackups()
 	w.catchUp()
@@ -170,15 +170,15 @@ func (w *world) drillNewBackup() {
 // intact, but not through an endpoint that lacks one of its objects.
 func (w *world) verifyBackup(b backup) {
 	demand := func(status int, backup string, flags ...string) {
-		w.tell("main: kctl backup verify, of a backup that %s", backup)
-		w.until(recovers, func() error {
-			a := w.run(w.main, append([]string{"backup", "verify", b.Name, "--deep"}, flags...)...)
+		w.logStep("main: kctl backup verify, of a backup that %s", backup)
+		w.retryUntil(invRecovery, func() error {
+			a := w.runKctl(w.main, append([]string{"backup", "verify", b.Name, "--deep"}, flags...)...)
 			switch {
 			case a.status == status:
 			case a.status == 0 || a.status == unhealthyStatus && !w.disturbed(a.began):
-				w.refute(truthful, w.main.name, fmt.Sprintf("the backup %s, but %v", backup, a))
+				w.reportViolations(invAccurateStatus, w.main.name, fmt.Sprintf("the backup %s, but %v", backup, a))
 			default:
-				return refusal{a}
+				return commandError{a}
 			}
 			return nil
 		})
@@ -208,28 +208,28 @@ func (w *world) verifyBackup(b backup) {
 func (w *world) drill(choose func() backup) {
 	keys := slices.DeleteFunc(slices.Clone(w.store), func(s string) bool { return s == "karst.store="+s3test.URL })
 	scratch := w.newSite(drillSite, mainRacks[:1], append(keys, "log.cleaner.enable=false")...)
-	defer w.scrap(scratch.brokers[0])
+	defer w.destroyMachine(scratch.brokers[0])
 	w.start(scratch.brokers...)
-	w.until(recovers, func() error { return w.awaitBrokers(scratch) })
+	w.retryUntil(invRecovery, func() error { return w.awaitBrokers(scratch) })
 	b := choose()
 	w.restore(scratch, "--from", s3test.URL, "--point", b.Name)
-	var v view
-	w.until(truthful, func() (err error) {
-		v, err = w.look(scratch)
+	var v siteView
+	w.retryUntil(invAccurateStatus, func() (err error) {
+		v, err = w.observe(scratch)
 		return err
 	})
-	w.judgeView(truthful, "the drill", v, b.asked, false)
+	w.checkView(invAccurateStatus, "the drill", v, b.requestedAt, false)
 	w.Lock()
 	// Replicas compact on their own, and a leader that has just taken over needs a moment.
-	wrong := w.judgeBackup(v.logs, b.asked.Add(-erasedWithin-20*time.Second))
-	wrong = append(wrong, w.judgeCopier(v.logs[payments], v.logs[copies], false)...)
+	problems := w.checkBackup(v.logs, b.requestedAt.Add(-maxCompactionLag-20*time.Second))
+	problems = append(problems, w.checkCopier(v.logs[payments], v.logs[copies], false)...)
 	w.Unlock()
-	w.refute(truthful, "the drill", wrong...)
+	w.reportViolations(invAccurateStatus, "the drill", problems...)
 	w.tally.add("judged", "drills", 1)
 }
 
 func (w *world) listStore() (all []objects.Object) {
-	w.check(w.objects.List(context.Background(), "", func(o objects.Object) error {
+	w.must(w.objects.List(context.Background(), "", func(o objects.Object) error {
 		all = append(all, o)
 		return nil
 	}))

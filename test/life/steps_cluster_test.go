@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// roll restarts the brokers of a site one by one.
-func (w *world) roll(s *site) {
+// rollingRestart restarts the brokers of a site one by one.
+func (w *world) rollingRestart(s *site) {
 	for _, b := range s.brokers {
 		w.restartBroker(b)
 	}
@@ -24,24 +24,24 @@ func (w *world) restartBroker(b *broker) {
 	w.stop(b)
 	w.install(b, w.binary)
 	w.start(b)
-	w.spared = nil
-	w.until(recovers, func() error { return w.awaitBrokers(b.site) })
+	w.protected = nil
+	w.retryUntil(invRecovery, func() error { return w.awaitBrokers(b.site) })
 }
 
 func (w *world) restart() {
-	if w.other.lost || w.dice.IntN(3) > 0 {
-		w.roll(w.live)
+	if w.other.lost || w.rng.IntN(3) > 0 {
+		w.rollingRestart(w.live)
 	} else {
-		w.roll(w.other)
+		w.rollingRestart(w.other)
 	}
 }
 
 // expectPartitions is expect for the number of the main site's partitions that match.
-func (w *world) expectPartitions(done answer, some bool, what string, match func(kadm.PartitionDetail) bool) {
-	w.expect(w.main, done, func(ctx context.Context, cl *kgo.Client) error {
+func (w *world) expectPartitions(done commandResult, some bool, what string, match func(kadm.PartitionDetail) bool) {
+	w.expectEffect(w.main, done, func(ctx context.Context, cl *kgo.Client) error {
 		all, err := readPartitions(ctx, cl)
 		n := len(slices.DeleteFunc(all, func(p kadm.PartitionDetail) bool { return !match(p) }))
-		return cmp.Or(err, holds(some == (n > 0), "%s %d partitions", what, n))
+		return cmp.Or(err, assertEffect(some == (n > 0), "%s %d partitions", what, n))
 	})
 }
 
@@ -49,45 +49,45 @@ func (b *broker) holds(p kadm.PartitionDetail) bool { return slices.Contains(p.R
 func (b *broker) leads(p kadm.PartitionDetail) bool { return p.Leader == int32(b.id) }
 
 func (w *world) addBroker() {
-	b := w.newBroker(w.main, pick(w.dice, mainRacks...))
-	w.tell("add %s in %s", b, b.rack)
-	w.spare(b)
+	b := w.newBroker(w.main, pick(w.rng, mainRacks...))
+	w.logStep("add %s in %s", b, b.rack)
+	w.protect(b)
 	w.start(b)
-	w.until(recovers, func() error { return w.awaitBrokers(w.main) })
+	w.retryUntil(invRecovery, func() error { return w.awaitBrokers(w.main) })
 	done := w.kctl(w.main, "partition", "rebalance", "--yes", "--wait")
 	w.expectPartitions(done, true, "the new broker has", b.holds)
 }
 
 func (w *world) removeBroker() {
-	b := w.spareBroker()
-	w.spare(b)
+	b := w.pickNonSeedBroker()
+	w.protect(b)
 	done := w.kctl(w.main, "cluster", "decommission", fmt.Sprint(b.id), "--yes")
 	w.expectPartitions(done, false, "the broker has", b.holds)
-	w.until(truthful, func() error { return unless(!b.Running(), "%s is removed, but does not end", b) })
-	w.judgeLogs()
+	w.retryUntil(invAccurateStatus, func() error { return errorUnless(!b.Running(), "%s is removed, but does not end", b) })
+	w.checkBrokerLogs()
 	w.main.brokers = slices.DeleteFunc(w.main.brokers, func(o *broker) bool { return o == b })
 	w.discardCertificates(b)
-	w.scrap(b)
+	w.destroyMachine(b)
 }
 
 // drainBroker takes a broker that leads, which a short while after a fault not all do.
 func (w *world) drainBroker() {
 	var b *broker
-	w.until(usable, func() error {
-		b = pick(w.dice, w.main.brokers...)
-		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+	w.retryUntil(invUsability, func() error {
+		b = pick(w.rng, w.main.brokers...)
+		return w.withClient(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
 			all, err := readPartitions(ctx, cl)
-			return cmp.Or(err, unless(slices.ContainsFunc(all, b.leads), "%s leads nothing", b))
+			return cmp.Or(err, errorUnless(slices.ContainsFunc(all, b.leads), "%s leads nothing", b))
 		})
 	})
-	w.spare(b) // a restart would end the drain
+	w.protect(b) // a restart would end the drain
 	w.expectPartitions(w.kctl(w.main, "broker", "drain", fmt.Sprint(b.id)), false, "the broker leads", b.leads)
-	w.pass(seconds(w.dice, 0, 3))
+	w.sleepFor(randomSeconds(w.rng, 0, 3))
 	w.kctl(w.main, "broker", "drain", fmt.Sprint(b.id), "--undo")
-	w.until(truthful, func() error {
-		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+	w.retryUntil(invAccurateStatus, func() error {
+		return w.withClient(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
 			all, err := readPartitions(ctx, cl)
-			return cmp.Or(err, unless(slices.ContainsFunc(all, b.leads), "%s never leads again after its drain", b))
+			return cmp.Or(err, errorUnless(slices.ContainsFunc(all, b.leads), "%s never leads again after its drain", b))
 		})
 	})
 }
@@ -97,28 +97,28 @@ func (w *world) drainBroker() {
 func (w *world) rotate(secret string, shown func(context.Context, *broker) (string, error)) {
 	before := map[*broker]string{}
 	for _, b := range w.live.brokers {
-		w.until(usable, func() error {
-			return w.as(w.live, admin, func(ctx context.Context, _ *kgo.Client) (err error) {
+		w.retryUntil(invUsability, func() error {
+			return w.withClient(w.live, admin, func(ctx context.Context, _ *kgo.Client) (err error) {
 				before[b], err = shown(ctx, b)
 				return err
 			})
 		})
 	}
-	var done answer
+	var done commandResult
 	for _, phase := range []string{"add", "use", "drop", "check"} {
 		done = w.kctl(w.live, "cluster", "rotate", secret, phase, "--dir", w.certs(w.live))
 	}
-	w.expect(w.live, done, func(ctx context.Context, _ *kgo.Client) (err error) {
+	w.expectEffect(w.live, done, func(ctx context.Context, _ *kgo.Client) (err error) {
 		for b, old := range before {
 			now, failed := shown(ctx, b)
-			err = cmp.Or(err, failed, holds(now != old, "%s has the old one", b))
+			err = cmp.Or(err, failed, assertEffect(now != old, "%s has the old one", b))
 		}
 		return err
 	})
 }
 
-// rotateAuthority looks at who has signed the certificate of the cluster port.
-func (w *world) rotateAuthority() {
+// rotateCA looks at who has signed the certificate of the cluster port.
+func (w *world) rotateCA() {
 	w.rotate("ca", func(ctx context.Context, b *broker) (issuer string, err error) {
 		dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
 		conn, err := dialer.DialContext(ctx, "tcp", b.Cluster)
@@ -140,21 +140,21 @@ func (w *world) rotateGossipKey() {
 // fillMetadataLog makes Raft take a snapshot and trim its log. No setting shortens that period,
 // which ends after 16 MiB of changes.
 func (w *world) fillMetadataLog() {
-	w.tell("%s: change a large setting again and again", w.live.name)
-	const changes, atOnce = 600, 20
-	for left := changes; left > 0; left -= atOnce {
-		w.until(recovers, func() error {
-			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
-				for i := 0; i < atOnce && err == nil; i++ {
+	w.logStep("%s: change a large setting again and again", w.live.name)
+	const changes, perClient = 600, 20
+	for left := changes; left > 0; left -= perClient {
+		w.retryUntil(invRecovery, func() error {
+			return w.withClient(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+				for i := 0; i < perClient && err == nil; i++ {
 					value := fmt.Sprintf("%030000d:1", left-i)
 					change := kadm.AlterConfig{Name: "leader.replication.throttled.replicas", Value: &value}
 					if left-i == 1 {
 						change.Op = kadm.DeleteConfig
 					}
-					var answers kadm.AlterConfigsResponses
-					answers, err = kadm.NewClient(cl).AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, probeTopic)
+					var responses kadm.AlterConfigsResponses
+					responses, err = kadm.NewClient(cl).AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, probeTopic)
 					if err == nil {
-						err = answers[0].Err
+						err = responses[0].Err
 					}
 				}
 				return err

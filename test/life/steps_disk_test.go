@@ -22,13 +22,13 @@ import (
 
 func (w *world) loseDisk() {
 	w.makeHealthy(w.main)
-	w.replace(pick(w.faultDice, w.main.brokers...))
+	w.replaceDisk(pick(w.faultRNG, w.main.brokers...))
 }
 
-func (w *world) replace(b *broker) {
-	w.tell("FAULT lost disk: %s", b)
+func (w *world) replaceDisk(b *broker) {
+	w.logStep("FAULT lost disk: %s", b)
 	b.Kill()
-	w.check(os.RemoveAll(b.Data))
+	w.must(os.RemoveAll(b.Data))
 	w.setFlags(b)
 	w.start(b)
 }
@@ -36,8 +36,8 @@ func (w *world) replace(b *broker) {
 // Only the brokers' own default keeps the records of the annals.
 const annals, longRetention, defaultRetention = "annals", "log.retention.hours=8760", "log.retention.hours=168"
 
-// forgetSettings replaces the leader of the annals with a broker that has Kafka's default retention.
-func (w *world) forgetSettings() {
+// replaceWithDefaultRetention replaces the leader of the annals with a broker that has Kafka's default retention.
+func (w *world) replaceWithDefaultRetention() {
 	w.makeHealthy(w.main)
 	w.kctl(w.main, "config", "unset", "topic", annals, "retention.ms", "--yes") // a mirror may have stored it
 	var old *kgo.Record
@@ -47,34 +47,34 @@ func (w *world) forgetSettings() {
 		p = topics[annals].Partitions[0]
 		return cmp.Or(err, topics.Error())
 	}
-	w.until(usable, func() error {
-		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+	w.retryUntil(invUsability, func() error {
+		return w.withClient(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
 			old = &kgo.Record{Topic: annals, Timestamp: time.Now().AddDate(0, -1, 0)}
 			return cmp.Or(cl.ProduceSync(ctx, old).FirstErr(), look(ctx, cl))
 		})
 	})
 	b := w.main.brokers[slices.IndexFunc(w.main.brokers, func(b *broker) bool { return int32(b.id) == p.Replicas[0] })]
 	b.AddSettings(defaultRetention)
-	w.replace(b)
+	w.replaceDisk(b)
 	w.makeHealthy(w.main)
-	w.until(recovers, func() error {
-		w.run(w.main, "partition", "elect", annals)
-		return cmp.Or(w.as(w.main, admin, look), unless(p.Leader == p.Replicas[0], "the annals' first replica never leads"))
+	w.retryUntil(invRecovery, func() error {
+		w.runKctl(w.main, "partition", "elect", annals)
+		return cmp.Or(w.withClient(w.main, admin, look), errorUnless(p.Leader == p.Replicas[0], "the annals' first replica never leads"))
 	})
 	for range 5 { // several rounds of retention
-		w.check(backdate.EndGracePeriod(vfs.OS(), filepath.Join(b.Data, "log", annals+"-0")))
-		w.pass(time.Second)
+		w.must(backdate.EndGracePeriod(vfs.OS(), filepath.Join(b.Data, "log", annals+"-0")))
+		w.sleepFor(time.Second)
 	}
-	w.until(keeps, func() error {
-		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+	w.retryUntil(invDurability, func() error {
+		return w.withClient(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
 			starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, annals)
 			return cmp.Or(err, starts.Error(),
-				unless(starts[annals][0].Offset <= old.Offset, "%s has deleted what the other brokers would keep", b))
+				errorUnless(starts[annals][0].Offset <= old.Offset, "%s has deleted what the other brokers would keep", b))
 		})
 	})
-	w.until(alarms, func() error {
-		found := decode[[]proc.Finding](w, w.run(w.main, "doctor", "--production", "-o", "json"))
-		return unless(slices.ContainsFunc(found, func(f proc.Finding) bool {
+	w.retryUntil(invAlarms, func() error {
+		found := decode[[]proc.Finding](w, w.runKctl(w.main, "doctor", "--production", "-o", "json"))
+		return errorUnless(slices.ContainsFunc(found, func(f proc.Finding) bool {
 			return f.Subject == "log.retention.ms" && strings.Contains(f.Evidence, fmt.Sprint("on broker ", b.id))
 		}), "doctor does not name the retention of %s", b)
 	})
@@ -94,22 +94,22 @@ func (w *world) snapshot(b *broker) (putBack func()) {
 	w.makeHealthy(w.main)
 	w.writeNotes(20)
 	return func() {
-		w.tell("FAULT older disk: %s", b)
+		w.logStep("FAULT older disk: %s", b)
 		w.shell(`rm -r "$1"; mv "$2" "$1"; sync -f "$1"`, b.Data, older) // or a later power cut would damage it
 	}
 }
 
-func (w *world) ageDisk() {
-	b := pick(w.faultDice, w.main.brokers...)
+func (w *world) rollBackDisk() {
+	b := pick(w.faultRNG, w.main.brokers...)
 	putBack := w.snapshot(b)
 	b.Kill()
 	putBack()
 	w.start(b)
 }
 
-// maintain stops the whole site, one broker after the other. Voters go last, so the last one is
+// restartSiteWithOlderDisk stops the whole site, one broker after the other. Voters go last, so the last one is
 // left alone in each ISR that allows it. That one comes back older, and so starts last.
-func (w *world) maintain() {
+func (w *world) restartSiteWithOlderDisk() {
 	w.makeHealthy(w.main)
 	type server struct {
 		Broker int
@@ -132,26 +132,26 @@ func (w *world) maintain() {
 		w.stop(b)
 	}
 	putBack()
-	w.suspectingLoss(func() {
+	w.allowingLossAlarms(func() {
 		w.launch(order...)
-		w.until(recovers, func() error { return w.run(w.main, "cluster", "raft", "list").err() })
+		w.retryUntil(invRecovery, func() error { return w.runKctl(w.main, "cluster", "raft", "list").err() })
 		w.start(w.main.brokers...)
 	})
 }
 
-// blackOut cuts the power of all machines. Without fsync the last second may be lost, so the
+// loseSitePower cuts the power of all machines. Without fsync the last second may be lost, so the
 // applications then end a while before. The notes always have fsync.
-func (w *world) blackOut() {
+func (w *world) loseSitePower() {
 	w.makeHealthy(w.main)
-	if !w.synced {
+	if !w.usesFsync {
 		w.stopApps()
-		w.pass(3 * time.Second)
+		w.sleepFor(3 * time.Second)
 	}
 	w.writeNotes(20)
-	w.suspectingLoss(func() {
-		w.tell("FAULT power cut of all")
-		w.begin(func(w *world, _ *broker) func() {
-			w.cutPower(w.main.brokers...)
+	w.allowingLossAlarms(func() {
+		w.logStep("FAULT power cut of all")
+		w.beginFault(func(w *world, _ *broker) func() {
+			w.losePower(w.main.brokers...)
 			return func() { w.launch(w.main.brokers...) }
 		}, nil)
 		w.heal()
@@ -159,11 +159,11 @@ func (w *world) blackOut() {
 	})
 }
 
-// suspectingLoss runs something after which the cluster cannot know whether it has lost records.
+// allowingLossAlarms runs something after which the cluster cannot know whether it has lost records.
 // It may say so, until the operator has followed its advice. The ledger still gives up nothing.
-func (w *world) suspectingLoss(do func()) {
-	w.suspicions = append(w.suspicions, interval{time.Now(), time.Now().Add(time.Hour)})
+func (w *world) allowingLossAlarms(do func()) {
+	w.lossAlarmWindows = append(w.lossAlarmWindows, interval{time.Now(), time.Now().Add(time.Hour)})
 	do()
 	w.makeHealthy(w.main)
-	w.suspicions[len(w.suspicions)-1].to = time.Now()
+	w.lossAlarmWindows[len(w.lossAlarmWindows)-1].to = time.Now()
 }

@@ -42,15 +42,15 @@ func (w *world) handOver() {
 	s, began := w.live, time.Now()
 	stop := w.produceWithAcks1(s)
 	defer stop()
-	drained := fmt.Sprint(pick(w.dice, s.brokers...).id)
+	drained := fmt.Sprint(pick(w.rng, s.brokers...).id)
 	w.kctl(s, "broker", "drain", drained)
 	w.kctl(s, "broker", "drain", drained, "--undo")
-	w.until(recovers, func() error { return w.awaitBrokers(s) })
-	w.roll(s)
+	w.retryUntil(invRecovery, func() error { return w.awaitBrokers(s) })
+	w.rollingRestart(s)
 	acked := stop()
 	var logs []log
-	w.until(usable, func() error {
-		return w.as(s, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+	w.retryUntil(invUsability, func() error {
+		return w.withClient(s, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
 			logs, err = readTopic(ctx, cl, probeTopic, probePartitions)
 			return err
 		})
@@ -60,9 +60,9 @@ func (w *world) handOver() {
 		w.tally.add("judged", "handovers that a fault or a timeout excuses", 1)
 		return
 	}
-	judged, wrong := judgeAcks1(acked, logs)
-	w.tally.add("judged", "records with acks=1 during handovers", judged)
-	w.refute(keeps, s.name, wrong...)
+	checked, problems := checkAcks1(acked, logs)
+	w.tally.add("judged", "records with acks=1 during handovers", checked)
+	w.reportViolations(invDurability, s.name, problems...)
 }
 
 // produceWithAcks1 writes to the probe's topic until stop is called, which returns the acknowledged
@@ -91,22 +91,22 @@ func (w *world) produceWithAcks1(s *site) (stop func() []*kgo.Record) {
 	})
 }
 
-// judgeAcks1 checks that each record is at its acknowledged offset, unless retention has deleted
+// checkAcks1 checks that each record is at its acknowledged offset, unless retention has deleted
 // that offset or readers cannot see it yet.
-func judgeAcks1(acked []*kgo.Record, logs []log) (judged int, wrong []string) {
+func checkAcks1(acked []*kgo.Record, logs []log) (checked int, problems []string) {
 	for _, r := range acked {
 		l := logs[r.Partition]
 		if r.Offset < l.start || r.Offset >= l.stable {
 			continue
 		}
-		judged++
+		checked++
 		sent := recordOf(r).Entry
 		if !slices.ContainsFunc(l.records, func(stored record) bool { return stored.Entry == sent }) {
-			wrong = append(wrong, fmt.Sprintf("lost in a planned leader change: offset %d of %s-%d, with acks=1",
+			problems = append(problems, fmt.Sprintf("lost in a planned leader change: offset %d of %s-%d, with acks=1",
 				r.Offset, r.Topic, r.Partition))
 		}
 	}
-	return judged, wrong
+	return checked, problems
 }
 
 func TestRecordWithAcks1MustBeAtItsOffset(t *testing.T) {
@@ -115,10 +115,10 @@ func TestRecordWithAcks1MustBeAtItsOffset(t *testing.T) {
 		acked = append(acked, &kgo.Record{Offset: offset, Value: check.Payload(10 + offset)})
 	}
 	l := log{start: 1, stable: 3, records: []record{recordOf(acked[1]), recordOf(acked[2])}}
-	if judged, wrong := judgeAcks1(acked, []log{l}); judged != 2 || len(wrong) > 0 {
-		t.Errorf("%d records were judged: %v", judged, wrong)
+	if checked, problems := checkAcks1(acked, []log{l}); checked != 2 || len(problems) > 0 {
+		t.Errorf("%d records were judged: %v", checked, problems)
 	}
 	l.records[1].Value++
-	_, wrong := judgeAcks1(acked, []log{l})
-	wantWrong(t, "a reused offset", wrong, "lost")
+	_, problems := checkAcks1(acked, []log{l})
+	wantProblem(t, "a reused offset", problems, "lost")
 }

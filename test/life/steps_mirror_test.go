@@ -21,23 +21,23 @@ type mirrorStatus struct {
 	Topics []struct{ Name, State string }
 }
 
-// mirrorAgain makes the other site a copy of the live one, after a failover or a cut-over.
-func (w *world) mirrorAgain() {
+// recreateMirror makes the other site a copy of the live one, after a failover or a cut-over.
+func (w *world) recreateMirror() {
 	if w.other.lost {
-		w.tell("%s is back", w.other.name)
-		w.regain(w.other)
+		w.logStep("%s is back", w.other.name)
+		w.restartFailedSite(w.other)
 	}
-	w.until(recovers, func() error { return w.awaitBrokers(w.other) })
-	var before view
+	w.retryUntil(invRecovery, func() error { return w.awaitBrokers(w.other) })
+	var before siteView
 	if !w.caughtUp.IsZero() {
-		before, _ = w.see(w.other)
+		before, _ = w.observeWithRetry(w.other)
 	}
 	if w.live == w.main {
 		w.deleteMirror(w.main, w.standby.name)
 	}
 	w.deleteMirror(w.other, w.live.name)
 	w.kctl(w.other, "mirror", "create", w.live.name, "--from", strings.Join(w.live.seeds, ","),
-		"--mirror-config", w.login(w.live))
+		"--mirror-config", w.adminConfigPath(w.live))
 	w.mirrored = true
 	w.catchUpFrom(before)
 }
@@ -48,19 +48,19 @@ func (w *world) deleteMirror(s *site, name string) {
 	}
 }
 
-// mendMirror treats failed partitions as the manual says: it deletes the copies of deleted topics,
+// repairMirror treats failed partitions as the manual says: it deletes the copies of deleted topics,
 // and recovers the others. It also recovers if the last attempt to use the mirror has advised that.
-func (w *world) mendMirror(last error) error {
-	status := w.run(w.other, "mirror", "status", w.live.name, "-o", "json")
+func (w *world) repairMirror(last error) error {
+	status := w.runKctl(w.other, "mirror", "status", w.live.name, "-o", "json")
 	if status.status != 0 {
 		return status.err()
 	}
-	refused, _ := errors.AsType[refusal](last)
-	failed := strings.Contains(refused.said+refused.out, "`kctl mirror recover")
+	rejected, _ := errors.AsType[commandError](last)
+	failed := strings.Contains(rejected.stderr+rejected.out, "`kctl mirror recover")
 	for _, t := range decode[mirrorStatus](w, status).Topics {
 		if t.Name == restoredTopic {
-			w.tell("%s: kctl topic delete %s", w.other.name, t.Name)
-			w.run(w.other, "topic", "delete", t.Name, "--yes")
+			w.logStep("%s: kctl topic delete %s", w.other.name, t.Name)
+			w.runKctl(w.other, "topic", "delete", t.Name, "--yes")
 		} else if t.State == "FAILED" {
 			failed = true
 		}
@@ -68,45 +68,45 @@ func (w *world) mendMirror(last error) error {
 	if !failed {
 		return nil
 	}
-	w.tell("%s: kctl mirror recover %s --yes", w.other.name, w.live.name)
+	w.logStep("%s: kctl mirror recover %s --yes", w.other.name, w.live.name)
 	w.tally.add("fixes", "recover a mirror", 1)
 	args := []string{"mirror", "recover", w.live.name, "--yes", "-o", "json"}
-	a := w.run(w.other, args...)
-	if a.status != 0 && strings.Contains(a.said, "--discard-older") {
-		a = w.run(w.other, append(args, "--discard-older")...) // the ledger gives up nothing for it
+	a := w.runKctl(w.other, args...)
+	if a.status != 0 && strings.Contains(a.stderr, "--discard-older") {
+		a = w.runKctl(w.other, append(args, "--discard-older")...) // the ledger gives up nothing for it
 	}
 	if a.status != 0 {
 		return a.err()
 	}
 	for _, row := range decode[[]struct{ Topic, Reason string }](w, a) {
-		if t := w.topics[row.Topic]; t != nil && !t.mayContradictCopy() {
-			w.refute(alarms, w.other.name, fmt.Sprintf("the copy of %s has failed without a cause: %s", t.name, row.Reason))
+		if t := w.topics[row.Topic]; t != nil && !t.mayBlockMirror() {
+			w.reportViolations(invAlarms, w.other.name, fmt.Sprintf("the copy of %s has failed without a cause: %s", t.name, row.Reason))
 		}
 	}
 	return nil
 }
 
 // catchUp waits until the mirror says that it has caught up, and holds the copy to that.
-func (w *world) catchUp() { w.catchUpFrom(view{}) }
+func (w *world) catchUp() { w.catchUpFrom(siteView{}) }
 
 // catchUpFrom also demands that the copy has kept what it had before it was adopted.
-func (w *world) catchUpFrom(before view) {
+func (w *world) catchUpFrom(before siteView) {
 	if !w.mirrored {
 		return
 	}
 	var since time.Time
-	var v view
+	var v siteView
 	var err error
-	w.until(recovers, func() error {
+	w.retryUntil(invRecovery, func() error {
 		since = w.letMirrorPoll()
-		if err = w.mendMirror(err); err == nil {
-			err = w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "5s").err()
+		if err = w.repairMirror(err); err == nil {
+			err = w.runKctl(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "5s").err()
 		}
 		if err == nil && w.disturbed(since) {
 			return errors.New("the mirror has caught up only during faults, when its word may be old")
 		}
 		if err == nil {
-			v = w.judgeCopy("`kctl mirror status` says caught up", since)
+			v = w.checkMirror("`kctl mirror status` says caught up", since)
 		}
 		return err
 	})
@@ -115,11 +115,11 @@ func (w *world) catchUpFrom(before view) {
 	defer w.Unlock()
 	for name, logs := range v.logs {
 		t := w.topics[name]
-		w.refute(keeps, w.other.name, t.judgeAdoption(before.logs[name], logs)...)
-		t.noteCopy(time.Now())
+		w.reportViolations(invDurability, w.other.name, t.checkFailback(before.logs[name], logs)...)
+		t.markMirrored(time.Now())
 		for p, l := range logs {
-			if trimmed := t.mustStart[int32(p)]; trimmed > 0 && l.start >= trimmed && name == orders {
-				w.period("a copy follows a trim", name, p, trimmed)
+			if trimmed := t.minLogStart[int32(p)]; trimmed > 0 && l.start >= trimmed && name == orders {
+				w.countEvent("a copy follows a trim", name, p, trimmed)
 			}
 		}
 	}
@@ -128,87 +128,87 @@ func (w *world) catchUpFrom(before view) {
 // letMirrorPoll returns a time that the mirror's next word covers. It knows the source as of its
 // last poll, which is old while a fault hides the source.
 func (w *world) letMirrorPoll() (since time.Time) {
-	for w.fault != nil || time.Now().Before(w.audible) {
-		w.pass(50 * time.Millisecond)
+	for w.fault != nil || time.Now().Before(w.tcpRecoveredAt) {
+		w.sleepFor(50 * time.Millisecond)
 	}
 	since = time.Now()
-	w.pass(3 * mirrorPolls)
+	w.sleepFor(3 * mirrorPollInterval)
 	return since
 }
 
-// judgeCopy cuts the source off, so that nothing more arrives, and reads the copy.
-func (w *world) judgeCopy(word string, since time.Time) (v view) {
+// checkMirror cuts the source off, so that nothing more arrives, and reads the copy.
+func (w *world) checkMirror(reportedStatus string, since time.Time) (v siteView) {
 	before := w.nemesis // this is no fault that excuses anything later
 	w.due = time.Time{}
-	w.begin((*world).hideSource, nil)
-	w.tell("%s: %s", w.other.name, word)
-	err := w.within(patience, func() (err error) {
-		v, err = w.look(w.other)
+	w.beginFault((*world).isolateSource, nil)
+	w.logStep("%s: %s", w.other.name, reportedStatus)
+	err := w.retryFor(recoveryTimeout, func() (err error) {
+		v, err = w.observe(w.other)
 		return err
 	})
 	w.heal()
-	w.pass(time.Until(w.audible))
+	w.sleepFor(time.Until(w.tcpRecoveredAt))
 	w.nemesis = before
 	if err != nil {
-		w.tooLate(truthful, word, err)
-		w.end()
+		w.reportTimeout(invAccurateStatus, reportedStatus, err)
+		w.abortRun()
 	}
-	w.judgeView(truthful, fmt.Sprintf("%s, but on %s", word, w.other.name), v, since, true)
+	w.checkView(invAccurateStatus, fmt.Sprintf("%s, but on %s", reportedStatus, w.other.name), v, since, true)
 	w.tally.add("judged", "copies", 1)
 	return v
 }
 
-func (w *world) hideSource(*broker) (heal func()) {
-	if network.Joined() {
-		network.Apart(w.t, hostsOf(w.live.brokers...), hostsOf(w.other.brokers...))
-		return w.mendNetwork()
+func (w *world) isolateSource(*broker) (heal func()) {
+	if network.InHub() {
+		network.Partition(w.t, hostsOf(w.live.brokers...), hostsOf(w.other.brokers...))
+		return w.networkHealer()
 	}
 	var heals []func()
 	for _, b := range w.live.brokers {
-		heals = append(heals, w.pause(b))
+		heals = append(heals, w.pauseBroker(b))
 	}
-	return func() { together(heals...) }
+	return func() { runConcurrently(heals...) }
 }
 
-// holdMirrorBack keeps a mirror behind, with two commands that begin and end that. Any good word in
+// makeMirrorLag keeps a mirror behind, with two commands that begin and end that. Any good word in
 // between is held against the copy.
-func (w *world) holdMirrorBack(hold, release []string, effect clientWork) {
+func (w *world) makeMirrorLag(hold, release []string, effect clientWork) {
 	w.catchUp()
 	done := w.kctl(w.other, hold...)
 	for range 4 {
 		w.writeNotes(250)
 	}
 	since := w.letMirrorPoll()
-	if w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "1s").status == 0 && !w.disturbed(since) {
-		w.judgeCopy("`kctl mirror status` says caught up", since)
+	if w.runKctl(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "1s").status == 0 && !w.disturbed(since) {
+		w.checkMirror("`kctl mirror status` says caught up", since)
 	}
-	if w.run(w.other, w.verification("--wait", "1s")...).status == 0 {
-		w.judgeCopy("`kctl mirror verify` finds no difference", since)
+	if w.runKctl(w.other, w.verifyArgs("--wait", "1s")...).status == 0 {
+		w.checkMirror("`kctl mirror verify` finds no difference", since)
 	}
 	if effect != nil {
-		w.expect(w.other, done, effect)
+		w.expectEffect(w.other, done, effect)
 	}
 	w.kctl(w.other, release...)
 	w.catchUp()
 }
 
 func (w *world) pauseMirror() {
-	w.holdMirrorBack([]string{"mirror", "pause", w.live.name}, []string{"mirror", "resume", w.live.name},
+	w.makeMirrorLag([]string{"mirror", "pause", w.live.name}, []string{"mirror", "resume", w.live.name},
 		func(ctx context.Context, cl *kgo.Client) error {
 			logs, err := readTopic(ctx, cl, notes, w.topics[notes].partitions)
 			w.Lock()
 			defer w.Unlock()
 			last := slices.Max(slices.Collect(maps.Keys(w.topics[notes].writes)))
-			return cmp.Or(err, holds(!valuesIn(logs)[last], "the copy has a later record"))
+			return cmp.Or(err, assertEffect(!valuesIn(logs)[last], "the copy has a later record"))
 		})
 }
 
 func (w *world) throttleMirror() {
 	const rate = "mirror.replication.throttled.rate"
-	w.holdMirrorBack([]string{"config", "set", "broker", "default", rate + "=2000"},
+	w.makeMirrorLag([]string{"config", "set", "broker", "default", rate + "=2000"},
 		[]string{"config", "unset", "broker", "default", rate}, nil)
-	w.until(recovers, func() error {
-		err := w.verify()
+	w.retryUntil(invRecovery, func() error {
+		err := w.verifyMirror()
 		if err != nil {
 			w.catchUp()
 		}
@@ -216,13 +216,13 @@ func (w *world) throttleMirror() {
 	})
 }
 
-func (w *world) verification(flags ...string) []string {
-	return append([]string{"mirror", "verify", w.live.name, "--mirror-config", w.login(w.live), "-o", "json"}, flags...)
+func (w *world) verifyArgs(flags ...string) []string {
+	return append([]string{"mirror", "verify", w.live.name, "--mirror-config", w.adminConfigPath(w.live), "-o", "json"}, flags...)
 }
 
-// verify compares the sites.
-func (w *world) verify() error {
-	a := w.run(w.other, w.verification()...)
+// verifyMirror compares the sites.
+func (w *world) verifyMirror() error {
+	a := w.runKctl(w.other, w.verifyArgs()...)
 	if a.status != unhealthyStatus {
 		return a.err()
 	}
@@ -250,24 +250,24 @@ func (w *world) verify() error {
 // which the lost site then has the only copy.
 func (w *world) failOver() {
 	w.catchUp()
-	away := seconds(w.dice, 1, 8)
-	w.tell("FAULT %s is away for %s", w.other.name, away)
-	w.lose(w.other)
+	away := randomSeconds(w.rng, 1, 8)
+	w.logStep("FAULT %s is away for %s", w.other.name, away)
+	w.failSite(w.other)
 	w.writeNotes(20)
-	if canToggle("")(w) && w.dice.IntN(2) == 0 {
-		toggle("")(w)
-	} else if canToggle(granted)(w) {
-		toggle(granted)(w)
+	if canSetPermission("")(w) && w.rng.IntN(2) == 0 {
+		setPermission("")(w)
+	} else if canSetPermission(granted)(w) {
+		setPermission(granted)(w)
 	}
-	w.pass(away)
+	w.sleepFor(away)
 	if atMain(w) {
 		w.backUp()
 		w.dropBackups()
 	}
-	w.tell("FAULT %s is lost", w.live.name)
-	w.lose(w.live)
+	w.logStep("FAULT %s is lost", w.live.name)
+	w.failSite(w.live)
 	w.stopApps()
-	w.regain(w.other)
+	w.restartFailedSite(w.other)
 	w.kctl(w.other, "mirror", "failover", w.live.name, "--yes")
 	w.switchSites(true)
 	start, _ := w.bounds(notes, 0)
@@ -277,11 +277,11 @@ func (w *world) failOver() {
 func (w *world) cutOver() {
 	w.stopApps()
 	args := []string{"mirror", "cutover", w.live.name, "--timeout", "20s", "--yes"}
-	w.tell("%s: kctl %s", w.other.name, strings.Join(args, " "))
-	w.until(recovers, func() error {
-		err := w.run(w.other, args...).err()
+	w.logStep("%s: kctl %s", w.other.name, strings.Join(args, " "))
+	w.retryUntil(invRecovery, func() error {
+		err := w.runKctl(w.other, args...).err()
 		if err != nil {
-			_ = w.mendMirror(err) // the next attempt tells
+			_ = w.repairMirror(err) // the next attempt tells
 		}
 		return err
 	})
@@ -291,31 +291,31 @@ func (w *world) cutOver() {
 // switchSites judges the site that has just been opened, and gives it to the clients.
 func (w *world) switchSites(failover bool) {
 	w.live, w.other, w.mirrored = w.other, w.live, false
-	w.forgetAnswers()
-	w.killAtOnce(w.live)
-	v, now := w.see(w.live)
+	w.clearJobAcks()
+	w.maybeKillNow(w.live)
+	v, now := w.observeWithRetry(w.live)
 	if failover {
-		w.judgeView(truthful, fmt.Sprint(w.live.name, " after the failover"), v, w.caughtUp, true)
+		w.checkView(invAccurateStatus, fmt.Sprint(w.live.name, " after the failover"), v, w.caughtUp, true)
 	}
 	w.Lock()
 	for name, logs := range v.logs {
 		if failover {
 			w.topics[name].failOver(logs, w.caughtUp, now)
 		} else {
-			w.topics[name].move(logs, now)
+			w.topics[name].switchSite(logs, now)
 		}
 	}
 	if failover {
-		w.exactFrom = w.values + 1
-		w.failOverFacts(w.other.name, v.facts, w.caughtUp, now)
+		w.exactlyOnceFrom = w.values + 1
+		w.failOverRegisters(w.other.name, v.registers, w.caughtUp, now)
 	}
 	w.Unlock()
-	w.judgeLiveView(truthful, v, now)
+	w.checkLiveView(invAccurateStatus, v, now)
 	w.Lock()
-	w.endRivals(w.live.name, v.facts, now)
+	w.resolveDivergences(w.live.name, v.registers, now)
 	w.Unlock()
 	w.kctl(w.live, "schema", "adopt")
-	w.until(truthful, func() error { return w.registerAt(w.live) })
+	w.retryUntil(invAccurateStatus, func() error { return w.registerSchemaAt(w.live) })
 	for _, name := range w.topicNames() { // a failover drops the policies that are pending
 		if t := w.topics[name]; len(t.policies) > 1 {
 			w.applyPolicy(t)

@@ -25,15 +25,15 @@ import (
 // and brief faults explain nothing, so any message that they cause refutes the claim.
 
 const (
-	forbiddenTopic = "payroll" // the guest may not write to it
-	refusedFor     = 2 * time.Minute
-	refusalIsTold  = "a refusal is told"
-	refusedFinding = "clients-refused"
+	forbiddenTopic        = "payroll" // the guest may not write to it
+	rejectionPeriod       = 2 * time.Minute
+	rejectionReportedStep = "a refusal is told"
+	rejectedFinding       = "clients-refused"
 )
 
-// leftBehind has the steps whose effects last until their round has settled, and the findings about
+// lingeringEffects has the steps whose effects last until their round has settled, and the findings about
 // those.
-var leftBehind = map[string]func(toldFinding) bool{
+var lingeringEffects = map[string]func(reportedFinding) bool{
 	"restore a good backup after a loss":  withPrefix("archive-", "backup-", "readers-stuck", "sweep-", "mirror-"),
 	"maintenance ends with an older disk": withPrefix(lossFinding, "stray-logs"),
 	"the site loses power":                withPrefix(lossFinding, "stray-logs"),
@@ -47,18 +47,18 @@ var leftBehind = map[string]func(toldFinding) bool{
 // webhook is a site's receiver.
 type webhook struct {
 	inbox
-	url       string
-	lasting   map[string]*cause    // by name
-	habits    map[toldFinding]bool // what was intended when it was told
-	disturbed time.Time            // when a broker was last away or hurt
+	url              string
+	activeCauses     map[string]*cause        // by name
+	expectedFindings map[reportedFinding]bool // what was intended when it was told
+	disturbed        time.Time                // when a broker was last away or hurt
 
-	mu      sync.Mutex
-	unread  []message
-	refused interval // in which the guest's writes were refused without a break
+	mu         sync.Mutex
+	unread     []message
+	rejections interval // in which the guest's writes were refused without a break
 }
 
 func (w *world) newWebhook() *webhook {
-	h := &webhook{lasting: map[string]*cause{}, habits: map[toldFinding]bool{}}
+	h := &webhook{activeCauses: map[string]*cause{}, expectedFindings: map[reportedFinding]bool{}}
 	h.url = w.serve(h)
 	return h
 }
@@ -77,25 +77,25 @@ func (h *webhook) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	h.unread = append(h.unread, m)
 }
 
-// note begins, prolongs or ends a cause.
-func (h *webhook) note(name string, holds bool, explains func(toldFinding) bool) {
-	if holds && h.lasting[name] == nil {
-		h.lasting[name] = &cause{interval{from: time.Now()}, explains}
-		h.causes = append(h.causes, h.lasting[name])
+// updateCause begins, prolongs or ends a cause.
+func (h *webhook) updateCause(name string, holds bool, explains func(reportedFinding) bool) {
+	if holds && h.activeCauses[name] == nil {
+		h.activeCauses[name] = &cause{interval{from: time.Now()}, explains}
+		h.causes = append(h.causes, h.activeCauses[name])
 	}
-	if c := h.lasting[name]; c != nil {
+	if c := h.activeCauses[name]; c != nil {
 		c.to = time.Now()
 	}
 	if !holds {
-		delete(h.lasting, name)
+		delete(h.activeCauses, name)
 	}
 }
 
-func isRefusal(f toldFinding) bool  { return f.ID == refusedFinding && f.Topic == forbiddenTopic }
-func isDeployed(f toldFinding) bool { return f.Group == deployedGroup }
+func isRejection(f reportedFinding) bool { return f.ID == rejectedFinding && f.Topic == forbiddenTopic }
+func isDeployed(f reportedFinding) bool  { return f.Group == deployedGroup }
 
-func (w *world) isHabit(f toldFinding) bool {
-	return !isRefusal(f) && !isDeployed(f) && w.intends(proc.Finding{ID: f.ID, Subject: f.Subject, Evidence: f.Evidence})
+func (w *world) isExpectedFinding(f reportedFinding) bool {
+	return !isRejection(f) && !isDeployed(f) && w.expectsFinding(proc.Finding{ID: f.ID, Subject: f.Subject, Evidence: f.Evidence})
 }
 
 // watchMessages notes what is done to the sites now, and judges the messages that have arrived.
@@ -105,74 +105,74 @@ func (w *world) watchMessages() {
 	}
 	for _, s := range []*site{w.main, w.standby} {
 		h := s.webhook
-		w.noteCauses(s)
-		w.noteCrashes(s)
+		w.updateCauses(s)
+		w.detectControllerCrashes(s)
 		h.mu.Lock()
 		unread := h.unread
 		h.unread = nil
 		h.mu.Unlock()
 		for _, m := range unread {
-			w.tell("%s: MESSAGE %s: %s", s.name, m.ID, strings.Join(strings.Fields(m.Text), " "))
+			w.logStep("%s: MESSAGE %s: %s", s.name, m.ID, strings.Join(strings.Fields(m.Text), " "))
 			w.tally.add("judged", "messages", 1)
 			for _, f := range m.Findings {
-				h.habits[f] = h.habits[f] || w.isHabit(f)
+				h.expectedFindings[f] = h.expectedFindings[f] || w.isExpectedFinding(f)
 			}
-			before, _ := h.judge()
+			before, _ := h.checkMessages()
 			h.messages = append(h.messages, m)
-			wrong, _ := h.judge()
-			for _, text := range wrong[len(before):] {
+			problems, _ := h.checkMessages()
+			for _, text := range problems[len(before):] {
 				if strings.HasPrefix(text, unexplained) { // a starved broker has true troubles
-					w.tooLate(notifies, s.name, errors.New(text))
+					w.reportTimeout(invNotifications, s.name, errors.New(text))
 				} else {
-					w.refute(notifies, s.name, text)
+					w.reportViolations(invNotifications, s.name, text)
 				}
 			}
 		}
 	}
-	w.watchRefusal()
+	w.watchRejections()
 }
 
-func (w *world) noteCauses(s *site) {
+func (w *world) updateCauses(s *site) {
 	h := s.webhook
-	h.note("the applications' habits", true, func(f toldFinding) bool { return h.habits[f] })
-	h.note("the refused client", w.endRefusal != nil, isRefusal)
-	h.note("no consumers", s != w.live || w.deployed == nil || w.deployed.stop == nil, isDeployed)
-	h.note("a fault", s.lost || slices.ContainsFunc(s.brokers, w.suffers), anyFinding)
-	h.note("a fault anywhere", w.fault != nil || w.live.lost, withPrefix("mirror-"))
-	h.note("a failing store", s == w.main && w.fault != nil && w.fault.brokers == nil,
+	h.updateCause("the applications' habits", true, func(f reportedFinding) bool { return h.expectedFindings[f] })
+	h.updateCause("the refused client", w.stopRejectedClient != nil, isRejection)
+	h.updateCause("no consumers", s != w.live || w.redeployedApp == nil || w.redeployedApp.stop == nil, isDeployed)
+	h.updateCause("a fault", s.lost || slices.ContainsFunc(s.brokers, w.hasFault), anyFinding)
+	h.updateCause("a fault anywhere", w.fault != nil || w.live.lost, withPrefix("mirror-"))
+	h.updateCause("a failing store", s == w.main && w.fault != nil && w.fault.brokers == nil,
 		withPrefix("store-", "upload-", "archive-", "backup-", "sweep-", "background-", "requests-failing"))
-	for name, explains := range leftBehind {
-		h.note(name, w.unsettled == name, explains)
+	for name, explains := range lingeringEffects {
+		h.updateCause(name, w.unsettledStep == name, explains)
 	}
 	// A copy may expire records just before it learns of a longer retention. It rightly asks for
 	// `kctl mirror recover`, which the operator runs at the next catch-up.
 	w.Lock()
 	defer w.Unlock()
 	for name, t := range w.topics {
-		unchecked := w.mirrored && s == w.other && len(t.policies) > 1 && t.copied.to.IsZero()
-		h.note("a new policy of "+name, unchecked, func(f toldFinding) bool {
+		unchecked := w.mirrored && s == w.other && len(t.policies) > 1 && t.mirrorEqual.to.IsZero()
+		h.updateCause("a new policy of "+name, unchecked, func(f reportedFinding) bool {
 			return f.ID == "mirror-stalled" && strings.HasSuffix(f.Subject, ", "+name) &&
 				strings.Contains(f.Evidence, "that are within this cluster's retention limits")
 		})
 	}
 }
 
-// process is what the judge last saw of a broker's process.
-type process struct {
+// processState is what the judge last saw of a broker's process.
+type processState struct {
 	pid     int
 	logFrom int // where its lines begin
 	away    bool
 }
 
-// noteCrashes notices the controllers that have gone without resigning. The other brokers cannot
+// detectControllerCrashes notices the controllers that have gone without resigning. The other brokers cannot
 // tell a pause or a cut from a crash, so those count too.
-func (w *world) noteCrashes(s *site) {
+func (w *world) detectControllerCrashes(s *site) {
 	for _, b := range s.brokers {
 		pid := 0
 		if b.Running() {
 			pid = b.PID()
 		}
-		away := pid == 0 || pid != b.seen.pid || w.suffers(b)
+		away := pid == 0 || pid != b.seen.pid || w.hasFault(b)
 		if away {
 			s.webhook.disturbed = time.Now()
 		}
@@ -190,85 +190,85 @@ func (w *world) noteCrashes(s *site) {
 	}
 }
 
-// beginRefusal lets the guest write where it may not, beside the other steps. It does so at both
+// startRejectedClient lets the guest write where it may not, beside the other steps. It does so at both
 // sites, because a site that keeps losing its brokers owes no message.
-func (w *world) beginRefusal() {
-	w.tell("the guest begins to write to %s", forbiddenTopic)
+func (w *world) startRejectedClient() {
+	w.logStep("the guest begins to write to %s", forbiddenTopic)
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var clients sync.WaitGroup
 	w.t.Cleanup(clients.Wait)
-	w.refusalBegan, w.endRefusal = time.Now(), cancel
+	w.rejectionsBegan, w.stopRejectedClient = time.Now(), cancel
 	for _, s := range []*site{w.main, w.standby} {
 		cl := newClient(w.clientOptions(ctx, s.seeds, scram.Auth{User: guest, Pass: password}))
 		clients.Go(func() {
 			defer cl.Close()
-			for sleep(ctx, pace) {
+			for sleep(ctx, writeInterval) {
 				if errors.Is(produce(ctx, cl, &kgo.Record{Topic: forbiddenTopic}), kerr.TopicAuthorizationFailed) {
-					s.webhook.noteRefusal()
+					s.webhook.recordRejection()
 				}
 			}
 		})
 	}
 }
 
-func (h *webhook) noteRefusal() {
+func (h *webhook) recordRejection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.refused.to) > requestTime {
-		h.refused.from = time.Now()
+	if time.Since(h.rejections.to) > requestTimeout {
+		h.rejections.from = time.Now()
 	}
-	h.refused.to = time.Now()
+	h.rejections.to = time.Now()
 }
 
-// owesMessage reports whether a whole site has refused the guest for long enough.
-func (h *webhook) owesMessage() bool {
+// messageIsDue reports whether a whole site has refused the guest for long enough.
+func (h *webhook) messageIsDue() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return min(h.refused.to.Sub(h.refused.from), h.refused.to.Sub(h.disturbed)) >= refusedFor
+	return min(h.rejections.to.Sub(h.rejections.from), h.rejections.to.Sub(h.disturbed)) >= rejectionPeriod
 }
 
-func tellsOfRefusal(m message) bool {
-	return m.Event == beganEvent && slices.ContainsFunc(m.Findings, isRefusal) &&
+func reportsRejection(m message) bool {
+	return m.Event == beganEvent && slices.ContainsFunc(m.Findings, isRejection) &&
 		strings.Contains(m.Text, guest) && strings.Contains(m.Text, forbiddenTopic)
 }
 
-// watchRefusal stops the guest after its time, once a site has told of it or should have.
-func (w *world) watchRefusal() {
-	if w.endRefusal == nil || time.Since(w.refusalBegan) < refusedFor+2*time.Second {
+// watchRejections stops the guest after its time, once a site has told of it or should have.
+func (w *world) watchRejections() {
+	if w.stopRejectedClient == nil || time.Since(w.rejectionsBegan) < rejectionPeriod+2*time.Second {
 		return
 	}
-	judged := false
+	checked := false
 	for _, s := range []*site{w.main, w.standby} {
-		if slices.ContainsFunc(s.webhook.messages, tellsOfRefusal) {
-			judged = true
-		} else if s.webhook.owesMessage() {
-			judged = true
-			w.tooLate(notifies, s.name, fmt.Errorf("no message names a client that is refused for %s", refusedFor))
+		if slices.ContainsFunc(s.webhook.messages, reportsRejection) {
+			checked = true
+		} else if s.webhook.messageIsDue() {
+			checked = true
+			w.reportTimeout(invNotifications, s.name, fmt.Errorf("no message names a client that is refused for %s", rejectionPeriod))
 		}
 	}
-	if judged {
-		w.tell("the guest gives up")
-		w.endRefusal()
-		w.endRefusal = nil
+	if checked {
+		w.logStep("the guest gives up")
+		w.stopRejectedClient()
+		w.stopRejectedClient = nil
 	}
 }
 
-// awaitRefusalsEnd waits for what the other steps have left no time for.
-func (w *world) awaitRefusalsEnd() {
+// awaitRejectionResolved waits for what the other steps have left no time for.
+func (w *world) awaitRejectionResolved() {
 	if w.other.lost {
-		w.mirrorAgain()
+		w.recreateMirror()
 	}
-	err := w.within(refusedFor+patience, func() error { return unless(w.endRefusal == nil, "the guest is not refused") })
+	err := w.retryFor(rejectionPeriod+recoveryTimeout, func() error { return errorUnless(w.stopRejectedClient == nil, "the guest is not refused") })
 	if err != nil {
-		w.tooLate(notifies, forbiddenTopic, err)
+		w.reportTimeout(invNotifications, forbiddenTopic, err)
 	}
 	for _, s := range []*site{w.main, w.standby} {
-		err := w.within(3*patience, func() error {
-			_, open := s.webhook.judge()
-			return unless(!slices.ContainsFunc(slices.Collect(maps.Values(open)), isRefusal), "a refusal's end is not told")
+		err := w.retryFor(3*recoveryTimeout, func() error {
+			_, open := s.webhook.checkMessages()
+			return errorUnless(!slices.ContainsFunc(slices.Collect(maps.Values(open)), isRejection), "a refusal's end is not told")
 		})
 		if err != nil {
-			w.tooLate(notifies, s.name, err)
+			w.reportTimeout(invNotifications, s.name, err)
 		}
 	}
 }

@@ -20,24 +20,24 @@ import (
 )
 
 const (
-	probeTopic = "probe"
-	guest      = "guest" // the user whose permissions change
-	granted    = "granted"
-	secrets    = 6 // how many topics the guest may be allowed to describe
+	probeTopic       = "probe"
+	guest            = "guest" // the user whose permissions change
+	granted          = "granted"
+	secretTopicCount = 6 // how many topics the guest may be allowed to describe
 )
 
 var admin = scram.Auth{User: "admin", Pass: password}
 
 func secretTopic(i int) string { return fmt.Sprint("secret-", i) }
 
-// view is what a new client finds at a site.
-type view struct {
-	site  string
-	logs  map[string][]log
-	facts map[string]string
+// siteView is what a new client finds at a site.
+type siteView struct {
+	site      string
+	logs      map[string][]log
+	registers map[string]string
 }
 
-func together(calls ...func()) {
+func runConcurrently(calls ...func()) {
 	var all sync.WaitGroup
 	for _, do := range calls {
 		all.Go(do)
@@ -47,12 +47,12 @@ func together(calls ...func()) {
 
 type clientWork func(context.Context, *kgo.Client) error
 
-// as runs work with a new client of a user. Faults begin and end meanwhile.
-func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) error {
-	return w.asFor(2*requestTime, s, login, work, more...)
+// withClient runs work with a new client of a user. Faults begin and end meanwhile.
+func (w *world) withClient(s *site, auth scram.Auth, work clientWork, more ...kgo.Opt) error {
+	return w.withClientTimeout(2*requestTimeout, s, auth, work, more...)
 }
 
-func (w *world) asFor(limit time.Duration, s *site, login scram.Auth, work clientWork, more ...kgo.Opt) (err error) {
+func (w *world) withClientTimeout(limit time.Duration, s *site, auth scram.Auth, work clientWork, more ...kgo.Opt) (err error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	done := make(chan struct{})
 	defer func() {
@@ -61,7 +61,7 @@ func (w *world) asFor(limit time.Duration, s *site, login scram.Auth, work clien
 	}()
 	go func() {
 		defer close(done)
-		cl := newClient(w.clientOptions(ctx, s.seeds, login, more...))
+		cl := newClient(w.clientOptions(ctx, s.seeds, auth, more...))
 		defer cl.Close()
 		err = work(ctx, cl)
 	}()
@@ -69,10 +69,10 @@ func (w *world) asFor(limit time.Duration, s *site, login scram.Auth, work clien
 	return err
 }
 
-// look reads all topics and facts of a site. An old one has thousands of segments, each a fetch.
-func (w *world) look(s *site) (v view, err error) {
-	v = view{site: s.name, logs: map[string][]log{}, facts: map[string]string{}}
-	err = w.asFor(patience, s, admin, func(ctx context.Context, cl *kgo.Client) error {
+// observe reads all topics and facts of a site. An old one has thousands of segments, each a fetch.
+func (w *world) observe(s *site) (v siteView, err error) {
+	v = siteView{site: s.name, logs: map[string][]log{}, registers: map[string]string{}}
+	err = w.withClientTimeout(recoveryTimeout, s, admin, func(ctx context.Context, cl *kgo.Client) error {
 		// The copies come before the payments, so that each output's input is read too.
 		for _, name := range slices.Sorted(maps.Keys(w.topics)) {
 			logs, err := readTopic(ctx, cl, name, w.topics[name].partitions)
@@ -81,8 +81,8 @@ func (w *world) look(s *site) (v view, err error) {
 			}
 			v.logs[name] = logs
 		}
-		return errors.Join(w.readOffsets(ctx, cl, v.facts), w.readSchemas(ctx, s, v.facts),
-			w.readPermissions(ctx, s, v.facts), readOtherACLs(ctx, cl, v.facts))
+		return errors.Join(w.readOffsets(ctx, cl, v.registers), w.readSchemas(ctx, s, v.registers),
+			w.readPermissions(ctx, s, v.registers), readOtherACLs(ctx, cl, v.registers))
 	})
 	if err != nil {
 		return v, fmt.Errorf("a client cannot read %s: %w", s.name, err)
@@ -162,7 +162,7 @@ func recordOf(r *kgo.Record) record {
 	return record{check.Entry{Offset: r.Offset, Value: value}, string(r.Key), r.Value == nil, r.Timestamp}
 }
 
-func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, facts map[string]string) error {
+func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, registers map[string]string) error {
 	for _, a := range w.apps {
 		if !a.hasOffsets() {
 			continue
@@ -173,32 +173,32 @@ func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, facts map[strin
 		}
 		offsets.Each(func(o kadm.OffsetResponse) {
 			if o.At >= 0 {
-				facts[offsetName(a.name, o.Topic, o.Partition)] = fmt.Sprint(o.At)
+				registers[offsetName(a.name, o.Topic, o.Partition)] = fmt.Sprint(o.At)
 			}
 		})
 	}
 	return nil
 }
 
-func (w *world) readSchemas(ctx context.Context, s *site, facts map[string]string) error {
+func (w *world) readSchemas(ctx context.Context, s *site, registers map[string]string) error {
 	var schemas []struct {
 		Subject string
 		ID      int
 	}
-	err := w.call(ctx, s.brokers[0].HTTP+"/registry/schemas", nil, &schemas)
+	err := w.httpCall(ctx, s.brokers[0].HTTP+"/registry/schemas", nil, &schemas)
 	for _, schema := range schemas {
-		facts[schemaKind+schema.Subject] = fmt.Sprint(schema.ID)
+		registers[schemaKind+schema.Subject] = fmt.Sprint(schema.ID)
 	}
 	return err
 }
 
 // readPermissions asks as the guest. The topics do not exist, but only who may describe them is
 // told so. Every topic that the guest can list counts too.
-func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]string) error {
+func (w *world) readPermissions(ctx context.Context, s *site, registers map[string]string) error {
 	cl := newClient(w.clientOptions(ctx, s.seeds, scram.Auth{User: guest, Pass: password}))
 	defer cl.Close()
 	request := kmsg.NewPtrMetadataRequest()
-	for i := range secrets {
+	for i := range secretTopicCount {
 		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: new(secretTopic(i))})
 	}
 	response, err := request.RequestWith(ctx, cl)
@@ -211,14 +211,14 @@ func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]s
 	}
 	for _, t := range append(response.Topics, listed.Topics...) {
 		if t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
-			facts[permissionKind+*t.Topic] = granted
+			registers[permissionKind+*t.Topic] = granted
 		}
 	}
 	return nil
 }
 
 // readOtherACLs lists all ACLs but those whose effect readPermissions tries.
-func readOtherACLs(ctx context.Context, cl *kgo.Client, facts map[string]string) error {
+func readOtherACLs(ctx context.Context, cl *kgo.Client, registers map[string]string) error {
 	request := kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
 		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
@@ -232,26 +232,26 @@ func readOtherACLs(ctx context.Context, cl *kgo.Client, facts map[string]string)
 			if a.Principal == "User:"+admin.User && a.PermissionType == kmsg.ACLPermissionTypeAllow {
 				continue // karst.admin.user grants everything
 			}
-			facts[fmt.Sprintf("%s%s %s from %s to %s %s %s %s", permissionKind, a.PermissionType, a.Principal, a.Host,
+			registers[fmt.Sprintf("%s%s %s from %s to %s %s %s %s", permissionKind, a.PermissionType, a.Principal, a.Host,
 				a.Operation, r.ResourcePatternType, r.ResourceType, r.ResourceName)] = granted
 		}
 	}
-	for i := range secrets {
-		delete(facts, permissionKind+"ALLOW User:"+guest+" from * to DESCRIBE LITERAL TOPIC "+secretTopic(i))
+	for i := range secretTopicCount {
+		delete(registers, permissionKind+"ALLOW User:"+guest+" from * to DESCRIBE LITERAL TOPIC "+secretTopic(i))
 	}
 	return kerr.ErrorForCode(response.ErrorCode)
 }
 
-// errand runs work as a session of the operator's own application.
-func (w *world) errand(s *site, work func(*session, *kgo.Client) error, more ...kgo.Opt) error {
-	return w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
-		return work(&session{app: w.clerk, w: w, id: w.clerk.dice.Int(), ctx: ctx}, cl)
+// withOperatorSession runs work as a session of the operator's own application.
+func (w *world) withOperatorSession(s *site, work func(*session, *kgo.Client) error, more ...kgo.Opt) error {
+	return w.withClient(s, admin, func(ctx context.Context, cl *kgo.Client) error {
+		return work(&session{app: w.operatorApp, w: w, id: w.operatorApp.rng.Int(), ctx: ctx}, cl)
 	}, more...)
 }
 
 func (w *world) writeNotes(n int) {
-	w.until(usable, func() error {
-		return w.errand(w.live, func(s *session, cl *kgo.Client) error { return s.store(cl, notes, n) })
+	w.retryUntil(invUsability, func() error {
+		return w.withOperatorSession(w.live, func(s *session, cl *kgo.Client) error { return s.writeRecords(cl, notes, n) })
 	})
 }
 
@@ -259,11 +259,11 @@ func (w *world) writeNotes(n int) {
 // aborts, and to a topic of its own in one that it commits. It reads the latter, and commits an
 // offset in each partition of __consumer_offsets.
 func (w *world) probe(at *site) error {
-	return w.errand(at, func(s *session, cl *kgo.Client) error {
+	return w.withOperatorSession(at, func(s *session, cl *kgo.Client) error {
 		var doomed, records []*kgo.Record
 		for _, name := range w.topicNames() {
 			for p := range w.topics[name].partitions {
-				sent := s.draw(name, check.Failed)
+				sent := s.newWrite(name, check.Failed)
 				w.Lock()
 				sent.Partition.Index = p
 				w.Unlock()
@@ -293,8 +293,8 @@ func (w *world) probe(at *site) error {
 		for len(from) > 0 && s.ctx.Err() == nil {
 			cl.PollFetches(s.ctx).EachRecord(func(r *kgo.Record) { delete(from, r.Partition) })
 		}
-		return unless(len(from) == 0, "a consumer gets nothing from %d partitions", len(from))
-	}, kgo.TransactionalID("probe"), kgo.TransactionTimeout(requestTime))
+		return errorUnless(len(from) == 0, "a consumer gets nothing from %d partitions", len(from))
+	}, kgo.TransactionalID("probe"), kgo.TransactionTimeout(requestTimeout))
 }
 
 func transactOnce(ctx context.Context, cl *kgo.Client, end kgo.TransactionEndTry, records []*kgo.Record) error {

@@ -24,14 +24,14 @@ import (
 
 // These are the periods that the judge has to know. The others are in commonSettings.
 const (
-	tombstonesLast = 4 * time.Second
-	producersLast  = 20 * time.Second
-	offsetsLast    = 2 * time.Minute
-	tokensLast     = 15 * time.Second
-	locksLast      = 3 * time.Second // of the share group
-	erasedWithin   = 5 * time.Second // max.compaction.lag.ms
-	mirrorPolls    = time.Second
-	silenceNoticed = 15 * time.Second // by a mirror; no setting shortens it
+	tombstoneRetention   = 4 * time.Second
+	producerExpiry       = 20 * time.Second
+	offsetRetention      = 2 * time.Minute
+	tokenLifetime        = 15 * time.Second
+	shareLockDuration    = 3 * time.Second // of the share group
+	maxCompactionLag     = 5 * time.Second // max.compaction.lag.ms
+	mirrorPollInterval   = time.Second
+	mirrorSilenceTimeout = 15 * time.Second // by a mirror; no setting shortens it
 )
 
 const password = "a password of at least 32 characters"
@@ -41,16 +41,16 @@ var mainRacks = []string{"east", "east", "north", "west"}
 
 // world is where a life takes place: the sites, the applications and all that is known of them.
 type world struct {
-	*life
-	*ledger
+	*soakRun
+	*model
 	t     *testing.T
 	seed  uint64
-	dice  *rand.Rand // for the operator; faults and applications have their own
+	rng   *rand.Rand // for the operator; faults and applications have their own
 	began time.Time
 	dir   string
 
 	settings      []string // of all brokers
-	synced        bool     // they have karst.durability=fsync
+	usesFsync     bool     // they have karst.durability=fsync
 	binary        string   // with which brokers start
 	main, standby *site
 	live, other   *site         // the clients use live
@@ -58,21 +58,21 @@ type world struct {
 	mirrorDelay   time.Duration // for which it holds deletions back
 	caughtUp      time.Time     // the copy has all that was known then
 
-	bucket  *s3test.Server
-	objects objects.Store // the same, without faults
-	store   []string      // the settings that name it
-	roots   *x509.CertPool
-	web     *http.Client
+	bucket     *s3test.Server
+	objects    objects.Store // the same, without faults
+	store      []string      // the settings that name it
+	roots      *x509.CertPool
+	httpClient *http.Client
 
-	apps  []*app
-	clerk *app // the operator's own writes
+	apps        []*app
+	operatorApp *app // the operator's own writes
 
 	token        token     // the last one
 	triedExpired time.Time // the last login with an expired one
 
 	nemesis
-	watch
-	report
+	monitor
+	reporter
 }
 
 // A drill restores a backup into a site of its own.
@@ -98,18 +98,18 @@ type broker struct {
 	address  string // without a port
 	machine  string // the directory that holds its disk
 	logRead  int    // how much of its log the judge has read
-	seen     process
+	seen     processState
 }
 
 func (b *broker) String() string { return fmt.Sprintf("%s %d", b.site.name, b.id) }
 
 func ms(d time.Duration) string { return fmt.Sprint(d.Milliseconds()) }
 
-func pick[T any](dice *rand.Rand, choices ...T) T { return choices[dice.IntN(len(choices))] }
+func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
 
-// seconds draws a time from least to most seconds.
-func seconds(dice *rand.Rand, least, most float64) time.Duration {
-	return time.Duration((least + dice.Float64()*(most-least)) * float64(time.Second)).Round(100 * time.Millisecond)
+// randomSeconds draws a time from least to most seconds.
+func randomSeconds(rng *rand.Rand, least, most float64) time.Duration {
+	return time.Duration((least + rng.Float64()*(most-least)) * float64(time.Second)).Round(100 * time.Millisecond)
 }
 
 var commonSettings = []string{
@@ -120,17 +120,17 @@ var commonSettings = []string{
 
 	longRetention,
 	"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=1000", "log.cleaner.backoff.ms=1000",
-	"log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.delete.retention.ms=" + ms(tombstonesLast),
-	"producer.id.expiration.ms=" + ms(producersLast), "transactional.id.expiration.ms=20000",
+	"log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.delete.retention.ms=" + ms(tombstoneRetention),
+	"producer.id.expiration.ms=" + ms(producerExpiry), "transactional.id.expiration.ms=20000",
 	"transaction.remove.expired.transaction.cleanup.interval.ms=2000",
 	"transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
-	fmt.Sprint("offsets.retention.minutes=", offsetsLast.Minutes()), "offsets.retention.check.interval.ms=5000",
-	"delegation.token.expiry.time.ms=" + ms(tokensLast), "delegation.token.expiry.check.interval.ms=2000",
-	"mirror.metadata.refresh.interval.ms=" + ms(mirrorPolls), "karst.scrub.interval.ms=60000",
+	fmt.Sprint("offsets.retention.minutes=", offsetRetention.Minutes()), "offsets.retention.check.interval.ms=5000",
+	"delegation.token.expiry.time.ms=" + ms(tokenLifetime), "delegation.token.expiry.check.interval.ms=2000",
+	"mirror.metadata.refresh.interval.ms=" + ms(mirrorPollInterval), "karst.scrub.interval.ms=60000",
 	"replica.lag.time.max.ms=5000", "leader.imbalance.check.interval.seconds=10", "karst.balance.interval.ms=10000",
 
 	"group.initial.rebalance.delay.ms=0", "group.share.delivery.count.limit=10",
-	"group.share.min.record.lock.duration.ms=" + ms(locksLast), "group.share.record.lock.duration.ms=" + ms(locksLast),
+	"group.share.min.record.lock.duration.ms=" + ms(shareLockDuration), "group.share.record.lock.duration.ms=" + ms(shareLockDuration),
 	"group.consumer.min.session.timeout.ms=6000", "group.consumer.session.timeout.ms=6000",
 	"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000",
 	"group.share.min.session.timeout.ms=6000", "group.share.session.timeout.ms=6000",
@@ -144,35 +144,35 @@ var backupSettings = []string{
 }
 
 // newWorld draws a world. Nothing runs yet.
-func newWorld(t *testing.T, l *life, seed uint64) *world {
+func newWorld(t *testing.T, l *soakRun, seed uint64) *world {
 	w := &world{
-		life: l, ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}, queue: newQueue()},
-		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
-		faultDice: rand.New(rand.NewPCG(seed, 1)), binary: l.subject, roots: x509.NewCertPool(),
+		soakRun: l, model: &model{topics: map[string]*topic{}, registers: map[string]*register{}, queue: newQueue()},
+		t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
+		faultRNG: rand.New(rand.NewPCG(seed, 1)), binary: l.binaryUnderTest, roots: x509.NewCertPool(),
 	}
 	w.counters = map[string]float64{}
-	w.web = &http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: w.tls()}}
-	t.Cleanup(w.web.CloseIdleConnections)
-	w.makeHall()
+	w.httpClient = &http.Client{Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: w.tls()}}
+	t.Cleanup(w.httpClient.CloseIdleConnections)
+	w.makeMachinesDir()
 	w.startStore()
-	w.synced = pick(w.dice, false, true, true, true)
-	w.mirrorDelay = seconds(w.dice, 15, 40)
-	durability := map[bool]string{false: "cache", true: "fsync"}[w.synced] // explicit, also for the previous release
+	w.usesFsync = pick(w.rng, false, true, true, true)
+	w.mirrorDelay = randomSeconds(w.rng, 15, 40)
+	durability := map[bool]string{false: "cache", true: "fsync"}[w.usesFsync] // explicit, also for the previous release
 	drawn := []string{
-		"log.roll.ms=" + ms(seconds(w.dice, 3, 6)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
-		"karst.durability=" + durability, "karst.balance=" + pick(w.dice, "off", "auto"),
+		"log.roll.ms=" + ms(randomSeconds(w.rng, 3, 6)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
+		"karst.durability=" + durability, "karst.balance=" + pick(w.rng, "off", "auto"),
 	}
 	w.settings = slices.Concat(commonSettings, drawn)
 	if w.requires(setUpHeading, upgrade.name) {
 		w.binary = proc.PreviousRelease(t)
 	}
 	for _, name := range []string{mainSite, standbySite, drillSite} {
-		w.trust(&site{name: name})
+		w.createCA(&site{name: name})
 	}
 	w.main = w.newSite(mainSite, mainRacks, slices.Concat(w.store, backupSettings)...)
-	w.standby = w.newSite(standbySite, mainRacks[pick(w.dice, 1, 3, 3):])
+	w.standby = w.newSite(standbySite, mainRacks[pick(w.rng, 1, 3, 3):])
 	w.live, w.other = w.main, w.standby
-	w.tell("%d and %d brokers, with %s", len(w.main.brokers), len(w.standby.brokers), strings.Join(drawn, " "))
+	w.logStep("%d and %d brokers, with %s", len(w.main.brokers), len(w.standby.brokers), strings.Join(drawn, " "))
 	return w
 }
 
@@ -181,11 +181,11 @@ func (w *world) tls() *tls.Config { return &tls.Config{RootCAs: w.roots} }
 // serve starts an HTTP server where the brokers can reach it.
 func (w *world) serve(h http.Handler) (url string) {
 	host := "127.0.0.1"
-	if network.Joined() {
+	if network.InHub() {
 		host = network.Hub
 	}
 	listener, err := net.Listen("tcp", host+":0")
-	w.check(err)
+	w.must(err)
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: h}}
 	server.Start()
 	w.t.Cleanup(server.Close)
@@ -197,17 +197,17 @@ func (w *world) startStore() {
 	w.bucket = s3test.Start(w.t)
 	w.objects = w.bucket.Store(nil) // it only lists and deletes, so it needs no key
 	settings := w.bucket.Settings()
-	if network.Joined() {
+	if network.InHub() {
 		settings["karst.store.endpoint"] = w.serve(w.bucket)
 	}
 	settings["karst.store.key"] = filepath.Join(w.dir, "store.key")
-	w.check(os.WriteFile(settings["karst.store.key"], []byte(strings.Repeat("karst123", 5)+"key="), 0o600))
+	w.must(os.WriteFile(settings["karst.store.key"], []byte(strings.Repeat("karst123", 5)+"key="), 0o600))
 	for name, value := range settings {
 		w.store = append(w.store, name+"="+value)
 	}
 }
 
-func (w *world) check(err error) {
+func (w *world) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
@@ -216,8 +216,8 @@ func (w *world) check(err error) {
 
 func (w *world) certs(s *site) string { return filepath.Join(w.dir, s.name+"-certs") }
 
-// login is the file of client properties with which the administrator reaches a site.
-func (w *world) login(s *site) string { return filepath.Join(w.dir, s.name+".properties") }
+// adminConfigPath is the file of client properties with which the administrator reaches a site.
+func (w *world) adminConfigPath(s *site) string { return filepath.Join(w.dir, s.name+".properties") }
 
 func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	s := &site{name: name, settings: settings}
@@ -235,15 +235,15 @@ func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	return s
 }
 
-// trust makes the authority of a site, and the administrator's login. It precedes all clients,
+// createCA makes the authority of a site, and the administrator's login. It precedes all clients,
 // because they share the pool of authorities.
-func (w *world) trust(s *site) {
-	w.check(w.run(nil, "cluster", "certs", "localhost", "--dir", w.certs(s)).err())
+func (w *world) createCA(s *site) {
+	w.must(w.runKctl(nil, "cluster", "certs", "localhost", "--dir", w.certs(s)).err())
 	w.discardCertificates(&broker{site: s, address: "localhost"})
 	authority, err := os.ReadFile(filepath.Join(w.certs(s), "ca.pem"))
-	w.check(err)
+	w.must(err)
 	w.roots.AppendCertsFromPEM(authority)
-	w.check(os.WriteFile(w.login(s), fmt.Appendf(nil, "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n"+
+	w.must(os.WriteFile(w.adminConfigPath(s), fmt.Appendf(nil, "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n"+
 		"sasl.username=admin\nsasl.password=%s\nssl.ca.location=%s/ca.pem\n", password, w.certs(s)), 0o600))
 }
 
@@ -253,36 +253,36 @@ func (w *world) newBroker(s *site, rack string) *broker {
 	b := &broker{site: s, id: s.lastID, rack: rack}
 	w.buildMachine(b)
 	var o proc.Options
-	if network.Joined() {
-		o = network.On(b.host)
+	if network.InHub() {
+		o = network.OptionsFor(b.host)
 	}
-	o.Data, o.Together, o.Env = filepath.Join(b.disk(), "data"), true, w.environment()
+	o.Data, o.Clustered, o.Env = filepath.Join(b.disk(), "data"), true, w.environment()
 	o.Settings, o.Quiet = slices.Concat(w.settings, s.settings, []string{"broker.rack=" + rack}), true
 	b.Broker = proc.New(w.t, o)
 	if s.webhook != nil {
 		b.AddSettings("karst.notify.url=" + s.webhook.url)
 	}
 	w.install(b, w.binary)
-	w.secure(b)
+	w.issueCertificates(b)
 	s.brokers = append(s.brokers, b)
 	w.setFlags(b)
 	return b
 }
 
-// secure issues the certificates for a broker's address.
-func (w *world) secure(b *broker) {
+// issueCertificates issues the certificates for a broker's address.
+func (w *world) issueCertificates(b *broker) {
 	b.address, _, _ = net.SplitHostPort(b.Addr)
 	b.Listeners, b.HTTP = "SASL_SSL://"+b.Addr, "https://"+b.HTTP
-	w.check(w.run(nil, "cluster", "certs", b.address, "--dir", w.certs(b.site)).err())
+	w.must(w.runKctl(nil, "cluster", "certs", b.address, "--dir", w.certs(b.site)).err())
 }
 
 func (w *world) discardCertificates(b *broker) {
-	w.check(os.RemoveAll(filepath.Join(w.certs(b.site), b.address)))
+	w.must(os.RemoveAll(filepath.Join(w.certs(b.site), b.address)))
 }
 
-// spareBroker draws a broker of the main site whose address no client is given.
-func (w *world) spareBroker() *broker {
-	return pick(w.dice, slices.DeleteFunc(slices.Clone(w.main.brokers), (*broker).isSeed)...)
+// pickNonSeedBroker draws a broker of the main site whose address no client is given.
+func (w *world) pickNonSeedBroker() *broker {
+	return pick(w.rng, slices.DeleteFunc(slices.Clone(w.main.brokers), (*broker).isSeed)...)
 }
 
 func (b *broker) isSeed() bool { return slices.Contains(b.site.seeds, b.Addr) }
@@ -324,33 +324,33 @@ func (w *world) launch(brokers ...*broker) {
 func (w *world) start(brokers ...*broker) {
 	w.launch(brokers...)
 	for _, b := range brokers {
-		w.until(recovers, func() error {
-			if !b.Running() && !w.suffers(b) {
-				w.deadEnd(recovers, "broker %s ends at its start: %s", b, lastLine(b.Log()))
+		w.retryUntil(invRecovery, func() error {
+			if !b.Running() && !w.hasFault(b) {
+				w.abortWithViolation(invRecovery, "broker %s ends at its start: %s", b, lastLine(b.Log()))
 			}
-			return unless(b.Served(), "broker %s does not serve clients: %s", b, lastLine(b.Log()))
+			return errorUnless(b.ReportedReady(), "broker %s does not serve clients: %s", b, lastLine(b.Log()))
 		})
 	}
 }
 
 // stop ends a broker cleanly.
 func (w *world) stop(b *broker) {
-	w.tell("stop %s", b)
-	w.spare(b)
+	w.logStep("stop %s", b)
+	w.protect(b)
 	b.Signal(syscall.SIGTERM)
-	w.until(recovers, func() error { return unless(!b.Running(), "broker %s does not stop", b) })
+	w.retryUntil(invRecovery, func() error { return errorUnless(!b.Running(), "broker %s does not stop", b) })
 }
 
-// lose kills all brokers of a site.
-func (w *world) lose(s *site) {
-	w.spare(s.brokers...)
+// failSite kills all brokers of a site.
+func (w *world) failSite(s *site) {
+	w.protect(s.brokers...)
 	s.lost = true
 	for _, b := range s.brokers {
 		b.Kill()
 	}
 }
 
-func (w *world) regain(s *site) {
+func (w *world) restartFailedSite(s *site) {
 	w.start(s.brokers...)
 	s.lost = false
 }

@@ -15,99 +15,99 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var withWrong = flag.Bool("wrong", false, "also live with the binaries that are wrong on purpose")
+var withMutants = flag.Bool("wrong", false, "also live with the binaries that are wrong on purpose")
 
-// wrongBinaries each get a life of only what shows their fault. A full life requires all of that.
+// mutants each get a life of only what shows their fault. A full life requires all of that.
 // The names are those of testdata/wrong.sh, and after "mutant-" those of test/mutants/patches.
-var wrongBinaries = []struct {
-	name     string
-	claim    claim
-	requires string
-	text     string // the life goes on until a refutation contains it
+var mutants = []struct {
+	name      string
+	invariant invariant
+	requires  string
+	text      string // the life goes on until a refutation contains it
 }{
-	{"trims-another-topic-too", keeps, "trim,drain a broker", ""},
-	{"mutant-own-default-in-force", keeps, "a broker lacks its settings", ""},
+	{"trims-another-topic-too", invDurability, "trim,drain a broker", ""},
+	{"mutant-own-default-in-force", invDurability, "a broker lacks its settings", ""},
 	// The standby may show this one first, which refutes another claim.
-	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes", "main: "},
-	{"grants-too-much", keeps, "grant", "nobody has granted"},
-	{"mutant-retry-stored-again", keeps, "grant", "duplicate"},
-	{"mutant-fsync-ignored", keeps, "the site loses power", ", acknowledged at"},
-	{"mutant-share-delay-ignored", keeps, "workers,deployments", "before its delay"},
-	{"mutant-share-accept-releases", keeps, "workers,deployments", "although it is accepted"},
+	{"mutant-stable-offset-ignores-txns", invDurability, "compaction,a tombstone goes,a backup goes", "main: "},
+	{"grants-too-much", invDurability, "grant", "nobody has granted"},
+	{"mutant-retry-stored-again", invDurability, "grant", "duplicate"},
+	{"mutant-fsync-ignored", invDurability, "the site loses power", ", acknowledged at"},
+	{"mutant-share-delay-ignored", invDurability, "workers,deployments", "before its delay"},
+	{"mutant-share-accept-releases", invDurability, "workers,deployments", "although it is accepted"},
 
-	{"never-waits", truthful, "the largest zone is lost", "has not waited"},
-	{"ignores-backup-verify", truthful, "restore a new backup", "lacks an object"},
-	{"always-caught-up", truthful, "pause the mirror", ""},
-	{"always-equal", truthful, "pause the mirror", ""},
-	{"calls-old-backup-new", truthful, "a backup,restore a new backup", ""},
-	{"ignores-backup-delete", truthful, "restore a new backup", ""},
-	{"ignores-mirror-pause", truthful, "pause the mirror", ""},
-	{"ignores-topic-trim", truthful, "trim", ""},
-	{"ignores-topic-alter", truthful, "change a policy", ""},
-	{"ignores-topic-delete", truthful, "create a topic again", ""},
-	{"ignores-acl-delete", truthful, "revoke", ""},
-	{"ignores-group-delete", truthful, "delete a group", ""},
-	{"ignores-broker-drain", truthful, "drain a broker", ""},
-	{"ignores-cluster-rotate", truthful, "rotate the authority", ""},
+	{"never-waits", invAccurateStatus, "the largest zone is lost", "has not waited"},
+	{"ignores-backup-verify", invAccurateStatus, "restore a new backup", "lacks an object"},
+	{"always-caught-up", invAccurateStatus, "pause the mirror", ""},
+	{"always-equal", invAccurateStatus, "pause the mirror", ""},
+	{"calls-old-backup-new", invAccurateStatus, "a backup,restore a new backup", ""},
+	{"ignores-backup-delete", invAccurateStatus, "restore a new backup", ""},
+	{"ignores-mirror-pause", invAccurateStatus, "pause the mirror", ""},
+	{"ignores-topic-trim", invAccurateStatus, "trim", ""},
+	{"ignores-topic-alter", invAccurateStatus, "change a policy", ""},
+	{"ignores-topic-delete", invAccurateStatus, "create a topic again", ""},
+	{"ignores-acl-delete", invAccurateStatus, "revoke", ""},
+	{"ignores-group-delete", invAccurateStatus, "delete a group", ""},
+	{"ignores-broker-drain", invAccurateStatus, "drain a broker", ""},
+	{"ignores-cluster-rotate", invAccurateStatus, "rotate the authority", ""},
 
-	{"always-healthy", usable, "two zones are lost", ""},
+	{"always-healthy", invUsability, "two zones are lost", ""},
 
-	{"doctor-finds-nothing", alarms, "the largest zone is lost", ""},
-	{"doctor-always-warns", alarms, "trim", ""},
+	{"doctor-finds-nothing", invAlarms, "the largest zone is lost", ""},
+	{"doctor-always-warns", invAlarms, "trim", ""},
 
-	{"starts-only-once", recovers, "restart", ""},
-	{"mutant-sync-skipped", recovers, "the site loses power", ""}, // no broker can read its own files
-	{"lacks-broker-drain", recovers, "drain a broker", ""},
+	{"starts-only-once", invRecovery, "restart", ""},
+	{"mutant-sync-skipped", invRecovery, "the site loses power", ""}, // no broker can read its own files
+	{"lacks-broker-drain", invRecovery, "drain a broker", ""},
 
-	{"never-compacts", bounded, "compaction", ""},
-	{"mutant-retention-never-runs", bounded, "retention", ""},
-	{"mutant-connection-leaves-a-goroutine", bounded, "churn clients", ""},
+	{"never-compacts", invBoundedGrowth, "compaction", ""},
+	{"mutant-retention-never-runs", invBoundedGrowth, "retention", ""},
+	{"mutant-connection-leaves-a-goroutine", invBoundedGrowth, "churn clients", ""},
 
-	{"keeps-impaired-leaders", flows, "a port is closed", ""},
+	{"keeps-impaired-leaders", invAvailability, "a port is closed", ""},
 
-	{"never-notifies", notifies, refusalIsTold, ""},
-	{"notifies-at-once", notifies, "restart,the largest zone is lost", ""},
+	{"never-notifies", invNotifications, rejectionReportedStep, ""},
+	{"notifies-at-once", invNotifications, "restart,the largest zone is lost", ""},
 }
 
 func TestEachClaimHasAWrongBinary(t *testing.T) {
-	unaimed := slices.Clone(claims)
-	for _, b := range wrongBinaries {
-		unaimed = slices.DeleteFunc(unaimed, func(c claim) bool { return c == b.claim })
+	uncovered := slices.Clone(invariants)
+	for _, b := range mutants {
+		uncovered = slices.DeleteFunc(uncovered, func(c invariant) bool { return c == b.invariant })
 		if _, err := newPlan(b.requires); err != nil {
 			t.Errorf("%s: %v", b.name, err)
 		}
 	}
-	if len(unaimed) > 0 {
-		t.Errorf("no wrong binary is aimed at %q", unaimed)
+	if len(uncovered) > 0 {
+		t.Errorf("no wrong binary is aimed at %q", uncovered)
 	}
 }
 
-func needWrongFlag(t *testing.T) {
+func requireMutantsFlag(t *testing.T) {
 	testkit.Slow(t)
-	if !*withWrong {
+	if !*withMutants {
 		t.Skip("slow: `make wronglife` runs it")
 	}
-	if !network.Joined() {
-		testkit.Unable(t, "this test needs root")
+	if !network.InHub() {
+		testkit.SkipOrFail(t, "this test needs root")
 	}
 }
 
-// demandRefuted lives until a refutation contains a text, and demands that it is one of the claim.
-func demandRefuted(t *testing.T, binary, requires string, c claim, text string) {
-	matches := func(r refutation) bool { return strings.Contains(r.text, text) }
-	l := newLife(t, binary, requires, 0)
-	l.endsAt = matches
+// requireViolation lives until a refutation contains a text, and demands that it is one of the claim.
+func requireViolation(t *testing.T, binary, requires string, c invariant, text string) {
+	matches := func(r violation) bool { return strings.Contains(r.text, text) }
+	l := newSoakRun(t, binary, requires, 0)
+	l.stopsAt = matches
 	l.run(t, *seed)
-	if l.notJudged != "" {
-		t.Fatalf("NOT JUDGED, because the machine has starved the test: %s", l.notJudged)
+	if l.inconclusive != "" {
+		t.Fatalf("NOT JUDGED, because the machine has starved the test: %s", l.inconclusive)
 	}
-	if i := slices.IndexFunc(l.refuted, matches); i < 0 || l.refuted[i].claim != c {
-		t.Fatalf("the life does not refute claim %s, but finds %q", c, l.refuted)
+	if i := slices.IndexFunc(l.violations, matches); i < 0 || l.violations[i].invariant != c {
+		t.Fatalf("the life does not refute claim %s, but finds %q", c, l.violations)
 	}
 }
 
 func TestWrongBinariesAreRefuted(t *testing.T) {
-	needWrongFlag(t)
+	requireMutantsFlag(t)
 	dir := t.TempDir()
 	link := func(target, name string) {
 		target, err := filepath.Abs(target)
@@ -122,7 +122,7 @@ func TestWrongBinariesAreRefuted(t *testing.T) {
 	build := exec.Command("go", "run", "./test/mutants", "-kctl", filepath.Join(dir, "mutants"))
 	build.Dir = "../.."
 	built := sync.OnceValues(build.CombinedOutput)
-	for _, b := range wrongBinaries {
+	for _, b := range mutants {
 		link("testdata/wrong.sh", b.name)
 		mutant, isMutant := strings.CutPrefix(b.name, "mutant-")
 		if isMutant {
@@ -135,7 +135,7 @@ func TestWrongBinariesAreRefuted(t *testing.T) {
 					t.Fatalf("%v: %s", err, out)
 				}
 			}
-			demandRefuted(t, filepath.Join(dir, b.name), b.requires, b.claim, b.text)
+			requireViolation(t, filepath.Join(dir, b.name), b.requires, b.invariant, b.text)
 		})
 	}
 }

@@ -28,9 +28,11 @@ func OpenDirs(t testing.TB, o storage.DirsOptions) *storage.Dirs {
 	return dirs
 }
 
-// Cached returns broker settings with karst.durability=cache. A test that does not run the directories'
+// CacheDurabilitySettings returns broker settings with karst.durability=cache. A test that does not run the directories'
 // sync workers needs them, or no record is ever committed.
-func Cached() map[string]string { return map[string]string{"karst.durability": "cache"} }
+func CacheDurabilitySettings() map[string]string {
+	return map[string]string{"karst.durability": "cache"}
+}
 
 // Replicas is the part of replica.Set that follows the image.
 type Replicas interface {

@@ -37,23 +37,23 @@ func TestRevocationsHoldThroughAReturnToTheMainSite(t *testing.T) {
 	standby.create("main", main)
 	standby.awaitAccess("alice", "bob", "carol", "dave", "1000")
 	standby.change("main", private.MirrorFailover)
-	standby.awaitState("main", private.Stopped)
+	standby.awaitState("main", private.StateStopped)
 
 	main.revoke(readersOfT("carol")) // these two changes were never copied
 	main.grant(readersOfT("late"))
 	standby.revoke(readersOfT("alice"))
 	standby.setQuota(kadm.AlterClientQuotaOp{Value: 2000})
 	plan := main.create("standby", standby)
-	if !notesName(plan.AccessEffects, "", "User:alice") || !notesName(plan.Skipped, "", "User:carol") ||
-		!notesName(plan.Skipped, "", "User:late") {
-		t.Errorf("the plan says %+v", plan.MirrorExtras)
+	if !notesMention(plan.AccessEffects, "", "User:alice") || !notesMention(plan.Skipped, "", "User:carol") ||
+		!notesMention(plan.Skipped, "", "User:late") {
+		t.Errorf("the plan says %+v", plan.MirrorMetadata)
 	}
 	main.awaitAccess("bob", "dave", "late", "2000")
 	standby.grant(readersOfT("alice"))
 	main.awaitAccess("alice", "bob", "dave", "late", "2000")
 	standby.revoke(readersOfT("dave"))
 	main.change("standby", private.MirrorCutover)
-	main.awaitState("standby", private.Stopped)
+	main.awaitState("standby", private.StateStopped)
 	main.awaitAccess("alice", "bob", "late", "2000")
 
 	main.change("standby", private.MirrorDelete)
@@ -93,12 +93,12 @@ func TestAMirrorOfOneTopicOpensNothingElse(t *testing.T) {
 	source.setQuota(kadm.AlterClientQuotaOp{Value: 1})
 	here.Eventually(func() error { // until the plan shows the ACLs
 		all := here.tryCreate("all", source, true)
-		return testkit.Unless(notesName(all.AccessEffects, "", "own topic payroll"), "the plan is %+v", all)
+		return testkit.ErrorUnless(notesMention(all.AccessEffects, "", "own topic payroll"), "the plan is %+v", all)
 	})
 
 	plan := here.create("p", source, "topics.include=prices")
-	if plan.ACLs != 2 || plan.Quotas != 0 || !notesName(plan.Skipped, "", "User:intern") {
-		t.Errorf("the plan says %+v", plan.MirrorExtras)
+	if plan.ACLs != 2 || plan.Quotas != 0 || !notesMention(plan.Skipped, "", "User:intern") {
+		t.Errorf("the plan says %+v", plan.MirrorMetadata)
 	}
 	here.await("p", "the ACLs", func(m private.Mirror) bool { return m.ACLs == 2 })
 	every := kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Allow().AllowHosts().Operations()
@@ -111,7 +111,7 @@ func TestAMirrorOfOneTopicOpensNothingElse(t *testing.T) {
 		t.Errorf("there are ACLs for %q", names)
 	}
 	here.change("p", private.MirrorFailover)
-	if said := fmt.Sprint(here.change("p", private.MirrorDelete).Notes); !strings.Contains(said, "2 ACLs") {
-		t.Errorf("the deletion says %s", said)
+	if notesText := fmt.Sprint(here.change("p", private.MirrorDelete).Notes); !strings.Contains(notesText, "2 ACLs") {
+		t.Errorf("the deletion says %s", notesText)
 	}
 }

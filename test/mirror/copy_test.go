@@ -102,7 +102,7 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 	here.awaitEnd("old", "orders", 0, 4)
 	here.awaitEnd("old", "other", 0, 1)
 	here.change("old", private.MirrorFailover)
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 
 	write := func(id int64, value string) {
 		here.produceFirstAs(id, "orders", value)
@@ -151,7 +151,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	last.awaitEnd("middle", "orders", 0, 2)
 
 	middle.change("first", private.MirrorFailover)
-	middle.awaitState("first", private.Stopped)
+	middle.awaitState("first", private.StateStopped)
 	middle.Produce("orders", 0, "middle")
 	last.awaitEnd("middle", "orders", 0, 3)
 	source, own := middle.freshMetadata("orders").Partitions[0], last.freshMetadata("orders").Partitions[0]
@@ -160,7 +160,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	}
 
 	last.change("middle", private.MirrorFailover)
-	last.awaitState("middle", private.Stopped)
+	last.awaitState("middle", private.StateStopped)
 	last.Produce("orders", 0, "last")
 	start := kgo.NewOffset().At(0)
 	copied := last.recordsFrom("orders", start, 4)
@@ -218,7 +218,7 @@ func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	here.awaitEnd("old", "orders", 0, 3)
 
 	here.change("old", private.MirrorFailover)
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	here.Produce("orders", 0, "local")
 	want := []string{"1:after", "2:at the offset that the marker did not take", "5:local"} // after two markers
 	if got := here.Read("orders", 0, 3); !slices.Equal(got, want) {

@@ -20,8 +20,8 @@ import (
 
 var timed = flag.Bool("timed", false, "cut over 1,000 partitions, and require that it takes under 5 s")
 
-// refusalOf returns the error of one write by a new producer.
-func (s *site) refusalOf(topic string) error {
+// produceError returns the error of one write by a new producer.
+func (s *site) produceError(topic string) error {
 	r := &kgo.Record{Topic: topic, Value: []byte("more than fits into a frozen topic")}
 	return s.NewClient(kgo.ProducerBatchCompression(kgo.NoCompression())).ProduceSync(s.Ctx(), r).FirstErr()
 }
@@ -46,7 +46,7 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	old.Produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
-	if err := here.refusalOf("orders"); !errors.Is(err, kerr.PolicyViolation) {
+	if err := here.produceError("orders"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Fatalf("a write to the copy: %v", err)
 	}
 
@@ -64,18 +64,18 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	old.Must(old.NewClient().ProduceSync(old.Ctx(), second).FirstErr())
 	old.Must(holder.EndTransaction(old.Ctx(), kgo.TryCommit))
 
-	m := here.awaitState("old", private.Stopped)
-	if orders := topicOf(m, "orders"); !slices.Equal(orders.Ends, []int64{4, 1}) || orders.ThawTo != "5000" {
+	m := here.awaitState("old", private.StateStopped)
+	if orders := topicOf(m, "orders"); !slices.Equal(orders.Ends, []int64{4, 1}) || orders.MaxBytesBeforeFreeze != "5000" {
 		t.Errorf("orders: %+v", orders)
 	}
 	here.wantRecords("orders", 0, "0:a", "1:b", "2:c")
 	here.wantRecords("orders", 1, "0:y")
 	here.wantRecords("late", 0, "0:x")
 	for _, topic := range []string{"orders", "late"} {
-		if err := old.refusalOf(topic); !errors.Is(err, kerr.MessageTooLarge) {
+		if err := old.produceError(topic); !errors.Is(err, kerr.MessageTooLarge) {
 			t.Errorf("a late write to %s at the source: %v", topic, err)
 		}
-		if err := here.refusalOf(topic); err != nil {
+		if err := here.produceError(topic); err != nil {
 			t.Errorf("a write to %s here: %v", topic, err)
 		}
 	}
@@ -93,7 +93,7 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 	here.await("old", "the transaction", func(m private.Mirror) bool { return mentions(m.Waiting, "is still open on the source") })
 
 	here.Must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 1}).Err())
-	if m := here.awaitState("old", private.Mirroring); !mentions(m.Waiting, "orders-0: a transaction that started at offset") {
+	if m := here.awaitState("old", private.StateMirroring); !mentions(m.Waiting, "orders-0: a transaction that started at offset") {
 		t.Fatalf("after the timeout: %+v", m.Waiting)
 	}
 	old.Produce("orders", 0, "still copied")
@@ -104,10 +104,10 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 	if len(losses) != 1 || losses[0].LagRecords != 0 || len(losses[0].Aborted) != 1 || losses[0].Aborted[0].Start != 0 {
 		t.Errorf("the failover reports %+v", losses)
 	}
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	here.wantRecords("orders", 0, "1:after", "2:still copied")
 	here.change("old", private.MirrorDelete)
-	here.Must(here.refusalOf("orders"))
+	here.Must(here.produceError("orders"))
 }
 
 func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
@@ -116,16 +116,16 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	old.Produce("moves", 0, "a")
 	here.create("old", old)
 	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Topics: []string{"moves,mvoes"}}
-	if refusal := here.try(q); !strings.Contains(refusal.Reason, `no topic that matches "mvoes"`) {
-		t.Fatalf("a misspelt topic: %+v", refusal)
+	if rejection := here.try(q); !strings.Contains(rejection.Reason, `no topic that matches "mvoes"`) {
+		t.Fatalf("a misspelt topic: %+v", rejection)
 	}
 	here.change("old", private.MirrorCutover, "moves")
-	here.await("old", "the stop", func(m private.Mirror) bool { return topicOf(m, "moves").State == private.Stopped })
+	here.await("old", "the stop", func(m private.Mirror) bool { return topicOf(m, "moves").State == private.StateStopped })
 	old.Produce("moves", 0, "late", "later")
 	old.Produce("stays", 0, "b")
 	here.await("old", "late writes", func(m private.Mirror) bool { return topicOf(m, "moves").LateRecords == 2 })
 	here.awaitEnd("old", "stays", 0, 1)
-	if refusal := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorDelete}); refusal.Err() == nil {
+	if rejection := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorDelete}); rejection.Err() == nil {
 		t.Error("a mirror that still copies was deleted")
 	}
 }
@@ -146,7 +146,7 @@ func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 	q.TimeoutMs = 1
 	here.Must(here.try(q).Err())
 	here.await("old", "the thaw", func(m private.Mirror) bool {
-		return m.State == private.Mirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
+		return m.State == private.StateMirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
 	})
 	for _, s := range []*site{old, here} {
 		s.awaitSetting("own", "max.message.bytes", "5000")
@@ -175,7 +175,7 @@ func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	})
 	here.takeDown(c.Controller)
 	reader.Close()
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	here.Produce("orders", 0, "b")
 	here.Eventually(func() error {
 		offsets, err := groupoffsets.Fetch(here.Ctx(), here.Admin, "billing")
@@ -205,6 +205,6 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	here.await("old", "the copy", func(m private.Mirror) bool { return m.Records == 1000 && m.LagRecords == 0 })
 	began := time.Now()
 	here.Must(here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Freeze: true}).Err())
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	t.Logf("it took %v; the goal is 5 s", time.Since(began))
 }

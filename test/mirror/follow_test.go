@@ -69,7 +69,7 @@ func (s *site) awaitFirst(topic, what string, ok func(private.MirrorPartition) b
 func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
 	s.T.Helper()
 	return s.awaitFirst(topic, "the failure: "+reason, func(p private.MirrorPartition) bool {
-		return p.State == private.Failed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
+		return p.State == private.StateFailed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
 	})
 }
 
@@ -77,26 +77,26 @@ func (s *site) awaitFailure(topic, reason string) private.MirrorPartition {
 func (s *site) recoverOne() (loss private.MirrorLoss) {
 	s.T.Helper()
 	s.Eventually(func() error { // it is refused while a leader is changing
-		answer, err := private.ChangeMirror.Call(s.Ctx(), s.Client,
+		reply, err := private.ChangeMirror.Call(s.Ctx(), s.Client,
 			private.ChangeMirrorRequest{Name: "old", Action: private.MirrorRecover})
-		if err = cmp.Or(err, answer.Err()); err != nil || len(answer.Losses) != 1 {
-			return fmt.Errorf("losses %+v: %v", answer.Losses, err)
+		if err = cmp.Or(err, reply.Err()); err != nil || len(reply.Losses) != 1 {
+			return fmt.Errorf("losses %+v: %v", reply.Losses, err)
 		}
-		loss = answer.Losses[0]
+		loss = reply.Losses[0]
 		return nil
 	})
 	return loss
 }
 
-// place creates a topic with one partition for each list of brokers.
-func (s *site) place(topic string, replicas [][]int32, configs ...string) {
+// createOnBrokers creates a topic with one partition for each list of brokers.
+func (s *site) createOnBrokers(topic string, replicas [][]int32, configs ...string) {
 	s.T.Helper()
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	for i, r := range replicas {
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: r})
 	}
-	for name, value := range rig.Settings(configs...) {
+	for name, value := range rig.ParseSettings(configs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
@@ -162,7 +162,7 @@ func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	source.Produce("kept", 0, "c")
 	local.awaitEnd("old", "kept", 0, 3)
 	local.change("old", private.MirrorCutover)
-	local.awaitState("old", private.Stopped)
+	local.awaitState("old", private.StateStopped)
 	local.wantRecords("kept", 0, "0:a", "1:b", "2:c")
 }
 
@@ -192,7 +192,7 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 	local.change("old", private.MirrorFailover, "t")
 	local.change("old", private.MirrorCutover, "cut")
 	local.await("old", "the cut-over", func(m private.Mirror) bool {
-		return topicOf(m, "cut").State == private.Stopped
+		return topicOf(m, "cut").State == private.StateStopped
 	})
 	local.wantRecords("cut", 0, "2:c")
 	local.wantRecords("t", 0, "0:a", "1:b", "2:c", "3:d")
@@ -218,7 +218,7 @@ func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	local.awaitEnd("old", "t", 0, 1)
 	local.change("old", private.MirrorPause)
 	local.Brokers[0].Restart() // no fetch is in flight afterwards
-	local.awaitState("old", private.Paused)
+	local.awaitState("old", private.StatePaused)
 	source.Produce("t", 0, "b", "c", "d")
 	source.trim("t", 3)
 	if m := local.status("old"); m.LagRecords != -1 {
@@ -233,7 +233,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, dir := startSite(t, 5, rig.OnDisk(t.TempDir())), t.TempDir()
 	local := startSite(t, 3, rig.OnDisk(dir))
-	source.place("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
+	source.createOnBrokers("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
 	source.Produce("t", 0, "both")
 	startFifth := source.takeDown(5)
 	source.Produce("t", 0, "doomed", "doomed")
@@ -247,7 +247,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 
 	leader := local.awaitFailure("t", "from offset 1 on").Leader
 	local.wantRecords("t", 0, "0:both", "1:doomed", "2:doomed")
-	holds := func(broker int32, has, lacks string) {
+	holds := func(broker int32, has, absent string) {
 		t.Helper()
 		local.Eventually(func() error {
 			logs, _ := filepath.Glob(filepath.Join(dir, fmt.Sprint(broker), "*", "t-0", "*0.log")) // a valid pattern
@@ -255,7 +255,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 				return fmt.Errorf("broker %d has the segments %v", broker, logs)
 			}
 			log, err := os.ReadFile(logs[0])
-			if err != nil || !bytes.Contains(log, []byte(has)) || bytes.Contains(log, []byte(lacks)) {
+			if err != nil || !bytes.Contains(log, []byte(has)) || bytes.Contains(log, []byte(absent)) {
 				return fmt.Errorf("broker %d has %q: %v", broker, bytes.TrimRight(log, "\x00"), err)
 			}
 			return nil
@@ -267,7 +267,7 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	}
 	holds(follower, "doomed", "after")
 	startFollower := local.takeDown(follower)
-	if loss := local.recoverOne(); loss.From != 1 || loss.To != 3 || loss.Anew {
+	if loss := local.recoverOne(); loss.From != 1 || loss.To != 3 || loss.FromScratch {
 		t.Errorf("%+v", loss)
 	}
 	source.Produce("t", 0, "after")
@@ -291,12 +291,12 @@ func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
 	_, err := source.Admin.DeleteTopic(source.Ctx(), "replaced")
 	source.Must(err)
 	source.awaitKnown("replaced", false)
-	source.place("replaced", [][]int32{{source.onlyBroker()}})
+	source.createOnBrokers("replaced", [][]int32{{source.onlyBroker()}})
 	source.Client = source.NewClient()
 	source.Produce("replaced", 0, "x", "y", "z")
 	local.awaitFailure("replaced", "deleted")
 	local.wantRecords("replaced", 0, "0:a", "1:b")
-	if loss := local.recoverOne(); !loss.Anew || loss.To != 2 {
+	if loss := local.recoverOne(); !loss.FromScratch || loss.To != 2 {
 		t.Errorf("%+v", loss)
 	}
 	local.awaitEnd("old", "replaced", 0, 3)
@@ -323,7 +323,7 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 		_, _ = rand.Read(r.Value) // it never fails
 		source.Must(source.Client.ProduceSync(source.Ctx(), r).FirstErr())
 	}
-	local.Alter("", rate+"=100")
+	local.AlterConfigs("", rate+"=100")
 	local.create("old", source)
 	local.awaitFirst("t", "one batch", func(p private.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.LagRecords == batches-1
@@ -331,7 +331,7 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 	local.awaitFirst("t", "time to pass without a second batch", func(p private.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.BytesPerSecond < 250<<10
 	})
-	local.Alter("", rate)
+	local.AlterConfigs("", rate)
 	local.awaitEnd("old", "t", 0, batches)
 }
 
@@ -345,7 +345,7 @@ func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
 	startSource := source.takeDown(1)
 	local.Brokers[0].Restart()
 	p := local.awaitFirst("t", "an error", func(p private.MirrorPartition) bool { return p.Error != "" })
-	if p.LagRecords != -1 || p.LagMs != -1 || p.State != private.Mirroring {
+	if p.LagRecords != -1 || p.LagMs != -1 || p.State != private.StateMirroring {
 		t.Errorf("%+v", p)
 	}
 	startSource()

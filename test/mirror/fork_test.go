@@ -47,7 +47,7 @@ func TestReturnFindsADivergenceThatTheStandbyHasTrimmed(t *testing.T) {
 	standby.create("main", main)
 	standby.change("main", private.MirrorCutover, "late")
 	standby.await("main", "the copy", func(m private.Mirror) bool {
-		return m.Records == 16 && topicOf(m, "late").State == private.Stopped
+		return m.Records == 16 && topicOf(m, "late").State == private.StateStopped
 	})
 	standby.end("main", private.MirrorFailover, "")
 	standby.change("main", private.MirrorDelete)

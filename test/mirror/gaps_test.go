@@ -21,7 +21,7 @@ func (s *site) pauseAndRestart() {
 	s.T.Helper()
 	s.change("old", private.MirrorPause)
 	s.Brokers[0].Restart()
-	s.awaitState("old", private.Paused)
+	s.awaitState("old", private.StatePaused)
 }
 
 // keysBelow returns the keys of the records that partition 0 has below the key "end".
@@ -62,7 +62,7 @@ func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
 	local.awaitEnd("old", "replaced", 0, 2)
 	local.pauseAndRestart()
 	for topic, value := range topics { // the setting is as before when the mirror next reads it
-		source.Alter(topic, "delete.retention.ms=1")
+		source.AlterConfigs(topic, "delete.retention.ms=1")
 		put(topic, "k", nil)
 		put(topic, "k", value)
 		want := map[string]string{"deleted": "kept", "replaced": "kept k"}[topic]
@@ -73,15 +73,15 @@ func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
 			}
 			return nil
 		})
-		source.Alter(topic, "delete.retention.ms=86400000")
+		source.AlterConfigs(topic, "delete.retention.ms=86400000")
 	}
 	local.change("old", private.MirrorResume)
 	local.awaitFailure("deleted", "deleted the key of offset 1")
-	if loss := local.recoverOne(); loss.Topic != "deleted" || !loss.Anew {
+	if loss := local.recoverOne(); loss.Topic != "deleted" || !loss.FromScratch {
 		t.Errorf("%+v", loss)
 	}
 	local.change("old", private.MirrorCutover)
-	local.awaitState("old", private.Stopped)
+	local.awaitState("old", private.StateStopped)
 	if got := local.keysBelow("deleted"); got != "kept" {
 		t.Errorf("the copy has the keys %q", got)
 	}
@@ -122,7 +122,7 @@ func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
 	if l := planned.Losses[0]; len(l.Aborted) != 1 || !strings.Contains(l.Reason, reason) {
 		t.Errorf("a failover lists %+v", l)
 	}
-	if loss := local.recoverOne(); loss.From != 1 || loss.To != 2 || loss.Anew {
+	if loss := local.recoverOne(); loss.From != 1 || loss.To != 2 || loss.FromScratch {
 		t.Errorf("%+v", loss)
 	}
 	local.awaitEnd("old", "ended", 0, 5)
@@ -138,7 +138,7 @@ func TestCopyCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
 	}
 	local.create("old", source)
 	local.awaitEnd("old", "kept", 0, 0)
-	source.Alter("kept", "cleanup.policy=delete")
+	source.AlterConfigs("kept", "cleanup.policy=delete")
 	for _, topic := range []string{"kept", "compacted"} {
 		for i, key := range []string{"k", "k", "k", "end"} { // the timestamps give each record a segment
 			r := &kgo.Record{Topic: topic, Key: []byte(key), Value: []byte("v")}

@@ -145,7 +145,7 @@ func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 	standby.awaitShareStart("deleted queue", "t", 9)
 	standby.awaitGroupRound(main, "t")
 	standby.change("main", private.MirrorFailover)
-	standby.awaitState("main", private.Stopped)
+	standby.awaitState("main", private.StateStopped)
 
 	main.Produce("t", 0, "lost", "lost", "lost")
 	main.commitAt("app", "t", 13)
@@ -158,18 +158,18 @@ func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 	standby.setIsolation("deleted queue", "")
 
 	main.create("standby", standby)
-	main.await("standby", "the failure", func(m private.Mirror) bool { return m.State == private.Failed })
+	main.await("standby", "the failure", func(m private.Mirror) bool { return m.State == private.StateFailed })
 	main.change("standby", private.MirrorRecover)
-	main.wantPosition("never copied", "t", 10) // a failover may follow at once
+	main.wantCommittedOffset("never copied", "t", 10) // a failover may follow at once
 	main.change("standby", private.MirrorCutover)
-	m := main.awaitState("standby", private.Stopped)
-	main.wantPosition("app", "t", 12)
-	main.wantPosition("deleted", "t", -1)
-	main.wantPosition("never copied", "t", 10)
+	m := main.awaitState("standby", private.StateStopped)
+	main.wantCommittedOffset("app", "t", 12)
+	main.wantCommittedOffset("deleted", "t", -1)
+	main.wantCommittedOffset("never copied", "t", 10)
 	main.awaitShareStart("queue", "t", 3)
 	main.awaitUnlisted("deleted queue")
 	main.awaitIsolation("deleted queue", "")
-	if !notesName(m.Skipped, "never copied", "will resume at 10") {
+	if !notesMention(m.Skipped, "never copied", "will resume at 10") {
 		t.Errorf("no note names the group that only this site has: %+v", m.Skipped)
 	}
 }
@@ -185,14 +185,14 @@ func TestTwoActiveSitesCopyNoGroupSettingBack(t *testing.T) {
 	west.create("east", east, "topics.include=e")
 	east.create("west", west, "topics.include=w")
 	west.awaitIsolation("g", "read_committed")
-	west.awaitPosition("g", "e", 1)
+	west.awaitCommittedOffset("g", "e", 1)
 
 	west.change("east", private.MirrorPause) // so that west still has the old values
 	east.setIsolation("g", "")
 	east.deleteGroup("g")
 	east.awaitGroupRound(west, "w")
 	east.awaitIsolation("g", "")
-	east.wantPosition("g", "e", -1)
+	east.wantCommittedOffset("g", "e", -1)
 	west.change("east", private.MirrorResume)
 	west.awaitUnlisted("g")
 	east.awaitGroupRound(west, "w")

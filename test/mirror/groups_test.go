@@ -30,8 +30,8 @@ func (s *site) commitAt(group, topic string, at int64) {
 	s.Eventually(func() error { return s.Admin.CommitAllOffsets(ctx, group, offsets) })
 }
 
-// positionOf returns a group's offset in partition 0; its At is -1 if there is none.
-func (s *site) positionOf(group, topic string) (o kadm.Offset) {
+// committedOffset returns a group's offset in partition 0; its At is -1 if there is none.
+func (s *site) committedOffset(group, topic string) (o kadm.Offset) {
 	s.T.Helper()
 	ctx := s.Ctx()
 	s.Eventually(func() error {
@@ -46,10 +46,10 @@ func (s *site) positionOf(group, topic string) (o kadm.Offset) {
 	return o
 }
 
-func (s *site) awaitPosition(group, topic string, want int64) (o kadm.Offset) {
+func (s *site) awaitCommittedOffset(group, topic string, want int64) (o kadm.Offset) {
 	s.T.Helper()
 	s.Eventually(func() error {
-		if o = s.positionOf(group, topic); o.At != want {
+		if o = s.committedOffset(group, topic); o.At != want {
 			return fmt.Errorf("group %s is at %d, want %d", group, o.At, want)
 		}
 		return nil
@@ -57,9 +57,9 @@ func (s *site) awaitPosition(group, topic string, want int64) (o kadm.Offset) {
 	return o
 }
 
-func (s *site) wantPosition(group, topic string, want int64) {
+func (s *site) wantCommittedOffset(group, topic string, want int64) {
 	s.T.Helper()
-	if got := s.positionOf(group, topic).At; got != want {
+	if got := s.committedOffset(group, topic).At; got != want {
 		s.T.Fatalf("group %s is at %d, want %d", group, got, want)
 	}
 }
@@ -71,7 +71,7 @@ func (s *site) awaitGroupRound(from *site, topic string) {
 	s.T.Helper()
 	for at := int64(1); at <= 3; at++ {
 		from.commitAt("witness", topic, at)
-		s.awaitPosition("witness", topic, at)
+		s.awaitCommittedOffset("witness", topic, at)
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *site) awaitNoMembers(group string) {
 	})
 }
 
-func notesName(notes []private.MirrorNote, group, text string) bool {
+func notesMention(notes []private.MirrorNote, group, text string) bool {
 	return slices.ContainsFunc(notes, func(n private.MirrorNote) bool {
 		return n.Group == group && strings.Contains(n.Text, text)
 	})
@@ -122,23 +122,23 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	old.commitAt("ahead", "t", 12)
 	here.create("old", old, "topics.exclude=private", "groups.exclude=test-.*")
 	for _, group := range []string{"a", "b", "c", "moved"} {
-		if o := here.awaitPosition(group, "t", 4); o.Metadata != "at 4" || o.LeaderEpoch != 0 {
+		if o := here.awaitCommittedOffset(group, "t", 4); o.Metadata != "at 4" || o.LeaderEpoch != 0 {
 			t.Errorf("group %s has %+v", group, o)
 		}
 	}
 
-	here.awaitPosition("ahead", "t", 10)
+	here.awaitCommittedOffset("ahead", "t", 10)
 	old.Produce("t", 0, "x", "y", "z")
-	here.awaitPosition("ahead", "t", 12)
+	here.awaitCommittedOffset("ahead", "t", 12)
 
 	// A paused mirror sees nothing, and new settings make it forget what it has seen.
 	here.change("old", private.MirrorPause)
 	old.commitAt("a", "t", 1)
 	here.Must(here.try(private.ChangeMirrorRequest{
-		Name: "old", Action: private.MirrorAlter, Settings: rig.Settings("groups.exclude=test-.*,nobody"),
+		Name: "old", Action: private.MirrorAlter, Settings: rig.ParseSettings("groups.exclude=test-.*,nobody"),
 	}).Err())
 	here.change("old", private.MirrorResume)
-	here.awaitPosition("a", "t", 1)
+	here.awaitCommittedOffset("a", "t", 1)
 
 	reader, values := here.member("moved", "t", 4)
 	if values != "4567" {
@@ -147,25 +147,25 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	here.Eventually(func() error { return reader.CommitUncommittedOffsets(here.Ctx()) })
 	old.commitAt("moved", "t", 2)
 	here.awaitGroupRound(old, "other")
-	here.wantPosition("moved", "t", 8)
+	here.wantCommittedOffset("moved", "t", 8)
 	reader.Close()
 	here.awaitNoMembers("moved")
 	here.awaitGroupRound(old, "other")
-	here.wantPosition("moved", "t", 8)
-	here.await("old", "a note", func(m private.Mirror) bool { return notesName(m.Skipped, "moved", "stays at offset 8") })
+	here.wantCommittedOffset("moved", "t", 8)
+	here.await("old", "a note", func(m private.Mirror) bool { return notesMention(m.Skipped, "moved", "stays at offset 8") })
 
 	old.commitAt("b", "t", 6) // the last copy must bring it
 	here.change("old", private.MirrorCutover, "t")
-	here.await("old", "the advice", func(m private.Mirror) bool { return notesName(m.Waiting, "moved", "start them") })
+	here.await("old", "the advice", func(m private.Mirror) bool { return notesMention(m.Waiting, "moved", "start them") })
 	here.member("moved", "t", 1)
-	here.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "t").State == private.Stopped })
-	here.wantPosition("b", "t", 6)
-	here.wantPosition("moved", "t", 8)
+	here.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "t").State == private.StateStopped })
+	here.wantCommittedOffset("b", "t", 6)
+	here.wantCommittedOffset("moved", "t", 8)
 	old.commitAt("b", "t", 9)
 	here.awaitGroupRound(old, "other")
-	here.wantPosition("b", "t", 6)
-	here.wantPosition("test-1", "t", -1)
-	here.wantPosition("a", "private", -1)
+	here.wantCommittedOffset("b", "t", 6)
+	here.wantCommittedOffset("test-1", "t", -1)
+	here.wantCommittedOffset("a", "private", -1)
 }
 
 func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
@@ -182,8 +182,8 @@ func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 			done, _ := mirrorops.CaughtUp(m, 0, 0)
 			return done
 		})
-		here.wantPosition("app", "t", 4)
-		here.wantPosition("ahead", "t", 10)
+		here.wantCommittedOffset("app", "t", 4)
+		here.wantCommittedOffset("ahead", "t", 10)
 	}
 	here.create("old", old)
 	wantOffsets()
@@ -279,10 +279,10 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	here.change("old", private.MirrorCutover)
 	m := here.await("old", "four groups", func(m private.Mirror) bool {
 		return !slices.ContainsFunc([]string{"classic", "consumer", "streams", "share"}, func(group string) bool {
-			return !notesName(m.Waiting, group, "still has active members")
+			return !notesMention(m.Waiting, group, "still has active members")
 		})
 	})
-	if notesName(m.Waiting, "elsewhere", "") || notesName(m.Waiting, "excluded", "") {
+	if notesMention(m.Waiting, "elsewhere", "") || notesMention(m.Waiting, "excluded", "") {
 		t.Errorf("it waits for %v", m.Waiting)
 	}
 
@@ -294,10 +294,10 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	old.startShareGroupAt("share", "t", 8)
 	old.Eventually(func() error { return classic.CommitUncommittedOffsets(old.Ctx()) })
 	classic.Close()
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 
-	here.wantPosition("consumer", "t", 5)
-	here.wantPosition("streams", "t", 6)
+	here.wantCommittedOffset("consumer", "t", 5)
+	here.wantCommittedOffset("streams", "t", 6)
 	here.Produce("t", 0, "n")
 	if _, values := here.member("classic", "t", 8); values != "3456789n" {
 		t.Errorf("the classic group goes on with %q", values)
@@ -316,11 +316,11 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 	here.create("old", old)
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the refusal", func(m private.Mirror) bool {
-		return notesName(m.Waiting, "wordy", "increase offset.metadata.max.bytes")
+		return notesMention(m.Waiting, "wordy", "increase offset.metadata.max.bytes")
 	})
 	_, err := old.Admin.DeleteGroup(old.Ctx(), "wordy")
 	old.Must(err)
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 }
 
 func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
@@ -334,12 +334,12 @@ func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
 	here.create("old", old)
 	here.change("old", private.MirrorCutover)
 	m := here.await("old", "the outcome", func(m private.Mirror) bool {
-		return m.State == private.Stopped || notesName(m.Waiting, "both", "stop its consumers in this cluster")
+		return m.State == private.StateStopped || notesMention(m.Waiting, "both", "stop its consumers in this cluster")
 	})
-	if m.State == private.Stopped {
+	if m.State == private.StateStopped {
 		t.Fatal("the cut-over has ended without the group's offset")
 	}
 	reader.Close()
-	here.awaitState("old", private.Stopped)
-	here.wantPosition("both", "t", 4)
+	here.awaitState("old", private.StateStopped)
+	here.wantCommittedOffset("both", "t", 4)
 }

@@ -17,7 +17,7 @@ type site struct{ rig.Cluster }
 func startSite(t *testing.T, n int, opts ...rig.Option) *site {
 	t.Helper()
 	often := rig.Set("mirror.metadata.refresh.interval.ms=200")
-	return &site{rig.Start(t, n, rig.Loopback, rig.Light, often, rig.All(opts...))}
+	return &site{rig.Start(t, n, rig.Loopback, rig.Lightweight, often, rig.Combine(opts...))}
 }
 
 // address is the value of bootstrap.servers for a mirror of this site.
@@ -27,7 +27,7 @@ func (s *site) address() string { return strings.Join(s.Addresses(), ",") }
 func (s *site) tryCreate(name string, from *site, dryRun bool, pairs ...string) private.MirrorPlan {
 	s.T.Helper()
 	pairs = append([]string{"bootstrap.servers=" + from.address()}, pairs...)
-	q := private.CreateMirrorRequest{Name: name, DryRun: dryRun, Settings: rig.Settings(pairs...)}
+	q := private.CreateMirrorRequest{Name: name, DryRun: dryRun, Settings: rig.ParseSettings(pairs...)}
 	plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, q)
 	s.Must(err)
 	return plan
@@ -41,18 +41,18 @@ func (s *site) create(name string, from *site, pairs ...string) private.MirrorPl
 }
 
 // try sends a change, whose answer may be a refusal.
-func (s *site) try(q private.ChangeMirrorRequest) private.MirrorChanged {
+func (s *site) try(q private.ChangeMirrorRequest) private.ChangeMirrorResponse {
 	s.T.Helper()
-	answer, err := private.ChangeMirror.Call(s.Ctx(), s.Client, q)
+	reply, err := private.ChangeMirror.Call(s.Ctx(), s.Client, q)
 	s.Must(err)
-	return answer
+	return reply
 }
 
-func (s *site) change(name string, action private.MirrorAction, topics ...string) private.MirrorChanged {
+func (s *site) change(name string, action private.MirrorAction, topics ...string) private.ChangeMirrorResponse {
 	s.T.Helper()
-	answer := s.try(private.ChangeMirrorRequest{Name: name, Action: action, Topics: topics})
-	s.Must(answer.Err())
-	return answer
+	reply := s.try(private.ChangeMirrorRequest{Name: name, Action: action, Topics: topics})
+	s.Must(reply.Err())
+	return reply
 }
 
 // await returns the first status of a mirror, with all partitions, for which ok holds.

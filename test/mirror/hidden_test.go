@@ -28,7 +28,7 @@ func TestOffsetsThatTransactionsHideCauseNoRereading(t *testing.T) {
 			transact := func(n, size int) {
 				for range n {
 					source.Must(p.BeginTransaction())
-					for _, value := range [][]byte{[]byte(hostedtest.Fence), make([]byte, size)} {
+					for _, value := range [][]byte{[]byte(hostedtest.HiddenBatch), make([]byte, size)} {
 						source.Must(p.ProduceSync(source.Ctx(), kgo.KeySliceRecord([]byte(rand.Text()), value)).FirstErr())
 					}
 					source.Must(p.EndTransaction(source.Ctx(), kgo.TryCommit))
@@ -42,7 +42,7 @@ func TestOffsetsThatTransactionsHideCauseNoRereading(t *testing.T) {
 			}
 			wantReads := func(when string, most float64) {
 				catchUp()
-				bytes := proxy.Fetched() - counted
+				bytes := proxy.FetchedBytes() - counted
 				counted += bytes
 				t.Logf("%s: %d bytes", when, bytes)
 				if reads := float64(bytes) / (records * recordBytes); reads > most+0.2 {

@@ -39,7 +39,7 @@ func TestLogStartsThatRetentionHasRaisedAreReported(t *testing.T) {
 	}
 	here.awaitStarts("brief", 1)
 	old.Must(holder.EndTransaction(old.Ctx(), kgo.TryCommit))
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 
 	ends := kadm.Offsets{}
 	for p := range int32(expiringPartitions) {

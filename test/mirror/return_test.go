@@ -15,12 +15,12 @@ import (
 )
 
 // end ends a mirror's copy, and waits until its topics take writes.
-func (s *site) end(name string, action private.MirrorAction, deletions private.DeletionsChoice) private.MirrorChanged {
+func (s *site) end(name string, action private.MirrorAction, deletions private.DeletionsChoice) private.ChangeMirrorResponse {
 	s.T.Helper()
-	answer := s.try(private.ChangeMirrorRequest{Name: name, Action: action, Deletions: deletions})
-	s.Must(answer.Err())
-	s.awaitState(name, private.Stopped)
-	return answer
+	reply := s.try(private.ChangeMirrorRequest{Name: name, Action: action, Deletions: deletions})
+	s.Must(reply.Err())
+	s.awaitState(name, private.StateStopped)
+	return reply
 }
 
 func (s *site) deleteTopic(topic string) {
@@ -74,20 +74,20 @@ func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
 			standby.create("main", main)
 			standby.awaitEnd("main", "table", 0, 2)
 			standby.end("main", private.MirrorFailover, "")
-			standby.Alter("table", "cleanup.policy=delete")
+			standby.AlterConfigs("table", "cleanup.policy=delete")
 			put(standby, "end")
 			put(main, "k")
 			put(main, "end")
 			if leaderCompacts {
 				testkit.Eventually(t, "the compaction", func() bool { return main.keysBelow("table") == "other k" })
-				main.Alter("table", "cleanup.policy=delete")
+				main.AlterConfigs("table", "cleanup.policy=delete")
 			}
 
 			main.create("old", standby)
-			main.awaitState("old", private.Failed)
+			main.awaitState("old", private.StateFailed)
 			loss := main.recoverOne()
 			main.awaitEnd("old", "table", 0, 3)
-			if keys := main.keysBelow("table"); keys != "k other" || !loss.Anew {
+			if keys := main.keysBelow("table"); keys != "k other" || !loss.FromScratch {
 				t.Errorf("after %+v the keys are %q", loss, keys)
 			}
 		})
@@ -142,7 +142,7 @@ func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
 	standby.awaitEnd("main", "ledger", 0, 1)
 	standby.awaitRetention()
 	standby.awaitOffsets("ledger", 0, 1) // without a retention of its own, the copy keeps everything
-	standby.Alter("ledger", "retention.ms=604800000")
+	standby.AlterConfigs("ledger", "retention.ms=604800000")
 	standby.awaitOffsets("ledger", 1, 1)
 	main.Produce("ledger", 0, "new")
 	standby.awaitEnd("main", "ledger", 0, 2)
@@ -153,9 +153,9 @@ func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
 	if plan := main.create("standby", standby); !mentions(plan.Skipped, "keeps the longer retention") {
 		t.Errorf("the plan says %+v", plan.Skipped)
 	}
-	answer := main.end("standby", private.MirrorCutover, private.DeleteAll)
-	if len(answer.Deletions) > 0 || !mentions(answer.Notes, "retains offsets from 0 up to 1") {
-		t.Errorf("the cut-over says %+v", answer)
+	reply := main.end("standby", private.MirrorCutover, private.DeleteAll)
+	if len(reply.Deletions) > 0 || !mentions(reply.Notes, "retains offsets from 0 up to 1") {
+		t.Errorf("the cut-over says %+v", reply)
 	}
 	main.awaitRetention()
 	main.awaitSetting("ledger", "retention.ms", "-1")
@@ -176,15 +176,15 @@ func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
 	}
 	source.trim("emptied", 2)
 	source.trim("trimmed", 1)
-	source.Alter("trimmed", "retention.ms=3600000")
+	source.AlterConfigs("trimmed", "retention.ms=3600000")
 	want := []private.MirrorDeletion{
 		{Topic: "emptied", To: 2, Empties: true},
 		{Topic: "trimmed", Setting: "retention.ms", Value: "3600000", Partition: -1},
 		{Topic: "trimmed", To: 1},
 	}
-	refused := follows.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover})
-	if !strings.Contains(refused.Reason, "--yes") || !slices.Equal(refused.Deletions, want) {
-		t.Fatalf("%+v", refused)
+	rejected := follows.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover})
+	if !strings.Contains(rejected.Reason, "--yes") || !slices.Equal(rejected.Deletions, want) {
+		t.Fatalf("%+v", rejected)
 	}
 	follows.end("old", private.MirrorCutover, private.DeleteAll)
 	follows.awaitOffsets("emptied", 2, 2)
@@ -208,14 +208,14 @@ func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
 	local.awaitEnd("old", "t", 0, 1)
 	local.awaitRetention()
 	local.awaitOffsets("t", 1, 1)
-	source.Alter("t", "retention.ms=-1")
+	source.AlterConfigs("t", "retention.ms=-1")
 	local.awaitSetting("t", "retention.ms", "-1")
 	local.change("old", private.MirrorCutover)
 	local.await("old", "the reason to wait", func(m private.Mirror) bool {
 		return m.LagRecords == 1 && mentions(m.Waiting, "kctl mirror recover old")
 	})
 	local.change("old", private.MirrorRecover)
-	local.awaitState("old", private.Stopped)
+	local.awaitState("old", private.StateStopped)
 	local.wantRecords("t", 0, "0:old")
 }
 
@@ -224,7 +224,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	main, standby := startSite(t, 1, rig.Topic("deleted", 1), rig.Topic("replaced", 1)), startSite(t, 1)
 	main.Produce("replaced", 0, "a", "b")
 	main.commitAt("g", "replaced", 2)
-	main.Alter("replaced", "min.insync.replicas=1")
+	main.AlterConfigs("replaced", "min.insync.replicas=1")
 	standby.create("main", main)
 	standby.end("main", private.MirrorCutover, "")
 	standby.change("main", private.MirrorDelete) // the origins outlive the mirror
@@ -234,9 +234,9 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	standby.Produce("replaced", 0, "x", "y", "z")
 
 	main.create("standby", standby)
-	answer := main.try(private.ChangeMirrorRequest{Name: "standby", Action: private.MirrorCutover})
-	if answer.Err() == nil {
-		t.Fatalf("the cut-over keeps deleted topics: %+v", answer)
+	reply := main.try(private.ChangeMirrorRequest{Name: "standby", Action: private.MirrorCutover})
+	if reply.Err() == nil {
+		t.Fatalf("the cut-over keeps deleted topics: %+v", reply)
 	}
 	main.deleteTopic("deleted")
 	main.change("standby", private.MirrorRecover)
@@ -245,7 +245,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	if now := topicOf(main.status("standby"), "replaced"); now.ID != now.SourceID {
 		t.Errorf("the sites have different ids: %+v", now)
 	}
-	if o := main.positionOf("g", "replaced"); o.At != -1 {
+	if o := main.committedOffset("g", "replaced"); o.At != -1 {
 		t.Errorf("the group keeps the offset %d of the deleted topic", o.At)
 	}
 	standby.create("main", main)

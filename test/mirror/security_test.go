@@ -31,13 +31,13 @@ const (
 	authorizer     = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 )
 
-// guardedSource has TLS with client certificates, SASL and ACLs. Its client is a super user.
-type guardedSource struct {
+// securedSource has TLS with client certificates, SASL and ACLs. Its client is a super user.
+type securedSource struct {
 	*site
-	login dial.Settings // of the user "mirror", who has no rights yet
+	auth dial.Settings // of the user "mirror", who has no rights yet
 }
 
-func startGuardedSource(t *testing.T) guardedSource {
+func startSecuredSource(t *testing.T) securedSource {
 	ca := certstest.NewCA("ca")
 	server, client := ca.Issue("broker"), ca.Issue("client")
 	opts := rig.Set(
@@ -48,14 +48,14 @@ func startGuardedSource(t *testing.T) guardedSource {
 		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
 		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
 	)
-	s := guardedSource{site: &site{rig.Start(t, 1, rig.Loopback, rig.Light, opts)}}
-	s.login = dial.Settings{
+	s := securedSource{site: &site{rig.Start(t, 1, rig.Loopback, rig.Lightweight, opts)}}
+	s.auth = dial.Settings{
 		dial.Bootstrap: s.address(), dial.Protocol: "SASL_SSL", dial.Mechanism: "PLAIN", dial.Username: "root",
-		dial.Password: "root", dial.Trusted: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
+		dial.Password: "root", dial.TrustedCAs: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
 	}
-	s.Login = certstest.Must(s.login.Options())
+	s.AuthOptions = certstest.Must(s.auth.Options())
 	s.Connect()
-	s.login[dial.Mechanism], s.login[dial.Username], s.login[dial.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
+	s.auth[dial.Mechanism], s.auth[dial.Username], s.auth[dial.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
 	s.Eventually(func() error {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil, []kadm.UpsertSCRAM{user})
@@ -68,8 +68,8 @@ func startGuardedSource(t *testing.T) guardedSource {
 	return s
 }
 
-func (s guardedSource) loginPairs() (pairs []string) {
-	for name, value := range s.login {
+func (s securedSource) authPairs() (pairs []string) {
+	for name, value := range s.auth {
 		pairs = append(pairs, name+"="+value)
 	}
 	return pairs
@@ -127,7 +127,7 @@ func (s *site) awaitAccess(want ...string) {
 
 func TestMirrorOfAGuardedSource(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, audit := startGuardedSource(t), filepath.Join(t.TempDir(), "audit.log")
+	old, audit := startSecuredSource(t), filepath.Join(t.TempDir(), "audit.log")
 	here := startSite(t, 1, rig.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
 		rig.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
 	old.grant(allowing("alice", kadm.OpRead).Topics("t"))
@@ -136,7 +136,7 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	here.grant(allowing("bob", kadm.OpRead).Topics("t"))
 
 	// With rights on the topic alone the records come, and the rest is named as missing.
-	missing := fmt.Sprint(here.create("old", old.site, old.loginPairs()...).MissingRights)
+	missing := fmt.Sprint(here.create("old", old.site, old.authPairs()...).MissingPermissions)
 	for _, want := range []string{"Describe on group *", "ACLs are not copied", "Quotas are not copied, because they cannot be read"} {
 		if !strings.Contains(missing, want) {
 			t.Errorf("the missing rights lack %q: %s", want, missing)
@@ -145,33 +145,33 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	if got := here.Read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
 		t.Fatal(got)
 	}
-	lacksGroups := func(m private.Mirror) bool {
+	missesGroups := func(m private.Mirror) bool {
 		o := mirror.Obstacles(m, 0)
 		return len(o) == 1 && strings.Contains(o[0].Reason, "does not have Describe on groups")
 	}
-	here.await("old", "the obstacle of hidden groups", lacksGroups)
+	here.await("old", "the obstacle of hidden groups", missesGroups)
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the right on groups", func(m private.Mirror) bool {
-		return notesName(m.Waiting, "", "Describe on group *")
+		return notesMention(m.Waiting, "", "Describe on group *")
 	})
 	here.change("old", private.MirrorCancel)
 
 	onCluster := allowing("mirror", kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters()
 	old.grant(onCluster)
 	here.await("old", "the group", func(m private.Mirror) bool {
-		return notesName(m.MissingRights, "app", "grant Describe") && lacksGroups(m)
+		return notesMention(m.MissingPermissions, "app", "grant Describe") && missesGroups(m)
 	})
 	old.grant(allowing("mirror", kadm.OpDescribe).Groups("*"))
-	here.awaitPosition("app", "t", 1)
+	here.awaitCommittedOffset("app", "t", 1)
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	here.await("old", "the counts", func(m private.Mirror) bool {
-		return len(m.MissingRights) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
+		return len(m.MissingPermissions) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
 			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"}) && len(mirror.Obstacles(m, 0)) == 0
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing
 	// It refuses ACLs, quotas and users, the list of configured groups, and app's settings.
-	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingRights) == 5 })
+	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingPermissions) == 5 })
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	old.revoke(allowing("bob", kadm.OpRead).Topics("t"))
 	old.revoke(allowing("alice", kadm.OpRead).Topics("t"))
@@ -190,17 +190,17 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	})
 
 	here.change("old", private.MirrorCutover)
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	here.awaitAccess("bob", "mirror")
 }
 
-// keptLog keeps what a broker logs.
-type keptLog struct {
+// logBuffer keeps what a broker logs.
+type logBuffer struct {
 	mu   sync.Mutex
 	text []byte
 }
 
-func (l *keptLog) Write(line []byte) (int, error) {
+func (l *logBuffer) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.text = append(l.text, line...)
@@ -209,37 +209,37 @@ func (l *keptLog) Write(line []byte) (int, error) {
 
 func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	t.Parallel()
-	old, dir, log := startGuardedSource(t), t.TempDir(), &keptLog{}
+	old, dir, log := startSecuredSource(t), t.TempDir(), &logBuffer{}
 	shown := map[string][]byte{}
-	show := func(answer any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(answer)) }
+	show := func(reply any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(reply)) }
 	start := func(key string) *site {
 		return startSite(t, 1, rig.OnDisk(dir), rig.Logs(log), rig.Set("karst.mirror.key="+key,
 			"karst.audit.log="+filepath.Join(dir, "audit.log"), "offsets.topic.num.partitions=1"))
 	}
-	refused := func(answer any, f private.Failure, want string) {
+	wantRejected := func(reply any, f private.Failure, want string) {
 		t.Helper()
-		show(answer)
+		show(reply)
 		if !strings.Contains(f.Reason, want) {
 			t.Fatalf("got %q, want a refusal with %q", f.Reason, want)
 		}
 	}
 
 	here := start("")
-	plan := here.tryCreate("old", old.site, false, old.loginPairs()...)
-	refused(plan, plan.Failure, "openssl rand -base64 32")
+	plan := here.tryCreate("old", old.site, false, old.authPairs()...)
+	wantRejected(plan, plan.Failure, "openssl rand -base64 32")
 	here.Brokers[0].Stop()
 
 	here = start(mirrorKey)
-	show(here.create("old", old.site, old.loginPairs()...))
-	plan = here.tryCreate("wrong", old.site, false, append(old.loginPairs(), "sasl.username=stranger")...)
-	refused(plan, plan.Failure, "SASL_AUTHENTICATION_FAILED")
+	show(here.create("old", old.site, old.authPairs()...))
+	plan = here.tryCreate("wrong", old.site, false, append(old.authPairs(), "sasl.username=stranger")...)
+	wantRejected(plan, plan.Failure, "SASL_AUTHENTICATION_FAILED")
 	plan = here.tryCreate("jaas", old.site, false, `sasl.jaas.config=M required password="`+mirrorPassword+`";`)
-	refused(plan, plan.Failure, "do not read files")
+	wantRejected(plan, plan.Failure, "do not read files")
 	show(here.awaitEnd("old", "t", 0, 2))
 	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
-		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: rig.Settings(change)}
-		answer := here.try(q)
-		refused(answer, answer.Failure, "specify sasl.password and ssl.keystore.key again")
+		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: rig.ParseSettings(change)}
+		reply := here.try(q)
+		wantRejected(reply, reply.Failure, "specify sasl.password and ssl.keystore.key again")
 	}
 	here.Brokers[0].Stop()
 
@@ -249,7 +249,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 		return strings.Contains(m.SourceError, "karst.mirror.key")
 	}))
 	old.Produce("t", 0, "c")
-	again := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: old.login})
+	again := here.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: old.auth})
 	here.Must(again.Err())
 	show(again)
 	show(here.awaitEnd("old", "t", 0, 3))
@@ -267,7 +267,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}) || len(log.text) == 0 {
 		t.Fatal("the search does not reach the metadata log and the broker's log")
 	}
-	keyLine := strings.Split(old.login[dial.Key], "\n")[1]
+	keyLine := strings.Split(old.auth[dial.Key], "\n")[1]
 	encoded := base64.StdEncoding.EncodeToString([]byte(mirrorPassword))[:36] // without the padded end
 	for where, text := range shown {
 		for _, secret := range []string{mirrorPassword, encoded, keyLine, mirrorKey} {

@@ -53,7 +53,7 @@ func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 
 	_, err := old.Admin.DeleteTopic(old.Ctx(), "lost")
 	old.Must(err)
-	here.awaitState("old", private.Failed)
+	here.awaitState("old", private.StateFailed)
 	text := here.awaitPages("/metrics", `karst_mirror_failed_partitions{mirror="old",topic="lost"} 1`)
 	if strings.Contains(text, `karst_mirror_lag_records{mirror="old",topic="lost"}`) {
 		t.Error("an unknown lag has a value")

@@ -66,8 +66,8 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 	here.awaitEnd("old", "ledger", 0, 1)
 	here.awaitSetting("ledger", "retention.ms", "-1")
 
-	old.Alter("ledger", "retention.ms=1000") // a mistake
-	old.Alter("ledger", "segment.ms=3600000")
+	old.AlterConfigs("ledger", "retention.ms=1000") // a mistake
+	old.AlterConfigs("ledger", "segment.ms=3600000")
 	here.awaitSetting("ledger", "segment.ms", "3600000")
 	here.await("old", "the pending retention", func(m private.Mirror) bool {
 		pending := topicOf(m, "ledger").Pending
@@ -77,7 +77,7 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 	here.wantRecords("ledger", 0, "0:old")
 
 	here.change("old", private.MirrorFailover)
-	here.awaitState("old", private.Stopped)
+	here.awaitState("old", private.StateStopped)
 	here.awaitRetention()
 	here.wantRecords("ledger", 0, "0:old")
 }
@@ -123,18 +123,18 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 	}
 
 	alter := private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorAlter}
-	alter.Settings = rig.Settings("bootstrap.servers=" + here.address())
-	if refusal := here.try(alter); !strings.Contains(refusal.Reason, "but the mirror's source cluster is") {
-		t.Errorf("the address of another cluster: %+v", refusal)
+	alter.Settings = rig.ParseSettings("bootstrap.servers=" + here.address())
+	if rejection := here.try(alter); !strings.Contains(rejection.Reason, "but the mirror's source cluster is") {
+		t.Errorf("the address of another cluster: %+v", rejection)
 	}
-	alter.Settings = rig.Settings("topics.include=.*")
-	if answer := here.try(alter); answer.Err() != nil || !mentions(answer.Notes, "topic taken cannot be copied") {
-		t.Errorf("more topics: %+v", answer)
+	alter.Settings = rig.ParseSettings("topics.include=.*")
+	if reply := here.try(alter); reply.Err() != nil || !mentions(reply.Notes, "topic taken cannot be copied") {
+		t.Errorf("more topics: %+v", reply)
 	}
 	here.awaitEnd("empty", "orders", 1, 3)
-	refusal := here.try(private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorCutover})
-	if !strings.Contains(refusal.Reason, "topic taken cannot be copied") {
-		t.Errorf("a cut-over that would leave a topic behind: %+v", refusal)
+	rejection := here.try(private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorCutover})
+	if !strings.Contains(rejection.Reason, "topic taken cannot be copied") {
+		t.Errorf("a cut-over that would leave a topic behind: %+v", rejection)
 	}
 }
 
@@ -167,9 +167,9 @@ func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	second.awaitEnd("there", "equal", 0, 1)
 	second.awaitEnd("there", "ahead", 0, 1)
 	second.change("there", private.MirrorFailover)
-	second.awaitState("there", private.Stopped)
+	second.awaitState("there", private.StateStopped)
 	first.Produce("ahead", 0, "only at the first site")
-	first.Alter("equal", "max.message.bytes=78") // as a freeze leaves it
+	first.AlterConfigs("equal", "max.message.bytes=78") // as a freeze leaves it
 	second.Produce("equal", 0, "b")
 	second.Produce("ahead", 0, "b")
 
@@ -178,10 +178,10 @@ func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	}
 	first.await("back", "the divergence", func(m private.Mirror) bool {
 		ahead := topicOf(m, "ahead")
-		return ahead.State == private.Failed && ahead.Partitions[0].HighWatermark == 2
+		return ahead.State == private.StateFailed && ahead.Partitions[0].HighWatermark == 2
 	})
 	first.wantRecords("ahead", 0, "0:a", "1:only at the first site")
-	if err := first.refusalOf("ahead"); !errors.Is(err, kerr.PolicyViolation) {
+	if err := first.produceError("ahead"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("a write to the adopted topic: %v", err)
 	}
 	if lost := first.change("back", private.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
@@ -191,8 +191,8 @@ func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	first.awaitEnd("back", "ahead", 0, 3)
 	first.awaitEnd("back", "equal", 0, 2)
 	first.change("back", private.MirrorFailover)
-	first.awaitState("back", private.Stopped)
-	first.Must(first.refusalOf("equal"))
+	first.awaitState("back", private.StateStopped)
+	first.Must(first.produceError("equal"))
 	first.wantRecords("ahead", 0, "0:a", "1:b", "2:c")
 	first.wantRecords("equal", 0, "0:a", "1:b")
 }

@@ -39,7 +39,7 @@ func (b *build) path(name string) string {
 
 // compile does the compiler's part of building the tests of the mutants.
 func compile(mutants []mutant) error {
-	for _, group := range builds(mutants) {
+	for _, group := range compatibleGroups(mutants) {
 		b, err := newBuild(group)
 		if err != nil {
 			return err
@@ -58,7 +58,7 @@ func compile(mutants []mutant) error {
 
 // buildKctl builds one kctl that has all these mutants.
 func buildKctl(mutants []mutant, path string) error {
-	if len(builds(mutants)) > 1 {
+	if len(compatibleGroups(mutants)) > 1 {
 		return errors.New("these mutants replace the same lines")
 	}
 	b, err := newBuild(mutants)
@@ -72,11 +72,11 @@ var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 
 // catch returns the name of a test that passes without the mutant and fails with it. passes has the
 // tests that have passed with every mutant switched off.
-func (b *build) catch(c check, passes map[tests]bool) (string, error) {
-	t := c.tests
+func (b *build) catch(c mutantCheck, passes map[testSelector]bool) (string, error) {
+	t := c.testSelector
 	binary := b.path(t.pkg + ".test")
 	command := []string{"test", "-c", "-vet=off"}
-	if t.pkg == stories {
+	if t.pkg == scenarioPackage {
 		command = append(command, "-tags=virtualclock", "-ldflags=-w -checklinkname=0")
 	}
 	err := b.link(binary, t.pkg, command...)
@@ -106,8 +106,8 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 // startsProcesses reports whether a package's tests run kctl, which then needs the mutants too.
 func startsProcesses(pkg string) bool { return pkg == "./test/process" || pkg == "./test/crash" }
 
-// stories exist only with the flags of `make stories`.
-const stories = "./test/stories"
+// scenarioPackage exist only with the flags of `make stories`.
+const scenarioPackage = "./test/stories"
 
 // link builds a package with the given go command, unless its binary exists.
 func (b *build) link(binary, pkg string, command ...string) error {
@@ -122,7 +122,7 @@ func (b *build) link(binary, pkg string, command ...string) error {
 	return nil
 }
 
-func (b *build) run(binary string, t tests, mutant string) ([]byte, error) {
+func (b *build) run(binary string, t testSelector, mutant string) ([]byte, error) {
 	cmd := exec.Command(binary, "-test.failfast", "-test.run", t.pattern)
 	cmd.Dir = t.pkg
 	// A property test must not save a failure that was wanted: the next run would replay it. Nor

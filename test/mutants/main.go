@@ -32,7 +32,7 @@ func main() {
 	case *kctl != "":
 		err = buildKctl(mutants, *kctl)
 	default:
-		err = hunt(mutants)
+		err = runMutants(mutants)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -58,17 +58,17 @@ func loadAll(root string, names []string) ([]mutant, error) {
 	return mutants, errors.Join(errs...)
 }
 
-// hunt runs the tests of each mutant, and fails unless each line of tests catches its mutant.
-func hunt(mutants []mutant) error {
+// runMutants runs the tests of each mutant, and fails unless each line of tests catches its mutant.
+func runMutants(mutants []mutant) error {
 	var caught, failed atomic.Int32
-	for _, group := range builds(mutants) {
+	for _, group := range compatibleGroups(mutants) {
 		b, err := newBuild(group)
 		if err != nil {
 			return err
 		}
 		packages := byPackage(group)
 		tasks.Each(2*runtime.GOMAXPROCS(0), len(packages), func(i int) { // many tests wait
-			passes := map[tests]bool{}
+			passes := map[testSelector]bool{}
 			for _, c := range packages[i] {
 				began := time.Now()
 				if by, err := b.catch(c, passes); err != nil {
@@ -89,20 +89,20 @@ func hunt(mutants []mutant) error {
 	return nil
 }
 
-// check is one line of tests of one mutant.
-type check struct {
+// mutantCheck is one line of tests of one mutant.
+type mutantCheck struct {
 	mutant string
-	tests
+	testSelector
 }
 
 // byPackage groups the checks, the largest group first. Those of one package run one after the
 // other, because its tests may use the same ports.
-func byPackage(mutants []mutant) [][]check {
-	groups := map[string][]check{}
+func byPackage(mutants []mutant) [][]mutantCheck {
+	groups := map[string][]mutantCheck{}
 	for _, m := range mutants {
 		for _, t := range m.tests {
-			groups[t.pkg] = append(groups[t.pkg], check{m.name, t})
+			groups[t.pkg] = append(groups[t.pkg], mutantCheck{m.name, t})
 		}
 	}
-	return slices.SortedFunc(maps.Values(groups), func(a, b []check) int { return len(b) - len(a) })
+	return slices.SortedFunc(maps.Values(groups), func(a, b []mutantCheck) int { return len(b) - len(a) })
 }

@@ -16,12 +16,12 @@ const switchCall = "mutated()"
 // mutant is one file of the patches directory. README.md has the format.
 type mutant struct {
 	name  string
-	tests []tests
+	tests []testSelector
 	edits []edit
 }
 
-// tests selects the tests of which one must fail.
-type tests struct{ pkg, pattern string }
+// testSelector selects the tests of which one must fail.
+type testSelector struct{ pkg, pattern string }
 
 // edit replaces the lines of a file from start to end, which is exclusive.
 type edit struct {
@@ -43,7 +43,7 @@ func load(root, path string) (mutant, error) {
 	head, rest, _ := strings.Cut(string(text), "\nfile ")
 	for line := range strings.Lines(head) {
 		if f := strings.Fields(line); len(f) == 3 && f[0] == "test" {
-			m.tests = append(m.tests, tests{f[1], f[2]})
+			m.tests = append(m.tests, testSelector{f[1], f[2]})
 		} else if len(f) > 0 && line[0] != '#' {
 			return m, fmt.Errorf("%s: %q is neither a comment nor `test PACKAGE PATTERN`", m.name, line)
 		}
@@ -134,8 +134,8 @@ func (m mutant) overlaps(other mutant) bool {
 	})
 }
 
-// builds groups the mutants so that those of one group can be applied together.
-func builds(mutants []mutant) [][]mutant {
+// compatibleGroups groups the mutants so that those of one group can be applied together.
+func compatibleGroups(mutants []mutant) [][]mutant {
 	var groups [][]mutant
 	for _, m := range mutants {
 		i := slices.IndexFunc(groups, func(g []mutant) bool { return !slices.ContainsFunc(g, m.overlaps) })

@@ -54,7 +54,7 @@ func TestPatchesAreAppliedTogetherUnlessTheyOverlap(t *testing.T) {
 		}
 		mutants = append(mutants, m)
 	}
-	groups := builds(mutants)
+	groups := compatibleGroups(mutants)
 	if len(groups) != 2 || len(groups[0]) != 2 {
 		t.Fatalf("got the groups %v", groups)
 	}

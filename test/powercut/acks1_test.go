@@ -15,26 +15,26 @@ import (
 // A single Kafka broker shows a record as soon as it has acknowledged it with acks=1.
 func TestRequestAfterAWriteWithAcks1SeesIt(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*site) int64{
-		"ListOffsets": func(s *site) int64 {
+	for name, end := range map[string]func(*testCluster) int64{
+		"ListOffsets": func(s *testCluster) int64 {
 			ends, err := s.Admin.ListEndOffsets(s.Ctx(), "t")
 			s.Must(err)
 			return ends["t"][0].Offset
 		},
-		"DeleteRecords": func(s *site) int64 {
+		"DeleteRecords": func(s *testCluster) int64 {
 			deleted, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{"t": {0: {Topic: "t", At: -1}}})
 			s.Must(err)
 			return deleted["t"][0].LowWatermark
 		},
-		"Fetch":            func(s *site) int64 { return s.fetchHighWatermark("t", 0) },
-		"Fetch at the end": func(s *site) int64 { return s.fetchHighWatermark("t", 1) },
+		"Fetch":            func(s *testCluster) int64 { return s.fetchHighWatermark("t", 0) },
+		"Fetch at the end": func(s *testCluster) int64 { return s.fetchHighWatermark("t", 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 1)
+			s := newCluster(t, 1)
 			s.create("t", synced)
 			s.produce("t", "a")
-			s.Brokers[0].Files.SetHook(func(op vfs.Op) *vfs.Fault {
+			s.Brokers[0].FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
 				if op.Kind == vfs.Sync {
 					time.Sleep(100 * time.Millisecond) // a slow disk
 				}
@@ -43,7 +43,7 @@ func TestRequestAfterAWriteWithAcks1SeesIt(t *testing.T) {
 			cl := s.NewClient(kgo.DefaultProduceTopic("t"), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 			s.Must(cl.ProduceSync(s.Ctx(), kgo.StringRecord("b")).FirstErr())
 			s.want(end(s), "2")
-			s.cycle() // what the request has seen is on disk
+			s.powerCycle() // what the request has seen is on disk
 			if got := s.read("t"); name != "DeleteRecords" && !slices.Equal(got, []string{"a", "b"}) {
 				t.Errorf("after a power loss: %v", got)
 			}
@@ -52,7 +52,7 @@ func TestRequestAfterAWriteWithAcks1SeesIt(t *testing.T) {
 }
 
 // fetchHighWatermark sends a fetch that does not wait for records to broker 1.
-func (s *site) fetchHighWatermark(topic string, from int64) int64 {
+func (s *testCluster) fetchHighWatermark(topic string, from int64) int64 {
 	s.Helper()
 	topics, err := s.Admin.ListTopics(s.Ctx(), topic)
 	s.Must(err)

@@ -31,7 +31,7 @@ func withStore(t *testing.T) []string {
 
 // awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no
 // more.
-func (s *site) awaitArchived(topic string, end int64, tiered bool) {
+func (s *testCluster) awaitArchived(topic string, end int64, tiered bool) {
 	s.Helper()
 	cl := s.NewClient(kgo.RequestRetries(0))
 	done := func(p private.ArchivedPartition) bool {
@@ -47,7 +47,7 @@ func (s *site) awaitArchived(topic string, end int64, tiered bool) {
 
 // leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns
 // that one.
-func (s *site) leadPreferred(topic string) *rig.Broker {
+func (s *testCluster) leadPreferred(topic string) *rig.Broker {
 	s.Helper()
 	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
 	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
@@ -71,24 +71,24 @@ func (s *site) leadPreferred(topic string) *rig.Broker {
 // start.
 func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 	testkit.SlowParallel(t)
-	run := func(s *site) {
+	run := func(s *testCluster) {
 		x := s.transactor("tiered", false)
 		x.loseFromHere()
-		s.Alter(x.name, tiering...)
+		s.AlterConfigs(x.name, tiering...)
 		s.produce(x.name, "first")
 		x.write("aborted")
 		s.awaitArchived(x.name, 2, true)
-		s.cycle()
+		s.powerCycle()
 		x.end(abort)
 		x.write("aborted too") // before the cut: its client would stay with a dead coordinator
 		var absent []*rig.Broker
 		if len(s.Brokers) > 1 {
 			absent = append(absent, s.leadPreferred(x.name))
-			s.cut(absent...)
+			s.cutPower(absent...)
 		}
 		s.produce(x.name, "second")
 		s.awaitArchived(x.name, 5, true)
-		s.Boot(absent...)
+		s.StartBrokers(absent...)
 		s.leadPreferred(x.name)
 		x.end(abort)
 		x.wantCommitted("[first second]")
@@ -105,18 +105,18 @@ func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 	for _, n := range []int{1, 3} { // each cluster needs a store of its own
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
-			run(newSite(t, n, append(withStore(t), "replica.high.watermark.checkpoint.interval.ms=3600000")...))
+			run(newCluster(t, n, append(withStore(t), "replica.high.watermark.checkpoint.interval.ms=3600000")...))
 		})
 	}
 }
 
 // createOn makes a topic with unclean elections, whose first replica leads.
-func (s *site) createOn(topic string, replicas []int32, pairs ...string) {
+func (s *testCluster) createOn(topic string, replicas []int32, pairs ...string) {
 	s.Helper()
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	t.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}}
 	pairs = append([]string{"unclean.leader.election.enable=true", "min.insync.replicas=1"}, pairs...)
-	for name, value := range rig.Settings(pairs...) {
+	for name, value := range rig.ParseSettings(pairs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := &kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
@@ -129,7 +129,7 @@ func (s *site) createOn(topic string, replicas []int32, pairs ...string) {
 // has, and later with an empty disk.
 func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3, withStore(t)...)
+	s := newCluster(t, 3, withStore(t)...)
 	kinds := map[string][]string{"tiered": tiering, "backed-up": backingUp}
 	two, three := s.Brokers[1], s.Brokers[2]
 	for topic, settings := range kinds {
@@ -138,19 +138,19 @@ func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 		s.produce(topic, "a")
 		s.produce(topic+"-alone", "a", "b")
 	}
-	s.cut(three)
+	s.cutPower(three)
 	for topic := range kinds {
 		s.produce(topic, "b", "c")
 		s.awaitArchived(topic, 3, topic == "tiered")
 		s.awaitArchived(topic+"-alone", 2, false)
 	}
-	s.Alter("tiered", "local.retention.ms=-2", "remote.log.copy.disable=true")
+	s.AlterConfigs("tiered", "local.retention.ms=-2", "remote.log.copy.disable=true")
 	s.createOn("later", []int32{2})
 	s.produce("later", "broker 2 has the new settings")
 	s.produce("tiered", "lost")
-	s.cut(two)
+	s.cutPower(two)
 
-	s.Boot(three)
+	s.StartBrokers(three)
 	served := map[string]string{}
 	for topic := range kinds {
 		s.produce(topic, "d")
@@ -166,11 +166,11 @@ func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 			s.want(s.read(topic+"-alone"), "[a b]")
 		}
 	}
-	s.Boot(two)
+	s.StartBrokers(two)
 	leadOnTwo()
 
-	s.cut(two)
+	s.cutPower(two)
 	two.ReplaceDisk()
-	s.Boot(two)
+	s.StartBrokers(two)
 	leadOnTwo()
 }

@@ -17,7 +17,7 @@ import (
 // This test cuts no power. It stands here because each of these brokers has a disk of its own.
 func TestAutoBalanceRelievesAFullDisk(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3, "karst.balance=auto", "karst.balance.interval.ms=3600000", "karst.balance.throttle.bytes=1024",
+	s := newCluster(t, 3, "karst.balance=auto", "karst.balance.interval.ms=3600000", "karst.balance.throttle.bytes=1024",
 		"log.segment.delete.delay.ms=100")
 	admin, asker := s.admin(), s.NewClient()
 	causeIs := func(cause string) bool {

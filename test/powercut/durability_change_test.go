@@ -20,40 +20,40 @@ import (
 func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 	testkit.SlowParallel(t)
 	const cache, fsync = "karst.durability=" + unsynced, "karst.durability=" + synced
-	nothing := func(*site) {}
-	configureFollower := func(s *site) { s.Brokers[0].Settings = append(s.Brokers[0].Settings, fsync) }
+	nothing := func(*testCluster) {}
+	configureFollower := func(s *testCluster) { s.Brokers[0].Settings = append(s.Brokers[0].Settings, fsync) }
 	for name, c := range map[string]struct {
 		static                       []string
-		atFirst, afterWrite, whenOff func(*site)
+		atFirst, afterWrite, whenOff func(*testCluster)
 		leads                        bool
 	}{
 		"default settings": {nil, nothing, nothing, nothing, true},
 		"another topic uses cache": {
-			nil, func(s *site) { s.create("other", unsynced) }, nothing, nothing, true,
+			nil, func(s *testCluster) { s.create("other", unsynced) }, nothing, nothing, true,
 		},
 		"only the topic uses fsync": {
-			[]string{cache}, func(s *site) { s.Alter("t", fsync) }, nothing, nothing, true,
+			[]string{cache}, func(s *testCluster) { s.AlterConfigs("t", fsync) }, nothing, nothing, true,
 		},
 		"the topic changes to fsync before the power loss": {
-			nil, func(s *site) { s.Alter("t", cache) }, func(s *site) { s.Alter("t", fsync) }, nothing, true,
+			nil, func(s *testCluster) { s.AlterConfigs("t", cache) }, func(s *testCluster) { s.AlterConfigs("t", fsync) }, nothing, true,
 		},
 		"the broker restarts with fsync": {[]string{cache}, nothing, nothing, configureFollower, false},
 		"the topic changes to fsync while the broker is down": {
-			nil, func(s *site) { s.Alter("t", cache) }, nothing, func(s *site) { s.Alter("t", fsync) }, false,
+			nil, func(s *testCluster) { s.AlterConfigs("t", cache) }, nothing, func(s *testCluster) { s.AlterConfigs("t", fsync) }, false,
 		},
 		"the cluster changes to fsync while the broker is down": {
-			[]string{cache}, nothing, nothing, func(s *site) { s.Alter("", fsync) }, false,
+			[]string{cache}, nothing, nothing, func(s *testCluster) { s.AlterConfigs("", fsync) }, false,
 		},
 		"the leader's file has cache": {
-			[]string{cache}, func(s *site) { configureFollower(s); s.Brokers[0].Restart() }, nothing, nothing, false,
+			[]string{cache}, func(s *testCluster) { configureFollower(s); s.Brokers[0].Restart() }, nothing, nothing, false,
 		},
 		"the leader changes to cache": {
-			nil, func(s *site) { s.setBrokerDurability(2, unsynced) }, nothing, nothing, false,
+			nil, func(s *testCluster) { s.setBrokerDurability(2, unsynced) }, nothing, nothing, false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 3, c.static...)
+			s := newCluster(t, 3, c.static...)
 			follower, leader := s.Brokers[0], s.Brokers[1]
 			s.createOn("t", []int32{2, 1}, "unclean.leader.election.enable=false", "min.insync.replicas=2")
 			s.AwaitImage()
@@ -64,18 +64,18 @@ func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 			if c.leads {
 				s.awaitStoredAsSynced(follower, "t")
 			}
-			s.cut(follower)
+			s.cutPower(follower)
 			s.awaitFenced(follower)
 			c.whenOff(s)
 			s.Kill(leader)
-			s.Boot(follower)
+			s.StartBrokers(follower)
 			s.awaitFenced(leader)
 			topics, err := s.admin().ListTopics(s.Ctx(), "t")
 			s.Must(err)
 			if leads := topics["t"].Partitions[0].Leader == 1; leads != c.leads {
 				t.Errorf("broker 1 leads: %t, want %t", leads, c.leads)
 			}
-			s.Boot(leader)
+			s.StartBrokers(leader)
 			s.AwaitInSync()
 			s.want(s.read("t"), "[a b]")
 		})
@@ -85,13 +85,13 @@ func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 // A follower with cache syncs only in the background, which these brokers never do by themselves.
 func TestFollowerWithCacheSyncsForALeaderWithFsync(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3)
+	s := newCluster(t, 3)
 	s.createOn("t", []int32{2, 1}, "min.insync.replicas=2")
 	s.setBrokerDurability(1, unsynced)
 	s.produce("t", "a", "b")
 }
 
-func (s *site) setBrokerDurability(id int32, value string) {
+func (s *testCluster) setBrokerDurability(id int32, value string) {
 	s.Helper()
 	change := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "karst.durability", Value: &value}}
 	results, err := s.Admin.AlterBrokerConfigs(s.Ctx(), change, id)
@@ -100,7 +100,7 @@ func (s *site) setBrokerDurability(id int32, value string) {
 	s.AwaitImage()
 }
 
-func (s *site) awaitFenced(b *rig.Broker) {
+func (s *testCluster) awaitFenced(b *rig.Broker) {
 	s.Helper()
 	admin := s.admin()
 	testkit.Eventually(s, "the broker is fenced", func() bool {
@@ -115,7 +115,7 @@ func (s *site) awaitFenced(b *rig.Broker) {
 	s.AwaitImage()
 }
 
-func (s *site) awaitStoredAsSynced(b *rig.Broker, topic string) {
+func (s *testCluster) awaitStoredAsSynced(b *rig.Broker, topic string) {
 	s.Helper()
 	testkit.Eventually(s, "the topic is stored as synced", func() bool {
 		var stored durability.Topics
@@ -127,16 +127,16 @@ func (s *site) awaitStoredAsSynced(b *rig.Broker, topic string) {
 // The records are written under cache, and the transaction is committed under fsync.
 func TestTransactionAcrossAChangeToFsyncIsNotCommittedWithoutItsRecords(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		x := s.transactor("t", true)
-		s.Alter("t", "karst.durability")
+		s.AlterConfigs("t", "karst.durability")
 		x.write("a")
-		s.cutAll()
+		s.cutAllPower()
 		for _, b := range s.Brokers {
 			b.Settings = append(b.Settings, "karst.durability="+synced)
 		}
 		s.start()
-		if err := x.refusedCommit(); !errors.Is(err, kerr.TransactionAbortable) {
+		if err := x.commitError(); !errors.Is(err, kerr.TransactionAbortable) {
 			s.Errorf("commit: %v, want %v", err, kerr.TransactionAbortable)
 		}
 	}, allCached)
@@ -144,14 +144,14 @@ func TestTransactionAcrossAChangeToFsyncIsNotCommittedWithoutItsRecords(t *testi
 
 func TestOpenTransactionSurvivesAPowerLossWithDefaultSettings(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		x := s.transactor("t", true)
 		x.write("a")
 		x.sendOffset("t", 5)
 		for _, b := range s.Brokers {
 			s.awaitStoredAsSynced(b, "__consumer_offsets")
 		}
-		s.cycle()
+		s.powerCycle()
 		x.end(commit)
 		x.wantOffset("t", 5)
 		x.wantCommitted("[a]")
@@ -161,7 +161,7 @@ func TestOpenTransactionSurvivesAPowerLossWithDefaultSettings(t *testing.T) {
 // The leader of the transaction's only partition uses cache, and its coordinator uses fsync.
 func TestCommitSyncsThePartitionsOfALeaderWithCache(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3)
+	s := newCluster(t, 3)
 	coordinator := s.admin().FindTxnCoordinators(s.Ctx(), "t")["t"]
 	s.Must(coordinator.Err)
 	leader := coordinator.NodeID%3 + 1
@@ -170,6 +170,6 @@ func TestCommitSyncsThePartitionsOfALeaderWithCache(t *testing.T) {
 	x := s.transactorOn("t", true)
 	x.write("a")
 	x.end(commit)
-	s.cycle()
+	s.powerCycle()
 	x.wantCommitted("[a]")
 }

@@ -11,16 +11,16 @@ import (
 // The partition is empty, like most partitions of a new __consumer_offsets.
 func TestEmptyPartitionGetsALeaderAfterAStaggeredCut(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3)
+	s := newCluster(t, 3)
 	s.create("idle", unsynced, "min.insync.replicas=2")
 	admin := s.admin()
-	s.cut(s.Brokers[2:]...)
+	s.cutPower(s.Brokers[2:]...)
 	testkit.Eventually(s, "broker 3 has left the ISR", func() bool {
 		topics, err := admin.ListTopics(s.Ctx(), "idle")
 		isr := topics["idle"].Partitions[0].ISR
 		return err == nil && len(isr) == 2 && !slices.Contains(isr, 3)
 	})
-	s.cut(s.Brokers[:2]...)
-	s.Boot(s.Brokers[:2]...)
+	s.cutPower(s.Brokers[:2]...)
+	s.StartBrokers(s.Brokers[:2]...)
 	s.want(s.read("idle"), "[]")
 }

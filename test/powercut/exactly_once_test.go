@@ -19,10 +19,10 @@ import (
 
 // bothOrders runs f for both versions of transactions, with the offsets before and after the
 // record.
-func (s *site) bothOrders(f func(x *transactor)) (all []*transactor) {
-	for _, bumps := range []bool{false, true} {
+func (s *testCluster) bothOrders(f func(x *transactor)) (all []*transactor) {
+	for _, bumpsEpoch := range []bool{false, true} {
 		for _, offsetsFirst := range []bool{false, true} {
-			x := s.transactor(fmt.Sprint("bumps-", bumps, "-offsets-first-", offsetsFirst), bumps)
+			x := s.transactor(fmt.Sprint("bumps-", bumpsEpoch, "-offsets-first-", offsetsFirst), bumpsEpoch)
 			if offsetsFirst {
 				x.sendOffset(x.name, 5)
 			}
@@ -40,10 +40,10 @@ func (s *site) bothOrders(f func(x *transactor)) (all []*transactor) {
 // The last marker in __consumer_offsets is lost in each cut, and written again.
 func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		all := s.bothOrders(func(x *transactor) { x.end(commit) })
 		for range 2 {
-			s.cycle()
+			s.powerCycle()
 			for _, x := range all {
 				x.wantOffset(x.name, 5)
 				x.wantCommitted("[a]")
@@ -55,18 +55,18 @@ func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 // The producer outlives the cut, and does not know that its offsets are gone.
 func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		late := s.transactor("late", true)
 		late.sendOffset(late.name, 5)
 		all := append(s.bothOrders(func(*transactor) {}), late)
-		s.cycle()
+		s.powerCycle()
 		for _, m := range s.Brokers { // a clean restart must not make a broker forget the cut
 			m.Restart()
 		}
 		late.write("a") // only now it has a synced partition
 		for _, x := range all {
-			want := map[bool]error{false: kerr.UnknownProducerID, true: kerr.TransactionAbortable}[x.bumps]
-			if err := x.refusedCommit(); !errors.Is(err, want) {
+			want := map[bool]error{false: kerr.UnknownProducerID, true: kerr.TransactionAbortable}[x.bumpsEpoch]
+			if err := x.commitError(); !errors.Is(err, want) {
 				s.Fatalf("%s: commit: %v, want %v", x.name, err, want)
 			}
 			x.end(abort)
@@ -82,13 +82,13 @@ func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 
 // Here only __consumer_offsets is synced, by the brokers' default.
 func TestRecordsAreAsDurableAsTheOffsetsOfTheirTransaction(t *testing.T) {
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		x := s.transactor("cached", true)
 		x.loseFromHere()
 		x.write("a")
 		x.sendOffset(x.name, 5)
 		x.end(commit)
-		s.cycle()
+		s.powerCycle()
 		x.wantOffset(x.name, 5)
 		x.wantCommitted("[a]")
 	})
@@ -103,15 +103,15 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 3, allCached)
+			s := newCluster(t, 3, allCached)
 			x := s.transactor("failover", true)
 			x.sendOffset(x.name, 5)
 			x.write("a")
 			coordinator := find(s.admin(), s.Ctx(), x.name)[x.name]
 			s.Must(coordinator.Err)
-			s.cut(s.Brokers[coordinator.NodeID-1])
+			s.cutPower(s.Brokers[coordinator.NodeID-1])
 			x.end(commit)
-			s.cycle()
+			s.powerCycle()
 			x.wantOffset(x.name, 5)
 			x.wantCommitted("[a]")
 		})
@@ -121,7 +121,7 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 // The copier and the settings are those of docs/transactions.md.
 func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		const cuts, perCut = 4, 100
 		s.create("in", synced)
 		s.create("out", synced)
@@ -149,7 +149,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 			if round < cuts {
 				begun := int64(round*perCut + 20)
 				testkit.Eventually(s, "the copier goes on", func() bool { return copied.Load() > begun })
-				s.cycle()
+				s.powerCycle()
 			}
 		}
 		reader := s.NewClient(kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -161,7 +161,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 
 // copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the
 // offset of its last committed record in copied.
-func (s *site) copy(ctx context.Context, copied *atomic.Int64) {
+func (s *testCluster) copy(ctx context.Context, copied *atomic.Int64) {
 	for ctx.Err() == nil {
 		session, err := kgo.NewGroupTransactSession(s.ClientOptions(
 			kgo.TransactionalID("copier"), kgo.ConsumerGroup("copier"), kgo.ConsumeTopics("in"),

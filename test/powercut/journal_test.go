@@ -14,7 +14,7 @@ import (
 const slowPartitions = 1000
 
 // trickle writes one record to each partition of the topic slow.
-func (s *site) trickle(value string) {
+func (s *testCluster) trickle(value string) {
 	s.Helper()
 	records := make([]*kgo.Record, slowPartitions)
 	for i := range records {
@@ -24,7 +24,7 @@ func (s *site) trickle(value string) {
 }
 
 // countZero returns on how many brokers a gauge is 0.
-func (s *site) countZero(gauge string) (brokers int) {
+func (s *testCluster) countZero(gauge string) (brokers int) {
 	for _, m := range s.Brokers {
 		families, err := m.Node().Gatherer().Gather()
 		s.Must(err)
@@ -38,12 +38,12 @@ func (s *site) countZero(gauge string) (brokers int) {
 }
 
 // allSynced reports whether no broker has an unsynced record.
-func (s *site) allSynced() bool {
+func (s *testCluster) allSynced() bool {
 	return s.countZero("karst_storage_unsynced_age_seconds") == len(s.Brokers)
 }
 
 // startJournals writes to the topic first until all brokers use their journals.
-func (s *site) startJournals() {
+func (s *testCluster) startJournals() {
 	cl := s.NewClient()
 	testkit.Eventually(s, "all brokers use their journals", func() bool {
 		s.Must(cl.ProduceSync(s.Ctx(), &kgo.Record{Topic: "first"}).FirstErr())
@@ -58,12 +58,12 @@ func TestSlowPartitionsSurvive(t *testing.T) {
 	testkit.Slow(t)
 	for _, durability := range []string{synced, unsynced} {
 		t.Run(durability, func(t *testing.T) {
-			onEachSize(t, func(s *site) { slowPartitionsSurvive(s, durability) }, "karst.flush.interval.ms=1000")
+			onEachSize(t, func(s *testCluster) { slowPartitionsSurvive(s, durability) }, "karst.flush.interval.ms=1000")
 		})
 	}
 }
 
-func slowPartitionsSurvive(s *site, durability string) {
+func slowPartitionsSurvive(s *testCluster, durability string) {
 	configs := map[string]*string{"karst.durability": &durability}
 	_, err := s.admin().CreateTopic(s.Ctx(), slowPartitions, int16(len(s.Brokers)), configs, "slow")
 	s.Must(err)
@@ -79,7 +79,7 @@ func slowPartitionsSurvive(s *site, durability string) {
 		if durability == unsynced {
 			testkit.Eventually(s, "all replicas have synced their records", s.allSynced)
 		}
-		s.cutAll()
+		s.cutAllPower()
 		for i, m := range s.Brokers {
 			if entries, err := m.Disk.ReadDir(m.Data + "/log"); err != nil || !dirstate.HasJournalList(entries) {
 				s.Fatalf("broker %d has no journal: %v", i+1, err)

@@ -7,7 +7,7 @@ import (
 )
 
 func TestDeletedRecordsStayDeleted(t *testing.T) {
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		for topic, durability := range map[string]string{"synced": synced, "unsynced": unsynced} {
 			s.create(topic, durability)
 			s.produce(topic, "secret", "secret", "kept")
@@ -17,7 +17,7 @@ func TestDeletedRecordsStayDeleted(t *testing.T) {
 			s.Must(err)
 			s.Must(deleted.Error())
 		}
-		s.cycle()
+		s.powerCycle()
 		for _, topic := range []string{"synced", "unsynced"} {
 			s.want(s.read(topic), "[kept]")
 		}

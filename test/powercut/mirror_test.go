@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (s *site) mirrors() mirrorops.Client {
+func (s *testCluster) mirrors() mirrorops.Client {
 	cl := s.NewClient()
 	return mirrorops.Client{
 		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now, Warn: s.Logf,
@@ -22,7 +22,7 @@ func (s *site) mirrors() mirrorops.Client {
 }
 
 // awaitEnd waits until a topic's high watermark is at an offset.
-func (s *site) awaitEnd(topic string, end int64) {
+func (s *testCluster) awaitEnd(topic string, end int64) {
 	s.Helper()
 	admin := s.admin()
 	testkit.Eventually(s, topic+" is copied", func() bool {
@@ -36,7 +36,7 @@ func (s *site) awaitEnd(topic string, end int64) {
 // topic opens only when the copied records, the abort markers and the offsets of groups are synced.
 func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		source := newSource(s.T)
 		for _, topic := range []string{"moved", "failed"} {
 			source.create(topic, unsynced)
@@ -47,7 +47,7 @@ func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 		})
 		s.Must(err)
 		s.awaitEnd("moved", 2)
-		s.cycle()
+		s.powerCycle()
 
 		source.produce("moved", "c")
 		open := source.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
@@ -62,11 +62,11 @@ func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 		endings := map[string]private.MirrorAction{"moved": private.MirrorCutover, "failed": private.MirrorFailover}
 		for topic, action := range endings {
 			q := private.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
-			_, err := s.mirrors().End(s.Ctx(), q, func(private.Mirror) {})
+			_, err := s.mirrors().EndMirroring(s.Ctx(), q, func(private.Mirror) {})
 			s.Must(err)
 		}
-		source.cutAll()
-		s.cycle()
+		source.cutAllPower()
+		s.powerCycle()
 
 		s.want(s.read("moved"), "[a b c]")
 		s.want(s.read("failed"), "[a b open]")

@@ -12,7 +12,7 @@ import (
 // Nothing trims the copy again after the cut-over, so every replica must have saved the log start.
 func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		source := newSource(s.T)
 		source.create("t", unsynced)
 		source.produce("t", "secret", "secret", "kept")
@@ -32,9 +32,9 @@ func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
 		s.Must(deleted.Error())
 
 		cutover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 60_000}
-		_, err = mirrors.End(s.Ctx(), cutover, func(private.Mirror) {})
+		_, err = mirrors.EndMirroring(s.Ctx(), cutover, func(private.Mirror) {})
 		s.Must(err)
-		s.cycle()
+		s.powerCycle()
 		s.want(s.read("t"), "[kept]")
 	}, allCached, "mirror.metadata.refresh.interval.ms=200", "replica.high.watermark.checkpoint.interval.ms=3600000")
 }

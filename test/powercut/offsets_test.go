@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-func (s *site) commit(group, topic string, offset int64, epoch int32) {
+func (s *testCluster) commit(group, topic string, offset int64, epoch int32) {
 	s.Helper()
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, offset, epoch)
@@ -20,7 +20,7 @@ func (s *site) commit(group, topic string, offset int64, epoch int32) {
 }
 
 // committed is the group's offset in a topic, or -1.
-func (s *site) committed(group, topic string) int64 {
+func (s *testCluster) committed(group, topic string) int64 {
 	s.Helper()
 	offsets, err := groupoffsets.Fetch(s.Ctx(), s.admin(), group)
 	s.Must(err)
@@ -32,7 +32,7 @@ func (s *site) committed(group, topic string) int64 {
 
 // The commit is synced and the records below it are not. New records take their offsets.
 func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		s.create("some-lost", unsynced, "flush.messages=2")
 		s.create("all-lost", unsynced)
 		for _, topic := range []string{"some-lost", "all-lost"} {
@@ -42,7 +42,7 @@ func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 			s.commit("without-epoch", topic, 3, -1)
 			s.commit("ahead", topic, 100, -1)
 		}
-		s.cycle()
+		s.powerCycle()
 		for _, topic := range []string{"some-lost", "all-lost"} {
 			s.produce(topic, "d", "e", "f", "g")
 			for _, group := range []string{"with-epoch", "without-epoch"} {
@@ -59,7 +59,7 @@ func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 // The deletion of the topic is synced and that of its offsets is not.
 func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		s.create("orders", unsynced)
 		s.commit("new", "orders", 5, -1)
 		// Versions 2 to 4 can ask for a retention of their own. That record has no room for the topic's id.
@@ -74,7 +74,7 @@ func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
 		_, err = s.admin().DeleteTopic(s.Ctx(), "orders")
 		s.Must(err)
 
-		s.cycle()
+		s.powerCycle()
 		// Version 10 names topics by id, and therefore lists none that is gone.
 		byName := kadm.NewClient(s.NewClient(upToVersion(kmsg.OffsetFetch, 9)))
 		for _, group := range []string{"new", "old"} {

@@ -12,7 +12,7 @@ import (
 // The end of a reassignment is synced and deletes the old replica. The new one must be synced too.
 func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, 3)
+	s := newCluster(t, 3)
 	admin := s.admin()
 	_, err := admin.CreateTopic(s.Ctx(), 1, 1, nil, "ledger")
 	s.Must(err)
@@ -26,12 +26,12 @@ func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
 	var from []int32
 	testkit.Eventually(t, "the topic is known", func() bool { from = replicas(); return len(from) > 0 })
 	to := []int32{from[0]%3 + 1}
-	var move kadm.AlterPartitionAssignmentsReq
-	move.Assign("ledger", 0, to)
-	moved, err := admin.AlterPartitionAssignments(s.Ctx(), move)
+	var reassignment kadm.AlterPartitionAssignmentsReq
+	reassignment.Assign("ledger", 0, to)
+	moved, err := admin.AlterPartitionAssignments(s.Ctx(), reassignment)
 	s.Must(err)
 	s.Must(moved.Error())
 	testkit.Eventually(t, "the partition has moved", func() bool { return slices.Equal(replicas(), to) })
-	s.cycle()
+	s.powerCycle()
 	s.want(s.read("ledger"), "[old]")
 }

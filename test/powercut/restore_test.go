@@ -16,18 +16,20 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (s *site) archives() *archiveops.Client { return &archiveops.Client{Client: s.mirrors().Client} }
+func (s *testCluster) archives() *archiveops.Client {
+	return &archiveops.Client{Client: s.mirrors().Client}
+}
 
-// blockLastPiece makes the reads of a topic's last piece fail in a way that may pass.
-func (s *site) blockLastPiece(store, topic string) (unblock func()) {
+// blockLastDataObject makes the reads of a topic's last piece fail in a way that may pass.
+func (s *testCluster) blockLastDataObject(store, topic string) (unblock func()) {
 	topics, err := s.admin().ListTopics(s.Ctx(), topic)
 	s.Must(err)
-	pieces, err := filepath.Glob(filepath.Join(store, "topics", uuid.UUID(topics[topic].ID).String(), "0", "*.piece"))
+	dataObjects, err := filepath.Glob(filepath.Join(store, "topics", uuid.UUID(topics[topic].ID).String(), "0", "*.piece"))
 	s.Must(err)
-	s.want(len(pieces) > 1, "true")
-	last, aside := pieces[len(pieces)-1], filepath.Join(s.TempDir(), "piece")
-	s.Must(errors.Join(os.Rename(last, aside), os.Symlink(last, last)))
-	return func() { s.Must(os.Rename(aside, last)) }
+	s.want(len(dataObjects) > 1, "true")
+	last, hiddenPath := dataObjects[len(dataObjects)-1], filepath.Join(s.TempDir(), "piece")
+	s.Must(errors.Join(os.Rename(last, hiddenPath), os.Symlink(last, last)))
+	return func() { s.Must(os.Rename(hiddenPath, last)) }
 }
 
 // The first cut takes records that were copied, and the restore copies them again. After it is
@@ -40,7 +42,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
 			settings := append(withStore(t), "karst.backup=true", "karst.durability="+unsynced)
-			old := newSite(t, 1, settings...)
+			old := newCluster(t, 1, settings...)
 			x := old.transactor("hot", true)
 			x.loseFromHere()
 			old.create("cold", unsynced, tiering...)
@@ -53,17 +55,17 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			old.commit(x.name, "hot", 1, -1) // of the group that wantOffset asks for
 			testkit.Eventually(t, "a complete backup", func() bool {
 				a, err := old.archives().Create(old.Ctx(), false, func(archiveops.Progress) {})
-				return err == nil && !a.Point.Partial
+				return err == nil && !a.Backup.Partial
 			})
 			url := strings.TrimPrefix(settings[0], "karst.store=")
-			unblock := old.blockLastPiece(strings.TrimPrefix(url, "file://"), "hot")
-			old.cutAll()
+			unblock := old.blockLastDataObject(strings.TrimPrefix(url, "file://"), "hot")
+			old.cutAllPower()
 
 			q := private.RestoreRequest{TakeOver: true, OwnerIsGone: true}
 			if n == 1 { // without a store of its own, no upload syncs the logs
 				q, settings = private.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
 			}
-			s := newSite(t, n, settings...)
+			s := newCluster(t, n, settings...)
 			var plan private.RestorePlan
 			testkit.Eventually(t, "the restore starts", func() bool {
 				var err error
@@ -71,17 +73,17 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 				return err == nil
 			})
 			s.poll(s.NewClient(kgo.ConsumeTopics("early")), "b")
-			s.cycle()
+			s.powerCycle()
 			unblock()
 			_, err := s.archives().FollowRestore(s.Ctx(), plan.ID, func(archiveops.Progress) {})
 			s.Must(err)
-			s.cycle()
+			s.powerCycle()
 
 			s.want(s.read("hot"), "[first open]")
 			s.want(s.read("hot", kgo.FetchIsolationLevel(kgo.ReadCommitted())), "[first]")
 			s.want(s.read("cold"), "[a b]")
 			s.want(s.read("early"), "[a b]")
-			x.site = s
+			x.testCluster = s
 			x.wantOffset("hot", 1)
 		})
 	}

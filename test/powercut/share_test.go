@@ -11,7 +11,7 @@ import (
 )
 
 // configureGroup takes pairs of name and value.
-func (s *site) configureGroup(group string, configs ...string) {
+func (s *testCluster) configureGroup(group string, configs ...string) {
 	s.Helper()
 	r := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group}
 	for i := 0; i < len(configs); i += 2 {
@@ -24,7 +24,7 @@ func (s *site) configureGroup(group string, configs ...string) {
 }
 
 // shareStart waits until a share group has a start offset, and returns it.
-func (s *site) shareStart(group string) (start int64) {
+func (s *testCluster) shareStart(group string) (start int64) {
 	s.Helper()
 	cl := s.NewClient()
 	testkit.Eventually(s, "the group has a start offset", func() bool {
@@ -41,7 +41,7 @@ func (s *site) shareStart(group string) (start int64) {
 }
 
 // reject has a share group give up the record "bad", whose letter goes to an unsynced topic.
-func (s *site) reject() {
+func (s *testCluster) reject() {
 	s.Helper()
 	s.configureGroup("workers", "share.auto.offset.reset", "earliest",
 		"errors.deadletterqueue.topic.name", "dlq.jobs", "errors.deadletterqueue.copy.record.enable", "true")
@@ -58,9 +58,9 @@ func (s *site) reject() {
 // The share state, which says that the record is done, is synced. Its letter must be as well.
 func TestDeadLetterOutlivesItsRecord(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		s.reject()
-		s.cycle()
+		s.powerCycle()
 		s.want(s.read("dlq.jobs"), "[bad]")
 	})
 }
@@ -68,19 +68,19 @@ func TestDeadLetterOutlivesItsRecord(t *testing.T) {
 // The letter's leader loses its power first and leaves the ISR, so its disk does not count.
 func TestDeadLetterOutlivesItsLeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := newSite(t, 3)
+	s := newCluster(t, 3)
 	s.reject()
 	admin := s.admin()
 	topics, err := admin.ListTopics(s.Ctx(), "dlq.jobs")
 	s.Must(err)
 	leader := topics["dlq.jobs"].Partitions[0].Leader
-	s.cut(s.Brokers[leader-1])
+	s.cutPower(s.Brokers[leader-1])
 	testkit.Eventually(s, "the leader has left the ISR", func() bool {
 		topics, err := admin.ListTopics(s.Ctx(), "dlq.jobs")
 		isr := topics["dlq.jobs"].Partitions[0].ISR
 		return err == nil && len(isr) == 2 && !slices.Contains(isr, leader)
 	})
-	s.cycle()
+	s.powerCycle()
 	s.want(s.read("dlq.jobs"), "[bad]")
 }
 
@@ -88,7 +88,7 @@ func TestDeadLetterOutlivesItsLeader(t *testing.T) {
 // group's first fetch. The state must be as well, and with it the place where the group began.
 func TestShareGroupKeepsItsBeginning(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		s.create("jobs", synced)
 		s.produce("jobs", "before")
 		s.commit("other", "jobs", 0, -1) // creates the topic of the groups
@@ -97,7 +97,7 @@ func TestShareGroupKeepsItsBeginning(t *testing.T) {
 		s.want(s.shareStart("workers"), "1")
 		worker.Close()
 		s.produce("jobs", "first")
-		s.cycle()
+		s.powerCycle()
 		worker = s.NewClient(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 		s.want(s.shareStart("workers"), "1")
 		s.want(values(s.poll(worker, "first")), "[first]")

@@ -27,8 +27,8 @@ const (
 	allCached = "karst.durability=" + unsynced
 )
 
-// site is a cluster whose machines share one power supply.
-type site struct {
+// testCluster is a cluster whose machines share one power supply.
+type testCluster struct {
 	*testing.T
 	rig.Cluster
 	reads int
@@ -37,85 +37,85 @@ type site struct {
 }
 
 // onEachSize runs a test on one broker and on three.
-func onEachSize(t *testing.T, test func(*site), extra ...string) {
+func onEachSize(t *testing.T, test func(*testCluster), extra ...string) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			t.Parallel()
-			test(newSite(t, n, extra...))
+			test(newCluster(t, n, extra...))
 		})
 	}
 }
 
-// newSite starts n brokers. Internal topics are synced unless extra sets karst.durability.
-func newSite(t *testing.T, n int, extra ...string) *site {
-	s := &site{T: t}
+// newCluster starts n brokers. Internal topics are synced unless extra sets karst.durability.
+func newCluster(t *testing.T, n int, extra ...string) *testCluster {
+	s := &testCluster{T: t}
 	s.mayLose.Store(slices.Contains(extra, allCached))
 	return s.open(n, rig.Set(extra...))
 }
 
 // newSource starts a broker that a mirror can reach.
-func newSource(t *testing.T) *site { return (&site{T: t}).open(1, rig.Loopback) }
+func newSource(t *testing.T) *testCluster { return (&testCluster{T: t}).open(1, rig.Loopback) }
 
-func (s *site) open(n int, more rig.Option) *site {
+func (s *testCluster) open(n int, more rig.Option) *testCluster {
 	s.Cluster = rig.Start(s.T, n, rig.Logs(brokerLog{s}), rig.Set(
 		"karst.flush.interval.ms=3600000", "group.initial.rebalance.delay.ms=0",
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	), more)
-	s.Cleanup(s.cutAll)
+	s.Cleanup(s.cutAllPower)
 	return s
 }
 
-func (s *site) start() {
+func (s *testCluster) start() {
 	s.Helper()
-	s.Boot(s.Brokers...)
+	s.StartBrokers(s.Brokers...)
 	s.Connect()
 	s.AwaitBrokers()
 }
 
 // brokerLog passes the brokers' lines to the test, and fails it on a loss that no cut explains.
-type brokerLog struct{ *site }
+type brokerLog struct{ *testCluster }
 
 func (l brokerLog) Write(line []byte) (int, error) {
-	if !l.mayLose.Load() && testkit.IsLossAlarm(string(line)) {
+	if !l.mayLose.Load() && testkit.IsDataLossLogLine(string(line)) {
 		l.Errorf("all topics are synced, but: %s", line)
 	}
 	return l.Output().Write(line)
 }
 
-// cut takes the power from some machines at once.
-func (s *site) cut(brokers ...*rig.Broker) {
+// cutPower takes the power from some machines at once.
+func (s *testCluster) cutPower(brokers ...*rig.Broker) {
 	s.Kill(brokers...)
 	for _, b := range brokers {
 		b.Disk.LoseUnsynced()
 	}
 }
 
-func (s *site) cutAll() { s.cut(s.Brokers...) }
+func (s *testCluster) cutAllPower() { s.cutPower(s.Brokers...) }
 
-// cycle cuts the power and starts the brokers again.
-func (s *site) cycle() {
+// powerCycle cuts the power and starts the brokers again.
+func (s *testCluster) powerCycle() {
 	s.Helper()
-	s.cutAll()
+	s.cutAllPower()
 	s.start()
 }
 
 // admin returns a new client, which has cached no metadata.
-func (s *site) admin() *kadm.Client { return kadm.NewClient(s.NewClient()) }
+func (s *testCluster) admin() *kadm.Client { return kadm.NewClient(s.NewClient()) }
 
 // create makes a topic of one partition with a replica on each broker.
-func (s *site) create(topic, durability string, configs ...string) {
+func (s *testCluster) create(topic, durability string, configs ...string) {
 	s.Helper()
 	s.CreateTopic(topic, 1, append(configs, s.durability(durability))...)
 }
 
-func (s *site) setDurability(topic, durability string) {
+func (s *testCluster) setDurability(topic, durability string) {
 	s.Helper()
-	s.Alter(topic, s.durability(durability))
+	s.AlterConfigs(topic, s.durability(durability))
 }
 
 // durability returns that setting for a topic, and notes whether a cut may now take records.
-func (s *site) durability(value string) string {
+func (s *testCluster) durability(value string) string {
 	if value == unsynced {
 		s.mayLose.Store(true)
 	}
@@ -123,7 +123,7 @@ func (s *site) durability(value string) string {
 }
 
 // produce writes one batch for each value.
-func (s *site) produce(topic string, values ...string) {
+func (s *testCluster) produce(topic string, values ...string) {
 	s.Helper()
 	cl := s.NewClient(kgo.DefaultProduceTopic(topic))
 	for _, v := range values {
@@ -132,7 +132,7 @@ func (s *site) produce(topic string, values ...string) {
 }
 
 // poll reads records up to the value last.
-func (s *site) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
+func (s *testCluster) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
 	s.Helper()
 	for ctx := s.Ctx(); len(records) == 0 || string(records[len(records)-1].Value) != last; {
 		records = append(records, cl.PollFetches(ctx).Records()...)
@@ -144,7 +144,7 @@ func (s *site) poll(cl *kgo.Client, last string) (records []*kgo.Record) {
 }
 
 // read returns the values of a topic. It writes a record of its own to know the end, and leaves those out.
-func (s *site) read(topic string, opts ...kgo.Opt) []string {
+func (s *testCluster) read(topic string, opts ...kgo.Opt) []string {
 	s.Helper()
 	s.reads++
 	end := fmt.Sprint("end ", s.reads)
@@ -160,7 +160,7 @@ func values(records []*kgo.Record) (out []string) {
 	return out
 }
 
-func (s *site) want(got any, want string) {
+func (s *testCluster) want(got any, want string) {
 	s.Helper()
 	if fmt.Sprint(got) != want {
 		s.Fatalf("got %v, want %s", got, want)

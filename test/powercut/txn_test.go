@@ -23,34 +23,34 @@ const commit, abort = true, false
 // transactor is a producer that outlives power cuts. Its name is its transactional id, its topic and
 // its group. Without bumps it keeps its epoch from one transaction to the next, as librdkafka does.
 type transactor struct {
-	*site
-	name     string
-	bumps    bool
-	cl       *kgo.Client
-	id       int64
-	epoch    int16
-	sequence int32
+	*testCluster
+	name       string
+	bumpsEpoch bool
+	cl         *kgo.Client
+	id         int64
+	epoch      int16
+	sequence   int32
 }
 
 // transactor creates a synced topic and a producer for it.
-func (s *site) transactor(name string, bumps bool) *transactor {
+func (s *testCluster) transactor(name string, bumpsEpoch bool) *transactor {
 	s.Helper()
 	s.create(name, synced)
-	return s.transactorOn(name, bumps)
+	return s.transactorOn(name, bumpsEpoch)
 }
 
 // transactorOn creates a producer for an existing topic.
-func (s *site) transactorOn(name string, bumps bool) *transactor {
+func (s *testCluster) transactorOn(name string, bumpsEpoch bool) *transactor {
 	s.Helper()
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 12)
 	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 5)
-	if !bumps {
+	if !bumpsEpoch {
 		versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
 		versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 3)
 		versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 3)
 	}
-	x := &transactor{site: s, name: name, bumps: bumps, cl: s.NewClient(kgo.MaxVersions(versions))}
+	x := &transactor{testCluster: s, name: name, bumpsEpoch: bumpsEpoch, cl: s.NewClient(kgo.MaxVersions(versions))}
 	x.init()
 	return x
 }
@@ -60,11 +60,11 @@ func (x *transactor) retry(what string, send func(context.Context) (int16, error
 	x.Helper()
 	testkit.Eventually(x, x.name+": "+what, func() bool {
 		code, err := send(x.Ctx())
-		refused := kerr.ErrorForCode(code)
-		if refused != nil && !kerr.IsRetriable(refused) && !errors.Is(refused, kerr.ConcurrentTransactions) {
-			x.Fatalf("%s: %s: %v", x.name, what, refused)
+		codeErr := kerr.ErrorForCode(code)
+		if codeErr != nil && !kerr.IsRetriable(codeErr) && !errors.Is(codeErr, kerr.ConcurrentTransactions) {
+			x.Fatalf("%s: %s: %v", x.name, what, codeErr)
 		}
-		return cmp.Or(err, refused) == nil
+		return cmp.Or(err, codeErr) == nil
 	})
 }
 
@@ -85,7 +85,7 @@ func (x *transactor) init() {
 // add puts the topic into the transaction. With bumps, the first write does that.
 func (x *transactor) add() {
 	x.Helper()
-	if x.bumps {
+	if x.bumpsEpoch {
 		return
 	}
 	req := &kmsg.AddPartitionsToTxnRequest{TransactionalID: x.name, ProducerID: x.id, ProducerEpoch: x.epoch}
@@ -148,8 +148,8 @@ func (x *transactor) sendOffset(topic string, offset int64) {
 	})
 }
 
-// refusedCommit returns the error that ends the retries of a commit.
-func (x *transactor) refusedCommit() (refusal error) {
+// commitError returns the error that ends the retries of a commit.
+func (x *transactor) commitError() (finalErr error) {
 	x.Helper()
 	req := &kmsg.EndTxnRequest{TransactionalID: x.name, ProducerID: x.id, ProducerEpoch: x.epoch, Commit: true}
 	testkit.Eventually(x, x.name+": EndTxn", func() bool {
@@ -157,10 +157,10 @@ func (x *transactor) refusedCommit() (refusal error) {
 		if err != nil {
 			return false
 		}
-		refusal = kerr.ErrorForCode(resp.ErrorCode)
-		return !kerr.IsRetriable(refusal) && !errors.Is(refusal, kerr.ConcurrentTransactions)
+		finalErr = kerr.ErrorForCode(resp.ErrorCode)
+		return !kerr.IsRetriable(finalErr) && !errors.Is(finalErr, kerr.ConcurrentTransactions)
 	})
-	return refusal
+	return finalErr
 }
 
 // end ends the transaction and waits until the coordinator has completed it.
@@ -172,7 +172,7 @@ func (x *transactor) end(outcome bool) {
 		if err != nil {
 			return 0, err
 		}
-		if x.bumps && resp.ErrorCode == 0 {
+		if x.bumpsEpoch && resp.ErrorCode == 0 {
 			x.epoch, x.sequence = resp.ProducerEpoch, 0
 		}
 		return resp.ErrorCode, nil
@@ -217,11 +217,11 @@ func (x *transactor) wantOffset(topic string, want int64) {
 // Nobody returns to write. The markers that are written after the first cut are lost in a second.
 func TestLostMarkersAreWrittenAgain(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		want := map[*transactor]string{}
-		for _, bumps := range []bool{false, true} {
+		for _, bumpsEpoch := range []bool{false, true} {
 			for outcome, records := range map[bool]string{commit: "[a]", abort: "[]"} {
-				x := s.transactor(fmt.Sprint("bumps-", bumps, "-commit-", outcome), bumps)
+				x := s.transactor(fmt.Sprint("bumps-", bumpsEpoch, "-commit-", outcome), bumpsEpoch)
 				x.write("a")
 				x.loseFromHere()
 				x.end(outcome)
@@ -229,7 +229,7 @@ func TestLostMarkersAreWrittenAgain(t *testing.T) {
 			}
 		}
 		for range 2 {
-			s.cycle()
+			s.powerCycle()
 			for x, records := range want {
 				x.wantCommitted(records)
 			}
@@ -239,7 +239,7 @@ func TestLostMarkersAreWrittenAgain(t *testing.T) {
 
 func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		// The cut falls inside the second of three transactions of one epoch. The fourth has begun.
 		middle := s.transactor("middle", false)
 		middle.write("committed")
@@ -272,7 +272,7 @@ func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 		whole.end(commit)
 		whole.sequence--
 
-		s.cycle()
+		s.powerCycle()
 		middle.write("next")
 		middle.end(commit)
 		middle.wantCommitted("[committed next]")
@@ -290,7 +290,7 @@ func TestNextTransactionDoesNotDecideTheLostOne(t *testing.T) {
 
 func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		committed, aborted := s.transactor("committed", false), s.transactor("aborted", false)
 		alone := s.transactor("alone", true)
 		for _, x := range []*transactor{committed, aborted, alone} {
@@ -301,7 +301,7 @@ func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 		aborted.end(abort)
 		alone.end(commit)
 
-		s.cycle()
+		s.powerCycle()
 		committed.sendOffset("committed", 9)
 		committed.end(abort)
 		aborted.sendOffset("alone", 9)
@@ -316,7 +316,7 @@ func TestTransactionalOffsetsKeepTheirOutcome(t *testing.T) {
 // An id expires only after its decisions were released, which takes a sync on every replica.
 func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 	testkit.Slow(t)
-	onEachSize(t, func(s *site) {
+	onEachSize(t, func(s *testCluster) {
 		kept, released := s.transactor("kept", true), s.transactor("released", true)
 		kept.write("a")
 		kept.loseFromHere()
@@ -327,12 +327,12 @@ func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 		s.Must(err)
 		released.write("a")
 		released.end(commit)
-		s.Leap(20 * time.Minute) // both are due now, and neither was while it was in use
+		s.AdvanceWallClock(20 * time.Minute) // both are due now, and neither was while it was in use
 		testkit.Eventually(s, "only the id with an unsynced marker is left", func() bool {
 			txns, err := kadm.NewClient(kept.cl).ListTransactions(s.Ctx(), nil, nil)
 			return err == nil && fmt.Sprint(txns.TransactionalIDs()) == "[kept]"
 		})
-		s.cycle()
+		s.powerCycle()
 		kept.wantCommitted("[a]")
 		released.wantCommitted("[a]")
 	}, "transactional.id.expiration.ms=600000", "transaction.remove.expired.transaction.cleanup.interval.ms=100")

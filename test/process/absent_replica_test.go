@@ -26,8 +26,8 @@ const (
 
 var eagerCompaction = []string{"delete.retention.ms=200", "segment.ms=100", "min.cleanable.dirty.ratio=0.001"}
 
-// absence is a cluster whose broker 3 misses tombstones and markers. Each topic has one partition.
-type absence struct {
+// absentReplica is a cluster whose broker 3 misses tombstones and markers. Each topic has one partition.
+type absentReplica struct {
 	*testing.T
 	c      *proc.Cluster
 	cl     *kgo.Client
@@ -35,7 +35,7 @@ type absence struct {
 	filled int64
 }
 
-func newAbsence(t *testing.T, binary string) *absence {
+func newAbsentReplica(t *testing.T, binary string) *absentReplica {
 	c := proc.NewCluster(t, 3)
 	c.SetBinary(binary)
 	for _, b := range c.Brokers {
@@ -45,10 +45,10 @@ func newAbsence(t *testing.T, binary string) *absence {
 	}
 	c.Start()
 	c.AwaitHealth()
-	return &absence{T: t, c: c, cl: client(t, c.Broker(1).Addr)}
+	return &absentReplica{T: t, c: c, cl: client(t, c.Broker(1).Addr)}
 }
 
-func (a *absence) must(err error) {
+func (a *absentReplica) must(err error) {
 	a.Helper()
 	if err != nil {
 		a.Fatal(err)
@@ -56,7 +56,7 @@ func (a *absence) must(err error) {
 }
 
 // add makes broker 1 lead a topic, and compacts it eagerly. It creates the topic unless it is internal.
-func (a *absence) add(topics ...string) {
+func (a *absentReplica) add(topics ...string) {
 	for _, topic := range topics {
 		if !strings.HasPrefix(topic, "__") {
 			a.c.MustKctl("topic", "create", topic, "-p", "1", "-r", "3", "-c", "cleanup.policy=compact")
@@ -68,7 +68,7 @@ func (a *absence) add(topics ...string) {
 }
 
 // lead makes the first of the brokers the leader of all topics, once all are in sync.
-func (a *absence) lead(brokers ...int32) {
+func (a *absentReplica) lead(brokers ...int32) {
 	a.Helper()
 	admin := kadm.NewClient(a.cl)
 	var order kadm.AlterPartitionAssignmentsReq
@@ -92,13 +92,13 @@ func (a *absence) lead(brokers ...int32) {
 }
 
 // put writes a record; nil is a tombstone.
-func (a *absence) put(cl *kgo.Client, topic, key string, value []byte) {
+func (a *absentReplica) put(cl *kgo.Client, topic, key string, value []byte) {
 	a.Helper()
 	a.must(cl.ProduceSync(within(a.T), &kgo.Record{Topic: topic, Key: []byte(key), Value: value}).FirstErr())
 }
 
 // begin leaves k=v in an open transaction.
-func (a *absence) begin(topic string) *kgo.Client {
+func (a *absentReplica) begin(topic string) *kgo.Client {
 	cl := client(a.T, a.c.Broker(1).Addr, kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
 	a.must(cl.BeginTransaction())
 	a.put(cl, topic, "k", []byte("v"))
@@ -106,7 +106,7 @@ func (a *absence) begin(topic string) *kgo.Client {
 }
 
 // store makes a coordinator write a group's offset into an internal topic.
-func (a *absence) store(internal, group string) {
+func (a *absentReplica) store(internal, group string) {
 	a.Helper()
 	if internal == offsetsTopic {
 		var at kadm.Offsets
@@ -124,7 +124,7 @@ func (a *absence) store(internal, group string) {
 }
 
 // fill writes another key to all topics, so that compaction has work.
-func (a *absence) fill() {
+func (a *absentReplica) fill() {
 	a.filled++
 	for _, topic := range a.topics {
 		if strings.HasPrefix(topic, "__") {
@@ -136,7 +136,7 @@ func (a *absence) fill() {
 }
 
 // awaitRemovals returns when compaction has removed all tombstones and markers that are there now.
-func (a *absence) awaitRemovals() {
+func (a *absentReplica) awaitRemovals() {
 	a.Helper()
 	ends := map[string]int64{}
 	for _, topic := range a.topics {
@@ -153,7 +153,7 @@ func (a *absence) awaitRemovals() {
 }
 
 // tables reads all topics at read_committed.
-func (a *absence) tables() map[string]string {
+func (a *absentReplica) tables() map[string]string {
 	a.Helper()
 	all := map[string]string{}
 	for _, topic := range a.topics {
@@ -175,7 +175,7 @@ func (a *absence) tables() map[string]string {
 }
 
 // missEverything kills broker 3 and lets it miss a tombstone, or one of three kinds of markers, in each topic.
-func (a *absence) missEverything() {
+func (a *absentReplica) missEverything() {
 	a.add("deleted", "aborted-then-committed", "aborted", "overwritten")
 	a.put(a.cl, "deleted", "k", []byte("v"))
 	a.store(offsetsTopic, "g")
@@ -201,8 +201,8 @@ func (a *absence) missEverything() {
 	a.must(twice.EndTransaction(within(a.T), kgo.TryCommit))
 }
 
-// demandTables makes broker 3 the leader of what missEverything wrote.
-func (a *absence) demandTables() {
+// requireTables makes broker 3 the leader of what missEverything wrote.
+func (a *absentReplica) requireTables() {
 	a.Helper()
 	a.lead(3, 1, 2)
 	want := map[string]string{`aborted-then-committed "second"`: "v", `overwritten "k"`: "later"}
@@ -211,7 +211,7 @@ func (a *absence) demandTables() {
 	}
 }
 
-func (a *absence) strays() int {
+func (a *absentReplica) strays() int {
 	found, err := filepath.Glob(filepath.Join(a.c.Broker(3).Data, "log", "*-stray"))
 	a.must(err)
 	return len(found)
@@ -219,10 +219,10 @@ func (a *absence) strays() int {
 
 func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
 	testkit.SlowParallel(t)
-	a := newAbsence(t, proc.Binary(t))
+	a := newAbsentReplica(t, proc.Binary(t))
 	a.missEverything()
 	a.c.Broker(3).Start()
-	a.demandTables()
+	a.requireTables()
 	testkit.Eventually(t, "the old logs are deleted", func() bool { return a.strays() == 0 })
 
 	// Broker 3 has removed nothing itself. It leads a follower that is away since before the removal.
@@ -255,7 +255,7 @@ func TestReplicaThatMissedTombstonesAndMarkersCopiesAgain(t *testing.T) {
 // The copy takes ten times delete.retention.ms, and keys are deleted all the while.
 func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 	testkit.Slow(t)
-	a := newAbsence(t, proc.Binary(t))
+	a := newAbsentReplica(t, proc.Binary(t))
 	a.add("t")
 	a.put(a.cl, "t", "k", []byte("v"))
 	b := a.c.Broker(3)
@@ -294,7 +294,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	testkit.SlowParallel(t)
-	a := newAbsence(t, proc.Release(t, "0.2.0"))
+	a := newAbsentReplica(t, proc.Release(t, "0.2.0"))
 	a.missEverything()
 	a.c.Broker(3).Start()
 	a.c.AwaitHealth()
@@ -308,6 +308,6 @@ func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	if strings.Count(report, "`kctl partition reassign") != 2*len(a.topics) {
 		t.Fatalf("doctor must name broker 3 alone, with two commands for each topic:\n%s", report)
 	}
-	a.c.FollowAdvice("replicas-differ")
-	a.demandTables()
+	a.c.ApplyDoctorFix("replicas-differ")
+	a.requireTables()
 }

@@ -119,7 +119,7 @@ func TestImportTakesOverKafkasMetadata(t *testing.T) {
 			}
 			b := proc.New(t, proc.Options{Data: data, Settings: settings, Flags: []string{"--import"}})
 			b.Start()
-			demandKafkasMetadata(t, b.Addr)
+			requireKafkaMetadata(t, b.Addr)
 
 			// The import happens once: a restart with the flag does not bring back a deleted user.
 			admin := kadm.NewClient(client(t, b.Addr, account("admin")))
@@ -129,7 +129,7 @@ func TestImportTakesOverKafkasMetadata(t *testing.T) {
 			}
 			b.Kill()
 			b.Start()
-			demandKafkasMetadata(t, b.Addr)
+			requireKafkaMetadata(t, b.Addr)
 			if err := client(t, b.Addr, account("bob")).Ping(within(t)); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("the deleted user logs in: %v", err)
 			}
@@ -137,7 +137,7 @@ func TestImportTakesOverKafkasMetadata(t *testing.T) {
 	}
 }
 
-func demandKafkasMetadata(t *testing.T, addr string) {
+func requireKafkaMetadata(t *testing.T, addr string) {
 	t.Helper()
 	alice, admin := client(t, addr, account("alice")), client(t, addr, account("admin"))
 	produce(t, alice, "orders", 0, 1, 20)
@@ -167,11 +167,11 @@ func TestImportOfDamagedMetadataStopsOnlyWithAnAuthorizer(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := proc.Options{Data: t.TempDir(), Settings: append([]string{"log.dirs=" + logs}, scramAndACLs...), Flags: []string{"--import"}}
-	demandText(t, proc.New(t, o).Refuse(), snapshot, "incomplete")
+	requireText(t, proc.New(t, o).ExpectStartFailure(), snapshot, "incomplete")
 	o.Settings = o.Settings[:1]
 	b := proc.New(t, o)
 	b.Start()
-	demandText(t, b.Log(), "unusable", "are not imported")
+	requireText(t, b.Log(), "unusable", "are not imported")
 	produce(t, client(t, b.Addr), "orders", 0, 1, 20)
 }
 
@@ -199,12 +199,12 @@ func TestRightsOfASchemaRegistry(t *testing.T) {
 		},
 	})
 	b.Start()
-	for _, rights := range []*kadm.ACLBuilder{
+	for _, builder := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Topics("_schemas").Operations(kadm.OpCreate, kadm.OpRead, kadm.OpWrite, kadm.OpDescribeConfigs),
 		kadm.NewACLs().Groups("schema-registry").Operations(kadm.OpRead),
 	} {
-		rights.Allow("User:registry").ResourcePatternType(kadm.ACLPatternLiteral)
-		if _, err := kadm.NewClient(client(t, b.Addr, account("root"))).CreateACLs(within(t), rights); err != nil {
+		builder.Allow("User:registry").ResourcePatternType(kadm.ACLPatternLiteral)
+		if _, err := kadm.NewClient(client(t, b.Addr, account("root"))).CreateACLs(within(t), builder); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -35,7 +35,7 @@ func TestACLRecipes(t *testing.T) {
 	s.sh(startJava("flink", "flink", "Enrich"))
 	s.await(`kctl consume enriched -s start --exit --isolation read_committed | sort -V | diff - <(seq -f EVENT-%g 100)`)
 	s.sh("kctl group wait enrich")
-	s.demandNothingDenied()
+	s.requireNothingDenied()
 }
 
 // TestDoctorUnblocksKafkaStreams starts an application without any ACL, and runs only the commands
@@ -57,7 +57,7 @@ func TestDoctorUnblocksKafkaStreams(t *testing.T) {
 		}
 		// Failed attempts can count a word again.
 		_, err := s.try("kctl consume counts -s start --exit -f '%k\\n' | grep -x tea && " + repartitionTopicIsEmpty)
-		return testkit.Unless(err == nil, "the application does not work after:\n%s", strings.Join(granted, "\n"))
+		return testkit.ErrorUnless(err == nil, "the application does not work after:\n%s", strings.Join(granted, "\n"))
 	})
 	s.sh("kctl group wait wordcount; echo salt salt salt | kctl produce lines")
 	s.await(counted("salt", 3))

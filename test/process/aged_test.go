@@ -35,7 +35,7 @@ var eachLeads = [][]int32{{2, 3, 1}, {3, 1, 2}, {1, 2, 3}}
 // because on new logs every start and epoch is 0, so that a value which is lost or mixed up does no
 // harm. Its topics stay idle, since new records could mend what an upgrade has broken.
 type agedCluster struct {
-	*absence
+	*absentReplica
 	admin *kadm.Client
 	load  *workload.Load
 	open  *workload.Producer // has the open transaction
@@ -56,8 +56,8 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 		"-c", "cleanup.policy=compact", "-c", "segment.ms=100", "-c", "min.cleanable.dirty.ratio=0.001")
 	cl := client(t, c.Broker(1).Addr, kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1))
 	a := &agedCluster{
-		absence: &absence{T: t, c: c, cl: cl, topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
-		admin:   kadm.NewClient(cl), load: newLoad(t, c.Bootstrap(), 0, kgo.UnknownTopicRetries(-1)),
+		absentReplica: &absentReplica{T: t, c: c, cl: cl, topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
+		admin:         kadm.NewClient(cl), load: newLoad(t, c.Bootstrap(), 0, kgo.UnknownTopicRetries(-1)),
 	}
 	a.open = a.load.NewProducer(t.Context(), a.load.NewProcess(),
 		kgo.TransactionalID("aged"), kgo.TransactionTimeout(15*time.Minute))
@@ -87,7 +87,7 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 // writeBatches writes one batch to each topic without transactions. It sets keys twice, and deletes
 // one of the round before.
 func (a *agedCluster) writeBatches(round int) {
-	var answers kgo.FirstErrPromise
+	var acks kgo.FirstErrPromise
 	stamp := time.Now().Add(time.Duration(round-len(eachLeads)) * time.Minute) // so the table's segment rolls
 	for _, topic := range []string{agedWhole, agedTrimmed, agedTable} {
 		for i := range agedBatchRecords {
@@ -95,11 +95,11 @@ func (a *agedCluster) writeBatches(round int) {
 			if i == agedBatchRecords-1 {
 				r.Key, r.Value = fmt.Append(nil, round-1, 1), nil
 			}
-			a.cl.Produce(a.Context(), r, answers.Promise())
+			a.cl.Produce(a.Context(), r, acks.Promise())
 		}
 	}
 	a.must(a.cl.Flush(within(a.T)))
-	a.must(answers.Err())
+	a.must(acks.Err())
 }
 
 // commitOffsets makes a group that has had a member, and one that has only an offset.

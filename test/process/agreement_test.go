@@ -38,12 +38,12 @@ func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want
 		var n int64
 		ends.Each(func(o kadm.ListedOffset) { n += o.Offset - starts[topic][o.Partition].Offset })
 		return errors.Join(err, again, starts.Error(), ends.Error(),
-			testkit.Unless(n == want, "%s has %d records, want %d", topic, n, want))
+			testkit.ErrorUnless(n == want, "%s has %d records, want %d", topic, n, want))
 	})
 }
 
-// demandRetention lets retention run twice on the topic "expired", and then counts the topic "kept".
-func demandRetention(t *testing.T, c *proc.Cluster, addr string, kept int64) {
+// requireRetention lets retention run twice on the topic "expired", and then counts the topic "kept".
+func requireRetention(t *testing.T, c *proc.Cluster, addr string, kept int64) {
 	t.Helper()
 	cl := client(t, addr)
 	for range 2 {
@@ -68,12 +68,12 @@ func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.AddSettings("log.retention.hours=168")
-	b.SetFlags("--id", "3", "--join", c.Seeds())
+	b.SetFlags("--id", "3", "--join", c.GossipSeeds())
 	b.Start()
 	c.AwaitHealth()
 	c.MustKctl("partition", "elect", "--all")
-	demandRetention(t, c, b.Addr, 3)
-	demandText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
+	requireRetention(t, c, b.Addr, 3)
+	requireText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
 	if _, status, _ := c.Findings("settings-differ"); status != 0 {
 		t.Error("what may be a rolling change is an alarm")
 	}
@@ -85,19 +85,19 @@ func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
 	c.Broker(2).AddSettings("log.retention.hours=168")
 	c.Broker(2).Launch()
 	b.Start()
-	demandRetention(t, c, b.Addr, 3)
+	requireRetention(t, c, b.Addr, 3)
 	plan := c.MustShell("kctl config set broker default log.retention.ms=7d --dry-run")
-	demandText(t, plan, "kept will lose the records")
+	requireText(t, plan, "kept will lose the records")
 	c.Broker(2).Stop()
 	c.Broker(2).AddSettings("log.retention.hours=8760")
 	c.Start()
 	c.AwaitHealth()
 	awaitKctl(t, c, "on brokers 1 and 2", "doctor", "--only", "settings-differ")
-	c.FollowAdvice("settings-changing")
+	c.ApplyDoctorFix("settings-changing")
 	c.MustKctl("config", "set", "broker", "2", "log.retention.ms=1000", "--yes")
-	demandRetention(t, c, b.Addr, 3)
-	c.FollowAdvice("settings-differ")
-	demandRetention(t, c, b.Addr, 3)
+	requireRetention(t, c, b.Addr, 3)
+	c.ApplyDoctorFix("settings-differ")
+	requireRetention(t, c, b.Addr, 3)
 }
 
 // inTurn is an option of karsttest that gives each broker the next of several.
@@ -126,7 +126,7 @@ func agingTopics(dir string, clock karsttest.Option) []karsttest.Option {
 
 func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
-	var clock stepped
+	var clock steppedClock
 	right, dir := karsttest.Clock(time.Now), t.TempDir()
 	brokers := karsttest.StartCluster(t, 3, agingTopics(dir, inTurn(right, right, karsttest.Clock(clock.now)))...)
 	c, addr := operatorOf(t, brokers.Bootstrap(), dir), brokers.Bootstrap()[0]
@@ -136,23 +136,23 @@ func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
 	brokers.Broker(3).Restart()
 	c.MustKctl("cluster", "health", "--wait", "--brokers", "3")
 	c.MustKctl("partition", "elect", "--all")
-	demandRetention(t, c, addr, 3)
+	requireRetention(t, c, addr, 3)
 	if f := c.AwaitFinding("clock-skew"); f.Subject != "broker 3" || !strings.Contains(f.Evidence, "ahead") {
 		t.Errorf("%+v", f)
 	}
 
 	clock.set(-2 * time.Hour)
 	writeAged(t, client(t, addr), "kept", 0)
-	demandText(t, awaitKctl(t, c, "broker 3 leads no partition", "doctor", "--only", "broker-impaired"), "2h behind")
+	requireText(t, awaitKctl(t, c, "broker 3 leads no partition", "doctor", "--only", "broker-impaired"), "2h behind")
 	clock.set(0)
 	c.AwaitNoFinding("clock-skew")
 	c.AwaitNoFinding("retention-held")
-	demandRetention(t, c, addr, 6)
+	requireRetention(t, c, addr, 6)
 }
 
 func TestALoneBrokerThatStartsAYearAheadDeletesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
-	var clock stepped
+	var clock steppedClock
 	dir := t.TempDir()
 	b := karsttest.Start(t, agingTopics(dir, karsttest.Clock(clock.now))...)
 	c, addr := operatorOf(t, b.Bootstrap(), dir), b.Bootstrap()[0]
@@ -160,10 +160,10 @@ func TestALoneBrokerThatStartsAYearAheadDeletesNothing(t *testing.T) {
 	b.Stop()
 	clock.set(aYear)
 	b.Restart()
-	demandRetention(t, c, addr, 3)
-	demandText(t, c.AwaitFinding("retention-held").Evidence, "the broker was down for")
+	requireRetention(t, c, addr, 3)
+	requireText(t, c.AwaitFinding("retention-held").Evidence, "the broker was down for")
 	clock.set(0)
 	writeAged(t, client(t, addr), "kept", 0)
-	demandRetention(t, c, addr, 6)
+	requireRetention(t, c, addr, 6)
 	c.AwaitNoFinding("retention-held")
 }

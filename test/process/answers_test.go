@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// askBehind sends two requests at once, calls meanwhile, and returns the answer to the second.
-func (w *wire) askBehind(first, second kmsg.Request, meanwhile func()) (answer kmsg.Response) {
+// sendPipelined sends two requests at once, calls meanwhile, and returns the answer to the second.
+func (w *rawConn) sendPipelined(first, second kmsg.Request, meanwhile func()) (reply kmsg.Response) {
 	_ = w.SetDeadline(time.Now().Add(time.Minute))
 	_, err := w.Write(slices.Concat(w.frame(first), w.frame(second)))
 	meanwhile()
@@ -25,13 +25,13 @@ func (w *wire) askBehind(first, second kmsg.Request, meanwhile func()) (answer k
 	for _, req := range []kmsg.Request{first, second} {
 		w.n++
 		if err == nil {
-			answer, err = w.answer(req)
+			reply, err = w.readResponse(req)
 		}
 	}
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return answer
+	return reply
 }
 
 func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
@@ -44,7 +44,7 @@ func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
 		produce(t, client(t, c.Broker(1).Addr), "t", 0, 1, 100)
 		req := &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}}
 		for i, b := range c.Brokers {
-			p := dial(t, b.Addr).ask(req).(*kmsg.DescribeProducersResponse).Topics[0].Partitions[0]
+			p := dial(t, b.Addr).roundTrip(req).(*kmsg.DescribeProducersResponse).Topics[0].Partitions[0]
 			if p.ErrorCode != 0 || len(p.ActiveProducers) != 1 {
 				t.Errorf("broker %d: %+v", i+1, p)
 			}
@@ -58,8 +58,8 @@ func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
 		list := &kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
 			{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}},
 		}}
-		answer := w.askBehind(fetchRequest("t", end, time.Minute, 1<<20), list, func() { produce(t, cl, "t", 1, 2, 100) })
-		if got := answer.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]; got.Offset != end+1 {
+		reply := w.sendPipelined(fetchRequest("t", end, time.Minute, 1<<20), list, func() { produce(t, cl, "t", 1, 2, 100) })
+		if got := reply.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]; got.Offset != end+1 {
 			t.Errorf("%+v, want the offset %d", got, end+1)
 		}
 	})
@@ -74,23 +74,23 @@ func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
 		}
 		commit.Version, commit.Topics[0].Partitions[0].Offset = 5, 1
 		w := dial(t, c.Broker(int(first.Meta.NodeID)).Addr)
-		answer := w.askBehind(commit, &kmsg.OffsetFetchRequest{Version: 5, Group: "g"}, func() {})
-		if got := answer.(*kmsg.OffsetFetchResponse).Topics; len(got) != 1 || got[0].Partitions[0].Offset != 1 {
+		reply := w.sendPipelined(commit, &kmsg.OffsetFetchRequest{Version: 5, Group: "g"}, func() {})
+		if got := reply.(*kmsg.OffsetFetchResponse).Topics; len(got) != 1 || got[0].Partitions[0].Offset != 1 {
 			t.Errorf("%+v, want the offset 1", got)
 		}
 	})
 
 	t.Run("an unknown setting can be deleted", func(t *testing.T) {
-		rows, said, status := c.Kctl("config", "unset", "topic", "t", "message.format.version", "retention.mss")
-		if status != 0 || strings.Count(said, "did you mean retention.ms?") != 1 || strings.Contains(rows, "done") {
-			t.Errorf("status %d: %s%s", status, rows, said)
+		rows, printedText, status := c.Kctl("config", "unset", "topic", "t", "message.format.version", "retention.mss")
+		if status != 0 || strings.Count(printedText, "did you mean retention.ms?") != 1 || strings.Contains(rows, "done") {
+			t.Errorf("status %d: %s%s", status, rows, printedText)
 		}
 	})
 
 	t.Run("a throttle is listed only while it is set", func(t *testing.T) {
 		for _, rate := range config.ThrottleRates() {
 			listed := func() bool {
-				rows, err := ops.RowsOf(dial(t, c.Broker(1).Addr).ask(ops.BrokerResource(1).Describe(nil)).(*kmsg.DescribeConfigsResponse))
+				rows, err := ops.ConfigRowsOf(dial(t, c.Broker(1).Addr).roundTrip(ops.BrokerResource(1).Describe(nil)).(*kmsg.DescribeConfigsResponse))
 				return err == nil && slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Key == rate })
 			}
 			c.MustKctl("config", "set", "broker", "1", rate+"=1000")
@@ -99,7 +99,7 @@ func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
 			if after := listed(); !whileSet || after {
 				t.Errorf("%s is listed while it is set: %v, and afterwards: %v", rate, whileSet, after)
 			}
-			demandText(t, c.MustKctl("config", "get", "broker", "1", rate, "-o", "json"), "9223372036854775807", "default")
+			requireText(t, c.MustKctl("config", "get", "broker", "1", rate, "-o", "json"), "9223372036854775807", "default")
 		}
 	})
 }

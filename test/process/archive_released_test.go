@@ -22,40 +22,40 @@ func continueAndRestoreStore(t *testing.T, version string) {
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
 	}
-	succeeds := func(s mirrorSite, command string) (said string) { // it waits out elections
+	succeeds := func(s testCluster, command string) (printedText string) { // it waits out elections
 		testkit.Eventually(t, "kctl "+command+" succeeds", func() (ok bool) {
 			var status int
-			_, said, status = s.Kctl(strings.Fields(command)...)
+			_, printedText, status = s.Kctl(strings.Fields(command)...)
 			return status == 0
 		})
-		return said
+		return printedText
 	}
 	aged := newAgedCluster(t, released, settings...)
-	s := mirrorSite{t: t, Cluster: aged.c}
+	s := testCluster{t: t, Cluster: aged.c}
 	succeeds(s, "topic create t -r 3 -c remote.storage.enable=true -c local.retention.ms=1")
 	s.write("t", "a")
 	succeeds(s, "backup create")
 
-	next := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
-	next.whole()
+	next := testCluster{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
+	next.awaitAllUp()
 	if version == "0.3.0" { // the plan warns that it may still run
-		demandText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
+		requireText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
 	}
 
 	const values = "a b"
 	s.Upgrade()
-	s.whole()
+	s.awaitAllUp()
 	s.write("t", "b")
 	succeeds(s, "backup create")
 	succeeds(s, "backup restore --topic t --as restored")
-	s.demandValues("restored", values)
+	s.requireValues("restored", values)
 	succeeds(s, "backup create")
-	s.demandValues("t", values)
+	s.requireValues("t", values)
 	aged.end()
 	s.MustKctl("backup", "verify", "--all", "--deep")
 	s.Kill()
 
 	next.MustKctl("backup", "restore", "--take-over", "--owner-is-gone")
-	next.demandValues("t", values)
-	next.demandValues("restored", values)
+	next.requireValues("t", values)
+	next.requireValues("restored", values)
 }

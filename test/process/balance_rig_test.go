@@ -22,18 +22,18 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// growing is a cluster whose balance is judged by Kafka's requests alone.
-type growing struct {
-	mirrorSite
+// balanceCluster is a cluster whose balance is judged by Kafka's requests alone.
+type balanceCluster struct {
+	testCluster
 	cl       *kgo.Client
 	settings []string
 }
 
-func newGrowing(t *testing.T, brokers int, settings ...string) *growing {
+func newBalanceCluster(t *testing.T, brokers int, settings ...string) *balanceCluster {
 	t.Helper()
 	settings = append(settings, "offsets.topic.num.partitions=7", "group.initial.rebalance.delay.ms=0",
 		"leader.imbalance.check.interval.seconds=1")
-	g := &growing{t: t, Cluster: proc.NewCluster(t, brokers, settings...), settings: settings}
+	g := &balanceCluster{t: t, Cluster: proc.NewCluster(t, brokers, settings...), settings: settings}
 	g.Start()
 	g.AwaitHealth()
 	g.cl = g.client()
@@ -41,7 +41,7 @@ func newGrowing(t *testing.T, brokers int, settings ...string) *growing {
 }
 
 // grow starts more brokers.
-func (g *growing) grow(ids ...int) {
+func (g *balanceCluster) grow(ids ...int) {
 	for _, id := range ids {
 		g.Add(id, g.settings...)
 	}
@@ -49,12 +49,12 @@ func (g *growing) grow(ids ...int) {
 }
 
 // status is empty while the command fails.
-func (g *growing) status() string {
+func (g *balanceCluster) status() string {
 	out, _, _ := g.Kctl("cluster", "status")
 	return out
 }
 
-func (g *growing) awaitStatus(text string) {
+func (g *balanceCluster) awaitStatus(text string) {
 	g.t.Helper()
 	g.await("cluster status says "+text, func() string {
 		if out := g.status(); !strings.Contains(out, text) {
@@ -65,7 +65,7 @@ func (g *growing) awaitStatus(text string) {
 }
 
 // await waits until nothing is wrong. It asks rarely, because asking costs the brokers' CPU.
-func (g *growing) await(what string, wrong func() string) {
+func (g *balanceCluster) await(what string, wrong func() string) {
 	g.t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		why := wrong()
@@ -78,13 +78,13 @@ func (g *growing) await(what string, wrong func() string) {
 	}
 }
 
-func (g *growing) set(settings ...string) {
+func (g *balanceCluster) set(settings ...string) {
 	g.t.Helper()
 	g.MustKctl(append([]string{"config", "set", "broker", "default"}, settings...)...)
 }
 
 // fill makes a topic whose partitions have about so many KiB each, from two to four thirds of it.
-func (g *growing) fill(topic string, partitions, kib int, settings ...string) {
+func (g *balanceCluster) fill(topic string, partitions, kib int, settings ...string) {
 	g.t.Helper()
 	g.topic(topic, partitions, settings...)
 	random, value := rand.New(rand.NewPCG(uint64(partitions), uint64(kib))), make([]byte, 1024)
@@ -114,7 +114,7 @@ type placement struct {
 }
 
 // placement is empty after an error.
-func (g *growing) placement(ctx context.Context) (p placement) {
+func (g *balanceCluster) placement(ctx context.Context) (p placement) {
 	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, g.cl)
 	if err != nil {
 		return p
@@ -141,8 +141,8 @@ func (p placement) replicas() map[replica]bool {
 	return all
 }
 
-// uneven says why n live brokers do not share each topic's three replicas and its actual leaders.
-func (g *growing) uneven(n int) string {
+// imbalance says why n live brokers do not share each topic's three replicas and its actual leaders.
+func (g *balanceCluster) imbalance(n int) string {
 	p := g.placement(g.t.Context())
 	if len(p.brokers) != n {
 		return fmt.Sprint("the brokers are ", p.brokers)
@@ -170,7 +170,7 @@ func (g *growing) uneven(n int) string {
 }
 
 // sizes is what DescribeLogDirs says.
-func (g *growing) sizes() (replicas map[replica]int64, brokers map[int32]int64) {
+func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]int64) {
 	g.t.Helper()
 	dirs, err := kadm.NewClient(g.client()).DescribeAllLogDirs(within(g.t), nil)
 	if err != nil {
@@ -184,8 +184,8 @@ func (g *growing) sizes() (replicas map[replica]int64, brokers map[int32]int64) 
 	return replicas, brokers
 }
 
-// moving lists the brokers that running moves add.
-func (g *growing) moving() (targets []int32) {
+// reassignmentTargets lists the brokers that running moves add.
+func (g *balanceCluster) reassignmentTargets() (targets []int32) {
 	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(g.t.Context(), g.cl)
 	if err != nil {
 		return nil
@@ -199,7 +199,7 @@ func (g *growing) moving() (targets []int32) {
 }
 
 // watch collects every replica that Metadata shows until stop is called, also those that go again.
-func (g *growing) watch() (stop func() map[replica]bool) {
+func (g *balanceCluster) watch() (stop func() map[replica]bool) {
 	ctx, cancel := context.WithCancel(g.t.Context())
 	seen := map[replica]bool{}
 	var running sync.WaitGroup
@@ -217,10 +217,10 @@ func (g *growing) watch() (stop func() map[replica]bool) {
 	}
 }
 
-// busy writes transactions into each partition of a new topic, and reads them in a group that
+// startTxnLoad writes transactions into each partition of a new topic, and reads them in a group that
 // commits. stop checks that each committed one was read once; with strict, also that no client saw
 // an error.
-func (g *growing) busy(topic string, partitions int32, strict bool) (stop func()) {
+func (g *balanceCluster) startTxnLoad(topic string, partitions int32, strict bool) (stop func()) {
 	t := g.t
 	g.topic(topic, int(partitions))
 	load := g.transactor(partitions, 10, topic)
@@ -262,7 +262,7 @@ func (g *growing) busy(topic string, partitions int32, strict bool) (stop func()
 		t.Helper()
 		load.Stop()
 		load.Run(3)
-		committed, release := load.Hold()
+		committed, release := load.Suspend()
 		defer release()
 		last := strconv.Itoa(slices.Max(committed))
 		testkit.Eventually(t, "the group has read everything", locked(func() bool {
@@ -276,9 +276,9 @@ func (g *growing) busy(topic string, partitions int32, strict bool) (stop func()
 		h, logs := load.History(), workload.Logs{}
 		logs.Add(t, slices.Concat(read...)...)
 		h.Final = logs
-		workload.Judge(t, h)
+		workload.CheckHistory(t, h)
 		if strict {
-			load.DemandNoErrors()
+			load.RequireNoErrors()
 		}
 	}
 }

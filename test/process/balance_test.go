@@ -23,21 +23,21 @@ import (
 
 // growToFive fills three brokers with topics of very different sizes, and has balance give two more
 // their share under load. It then judges the result.
-func growToFive(t *testing.T, g *growing, balance func()) {
+func growToFive(t *testing.T, g *balanceCluster, balance func()) {
 	g.fill("clicks", 12, 900)
 	g.fill("orders", 7, 200)
 	g.fill("users", 3, 60)
 	g.fill("audit", 1, 500)
 	g.topic("idle", 20)
-	stopLoad := g.busy("payments", 6, true)
-	g.await("three brokers are even", func() string { return g.uneven(3) })
+	stopLoad := g.startTxnLoad("payments", 6, true)
+	g.await("three brokers are even", func() string { return g.imbalance(3) })
 	before, stopWatching := g.placement(within(t)).replicas(), g.watch()
 
 	balance()
-	g.await("five brokers are even", func() string { return g.uneven(5) })
+	g.await("five brokers are even", func() string { return g.imbalance(5) })
 	g.await("a second run moves nothing", func() string {
-		if out, said, status := g.Kctl("partition", "rebalance", "--detailed-exitcode"); status != 0 {
-			return out + said
+		if out, printedText, status := g.Kctl("partition", "rebalance", "--detailed-exitcode"); status != 0 {
+			return out + printedText
 		}
 		return ""
 	})
@@ -76,7 +76,7 @@ func growToFive(t *testing.T, g *growing, balance func()) {
 
 func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 	testkit.SlowParallel(t)
-	g := newGrowing(t, 3)
+	g := newBalanceCluster(t, 3)
 	growToFive(t, g, func() {
 		g.grow(4, 5)
 		g.awaitStatus("has 0 B in 0 replicas, but would have")
@@ -90,17 +90,17 @@ func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 			}
 			return ""
 		})
-		_, said, _ := g.Kctl("partition", "rebalance", "--throttle", "1MiB/s")
-		demandPlan(t, said, `5 +0 -> 3\d +0 -> 1\d +0 B -> \d\.\d MiB`, `about \d+s at 1.0 MiB/s`)
+		_, printedText, _ := g.Kctl("partition", "rebalance", "--throttle", "1MiB/s")
+		requirePlan(t, printedText, `5 +0 -> 3\d +0 -> 1\d +0 B -> \d\.\d MiB`, `about \d+s at 1.0 MiB/s`)
 
 		// At this rate the moves would take hours. The second command changes it.
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "1KiB/s")
-		_, said, status := g.Kctl("partition", "reassign", "--status", "--wait", "--timeout", "3s")
+		_, printedText, status := g.Kctl("partition", "reassign", "--status", "--wait", "--timeout", "3s")
 		if status == 0 {
-			t.Errorf("the moves have ended in spite of the throttle:\n%s", said)
+			t.Errorf("the moves have ended in spite of the throttle:\n%s", printedText)
 		}
-		_, said, _ = g.Kctl("partition", "rebalance")
-		demandText(t, said, "already being reassigned")
+		_, printedText, _ = g.Kctl("partition", "rebalance")
+		requireText(t, printedText, "already being reassigned")
 		g.MustKctl("partition", "rebalance", "--yes", "--throttle", "8MiB/s", "--wait", "--timeout", "2m")
 		if settings := g.MustKctl("config", "list"); strings.Contains(settings, "throttled") {
 			t.Errorf("throttles are left:\n%s", settings)
@@ -109,21 +109,21 @@ func TestThreeBrokersGrowToFiveByCommand(t *testing.T) {
 	shrinkToThree(t, g)
 }
 
-func demandPlan(t *testing.T, said, row, verdict string) {
+func requirePlan(t *testing.T, printedText, row, conclusion string) {
 	t.Helper()
-	if !regexp.MustCompile(`(?m)^` + row + `(?s:.*)` + verdict).MatchString(said) {
-		t.Errorf("the plan is\n%s", said)
+	if !regexp.MustCompile(`(?m)^` + row + `(?s:.*)` + conclusion).MatchString(printedText) {
+		t.Errorf("the plan is\n%s", printedText)
 	}
 }
 
 // shrinkToThree removes a live broker and a dead one. Both say so at their next start.
-func shrinkToThree(t *testing.T, g *growing) {
+func shrinkToThree(t *testing.T, g *balanceCluster) {
 	live, dead := g.Broker(5), g.Broker(4)
-	_, said, _ := g.Kctl("cluster", "decommission", "5", "--dry-run", "--throttle", "1MiB/s")
-	demandPlan(t, said, `5 +3\d -> 0 +1\d -> 0 .* -> 0 B`, `at 1.0 MiB/s(?s:.*)can be decommissioned`)
+	_, printedText, _ := g.Kctl("cluster", "decommission", "5", "--dry-run", "--throttle", "1MiB/s")
+	requirePlan(t, printedText, `5 +3\d -> 0 +1\d -> 0 .* -> 0 B`, `at 1.0 MiB/s(?s:.*)can be decommissioned`)
 	g.MustKctl("cluster", "decommission", "5", "--yes", "--throttle", "20MiB/s")
 	removed := regexp.MustCompile(`INFO.*this broker was removed`)
-	if status := live.Status(); status != 0 || !removed.MatchString(live.Log()) || strings.Contains(live.Log(), "ERROR") {
+	if status := live.AwaitExit(); status != 0 || !removed.MatchString(live.Log()) || strings.Contains(live.Log(), "ERROR") {
 		t.Errorf("the broker ended with status %d:\n%s", status, live.Log())
 	}
 	dead.Kill()
@@ -131,25 +131,25 @@ func shrinkToThree(t *testing.T, g *growing) {
 	g.MustKctl("cluster", "decommission", "4", "--yes", "--timeout", "2m")
 	g.await("three brokers are even", func() string {
 		_, _, _ = g.Kctl("partition", "rebalance", "--yes") // only leaders are left to spread
-		return g.uneven(3)
+		return g.imbalance(3)
 	})
-	demandText(t, dead.Refuse(), "this broker was removed")
+	requireText(t, dead.ExpectStartFailure(), "this broker was removed")
 	for id := range 3 {
 		g.Broker(id + 1).Kill()
 	}
-	demandText(t, live.Refuse(), "this broker was removed") // it needs nobody to tell it
+	requireText(t, live.ExpectStartFailure(), "this broker was removed") // it needs nobody to tell it
 }
 
 func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
 	testkit.SlowParallel(t)
-	g := newGrowing(t, 3)
+	g := newBalanceCluster(t, 3)
 	growToFive(t, g, func() {
 		g.set("karst.balance=auto", "karst.balance.interval.ms=1000", "karst.balance.throttle.bytes=4MiB")
 		// While the cluster is unwell, nothing moves.
 		g.MustKctl("broker", "drain", "2")
 		g.grow(4, 5)
 		g.awaitStatus("is paused: broker 2 is draining")
-		if targets := g.moving(); len(targets) > 0 {
+		if targets := g.reassignmentTargets(); len(targets) > 0 {
 			t.Errorf("replicas move to %v", targets)
 		}
 		g.MustKctl("broker", "drain", "2", "--undo")
@@ -158,17 +158,17 @@ func TestThreeBrokersGrowToFiveByThemselves(t *testing.T) {
 
 func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 	testkit.SlowParallel(t)
-	g := newGrowing(t, 3)
+	g := newBalanceCluster(t, 3)
 	g.fill("clicks", 10, 400)
-	stopLoad := g.busy("payments", 4, false)
+	stopLoad := g.startTxnLoad("payments", 4, false)
 	g.topic("own", 1, "follower.replication.throttled.replicas=0:9")
 	g.set("follower.replication.throttled.rate=1234", "karst.balance.interval.ms=1000",
 		"karst.balance.throttle.bytes=1024", "karst.balance=auto")
 	g.grow(4, 5)
-	awaitMoves := func() (target int32) {
+	awaitReassignments := func() (target int32) {
 		t.Helper()
 		g.await("replicas move", func() string {
-			out, targets := g.status(), g.moving()
+			out, targets := g.status(), g.reassignmentTargets()
 			if len(targets) == 0 || !strings.Contains(out, "balancing: ") {
 				return out + "."
 			}
@@ -177,7 +177,7 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 		})
 		return target
 	}
-	awaitMoves()
+	awaitReassignments()
 
 	var controller int32
 	testkit.Eventually(t, "a controller", func() bool {
@@ -187,19 +187,19 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 	})
 	g.Broker(int(controller)).Kill()
 	g.Start()
-	target := awaitMoves() // the new controller knows them as its own
+	target := awaitReassignments() // the new controller knows them as its own
 
 	g.Broker(int(target)).Kill()
 	g.awaitStatus("brokers 4/5 alive")
 	g.await("the moves to the dead broker are given up", func() string {
-		if targets := g.moving(); slices.Contains(targets, target) {
+		if targets := g.reassignmentTargets(); slices.Contains(targets, target) {
 			return fmt.Sprint(targets)
 		}
 		return ""
 	})
 	g.Start()
 	g.set("karst.balance.throttle.bytes=20MiB")
-	g.await("five brokers are even", func() string { return g.uneven(5) })
+	g.await("five brokers are even", func() string { return g.imbalance(5) })
 
 	g.Broker(2).Kill()
 	g.awaitStatus("brokers 4/5 alive")
@@ -219,7 +219,7 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 		return ""
 	})
 	g.Start()
-	g.await("broker 2 has its share again", func() string { return g.uneven(5) })
+	g.await("broker 2 has its share again", func() string { return g.imbalance(5) })
 	stopLoad()
 	settings := g.MustKctl("config", "list")
 	if !strings.Contains(settings, "0:9") || !strings.Contains(settings, "1234") ||
@@ -230,10 +230,10 @@ func TestBalancingOutlastsKillsAndReplacesADeadBroker(t *testing.T) {
 
 func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := newGrowing(t, 1)
+	source := newBalanceCluster(t, 1)
 	source.topic("copied", 4)
 	source.write("copied", "a", "b")
-	g := newGrowing(t, 3, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
+	g := newBalanceCluster(t, 3, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
 		"log.retention.check.interval.ms=100", "karst.store.upload.interval.ms=100", "karst.store.piece.bytes=65536")
 	g.mirror(0, "create", "old", "--from", source.address())
 	g.fill("tiered", 4, 1500, "remote.storage.enable=true", "local.retention.ms=1",
@@ -248,15 +248,15 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	g.awaitEqual("old")
 	g.grow(4)
 	g.awaitStatus("brokers 4/4 alive")
-	_, said, _ := g.Kctl("partition", "rebalance")
-	if !strings.Contains(said, "B to copy") || strings.Contains(said, "MiB") {
-		t.Errorf("the plan counts what is in the store:\n%s", said)
+	_, printedText, _ := g.Kctl("partition", "rebalance")
+	if !strings.Contains(printedText, "B to copy") || strings.Contains(printedText, "MiB") {
+		t.Errorf("the plan counts what is in the store:\n%s", printedText)
 	}
 	g.set("karst.balance.interval.ms=500", "karst.balance=auto")
-	g.await("four brokers are even", func() string { return g.uneven(4) })
+	g.await("four brokers are even", func() string { return g.imbalance(4) })
 	source.write("copied", "c")
 	g.awaitEqual("old")
-	g.demandValues("copied", "a b c")
+	g.requireValues("copied", "a b c")
 	for p := range int32(4) { // broker 4 leads one of them
 		if got := g.committed("tiered", p); len(got) < 1000 || got[0].Offset != 0 || p == 0 && len(got) != len(want) {
 			t.Errorf("partition %d has %d records", p, len(got))
@@ -279,14 +279,14 @@ func TestThrottledMovesNeedAlterAndAreAudited(t *testing.T) {
 	}
 	root, ann := as("root"), as("ann")
 	create(t, root, "salaries", 1)
-	q := private.MovesRequest{Throttle: 4096, Moves: []private.Move{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
-	_, err := private.StartMoves.Call(within(t), ann.SeedBrokers()[0], q)
+	q := private.ReassignRequest{Throttle: 4096, Reassignments: []private.Reassignment{{Topic: "salaries", To: []int32{1}}, {Topic: "none"}}}
+	_, err := private.StartReassignments.Call(within(t), ann.SeedBrokers()[0], q)
 	if !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		t.Errorf("without Alter: %v", err)
 	}
 	testkit.Eventually(t, "root's move is accepted, and the other refused", func() bool {
-		a, err := private.StartMoves.Call(within(t), root.SeedBrokers()[0], q)
-		return err == nil && len(a.Moves) == 2 && a.Moves[0].Code == 0 && a.Moves[1].Code == kerr.UnknownTopicOrPartition.Code
+		a, err := private.StartReassignments.Call(within(t), root.SeedBrokers()[0], q)
+		return err == nil && len(a.Reassignments) == 2 && a.Reassignments[0].Code == 0 && a.Reassignments[1].Code == kerr.UnknownTopicOrPartition.Code
 	})
 
 	rule := kadm.NewACLs().Allow("User:ann").Clusters().Operations(kadm.OpDescribe).

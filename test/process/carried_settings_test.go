@@ -14,7 +14,7 @@ import (
 
 const promptRetention = "log.retention.check.interval.ms=50"
 
-func (s mirrorSite) writeAged(topic string, age time.Duration) {
+func (s testCluster) writeAged(topic string, age time.Duration) {
 	s.t.Helper()
 	r := &kgo.Record{Topic: topic, Value: []byte("old"), Timestamp: time.Now().Add(-age)}
 	if err := s.client().ProduceSync(s.t.Context(), r).FirstErr(); err != nil {
@@ -23,7 +23,7 @@ func (s mirrorSite) writeAged(topic string, age time.Duration) {
 }
 
 // awaitRetention waits until retention has looked at all topics: it has emptied a new one twice.
-func (s mirrorSite) awaitRetention(topic string) {
+func (s testCluster) awaitRetention(topic string) {
 	s.t.Helper()
 	s.topic(topic, 1, "retention.ms=1")
 	admin := kadm.NewClient(s.client())
@@ -40,7 +40,7 @@ func (s mirrorSite) awaitRetention(topic string) {
 func TestPreviousReleaseObeysTheGuardsOfACopy(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
-	main, standby := mirrorSites(t, 1, 1, proc.Options{Settings: []string{
+	main, standby := startMirrorClusters(t, 1, 1, proc.Options{Settings: []string{
 		promptRetention, "log.initial.task.delay.ms=0", "mirror.metadata.refresh.interval.ms=100",
 	}})
 	main.MustKctl("config", "set", "broker", "default", "log.retention.ms=-1")
@@ -60,29 +60,29 @@ func TestPreviousReleaseObeysTheGuardsOfACopy(t *testing.T) {
 	main.Broker(1).Stop() // otherwise the release could read the values again
 	goBack := func(probe string) {
 		standby.restartAs(released, func() { standby.awaitRetention(probe) })
-		standby.demandValues("earlier", "old")
-		standby.demandValues("later", "old")
+		standby.requireValues("earlier", "old")
+		standby.requireValues("later", "old")
 		standby.restartAs(proc.Binary(t), func() {})
 	}
 	goBack("pending")
-	demandText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
+	requireText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
 	goBack("ended")
-	standby.says("config get topic earlier segment.ms", 0, "default")
-	standby.says("config get topic later segment.ms", 0, "default")
+	standby.requireOutput("config get topic earlier segment.ms", 0, "default")
+	standby.requireOutput("config get topic later segment.ms", 0, "default")
 
-	main.whole()
+	main.awaitAllUp()
 	main.mirror(0, "create", "standby", "--from", standby.address(), "--topics", "earlier,later")
-	main.says("config get topic later retention.ms", 0, "12345678")
+	main.requireOutput("config get topic later retention.ms", 0, "12345678")
 	main.mirror(0, "cutover", "standby", "--topics", "earlier")
-	main.says("config get topic earlier segment.ms", 0, "default")
+	main.requireOutput("config get topic earlier segment.ms", 0, "default")
 }
 
 func TestPreviousReleaseObeysTheRetentionOfARestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
-	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, promptRetention, "log.initial.task.delay.ms=0",
+	s := testCluster{t: t, Cluster: proc.NewCluster(t, 1, promptRetention, "log.initial.task.delay.ms=0",
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
-	s.whole()
+	s.awaitAllUp()
 	s.MustKctl("config", "set", "broker", "default", "log.retention.ms=60d")
 	s.topic("t", 1)
 	s.writeAged("t", 30*24*time.Hour)
@@ -93,9 +93,9 @@ func TestPreviousReleaseObeysTheRetentionOfARestore(t *testing.T) {
 	s.MustKctl("config", "unset", "broker", "default", "log.retention.ms")
 	s.MustKctl("backup", "restore", "--topic", "t", "--as", "restored")
 	s.restartAs(released, func() { s.awaitRetention("probe") })
-	s.demandValues("restored", "old")
+	s.requireValues("restored", "old")
 	s.MustKctl("topic", "alter", "restored", "-c", "segment.ms=1h")
 	s.restartAs(proc.Binary(t), func() {})
-	s.FollowAdvice("retention-raised")
-	s.says("config get topic restored retention.ms", 0, "5184000000")
+	s.ApplyDoctorFix("retention-raised")
+	s.requireOutput("config get topic restored retention.ms", 0, "5184000000")
 }

@@ -37,10 +37,10 @@ func TestCDCPage(t *testing.T) {
 	}
 	failures := shellBlocks(s.section("cdc.md", "Detect and restart a failed task"))
 	checkTasks, restartTask, showSlot := failures[0], failures[1], failures[2]
-	demandText(t, s.sh(showSlot), "reserved")
+	requireText(t, s.sh(showSlot), "reserved")
 
 	s.awaitHeartbeat()
-	s.demandNothingDenied()
+	s.requireNothingDenied()
 
 	s.whileTableChanges(func() {
 		for _, host := range []string{"k1", "k2", "k3"} {
@@ -55,8 +55,8 @@ func TestCDCPage(t *testing.T) {
 	s.whileTableChanges(func() {
 		s.sh("kctl acl delete --allow connect --op write --topic __debezium-heartbeat.shop --yes")
 		s.await("curl -fsS localhost:8083/connectors/shop/status | jq -e '.tasks[0].state == \"FAILED\"'")
-		if said, err := s.try(checkTasks); err == nil {
-			t.Fatalf("the check passes with a failed task: %s", said)
+		if printedText, err := s.try(checkTasks); err == nil {
+			t.Fatalf("the check passes with a failed task: %s", printedText)
 		}
 		grants := s.suggestedGrants()
 		if len(grants) != 1 {

@@ -18,11 +18,11 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// stepped is a wall clock that a test sets.
-type stepped struct{ offset atomic.Int64 }
+// steppedClock is a wall clock that a test sets.
+type steppedClock struct{ offset atomic.Int64 }
 
-func (s *stepped) now() time.Time        { return time.Now().Add(time.Duration(s.offset.Load())) }
-func (s *stepped) set(off time.Duration) { s.offset.Store(int64(off)) }
+func (s *steppedClock) now() time.Time        { return time.Now().Add(time.Duration(s.offset.Load())) }
+func (s *steppedClock) set(off time.Duration) { s.offset.Store(int64(off)) }
 
 // text is a log that may be read while it is written.
 type text struct {
@@ -48,29 +48,29 @@ func (x *text) has(s string) bool {
 // early nor makes it last, and closes no connection. What tells a date follows the wall clock.
 func TestWallClockStepMovesDatesAndNoDurations(t *testing.T) {
 	testkit.Slow(t)
-	var clock stepped
+	var clock steppedClock
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Setting("connections.max.idle.ms", "600000"),
 		karsttest.Topic("stamped", 1, "message.timestamp.type", "LogAppendTime"), karsttest.Topic("silent", 1))
 	addr := b.Bootstrap()[0]
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		clock.set(0)
 		idle, waiting := dial(t, addr), dial(t, addr)
-		idle.ask(kmsg.NewPtrApiVersionsRequest())
+		idle.roundTrip(kmsg.NewPtrApiVersionsRequest())
 		const wait = 500 * time.Millisecond
 		req := fetchRequest("silent", 0, wait, 1<<20)
 		began := time.Now()
 		if _, err := waiting.Write(waiting.frame(req)); err != nil {
 			t.Fatal(err)
 		}
-		idle.ask(kmsg.NewPtrMetadataRequest()) // the fetch is parked, or will be
+		idle.roundTrip(kmsg.NewPtrMetadataRequest()) // the fetch is parked, or will be
 		clock.set(step)
-		if _, err := waiting.answer(req); err != nil {
+		if _, err := waiting.readResponse(req); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < wait || took > 20*time.Second {
 			t.Errorf("step %s: a fetch that waits %s was answered after %s", step, wait, took)
 		}
-		idle.ask(kmsg.NewPtrMetadataRequest()) // still connected
+		idle.roundTrip(kmsg.NewPtrMetadataRequest()) // still connected
 
 		if err := dial(t, addr).produce("stamped", oneRecord([]byte("x"))); err != nil {
 			t.Fatalf("step %s: %v", step, err)
@@ -87,7 +87,7 @@ func TestWallClockStepMovesDatesAndNoDurations(t *testing.T) {
 // A clock that is set forward by hours must not delete everything; one that goes on normally retains as it should.
 func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	testkit.Slow(t)
-	var clock stepped
+	var clock steppedClock
 	var log text
 	b, err := karst.New(karst.Config{
 		DataDir: filepath.Join(t.TempDir(), "data"), Listen: "127.0.0.1:0", Clock: clock.now, Logger: slog.New(slog.NewTextHandler(&log, nil)),
@@ -120,7 +120,7 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 	if start, end := offsets(t, cl, "aged"); start != 0 || end != 25 {
 		t.Fatalf("after a jump of two days the log is [%d, %d), want [0, 25)", start, end)
 	}
-	demandNumbers(t, read(t, b.Addr(), "aged"), 25)
+	requireNumbers(t, read(t, b.Addr(), "aged"), 25)
 
 	// Back in step, and then on by less than an hour: that is believed.
 	clock.set(0)
@@ -135,7 +135,7 @@ func TestRetentionPausesWhenTheClockJumpsForward(t *testing.T) {
 // Sessions of group members last by the monotonic clock: a step in either direction puts nobody out.
 func TestWallClockStepEndsNoSession(t *testing.T) {
 	testkit.Slow(t)
-	var clock stepped
+	var clock steppedClock
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Topic("shared", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	addr := b.Bootstrap()[0]
 	producer := client(t, addr)

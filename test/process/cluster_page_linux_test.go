@@ -34,15 +34,15 @@ func TestClusterPage(t *testing.T) {
 	p.startLoad()
 	p.step("Add an application")
 	p.step("Create a backup")
-	p.refuseWrongFiles()
+	p.requireWrongFilesRejected()
 	p.sh("boot 1")
 	p.step("Replace a machine")
-	p.demandReplicasOn(1)
+	p.requireReplicasOn(1)
 	p.startAlone()
 	p.step("Add a machine")
-	p.demandReplicasOn(4)
+	p.requireReplicasOn(4)
 	p.sh(`ssh k4 'sudo find /var/lib/karst -path "*.old/alone-0/*.log" -size +0' | grep .`)
-	p.demandServiceOwnsData("k4")
+	p.requireServiceOwnsData("k4")
 	p.sh("mkdir stale; cp -r certs cluster.properties stale; echo log.retention.hours=336 >>cluster.properties")
 	p.step("Change a setting")
 	p.sh("for id in 1 2 3 4; do kctl config get broker $id | grep 'log.retention.hours.* 336'; done")
@@ -53,7 +53,7 @@ func TestClusterPage(t *testing.T) {
 	p.step("Restore a topic")
 	p.sh(`test "$(kctl consume orders-restored -s start --exit -o value)" = hello`)
 	p.step("Remove a machine")
-	p.refuseShrink()
+	p.requireShrinkRejected()
 	p.replaceDisk()
 	p.sh("boot 4")
 	p.step("Add a machine")
@@ -80,14 +80,14 @@ func TestClusterPageAdoptsARelease(t *testing.T) {
 	done`)
 	p.follow(p.text("Adopt a cluster"), func(block string) {
 		if strings.Contains(block, "kctl cluster setup") {
-			p.refused("kctl cluster setup", "karst.notify.url=...")
+			p.requireFailure("kctl cluster setup", "karst.notify.url=...")
 			p.follow(shellBlock.FindString(p.text("Set up the cluster")), nil)
-			p.refused("kctl cluster setup",
+			p.requireFailure("kctl cluster setup",
 				"missing from cluster.properties or have different values there: log.retention.hours=999")
 			p.sh("echo log.retention.hours=999 >>cluster.properties")
 		}
 	})
-	p.demandProduction()
+	p.requireProductionReady()
 	p.sh("boot 1")
 	p.step("Replace a machine")
 	p.sh("kctl config get broker 3 | grep 'listeners.*k1:9092'")
@@ -111,7 +111,7 @@ func newPackageSite(t *testing.T) *packageSite {
 	testkit.Slow(t)
 	debian, deb := os.Getenv("SYSTEMD_ROOT"), os.Getenv("SYSTEMD_PACKAGE")
 	if debian == "" || deb == "" {
-		testkit.Unable(t, "scripts/systemd.sh runs this test")
+		testkit.SkipOrFail(t, "scripts/systemd.sh runs this test")
 	}
 	p := &packageSite{site: newSite(t, siteOptions{debian: debian})}
 	p.sh("cp '" + deb + "' karst_0.9.0_amd64.deb")
@@ -139,18 +139,18 @@ func (p *packageSite) text(heading string) string {
 func (p *packageSite) step(heading string) {
 	p.t.Helper()
 	p.follow(p.text(heading), nil)
-	p.demandProduction()
+	p.requireProductionReady()
 	if p.load != nil {
-		p.load.Progress(20)
+		p.load.AwaitAcks(20)
 	}
 }
 
-// demandProduction checks that the doctor passes at once, and that no broker differs. It also checks
+// requireProductionReady checks that the doctor passes at once, and that no broker differs. It also checks
 // that the machines keep their secrets, and have none of the administrator's.
-func (p *packageSite) demandProduction() {
+func (p *packageSite) requireProductionReady() {
 	p.t.Helper()
-	if said := p.sh("kctl doctor --production"); strings.Contains(said, "-differ") {
-		p.t.Fatal(said)
+	if printedText := p.sh("kctl doctor --production"); strings.Contains(printedText, "-differ") {
+		p.t.Fatal(printedText)
 	}
 	p.sh(`shared() { ssh $1 sudo grep -Ev '"^(node.id|broker.rack|listeners|karst.http.addr)="' /etc/karst/server.properties; }
 		for k in $(cat certs/hosts); do
@@ -161,17 +161,17 @@ func (p *packageSite) demandProduction() {
 		done`)
 }
 
-func (p *packageSite) refused(script, reason string) {
+func (p *packageSite) requireFailure(script, reason string) {
 	p.t.Helper()
-	said, err := p.try(script)
+	printedText, err := p.try(script)
 	if err == nil {
-		p.t.Fatalf("%s has succeeded:\n%s", script, said)
+		p.t.Fatalf("%s has succeeded:\n%s", script, printedText)
 	}
-	demandText(p.t, said, reason)
+	requireText(p.t, printedText, reason)
 }
 
-// refuseWrongFiles sends a running broker what a slip or a lost directory would.
-func (p *packageSite) refuseWrongFiles() {
+// requireWrongFilesRejected sends a running broker what a slip or a lost directory would.
+func (p *packageSite) requireWrongFilesRejected() {
 	const sums = "ssh k2 'sudo find /etc/karst -type f -exec sha256sum {} +'"
 	before := p.sh(sums)
 	p.sh(`kctl cluster setup k1=a k2=b k3=c --dir other --name other
@@ -181,7 +181,7 @@ func (p *packageSite) refuseWrongFiles() {
 		"other/k2": "another cluster", "certs/k3": "another broker", "rekeyed": "store.key does not contain",
 		"moved": "data is in /var/lib/karst", "certs": "has no server.properties",
 	} {
-		p.refused("tar -C "+dir+" -c . | ssh k2 sudo karst-configure", reason)
+		p.requireFailure("tar -C "+dir+" -c . | ssh k2 sudo karst-configure", reason)
 	}
 	if after := p.sh(sums); after != before {
 		p.t.Fatalf("the files were\n%s\nand are\n%s", before, after)
@@ -194,11 +194,11 @@ func (p *packageSite) sendStaleCopy() {
 	p.sh(`printf '%s\n' karst.memory.limit=2GiB 'ssl.key.password=hunter1\' '  hunter2=' >>stale/cluster.properties
 		(cd stale; kctl cluster setup)`)
 	install := func(dir, added, changed, removed string) {
-		said := p.sh("tar -C " + dir + "/k1 -c . | ssh k1 sudo karst-configure")
+		printedText := p.sh("tar -C " + dir + "/k1 -c . | ssh k1 sudo karst-configure")
 		want := fmt.Sprintf("k1 has the files of broker 1; restart the broker to apply the changed settings\n"+
 			"  added: %s\n  changed: %s\n  removed: %s", added, changed, removed)
-		if strings.TrimSpace(said) != want {
-			p.t.Fatalf("got\n%s\nwant\n%s", said, want)
+		if strings.TrimSpace(printedText) != want {
+			p.t.Fatalf("got\n%s\nwant\n%s", printedText, want)
 		}
 	}
 	install("stale/certs", "ssl.key.password", "karst.memory.limit", "log.retention.hours")
@@ -229,23 +229,23 @@ func (p *packageSite) makeOldPackage(kctl string) {
 // because it waits for a kilobyte of input.
 func (p *packageSite) startLoad() {
 	p.sh("ssh k1 grep -x 127.0.1.1.k1 /etc/hosts; kctl topic create load kcat -p 6")
-	demandText(p.t, p.get("https://k1:9644/topics"), "401")
+	requireText(p.t, p.get("https://k1:9644/topics"), "401")
 	p.sh(`printf '%s\n' bootstrap.servers=k1:9092,k2:9092,k3:9092 security.protocol=SASL_SSL ssl.ca.location=certs/ca.pem \
 			sasl.mechanism=SCRAM-SHA-512 sasl.username=admin sasl.password=$(<admin.pw) >kcat.conf
 		numbers() { n=0; until [ -e stop ]; do printf '%-1024d\n' $((++n)); sleep 0.05; done; echo $n >sent; }
 		(set +e; numbers | kcat -F kcat.conf -P -E -t kcat -X enable.idempotence=true; echo $? >status) &>kcat.log &`)
 	seeds := &proc.Cluster{Brokers: []*proc.Broker{{Addr: "k1:9092"}, {Addr: "k2:9092"}, {Addr: "k3:9092"}}}
-	p.load = drive(p.t, seeds, "load", 6, 20, p.login("admin")...)
-	p.read = followInGroup(p.t, "load", append(p.login("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
-	p.load.Progress(20)
+	p.load = drive(p.t, seeds, "load", 6, 20, p.authOptions("admin")...)
+	p.read = followInGroup(p.t, "load", append(p.authOptions("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
+	p.load.AwaitAcks(20)
 }
 
 func (p *packageSite) checkRecords() {
-	p.load.Progress(20)
+	p.load.AwaitAcks(20)
 	p.load.Verify("k1:9092")
-	p.load.DemandNoErrors()
+	p.load.RequireNoErrors()
 	p.read(p.load.Acknowledged())
-	p.t.Logf("longest time without an acknowledgement: %s", p.load.LongestPause())
+	p.t.Logf("longest time without an acknowledgement: %s", p.load.LongestStall())
 	p.t.Log("records of kcat: ", p.sh(`touch stop; until [ -s status ]; do sleep 0.1; done
 		[ $(<status) = 0 ] || { cat kcat.log; exit 1; }
 		kcat -q -F kcat.conf -C -e -t kcat | tr -d ' ' | sort -n | diff - <(seq $(<sent)); cat sent`))
@@ -253,7 +253,7 @@ func (p *packageSite) checkRecords() {
 
 // awaitRenewal waits until each broker shows the certificate that is in its directory.
 func (p *packageSite) awaitRenewal() {
-	p.refused("cmp old.pem certs/k1/listener.pem", "differ")
+	p.requireFailure("cmp old.pem certs/k1/listener.pem", "differ")
 	for host := range strings.FieldsSeq(p.site.read("certs/hosts")) {
 		want, _ := pem.Decode([]byte(p.site.read("certs/" + host + "/listener.pem")))
 		config := p.trust()
@@ -264,19 +264,19 @@ func (p *packageSite) awaitRenewal() {
 			secure := tls.Client(c, config)
 			p.check(errors.Join(secure.Handshake(), secure.Close()))
 			shown := secure.ConnectionState().PeerCertificates[0].Raw
-			return testkit.Unless(bytes.Equal(shown, want.Bytes), "%s shows its old certificate", host)
+			return testkit.ErrorUnless(bytes.Equal(shown, want.Bytes), "%s shows its old certificate", host)
 		})
 	}
 }
 
-func (p *packageSite) refuseShrink() {
-	p.refused("ssh k4 systemctl is-active karst", "inactive")
-	p.refused("kctl cluster decommission 3 --yes", "no other broker")
+func (p *packageSite) requireShrinkRejected() {
+	p.requireFailure("ssh k4 systemctl is-active karst", "inactive")
+	p.requireFailure("kctl cluster decommission 3 --yes", "no other broker")
 	p.sh("kctl cluster health --wait --brokers 3")
-	p.demandReplicasOn(3)
+	p.requireReplicasOn(3)
 }
 
-func (p *packageSite) demandReplicasOn(id int) {
+func (p *packageSite) requireReplicasOn(id int) {
 	p.t.Helper()
 	p.sh(fmt.Sprintf("ssh k%d 'sudo find /var/lib/karst/log -path \"*/load-?/*.log\" -size +0' | grep .", id))
 }
@@ -286,9 +286,9 @@ func (p *packageSite) replaceDisk() {
 	p.sh(`ssh k2 'sudo systemctl kill -s KILL karst && sudo systemctl stop karst &&
 			sudo find /var/lib/karst -mindepth 1 -delete && sudo chown root: /var/lib/karst &&
 			sudo mkdir /var/lib/karst/lost+found'`)
-	p.load.Progress(20)
+	p.load.AwaitAcks(20)
 	p.sh("ssh k2 sudo systemctl start karst; kctl cluster health --wait")
-	p.demandReplicasOn(2)
+	p.requireReplicasOn(2)
 }
 
 // startAlone starts k4 as the package ships it, and writes a record there. Root then damages and
@@ -297,16 +297,16 @@ func (p *packageSite) replaceDisk() {
 func (p *packageSite) startAlone() {
 	p.sh(`ssh k4 'cat >package.deb && sudo apt-get install -y ./package.deb' <$PACKAGE
 		ssh k4 'sudo systemctl enable --now karst && kctl topic create alone -p 1 && echo mine | kctl produce alone'`)
-	demandText(p.t, p.sh(on("k4", `sudo systemctl stop karst && umask 077 &&
+	requireText(p.t, p.sh(on("k4", `sudo systemctl stop karst && umask 077 &&
 		printf X | sudo dd of=/var/lib/karst/log/alone-0/00000000000000000000.log bs=1 seek=68 conv=notrunc &&
 		sudo kctl storage repair --data /var/lib/karst --yes && sudo systemctl start karst &&
 		echo again | kctl produce alone`)), "1 corrupt region discarded")
-	p.demandServiceOwnsData("k4")
-	p.refused("tar -C certs/k1 -c . | ssh k4 sudo karst-configure", "another cluster")
+	p.requireServiceOwnsData("k4")
+	p.requireFailure("tar -C certs/k1 -c . | ssh k4 sudo karst-configure", "another cluster")
 	p.follow(strings.ReplaceAll(p.section("install.md", "Linux packages"), "--forget-cluster", "--forget-cluster --yes"), nil)
 }
 
-func (p *packageSite) demandServiceOwnsData(host string) {
+func (p *packageSite) requireServiceOwnsData(host string) {
 	p.t.Helper()
 	if others := p.sh(on(host, "sudo find /var/lib/karst ! -user karst")); others != "" {
 		p.t.Errorf("the service does not own:\n%s", others)

@@ -113,7 +113,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	c.Add(0)
 	c.Start()
 	c.AwaitHealth()
-	demandText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "a two-broker cluster has only one voter")
+	requireText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "a two-broker cluster has only one voter")
 	c.Add(0)
 	c.Start()
 	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 })
@@ -122,7 +122,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	}
 	// A topic gets three replicas by itself now, and any broker serves a change.
 	c.MustKctl("topic", "create", "t")
-	demandText(t, c.MustKctl("topic", "describe", "t"), "rf 3")
+	requireText(t, c.MustKctl("topic", "describe", "t"), "rf 3")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=1d")
 	// All of them find each other again, whoever is first and whatever the flags say.
 	for _, b := range c.Brokers {
@@ -131,7 +131,7 @@ func TestBootstrapAndJoin(t *testing.T) {
 	first.SetFlags()
 	c.Start()
 	c.AwaitHealth()
-	demandText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 }
 
 // TestOneClusterHoweverBrokersStartAndDie kills brokers while they form a cluster.
@@ -143,7 +143,7 @@ func TestOneClusterHoweverBrokersStartAndDie(t *testing.T) {
 			c := proc.NewCluster(t, n)
 			if round%2 == 1 { // nobody is given an id
 				for _, b := range c.Brokers {
-					b.SetFlags("--bootstrap-expect", strconv.Itoa(n), "--join", c.Seeds())
+					b.SetFlags("--bootstrap-expect", strconv.Itoa(n), "--join", c.GossipSeeds())
 				}
 			}
 			for range 4 * n {
@@ -157,7 +157,7 @@ func TestOneClusterHoweverBrokersStartAndDie(t *testing.T) {
 			}
 			c.Start()
 			c.AwaitHealth()
-			demandText(t, c.MustKctl("cluster", "status"), fmt.Sprintf("brokers %d/%d alive", n, n))
+			requireText(t, c.MustKctl("cluster", "status"), fmt.Sprintf("brokers %d/%d alive", n, n))
 			if ids := clusterIDs(t, c); len(ids) != 1 {
 				t.Errorf("clusters: %v", ids)
 			}
@@ -173,7 +173,7 @@ func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *workload.
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	d := drive(t, c, "t", 3, 500)
-	d.Progress(200)
+	d.AwaitAcks(200)
 	return c, d
 }
 
@@ -195,15 +195,15 @@ func TestKillOfEveryRole(t *testing.T) {
 	for range repeats(1) {
 		for _, role := range []string{"leader", "controller", "follower"} {
 			victim := c.Broker(roles[role]())
-			d.LongestPause()
+			d.LongestStall()
 			victim.Kill()
-			d.Progress(300)
-			t.Logf("kill -9 of the %s: longest time without an acknowledgement %s", role, d.LongestPause())
+			d.AwaitAcks(300)
+			t.Logf("kill -9 of the %s: longest time without an acknowledgement %s", role, d.LongestStall())
 			victim.Start()
 			c.AwaitHealth()
 		}
 	}
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	d.Verify(c.Bootstrap()[0])
 }
 
@@ -219,12 +219,12 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 			now := leaderOf(t, c, "t")
 			return now >= 0 && now != id
 		})
-		d.Progress(300)
-		t.Logf("SIGSTOP of the leader: longest time without an acknowledgement %s", d.LongestPause())
+		d.AwaitAcks(300)
+		t.Logf("SIGSTOP of the leader: longest time without an acknowledgement %s", d.LongestStall())
 		victim.Signal(syscall.SIGCONT)
 		c.AwaitHealth()
 	}
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	d.Verify(c.Bootstrap()[0])
 }
 
@@ -232,16 +232,16 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 func TestRollingRestartShowsNoErrors(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
-	d.LongestPause()
+	d.LongestStall()
 	for range repeats(1) {
 		for _, b := range c.Brokers {
 			took := b.Stop()
 			b.Start()
 			c.AwaitHealth()
-			t.Logf("stop took %s; longest time without an acknowledgement %s", took.Round(time.Millisecond), d.LongestPause())
+			t.Logf("stop took %s; longest time without an acknowledgement %s", took.Round(time.Millisecond), d.LongestStall())
 		}
 	}
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	d.Verify(c.Bootstrap()[0])
 }
 
@@ -251,17 +251,17 @@ func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 	c, d := started(t, 3)
 	b := c.Broker(2)
 	b.Kill()
-	b.Move()
+	b.AllocateAddrs()
 	b.Start()
 	c.AwaitHealth()
-	d.Progress(100)
+	d.AwaitAcks(100)
 	d.Verify(c.Bootstrap()[0])
 	for _, b := range c.Brokers {
 		b.Kill()
-		b.Move()
+		b.AllocateAddrs()
 	}
 	for i, b := range c.Brokers { // names that are looked up anew would do
-		b.SetFlags("--id", strconv.Itoa(i+1), "--bootstrap-expect", "3", "--join", c.Seeds())
+		b.SetFlags("--id", strconv.Itoa(i+1), "--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	c.Start()
 	c.AwaitHealth()
@@ -277,14 +277,14 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 	if err := os.RemoveAll(b.Data); err != nil {
 		t.Fatal(err)
 	}
-	b.SetFlags("--id", "3", "--join", c.Seeds())
+	b.SetFlags("--id", "3", "--join", c.GossipSeeds())
 	b.Start()
 	c.AwaitHealth()
-	d.Progress(100)
+	d.AwaitAcks(100)
 	// What it copied is all there is when the others are gone.
 	testkit.Eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
 	d.Verify(b.Addr)
-	demandText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
+	requireText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
 }
 
 // A copy of a broker's data cannot join while the original runs.
@@ -297,21 +297,21 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	other.Broker(1).SetFlags("--bootstrap")
 	other.Broker(1).Start()
 
-	twin := proc.New(t, proc.Options{Together: true, Flags: []string{"--id", "1", "--join", c.Seeds()}})
-	demandText(t, twin.Refuse(), "broker 1 at "+c.Broker(1).Cluster+" is alive", "a different --id")
+	twin := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--id", "1", "--join", c.GossipSeeds()}})
+	requireText(t, twin.ExpectStartFailure(), "broker 1 at "+c.Broker(1).Cluster+" is alive", "a different --id")
 
-	another := proc.New(t, proc.Options{Together: true, Flags: []string{"--bootstrap", "--join", c.Seeds()}})
-	demandText(t, another.Refuse(), "already exists", "omit --bootstrap")
+	another := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--bootstrap", "--join", c.GossipSeeds()}})
+	requireText(t, another.ExpectStartFailure(), "already exists", "omit --bootstrap")
 
 	second := c.Add(0)
 	second.Start()
 	second.Stop()
-	second.SetFlags("--join", other.Seeds())
+	second.SetFlags("--join", other.GossipSeeds())
 	second.Start() // it has registered, so it keeps its own cluster
 	second.Await("warn of the stranger", func() bool { return strings.Contains(second.Log(), "--cluster-name") })
 	second.Stop()
-	second.SetFlags("--id", "7", "--join", c.Seeds())
-	demandText(t, second.Refuse(), "belongs to broker 2, but this broker was started with --id 7")
+	second.SetFlags("--id", "7", "--join", c.GossipSeeds())
+	requireText(t, second.ExpectStartFailure(), "belongs to broker 2, but this broker was started with --id 7")
 
 	data := filepath.Join(t.TempDir(), "copy")
 	if err := os.CopyFS(data, os.DirFS(second.Data)); err != nil {
@@ -319,9 +319,9 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	}
 	second.SetFlags()
 	second.Start()
-	for _, seeds := range []string{c.Seeds(), second.Gossip} {
-		copied := proc.New(t, proc.Options{Together: true, Data: data, Flags: []string{"--join", seeds}})
-		demandText(t, copied.Refuse(), "broker 2 at "+second.Cluster+" is alive", "copy")
+	for _, seeds := range []string{c.GossipSeeds(), second.Gossip} {
+		copied := proc.New(t, proc.Options{Clustered: true, Data: data, Flags: []string{"--join", seeds}})
+		requireText(t, copied.ExpectStartFailure(), "broker 2 at "+second.Cluster+" is alive", "copy")
 	}
 	c.AwaitHealth()
 }
@@ -349,7 +349,7 @@ func TestOneBrokerGrows(t *testing.T) {
 	})
 	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
 	c.Broker(1).Kill()
-	demandNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
+	requireNumbers(t, readPartition(t, c.Broker(2).Addr, "t", 0), 100)
 }
 
 // TestLostQuorumIsRecovered with the data of one broker out of three.
@@ -366,11 +366,11 @@ func TestLostQuorumIsRecovered(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, said, code := c.Kctl("cluster", "recover", "--data", survivor.Data)
+	_, printedText, code := c.Kctl("cluster", "recover", "--data", survivor.Data)
 	if code == 0 {
-		t.Errorf("recovered without a yes: %s", said)
+		t.Errorf("recovered without a yes: %s", printedText)
 	}
-	demandText(t, c.MustKctl("cluster", "recover", "--data", survivor.Data, "--dry-run"), "discarded", "broker 1", "broker 2")
+	requireText(t, c.MustKctl("cluster", "recover", "--data", survivor.Data, "--dry-run"), "discarded", "broker 1", "broker 2")
 	c.MustKctl("cluster", "recover", "--data", survivor.Data, "--yes")
 	survivor.Start()
 	for _, b := range c.Brokers[:2] {
@@ -399,14 +399,14 @@ func TestDecommissionedBrokerHasNothingLeft(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("broker", "drain", "2")
 	c.MustKctl("cluster", "decommission", "2", "--yes")
-	d.Progress(200)
-	demandText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	d.AwaitAcks(200)
+	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 	select {
 	case <-c.Broker(2).Ended():
 	case <-time.After(time.Minute):
 		t.Error("the broker's process goes on")
 	}
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	d.Verify(fourth.Addr)
 	if _, err := os.Stat(filepath.Join(fourth.Data, "log", "t-0")); err != nil {
 		t.Error(err)

@@ -38,7 +38,7 @@ func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
 	protection := []string{
 		"--gossip-key", file("gossip.key"), "--cluster-tls-cert", file("b.pem"), "--cluster-tls-key", file("b.key"), "--cluster-tls-ca", file("ca.pem"),
 	}
-	flags := append([]string{"--bootstrap-expect", "3", "--join", c.Seeds()}, protection...)
+	flags := append([]string{"--bootstrap-expect", "3", "--join", c.GossipSeeds()}, protection...)
 	for _, b := range c.Brokers {
 		b.SetFlags(flags...)
 	}
@@ -48,20 +48,20 @@ func TestBrokersAmongThemselvesAreProtected(t *testing.T) {
 	produce(t, client(t, c.Bootstrap()[0]), "t", 0, 50, 10)
 
 	// With the gossip key and no certificate it finds them, and gets no further.
-	stranger := proc.New(t, proc.Options{Together: true, Flags: []string{"--join", c.Seeds(), "--gossip-key", file("gossip.key")}})
-	stranger.Launch()
-	stranger.Await("say what it waits for", func() bool {
-		_, said := stranger.Ready()
-		return strings.Contains(said, "did not respond")
+	outsider := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds(), "--gossip-key", file("gossip.key")}})
+	outsider.Launch()
+	outsider.Await("say what it waits for", func() bool {
+		_, printedText := outsider.Readyz()
+		return strings.Contains(printedText, "did not respond")
 	})
 	// Without the key it hears nothing.
-	deaf := proc.New(t, proc.Options{Together: true, Flags: []string{"--join", c.Seeds()}})
+	deaf := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds()}})
 	deaf.Launch()
 	deaf.Await("say what it waits for", func() bool {
-		_, said := deaf.Ready()
-		return strings.Contains(said, "cannot join a cluster through the --join addresses")
+		_, printedText := deaf.Readyz()
+		return strings.Contains(printedText, "cannot join a cluster through the --join addresses")
 	})
-	demandText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
+	requireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 }
 
 func write(t *testing.T, dir, name string, b []byte) {

@@ -26,17 +26,17 @@ var eagerCleaner = []string{
 	"log.cleaner.delete.retention.ms=1", "log.cleaner.min.cleanable.ratio=0.001",
 }
 
-// history writes logs of which a cleaner leaves every kind of batch. It needs only Kafka's
+// compactionHistory writes logs of which a cleaner leaves every kind of batch. It needs only Kafka's
 // protocol. Each record goes to the topic t, and as a schema with the key's number to _schemas.
-type history struct {
+type compactionHistory struct {
 	t    *testing.T
 	addr string
 	cl   *kgo.Client // writes without a producer id
 	busy txnProducer // goes on to the end; Karst keeps the markers of an idle one of version 1 whole
 }
 
-func newHistory(t *testing.T, addr string) *history {
-	h := &history{t: t, addr: addr, cl: client(t, addr, kgo.DisableIdempotentWrite())}
+func newCompactionHistory(t *testing.T, addr string) *compactionHistory {
+	h := &compactionHistory{t: t, addr: addr, cl: client(t, addr, kgo.DisableIdempotentWrite())}
 	create(t, h.cl, "t", 1, "cleanup.policy", "compact")
 	create(t, h.cl, "_schemas", 1, "cleanup.policy", "compact")
 	return h
@@ -59,7 +59,7 @@ var (
 )
 
 // write calls restart twice, each time with a transaction open. The comments say what is left.
-func (h *history) write(restart func()) {
+func (h *compactionHistory) write(restart func()) {
 	h.commit("bystander", 1)
 	h.setShareOffset("share-bystander", 0)
 
@@ -99,7 +99,7 @@ func hourAgo() time.Time { return time.Now().Add(-time.Hour) }
 
 // compact waits until the logs with transactions each have so many emptied markers. A marker needs
 // three compactions for that. Then t gets a tombstone with a delete horizon in the far future.
-func (h *history) compact(markers int) {
+func (h *compactionHistory) compact(markers int) {
 	h.fillUntil("markers are emptied", func() bool {
 		return !slices.ContainsFunc([]string{"t", "_schemas", metadata.OffsetsTopic}, func(topic string) bool {
 			return count(batchesOf(h.t, h.addr, topic), emptiedMarker) < markers
@@ -118,11 +118,11 @@ func (h *history) compact(markers int) {
 }
 
 // fillUntil gives the cleaner new segments of all logs.
-func (h *history) fillUntil(what string, done func() bool) {
+func (h *compactionHistory) fillUntil(what string, done func() bool) {
 	h.t.Helper()
-	pace := time.Tick(120 * time.Millisecond)
+	throttle := time.Tick(120 * time.Millisecond)
 	testkit.Eventually(h.t, what, func() bool {
-		<-pace
+		<-throttle
 		h.begin(h.busy, keyFiller, "filler", "filler", 0)(kgo.TryCommit)
 		h.setShareOffset("share", 2)
 		return done()
@@ -133,7 +133,7 @@ func row(key int32, value string) []*kgo.Record {
 	return []*kgo.Record{{Topic: "t", Key: []byte(strconv.Itoa(int(key))), Value: []byte(value)}, foreignSchema(key)}
 }
 
-func (h *history) must(err error) {
+func (h *compactionHistory) must(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)
@@ -141,7 +141,7 @@ func (h *history) must(err error) {
 }
 
 // produce sends the records of a topic as one batch if the client lingers.
-func (h *history) produce(cl *kgo.Client, records ...*kgo.Record) {
+func (h *compactionHistory) produce(cl *kgo.Client, records ...*kgo.Record) {
 	h.t.Helper()
 	all := kgo.AbortingFirstErrPromise(cl)
 	for _, r := range records {
@@ -151,7 +151,7 @@ func (h *history) produce(cl *kgo.Client, records ...*kgo.Record) {
 	h.must(all.Err())
 }
 
-func (h *history) configure(topic, name, value string) {
+func (h *compactionHistory) configure(topic, name, value string) {
 	h.t.Helper()
 	change := []kadm.AlterConfig{{Name: name, Value: &value}}
 	changed, err := kadm.NewClient(h.cl).AlterTopicConfigs(within(h.t), change, topic)
@@ -159,14 +159,14 @@ func (h *history) configure(topic, name, value string) {
 	h.must(changed[0].Err)
 }
 
-func (h *history) commit(group string, at int64) {
+func (h *compactionHistory) commit(group string, at int64) {
 	h.t.Helper()
 	testkit.Eventually(h.t, group+" commits", func() bool {
 		return commitOnce(within(h.t), kadm.NewClient(h.cl), group, at) == nil
 	})
 }
 
-func (h *history) setShareOffset(group string, at int64) {
+func (h *compactionHistory) setShareOffset(group string, at int64) {
 	h.t.Helper()
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{
 		{Topic: "t", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: at}}},
@@ -184,7 +184,7 @@ type txnProducer struct {
 	version int
 }
 
-func (h *history) producer(id string, version int) txnProducer {
+func (h *compactionHistory) producer(id string, version int) txnProducer {
 	opts := []kgo.Opt{kgo.TransactionalID(id), kgo.TransactionTimeout(5 * time.Minute)}
 	if version == 1 {
 		opts = append(opts, kgo.MaxVersions(kversion.V3_7_0()))
@@ -193,7 +193,7 @@ func (h *history) producer(id string, version int) txnProducer {
 }
 
 // begin writes a row and a group's offset in a transaction, and returns the function that ends it.
-func (h *history) begin(p txnProducer, key int32, value, group string, at int64) (end func(kgo.TransactionEndTry)) {
+func (h *compactionHistory) begin(p txnProducer, key int32, value, group string, at int64) (end func(kgo.TransactionEndTry)) {
 	h.t.Helper()
 	h.must(p.BeginTransaction())
 	h.produce(p.Client, row(key, value)...)
@@ -237,7 +237,7 @@ func batchesOf(t *testing.T, addr, topic string) (all []batch.Batch) {
 	w := dial(t, addr)
 	defer w.Close()
 	for next := int64(0); ; {
-		p := w.ask(fetchRequest(topic, next, 0, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		p := w.roundTrip(fetchRequest(topic, next, 0, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 			t.Fatalf("fetch %s at %d: %v", topic, next, err)
 		}

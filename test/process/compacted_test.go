@@ -34,7 +34,7 @@ func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 	b := proc.New(t, proc.Options{Binary: proc.Release(t, "0.3.0"), Settings: slices.Concat(eagerCleaner,
 		[]string{"producer.id.expiration.ms=1000", "log.retention.check.interval.ms=100"})})
 	b.Start()
-	h := newHistory(t, b.Addr)
+	h := newCompactionHistory(t, b.Addr)
 	h.commit("bystander", 1)
 	end := h.begin(h.producer("copier", 1), keyInTxn, "in-txn", "g", 2)
 	b.Stop()
@@ -47,7 +47,7 @@ func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 	b.Stop()
 	b.SetBinary(proc.Binary(t))
 	b.Start()
-	demandOffsets(t, b.Addr, "t", map[string]int64{"bystander": 1, "g": 3})
+	requireOffsets(t, b.Addr, "t", map[string]int64{"bystander": 1, "g": 3})
 }
 
 func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
@@ -55,7 +55,7 @@ func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
 	c := proc.NewCluster(t, 1, eagerCleaner...)
 	b := c.Broker(1)
 	b.Start()
-	h := newHistory(t, b.Addr)
+	h := newCompactionHistory(t, b.Addr)
 	restart := func() { b.Stop(); b.Start() }
 	h.write(restart)
 	h.commit("filler", 0) // a first commit shares its batch with the group's own record, which stays
@@ -97,7 +97,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 		"offsets.topic.replication.factor=1", "share.coordinator.state.topic.replication.factor=1",
 	}
 	kctlAt(t, "", "storage", "verify", "--deep", "--strict", logs)
-	demandText(t, kctlAt(t, "", "log", "dump", "--records", firstSegment(logs)), "count=0", "in-batch")
+	requireText(t, kctlAt(t, "", "log", "dump", "--records", firstSegment(logs)), "count=0", "in-batch")
 	b := c.Broker(1)
 	b.AddSettings(settings...)
 	b.Start()
@@ -105,7 +105,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 		t.Run(name, func(t *testing.T) { reader(t, b) })
 	}
 	readAsCoordinators(t, b)
-	demandEveryShape(t, b)
+	requireEveryBatchKind(t, b)
 	run("registry", readAsRegistry)
 	run("consumer", readAsConsumer)
 	run("group", readAsGroup)
@@ -138,7 +138,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	_, end := offsets(t, cl, "t")
 	testkit.Eventually(t, "the batches have left the disk", func() bool {
 		a, err := private.DescribeArchive.Call(within(t), cl.Broker(2), private.ArchiveRequest{Topic: "t"})
-		return err == nil && len(a.Topics) == 1 && a.Topics[0].Led == 1 && a.Topics[0].Partitions[0].LocalStart >= end
+		return err == nil && len(a.Topics) == 1 && a.Topics[0].LedPartitions == 1 && a.Topics[0].Partitions[0].LocalStart >= end
 	})
 	readAsConsumer(t, second)
 	readOverHTTP(t, second)
@@ -157,17 +157,17 @@ func removeMatches(t *testing.T, pattern string) {
 // kctlAt runs a command that must end, and succeed.
 func kctlAt(t *testing.T, addr string, args ...string) string {
 	t.Helper()
-	var said strings.Builder
+	var printedText strings.Builder
 	cmd := exec.CommandContext(within(t), proc.Binary(t), args...)
-	cmd.Env, cmd.Stderr = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+addr), &said
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+addr), &printedText
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("kctl %s: %v\n%s%s", strings.Join(args, " "), err, out, &said)
+		t.Fatalf("kctl %s: %v\n%s%s", strings.Join(args, " "), err, out, &printedText)
 	}
 	return string(out)
 }
 
-func demandSurvivors(t *testing.T, reader string, values []string) {
+func requireSurvivors(t *testing.T, reader string, values []string) {
 	t.Helper()
 	values = slices.DeleteFunc(values, func(v string) bool { return v == "" || v == "filler" })
 	if !slices.Equal(values, survivors) {
@@ -175,8 +175,8 @@ func demandSurvivors(t *testing.T, reader string, values []string) {
 	}
 }
 
-// demandOffsets also fails if a transaction with offsets seems to be open.
-func demandOffsets(t *testing.T, addr, topic string, want map[string]int64) {
+// requireOffsets also fails if a transaction with offsets seems to be open.
+func requireOffsets(t *testing.T, addr, topic string, want map[string]int64) {
 	t.Helper()
 	admin := kadm.NewClient(client(t, addr))
 	for group, at := range want {
@@ -187,7 +187,7 @@ func demandOffsets(t *testing.T, addr, topic string, want map[string]int64) {
 	}
 }
 
-func demandShareOffset(t *testing.T, addr, topic string) {
+func requireShareOffset(t *testing.T, addr, topic string) {
 	t.Helper()
 	cl := client(t, addr)
 	req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
@@ -200,8 +200,8 @@ func demandShareOffset(t *testing.T, addr, topic string) {
 	})
 }
 
-// demandEveryShape proves that the other readers get what they are meant to.
-func demandEveryShape(t *testing.T, b *proc.Broker) {
+// requireEveryBatchKind proves that the other readers get what they are meant to.
+func requireEveryBatchKind(t *testing.T, b *proc.Broker) {
 	for _, topic := range []string{"t", "_schemas", metadata.OffsetsTopic} {
 		if all := batchesOf(t, b.Addr, topic); count(all, emptiedMarker) < 2 || count(all, emptiedData) == 0 {
 			t.Errorf("%s lacks emptied markers or emptied data", topic)
@@ -221,8 +221,8 @@ func demandEveryShape(t *testing.T, b *proc.Broker) {
 }
 
 func readAsCoordinators(t *testing.T, b *proc.Broker) {
-	demandOffsets(t, b.Addr, "t", survivorOffsets)
-	demandShareOffset(t, b.Addr, "t")
+	requireOffsets(t, b.Addr, "t", survivorOffsets)
+	requireShareOffset(t, b.Addr, "t")
 }
 
 func readAsRegistry(t *testing.T, b *proc.Broker) {
@@ -235,7 +235,7 @@ func readAsRegistry(t *testing.T, b *proc.Broker) {
 // readAsConsumer also notices a transaction that seems to be open, which would hide what follows.
 func readAsConsumer(t *testing.T, b *proc.Broker) {
 	for _, isolation := range []string{"read_committed", "read_uncommitted"} {
-		demandSurvivors(t, isolation, strings.Fields(kctlAt(t, b.Addr, "consume", "t", "--isolation", isolation)))
+		requireSurvivors(t, isolation, strings.Fields(kctlAt(t, b.Addr, "consume", "t", "--isolation", isolation)))
 	}
 	if got := kctlAt(t, b.Addr, "consume", "tail"); got != "v\n" {
 		t.Errorf("tail has %q", got)
@@ -243,12 +243,12 @@ func readAsConsumer(t *testing.T, b *proc.Broker) {
 }
 
 func readAsGroup(t *testing.T, b *proc.Broker) {
-	demandSurvivors(t, "a group", strings.Fields(kctlAt(t, b.Addr, "consume", "t", "-g", "reader", "-s", "start")))
+	requireSurvivors(t, "a group", strings.Fields(kctlAt(t, b.Addr, "consume", "t", "-g", "reader", "-s", "start")))
 	if got := kctlAt(t, b.Addr, "consume", "tail", "-g", "reader", "-s", "start"); got != "v\n" {
 		t.Errorf("tail has %q", got)
 	}
 	_, end := offsets(t, client(t, b.Addr), "tail")
-	demandOffsets(t, b.Addr, "tail", map[string]int64{"reader": end})
+	requireOffsets(t, b.Addr, "tail", map[string]int64{"reader": end})
 }
 
 // readAsOldConsumer learns the next offset only from records. Each limit ends the reads elsewhere.
@@ -260,7 +260,7 @@ func readAsOldConsumer(t *testing.T, b *proc.Broker) {
 			req := fetchRequest("t", next, 0, int32(old.maxBytes))
 			req.Version = int16(old.version)
 			got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: next},
-				&w.ask(req).(*kmsg.FetchResponse).Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+				&w.roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
 			if got.Err != nil {
 				t.Fatal(got.Err)
 			} else if len(got.Records) == 0 {
@@ -270,7 +270,7 @@ func readAsOldConsumer(t *testing.T, b *proc.Broker) {
 				values, next = append(values, string(r.Value)), r.Offset+1
 			}
 		}
-		demandSurvivors(t, fmt.Sprintf("%+v", old), values)
+		requireSurvivors(t, fmt.Sprintf("%+v", old), values)
 	}
 }
 
@@ -304,7 +304,7 @@ func readOverHTTP(t *testing.T, b *proc.Broker) {
 		})
 		return values
 	}
-	demandSurvivors(t, "the HTTP API", pages("t"))
+	requireSurvivors(t, "the HTTP API", pages("t"))
 	console := func(topic, from string) (values []string) {
 		var page struct{ Messages []struct{ Value string } }
 		get("/topic/messages?format=json&name="+topic+"&from="+from, &page)
@@ -315,8 +315,8 @@ func readOverHTTP(t *testing.T, b *proc.Broker) {
 	}
 	newest := console("t", "newest")
 	slices.Reverse(newest)
-	demandSurvivors(t, "the console, backward,", newest)
-	demandSurvivors(t, "the console", console("t", "oldest"))
+	requireSurvivors(t, "the console, backward,", newest)
+	requireSurvivors(t, "the console", console("t", "oldest"))
 	for _, got := range [][]string{pages("tail"), console("tail", "newest"), console("tail", "oldest")} {
 		if !slices.Equal(got, []string{"v"}) {
 			t.Errorf("tail has %q", got)
@@ -325,13 +325,13 @@ func readOverHTTP(t *testing.T, b *proc.Broker) {
 }
 
 func readAsShareConsumer(t *testing.T, b *proc.Broker) {
-	(&history{t: t, cl: client(t, b.Addr)}).setShareOffset("workers", 0)
+	(&compactionHistory{t: t, cl: client(t, b.Addr)}).setShareOffset("workers", 0)
 	cl := client(t, b.Addr, kgo.ShareGroup("workers"), kgo.ConsumeTopics("t"), kgo.FetchMaxWait(100*time.Millisecond))
 	var values []string
 	for ctx := within(t); !slices.Contains(values, "last") && ctx.Err() == nil; {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
 	}
-	demandSurvivors(t, "a share consumer", values)
+	requireSurvivors(t, "a share consumer", values)
 }
 
 // nextTimestamp returns the time of the first committed record from an offset on, or a time in the
@@ -405,15 +405,15 @@ func findLargestTimestamp(t *testing.T, b *proc.Broker) {
 }
 
 func readAsMirror(t *testing.T, b *proc.Broker) {
-	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, "offsets.topic.num.partitions=1",
+	local := testCluster{t: t, Cluster: proc.NewCluster(t, 1, "offsets.topic.num.partitions=1",
 		"log.cleaner.enable=false", "mirror.metadata.refresh.interval.ms=2000")}
-	local.whole()
+	local.awaitAllUp()
 	local.mirror(0, "create", "m", "--from", b.Addr, "--topics", "t,tail", "--groups", "g,in-txn,bystander")
 	local.awaitEqual("m")
 	local.mirror(0, "cutover", "m", "--timeout", "60s")
-	demandEqualBatches(t, batchesOf(t, local.Broker(1).Addr, "t"), batchesOf(t, b.Addr, "t"))
+	requireEqualBatches(t, batchesOf(t, local.Broker(1).Addr, "t"), batchesOf(t, b.Addr, "t"))
 	readAsConsumer(t, local.Broker(1))
-	demandOffsets(t, local.Broker(1).Addr, "t", survivorOffsets)
+	requireOffsets(t, local.Broker(1).Addr, "t", survivorOffsets)
 }
 
 func readAsRestore(t *testing.T, b *proc.Broker) {
@@ -421,16 +421,16 @@ func readAsRestore(t *testing.T, b *proc.Broker) {
 	kctlAt(t, b.Addr, "backup", "verify", "--deep")
 	for _, topic := range []string{"t", "tail"} {
 		kctlAt(t, b.Addr, "backup", "restore", "--topic", topic, "--as", topic+"-restored", "--yes")
-		demandEqualBatches(t, batchesOf(t, b.Addr, topic+"-restored"), batchesOf(t, b.Addr, topic))
+		requireEqualBatches(t, batchesOf(t, b.Addr, topic+"-restored"), batchesOf(t, b.Addr, topic))
 	}
-	demandSurvivors(t, "a consumer of the restored topic",
+	requireSurvivors(t, "a consumer of the restored topic",
 		strings.Fields(kctlAt(t, b.Addr, "consume", "t-restored", "--isolation", "read_committed")))
-	demandOffsets(t, b.Addr, "t-restored", survivorOffsets)
-	demandShareOffset(t, b.Addr, "t-restored")
+	requireOffsets(t, b.Addr, "t-restored", survivorOffsets)
+	requireShareOffset(t, b.Addr, "t-restored")
 }
 
-// demandEqualBatches allows the markers that close a copy at its end.
-func demandEqualBatches(t *testing.T, copied, original []batch.Batch) {
+// requireEqualBatches allows the markers that close a copy at its end.
+func requireEqualBatches(t *testing.T, copied, original []batch.Batch) {
 	t.Helper()
 	same := func(a, b batch.Batch) bool { return a.BaseOffset() == b.BaseOffset() && a.CRC() == b.CRC() }
 	if !slices.EqualFunc(copied[:min(len(copied), len(original))], original, same) {

@@ -41,5 +41,5 @@ func TestImportKeepsConsumerGroups(t *testing.T) {
 	if err != nil || resp.Assignment == nil {
 		t.Fatalf("the member cannot go on: %+v, %v", resp, err)
 	}
-	demandText(t, fmt.Sprint(resp.Assignment.Topics), "[0 1 2 3]")
+	requireText(t, fmt.Sprint(resp.Assignment.Topics), "[0 1 2 3]")
 }

@@ -33,13 +33,13 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 	old := startBank(t, s3, 3, true)
 	old.setUp()
 	load := startTransfers(old)
-	var points []bankPoint
+	var backups []bankBackup
 	for _, victim := range []func() *proc.Broker{old.controller, old.other} {
-		points = append(points, load.backUp(func() {}))
-		points = append(points, load.backUp(victim().Kill))
+		backups = append(backups, load.backUp(func() {}))
+		backups = append(backups, load.backUp(victim().Kill))
 		old.Start()
 	}
-	points = append(points, load.backUp(func() {}), load.backUp(func() {}))
+	backups = append(backups, load.backUp(func() {}), load.backUp(func() {}))
 	for _, b := range old.Brokers {
 		b.Kill()
 		noError(t, os.RemoveAll(b.Data))
@@ -48,7 +48,7 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 
 	next := startBank(t, s3, 3, true)
 	next.takeOverUnderKills()
-	next.judge(points[len(points)-1])
+	next.verify(backups[len(backups)-1])
 	next.kctl("backup", "create")
 	next.kctl("backup", "verify", "--deep")
 	for _, b := range next.Brokers {
@@ -56,9 +56,9 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 	}
 
 	drill := startBank(t, s3, 1, false)
-	for _, p := range points[:len(points)-1] {
+	for _, p := range backups[:len(backups)-1] {
 		drill.kctl("backup", "restore", "--from", s3.Settings()["karst.store"], "--point", p.name)
-		drill.judge(p)
+		drill.verify(p)
 		admin := kadm.NewClient(drill.client("root"))
 		deleted, err := admin.DeleteTopics(within(t), bankTopics...)
 		noError(t, errors.Join(err, deleted.Error()))
@@ -129,8 +129,8 @@ func (b bank) kctl(args ...string) {
 	}
 }
 
-// ask returns the controller and its status, once ok accepts that.
-func (b bank) ask(what string, ok func(private.Archive) bool) (controller *proc.Broker) {
+// awaitArchiveStatus returns the controller and its status, once ok accepts that.
+func (b bank) awaitArchiveStatus(what string, ok func(private.ArchiveStatus) bool) (controller *proc.Broker) {
 	b.t.Helper()
 	cl := b.client("root", kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
 	defer cl.Close()
@@ -147,7 +147,7 @@ func (b bank) ask(what string, ok func(private.Archive) bool) (controller *proc.
 }
 
 func (b bank) controller() *proc.Broker {
-	return b.ask("there is a controller", func(private.Archive) bool { return true })
+	return b.awaitArchiveStatus("there is a controller", func(private.ArchiveStatus) bool { return true })
 }
 
 func (b bank) other() *proc.Broker {
@@ -160,7 +160,7 @@ var bankTopics = []string{"debits", "credits", "copies-1", "copies-2"}
 const bankPartitions = 3
 
 func (b bank) setUp() {
-	b.ask("the store is claimed", func(a private.Archive) bool { return a.Halted == "" })
+	b.awaitArchiveStatus("the store is claimed", func(a private.ArchiveStatus) bool { return a.HaltReason == "" })
 	admin := kadm.NewClient(b.client("root"))
 	for topic, settings := range map[string]map[string]*string{
 		"debits":   {"remote.storage.enable": new("true"), "local.retention.ms": new("300")},
@@ -179,28 +179,28 @@ func (b bank) setUp() {
 	noError(b.t, err)
 }
 
-// bankPoint is a complete backup, with the transfers that were committed before it was asked for.
-type bankPoint struct {
+// bankBackup is a complete backup, with the transfers that were committed before it was asked for.
+type bankBackup struct {
 	name string
 	has  []string
 }
 
 // backUp makes a complete point after some more transfers, while something else happens.
-func (l *transfers) backUp(meanwhile func()) bankPoint {
+func (l *transfers) backUp(meanwhile func()) bankBackup {
 	l.t.Helper()
-	p := bankPoint{has: l.progress()}
+	p := bankBackup{has: l.progress()}
 	var done sync.WaitGroup
 	defer done.Wait()
 	done.Go(meanwhile)
 	testkit.Eventually(l.t, "a backup is complete", func() bool { // the kill may leave a partial one
 		out, err := l.command("backup", "create", "-o", "json").Output()
-		var points []struct{ Name, State string }
-		if err != nil || json.Unmarshal(out, &points) != nil {
+		var backups []struct{ Name, State string }
+		if err != nil || json.Unmarshal(out, &backups) != nil {
 			l.t.Logf("kctl backup create: %v\n%s", err, out)
 			return false
 		}
-		p.name = points[0].Name
-		return points[0].State == "complete"
+		p.name = backups[0].Name
+		return backups[0].State == "complete"
 	})
 	return p
 }
@@ -230,7 +230,7 @@ func (b bank) takeOverUnderKills() {
 	first := b.command(args...)
 	noError(b.t, first.Start())
 	// Planning the restore can read pieces too. A kill during that phase would leave nothing to resume.
-	b.ask("the restore has started", func(a private.Archive) bool {
+	b.awaitArchiveStatus("the restore has started", func(a private.ArchiveStatus) bool {
 		if a.Restore.Unfinished() {
 			return true
 		}
@@ -248,18 +248,18 @@ func (b bank) takeOverUnderKills() {
 		copySome()
 	}
 	again := b.command(args...)
-	said := &text{}
-	again.Stdout, again.Stderr = said, said
+	printedText := &text{}
+	again.Stdout, again.Stderr = printedText, printedText
 	noError(b.t, again.Start())
-	testkit.Eventually(b.t, "kctl has found the restore", func() bool { return said.has("was already started") })
+	testkit.Eventually(b.t, "kctl has found the restore", func() bool { return printedText.has("was already started") })
 	release()
-	if err := again.Wait(); err != nil || !said.has("done") {
-		b.t.Fatalf("kctl %s: %v\n%s", strings.Join(args, " "), err, said.mu.String())
+	if err := again.Wait(); err != nil || !printedText.has("done") {
+		b.t.Fatalf("kctl %s: %v\n%s", strings.Join(args, " "), err, printedText.mu.String())
 	}
 }
 
-// judge goes on as the users would, and checks all records.
-func (b bank) judge(p bankPoint) {
+// verify goes on as the users would, and checks all records.
+func (b bank) verify(p bankBackup) {
 	b.t.Helper()
 	ctx := within(b.t)
 	for n := range bankPartitions { // each partition of debits gets one

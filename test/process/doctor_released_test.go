@@ -71,14 +71,14 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	const only = "--only=hanging-transaction"
 	c.AwaitHealth()
 	doctor, _, status := c.Kctl("doctor", only)
-	demandText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
+	requireText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
 	if status != 10 || strings.Contains(doctor, "abort") {
 		t.Errorf("status %d:\n%s", status, doctor)
 	}
-	if _, said, status := c.Kctl("txn", "abort", "--topic", "out", "--partition", "0", "--start-offset", "0", "--yes"); status == 0 {
-		t.Fatal("an acknowledged commit was aborted:", said)
+	if _, printedText, status := c.Kctl("txn", "abort", "--topic", "out", "--partition", "0", "--start-offset", "0", "--yes"); status == 0 {
+		t.Fatal("an acknowledged commit was aborted:", printedText)
 	}
-	c.FollowAdvice("hanging-transaction")
+	c.ApplyDoctorFix("hanging-transaction")
 	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
 		t.Error("the committed record is not delivered")
 	}
@@ -111,11 +111,11 @@ func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
 	c.Upgrade()
 
 	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
-	demandText(t, settings, "broker 1 log.cleaner.backoff.ms")
+	requireText(t, settings, "broker 1 log.cleaner.backoff.ms")
 	policies := awaitKctl(t, c, "an older version of Karst imported the topic", "doctor", "--only=policy-unknown", "-o", "wide")
 	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
 		t.Errorf("want the imported topics only:\n%s", policies)
 	}
-	c.FollowAdvice("policy-unknown")
-	demandText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
+	c.ApplyDoctorFix("policy-unknown")
+	requireText(t, c.MustKctl("config", "get", "topic", "plain", "retention.bytes"), "-1")
 }

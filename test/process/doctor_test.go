@@ -30,14 +30,14 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 	c.MustKctl("topic", "create", "single", "-p", "3", "-r", "1")
 	c.Broker(2).Signal(syscall.SIGSTOP)
 	health := awaitKctl(t, c, "leader election for 1 partition is waiting for broker 2", "cluster", "health")
-	demandText(t, health, "--give-up")
+	requireText(t, health, "--give-up")
 	for _, id := range []int{1, 3} { // health has the controller's view, but doctor takes the partitions from any broker
 		awaitMetadata(t, c.Broker(id).Addr, "two brokers", func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == 2 })
 	}
 
 	t.Setenv("COLUMNS", "80")
 	doctor, _, code := c.Kctl("doctor")
-	demandText(t, strings.Join(strings.Fields(doctor), " "), "critical broker-down broker 2", "dead for at least",
+	requireText(t, strings.Join(strings.Fields(doctor), " "), "critical broker-down broker 2", "dead for at least",
 		"FIX start the broker", "under-replicated broker 2 the broker has 3 replicas out of sync",
 		"leader election is waiting for broker 2")
 	if code != 10 || strings.Contains(doctor, "too-few-brokers") {
@@ -54,16 +54,16 @@ func TestDoctorNamesTheDeadBroker(t *testing.T) {
 
 func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
 	t.Parallel()
-	c, stranger := proc.NewCluster(t, 1), proc.New(t, proc.Options{Together: true, Flags: []string{"--bootstrap"}})
-	stranger.Start() // it must have a cluster of its own before the two meet
-	stranger.Stop()
+	c, outsider := proc.NewCluster(t, 1), proc.New(t, proc.Options{Clustered: true, Flags: []string{"--bootstrap"}})
+	outsider.Start() // it must have a cluster of its own before the two meet
+	outsider.Stop()
 	b := c.Broker(1)
-	b.SetFlags("--bootstrap", "--join", stranger.Gossip)
+	b.SetFlags("--bootstrap", "--join", outsider.Gossip)
 	b.Start()
-	stranger.Start()
+	outsider.Start()
 	b.Await("report the stranger", func() bool {
 		out, _, _ := c.Kctl("doctor", "--only", "foreign-cluster")
-		return strings.Contains(out, stranger.Gossip)
+		return strings.Contains(out, outsider.Gossip)
 	})
 	c.MustKctl("topic", "create", "t")
 	b.Stop()
@@ -72,12 +72,12 @@ func TestBrokerOutlivesAStrangerAtItsJoinAddress(t *testing.T) {
 func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := healthyThree(t)
-	refuse := func(id int, cause string) {
+	wantRejected := func(id int, cause string) {
 		t.Helper()
 		for _, flag := range []string{"--dry-run", "--yes"} {
-			_, said, code := c.Kctl("cluster", "decommission", strconv.Itoa(id), flag)
-			if code == 0 || !strings.Contains(strings.Join(strings.Fields(said), " "), cause) {
-				t.Errorf("%s: status %d, %s", flag, code, said)
+			_, printedText, code := c.Kctl("cluster", "decommission", strconv.Itoa(id), flag)
+			if code == 0 || !strings.Contains(strings.Join(strings.Fields(printedText), " "), cause) {
+				t.Errorf("%s: status %d, %s", flag, code, printedText)
 			}
 		}
 		if out := c.MustKctl("cluster", "status"); strings.Contains(out, "draining") {
@@ -85,12 +85,12 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 		}
 	}
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
-	refuse(3, "no other broker is available for the replica on broker 3")
+	wantRejected(3, "no other broker is available for the replica on broker 3")
 	c.MustKctl("topic", "delete", "t", "--yes")
 
 	c.MustKctl("topic", "create", "u", "-p", "3", "-r", "1")
 	id := controller(t, c)
-	demandText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d was removed from the cluster", id))
+	requireText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d was removed from the cluster", id))
 	adm := kadm.NewClient(client(t, c.Broker(id%3+1).Addr))
 	testkit.Eventually(t, "clients see two brokers", func() bool {
 		brokers, err := adm.ListBrokers(within(t))
@@ -98,7 +98,7 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 	})
 
 	testkit.Eventually(t, "one voter is left", func() bool { return voters(t, c) == 1 })
-	refuse(controller(t, c), "the only voter")
+	wantRejected(controller(t, c), "the only voter")
 }
 
 func TestVoterThatTheMajorityNeedsIsNotRemoved(t *testing.T) {
@@ -109,11 +109,11 @@ func TestVoterThatTheMajorityNeedsIsNotRemoved(t *testing.T) {
 	dead := controller(t, c)%3 + 1
 	needed := strconv.Itoa(dead%3 + 1)
 	c.Broker(dead).Stop()
-	_, said, _ := c.Kctl("cluster", "decommission", needed, "--yes")
-	demandText(t, said, "only 1 of the 2 remaining voters")
+	_, printedText, _ := c.Kctl("cluster", "decommission", needed, "--yes")
+	requireText(t, printedText, "only 1 of the 2 remaining voters")
 	c.Broker(dead).Start()
 	c.AwaitHealth()
-	demandText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "was removed from the cluster")
+	requireText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "was removed from the cluster")
 }
 
 func TestDoctorSeesAFullDirectory(t *testing.T) {
@@ -122,6 +122,6 @@ func TestDoctorSeesAFullDirectory(t *testing.T) {
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Start()
 	c.MustKctl("config", "set", "broker", "1", "karst.disk.reserve=1000000000000000000")
-	demandText(t, awaitKctl(t, c, "critical", "doctor", "--only", "dir-full"), c.Broker(1).Data)
-	demandText(t, c.MustKctl("cluster", "status"), " is full: ")
+	requireText(t, awaitKctl(t, c, "critical", "doctor", "--only", "dir-full"), c.Broker(1).Data)
+	requireText(t, c.MustKctl("cluster", "status"), " is full: ")
 }

@@ -17,7 +17,7 @@ import (
 
 // oldRecords is a cluster of a release whose topic t has 1,000 records that are 30 days old.
 // Broker 1 leads it, and broker 3 comes next.
-type oldRecords struct{ *absence }
+type oldRecords struct{ *absentReplica }
 
 const keepAYear = "log.retention.hours=8760"
 
@@ -26,7 +26,7 @@ func newOldRecords(t *testing.T, released string) oldRecords {
 	c.SetBinary(released)
 	c.Start()
 	c.AwaitHealth()
-	a := oldRecords{&absence{T: t, c: c, cl: client(t, c.Broker(1).Addr), topics: []string{"t"}}}
+	a := oldRecords{&absentReplica{T: t, c: c, cl: client(t, c.Broker(1).Addr), topics: []string{"t"}}}
 	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3")
 	a.lead(1, 3, 2)
 	records := make([]*kgo.Record, 1000)
@@ -113,7 +113,7 @@ func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
 	b := a.c.Broker(3)
 	b.Stop()
 	a.must(os.RemoveAll(b.Data))
-	b.SetFlags("--id", "3", "--join", a.c.Seeds())
+	b.SetFlags("--id", "3", "--join", a.c.GossipSeeds())
 	b.Start()
 	a.lead(3, 1, 2)
 	if n := strings.Count(a.c.MustKctl("consume", "t", "-s", "start", "--exit"), "old record"); n != 5 {

@@ -14,11 +14,11 @@ import (
 func awaitEvents(t *testing.T, c *proc.Cluster, at int, patterns ...string) (text string) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
-		out, said, status := c.Kctl("events", "--since", "1h", "-b", c.Broker(at).Addr)
-		text = out + said
+		out, printedText, status := c.Kctl("events", "--since", "1h", "-b", c.Broker(at).Addr)
+		text = out + printedText
 		for _, p := range patterns {
 			if status != 0 || !regexp.MustCompile(p).MatchString(text) {
-				return testkit.Unless(false, "status %d, and %q is lacking:\n%s", status, p, text)
+				return testkit.ErrorUnless(false, "status %d, and %q is lacking:\n%s", status, p, text)
 			}
 		}
 		return nil

@@ -11,24 +11,24 @@ import (
 )
 
 func TestLossEndsWhenTheOldLeaderTakesOverAgain(t *testing.T) {
-	s := newWorseDisk(t, "3,1")
+	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
 	s.write("t", "c")
 	s.awaitCheckpoint(3)
 	s.Broker(3).Kill()
 	s.Broker(1).Start()
-	s.FollowAdvice("leaderless", "elect")
+	s.ApplyDoctorFix("leaderless", "elect")
 	s.AwaitFinding("records-lost")
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.demandValues("t", "a b c")
+	s.requireValues("t", "a b c")
 	s.AwaitNoFinding("records-lost")
 }
 
 func TestLossEndsOnlyIfTheLateReplicaHasNothingMore(t *testing.T) {
-	s := worseDisk{losing(t, 3, "unclean.leader.election.enable=true")}
-	s.place("whole", "3,1", "min.insync.replicas=1")
-	s.place("short", "3,1", "min.insync.replicas=1")
+	s := degradedReplica{startForBrokerLoss(t, 3, "unclean.leader.election.enable=true")}
+	s.createOnBrokers("whole", "3,1", "min.insync.replicas=1")
+	s.createOnBrokers("short", "3,1", "min.insync.replicas=1")
 	s.AwaitHealth()
 	s.Broker(1).Stop()
 	s.write("short", "lost")
@@ -36,7 +36,7 @@ func TestLossEndsOnlyIfTheLateReplicaHasNothingMore(t *testing.T) {
 	s.Broker(1).Start()
 	s.write("whole", "x")
 	s.write("short", "x")
-	s.says("partition dismiss-loss --all --dry-run", 0, "whole-0", "short-0")
+	s.requireOutput("partition dismiss-loss --all --dry-run", 0, "whole-0", "short-0")
 	s.Broker(3).Start()
 	s.AwaitHealth()
 	testkit.Eventually(t, "only the two reports of the real loss stay", func() bool {
@@ -46,32 +46,32 @@ func TestLossEndsOnlyIfTheLateReplicaHasNothingMore(t *testing.T) {
 }
 
 func TestLossEndsWhenTheLogDirectoryIsBack(t *testing.T) {
-	s := losing(t, 1)
+	s := startForBrokerLoss(t, 1)
 	b, other := s.Broker(1), t.TempDir()
 	startWith := func(dirs string) {
 		b.AddSettings("log.dirs=" + dirs)
 		b.Start()
 	}
-	s.place("idle", "1")
-	s.place("written", "1")
+	s.createOnBrokers("idle", "1")
+	s.createOnBrokers("written", "1")
 	b.Stop()
 	both := filepath.Join(b.Data, "log") + "," + other
 	startWith(both)
 	b.Stop()
 	startWith(other)
 	s.write("written", "x")
-	s.says("partition dismiss-loss --all --dry-run", 0, "idle-0")
+	s.requireOutput("partition dismiss-loss --all --dry-run", 0, "idle-0")
 	b.Kill()
 	startWith(both)
-	s.demandValues("idle", "a b")
+	s.requireValues("idle", "a b")
 	s.AwaitFinding("records-lost")
 	s.MustKctl("partition", "dismiss-loss", "written", "--yes")
 	s.AwaitNoFinding("records-lost")
 }
 
 func TestCrashOfAllBrokersLeavesNoStrayLog(t *testing.T) {
-	s := losing(t, 3, "auto.leader.rebalance.enable=false")
-	s.place("t", "3,1,2", "min.insync.replicas=2")
+	s := startForBrokerLoss(t, 3, "auto.leader.rebalance.enable=false")
+	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
 	cl := s.client(kgo.DefaultProduceTopic("t"), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 	noError(t, cl.ProduceSync(within(t), kgo.StringRecord("c")).FirstErr())
 	s.AwaitHealth()

@@ -20,7 +20,7 @@ func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
 	awaitVoters := func() {
 		testkit.AwaitCostly(t, func() error {
 			list, _, _ := c.Kctl("cluster", "raft", "list")
-			return testkit.Unless(strings.Count(list, " voter") == 2, "no leader with two other voters:\n%s", list)
+			return testkit.ErrorUnless(strings.Count(list, " voter") == 2, "no leader with two other voters:\n%s", list)
 		})
 	}
 	only := func(brokers ...*proc.Broker) {
@@ -34,7 +34,7 @@ func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
 			b.Launch()
 		}
 		for _, b := range brokers {
-			b.Await("serve clients", b.Served)
+			b.Await("serve clients", b.ReportedReady)
 		}
 	}
 	only(seed, two, three)
@@ -43,7 +43,7 @@ func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
 	c.MustShell("kctl topic create t --assignments 0:2,3,4 && seq 100 | kctl produce t")
 
 	only(two, three)
-	seed.Move() // it has no --join, and nobody knows where it is
+	seed.AllocateAddrs() // it has no --join, and nobody knows where it is
 	seed.Start()
 	four.Start()
 	c.AwaitHealth()
@@ -52,16 +52,16 @@ func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
 	testkit.Eventually(t, "the removed broker has ended", func() bool { return !seed.Running() })
 	awaitVoters()
 	c.AwaitHealth()
-	four.Move()
+	four.AllocateAddrs()
 	only(three, four)
 
 	for _, b := range c.Brokers[1:] {
-		b.Move()
+		b.AllocateAddrs()
 	}
 	for _, b := range c.Brokers[1:] {
 		b.SetFlags("--join", two.Gossip)
 	}
 	only(two, three, four)
 	c.AwaitHealth()
-	demandText(t, c.MustShell("kctl consume t -n 100 | wc -l"), "100")
+	requireText(t, c.MustShell("kctl consume t -n 100 | wc -l"), "100")
 }

@@ -18,11 +18,11 @@ import (
 func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 	for name, noted := range map[string]bool{"with notes": true, "as a release leaves it": false} {
 		t.Run(name, func(t *testing.T) {
-			s := losing(t, 1)
-			s.place("t", "1")
+			s := startForBrokerLoss(t, 1)
+			s.createOnBrokers("t", "1")
 			b := s.Broker(1)
 			b.Stop()
-			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), applied.In(vfs.OS(), b.Data)
+			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), applied.Read(vfs.OS(), b.Data)
 			// The forgotten recoveries have raised the epoch by more than the next one would.
 			for range 2 {
 				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
@@ -33,16 +33,16 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			b.Stop()
 			restore()
 			if noted {
-				older.Run = applied.In(vfs.OS(), b.Data).Run
+				older.Run = applied.Read(vfs.OS(), b.Data).Run
 			}
 			noErrors(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
 			for range 2 {
 				if !noted {
 					b.Start()
-					s.says("doctor", 10, "kctl cluster recover")
+					s.requireOutput("doctor", 10, "kctl cluster recover")
 					b.Stop()
-				} else if said := b.Refuse(); !strings.Contains(said, "leader epoch that the cluster metadata never assigned") {
-					t.Fatalf("it says %s", said)
+				} else if printedText := b.ExpectStartFailure(); !strings.Contains(printedText, "leader epoch that the cluster metadata never assigned") {
+					t.Fatalf("it says %s", printedText)
 				}
 			}
 			steps := func(proc.Finding) {
@@ -54,21 +54,21 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 				steps(proc.Finding{})
 			} else {
 				b.Start()
-				s.FollowAdviceBy("log-unopened", steps)
+				s.ApplyDoctorFixWith("log-unopened", steps)
 			}
-			s.demandWorking(map[string]string{"t": "a b x y c"})
+			s.requireWorking(map[string]string{"t": "a b x y c"})
 		})
 	}
 }
 
 func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
-	s := losing(t, 3)
-	s.place("t", "1,2,3")
+	s := startForBrokerLoss(t, 3)
+	s.createOnBrokers("t", "1,2,3")
 	survivor, late := s.Broker(1), s.Broker(3)
 	survivor.Stop()
 	grow := func(value string) {
 		s.MustKctl("topic", "add-partitions", "t", "--to", "2", "--yes", "--no-wait")
-		s.place("later", "2,3")
+		s.createOnBrokers("later", "2,3")
 		s.MustShell("echo " + value + " | kctl produce t -p 1")
 	}
 	grow("forgotten")
@@ -89,16 +89,16 @@ func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
 	if found, _, _ := s.Findings("records-lost"); len(found) != 1 || !strings.Contains(found[0].Evidence, "ACLs") {
 		t.Errorf("the losses are %+v", found)
 	}
-	s.FollowAdvice("records-lost")
+	s.ApplyDoctorFix("records-lost")
 }
 
 // The recovered broker leads at once, with an open transaction and without the last records.
 func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
-	s := losing(t, 3)
-	s.place("t", "1,2")
+	s := startForBrokerLoss(t, 3)
+	s.createOnBrokers("t", "1,2")
 	p := s.client(kgo.TransactionalID("x"))
 	noErrors(t, p.BeginTransaction(), p.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr())
-	s.lose(1)
+	s.killAndAwait(1)
 	noErrors(t, p.EndTransaction(t.Context(), kgo.TryCommit))
 	s.write("t", "y")
 	testkit.Eventually(t, "the marker is written", func() bool { return len(s.committed("t", 0)) == 4 })
@@ -106,14 +106,14 @@ func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
 	s.Broker(2).Start()
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.demandWorking(map[string]string{"t": "a b x y c"})
+	s.requireWorking(map[string]string{"t": "a b x y c"})
 	if found, _, _ := s.Findings("records-lost"); len(found) != 1 {
 		t.Errorf("the losses are %+v", found)
 	}
 }
 
 // recoverFromFirst leaves broker 1 running alone, and the others ready to join it.
-func (s mirrorSite) recoverFromFirst() {
+func (s testCluster) recoverFromFirst() {
 	for _, b := range s.Brokers[1:] {
 		b.Kill()
 		noErrors(s.t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))

@@ -45,25 +45,25 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	testkit.Eventually(t, "the group has an offset", func() bool {
 		return kadm.NewClient(cl).CommitAllOffsets(t.Context(), "it's idle", first) == nil
 	})
-	if f := c.FollowAdvice("group-trouble"); !strings.Contains(f.Evidence, "Retention will delete") {
+	if f := c.ApplyDoctorFix("group-trouble"); !strings.Contains(f.Evidence, "Retention will delete") {
 		t.Errorf("%+v", f)
 	}
 	c.MustKctl("topic", "trim", "t", "--before-offset", "3", "--yes")
-	if f := c.FollowAdvice("group-trouble"); !strings.Contains(f.Evidence, "The group has lost 3 records") {
+	if f := c.ApplyDoctorFix("group-trouble"); !strings.Contains(f.Evidence, "The group has lost 3 records") {
 		t.Errorf("%+v", f)
 	}
-	if said := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(said, "2 records left to consume") {
-		t.Errorf("the reset has skipped records:\n%s", said)
+	if printedText := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(printedText, "2 records left to consume") {
+		t.Errorf("the reset has skipped records:\n%s", printedText)
 	}
 
 	c.MustKctl("topic", "trim", "t", "--before-offset", "5", "--yes")
 	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
 	c.MustKctl("consume", "t", "-g", "it's idle", "-s", "start", "-n", "1")
-	if f := c.FollowAdvice("group-lost-records"); !strings.Contains(f.Evidence, "The group has lost 2 records") {
+	if f := c.ApplyDoctorFix("group-lost-records"); !strings.Contains(f.Evidence, "The group has lost 2 records") {
 		t.Errorf("%+v", f)
 	}
-	if said := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(said, "no lag") {
-		t.Errorf("the dismissal has moved the offset:\n%s", said)
+	if printedText := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(printedText, "no lag") {
+		t.Errorf("the dismissal has moved the offset:\n%s", printedText)
 	}
 
 	c.MustKctl("topic", "create", "short", "-p", "1")
@@ -71,11 +71,11 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 	var beyond kadm.Offsets // as after the loss of the log
 	beyond.AddOffset("short", 0, 150, -1)
 	noError(t, kadm.NewClient(cl).CommitAllOffsets(t.Context(), "ahead", beyond))
-	if f := c.FollowAdvice("group-trouble"); !strings.Contains(f.Evidence, "The group will skip") {
+	if f := c.ApplyDoctorFix("group-trouble"); !strings.Contains(f.Evidence, "The group will skip") {
 		t.Errorf("%+v", f)
 	}
-	if said := c.MustKctl("group", "describe", "ahead"); !strings.Contains(said, "1 record left to consume") {
-		t.Errorf("the reset has skipped the record:\n%s", said)
+	if printedText := c.MustKctl("group", "describe", "ahead"); !strings.Contains(printedText, "1 record left to consume") {
+		t.Errorf("the reset has skipped the record:\n%s", printedText)
 	}
 }
 
@@ -91,7 +91,7 @@ func evictTopic(t *testing.T, b *proc.Broker, topic string) {
 		noError(t, f.Sync())
 		f.DropCache(0)
 		if f.Cached(1 << 20) {
-			testkit.Unable(t, "the file system of %s keeps its pages in the cache", b.Data)
+			testkit.SkipOrFail(t, "the file system of %s keeps its pages in the cache", b.Data)
 		}
 		return nil
 	}))
@@ -133,11 +133,11 @@ func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
 
 	w, old := dial(t, b.Addr), fetchRequest("old", 0, time.Minute, 1<<20)
 	testkit.Eventually(t, "a replay gets a throttle time and no records", func() bool {
-		resp := w.ask(old).(*kmsg.FetchResponse)
+		resp := w.roundTrip(old).(*kmsg.FetchResponse)
 		return resp.ThrottleMillis > 0 && len(resp.Topics[0].Partitions[0].RecordBatches) == 0
 	})
 	old.Topics = append(old.Topics, fetchRequest("live", 0, 0, 1<<20).Topics...)
-	resp := w.ask(old).(*kmsg.FetchResponse)
+	resp := w.roundTrip(old).(*kmsg.FetchResponse)
 	if n := len(resp.Topics[1].Partitions[0].RecordBatches); n == 0 || resp.ThrottleMillis != 0 {
 		t.Errorf("beside a replay: %d bytes of new records, and a throttle time of %d ms", n, resp.ThrottleMillis)
 	}
@@ -147,12 +147,12 @@ func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	consume := exec.CommandContext(ctx, proc.Binary(t), "consume", "old", "-s", "start", "-n", "200", "-b", b.Addr)
-	said, err := consume.StderrPipe()
+	printedText, err := consume.StderrPipe()
 	noError(t, err)
 	noError(t, consume.Start())
 	defer func() { cancel(); _ = consume.Wait() }()
 	member := plainClient(t, c, kgo.ConsumeTopics("old"), kgo.ConsumerGroup("g"))
-	hints := bufio.NewScanner(said)
+	hints := bufio.NewScanner(printedText)
 	if !hints.Scan() || !strings.Contains(hints.Text(), "have not sent yet") {
 		t.Fatalf("kctl consume says %q", hints.Text())
 	}
@@ -167,7 +167,7 @@ func TestLimitOnReplaysIsNamedAndCanBeLifted(t *testing.T) {
 		return strings.HasPrefix(out, "The group is throttled by karst.replay.bytes.per.second")
 	})
 
-	c.FollowAdvice("group-trouble")
+	c.ApplyDoctorFix("group-trouble")
 	testkit.Eventually(t, "the group has read all", func() bool { poll(); return read == partitions*perPartition })
 	if !hints.Scan() || !strings.Contains(hints.Text(), "at the end of 3 partitions") {
 		t.Errorf("then kctl consume says %q", hints.Text())

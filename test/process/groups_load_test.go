@@ -79,7 +79,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 		produceSteadily(ctx, client(t, c.Brokers[0].Addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner())), *groupRate)
 	})
 	adm := kadm.NewClient(client(t, c.Brokers[0].Addr, kgo.SeedBrokers(c.Bootstrap()...)))
-	testkit.Eventually(t, "every group is whole and stable", func() bool { return wholeGroups(ctx, adm, *groupCount, *groupMembers) })
+	testkit.Eventually(t, "every group is whole and stable", func() bool { return groupsAreStable(ctx, adm, *groupCount, *groupMembers) })
 	testkit.Eventually(t, "every member knows its place and has read", func() bool {
 		for _, m := range all {
 			if m.read.Load() == 0 {
@@ -106,7 +106,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 		}
 		read += m.read.Load()
 	}
-	if !wholeGroups(t.Context(), adm, *groupCount, *groupMembers) {
+	if !groupsAreStable(t.Context(), adm, *groupCount, *groupMembers) {
 		t.Error("not every group is whole and stable at the end")
 	}
 	if read == 0 {
@@ -119,8 +119,8 @@ func TestManyGroupsStayStable(t *testing.T) {
 	t.Logf("%.0f records a second read by all groups together, during %s", float64(read)/took.Seconds(), took.Round(time.Second))
 }
 
-// wholeGroups tells whether all groups have all their members and are stable.
-func wholeGroups(ctx context.Context, adm *kadm.Client, groups, members int) bool {
+// groupsAreStable tells whether all groups have all their members and are stable.
+func groupsAreStable(ctx context.Context, adm *kadm.Client, groups, members int) bool {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	var names []string
@@ -155,16 +155,16 @@ func produceSteadily(ctx context.Context, cl *kgo.Client, rate int) {
 	}
 }
 
-// used is what a process has taken of the machine.
-type used struct {
+// resourceUsage is what a process has taken of the machine.
+type resourceUsage struct {
 	cpu    time.Duration
 	memory int64 // bytes, resident
 }
 
 // resources reads /proc: user and system time stand in fields 14 and 15 of stat, in hundredths of a second.
-func resources(t *testing.T, c *proc.Cluster) []used {
+func resources(t *testing.T, c *proc.Cluster) []resourceUsage {
 	t.Helper()
-	var out []used
+	var out []resourceUsage
 	for _, b := range c.Brokers {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", b.PID()))
 		if err != nil {
@@ -177,7 +177,7 @@ func resources(t *testing.T, c *proc.Cluster) []used {
 		if err1 != nil || err2 != nil {
 			t.Fatal(err1, err2)
 		}
-		out = append(out, used{time.Duration(user+system) * 10 * time.Millisecond, b.Memory("VmRSS")})
+		out = append(out, resourceUsage{time.Duration(user+system) * 10 * time.Millisecond, b.MemoryStat("VmRSS")})
 	}
 	return out
 }

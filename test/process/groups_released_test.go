@@ -34,7 +34,7 @@ func TestGroupsOfAReleaseKeepTheirLostRecords(t *testing.T) {
 
 	c.Upgrade()
 	for _, group := range []string{"classic", "consumer", "share"} {
-		said := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
-		demandText(t, said, "8 records, deleted before being", group+" "+group+" Empty", "t 0 9 9 0")
+		printedText := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
+		requireText(t, printedText, "8 records, deleted before being", group+" "+group+" Empty", "t 0 9 9 0")
 	}
 }

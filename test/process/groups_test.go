@@ -25,7 +25,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 	create(t, client(t, b.Addr), "t", 1)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	var answered, tried [groups]atomic.Int64
+	var responded, tried [groups]atomic.Int64
 	var wg sync.WaitGroup
 	for g := range groups {
 		adm := kadm.NewClient(client(t, b.Addr))
@@ -33,7 +33,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 			for n := int64(1); ctx.Err() == nil; n++ {
 				tried[g].Store(n)
 				if commitOnce(ctx, adm, fmt.Sprint("g", g), n) == nil {
-					answered[g].Store(n)
+					responded[g].Store(n)
 				}
 			}
 		})
@@ -41,7 +41,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 	progress := func(what string, least *[groups]int64) {
 		testkit.Eventually(t, what, func() bool {
 			for g := range groups {
-				if answered[g].Load() < least[g]+20 {
+				if responded[g].Load() < least[g]+20 {
 					return false
 				}
 			}
@@ -54,7 +54,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 		b.Kill()
 		b.Start()
 		for g := range groups {
-			least[g] = answered[g].Load()
+			least[g] = responded[g].Load()
 			if got := committed(t, b.Addr, fmt.Sprint("g", g)); got < least[g] || got > tried[g].Load() {
 				t.Errorf("group %d: offset %d after a kill, %d was answered, %d tried", g, got, least[g], tried[g].Load())
 			}
@@ -102,15 +102,15 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 	var joined *kmsg.JoinGroupResponse
 	find := kmsg.NewPtrFindCoordinatorRequest()
 	find.CoordinatorKey = "g"
-	w.ask(find)
+	w.roundTrip(find)
 	testkit.Eventually(t, "the group is joined", func() bool {
-		joined = w.ask(join).(*kmsg.JoinGroupResponse)
+		joined = w.roundTrip(join).(*kmsg.JoinGroupResponse)
 		return joined.ErrorCode == 0
 	})
 	sync := kmsg.NewPtrSyncGroupRequest()
 	sync.Group, sync.MemberID, sync.Generation = "g", joined.MemberID, joined.Generation
 	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("mine")}}
-	if r := w.ask(sync).(*kmsg.SyncGroupResponse); r.ErrorCode != 0 {
+	if r := w.roundTrip(sync).(*kmsg.SyncGroupResponse); r.ErrorCode != 0 {
 		t.Fatalf("sync: %d", r.ErrorCode)
 	}
 	b.Kill()
@@ -118,7 +118,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 	w = dial(t, b.Addr)
 	sync.GroupAssignment = nil
 	testkit.Eventually(t, "the coordinator is loaded", func() bool {
-		r := w.ask(sync).(*kmsg.SyncGroupResponse)
+		r := w.roundTrip(sync).(*kmsg.SyncGroupResponse)
 		if r.ErrorCode != 14 && (r.ErrorCode != 0 || string(r.MemberAssignment) != "mine") {
 			t.Fatalf("the member is answered %d with %q", r.ErrorCode, r.MemberAssignment)
 		}
@@ -126,7 +126,7 @@ func TestMemberOutlivesAKilledCoordinator(t *testing.T) {
 	})
 	beat := kmsg.NewPtrHeartbeatRequest()
 	beat.Group, beat.MemberID, beat.Generation = "g", joined.MemberID, joined.Generation
-	if r := w.ask(beat).(*kmsg.HeartbeatResponse); r.ErrorCode != 0 {
+	if r := w.roundTrip(beat).(*kmsg.HeartbeatResponse); r.ErrorCode != 0 {
 		t.Errorf("heartbeat: %d", r.ErrorCode)
 	}
 }

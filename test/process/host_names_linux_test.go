@@ -64,7 +64,7 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 				}
 				s.sh("kctl cluster health --wait --brokers 3")
 				d, finish := s.load("load", "9092", s.dialer(nil))
-				d.Progress(20)
+				d.AwaitAcks(20)
 				finish()
 			})
 		}
@@ -108,8 +108,8 @@ func TestNamesWithSeveralOrChangingAddresses(t *testing.T) {
 	// A member that waits for the others says why.
 	s.sh("ssh k2 systemctl stop karst; kill -9 $(cat /run/k[13].service); ssh k2 systemctl start --no-block karst")
 	testkit.Eventually(t, "k2 says why it waits", func() bool {
-		said := s.get("http://k2:9644/readyz")
-		return strings.Contains(said, "waiting for a leader") && strings.Contains(said, "k3:7946: the host name cannot be resolved")
+		printedText := s.get("http://k2:9644/readyz")
+		return strings.Contains(printedText, "waiting for a leader") && strings.Contains(printedText, "k3:7946: the host name cannot be resolved")
 	})
 }
 
@@ -126,6 +126,6 @@ func TestAWrongCertificateTakesNoRunningClusterDown(t *testing.T) {
 		s.sh("ssh " + host + " systemctl stop karst")
 		s.startService(host, append(s.clusterTLS(host, "other"), "karst.cluster.tls=allow")...)
 		s.sh("kctl cluster health --wait --brokers 3")
-		demandText(t, s.log(host), "the cluster port remains unencrypted")
+		requireText(t, s.log(host), "the cluster port remains unencrypted")
 	}
 }

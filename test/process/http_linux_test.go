@@ -30,7 +30,7 @@ func TestHTTPPage(t *testing.T) {
 	for _, block := range blocks[1:] {
 		script += block[1]
 	}
-	demandText(t, s.sh(script), `{"offsets":[{"partition":`, `"key":"o-1","headers":[],"value":{"total":12}`,
+	requireText(t, s.sh(script), `{"offsets":[{"partition":`, `"key":"o-1","headers":[],"value":{"total":12}`,
 		`"more":false`, `"error_code":null`, `"error_code":200`)
 }
 
@@ -41,7 +41,7 @@ func TestThousandStalledStreams(t *testing.T) {
 	testkit.Slow(t)
 	const streams, limit = 1000, 128 << 20
 	if vfs.DescriptorLimit() < 16*streams {
-		testkit.Unable(t, "the limit of open files is too low")
+		testkit.SkipOrFail(t, "the limit of open files is too low")
 	}
 	b := proc.New(t, proc.Options{Env: []string{"GOGC=100"}})
 	b.Start()
@@ -66,7 +66,7 @@ func TestThousandStalledStreams(t *testing.T) {
 		call("POST", path, strings.Repeat(`{"value":"`+strings.Repeat("x", 1000)+`"}`, 64), 200)
 	}
 	goroutines, connections := b.Metric("go_goroutines"), b.Metric("karst_connections")
-	before := b.Memory("RssAnon")
+	before := b.MemoryStat("RssAnon")
 
 	// With small segments and buffers, the kernel takes only some kilobytes of each stream.
 	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
@@ -94,7 +94,7 @@ func TestThousandStalledStreams(t *testing.T) {
 		}
 	}
 	call("POST", path, "{}", 200)
-	resident := b.Memory("RssAnon")
+	resident := b.MemoryStat("RssAnon")
 	call("GET", "/debug/pprof/heap?gc=1", "", 200)
 	live := int64(b.Metric("go_memstats_heap_alloc_bytes") + b.Metric("go_memstats_stack_inuse_bytes"))
 	t.Logf("RssAnon %d MiB, and %d before; %d MiB are in use", resident>>20, before>>20, live>>20)

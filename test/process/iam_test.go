@@ -31,7 +31,7 @@ func startMSK(t *testing.T) *mskSite {
 	testkit.SlowParallel(t)
 	source := proc.New(t, proc.Options{})
 	source.Start()
-	s := &mskSite{t: t, iam: hostedtest.StartIAM(t), service: hostedtest.Serverless, dir: t.TempDir()}
+	s := &mskSite{t: t, iam: hostedtest.StartIAM(t), service: hostedtest.MSKServerless, dir: t.TempDir()}
 	s.service.IAM, s.direct = s.iam, " -b "+source.Addr
 	s.proxy = hostedtest.Start(t, source.Addr, s.service)
 	s.file = certstest.File(t, "bootstrap.servers="+s.proxy.Addr+`
@@ -78,13 +78,13 @@ func TestKctlLogsInWithIAM(t *testing.T) {
 	s := startMSK(t)
 	login := " --bootstrap-server " + s.proxy.Addr + " --command-config " + s.file
 	id, secret := "AWS_ACCESS_KEY_ID="+hostedtest.AccessKey, "AWS_SECRET_ACCESS_KEY="+hostedtest.SecretKey
-	if out := s.run(true, "kafka-topics --list"+login, id, secret); out != "t\n" || s.iam.Issued() > 0 {
-		t.Errorf("with a key, after %d keys of the role: %s", s.iam.Issued(), out)
+	if out := s.run(true, "kafka-topics --list"+login, id, secret); out != "t\n" || s.iam.IssuedKeys() > 0 {
+		t.Errorf("with a key, after %d keys of the role: %s", s.iam.IssuedKeys(), out)
 	}
-	demandText(t, s.run(false, "topic list"+login, id, secret+"x"), "Access denied")
-	demandText(t, s.run(false, "topic list"+login, "AWS_REGION=us-east-1"), "Access denied")
+	requireText(t, s.run(false, "topic list"+login, id, secret+"x"), "Access denied")
+	requireText(t, s.run(false, "topic list"+login, "AWS_REGION=us-east-1"), "Access denied")
 
-	fetches := s.iam.Renewed(kmsg.Fetch)
+	fetches := s.iam.UsedNewKey(kmsg.Fetch)
 	var out strings.Builder
 	reader := s.command("consume t -s start -n 2 -X fetch.max.wait.ms=200" + login)
 	reader.Stdout, reader.Stderr = &out, &out
@@ -92,7 +92,7 @@ func TestKctlLogsInWithIAM(t *testing.T) {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "the first fetch", fetches)
-	testkit.Eventually(t, "a fetch under a new key", s.iam.Renewed(kmsg.Fetch))
+	testkit.Eventually(t, "a fetch under a new key", s.iam.UsedNewKey(kmsg.Fetch))
 	s.run(true, "produce t"+login)
 	if err := reader.Wait(); err != nil || !strings.Contains(out.String(), "record\nrecord\n") {
 		t.Errorf("%v: %s", err, &out)
@@ -111,16 +111,16 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 			r.Brokers[0].Port = int32(netip.MustParseAddrPort(other.Addr).Port())
 		}
 	}
-	s.proxy.Become(misleading)
-	demandText(t, s.preview(create), `credentials for "`+other.Addr)
-	s.proxy.Become(s.service)
+	s.proxy.SetService(misleading)
+	requireText(t, s.preview(create), `credentials for "`+other.Addr)
+	s.proxy.SetService(s.service)
 
 	s.run(true, create)
 	s.run(true, "consume t -s start -n 1"+here)
-	fetches, polls := s.iam.Renewed(kmsg.Fetch), s.iam.Renewed(kmsg.DescribeConfigs)
+	fetches, polls := s.iam.UsedNewKey(kmsg.Fetch), s.iam.UsedNewKey(kmsg.DescribeConfigs)
 	testkit.Eventually(t, "requests under new keys", func() bool { return fetches() && polls() })
 	s.run(true, "produce t"+s.direct)
-	demandText(t, s.run(true, "consume t -s start -n 2"+here), "record\nrecord\n")
+	requireText(t, s.run(true, "consume t -s start -n 2"+here), "record\nrecord\n")
 	s.run(true, "mirror verify msk"+here)
 	s.run(true, "mirror cutover msk --freeze --yes"+here)
 
@@ -128,9 +128,9 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(s.dir, ".kctl.yaml"), []byte(profile), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	demandText(t, s.run(false, "mirror verify msk --profile p"), "KCTL_TRUST=")
+	requireText(t, s.run(false, "mirror verify msk --profile p"), "KCTL_TRUST=")
 	withKey := "mirror verify msk --profile p -c sasl.username=id -c sasl.password=env:SECRET"
-	demandText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
+	requireText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
 }
 
 func TestMirrorLogsInWithAnAccessKey(t *testing.T) {
@@ -138,13 +138,13 @@ func TestMirrorLogsInWithAnAccessKey(t *testing.T) {
 	target := s.newTarget("karst.mirror.key=" + strings.Repeat("k", 32))
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
-	demandText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
+	requireText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
 
 	create += " -c sasl.username=" + hostedtest.AccessKey + " -c sasl.password=@" + certstest.File(t, hostedtest.SecretKey)
 	s.run(true, create)
 	s.run(true, "consume t -s start -n 1"+here)
 	shown := s.run(true, "mirror status msk -o json"+here) + target.Log()
-	if strings.Contains(shown, hostedtest.SecretKey) || s.iam.Issued() > 0 {
-		t.Errorf("after %d keys of the role: %s", s.iam.Issued(), shown)
+	if strings.Contains(shown, hostedtest.SecretKey) || s.iam.IssuedKeys() > 0 {
+		t.Errorf("after %d keys of the role: %s", s.iam.IssuedKeys(), shown)
 	}
 }

@@ -45,7 +45,7 @@ func TestIcebergPage(t *testing.T) {
 	reading := blockWithOutput.FindStringSubmatch(s.section("iceberg.md", "4. Read the table"))
 	read := reading[1]
 	s.rows = strings.Split(strings.TrimSpace(reading[2]), "\n")
-	s.demandRows(s.sh(read))
+	s.requireRows(s.sh(read))
 
 	for _, host := range hosts {
 		s.pauseInCommit()
@@ -54,7 +54,7 @@ func TestIcebergPage(t *testing.T) {
 		s.awaitTable()
 		s.sh(on(host, "systemctl start karst") + "; kctl cluster health --wait --brokers 3")
 	}
-	s.demandRows(s.sh(read))
+	s.requireRows(s.sh(read))
 }
 
 // An icebergSite has the sink on the administrator's machine.
@@ -97,12 +97,12 @@ func (s *icebergSite) awaitTable() {
 	rounds := func() int { return strings.Count(s.log("connect"), roundEnded) }
 	before := rounds()
 	testkit.Poll(s.t, time.Second, 5*time.Minute, func() error {
-		return testkit.Unless(rounds() >= before+2, "the sink has stopped committing")
+		return testkit.ErrorUnless(rounds() >= before+2, "the sink has stopped committing")
 	})
 }
 
-// demandRows fails unless the program has printed each expected row once, and nothing else.
-func (s *icebergSite) demandRows(printed string) {
+// requireRows fails unless the program has printed each expected row once, and nothing else.
+func (s *icebergSite) requireRows(printed string) {
 	s.t.Helper()
 	got := strings.Split(strings.TrimSpace(printed), "\n")
 	for i := range min(len(got), len(s.rows)) {

@@ -20,8 +20,8 @@ func withoutMetadataLog(t *testing.T) string {
 	return logs
 }
 
-// doctorNames reports whether kctl doctor has a finding about the policy of a topic.
-func doctorNames(t *testing.T, b *proc.Broker, topic string) bool {
+// doctorReports reports whether kctl doctor has a finding about the policy of a topic.
+func doctorReports(t *testing.T, b *proc.Broker, topic string) bool {
 	out, _ := exec.Command(proc.Binary(t), "doctor", "-b", b.Addr, "-o", "json").Output() // findings are a status
 	return strings.Contains(string(out), "kctl topic alter "+topic+" ")
 }
@@ -44,14 +44,14 @@ func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 		b.Stop()
 		b.SetBinary(proc.Binary(t))
 		b.Start()
-		demandNewProducerID(t, b.Addr)
-		if !doctorNames(t, b, "plain") || doctorNames(t, b, "own") {
+		requireNewProducerID(t, b.Addr)
+		if !doctorReports(t, b, "plain") || doctorReports(t, b, "own") {
 			t.Error("doctor does not name exactly the imported topics")
 		}
 		keepForever(t, b, "plain")
-		if doctorNames(t, b, "plain") {
+		if doctorReports(t, b, "plain") {
 			t.Error("doctor names a topic whose policy was set")
 		}
-		demandImported(t, b.Addr)
+		requireImported(t, b.Addr)
 	})
 }

@@ -27,16 +27,16 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	logs := unpack(t, kafkaLogs)
 	before := tree(t, logs)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}})
-	demandText(t, b.Refuse(), logs, "--import", "plain")
-	demandSame(t, "by a refused start", before, tree(t, logs))
+	requireText(t, b.ExpectStartFailure(), logs, "--import", "plain")
+	requireSame(t, "by a refused start", before, tree(t, logs))
 	if m, _ := os.ReadFile(filepath.Join(logs, ".kafka_cleanshutdown")); len(m) == 0 {
 		t.Error("a refused start has removed Kafka's marker of a clean stop")
 	}
 
 	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}, Flags: []string{"--import"}})
 	b.Start()
-	demandImported(t, b.Addr)
-	demandText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
+	requireImported(t, b.Addr)
+	requireText(t, b.Log(), "MkU3OEVBNTcwNTJENDM2Qg") // Kafka's cluster id
 
 	// It is an ordinary log from here on: it takes records and outlives a kill, with the flag still there or without.
 	cl := client(t, b.Addr)
@@ -54,30 +54,30 @@ func TestImportServesWhatKafkaWrote(t *testing.T) {
 	b.Stop()
 	b = proc.New(t, proc.Options{Data: b.Data, Settings: []string{"log.dirs=" + logs, "log.retention.ms=-1"}})
 	b.Start()
-	demandImported(t, b.Addr)
+	requireImported(t, b.Addr)
 }
 
 // Each start lives a little longer than the last, until one serves.
 func TestImportGoesOnAfterKills(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
-	for life := 10 * time.Millisecond; ; life += life / 4 {
+	for runTime := 10 * time.Millisecond; ; runTime += runTime / 4 {
 		b.Launch()
 		select {
 		case <-b.Ended():
 			t.Fatal(b.Log())
-		case <-time.After(life):
+		case <-time.After(runTime):
 		}
-		if b.Served() {
+		if b.ReportedReady() {
 			break
 		}
 		b.Kill()
 	}
-	demandImported(t, b.Addr)
-	demandNewProducerID(t, b.Addr)
+	requireImported(t, b.Addr)
+	requireNewProducerID(t, b.Addr)
 }
 
-func demandNewProducerID(t *testing.T, addr string) {
+func requireNewProducerID(t *testing.T, addr string) {
 	t.Helper()
 	if id, _, err := client(t, addr).ProducerID(within(t)); err != nil || id < 1e9 {
 		t.Errorf("producer id %d may be one of Kafka's: %v", id, err)
@@ -103,18 +103,18 @@ func TestEveryWayToImportRefusesAlike(t *testing.T) {
 			t.Errorf("%v: %v: %s", args, err, out)
 		}
 	}
-	demandText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).Refuse(), loss)
+	requireText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).ExpectStartFailure(), loss)
 	if out, err := kctl("storage", "import", "--accept-loss", logs); err != nil || !strings.Contains(out, "--import --accept-loss") {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b := proc.New(t, proc.Options{Data: data, Flags: []string{"--import", "--accept-loss"}})
 	b.Start()
-	demandText(t, b.Log(), "accepted loss: "+loss)
-	demandTransactions(t, b.Addr)
+	requireText(t, b.Log(), "accepted loss: "+loss)
+	requireTransactions(t, b.Addr)
 }
 
-// demandImported checks what the directory is known to hold; more may follow it.
-func demandImported(t *testing.T, addr string) {
+// requireImported checks what the directory is known to hold; more may follow it.
+func requireImported(t *testing.T, addr string) {
 	t.Helper()
 	for topic, want := range map[string][2]int{
 		"plain": {0, 3000}, "lz4": {0, 200}, "zstd": {0, 200}, "gzip": {0, 200}, "snappy": {0, 200}, "stamped": {0, 50}, "trimmed": {60, 100},
@@ -142,11 +142,11 @@ func demandImported(t *testing.T, addr string) {
 	if len(keys) == 0 {
 		t.Error("nothing in the compacted topic")
 	}
-	demandTransactions(t, addr)
+	requireTransactions(t, addr)
 }
 
-// demandTransactions: six transactions of five records, of which the second and the fifth were aborted.
-func demandTransactions(t *testing.T, addr string) {
+// requireTransactions: six transactions of five records, of which the second and the fifth were aborted.
+func requireTransactions(t *testing.T, addr string) {
 	t.Helper()
 	cl := client(t, addr, kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"txn": {0: kgo.NewOffset().AtStart()}}))

@@ -21,15 +21,15 @@ func TestAnEmptyBrokerAtADeadOnesAddressNeedsAnID(t *testing.T) {
 	empty := func(flags ...string) {
 		b.Kill()
 		noError(t, os.RemoveAll(b.Data))
-		b.SetFlags(append(flags, "--join", c.Seeds())...)
+		b.SetFlags(append(flags, "--join", c.GossipSeeds())...)
 	}
 	empty()
 	b.Launch()
-	testkit.Eventually(t, "the empty broker has ended or joined", func() bool { return !b.Running() || b.Served() })
+	testkit.Eventually(t, "the empty broker has ended or joined", func() bool { return !b.Running() || b.ReportedReady() })
 	if b.Running() {
 		t.Fatalf("it has joined:\n%s", c.MustKctl("cluster", "members"))
 	}
-	demandText(t, b.Log(), "set node.id=3 to replace that broker")
+	requireText(t, b.Log(), "set node.id=3 to replace that broker")
 
 	b.AddSettings("node.id=3") // on the directory that the refused start has left
 	b.Start()
@@ -51,19 +51,19 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 	c.MustShell("kctl topic create t -p 3 -r 1 && for p in 0 1 2; do echo kept | kctl produce t -p $p; done")
 	for _, b := range c.Brokers {
 		b.Kill()
-		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	survivor := c.Recover(c.Broker(3))
 
 	// A refused start must store nothing that keeps the right one from working.
 	b := c.Broker(2)
 	b.SetFlags()
-	demandText(t, b.Refuse("--id", "4", "--bootstrap"), "belongs to broker 2, but this broker was started with --id 4")
-	demandText(t, b.Refuse("--join", other.Seeds()), "correct --join")
+	requireText(t, b.ExpectStartFailure("--id", "4", "--bootstrap"), "belongs to broker 2, but this broker was started with --id 4")
+	requireText(t, b.ExpectStartFailure("--join", other.GossipSeeds()), "correct --join")
 	other.Broker(1).Stop()
 	survivor.Start() // only now, or its gossip could reach the broker before the other cluster's
-	b.SetFlags("--join", c.Seeds())
-	demandText(t, b.Refuse("--id", "4"), "belongs to broker 2, but this broker was started with --id 4")
+	b.SetFlags("--join", c.GossipSeeds())
+	requireText(t, b.ExpectStartFailure("--id", "4"), "belongs to broker 2, but this broker was started with --id 4")
 	c.Start()
 	c.AwaitHealth()
 	if read := c.MustKctl("consume", "t", "-s", "start", "--exit"); strings.Count(read, "kept") != 3 {
@@ -79,11 +79,11 @@ func TestFoundersTakeTheIDsOfFormattedLogDirectories(t *testing.T) {
 		meta := fmt.Appendf(nil, "version=1\nnode.id=%d\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n", 11+i)
 		noError(t, os.WriteFile(filepath.Join(dir, "meta.properties"), meta, 0o600))
 		b.AddSettings("log.dirs=" + dir)
-		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	c.Start()
 	c.AwaitHealth()
-	demandText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
+	requireText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
 }
 
 func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
@@ -91,8 +91,8 @@ func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
 	alone := proc.New(t, proc.Options{})
 	alone.Start()
 	alone.Stop()
-	b := proc.New(t, proc.Options{Data: alone.Data, Together: true})
-	demandText(t, b.Refuse("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
+	b := proc.New(t, proc.Options{Data: alone.Data, Clustered: true})
+	requireText(t, b.ExpectStartFailure("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
 }
 
 func TestABrokerThatHasStartedAloneJoins(t *testing.T) {
@@ -105,34 +105,34 @@ func TestABrokerThatHasStartedAloneJoins(t *testing.T) {
 	config := filepath.Join(dir, "server.properties")
 	noError(t, os.WriteFile(config, []byte("karst.data="+b.Data+"\n"+logDirs), 0o600))
 	forget := []string{"cluster", "recover", "--forget-cluster", "--config", config}
-	refused := func(text string, args ...string) {
+	rejected := func(text string, args ...string) {
 		t.Helper()
-		if _, said, status := c.Kctl(args...); status == 0 || !strings.Contains(said, text) {
-			t.Fatalf("kctl %v: status %d, %s", args, status, said)
+		if _, printedText, status := c.Kctl(args...); status == 0 || !strings.Contains(printedText, text) {
+			t.Fatalf("kctl %v: status %d, %s", args, status, printedText)
 		}
 	}
 
 	b.SetFlags()
 	b.Start()
 	c.MustShell("kctl topic create t -p 4 -b " + b.Addr + " && seq 100 | kctl produce t -b " + b.Addr)
-	refused("in use by another process", append(forget, "--yes")...)
+	rejected("in use by another process", append(forget, "--yes")...)
 	b.Kill()
-	refused("--config", "cluster", "recover", "--forget-cluster", "--data", b.Data, "--yes")
-	refused("--yes", forget...)
-	demandText(t, c.MustKctl(append(forget, "--dry-run")...), "would move aside", "1 topic")
-	said := c.MustKctl(append(forget, "--yes")...)
+	rejected("--config", "cluster", "recover", "--forget-cluster", "--data", b.Data, "--yes")
+	rejected("--yes", forget...)
+	requireText(t, c.MustKctl(append(forget, "--dry-run")...), "would move aside", "1 topic")
+	printedText := c.MustKctl(append(forget, "--yes")...)
 
-	b.SetFlags("--id", "2", "--join", c.Seeds())
+	b.SetFlags("--id", "2", "--join", c.GossipSeeds())
 	b.Start()
 	c.AwaitHealth()
 	if topics := c.MustKctl("topic", "list", "-o", "name", "-b", b.Addr); topics != "" {
 		t.Errorf("the joined broker has the topics %q", topics)
 	}
 	b.Stop()
-	refused("is not the only broker", append(forget, "--yes")...)
+	rejected("is not the only broker", append(forget, "--yes")...)
 
-	where := regexp.MustCompile(`--data (\S+) --set (\S+)`).FindStringSubmatch(strings.ReplaceAll(said, "'", ""))
-	old := proc.New(t, proc.Options{Data: where[1], Settings: []string{where[2]}, Together: true})
+	where := regexp.MustCompile(`--data (\S+) --set (\S+)`).FindStringSubmatch(strings.ReplaceAll(printedText, "'", ""))
+	old := proc.New(t, proc.Options{Data: where[1], Settings: []string{where[2]}, Clustered: true})
 	old.Start()
 	if read := c.MustKctl("consume", "t", "-s", "start", "--exit", "-b", old.Addr); len(strings.Fields(read)) != 100 {
 		t.Errorf("the data that was set aside has:\n%s", read)

@@ -19,7 +19,7 @@ import (
 
 var largeGroupMembers = flag.Int("large-group", 3, "members of the large group, with 1 MB each")
 
-func askOnce[A kmsg.Response](t *testing.T, c *proc.Cluster, req kmsg.Request) (a A, err error) {
+func requestOnce[A kmsg.Response](t *testing.T, c *proc.Cluster, req kmsg.Request) (a A, err error) {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.RequestTimeoutOverhead(time.Minute))
 	if err != nil {
 		return a, err
@@ -37,7 +37,7 @@ func formLargeGroup(t *testing.T, c *proc.Cluster, subscription []byte) error {
 	joined := make([]*kmsg.JoinGroupResponse, *largeGroupMembers)
 	for i := range joined {
 		wg.Go(func() {
-			joined[i], _ = askOnce[*kmsg.JoinGroupResponse](t, c, &kmsg.JoinGroupRequest{
+			joined[i], _ = requestOnce[*kmsg.JoinGroupResponse](t, c, &kmsg.JoinGroupRequest{
 				Group: "sink", SessionTimeoutMillis: 1_800_000, RebalanceTimeoutMillis: 20_000, ProtocolType: "test",
 				InstanceID: new(fmt.Sprint(i)), Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "p", Metadata: subscription}},
 			})
@@ -52,10 +52,10 @@ func formLargeGroup(t *testing.T, c *proc.Cluster, subscription []byte) error {
 	errs := make([]error, len(joined))
 	for i, j := range joined {
 		wg.Go(func() {
-			a, err := askOnce[*kmsg.SyncGroupResponse](t, c, &kmsg.SyncGroupRequest{
+			a, err := requestOnce[*kmsg.SyncGroupResponse](t, c, &kmsg.SyncGroupRequest{
 				Group: "sink", Generation: j.Generation, MemberID: j.MemberID, ProtocolType: j.ProtocolType, Protocol: j.Protocol,
 			})
-			errs[i] = testkit.Unless(err == nil && a.ErrorCode == 0, "SyncGroup: %+v, %v", a, err)
+			errs[i] = testkit.ErrorUnless(err == nil && a.ErrorCode == 0, "SyncGroup: %+v, %v", a, err)
 		})
 	}
 	wg.Wait()
@@ -84,18 +84,18 @@ func TestLargeGroupsSurviveCompactionAndARestart(t *testing.T) {
 		c.MustShell("echo t,0,0 | kctl group import rolls-the-segment --yes")
 		c.MustKctl("backup", "create") // compaction waits for the upload
 		removed := c.Broker(1).Metric("karst_storage_cleaner_removed_bytes_total")
-		return testkit.Unless(removed > 2e6, "compaction has removed %v bytes", removed)
+		return testkit.ErrorUnless(removed > 2e6, "compaction has removed %v bytes", removed)
 	})
 	c.MustShell("kctl backup verify --deep")
 	intact := func() error {
-		a, err := askOnce[*kmsg.DescribeGroupsResponse](t, c, &kmsg.DescribeGroupsRequest{Groups: []string{"sink", deleted}})
+		a, err := requestOnce[*kmsg.DescribeGroupsResponse](t, c, &kmsg.DescribeGroupsRequest{Groups: []string{"sink", deleted}})
 		if err != nil {
 			return err
 		}
 		members := a.Groups[0].Members
 		offsets, _, _ := c.Kctl("group", "export", kept, "-o", "go={{.partition}}")
 		n := len(strings.Fields(offsets))
-		return testkit.Unless(len(members) == *largeGroupMembers && bytes.Equal(members[0].ProtocolMetadata, subscription) &&
+		return testkit.ErrorUnless(len(members) == *largeGroupMembers && bytes.Equal(members[0].ProtocolMetadata, subscription) &&
 			n == 40 && a.Groups[1].State == "Dead", "%d members, %d offsets, %q", len(members), n, a.Groups[1].State)
 	}
 	testkit.AwaitCostly(t, intact)

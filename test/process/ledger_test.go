@@ -28,14 +28,14 @@ const (
 
 var quickCleaner = []string{"log.cleaner.backoff.ms=50"}
 
-// ledger writes transactions to a journal, each of which also sets and deletes keys of a compacted
+// txnWorkload writes transactions to a journal, each of which also sets and deletes keys of a compacted
 // table. None may fail.
-type ledger struct {
+type txnWorkload struct {
 	*workload.Transactor
 	t *testing.T
 }
 
-func newLedger(t *testing.T, seeds []string) *ledger {
+func newTxnWorkload(t *testing.T, seeds []string) *txnWorkload {
 	t.Helper()
 	l := newLoad(t, seeds, 0, kgo.TransactionTimeout(2*time.Minute), kgo.RequestRetries(2500),
 		kgo.RetryTimeout(2*time.Minute), kgo.UnknownTopicRetries(-1), kgo.Dialer(dialRetriably))
@@ -48,8 +48,8 @@ func newLedger(t *testing.T, seeds []string) *ledger {
 	if err := errors.Join(journal, table); err != nil {
 		t.Fatal(err)
 	}
-	return &ledger{t: t, Transactor: &workload.Transactor{
-		Load: l, Topics: []string{journalTopic}, Partitions: journalPartitions, Beside: tableRows,
+	return &txnWorkload{t: t, Transactor: &workload.Transactor{
+		Load: l, Topics: []string{journalTopic}, Partitions: journalPartitions, ExtraRecords: tableRows,
 	}}
 }
 
@@ -81,7 +81,7 @@ func applyRows(table map[string]string, rows []*kgo.Record) {
 	}
 }
 
-func (l *ledger) transact(more ...*kgo.Record) (committed bool) {
+func (l *txnWorkload) transact(more ...*kgo.Record) (committed bool) {
 	l.t.Helper()
 	committed, err := l.Next(more...)
 	if err != nil {
@@ -91,26 +91,26 @@ func (l *ledger) transact(more ...*kgo.Record) (committed bool) {
 }
 
 // awaitRemoval commits a tombstone, and goes on writing until compaction has removed it.
-func (l *ledger) awaitRemoval() {
+func (l *txnWorkload) awaitRemoval() {
 	l.t.Helper()
 	key := fmt.Sprint("gone-", l.Acknowledged())
 	for !l.transact(&kgo.Record{Topic: tableTopic, Key: []byte(key)}) {
 	}
 	testkit.Eventually(l.t, "compaction removes a tombstone", func() bool {
 		l.transact()
-		committed, release := l.Hold()
+		committed, release := l.Suspend()
 		defer release()
 		return !slices.ContainsFunc(l.readTable(committed), func(r *kgo.Record) bool { return string(r.Key) == key })
 	})
 }
 
 // check compares what a read_committed consumer gets with what was committed.
-func (l *ledger) check() {
+func (l *txnWorkload) check() {
 	l.t.Helper()
-	committed, release := l.Hold()
+	committed, release := l.Suspend()
 	defer release()
-	l.DemandNoErrors()
-	workload.Judge(l.t, l.ReadBack())
+	l.RequireNoErrors()
+	workload.CheckHistory(l.t, l.ReadBack())
 	want := map[string]string{}
 	for _, n := range committed {
 		applyRows(want, tableRows(n))
@@ -119,12 +119,12 @@ func (l *ledger) check() {
 	testkit.Await(l.t, func() error {
 		table := map[string]string{}
 		applyRows(table, l.readTable(committed))
-		return testkit.Unless(maps.Equal(table, want), "the table is %v, want %v", table, want)
+		return testkit.ErrorUnless(maps.Equal(table, want), "the table is %v, want %v", table, want)
 	})
 }
 
 // readTable returns the table's records, up to the end of the last commit.
-func (l *ledger) readTable(committed []int) (records []*kgo.Record) {
+func (l *txnWorkload) readTable(committed []int) (records []*kgo.Record) {
 	l.t.Helper()
 	cl := l.Client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.ConsumeTopics(tableTopic))

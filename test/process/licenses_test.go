@@ -20,16 +20,16 @@ func TestEveryLinkedModuleHasItsLicense(t *testing.T) {
 	if err != nil || len(info.Deps) == 0 {
 		t.Fatalf("no modules in kctl: %v", err)
 	}
-	licenses := func(env ...string) (printed, said string, err error) {
+	licenses := func(env ...string) (printed, printedText string, err error) {
 		var stderr bytes.Buffer
 		cmd := exec.Command("../../scripts/licenses.sh", proc.Binary(t))
 		cmd.Env, cmd.Stderr = append(cmd.Environ(), env...), &stderr
 		out, err := cmd.Output()
 		return string(out), stderr.String(), err
 	}
-	printed, said, err := licenses()
+	printed, printedText, err := licenses()
 	if err != nil {
-		t.Fatalf("%v\n%s", err, said)
+		t.Fatalf("%v\n%s", err, printedText)
 	}
 	for _, dep := range info.Deps {
 		if !strings.Contains(printed, "\n======== "+dep.Path+"@"+dep.Version+": ") {
@@ -45,7 +45,7 @@ func TestEveryLinkedModuleHasItsLicense(t *testing.T) {
 	if err := os.CopyFS(filepath.Join(cache, bare), fstest.MapFS{"NOTICE": {Data: []byte("text")}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, said, err := licenses("GOMODCACHE=" + cache); err == nil || !strings.HasPrefix(said, bare+" has no license") {
-		t.Errorf("without the license of %s: %v\n%s", bare, err, said)
+	if _, printedText, err := licenses("GOMODCACHE=" + cache); err == nil || !strings.HasPrefix(printedText, bare+" has no license") {
+		t.Errorf("without the license of %s: %v\n%s", bare, err, printedText)
 	}
 }

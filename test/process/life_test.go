@@ -46,7 +46,7 @@ func TestIdleBrokerStopsWithinASecond(t *testing.T) {
 		t.Errorf("an idle broker took %s to stop", took)
 	}
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "idle"), 10)
+	requireNumbers(t, read(t, b.Addr, "idle"), 10)
 }
 
 func TestPortZeroIsPrinted(t *testing.T) {
@@ -73,8 +73,8 @@ func TestPortZeroIsPrinted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told := fmt.Sprintf("%s:%d", brokers[0].Host, brokers[0].Port); told != addr {
-		t.Errorf("clients are told %s, printed was %s", told, addr)
+	if advertised := fmt.Sprintf("%s:%d", brokers[0].Host, brokers[0].Port); advertised != addr {
+		t.Errorf("clients are told %s, printed was %s", advertised, addr)
 	}
 	c, err := net.Dial("tcp", string(health.FindSubmatch(text)[1]))
 	if err != nil {
@@ -96,12 +96,12 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 	b.Launch()
 	waited, reasons := 0, ""
 	b.Await("be ready", func() bool {
-		status, body := b.Ready()
+		status, body := b.Readyz()
 		if status == 503 {
 			waited, reasons = waited+1, reasons+body
 		}
 		if status == 200 {
-			demandNumbers(t, read(t, b.Addr, "ready"), 100)
+			requireNumbers(t, read(t, b.Addr, "ready"), 100)
 		}
 		return status == 200
 	})
@@ -109,7 +109,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 	if waited == 0 {
 		t.Error("/readyz never answered 503 during the recovery of 500 partitions")
 	}
-	demandText(t, reasons, `"ready":false`, "recovering partitions")
+	requireText(t, reasons, `"ready":false`, "recovering partitions")
 }
 
 func TestSecondProcessOnTheSameDataIsRefused(t *testing.T) {
@@ -119,19 +119,19 @@ func TestSecondProcessOnTheSameDataIsRefused(t *testing.T) {
 	produceTopic(t, b.Addr, "first", 5)
 
 	second := proc.New(t, proc.Options{Data: b.Data})
-	said := second.Refuse()
-	demandText(t, said, b.Data, "another process")
-	if lines := strings.Count(strings.TrimSpace(said), "\n"); lines > 3 {
-		t.Errorf("the refusal takes %d lines:\n%s", lines+1, said)
+	printedText := second.ExpectStartFailure()
+	requireText(t, printedText, b.Data, "another process")
+	if lines := strings.Count(strings.TrimSpace(printedText), "\n"); lines > 3 {
+		t.Errorf("the refusal takes %d lines:\n%s", lines+1, printedText)
 	}
 	// Another metadata directory, but log directories that the first one has.
 	third := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + filepath.Join(b.Data, "log")}})
-	demandText(t, third.Refuse(), filepath.Join(b.Data, "log"))
+	requireText(t, third.ExpectStartFailure(), filepath.Join(b.Data, "log"))
 
-	demandNumbers(t, read(t, b.Addr, "first"), 5)
+	requireNumbers(t, read(t, b.Addr, "first"), 5)
 	b.Kill()
 	b.Start() // the lock has gone with the process
-	demandNumbers(t, read(t, b.Addr, "first"), 5)
+	requireNumbers(t, read(t, b.Addr, "first"), 5)
 }
 
 // A killed process has its data directory until the kernel is done with it. Who starts the next one at once is not sent
@@ -150,7 +150,7 @@ func TestStartWaitsForADyingProcess(t *testing.T) {
 	if err := dying.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.Await("be ready", b.Served)
+	b.Await("be ready", b.ReportedReady)
 }
 
 func produceTopic(t *testing.T, addr, topic string, n uint64) {
@@ -166,9 +166,9 @@ func TestKnownDirectoryThatComesUpEmptyIsNotNew(t *testing.T) {
 	b.Start()
 	produceTopic(t, b.Addr, "kept", 20)
 	b.Stop()
-	logs, aside := filepath.Join(b.Data, "log"), filepath.Join(b.Data, "aside")
+	logs, movedAway := filepath.Join(b.Data, "log"), filepath.Join(b.Data, "aside")
 	for _, replacement := range []string{"an empty directory", "nothing"} {
-		if err := os.Rename(logs, aside); err != nil {
+		if err := os.Rename(logs, movedAway); err != nil {
 			t.Fatal(err)
 		}
 		if replacement == "an empty directory" {
@@ -176,21 +176,21 @@ func TestKnownDirectoryThatComesUpEmptyIsNotNew(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		said := b.Refuse()
-		demandText(t, said, logs)
-		t.Logf("with %s: %s", replacement, bytes.TrimSpace([]byte(said)))
+		printedText := b.ExpectStartFailure()
+		requireText(t, printedText, logs)
+		t.Logf("with %s: %s", replacement, bytes.TrimSpace([]byte(printedText)))
 		if _, err := os.Stat(filepath.Join(logs, "meta.properties")); err == nil {
 			t.Errorf("%s has been taken for a new log directory", replacement)
 		}
 		if err := os.RemoveAll(logs); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Rename(aside, logs); err != nil {
+		if err := os.Rename(movedAway, logs); err != nil {
 			t.Fatal(err)
 		}
 	}
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "kept"), 20)
+	requireNumbers(t, read(t, b.Addr, "kept"), 20)
 }
 
 // One of two directories comes up empty: its partitions are offline, the others are served.
@@ -225,12 +225,12 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 			continue
 		}
 		served++
-		demandNumbers(t, read(t, b.Addr, topic), 10)
+		requireNumbers(t, read(t, b.Addr, topic), 10)
 	}
 	if lost == 0 || served == 0 {
 		t.Fatalf("%d partitions in the missing directory, %d in the other: the test shows nothing", lost, served)
 	}
-	if status, body := b.Ready(); status != 503 || !strings.Contains(body, two) {
+	if status, body := b.Readyz(); status != 503 || !strings.Contains(body, two) {
 		t.Errorf("readyz says %d %s", status, body)
 	}
 	b.Stop()
@@ -245,7 +245,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 	}
 	b.Start()
 	for i := range 4 {
-		demandNumbers(t, read(t, b.Addr, fmt.Sprintf("t%d", i)), 10)
+		requireNumbers(t, read(t, b.Addr, fmt.Sprintf("t%d", i)), 10)
 	}
 }
 
@@ -282,8 +282,8 @@ func TestStaleCleanMarkerSkipsNoRecovery(t *testing.T) {
 	}
 	tearTail(t, filepath.Join(logs, "marked-0", "00000000000000000000.log"))
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "marked"), 20)
-	demandText(t, b.Log(), "clean shutdown marker is invalid")
+	requireNumbers(t, read(t, b.Addr, "marked"), 20)
+	requireText(t, b.Log(), "clean shutdown marker is invalid")
 
 	// Killed right after the start, before anything was written: the next start recovers again.
 	b.Stop()
@@ -291,9 +291,9 @@ func TestStaleCleanMarkerSkipsNoRecovery(t *testing.T) {
 	b.Kill()
 	tearTail(t, filepath.Join(logs, "marked-0", "00000000000000000000.log"))
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "marked"), 20)
+	requireNumbers(t, read(t, b.Addr, "marked"), 20)
 	produce(t, cl, "marked", 20, 30, 50)
-	demandNumbers(t, read(t, b.Addr, "marked"), 30)
+	requireNumbers(t, read(t, b.Addr, "marked"), 30)
 }
 
 // tearTail appends half a batch, as a crash within a write leaves it.
@@ -327,5 +327,5 @@ func TestSecondSignalEndsAStopThatTakesTooLong(t *testing.T) {
 		t.Fatal("two signals did not end the broker")
 	}
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "twice"), 5)
+	requireNumbers(t, read(t, b.Addr, "twice"), 5)
 }

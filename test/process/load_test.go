@@ -30,18 +30,18 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	create(t, cl, "full", 1)
 	produce(t, cl, "full", 0, 4000, 1000)
 	create(t, cl, "healthy", 1)
-	before := b.Memory("RssAnon")
+	before := b.MemoryStat("RssAnon")
 
-	var greedy []*wire
+	var greedy []*rawConn
 	for range 1000 {
 		greedy = append(greedy, dial(t, b.Addr))
 	}
 	var wg sync.WaitGroup
 	for i, w := range greedy {
-		wg.Go(func() { w.greed(i) })
+		wg.Go(func() { w.sendGreedily(i) })
 	}
 	most := int64(0)
-	demandService(t, b, &wg, func() { most = max(most, b.Memory("RssAnon")) })
+	requireService(t, b, &wg, func() { most = max(most, b.MemoryStat("RssAnon")) })
 	t.Logf("anonymous memory: %d MiB before, at most %d MiB with 1,000 greedy clients", before>>20, most>>20)
 	// The budget for frames and the one for conversions are 64 MiB each; the rest is what a connection costs by itself
 	// (stacks, one chunk of an answer) and what the collector lags behind: it lets the heap double.
@@ -62,8 +62,8 @@ func TestMemoryStaysBoundedUnderGreedyClients(t *testing.T) {
 	})
 }
 
-// greed sends until the broker takes no more for a while, or for ever.
-func (w *wire) greed(i int) {
+// sendGreedily sends until the broker takes no more for a while, or for ever.
+func (w *rawConn) sendGreedily(i int) {
 	_ = w.SetDeadline(time.Now().Add(time.Second))
 	announce := func(bytes, sent int) {
 		_, _ = w.Write(binary.BigEndian.AppendUint32(nil, uint32(bytes)))
@@ -95,8 +95,8 @@ func (w *wire) greed(i int) {
 	}
 }
 
-// demandService produces and consumes until the others have done their worst; each step has a generous limit.
-func demandService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step func()) {
+// requireService produces and consumes until the others have done their worst; each step has a generous limit.
+func requireService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step func()) {
 	t.Helper()
 	done := make(chan struct{})
 	go func() { others.Wait(); close(done) }()
@@ -107,7 +107,7 @@ func demandService(t *testing.T, b *proc.Broker, others *sync.WaitGroup, step fu
 		if err := w.produce("healthy", oneRecord(value(n, 100))); err != nil {
 			t.Fatalf("a healthy client's record: %v", err)
 		}
-		got := w.ask(fetchRequest("healthy", int64(n), time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		got := w.roundTrip(fetchRequest("healthy", int64(n), time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if got.ErrorCode != 0 || len(got.RecordBatches) == 0 {
 			t.Fatalf("a healthy client's fetch at %d: error %d, %d bytes", n, got.ErrorCode, len(got.RecordBatches))
 		}
@@ -164,7 +164,7 @@ func TestProducerAtFullSpeedStarvesNobody(t *testing.T) {
 	var took []time.Duration
 	for ctx.Err() == nil {
 		began := time.Now()
-		w.ask(kmsg.NewPtrApiVersionsRequest())
+		w.roundTrip(kmsg.NewPtrApiVersionsRequest())
 		took = append(took, time.Since(began))
 	}
 	load.Wait()
@@ -189,7 +189,7 @@ func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
 	read(t, b.Addr, "left")
 	cl.Close()
 	testkit.Eventually(t, "the end of the first connections", func() bool { return b.Metric("karst_connections") == 0 })
-	settled := func() (int, int) { return int(b.Metric("go_goroutines")), b.Descriptors() }
+	settled := func() (int, int) { return int(b.Metric("go_goroutines")), b.OpenFDs() }
 	goroutines, descriptors := settled()
 
 	for round := range 3 {
@@ -197,7 +197,7 @@ func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
 		for i := range 200 {
 			w := dial(t, b.Addr)
 			open = append(open, w.Conn)
-			w.visit(i)
+			w.leaveInState(i)
 		}
 		busy := client(t, b.Addr, kgo.ConsumeTopics("left"))
 		produce(t, busy, "left", 0, 10, 10)
@@ -226,13 +226,13 @@ func TestNothingIsLeftOfClientsThatHaveGone(t *testing.T) {
 	t.Logf("600 clients came and left: goroutines %d -> %d, descriptors %d -> %d", goroutines, g, descriptors, d)
 }
 
-// visit leaves a connection in one of the states that a client may vanish in.
-func (w *wire) visit(i int) {
+// leaveInState leaves a connection in one of the states that a client may vanish in.
+func (w *rawConn) leaveInState(i int) {
 	w.t.Helper()
 	switch i % 6 {
 	case 0: // has said nothing
 	case 1: // has been answered
-		w.ask(kmsg.NewPtrApiVersionsRequest())
+		w.roundTrip(kmsg.NewPtrApiVersionsRequest())
 	case 2: // half a frame
 		_, _ = w.Write([]byte{0, 0, 10, 0, 0, 1})
 	case 3: // parked for ever
@@ -243,7 +243,7 @@ func (w *wire) visit(i int) {
 	case 4: // a fetch session
 		req := fetchRequest("left", 0, 0, 1<<20)
 		req.SessionEpoch = 0
-		w.ask(req)
+		w.roundTrip(req)
 	case 5: // an answer that nobody reads
 		for range 20 {
 			_, _ = w.Write(w.frame(fetchRequest("left", 0, 0, 1<<20)))
@@ -254,13 +254,13 @@ func (w *wire) visit(i int) {
 // More clients connect than there are descriptors. Some are refused; the logs can still be written, rolled and synced.
 func TestConnectionsTakeNoDescriptorFromTheLogs(t *testing.T) {
 	testkit.Slow(t)
-	b := proc.New(t, proc.Options{Files: 128, Settings: []string{"log.segment.bytes=1048576"}})
+	b := proc.New(t, proc.Options{MaxOpenFiles: 128, Settings: []string{"log.segment.bytes=1048576"}})
 	b.Start()
 	cl := client(t, b.Addr)
 	create(t, cl, "crowd", 100, "karst.durability", "fsync")
 	cl.Close()
 	w := dial(t, b.Addr)
-	w.ask(kmsg.NewPtrApiVersionsRequest())
+	w.roundTrip(kmsg.NewPtrApiVersionsRequest())
 	for range 300 {
 		if c, err := net.Dial("tcp", b.Addr); err == nil { // some are reset at once
 			defer c.Close()
@@ -276,14 +276,14 @@ func TestConnectionsTakeNoDescriptorFromTheLogs(t *testing.T) {
 	for p := range int32(100) {
 		req := produceRequest("crowd", oneRecord(value(30, 1000)))
 		req.Topics[0].Partitions[0].Partition = p
-		if code := w.ask(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode; code != 0 {
+		if code := w.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode; code != 0 {
 			t.Fatalf("partition %d: %v", p, kerr.ErrorForCode(code))
 		}
 	}
-	if status, body := b.Ready(); status != 200 {
+	if status, body := b.Readyz(); status != 200 {
 		t.Errorf("readyz says %d %s", status, body)
 	}
 	b.Kill()
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "crowd"), 31)
+	requireNumbers(t, read(t, b.Addr, "crowd"), 31)
 }

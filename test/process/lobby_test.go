@@ -32,22 +32,22 @@ import (
 )
 
 var (
-	strangerCount = flag.Int("strangers", 5000, "connections of TestStrangersOnEveryPort")
-	strangerLogin = flag.Duration("strangers-login", time.Minute, "within which an honest client must log in")
-	strangerPause = flag.Duration("strangers-pause", 3*time.Second, "after which a stranger that was closed dials again")
+	unauthenticatedCount = flag.Int("strangers", 5000, "connections of TestStrangersOnEveryPort")
+	authDeadline         = flag.Duration("strangers-login", time.Minute, "within which an honest client must log in")
+	reconnectDelay       = flag.Duration("strangers-pause", 3*time.Second, "after which a stranger that was closed dials again")
 )
 
 // On each port, 5,000 connections that never log in are silent, slow or oversized, and come back
 // when they are closed. They share their address with the honest clients and the other brokers.
 func TestStrangersOnEveryPort(t *testing.T) {
 	testkit.Slow(t)
-	if vfs.DescriptorLimit() < uint64(2**strangerCount) {
-		testkit.Unable(t, "the limit of open files is too low")
+	if vfs.DescriptorLimit() < uint64(2**unauthenticatedCount) {
+		testkit.SkipOrFail(t, "the limit of open files is too low")
 	}
-	c, secure, trust := guardedCluster(t)
+	c, secure, trust := startProtectedCluster(t)
 	target := c.Broker(1)
 	c.MustKctl("topic", "create", "t", "--partitions", "3")
-	before, resident, hello := target.Memory("RssAnon"), target.Memory("VmRSS"), clientHello(t)
+	before, resident, hello := target.MemoryStat("RssAnon"), target.MemoryStat("VmRSS"), clientHello(t)
 	halfRecord := slices.Concat([]byte{0x16, 3, 1, 0x40, 0, 1, 0, 0xff, 0xf0}, make([]byte, 16<<10-4))
 	halfHello := slices.Concat(halfRecord, bytes.Repeat(append(halfRecord[:5:5], make([]byte, 16<<10)...), 2))
 	for _, port := range []struct {
@@ -69,34 +69,34 @@ func TestStrangersOnEveryPort(t *testing.T) {
 		{"HTTP", target.HTTP, [][]byte{nil, emptyHeaders(0), emptyHeaders(6000), emptyHeaders(20_000)}},
 	} {
 		t.Run(port.name, func(t *testing.T) {
-			s, start := callStrangers(t, port.addr, port.openings), time.Now()
+			s, start := openUnauthenticatedConns(t, port.addr, port.openings), time.Now()
 			peak := before
-			sample := func() bool { peak = max(peak, target.Memory("RssAnon")); return true }
-			target.Await("meet the strangers", func() bool { return sample() && s.came.Load() >= int64(*strangerCount) })
+			sample := func() bool { peak = max(peak, target.MemoryStat("RssAnon")); return true }
+			target.Await("meet the strangers", func() bool { return sample() && s.came.Load() >= int64(*unauthenticatedCount) })
 			t.Logf("all have connected after %v", time.Since(start))
 			// On the strangers' port, the login stands behind them all.
-			slowest := max(logIn(t, secure[0], nil), logIn(t, secure[1], trust), logInOverHTTP(t, target.HTTP))
-			target.Await("read the strangers", func() bool { return sample() && s.sent.Load() >= int64(*strangerCount*2/3) })
+			slowest := max(timeAuthentication(t, secure[0], nil), timeAuthentication(t, secure[1], trust), timeHTTPAuthentication(t, target.HTTP))
+			target.Await("read the strangers", func() bool { return sample() && s.sent.Load() >= int64(*unauthenticatedCount*2/3) })
 			if port.name == "cluster" || port.name == "gossip" {
 				c.Broker(3).Stop()
 				c.Broker(3).Launch()
-				c.Broker(3).Await("rejoin", func() bool { return sample() && c.Broker(3).Served() })
+				c.Broker(3).Await("rejoin", func() bool { return sample() && c.Broker(3).ReportedReady() })
 				c.AwaitHealth()
 			}
 			sample()
 			t.Logf("RSS grew by %d MiB; the slowest login took %v", (peak-before)>>20, slowest)
-			if peak-before >= 64<<20 || slowest > *strangerLogin {
+			if peak-before >= 64<<20 || slowest > *authDeadline {
 				t.Error("that is too much")
 			}
 		})
 	}
-	t.Logf("the peak of all was %d MiB above the start", (target.Memory("VmHWM")-resident)>>20)
-	demandText(t, target.Log(), "too many unauthenticated connections")
+	t.Logf("the peak of all was %d MiB above the start", (target.MemoryStat("VmHWM")-resident)>>20)
+	requireText(t, target.Log(), "too many unauthenticated connections")
 }
 
-// guardedCluster has a gossip key and TLS between its brokers. Broker 1 also has a SASL_PLAINTEXT
+// startProtectedCluster has a gossip key and TLS between its brokers. Broker 1 also has a SASL_PLAINTEXT
 // and a SASL_SSL listener, whose addresses are returned.
-func guardedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls.Config) {
+func startProtectedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls.Config) {
 	c = proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Env: []string{"GOGC=100"}} })
 	dir := t.TempDir()
 	write(t, dir, "gossip.key", []byte(base64.StdEncoding.EncodeToString(make([]byte, 32))))
@@ -107,7 +107,7 @@ func guardedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls
 	}
 	certificates(t, dir, hosts)
 	for i, b := range c.Brokers {
-		b.SetFlags("--id", fmt.Sprint(i+1), "--bootstrap-expect", "3", "--join", c.Seeds(),
+		b.SetFlags("--id", fmt.Sprint(i+1), "--bootstrap-expect", "3", "--join", c.GossipSeeds(),
 			"--gossip-key", filepath.Join(dir, "gossip.key"), "--cluster-tls-ca", filepath.Join(dir, "ca.pem"),
 			"--cluster-tls-cert", filepath.Join(dir, "b.pem"), "--cluster-tls-key", filepath.Join(dir, "b.key"))
 	}
@@ -125,23 +125,23 @@ func guardedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, trust *tls
 	return c, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"}
 }
 
-// strangers counts those that have connected, and those that have sent their opening or were
+// unauthenticatedConns counts those that have connected, and those that have sent their opening or were
 // closed.
-type strangers struct{ came, sent atomic.Int64 }
+type unauthenticatedConns struct{ came, sent atomic.Int64 }
 
-// callStrangers keeps the connections up until the test ends. Each sends one of the openings.
-func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
-	s := new(strangers)
+// openUnauthenticatedConns keeps the connections up until the test ends. Each sends one of the openings.
+func openUnauthenticatedConns(t *testing.T, addr string, openings [][]byte) *unauthenticatedConns {
+	s := new(unauthenticatedConns)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	for i := range *strangerCount {
+	for i := range *unauthenticatedCount {
 		running.Go(func() {
 			came, sent := sync.OnceFunc(func() { s.came.Add(1) }), sync.OnceFunc(func() { s.sent.Add(1) })
 			for ctx := t.Context(); ctx.Err() == nil; {
-				visit(ctx, addr, openings[i%len(openings)], came, sent)
+				holdConnection(ctx, addr, openings[i%len(openings)], came, sent)
 				select {
 				case <-ctx.Done():
-				case <-time.After(*strangerPause):
+				case <-time.After(*reconnectDelay):
 				}
 			}
 		})
@@ -149,8 +149,8 @@ func callStrangers(t *testing.T, addr string, openings [][]byte) *strangers {
 	return s
 }
 
-// visit returns when the broker closes the connection. All its errors are such ends.
-func visit(ctx context.Context, addr string, opening []byte, came, sent func()) {
+// holdConnection returns when the broker closes the connection. All its errors are such ends.
+func holdConnection(ctx context.Context, addr string, opening []byte, came, sent func()) {
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if errors.Is(err, syscall.ECONNRESET) { // closed before this goroutine had its turn
 		came()
@@ -166,8 +166,8 @@ func visit(ctx context.Context, addr string, opening []byte, came, sent func()) 
 	came()
 	_, err = nc.Write(opening)
 	sent()
-	for answer := make([]byte, 512); err == nil; {
-		_, err = nc.Read(answer)
+	for reply := make([]byte, 512); err == nil; {
+		_, err = nc.Read(reply)
 	}
 }
 
@@ -219,7 +219,7 @@ func untilDone(t *testing.T, what string, try func(context.Context) error) time.
 	}
 }
 
-func logIn(t *testing.T, addr string, trust *tls.Config) time.Duration {
+func timeAuthentication(t *testing.T, addr string, trust *tls.Config) time.Duration {
 	return untilDone(t, "log in at "+addr, func(ctx context.Context) error {
 		opts := []kgo.Opt{kgo.SeedBrokers(addr), kgo.SASL(plain.Auth{User: "alice", Pass: "secret"}.AsMechanism())}
 		if trust != nil {
@@ -235,7 +235,7 @@ func logIn(t *testing.T, addr string, trust *tls.Config) time.Duration {
 	})
 }
 
-func logInOverHTTP(t *testing.T, addr string) time.Duration {
+func timeHTTPAuthentication(t *testing.T, addr string) time.Duration {
 	return untilDone(t, "log in over HTTP", func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://alice:secret@"+addr+"/metrics", nil)
 		if err != nil {
@@ -257,7 +257,7 @@ func logInOverHTTP(t *testing.T, addr string) time.Duration {
 // More HTTP connections than the broker has descriptors leave enough for clients and new logs.
 func TestHTTPConnectionsLeaveDescriptors(t *testing.T) {
 	testkit.SlowParallel(t)
-	b := proc.New(t, proc.Options{Files: 1024, Settings: []string{"max.connections=300"}})
+	b := proc.New(t, proc.Options{MaxOpenFiles: 1024, Settings: []string{"max.connections=300"}})
 	b.Start()
 	for range 1100 {
 		nc, err := net.Dial("tcp", b.HTTP)
@@ -267,8 +267,8 @@ func TestHTTPConnectionsLeaveDescriptors(t *testing.T) {
 		t.Cleanup(func() { _ = nc.Close() })
 		_, _ = nc.Write(emptyHeaders(0)) // the broker may have closed it
 	}
-	logInOverHTTP(t, b.HTTP) // it stands behind them all
-	if n := b.Descriptors(); n > 200 {
+	timeHTTPAuthentication(t, b.HTTP) // it stands behind them all
+	if n := b.OpenFDs(); n > 200 {
 		t.Errorf("%d descriptors", n)
 	}
 	cl := client(t, b.Addr)

@@ -32,7 +32,7 @@ func twoRelativeDirs(t *testing.T) (c *proc.Cluster, relative, absolute []string
 }
 
 func describedDirs(t *testing.T, c *proc.Cluster) []kmsg.DescribeLogDirsResponseDir {
-	return dial(t, c.Broker(1).Addr).ask(&kmsg.DescribeLogDirsRequest{Version: 5}).(*kmsg.DescribeLogDirsResponse).Dirs
+	return dial(t, c.Broker(1).Addr).roundTrip(&kmsg.DescribeLogDirsRequest{Version: 5}).(*kmsg.DescribeLogDirsResponse).Dirs
 }
 
 func TestLogDirsShareEachNewTopicEvenly(t *testing.T) {
@@ -86,9 +86,9 @@ func TestLogDirsCanBeCordonedButNotAll(t *testing.T) {
 	for value, want := range map[string]string{
 		"*": "decommission", relative[0] + "," + absolute[1]: "decommission", "/typo": "/typo is not in log.dirs",
 	} {
-		if _, said, status := c.Kctl("config", "set", "broker", "1", "cordoned.log.dirs="+value); status == 0 ||
-			!strings.Contains(said, want) {
-			t.Errorf("%s: status %d: %s", value, status, said)
+		if _, printedText, status := c.Kctl("config", "set", "broker", "1", "cordoned.log.dirs="+value); status == 0 ||
+			!strings.Contains(printedText, want) {
+			t.Errorf("%s: status %d: %s", value, status, printedText)
 		}
 	}
 	c.MustKctl("config", "set", "broker", "1", "cordoned.log.dirs="+absolute[1])
@@ -118,5 +118,5 @@ func TestLogDirsThatAReleaseHasAllCordonedStillServe(t *testing.T) {
 	c.MustKctl("topic", "create", "t")
 	c.MustKctl("produce", "t", "--gen", "keys=1")
 	findings, _, _ := c.Kctl("doctor", "-o", "json")
-	demandText(t, findings, "cordoned.log.dirs", "decommission")
+	requireText(t, findings, "cordoned.log.dirs", "decommission")
 }

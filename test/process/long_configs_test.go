@@ -27,15 +27,15 @@ func TestOversizedConfigValueFromAReleaseCanBeRemoved(t *testing.T) {
 	c.MustKctl("topic", "create", "t", "-c", oversized, "-c", "retention.ms=86400000")
 	c.Upgrade()
 
-	demandText(t, c.MustKctl("config", "get", "topic", "t"), "86400000", "(hidden)")
+	requireText(t, c.MustKctl("config", "get", "topic", "t"), "86400000", "(hidden)")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=172800000")
-	demandText(t, c.MustKctl("kafka-topics", "--bootstrap-server", b.Addr, "--describe"),
+	requireText(t, c.MustKctl("kafka-topics", "--bootstrap-server", b.Addr, "--describe"),
 		"retention.ms=172800000", partitionops.LeaderReplicas+"=null")
 	exported := certstest.File(t, c.MustKctl("export"))
 	c.MustKctl("apply", "-f", exported, "--prune", "--yes")
-	demandText(t, c.MustKctl("config", "list"), partitionops.LeaderReplicas)
-	demandText(t, c.MustKctl("apply", "-f", certstest.File(t, "topics: [{name: t}]"), "--prune", "--dry-run"), "[hidden]")
-	demandText(t, c.MustKctl("config", "unset", "topic", "t", partitionops.LeaderReplicas), "[hidden]", "done")
+	requireText(t, c.MustKctl("config", "list"), partitionops.LeaderReplicas)
+	requireText(t, c.MustKctl("apply", "-f", certstest.File(t, "topics: [{name: t}]"), "--prune", "--dry-run"), "[hidden]")
+	requireText(t, c.MustKctl("config", "unset", "topic", "t", partitionops.LeaderReplicas), "[hidden]", "done")
 	if all := c.MustKctl("config", "list"); strings.Contains(all, partitionops.LeaderReplicas) {
 		t.Errorf("the value is still set:\n%s", all)
 	}
@@ -55,7 +55,7 @@ func TestReassignmentThrottleOfATopicWithThousandsOfPartitions(t *testing.T) {
 	var plan partitionops.ReassignmentFile
 	for p := range int32(partitions) {
 		plan.Partitions = append(plan.Partitions,
-			partitionops.ReassignmentPartition{Topic: "t", Partition: p, Replicas: []int32{2, 1}})
+			partitionops.ReassignmentFileEntry{Topic: "t", Partition: p, Replicas: []int32{2, 1}})
 	}
 	plan.Version, plan.Partitions[0].Replicas = 1, []int32{1, 3}
 	file := certstest.File(t, string(certstest.Must(json.Marshal(plan))))
@@ -65,7 +65,7 @@ func TestReassignmentThrottleOfATopicWithThousandsOfPartitions(t *testing.T) {
 	leaders := func() string { return c.MustKctl("config", "get", "topic", "t", partitionops.LeaderReplicas) }
 	for _, end := range []string{"--cancel", "--verify"} {
 		reassign("--execute", "--throttle", "1000000")
-		demandText(t, leaders(), "*")
+		requireText(t, leaders(), "*")
 		c.MustKctl("partition", "reassign", "--status", "--wait")
 		reassign(end)
 		if got := leaders(); strings.Contains(got, "*") {

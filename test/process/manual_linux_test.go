@@ -14,8 +14,8 @@ import (
 func TestInstalledManualLacksOnlyTheComments(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "the manual")
-	if said, err := exec.Command("../../scripts/manual.sh", dir).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, said)
+	if printedText, err := exec.Command("../../scripts/manual.sh", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, printedText)
 	}
 	pages, err := filepath.Glob("../../docs/*.md")
 	noErrors(t, err)

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// crowdMember is a client of TestMemoryLimitHolds. It repeats one request.
-type crowdMember struct {
+// loadClient is a client of TestMemoryLimitHolds. It repeats one request.
+type loadClient struct {
 	request   []byte
 	sendRate  int // bytes a second; 0: no limit
 	readRate  int // the same, or never
@@ -32,60 +32,60 @@ type crowdMember struct {
 
 const never = -1
 
-// crowdMembers makes the i-th client of each kind.
-var crowdMembers = map[string]func(c *crowd, i int) crowdMember{
-	"slow-60KB-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.None, 1, 60_000), sendRate: 20_000}
+// loadClients makes the i-th client of each kind.
+var loadClients = map[string]func(c *memoryLoad, i int) loadClient{
+	"slow-60KB-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.None, 1, 60_000), sendRate: 20_000}
 	},
-	"slow-1MB-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.None, 1, 1e6), sendRate: 400_000}
+	"slow-1MB-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.None, 1, 1e6), sendRate: 400_000}
 	},
-	"slow-10MB-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.None, 10, 1e6), sendRate: 400_000}
+	"slow-10MB-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.None, 10, 1e6), sendRate: 400_000}
 	},
-	"greedy-1MB-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.None, 1, 1e6), pipelines: true}
+	"greedy-1MB-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.None, 1, 1e6), pipelines: true}
 	},
-	"greedy-100MB-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.None, 100, 1e6)}
+	"greedy-100MB-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.None, 100, 1e6)}
 	},
-	"zstd-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.Zstd, 1, 48<<20)}
+	"zstd-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.Zstd, 1, 48<<20)}
 	},
-	"gzip-producer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.write(batch.Gzip, 1, 4<<20)}
+	"gzip-producer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.write(batch.Gzip, 1, 4<<20)}
 	},
-	"slow-share-consumer": func(c *crowd, i int) crowdMember {
-		return crowdMember{request: c.shareFetch(i), readRate: 64 << 10}
+	"slow-share-consumer": func(c *memoryLoad, i int) loadClient {
+		return loadClient{request: c.shareFetch(i), readRate: 64 << 10}
 	},
-	"slow-tls-consumer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.fetch(11, "large", 10, 0), readRate: 64 << 10, secure: true}
+	"slow-tls-consumer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.fetch(11, "large", 10, 0), readRate: 64 << 10, secure: true}
 	},
-	"slow-old-consumer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.fetch(3, "large", 10, 0), readRate: 64 << 10}
+	"slow-old-consumer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.fetch(3, "large", 10, 0), readRate: 64 << 10}
 	},
-	"greedy-consumer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.fetch(11, "large", 1, 0)}
+	"greedy-consumer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.fetch(11, "large", 1, 0)}
 	},
-	"deaf-wide-consumer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.fetch(11, "wide", 200, 0), readRate: never, pipelines: true}
+	"deaf-wide-consumer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.fetch(11, "wide", 200, 0), readRate: never, pipelines: true}
 	},
-	"parked-consumer": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: bytes.Repeat(c.fetch(11, "wide", 10, 1<<30), 256), readRate: never}
+	"parked-consumer": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: bytes.Repeat(c.fetch(11, "wide", 10, 1<<30), 256), readRate: never}
 	},
-	"deaf-metadata": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: bytes.Repeat(c.frame(&kmsg.MetadataRequest{Version: 9}), 256), readRate: never, pipelines: true}
+	"deaf-metadata": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: bytes.Repeat(c.frame(&kmsg.MetadataRequest{Version: 9}), 256), readRate: never, pipelines: true}
 	},
-	"time-search": func(c *crowd, _ int) crowdMember {
-		return crowdMember{request: c.frame(&kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
+	"time-search": func(c *memoryLoad, _ int) loadClient {
+		return loadClient{request: c.frame(&kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
 			Topic: "packed", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: 1}},
 		}}})}
 	},
 }
 
-// crowd is the topics and requests of the members.
-type crowd struct {
-	*wire
+// memoryLoad is the topics and requests of the members.
+type memoryLoad struct {
+	*rawConn
 	addr, secureAddr string
 	tls              *tls.Config
 	cl               *kgo.Client
@@ -93,14 +93,14 @@ type crowd struct {
 	writes           map[string][]byte
 }
 
-func newCrowd(t *testing.T, addr, secureAddr string, secure *tls.Config) *crowd {
-	c := &crowd{wire: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: client(t, addr), writes: map[string][]byte{}}
+func newMemoryLoad(t *testing.T, addr, secureAddr string, secure *tls.Config) *memoryLoad {
+	c := &memoryLoad{rawConn: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: client(t, addr), writes: map[string][]byte{}}
 	create(t, c.cl, "bulk", 10, "segment.bytes", "16777216", "retention.bytes", "16777216")
 	for topic, partitions := range map[string]int32{"healthy": 1, "packed": 1, "large": 10, "wide": 200} {
 		create(t, c.cl, topic, partitions)
 	}
 	fill := func(topic string, partitions int, records []byte) {
-		for _, p := range c.ask(produceMany(topic, partitions, records)).(*kmsg.ProduceResponse).Topics[0].Partitions {
+		for _, p := range c.roundTrip(produceMany(topic, partitions, records)).(*kmsg.ProduceResponse).Topics[0].Partitions {
 			if p.ErrorCode != 0 {
 				t.Fatalf("fill %s: error %d", topic, p.ErrorCode)
 			}
@@ -144,7 +144,7 @@ func produceMany(topic string, partitions int, records []byte) *kmsg.ProduceRequ
 }
 
 // write is a Produce request, which all members of a kind share.
-func (c *crowd) write(codec batch.Codec, partitions, n int) []byte {
+func (c *memoryLoad) write(codec batch.Codec, partitions, n int) []byte {
 	key := fmt.Sprint(codec, partitions, n)
 	if c.writes[key] == nil {
 		c.writes[key] = c.frame(produceMany("bulk", partitions, logLines(c.t, codec, n)))
@@ -152,7 +152,7 @@ func (c *crowd) write(codec batch.Codec, partitions, n int) []byte {
 	return c.writes[key]
 }
 
-func (c *crowd) fetch(version int16, topic string, partitions, minBytes int32) []byte {
+func (c *memoryLoad) fetch(version int16, topic string, partitions, minBytes int32) []byte {
 	req := fetchRequest(topic, 0, time.Hour, 10<<20)
 	req.Version, req.MaxBytes, req.MinBytes = version, 50<<20, minBytes
 	for p := int32(1); p < partitions; p++ {
@@ -164,7 +164,7 @@ func (c *crowd) fetch(version int16, topic string, partitions, minBytes int32) [
 }
 
 // shareFetch makes a share group that starts at the beginning, and asks for what clients do by default.
-func (c *crowd) shareFetch(i int) []byte {
+func (c *memoryLoad) shareFetch(i int) []byte {
 	group := fmt.Sprint("group-", i)
 	reset := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: "large"}
 	topic := kmsg.ShareFetchRequestTopic{TopicID: c.large}
@@ -180,12 +180,12 @@ func (c *crowd) shareFetch(i int) []byte {
 	open := &kmsg.ShareFetchRequest{ // loads the partitions, so that the next fetch finds all of them ready
 		Version: 1, GroupID: &group, MemberID: &group, MaxWaitMillis: 1, MaxRecords: 1, Topics: []kmsg.ShareFetchRequestTopic{topic},
 	}
-	c.ask(open)
+	c.roundTrip(open)
 	open.MaxWaitMillis, open.MaxBytes, open.MaxRecords = 500, 50<<20, 500
 	return c.frame(open)
 }
 
-func (c *crowd) connect(m crowdMember) crowdMember {
+func (c *memoryLoad) connect(m loadClient) loadClient {
 	if !m.secure {
 		// Real clients queue their requests on their own machines. Here a thousand full send buffers
 		// would use up the TCP memory of the broker's, and its kernel would drop everybody's packets.
@@ -205,7 +205,7 @@ func (c *crowd) connect(m crowdMember) crowdMember {
 }
 
 // run goes on until ctx ends or the broker closes the connection.
-func (m crowdMember) run(ctx context.Context) {
+func (m loadClient) run(ctx context.Context) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer m.conn.Close()
@@ -213,7 +213,7 @@ func (m crowdMember) run(ctx context.Context) {
 	if m.pipelines && m.readRate != never {
 		reader.Go(func() { _, _ = io.Copy(io.Discard, m.conn) })
 	}
-	for paced(ctx, m.conn, bytes.NewReader(m.request), len(m.request), m.sendRate) {
+	for copyAtRate(ctx, m.conn, bytes.NewReader(m.request), len(m.request), m.sendRate) {
 		var size [4]byte
 		if m.pipelines {
 			continue
@@ -222,14 +222,14 @@ func (m crowdMember) run(ctx context.Context) {
 			<-ctx.Done()
 		}
 		_, err := io.ReadFull(m.conn, size[:])
-		if err != nil || !paced(ctx, io.Discard, m.conn, int(binary.BigEndian.Uint32(size[:])), m.readRate) {
+		if err != nil || !copyAtRate(ctx, io.Discard, m.conn, int(binary.BigEndian.Uint32(size[:])), m.readRate) {
 			return
 		}
 	}
 }
 
-// paced copies n bytes at a rate, and reports whether it could.
-func paced(ctx context.Context, to io.Writer, from io.Reader, n, rate int) bool {
+// copyAtRate copies n bytes at a rate, and reports whether it could.
+func copyAtRate(ctx context.Context, to io.Writer, from io.Reader, n, rate int) bool {
 	if whole, ok := from.(*bytes.Reader); ok && rate == 0 {
 		_, err := whole.WriteTo(to)
 		return err == nil

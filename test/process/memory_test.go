@@ -27,31 +27,31 @@ import (
 )
 
 var (
-	crowdSize    = flag.Int("crowd", 320, "slow and greedy clients of TestMemoryLimitHolds")
-	crowdTime    = flag.Duration("crowd-time", 5*time.Second, "how long they go on")
-	crowdLatency = flag.Duration("crowd-latency", 10*time.Second, "within which each small request must be answered")
-	crowdKinds   = flag.Bool("crowd-kinds", false, "also run each kind of client alone")
-	crowdProbe   = flag.String("crowd-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
+	memoryLoadSize    = flag.Int("crowd", 320, "slow and greedy clients of TestMemoryLimitHolds")
+	memoryLoadTime    = flag.Duration("crowd-time", 5*time.Second, "how long they go on")
+	memoryLoadLatency = flag.Duration("crowd-latency", 10*time.Second, "within which each small request must be answered")
+	memoryLoadKinds   = flag.Bool("crowd-kinds", false, "also run each kind of client alone")
+	memoryProbeAddr   = flag.String("crowd-probe", "", "set by TestMemoryLimitHolds for its own child: the address to send small requests to")
 )
 
 // Slow and greedy clients of every kind stay within karst.memory.limit, and another client's small
 // requests are answered meanwhile. `make memoryload` runs 1,000 of them with a bound of 100 ms.
 func TestMemoryLimitHolds(t *testing.T) {
 	testkit.Slow(t)
-	if *crowdProbe != "" {
-		probe(t, *crowdProbe)
+	if *memoryProbeAddr != "" {
+		probe(t, *memoryProbeAddr)
 		return
 	}
-	all := slices.Sorted(maps.Keys(crowdMembers))
-	t.Run("mixed", func(t *testing.T) { runCrowd(t, all) })
-	if *crowdKinds {
+	all := slices.Sorted(maps.Keys(loadClients))
+	t.Run("mixed", func(t *testing.T) { runMemoryLoad(t, all) })
+	if *memoryLoadKinds {
 		for _, kind := range all {
-			t.Run(kind, func(t *testing.T) { runCrowd(t, []string{kind}) })
+			t.Run(kind, func(t *testing.T) { runMemoryLoad(t, []string{kind}) })
 		}
 	}
 }
 
-func runCrowd(t *testing.T, kinds []string) {
+func runMemoryLoad(t *testing.T, kinds []string) {
 	const limit = 512 << 20
 	b := proc.New(t, proc.Options{Settings: []string{
 		"karst.memory.limit=512MiB", "log.retention.check.interval.ms=200", "log.segment.delete.delay.ms=0",
@@ -64,14 +64,14 @@ func runCrowd(t *testing.T, kinds []string) {
 	secure := host + ":19094" // the broker has a loopback address of its own
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SSL://" + secure
 	b.Start()
-	c := newCrowd(t, b.Addr, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"})
-	var members []crowdMember
-	for i := range *crowdSize {
-		members = append(members, c.connect(crowdMembers[kinds[i%len(kinds)]](c, i)))
+	c := newMemoryLoad(t, b.Addr, secure, &tls.Config{RootCAs: ca.Pool(), ServerName: "127.0.0.1"})
+	var members []loadClient
+	for i := range *memoryLoadSize {
+		members = append(members, c.connect(loadClients[kinds[i%len(kinds)]](c, i)))
 	}
 	endProbe := startProbe(t, b.Addr)
 
-	ctx, cancel := context.WithTimeout(t.Context(), *crowdTime)
+	ctx, cancel := context.WithTimeout(t.Context(), *memoryLoadTime)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
@@ -83,7 +83,7 @@ func runCrowd(t *testing.T, kinds []string) {
 	}
 	var peak int64
 	for ticks := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-ticks {
-		peak = max(peak, b.Memory("RssAnon"))
+		peak = max(peak, b.MemoryStat("RssAnon"))
 	}
 	endProbe()
 	running.Wait()
@@ -99,7 +99,7 @@ func runCrowd(t *testing.T, kinds []string) {
 // startProbe runs probe in a process of its own, where it does not queue behind the crowd's goroutines.
 func startProbe(t *testing.T, addr string) (end func()) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemoryLimitHolds$", "-test.v",
-		"-crowd-probe="+addr, "-crowd-latency="+crowdLatency.String())
+		"-crowd-probe="+addr, "-crowd-latency="+memoryLoadLatency.String())
 	stdin, stdout := certstest.Must(cmd.StdinPipe()), bufio.NewReader(certstest.Must(cmd.StdoutPipe()))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func probe(t *testing.T, addr string) {
 		times := slices.Sorted(slices.Values(took[name]))
 		report := fmt.Sprintf("%s, %d times: median %s, at most %s", name, len(times),
 			times[len(times)/2].Round(100*time.Microsecond), times[len(times)-1].Round(time.Millisecond))
-		if times[len(times)-1] > *crowdLatency {
+		if times[len(times)-1] > *memoryLoadLatency {
 			t.Error(report)
 		} else {
 			t.Log(report)
@@ -149,7 +149,7 @@ func probe(t *testing.T, addr string) {
 }
 
 // smallRequests are what a client that behaves sends. Each has been answered once.
-func smallRequests(t *testing.T, w *wire) map[string]func() {
+func smallRequests(t *testing.T, w *rawConn) map[string]func() {
 	write := func(records []byte) func() {
 		return func() {
 			if err := w.produce("healthy", records); err != nil {
@@ -161,12 +161,12 @@ func smallRequests(t *testing.T, w *wire) map[string]func() {
 		"produce 16 KB":      write(logLines(t, batch.None, 16_000)),
 		"produce 16 KB zstd": write(logLines(t, batch.Zstd, 16_000)),
 		"fetch": func() {
-			got := w.ask(fetchRequest("wide", 0, 0, 16_000)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+			got := w.roundTrip(fetchRequest("wide", 0, 0, 16_000)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 			if got.ErrorCode != 0 || len(got.RecordBatches) == 0 {
 				t.Fatalf("a small fetch: error %d, %d bytes", got.ErrorCode, len(got.RecordBatches))
 			}
 		},
-		"heartbeat": func() { w.ask(&kmsg.HeartbeatRequest{Group: "healthy", MemberID: "unknown"}) },
+		"heartbeat": func() { w.roundTrip(&kmsg.HeartbeatRequest{Group: "healthy", MemberID: "unknown"}) },
 	}
 	for _, ask := range probes {
 		ask()

@@ -40,19 +40,19 @@ func hashFiles(t *testing.T, dir string) map[string][sha256.Size]byte {
 	return hashes
 }
 
-// demandRefusalOfTheJournal checks that a release neither starts nor recovers a killed broker.
-func demandRefusalOfTheJournal(t *testing.T, b *proc.Broker, released string) {
+// requireJournalRejected checks that a release neither starts nor recovers a killed broker.
+func requireJournalRejected(t *testing.T, b *proc.Broker, released string) {
 	t.Helper()
 	before := hashFiles(t, b.Data)
 	b.SetBinary(released)
-	demandText(t, b.Refuse(), journalAdvice)
+	requireText(t, b.ExpectStartFailure(), journalAdvice)
 	for _, mode := range []string{"--yes", "--dry-run", "--forget-cluster --yes"} {
 		args := append(strings.Fields("cluster recover "+mode), "--data", b.Data)
 		out, err := exec.Command(released, args...).CombinedOutput()
 		if err == nil {
 			t.Errorf("cluster recover %s has succeeded", mode)
 		}
-		demandText(t, string(out), journalAdvice)
+		requireText(t, string(out), journalAdvice)
 	}
 	if d := cmp.Diff(before, hashFiles(t, b.Data)); d != "" {
 		t.Errorf("the release has changed the data directory:\n%s", d)
@@ -70,13 +70,13 @@ func TestPreviousReleaseRefusesTheMetadataJournalUntilACleanShutdown(t *testing.
 	create(t, cl, "t", 1)
 	produce(t, cl, "t", 0, 10, 10)
 	b.Kill()
-	demandRefusalOfTheJournal(t, b, released)
+	requireJournalRejected(t, b, released)
 
 	b.Start()
 	b.Stop()
 	b.SetBinary(released)
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "t"), 10)
+	requireNumbers(t, read(t, b.Addr, "t"), 10)
 }
 
 func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
@@ -96,7 +96,7 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	}
 	c.Kill()
 	for _, b := range c.Brokers {
-		demandRefusalOfTheJournal(t, b, released)
+		requireJournalRejected(t, b, released)
 	}
 
 	for _, b := range c.Brokers { // one at a time, so that none has a quorum
@@ -107,5 +107,5 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	}
 	c.SetBinary(released)
 	c.Start()
-	demandNumbers(t, read(t, c.Brokers[0].Addr, "newest"), 10)
+	requireNumbers(t, read(t, c.Brokers[0].Addr, "newest"), 10)
 }

@@ -25,12 +25,12 @@ func TestOSStalledMetadataLog(t *testing.T) {
 			"-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=120000000")
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}}
-		dial(t, c.Broker(lead).Addr).ask(req)
+		dial(t, c.Broker(lead).Addr).roundTrip(req)
 		return s
 	}
 	s := hang("a")
 	out := awaitKctl(t, c, "metadata-stalled", "doctor", "--only", "metadata-stalled,metadata-lag")
-	demandText(t, out, "metadata-lag", fmt.Sprint("broker ", id))
+	requireText(t, out, "metadata-lag", fmt.Sprint("broker ", id))
 	b.Await("outlast a second overdue write", func() bool { return b.Metric("karst_quorum_store_failures_total") >= 2 })
 	s.detach()
 	awaitKctl(t, c, "nothing to do", "doctor", "--only", "metadata-stalled,metadata-lag,broker-down")

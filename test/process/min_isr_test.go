@@ -10,11 +10,11 @@ import (
 )
 
 func TestDefaultMinISRWhileTwoBrokersAreDead(t *testing.T) {
-	s := losing(t, 5)
-	s.place("three", "1,4,5")
-	s.place("pair", "1,4")
-	s.place("lowered", "1,4,5", "min.insync.replicas=1")
-	s.lose(4, 5)
+	s := startForBrokerLoss(t, 5)
+	s.createOnBrokers("three", "1,4,5")
+	s.createOnBrokers("pair", "1,4")
+	s.createOnBrokers("lowered", "1,4,5", "min.insync.replicas=1")
+	s.killAndAwait(4, 5)
 	producer := s.client(kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
 	err := producer.ProduceSync(within(t), &kgo.Record{Topic: "three", Value: []byte("x")}).FirstErr()
 	if !errors.Is(err, kerr.NotEnoughReplicas) {
@@ -33,6 +33,6 @@ func TestDefaultMinISRWhileTwoBrokersAreDead(t *testing.T) {
 
 	s.MustKctl("partition", "reassign", "three", "--to", "1,2,3", "--yes", "--wait")
 	s.write("three", "c")
-	s.demandValues("three", "a b c")
-	s.demandValues("pair", "a b c d")
+	s.requireValues("three", "a b c")
+	s.requireValues("pair", "a b c d")
 }

@@ -21,7 +21,7 @@ import (
 // under transactional load. It kills more at random moments of the cut-over and of the way back.
 func TestMirrorKilledAtRandom(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := mirrorSites(t, 3, 3, proc.Options{})
+	source, local := startMirrorClusters(t, 3, 3, proc.Options{})
 	source.topic("orders", 3)
 	source.topic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
 	load := source.transactor(3, 100, "orders", "table")
@@ -30,7 +30,7 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 
 	victims := []struct {
 		name string
-		site mirrorSite
+		site testCluster
 		id   func() int
 	}{
 		{"the source's leader", source, func() int { return leaderOf(t, source.Cluster, "orders") }},
@@ -46,8 +46,8 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 			v.site.Broker(id).Kill()
 			verifying := local.launch("verify", "old", "--wait", "60s")
 			load.AwaitCommits(3)
-			demandText(t, verifying.mustSucceed(t), "identical in both clusters")
-			v.site.whole()
+			requireText(t, verifying.mustSucceed(t), "identical in both clusters")
+			v.site.awaitAllUp()
 		}
 	}
 	load.Stop()
@@ -63,13 +63,13 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 		job.kill()
 		v.site.Broker(id).Kill()
 		local.launch(args...).mustSucceed(t)
-		v.site.whole()
+		v.site.awaitAllUp()
 	}
 	compare := func(withOffsets bool) {
-		local.judge(load, "orders", withOffsets)
+		local.checkTransactions(load, "orders", withOffsets)
 		for p := range load.Partitions {
 			here := local.committed("orders", p)
-			demandSameRecords(t, source.committed("orders", p), here, withOffsets)
+			requireSameRecords(t, source.committed("orders", p), here, withOffsets)
 			there, here := tableOf(source.committed("table", p)), local.committed("table", p)
 			if !maps.Equal(there, tableOf(here)) || len(there) == 0 {
 				t.Fatalf("table-%d is %v at the source and %v here", p, there, tableOf(here))
@@ -81,14 +81,14 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 	if got := local.groupOffset("orders"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
-	load.MoveTo(local.Bootstrap())
+	load.SwitchCluster(local.Bootstrap())
 	load.Run(12)
 	interrupted(300*time.Millisecond, "back", "old")
 	compare(false)
 	local.awaitEqual("old")
-	load.MoveTo(source.Bootstrap())
+	load.SwitchCluster(source.Bootstrap())
 	load.Run(2)
-	source.judge(load, "orders", false)
+	source.checkTransactions(load, "orders", false)
 }
 
 // tableOf returns the number of the last transaction for each key.
@@ -105,24 +105,24 @@ func tableOf(records []*kgo.Record) map[string]string {
 func TestMirrorKilledAtEachStep(t *testing.T) {
 	testkit.SlowParallel(t)
 	holds := t.TempDir()
-	source, local := mirrorSites(t, 1, 3, proc.Options{
-		Binary: proc.Tagged(t, "failpoint"), Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
+	source, local := startMirrorClusters(t, 1, 3, proc.Options{
+		Binary: proc.BinaryWithTag(t, "failpoint"), Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
 	})
 	for _, victim := range []string{"controller", "all"} {
 		s := &mirrorSteps{t: t, source: source, local: local, holds: holds, victim: victim}
 		s.create()
 		s.killAt([]string{"cutover-freeze", "cutover-check", "cutover-offsets", "cutover-stop", "cutover-finish"},
 			"cutover", "--freeze")
-		s.judgeCutover()
+		s.checkCutover()
 		s.killAt([]string{"back-thaw", "back-marked", "back-sent", "back-offsets", "back-finish"}, "back")
-		s.judgeBack()
+		s.checkRollback()
 	}
 }
 
 // mirrorSteps is five mirrors. Each has one topic and one group of its own name.
 type mirrorSteps struct {
 	t             *testing.T
-	source, local mirrorSite
+	source, local testCluster
 	holds, victim string
 	load          *workload.Transactor
 }
@@ -185,10 +185,10 @@ func (s *mirrorSteps) killAt(steps []string, command ...string) {
 	for _, job := range launch() {
 		job.mustSucceed(s.t)
 	}
-	s.local.whole()
+	s.local.awaitAllUp()
 }
 
-func (s *mirrorSteps) demandSourceLimit(topic, want string) {
+func (s *mirrorSteps) requireSourceLimit(topic, want string) {
 	s.t.Helper()
 	got := s.source.MustKctl("config", "get", "topic", topic, "max.message.bytes", "-o", "go={{.value}}")
 	if strings.TrimSpace(got) != want {
@@ -196,17 +196,17 @@ func (s *mirrorSteps) demandSourceLimit(topic, want string) {
 	}
 }
 
-func (s *mirrorSteps) judgeCutover() {
+func (s *mirrorSteps) checkCutover() {
 	for _, name := range s.load.Topics {
 		here := s.local.committed(name, 0)
-		s.local.judge(s.load, name, true)
-		demandSameRecords(s.t, here, s.source.committed(name, 0), true)
-		s.demandSourceLimit(name, "78")
+		s.local.checkTransactions(s.load, name, true)
+		requireSameRecords(s.t, here, s.source.committed(name, 0), true)
+		s.requireSourceLimit(name, "78")
 		if got := s.local.groupOffset(name); got != 4 {
 			s.t.Errorf("group %s is at %d, want 4", name, got)
 		}
 	}
-	s.load.MoveTo(s.local.Bootstrap())
+	s.load.SwitchCluster(s.local.Bootstrap())
 	s.load.Run(12)
 	for _, name := range s.load.Topics {
 		here := s.local.committed(name, 0)
@@ -214,12 +214,12 @@ func (s *mirrorSteps) judgeCutover() {
 	}
 }
 
-func (s *mirrorSteps) judgeBack() {
+func (s *mirrorSteps) checkRollback() {
 	for _, name := range s.load.Topics {
 		there := s.source.committed(name, 0)
-		s.source.judge(s.load, name, false)
-		demandSameRecords(s.t, there, s.local.committed(name, 0), false)
-		s.demandSourceLimit(name, stepsLimit)
+		s.source.checkTransactions(s.load, name, false)
+		requireSameRecords(s.t, there, s.local.committed(name, 0), false)
+		s.requireSourceLimit(name, stepsLimit)
 		if got, want := s.source.groupOffset(name), there[len(there)-3].Offset; got != want {
 			s.t.Errorf("group %s is at %d at the source, want %d", name, got, want)
 		}

@@ -9,12 +9,12 @@ import (
 )
 
 // restartAs restarts the brokers one by one with a binary, and calls between after each.
-func (s mirrorSite) restartAs(binary string, between func()) {
+func (s testCluster) restartAs(binary string, between func()) {
 	s.t.Helper()
 	for _, b := range s.Brokers {
 		b.Stop()
 		b.SetBinary(binary)
-		s.whole()
+		s.awaitAllUp()
 		between()
 	}
 }
@@ -23,7 +23,7 @@ func (s mirrorSite) restartAs(binary string, between func()) {
 func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.Release(t, "0.3.0")
-	main, standby := mirrorSites(t, 1, 3, proc.Options{
+	main, standby := startMirrorClusters(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
 	awaitKctl(t, main.Cluster, "\ncluster level 3\n", "cluster", "status")
@@ -46,7 +46,7 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	main.Stop()
 	standby.Upgrade()
 	main.Upgrade()
-	standby.whole()
+	standby.awaitAllUp()
 	follows()
 
 	standby.mirror(0, "failover", "main", "--yes")
@@ -55,7 +55,7 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	standby.MustKctl("acl", "delete", "--allow", "bob", "--op", "read", "--topic", "t", "--yes")
 	main.mirror(0, "create", "standby", "--from", standby.address())
 	main.mirror(0, "cutover", "standby")
-	main.demandValues("t", strings.Join(append(values, "w"), " "))
+	main.requireValues("t", strings.Join(append(values, "w"), " "))
 	if acls := main.MustKctl("acl", "list"); main.groupOffset("t") != 1 || strings.Contains(acls, "bob") ||
 		!strings.Contains(acls, "ann") {
 		t.Errorf("after the return, the group is at %d, and the ACLs are\n%s", main.groupOffset("t"), acls)
@@ -65,7 +65,7 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 func TestMigrationContinuesThroughAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
 	released, current := proc.PreviousRelease(t), proc.Binary(t)
-	source, here := mirrorSites(t, 1, 3, proc.Options{Binary: released})
+	source, here := startMirrorClusters(t, 1, 3, proc.Options{Binary: released})
 	source.topic("t", 1)
 	here.mirror(0, "create", "old", "--from", source.address())
 	var values []string
@@ -81,6 +81,6 @@ func TestMigrationContinuesThroughAnUpgradeAndRollback(t *testing.T) {
 	here.restartAs(current, follows)
 	here.restartAs(released, follows)
 	here.restartAs(current, func() {})
-	demandText(t, here.mirror(0, "cutover", "old", "--freeze", "-o", "jsonl"), `"missing":[]`)
-	here.demandValues("t", strings.Join(values, " "))
+	requireText(t, here.mirror(0, "cutover", "old", "--freeze", "-o", "jsonl"), `"missing":[]`)
+	here.requireValues("t", strings.Join(values, " "))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func (s mirrorSite) demandReadOnly(topic string) {
+func (s testCluster) requireReadOnly(topic string) {
 	s.t.Helper()
 	if err := produceOnce(s.t, s.Broker(1).Addr, topic, []byte("refused")); !errors.Is(err, kerr.PolicyViolation) {
 		s.t.Fatalf("a write to %s: %v", topic, err)
@@ -24,7 +24,7 @@ func (s mirrorSite) demandReadOnly(topic string) {
 }
 
 // awaitWritable writes one record. A leader applies a change a moment after it is stored.
-func (s mirrorSite) awaitWritable(topic, value string) {
+func (s testCluster) awaitWritable(topic, value string) {
 	s.t.Helper()
 	testkit.Eventually(s.t, topic+" takes writes", func() bool {
 		return produceOnce(s.t, s.Broker(1).Addr, topic, []byte(value)) == nil
@@ -34,7 +34,7 @@ func (s mirrorSite) awaitWritable(topic, value string) {
 // TestMirrorBackRefusesOrFinishes goes through what can hold `back` up, with a topic for each.
 func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := mirrorSites(t, 1, 1, proc.Options{})
+	source, local := startMirrorClusters(t, 1, 1, proc.Options{})
 	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
 		source.topic(topic, 1)
 		for _, v := range []string{"a", "b"} {
@@ -45,8 +45,8 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	}
 	local.mirror(0, "create", "old", "--from", source.address())
 	local.awaitEqual("old")
-	demandText(t, local.mirror(7, "back", "old"), "no cutover to undo")
-	demandText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror's source cluster is")
+	requireText(t, local.mirror(7, "back", "old"), "no cutover to undo")
+	requireText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror's source cluster is")
 	frozen := local.launch("cutover", "old", "--freeze", "--topics", "plain,idle,read,open,trimmed")
 	local.mirror(0, "cutover", "old", "--topics", "late")
 	frozen.mustSucceed(t)
@@ -58,45 +58,45 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 		t.Helper()
 		return local.mirror(status, append([]string{"back", "old", "--topics", topic}, flags...)...)
 	}
-	// givesUp waits for a refusal that comes at the timeout. A busy machine needs a longer one.
-	givesUp := func(topic, why string) {
+	// timesOut waits for a refusal that comes at the timeout. A busy machine needs a longer one.
+	timesOut := func(topic, why string) {
 		t.Helper()
 		for timeout := time.Second / 2; ; timeout *= 2 {
-			_, said, status := local.Kctl("mirror", "back", "old", "--topics", topic, "--timeout", timeout.String())
-			if status == 7 && strings.Contains(said, why) {
+			_, printedText, status := local.Kctl("mirror", "back", "old", "--topics", topic, "--timeout", timeout.String())
+			if status == 7 && strings.Contains(printedText, why) {
 				return
 			}
 			if status == 0 || timeout > 30*time.Second {
-				t.Fatalf("back of %s: status %d\n%s", topic, status, said)
+				t.Fatalf("back of %s: status %d\n%s", topic, status, printedText)
 			}
 		}
 	}
 
-	demandText(t, back(0, "plain", "--dry-run"), "planned")
+	requireText(t, back(0, "plain", "--dry-run"), "planned")
 	local.write("plain", "e")
-	demandText(t, back(0, "plain"), "equal", "sent 3 records", source.address())
-	demandSameRecords(t, source.committed("plain", 0), local.committed("plain", 0), true)
-	local.demandReadOnly("plain")
+	requireText(t, back(0, "plain"), "equal", "sent 3 records", source.address())
+	requireSameRecords(t, source.committed("plain", 0), local.committed("plain", 0), true)
+	local.requireReadOnly("plain")
 	source.awaitWritable("plain", strings.Repeat("large", 100))
-	demandText(t, back(0, "plain"), "already been moved back to the source")
+	requireText(t, back(0, "plain"), "already been moved back to the source")
 
 	local.MustKctl("topic", "alter", "idle", "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
-	demandText(t, back(0, "idle"), "sent 0 records", "cleanup.policy is delete on the source and compact in this cluster")
+	requireText(t, back(0, "idle"), "sent 0 records", "cleanup.policy is delete on the source and compact in this cluster")
 	source.awaitWritable("idle", strings.Repeat("large", 100))
 
 	source.write("late", "x")
-	demandText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
+	requireText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
 	local.topic("later", 1)
-	demandText(t, back(4, "late.*"), "nothing was changed", "another producer has written to the source",
+	requireText(t, back(4, "late.*"), "nothing was changed", "another producer has written to the source",
 		"not part of this mirror: later")
-	source.demandValues("late", "a b x")
+	source.requireValues("late", "a b x")
 	local.write("late", "e")
 
 	member := local.client(kgo.ConsumerGroup("read"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
 	if err := member.CommitRecords(within(t), member.PollRecords(within(t), 1).Records()...); err != nil {
 		t.Fatal(err)
 	}
-	givesUp("read", "group read still has active members")
+	timesOut("read", "group read still has active members")
 	member.Close()
 	back(0, "read")
 	if got := source.groupOffset("read"); got != 1 {
@@ -108,30 +108,30 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 		producer.ProduceSync(within(t), kgo.StringRecord("c")).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
-	givesUp("open", "a transaction is still open")
-	local.demandReadOnly("open")
+	timesOut("open", "a transaction is still open")
+	local.requireReadOnly("open")
 	if err := producer.EndTransaction(within(t), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
-	local.demandValues("open", "a b c")
+	local.requireValues("open", "a b c")
 	back(0, "open", "--cancel")
 	local.awaitWritable("open", "d")
-	demandText(t, back(0, "open"), "up to 1 lower")
-	source.demandValues("open", "a b c d")
+	requireText(t, back(0, "open"), "up to 1 lower")
+	source.requireValues("open", "a b c d")
 
 	local.MustKctl("topic", "trim", "trimmed", "--before-offset", "3", "--yes")
-	demandText(t, back(0, "trimmed"), "1 offset written since the cutover cannot be sent")
-	source.demandValues("trimmed", "a b d")
+	requireText(t, back(0, "trimmed"), "1 offset written since the cutover cannot be sent")
+	source.requireValues("trimmed", "a b d")
 
 	back(0, "failed")
-	source.demandValues("failed", "a b c d")
+	source.requireValues("failed", "a b c d")
 }
 
 // TestMirrorBackToKarst returns by a mirror in the other direction. The old source has a record
 // that was never copied in one topic, and none in the other.
 func TestMirrorBackToKarst(t *testing.T) {
 	testkit.SlowParallel(t)
-	home, away := mirrorSites(t, 1, 1, proc.Options{})
+	home, away := startMirrorClusters(t, 1, 1, proc.Options{})
 	home.topic("moved", 1)
 	home.topic("split", 1)
 	load := home.transactor(1, 100, "moved")
@@ -143,7 +143,7 @@ func TestMirrorBackToKarst(t *testing.T) {
 	away.mirror(0, "failover", "home", "--yes")
 	home.write("split", "stray")
 	away.write("split", "c", "d")
-	load.MoveTo(away.Bootstrap())
+	load.SwitchCluster(away.Bootstrap())
 	load.Run(4)
 	away.commitAt("moved", 9)
 
@@ -151,9 +151,9 @@ func TestMirrorBackToKarst(t *testing.T) {
 	testkit.Eventually(t, "the stray record is found", func() bool {
 		return strings.Contains(home.mirror(0, "list"), "FAILED")
 	})
-	home.demandReadOnly("split")
-	home.demandValues("split", "a b stray")
-	demandText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
+	home.requireReadOnly("split")
+	home.requireValues("split", "a b stray")
+	requireText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
 	home.mirror(0, "recover", "away", "--yes")
 	testkit.Eventually(t, "the copy goes on", func() bool {
 		_, _, status := home.Kctl("mirror", "verify", "away")
@@ -161,12 +161,12 @@ func TestMirrorBackToKarst(t *testing.T) {
 	})
 	home.mirror(0, "cutover", "away")
 
-	demandSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
-	load.MoveTo(home.Bootstrap())
+	requireSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
+	load.SwitchCluster(home.Bootstrap())
 	load.Run(4) // the records are larger than the freeze allowed
-	home.judge(load, "moved", true)
+	home.checkTransactions(load, "moved", true)
 	home.write("split", "e")
-	home.demandValues("split", "a b c d e")
+	home.requireValues("split", "a b c d e")
 	if got := home.groupOffset("moved"); got != 9 {
 		t.Errorf("the group is at %d, want 9", got)
 	}
@@ -176,12 +176,12 @@ func TestMirrorBackToKarst(t *testing.T) {
 // broker returns with the rehearsal's records, under the same topic id and at offsets in use.
 func TestMirrorRehearsal(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := mirrorSites(t, 1, 3, proc.Options{})
+	source, local := startMirrorClusters(t, 1, 3, proc.Options{})
 	source.topic("t", 1)
 	source.write("t", "a", "b")
 	local.mirror(0, "create", "old", "--from", source.address())
 	local.awaitEqual("old")
-	local.whole()
+	local.awaitAllUp()
 	local.mirror(0, "failover", "old", "--yes")
 	local.write("t", "rehearsal", "rehearsal")
 	away := local.Broker(1 + controller(t, local.Cluster)%3)
@@ -197,8 +197,8 @@ func TestMirrorRehearsal(t *testing.T) {
 		out, _, status := local.Kctl("mirror", "verify", "old")
 		return status == 0 && strings.Contains(out, "equal")
 	})
-	local.demandValues("t", "a b c d e")
-	local.whole()
+	local.requireValues("t", "a b c d e")
+	local.awaitAllUp()
 	local.MustKctl("partition", "reassign", "t", "-r", "3", "--yes", "--wait")
 	want := storedBatches(t, source.Broker(1))
 	for _, b := range local.Brokers {
@@ -208,7 +208,7 @@ func TestMirrorRehearsal(t *testing.T) {
 
 // storedBatches reads t-0 from one replica; nil if it does not answer.
 func storedBatches(t *testing.T, b *proc.Broker) []byte {
-	resp, err := askAddr(t, b.Addr, fetchRequest("t", 0, 0, 1<<20))
+	resp, err := requestAt(t, b.Addr, fetchRequest("t", 0, 0, 1<<20))
 	if err != nil {
 		return nil
 	}

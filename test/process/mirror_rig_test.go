@@ -22,16 +22,16 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// mirrorSite is one of the two clusters of a mirror.
-type mirrorSite struct {
+// testCluster is one of the two clusters of a mirror.
+type testCluster struct {
 	*proc.Cluster
 	t      *testing.T
 	binary string
 	env    []string
 }
 
-// mirrorSites starts a source and a cluster for the copy. o is for all brokers and for kctl.
-func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, local mirrorSite) {
+// startMirrorClusters starts a source and a cluster for the copy. o is for all brokers and for kctl.
+func startMirrorClusters(t *testing.T, sources, copies int, o proc.Options) (source, local testCluster) {
 	t.Helper()
 	o.Settings = append([]string{
 		"mirror.metadata.refresh.interval.ms=2000", "offsets.topic.num.partitions=1",
@@ -40,26 +40,26 @@ func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, loc
 	if o.Binary == "" {
 		o.Binary = proc.Binary(t)
 	}
-	site := func(n int) mirrorSite {
+	site := func(n int) testCluster {
 		c := proc.NewClusterOf(t, n, func(int) proc.Options { return o })
 		c.SetBinary(o.Binary)
 		for _, b := range c.Brokers {
 			b.Launch()
 		}
-		return mirrorSite{c, t, o.Binary, o.Env}
+		return testCluster{c, t, o.Binary, o.Env}
 	}
 	source, local = site(sources), site(copies)
-	source.whole()
-	local.whole()
+	source.awaitAllUp()
+	local.awaitAllUp()
 	return source, local
 }
 
-// whole starts the brokers that are down, and waits until all serve and all replicas are in sync.
-func (s mirrorSite) whole() {
+// awaitAllUp starts the brokers that are down, and waits until all serve and all replicas are in sync.
+func (s testCluster) awaitAllUp() {
 	s.t.Helper()
 	s.Start()
 	for _, b := range s.Brokers {
-		b.Await("serve clients", b.Served)
+		b.Await("serve clients", b.ReportedReady)
 	}
 	testkit.Eventually(s.t, "all brokers vote and all replicas are in sync", func() bool {
 		c, ok := s.view()
@@ -71,22 +71,22 @@ func (s mirrorSite) whole() {
 }
 
 // view asks the controller about the cluster. It reports false if there is none at the moment.
-func (s mirrorSite) view() (private.Cluster, bool) {
+func (s testCluster) view() (private.Cluster, bool) {
 	cl := s.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"), kgo.RequestRetries(0))
 	defer cl.Close()
 	time.Sleep(20 * time.Millisecond) // spaces the polls
 	for _, b := range cl.SeedBrokers() {
 		c, err := private.DescribeCluster.Call(within(s.t), b, private.Empty{})
-		if err == nil && c.AnsweredBy == c.Controller {
+		if err == nil && c.RespondingBroker == c.Controller {
 			return c, true
 		}
 	}
 	return private.Cluster{}, false
 }
 
-func (s mirrorSite) address() string { return strings.Join(s.Bootstrap(), ",") }
+func (s testCluster) address() string { return strings.Join(s.Bootstrap(), ",") }
 
-func (s mirrorSite) client(opts ...kgo.Opt) *kgo.Client {
+func (s testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	return client(s.t, "", append([]kgo.Opt{
 		kgo.SeedBrokers(s.Bootstrap()...), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(100 * time.Millisecond),
@@ -94,7 +94,7 @@ func (s mirrorSite) client(opts ...kgo.Opt) *kgo.Client {
 }
 
 // topic makes a topic with a replica on each broker. settings are name=value.
-func (s mirrorSite) topic(name string, partitions int, settings ...string) {
+func (s testCluster) topic(name string, partitions int, settings ...string) {
 	s.t.Helper()
 	args := []string{"topic", "create", name, "-p", strconv.Itoa(partitions), "-r", strconv.Itoa(len(s.Brokers))}
 	for _, setting := range settings {
@@ -104,34 +104,34 @@ func (s mirrorSite) topic(name string, partitions int, settings ...string) {
 }
 
 // mirror runs `kctl mirror`, which must exit with a status, and returns all that it has printed.
-func (s mirrorSite) mirror(status int, args ...string) string {
+func (s testCluster) mirror(status int, args ...string) string {
 	s.t.Helper()
-	out, said, got := s.Kctl(append([]string{"mirror"}, args...)...)
+	out, printedText, got := s.Kctl(append([]string{"mirror"}, args...)...)
 	if got != status {
-		s.t.Fatalf("kctl mirror %s: status %d, want %d\n%s%s", strings.Join(args, " "), got, status, out, said)
+		s.t.Fatalf("kctl mirror %s: status %d, want %d\n%s%s", strings.Join(args, " "), got, status, out, printedText)
 	}
-	return out + said
+	return out + printedText
 }
 
 // awaitEqual waits until `verify` has compared all that the source holds now. It must never differ.
-func (s mirrorSite) awaitEqual(name string) {
+func (s testCluster) awaitEqual(name string) {
 	s.t.Helper()
-	demandText(s.t, s.mirror(0, "verify", name, "--wait", "60s", "--timeout", "60s"), "identical in both clusters")
+	requireText(s.t, s.mirror(0, "verify", name, "--wait", "60s", "--timeout", "60s"), "identical in both clusters")
 }
 
 // mirrorJob is a `kctl mirror` in the background.
 type mirrorJob struct {
-	site mirrorSite
-	cmd  *exec.Cmd
-	said bytes.Buffer
-	wait func() error
+	site        testCluster
+	cmd         *exec.Cmd
+	printedText bytes.Buffer
+	wait        func() error
 }
 
-func (s mirrorSite) launch(args ...string) *mirrorJob {
+func (s testCluster) launch(args ...string) *mirrorJob {
 	s.t.Helper()
 	j := &mirrorJob{site: s, cmd: exec.Command(s.binary, append([]string{"mirror"}, args...)...)}
 	j.cmd.Env = slices.Concat(j.cmd.Environ(), s.env, []string{"KCTL_BOOTSTRAP_SERVER=" + s.address(), "KCTL_TIMEOUT=60s"})
-	j.cmd.Stdout, j.cmd.Stderr, j.wait = &j.said, &j.said, sync.OnceValue(j.cmd.Wait)
+	j.cmd.Stdout, j.cmd.Stderr, j.wait = &j.printedText, &j.printedText, sync.OnceValue(j.cmd.Wait)
 	if err := j.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -149,17 +149,17 @@ func (j *mirrorJob) mustSucceed(t *testing.T) string {
 	t.Helper()
 	const timedOut = 6
 	for left := 3; j.wait() != nil; left-- {
-		t.Logf("kctl %s: %v\n%s", strings.Join(j.cmd.Args[1:], " "), j.wait(), &j.said)
+		t.Logf("kctl %s: %v\n%s", strings.Join(j.cmd.Args[1:], " "), j.wait(), &j.printedText)
 		if j.cmd.ProcessState.ExitCode() != timedOut || left == 0 {
 			t.FailNow()
 		}
 		j = j.site.launch(j.cmd.Args[2:]...)
 	}
-	return j.said.String()
+	return j.printedText.String()
 }
 
 // write produces the values to partition 0.
-func (s mirrorSite) write(topic string, values ...string) {
+func (s testCluster) write(topic string, values ...string) {
 	s.t.Helper()
 	cl := s.client(kgo.DefaultProduceTopic(topic))
 	defer cl.Close()
@@ -171,7 +171,7 @@ func (s mirrorSite) write(topic string, values ...string) {
 }
 
 // committed returns the committed records of a partition, once no transaction is open in it.
-func (s mirrorSite) committed(topic string, partition int32) (records []*kgo.Record) {
+func (s testCluster) committed(topic string, partition int32) (records []*kgo.Record) {
 	s.t.Helper()
 	cl := s.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
@@ -197,8 +197,8 @@ func (s mirrorSite) committed(topic string, partition int32) (records []*kgo.Rec
 	return records
 }
 
-// demandValues checks the committed values of partition 0.
-func (s mirrorSite) demandValues(topic, want string) {
+// requireValues checks the committed values of partition 0.
+func (s testCluster) requireValues(topic, want string) {
 	s.t.Helper()
 	var got []string
 	for _, r := range s.committed(topic, 0) {
@@ -209,8 +209,8 @@ func (s mirrorSite) demandValues(topic, want string) {
 	}
 }
 
-// demandSameRecords compares what a consumer gets from both sides.
-func demandSameRecords(t *testing.T, got, want []*kgo.Record, withOffsets bool) {
+// requireSameRecords compares what a consumer gets from both sides.
+func requireSameRecords(t *testing.T, got, want []*kgo.Record, withOffsets bool) {
 	t.Helper()
 	text := func(r *kgo.Record) string {
 		s := fmt.Sprintf("%s-%d %q=%.40q %q %d", r.Topic, r.Partition, r.Key, r.Value, r.Headers, r.Timestamp.UnixMilli())
@@ -230,7 +230,7 @@ func demandSameRecords(t *testing.T, got, want []*kgo.Record, withOffsets bool) 
 }
 
 // commitAt commits an offset of partition 0 for the group that has the topic's name.
-func (s mirrorSite) commitAt(topic string, offset int64) {
+func (s testCluster) commitAt(topic string, offset int64) {
 	s.t.Helper()
 	admin := kadm.NewClient(s.client())
 	defer admin.Close()
@@ -242,7 +242,7 @@ func (s mirrorSite) commitAt(topic string, offset int64) {
 }
 
 // groupOffset is the reverse of commitAt; -1: there is none.
-func (s mirrorSite) groupOffset(topic string) int64 {
+func (s testCluster) groupOffset(topic string) int64 {
 	s.t.Helper()
 	admin := kadm.NewClient(s.client())
 	defer admin.Close()
@@ -259,15 +259,15 @@ func (s mirrorSite) groupOffset(topic string) int64 {
 }
 
 // transactor returns an application that writes transactions to the site.
-func (s mirrorSite) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
+func (s testCluster) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
 	l := newLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.TransactionTimeout(time.Minute))
 	return &workload.Transactor{Load: l, Topics: topics, Partitions: partitions}
 }
 
-// judge holds the site's copy of a topic to what an application was told at either site. The way back
+// checkTransactions holds the site's copy of a topic to what an application was told at either site. The way back
 // gives records new offsets, so after it they do not count.
-func (s mirrorSite) judge(load *workload.Transactor, topic string, withOffsets bool) {
+func (s testCluster) checkTransactions(load *workload.Transactor, topic string, withOffsets bool) {
 	s.t.Helper()
 	h := load.History()
 	h.Writes = slices.DeleteFunc(h.Writes, func(w check.Write) bool { return w.Partition.Topic != topic })
@@ -277,5 +277,5 @@ func (s mirrorSite) judge(load *workload.Transactor, topic string, withOffsets b
 		}
 	}
 	h.Final = workload.New(s.t, s.Bootstrap(), load.Options...).Read(topic)
-	workload.Judge(s.t, h)
+	workload.CheckHistory(s.t, h)
 }

@@ -32,20 +32,20 @@ func TestTopicNamesDoNotLeaveTheDataDirectory(t *testing.T) {
 	addr := b.Bootstrap()[0]
 	for _, name := range hostileNames() {
 		for v := int16(0); v <= 7; v++ {
-			demandRefused(t, "CreateTopics", name, v, createByName(dial(t, addr), name, v))
+			requireRejected(t, "CreateTopics", name, v, createByName(dial(t, addr), name, v))
 		}
 		for v := int16(0); v <= 13; v++ {
-			demandRefused(t, "Metadata", name, v, autoCreateByName(dial(t, addr), name, v))
+			requireRejected(t, "Metadata", name, v, autoCreateByName(dial(t, addr), name, v))
 		}
 		for v := int16(3); v <= 12; v++ {
 			req := produceRequest(name, oneRecord([]byte("x")))
 			req.Version = v
-			resp := dial(t, addr).ask(req).(*kmsg.ProduceResponse)
-			demandRefused(t, "Produce", name, v, resp.Topics[0].Partitions[0].ErrorCode)
+			resp := dial(t, addr).roundTrip(req).(*kmsg.ProduceResponse)
+			requireRejected(t, "Produce", name, v, resp.Topics[0].Partitions[0].ErrorCode)
 		}
 		otherRequests(t, addr, name)
 	}
-	demandSame(t, "while it ran", before, tree(t, outside))
+	requireSame(t, "while it ran", before, tree(t, outside))
 
 	// Nor do names that Kafka keeps for itself become logs.
 	for _, name := range []string{"__cluster_metadata"} {
@@ -54,7 +54,7 @@ func TestTopicNamesDoNotLeaveTheDataDirectory(t *testing.T) {
 		}
 		autoCreateByName(dial(t, addr), name, 9)
 	}
-	demandSame(t, "after Kafka's own names", before, tree(t, outside))
+	requireSame(t, "after Kafka's own names", before, tree(t, outside))
 
 	// Dots are allowed as long as the name is no path.
 	for _, name := range []string{"...", "a..b", "-", "_", "..a", strings.Repeat("n", 249)} {
@@ -70,7 +70,7 @@ func TestTopicNamesDoNotLeaveTheDataDirectory(t *testing.T) {
 	}
 	b.Restart()
 	for _, name := range []string{"...", "a..b", "..a"} {
-		demandNumbers(t, read(t, addr, name), 1)
+		requireNumbers(t, read(t, addr, name), 1)
 	}
 	// Metrics of the two would be one.
 	if code := createByName(dial(t, addr), "a__b", 5); code != kerr.InvalidTopicException.Code {
@@ -78,31 +78,31 @@ func TestTopicNamesDoNotLeaveTheDataDirectory(t *testing.T) {
 	}
 }
 
-func demandRefused(t *testing.T, api, name string, version int16, code int16) {
+func requireRejected(t *testing.T, api, name string, version int16, code int16) {
 	t.Helper()
 	if code != kerr.InvalidTopicException.Code && code != kerr.UnknownTopicOrPartition.Code {
 		t.Errorf("%s v%d of %.40q answers %v", api, version, name, kerr.ErrorForCode(code))
 	}
 }
 
-func createByName(w *wire, name string, version int16) int16 {
+func createByName(w *rawConn, name string, version int16) int16 {
 	defer w.Close()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version, req.TimeoutMillis = version, 30_000
 	rt := kmsg.NewCreateTopicsRequestTopic()
 	rt.Topic, rt.NumPartitions, rt.ReplicationFactor = name, 1, 1
 	req.Topics = append(req.Topics, rt)
-	return w.ask(req).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
+	return w.roundTrip(req).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode
 }
 
-func autoCreateByName(w *wire, name string, version int16) int16 {
+func autoCreateByName(w *rawConn, name string, version int16) int16 {
 	defer w.Close()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version, req.AllowAutoTopicCreation = version, true
 	rt := kmsg.NewMetadataRequestTopic()
 	rt.Topic = &name
 	req.Topics = append(req.Topics, rt)
-	return w.ask(req).(*kmsg.MetadataResponse).Topics[0].ErrorCode
+	return w.roundTrip(req).(*kmsg.MetadataResponse).Topics[0].ErrorCode
 }
 
 // otherRequests name a topic and must neither make nor remove anything.
@@ -115,7 +115,7 @@ func otherRequests(t *testing.T, addr, name string) {
 	ar := kmsg.NewAlterConfigsRequestResource()
 	ar.ResourceType, ar.ResourceName = kmsg.ConfigResourceTypeTopic, name
 	alter.Resources = append(alter.Resources, ar)
-	demandRefused(t, "AlterConfigs", name, 0, w.ask(alter).(*kmsg.AlterConfigsResponse).Resources[0].ErrorCode)
+	requireRejected(t, "AlterConfigs", name, 0, w.roundTrip(alter).(*kmsg.AlterConfigsResponse).Resources[0].ErrorCode)
 
 	set := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	sr := kmsg.NewIncrementalAlterConfigsRequestResource()
@@ -124,18 +124,18 @@ func otherRequests(t *testing.T, addr, name string) {
 	sc.Name, sc.Value = "retention.ms", new("1")
 	sr.Configs = append(sr.Configs, sc)
 	set.Resources = append(set.Resources, sr)
-	demandRefused(t, "IncrementalAlterConfigs", name, 0, w.ask(set).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)
+	requireRejected(t, "IncrementalAlterConfigs", name, 0, w.roundTrip(set).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)
 
 	grow := kmsg.NewPtrCreatePartitionsRequest()
 	grow.TimeoutMillis = 30_000
 	gt := kmsg.NewCreatePartitionsRequestTopic()
 	gt.Topic, gt.Count = name, 3
 	grow.Topics = append(grow.Topics, gt)
-	demandRefused(t, "CreatePartitions", name, 0, w.ask(grow).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode)
+	requireRejected(t, "CreatePartitions", name, 0, w.roundTrip(grow).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode)
 
 	del := kmsg.NewPtrDeleteTopicsRequest()
 	del.Version, del.TimeoutMillis, del.TopicNames = 3, 30_000, []string{name}
-	demandRefused(t, "DeleteTopics", name, 3, w.ask(del).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode)
+	requireRejected(t, "DeleteTopics", name, 3, w.roundTrip(del).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode)
 
 	trim := kmsg.NewPtrDeleteRecordsRequest()
 	trim.TimeoutMillis = 30_000
@@ -143,10 +143,10 @@ func otherRequests(t *testing.T, addr, name string) {
 	tt.Topic = name
 	tt.Partitions = append(tt.Partitions, kmsg.NewDeleteRecordsRequestTopicPartition())
 	trim.Topics = append(trim.Topics, tt)
-	demandRefused(t, "DeleteRecords", name, 0, w.ask(trim).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].ErrorCode)
+	requireRejected(t, "DeleteRecords", name, 0, w.roundTrip(trim).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].ErrorCode)
 
-	fetch := w.ask(fetchRequest(name, 0, 0, 1<<20)).(*kmsg.FetchResponse)
-	demandRefused(t, "Fetch", name, 11, fetch.Topics[0].Partitions[0].ErrorCode)
+	fetch := w.roundTrip(fetchRequest(name, 0, 0, 1<<20)).(*kmsg.FetchResponse)
+	requireRejected(t, "Fetch", name, 11, fetch.Topics[0].Partitions[0].ErrorCode)
 }
 
 // tree lists every directory, and every file by name, below dir.
@@ -168,7 +168,7 @@ func tree(t *testing.T, dir string) []string {
 	})
 }
 
-func demandSame(t *testing.T, when string, before, after []string) {
+func requireSame(t *testing.T, when string, before, after []string) {
 	t.Helper()
 	for _, n := range after {
 		if !slices.Contains(before, n) {

@@ -17,15 +17,15 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// chat is a webhook's receiver. It notes each message as its event, and each finding as "EVENT ID".
-type chat struct {
+// webhookReceiver is a webhook's receiver. It notes each message as its event, and each finding as "EVENT ID".
+type webhookReceiver struct {
 	mu     sync.Mutex
 	isDown bool
 	notes  []string
 	tested time.Time // when the last test message arrived; the limit is one per second
 }
 
-func (c *chat) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *webhookReceiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var m struct {
 		Event    string
 		Findings []struct{ ID string }
@@ -48,13 +48,13 @@ func (c *chat) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (c *chat) setDown(isDown bool) {
+func (c *webhookReceiver) setDown(isDown bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isDown = isDown
 }
 
-func (c *chat) count(note string) int {
+func (c *webhookReceiver) count(note string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(slices.DeleteFunc(slices.Clone(c.notes), func(n string) bool { return n != note }))
@@ -62,7 +62,7 @@ func (c *chat) count(note string) int {
 
 func TestAPersonIsToldOnceThroughRestartsAndALostQuorum(t *testing.T) {
 	testkit.SlowParallel(t)
-	var chat chat
+	var chat webhookReceiver
 	receiver := httptest.NewServer(&chat)
 	t.Cleanup(receiver.Close)
 	await := func(note string) { testkit.Eventually(t, note, func() bool { return chat.count(note) > 0 }) }

@@ -16,8 +16,8 @@ import (
 // Two replicas have different records at the same offset and leader epoch, as after writes to a
 // cluster whose metadata had gone back. Nobody writes after the recovery.
 func TestFollowerWithOtherRecordsOfTheSameEpochIsCopiedAgain(t *testing.T) {
-	s := newWorseDisk(t, "3,1")
-	s.place("same", "3,1", "min.insync.replicas=1")
+	s := newDegradedReplica(t, "3,1")
+	s.createOnBrokers("same", "3,1", "min.insync.replicas=1")
 	s.write("t", "precious")
 	s.leaveAlone(1)
 	s.Broker(2).Kill()
@@ -32,10 +32,10 @@ func TestFollowerWithOtherRecordsOfTheSameEpochIsCopiedAgain(t *testing.T) {
 	s.Start()
 	s.AwaitHealth()
 	s.Broker(3).Stop()
-	s.demandValues("t", "a b replaced")
+	s.requireValues("t", "a b replaced")
 	logs := filepath.Join(s.Broker(1).Data, "log")
-	demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
-	demandText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),
+	requireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
+	requireText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),
 		"karst.keep", `"from":2,"to":3`)
 	if strays, _ := filepath.Glob(filepath.Join(logs, "*-stray")); len(strays) != 1 {
 		t.Error("set aside:", strays)

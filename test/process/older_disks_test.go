@@ -17,7 +17,7 @@ import (
 // These are the cases that the seeds of test/disks do not draw.
 
 // recoverFrom takes a lone broker back to a snapshot, by the manual's steps.
-func (s mirrorSite) recoverFrom(snapshot string) {
+func (s testCluster) recoverFrom(snapshot string) {
 	s.t.Helper()
 	b := s.Broker(1)
 	b.Kill()
@@ -26,8 +26,8 @@ func (s mirrorSite) recoverFrom(snapshot string) {
 	s.Recover(b).Start()
 }
 
-// demandKept demands a stray log of partition 0 that waits for a person, with the values.
-func (s mirrorSite) demandKept(b *proc.Broker, topic string, values ...string) {
+// requireStrayLog demands a stray log of partition 0 that waits for a person, with the values.
+func (s testCluster) requireStrayLog(b *proc.Broker, topic string, values ...string) {
 	s.t.Helper()
 	var marks []string
 	b.Await("keep a log of "+topic, func() bool {
@@ -36,12 +36,12 @@ func (s mirrorSite) demandKept(b *proc.Broker, topic string, values ...string) {
 	})
 	dump := s.MustKctl("log", "dump", "--committed", filepath.Dir(marks[0]))
 	for _, v := range values {
-		demandText(s.t, dump, fmt.Sprintf(`"value":%q`, v))
+		requireText(s.t, dump, fmt.Sprintf(`"value":%q`, v))
 	}
 }
 
 // commitOne commits a value with a new producer of the transactional id "t".
-func (s mirrorSite) commitOne(topic, value string) {
+func (s testCluster) commitOne(topic, value string) {
 	s.t.Helper()
 	cl := s.client(kgo.TransactionalID("t"), kgo.DefaultProduceTopic(topic))
 	defer cl.Close()
@@ -51,23 +51,23 @@ func (s mirrorSite) commitOne(topic, value string) {
 
 // Only broker 2 knows of a topic. It starts when the two others have elected a controller.
 func TestIntactBrokerRefusesAMajorityWithOlderMetadata(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	s.awaitVoters()
 	behind, intact, restored := s.Broker(1), s.Broker(2), s.Broker(3)
 	restored.Stop()
 	snapshot := restored.Snapshot()
 	restored.Start()
 	behind.Stop()
-	s.place("forgotten", "2,3")
+	s.createOnBrokers("forgotten", "2,3")
 	restored.Stop()
 	intact.Kill()
 	restored.Restore(snapshot, ".")
 	behind.Launch()
 	restored.Start()
-	behind.Await("serve clients", behind.Served)
-	s.place("meanwhile", "1,3")
+	behind.Await("serve clients", behind.ReportedReady)
+	s.createOnBrokers("meanwhile", "1,3")
 	for range 2 { // a supervisor starts it again
-		demandText(t, intact.Refuse(), "metadata has gone back", "kctl cluster recover")
+		requireText(t, intact.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
 	}
 
 	restored.Stop()
@@ -76,46 +76,46 @@ func TestIntactBrokerRefusesAMajorityWithOlderMetadata(t *testing.T) {
 	s.Start()
 	s.awaitVoters()
 	s.AwaitFinding("records-lost")
-	s.demandKept(intact, "forgotten", "a", "b")
-	s.demandWorking(map[string]string{"meanwhile": "a b c"})
+	s.requireStrayLog(intact, "forgotten", "a", "b")
+	s.requireWorking(map[string]string{"meanwhile": "a b c"})
 }
 
 func TestLoneBrokerRefusesMetadataThatIsOlderThanItsLogs(t *testing.T) {
-	s := losing(t, 1)
+	s := startForBrokerLoss(t, 1)
 	b := s.Broker(1)
-	s.place("known", "1")
+	s.createOnBrokers("known", "1")
 	s.commitOne("known", "c")
 	snapshot := b.Snapshot()
 	s.commitOne("known", "d")
-	s.demandValues("known", "a b c d")
-	s.place("forgotten", "1")
+	s.requireValues("known", "a b c d")
+	s.createOnBrokers("forgotten", "1")
 	b.Stop()
 	b.Restore(snapshot, "raft")
 	for range 2 {
-		demandText(t, b.Refuse(), "metadata has gone back", "kctl cluster recover")
+		requireText(t, b.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
 	}
 
 	s.Recover(b).Start()
 	s.commitOne("known", "e")
-	s.demandValues("known", "a b c d e")
+	s.requireValues("known", "a b c d e")
 	s.AwaitFinding("records-lost")
-	s.demandKept(b, "forgotten", "a", "b")
+	s.requireStrayLog(b, "forgotten", "a", "b")
 }
 
 // The release gets the directory straight from the recovery, and again after a run of this version.
 func TestPreviousReleaseServesARecoveredDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
-	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1)}
+	s := testCluster{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := s.Broker(1)
 	b.SetBinary(released)
 	b.Start()
-	s.place("t", "1")
+	s.createOnBrokers("t", "1")
 	s.commitOne("t", "c")
 	snapshot := b.Snapshot()
 	s.commitOne("t", "d")
 	want := "a b c d"
-	s.demandValues("t", want)
+	s.requireValues("t", want)
 	b.Stop()
 	b.Restore(snapshot, "raft")
 	s.Recover(b)
@@ -124,17 +124,17 @@ func TestPreviousReleaseServesARecoveredDirectory(t *testing.T) {
 		b.Start()
 		s.commitOne("t", fmt.Sprint(i))
 		want += fmt.Sprint(" ", i)
-		s.demandValues("t", want)
+		s.requireValues("t", want)
 		s.AwaitHealth()
 		b.Stop()
 	}
 }
 
 // mirrored starts two lone brokers, of which the second has copied the records a and b of topic t.
-func mirrored(t *testing.T) (source, standby mirrorSite) {
+func mirrored(t *testing.T) (source, standby testCluster) {
 	testkit.SlowParallel(t)
-	source, standby = mirrorSites(t, 1, 1, proc.Options{})
-	source.place("t", "1")
+	source, standby = startMirrorClusters(t, 1, 1, proc.Options{})
+	source.createOnBrokers("t", "1")
 	standby.mirror(0, "create", "old", "--from", source.address())
 	standby.awaitEqual("old")
 	return source, standby
@@ -145,7 +145,7 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 	snapshot := source.Broker(1).Snapshot()
 	source.recoverFrom(snapshot)
 	source.commitOne("t", "lost")
-	source.demandValues("t", "a b lost")
+	source.requireValues("t", "a b lost")
 	standby.awaitEqual("old")
 
 	// Now the copy has a record that the source has forgotten, and only a person may give it up.
@@ -153,15 +153,15 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 	source.commitOne("t", "c")
 	testkit.AwaitCostly(t, func() error {
 		list := standby.mirror(0, "list")
-		return testkit.Unless(strings.Contains(list, "FAILED"), "the mirror has not noticed:\n%s", list)
+		return testkit.ErrorUnless(strings.Contains(list, "FAILED"), "the mirror has not noticed:\n%s", list)
 	})
-	demandText(t, standby.AwaitFinding("mirror-failed").Evidence, "offset 2")
-	standby.demandValues("t", "a b lost")
-	standby.FollowAdvice("mirror-failed", "recover")
+	requireText(t, standby.AwaitFinding("mirror-failed").Evidence, "offset 2")
+	standby.requireValues("t", "a b lost")
+	standby.ApplyDoctorFix("mirror-failed", "recover")
 	standby.awaitEqual("old")
 	standby.mirror(0, "cutover", "old")
 	standby.commitOne("t", "d")
-	standby.demandValues("t", "a b c d")
+	standby.requireValues("t", "a b c d")
 }
 
 func TestRecoveredStandbyGoesOnCopying(t *testing.T) {
@@ -172,28 +172,28 @@ func TestRecoveredStandbyGoesOnCopying(t *testing.T) {
 	standby.recoverFrom(snapshot)
 	source.commitOne("t", "d")
 	standby.awaitEqual("old")
-	standby.demandReadOnly("t")
+	standby.requireReadOnly("t")
 	source.commitAt("t", 2)
 	standby.mirror(0, "cutover", "old")
 	standby.commitOne("t", "e")
-	standby.demandValues("t", "a b c d e")
+	standby.requireValues("t", "a b c d e")
 	if got := standby.groupOffset("t"); got != 2 {
 		t.Errorf("the group is at %d, want 2", got)
 	}
 }
 
 func TestRecoveriesGiveNoSchemaIDTwice(t *testing.T) {
-	s := losing(t, 1)
+	s := startForBrokerLoss(t, 1)
 	b := s.Broker(1)
 	id := regexp.MustCompile(`"id":\d+`)
 	given := map[string]bool{}
 	register := func() {
-		answer := awaitRegistry(t, b, http.StatusOK, "POST", fmt.Sprintf("/subjects/s%d/versions", len(given)),
+		reply := awaitRegistry(t, b, http.StatusOK, "POST", fmt.Sprintf("/subjects/s%d/versions", len(given)),
 			fmt.Sprintf(`{"schemaType":"JSON","schema":"{\"const\":%d}"}`, len(given)))
-		if given[id.FindString(answer)] {
-			t.Fatalf("schema %d gets the id of another: %s", len(given), answer)
+		if given[id.FindString(reply)] {
+			t.Fatalf("schema %d gets the id of another: %s", len(given), reply)
 		}
-		given[id.FindString(answer)] = true
+		given[id.FindString(reply)] = true
 	}
 	register()
 	snapshot := b.Snapshot()
@@ -202,6 +202,6 @@ func TestRecoveriesGiveNoSchemaIDTwice(t *testing.T) {
 		s.recoverFrom(snapshot)
 		register()
 		register()
-		demandText(t, awaitRegistry(t, b, http.StatusOK, "GET", "/schemas/ids/1/schema", ""), `"const":0`)
+		requireText(t, awaitRegistry(t, b, http.StatusOK, "GET", "/schemas/ids/1/schema", ""), `"const":0`)
 	}
 }

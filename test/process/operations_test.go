@@ -31,8 +31,8 @@ var (
 
 	// steps are the visible and hidden blocks, each with the line that says where it runs.
 	steps = regexp.MustCompile("(?s)(?:\n(On k[^\n]*):\n)?```sh\n(.*?)```|<!-- staging([^\n]*):\n(.*?)-->")
-	// asks are the commands that destroy something, and so must ask first.
-	asks = regexp.MustCompile(`(decommission|remove) \d+( --throttle \S+)?$|recover --data \S+$|elect .*--unclean`)
+	// promptingCommands are the commands that destroy something, and so must ask first.
+	promptingCommands = regexp.MustCompile(`(decommission|remove) \d+( --throttle \S+)?$|recover --data \S+$|elect .*--unclean`)
 )
 
 func newMachines(t *testing.T) *machines {
@@ -141,7 +141,7 @@ func (m *machines) do(host, line string) {
 		m.stop(host, syscall.SIGKILL)
 	case strings.HasPrefix(line, "export "):
 		m.env = append(m.env, strings.TrimPrefix(line, "export "))
-	case asks.MatchString(line) && !strings.HasSuffix(line, " --yes"):
+	case promptingCommands.MatchString(line) && !strings.HasSuffix(line, " --yes"):
 		if out, _ := m.shell(host, line).CombinedOutput(); !strings.Contains(string(out), "needs a confirmation") {
 			m.t.Fatalf("%s does not ask:\n%s", line, out)
 		}
@@ -200,7 +200,7 @@ func (m *machines) promise(host string) {
 // waited for.
 func (m *machines) start(host string) {
 	m.t.Helper()
-	before := len(m.said(host))
+	before := len(m.logOf(host))
 	m.launch(host)
 	if strings.Contains(m.last[host], "--bootstrap-expect") && len(m.run) < 3 {
 		return
@@ -210,7 +210,7 @@ func (m *machines) start(host string) {
 		if h == host {
 			from = before
 		}
-		testkit.Eventually(m.t, "the broker on "+h+" is ready", func() bool { return strings.Contains(m.said(h)[from:], "ready in") })
+		testkit.Eventually(m.t, "the broker on "+h+" is ready", func() bool { return strings.Contains(m.logOf(h)[from:], "ready in") })
 	}
 }
 
@@ -234,7 +234,7 @@ func (m *machines) launch(host string) {
 	m.all = append(m.all, cmd)
 }
 
-func (m *machines) said(host string) string {
+func (m *machines) logOf(host string) string {
 	text, _ := os.ReadFile(filepath.Join(m.home(host), "log"))
 	return string(text)
 }
@@ -267,7 +267,7 @@ func (m *machines) end() {
 	if m.t.Failed() {
 		for i := range 9 {
 			host := fmt.Sprintf("k%d", i+1)
-			text := m.said(host)
+			text := m.logOf(host)
 			m.t.Logf("%s:\n%s", host, text[max(0, len(text)-3000):])
 		}
 	}

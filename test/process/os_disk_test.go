@@ -58,8 +58,8 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	produce(t, cl, "filler", 0, 1500, 10_000)
 	w := newLoad(t, []string{b.Addr}, 5000, kgo.RetryTimeout(3*time.Minute))
 	w.Stream("load", 1, 0, kgo.MaxBufferedRecords(100))
-	refused := func() bool { return produceOnce(t, b.Addr, "filler", value(0, 10)) == kerr.KafkaStorageError }
-	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", refused)
+	rejected := func() bool { return produceOnce(t, b.Addr, "filler", value(0, 10)) == kerr.KafkaStorageError }
+	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", rejected)
 	if free := freeBytes(t, disk); free < 1<<20 {
 		t.Errorf("only %d bytes are left when producers are refused", free)
 	}
@@ -70,7 +70,7 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 		t.Errorf("read %d of %d records of a full disk", len(got), end-start)
 	}
 	create(t, cl, "while-full", 1)
-	if !refused() {
+	if !rejected() {
 		t.Error("records are taken although nothing was deleted")
 	}
 	trim := kadm.Offsets{}
@@ -78,19 +78,19 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	if _, err := kadm.NewClient(cl).DeleteRecords(within(t), trim); err != nil {
 		t.Fatal(err)
 	}
-	w.Progress(101)
+	w.AwaitAcks(101)
 
-	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", refused)
+	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", rejected)
 	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: new("1000000")}}
 	if _, err := kadm.NewClient(cl).AlterTopicConfigs(within(t), set, "filler"); err != nil {
 		t.Fatal(err)
 	}
-	w.Progress(101)
+	w.AwaitAcks(101)
 	w.Verify(b.Addr)
 	b.Kill()
 	b.Start()
 	w.Verify(b.Addr)
-	w.DemandNoErrors()
+	w.RequireNoErrors()
 }
 
 // Without a reserve the disk does become full, within an append. The producer learns it, the half of the batch that was
@@ -113,14 +113,14 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 		t.Fatalf("append on a full disk: %v, want KAFKA_STORAGE_ERROR", failed)
 	}
 	t.Logf("%d records until ENOSPC, %d bytes free", acked, freeBytes(t, disk))
-	demandNumbers(t, read(t, b.Addr, "tight"), acked)
+	requireNumbers(t, read(t, b.Addr, "tight"), acked)
 	// Smaller ones may still fit; whatever is acknowledged stays.
 	for range 20 {
 		if w.produce("tight", oneRecord(value(acked, 3000))) == nil {
 			acked++
 		}
 	}
-	demandNumbers(t, read(t, b.Addr, "tight"), acked)
+	requireNumbers(t, read(t, b.Addr, "tight"), acked)
 	b.Kill()
 
 	if err := syscall.Mount("", disk, "", syscall.MS_REMOUNT, "size=96m"); err != nil {
@@ -128,7 +128,7 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 	}
 	b.Start()
 	records := read(t, b.Addr, "tight")
-	demandNumbers(t, records, acked)
+	requireNumbers(t, records, acked)
 	w = dial(t, b.Addr)
 	for range 10 {
 		if err := w.produce("tight", oneRecord(value(acked, 100_000))); err != nil {
@@ -136,7 +136,7 @@ func TestOSAppendOnAFullDiskLeavesWholeBatches(t *testing.T) {
 		}
 		acked++
 	}
-	demandNumbers(t, read(t, b.Addr, "tight"), acked)
+	requireNumbers(t, read(t, b.Addr, "tight"), acked)
 	b.Stop()
 	out, err := exec.Command(proc.Binary(t), "storage", "verify", "--data", b.Data).CombinedOutput()
 	if err != nil {
@@ -159,25 +159,25 @@ func TestOSAppendGoesOnWhenAFullDiskHasRoomAgain(t *testing.T) {
 	if err := fill(filler); err != nil {
 		t.Fatal(err)
 	}
-	refused := false
+	rejected := false
 	for range 300 { // until the room that the log has taken ahead is used up
 		if err := produceOnce(t, b.Addr, "tight", value(acked, 100_000)); err != nil {
 			if err != kerr.KafkaStorageError {
 				t.Fatalf("%v, want KAFKA_STORAGE_ERROR", err)
 			}
-			refused = true
+			rejected = true
 			break
 		}
 		acked++
 	}
-	if !refused {
+	if !rejected {
 		t.Fatal("a disk without room takes 30 MB")
 	}
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", value(acked, 100_000)) == nil })
-	demandNumbers(t, read(t, b.Addr, "tight"), acked+1)
+	requireNumbers(t, read(t, b.Addr, "tight"), acked+1)
 }
 
 // fill writes a file until the disk is full.

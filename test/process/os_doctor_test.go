@@ -24,7 +24,7 @@ func TestOSDoctorNamesAnOfflineDirectory(t *testing.T) {
 	s.detach()
 
 	doctor := awaitKctl(t, c, "under-replicated", "doctor")
-	demandText(t, strings.Join(strings.Fields(doctor), " "),
+	requireText(t, strings.Join(strings.Fields(doctor), " "),
 		"critical dir-offline broker 2 "+logs, "input/output error", "then restart the broker", "under-replicated broker 2")
 	awaitKctl(t, c, logs+" is offline", "cluster", "health")
 

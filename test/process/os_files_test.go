@@ -21,7 +21,7 @@ var (
 // Far more partitions than open files: they are created, written to, stopped, killed and recovered.
 func TestOSManyPartitionsFewDescriptors(t *testing.T) {
 	testkit.NeedsRoot(t)
-	b := proc.New(t, proc.Options{Files: *fewFiles})
+	b := proc.New(t, proc.Options{MaxOpenFiles: *fewFiles})
 	b.Start()
 	cl := client(t, b.Addr, kgo.MaxBufferedRecords(2*(*manyPartitions)))
 	began := time.Now()
@@ -37,8 +37,8 @@ func TestOSManyPartitionsFewDescriptors(t *testing.T) {
 		if err := cl.ProduceSync(within(t), records...).FirstErr(); err != nil {
 			t.Fatalf("after %s: %v", after, err)
 		}
-		t.Logf("after %s: a record for each in %s, %d descriptors", after, time.Since(began), b.Descriptors())
-		if n := b.Descriptors(); n > *fewFiles {
+		t.Logf("after %s: a record for each in %s, %d descriptors", after, time.Since(began), b.OpenFDs())
+		if n := b.OpenFDs(); n > *fewFiles {
 			t.Errorf("%d descriptors", n)
 		}
 	}

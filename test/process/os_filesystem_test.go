@@ -28,7 +28,7 @@ func TestOSRefusedSendfileFallsBackToCopying(t *testing.T) {
 		}
 	}
 	attach(t, b, "-e", "trace=sendfile", "-e", "inject=sendfile:error=EINVAL")
-	demandNumbers(t, read(t, b.Addr, "t"), 30)
+	requireNumbers(t, read(t, b.Addr, "t"), 30)
 	if n := strings.Count(b.Log(), "does not support sendfile"); n != 1 {
 		t.Errorf("%d warnings", n)
 	}

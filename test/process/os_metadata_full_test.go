@@ -45,7 +45,7 @@ func TestOSFullMetadataDiskStopsNoWriter(t *testing.T) {
 			sound := c.Broker(1).Addr
 			// The client may ask broker 3 for metadata, which knows no new topic.
 			cl := client(t, sound, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1))
-			filler := stickMetadata(t, c, disk)
+			filler := stallMetadata(t, c, disk)
 
 			out, _, status := c.Kctl("topic", "create", "new", "-p", "6", "-r", "3", "--timeout", "3s", "-b", sound)
 			if status != 6 || !strings.Contains(out, "unconfirmed") {
@@ -70,9 +70,9 @@ func TestOSFullMetadataDiskStopsNoWriter(t *testing.T) {
 	}
 }
 
-// stickMetadata keeps the disk of broker 3 full, as a runaway file does, and makes the metadata
+// stallMetadata keeps the disk of broker 3 full, as a runaway file does, and makes the metadata
 // grow until that broker cannot store it. It returns the file.
-func stickMetadata(t *testing.T, c *proc.Cluster, disk string) string {
+func stallMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 	t.Helper()
 	filler, err := os.Create(filepath.Join(disk, "filler"))
 	if err != nil {
@@ -100,7 +100,7 @@ func stickMetadata(t *testing.T, c *proc.Cluster, disk string) string {
 		}
 		req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{change}}
 		_, _ = req.RequestWith(within(t), sound) // it may fail while broker 3 is the controller
-		_, body := c.Broker(3).Ready()
+		_, body := c.Broker(3).Readyz()
 		return len(ballast) == 0 && strings.Contains(body, "metadata log")
 	})
 	return filler.Name()

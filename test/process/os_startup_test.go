@@ -33,12 +33,12 @@ func TestOSStartOnAFullDiskSaysWhatToFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A start that waits goes on by itself. One that failed is repeated.
-	testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
-	if !b.Served() {
+	testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
+	if !b.ReportedReady() {
 		b.Kill()
 		b.Start()
 	}
-	demandNumbers(t, read(t, b.Addr, "t"), 10)
+	requireNumbers(t, read(t, b.Addr, "t"), 10)
 }
 
 // A full XFS cannot create even an empty file. A limit on inodes has that effect, and makes each file
@@ -61,8 +61,8 @@ func TestOSStartThatCannotCreateAFileSaysWhatToFree(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.Launch()
-			testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
-			if served = b.Served(); !served && !strings.Contains(b.Log(), "free 16 MiB") {
+			testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
+			if served = b.ReportedReady(); !served && !strings.Contains(b.Log(), "free 16 MiB") {
 				t.Errorf("restart %v, %d spare files:\n%s", restart, spare, b.Log())
 			}
 			b.Kill()
@@ -82,9 +82,9 @@ func TestOSCompatImageTakesOverItsVolumeAndDropsRoot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	demandText(t, string(status), "Uid:\t1001\t1001\t1001", "Gid:\t0\t0\t0")
+	requireText(t, string(status), "Uid:\t1001\t1001\t1001", "Gid:\t0\t0\t0")
 	produce(t, client(t, b.Addr), "t", 10, 20, 20)
-	demandNumbers(t, read(t, b.Addr, "t"), 20)
+	requireNumbers(t, read(t, b.Addr, "t"), 20)
 }
 
 // The broker's user can replace its directories by links, which must not get it other files at the next start as root.
@@ -98,14 +98,14 @@ func TestOSCompatImageFollowsOnlyRootsLinks(t *testing.T) {
 		}
 		b := proc.New(t, proc.Options{Data: link, Env: []string{"KARST_IMAGE=compat"}})
 		b.Launch()
-		testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.Served() || !b.Running() })
+		testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
 		b.Kill()
 		var st syscall.Stat_t
 		if err := syscall.Stat(target, &st); err != nil || (st.Uid == 1001) != (owner == 0) {
 			t.Errorf("the target of a link of uid %d belongs to uid %d (%v)", owner, st.Uid, err)
 		}
 		if owner != 0 {
-			demandText(t, b.Log(), inner, "is not owned by root")
+			requireText(t, b.Log(), inner, "is not owned by root")
 		}
 	}
 }

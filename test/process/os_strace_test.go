@@ -35,18 +35,18 @@ func attach(t *testing.T, b *proc.Broker, args ...string) *strace {
 	t.Helper()
 	s := &strace{t: t, out: filepath.Join(t.TempDir(), "strace")}
 	s.cmd = exec.Command("strace", append([]string{"-f", "-y", "-o", s.out, "-p", strconv.Itoa(b.PID())}, args...)...)
-	said, err := os.Create(s.out + ".err")
+	printedText, err := os.Create(s.out + ".err")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = said.Close() }()
-	s.cmd.Stderr = said
+	defer func() { _ = printedText.Close() }()
+	s.cmd.Stderr = printedText
 	if err := s.cmd.Start(); err != nil {
 		t.Fatalf("strace (apt-get install strace): %v", err)
 	}
 	t.Cleanup(s.detach)
 	testkit.Eventually(t, "strace's attaching", func() bool {
-		text, _ := os.ReadFile(said.Name())
+		text, _ := os.ReadFile(printedText.Name())
 		if bytes.Contains(text, []byte("strace: ")) && !bytes.Contains(text, []byte("attached")) {
 			t.Fatalf("%s", text)
 		}
@@ -124,7 +124,7 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	s = attach(t, b, "-e", logIO)
 	got := 0
 	for from := int64(1); from < batches; {
-		p := w.ask(fetchRequest("span", from, time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		p := w.roundTrip(fetchRequest("span", from, time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if p.ErrorCode != 0 || len(p.RecordBatches) < size {
 			t.Fatalf("fetch at %d: error %d, %d bytes", from, p.ErrorCode, len(p.RecordBatches))
 		}
@@ -148,7 +148,7 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	}
 	s = attach(t, b, "-e", logIO)
 	for range 20 {
-		p := w.ask(fetchRequest("little", 0, time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		p := w.roundTrip(fetchRequest("little", 0, time.Second, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if p.ErrorCode != 0 || len(p.RecordBatches) < 10_000 {
 			t.Fatalf("fetch: error %d, %d bytes", p.ErrorCode, len(p.RecordBatches))
 		}
@@ -202,15 +202,15 @@ func failSyncOfARecord(t *testing.T, size int) {
 	if err := w.produce("synced", oneRecord(value(acked, 100))); err != kerr.KafkaStorageError {
 		t.Errorf("after the failed sync: %v, want KAFKA_STORAGE_ERROR", err)
 	}
-	p := w.ask(fetchRequest("synced", 0, 0, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+	p := w.roundTrip(fetchRequest("synced", 0, 0, 1<<20)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 	if err := kerr.ErrorForCode(p.ErrorCode); err != kerr.KafkaStorageError {
 		t.Errorf("fetch from a directory that is offline: %v, want KAFKA_STORAGE_ERROR", err)
 	}
 	b.Await("say that the directory is offline", func() bool {
-		status, body := b.Ready()
+		status, body := b.Readyz()
 		return status == 503 && strings.Contains(body, logs)
 	})
-	demandText(t, b.Log(), logs, "offline", "input/output error")
+	requireText(t, b.Log(), logs, "offline", "input/output error")
 	dirs, err := kadm.NewClient(cl).DescribeAllLogDirs(within(t), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -226,7 +226,7 @@ func failSyncOfARecord(t *testing.T, size int) {
 	if n := uint64(len(records)); n < acked || n > acked+1 {
 		t.Fatalf("%d records after the restart, %d were acknowledged", n, acked)
 	}
-	demandNumbers(t, records, uint64(len(records)))
+	requireNumbers(t, records, uint64(len(records)))
 	if err := dial(t, b.Addr).produce("synced", oneRecord([]byte("x"))); err != nil {
 		t.Errorf("after the restart: %v", err)
 	}
@@ -255,7 +255,7 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	if _, err := w.Write(w.frame(req)); err != nil {
 		t.Fatal(err)
 	}
-	if resp, err := w.answer(req); err == nil && resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode == 0 {
+	if resp, err := w.readResponse(req); err == nil && resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode == 0 {
 		t.Error("a topic whose record could not be synced was acknowledged")
 	}
 	select {
@@ -263,10 +263,10 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the process goes on although its metadata log cannot be synced")
 	}
-	demandText(t, b.Log(), "input/output error")
+	requireText(t, b.Log(), "input/output error")
 	b.Start()
 	for i := range 5 {
 		offsets(t, client(t, b.Addr), fmt.Sprintf("before-%d", i))
 	}
-	demandNumbers(t, read(t, b.Addr, "before-0"), 10)
+	requireNumbers(t, read(t, b.Addr, "before-0"), 10)
 }

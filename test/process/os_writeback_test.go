@@ -87,7 +87,7 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	b.Start()
 	records := read(t, b.Addr, "wide")
 	if synced {
-		demandNumbers(t, records, each+1)
+		requireNumbers(t, records, each+1)
 	} else if len(records) == 0 || number(t, records[len(records)-1].Value) != each {
 		t.Error("the record from after the restart is lost")
 	}

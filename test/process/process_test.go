@@ -130,8 +130,8 @@ func offsets(t *testing.T, cl *kgo.Client, topic string) (start, end int64) {
 	return s.Offset, e.Offset
 }
 
-// demandNumbers checks that records hold 0..n-1, each once and in order.
-func demandNumbers(t *testing.T, records []*kgo.Record, n uint64) {
+// requireNumbers checks that records hold 0..n-1, each once and in order.
+func requireNumbers(t *testing.T, records []*kgo.Record, n uint64) {
 	t.Helper()
 	if uint64(len(records)) != n {
 		t.Fatalf("%d records, want %d", len(records), n)
@@ -166,44 +166,44 @@ func oneRecord(v []byte) []byte {
 	return raw
 }
 
-// wire is a connection without a client behind it.
-type wire struct {
+// rawConn is a connection without a client behind it.
+type rawConn struct {
 	net.Conn
 	t *testing.T
 	n int32
 }
 
-func dial(t *testing.T, addr string) *wire {
+func dial(t *testing.T, addr string) *rawConn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return &wire{Conn: c, t: t}
+	return &rawConn{Conn: c, t: t}
 }
 
 // frame is a whole request with its size.
-func (w *wire) frame(req kmsg.Request) []byte {
+func (w *rawConn) frame(req kmsg.Request) []byte {
 	w.n++
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID("wire")).AppendRequest(nil, req, w.n)
 }
 
-// ask sends a request of the version that is set in it and waits for the answer.
-func (w *wire) ask(req kmsg.Request) kmsg.Response {
+// roundTrip sends a request of the version that is set in it and waits for the answer.
+func (w *rawConn) roundTrip(req kmsg.Request) kmsg.Response {
 	w.t.Helper()
 	_ = w.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := w.Write(w.frame(req)); err != nil {
 		w.t.Fatal(err)
 	}
-	resp, err := w.answer(req)
+	resp, err := w.readResponse(req)
 	if err != nil {
 		w.t.Fatalf("%s v%d: %v", kmsg.NameForKey(req.Key()), req.GetVersion(), err)
 	}
 	return resp
 }
 
-func (w *wire) answer(req kmsg.Request) (kmsg.Response, error) {
+func (w *rawConn) readResponse(req kmsg.Request) (kmsg.Response, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(w, size[:]); err != nil {
 		return nil, err
@@ -236,9 +236,9 @@ func produceRequest(topic string, batch []byte) *kmsg.ProduceRequest {
 	return req
 }
 
-func (w *wire) produce(topic string, batch []byte) error {
+func (w *rawConn) produce(topic string, batch []byte) error {
 	w.t.Helper()
-	resp := w.ask(produceRequest(topic, batch)).(*kmsg.ProduceResponse)
+	resp := w.roundTrip(produceRequest(topic, batch)).(*kmsg.ProduceResponse)
 	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
@@ -255,8 +255,8 @@ func fetchRequest(topic string, from int64, wait time.Duration, maxBytes int32) 
 	return req
 }
 
-// demandText checks that a text has every one of the words.
-func demandText(t *testing.T, text string, words ...string) {
+// requireText checks that a text has every one of the words.
+func requireText(t *testing.T, text string, words ...string) {
 	t.Helper()
 	for _, w := range words {
 		if !strings.Contains(text, w) {

@@ -39,8 +39,8 @@ func newProgramSite(t *testing.T) *programSite {
 func (s *programSite) await(script string) {
 	s.t.Helper()
 	testkit.Poll(s.t, 2*time.Second, 5*time.Minute, func() error {
-		said, err := s.try(script)
-		return testkit.Unless(err == nil, "%s\n%v\n%s", script, err, said)
+		printedText, err := s.try(script)
+		return testkit.ErrorUnless(err == nil, "%s\n%v\n%s", script, err, printedText)
 	})
 }
 
@@ -67,15 +67,15 @@ func shellBlocks(text string) (blocks []string) {
 // suggestedGrants returns the commands that `kctl doctor` prints for denied requests.
 func (s *programSite) suggestedGrants() []string {
 	s.t.Helper()
-	said, err := s.try("kctl doctor --only requests-denied -o wide")
+	printedText, err := s.try("kctl doctor --only requests-denied -o wide")
 	if err != nil {
-		s.t.Fatalf("kctl doctor: %v\n%s", err, said)
+		s.t.Fatalf("kctl doctor: %v\n%s", err, printedText)
 	}
-	return aclCommand.FindAllString(said, -1)
+	return aclCommand.FindAllString(printedText, -1)
 }
 
-// demandNothingDenied also detects a missing permission that a program tolerates.
-func (s *programSite) demandNothingDenied() {
+// requireNothingDenied also detects a missing permission that a program tolerates.
+func (s *programSite) requireNothingDenied() {
 	s.t.Helper()
 	if grants := s.suggestedGrants(); len(grants) > 0 {
 		s.t.Errorf("requests were denied:\n%s", strings.Join(grants, "\n"))

@@ -24,14 +24,14 @@ import (
 
 var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; -run TestQueueStory/^N$ repeats one")
 
-// storyProgram exits with 0 after a signal, as many programs do, although its job is not done.
-const storyProgram = `trap 'exit 0' INT TERM; job=$(cat)
+// scenarioProgram exits with 0 after a signal, as many programs do, although its job is not done.
+const scenarioProgram = `trap 'exit 0' INT TERM; job=$(cat)
 while [ -e hold ]; do echo "$job" > held; sleep 0.2; done
 case $job in bad*) exit 65;; flaky*) [ "$JOB_DELIVERY" -ge 2 ] || exit 1;; esac
 sleep 0.05; echo "$job" >> done`
 
-// queueStory is the group g on the topic jobs, whose partition 0 never has a transaction.
-type queueStory struct {
+// queueScenario is the group g on the topic jobs, whose partition 0 never has a transaction.
+type queueScenario struct {
 	*proc.Cluster
 	*rand.Rand
 	t         *testing.T
@@ -51,7 +51,7 @@ func TestQueueStory(t *testing.T) {
 	for seed := 1; seed <= *queueSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			s := &queueStory{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), t: t, dir: t.TempDir()}
+			s := &queueScenario{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), t: t, dir: t.TempDir()}
 			s.Cluster = proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100",
 				"share.coordinator.state.topic.num.partitions=3", "group.share.min.heartbeat.interval.ms=100",
 				"group.share.heartbeat.interval.ms=100", "group.share.min.record.lock.duration.ms=3000")
@@ -66,16 +66,16 @@ func TestQueueStory(t *testing.T) {
 				steps[i]()
 			}
 			s.stopWorkers()
-			testkit.AwaitCostly(t, s.judge)
+			testkit.AwaitCostly(t, s.verify)
 			s.startWorker()
 			s.kctl("group wait g --timeout 2m")
 			s.stopWorkers()
-			testkit.AwaitCostly(t, s.judge)
+			testkit.AwaitCostly(t, s.verify)
 		})
 	}
 }
 
-func (s *queueStory) must(err error) {
+func (s *queueScenario) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -83,22 +83,22 @@ func (s *queueStory) must(err error) {
 }
 
 // kctl repeats a command until it succeeds, since leaders may be moving.
-func (s *queueStory) kctl(format string, args ...any) (out string) {
+func (s *queueScenario) kctl(format string, args ...any) (out string) {
 	line := fmt.Sprintf(format, args...)
 	testkit.AwaitCostly(s.t, func() error {
-		stdout, said, status := s.Kctl(strings.Fields(line)...)
+		stdout, printedText, status := s.Kctl(strings.Fields(line)...)
 		out = stdout
-		return testkit.Unless(status == 0, "kctl %s: %s\n%s", line, said, s.file("said"))
+		return testkit.ErrorUnless(status == 0, "kctl %s: %s\n%s", line, printedText, s.file("said"))
 	})
 	return out
 }
 
-func (s *queueStory) file(name string) string {
+func (s *queueScenario) file(name string) string {
 	text, _ := os.ReadFile(filepath.Join(s.dir, name)) // no worker may have written it yet
 	return string(text)
 }
 
-func (s *queueStory) begin(down bool) {
+func (s *queueScenario) begin(down bool) {
 	s.Start()
 	s.AwaitHealth()
 	policy, level := []string{"latest", "latest", "earliest"}[s.IntN(3)], "read_uncommitted"
@@ -124,17 +124,17 @@ func (s *queueStory) begin(down bool) {
 	s.startWorker()
 	testkit.AwaitCostly(s.t, func() error {
 		out := s.kctl("share-group describe g --members")
-		return testkit.Unless(strings.Contains(out, "jobs:0"), "the worker has no partitions: %s", out)
+		return testkit.ErrorUnless(strings.Contains(out, "jobs:0"), "the worker has no partitions: %s", out)
 	})
 	if policy == "earliest" {
 		s.jobs = earlier
 	} else if !down {
-		demandText(s.t, s.file("said"), fmt.Sprintf("will skip up to %d earlier records", len(earlier)))
+		requireText(s.t, s.file("said"), fmt.Sprintf("will skip up to %d earlier records", len(earlier)))
 	}
 	s.jobs = append(s.jobs, s.write()...)
 }
 
-func (s *queueStory) producer(opts ...kgo.Opt) *kgo.Client {
+func (s *queueScenario) producer(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.Bootstrap()...), kgo.DefaultProduceTopic("jobs"),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond))...)
 	s.must(err)
@@ -142,7 +142,7 @@ func (s *queueStory) producer(opts ...kgo.Opt) *kgo.Client {
 }
 
 // produce writes jobs with wrong timestamps to the partitions from the lowest on.
-func (s *queueStory) produce(cl *kgo.Client, lowest int32) (jobs []*kgo.Record) {
+func (s *queueScenario) produce(cl *kgo.Client, lowest int32) (jobs []*kgo.Record) {
 	for range 2 + s.IntN(8) {
 		s.written++
 		jobs = append(jobs, &kgo.Record{
@@ -154,13 +154,13 @@ func (s *queueStory) produce(cl *kgo.Client, lowest int32) (jobs []*kgo.Record) 
 	return jobs
 }
 
-func (s *queueStory) write() []*kgo.Record {
+func (s *queueScenario) write() []*kgo.Record {
 	cl := s.producer()
 	defer cl.Close()
 	return s.produce(cl, 0)
 }
 
-func (s *queueStory) transact() {
+func (s *queueScenario) transact() {
 	cl := s.producer(kgo.TransactionalID("story"))
 	defer cl.Close()
 	s.must(cl.BeginTransaction())
@@ -173,22 +173,22 @@ func (s *queueStory) transact() {
 	}
 }
 
-func (s *queueStory) startWorker() {
-	said, err := os.OpenFile(filepath.Join(s.dir, "said"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+func (s *queueScenario) startWorker() {
+	printedText, err := os.OpenFile(filepath.Join(s.dir, "said"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	s.must(err)
-	defer func() { s.must(said.Close()) }()
+	defer func() { s.must(printedText.Close()) }()
 	kctl, err := filepath.Abs(proc.Binary(s.t))
 	s.must(err)
-	w := exec.Command(kctl, "share-group", "work", "g", "--topic", "jobs", "--", "sh", "-c", storyProgram)
+	w := exec.Command(kctl, "share-group", "work", "g", "--topic", "jobs", "--", "sh", "-c", scenarioProgram)
 	w.Env = append(w.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.Bootstrap(), ","))
-	w.Dir, w.Stdout, w.Stderr, w.SysProcAttr = s.dir, said, said, &syscall.SysProcAttr{Setpgid: true}
+	w.Dir, w.Stdout, w.Stderr, w.SysProcAttr = s.dir, printedText, printedText, &syscall.SysProcAttr{Setpgid: true}
 	s.must(w.Start())
 	s.workers = append(s.workers, w)
 }
 
 // signalWorkers signals the process groups of the n oldest workers, as a terminal does. It then lets
 // held jobs go on, since a worker finishes its job after SIGTERM.
-func (s *queueStory) signalWorkers(n int) {
+func (s *queueScenario) signalWorkers(n int) {
 	oldest := s.workers[:n]
 	s.workers = s.workers[n:]
 	for _, w := range oldest {
@@ -200,11 +200,11 @@ func (s *queueStory) signalWorkers(n int) {
 	}
 }
 
-func (s *queueStory) signalWorker() { s.signalWorkers(min(1, len(s.workers))) }
-func (s *queueStory) stopWorkers()  { s.signalWorkers(len(s.workers)) }
+func (s *queueScenario) signalWorker() { s.signalWorkers(min(1, len(s.workers))) }
+func (s *queueScenario) stopWorkers()  { s.signalWorkers(len(s.workers)) }
 
 // interruptJob stops all workers while at least one is in the middle of a job.
-func (s *queueStory) interruptJob() {
+func (s *queueScenario) interruptJob() {
 	s.must(os.WriteFile(filepath.Join(s.dir, "hold"), nil, 0o600))
 	s.jobs = append(s.jobs, s.write()...)
 	s.startWorker()
@@ -212,7 +212,7 @@ func (s *queueStory) interruptJob() {
 	s.stopWorkers()
 }
 
-func (s *queueStory) restartBroker() {
+func (s *queueScenario) restartBroker() {
 	b := s.Brokers[s.IntN(3)]
 	if s.IntN(2) == 0 {
 		b.Kill()
@@ -223,16 +223,16 @@ func (s *queueStory) restartBroker() {
 	s.AwaitHealth()
 }
 
-func (s *queueStory) trim() {
+func (s *queueScenario) trim() {
 	job := s.jobs[len(s.jobs)-1]
 	s.kctl("topic trim jobs --before-offset %d:%d --yes", job.Partition, job.Offset+1)
 }
 
-func (s *queueStory) expire() {
+func (s *queueScenario) expire() {
 	job := s.jobs[len(s.jobs)-1]
 	s.kctl("config set topic jobs retention.ms=1 --yes")
 	testkit.AwaitCostly(s.t, func() error {
-		return testkit.Unless(s.describe().Partitions[job.Partition].Start > job.Offset, "retention deletes nothing")
+		return testkit.ErrorUnless(s.describe().Partitions[job.Partition].Start > job.Offset, "retention deletes nothing")
 	})
 	s.kctl("config unset topic jobs retention.ms --yes")
 }
@@ -245,16 +245,16 @@ type describedQueue struct {
 	}
 }
 
-func (s *queueStory) describe() (d describedQueue) {
+func (s *queueScenario) describe() (d describedQueue) {
 	s.must(json.Unmarshal([]byte(s.kctl("share-group describe g -o jsonl")), &d))
 	return d
 }
 
-// judge compares the counts with what the programs have done. They may be higher only by jobs whose
+// verify compares the counts with what the programs have done. They may be higher only by jobs whose
 // acceptance no worker has seen confirmed, and by deleted or waiting offsets that hold no job.
-func (s *queueStory) judge() error {
-	d, said, done := s.describe(), s.file("said"), strings.Fields(s.file("done"))
-	letters := strings.Fields(s.kctl("consume dlq.jobs -s start --exit"))
+func (s *queueScenario) verify() error {
+	d, printedText, done := s.describe(), s.file("said"), strings.Fields(s.file("done"))
+	deadLetters := strings.Fields(s.kctl("consume dlq.jobs -s start --exit"))
 	if slices.ContainsFunc(s.aborted, func(r *kgo.Record) bool { return slices.Contains(done, string(r.Value)) }) {
 		s.t.Fatal("a job of an aborted transaction has run")
 	}
@@ -262,8 +262,8 @@ func (s *queueStory) judge() error {
 	for i, p := range d.Partitions {
 		most[i] = max(0, p.Start-s.first[i]) + p.End - max(p.Start, p.Committed)
 	}
-	for _, letter := range letters { // of an earlier job that a new leader has not left out
-		if !slices.ContainsFunc(s.jobs, func(r *kgo.Record) bool { return string(r.Value) == letter }) {
+	for _, deadLetter := range deadLetters { // of an earlier job that a new leader has not left out
+		if !slices.ContainsFunc(s.jobs, func(r *kgo.Record) bool { return string(r.Value) == deadLetter }) {
 			most[0], most[1], most[2] = most[0]+1, most[1]+1, most[2]+1
 		}
 	}
@@ -271,7 +271,7 @@ func (s *queueStory) judge() error {
 	for _, job := range s.jobs {
 		name, p := string(job.Value), d.Partitions[job.Partition]
 		accepted := regexp.MustCompile(fmt.Sprintf(`jobs-%d offset %d, delivery \d+: accepted`, job.Partition, job.Offset)).
-			MatchString(said)
+			MatchString(printedText)
 		passed := p.Start <= job.Offset && job.Offset < p.Committed
 		if passed {
 			most[job.Partition]++
@@ -284,9 +284,9 @@ func (s *queueStory) judge() error {
 			continue
 		case accepted:
 			s.t.Fatalf("%s is accepted, and not done", name)
-		case slices.Contains(letters, name):
+		case slices.Contains(deadLetters, name):
 		case passed:
-			return fmt.Errorf("%s at %d:%d was skipped: %+v\n%s", name, job.Partition, job.Offset, d, said)
+			return fmt.Errorf("%s at %d:%d was skipped: %+v\n%s", name, job.Partition, job.Offset, d, printedText)
 		case job.Offset < p.Start:
 			lost++
 		}
@@ -294,17 +294,17 @@ func (s *queueStory) judge() error {
 	}
 	for i, p := range d.Partitions {
 		if n := p.GivenUp + p.Lag; n < least[i] || n > most[i] {
-			return fmt.Errorf("partition %d must count %d to %d jobs: %+v\n%s", i, least[i], most[i], p, said)
+			return fmt.Errorf("partition %d must count %d to %d jobs: %+v\n%s", i, least[i], most[i], p, printedText)
 		}
 	}
-	told := 0
+	advertised := 0
 	if m := regexp.MustCompile(`The group has lost (?:up to )?(\d+)`).FindStringSubmatch(d.Why); m != nil {
-		told, _ = strconv.Atoi(m[1])
+		advertised, _ = strconv.Atoi(m[1])
 	}
 	_, _, check := s.Kctl("check", "lag", "g")
 	found, _, _ := s.Findings("group-lost-records")
-	s.t.Logf("%d jobs, %d letters, %d lost, %d told; bounds %v %v of %v", len(s.jobs), len(letters), lost, told,
+	s.t.Logf("%d jobs, %d letters, %d lost, %d told; bounds %v %v of %v", len(s.jobs), len(deadLetters), lost, advertised,
 		least, most, d.Partitions)
-	return testkit.Unless(told >= lost && check == min(told, 1) && len(found) == check,
+	return testkit.ErrorUnless(advertised >= lost && check == min(advertised, 1) && len(found) == check,
 		"%d jobs are lost: describe says %q, check lag %d, doctor %v", lost, d.Why, check, found)
 }

@@ -22,7 +22,7 @@ func noErrors(t *testing.T, errs ...error) {
 
 func raftServerOf(t *testing.T, b *proc.Broker) string {
 	t.Helper()
-	s, _, err := quorum.Existing(filepath.Join(b.Data, "raft"))
+	s, _, err := quorum.ReadServer(filepath.Join(b.Data, "raft"))
 	noErrors(t, err)
 	return s.ID
 }
@@ -35,71 +35,71 @@ func copyDisk(t *testing.T, dir string) (restore func()) {
 	return func() { noErrors(t, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) }
 }
 
-func (s mirrorSite) awaitVoters() {
+func (s testCluster) awaitVoters() {
 	s.t.Helper()
 	s.AwaitHealth()
 	testkit.Eventually(s.t, "all three brokers vote", func() bool { return voters(s.t, s.Cluster) == 3 })
 }
 
 func TestBrokerTakesItsRealDiskBack(t *testing.T) {
-	s := losing(t, 3)
-	s.place("only", "3")
-	s.place("all", "3,1,2")
+	s := startForBrokerLoss(t, 3)
+	s.createOnBrokers("only", "3")
+	s.createOnBrokers("all", "3,1,2")
 	b := s.Broker(3)
 	for _, end := range []func(){func() { b.Stop() }, b.Kill} {
 		b.Stop()
 		restore := copyDisk(t, b.Data)
 		noErrors(t, os.RemoveAll(b.Data))
-		b.SetFlags("--id", "3", "--join", s.Seeds())
+		b.SetFlags("--id", "3", "--join", s.GossipSeeds())
 		b.Start()
 		end()
 		restore()
 		b.SetFlags()
 		b.Start()
 		s.awaitVoters()
-		s.demandValues("only", "a b")
+		s.requireValues("only", "a b")
 	}
-	s.demandWorking(map[string]string{"only": "a b c", "all": "a b c"})
+	s.requireWorking(map[string]string{"only": "a b c", "all": "a b c"})
 }
 
 // The start without the disk gets the broker's id, and fails before it registers.
 func TestRealDiskComesBackAfterAFailedStart(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
 	restore := copyDisk(t, b.Data)
 	noErrors(t, os.RemoveAll(b.Data))
-	demandText(t, b.Refuse("--set", "log.dirs="+os.DevNull), "no usable log directory")
+	requireText(t, b.ExpectStartFailure("--set", "log.dirs="+os.DevNull), "no usable log directory")
 	restore()
 	b.Start()
 	s.awaitVoters()
 }
 
 func TestRealDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	old := s.Add(4)
 	old.Start()
 	old.Stop()
 	server := raftServerOf(t, old)
 	next := s.Add(4)
 	next.Start()
-	demandText(t, old.Refuse(), "another process is running as broker 4")
+	requireText(t, old.ExpectStartFailure(), "another process is running as broker 4")
 	s.AwaitHealth()
 	next.Stop()
 	s.MustKctl("cluster", "remove", "4", "--yes")
-	demandText(t, old.Refuse(), "this broker was removed", "keep its partition logs")
+	requireText(t, old.ExpectStartFailure(), "this broker was removed", "keep its partition logs")
 	if raftServerOf(t, old) != server {
 		t.Error("a refused broker has given up its metadata")
 	}
 	noErrors(t, os.RemoveAll(filepath.Join(old.Data, "raft")))
-	demandText(t, old.Refuse(), "this broker was removed")
+	requireText(t, old.ExpectStartFailure(), "this broker was removed")
 	noErrors(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message says
 	old.Start()
 }
 
 func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
-	s := losing(t, 3)
-	s.place("all", "3,1,2", "min.insync.replicas=2")
+	s := startForBrokerLoss(t, 3)
+	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
 	b.Stop()
 	first, restore := raftServerOf(t, b), copyDisk(t, b.Data)
@@ -120,12 +120,12 @@ func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 		t.Fatal("the older copy has kept its Raft server")
 	}
 	s.awaitVoters()
-	s.demandValues("all", "a b c")
+	s.requireValues("all", "a b c")
 }
 
 // Only the leader knows that raft/ is older, if the log directories record the last run.
 func TestLeaderRevealsOlderMetadata(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	round := 0
 	// A round tells the leader nothing if an election comes between, or no heartbeat does.
 	testkit.Eventually(t, "an older copy loses its Raft server", func() bool {
@@ -134,7 +134,7 @@ func TestLeaderRevealsOlderMetadata(t *testing.T) {
 		first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
 		b.Start()
 		round++
-		s.place(fmt.Sprint("topic", round), "3,1,2")
+		s.createOnBrokers(fmt.Sprint("topic", round), "3,1,2")
 		s.AwaitHealth()
 		b.Stop()
 		restore()
@@ -146,12 +146,12 @@ func TestLeaderRevealsOlderMetadata(t *testing.T) {
 
 // A broker that is killed while it registers may lack that entry, which the others have committed.
 func TestMissedRegistrationIsNoOlderMetadata(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
 	first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
 	b.Start()
-	s.place("later", "1,2")
+	s.createOnBrokers("later", "1,2")
 	for _, each := range s.Brokers { // the leader forgets the heartbeats, which would not have begun
 		each.Kill()
 	}
@@ -163,23 +163,23 @@ func TestMissedRegistrationIsNoOlderMetadata(t *testing.T) {
 }
 
 func TestOlderMetadataKeepsAVoteThatIsNeeded(t *testing.T) {
-	s := losing(t, 3)
+	s := startForBrokerLoss(t, 3)
 	b := s.Broker(3)
 	b.Stop()
 	restore := copyDisk(t, b.Data)
 	b.Start()
 	s.Broker(2).Stop()
-	s.place("before", "1")
+	s.createOnBrokers("before", "1")
 	b.Stop()
 	restore()
 	b.Start()
-	demandText(t, b.Log(), "remains a voter")
-	s.place("after", "3,1")
+	requireText(t, b.Log(), "remains a voter")
+	s.createOnBrokers("after", "3,1")
 }
 
 func TestFilesVanishUnderARunningBroker(t *testing.T) {
-	s := losing(t, 3)
-	s.place("all", "3,1,2", "min.insync.replicas=2")
+	s := startForBrokerLoss(t, 3)
+	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
 	dir := filepath.Join(b.Data, "log", "all-0")
 	noErrors(t, os.Rename(dir, filepath.Join(t.TempDir(), "taken")))
@@ -189,20 +189,20 @@ func TestFilesVanishUnderARunningBroker(t *testing.T) {
 	})
 	noErrors(t, os.RemoveAll(filepath.Join(b.Data, "raft")))
 	b.Await("stop", func() bool { return !b.Running() })
-	demandText(t, b.Log(), "is corrupt: it was removed")
+	requireText(t, b.Log(), "is corrupt: it was removed")
 	b.Start()
 	s.awaitVoters()
-	s.demandWorking(map[string]string{"all": "a b c"})
+	s.requireWorking(map[string]string{"all": "a b c"})
 }
 
 func TestOnlyCopyVanishesUnderARunningBroker(t *testing.T) {
-	s := losing(t, 1)
-	s.place("only", "1", "karst.durability=fsync")
+	s := startForBrokerLoss(t, 1)
+	s.createOnBrokers("only", "1", "karst.durability=fsync")
 	b := s.Broker(1)
 	noErrors(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
 	for range 2 { // the next start knows it too
 		s.AwaitFinding("replicas-offline")
-		s.says("cluster health", 10, "log-damaged only-0")
+		s.requireOutput("cluster health", 10, "log-damaged only-0")
 		b.Stop()
 		b.Start()
 	}

@@ -13,11 +13,11 @@ const upgradeTogether = "stop all brokers and upgrade them together"
 
 // eachRejectedRelease runs a subtest for the first and the last release that this build rejects as
 // a peer. The release runs three brokers, and the topic t has the record "a".
-func eachRejectedRelease(t *testing.T, test func(s mirrorSite, released string)) {
+func eachRejectedRelease(t *testing.T, test func(s testCluster, released string)) {
 	for _, version := range []string{"0.1.0", "0.5.0"} {
 		t.Run(version, func(t *testing.T) {
 			released := proc.Release(t, version)
-			s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 3)}
+			s := testCluster{t: t, Cluster: proc.NewCluster(t, 3)}
 			s.ExpectNoLoss()
 			s.SetBinary(released)
 			s.Start()
@@ -31,18 +31,18 @@ func eachRejectedRelease(t *testing.T, test func(s mirrorSite, released string))
 
 func TestRollingUpgradeFromAnOldReleaseIsRejected(t *testing.T) {
 	testkit.SlowParallel(t)
-	eachRejectedRelease(t, func(s mirrorSite, released string) {
+	eachRejectedRelease(t, func(s testCluster, released string) {
 		b := s.Broker(3)
 		b.Stop()
 		b.SetBinary(proc.Binary(s.t))
 		b.Launch()
 		b.Await("say what to do", func() bool {
-			status, reason := b.Ready()
+			status, reason := b.Readyz()
 			return status == http.StatusServiceUnavailable && strings.Contains(reason, upgradeTogether) &&
 				strings.Contains(b.Log(), upgradeTogether)
 		})
 		s.write("t", "b")
-		if b.Served() {
+		if b.ReportedReady() {
 			s.t.Error("the upgraded broker serves clients")
 		}
 
@@ -52,13 +52,13 @@ func TestRollingUpgradeFromAnOldReleaseIsRejected(t *testing.T) {
 		s.AwaitHealth()
 		s.Broker(1).Stop() // broker 3 is now needed for the quorum
 		s.write("t", "c")
-		s.demandValues("t", "a b c")
+		s.requireValues("t", "a b c")
 	})
 }
 
 func TestReturningBrokerOfAnOldReleaseJoinsAfterItsUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	eachRejectedRelease(t, func(s mirrorSite, _ string) {
+	eachRejectedRelease(t, func(s testCluster, _ string) {
 		late, upgraded := s.Broker(3), s.Brokers[:2]
 		late.Stop()
 		s.Brokers = upgraded // clients know only these, because broker 3 is down or rejected
@@ -74,21 +74,21 @@ func TestReturningBrokerOfAnOldReleaseJoinsAfterItsUpgrade(t *testing.T) {
 		s.write("new", "a")
 		s.write("t", "c")
 		for _, b := range upgraded {
-			if status, reason := b.Ready(); status != http.StatusOK {
+			if status, reason := b.Readyz(); status != http.StatusOK {
 				s.t.Errorf("an upgraded broker is not ready: %s", reason)
 			}
 		}
-		demandText(s.t, s.MustKctl("cluster", "status"), "\ncluster level 6")
-		if late.Served() {
+		requireText(s.t, s.MustKctl("cluster", "status"), "\ncluster level 6")
+		if late.ReportedReady() {
 			s.t.Error("the old broker serves clients")
 		}
 
 		late.Kill()
 		late.SetBinary(proc.Binary(s.t))
 		s.Brokers = append(upgraded, late)
-		s.whole()
+		s.awaitAllUp()
 		s.Broker(1).Stop() // broker 3 is now needed for the quorum
 		s.write("t", "d")
-		s.demandValues("t", "a b c d")
+		s.requireValues("t", "a b c d")
 	})
 }

@@ -54,11 +54,11 @@ var releasedFeatures = []releasedFeature{
 
 // releasedCluster is a cluster whose data a release has written.
 type releasedCluster struct {
-	mirrorSite
-	released string     // the release's binary
-	login    string     // the address of a SASL listener, once this build runs
-	source   mirrorSite // of the mirror
-	schemas  string     // the release's list of all schemas
+	testCluster
+	released string      // the release's binary
+	saslAddr string      // the address of a SASL listener, once this build runs
+	source   testCluster // of the mirror
+	schemas  string      // the release's list of all schemas
 }
 
 func TestDataOfEachReleaseOpensIntact(t *testing.T) {
@@ -111,9 +111,9 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 	r.Kill()
 	r.Cluster = proc.NewCluster(t, 1, settings...)
 	r.addSASLListener()
-	r.whole()
+	r.awaitAllUp()
 	r.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--point", backup)
-	aged.checkRestored(r.mirrorSite)
+	aged.checkRestored(r.testCluster)
 	for _, f := range features {
 		if f.inBackup {
 			f.check(r)
@@ -123,10 +123,10 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 
 // checkRestored compares a restored cluster with what the release showed. The restore aborts the
 // open transaction, so only the committed records of that topic are compared.
-func (a *agedCluster) checkRestored(s mirrorSite) {
+func (a *agedCluster) checkRestored(s testCluster) {
 	a.Helper()
 	restored := &agedCluster{
-		absence: a.absence, admin: kadm.NewClient(s.client()), load: newLoad(a.T, s.Bootstrap(), 0),
+		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: newLoad(a.T, s.Bootstrap(), 0),
 	}
 	want, got := maps.Clone(a.want), restored.look()
 	for _, found := range []map[string]string{want, got} {
@@ -149,15 +149,15 @@ func (r *releasedCluster) awaitStoredTrim() {
 		testkit.Await(r.t, func() error {
 			starts, err := os.ReadFile(filepath.Join(b.Data, "log", "log-start-offset-checkpoint"))
 			stored := strings.Contains(string(starts), fmt.Sprintln(agedTrimmed, 0, agedStart))
-			return cmp.Or(err, testkit.Unless(stored, "the checkpoint is %q", starts))
+			return cmp.Or(err, testkit.ErrorUnless(stored, "the checkpoint is %q", starts))
 		})
 	}
 }
 
 func (r *releasedCluster) addSASLListener() {
 	b := r.Broker(1)
-	r.login = proc.FreeAddrs(r.t)[0]
-	b.Listeners = "PLAINTEXT://" + b.Addr + ",LOGIN://" + r.login
+	r.saslAddr = proc.FreeAddrs(r.t)[0]
+	b.Listeners = "PLAINTEXT://" + b.Addr + ",LOGIN://" + r.saslAddr
 	b.AddSettings("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
 		"sasl.enabled.mechanisms=SCRAM-SHA-512")
 }
@@ -169,11 +169,11 @@ func (r *releasedCluster) createUser() {
 }
 
 func (r *releasedCluster) checkUser() {
-	topics, err := kadm.NewClient(client(r.t, r.login, account("ann"))).ListTopics(within(r.t))
+	topics, err := kadm.NewClient(client(r.t, r.saslAddr, account("ann"))).ListTopics(within(r.t))
 	if got := fmt.Sprint(topics.Names()); err != nil || got != "["+agedWhole+"]" {
 		r.t.Errorf("ann's ACL allows only %s, but she sees %s: %v", agedWhole, got, err)
 	}
-	demandText(r.t, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
+	requireText(r.t, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
 }
 
 // takeJob accepts the next record of the share group, and returns its value.
@@ -216,7 +216,7 @@ func (r *releasedCluster) checkSchemas() {
 	if got := r.callRegistry("GET", "/schemas", ""); got != r.schemas {
 		r.t.Errorf("the schemas are\n%s\nbut the release had\n%s", got, r.schemas)
 	}
-	demandText(r.t, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
+	requireText(r.t, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
 }
 
 func (r *releasedCluster) tierRecords() {
@@ -226,19 +226,19 @@ func (r *releasedCluster) tierRecords() {
 	testkit.Await(r.t, func() error {
 		starts, err := admin.ListLocalLogStartOffsets(within(r.t), "tiered")
 		start := starts["tiered"][0].Offset
-		return cmp.Or(err, testkit.Unless(start == 2, "the local log starts at %d", start))
+		return cmp.Or(err, testkit.ErrorUnless(start == 2, "the local log starts at %d", start))
 	})
 }
 
 func (r *releasedCluster) checkTieredRecords() {
 	r.write("tiered", "c")
-	r.demandValues("tiered", "a b c")
+	r.requireValues("tiered", "a b c")
 }
 
 func (r *releasedCluster) createMirror() {
-	r.source = mirrorSite{t: r.t, Cluster: proc.NewCluster(r.t, 1)}
+	r.source = testCluster{t: r.t, Cluster: proc.NewCluster(r.t, 1)}
 	r.source.SetBinary(r.released)
-	r.source.whole()
+	r.source.awaitAllUp()
 	r.source.topic("mirrored", 1)
 	r.source.write("mirrored", "a", "b")
 	r.mirror(0, "create", "source", "--from", r.source.address())
@@ -247,11 +247,11 @@ func (r *releasedCluster) createMirror() {
 }
 
 func (r *releasedCluster) checkMirror() {
-	r.demandValues("mirrored", "a b")
+	r.requireValues("mirrored", "a b")
 	r.source.Upgrade()
 	r.source.write("mirrored", "c")
 	r.awaitEqual("source")
-	r.demandValues("mirrored", "a b c")
+	r.requireValues("mirrored", "a b c")
 }
 
 func (r *releasedCluster) fillJournal() {
@@ -262,4 +262,4 @@ func (r *releasedCluster) fillJournal() {
 	})
 }
 
-func (r *releasedCluster) checkJournaledRecords() { r.demandValues("synced", "a b c") }
+func (r *releasedCluster) checkJournaledRecords() { r.requireValues("synced", "a b c") }

@@ -39,7 +39,7 @@ func startSecuredCluster(t *testing.T) securedCluster {
 	})}
 	c.Start()
 	for _, b := range c.Brokers {
-		c.awaitLogin(b, "bob")
+		c.awaitSession(b, "bob")
 	}
 	return c
 }
@@ -51,8 +51,8 @@ func (c securedCluster) as(user string, args ...string) (out string, status int)
 	return stdout + strings.Join(strings.Fields(stderr), " "), status
 }
 
-// demand repeats a command of root until it says a text with an exit status.
-func (c securedCluster) demand(text string, status int, args ...string) {
+// awaitOutput repeats a command of root until it says a text with an exit status.
+func (c securedCluster) awaitOutput(text string, status int, args ...string) {
 	c.t.Helper()
 	var out string
 	defer func() {
@@ -84,7 +84,7 @@ func (c securedCluster) session(b *proc.Broker, user string) (served func() bool
 	}
 }
 
-func (c securedCluster) awaitLogin(b *proc.Broker, user string) (served func() bool) {
+func (c securedCluster) awaitSession(b *proc.Broker, user string) (served func() bool) {
 	c.t.Helper()
 	testkit.Eventually(c.t, user+" logs in", func() bool { served = c.session(b, user); return served() })
 	return served
@@ -101,11 +101,11 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	c := startSecuredCluster(t)
 	var sessions []func() bool
 	for _, b := range c.Brokers {
-		sessions = append(sessions, c.awaitLogin(b, "ann"))
+		sessions = append(sessions, c.awaitSession(b, "ann"))
 	}
-	other := c.awaitLogin(c.Broker(3), "bob")
+	other := c.awaitSession(c.Broker(3), "bob")
 	began := time.Now()
-	c.demand("done", 0, "user", "revoke", "ann")
+	c.awaitOutput("done", 0, "user", "revoke", "ann")
 	took := time.Since(began)
 	t.Logf("kctl user revoke took %v", took)
 	if *timeRevocation && took > 2*time.Second {
@@ -119,9 +119,9 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 
 	// A suspended broker is named, and ends the connection when it returns.
 	away := c.Broker(3)
-	served := c.awaitLogin(away, "ann")
+	served := c.awaitSession(away, "ann")
 	away.Signal(syscall.SIGSTOP)
-	c.demand("broker 3 is unreachable", 6, "user", "revoke", "ann")
+	c.awaitOutput("broker 3 is unreachable", 6, "user", "revoke", "ann")
 	away.Signal(syscall.SIGCONT)
 	testkit.Eventually(t, "the returning broker ends the connection", func() bool { return !served() })
 	if !other() {
@@ -130,13 +130,13 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 
 	// A killed broker has no connections. It does not bring the first administrator back.
 	away.Kill()
-	c.demand("broker 3 is stopped", 0, "user", "revoke", "ann")
+	c.awaitOutput("broker 3 is stopped", 0, "user", "revoke", "ann")
 	out, status := c.as("root", "user", "delete", "root", "--yes", "--allow-lockout")
 	if status != 0 && !strings.Contains(out, "was saved") {
 		t.Fatal(out)
 	}
 	away.Start()
-	c.awaitLogin(away, "bob")
+	c.awaitSession(away, "bob")
 	away.Await("skip the first user", func() bool { return strings.Contains(away.Log(), "an initial user was deleted") })
 	if c.session(away, "root")() {
 		t.Fatal("the deleted administrator is back")
@@ -149,7 +149,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	}
 	c.MustKctl("user", "create", "root", "--admin", "--data", away.Data, "--password-file", password)
 	c.restart(away)
-	c.demand("root", 0, "user", "list")
+	c.awaitOutput("root", 0, "user", "list")
 }
 
 func TestRevokedBrokerCertificateLosesItsLinks(t *testing.T) {

@@ -39,7 +39,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 			change(b, host)
 			b.Start()
 			testkit.Eventually(t, "all replicas are in sync", func() bool { return allInSync(t, cl) })
-			d.Progress(20)
+			d.AwaitAcks(20)
 		}
 	}
 
@@ -73,7 +73,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	}
 	cl.Close()
 	d.Verify(c.Bootstrap()[0])
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	read(d.Acknowledged())
 
 	login = append(login, kgo.SeedBrokers(seeds...))
@@ -81,7 +81,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	cl = client(t, "", login...)
 	roll(func(b *proc.Broker, host string) { b.Listeners = "SASL_SSL://" + host + port })
 	d.Verify(seeds[0])
-	d.DemandNoErrors()
+	d.RequireNoErrors()
 	read(d.Acknowledged())
 	if client(t, seeds[0]).Ping(within(t)) == nil {
 		t.Error("a client without TLS is served")

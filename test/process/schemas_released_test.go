@@ -17,7 +17,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, program := range []string{"bash", "curl", "jq"} {
 		if _, err := exec.LookPath(program); err != nil {
-			testkit.Unable(t, "%v", err)
+			testkit.SkipOrFail(t, "%v", err)
 		}
 	}
 	released := proc.Release(t, "0.3.0")
@@ -48,11 +48,11 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 		return call("POST", fmt.Sprintf("/subjects/%s/versions?normalize=%v", subject, normalize),
 			fmt.Sprintf(`{"schemaType":%q,"schema":%q}`, kind, text))
 	}
-	registerAll := func() (answers string) {
+	registerAll := func() (acks string) {
 		for _, s := range schemas {
-			answers += register(s.subject, s.kind, s.text, s.normalize) + "\n"
+			acks += register(s.subject, s.kind, s.text, s.normalize) + "\n"
 		}
-		return answers + call("GET", "/schemas?deleted=true&subjectPrefix=:*:", "")
+		return acks + call("GET", "/schemas?deleted=true&subjectPrefix=:*:", "")
 	}
 	register(":.other:gone", "PROTOBUF", event, true)
 	call("DELETE", "/subjects/:.other:gone", "")
@@ -73,7 +73,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	after := registerAll()
 	// The only difference is that the response for the event has a warning.
 	warning := regexp.MustCompile(`,"warnings":\["[^"]*Python[^"]*Event\.Paid[^"]*"\]`).FindString(after)
-	demandText(t, warning, "Event.Paid")
+	requireText(t, warning, "Event.Paid")
 	if after = strings.Replace(after, warning, "", 1); after != before {
 		t.Errorf("the registry responds with\n%s\ninstead of\n%s", after, before)
 	}

@@ -16,11 +16,11 @@ import (
 )
 
 // awaitRegistry repeats a call at one broker until its answer has a status, and returns the answer.
-func awaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body string) (answer string) {
+func awaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body string) (reply string) {
 	t.Helper()
 	cl := client(t, b.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	defer cl.Close()
-	q := private.SchemaCall{Method: method, URI: uri, Body: []byte(body)}
+	q := private.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}
 	for ctx := within(t); ; time.Sleep(20 * time.Millisecond) {
 		a, err := private.Schemas.Call(ctx, cl.SeedBrokers()[0], q)
 		if a.Status == status {
@@ -46,7 +46,7 @@ func TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade(t *testing.T) {
 }
 
 func adoptRegistryTopic(t *testing.T, released string, level int) {
-	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 3)}
+	s := testCluster{t: t, Cluster: proc.NewCluster(t, 3)}
 	s.SetBinary(released)
 	first := s.Broker(1)
 	hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
@@ -61,7 +61,7 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 	}
 	if hasProxy {
 		s.topic("own", 1)
-		demandKeyOfProxy(s, proxy, key)
+		requireProxyKey(s, proxy, key)
 	}
 	s.topic("_schemas", 1, "cleanup.policy=compact")
 	var last int32
@@ -74,21 +74,21 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 	s.Upgrade()
 	s.AwaitHealth()
 	const body = `{"schemaType":"JSON","schema":"{\"pattern\":\"^(?!no)\"}"}`
-	demandText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
+	requireText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
 	writeForeign()
 
 	awaitRegistry(t, first, http.StatusOK, "POST", private.RegistryTopicPath, "")
 	last++
-	demandText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
+	requireText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
 		fmt.Sprintf(`"id":%d,`, last))
-	demandText(t, awaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", ""), `{\"const\":1}`, `{\"const\":2}`)
+	requireText(t, awaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", ""), `{\"const\":1}`, `{\"const\":2}`)
 	if hasProxy {
-		demandKeyOfProxy(s, proxy, key)
+		requireProxyKey(s, proxy, key)
 	}
 	if level == 3 {
-		demandText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
+		requireText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
 			"is not enforced while karst.json.confluent is false")
-		demandJSONWaitsForTheSetting(s, proxy, last)
+		requireJSONWaitsForTheSetting(s, proxy, last)
 	}
 
 	awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", private.RegistryTopicPath, "")
@@ -101,7 +101,7 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 
 const spelledKey, normalKey = `"a\/b"`, `"a/b"`
 
-func demandKeyOfProxy(s mirrorSite, proxy, want string) {
+func requireProxyKey(s testCluster, proxy, want string) {
 	s.t.Helper()
 	resp, err := http.Post("http://"+proxy+"/topics/own", "application/vnd.kafka.json.v2+json",
 		strings.NewReader(`{"records":[{"key":`+spelledKey+`}]}`))
@@ -113,16 +113,16 @@ func demandKeyOfProxy(s mirrorSite, proxy, want string) {
 	}
 }
 
-// demandJSONWaitsForTheSetting takes the id of a schema whose pattern looks ahead to refuse "no".
-func demandJSONWaitsForTheSetting(s mirrorSite, proxy string, id int32) {
-	demandText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
+// requireJSONWaitsForTheSetting takes the id of a schema whose pattern looks ahead to refuse "no".
+func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
+	requireText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
 	produce := fmt.Sprintf(`echo '"no"' | kctl produce own --value-schema id:%d`, id)
 	s.MustShell(produce)
-	demandKeyOfProxy(s, proxy, spelledKey)
-	s.FollowAdvice("setting-outdated")
+	requireProxyKey(s, proxy, spelledKey)
+	s.ApplyDoctorFix("setting-outdated")
 	s.MustKctl("config", "set", "broker", "default", "karst.json.confluent=true")
 	s.MustShell("{ " + produce + " 2>&1 || true; } | grep 'does not match the pattern'")
-	demandKeyOfProxy(s, proxy, normalKey)
+	requireProxyKey(s, proxy, normalKey)
 	s.MustKctl("config", "unset", "broker", "default", "karst.json.confluent")
 }
 

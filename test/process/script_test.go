@@ -37,13 +37,13 @@ func (b *buffer) String() string {
 }
 
 // clusterScript runs scripts/cluster.sh on ports from base on. It is asked to stop when the test ends.
-func clusterScript(t *testing.T, base int) (cmd *exec.Cmd, out, said *buffer, ended chan error) {
+func clusterScript(t *testing.T, base int) (cmd *exec.Cmd, out, printedText *buffer, ended chan error) {
 	t.Helper()
 	dir := t.TempDir()
 	cmd = exec.Command("../../scripts/cluster.sh")
 	cmd.Env = append(os.Environ(), "KCTL="+proc.Binary(t), "DIR="+filepath.Join(dir, "data"), "BASE="+strconv.Itoa(base))
-	out, said, ended = &buffer{}, &buffer{}, make(chan error, 1)
-	cmd.Stdout, cmd.Stderr = out, said
+	out, printedText, ended = &buffer{}, &buffer{}, make(chan error, 1)
+	cmd.Stdout, cmd.Stderr = out, printedText
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func clusterScript(t *testing.T, base int) (cmd *exec.Cmd, out, said *buffer, en
 		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have ended
 		<-done
 	})
-	return cmd, out, said, ended
+	return cmd, out, printedText, ended
 }
 
 // freeBase finds ports for three brokers, as the script spreads them.
@@ -96,14 +96,14 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 		return err == nil
 	})
 	defer l.Close()
-	_, out, said, ended := clusterScript(t, base)
+	_, out, printedText, ended := clusterScript(t, base)
 	select {
 	case err = <-ended:
 	case <-time.After(time.Minute):
-		t.Fatalf("it goes on: %s%s", out, said)
+		t.Fatalf("it goes on: %s%s", out, printedText)
 	}
-	if err == nil || !strings.Contains(said.String(), "broker 2 has exited") || !strings.Contains(said.String(), strconv.Itoa(base+101)) {
-		t.Errorf("ended with %v: %s%s", err, out, said)
+	if err == nil || !strings.Contains(printedText.String(), "broker 2 has exited") || !strings.Contains(printedText.String(), strconv.Itoa(base+101)) {
+		t.Errorf("ended with %v: %s%s", err, out, printedText)
 	}
 	if strings.Contains(out.String(), "brokers run") {
 		t.Errorf("it says that all is well: %s", out)
@@ -118,11 +118,11 @@ func TestClusterScriptSaysWhichBrokerDied(t *testing.T) {
 func TestClusterScriptRunsThreeBrokers(t *testing.T) {
 	testkit.Slow(t)
 	base := freeBase(t)
-	cmd, out, said, ended := clusterScript(t, base)
+	cmd, out, printedText, ended := clusterScript(t, base)
 	testkit.Eventually(t, "three brokers run", func() bool {
 		select {
 		case err := <-ended:
-			t.Fatalf("ended with %v: %s", err, said)
+			t.Fatalf("ended with %v: %s", err, printedText)
 		default:
 		}
 		return strings.Contains(out.String(), "three brokers run")

@@ -26,8 +26,8 @@ func (s *site) trust() *tls.Config {
 	return &tls.Config{RootCAs: roots}
 }
 
-// login is how a user of the guide connects.
-func (s *site) login(user string) []kgo.Opt {
+// authOptions is how a user of the guide connects.
+func (s *site) authOptions(user string) []kgo.Opt {
 	auth := scram.Auth{User: user, Pass: strings.TrimSpace(s.read(user + ".pw"))}
 	return []kgo.Opt{s.dialer(s.trust()), kgo.SASL(auth.AsSha512Mechanism())}
 }
@@ -91,26 +91,26 @@ func TestSecurityGuide(t *testing.T) {
 		s.sh("echo hello | HOME=/run kctl produce alerts -b k2:9092 --command-config client") // without the profile
 	}
 	s.sh(fmt.Sprintf(`test "$(kctl consume alerts billing -s start --exit | wc -l)" = %d`, 1+len(clients)))
-	demandText(t, s.get("https://k2:9644/topics"), "401")
+	requireText(t, s.get("https://k2:9644/topics"), "401")
 	s.sh(`for k in k1 k2 k3; do test -z "$(ssh $k find /etc /var/lib -name '"*ca.key"')"; done`)
 
 	s.sh("kctl topic create load -p 3 -r 3; cp -r certs before")
-	d, finish := s.load("load", "9092", s.login("admin")...)
+	d, finish := s.load("load", "9092", s.authOptions("admin")...)
 	rotation := s.section("credentials.md", "Rotate the cluster CA or the gossip key")
 	s.follow(rotation, func(block string) {
-		d.Progress(20)
+		d.AwaitAcks(20)
 		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
-			demandText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
+			requireText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
 				"if kctl cluster rotate ca use --dir early --timeout 2s; then exit 1; fi; test -e early/*.next"), "broker")
 		}
 	})
 	finish()
 
-	for dir, refused := range map[string]bool{"before": true, "certs": false} {
+	for dir, rejected := range map[string]bool{"before": true, "certs": false} {
 		pem := []byte(s.read(dir + "/k2/cluster.pem"))
 		pair, err := tls.X509KeyPair(pem, pem)
 		s.check(err)
-		if err := s.greetClusterPort("k1", pair); strings.Contains(fmt.Sprint(err), "remote error: tls") != refused {
+		if err := s.greetClusterPort("k1", pair); strings.Contains(fmt.Sprint(err), "remote error: tls") != rejected {
 			t.Errorf("the certificate in %s: %v", dir, err)
 		}
 	}
@@ -162,7 +162,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 		served()
 	}
 	s.follow(s.section("security.md", "Secure a running cluster"), func(block string) {
-		d.Progress(20)
+		d.AwaitAcks(20)
 		served()
 		switch { // what the text before the block asks of the clients
 		case strings.Contains(block, "only=k3"):
@@ -174,8 +174,8 @@ func TestSecuringARunningCluster(t *testing.T) {
 		case strings.Contains(block, "roll listeners=SASL_SSL"):
 			finish()
 			read(d.Acknowledged())
-			d, finish = s.load("secure", "9094", s.login("admin")...)
-			read = followInGroup(t, "secure", append(s.login("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
+			d, finish = s.load("secure", "9094", s.authOptions("admin")...)
+			read = followInGroup(t, "secure", append(s.authOptions("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
 		}
 	})
 	finish()
@@ -185,7 +185,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 	}
 	served()
 	for _, page := range []string{"9644/topics", "8081/subjects", "8082/v1/topics"} {
-		demandText(t, s.get("https://k3:"+page), "401")
+		requireText(t, s.get("https://k3:"+page), "401")
 	}
-	demandText(t, s.sh("kctl doctor --security"), "nothing to do")
+	requireText(t, s.sh("kctl doctor --security"), "nothing to do")
 }

@@ -67,7 +67,7 @@ func (s *site) httpClients(scheme string, hosts ...string) (served, stop func())
 }
 
 // callOnce notes a success, and returns an error for an answer after which a client gives up.
-func callOnce(client *http.Client, req *http.Request, body string, succeeded *atomic.Bool) (refusal error) {
+func callOnce(client *http.Client, req *http.Request, body string, succeeded *atomic.Bool) (rejection error) {
 	req.Body, req.ContentLength = io.NopCloser(strings.NewReader(body)), int64(len(body))
 	if resp, err := client.Do(req); err == nil {
 		text, _ := io.ReadAll(resp.Body) // the status decides
@@ -75,8 +75,8 @@ func callOnce(client *http.Client, req *http.Request, body string, succeeded *at
 		if resp.StatusCode == http.StatusOK {
 			succeeded.Store(true)
 		} else if resp.StatusCode < http.StatusInternalServerError {
-			refusal = fmt.Errorf("%s: %s %.300s", req.URL, resp.Status, text)
+			rejection = fmt.Errorf("%s: %s %.300s", req.URL, resp.Status, text)
 		}
 	}
-	return refusal
+	return rejection
 }

@@ -49,7 +49,7 @@ func newSite(t *testing.T, o siteOptions) *site {
 	testkit.NeedsRoot(t) // for namespaces
 	for _, program := range []string{"ip", "nsenter", "unshare", "setpriv"} {
 		if _, err := exec.LookPath(program); err != nil {
-			testkit.Unable(t, "%v", err)
+			testkit.SkipOrFail(t, "%v", err)
 		}
 	}
 	s := &site{t: t, dir: t.TempDir()}
@@ -58,14 +58,14 @@ func newSite(t *testing.T, o siteOptions) *site {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS,
 	}
-	var said strings.Builder
-	cmd.Stderr = &said
+	var printedText strings.Builder
+	cmd.Stderr = &printedText
 	alive, err := cmd.StdinPipe()
 	s.check(err)
 	out, err := cmd.StdoutPipe()
 	s.check(err)
 	if err := cmd.Start(); err != nil {
-		testkit.Unable(t, "namespaces are not allowed: %v", err)
+		testkit.SkipOrFail(t, "namespaces are not allowed: %v", err)
 	}
 	s.pid = cmd.Process.Pid
 	t.Cleanup(func() {
@@ -74,7 +74,7 @@ func newSite(t *testing.T, o siteOptions) *site {
 		if !t.Failed() {
 			return
 		}
-		t.Log(said.String())
+		t.Log(printedText.String())
 		for _, host := range []string{"k1", "k2", "k3", "k4"} {
 			text := s.log(host)
 			t.Logf("%s:\n%s", host, text[max(0, len(text)-4000):])
@@ -174,7 +174,7 @@ func (s *site) showJavaLog(name string) {
 var (
 	shellBlock      = regexp.MustCompile("(?s)(?:On (k\\d):\n+)?```sh\n(.*?)```")
 	blockWithOutput = regexp.MustCompile("(?s)```sh\n(.*?)```\n```text\n(.*?)```")
-	refusedCmd      = regexp.MustCompile(`(?m)^! (.*)$`)
+	rejectedCmd     = regexp.MustCompile(`(?m)^! (.*)$`)
 )
 
 // follow runs the shell blocks of a text. The line "On k1:" before a block names its machine. A
@@ -182,7 +182,7 @@ var (
 func (s *site) follow(text string, before func(block string)) {
 	s.t.Helper()
 	for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
-		host, script := m[1], refusedCmd.ReplaceAllString(m[2], "s=0; $1 || s=$$?; test $$s = 5")
+		host, script := m[1], rejectedCmd.ReplaceAllString(m[2], "s=0; $1 || s=$$?; test $$s = 5")
 		if before != nil {
 			before(script)
 		}
@@ -277,12 +277,12 @@ func (s *site) load(topic, port string, opts ...kgo.Opt) (d *workload.Load, fini
 		c.Brokers = append(c.Brokers, &proc.Broker{Addr: host + ":" + port})
 	}
 	d = drive(s.t, c, topic, 3, 200, opts...)
-	d.Progress(20)
+	d.AwaitAcks(20)
 	return d, func() {
 		s.t.Helper()
-		d.Progress(20)
+		d.AwaitAcks(20)
 		d.Verify("k1:" + port)
-		d.DemandNoErrors()
-		s.t.Logf("longest time without an acknowledgement: %s", d.LongestPause())
+		d.RequireNoErrors()
+		s.t.Logf("longest time without an acknowledgement: %s", d.LongestStall())
 	}
 }

@@ -18,10 +18,10 @@ func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
 			t.Parallel()
 			c := splitInThree(t)
 			for _, b := range c.Brokers {
-				awaitSays(t, c, 10, []string{"doctor", "-b", b.Addr}, "broker-alone", "foreign-cluster", "move their data")
-				awaitSays(t, c, 10, []string{"cluster", "health", "-b", b.Addr}, "broker-alone")
-				awaitSays(t, c, 2, []string{"check", "health", "--http-addr", b.HTTP}, "belongs to another cluster")
-				if status, _ := b.Ready(); status != 200 {
+				awaitOutput(t, c, 10, []string{"doctor", "-b", b.Addr}, "broker-alone", "foreign-cluster", "move their data")
+				awaitOutput(t, c, 10, []string{"cluster", "health", "-b", b.Addr}, "broker-alone")
+				awaitOutput(t, c, 2, []string{"check", "health", "--http-addr", b.HTTP}, "belongs to another cluster")
+				if status, _ := b.Readyz(); status != 200 {
 					t.Errorf("/readyz: %d", status)
 				}
 				b.Await("the findings are known", func() bool { return b.Metric("karst_findings_known") == 1 })
@@ -30,9 +30,9 @@ func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
 						t.Errorf("the metric of %s is %v", id, n)
 					}
 				}
-				demandText(t, b.Log(), "running as a single-broker cluster", "move their data directories elsewhere")
+				requireText(t, b.Log(), "running as a single-broker cluster", "move their data directories elsewhere")
 			}
-			awaitSays(t, c, 10, []string{"doctor"}, "several-clusters", "3 clusters")
+			awaitOutput(t, c, 10, []string{"doctor"}, "several-clusters", "3 clusters")
 			c.MustKctl("topic", "create", "t", "-b", c.Broker(1).Addr)
 
 			for _, b := range c.Brokers[kept:] {
@@ -62,18 +62,18 @@ func splitInThree(t *testing.T) *proc.Cluster {
 	c.Start()
 	for _, b := range c.Brokers {
 		b.Stop()
-		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
 	c.Start()
 	return c
 }
 
-// awaitSays repeats a command until it has a status, and its two outputs have all texts.
-func awaitSays(t *testing.T, c *proc.Cluster, want int, args []string, texts ...string) (all string) {
+// awaitOutput repeats a command until it has a status, and its two outputs have all texts.
+func awaitOutput(t *testing.T, c *proc.Cluster, want int, args []string, texts ...string) (all string) {
 	t.Helper()
 	testkit.Eventually(t, "kctl "+strings.Join(args, " ")+" says "+strings.Join(texts, ", "), func() bool {
-		out, said, status := c.Kctl(args...)
-		all = out + said
+		out, printedText, status := c.Kctl(args...)
+		all = out + printedText
 		for _, text := range texts {
 			if !strings.Contains(all, text) {
 				return false

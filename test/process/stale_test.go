@@ -14,26 +14,26 @@ func TestWithoutAQuorumEveryCommandAndPageSaysSo(t *testing.T) {
 	c := healthyThree(t)
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	c.Broker(3).Kill()
-	awaitSays(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, `"under_replicated":3`)
+	awaitOutput(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, `"under_replicated":3`)
 	c.Broker(2).Kill()
 
 	const warning = "warning: the cluster has no controller"
-	awaitSays(t, c, 0, []string{"broker", "list"}, warning, "unknown (was 0)", "unknown (was 3)", " ago ")
-	awaitSays(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, warning, `"under_replicated":3`)
-	awaitSays(t, c, 7, []string{"cluster", "members", "--ids-below", "9"}, "cannot determine the cluster members")
-	awaitSays(t, c, 0, []string{"cluster", "members", "-o", "jsonl"}, warning, `"out_of_sync":null`, `"out_of_sync":3`)
+	awaitOutput(t, c, 0, []string{"broker", "list"}, warning, "unknown (was 0)", "unknown (was 3)", " ago ")
+	awaitOutput(t, c, 0, []string{"topic", "list", "-o", "jsonl"}, warning, `"under_replicated":3`)
+	awaitOutput(t, c, 7, []string{"cluster", "members", "--ids-below", "9"}, "cannot determine the cluster members")
+	awaitOutput(t, c, 0, []string{"cluster", "members", "-o", "jsonl"}, warning, `"out_of_sync":null`, `"out_of_sync":3`)
 	for command, status := range map[string]int{
 		"cluster status -o json": 0, "cluster raft list": 0, "config get topic t": 0, "mirror list": 0,
 		"txn list": 6, "txn describe x": 6, "schema get t-value": 6,
 	} {
-		all := awaitSays(t, c, status, strings.Fields(command+" --timeout 2s"), warning)
+		all := awaitOutput(t, c, status, strings.Fields(command+" --timeout 2s"), warning)
 		for _, text := range []string{"deadline exceeded", "shard error", "dial tcp", "raise --timeout", "increase --timeout"} {
 			if strings.Contains(all, text) {
 				t.Errorf("kctl %s says %q:\n%s", command, text, all)
 			}
 		}
 	}
-	awaitSays(t, c, 10, []string{"doctor", "--only", "group-trouble"}, "not-checked")
+	awaitOutput(t, c, 10, []string{"doctor", "--only", "group-trouble"}, "not-checked")
 
 	get := func(path string) string {
 		resp, err := http.Get("http://" + c.Broker(1).HTTP + path)

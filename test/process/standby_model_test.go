@@ -46,12 +46,12 @@ type modelLog struct {
 	start, end int64
 	// keepsOlder says that the log has records which its source had trimmed before the adoption.
 	keepsOlder bool
-	// lacksBelow is the offset below which only the source has records, until `recover` fetches them.
-	lacksBelow int64
-	// inDoubt says that the site was lost with records or an open transaction from the offset
+	// missingBelow is the offset below which only the source has records, until `recover` fetches them.
+	missingBelow int64
+	// mayHaveDiverged says that the site was lost with records or an open transaction from the offset
 	// agreedEnd on, which the other site may not share.
-	inDoubt   bool
-	agreedEnd int64
+	mayHaveDiverged bool
+	agreedEnd       int64
 }
 
 // below returns the records whose offsets are lower than the given one.
@@ -193,7 +193,7 @@ func (m *pairModel) adopt() {
 		for p := range t.logs {
 			l := &t.logs[p]
 			l.keepsOlder = l.start < min(l.end, source.logs[p].start)
-			l.lacksBelow = l.start
+			l.missingBelow = l.start
 		}
 	}
 }
@@ -212,8 +212,8 @@ type listedLoss struct {
 	} `json:"aborted_transactions"`
 }
 
-// giveUp removes what `recover` has listed from the other site. It objects to a needless loss.
-func (m *pairModel) giveUp(loss listedLoss) (err error) {
+// discard removes what `recover` has listed from the other site. It objects to a needless loss.
+func (m *pairModel) discard(loss listedLoss) (err error) {
 	what := fmt.Sprintf("recover gives up the offsets from %d to %d of %s-%d (%s)",
 		loss.From, loss.To, loss.Topic, loss.Partition, loss.Reason)
 	t, source := m.other.topics[loss.Topic], m.live.topics[loss.Topic]
@@ -229,7 +229,7 @@ func (m *pairModel) giveUp(loss listedLoss) (err error) {
 	if t.birth == source.birth && !t.compacted {
 		differs := false
 		for p := range t.logs {
-			differs = differs || t.logs[p].inDoubt || t.logs[p].start > source.logs[p].start
+			differs = differs || t.logs[p].mayHaveDiverged || t.logs[p].start > source.logs[p].start
 		}
 		if !differs {
 			return fmt.Errorf("%s, but the topic's copy has nothing that differs from the live site", what)
@@ -243,7 +243,7 @@ func (m *pairModel) giveUp(loss listedLoss) (err error) {
 	l.drop(loss.From, loss.To)
 	l.keepsOlder = l.keepsOlder && !loss.Anew
 	if loss.Anew {
-		l.lacksBelow = 0
+		l.missingBelow = 0
 		m.restartKeptOffsets(loss.Topic, loss.Partition)
 		return err
 	}
@@ -304,9 +304,9 @@ func (m *pairModel) caughtUp() (siteModel, error) {
 			had := old.logs[p]
 			t.logs[p] = modelLog{
 				records: append(had.below(l.start), l.records...), keepsOlder: had.keepsOlder || m.ownRetention,
-				lacksBelow: had.lacksBelow,
+				missingBelow: had.missingBelow,
 			}
-			t.logs[p].drop(0, had.lacksBelow)
+			t.logs[p].drop(0, had.missingBelow)
 		}
 		next.topics[name] = &t
 	}
@@ -337,8 +337,8 @@ func unlistedLoss(name string, source, old *modelTopic) error {
 	return nil
 }
 
-// noteCopy takes the result of caughtUp for the state of the other site.
-func (m *pairModel) noteCopy(next siteModel) {
+// noteMirrored takes the result of caughtUp for the state of the other site.
+func (m *pairModel) noteMirrored(next siteModel) {
 	m.other = next
 	for _, t := range m.live.topics {
 		m.copiedBirths[t.birth] = true
@@ -389,7 +389,7 @@ func (m *pairModel) cutOver(keepRecords bool) error {
 	if err != nil {
 		return err
 	}
-	m.noteCopy(next)
+	m.noteMirrored(next)
 	for name, source := range m.live.topics {
 		t := next.topics[name]
 		if t.followsRetention(source.modelSettings) && !m.ownRetention {

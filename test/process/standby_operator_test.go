@@ -29,7 +29,7 @@ type seededRun struct {
 }
 
 type namedSite struct {
-	mirrorSite
+	testCluster
 	name string
 }
 
@@ -42,7 +42,7 @@ func forEachSeed(t *testing.T, first, second string, test func(*seededRun)) {
 			if seed%3 == 0 {
 				brokers = 3
 			}
-			a, b := mirrorSites(t, brokers, brokers, proc.Options{Settings: []string{
+			a, b := startMirrorClusters(t, brokers, brokers, proc.Options{Settings: []string{
 				"mirror.metadata.refresh.interval.ms=500", "log.cleaner.backoff.ms=100",
 				"transaction.state.log.num.partitions=1", "authorizer.class.name=karst", "super.users=User:ANONYMOUS",
 			}})
@@ -81,7 +81,7 @@ func (r *seededRun) restartBroker(site namedSite) {
 	id := 1 + r.random.IntN(len(site.Brokers))
 	r.stepAt(site, "kill broker %d, and start it again", id)
 	site.Broker(id).Kill()
-	site.whole()
+	site.awaitAllUp()
 }
 
 func (r *seededRun) killSite(site namedSite) {
@@ -93,7 +93,7 @@ func (r *seededRun) killSite(site namedSite) {
 
 func (r *seededRun) startSite(site namedSite) {
 	r.stepAt(site, "start all brokers")
-	site.whole()
+	site.awaitAllUp()
 }
 
 // operate runs a `kctl mirror` that must succeed.
@@ -105,10 +105,10 @@ func (r *seededRun) operate(site namedSite, args ...string) {
 
 // mirrorJSON runs `kctl mirror` and decodes what it prints.
 func mirrorJSON[T any](site namedSite, args ...string) (result T, err error) {
-	out, said, status := site.Kctl(slices.Concat([]string{"mirror"}, args, []string{"-o", "json"})...)
+	out, printedText, status := site.Kctl(slices.Concat([]string{"mirror"}, args, []string{"-o", "json"})...)
 	if status != 0 {
 		return result, fmt.Errorf("kctl mirror %s on %s: status %d\n%s%s",
-			strings.Join(args, " "), site.name, status, out, said)
+			strings.Join(args, " "), site.name, status, out, printedText)
 	}
 	return result, json.Unmarshal([]byte(out), &result)
 }
@@ -170,9 +170,9 @@ func (s *service) compare(role string, site namedSite, want siteModel) error {
 	return nil
 }
 
-// judge demands that the live site holds what the model says. It has to poll, because markers are
+// checkLiveSite demands that the live site holds what the model says. It has to poll, because markers are
 // written, and other brokers learn of a change, only after the client has got its answer.
-func (s *service) judge() {
+func (s *service) checkLiveSite() {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error { return s.compare("the live site", s.liveSite, s.live) })
 }
@@ -199,7 +199,7 @@ func (s *service) catchUp() {
 	if !s.mirrored {
 		return
 	}
-	s.deleteFailedCopies()
+	s.deleteFailedMirrorTopics()
 	s.stepAt(s.otherSite, "wait until the mirror %s has caught up", s.mirrorName())
 	testkit.AwaitCostly(s.t, func() error {
 		if s.smallStandby { // the model expects retention to delete the history
@@ -216,14 +216,14 @@ func (s *service) catchUp() {
 		if err := s.compare("the copy", s.otherSite, next); err != nil {
 			return err
 		}
-		s.noteCopy(next)
+		s.noteMirrored(next)
 		return nil
 	})
 }
 
-// deleteFailedCopies deletes the copies of topics that the live site has deleted. Until then, the
+// deleteFailedMirrorTopics deletes the copies of topics that the live site has deleted. Until then, the
 // mirror must show them as failed, and must neither recover nor cut over.
-func (s *service) deleteFailedCopies() {
+func (s *service) deleteFailedMirrorTopics() {
 	s.t.Helper()
 	for _, topic := range s.deletedTopics() {
 		testkit.AwaitCostly(s.t, func() error {
@@ -231,11 +231,11 @@ func (s *service) deleteFailedCopies() {
 			if err != nil {
 				return err
 			}
-			return testkit.Unless(slices.Contains(failed, topic), "%s has deleted the topic %s, but the mirror on %s "+
+			return testkit.ErrorUnless(slices.Contains(failed, topic), "%s has deleted the topic %s, but the mirror on %s "+
 				"does not show it as FAILED", s.liveSite.name, topic, s.otherSite.name)
 		})
 		for _, command := range []string{"recover", "cutover"} {
-			s.demandRefusal("the live site has deleted "+topic, command, s.mirrorName(), "--dry-run")
+			s.requireRejection("the live site has deleted "+topic, command, s.mirrorName(), "--dry-run")
 		}
 		s.stepAt(s.otherSite, "kctl topic delete %s", topic)
 		s.otherSite.MustKctl("topic", "delete", topic, "--yes")
@@ -243,11 +243,11 @@ func (s *service) deleteFailedCopies() {
 	}
 }
 
-func (s *service) demandRefusal(why string, args ...string) {
+func (s *service) requireRejection(why string, args ...string) {
 	s.t.Helper()
-	if out, said, status := s.otherSite.Kctl(append([]string{"mirror"}, args...)...); status == 0 {
+	if out, printedText, status := s.otherSite.Kctl(append([]string{"mirror"}, args...)...); status == 0 {
 		s.t.Fatalf("after step %d, kctl mirror %s succeeds on %s, although %s\n%s%s",
-			s.steps, strings.Join(args, " "), s.otherSite.name, why, out, said)
+			s.steps, strings.Join(args, " "), s.otherSite.name, why, out, printedText)
 	}
 }
 
@@ -265,7 +265,7 @@ func (s *service) recoverIfAdvised(status string) error {
 		for _, l := range losses {
 			s.t.Logf("%s: kctl mirror recover %s lists %s-%d from %d to %d, anew %t: %s",
 				s.otherSite.name, flag, l.Topic, l.Partition, l.From, l.To, l.Anew, l.Reason)
-			if err := s.giveUp(l); err != nil {
+			if err := s.discard(l); err != nil {
 				s.t.Errorf("after step %d, %v", s.steps, err)
 			}
 		}
@@ -285,7 +285,7 @@ func (s *service) createMirror() {
 	s.mirrored = true
 	s.maybeKill()
 	s.catchUp()
-	s.judge()
+	s.checkLiveSite()
 }
 
 // reverseMirror follows a switch. After a return, it first deletes the two mirrors that have ended.
@@ -311,7 +311,7 @@ func (s *service) switchPlanned() {
 	if keepRecords {
 		args = append(args, "--keep-records")
 	} else if partition, found := s.emptiedByCutover(); found {
-		s.demandRefusal("it would empty "+partition+" without --yes", args...)
+		s.requireRejection("it would empty "+partition+" without --yes", args...)
 		args = append(args, "--yes")
 	} else if s.hasEmptyPartition() {
 		args = append(args, "--yes")
@@ -327,8 +327,8 @@ func (s *service) switchPlanned() {
 	if s.random.IntN(2) == 0 {
 		s.restartBroker(s.liveSite)
 	}
-	s.judge()
-	s.judgeOwnSettings()
+	s.checkLiveSite()
+	s.checkOwnSettings()
 }
 
 // cutOverOrRecover runs a cut-over. A compacted partition may fail at any time, because it keeps
@@ -337,12 +337,12 @@ func (s *service) cutOverOrRecover(args []string) {
 	s.t.Helper()
 	for left := 3; ; left-- {
 		s.stepAt(s.otherSite, "kctl mirror %s", strings.Join(args, " "))
-		out, said, status := s.otherSite.Kctl(append([]string{"mirror"}, args...)...)
+		out, printedText, status := s.otherSite.Kctl(append([]string{"mirror"}, args...)...)
 		if status == 0 {
 			return
 		}
 		if failed, err := s.failedTopics(); len(failed) == 0 || left == 0 {
-			s.t.Fatalf("step %d ends with status %d; failed topics: %v, %v\n%s%s", s.steps, status, failed, err, out, said)
+			s.t.Fatalf("step %d ends with status %d; failed topics: %v, %v\n%s%s", s.steps, status, failed, err, out, printedText)
 		}
 		s.operate(s.otherSite, "cutover", s.mirrorName(), "--cancel")
 		s.catchUp()
@@ -356,7 +356,7 @@ func (s *service) switchUnplanned() {
 	s.catchUp()
 	s.killSite(s.otherSite)
 	s.mirrored = false
-	s.workUncopied()
+	s.workUnmirrored()
 	s.upload()
 	s.killSite(s.liveSite)
 	s.producer.Close()
@@ -371,7 +371,7 @@ func (s *service) switchUnplanned() {
 	}
 	s.liveSite, s.otherSite = s.otherSite, s.liveSite
 	s.maybeKill()
-	s.judge()
-	s.judgeOwnSettings()
+	s.checkLiveSite()
+	s.checkOwnSettings()
 	s.play(s.trimOldest)
 }

@@ -42,7 +42,7 @@ type contentReader struct {
 	siteContent
 }
 
-func (s mirrorSite) content(prefix string) (siteContent, error) {
+func (s testCluster) content(prefix string) (siteContent, error) {
 	cl := s.client()
 	defer cl.Close()
 	r := contentReader{cl, kadm.NewClient(cl), prefix, siteContent{map[string]topicContent{}, map[fact]string{}}}

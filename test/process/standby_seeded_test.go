@@ -74,7 +74,7 @@ func TestTwoActiveSites(t *testing.T) {
 				workOn(east, west)
 				finishService(east)
 				finishService(west)
-				east.judge()
+				east.checkLiveSite()
 			})
 		})
 	}
@@ -104,7 +104,7 @@ func workOn(services ...*service) {
 	for _, step := range shuffled(services[0].random, steps) {
 		step()
 		for _, s := range services {
-			s.judge()
+			s.checkLiveSite()
 		}
 	}
 }
@@ -113,5 +113,5 @@ func workOn(services ...*service) {
 func finishService(s *service) {
 	s.catchUp()
 	s.operate(s.otherSite, "verify", s.mirrorName(), "--wait", "60s")
-	s.judge()
+	s.checkLiveSite()
 }

@@ -93,9 +93,9 @@ func (t *modelSettings) differences(topic string, found topicContent) (wrong []s
 	return wrong
 }
 
-// unasked lists what is wrong with the own settings of a topic that is no copy. Besides those of
+// unexpectedOverrides lists what is wrong with the own settings of a topic that is no copy. Besides those of
 // its users, it has just the defaults of its first site that this site does not share.
-func (t *modelSettings) unasked(found topicContent, site string,
+func (t *modelSettings) unexpectedOverrides(found topicContent, site string,
 	defaults map[string]map[string]string,
 ) (wrong []string) {
 	for _, name := range found.own {

@@ -48,7 +48,7 @@ func (s *service) drawTraits() {
 			b.Kill()
 			b.AddSettings(settings...)
 		}
-		site.whole()
+		site.awaitAllUp()
 	}
 }
 
@@ -67,7 +67,7 @@ func (s *service) dropHistory() {
 	t := s.other.topics["orders"]
 	t.setRetention(dayMillis)
 	for p := range t.logs {
-		t.logs[p].lacksBelow = t.logs[p].end
+		t.logs[p].missingBelow = t.logs[p].end
 	}
 	s.catchUp()
 }
@@ -85,7 +85,7 @@ func (s *service) upload() {
 			got := uploaded["orders"][0].Offset
 			if records := s.live.topics["orders"].logs[0].readable(); len(records) > 0 {
 				done := got >= newestRecord(records).offset
-				err = errors.Join(err, testkit.Unless(done, "orders-0 is uploaded up to %d", got))
+				err = errors.Join(err, testkit.ErrorUnless(done, "orders-0 is uploaded up to %d", got))
 			}
 			return err
 		})
@@ -103,7 +103,7 @@ func (s *service) restoreHome() {
 	s.stepAt(s.home, "kctl backup restore --take-over, on new disks")
 	s.home.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--yes")
 	if found, _, _ := s.home.Findings("retention-raised"); len(found) > 0 {
-		s.home.FollowAdvice("retention-raised")
+		s.home.ApplyDoctorFix("retention-raised")
 	}
 	s.other.endTransaction(recordAborted)
 	// Nothing tells how old the backup is, so what the standby has wins.
@@ -119,15 +119,15 @@ func (s *service) restoreHome() {
 	}
 }
 
-// judgeOwnSettings follows a switch. The test goes on after a failure, since no step depends on it.
-func (s *service) judgeOwnSettings() {
+// checkOwnSettings follows a switch. The test goes on after a failure, since no step depends on it.
+func (s *service) checkOwnSettings() {
 	var found siteContent
 	testkit.AwaitCostly(s.t, func() (err error) {
 		found, err = s.liveSite.content(s.prefix)
 		return err
 	})
 	for _, name := range s.live.topicNames() {
-		wrong := s.live.topics[name].unasked(found.topics[name], s.liveSite.name, s.defaults)
+		wrong := s.live.topics[name].unexpectedOverrides(found.topics[name], s.liveSite.name, s.defaults)
 		if s.ownRetention { // a copy that excludes the retention has none
 			wrong = slices.DeleteFunc(wrong, func(setting string) bool { return setting == "retention.bytes=-1" })
 		}

@@ -40,7 +40,7 @@ func (s *service) allSteps() []func() {
 func (s *service) play(steps ...func()) {
 	for _, step := range steps {
 		step()
-		s.judge()
+		s.checkLiveSite()
 	}
 }
 
@@ -193,7 +193,7 @@ func (s *service) eraseKey() {
 		found, err := s.liveSite.content(topic)
 		left := slices.ContainsFunc(found.topics[topic].logs[0].records,
 			func(r modelRecord) bool { return r.key == keys[0] })
-		return errors.Join(err, testkit.Unless(!left, "compaction has not removed %s from %s-0", keys[0], topic))
+		return errors.Join(err, testkit.ErrorUnless(!left, "compaction has not removed %s from %s-0", keys[0], topic))
 	})
 }
 
@@ -241,7 +241,7 @@ func (s *service) trim() {
 		// A mirror copies whole batches, so it would get trimmed records that the model has dropped.
 		choices = slices.DeleteFunc(choices, func(offset int64) bool { return offset > other.logs[p].end })
 	}
-	if other != nil && other.logs[p].inDoubt {
+	if other != nil && other.logs[p].mayHaveDiverged {
 		choices = slices.DeleteFunc(choices, func(offset int64) bool { return offset >= other.logs[p].agreedEnd })
 	} else if !open && s.random.IntN(3) == 0 {
 		choices = []int64{l.end}
@@ -457,9 +457,9 @@ func (s *service) changeQuota() {
 	})
 }
 
-// workUncopied is what users do between the last copy and the loss of the live site. A transaction
+// workUnmirrored is what users do between the last copy and the loss of the live site. A transaction
 // is open when it begins.
-func (s *service) workUncopied() {
+func (s *service) workUnmirrored() {
 	s.play(
 		func() {
 			s.commit(fmt.Sprint(s.prefix, "uncopied", s.steps), pickOne(s.random, s.plainTopics()), newestRecord)
@@ -489,9 +489,9 @@ func (s *service) workUncopied() {
 		copied := s.other.topics[name]
 		for p := 0; copied != nil && p < modelPartitions; p++ {
 			l := &t.logs[p]
-			l.agreedEnd, l.inDoubt = copied.logs[p].firstOpen()
-			if !l.inDoubt {
-				l.agreedEnd, l.inDoubt = copied.logs[p].end, l.end > copied.logs[p].end
+			l.agreedEnd, l.mayHaveDiverged = copied.logs[p].firstOpen()
+			if !l.mayHaveDiverged {
+				l.agreedEnd, l.mayHaveDiverged = copied.logs[p].end, l.end > copied.logs[p].end
 			}
 		}
 	}

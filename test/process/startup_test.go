@@ -76,7 +76,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 			}
 		}
 		for _, b := range brokers {
-			b.Await("it is ready", b.Served)
+			b.Await("it is ready", b.ReportedReady)
 			awaitBrokerCount(t, b.Addr, 4)
 		}
 	}
@@ -95,7 +95,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 		for len(records) < 10 && ctx.Err() == nil {
 			records = append(records, consumer.PollFetches(ctx).Records()...)
 		}
-		demandNumbers(t, records, 10)
+		requireNumbers(t, records, 10)
 	}
 
 	// All restart, and one finds its cluster port taken.
@@ -134,8 +134,8 @@ func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 	b.Data = old.Data
 	b.Start()
 	awaitBrokerCount(t, b.Addr, 1)
-	demandNumbers(t, read(t, b.Addr, "t"), 10)
-	demandText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
+	requireNumbers(t, read(t, b.Addr, "t"), 10)
+	requireText(t, b.Log(), "clusters cannot be merged", "karst.bootstrap=true")
 }
 
 func TestStartIsAnnouncedToMachines(t *testing.T) {
@@ -166,14 +166,14 @@ func TestStartIsAnnouncedToMachines(t *testing.T) {
 			t.Errorf("not JSON: %s", line)
 		}
 	}
-	demandText(t, b.Log(), "ready in", humanize.ShellWord(proc.Binary(t))+" produce greetings")
+	requireText(t, b.Log(), "ready in", humanize.ShellQuote(proc.Binary(t))+" produce greetings")
 }
 
 func TestPrintedCommandsIgnoreTheSelectedProfile(t *testing.T) {
 	t.Parallel()
 	b, dir := proc.New(t, proc.Options{Flags: []string{"--log-format", "text"}}), t.TempDir()
 	b.Start()
-	b.Await("the banner", b.Served)
+	b.Await("the banner", b.ReportedReady)
 	write(t, dir, "profiles", []byte(`{current: production, profiles: {production: {bootstrap: ["`+
 		proc.FreeAddrs(t)[0]+`"], properties: {security.protocol: SSL}}}}`))
 	_, next, _ := strings.Cut(b.Log(), "next:\n")
@@ -191,10 +191,10 @@ func TestClosedTerminalStopsTheBrokerCleanly(t *testing.T) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	b.Signal(syscall.SIGHUP)
-	if status := b.Status(); status != 0 {
+	if status := b.AwaitExit(); status != 0 {
 		t.Errorf("status %d", status)
 	}
-	demandText(t, b.Log(), `"stopped"`)
+	requireText(t, b.Log(), `"stopped"`)
 }
 
 // The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.
@@ -212,13 +212,13 @@ func TestKafkasServerScripts(t *testing.T) {
 		return string(out)
 	}
 	const format = "kafka-storage.sh format --standalone -c server.properties -t "
-	demandText(t, tool(1, "kafka-storage.sh info -c server.properties"), "a is not formatted")
-	demandText(t, tool(1, format+givenClusterID+" --add-scram x"), "expected SCRAM-SHA-256")
+	requireText(t, tool(1, "kafka-storage.sh info -c server.properties"), "a is not formatted")
+	requireText(t, tool(1, format+givenClusterID+" --add-scram x"), "expected SCRAM-SHA-256")
 	tool(0, format+givenClusterID)
-	demandText(t, tool(1, format+givenClusterID), "already formatted")
+	requireText(t, tool(1, format+givenClusterID), "already formatted")
 	tool(0, format+givenClusterID+" --ignore-formatted")
-	demandText(t, tool(1, format+tool(0, "kafka-storage.sh random-uuid")+" -g"), "Invalid cluster.id")
-	demandText(t, tool(0, "kafka-storage.sh info -c server.properties"), "cluster.id="+givenClusterID, "node.id=5")
+	requireText(t, tool(1, format+tool(0, "kafka-storage.sh random-uuid")+" -g"), "Invalid cluster.id")
+	requireText(t, tool(0, "kafka-storage.sh info -c server.properties"), "cluster.id="+givenClusterID, "node.id=5")
 
 	var pid int
 	if _, err := fmt.Sscanf(tool(0, "kafka-server-start.sh -daemon server.properties --override listeners="+addr), "started process %d", &pid); err != nil {
@@ -238,7 +238,7 @@ func TestKafkasServerScripts(t *testing.T) {
 	}
 	logged("Transitioning from RECOVERY to RUNNING")
 	logged("[KafkaServer id=5] started")
-	demandText(t, tool(1, "kafka-server-stop.sh --node-id=6"), "No kafka server to stop")
+	requireText(t, tool(1, "kafka-server-stop.sh --node-id=6"), "No kafka server to stop")
 	awaitBrokerCount(t, addr, 1)
 	tool(0, "kafka-server-stop.sh")
 	logged(`"stopped"`)

@@ -17,7 +17,7 @@ import (
 
 // The manual's commands, on a directory that has only a .log file, with damage in its middle.
 func TestRecordsComeOutOfAStrayLog(t *testing.T) {
-	s := losing(t, 1)
+	s := startForBrokerLoss(t, 1)
 	var log []byte
 	var want []*kgo.Record
 	offset := int64(500)
@@ -52,8 +52,8 @@ func TestRecordsComeOutOfAStrayLog(t *testing.T) {
 	page, err := os.ReadFile("../../docs/operations.md")
 	noErrors(t, err, os.MkdirAll(dir, 0o755), os.WriteFile(files.SegmentPath(dir, 500, files.SuffixLog), log, 0o644))
 	block := regexp.MustCompile("(?s)## Recover records from a stray log.*?```sh\n(.*?)```").FindSubmatch(page)[1]
-	said := s.MustShell(strings.ReplaceAll(string(block), "/var/lib/karst/log", filepath.Dir(dir)))
-	demandText(t, said, "15 committed records, 1 aborted, 1 undecided", "offsets 514 to 514")
+	printedText := s.MustShell(strings.ReplaceAll(string(block), "/var/lib/karst/log", filepath.Dir(dir)))
+	requireText(t, printedText, "15 committed records, 1 aborted, 1 undecided", "offsets 514 to 514")
 	var got []*kgo.Record
 	for _, r := range s.committed("orders-rescued", 0) {
 		at := time.UnixMilli(r.Timestamp.UnixMilli())
@@ -64,5 +64,5 @@ func TestRecordsComeOutOfAStrayLog(t *testing.T) {
 			t.Fatalf("record %d of %d is not %+v", i, len(got), want[i])
 		}
 	}
-	s.says("log dump --undecided "+dir, 10, `"value":"open"`)
+	s.requireOutput("log dump --undecided "+dir, 10, `"value":"open"`)
 }

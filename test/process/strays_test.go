@@ -28,15 +28,15 @@ func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 }
 
 func TestBrokerThatReturnsDeletesOnlyWhatIsProvablySpare(t *testing.T) {
-	s := losing(t, 4)
+	s := startForBrokerLoss(t, 4)
 	for _, topic := range []string{"moved", "deleted", "again", "kept"} {
-		s.place(topic, "4,1,2")
+		s.createOnBrokers(topic, "4,1,2")
 	}
-	s.place("lost", "4")
+	s.createOnBrokers("lost", "4")
 	s.commitAt("moved", 1)
 	s.MustKctl("partition", "reassign", "__consumer_offsets", "--to", "4,1,2", "--yes", "--wait") // a compacted log
 	b := s.Broker(4)
-	s.lose(4)
+	s.killAndAwait(4)
 
 	s.MustKctl("topic", "delete", "deleted", "again", "kept", "--yes")
 	s.MustKctl("topic", "create", "again", "--assignments", "0:1,2,4")
@@ -59,16 +59,16 @@ func TestBrokerThatReturnsDeletesOnlyWhatIsProvablySpare(t *testing.T) {
 	awaitStrays(t, b, "kept-0", "lost-0", "unknown-0")
 	awaitKctl(t, s.Cluster, "lost-0 may have lost records up to offset 1", "doctor", "-o", "json")
 
-	s.says("broker prune 4 --dry-run", 0, "planned", "topic is not in the cluster metadata", "skipped 2 protected logs")
-	s.says("broker prune 4", 2, "needs a confirmation")
+	s.requireOutput("broker prune 4 --dry-run", 0, "planned", "topic is not in the cluster metadata", "skipped 2 protected logs")
+	s.requireOutput("broker prune 4", 2, "needs a confirmation")
 	awaitStrays(t, b, "kept-0", "lost-0", "unknown-0")
-	s.says("broker prune 4 lost --kept --yes", 0, "deleted")
+	s.requireOutput("broker prune 4 lost --kept --yes", 0, "deleted")
 	awaitStrays(t, b, "kept-0", "unknown-0")
-	s.says("broker prune 4 --yes", 0)
+	s.requireOutput("broker prune 4 --yes", 0)
 	awaitStrays(t, b, "kept-0")
-	demandText(t, s.FollowAdvice("stray-logs").Evidence, "B in 1 stray log", "karst.keep")
+	requireText(t, s.ApplyDoctorFix("stray-logs").Evidence, "B in 1 stray log", "karst.keep")
 	awaitStrays(t, b)
-	s.demandValues("moved", "a b")
+	s.requireValues("moved", "a b")
 }
 
 func TestLogDirectoriesOnOneDiskCountItOnce(t *testing.T) {

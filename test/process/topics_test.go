@@ -28,7 +28,7 @@ func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
 			of := kmsg.NewCreateTopicsRequestTopic()
 			of.Topic, of.NumPartitions, of.ReplicationFactor = topic, 3, 3
 			create.Topics = append(create.Topics, of)
-			if err := kerr.ErrorForCode(conn.ask(create).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); err != nil {
+			if err := kerr.ErrorForCode(conn.roundTrip(create).(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); err != nil {
 				t.Fatal(err)
 			}
 			q := kmsg.NewPtrMetadataRequest()
@@ -36,9 +36,9 @@ func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
 			name := kmsg.NewMetadataRequestTopic()
 			name.Topic = &topic
 			q.Topics = append(q.Topics, name)
-			told := conn.ask(q).(*kmsg.MetadataResponse).Topics[0]
-			if told.ErrorCode != 0 || len(told.Partitions) != 3 {
-				t.Fatalf("%s: %v, %d partitions", topic, kerr.ErrorForCode(told.ErrorCode), len(told.Partitions))
+			advertised := conn.roundTrip(q).(*kmsg.MetadataResponse).Topics[0]
+			if advertised.ErrorCode != 0 || len(advertised.Partitions) != 3 {
+				t.Fatalf("%s: %v, %d partitions", topic, kerr.ErrorForCode(advertised.ErrorCode), len(advertised.Partitions))
 			}
 			// Who leads a partition may hear of it a moment later; clients ask again.
 			cl := client(t, b.Addr, kgo.UnknownTopicRetries(-1))

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// witness compares what kctl says of a cluster with what is so.
-type witness struct {
+// statusChecker compares what kctl says of a cluster with what is so.
+type statusChecker struct {
 	t *testing.T
 	c *proc.Cluster
 }
@@ -25,43 +25,43 @@ type witness struct {
 func TestStatusTellsTheTruth(t *testing.T) {
 	testkit.Slow(t)
 	c, d := started(t, 3)
-	w := &witness{t, c}
-	w.whole(3)
+	w := &statusChecker{t, c}
+	w.awaitHealthy(3)
 
 	leader := leaderOf(t, c, "t")
-	w.lost("kill -9 of a leader", leader, c.Broker(leader).Kill)
+	w.checkLoss("kill -9 of a leader", leader, c.Broker(leader).Kill)
 	c.Start()
-	w.whole(3)
+	w.awaitHealthy(3)
 
 	lead := controller(t, c)
-	w.lost("SIGSTOP of the controller", lead, func() { c.Broker(lead).Signal(syscall.SIGSTOP) })
+	w.checkLoss("SIGSTOP of the controller", lead, func() { c.Broker(lead).Signal(syscall.SIGSTOP) })
 	c.Broker(lead).Signal(syscall.SIGCONT)
-	w.whole(3)
+	w.awaitHealthy(3)
 
 	last := leaderOf(t, c, "t")
-	w.lost("SIGTERM of a leader", last, func() { c.Broker(last).Stop() })
+	w.checkLoss("SIGTERM of a leader", last, func() { c.Broker(last).Stop() })
 	c.Start()
-	w.whole(3)
+	w.awaitHealthy(3)
 
 	dead, mute := controller(t, c)%3+1, controller(t, c)
-	w.lost("kill -9 of a voter", dead, c.Broker(dead).Kill)
+	w.checkLoss("kill -9 of a voter", dead, c.Broker(dead).Kill)
 	c.Broker(mute).Kill()
-	w.leaderless(dead, mute)
+	w.awaitNoQuorum(dead, mute)
 	c.Start()
-	w.whole(3)
+	w.awaitHealthy(3)
 	d.Verify(c.Bootstrap()[0])
 }
 
-// whole waits until kctl calls the cluster healthy, and checks that it is.
-func (w *witness) whole(brokers int) {
+// awaitHealthy waits until kctl calls the cluster healthy, and checks that it is.
+func (w *statusChecker) awaitHealthy(brokers int) {
 	w.t.Helper()
 	w.c.MustKctl("cluster", "health", "--wait", "--brokers", strconv.Itoa(brokers), "--timeout", "60s")
-	w.agree("a healthy cluster", func(s status) bool { return s.State == "alive" })
+	w.requireConsistent("a healthy cluster", func(s status) bool { return s.State == "alive" })
 }
 
-// lost lets something happen to a broker that ends its service, waits until status and health say so, and checks the rest
+// checkLoss lets something happen to a broker that ends its service, waits until status and health say so, and checks the rest
 // of what they say.
-func (w *witness) lost(what string, id int, strike func()) {
+func (w *statusChecker) checkLoss(what string, id int, strike func()) {
 	w.t.Helper()
 	began := time.Now()
 	strike()
@@ -75,8 +75,8 @@ func (w *witness) lost(what string, id int, strike func()) {
 	}
 	testkit.Eventually(w.t, what+": the broker is named dead", func() bool { return state(id) == "dead" })
 	w.t.Logf("%s: named dead after %s", what, time.Since(began).Round(time.Millisecond))
-	w.unhealthy(fmt.Sprintf("broker %d ", id), "dead")
-	w.agree(what, func(s status) bool {
+	w.requireUnhealthy(fmt.Sprintf("broker %d ", id), "dead")
+	w.requireConsistent(what, func(s status) bool {
 		if s.ID == id {
 			return s.State == "dead" && s.Leaders == 0
 		}
@@ -84,40 +84,40 @@ func (w *witness) lost(what string, id int, strike func()) {
 	})
 }
 
-// unhealthy demands that health fails and says why.
-func (w *witness) unhealthy(why ...string) {
+// requireUnhealthy demands that health fails and says why.
+func (w *statusChecker) requireUnhealthy(why ...string) {
 	w.t.Helper()
-	out, said, code := w.c.Kctl("cluster", "health")
+	out, printedText, code := w.c.Kctl("cluster", "health")
 	if code != 10 {
-		w.t.Errorf("cluster health: status %d\n%s%s", code, out, said)
+		w.t.Errorf("cluster health: status %d\n%s%s", code, out, printedText)
 	}
-	demandText(w.t, out+said, why...)
+	requireText(w.t, out+printedText, why...)
 }
 
-// agree demands a state of each broker, and compares the leaders of the metadata log and of the partitions with what the
+// requireConsistent demands a state of each broker, and compares the leaders of the metadata log and of the partitions with what the
 // brokers that are alive say themselves, all of them. They learn of a change one after the other.
-func (w *witness) agree(what string, right func(status) bool) {
+func (w *statusChecker) requireConsistent(what string, right func(status) bool) {
 	w.t.Helper()
 	var why string
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		said := statusOf(w.t, w.c)
-		if why = w.differs(said, right); why == "" {
+		printedText := statusOf(w.t, w.c)
+		if why = w.differs(printedText, right); why == "" {
 			return
 		}
 		if time.Now().After(deadline) {
-			w.t.Fatalf("%s: %s; kctl says %+v", what, why, said)
+			w.t.Fatalf("%s: %s; kctl says %+v", what, why, printedText)
 		}
 	}
 }
 
 // differs says what is wrong about a status.
-func (w *witness) differs(said []status, right func(status) bool) string {
+func (w *statusChecker) differs(printedText []status, right func(status) bool) string {
 	w.t.Helper()
-	if len(said) != len(w.c.Brokers) {
+	if len(printedText) != len(w.c.Brokers) {
 		return "not all brokers are told of"
 	}
 	var leads []int
-	for _, s := range said {
+	for _, s := range printedText {
 		if !right(s) {
 			return fmt.Sprintf("broker %d is not %s, or has not %d leaders", s.ID, s.State, s.Leaders)
 		}
@@ -125,7 +125,7 @@ func (w *witness) differs(said []status, right func(status) bool) string {
 			leads = append(leads, s.ID)
 		}
 	}
-	for _, s := range said {
+	for _, s := range printedText {
 		if s.State != "alive" {
 			continue
 		}
@@ -133,7 +133,7 @@ func (w *witness) differs(said []status, right func(status) bool) string {
 			return fmt.Sprintf("broker %d leads the metadata log: %v, not those of %v", s.ID, leader, leads)
 		}
 		led := w.leaders(s.ID)
-		for _, of := range said {
+		for _, of := range printedText {
 			if led[of.ID] != of.Leaders {
 				return fmt.Sprintf("broker %d knows of %d partitions that broker %d leads", s.ID, led[of.ID], of.ID)
 			}
@@ -143,14 +143,14 @@ func (w *witness) differs(said []status, right func(status) bool) string {
 }
 
 // leaders is how many partitions each broker leads, by the word of one of them.
-func (w *witness) leaders(of int) map[int]int {
+func (w *statusChecker) leaders(of int) map[int]int {
 	w.t.Helper()
 	conn := dial(w.t, w.c.Broker(of).Addr)
 	defer conn.Close()
 	q := kmsg.NewPtrMetadataRequest()
 	q.Version = 9
 	led := map[int]int{}
-	for _, topic := range conn.ask(q).(*kmsg.MetadataResponse).Topics {
+	for _, topic := range conn.roundTrip(q).(*kmsg.MetadataResponse).Topics {
 		for _, p := range topic.Partitions {
 			led[int(p.Leader)]++
 		}
@@ -158,8 +158,8 @@ func (w *witness) leaders(of int) map[int]int {
 	return led
 }
 
-// leaderless waits until kctl says that most voters are gone: one is known to be dead, one does not answer.
-func (w *witness) leaderless(dead, mute int) {
+// awaitNoQuorum waits until kctl says that most voters are gone: one is known to be dead, one does not answer.
+func (w *statusChecker) awaitNoQuorum(dead, mute int) {
 	w.t.Helper()
 	want := map[int]string{dead: "dead", mute: "no answer"}
 	var text string
@@ -167,12 +167,12 @@ func (w *witness) leaderless(dead, mute int) {
 		text, _, _ = w.c.Kctl("cluster", "status")
 		return strings.Contains(text, "the cluster has no controller")
 	})
-	demandText(w.t, text, "brokers 1/3 alive", "controller none", "1 of 3 voters responded")
+	requireText(w.t, text, "brokers 1/3 alive", "controller none", "1 of 3 voters responded")
 	for _, s := range statusOf(w.t, w.c) {
 		state, gone := want[s.ID]
 		if gone && s.State != state || !gone && s.State != "alive" || s.Voter == "leader" {
 			w.t.Errorf("broker %d is %s (%s), of %v", s.ID, s.State, s.Voter, want)
 		}
 	}
-	w.unhealthy("1 of 3 voters", fmt.Sprintf("broker %d ", dead), fmt.Sprintf("broker %d ", mute))
+	w.requireUnhealthy("1 of 3 voters", fmt.Sprintf("broker %d ", dead), fmt.Sprintf("broker %d ", mute))
 }

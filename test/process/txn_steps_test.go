@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// stage is a point of the protocol at which something is killed.
-type stage struct {
+// killStage is a point of the protocol at which something is killed.
+type killStage struct {
 	name string
 	done int      // how many of the steps before EndTxn
 	old  bool     // a step that only the old protocol has
@@ -30,16 +30,16 @@ type stage struct {
 	// reached is the hold that was come to, times how often, when the stage is reached.
 	reached string
 	times   int
-	// answered: EndTxn has been.
-	answered bool
+	// responded: EndTxn has been.
+	responded bool
 }
 
-// stages are all steps, in the order of the protocol. The steps before EndTxn are those of txnDrive.step.
-func stages() []stage {
-	end := func(name string, reached string, times int, answered bool, hold ...string) stage {
-		return stage{name: name, done: 6, hold: append(hold, reached), reached: reached, times: times, answered: answered}
+// killStages are all steps, in the order of the protocol. The steps before EndTxn are those of txnDriver.step.
+func killStages() []killStage {
+	end := func(name string, reached string, times int, responded bool, hold ...string) killStage {
+		return killStage{name: name, done: 6, hold: append(hold, reached), reached: reached, times: times, responded: responded}
 	}
-	return []stage{
+	return []killStage{
 		{name: "InitProducerId", done: 1},
 		{name: "AddPartitionsToTxn", done: 2, old: true},
 		{name: "Produce_to_the_first_partition", done: 3},
@@ -54,7 +54,7 @@ func stages() []stage {
 		end("before_the_marker_to_the_second_partition", "before-marker.t-1", 2, true),
 		end("before_the_marker_to_the_offsets", "before-marker.__consumer_offsets-0", 2, true),
 		end("before_complete", "before-complete", 1, true),
-		{name: "after_complete", done: 6, hold: []string{}, answered: true},
+		{name: "after_complete", done: 6, hold: []string{}, responded: true},
 	}
 }
 
@@ -65,7 +65,7 @@ func stages() []stage {
 func TestKilledAtEachStepOfATransaction(t *testing.T) {
 	testkit.Slow(t)
 	holds := t.TempDir()
-	binary := proc.Tagged(t, "failpoint")
+	binary := proc.BinaryWithTag(t, "failpoint")
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options {
 		return proc.Options{
 			Binary: binary, Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
@@ -84,14 +84,14 @@ func TestKilledAtEachStepOfATransaction(t *testing.T) {
 }
 
 func killAtEachStep(t *testing.T, c *proc.Cluster, holds, victim string) {
-	var drives []*txnDrive
-	for _, s := range stages() {
+	var drives []*txnDriver
+	for _, s := range killStages() {
 		for _, version := range []int{1, 2} {
 			for _, abandoned := range []bool{false, true} {
 				if version == 2 && s.old {
 					continue
 				}
-				d := &txnDrive{t: t, c: c, holds: holds, stage: s, version: version, abandoned: abandoned}
+				d := &txnDriver{t: t, c: c, holds: holds, stage: s, version: version, abandoned: abandoned}
 				d.name = fmt.Sprintf("%s/version_%d/%s", s.name, version, map[bool]string{false: "goes_on", true: "abandoned"}[abandoned])
 				d.id = strings.ReplaceAll(victim+"/"+d.name, "/", "-")
 				drives = append(drives, d)
@@ -122,7 +122,7 @@ func killAtEachStep(t *testing.T, c *proc.Cluster, holds, victim string) {
 		seen[p] = readCommitted(t, c, int32(p))
 	}
 	for _, d := range drives {
-		t.Run(d.name, func(t *testing.T) { d.judge(t, seen) })
+		t.Run(d.name, func(t *testing.T) { d.verify(t, seen) })
 	}
 }
 
@@ -140,27 +140,27 @@ func release(t *testing.T, holds string) {
 	}
 }
 
-// txnDrive is a transactional producer, driven step by step.
-type txnDrive struct {
+// txnDriver is a transactional producer, driven step by step.
+type txnDriver struct {
 	t         *testing.T
 	c         *proc.Cluster
 	holds     string
-	stage     stage
+	stage     killStage
 	version   int // of transactions: 1 or 2
 	abandoned bool
 	name, id  string
 
 	pid   int64
 	epoch int16
-	ended chan int16 // EndTxn's answer; noAnswer when there is none
+	ended chan int16 // EndTxn's answer; noResponse when there is none
 	want  string     // "committed", "aborted" or "either"
 	err   error      // of what must succeed
 }
 
-const noAnswer = int16(-2)
+const noResponse = int16(-2)
 
 // step does one of the steps before EndTxn. Doing it twice changes nothing, but for the first.
-func (d *txnDrive) step(i int) {
+func (d *txnDriver) step(i int) {
 	switch {
 	case i == 0:
 		d.init()
@@ -171,20 +171,20 @@ func (d *txnDrive) step(i int) {
 	case i == 4 && d.version == 1:
 		req := kmsg.NewPtrAddOffsetsToTxnRequest()
 		req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = 3, d.id, d.pid, d.epoch, d.id
-		d.must("AddOffsetsToTxn", d.ask(d.coordinator(1), req, func(r kmsg.Response) int16 { return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode }))
+		d.must("AddOffsetsToTxn", d.send(d.coordinator(1), req, func(r kmsg.Response) int16 { return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode }))
 	case i == 5:
 		d.must("TxnOffsetCommit", d.commitOffsets())
 	}
 }
 
-func (d *txnDrive) must(what string, code int16) {
+func (d *txnDriver) must(what string, code int16) {
 	if code != 0 && d.err == nil {
 		d.err = fmt.Errorf("%s of %s: code %d", what, d.id, code)
 	}
 }
 
 // reach drives the transaction up to its stage.
-func (d *txnDrive) reach() {
+func (d *txnDriver) reach() {
 	for i := range d.stage.done {
 		d.step(i)
 	}
@@ -201,7 +201,7 @@ func (d *txnDrive) reach() {
 	}
 	d.ended = make(chan int16, 1)
 	go func() { d.ended <- d.end(d.abandoned) }()
-	if d.stage.answered {
+	if d.stage.responded {
 		d.must("EndTxn", <-d.ended)
 	}
 	held := filepath.Join(d.holds, d.stage.reached+"."+d.id+".held")
@@ -218,12 +218,12 @@ func (d *txnDrive) reach() {
 }
 
 // resolve ends the transaction after the kill, in one way or another, and makes the next one. killed: the coordinator was.
-func (d *txnDrive) resolve(killed bool) {
-	var answer int16 = noAnswer
-	if d.ended != nil && !d.stage.answered {
-		answer = <-d.ended
+func (d *txnDriver) resolve(killed bool) {
+	var reply int16 = noResponse
+	if d.ended != nil && !d.stage.responded {
+		reply = <-d.ended
 	}
-	decided := d.stage.answered || d.stage.reached == "after-prepare" || answer == 0
+	decided := d.stage.responded || d.stage.reached == "after-prepare" || reply == 0
 	switch {
 	case !d.abandoned && d.ended == nil:
 		for i := max(d.stage.done-1, 1); i < 6; i++ { // the last step is done again, as after a lost answer
@@ -232,8 +232,8 @@ func (d *txnDrive) resolve(killed bool) {
 		d.must("EndTxn", d.end(false))
 		d.want = "committed"
 	case !d.abandoned:
-		if !d.stage.answered {
-			d.must("EndTxn", answer)
+		if !d.stage.responded {
+			d.must("EndTxn", reply)
 		}
 		d.want = "committed"
 	default:
@@ -254,8 +254,8 @@ func (d *txnDrive) resolve(killed bool) {
 	d.must("EndTxn of the next", d.end(false))
 }
 
-// judge holds what is there against what must be.
-func (d *txnDrive) judge(t *testing.T, seen [2][]string) {
+// verify holds what is there against what must be.
+func (d *txnDriver) verify(t *testing.T, seen [2][]string) {
 	offset := int64(-2)
 	if d.err == nil {
 		offset = d.committedOffset()
@@ -286,28 +286,28 @@ func (d *txnDrive) judge(t *testing.T, seen [2][]string) {
 	}
 }
 
-func (d *txnDrive) init() {
+func (d *txnDriver) init() {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version, req.TransactionalID, req.TransactionTimeoutMillis, req.ProducerID, req.ProducerEpoch = 4, &d.id, 300_000, -1, -1
-	d.must("InitProducerId", d.ask(d.coordinator(1), req, func(r kmsg.Response) int16 {
+	d.must("InitProducerId", d.send(d.coordinator(1), req, func(r kmsg.Response) int16 {
 		a := r.(*kmsg.InitProducerIDResponse)
 		d.pid, d.epoch = a.ProducerID, a.ProducerEpoch
 		return a.ErrorCode
 	}))
 }
 
-func (d *txnDrive) addPartitions() int16 {
+func (d *txnDriver) addPartitions() int16 {
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch = 3, d.id, d.pid, d.epoch
 	req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: "t", Partitions: []int32{0, 1}})
-	return d.ask(d.coordinator(1), req, func(r kmsg.Response) int16 {
+	return d.send(d.coordinator(1), req, func(r kmsg.Response) int16 {
 		ps := r.(*kmsg.AddPartitionsToTxnResponse).Topics[0].Partitions
 		return max(ps[0].ErrorCode, ps[1].ErrorCode)
 	})
 }
 
 // produce writes one record. The same value again is the same batch again.
-func (d *txnDrive) produce(partition int, value string) int16 {
+func (d *txnDriver) produce(partition int, value string) int16 {
 	seq := int32(0)
 	if strings.HasSuffix(value, "/next") && d.version == 1 && !d.abandoned {
 		seq = 1 // the epoch is the same
@@ -319,23 +319,23 @@ func (d *txnDrive) produce(partition int, value string) int16 {
 	}
 	req.Topics[0].Partitions[0].Partition = int32(partition)
 	leader := func() (string, error) { return leaderAddr(d.t, d.c, int32(partition)) }
-	return d.ask(leader, req, func(r kmsg.Response) int16 { return r.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode })
+	return d.send(leader, req, func(r kmsg.Response) int16 { return r.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode })
 }
 
-func (d *txnDrive) commitOffsets() int16 {
+func (d *txnDriver) commitOffsets() int16 {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.Version, req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = 3, d.id, d.id, d.pid, d.epoch
 	if d.version == 2 {
 		req.Version = 5
 	}
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 7, LeaderEpoch: -1}}}}
-	return d.ask(d.coordinator(0), req, func(r kmsg.Response) int16 {
+	return d.send(d.coordinator(0), req, func(r kmsg.Response) int16 {
 		return r.(*kmsg.TxnOffsetCommitResponse).Topics[0].Partitions[0].ErrorCode
 	})
 }
 
 // end asks for the commit. once: an answer that is lost is not asked for again.
-func (d *txnDrive) end(once bool) int16 {
+func (d *txnDriver) end(once bool) int16 {
 	req := kmsg.NewPtrEndTxnRequest()
 	req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = 4, d.id, d.pid, d.epoch, true
 	if d.version == 2 {
@@ -349,16 +349,16 @@ func (d *txnDrive) end(once bool) int16 {
 		return a.ErrorCode
 	}
 	if once {
-		return d.askOnce(d.coordinator(1), req, code)
+		return d.sendOnce(d.coordinator(1), req, code)
 	}
-	return d.ask(d.coordinator(1), req, code)
+	return d.send(d.coordinator(1), req, code)
 }
 
-func (d *txnDrive) state() string {
+func (d *txnDriver) state() string {
 	req := kmsg.NewPtrDescribeTransactionsRequest()
 	req.TransactionalIDs = []string{d.id}
 	state := ""
-	d.must("DescribeTransactions", d.ask(d.coordinator(1), req, func(r kmsg.Response) int16 {
+	d.must("DescribeTransactions", d.send(d.coordinator(1), req, func(r kmsg.Response) int16 {
 		s := r.(*kmsg.DescribeTransactionsResponse).TransactionStates[0]
 		state = s.State
 		return s.ErrorCode
@@ -367,12 +367,12 @@ func (d *txnDrive) state() string {
 }
 
 // committedOffset is the group's offset once no transaction holds it back.
-func (d *txnDrive) committedOffset() int64 {
+func (d *txnDriver) committedOffset() int64 {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group, req.RequireStable = 7, d.id, true
 	req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 	offset := int64(-2)
-	d.must("OffsetFetch", d.ask(d.coordinator(0), req, func(r kmsg.Response) int16 {
+	d.must("OffsetFetch", d.send(d.coordinator(0), req, func(r kmsg.Response) int16 {
 		a := r.(*kmsg.OffsetFetchResponse)
 		if a.ErrorCode != 0 {
 			return a.ErrorCode
@@ -384,11 +384,11 @@ func (d *txnDrive) committedOffset() int64 {
 }
 
 // coordinator finds the coordinator of the group (0) or of the transactional id (1), which have the same name.
-func (d *txnDrive) coordinator(kind int8) func() (string, error) {
+func (d *txnDriver) coordinator(kind int8) func() (string, error) {
 	return func() (string, error) {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.Version, req.CoordinatorKey, req.CoordinatorType = 3, d.id, kind
-		resp, err := askAny(d.t, d.c, req)
+		resp, err := requestAny(d.t, d.c, req)
 		if err != nil {
 			return "", err
 		}
@@ -400,52 +400,52 @@ func (d *txnDrive) coordinator(kind int8) func() (string, error) {
 	}
 }
 
-// passing are the codes after which clients try again.
-var passing = []int16{3, 5, 6, 7, 14, 15, 16, 19, 20, 51, 88, noAnswer}
+// retriableCodes are the codes after which clients try again.
+var retriableCodes = []int16{3, 5, 6, 7, 14, 15, 16, 19, 20, 51, 88, noResponse}
 
-// ask asks again until there is an answer that is final.
-func (d *txnDrive) ask(at func() (string, error), req kmsg.Request, code func(kmsg.Response) int16) int16 {
-	answer := noAnswer
+// send asks again until there is an answer that is final.
+func (d *txnDriver) send(at func() (string, error), req kmsg.Request, code func(kmsg.Response) int16) int16 {
+	reply := noResponse
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		if answer = d.askOnce(at, req, code); !slices.Contains(passing, answer) {
+		if reply = d.sendOnce(at, req, code); !slices.Contains(retriableCodes, reply) {
 			break
 		}
 	}
-	return answer
+	return reply
 }
 
-func (d *txnDrive) askOnce(at func() (string, error), req kmsg.Request, code func(kmsg.Response) int16) int16 {
+func (d *txnDriver) sendOnce(at func() (string, error), req kmsg.Request, code func(kmsg.Response) int16) int16 {
 	addr, err := at()
 	if err != nil {
-		return noAnswer
+		return noResponse
 	}
-	resp, err := askAddr(d.t, addr, req)
+	resp, err := requestAt(d.t, addr, req)
 	if err != nil {
-		return noAnswer
+		return noResponse
 	}
 	return code(resp)
 }
 
-// askAddr asks a broker that may be killed meanwhile.
-func askAddr(t *testing.T, addr string, req kmsg.Request) (kmsg.Response, error) {
+// requestAt asks a broker that may be killed meanwhile.
+func requestAt(t *testing.T, addr string, req kmsg.Request) (kmsg.Response, error) {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	w := &wire{Conn: conn, t: t}
+	w := &rawConn{Conn: conn, t: t}
 	_ = w.SetDeadline(time.Now().Add(30 * time.Second))
 	if _, err := w.Write(w.frame(req)); err != nil {
 		return nil, err
 	}
-	return w.answer(req)
+	return w.readResponse(req)
 }
 
-// askAny asks the first broker that answers.
-func askAny(t *testing.T, c *proc.Cluster, req kmsg.Request) (resp kmsg.Response, err error) {
+// requestAny asks the first broker that answers.
+func requestAny(t *testing.T, c *proc.Cluster, req kmsg.Request) (resp kmsg.Response, err error) {
 	err = errors.New("no broker runs")
 	for _, b := range c.Brokers {
-		if resp, err = askAddr(t, b.Addr, req); err == nil {
+		if resp, err = requestAt(t, b.Addr, req); err == nil {
 			return resp, nil
 		}
 	}
@@ -458,7 +458,7 @@ func leaderAddr(t *testing.T, c *proc.Cluster, partition int32) (string, error) 
 	req.Version = 9
 	name := "t"
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	resp, err := askAny(t, c, req)
+	resp, err := requestAny(t, c, req)
 	if err != nil {
 		return "", err
 	}
@@ -471,7 +471,7 @@ func leaderAddr(t *testing.T, c *proc.Cluster, partition int32) (string, error) 
 }
 
 // txnRecord is a batch with one record of a transaction.
-func txnRecord(t *testing.T, d *txnDrive, seq int32, value string) []byte {
+func txnRecord(t *testing.T, d *txnDriver, seq int32, value string) []byte {
 	build := batch.NewBuilder(batch.BuilderOptions{
 		HasProducer: true, ProducerID: d.pid, ProducerEpoch: d.epoch, BaseSequence: seq, Transactional: true,
 	})

@@ -40,7 +40,7 @@ func TestDeletedTopicsOutlastAnUpgradeAndRollback(t *testing.T) {
 
 	restart(old, 1, 2, 3)
 	awaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")
-	demandText(t, c.MustKctl("broker", "prune", "1", "--dry-run"), "during", "after")
+	requireText(t, c.MustKctl("broker", "prune", "1", "--dry-run"), "during", "after")
 	c.MustKctl("topic", "create", "after")
 	c.MustKctl("topic", "delete", "after", "--yes")
 

@@ -19,11 +19,11 @@ func TestABrokerThatTheLeaderCannotReachSaysSo(t *testing.T) {
 	defer old.Close()
 	b := c.Broker(controller(t, c)%3 + 1)
 	b.Kill()
-	b.Move()
+	b.AllocateAddrs()
 	b.AddSettings("karst.cluster.advertise=" + old.Addr().String())
 	b.Launch()
 	b.Await("name the cause", func() bool {
-		_, reason := b.Ready()
+		_, reason := b.Readyz()
 		return strings.Contains(reason, "cannot reach this broker; check that "+old.Addr().String())
 	})
 	b.Kill()

@@ -32,11 +32,11 @@ func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out 
 
 // upgrade is an aged cluster that changes its binary under a load of plain writes and transactions.
 type upgrade struct {
-	t      *testing.T
-	c      *proc.Cluster
-	aged   *agedCluster
-	plain  *workload.Load
-	ledger *ledger
+	t     *testing.T
+	c     *proc.Cluster
+	aged  *agedCluster
+	plain *workload.Load
+	txns  *txnWorkload
 	// trimmed writes to a topic whose log starts keep rising, which must move those of no other.
 	trimmed *workload.Load
 }
@@ -46,20 +46,20 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 	aged := newAgedCluster(t, released)
 	c := aged.c
 	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
-	u := &upgrade{t: t, c: c, aged: aged, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
+	u := &upgrade{t: t, c: c, aged: aged, plain: drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.Bootstrap())}
 	u.trimmed = drive(t, c, "trimmed", 3, 50)
-	u.ledger.Start()
+	u.txns.Start()
 	u.progress()
 	return u
 }
 
 func (u *upgrade) progress() {
 	u.t.Helper()
-	u.trimmed.Progress(3)
+	u.trimmed.AwaitAcks(3)
 	u.trim()
-	u.plain.Progress(50)
-	u.ledger.AwaitCommits(3)
-	u.ledger.DemandNoErrors()
+	u.plain.AwaitAcks(50)
+	u.txns.AwaitCommits(3)
+	u.txns.RequireNoErrors()
 }
 
 func (u *upgrade) trim() {
@@ -93,17 +93,17 @@ func (u *upgrade) restart(id int, binary string) {
 func (u *upgrade) removeTombstones() {
 	u.t.Helper()
 	u.c.MustKctl("config", "set", "topic", tableTopic, "delete.retention.ms=1")
-	u.ledger.awaitRemoval()
+	u.txns.awaitRemoval()
 	u.c.MustKctl("config", "unset", "topic", tableTopic, "delete.retention.ms")
 }
 
 // end stops the load, and checks that no client had an error and that all data is there.
 func (u *upgrade) end() {
 	u.t.Helper()
-	u.plain.DemandNoErrors()
+	u.plain.RequireNoErrors()
 	u.plain.Verify(u.c.Bootstrap()[0])
-	u.ledger.Stop()
-	u.ledger.check()
+	u.txns.Stop()
+	u.txns.check()
 	u.aged.end()
 }
 
@@ -116,13 +116,13 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 		u.restart(id, current)
 		u.aged.check()
 	}
-	u.ledger.check()
+	u.txns.check()
 	u.removeTombstones()
 	u.c.Broker(2).Kill()
 	u.c.Broker(2).Start()
 	for _, id := range []int{2, 3, 1} {
 		u.restart(id, old)
-		u.ledger.check()
+		u.txns.check()
 	}
 	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.end()
@@ -135,7 +135,7 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 	const each = 300
 	current := proc.Binary(t)
 	b := proc.New(t, proc.Options{Settings: append([]string{"offsets.topic.num.partitions=2", "log.cleaner.delete.retention.ms=1"}, quickCleaner...)})
-	var l *ledger
+	var l *txnWorkload
 	for i, binary := range []string{old, current, old, current, old, current} {
 		b.SetBinary(binary)
 		b.Start()
@@ -144,12 +144,12 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 		if i == 0 {
 			create(t, cl, "t", 1, "segment.bytes", "1048576")
 			create(t, cl, "txn", 1)
-			l = newLedger(t, []string{b.Addr})
+			l = newTxnWorkload(t, []string{b.Addr})
 		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
 			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
 		}
 		produce(t, cl, "t", written, written+each, 2000)
-		demandNumbers(t, read(t, b.Addr, "t"), written+each)
+		requireNumbers(t, read(t, b.Addr, "t"), written+each)
 		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
 		cl.Close()
 		l.awaitRemoval()

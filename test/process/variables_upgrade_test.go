@@ -110,17 +110,17 @@ func upgradeKafkaVariables(t *testing.T, released string, values []staticValues)
 			continue
 		}
 		before := modificationTimes(t, b.Data)
-		said := b.Refuse()
-		if dry := b.Refuse("--dry-run"); dry != said {
-			t.Errorf("the dry run says\n%s\nbut the start says\n%s", dry, said)
+		printedText := b.ExpectStartFailure()
+		if dry := b.ExpectStartFailure("--dry-run"); dry != printedText {
+			t.Errorf("the dry run says\n%s\nbut the start says\n%s", dry, printedText)
 		}
-		if modificationTimes(t, b.Data) != before || strings.Contains(said, "sesame") {
-			t.Errorf("broker %d modified its data or printed the password:\n%s", i+1, said)
+		if modificationTimes(t, b.Data) != before || strings.Contains(printedText, "sesame") {
+			t.Errorf("broker %d modified its data or printed the password:\n%s", i+1, printedText)
 		}
 		for _, variable := range []string{jaasVariable, retentionVariable} {
 			name, _, _ := strings.Cut(variable, "=")
-			if !strings.Contains(said, "KARST_"+name) {
-				t.Errorf("broker %d does not ask for KARST_%s:\n%s", i+1, name, said)
+			if !strings.Contains(printedText, "KARST_"+name) {
+				t.Errorf("broker %d does not ask for KARST_%s:\n%s", i+1, name, printedText)
 			}
 			b.AddEnv("KARST_" + variable)
 		}

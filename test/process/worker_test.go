@@ -15,15 +15,15 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// workshop is a cluster with the topic jobs, and workers that share a directory and a log.
-type workshop struct {
+// workerCluster is a cluster with the topic jobs, and workers that share a directory and a log.
+type workerCluster struct {
 	*proc.Cluster
 	t   testing.TB
 	dir string
 }
 
-func startWorkshop(t testing.TB, brokers int, settings string) *workshop {
-	w := &workshop{t: t, dir: t.TempDir(), Cluster: proc.NewCluster(t, brokers, "offsets.topic.num.partitions=3",
+func startWorkerCluster(t testing.TB, brokers int, settings string) *workerCluster {
+	w := &workerCluster{t: t, dir: t.TempDir(), Cluster: proc.NewCluster(t, brokers, "offsets.topic.num.partitions=3",
 		"share.coordinator.state.topic.num.partitions=3", "group.share.min.record.lock.duration.ms=1000")}
 	w.Start()
 	w.MustKctl("topic", "create", "jobs", "-p", "3")
@@ -36,28 +36,28 @@ func startWorkshop(t testing.TB, brokers int, settings string) *workshop {
 	return w
 }
 
-func (w *workshop) check(err error) {
+func (w *workerCluster) check(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *workshop) read(name string) string {
+func (w *workerCluster) read(name string) string {
 	text, _ := os.ReadFile(filepath.Join(w.dir, name))
 	return string(text)
 }
 
 // add writes jobs to partition 0.
-func (w *workshop) add(jobs int) { w.addTo(0, jobs) }
+func (w *workerCluster) add(jobs int) { w.addTo(0, jobs) }
 
-func (w *workshop) addTo(partition, jobs int) {
+func (w *workerCluster) addTo(partition, jobs int) {
 	file := filepath.Join(w.dir, "jobs")
 	w.check(os.WriteFile(file, []byte(strings.Repeat("job\n", jobs)), 0o600))
 	w.MustKctl("produce", "jobs", "--partition", strconv.Itoa(partition), "--file", file)
 }
 
-func (w *workshop) worker(program ...string) *exec.Cmd {
+func (w *workerCluster) worker(program ...string) *exec.Cmd {
 	log, err := os.OpenFile(filepath.Join(w.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	w.check(err)
 	args := strings.Fields("share-group work workers --topic jobs -b " + strings.Join(w.Bootstrap(), ",") + " --")
@@ -69,16 +69,16 @@ func (w *workshop) worker(program ...string) *exec.Cmd {
 	return cmd
 }
 
-func (w *workshop) awaitLog(text string, times int) {
+func (w *workerCluster) awaitLog(text string, times int) {
 	w.t.Helper()
 	testkit.Poll(w.t, 10*time.Millisecond, 2*time.Minute, func() error {
-		return testkit.Unless(strings.Count(w.read("log"), text) >= times, "%q is not said %d times", text, times)
+		return testkit.ErrorUnless(strings.Count(w.read("log"), text) >= times, "%q is not said %d times", text, times)
 	})
 }
 
 // endlessJob starts a worker whose program has a child, and exits with 0 at a signal. It pauses first,
 // so that the worker has told its guard of it.
-func (w *workshop) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
+func (w *workerCluster) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
 	w.check(os.RemoveAll(filepath.Join(w.dir, "child")))
 	worker = w.worker("sh", "-c", `for s in INT TERM; do trap "echo got $s >&2; exit 0" $s; done
 		sleep 0.5; sleep 600 >/dev/null & echo $! >child; wait`)
@@ -95,7 +95,7 @@ func hasEnded(pid string) bool {
 }
 
 // terminateAll signals a worker and then its children, as systemd does by default.
-func (w *workshop) terminateAll(worker *os.Process) {
+func (w *workerCluster) terminateAll(worker *os.Process) {
 	processes, err := os.ReadDir("/proc")
 	w.check(err)
 	pids := []int{worker.Pid}
@@ -114,7 +114,7 @@ func (w *workshop) terminateAll(worker *os.Process) {
 
 func TestJobFinishesAndCountsAfterSIGTERMToTheWorkerAlone(t *testing.T) {
 	testkit.SlowParallel(t)
-	w := startWorkshop(t, 1, "share.record.lock.duration.ms=4000")
+	w := startWorkerCluster(t, 1, "share.record.lock.duration.ms=4000")
 	w.add(3)
 	for offset, c := range []struct{ rest, outcome string }{
 		{"sleep 5; echo outlasts its first lock", "accepted"}, {"sleep 0.5; exit 65", "rejected"},
@@ -131,7 +131,7 @@ func TestJobFinishesAndCountsAfterSIGTERMToTheWorkerAlone(t *testing.T) {
 func TestWorkerAcceptsNoDisturbedRun(t *testing.T) {
 	testkit.NeedsLinux(t)
 	testkit.SlowParallel(t)
-	w := startWorkshop(t, 1, "share.delivery.count.limit=10")
+	w := startWorkerCluster(t, 1, "share.delivery.count.limit=10")
 	w.add(1)
 	for _, stop := range []func(*os.Process){
 		func(p *os.Process) { w.check(p.Signal(syscall.SIGINT)) },
@@ -169,7 +169,7 @@ func TestWorkerAcceptsNoDisturbedRun(t *testing.T) {
 
 func TestWorkerRunsALongJobOnceThroughRollingRestarts(t *testing.T) {
 	testkit.SlowParallel(t)
-	w := startWorkshop(t, 3, "share.delivery.count.limit=2 share.record.lock.duration.ms=60000")
+	w := startWorkerCluster(t, 3, "share.delivery.count.limit=2 share.record.lock.duration.ms=60000")
 	w.add(1)
 	for range 2 {
 		w.worker("sh", "-c", "echo begun >&2; sleep 2; echo long >&2; until [ -e done ]; do sleep 0.2; done")
@@ -192,19 +192,19 @@ func TestWorkerRunsALongJobOnceThroughRollingRestarts(t *testing.T) {
 func TestEightWorkersShareTheJobsOfOnePartition(t *testing.T) {
 	testkit.SlowParallel(t)
 	const workers = 8
-	w := startWorkshop(t, 3, "")
+	w := startWorkerCluster(t, 3, "")
 	for range workers {
 		w.worker("sh", "-c", `echo "begun in $JOB_PARTITION" >&2; until [ -e done$JOB_PARTITION ]; do sleep 0.5; done`)
 	}
 	w.MustKctl("group", "wait", "workers", "--members", strconv.Itoa(workers), "--state", "Stable")
-	runAtOnce := func(partition int) {
+	runConcurrently := func(partition int) {
 		w.addTo(partition, workers)
 		w.awaitLog(fmt.Sprint("begun in ", partition), workers)
 		w.check(os.WriteFile(filepath.Join(w.dir, fmt.Sprint("done", partition)), nil, 0o600))
 	}
-	runAtOnce(0)
+	runConcurrently(0)
 	w.MustKctl("topic", "add-partitions", "jobs", "--to", "4", "--yes")
-	runAtOnce(3)
+	runConcurrently(3)
 	w.awaitLog("delivery 1: accepted", 2*workers)
 }
 
@@ -212,7 +212,7 @@ func TestEightWorkersShareTheJobsOfOnePartition(t *testing.T) {
 // partition. The first round of jobs is not timed.
 func workerRate(b *testing.B, workers, jobs int, program ...string) (rate float64) {
 	b.Run(fmt.Sprint(workers, "x", program[0]), func(b *testing.B) {
-		w := startWorkshop(b, 3, "")
+		w := startWorkerCluster(b, 3, "")
 		for range workers {
 			w.worker(program...)
 		}

@@ -13,23 +13,23 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// worseDisk is a cluster whose broker 3 gets a worse disk. The topic t has the records a and b.
-type worseDisk struct{ mirrorSite }
+// degradedReplica is a cluster whose broker 3 gets a worse disk. The topic t has the records a and b.
+type degradedReplica struct{ testCluster }
 
-func newWorseDisk(t *testing.T, replicas string) worseDisk {
-	s := worseDisk{losing(t, 3, "auto.leader.rebalance.enable=false",
+func newDegradedReplica(t *testing.T, replicas string) degradedReplica {
+	s := degradedReplica{startForBrokerLoss(t, 3, "auto.leader.rebalance.enable=false",
 		"replica.high.watermark.checkpoint.interval.ms=100")}
-	s.place("t", replicas, "min.insync.replicas=1")
+	s.createOnBrokers("t", replicas, "min.insync.replicas=1")
 	return s
 }
 
-func (s worseDisk) logDir() string { return filepath.Join(s.Broker(3).Data, "log") }
+func (s degradedReplica) logDir() string { return filepath.Join(s.Broker(3).Data, "log") }
 
-func (s worseDisk) partitionDir() string { return filepath.Join(s.logDir(), "t-0") }
+func (s degradedReplica) partitionDir() string { return filepath.Join(s.logDir(), "t-0") }
 
 // leaveAlone stops brokers after they have learned of the high watermark, so that they leave the
 // ISR.
-func (s worseDisk) leaveAlone(ids ...int) {
+func (s degradedReplica) leaveAlone(ids ...int) {
 	s.t.Helper()
 	s.AwaitHealth()
 	s.awaitCheckpoint(ids...)
@@ -38,7 +38,7 @@ func (s worseDisk) leaveAlone(ids ...int) {
 	}
 }
 
-func (s worseDisk) awaitCheckpoint(ids ...int) {
+func (s degradedReplica) awaitCheckpoint(ids ...int) {
 	s.t.Helper()
 	want := fmt.Sprintf("\nt 0 %d\n", len(s.committed("t", 0)))
 	for _, id := range ids {
@@ -49,48 +49,48 @@ func (s worseDisk) awaitCheckpoint(ids ...int) {
 	}
 }
 
-func (s worseDisk) stopAll() {
+func (s degradedReplica) stopAll() {
 	s.leaveAlone(1, 2)
 	s.Broker(3).Stop()
 }
 
 // startOlderOneLast keeps broker 3's older metadata from voting for broker 1, which has not seen
 // broker 2 leave the ISR. Broker 2 would then lead as a member, without a word.
-func (s worseDisk) startOlderOneLast() {
+func (s degradedReplica) startOlderOneLast() {
 	s.Broker(1).Launch()
 	s.Broker(2).Start()
-	s.Broker(1).Await("serve", s.Broker(1).Served)
+	s.Broker(1).Await("serve", s.Broker(1).ReportedReady)
 	s.Broker(3).Start()
 }
 
 // snapshot copies broker 3's data directory, and returns what puts the copy in its place.
-func (s worseDisk) snapshot() (restore func()) {
+func (s degradedReplica) snapshot() (restore func()) {
 	data, saved := s.Broker(3).Data, filepath.Join(s.t.TempDir(), "saved")
 	s.MustShell(fmt.Sprintf("cp -a '%s' '%s'", data, saved))
 	return func() { s.MustShell(fmt.Sprintf("rm -rf '%s' && cp -a '%s' '%[1]s'", data, saved)) }
 }
 
 // liveSnapshot is snapshot without a restart, so that nothing in the copy shows its age.
-func (s worseDisk) liveSnapshot() (restore func()) {
+func (s degradedReplica) liveSnapshot() (restore func()) {
 	s.Broker(3).Signal(syscall.SIGSTOP)
 	defer s.Broker(3).Signal(syscall.SIGCONT)
 	return s.snapshot()
 }
 
-func (s worseDisk) remove(dir string) {
+func (s degradedReplica) remove(dir string) {
 	if err := os.RemoveAll(dir); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// damageAndRepair changes the record with the given value on broker 3, and repairs its logs twice.
-func (s worseDisk) damageAndRepair(value string) {
-	s.rot(filepath.Join(s.partitionDir(), "00000000000000000000.log"), value)
+// corruptAndRepair changes the record with the given value on broker 3, and repairs its logs twice.
+func (s degradedReplica) corruptAndRepair(value string) {
+	s.corruptValue(filepath.Join(s.partitionDir(), "00000000000000000000.log"), value)
 	s.MustKctl("storage", "repair", s.logDir(), "--yes")
 	s.MustKctl("storage", "repair", s.logDir(), "--yes")
 }
 
-func (s worseDisk) rot(path, value string) {
+func (s degradedReplica) corruptValue(path, value string) {
 	content, err := os.ReadFile(path)
 	if err == nil {
 		err = os.WriteFile(path, bytes.Replace(content, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644)
@@ -102,7 +102,7 @@ func (s worseDisk) rot(path, value string) {
 
 // emptyWithoutATrace restarts broker 3 with a segment that has lost its records, while nothing says
 // that it had any. It then writes x.
-func (s worseDisk) emptyWithoutATrace() {
+func (s degradedReplica) emptyWithoutATrace() {
 	s.Broker(3).Kill()
 	s.Broker(3).ReplayJournal()
 	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
@@ -110,8 +110,8 @@ func (s worseDisk) emptyWithoutATrace() {
 	s.write("t", "x")
 }
 
-// demandOnBroker3 lets broker 3 lead, and reads the topic there.
-func (s worseDisk) demandOnBroker3(values string) {
+// requireValuesOnBroker3 lets broker 3 lead, and reads the topic there.
+func (s degradedReplica) requireValuesOnBroker3(values string) {
 	s.t.Helper()
 	s.AwaitHealth()
 	testkit.Eventually(s.t, "a replica in sync has no mark, even if its partition is idle", func() bool {
@@ -119,36 +119,36 @@ func (s worseDisk) demandOnBroker3(values string) {
 		return len(marks) == 0
 	})
 	s.MustKctl("partition", "elect", "t")
-	s.demandValues("t", values)
+	s.requireValues("t", values)
 }
 
-func (s worseDisk) dismiss(evidence ...string) {
+func (s degradedReplica) dismiss(evidence ...string) {
 	s.t.Helper()
 	s.AwaitFinding("records-lost")
-	s.says("cluster health --wait", 0, "HEALTHY", "records-lost")
-	s.says("partition dismiss-loss --all --dry-run", 0, evidence...)
-	s.FollowAdvice("records-lost", "--yes")
+	s.requireOutput("cluster health --wait", 0, "HEALTHY", "records-lost")
+	s.requireOutput("partition dismiss-loss --all --dry-run", 0, evidence...)
+	s.ApplyDoctorFix("records-lost", "--yes")
 }
 
 func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
 	testkit.SlowParallel(t)
 	t.Run("without the partition, and repaired", func(t *testing.T) {
-		s := newWorseDisk(t, "3,1,2")
+		s := newDegradedReplica(t, "3,1,2")
 		s.write("t", "rotten", "d")
 		for _, harm := range []func(){
 			func() { s.remove(s.partitionDir()) },
 			func() { s.remove(s.partitionDir()); s.MustKctl("storage", "repair", s.logDir(), "--yes") },
-			func() { s.damageAndRepair("rotten") },
+			func() { s.corruptAndRepair("rotten") },
 		} {
 			s.stopAll()
 			harm()
 			s.Start()
-			s.demandOnBroker3("a b rotten d")
+			s.requireValuesOnBroker3("a b rotten d")
 			s.AwaitNoFinding("records-lost")
 		}
 	})
 	t.Run("older", func(t *testing.T) {
-		s := newWorseDisk(t, "3,1,2")
+		s := newDegradedReplica(t, "3,1,2")
 		s.Broker(3).Stop()
 		restore := s.snapshot()
 		s.Broker(3).Start()
@@ -156,95 +156,95 @@ func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
 		s.stopAll()
 		restore()
 		s.startOlderOneLast()
-		s.demandOnBroker3("a b c")
+		s.requireValuesOnBroker3("a b c")
 		s.dismiss("t-0 may have lost an unknown number of records starting at offset 3")
 	})
 	t.Run("older, without a trace", func(t *testing.T) {
-		s := newWorseDisk(t, "3,1,2")
+		s := newDegradedReplica(t, "3,1,2")
 		restore := s.liveSnapshot()
 		s.write("t", "c")
 		s.stopAll()
 		restore()
 		s.startOlderOneLast()
-		s.demandOnBroker3("a b c")
+		s.requireValuesOnBroker3("a b c")
 		s.dismiss("starting at offset 3")
 	})
 	t.Run("new, and started twice", func(t *testing.T) {
-		s := newWorseDisk(t, "3,1,2")
+		s := newDegradedReplica(t, "3,1,2")
 		s.stopAll()
 		s.remove(s.Broker(3).Data)
 		s.Start()
 		s.Broker(3).Kill()
 		s.Broker(3).Start()
-		s.FollowAdvice("leaderless", "elect")
-		s.demandOnBroker3("a b")
+		s.ApplyDoctorFix("leaderless", "elect")
+		s.requireValuesOnBroker3("a b")
 		s.dismiss("starting at offset 2")
 	})
 }
 
 func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
-	s := newWorseDisk(t, "3,1,2")
+	s := newDegradedReplica(t, "3,1,2")
 	s.write("t", "rotten", "d")
 	s.AwaitHealth()
 	s.Broker(3).Kill()
-	s.damageAndRepair("rotten")
+	s.corruptAndRepair("rotten")
 	s.Broker(3).Start()
-	s.demandOnBroker3("a b rotten d")
+	s.requireValuesOnBroker3("a b rotten d")
 	s.AwaitNoFinding("records-lost")
 }
 
 func TestLateReplicaKeepsItsRecordsAsideAlsoUnderThePreviousRelease(t *testing.T) {
 	released := proc.PreviousRelease(t)
-	s := newWorseDisk(t, "3,1")
+	s := newDegradedReplica(t, "3,1")
 	s.write("t", "precious")
 	s.leaveAlone(1)
 	s.emptyWithoutATrace()
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
 	s.Broker(1).Start()
-	s.demandOnBroker3("x")
-	demandKept := func() {
+	s.requireValuesOnBroker3("x")
+	requireStrayLog := func() {
 		t.Helper()
-		demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)),
+		requireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)),
 			"precious")
 	}
-	demandKept()
-	s.says("cluster decommission 1 --dry-run", 0, "may be the last copy", "this data loss report will be removed along with broker 1")
+	requireStrayLog()
+	s.requireOutput("cluster decommission 1 --dry-run", 0, "may be the last copy", "this data loss report will be removed along with broker 1")
 
 	for _, binary := range []string{released, proc.Binary(t)} {
 		s.Broker(1).Stop()
 		s.Broker(1).SetBinary(binary)
 		s.Broker(1).Start()
 		s.AwaitHealth()
-		s.says("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+		s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 	}
 	s.dismiss("t-0 has lost records within offsets 0 to 2", "-stray")
-	demandKept()
-	s.FollowAdvice("stray-logs")
+	requireStrayLog()
+	s.ApplyDoctorFix("stray-logs")
 }
 
 func TestUncleanElectionReplacesALeaderThatCannotServe(t *testing.T) {
-	s := newWorseDisk(t, "3,1")
+	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
 	s.Broker(3).Stop()
 	s.MustShell(fmt.Sprintf("cd '%s' && rm t-0/*.log && mkdir t-0/00000000000000000000.log", s.logDir()))
 	s.Broker(3).Launch()
 	s.Broker(1).Start()
 	s.AwaitFinding("replicas-offline")
-	s.says("partition elect --unclean --all --yes", 0, "done")
-	s.demandValues("t", "a b")
+	s.requireOutput("partition elect --unclean --all --yes", 0, "done")
+	s.requireValues("t", "a b")
 	s.AwaitFinding("records-lost")
 }
 
 func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
-	s := newWorseDisk(t, "3")
+	s := newDegradedReplica(t, "3")
 	s.commitAt("t", 2)
 	s.AwaitHealth()
 	s.Broker(3).Stop()
 	s.remove(s.Broker(3).Data)
 	s.Broker(3).Start()
 	s.write("t", "x")
-	s.says("group wait t --lag 0 --timeout 2s", 6)
+	s.requireOutput("group wait t --lag 0 --timeout 2s", 6)
 	s.MustKctl("partition", "reassign", "t", "--to", "1", "--yes", "--wait")
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
@@ -255,7 +255,7 @@ func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
 }
 
 func TestBothDisksOfABrokerHaveTakenWrites(t *testing.T) {
-	s := newWorseDisk(t, "3")
+	s := newDegradedReplica(t, "3")
 	s.Broker(3).Stop()
 	mountRealDisk := s.snapshot()
 	s.remove(s.Broker(3).Data)
@@ -267,26 +267,26 @@ func TestBothDisksOfABrokerHaveTakenWrites(t *testing.T) {
 	mountRealDisk()
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.demandValues("t", "x")
+	s.requireValues("t", "x")
 	s.dismiss("t-0 has lost records within offsets 0 to 1", "-stray")
 	kept := s.MustShell(fmt.Sprintf("kctl log dump '%s'.*-stray --committed", s.partitionDir()))
-	demandText(t, kept, `"a"`, `"b"`)
+	requireText(t, kept, `"a"`, `"b"`)
 }
 
 func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
-	s := newWorseDisk(t, "3,1")
+	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
 	s.emptyWithoutATrace()
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()
 	s.dismiss("t-0 may have lost records up to offset 1", "-stray")
-	s.says("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 }
 
 func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
-	s := worseDisk{losing(t, 3)}
-	s.place("first", "3,1,2")
-	s.place("t", "3,1,2", "min.insync.replicas=2")
+	s := degradedReplica{startForBrokerLoss(t, 3)}
+	s.createOnBrokers("first", "3,1,2")
+	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
 	values := "a b"
 	for _, repairs := range []int{0, 2} {
 		rotten := fmt.Sprint("rotten", repairs)
@@ -301,23 +301,23 @@ func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 		if len(journals) == 0 {
 			t.Fatal("the broker has no journal")
 		}
-		s.rot(journals[0], rotten)
+		s.corruptValue(journals[0], rotten)
 		for range repairs {
 			s.MustKctl("storage", "repair", s.logDir(), "--yes")
 		}
 		s.Broker(3).Start()
-		s.demandOnBroker3(values)
+		s.requireValuesOnBroker3(values)
 		s.AwaitNoFinding("records-lost")
 	}
 }
 
 // leadingWithAHole makes broker 3 lead with a repaired log, while the intact broker 1 is down.
-func leadingWithAHole(t *testing.T) worseDisk {
-	s := newWorseDisk(t, "3,1")
+func leadingWithAHole(t *testing.T) degradedReplica {
+	s := newDegradedReplica(t, "3,1")
 	s.write("t", "rotten", "d")
 	s.leaveAlone(1)
 	s.Broker(3).Stop()
-	s.damageAndRepair("rotten")
+	s.corruptAndRepair("rotten")
 	s.Broker(3).Start()
 	s.MustKctl("partition", "elect", "t", "--unclean", "--yes")
 	return s
@@ -343,6 +343,6 @@ func TestFormerReplicaKeepsWhatARepairHasGivenUp(t *testing.T) {
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()
 	awaitKctl(t, s.Cluster, "records that a former replica had", "doctor", "--only", "records-lost", "-o", "json")
-	s.says("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 	s.dismiss("t-0 has lost records within offsets 2 to 2")
 }

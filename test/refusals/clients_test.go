@@ -40,7 +40,7 @@ func TestATopicThatRefusesWritesNamesItsWriter(t *testing.T) {
 	r.Must(has(r.mustKctl("topic describe orders"), `writer "victim" at 127.0.0.1`, "last write", "8 rejected writes"))
 	r.Must(has(r.mustKctl("topic describe orders -o json"), `"records": 1,`, `"refusals": 8,`))
 	r.Must(has(r.get("/topic/producers?name=orders"), victim, "MESSAGE_TOO_LARGE"))
-	r.Leap(time.Minute)
+	r.AdvanceWallClock(time.Minute)
 	r.Must(has(r.doctor(), "[]"))
 }
 
@@ -91,15 +91,15 @@ func TestTheLimitOnTransactionalIDsFailsHealth(t *testing.T) {
 			return api
 		}
 		return protocol.Route(api.Min, api.Max, func(c *protocol.Call, _ *kmsg.InitProducerIDRequest) {
-			c.Reply(&kmsg.InitProducerIDResponse{ErrorCode: c.Explain("", 42, &metadata.PreconditionError{Reason: "the limit"})})
+			c.Reply(&kmsg.InitProducerIDResponse{ErrorCode: c.ExplainError("", 42, &metadata.PreconditionError{Reason: "the limit"})})
 		})
 	})
 	id := "flink-"
 	r.forAMinute(func() { id += "1"; r.send(r.client(), &kmsg.InitProducerIDRequest{TransactionalID: &id}) })
 	out, status := r.kctl("cluster health")
 	r.Must(has(out, "InitProducerId", "the limit", id))
-	r.Must(testkit.Unless(status != 0, "cluster health passes"))
-	r.Leap(25 * time.Second)
+	r.Must(testkit.ErrorUnless(status != 0, "cluster health passes"))
+	r.AdvanceWallClock(25 * time.Second)
 	r.mustKctl("cluster health")
 }
 
@@ -114,8 +114,8 @@ func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t",
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "retention.ms", Op: 9, Value: new("1")}},
 		}}})
-		for _, api := range protocol.Facts() {
-			if api.Intent == "serve" && api.Key != kmsg.Produce.Int16() {
+		for _, api := range protocol.APISpecs() {
+			if api.Support == "serve" && api.Key != kmsg.Produce.Int16() {
 				_, _ = cl.SeedBrokers()[0].Request(t.Context(), kmsg.RequestForKey(api.Key)) // some end the connection
 			}
 		}
@@ -207,7 +207,7 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	r.Must(has(all, "salaries", "User:app lacks the Describe permission", "!mallory", "HTTP_401", "!hunter2"))
 	r.Must(has(all, "--allow User:app --op describe --topic salaries`"))
 	r.Must(has(all, "before SASL authentication", "password", "new connections of User:app"))
-	r.Must(testkit.Unless(strings.Count(all, "connections-refused") == 3, "want app, strangers and HTTP: %s", all))
+	r.Must(testkit.ErrorUnless(strings.Count(all, "connections-refused") == 3, "want app, strangers and HTTP: %s", all))
 	// The findings can enter the history in different examinations. Wait for each one whose names
 	// must be hidden below.
 	testkit.AwaitCostly(t, func() error {
@@ -221,9 +221,9 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 }
 
 // bundle returns the uncompressed support bundle.
-func (r *site) bundle() string {
+func (r *testCluster) bundle() string {
 	file := filepath.Join(r.T.TempDir(), "bundle")
-	r.Must(exec.Command(proc.Binary(r.T), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
+	r.Must(exec.Command(proc.Binary(r.T), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.authFlags...)...).Run())
 	packed, err := os.ReadFile(file)
 	r.Must(err)
 	unpacked, err := gzip.NewReader(bytes.NewReader(packed))
@@ -245,9 +245,9 @@ func TestProducersThatFenceEachOtherAreTold(t *testing.T) {
 	}
 	running := instance()
 	for range 5 {
-		r.Leap(20 * time.Second)
+		r.AdvanceWallClock(20 * time.Second)
 		next := instance()
-		r.Must(testkit.Unless(write(t, running, "t", "second") != nil, "the earlier instance is not fenced"))
+		r.Must(testkit.ErrorUnless(write(t, running, "t", "second") != nil, "the earlier instance is not fenced"))
 		running = next
 	}
 	r.Must(has(r.doctor(), `"transactional id pay"`, "its own transactional.id"))
@@ -294,7 +294,7 @@ func TestAcceptedRefusalsAreShownAndRaiseNothing(t *testing.T) {
 		r.forAMinute(func() { _, _ = write(t, cl, "a", "no key"), write(t, cl, "b", "no key") })
 		out, status := r.kctl("doctor --only clients-refused")
 		r.Must(has(out, "accepted clients-refused"))
-		r.Must(testkit.Unless(status == c.status, "after %s, the status is %d: %s", c.accept, status, out))
+		r.Must(testkit.ErrorUnless(status == c.status, "after %s, the status is %d: %s", c.accept, status, out))
 		testkit.Await(t, func() error { return has(r.get("/metrics"), `{id="clients-refused",severity=`+c.series) })
 	}
 	r.Must(has(r.mustKctl("export"), "karst.findings.accepted", "clients-refused:b", "!clients-refused:a"))

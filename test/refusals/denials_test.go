@@ -13,7 +13,7 @@ import (
 )
 
 // startSecured starts a broker with the super user root, and the users app and watch without ACLs.
-func startSecured(t *testing.T) *site {
+func startSecured(t *testing.T) *testCluster {
 	r := start(t, nil, "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:root",
 		"listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "+
@@ -23,16 +23,16 @@ func startSecured(t *testing.T) *site {
 }
 
 // as selects the user of the following kctl commands.
-func (r *site) as(user string) {
-	r.login = strings.Fields("-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.password=pw " +
+func (r *testCluster) as(user string) {
+	r.authFlags = strings.Fields("-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.password=pw " +
 		"-X sasl.username=" + user)
 }
 
-func (r *site) app() *kgo.Client {
+func (r *testCluster) app() *kgo.Client {
 	return r.client(kgo.SASL(plain.Auth{User: "app", Pass: "pw"}.AsMechanism()))
 }
 
-func (r *site) getAs(user, path string) string {
+func (r *testCluster) getAs(user, path string) string {
 	return r.callWith(http.MethodGet, path, "", func(req *http.Request) { req.SetBasicAuth(user, "pw") })
 }
 
@@ -69,7 +69,7 @@ func TestOneDeniedRequestIsListedUntilItsCommandIsRun(t *testing.T) {
 		command := "acl create --allow User:app --op " + c.grant
 		listed := r.mustKctl(listDenials)
 		r.Must(has(listed, "`kctl "+command+"`", "!nothing to do"))
-		r.Must(testkit.Unless(strings.Count(listed, "requests-denied") == 1, "want only %s: %s", c.grant, listed))
+		r.Must(testkit.ErrorUnless(strings.Count(listed, "requests-denied") == 1, "want only %s: %s", c.grant, listed))
 		r.mustKctl(command)
 	}
 	r.Must(has(r.mustKctl(listDenials), "!requests-denied", "nothing to do"))

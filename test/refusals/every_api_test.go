@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// unheardOf is an error code that neither Kafka nor any table of Karst has.
-const unheardOf = 999
+// unknownErrorCode is an error code that neither Kafka nor any table of Karst has.
+const unknownErrorCode = 999
 
 func reasonFor(key int16) string { return fmt.Sprintf("gremlin %d is loose", key) }
 
@@ -35,7 +35,7 @@ func failForVictim(api protocol.API) protocol.API {
 			serve(c)
 			return
 		}
-		code, resp := c.Explain("", unheardOf, errors.New(reasonFor(api.Key))), kmsg.ResponseForKey(api.Key)
+		code, resp := c.ExplainError("", unknownErrorCode, errors.New(reasonFor(api.Key))), kmsg.ResponseForKey(api.Key)
 		setError(reflect.ValueOf(resp).Elem())
 		switch resp := resp.(type) {
 		case *kmsg.ProduceResponse:
@@ -56,7 +56,7 @@ func failForVictim(api protocol.API) protocol.API {
 // setError sets the outermost error code of a response.
 func setError(v reflect.Value) bool {
 	if code := v.FieldByName("ErrorCode"); code.IsValid() {
-		code.SetInt(unheardOf)
+		code.SetInt(unknownErrorCode)
 		return true
 	}
 	for _, list := range v.Fields() {
@@ -93,7 +93,7 @@ func (h *receiver) got(parts ...string) error {
 
 func anyHas(texts []string, parts ...string) error {
 	found := slices.ContainsFunc(texts, func(text string) bool { return has(text, parts...) == nil })
-	return testkit.Unless(found, "want %q in one of %.2000q", parts, texts)
+	return testkit.ErrorUnless(found, "want %q in one of %.2000q", parts, texts)
 }
 
 func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
@@ -107,8 +107,8 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 	defer tcp.Close()
 	conn := rawconn.Conn{Conn: tcp, ClientID: victim, MaxResponseBytes: 1 << 20}
 
-	for _, api := range protocol.Facts() {
-		if api.Intent != "serve" {
+	for _, api := range protocol.APISpecs() {
+		if api.Support != "serve" {
 			continue
 		}
 		req, id, why := kmsg.RequestForKey(api.Key), "requests-failing", reasonFor(api.Key)
@@ -122,7 +122,7 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 		testkit.Await(t, func() error { return chat.got("began:", what, why, victim) })
 		testkit.Await(t, func() error { return errors.Join(has(r.findings(), what, why), has(r.get("/metrics"), series)) })
 
-		r.Leap(time.Minute)
+		r.AdvanceWallClock(time.Minute)
 		r.Must(has(r.doctor(), "[]"))
 		testkit.Await(t, func() error { return chat.got("ended:", " "+what) })
 		testkit.Await(t, func() error { return errors.Join(has(r.findings(), "!"+id), has(r.get("/metrics"), "!"+series)) })
@@ -134,4 +134,4 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 }
 
 // findings returns the overview's table of findings.
-func (r *site) findings() string { return r.get("/?format=csv&table=findings") }
+func (r *testCluster) findings() string { return r.get("/?format=csv&table=findings") }

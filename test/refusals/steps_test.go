@@ -22,28 +22,28 @@ func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
 const victim = "victim" // a client id
 
-type site struct {
+type testCluster struct {
 	rig.Cluster
 	addr, http string
-	login      []string // flags of kctl
+	authFlags  []string // flags of kctl
 }
 
-func start(t *testing.T, wrap func(protocol.API) protocol.API, sets ...string) *site {
+func start(t *testing.T, wrap func(protocol.API) protocol.API, sets ...string) *testCluster {
 	t.Helper()
-	c := rig.Start(t, 1, rig.Loopback, rig.Light, rig.WrapAPI(wrap),
+	c := rig.Start(t, 1, rig.Loopback, rig.Lightweight, rig.WrapAPI(wrap),
 		rig.Set("karst.http.addr=127.0.0.1:0", "karst.findings.interval.ms=100"), rig.Set(sets...))
-	return &site{Cluster: c, addr: c.Brokers[0].Addr, http: c.Brokers[0].Node().HTTPAddr().String()}
+	return &testCluster{Cluster: c, addr: c.Brokers[0].Addr, http: c.Brokers[0].Node().HTTPAddr().String()}
 }
 
 // forAMinute repeats an attempt over a minute of the broker's clock.
-func (r *site) forAMinute(attempt func()) {
+func (r *testCluster) forAMinute(attempt func()) {
 	for range 8 {
-		r.Leap(9 * time.Second)
+		r.AdvanceWallClock(9 * time.Second)
 		attempt()
 	}
 }
 
-func (r *site) client(opts ...kgo.Opt) *kgo.Client {
+func (r *testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(r.addr), kgo.ClientID(victim), kgo.MaxVersions(nil),
 		kgo.DisableClientMetrics(), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 	r.Must(err)
@@ -51,7 +51,7 @@ func (r *site) client(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (r *site) send(cl *kgo.Client, req kmsg.Request) kmsg.Response {
+func (r *testCluster) send(cl *kgo.Client, req kmsg.Request) kmsg.Response {
 	r.T.Helper()
 	resp, err := cl.SeedBrokers()[0].Request(r.T.Context(), req)
 	r.Must(err)
@@ -59,30 +59,30 @@ func (r *site) send(cl *kgo.Client, req kmsg.Request) kmsg.Response {
 }
 
 // kctl returns all that a command has printed, with single spaces, and its status.
-func (r *site) kctl(line string) (string, int) {
-	cmd := exec.Command(proc.Binary(r.T), append(strings.Fields(line+" -b "+r.addr), r.login...)...)
+func (r *testCluster) kctl(line string) (string, int) {
+	cmd := exec.Command(proc.Binary(r.T), append(strings.Fields(line+" -b "+r.addr), r.authFlags...)...)
 	out, _ := cmd.CombinedOutput() // the status tells
 	return strings.Join(strings.Fields(string(out)), " "), cmd.ProcessState.ExitCode()
 }
 
-func (r *site) mustKctl(line string) string {
+func (r *testCluster) mustKctl(line string) string {
 	r.T.Helper()
 	out, status := r.kctl(line)
-	r.Must(testkit.Unless(status == 0, "%s: status %d: %s", line, status, out))
+	r.Must(testkit.ErrorUnless(status == 0, "%s: status %d: %s", line, status, out))
 	return out
 }
 
-func (r *site) doctor() string {
+func (r *testCluster) doctor() string {
 	out, _ := r.kctl("doctor -o json --only requests-failing,clients-refused,connections-refused")
 	return out
 }
 
-func (r *site) call(method, path, body string) string {
+func (r *testCluster) call(method, path, body string) string {
 	r.T.Helper()
 	return r.callWith(method, path, body, func(*http.Request) {})
 }
 
-func (r *site) callWith(method, path, body string, prepare func(*http.Request)) string {
+func (r *testCluster) callWith(method, path, body string, prepare func(*http.Request)) string {
 	r.T.Helper()
 	req, err := http.NewRequestWithContext(r.T.Context(), method, "http://"+r.http+path, strings.NewReader(body))
 	r.Must(err)
@@ -96,13 +96,13 @@ func (r *site) callWith(method, path, body string, prepare func(*http.Request)) 
 	return string(text)
 }
 
-func (r *site) get(path string) string { return r.call(http.MethodGet, path, "") }
+func (r *testCluster) get(path string) string { return r.call(http.MethodGet, path, "") }
 
 // has checks that a text contains the parts, and none of those that begin with "!".
 func has(text string, parts ...string) error {
 	for _, part := range parts {
 		if bare, absent := strings.CutPrefix(part, "!"); strings.Contains(text, bare) == absent {
-			return testkit.Unless(false, "want %q in %.5000s", part, text)
+			return testkit.ErrorUnless(false, "want %q in %.5000s", part, text)
 		}
 	}
 	return nil

@@ -43,7 +43,7 @@ func TestCostPerBroker(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Run(size, func(t *testing.T) { rig.Bubble(t, func(t *testing.T) { measureCluster(t, n) }) })
+		t.Run(size, func(t *testing.T) { rig.RunInBubble(t, func(t *testing.T) { measureCluster(t, n) }) })
 	}
 }
 
@@ -81,16 +81,16 @@ func (c *cluster) running() []*rig.Broker {
 func (c *cluster) failAndRecover(brokers ...*rig.Broker) {
 	c.Kill(brokers...)
 	time.Sleep(settleTime)
-	c.Boot(brokers...)
+	c.StartBrokers(brokers...)
 }
 
-// used returns the bytes that the brokers have sent to each other, and the CPU time of the process,
+// usage returns the bytes that the brokers have sent to each other, and the CPU time of the process,
 // which includes the simulated network and disks.
-func (c *cluster) used() (bytes int64, cpu time.Duration) {
+func (c *cluster) usage() (bytes int64, cpu time.Duration) {
 	var usage syscall.Rusage
 	c.Must(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
 	for _, b := range c.Brokers {
-		bytes += b.Sent()
+		bytes += b.BytesSent()
 	}
 	return bytes, time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
@@ -100,10 +100,10 @@ func (c *cluster) used() (bytes int64, cpu time.Duration) {
 func (c *cluster) measure(name string, step func()) (traffic float64) {
 	time.Sleep(settleTime)
 	start := time.Now()
-	bytesBefore, cpuBefore := c.used()
+	bytesBefore, cpuBefore := c.usage()
 	step()
 	time.Sleep(window - time.Since(start))
-	bytes, cpu := c.used()
+	bytes, cpu := c.usage()
 	seconds, n := time.Since(start).Seconds(), float64(len(c.Brokers))
 	traffic = float64(bytes-bytesBefore) / seconds
 

@@ -20,7 +20,7 @@ import (
 
 func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 	t.Parallel()
-	root := startGuardedSite(t, 1, []string{"app"})
+	root := startSecuredCluster(t, 1, []string{"app"})
 	root.register("t-value", "", `"int"`)
 	root.CreateTopic("plain", 1)
 	root.grant("app", "*", kadm.OpAll)
@@ -56,7 +56,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 
 func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
 	t.Parallel()
-	root := startGuardedSite(t, 1, []string{"app"}, rig.Set("karst.memory.limit=128MiB"))
+	root := startSecuredCluster(t, 1, []string{"app"}, rig.Set("karst.memory.limit=128MiB"))
 	root.grant("app", "t", kadm.OpWrite)
 	app := root.as("app")
 	large := fmt.Sprintf(`{"schema":"\"int\"","metadata":{"properties":{"a":%q}}}`, strings.Repeat("x", 1000<<10))
@@ -64,16 +64,16 @@ func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
 		app.ok("POST", fmt.Sprintf("/subjects/:.c%d:t-value/versions", i), large)
 	}
 	small := registration("", `"int"`)
-	app.refused("POST", "/subjects/t-key/versions", small, state.CodeTooLarge, "The registry is full")
+	app.wantError("POST", "/subjects/t-key/versions", small, state.CodeTooLarge, "The registry is full")
 	root.ok("POST", "/subjects/t-key/versions", small)
-	root.refused("POST", "/subjects/t-value/versions", large, state.CodeTooLarge, "The registry is full")
+	root.wantError("POST", "/subjects/t-value/versions", large, state.CodeTooLarge, "The registry is full")
 }
 
 func TestReadsOverHTTPAndValuesOfSettingsAreAudited(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit")
-	s := startGuardedSite(t, 1, nil, withREST("karst.audit.log="+log))
-	root := s.caller().loggedIn("root")
+	s := startSecuredCluster(t, 1, nil, withREST("karst.audit.log="+log))
+	root := s.httpClient().authenticatedAs("root")
 	path := root.newTopic("t", 1, "retention.ms=7000000")
 	for range 3 {
 		root.expect("GET "+path, "", 200)
@@ -85,11 +85,11 @@ func TestReadsOverHTTPAndValuesOfSettingsAreAudited(t *testing.T) {
 		{Name: "ssl.truststore.location", Value: new("https://me:canary@host/")},
 	})
 	s.Must(err)
-	s.Must(s.TryAlter("t", "retention.ms=8000000"))
+	s.Must(s.TryAlterConfigs("t", "retention.ms=8000000"))
 	var text []byte
 	s.Eventually(func() error {
 		text, err = os.ReadFile(log)
-		return testkit.Unless(strings.Contains(string(text), "retention.ms=8000000"), "the log has %s %v", text, err)
+		return testkit.ErrorUnless(strings.Contains(string(text), "retention.ms=8000000"), "the log has %s %v", text, err)
 	})
 	const read = `"event":"access","allowed":true,"principal":"User:root".*`
 	for pattern, want := range map[string]int{

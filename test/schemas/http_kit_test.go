@@ -26,44 +26,46 @@ func withREST(pairs ...string) rig.Option {
 	return rig.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
-// caller is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
-type caller struct {
-	*site
+// httpClient is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
+type httpClient struct {
+	*testCluster
 	base    string
 	headers []string // names and values, for each request
 	agent   *http.Client
 }
 
-func (s *site) caller() caller {
+func (s *testCluster) httpClient() httpClient {
 	addr, _ := s.Brokers[s.via].Node().APIAddrs()
 	// A client that sends a refused body without waiting may get a reset instead of the answer.
 	transport := &http.Transport{ExpectContinueTimeout: rig.Timeout}
-	c := caller{site: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
+	c := httpClient{testCluster: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
 	s.T.Cleanup(c.agent.CloseIdleConnections)
 	return c
 }
 
-func (c caller) sending(headers ...string) caller {
+func (c httpClient) withHeaders(headers ...string) httpClient {
 	c.headers = append(c.headers[:len(c.headers):len(c.headers)], headers...)
 	return c
 }
 
-func (c caller) typed(contentType string) caller { return c.sending("Content-Type", contentType) }
-
-func (c caller) loggedIn(user string) caller {
-	r := http.Request{Header: http.Header{}}
-	r.SetBasicAuth(user, user)
-	return c.sending("Authorization", r.Header.Get("Authorization"))
+func (c httpClient) withContentType(contentType string) httpClient {
+	return c.withHeaders("Content-Type", contentType)
 }
 
-type httpAnswer struct {
+func (c httpClient) authenticatedAs(user string) httpClient {
+	r := http.Request{Header: http.Header{}}
+	r.SetBasicAuth(user, user)
+	return c.withHeaders("Authorization", r.Header.Get("Authorization"))
+}
+
+type httpResponse struct {
 	status int
 	header http.Header
 	body   string
 }
 
 // open returns when the header has arrived. call is "METHOD URI".
-func (c caller) open(ctx context.Context, call string, body io.Reader) *http.Response {
+func (c httpClient) open(ctx context.Context, call string, body io.Reader) *http.Response {
 	c.T.Helper()
 	method, uri, _ := strings.Cut(call, " ")
 	r, err := http.NewRequestWithContext(ctx, method, c.base+uri, body)
@@ -77,13 +79,13 @@ func (c caller) open(ctx context.Context, call string, body io.Reader) *http.Res
 	return resp
 }
 
-func (c caller) do(call, body string) httpAnswer {
+func (c httpClient) do(call, body string) httpResponse {
 	c.T.Helper()
 	resp := c.open(c.Ctx(), call, strings.NewReader(body))
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	c.Must(err)
-	a := httpAnswer{resp.StatusCode, resp.Header, strings.TrimSpace(string(text))}
+	a := httpResponse{resp.StatusCode, resp.Header, strings.TrimSpace(string(text))}
 	if err := conforms(resp.Request, a); err != nil {
 		c.T.Errorf("%s: %d %.200s is not in openapi.json: %v", call, a.status, a.body, err)
 	}
@@ -91,7 +93,7 @@ func (c caller) do(call, body string) httpAnswer {
 }
 
 // expect returns the body of an answer that has a status and all the words.
-func (c caller) expect(call, body string, status int, words ...string) string {
+func (c httpClient) expect(call, body string, status int, words ...string) string {
 	c.T.Helper()
 	a := c.do(call, body)
 	if err := a.has(status, words...); err != nil {
@@ -101,25 +103,25 @@ func (c caller) expect(call, body string, status int, words ...string) string {
 }
 
 // expectSoon is expect for a change that a broker may not know yet.
-func (c caller) expectSoon(call, body string, status int, words ...string) {
+func (c httpClient) expectSoon(call, body string, status int, words ...string) {
 	c.T.Helper()
 	c.Eventually(func() error { return c.do(call, body).has(status, words...) })
 }
 
-func (a httpAnswer) has(status int, words ...string) error {
+func (a httpResponse) has(status int, words ...string) error {
 	ok := a.status == status
 	for _, word := range words {
 		ok = ok && strings.Contains(a.body, word)
 	}
-	return testkit.Unless(ok, "%d %.600s\nwant %d with %q", a.status, a.body, status, words)
+	return testkit.ErrorUnless(ok, "%d %.600s\nwant %d with %q", a.status, a.body, status, words)
 }
 
 // newTopic returns the path of a new topic's records, once every broker can read them.
-func (c caller) newTopic(name string, partitions int32, pairs ...string) string {
+func (c httpClient) newTopic(name string, partitions int32, pairs ...string) string {
 	c.T.Helper()
 	c.CreateTopic(name, partitions, pairs...)
 	for i := range c.Brokers {
-		other := c.at(i).caller().sending(c.headers...)
+		other := c.at(i).httpClient().withHeaders(c.headers...)
 		other.expectSoon("GET /v1/topics/"+name, "", http.StatusOK)
 	}
 	return "/v1/topics/" + name + "/records"
@@ -137,14 +139,14 @@ type httpPage struct {
 	More    bool
 }
 
-func (c caller) page(uri string) (p httpPage) {
+func (c httpClient) page(uri string) (p httpPage) {
 	c.T.Helper()
 	c.Must(json.Unmarshal([]byte(c.expect("GET "+uri, "", http.StatusOK)), &p))
 	return p
 }
 
 // drain follows the cursor to the end, and joins the pages.
-func (c caller) drain(path, query string) httpPage {
+func (c httpClient) drain(path, query string) httpPage {
 	c.T.Helper()
 	values, err := url.ParseQuery(query)
 	c.Must(err)
@@ -167,7 +169,7 @@ func (p httpPage) values() string {
 	return strings.Join(all, " ")
 }
 
-func (c caller) wantValues(p httpPage, want string) httpPage {
+func (c httpClient) wantValues(p httpPage, want string) httpPage {
 	c.T.Helper()
 	if p.values() != want {
 		c.T.Fatalf("read %.300q, want %.300q", p.values(), want)
@@ -177,16 +179,16 @@ func (c caller) wantValues(p httpPage, want string) httpPage {
 
 // eventReader reads server-sent events as a browser does.
 type eventReader struct {
-	c     caller
+	c     httpClient
 	lines *bufio.Reader
 	close func()
 	id    string
 }
 
-func (c caller) events(uri string) *eventReader {
+func (c httpClient) events(uri string) *eventReader {
 	c.T.Helper()
 	ctx, cancel := context.WithCancel(c.Ctx())
-	resp := c.sending("Accept", "text/event-stream").open(ctx, "GET "+uri, nil)
+	resp := c.withHeaders("Accept", "text/event-stream").open(ctx, "GET "+uri, nil)
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Accel-Buffering") != "no" {
 		c.T.Fatalf("%s: %s %v", uri, resp.Status, resp.Header)
 	}
@@ -267,7 +269,7 @@ var openAPI = sync.OnceValue(func() map[*regexp.Regexp]map[string]*jsonschema.Re
 	return all
 })
 
-func conforms(r *http.Request, a httpAnswer) error {
+func conforms(r *http.Request, a httpResponse) error {
 	for route, statuses := range openAPI() {
 		if !route.MatchString(r.Method+" "+r.URL.EscapedPath()) || a.header.Get("Content-Type") == "text/event-stream" {
 			continue

@@ -10,12 +10,12 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-func (c caller) v2(format string) caller {
-	return c.typed("application/vnd.kafka." + format + ".v2+json")
+func (c httpClient) v2(format string) httpClient {
+	return c.withContentType("application/vnd.kafka." + format + ".v2+json")
 }
 
 // v3Path returns the path of a topic's records.
-func (c caller) v3Path(topic string) string {
+func (c httpClient) v3Path(topic string) string {
 	var clusters struct {
 		Data []struct {
 			ID string `json:"cluster_id"`
@@ -25,7 +25,7 @@ func (c caller) v3Path(topic string) string {
 	return "/v3/clusters/" + clusters.Data[0].ID + "/topics/" + topic + "/records"
 }
 
-func proxyV2(c caller) {
+func proxyV2(c httpClient) {
 	path := c.newTopic("v2", 2, "max.message.bytes=1000")
 	a := c.v2("json").do("POST /topics/v2", `{"records":[{"key":"k","value":{"a": 1},"partition":0},{"partition":0}]}`)
 	c.Must(a.has(200, `{"offsets":[{"partition":0,"offset":0,"error_code":null,"error":null},`+
@@ -43,7 +43,7 @@ func proxyV2(c caller) {
 		`"offset":0,"error_code":null`, `{"partition":null,"offset":null,"error_code":50002,"error":"MESSAGE_TOO_LARGE`)
 
 	const one = `{"records":[{"value":"AA=="}]}`
-	c.typed("application/json").expect("POST /topics/v2", one, 415, `{"error_code":415,"message":`)
+	c.withContentType("application/json").expect("POST /topics/v2", one, 415, `{"error_code":415,"message":`)
 	c.v2("binary").expect("POST /topics/absent", one, 404, `"error_code":40401`)
 	c.v2("binary").expect("POST /topics/v2/partitions/2", one, 404, `"error_code":40402`)
 	c.v2("binary").expect("POST /topics/v2", `{"records":[{},{"value":"*"}]}`, 422, "records[1]: value: invalid base64")
@@ -57,7 +57,7 @@ func proxyV2(c caller) {
 	c.expect("POST /consumers/g", "{}", 501, "/v1/topics")
 }
 
-func proxyV2Schemas(c caller) {
+func proxyV2Schemas(c httpClient) {
 	for format, r := range map[string]struct{ schema, value, shown string }{
 		"avro": {
 			`{"type":"record","name":"U","fields":[{"name":"n","type":["null","long"]}]}`, `{"n":{"long":7}}`, `{"n":7}`,
@@ -70,12 +70,12 @@ func proxyV2Schemas(c caller) {
 		value := `{"value":` + r.value + `}`
 		c.v2(format).expect(post, body("", value), 422, `"error_code":42202`)
 		c.v2(format).expect(post, body(`"value_schema":"{",`, value), 422, `"error_code":42205`)
-		var answer struct {
+		var reply struct {
 			ID int `json:"value_schema_id"`
 		}
 		text := c.v2(format).expect(post, body(fmt.Sprintf(`"value_schema":%q,`, r.schema), value), 200, `"offset":0`)
-		c.Must(json.Unmarshal([]byte(text), &answer))
-		byID := fmt.Sprintf(`"value_schema_id":%d,`, answer.ID)
+		c.Must(json.Unmarshal([]byte(text), &reply))
+		byID := fmt.Sprintf(`"value_schema_id":%d,`, reply.ID)
 		c.v2(format).expect(post, body(byID, `{"key":1}`), 422, `"error_code":42201`)
 		c.v2(format).expect(post, body(byID, value+`,{"value":{"n":"seven"}}`), 422, `"error_code":42203`, "records[1]")
 		c.v2(format).expect(post, body(byID, value), 200, `"offset":1`)
@@ -93,7 +93,7 @@ func proxyV2Schemas(c caller) {
 	c.wantValues(c.page(path+"?decode=true"), "12.34 0.55 7.00 0.55 7.00")
 }
 
-func proxyV3(c caller) {
+func proxyV3(c httpClient) {
 	path := c.newTopic("v3", 2)
 	id := c.register("v3-value", "", avroRecord("V3"))
 	post := "POST " + c.v3Path("v3")
@@ -147,7 +147,7 @@ func proxyV3(c caller) {
 	}
 }
 
-func jsonSchemaAsConfluent(c caller) {
+func jsonSchemaAsConfluent(c httpClient) {
 	path := c.newTopic("js", 1, "confluent.value.schema.validation=true", "karst.schema.validation=payload")
 	key, v3 := c.register("js-key", "JSON", `{"title":"js"}`), "POST "+c.v3Path("js")
 	value := c.register("js-value", "JSON", `{"pattern":"^(?!no)"}`)
@@ -164,11 +164,11 @@ func jsonSchemaAsConfluent(c caller) {
 
 	c.expect("POST "+path+"?value_schema=latest&input=lines", "\"ok\"\n\n\"no\"", 400, "line 3", "the pattern")
 	c.expect("POST "+path+"?value_schema=latest&input=array", `["ok"]`, 200, `"offset":2`)
-	c.expect("POST "+path, string(schema.Join(int32(value), schema.Payload{Bytes: []byte(`"no"`)})), 422, "the pattern")
+	c.expect("POST "+path, string(schema.EncodeFrame(int32(value), schema.Payload{Bytes: []byte(`"no"`)})), 422, "the pattern")
 }
 
 // There are more bad records than a broker names in one answer.
-func refusedRecordsFailAlone(c caller) {
+func rejectedRecordsFailAlone(c httpClient) {
 	path := c.newTopic("alone", 1, "cleanup.policy=compact", "max.message.bytes=100000")
 	bad := strings.Repeat(`{},`, 600)
 	c.v2("text").expect("POST /topics/alone", `{"records":[{"key":"1","value":"a"},`+bad+`{"key":"2","value":"b"},`+bad+

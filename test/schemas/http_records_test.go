@@ -20,21 +20,21 @@ import (
 // A cursor never jumps: deleted or lost records and a recreated topic give 410.
 func TestHTTPRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB"))
-	for name, test := range map[string]func(caller){
-		"bytes": everyByteSurvives, "keys": keysGoWhereJavaPutsThem, "refusals": refusalsWriteNothing,
+	s := startCluster(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB"))
+	for name, test := range map[string]func(httpClient){
+		"bytes": everyByteSurvives, "keys": keysArePartitionedAsInJava, "refusals": rejectedRequestsWriteNothing,
 		"partial": failuresAreReportedByRecord, "pages": pagesTakeTurnsAndHaveLimits, "positions": readsBeginAnywhere,
-		"wait": pagesWait, "transactions": abortedRecordsArePassed, "compaction": compactedRecordsArePassed,
+		"wait": pagesWait, "transactions": abortedRecordsAreSkipped, "compaction": compactedRecordsAreSkipped,
 		"gone": cursorsNeverJump, "groups": groupsKeepCursors, "streams": streamsResume,
 		"schemas": schemasEncodeAndValidate, "v2": proxyV2, "v2 schemas": proxyV2Schemas, "v3": proxyV3,
-		"JSON Schema": jsonSchemaAsConfluent, "refused records": refusedRecordsFailAlone,
+		"JSON Schema": jsonSchemaAsConfluent, "refused records": rejectedRecordsFailAlone,
 	} {
-		t.Run(name, func(t *testing.T) { test(s.with(t).caller()) })
+		t.Run(name, func(t *testing.T) { test(s.with(t).httpClient()) })
 	}
 }
 
 // stored reads the first n records of a topic with a Kafka client.
-func (c caller) stored(topic string, n int) (records []*kgo.Record) {
+func (c httpClient) stored(topic string, n int) (records []*kgo.Record) {
 	c.T.Helper()
 	consumer, ctx := c.NewClient(kgo.ConsumeTopics(topic)), c.Ctx()
 	for len(records) < n {
@@ -44,7 +44,7 @@ func (c caller) stored(topic string, n int) (records []*kgo.Record) {
 	return records
 }
 
-func (c caller) trim(topic string, partition int32, offset int64) {
+func (c httpClient) trim(topic string, partition int32, offset int64) {
 	c.T.Helper()
 	before := kadm.Offsets{}
 	before.AddOffset(topic, partition, offset, -1)
@@ -57,7 +57,7 @@ func (c caller) trim(topic string, partition int32, offset int64) {
 	})
 }
 
-func everyByteSurvives(c caller) {
+func everyByteSurvives(c httpClient) {
 	path, copyPath := c.newTopic("bytes", 1), c.newTopic("bytes-copy", 1)
 	var all []byte
 	for b := range 256 {
@@ -68,7 +68,7 @@ func everyByteSurvives(c caller) {
 		`{"offsets":[{"partition":0,"offset":0}]}`)
 	c.expect("POST "+path+"?key=", "", 200)
 	c.expect("POST "+path, "{\"a\":\r\n1}", 200)
-	c.typed(ndjson).expect("POST "+path, "\ufeff{\"key\":\"k\",\"value\":null}\r\n\r\n", 200)
+	c.withContentType(ndjson).expect("POST "+path, "\ufeff{\"key\":\"k\",\"value\":null}\r\n\r\n", 200)
 	want := []kgo.Record{
 		{Key: all, Value: all, Headers: []kgo.RecordHeader{{Key: "h", Value: all}, {Key: "h", Value: []byte{}}}},
 		{Key: []byte{}, Value: []byte{}},
@@ -81,7 +81,7 @@ func everyByteSurvives(c caller) {
 	}
 	var page struct{ Records json.RawMessage }
 	c.Must(json.Unmarshal([]byte(c.expect("GET "+path+"?max=1000", "", 200)), &page))
-	c.typed(ndjson).expect("POST "+copyPath, string(page.Records), 200)
+	c.withContentType(ndjson).expect("POST "+copyPath, string(page.Records), 200)
 	for _, topic := range []string{"bytes", "bytes-copy"} {
 		for i, r := range c.stored(topic, len(want)) {
 			got := kgo.Record{Key: r.Key, Value: r.Value, Headers: append([]kgo.RecordHeader(nil), r.Headers...)}
@@ -92,20 +92,20 @@ func everyByteSurvives(c caller) {
 	}
 }
 
-func keysGoWhereJavaPutsThem(c caller) {
+func keysArePartitionedAsInJava(c httpClient) {
 	path := c.newTopic("keys", 7)
 	// The hashes are those of Java's murmur2.
 	for key, hash := range map[string]int32{"21": -973932308, "foobar": -790332482, "abc": 479470107} {
 		c.expect("POST "+path+"?key="+key, "v", 200, fmt.Sprintf(`"partition":%d,`, (hash&0x7fffffff)%7))
 	}
-	c.typed(ndjson).expect("POST "+path+"?partition=2&key=k&header=a:b",
+	c.withContentType(ndjson).expect("POST "+path+"?partition=2&key=k&header=a:b",
 		`{"value":1} {"partition":4,"key":"own","value":null}`, 200,
 		`[{"partition":2,"offset":`, `},{"partition":4,"offset":`)
 	c.expect("GET "+path+"?partitions=2,4", "", 200,
 		`"key":"k","headers":[["a","b"]]`, `"key":"own","headers":[["a","b"]]`)
 }
 
-func refusalsWriteNothing(c caller) {
+func rejectedRequestsWriteNothing(c httpClient) {
 	path := c.newTopic("refusals", 2)
 	for _, r := range []struct {
 		call, body string
@@ -142,11 +142,11 @@ func refusalsWriteNothing(c caller) {
 		{"DELETE " + path, "", 405, "POST or GET"},
 		{"GET /v1/", "", 404, "openapi.json"},
 	} {
-		c.typed(ndjson).expect(r.call, r.body, r.status, r.words)
+		c.withContentType(ndjson).expect(r.call, r.body, r.status, r.words)
 	}
-	c.sending("Content-Encoding", "br").expect("POST "+path, "x", 415, "gzip")
+	c.withHeaders("Content-Encoding", "br").expect("POST "+path, "x", 415, "gzip")
 	large := bytes.Repeat([]byte("x"), 8<<20+1)
-	c.sending("Expect", "100-continue").expect("POST "+path, string(large), 413, "8 MiB")
+	c.withHeaders("Expect", "100-continue").expect("POST "+path, string(large), 413, "8 MiB")
 	chunked := c.open(c.Ctx(), "POST "+path, io.MultiReader(bytes.NewReader(large)))
 	if chunked.Body.Close() != nil || chunked.StatusCode != 413 {
 		c.T.Errorf("a large body without a length: %s", chunked.Status)
@@ -159,26 +159,26 @@ func refusalsWriteNothing(c caller) {
 	c.expect("GET /v1/openapi.json", "", 200, `"openapi": "3.1.0"`)
 }
 
-func failuresAreReportedByRecord(c caller) {
+func failuresAreReportedByRecord(c httpClient) {
 	path := c.newTopic("partial", 2, "max.message.bytes=1000")
 	line := func(partition, size int) string {
 		return fmt.Sprintf(`{"partition":%d,"value":%q}`+"\n", partition, strings.Repeat("x", size))
 	}
-	c.typed(ndjson).expect("POST "+path, line(0, 600)+line(0, 2000)+line(1, 600)+line(0, 1)+line(1, 600), 413,
+	c.withContentType(ndjson).expect("POST "+path, line(0, 600)+line(0, 2000)+line(1, 600)+line(0, 1)+line(1, 600), 413,
 		`{"error":"MESSAGE_TOO_LARGE",`, `[{"partition":0,"offset":0},{"partition":0,"error":"MESSAGE_TOO_LARGE",`,
 		`{"partition":1,"offset":0},{"partition":0,"error":"MESSAGE_TOO_LARGE","message":"not written, because an earlier`,
 		`{"partition":1,"offset":1}]`)
-	c.typed(ndjson).expect("POST "+path, line(0, 1)+line(1, 1), 200,
+	c.withContentType(ndjson).expect("POST "+path, line(0, 1)+line(1, 1), 200,
 		`{"partition":0,"offset":1},{"partition":1,"offset":2}`)
 }
 
-func pagesTakeTurnsAndHaveLimits(c caller) {
+func pagesTakeTurnsAndHaveLimits(c httpClient) {
 	path := c.newTopic("pages", 3)
 	var lines strings.Builder
 	for i := range 900 {
 		fmt.Fprintf(&lines, `{"partition":%d,"value":%d}`+"\n", i%3, i)
 	}
-	c.typed(ndjson).expect("POST "+path, lines.String(), 200)
+	c.withContentType(ndjson).expect("POST "+path, lines.String(), 200)
 	all, next := c.drain(path, ""), map[int32]int64{}
 	for i, r := range all.Records {
 		if r.Offset != next[r.Partition] || r.Partition != int32(i/100%3) {
@@ -205,9 +205,9 @@ func pagesTakeTurnsAndHaveLimits(c caller) {
 	}
 }
 
-func readsBeginAnywhere(c caller) {
+func readsBeginAnywhere(c httpClient) {
 	path := c.newTopic("positions", 2)
-	c.typed(ndjson).expect("POST "+path, `{"partition":0,"value":"a","timestamp":"2020-01-01T00:00:00Z"}
+	c.withContentType(ndjson).expect("POST "+path, `{"partition":0,"value":"a","timestamp":"2020-01-01T00:00:00Z"}
 		{"partition":0,"value":"b","timestamp":"2020-01-01T12:00:00Z"} {"partition":0,"value":"c"}
 		{"partition":1,"value":"x"}`, 200)
 	for query, want := range map[string]string{
@@ -219,7 +219,7 @@ func readsBeginAnywhere(c caller) {
 	}
 }
 
-func pagesWait(c caller) {
+func pagesWait(c httpClient) {
 	path := c.newTopic("wait", 2)
 	empty := c.wantValues(c.page(path+"?wait=20ms"), "")
 	done := make(chan error, 1)
@@ -233,7 +233,7 @@ func pagesWait(c caller) {
 	c.Must(<-done)
 }
 
-func abortedRecordsArePassed(c caller) {
+func abortedRecordsAreSkipped(c httpClient) {
 	path := c.newTopic("txn", 1)
 	producer := c.NewClient(kgo.TransactionalID("http"))
 	write := func(values ...string) {
@@ -260,28 +260,28 @@ func abortedRecordsArePassed(c caller) {
 	c.expect("PUT /v1/groups/txn/offsets", fmt.Sprintf(`{"topic":"txn","cursor":%q}`, all.Cursor), 200, `"offset":11`)
 }
 
-func compactedRecordsArePassed(c caller) {
+func compactedRecordsAreSkipped(c httpClient) {
 	path := c.newTopic("table", 1, "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
-	c.typed(ndjson).expect("POST "+path+"?key=a", `{"value":1} {"value":2} {"value":3,"key":"b"} {"value":4}`, 200)
+	c.withContentType(ndjson).expect("POST "+path+"?key=a", `{"value":1} {"value":2} {"value":3,"key":"b"} {"value":4}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "1")
-	c.Alter("table", "segment.ms=1")
-	c.typed(ndjson).expect("POST "+path, `{"key":"a","value":5} {"value":"no key"}`, 422, "INVALID_RECORD",
+	c.AlterConfigs("table", "segment.ms=1")
+	c.withContentType(ndjson).expect("POST "+path, `{"key":"a","value":5} {"value":"no key"}`, 422, "INVALID_RECORD",
 		`[{"partition":0,"error":"INVALID_RECORD","message":"not written, because another record`)
 	c.Eventually(func() error {
 		c.expect("POST "+path+"?key=roll", "r", 200)
 		got := c.drain(path, "max=1000&cursor="+first.Cursor).values()
-		return testkit.Unless(strings.HasPrefix(got, "3 4 r"), "read %s", got)
+		return testkit.ErrorUnless(strings.HasPrefix(got, "3 4 r"), "read %s", got)
 	})
 }
 
-func cursorsNeverJump(c caller) {
+func cursorsNeverJump(c httpClient) {
 	path := c.newTopic("gone", 2)
-	c.typed(ndjson).expect("POST "+path+"?partition=0", `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
+	c.withContentType(ndjson).expect("POST "+path+"?partition=0", `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
 	c.expect("POST "+path+"?partition=1", "x", 200)
 	one, two := c.wantValues(c.page(path+"?max=1"), "a"), c.wantValues(c.page(path+"?max=2"), "a b")
 	c.trim("gone", 0, 2)
 	c.expect("GET "+path+"?cursor="+one.Cursor, "", 410, "OFFSET_OUT_OF_RANGE", "partition 0", "offset 1")
-	c.sending("Accept", "text/event-stream", "Last-Event-ID", one.Cursor).expect("GET "+path, "", 410)
+	c.withHeaders("Accept", "text/event-stream", "Last-Event-ID", one.Cursor).expect("GET "+path, "", 410)
 	c.wantValues(c.page(path+"?cursor="+two.Cursor), "x c")
 	stream := c.events(path)
 	_, err := c.Admin.DeleteTopic(c.Ctx(), "gone")
@@ -293,9 +293,9 @@ func cursorsNeverJump(c caller) {
 	c.expect("PUT /v1/groups/g/offsets", fmt.Sprintf(`{"topic":"gone","cursor":%q}`, two.Cursor), 410)
 }
 
-func groupsKeepCursors(c caller) {
+func groupsKeepCursors(c httpClient) {
 	path := c.newTopic("groups", 1)
-	c.typed(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"}`, 200)
+	c.withContentType(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"}`, 200)
 	const group = "../a b"
 	read, commit := path+"?group="+url.QueryEscape(group), "PUT /v1/groups/"+url.PathEscape(group)+"/offsets"
 	c.wantValues(c.page(read+"&start=end"), "")
@@ -317,13 +317,13 @@ func groupsKeepCursors(c caller) {
 	stream.expect("", "in the new partition")
 }
 
-func streamsResume(c caller) {
+func streamsResume(c httpClient) {
 	path := c.newTopic("streams", 1)
 	c.expect("POST "+path, "old", 200)
 	stream := c.events(path)
 	stream.close() // before any record
 	c.expect("POST "+path, "line\nbreak", 200)
-	stream = c.sending("Last-Event-ID", stream.id).events(path + "?start=start")
+	stream = c.withHeaders("Last-Event-ID", stream.id).events(path + "?start=start")
 	stream.expect("", `"value":"line\nbreak"`)
 	_, err := c.Admin.UpdatePartitions(c.Ctx(), 2, "streams")
 	c.Must(err)
@@ -331,15 +331,15 @@ func streamsResume(c caller) {
 	stream.expect("", `"value":"added"`)
 	c.wantValues(c.page(path+"?cursor="+stream.id), "")
 	stream.close()
-	c.sending("Accept", "text/event-stream").expect("GET "+path+"?max=1", "", 400, "only to paged reads")
+	c.withHeaders("Accept", "text/event-stream").expect("GET "+path+"?max=1", "", 400, "only to paged reads")
 }
 
-func schemasEncodeAndValidate(c caller) {
+func schemasEncodeAndValidate(c httpClient) {
 	path := c.newTopic("typed", 1, "confluent.value.schema.validation=true")
 	id := c.register("typed-value", "", avroRecord("Typed"))
 	c.register("typed-key", "", `"string"`)
 	c.expect("POST "+path+"?value_schema=latest&key_schema=1&key=k", `{"f":"one"}`, 200)
-	c.typed(ndjson).expect("POST "+path+"?value_schema=latest", `{"value":{"f":"two"}}`+"\n"+`{"value":{"f":2}}`, 400,
+	c.withContentType(ndjson).expect("POST "+path+"?value_schema=latest", `{"value":{"f":"two"}}`+"\n"+`{"value":{"f":2}}`, 400,
 		`line 2: value: field \"f\"`)
 	c.expect("POST "+path, `{"f":"raw"}`, 422, "INVALID_RECORD")
 	if r := c.stored("typed", 1)[0]; string(r.Value) != "\x00\x00\x00\x00"+string(rune(id))+"\x06one" {
@@ -352,43 +352,43 @@ func schemasEncodeAndValidate(c caller) {
 
 func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, withREST())
-	c, last := s.caller(), s.at(2).caller()
+	s := startCluster(t, 3, withREST())
+	c, last := s.httpClient(), s.at(2).httpClient()
 	path := c.newTopic("t", 3)
 	all := func(value string) string {
 		return fmt.Sprintf(`{"partition":0,"value":%q} {"partition":1,"value":%[1]q} {"partition":2,"value":%[1]q}`, value)
 	}
 	staying, leaving := c.events(path), last.events(path)
-	last.typed(ndjson).expect("POST "+path, all("a"), 200)
+	last.withContentType(ndjson).expect("POST "+path, all("a"), 200)
 	for range 3 {
 		staying.expect("", `"value":"a"`)
 		leaving.expect("", `"value":"a"`)
 	}
 	s.Brokers[2].Stop() // it does not wait for the stream
 	leaving.expect("closed", "")
-	c.typed(ndjson).expect("POST "+path, all("b"), 200)
+	c.withContentType(ndjson).expect("POST "+path, all("b"), 200)
 	for range 3 {
 		staying.expect("", `"value":"b"`)
 	}
 	// One partition forgets the epoch of the record before the cursor.
 	for partition := range int32(3) {
-		s.caller().trim("t", partition, 1)
+		s.httpClient().trim("t", partition, 1)
 	}
-	c.wantValues(s.at(1).caller().drain(path, "max=1000&cursor="+leaving.id), "b b b")
+	c.wantValues(s.at(1).httpClient().drain(path, "max=1000&cursor="+leaving.id), "b b b")
 }
 
 func TestHTTPReadsTieredRecords(t *testing.T) {
 	t.Parallel()
-	c := startSite(t, 1, withREST("karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
-		"log.retention.check.interval.ms=50")).caller()
+	c := startCluster(t, 1, withREST("karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
+		"log.retention.check.interval.ms=50")).httpClient()
 	path := c.newTopic("tiered", 1, "remote.storage.enable=true", "local.retention.ms=1", "segment.ms=1")
-	c.typed(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
+	c.withContentType(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "a")
 	c.Eventually(func() error {
 		c.expect("POST "+path, "roll", 200)
 		local, err := c.Admin.ListLocalLogStartOffsets(c.Ctx(), "tiered")
 		start, _ := local.Lookup("tiered", 0)
-		return testkit.Unless(err == nil && start.Offset > 3, "the local log starts at %d: %v", start.Offset, err)
+		return testkit.ErrorUnless(err == nil && start.Offset > 3, "the local log starts at %d: %v", start.Offset, err)
 	})
 	page := httpPage{More: true}
 	for len(page.Records) == 0 && page.More { // it is empty only if the store takes five seconds

@@ -24,7 +24,7 @@ type httpRoute struct {
 }
 
 // httpRoutes lists all but the OpenAPI file, which sends no request to a broker.
-func httpRoutes(root caller) []httpRoute {
+func httpRoutes(root httpClient) []httpRoute {
 	const (
 		path, v2, records = "/v1/topics/t/records", "application/vnd.kafka.json.v2+json", `{"records":[{"value":1}]}`
 		writes, requests  = "producer_byte_rate", "request_percentage"
@@ -44,14 +44,14 @@ func httpRoutes(root caller) []httpRoute {
 	}
 }
 
-func (s *site) allowGroup(user string) {
+func (s *testCluster) allowGroup(user string) {
 	results, err := s.Admin.CreateACLs(s.Ctx(),
 		kadm.NewACLs().Allow("User:"+user).Groups("g").Operations(kadm.OpRead).ResourcePatternType(kadm.ACLPatternLiteral))
 	s.Must(err)
 	s.Must(results[0].Err)
 }
 
-func (s *site) revokeAll(user string) {
+func (s *testCluster) revokeAll(user string) {
 	_, err := s.Admin.DeleteACLs(s.Ctx(), kadm.NewACLs().Allow("User:"+user).AllowHosts().AnyResource().
 		Operations(kadm.OpAny).ResourcePatternType(kadm.ACLPatternAny))
 	s.Must(err)
@@ -60,15 +60,15 @@ func (s *site) revokeAll(user string) {
 func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 	t.Parallel()
 	audit := filepath.Join(t.TempDir(), "audit")
-	s := startGuardedSite(t, 1, []string{"ann"}, withREST("karst.audit.log="+audit))
-	c := s.caller()
-	root, ann := c.loggedIn("root"), c.loggedIn("ann")
+	s := startSecuredCluster(t, 1, []string{"ann"}, withREST("karst.audit.log="+audit))
+	c := s.httpClient()
+	root, ann := c.authenticatedAs("root"), c.authenticatedAs("ann")
 	path := root.newTopic("t", 1)
 	for _, r := range append(httpRoutes(root), httpRoute{call: "GET /v1/openapi.json"}) {
-		if a := c.typed(r.contentType).do(r.call, r.body); a.status != 401 || a.header.Get("WWW-Authenticate") == "" {
+		if a := c.withContentType(r.contentType).do(r.call, r.body); a.status != 401 || a.header.Get("WWW-Authenticate") == "" {
 			t.Errorf("%s without a login: %+v", r.call, a)
 		}
-		ann := ann.typed(r.contentType)
+		ann := ann.withContentType(r.contentType)
 		if r.needs == kadm.OpUnknown {
 			if list := ann.expect(r.call, r.body, 200); strings.Contains(list, `"t"`) {
 				t.Errorf("%s shows a hidden topic: %s", r.call, list)
@@ -85,7 +85,7 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 		ann.expect(r.call, r.body, 200)
 		s.revokeAll("ann")
 	}
-	c.loggedIn("eve").expect("GET "+path, "", 401)
+	c.authenticatedAs("eve").expect("GET "+path, "", 401)
 	ann.expect("GET /v1/topics/absent/records", "", 403) // as for one that exists
 	root.expect("GET /v1/topics/t", "", 200, `"end":4`)
 
@@ -107,14 +107,14 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 	s.Eventually(func() error {
 		text, err := os.ReadFile(audit)
 		ok := strings.Contains(string(text), `"karst-http"`) && strings.Contains(string(text), `"/topics/t"`)
-		return testkit.Unless(ok, "the audit log has %s %v", text, err)
+		return testkit.ErrorUnless(ok, "the audit log has %s %v", text, err)
 	})
 }
 
 func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startGuardedSite(t, 1, nil, withREST())
-	path := s.caller().loggedIn("root").newTopic("t", 1)
+	s := startSecuredCluster(t, 1, nil, withREST())
+	path := s.httpClient().authenticatedAs("root").newTopic("t", 1)
 	setPassword := func(password string) {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
 			[]kadm.UpsertSCRAM{{User: "ann", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: password}})
@@ -123,15 +123,15 @@ func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
 	}
 	setPassword("ann")
 	s.grant("ann", "t", kadm.OpRead)
-	stream := s.caller().loggedIn("ann").events(path)
+	stream := s.httpClient().authenticatedAs("ann").events(path)
 	setPassword("changed")
 	stream.expect("error", "SASL_AUTHENTICATION_FAILED")
 }
 
 func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 	t.Parallel()
-	s := startGuardedSite(t, 1, []string{"ann"}, withREST("quota.window.size.seconds=100"))
-	root, ann := s.caller().loggedIn("root"), s.caller().loggedIn("ann")
+	s := startSecuredCluster(t, 1, []string{"ann"}, withREST("quota.window.size.seconds=100"))
+	root, ann := s.httpClient().authenticatedAs("root"), s.httpClient().authenticatedAs("ann")
 	path := root.newTopic("t", 1)
 	root.expect("POST "+path, strings.Repeat("x", 5000), 200)
 	s.grant("ann", "t", kadm.OpAll)
@@ -148,7 +148,7 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 		s.Must(done[0].Err)
 	}
 	for _, r := range httpRoutes(root) {
-		ann := ann.typed(r.contentType)
+		ann := ann.withContentType(r.contentType)
 		ann.expect(r.call, r.body, 200)
 		setQuota(r.quota, false)
 		ann.expectSoon(r.call, r.body, 429, "exceeded a quota")
@@ -159,9 +159,9 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 		root.expect("GET /v1/topics/t", "", 200, before)
 		if r.quota == "consumer_byte_rate" {
 			ann.expect("POST "+path, "writes have their own quota", 200)
-			events := ann.sending("Accept", "text/event-stream")
+			events := ann.withHeaders("Accept", "text/event-stream")
 			events.expect(r.call, "", 429)
-			events.sending("Last-Event-ID", root.page(path).Cursor).expect(r.call, "", 200, "retry: ")
+			events.withHeaders("Last-Event-ID", root.page(path).Cursor).expect(r.call, "", 200, "retry: ")
 		}
 		setQuota(r.quota, true)
 		ann.expect(r.call, r.body, 200)
@@ -173,16 +173,16 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	t.Parallel()
 	const friend = "https://app.example"
-	s := startSite(t, 1, withREST("karst.http.addr=127.0.0.1:0", "karst.console=true", "karst.registry.addr=127.0.0.1:0",
+	s := startCluster(t, 1, withREST("karst.http.addr=127.0.0.1:0", "karst.console=true", "karst.registry.addr=127.0.0.1:0",
 		"karst.http.origins=HTTPS://app.example:443/", "karst.http.hosts=broker.example"))
-	own := s.caller()
+	own := s.httpClient()
 	path := own.newTopic("t", 1)
 	main, registry := own, own
 	_, addr := s.Brokers[0].Node().APIAddrs()
 	main.base, registry.base = "http://"+s.Brokers[0].Node().HTTPAddr().String(), "http://"+addr.String()
 	schema := registration("", `"string"`)
 	for _, p := range []struct {
-		caller
+		httpClient
 		write, read, setting string
 	}{
 		{own, path, path, ""},
@@ -190,23 +190,23 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 		{registry, "/subjects/a%2Fb/versions", "/subjects/a%2Fb/versions/1", ""},
 		{main, "/registry/subjects/../versions", "/registry/subjects/../versions/1", "karst.registry.addr"},
 	} {
-		p.caller = p.typed("application/json")
+		p.httpClient = p.withContentType("application/json")
 		write, read := "POST "+p.write, "GET "+p.read
 		p.expect(write, schema, 200)
 		for _, call := range []string{write, read, "OPTIONS " + p.write} {
-			p.sending("Origin", "https://other.example").expect(call, schema, 403, "karst.http.origins")
-			p.sending("Host", "other.example").expect(call, schema, 421, "karst.http.hosts=other.example")
+			p.withHeaders("Origin", "https://other.example").expect(call, schema, 403, "karst.http.origins")
+			p.withHeaders("Host", "other.example").expect(call, schema, 421, "karst.http.hosts=other.example")
 		}
-		p.sending("Sec-Fetch-Site", "cross-site").expect(write, schema, 403)
-		p.sending("Sec-Fetch-Site", "same-site").expect(write, schema, 403)
-		p.sending("Host", "broker.example").expect(read, "", 200)
+		p.withHeaders("Sec-Fetch-Site", "cross-site").expect(write, schema, 403)
+		p.withHeaders("Sec-Fetch-Site", "same-site").expect(write, schema, 403)
+		p.withHeaders("Host", "broker.example").expect(read, "", 200)
 		for call, status := range map[string]int{"OPTIONS " + p.write: 204, write: 200, read: 200} {
-			a := p.sending("Origin", friend, "Sec-Fetch-Site", "cross-site").do(call, schema)
+			a := p.withHeaders("Origin", friend, "Sec-Fetch-Site", "cross-site").do(call, schema)
 			if a.status != status || a.header.Get("Access-Control-Allow-Origin") != friend {
 				t.Errorf("%s by a listed origin: %+v", call, a)
 			}
 		}
-		proxied := p.sending("X-Forwarded-For", "192.0.2.1")
+		proxied := p.withHeaders("X-Forwarded-For", "192.0.2.1")
 		if p.setting == "" {
 			proxied.expect(read, "", 200)
 		} else {
@@ -217,7 +217,7 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
 
-	forwarded := startSite(t, 1, rig.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
+	forwarded := startCluster(t, 1, rig.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
 	main.base = "http://" + forwarded.Brokers[0].Node().HTTPAddr().String()
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
@@ -226,7 +226,7 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
-	s := startGuardedSite(t, 1, nil, rig.Set("karst.http.addr=127.0.0.1:0",
+	s := startSecuredCluster(t, 1, nil, rig.Set("karst.http.addr=127.0.0.1:0",
 		"karst.rest.addr=https://127.0.0.1:0", "karst.registry.addr=https://127.0.0.1:0",
 		"listener.name.http.ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM),
 		"listener.name.http.ssl.truststore.location="+certstest.File(t, ca.CertPEM),
@@ -235,8 +235,8 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	s.grant("CN=ann", "t", kadm.OpWrite)
 	pair, err := tls.X509KeyPair([]byte(user.CertPEM), []byte(user.KeyPEM))
 	s.Must(err)
-	at := func(addr fmt.Stringer, certificates ...tls.Certificate) caller {
-		c := s.caller()
+	at := func(addr fmt.Stringer, certificates ...tls.Certificate) httpClient {
+		c := s.httpClient()
 		c.base = "https://" + addr.String()
 		c.agent.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: ca.Pool(), Certificates: certificates}
 		return c
@@ -245,12 +245,12 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	at(rest, pair).expect("POST /v1/topics/t/records", "v", 200)
 	at(rest, pair).expect("GET /v1/topics/t/records", "", 403, "User:CN=ann")
 	at(rest).expect("POST /v1/topics/t/records", "v", 401)
-	at(rest).sending("Authorization", "Bearer x").expect("GET /topics", "", 401, `"error_code":40101`)
-	at(registry, pair).typed("application/json").expect("POST /subjects/t-value/versions", registration("", `"int"`), 200)
+	at(rest).withHeaders("Authorization", "Bearer x").expect("GET /topics", "", 401, `"error_code":40101`)
+	at(registry, pair).withContentType("application/json").expect("POST /subjects/t-value/versions", registration("", `"int"`), 200)
 	at(registry, pair).expect("DELETE /subjects/t-value", "", 403, `"error_code":40301`)
 	at(registry).expect("GET /subjects", "", 401, `"error_code":40101`)
 
-	plain := s.caller().loggedIn("root") // the HTTP port stays plain, and has no /v1 without the console
+	plain := s.httpClient().authenticatedAs("root") // the HTTP port stays plain, and has no /v1 without the console
 	plain.base = "http://" + s.Brokers[0].Node().HTTPAddr().String()
 	plain.expect("GET /registry/subjects", "", 200, "t-value")
 	plain.expect("GET /v1/", "", 404, "page not found")

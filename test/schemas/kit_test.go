@@ -18,42 +18,42 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// site is a cluster with a client of one user. Its methods fail the test on any error.
-type site struct {
+// testCluster is a cluster with a client of one user. Its methods fail the test on any error.
+type testCluster struct {
 	rig.Cluster
 	via int // the index in Brokers of the broker that gets the registry's calls
 }
 
-// startSite starts n brokers, and waits until each serves the registry. The caller's options come
+// startCluster starts n brokers, and waits until each serves the registry. The caller's options come
 // last, and win.
-func startSite(t *testing.T, n int, opts ...rig.Option) *site {
+func startCluster(t *testing.T, n int, opts ...rig.Option) *testCluster {
 	t.Helper()
 	return start(t, n, nil, opts...)
 }
 
-// startGuardedSite is startSite with an authorizer and PLAIN. A password is the user's name. The
+// startSecuredCluster is startCluster with an authorizer and PLAIN. A password is the user's name. The
 // site's client is that of the super user root; see as.
-func startGuardedSite(t *testing.T, n int, users []string, opts ...rig.Option) *site {
+func startSecuredCluster(t *testing.T, n int, users []string, opts ...rig.Option) *testCluster {
 	t.Helper()
 	jaas := `org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root"`
 	for _, name := range users {
 		jaas += fmt.Sprintf(" user_%s=%q", name, name)
 	}
-	return start(t, n, loginOf("root"), rig.Set(
+	return start(t, n, authOptions("root"), rig.Set(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+jaas+";", "authorizer.class.name=karst", "super.users=User:root",
-	), rig.All(opts...))
+	), rig.Combine(opts...))
 }
 
-func loginOf(user string) []kgo.Opt {
+func authOptions(user string) []kgo.Opt {
 	return []kgo.Opt{kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism())}
 }
 
-func start(t *testing.T, n int, login []kgo.Opt, opts ...rig.Option) *site {
+func start(t *testing.T, n int, auth []kgo.Opt, opts ...rig.Option) *testCluster {
 	t.Helper()
-	s := &site{Cluster: rig.Start(t, n, rig.Loopback, rig.Light, rig.Set("karst.console=false"), rig.All(opts...))}
-	if login != nil {
-		s.Login = login
+	s := &testCluster{Cluster: rig.Start(t, n, rig.Loopback, rig.Lightweight, rig.Set("karst.console=false"), rig.Combine(opts...))}
+	if auth != nil {
+		s.AuthOptions = auth
 		s.Connect()
 	}
 	for i := range s.Brokers {
@@ -63,22 +63,22 @@ func start(t *testing.T, n int, login []kgo.Opt, opts ...rig.Option) *site {
 }
 
 // with returns the site for a subtest.
-func (s *site) with(t *testing.T) *site {
+func (s *testCluster) with(t *testing.T) *testCluster {
 	sub := *s
 	sub.T = t
 	return &sub
 }
 
 // as returns a guarded site for another user.
-func (s *site) as(user string) *site {
+func (s *testCluster) as(user string) *testCluster {
 	other := *s
-	other.Login = loginOf(user)
+	other.AuthOptions = authOptions(user)
 	other.Connect()
 	return &other
 }
 
 // at returns the site whose calls of the registry go to the broker with an index in Brokers.
-func (s *site) at(place int) *site {
+func (s *testCluster) at(place int) *testCluster {
 	other := *s
 	other.via = place
 	return &other
@@ -86,7 +86,7 @@ func (s *site) at(place int) *site {
 
 // grant allows a user operations on a topic, or on the cluster if topic is empty. The broker
 // answers when every responsive broker has applied the change.
-func (s *site) grant(user, topic string, ops ...kadm.ACLOperation) {
+func (s *testCluster) grant(user, topic string, ops ...kadm.ACLOperation) {
 	s.T.Helper()
 	b := kadm.NewACLs().Allow("User:" + user).Operations(ops...).ResourcePatternType(kadm.ACLPatternLiteral)
 	if topic == "" {
@@ -102,42 +102,42 @@ func (s *site) grant(user, topic string, ops ...kadm.ACLOperation) {
 }
 
 // call sends one call of the registry's API as kctl does. It waits out a closed connection.
-func (s *site) call(method, uri, body string) (status int, answer string) {
+func (s *testCluster) call(method, uri, body string) (status int, reply string) {
 	s.T.Helper()
-	q, ctx := private.SchemaCall{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
+	q, ctx := private.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
 	s.Eventually(func() error {
 		a, err := private.Schemas.Call(ctx, s.Client.SeedBrokers()[s.via], q)
-		status, answer = a.Status, string(a.Body)
+		status, reply = a.Status, string(a.Body)
 		return err
 	})
-	return status, answer
+	return status, reply
 }
 
 // ok is call for an answer with status 200.
-func (s *site) ok(method, uri, body string) string {
+func (s *testCluster) ok(method, uri, body string) string {
 	s.T.Helper()
-	status, answer := s.call(method, uri, body)
+	status, reply := s.call(method, uri, body)
 	if status != http.StatusOK {
-		s.T.Fatalf("%s %s: %d %s", method, uri, status, answer)
+		s.T.Fatalf("%s %s: %d %s", method, uri, status, reply)
 	}
-	return answer
+	return reply
 }
 
-// refused is call for an answer with an error code, whose message has the given words.
-func (s *site) refused(method, uri, body string, code int, words string) {
+// wantError is call for an answer with an error code, whose message has the given words.
+func (s *testCluster) wantError(method, uri, body string, code int, words string) {
 	s.T.Helper()
-	_, answer := s.call(method, uri, body)
-	if !strings.Contains(answer, fmt.Sprintf(`"error_code":%d,`, code)) || !strings.Contains(answer, words) {
-		s.T.Fatalf("%s %s: %s, want %d with %q", method, uri, answer, code, words)
+	_, reply := s.call(method, uri, body)
+	if !strings.Contains(reply, fmt.Sprintf(`"error_code":%d,`, code)) || !strings.Contains(reply, words) {
+		s.T.Fatalf("%s %s: %s, want %d with %q", method, uri, reply, code, words)
 	}
 }
 
 // awaitRegistry waits for a leader of the registry's topic if it exists.
-func (s *site) awaitRegistry() {
+func (s *testCluster) awaitRegistry() {
 	s.T.Helper()
 	s.Eventually(func() error {
-		status, answer := s.call("GET", "/subjects", "")
-		return testkit.Unless(status < 500, "the registry answers %s", answer)
+		status, reply := s.call("GET", "/subjects", "")
+		return testkit.ErrorUnless(status < 500, "the registry answers %s", reply)
 	})
 }
 
@@ -153,10 +153,10 @@ func avroRecord(name string) string {
 }
 
 // register returns the id of a schema.
-func (s *site) register(subject, schemaType, text string) int32 {
+func (s *testCluster) register(subject, schemaType, text string) int32 {
 	s.T.Helper()
 	var a struct{ ID int32 }
-	answer := s.ok("POST", "/subjects/"+url.PathEscape(subject)+"/versions", registration(schemaType, text))
-	s.Must(json.Unmarshal([]byte(answer), &a))
+	reply := s.ok("POST", "/subjects/"+url.PathEscape(subject)+"/versions", registration(schemaType, text))
+	s.Must(json.Unmarshal([]byte(reply), &a))
 	return a.ID
 }

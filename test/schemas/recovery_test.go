@@ -21,9 +21,9 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// history registers schemas in two contexts, and returns those of the default one. The highest id
+// registerHistory registers schemas in two contexts, and returns those of the default one. The highest id
 // is deleted for good.
-func (s *site) history() (texts map[int32]string, highest int32) {
+func (s *testCluster) registerHistory() (texts map[int32]string, highest int32) {
 	texts = map[int32]string{}
 	for _, name := range []string{"t", "soft", "hard"} {
 		highest = s.register(name+"-value", "", avroRecord(name))
@@ -37,8 +37,8 @@ func (s *site) history() (texts map[int32]string, highest int32) {
 	return texts, highest
 }
 
-// goOn checks the old ids, and that new schemas get none up to highest.
-func (s *site) goOn(texts map[int32]string, highest int32) {
+// checkIDs checks the old ids, and that new schemas get none up to highest.
+func (s *testCluster) checkIDs(texts map[int32]string, highest int32) {
 	s.T.Helper()
 	s.wantSchemas(texts)
 	if got := s.ok("GET", "/contexts/.test"+byID(1), ""); got != avroRecord("in_context") {
@@ -52,54 +52,54 @@ func (s *site) goOn(texts map[int32]string, highest int32) {
 	s.wantProduce(s.NewClient(), &kgo.Record{Topic: "t", Value: framed(first)}, kerr.InvalidRecord)
 }
 
-// ask repeats a private request of a site with one broker until it is not refused.
-func ask[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q) (a A) {
+// callUntilAccepted repeats a private request of a site with one broker until it is not refused.
+func callUntilAccepted[Q any, A interface{ AsFailure() private.Failure }](s *testCluster, m private.Method[Q, A], q Q) (a A) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
 		a, err = m.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
-		return errors.Join(err, a.Refusal().Err())
+		return errors.Join(err, a.AsFailure().Err())
 	})
 	return a
 }
 
 // mirror returns once the copy of the registry gives the source's answers.
-func (s *site) mirror(old *site) {
+func (s *testCluster) mirror(old *testCluster) {
 	s.T.Helper()
-	ask(s, private.CreateMirror, private.CreateMirrorRequest{
+	callUntilAccepted(s, private.CreateMirror, private.CreateMirrorRequest{
 		Name: "old", Settings: map[string]string{"bootstrap.servers": old.Addresses()[0]},
 	})
 	s.Eventually(func() error {
 		const all = "/schemas?deleted=true&subjectPrefix=:*:"
-		return testkit.Unless(s.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
+		return testkit.ErrorUnless(s.ok("GET", all, "") == old.ok("GET", all, ""), "the copy differs")
 	})
 }
 
-// returnAsStandby makes a lost site the copy of its successor. Its broker has read the schema that
+// failBackAsStandby makes a lost site the copy of its successor. Its broker has read the schema that
 // the successor never got, and must forget it when the log is truncated.
-func (s *site) returnAsStandby(successor *site, lost int32) {
+func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 	s.T.Helper()
 	s.ok("GET", byID(lost), "")
-	ask(s, private.CreateMirror, private.CreateMirrorRequest{
+	callUntilAccepted(s, private.CreateMirror, private.CreateMirrorRequest{
 		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.Addresses()[0]},
 	})
 	s.Eventually(func() error { // it has an effect once the partition has failed
 		q := private.ChangeMirrorRequest{Name: "new", Action: private.MirrorRecover}
 		a, err := private.ChangeMirror.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		subjects := s.ok("GET", "/subjects", "")
-		return testkit.Unless(strings.Contains(subjects, "again"), "recover says %v %v", a.Err(), err)
+		return testkit.ErrorUnless(strings.Contains(subjects, "again"), "recover says %v %v", a.Err(), err)
 	})
 	if got, want := s.ok("GET", "/schemas", ""), successor.ok("GET", "/schemas", ""); got != want {
 		s.T.Errorf("the copy has %s, want %s", got, want)
 	}
-	s.refused("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
+	s.wantError("POST", "/subjects/x/versions", registration("", avroRecord("x")), state.CodeNotPermitted, "while mirror")
 }
 
 // adopt waits for the end of the copy.
-func (s *site) adopt() {
+func (s *testCluster) adopt() {
 	s.T.Helper()
 	s.Eventually(func() error {
-		status, answer := s.call("POST", private.RegistryTopicPath, "")
-		return testkit.Unless(status == 200, "adopt: %s", answer)
+		status, reply := s.call("POST", private.RegistryTopicPath, "")
+		return testkit.ErrorUnless(status == 200, "adopt: %s", reply)
 	})
 }
 
@@ -108,29 +108,29 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
-			old, here := startSite(t, 1), startSite(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
-			texts, highest := old.history()
+			old, here := startCluster(t, 1), startCluster(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
+			texts, highest := old.registerHistory()
 			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
 			here.ownSettings("t") // waits until it is copied too
 			body := registration("", avroRecord("late"))
-			here.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
-			here.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
+			here.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
+			here.wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
 
 			freeze := action == private.MirrorCutover
-			ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
+			callUntilAccepted(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
 			here.adopt()
 			if freeze {
-				old.refused("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "mirror cutover")
+				old.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "mirror cutover")
 			} else { // the copy never sees it
 				highest = old.register("late", "", avroRecord("late"))
 			}
 			here.Eventually(func() error { // t may be the last whose copy ends
 				return here.NewClient().ProduceSync(here.Ctx(), &kgo.Record{Topic: "t"}).FirstErr()
 			})
-			here.goOn(texts, highest)
+			here.checkIDs(texts, highest)
 			if !freeze {
-				old.returnAsStandby(here, highest)
+				old.failBackAsStandby(here, highest)
 			}
 		})
 	}
@@ -139,44 +139,44 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
 func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1), startSite(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
+	old, here := startCluster(t, 1), startCluster(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	old.Must(old.writeForeign("a", 1, avroRecord("a")))
 	here.mirror(old)
-	ask(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover})
+	callUntilAccepted(here, private.ChangeMirror, private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover})
 	here.adopt()
 	if id := here.register("b", "", avroRecord("b")); id != 10_002 {
 		t.Errorf("the id after 1 is %d", id)
 	}
 }
 
-func startWithStore(t *testing.T, dir string, pairs ...string) *site {
-	return startSite(t, 1, rig.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+func startWithStore(t *testing.T, dir string, pairs ...string) *testCluster {
+	return startCluster(t, 1, rig.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...))
 }
 
 // backUp makes a complete point.
-func (s *site) backUp() {
+func (s *testCluster) backUp() {
 	s.T.Helper()
 	ticket := rand.Text()
 	s.Eventually(func() error {
-		p := ask(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket}).Point
+		p := callUntilAccepted(s, private.CreateBackup, private.CreateBackupRequest{Ticket: ticket}).Backup
 		if p != nil && p.Partial {
 			ticket = rand.Text()
 		}
-		return testkit.Unless(p != nil && !p.Partial, "the point is %+v", p)
+		return testkit.ErrorUnless(p != nil && !p.Partial, "the point is %+v", p)
 	})
 }
 
 // restore returns the notes of a restore that is done.
-func (s *site) restore(q private.RestoreRequest) string {
+func (s *testCluster) restore(q private.RestoreRequest) string {
 	s.T.Helper()
 	q.ID = rand.Text()
-	plan := ask(s, private.StartRestore, q)
+	plan := callUntilAccepted(s, private.StartRestore, q)
 	s.Eventually(func() error {
 		a, err := private.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ArchiveRequest{})
 		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == private.RestoreDone
-		return testkit.Unless(done, "the restore is %+v (%v)", a.Restore, err)
+		return testkit.ErrorUnless(done, "the restore is %+v (%v)", a.Restore, err)
 	})
 	return fmt.Sprint(plan.Notes)
 }
@@ -188,7 +188,7 @@ func TestIDsOutliveARestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
 	old := startWithStore(t, store)
-	texts, highest := old.history()
+	texts, highest := old.registerHistory()
 	old.CreateTopic("t", 1, "karst.backup=true", "confluent.value.schema.validation=true")
 	old.CreateTopic("busy", 1, "karst.backup=true")
 	write := func() {
@@ -225,20 +225,20 @@ func TestIDsOutliveARestore(t *testing.T) {
 		records = append(records, c.PollFetches(ctx).Records()...)
 	}
 	for _, r := range slices.DeleteFunc(records, func(r *kgo.Record) bool { return r.Key != nil }) {
-		f, err := schema.Split(nil, r.Value)
+		f, err := schema.ParseFrame(nil, r.Value)
 		here.Must(err)
 		if text := here.ok("GET", byID(f.ID), ""); text != avroRecord(fmt.Sprint("busy", f.ID-1)) {
 			t.Errorf("the schema of offset %d is %s", r.Offset, text)
 		}
 	}
-	here.goOn(texts, highest)
+	here.checkIDs(texts, highest)
 }
 
 func TestRestoresOfOneBackupShareNoID(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()
 	s := startWithStore(t, store, "karst.backup=true")
-	s.history()
+	s.registerHistory()
 	s.backUp()
 	highest := s.register("late", "", avroRecord("late"))
 	for i, q := range []private.RestoreRequest{{}, {}, {Topic: schemasTopic}} {
@@ -257,22 +257,22 @@ func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
 	old := startWithStore(t, store, "karst.backup=true")
-	old.history()
-	old.Alter(schemasTopic, "karst.backup=false")
+	old.registerHistory()
+	old.AlterConfigs(schemasTopic, "karst.backup=false")
 	old.CreateTopic("t", 1)
 	old.wantProduce(old.Client, &kgo.Record{Topic: "t", Value: framed(1)}, nil)
 	old.backUp()
 	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
-	plan := ask(here, private.StartRestore, private.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
+	plan := callUntilAccepted(here, private.StartRestore, private.RestoreRequest{ID: "one", Topic: "t", DryRun: true})
 	if notes := fmt.Sprint(plan.Notes); !strings.Contains(notes, "original cluster's schema registry") {
 		t.Errorf("the restore of one topic says %s", notes)
 	}
 	if notes := here.restore(private.RestoreRequest{}); !strings.Contains(notes, "schemas are not in the backup") {
 		t.Errorf("the restore says %s", notes)
 	}
-	here.refused("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")
+	here.wantError("POST", "/subjects/new/versions", registration("", avroRecord("new")), state.CodeNotPermitted, "adopt")
 }
 
 // The brokers' defaults are for records that may expire or be throttled.
@@ -285,9 +285,9 @@ func TestRetentionQuotasAndTieringLeaveTheRegistryAlone(t *testing.T) {
 		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1}, {Key: "consumer_byte_rate", Value: 1}},
 	}})
 	s.Must(errors.Join(err, quotas[0].Err))
-	texts, _ := s.history()
+	texts, _ := s.registerHistory()
 	s.wantSchemas(texts)
-	if err := s.TryAlter(schemasTopic, "remote.storage.enable=true"); !errors.Is(err, kerr.InvalidConfig) {
+	if err := s.TryAlterConfigs(schemasTopic, "remote.storage.enable=true"); !errors.Is(err, kerr.InvalidConfig) {
 		t.Errorf("tiering the topic: %v", err)
 	}
 }

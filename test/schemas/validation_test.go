@@ -17,10 +17,10 @@ import (
 )
 
 // framed is a record of avroRecord with the value "a".
-func framed(id int32) []byte { return schema.Join(id, schema.Payload{Bytes: []byte("\x02a")}) }
+func framed(id int32) []byte { return schema.EncodeFrame(id, schema.Payload{Bytes: []byte("\x02a")}) }
 
 // send produces one batch to the leader without retries, and returns the partition's answer.
-func (s *site) send(topic string, codec batch.Codec, values ...[]byte) kmsg.ProduceResponseTopicPartition {
+func (s *testCluster) send(topic string, codec batch.Codec, values ...[]byte) kmsg.ProduceResponseTopicPartition {
 	s.T.Helper()
 	w := batch.NewBuilder(batch.BuilderOptions{Codec: codec, LeaderEpoch: -1})
 	for _, v := range values {
@@ -28,7 +28,7 @@ func (s *site) send(topic string, codec batch.Codec, values ...[]byte) kmsg.Prod
 	}
 	b, err := w.Build()
 	s.Must(err)
-	var answer kmsg.ProduceResponseTopicPartition
+	var reply kmsg.ProduceResponseTopicPartition
 	s.Eventually(func() error { // a new topic may have no leader yet
 		topics, err := s.Admin.ListTopics(kadm.WithAuthorizedOps(s.Ctx()), topic)
 		if err != nil || topics[topic].Err != nil {
@@ -41,16 +41,16 @@ func (s *site) send(topic string, codec batch.Codec, values ...[]byte) kmsg.Prod
 		if err != nil {
 			return err
 		}
-		answer = a.Topics[0].Partitions[0]
-		if err := kerr.ErrorForCode(answer.ErrorCode); kerr.IsRetriable(err) {
+		reply = a.Topics[0].Partitions[0]
+		if err := kerr.ErrorForCode(reply.ErrorCode); kerr.IsRetriable(err) {
 			return err
 		}
 		return nil
 	})
-	return answer
+	return reply
 }
 
-func (s *site) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
+func (s *testCluster) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
 	s.T.Helper()
 	if err := c.ProduceSync(s.Ctx(), r).FirstErr(); !errors.Is(err, want) {
 		s.T.Errorf("%s %q %q: %v, want %v", r.Topic, r.Key, r.Value, err, want)
@@ -59,7 +59,7 @@ func (s *site) wantProduce(c *kgo.Client, r *kgo.Record, want error) {
 
 func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	other := s.register("other-value", "", avroRecord("other"))
 	s.CreateTopic("t", 3, "confluent.value.schema.validation=true", "karst.record.validation=header")
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(other + 1)}, kerr.InvalidRecord)
@@ -94,14 +94,14 @@ func TestTopicsRefuseRecordsWithoutTheirSchema(t *testing.T) {
 	for partition := range int32(3) {
 		s.Eventually(func() error {
 			err := s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Partition: partition, Value: framed(id)}).FirstErr()
-			return testkit.Unless(errors.Is(err, kerr.InvalidRecord), "a deleted schema: %v", err)
+			return testkit.ErrorUnless(errors.Is(err, kerr.InvalidRecord), "a deleted schema: %v", err)
 		})
 	}
 }
 
 func TestKeysStrategiesAndPayloadsAreValidated(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1)
+	s := startCluster(t, 1)
 	key, value := s.register("k", "", avroRecord("k")), s.register("t-v", "", avroRecord("v"))
 	s.CreateTopic("t", 1, "confluent.key.schema.validation=true", "confluent.value.schema.validation=true",
 		"confluent.key.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy",
@@ -110,7 +110,7 @@ func TestKeysStrategiesAndPayloadsAreValidated(t *testing.T) {
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Key: framed(value)}, kerr.InvalidRecord)
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(key)}, kerr.InvalidRecord)
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, nil)
-	s.Alter("t", "karst.schema.validation=payload")
+	s.AlterConfigs("t", "karst.schema.validation=payload")
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)[:6]}, kerr.InvalidRecord)
 	s.wantProduce(s.Client, &kgo.Record{Topic: "t", Value: framed(value)}, nil)
 }

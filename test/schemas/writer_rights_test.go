@@ -20,7 +20,7 @@ import (
 func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit.log")
-	root := startGuardedSite(t, 1, []string{"app"}, rig.Set("karst.audit.log="+log))
+	root := startSecuredCluster(t, 1, []string{"app"}, rig.Set("karst.audit.log="+log))
 	app := root.as("app")
 	body := registration("", avroRecord("own"))
 
@@ -29,15 +29,15 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	root.Must(root.writeForeign("orders-value", 1, avroRecord("order")))
 	root.Must(root.writeForeign("secret-value", 2, avroRecord("secret")))
 	root.grant("app", "orders", kadm.OpDescribe)
-	app.refused("GET", byID(1), "", state.CodeDenied, "Read on the topic _schemas")
-	app.refused("GET", "/subjects", "", state.CodeDenied, "Read on the topic _schemas")
+	app.wantError("GET", byID(1), "", state.CodeDenied, "Read on the topic _schemas")
+	app.wantError("GET", "/subjects", "", state.CodeDenied, "Read on the topic _schemas")
 	for method, right := range map[string]string{"GET": "Describe", "POST": "Alter", "DELETE": "Alter"} {
-		app.refused(method, private.RegistryTopicPath, "", state.CodeDenied, right+" on the cluster")
+		app.wantError(method, private.RegistryTopicPath, "", state.CodeDenied, right+" on the cluster")
 	}
 	root.ok("POST", private.RegistryTopicPath, "")
 
 	app.ok("GET", byID(1), "")
-	app.refused("GET", byID(2), "", state.CodeDenied, "")
+	app.wantError("GET", byID(2), "", state.CodeDenied, "")
 	if got := app.ok("GET", "/subjects", ""); got != `["orders-value"]` {
 		t.Errorf("the user sees %s", got)
 	}
@@ -51,7 +51,7 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 		{kadm.OpAlterConfigs, "orders", "PUT", "/config/orders-value", `{"compatibility":"FULL"}`},
 		{kadm.OpAlter, "", "PUT", "/mode", `{"mode":"READONLY"}`},
 	} {
-		app.refused(step.method, step.uri, step.body, state.CodeDenied, "")
+		app.wantError(step.method, step.uri, step.body, state.CodeDenied, "")
 		root.grant("app", step.topic, step.right)
 		app.ok(step.method, step.uri, step.body)
 	}
@@ -77,6 +77,6 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 			}, " ")
 			want = slices.DeleteFunc(want, func(w string) bool { return strings.HasPrefix(got, w) })
 		}
-		return testkit.Unless(len(want) == 0, "the audit log lacks %q:\n%s", want, text)
+		return testkit.ErrorUnless(len(want) == 0, "the audit log lacks %q:\n%s", want, text)
 	})
 }

@@ -25,7 +25,7 @@ const schemasTopic = "_schemas"
 func byID(id int32) string { return fmt.Sprintf("/schemas/ids/%d/schema", id) }
 
 // wantSchemas checks that every broker gives each id its text.
-func (s *site) wantSchemas(texts map[int32]string) {
+func (s *testCluster) wantSchemas(texts map[int32]string) {
 	s.T.Helper()
 	for place := range s.Brokers {
 		for id, text := range texts {
@@ -37,17 +37,17 @@ func (s *site) wantSchemas(texts map[int32]string) {
 }
 
 // awaitGone asks for an id alone. An older copy may answer that while the leader is slow.
-func (s *site) awaitGone(id int32) {
+func (s *testCluster) awaitGone(id int32) {
 	s.T.Helper()
 	s.Eventually(func() error {
-		status, answer := s.call("GET", byID(id), "")
-		return testkit.Unless(status != 200, "id %d still has %s", id, answer)
+		status, reply := s.call("GET", byID(id), "")
+		return testkit.ErrorUnless(status != 200, "id %d still has %s", id, reply)
 	})
-	s.refused("GET", byID(id), "", state.CodeNoSchema, "")
+	s.wantError("GET", byID(id), "", state.CodeNoSchema, "")
 }
 
 // ownSettings returns those of a topic, once the broker that is asked knows the topic.
-func (s *site) ownSettings(topic string) map[string]string {
+func (s *testCluster) ownSettings(topic string) map[string]string {
 	s.T.Helper()
 	own := map[string]string{}
 	s.Eventually(func() error {
@@ -66,24 +66,24 @@ func (s *site) ownSettings(topic string) map[string]string {
 }
 
 // leaderOf returns the place of the broker that leads the registry's topic.
-func (s *site) leaderOf() (place int) {
+func (s *testCluster) leaderOf() (place int) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		topics, err := s.Admin.ListTopics(s.Ctx(), schemasTopic)
 		place = int(topics[schemasTopic].Partitions[0].Leader) - 1
-		return errors.Join(err, testkit.Unless(place >= 0, "no leader"))
+		return errors.Join(err, testkit.ErrorUnless(place >= 0, "no leader"))
 	})
 	return place
 }
 
 func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
-	s.refused("GET", byID(1), "", state.CodeNoSchema, "not found")
-	s.refused("POST", "/subjects/s/versions", registration("", "{"), state.CodeInvalidSchema, "")
-	s.refused("DELETE", "/subjects/s", "", state.CodeNoSubject, "")
-	if answer := s.ok("GET", private.RegistryTopicPath, ""); !strings.Contains(answer, `"exists":false`) {
-		t.Fatalf("reads and refusals have created the topic: %s", answer)
+	s := startCluster(t, 3)
+	s.wantError("GET", byID(1), "", state.CodeNoSchema, "not found")
+	s.wantError("POST", "/subjects/s/versions", registration("", "{"), state.CodeInvalidSchema, "")
+	s.wantError("DELETE", "/subjects/s", "", state.CodeNoSubject, "")
+	if reply := s.ok("GET", private.RegistryTopicPath, ""); !strings.Contains(reply, `"exists":false`) {
+		t.Fatalf("reads and refusals have created the topic: %s", reply)
 	}
 
 	var mu sync.Mutex
@@ -141,7 +141,7 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 
 func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
+	s := startCluster(t, 3)
 	known := s.register("t-value", "", avroRecord("a"))
 	s = s.at((s.leaderOf() + 1) % 3)
 	s.ok("GET", byID(known), "")
@@ -157,9 +157,9 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 		calls.Go(func() {
 			own := s.NewClient() // a connection serves one call at a time
 			defer own.Close()
-			var a private.SchemaAnswer
+			var a private.SchemaResponse
 			s.Eventually(func() (err error) {
-				a, err = private.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], private.SchemaCall{Method: "GET", URI: uri})
+				a, err = private.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], private.SchemaRequest{Method: "GET", URI: uri})
 				return err
 			})
 			if !strings.Contains(string(a.Body), "50003") {
@@ -175,7 +175,7 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 
 func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, rig.Set("karst.registry.topic=ids"))
+	s := startCluster(t, 1, rig.Set("karst.registry.topic=ids"))
 	id := s.register("s", "", avroRecord("a"))
 	want := func(what string, err, code error) {
 		t.Helper()
@@ -195,8 +195,8 @@ func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	want("add partitions", errors.Join(err, grown.Error()), kerr.PolicyViolation)
 	trimmed, err := s.Admin.DeleteRecords(s.Ctx(), kadm.Offsets{"ids": {0: {Topic: "ids", At: -1}}})
 	want("trim", errors.Join(err, trimmed.Error()), kerr.PolicyViolation)
-	want("retention", s.TryAlter("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
-	want("the default policy", s.TryAlter("ids", "cleanup.policy"), kerr.PolicyViolation)
+	want("retention", s.TryAlterConfigs("ids", "cleanup.policy=compact,delete"), kerr.PolicyViolation)
+	want("the default policy", s.TryAlterConfigs("ids", "cleanup.policy"), kerr.PolicyViolation)
 
 	// Tools that set all settings at once do not know the mark.
 	replaced, err := s.Admin.AlterTopicConfigsState(s.Ctx(),
@@ -205,7 +205,7 @@ func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	s.wantSchemas(map[int32]string{id: avroRecord("a"), s.register("other", "", avroRecord("b")): avroRecord("b")})
 
 	s.CreateTopic("plain", 1, "cleanup.policy=compact")
-	want("the mark by hand", s.TryAlter("plain", "karst.registry.owner=true"), kerr.InvalidConfig)
+	want("the mark by hand", s.TryAlterConfigs("plain", "karst.registry.owner=true"), kerr.InvalidConfig)
 	_, err = s.Admin.CreateTopic(s.Ctx(), 1, 1, map[string]*string{"karst.registry.owner": new("true")}, "marked")
 	want("a new topic with the mark", err, kerr.InvalidConfig)
 
@@ -217,7 +217,7 @@ func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 }
 
 // writeForeign writes a version as Confluent's registry does.
-func (s *site) writeForeign(subject string, id int32, text string) error {
+func (s *testCluster) writeForeign(subject string, id int32, text string) error {
 	return s.Client.ProduceSync(s.Ctx(), &kgo.Record{
 		Topic: schemasTopic, Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject),
 		Value: fmt.Appendf(nil, `{"subject":%q,"version":1,"id":%d,"schema":%q,"deleted":false}`, subject, id, text),
@@ -225,7 +225,7 @@ func (s *site) writeForeign(subject string, id int32, text string) error {
 }
 
 // joinAsRegistry makes a member of the group in which other registries elect their writer.
-func (s *site) joinAsRegistry() (leave func()) {
+func (s *testCluster) joinAsRegistry() (leave func()) {
 	c := s.NewClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
 		kgo.DisableAutoCommit())
 	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
@@ -236,8 +236,8 @@ func (s *site) joinAsRegistry() (leave func()) {
 
 func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3)
-	s.refused("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "Topic _schemas does not exist")
+	s := startCluster(t, 3)
+	s.wantError("POST", private.RegistryTopicPath, "", state.CodeNoRoute, "Topic _schemas does not exist")
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=delete")
 	s.Must(s.writeForeign("a-value", 7, avroRecord("a")))
 	s.Must(s.Client.ProduceSync(s.Ctx(), &kgo.Record{Topic: schemasTopic, Key: []byte("junk")}).FirstErr())
@@ -247,26 +247,26 @@ func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	if skipped := s.Metric(s.via, "karst_registry_skipped_records", ""); id != 7 || skipped != 1 {
 		t.Errorf("a known schema has id %d, and %v records are skipped", id, skipped)
 	}
-	writeIsRefused := func() {
+	writeIsRejected := func() {
 		t.Helper()
 		for place := range s.Brokers {
 			body := registration("", avroRecord("new"))
-			s.at(place).refused("POST", "/subjects/new/versions", body, state.CodeNotPermitted, "kctl schema adopt")
+			s.at(place).wantError("POST", "/subjects/new/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 		}
 	}
-	writeIsRefused()
+	writeIsRejected()
 
-	s.refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
-	s.Alter(schemasTopic, "cleanup.policy=compact")
+	s.wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "cleanup.policy=compact")
+	s.AlterConfigs(schemasTopic, "cleanup.policy=compact")
 	leave := s.joinAsRegistry()
 	for place := range s.Brokers {
-		s.at(place).refused("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
+		s.at(place).wantError("POST", private.RegistryTopicPath, "", state.CodeNotPermitted, "group schema-registry")
 	}
 	leave()
-	s.refused("POST", private.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
+	s.wantError("POST", private.RegistryTopicPath+"?dry_run=true", "", state.CodeBadRequest, "dryRun")
 	s.Eventually(func() error { // the member has left
-		_, answer := s.call("POST", private.RegistryTopicPath+"?dryRun=true", "")
-		return testkit.Unless(strings.Contains(answer, `"owned":true,"changed":true`), "the dry run says %s", answer)
+		_, reply := s.call("POST", private.RegistryTopicPath+"?dryRun=true", "")
+		return testkit.ErrorUnless(strings.Contains(reply, `"owned":true,"changed":true`), "the dry run says %s", reply)
 	})
 	texts[8] = avroRecord("b")
 	s.Must(s.writeForeign("b-value", 8, texts[8]))
@@ -280,14 +280,14 @@ func TestAnotherRegistrysTopicIsOnlyReadUntilItIsAdopted(t *testing.T) {
 	}
 	texts[9], texts[10] = avroRecord("c"), avroRecord("d")
 	s.at(2).ok("DELETE", private.RegistryTopicPath, "")
-	writeIsRefused()
+	writeIsRejected()
 	s.Connect()
 	s.Must(s.writeForeign("d-value", 10, texts[10]))
 	s.wantSchemas(texts)
 }
 
-// answers returns all that a broker says about the subjects s0 to s5.
-func (s *site) answers(ids int32) (all []string) {
+// allResponses returns all that a broker says about the subjects s0 to s5.
+func (s *testCluster) allResponses(ids int32) (all []string) {
 	uris := []string{"/schemas?deleted=true", "/subjects", "/subjects?deletedOnly=true", "/config"}
 	for i := range 6 {
 		uris = append(uris, fmt.Sprint("/config/s", i), fmt.Sprintf("/subjects/s%d/versions", i))
@@ -296,14 +296,14 @@ func (s *site) answers(ids int32) (all []string) {
 		uris = append(uris, byID(id+1))
 	}
 	for _, uri := range uris {
-		_, answer := s.call("GET", uri, "")
-		all = append(all, uri+": "+answer)
+		_, reply := s.call("GET", uri, "")
+		all = append(all, uri+": "+reply)
 	}
 	return all
 }
 
 // tombstones counts those that the registry's topic still has.
-func (s *site) tombstones(last string) (n int) {
+func (s *testCluster) tombstones(last string) (n int) {
 	c := s.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{schemasTopic: {0: kgo.NewOffset().AtStart()}}))
 	defer c.Close()
 	for ctx := s.Ctx(); ; s.Must(ctx.Err()) {
@@ -323,16 +323,16 @@ func (s *site) tombstones(last string) (n int) {
 // A broker that has missed a tombstone of `_schemas` reads it anew.
 func TestCompactionChangesNoAnswer(t *testing.T) {
 	testkit.SlowParallel(t)
-	compactHistory(startSite(t, 3, rig.Set("log.cleaner.backoff.ms=20")), 1, func() {})
+	compactHistory(startCluster(t, 3, rig.Set("log.cleaner.backoff.ms=20")), 1, func() {})
 }
 
 func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=20"), rig.OnDisk(t.TempDir()))
+	s := startCluster(t, 1, rig.Set("log.cleaner.backoff.ms=20"), rig.OnDisk(t.TempDir()))
 	compactHistory(s, 2, s.Brokers[0].Restart)
 }
 
-func compactHistory(s *site, seed uint64, afterwards func()) {
+func compactHistory(s *testCluster, seed uint64, afterwards func()) {
 	s.ok("PUT", "/config", `{"compatibility":"NONE"}`)
 	s = s.at(s.leaderOf())
 	sleeper := s.at((s.via + 1) % len(s.Brokers))
@@ -355,7 +355,7 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 		}
 		if step == 60 {
 			s.register("doomed", "", avroRecord("seen"))
-			sleeper.answers(0)
+			sleeper.allResponses(0)
 		}
 	}
 	s.ok("PUT", "/config/s0", `{"compatibility":"FULL"}`)
@@ -364,20 +364,20 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 	s.ok("DELETE", "/subjects/doomed", "")
 	s.ok("DELETE", "/subjects/doomed?permanent=true", "")
 
-	s.Alter(schemasTopic, "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0")
+	s.AlterConfigs(schemasTopic, "segment.ms=1", "delete.retention.ms=0", "min.cleanable.dirty.ratio=0")
 	round := 0
 	s.Eventually(func() error {
 		round++
 		last := fmt.Sprint("roll", round) // a write ends the segment
 		s.ok("PUT", "/config/"+last, `{"normalize":true}`)
 		n := s.tombstones(last)
-		return testkit.Unless(n == 0, "%d tombstones are left", n)
+		return testkit.ErrorUnless(n == 0, "%d tombstones are left", n)
 	})
-	want := s.answers(highest)
+	want := s.allResponses(highest)
 	afterwards()
 	for place := range s.Brokers {
 		s.at(place).awaitRegistry()
-		if got := s.at(place).answers(highest); !slices.Equal(got, want) {
+		if got := s.at(place).allResponses(highest); !slices.Equal(got, want) {
 			s.T.Fatalf("broker %d says\n%s\nwant\n%s", place+1, strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
 	}
@@ -388,7 +388,7 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, rig.Set("karst.memory.limit=128MiB"))
+	s := startCluster(t, 1, rig.Set("karst.memory.limit=128MiB"))
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	for i := range 6 { // nearly all that fits; to register them would take several times as long
@@ -396,12 +396,12 @@ func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	}
 	s.adopt()
 	s.register("s0", "JSON", large(150_000))
-	s.refused("POST", "/subjects/more/versions", registration("JSON", "{}"), state.CodeTooLarge, "karst.memory.limit")
+	s.wantError("POST", "/subjects/more/versions", registration("JSON", "{}"), state.CodeTooLarge, "karst.memory.limit")
 	s.register("s0", "JSON", large(150_000))
 	s.ok("DELETE", "/subjects/s0", "")
 	s.ok("DELETE", "/subjects/s0?permanent=true", "")
 	s.register("more", "JSON", "{}")
 	s.Eventually(func() error {
-		return testkit.Unless(s.Metric(s.via, "karst_memory_used_bytes", "") < 1<<20, "memory stays claimed")
+		return testkit.ErrorUnless(s.Metric(s.via, "karst_memory_used_bytes", "") < 1<<20, "memory stays claimed")
 	})
 }

@@ -18,57 +18,57 @@ import (
 // all would delete goes.
 
 const (
-	usualRetention   = 3 * time.Second
-	longestRetention = 2 * usualRetention
+	normalRetention  = 3 * time.Second
+	longestRetention = 2 * normalRetention
 	exchangeEvery    = 300 * time.Millisecond
 )
 
-// WithOddBroker lets records expire, and adds the faults of the odd broker.
-func (o Options) WithOddBroker() Options {
+// WithMisconfiguredBroker lets records expire, and adds the faults of the odd broker.
+func (o Options) WithMisconfiguredBroker() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 8))
-	o.OddBroker, o.SafeClients, o.Producers, o.Consumers = true, true, 1, 1
-	o.SegmentBytes, o.Pace = 512<<rng.IntN(4), time.Duration(20+rng.IntN(200))*time.Millisecond
-	o.Chaos, o.FaultEvery = 10*time.Second, time.Duration(400+rng.IntN(800))*time.Millisecond
-	o.Faults = []Fault{OddDefaults, OddClock, OddBoot}
-	others := []Fault{Kill, KillAll, KillLeader, PauseLeader, Isolate, Deaf, Resign, Restart, Reassign, Trim}
+	o.MisconfiguredBroker, o.AcksAll, o.Producers, o.Consumers = true, true, 1, 1
+	o.SegmentBytes, o.ProduceInterval = 512<<rng.IntN(4), time.Duration(20+rng.IntN(200))*time.Millisecond
+	o.FaultPeriod, o.FaultEvery = 10*time.Second, time.Duration(400+rng.IntN(800))*time.Millisecond
+	o.Faults = []Fault{WrongDefaults, ClockJump, WrongClockAtBoot}
+	others := []Fault{Kill, KillAll, KillLeader, PauseLeader, Isolate, DropInbound, RaftElection, Restart, Reassign, Trim}
 	for range rng.IntN(5) {
 		o.Faults = append(o.Faults, others[rng.IntN(len(others))])
 	}
 	return o
 }
 
-// ageing is the oracle of such a world.
-type ageing struct {
-	w       *World
-	odd     *node
-	static  map[string]string       // the odd broker's defaults from its next start on; nil: the usual
-	written map[int64]time.Duration // the true time of each value
+// retentionOracle is the oracle of such a world.
+type retentionOracle struct {
+	w             *World
+	misconfigured *node
+	static        map[string]string       // the odd broker's defaults from its next start on; nil: the usual
+	written       map[int64]time.Duration // the true time of each value
 }
 
-func keepFor(d time.Duration) map[string]string {
+func retentionConfig(d time.Duration) map[string]string {
 	return map[string]string{"log.retention.ms": strconv.FormatInt(d.Milliseconds(), 10)}
 }
 
 // disturb changes the odd broker. The seed says whether it begins as the controller, as a leader,
 // or as whatever n is.
-func (a *ageing) disturb(f Fault, n *node) {
+func (a *retentionOracle) disturb(f Fault, n *node) {
 	w := a.w
-	if a.odd == nil {
-		if a.odd = []*node{w.raft.leader, w.chaos.someLeader(), n}[w.o.Seed%3]; a.odd == nil {
+	if a.misconfigured == nil {
+		if a.misconfigured = []*node{w.raft.leader, w.chaos.someLeader(), n}[w.o.Seed%3]; a.misconfigured == nil {
 			return
 		}
 	}
-	n = a.odd
-	if f != OddClock {
+	n = a.misconfigured
+	if f != ClockJump {
 		how := n.crash
-		if w.chance(0.3) && w.inSync() && w.chaos.spare(n) {
+		if w.chance(0.3) && w.inSync() && w.chaos.quorumSurvivesLossOf(n) {
 			how = n.wipe
 		}
 		w.chaos.stop(n, how)
 	}
-	if f == OddDefaults {
+	if f == WrongDefaults {
 		a.static = []map[string]string{
-			keepFor(time.Millisecond), keepFor(usualRetention / 2), keepFor(longestRetention),
+			retentionConfig(time.Millisecond), retentionConfig(normalRetention / 2), retentionConfig(longestRetention),
 			{"log.retention.ms": "1000", "log.retention.bytes": "1"},
 		}[w.rng.IntN(4)]
 	} else {
@@ -79,58 +79,60 @@ func (a *ageing) disturb(f Fault, n *node) {
 }
 
 // checkStart checks the first half of the rule, on every replica.
-func (a *ageing) checkStart(r *replica, before int64) {
+func (a *retentionOracle) checkStart(r *replica, before int64) {
 	for offset := before; offset < r.log.Start(); offset++ {
 		x, _ := r.at(offset)
 		age := a.w.now - a.written[x.value]
-		if age < usualRetention-time.Millisecond { // timestamps are whole milliseconds
+		if age < normalRetention-time.Millisecond { // timestamps are whole milliseconds
 			a.w.fail("%s deletes offset %d after %s, which the others would keep", r, offset, age)
 		}
 	}
 }
 
-// settleDown checks the second half, once nobody writes any more. A broker whose clock is behind
+// awaitConvergence checks the second half, once nobody writes any more. A broker whose clock is behind
 // would not delete, so that clock is corrected.
-func (a *ageing) settleDown() {
-	if a.odd != nil {
-		a.odd.skew = max(0, a.odd.skew)
+func (a *retentionOracle) awaitConvergence() {
+	if a.misconfigured != nil {
+		a.misconfigured.skew = max(0, a.misconfigured.skew)
 	}
 	// If a replica's write times are in the future, its grace period begins when it first leads.
 	a.w.await(longestRetention+grace.Period(longestRetention)+5*time.Second, "empty disks", func() bool {
 		return !slices.ContainsFunc(a.w.nodes, func(n *node) bool {
-			return slices.ContainsFunc(n.sorted(), func(r *replica) bool { return r.log.Size() > 0 })
+			return slices.ContainsFunc(n.sortedReplicas(), func(r *replica) bool { return r.log.Size() > 0 })
 		})
 	})
 }
 
-// agreement is the shell around a broker's agree.State.
-type agreement struct {
+// expiryDriver is the shell around a broker's agree.State.
+type expiryDriver struct {
 	*agree.State
 	n      *node
 	static map[string]string
 }
 
-func startAgreement(n *node) {
-	g := &agreement{n: n, static: keepFor(usualRetention)}
-	if a := n.w.ageing; a.odd == n && a.static != nil {
+func startExpiryDriver(n *node) {
+	g := &expiryDriver{n: n, static: retentionConfig(normalRetention)}
+	if a := n.w.retentionOracle; a.misconfigured == n && a.static != nil {
 		g.static = a.static
 	}
-	g.State = agree.New(n.self(), g.static, n.kept.agreed, g.read())
-	n.agreement = g
+	g.State = agree.New(n.self(), g.static, n.durable.expiryState, g.read())
+	n.expiryDriver = g
 	g.round()
 }
 
-func (g *agreement) read() agree.Reading { return agree.Reading{Wall: g.n.wall(), Uptime: g.n.mono()} }
+func (g *expiryDriver) read() agree.ClockReading {
+	return agree.ClockReading{Wall: g.n.wall(), Uptime: g.n.mono()}
+}
 
-// stamp is the clock by which a broker dates its logs, like agreement.Service.Stamp.
+// stamp is the clock by which a broker dates its logs, like agreement.Service.Timestamp.
 func (n *node) stamp() time.Time {
-	if g := n.agreement; g != nil {
-		return g.Stamp(g.read())
+	if g := n.expiryDriver; g != nil {
+		return g.Timestamp(g.read())
 	}
 	return n.wall()
 }
 
-func (g *agreement) track() {
+func (g *expiryDriver) track() {
 	n := g.n
 	c := agree.Cluster{Peers: map[metadata.BrokerID]agree.Peer{}, IsVoter: n.voter, HasController: n.raftLeader != nil}
 	for _, m := range n.w.nodes {
@@ -142,39 +144,39 @@ func (g *agreement) track() {
 			c.Peers[m.id] = agree.Peer{Voter: true}
 		}
 	}
-	g.Track(c)
+	g.UpdateMembers(c)
 }
 
 // round calls the other brokers, and applies retention.
-func (g *agreement) round() {
+func (g *expiryDriver) round() {
 	n, sent := g.n, g.read()
 	g.track()
-	g.Tick(sent)
-	n.kept.agreed = g.Message(sent)
+	g.EndRound(sent)
+	n.durable.expiryState = g.StoredMessage(sent)
 	for _, m := range n.w.nodes {
 		if m != n {
-			g.call(m, g.Call(m.id, sent), sent)
+			g.call(m, g.RequestFor(m.id, sent), sent)
 		}
 	}
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		g.applyRetention(r)
 	}
-	n.later(n.w.between(exchangeEvery/2, exchangeEvery), g.round)
+	n.schedule(n.w.between(exchangeEvery/2, exchangeEvery), g.round)
 }
 
-func (g *agreement) call(m *node, q agree.Message, sent agree.Reading) {
+func (g *expiryDriver) call(m *node, q agree.Message, sent agree.ClockReading) {
 	send := func(from, to *node, do func()) { to.w.net.send(from.conn(to, toControl), func() { to.deliver(do) }) }
 	send(g.n, m, func() {
-		m.agreement.track()
-		a := m.agreement.Answer(q, m.agreement.read())
+		m.expiryDriver.track()
+		a := m.expiryDriver.HandleRequest(q, m.expiryDriver.read())
 		send(m, g.n, func() {
 			g.track()
-			g.Answered(m.id, a, sent, g.read())
+			g.HandleResponse(m.id, a, sent, g.read())
 		})
 	})
 }
 
-func (g *agreement) applyRetention(r *replica) {
+func (g *expiryDriver) applyRetention(r *replica) {
 	w, defaults := g.n.w, g.Defaults()
 	topic, err := config.ParseTopic(defaults.Layers(g.n.image, g.n.id, g.static))
 	if err != nil {
@@ -182,7 +184,7 @@ func (g *agreement) applyRetention(r *replica) {
 	}
 	c, before := w.logConfig(r.part), r.log.Start()
 	c.SegmentBytes += 200 * int32(g.n.id) // the replicas' segments have different bounds
-	if !defaults.Unsettled {
+	if !defaults.Incomplete {
 		c.RetentionAge, c.RetentionBytes = topic.Retention.Age, topic.Retention.Bytes
 	}
 	r.log.SetConfig(c)
@@ -195,6 +197,6 @@ func (g *agreement) applyRetention(r *replica) {
 	if r.leader == nil {
 		w.fail("%s deletes records although it does not lead", r)
 	}
-	w.ageing.checkStart(r, before)
+	w.retentionOracle.checkStart(r, before)
 	r.deleteBelow(r.log.Start())
 }

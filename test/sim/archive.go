@@ -19,7 +19,7 @@ type archiver struct{ *replica }
 
 // archiveState is what a replica's process knows of its archive.
 type archiveState struct {
-	pointer metadata.Pointer
+	pointer metadata.ArchivePointer
 	// busy is set while a leader is repaired, or a follower restarts at the archive's end. It neither
 	// serves nor fetches meanwhile.
 	busy bool
@@ -33,15 +33,15 @@ func (p part) id() metadata.PartitionID {
 }
 
 // policy returns the settings of a partition's topic; zero in a world without a store.
-func (p part) policy(w *World) archive.Policy {
+func (p part) policy(w *World) archive.UploadPolicy {
 	o, compact := w.o.Store, w.topicOf(p).Compact
 	if o == nil {
-		return archive.Policy{}
+		return archive.UploadPolicy{}
 	}
-	policy := archive.Policy{
+	policy := archive.UploadPolicy{
 		Tiered: o.Tiered && !compact, Backup: o.Backup || compact, LocalAge: -1, LocalBytes: o.LocalBytes,
-		Retention:  config.Retention{Delete: !compact, Compact: compact, Bytes: o.RetentionBytes, Age: -1},
-		PieceBytes: o.PieceBytes, MaxWait: o.MaxWait,
+		Retention:       config.Retention{Delete: !compact, Compact: compact, Bytes: o.RetentionBytes, Age: -1},
+		DataObjectBytes: o.DataObjectBytes, MaxWait: o.MaxWait,
 	}
 	if o.LocalBytes == 0 { // the active segment goes too, on brokers whose clock is ahead
 		policy.LocalAge = 0
@@ -49,8 +49,8 @@ func (p part) policy(w *World) archive.Policy {
 	return policy
 }
 
-// takePointer gives the log what the node's image says, before the replica takes its role.
-func (r archiver) takePointer() {
+// applyPointer gives the log what the node's image says, before the replica takes its role.
+func (r archiver) applyPointer() {
 	p := metadata.ArchivesOf(r.n.image).Pointer(r.part.topic, r.part.index)
 	if p == r.pointer {
 		return
@@ -65,21 +65,21 @@ func (r archiver) takePointer() {
 	}
 }
 
-func (r archiver) archived() partition.Archived {
+func (r archiver) archived() partition.ArchivedRange {
 	p := r.pointer
 	if !p.Exists() {
-		return partition.Archived{}
+		return partition.ArchivedRange{}
 	}
-	return partition.Archived{Start: p.Start, End: p.End, LastEpoch: p.LastEpoch, Tiered: r.log.Config().Archive.Tiered}
+	return partition.ArchivedRange{Start: p.Start, End: p.End, LastEpoch: p.LastEpoch, Tiered: r.log.Config().Archive.Tiered}
 }
 
-// retain applies local retention. Only committed records may go, and only if the archive has them.
-func (r archiver) retain() {
+// applyLocalRetention applies local retention. Only committed records may go, and only if the archive has them.
+func (r archiver) applyLocalRetention() {
 	w, before := r.n.w, r.log.LocalStart()
-	if err := r.log.ApplyRetention(r.n.wall()); err != nil && !isRefusal(err) {
+	if err := r.log.ApplyRetention(r.n.wall()); err != nil && !isDiskUnwritable(err) {
 		w.fail("%s: retention: %v", r, err)
 	}
-	r.forget()
+	r.trackTruncation()
 	w.store.checkStarts(r.replica, before)
 }
 
@@ -108,22 +108,22 @@ func (r archiver) restartFollower(start int64) {
 			_ = r.restartAfter(c, min(start, c.End)) // the next response shows what is still needed
 		}
 		r.busy = false
-		r.follower.HasRestarted()
+		r.follower.MarkRestarted()
 	})
 }
 
 func (r archiver) restartAfter(c *archive.Catalog, start int64) error {
 	r.n.w.logf("%s ends at %d, and restarts at the archive's end %d", r, r.log.End(), c.End)
-	err := commitlog.RestartAfter(r.log, int32(r.view.LeaderEpoch), commitlog.Archived{
+	err := commitlog.RestartAfterArchive(r.log, int32(r.view.LeaderEpoch), commitlog.ArchivedState{
 		Start: max(start, c.Start), End: c.End, Epochs: c.Epochs, Producers: c.Producers,
 	})
-	return r.changed(err)
+	return r.reloadAfterChange(err)
 }
 
-// changed learns what a log holds after a change with that error.
-func (r archiver) changed(err error) error {
+// reloadAfterChange learns what a log holds after a change with that error.
+func (r archiver) reloadAfterChange(err error) error {
 	r.checked = 0
-	if err != nil && !isRefusal(err) {
+	if err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: catching up with the archive: %v", r, err)
 	} else if err := r.readBack(); err != nil {
 		r.n.w.fail("%v", err)
@@ -133,7 +133,7 @@ func (r archiver) changed(err error) error {
 
 func (r archiver) holdsArchive() bool {
 	epochAt := func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
-	return r.archived().HeldBy(r.state(), epochAt)
+	return r.archived().MatchesLog(r.state(), epochAt)
 }
 
 // leadOrRepair lets an elected replica lead once its log holds the archive.
@@ -166,7 +166,7 @@ func (r archiver) repair() {
 
 func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 	epoch, compacted := int32(r.view.LeaderEpoch), r.log.Config().Compact
-	a := r.archived().Repair(partition.RepairInput{
+	a := r.archived().RepairAction(partition.RepairInput{
 		Log: r.state(), EndOf: r.endOf, Epochs: epochEnds(c.Epochs, c.End), Compacted: compacted,
 	})
 	switch a.Kind {
@@ -176,7 +176,7 @@ func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 		err = r.log.TruncateTo(epoch, a.To)
 	default:
 		if err = r.log.TruncateFully(epoch, a.To); err == nil && compacted {
-			err = r.log.Removals().Inherit(c.End, 0)
+			err = r.log.TombstoneRemovals().InheritFromLeader(c.End, 0)
 		}
 	}
 	if err == nil {
@@ -186,13 +186,13 @@ func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 		_, err = r.log.AppendAsFollower(epoch, batches)
 	}
 	if end := r.log.End(); err == nil && end < c.End { // compaction has left nothing there
-		_, err = r.log.AppendAsFollower(epoch, batch.Empty(end, c.End, int32(r.pointer.LastEpoch)))
+		_, err = r.log.AppendAsFollower(epoch, batch.NewFiller(end, c.End, int32(r.pointer.LastEpoch)))
 	}
 	if err == nil {
 		r.log.SetHighWatermark(c.End)
 		err = errors.Join(r.log.Sync(), r.log.AdvanceStart(c.Start))
 	}
-	return r.changed(err)
+	return r.reloadAfterChange(err)
 }
 
 // epochEnds turns the starts of epochs into their ends, in a log that ends at end.

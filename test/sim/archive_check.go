@@ -23,7 +23,7 @@ import (
 //     loss from then on: see truth.archived.
 //  2. A replica deletes only what the archive has, and its start moves only if that was asked for.
 //  3. No name has two contents. The cluster and every point in the store have all their objects,
-//     but see store.late.
+//     but see store.lateBackups.
 //  4. A complete point has all records of the transactions that its image commits, and no others.
 //  5. In the end everything is archived. After one more commit, two sweeps leave no garbage.
 
@@ -38,17 +38,17 @@ func (s *store) noteCommand(before, after *metadata.Image, d metadata.Delta, c m
 	}
 	if c, ok := c.(metadata.AlterPartitions); ok && c.Changes[0].Kind == metadata.ChangeUnclean {
 		x := c.Changes[0]
-		s.w.truthOf(s.partOf(metadata.PartitionID{Topic: x.TopicID, Partition: x.Partition})).unclean = x.LeaderEpoch + 1
+		s.w.oracleOf(s.partOf(metadata.PartitionID{Topic: x.TopicID, Partition: x.Partition})).unclean = x.LeaderEpoch + 1
 	}
 }
 
 // checkCommit checks a pointer that a command has changed.
 func (s *store) checkCommit(before, after *metadata.Image, id metadata.PartitionID) {
 	p, pointer := s.partOf(id), metadata.ArchivesOf(after).Pointer(id.Topic, id.Partition)
-	t, known := s.w.truthOf(p), &archive.Catalog{}
+	t, known := s.w.oracleOf(p), &archive.Catalog{}
 	s.w.logf("    %s-%d: archived from %d to %d, epoch %d", p.name, p.index, pointer.Start, pointer.End, pointer.LastEpoch)
 	s.Uploads++
-	t.archived, t.firm = pointer.End, max(t.firm, pointer.End)
+	t.archived, t.durableEnd = pointer.End, max(t.durableEnd, pointer.End)
 	if !pointer.Exists() {
 		return
 	}
@@ -66,7 +66,7 @@ func (s *store) checkCommit(before, after *metadata.Image, id metadata.Partition
 
 // compare holds a catalog against the committed records. It reads the pieces that known lacks.
 func (s *store) compare(p part, c, known *archive.Catalog) error {
-	t, compacted := s.w.truthOf(p), s.w.topicOf(p).Compact
+	t, compacted := s.w.oracleOf(p), s.w.topicOf(p).Compact
 	switch {
 	case c.End > int64(len(t.recs)) || c.Start > t.deleted:
 		return fmt.Errorf("it has %d to %d, and the committed log %d to %d", c.Start, c.End, t.deleted, len(t.recs))
@@ -74,15 +74,15 @@ func (s *store) compare(p part, c, known *archive.Catalog) error {
 		return fmt.Errorf("its epochs are %v, and offset %d has %d", c.Epochs, c.End-1, t.recs[c.End-1].epoch)
 	}
 	next := c.Start
-	for i, piece := range c.Pieces {
-		if i > 0 && piece.Start < next || piece.Start > next && !compacted {
-			return fmt.Errorf("a piece begins at %d, after %d", piece.Start, next)
+	for i, dataObject := range c.DataObjects {
+		if i > 0 && dataObject.Start < next || dataObject.Start > next && !compacted {
+			return fmt.Errorf("a piece begins at %d, after %d", dataObject.Start, next)
 		}
-		next = piece.End
-		if slices.Contains(known.Pieces, piece) {
+		next = dataObject.End
+		if slices.Contains(known.DataObjects, dataObject) {
 			continue
 		}
-		batches, _, err := s.piece(p.id(), piece)
+		batches, _, err := s.readDataObject(p.id(), dataObject)
 		if err = errors.Join(err, eachBatch(batches, func(b batch.Batch) error {
 			return eachRecord(b, func(offset int64, x rec) error {
 				if want := t.recs[offset]; x != want && offset >= c.Start {
@@ -102,7 +102,7 @@ func (s *store) compare(p part, c, known *archive.Catalog) error {
 
 // checkStarts follows retention, which has found the local start at before.
 func (s *store) checkStarts(r *replica, before int64) {
-	t, local := s.w.truthOf(r.part), r.log.LocalStart()
+	t, local := s.w.oracleOf(r.part), r.log.LocalStart()
 	if r.log.Start() > t.deleted || local > max(t.archived, t.deleted) && s.w.exists(r.part) {
 		s.w.fail("%s starts at %d and locally at %d; deleted is %d, archived %d",
 			r, r.log.Start(), local, t.deleted, t.archived)
@@ -121,8 +121,8 @@ func (s *store) checkPut(k archive.Key, object []byte) {
 		err = errors.New("it gets other content")
 	case k.Kind == archive.KindCatalog:
 		s.catalogs[k], err = archive.DecodeCatalog(k.Partition, k.Name, object)
-	case k.Kind == archive.KindPoint:
-		s.points[k.Name], err = archive.DecodePoint(k.Name, object)
+	case k.Kind == archive.KindBackup:
+		s.backupsByName[k.Name], err = archive.DecodeBackup(k.Name, object)
 	}
 	if err != nil {
 		s.w.fail("%s: %v", k, err)
@@ -130,15 +130,15 @@ func (s *store) checkPut(k archive.Key, object []byte) {
 }
 
 // objectsOf lists what a pointer leads to.
-func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.Pointer) []archive.Key {
+func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.ArchivePointer) []archive.Key {
 	keys := []archive.Key{{Kind: archive.KindCatalog, Partition: id, Name: pointer.Catalog}}
-	for _, p := range s.catalogs[keys[0]].Pieces {
-		keys = append(keys, archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name})
+	for _, p := range s.catalogs[keys[0]].DataObjects {
+		keys = append(keys, archive.Key{Kind: archive.KindDataObject, Partition: id, Name: p.Name})
 	}
 	return keys
 }
 
-func (s *store) missing(id metadata.PartitionID, pointer metadata.Pointer) error {
+func (s *store) missing(id metadata.PartitionID, pointer metadata.ArchivePointer) error {
 	for _, k := range s.objectsOf(id, pointer) {
 		if _, err := s.get(k.String()); err != nil {
 			return err
@@ -148,22 +148,22 @@ func (s *store) missing(id metadata.PartitionID, pointer metadata.Pointer) error
 }
 
 // roots are the cluster as it is, with a zero name, and the points in the store.
-func (s *store) roots() []*archive.Point {
-	roots := []*archive.Point{{Image: s.w.newest()}}
-	return append(roots, slices.SortedFunc(maps.Values(s.points), func(a, b *archive.Point) int {
-		return archive.ComparePoints(a.PointHead, b.PointHead)
+func (s *store) roots() []*archive.Backup {
+	roots := []*archive.Backup{{Image: s.w.newestImage()}}
+	return append(roots, slices.SortedFunc(maps.Values(s.backupsByName), func(a, b *archive.Backup) int {
+		return archive.CompareBackups(a.BackupHeader, b.BackupHeader)
 	})...)
 }
 
-func (s *store) checkWhole() {
+func (s *store) checkObjectsExist() {
 	for _, root := range s.roots() {
-		if err := s.verify(root); err != nil && !s.late[root.Name] {
+		if err := s.verify(root); err != nil && !s.lateBackups[root.Name] {
 			s.w.fail("the cluster or the point %s is not whole: %v", archive.FormatName(root.Name), err)
 		}
 	}
 }
 
-func (s *store) verify(p *archive.Point) (err error) {
+func (s *store) verify(p *archive.Backup) (err error) {
 	for id, pointer := range p.Pointers() {
 		err = cmp.Or(err, s.missing(id, pointer))
 	}
@@ -173,8 +173,8 @@ func (s *store) verify(p *archive.Point) (err error) {
 // abortedIn returns the transactions with records in [from, end) that a catalog has as aborted.
 func (s *store) abortedIn(id metadata.PartitionID, c *archive.Catalog, from, end int64) ([]files.AbortedTxn, error) {
 	var all []files.AbortedTxn
-	for p := range c.Aborting(from, end) {
-		_, index, err := s.piece(id, p)
+	for p := range c.WithAbortsIn(from, end) {
+		_, index, err := s.readDataObject(id, p)
 		if err != nil {
 			return nil, err
 		}
@@ -200,60 +200,60 @@ func (s *store) archivedPart(r *replica, from, end int64) ([]byte, []files.Abort
 }
 
 // checkConsistent restores a point, and reads it at read_committed.
-func (s *store) checkConsistent(point *archive.Point) {
-	s.Points++
-	s.w.newest() // notes the decisions
-	for _, cut := range point.Cuts {
-		p := s.partOf(cut.PartitionID)
-		if s.w.truthOf(p).undecided || cut.Start < cut.End && s.missing(p.id(), cut.Pointer) != nil {
-			continue // the second is for checkWhole
+func (s *store) checkConsistent(backup *archive.Backup) {
+	s.Backups++
+	s.w.newestImage() // notes the decisions
+	for _, backupRange := range backup.Ranges {
+		p := s.partOf(backupRange.PartitionID)
+		if s.w.oracleOf(p).undecided || backupRange.Start < backupRange.End && s.missing(p.id(), backupRange.Pointer) != nil {
+			continue // the second is for checkObjectsExist
 		}
-		want, keyed, committed := table{}, s.w.topicOf(p).Compact, s.w.truthOf(p).recs
-		for i := cut.Start; i < int64(len(committed)); i++ {
+		want, keyed, committed := keyValueView{}, s.w.topicOf(p).Compact, s.w.oracleOf(p).recs
+		for i := backupRange.Start; i < int64(len(committed)); i++ {
 			x, in := committed[i], s.w.transactions[committed[i].value]
-			if x.kind == data && (in == nil && i < cut.End || in != nil && in.committed && in.decidedAt <= point.Name.Index) {
+			if x.kind == data && (in == nil && i < backupRange.End || in != nil && in.committed && in.decidedAt <= backup.Name.Index) {
 				want.put(x.value, keyed)
 			}
 		}
-		got, err := s.restore(point, cut, keyed)
+		got, err := s.restore(backup, backupRange, keyed)
 		if err != nil {
 			s.w.fail("%s-%d cannot be restored: %v", p.name, p.index, err)
 		}
 		if err := got.differs(s.w, p, want); err != nil {
-			s.w.fail("%s-%d, cut at %d and index %d: %v", p.name, p.index, cut.End, point.Name.Index, err)
+			s.w.fail("%s-%d, cut at %d and index %d: %v", p.name, p.index, backupRange.End, backup.Name.Index, err)
 		}
 	}
 }
 
-func (s *store) restore(point *archive.Point, cut archive.Cut, keyed bool) (table, error) {
-	if cut.Start == cut.End {
-		return table{}, nil
+func (s *store) restore(backup *archive.Backup, backupRange archive.BackupRange, keyed bool) (keyValueView, error) {
+	if backupRange.Start == backupRange.End {
+		return keyValueView{}, nil
 	}
-	c, err := s.catalog(cut.PartitionID, cut.Pointer.Catalog)
+	c, err := s.catalog(backupRange.PartitionID, backupRange.Pointer.Catalog)
 	if err != nil {
 		return nil, err
 	}
-	batches, err := s.batches(cut.PartitionID, c, cut.Start, cut.End)
-	aborted, abortedErr := s.abortedIn(cut.PartitionID, c, cut.Start, cut.End)
+	batches, err := s.batches(backupRange.PartitionID, c, backupRange.Start, backupRange.End)
+	aborted, abortedErr := s.abortedIn(backupRange.PartitionID, c, backupRange.Start, backupRange.End)
 	producers, _, ok := producer.DecodeSnapshot(c.Producers, math.MaxInt)
 	if !ok || err != nil || abortedErr != nil {
 		return nil, errors.Join(errors.New("its catalog is not usable"), err, abortedErr)
 	}
 	for _, p := range producers.Infos() {
-		if p.TxnFirst >= 0 && !point.Commits(cut.PartitionID, p.ID, p.Epoch) {
+		if p.TxnFirst >= 0 && !backup.ShouldCommit(backupRange.PartitionID, p.ID, p.Epoch) {
 			aborted = append(aborted, files.AbortedTxn{ProducerID: p.ID, First: p.TxnFirst})
 		}
 	}
-	return tableOf(batches, aborted, cut.Start, keyed)
+	return keyValueViewOf(batches, aborted, backupRange.Start, keyed)
 }
 
-// settleDown demands that everything is archived, and then that two sweeps leave no garbage.
+// awaitConvergence demands that everything is archived, and then that two sweeps leave no garbage.
 // A late change of leader can begin another upload, and then all that is repeated.
-func (s *store) settleDown() {
+func (s *store) awaitConvergence() {
 	for range 3 {
-		before := leaderEpochs(s.w.newest())
-		s.archiveAndSweep()
-		if slices.Equal(before, leaderEpochs(s.w.newest())) {
+		before := leaderEpochs(s.w.newestImage())
+		s.archiveAndCollect()
+		if slices.Equal(before, leaderEpochs(s.w.newestImage())) {
 			break
 		}
 	}
@@ -269,43 +269,43 @@ func leaderEpochs(im *metadata.Image) (epochs []metadata.LeaderEpoch) {
 	return epochs
 }
 
-func (s *store) archiveAndSweep() {
+func (s *store) archiveAndCollect() {
 	w := s.w
 	w.await(20*time.Second, "archives of all records", func() bool {
 		return s.pending == 0 && !slices.ContainsFunc(w.parts, func(p part) bool {
-			t := w.truthOf(p)
+			t := w.oracleOf(p)
 			return w.exists(p) && max(t.archived, t.current.log.Start()) < t.current.log.End()
 		})
 	})
-	w.run(w.now + cutUpload + cutWindow) // a point may be under way, and retention may ask for a last catalog
+	w.run(w.now + backupUploadTimeout + backupWindow) // a point may be under way, and retention may ask for a last catalog
 	// Uploads that were given up stay until their partition's next commit.
 	renew := metadata.CommitArchives{Generation: 1}
-	for t := range w.newest().Topics() {
+	for t := range w.newestImage().Topics() {
 		for i, m := range t.Partitions {
-			p := metadata.ArchivesOf(w.newest()).Pointer(t.ID, int32(i))
+			p := metadata.ArchivesOf(w.newestImage()).Pointer(t.ID, int32(i))
 			renew.Entries = append(renew.Entries, metadata.ArchiveCommit{
 				PartitionID: part{t.ID, t.Name, int32(i)}.id(), LeaderEpoch: m.LeaderEpoch, Previous: p.Committed, Pointer: p,
 			})
 		}
 	}
-	w.command(renew)
-	w.run(w.now + w.o.Store.KeepPoints + 2*time.Second) // all points expire, by any clock
+	w.proposeCommand(renew)
+	w.run(w.now + w.o.Store.BackupRetention + 2*time.Second) // all points expire, by any clock
 	for _, p := range s.roots() {
 		if s.verify(p) != nil { // it came late, and an operator deletes it
-			s.remove(w.nodes[0], []archive.Key{{Kind: archive.KindPoint, Name: p.Name}}, func(error) {})
+			s.remove(w.nodes[0], []archive.Key{{Kind: archive.KindBackup, Name: p.Name}}, func(error) {})
 		}
 	}
 	w.run(w.now + storeTimeout)
-	swept := 0
+	collections := 0
 	w.await(20*time.Second, "two sweeps", func() bool {
-		if l := w.raft.leader; l != nil && l.controller != nil && swept < 2 {
-			l.controller.backups.sweepStore(func(ok bool) {
+		if l := w.raft.leader; l != nil && l.controller != nil && collections < 2 {
+			l.controller.backups.collectGarbage(func(ok bool) {
 				if ok {
-					swept++
+					collections++
 				}
 			})
 		}
-		return swept == 2
+		return collections == 2
 	})
 }
 

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// archives makes short worlds with a store in which a few faults happen often. The seed chooses
+// archiveOptions makes short worlds with a store in which a few faults happen often. The seed chooses
 // between tiering, backup and both.
-func archives(seed uint64, faults ...Fault) Options {
-	o := Draw(seed).WithStore().Only(faults...)
-	o.Chaos, o.FaultEvery, o.Producers, o.Pace = 3*time.Second, 300*time.Millisecond, 1, 25*time.Millisecond
-	o.RaftLag, o.Store.MaxWait, o.Store.KeepPoints = 0, 0, time.Second
+func archiveOptions(seed uint64, faults ...Fault) Options {
+	o := RandomOptions(seed).WithStore().WithOnlyFaults(faults...)
+	o.FaultPeriod, o.FaultEvery, o.Producers, o.ProduceInterval = 3*time.Second, 300*time.Millisecond, 1, 25*time.Millisecond
+	o.RaftLag, o.Store.MaxWait, o.Store.BackupRetention = 0, 0, time.Second
 	return o
 }
 
-// happened keeps a scenario from passing because it no longer gets to its subject.
-func happened(t *testing.T, counts map[string]int64) {
+// requireOccurred keeps a scenario from passing because it no longer gets to its subject.
+func requireOccurred(t *testing.T, counts map[string]int64) {
 	t.Helper()
 	t.Log(counts)
 	for what, n := range counts {
@@ -29,36 +29,36 @@ func happened(t *testing.T, counts map[string]int64) {
 // predecessor was still uploading is refused.
 func TestArchiveWins(t *testing.T) {
 	sum := scenario(t, 72, func(seed uint64) Options {
-		o := archives(seed, Unclean, Unclean, StoreSlow)
+		o := archiveOptions(seed, UncleanElection, UncleanElection, StoreSlow)
 		o.Topics[0].Partitions, o.Store.RetentionBytes, o.Producers, o.Consumers = 1, -1, 3, 0
 		o.FaultEvery, o.Store.LocalBytes = 600*time.Millisecond, 0
 		return o
 	})
-	happened(t, map[string]int64{"a repaired leader": sum.Repairs, "a refused commit": sum.Fenced})
+	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a refused commit": sum.Fenced})
 }
 
 // TestArchiveOutlastsDisks: an only replica that returns empty loses nothing that was archived, and
 // followers restart at the archive's end, with its producers.
 func TestArchiveOutlastsDisks(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
-		o := archives(seed, Wipe, Wipe, Away, PowerCut, StoreAway)
+		o := archiveOptions(seed, WipeDisk, WipeDisk, LongOutage, PowerLoss, StoreOutage)
 		o.Topics = []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1}, {Partitions: 1, Replicas: 3, MinInsync: 2}}
 		o.Store.Tiered, o.TxnProducers = seed%4 != 0, int(seed%2)*2
 		o.Store.Backup = o.Store.Backup || !o.Store.Tiered
 		return o
 	})
-	happened(t, map[string]int64{"a repaired leader": sum.Repairs, "a restarted follower": sum.Restarts})
+	requireOccurred(t, map[string]int64{"a repaired leader": sum.Repairs, "a restarted follower": sum.Restarts})
 }
 
 // TestStartPassesTheArchive: records are deleted while uploads are under way, and the next leader
 // has not heard of that.
 func TestStartPassesTheArchive(t *testing.T) {
 	scenario(t, 16, func(seed uint64) Options {
-		o := archives(seed, Trim, Handover, Handover, StoreSlow)
+		o := archiveOptions(seed, Trim, LaggingSuccessor, LaggingSuccessor, StoreSlow)
 		o.Topics[0].Partitions, o.FaultEvery = 1, 400*time.Millisecond
 		o.Store.MaxWait = time.Duration(min(seed%4, 1)) * time.Second
-		o.Store.Tiered, o.Store.Backup, o.Store.PointEvery = seed%4 == 0, true, 5*time.Second
-		o.SegmentBytes, o.Store.PieceBytes, o.MaxLag = 1<<15, 1<<15, 2*time.Second
+		o.Store.Tiered, o.Store.Backup, o.Store.BackupEvery = seed%4 == 0, true, 5*time.Second
+		o.SegmentBytes, o.Store.DataObjectBytes, o.MaxLag = 1<<15, 1<<15, 2*time.Second
 		return o
 	})
 }
@@ -66,32 +66,32 @@ func TestStartPassesTheArchive(t *testing.T) {
 // TestPointsHoldWholeTransactions: also with compaction, new leaders and lost markers.
 func TestPointsHoldWholeTransactions(t *testing.T) {
 	sum := scenario(t, 24, func(seed uint64) Options {
-		o := archives(seed, KillLeader, PowerCutMany, Resign)
+		o := archiveOptions(seed, KillLeader, PowerLossAll, RaftElection)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 600*time.Millisecond
-		o.Store.Backup, o.Store.PointEvery = true, 100*time.Millisecond
+		o.Store.Backup, o.Store.BackupEvery = true, 100*time.Millisecond
 		if seed%2 == 0 {
-			o.Faults, o.Store.PointEvery, o.Store.MaxWait = []Fault{Handover}, 5*time.Second, 5*time.Second
-			o.SegmentBytes, o.Store.PieceBytes, o.Store.LocalBytes = 1<<15, 1<<15, -1
+			o.Faults, o.Store.BackupEvery, o.Store.MaxWait = []Fault{LaggingSuccessor}, 5*time.Second, 5*time.Second
+			o.SegmentBytes, o.Store.DataObjectBytes, o.Store.LocalBytes = 1<<15, 1<<15, -1
 		}
 		if o.Topics[0].Compact = seed%3 == 0; o.Topics[0].Compact {
 			o.DeleteRetention, o.SegmentBytes = time.Millisecond, 1024
 		}
 		return o
 	})
-	happened(t, map[string]int64{"a complete point": sum.Points})
+	requireOccurred(t, map[string]int64{"a complete point": sum.Backups})
 }
 
 // TestSweepsKeepWhatIsNeeded: uploads, merges, retention and deleted topics leave garbage, while
 // requests land late and controllers change.
 func TestSweepsKeepWhatIsNeeded(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
-		o := archives(seed, StoreSlow, StoreFlaky, Resign, KillRaft, Recreate, Trim)
+		o := archiveOptions(seed, StoreSlow, StoreFlaky, RaftElection, KillRaftLeader, RecreateTopic, Trim)
 		o.FaultEvery = 600 * time.Millisecond
 		if seed%4 == 0 { // many small pieces in one segment
-			o.SegmentBytes, o.Store.PieceBytes, o.Store.RetentionBytes, o.Store.LocalBytes = 1<<16, 1<<16, -1, -1
-			o.Faults, o.Chaos = []Fault{Resign}, 5*time.Second
+			o.SegmentBytes, o.Store.DataObjectBytes, o.Store.RetentionBytes, o.Store.LocalBytes = 1<<16, 1<<16, -1, -1
+			o.Faults, o.FaultPeriod = []Fault{RaftElection}, 5*time.Second
 		}
 		return o
 	})
-	happened(t, map[string]int64{"a deleted object": sum.Swept, "a merge": sum.Merges})
+	requireOccurred(t, map[string]int64{"a deleted object": sum.Collected, "a merge": sum.Merges})
 }

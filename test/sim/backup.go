@@ -10,22 +10,22 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// backups is the controller's shell around cuts and sweeps: what archive/backup is in the product.
-// It holds no transaction back, so a cut stands on archive.Undisturbed alone.
-type backups struct {
+// backupDriver is the controller's shell around cuts and sweeps: what archive/backup is in the product.
+// It holds no transaction back, so a cut stands on archive.NoTxnEndedBetween alone.
+type backupDriver struct {
 	*activeController
-	writing, sweeping bool
+	writing, collecting bool
 }
 
 const (
-	cutWindow  = 300 * time.Millisecond
-	cutUpload  = 1500 * time.Millisecond
-	sweepEvery = 500 * time.Millisecond
+	backupWindow        = 300 * time.Millisecond
+	backupUploadTimeout = 1500 * time.Millisecond
+	gcInterval          = 500 * time.Millisecond
 )
 
 // every starts a step from time to time, until the world does that itself.
-func (b *backups) every(d time.Duration, step func()) {
-	b.n.later(b.n.w.between(d/2, d*3/2), func() {
+func (b *backupDriver) every(d time.Duration, step func()) {
+	b.n.schedule(b.n.w.between(d/2, d*3/2), func() {
 		if b.n.controller == b.activeController && !b.n.w.stopping {
 			step()
 			b.every(d, step)
@@ -34,10 +34,10 @@ func (b *backups) every(d time.Duration, step func()) {
 }
 
 // nowMillis is wrong by up to a second, which is about the life of a point.
-func (b *backups) nowMillis() int64 { return b.n.mono().Add(b.n.skew / 3600).UnixMilli() }
+func (b *backupDriver) nowMillis() int64 { return b.n.mono().Add(b.n.skew / 3600).UnixMilli() }
 
 // barrier passes a current image to then, or nil if this broker is not the controller.
-func (b *backups) barrier(then func(*metadata.Image)) {
+func (b *backupDriver) barrier(then func(*metadata.Image)) {
 	b.n.proposeOne(metadata.SyncTxns{}, func(err error) {
 		if err != nil || b.n.controller != b.activeController || b.n.w.raft.leader != b.n {
 			then(nil)
@@ -49,10 +49,10 @@ func (b *backups) barrier(then func(*metadata.Image)) {
 
 // gather asks the leader of each partition that is backed up. It calls then once, when all have
 // answered or the time is over. Later answers are dropped.
-func (b *backups) gather(im *metadata.Image, limit time.Duration,
-	ask func(leader *node, p part, reply func(archive.Report)), then func(map[part]archive.Report),
+func (b *backupDriver) gather(im *metadata.Image, limit time.Duration,
+	ask func(leader *node, p part, reply func(archive.UploadReport)), then func(map[part]archive.UploadReport),
 ) {
-	reports, missing := map[part]archive.Report{}, 1
+	reports, missing := map[part]archive.UploadReport{}, 1
 	count := func(n int) {
 		if missing > 0 {
 			if missing -= min(n, missing); missing == 0 {
@@ -65,20 +65,20 @@ func (b *backups) gather(im *metadata.Image, limit time.Duration,
 		if !ok || !p.policy(b.n.w).Backup {
 			continue
 		}
-		reports[p] = archive.Report{PartitionID: p.id(), Failure: "no answer"}
+		reports[p] = archive.UploadReport{PartitionID: p.id(), Failure: "no answer"}
 		if leader := b.n.w.nodeByID(t.Partitions[p.index].Leader); leader != nil {
 			missing++
 			b.n.txns().call(leader, func(reply func(func())) {
-				ask(leader, p, func(r archive.Report) { reply(func() { reports[p] = r; count(1) }) })
+				ask(leader, p, func(r archive.UploadReport) { reply(func() { reports[p] = r; count(1) }) })
 			})
 		}
 	}
-	b.n.later(limit, func() { count(missing) })
+	b.n.schedule(limit, func() { count(missing) })
 	count(1)
 }
 
-// cut takes a point. It tries again at once if a transaction has ended in the window.
-func (b *backups) cut(tries int) {
+// takeBackup takes a point. It tries again at once if a transaction has ended in the window.
+func (b *backupDriver) takeBackup(tries int) {
 	if b.writing || !b.n.w.o.Store.Backup && b.n.w.o.DeleteRetention == 0 {
 		return
 	}
@@ -87,21 +87,21 @@ func (b *backups) cut(tries int) {
 		if b.writing = before != nil; !b.writing {
 			return
 		}
-		slow := cutWindow / 2 * time.Duration(b.n.w.rng.IntN(3)/2) // a third of the windows are long
-		position := func(n *node, p part, reply func(archive.Report)) {
-			n.await(cutWindow, func() bool { return n.image.Index() >= metadata.LastEnding(before) }, func() {
-				n.later(n.w.between(0, slow), func() { reply(n.txns().position(p)) })
+		slow := backupWindow / 2 * time.Duration(b.n.w.rng.IntN(3)/2) // a third of the windows are long
+		position := func(n *node, p part, reply func(archive.UploadReport)) {
+			n.await(backupWindow, func() bool { return n.image.Index() >= metadata.LastTxnEndIndex(before) }, func() {
+				n.schedule(n.w.between(0, slow), func() { reply(n.txns().position(p)) })
 			})
 		}
-		b.gather(before, cutWindow, position, func(positions map[part]archive.Report) {
+		b.gather(before, backupWindow, position, func(positions map[part]archive.UploadReport) {
 			b.barrier(func(after *metadata.Image) {
-				if after != nil && archive.Undisturbed(before, after) {
-					b.archiveCut(after, positions)
+				if after != nil && archive.NoTxnEndedBetween(before, after) {
+					b.finishBackup(after, positions)
 					return
 				}
 				b.writing = false
 				if after != nil && tries > 1 {
-					b.cut(tries - 1)
+					b.takeBackup(tries - 1)
 				}
 			})
 		})
@@ -114,41 +114,41 @@ func (n *node) await(limit time.Duration, ok func() bool, then func()) {
 	if ok() {
 		then()
 	} else if limit > 0 {
-		n.later(poll, func() { n.await(limit-poll, ok, then) })
+		n.schedule(poll, func() { n.await(limit-poll, ok, then) })
 	}
 }
 
 // position is a leader's part in the window. Its uploads pause until it has archived the cut.
-func (n txnShell) position(p part) archive.Report {
-	report := archive.Report{PartitionID: p.id(), Failure: "it does not lead"}
+func (n txnDriver) position(p part) archive.UploadReport {
+	report := archive.UploadReport{PartitionID: p.id(), Failure: "it does not lead"}
 	r := n.leading(p.inTxn())
 	if r == nil || r.leader.Verifying(n.mono()) {
 		return report
 	}
-	at := archive.Position{HighWatermark: r.log.HighWatermark(), End: r.log.End()}
-	at.Behind = at.HighWatermark < r.leader.EpochStart()
-	for k := range metadata.LedgerOf(n.image).All() {
-		for _, d := range metadata.LedgerOf(n.image).Decisions(k.ID, p.inTxn()) {
-			l, _ := n.Look(k.ID, p.inTxn(), d.ProducerID)
-			if _, lost := l.Lost(); lost {
+	at := archive.LogPosition{HighWatermark: r.log.HighWatermark(), End: r.log.End()}
+	at.HighWatermarkMayLag = at.HighWatermark < r.leader.EpochStart()
+	for k := range metadata.UnsyncedTxnsOf(n.image).All() {
+		for _, d := range metadata.UnsyncedTxnsOf(n.image).Decisions(k.ID, p.inTxn()) {
+			l, _ := n.ViewProducer(k.ID, p.inTxn(), d.ProducerID)
+			if _, lost := l.LostMarker(); lost {
 				return report
 			}
-			at.Kept = true
+			at.HasTxnOutcome = true
 		}
 	}
-	n.uploadsFrom = n.w.now + cutWindow/3
-	report.Epoch, report.Start, report.End, report.Failure = r.view.LeaderEpoch, r.log.Start(), at.CutAt(), ""
+	n.uploadsFrom = n.w.now + backupWindow/3
+	report.Epoch, report.Start, report.End, report.Failure = r.view.LeaderEpoch, r.log.Start(), at.BackupEnd(), ""
 	return report
 }
 
 // uploadTo makes the archive end at the cut, and reports the pointer.
-func (n txnShell) uploadTo(p part, report archive.Report, reply func(archive.Report)) {
+func (n txnDriver) uploadTo(p part, report archive.UploadReport, reply func(archive.UploadReport)) {
 	r := n.replicas[p]
 	if report.Failure != "" || r == nil {
 		return
 	}
 	r.requestSync()
-	n.await(cutUpload, func() bool {
+	n.await(backupUploadTimeout, func() bool {
 		n.uploadsFrom = n.w.now + tickEvery
 		return n.replicas[p] == r && r.view.LeaderEpoch == report.Epoch && !r.uploading &&
 			min(r.log.HighWatermark(), r.log.SyncedEnd()) >= report.End
@@ -163,43 +163,43 @@ func (n txnShell) uploadTo(p part, report archive.Report, reply func(archive.Rep
 	})
 }
 
-func (b *backups) archiveCut(im *metadata.Image, positions map[part]archive.Report) {
+func (b *backupDriver) finishBackup(im *metadata.Image, positions map[part]archive.UploadReport) {
 	w := b.n.w
 	losses := lossesIn(w)
-	upload := func(n *node, p part, reply func(archive.Report)) {
+	upload := func(n *node, p part, reply func(archive.UploadReport)) {
 		if at, ok := positions[p]; ok && at.Failure == "" {
 			n.txns().uploadTo(p, at, reply)
 		} else {
-			reply(archive.Report{PartitionID: p.id(), Failure: "it was not cut"})
+			reply(archive.UploadReport{PartitionID: p.id(), Failure: "it was not cut"})
 		}
 	}
-	b.gather(im, cutUpload, upload, func(reports map[part]archive.Report) {
-		point := b.newPoint(im)
+	b.gather(im, backupUploadTimeout, upload, func(reports map[part]archive.UploadReport) {
+		backup := b.newBackup(im)
 		for _, p := range slices.SortedFunc(maps.Keys(reports), part.compare) {
-			c, reason := reports[p].Cut(im)
+			c, reason := reports[p].ToRange(im)
 			w.logf("cut of %s-%d: %d to %d %s", p.name, p.index, c.Start, c.End, reason)
-			point.Cuts, point.Partial = append(point.Cuts, c), point.Partial || c.Lagging
+			backup.Ranges, backup.Partial = append(backup.Ranges, c), backup.Partial || c.Lagging
 		}
 		if w.chance(0.1) {
-			point.ExpiresMillis = 0
+			backup.ExpiresMillis = 0
 		}
-		b.write(point, func(error) {})
-		if !point.Partial && lossesIn(w) == losses {
-			w.store.checkConsistent(point)
+		b.write(backup, func(error) {})
+		if !backup.Partial && lossesIn(w) == losses {
+			w.store.checkConsistent(backup)
 		}
 	})
 }
 
-func (b *backups) newPoint(im *metadata.Image) *archive.Point {
+func (b *backupDriver) newBackup(im *metadata.Image) *archive.Backup {
 	now := b.nowMillis()
-	return &archive.Point{
+	return &archive.Backup{
 		Image: im,
 		Name:  archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
-		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds(),
+		ExpiresMillis: now + b.n.w.o.Store.BackupRetention.Milliseconds(),
 	}
 }
 
-func (b *backups) write(p *archive.Point, done func(error)) {
+func (b *backupDriver) write(p *archive.Backup, done func(error)) {
 	object, err := p.Encode()
 	if err != nil {
 		b.n.w.fail("%v", err)
@@ -214,28 +214,28 @@ func (b *backups) write(p *archive.Point, done func(error)) {
 			written(errNotCoordinator)
 			return
 		}
-		b.n.w.store.put(b.n, archive.Key{Kind: archive.KindPoint, Name: p.Name}, object, written)
+		b.n.w.store.put(b.n, archive.Key{Kind: archive.KindBackup, Name: p.Name}, object, written)
 	})
 }
 
-// sweeper is one sweep. Each step is a request or a barrier, and any failure ends it.
-type sweeper struct {
-	*backups
+// garbageCollector is one sweep. Each step is a request or a barrier, and any failure ends it.
+type garbageCollector struct {
+	*backupDriver
 	s      *store
 	done   func(ok bool)
-	needed *archive.Needed
+	needed *archive.LiveSet
 }
 
-func (b *backups) sweepStore(done func(ok bool)) {
-	if b.sweeping {
+func (b *backupDriver) collectGarbage(done func(ok bool)) {
+	if b.collecting {
 		return
 	}
-	b.sweeping = true
-	x := &sweeper{backups: b, s: b.n.w.store, done: func(ok bool) { b.sweeping = false; done(ok) }}
+	b.collecting = true
+	x := &garbageCollector{backupDriver: b, s: b.n.w.store, done: func(ok bool) { b.collecting = false; done(ok) }}
 	x.permit(func(im *metadata.Image) {
-		x.needed = archive.NeededBy(im)
-		x.scan(func(heads []archive.PointHead) {
-			if archive.NeedsInterim(1, heads, b.nowMillis(), sweepEvery.Milliseconds()) {
+		x.needed = archive.NewLiveSet(im)
+		x.scan(func(heads []archive.BackupHeader) {
+			if archive.NeedsInterim(1, heads, b.nowMillis(), gcInterval.Milliseconds()) {
 				x.writeInterim()
 			} else {
 				x.expire()
@@ -244,7 +244,7 @@ func (b *backups) sweepStore(done func(ok bool)) {
 	})
 }
 
-func (x *sweeper) then(next func()) func(error) {
+func (x *garbageCollector) then(next func()) func(error) {
 	return func(err error) {
 		if err != nil {
 			x.done(false)
@@ -254,7 +254,7 @@ func (x *sweeper) then(next func()) func(error) {
 	}
 }
 
-func (x *sweeper) permit(next func(*metadata.Image)) {
+func (x *garbageCollector) permit(next func(*metadata.Image)) {
 	x.barrier(func(im *metadata.Image) {
 		if im == nil {
 			x.done(false)
@@ -264,11 +264,11 @@ func (x *sweeper) permit(next func(*metadata.Image)) {
 	})
 }
 
-func (x *sweeper) scan(next func([]archive.PointHead)) {
-	var heads []archive.PointHead
+func (x *garbageCollector) scan(next func([]archive.BackupHeader)) {
+	var heads []archive.BackupHeader
 	x.s.request(x.n, func() (failed error) {
-		for _, k := range x.s.list(archive.PointsPrefix) {
-			h, err := archive.DecodePointHead(k.Name, x.s.objects[k.String()])
+		for _, k := range x.s.list(archive.BackupsPrefix) {
+			h, err := archive.DecodeBackupHeader(k.Name, x.s.objects[k.String()])
 			heads, failed = append(heads, h), errors.Join(failed, err)
 		}
 		return failed
@@ -276,9 +276,9 @@ func (x *sweeper) scan(next func([]archive.PointHead)) {
 }
 
 // writeInterim waits for a point that is being written.
-func (x *sweeper) writeInterim() {
+func (x *garbageCollector) writeInterim() {
 	if x.writing {
-		x.n.later(10*time.Millisecond, x.writeInterim)
+		x.n.schedule(10*time.Millisecond, x.writeInterim)
 		return
 	}
 	x.writing = true
@@ -288,16 +288,16 @@ func (x *sweeper) writeInterim() {
 			x.done(false)
 			return
 		}
-		p := x.newPoint(im)
+		p := x.newBackup(im)
 		p.Partial, p.Interim = true, true
 		x.write(p, x.then(x.expire))
 	})
 }
 
-func (x *sweeper) expire() {
-	x.scan(func(heads []archive.PointHead) {
+func (x *garbageCollector) expire() {
+	x.scan(func(heads []archive.BackupHeader) {
 		x.permit(func(im *metadata.Image) {
-			plan, err := archive.PlanSweep(im, heads, x.nowMillis(), nil)
+			plan, err := archive.PlanGC(im, heads, x.nowMillis(), nil)
 			if err != nil {
 				x.n.w.logf("broker %d does not sweep: %v", x.n.id, err)
 				x.done(false)
@@ -306,16 +306,16 @@ func (x *sweeper) expire() {
 			x.n.w.logf("broker %d sweeps: %+v", x.n.id, plan)
 			var expired []archive.Key
 			for _, name := range plan.Expired {
-				expired = append(expired, archive.Key{Kind: archive.KindPoint, Name: name})
+				expired = append(expired, archive.Key{Kind: archive.KindBackup, Name: name})
 			}
-			x.s.request(x.n, func() error { return x.readPoints(plan) }, x.then(func() { x.remove(expired, x.collect) }))
+			x.s.request(x.n, func() error { return x.readBackups(plan) }, x.then(func() { x.remove(expired, x.collect) }))
 		})
 	})
 }
 
-func (x *sweeper) readPoints(plan archive.SweepPlan) error {
+func (x *garbageCollector) readBackups(plan archive.GCPlan) error {
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
-		switch p := x.s.points[name]; {
+		switch p := x.s.backupsByName[name]; {
 		case p == nil:
 			return errStore
 		case i < len(plan.Horizons):
@@ -327,7 +327,7 @@ func (x *sweeper) readPoints(plan archive.SweepPlan) error {
 	return nil
 }
 
-func (x *sweeper) collect() {
+func (x *garbageCollector) collect() {
 	var garbage []archive.Key
 	x.s.request(x.n, func() error {
 		objects := x.s.list(archive.TopicsPrefix)
@@ -340,7 +340,7 @@ func (x *sweeper) collect() {
 	}, x.then(func() { x.remove(garbage, func() { x.done(true) }) }))
 }
 
-func (x *sweeper) remove(keys []archive.Key, next func()) {
+func (x *garbageCollector) remove(keys []archive.Key, next func()) {
 	if len(keys) == 0 {
 		next()
 		return

@@ -12,30 +12,30 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// truth is the oracle for one partition: the records that were committed or acknowledged, and must not be lost.
-type truth struct {
-	recs    []rec           // committed; the index is the offset
-	firm    int64           // records below must survive; the loss of later ones is excused
-	acked   map[int64]int64 // value by offset, acknowledged with acks=all
-	leaders map[metadata.LeaderEpoch]uuid.UUID
-	current *replica // leads in the newest epoch
-	epoch   metadata.LeaderEpoch
+// partitionOracle is the oracle for one partition: the records that were committed or acknowledged, and must not be lost.
+type partitionOracle struct {
+	recs       []rec           // committed; the index is the offset
+	durableEnd int64           // records below must survive; the loss of later ones is excused
+	acked      map[int64]int64 // value by offset, acknowledged with acks=all
+	leaders    map[metadata.LeaderEpoch]uuid.UUID
+	current    *replica // leads in the newest epoch
+	epoch      metadata.LeaderEpoch
 
-	cached  bool                 // a leader has used karst.durability=cache
-	minISR  int                  // lowest min.insync.replicas since all replicas were in sync
-	damaged map[*node]bool       // lost power or disk since they were in sync
-	victim  *node                // of damaged: its files were damaged, which it may not have noticed
-	losses  int                  // number of unavoidable data losses
-	lostIn  metadata.LeaderEpoch // of the leader that showed the last one
+	usedCache bool                 // a leader has used karst.durability=cache
+	minISR    int                  // lowest min.insync.replicas since all replicas were in sync
+	lostData  map[*node]bool       // lost power or disk since they were in sync
+	corrupted *node                // of damaged: its files were damaged, which it may not have noticed
+	losses    int                  // number of unavoidable data losses
+	lostIn    metadata.LeaderEpoch // of the leader that showed the last one
 
-	beforeLoss []rec // recs before the last loss
-	exposed    bool  // some loss was excused
-	emptied    bool  // see injector.empty
-	told       bool  // a broker has told of a loss
+	beforeLoss   []rec // recs before the last loss
+	lossAllowed  bool  // some loss was excused
+	emptied      bool  // see injector.emptyReplicas
+	lossReported bool  // a broker has told of a loss
 
-	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
-	recopied recopied
-	handover *handover // the last one
+	syncedBeforeReassign int64 // the only replica had synced this much when it began to move; no power cut takes it
+	rebuildCount         rebuildCount
+	handover             *handover // the last one
 
 	archived int64                // the end of the pointer; nothing excuses a loss below it
 	deleted  int64                // the highest log start that was ever asked for
@@ -47,24 +47,24 @@ type truth struct {
 }
 
 func lossesIn(w *World) (n int) {
-	for _, t := range w.truths {
+	for _, t := range w.oracles {
 		n += t.losses
 	}
 	return n
 }
 
-func (w *World) truthOf(p part) *truth {
-	t := w.truths[p]
+func (w *World) oracleOf(p part) *partitionOracle {
+	t := w.oracles[p]
 	if t == nil {
-		t = &truth{acked: map[int64]int64{}, leaders: map[metadata.LeaderEpoch]uuid.UUID{}, epoch: -1, damaged: map[*node]bool{}}
-		t.minISR = minInsync(w.newest(), p.name)
-		w.truths[p] = t
+		t = &partitionOracle{acked: map[int64]int64{}, leaders: map[metadata.LeaderEpoch]uuid.UUID{}, epoch: -1, lostData: map[*node]bool{}}
+		t.minISR = minInsync(w.newestImage(), p.name)
+		w.oracles[p] = t
 		w.parts = append(w.parts, p)
 	}
 	return t
 }
 
-func (p part) checked() check.Partition {
+func (p part) checkPartition() check.Partition {
 	return check.Partition{Topic: fmt.Sprintf("%s/%s", p.name, p.topic), Index: p.index}
 }
 
@@ -76,13 +76,13 @@ func (w *World) imageAt(index int) *metadata.Image {
 		for _, p := range w.raft.log[i-1].proposals {
 			for _, c := range p.commands {
 				next, d, err := im.Apply(uint64(i), c)
-				if w.say != nil {
-					w.sayCommand(i, c, d, err)
+				if w.traceOut != nil {
+					w.traceCommand(i, c, d, err)
 				}
 				if err == nil {
 					w.checkDelta(im, next, d, c)
 					w.noteDecision(c, uint64(i))
-					w.noteCopies(d)
+					w.trackMirrors(d)
 					if w.store != nil {
 						w.store.noteCommand(im, next, d, c)
 					}
@@ -107,7 +107,7 @@ func (w *World) snapshotAt(index int) *metadata.Image {
 	return im
 }
 
-func (w *World) sayCommand(index int, c metadata.Command, d metadata.Delta, err error) {
+func (w *World) traceCommand(index int, c metadata.Command, d metadata.Delta, err error) {
 	w.logf("%d: %T %v", index, c, err)
 	if d.Txns {
 		w.logf("    %+v", c)
@@ -119,14 +119,14 @@ func (w *World) sayCommand(index int, c metadata.Command, d metadata.Delta, err 
 		for i, p := range t.After.Partitions {
 			if t.Before == nil || i >= len(t.Before.Partitions) || t.Before.Partitions[i].PartitionEpoch != p.PartitionEpoch {
 				w.logf("    %s-%d: leader %d epoch %d, isr %v elr %v, last known %v %v, replicas %v adding %v removing %v, partition epoch %d", t.Name, i,
-					p.Leader, p.LeaderEpoch, p.ISR, p.ELR, p.LastKnown, p.Unproven, p.Replicas, p.Adding, p.Removing, p.PartitionEpoch)
+					p.Leader, p.LeaderEpoch, p.ISR, p.ELR, p.LastKnown, p.Unverified, p.Replicas, p.Adding, p.Removing, p.PartitionEpoch)
 			}
 		}
 	}
 }
 
-// newest is the image after all that is committed.
-func (w *World) newest() *metadata.Image { return w.imageAt(len(w.raft.log)) }
+// newestImage is the image after all that is committed.
+func (w *World) newestImage() *metadata.Image { return w.imageAt(len(w.raft.log)) }
 
 // checkImage checks that a node's image equals the reference image.
 func (w *World) checkImage(n *node) {
@@ -147,14 +147,14 @@ func (w *World) checkDelta(_, after *metadata.Image, d metadata.Delta, c metadat
 			if a.PartitionEpoch == b.PartitionEpoch && a.LeaderEpoch == b.LeaderEpoch && a.Leader == b.Leader && slices.Equal(a.ISR, b.ISR) {
 				continue
 			}
-			if why := brokenStep(a, b, after); why != "" {
+			if why := invalidTransition(a, b, after); why != "" {
 				w.fail("%s-%d: %T: %s: %+v became %+v", t.Name, i, c, why, *a, *b)
 			}
 		}
 	}
 }
 
-func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
+func invalidTransition(a, b *metadata.Partition, after *metadata.Image) string {
 	switch {
 	case b.PartitionEpoch <= a.PartitionEpoch:
 		return "a change without a new partition epoch"
@@ -170,7 +170,7 @@ func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
 	for _, id := range b.ISR {
 		x, ok := after.Broker(id)
 		// Among unproven logs the longest leads even on a draining broker, because any other would lose more.
-		recovered := a.Unproven && id == b.Leader
+		recovered := a.Unverified && id == b.Leader
 		if joined := !slices.Contains(a.ISR, id) && !slices.Contains(a.ELR, id); joined && (!ok || x.Fenced || x.Draining && !recovered) {
 			return fmt.Sprintf("broker %d joined the in-sync set although it may not", id)
 		}
@@ -180,7 +180,7 @@ func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
 
 // checkAppend checks that only one incarnation appends in each leader epoch.
 func (w *World) checkAppend(r *replica) {
-	t := w.truthOf(r.part)
+	t := w.oracleOf(r.part)
 	if who, ok := t.leaders[r.view.LeaderEpoch]; ok && who != r.n.incarnation {
 		w.fail("%s: two leaders append in epoch %d", r, r.view.LeaderEpoch)
 	}
@@ -190,38 +190,38 @@ func (w *World) checkAppend(r *replica) {
 // checkLeader checks that a new leader has all committed and acknowledged records.
 func (w *World) checkLeader(r *replica) {
 	w.checkAppend(r)
-	t := w.truthOf(r.part)
-	topic, ok := w.newest().TopicByID(r.part.topic)
-	if !ok || w.ledger != nil || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
+	t := w.oracleOf(r.part)
+	topic, ok := w.newestImage().TopicByID(r.part.topic)
+	if !ok || w.diskLossOracle != nil || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
 		return // its image is old: nobody follows it
 	}
 	if t.unclean > max(t.epoch, 0) {
 		t.lostSynced = true
-		w.lose(r.part, t, 0)
+		w.allowLossFrom(r.part, t, 0)
 	}
 	if r.view.LeaderEpoch > t.epoch {
 		t.current, t.epoch = r, r.view.LeaderEpoch
 	}
-	if c := w.copies[r.part]; c != nil {
+	if c := w.mirrors[r.part]; c != nil {
 		c.checkLeader(r)
 		return
 	}
-	if same := commonPrefix(remnant{r.base, r.recs}, t.recs); same >= t.firm && same < int64(len(t.recs)) {
-		if same < t.onDisk {
-			w.fail("%s leads with %d offsets, but %d were synced before the partition moved", r, same, t.onDisk)
+	if same := commonPrefix(logContents{r.base, r.recs}, t.recs); same >= t.durableEnd && same < int64(len(t.recs)) {
+		if same < t.syncedBeforeReassign {
+			w.fail("%s leads with %d offsets, but %d were synced before the partition moved", r, same, t.syncedBeforeReassign)
 		}
 		w.logf("%s-%d: lost from %d to %d", r.part.name, r.part.index, same, len(t.recs))
 		t.undecided = t.undecided || t.lostSynced && w.store != nil && endsOpen(w, t.recs[:same])
 		t.beforeLoss, t.recs = t.recs, slices.Clone(t.recs[:same])
 		t.losses, t.lostIn = t.losses+1, r.view.LeaderEpoch
 	}
-	w.checkHolds(r, t, 0)
-	w.takeBack(r, t)
+	w.checkHasCommitted(r, t, 0)
+	w.restoreLostRecords(r, t)
 }
 
-// takeBack counts records as committed again that an earlier leader had lost, and this one has.
-func (w *World) takeBack(r *replica, t *truth) {
-	known, hw := len(t.recs), int(max(r.log.HighWatermark(), r.log.Removals().Compacted()))
+// restoreLostRecords counts records as committed again that an earlier leader had lost, and this one has.
+func (w *World) restoreLostRecords(r *replica, t *partitionOracle) {
+	known, hw := len(t.recs), int(max(r.log.HighWatermark(), r.log.TombstoneRemovals().CompactedBelow()))
 	if hw <= known || hw > len(t.beforeLoss) || !slices.Equal(t.recs, t.beforeLoss[:known]) {
 		return
 	}
@@ -233,10 +233,10 @@ func (w *World) takeBack(r *replica, t *truth) {
 			}
 		}
 	}
-	w.checkHolds(r, t, 0)
+	w.checkHasCommitted(r, t, 0)
 }
 
-func (w *World) checkHolds(r *replica, t *truth, from int64) {
+func (w *World) checkHasCommitted(r *replica, t *partitionOracle, from int64) {
 	for i := max(from, r.base); i < int64(len(t.recs)); i++ { // below the base they were deleted
 		if got, ok := r.at(i); !ok || got != t.recs[i] {
 			w.fail("%s leads epoch %d without committed offset %d: has %v (%v), committed is %v; log %d to %d", r, r.view.LeaderEpoch, i, got, ok,
@@ -270,16 +270,16 @@ func (r *replica) at(offset int64) (rec, bool) {
 
 // checkCommitted checks that a replica matches the committed records up to its high watermark.
 func (w *World) checkCommitted(r *replica, hw int64) {
-	t := w.truthOf(r.part)
+	t := w.oracleOf(r.part)
 	for i := max(r.base, r.checked); i < hw; i++ {
 		got, ok := r.at(i)
 		if !ok {
 			w.fail("%s: high watermark %d above what is there, %d", r, hw, i)
 			return
 		}
-		w.mix(uint64(i), uint64(got.value), uint64(got.epoch))
+		w.hashIntoTrace(uint64(i), uint64(got.value), uint64(got.epoch))
 		// The archive makes records firm again while a replica may not have heard of the loss.
-		stale := i >= t.firm && r.view.LeaderEpoch < t.epoch || w.store != nil && r.view.LeaderEpoch < t.lostIn
+		stale := i >= t.durableEnd && r.view.LeaderEpoch < t.epoch || w.store != nil && r.view.LeaderEpoch < t.lostIn
 		switch {
 		case stale && (i >= int64(len(t.recs)) || t.recs[i] != got) && t.losses > 0:
 			return // from before an excused data loss
@@ -293,23 +293,23 @@ func (w *World) checkCommitted(r *replica, hw int64) {
 			t.recs = append(t.recs, got)
 			w.checkMarker(r.part, t)
 			if c := t.current; c != nil && c != r && c.leader != nil && c.n.up && c.view.LeaderEpoch > r.view.LeaderEpoch {
-				w.checkHolds(c, t, i)
+				w.checkHasCommitted(c, t, i)
 			}
 		}
 	}
 	r.checked = max(r.checked, hw)
-	if r == t.current && len(t.damaged) == 0 {
-		t.firm = max(t.firm, hw)
+	if r == t.current && len(t.lostData) == 0 {
+		t.durableEnd = max(t.durableEnd, hw)
 	}
 }
 
 // noteTruncation makes the checks verify offsets from to on again.
 func (w *World) noteTruncation(r *replica, to int64) { r.checked = min(r.checked, to) }
 
-// checkSeen checks that a consumer gets only committed records. A deposed leader is exempt after an excused data loss.
-func (w *World) checkSeen(p part, epoch metadata.LeaderEpoch, offset int64, x rec) {
-	t := w.truthOf(p)
-	if t.losses > 0 && (offset >= t.firm || epoch < t.epoch) {
+// checkConsumed checks that a consumer gets only committed records. A deposed leader is exempt after an excused data loss.
+func (w *World) checkConsumed(p part, epoch metadata.LeaderEpoch, offset int64, x rec) {
+	t := w.oracleOf(p)
+	if t.losses > 0 && (offset >= t.durableEnd || epoch < t.epoch) {
 		return
 	}
 	if offset >= int64(len(t.recs)) || t.recs[offset] != x {
@@ -319,7 +319,7 @@ func (w *World) checkSeen(p part, epoch metadata.LeaderEpoch, offset int64, x re
 
 // checkReadable fails if the current leader calls a committed offset out of range.
 func (w *World) checkReadable(r *replica, from int64) {
-	if t := w.truthOf(r.part); from <= int64(len(t.recs)) && r == t.current {
+	if t := w.oracleOf(r.part); from <= int64(len(t.recs)) && r == t.current {
 		w.fail("%s: a consumer at %d is out of range, the log ends at %d", r, from, r.log.End())
 	}
 }
@@ -333,9 +333,9 @@ func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 	if w.onAck != nil {
 		w.onAck(p, w.now-ws[0].Invoke)
 	}
-	t := w.truthOf(p)
+	t := w.oracleOf(p)
 	for i, x := range ws {
-		if w.excused[x.Value] {
+		if w.losableValues[x.Value] {
 			continue
 		}
 		if at := offset + int64(i); at < int64(len(t.recs)) && t.recs[at].value != x.Value && t.losses == 0 {
@@ -345,55 +345,55 @@ func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 	}
 }
 
-// afterLoss works out what had to survive a power cut or a lost disk: everything, while fewer than min.insync.replicas machines
+// accountForLoss works out what had to survive a power cut or a lost disk: everything, while fewer than min.insync.replicas machines
 // have lost something since they were last in sync. Otherwise only the records that the worst-hit one retains.
-func (w *World) afterLoss(n *node, wiped bool) {
-	im := w.newest()
+func (w *World) accountForLoss(n *node, wiped bool) {
+	im := w.newestImage()
 	for _, p := range w.parts {
 		topic, ok := im.TopicByID(p.topic)
 		if !ok || !slices.Contains(topic.Partitions[p.index].Replicas, n.id) {
 			continue
 		}
-		t := w.truthOf(p)
-		if !wiped && !t.cached && im.TopicUsesFsync(p.name, w.o.Fsync) && (t.victim == nil || !n.inDoubt()) {
+		t := w.oracleOf(p)
+		if !wiped && !t.usedCache && im.TopicUsesFsync(p.name, w.o.Fsync) && (t.corrupted == nil || !n.suspectsLoss()) {
 			continue // committed records were synced
 		}
-		if c := w.copies[p]; c != nil {
+		if c := w.mirrors[p]; c != nil {
 			c.committed = nil
 		}
 		if wiped {
-			t.onDisk, t.lostSynced = 0, true
+			t.syncedBeforeReassign, t.lostSynced = 0, true
 		}
-		t.damaged[n] = true
-		w.excuse(p, &topic.Partitions[p.index])
+		t.lostData[n] = true
+		w.allowLossIfUnavoidable(p, &topic.Partitions[p.index])
 	}
 }
 
-// excuse gives up what the damaged machines of a partition lack, if there are enough of them.
-func (w *World) excuse(p part, m *metadata.Partition) {
-	t := w.truthOf(p)
-	if len(t.damaged) < min(t.minISR, minInsync(w.newest(), p.name), len(m.Replicas)) {
+// allowLossIfUnavoidable gives up what the damaged machines of a partition lack, if there are enough of them.
+func (w *World) allowLossIfUnavoidable(p part, m *metadata.Partition) {
+	t := w.oracleOf(p)
+	if len(t.lostData) < min(t.minISR, minInsync(w.newestImage(), p.name), len(m.Replicas)) {
 		return
 	}
 	keep := int64(len(t.recs))
 	for _, x := range w.nodes {
-		if t.damaged[x] {
-			keep = min(keep, commonPrefix(x.remains(p), t.recs))
+		if t.lostData[x] {
+			keep = min(keep, commonPrefix(x.contentsOf(p), t.recs))
 		}
 	}
-	w.lose(p, t, keep)
+	w.allowLossFrom(p, t, keep)
 }
 
-func (w *World) lose(p part, t *truth, keep int64) {
-	keep, t.exposed = max(keep, t.archived), true
+func (w *World) allowLossFrom(p part, t *partitionOracle, keep int64) {
+	keep, t.lossAllowed = max(keep, t.archived), true
 	w.logf("%s-%d: may lose what is at %d and above, committed is %d", p.name, p.index, keep, len(t.recs))
-	t.firm = min(t.firm, keep)
+	t.durableEnd = min(t.durableEnd, keep)
 	for _, x := range t.recs[min(keep, int64(len(t.recs))):] {
-		w.excused[x.value] = true
+		w.losableValues[x.value] = true
 	}
 	for _, offset := range sortedKeys(t.acked) {
 		if offset >= keep {
-			w.excused[t.acked[offset]] = true
+			w.losableValues[t.acked[offset]] = true
 			delete(t.acked, offset)
 		}
 	}
@@ -404,22 +404,22 @@ func (w *World) lose(p part, t *truth, keep int64) {
 	}
 }
 
-// remnant is what is left of a log.
-type remnant struct {
+// logContents is what is left of a log.
+type logContents struct {
 	base int64
 	recs []rec
 }
 
-// remains is what a machine has of a partition: in its process, or on its disk.
-func (n *node) remains(p part) remnant {
+// contentsOf is what a machine has of a partition: in its process, or on its disk.
+func (n *node) contentsOf(p part) logContents {
 	if r := n.replicas[p]; n.up && r != nil {
-		return remnant{r.base, r.recs}
+		return logContents{r.base, r.recs}
 	}
-	return n.left[p]
+	return n.logsAtExit[p]
 }
 
 // commonPrefix is up to which offset a log holds what is committed.
-func commonPrefix(a remnant, committed []rec) int64 {
+func commonPrefix(a logContents, committed []rec) int64 {
 	i := min(a.base, int64(len(committed)))
 	for i < int64(len(committed)) && i-a.base < int64(len(a.recs)) && a.recs[i-a.base] == committed[i] {
 		i++
@@ -441,10 +441,10 @@ func (r *replica) deleteBelow(to int64) {
 	w := r.n.w
 	w.logf("%s: records below %d are deleted", r, to)
 	r.advanceStart(to)
-	t := w.truthOf(r.part)
+	t := w.oracleOf(r.part)
 	t.deleted = max(t.deleted, to)
 	for _, x := range t.recs[:min(to, int64(len(t.recs)))] {
-		w.excused[x.value] = true
+		w.losableValues[x.value] = true
 	}
 	for _, offset := range sortedKeys(t.acked) {
 		if offset < to {
@@ -455,33 +455,33 @@ func (r *replica) deleteBelow(to int64) {
 
 // noteResynced records machines that are in sync again.
 func (w *World) noteResynced() {
-	im := w.newest()
+	im := w.newestImage()
 	for _, p := range w.parts {
-		t := w.truthOf(p)
+		t := w.oracleOf(p)
 		topic, ok := im.TopicByID(p.topic)
 		if !ok {
 			continue
 		}
 		m := &topic.Partitions[p.index]
-		switch bar := minInsync(im, p.name); {
-		case bar < t.minISR: // that empties the ELR, as in Kafka, even if the last member of the ISR is damaged
-			t.minISR = bar
-			if len(m.ISR) == 1 && t.damaged[w.nodeByID(m.ISR[0])] {
-				w.excuse(p, m)
+		switch required := minInsync(im, p.name); {
+		case required < t.minISR: // that empties the ELR, as in Kafka, even if the last member of the ISR is damaged
+			t.minISR = required
+			if len(m.ISR) == 1 && t.lostData[w.nodeByID(m.ISR[0])] {
+				w.allowLossIfUnavoidable(p, m)
 			}
 		case len(m.ISR) == len(m.Replicas):
-			t.minISR = bar
+			t.minISR = required
 		}
 		for _, n := range w.nodes {
-			if n == t.victim {
+			if n == t.corrupted {
 				if r := n.replicas[p]; r == nil || !r.tail.Verified() {
 					continue
 				}
-				t.victim = nil
+				t.corrupted = nil
 			}
 			b, known := im.Broker(n.id)
-			if t.damaged[n] && n.up && known && b.Incarnation == n.incarnation && m.Leader != metadata.NoBroker && slices.Contains(m.ISR, n.id) {
-				delete(t.damaged, n)
+			if t.lostData[n] && n.up && known && b.Incarnation == n.incarnation && m.Leader != metadata.NoBroker && slices.Contains(m.ISR, n.id) {
+				delete(t.lostData, n)
 			}
 		}
 	}

@@ -55,14 +55,14 @@ func (c *client) leaderOf(p part) (*node, metadata.LeaderEpoch) {
 
 // refresh asks any broker who leads. An answer older than what is known is dropped (KIP-320).
 func (c *client) refresh(p part, then func()) {
-	c.askWhoLeads(c.w.nodes[c.w.rng.IntN(len(c.w.nodes))], p, then)
+	c.requestMetadata(c.w.nodes[c.w.rng.IntN(len(c.w.nodes))], p, then)
 	for _, n := range c.w.nodes[:len(c.w.o.Racks)] { // where stalls are judged, luck must not add to them
-		c.askWhoLeads(n, p, func() {})
+		c.requestMetadata(n, p, func() {})
 	}
 }
 
-func (c *client) askWhoLeads(n *node, p part, then func()) {
-	life, over := n.life, false
+func (c *client) requestMetadata(n *node, p part, then func()) {
+	runID, over := n.runID, false
 	end := func() {
 		if !over {
 			over = true
@@ -71,7 +71,7 @@ func (c *client) askWhoLeads(n *node, p part, then func()) {
 	}
 	c.w.after(300*time.Millisecond, end)
 	c.w.net.send(c.conn(n), func() {
-		if n.life != life {
+		if n.runID != runID {
 			return
 		}
 		n.deliver(func() {
@@ -95,11 +95,11 @@ func (c *client) request(n *node, timeout time.Duration, do func(reply func(func
 	x, over := c.conn(n), false
 	c.w.net.send(x, func() {
 		n.deliver(func() {
-			do(func(answer func()) {
+			do(func(respond func()) {
 				c.w.net.send(n.connTo(c.host, toClient), func() {
 					if !over {
 						over = true
-						answer()
+						respond()
 					}
 				})
 			})
@@ -121,7 +121,7 @@ func (c *client) newWrites(to part, n int, acks int8, idempotent bool) []check.W
 		c.w.values++
 		c.seq++
 		writes[i] = check.Write{
-			Process: c.process, Seq: c.seq, Value: c.w.values, Partition: to.checked(), Invoke: c.w.now,
+			Process: c.process, Seq: c.seq, Value: c.w.values, Partition: to.checkPartition(), Invoke: c.w.now,
 			Outcome: check.Unknown, Offset: -1, Acks: acks, Idempotent: idempotent,
 		}
 		c.w.recorder.Write(writes[i])
@@ -146,7 +146,7 @@ type producerClient struct {
 	acks       int8
 	idempotent bool
 	inFlight   int
-	pace       time.Duration
+	interval   time.Duration
 	streams    []*stream
 	stopped    bool
 }
@@ -157,22 +157,22 @@ type stream struct {
 	part    part
 	id      int64 // of the producer; -1 without idempotence
 	next    int32 // sequence
-	queue   []*sending
+	queue   []*pendingBatch
 	waiting bool // for metadata or a pause
 	attempt uint64
 }
 
-// sending is a batch without an outcome yet.
-type sending struct {
-	writes  []check.Write
-	base    int32
-	tries   int
-	flying  uint64 // the attempt in flight, 0 for none
-	created time.Duration
+// pendingBatch is a batch without an outcome yet.
+type pendingBatch struct {
+	writes          []check.Write
+	base            int32
+	tries           int
+	inFlightAttempt uint64 // the attempt in flight, 0 for none
+	created         time.Duration
 }
 
 func newProducer(w *World, parts []part) *producerClient {
-	p := &producerClient{client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5), pace: w.between(5*time.Millisecond, 60*time.Millisecond)}
+	p := &producerClient{client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5), interval: w.between(5*time.Millisecond, 60*time.Millisecond)}
 	switch w.rng.IntN(6) {
 	case 0:
 		p.acks, p.idempotent = 1, false
@@ -181,10 +181,10 @@ func newProducer(w *World, parts []part) *producerClient {
 	case 2:
 		p.idempotent = false
 	}
-	if w.o.Pace > 0 {
-		p.pace = w.o.Pace
+	if w.o.ProduceInterval > 0 {
+		p.interval = w.o.ProduceInterval
 	}
-	if w.o.SafeClients {
+	if w.o.AcksAll {
 		p.acks = -1
 	}
 	if w.o.LeaderAcks && len(w.producers) == 0 {
@@ -198,12 +198,12 @@ func newProducer(w *World, parts []part) *producerClient {
 
 func (p *producerClient) add(x part) {
 	s := &stream{p: p, part: x, id: -1}
-	s.renew()
+	s.newProducerID()
 	p.streams = append(p.streams, s)
 }
 
-// renew gives the stream a new producer id, the only way to continue after a sequence gap.
-func (s *stream) renew() {
+// newProducerID gives the stream a new producer id, the only way to continue after a sequence gap.
+func (s *stream) newProducerID() {
 	if s.p.idempotent {
 		s.p.w.producerIDs++
 		s.id = s.p.w.producerIDs
@@ -220,11 +220,11 @@ func (p *producerClient) run() {
 		s.add(1 + p.w.rng.IntN(3))
 		s.pump()
 	}
-	p.w.after(p.w.between(p.pace/2, p.pace*2), p.run)
+	p.w.after(p.w.between(p.interval/2, p.interval*2), p.run)
 }
 
 func (s *stream) add(n int) {
-	x := &sending{base: s.next, created: s.p.w.now, writes: s.p.newWrites(s.part, n, s.p.acks, s.p.idempotent)}
+	x := &pendingBatch{base: s.next, created: s.p.w.now, writes: s.p.newWrites(s.part, n, s.p.acks, s.p.idempotent)}
 	s.next += int32(n)
 	s.queue = append(s.queue, x)
 }
@@ -235,120 +235,120 @@ func (s *stream) pump() {
 		return
 	}
 	if !s.p.w.exists(s.part) {
-		s.giveUp()
+		s.abandonQueue()
 		return
 	}
 	n, _ := s.p.leaderOf(s.part)
 	if n == nil {
-		s.pause(true)
+		s.backOff(true)
 		return
 	}
-	flying := 0
+	inFlightAttempt := 0
 	for _, x := range s.queue {
-		if x.flying != 0 {
-			flying++
+		if x.inFlightAttempt != 0 {
+			inFlightAttempt++
 			continue
 		}
-		if flying >= s.p.inFlight && s.p.acks != 0 {
+		if inFlightAttempt >= s.p.inFlight && s.p.acks != 0 {
 			return
 		}
-		flying++
+		inFlightAttempt++
 		s.send(n, x)
 	}
 }
 
-// pause waits a little, and asks who leads.
-func (s *stream) pause(refresh bool) {
+// backOff waits a little, and asks who leads.
+func (s *stream) backOff(refresh bool) {
 	if s.waiting {
 		return
 	}
 	s.waiting = true
-	goOn := func() {
+	retry := func() {
 		s.waiting = false
 		s.pump()
 	}
 	s.p.w.after(s.p.w.between(10*time.Millisecond, 60*time.Millisecond), func() {
 		if refresh {
-			s.p.refresh(s.part, goOn)
+			s.p.refresh(s.part, retry)
 		} else {
-			goOn()
+			retry()
 		}
 	})
 }
 
-func (s *stream) send(n *node, x *sending) {
+func (s *stream) send(n *node, x *pendingBatch) {
 	s.attempt++
 	id := s.attempt
-	x.flying = id
+	x.inFlightAttempt = id
 	x.tries++
 	bytes := s.build(x)
-	answered := func(offset int64, err error) {
-		if x.flying == id {
-			x.flying = 0
-			s.answered(x, offset, err)
+	onResponse := func(offset int64, err error) {
+		if x.inFlightAttempt == id {
+			x.inFlightAttempt = 0
+			s.handleResponse(x, offset, err)
 		}
 	}
 	if s.p.acks == 0 { // nobody answers; it was sent
 		s.p.w.net.send(s.p.conn(n), func() { n.deliver(func() { n.produce(s.part, bytes, 0, func(int64, error) {}) }) })
-		s.decide(x, check.OK, -1)
+		s.complete(x, check.OK, -1)
 		return
 	}
 	s.p.request(n, time.Second, func(reply func(func())) {
 		n.produce(s.part, bytes, s.p.acks, func(offset int64, err error) {
-			reply(func() { answered(offset, err) })
+			reply(func() { onResponse(offset, err) })
 		})
-	}, func() { answered(-1, errTimeout) })
+	}, func() { onResponse(-1, errTimeout) })
 }
 
 var errTimeout = errors.New("no answer")
 
-func (s *stream) build(x *sending) batch.Batch {
+func (s *stream) build(x *pendingBatch) batch.Batch {
 	o := batch.BuilderOptions{}
 	if s.id >= 0 {
 		o.HasProducer, o.ProducerID, o.BaseSequence = true, s.id, x.base
 	}
-	if a := s.p.w.ageing; a != nil {
+	if a := s.p.w.retentionOracle; a != nil {
 		at := x.writes[0].Invoke
 		for _, w := range x.writes {
 			a.written[w.Value] = at
 		}
-		return buildAt(epoch0.Add(at), o, x.writes, false)
+		return buildAt(startTime.Add(at), o, x.writes, false)
 	}
 	return build(o, x.writes, s.p.w.topicOf(s.part).Compact)
 }
 
-// answered handles a response like a real client: it retries retriable errors for a while, with the same sequence.
-func (s *stream) answered(x *sending, offset int64, err error) {
+// handleResponse handles a response like a real client: it retries retriable errors for a while, with the same sequence.
+func (s *stream) handleResponse(x *pendingBatch, offset int64, err error) {
 	var gap *producer.OutOfOrderSequenceError
 	first := len(s.queue) > 0 && s.queue[0] == x
 	switch {
 	case err == nil:
 		s.p.w.acked(s.part, x.writes, offset, s.p.acks)
-		s.decide(x, check.OK, offset)
+		s.complete(x, check.OK, offset)
 		s.pump()
 	case errors.As(err, &gap) && !first: // one before it failed and is sent again
-		s.pause(false)
+		s.backOff(false)
 	case errors.As(err, &gap), s.p.w.now-x.created > 15*time.Second, !s.p.idempotent && x.tries > 5:
-		s.giveUp()
+		s.abandonQueue()
 	default:
-		s.pause(err != errNotEnough && err != errShrunk)
+		s.backOff(err != errNotEnough && err != errNotEnoughAfterAppend)
 	}
 }
 
-// giveUp leaves the outcome of all queued batches unknown and starts over.
-func (s *stream) giveUp() {
+// abandonQueue leaves the outcome of all queued batches unknown and starts over.
+func (s *stream) abandonQueue() {
 	for _, x := range s.queue {
-		x.flying = 0
+		x.inFlightAttempt = 0
 		for _, w := range x.writes {
 			w.Complete = s.p.w.now
 			s.p.w.recorder.Write(w)
 		}
 	}
 	s.queue = nil
-	s.renew()
+	s.newProducerID()
 }
 
-func (s *stream) decide(x *sending, o check.Outcome, offset int64) {
+func (s *stream) complete(x *pendingBatch, o check.Outcome, offset int64) {
 	s.p.record(x.writes, o, offset)
 	for i, y := range s.queue {
 		if y == x {

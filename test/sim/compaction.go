@@ -20,14 +20,14 @@ const compactEvery = 250 * time.Millisecond
 
 var errInterrupted = errors.New("the pass was interrupted")
 
-// clean is the cleaner.
-func (n *node) clean() {
-	for _, r := range n.sorted() {
+// runCleaner is the cleaner.
+func (n *node) runCleaner() {
+	for _, r := range n.sortedReplicas() {
 		if r.log.Config().Compact && !n.cannotWrite() && n.w.now >= n.cleansFrom && n.w.chance(0.7) {
 			r.compact()
 		}
 	}
-	n.later(n.w.between(compactEvery/2, compactEvery*3/2), n.clean)
+	n.schedule(n.w.between(compactEvery/2, compactEvery*3/2), n.runCleaner)
 }
 
 // compact makes one pass. Some passes have too small a map for their keys, and some end midway.
@@ -52,7 +52,7 @@ func (r *replica) compact() {
 	}
 	if stats.Read > 0 {
 		w.logf("%s compacts up to %d, %d bytes to %d: %v", r, stats.To, stats.Before, stats.After, err)
-		w.passes++
+		w.compactionPasses++
 	}
 	if err := r.log.Trash().Unlink(o.Now); err != nil {
 		w.fail("%s: unlink: %v", r, err)
@@ -64,32 +64,32 @@ func (r *replica) keepFrom() int64 {
 	if r.leader == nil {
 		return math.MaxInt64
 	}
-	below, _ := r.log.Removals().Get()
-	return r.leader.KeepFrom(below)
+	below, _ := r.log.TombstoneRemovals().Get()
+	return r.leader.RetainTombstonesFrom(below)
 }
 
-// replace carries out Follower.Replace. The old log is dropped at once, so no check can rely on it.
-func (r *replica) replace() {
+// rebuild carries out Follower.CheckRebuild. The old log is dropped at once, so no check can rely on it.
+func (r *replica) rebuild() {
 	f := r.follower
-	if a := f.Replace(r.state(), r.n.mono()); a.Kind == partition.Recopy {
-		r.replaceLog()
+	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == partition.Rebuild {
+		r.rebuildLog()
 	} else if a.Resign {
 		r.resign()
 	}
-	if f.Phase() == partition.Refilling {
-		r.n.later(time.Second, func() {
+	if f.Phase() == partition.AwaitingRebuild {
+		r.n.schedule(time.Second, func() {
 			if r.follower == f {
-				r.replace()
+				r.rebuild()
 			}
 		})
 	}
 }
 
-func (r *replica) replaceLog() {
+func (r *replica) rebuildLog() {
 	n := r.n
 	n.w.logf("%s has the offsets %d to %d, and is copied again", r, r.log.Start(), r.log.End())
 	n.drop(r)
-	n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
+	n.markClosedLog(r.part, mark.Mark{Causes: mark.Rebuilding})
 	n.imageChanged()
 	if r := n.replicas[r.part]; r != nil {
 		r.tail = partition.UnverifiedTail()
@@ -99,26 +99,26 @@ func (r *replica) replaceLog() {
 // resign takes a follower that lacks records out of the ISR and the ELR.
 func (r *replica) resign() {
 	n := r.n
-	if c, ok := n.view().Resign(n.id, controller.Partition{Topic: r.part.name, Partition: r.part.index}); ok {
+	if c, ok := n.view().Resign(n.id, controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}); ok {
 		n.w.logf("%s lacks records and resigns", r)
 		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}, func(error) {})
 	}
 }
 
-// goAway ends a broker for many times delete.retention.ms. It may return to a slow network, and
+// longOutage ends a broker for many times delete.retention.ms. It may return to a slow network, and
 // then copies for as long as several passes and other faults take.
-func (w injector) goAway(n *node) {
+func (w injector) longOutage(n *node) {
 	if !n.up {
 		return
 	}
 	if w.chance(0.3) {
-		n.powerCut()
+		n.losePower()
 	} else {
 		n.crash()
 	}
-	life := n.life
+	runID := n.runID
 	w.after(w.between(time.Second, 3*time.Second), func() {
-		if n.life != life || n.up {
+		if n.runID != runID || n.up {
 			return
 		}
 		n.start()

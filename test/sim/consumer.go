@@ -54,8 +54,8 @@ func (r *reader) poll() {
 		r.c.refresh(r.part, func() { again(20 * time.Millisecond) })
 		return
 	}
-	if w.truthOf(r.part).losses != r.losses { // what it saw may have been lost for good
-		r.begin()
+	if w.oracleOf(r.part).losses != r.losses { // what it saw may have been lost for good
+		r.restartSession()
 	}
 	asked := w.now
 	failed := func() { r.c.refresh(r.part, func() { again(10 * time.Millisecond) }) }
@@ -66,20 +66,20 @@ func (r *reader) poll() {
 					failed()
 					return
 				}
-				r.got(answer{epoch, at, recs, visible, asked})
+				r.handleFetch(fetchResult{epoch, at, recs, visible, asked})
 				again(w.between(5*time.Millisecond, 60*time.Millisecond))
 			})
 		})
 	}, failed)
 }
 
-func (r *reader) begin() {
-	r.position, r.losses = 0, r.c.w.truthOf(r.part).losses
+func (r *reader) restartSession() {
+	r.position, r.losses = 0, r.c.w.oracleOf(r.part).losses
 	r.session++
 }
 
-// answer is what a broker gave a reader.
-type answer struct {
+// fetchResult is what a broker gave a reader.
+type fetchResult struct {
 	epoch   metadata.LeaderEpoch
 	from    int64 // the log start, when that lies above what was asked for
 	recs    []rec
@@ -87,15 +87,15 @@ type answer struct {
 	asked   time.Duration
 }
 
-func (r *reader) got(a answer) {
+func (r *reader) handleFetch(a fetchResult) {
 	w := r.c.w
-	if w.truthOf(r.part).losses != r.losses {
-		r.begin()
+	if w.oracleOf(r.part).losses != r.losses {
+		r.restartSession()
 		return
 	}
 	if a.visible >= 0 {
-		w.recorder.Sight(check.Sight{
-			Process: r.c.process, Bound: check.HighWatermark, Partition: r.part.checked(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
+		w.recorder.Observation(check.Observation{
+			Process: r.c.process, Bound: check.HighWatermark, Partition: r.part.checkPartition(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
 		})
 	}
 	if a.from > r.position { // what lies between was deleted; not everywhere yet
@@ -103,18 +103,18 @@ func (r *reader) got(a answer) {
 		r.session++
 	}
 	for _, x := range a.recs {
-		w.checkSeen(r.part, a.epoch, r.position, x)
+		w.checkConsumed(r.part, a.epoch, r.position, x)
 		r.c.seq++
 		if x.kind == data {
 			w.recorder.Read(check.Read{
-				Process: r.c.process, Session: r.session, Seq: r.c.seq, Partition: r.part.checked(),
+				Process: r.c.process, Session: r.session, Seq: r.c.seq, Partition: r.part.checkPartition(),
 				Offset: r.position, Value: x.value, Invoke: a.asked, Complete: w.now,
 			})
 		}
 		r.position++
 	}
 	if len(a.recs) == 0 && w.chance(0.02) {
-		r.begin()
+		r.restartSession()
 	}
 }
 

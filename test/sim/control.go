@@ -15,26 +15,26 @@ import (
 
 // activeController is the controller on the node that leads the quorum: the shell around the decisions of package controller.
 type activeController struct {
-	backups *backups // nil without a store
-	n       *node
-	alive   *controller.Liveness
-	fencing map[metadata.BrokerID]bool
-	fixing  bool
-	spells  map[metadata.BrokerID]brokerSpell
+	backups       *backupDriver // nil without a store
+	n             *node
+	alive         *controller.Liveness
+	fencing       map[metadata.BrokerID]bool
+	fixing        bool
+	fencingStates map[metadata.BrokerID]fencingState
 
 	rebalanced time.Duration // when leaderships last returned
 
 	// It coordinates the transactions too.
-	clock      txn.Clock
-	completing map[*metadata.Txn]time.Duration // when the markers of a decision are asked for again
-	following  map[*metadata.Txn]txn.Add       // what waits for the completion of a decision
+	clock      txn.TimeoutTracker
+	completing map[*metadata.Txn]time.Duration  // when the markers of a decision are asked for again
+	following  map[*metadata.Txn]txn.AddRequest // what waits for the completion of a decision
 }
 
-const beatEvery = 100 * time.Millisecond
+const heartbeatInterval = 100 * time.Millisecond
 
 // view is what decisions are made on.
 func (n *node) view() controller.View {
-	return controller.View{Image: n.image, Self: n.id, Static: n.static, Impaired: *n.impaired()}
+	return controller.View{Image: n.image, Self: n.id, StaticConfig: n.static, Impaired: *n.impaired()}
 }
 
 func (n *node) self() metadata.Member {
@@ -44,14 +44,14 @@ func (n *node) self() metadata.Member {
 // beginControl starts the controller. The barrier has passed, so the image is current.
 func (n *node) beginControl() {
 	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
-	b.completing, b.following = map[*metadata.Txn]time.Duration{}, map[*metadata.Txn]txn.Add{}
-	b.spells = map[metadata.BrokerID]brokerSpell{}
+	b.completing, b.following = map[*metadata.Txn]time.Duration{}, map[*metadata.Txn]txn.AddRequest{}
+	b.fencingStates = map[metadata.BrokerID]fencingState{}
 	n.controller = b
 	b.tick()
 	if o := n.w.o.Store; o != nil {
-		b.backups = &backups{activeController: b}
-		b.backups.every(sweepEvery, func() { b.backups.sweepStore(func(bool) {}) })
-		b.backups.every(o.PointEvery, func() { b.backups.cut(5) })
+		b.backups = &backupDriver{activeController: b}
+		b.backups.every(gcInterval, func() { b.backups.collectGarbage(func(bool) {}) })
+		b.backups.every(o.BackupEvery, func() { b.backups.takeBackup(5) })
 	}
 }
 
@@ -63,37 +63,37 @@ func (b *activeController) tick() {
 		return
 	}
 	for _, x := range b.n.image.Brokers() {
-		b.ask(metadata.Member{Broker: x.ID, Incarnation: x.Incarnation})
+		b.ping(metadata.Member{Broker: x.ID, Incarnation: x.Incarnation})
 	}
 	for _, dead := range b.n.view().FenceGroups(b.alive.Tick(b.n.mono(), b.n.image.Brokers(), b.n.self())) {
 		b.fence(dead)
 	}
 	b.repair()
 	b.recover()
-	b.sweep()
+	b.maintainTxns()
 	// Worlds with racks are judged by the clock, so there the broker's interval bounds the wait.
-	if !b.fixing && (b.n.w.chance(0.05) || b.n.watcher != nil && b.n.w.now-b.rebalanced >= 5*time.Second) {
+	if !b.fixing && (b.n.w.chance(0.05) || b.n.impairmentDriver != nil && b.n.w.now-b.rebalanced >= 5*time.Second) {
 		b.rebalanced = b.n.w.now
-		b.alter(b.n.view().PreferredLeaders(10, b.settled))
+		b.alter(b.n.view().ElectPreferredLeaders(10, b.mayLeadAgain))
 	}
-	b.n.later(beatEvery, b.tick)
+	b.n.schedule(heartbeatInterval, b.tick)
 }
 
-// settled is karst.leader.return.delay.ms. Only worlds with racks run long enough for it.
-func (b *activeController) settled(id metadata.BrokerID) bool {
-	spell, ok := b.spells[id]
-	return b.n.watcher == nil || ok && !spell.fenced && b.n.w.now-spell.since >= 5*time.Second
+// mayLeadAgain is karst.leader.return.delay.ms. Only worlds with racks run long enough for it.
+func (b *activeController) mayLeadAgain(id metadata.BrokerID) bool {
+	fenceState, ok := b.fencingStates[id]
+	return b.n.impairmentDriver == nil || ok && !fenceState.fenced && b.n.w.now-fenceState.since >= 5*time.Second
 }
 
-func (b *activeController) ask(who metadata.Member) {
+func (b *activeController) ping(who metadata.Member) {
 	m := b.n.w.nodeByID(who.Broker)
 	if net := b.n.w.net; m == b.n || net.closed[link{m.host, b.n.host}] && net.closed[link{b.n.host, m.host}] {
 		return
 	}
-	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.both(b.n.host, m.host) { // its connection was reset, and another one is refused
-		b.n.later(b.n.w.between(0, 50*time.Millisecond), func() {
+	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.bidirectional(b.n.host, m.host) { // its connection was reset, and another one is refused
+		b.n.schedule(b.n.w.between(0, 50*time.Millisecond), func() {
 			if m.incarnation != who.Incarnation || !m.up {
-				b.alive.Gone(who, b.n.mono())
+				b.alive.RecordExit(who, b.n.mono())
 			}
 		})
 		return
@@ -103,20 +103,20 @@ func (b *activeController) ask(who metadata.Member) {
 			if m.incarnation != who.Incarnation {
 				return
 			}
-			m.w.net.send(m.conn(b.n, toControl), func() { b.n.deliver(func() { b.alive.Heard(who, b.n.mono()) }) })
+			m.w.net.send(m.conn(b.n, toControl), func() { b.n.deliver(func() { b.alive.RecordHeartbeat(who, b.n.mono()) }) })
 		})
 	})
 }
 
-// suspect fences the registered incarnation of a broker, whether or not it has failed.
-func (b *activeController) suspect(id metadata.BrokerID) {
+// forceFence fences the registered incarnation of a broker, whether or not it has failed.
+func (b *activeController) forceFence(id metadata.BrokerID) {
 	if x, ok := b.n.image.Broker(id); ok {
-		b.fence([]controller.Verdict{{Member: metadata.Member{Broker: id, Incarnation: x.Incarnation}}})
+		b.fence([]controller.FenceDecision{{Member: metadata.Member{Broker: id, Incarnation: x.Incarnation}}})
 	}
 }
 
-func (b *activeController) fence(dead []controller.Verdict) {
-	dead = slices.DeleteFunc(dead, func(v controller.Verdict) bool { return b.fencing[v.Member.Broker] })
+func (b *activeController) fence(dead []controller.FenceDecision) {
+	dead = slices.DeleteFunc(dead, func(v controller.FenceDecision) bool { return b.fencing[v.Member.Broker] })
 	fences, rest := b.n.view().FenceAll(dead)
 	if len(fences) == 0 {
 		return
@@ -144,7 +144,7 @@ func (b *activeController) repair() {
 	v := b.n.view()
 	changes := v.AvoidImpaired()
 	for t := range b.n.image.Topics() {
-		changes = append(changes, v.Repair(t)...)
+		changes = append(changes, v.RepairTopic(t)...)
 	}
 	b.alter(changes)
 }
@@ -164,13 +164,13 @@ func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
 			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(t, p) && b.n.w.chance(0.3) {
-				b.collect(t, int32(i), p.Replicas)
+				b.collectLogEnds(t, int32(i), p.Replicas)
 			}
 		}
 	}
 }
 
-func (b *activeController) collect(t *metadata.Topic, index int32, from []metadata.BrokerID) {
+func (b *activeController) collectLogEnds(t *metadata.Topic, index int32, from []metadata.BrokerID) {
 	var ends []controller.LogEnd
 	p := part{t.ID, t.Name, index}
 	for _, id := range from {
@@ -184,7 +184,7 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 				m.w.net.send(m.conn(b.n, toControl), func() {
 					b.n.deliver(func() {
 						ends = append(ends, end)
-						b.decide(t.ID, index, ends)
+						b.decideRecovery(t.ID, index, ends)
 					})
 				})
 			})
@@ -192,9 +192,9 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 	}
 }
 
-// operate plays an operator who does not wait: it elects a leader for a partition whose last
+// runOperator plays an operator who does not wait: it elects a leader for a partition whose last
 // replicas came back without their records, and repairs a log that no other can replace.
-func (w *World) operate() {
+func (w *World) runOperator() {
 	if l := w.raft.leader; l != nil && l.controller != nil && !l.controller.fixing {
 		for _, p := range w.parts {
 			if t, ok := l.image.TopicByID(p.topic); ok && l.up { // a repair may have stopped it
@@ -202,14 +202,14 @@ func (w *World) operate() {
 			}
 		}
 	}
-	w.after(time.Second, w.operate)
+	w.after(time.Second, w.runOperator)
 }
 
 func (b *activeController) forceElection(p part, m *metadata.Partition) {
 	w := b.n.w
 	// The operator replaces a leader only where disks fail, or a loss was excused before.
-	mayBeStuck := m.Leader != metadata.NoBroker && (w.ledger != nil || w.truthOf(p).exposed)
-	if !m.Unproven && !mayBeStuck {
+	mayBeStuck := m.Leader != metadata.NoBroker && (w.diskLossOracle != nil || w.oracleOf(p).lossAllowed)
+	if !m.Unverified && !mayBeStuck {
 		return
 	}
 	var ends []controller.LogEnd
@@ -218,14 +218,14 @@ func (b *activeController) forceElection(p part, m *metadata.Partition) {
 			ends = append(ends, end)
 		}
 	}
-	switch c, err := b.n.view().ElectLongest(controller.Partition{Topic: p.name, Partition: p.index}, ends); {
+	switch c, err := b.n.view().ElectLongestLog(controller.TopicPartition{Topic: p.name, Partition: p.index}, ends); {
 	case len(ends) == 0:
 	case err == nil:
 		w.logf("operator: unclean leader %d of %s-%d", c.Leader, p.name, p.index)
-		w.truthOf(p).exposed = true
+		w.oracleOf(p).lossAllowed = true
 		w.nodeByID(c.Leader).markBehind(p)
 		b.alter([]metadata.PartitionChange{c})
-	case w.ledger != nil && controller.Longest(ends) == nil:
+	case w.diskLossOracle != nil && controller.BestLog(ends) == nil:
 		n := w.nodeByID(ends[0].Replica.Broker)
 		w.chaos.stop(n, func() { n.stop(); n.repairMissing(p) })
 	}
@@ -241,15 +241,15 @@ func (w injector) reassign() {
 	if !ok {
 		return
 	}
-	r := controller.Reassignment{Partition: controller.Partition{Topic: p.name, Partition: p.index}}
+	r := controller.Reassignment{TopicPartition: controller.TopicPartition{Topic: p.name, Partition: p.index}}
 	m := &t.Partitions[p.index]
-	if !controller.Reassigning(m) || w.chance(0.3) {
+	if !controller.IsReassigning(m) || w.chance(0.3) {
 		for _, i := range w.rng.Perm(len(w.nodes))[:len(m.Replicas)] {
 			r.Replicas = append(r.Replicas, w.nodes[i].id)
 		}
 	}
-	if only := w.nodeByID(m.Replicas[0]).replicas[p]; len(m.Replicas) == 1 && only != nil && only == w.truthOf(p).current {
-		w.truthOf(p).onDisk = min(only.log.SyncedEnd(), only.log.HighWatermark())
+	if only := w.nodeByID(m.Replicas[0]).replicas[p]; len(m.Replicas) == 1 && only != nil && only == w.oracleOf(p).current {
+		w.oracleOf(p).syncedBeforeReassign = min(only.log.SyncedEnd(), only.log.HighWatermark())
 	}
 	c, err := l.view().Reassign(r)
 	w.logf("%s-%d: reassign from %v to %v: %v", p.name, p.index, m.Replicas, r.Replicas, err)
@@ -258,8 +258,8 @@ func (w injector) reassign() {
 	}
 }
 
-// leave is a clean stop: leaderships are handed over, the logs closed, and the end is announced.
-func (n *node) leave(stopped func()) {
+// shutDownCleanly is a clean stop: leaderships are handed over, the logs closed, and the end is announced.
+func (n *node) shutDownCleanly(stopped func()) {
 	end := func() {
 		n.w.logf("broker %d stops", n.id)
 		if f, ok := n.view().Fence(n.id); ok { // the deregistration may get lost
@@ -274,16 +274,16 @@ func (n *node) leave(stopped func()) {
 		return
 	}
 	n.w.logf("broker %d drains", n.id)
-	n.propose([]metadata.Command{c}, func([]error, error) { n.later(50*time.Millisecond, end) })
+	n.propose([]metadata.Command{c}, func([]error, error) { n.schedule(50*time.Millisecond, end) })
 }
 
-func (b *activeController) decide(id uuid.UUID, index int32, ends []controller.LogEnd) {
+func (b *activeController) decideRecovery(id uuid.UUID, index int32, ends []controller.LogEnd) {
 	t, ok := b.n.image.TopicByID(id)
 	if b.n.controller != b || !ok {
 		return
 	}
 	// The wait for absent replicas is longer than these worlds, so it is over in half of them.
-	if c, ok := b.n.view().Recover(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentWait); ok {
+	if c, ok := b.n.view().Recover(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentReplicaWait); ok {
 		if c.Behind {
 			leader := b.n.w.nodeByID(c.Leader)
 			if !leader.up {
@@ -298,42 +298,42 @@ func (b *activeController) decide(id uuid.UUID, index int32, ends []controller.L
 
 // beginMembership writes down a new start and registers with it.
 func (n *node) beginMembership() {
-	k := &n.kept
-	proof := metadata.ProofFull
-	k.broken = len(k.starts) > 0 && (len(k.starts) > 1 && k.broken || !k.clean && k.boot != n.boot)
+	k := &n.durable
+	completeness := metadata.CompletenessFull
+	k.unsyncedLost = len(k.starts) > 0 && (len(k.starts) > 1 && k.unsyncedLost || !k.clean && k.boot != n.boot)
 	switch {
-	case len(k.starts) == 0 || k.doubts:
-		proof = metadata.ProofNone
-	case k.broken:
-		proof = metadata.ProofSynced
+	case len(k.starts) == 0 || k.suspectedLoss:
+		completeness = metadata.CompletenessUnknown
+	case k.unsyncedLost:
+		completeness = metadata.CompletenessSynced
 	}
-	n.lostCache = k.broken || k.doubts
+	n.lostCache = k.unsyncedLost || k.suspectedLoss
 	k.starts = append(slices.Clip(k.starts), n.incarnation)
-	n.kept.boot, n.kept.clean = n.boot, false
-	n.register(proof)
+	n.durable.boot, n.durable.clean = n.boot, false
+	n.register(completeness)
 }
 
-func (n *node) register(proof metadata.Proof) {
+func (n *node) register(completeness metadata.LogCompleteness) {
 	c := metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.rack},
-		Starts: slices.Clone(n.kept.starts), Proof: proof,
+		Broker:            metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.rack},
+		KnownIncarnations: slices.Clone(n.durable.starts), Completeness: completeness,
 	}
 	if len(n.replicas) == 0 {
-		v := controller.View{Image: n.w.newest(), Self: n.id} // as after a barrier
-		causes, lacks := n.markLogs(v.Image)
-		c.Starts = v.StartsToRegister(c.Starts, lacks)
+		v := controller.View{Image: n.w.newestImage(), Self: n.id} // as after a barrier
+		causes, missesRecords := n.markLogs(v.Image)
+		c.KnownIncarnations = v.IncarnationsToRegister(c.KnownIncarnations, missesRecords)
 		if causes != 0 {
-			c.Proof = metadata.ProofNone
+			c.Completeness = metadata.CompletenessUnknown
 		}
 	}
-	c, _ = durability.Claim(n.w.newest(), c, n.kept.synced)
+	c, _ = durability.RestrictRegistration(n.w.newestImage(), c, n.durable.synced)
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
 			n.confirmed = true
-			n.kept.starts, n.kept.doubts = []uuid.UUID{n.incarnation}, false
+			n.durable.starts, n.durable.suspectedLoss = []uuid.UUID{n.incarnation}, false
 			return
 		}
-		n.later(n.w.between(20*time.Millisecond, 200*time.Millisecond), func() { n.register(proof) })
+		n.schedule(n.w.between(20*time.Millisecond, 200*time.Millisecond), func() { n.register(completeness) })
 	})
 }
 
@@ -344,7 +344,7 @@ func (n *node) stayRegistered() {
 		return
 	}
 	n.confirmed = false
-	n.later(n.w.between(20*time.Millisecond, 300*time.Millisecond), func() { n.register(metadata.ProofFull) })
+	n.schedule(n.w.between(20*time.Millisecond, 300*time.Millisecond), func() { n.register(metadata.CompletenessFull) })
 }
 
 // imageChanged gives the partitions their new state, once this start of the process is the registered one.
@@ -359,13 +359,13 @@ func (n *node) imageChanged() {
 	for t := range n.image.Topics() {
 		for i := range t.Partitions {
 			p := part{t.ID, t.Name, int32(i)}
-			if m := &t.Partitions[i]; slices.Contains(m.Replicas, n.id) && !n.kept.unservable[p] {
+			if m := &t.Partitions[i]; slices.Contains(m.Replicas, n.id) && !n.durable.unservable[p] {
 				present[p] = true
 				n.serve(p, m)
 			}
 		}
 	}
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		if !present[r.part] {
 			n.drop(r)
 		}
@@ -381,14 +381,14 @@ func (n *node) serve(p part, m *metadata.Partition) {
 			return
 		}
 		n.replicas[p] = r
-		if n.life > 1 {
+		if n.runID > 1 {
 			r.tail = partition.UnverifiedTail()
 		}
 	}
 	r.fsync = n.usesFsync(p.name)
-	r.takeCopyState(m)
-	archiver{r}.takePointer()
-	r.become(n.viewOf(p, m))
+	r.applyIngestState(m)
+	archiver{r}.applyPointer()
+	r.applyView(n.viewOf(p, m))
 }
 
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
@@ -399,7 +399,7 @@ func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{
-				Broker: id, Incarnation: b.Incarnation, MayJoin: !b.Fenced && !b.Draining,
+				Broker: id, Incarnation: b.Incarnation, MayJoinISR: !b.Fenced && !b.Draining,
 				Rack: b.Rack,
 			})
 		}
@@ -418,12 +418,12 @@ func (n *node) drop(r *replica) {
 }
 
 // proposeISR sends a leader's proposal to the controller.
-func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Outcome)) {
+func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.ProposalOutcome)) {
 	change := controller.ISRChange{TopicID: p.topic, Partition: p.index, LeaderEpoch: x.LeaderEpoch, PartitionEpoch: x.PartitionEpoch}
 	change.ISR, change.Successor = x.ISR, x.Successor
 	c, err := n.view().ChangeISR(n.self(), change)
 	if err != nil {
-		n.later(0, func() { done(partition.Refused) })
+		n.schedule(0, func() { done(partition.ProposalRejected) })
 		return
 	}
 	if to := c.Changes[0]; to.Kind == metadata.ChangeUnclean {
@@ -432,11 +432,11 @@ func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Out
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		switch {
 		case errors.Is(err, errUnknownOutcome):
-			done(partition.Unknown)
+			done(partition.ProposalUncertain)
 		case err != nil || errs[0] != nil:
-			done(partition.Refused)
+			done(partition.ProposalRejected)
 		default:
-			done(partition.Applied)
+			done(partition.ProposalApplied)
 		}
 	})
 }

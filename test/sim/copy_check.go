@@ -26,15 +26,15 @@ import (
 //  4. No transaction stays open, and all replicas end equal.
 //  5. Local producers with the source's ids have each record stored, in an epoch of their own.
 
-// copyTruth is that oracle for one partition, and the state that a mirror keeps in the metadata.
-type copyTruth struct {
-	source    *source
-	committed map[int64]rec // nil once a power cut may have taken some
-	copiedAt  map[position]time.Time
-	rewind    metadata.Rewind // the newest
-	failure   *mirror.Failure // until the operator has rewound
-	suspicion mirror.Suspicion
-	drained   *partition.Leader // has all that the stopped source has
+// mirrorOracle is that oracle for one partition, and the state that a mirror keeps in the metadata.
+type mirrorOracle struct {
+	source       *source
+	committed    map[int64]rec // nil once a power cut may have taken some
+	ingestedAt   map[position]time.Time
+	rewind       metadata.Rewind // the newest
+	failure      *mirror.Failure // until the operator has rewound
+	staleKeyRisk mirror.StaleKeyRisk
+	drained      *partition.Leader // has all that the stopped source has
 }
 
 // position is the end of a batch.
@@ -43,15 +43,15 @@ type position struct {
 	end   int64
 }
 
-func (t *copyTruth) noteAppend(p []byte) {
+func (t *mirrorOracle) noteAppend(p []byte) {
 	_ = eachBatch(p, func(b batch.Batch) error { // the log has verified them
-		t.copiedAt[position{b.LeaderEpoch(), b.NextOffset()}] = t.source.now()
+		t.ingestedAt[position{b.LeaderEpoch(), b.NextOffset()}] = t.source.now()
 		return nil
 	})
 }
 
 // fail records a failure, and lets an operator recover it a while later.
-func (t *copyTruth) fail(r *replica, f *mirror.Failure) {
+func (t *mirrorOracle) fail(r *replica, f *mirror.Failure) {
 	w := r.n.w
 	if m := w.partitionOf(r.part); m.LeaderEpoch != r.view.LeaderEpoch {
 		return // a deposed leader cannot record it
@@ -61,15 +61,15 @@ func (t *copyTruth) fail(r *replica, f *mirror.Failure) {
 	}
 	w.logf("%s fails: %+v", r, *f)
 	t.failure = f
-	c := metadata.CopyChange{Step: metadata.RewindCopy, To: f.At}
-	if f.Anew {
+	c := metadata.IngestChange{Step: metadata.RewindIngest, To: f.At}
+	if f.FromScratch {
 		c.To = 0
 	}
 	var again func()
 	again = func() {
-		if m := w.partitionOf(r.part); t.failure == f && m.Copying.TakesBatches() {
+		if m := w.partitionOf(r.part); t.failure == f && m.Ingest.AcceptsBatches() {
 			c.LeaderEpoch = m.LeaderEpoch
-			w.command(alterCopy(r.part, c))
+			w.proposeCommand(alterIngest(r.part, c))
 			w.after(300*time.Millisecond, again)
 		}
 	}
@@ -77,30 +77,30 @@ func (t *copyTruth) fail(r *replica, f *mirror.Failure) {
 }
 
 func (w *World) partitionOf(p part) *metadata.Partition {
-	t, _ := w.newest().TopicByID(p.topic)
+	t, _ := w.newestImage().TopicByID(p.topic)
 	return &t.Partitions[p.index]
 }
 
-// noteCopies follows the reference image.
-func (w *World) noteCopies(d metadata.Delta) {
+// trackMirrors follows the reference image.
+func (w *World) trackMirrors(d metadata.Delta) {
 	for _, c := range d.Topics {
 		if c.After == nil || w.o.Source == nil {
 			continue
 		}
 		for i, m := range c.After.Partitions {
 			p := part{c.ID, c.Name, int32(i)}
-			t := w.copies[p]
+			t := w.mirrors[p]
 			switch {
 			case t == nil:
-				t = &copyTruth{source: newSource(w, p), committed: map[int64]rec{}, copiedAt: map[position]time.Time{}}
-				w.copies[p] = t
+				t = &mirrorOracle{source: newSource(w, p), committed: map[int64]rec{}, ingestedAt: map[position]time.Time{}}
+				w.mirrors[p] = t
 				w.after(0, t.source.run)
 			case m.Rewind != t.rewind:
 				w.rewinds++
-				t.failure, t.suspicion, t.drained = nil, mirror.Suspicion{}, nil
+				t.failure, t.staleKeyRisk, t.drained = nil, mirror.StaleKeyRisk{}, nil
 				maps.DeleteFunc(t.committed, func(offset int64, _ rec) bool { return offset >= m.Rewind.To })
-			case m.Copying == nil && c.Before.Partitions[i].Copying != nil && w.chance(0.5):
-				w.after(0, func() { w.chaos.inflict(PowerCutMany) })
+			case m.Ingest == nil && c.Before.Partitions[i].Ingest != nil && w.chance(0.5):
+				w.after(0, func() { w.chaos.inject(PowerLossAll) })
 			}
 			t.rewind = m.Rewind
 		}
@@ -127,12 +127,12 @@ func (r *replica) eachStored(from, before int64, do func(offset int64, x rec)) {
 }
 
 // current reports whether a replica's records can be held against the committed ones.
-func (t *copyTruth) current(r *replica) bool {
-	r.n.w.newest() // notes the rewinds
+func (t *mirrorOracle) current(r *replica) bool {
+	r.n.w.newestImage() // notes the rewinds
 	return t.committed != nil && r.rewind == t.rewind
 }
 
-func (t *copyTruth) checkCommitted(r *replica, from, hw int64) {
+func (t *mirrorOracle) checkCommitted(r *replica, from, hw int64) {
 	if !t.current(r) {
 		return
 	}
@@ -144,7 +144,7 @@ func (t *copyTruth) checkCommitted(r *replica, from, hw int64) {
 	})
 }
 
-func (t *copyTruth) checkLeader(r *replica) {
+func (t *mirrorOracle) checkLeader(r *replica) {
 	if !t.current(r) || r.log.Config().Compact {
 		return
 	}
@@ -159,7 +159,7 @@ func (t *copyTruth) checkLeader(r *replica) {
 
 // checkOutcomes checks that a consumer at read_committed gets exactly those records of a replica
 // that the source has committed, also below the source's log start.
-func (t *copyTruth) checkOutcomes(r *replica) {
+func (t *mirrorOracle) checkOutcomes(r *replica) {
 	if r.log.Config().Compact {
 		return
 	}
@@ -173,48 +173,48 @@ func (t *copyTruth) checkOutcomes(r *replica) {
 	})
 }
 
-// copyRun is the course of a world with a source.
-type copyRun struct{ *World }
+// mirrorRun is the course of a world with a source.
+type mirrorRun struct{ *World }
 
-func (w copyRun) runCopies() {
+func (w mirrorRun) runMirrors() {
 	if w.o.Source.Failover {
-		w.after(w.between(0, w.o.Chaos-w.now), w.endCopies)
+		w.after(w.between(0, w.o.FaultPeriod-w.now), w.endMirrors)
 	}
-	w.run(w.o.Chaos)
+	w.run(w.o.FaultPeriod)
 	w.heal()
-	w.after(3*time.Second, w.operate)
+	w.after(3*time.Second, w.runOperator)
 	if !w.o.Source.Failover {
 		for _, p := range w.parts {
-			w.copies[p].source.stop()
+			w.mirrors[p].source.stop()
 		}
 		w.awaitAll("copies that have caught up", func(p part) bool {
-			t, r := w.copies[p], w.leaderOf(p)
+			t, r := w.mirrors[p], w.leaderOf(p)
 			return r != nil && t.failure == nil && t.drained == r.leader &&
 				r.leader.SyncedEnd(r.log.SyncedEnd()) == r.log.End()
 		})
-		w.endCopies()
+		w.endMirrors()
 	}
-	w.awaitAll("the end of the copies", func(p part) bool { return w.partitionOf(p).Copying == nil })
+	w.awaitAll("the end of the copies", func(p part) bool { return w.partitionOf(p).Ingest == nil })
 	w.run(w.now + 50*time.Millisecond) // a power cut may follow
-	w.checkCopies(!w.o.Source.Failover)
+	w.checkMirrors(!w.o.Source.Failover)
 	for id := range int64(sourceProducers) {
 		if id == sourceProducers/2 && w.failure == nil {
-			w.chaos.inflict(KillLeader)
+			w.chaos.inject(KillLeader)
 		}
 		for _, p := range w.parts {
 			w.produceLocally(p, id)
 		}
 	}
-	w.checkCopies(false)
+	w.checkMirrors(false)
 }
 
-func (w copyRun) endCopies() {
+func (w mirrorRun) endMirrors() {
 	for _, p := range w.parts {
 		var again func()
 		again = func() {
-			if w.partitionOf(p).Copying.TakesBatches() {
-				source := metadata.LeaderEpoch(w.copies[p].source.epoch)
-				w.command(alterCopy(p, metadata.CopyChange{Step: metadata.EndCopy, SourceEpoch: source}))
+			if w.partitionOf(p).Ingest.AcceptsBatches() {
+				source := metadata.LeaderEpoch(w.mirrors[p].source.epoch)
+				w.proposeCommand(alterIngest(p, metadata.IngestChange{Step: metadata.EndIngest, SourceEpoch: source}))
 				w.after(300*time.Millisecond, again)
 			}
 		}
@@ -222,14 +222,14 @@ func (w copyRun) endCopies() {
 	}
 }
 
-func (w copyRun) awaitAll(what string, ok func(part) bool) {
+func (w mirrorRun) awaitAll(what string, ok func(part) bool) {
 	w.await(60*time.Second, what, func() bool {
 		return !slices.ContainsFunc(w.parts, func(p part) bool { return !ok(p) })
 	})
 }
 
 // leaderOf returns the replica that leads in the newest epoch, or nil.
-func (w copyRun) leaderOf(p part) *replica {
+func (w mirrorRun) leaderOf(p part) *replica {
 	m := w.partitionOf(p)
 	if n := w.nodeByID(m.Leader); n != nil {
 		if r := n.replicas[p]; r != nil && r.leader != nil && r.view.LeaderEpoch == m.LeaderEpoch {
@@ -240,12 +240,12 @@ func (w copyRun) leaderOf(p part) *replica {
 }
 
 // produceLocally writes the first batch of a local producer whose id the source has used too.
-func (w copyRun) produceLocally(p part, id int64) {
+func (w mirrorRun) produceLocally(p part, id int64) {
 	w.values++
 	value, stored, waiting := w.values, false, (*partition.Leader)(nil)
 	w.await(60*time.Second, "a stored record of a local producer", func() bool {
 		r := w.leaderOf(p)
-		if stored || r == nil || r.copying != nil || waiting == r.leader {
+		if stored || r == nil || r.ingest != nil || waiting == r.leader {
 			return stored
 		}
 		waiting = r.leader
@@ -257,7 +257,7 @@ func (w copyRun) produceLocally(p part, id int64) {
 				return
 			}
 			r.eachStored(offset, offset+1, func(_ int64, x rec) {
-				if stored = x.value == value; stored && x.epoch <= w.copies[p].source.epoch {
+				if stored = x.value == value; stored && x.epoch <= w.mirrors[p].source.epoch {
 					w.fail("%s writes in epoch %d, which its source has reached too", r, x.epoch)
 				}
 			})
@@ -269,18 +269,18 @@ func (w copyRun) produceLocally(p part, id int64) {
 	})
 }
 
-// checkCopies compares the replicas with each other, or with their source.
-func (w copyRun) checkCopies(withSource bool) {
+// checkMirrors compares the replicas with each other, or with their source.
+func (w mirrorRun) checkMirrors(withSource bool) {
 	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
 	if w.failure != nil {
-		w.describe()
+		w.traceStuckState()
 		return
 	}
 	if err := w.openTransaction(); err != nil {
 		w.fail("%v", err)
 	}
 	for _, p := range w.parts {
-		t, from, keyed := w.copies[p], int64(0), w.topicOf(p).Compact
+		t, from, keyed := w.mirrors[p], int64(0), w.topicOf(p).Compact
 		var replicas []*replica
 		for _, id := range w.partitionOf(p).Replicas {
 			r := w.nodeByID(id).replicas[p]
@@ -288,7 +288,7 @@ func (w copyRun) checkCopies(withSource bool) {
 		}
 		want, _ := replicas[0].readCommitted(from, keyed) // the loop reports an error
 		if withSource {
-			from, want = t.source.log.Start(), t.source.finalTable()
+			from, want = t.source.log.Start(), t.source.finalView()
 			t.checkOutcomes(replicas[0])
 		}
 		first, _ := replicas[0].read(from, math.MaxInt64, math.MaxInt32)

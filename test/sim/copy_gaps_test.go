@@ -9,7 +9,7 @@ import (
 // own marker was trimmed before it was copied.
 func TestSourceTrimsMarkers(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		return copies(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
+		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
 	})
 	if sum.Rewinds == 0 {
 		t.Error("no copy has failed")
@@ -20,11 +20,11 @@ func TestSourceTrimsMarkers(t *testing.T) {
 // fail nothing, whatever both cleaners remove during a comparison of the keys.
 func TestSourceCompactsAheadOfItsCopy(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		o := copies(seed, SourceOptions{Transactions: seed%2 == 0}, Away, Isolate, KillLeader)
+		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, LongOutage, Isolate, KillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FetchBytes = true, time.Millisecond, 512, 300
 		return o
 	})
-	if sum.Comparisons == 0 {
+	if sum.KeyComparisons == 0 {
 		t.Error("no keys were compared")
 	}
 }

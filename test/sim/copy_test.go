@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// copies makes worlds of one copied partition in which a few faults happen often.
-func copies(seed uint64, source SourceOptions, faults ...Fault) Options {
-	o := Draw(seed).Only(faults...)
-	o.Topics[0].Partitions, o.Chaos, o.FaultEvery = 1, 3*time.Second, 250*time.Millisecond
+// mirrorOptions makes worlds of one copied partition in which a few faults happen often.
+func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
+	o := RandomOptions(seed).WithOnlyFaults(faults...)
+	o.Topics[0].Partitions, o.FaultPeriod, o.FaultEvery = 1, 3*time.Second, 250*time.Millisecond
 	o.Producers, o.Consumers, o.Source = 0, 0, &source
 	return o
 }
@@ -18,7 +18,7 @@ func copies(seed uint64, source SourceOptions, faults ...Fault) Options {
 func TestCopiesEnd(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
 		source := SourceOptions{Transactions: true, Failover: seed%2 == 0}
-		return copies(seed, source, KillLeader, Isolate, PowerCut, LateSync)
+		return mirrorOptions(seed, source, KillLeader, Isolate, PowerLoss, DelayedSync)
 	})
 }
 
@@ -26,7 +26,7 @@ func TestCopiesEnd(t *testing.T) {
 // replicas still end with the same bytes.
 func TestCopiesAreCutAlike(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		return copies(seed, SourceOptions{Recut: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, Slow, SourceTrim)
+		return mirrorOptions(seed, SourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, SlowLink, SourceTrim)
 	})
 }
 
@@ -34,7 +34,7 @@ func TestCopiesAreCutAlike(t *testing.T) {
 // source again, also those that were away.
 func TestSourceLosesRecords(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
-		return copies(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, Away, KillLeader)
+		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, LongOutage, KillLeader)
 	})
 	if sum.Rewinds == 0 {
 		t.Error("no copy was rewound")
@@ -44,7 +44,7 @@ func TestSourceLosesRecords(t *testing.T) {
 // TestSourceRemovesTombstones: a copy that has missed tombstones or markers begins anew.
 func TestSourceRemovesTombstones(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		o := copies(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, Away, KillLeader)
+		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, LongOutage, KillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FaultEvery = true, time.Millisecond, 1024, time.Second/2
 		return o
 	})

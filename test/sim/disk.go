@@ -18,44 +18,44 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// damage kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
+// corruptReplica kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
 // was committed is excused by it.
-func (w injector) damage() {
+func (w injector) corruptReplica() {
 	p := w.parts[w.rng.IntN(len(w.parts))]
-	r := w.victim(p)
+	r := w.pickReplicaToCorrupt(p)
 	if r == nil {
 		return
 	}
 	n := r.n
-	sound, err := r.read(r.log.LocalStart(), math.MaxInt64, math.MaxInt32)
+	original, err := r.read(r.log.LocalStart(), math.MaxInt64, math.MaxInt32)
 	start := r.log.LocalStart()
 	w.stop(n, func() {
 		n.end()
 		n.disk.KillProcess()
-		if err := errors.Join(err, n.damageLog(p)); err != nil {
+		if err := errors.Join(err, n.corruptLog(p)); err != nil {
 			w.fail("%s: damage: %v", r, err)
 		}
 		n.replayJournal()
-		n.examine(p, start, sound)
-		n.inspectDisk(true)
+		n.recoverCorruptLog(p, start, original)
+		n.recoverDisk(true)
 	})
-	t := w.truthOf(p)
-	t.damaged[n], t.victim, w.diskHarmed = true, n, true
+	t := w.oracleOf(p)
+	t.lostData[n], t.corrupted, w.diskFaultInjected = true, n, true
 	for _, other := range w.nodes {
 		w.stop(other, other.crash)
 	}
 }
 
-// victim picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
+// pickReplicaToCorrupt picks the replica to damage, mostly the leader; nil if the partition could not afford the loss of one.
 // One broker is damaged at a time: doubts about any log cost a broker its place in all partitions.
-func (w injector) victim(p part) *replica {
-	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.truthOf(q).victim != nil }) ||
-		slices.ContainsFunc(w.nodes, (*node).inDoubt) {
+func (w injector) pickReplicaToCorrupt(p part) *replica {
+	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.oracleOf(q).corrupted != nil }) ||
+		slices.ContainsFunc(w.nodes, (*node).suspectsLoss) {
 		return nil
 	}
-	topic, ok := w.newest().TopicByID(p.topic)
-	t := w.truthOf(p)
-	if !ok || len(t.damaged) > 0 || min(t.minISR, minInsync(w.newest(), p.name)) < 2 {
+	topic, ok := w.newestImage().TopicByID(p.topic)
+	t := w.oracleOf(p)
+	if !ok || len(t.lostData) > 0 || min(t.minISR, minInsync(w.newestImage(), p.name)) < 2 {
 		return nil
 	}
 	m := &topic.Partitions[p.index]
@@ -83,8 +83,8 @@ func (n *node) segments(p part) (files []string) {
 	return files
 }
 
-// damageLog changes one byte, truncates one file, or removes one segment or the whole folder.
-func (n *node) damageLog(p part) error {
+// corruptLog changes one byte, truncates one file, or removes one segment or the whole folder.
+func (n *node) corruptLog(p part) error {
 	rng, files := n.w.rng, n.segments(p)
 	name := files[len(files)-1]
 	if n.w.chance(0.3) {
@@ -125,18 +125,18 @@ func wholeBatches(p []byte) (n int64) {
 	return n
 }
 
-// examine recovers a damaged log that held the bytes sound from offset start on. Damage that recovery finds costs the
+// recoverCorruptLog recovers a damaged log that held the bytes sound from offset start on. Damage that recovery finds costs the
 // broker its proof. Wrong bytes that recovery does not read are left to the scrubber, which finds them after the broker has
 // registered with proof. A log that is merely shorter is served.
-func (n *node) examine(p part, start int64, sound []byte) {
+func (n *node) recoverCorruptLog(p part, start int64, original []byte) {
 	if _, err := n.disk.Stat(n.dirOf(p)); err != nil { // storage.Dirs has the folder on record
-		n.kept.unservable[p], n.kept.doubts = true, true
+		n.durable.unservable[p], n.durable.suspectedLoss = true, true
 		return
 	}
 	r, err := n.openLog(p, true)
 	if errors.As(err, new(*files.CorruptError)) {
 		n.w.logf("broker %d: %v", n.id, err)
-		n.kept.unservable[p], n.kept.doubts = true, true
+		n.durable.unservable[p], n.durable.suspectedLoss = true, true
 		return
 	}
 	if err != nil || r.log.LocalStart() > start {
@@ -145,8 +145,8 @@ func (n *node) examine(p part, start int64, sound []byte) {
 	}
 	defer r.log.Abandon()
 	got, err := r.read(min(start, r.log.End()), math.MaxInt64, math.MaxInt32)
-	if err != nil || !bytes.HasPrefix(sound, got) || r.readBack() != nil || r.base+int64(len(r.recs)) != r.log.End() {
-		n.kept.unservable[p] = true
+	if err != nil || !bytes.HasPrefix(original, got) || r.readBack() != nil || r.base+int64(len(r.recs)) != r.log.End() {
+		n.durable.unservable[p] = true
 	}
 }
 
@@ -161,7 +161,7 @@ func (n *node) failSync() {
 		}
 		return nil
 	})
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		for _, name := range n.segments(r.part) {
 			f, err := failing.OpenFile(name, os.O_RDWR, 0)
 			if err != nil || f.Sync() == nil || f.Close() != nil {
@@ -171,13 +171,13 @@ func (n *node) failSync() {
 	}
 	n.end()
 	n.disk.KillProcess()
-	n.kept.doubts = true
-	n.inspectDisk(false)
-	n.w.afterLoss(n, false)
+	n.durable.suspectedLoss = true
+	n.recoverDisk(false)
+	n.w.accountForLoss(n, false)
 }
 
-// refuseWrites makes the disk full or stalled for a while.
-func (n *node) refuseWrites() {
+// blockWrites makes the disk full or stalled for a while.
+func (n *node) blockWrites() {
 	if n.w.chance(0.5) {
 		n.space.SetExhausted(true)
 	} else {
@@ -191,13 +191,13 @@ func (n *node) refuseWrites() {
 
 func (n *node) cannotWrite() bool { return n.space.Full() || n.diskStall.Load() != nil }
 
-func isRefusal(err error) bool {
+func isDiskUnwritable(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError))
 }
 
 // resign gives up the places of replicas that cannot be served or written, and copies damaged ones from their leaders.
 func (n *node) resign() {
-	if !n.confirmed || len(n.kept.unservable) == 0 && !n.cannotWrite() {
+	if !n.confirmed || len(n.durable.unservable) == 0 && !n.cannotWrite() {
 		return
 	}
 	var changes []metadata.PartitionChange
@@ -206,11 +206,11 @@ func (n *node) resign() {
 		if !ok {
 			continue
 		}
-		m, name := &t.Partitions[p.index], controller.Partition{Topic: p.name, Partition: p.index}
+		m, name := &t.Partitions[p.index], controller.TopicPartition{Topic: p.name, Partition: p.index}
 		switch r := n.replicas[p]; {
 		case r != nil && r.follower != nil && n.cannotWrite():
-			changes = append(changes, n.view().LeaveISR(n.id, []controller.Partition{name})...)
-		case !n.kept.unservable[p]:
+			changes = append(changes, n.view().LeaveISR(n.id, []controller.TopicPartition{name})...)
+		case !n.durable.unservable[p]:
 		case slices.Contains(m.ISR, n.id) || slices.Contains(m.ELR, n.id):
 			if c, ok := n.view().Resign(n.id, name); ok {
 				changes = append(changes, c)
@@ -218,7 +218,7 @@ func (n *node) resign() {
 		case m.Leader != metadata.NoBroker:
 			n.w.logf("broker %d copies %s-%d anew", n.id, p.name, p.index)
 			n.removeLog(p)
-			n.markAtRest(p, mark.Mark{Causes: mark.Recopied})
+			n.markClosedLog(p, mark.Mark{Causes: mark.Rebuilding})
 			n.imageChanged()
 		}
 	}
@@ -228,10 +228,10 @@ func (n *node) resign() {
 }
 
 func (n *node) removeLog(p part) {
-	delete(n.kept.points, p)
-	delete(n.kept.unservable, p)
-	delete(n.kept.formerEnds, p)
-	delete(n.left, p)
+	delete(n.durable.checkpoints, p)
+	delete(n.durable.unservable, p)
+	delete(n.durable.formerEnds, p)
+	delete(n.logsAtExit, p)
 	if err := errors.Join(n.leaveJournal(p), n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir)); err != nil {
 		n.w.fail("broker %d: remove %s-%d: %v", n.id, p.name, p.index, err)
 	}

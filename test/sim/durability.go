@@ -39,7 +39,7 @@ func (n *node) usesFsync(topic string) bool {
 func (n *node) trackSyncedTopics() {
 	s := &n.synced
 	if s.tracker == nil { // the registration of this run has voided what the last one stored
-		s.tracker, s.image, n.kept.synced = durability.NewTracker(n.kept.synced), metadata.Empty(), durability.Topics{}
+		s.tracker, s.image, n.durable.synced = durability.NewTracker(n.durable.synced), metadata.Empty(), durability.Topics{}
 	}
 	next := s.tracker.Next(n.image, metadata.Diff(s.image, n.image), n.id, func(id metadata.BrokerID) bool {
 		var run uuid.UUID
@@ -53,8 +53,8 @@ func (n *node) trackSyncedTopics() {
 		return
 	}
 	s.tracker, s.ends = next, map[*replica]int64{}
-	if !next.Synced.Includes(n.kept.synced) {
-		n.kept.synced = durability.Topics{}
+	if !next.Synced.Includes(n.durable.synced) {
+		n.durable.synced = durability.Topics{}
 	}
 }
 
@@ -69,7 +69,7 @@ func (n *node) storeSyncedTopics() {
 		return
 	}
 	done := true
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		if _, noted := s.ends[r]; !noted {
 			s.ends[r] = r.log.End()
 		}
@@ -79,7 +79,7 @@ func (n *node) storeSyncedTopics() {
 		}
 	}
 	if done {
-		n.kept.synced, s.ends = s.tracker.Synced, nil
+		n.durable.synced, s.ends = s.tracker.Synced, nil
 	}
 }
 
@@ -96,7 +96,7 @@ func (w *World) changeDurability() {
 	} else {
 		c.Set = map[string]string{"karst.durability": value}
 	}
-	w.command(c)
+	w.proposeCommand(c)
 	w.after(w.between(time.Second, 3*time.Second), w.changeDurability)
 }
 

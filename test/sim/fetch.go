@@ -25,7 +25,7 @@ func (r *replica) wake() {
 	for _, p := range parked {
 		if !p.over {
 			p.over = true
-			r.n.later(0, p.again)
+			r.n.schedule(0, p.again)
 		}
 	}
 }
@@ -34,7 +34,7 @@ func (r *replica) wake() {
 func (r *replica) park(again func()) {
 	p := &parkedFetch{again: again}
 	r.parked = append(r.parked, p)
-	r.n.later(fetchWait, func() {
+	r.n.schedule(fetchWait, func() {
 		if !p.over {
 			p.over = true
 			again()
@@ -42,8 +42,8 @@ func (r *replica) park(again func()) {
 	})
 }
 
-// feed is a leader's side of the runs of one follower.
-type feed struct {
+// followerStream is a leader's side of the runs of one follower.
+type followerStream struct {
 	sender partition.Sender
 	latest *followerFetch // only this one is served
 }
@@ -52,8 +52,8 @@ type feed struct {
 type followerFetch struct {
 	partition.Fetch
 	partition.FetchRequest
-	grant partition.Grant
-	reply func(partition.Position, partition.FetchResponse, []byte)
+	grant partition.SendGrant
+	reply func(partition.RunPosition, partition.FetchResponse, []byte)
 }
 
 // fetch takes the follower's next step.
@@ -63,34 +63,34 @@ func (r *replica) fetch() {
 		return
 	}
 	for f.Phase() == partition.Preparing {
-		if !r.do(f.Begin(r.state(), &r.tail), nil) {
+		if !r.applyToLog(f.Prepare(r.state(), &r.tail), nil) {
 			return // the disk refused; the next tick tries again
 		}
 	}
-	switch a := f.Next(r.state()); a.Kind {
-	case partition.Ask:
-		r.ask(leader)
-	case partition.Prove:
-		r.prove(leader)
+	switch a := f.NextAction(r.state()); a.Kind {
+	case partition.SendFetch:
+		r.sendFetch(leader)
+	case partition.CompareBatches:
+		r.verifyLog(leader)
 	case partition.RestartAtArchive:
 		archiver{r}.restartFollower(a.LogStart)
 	}
 }
 
-// ask sends the follower's next request to the leader.
-func (r *replica) ask(leader *node) {
+// sendFetch sends the follower's next request to the leader.
+func (r *replica) sendFetch(leader *node) {
 	f := r.follower
 	r.n.w.fetches++
 	id, state := r.n.w.fetches, r.state()
 	r.inFlight = id
-	q := &followerFetch{FetchRequest: f.NextFetch(state), grant: r.receiver.Grant(id, int32(4*r.n.w.o.FetchBytes))}
+	q := &followerFetch{FetchRequest: f.NextFetch(state), grant: r.receiver.NextGrant(id, int32(4*r.n.w.o.FetchBytes))}
 	q.Fetch = partition.Fetch{
 		Member: r.n.self(), End: q.From, LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 		AgreedStart: r.agreedStart(),
 	}
 	// Responses take either lane, and overtake each other more freely than the product's do.
-	q.reply = func(at partition.Position, a partition.FetchResponse, p []byte) {
+	q.reply = func(at partition.RunPosition, a partition.FetchResponse, p []byte) {
 		lane := toReplica
 		if len(p) > 0 && r.n.w.chance(0.25) {
 			lane = toReplicaInBulk
@@ -105,30 +105,30 @@ func (r *replica) ask(leader *node) {
 	}
 	c := r.n.conn(leader, toReplica)
 	r.n.w.net.request(c, func() { leader.deliver(func() { leader.serveFollower(r.part, q) }) })
-	r.n.later(askTimeout, func() {
+	r.n.schedule(fetchTimeout, func() {
 		if r.inFlight == id {
 			c.broken = true
 			r.inFlight = 0
-			r.receiver.End()
+			r.receiver.EndRun()
 			r.fetch()
 		}
 	})
 }
 
-// prove compares the log with the leader's, without delay.
-func (r *replica) prove(n *node) {
+// verifyLog compares the log with the leader's, without delay.
+func (r *replica) verifyLog(n *node) {
 	leader := n.replicas[r.part]
 	if !n.up || leader == nil || leader.leader == nil || leader.view.LeaderEpoch != r.view.LeaderEpoch {
 		return
 	}
-	a, err := r.follower.Prove(r.state(), r.sample, leader.sample)
+	a, err := r.follower.CompareBatches(r.state(), r.sample, leader.sample)
 	if err != nil {
 		r.n.w.fail("%s: %v", r, err)
 	}
-	r.carryOut(a, nil)
+	r.execute(a, nil)
 }
 
-func (r *replica) sample(offset int64) (partition.Sample, error) {
+func (r *replica) sample(offset int64) (partition.LogSample, error) {
 	return product.SampleLog(r.log, offset)
 }
 
@@ -136,61 +136,61 @@ func (r *replica) sample(offset int64) (partition.Sample, error) {
 func (n *node) serveFollower(p part, q *followerFetch) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
-		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
+		q.respondWithoutRecords(partition.FetchResponse{Failure: partition.LeaderUnavailable})
 		return
 	}
-	to := r.feeds[q.Broker]
+	to := r.followerStreams[q.Broker]
 	if to == nil {
-		to = &feed{}
-		r.feeds[q.Broker] = to
+		to = &followerStream{}
+		r.followerStreams[q.Broker] = to
 	}
 	to.latest = q
 	to.sender.Fetched(q.From, q.grant)
 	r.serve(to, q, false)
 }
 
-// refuse answers a request without records.
-func (q *followerFetch) refuse(a partition.FetchResponse) {
-	q.reply(partition.Position{Run: q.grant.Run, From: q.From}, a, nil)
+// respondWithoutRecords answers a request without records.
+func (q *followerFetch) respondWithoutRecords(a partition.FetchResponse) {
+	q.reply(partition.RunPosition{Run: q.grant.Run, From: q.From}, a, nil)
 }
 
-func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
+func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 	if to.latest != q {
 		return
 	}
-	if r.leader == nil || r.feeds[q.Broker] != to {
-		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
+	if r.leader == nil || r.followerStreams[q.Broker] != to {
+		q.respondWithoutRecords(partition.FetchResponse{Failure: partition.LeaderUnavailable})
 		return
 	}
-	q.Counted = q.End
+	q.Committable = q.End
 	if r.fsync {
-		q.Counted = q.Synced
+		q.Committable = q.Synced
 	} else {
-		r.n.w.truthOf(r.part).cached = true
+		r.n.w.oracleOf(r.part).usedCache = true
 	}
 	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
 	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
-	a, effects := r.leader.Serve(q.Fetch, q.FetchRequest, log, r.n.mono())
-	r.act(effects)
-	a.Break, a.LogStart, a.AgreedStart = r.log.Mark().Break, r.log.Start(), r.agreedStart()
-	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
-	if a.Failure != partition.None || a.Diverging != nil {
-		q.refuse(a)
+	a, effects := r.leader.ValidateFetch(q.Fetch, q.FetchRequest, log, r.n.mono())
+	r.applyEffects(effects)
+	a.LossPoint, a.LogStart, a.AgreedStart = r.log.Mark().LossPoint, r.log.Start(), r.agreedStart()
+	a.Removals.Below, a.Removals.Version = r.log.TombstoneRemovals().Get()
+	if a.Failure != partition.NoFailure || a.Diverging != nil {
+		q.respondWithoutRecords(a)
 		return
 	}
-	v := partition.JudgeStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
-		commitlog.FrontOf(r.log))
+	v := partition.CheckFollowerLogStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
+		commitlog.StartState(r.log))
 	if v.Wait {
-		a.Failure = partition.Elsewhere
+		a.Failure = partition.LeaderUnavailable
 	}
-	a.Refill = v.Refill
-	if v.Refill || v.Wait {
-		q.refuse(a)
+	a.MustRebuild = v.MustRebuild
+	if v.MustRebuild || v.Wait {
+		q.respondWithoutRecords(a)
 		return
 	}
-	r.leader.AdoptStart(v.Adopt)
+	r.leader.AdoptStart(v.AdoptOffset)
 	q.LeaderSynced = r.log.SyncedEnd()
-	r.act(r.leader.Fetched(q.Fetch, r.n.mono()))
+	r.applyEffects(r.leader.Fetched(q.Fetch, r.n.mono()))
 	if sent := q.Session.LastContact().Sent; sent.After(r.fetchedAt) {
 		r.fetchedAt = sent
 	}
@@ -198,7 +198,7 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 	r.sendRecords(&to.sender, q, a)
 	if waited && !to.sender.InFlight() {
 		q.reply(to.sender.Next(), a, nil)
-	} else if !waited || r.n.mono().Sub(q.Session.LastContact().Sent) < askTimeout {
+	} else if !waited || r.n.mono().Sub(q.Session.LastContact().Sent) < fetchTimeout {
 		r.park(func() { r.serve(to, q, true) })
 	}
 }
@@ -223,49 +223,49 @@ func (r *replica) sendRecords(s *partition.Sender, q *followerFetch, a partition
 }
 
 // handleResponse executes the follower's action for a response.
-func (r *replica) handleResponse(at partition.Position, a partition.FetchResponse, p []byte) {
+func (r *replica) handleResponse(at partition.RunPosition, a partition.FetchResponse, p []byte) {
 	var current bool
-	if a.To, current = r.receiver.Answered(at, r.follower.NextFetch(r.state())); !current {
+	if a.Request, current = r.receiver.RequestFor(at, r.follower.NextFetch(r.state())); !current {
 		return
 	}
 	r.inFlight = 0
 	if b, _, err := batch.Next(p); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
 	}
-	if r.n.w.now < r.n.deafUntil && a.Failure == partition.None { // as if the next response never came
+	if r.n.w.now < r.n.ignoreBoundsUntil && a.Failure == partition.NoFailure { // as if the next response never came
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
-	r.carryOut(r.follower.HandleResponse(a, r.state(), r.endOf), p)
+	r.execute(r.follower.HandleResponse(a, r.state(), r.endOf), p)
 }
 
-// carryOut takes an action. Unless it fetches at once, the next tick does.
-func (r *replica) carryOut(action partition.Action, p []byte) {
-	if action = r.follower.Take(action); action.Kind != partition.Append {
-		r.receiver.End()
+// execute takes an action. Unless it fetches at once, the next tick does.
+func (r *replica) execute(action partition.Action, p []byte) {
+	if action = r.follower.BeginAction(action); action.Kind != partition.Append {
+		r.receiver.EndRun()
 	}
 	switch action.Kind {
-	case partition.SetAside:
-		r.keepAside(action.Keep)
-		r.follower.HasSetAside(action.Keep)
+	case partition.Quarantine:
+		r.quarantine(action.Quarantine)
+		r.follower.MarkQuarantined(action.Quarantine)
 		r.fetch()
 	case partition.RestartAtArchive:
 		archiver{r}.restartFollower(action.LogStart)
-	case partition.Refill:
+	case partition.StopAndRebuild:
 		r.checkRefill()
-		r.replace()
-	case partition.Recopy:
-		r.n.w.recopies++
-		r.n.w.checkRecopy(r)
-		r.replace()
+		r.rebuild()
+	case partition.Rebuild:
+		r.n.w.rebuilds++
+		r.n.w.checkRebuild(r)
+		r.rebuild()
 	case partition.TakeOver:
 		r.takeOver()
-	case partition.Wait, partition.AskAgain, partition.Refuse:
+	case partition.Wait, partition.RetryFetch, partition.RejectTruncation:
 		if action.Resign {
-			r.replace()
+			r.rebuild()
 		}
 	default:
-		if !r.do(action, p) {
-			r.receiver.End()
+		if !r.applyToLog(action, p) {
+			r.receiver.EndRun()
 		} else if action.Kind == partition.Append {
 			r.receiver.Appended(len(p))
 		}
@@ -275,18 +275,18 @@ func (r *replica) carryOut(action partition.Action, p []byte) {
 	}
 }
 
-// do is a follower's work on its log. It reports whether the log took it.
-func (r *replica) do(a partition.Action, p []byte) bool {
+// applyToLog is a follower's work on its log. It reports whether the log took it.
+func (r *replica) applyToLog(a partition.Action, p []byte) bool {
 	epoch := int32(r.view.LeaderEpoch)
 	var err error
 	switch a.Kind {
 	case partition.Append:
-		r.changeMark(mark.Mark{Break: a.Break}.Merge)
-		err = r.log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
+		r.changeMark(mark.Mark{LossPoint: a.LossPoint}.Merge)
+		err = r.log.TombstoneRemovals().InheritFromLeader(a.InheritRemovals.Below, a.InheritRemovals.Version)
 		if err == nil && len(p) > 0 {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
-				r.forget() // the log may have restarted
-				err = r.remember(p)
+				r.trackTruncation() // the log may have restarted
+				err = r.trackBatches(p)
 			}
 		}
 		joins := !slices.Contains(r.view.ISR, r.n.id) && r.log.SyncedEnd() < r.log.End()
@@ -294,19 +294,19 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			r.requestSync()
 		}
 		if err == nil && r.follower.CaughtUp(a, len(p), r.state()) {
-			r.follower.Copied(a, len(p), r.state(), &r.tail)
-			r.changeMark(mark.Mark.CaughtUp)
+			r.follower.VerifyTailIfCaughtUp(a, len(p), r.state(), &r.tail)
+			r.changeMark(mark.Mark.AfterCatchUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
 		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart()) {
-			r.raiseStart(func(to int64) error { return commitlog.FrontOf(r.log).Follow(to, a.AgreedStart) }, a.LogStart)
+			r.raiseStart(func(to int64) error { return commitlog.StartState(r.log).FollowLeader(to, a.AgreedStart) }, a.LogStart)
 		}
 	case partition.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)
 		r.n.w.noteTruncation(r, a.To)
 		err = r.log.TruncateTo(epoch, a.To)
-		r.forget()
-	case partition.Restart:
+		r.trackTruncation()
+	case partition.TruncateFully:
 		r.n.w.logf("%s begins anew at %d", r, a.To)
 		if err = r.log.TruncateFully(epoch, a.To); err == nil {
 			r.base, r.recs = a.To, nil
@@ -314,7 +314,7 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 	}
 	var stale *commitlog.StaleEpochError
 	var gap *commitlog.ContinuityError
-	if err != nil && !errors.As(err, &stale) && !errors.As(err, &gap) && !isRefusal(err) {
+	if err != nil && !errors.As(err, &stale) && !errors.As(err, &gap) && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: %v", r, err)
 	}
 	return err == nil
@@ -324,12 +324,12 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 func (n *node) changeISR(r *replica, p *partition.Proposal) {
 	leader := r.leader
 	n.w.logf("%s proposes isr %v at epoch %d", r, brokersOf(p.ISR), p.PartitionEpoch)
-	if n.w.o.Trap {
-		n.w.chaos.trap(r, p)
+	if n.w.o.FailOnISRExpansion {
+		n.w.chaos.failOnISRExpansion(r, p)
 	}
-	n.proposeISR(r.part, p, func(o partition.Outcome) {
+	n.proposeISR(r.part, p, func(o partition.ProposalOutcome) {
 		if r.leader == leader && leader != nil {
-			r.act(leader.ProposalDone(p, o, n.mono()))
+			r.applyEffects(leader.ProposalDone(p, o, n.mono()))
 		}
 	})
 }

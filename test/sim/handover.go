@@ -29,7 +29,7 @@ type handover struct {
 	successorEnd       int64 // -1 until the successor leads
 }
 
-// changeLeader has a random broker drain the leader of a partition. Unless f is PlannedChange, one
+// changeLeader has a random broker drain the leader of a partition. Unless f is PlannedLeaderChange, one
 // of the participants is killed before, during or just after the handover.
 func (w injector) changeLeader(f Fault, caller *node) {
 	leader := w.someLeader()
@@ -52,24 +52,24 @@ func (w injector) changeLeader(f Fault, caller *node) {
 			caller.propose(cmds, func([]error, error) {})
 		}
 	}
-	answer := func() {
+	respond := func() {
 		if left--; left == 0 {
-			w.net.send(leader.conn(caller, toControl), func() { caller.later(0, propose) })
+			w.net.send(leader.conn(caller, toControl), func() { caller.schedule(0, propose) })
 		}
 	}
-	life := caller.life
+	runID := caller.runID
 	w.net.request(caller.conn(leader, toControl), func() {
 		leader.deliver(func() {
 			for _, h := range handovers {
 				leader.handOver(h, func() {
-					if caller.life == life {
-						answer()
+					if caller.runID == runID {
+						respond()
 					}
 				})
 			}
 		})
 	})
-	caller.later(partition.HandoverWait, propose)
+	caller.schedule(partition.HandoverWait, propose)
 	victim := map[Fault]*node{
 		KillOldLeader: leader, KillSuccessor: w.nodeByID(handovers[0].Successor), KillProposer: caller,
 	}[f]
@@ -80,24 +80,24 @@ func (w injector) changeLeader(f Fault, caller *node) {
 
 // handOver holds a partition's writes, and calls done when the successor has caught up.
 func (n *node) handOver(h controller.Handover, done func()) {
-	t, _ := n.w.newest().TopicByID(h.TopicID)
+	t, _ := n.w.newestImage().TopicByID(h.TopicID)
 	r := n.replicas[part{t.ID, t.Name, h.Partition}]
 	if r == nil || r.leader == nil || r.view.LeaderEpoch != h.LeaderEpoch || r.view.PartitionEpoch != h.PartitionEpoch {
 		return // the proposer times out
 	}
 	lead, end, deadline := r.leader, r.log.End(), n.w.now+partition.HandoverWait
-	lead.Hold(n.mono())
+	lead.HoldWrites(n.mono())
 	record := &handover{Handover: h, ackedEnd: r.ackedEnd, successorEnd: -1}
-	n.w.truthOf(r.part).handover = record
+	n.w.oracleOf(r.part).handover = record
 	var poll func()
 	poll = func() {
 		switch {
 		case r.leader != lead || n.w.now > deadline:
-		case lead.Replicated(h.Successor, end):
+		case lead.HasReplicated(h.Successor, end):
 			record.completed = true
 			done()
 		default:
-			n.later(time.Millisecond, poll)
+			n.schedule(time.Millisecond, poll)
 		}
 	}
 	poll()
@@ -108,10 +108,10 @@ func (r *replica) holds() bool {
 	if r.leader == nil {
 		return false
 	}
-	left, expired := r.leader.HoldLeft(r.n.mono())
+	left, expired := r.leader.HoldRemaining(r.n.mono())
 	if expired {
 		r.n.w.handovers.ExpiredHolds++
-		if h := r.n.w.truthOf(r.part).handover; h != nil && h.LeaderEpoch == r.view.LeaderEpoch {
+		if h := r.n.w.oracleOf(r.part).handover; h != nil && h.LeaderEpoch == r.view.LeaderEpoch {
 			h.expired = true
 		}
 	}
@@ -132,7 +132,7 @@ func (r *replica) afterHold(write func()) {
 
 func (r *replica) releaseHeld() {
 	if r.holds() {
-		r.n.later(5*time.Millisecond, r.releaseHeld)
+		r.n.schedule(5*time.Millisecond, r.releaseHeld)
 		return
 	}
 	for _, write := range r.held {
@@ -144,7 +144,7 @@ func (r *replica) releaseHeld() {
 // noteAcked records a write that the leader has acknowledged with acks=1.
 func (r *replica) noteAcked(end int64) {
 	r.ackedEnd = max(r.ackedEnd, end)
-	if h := r.n.w.truthOf(r.part).handover; h != nil && h.LeaderEpoch == r.view.LeaderEpoch {
+	if h := r.n.w.oracleOf(r.part).handover; h != nil && h.LeaderEpoch == r.view.LeaderEpoch {
 		h.ackedEnd = r.ackedEnd
 		r.checkHandover(h)
 	}
@@ -153,7 +153,7 @@ func (r *replica) noteAcked(end int64) {
 // noteSuccessor checks a new leader, if it was elected from the state that a handover has prepared.
 func (r *replica) noteSuccessor() {
 	r.ackedEnd = 0
-	h := r.n.w.truthOf(r.part).handover
+	h := r.n.w.oracleOf(r.part).handover
 	if h != nil && h.completed && h.Successor == r.n.id && r.view.PartitionEpoch == h.PartitionEpoch+1 {
 		h.successorEnd = r.log.End()
 		r.n.w.handovers.HandedOver++

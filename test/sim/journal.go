@@ -26,7 +26,7 @@ func (r *replica) syncByJournal() bool {
 	if err := errors.Join(r.n.journal.Sync(requests), r.n.journal.Prepare()); err != nil {
 		r.n.w.fail("%s: journal: %v", r, err)
 	}
-	return requests[0].Stored
+	return requests[0].Synced
 }
 
 func (n *node) leaveJournal(p part) error { return n.journal.Release(path.Base(n.dirOf(p))) }
@@ -34,8 +34,8 @@ func (n *node) leaveJournal(p part) error { return n.journal.Release(path.Base(n
 // retireJournal now and then begins to retire files, and syncs some more of its logs.
 func (n *node) retireJournal() {
 	if n.retirement == nil && n.journal.Bytes() > 0 && n.w.chance(0.2) {
-		scope := journal.Sealed
-		for scope < journal.All && n.w.chance(0.5) {
+		scope := journal.RetireSealed
+		for scope < journal.RetireAll && n.w.chance(0.5) {
 			scope++
 		}
 		n.retirement, n.retiredLogs = n.journal.Retire(scope), 0
@@ -52,7 +52,7 @@ func (n *node) retireJournal() {
 		}
 		return l.Sync()
 	}
-	if left := n.retirement.Logs() - n.retiredLogs; left == 0 {
+	if left := n.retirement.NumLogs() - n.retiredLogs; left == 0 {
 		err, n.retirement = n.retirement.Finish(), nil
 	} else {
 		for range 1 + left/2 {
@@ -69,13 +69,13 @@ func (n *node) retireJournal() {
 func (n *node) replayJournal() {
 	pending, err := journal.Read(n.disk, logDir)
 	if pending != nil && err == nil {
-		if len(pending.Damage) > 0 {
-			n.w.fail("broker %d: %v", n.id, pending.Damage[0])
+		if len(pending.Corruptions) > 0 {
+			n.w.fail("broker %d: %v", n.id, pending.Corruptions[0])
 		}
 		if err = pending.Replay(nil); err == nil {
 			err = pending.Remove()
 		}
-		n.w.replays++
+		n.w.journalReplays++
 	}
 	if err != nil {
 		n.w.fail("broker %d: replay the journal: %v", n.id, err)

@@ -12,14 +12,14 @@ var slowPartitions = flag.Int("slow-partitions", 50, "how many partitions TestSl
 // nothing that a truncation or compaction has removed.
 func TestJournalSurvivesPowerCuts(t *testing.T) {
 	sum := scenario(t, 40, func(seed uint64) Options {
-		o := Draw(seed).Only(PowerCutMany, PowerCut, KillLeader, Isolate, FailedSync, Reassign)
+		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, KillLeader, Isolate, FailedSync, Reassign)
 		o.Journal, o.Topics[0].Fsync = true, seed%2 == 0
 		if seed%4 < 2 {
 			o = o.WithCompaction()
 		}
 		return o
 	})
-	if sum.Replays == 0 {
+	if sum.JournalReplays == 0 {
 		t.Error("no journal was replayed")
 	}
 }
@@ -28,16 +28,16 @@ func TestJournalSurvivesPowerCuts(t *testing.T) {
 // with each durability.
 func TestSlowPartitionsSurvivePowerCuts(t *testing.T) {
 	sum := scenario(t, 4, func(seed uint64) Options {
-		o := Draw(seed).Only(PowerCutMany, PowerCut)
-		o.Journal, o.SafeClients, o.Producers, o.Consumers, o.Pace = true, true, 10, 0, 5*time.Millisecond
-		o.Chaos, o.FaultEvery = 3*time.Second, time.Second
+		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss)
+		o.Journal, o.AcksAll, o.Producers, o.Consumers, o.ProduceInterval = true, true, 10, 0, 5*time.Millisecond
+		o.FaultPeriod, o.FaultEvery = 3*time.Second, time.Second
 		o.Topics[0] = TopicOptions{Partitions: *slowPartitions, Replicas: 3, MinInsync: 2, Fsync: seed%2 == 0}
 		if seed%4 < 2 {
 			o.Brokers, o.Topics[0].Replicas, o.Topics[0].MinInsync = 1, 1, 1
 		}
 		return o
 	})
-	if sum.Replays == 0 || sum.Acked == 0 {
-		t.Errorf("%d journals were replayed, %d records acknowledged", sum.Replays, sum.Acked)
+	if sum.JournalReplays == 0 || sum.Acked == 0 {
+		t.Errorf("%d journals were replayed, %d records acknowledged", sum.JournalReplays, sum.Acked)
 	}
 }

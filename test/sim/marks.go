@@ -16,9 +16,9 @@ import (
 
 // markLogs marks the logs before a registration, given the current image. It returns all causes,
 // and whether a log lacks records that another replica may have.
-func (n *node) markLogs(im *metadata.Image) (all mark.Causes, lacks bool) {
+func (n *node) markLogs(im *metadata.Image) (all mark.Causes, missesRecords bool) {
 	b, known := im.Broker(n.id)
-	elsewhere := known && !slices.Contains(n.kept.starts, b.Incarnation)
+	elsewhere := known && !slices.Contains(n.durable.starts, b.Incarnation)
 	for _, p := range n.w.parts {
 		t, ok := im.TopicByID(p.topic)
 		if !ok || !slices.Contains(t.Partitions[p.index].Replicas, n.id) {
@@ -26,54 +26,54 @@ func (n *node) markLogs(im *metadata.Image) (all mark.Causes, lacks bool) {
 		}
 		switch _, missing := n.disk.Stat(n.dirOf(p)); {
 		case !elsewhere:
-		case n.kept.unservable[p]:
-			delete(n.kept.formerEnds, p)
+		case n.durable.unservable[p]:
+			delete(n.durable.formerEnds, p)
 		case missing != nil:
-			n.markAtRest(p, mark.Mark{Causes: mark.NewDisk})
+			n.markClosedLog(p, mark.Mark{Causes: mark.NewDisk})
 		default:
-			n.markAtRest(p, mark.Mark{Causes: mark.OlderDisk})
+			n.markClosedLog(p, mark.Mark{Causes: mark.OlderDisk})
 		}
-		m, missing := commitlog.MarkAtRest(n.disk, n.dirOf(p))
+		m, missing := commitlog.ReadMarkOffline(n.disk, n.dirOf(p))
 		all |= m.Causes
-		unopened := n.kept.unservable[p] && missing != nil
-		lacks = lacks || len(t.Partitions[p.index].Replicas) > 1 && (m.Causes.Lacks() || unopened)
+		unopened := n.durable.unservable[p] && missing != nil
+		missesRecords = missesRecords || len(t.Partitions[p.index].Replicas) > 1 && (m.Causes.IndicatesLoss() || unopened)
 	}
-	return all, lacks
+	return all, missesRecords
 }
 
-func (n *node) markAtRest(p part, m mark.Mark) {
-	err := cmp.Or(files.MakeDir(n.disk, n.dirOf(p)), commitlog.ChangeMarkAtRest(n.disk, n.dirOf(p), m.Merge))
+func (n *node) markClosedLog(p part, m mark.Mark) {
+	err := cmp.Or(files.MakeDir(n.disk, n.dirOf(p)), commitlog.ChangeMarkOffline(n.disk, n.dirOf(p), m.Merge))
 	if err != nil {
 		n.w.fail("broker %d: mark %s-%d: %v", n.id, p.name, p.index, err)
 	}
 }
 
-// inDoubt reports whether the broker's next start would have no proof.
-func (n *node) inDoubt() bool {
-	return n.kept.doubts || slices.ContainsFunc(n.w.parts, func(p part) bool {
-		m, _ := commitlog.MarkAtRest(n.disk, n.dirOf(p)) // a missing log has no mark
+// suspectsLoss reports whether the broker's next start would have no proof.
+func (n *node) suspectsLoss() bool {
+	return n.durable.suspectedLoss || slices.ContainsFunc(n.w.parts, func(p part) bool {
+		m, _ := commitlog.ReadMarkOffline(n.disk, n.dirOf(p)) // a missing log has no mark
 		return m.Causes != 0
 	})
 }
 
 func (r *replica) changeMark(change func(mark.Mark) mark.Mark) {
-	if err := r.log.ChangeMark(change); err != nil && !isRefusal(err) {
+	if err := r.log.ChangeMark(change); err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: mark: %v", r, err)
 	}
 }
 
 func (n *node) markBehind(p part) {
 	if r := n.replicas[p]; r != nil && r.leader == nil {
-		r.changeMark(mark.Mark{Causes: mark.Behind}.Merge)
+		r.changeMark(mark.Mark{Causes: mark.ElectedOutOfSync}.Merge)
 	}
 }
 
 func (n *node) logEnd(p part) (controller.LogEnd, bool) {
 	r := n.replicas[p]
 	if r == nil {
-		last, known := n.kept.formerEnds[p]
-		return controller.LogEnd{Replica: n.self(), Unservable: true, Former: known, Epoch: last.Epoch, End: last.End},
-			n.kept.unservable[p]
+		last, known := n.durable.formerEnds[p]
+		return controller.LogEnd{Replica: n.self(), Unservable: true, BeforeCorruption: known, Epoch: last.Epoch, End: last.End},
+			n.durable.unservable[p]
 	}
 	s := r.state()
 	return controller.LogEnd{
@@ -83,44 +83,44 @@ func (n *node) logEnd(p part) (controller.LogEnd, bool) {
 }
 
 func (r *replica) settleMark() {
-	next, losses := r.view.SettleMark(r.n.id, r.log.Mark(), r.log.End())
+	next, losses := r.view.ResolveMark(r.n.id, r.log.Mark(), r.log.End())
 	for _, l := range losses {
-		r.n.w.tell(r, l)
+		r.n.w.reportLoss(r, l)
 	}
 	r.changeMark(func(mark.Mark) mark.Mark { return next })
 }
 
-func (r *replica) keepAside(k partition.Keep) {
+func (r *replica) quarantine(k partition.QuarantineRange) {
 	if k.Empty() {
 		return
 	}
 	r.n.w.logf("%s sets %v aside", r, k.Range)
 	for offset := k.From; offset < k.To; offset++ {
 		if x, ok := r.at(offset); ok {
-			r.n.kept.aside = append(r.n.kept.aside, x.value)
+			r.n.durable.quarantined = append(r.n.durable.quarantined, x.value)
 		}
 	}
 	if k.Loss != (mark.Loss{}) {
-		r.n.w.tell(r, k.Loss)
+		r.n.w.reportLoss(r, k.Loss)
 	}
 }
 
-// replaceRepaired copies a log with holes again, as soon as it has a leader.
-func (r *replica) replaceRepaired() {
+// rebuildRepaired copies a log with holes again, as soon as it has a leader.
+func (r *replica) rebuildRepaired() {
 	if n := r.n; r.follower != nil && !r.view.Eligible(n.id) && r.log.Mark().HasHoles() {
-		r.keepAside(partition.Keep{From: r.base, To: r.log.End()})
+		r.quarantine(partition.QuarantineRange{From: r.base, To: r.log.End()})
 		n.drop(r)
-		n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
+		n.markClosedLog(r.part, mark.Mark{Causes: mark.Rebuilding})
 		n.imageChanged()
 	}
 }
 
-// tell fails if a loss is told although nothing has happened that could explain it.
-func (w *World) tell(r *replica, l mark.Loss) {
+// reportLoss fails if a loss is told although nothing has happened that could explain it.
+func (w *World) reportLoss(r *replica, l mark.Loss) {
 	w.logf("%s tells of a loss: %+v", r, l)
-	t := w.truthOf(r.part)
-	t.told = true
-	if !w.diskHarmed && !t.exposed {
+	t := w.oracleOf(r.part)
+	t.lossReported = true
+	if !w.diskFaultInjected && !t.lossAllowed {
 		w.fail("%s tells of a loss, %+v, although nothing can be lost", r, l)
 	}
 }

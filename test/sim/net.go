@@ -37,11 +37,13 @@ func (n *network) dial(from, to int) *conn { return &conn{link: link{from, to}} 
 // open reports whether a message may pass in that direction now.
 func (n *network) open(from, to int) bool { return from == to || !n.cut[link{from, to}] }
 
-// both reports whether two hosts can reach each other.
-func (n *network) both(a, b int) bool { return n.open(a, b) && n.open(b, a) }
+// bidirectional reports whether two hosts can reach each other.
+func (n *network) bidirectional(a, b int) bool { return n.open(a, b) && n.open(b, a) }
 
-// calls reports whether a host can open a connection to another one and use it.
-func (n *network) calls(from, to int) bool { return n.both(from, to) && !n.closed[link{from, to}] }
+// canConnect reports whether a host can open a connection to another one and use it.
+func (n *network) canConnect(from, to int) bool {
+	return n.bidirectional(from, to) && !n.closed[link{from, to}]
+}
 
 // request is send for the side that has opened the connection.
 func (n *network) request(c *conn, deliver func()) {

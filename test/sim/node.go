@@ -20,33 +20,33 @@ import (
 
 // node is a machine with a broker on it. A crash loses the fields from life on; the others survive.
 type node struct {
-	w    *World
-	host int
-	id   metadata.BrokerID
-	rack string
-	disk *vfs.Mem
-	boot uuid.UUID        // changes with every start of the machine
-	kept kept             // small synced files of the log directory
-	left map[part]remnant // what the last end of the process left of each log
-	skew time.Duration
+	w          *World
+	host       int
+	id         metadata.BrokerID
+	rack       string
+	disk       *vfs.Mem
+	boot       uuid.UUID            // changes with every start of the machine
+	durable    durableState         // small synced files of the log directory
+	logsAtExit map[part]logContents // what the last end of the process left of each log
+	skew       time.Duration
 
 	static map[string]string // the broker's configuration file
 
-	cleansFrom  time.Duration // until then the cleaner rests
-	syncsFrom   time.Duration // until then no sync of the flusher or a waiter ends
-	fetchesFrom time.Duration // until then its followers ask for nothing
-	deafUntil   time.Duration // until then they ignore the high watermark and the log start of responses
-	uploadsFrom time.Duration // until then only a backup's cut starts an upload
-	slowSync    time.Duration // is added to each sync that somebody waits for
-	space       commitlog.Space
-	diskStall   atomic.Pointer[files.StallError]
+	cleansFrom        time.Duration // until then the cleaner rests
+	syncsFrom         time.Duration // until then no sync of the flusher or a waiter ends
+	fetchesFrom       time.Duration // until then its followers ask for nothing
+	ignoreBoundsUntil time.Duration // until then they ignore the high watermark and the log start of responses
+	uploadsFrom       time.Duration // until then only a backup's cut starts an upload
+	slowSync          time.Duration // is added to each sync that somebody waits for
+	space             commitlog.DiskSpace
+	diskStall         atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk
 	stored int  // entries in it
 	wiped  bool // was a voter before its disk was replaced
 
 	up, paused bool
-	life       int // grows with each start of the process
+	runID      int // grows with each start of the process
 	stalled    []func()
 	conns      map[connKey]*conn
 
@@ -59,34 +59,34 @@ type node struct {
 	waiters     map[uint64]func([]error, error)
 	proposalSeq uint64
 
-	incarnation uuid.UUID
-	lostCache   bool // before this start
-	confirmed   bool // the image had this incarnation, not fenced
-	cache       *commitlog.FileCache
-	journal     *journal.Journal
-	retirement  *journal.Retirement
-	retiredLogs int // how many logs of the retirement are synced
-	replicas    map[part]*replica
-	controller  *activeController
-	watcher     *watcher // nil in a world without racks
-	keeper      txn.Keeper
-	synced      syncedTopics
-	agreement   *agreement // nil in a world without an odd broker
+	incarnation      uuid.UUID
+	lostCache        bool // before this start
+	confirmed        bool // the image had this incarnation, not fenced
+	cache            *commitlog.FileCache
+	journal          *journal.Journal
+	retirement       *journal.Retirement
+	retiredLogs      int // how many logs of the retirement are synced
+	replicas         map[part]*replica
+	controller       *activeController
+	impairmentDriver *impairmentDriver // nil in a world without racks
+	keeper           txn.OutcomeReleaser
+	synced           syncedTopics
+	expiryDriver     *expiryDriver // nil in a world without an odd broker
 }
 
-// kept is what a log directory keeps in small files, each written atomically and synced.
-type kept struct {
-	starts     []uuid.UUID // start ids: the last one that was confirmed, and those written since
-	boot       uuid.UUID   // under which the last start was written
-	clean      bool        // the last stop was clean
-	broken     bool        // since the confirmed start, what was not synced may have been lost
-	doubts     bool        // since the confirmed start, a sync or the opening of a log has failed
-	points     map[part]checkpoint
-	unservable map[part]bool               // logs that are known to be damaged
-	formerEnds map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
-	aside      []int64                     // the values in its strays
-	agreed     agree.Message
-	synced     durability.Topics
+// durableState is what a log directory keeps in small files, each written atomically and synced.
+type durableState struct {
+	starts        []uuid.UUID // start ids: the last one that was confirmed, and those written since
+	boot          uuid.UUID   // under which the last start was written
+	clean         bool        // the last stop was clean
+	unsyncedLost  bool        // since the confirmed start, what was not synced may have been lost
+	suspectedLoss bool        // since the confirmed start, a sync or the opening of a log has failed
+	checkpoints   map[part]checkpoint
+	unservable    map[part]bool               // logs that are known to be damaged
+	formerEnds    map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
+	quarantined   []int64                     // the values in its strays
+	expiryState   agree.Message
+	synced        durability.Topics
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
@@ -129,7 +129,7 @@ func newNode(w *World, host int) *node {
 
 // format is an empty disk.
 func (n *node) format() {
-	n.kept = kept{points: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]partition.EpochEnd{}}
+	n.durable = durableState{checkpoints: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]partition.EpochEnd{}}
 	if err := cmp.Or(n.disk.MkdirAll(logDir, 0o755), n.disk.SyncDir("/")); err != nil {
 		panic(err)
 	}
@@ -138,14 +138,14 @@ func (n *node) format() {
 const logDir = "/log"
 
 // mono is the node's monotonic clock, wall its wall clock, which is wrong by the node's skew.
-func (n *node) mono() time.Time { return epoch0.Add(n.w.now) }
-func (n *node) wall() time.Time { return epoch0.Add(n.w.now + n.skew) }
+func (n *node) mono() time.Time { return startTime.Add(n.w.now) }
+func (n *node) wall() time.Time { return startTime.Add(n.w.now + n.skew) }
 
-// later schedules do on this node. A restart of the process cancels it.
-func (n *node) later(d time.Duration, do func()) {
-	life := n.life
+// schedule schedules do on this node. A restart of the process cancels it.
+func (n *node) schedule(d time.Duration, do func()) {
+	runID := n.runID
 	n.w.after(d, func() {
-		if n.life == life {
+		if n.runID == runID {
 			n.deliver(do)
 		}
 	})
@@ -177,7 +177,7 @@ func (n *node) connTo(host int, kind connKind) *conn {
 
 // start starts the process.
 func (n *node) start() {
-	n.life++
+	n.runID++
 	n.up, n.paused, n.stalled = true, false, nil
 	n.conns = map[connKey]*conn{}
 	n.image, n.applied = metadata.Empty(), 0
@@ -193,19 +193,19 @@ func (n *node) start() {
 	n.cache = commitlog.NewFileCache(64)
 	n.openJournal()
 	n.replicas = map[part]*replica{}
-	n.controller, n.keeper = nil, txn.Keeper{}
+	n.controller, n.keeper = nil, txn.OutcomeReleaser{}
 	n.w.logf("broker %d starts", n.id)
 	n.beginMembership()
-	n.later(n.w.between(0, flushEvery), n.flush)
-	n.later(n.w.between(0, tickEvery), n.tick)
+	n.schedule(n.w.between(0, flushEvery), n.flush)
+	n.schedule(n.w.between(0, tickEvery), n.tick)
 	if n.rack != "" {
-		n.startWatcher()
+		n.startImpairmentDriver()
 	}
-	if n.w.ageing != nil {
-		startAgreement(n)
+	if n.w.retentionOracle != nil {
+		startExpiryDriver(n)
 	}
 	if n.w.o.DeleteRetention > 0 {
-		n.later(n.w.between(0, compactEvery), n.clean)
+		n.schedule(n.w.between(0, compactEvery), n.runCleaner)
 	}
 }
 
@@ -214,34 +214,34 @@ func (n *node) crash() {
 	n.w.logf("broker %d is killed", n.id)
 	n.end()
 	n.disk.KillProcess()
-	n.inspectDisk(true)
+	n.recoverDisk(true)
 }
 
 // stop is a clean end of the process: everything is on disk.
 func (n *node) stop() {
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		if err := r.log.Close(); err != nil {
 			n.w.fail("%s: close: %v", r, err)
 		}
-		n.kept.points[r.part] = r.checkpoint()
+		n.durable.checkpoints[r.part] = r.checkpoint()
 	}
 	if err := n.journal.Close(); err != nil {
 		n.w.fail("broker %d: close the journal: %v", n.id, err)
 	}
-	n.kept.clean = true
+	n.durable.clean = true
 	n.end()
 	n.disk.KillProcess()
-	n.inspectDisk(true)
+	n.recoverDisk(true)
 }
 
-// powerCut is a machine that loses power: what was not synced may be gone, and the next start is another boot.
-func (n *node) powerCut() {
+// losePower is a machine that loses power: what was not synced may be gone, and the next start is another boot.
+func (n *node) losePower() {
 	n.w.logf("broker %d loses power", n.id)
 	n.end()
-	n.disk.PowerCut()
+	n.disk.PowerLoss()
 	n.boot = n.w.newID()
-	n.inspectDisk(false)
-	n.w.afterLoss(n, false)
+	n.recoverDisk(false)
+	n.w.accountForLoss(n, false)
 }
 
 // wipe is a disk that is replaced by an empty one.
@@ -251,19 +251,19 @@ func (n *node) wipe() {
 	n.disk = vfs.NewMem(n.w.rng.Uint64())
 	n.format()
 	n.boot = n.w.newID()
-	n.left, n.w.diskHarmed = nil, true
+	n.logsAtExit, n.w.diskFaultInjected = nil, true
 	n.wiped = n.wiped || n.voter
 	n.voter, n.stored = false, 0
-	n.w.afterLoss(n, true)
+	n.w.accountForLoss(n, true)
 }
 
-// inspectDisk recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
-func (n *node) inspectDisk(sameBoot bool) {
+// recoverDisk recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
+func (n *node) recoverDisk(sameBoot bool) {
 	n.replayJournal()
-	n.left = map[part]remnant{}
+	n.logsAtExit = map[part]logContents{}
 	n.cache = commitlog.NewFileCache(64)
 	for _, p := range n.w.parts {
-		if _, err := n.disk.Stat(n.dirOf(p)); err != nil || n.kept.unservable[p] {
+		if _, err := n.disk.Stat(n.dirOf(p)); err != nil || n.durable.unservable[p] {
 			continue
 		}
 		r, err := n.openReplica(p, sameBoot)
@@ -271,7 +271,7 @@ func (n *node) inspectDisk(sameBoot bool) {
 			n.w.fail("broker %d: open %s-%d after its end: %v", n.id, p.name, p.index, err)
 			return
 		}
-		n.left[p] = remnant{r.base, r.recs}
+		n.logsAtExit[p] = logContents{r.base, r.recs}
 		r.log.Abandon()
 	}
 	n.disk.KillProcess()
@@ -279,7 +279,7 @@ func (n *node) inspectDisk(sameBoot bool) {
 
 func (n *node) end() {
 	if n.up {
-		n.life++
+		n.runID++
 	}
 	n.up, n.paused, n.stalled = false, false, nil
 	n.leadTerm, n.leads, n.controller = 0, false, nil
@@ -305,7 +305,7 @@ func (n *node) resume() {
 	stalled := n.stalled
 	n.stalled = nil
 	for _, do := range stalled {
-		n.later(0, do)
+		n.schedule(0, do)
 	}
 }
 
@@ -316,30 +316,30 @@ const (
 
 // flush is the background flusher: what is older than the interval is synced.
 func (n *node) flush() {
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		if n.w.now >= n.syncsFrom && n.w.chance(0.7) {
 			r.sync()
 		}
 	}
 	n.retireJournal()
-	n.later(n.w.between(flushEvery/2, flushEvery), n.flush)
+	n.schedule(n.w.between(flushEvery/2, flushEvery), n.flush)
 }
 
 // tick runs the partitions' periodic work.
 func (n *node) tick() {
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		r.tick()
-		r.replaceRepaired()
+		r.rebuildRepaired()
 	}
 	n.resign()
 	n.storeSyncedTopics()
 	if n.w.o.TxnProducers > 0 && n.w.chance(0.4) {
-		n.txns().tendKept()
+		n.txns().releaseOutcomes()
 	}
-	n.later(tickEvery, n.tick)
+	n.schedule(tickEvery, n.tick)
 }
 
-func (n *node) sorted() []*replica {
+func (n *node) sortedReplicas() []*replica {
 	rs := make([]*replica, 0, len(n.replicas))
 	for _, r := range n.replicas {
 		rs = append(rs, r)

@@ -16,29 +16,29 @@ type Options struct {
 	Brokers int
 	Racks   string // one letter for each broker, or empty
 	Topics  []TopicOptions
-	// Producers and Consumers write and read while faults happen, for Chaos; then everything is healed.
+	// Producers and Consumers write and read while faults happen, for FaultPeriod; then everything is healed.
 	Producers, Consumers int
-	Chaos                time.Duration
+	FaultPeriod          time.Duration
 	MaxLag               time.Duration // replica.lag.time.max.ms
 	FaultEvery           time.Duration // about
 	Faults               []Fault       // what may happen; the same one again makes it more likely
-	SafeClients          bool          // all producers use acks=all
+	AcksAll              bool          // all producers use acks=all
 	LeaderAcks           bool          // the first producer uses acks=1
 	RaftLag              time.Duration // how late brokers may learn what the quorum committed
-	Pace                 time.Duration // between the batches of a producer; 0 draws one for each
-	Trap                 bool          // see injector.trap
+	ProduceInterval      time.Duration // between the batches of a producer; 0 draws one for each
+	FailOnISRExpansion   bool          // see injector.failOnISRExpansion
 	FetchBytes           int           // of a follower
 	SegmentBytes         int32
 	Journal              bool // small syncs go to the brokers' journals
-	WorseDisks           bool // see worse_disks.go
-	OddBroker            bool // see age.go
+	DiskLoss             bool // see worse_disks.go
+	MisconfiguredBroker  bool // see age.go
 	Fsync                bool // the brokers' default is karst.durability=fsync; Draw leaves it at cache
 	MixedDurability      bool // each run of a broker draws that default, and topics change theirs
 
-	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
-	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
-	TxnRules        txn.Rules
-	DeleteRetention time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
+	TxnProducers      int     // transactional ids; every second one bumps its epoch with each transaction
+	PowerLossAfterTxn float64 // share of the transactions after whose end all brokers lose power
+	TxnRules          txn.Rules
+	DeleteRetention   time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
 
 	Source *SourceOptions // nil: the topics are local
 	Store  *StoreOptions  // nil: nothing is archived
@@ -55,20 +55,20 @@ type TopicOptions struct {
 const (
 	TransactionSeeds = 1_000_000
 	CompactionSeeds  = 2_000_000
-	SourceSeeds      = 4_000_000
+	MirrorSeeds      = 4_000_000
 	StoreSeeds       = 8_000_000 // not with a source
 	JournalSeeds     = 16_000_000
 	ZoneSeeds        = 32_000_000
-	DiskSeeds        = 64_000_000  // with no other feature
-	AgeSeeds         = 128_000_000 // likewise
+	DiskLossSeeds    = 64_000_000  // with no other feature
+	RetentionSeeds   = 128_000_000 // likewise
 )
 
-// Draw makes the options of a seed.
-func Draw(seed uint64) Options {
+// RandomOptions makes the options of a seed.
+func RandomOptions(seed uint64) Options {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	o := Options{
 		Seed: seed, Brokers: []int{3, 3, 3, 5, 4}[rng.IntN(5)], Producers: 1 + rng.IntN(3), Consumers: 1 + rng.IntN(2),
-		Chaos: time.Duration(3+rng.IntN(8)) * time.Second, MaxLag: time.Duration(300+rng.IntN(1500)) * time.Millisecond,
+		FaultPeriod: time.Duration(3+rng.IntN(8)) * time.Second, MaxLag: time.Duration(300+rng.IntN(1500)) * time.Millisecond,
 		FaultEvery: time.Duration(200+rng.IntN(1500)) * time.Millisecond, FetchBytes: 2048, SegmentBytes: 4096,
 	}
 	o.Topics = append(o.Topics, TopicOptions{1 + rng.IntN(2), 3, 2, rng.IntN(4) == 0, false})
@@ -89,33 +89,33 @@ func Draw(seed uint64) Options {
 	if seed/CompactionSeeds%2 == 1 {
 		o = o.WithCompaction()
 	}
-	if seed/SourceSeeds%2 == 1 {
-		o = o.WithSource()
+	if seed/MirrorSeeds%2 == 1 {
+		o = o.WithMirror()
 	} else if seed/StoreSeeds%2 == 1 {
 		o = o.WithStore()
 	}
 	if seed/ZoneSeeds%2 == 1 {
 		o = o.WithZones()
 	}
-	if seed/DiskSeeds%2 == 1 {
-		o = o.WithWorseDisks()
+	if seed/DiskLossSeeds%2 == 1 {
+		o = o.WithDiskLoss()
 	}
-	if seed/AgeSeeds%2 == 1 {
-		o = o.WithOddBroker()
+	if seed/RetentionSeeds%2 == 1 {
+		o = o.WithMisconfiguredBroker()
 	}
 	return o
 }
 
-// WithWorseDisks gives disks back empty, older, with a partition missing, or repaired, between
+// WithDiskLoss gives disks back empty, older, with a partition missing, or repaired, between
 // restarts. The seed chooses among all sizes of up to three replicas.
-func (o Options) WithWorseDisks() Options {
+func (o Options) WithDiskLoss() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 7))
 	size := [][2]int{{1, 1}, {2, 1}, {2, 2}, {3, 1}, {3, 2}, {3, 3}, {3, 1}}[o.Seed%7]
 	o.Topics = []TopicOptions{{Partitions: 2, Replicas: size[0], MinInsync: size[1]}}
-	o.WorseDisks, o.SafeClients, o.Consumers, o.Producers = true, true, 0, 1
-	o.Brokers, o.Pace = []int{3, 5, 5}[rng.IntN(3)], time.Duration(20+rng.IntN(500))*time.Millisecond
-	o.Chaos, o.FaultEvery = 12*time.Second, time.Duration(500+rng.IntN(1500))*time.Millisecond
-	o.Faults = []Fault{Kill, KillAll, Restart, Isolate, Snapshot}
+	o.DiskLoss, o.AcksAll, o.Consumers, o.Producers = true, true, 0, 1
+	o.Brokers, o.ProduceInterval = []int{3, 5, 5}[rng.IntN(3)], time.Duration(20+rng.IntN(500))*time.Millisecond
+	o.FaultPeriod, o.FaultEvery = 12*time.Second, time.Duration(500+rng.IntN(1500))*time.Millisecond
+	o.Faults = []Fault{Kill, KillAll, Restart, Isolate, SnapshotDisks}
 	for range 4 {
 		o.Faults = append(o.Faults, []Fault{EmptyDisk, OlderDisk, OlderDisk, MissingLog, RepairedLog}[rng.IntN(5)])
 	}
@@ -126,17 +126,17 @@ func (o Options) WithWorseDisks() Options {
 // those takes seconds, so these worlds are longer and calmer.
 func (o Options) WithZones() Options {
 	o.Racks = "abcab"[:o.Brokers]
-	o.Chaos, o.FaultEvery, o.Pace = 30*time.Second, 2*time.Second, 100*time.Millisecond
+	o.FaultPeriod, o.FaultEvery, o.ProduceInterval = 30*time.Second, 2*time.Second, 100*time.Millisecond
 	for range 1 + len(o.Faults)/4 {
 		o.Faults = append(slices.Clip(o.Faults), ClosedPort, CutLinks, LostPackets, SlowDisk)
 	}
 	return o
 }
 
-// Only makes those faults the ones that happen, often, in short worlds of three brokers.
-func (o Options) Only(faults ...Fault) Options {
+// WithOnlyFaults makes those faults the ones that happen, often, in short worlds of three brokers.
+func (o Options) WithOnlyFaults(faults ...Fault) Options {
 	o.Brokers, o.Topics, o.Faults = 3, []TopicOptions{{Partitions: 2, Replicas: 3, MinInsync: 2}}, faults
-	o.FaultEvery, o.Chaos = 400*time.Millisecond, 5*time.Second
+	o.FaultEvery, o.FaultPeriod = 400*time.Millisecond, 5*time.Second
 	return o
 }
 
@@ -145,9 +145,9 @@ func (o Options) Only(faults ...Fault) Options {
 func (o Options) WithTransactions() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 3))
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
-	o.Chaos = min(o.Chaos, 6*time.Second)
+	o.FaultPeriod = min(o.FaultPeriod, 6*time.Second)
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerCut, PowerCutMany, PowerCutMany, Resign, LateSync, Desert}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerLoss, PowerLossAll, PowerLossAll, RaftElection, DelayedSync, OnlyLeaderSyncs}[rng.IntN(6)])
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.MaxEpoch = 4
@@ -156,7 +156,7 @@ func (o Options) WithTransactions() Options {
 		o.TxnRules.Expiry = 100 * time.Millisecond
 	}
 	if rng.IntN(3) == 0 {
-		o.CutAfterEnd = 0.05
+		o.PowerLossAfterTxn = 0.05
 	}
 	if rng.IntN(5) == 0 {
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
@@ -173,22 +173,22 @@ func (o Options) WithCompaction() Options {
 	}
 	o.DeleteRetention = time.Duration(1+rng.IntN(300)) * time.Millisecond
 	o.FetchBytes, o.SegmentBytes = 256<<rng.IntN(4), 1024
-	o.Chaos, o.Consumers = min(o.Chaos, 6*time.Second), 1
+	o.FaultPeriod, o.Consumers = min(o.FaultPeriod, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{Away, Away, Relay, Rewind, KillLeader, Usurp}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{LongOutage, LongOutage, StaleTailReturns, OnlyFollowersSync, KillLeader, StaleLeader}[rng.IntN(6)])
 	}
 	return o
 }
 
-// WithSource makes the topics copies. The source takes the place of the clients, and of the faults
+// WithMirror makes the topics copies. The source takes the place of the clients, and of the faults
 // that need them or that a copy refuses.
-func (o Options) WithSource() Options {
+func (o Options) WithMirror() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 5))
 	o.Source = &SourceOptions{Failover: rng.IntN(3) == 0, Transactions: o.TxnProducers > 0, FollowStart: rng.IntN(2) == 0}
-	o.Source.Recut = !o.Source.Transactions && o.DeleteRetention == 0 && rng.IntN(2) == 0
-	o.Producers, o.Consumers, o.TxnProducers, o.Chaos = 0, 0, 0, min(o.Chaos, 5*time.Second)
+	o.Source.Rebatch = !o.Source.Transactions && o.DeleteRetention == 0 && rng.IntN(2) == 0
+	o.Producers, o.Consumers, o.TxnProducers, o.FaultPeriod = 0, 0, 0, min(o.FaultPeriod, 5*time.Second)
 	o.Faults = slices.DeleteFunc(slices.Clone(o.Faults), func(f Fault) bool {
-		return slices.Contains([]Fault{Trim, Recreate, Damage, NoWrites, Wipe, Desert, Rewind, Relay}, f)
+		return slices.Contains([]Fault{Trim, RecreateTopic, CorruptReplica, UnwritableDisk, WipeDisk, OnlyLeaderSyncs, OnlyFollowersSync, StaleTailReturns}, f)
 	})
 	for range 1 + len(o.Faults)/2 {
 		o.Faults = append(o.Faults, []Fault{SourceTrim, SourceTruncate, SourceOutage, KillLeader}[rng.IntN(4)])
@@ -202,17 +202,17 @@ func (o Options) WithStore() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 6))
 	kind := rng.IntN(3)
 	o.Store = &StoreOptions{
-		Tiered: kind != 0, Backup: kind != 1, PieceBytes: 512 << (2 * rng.IntN(4)),
+		Tiered: kind != 0, Backup: kind != 1, DataObjectBytes: 512 << (2 * rng.IntN(4)),
 		LocalBytes: int64(rng.IntN(3)) * 1024, RetentionBytes: []int64{-1, -1, 4096}[rng.IntN(3)],
-		MaxWait:    time.Duration(rng.IntN(3)) * 200 * time.Millisecond,
-		PointEvery: time.Duration(200+rng.IntN(800)) * time.Millisecond,
-		KeepPoints: time.Duration(1+rng.IntN(2)) * time.Second,
+		MaxWait:         time.Duration(rng.IntN(3)) * 200 * time.Millisecond,
+		BackupEvery:     time.Duration(200+rng.IntN(800)) * time.Millisecond,
+		BackupRetention: time.Duration(1+rng.IntN(2)) * time.Second,
 	}
-	o.SegmentBytes, o.Chaos, o.Consumers = min(o.SegmentBytes, 1024<<rng.IntN(3)), min(o.Chaos, 5*time.Second), 1
-	if o.Store.PieceBytes > 8192 && o.DeleteRetention == 0 { // many small pieces in one segment, which are merged
+	o.SegmentBytes, o.FaultPeriod, o.Consumers = min(o.SegmentBytes, 1024<<rng.IntN(3)), min(o.FaultPeriod, 5*time.Second), 1
+	if o.Store.DataObjectBytes > 8192 && o.DeleteRetention == 0 { // many small pieces in one segment, which are merged
 		o.SegmentBytes, o.Store.MaxWait = o.SegmentBytes*16, 0
 	}
-	more := []Fault{StoreAway, StoreSlow, StoreSlow, StoreFlaky, Unclean, Unclean, Handover, Wipe, Away, PauseLeader}
+	more := []Fault{StoreOutage, StoreSlow, StoreSlow, StoreFlaky, UncleanElection, UncleanElection, LaggingSuccessor, WipeDisk, LongOutage, PauseLeader}
 	for range 2 + len(o.Faults) {
 		o.Faults = append(slices.Clip(o.Faults), more[rng.IntN(len(more))])
 	}
@@ -229,5 +229,5 @@ func (w *World) topicOf(p part) TopicOptions {
 // String summarizes the options.
 func (o Options) String() string {
 	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s, fsync %t",
-		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, o.MaxLag, o.Fsync)
+		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.FaultPeriod, o.Faults, o.FaultEvery, o.MaxLag, o.Fsync)
 }

@@ -10,13 +10,13 @@ import (
 // A plot is a fault of several steps, in an order that chance would seldom find. It picks a
 // partition with three replicas and gives them roles. The times between its steps are still drawn.
 
-// cast is the brokers of a partition: its leader, and two followers.
-type cast struct{ leader, first, second *node }
+// replicaRoles is the brokers of a partition: its leader, and two followers.
+type replicaRoles struct{ leader, first, second *node }
 
-// plot runs a fault of several steps, if some partition has three running replicas.
-func (w injector) plot(f Fault) {
+// runScriptedFault runs a fault of several steps, if some partition has three running replicas.
+func (w injector) runScriptedFault(f Fault) {
 	p := w.parts[w.rng.IntN(len(w.parts))]
-	topic, ok := w.newest().TopicByID(p.topic)
+	topic, ok := w.newestImage().TopicByID(p.topic)
 	if !ok {
 		return
 	}
@@ -31,31 +31,31 @@ func (w injector) plot(f Fault) {
 	if leader == nil || !leader.up || len(followers) < 2 {
 		return
 	}
-	c := cast{leader, followers[0], followers[1]}
+	c := replicaRoles{leader, followers[0], followers[1]}
 	switch f {
-	case Desert:
-		w.desert(c)
-	case Relay:
-		w.relay(c)
-	case Rewind:
-		w.rewind(c)
-	case Unclean:
-		w.unclean(p, c)
-	case Handover:
-		w.handover(p, c)
+	case OnlyLeaderSyncs:
+		w.onlyLeaderSyncs(c)
+	case StaleTailReturns:
+		w.staleTailReturns(c)
+	case OnlyFollowersSync:
+		w.onlyFollowersSync(c)
+	case UncleanElection:
+		w.uncleanElection(p, c)
+	case LaggingSuccessor:
+		w.laggingSuccessor(p, c)
 	}
 }
 
-// play runs steps with about that pause between them. It ends when all is healed.
-func (w injector) play(pause time.Duration, steps ...func()) {
+// runSteps runs steps with about that pause between them. It ends when all is healed.
+func (w injector) runSteps(delay time.Duration, steps ...func()) {
 	if len(steps) > 0 && !w.healed {
 		steps[0]()
-		w.after(w.between(pause*3/4, pause*5/4), func() { w.play(pause, steps[1:]...) })
+		w.after(w.between(delay*3/4, delay*5/4), func() { w.runSteps(delay, steps[1:]...) })
 	}
 }
 
-// all returns a step that does the same to several brokers, if they run.
-func all(do func(*node), nodes ...*node) func() {
+// onRunning returns a step that does the same to several brokers, if they run.
+func onRunning(do func(*node), nodes ...*node) func() {
 	return func() {
 		for _, n := range nodes {
 			if n.up {
@@ -65,8 +65,8 @@ func all(do func(*node), nodes ...*node) func() {
 	}
 }
 
-// starts returns a step that starts those brokers that are down.
-func starts(nodes ...*node) func() {
+// startStopped returns a step that starts those brokers that are down.
+func startStopped(nodes ...*node) func() {
 	return func() {
 		for _, n := range nodes {
 			if !n.up {
@@ -76,61 +76,61 @@ func starts(nodes ...*node) func() {
 	}
 }
 
-func (n *node) syncLate(d time.Duration) { n.syncsFrom = n.w.now + d }
+func (n *node) delaySyncs(d time.Duration) { n.syncsFrom = n.w.now + d }
 
-func (n *node) cleanLate() { n.cleansFrom = n.w.now + 3*time.Second }
+func (n *node) delayCleaner() { n.cleansFrom = n.w.now + 3*time.Second }
 
-// desert lets only the leader sync. It dies, and the followers lose power after it has left the ISR.
-func (w injector) desert(c cast) {
-	c.first.syncLate(2 * time.Second)
-	c.second.syncLate(2 * time.Second)
-	w.play(500*time.Millisecond, func() {}, func() {},
-		all((*node).crash, c.leader),
-		all((*node).powerCut, c.first, c.second),
-		starts(c.first, c.second),
-		starts(c.leader))
+// onlyLeaderSyncs lets only the leader sync. It dies, and the followers lose power after it has left the ISR.
+func (w injector) onlyLeaderSyncs(c replicaRoles) {
+	c.first.delaySyncs(2 * time.Second)
+	c.second.delaySyncs(2 * time.Second)
+	w.runSteps(500*time.Millisecond, func() {}, func() {},
+		onRunning((*node).crash, c.leader),
+		onRunning((*node).losePower, c.first, c.second),
+		startStopped(c.first, c.second),
+		startStopped(c.leader))
 }
 
-// rewind lets only the followers sync and compact. They die, and the leader loses power after they
+// onlyFollowersSync lets only the followers sync and compact. They die, and the leader loses power after they
 // have left the ISR. With min.insync.replicas=1 they must then truncate what they have compacted.
-func (w injector) rewind(c cast) {
-	c.leader.syncLate(2 * time.Second)
-	c.leader.cleanLate()
-	w.play(500*time.Millisecond, func() {}, func() {},
-		all((*node).crash, c.first, c.second),
-		all((*node).powerCut, c.leader),
-		starts(c.leader),
-		starts(c.first, c.second))
+func (w injector) onlyFollowersSync(c replicaRoles) {
+	c.leader.delaySyncs(2 * time.Second)
+	c.leader.delayCleaner()
+	w.runSteps(500*time.Millisecond, func() {}, func() {},
+		onRunning((*node).crash, c.first, c.second),
+		onRunning((*node).losePower, c.leader),
+		startStopped(c.leader),
+		startStopped(c.first, c.second))
 }
 
-// relay takes the leader away with an uncommitted tail, while the others go on and compact. It
+// staleTailReturns takes the leader away with an uncommitted tail, while the others go on and compact. It
 // returns to a leader that has not removed anything since it started, or since it was copied.
-func (w injector) relay(c cast) {
+func (w injector) staleTailReturns(c replicaRoles) {
 	cut := []link{{c.leader.host, c.first.host}, {c.leader.host, c.second.host}}
 	for _, l := range cut {
 		w.net.cut[l] = true
 		w.after(200*time.Millisecond, func() { delete(w.net.cut, l) })
 	}
 	wait := func() {}
-	w.play(100*time.Millisecond, wait, all((*node).crash, c.leader))
-	before := []func(){wait, wait, wait, wait, wait, wait, all((*node).cleanLate, c.leader, c.first, c.second)}
-	change := []func(){all((*node).crash, c.first, c.second), starts(c.first, c.second)}
+	w.runSteps(100*time.Millisecond, wait, onRunning((*node).crash, c.leader))
+	before := []func(){wait, wait, wait, wait, wait, wait, onRunning((*node).delayCleaner, c.leader, c.first, c.second)}
+	change := []func(){onRunning((*node).crash, c.first, c.second), startStopped(c.first, c.second)}
 	if w.chance(0.6) {
 		change = []func(){
 			func() {
-				if w.spare(c.second) {
+				if w.quorumSurvivesLossOf(c.second) {
 					w.stop(c.second, c.second.wipe)
 				}
 			},
-			wait, wait, all((*node).crash, c.first),
+			wait, wait, onRunning((*node).crash, c.first),
 		}
 	}
-	w.play(400*time.Millisecond, slices.Concat(before, change, []func(){starts(c.leader), wait, starts(c.first)})...)
+	w.runSteps(400*time.Millisecond, slices.Concat(before, change, []func(){startStopped(c.leader), wait, startStopped(c.first)})...)
 }
 
-// unclean cuts the leader off, while the others go on and archive. It dies soon, or takes a long
+// uncleanElection cuts the leader off, while the others go on and archive. It dies soon, or takes a long
 // uncommitted tail. It returns, and is elected before it has fetched. The others fetch late, too.
-func (w injector) unclean(p part, c cast) {
+func (w injector) uncleanElection(p part, c replicaRoles) {
 	for _, n := range w.nodes {
 		for _, l := range []link{{c.leader.host, n.host}, {n.host, c.leader.host}} {
 			w.net.cut[l] = true
@@ -139,19 +139,19 @@ func (w injector) unclean(p part, c cast) {
 	}
 	wait := func() {}
 	if w.chance(0.5) {
-		w.play(100*time.Millisecond, wait, all((*node).crash, c.leader))
+		w.runSteps(100*time.Millisecond, wait, onRunning((*node).crash, c.leader))
 	} else {
-		w.play(100*time.Millisecond, wait, func() { w.suspect(c.leader) })
+		w.runSteps(100*time.Millisecond, wait, func() { w.fenceFalsely(c.leader) })
 	}
 	c.leader.fetchesFrom = w.now + 2*time.Second
-	w.play(400*time.Millisecond, wait, wait, wait, starts(c.leader), func() {
-		t, ok := w.newest().TopicByID(p.topic)
-		b, registered := w.newest().Broker(c.leader.id)
+	w.runSteps(400*time.Millisecond, wait, wait, wait, startStopped(c.leader), func() {
+		t, ok := w.newestImage().TopicByID(p.topic)
+		b, registered := w.newestImage().Broker(c.leader.id)
 		if !ok || registered && b.Draining { // another fault may be restarting the broker
 			return
 		}
 		m := &t.Partitions[p.index]
-		w.command(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+		w.proposeCommand(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
 			TopicID: p.topic, Partition: p.index, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch,
 			Kind: metadata.ChangeUnclean, Leader: c.leader.id, NewEpoch: true, ISR: []metadata.Member{c.leader.self()},
 			Replicas: m.Replicas, Adding: m.Adding, Removing: m.Removing,
@@ -160,38 +160,38 @@ func (w injector) unclean(p part, c cast) {
 	})
 }
 
-// handover replaces a leader by a follower that has all records, but not the newest high watermark
+// laggingSuccessor replaces a leader by a follower that has all records, but not the newest high watermark
 // or log start. A backup is cut before the other follower has fetched from it.
-func (w injector) handover(p part, c cast) {
+func (w injector) laggingSuccessor(p part, c replicaRoles) {
 	for _, n := range []*node{c.first, c.second} {
-		n.deafUntil = w.now + 600*time.Millisecond
+		n.ignoreBoundsUntil = w.now + 600*time.Millisecond
 	}
-	w.play(150*time.Millisecond, func() {
+	w.runSteps(150*time.Millisecond, func() {
 		if r := c.leader.replicas[p]; r != nil && !c.leader.paused && w.chance(0.5) {
 			w.trim(r)
 		}
 	}, func() {}, func() {
-		w.suspect(c.leader)
+		w.fenceFalsely(c.leader)
 		c.first.fetchesFrom, c.second.fetchesFrom = w.now+100*time.Millisecond, w.now+100*time.Millisecond
 		if l := w.raft.leader; l != nil && l.controller != nil {
 			b := l.controller.backups
-			l.later(20*time.Millisecond, func() { b.cut(5) })
+			l.schedule(20*time.Millisecond, func() { b.takeBackup(5) })
 		}
 	})
 }
 
-// cutAfterEnd syncs every log just before a transaction ends. It returns what to do after the
+// powerLossAfterTxn syncs every log just before a transaction ends. It returns what to do after the
 // answer: a power cut of all, which takes little more than the markers.
-func (w injector) cutAfterEnd() (answered func()) {
-	if w.healed || !w.chance(w.o.CutAfterEnd) {
+func (w injector) powerLossAfterTxn() (onResponse func()) {
+	if w.healed || !w.chance(w.o.PowerLossAfterTxn) {
 		return func() {}
 	}
 	for _, n := range w.nodes {
-		for _, r := range n.sorted() {
+		for _, r := range n.sortedReplicas() {
 			r.sync()
 		}
 	}
 	return func() {
-		w.play(w.between(5*time.Millisecond, 100*time.Millisecond), func() {}, func() { w.inflict(PowerCutMany) })
+		w.runSteps(w.between(5*time.Millisecond, 100*time.Millisecond), func() {}, func() { w.inject(PowerLossAll) })
 	}
 }

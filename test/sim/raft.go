@@ -20,7 +20,7 @@ type raft struct {
 	recoveredAt int // the index of the snapshot that a recovery has written
 
 	lostSince time.Duration // since when the leader has no majority, -1: it has one
-	patience  time.Duration // how long that may last
+	timeout   time.Duration // how long that may last
 	busy      bool          // a commit is on its way
 }
 
@@ -33,9 +33,9 @@ type entry struct {
 
 // proposal is the commands of one call, which are applied or refused one by one.
 type proposal struct {
-	from, life int
-	seq        uint64
-	commands   []metadata.Command
+	from, runID int
+	seq         uint64
+	commands    []metadata.Command
 }
 
 // errUnknownOutcome means that the commands may have been applied, or may still be.
@@ -61,16 +61,16 @@ func (r *raft) watch() {
 	switch {
 	case l == nil:
 		r.elect()
-	case r.sound(l):
+	case r.hasQuorum(l):
 		r.lostSince = -1
-		r.spread()
+		r.broadcastCommit()
 	case r.lostSince < 0:
 		r.lostSince = r.w.now
-		r.patience = r.w.between(300*time.Millisecond, time.Second)
+		r.timeout = r.w.between(300*time.Millisecond, time.Second)
 		if !l.up && r.w.chance(0.8) { // proof that the process is gone
-			r.patience = r.w.between(5*time.Millisecond, 100*time.Millisecond)
+			r.timeout = r.w.between(5*time.Millisecond, 100*time.Millisecond)
 		}
-	case r.w.now-r.lostSince > r.patience:
+	case r.w.now-r.lostSince > r.timeout:
 		r.elect()
 	}
 }
@@ -81,15 +81,15 @@ func (r *raft) promote() {
 		return
 	}
 	for _, n := range r.w.nodes {
-		if n.wiped && n.up && !n.paused && n.confirmed && n.stored == len(r.log) && r.w.net.both(n.host, r.leader.host) {
+		if n.wiped && n.up && !n.paused && n.confirmed && n.stored == len(r.log) && r.w.net.bidirectional(n.host, r.leader.host) {
 			n.voter, n.wiped = true, false
 			return // one at a time
 		}
 	}
 }
 
-// sound reports whether the leader runs, has not restarted since its election, and reaches a majority.
-func (r *raft) sound(l *node) bool {
+// hasQuorum reports whether the leader runs, has not restarted since its election, and reaches a majority.
+func (r *raft) hasQuorum(l *node) bool {
 	return l.up && !l.paused && l.leadTerm == r.term && r.majority(l)
 }
 
@@ -101,7 +101,7 @@ func (r *raft) majority(n *node) bool {
 			continue
 		}
 		voters++
-		if m.up && !m.paused && r.w.net.calls(n.host, m.host) {
+		if m.up && !m.paused && r.w.net.canConnect(n.host, m.host) {
 			heard++
 		}
 	}
@@ -167,7 +167,7 @@ func (r *raft) commit(term int) {
 	if term != r.term || l == nil || len(r.tail) == 0 {
 		return
 	}
-	if !r.sound(l) {
+	if !r.hasQuorum(l) {
 		r.w.after(20*time.Millisecond, func() { r.commit(term) })
 		return
 	}
@@ -175,30 +175,30 @@ func (r *raft) commit(term int) {
 	r.log = append(r.log, r.tail[0])
 	r.tail = r.tail[1:]
 	for _, m := range r.w.nodes {
-		if m.up && !m.paused && r.w.net.calls(l.host, m.host) {
+		if m.up && !m.paused && r.w.net.canConnect(l.host, m.host) {
 			m.stored = len(r.log)
 		}
 	}
-	r.spread()
+	r.broadcastCommit()
 	r.push()
 }
 
-// spread tells every node how far the log is committed.
-func (r *raft) spread() {
+// broadcastCommit tells every node how far the log is committed.
+func (r *raft) broadcastCommit() {
 	l, index := r.leader, len(r.log)
-	l.later(0, func() { l.learn(l, index, l.leadTerm) })
+	l.schedule(0, func() { l.applyCommitted(l, index, l.leadTerm) })
 	term := r.term
 	for _, m := range r.w.nodes {
 		if m != l && m.up && (m.applied < index || m.raftLeader != l) {
 			r.w.net.request(l.conn(m, toRaft), func() {
-				m.later(r.w.between(0, r.w.o.RaftLag), func() { m.learn(l, index, term) })
+				m.schedule(r.w.between(0, r.w.o.RaftLag), func() { m.applyCommitted(l, index, term) })
 			})
 		}
 	}
 }
 
-// learn applies what is committed up to index.
-func (n *node) learn(from *node, index, term int) {
+// applyCommitted applies what is committed up to index.
+func (n *node) applyCommitted(from *node, index, term int) {
 	if term < n.raftTerm {
 		return
 	}
@@ -220,7 +220,7 @@ func (n *node) apply(e entry) {
 		for i, c := range p.commands {
 			n.image, _, errs[i] = n.image.Apply(uint64(n.applied), c)
 		}
-		if p.from == n.host && p.life == n.life {
+		if p.from == n.host && p.runID == n.runID {
 			if done := n.waiters[p.seq]; done != nil {
 				delete(n.waiters, p.seq)
 				done(errs, nil)
@@ -237,10 +237,10 @@ func (n *node) apply(e entry) {
 // propose sends commands to the leader. done is called once, with each command's result, errNoLeader or errUnknownOutcome.
 func (n *node) propose(cs []metadata.Command, done func([]error, error)) {
 	n.proposalSeq++
-	p := proposal{from: n.host, life: n.life, seq: n.proposalSeq, commands: cs}
+	p := proposal{from: n.host, runID: n.runID, seq: n.proposalSeq, commands: cs}
 	n.waiters[p.seq] = done
 	sent := false
-	n.later(proposalWait, func() {
+	n.schedule(proposalWait, func() {
 		if done := n.waiters[p.seq]; done != nil {
 			delete(n.waiters, p.seq)
 			if sent {
@@ -256,7 +256,7 @@ func (n *node) propose(cs []metadata.Command, done func([]error, error)) {
 // forward tries until the leader has the proposal. It is sent again only when it is certain that it was not proposed.
 func (n *node) forward(p proposal, sent *bool) {
 	again := func() {
-		n.later(n.w.between(5*time.Millisecond, 50*time.Millisecond), func() {
+		n.schedule(n.w.between(5*time.Millisecond, 50*time.Millisecond), func() {
 			if n.waiters[p.seq] != nil {
 				n.forward(p, sent)
 			}
@@ -295,7 +295,7 @@ func (n *node) beginTerm(term int) {
 // noticeDeposed tells a leader, after a random delay, that it was deposed.
 func (n *node) noticeDeposed() {
 	term := n.leadTerm
-	n.later(n.w.between(0, 300*time.Millisecond), func() {
+	n.schedule(n.w.between(0, 300*time.Millisecond), func() {
 		if n.leadTerm == term && n.w.raft.leader != n {
 			n.leadTerm, n.leads = 0, false
 			n.raftLeader = nil

@@ -47,7 +47,7 @@ func keyOf(value int64) (key string, tombstone bool) {
 
 // build makes a batch of writes. A tombstone carries its value in a header.
 func build(o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch {
-	return buildAt(epoch0, o, writes, keyed)
+	return buildAt(startTime, o, writes, keyed)
 }
 
 func buildAt(at time.Time, o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch {
@@ -122,7 +122,7 @@ func eachRecord(b batch.Batch, do func(offset int64, x rec) error) error {
 func (r *replica) readBack() error {
 	r.base, r.recs = r.log.Start(), nil
 	local := r.log.LocalStart()
-	committed := r.n.w.truthOf(r.part).recs
+	committed := r.n.w.oracleOf(r.part).recs
 	if r.base < local { // the archive has them; see checkStarts
 		if local > int64(len(committed)) {
 			return fmt.Errorf("%s has deleted up to %d, the committed log ends at %d", r, local, len(committed))
@@ -133,7 +133,7 @@ func (r *replica) readBack() error {
 	if err != nil {
 		return err
 	}
-	return r.remember(p)
+	return r.trackBatches(p)
 }
 
 // read returns the bytes of batches in [from, before).
@@ -168,9 +168,9 @@ func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 	return out, nil
 }
 
-// remember records the batches with which the log now ends.
-func (r *replica) remember(p []byte) error {
-	if r.n.w.o.Source != nil { // copyTruth reads the log itself
+// trackBatches records the batches with which the log now ends.
+func (r *replica) trackBatches(p []byte) error {
+	if r.n.w.o.Source != nil { // mirrorOracle reads the log itself
 		return nil
 	}
 	err := eachBatch(p, func(b batch.Batch) error {
@@ -190,12 +190,12 @@ func (r *replica) remember(p []byte) error {
 }
 
 // fillGap takes the offsets that compaction has removed, up to end, for the committed ones. So the
-// checks of replication see only what is there; checkTables finds what should be there and is not.
+// checks of replication see only what is there; checkKeyValueViews finds what should be there and is not.
 func (r *replica) fillGap(end int64) {
-	if !r.log.Config().Compact && r.n.w.ledger == nil { // a repair leaves gaps too
+	if !r.log.Config().Compact && r.n.w.diskLossOracle == nil { // a repair leaves gaps too
 		return
 	}
-	committed := r.n.w.truthOf(r.part).recs
+	committed := r.n.w.oracleOf(r.part).recs
 	for i := r.base + int64(len(r.recs)); i < end; i++ {
 		x := rec{kind: removed}
 		if i < int64(len(committed)) {
@@ -205,8 +205,8 @@ func (r *replica) fillGap(end int64) {
 	}
 }
 
-// forget updates recs after a truncation.
-func (r *replica) forget() {
+// trackTruncation updates recs after a truncation.
+func (r *replica) trackTruncation() {
 	if start := r.log.Start(); start != r.base {
 		r.recs = r.recs[min(int64(len(r.recs)), max(0, start-r.base)):]
 		r.base = start

@@ -18,13 +18,13 @@ func TestOldDisksReturnAfterARecovery(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+uint64(28**more); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			var say io.Writer
-			if *tell {
-				say = os.Stdout
+			var traceOut io.Writer
+			if *traceZones {
+				traceOut = os.Stdout
 			}
-			o := Draw(seed).WithWorseDisks()
-			o.Brokers, o.Faults, o.Pace, o.Journal = 3, nil, 50*time.Millisecond, false
-			w := newWorld(o, say)
+			o := RandomOptions(seed).WithDiskLoss()
+			o.Brokers, o.Faults, o.ProduceInterval, o.Journal = 3, nil, 50*time.Millisecond, false
+			w := newWorld(o, traceOut)
 			recoverFromOlderDisks(w)
 			if w.failure != nil {
 				t.Fatal(w.failure)
@@ -50,36 +50,36 @@ func recoverFromOlderDisks(w *World) {
 	}
 	runWith(nil, time.Second)
 	stopAll(w)
-	w.diskHarmed = true
+	w.diskFaultInjected = true
 	for i, n := range older {
 		if err := n.restoreImage(disks[i]); err != nil {
 			w.fail("%v", err)
 		}
-		n.inspectDisk(true)
+		n.recoverDisk(true)
 	}
-	for _, value := range w.ledger.absent(w, anyLog) {
-		w.ledger.destroyed[value], w.ledger.unnoticed[w.ledger.committed[value].part] = true, true
+	for _, value := range w.diskLossOracle.absent(w, anyLog) {
+		w.diskLossOracle.destroyed[value], w.diskLossOracle.unnoticed[w.diskLossOracle.committed[value].part] = true, true
 	}
 	w.raft.log, w.images = w.raft.log[:index], w.images[:index+1]
 	if w.o.Seed%2 == 0 {
 		for _, p := range w.parts {
-			clear(w.truthOf(p).leaders)
+			clear(w.oracleOf(p).leaders)
 		}
 		runWith(older, 4*time.Second)
 		stopAll(w)
 	}
-	im, err := w.newest().Recovered(metadata.RecoveryGap)
+	im, err := w.newestImage().Recovered(metadata.MinRecoveryEpochJump)
 	if err != nil {
 		w.fail("%v", err)
 		return
 	}
 	w.raft.recoveredAt = len(w.raft.log)
 	w.images[w.raft.recoveredAt] = im
-	before := maps.Clone(w.ledger.committed)
+	before := maps.Clone(w.diskLossOracle.committed)
 	runWith(older, time.Duration(w.rng.IntN(2))*3*time.Second)
 	runWith(w.nodes[2:], time.Second)
 	w.runClients(w.now)
-	for value, at := range w.ledger.committed {
+	for value, at := range w.diskLossOracle.committed {
 		has := map[bool]bool{}
 		for _, n := range w.nodes {
 			if r := n.replicas[at.part]; r != nil {

@@ -20,42 +20,42 @@ type replica struct {
 	recs []rec // what the log holds, as far as the simulator knows
 	// checked is up to where records were found to be the committed ones.
 	checked int64
-	// onTrial is set while a damaged replica leads and has not verified its log: it may lack committed records.
-	onTrial bool
+	// leaderCheckPending is set while a damaged replica leads and has not verified its log: it may lack committed records.
+	leaderCheckPending bool
 
-	view     partition.View
-	tail     partition.Tail
-	leader   *partition.Leader
-	follower *partition.Follower
-	inFlight int64 // the last request, until a response has come; else 0
-	receiver partition.Receiver
-	feeds    map[metadata.BrokerID]*feed // of a leader
-	waits    []*wait
-	held     []func() // writes that wait for a handover
-	ackedEnd int64    // of the writes with acks=1 in this leadership
-	parked   []*parkedFetch
-	fsync    bool // only what is synced counts for the high watermark
-	syncing  bool
-	copying  *metadata.Copy
-	rewind   metadata.Rewind // the last one that was carried out
+	view            partition.View
+	tail            partition.TailState
+	leader          *partition.Leader
+	follower        *partition.Follower
+	inFlight        int64 // the last request, until a response has come; else 0
+	receiver        partition.Receiver
+	followerStreams map[metadata.BrokerID]*followerStream // of a leader
+	waits           []*ackWait
+	held            []func() // writes that wait for a handover
+	ackedEnd        int64    // of the writes with acks=1 in this leadership
+	parked          []*parkedFetch
+	fsync           bool // only what is synced counts for the high watermark
+	syncing         bool
+	ingest          *metadata.Ingest
+	rewind          metadata.Rewind // the last one that was carried out
 	archiveState
 
 	settledAt time.Duration // when it learns the retention that the brokers agree on
 	fetchedAt time.Time     // when a follower last sent a fetch that counted
 }
 
-// wait is a produce with acks=all until the high watermark passes it.
-type wait struct {
+// ackWait is a produce with acks=all until the high watermark passes it.
+type ackWait struct {
 	end   int64
 	epoch metadata.LeaderEpoch
 	done  func(error)
 }
 
 var (
-	errNotLeader  = errors.New("not leader")
-	errNotEnough  = errors.New("not enough replicas")
-	errShrunk     = errors.New("not enough replicas after append") // the outcome is unknown
-	errOutOfRange = errors.New("offset out of range")
+	errNotLeader            = errors.New("not leader")
+	errNotEnough            = errors.New("not enough replicas")
+	errNotEnoughAfterAppend = errors.New("not enough replicas after append") // the outcome is unknown
+	errOutOfRange           = errors.New("offset out of range")
 )
 
 // logConfig has small segments, so that rolls, indexes and truncations across segments are common.
@@ -67,7 +67,7 @@ func (w *World) logConfig(p part) commitlog.Config {
 		c.Compact, c.DeleteRetention, c.FileDeleteDelay = true, w.o.DeleteRetention, 0
 	}
 	if a := p.policy(w); a.Tiered {
-		c.Archive, c.FileDeleteDelay = commitlog.Archive{Tiered: true, LocalBytes: a.LocalBytes, LocalAge: a.LocalAge}, 0
+		c.Archive, c.FileDeleteDelay = commitlog.ArchiveConfig{Tiered: true, LocalBytes: a.LocalBytes, LocalAge: a.LocalAge}, 0
 	}
 	return c
 }
@@ -83,26 +83,26 @@ func (n *node) openReplica(p part, sameBoot bool) (*replica, error) {
 // openLog opens a log as storage.Dirs does.
 func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	lower := func(_ *commitlog.Log, to int64) error {
-		at := n.kept.points[p]
+		at := n.durable.checkpoints[p]
 		at.recovery, at.hw, at.cleaned = min(at.recovery, to), min(at.hw, to), min(at.cleaned, to)
-		n.kept.points[p] = at
+		n.durable.checkpoints[p] = at
 		return nil
 	}
-	at := n.kept.points[p]
+	at := n.durable.checkpoints[p]
 	l, err := commitlog.Open(commitlog.Options{
 		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: n.w.logConfig(p),
 		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, Cleaned: at.cleaned,
-		SameBoot: sameBoot, Tracked: true,
+		SameBoot: sameBoot, GapsTracked: true,
 		Cache: n.cache, Space: &n.space, Stalled: &n.diskStall, Wall: n.stamp, BeforeTruncate: lower,
 		LeaveJournal: func(*commitlog.Log) error { return n.leaveJournal(p) },
-		Offline:      func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
+		OnOffline:    func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})
 	if err != nil {
 		return nil, err
 	}
 	r := &replica{n: n, part: p, log: l, settledAt: n.w.now + 50*time.Millisecond}
-	l.Removals().SetKeepFrom(r.keepFrom)
-	commitlog.FrontOf(l).SetLeads(r.appliesRetention)
+	l.TombstoneRemovals().SetKeepFrom(r.keepFrom)
+	commitlog.StartState(l).SetIsLeader(r.appliesRetention)
 	return r, lower(l, l.End())
 }
 
@@ -118,33 +118,33 @@ func (r *replica) String() string {
 func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStart, to) }
 
 func (r *replica) raiseStart(raise func(int64) error, to int64) {
-	err := errors.Join(raise(min(to, r.log.HighWatermark())), commitlog.FrontOf(r.log).Sync())
-	if err != nil && !isRefusal(err) {
+	err := errors.Join(raise(min(to, r.log.HighWatermark())), commitlog.StartState(r.log).Sync())
+	if err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: log start %d: %v", r, to, err)
 	}
-	at := r.n.kept.points[r.part]
+	at := r.n.durable.checkpoints[r.part]
 	at.start = r.log.Start()
-	r.n.kept.points[r.part] = at
-	r.forget()
+	r.n.durable.checkpoints[r.part] = at
+	r.trackTruncation()
 }
 
 func (r *replica) state() partition.LogState {
 	return partition.LogState{
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
-		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
-		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
+		Eligible: r.view.Eligible(r.n.id), HasOpenTxn: r.log.ShutdownState().Stable >= 0,
+		CompactedBelow: r.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: r.log.TombstoneRemovals().InheritedVersion(),
 		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
-		AgreedStart: r.agreedStart(), Copying: r.view.Copying, Unsettled: r.n.w.now < r.settledAt,
+		AgreedStart: r.agreedStart(), Ingesting: r.view.Ingesting, RetentionUnknown: r.n.w.now < r.settledAt,
 	}
 }
 
 func (r *replica) endOf(e metadata.LeaderEpoch) partition.EpochEnd {
-	x := r.log.EndOf(int32(e))
+	x := r.log.EndOffsetForEpoch(int32(e))
 	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(x.Epoch), End: x.End}
 }
 
-// become takes what an image says about the partition.
-func (r *replica) become(v partition.View) {
+// applyView takes what an image says about the partition.
+func (r *replica) applyView(v partition.View) {
 	if v.LeaderEpoch < r.view.LeaderEpoch {
 		return
 	}
@@ -155,7 +155,7 @@ func (r *replica) become(v partition.View) {
 	}
 	switch {
 	case !moved && r.leader != nil:
-		r.act(r.leader.Update(v, r.n.mono()))
+		r.applyEffects(r.leader.Update(v, r.n.mono()))
 	case !moved && r.follower != nil:
 		r.follower.Update(v)
 	case moved:
@@ -165,8 +165,8 @@ func (r *replica) become(v partition.View) {
 
 func (r *replica) newRole() {
 	r.leader, r.follower, r.inFlight = nil, nil, 0
-	r.feeds = map[metadata.BrokerID]*feed{}
-	r.receiver.End()
+	r.followerStreams = map[metadata.BrokerID]*followerStream{}
+	r.receiver.EndRun()
 	r.busy = false
 	r.endWaits(errNotLeader)
 	r.wake()
@@ -179,7 +179,7 @@ func (r *replica) newRole() {
 		archiver{r}.leadOrRepair()
 	case metadata.NoBroker:
 	default:
-		o := partition.FollowerOptions{Self: r.n.id, Front: commitlog.FrontOf(r.log), HasStore: r.n.w.store != nil}
+		o := partition.FollowerOptions{Self: r.n.id, StartInspector: commitlog.StartState(r.log), HasStore: r.n.w.store != nil}
 		r.follower = new(partition.NewFollower(o, r.view))
 		r.fetch()
 	}
@@ -187,33 +187,33 @@ func (r *replica) newRole() {
 
 func (r *replica) lead() {
 	r.n.w.logf("%s leads epoch %d, end %d, hw %d, isr %v", r, r.view.LeaderEpoch, r.log.End(), r.log.HighWatermark(), r.view.ISR)
-	r.sayOpenTransactions()
+	r.traceOpenTransactions()
 	r.settleMark()
 	l, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: r.n.self(), View: r.view,
-		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
+		End: r.log.End(), Committable: r.counted(), HighWatermark: r.log.HighWatermark(),
 		MaxLag: r.n.w.o.MaxLag, FetchWait: fetchWait, Now: r.n.mono(),
 		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()), Impaired: r.n.impaired,
-		PowerCut: r.n.lostCache,
+		PowerLoss: r.n.lostCache,
 	})
 	r.leader = l
-	r.onTrial = true
+	r.leaderCheckPending = true
 	r.noteSuccessor()
-	r.startCopier()
-	r.act(effects)
+	r.startIngester()
+	r.applyEffects(effects)
 }
 
-// act does what the leader's state machine asks for.
-func (r *replica) act(e partition.Effects) {
-	if mayLack := r.n.w.truthOf(r.part).victim == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.onTrial && !mayLack {
-		r.onTrial = false
+// applyEffects does what the leader's state machine asks for.
+func (r *replica) applyEffects(e partition.Effects) {
+	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
+		r.leaderCheckPending = false
 		r.n.w.checkLeader(r)
 	}
 	r.setHighWatermark(e.HighWatermark)
 	if start := r.leader.AdoptedStart(); start > r.log.Start() {
 		r.advanceStart(start)
 	}
-	r.settle()
+	r.completeWaits()
 	if e.Advanced {
 		r.wake()
 	}
@@ -225,10 +225,10 @@ func (r *replica) act(e partition.Effects) {
 func (r *replica) setHighWatermark(hw int64) {
 	before := r.log.HighWatermark()
 	r.log.SetHighWatermark(hw)
-	switch after, c := r.log.HighWatermark(), r.n.w.copies[r.part]; {
+	switch after, c := r.log.HighWatermark(), r.n.w.mirrors[r.part]; {
 	case after <= before:
-	case r.n.w.ledger != nil:
-		r.n.w.ledger.noteCommitted(r, before, after)
+	case r.n.w.diskLossOracle != nil:
+		r.n.w.diskLossOracle.noteCommitted(r, before, after)
 	case c != nil:
 		c.checkCommitted(r, before, after)
 	default:
@@ -236,12 +236,12 @@ func (r *replica) setHighWatermark(hw int64) {
 	}
 }
 
-// settle answers produces that are decided.
-func (r *replica) settle() {
+// completeWaits answers produces that are decided.
+func (r *replica) completeWaits() {
 	waits := r.waits
 	r.waits = nil
 	for _, w := range waits {
-		done, err := r.settled(w)
+		done, err := r.waitResult(w)
 		if done {
 			w.done(err)
 		} else {
@@ -250,15 +250,15 @@ func (r *replica) settle() {
 	}
 }
 
-func (r *replica) settled(w *wait) (bool, error) {
+func (r *replica) waitResult(w *ackWait) (bool, error) {
 	if r.leader == nil || w.epoch != r.view.LeaderEpoch {
 		return true, errNotLeader
 	}
 	if !r.leader.Committed(w.end) {
 		return false, nil
 	}
-	if have, want := r.leader.InSync(); have < want {
-		return true, errShrunk
+	if have, want := r.leader.ISRSize(); have < want {
+		return true, errNotEnoughAfterAppend
 	}
 	return true, nil
 }
@@ -274,13 +274,13 @@ func (r *replica) endWaits(err error) {
 // tick runs the replica's periodic work.
 func (r *replica) tick() {
 	if r.n.w.store != nil {
-		archiver{r}.retain()
+		archiver{r}.applyLocalRetention()
 		if r.leader != nil && !r.uploading {
-			archiver{r}.startUpload(noCut, func(error) {})
+			archiver{r}.startUpload(noBackupEnd, func(error) {})
 		}
 	}
 	if r.leader != nil {
-		r.act(r.leader.Tick(r.n.mono()))
+		r.applyEffects(r.leader.Tick(r.n.mono()))
 		r.confirm()
 	}
 	if r.follower != nil && r.inFlight == 0 {
@@ -293,7 +293,7 @@ func (r *replica) counted() int64 {
 	if r.fsync {
 		return r.log.SyncedEnd()
 	}
-	r.n.w.truthOf(r.part).cached = true
+	r.n.w.oracleOf(r.part).usedCache = true
 	return r.log.End()
 }
 
@@ -304,7 +304,7 @@ func (r *replica) requestSync() {
 	}
 	r.syncing = true
 	late := r.n.slowSync + max(0, r.n.syncsFrom-r.n.w.now)
-	r.n.later(late+r.n.w.between(100*time.Microsecond, 10*time.Millisecond), func() {
+	r.n.schedule(late+r.n.w.between(100*time.Microsecond, 10*time.Millisecond), func() {
 		r.syncing = false
 		if r.n.replicas[r.part] != r {
 			return
@@ -320,7 +320,7 @@ func (r *replica) synced() {
 	case r.leader != nil:
 		if hw, advanced := r.leader.Appended(r.log.End(), r.counted()); advanced {
 			r.setHighWatermark(hw)
-			r.settle()
+			r.completeWaits()
 			r.wake()
 		}
 	case r.follower != nil:
@@ -338,9 +338,9 @@ func (r *replica) sync() {
 	}
 	at := r.checkpoint()
 	if r.n.w.chance(0.5) { // written less often than logs are synced
-		at.hw = r.n.kept.points[r.part].hw
+		at.hw = r.n.durable.checkpoints[r.part].hw
 	}
-	r.n.kept.points[r.part] = at
+	r.n.durable.checkpoints[r.part] = at
 }
 
 func (r *replica) checkpoint() checkpoint {
@@ -350,20 +350,20 @@ func (r *replica) checkpoint() checkpoint {
 
 // append is a produce. done receives the first offset, at once or when the acknowledgement is due.
 func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err error)) {
-	r.write(b, acks, func(epoch int32) (commitlog.Appended, error) {
+	r.write(b, acks, func(epoch int32) (commitlog.AppendResult, error) {
 		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: r.n.wall()})
 	}, done)
 }
 
 // write has store append b as the leader. A marker is taken even while the ISR is too small.
-func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commitlog.Appended, error),
+func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commitlog.AppendResult, error),
 	done func(offset int64, err error),
 ) {
 	if r.leader == nil || r.leader.Verifying(r.n.mono()) {
 		done(-1, errNotLeader)
 		return
 	}
-	if have, want := r.leader.InSync(); acks == -1 && have < want && !b.Control() {
+	if have, want := r.leader.ISRSize(); acks == -1 && have < want && !b.Control() {
 		done(-1, errNotEnough)
 		return
 	}
@@ -374,13 +374,13 @@ func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commi
 	}
 	if !a.Duplicate {
 		r.n.w.checkAppend(r)
-		r.sayAppend(b)
-		if err := r.remember(b); err != nil {
+		r.traceAppend(b)
+		if err := r.trackBatches(b); err != nil {
 			r.n.w.fail("%v", err)
 			return
 		}
 	}
-	w := &wait{end: a.Last + 1, epoch: r.view.LeaderEpoch, done: func(err error) { done(a.First, err) }}
+	w := &ackWait{end: a.Last + 1, epoch: r.view.LeaderEpoch, done: func(err error) { done(a.First, err) }}
 	if acks == 1 {
 		r.noteAcked(w.end)
 	}
@@ -394,14 +394,14 @@ func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commi
 	}
 	hw, advanced := r.leader.Appended(r.log.End(), r.counted())
 	r.setHighWatermark(hw)
-	r.settle()
+	r.completeWaits()
 	if !a.Duplicate || advanced {
 		r.wake()
 	}
 }
 
-func (r *replica) sayOpenTransactions() {
-	if r.n.w.say == nil {
+func (r *replica) traceOpenTransactions() {
+	if r.n.w.traceOut == nil {
 		return
 	}
 	for _, p := range r.log.Producers() {
@@ -411,8 +411,8 @@ func (r *replica) sayOpenTransactions() {
 	}
 }
 
-func (r *replica) sayAppend(b batch.Batch) {
-	if r.n.w.say != nil && b.Transactional() {
+func (r *replica) traceAppend(b batch.Batch) {
+	if r.n.w.traceOut != nil && b.Transactional() {
 		_ = eachRecord(b, func(offset int64, x rec) error { // remember reports the error
 			r.n.w.logf("%s: offset %d, producer epoch %d: %+v, %v", r, offset, b.ProducerEpoch(), x, r.n.w.transactions[x.value])
 			return nil
@@ -421,6 +421,6 @@ func (r *replica) sayAppend(b batch.Batch) {
 }
 
 const (
-	fetchWait  = 150 * time.Millisecond
-	askTimeout = 600 * time.Millisecond
+	fetchWait    = 150 * time.Millisecond
+	fetchTimeout = 600 * time.Millisecond
 )

@@ -14,41 +14,41 @@ import (
 
 // Result is the outcome of a run.
 type Result struct {
-	Options     Options
-	Err         error // the first broken invariant, nil when all held
-	Trace       uint64
-	Events      int64
-	Faults      int64
-	Acked       int64         // records acknowledged with acks=all
-	Simulated   time.Duration // simulated duration of the run
-	Recoveries  int64         // unavoidable data losses
-	Commits     int64         // of transactions, acknowledged
-	Shared      int64         // entries that have completed a transaction and begun the next
-	Rewrites    int64         // of lost markers
-	Replays     int64         // of journals
-	Passes      int64         // of compaction
-	Recopies    int64         // of followers that had missed tombstones or markers
-	Rewinds     int64         // of copies whose source had lost records
-	Comparisons int64         // of the keys of a copy with its source's
+	Options           Options
+	Err               error // the first broken invariant, nil when all held
+	Trace             uint64
+	Events            int64
+	Faults            int64
+	Acked             int64         // records acknowledged with acks=all
+	Simulated         time.Duration // simulated duration of the run
+	UnavoidableLosses int64         // unavoidable data losses
+	Commits           int64         // of transactions, acknowledged
+	PipelinedTxns     int64         // entries that have completed a transaction and begun the next
+	MarkerRewrites    int64         // of lost markers
+	JournalReplays    int64         // of journals
+	CompactionPasses  int64         // of compaction
+	Rebuilds          int64         // of followers that had missed tombstones or markers
+	Rewinds           int64         // of copies whose source had lost records
+	KeyComparisons    int64         // of the keys of a copy with its source's
 	ArchiveCounts
 	HandoverCounts
 }
 
 // Run runs one simulation. It writes a trace to say, which may be nil.
-func Run(o Options, say io.Writer) Result {
-	w := newWorld(o, say)
+func Run(o Options, traceOut io.Writer) Result {
+	w := newWorld(o, traceOut)
 	w.begin()
 	if o.Source == nil {
-		w.runClients(o.Chaos)
+		w.runClients(o.FaultPeriod)
 	} else if w.failure == nil {
-		copyRun{w}.runCopies()
+		mirrorRun{w}.runMirrors()
 	}
 	r := Result{
-		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
-		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
-		Replays: w.replays, Comparisons: w.comparisons, Shared: w.shared, HandoverCounts: w.handovers,
+		Options: o, Err: w.failure, Trace: w.traceHash, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
+		Commits: w.commitCount, MarkerRewrites: w.markerRewrites, CompactionPasses: w.compactionPasses, Rebuilds: w.rebuilds, Rewinds: w.rewinds,
+		JournalReplays: w.journalReplays, KeyComparisons: w.comparisons, PipelinedTxns: w.pipelinedTxns, HandoverCounts: w.handovers,
 	}
-	r.Recoveries = int64(lossesIn(w))
+	r.UnavoidableLosses = int64(lossesIn(w))
 	if w.store != nil {
 		r.ArchiveCounts = w.store.ArchiveCounts
 	}
@@ -59,35 +59,35 @@ func (w *World) runClients(until time.Duration) {
 	w.run(until)
 	if w.failure == nil {
 		w.heal()
-		w.settleDown()
+		w.awaitConvergence()
 	}
 	if w.failure == nil && w.store != nil {
-		w.store.settleDown()
+		w.store.awaitConvergence()
 	}
-	if w.failure == nil && w.ledger != nil {
-		w.ledger.judge(w)
+	if w.failure == nil && w.diskLossOracle != nil {
+		w.diskLossOracle.checkFinalState(w)
 	} else if w.failure == nil {
-		w.judge()
+		w.checkFinalState()
 	}
-	if w.failure == nil && w.ageing != nil {
-		w.ageing.settleDown()
+	if w.failure == nil && w.retentionOracle != nil {
+		w.retentionOracle.awaitConvergence()
 	}
 }
 
-func newWorld(o Options, say io.Writer) *World {
+func newWorld(o Options, traceOut io.Writer) *World {
 	w := &World{
-		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), say: say, trace: o.Seed, truths: map[part]*truth{}, excused: map[int64]bool{},
+		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), traceOut: traceOut, traceHash: o.Seed, oracles: map[part]*partitionOracle{}, losableValues: map[int64]bool{},
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
-		copies: map[part]*copyTruth{}, defaults: map[uuid.UUID]brokerDefault{},
+		mirrors: map[part]*mirrorOracle{}, defaults: map[uuid.UUID]brokerDefault{},
 	}
 	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
-	if o.WorseDisks {
-		w.ledger = newLedger()
+	if o.DiskLoss {
+		w.diskLossOracle = newDiskLossOracle()
 	}
-	if o.OddBroker {
-		w.ageing = &ageing{w: w, written: map[int64]time.Duration{}}
+	if o.MisconfiguredBroker {
+		w.retentionOracle = &retentionOracle{w: w, written: map[int64]time.Duration{}}
 	}
 	if o.Store != nil {
 		w.store = newStore(w)
@@ -95,7 +95,7 @@ func newWorld(o Options, say io.Writer) *World {
 	for i := range o.Brokers {
 		n := newNode(w, i+1)
 		n.voter = i < 3 || o.Brokers >= 5 && i < 5
-		if o.OddBroker {
+		if o.MisconfiguredBroker {
 			n.skew = 0
 		}
 		if o.Racks != "" {
@@ -114,21 +114,21 @@ func (w *World) begin() {
 	w.raft.tick()
 	w.watchResynced()
 	w.watchStaleLeaders()
-	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newest().Brokers()) == len(w.nodes) })
+	w.await(10*time.Second, "registered brokers", func() bool { return len(w.newestImage().Brokers()) == len(w.nodes) })
 	if w.o.Source != nil {
 		n := w.nodes[0]
-		w.command(metadata.AllocateProducerIDs{Broker: n.id, Incarnation: n.incarnation, Count: sourceProducers})
-		w.await(10*time.Second, "producer ids", func() bool { return w.newest().NextProducerID() > 0 })
+		w.proposeCommand(metadata.AllocateProducerIDs{Broker: n.id, Incarnation: n.incarnation, Count: sourceProducers})
+		w.await(10*time.Second, "producer ids", func() bool { return w.newestImage().NextProducerID() > 0 })
 	}
 	if w.store != nil {
-		w.command(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
-		w.await(10*time.Second, "the claim", func() bool { return metadata.StampOf(w.newest()).Generation > 0 })
+		w.proposeCommand(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
+		w.await(10*time.Second, "the claim", func() bool { return metadata.StampOf(w.newestImage()).Generation > 0 })
 	}
 	for i, t := range w.o.Topics {
 		w.createTopic("t"+strconv.Itoa(i), t)
 	}
-	w.await(10*time.Second, "topics", func() bool { return w.newest().TopicCount() == len(w.o.Topics) })
-	for t := range w.newest().Topics() {
+	w.await(10*time.Second, "topics", func() bool { return w.newestImage().TopicCount() == len(w.o.Topics) })
+	for t := range w.newestImage().Topics() {
 		w.addParts(t)
 	}
 	for range w.o.Producers {
@@ -144,12 +144,12 @@ func (w *World) begin() {
 	for i := range w.o.TxnProducers {
 		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
-	w.o.Chaos += w.now
+	w.o.FaultPeriod += w.now
 	if w.o.MixedDurability {
 		w.changeDurability()
 	}
-	if w.ledger != nil && w.chance(0.3) {
-		w.operate()
+	if w.diskLossOracle != nil && w.chance(0.3) {
+		w.runOperator()
 	}
 	if len(w.o.Faults) > 0 {
 		w.after(w.between(0, w.o.FaultEvery), w.chaos.nextFault)
@@ -157,10 +157,10 @@ func (w *World) begin() {
 }
 
 // await runs until ok holds, and fails the run on a timeout.
-func (w *World) await(patience time.Duration, what string, ok func() bool) {
-	for end := w.now + patience; !ok() && w.failure == nil; {
+func (w *World) await(timeout time.Duration, what string, ok func() bool) {
+	for end := w.now + timeout; !ok() && w.failure == nil; {
 		if w.now >= end {
-			w.fail("no progress: %s not there after %s", what, patience)
+			w.fail("no progress: %s not there after %s", what, timeout)
 			return
 		}
 		w.run(w.now + 20*time.Millisecond)
@@ -170,7 +170,7 @@ func (w *World) await(patience time.Duration, what string, ok func() bool) {
 func (w *World) createTopic(name string, o TopicOptions) {
 	var partitions [][]metadata.BrokerID
 	for i := range o.Partitions {
-		partitions = append(partitions, w.place(i, o.Replicas))
+		partitions = append(partitions, w.assignReplicas(i, o.Replicas))
 	}
 	configs := map[string]string{}
 	if o.MinInsync > 0 {
@@ -181,14 +181,14 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	}
 	c := metadata.CreateTopic{ID: w.newID(), Name: name, Partitions: partitions, Configs: configs}
 	if w.o.Source != nil {
-		c.Copy = &metadata.Copy{Phase: metadata.CopyRunning}
+		c.Ingest = &metadata.Ingest{Phase: metadata.IngestRunning}
 	}
-	w.command(c)
+	w.proposeCommand(c)
 }
 
-// place draws the replicas of a partition. With racks, the brokers lead in turn, and followers in
+// assignReplicas draws the replicas of a partition. With racks, the brokers lead in turn, and followers in
 // unused racks come first.
-func (w *World) place(partition, replicas int) (ids []metadata.BrokerID) {
+func (w *World) assignReplicas(partition, replicas int) (ids []metadata.BrokerID) {
 	order := w.rng.Perm(len(w.nodes))
 	if w.o.Racks != "" {
 		order = slices.Insert(order, 0, partition%len(w.nodes))
@@ -204,15 +204,15 @@ func (w *World) place(partition, replicas int) (ids []metadata.BrokerID) {
 	return ids
 }
 
-// command has some broker propose a command, and retries until the outcome is known.
-func (w *World) command(c metadata.Command) {
+// proposeCommand has some broker propose a command, and retries until the outcome is known.
+func (w *World) proposeCommand(c metadata.Command) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	if !n.up {
 		return
 	}
 	n.propose([]metadata.Command{c}, func(_ []error, err error) {
 		if err != nil {
-			w.command(c)
+			w.proposeCommand(c)
 		}
 	})
 }
@@ -222,22 +222,22 @@ func (w *World) addParts(t *metadata.Topic) (added []part) {
 	w.topics = append(w.topics, t.ID)
 	for i := range t.Partitions {
 		p := part{t.ID, t.Name, int32(i)}
-		w.truthOf(p)
+		w.oracleOf(p)
 		added = append(added, p)
 	}
 	return added
 }
 
-// recreate deletes a topic and makes another one of that name, which clients then use.
-func (w *World) recreate() {
+// recreateTopic deletes a topic and makes another one of that name, which clients then use.
+func (w *World) recreateTopic() {
 	old := w.parts[w.rng.IntN(len(w.parts))]
 	if !w.exists(old) {
 		return
 	}
-	w.command(metadata.DeleteTopic{ID: old.topic})
+	w.proposeCommand(metadata.DeleteTopic{ID: old.topic})
 	var again func()
 	again = func() {
-		t, ok := w.newest().Topic(old.name)
+		t, ok := w.newestImage().Topic(old.name)
 		switch {
 		case ok && t.ID != old.topic:
 			w.useTopic(t)
@@ -266,7 +266,7 @@ func (w *World) useTopic(t *metadata.Topic) {
 
 // exists reports whether a partition's topic was not deleted.
 func (w *World) exists(p part) bool {
-	_, ok := w.newest().TopicByID(p.topic)
+	_, ok := w.newestImage().TopicByID(p.topic)
 	return ok
 }
 
@@ -298,12 +298,12 @@ func (w *World) heal() {
 	}
 }
 
-// settleDown demands progress: leaders, full ISRs, producers that are answered, replicas that have caught up.
-func (w *World) settleDown() {
-	w.after(3*time.Second, w.operate)
+// awaitConvergence demands progress: leaders, full ISRs, producers that are answered, replicas that have caught up.
+func (w *World) awaitConvergence() {
+	w.after(3*time.Second, w.runOperator)
 	w.await(60*time.Second, "leaders and in-sync sets", w.inSync)
 	if w.failure != nil {
-		w.describe()
+		w.traceStuckState()
 		return
 	}
 	before := w.ackCount
@@ -328,7 +328,7 @@ func (w *World) settleDown() {
 		}
 	}
 	if w.failure != nil {
-		w.describe()
+		w.traceStuckState()
 	}
 }
 
@@ -338,13 +338,13 @@ func (w *World) endTransactions() {
 	w.await(20*time.Second, "a committed transaction", func() bool { return w.commitCount > before || w.o.TxnProducers == 0 })
 	w.stopping = true
 	w.await(20*time.Second, "the end of all transactions", func() bool {
-		return len(slices.Collect(w.newest().BusyTxns())) == 0
+		return len(slices.Collect(w.newestImage().ActiveTxns())) == 0
 	})
-	w.await(20*time.Second, "the release of all decisions", func() bool { return metadata.LedgerOf(w.newest()).Len() == 0 })
+	w.await(20*time.Second, "the release of all decisions", func() bool { return metadata.UnsyncedTxnsOf(w.newestImage()).Len() == 0 })
 }
 
 func (w *World) inSync() bool {
-	im := w.newest()
+	im := w.newestImage()
 	for _, p := range w.parts {
 		t, ok := im.TopicByID(p.topic)
 		if !ok {
@@ -358,7 +358,7 @@ func (w *World) inSync() bool {
 }
 
 func (w *World) caughtUp() bool {
-	im := w.newest()
+	im := w.newestImage()
 	for _, p := range w.parts {
 		t, ok := im.TopicByID(p.topic)
 		if !ok {
@@ -379,10 +379,10 @@ func (w *World) caughtUp() bool {
 	return true
 }
 
-// describe logs the state of a stuck run.
-func (w *World) describe() {
+// traceStuckState logs the state of a stuck run.
+func (w *World) traceStuckState() {
 	for _, p := range w.parts {
-		if t, ok := w.newest().TopicByID(p.topic); ok {
+		if t, ok := w.newestImage().TopicByID(p.topic); ok {
 			w.logf("%s-%d: %+v", p.name, p.index, t.Partitions[p.index])
 		}
 		for _, n := range w.nodes {
@@ -408,15 +408,15 @@ func (w *World) describe() {
 	}
 }
 
-// judge reads all logs from their disks and gives the history to package check.
-func (w *World) judge() {
+// checkFinalState reads all logs from their disks and gives the history to package check.
+func (w *World) checkFinalState() {
 	h, _ := w.recorder.History()
 	h.End = w.now
 	h.Final = map[check.Partition][]check.Entry{}
-	im := w.newest()
+	im := w.newestImage()
 	lossy := map[check.Partition]bool{}
 	for _, p := range w.parts {
-		lossy[p.checked()] = w.truthOf(p).losses > 0
+		lossy[p.checkPartition()] = w.oracleOf(p).losses > 0
 		topic, ok := im.TopicByID(p.topic)
 		if !ok {
 			continue
@@ -430,20 +430,20 @@ func (w *World) judge() {
 				w.fail("%v", err)
 				return
 			}
-			d := check.Dump{Broker: int32(id), Partition: p.checked(), Start: r.base, HighWatermark: r.log.HighWatermark(), Entries: r.entries()}
+			d := check.ReplicaDump{Broker: int32(id), Partition: p.checkPartition(), Start: r.base, HighWatermark: r.log.HighWatermark(), Entries: r.entries()}
 			h.Dumps = append(h.Dumps, d)
 			if id == m.Leader {
-				h.Final[p.checked()] = d.Entries
+				h.Final[p.checkPartition()] = d.Entries
 			}
 		}
-		w.checkTables(p, replicas)
+		w.checkKeyValueViews(p, replicas)
 	}
 	// Ignore the observations of partitions with an excused data loss.
 	h.Reads = slices.DeleteFunc(h.Reads, func(x check.Read) bool { return lossy[x.Partition] })
-	h.Sights = slices.DeleteFunc(h.Sights, func(x check.Sight) bool { return lossy[x.Partition] })
-	found := check.Set(h, check.SetOptions{MayLose: func(x check.Write) bool {
+	h.Observations = slices.DeleteFunc(h.Observations, func(x check.Observation) bool { return lossy[x.Partition] })
+	found := check.Durability(h, check.DurabilityOptions{MayLose: func(x check.Write) bool {
 		_, there := h.Final[x.Partition]
-		return x.Acks != -1 || w.excused[x.Value] || !there
+		return x.Acks != -1 || w.losableValues[x.Value] || !there
 	}})
 	found = append(found, check.Order(h)...)
 	found = slices.DeleteFunc(found, func(a check.Anomaly) bool { return lossy[a.Partition] && a.Kind != check.Diverged })

@@ -27,11 +27,11 @@ func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) 
 	return runAll(t, all)
 }
 
-// powerCuts makes worlds of one broker or three in which power cuts follow each other closely.
-func powerCuts(seed uint64) Options {
-	o := Draw(seed).Only(PowerCutMany, PowerCut, LateSync, Resign)
-	o.TxnProducers, o.Producers, o.Consumers, o.CutAfterEnd = 3, 0, 0, 0.1
-	o.Chaos, o.FaultEvery, o.SegmentBytes = 4*time.Second, 700*time.Millisecond, 512
+// powerLossOptions makes worlds of one broker or three in which power cuts follow each other closely.
+func powerLossOptions(seed uint64) Options {
+	o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, DelayedSync, RaftElection)
+	o.TxnProducers, o.Producers, o.Consumers, o.PowerLossAfterTxn = 3, 0, 0, 0.1
+	o.FaultPeriod, o.FaultEvery, o.SegmentBytes = 4*time.Second, 700*time.Millisecond, 512
 	if seed%4 != 0 {
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1 + int(seed%2), Replicas: 1, MinInsync: 1}}
 	}
@@ -40,7 +40,7 @@ func powerCuts(seed uint64) Options {
 
 // TestTransactionsSurvivePowerCuts: a transaction whose marker is lost keeps its outcome, and ends.
 func TestTransactionsSurvivePowerCuts(t *testing.T) {
-	if sum := scenario(t, 80, powerCuts); sum.Rewrites == 0 {
+	if sum := scenario(t, 80, powerLossOptions); sum.MarkerRewrites == 0 {
 		t.Error("no marker was lost and written again")
 	}
 }
@@ -49,11 +49,11 @@ func TestTransactionsSurvivePowerCuts(t *testing.T) {
 // like any other, also when leaders change and the power fails.
 func TestTransactionsShareEntries(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
-		o := Draw(seed).Only(PowerCutMany, KillLeader, Isolate, Resign)
-		o.TxnProducers, o.Producers, o.Consumers, o.Chaos = 4, 0, 0, 4*time.Second
+		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, KillLeader, Isolate, RaftElection)
+		o.TxnProducers, o.Producers, o.Consumers, o.FaultPeriod = 4, 0, 0, 4*time.Second
 		return o
 	})
-	if sum.Shared == 0 {
+	if sum.PipelinedTxns == 0 {
 		t.Error("no entry was shared")
 	}
 }
@@ -61,9 +61,9 @@ func TestTransactionsShareEntries(t *testing.T) {
 // TestCompactedTransactionsSurvivePowerCuts: compaction removes nothing that a lost marker needs.
 func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	draw := func(seed uint64) Options {
-		o := powerCuts(seed)
+		o := powerLossOptions(seed)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 3, Replicas: 1, MinInsync: 1, Compact: true}}
-		o.CutAfterEnd, o.DeleteRetention, o.SegmentBytes = 0.03, time.Millisecond, 400
+		o.PowerLossAfterTxn, o.DeleteRetention, o.SegmentBytes = 0.03, time.Millisecond, 400
 		return o
 	}
 	scenario(t, 80, draw)
@@ -77,9 +77,9 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 // TestCompactionAheadOfSyncs: the cleaner runs while the markers that it sees are not synced.
 func TestCompactionAheadOfSyncs(t *testing.T) {
 	scenario(t, 40, func(seed uint64) Options {
-		o := powerCuts(seed).Only(LateSync, LateSync, PowerCutMany)
+		o := powerLossOptions(seed).WithOnlyFaults(DelayedSync, DelayedSync, PowerLossAll)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1, Compact: true}}
-		o.CutAfterEnd, o.DeleteRetention, o.SegmentBytes = 0, time.Millisecond, 400
+		o.PowerLossAfterTxn, o.DeleteRetention, o.SegmentBytes = 0, time.Millisecond, 400
 		return o
 	})
 }
@@ -87,7 +87,7 @@ func TestCompactionAheadOfSyncs(t *testing.T) {
 // TestFollowersLoseMarkers: a decision is kept until the followers have synced its marker too.
 func TestFollowersLoseMarkers(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		o := Draw(seed).Only(Desert)
+		o := RandomOptions(seed).WithOnlyFaults(OnlyLeaderSyncs)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 2*time.Second
 		return o
 	})
@@ -96,20 +96,20 @@ func TestFollowersLoseMarkers(t *testing.T) {
 // TestMovesKeepWhatWasSynced: a new replica has old records and markers on its disk before it counts.
 func TestMovesKeepWhatWasSynced(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		o := Draw(seed).Only(Reassign, Reassign, PowerCutMany, LateSync)
+		o := RandomOptions(seed).WithOnlyFaults(Reassign, Reassign, PowerLossAll, DelayedSync)
 		o.TxnProducers, o.Producers, o.Consumers = 2, 0, 0
 		o.Topics = []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
 		return o
 	})
 }
 
-// absences makes worlds with one compacted partition. Of five brokers, a quorum outlasts two replicas.
-func absences(seed uint64, faults ...Fault) Options {
-	o := Draw(seed).Only(faults...)
+// longOutageOptions makes worlds with one compacted partition. Of five brokers, a quorum outlasts two replicas.
+func longOutageOptions(seed uint64, faults ...Fault) Options {
+	o := RandomOptions(seed).WithOnlyFaults(faults...)
 	o.Brokers, o.Topics = 5, []TopicOptions{{Partitions: 1, Replicas: 3, MinInsync: 1, Compact: true}}
 	o.DeleteRetention, o.SegmentBytes, o.RaftLag = time.Millisecond, 1024, 0
-	o.SafeClients = true // they notice a new leader
-	o.Producers, o.Consumers, o.TxnProducers, o.Pace = 1, 0, int(seed%3/2*2), 15*time.Millisecond
+	o.AcksAll = true // they notice a new leader
+	o.Producers, o.Consumers, o.TxnProducers, o.ProduceInterval = 1, 0, int(seed%3/2*2), 15*time.Millisecond
 	return o
 }
 
@@ -117,11 +117,11 @@ func absences(seed uint64, faults ...Fault) Options {
 // also if it copies slowly and the leader changes meanwhile.
 func TestAbsentReplicas(t *testing.T) {
 	sum := scenario(t, 30, func(seed uint64) Options {
-		o := absences(seed, Away, Away, KillLeader)
+		o := longOutageOptions(seed, LongOutage, LongOutage, KillLeader)
 		o.FetchBytes, o.FaultEvery = 256, 500*time.Millisecond
 		return o
 	})
-	if sum.Recopies == 0 {
+	if sum.Rebuilds == 0 {
 		t.Error("no replica was copied again")
 	}
 }
@@ -130,8 +130,8 @@ func TestAbsentReplicas(t *testing.T) {
 // copies. In every third world nothing expires, and only the leader epochs show a stale tail.
 func TestAbsenceOutlastsLeaders(t *testing.T) {
 	scenario(t, 30, func(seed uint64) Options {
-		o := absences(seed, Relay)
-		o.Chaos, o.FaultEvery = 5500*time.Millisecond, time.Second
+		o := longOutageOptions(seed, StaleTailReturns)
+		o.FaultPeriod, o.FaultEvery = 5500*time.Millisecond, time.Second
 		if seed%3 == 0 {
 			o.DeleteRetention = 24 * time.Hour
 		}
@@ -142,8 +142,8 @@ func TestAbsenceOutlastsLeaders(t *testing.T) {
 // TestCompactedFollowersTruncate: a follower gets back what it had dropped for records that are lost.
 func TestCompactedFollowersTruncate(t *testing.T) {
 	scenario(t, 10, func(seed uint64) Options {
-		o := absences(seed, Rewind)
-		o.Chaos, o.FaultEvery, o.DeleteRetention = 4*time.Second, 1500*time.Millisecond, 24*time.Hour
+		o := longOutageOptions(seed, OnlyFollowersSync)
+		o.FaultPeriod, o.FaultEvery, o.DeleteRetention = 4*time.Second, 1500*time.Millisecond, 24*time.Hour
 		return o
 	})
 }
@@ -151,13 +151,13 @@ func TestCompactedFollowersTruncate(t *testing.T) {
 // TestHandovers: a planned leader change loses no record with acks=1, and writes continue after a
 // crash of the leader, the successor or the proposing broker.
 func TestHandovers(t *testing.T) {
-	for _, f := range []Fault{PlannedChange, KillOldLeader, KillSuccessor, KillProposer} {
+	for _, f := range []Fault{PlannedLeaderChange, KillOldLeader, KillSuccessor, KillProposer} {
 		t.Run(string(f), func(t *testing.T) {
 			sum := scenario(t, 8, func(seed uint64) Options {
-				o := Draw(seed).Only(f)
-				o.Brokers, o.Producers, o.Consumers, o.Pace, o.LeaderAcks = 5, 2, 1, 4*time.Millisecond, true
+				o := RandomOptions(seed).WithOnlyFaults(f)
+				o.Brokers, o.Producers, o.Consumers, o.ProduceInterval, o.LeaderAcks = 5, 2, 1, 4*time.Millisecond, true
 				if f == KillProposer { // the next handover would extend the hold
-					o.FaultEvery, o.Chaos = 2*time.Second, 10*time.Second
+					o.FaultEvery, o.FaultPeriod = 2*time.Second, 10*time.Second
 				}
 				return o
 			})

@@ -27,10 +27,10 @@ var regressions = []uint64{
 	8000149, 10000062, 24000465, 25000070, 26000731, 27000300, 64000476, 128000230, 128000379,
 }
 
-// drawWithDurability gives three of four worlds the default karst.durability=fsync. The regressions
+// randomOptionsWithDurability gives three of four worlds the default karst.durability=fsync. The regressions
 // keep cache, with which they were found.
-func drawWithDurability(seed uint64) Options {
-	o := Draw(seed)
+func randomOptionsWithDurability(seed uint64) Options {
+	o := RandomOptions(seed)
 	o.Fsync = seed%4 != 0 && !slices.Contains(regressions, seed)
 	return o
 }
@@ -40,7 +40,7 @@ func drawWithDurability(seed uint64) Options {
 // go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
-		r := Run(drawWithDurability(*one), os.Stdout)
+		r := Run(randomOptionsWithDurability(*one), os.Stdout)
 		t.Logf("%s: %d events, trace %x, %d acknowledged", r.Options, r.Events, r.Trace, r.Acked)
 		if r.Err != nil {
 			t.Fatalf("seed %d: %v", *one, r.Err)
@@ -63,8 +63,8 @@ func TestSimulation(t *testing.T) {
 	}
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
-			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
-			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskSeeds+*first+i, AgeSeeds+*first+i)
+			all = append(all, MirrorSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
+			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskLossSeeds+*first+i, RetentionSeeds+*first+i)
 		}
 	}
 	for i := range uint64(n / 3) {
@@ -75,15 +75,15 @@ func TestSimulation(t *testing.T) {
 	began := time.Now()
 	var worlds []Options
 	for _, seed := range all {
-		worlds = append(worlds, drawWithDurability(seed))
+		worlds = append(worlds, randomOptionsWithDurability(seed))
 	}
 	sum := runAll(t, worlds)
 	took := time.Since(began)
 	t.Logf("%d seeds in %s, %.1f simulated hours, %d faults, %d events, %.0f a second", len(all),
 		took.Round(time.Second), sum.Simulated.Hours(), sum.Faults, sum.Events, float64(sum.Events)/took.Seconds())
-	t.Logf("%d records acknowledged, %d partitions lost what nobody could keep", sum.Acked, sum.Recoveries)
+	t.Logf("%d records acknowledged, %d partitions lost what nobody could keep", sum.Acked, sum.UnavoidableLosses)
 	t.Logf("%d transactions committed, %d lost markers written, %d passes of compaction, %d replicas copied again",
-		sum.Commits, sum.Rewrites, sum.Passes, sum.Recopies)
+		sum.Commits, sum.MarkerRewrites, sum.CompactionPasses, sum.Rebuilds)
 	t.Logf("archives: %+v", sum.ArchiveCounts)
 }
 
@@ -124,24 +124,24 @@ func (r *Result) add(o Result) {
 	r.Faults += o.Faults
 	r.Acked += o.Acked
 	r.Commits += o.Commits
-	r.Shared += o.Shared
-	r.Passes += o.Passes
-	r.Rewrites += o.Rewrites
-	r.Replays += o.Replays
-	r.Recopies += o.Recopies
+	r.PipelinedTxns += o.PipelinedTxns
+	r.CompactionPasses += o.CompactionPasses
+	r.MarkerRewrites += o.MarkerRewrites
+	r.JournalReplays += o.JournalReplays
+	r.Rebuilds += o.Rebuilds
 	r.Rewinds += o.Rewinds
-	r.Comparisons += o.Comparisons
+	r.KeyComparisons += o.KeyComparisons
 	r.Uploads += o.Uploads
 	r.Fenced += o.Fenced
 	r.Merges += o.Merges
 	r.Restarts += o.Restarts
 	r.Repairs += o.Repairs
-	r.Points += o.Points
-	r.Swept += o.Swept
+	r.Backups += o.Backups
+	r.Collected += o.Collected
 	r.HandedOver += o.HandedOver
 	r.HeldWrites += o.HeldWrites
 	r.ExpiredHolds += o.ExpiredHolds
-	r.Recoveries += o.Recoveries
+	r.UnavoidableLosses += o.UnavoidableLosses
 	r.Simulated += o.Simulated
 }
 
@@ -156,18 +156,18 @@ func withEachDurability(o Options) []Options {
 	return []Options{o, synced}
 }
 
-// biased runs worlds in which a few faults happen again and again.
-func biased(t *testing.T, n int, change func(Options) Options) {
+// runBiased runs worlds in which a few faults happen again and again.
+func runBiased(t *testing.T, n int, change func(Options) Options) {
 	t.Helper()
 	testkit.Slow(t)
-	var say io.Writer
+	var traceOut io.Writer
 	from := *first
 	if *one != 0 {
-		from, n, say = *one, 1, os.Stdout
+		from, n, traceOut = *one, 1, os.Stdout
 	}
 	for i := range n {
-		for _, o := range withEachDurability(change(Draw(from + uint64(i)))) {
-			if r := Run(o, say); r.Err != nil {
+		for _, o := range withEachDurability(change(RandomOptions(from + uint64(i)))) {
+			if r := Run(o, traceOut); r.Err != nil {
 				t.Fatalf("seed %d: %v\n%s", o.Seed, r.Err, o)
 			}
 		}
@@ -177,35 +177,35 @@ func biased(t *testing.T, n int, change func(Options) Options) {
 // TestLeadersDieWhileTheInSyncSetChanges: members of a set that is proposed or committed count for the high watermark
 // although the leader has not heard of it yet.
 func TestLeadersDieWhileTheInSyncSetChanges(t *testing.T) {
-	biased(t, 40, func(o Options) Options {
-		o = o.Only(Suspect)
-		o.Trap, o.RaftLag, o.MaxLag = true, 500*time.Millisecond, 300*time.Millisecond
+	runBiased(t, 40, func(o Options) Options {
+		o = o.WithOnlyFaults(FalseFencing)
+		o.FailOnISRExpansion, o.RaftLag, o.MaxLag = true, 500*time.Millisecond, 300*time.Millisecond
 		return o
 	})
 }
 
 // TestLostDisks: a broker with an empty disk is not taken for what it was before.
 func TestLostDisks(t *testing.T) {
-	biased(t, 200, func(o Options) Options {
-		o = o.Only(Wipe)
-		o.Trap, o.FaultEvery, o.MaxLag, o.Pace = true, time.Second, 5*time.Second, time.Second // mostly idle
+	runBiased(t, 200, func(o Options) Options {
+		o = o.WithOnlyFaults(WipeDisk)
+		o.FailOnISRExpansion, o.FaultEvery, o.MaxLag, o.ProduceInterval = true, time.Second, 5*time.Second, time.Second // mostly idle
 		return o
 	})
 }
 
 // TestLastReplicaStanding: what only the last of the in-sync set has is not committed.
 func TestLastReplicaStanding(t *testing.T) {
-	biased(t, 40, func(o Options) Options {
-		o = o.Only(Strand)
-		o.Brokers, o.Chaos, o.FaultEvery = 5, 8*time.Second, 3*time.Second // a majority of the quorum stays
+	runBiased(t, 40, func(o Options) Options {
+		o = o.WithOnlyFaults(LastReplicaFails)
+		o.Brokers, o.FaultPeriod, o.FaultEvery = 5, 8*time.Second, 3*time.Second // a majority of the quorum stays
 		return o
 	})
 }
 
 // TestSyncedRecordsSurvivePowerCuts: with karst.durability=fsync nothing acknowledged is lost, whoever loses power.
 func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
-	biased(t, 40, func(o Options) Options {
-		o = o.Only(PowerCutMany, PowerCut, PowerCut, Isolate)
+	runBiased(t, 40, func(o Options) Options {
+		o = o.WithOnlyFaults(PowerLossAll, PowerLoss, PowerLoss, Isolate)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
@@ -213,13 +213,13 @@ func TestSyncedRecordsSurvivePowerCuts(t *testing.T) {
 
 // TestDeletedRecords: the log start moves on all replicas, and never past what is committed.
 func TestDeletedRecords(t *testing.T) {
-	biased(t, 40, func(o Options) Options { return o.Only(Trim, Trim, Kill, Isolate, Wipe, PowerCut) })
+	runBiased(t, 40, func(o Options) Options { return o.WithOnlyFaults(Trim, Trim, Kill, Isolate, WipeDisk, PowerLoss) })
 }
 
 // TestDamagedReplica: one damaged replica of three and kill -9 of all lose nothing, in whichever order brokers return.
 func TestDamagedReplica(t *testing.T) {
-	biased(t, max(60, *seeds), func(o Options) Options {
-		o = o.Only(Damage)
+	runBiased(t, max(60, *seeds), func(o Options) Options {
+		o = o.WithOnlyFaults(CorruptReplica)
 		o.Brokers = 3 + 2*int(o.Seed%2) // of five, a quorum fences the sound replicas before they return
 		return o
 	})
@@ -227,8 +227,8 @@ func TestDamagedReplica(t *testing.T) {
 
 // TestFailedSyncs: what a failed sync left in the page cache is not acknowledged after a restart.
 func TestFailedSyncs(t *testing.T) {
-	biased(t, 40, func(o Options) Options {
-		o = o.Only(FailedSync, FailedSync, PowerCutMany)
+	runBiased(t, 40, func(o Options) Options {
+		o = o.WithOnlyFaults(FailedSync, FailedSync, PowerLossAll)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
@@ -238,37 +238,37 @@ func TestFailedSyncs(t *testing.T) {
 //
 // An unconfirmed leader or coordinator never makes a client rewind.
 func TestDeafLeaders(t *testing.T) {
-	biased(t, 20, func(o Options) Options {
-		o = o.Only(Deaf)
-		o.Chaos, o.FaultEvery = 10*time.Second, 4*time.Second
+	runBiased(t, 20, func(o Options) Options {
+		o = o.WithOnlyFaults(DropInbound)
+		o.FaultPeriod, o.FaultEvery = 10*time.Second, 4*time.Second
 		return o
 	})
 }
 
 // TestDeafLeadersWithASmallInSyncSet: replicas outside a leader's ISR may form an ISR elsewhere.
 func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
-	biased(t, 10, func(o Options) Options {
-		o = o.Only(Usurp)
-		o.Chaos, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
-		o.SafeClients = true
+	runBiased(t, 10, func(o Options) Options {
+		o = o.WithOnlyFaults(StaleLeader)
+		o.FaultPeriod, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
+		o.AcksAll = true
 		return o
 	})
 }
 
 // TestDisksThatComeBackWorse: no replica deletes a committed record, and no known loss goes untold.
 func TestDisksThatComeBackWorse(t *testing.T) {
-	biased(t, 150**more, func(o Options) Options { return o.WithWorseDisks() })
+	runBiased(t, 150**more, func(o Options) Options { return o.WithDiskLoss() })
 }
 
 // TestEmptiedReplicas: a replica that has deleted records on its own word is filled again, also if
 // it leads.
 func TestEmptiedReplicas(t *testing.T) {
-	biased(t, 10**more, func(o Options) Options {
-		o = o.Only(Emptied)
-		o.Consumers, o.SafeClients, o.RaftLag, o.MaxLag = 0, true, 0, 5*time.Second
+	runBiased(t, 10**more, func(o Options) Options {
+		o = o.WithOnlyFaults(EmptiedReplica)
+		o.Consumers, o.AcksAll, o.RaftLag, o.MaxLag = 0, true, 0, 5*time.Second
 		return o
 	})
 }
 
 // TestOddBroker: one broker's defaults or clock neither delete a record early, nor keep it for ever.
-func TestOddBroker(t *testing.T) { biased(t, 20**more, Options.WithOddBroker) }
+func TestOddBroker(t *testing.T) { runBiased(t, 20**more, Options.WithMisconfiguredBroker) }

@@ -21,9 +21,9 @@ type SourceOptions struct {
 	// Failover ends the copy amid the faults. Otherwise it ends after them, once it has caught up.
 	Failover     bool
 	Transactions bool
-	// Recut cuts the same records into other batches in each response, as the conversion of old
+	// Rebatch cuts the same records into other batches in each response, as the conversion of old
 	// message formats does.
-	Recut       bool
+	Rebatch     bool
 	FollowStart bool
 }
 
@@ -39,14 +39,14 @@ const (
 
 // source is one partition of the other cluster.
 type source struct {
-	w       *World
-	part    part
-	reader  *replica // has only the log
-	log     *commitlog.Log
-	epoch   int32
-	away    time.Duration // how far outages have put its clock, and that of its copy, ahead
-	stopped bool
-	lost    bool // it has truncated records, or had an outage
+	w           *World
+	part        part
+	reader      *replica // has only the log
+	log         *commitlog.Log
+	epoch       int32
+	clockOffset time.Duration // how far outages have put its clock, and that of its copy, ahead
+	stopped     bool
+	lost        bool // it has truncated records, or had an outage
 	// txnBatches are the batches of all transactions, with their markers. No trim removes them.
 	txnBatches []batch.Batch
 }
@@ -68,7 +68,7 @@ func newSource(w *World, p part) *source {
 	return s
 }
 
-func (s *source) now() time.Time { return epoch0.Add(s.w.now + s.away) }
+func (s *source) now() time.Time { return startTime.Add(s.w.now + s.clockOffset) }
 
 func (s *source) must(err error) {
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *source) write() {
 		b.BaseSequence = p.LastSequence + 1
 	}
 	writes := make([]check.Write, 1+w.rng.IntN(3))
-	if o.Recut {
+	if o.Rebatch {
 		b, writes = batch.BuilderOptions{}, writes[:1]
 	}
 	for i := range writes {
@@ -131,7 +131,7 @@ func (s *source) write() {
 }
 
 func (s *source) endTxn(id int64, commit bool) {
-	s.append(batch.EndTxnMarker(batch.Marker{ProducerID: id, Commit: commit, Timestamp: epoch0.UnixMilli()}), true)
+	s.append(batch.EndTxnMarker(batch.Marker{ProducerID: id, Commit: commit, Timestamp: startTime.UnixMilli()}), true)
 }
 
 func (s *source) append(b batch.Batch, marker bool) {
@@ -167,7 +167,7 @@ func (s *source) trim() {
 
 // truncate is an unclean election.
 func (s *source) truncate() {
-	to := max(s.log.Start(), s.log.Removals().Compacted(), s.log.End()-s.w.rng.Int64N(30))
+	to := max(s.log.Start(), s.log.TombstoneRemovals().CompactedBelow(), s.log.End()-s.w.rng.Int64N(30))
 	s.elect()
 	s.must(s.log.TruncateTo(s.epoch, to))
 	s.txnBatches = slices.DeleteFunc(s.txnBatches, func(b batch.Batch) bool { return b.BaseOffset() >= s.log.End() })
@@ -201,7 +201,7 @@ func (s *source) outage() {
 	for range 3 {
 		s.must(s.log.Sync())
 		s.compact()
-		s.away += 2 * sourceRetention
+		s.clockOffset += 2 * sourceRetention
 		for range 20 { // a pass needs a new segment
 			s.write()
 		}
@@ -211,11 +211,11 @@ func (s *source) outage() {
 
 // check answers OffsetForLeaderEpoch and ListOffsets as a broker does.
 func (s *source) check(q mirror.Request) mirror.CheckResponse {
-	r := mirror.CheckResponse{To: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
+	r := mirror.CheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
 	if q.Epoch < 0 {
 		return r
 	}
-	e := s.log.EndOf(q.Epoch)
+	e := s.log.EndOffsetForEpoch(q.Epoch)
 	r.Epoch, r.EpochEnd = e.Epoch, e.End
 	if e.Epoch < 0 { // older than all its records
 		r.Epoch, r.EpochEnd = q.Epoch, r.Start
@@ -224,14 +224,14 @@ func (s *source) check(q mirror.Request) mirror.CheckResponse {
 }
 
 func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
-	r := mirror.FetchResponse{To: q, Start: s.log.Start(), End: s.log.End(), Alone: true}
+	r := mirror.FetchResponse{Request: q, Start: s.log.Start(), End: s.log.End(), Conclusive: true}
 	if r.OutOfRange = q.From < r.Start || q.From > r.End; r.OutOfRange {
 		return r
 	}
 	p, err := s.reader.read(q.From, r.End, s.w.o.FetchBytes)
 	s.must(err)
-	if s.w.o.Source.Recut {
-		p = s.recut(p)
+	if s.w.o.Source.Rebatch {
+		p = s.rebatch(p)
 	}
 	r.Records = p
 	return r
@@ -244,8 +244,8 @@ func (s *source) Read(from int64, committed bool) (mirror.Page, error) {
 
 func (s *source) OpenTxns() []mirror.OpenTxn { return openTxns(s.log) }
 
-// recut joins neighbouring batches of one epoch at random.
-func (s *source) recut(p []byte) (out []byte) {
+// rebatch joins neighbouring batches of one epoch at random.
+func (s *source) rebatch(p []byte) (out []byte) {
 	var o batch.BuilderOptions
 	var run []check.Write
 	flush := func() {
@@ -267,8 +267,8 @@ func (s *source) recut(p []byte) (out []byte) {
 	return out
 }
 
-// finalTable aborts what is open, as the end of a copy does, and returns what a consumer reads.
-func (s *source) finalTable() table {
+// finalView aborts what is open, as the end of a copy does, and returns what a consumer reads.
+func (s *source) finalView() keyValueView {
 	s.abortOpenTxns()
 	t, err := s.reader.readCommitted(s.log.Start(), s.log.Config().Compact)
 	s.must(err)
@@ -277,7 +277,7 @@ func (s *source) finalTable() table {
 
 // disturbSource inflicts a fault of the other cluster.
 func (w injector) disturbSource(f Fault) {
-	s := w.copies[w.parts[w.rng.IntN(len(w.parts))]].source
+	s := w.mirrors[w.parts[w.rng.IntN(len(w.parts))]].source
 	switch {
 	case s.stopped:
 	case f == SourceTrim:

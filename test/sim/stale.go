@@ -14,10 +14,10 @@ const confirmWindow = 2 * time.Second
 // That is a barrier, which passes if the broker reaches the quorum and has applied all of its log.
 func (r *replica) confirm() {
 	n, quorum := r.n, r.n.w.raft
-	if !r.leader.Check(partition.Evidence{}, n.mono()).NeedsController {
+	if !r.leader.CheckLeadership(partition.LeaseState{}, n.mono()).NeedsController {
 		return
 	}
-	if l := quorum.leader; l != nil && quorum.sound(l) && n.w.net.both(n.host, l.host) && n.applied == len(quorum.log) {
+	if l := quorum.leader; l != nil && quorum.hasQuorum(l) && n.w.net.bidirectional(n.host, l.host) && n.applied == len(quorum.log) {
 		r.leader.ControllerConfirmed(n.mono())
 	}
 }
@@ -29,13 +29,13 @@ func (w *World) watchStaleLeaders() {
 		return
 	}
 	for _, n := range w.nodes {
-		for _, r := range n.sorted() {
-			t := w.truthOf(r.part)
-			if r.leader == nil || r.view.LeaderEpoch >= t.epoch || t.firm == 0 {
+		for _, r := range n.sortedReplicas() {
+			t := w.oracleOf(r.part)
+			if r.leader == nil || r.view.LeaderEpoch >= t.epoch || t.durableEnd == 0 {
 				continue
 			}
-			if r.log.End() < t.firm || t.recs[t.firm-1].epoch > int32(r.view.LeaderEpoch) {
-				w.checkStale(r, t.firm)
+			if r.log.End() < t.durableEnd || t.recs[t.durableEnd-1].epoch > int32(r.view.LeaderEpoch) {
+				w.checkStale(r, t.durableEnd)
 			}
 		}
 	}
@@ -47,7 +47,7 @@ func (w *World) watchStaleLeaders() {
 // min.insync.replicas that changed after it was cut off. In such worlds a follower may mislead it.
 func (w *World) checkStale(r *replica, committed int64) {
 	leader, asked := r.leader, r.n.mono()
-	mayMislead := slices.Contains(w.o.Faults, Bar) || slices.Contains(w.o.Faults, Reassign)
+	mayMislead := slices.Contains(w.o.Faults, ChangeMinISR) || slices.Contains(w.o.Faults, Reassign)
 	w.after(confirmWindow+time.Millisecond, func() {
 		switch {
 		case r.leader != leader || mayMislead && !r.fetchedAt.Before(asked):
@@ -59,9 +59,9 @@ func (w *World) checkStale(r *replica, committed int64) {
 	})
 }
 
-// usurp shrinks the ISR of some leader by a crash, and then makes that leader deaf. The crashed
+// makeLeaderStale shrinks the ISR of some leader by a crash, and then makes that leader deaf. The crashed
 // broker returns and joins the ISR of the next leader, of which the old one knows nothing.
-func (w injector) usurp(other *node) {
+func (w injector) makeLeaderStale(other *node) {
 	leader := w.someLeader()
 	if leader == nil || leader == other || !other.up {
 		return

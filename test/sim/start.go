@@ -11,7 +11,7 @@ import (
 // The shell around the comparison of log starts: what package replica does in the product.
 
 func (r *replica) agreedStart() int64 {
-	return commitlog.FrontOf(r.log).Agreed()
+	return commitlog.StartState(r.log).AgreedStart()
 }
 
 func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }
@@ -19,17 +19,17 @@ func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.C
 // checkRefill fails unless an earlier release has emptied a log, or this one has no batch by which
 // to prove its start.
 func (r *replica) checkRefill() {
-	if w := r.n.w; !w.truthOf(r.part).emptied && !w.diskHarmed && r.log.LastEpoch() >= 0 {
+	if w := r.n.w; !w.oracleOf(r.part).emptied && !w.diskFaultInjected && r.log.LastEpoch() >= 0 {
 		w.fail("%s starts at %d, and is copied again without need", r, r.log.Start())
 	}
 }
 
 func (r *replica) takeOver() {
 	n := r.n
-	if !n.w.truthOf(r.part).emptied && !n.w.diskHarmed {
+	if !n.w.oracleOf(r.part).emptied && !n.w.diskFaultInjected {
 		n.w.fail("%s starts at %d, and replaces its leader without need", r, r.log.Start())
 	}
-	name := controller.Partition{Topic: r.part.name, Partition: r.part.index}
+	name := controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}
 	if c, ok := n.view().TakeOver(n.id, name, r.view.LeaderEpoch); ok {
 		n.w.logf("%s takes over", r)
 		changes := []metadata.PartitionChange{c}
@@ -37,13 +37,13 @@ func (r *replica) takeOver() {
 	}
 }
 
-// empty has a broker delete its committed records as an earlier release would, on nobody's word.
+// emptyReplicas has a broker delete its committed records as an earlier release would, on nobody's word.
 // Then it is upgraded, alone or with all others.
-func (w injector) empty(n *node) {
+func (w injector) emptyReplicas(n *node) {
 	if !w.inSync() || !startsAgree(w.World) {
 		return
 	}
-	for _, r := range n.sorted() {
+	for _, r := range n.sortedReplicas() {
 		c := r.log.Config()
 		c.Replicated = false
 		r.log.SetConfig(c)
@@ -51,7 +51,7 @@ func (w injector) empty(n *node) {
 		if err := errors.Join(r.log.ApplyRetention(n.wall()), r.log.Sync()); err != nil {
 			w.fail("%s: %v", r, err)
 		}
-		w.truthOf(r.part).emptied = true
+		w.oracleOf(r.part).emptied = true
 	}
 	all := w.chance(0.6)
 	for _, m := range w.nodes {
@@ -64,7 +64,7 @@ func (w injector) empty(n *node) {
 
 // startsAgree reports whether all replicas of each partition run, and start at the same offset.
 func startsAgree(w *World) bool {
-	for t := range w.newest().Topics() {
+	for t := range w.newestImage().Topics() {
 		for i, m := range t.Partitions {
 			starts := map[int64]bool{}
 			for _, id := range m.Replicas {

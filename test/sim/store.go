@@ -14,11 +14,11 @@ import (
 
 // StoreOptions give a world a store. Compacted topics are backed up, and never tiered.
 type StoreOptions struct {
-	Tiered, Backup             bool
-	LocalBytes, RetentionBytes int64 // -1: no limit
-	PieceBytes                 int64
-	MaxWait                    time.Duration // of records for a full piece
-	PointEvery, KeepPoints     time.Duration
+	Tiered, Backup               bool
+	LocalBytes, RetentionBytes   int64 // -1: no limit
+	DataObjectBytes              int64
+	MaxWait                      time.Duration // of records for a full piece
+	BackupEvery, BackupRetention time.Duration
 }
 
 // store is a bucket. A request takes effect at one moment, which may be long after its sender has
@@ -27,14 +27,14 @@ type store struct {
 	w       *World
 	objects map[string][]byte
 	// Until these times it answers nothing, answers slowly, or fails some requests.
-	awayUntil, slowUntil, flakyUntil time.Duration
-	pending                          int // requests that have not taken effect yet
+	outageUntil, slowUntil, flakyUntil time.Duration
+	pending                            int // requests that have not taken effect yet
 
-	points   map[metadata.ObjectName]*archive.Point // those among objects
-	catalogs map[archive.Key]*archive.Catalog       // all that were ever written
-	// late are the points that arrived after their writer had given up or was deposed. A sweep may
+	backupsByName map[metadata.ObjectName]*archive.Backup // those among objects
+	catalogs      map[archive.Key]*archive.Catalog        // all that were ever written
+	// lateBackups are the points that arrived after their writer had given up or was deposed. A sweep may
 	// have missed them, so they need not be whole.
-	late map[metadata.ObjectName]bool
+	lateBackups map[metadata.ObjectName]bool
 	ArchiveCounts
 }
 
@@ -43,8 +43,8 @@ type ArchiveCounts struct {
 	Uploads, Fenced   int64 // commits that were taken and refused
 	Merges            int64
 	Restarts, Repairs int64 // of followers at the archive's end, and of leaders that lacked a part of it
-	Points            int64 // complete ones
-	Swept             int64 // objects
+	Backups           int64 // complete ones
+	Collected         int64 // objects
 }
 
 const storeTimeout = 500 * time.Millisecond
@@ -53,16 +53,16 @@ var errStore = errors.New("the store has failed or has not answered")
 
 func newStore(w *World) *store {
 	return &store{
-		w: w, objects: map[string][]byte{}, late: map[metadata.ObjectName]bool{},
-		points: map[metadata.ObjectName]*archive.Point{}, catalogs: map[archive.Key]*archive.Catalog{},
+		w: w, objects: map[string][]byte{}, lateBackups: map[metadata.ObjectName]bool{},
+		backupsByName: map[metadata.ObjectName]*archive.Backup{}, catalogs: map[archive.Key]*archive.Catalog{},
 	}
 }
 
 func (s *store) disturb(f Fault) {
 	until := s.w.now + s.w.between(200*time.Millisecond, 2500*time.Millisecond)
 	switch f {
-	case StoreAway:
-		s.awayUntil = until
+	case StoreOutage:
+		s.outageUntil = until
 	case StoreSlow:
 		s.slowUntil = until
 	case StoreFlaky:
@@ -76,7 +76,7 @@ func (s *store) request(n *node, effect func() error, done func(error)) {
 	delay, reaches, result := w.between(time.Millisecond, 15*time.Millisecond), true, errStore
 	switch {
 	case w.healed:
-	case w.now < s.awayUntil, w.now < s.flakyUntil && w.chance(0.3):
+	case w.now < s.outageUntil, w.now < s.flakyUntil && w.chance(0.3):
 		delay, reaches = w.between(0, 6*storeTimeout), w.chance(0.5)
 	case w.now < s.slowUntil:
 		delay = w.between(0, storeTimeout)
@@ -91,7 +91,7 @@ func (s *store) request(n *node, effect func() error, done func(error)) {
 			}
 		})
 	}
-	n.later(min(delay+time.Millisecond, storeTimeout), func() { done(result) })
+	n.schedule(min(delay+time.Millisecond, storeTimeout), func() { done(result) })
 }
 
 func (s *store) put(n *node, k archive.Key, object []byte, done func(error)) {
@@ -100,9 +100,9 @@ func (s *store) put(n *node, k archive.Key, object []byte, done func(error)) {
 		s.w.logf("store: put %s", k)
 		s.checkPut(k, object)
 		s.objects[k.String()] = object
-		if k.Kind == archive.KindPoint && s.w.failure == nil {
-			s.late[k.Name] = s.w.now-sent >= storeTimeout || s.w.raft.term != term
-			s.checkWhole()
+		if k.Kind == archive.KindBackup && s.w.failure == nil {
+			s.lateBackups[k.Name] = s.w.now-sent >= storeTimeout || s.w.raft.term != term
+			s.checkObjectsExist()
 		}
 		return nil
 	}, done)
@@ -113,12 +113,12 @@ func (s *store) remove(n *node, keys []archive.Key, done func(error)) {
 		for _, k := range keys {
 			s.w.logf("store: delete %s", k)
 			delete(s.objects, k.String())
-			if k.Kind == archive.KindPoint {
-				delete(s.points, k.Name)
+			if k.Kind == archive.KindBackup {
+				delete(s.backupsByName, k.Name)
 			}
 		}
-		s.Swept += int64(len(keys))
-		s.checkWhole()
+		s.Collected += int64(len(keys))
+		s.checkObjectsExist()
 		return nil
 	}, done)
 }
@@ -150,9 +150,9 @@ func (s *store) catalog(id metadata.PartitionID, name metadata.ObjectName) (*arc
 	return archive.DecodeCatalog(id, name, object)
 }
 
-// piece returns the batches and the index of a piece.
-func (s *store) piece(id metadata.PartitionID, p archive.Piece) ([]byte, *archive.Index, error) {
-	key := archive.PieceKey(id, p.Name)
+// readDataObject returns the batches and the index of a piece.
+func (s *store) readDataObject(id metadata.PartitionID, p archive.DataObject) ([]byte, *archive.Index, error) {
+	key := archive.DataObjectKey(id, p.Name)
 	object, err := s.get(key)
 	if err != nil {
 		return nil, nil, err
@@ -169,8 +169,8 @@ func (s *store) piece(id metadata.PartitionID, p archive.Piece) ([]byte, *archiv
 
 // batches returns the archived batches that have offsets of [from, end).
 func (s *store) batches(id metadata.PartitionID, c *archive.Catalog, from, end int64) (out []byte, err error) {
-	for _, p := range c.Pieces[c.Find(from):] {
-		all, _, err := s.piece(id, p)
+	for _, p := range c.DataObjects[c.Find(from):] {
+		all, _, err := s.readDataObject(id, p)
 		if err != nil {
 			return nil, err
 		}

@@ -15,17 +15,17 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// What a fault may take away is decided by afterLoss alone: with karst.durability=cache, the end of
+// What a fault may take away is decided by accountForLoss alone: with karst.durability=cache, the end of
 // a partition that min.insync.replicas machines had not synced when they lost power. That end may
 // hold records of a committed transaction, which is then incomplete. Nothing else is excused. Every
 // record that is left has the outcome of its own transaction, even if the marker was in the lost
 // end, and no transaction stays open. Worlds with a store have one exception: truth.undecided.
 
-// table is what a consumer at read_committed makes of a partition: the last value of each key. In
+// keyValueView is what a consumer at read_committed makes of a partition: the last value of each key. In
 // a topic without compaction every record is its own key.
-type table map[string]int64
+type keyValueView map[string]int64
 
-func (t table) put(value int64, keyed bool) {
+func (t keyValueView) put(value int64, keyed bool) {
 	key, tombstone := keyOf(value)
 	switch {
 	case !keyed:
@@ -39,13 +39,13 @@ func (t table) put(value int64, keyed bool) {
 
 // checkMarker checks that the newest committed record, if it is a marker, gives each record that it
 // ends the outcome of that record's transaction.
-func (w *World) checkMarker(p part, t *truth) {
+func (w *World) checkMarker(p part, t *partitionOracle) {
 	at := len(t.recs) - 1
 	m := t.recs[at]
 	if m.kind != commitMarker && m.kind != abortMarker || t.undecided {
 		return
 	}
-	w.newest() // notes the decisions
+	w.newestImage() // notes the decisions
 	for i, x := range slices.Backward(t.recs[:at]) {
 		if x.kind == removed || x.kind != data && x.producer == m.producer {
 			return
@@ -73,9 +73,9 @@ func endsOpen(w *World, recs []rec) bool {
 // openTransaction names a replica whose readers at read_committed do not reach the end; nil if none.
 func (w *World) openTransaction() error {
 	for _, n := range w.nodes {
-		for _, r := range n.sorted() {
+		for _, r := range n.sortedReplicas() {
 			stable, end := r.log.StableOffset(), r.log.End()
-			if stable < end && w.exists(r.part) && !w.truthOf(r.part).undecided {
+			if stable < end && w.exists(r.part) && !w.oracleOf(r.part).undecided {
 				x, _ := r.at(stable)
 				return fmt.Errorf("%s is stable up to %d of %d: %v stays open", r, stable, end, w.transactions[x.value])
 			}
@@ -84,39 +84,39 @@ func (w *World) openTransaction() error {
 	return nil
 }
 
-// recopied counts how often a replica was copied again from one leader while it was not fenced.
-type recopied struct {
+// rebuildCount counts how often a replica was copied again from one leader while it was not fenced.
+type rebuildCount struct {
 	from  *partition.Leader
 	by    uuid.UUID // incarnation
 	times int
 }
 
-// checkRecopy fails if a follower must start again and again: its leader has to wait for it.
-func (w *World) checkRecopy(r *replica) {
+// checkRebuild fails if a follower must start again and again: its leader has to wait for it.
+func (w *World) checkRebuild(r *replica) {
 	source := w.nodeByID(r.view.Leader).replicas[r.part]
-	if source == nil || !slices.Contains(source.view.Peers, partition.Peer{Member: r.n.self(), MayJoin: true}) {
+	if source == nil || !slices.Contains(source.view.Peers, partition.Peer{Member: r.n.self(), MayJoinISR: true}) {
 		return
 	}
-	c := &w.truthOf(r.part).recopied
+	c := &w.oracleOf(r.part).rebuildCount
 	if c.from != source.leader || c.by != r.n.incarnation {
-		*c = recopied{from: source.leader, by: r.n.incarnation}
+		*c = rebuildCount{from: source.leader, by: r.n.incarnation}
 	}
 	if c.times++; c.times > 2 {
 		w.fail("%s was copied again %d times from the same leader", r, c.times)
 	}
 }
 
-// checkTables reads the replicas of a partition from their disks. Each must give the table that
+// checkKeyValueViews reads the replicas of a partition from their disks. Each must give the table that
 // follows from the committed records and the decisions in the metadata log.
-func (w *World) checkTables(p part, replicas []*replica) {
-	if w.truthOf(p).undecided {
+func (w *World) checkKeyValueViews(p part, replicas []*replica) {
+	if w.oracleOf(p).undecided {
 		return
 	}
 	start, keyed := int64(0), w.topicOf(p).Compact
 	for _, r := range replicas {
 		start = max(start, r.log.Start())
 	}
-	want, committed := table{}, w.truthOf(p).recs
+	want, committed := keyValueView{}, w.oracleOf(p).recs
 	for _, x := range committed[min(start, int64(len(committed))):] {
 		if in := w.transactions[x.value]; x.kind == data && (in == nil || in.committed) {
 			want.put(x.value, keyed)
@@ -134,7 +134,7 @@ func (w *World) checkTables(p part, replicas []*replica) {
 }
 
 // differs names the first key whose value is not the wanted one.
-func (t table) differs(w *World, p part, want table) error {
+func (t keyValueView) differs(w *World, p part, want keyValueView) error {
 	if maps.Equal(t, want) {
 		return nil
 	}
@@ -151,12 +151,12 @@ func (w *World) describeValue(p part, value int64) string {
 	if value == 0 {
 		return "no value"
 	}
-	at := slices.IndexFunc(w.truthOf(p).recs, func(x rec) bool { return x.value == value })
+	at := slices.IndexFunc(w.oracleOf(p).recs, func(x rec) bool { return x.value == value })
 	return fmt.Sprintf("value %d (committed offset %d, %v)", value, at, w.transactions[value])
 }
 
 // readCommitted reads up to the stable offset, from the store and then from the disk.
-func (r *replica) readCommitted(from int64, keyed bool) (table, error) {
+func (r *replica) readCommitted(from int64, keyed bool) (keyValueView, error) {
 	stable, local := r.log.StableOffset(), max(from, r.log.LocalStart())
 	aborted, abortedErr := r.log.AbortedTxns(from, stable)
 	p, err := r.read(local, stable, math.MaxInt32)
@@ -167,13 +167,13 @@ func (r *replica) readCommitted(from int64, keyed bool) (table, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tableOf(p, aborted, from, keyed)
+	return keyValueViewOf(p, aborted, from, keyed)
 }
 
-// tableOf reads as Kafka's consumer does: without the batches of a producer between the first
+// keyValueViewOf reads as Kafka's consumer does: without the batches of a producer between the first
 // offset of an aborted transaction and its next abort marker.
-func tableOf(p []byte, aborted []files.AbortedTxn, from int64, keyed bool) (table, error) {
-	got, skipping := table{}, map[int64]bool{}
+func keyValueViewOf(p []byte, aborted []files.AbortedTxn, from int64, keyed bool) (keyValueView, error) {
+	got, skipping := keyValueView{}, map[int64]bool{}
 	return got, eachBatch(p, func(b batch.Batch) error {
 		aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool {
 			began := a.First <= b.LastOffset()

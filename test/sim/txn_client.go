@@ -17,9 +17,9 @@ import (
 // commits or aborts. Now and then it outstays its timeout, dies, or is replaced while it still runs.
 type txnProducer struct {
 	*client
-	id    string
-	bumps bool // its epoch, with each transaction (KIP-890); librdkafka does not
-	pace  time.Duration
+	id       string
+	bumps    bool // its epoch, with each transaction (KIP-890); librdkafka does not
+	interval time.Duration
 
 	coordinator *node
 	producer    txn.Producer
@@ -46,9 +46,9 @@ func (x *transaction) String() string {
 		x.number, x.by.id, x.producer, x.by.bumps, x.committed)
 }
 
-// overtaken reports whether the producer has begun another transaction in the same epoch. The old
+// superseded reports whether the producer has begun another transaction in the same epoch. The old
 // protocol takes a late request for a part of that one, as in Kafka, so the network drops it.
-func (x *transaction) overtaken() bool {
+func (x *transaction) superseded() bool {
 	return !x.by.bumps && x.by.open != x && x.by.open.producer == x.producer
 }
 
@@ -59,29 +59,29 @@ var noProducer = txn.Producer{ID: -1, Epoch: -1}
 func (w *World) startTxnProducer(id string, bumps bool) {
 	p := &txnProducer{
 		client: newClient(w), id: id, bumps: bumps, producer: noProducer,
-		pace: w.between(10*time.Millisecond, 100*time.Millisecond),
+		interval: w.between(10*time.Millisecond, 100*time.Millisecond),
 	}
 	p.init()
 }
 
 // next goes on after a pause, until the world stops its producers.
 func (p *txnProducer) next(step func()) {
-	p.w.after(p.w.between(0, p.pace), func() {
+	p.w.after(p.w.between(0, p.interval), func() {
 		if !p.w.stopping {
 			step()
 		}
 	})
 }
 
-// ask sends a request to the coordinator until the answer is final.
-func (p *txnProducer) ask(rule txnRule, done func(txn.Producer, error)) {
+// callCoordinator sends a request to the coordinator until the answer is final.
+func (p *txnProducer) callCoordinator(rule txnRule, done func(txn.Producer, error)) {
 	if p.coordinator == nil {
 		p.coordinator = p.w.nodes[p.w.rng.IntN(len(p.w.nodes))]
 	}
 	n := p.coordinator
 	again := func() {
 		p.coordinator = nil
-		p.next(func() { p.ask(rule, done) })
+		p.next(func() { p.callCoordinator(rule, done) })
 	}
 	p.request(n, 500*time.Millisecond, func(reply func(func())) {
 		n.txns().coordinate(p.id, rule, func(next txn.Producer, err error) {
@@ -105,8 +105,8 @@ func retriable(err error) bool {
 
 // init asks for a new epoch, which aborts what is open (KIP-360).
 func (p *txnProducer) init() {
-	q := txn.Init{ID: p.id, TimeoutMillis: int32(txnTimeout.Milliseconds()), Producer: p.producer}
-	p.ask(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
+	q := txn.InitRequest{ID: p.id, TimeoutMillis: int32(txnTimeout.Milliseconds()), Producer: p.producer}
+	p.callCoordinator(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, now
 		return p.w.o.TxnRules.Init(t, q)
 	}, func(next txn.Producer, err error) {
@@ -169,7 +169,7 @@ func (p *txnProducer) write() {
 		p.send(to, p.newWrites(to), p.w.now)
 		return
 	}
-	p.ask(x.adding(to), func(_ txn.Producer, err error) {
+	p.callCoordinator(x.adding(to), func(_ txn.Producer, err error) {
 		if err != nil {
 			p.init()
 			return
@@ -183,8 +183,8 @@ func (p *txnProducer) write() {
 	})
 }
 
-func (x *transaction) addition(to part) txn.Add {
-	q := txn.Add{Producer: x.producer, Partitions: []metadata.TxnPartition{to.inTxn()}}
+func (x *transaction) addition(to part) txn.AddRequest {
+	q := txn.AddRequest{Producer: x.producer, Partitions: []metadata.TxnPartition{to.inTxn()}}
 	if x.by.bumps {
 		q.Version = 2
 	}
@@ -195,7 +195,7 @@ func (x *transaction) addition(to part) txn.Add {
 func (x *transaction) adding(to part) txnRule {
 	q := x.addition(to)
 	return func(t *metadata.Txn, _, now int64) (txn.Decision, error) {
-		if x.overtaken() {
+		if x.superseded() {
 			return txn.Decision{}, errTimeout
 		}
 		q.NowMillis = now
@@ -214,7 +214,7 @@ func (p *txnProducer) newWrites(to part) []check.Write {
 // send retries a batch for a while. If it fails, the transaction is aborted.
 func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 	x := p.open
-	answered := func(offset int64, err error) {
+	onResponse := func(offset int64, err error) {
 		switch {
 		case err == nil:
 			p.w.acked(to, writes, offset, -1)
@@ -231,7 +231,7 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 	}
 	n, _ := p.leaderOf(to)
 	if n == nil {
-		answered(-1, errNotLeader)
+		onResponse(-1, errNotLeader)
 		return
 	}
 	b := build(batch.BuilderOptions{
@@ -239,17 +239,17 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 		ProducerID: x.producer.ID, ProducerEpoch: x.producer.Epoch, BaseSequence: p.sequences[to],
 	}, writes, p.w.topicOf(to).Compact)
 	p.request(n, 500*time.Millisecond, func(reply func(func())) {
-		n.txns().produceInTxn(x, to, b, func(offset int64, err error) { reply(func() { answered(offset, err) }) })
-	}, func() { answered(-1, errTimeout) })
+		n.txns().produceInTxn(x, to, b, func(offset int64, err error) { reply(func() { onResponse(offset, err) }) })
+	}, func() { onResponse(-1, errTimeout) })
 }
 
 // end commits or aborts. The answer must agree with the metadata log.
 func (p *txnProducer) end(commit bool) {
 	w, x := p.w, p.open
-	q := txn.End{Producer: x.producer, Commit: commit, Bump: p.bumps}
-	answered := w.chaos.cutAfterEnd()
-	p.ask(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
-		if x.overtaken() {
+	q := txn.EndRequest{Producer: x.producer, Commit: commit, BumpEpoch: p.bumps}
+	onResponse := w.chaos.powerLossAfterTxn()
+	p.callCoordinator(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
+		if x.superseded() {
 			return txn.Decision{}, errTimeout
 		}
 		q.FreshID, q.NowMillis = fresh, now
@@ -259,8 +259,8 @@ func (p *txnProducer) end(commit bool) {
 		}
 		return d, err
 	}, func(next txn.Producer, err error) {
-		w.newest() // notes the decisions
-		answered()
+		w.newestImage() // notes the decisions
+		onResponse()
 		w.logf("end of %s: %v", x, err)
 		switch {
 		case err != nil:

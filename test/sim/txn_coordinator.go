@@ -9,11 +9,11 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// txnShell is the shell around package txn on one broker: what txn/coordinator is in the product.
+// txnDriver is the shell around package txn on one broker: what txn/coordinator is in the product.
 // It carries messages, waits and retries, and leaves the decisions to that package.
-type txnShell struct{ *node }
+type txnDriver struct{ *node }
 
-func (n *node) txns() txnShell { return txnShell{n} }
+func (n *node) txns() txnDriver { return txnDriver{n} }
 
 // txnRule is a rule of package txn, bound to a request.
 type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
@@ -21,7 +21,7 @@ type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, erro
 var errNotCoordinator = errors.New("not the coordinator")
 
 // coordinate serves a client's request about a transactional id.
-func (n txnShell) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnDriver) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
 	if !n.leads {
 		done(noProducer, errNotCoordinator)
 		return
@@ -31,7 +31,7 @@ func (n txnShell) coordinate(id string, rule txnRule, done func(txn.Producer, er
 
 // decideAndApply decides until the command is applied. A result without a command is confirmed on
 // a current image first.
-func (n txnShell) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnDriver) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
 	fresh, certain, until := int64(-1), len(n.w.nodes) == 1, n.w.now+time.Second
 	var decide func()
 	decide = func() {
@@ -41,7 +41,7 @@ func (n txnShell) decideAndApply(id string, rule txnRule, done func(txn.Producer
 		case n.w.now > until:
 			done(noProducer, txn.ErrBusy)
 		case certain && (err != nil || d.Done()):
-			done(d.Answer, err)
+			done(d.Response, err)
 		case err != nil || d.Done():
 			n.catchUp(func() {
 				certain = true
@@ -52,14 +52,14 @@ func (n txnShell) decideAndApply(id string, rule txnRule, done func(txn.Producer
 			fresh = n.w.producerIDs
 			decide()
 		case d.Wait:
-			n.later(10*time.Millisecond, decide)
+			n.schedule(10*time.Millisecond, decide)
 		default:
 			n.proposeOne(d.Command, func(err error) {
 				n.completeAll()
-				if errors.As(err, new(*metadata.TxnConflictError)) || err == nil && d.Again {
+				if errors.As(err, new(*metadata.TxnConflictError)) || err == nil && d.DecideAgain {
 					decide()
 				} else {
-					done(d.Answer, err)
+					done(d.Response, err)
 				}
 			})
 		}
@@ -68,7 +68,7 @@ func (n txnShell) decideAndApply(id string, rule txnRule, done func(txn.Producer
 }
 
 // catchUp calls then once the image is not older than the call; never, if the quorum does not answer.
-func (n txnShell) catchUp(then func()) {
+func (n txnDriver) catchUp(then func()) {
 	n.proposeOne(metadata.SyncTxns{}, func(err error) {
 		if err == nil {
 			then()
@@ -79,27 +79,27 @@ func (n txnShell) catchUp(then func()) {
 // proposeOne proposes a command. done runs as an event of its own, when the partitions have the image.
 func (n *node) proposeOne(c metadata.Command, done func(error)) {
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
-		n.later(0, func() { done(errors.Join(append(errs, err)...)) })
+		n.schedule(0, func() { done(errors.Join(append(errs, err)...)) })
 	})
 }
 
-// sweep aborts the transactions that have timed out, expires ids, and completes what is decided.
-func (b *activeController) sweep() {
+// maintainTxns aborts the transactions that have timed out, expires ids, and completes what is decided.
+func (b *activeController) maintainTxns() {
 	n, rules := b.n.txns(), b.n.w.o.TxnRules
 	now := n.wall().UnixMilli()
 	cutoff := func(term time.Duration) time.Time { return time.UnixMilli(now).Add(-term) }
-	for _, c := range append(b.clock.Overdue(n.image, n.w.now, now, rules), rules.Expired(n.image, cutoff, 10)...) {
+	for _, c := range append(b.clock.TimedOut(n.image, n.w.now, now, rules), rules.ExpiredIDs(n.image, cutoff, 10)...) {
 		n.proposeOne(c, func(error) {})
 	}
 	n.completeAll()
 }
 
-func (n txnShell) completeAll() {
+func (n txnDriver) completeAll() {
 	b := n.controller
 	if b == nil {
 		return
 	}
-	for t := range n.image.BusyTxns() {
+	for t := range n.image.ActiveTxns() {
 		if t.State.Prepared() && n.w.now >= b.completing[t] {
 			b.completing[t] = n.w.now + 150*time.Millisecond
 			b.complete(t)
@@ -147,13 +147,13 @@ func (b *activeController) proposeCompletion(t *metadata.Txn) {
 	}
 	n.propose(commands, func(errs []error, _ error) {
 		if len(errs) > 1 && errs[1] == nil {
-			n.w.shared++
+			n.w.pipelinedTxns++
 		}
 	})
 }
 
 // offerNext hands an addition that has to wait to the coordinator's completion.
-func (n txnShell) offerNext(id string, q txn.Add) {
+func (n txnDriver) offerNext(id string, q txn.AddRequest) {
 	to := n.raftLeader
 	if to == nil {
 		return
@@ -167,14 +167,14 @@ func (n txnShell) offerNext(id string, q txn.Add) {
 }
 
 // call runs do on another broker, with a way to answer. Either message may be lost.
-func (n txnShell) call(to *node, do func(reply func(func()))) {
-	life := n.life
+func (n txnDriver) call(to *node, do func(reply func(func()))) {
+	runID := n.runID
 	n.w.net.request(n.conn(to, toControl), func() {
 		to.deliver(func() {
-			do(func(answer func()) {
+			do(func(respond func()) {
 				n.w.net.send(to.conn(n.node, toControl), func() {
-					if n.life == life {
-						n.deliver(answer)
+					if n.runID == runID {
+						n.deliver(respond)
 					}
 				})
 			})

@@ -11,7 +11,7 @@ import (
 )
 
 // leading returns the replica of a partition that this broker leads, or nil.
-func (n txnShell) leading(at metadata.TxnPartition) *replica {
+func (n txnDriver) leading(at metadata.TxnPartition) *replica {
 	for p, r := range n.replicas {
 		if p.inTxn() == at && r.leader != nil {
 			return r
@@ -20,38 +20,38 @@ func (n txnShell) leading(at metadata.TxnPartition) *replica {
 	return nil
 }
 
-// Look returns the state of a producer in a partition that this broker leads.
-func (n txnShell) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+// ViewProducer returns the state of a producer in a partition that this broker leads.
+func (n txnDriver) ViewProducer(id string, at metadata.TxnPartition, producerID int64) (txn.ProducerView, bool) {
 	r := n.leading(at)
 	if r == nil {
-		return txn.Log{}, false
+		return txn.ProducerView{}, false
 	}
 	g, err := r.log.TxnGuard(producerID)
-	return txn.Log{Image: n.image, ID: id, At: at, ProducerID: producerID, Guard: g}, err == nil
+	return txn.ProducerView{Image: n.image, ID: id, At: at, ProducerID: producerID, Guard: g}, err == nil
 }
 
 // Progress returns how far a partition that this broker leads is written and synced.
-func (n txnShell) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+func (n txnDriver) Progress(at metadata.TxnPartition) (txn.SyncProgress, bool) {
 	r := n.leading(at)
 	if r == nil {
-		return txn.Progress{}, false
+		return txn.SyncProgress{}, false
 	}
-	return txn.Progress{Epoch: r.view.LeaderEpoch, End: r.log.End(), Synced: r.leader.SyncedEnd(r.log.SyncedEnd())}, true
+	return txn.SyncProgress{Epoch: r.view.LeaderEpoch, End: r.log.End(), Synced: r.leader.SyncedEnd(r.log.SyncedEnd())}, true
 }
 
 // produceInTxn is a broker's side of a transactional produce request.
-func (n txnShell) produceInTxn(x *transaction, p part, b batch.Batch, done func(int64, error)) {
-	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
-	if !ok || x.overtaken() {
+func (n txnDriver) produceInTxn(x *transaction, p part, b batch.Batch, done func(int64, error)) {
+	l, ok := n.ViewProducer(x.by.id, p.inTxn(), x.producer.ID)
+	if !ok || x.superseded() {
 		done(-1, errNotLeader)
 		return
 	}
 	r := n.replicas[p]
-	if l.Continues(x.producer.Epoch) {
+	if l.ContinuesOpenTxn(x.producer.Epoch) {
 		r.append(b, -1, done)
 		return
 	}
-	store := func(epoch int32) (commitlog.Appended, error) {
+	store := func(epoch int32) (commitlog.AppendResult, error) {
 		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: n.wall(), Guard: &l.Guard})
 	}
 	n.addOrVerify(x, p, func(err error) {
@@ -70,7 +70,7 @@ func (n txnShell) produceInTxn(x *transaction, p part, b batch.Batch, done func(
 }
 
 // addOrVerify makes sure that the partition is in the producer's open transaction.
-func (n txnShell) addOrVerify(x *transaction, p part, done func(error)) {
+func (n txnDriver) addOrVerify(x *transaction, p part, done func(error)) {
 	if x.by.bumps {
 		n.offerNext(x.by.id, x.addition(p))
 		n.decideAndApply(x.by.id, x.adding(p), func(_ txn.Producer, err error) { done(err) })
@@ -89,13 +89,13 @@ func (n txnShell) addOrVerify(x *transaction, p part, done func(error)) {
 
 // endEarlier writes the marker that must come before a verified batch, if there is one. The batch's
 // guard then fails, and the producer sends it again.
-func (n txnShell) endEarlier(x *transaction, p part, current bool, done func(error)) {
-	l, ok := n.Look(x.by.id, p.inTxn(), x.producer.ID)
-	if !ok || x.overtaken() {
+func (n txnDriver) endEarlier(x *transaction, p part, current bool, done func(error)) {
+	l, ok := n.ViewProducer(x.by.id, p.inTxn(), x.producer.ID)
+	if !ok || x.superseded() {
 		done(errNotLeader)
 		return
 	}
-	switch d, write, err := l.Before(x.producer.Epoch); {
+	switch d, write, err := l.MarkerBeforeBatch(x.producer.Epoch); {
 	case !write:
 		done(err)
 	case !current:
@@ -107,24 +107,24 @@ func (n txnShell) endEarlier(x *transaction, p part, current bool, done func(err
 
 // mark writes the marker of a decided transaction, after those that were lost. It calls done when
 // the marker is committed or not needed, and otherwise never.
-func (n txnShell) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition, done func()) {
+func (n txnDriver) mark(decided *metadata.Txn, term int32, at metadata.TxnPartition, done func()) {
 	t, known := n.image.Txn(decided.ID)
 	if known && t.Revision > decided.Revision {
 		done()
 		return
 	}
-	l, leads := n.Look(decided.ID, at, decided.ProducerID)
+	l, leads := n.ViewProducer(decided.ID, at, decided.ProducerID)
 	if !known || t.Revision < decided.Revision || !leads {
 		return
 	}
-	if d, lost := l.Lost(); lost {
+	if d, lost := l.LostMarker(); lost {
 		n.rewrite(l, d, func() { n.mark(decided, term, at, done) })
 		return
 	}
-	switch d, needed := l.Ending(t); {
+	switch d, needed := l.PreparedTxnMarker(t); {
 	case !needed:
 		done()
-	case !l.Has(d):
+	case !l.HasMarker(d):
 		n.writeMarker(l, d, term, func(err error) {
 			if err == nil || errors.As(err, new(*producer.EpochError)) {
 				done()
@@ -136,33 +136,33 @@ func (n txnShell) mark(decided *metadata.Txn, term int32, at metadata.TxnPartiti
 }
 
 // rewrite writes the marker of a completed decision, and calls then if it was committed.
-func (n txnShell) rewrite(l txn.Log, d metadata.Decision, then func()) {
+func (n txnDriver) rewrite(l txn.ProducerView, d metadata.TxnDecision, then func()) {
 	n.w.logf("broker %d writes a lost marker of %s: %+v, guard %+v", n.id, l.ID, d, l.Guard)
 	n.writeMarker(l, d, int32(n.raftTerm), func(err error) {
 		if err == nil {
-			n.w.rewrites++
-			n.later(0, then)
+			n.w.markerRewrites++
+			n.schedule(0, then)
 		}
 	})
 }
 
-func (n txnShell) writeMarker(l txn.Log, d metadata.Decision, term int32, done func(error)) {
-	r, b := n.leading(l.At), txn.Marker(d, term, n.wall().UnixMilli())
-	store := func(epoch int32) (commitlog.Appended, error) {
+func (n txnDriver) writeMarker(l txn.ProducerView, d metadata.TxnDecision, term int32, done func(error)) {
+	r, b := n.leading(l.At), txn.MarkerBatch(d, term, n.wall().UnixMilli())
+	store := func(epoch int32) (commitlog.AppendResult, error) {
 		return r.log.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: n.wall(), Marker: true, Guard: &l.Guard})
 	}
 	r.write(b, -1, store, func(_ int64, err error) {
-		if err == errShrunk { // no reason to repeat a marker
+		if err == errNotEnoughAfterAppend { // no reason to repeat a marker
 			err = nil
 		}
 		done(err)
 	})
 }
 
-// tendKept releases the decisions whose markers are synced, and writes lost markers on a current image.
-func (n txnShell) tendKept() {
-	round := func() []txn.Log {
-		lost, releases := n.keeper.Round(metadata.LedgerOf(n.image), n)
+// releaseOutcomes releases the decisions whose markers are synced, and writes lost markers on a current image.
+func (n txnDriver) releaseOutcomes() {
+	round := func() []txn.ProducerView {
+		lost, releases := n.keeper.RunPass(metadata.UnsyncedTxnsOf(n.image), n)
 		if len(releases) > 0 {
 			n.propose(releases, func([]error, error) {})
 		}
@@ -173,7 +173,7 @@ func (n txnShell) tendKept() {
 	}
 	n.catchUp(func() {
 		for _, l := range round() {
-			d, _ := l.Lost()
+			d, _ := l.LostMarker()
 			n.rewrite(l, d, func() {})
 		}
 	})

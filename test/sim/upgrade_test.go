@@ -21,12 +21,12 @@ var oldDefault = map[string]string{"min.insync.replicas": "1"}
 
 // upgradeWorld returns a world that has not begun, in which all brokers have the old default.
 func upgradeWorld(o Options) *World {
-	var say io.Writer
-	if *tell {
-		say = os.Stdout
+	var traceOut io.Writer
+	if *traceZones {
+		traceOut = os.Stdout
 	}
 	o.Topics = []TopicOptions{{Partitions: 2, Replicas: 3}}
-	w := newWorld(o, say)
+	w := newWorld(o, traceOut)
 	for _, n := range w.nodes {
 		n.static = oldDefault
 	}
@@ -39,13 +39,13 @@ func switchReleases(w *World) {
 		return
 	}
 	if n := w.nodes[w.rng.IntN(len(w.nodes))]; n.up && !n.paused {
-		n.leave(func() {
+		n.shutDownCleanly(func() {
 			if n.static == nil {
 				n.static = oldDefault
 			} else {
 				n.static = nil
 			}
-			w.chaos.comeBack(n)
+			w.chaos.restartLater(n)
 		})
 	}
 	w.after(w.between(300*time.Millisecond, 1500*time.Millisecond), func() { switchReleases(w) })
@@ -76,11 +76,11 @@ func TestMixedDefaultsOfMinISR(t *testing.T) {
 	testkit.Slow(t)
 	for name, draw := range map[string]func(uint64) Options{
 		"intact disks": func(seed uint64) Options {
-			o := Draw(seed).Only(Kill, KillLeader, KillRaft, PauseLeader, Isolate, Suspect, Resign, Reassign)
-			o.Brokers, o.Trap, o.Chaos = 5, seed%2 == 0, 8*time.Second
+			o := RandomOptions(seed).WithOnlyFaults(Kill, KillLeader, KillRaftLeader, PauseLeader, Isolate, FalseFencing, RaftElection, Reassign)
+			o.Brokers, o.FailOnISRExpansion, o.FaultPeriod = 5, seed%2 == 0, 8*time.Second
 			return o
 		},
-		"failing disks": func(seed uint64) Options { return Draw(seed).WithWorseDisks() },
+		"failing disks": func(seed uint64) Options { return RandomOptions(seed).WithDiskLoss() },
 	} {
 		seen := map[disagreement]bool{}
 		for seed := *first; seed < *first+uint64(30**more); seed++ {
@@ -88,10 +88,10 @@ func TestMixedDefaultsOfMinISR(t *testing.T) {
 			w.begin()
 			switchReleases(w)
 			watchDisagreements(w, seen)
-			w.runClients(w.o.Chaos)
+			w.runClients(w.o.FaultPeriod)
 			if w.failure != nil {
 				t.Errorf("%s, seed %d: %v", name, seed, w.failure)
-			} else if w.ledger == nil && lossesIn(w) > 0 {
+			} else if w.diskLossOracle == nil && lossesIn(w) > 0 {
 				t.Errorf("%s, seed %d: committed records were lost", name, seed)
 			}
 		}
@@ -108,8 +108,8 @@ func TestLossOfALoneLeaderIsReportedAcrossAnUpgrade(t *testing.T) {
 	for _, c := range []struct{ leaderIsOld, controllerIsOld bool }{{true, false}, {false, true}, {false, false}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			for seed := *first; seed < *first+uint64(4**more); seed++ {
-				o := Draw(seed).WithWorseDisks()
-				o.Brokers, o.Faults, o.Pace, o.RaftLag = 3, nil, 50*time.Millisecond, 0
+				o := RandomOptions(seed).WithDiskLoss()
+				o.Brokers, o.Faults, o.ProduceInterval, o.RaftLag = 3, nil, 50*time.Millisecond, 0
 				w := upgradeWorld(o)
 				committed := loseLoneLeader(w, c.leaderIsOld, c.controllerIsOld)
 				if w.failure != nil {
@@ -137,7 +137,7 @@ func loseLoneLeader(w *World, leaderIsOld, controllerIsOld bool) (committed bool
 	w.run(w.now + time.Second)
 	p := w.parts[0]
 	state := func() *metadata.Partition {
-		t, _ := w.newest().TopicByID(p.topic)
+		t, _ := w.newestImage().TopicByID(p.topic)
 		return &t.Partitions[p.index]
 	}
 	leader := w.nodeByID(state().Leader)
@@ -147,7 +147,7 @@ func loseLoneLeader(w *World, leaderIsOld, controllerIsOld bool) (committed bool
 			continue
 		}
 		n.stop()
-		n.kept.doubts, n.fetchesFrom = true, w.now+6*time.Second
+		n.durable.suspectedLoss, n.fetchesFrom = true, w.now+6*time.Second
 	}
 	startAll(leaderIsOld)
 	w.await(3*time.Second, "a lone leader", func() bool {
@@ -164,13 +164,13 @@ func loseLoneLeader(w *World, leaderIsOld, controllerIsOld bool) (committed bool
 		w.fail("LastKnown is %v, want all replicas", state().LastKnown)
 	}
 	stopAll(w)
-	w.diskHarmed = true
-	if err := leader.harm(EmptyDisk, p, partition.LogState{}); err != nil {
+	w.diskFaultInjected = true
+	if err := leader.applyDiskFault(EmptyDisk, p, partition.LogState{}); err != nil {
 		w.fail("%v", err)
 	}
-	leader.inspectDisk(true)
-	for _, value := range w.ledger.absent(w, anyLog) {
-		w.ledger.destroyed[value] = true
+	leader.recoverDisk(true)
+	for _, value := range w.diskLossOracle.absent(w, anyLog) {
+		w.diskLossOracle.destroyed[value] = true
 	}
 	startAll(controllerIsOld)
 	w.runClients(w.now + 2*time.Second)

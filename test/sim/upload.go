@@ -18,41 +18,41 @@ import (
 // upload is one step of a partition's archive, from a pointer to the commit of the next: what a job
 // of archive/tier/upload is in the product. Like that, it goes on when its leader is deposed.
 type upload struct {
-	r     *replica
-	log   commitlog.Source
-	im    *metadata.Image // has the pointer, and names the new objects
-	epoch metadata.LeaderEpoch
-	cut   int64 // where a backup wants the archive to end, or noCut
-	done  func(error)
+	r         *replica
+	log       commitlog.UploadSource
+	im        *metadata.Image // has the pointer, and names the new objects
+	epoch     metadata.LeaderEpoch
+	backupEnd int64 // where a backup wants the archive to end, or noBackupEnd
+	done      func(error)
 
-	archive.Leader
-	plan      archive.Plan
-	epochs    []files.EpochStart // as of the plan: a start that rises later takes some along
-	previous  *archive.Catalog
-	producers *producer.State // nil: the log replays them
-	pieces    []archive.Piece
-	resume    func() // ends the pause of compaction
+	archive.LeaderState
+	plan        archive.UploadPlan
+	epochs      []files.EpochStart // as of the plan: a start that rises later takes some along
+	previous    *archive.Catalog
+	producers   *producer.State // nil: the log replays them
+	dataObjects []archive.DataObject
+	resume      func() // ends the pause of compaction
 }
 
-const noCut = -1
+const noBackupEnd = -1
 
 var (
-	errOvertaken = errors.New("the leader, the pointer or the log has changed")
-	errIdle      = errors.New("nothing is to be uploaded")
+	errSuperseded = errors.New("the leader, the pointer or the log has changed")
+	errIdle       = errors.New("nothing is to be uploaded")
 )
 
 // startUpload calls done with nil after a commit, or with errIdle if none was needed.
-func (r archiver) startUpload(cut int64, done func(error)) {
-	u := &upload{r: r.replica, log: commitlog.Source{Log: r.log}, epoch: r.view.LeaderEpoch, cut: cut, done: done}
+func (r archiver) startUpload(backupEnd int64, done func(error)) {
+	u := &upload{r: r.replica, log: commitlog.UploadSource{Log: r.log}, epoch: r.view.LeaderEpoch, backupEnd: backupEnd, done: done}
 	u.im, u.Pointer, u.resume, r.uploading = r.n.image, r.pointer, func() {}, true
 	switch err := u.decide(); {
 	case err != nil:
 		u.end(err)
 	case u.plan.Clear:
-		u.commit(metadata.Pointer{})
+		u.commit(metadata.ArchivePointer{})
 	case !u.plan.Write && !u.MayExpire(r.n.wall()):
 		u.end(errIdle)
-	case !u.Pointer.Exists() || u.plan.Anew:
+	case !u.Pointer.Exists() || u.plan.Reset:
 		u.begin(&archive.Catalog{})
 	default:
 		var c *archive.Catalog
@@ -67,7 +67,7 @@ func (r archiver) startUpload(cut int64, done func(error)) {
 func (u *upload) then(next func()) func(error) {
 	return func(err error) {
 		if u.r.n.replicas[u.r.part] != u.r {
-			err = errOvertaken
+			err = errSuperseded
 		}
 		if err != nil {
 			u.end(err)
@@ -84,13 +84,13 @@ func (u *upload) end(err error) {
 	switch err {
 	case nil:
 		r.waitingSince, r.failingSince = 0, 0
-	case errIdle, errOvertaken:
+	case errIdle, errSuperseded:
 	default:
 		r.n.w.logf("%s: upload %+v: %v", r, u.plan, err)
 		r.failingSince = cmp.Or(r.failingSince, r.n.w.now)
 		// A leader that has not heard of its successor may find its catalog collected.
-		newest := metadata.ArchivesOf(r.n.w.newest()).Pointer(r.part.topic, r.part.index)
-		if err != errStore && u.cut == noCut && u.leads() && newest.Catalog == u.Pointer.Catalog &&
+		newest := metadata.ArchivesOf(r.n.w.newestImage()).Pointer(r.part.topic, r.part.index)
+		if err != errStore && u.backupEnd == noBackupEnd && u.leads() && newest.Catalog == u.Pointer.Catalog &&
 			r.log.Start() <= u.Start {
 			r.n.w.fail("%s: upload %+v: %v", r, u.plan, err)
 		}
@@ -102,9 +102,9 @@ func (u *upload) leads() bool { return u.r.leader != nil && u.r.view.LeaderEpoch
 
 func (u *upload) decide() (err error) {
 	r, w := u.r, u.r.n.w
-	paused := u.cut == noCut && w.now < r.n.uploadsFrom
+	paused := u.backupEnd == noBackupEnd && w.now < r.n.uploadsFrom
 	if !u.leads() || r.pointer != u.Pointer || paused {
-		return errOvertaken
+		return errSuperseded
 	}
 	if !(archiver{r}).holdsArchive() {
 		w.fail("%s leads with a log that does not continue %+v", r, r.pointer)
@@ -112,39 +112,39 @@ func (u *upload) decide() (err error) {
 	if u.epochs, err = u.log.Epochs(); err != nil {
 		return err
 	}
-	u.Leader = archive.Leader{
-		Policy: r.part.policy(w), Pointer: u.Pointer, Bytes: r.log.Size(), DiskFull: r.n.space.Full(),
+	u.LeaderState = archive.LeaderState{
+		UploadPolicy: r.part.policy(w), Pointer: u.Pointer, Bytes: r.log.Size(), DiskFull: r.n.space.Full(),
 		Start: max(r.log.Start(), u.Pointer.Start), LocalStart: r.log.LocalStart(),
 		End: min(r.log.HighWatermark(), r.log.SyncedEnd()),
 	}
-	if u.cut != noCut {
-		u.End = min(u.End, max(u.cut, u.Start))
+	if u.backupEnd != noBackupEnd {
+		u.End = min(u.End, max(u.backupEnd, u.Start))
 	}
 	if u.End < r.log.HighWatermark() {
 		r.requestSync()
 	}
-	if from := u.Unarchived(); from < u.End {
-		if u.Waiting, err = u.spans(from, u.End); err != nil {
+	if from := u.FirstUnarchived(); from < u.End {
+		if u.Pending, err = u.spans(from, u.End); err != nil {
 			return err
 		}
 		r.waitingSince = cmp.Or(r.waitingSince, w.now)
-		u.Reach, u.Waited = r.log.Compactor().Reach(), w.now-r.waitingSince
+		u.CompactedUpTo, u.PendingFor = r.log.Compactor().CompactedUpTo(), w.now-r.waitingSince
 	}
 	if r.failingSince > 0 {
-		u.Failing = w.now - r.failingSince
+		u.FailingFor = w.now - r.failingSince
 	}
-	if u.cut == noCut {
-		u.plan, err = u.Decide(r.n.wall())
+	if u.backupEnd == noBackupEnd {
+		u.plan, err = u.PlanPeriodicUpload(r.n.wall())
 	} else {
-		u.plan, err = u.DecideCut(u.cut)
+		u.plan, err = u.PlanBackupUpload(u.backupEnd)
 	}
 	return err
 }
 
-func (u *upload) spans(from, before int64) (all []archive.Span, err error) {
+func (u *upload) spans(from, before int64) (all []archive.SegmentSpan, err error) {
 	spans, err := u.log.Spans(from, before)
 	for _, s := range spans {
-		all = append(all, archive.Span(s))
+		all = append(all, archive.SegmentSpan(s))
 	}
 	return all, err
 }
@@ -152,51 +152,51 @@ func (u *upload) spans(from, before int64) (all []archive.Span, err error) {
 // begin applies retention, and starts to write.
 func (u *upload) begin(previous *archive.Catalog) {
 	r := u.r
-	if start := u.Expire(r.n.wall(), previous.Pieces); start > u.Start && u.leads() {
+	if start := u.Expire(r.n.wall(), previous.DataObjects); start > u.Start && u.leads() {
 		r.deleteBelow(start)
 	}
 	if err := u.decide(); err != nil || !u.plan.Write {
-		u.end(cmp.Or(err, errOvertaken))
+		u.end(cmp.Or(err, errSuperseded))
 		return
 	}
-	if u.plan.Whole {
+	if u.plan.FullLog {
 		u.resume, _ = r.log.Compactor().Pause() // no pass outlasts an event
 	}
 	u.previous = previous
-	if u.plan.Anew {
+	if u.plan.Reset {
 		u.previous = &archive.Catalog{}
-	} else if r.log.Compactor().Reach() <= u.plan.From {
+	} else if r.log.Compactor().CompactedUpTo() <= u.plan.From {
 		u.producers, _, _ = producer.DecodeSnapshot(previous.Producers, math.MaxInt)
 	}
-	u.writePieces(u.plan.From)
+	u.writeDataObjects(u.plan.From)
 }
 
-func (u *upload) writePieces(at int64) {
+func (u *upload) writeDataObjects(at int64) {
 	if at >= u.plan.End {
 		u.writeCatalog(at)
 		return
 	}
 	if at >= u.plan.Due { // only full pieces
-		if spans, err := u.spans(at, u.plan.End); err != nil || len(spans) == 0 || spans[0].Bytes < u.PieceBytes {
+		if spans, err := u.spans(at, u.plan.End); err != nil || len(spans) == 0 || spans[0].Bytes < u.DataObjectBytes {
 			u.writeCatalog(at)
 			return
 		}
 	}
-	switch piece, object, err := u.draft(at, u.plan.End, u.producers); {
+	switch dataObject, object, err := u.buildDataObject(at, u.plan.End, u.producers); {
 	case err != nil:
 		u.end(err)
 	case object == nil: // compaction has left nothing
 		u.writeCatalog(u.plan.End)
 	default:
-		u.pieces = append(u.pieces, piece)
-		u.put(archive.KindPiece, piece.Name, object, func() { u.writePieces(piece.End) })
+		u.dataObjects = append(u.dataObjects, dataObject)
+		u.put(archive.KindDataObject, dataObject.Name, object, func() { u.writeDataObjects(dataObject.End) })
 	}
 }
 
-func (u *upload) draft(from, before int64, producers *producer.State) (p archive.Piece, object []byte, err error) {
-	builder, now, end := archive.PieceBuilder{BlockBytes: 256}, u.r.n.wall().UnixMilli(), from
-	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(u.PieceBytes)}
-	read, err := u.log.Verify(o, func(b batch.Batch) error {
+func (u *upload) buildDataObject(from, before int64, producers *producer.State) (p archive.DataObject, object []byte, err error) {
+	builder, now, end := archive.DataObjectBuilder{BlockBytes: 256}, u.r.n.wall().UnixMilli(), from
+	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(u.DataObjectBytes)}
+	read, err := u.log.ReadVerified(o, func(b batch.Batch) error {
 		object, end = append(object, b...), b.NextOffset()
 		if producers != nil {
 			builder.Replay(producers, b, now)
@@ -215,8 +215,8 @@ func (u *upload) draft(from, before int64, producers *producer.State) (p archive
 }
 
 func (u *upload) writeCatalog(end int64) {
-	c := u.previous.Next(u.Start, end, u.pieces, u.epochs)
-	if u.plan.Anew || end != u.previous.End {
+	c := u.previous.Next(u.Start, end, u.dataObjects, u.epochs)
+	if u.plan.Reset || end != u.previous.End {
 		if err := u.setProducers(c); err != nil {
 			u.end(err)
 			return
@@ -241,22 +241,22 @@ func (u *upload) setProducers(c *archive.Catalog) (err error) {
 		}
 	}
 	ps.KeepOnly(u.log.Producers())
-	ps.Txns.Replicated(c.End)
-	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
-	if c.Stable < 0 {
-		c.Stable = c.End
+	ps.Txns.AdvanceHighWatermark(c.End)
+	c.Producers, c.StableOffset = producer.EncodeSnapshot(ps), ps.Txns.FirstUnstableOffset()
+	if c.StableOffset < 0 {
+		c.StableOffset = c.End
 	}
 	return nil
 }
 
 // merge uploads at most one run of small pieces again, and puts the result into c.
 func (u *upload) merge(c *archive.Catalog, then func()) {
-	segments, _ := u.spans(max(u.log.LocalStart(), u.log.Compactor().Reach()), c.End) // a merge is never needed
-	if first, ok := c.Mergeable(segments, u.PieceBytes); ok {
-		piece, object, err := u.draft(c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
-		if err == nil && c.Merge(first, piece) {
+	segments, _ := u.spans(max(u.log.LocalStart(), u.log.Compactor().CompactedUpTo()), c.End) // a merge is never needed
+	if first, ok := c.FindMergeable(segments, u.DataObjectBytes); ok {
+		dataObject, object, err := u.buildDataObject(c.DataObjects[first].Start, c.DataObjects[first+archive.MergeCount-1].End, nil)
+		if err == nil && c.Merge(first, dataObject) {
 			u.r.n.w.store.Merges++
-			u.put(archive.KindPiece, piece.Name, object, then)
+			u.put(archive.KindDataObject, dataObject.Name, object, then)
 			return
 		}
 	}
@@ -270,19 +270,19 @@ func (u *upload) put(kind archive.Kind, name metadata.ObjectName, object []byte,
 }
 
 // commit may wait for the broker's next command. It repeats that until the outcome is known.
-func (u *upload) commit(p metadata.Pointer) {
+func (u *upload) commit(p metadata.ArchivePointer) {
 	n := u.r.n
 	c := metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
 		{PartitionID: u.r.part.id(), LeaderEpoch: u.epoch, Previous: u.Pointer.Committed, Pointer: p},
 	}}
-	n.later(n.w.between(0, 30*time.Millisecond), func() {
+	n.schedule(n.w.between(0, 30*time.Millisecond), func() {
 		n.proposeOne(c, func(err error) {
 			switch {
 			case errors.Is(err, errUnknownOutcome) || errors.Is(err, errNoLeader):
 				u.commit(p)
 			case err != nil:
 				n.w.store.Fenced++
-				u.end(errOvertaken)
+				u.end(errSuperseded)
 			default:
 				u.end(nil)
 			}

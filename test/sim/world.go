@@ -29,15 +29,15 @@ import (
 
 // World is one simulated run.
 type World struct {
-	fetches int64 // requests of followers so far; it numbers their runs too
-	o       Options
-	rng     *rand.Rand
-	now     time.Duration // since the world began
-	seq     uint64
-	queue   eventQueue
-	trace   uint64 // hash of all that happened
-	steps   int64
-	say     io.Writer // nil: no trace
+	fetches   int64 // requests of followers so far; it numbers their runs too
+	o         Options
+	rng       *rand.Rand
+	now       time.Duration // since the world began
+	seq       uint64
+	queue     eventQueue
+	traceHash uint64 // hash of all that happened
+	steps     int64
+	traceOut  io.Writer // nil: no trace
 
 	nodes     []*node
 	net       *network
@@ -47,35 +47,35 @@ type World struct {
 	consumers []*consumer
 	recorder  *check.Recorder
 
-	images  []*metadata.Image // by index of the quorum's log
-	truths  map[part]*truth
-	topics  []uuid.UUID    // that clients use, or used
-	parts   []part         // keys of truths, in the order of their making
-	excused map[int64]bool // values whose loss was unavoidable
+	images        []*metadata.Image // by index of the quorum's log
+	oracles       map[part]*partitionOracle
+	topics        []uuid.UUID    // that clients use, or used
+	parts         []part         // keys of truths, in the order of their making
+	losableValues map[int64]bool // values whose loss was unavoidable
 
-	transactions map[int64]*transaction               // by the values that were written in them
-	commits      map[metadata.PrepareTxn]*transaction // proposed
-	txnCount     int
-	commitCount  int64 // acknowledged
-	shared       int64 // entries that have completed a transaction and begun the next
-	rewrites     int64 // of lost markers
-	replays      int64 // of journals
-	passes       int64 // of compaction
-	recopies     int64 // of followers that had missed removals
+	transactions     map[int64]*transaction               // by the values that were written in them
+	commits          map[metadata.PrepareTxn]*transaction // proposed
+	txnCount         int
+	commitCount      int64 // acknowledged
+	pipelinedTxns    int64 // entries that have completed a transaction and begun the next
+	markerRewrites   int64 // of lost markers
+	journalReplays   int64 // of journals
+	compactionPasses int64 // of compaction
+	rebuilds         int64 // of followers that had missed removals
 
 	defaults             map[uuid.UUID]brokerDefault // by incarnation
-	copies               map[part]*copyTruth         // in a world with a source
+	mirrors              map[part]*mirrorOracle      // in a world with a source
 	rewinds, comparisons int64
 	store                *store // nil without one
 
-	ledger     *ledger // in a world whose disks come back worse
-	diskHarmed bool
-	ageing     *ageing // in a world with an odd broker
+	diskLossOracle    *diskLossOracle // in a world whose disks come back worse
+	diskFaultInjected bool
+	retentionOracle   *retentionOracle // in a world with an odd broker
 
 	handovers HandoverCounts
 
-	verdicts int64                            // how often a controller has changed its mind on what is impaired
-	onAck    func(p part, took time.Duration) // may be nil
+	impairmentChanges int64                            // how often a controller has changed its mind on what is impaired
+	onAck             func(p part, took time.Duration) // may be nil
 
 	clients     int
 	values      int64
@@ -87,8 +87,8 @@ type World struct {
 	failure     error // the first broken invariant
 }
 
-// epoch0 is what wall clocks show when a world begins.
-var epoch0 = time.UnixMilli(1_700_000_000_000)
+// startTime is what wall clocks show when a world begins.
+var startTime = time.UnixMilli(1_700_000_000_000)
 
 type event struct {
 	at  time.Duration
@@ -124,26 +124,26 @@ func (w *World) run(until time.Duration) {
 		e := heap.Pop(&w.queue).(event)
 		w.now = e.at
 		w.steps++
-		w.mix(uint64(e.at), e.seq)
+		w.hashIntoTrace(uint64(e.at), e.seq)
 		e.do()
 	}
 	w.now = max(w.now, until)
 }
 
-// mix takes numbers into the trace: two runs of a seed must have the same.
-func (w *World) mix(ns ...uint64) {
-	h := w.trace
+// hashIntoTrace takes numbers into the trace: two runs of a seed must have the same.
+func (w *World) hashIntoTrace(ns ...uint64) {
+	h := w.traceHash
 	for _, n := range ns {
 		h = (h ^ n) * 0x9E3779B97F4A7C15
 		h ^= h >> 29
 	}
-	w.trace = h
+	w.traceHash = h
 }
 
 // logf writes a line of the trace.
 func (w *World) logf(format string, args ...any) {
-	if w.say != nil {
-		fmt.Fprintf(w.say, "%10.6f %s\n", w.now.Seconds(), fmt.Sprintf(format, args...))
+	if w.traceOut != nil {
+		fmt.Fprintf(w.traceOut, "%10.6f %s\n", w.now.Seconds(), fmt.Sprintf(format, args...))
 	}
 }
 

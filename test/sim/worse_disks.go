@@ -20,42 +20,42 @@ import (
 // rule takes the place of the other checks: a committed record that a fault has left on some disk
 // is still served, or is kept aside; and a partition that lacks one has told of a loss.
 
-// ledger is the oracle of such a world.
-type ledger struct {
-	committed map[int64]place // by value
-	destroyed map[int64]bool  // a fault has taken their last copy
+// diskLossOracle is the oracle of such a world.
+type diskLossOracle struct {
+	committed map[int64]recordLocation // by value
+	destroyed map[int64]bool           // a fault has taken their last copy
 	// unnoticed has the partitions of a disk that went back to a moment of its last run. Only
 	// another copy can reveal that.
 	unnoticed map[part]bool
 	snapshots map[*node]diskImage
 }
 
-type place struct {
+type recordLocation struct {
 	part   part
 	offset int64
 }
 
-func newLedger() *ledger {
-	return &ledger{map[int64]place{}, map[int64]bool{}, map[part]bool{}, map[*node]diskImage{}}
+func newDiskLossOracle() *diskLossOracle {
+	return &diskLossOracle{map[int64]recordLocation{}, map[int64]bool{}, map[part]bool{}, map[*node]diskImage{}}
 }
 
-func (l *ledger) noteCommitted(r *replica, from, to int64) {
+func (l *diskLossOracle) noteCommitted(r *replica, from, to int64) {
 	for offset := from; offset < to && r.leader != nil; offset++ {
 		if x, ok := r.at(offset); ok && x.kind == data {
-			l.committed[x.value] = place{r.part, offset}
+			l.committed[x.value] = recordLocation{r.part, offset}
 		}
 	}
 }
 
 // absent lists the committed values that are neither kept aside nor in a log that counts.
-func (l *ledger) absent(w *World, counts func(*node, part) bool) (values []int64) {
+func (l *diskLossOracle) absent(w *World, counts func(*node, part) bool) (values []int64) {
 	have := maps.Clone(l.destroyed)
 	for _, n := range w.nodes {
-		for _, value := range n.kept.aside {
+		for _, value := range n.durable.quarantined {
 			have[value] = true
 		}
 		for _, p := range w.parts {
-			for _, x := range n.remains(p).recs {
+			for _, x := range n.contentsOf(p).recs {
 				have[x.value] = have[x.value] || counts(n, p)
 			}
 		}
@@ -65,7 +65,7 @@ func (l *ledger) absent(w *World, counts func(*node, part) bool) (values []int64
 
 func anyLog(*node, part) bool { return true }
 
-func (l *ledger) demandKept(w *World, counts func(*node, part) bool) {
+func (l *diskLossOracle) requirePreserved(w *World, counts func(*node, part) bool) {
 	if lost := l.absent(w, counts); len(lost) > 0 {
 		at := l.committed[lost[0]]
 		w.fail("%d committed records are neither served nor kept aside, the first at offset %d of %s-%d",
@@ -73,14 +73,14 @@ func (l *ledger) demandKept(w *World, counts func(*node, part) bool) {
 	}
 }
 
-func (l *ledger) judge(w *World) {
+func (l *diskLossOracle) checkFinalState(w *World) {
 	leads := func(n *node, p part) bool { return n.replicas[p] != nil && n.replicas[p].leader != nil }
-	l.demandKept(w, leads)
+	l.requirePreserved(w, leads)
 	for _, value := range sortedKeys(l.committed) {
 		at := l.committed[value]
 		for _, n := range w.nodes { // any replica may be the next leader
 			r := n.replicas[at.part]
-			if r == nil || w.truthOf(at.part).told || l.unnoticed[at.part] {
+			if r == nil || w.oracleOf(at.part).lossReported || l.unnoticed[at.part] {
 				continue
 			}
 			if x, _ := r.at(at.offset); x.value != value {
@@ -90,23 +90,23 @@ func (l *ledger) judge(w *World) {
 	}
 }
 
-// worsen stops a broker and gives it back a worse disk. Often the other replicas stop first, so
+// injectDiskLoss stops a broker and gives it back a worse disk. Often the other replicas stop first, so
 // that it is the last one in sync.
-func (w injector) worsen(f Fault, n *node) {
-	if f == Snapshot {
+func (w injector) injectDiskLoss(f Fault, n *node) {
+	if f == SnapshotDisks {
 		for _, n := range w.nodes {
-			w.ledger.snapshots[n] = n.takeImage()
+			w.diskLossOracle.snapshots[n] = n.takeImage()
 		}
 		return
 	}
 	p, wait := w.parts[w.rng.IntN(len(w.parts))], time.Duration(0)
-	if t, ok := w.newest().TopicByID(p.topic); ok && w.chance(0.7) {
+	if t, ok := w.newestImage().TopicByID(p.topic); ok && w.chance(0.7) {
 		replicas := t.Partitions[p.index].Replicas
 		n, wait = w.nodeByID(replicas[w.rng.IntN(len(replicas))]), w.between(200*time.Millisecond, time.Second)
 		for _, id := range replicas {
 			if other := w.nodeByID(id); other != n && other.up {
-				w.endSomehow(other)
-				w.after(wait, func() { w.comeBack(other) })
+				w.crashOrStop(other)
+				w.after(wait, func() { w.restartLater(other) })
 			}
 		}
 	}
@@ -118,22 +118,22 @@ func (w injector) worsen(f Fault, n *node) {
 		for q, r := range n.replicas {
 			former[q] = r.state()
 		}
-		w.endSomehow(n)
-		w.ledger.demandKept(w.World, anyLog)
+		w.crashOrStop(n)
+		w.diskLossOracle.requirePreserved(w.World, anyLog)
 		w.logf("broker %d: %s (%s-%d)", n.id, f, p.name, p.index)
-		w.diskHarmed = true
-		if err := n.harm(f, p, former[p]); err != nil {
+		w.diskFaultInjected = true
+		if err := n.applyDiskFault(f, p, former[p]); err != nil {
 			w.fail("broker %d: %s: %v", n.id, f, err)
 		}
-		n.inspectDisk(true)
-		for _, value := range w.ledger.absent(w.World, anyLog) {
-			w.ledger.destroyed[value] = true
+		n.recoverDisk(true)
+		for _, value := range w.diskLossOracle.absent(w.World, anyLog) {
+			w.diskLossOracle.destroyed[value] = true
 		}
-		w.comeBack(n)
+		w.restartLater(n)
 	})
 }
 
-func (w injector) endSomehow(n *node) {
+func (w injector) crashOrStop(n *node) {
 	if w.chance(0.5) {
 		n.crash()
 	} else {
@@ -142,27 +142,27 @@ func (w injector) endSomehow(n *node) {
 	}
 }
 
-// harm changes the log directory of a stopped broker. Its metadata log stays.
-func (n *node) harm(f Fault, p part, was partition.LogState) error {
-	switch snapshot, ok := n.w.ledger.snapshots[n]; {
+// applyDiskFault changes the log directory of a stopped broker. Its metadata log stays.
+func (n *node) applyDiskFault(f Fault, p part, was partition.LogState) error {
+	switch snapshot, ok := n.w.diskLossOracle.snapshots[n]; {
 	case f == EmptyDisk:
-		n.w.ledger.snapshots[n] = n.takeImage() // it was only not mounted, and may return
+		n.w.diskLossOracle.snapshots[n] = n.takeImage() // it was only not mounted, and may return
 		n.disk = vfs.NewMem(n.w.rng.Uint64())
 		n.format()
 	case f == OlderDisk && ok:
-		if b, _ := n.w.newest().Broker(n.id); slices.Contains(snapshot.kept.starts, b.Incarnation) {
+		if b, _ := n.w.newestImage().Broker(n.id); slices.Contains(snapshot.durable.starts, b.Incarnation) {
 			for _, q := range n.w.parts {
-				n.w.ledger.unnoticed[q] = true
+				n.w.diskLossOracle.unnoticed[q] = true
 			}
 		}
 		return n.restoreImage(snapshot)
 	case f == OlderDisk || len(n.segments(p)) == 0:
 	case f == RepairedLog:
-		return n.damageAndRepair(p)
+		return n.corruptAndRepair(p)
 	default:
-		n.kept.unservable[p], n.kept.doubts = true, true
-		if n.kept.clean && was.End > 0 && was.Mark.Causes.KeepsEnd() {
-			n.kept.formerEnds[p] = partition.EpochEnd{Epoch: was.LastEpoch, End: was.End}
+		n.durable.unservable[p], n.durable.suspectedLoss = true, true
+		if n.durable.clean && was.End > 0 && was.Mark.Causes.PreservesLogEnd() {
+			n.durable.formerEnds[p] = partition.EpochEnd{Epoch: was.LastEpoch, End: was.End}
 		}
 		if err := n.disk.RemoveAll(n.dirOf(p)); err != nil || n.w.chance(0.6) {
 			return err
@@ -172,8 +172,8 @@ func (n *node) harm(f Fault, p part, was partition.LogState) error {
 	return nil
 }
 
-// damageAndRepair changes the last byte of one batch, and runs the real repair.
-func (n *node) damageAndRepair(p part) error {
+// corruptAndRepair changes the last byte of one batch, and runs the real repair.
+func (n *node) corruptAndRepair(p part) error {
 	segments := n.segments(p)
 	name := segments[n.w.rng.IntN(len(segments))]
 	content, err := files.ReadIfExists(n.disk, name)
@@ -186,40 +186,40 @@ func (n *node) damageAndRepair(p part) error {
 		return err
 	}
 	_, err = inspect.Repair(n.disk, n.dirOf(p), false)
-	end, endErr := commitlog.EndAtRest(n.disk, n.dirOf(p))
-	at := n.kept.points[p]
-	n.kept.points[p] = checkpoint{hw: min(at.hw, end.End), start: at.start}
+	end, endErr := commitlog.ReadEndOffline(n.disk, n.dirOf(p))
+	at := n.durable.checkpoints[p]
+	n.durable.checkpoints[p] = checkpoint{hw: min(at.hw, end.End), start: at.start}
 	return errors.Join(err, endErr)
 }
 
 // repairMissing leaves what a repair makes of a missing directory: an empty log at its recorded
 // end.
 func (n *node) repairMissing(p part) {
-	at := n.kept.points[p]
+	at := n.durable.checkpoints[p]
 	end := max(at.recovery, at.hw)
 	m := mark.Mark{Causes: mark.Repaired, Holes: mark.Range{To: end}}
-	if _, known := n.kept.formerEnds[p]; !known {
-		m.Causes |= mark.Shortened
+	if _, known := n.durable.formerEnds[p]; !known {
+		m.Causes |= mark.EndUnknown
 	}
 	n.removeLog(p)
-	n.markAtRest(p, m)
-	n.kept.points[p] = checkpoint{start: end}
+	n.markClosedLog(p, m)
+	n.durable.checkpoints[p] = checkpoint{start: end}
 }
 
 // diskImage is a snapshot of a log directory.
 type diskImage struct {
-	files map[string][]byte
-	kept  kept
+	files   map[string][]byte
+	durable durableState
 }
 
-func (k kept) clone() kept {
-	k.starts, k.aside = slices.Clone(k.starts), slices.Clone(k.aside)
-	k.points, k.unservable, k.formerEnds = maps.Clone(k.points), maps.Clone(k.unservable), maps.Clone(k.formerEnds)
+func (k durableState) clone() durableState {
+	k.starts, k.quarantined = slices.Clone(k.starts), slices.Clone(k.quarantined)
+	k.checkpoints, k.unservable, k.formerEnds = maps.Clone(k.checkpoints), maps.Clone(k.unservable), maps.Clone(k.formerEnds)
 	return k
 }
 
 func (n *node) takeImage() diskImage {
-	image := diskImage{map[string][]byte{}, n.kept.clone()}
+	image := diskImage{map[string][]byte{}, n.durable.clone()}
 	for _, p := range n.w.parts {
 		entries, _ := n.disk.ReadDir(n.dirOf(p)) // it may have no such log
 		for _, e := range entries {
@@ -237,7 +237,7 @@ func (n *node) takeImage() diskImage {
 func (n *node) restoreImage(image diskImage) (err error) {
 	n.disk = vfs.NewMem(n.w.rng.Uint64())
 	n.format()
-	n.kept = image.kept.clone()
+	n.durable = image.durable.clone()
 	for _, name := range slices.Sorted(maps.Keys(image.files)) {
 		err = errors.Join(err, files.MakeDir(n.disk, path.Dir(name)), vfs.WriteAtomic(n.disk, name, image.files[name]))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-var tell = flag.Bool("tell", false, "tell what happens in the worlds with zones")
+var traceZones = flag.Bool("tell", false, "tell what happens in the worlds with zones")
 
 // zones is a world whose only faults are those of its test, and whose progress is judged while they
 // last. replica.lag.time.max.ms has its default, so it heals nothing in time.
@@ -36,14 +36,14 @@ func newZonesWithLag(t *testing.T, seed uint64, racks string, lag time.Duration,
 	if topics == nil {
 		topics = []TopicOptions{{Partitions: len(racks), Replicas: 3, MinInsync: 2}}
 	}
-	var say io.Writer
-	if *tell {
-		say = os.Stdout
+	var traceOut io.Writer
+	if *traceZones {
+		traceOut = os.Stdout
 	}
 	z := &zones{t: t, acks: map[part][]acknowledgement{}, World: newWorld(Options{
 		Seed: seed, Brokers: len(racks), Racks: racks, Topics: topics, MaxLag: lag,
-		FetchBytes: 1 << 14, SegmentBytes: 1 << 20, SafeClients: true, Pace: 150 * time.Millisecond,
-	}, say)}
+		FetchBytes: 1 << 14, SegmentBytes: 1 << 20, AcksAll: true, ProduceInterval: 150 * time.Millisecond,
+	}, traceOut)}
 	z.onAck = func(p part, took time.Duration) { z.acks[p] = append(z.acks[p], acknowledgement{z.now, took}) }
 	z.begin()
 	for _, p := range z.parts {
@@ -71,11 +71,11 @@ func (z *zones) wait(d time.Duration) {
 }
 
 func (z *zones) partition(p part) *metadata.Partition {
-	t, _ := z.newest().TopicByID(p.topic)
+	t, _ := z.newestImage().TopicByID(p.topic)
 	return &t.Partitions[p.index]
 }
 
-func (z *zones) verdict() *impair.State { return z.raft.leader.impaired() }
+func (z *zones) impairmentState() *impair.State { return z.raft.leader.impaired() }
 
 // links calls f for each direction between the brokers of a set and the others.
 func (z *zones) links(in func(*node) bool, f func(link)) {
@@ -89,7 +89,7 @@ func (z *zones) links(in func(*node) bool, f func(link)) {
 }
 
 func (z *zones) linked(a, b *node) bool {
-	return a.up && b.up && z.net.calls(a.host, b.host) && z.net.calls(b.host, a.host)
+	return a.up && b.up && z.net.canConnect(a.host, b.host) && z.net.canConnect(b.host, a.host)
 }
 
 // writable reports whether some brokers that all reach each other hold a majority of the voters,
@@ -130,8 +130,8 @@ func (z *zones) stalled(span time.Duration) []part {
 	})
 }
 
-// resumesWithin demands that all partitions that can be written are written again after the bound.
-func (z *zones) resumesWithin(bound time.Duration, excused func(part) bool) {
+// requireWritesWithin demands that all partitions that can be written are written again after the bound.
+func (z *zones) requireWritesWithin(bound time.Duration, excused func(part) bool) {
 	z.t.Helper()
 	z.wait(bound)
 	for _, p := range z.stalled(2 * time.Second) {
@@ -141,15 +141,15 @@ func (z *zones) resumesWithin(bound time.Duration, excused func(part) bool) {
 	}
 }
 
-// staysPut demands that for a span no controller, leader or working ISR changes, and no writer
+// requireStable demands that for a span no controller, leader or working ISR changes, and no writer
 // stalls anew.
-func (z *zones) staysPut(span time.Duration) {
+func (z *zones) requireStable(span time.Duration) {
 	z.t.Helper()
 	term, stalled, before := z.raft.term, z.stalled(2*time.Second), map[part]*metadata.Partition{}
 	for _, p := range z.parts {
 		before[p] = z.partition(p)
 	}
-	z.resumesWithin(span, func(p part) bool { return slices.Contains(stalled, p) })
+	z.requireWritesWithin(span, func(p part) bool { return slices.Contains(stalled, p) })
 	if z.raft.term != term {
 		z.t.Fatalf("the controller has changed %d times", z.raft.term-term)
 	}
@@ -166,9 +166,9 @@ func (z *zones) recover() {
 	z.heal()
 	z.await(time.Minute, "a cluster that has taken all brokers back", func() bool {
 		moved := func(p part) bool { return z.partition(p).Leader != z.partition(p).Replicas[0] }
-		return z.inSync() && z.raft.leader != nil && z.verdict().AllWell() && !slices.ContainsFunc(z.parts, moved)
+		return z.inSync() && z.raft.leader != nil && z.impairmentState().AllHealthy() && !slices.ContainsFunc(z.parts, moved)
 	})
-	z.resumesWithin(5*time.Second, nil)
+	z.requireWritesWithin(5*time.Second, nil)
 }
 
 // medianWrite runs for a span, and returns the median time of its writes.

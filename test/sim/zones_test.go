@@ -36,9 +36,9 @@ func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
 				a := (z.raft.leader.host-1+i)%3 + 1
 				z.breakLink(a, a%3+1, kinds%6)
 			}
-			z.resumesWithin(cutBound, nil)
+			z.requireWritesWithin(cutBound, nil)
 			z.wait(settleTime)
-			z.staysPut(restTime)
+			z.requireStable(restTime)
 		})
 	}
 }
@@ -52,7 +52,7 @@ func TestZonesUnreachableLeaderDropsNoFollowerBeforeItIsJudged(t *testing.T) {
 		for _, n := range z.nodes {
 			z.net.closed[link{n.host, victim}] = n.host != victim
 		}
-		z.resumesWithin(cutBound, nil)
+		z.requireWritesWithin(cutBound, nil)
 		for _, p := range z.parts {
 			if now := z.partition(p); z.nodeByID(now.Leader).host == victim {
 				t.Errorf("broker %d still leads %s-%d: %+v", victim, p.name, p.index, now)
@@ -75,9 +75,9 @@ func TestZonesSeededCutsAmongUpToNine(t *testing.T) {
 			z := newZones(t, seed, []string{"aaabbbccc", "abcabc", "abcab", "abca", "abcabca", "aaaaa", "abcabcab"}[seed%7])
 			for range 2 {
 				z.breakSomeLinks()
-				z.resumesWithin(cutBound, z.beyondTheController)
+				z.requireWritesWithin(cutBound, z.unreachableFromController)
 				z.wait(settleTime)
-				z.staysPut(restTime)
+				z.requireStable(restTime)
 				z.recover()
 			}
 		})
@@ -101,9 +101,9 @@ func (z *zones) breakSomeLinks() {
 	}
 }
 
-// beyondTheController is the pattern that does not heal. There is one controller, and a partition
+// unreachableFromController is the pattern that does not heal. There is one controller, and a partition
 // needs it to reach its replicas. It excuses only a controller that no neighbouring voter betters.
-func (z *zones) beyondTheController(p part) bool {
+func (z *zones) unreachableFromController(p part) bool {
 	c := z.raft.leader
 	reach := func(a *node) int {
 		return len(slices.DeleteFunc(slices.Clone(z.nodes), func(b *node) bool { return !z.linked(a, b) }))
@@ -135,10 +135,10 @@ func TestZonesAreLostOneAfterTheOther(t *testing.T) {
 					if len(z.stalled(2*time.Second)) > 0 { // clients wait 1 s
 						t.Fatalf("without rack %s, these take no writes: %v", rack, z.stalled(2*time.Second))
 					}
-					z.staysPut(65 * time.Second)
+					z.requireStable(65 * time.Second)
 					z.recover()
 				}
-				if z.verdicts > 0 {
+				if z.impairmentChanges > 0 {
 					t.Error("a broker that was only away has counted as impaired")
 				}
 			})
@@ -149,7 +149,7 @@ func TestZonesAreLostOneAfterTheOther(t *testing.T) {
 func TestZonesSlowBrokerIsNamedAvoidedAndTakenBack(t *testing.T) {
 	testkit.Slow(t)
 	for _, racks := range []string{"abc", "aaabbbccc"} {
-		for _, cause := range []impair.Cause{impair.SlowDisk, impair.Lossy} {
+		for _, cause := range []impair.Cause{impair.SlowDisk, impair.PacketLoss} {
 			t.Run(fmt.Sprint(racks, "/", cause), func(t *testing.T) {
 				t.Parallel()
 				z := newZones(t, *first, racks, TopicOptions{Partitions: len(racks), Replicas: 3, MinInsync: 2, Fsync: true})
@@ -157,10 +157,10 @@ func TestZonesSlowBrokerIsNamedAvoidedAndTakenBack(t *testing.T) {
 				for range 2 { // the second time it is not the controller
 					z.slowDown(cause, func(n *node) bool { return n == slow })
 					z.wait(30 * time.Second)
-					if b := z.verdict().Brokers; len(b) != 1 || b[0].ID != slow.id || b[0].Cause != cause {
-						t.Fatalf("broker %d is slow, and the verdict is %+v", slow.id, z.verdict())
+					if b := z.impairmentState().Brokers; len(b) != 1 || b[0].ID != slow.id || b[0].Cause != cause {
+						t.Fatalf("broker %d is slow, and the verdict is %+v", slow.id, z.impairmentState())
 					}
-					z.staysPut(restTime)
+					z.requireStable(restTime)
 					if now := z.medianWrite(5 * time.Second); now > 2*usual || z.raft.leader == slow {
 						t.Fatalf("a write takes %s instead of %s, under controller %d", now, usual, z.raft.leader.id)
 					}
@@ -191,9 +191,9 @@ func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
 	}
 	z.breakLink(1, 2, 4)
 	z.breakLink(3, 2, 4)
-	z.resumesWithin(cutBound, nil)
+	z.requireWritesWithin(cutBound, nil)
 	z.wait(settleTime)
-	z.staysPut(restTime)
+	z.requireStable(restTime)
 }
 
 func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
@@ -201,7 +201,7 @@ func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
 	all := func(*node) bool { return true }
 	for name, burden := range map[string]func(*zones){
 		"all disks": func(z *zones) { z.slowDown(impair.SlowDisk, all) },
-		"all links": func(z *zones) { z.slowDown(impair.Lossy, all) },
+		"all links": func(z *zones) { z.slowDown(impair.PacketLoss, all) },
 		"a far zone": func(z *zones) {
 			z.links(func(n *node) bool { return n.rack == "b" }, func(l link) { z.net.delay[l] = 100 * time.Millisecond })
 		},
@@ -211,9 +211,9 @@ func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
 				t.Parallel()
 				z := newZones(t, *first, racks)
 				burden(z)
-				z.staysPut(2 * time.Minute)
-				if z.verdicts > 0 {
-					t.Errorf("%d verdicts, the last: %+v", z.verdicts, z.verdict())
+				z.requireStable(2 * time.Minute)
+				if z.impairmentChanges > 0 {
+					t.Errorf("%d verdicts, the last: %+v", z.impairmentChanges, z.impairmentState())
 				}
 			})
 		}

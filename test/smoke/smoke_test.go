@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 
-// site is three brokers with one replicated partition, and what was acknowledged in it.
-type site struct {
+// testCluster is three brokers with one replicated partition, and what was acknowledged in it.
+type testCluster struct {
 	*testing.T
 	*proc.Cluster
 	ctx     context.Context
@@ -28,10 +28,10 @@ type site struct {
 	written []string
 }
 
-func form(t *testing.T) *site {
+func formCluster(t *testing.T) *testCluster {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
-	s := &site{T: t, Cluster: proc.NewCluster(t, 3), ctx: ctx}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 3), ctx: ctx}
 	s.Start()
 	s.AwaitHealth()
 	s.MustKctl("topic", "create", "orders", "-p", "1")
@@ -40,7 +40,7 @@ func form(t *testing.T) *site {
 	return s
 }
 
-func (s *site) connect(opts ...kgo.Opt) *kgo.Client {
+func (s *testCluster) connect(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.Bootstrap()...), kgo.MetadataMinAge(50*time.Millisecond),
 		kgo.RequestRetries(500), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))...)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *site) connect(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (s *site) write() {
+func (s *testCluster) write() {
 	for range 10 {
 		value := fmt.Sprint(len(s.written))
 		if err := s.client.ProduceSync(s.ctx, kgo.StringRecord(value)).FirstErr(); err != nil {
@@ -60,7 +60,7 @@ func (s *site) write() {
 	}
 }
 
-func (s *site) demandAllRecords() {
+func (s *testCluster) requireAllRecords() {
 	var read []string
 	for cl := s.connect(kgo.ConsumeTopics("orders")); len(read) < len(s.written) && s.ctx.Err() == nil; {
 		cl.PollFetches(s.ctx).EachRecord(func(r *kgo.Record) { read = append(read, string(r.Value)) })
@@ -71,7 +71,7 @@ func (s *site) demandAllRecords() {
 }
 
 func TestKilledLeaderIsReplacedAndReturns(t *testing.T) {
-	s := form(t)
+	s := formCluster(t)
 	var p kadm.PartitionDetail
 	threeInSync := func() bool {
 		topics, err := kadm.NewClient(s.client).ListTopics(s.ctx, "orders")
@@ -82,17 +82,17 @@ func TestKilledLeaderIsReplacedAndReturns(t *testing.T) {
 	leader := s.Broker(int(p.Leader))
 	leader.Kill()
 	s.write()
-	s.demandAllRecords()
+	s.requireAllRecords()
 	leader.Start()
 	testkit.Eventually(t, "the killed broker is in sync again", threeInSync)
 }
 
 func TestRecordsSurviveAKillOfAllBrokers(t *testing.T) {
-	s := form(t)
+	s := formCluster(t)
 	for _, b := range s.Brokers {
 		b.Kill()
 	}
 	s.Start()
 	s.write()
-	s.demandAllRecords()
+	s.requireAllRecords()
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// readersPatience allows for a member that holds its partitions until its session of 45 s has ended.
-const readersPatience = time.Minute
+// deliveryTimeout allows for a member that holds its partitions until its session of 45 s has ended.
+const deliveryTimeout = time.Minute
 
 // app is an application that reads a topic, with any number of instances.
 type app struct {
 	check.Reader
-	story   *story
-	options []kgo.Opt
-	repeats bool          // it may be given a record again, or out of order
-	work    time.Duration // for the records of one poll
+	scenario        *scenario
+	options         []kgo.Opt
+	allowRedelivery bool          // it may be given a record again, or out of order
+	processingTime  time.Duration // for the records of one poll
 
 	instances []instance // the oldest first
 	reads     atomic.Int64
@@ -36,10 +36,10 @@ type instance struct {
 }
 
 // newApp returns an application without instances, which is owed all records of a topic.
-func (s *story) newApp(name, topic string, options ...kgo.Opt) *app {
+func (s *scenario) newApp(name, topic string, options ...kgo.Opt) *app {
 	a := &app{
-		Name: name, Process: s.load.NewProcess(), Topic: topic, Within: readersPatience,
-		story: s, options: append(options, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
+		Name: name, Process: s.load.NewProcess(), Topic: topic, MaxDelay: deliveryTimeout,
+		scenario: s, options: append(options, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
 	}
 	s.apps = append(s.apps, a)
 	s.T.Cleanup(a.stop)
@@ -52,30 +52,30 @@ var latest = kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())
 
 // start adds an instance.
 func (a *app) start(more ...kgo.Opt) {
-	cl := a.story.load.Client(slices.Concat(a.options, more)...)
-	a.instances = append(a.instances, instance{cl, testkit.Run(a.story.T, func(ctx context.Context) error {
-		for tick.Sleep(ctx.Done(), a.work) {
+	cl := a.scenario.load.Client(slices.Concat(a.options, more)...)
+	a.instances = append(a.instances, instance{cl, testkit.Run(a.scenario.T, func(ctx context.Context) error {
+		for tick.Sleep(ctx.Done(), a.processingTime) {
 			fetches := cl.PollFetches(ctx)
-			fetches.EachRecord(a.note)
+			fetches.EachRecord(a.recordRead)
 			if err := fetches.Err(); err != nil && ctx.Err() == nil {
-				a.story.say("%s: %v", a.Name, err)
+				a.scenario.logf("%s: %v", a.Name, err)
 			}
 		}
 		return nil
 	})})
 }
 
-func (a *app) note(r *kgo.Record) {
+func (a *app) recordRead(r *kgo.Record) {
 	value, err := check.Value(r.Value)
-	now := a.story.load.Now()
+	now := a.scenario.load.Now()
 	x := check.Read{
 		Process: a.Process, Seq: a.reads.Add(1), Partition: partitionOf(r), Offset: r.Offset,
-		Value: value, Damaged: err != nil, Committed: true, Invoke: now, Complete: now,
+		Value: value, Corrupt: err != nil, Committed: true, Invoke: now, Complete: now,
 	}
-	if a.repeats {
+	if a.allowRedelivery {
 		x.Session = int(x.Seq)
 	}
-	a.story.load.Recorder.Read(x)
+	a.scenario.load.Recorder.Read(x)
 }
 
 func partitionOf(r *kgo.Record) check.Partition {
@@ -84,15 +84,15 @@ func partitionOf(r *kgo.Record) check.Partition {
 
 // catchUp waits until the application has got all that it is owed.
 func (a *app) catchUp() {
-	a.story.T.Helper()
-	testkit.Poll(a.story.T, 10*time.Second, readersPatience, func() error {
-		found := check.Deliveries(a.story.load.History(), a.Reader)
-		return testkit.Unless(len(found) == 0, "%d anomalies, first %v", len(found), found[:min(1, len(found))])
+	a.scenario.T.Helper()
+	testkit.Poll(a.scenario.T, 10*time.Second, deliveryTimeout, func() error {
+		found := check.Deliveries(a.scenario.load.History(), a.Reader)
+		return testkit.ErrorUnless(len(found) == 0, "%d anomalies, first %v", len(found), found[:min(1, len(found))])
 	})
 }
 
 // commit is for an application with one instance.
-func (a *app) commit() error { return a.instances[0].CommitUncommittedOffsets(a.story.Ctx()) }
+func (a *app) commit() error { return a.instances[0].CommitUncommittedOffsets(a.scenario.Ctx()) }
 
 func (a *app) stopOldest() {
 	a.instances[0].stopPolling()

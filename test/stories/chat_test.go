@@ -10,24 +10,24 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// endsWithin is the time from a cure to the message about it, unless an incident allows more.
-const endsWithin = 5 * time.Minute
+// resolvesWithin is the time from a cure to the message about it, unless an incident allows more.
+const resolvesWithin = 5 * time.Minute
 
 // incident is a trouble that gets one beginning and one end. A second beginning may say that it has
 // become critical.
 type incident struct {
-	name     string
-	is       func(ledger.Finding) bool
-	from, to time.Time     // of the trouble, on the clock that does not leap
-	within   time.Duration // from its beginning to the message; 0: it need not be told
-	lingers  time.Duration // how much later than others it may end
+	name             string
+	matches          func(ledger.Finding) bool
+	from, to         time.Time     // of the trouble, on the clock that does not leap
+	firesWithin      time.Duration // from its beginning to the message; 0: it need not be told
+	extraResolveTime time.Duration // how much later than others it may end
 
 	began, ended string // ids of messages
 	severity     health.Severity
 }
 
-// post is a message with the time of its arrival.
-type post struct {
+// webhookMessage is a message with the time of its arrival.
+type webhookMessage struct {
 	ledger.Message
 	at time.Time
 }
@@ -40,20 +40,20 @@ func withID(ids ...string) func(ledger.Finding) bool {
 	return func(f ledger.Finding) bool { return slices.Contains(ids, f.ID) }
 }
 
-func (in *incident) deadline() time.Time { return in.to.Add(endsWithin + in.lingers) }
+func (in *incident) deadline() time.Time { return in.to.Add(resolvesWithin + in.extraResolveTime) }
 
-// claims reports whether a finding of a message is one that the incident still calls for.
-func (in *incident) claims(p post, f ledger.Finding) bool {
+// accept reports whether a finding of a message is one that the incident still calls for.
+func (in *incident) accept(p webhookMessage, f ledger.Finding) bool {
 	switch {
-	case !in.is(f) || p.at.Before(in.from) || p.at.After(in.deadline()):
+	case !in.matches(f) || p.at.Before(in.from) || p.at.After(in.deadline()):
 		return false
 	case p.ID == in.began || p.ID == in.ended: // a repeated delivery, or the same on several brokers
 	case in.ended != "":
 		return false
-	case p.Event == ledger.Ended && in.began != "" && !p.at.Before(in.to):
+	case p.Event == ledger.Resolved && in.began != "" && !p.at.Before(in.to):
 		in.ended = p.ID
-	case p.Event == ledger.Began && in.began == "" && (in.within == 0 || p.at.Sub(in.from) <= in.within),
-		p.Event == ledger.Began && in.severity == health.Warning && f.Severity == health.Critical:
+	case p.Event == ledger.Fired && in.began == "" && (in.firesWithin == 0 || p.at.Sub(in.from) <= in.firesWithin),
+		p.Event == ledger.Fired && in.severity == health.Warning && f.Severity == health.Critical:
 		in.began, in.severity = p.ID, f.Severity
 	default:
 		return false
@@ -61,23 +61,23 @@ func (in *incident) claims(p post, f ledger.Finding) bool {
 	return true
 }
 
-// judgeChat demands that the webhook has got the incidents, and nothing else.
-func (s *story) judgeChat() {
+// checkWebhook demands that the webhook has got the incidents, and nothing else.
+func (s *scenario) checkWebhook() {
 	s.T.Helper()
 	for _, p := range s.messages() {
 		if len(p.Text) >= 2000 {
 			s.T.Errorf("a message is too long for a chat: %s", p.Text)
 		}
 		for _, f := range p.Findings {
-			if !slices.ContainsFunc(s.incidents, func(in *incident) bool { return in.claims(p, f) }) {
+			if !slices.ContainsFunc(s.incidents, func(in *incident) bool { return in.accept(p, f) }) {
 				s.T.Errorf("false, useless or late after %v: %s %+v", p.at.Sub(s.load.Began), p.Event, f)
 			}
 		}
 	}
 	for _, in := range s.incidents {
-		if in.began == "" && in.within > 0 {
-			s.T.Errorf("not told within %v: %s", in.within, in.name)
-		} else if in.began != "" && in.ended == "" && (in.within > 0 || time.Now().After(in.deadline())) {
+		if in.began == "" && in.firesWithin > 0 {
+			s.T.Errorf("not told within %v: %s", in.firesWithin, in.name)
+		} else if in.began != "" && in.ended == "" && (in.firesWithin > 0 || time.Now().After(in.deadline())) {
 			s.T.Errorf("no end is told: %s", in.name)
 		}
 	}

@@ -19,27 +19,27 @@ import (
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
-const loginPort, tlsPort = "9094", "9095"
+const saslPort, tlsPort = "9094", "9095"
 
 func address(b *rig.Broker, port string) string {
 	host, _, _ := strings.Cut(b.Addr, ":")
 	return net.JoinHostPort(host, port)
 }
 
-// secured adds a listener for users, who have no rights, and one with a certificate.
-func (d *workday) secured(b *rig.Broker) {
+// addSecureListeners adds a listener for users, who have no rights, and one with a certificate.
+func (d *workday) addSecureListeners(b *rig.Broker) {
 	rig.Set(
 		fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_PLAINTEXT://%s,SSL://%s",
-			b.Addr, address(b, loginPort), address(b, tlsPort)),
+			b.Addr, address(b, saslPort), address(b, tlsPort)),
 		"ssl.keystore.location="+d.keyStore, "sasl.enabled.mechanisms=PLAIN", "super.users=User:ANONYMOUS",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule "+
 			`required user_ui="pw" user_forgotten="pw" user_shop="pw";`)(b)
 }
 
-func (d *workday) login(user, password string) []kgo.Opt {
+func (d *workday) saslOptions(user, password string) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(address(d.Brokers[0], loginPort)), kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()),
+		kgo.SeedBrokers(address(d.Brokers[0], saslPort)), kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()),
 	}
 }
 
@@ -47,36 +47,36 @@ func ofTopic(name string) func(ledger.Finding) bool {
 	return func(f ledger.Finding) bool { return f.Topic == name }
 }
 
-func (d *workday) ordinaryRefusals() {
+func (d *workday) routineRejections() {
 	all := kadm.NewACLs().AnyResource().ResourcePatternType(kadm.ACLPatternAny).Operations().Allow().AllowHosts()
-	d.run(0, quiet, 30*time.Second, func(ctx context.Context, cl *kgo.Client) {
+	d.run(0, quietFrom, 30*time.Second, func(ctx context.Context, cl *kgo.Client) {
 		if acls, err := kadm.NewClient(cl).DescribeACLs(ctx, all); err == nil && acls[0].Err == nil {
 			d.T.Error("the UI may list the ACLs")
 		}
 		_, _ = kadm.NewClient(cl).DescribeTopicConfigs(ctx, "orders")
-	}, d.login("ui", "pw")...)
+	}, d.saslOptions("ui", "pw")...)
 
-	d.run(2, 4, beat, reads, kgo.ConsumeTopics("ordres"))
+	d.run(2, 4, tickInterval, pollOnly, kgo.ConsumeTopics("ordres"))
 	d.allow("a mistyped topic", 2, 4, ofTopic("ordres"))
 }
 
-// passwords and refusedProducers each have an outage beside a finding that is open already.
-func (d *workday) passwords() {
+// wrongPasswords and rejectedProducers each have an outage beside a finding that is open already.
+func (d *workday) wrongPasswords() {
 	ping := func(ctx context.Context, cl *kgo.Client) { _ = cl.Ping(ctx) }
-	d.run(1, 16, beat, ping, d.login("forgotten", "old")...)
+	d.run(1, 16, tickInterval, ping, d.saslOptions("forgotten", "old")...)
 	d.expect("a forgotten client's password", 1, 16, withID("connections-refused"))
-	d.run(7, 11, beat, ping, d.login("shop", "old")...)
+	d.run(7, 11, tickInterval, ping, d.saslOptions("shop", "old")...)
 	d.expect("the main application's password", 7, 11, withID("connections-refused"))
 }
 
-func (d *workday) refusedProducers() {
+func (d *workday) rejectedProducers() {
 	d.create("photos", 2, "max.message.bytes=1000")
 	_, err := d.Admin.CreateACLs(d.Ctx(), kadm.NewACLs().Topics("photos").ResourcePatternType(kadm.ACLPatternLiteral).
 		Operations(kadm.OpDescribe).Allow("User:ui"))
 	d.Must(err)
-	d.run(1, 16, beat, writeTo("photos", nil), append(d.login("ui", "pw"), kgo.DisableIdempotentWrite())...)
+	d.run(1, 16, tickInterval, writeTo("photos", nil), append(d.saslOptions("ui", "pw"), kgo.DisableIdempotentWrite())...)
 	d.expect("a producer without rights", 1, 16, ofTopic("photos"))
-	d.run(7, 11, beat, writeTo("photos", make([]byte, 2000)), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	d.run(7, 11, tickInterval, writeTo("photos", make([]byte, 2000)), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	d.expect("records that are too large", 7, 11, ofTopic("photos"))
 }
 
@@ -106,19 +106,19 @@ func transact(ctx context.Context, cl *kgo.Client, r *kgo.Record) error {
 	return cl.EndTransaction(ctx, kgo.TryCommit)
 }
 
-func (d *workday) certificate(life time.Duration) string {
+func (d *workday) certificate(lifetime time.Duration) string {
 	return d.ca.Issue("broker", func(c *x509.Certificate) {
-		c.NotBefore, c.NotAfter = time.Now(), time.Now().Add(life)
+		c.NotBefore, c.NotAfter = time.Now(), time.Now().Add(lifetime)
 		for id := range byte(3) {
 			c.IPAddresses = append(c.IPAddresses, net.IPv4(127, 0, 255, id+1))
 		}
-	}).Store(d.ca)
+	}).KeyStore(d.ca)
 }
 
 // certificates renews one certificate after two thirds of its life, and lets the next one expire.
 func (d *workday) certificates() {
-	for at, life := range map[minute]time.Duration{0: 18 * time.Minute, 12: 18 * time.Minute, 34: 30 * day} {
-		d.at(at, func() { certstest.Swap(d.T, d.keyStore, d.certificate(life)) })
+	for at, lifetime := range map[minute]time.Duration{0: 18 * time.Minute, 12: 18 * time.Minute, 34: 30 * day} {
+		d.at(at, func() { certstest.Swap(d.T, d.keyStore, d.certificate(lifetime)) })
 	}
 	d.expect("a certificate expires", 29, 34, withID("certificate-expiring", "certificate-expired"))
 }

@@ -27,8 +27,8 @@ import (
 
 const handoverTopic, handoverPartitions = "t", 8
 
-// handoverStory is four brokers that are 10 ms apart, and a nearby producer with acks=1.
-type handoverStory struct {
+// handoverScenario is four brokers that are 10 ms apart, and a nearby producer with acks=1.
+type handoverScenario struct {
 	rig.Cluster
 	timeouts atomic.Int32 // warnings about handovers
 
@@ -38,15 +38,15 @@ type handoverStory struct {
 }
 
 // Write receives the brokers' logs.
-func (s *handoverStory) Write(line []byte) (int, error) {
+func (s *handoverScenario) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), testkit.HandoverTimeout) {
 		s.timeouts.Add(1)
 	}
 	return brokerLog{s.T}.Write(line)
 }
 
-func beginHandoverStory(t *testing.T, automaticElections bool, settings ...string) *handoverStory {
-	s := &handoverStory{acked: map[string]bool{}}
+func startHandoverScenario(t *testing.T, automaticElections bool, settings ...string) *handoverScenario {
+	s := &handoverScenario{acked: map[string]bool{}}
 	s.T = t
 	s.Cluster = rig.Start(t, 4, rig.Logs(s), rig.Topic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
 		rig.Set(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
@@ -57,7 +57,7 @@ func beginHandoverStory(t *testing.T, automaticElections bool, settings ...strin
 }
 
 // produceDuring writes a record every millisecond while change runs.
-func (s *handoverStory) produceDuring(change func()) {
+func (s *handoverScenario) produceDuring(change func()) {
 	producer := s.NewClient(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.RecordRetries(3))
 	stop := testkit.Run(s.T, func(ctx context.Context) error {
 		for i := 0; tick.Sleep(ctx.Done(), time.Millisecond); i++ {
@@ -82,7 +82,7 @@ func (s *handoverStory) produceDuring(change func()) {
 	s.Must(producer.Flush(s.Ctx()))
 }
 
-func (s *handoverStory) partitions() kadm.PartitionDetails {
+func (s *handoverScenario) partitions() kadm.PartitionDetails {
 	s.AwaitImage()
 	time.Sleep(20 * time.Millisecond) // the client caches metadata
 	topics, err := s.Admin.ListTopics(s.Ctx(), handoverTopic)
@@ -91,12 +91,12 @@ func (s *handoverStory) partitions() kadm.PartitionDetails {
 }
 
 // reassign gives each partition the replicas that target returns.
-func (s *handoverStory) reassign(target func(replicas []int32) []int32) {
-	var moves kadm.AlterPartitionAssignmentsReq
+func (s *handoverScenario) reassign(target func(replicas []int32) []int32) {
+	var reassignments kadm.AlterPartitionAssignmentsReq
 	for _, p := range s.partitions() {
-		moves.Assign(handoverTopic, p.Partition, target(p.Replicas))
+		reassignments.Assign(handoverTopic, p.Partition, target(p.Replicas))
 	}
-	done, err := s.Admin.AlterPartitionAssignments(s.Ctx(), moves)
+	done, err := s.Admin.AlterPartitionAssignments(s.Ctx(), reassignments)
 	s.Must(err)
 	s.Must(done.Error())
 }
@@ -104,7 +104,7 @@ func (s *handoverStory) reassign(target func(replicas []int32) []int32) {
 func rotated(replicas []int32) []int32 { return append(replicas[1:], replicas[0]) }
 
 // electPreferred returns the number of partitions whose preferred leader is not available.
-func (s *handoverStory) electPreferred() (unavailable int) {
+func (s *handoverScenario) electPreferred() (unavailable int) {
 	response, err := kmsg.NewPtrElectLeadersRequest().RequestWith(s.Ctx(), s.Client.SeedBrokers()[0])
 	s.Must(err)
 	for _, topic := range response.Topics {
@@ -117,14 +117,14 @@ func (s *handoverStory) electPreferred() (unavailable int) {
 	return unavailable
 }
 
-func (s *handoverStory) awaitPreferredLeaders() {
+func (s *handoverScenario) awaitPreferredLeaders() {
 	s.AwaitPartitions(func(p kmsg.MetadataResponseTopicPartition) bool {
 		return p.Leader == p.Replicas[0] && len(p.Replicas) <= 3
 	})
 }
 
 // lost counts the acknowledged records that the topic does not have.
-func (s *handoverStory) lost() int {
+func (s *handoverScenario) lost() int {
 	time.Sleep(time.Second) // for the high watermarks
 	ends, err := s.Admin.ListEndOffsets(s.Ctx(), handoverTopic)
 	s.Must(err)
@@ -139,30 +139,30 @@ func (s *handoverStory) lost() int {
 }
 
 func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
-	for name, change := range map[string]func(*handoverStory){
-		"shutdown": func(s *handoverStory) {
+	for name, change := range map[string]func(*handoverScenario){
+		"shutdown": func(s *handoverScenario) {
 			s.Brokers[1].Restart()
 		},
-		"drain": func(s *handoverStory) {
+		"drain": func(s *handoverScenario) {
 			_, err := private.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[2], private.DrainRequest{Broker: 2})
 			s.Must(err)
 		},
-		"requested election": func(s *handoverStory) {
+		"requested election": func(s *handoverScenario) {
 			s.reassign(rotated)
 			s.electPreferred()
 		},
-		"automatic election": func(s *handoverStory) {
+		"automatic election": func(s *handoverScenario) {
 			s.reassign(rotated)
 			s.awaitPreferredLeaders()
 		},
-		"reassignment that adds a replica": func(s *handoverStory) {
+		"reassignment that adds a replica": func(s *handoverScenario) {
 			s.reassign(func(r []int32) []int32 { return []int32{r[1], r[2], 1 + 2 + 3 + 4 - r[0] - r[1] - r[2]} })
 			s.awaitPreferredLeaders()
 		},
-		"reassignment that only removes the leader": func(s *handoverStory) {
+		"reassignment that only removes the leader": func(s *handoverScenario) {
 			s.reassign(func(r []int32) []int32 { return r[1:] })
 		},
-		"decommission": func(s *handoverStory) {
+		"decommission": func(s *handoverScenario) {
 			request := private.DecommissionRequest{Broker: 4}
 			_, err := private.Decommission.Call(s.Ctx(), s.Client.SeedBrokers()[0], request)
 			s.Must(err)
@@ -172,8 +172,8 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig.Bubble(t, func(t *testing.T) {
-				s := beginHandoverStory(t, name == "automatic election")
+			rig.RunInBubble(t, func(t *testing.T) {
+				s := startHandoverScenario(t, name == "automatic election")
 				before := s.partitions()
 				s.produceDuring(func() { change(s) })
 				sameLeader := func(a, b kadm.PartitionDetail) bool { return a.Leader == b.Leader }
@@ -193,7 +193,7 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 
 // lagLastBroker delays the replication from brokers 2 and 3 to broker 4, which stays in the ISRs.
 // It returns the number of partitions that are affected.
-func (s *handoverStory) lagLastBroker() (affected int) {
+func (s *handoverScenario) lagLastBroker() (affected int) {
 	for _, p := range s.partitions() {
 		if lagsOnLastBroker(p) {
 			affected++
@@ -210,7 +210,7 @@ func lagsOnLastBroker(p kadm.PartitionDetail) bool {
 
 // preferLastBroker makes broker 4 the preferred leader of the partitions that it follows on brokers
 // 2 and 3. With dropLeader, it also removes the replicas of their leaders.
-func (s *handoverStory) preferLastBroker(dropLeader bool) {
+func (s *handoverScenario) preferLastBroker(dropLeader bool) {
 	s.reassign(func(r []int32) []int32 {
 		if !lagsOnLastBroker(kadm.PartitionDetail{Leader: r[0], Replicas: r}) {
 			return r
@@ -227,9 +227,9 @@ func (s *handoverStory) preferLastBroker(dropLeader bool) {
 func TestOptionalLeaderChangeIsPostponedForALaggingSuccessor(t *testing.T) {
 	for _, name := range []string{"requested election", "automatic election", "reassignment"} {
 		t.Run(name, func(t *testing.T) {
-			rig.Bubble(t, func(t *testing.T) {
+			rig.RunInBubble(t, func(t *testing.T) {
 				// Otherwise the slow links would soon make broker 4 ineligible.
-				s := beginHandoverStory(t, name == "automatic election", "karst.impaired.avoid.enable=false")
+				s := startHandoverScenario(t, name == "automatic election", "karst.impaired.avoid.enable=false")
 				before := s.partitions()
 				s.produceDuring(func() {
 					affected := s.lagLastBroker()
@@ -262,7 +262,7 @@ func TestOptionalLeaderChangeIsPostponedForALaggingSuccessor(t *testing.T) {
 
 // watchLeaders checks that no leader changes for a while, and that no write waits for a hold to
 // expire.
-func (s *handoverStory) watchLeaders(before kadm.PartitionDetails, period time.Duration) {
+func (s *handoverScenario) watchLeaders(before kadm.PartitionDetails, period time.Duration) {
 	time.Sleep(period)
 	topics, err := s.Admin.ListTopics(s.Ctx(), handoverTopic)
 	s.Must(err)
@@ -273,15 +273,15 @@ func (s *handoverStory) watchLeaders(before kadm.PartitionDetails, period time.D
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.slowest >= replication.HoldLimit {
+	if s.slowest >= replication.MaxWriteHold {
 		s.T.Errorf("the slowest write took %s", s.slowest)
 	}
 }
 
 // The limit and the warning apply once to all partitions.
 func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
-	rig.Bubble(t, func(t *testing.T) {
-		s := beginHandoverStory(t, false)
+	rig.RunInBubble(t, func(t *testing.T) {
+		s := startHandoverScenario(t, false)
 		s.preferLastBroker(false)
 		s.produceDuring(func() {
 			s.lagLastBroker()
@@ -301,8 +301,8 @@ func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
 }
 
 func TestLeaderBalancingDoesNotPauseBetweenRounds(t *testing.T) {
-	rig.Bubble(t, func(t *testing.T) {
-		s := &handoverStory{Cluster: rig.Start(t, 3, rig.Topic(handoverTopic, 600))} // two rounds
+	rig.RunInBubble(t, func(t *testing.T) {
+		s := &handoverScenario{Cluster: rig.Start(t, 3, rig.Topic(handoverTopic, 600))} // two rounds
 		s.reassign(rotated)
 		moved := func() (n int) {
 			for _, p := range s.partitions() {

@@ -19,19 +19,19 @@ type partition = kmsg.MetadataResponseTopicPartition
 
 // addPartition also restarts the producer, so that it knows the new partition at once.
 func (m *month) addPartition(topic string) {
-	m.say("%s gets a partition", topic)
+	m.logf("%s gets a partition", topic)
 	added, err := m.Admin.CreatePartitions(m.Ctx(), 1, topic)
 	m.Must(err)
 	m.Must(added.Error())
 	m.AwaitImage()
-	m.stock.grow(topic, 1, deleting)
+	m.retentionModel.grow(topic, 1, deleting)
 	m.producer.Close()
 	m.producer = m.load.NewProducer(m.T.Context(), m.load.NewProcess())
 }
 
 // trims delete the start of a topic, up to the middle of a batch.
 func (m *month) trims() {
-	m.stock.create("staging", 1, deleting)
+	m.retentionModel.create("staging", 1, deleting)
 	cl := m.load.Client(kgo.DefaultProduceTopic("staging"), kgo.ProducerLinger(5*time.Millisecond))
 	m.T.Cleanup(cl.Close)
 	m.every(2*day, 6*day, func() {
@@ -42,33 +42,33 @@ func (m *month) trims() {
 		deleted, err := m.Admin.DeleteRecords(m.Ctx(), below)
 		m.Must(err)
 		m.Must(deleted.Error())
-		m.stock.topics["staging"][0].Trimmed(kept.Offset)
+		m.retentionModel.topics["staging"][0].AddTrim(kept.Offset)
 	})
 }
 
-// wellFilled makes a disk of 20 GiB, which other files fill almost up to the first warning.
-func wellFilled(b *rig.Broker) {
+// nearlyFullDisk makes a disk of 20 GiB, which other files fill almost up to the first warning.
+func nearlyFullDisk(b *rig.Broker) {
 	const percent = 20 << 30 / 100
-	b.Disk.SetOthers(83 * percent)
+	b.Disk.SetExternalUsage(83 * percent)
 	b.Disk.SetCapacity(17 * percent)
 }
 
-// machines are restarted in turn, and one of them is replaced.
-func (m *month) machines() {
+// planBrokerEvents are restarted in turn, and one of them is replaced.
+func (m *month) planBrokerEvents() {
 	m.every(9*day, 14*day, func() {
-		for _, i := range m.draw.Perm(len(m.Brokers)) {
-			m.say("broker %d restarts", i+1)
+		for _, i := range m.rng.Perm(len(m.Brokers)) {
+			m.logf("broker %d restarts", i+1)
 			m.takeDown(m.Brokers[i], func() {})
 		}
 		m.awaitLeaders()
 	})
 	m.once(10*day, 28*day, func() {
-		b := m.Brokers[m.draw.IntN(len(m.Brokers))]
-		m.say("broker %d is replaced", b.ID)
-		m.takeDown(b, func() { b.ReplaceDisk(); wellFilled(b) })
-		for _, partitions := range m.stock.topics {
+		b := m.Brokers[m.rng.IntN(len(m.Brokers))]
+		m.logf("broker %d is replaced", b.ID)
+		m.takeDown(b, func() { b.ReplaceDisk(); nearlyFullDisk(b) })
+		for _, partitions := range m.retentionModel.topics {
 			for _, p := range partitions {
-				p.Copied(m.Wall())
+				p.AddRebuild(m.Wall())
 			}
 		}
 		m.awaitLeaders()
@@ -79,7 +79,7 @@ func (m *month) machines() {
 // what they hold.
 func (m *month) takeDown(b *rig.Broker, maintain func()) {
 	m.underLoad(b.Stop)
-	m.stock.take()
+	m.retentionModel.checkAll()
 	maintain()
 	m.underLoad(func() { b.Restart(); m.AwaitInSync() })
 }

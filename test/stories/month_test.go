@@ -31,47 +31,47 @@ const (
 	metadataAge = 20 * time.Second
 )
 
-var dailyRounds = rig.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
+var shortCleanupIntervals = rig.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
 
 type month struct {
-	*story
-	draw     *rand.Rand
-	agenda   [30 * stepsPerDay][]func()
-	atEnd    []func()
-	stock    *stock
-	producer *workload.Producer
-	direct   *kgo.Client // for records that no application is owed
+	*scenario
+	rng            *rand.Rand
+	schedule       [30 * stepsPerDay][]func()
+	atEnd          []func()
+	retentionModel *retentionModel
+	producer       *workload.Producer
+	direct         *kgo.Client // for records that no application is owed
 }
 
 // In a month without any accident, every reader that keeps up gets every record, nothing deleted
 // returns, what has expired goes, no client is refused for long, and the chat stays quiet.
 func TestMonth(t *testing.T) {
-	eachSeed(t, *months, func(t *testing.T, draw *rand.Rand) {
-		m := &month{story: begin(t, 3, dailyRounds, wellFilled), draw: draw}
-		m.stock = &stock{story: m.story, topics: map[string][]*check.Retention{}}
-		m.load.Options = append(m.load.Options, kgo.WithHooks(m.stock), kgo.MetadataMaxAge(metadataAge))
+	eachSeed(t, *months, func(t *testing.T, rng *rand.Rand) {
+		m := &month{scenario: startScenario(t, 3, shortCleanupIntervals, nearlyFullDisk), rng: rng}
+		m.retentionModel = &retentionModel{scenario: m.scenario, topics: map[string][]*check.Retention{}}
+		m.load.Options = append(m.load.Options, kgo.WithHooks(m.retentionModel), kgo.MetadataMaxAge(metadataAge))
 		m.producer, m.direct = m.load.NewProducer(t.Context(), m.load.NewProcess()), m.load.Client()
 		t.Cleanup(m.direct.Close)
 		for _, plan := range []func(){
 			m.orders, m.service, m.sink, m.report, m.abandonedGroup, m.invoices, m.prices, m.payments, m.queue,
-			m.dormantGroup, m.profiles, m.backfills, m.snapshots, m.trims, m.machines,
+			m.dormantGroup, m.profiles, m.backfills, m.snapshots, m.trims, m.planBrokerEvents,
 		} {
 			plan()
 		}
-		m.every(day, day, m.stock.take)
-		for _, due := range m.agenda {
+		m.every(day, day, m.retentionModel.checkAll)
+		for _, due := range m.schedule {
 			m.run(due)
-			m.Leap(day/stepsPerDay - stepTime)
+			m.AdvanceWallClock(day/stepsPerDay - stepTime)
 			time.Sleep(stepTime)
 		}
 		m.run(m.atEnd)
-		m.stock.take()
-		m.load.DemandNoErrors()
+		m.retentionModel.checkAll()
+		m.load.RequireNoErrors()
 		m.finish(10 * time.Second)
-		m.judgeChat()
+		m.checkWebhook()
 		h := m.history()
-		workload.Report(t, slices.Concat(check.Set(h, check.SetOptions{}), check.Order(h)))
-		workload.Report(t, check.Illegal(check.Transactions(h)))
+		workload.ReportAnomalies(t, slices.Concat(check.Durability(h, check.DurabilityOptions{}), check.Order(h)))
+		workload.ReportAnomalies(t, check.Illegal(check.Transactions(h)))
 	})
 }
 
@@ -79,7 +79,7 @@ func (m *month) run(actions []func()) {
 	for _, do := range actions {
 		do()
 		if m.T.Failed() {
-			m.say("the month ends early")
+			m.logf("the month ends early")
 			m.T.FailNow()
 		}
 	}
@@ -87,36 +87,36 @@ func (m *month) run(actions []func()) {
 
 // steps draws a time, as a number of steps.
 func (m *month) steps(least, most time.Duration) int {
-	return max(1, int((least+time.Duration(m.draw.Int64N(int64(most-least)+1)))/(day/stepsPerDay)))
+	return max(1, int((least+time.Duration(m.rng.Int64N(int64(most-least)+1)))/(day/stepsPerDay)))
 }
 
 // once plans an action between two times of the month.
 func (m *month) once(from, to time.Duration, do func()) {
 	at := m.steps(from, to)
-	m.agenda[at] = append(m.agenda[at], do)
+	m.schedule[at] = append(m.schedule[at], do)
 }
 
 // every plans an action again and again, each time after a pause between least and most.
 func (m *month) every(least, most time.Duration, do func()) {
-	for at := m.steps(least, most); at < len(m.agenda); at += m.steps(least, most) {
-		m.agenda[at] = append(m.agenda[at], do)
+	for at := m.steps(least, most); at < len(m.schedule); at += m.steps(least, most) {
+		m.schedule[at] = append(m.schedule[at], do)
 	}
 }
 
-// pauses returns a function to call after each commit of a group that commits rarely. A pause that is
+// trackCommitGaps returns a function to call after each commit of a group that commits rarely. A pause that is
 // twice as long as any before may be told, since nobody can tell it from the group's death.
-func (m *month) pauses(group string) (committed func()) {
+func (m *month) trackCommitGaps(group string) (committed func()) {
 	var longest time.Duration
 	var from, fromWall time.Time
 	committed = func() {
-		pause := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
-		if pause > 2*longest {
+		gap := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
+		if gap > 2*longest {
 			noticed := m.Wall().Add(day) // a later finding is about the next pause
-			is := func(f ledger.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
+			matches := func(f ledger.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
 			m.incidents = append(m.incidents,
-				&incident{name: "a long pause of " + group, is: is, from: from, to: time.Now()})
+				&incident{name: "a long pause of " + group, matches: matches, from: from, to: time.Now()})
 		}
-		from, fromWall, longest = time.Now(), m.Wall(), max(longest, pause)
+		from, fromWall, longest = time.Now(), m.Wall(), max(longest, gap)
 	}
 	m.atEnd = append(m.atEnd, committed)
 	return committed
@@ -131,12 +131,12 @@ func (m *month) write(topic string) {
 func (m *month) tryWrite(topics ...string) error {
 	var records []*kgo.Record
 	for _, topic := range topics {
-		for p := range m.stock.partitions(topic) {
+		for p := range m.retentionModel.partitions(topic) {
 			records = append(records, &kgo.Record{Topic: topic, Partition: p})
 		}
 	}
-	giveUp := time.AfterFunc(time.Minute, m.producer.Close) // nothing else ends the retries of a batch
-	defer giveUp.Stop()
+	timeout := time.AfterFunc(time.Minute, m.producer.Close) // nothing else ends the retries of a batch
+	defer timeout.Stop()
 	return m.producer.Write(m.T.Context(), records...)
 }
 

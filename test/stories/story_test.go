@@ -28,29 +28,29 @@ var (
 	logs   = flag.Bool("logs", false, "show the brokers' logs")
 )
 
-// story is a cluster with its webhook, and the history of its clients.
-type story struct {
+// scenario is a cluster with its webhook, and the history of its clients.
+type scenario struct {
 	rig.Cluster
 	load      *workload.Load
 	apps      []*app
 	incidents []*incident // of which the webhook may be told
 
-	mu   sync.Mutex
-	told []post // to the webhook
+	mu       sync.Mutex
+	received []webhookMessage // to the webhook
 }
 
-func eachSeed(t *testing.T, n uint64, tell func(*testing.T, *rand.Rand)) {
+func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
 	for seed := *first; seed < *first+n; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			rig.Bubble(t, func(t *testing.T) { tell(t, rand.New(rand.NewPCG(seed, 0))) })
+			rig.RunInBubble(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
 		})
 	}
 }
 
-func begin(t *testing.T, brokers int, opts ...rig.Option) *story {
-	s := &story{}
-	s.Cluster = rig.Start(t, brokers, rig.Receiver(s), rig.Logs(brokerLog{t}), rig.All(opts...))
-	s.load = workload.New(t, s.Addresses(), append(s.Reach(), kgo.MetadataMinAge(250*time.Millisecond),
+func startScenario(t *testing.T, brokers int, opts ...rig.Option) *scenario {
+	s := &scenario{}
+	s.Cluster = rig.Start(t, brokers, rig.Webhook(s), rig.Logs(brokerLog{t}), rig.Combine(opts...))
+	s.load = workload.New(t, s.Addresses(), append(s.DialOptions(), kgo.MetadataMinAge(250*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))...)
 	return s
 }
@@ -59,7 +59,7 @@ func begin(t *testing.T, brokers int, opts ...rig.Option) *story {
 type brokerLog struct{ t *testing.T }
 
 func (l brokerLog) Write(line []byte) (int, error) {
-	if testkit.IsLossAlarm(string(line)) {
+	if testkit.IsDataLossLogLine(string(line)) {
 		l.t.Errorf("%s", line)
 	} else if *logs {
 		return l.t.Output().Write(line)
@@ -68,35 +68,35 @@ func (l brokerLog) Write(line []byte) (int, error) {
 }
 
 // ServeHTTP is the webhook.
-func (s *story) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *scenario) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var m ledger.Message
 	if err := json.NewDecoder(r.Body).Decode(&m); err != nil { // its sender may have been killed
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	s.say("the webhook gets %.200q", m.Text)
+	s.logf("the webhook gets %.200q", m.Text)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.told = append(s.told, post{m, time.Now()})
+	s.received = append(s.received, webhookMessage{m, time.Now()})
 }
 
-func (s *story) messages() []post {
+func (s *scenario) messages() []webhookMessage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.told
+	return s.received
 }
 
-// say notes a step with the date, and with the time that anomalies name.
-func (s *story) say(format string, args ...any) {
+// logf notes a step with the date, and with the time that anomalies name.
+func (s *scenario) logf(format string, args ...any) {
 	_, _ = fmt.Fprintf(s.T.Output(), "%s %10s  %s\n", s.Wall().UTC().Format("Jan 02 15:04"),
 		s.load.Now().Round(time.Millisecond), fmt.Sprintf(format, args...))
 }
 
 // create leaves the number of replicas, and with it min.insync.replicas, to the brokers.
-func (s *story) create(topic string, partitions int32, pairs ...string) {
+func (s *scenario) create(topic string, partitions int32, pairs ...string) {
 	s.T.Helper()
 	configs := map[string]*string{}
-	for name, value := range rig.Settings(pairs...) {
+	for name, value := range rig.ParseSettings(pairs...) {
 		configs[name] = &value
 	}
 	_, err := s.Admin.CreateTopic(s.Ctx(), partitions, -1, configs, topic)
@@ -105,7 +105,7 @@ func (s *story) create(topic string, partitions int32, pairs ...string) {
 }
 
 // deliveries judges what the applications were given so far.
-func (s *story) deliveries() []check.Anomaly {
+func (s *scenario) deliveries() []check.Anomaly {
 	var readers []check.Reader
 	for _, a := range s.apps {
 		readers = append(readers, a.Reader)
@@ -115,15 +115,15 @@ func (s *story) deliveries() []check.Anomaly {
 
 // finish gives the applications time for the last records, and stops them. No write may have taken
 // longer than patience.
-func (s *story) finish(patience time.Duration) {
+func (s *scenario) finish(maxStall time.Duration) {
 	s.T.Helper()
 	s.load.Stop()
-	for end := time.Now().Add(readersPatience); len(s.deliveries()) > 0 && time.Now().Before(end); {
+	for end := time.Now().Add(deliveryTimeout); len(s.deliveries()) > 0 && time.Now().Before(end); {
 		time.Sleep(2 * time.Second)
 	}
 	for _, a := range s.apps {
 		a.stop()
 	}
-	workload.Report(s.T, s.deliveries())
-	workload.Report(s.T, check.Liveness(s.load.History(), check.LivenessOptions{Grace: patience, Hang: patience}))
+	workload.ReportAnomalies(s.T, s.deliveries())
+	workload.ReportAnomalies(s.T, check.Liveness(s.load.History(), check.LivenessOptions{Grace: maxStall, MaxLatency: maxStall}))
 }

@@ -31,7 +31,7 @@ func report(events io.Reader, out io.Writer) error {
 		} else if err != nil {
 			return fmt.Errorf("read the events: %w", err)
 		}
-		t.take(e)
+		t.handleEvent(e)
 	}
 	fmt.Fprintf(out, "%d tests passed, %d failed, %d skipped", t.passed, t.failed, t.skipped)
 	if t.slow > 0 {
@@ -41,7 +41,7 @@ func report(events io.Reader, out io.Writer) error {
 	return nil
 }
 
-func (t *tally) take(e event) {
+func (t *tally) handleEvent(e event) {
 	switch e.Action {
 	case "build-output":
 		fmt.Fprint(t.out, e.Output)

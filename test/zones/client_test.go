@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// glance is how long a client waits before it asks who is in charge now.
-const glance = 150 * time.Millisecond
+// lookupInterval is how long a client waits before it asks who is in charge now.
+const lookupInterval = 150 * time.Millisecond
 
 // client sends one request at a time. It has no timeout to sit out: while it waits for an answer,
 // it asks the brokers in turn who is in charge, and turns to that one at once. So its stalls are
@@ -32,11 +32,11 @@ const glance = 150 * time.Millisecond
 type client struct {
 	calls, lookups connections
 	turn, late     int
-	inCharge       map[subject]int
+	responsible    map[destination]int
 }
 
-func (s *site) newClient() *client {
-	return &client{calls: s.connections(), lookups: s.connections(), inCharge: map[subject]int{}}
+func (s *zonedCluster) newClient() *client {
+	return &client{calls: s.connections(), lookups: s.connections(), responsible: map[destination]int{}}
 }
 
 func (c *client) close() {
@@ -44,8 +44,8 @@ func (c *client) close() {
 	c.lookups.close()
 }
 
-// subject is what one broker is in charge of.
-type subject interface {
+// destination is what one broker is in charge of.
+type destination interface {
 	// lookUp returns the broker that another one names, or less than 1.
 	lookUp(ctx context.Context, asked kmsg.Requestor) int
 }
@@ -66,13 +66,13 @@ func (p partition) lookUp(ctx context.Context, asked kmsg.Requestor) int {
 	return 0
 }
 
-// coordinated is a group (type 0) or a transactional id (type 1).
-type coordinated struct {
+// coordinatorKey is a group (type 0) or a transactional id (type 1).
+type coordinatorKey struct {
 	keyType int8
 	key     string
 }
 
-func (k coordinated) lookUp(ctx context.Context, asked kmsg.Requestor) int {
+func (k coordinatorKey) lookUp(ctx context.Context, asked kmsg.Requestor) int {
 	req := kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: k.key, CoordinatorType: k.keyType}
 	resp, err := req.RequestWith(ctx, asked)
 	if err != nil || resp.ErrorCode != 0 {
@@ -83,8 +83,8 @@ func (k coordinated) lookUp(ctx context.Context, asked kmsg.Requestor) int {
 
 // lookUp asks the next broker, which is in another zone than the last. If several in a row are
 // late, the machine is busy, and dialling again and again would make that worse.
-func (c *client) lookUp(ctx context.Context, about subject) int {
-	ctx, cancel := context.WithTimeout(ctx, glance<<min(c.late/2, 4))
+func (c *client) lookUp(ctx context.Context, about destination) int {
+	ctx, cancel := context.WithTimeout(ctx, lookupInterval<<min(c.late/2, 4))
 	defer cancel()
 	c.turn++
 	perZone := len(c.lookups) / 3
@@ -97,38 +97,38 @@ func (c *client) lookUp(ctx context.Context, about subject) int {
 }
 
 // call repeats a request until it succeeds, or fails with an error that clients do not retry.
-func (c *client) call(ctx context.Context, about subject, req kmsg.Request) (kmsg.Response, error) {
+func (c *client) call(ctx context.Context, about destination, req kmsg.Request) (kmsg.Response, error) {
 	for ctx.Err() == nil {
-		if c.inCharge[about] < 1 {
-			c.inCharge[about] = c.lookUp(ctx, about)
+		if c.responsible[about] < 1 {
+			c.responsible[about] = c.lookUp(ctx, about)
 		}
-		pause := glance / 3
-		if c.inCharge[about] > 0 {
+		backoff := lookupInterval / 3
+		if c.responsible[about] > 0 {
 			resp, err := c.attempt(ctx, about, req)
-			var refusal *kerr.Error
+			var kafkaErr *kerr.Error
 			switch {
 			case errors.Is(err, context.Canceled):
 				continue
 			case errors.Is(err, kerr.ConcurrentTransactions):
-				pause = 20 * time.Millisecond
-			case err == nil, errors.As(err, &refusal) && !refusal.Retriable:
+				backoff = 20 * time.Millisecond
+			case err == nil, errors.As(err, &kafkaErr) && !kafkaErr.Retriable:
 				return resp, err
 			default:
-				c.inCharge[about] = 0
+				c.responsible[about] = 0
 			}
 		}
-		tick.Sleep(ctx.Done(), pause)
+		tick.Sleep(ctx.Done(), backoff)
 	}
 	return nil, ctx.Err()
 }
 
 // attempt ends with context.Canceled if it has found another broker in charge.
-func (c *client) attempt(ctx context.Context, about subject, req kmsg.Request) (kmsg.Response, error) {
+func (c *client) attempt(ctx context.Context, about destination, req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // request.timeout.ms
-	asked, other := c.inCharge[about], 0
+	asked, other := c.responsible[about], 0
 	var looking sync.WaitGroup
 	looking.Go(func() {
-		for tick.Sleep(ctx.Done(), glance) {
+		for tick.Sleep(ctx.Done(), lookupInterval) {
 			if id := c.lookUp(ctx, about); id > 0 && id != asked {
 				other = id
 				cancel()
@@ -139,7 +139,7 @@ func (c *client) attempt(ctx context.Context, about subject, req kmsg.Request) (
 	cancel()
 	looking.Wait()
 	if err != nil {
-		c.inCharge[about] = other
+		c.responsible[about] = other
 		return nil, err
 	}
 	return resp, kerr.ErrorForCode(errorCode(resp))
@@ -161,7 +161,7 @@ func errorCode(resp kmsg.Response) int16 {
 // connections has one connection for each broker, in the order of their ids.
 type connections []*connection
 
-func (s *site) connections() (all connections) {
+func (s *zonedCluster) connections() (all connections) {
 	for _, name := range s.names {
 		all = append(all, &connection{host: name, tls: s.tls})
 	}
@@ -191,7 +191,7 @@ func (c *connection) dial(ctx context.Context) (net.Conn, error) {
 		return errors.Join(reached, err)
 	}}
 	if c.tls {
-		config := &tls.Config{RootCAs: authority.Pool(), CurvePreferences: []tls.CurveID{tls.X25519}}
+		config := &tls.Config{RootCAs: ca.Pool(), CurvePreferences: []tls.CurveID{tls.X25519}}
 		return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", c.host+":9094")
 	}
 	return d.DialContext(ctx, "tcp", c.host+":9092")

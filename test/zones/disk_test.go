@@ -14,17 +14,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// disk delays the syncs of a process. A seccomp filter stops only these calls, where strace would
+// slowDisk delays the syncs of a process. A seccomp filter stops only these calls, where strace would
 // slow down all of them.
-type disk struct{ delay atomic.Int64 }
+type slowDisk struct{ delay atomic.Int64 }
 
 // The kernel's seccomp_notif and seccomp_notif_resp.
 type (
-	stoppedCall struct {
+	seccompNotif struct {
 		id uint64
 		_  [72]byte
 	}
-	callVerdict struct {
+	seccompResponse struct {
 		id    uint64
 		_     [12]byte
 		flags uint32
@@ -32,7 +32,7 @@ type (
 )
 
 // attach puts the filter on the calling thread, and so on the processes that it starts.
-func (d *disk) attach(t *testing.T) error {
+func (d *slowDisk) attach(t *testing.T) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FSYNC, Jt: 2},
@@ -52,7 +52,7 @@ func (d *disk) attach(t *testing.T) error {
 	return nil
 }
 
-func (d *disk) serve(ctx context.Context, fd uintptr) {
+func (d *slowDisk) serve(ctx context.Context, fd uintptr) {
 	var held sync.WaitGroup
 	for ctx.Err() == nil {
 		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
@@ -62,16 +62,16 @@ func (d *disk) serve(ctx context.Context, fd uintptr) {
 		if polled[0].Revents&unix.POLLHUP != 0 {
 			break
 		}
-		var call stoppedCall
+		var call seccompNotif
 		_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call)))
 		if errno != 0 {
 			continue // a signal has interrupted the call
 		}
 		held.Go(func() {
 			time.Sleep(time.Duration(d.delay.Load()))
-			verdict := callVerdict{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+			reply := seccompResponse{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 			for errno := unix.EINTR; errno == unix.EINTR; { // after other errors the process is gone
-				_, _, errno = unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&verdict)))
+				_, _, errno = unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&reply)))
 			}
 		})
 	}

@@ -10,95 +10,102 @@ import (
 )
 
 // fault breaks something at a broker, its zone, or the link from its zone to the next.
-type fault func(s *site, id int) blame
+type fault func(s *zonedCluster, id int) diagnosis
 
-func impaired(id int) blame { return blame{[]int{id}, []string{brokerImpaired}} }
+func impaired(id int) diagnosis { return diagnosis{[]int{id}, []string{brokerImpaired}} }
 
-// unheard brokers may be fenced.
-func unheard(ids ...int) blame { return blame{ids, []string{brokerDown, brokerImpaired}} }
+// downOrImpaired brokers may be fenced.
+func downOrImpaired(ids ...int) diagnosis {
+	return diagnosis{ids, []string{brokerDown, brokerImpaired}}
+}
 
-func killZone(s *site, id int) blame {
+func killZone(s *zonedCluster, id int) diagnosis {
 	for _, id := range s.zone(id) {
 		s.kill(id)
 	}
-	return blame{s.zone(id), []string{brokerDown}}
+	return diagnosis{s.zone(id), []string{brokerDown}}
 }
 
-func cutZone(s *site, id int) blame {
-	network.Apart(s.t, s.at(s.zone(id)...), s.around(s.zone(id)...))
-	return unheard(s.zone(id)...)
+func cutZone(s *zonedCluster, id int) diagnosis {
+	network.Partition(s.t, s.hostsOf(s.zone(id)...), s.otherHosts(s.zone(id)...))
+	return downOrImpaired(s.zone(id)...)
 }
 
-func silenceZone(s *site, id int) blame {
-	network.Apart(s.t, s.at(s.zone(id)...), s.hosts)
-	network.CutClients(s.t, s.at(s.zone(id)...)...)
-	return blame{s.zone(id), []string{brokerDown}}
+func silenceZone(s *zonedCluster, id int) diagnosis {
+	network.Partition(s.t, s.hostsOf(s.zone(id)...), s.hosts)
+	network.CutClients(s.t, s.hostsOf(s.zone(id)...)...)
+	return diagnosis{s.zone(id), []string{brokerDown}}
 }
 
-func cutLink(s *site, id int) blame {
+func cutLink(s *zonedCluster, id int) diagnosis {
 	cutLinkOut(s, id)
 	return cutLinkIn(s, id)
 }
 
-func cutLinkOut(s *site, id int) blame { return cutOneWay(s, s.zone(id), s.zone(s.across(id))) }
-func cutLinkIn(s *site, id int) blame  { return cutOneWay(s, s.zone(s.across(id)), s.zone(id)) }
-
-func cutOneWay(s *site, from, to []int) blame {
-	network.Drop.OneWay(s.t, s.at(from...), s.at(to...))
-	return blame{slices.Concat(from, to), []string{linkImpaired, brokerImpaired}}
+func cutLinkOut(s *zonedCluster, id int) diagnosis {
+	return cutOneWay(s, s.zone(id), s.zone(s.counterpart(id)))
 }
 
-func dropPort(s *site, id int) blame   { return closePort(s, id, network.DropPort) }
-func rejectPort(s *site, id int) blame { return closePort(s, id, network.RejectPort) }
+func cutLinkIn(s *zonedCluster, id int) diagnosis {
+	return cutOneWay(s, s.zone(s.counterpart(id)), s.zone(id))
+}
 
-func closePort(s *site, id int, how func(port int) network.Fault) blame {
+func cutOneWay(s *zonedCluster, from, to []int) diagnosis {
+	network.Drop.OneWay(s.t, s.hostsOf(from...), s.hostsOf(to...))
+	return diagnosis{slices.Concat(from, to), []string{linkImpaired, brokerImpaired}}
+}
+
+func dropPort(s *zonedCluster, id int) diagnosis   { return closePort(s, id, network.DropPort) }
+func rejectPort(s *zonedCluster, id int) diagnosis { return closePort(s, id, network.RejectPort) }
+
+func closePort(s *zonedCluster, id int, how func(port int) network.Fault) diagnosis {
 	for _, port := range s.peerPorts() {
-		how(port).OneWay(s.t, s.around(id), s.at(id))
+		how(port).OneWay(s.t, s.otherHosts(id), s.hostsOf(id))
 	}
 	return impaired(id)
 }
 
-func blockOutgoing(s *site, id int) blame {
-	network.DropDialled.OneWay(s.t, s.at(id), s.around(id))
+func blockOutgoing(s *zonedCluster, id int) diagnosis {
+	network.DropOutgoing.OneWay(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
-func cutBroker(s *site, id int) blame {
-	network.Apart(s.t, s.at(id), s.around(s.zone(id)...))
+func cutBroker(s *zonedCluster, id int) diagnosis {
+	network.Partition(s.t, s.hostsOf(id), s.otherHosts(s.zone(id)...))
 	return impaired(id)
 }
 
-func cutNeighbour(s *site, id int) blame {
+func cutNeighbour(s *zonedCluster, id int) diagnosis {
 	return cutBroker(s, slices.DeleteFunc(s.zone(id), func(other int) bool { return other == id })[0])
 }
 
-func wrongMTU(s *site, id int) blame {
-	network.WrongMTU.Between(s.t, s.at(id), s.around(id))
+func wrongMTU(s *zonedCluster, id int) diagnosis {
+	network.WrongMTU.Between(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
-func losePackets(s *site, id int) blame {
-	network.Lose(10).Between(s.t, s.at(id), s.around(id))
+func losePackets(s *zonedCluster, id int) diagnosis {
+	network.DropPercent(10).Between(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
-func slowSyncs(s *site, id int) blame {
+func slowSyncs(s *zonedCluster, id int) diagnosis {
 	s.disks[id-1].delay.Store(int64(500 * time.Millisecond))
 	return impaired(id)
 }
 
-func killBroker(s *site, id int) blame {
+func killBroker(s *zonedCluster, id int) diagnosis {
 	s.kill(id)
-	return unheard(id)
+	return downOrImpaired(id)
 }
 
 // replaceMachine leaves the old address silent for good, so that no peer ever gets a reset.
-func replaceMachine(s *site, id int) blame {
-	old := s.at(id)
-	network.Apart(s.t, old, s.around(id))
+func replaceMachine(s *zonedCluster, id int) diagnosis {
+	old := s.hostsOf(id)
+	network.Partition(s.t, old, s.otherHosts(id))
 	network.CutClients(s.t, old...)
 	s.kill(id)
-	s.hosts[id-1] = network.Add(s.load.t) // it lasts as long as the cluster
-	network.Name(s.t, s.names[id-1], s.hosts[id-1])
-	return unheard(id)
+	s.hosts[id-1] = network.AddHost(s.load.t) // it lasts as long as the cluster
+	network.SetHostName(s.t, s.names[id-1], s.hosts[id-1])
+	return downOrImpaired(id)
 }

@@ -33,7 +33,7 @@ leader.imbalance.check.interval.seconds=5
 const quickJIT = "-XX:TieredStopAtLevel=1"
 
 type kafka struct {
-	s       *site
+	s       *zonedCluster
 	running map[int]*exec.Cmd
 }
 
@@ -43,10 +43,10 @@ func needsJars(t *testing.T) {
 	}
 }
 
-func startKafka(t *testing.T) *site {
-	s := newSite(t, layout{size: 3, slowDisks: true})
+func startKafka(t *testing.T) *zonedCluster {
+	s := newZonedCluster(t, layout{size: 3, slowDisks: true})
 	k := kafka{s, map[int]*exec.Cmd{}}
-	s.program = k
+	s.brokerProgram = k
 	for _, id := range s.allBut() {
 		must(t, os.WriteFile(k.config(id), fmt.Appendf(nil, kafkaProperties,
 			id, s.rack(id), s.data(id), s.names[id-1], s.names[0], s.names[1], s.names[2], groups), 0o600))
@@ -54,9 +54,9 @@ func startKafka(t *testing.T) *site {
 		t.Cleanup(func() { k.kill(id) })
 	}
 	s.heal()
-	s.awaitWhole()
+	s.awaitFullyRecovered()
 	s.startLoad()
-	s.say("while the JIT compiler works, a write takes %s", s.load.of(writes).median(15*time.Second))
+	s.logf("while the JIT compiler works, a write takes %s", s.load.of(writes).median(15*time.Second))
 	return s
 }
 

@@ -19,14 +19,14 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-var authority = certstest.NewCA("zones")
+var ca = certstest.NewCA("zones")
 
-type karst struct{ s *site }
+type karst struct{ s *zonedCluster }
 
-func startKarst(t *testing.T, l layout) *site {
-	s := newSite(t, l)
+func startKarst(t *testing.T, l layout) *zonedCluster {
+	s := newZonedCluster(t, l)
 	k := karst{s}
-	s.program, s.karst = k, proc.NewClusterOf(t, l.size, func(id int) proc.Options {
+	s.brokerProgram, s.karst = k, proc.NewClusterOf(t, l.size, func(id int) proc.Options {
 		o := k.place(id)
 		o.Data, o.Binary, o.Quiet = s.data(id), l.binary, true
 		o.Settings = []string{"broker.rack=" + s.rack(id), fmt.Sprint("offsets.topic.num.partitions=", groups)}
@@ -34,13 +34,13 @@ func startKarst(t *testing.T, l layout) *site {
 	})
 	s.karst.ExpectNoLoss()
 	s.heal()
-	s.awaitWhole()
+	s.awaitFullyRecovered()
 	s.startLoad()
 	return s
 }
 
 func (k karst) place(id int) proc.Options {
-	o := network.On(k.s.hosts[id-1])
+	o := network.OptionsFor(k.s.hosts[id-1])
 	if k.s.named {
 		o.Host = k.s.names[id-1]
 	}
@@ -52,7 +52,7 @@ func (k karst) launch(id int) {
 	if b.Running() {
 		return
 	}
-	b.MoveTo(o.Namespace, o.Host)
+	b.MoveToHost(o.Namespace, o.Host)
 	if k.s.tls {
 		k.secure(b, k.s.names[id-1], o.Host)
 	}
@@ -62,7 +62,7 @@ func (k karst) launch(id int) {
 // secure encrypts the cluster port, the gossip and the load's listener.
 func (k karst) secure(b *proc.Broker, name, host string) {
 	t := k.s.t
-	own := authority.Issue(name, func(c *x509.Certificate) {
+	own := ca.Issue(name, func(c *x509.Certificate) {
 		c.DNSNames = []string{name}
 		if host != name {
 			c.IPAddresses = []net.IP{net.ParseIP(host)}
@@ -71,7 +71,7 @@ func (k karst) secure(b *proc.Broker, name, host string) {
 	pem := certstest.File(t, own.KeyPEM+own.CertPEM)
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SSL://" + host + ":9094"
 	b.AddSettings("ssl.keystore.location=" + pem)
-	b.EncryptPeers(pem, certstest.File(t, authority.CertPEM))
+	b.EncryptPeers(pem, certstest.File(t, ca.CertPEM))
 }
 
 func (k karst) kill(id int)                     { k.s.karst.Broker(id).Kill() }
@@ -86,7 +86,7 @@ const (
 )
 
 // logged returns the lines with one of some texts that Karst's brokers have logged since a time.
-func (s *site) logged(since time.Time, texts ...string) (lines string) {
+func (s *zonedCluster) logged(since time.Time, texts ...string) (lines string) {
 	if s.karst == nil {
 		return ""
 	}
@@ -111,15 +111,15 @@ const (
 	brokerDown     = "broker-down"
 )
 
-// blame says how doctor must name a fault: by one of some findings, which may accuse only
+// diagnosis says how doctor must name a fault: by one of some findings, which may accuse only
 // some brokers.
-type blame struct {
+type diagnosis struct {
 	brokers  []int
 	findings []string
 }
 
 // expectHealthy fails the test unless nothing is impaired at the deadline.
-func (s *site) expectHealthy(deadline time.Time) {
+func (s *zonedCluster) expectHealthy(deadline time.Time) {
 	s.t.Helper()
 	if s.karst == nil {
 		return
@@ -133,11 +133,11 @@ func (s *site) expectHealthy(deadline time.Time) {
 	s.karst.AwaitHealth()
 }
 
-// accused matches the id of a broker, or a rack.
-var accused = regexp.MustCompile(`\b(\d+|[abc])\b`)
+// brokerOrRack matches the id of a broker, or a rack.
+var brokerOrRack = regexp.MustCompile(`\b(\d+|[abc])\b`)
 
-// expectNamed asks doctor until it names the fault, and fails the test after the deadline.
-func (s *site) expectNamed(b blame, deadline time.Time) (named bool) {
+// expectDiagnosis asks doctor until it names the fault, and fails the test after the deadline.
+func (s *zonedCluster) expectDiagnosis(b diagnosis, deadline time.Time) (named bool) {
 	s.t.Helper()
 	if s.karst == nil {
 		return false
@@ -151,11 +151,11 @@ func (s *site) expectNamed(b blame, deadline time.Time) (named bool) {
 	})
 	s.expect(named, "doctor finds none of %v", b.findings)
 	for _, f := range found {
-		s.say("doctor: %s, %s: %s", f.ID, f.Subject, f.Evidence)
-		about := accused.FindAllString(f.Subject, -1)
+		s.logf("doctor: %s, %s: %s", f.ID, f.Subject, f.Evidence)
+		about := brokerOrRack.FindAllString(f.Subject, -1)
 		if f.ID == linkImpaired {
 			links, _, _ := strings.Cut(f.Evidence, ";")
-			about = accused.FindAllString(links, -1)
+			about = brokerOrRack.FindAllString(links, -1)
 		}
 		innocent := func(text string) bool {
 			return !slices.ContainsFunc(b.brokers, func(id int) bool { return strconv.Itoa(id) == text || s.rack(id) == text })

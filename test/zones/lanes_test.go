@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// lane is the timeline of one client that repeats one operation.
-type lane struct {
+// timeline is the timeline of one client that repeats one operation.
+type timeline struct {
 	kind  string
 	index int
 	mu    sync.Mutex
@@ -22,47 +22,49 @@ type success struct {
 	broker       int // who answered; 0 if that is not judged
 }
 
-func (l *lane) succeed(began time.Time, broker int) {
+func (l *timeline) succeed(began time.Time, broker int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.done = append(l.done, success{began, time.Now(), broker})
 }
 
-func (l *lane) successes() []success {
+func (l *timeline) successes() []success {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.done
 }
 
-type lanes []*lane
+type timelines []*timeline
 
-func (ls lanes) where(keep func(*lane) bool) lanes {
-	return slices.DeleteFunc(slices.Clone(ls), func(l *lane) bool { return !keep(l) })
+func (ls timelines) where(keep func(*timeline) bool) timelines {
+	return slices.DeleteFunc(slices.Clone(ls), func(l *timeline) bool { return !keep(l) })
 }
 
-func (ls lanes) of(kind string) lanes { return ls.where(func(l *lane) bool { return l.kind == kind }) }
+func (ls timelines) of(kind string) timelines {
+	return ls.where(func(l *timeline) bool { return l.kind == kind })
+}
 
 // stall is a time in which a lane had no success.
 type stall struct {
-	lane   *lane
-	from   time.Time
-	length time.Duration
-	open   bool // it has not ended
+	timeline *timeline
+	from     time.Time
+	length   time.Duration
+	open     bool // it has not ended
 }
 
 func (s stall) String() string {
-	return fmt.Sprintf("%s s (%s %d, from %s)", s.figure(), s.lane.kind, s.lane.index, clock(s.from))
+	return fmt.Sprintf("%s s (%s %d, from %s)", s.measurement(), s.timeline.kind, s.timeline.index, logTime(s.from))
 }
 
-func (s stall) figure() string {
-	if s.open && s.length > hiccup {
+func (s stall) measurement() string {
+	if s.open && s.length > stallThreshold {
 		return fmt.Sprintf("> %d", s.length/time.Second)
 	}
 	return seconds(s.length)
 }
 
 // longestStall looks at the time from since until now.
-func (ls lanes) longestStall(since time.Time) (longest stall) {
+func (ls timelines) longestStall(since time.Time) (longest stall) {
 	for _, l := range ls {
 		last := since
 		reach := func(end time.Time, open bool) {
@@ -81,16 +83,16 @@ func (ls lanes) longestStall(since time.Time) (longest stall) {
 	return longest
 }
 
-// flowing reports whether each lane has finished an operation that it began after since.
-func (ls lanes) flowing(since time.Time) bool {
-	return !slices.ContainsFunc(ls, func(l *lane) bool {
+// progressedSince reports whether each lane has finished an operation that it began after since.
+func (ls timelines) progressedSince(since time.Time) bool {
+	return !slices.ContainsFunc(ls, func(l *timeline) bool {
 		done := l.successes()
 		return len(done) == 0 || done[len(done)-1].began.Before(since)
 	})
 }
 
-// lastMove returns when a lane was last answered by another broker than before, or else since.
-func (ls lanes) lastMove(since time.Time) time.Time {
+// lastLeaderChange returns when a lane was last answered by another broker than before, or else since.
+func (ls timelines) lastLeaderChange(since time.Time) time.Time {
 	for _, l := range ls {
 		done := l.successes()
 		for i := 1; i < len(done); i++ {
@@ -104,7 +106,7 @@ func (ls lanes) lastMove(since time.Time) time.Time {
 
 // median watches for a period and returns how long an operation took: the period, if none ended.
 // Each lane counts once, or else the fast ones would outvote the slow.
-func (ls lanes) median(period time.Duration) time.Duration {
+func (ls timelines) median(period time.Duration) time.Duration {
 	since := time.Now()
 	time.Sleep(period)
 	middle := func(values []time.Duration) time.Duration {
@@ -129,5 +131,5 @@ func (ls lanes) median(period time.Duration) time.Duration {
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) }
 
-// clock writes a time as the brokers' logs do.
-func clock(at time.Time) string { return at.Format("15:04:05.000") }
+// logTime writes a time as the brokers' logs do.
+func logTime(at time.Time) string { return at.Format("15:04:05.000") }

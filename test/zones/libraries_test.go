@@ -43,11 +43,11 @@ func TestClients(t *testing.T) {
 	for _, c := range []struct {
 		name, column string
 		fault        fault
-		aim          time.Duration // for all producers, where the old leader can answer them
+		target       time.Duration // for all producers, where the old leader can answer them
 	}{
 		{"zone-silent", "a zone drops all packets", silenceZone, 0},
-		{"zone-cut", "a zone is cut off", cutZone, zoneAim},
-		{"port-dropped", "a cluster port drops packets", dropPort, linkAim},
+		{"zone-cut", "a zone is cut off", cutZone, zoneTarget},
+		{"port-dropped", "a cluster port drops packets", dropPort, linkTarget},
 	} {
 		for _, side := range bothSides {
 			t.Run(c.name+"/"+side, func(t *testing.T) {
@@ -56,47 +56,47 @@ func TestClients(t *testing.T) {
 				all := s.startLibraries()
 				c.fault(s, s.victim(side))
 				began := time.Now()
-				until(began.Add(2*bound), func() bool { return all.flowing(began.Add(linkAim)) })
-				publish(t, cell{clientTable, "the test's client", c.column, side}, s.load.of(writes).longestStall(began).figure())
+				until(began.Add(2*maxWait), func() bool { return all.progressedSince(began.Add(linkTarget)) })
+				publish(t, cell{clientTable, "the test's client", c.column, side}, s.load.of(writes).longestStall(began).measurement())
 				for _, l := range libraries {
 					longest := all.of(l.row).longestStall(began)
-					missed := c.aim > 0 && longest.length > c.aim
-					publish(t, cell{clientTable, l.row, c.column, side}, marked(longest.figure(), missed))
+					missed := c.target > 0 && longest.length > c.target
+					publish(t, cell{clientTable, l.row, c.column, side}, marked(longest.measurement(), missed))
 					s.expect(!missed, "a stall of %s", longest)
 				}
-				s.expectRecovery(cutProbation, linkAim)
+				s.expectRecovery(cutProbation, linkTarget)
 				s.readBack()
 			})
 		}
 	}
 }
 
-// starting lets one test at a time start Java, which takes a small machine for some seconds.
-var starting sync.Mutex
+// jvmStartup lets one test at a time start Java, which takes a small machine for some seconds.
+var jvmStartup sync.Mutex
 
 // startLibraries returns a lane for each library and partition.
-func (s *site) startLibraries() (all lanes) {
-	starting.Lock()
-	defer starting.Unlock()
+func (s *zonedCluster) startLibraries() (all timelines) {
+	jvmStartup.Lock()
+	defer jvmStartup.Unlock()
 	const topic = "libraries"
 	s.create(topic, s.size, 3)
 	for _, l := range libraries {
-		var own lanes
+		var own timelines
 		for i := range s.size {
-			own = append(own, &lane{kind: l.row, index: i})
+			own = append(own, &timeline{kind: l.row, index: i})
 		}
 		cmd := l.command(s.t)
 		cmd.Args = append(cmd.Args, topic, strconv.Itoa(s.size), "bootstrap.servers="+strings.Join(s.seeds(), ","))
 		cmd.Args = append(cmd.Args, strings.Fields(l.settings)...)
-		s.follow(cmd, own)
+		s.trackProgram(cmd, own)
 		all = append(all, own...)
 	}
-	testkit.Eventually(s.t, "the libraries write", func() bool { return all.flowing(time.Time{}) })
+	testkit.Eventually(s.t, "the libraries write", func() bool { return all.progressedSince(time.Time{}) })
 	return all
 }
 
-// follow runs a program that prints the index of a lane for each success.
-func (s *site) follow(cmd *exec.Cmd, into lanes) {
+// trackProgram runs a program that prints the index of a lane for each success.
+func (s *zonedCluster) trackProgram(cmd *exec.Cmd, into timelines) {
 	log, err := os.Create(filepath.Join(s.t.ArtifactDir(), into[0].kind+".log"))
 	must(s.t, err)
 	defer func() { _ = log.Close() }()

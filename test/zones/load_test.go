@@ -30,14 +30,14 @@ const (
 )
 
 const (
-	pace   = 500 * time.Millisecond // the mean pause between the operations of a lane
-	groups = 9                      // one for each partition of __consumer_offsets
+	opInterval = 500 * time.Millisecond // the mean pause between the operations of a lane
+	groups     = 9                      // one for each partition of __consumer_offsets
 )
 
 // load writes to every partition, commits offsets at every coordinator, and runs transactions that
 // reach every broker.
 type load struct {
-	lanes
+	timelines
 	t         *testing.T
 	began     time.Time
 	recorder  *check.Recorder
@@ -50,31 +50,31 @@ type load struct {
 // operation returns the broker that has answered it.
 type operation func(context.Context, *client) (broker int, err error)
 
-func (s *site) startLoad() {
+func (s *zonedCluster) startLoad() {
 	l := &load{t: s.t, began: time.Now(), recorder: check.NewRecorder(nil), ending: make(chan struct{})}
 	s.load = l
 	s.t.Cleanup(l.running.Wait)
 	s.create(writes, s.size, 3)
 	s.create(transactions, s.size, 3)
 	for i := range s.size {
-		l.repeat(s.newClient(), &lane{kind: writes, index: i}, l.writer(i))
+		l.repeat(s.newClient(), &timeline{kind: writes, index: i}, l.writer(i))
 	}
 	for i := range groups {
-		l.repeat(s.newClient(), &lane{kind: commits, index: i}, l.committer(i))
+		l.repeat(s.newClient(), &timeline{kind: commits, index: i}, l.committer(i))
 	}
 	for i := range 3 {
-		l.repeat(s.newClient(), &lane{kind: transactions, index: i}, l.transactor(i, s.size))
+		l.repeat(s.newClient(), &timeline{kind: transactions, index: i}, l.transactor(i, s.size))
 	}
-	s.awaitFlow()
-	s.awaitWhole()
+	s.awaitProgress()
+	s.awaitFullyRecovered()
 }
 
-func (l *load) repeat(c *client, into *lane, op operation) {
-	l.lanes = append(l.lanes, into)
+func (l *load) repeat(c *client, into *timeline, op operation) {
+	l.timelines = append(l.timelines, into)
 	ctx := l.t.Context()
 	l.running.Go(func() {
 		defer c.close()
-		for tick.Sleep(l.ending, pace*4/5+rand.N(pace*2/5)) {
+		for tick.Sleep(l.ending, opInterval*4/5+rand.N(opInterval*2/5)) {
 			began := time.Now()
 			broker, err := op(ctx, c)
 			switch {
@@ -83,9 +83,9 @@ func (l *load) repeat(c *client, into *lane, op operation) {
 			case err == nil:
 				into.succeed(began, broker)
 			case into.kind == transactions: // a broker may abort one
-				l.t.Logf("%s %s %d: %v", clock(time.Now()), into.kind, into.index, err)
+				l.t.Logf("%s %s %d: %v", logTime(time.Now()), into.kind, into.index, err)
 			default:
-				l.t.Errorf("%s %s %d: %v", clock(time.Now()), into.kind, into.index, err)
+				l.t.Errorf("%s %s %d: %v", logTime(time.Now()), into.kind, into.index, err)
 				return
 			}
 		}
@@ -95,7 +95,7 @@ func (l *load) repeat(c *client, into *lane, op operation) {
 func (l *load) now() time.Duration { return time.Since(l.began) }
 
 // register gets a producer its id, unless it has one.
-func (p *producer) register(ctx context.Context, c *client, at subject) error {
+func (p *producer) register(ctx context.Context, c *client, at destination) error {
 	if p.id >= 0 {
 		return nil
 	}
@@ -126,14 +126,14 @@ func (l *load) write(ctx context.Context, c *client, p producer, to partition, o
 }
 
 func (l *load) writer(index int) operation {
-	p, to, process := producer{id: -1}, partition{writes, int32(index)}, len(l.lanes)
+	p, to, process := producer{id: -1}, partition{writes, int32(index)}, len(l.timelines)
 	return func(ctx context.Context, c *client) (int, error) {
 		if err := p.register(ctx, c, to); err != nil {
 			return 0, err
 		}
 		err := l.write(ctx, c, p, to, check.Txn{Process: process})
 		p.sequence++
-		return c.inCharge[to], err
+		return c.responsible[to], err
 	}
 }
 
@@ -141,7 +141,7 @@ func (l *load) writer(index int) operation {
 func groupName(index int) string { return fmt.Sprint("g", index) }
 
 func (l *load) committer(index int) operation {
-	group := coordinated{0, groupName(index)}
+	group := coordinatorKey{0, groupName(index)}
 	return func(ctx context.Context, c *client) (int, error) {
 		l.committed[index]++
 		_, err := c.call(ctx, group, &kmsg.OffsetCommitRequest{
@@ -149,13 +149,13 @@ func (l *load) committer(index int) operation {
 				Topic: writes, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: l.committed[index], LeaderEpoch: -1}},
 			}},
 		})
-		return c.inCharge[group], err
+		return c.responsible[group], err
 	}
 }
 
 // transactor writes to every third partition in each transaction, by the protocol of KIP-890.
 func (l *load) transactor(index, partitions int) operation {
-	id, process := coordinated{1, fmt.Sprint("t", index)}, len(l.lanes)
+	id, process := coordinatorKey{1, fmt.Sprint("t", index)}, len(l.timelines)
 	p := producer{transactional: &id.key, id: -1}
 	return func(ctx context.Context, c *client) (int, error) {
 		txn := check.Txn{ID: l.serial.Add(1), Process: process, Invoke: l.now(), Outcome: check.Unknown}
@@ -182,15 +182,15 @@ func (l *load) transactor(index, partitions int) operation {
 }
 
 // readBack ends the load, and looks for every record and offset that was acknowledged.
-func (s *site) readBack() {
+func (s *zonedCluster) readBack() {
 	l := s.load
-	s.awaitFlow()
+	s.awaitProgress()
 	close(l.ending)
 	l.running.Wait()
 	h, err := l.recorder.History()
 	must(s.t, err)
 	h.End, h.Final = l.now(), s.readAll()
-	workload.Judge(s.t, h)
+	workload.CheckHistory(s.t, h)
 	admin := kadm.NewClient(s.connect())
 	for i, want := range l.committed {
 		offsets, err := groupoffsets.Fetch(s.t.Context(), admin, groupName(i))
@@ -200,11 +200,11 @@ func (s *site) readBack() {
 	}
 }
 
-func (s *site) readAll() map[check.Partition][]check.Entry {
-	ctx, cancel := context.WithTimeout(s.t.Context(), bound)
+func (s *zonedCluster) readAll() map[check.Partition][]check.Entry {
+	ctx, cancel := context.WithTimeout(s.t.Context(), maxWait)
 	defer cancel()
 	reader := s.connect(kgo.ConsumeTopics(writes, transactions), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.KeepControlRecords(), kgo.FetchMaxWait(glance))
+		kgo.KeepControlRecords(), kgo.FetchMaxWait(lookupInterval))
 	ends, err := kadm.NewClient(reader).ListEndOffsets(ctx, writes, transactions)
 	must(s.t, cmp.Or(err, ends.Error()))
 	final, finished := workload.Logs{}, map[check.Partition]bool{}

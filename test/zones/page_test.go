@@ -20,12 +20,12 @@ var pagePath = flag.String("page", "", "the performance page to write into; with
 
 // The blocks of the page.
 const (
-	stallTable  = "zones-stalls"
-	returnTable = "zones-return"
-	namingTable = "zones-naming"
-	medianTable = "zones-median"
-	strainTable = "zones-strain"
-	clientTable = "zones-clients"
+	stallTable     = "zones-stalls"
+	restartTable   = "zones-return"
+	detectionTable = "zones-naming"
+	medianTable    = "zones-median"
+	stressTable    = "zones-strain"
+	clientTable    = "zones-clients"
 )
 
 const kafkaColumn = "Kafka, 3 brokers"
@@ -36,16 +36,16 @@ type cell struct{ table, row, column, side string }
 // missedMark follows a figure in the log, but not on the page.
 const missedMark = " (missed)"
 
-func marked(figure string, missed bool) string {
+func marked(measurement string, missed bool) string {
 	if missed {
-		return figure + missedMark
+		return measurement + missedMark
 	}
-	return figure
+	return measurement
 }
 
 // publish logs a figure, and with -page writes it. Several runs may share the page.
-func publish(t *testing.T, at cell, figure string) {
-	t.Logf("figure %q: %s", at, figure)
+func publish(t *testing.T, at cell, measurement string) {
+	t.Logf("figure %q: %s", at, measurement)
 	if *pagePath == "" {
 		return
 	}
@@ -62,7 +62,7 @@ func publish(t *testing.T, at cell, figure string) {
 	}
 	text := &lines[row][slices.Index(lines[0], at.column)]
 	sides := strings.Split(cmp.Or(*text, "– / –"), " / ")
-	sides[slices.Index(bothSides, at.side)] = strings.TrimSuffix(figure, missedMark)
+	sides[slices.Index(bothSides, at.side)] = strings.TrimSuffix(measurement, missedMark)
 	*text = strings.Join(sides, " / ")
 	must(t, perfpage.Rewrite(*pagePath, at.table, perfpage.Markdown(lines)))
 }

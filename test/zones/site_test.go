@@ -26,8 +26,8 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// bound is how long anything is waited for.
-const bound = time.Minute
+// maxWait is how long anything is waited for.
+const maxWait = time.Minute
 
 // layout says how a cluster is built.
 type layout struct {
@@ -38,54 +38,54 @@ type layout struct {
 	binary    string // default: the one under test
 }
 
-// program is Karst or Kafka.
-type program interface {
+// brokerProgram is Karst or Kafka.
+type brokerProgram interface {
 	launch(id int) // on the host that the broker has now, unless it runs
 	kill(id int)
 	peerPorts() []int
 	syncSetting() (name, value string) // makes a topic sync before it acknowledges
 }
 
-// site is a cluster in three zones, with its load. Its slices are in the order of the brokers' ids.
-type site struct {
+// zonedCluster is a cluster in three zones, with its load. Its slices are in the order of the brokers' ids.
+type zonedCluster struct {
 	layout
-	program
+	brokerProgram
 	t     *testing.T
 	karst *proc.Cluster // nil for Kafka, which is measured but not judged
 	dir   string        // in memory, so that only the test makes a disk slow
 	hosts []int
 	names []string
-	disks []disk
+	disks []slowDisk
 	load  *load
 }
 
-var atOnce = flag.Int("brokers", 9*runtime.NumCPU(), "how many brokers may run at once")
+var maxBrokers = flag.Int("brokers", 9*runtime.NumCPU(), "how many brokers may run at once")
 
-// room counts the brokers of the running tests. With too many, the stalls would be the machine's.
-var room struct {
+// brokerSlots counts the brokers of the running tests. With too many, the stalls would be the machine's.
+var brokerSlots struct {
 	queue sync.Mutex
 	taken atomic.Int64
 }
 
-func awaitRoom(t *testing.T, brokers int) {
-	room.queue.Lock()
-	defer room.queue.Unlock()
-	for int(room.taken.Load()) > max(0, *atOnce-brokers) {
-		time.Sleep(glance)
+func awaitBrokerSlots(t *testing.T, brokers int) {
+	brokerSlots.queue.Lock()
+	defer brokerSlots.queue.Unlock()
+	for int(brokerSlots.taken.Load()) > max(0, *maxBrokers-brokers) {
+		time.Sleep(lookupInterval)
 	}
-	room.taken.Add(int64(brokers))
-	t.Cleanup(func() { room.taken.Add(-int64(brokers)) })
+	brokerSlots.taken.Add(int64(brokers))
+	t.Cleanup(func() { brokerSlots.taken.Add(-int64(brokers)) })
 }
 
-func newSite(t *testing.T, l layout) *site {
+func newZonedCluster(t *testing.T, l layout) *zonedCluster {
 	testkit.Slow(t)
 	testkit.NeedsRoot(t)
-	awaitRoom(t, l.size)
-	s := &site{layout: l, t: t, dir: proc.DirInMemory(t), disks: make([]disk, l.size)}
+	awaitBrokerSlots(t, l.size)
+	s := &zonedCluster{layout: l, t: t, dir: proc.DirInMemory(t), disks: make([]slowDisk, l.size)}
 	for i := range l.size {
-		s.hosts = append(s.hosts, network.Add(t))
+		s.hosts = append(s.hosts, network.AddHost(t))
 		s.names = append(s.names, fmt.Sprintf("k%d-%d.test", i+1, s.hosts[0]))
-		network.Name(t, s.names[i], s.hosts[i])
+		network.SetHostName(t, s.names[i], s.hosts[i])
 	}
 	return s
 }
@@ -97,16 +97,16 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func (s *site) say(format string, args ...any) {
+func (s *zonedCluster) logf(format string, args ...any) {
 	s.t.Helper()
-	s.t.Log(clock(time.Now()), fmt.Sprintf(format, args...))
+	s.t.Log(logTime(time.Now()), fmt.Sprintf(format, args...))
 }
 
 // expect fails a test of Karst unless ok.
-func (s *site) expect(ok bool, format string, args ...any) {
+func (s *zonedCluster) expect(ok bool, format string, args ...any) {
 	s.t.Helper()
 	if !ok && s.karst != nil {
-		s.t.Errorf("%s MISSED: %s", clock(time.Now()), fmt.Sprintf(format, args...))
+		s.t.Errorf("%s MISSED: %s", logTime(time.Now()), fmt.Sprintf(format, args...))
 	}
 }
 
@@ -116,22 +116,22 @@ func until(deadline time.Time, ok func() bool) bool {
 		if time.Now().After(deadline) {
 			return false
 		}
-		time.Sleep(pace)
+		time.Sleep(opInterval)
 	}
 	return true
 }
 
-func (s *site) rack(id int) string { return string(rune('a' + (id-1)*3/s.size)) }
+func (s *zonedCluster) rack(id int) string { return string(rune('a' + (id-1)*3/s.size)) }
 
-// across returns the broker that has the same place in the next zone.
-func (s *site) across(id int) int { return (id-1+s.size/3)%s.size + 1 }
+// counterpart returns the broker that has the same place in the next zone.
+func (s *zonedCluster) counterpart(id int) int { return (id-1+s.size/3)%s.size + 1 }
 
 // zone returns the brokers in a broker's rack.
-func (s *site) zone(id int) []int {
+func (s *zonedCluster) zone(id int) []int {
 	return slices.DeleteFunc(s.allBut(), func(other int) bool { return s.rack(other) != s.rack(id) })
 }
 
-func (s *site) allBut(ids ...int) (others []int) {
+func (s *zonedCluster) allBut(ids ...int) (others []int) {
 	for id := 1; id <= s.size; id++ {
 		if !slices.Contains(ids, id) {
 			others = append(others, id)
@@ -140,22 +140,22 @@ func (s *site) allBut(ids ...int) (others []int) {
 	return others
 }
 
-// at returns the hosts of brokers.
-func (s *site) at(ids ...int) (hosts []int) {
+// hostsOf returns the hosts of brokers.
+func (s *zonedCluster) hostsOf(ids ...int) (hosts []int) {
 	for _, id := range ids {
 		hosts = append(hosts, s.hosts[id-1])
 	}
 	return hosts
 }
 
-// around returns the hosts of all other brokers.
-func (s *site) around(ids ...int) []int { return s.at(s.allBut(ids...)...) }
+// otherHosts returns the hosts of all other brokers.
+func (s *zonedCluster) otherHosts(ids ...int) []int { return s.hostsOf(s.allBut(ids...)...) }
 
-func (s *site) data(id int) string { return filepath.Join(s.dir, strconv.Itoa(id)) }
+func (s *zonedCluster) data(id int) string { return filepath.Join(s.dir, strconv.Itoa(id)) }
 
 // spawn calls launch on a thread whose priority and disk the broker inherits. Brokers yield to the
 // test, because it is their network and their clients. The locked thread ends with its goroutine.
-func (s *site) spawn(id int, launch func()) {
+func (s *zonedCluster) spawn(id int, launch func()) {
 	var err error
 	var spawning sync.WaitGroup
 	spawning.Go(func() {
@@ -172,7 +172,7 @@ func (s *site) spawn(id int, launch func()) {
 }
 
 // heal ends all faults, and starts the brokers that do not run.
-func (s *site) heal() {
+func (s *zonedCluster) heal() {
 	network.Heal(s.t, s.hosts...)
 	for _, id := range s.allBut() {
 		s.disks[id-1].delay.Store(0)
@@ -180,28 +180,28 @@ func (s *site) heal() {
 	}
 }
 
-func (s *site) seeds() (addrs []string) {
+func (s *zonedCluster) seeds() (addrs []string) {
 	for _, name := range s.names {
 		addrs = append(addrs, name+":9092")
 	}
 	return addrs
 }
 
-func (s *site) connect(opts ...kgo.Opt) *kgo.Client {
-	c, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.seeds()...), kgo.MetadataMinAge(glance))...)
+func (s *zonedCluster) connect(opts ...kgo.Opt) *kgo.Client {
+	c, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.seeds()...), kgo.MetadataMinAge(lookupInterval))...)
 	must(s.t, err)
 	s.t.Cleanup(c.Close)
 	return c
 }
 
-func (s *site) create(topic string, partitions int, replicas int16) {
+func (s *zonedCluster) create(topic string, partitions int, replicas int16) {
 	_, err := kadm.NewClient(s.connect()).CreateTopic(s.t.Context(), int32(partitions), replicas,
 		map[string]*string{"min.insync.replicas": new("2")}, topic)
 	must(s.t, err)
 }
 
-// ask sends one request to a broker.
-func (s *site) ask(id int, req kmsg.Request) (kmsg.Response, error) {
+// sendRequest sends one request to a broker.
+func (s *zonedCluster) sendRequest(id int, req kmsg.Request) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Second)
 	defer cancel()
 	c := connection{host: s.names[id-1]}
@@ -210,10 +210,10 @@ func (s *site) ask(id int, req kmsg.Request) (kmsg.Response, error) {
 }
 
 // awaitMetadata waits until check accepts what a broker tells clients.
-func (s *site) awaitMetadata(id int, check func(*kmsg.MetadataResponse) error) {
+func (s *zonedCluster) awaitMetadata(id int, check func(*kmsg.MetadataResponse) error) {
 	s.t.Helper()
-	testkit.Poll(s.t, glance, 2*bound, func() error {
-		resp, err := s.ask(id, &kmsg.MetadataRequest{Version: 9})
+	testkit.Poll(s.t, lookupInterval, 2*maxWait, func() error {
+		resp, err := s.sendRequest(id, &kmsg.MetadataRequest{Version: 9})
 		if err != nil {
 			return err
 		}
@@ -221,9 +221,9 @@ func (s *site) awaitMetadata(id int, check func(*kmsg.MetadataResponse) error) {
 	})
 }
 
-// awaitWhole waits until all brokers are in use, each replica is in sync, and the preferred ones
+// awaitFullyRecovered waits until all brokers are in use, each replica is in sync, and the preferred ones
 // lead.
-func (s *site) awaitWhole() {
+func (s *zonedCluster) awaitFullyRecovered() {
 	s.t.Helper()
 	for _, id := range s.allBut() {
 		s.awaitMetadata(id, func(m *kmsg.MetadataResponse) error {
@@ -234,26 +234,26 @@ func (s *site) awaitWhole() {
 					}
 				}
 			}
-			return testkit.Unless(len(m.Brokers) == s.size, "broker %d lists %d brokers", id, len(m.Brokers))
+			return testkit.ErrorUnless(len(m.Brokers) == s.size, "broker %d lists %d brokers", id, len(m.Brokers))
 		})
 	}
 }
 
-func (s *site) awaitFlow() {
+func (s *zonedCluster) awaitProgress() {
 	s.t.Helper()
 	since := time.Now()
-	if !until(since.Add(bound), func() bool { return s.load.flowing(since) }) {
+	if !until(since.Add(maxWait), func() bool { return s.load.progressedSince(since) }) {
 		s.t.Fatal("the load stands still: ", s.load.longestStall(since))
 	}
 }
 
-func (s *site) replicas(topic string) kadm.PartitionDetails {
+func (s *zonedCluster) replicas(topic string) kadm.PartitionDetails {
 	topics, err := kadm.NewClient(s.connect()).ListTopics(s.t.Context(), topic)
 	must(s.t, cmp.Or(err, topics.Error()))
 	return topics[topic].Partitions
 }
 
 // quorum returns the controller and the voters.
-func (s *site) quorum() (controller int, voters []int) {
-	return proc.Quorum(s.t, func(req kmsg.Request) (kmsg.Response, error) { return s.ask(1, req) })
+func (s *zonedCluster) quorum() (controller int, voters []int) {
+	return proc.DescribeQuorum(s.t, func(req kmsg.Request) (kmsg.Response, error) { return s.sendRequest(1, req) })
 }

@@ -17,35 +17,35 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-// strained is how long a strain lasts at least: longer than it may take to name a slow broker.
-const strained = namingAim + 5*time.Second
+// stressPeriod is how long a strain lasts at least: longer than it may take to name a slow broker.
+const stressPeriod = detectionTarget + 5*time.Second
 
-// harmless is a strain that is no fault: nobody may be impaired, and the controller must stay.
-func harmless(strain func(s *site, id int)) trial {
-	return func(s *site, id int, note func(table, figure string)) {
+// stressTrial is a strain that is no fault: nobody may be impaired, and the controller must stay.
+func stressTrial(stress func(s *zonedCluster, id int)) trial {
+	return func(s *zonedCluster, id int, note func(table, measurement string)) {
 		began := time.Now()
-		strain(s, id)
+		stress(s, id)
 		lines := s.logged(began, logImpaired, logFenced, logController)
-		note(strainTable, marked(strconv.Itoa(strings.Count(lines, "\n")), lines != ""))
+		note(stressTable, marked(strconv.Itoa(strings.Count(lines, "\n")), lines != ""))
 		s.expect(lines == "", "the cluster has taken a strain for a fault:\n%s", lines)
-		s.expect(s.load.lastMove(began.Add(hiccup)).Equal(began.Add(hiccup)), "leaders have moved")
+		s.expect(s.load.lastLeaderChange(began.Add(stallThreshold)).Equal(began.Add(stallThreshold)), "leaders have moved")
 	}
 }
 
-func farZone(s *site, id int) {
+func farZone(s *zonedCluster, id int) {
 	const roundTrip = 80 * time.Millisecond
-	network.Delay(s.t, s.at(s.zone(id)...), s.around(s.zone(id)...), roundTrip)
-	took := s.load.of(writes).median(strained)
+	network.Delay(s.t, s.hostsOf(s.zone(id)...), s.otherHosts(s.zone(id)...), roundTrip)
+	took := s.load.of(writes).median(stressPeriod)
 	s.expect(took >= roundTrip, "the zone is not far: a write takes %s", took)
 }
 
-// anonymous is a producer whose batch can be sent many times.
-var anonymous = producer{id: -1, epoch: -1, sequence: -1}
+// plainProducer is a producer whose batch can be sent many times.
+var plainProducer = producer{id: -1, epoch: -1, sequence: -1}
 
 // overload uses up the CPUs with batches that cost the brokers much, and clients and disks little.
-func overload(s *site, _ int) {
+func overload(s *zonedCluster, _ int) {
 	const topic = "flood"
-	usual := s.load.of(writes).median(sample)
+	usual := s.load.of(writes).median(samplePeriod)
 	s.create(topic, s.size, 3)
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var flooding sync.WaitGroup
@@ -53,7 +53,7 @@ func overload(s *site, _ int) {
 	defer cancel()
 	for i := range s.size {
 		to := partition{topic, int32(i)}
-		req := anonymous.request(to, true, slices.Repeat([]kmsg.Record{{Value: make([]byte, 8000)}}, 500)...)
+		req := plainProducer.request(to, true, slices.Repeat([]kmsg.Record{{Value: make([]byte, 8000)}}, 500)...)
 		for range 4 * runtime.NumCPU() {
 			flooding.Go(func() {
 				c := s.newClient()
@@ -66,21 +66,21 @@ func overload(s *site, _ int) {
 			})
 		}
 	}
-	took := s.load.of(writes).median(strained)
-	s.say("a write takes %s instead of %s", took, usual)
+	took := s.load.of(writes).median(stressPeriod)
+	s.logf("a write takes %s instead of %s", took, usual)
 	s.expect(took > 5*usual, "the brokers are not overloaded")
 }
 
-// move gives a broker a new replica, which takes as long as a strain at 5 MB/s. Without a throttle,
+// reassignment gives a broker a new replica, which takes as long as a strain at 5 MB/s. Without a throttle,
 // that is all that the broker's network carries, so the copy fills its queue.
-func move(throttled bool) func(s *site, id int) {
-	return func(s *site, id int) {
+func reassignment(throttled bool) func(s *zonedCluster, id int) {
+	return func(s *zonedCluster, id int) {
 		to := partition{"moved", 0}
-		from := fmt.Sprintf("%d,%d", s.across(id), s.across(s.across(id)))
+		from := fmt.Sprintf("%d,%d", s.counterpart(id), s.counterpart(s.counterpart(id)))
 		s.karst.MustKctl("topic", "create", to.Topic, "--assignments", "0:"+from)
-		c, req := s.newClient(), anonymous.request(to, false, kmsg.Record{Value: make([]byte, 500_000)})
+		c, req := s.newClient(), plainProducer.request(to, false, kmsg.Record{Value: make([]byte, 500_000)})
 		defer c.close()
-		for range 10 * int(strained.Seconds()) {
+		for range 10 * int(stressPeriod.Seconds()) {
 			_, err := c.call(s.t.Context(), to, req)
 			must(s.t, err)
 		}
@@ -88,10 +88,10 @@ func move(throttled bool) func(s *site, id int) {
 		if throttled {
 			command += " --throttle 4900KiB/s"
 		} else {
-			network.Narrow(s.t, s.hosts[id-1], 44)
+			network.LimitBandwidth(s.t, s.hosts[id-1], 44)
 		}
 		began := time.Now()
 		s.karst.MustKctl(strings.Fields(command)...)
-		s.expect(time.Since(began) > namingAim, "the move was too short to judge: %s", time.Since(began))
+		s.expect(time.Since(began) > detectionTarget, "the move was too short to judge: %s", time.Since(began))
 	}
 }

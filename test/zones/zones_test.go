@@ -12,11 +12,11 @@ import (
 func TestMain(m *testing.M) { os.Exit(network.Main(m, 0)) }
 
 // A fault hits a broker in another zone than the controller's, or the controller.
-const away, atController = "away", "controller"
+const otherZone, atController = "away", "controller"
 
 var (
-	bothSides      = []string{away, atController}
-	onlyAway       = []string{away}
+	bothSides      = []string{otherZone, atController}
+	onlyOtherZone  = []string{otherZone}
 	onlyController = []string{atController}
 )
 
@@ -30,54 +30,54 @@ type testCase struct {
 type needs struct{ named, slowDisks, nineOnly, karstOnly bool }
 
 var cases = []testCase{
-	{"zone-killed", "A zone is killed.", bothSides, outage(zoneAim, killZone), needs{}},
-	{"zone-cut", "A zone is cut off from the other zones.", bothSides, outage(zoneAim, cutZone), needs{}},
-	{"zone-silent", "A zone drops all packets.", bothSides, outage(zoneAim, silenceZone), needs{}},
-	{"link-cut", "The link between two zones is cut.", bothSides, outage(linkAim, cutLink), needs{}},
-	{"link-out", "A zone cannot send packets to one other zone.", bothSides, outage(linkAim, cutLinkOut), needs{}},
-	{"link-in", "A zone cannot receive packets from one other zone.", onlyController, outage(linkAim, cutLinkIn), needs{}},
-	{"port-dropped", "A cluster port drops packets.", bothSides, outage(linkAim, dropPort), needs{}},
-	{"port-rejected", "A cluster port rejects packets.", bothSides, outage(linkAim, rejectPort), needs{}},
-	{"outgoing", "A broker's outgoing connections are blocked.", bothSides, outage(linkAim, blockOutgoing), needs{}},
-	{"broker-cut", "A broker can reach only its own zone.", bothSides, outage(linkAim, cutBroker), needs{nineOnly: true}},
+	{"zone-killed", "A zone is killed.", bothSides, outageTrial(zoneTarget, killZone), needs{}},
+	{"zone-cut", "A zone is cut off from the other zones.", bothSides, outageTrial(zoneTarget, cutZone), needs{}},
+	{"zone-silent", "A zone drops all packets.", bothSides, outageTrial(zoneTarget, silenceZone), needs{}},
+	{"link-cut", "The link between two zones is cut.", bothSides, outageTrial(linkTarget, cutLink), needs{}},
+	{"link-out", "A zone cannot send packets to one other zone.", bothSides, outageTrial(linkTarget, cutLinkOut), needs{}},
+	{"link-in", "A zone cannot receive packets from one other zone.", onlyController, outageTrial(linkTarget, cutLinkIn), needs{}},
+	{"port-dropped", "A cluster port drops packets.", bothSides, outageTrial(linkTarget, dropPort), needs{}},
+	{"port-rejected", "A cluster port rejects packets.", bothSides, outageTrial(linkTarget, rejectPort), needs{}},
+	{"outgoing", "A broker's outgoing connections are blocked.", bothSides, outageTrial(linkTarget, blockOutgoing), needs{}},
+	{"broker-cut", "A broker can reach only its own zone.", bothSides, outageTrial(linkTarget, cutBroker), needs{nineOnly: true}},
 	{
 		"neighbour-cut", "Another broker in the controller's zone can reach only that zone.", onlyController,
-		outage(linkAim, cutNeighbour),
+		outageTrial(linkTarget, cutNeighbour),
 		needs{nineOnly: true},
 	},
-	{"mtu", "A broker loses packets larger than 1,400 bytes.", bothSides, outage(linkAim, wrongMTU), needs{}},
-	{"relapse", "", onlyAway, relapse, needs{karstOnly: true}},
+	{"mtu", "A broker loses packets larger than 1,400 bytes.", bothSides, outageTrial(linkTarget, wrongMTU), needs{}},
+	{"relapse", "", onlyOtherZone, repeatedFaultTrial, needs{karstOnly: true}},
 
-	{"loss", "A broker loses 10 % of its packets.", bothSides, slowness(writes, losePackets), needs{}},
+	{"loss", "A broker loses 10 % of its packets.", bothSides, slowdownTrial(writes, losePackets), needs{}},
 	{
 		"slow-disk", "Syncs take 500 ms, and writes wait for them.", bothSides,
-		synced(slowness(writes, slowSyncs)),
+		withFsync(slowdownTrial(writes, slowSyncs)),
 		needs{slowDisks: true},
 	},
 	{
 		"slow-controller", "Syncs take 500 ms, and transactions are measured.", onlyController,
-		slowness(transactions, slowSyncs),
+		slowdownTrial(transactions, slowSyncs),
 		needs{slowDisks: true},
 	},
 
-	{"return", "The broker restarts after 12 s.", bothSides, comeback(killBroker), needs{}},
+	{"return", "The broker restarts after 12 s.", bothSides, restartTrial(killBroker), needs{}},
 	{
 		"same-name", "The broker keeps its host name but has a new IP address.", bothSides,
-		comeback(replaceMachine),
+		restartTrial(replaceMachine),
 		needs{named: true},
 	},
 	{
 		"new-address", "The broker has no host name and has a new IP address.", bothSides,
-		comeback(replaceMachine),
+		restartTrial(replaceMachine),
 		needs{karstOnly: true},
 	},
 
-	{"far", "A zone is 80 ms away.", bothSides, harmless(farZone), needs{karstOnly: true}},
-	{"move-throttled", "A throttled reassignment is running.", onlyAway, harmless(move(true)), needs{karstOnly: true}},
-	{"move-free", "A reassignment saturates a broker's network.", bothSides, harmless(move(false)), needs{karstOnly: true}},
+	{"far", "A zone is 80 ms away.", bothSides, stressTrial(farZone), needs{karstOnly: true}},
+	{"move-throttled", "A throttled reassignment is running.", onlyOtherZone, stressTrial(reassignment(true)), needs{karstOnly: true}},
+	{"move-free", "A reassignment saturates a broker's network.", bothSides, stressTrial(reassignment(false)), needs{karstOnly: true}},
 }
 
-var overloaded = testCase{"overload", "All brokers are overloaded.", onlyAway, harmless(overload), needs{}}
+var overloaded = testCase{"overload", "All brokers are overloaded.", onlyOtherZone, stressTrial(overload), needs{}}
 
 var sets = []struct {
 	name, column string
@@ -90,19 +90,19 @@ var sets = []struct {
 
 // victim returns the broker to hit. On the side away from the controller, the next zone has no
 // controller either.
-func (s *site) victim(side string) int {
+func (s *zonedCluster) victim(side string) int {
 	controller, voters := s.quorum()
 	id := controller
-	if side == away {
-		id = s.across(controller)
+	if side == otherZone {
+		id = s.counterpart(controller)
 	}
-	s.say("broker %d is hit; the controller is %d, and the voters are %v", id, controller, voters)
+	s.logf("broker %d is hit; the controller is %d, and the voters are %v", id, controller, voters)
 	return id
 }
 
-func (c testCase) run(s *site, column, side string) {
-	c.trial(s, s.victim(side), func(table, figure string) {
-		publish(s.t, cell{table, c.row, column, side}, figure)
+func (c testCase) run(s *zonedCluster, column, side string) {
+	c.trial(s, s.victim(side), func(table, measurement string) {
+		publish(s.t, cell{table, c.row, column, side}, measurement)
 	})
 }
 
@@ -130,7 +130,7 @@ func TestOverload(t *testing.T) {
 	for _, set := range sets {
 		t.Run(set.name, func(t *testing.T) {
 			s := startKarst(t, set.layout)
-			overloaded.run(s, set.column, away)
+			overloaded.run(s, set.column, otherZone)
 			s.readBack()
 		})
 	}

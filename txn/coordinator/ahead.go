@@ -13,19 +13,19 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// CompareLogs finds what this broker's logs know of transactions and the metadata does not; see
-// txn.Log.IsAhead. A starting broker calls it before any other method, and before it registers. im
+// DetectMetadataRollback finds what this broker's logs know of transactions and the metadata does not; see
+// txn.ProducerView.IsAheadOfMetadata. A starting broker calls it before any other method, and before it registers. im
 // is the first current image of this start. Producer ids below firstLocalID may be imported.
 //
 // Clients can forge producer ids and epochs, so nothing that it finds stops the broker.
-func (c *Coordinator) CompareLogs(ctx context.Context, im *metadata.Image, firstLocalID int64) {
+func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.Image, firstLocalID int64) {
 	layers := c.o.Set.Layers(im, "")
 	verified := layers.BrokerBool("transaction.partition.verification.enable")
 	ids := sync.OnceValue(func() map[int64]string { return idsByProducer(im) })
 	ahead := map[string][]replica.LocalLog{}
 	for log := range c.o.Set.LocalLogs(im) {
 		// A log that the start has not loaded was idle. After a jump, its producers are not today's.
-		if log.ProducerCount() == 0 || int32(log.Meta.LeaderEpoch)-producer.CopyGap >= log.LastEpoch() {
+		if log.ProducerCount() == 0 || int32(log.Meta.LeaderEpoch)-producer.IngestEpochGap >= log.LastEpoch() {
 			continue
 		}
 		for _, p := range log.Producers() {
@@ -36,19 +36,19 @@ func (c *Coordinator) CompareLogs(ctx context.Context, im *metadata.Image, first
 			if err != nil {
 				continue // the log is offline
 			}
-			l := txn.Log{Image: im, ID: ids()[p.ID], At: log.At, ProducerID: p.ID, Guard: g}
+			l := txn.ProducerView{Image: im, ID: ids()[p.ID], At: log.At, ProducerID: p.ID, Guard: g}
 			local := p.ID >= firstLocalID && p.ID < im.NextProducerID()
-			if l.IsAhead() {
+			if l.IsAheadOfMetadata() {
 				t, _ := im.Txn(l.ID)
-				c.overruns[l.ID] = txn.Overrun{Txn: t, Used: max(c.overruns[l.ID].Used, l.UsedEpoch(p.LastSequence))}
+				c.rolledBackIDs[l.ID] = txn.RolledBackID{Txn: t, LastUsedEpoch: max(c.rolledBackIDs[l.ID].LastUsedEpoch, l.UsedEpoch(p.LastSequence))}
 				ahead[l.ID] = append(ahead[l.ID], log)
 			}
-			if (l.IsAhead() || verified && local) && l.NeverBegan(c.isIntact(log), p.LastTimestamp) {
-				c.marker.neverBegan[openTxn{log.At, g.First, log.EpochAt(g.First)}] = true
+			if (l.IsAheadOfMetadata() || verified && local) && l.DetectOrphanedTxn(c.isIntact(log), p.LastTimestamp) {
+				c.marker.orphanedAtStartup[openTxn{log.At, g.First, log.EpochAt(g.First)}] = true
 			}
 		}
 	}
-	c.fenceOverruns(ctx, ahead)
+	c.fenceRolledBackIDs(ctx, ahead)
 }
 
 func idsByProducer(im *metadata.Image) map[int64]string {
@@ -62,69 +62,69 @@ func idsByProducer(im *metadata.Image) map[int64]string {
 // isIntact reports whether a replica was in sync, and its partition has never lost records.
 func (c *Coordinator) isIntact(l replica.LocalLog) bool {
 	m := l.Mark()
-	return slices.Contains(l.Meta.ISR, c.o.BrokerID) && !m.Causes.Lacks() && m.Break.Epoch == 0
+	return slices.Contains(l.Meta.ISR, c.o.BrokerID) && !m.Causes.IndicatesLoss() && m.LossPoint.Epoch == 0
 }
 
-// fenceOverruns takes the first step for each transactional id, given the logs that are ahead of it.
+// fenceRolledBackIDs takes the first step for each transactional id, given the logs that are ahead of it.
 // An ongoing transaction ends as they say, or its loss is told.
-func (c *Coordinator) fenceOverruns(ctx context.Context, ahead map[string][]replica.LocalLog) {
+func (c *Coordinator) fenceRolledBackIDs(ctx context.Context, ahead map[string][]replica.LocalLog) {
 	for id, logs := range ahead {
 		c.o.Logger.Warn("partition logs contain newer state for a transactional id than the cluster metadata; "+
 			"fencing its producer", "txn", id)
-		o, known := c.overruns[id], true
+		o, known := c.rolledBackIDs[id], true
 		if o.Txn.State == metadata.TxnOngoing {
-			o.Commit, known = outcomeIn(ctx, logs, o.Txn)
-			c.overruns[id] = o
+			o.Commit, known = outcomeFromLogs(ctx, logs, o.Txn)
+			c.rolledBackIDs[id] = o
 		}
-		c.catchUp(ctx, o)
+		c.skipUsedEpochs(ctx, o)
 		t, ok := c.o.Quorum.Image().Txn(id)
 		aborted := ok && t.Revision != o.Txn.Revision &&
 			t.State != metadata.TxnPrepareCommit && t.State != metadata.TxnCompleteCommit
 		if known && (!o.Commit || !aborted) {
 			continue
 		}
-		if err := c.tellAborted(logs[0], o.Txn.ProducerID, mark.Unknown); err != nil {
+		if err := c.reportUncertainAbort(logs[0], o.Txn.ProducerID, mark.UnknownOffset); err != nil {
 			c.o.Logger.Error("failed to record possible data loss: a transaction was aborted although its producer "+
 				"may have committed it; kctl doctor may not report this loss", "txn", id, "err", err)
 		}
 	}
 }
 
-func outcomeIn(ctx context.Context, logs []replica.LocalLog, t *metadata.Txn) (commit, known bool) {
-	q, found := txn.InquiryInto(t), make([][]txn.Evidence, 1)
+func outcomeFromLogs(ctx context.Context, logs []replica.LocalLog, t *metadata.Txn) (commit, known bool) {
+	q, found := txn.OutcomeRecoveryOfOngoing(t), make([][]txn.MarkerEvidence, 1)
 	for _, l := range logs {
-		_ = searchLog(ctx, l, Questions{List: []txn.Question{q.Question}}, found) // it then gives no evidence
+		_ = searchLog(ctx, l, SearchRequest{Queries: []txn.MarkerQuery{q.MarkerQuery}}, found) // it then gives no evidence
 	}
-	d, known := q.Judge(found[0])
+	d, known := q.Resolve(found[0])
 	return d.Outcome == metadata.OutcomeCommit, known
 }
 
-// catchUp takes one step of txn.Rules.CatchUp, and reports whether none was left.
-func (c *Coordinator) catchUp(ctx context.Context, o txn.Overrun) bool {
+// skipUsedEpochs takes one step of txn.Rules.SkipUsedEpochs, and reports whether none was left.
+func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackID) bool {
 	t, _ := c.o.Quorum.Image().Txn(o.Txn.ID)
-	d := c.o.Rules.CatchUp(t, o, c.wallMillis())
+	d := c.o.Rules.SkipUsedEpochs(t, o, c.wallMillis())
 	if d.Command != nil {
 		c.reportProposal(c.o.Quorum.ProposeEach(ctx, []metadata.Command{d.Command})[0])
 	}
 	return d.Done()
 }
 
-// finishOverruns takes the steps that had to wait for markers.
-func (c *Coordinator) finishOverruns(ctx context.Context) {
+// finishFencing takes the steps that had to wait for markers.
+func (c *Coordinator) finishFencing(ctx context.Context) {
 	for {
 		changed, done := c.nextChange(), true
-		for _, o := range c.overruns {
-			done = c.catchUp(ctx, o) && done
+		for _, o := range c.rolledBackIDs {
+			done = c.skipUsedEpochs(ctx, o) && done
 		}
 		if done || ctx.Err() != nil {
 			return
 		}
-		tick.SleepOr(ctx.Done(), changed, forgottenInterval)
+		tick.SleepOrWake(ctx.Done(), changed, orphanScanInterval)
 	}
 }
 
 // isUsedEpoch reports whether a log had this epoch before the metadata gave it out.
 func (c *Coordinator) isUsedEpoch(id string, p txn.Producer) bool {
-	o, ok := c.overruns[id]
-	return ok && p.ID == o.Txn.ProducerID && p.Epoch <= o.Used
+	o, ok := c.rolledBackIDs[id]
+	return ok && p.ID == o.Txn.ProducerID && p.Epoch <= o.LastUsedEpoch
 }

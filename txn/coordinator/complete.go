@@ -19,14 +19,14 @@ import (
 // until one of its partitions changes or parkTime has passed.
 
 const (
-	retryPause = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryPause
-	// maxRetryPause is short, because a missing marker blocks read_committed consumers.
-	maxRetryPause = 250 * time.Millisecond
-	// attempts is how many times the markers are sent before a transaction is parked for a later
+	initialRetryBackoff = 5 * time.Millisecond // after a marker could not be written; doubled up to maxRetryBackoff
+	// maxRetryBackoff is short, because a missing marker blocks read_committed consumers.
+	maxRetryBackoff = 250 * time.Millisecond
+	// maxSendAttempts is how many times the markers are sent before a transaction is parked for a later
 	// retry.
-	attempts    = 8
-	parkTime    = 500 * time.Millisecond
-	peerTimeout = 5 * time.Second
+	maxSendAttempts = 8
+	parkTime        = 500 * time.Millisecond
+	peerTimeout     = 5 * time.Second
 	// leaderCheckInterval is how often a call that waits looks for a change of leader. Most calls
 	// end sooner, and waking them all at each change of the image would cost more.
 	leaderCheckInterval = 50 * time.Millisecond
@@ -84,14 +84,14 @@ func (c *Coordinator) enqueueCompletion(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w, parked := c.mu.parked[id]
-	places := workQueue / 2
+	places := maxCompletions / 2
 	switch {
 	case !parked || w.revision != t.Revision:
-		w, places = completion{id: id, revision: t.Revision, missing: t.Partitions, attempts: attempts}, workQueue
+		w, places = completion{id: id, revision: t.Revision, missing: t.Partitions, attempts: maxSendAttempts}, maxCompletions
 	case len(w.missing) > 0 && leaderless(im, w.missing):
 		return
 	case sumPartitionEpochs(im, w.missing) != w.epochs:
-		w.attempts = attempts
+		w.attempts = maxSendAttempts
 	case time.Now().Before(w.until):
 		return
 	default:
@@ -101,7 +101,7 @@ func (c *Coordinator) enqueueCompletion(id string) {
 		delete(c.mu.parked, id)
 		w.run = &runningCompletion{revision: w.revision, awaited: make(chan struct{}, 1), done: make(chan struct{})}
 		c.mu.working[id] = w.run
-		c.work <- w // never blocks: the capacity is workQueue
+		c.work <- w // never blocks: the capacity is maxCompletions
 	}
 }
 
@@ -134,16 +134,16 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 // true if markers are still missing. It uses only an image at least as new as this broker's term. A
 // deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
 func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
-	backoff := tick.Backoff{First: retryPause, Max: maxRetryPause}
+	backoff := tick.Backoff{First: initialRetryBackoff, Max: maxRetryBackoff}
 	var passing sync.WaitGroup
 	defer passing.Wait()
 	for n := 0; c.checkIsCoordinator(ctx) == nil; n++ {
 		im := c.o.Quorum.Image()
 		t, ok := im.Txn(w.id)
-		if !ok || t.Revision != w.revision || failpoint.Here(failpoint.BeforeMarkers, w.id) {
+		if !ok || t.Revision != w.revision || failpoint.Paused(failpoint.BeforeMarkers, w.id) {
 			return false
 		}
-		if n == 0 && txn.IsAheadOfLog(im, t) { // an entry passes while the markers are written
+		if n == 0 && txn.RevisionIsAheadOfLog(im, t) { // an entry passes while the markers are written
 			passing.Go(func() { _ = c.confirmImageIsCurrent(ctx) }) // without it, the next transaction begins later
 		}
 		var deposed bool
@@ -159,7 +159,7 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		if w.attempts--; w.attempts == 0 || leaderless(im, w.missing) {
 			return true
 		}
-		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
+		if !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return false
 		}
 	}
@@ -181,21 +181,21 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 	for _, at := range partitions {
 		switch topic, p := partitionOf(im, at); {
 		case p == nil: // the topic was deleted, so it needs no marker
-		case p.Leader == metadata.NoBroker || failpoint.Marker(t.ID, topic, at.Partition):
+		case p.Leader == metadata.NoBroker || failpoint.MarkerPaused(t.ID, topic, at.Partition):
 			missing = append(missing, at)
 		default:
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}
 	}
-	answers := make(chan markAnswer, len(byBroker))
-	ctx, cancel := c.whileTheyLead(ctx, peerTimeout, byBroker)
+	responses := make(chan markerResponse, len(byBroker))
+	ctx, cancel := c.contextUntilLeaderChange(ctx, peerTimeout, byBroker)
 	defer cancel()
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	left := len(byBroker)
 	for b, at := range byBroker {
-		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: at}
-		send := func() { answers <- markAnswer{at, c.requestMarkersFrom(ctx, b, m)} }
+		m := MarkerRequest{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: at}
+		send := func() { responses <- markerResponse{at, c.requestMarkersFrom(ctx, b, m)} }
 		if left--; left > 0 {
 			sending.Go(send)
 		} else {
@@ -203,7 +203,7 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 		}
 	}
 	for range byBroker {
-		a := <-answers
+		a := <-responses
 		for i, err := range a.errs {
 			if err != nil {
 				missing = append(missing, a.partitions[i])
@@ -215,10 +215,10 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 	return missing, deposed
 }
 
-// whileTheyLead returns the context for calls to the leaders of some partitions. It ends after the
+// contextUntilLeaderChange returns the context for calls to the leaders of some partitions. It ends after the
 // timeout, or once one of them has lost a partition: a leader that is gone never answers, and the
 // next attempt goes to its successor. Call the returned function exactly once.
-func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
+func (c *Coordinator) contextUntilLeaderChange(ctx context.Context, timeout time.Duration,
 	byBroker map[metadata.BrokerID][]metadata.TxnPartition,
 ) (context.Context, func()) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -226,7 +226,7 @@ func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
 	watcher := time.AfterFunc(leaderCheckInterval, func() {
 		defer close(ended)
 		for ctx.Err() == nil {
-			if !stillLead(c.o.Quorum.Image(), byBroker) {
+			if !leadersUnchanged(c.o.Quorum.Image(), byBroker) {
 				cancel()
 			}
 			tick.Sleep(ctx.Done(), leaderCheckInterval)
@@ -240,7 +240,7 @@ func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
 	}
 }
 
-func stillLead(im *metadata.Image, byBroker map[metadata.BrokerID][]metadata.TxnPartition) bool {
+func leadersUnchanged(im *metadata.Image, byBroker map[metadata.BrokerID][]metadata.TxnPartition) bool {
 	for broker, partitions := range byBroker {
 		for _, at := range partitions {
 			if _, p := partitionOf(im, at); p == nil || p.Leader != broker {
@@ -251,19 +251,19 @@ func stillLead(im *metadata.Image, byBroker map[metadata.BrokerID][]metadata.Txn
 	return true
 }
 
-type markAnswer struct {
+type markerResponse struct {
 	partitions []metadata.TxnPartition
 	errs       []error
 }
 
 // requestMarkersFrom asks a broker to write transaction markers, and returns the result for each
 // partition.
-func (c *Coordinator) requestMarkersFrom(ctx context.Context, broker metadata.BrokerID, m Marks) []error {
+func (c *Coordinator) requestMarkersFrom(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) []error {
 	if broker == c.o.BrokerID {
-		answer := make(chan []error, 1)
-		c.Mark(m, func(errs []error) { answer <- errs })
+		result := make(chan []error, 1)
+		c.WriteMarkers(m, func(errs []error) { result <- errs })
 		select {
-		case errs := <-answer:
+		case errs := <-result:
 			return errs
 		case <-ctx.Done():
 			return slices.Repeat([]error{ctx.Err()}, len(m.Partitions))
@@ -279,7 +279,7 @@ func (c *Coordinator) requestMarkersFrom(ctx context.Context, broker metadata.Br
 	case <-ctx.Done():
 		return slices.Repeat([]error{ctx.Err()}, len(m.Partitions))
 	}
-	errs, err := c.o.Peers.Mark(ctx, broker, m)
+	errs, err := c.o.Peers.WriteMarkers(ctx, broker, m)
 	if err != nil {
 		c.o.Logger.Debug("markers were not written", "txn", m.ID, "broker", int32(broker), "err", err)
 		return slices.Repeat([]error{err}, len(m.Partitions))
@@ -292,7 +292,7 @@ func (c *Coordinator) callLimiterFor(broker metadata.BrokerID) chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.calls[broker] == nil {
-		c.mu.calls[broker] = make(chan struct{}, workers)
+		c.mu.calls[broker] = make(chan struct{}, maxCallsPerBroker)
 	}
 	return c.mu.calls[broker]
 }

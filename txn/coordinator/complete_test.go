@@ -20,7 +20,7 @@ import (
 // others, and to no topic that is gone.
 func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := append(l.topic("t", 2, 3), l.topic("gone", 3)...)
 		moving := metadata.CreateTopic{ID: newID(t), Name: "moves", Partitions: [][]metadata.BrokerID{{3, 2}}}
 		l.must(moving)
@@ -30,7 +30,7 @@ func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
 		alive := false
 		var mu sync.Mutex
 		s.change(func() {
-			s.mu.mark = func(_ context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(_ context.Context, b metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				mu.Lock()
 				defer mu.Unlock()
 				if b == 3 && !alive {
@@ -75,14 +75,14 @@ func TestMarkersAreSentUntilEveryPartitionHasItsOwn(t *testing.T) {
 // its answer; meanwhile the transaction was completed, and the next one of the same producer decided.
 func TestMarkersOfOneTransactionAreNotThoseOfTheNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2, 3, 2)
 		_, s := l.join(1, nil)
 		next := uint64(0)
 		var mu sync.Mutex
 		var marked []metadata.TxnPartition
 		s.change(func() {
-			s.mu.mark = func(_ context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(_ context.Context, b metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				mu.Lock()
 				defer mu.Unlock()
 				switch {
@@ -116,12 +116,12 @@ func TestMarkersOfOneTransactionAreNotThoseOfTheNext(t *testing.T) {
 // TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne.
 func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		_, old := l.join(1, nil)
 		_, newer := l.join(2, nil)
 		at := l.topic("t", 2, 3)
 		old.change(func() {
-			old.mu.mark = func(_ context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+			old.mu.mark = func(_ context.Context, b metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				if b == 3 {
 					return []error{&producer.CoordinatorEpochError{Epoch: m.CoordinatorEpoch, Newest: 5}}, nil
 				}
@@ -148,9 +148,9 @@ func TestPartitionThatKnowsANewerCoordinatorStopsTheOldOne(t *testing.T) {
 func TestWorkOnMarkersIsBounded(t *testing.T) {
 	testkit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
-		const n = workQueue + 100
+		const n = maxCompletions + 100
 		l.open(n, at)
 		for x := range l.mu.image.Txns() {
 			l.decide(x.ID)
@@ -160,7 +160,7 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 		var mu sync.Mutex
 		open, most := map[string]bool{}, 0
 		s.change(func() {
-			s.mu.mark = func(ctx context.Context, _ metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(ctx context.Context, _ metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				mu.Lock()
 				if open[m.ID] {
 					t.Errorf("two at work on %s", m.ID)
@@ -187,7 +187,7 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 		c.mu.Lock()
 		working := len(c.mu.working)
 		c.mu.Unlock()
-		if working != workQueue || most != workers {
+		if working != maxCompletions || most != maxCallsPerBroker {
 			t.Errorf("%d wait, %d at a time", working, most)
 		}
 		close(release)
@@ -207,7 +207,7 @@ func TestWorkOnMarkersIsBounded(t *testing.T) {
 // the wall clock aborts none, and one who comes back to the job gives everybody a full term.
 func TestOverdueTransactionsAreAbortedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		_, s := l.join(1, func(o *Options) {
 			o.AbortInterval = time.Second
@@ -243,9 +243,9 @@ func TestOverdueTransactionsAreAbortedTogether(t *testing.T) {
 // or whose markers may not be synced.
 func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
-		const n = 3*expireAtATime + 50
+		const n = 3*maxCommandsPerProposal + 50
 		_, s := l.join(1, func(o *Options) { o.AbortInterval, o.ExpireInterval = 1000*time.Hour, time.Minute })
 		l.open(n+1, at)
 		for x := range s.Image().Txns() {
@@ -267,7 +267,7 @@ func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 		}
 		s.change(func() {
 			for _, cs := range s.mu.proposals {
-				if len(cs) > expireAtATime {
+				if len(cs) > maxCommandsPerProposal {
 					t.Errorf("%d commands in one proposal", len(cs))
 				}
 			}
@@ -281,35 +281,35 @@ func TestUnusedIDsAreForgottenInPortions(t *testing.T) {
 // TestMarkersForARevisionThatIsNotKnownYet wait until it is, a little, and for an old one nothing is written.
 func TestMarkersForARevisionThatIsNotKnownYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, _ := l.join(1, nil)
 		at := l.topic("t", 1)
 		l.open(2, at)
 		ask := func(id string, revision uint64) chan error {
-			answer := make(chan error, 1)
-			c.Mark(Marks{ID: id, Revision: revision, CoordinatorEpoch: 1, Partitions: at}, func(errs []error) { answer <- errs[0] })
+			result := make(chan error, 1)
+			c.WriteMarkers(MarkerRequest{ID: id, Revision: revision, CoordinatorEpoch: 1, Partitions: at}, func(errs []error) { result <- errs[0] })
 			synctest.Wait()
-			return answer
+			return result
 		}
 		open := l.txn("x-0")
-		early := ask("x-0", open.Revision+1)
+		parked := ask("x-0", open.Revision+1)
 		never := ask("x-1", open.Revision+1_000_000)
-		if len(early)+len(never) > 0 {
+		if len(parked)+len(never) > 0 {
 			t.Error("answered before the revision is known")
 		}
 		l.decide("x-0")
-		if err := <-early; err != nil {
+		if err := <-parked; err != nil {
 			t.Errorf("known meanwhile: %v", err)
 		}
 		p, err := c.o.Set.ByID(at[0].Topic, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		end := p.Readable()
-		if err := <-ask("x-0", open.Revision); err != nil || p.Readable() != end {
-			t.Errorf("an old revision: %v, the log went on from %d to %d", err, end, p.Readable())
+		end := p.ReadableBytes()
+		if err := <-ask("x-0", open.Revision); err != nil || p.ReadableBytes() != end {
+			t.Errorf("an old revision: %v, the log went on from %d to %d", err, end, p.ReadableBytes())
 		}
-		time.Sleep(earlyWait + time.Second)
+		time.Sleep(parkedRequestWait + time.Second)
 		l.decide("x-1")
 		wantError(t, "waited too long", <-never, ErrNotAvailable)
 		stuck := ask("x-1", 1<<60)
@@ -324,12 +324,12 @@ func TestMarkersForARevisionThatIsNotKnownYet(t *testing.T) {
 func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 	for _, offline := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newMetalog(t)
+			l := newFakeMetadataLog(t)
 			at := l.topic("t", 2, 3)
 			c, s := l.join(1, nil)
 			var asked atomic.Int32
 			s.change(func() {
-				s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+				s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m MarkerRequest) ([]error, error) {
 					if b == 3 {
 						<-ctx.Done()
 						return nil, ctx.Err()
@@ -353,7 +353,7 @@ func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 			time.Sleep(3 * time.Second)
 
 			began := time.Now()
-			p, err := c.Init(t.Context(), txn.Init{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+			p, err := c.Init(t.Context(), txn.InitRequest{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
 			for i := 0; i < 3 && err == nil; i++ {
 				if err = c.Add(t.Context(), "healthy", p, at[:1]); err == nil {
 					p, err = c.commit("healthy", p)
@@ -379,13 +379,13 @@ func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 
 func TestMarkersTurnToANewLeaderAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		topic := metadata.CreateTopic{ID: newID(t), Name: "moves", Partitions: [][]metadata.BrokerID{{3, 2}}}
 		l.topic("t", 2, 3)
 		l.must(topic)
 		_, s := l.join(1, nil)
 		s.change(func() {
-			s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				if b == 3 {
 					<-ctx.Done()
 				}

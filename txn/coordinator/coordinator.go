@@ -53,15 +53,15 @@ type ProducerIDs interface {
 
 // Peers asks other brokers to write markers, to sync, and to begin transactions.
 type Peers interface {
-	// Mark asks a broker to write markers. It returns a result for each partition, or an error if
+	// WriteMarkers asks a broker to write markers. It returns a result for each partition, or an error if
 	// the broker did not answer.
-	Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
+	WriteMarkers(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error)
 	// Sync calls Coordinator.Sync on another broker.
-	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
+	Sync(ctx context.Context, broker metadata.BrokerID, s SyncRequest) error
 	// Begin calls Coordinator.ServeBegin on another broker.
-	Begin(ctx context.Context, broker metadata.BrokerID, b Begins) (index uint64, err error)
-	// Search calls Coordinator.Search on another broker.
-	Search(ctx context.Context, broker metadata.BrokerID, q Questions) (Answers, error)
+	Begin(ctx context.Context, broker metadata.BrokerID, b BeginRequest) (index uint64, err error)
+	// SearchMarkers calls Coordinator.SearchMarkers on another broker.
+	SearchMarkers(ctx context.Context, broker metadata.BrokerID, q SearchRequest) (SearchResponse, error)
 }
 
 // Options configures a Coordinator.
@@ -72,8 +72,8 @@ type Options struct {
 	IDs      ProducerIDs
 	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
-	Offsets   Offsets // writes the markers of __consumer_offsets; nil: no group coordinator
-	Peers     Peers   // nil: there are no other brokers
+	Offsets   OffsetsTopicWriter // writes the markers of __consumer_offsets; nil: no group coordinator
+	Peers     Peers              // nil: there are no other brokers
 	Rules     txn.Rules
 	// IntactSince is cluster.Member.IntactSince. Nil: this broker has never lost a record.
 	IntactSince func() (index uint64, registered bool)
@@ -87,7 +87,7 @@ type Options struct {
 	Cutoff func(term time.Duration) time.Time
 	// Expiry returns the transactional.id.expiration.ms that is in force. nil: Rules.Expiry.
 	Expiry func() time.Duration
-	// IdleBytes is memory.Budget.IdleBytes. 0: nothing is dropped early.
+	// IdleBytes is memory.Budget.ProducerStateBytes. 0: nothing is dropped early.
 	IdleBytes int64
 	Logger    *slog.Logger
 	Failures  *failing.Tracker
@@ -97,18 +97,18 @@ type Options struct {
 // Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.
 // Calls that wait need Run.
 type Coordinator struct {
-	o       Options
-	start   time.Time // the origin of the monotonic time
-	metrics *metrics
-	term    atomic.Uint64   // the term in which a barrier has made the image current
-	work    chan completion // completions to be started
-	marker  markerWriter
-	crowd   crowd
+	o        Options
+	start    time.Time // the origin of the monotonic time
+	metrics  *metrics
+	term     atomic.Uint64   // the term in which a barrier has made the image current
+	work     chan completion // completions to be started
+	marker   markerWriter
+	eviction evictor
 
 	unapplied chan uint64 // capacity 1: the newest index that followPartitions has yet to await
 
-	overruns    map[string]txn.Overrun // by transactional id; only CompareLogs changes it
-	toldAborted map[openTxn]bool       // belongs to endForgottenTxns
+	rolledBackIDs  map[string]txn.RolledBackID // by transactional id; only DetectMetadataRollback changes it
+	abortsReported map[openTxn]bool            // belongs to endOrphanedTxns
 
 	mu struct {
 		sync.Mutex
@@ -123,8 +123,8 @@ type Coordinator struct {
 
 // Limits on the concurrent work of writing transaction markers.
 const (
-	workers   = 64   // requests for markers in flight to one broker
-	workQueue = 8192 // transactions completed at a time; sweep finds the overflow
+	maxCallsPerBroker = 64   // requests for markers in flight to one broker
+	maxCompletions    = 8192 // transactions completed at a time; sweep finds the overflow
 )
 
 // New makes a Coordinator. It starts nothing.
@@ -147,12 +147,12 @@ func New(o Options) *Coordinator {
 	if o.ExpireInterval <= 0 {
 		o.ExpireInterval = time.Hour
 	}
-	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o)}
-	c.crowd.wake, c.mu.dropped = make(chan struct{}, 1), make(chan struct{})
+	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, maxCompletions), metrics: newMetrics(o)}
+	c.eviction.wake, c.mu.dropped = make(chan struct{}, 1), make(chan struct{})
 	c.unapplied = make(chan uint64, 1)
-	c.crowd.waitAt.Store(metadata.MaxTxns)
+	c.eviction.blockAt.Store(metadata.MaxTxns)
 	c.marker.init(o, c.metrics)
-	c.overruns, c.toldAborted = map[string]txn.Overrun{}, map[openTxn]bool{}
+	c.rolledBackIDs, c.abortsReported = map[string]txn.RolledBackID{}, map[openTxn]bool{}
 	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
 	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]*runningCompletion{}
 	return c
@@ -163,7 +163,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for _, run := range []func(context.Context){
-		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions, c.endForgottenTxns, c.finishOverruns, c.dropIdle,
+		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainUnsyncedOutcomes, c.endOrphanedTxns, c.finishFencing, c.evictIdle,
 		c.followPartitions,
 	} {
 		wg.Go(func() { run(ctx) })

@@ -22,17 +22,17 @@ func wantError(t *testing.T, what string, got, want error) {
 }
 
 func (c *Coordinator) initX() (txn.Producer, error) {
-	return c.Init(context.Background(), txn.Init{ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+	return c.Init(context.Background(), txn.InitRequest{ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
 }
 
 func (c *Coordinator) commit(id string, p txn.Producer) (txn.Producer, error) {
-	return c.End(context.Background(), id, txn.End{Producer: p, Commit: true, Bump: true})
+	return c.End(context.Background(), id, txn.EndRequest{Producer: p, Commit: true, BumpEpoch: true})
 }
 
 // TestOnlyTheLeaderOfTheLogCoordinates, while what the leaders of partitions ask is answered on every broker.
 func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		c, s := l.join(1, nil)
 		l.open(1, at)
@@ -42,7 +42,7 @@ func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 		wantError(t, "Add", c.Add(t.Context(), "x-0", p, at), ErrNotCoordinator)
 		_, err = c.commit("x-0", p)
 		wantError(t, "End", err, ErrNotCoordinator)
-		_, err = c.Current(t.Context())
+		_, err = c.CurrentImage(t.Context())
 		wantError(t, "Current", err, ErrNotCoordinator)
 		if len(s.mu.proposals) > 0 {
 			t.Errorf("proposed %v", s.mu.proposals)
@@ -65,7 +65,7 @@ func TestOnlyTheLeaderOfTheLogCoordinates(t *testing.T) {
 // TestNewLeaderKnowsEverythingBeforeItAnswers: once in a term it waits for the log.
 func TestNewLeaderKnowsEverythingBeforeItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, s := l.join(1, func(o *Options) { o.AbortInterval = time.Hour })
 		s.change(func() { s.mu.barred = errors.New("no quorum") })
 		s.lead(1)
@@ -95,7 +95,7 @@ func TestNewLeaderKnowsEverythingBeforeItAnswers(t *testing.T) {
 // Fatal errors are never based on stale metadata; a decision that loses a race is retried.
 func TestRefusalIsNeverFromAnOldImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		c, s := l.join(1, nil)
 		s.lead(1)
@@ -119,27 +119,27 @@ func TestRefusalIsNeverFromAnOldImage(t *testing.T) {
 // sends them, with its own epoch, and gives the client that asks again the same answer.
 func TestLeadershipLostDuringACommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 3)
 		a, sa := l.join(1, nil)
 		b, sb := l.join(2, nil)
 		sa.lead(4)
-		var asked []Marks
+		var asked []MarkerRequest
 		sb.change(func() {
-			sb.mu.mark = func(_ context.Context, _ metadata.BrokerID, m Marks) ([]error, error) {
+			sb.mu.mark = func(_ context.Context, _ metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				asked = append(asked, m)
 				return make([]error, len(m.Partitions)), nil
 			}
 		})
 		sa.change(func() {
-			sa.mu.mark = func(context.Context, metadata.BrokerID, Marks) ([]error, error) {
+			sa.mu.mark = func(context.Context, metadata.BrokerID, MarkerRequest) ([]error, error) {
 				t.Error("a deposed coordinator sends markers")
 				return nil, errors.New("unreachable")
 			}
 		})
 		l.open(1, at)
 		p := txn.Producer{ID: 1000}
-		if _, err := a.Current(t.Context()); err != nil {
+		if _, err := a.CurrentImage(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		sa.change(func() { sa.mu.lost, sa.mu.after = &quorum.UnknownOutcomeError{Err: context.Canceled}, sa.depose })
@@ -161,7 +161,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 		if len(asked) != 1 || asked[0].CoordinatorEpoch != 5 || !slices.Equal(asked[0].Partitions, at) {
 			t.Errorf("asked for %+v", asked)
 		}
-		_, err = b.End(t.Context(), "x-0", txn.End{Producer: p, Bump: true})
+		_, err = b.End(t.Context(), "x-0", txn.EndRequest{Producer: p, BumpEpoch: true})
 		wantError(t, "the other outcome", err, txn.ErrState)
 	})
 }
@@ -169,7 +169,7 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 // TestOvertakenDecisionsAreMadeAgain, but not for ever.
 func TestOvertakenDecisionsAreMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, s := l.join(1, nil)
 		s.lead(1)
 		if p, err := c.initX(); err != nil || p.Epoch != 0 {
@@ -203,7 +203,7 @@ func TestOvertakenDecisionsAreMadeAgain(t *testing.T) {
 // changed nothing, and succeeds once there is room.
 func TestFullLogTellsProducersToComeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		c, s := l.join(1, nil)
 		s.lead(1)
@@ -249,12 +249,12 @@ func TestFullLogTellsProducersToComeAgain(t *testing.T) {
 // TestCallWaitsForTheTransactionBefore, but not for long: the client comes again.
 func TestCallWaitsForTheTransactionBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		c, s := l.join(1, nil)
 		reachable := time.Now().Add(3 * time.Second)
 		s.change(func() {
-			s.mu.mark = func(_ context.Context, _ metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(_ context.Context, _ metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				if time.Now().Before(reachable) {
 					return nil, errors.New("unreachable")
 				}
@@ -284,16 +284,16 @@ func TestCallWaitsForTheTransactionBefore(t *testing.T) {
 
 func TestStaleCoordinatorDoesNotDescribeFromMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		at := l.topic("t", 2)
 		c, s := l.join(1, nil)
 		s.lead(1)
 		s.change(func() { s.mu.stale, s.mu.full = true, &quorum.NotLeaderError{} })
 		l.open(1, at)
-		_, err := c.Current(t.Context())
+		_, err := c.CurrentImage(t.Context())
 		wantError(t, "while cut off", err, ErrNotAvailable)
 		s.change(func() { s.mu.full = nil })
-		im, err := c.Current(t.Context())
+		im, err := c.CurrentImage(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -305,7 +305,7 @@ func TestStaleCoordinatorDoesNotDescribeFromMemory(t *testing.T) {
 
 func TestClockJumpExpiresNoTransactionalID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		var jump atomic.Int64
 		c, s := l.join(1, func(o *Options) {
 			o.Wall = func() time.Time { return time.Now().Add(time.Duration(jump.Load())) }

@@ -14,58 +14,58 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// roomInOneLog is how many producers a log keeps although the broker has room for more. Its appends
+// producerCapacityPerLog is how many producers a log keeps although the broker has room for more. Its appends
 // wait while they are written into a snapshot.
-const roomInOneLog = commitlog.DefaultMaxProducers / 4 * 3
+const producerCapacityPerLog = commitlog.DefaultMaxProducers / 4 * 3
 
-// dropIdleProducers keeps the producers of this broker's logs within their room.
-func (c *Coordinator) dropIdleProducers(ctx context.Context) {
-	s, im, room := &c.crowd.producers, c.o.Quorum.Image(), int(c.o.IdleBytes/producer.Bytes)
+// evictIdleProducers keeps the producers of this broker's logs within their room.
+func (c *Coordinator) evictIdleProducers(ctx context.Context) {
+	s, im, capacity := &c.eviction.producers, c.o.Quorum.Image(), int(c.o.IdleBytes/producer.BytesPerProducer)
 	count, most := 0, 0
 	for l := range c.o.Set.AllLogs(im) {
 		n := l.ProducerCount()
 		count, most = count+n, max(most, n)
 	}
 	c.metrics.producers.Set(float64(count))
-	c.endCrowding(s, count)
+	c.resolveEvictionFinding(s, count)
 	began := c.monotonicNow()
-	if count <= room && most <= roomInOneLog || began < s.notBefore {
+	if count <= capacity && most <= producerCapacityPerLog || began < s.notBefore {
 		return
 	}
-	logs, needed := slices.Collect(c.o.Set.AllLogs(im)), txn.NeededProducers(im)
+	logs, needed := slices.Collect(c.o.Set.AllLogs(im)), txn.UnevictableProducers(im)
 	topic, dropped := topicWithMostProducers(im, logs), 0
 	for i, l := range logs {
-		if n := l.ProducerCount(); n > roomInOneLog {
-			dropped += c.dropOldestProducers(ctx, logs[i:i+1], n-txn.LowWater(roomInOneLog), needed)
+		if n := l.ProducerCount(); n > producerCapacityPerLog {
+			dropped += c.evictOldestProducers(ctx, logs[i:i+1], n-txn.EvictionTarget(producerCapacityPerLog), needed)
 		}
 	}
-	if count-dropped > room {
-		dropped += c.dropOldestProducers(ctx, logs, count-dropped-txn.LowWater(room), needed)
+	if count-dropped > capacity {
+		dropped += c.evictOldestProducers(ctx, logs, count-dropped-txn.EvictionTarget(capacity), needed)
 	}
 	c.metrics.droppedProducers.Add(float64(dropped))
-	s.notBefore = began + min(crowdPauseFactor*(c.monotonicNow()-began), txn.LiveFor/10)
+	s.notBefore = began + min(evictionBackoffFactor*(c.monotonicNow()-began), txn.MinIdleTime/10)
 	// Many producers that all write are no fault, unless a log nears the bound at which it drops those too.
-	if dropped > 0 || most > txn.LowWater(max(room, commitlog.DefaultMaxProducers)) {
-		s.room = min(room, count-dropped)
-		c.tellCrowding(s, failing.Work{Part: failing.Producers, Topic: topic, Name: topic}, fmt.Errorf(
+	if dropped > 0 || most > txn.EvictionTarget(max(capacity, commitlog.DefaultMaxProducers)) {
+		s.capacity = min(capacity, count-dropped)
+		c.reportEviction(s, failing.Task{Kind: failing.Producers, Topic: topic, Name: topic}, fmt.Errorf(
 			"the broker tracks %d producers in total, and this topic has the most; the limit is %d per broker "+
 				"and %d per partition",
-			count, room, min(room, roomInOneLog)))
+			count, capacity, min(capacity, producerCapacityPerLog)))
 	}
 }
 
-// dropOldestProducers drops about n producers of some logs, as far as they may go, and returns how
+// evictOldestProducers drops about n producers of some logs, as far as they may go, and returns how
 // many it has dropped.
-func (c *Coordinator) dropOldestProducers(ctx context.Context, logs []replica.LocalLog, n int, needed map[int64]bool,
+func (c *Coordinator) evictOldestProducers(ctx context.Context, logs []replica.LocalLog, n int, needed map[int64]bool,
 ) (dropped int) {
-	mayGo := func(l replica.LocalLog, newest int64) func(id, wroteMs int64) bool {
-		recent := c.crowd.served.RecentIn(l.At)
+	evictable := func(l replica.LocalLog, newest int64) func(id, wroteMs int64) bool {
+		recent := c.eviction.recentWrites.RecentIn(l.At)
 		return func(id, wroteMs int64) bool { return wroteMs <= newest && !recent(wroteMs) && !needed[id] }
 	}
 	var times []int64
 	for _, l := range logs {
-		idle := mayGo(l, math.MaxInt64)
-		commitlog.IdleProducersOf(l.Log).Each(func(id, wroteMs int64) {
+		idle := evictable(l, math.MaxInt64)
+		commitlog.IdleProducerSet(l.Log).Each(func(id, wroteMs int64) {
 			if idle(id, wroteMs) {
 				times = append(times, wroteMs)
 			}
@@ -74,7 +74,7 @@ func (c *Coordinator) dropOldestProducers(ctx context.Context, logs []replica.Lo
 	slices.Sort(times)
 	for _, l := range logs {
 		if len(times) > 0 && ctx.Err() == nil {
-			dropped += commitlog.IdleProducersOf(l.Log).Forget(mayGo(l, times[min(n, len(times))-1]))
+			dropped += commitlog.IdleProducerSet(l.Log).Drop(evictable(l, times[min(n, len(times))-1]))
 		}
 	}
 	return dropped

@@ -21,8 +21,8 @@ import (
 
 func TestIdleProducersGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, failures := newMetalog(t), failing.NewTracker()
-		_, s := l.join(1, func(o *Options) { o.IdleBytes, o.Failures = 80*producer.Bytes, failures })
+		l, failures := newFakeMetadataLog(t), failing.NewTracker()
+		_, s := l.join(1, func(o *Options) { o.IdleBytes, o.Failures = 80*producer.BytesPerProducer, failures })
 		s.lead(1)
 		at := l.topic("t", 1)
 		p, err := s.set.ByID(at[0].Topic, 0)
@@ -30,12 +30,12 @@ func TestIdleProducersGiveWay(t *testing.T) {
 			w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: id})
 			err = errors.Join(err, w.Append(batch.Record{}))
 			b, _ := w.Build()
-			if _, refused := p.Append(b, replica.AppendOptions{Now: time.Now()}); errors.Join(err, refused) != nil {
-				t.Fatal(err, refused)
+			if _, rejected := p.Append(b, replica.AppendOptions{Now: time.Now()}); errors.Join(err, rejected) != nil {
+				t.Fatal(err, rejected)
 			}
 			time.Sleep(time.Millisecond)
 		}
-		time.Sleep(txn.LiveFor - time.Second)
+		time.Sleep(txn.MinIdleTime - time.Second)
 		if all, _ := p.Producers(); len(all) != 100 || len(failures.Failures()) > 0 {
 			t.Fatalf("%d recent producers are left: %v", len(all), failures.Failures())
 		}
@@ -43,7 +43,7 @@ func TestIdleProducersGiveWay(t *testing.T) {
 		if all, _ := p.Producers(); len(all) != 70 || all[0].ID != 30 {
 			t.Errorf("%d producers are left, from %d", len(all), all[0].ID)
 		}
-		if told := failures.Failures(); len(told) != 1 || told[0].Part != failing.Producers || told[0].Topic != "t" {
+		if told := failures.Failures(); len(told) != 1 || told[0].Kind != failing.Producers || told[0].Topic != "t" {
 			t.Errorf("told: %v", told)
 		}
 	})
@@ -51,15 +51,15 @@ func TestIdleProducersGiveWay(t *testing.T) {
 
 func TestNewIDAtTheLimitIsRetriedAndKnownOnesWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, s := newMetalog(t).join(1, nil)
+		c, s := newFakeMetadataLog(t).join(1, nil)
 		s.lead(1)
-		c.crowd.waitAt.Store(1)
+		c.eviction.blockAt.Store(1)
 		for range 2 {
 			if _, err := c.initX(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, err := c.Init(t.Context(), txn.Init{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
+		_, err := c.Init(t.Context(), txn.InitRequest{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
 		wantError(t, "a new id", err, txn.ErrTooManyIDs)
 	})
 }
@@ -73,27 +73,27 @@ func (q slowQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []er
 
 func TestManyClientsDoNotOutrunTheDropping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const clients, room = 300, 2000
-		c, s := newMetalog(t).join(1, func(o *Options) { o.IdleBytes, o.Quorum = room*580, slowQuorum{o.Quorum} })
+		const clients, capacity = 300, 2000
+		c, s := newFakeMetadataLog(t).join(1, func(o *Options) { o.IdleBytes, o.Quorum = capacity*580, slowQuorum{o.Quorum} })
 		s.lead(1)
 		tasks.Each(clients, 15_000, func(i int) {
-			q := txn.Init{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+			q := txn.InitRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
 			_, err := c.Init(t.Context(), q)
-			if n := s.Image().TxnCount(); (err != nil || n > room+3*clients) && !t.Failed() {
+			if n := s.Image().TxnCount(); (err != nil || n > capacity+3*clients) && !t.Failed() {
 				t.Errorf("%d ids after the number %d: %v", n, i, err)
 			}
 		})
 	})
 }
 
-// forgetlessQuorum drops no id while it fails, like a controller that is deposed in each round.
-type forgetlessQuorum struct {
+// failingEvictionQuorum drops no id while it fails, like a controller that is deposed in each round.
+type failingEvictionQuorum struct {
 	Quorum
 	fails *atomic.Bool
 }
 
-func (q forgetlessQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
-	if _, forgets := cs[0].(metadata.ForgetTxn); forgets && q.fails.Load() {
+func (q failingEvictionQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
+	if _, forgets := cs[0].(metadata.DeleteTxn); forgets && q.fails.Load() {
 		return slices.Repeat([]error{context.DeadlineExceeded}, len(cs))
 	}
 	return q.Quorum.ProposeEach(ctx, cs)
@@ -101,18 +101,18 @@ func (q forgetlessQuorum) ProposeEach(ctx context.Context, cs []metadata.Command
 
 func TestFailedDroppingMakesNoRoomForNewIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const room = 200
+		const capacity = 200
 		var fails atomic.Bool
-		c, s := newMetalog(t).join(1, func(o *Options) {
-			o.IdleBytes, o.Quorum = room*580, forgetlessQuorum{o.Quorum, &fails}
+		c, s := newFakeMetadataLog(t).join(1, func(o *Options) {
+			o.IdleBytes, o.Quorum = capacity*580, failingEvictionQuorum{o.Quorum, &fails}
 		})
 		s.lead(1)
-		for i := range 3 * room {
-			fails.Store(i < 2*room)
-			q := txn.Init{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+		for i := range 3 * capacity {
+			fails.Store(i < 2*capacity)
+			q := txn.InitRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
 			_, err := c.Init(t.Context(), q)
 			synctest.Wait()
-			if n := s.Image().TxnCount(); n > room+room/4 || err != nil && !fails.Load() {
+			if n := s.Image().TxnCount(); n > capacity+capacity/4 || err != nil && !fails.Load() {
 				t.Fatalf("%d ids after the number %d: %v", n, i, err)
 			}
 		}

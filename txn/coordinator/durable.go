@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Before it decides a commit, the coordinator has the leaders sync the partitions that txn.MustSync
+// Before it decides a commit, the coordinator has the leaders sync the partitions that txn.PartitionsToSync
 // names. A sync does not bring back what a power failure lost while the transaction was open, and
 // no log shows that its end is missing. But acknowledged records are lost only if every in-sync
 // replica restarts without proof that its logs are complete. So a leader that has started that way
@@ -28,10 +28,10 @@ import (
 // timeout.
 const syncWait = 4 * time.Second
 
-// Syncs asks a leader to sync partitions of an open transaction on all in-sync replicas.
-type Syncs struct {
+// SyncRequest asks a leader to sync partitions of an open transaction on all in-sync replicas.
+type SyncRequest struct {
 	ID         string // transactional id
-	Begun      uint64 // the index of the metadata log at which the transaction began
+	BeginIndex uint64 // the index of the metadata log at which the transaction began
 	Partitions []metadata.TxnPartition
 }
 
@@ -40,7 +40,7 @@ type Syncs struct {
 // Errors: txn.ErrRecordsLost, txn.ErrBusy.
 func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	im := c.o.Quorum.Image()
-	partitions := txn.MustSync(t, func(topic uuid.UUID) txn.Durability { return c.durabilityOf(im, topic, t.Revision) })
+	partitions := txn.PartitionsToSync(t, func(topic uuid.UUID) txn.Durability { return c.durabilityOf(im, topic, t.Revision) })
 	if len(partitions) == 0 {
 		return nil
 	}
@@ -55,15 +55,17 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}
 	}
-	ctx, cancel := c.whileTheyLead(ctx, syncWait, byBroker)
+	ctx, cancel := c.contextUntilLeaderChange(ctx, syncWait, byBroker)
 	defer cancel()
 	errs := make([]error, len(byBroker))
 	var asking sync.WaitGroup
 	i := 0
 	for broker, at := range byBroker {
-		answer := &errs[i]
+		result := &errs[i]
 		i++
-		asking.Go(func() { *answer = c.askToSync(ctx, broker, Syncs{ID: t.ID, Begun: t.Revision, Partitions: at}) })
+		asking.Go(func() {
+			*result = c.syncOnBroker(ctx, broker, SyncRequest{ID: t.ID, BeginIndex: t.Revision, Partitions: at})
+		})
 	}
 	asking.Wait()
 	if slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, txn.ErrRecordsLost) }) {
@@ -78,18 +80,18 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 
 // durabilityOf returns the durability of a topic for a transaction that began at the given index of
 // the metadata log.
-func (c *Coordinator) durabilityOf(im *metadata.Image, topic uuid.UUID, begun uint64) txn.Durability {
+func (c *Coordinator) durabilityOf(im *metadata.Image, topic uuid.UUID, beginIndex uint64) txn.Durability {
 	t, ok := im.TopicByID(topic)
 	switch {
 	case !ok || !c.o.Set.MayUseFsync(im, t.Name):
 		return txn.Cached
-	case c.o.Set.SyncedSince(t.Name, begun):
+	case c.o.Set.SyncedSince(t.Name, beginIndex):
 		return txn.Synced
 	}
 	return txn.PartlySynced
 }
 
-func (c *Coordinator) askToSync(ctx context.Context, broker metadata.BrokerID, s Syncs) error {
+func (c *Coordinator) syncOnBroker(ctx context.Context, broker metadata.BrokerID, s SyncRequest) error {
 	switch {
 	case broker == c.o.BrokerID:
 		return c.Sync(ctx, s)
@@ -103,11 +105,11 @@ func (c *Coordinator) askToSync(ctx context.Context, broker metadata.BrokerID, s
 // broker leads. It serves the coordinator of transactions, which may be another broker.
 //
 // Errors: txn.ErrRecordsLost; any other is worth a retry.
-func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
+func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
 	switch since, registered := c.o.IntactSince(); {
 	case !registered:
 		return ErrNotAvailable
-	case s.Begun <= since:
+	case s.BeginIndex <= since:
 		c.o.Logger.Warn("rejected a commit because records of the transaction may have been lost in a power failure",
 			"txn", s.ID)
 		return txn.ErrRecordsLost
@@ -120,7 +122,7 @@ func (c *Coordinator) Sync(ctx context.Context, s Syncs) error {
 		if parts[i], err = c.o.Set.ByID(at.Topic, at.Partition); err != nil {
 			return err
 		}
-		if ends[i], err = replica.ProgressOf(parts[i]); err != nil {
+		if ends[i], err = replica.LeaderProgress(parts[i]); err != nil {
 			return err
 		}
 		parts[i].RequestDurable(ends[i].End)

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-func (l *metalog) setDurability(r metadata.Resource, durability string) {
+func (l *fakeMetadataLog) setDurability(r metadata.Resource, durability string) {
 	l.t.Helper()
 	l.must(metadata.SetConfigs{Resource: r, Set: map[string]string{"karst.durability": durability}})
 }
@@ -31,7 +31,7 @@ func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
 		"an abort":         {settings{brokers: "cache", topicA: "fsync"}, false, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newMetalog(t)
+			l := newFakeMetadataLog(t)
 			partitions := slices.Concat(l.topic("a", 2, 2), l.topic("b", 3, 3))
 			for r, durability := range c.set {
 				l.setDurability(r, durability)
@@ -44,9 +44,9 @@ func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
 			s.lead(1)
 			var asked []metadata.BrokerID
 			s.change(func() {
-				s.mu.sync = func(broker metadata.BrokerID, _ Syncs) error { asked = append(asked, broker); return nil }
+				s.mu.sync = func(broker metadata.BrokerID, _ SyncRequest) error { asked = append(asked, broker); return nil }
 			})
-			_, err := co.End(t.Context(), "x-0", txn.End{Producer: txn.Producer{ID: 1000}, Commit: c.commit, Bump: true})
+			_, err := co.End(t.Context(), "x-0", txn.EndRequest{Producer: txn.Producer{ID: 1000}, Commit: c.commit, BumpEpoch: true})
 			if err != nil || !slices.Equal(asked, c.want) {
 				t.Errorf("%s: asked %v, want %v: %v", name, asked, c.want, err)
 			}
@@ -56,19 +56,19 @@ func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
 
 func TestCommitIsNotDecidedWithoutItsSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		l.open(1, slices.Concat(l.topic("a", 2), l.topic("b", 3)))
 		l.setDurability(metadata.Resource{Type: metadata.ResourceTopic, Name: "a"}, "fsync")
 		c, s := l.join(1, nil)
 		s.lead(1)
-		for answer, want := range map[error]error{
+		for result, want := range map[error]error{
 			errors.New("unreachable"): txn.ErrBusy, txn.ErrRecordsLost: txn.ErrRecordsLost,
 		} {
-			s.change(func() { s.mu.sync = func(metadata.BrokerID, Syncs) error { return answer } })
+			s.change(func() { s.mu.sync = func(metadata.BrokerID, SyncRequest) error { return result } })
 			_, err := c.commit("x-0", txn.Producer{ID: 1000})
-			wantError(t, answer.Error(), err, want)
+			wantError(t, result.Error(), err, want)
 			if state := l.txn("x-0").State; state != metadata.TxnOngoing {
-				t.Fatalf("%v: the transaction is %s", answer, state)
+				t.Fatalf("%v: the transaction is %s", result, state)
 			}
 		}
 	})

@@ -20,52 +20,52 @@ const (
 	maxSearchBytes     = 256 << 20
 )
 
-// Questions asks a leader for the markers that tell how forgotten transactions have ended.
-type Questions struct {
-	List       []txn.Question
+// SearchRequest asks a leader for the markers that tell how forgotten transactions have ended.
+type SearchRequest struct {
+	Queries    []txn.MarkerQuery
 	Partitions []metadata.TxnPartition
 	Recovered  bool // only what was written before the last recovery matters
 }
 
-// Answers holds the evidence for each of Questions.List.
-type Answers struct {
-	Found    [][]txn.Evidence
+// SearchResponse holds the evidence for each of SearchRequest.Queries.
+type SearchResponse struct {
+	Found    [][]txn.MarkerEvidence
 	Complete bool // every partition was searched
 }
 
-// Search answers for partitions that this broker leads. The asker may be another broker.
-func (c *Coordinator) Search(ctx context.Context, q Questions) Answers {
-	found := make([][]txn.Evidence, len(q.List))
+// SearchMarkers answers for partitions that this broker leads. The asker may be another broker.
+func (c *Coordinator) SearchMarkers(ctx context.Context, q SearchRequest) SearchResponse {
+	found := make([][]txn.MarkerEvidence, len(q.Queries))
 	missing := map[metadata.TxnPartition]bool{}
 	for _, at := range q.Partitions {
 		missing[at] = true
 	}
 	for l := range c.o.Set.LocalLogs(c.o.Quorum.Image()) {
-		if missing[l.At] && c.leadsLongest(l.At) && searchLog(ctx, l, q, found) == nil {
+		if missing[l.At] && c.leadsWithLongestLog(l.At) && searchLog(ctx, l, q, found) == nil {
 			delete(missing, l.At)
 		}
 	}
-	return Answers{Found: found, Complete: len(missing) == 0}
+	return SearchResponse{Found: found, Complete: len(missing) == 0}
 }
 
-// leadsLongest reports whether this broker leads a partition, and expects no replica with a longer
+// leadsWithLongestLog reports whether this broker leads a partition, and expects no replica with a longer
 // log, which may have the markers. Brokers that were started together get followerWait to show theirs.
-func (c *Coordinator) leadsLongest(at metadata.TxnPartition) bool {
+func (c *Coordinator) leadsWithLongestLog(at metadata.TxnPartition) bool {
 	const followerWait = 30 * time.Second
 	p, err := c.o.Set.ByID(at.Topic, at.Partition)
 	if err != nil {
 		return false
 	}
-	now, err := replica.ProgressOf(p)
+	now, err := replica.LeaderProgress(p)
 	return err == nil && (now.Matched || c.monotonicNow() >= followerWait)
 }
 
 // searchLog adds a log's evidence to found. It reads nothing of a log that the producers did not use.
-func searchLog(ctx context.Context, l replica.LocalLog, q Questions, found [][]txn.Evidence) error {
+func searchLog(ctx context.Context, l replica.LocalLog, q SearchRequest, found [][]txn.MarkerEvidence) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	asked := questionsFor(l.Producers(), q.List)
+	asked := relevantQueries(l.Producers(), q.Queries)
 	start, end := l.LocalStart(), l.End()
 	if q.Recovered {
 		end = start + int64(sort.Search(int(end-start), func(i int) bool {
@@ -74,9 +74,9 @@ func searchLog(ctx context.Context, l replica.LocalLog, q Questions, found [][]t
 	}
 	for n := int64(firstSearchOffsets); len(asked) > 0; n *= 4 {
 		from, bytes := max(start, end-n), 0
-		searches, byProducer := map[int]*txn.Search{}, map[int64][]*txn.Search{}
+		searches, byProducer := map[int]*txn.MarkerSearch{}, map[int64][]*txn.MarkerSearch{}
 		for i := range asked {
-			s := &txn.Search{Question: q.List[i], Found: txn.Evidence{At: l.At}, Complete: from == 0}
+			s := &txn.MarkerSearch{MarkerQuery: q.Queries[i], Found: txn.MarkerEvidence{At: l.At}, Complete: from == 0}
 			searches[i], byProducer[s.Producer.ID] = s, append(byProducer[s.Producer.ID], s)
 		}
 		err := l.Scan(ctx, from, end, func(b batch.Batch) error {
@@ -99,8 +99,8 @@ func searchLog(ctx context.Context, l replica.LocalLog, q Questions, found [][]t
 	return nil
 }
 
-// questionsFor returns the indexes of the questions that a log with these producers may answer.
-func questionsFor(producers []producer.Info, list []txn.Question) map[int]bool {
+// relevantQueries returns the indexes of the questions that a log with these producers may answer.
+func relevantQueries(producers []producer.Info, list []txn.MarkerQuery) map[int]bool {
 	asked := map[int]bool{}
 	for i, q := range list {
 		at := sort.Search(len(producers), func(j int) bool { return producers[j].ID >= q.Producer.ID })
@@ -111,20 +111,20 @@ func questionsFor(producers []producer.Info, list []txn.Question) map[int]bool {
 	return asked
 }
 
-// askLeaders puts questions to all partitions of the cluster.
-func (c *Coordinator) askLeaders(ctx context.Context, q Questions) Answers {
+// searchAllLeaders puts questions to all partitions of the cluster.
+func (c *Coordinator) searchAllLeaders(ctx context.Context, q SearchRequest) SearchResponse {
 	byBroker := partitionsByLeader(c.o.Quorum.Image())
-	ctx, cancel := c.whileTheyLead(ctx, evidenceWait, byBroker)
+	ctx, cancel := c.contextUntilLeaderChange(ctx, evidenceWait, byBroker)
 	defer cancel()
-	answers := make(chan Answers, len(byBroker))
+	responses := make(chan SearchResponse, len(byBroker))
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	for broker, at := range byBroker {
-		asking.Go(func() { answers <- c.ask(ctx, broker, Questions{q.List, at, q.Recovered}) })
+		asking.Go(func() { responses <- c.searchOnBroker(ctx, broker, SearchRequest{q.Queries, at, q.Recovered}) })
 	}
-	all := Answers{Found: make([][]txn.Evidence, len(q.List)), Complete: true}
+	all := SearchResponse{Found: make([][]txn.MarkerEvidence, len(q.Queries)), Complete: true}
 	for range byBroker {
-		a := <-answers
+		a := <-responses
 		all.Complete = all.Complete && a.Complete
 		for i, found := range a.Found {
 			all.Found[i] = append(all.Found[i], found...)
@@ -133,14 +133,14 @@ func (c *Coordinator) askLeaders(ctx context.Context, q Questions) Answers {
 	return all
 }
 
-func (c *Coordinator) ask(ctx context.Context, broker metadata.BrokerID, q Questions) Answers {
+func (c *Coordinator) searchOnBroker(ctx context.Context, broker metadata.BrokerID, q SearchRequest) SearchResponse {
 	switch {
 	case broker == c.o.BrokerID:
-		return c.Search(ctx, q)
+		return c.SearchMarkers(ctx, q)
 	case broker == metadata.NoBroker || c.o.Peers == nil:
-		return Answers{}
+		return SearchResponse{}
 	}
-	a, err := c.o.Peers.Search(ctx, broker, q)
+	a, err := c.o.Peers.SearchMarkers(ctx, broker, q)
 	if err != nil {
 		c.o.Logger.Debug("failed to get the result of a broker's search for transaction markers",
 			"broker", int32(broker), "err", err)
@@ -153,7 +153,7 @@ func partitionsByLeader(im *metadata.Image) map[metadata.BrokerID][]metadata.Txn
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
 	for t := range im.Topics() {
 		for i := range t.Partitions {
-			if p := &t.Partitions[i]; !p.Copying.Foreign() {
+			if p := &t.Partitions[i]; !p.Ingest.SourceOwnsLog() {
 				byBroker[p.Leader] = append(byBroker[p.Leader], metadata.TxnPartition{Topic: t.ID, Partition: int32(i)})
 			}
 		}

@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// workWithFailoverGrace returns the failing.Work for a job that fails during every failover, and
+// workWithFailoverGrace returns the failing.Task for a job that fails during every failover, and
 // that another broker may take over.
-func workWithFailoverGrace(part failing.Part, owner failing.Owner) failing.Work {
-	return failing.Work{Part: part, Owner: owner, Grace: failing.Failover, Expiry: failing.Recent}
+func workWithFailoverGrace(part failing.Kind, owner failing.Owner) failing.Task {
+	return failing.Task{Kind: part, Owner: owner, Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry}
 }
 
 // controllerRole is a failing.Owner that lasts while this broker is the coordinator.
@@ -41,14 +41,14 @@ func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
 	}
-	c.o.Failures.Report(workWithFailoverGrace(failing.Transactions, controllerRole{c}), err)
+	c.o.Failures.Report(workWithFailoverGrace(failing.TxnCoordinator, controllerRole{c}), err)
 }
 
 // reportMissingMarker records that a transaction cannot be completed, because a leader has not
 // written its marker. A leaderless partition is not recorded here, because a separate health check
 // reports it.
 func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
-	work := workWithFailoverGrace(failing.Transactions, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
+	work := workWithFailoverGrace(failing.TxnCoordinator, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
 	work.Topic, _ = partitionOf(im, at)
 	work.Partition = at.Partition
 	c.o.Failures.Report(work, fmt.Errorf("the partition leader has not confirmed the commit or abort: %w", err))
@@ -72,7 +72,7 @@ func (m *markerWriter) reportWrite(p *replica.Partition, err error) {
 		err = nil
 	}
 	_, epoch := p.Leader()
-	work := workWithFailoverGrace(failing.Markers, leadership{p, epoch})
+	work := workWithFailoverGrace(failing.TxnMarkers, leadership{p, epoch})
 	work.Topic, work.Partition = p.Topic(), p.Index()
 	m.failures.Report(work, err)
 }

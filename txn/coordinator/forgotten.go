@@ -15,14 +15,14 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Every broker ends the forgotten transactions in the partitions that it leads; txn.Inquiry has the
+// Every broker ends the forgotten transactions in the partitions that it leads; txn.OutcomeRecovery has the
 // rules. A transaction is forgotten if it began before a recovery, which its leader epoch shows, or
-// if CompareLogs has found it.
+// if DetectMetadataRollback has found it.
 
 const (
 	// The pause between two looks at all logs grows while they find nothing.
-	forgottenInterval    = 500 * time.Millisecond
-	maxForgottenInterval = 5 * time.Second
+	orphanScanInterval    = 500 * time.Millisecond
+	maxOrphanScanInterval = 5 * time.Second
 	// evidenceWait is how long a transaction of unknown outcome waits for partitions that cannot be
 	// searched. It is the clients' default for transaction.timeout.ms.
 	evidenceWait = time.Minute
@@ -35,10 +35,10 @@ type openTxn struct {
 	leaderEpoch int32
 }
 
-// forgottenTxn is a forgotten transaction in a partition that this broker leads.
-type forgottenTxn struct {
+// orphanedTxn is a forgotten transaction in a partition that this broker leads.
+type orphanedTxn struct {
 	openTxn
-	txn.Inquiry
+	txn.OutcomeRecovery
 	guard     producer.TxnGuard
 	log       replica.LocalLog
 	part      *replica.Partition
@@ -47,25 +47,25 @@ type forgottenTxn struct {
 
 // recoveredSince reports whether a recovery lies between two leader epochs of a partition.
 func recoveredSince(then int32, now metadata.LeaderEpoch) bool {
-	return int32(now)-producer.RecoveryGap >= then
+	return int32(now)-producer.RecoveryEpochGap >= then
 }
 
-// isForgotten reports whether the transaction that is open in l is forgotten.
-func (m *markerWriter) isForgotten(l txn.Log) bool {
+// isOrphaned reports whether the transaction that is open in l is forgotten.
+func (m *markerWriter) isOrphaned(l txn.ProducerView) bool {
 	at, first := l.At, l.Guard.First
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
 		return false
 	}
 	ends, err := p.Ends(-1)
-	if err != nil || len(m.neverBegan) == 0 && !recoveredSince(0, ends.Epoch) {
+	if err != nil || len(m.orphanedAtStartup) == 0 && !recoveredSince(0, ends.Epoch) {
 		return false
 	}
 	then := int32(p.EpochAt(first))
 	if then < 0 { // its first records are deleted, so only the metadata can tell
 		return recoveredSince(0, ends.Epoch) && !hasProducer(l.Image, l.ProducerID)
 	}
-	return recoveredSince(then, ends.Epoch) || m.neverBegan[openTxn{at, first, then}]
+	return recoveredSince(then, ends.Epoch) || m.orphanedAtStartup[openTxn{at, first, then}]
 }
 
 func hasProducer(im *metadata.Image, id int64) bool {
@@ -87,22 +87,22 @@ func wasRecovered(im *metadata.Image) bool {
 	return false
 }
 
-// endForgottenTxns runs until ctx ends, unless there can be no forgotten transaction.
-func (c *Coordinator) endForgottenTxns(ctx context.Context) {
-	if len(c.marker.neverBegan) == 0 && !wasRecovered(c.o.Quorum.Image()) {
+// endOrphanedTxns runs until ctx ends, unless there can be no forgotten transaction.
+func (c *Coordinator) endOrphanedTxns(ctx context.Context) {
+	if len(c.marker.orphanedAtStartup) == 0 && !wasRecovered(c.o.Quorum.Image()) {
 		return
 	}
 	var since map[openTxn]time.Duration
-	for pause := keptInterval; tick.Sleep(ctx.Done(), pause); {
-		since = c.inquire(ctx, c.forgottenTxns(), since)
-		pause = min(pause+pause/8, maxForgottenInterval)
+	for delay := releaseInterval; tick.Sleep(ctx.Done(), delay); {
+		since = c.recoverOutcomes(ctx, c.orphanedTxns(), since)
+		delay = min(delay+delay/8, maxOrphanScanInterval)
 		if len(since) > 0 {
-			pause = forgottenInterval
+			delay = orphanScanInterval
 		}
 	}
 }
 
-func (c *Coordinator) forgottenTxns() (all []forgottenTxn) {
+func (c *Coordinator) orphanedTxns() (all []orphanedTxn) {
 	for log := range c.o.Set.LocalLogs(c.o.Quorum.Image()) {
 		if log.Meta.Leader != c.o.BrokerID || log.StableOffset() >= log.HighWatermark() {
 			continue // no consumer is held back; Producers would load the log
@@ -112,62 +112,62 @@ func (c *Coordinator) forgottenTxns() (all []forgottenTxn) {
 				continue
 			}
 			l, part, err := c.marker.producerState("", log.At, p.ID)
-			if err != nil || !l.Forgotten {
+			if err != nil || !l.Orphaned {
 				continue
 			}
 			open := openTxn{log.At, l.Guard.First, log.EpochAt(l.Guard.First)}
-			recovered := !c.marker.neverBegan[open]
-			var ledger metadata.Ledger
+			recovered := !c.marker.orphanedAtStartup[open]
+			var unsyncedTxns metadata.UnsyncedTxns
 			if recovered { // otherwise the metadata may have used the same revisions again
-				ledger = metadata.LedgerOf(l.Image)
+				unsyncedTxns = metadata.UnsyncedTxnsOf(l.Image)
 			}
-			all = append(all, forgottenTxn{open, txn.NewInquiry(l, ledger, p.LastTimestamp), l.Guard, log, part, recovered})
+			all = append(all, orphanedTxn{open, txn.NewOutcomeRecovery(l, unsyncedTxns, p.LastTimestamp), l.Guard, log, part, recovered})
 		}
 	}
 	return all
 }
 
-// inquire ends those transactions that need not wait any longer. It takes and returns since when
+// recoverOutcomes ends those transactions that need not wait any longer. It takes and returns since when
 // each has been waiting.
-func (c *Coordinator) inquire(ctx context.Context, all []forgottenTxn, before map[openTxn]time.Duration,
+func (c *Coordinator) recoverOutcomes(ctx context.Context, all []orphanedTxn, before map[openTxn]time.Duration,
 ) map[openTxn]time.Duration {
 	if len(all) == 0 {
 		return nil
 	}
-	q, index := Questions{Recovered: true}, map[txn.Question]int{}
+	q, index := SearchRequest{Recovered: true}, map[txn.MarkerQuery]int{}
 	for _, f := range all {
 		q.Recovered = q.Recovered && f.recovered
-		if _, listed := index[f.Question]; !listed {
-			index[f.Question], q.List = len(q.List), append(q.List, f.Question)
+		if _, listed := index[f.MarkerQuery]; !listed {
+			index[f.MarkerQuery], q.Queries = len(q.Queries), append(q.Queries, f.MarkerQuery)
 		}
 	}
 	now, since := c.monotonicNow(), map[openTxn]time.Duration{}
-	a := c.askLeaders(ctx, q)
+	a := c.searchAllLeaders(ctx, q)
 	for _, f := range all {
 		since[f.openTxn] = now
 		if began, waits := before[f.openTxn]; waits {
 			since[f.openTxn] = began
 		}
-		d, known := f.Judge(a.Found[index[f.Question]])
-		final := a.Complete || known && f.Known == 0 || now-since[f.openTxn] >= evidenceWait
-		if final && c.leadsLongest(f.at) && ctx.Err() == nil {
-			c.endForgotten(f, d, known)
+		d, known := f.Resolve(a.Found[index[f.MarkerQuery]])
+		final := a.Complete || known && f.KnownRevision == 0 || now-since[f.openTxn] >= evidenceWait
+		if final && c.leadsWithLongestLog(f.at) && ctx.Err() == nil {
+			c.endOrphanedTxn(f, d, known)
 		}
 	}
 	return since
 }
 
-// endForgotten starts to write the marker. The next round sees whether that has worked.
-func (c *Coordinator) endForgotten(f forgottenTxn, d metadata.Decision, known bool) {
+// endOrphanedTxn starts to write the marker. The next round sees whether that has worked.
+func (c *Coordinator) endOrphanedTxn(f orphanedTxn, d metadata.TxnDecision, known bool) {
 	if g, err := f.part.TxnGuard(d.ProducerID); err != nil || g != f.guard {
 		return
 	}
-	if !known && !c.toldAborted[f.openTxn] {
-		if err := c.tellAborted(f.log, d.ProducerID, f.first); err != nil {
+	if !known && !c.abortsReported[f.openTxn] {
+		if err := c.reportUncertainAbort(f.log, d.ProducerID, f.first); err != nil {
 			c.marker.reportWrite(f.part, err)
 			return
 		}
-		c.toldAborted[f.openTxn] = true
+		c.abortsReported[f.openTxn] = true
 	}
 	c.marker.write(f.part, d, &f.guard, int32(min(c.o.Quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
@@ -178,20 +178,20 @@ func (c *Coordinator) endForgotten(f forgottenTxn, d metadata.Decision, known bo
 	})
 }
 
-func (c *Coordinator) tellAborted(l replica.LocalLog, producerID, first int64) error {
-	return c.o.Set.TellAborted(l, mark.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
+func (c *Coordinator) reportUncertainAbort(l replica.LocalLog, producerID, first int64) error {
+	return c.o.Set.ReportAbortedTxnLoss(l, mark.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
 		"aborted, because the restored metadata does not record whether it was committed", producerID))
 }
 
-// withoutUndecided drops the releases of transactions that were ongoing at a recovery, as long as the
+// deferUndecidedReleases drops the releases of transactions that were ongoing at a recovery, as long as the
 // leader of one of their partitions may still ask which the others are. seen is when a partition of
 // such a transaction last had no leader.
-func (c *Coordinator) withoutUndecided(releases []metadata.Command, seen *time.Duration) []metadata.Command {
+func (c *Coordinator) deferUndecidedReleases(releases []metadata.Command, seen *time.Duration) []metadata.Command {
 	im := c.o.Quorum.Image()
 	held := map[string]bool{}
-	for k := range metadata.LedgerOf(im).All() {
+	for k := range metadata.UnsyncedTxnsOf(im).All() {
 		for _, p := range k.Partitions {
-			if !slices.ContainsFunc(p.Decisions, metadata.Decision.Undecided) {
+			if !slices.ContainsFunc(p.Decisions, metadata.TxnDecision.Undecided) {
 				continue
 			}
 			held[k.ID] = true

@@ -10,7 +10,7 @@ import (
 
 func TestForgottenTransactionWaitsForAbsentLeadersOnlyAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, s := l.join(2, nil)
 		at := l.topic("t", 2, 3)[0] // broker 3 does not answer
 		part, err := s.set.ByID(at.Topic, 0)
@@ -21,8 +21,8 @@ func TestForgottenTransactionWaitsForAbsentLeadersOnlyAWhile(t *testing.T) {
 		writeIn(t, part, txn.Producer{ID: hanging})
 		writeIn(t, part, txn.Producer{ID: forgotten})
 		synctest.Wait()
-		c.marker.neverBegan[openTxn{at, 1, int32(part.EpochAt(1))}] = true
-		go c.endForgottenTxns(t.Context())
+		c.marker.orphanedAtStartup[openTxn{at, 1, int32(part.EpochAt(1))}] = true
+		go c.endOrphanedTxns(t.Context())
 		wantOpen := func(id int64, want bool) {
 			t.Helper()
 			if g, err := part.TxnGuard(id); err != nil || g.First >= 0 != want {

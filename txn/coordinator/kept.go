@@ -14,45 +14,45 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// The outcome of a completed transaction stays in the metadata (metadata.Ledger) as a kept
+// The outcome of a completed transaction stays in the metadata (metadata.UnsyncedTxns) as a kept
 // decision, until its markers are synced to disk. Every broker maintains the kept decisions of the
 // partitions that it leads. It writes the markers that a log has lost, and releases a decision once
 // the log is synced on the in-sync replicas. It requests no sync for that, and no producer waits
-// for one. The coordinator takes no part, so a change of coordinator does not matter here. txn.Log
-// and txn.Keeper have the rules.
+// for one. The coordinator takes no part, so a change of coordinator does not matter here. txn.ProducerView
+// and txn.OutcomeReleaser have the rules.
 
 const (
-	keptInterval = 200 * time.Millisecond
-	// keptPauseFactor sets the pause after each pass over the kept transaction outcomes, as a
+	releaseInterval = 200 * time.Millisecond
+	// releaseBackoffFactor sets the pause after each pass over the kept transaction outcomes, as a
 	// multiple of the time that the pass took. That limits the work while many outcomes cannot be
 	// released.
-	keptPauseFactor = 20
-	// maxKeptPause bounds the pause after a pass over the kept transaction outcomes. A pass can be
+	releaseBackoffFactor = 20
+	// maxReleaseBackoff bounds the pause after a pass over the kept transaction outcomes. A pass can be
 	// slow because it had to load logs.
-	maxKeptPause = 2 * time.Second
+	maxReleaseBackoff = 2 * time.Second
 )
 
-// Continues reports whether a batch belongs to the transaction that is already open in a
+// ContinuesOpenTxn reports whether a batch belongs to the transaction that is already open in a
 // partition's log. The caller reads the producer's state (the guard) before the call. If the result
-// is false, the caller verifies the batch and calls EndEarlier.
-func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartition, g producer.TxnGuard) bool {
-	return c.marker.logOf(id, at, p.ID, g).Continues(p.Epoch)
+// is false, the caller verifies the batch and calls WriteMarkersBeforeBatch.
+func (c *Coordinator) ContinuesOpenTxn(id string, p txn.Producer, at metadata.TxnPartition, g producer.TxnGuard) bool {
+	return c.marker.viewOf(id, at, p.ID, g).ContinuesOpenTxn(p.Epoch)
 }
 
-// EndEarlier writes the markers that must come before a verified batch in a partition that this
+// WriteMarkersBeforeBatch writes the markers that must come before a verified batch in a partition that this
 // broker leads. There are none unless the log has lost some. A guard taken before then fails.
 //
 // Errors: txn.ErrBusy, txn.ErrFenced, ErrNotAvailable.
-func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
+func (c *Coordinator) WriteMarkersBeforeBatch(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
 	if c.isUsedEpoch(id, p) {
 		return txn.ErrFenced
 	}
-	for tries := range markTries {
+	for tries := range maxMarkerAppendAttempts {
 		l, part, err := c.marker.producerState(id, at, p.ID)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 		}
-		d, write, err := l.Before(p.Epoch)
+		d, write, err := l.MarkerBeforeBatch(p.Epoch)
 		switch {
 		case !write:
 			return err
@@ -79,7 +79,7 @@ func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
 }
 
 // rewriteLostMarker writes a completed transaction's marker again, to a log that has lost it.
-func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
+func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.ProducerView, d metadata.TxnDecision, done func(error)) {
 	m.write(p, d, &l.Guard, int32(min(m.quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
 			m.metrics.rewritten.Inc()
@@ -90,71 +90,71 @@ func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.Log, d meta
 	})
 }
 
-func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.Log, d metadata.Decision) error {
-	answer := make(chan error, 1)
-	m.rewriteLostMarker(p, l, d, func(err error) { answer <- err })
+func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.ProducerView, d metadata.TxnDecision) error {
+	result := make(chan error, 1)
+	m.rewriteLostMarker(p, l, d, func(err error) { result <- err })
 	select {
-	case err := <-answer:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// maintainKeptDecisions periodically rewrites lost transaction markers, and releases the stored
+// maintainUnsyncedOutcomes periodically rewrites lost transaction markers, and releases the stored
 // outcomes whose markers are synced. It sleeps while no outcome is stored.
-func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
-	var keeper txn.Keeper
+func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
+	var releaser txn.OutcomeReleaser
 	recovered, leaderlessAt := wasRecovered(c.o.Quorum.Image()), c.monotonicNow()
 	for {
 		applied := c.nextApplied()
-		began, ledger := time.Now(), metadata.LedgerOf(c.o.Set.Image())
-		c.metrics.kept.Set(float64(ledger.Len()))
-		lost, releases := keeper.Round(ledger, &c.marker)
-		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
+		began, unsyncedTxns := time.Now(), metadata.UnsyncedTxnsOf(c.o.Set.Image())
+		c.metrics.unsyncedIDs.Set(float64(unsyncedTxns.Len()))
+		lost, releases := releaser.RunPass(unsyncedTxns, &c.marker)
+		delay := max(min(releaseBackoffFactor*time.Since(began), maxReleaseBackoff), tick.UntilTick(time.Now(), releaseInterval))
 		if len(lost) > 0 && c.awaitLatestMetadata(ctx) == nil {
 			c.marker.rewriteLostMarkers(lost)
 		}
 		if recovered {
-			releases = c.withoutUndecided(releases, &leaderlessAt)
+			releases = c.deferUndecidedReleases(releases, &leaderlessAt)
 		}
 		c.proposeAll(ctx, releases)
-		if ledger.Len() == 0 {
+		if unsyncedTxns.Len() == 0 {
 			select {
 			case <-applied:
 			case <-ctx.Done():
 			}
 		}
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), delay) {
 			return
 		}
 	}
 }
 
 // rewriteLostMarkers starts to write the transaction markers that the logs have lost. It does not
-// wait: the next pass of maintainKeptDecisions sees the result.
-func (m *markerWriter) rewriteLostMarkers(lost []txn.Log) {
+// wait: the next pass of maintainUnsyncedOutcomes sees the result.
+func (m *markerWriter) rewriteLostMarkers(lost []txn.ProducerView) {
 	for _, was := range lost {
 		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
-			if d, ok := l.Lost(); ok {
+			if d, ok := l.LostMarker(); ok {
 				m.rewriteLostMarker(p, l, d, func(error) {})
 			}
 		}
 	}
 }
 
-// Look implements txn.Leaderships.
-func (m *markerWriter) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+// ViewProducer implements txn.LeaderPartitions.
+func (m *markerWriter) ViewProducer(id string, at metadata.TxnPartition, producerID int64) (txn.ProducerView, bool) {
 	l, _, err := m.producerState(id, at, producerID)
 	return l, err == nil
 }
 
-// Progress implements txn.Leaderships.
-func (m *markerWriter) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+// Progress implements txn.LeaderPartitions.
+func (m *markerWriter) Progress(at metadata.TxnPartition) (txn.SyncProgress, bool) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
-		return txn.Progress{}, false
+		return txn.SyncProgress{}, false
 	}
-	now, err := replica.ProgressOf(p)
-	return txn.Progress{Epoch: now.Epoch, End: now.End, Synced: now.Synced}, err == nil
+	now, err := replica.LeaderProgress(p)
+	return txn.SyncProgress{Epoch: now.Epoch, End: now.End, Synced: now.Synced}, err == nil
 }

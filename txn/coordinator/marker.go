@@ -18,81 +18,81 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// Marks asks a leader to write the markers of a prepared transaction. It is only a hint: the markers' content comes from the
+// MarkerRequest asks a leader to write the markers of a prepared transaction. It is only a hint: the markers' content comes from the
 // leader's image, and they are written only while the transaction is at this revision there. So a late or duplicate request cannot
 // end the producer's next transaction.
-type Marks struct {
+type MarkerRequest struct {
 	ID               string // transactional id
 	Revision         uint64 // the revision of the prepared transaction
 	CoordinatorEpoch int32
 	Partitions       []metadata.TxnPartition
 }
 
-// Offsets writes markers to partitions of __consumer_offsets, whose coordinator must know of them.
-type Offsets interface {
-	// Topic returns the id of __consumer_offsets, or zero if this broker does not know the topic.
-	Topic() uuid.UUID
-	// Mark writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
+// OffsetsTopicWriter writes markers to partitions of __consumer_offsets, whose coordinator must know of them.
+type OffsetsTopicWriter interface {
+	// TopicID returns the id of __consumer_offsets, or zero if this broker does not know the topic.
+	TopicID() uuid.UUID
+	// WriteMarker writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
 	// could not be; it must not block.
-	Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error))
+	WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error))
 }
 
 // markerWriter writes the transaction markers of the partitions that this broker leads.
 type markerWriter struct {
 	self     metadata.BrokerID
 	set      *replica.Set
-	offsets  Offsets
+	offsets  OffsetsTopicWriter
 	wall     func() time.Time
 	quorum   Quorum
 	logger   *slog.Logger
 	failures *failing.Tracker
 	metrics  *metrics
 
-	neverBegan map[openTxn]bool // see txn.Log.NeverBegan; only CompareLogs changes it
+	orphanedAtStartup map[openTxn]bool // see txn.ProducerView.DetectOrphanedTxn; only DetectMetadataRollback changes it
 
 	mu struct {
 		sync.Mutex
-		early   []parkedMarkerRequest // requests for revisions that the local partitions do not know yet
+		parked  []parkedMarkerRequest // requests for revisions that the local partitions do not know yet
 		stopped bool
 	}
 }
 
 type parkedMarkerRequest struct {
-	marks Marks
-	done  func([]error)
-	until time.Time
+	request MarkerRequest
+	done    func([]error)
+	until   time.Time
 }
 
 const (
-	// earlyWait is how long a request for markers waits for the image to be new enough.
-	earlyWait = 2 * time.Second
-	maxEarly  = 10_000
-	// answerWait is how long a request for markers waits for them to be committed; after that the
+	// parkedRequestWait is how long a request for markers waits for the image to be new enough.
+	parkedRequestWait = 2 * time.Second
+	maxParkedRequests = 10_000
+	// markerResponseWait is how long a request for markers waits for them to be committed; after that the
 	// coordinator asks again. It is short, because this broker's responses to the coordinator's
 	// later requests are queued behind this one.
-	answerWait = 100 * time.Millisecond
+	markerResponseWait = 100 * time.Millisecond
 	// commitWait is how long a marker may take to be on all in-sync replicas.
 	commitWait = 5 * time.Second
-	// markTries is how often a marker is tried if concurrent appends keep changing the producer's
+	// maxMarkerAppendAttempts is how often a marker is tried if concurrent appends keep changing the producer's
 	// state in the log.
-	markTries = 8
+	maxMarkerAppendAttempts = 8
 )
 
 func (m *markerWriter) init(o Options, counted *metrics) {
 	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
-	m.self, m.failures, m.neverBegan = o.BrokerID, o.Failures, map[openTxn]bool{}
+	m.self, m.failures, m.orphanedAtStartup = o.BrokerID, o.Failures, map[openTxn]bool{}
 }
 
-// Mark writes the markers of partitions that this broker leads, for the coordinator of
+// WriteMarkers writes the markers of partitions that this broker leads, for the coordinator of
 // transactions, which may be another broker. done is called once, with an answer for each
 // partition, from any goroutine; it must not block. An answer of nil means that the partition's
 // marker is committed or no longer needed. A *producer.CoordinatorEpochError means that there is a
 // newer coordinator.
-func (c *Coordinator) Mark(m Marks, done func([]error)) {
-	c.marker.serveMarkerRequest(m, done, time.Now().Add(earlyWait))
+func (c *Coordinator) WriteMarkers(m MarkerRequest, done func([]error)) {
+	c.marker.serveMarkerRequest(m, done, time.Now().Add(parkedRequestWait))
 }
 
-func (m *markerWriter) serveMarkerRequest(q Marks, done func([]error), until time.Time) {
+func (m *markerWriter) serveMarkerRequest(q MarkerRequest, done func([]error), until time.Time) {
 	t, ok := m.imageFor(q.Partitions).Txn(q.ID)
 	if !ok || t.Revision < q.Revision {
 		if !m.parkRequest(q, done, until) {
@@ -138,11 +138,11 @@ func (m *markerWriter) imageFor(partitions []metadata.TxnPartition) *metadata.Im
 
 // parkRequest parks a request until the image is new enough. It checks again afterwards, so that no
 // wake-up is lost.
-func (m *markerWriter) parkRequest(q Marks, done func([]error), until time.Time) bool {
+func (m *markerWriter) parkRequest(q MarkerRequest, done func([]error), until time.Time) bool {
 	m.mu.Lock()
-	ok := !m.mu.stopped && len(m.mu.early) < maxEarly
+	ok := !m.mu.stopped && len(m.mu.parked) < maxParkedRequests
 	if ok {
-		m.mu.early = append(m.mu.early, parkedMarkerRequest{q, done, until})
+		m.mu.parked = append(m.mu.parked, parkedMarkerRequest{q, done, until})
 	}
 	m.mu.Unlock()
 	if t, known := m.imageFor(q.Partitions).Txn(q.ID); ok && known && t.Revision >= q.Revision {
@@ -154,33 +154,33 @@ func (m *markerWriter) parkRequest(q Marks, done func([]error), until time.Time)
 // retryParkedRequests retries the parked requests after an image has changed.
 func (m *markerWriter) retryParkedRequests() {
 	m.mu.Lock()
-	early := m.mu.early
-	m.mu.early = nil
+	parked := m.mu.parked
+	m.mu.parked = nil
 	m.mu.Unlock()
 	now := time.Now()
-	for _, e := range early {
+	for _, e := range parked {
 		if now.After(e.until) {
-			e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.marks.Partitions)))
+			e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.request.Partitions)))
 			continue
 		}
-		m.serveMarkerRequest(e.marks, e.done, e.until)
+		m.serveMarkerRequest(e.request, e.done, e.until)
 	}
 }
 
 // stop fails the parked requests.
 func (m *markerWriter) stop() {
 	m.mu.Lock()
-	early := m.mu.early
-	m.mu.early, m.mu.stopped = nil, true
+	parked := m.mu.parked
+	m.mu.parked, m.mu.stopped = nil, true
 	m.mu.Unlock()
-	for _, e := range early {
-		e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.marks.Partitions)))
+	for _, e := range parked {
+		e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.request.Partitions)))
 	}
 }
 
 // writePartitionMarker writes the marker of the prepared transaction t, after any markers that were
 // lost in a power failure.
-func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int,
+func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q MarkerRequest, at metadata.TxnPartition, tries int,
 	done func(error),
 ) {
 	l, p, err := m.producerState(t.ID, at, t.ProducerID)
@@ -196,20 +196,20 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q Marks, at metadat
 		return
 	}
 	again := func(err error) {
-		if tries++; tries < markTries && (err == nil || errors.As(err, new(*producer.TxnChangedError))) {
+		if tries++; tries < maxMarkerAppendAttempts && (err == nil || errors.As(err, new(*producer.TxnChangedError))) {
 			m.writePartitionMarker(t, q, at, tries, done)
 			return
 		}
 		done(cmp.Or(err, ErrNotCommitted))
 	}
-	if d, lost := l.Lost(); lost {
+	if d, lost := l.LostMarker(); lost {
 		m.rewriteLostMarker(p, l, d, again)
 		return
 	}
-	switch d, needed := l.Ending(t); {
+	switch d, needed := l.PreparedTxnMarker(t); {
 	case !needed:
 		done(nil)
-	case l.Has(d): // a retry: the log already has the marker
+	case l.HasMarker(d): // a retry: the log already has the marker
 		done(checkHighWatermarkPassed(p, l.Guard.Marker))
 	default:
 		m.write(p, d, &l.Guard, q.CoordinatorEpoch, func(err error) {
@@ -224,7 +224,7 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q Marks, at metadat
 
 // checkHighWatermarkPassed returns nil if the high watermark has passed offset.
 func checkHighWatermarkPassed(p *replica.Partition, offset int64) error {
-	at, err := replica.ProgressOf(p)
+	at, err := replica.LeaderProgress(p)
 	if err == nil && at.Committed <= offset {
 		return ErrNotCommitted
 	}
@@ -237,18 +237,18 @@ func checkHighWatermarkPassed(p *replica.Partition, offset int64) error {
 // roles.
 func (m *markerWriter) producerState(
 	id string, at metadata.TxnPartition, producerID int64,
-) (txn.Log, *replica.Partition, error) {
+) (txn.ProducerView, *replica.Partition, error) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
-		return txn.Log{}, nil, err
+		return txn.ProducerView{}, nil, err
 	}
 	g, err := p.TxnGuard(producerID)
-	return m.logOf(id, at, producerID, g), p, err
+	return m.viewOf(id, at, producerID, g), p, err
 }
 
-func (m *markerWriter) logOf(id string, at metadata.TxnPartition, producerID int64, g producer.TxnGuard) txn.Log {
-	l := txn.Log{Image: m.quorum.Image(), ID: id, At: at, ProducerID: producerID, Guard: g}
-	l.Forgotten = g.First >= 0 && m.isForgotten(l)
+func (m *markerWriter) viewOf(id string, at metadata.TxnPartition, producerID int64, g producer.TxnGuard) txn.ProducerView {
+	l := txn.ProducerView{Image: m.quorum.Image(), ID: id, At: at, ProducerID: producerID, Guard: g}
+	l.Orphaned = g.First >= 0 && m.isOrphaned(l)
 	return l
 }
 
@@ -257,12 +257,12 @@ func (m *markerWriter) logOf(id string, at metadata.TxnPartition, producerID int
 // A log may know a coordinator epoch above any term of the metadata log, from Apache Kafka. The
 // marker then takes that epoch. That does not weaken fencing, because the marker's content comes
 // from this broker's image.
-func (m *markerWriter) write(p *replica.Partition, d metadata.Decision, g *producer.TxnGuard, epoch int32,
+func (m *markerWriter) write(p *replica.Partition, d metadata.TxnDecision, g *producer.TxnGuard, epoch int32,
 	done func(error),
 ) {
 	now := m.wall()
 	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
-	m.append(p, txn.Marker(d, epoch, now.UnixMilli()), o, func(err error) {
+	m.append(p, txn.MarkerBatch(d, epoch, now.UnixMilli()), o, func(err error) {
 		fenced, ok := errors.AsType[*producer.CoordinatorEpochError](err)
 		if ok && uint64(fenced.Newest) > m.quorum.Term() {
 			m.write(p, d, g, fenced.Newest, done)
@@ -275,8 +275,8 @@ func (m *markerWriter) write(p *replica.Partition, d metadata.Decision, g *produ
 
 // append appends a marker, and calls done once it is committed or could not be.
 func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.MarkerOptions, done func(error)) {
-	if m.offsets != nil && p.TopicID() == m.offsets.Topic() {
-		m.offsets.Mark(p.Index(), b, o, done)
+	if m.offsets != nil && p.TopicID() == m.offsets.TopicID() {
+		m.offsets.WriteMarker(p.Index(), b, o, done)
 		return
 	}
 	a, err := p.AppendMarker(b, o)
@@ -287,7 +287,7 @@ func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.Mar
 	waitForMarkerCommit(p, a, done)
 }
 
-// markerResults collects the answers for the partitions of one request, for answerWait at most.
+// markerResults collects the answers for the partitions of one request, for markerResponseWait at most.
 type markerResults struct {
 	timer *time.Timer
 	mu    struct {
@@ -301,7 +301,7 @@ type markerResults struct {
 func newMarkerResults(partitions int, done func([]error)) *markerResults {
 	w := &markerResults{}
 	w.mu.open, w.mu.errs, w.mu.done = partitions, slices.Repeat([]error{ErrNotCommitted}, partitions), done
-	w.timer = time.AfterFunc(answerWait, w.answer)
+	w.timer = time.AfterFunc(markerResponseWait, w.respond)
 	return w
 }
 
@@ -317,12 +317,12 @@ func (w *markerResults) callback(i int) func(error) {
 		w.mu.Unlock()
 		if last {
 			w.timer.Stop()
-			w.answer()
+			w.respond()
 		}
 	}
 }
 
-func (w *markerResults) answer() {
+func (w *markerResults) respond() {
 	w.mu.Lock()
 	errs, done := w.mu.errs, w.mu.done
 	w.mu.done = nil
@@ -342,31 +342,31 @@ type markerCommitWaiter struct {
 
 func waitForMarkerCommit(p *replica.Partition, a replica.Appended, done func(error)) {
 	w := &markerCommitWaiter{part: p, done: done}
-	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w, EndsAtLapse: true}
+	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w, FailOnExpiredLeadership: true}
 	w.timer = time.AfterFunc(commitWait, func() {
-		if p.Forget(&w.CommitWait) {
+		if p.CancelWait(&w.CommitWait) {
 			done(ErrNotCommitted)
 		}
 	})
-	p.Await(&w.CommitWait)
+	p.AwaitCommit(&w.CommitWait)
 }
 
 // Committed implements replica.Committer. The marker counts as written even if the ISR has shrunk
 // meanwhile.
 func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
-	if errors.As(err, new(*replica.ShrunkAfterAppendError)) {
+	if errors.As(err, new(*replica.NotEnoughReplicasAfterAppendError)) {
 		err = nil
 	}
 	w.done(err)
 }
 
-// Write writes a marker that an admin asked for, whatever the image says about the transaction. done is called once, when
+// WriteAdminMarker writes a marker that an admin asked for, whatever the image says about the transaction. done is called once, when
 // it is committed or could not be; it must not block.
-func (c *Coordinator) Write(topic string, partition int32, m batch.Marker, done func(error)) {
+func (c *Coordinator) WriteAdminMarker(topic string, partition int32, m batch.Marker, done func(error)) {
 	p, err := c.o.Set.Get(topic, partition)
-	if err == nil && replica.CopierOf(p).Foreign() { // the log of a copied partition would silently drop the marker
-		err = replica.CopierOf(p).Refusal()
+	if err == nil && replica.AsIngester(p).Foreign() { // the log of a copied partition would silently drop the marker
+		err = replica.AsIngester(p).ProduceError()
 	}
 	if err != nil {
 		done(err)

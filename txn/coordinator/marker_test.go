@@ -27,14 +27,14 @@ func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 			return c.Begin(context.Background(), "x-0", p, at)
 		}},
 		{"begun before", func(c *Coordinator, p txn.Producer, at []metadata.TxnPartition) error {
-			im := c.o.Quorum.(*seat).log
+			im := c.o.Quorum.(*fakeBroker).log
 			im.must(metadata.AddToTxn{ID: "x-0", Revision: im.txn("x-0").Revision, Partitions: at})
 			return c.Verify(context.Background(), "x-0", p, at)[0]
 		}},
 	} {
 		t.Run(begin.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newMetalog(t)
+				l := newFakeMetadataLog(t)
 				c, s := l.join(2, nil)
 				at := l.topic("t", 2)
 				l.open(1, at)
@@ -44,8 +44,8 @@ func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 				}
 				writeIn(t, part, txn.Producer{ID: 1000})
 				l.must(metadata.PrepareTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Epoch: 1, NextProducerID: -1})
-				m := Marks{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 1, Partitions: at}
-				wantMarked(t, c, m)
+				m := MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 1, Partitions: at}
+				requireMarkersWritten(t, c, m)
 				l.hold(s, true)
 				l.must(metadata.CompleteTxn{ID: m.ID, Revision: m.Revision})
 				go func() {
@@ -57,10 +57,10 @@ func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 					writeIn(t, part, next)
 				}()
 				synctest.Wait()
-				wantMarked(t, c, m)
+				requireMarkersWritten(t, c, m)
 				l.hold(s, false)
 				synctest.Wait()
-				wantMarked(t, c, m)
+				requireMarkersWritten(t, c, m)
 				if g, err := part.TxnGuard(1000); err != nil || g.Epoch != 1 || g.First < 0 {
 					t.Errorf("the second transaction stands at %+v, %v", g, err)
 				}
@@ -72,12 +72,12 @@ func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 // The replica set is busy, as it is while it creates the logs of a topic.
 func TestTransactionsDoNotWaitForOtherTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		coordinator, first := l.join(1, nil)
 		leader, second := l.join(2, nil)
 		second.change(func() { second.mu.coordinator = coordinator })
 		first.change(func() {
-			first.mu.mark = func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error) {
+			first.mu.mark = func(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				return leader.requestMarkersFrom(ctx, broker, m), nil
 			}
 		})
@@ -122,7 +122,7 @@ func TestTransactionsWaitForAChangeOfTheirOwnPartition(t *testing.T) {
 		"brokers":         metadata.RegisterBroker{Broker: metadata.Broker{ID: 4, Incarnation: newID(t)}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newMetalog(t)
+			l := newFakeMetadataLog(t)
 			c, s := l.join(2, nil)
 			l.must(topic)
 			at := []metadata.TxnPartition{{Topic: topic.ID}}
@@ -130,16 +130,16 @@ func TestTransactionsWaitForAChangeOfTheirOwnPartition(t *testing.T) {
 			l.must(change)
 			l.open(2, at)
 			l.decide("x-1")
-			answers := make(chan []error, 2)
-			go func() { answers <- c.Verify(t.Context(), "x-0", txn.Producer{ID: 1000}, at) }()
-			c.Mark(Marks{ID: "x-1", Revision: l.txn("x-1").Revision, Partitions: at}, func(errs []error) { answers <- errs })
+			responses := make(chan []error, 2)
+			go func() { responses <- c.Verify(t.Context(), "x-0", txn.Producer{ID: 1000}, at) }()
+			c.WriteMarkers(MarkerRequest{ID: "x-1", Revision: l.txn("x-1").Revision, Partitions: at}, func(errs []error) { responses <- errs })
 			synctest.Wait()
-			if now, _ := c.marker.Progress(at[0]); len(answers) > 0 || now.End > 0 {
-				t.Errorf("%s: %d answers and %d markers before the change is applied", name, len(answers), now.End)
+			if now, _ := c.marker.Progress(at[0]); len(responses) > 0 || now.End > 0 {
+				t.Errorf("%s: %d answers and %d markers before the change is applied", name, len(responses), now.End)
 			}
 			l.hold(s, false)
-			<-answers
-			<-answers
+			<-responses
+			<-responses
 		})
 	}
 }
@@ -159,11 +159,11 @@ func writeIn(t *testing.T, part *replica.Partition, p txn.Producer) {
 	}
 }
 
-func wantMarked(t *testing.T, c *Coordinator, m Marks) {
+func requireMarkersWritten(t *testing.T, c *Coordinator, m MarkerRequest) {
 	t.Helper()
-	answer := make(chan []error, 1)
-	c.Mark(m, func(errs []error) { answer <- errs })
-	for _, err := range <-answer {
+	result := make(chan []error, 1)
+	c.WriteMarkers(m, func(errs []error) { result <- errs })
+	for _, err := range <-result {
 		if err != nil {
 			t.Error(err)
 		}
@@ -172,19 +172,19 @@ func wantMarked(t *testing.T, c *Coordinator, m Marks) {
 
 func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, _ := l.join(2, nil)
-		answer := make(chan []error, 1)
-		c.Mark(Marks{ID: "unknown", Revision: 1, Partitions: l.topic("t", 2)}, func(errs []error) { answer <- errs })
+		result := make(chan []error, 1)
+		c.WriteMarkers(MarkerRequest{ID: "unknown", Revision: 1, Partitions: l.topic("t", 2)}, func(errs []error) { result <- errs })
 		for range 3 {
-			time.Sleep(earlyWait / 2)
+			time.Sleep(parkedRequestWait / 2)
 			c.marker.retryParkedRequests()
 		}
 		synctest.Wait()
-		if len(answer) == 0 {
+		if len(result) == 0 {
 			t.Fatal("the request is still parked")
 		}
-		if errs := <-answer; !errors.Is(errs[0], ErrNotAvailable) {
+		if errs := <-result; !errors.Is(errs[0], ErrNotAvailable) {
 			t.Errorf("answer %v, want %v", errs, ErrNotAvailable)
 		}
 	})
@@ -194,7 +194,7 @@ func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 // at once for a retry, which does not repeat the marker.
 func TestUncommittedMarkerIsAnsweredSoonAndWrittenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, _ := l.join(2, nil)
 		topic := metadata.CreateTopic{ID: newID(t), Name: "t", Partitions: [][]metadata.BrokerID{{2, 3}}}
 		l.must(topic)
@@ -203,11 +203,11 @@ func TestUncommittedMarkerIsAnsweredSoonAndWrittenOnce(t *testing.T) {
 		l.decide("x-0")
 		began := time.Now()
 		for range 3 {
-			answer := make(chan []error, 1)
-			c.Mark(Marks{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at}, func(errs []error) { answer <- errs })
-			wantError(t, "the marker", (<-answer)[0], ErrNotCommitted)
+			result := make(chan []error, 1)
+			c.WriteMarkers(MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at}, func(errs []error) { result <- errs })
+			wantError(t, "the marker", (<-result)[0], ErrNotCommitted)
 		}
-		if now, _ := c.marker.Progress(at[0]); now.End != 1 || time.Since(began) != answerWait {
+		if now, _ := c.marker.Progress(at[0]); now.End != 1 || time.Since(began) != markerResponseWait {
 			t.Errorf("%d markers in %v", now.End, time.Since(began))
 		}
 	})
@@ -216,21 +216,21 @@ func TestUncommittedMarkerIsAnsweredSoonAndWrittenOnce(t *testing.T) {
 // An imported log remembers the coordinator epochs of Apache Kafka.
 func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, s := l.join(2, nil)
 		at := l.topic("t", 2)
 		l.open(1, at)
-		c.Write("t", 0, batch.Marker{ProducerID: 1000, CoordinatorEpoch: 15}, func(err error) { wantError(t, "Write", err, nil) })
+		c.WriteAdminMarker("t", 0, batch.Marker{ProducerID: 1000, CoordinatorEpoch: 15}, func(err error) { wantError(t, "Write", err, nil) })
 		l.decide("x-0")
-		m := Marks{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 2, Partitions: at}
+		m := MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 2, Partitions: at}
 		s.change(func() { s.mu.term = 15 })
-		c.Mark(m, func(errs []error) {
+		c.WriteMarkers(m, func(errs []error) {
 			if !errors.As(errs[0], new(*producer.CoordinatorEpochError)) {
 				t.Errorf("a deposed coordinator: %v", errs[0])
 			}
 		})
 		s.change(func() { s.mu.term = 2 })
-		wantMarked(t, c, m)
+		requireMarkersWritten(t, c, m)
 	})
 }
 
@@ -239,7 +239,7 @@ func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 func TestLostMarkerComesBeforeTheNextTransaction(t *testing.T) {
 	for _, writes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newMetalog(t)
+			l := newFakeMetadataLog(t)
 			c, s := l.join(2, nil)
 			at, p := l.topic("t", 2), txn.Producer{ID: 1000}
 			l.open(1, at)
@@ -253,13 +253,13 @@ func TestLostMarkerComesBeforeTheNextTransaction(t *testing.T) {
 			l.must(metadata.CompleteTxn{ID: "x-0", Revision: l.txn("x-0").Revision})
 			l.must(metadata.AddToTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
 			if writes {
-				wantError(t, "EndEarlier", c.EndEarlier(t.Context(), "x-0", p, at[0]), nil)
+				wantError(t, "EndEarlier", c.WriteMarkersBeforeBatch(t.Context(), "x-0", p, at[0]), nil)
 				if g, err := part.TxnGuard(p.ID); err != nil || g.First >= 0 {
 					t.Errorf("the batch would join the transaction at %+v, %v", g, err)
 				}
 			}
 			l.must(metadata.PrepareTxn{ID: "x-0", Revision: l.txn("x-0").Revision, NextProducerID: -1})
-			wantMarked(t, c, Marks{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
+			requireMarkersWritten(t, c, MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
 			if now, _ := c.marker.Progress(at[0]); now.End != 3 {
 				t.Errorf("writes %v: the log ends at %d, want a record and two markers", writes, now.End)
 			}

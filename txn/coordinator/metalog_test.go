@@ -18,20 +18,20 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// metalog is a metadata log that several coordinators share. Each sees it through a seat.
-type metalog struct {
+// fakeMetadataLog is a metadata log that several coordinators share. Each sees it through a seat.
+type fakeMetadataLog struct {
 	t  *testing.T
 	mu struct {
 		sync.Mutex
-		image *metadata.Image
-		seats []*seat
-		last  int64 // producer id that was handed out
+		image       *metadata.Image
+		fakeBrokers []*fakeBroker
+		last        int64 // producer id that was handed out
 	}
 }
 
-// seat is a coordinator's view of the log: a Quorum, ProducerIDs, Peers and a Subscription.
-type seat struct {
-	log    *metalog
+// fakeBroker is a coordinator's view of the log: a Quorum, ProducerIDs, Peers and a Subscription.
+type fakeBroker struct {
+	log    *fakeMetadataLog
 	id     metadata.BrokerID
 	set    *replica.Set
 	deltas logkit.Updates
@@ -53,32 +53,32 @@ type seat struct {
 		barred    error
 		barriers  int
 		proposals [][]metadata.Command
-		mark      func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
-		sync      func(broker metadata.BrokerID, s Syncs) error
+		mark      func(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error)
+		sync      func(broker metadata.BrokerID, s SyncRequest) error
 		// coordinator is the other broker that leads the log, if this one knows it.
 		coordinator *Coordinator
 	}
 }
 
-func (s *seat) Image() *metadata.Image {
+func (s *fakeBroker) Image() *metadata.Image {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.seen
 }
 
-func (s *seat) IsLeader() bool {
+func (s *fakeBroker) IsLeader() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.leads
 }
 
-func (s *seat) Term() uint64 {
+func (s *fakeBroker) Term() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.term
 }
 
-func (s *seat) Barrier(context.Context) error {
+func (s *fakeBroker) Barrier(context.Context) error {
 	s.mu.Lock()
 	s.mu.barriers++
 	during, err := s.mu.barrier, s.mu.barred
@@ -89,7 +89,7 @@ func (s *seat) Barrier(context.Context) error {
 	return err
 }
 
-func (s *seat) ProposeEach(_ context.Context, cs []metadata.Command) []error {
+func (s *fakeBroker) ProposeEach(_ context.Context, cs []metadata.Command) []error {
 	s.mu.Lock()
 	s.mu.proposals = append(s.mu.proposals, cs)
 	full, lost, before, after := s.mu.full, s.mu.lost, s.mu.before, s.mu.after
@@ -115,7 +115,7 @@ func (s *seat) ProposeEach(_ context.Context, cs []metadata.Command) []error {
 }
 
 // ProposeWith applies both commands at one index.
-func (s *seat) ProposeWith(_ context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command,
+func (s *fakeBroker) ProposeWith(_ context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command,
 ) (bool, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -129,7 +129,7 @@ func (s *seat) ProposeWith(_ context.Context, first metadata.Command, second fun
 	return len(cs) == 2 && s.log.applyLocked(index, cs[1]) == nil, err
 }
 
-func (s *seat) Leader() (metadata.BrokerID, bool) {
+func (s *fakeBroker) Leader() (metadata.BrokerID, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.coordinator != nil {
@@ -138,21 +138,21 @@ func (s *seat) Leader() (metadata.BrokerID, bool) {
 	return s.id, s.mu.leads
 }
 
-func (s *seat) Begin(ctx context.Context, _ metadata.BrokerID, b Begins) (uint64, error) {
+func (s *fakeBroker) Begin(ctx context.Context, _ metadata.BrokerID, b BeginRequest) (uint64, error) {
 	s.mu.Lock()
 	coordinator := s.mu.coordinator
 	s.mu.Unlock()
 	return coordinator.ServeBegin(ctx, b)
 }
 
-func (s *seat) ProducerID(context.Context) (int64, error) {
+func (s *fakeBroker) ProducerID(context.Context) (int64, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	s.log.mu.last++
 	return s.log.mu.last, nil
 }
 
-func (s *seat) Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error) {
+func (s *fakeBroker) WriteMarkers(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error) {
 	s.mu.Lock()
 	mark := s.mu.mark
 	s.mu.Unlock()
@@ -162,29 +162,29 @@ func (s *seat) Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]e
 	return mark(ctx, broker, m)
 }
 
-func (s *seat) Sync(_ context.Context, broker metadata.BrokerID, q Syncs) error {
+func (s *fakeBroker) Sync(_ context.Context, broker metadata.BrokerID, q SyncRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.sync(broker, q)
 }
 
-func (s *seat) Search(context.Context, metadata.BrokerID, Questions) (Answers, error) {
-	return Answers{}, ErrNotAvailable
+func (s *fakeBroker) SearchMarkers(context.Context, metadata.BrokerID, SearchRequest) (SearchResponse, error) {
+	return SearchResponse{}, ErrNotAvailable
 }
 
 // change changes the seat.
-func (s *seat) change(how func()) {
+func (s *fakeBroker) change(how func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	how()
 }
 
-func (s *seat) lead(term uint64) { s.change(func() { s.mu.leads, s.mu.term = true, term }) }
+func (s *fakeBroker) lead(term uint64) { s.change(func() { s.mu.leads, s.mu.term = true, term }) }
 
-func (s *seat) depose() { s.change(func() { s.mu.leads = false }) }
+func (s *fakeBroker) depose() { s.change(func() { s.mu.leads = false }) }
 
 // proposed is what was proposed of a kind.
-func proposed[C metadata.Command](s *seat) []C {
+func proposed[C metadata.Command](s *fakeBroker) []C {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []C
@@ -198,18 +198,18 @@ func proposed[C metadata.Command](s *seat) []C {
 	return out
 }
 
-func (l *metalog) apply(c metadata.Command) error {
+func (l *fakeMetadataLog) apply(c metadata.Command) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.applyLocked(l.mu.image.Index()+1, c)
 }
 
-func (l *metalog) applyLocked(index uint64, c metadata.Command) error {
+func (l *fakeMetadataLog) applyLocked(index uint64, c metadata.Command) error {
 	im, delta, err := l.mu.image.Apply(index, c)
 	l.mu.image = im
-	for _, s := range l.mu.seats {
+	for _, s := range l.mu.fakeBrokers {
 		s.late = append(s.late, logkit.Update{Image: im, Delta: delta})
-		l.showLocked(s)
+		l.deliverUpdatesLocked(s)
 		s.change(func() {
 			if !s.mu.stale {
 				s.mu.seen = im
@@ -220,8 +220,8 @@ func (l *metalog) applyLocked(index uint64, c metadata.Command) error {
 	return err
 }
 
-// showLocked gives the partitions of a seat what they do not have yet, unless they stand still.
-func (l *metalog) showLocked(s *seat) {
+// deliverUpdatesLocked gives the partitions of a seat what they do not have yet, unless they stand still.
+func (l *fakeMetadataLog) deliverUpdatesLocked(s *fakeBroker) {
 	if s.behind {
 		return
 	}
@@ -234,14 +234,14 @@ func (l *metalog) showLocked(s *seat) {
 }
 
 // hold has the partitions of a seat stand still, or go on.
-func (l *metalog) hold(s *seat, behind bool) {
+func (l *fakeMetadataLog) hold(s *fakeBroker, behind bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.behind = behind
-	l.showLocked(s)
+	l.deliverUpdatesLocked(s)
 }
 
-func (l *metalog) must(cs ...metadata.Command) {
+func (l *fakeMetadataLog) must(cs ...metadata.Command) {
 	l.t.Helper()
 	for _, c := range cs {
 		if err := l.apply(c); err != nil {
@@ -250,15 +250,15 @@ func (l *metalog) must(cs ...metadata.Command) {
 	}
 }
 
-func (l *metalog) txn(id string) *metadata.Txn {
+func (l *fakeMetadataLog) txn(id string) *metadata.Txn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t, _ := l.mu.image.Txn(id)
 	return t
 }
 
-func newMetalog(t *testing.T) *metalog {
-	l := &metalog{t: t}
+func newFakeMetadataLog(t *testing.T) *fakeMetadataLog {
+	l := &fakeMetadataLog{t: t}
 	l.mu.image = metadata.Empty()
 	l.must(
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID(t)}},
@@ -277,7 +277,7 @@ func newID(t *testing.T) uuid.UUID {
 }
 
 // topic makes a topic whose partitions are led by brokers.
-func (l *metalog) topic(name string, brokers ...metadata.BrokerID) []metadata.TxnPartition {
+func (l *fakeMetadataLog) topic(name string, brokers ...metadata.BrokerID) []metadata.TxnPartition {
 	l.t.Helper()
 	c := metadata.CreateTopic{ID: newID(l.t), Name: name}
 	var out []metadata.TxnPartition
@@ -290,7 +290,7 @@ func (l *metalog) topic(name string, brokers ...metadata.BrokerID) []metadata.Tx
 }
 
 // open begins transactions of the ids x-0, x-1 and so on, without a coordinator.
-func (l *metalog) open(n int, at []metadata.TxnPartition) {
+func (l *fakeMetadataLog) open(n int, at []metadata.TxnPartition) {
 	l.t.Helper()
 	for i := range n {
 		id := fmt.Sprint("x-", i)
@@ -299,21 +299,21 @@ func (l *metalog) open(n int, at []metadata.TxnPartition) {
 	}
 }
 
-func (l *metalog) decide(id string) {
+func (l *fakeMetadataLog) decide(id string) {
 	l.t.Helper()
 	t := l.txn(id)
 	l.must(metadata.PrepareTxn{ID: id, Revision: t.Revision, Commit: true, Epoch: t.Epoch + 1, LastEpoch: t.Epoch, NextProducerID: -1})
 }
 
 // join makes a coordinator on a broker that is no leader yet. Run it inside a bubble.
-func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator, *seat) {
+func (l *fakeMetadataLog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator, *fakeBroker) {
 	l.t.Helper()
 	dirs := logkit.OpenDirs(l.t, storage.DirsOptions{
 		NodeID:   int32(id),
 		OnSynced: func(*commitlog.Log, int64) {},
 	})
-	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: logkit.Cached()})
-	s := &seat{log: l, id: id, deltas: make(logkit.Updates, 100_000), set: set}
+	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: logkit.CacheDurabilitySettings()})
+	s := &fakeBroker{log: l, id: id, deltas: make(logkit.Updates, 100_000), set: set}
 	o := Options{
 		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s.deltas },
 		Rules: txn.Rules{Expiry: time.Hour},
@@ -323,7 +323,7 @@ func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator,
 	}
 	l.mu.Lock()
 	s.mu.seen = l.mu.image
-	l.mu.seats = append(l.mu.seats, s)
+	l.mu.fakeBrokers = append(l.mu.fakeBrokers, s)
 	l.mu.Unlock()
 	c := New(o)
 	l.t.Cleanup(func() { _ = dirs.Close() })

@@ -8,7 +8,7 @@ import (
 // metrics are karst_txn_*, of the transactions that this broker coordinates or writes markers for.
 type metrics struct {
 	committed, aborted, completed, timedOut, expired, conflicts, rewritten prometheus.Counter
-	parked, kept                                                           prometheus.Gauge
+	parked, unsyncedIDs                                                    prometheus.Gauge
 
 	droppedIDs, droppedProducers prometheus.Counter
 	producers                    prometheus.Gauge
@@ -34,7 +34,7 @@ func newMetrics(o Options) *metrics {
 			"replica because of the memory limit."),
 		parked: gauge("parked",
 			"Committed or aborted transactions whose marker cannot be written to one of their partitions yet."),
-		kept: gauge("kept_ids",
+		unsyncedIDs: gauge("kept_ids",
 			"Transactional ids with a finished transaction whose markers are not yet synced to disk on all in-sync replicas."),
 		rewritten: counter("markers_rewritten_total",
 			"Transaction markers that this broker rewrote because they were missing from a log."),

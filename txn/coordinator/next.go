@@ -24,17 +24,17 @@ type runningCompletion struct {
 	began    bool          // next was applied; set before done is closed
 
 	// Guarded by Coordinator.mu.
-	next     *txn.Add // the first partitions of the next transaction
-	proposed bool     // it is too late to change next
+	next     *txn.AddRequest // the first partitions of the next transaction
+	proposed bool            // it is too late to change next
 }
 
 // proposeCompletion completes a transaction that has all its markers, and begins the producer's next
 // one if that is waiting.
 func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, run *runningCompletion) {
-	if failpoint.Here(failpoint.BeforeComplete, t.ID) {
+	if failpoint.Paused(failpoint.BeforeComplete, t.ID) {
 		return
 	}
-	tick.SleepOr(ctx.Done(), run.awaited, nextTxnWait)
+	tick.SleepOrWake(ctx.Done(), run.awaited, nextTxnWait)
 	c.mu.Lock()
 	next := run.next
 	run.proposed = true
@@ -48,7 +48,7 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 		run.began, err = c.o.Quorum.ProposeWith(ctx, complete, func(im *metadata.Image, index uint64) metadata.Command {
 			return c.o.Rules.BeginNext(im, index, complete, *next)
 		})
-		_, err = c.outcomeOf(err)
+		_, err = c.proposalResult(err)
 	}
 	c.reportProposal(err)
 	if err != nil { // the next sweep retries
@@ -60,7 +60,7 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 
 // addWithCompletion has partitions added in the entry that completes the previous transaction, if
 // that is under way on this broker. It returns false if they still have to be added.
-func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.Add, until time.Time) bool {
+func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.AddRequest, until time.Time) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
 	if d, _ := c.o.Rules.Add(t, q); !d.Wait {
 		return false
@@ -82,7 +82,7 @@ func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.Ad
 }
 
 // joinCompletion hands q to the completion of t. It returns nil if that cannot take it.
-func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.Add) *runningCompletion {
+func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.AddRequest) *runningCompletion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	run := c.mu.working[t.ID]
@@ -110,8 +110,8 @@ func (c *Coordinator) hurryCompletion(id string) {
 	}
 }
 
-// Begins asks the coordinator to add partitions because of a first write to them; see Begin.
-type Begins struct {
+// BeginRequest asks the coordinator to add partitions because of a first write to them; see Begin.
+type BeginRequest struct {
 	ID         string // transactional id
 	Producer   txn.Producer
 	Partitions []metadata.TxnPartition
@@ -119,9 +119,9 @@ type Begins struct {
 
 // ServeBegin is the coordinator's part of Begin on another broker. It returns an index of the
 // metadata log at which the partitions had been added. Errors as Add.
-func (c *Coordinator) ServeBegin(ctx context.Context, b Begins) (index uint64, err error) {
+func (c *Coordinator) ServeBegin(ctx context.Context, b BeginRequest) (index uint64, err error) {
 	if err = c.checkIsCoordinator(ctx); err == nil {
-		err = c.add(ctx, b.ID, txn.Add{Producer: b.Producer, Partitions: b.Partitions, Version: 2})
+		err = c.add(ctx, b.ID, txn.AddRequest{Producer: b.Producer, Partitions: b.Partitions, Version: 2})
 	}
 	return c.o.Quorum.Image().Index(), err
 }
@@ -129,7 +129,7 @@ func (c *Coordinator) ServeBegin(ctx context.Context, b Begins) (index uint64, e
 // beginAtCoordinator asks the coordinator to add the partitions, if this broker's image does not
 // allow that yet. That is usual right after a commit, and only the coordinator learns at once when
 // the commit's markers are written. It returns false if this broker must decide by itself.
-func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.Add) bool {
+func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.AddRequest) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
 	coordinator, known := c.o.Quorum.Leader()
 	if d, err := c.o.Rules.Add(t, q); err == nil && !d.Wait || !known || coordinator == c.o.BrokerID || c.o.Peers == nil {
@@ -137,6 +137,6 @@ func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.A
 	}
 	asking, cancel := context.WithTimeout(ctx, completionWait)
 	defer cancel()
-	index, err := c.o.Peers.Begin(asking, coordinator, Begins{ID: id, Producer: q.Producer, Partitions: q.Partitions})
+	index, err := c.o.Peers.Begin(asking, coordinator, BeginRequest{ID: id, Producer: q.Producer, Partitions: q.Partitions})
 	return err == nil && c.awaitImage(ctx, q.Partitions, func(im *metadata.Image) bool { return im.Index() >= index }) == nil
 }

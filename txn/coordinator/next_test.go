@@ -15,17 +15,17 @@ import (
 func TestNextTransactionBeginsInTheEntryThatCompletesTheLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const markersTake = 80 * time.Millisecond
-		l := newMetalog(t)
+		l := newFakeMetadataLog(t)
 		c, s := l.join(1, nil)
-		leaders := map[*Coordinator]*seat{}
+		leaders := map[*Coordinator]*fakeBroker{}
 		for id := range metadata.BrokerID(2) {
-			leader, seat := l.join(2+id, nil)
-			seat.change(func() { seat.mu.coordinator = c })
-			leaders[leader] = seat
+			leader, fakeBroker := l.join(2+id, nil)
+			fakeBroker.change(func() { fakeBroker.mu.coordinator = c })
+			leaders[leader] = fakeBroker
 		}
 		at := l.topic("t", 2, 3)
 		s.change(func() {
-			s.mu.mark = func(_ context.Context, _ metadata.BrokerID, m Marks) ([]error, error) {
+			s.mu.mark = func(_ context.Context, _ metadata.BrokerID, m MarkerRequest) ([]error, error) {
 				time.Sleep(markersTake)
 				return make([]error, len(m.Partitions)), nil
 			}
@@ -40,10 +40,10 @@ func TestNextTransactionBeginsInTheEntryThatCompletesTheLast(t *testing.T) {
 			}
 			began := time.Now()
 			var writes sync.WaitGroup
-			for leader, seat := range leaders {
+			for leader, fakeBroker := range leaders {
 				writes.Go(func() {
 					for range 2 {
-						wantError(t, "Begin", leader.Begin(t.Context(), "x-0", p, at[seat.id-2:][:1]), nil)
+						wantError(t, "Begin", leader.Begin(t.Context(), "x-0", p, at[fakeBroker.id-2:][:1]), nil)
 					}
 				})
 			}
@@ -59,9 +59,9 @@ func TestNextTransactionBeginsInTheEntryThatCompletesTheLast(t *testing.T) {
 				}
 			}
 		})
-		for _, seat := range leaders {
-			if n := len(proposed[metadata.SyncTxns](seat)); n > 0 {
-				t.Errorf("broker %d has waited for %d barriers", seat.id, n)
+		for _, fakeBroker := range leaders {
+			if n := len(proposed[metadata.SyncTxns](fakeBroker)); n > 0 {
+				t.Errorf("broker %d has waited for %d barriers", fakeBroker.id, n)
 			}
 		}
 	})

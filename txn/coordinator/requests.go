@@ -25,7 +25,7 @@ const (
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while the metadata log is full;
 // txn.ErrTooManyIDs.
-func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error) {
+func (c *Coordinator) Init(ctx context.Context, q txn.InitRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
@@ -36,9 +36,9 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 	q.FreshID = -1
 	return c.decideAndApply(ctx, q.ID, until, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
-		if o, ok := c.overruns[q.ID]; ok { // finishOverruns may come too late for this producer
-			if d := c.o.Rules.CatchUp(t, o, q.NowMillis); !d.Done() {
-				d.Again = true
+		if o, ok := c.rolledBackIDs[q.ID]; ok { // finishFencing may come too late for this producer
+			if d := c.o.Rules.SkipUsedEpochs(t, o, q.NowMillis); !d.Done() {
+				d.DecideAgain = true
 				return d, nil
 			}
 		}
@@ -59,13 +59,13 @@ func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partit
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return err
 	}
-	return c.add(ctx, id, txn.Add{Producer: p, Partitions: partitions})
+	return c.add(ctx, id, txn.AddRequest{Producer: p, Partitions: partitions})
 }
 
 // Begin adds partitions that this broker leads to a transaction, because of the first write to them (transaction version 2). It
 // works on every broker, whose partitions know the transaction when it returns. Errors as Add, except for ErrNotCoordinator.
 func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
-	q := txn.Add{Producer: p, Partitions: partitions, Version: 2}
+	q := txn.AddRequest{Producer: p, Partitions: partitions, Version: 2}
 	// A write that has waited for the previous transaction's marker is checked twice. As in Verify,
 	// the caller's guard makes this broker's image good enough for a yes.
 	if cmp.Or(c.verify(id, p, partitions)...) != nil && !c.beginAtCoordinator(ctx, id, q) {
@@ -76,7 +76,7 @@ func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, part
 	return c.awaitApplied(ctx, id, partitions)
 }
 
-func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
+func (c *Coordinator) add(ctx context.Context, id string, q txn.AddRequest) error {
 	until := time.Now().Add(completionWait)
 	if c.addWithCompletion(ctx, id, q, until) {
 		return nil
@@ -150,7 +150,7 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy,
 // txn.ErrRecordsLost.
-func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Producer, error) {
+func (c *Coordinator) End(ctx context.Context, id string, q txn.EndRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
@@ -199,14 +199,14 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, until time.
 				return txn.Producer{}, err
 			}
 		case d.Done():
-			return d.Answer, nil
+			return d.Response, nil
 		default:
 			applied, err := c.propose(ctx, d.Command)
 			if err != nil {
 				return txn.Producer{}, err
 			}
-			if applied && !d.Again {
-				return d.Answer, nil
+			if applied && !d.DecideAgain {
+				return d.Response, nil
 			}
 		}
 	}
@@ -231,7 +231,7 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	if decides {
 		failpoint.At(failpoint.BeforePrepare, prepare.ID)
 	}
-	applied, err = c.outcomeOf(c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0])
+	applied, err = c.proposalResult(c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0])
 	if init, ok := cmd.(metadata.InitTxn); ok && init.Revision == 0 && errors.As(err, new(*metadata.PreconditionError)) {
 		return false, fmt.Errorf("%w: %v", txn.ErrTooManyIDs, err) // another new id has taken the last place
 	}
@@ -242,14 +242,14 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	return applied, err
 }
 
-// outcomeOf turns the metadata log's answer to a command into the results of propose.
-func (c *Coordinator) outcomeOf(err error) (applied bool, _ error) {
-	var refused *metadata.PreconditionError
+// proposalResult turns the metadata log's answer to a command into the results of propose.
+func (c *Coordinator) proposalResult(err error) (applied bool, _ error) {
+	var rejected *metadata.PreconditionError
 	switch {
 	case errors.As(err, new(*metadata.TxnConflictError)):
 		c.metrics.conflicts.Inc()
 		return false, nil
-	case errors.As(err, &refused):
+	case errors.As(err, &rejected):
 		return false, err
 	case err != nil:
 		return false, unavailable(err)
@@ -287,11 +287,11 @@ func (c *Coordinator) awaitNewRevision(ctx context.Context, id string, revision 
 	}
 }
 
-// Current returns an image that is not older than the call, to describe and list transactions from. A coordinator that
+// CurrentImage returns an image that is not older than the call, to describe and list transactions from. A coordinator that
 // was paused or cut off may have been replaced without knowing it, and tools abort what they do not find here.
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable.
-func (c *Coordinator) Current(ctx context.Context) (*metadata.Image, error) {
+func (c *Coordinator) CurrentImage(ctx context.Context) (*metadata.Image, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return nil, err
 	}

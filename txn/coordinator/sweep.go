@@ -14,32 +14,32 @@ import (
 const (
 	// sweepInterval is how often sweep looks for prepared transactions that are not being completed.
 	sweepInterval = 200 * time.Millisecond
-	// expireAtATime is the most commands in one proposal of background work. Clients' commands can
+	// maxCommandsPerProposal is the most commands in one proposal of background work. Clients' commands can
 	// run between two proposals.
-	expireAtATime = 256
+	maxCommandsPerProposal = 256
 )
 
 // sweep periodically completes orphaned and parked transactions, and aborts timed-out ones.
 func (c *Coordinator) sweep(ctx context.Context) {
-	sweepTimer, abort := time.NewTimer(tick.Until(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
+	sweepTimer, abort := time.NewTimer(tick.UntilTick(time.Now(), sweepInterval)), time.NewTicker(c.o.AbortInterval)
 	defer sweepTimer.Stop()
 	defer abort.Stop()
-	var clock txn.Clock
+	var clock txn.TimeoutTracker
 	for {
 		select {
 		case <-sweepTimer.C:
-			sweepTimer.Reset(tick.Until(time.Now(), sweepInterval))
+			sweepTimer.Reset(tick.UntilTick(time.Now(), sweepInterval))
 			c.pruneParked()
 			if !c.o.Quorum.IsLeader() {
-				clock = txn.Clock{} // timeouts restart in the next term
+				clock = txn.TimeoutTracker{} // timeouts restart in the next term
 				continue
 			}
 			c.enqueuePrepared()
-			c.proposeAll(ctx, txn.Overtaken(c.o.Quorum.Image(), c.wallMillis()))
+			c.proposeAll(ctx, txn.AbortsForAdoptedTopics(c.o.Quorum.Image(), c.wallMillis()))
 			clock.Observe(c.o.Quorum.Image(), c.monotonicNow())
 		case <-abort.C:
 			if c.checkIsCoordinator(ctx) == nil {
-				c.proposeAll(ctx, clock.Overdue(c.o.Quorum.Image(), c.monotonicNow(), c.wallMillis(), c.o.Rules))
+				c.proposeAll(ctx, clock.TimedOut(c.o.Quorum.Image(), c.monotonicNow(), c.wallMillis(), c.o.Rules))
 			}
 		case <-ctx.Done():
 			return
@@ -48,7 +48,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 }
 
 func (c *Coordinator) enqueuePrepared() {
-	for t := range c.o.Quorum.Image().BusyTxns() {
+	for t := range c.o.Quorum.Image().ActiveTxns() {
 		if t.State.Prepared() {
 			c.enqueueCompletion(t.ID)
 		}
@@ -77,7 +77,7 @@ func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 			if c.o.Expiry != nil {
 				rules.Expiry = c.o.Expiry()
 			}
-			expired := c.proposeAll(ctx, rules.Expired(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
+			expired := c.proposeAll(ctx, rules.ExpiredIDs(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
 			c.metrics.expired.Add(float64(expired))
 		}
 	}
@@ -86,7 +86,7 @@ func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 // proposeAll proposes commands in batches, without retrying. A command that fails is decided again
 // at the caller's next interval.
 func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) (applied int) {
-	for cs := range slices.Chunk(all, expireAtATime) {
+	for cs := range slices.Chunk(all, maxCommandsPerProposal) {
 		if ctx.Err() != nil {
 			break
 		}

@@ -30,45 +30,45 @@ import (
 const (
 	// maxSuspects bounds the reports that wait for a pass. Readers repeat theirs.
 	maxSuspects = 10_000
-	// maxRetryPauses is the longest pause before a loss or a failure is looked at again, in units of
-	// Options.RetryPause. That is 15 minutes by default.
-	maxRetryPauses = 180
+	// maxBackoffFactor is the longest pause before a loss or a failure is looked at again, in units of
+	// Options.RetryBackoff. That is 15 minutes by default.
+	maxBackoffFactor = 180
 )
 
-// errNotNow ends a pass while the archive pointers may not be those of the store.
-var errNotNow = errors.New("the cluster does not own the object store yet, or is being restored")
+// errNotReady ends a pass while the archive pointers may not be those of the store.
+var errNotReady = errors.New("the cluster does not own the object store yet, or is being restored")
 
-// Options configures an Auditor.
+// Options configures an Checker.
 type Options struct {
 	Store objects.Store
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
 	Scan  func(context.Context) (points.Listing, error)
-	// Mend has a broker carry out m, and returns the pieces that it has stored under their own names.
-	Mend       func(_ context.Context, to metadata.BrokerID, m archive.Mending) ([]metadata.ObjectName, error)
-	Compacted  func(im *metadata.Image, topic string) bool
-	Now        func() time.Time
-	RetryPause time.Duration // the first pause before a loss or a failure is looked at again
-	Logger     *slog.Logger
-	Mended     func(objects int)
+	// Repair has a broker carry out m, and returns the pieces that it has stored under their own names.
+	Repair       func(_ context.Context, to metadata.BrokerID, m archive.RepairRequest) ([]metadata.ObjectName, error)
+	Compacted    func(im *metadata.Image, topic string) bool
+	Now          func() time.Time
+	RetryBackoff time.Duration // the first pause before a loss or a failure is looked at again
+	Logger       *slog.Logger
+	OnRepaired   func(objects int)
 }
 
 // Depth says how much a pass looks at. Each depth includes those before it.
 type Depth int
 
 const (
-	// Known covers the partitions that have a loss or a report.
-	Known Depth = iota
-	// Listed lists the store, and reads a sample. It reads no catalog of a partition whose objects
+	// DepthSuspects covers the partitions that have a loss or a report.
+	DepthSuspects Depth = iota
+	// DepthListing lists the store, and reads a sample. It reads no catalog of a partition whose objects
 	// were in order at the last pass, and are the same.
-	Listed
-	// Thorough reads those catalogs too.
-	Thorough
+	DepthListing
+	// DepthFull reads those catalogs too.
+	DepthFull
 )
 
-// Auditor audits the store for one controller in one Raft term.
-type Auditor struct {
+// Checker audits the store for one controller in one Raft term.
+type Checker struct {
 	o    Options
 	wake chan struct{}
 
@@ -76,9 +76,9 @@ type Auditor struct {
 	// damaged has the pieces that are to be read again, each with an offset of its bad block. retry
 	// has the partitions that the next pass covers at any depth.
 	clean   map[metadata.PartitionID]uint64
-	damaged map[metadata.PartitionID]map[metadata.ObjectName]int64
+	corrupt map[metadata.PartitionID]map[metadata.ObjectName]int64
 	retry   map[metadata.PartitionID]bool
-	covered []archive.PointHead // the backups of the last pass
+	covered []archive.BackupHeader // the backups of the last pass
 
 	mu struct {
 		sync.Mutex
@@ -92,23 +92,23 @@ type request struct {
 	depth    Depth
 	suspects map[archive.Key]bool
 	backups  map[metadata.ObjectName]bool // in which suspects were found
-	// doubts says that no backup counts as good until the pass has looked.
-	doubts bool
-	done   chan struct{}
+	// invalidates says that no backup counts as good until the pass has looked.
+	invalidates bool
+	done        chan struct{}
 }
 
-// New makes an Auditor. Run runs it.
-func New(o Options) *Auditor {
-	return &Auditor{
+// New makes an Checker. Run runs it.
+func New(o Options) *Checker {
+	return &Checker{
 		o: o, wake: make(chan struct{}, 1), clean: map[metadata.PartitionID]uint64{},
-		damaged: map[metadata.PartitionID]map[metadata.ObjectName]int64{}, retry: map[metadata.PartitionID]bool{},
+		corrupt: map[metadata.PartitionID]map[metadata.ObjectName]int64{}, retry: map[metadata.PartitionID]bool{},
 	}
 }
 
 // Run makes the passes that are asked for, one at a time, until ctx ends. After a pass that has
 // failed or left something lost, it makes further ones by itself.
-func (a *Auditor) Run(ctx context.Context) {
-	backoff := tick.Backoff{First: a.o.RetryPause, Max: maxRetryPauses * a.o.RetryPause}
+func (a *Checker) Run(ctx context.Context) {
+	backoff := tick.Backoff{First: a.o.RetryBackoff, Max: maxBackoffFactor * a.o.RetryBackoff}
 	var again <-chan time.Time
 	for retries := 0; ; {
 		select {
@@ -123,16 +123,16 @@ func (a *Auditor) Run(ctx context.Context) {
 			return
 		}
 		a.end(q, err)
-		if errors.Is(err, errNotNow) || err == nil && len(a.retry) == 0 {
+		if errors.Is(err, errNotReady) || err == nil && len(a.retry) == 0 {
 			again, retries = nil, 0
 		} else {
-			again, retries = time.After(backoff.Pause(retries)), retries+1
+			again, retries = time.After(backoff.Delay(retries)), retries+1
 		}
 	}
 }
 
 // Request asks for a pass that begins after the call. The channel is closed when it has ended.
-func (a *Auditor) Request(depth Depth) <-chan struct{} {
+func (a *Checker) Request(depth Depth) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.nextLocked()
@@ -141,34 +141,34 @@ func (a *Auditor) Request(depth Depth) <-chan struct{} {
 	return q.done
 }
 
-// Doubt asks for a pass over the whole store, and lets no backup count as good until then.
-func (a *Auditor) Doubt() {
+// Invalidate asks for a pass over the whole store, and lets no backup count as good until then.
+func (a *Checker) Invalidate() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.nextLocked()
-	q.depth, q.doubts = max(q.depth, Listed), true
+	q.depth, q.invalidates = max(q.depth, DepthListing), true
 	tick.Wake(a.wake)
 }
 
-// Suspect reports objects that somebody has found missing or damaged, in a backup or, if that is
+// ReportLost reports objects that somebody has found missing or damaged, in a backup or, if that is
 // the zero name, in the cluster's archive. Without keys it has only the store's owner checked.
-func (a *Auditor) Suspect(backup metadata.ObjectName, keys []archive.Key) {
+func (a *Checker) ReportLost(backup metadata.ObjectName, keys []archive.Key) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	news := slices.DeleteFunc(slices.Clone(keys), func(k archive.Key) bool {
+	newKeys := slices.DeleteFunc(slices.Clone(keys), func(k archive.Key) bool {
 		return slices.ContainsFunc(a.mu.found, func(l Loss) bool { return l.Object == k && l.Backup == backup })
 	})
-	if len(keys) > 0 && len(news) == 0 {
+	if len(keys) > 0 && len(newKeys) == 0 {
 		return
 	}
 	q := a.nextLocked()
-	for _, k := range news[:min(len(news), max(0, maxSuspects-len(q.suspects)))] {
-		q.suspects[k], q.backups[backup], q.doubts = true, true, true
+	for _, k := range newKeys[:min(len(newKeys), max(0, maxSuspects-len(q.suspects)))] {
+		q.suspects[k], q.backups[backup], q.invalidates = true, true, true
 	}
 	tick.Wake(a.wake)
 }
 
-func (a *Auditor) nextLocked() *request {
+func (a *Checker) nextLocked() *request {
 	if a.mu.next == nil {
 		a.mu.next = &request{
 			suspects: map[archive.Key]bool{}, backups: map[metadata.ObjectName]bool{}, done: make(chan struct{}),
@@ -177,16 +177,16 @@ func (a *Auditor) nextLocked() *request {
 	return a.mu.next
 }
 
-func (a *Auditor) begin() *request {
+func (a *Checker) begin() *request {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.nextLocked()
-	a.mu.next, a.mu.running, a.mu.written = nil, q, archive.PointHead{}
+	a.mu.next, a.mu.running, a.mu.written = nil, q, archive.BackupHeader{}
 	return q
 }
 
 // end records the outcome of a pass. What a failed pass was asked to do is left for the next one.
-func (a *Auditor) end(q *request, err error) {
+func (a *Checker) end(q *request, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	defer close(q.done)
@@ -195,12 +195,12 @@ func (a *Auditor) end(q *request, err error) {
 		return
 	}
 	next := a.nextLocked()
-	next.depth, next.doubts = max(next.depth, q.depth), next.doubts || q.doubts
+	next.depth, next.invalidates = max(next.depth, q.depth), next.invalidates || q.invalidates
 	maps.Copy(next.suspects, q.suspects)
 	maps.Copy(next.backups, q.backups)
-	if errors.Is(err, errNotNow) {
+	if errors.Is(err, errNotReady) {
 		a.mu.state = state{}
-	} else if errors.As(err, new(*archive.RefusedError)) { // the store may be another one now
-		a.mu.claim = metadata.Claim{}
+	} else if errors.As(err, new(*archive.RejectedError)) { // the store may be another one now
+		a.mu.claim = metadata.StoreOwnership{}
 	}
 }

@@ -26,21 +26,21 @@ const (
 	maxKeys    = 256
 	// The keys of keyBatch objects are read together, by keyReaders requests at a time.
 	keyBatch, keyReaders = 64, 8
-	// maxExposedNamed is how many backups a finding gives a command for.
-	maxExposedNamed = 5
+	// maxExposedReported is how many backups a finding gives a command for.
+	maxExposedReported = 5
 )
 
-// Census counts the objects in the store by the key that they need.
+// KeyCensus counts the objects in the store by the key that they need.
 //
 // A listing shows which objects are encrypted, but only their first bytes name the key. So a
 // controller reads those once for each object. That can take an hour after an election, which is
-// why the census is no part of the Auditor's pass, for which backups wait.
-type Census struct {
+// why the census is no part of the Checker's pass, for which backups wait.
+type KeyCensus struct {
 	store  objects.Store
 	hasKey bool
 	now    func() time.Time
 	wake   chan struct{}
-	last   atomic.Pointer[private.Encryption]
+	last   atomic.Pointer[private.EncryptionStatus]
 
 	// Only Run uses these. known has the sorted hashes of the objects under each key. hasUsers is
 	// about the backups in the clear.
@@ -49,21 +49,21 @@ type Census struct {
 	hasUsers map[metadata.ObjectName]bool
 }
 
-// NewCensus makes a Census. hasKey says that this broker encrypts new objects.
-func NewCensus(store objects.Store, hasKey bool, now func() time.Time) *Census {
-	c := &Census{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
-	c.last.Store(&private.Encryption{})
+// NewKeyCensus makes a KeyCensus. hasKey says that this broker encrypts new objects.
+func NewKeyCensus(store objects.Store, hasKey bool, now func() time.Time) *KeyCensus {
+	c := &KeyCensus{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
+	c.last.Store(&private.EncryptionStatus{})
 	return c
 }
 
 // Request asks for a count that begins after the call.
-func (c *Census) Request() { tick.Wake(c.wake) }
+func (c *KeyCensus) Request() { tick.Wake(c.wake) }
 
 // Last returns what is known. The caller must not change it.
-func (c *Census) Last() *private.Encryption { return c.last.Load() }
+func (c *KeyCensus) Last() *private.EncryptionStatus { return c.last.Load() }
 
 // Run makes the counts that are asked for, and repeats those that fail, until ctx ends.
-func (c *Census) Run(ctx context.Context) {
+func (c *KeyCensus) Run(ctx context.Context) {
 	backoff := tick.Backoff{First: 5 * time.Second, Max: time.Hour}
 	var again <-chan time.Time
 	for failures := 0; ; {
@@ -77,7 +77,7 @@ func (c *Census) Run(ctx context.Context) {
 			e := *c.Last()
 			e.Error = err.Error()
 			c.last.Store(&e)
-			again, failures = time.After(backoff.Pause(failures)), failures+1
+			again, failures = time.After(backoff.Delay(failures)), failures+1
 		} else {
 			again, failures = nil, 0
 		}
@@ -85,15 +85,15 @@ func (c *Census) Run(ctx context.Context) {
 }
 
 // findExposed finds the backups with password hashes that were made before there was a key.
-func (c *Census) findExposed(ctx context.Context) error {
+func (c *KeyCensus) findExposed(ctx context.Context) error {
 	if !c.hasKey {
 		return nil
 	}
 	var names []string
 	hasUsers := map[metadata.ObjectName]bool{}
-	if err := c.store.List(ctx, archive.PointsPrefix, func(o objects.Object) error {
+	if err := c.store.List(ctx, archive.BackupsPrefix, func(o objects.Object) error {
 		k, ok := archive.ParseKey(o.Name)
-		if !ok || o.Sealed {
+		if !ok || o.Encrypted {
 			return nil
 		}
 		has, known := c.hasUsers[k.Name]
@@ -101,7 +101,7 @@ func (c *Census) findExposed(ctx context.Context) error {
 			p, err := points.Read(ctx, c.store, k.Name)
 			if errors.Is(err, objects.ErrNotFound) {
 				return nil
-			} else if err != nil && !points.Lost(err) {
+			} else if err != nil && !points.IsLost(err) {
 				return err
 			}
 			has = err != nil || p.Image.Security().Users.Len() > 0 // damage need not hide the hashes
@@ -116,29 +116,29 @@ func (c *Census) findExposed(ctx context.Context) error {
 	}
 	slices.Sort(names)
 	e := *c.Last()
-	c.hasUsers, e.Exposed, e.FirstExposed = hasUsers, len(names), names[:min(len(names), maxExposedNamed)]
+	c.hasUsers, e.Exposed, e.FirstExposed = hasUsers, len(names), names[:min(len(names), maxExposedReported)]
 	c.last.Store(&e)
 	return nil
 }
 
-// keyCount is one count of a Census.
+// keyCount is one count of a KeyCensus.
 type keyCount struct {
-	*Census
-	sum     private.Encryption
-	found   map[string][]uint64 // the next Census.known
+	*KeyCensus
+	sum     private.EncryptionStatus
+	found   map[string][]uint64 // the next KeyCensus.known
 	counted int                 // the objects in found
 	unread  []objects.Object
 	failure error // ends the reading, but not the listing
 }
 
-func (c *Census) count(ctx context.Context) error {
-	n := keyCount{Census: c, found: map[string][]uint64{}, sum: private.Encryption{
+func (c *KeyCensus) count(ctx context.Context) error {
+	n := keyCount{KeyCensus: c, found: map[string][]uint64{}, sum: private.EncryptionStatus{
 		CountedMs: c.now().UnixMilli(), Keys: map[string]private.ObjectCount{},
 		Exposed: c.Last().Exposed, FirstExposed: c.Last().FirstExposed,
 	}}
 	if err := c.store.List(ctx, "", func(o objects.Object) error {
 		if _, ok := archive.ParseKey(o.Name); ok {
-			n.note(o)
+			n.addListed(o)
 		}
 		if len(n.unread) == keyBatch {
 			n.readKeys(ctx)
@@ -156,9 +156,9 @@ func (c *Census) count(ctx context.Context) error {
 	return n.failure
 }
 
-func (n *keyCount) note(o objects.Object) {
-	if !o.Sealed {
-		n.sum.Clear = plus(n.sum.Clear, o)
+func (n *keyCount) addListed(o objects.Object) {
+	if !o.Encrypted {
+		n.sum.Unencrypted = plus(n.sum.Unencrypted, o)
 		return
 	}
 	hash := maphash.Comparable(n.seed, o)
@@ -182,7 +182,7 @@ func (n *keyCount) readKeys(ctx context.Context) {
 		if !errors.Is(errs[i], objects.ErrNotFound) {
 			n.add(o, ids[i])
 		}
-		if errs[i] != nil && !points.Lost(errs[i]) {
+		if errs[i] != nil && !points.IsLost(errs[i]) {
 			n.failure = errs[i]
 		}
 	}
@@ -201,7 +201,7 @@ func (n *keyCount) add(o objects.Object, id string) {
 
 func plus(sum private.ObjectCount, o objects.Object) private.ObjectCount {
 	sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+o.Size
-	if strings.HasPrefix(o.Name, archive.PointsPrefix) {
+	if strings.HasPrefix(o.Name, archive.BackupsPrefix) {
 		sum.Backups++
 	}
 	return sum

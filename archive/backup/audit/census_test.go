@@ -23,21 +23,21 @@ type keyReads struct {
 
 func (s *keyReads) KeyOf(ctx context.Context, name string) (string, error) {
 	if s.away.Load() {
-		return "", objectstest.ErrAway
+		return "", objectstest.ErrUnavailable
 	}
 	s.n.Add(1)
 	return s.Store.KeyOf(ctx, name)
 }
 
 func TestCensusFollowsTheObjectsThatExist(t *testing.T) {
-	withRig(t, func(r *rig) {
+	withFixture(t, func(r *fixture) {
 		ctx, store := r.t.Context(), &keyReads{Store: r.store}
 		put := func(secret string, n int) (key, last string) {
 			keys, err := objects.ParseKeys(strings.Repeat(secret, 64))
 			r.must(err)
 			client := objects.New(r.store.Backend(), objects.Options{Keys: keys})
 			for range n {
-				last = archive.PieceKey(id, r.name())
+				last = archive.DataObjectKey(id, r.name())
 				r.must(client.Put(ctx, last, objects.Bytes([]byte("abc"))))
 			}
 			return client.KeyIDs()[0], last
@@ -45,12 +45,12 @@ func TestCensusFollowsTheObjectsThatExist(t *testing.T) {
 		r.backUp()
 		hash, err := scram.Derive(scram.SHA256, "secret", []byte("0123456789abcdef"), 4096)
 		r.must(err)
-		r.apply(metadata.AlterSecurity{Put: []metadata.Record{metadata.SCRAMCredential{User: "ann", Credential: hash}}})
+		r.apply(metadata.AlterSecurity{Put: []metadata.SecurityRecord{metadata.SCRAMCredential{User: "ann", Credential: hash}}})
 		exposed := r.backUp()
 		old, only := put("1", 1)
 		current, _ := put("2", 100)
 
-		c := NewCensus(store, true, time.Now)
+		c := NewKeyCensus(store, true, time.Now)
 		go c.Run(ctx)
 		store.away.Store(true)
 		c.Request()
@@ -60,13 +60,13 @@ func TestCensusFollowsTheObjectsThatExist(t *testing.T) {
 		}
 		store.away.Store(false)
 		time.Sleep(time.Minute)
-		if e := c.Last(); e.Keys[old].Objects != 1 || e.Keys[current].Bytes != 300 || e.Clear.Objects != 2 || e.Error != "" {
+		if e := c.Last(); e.Keys[old].Objects != 1 || e.Keys[current].Bytes != 300 || e.Unencrypted.Objects != 2 || e.Error != "" {
 			t.Errorf("after the retry: %+v", e)
 		}
-		r.must(r.store.Delete(ctx, only, archive.PointsPrefix+exposed+".point"))
+		r.must(r.store.Delete(ctx, only, archive.BackupsPrefix+exposed+".point"))
 		c.Request()
 		synctest.Wait()
-		if e := c.Last(); len(e.Keys) != 1 || e.Exposed != 0 || e.Clear.Backups != 1 || store.n.Load() != 101 {
+		if e := c.Last(); len(e.Keys) != 1 || e.Exposed != 0 || e.Unencrypted.Backups != 1 || store.n.Load() != 101 {
 			t.Errorf("after the deletions and %d reads: %+v", store.n.Load(), e)
 		}
 	})

@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// mend has a partition's lost objects stored again: first the catalogs, which may show further
+// repair has a partition's lost objects stored again: first the catalogs, which may show further
 // losses, and then the pieces. It leaves in p.losses what is still lost.
-func (p *part) mend(ctx context.Context) error {
+func (p *partitionCheck) repair(ctx context.Context) error {
 	rebuilt := map[metadata.ObjectName]bool{}
-	for _, u := range p.uses {
-		lost, exists := p.lostPieces[u.Catalog]
+	for _, u := range p.refs {
+		lost, exists := p.lostObjects[u.Catalog]
 		// Looking for pieces that are back reads many indexes, so it waits for the next listing.
-		again := p.q.depth > Known && u.lacksEntries(lost)
+		again := p.q.depth > DepthSuspects && u.hasOwnPlaceholder(lost)
 		if (!exists || again) && !rebuilt[u.Catalog] {
 			rebuilt[u.Catalog] = true
-			p.noteFailure(p.rebuild(ctx, u, u.live() && !exists))
+			p.recordFailure(p.rebuild(ctx, u, u.live() && !exists))
 		}
 	}
 	if len(rebuilt) > 0 {
@@ -39,12 +39,12 @@ func (p *part) mend(ctx context.Context) error {
 		return err
 	}
 	if t, ok := im.TopicByID(p.ID.Topic); ok && int(p.ID.Partition) < len(t.Partitions) {
-		p.uploadAgain(ctx, &t.Partitions[p.ID.Partition])
+		p.reupload(ctx, &t.Partitions[p.ID.Partition])
 	}
 	return p.checkAgain(ctx)
 }
 
-func (p *part) noteFailure(err error) {
+func (p *partitionCheck) recordFailure(err error) {
 	if err != nil {
 		p.failure = cmp.Or(p.failure, err)
 		p.o.Logger.Warn("failed to re-upload an object that is missing from the object store",
@@ -52,43 +52,43 @@ func (p *part) noteFailure(err error) {
 	}
 }
 
-// lacksEntries reports whether the pieces have a stand-in that was made for the use's catalog. Only
+// hasOwnPlaceholder reports whether the pieces have a stand-in that was made for the use's catalog. Only
 // that catalog's pointer has the figures by which the lost pieces are recognized.
-func (u use) lacksEntries(pieces []archive.Piece) bool {
-	return slices.ContainsFunc(pieces, func(p archive.Piece) bool {
-		return p.StandsIn() && p.Name.Stamp == u.Catalog.Stamp
+func (u reference) hasOwnPlaceholder(dataObjects []archive.DataObject) bool {
+	return slices.ContainsFunc(dataObjects, func(p archive.DataObject) bool {
+		return p.IsPlaceholder() && p.Name.Stamp == u.Catalog.Stamp
 	})
 }
 
 // rebuild stores a lost catalog again under its own name. If pieces are lost too, it does so only
-// with standIns. The cluster's catalog gets those, so that uploads go on and the other records are
+// with placeholders. The cluster's catalog gets those, so that uploads go on and the other records are
 // served, and is rebuilt again when the pieces are back. A backup's catalog is left to its restore.
-func (p *part) rebuild(ctx context.Context, u use, standIns bool) error {
-	q := stored.LostCatalog{ID: p.ID, Pointer: u.Pointer, Compacted: p.o.Compacted(p.topicIn, p.topic)}
+func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders bool) error {
+	q := stored.LostCatalog{ID: p.ID, Pointer: u.ArchivePointer, Compacted: p.o.Compacted(p.topicImage, p.topic)}
 	origins := points.NewHistory(p.o.Store).OriginOf
-	if !standIns {
+	if !placeholders {
 		preview := q
-		preview.PiecesOnly = true
-		s, err := stored.Salvage(ctx, p.o.Store, origins, preview)
-		if err != nil || slices.ContainsFunc(s.Holes, archive.Piece.StandsIn) {
+		preview.DataObjectsOnly = true
+		s, err := stored.RebuildCatalog(ctx, p.o.Store, origins, preview)
+		if err != nil || slices.ContainsFunc(s.Holes, archive.DataObject.IsPlaceholder) {
 			return err
 		}
 	}
-	s, err := stored.Salvage(ctx, p.o.Store, origins, q)
+	s, err := stored.RebuildCatalog(ctx, p.o.Store, origins, q)
 	if err != nil {
 		return err
 	}
 	c := s.Catalog
-	c.Pieces = append(c.Pieces, s.Holes...)
-	slices.SortFunc(c.Pieces, func(a, b archive.Piece) int { return cmp.Compare(a.Start, b.Start) })
+	c.DataObjects = append(c.DataObjects, s.Holes...)
+	slices.SortFunc(c.DataObjects, func(a, b archive.DataObject) int { return cmp.Compare(a.Start, b.Start) })
 	object, _, err := c.Encode(p.ID, u.Catalog)
 	if err != nil {
 		return err
 	}
 	// That may have taken long. Somebody may have brought the catalog back, or taken the store over.
 	switch there, err := p.Catalog(ctx, u.Catalog); {
-	case stored.Gone(err):
-	case err != nil || !u.lacksEntries(there.Pieces):
+	case stored.IsMissingOrCorrupt(err):
+	case err != nil || !u.hasOwnPlaceholder(there.DataObjects):
 		return err
 	}
 	if err := stored.CheckOwner(ctx, p.o.Store, p.im); err != nil {
@@ -97,50 +97,50 @@ func (p *part) rebuild(ctx context.Context, u use, standIns bool) error {
 	if err := p.o.Store.Put(ctx, p.catalogKey(u).String(), objects.Bytes(object)); err != nil {
 		return err
 	}
-	p.o.Mended(1)
+	p.o.OnRepaired(1)
 	p.o.Logger.Warn("rebuilt a partition's catalog (its list of objects), which was missing from the object store",
 		"topic", p.topic, "partition", p.ID.Partition, "object", p.catalogKey(u).String())
 	return nil
 }
 
-// uploadAgain asks one replica after the other for the lost pieces. It then asks the leader to
+// reupload asks one replica after the other for the lost pieces. It then asks the leader to
 // replace those of the cluster's archive that none has given.
-func (p *part) uploadAgain(ctx context.Context, at *metadata.Partition) {
+func (p *partitionCheck) reupload(ctx context.Context, at *metadata.Partition) {
 	settled := map[metadata.ObjectName]bool{} // pieces that are mended, or that all replicas were asked for
-	for _, u := range p.uses {
+	for _, u := range p.refs {
 		var left []metadata.ObjectName
-		for _, piece := range p.lostPieces[u.Catalog] {
-			if !settled[piece.Name] {
-				settled[piece.Name], left = true, append(left, piece.Name)
+		for _, obj := range p.lostObjects[u.Catalog] {
+			if !settled[obj.Name] {
+				settled[obj.Name], left = true, append(left, obj.Name)
 			}
 		}
 		for _, replica := range at.Replicas {
-			left = p.ask(ctx, replica, archive.Mending{Catalog: p.catalogKey(u), Pieces: left})
+			left = p.requestRepair(ctx, replica, archive.RepairRequest{Catalog: p.catalogKey(u), DataObjects: left})
 		}
 		if u.live() && at.Leader != metadata.NoBroker {
-			p.ask(ctx, at.Leader, archive.Mending{Catalog: p.catalogKey(u), Pieces: left, Replace: true})
+			p.requestRepair(ctx, at.Leader, archive.RepairRequest{Catalog: p.catalogKey(u), DataObjects: left, Replace: true})
 		}
 	}
 }
 
-// ask has a broker carry out m, and returns the pieces that it has not stored under their names.
-func (p *part) ask(ctx context.Context, to metadata.BrokerID, m archive.Mending) (left []metadata.ObjectName) {
-	if len(m.Pieces) == 0 {
+// requestRepair has a broker carry out m, and returns the pieces that it has not stored under their names.
+func (p *partitionCheck) requestRepair(ctx context.Context, to metadata.BrokerID, m archive.RepairRequest) (left []metadata.ObjectName) {
+	if len(m.DataObjects) == 0 {
 		return nil
 	}
-	names, err := p.o.Mend(ctx, to, m)
+	names, err := p.o.Repair(ctx, to, m)
 	if err != nil {
-		p.noteFailure(fmt.Errorf("broker %d: %w", to, err))
+		p.recordFailure(fmt.Errorf("broker %d: %w", to, err))
 	}
 	if len(names) == 0 {
-		return m.Pieces
+		return m.DataObjects
 	}
-	p.o.Mended(len(names))
+	p.o.OnRepaired(len(names))
 	p.o.Logger.Warn("re-uploaded records that were missing from the object store",
 		"topic", p.topic, "partition", p.ID.Partition, "broker", to, "objects", len(names))
-	mended := map[metadata.ObjectName]bool{}
+	repaired := map[metadata.ObjectName]bool{}
 	for _, name := range names {
-		mended[name] = true
+		repaired[name] = true
 	}
-	return slices.DeleteFunc(m.Pieces, func(name metadata.ObjectName) bool { return mended[name] })
+	return slices.DeleteFunc(m.DataObjects, func(name metadata.ObjectName) bool { return repaired[name] })
 }

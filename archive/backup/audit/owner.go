@@ -16,7 +16,7 @@ import (
 // this generation, and nothing of a later one. An empty store may as well be a directory that is
 // not mounted, so only the operator can claim it.
 
-var errEmptied = archive.Refusedf(
+var errStoreEmptied = archive.Rejectedf(
 	"the object store has no recorded owner, and contains none of this cluster's current objects")
 
 // checkOwner returns an error unless the store is this cluster's. It writes a lost owner object
@@ -24,44 +24,44 @@ var errEmptied = archive.Refusedf(
 func (p *pass) checkOwner(ctx context.Context, l points.Listing) error {
 	owner, cause := stored.ReadOwner(ctx, p.o.Store)
 	switch {
-	case cause != nil && !stored.Gone(cause):
+	case cause != nil && !stored.IsMissingOrCorrupt(cause):
 		return cause
 	case cause == nil && owner == archive.OwnerOf(p.im):
 		return nil
 	case cause == nil && owner != archive.Owner{}:
 		return stored.CheckOwner(ctx, p.o.Store, p.im)
 	}
-	if err := p.proveOwnership(ctx, l); err != nil {
+	if err := p.verifyOwnership(ctx, l); err != nil {
 		return err
 	}
 	var err error
 	if cause == nil {
-		err = points.Seize(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
+		err = points.CompareAndSwapOwner(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
 	} else { // no other cluster can take a store whose owner object is damaged
 		err = p.o.Store.Put(ctx, archive.OwnerKey, objects.Bytes(archive.OwnerOf(p.im).Encode()))
 	}
 	if err == nil {
-		p.o.Mended(1)
+		p.o.OnRepaired(1)
 		p.o.Logger.Warn("rewrote the object that identifies the object store's owner; it was missing or corrupt")
-		p.q.depth = max(p.q.depth, Listed)
+		p.q.depth = max(p.q.depth, DepthListing)
 	}
 	return err
 }
 
-func (p *pass) proveOwnership(ctx context.Context, l points.Listing) error {
+func (p *pass) verifyOwnership(ctx context.Context, l points.Listing) error {
 	im, err := p.o.Image(ctx) // is not older than the list of backups
 	if err != nil {
 		return err
 	}
 	now := metadata.StampOf(im)
-	foreign := archive.Refusedf("the object store has no recorded owner, and contains objects written by " +
+	foreign := archive.Rejectedf("the object store has no recorded owner, and contains objects written by " +
 		"another cluster, or by this cluster before its metadata was rolled back")
-	if slices.ContainsFunc(l.Heads, func(h archive.PointHead) bool {
+	if slices.ContainsFunc(l.Headers, func(h archive.BackupHeader) bool {
 		return h.Name.Compare(now) > 0 || h.Name.Generation == now.Generation && h.Cluster != im.ClusterID()
 	}) {
 		return foreign
 	}
-	ours := slices.ContainsFunc(l.Heads, func(h archive.PointHead) bool { return h.Name.Generation == now.Generation })
+	ours := slices.ContainsFunc(l.Headers, func(h archive.BackupHeader) bool { return h.Name.Generation == now.Generation })
 	if err := points.Walk(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
 		if k.Name.Generation > now.Generation {
 			return foreign
@@ -72,5 +72,5 @@ func (p *pass) proveOwnership(ctx context.Context, l points.Listing) error {
 	}); err != nil || ours {
 		return err
 	}
-	return errEmptied
+	return errStoreEmptied
 }

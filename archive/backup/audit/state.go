@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// maxNamed bounds the partitions that a status or a backup names, and the ranges of each.
-const maxNamed = 20
+// maxReported bounds the partitions that a status or a backup names, and the ranges of each.
+const maxReported = 20
 
 // Loss is an object that is needed, and missing or damaged.
 type Loss struct {
@@ -26,58 +26,60 @@ type Loss struct {
 	Backup metadata.ObjectName
 	// Failure says why a replica that may have the records has not uploaded them.
 	Failure error
-	// Keyless says that the object is there, but encrypted with a key that is not in karst.store.key.
-	Keyless bool
+	// KeyMissing says that the object is there, but encrypted with a key that is not in karst.store.key.
+	KeyMissing bool
 }
 
 func (l Loss) live() bool { return l.Backup == metadata.ObjectName{} }
 
 // within reports whether the loss is in the cluster's archive, and that still had its offsets when
 // p was the partition's pointer.
-func (l Loss) within(p metadata.Pointer) bool { return l.live() && p.Exists() && l.End > p.Start }
+func (l Loss) within(p metadata.ArchivePointer) bool {
+	return l.live() && p.Exists() && l.End > p.Start
+}
 
 // state is what the passes have found.
 type state struct {
-	claim metadata.Claim // under which the whole store was looked at; zero if it was not
+	claim metadata.StoreOwnership // under which the whole store was looked at; zero if it was not
 	// found has the losses that are known, and lost those that a pass has failed to mend.
 	found, lost []Loss
-	line        archive.Line // the cluster's descent
+	lineage     archive.Lineage // the cluster's descent
 	// good is the newest complete backup on that line without a loss; an earlier owner may have made
 	// it. written is one that was made since the running pass began.
-	good, written    archive.PointHead
+	good, written    archive.BackupHeader
 	checked, sampled time.Time
 	err              error // of the last pass
 }
 
-// Wrote records a new complete backup.
-func (a *Auditor) Wrote(h archive.PointHead) {
+// RecordBackup records a new complete backup.
+func (a *Checker) RecordBackup(h archive.BackupHeader) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.good, a.mu.written = h, h
 }
 
-// Settled reports whether the store was looked at under the claim in im, and nothing is in doubt
+// IsClean reports whether the store was looked at under the claim in im, and nothing is in doubt
 // or lost in the cluster's archive.
-func (a *Auditor) Settled(im *metadata.Image) bool {
+func (a *Checker) IsClean(im *metadata.Image) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.knowsLocked(im) && !slices.ContainsFunc(a.mu.found, Loss.live)
+	return a.isUpToDateLocked(im) && !slices.ContainsFunc(a.mu.found, Loss.live)
 }
 
-func (a *Auditor) knowsLocked(im *metadata.Image) bool {
-	doubts := func(q *request) bool { return q != nil && q.doubts }
-	claim := metadata.ArchivesOf(im).Claim()
-	return claim.State == metadata.ClaimHeld && a.mu.claim == claim && !doubts(a.mu.next) && !doubts(a.mu.running)
+func (a *Checker) isUpToDateLocked(im *metadata.Image) bool {
+	invalidates := func(q *request) bool { return q != nil && q.invalidates }
+	claim := metadata.ArchivesOf(im).Ownership()
+	return claim.State == metadata.OwnershipHeld && a.mu.claim == claim && !invalidates(a.mu.next) && !invalidates(a.mu.running)
 }
 
-// Spared returns the backups that may be the newest good one: that which is known to be good, and
+// ProtectedBackups returns the backups that may be the newest good one: that which is known to be good, and
 // the later ones that no pass has covered. heads are those of the store, oldest first.
-func (a *Auditor) Spared(im *metadata.Image, heads []archive.PointHead) map[metadata.ObjectName]bool {
+func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHeader) map[metadata.ObjectName]bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	spared, knows := map[metadata.ObjectName]bool{}, a.knowsLocked(im)
+	spared, knows := map[metadata.ObjectName]bool{}, a.isUpToDateLocked(im)
 	for _, h := range slices.Backward(heads) {
-		spared[h.Name] = !h.Partial && (!knows || !a.mu.line.Abandons(h))
+		spared[h.Name] = !h.Partial && (!knows || !a.mu.lineage.IsAbandoned(h))
 		if knows && h.Name == a.mu.good.Name {
 			break
 		}
@@ -88,12 +90,12 @@ func (a *Auditor) Spared(im *metadata.Image, heads []archive.PointHead) map[meta
 	return spared
 }
 
-// Lacks returns why a new backup must not be called complete: it needs an object that is lost, or
+// IncompleteReasons returns why a new backup must not be called complete: it needs an object that is lost, or
 // the store could not be looked at.
-func (a *Auditor) Lacks(p *archive.Point) (notes []private.Note) {
+func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []private.Note) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.claim != metadata.ArchivesOf(p.Image).Claim() {
+	if a.mu.claim != metadata.ArchivesOf(p.Image).Ownership() {
 		reason := cmp.Or(a.mu.err, errors.New("the check has not finished yet"))
 		return []private.Note{{Text: "cannot determine whether any objects are missing from the object store: " +
 			reason.Error()}}
@@ -102,18 +104,18 @@ func (a *Auditor) Lacks(p *archive.Point) (notes []private.Note) {
 		return !l.within(p.Pointer(l.Object.Partition))
 	})
 	all := describe(needed)
-	for _, l := range all[:min(len(all), maxNamed)] {
+	for _, l := range all[:min(len(all), maxReported)] {
 		notes = append(notes, l.Note)
 	}
 	return notes
 }
 
-// Describe fills in the fields of a status that say which backup is good and what is lost.
-func (a *Auditor) Describe(im *metadata.Image, s *private.BackupStatus) {
+// FillStatus fills in the fields of a status that say which backup is good and what is lost.
+func (a *Checker) FillStatus(im *metadata.Image, s *private.BackupStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.LastGoodMs = 0
-	if !a.knowsLocked(im) {
+	if !a.isUpToDateLocked(im) {
 		s.LastGoodMs = -1
 	} else if a.mu.good.Cluster == im.ClusterID() {
 		s.LastGoodMs = a.mu.good.TimeMillis
@@ -123,7 +125,7 @@ func (a *Auditor) Describe(im *metadata.Image, s *private.BackupStatus) {
 	}
 	s.CheckedMs, s.SampledMs = max(0, a.mu.checked.UnixMilli()), max(0, a.mu.sampled.UnixMilli())
 	if a.mu.err != nil {
-		s.CheckError, s.Emptied = a.mu.err.Error(), errors.Is(a.mu.err, errEmptied)
+		s.CheckError, s.StoreEmptied = a.mu.err.Error(), errors.Is(a.mu.err, errStoreEmptied)
 	}
 	var live, old []Loss
 	backups := map[metadata.ObjectName]bool{}
@@ -136,13 +138,13 @@ func (a *Auditor) Describe(im *metadata.Image, s *private.BackupStatus) {
 		}
 	}
 	inLive, inOld := describe(live), describe(old)
-	s.LostPartitions, s.DamagedBackups = len(inLive), len(backups)
-	s.Lost = slices.Concat(inLive[:min(len(inLive), maxNamed)], inOld[:min(len(inOld), maxNamed)])
+	s.LostPartitions, s.CorruptBackups = len(inLive), len(backups)
+	s.Lost = slices.Concat(inLive[:min(len(inLive), maxReported)], inOld[:min(len(inOld), maxReported)])
 }
 
 // describe returns one entry for each partition and backup, with newer backups first. The losses of
 // each are in the order of their offsets.
-func describe(losses []Loss) (all []private.Loss) {
+func describe(losses []Loss) (all []private.ArchiveLoss) {
 	type where struct {
 		backup metadata.ObjectName
 		id     metadata.PartitionID
@@ -160,12 +162,12 @@ func describe(losses []Loss) (all []private.Loss) {
 	return all
 }
 
-func describeGroup(losses []Loss) (d private.Loss) {
+func describeGroup(losses []Loss) (d private.ArchiveLoss) {
 	first := losses[0]
 	if !first.live() {
-		d.Point = archive.FormatName(first.Backup)
+		d.Backup = archive.FormatName(first.Backup)
 	}
-	if first.Object.Kind == archive.KindPoint {
+	if first.Object.Kind == archive.KindBackup {
 		d.Text = first.Object.String() + " is corrupt"
 		return d
 	}
@@ -174,11 +176,11 @@ func describeGroup(losses []Loss) (d private.Loss) {
 		ranges = archive.AppendRange(ranges, l.Range)
 	}
 	var texts []string
-	for _, r := range ranges[:min(len(ranges), maxNamed)] {
+	for _, r := range ranges[:min(len(ranges), maxReported)] {
 		texts = append(texts, r.String())
 	}
-	if len(ranges) > maxNamed {
-		texts = append(texts, fmt.Sprintf("and %d more ranges", len(ranges)-maxNamed))
+	if len(ranges) > maxReported {
+		texts = append(texts, fmt.Sprintf("and %d more ranges", len(ranges)-maxReported))
 	}
 	objects := first.Object.String() + " is"
 	if len(losses) > 1 {
@@ -187,11 +189,11 @@ func describeGroup(losses []Loss) (d private.Loss) {
 	d.Topic, d.Partition, d.End = first.Topic, first.Object.Partition.Partition, ranges[len(ranges)-1].End
 	d.Text = fmt.Sprintf("%s-%d is missing offsets %s: %s missing or corrupt",
 		d.Topic, d.Partition, strings.Join(texts, ", "), objects)
-	if d.Keyless = slices.ContainsFunc(losses, func(l Loss) bool { return l.Keyless }); d.Keyless {
+	if d.KeyMissing = slices.ContainsFunc(losses, func(l Loss) bool { return l.KeyMissing }); d.KeyMissing {
 		d.Text += ", or encrypted with a key that is not in karst.store.key"
 	}
 	if first.Failure != nil {
-		d.Retried, d.Text = true, d.Text+", and could not be uploaded again: "+first.Failure.Error()
+		d.RepairFailed, d.Text = true, d.Text+", and could not be uploaded again: "+first.Failure.Error()
 	}
 	return d
 }

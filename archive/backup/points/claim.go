@@ -24,28 +24,28 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 	if err != nil {
 		return err
 	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
-		return stored.Foreign(owner, metadata.Empty())
+		return stored.ForeignOwnerError(owner, metadata.Empty())
 	}
 	used := owner.Generation > first.Generation
-	for _, dir := range []string{archive.PointsPrefix, archive.TopicsPrefix} {
+	for _, dir := range []string{archive.BackupsPrefix, archive.TopicsPrefix} {
 		if !used {
-			if used, err = Occupied(ctx, store, dir); err != nil {
+			if used, err = HasData(ctx, store, dir); err != nil {
 				return err
 			}
 		}
 	}
 	switch {
 	case used && owner.Cluster == cluster:
-		return archive.Refusedf("the data in the object store is newer than this cluster's metadata. If this " +
+		return archive.Rejectedf("the data in the object store is newer than this cluster's metadata. If this " +
 			"cluster replaces a lost cluster, run kctl backup restore --take-over. If this cluster was recovered " +
 			"from a copy of its disks, use kctl store claim")
 	case used:
 		return errOwnerless
 	}
-	return Seize(ctx, store, archive.Owner{}, first)
+	return CompareAndSwapOwner(ctx, store, archive.Owner{}, first)
 }
 
-var errOwnerless = archive.Refusedf(
+var errOwnerless = archive.Rejectedf(
 	"the object store has no recorded owner, but contains data that may belong to another cluster; configure an " +
 		"empty prefix for this cluster")
 
@@ -70,37 +70,37 @@ type ClaimPlan struct {
 // takeBack is set. What the other cluster has uploaded is never adopted, since it has other records
 // at the same offsets.
 func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
-	claim := metadata.ArchivesOf(im).Claim()
+	claim := metadata.ArchivesOf(im).Ownership()
 	owner, err := stored.ReadOwner(ctx, store)
 	foreign := owner != archive.Owner{} && owner.Cluster != im.ClusterID()
 	// A cluster that was given the old one's id takes the store over under that id.
-	overtaken := foreign || takeBack && claim.State == metadata.ClaimHeld && owner.Generation > claim.Generation
+	takenOver := foreign || takeBack && claim.State == metadata.OwnershipHeld && owner.Generation > claim.Generation
 	switch {
 	case err != nil:
 		return ClaimPlan{}, err
-	case foreign && (!takeBack || claim.State == metadata.ClaimNone):
-		return ClaimPlan{}, stored.Foreign(owner, im)
+	case foreign && (!takeBack || claim.State == metadata.OwnershipNone):
+		return ClaimPlan{}, stored.ForeignOwnerError(owner, im)
 	}
 	s := storeInventory{
 		store: store, im: im, generation: max(claim.Generation, owner.Generation), others: map[uint32]bool{},
 	}
-	if takeBack && (overtaken || claim.State == metadata.ClaimPending) {
+	if takeBack && (takenOver || claim.State == metadata.OwnershipPending) {
 		s.onlyUpTo = lastOwnGeneration(im)
 	}
-	if err := s.readPoints(ctx, owner); err != nil {
+	if err := s.readBackupHeaders(ctx, owner); err != nil {
 		return ClaimPlan{}, err
 	}
-	if claim.State == metadata.ClaimHeld && owner == archive.OwnerOf(im) && !s.ahead {
+	if claim.State == metadata.OwnershipHeld && owner == archive.OwnerOf(im) && !s.ahead {
 		return ClaimPlan{Held: true, Next: owner}, nil
 	}
 	if err := s.listObjects(ctx); err != nil {
 		return ClaimPlan{}, err
 	}
-	if claim.State == metadata.ClaimNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
+	if claim.State == metadata.OwnershipNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
 		return ClaimPlan{}, errOwnerless
 	}
-	if s.clusterLacksStoredTopics(claim) {
-		return ClaimPlan{}, archive.Refusedf("none of the topics in the object store exist in this cluster, so new " +
+	if s.hasNoneOfStoredTopics(claim) {
+		return ClaimPlan{}, archive.Rejectedf("none of the topics in the object store exist in this cluster, so new " +
 			"backups would replace the backups of those topics; either restore the topics with kctl backup restore " +
 			"--take-over, or configure a different prefix for this cluster")
 	}
@@ -109,8 +109,8 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 	if s.newest != nil {
 		parent = max(parent, s.newest.Name.Generation)
 	}
-	plan.Origin = archive.Continuing(plan.Next.Generation, parent)
-	if overtaken {
+	plan.Origin = archive.ContinuationOf(plan.Next.Generation, parent)
+	if takenOver {
 		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("cluster %s loses ownership of the object "+
 			"store: its uploads and backups stop, and its tiered records are deleted when its backups expire", owner.Cluster)})
 	}
@@ -120,8 +120,8 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 // lastOwnGeneration returns the last generation in which the cluster has written to its store.
 func lastOwnGeneration(im *metadata.Image) uint32 {
 	archives, generation := metadata.ArchivesOf(im), uint32(1)
-	if archives.Claim().State != metadata.ClaimPending {
-		return archives.Claim().Generation
+	if archives.Ownership().State != metadata.OwnershipPending {
+		return archives.Ownership().Generation
 	}
 	if r := metadata.RestoreOf(im); r != nil && r.Phase == metadata.RestoreDone {
 		generation = max(generation, r.Generation)
@@ -136,9 +136,9 @@ func lastOwnGeneration(im *metadata.Image) uint32 {
 type storeInventory struct {
 	store      objects.Store
 	im         *metadata.Image
-	generation uint32         // the highest ownership generation in the metadata or the store
-	newest     *archive.Point // this cluster's newest backup; nil: there is none
-	ahead      bool           // the newest backup is newer than the cluster's metadata
+	generation uint32          // the highest ownership generation in the metadata or the store
+	newest     *archive.Backup // this cluster's newest backup; nil: there is none
+	ahead      bool            // the newest backup is newer than the cluster's metadata
 	// The generations in others belong to other clusters, and so do those above onlyUpTo, unless that
 	// is 0.
 	others   map[uint32]bool
@@ -151,17 +151,17 @@ func (s *storeInventory) isOwn(name metadata.ObjectName) bool {
 	return !s.others[name.Generation] && (s.onlyUpTo == 0 || name.Generation <= s.onlyUpTo)
 }
 
-// readPoints reads the headers from the newest backup back to this cluster's newest.
-func (s *storeInventory) readPoints(ctx context.Context, owner archive.Owner) error {
-	own := func(h archive.PointHead) bool { return h.Cluster == s.im.ClusterID() && s.isOwn(h.Name) }
+// readBackupHeaders reads the headers from the newest backup back to this cluster's newest.
+func (s *storeInventory) readBackupHeaders(ctx context.Context, owner archive.Owner) error {
+	own := func(h archive.BackupHeader) bool { return h.Cluster == s.im.ClusterID() && s.isOwn(h.Name) }
 	l, err := NewHistory(s.store).Search(ctx, 0, func(w Window) (bool, error) {
-		return slices.ContainsFunc(w.Heads, own), nil
+		return slices.ContainsFunc(w.Headers, own), nil
 	})
 	if err != nil {
 		return err
 	}
-	var newest archive.PointHead
-	for _, h := range l.Heads {
+	var newest archive.BackupHeader
+	for _, h := range l.Headers {
 		s.generation = max(s.generation, h.Name.Generation)
 		switch {
 		case own(h):
@@ -196,25 +196,25 @@ func (s *storeInventory) listObjects(ctx context.Context) error {
 	})
 }
 
-// clusterLacksStoredTopics reports whether this is a new cluster that has none of the topics in the
+// hasNoneOfStoredTopics reports whether this is a new cluster that has none of the topics in the
 // store, although the store names this cluster as its owner. That happens if the cluster was
 // started with a lost cluster's karst.cluster.id, or if a restore with --take-over was cancelled.
 // The next restore replaces the record of that. But a take-over ends with a backup, so the store
 // shows it: the generation that the cluster has given up has none.
-func (s *storeInventory) clusterLacksStoredTopics(claim metadata.Claim) (lacks bool) {
+func (s *storeInventory) hasNoneOfStoredTopics(claim metadata.StoreOwnership) (missing bool) {
 	backedUp := s.newest != nil && s.newest.Name.Generation == claim.Generation
-	isNew := claim.State == metadata.ClaimNone || claim.State == metadata.ClaimReleased && !backedUp
+	isNew := claim.State == metadata.OwnershipNone || claim.State == metadata.OwnershipReleased && !backedUp
 	if !isNew {
 		return false
 	}
 	for id := range s.catalogs {
 		t, ok := s.im.TopicByID(id.Topic)
-		if ok && !metadata.IsOwn(t.Name) {
+		if ok && !metadata.IsKarstInternal(t.Name) {
 			return false
 		}
-		lacks = lacks || !ok
+		missing = missing || !ok
 	}
-	return lacks
+	return missing
 }
 
 // planPointerChanges adds to the plan the partitions whose archive pointer must change, and notes
@@ -226,14 +226,14 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 			ids = append(ids, metadata.PartitionID{Topic: t.ID, Partition: int32(i)})
 		}
 	}
-	found := make([]metadata.Pointer, len(ids))
-	if err := Each(len(ids), func(i int) (err error) {
-		found[i], err = s.newestWhole(ctx, ids[i])
+	found := make([]metadata.ArchivePointer, len(ids))
+	if err := ForEachParallel(len(ids), func(i int) (err error) {
+		found[i], err = s.newestIntactCatalog(ctx, ids[i])
 		return err
 	}); err != nil {
 		return err
 	}
-	cleared, lacking, untiered := 0, 0, map[string]bool{}
+	cleared, withMissingRecords, untiered := 0, 0, map[string]bool{}
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 		plan.Origin.Adopt(id, found[i])
@@ -245,7 +245,7 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 		if have.Exists() && !found[i].Exists() {
 			cleared++
 		} else if found[i] == have && have.Exists() { // a pointer that was read from the store has no Committed
-			lacking++
+			withMissingRecords++
 		}
 		if t, _ := s.im.TopicByID(id.Topic); s.mayHaveBeenTiered(t, have, found[i]) {
 			untiered[t.Name] = true
@@ -264,10 +264,10 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 				cleared),
 		})
 	}
-	if lacking > 0 {
+	if withMissingRecords > 0 {
 		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("tiered records of %d partitions are missing "+
 			"from the object store; records that are still on a broker's disk will be uploaded again, and kctl "+
-			"doctor lists the records that are lost", lacking)})
+			"doctor lists the records that are lost", withMissingRecords)})
 	}
 	plan.Notes = append(plan.Notes, s.notesOnMissingTopics()...)
 	return nil
@@ -280,9 +280,9 @@ func isTiered(im *metadata.Image, topic string) bool {
 
 // mayHaveBeenTiered reports whether the store suggests that the metadata has forgotten a topic's
 // tiering: a later backup says so, or none explains the first upload.
-func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metadata.Pointer) bool {
+func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metadata.ArchivePointer) bool {
 	switch {
-	case !found.Exists() || isTiered(s.im, t.Name) || metadata.IsOwn(t.Name):
+	case !found.Exists() || isTiered(s.im, t.Name) || metadata.IsKarstInternal(t.Name):
 		return false
 	case s.ahead:
 		return isTiered(s.newest.Image, t.Name)
@@ -290,14 +290,14 @@ func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metada
 	return !have.Exists()
 }
 
-// newestWhole returns the pointer to a partition's newest catalog whose pieces all exist.
+// newestIntactCatalog returns the pointer to a partition's newest catalog whose pieces all exist.
 //
 // The last pointer that is known to have been committed is in the metadata image or in the newest
 // backup. Any catalog that was written later may have been committed too, and brokers may have
 // deleted local segments because of it. So among those catalogs the one with the highest end offset
 // wins, unless a newer one has a later leader epoch, as after a mirror's recovery. Earlier catalogs
 // are garbage, which may be being deleted right now.
-func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
+func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.PartitionID) (metadata.ArchivePointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
 		known = s.newest.Pointer(id)
@@ -308,31 +308,31 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 			catalogs[name] = s.sizes[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: name}]
 		}
 	}
-	var best metadata.Pointer
+	var best metadata.ArchivePointer
 	for v := range (stored.Partition{Store: s.store, ID: id}).NewestFirst(ctx, catalogs) {
 		if v.Err != nil {
 			return best, v.Err
 		}
 		better := !best.Exists() || v.Pointer.End > best.End && v.Pointer.LastEpoch >= best.LastEpoch
-		if better && s.hasPieces(id, v.Catalog) {
+		if better && s.hasAllDataObjects(id, v.Catalog) {
 			best = v.Pointer
 		}
 	}
 	t, _ := s.im.TopicByID(id.Topic)
 	if known.Exists() && !best.Exists() && isTiered(s.im, t.Name) {
-		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead && s.onlyUpTo == 0 {
+		if metadata.ArchivesOf(s.im).Ownership().State == metadata.OwnershipHeld && !s.ahead && s.onlyUpTo == 0 {
 			return known, nil // the pointer is current; the audit mends what it can, and names the rest
 		}
-		return best, archive.Refusedf("cannot find the tiered records of %s-%d: the object store is missing %s, or a "+
+		return best, archive.Rejectedf("cannot find the tiered records of %s-%d: the object store is missing %s, or a "+
 			"data object that it lists; recover the missing objects, or disable tiered storage for the topic to "+
 			"continue without those records", t.Name, id.Partition, archive.CatalogKey(id, known.Catalog))
 	}
 	return best, nil
 }
 
-func (s *storeInventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
-	return !slices.ContainsFunc(c.Pieces, func(p archive.Piece) bool {
-		return s.sizes[archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name}] != p.ObjectBytes()
+func (s *storeInventory) hasAllDataObjects(id metadata.PartitionID, c *archive.Catalog) bool {
+	return !slices.ContainsFunc(c.DataObjects, func(p archive.DataObject) bool {
+		return s.sizes[archive.Key{Kind: archive.KindDataObject, Partition: id, Name: p.Name}] != p.ObjectBytes()
 	})
 }
 

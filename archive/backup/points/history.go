@@ -20,18 +20,18 @@ import (
 // seen enough. A window never leaves out a backup between two that it has.
 //
 // Backups of an idle cluster have the same stamp. Their names sort by time only if they come from
-// archive.NewPointName. Of those that an earlier release has named, a window has all or none.
+// archive.NewBackupName. Of those that an earlier release has named, a window has all or none.
 //
 // A History is for one task: it remembers what it has read. It is not safe for concurrent use.
 type History struct {
 	store objects.Store
 	pages map[string]namePage // by the key after which they begin
-	heads map[metadata.ObjectName]headResult
+	heads map[metadata.ObjectName]headerResult
 
-	// A History from Along lists through all, and leaves out what line abandons.
-	all     *History
-	line    archive.Line
-	leftOut bool
+	// A History from WithinLineage lists through all, and leaves out what line abandons.
+	all              *History
+	lineage          archive.Lineage
+	skippedAbandoned bool
 }
 
 // namePage has consecutive names of backups. first and last say that none is before or after them.
@@ -52,17 +52,17 @@ const firstWindow = 16
 
 // NewHistory returns the History of a store. It makes no request.
 func NewHistory(store objects.Store) *History {
-	return &History{store: store, pages: map[string]namePage{}, heads: map[metadata.ObjectName]headResult{}}
+	return &History{store: store, pages: map[string]namePage{}, heads: map[metadata.ObjectName]headerResult{}}
 }
 
-// Along returns a History without the backups that a line abandons. It jumps over them, however
+// WithinLineage returns a History without the backups that a line abandons. It jumps over them, however
 // many they are.
-func (h *History) Along(line archive.Line) *History {
-	return &History{store: h.store, heads: h.heads, all: h, line: line}
+func (h *History) WithinLineage(lineage archive.Lineage) *History {
+	return &History{store: h.store, heads: h.heads, all: h, lineage: lineage}
 }
 
-// LeftOut reports whether the History has met an abandoned backup.
-func (h *History) LeftOut() bool { return h.leftOut }
+// SkippedAbandoned reports whether the History has met an abandoned backup.
+func (h *History) SkippedAbandoned() bool { return h.skippedAbandoned }
 
 // Search returns the first window for which enough is true, or one with all backups. The windows
 // lie around the time atMillis, or end at the newest backup if that is 0.
@@ -71,7 +71,7 @@ func (h *History) Search(ctx context.Context, atMillis int64, enough func(Window
 		if atMillis == 0 {
 			return true, nil
 		}
-		err := h.readHeads(ctx, name)
+		err := h.readHeaders(ctx, name)
 		return h.heads[name].head.TimeMillis <= atMillis, err // a wrong guess only widens the window
 	}
 	run, at, err := h.find(ctx, fits)
@@ -106,12 +106,12 @@ func (h *History) Before(ctx context.Context, name metadata.ObjectName, n int) (
 // descent, and all later ones on it.
 func NewestComplete(ctx context.Context, store objects.Store) (Listing, error) {
 	h := NewHistory(store)
-	line, err := h.OwnersLine(ctx)
+	lineage, err := h.OwnerLineage(ctx)
 	if err != nil {
 		return Listing{}, err
 	}
-	w, err := h.Along(line).Search(ctx, 0, func(w Window) (bool, error) {
-		_, ok := archive.ChoosePoint(w.Heads, 0, false)
+	w, err := h.WithinLineage(lineage).Search(ctx, 0, func(w Window) (bool, error) {
+		_, ok := archive.ChooseBackup(w.Headers, 0, false)
 		return ok, nil
 	})
 	return w.Listing, err
@@ -201,7 +201,7 @@ func (h *History) extend(ctx context.Context, run namePage, at, before, after in
 // window reads the headers of run.names[from:end].
 func (h *History) window(ctx context.Context, run namePage, from, end int) (Window, error) {
 	names := run.names
-	if err := h.readHeads(ctx, names[from:end]...); err != nil {
+	if err := h.readHeaders(ctx, names[from:end]...); err != nil {
 		return Window{}, err
 	}
 	unordered := func(inside, outside int) bool {
@@ -214,19 +214,19 @@ func (h *History) window(ctx context.Context, run namePage, from, end int) (Wind
 	for from < end && unordered(end-1, end) {
 		end--
 	}
-	l := listingOf(names[from:end], func(i int) headResult { return h.heads[names[from+i]] })
-	if slices.ContainsFunc(l.Heads, h.line.Abandons) {
-		l.Heads, h.leftOut = slices.DeleteFunc(l.Heads, h.line.Abandons), true
+	l := listingOf(names[from:end], func(i int) headerResult { return h.heads[names[from+i]] })
+	if slices.ContainsFunc(l.Headers, h.lineage.IsAbandoned) {
+		l.Headers, h.skippedAbandoned = slices.DeleteFunc(l.Headers, h.lineage.IsAbandoned), true
 	}
 	return Window{Listing: l, HasOldest: run.first && from == 0, HasNewest: run.last && end == len(names)}, nil
 }
 
-func (h *History) readHeads(ctx context.Context, names ...metadata.ObjectName) error {
+func (h *History) readHeaders(ctx context.Context, names ...metadata.ObjectName) error {
 	names = slices.DeleteFunc(slices.Clone(names), func(name metadata.ObjectName) bool {
 		_, known := h.heads[name]
 		return known
 	})
-	results, err := readHeads(ctx, h.store, names)
+	results, err := readHeaders(ctx, h.store, names)
 	for i, r := range results {
 		h.heads[names[i]] = r
 	}
@@ -237,11 +237,11 @@ func (h *History) readHeads(ctx context.Context, names ...metadata.ObjectName) e
 // there are none.
 func (h *History) pageAfter(ctx context.Context, after string) (namePage, error) {
 	if h.all != nil {
-		return h.pageAlongLine(ctx, after)
+		return h.pageWithinLineage(ctx, after)
 	}
 	p, known := h.pages[after]
 	for from := after; !known && len(p.names) == 0 && !p.last; {
-		listed, more, err := h.store.ListAfter(ctx, archive.PointsPrefix, from)
+		listed, more, err := h.store.ListAfter(ctx, archive.BackupsPrefix, from)
 		if err != nil {
 			return p, err
 		}
@@ -257,15 +257,15 @@ func (h *History) pageAfter(ctx context.Context, after string) (namePage, error)
 	return p, nil
 }
 
-func (h *History) pageAlongLine(ctx context.Context, after string) (namePage, error) {
+func (h *History) pageWithinLineage(ctx context.Context, after string) (namePage, error) {
 	for p := (namePage{first: after == ""}); ; {
 		listed, err := h.all.pageAfter(ctx, after)
-		p.names, p.last = slices.DeleteFunc(slices.Clone(listed.names), h.line.AbandonsFrom), listed.last
-		h.leftOut = h.leftOut || len(p.names) < len(listed.names)
+		p.names, p.last = slices.DeleteFunc(slices.Clone(listed.names), h.lineage.IsAbandonedByName), listed.last
+		h.skippedAbandoned = h.skippedAbandoned || len(p.names) < len(listed.names)
 		if err != nil || len(p.names) > 0 || p.last {
 			return p, err
 		}
-		after = keyAfter(numberOf(archive.EndOf(listed.names[len(listed.names)-1].Generation)))
+		after = keyAfter(numberOf(archive.EndOfGeneration(listed.names[len(listed.names)-1].Generation)))
 	}
 }
 
@@ -293,5 +293,5 @@ func numberOf(name metadata.ObjectName) *big.Int {
 // keyAfter returns a text that sorts between the backup with this number and the next.
 func keyAfter(number *big.Int) string {
 	digits := fmt.Sprintf("%040x", number)
-	return archive.PointsPrefix + digits[:8] + "-" + digits[8:24] + "-" + digits[24:] + pastExtensions
+	return archive.BackupsPrefix + digits[:8] + "-" + digits[8:24] + "-" + digits[24:] + pastExtensions
 }

@@ -16,8 +16,8 @@ import (
 // in pages of 1,000, as S3 does.
 type manyBackups struct {
 	objects.Store
-	heads  []archive.PointHead // sorted by name
-	others map[string][]byte   // objects that are no backups
+	heads  []archive.BackupHeader // sorted by name
+	others map[string][]byte      // objects that are no backups
 	lists  int
 	gets   chan struct{} // has an entry for each request
 }
@@ -27,22 +27,22 @@ func newManyBackups(n int, nameOf func(i int, timeMillis int64) metadata.ObjectN
 	s := &manyBackups{gets: make(chan struct{}, 10*n)}
 	for i := range n {
 		millis := int64(i+1) * 1000
-		s.heads = append(s.heads, archive.PointHead{Name: nameOf(i, millis), TimeMillis: millis})
+		s.heads = append(s.heads, archive.BackupHeader{Name: nameOf(i, millis), TimeMillis: millis})
 	}
-	slices.SortFunc(s.heads, func(a, b archive.PointHead) int { return compareNames(a.Name, b.Name) })
+	slices.SortFunc(s.heads, func(a, b archive.BackupHeader) int { return compareNames(a.Name, b.Name) })
 	return s
 }
 
 func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []objects.Object, more bool, _ error) {
 	s.lists++
-	i, _ := slices.BinarySearchFunc(s.heads, after, func(h archive.PointHead, after string) int {
-		if archive.PointKey(h.Name) <= after {
+	i, _ := slices.BinarySearchFunc(s.heads, after, func(h archive.BackupHeader, after string) int {
+		if archive.BackupKey(h.Name) <= after {
 			return -1
 		}
 		return 1
 	})
 	for _, h := range s.heads[i:min(len(s.heads), i+1000)] {
-		page = append(page, objects.Object{Name: archive.PointKey(h.Name)})
+		page = append(page, objects.Object{Name: archive.BackupKey(h.Name)})
 	}
 	return page, i+1000 < len(s.heads), nil
 }
@@ -50,10 +50,10 @@ func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []obje
 func (s *manyBackups) GetRange(_ context.Context, key string, _ int64, p []byte) error {
 	s.gets <- struct{}{}
 	k, _ := archive.ParseKey(key)
-	i, _ := slices.BinarySearchFunc(s.heads, k.Name, func(h archive.PointHead, name metadata.ObjectName) int {
+	i, _ := slices.BinarySearchFunc(s.heads, k.Name, func(h archive.BackupHeader, name metadata.ObjectName) int {
 		return compareNames(h.Name, name)
 	})
-	object, err := (&archive.Point{PointHead: s.heads[i], Image: metadata.Empty()}).Encode()
+	object, err := (&archive.Backup{BackupHeader: s.heads[i], Image: metadata.Empty()}).Encode()
 	copy(p, object)
 	return err
 }
@@ -74,7 +74,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	const n = 100_000
 	random := rand.New(rand.NewPCG(1, 2))
 	idle := func(millis int64) uint64 {
-		return archive.NewPointName(metadata.Empty(), millis, random.Uint64()).Random
+		return archive.NewBackupName(metadata.Empty(), millis, random.Uint64()).Random
 	}
 	for name, nameOf := range map[string]func(int, int64) metadata.ObjectName{
 		"busy":             func(i int, _ int64) metadata.ObjectName { return stamped(1, 7*i, random.Uint64()) },
@@ -89,14 +89,14 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 		for _, second := range []int64{0, 1, 999, 1001, 54_321, n - 1} {
 			s.lists, s.gets = 0, make(chan struct{}, n)
 			w, err := NewHistory(s).Search(t.Context(), second*1000, func(w Window) (bool, error) {
-				_, ok := archive.ChoosePoint(w.Heads, second*1000, false)
-				return ok && (w.HasNewest || w.Heads[len(w.Heads)-1].TimeMillis > second*1000), nil
+				_, ok := archive.ChooseBackup(w.Headers, second*1000, false)
+				return ok && (w.HasNewest || w.Headers[len(w.Headers)-1].TimeMillis > second*1000), nil
 			})
 			want := second * 1000
 			if second == 0 {
 				want = n * 1000
 			}
-			if got, _ := archive.ChoosePoint(w.Heads, want, false); err != nil || got.TimeMillis != want {
+			if got, _ := archive.ChooseBackup(w.Headers, want, false); err != nil || got.TimeMillis != want {
 				t.Errorf("%s, second %d: found the backup of %d ms, %v", name, second, got.TimeMillis, err)
 			}
 			if s.lists > 20 || len(s.gets) > 64 {
@@ -110,22 +110,22 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 func TestHistoryJumpsOverAbandonedBackups(t *testing.T) {
 	for _, busy := range []int{0, 7} {
 		s := newManyBackups(100_000, func(i int, ms int64) metadata.ObjectName {
-			return stamped(1+i/40_000, busy*(i%40_000), archive.NewPointName(metadata.Empty(), ms, 0).Random)
+			return stamped(1+i/40_000, busy*(i%40_000), archive.NewBackupName(metadata.Empty(), ms, 0).Random)
 		})
 		s.others = map[string][]byte{
 			archive.OwnerKey:     archive.Owner{Generation: 4}.Encode(),
-			archive.OriginKey(4): archive.Continuing(4, 2).Encode(),
+			archive.OriginKey(4): archive.ContinuationOf(4, 2).Encode(),
 			archive.OriginKey(2): archive.Origin{Generation: 2, Last: s.heads[1499].Name, LastMillis: 1500_000}.Encode(),
 		}
 		for second, want := range map[int64]int64{0: 80_000, 700: 700, 39_000: 1500, 40_001: 40_001, 90_000: 80_000} {
 			s.lists, s.gets = 0, make(chan struct{}, len(s.heads))
 			h := NewHistory(s)
-			line, err := h.OwnersLine(t.Context())
+			lineage, err := h.OwnerLineage(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			w, err := h.Along(line).Search(t.Context(), second*1000, func(Window) (bool, error) { return true, nil })
-			got, _ := archive.ChoosePoint(w.Heads, second*1000, false)
+			w, err := h.WithinLineage(lineage).Search(t.Context(), second*1000, func(Window) (bool, error) { return true, nil })
+			got, _ := archive.ChooseBackup(w.Headers, second*1000, false)
 			if err != nil || got.TimeMillis != want*1000 || s.lists > 30 || len(s.gets) > 64 {
 				t.Errorf("second %d: found %d ms by %d listings and %d headers, %v",
 					second, got.TimeMillis, s.lists, len(s.gets), err)
@@ -138,7 +138,7 @@ func TestNewestOfAnIdleEarlierReleaseIsFoundByItsTime(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	s := newManyBackups(300, func(i int, _ int64) metadata.ObjectName { return stamped(1, min(i, 100), random.Uint64()) })
 	l, err := NewestComplete(t.Context(), s)
-	if got, _ := archive.ChoosePoint(l.Heads, 0, false); err != nil || got.TimeMillis != 300_000 {
+	if got, _ := archive.ChooseBackup(l.Headers, 0, false); err != nil || got.TimeMillis != 300_000 {
 		t.Errorf("found the backup of %d ms, %v", got.TimeMillis, err)
 	}
 }
@@ -148,10 +148,10 @@ func TestListInPagesHasEachBackupOnce(t *testing.T) {
 	listed := int64(0)
 	for q := (private.ListBackupsRequest{Paged: true}); listed == 0 || q.Next != ""; {
 		a, err := ListPage(t.Context(), s, q)
-		if err != nil || len(a.Points) > listPage {
-			t.Fatalf("a page has %d backups, %v", len(a.Points), err)
+		if err != nil || len(a.Backups) > listPage {
+			t.Fatalf("a page has %d backups, %v", len(a.Backups), err)
 		}
-		for _, p := range a.Points {
+		for _, p := range a.Backups {
 			if listed++; p.TimeMs != listed*1000 {
 				t.Fatalf("entry %d is %+v", listed, p)
 			}
@@ -159,8 +159,8 @@ func TestListInPagesHasEachBackupOnce(t *testing.T) {
 		q.Next = a.Next
 	}
 	a, err := ListPage(t.Context(), s, private.ListBackupsRequest{Newest: true})
-	n := len(a.Points)
-	if err != nil || listed != 1100 || n > listPage || a.Points[n-1].TimeMs != 1100_000 || a.Next == "" {
+	n := len(a.Backups)
+	if err != nil || listed != 1100 || n > listPage || a.Backups[n-1].TimeMs != 1100_000 || a.Next == "" {
 		t.Errorf("the pages have %d backups, and the newest page has %d, %v", listed, n, err)
 	}
 }

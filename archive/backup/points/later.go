@@ -19,13 +19,13 @@ import (
 // that they have uploaded. So a take-over looks for those objects too. Only objects of the backup's
 // own generation count, since another generation may have other records at the same offsets. Within
 // it, whatever is stamped at or after the commit of the backup's pointer continues that pointer
-// (see archive.PlanSweep). An upload that was never committed does no harm: it has only records
+// (see archive.PlanGC). An upload that was never committed does no harm: it has only records
 // that were committed in the log.
 
-// FindLater returns what the cluster of a backup has uploaded after it. Its listing skips the older
+// FindLaterUploads returns what the cluster of a backup has uploaded after it. Its listing skips the older
 // objects of each partition, so the work does not grow with the size of the archive.
-func FindLater(ctx context.Context, store objects.Store, p *archive.Point) (archive.LaterUploads, error) {
-	later := archive.LaterUploads{Partitions: map[metadata.PartitionID]archive.Later{}}
+func FindLaterUploads(ctx context.Context, store objects.Store, p *archive.Backup) (archive.LaterUploads, error) {
+	later := archive.LaterUploads{Partitions: map[metadata.PartitionID]archive.LaterPartition{}}
 	found := map[metadata.PartitionID][]sizedKey{}
 	for after, more := "", true; more; {
 		var page []objects.Object
@@ -39,28 +39,28 @@ func FindLater(ctx context.Context, store objects.Store, p *archive.Point) (arch
 			case !ok:
 				after = o.Name + pastExtensions
 			case k.Name.Generation > p.Name.Generation:
-				if k.Kind == archive.KindPiece && !slices.Contains(later.Generations, k.Name.Generation) {
+				if k.Kind == archive.KindDataObject && !slices.Contains(later.Generations, k.Name.Generation) {
 					later.Generations = append(later.Generations, k.Name.Generation)
 				}
-			case k.Name.Compare(p.LaterFrom(k.Partition)) >= 0:
+			case k.Name.Compare(p.LaterUploadsFrom(k.Partition)) >= 0:
 				found[k.Partition] = append(found[k.Partition], sizedKey{k, o.Size})
 			default:
-				first := metadata.ObjectName{Stamp: p.LaterFrom(k.Partition)}
+				first := metadata.ObjectName{Stamp: p.LaterUploadsFrom(k.Partition)}
 				after = archive.PartitionPrefix(k.Partition) + archive.FormatName(first)
 			}
 		}
 	}
 	ids := slices.Collect(maps.Keys(found))
 	searches := make([]laterSearch, len(ids))
-	err := Each(len(ids), func(i int) error {
+	err := ForEachParallel(len(ids), func(i int) error {
 		s := &searches[i]
 		s.Partition, s.Pointer = stored.Partition{Store: store, ID: ids[i]}, p.Pointer(ids[i])
 		return s.run(ctx, found[ids[i]])
 	})
 	for _, s := range searches {
 		later.UploadedMillis = max(later.UploadedMillis, s.uploadedMillis)
-		if s.WithPieces.End > p.Pointer(s.ID).End || s.Unreadable {
-			later.Partitions[s.ID] = s.Later
+		if s.ExtendedPointer.End > p.Pointer(s.ID).End || s.Unreadable {
+			later.Partitions[s.ID] = s.LaterPartition
 		}
 	}
 	return later, err
@@ -74,7 +74,7 @@ type sizedKey struct {
 // laterSearch examines the later objects of one partition.
 type laterSearch struct {
 	stored.Partition
-	archive.Later
+	archive.LaterPartition
 	uploadedMillis int64
 }
 
@@ -83,18 +83,18 @@ func (s *laterSearch) run(ctx context.Context, keys []sizedKey) error {
 	backup := s.Pointer
 	catalog, err := s.readNewestCatalog(ctx, keys)
 	if err == nil && catalog != nil {
-		for _, piece := range catalog.Pieces {
-			s.uploadedMillis = max(s.uploadedMillis, piece.UploadedMillis)
+		for _, obj := range catalog.DataObjects {
+			s.uploadedMillis = max(s.uploadedMillis, obj.UploadedMillis)
 		}
-		s.Transactions, err = s.hasNewTransactions(ctx, backup, catalog)
+		s.HasTransactions, err = s.hasNewTransactions(ctx, backup, catalog)
 	}
 	if err != nil {
 		return err
 	}
-	return s.addPieces(ctx, slices.DeleteFunc(keys, func(k sizedKey) bool {
-		listed := func(p archive.Piece) bool { return p.Name == k.Name }
-		return k.Kind != archive.KindPiece || k.Name.Compare(s.Pointer.Catalog.Stamp) < 0 ||
-			catalog != nil && slices.ContainsFunc(catalog.Pieces, listed)
+	return s.addUnlistedObjects(ctx, slices.DeleteFunc(keys, func(k sizedKey) bool {
+		listed := func(p archive.DataObject) bool { return p.Name == k.Name }
+		return k.Kind != archive.KindDataObject || k.Name.Compare(s.Pointer.Catalog.Stamp) < 0 ||
+			catalog != nil && slices.ContainsFunc(catalog.DataObjects, listed)
 	}))
 }
 
@@ -109,7 +109,7 @@ func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (*
 	}
 	for v := range s.NewestFirst(ctx, catalogs) {
 		switch {
-		case Lost(v.Err):
+		case IsLost(v.Err):
 			s.Unreadable = true
 		case v.Err != nil:
 			return nil, v.Err
@@ -123,7 +123,7 @@ func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (*
 
 // hasNewTransactions reports whether a transactional producer has written between the catalog of
 // the backup and c. If that cannot be told, the answer is yes.
-func (s *laterSearch) hasNewTransactions(ctx context.Context, backup metadata.Pointer, c *archive.Catalog,
+func (s *laterSearch) hasNewTransactions(ctx context.Context, backup metadata.ArchivePointer, c *archive.Catalog,
 ) (bool, error) {
 	now := transactionalProducers(c)
 	if len(now) == 0 || !backup.Exists() {
@@ -143,44 +143,44 @@ func transactionalProducers(c *archive.Catalog) []producer.Info {
 	})
 }
 
-// addPieces sets s.WithPieces, given the later pieces that no readable catalog lists, newest first.
-func (s *laterSearch) addPieces(ctx context.Context, keys []sizedKey) error {
-	var pieces []archive.Piece
+// addUnlistedObjects sets s.ExtendedPointer, given the later pieces that no readable catalog lists, newest first.
+func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) error {
+	var dataObjects []archive.DataObject
 	unreadable := false
 	for _, k := range keys {
-		switch piece, err := s.Describe(ctx, k.Name, k.size); {
-		case Lost(err):
+		switch obj, err := s.Describe(ctx, k.Name, k.size); {
+		case IsLost(err):
 			unreadable = true
 		case err != nil:
 			return err
 		default:
-			pieces = append(pieces, piece)
+			dataObjects = append(dataObjects, obj)
 		}
 	}
-	slices.SortFunc(pieces, func(a, b archive.Piece) int {
+	slices.SortFunc(dataObjects, func(a, b archive.DataObject) int {
 		return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(b.End, a.End))
 	})
-	p, last := s.Pointer, archive.Piece{}
-	for _, piece := range pieces {
-		if piece.Start < p.End {
+	p, last := s.Pointer, archive.DataObject{}
+	for _, obj := range dataObjects {
+		if obj.Start < p.End {
 			continue
 		}
 		if p.Bytes == 0 {
-			p.OldestBytes, p.OldestMillis = piece.Bytes, piece.MaxMillis
+			p.OldestBytes, p.OldestMillis = obj.Bytes, obj.MaxMillis
 		}
-		// A gap gets a byte for each offset, which tells stored.Salvage that it is a loss.
-		p.Bytes += piece.Bytes + piece.Start - p.End
-		p.End, p.NewestMillis, last = piece.End, max(p.NewestMillis, piece.MaxMillis), piece
+		// A gap gets a byte for each offset, which tells stored.RebuildCatalog that it is a loss.
+		p.Bytes += obj.Bytes + obj.Start - p.End
+		p.End, p.NewestMillis, last = obj.End, max(p.NewestMillis, obj.MaxMillis), obj
 	}
-	s.WithPieces, s.Unreadable = s.Pointer, unreadable || s.Unreadable && p == s.Pointer
+	s.ExtendedPointer, s.Unreadable = s.Pointer, unreadable || s.Unreadable && p == s.Pointer
 	if p == s.Pointer {
 		return nil
 	}
-	err := s.OpenPiece(last, last.End-1).Each(ctx, last.End, func(b batch.Batch) error {
+	err := s.OpenDataObject(last, last.End-1).Each(ctx, last.End, func(b batch.Batch) error {
 		p.LastEpoch = metadata.LeaderEpoch(b.LeaderEpoch())
 		return nil
 	})
 	p.Catalog = keys[0].Name // no catalog has a piece's name
-	s.WithPieces = p
+	s.ExtendedPointer = p
 	return ignoreLostObject(err)
 }

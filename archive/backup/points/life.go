@@ -17,42 +17,42 @@ import (
 // watches whether that object changes. It does not compare the object's time with its own clock,
 // which may be far off on a machine that was set up in a hurry.
 const (
-	// SignInterval costs an idle cluster 260,000 PUTs and as many GETs a month.
-	SignInterval = 10 * time.Second
-	// WatchTime leaves room for the election of a new controller, and for one failed request.
-	WatchTime = 3 * SignInterval
-	watchPoll = time.Second
+	// HeartbeatInterval costs an idle cluster 260,000 PUTs and as many GETs a month.
+	HeartbeatInterval = 10 * time.Second
+	// HeartbeatTimeout leaves room for the election of a new controller, and for one failed request.
+	HeartbeatTimeout = 3 * HeartbeatInterval
+	watchPoll        = time.Second
 )
 
-// GiveSign writes a sign of life. The caller must own the store.
-func GiveSign(ctx context.Context, store objects.Store, sign archive.Sign) error {
-	return store.Put(ctx, archive.SignKey, objects.Bytes(sign.Encode()))
+// WriteHeartbeat writes a sign of life. The caller must own the store.
+func WriteHeartbeat(ctx context.Context, store objects.Store, heartbeat archive.Heartbeat) error {
+	return store.Put(ctx, archive.HeartbeatKey, objects.Bytes(heartbeat.Encode()))
 }
 
-// Silence is an owner's last sign of life, which has not changed for WatchTime.
-type Silence struct {
+// StaleHeartbeat is an owner's last sign of life, which has not changed for HeartbeatTimeout.
+type StaleHeartbeat struct {
 	object []byte // nil: the store has no sign
 	// Sign is zero if the store has no sign, or a damaged one.
-	archive.Sign
+	archive.Heartbeat
 }
 
-// Confirm fails if the owner could not have given a sign, as in a locked bucket. It finds that out
+// VerifyWritable fails if the owner could not have given a sign, as in a locked bucket. It finds that out
 // by writing the sign again, unchanged.
-func (s *Silence) Confirm(ctx context.Context, store objects.Store) error {
+func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objects.Store) error {
 	if s.object == nil {
 		return nil
 	}
-	return store.Put(ctx, archive.SignKey, objects.Bytes(s.object))
+	return store.Put(ctx, archive.HeartbeatKey, objects.Bytes(s.object))
 }
 
-// ErrAlive means that a cluster has given a sign of life.
-var ErrAlive = errors.New("the cluster that owns the object store is still running")
+// ErrOwnerAlive means that a cluster has given a sign of life.
+var ErrOwnerAlive = errors.New("the cluster that owns the object store is still running")
 
-// WatchOwner returns ErrAlive as soon as the store's sign of life changes. It returns at once if
+// WatchOwner returns ErrOwnerAlive as soon as the store's sign of life changes. It returns at once if
 // the store has no sign, or still has that of earlier, which may be nil.
-func WatchOwner(ctx context.Context, store objects.Store, earlier *Silence) (*Silence, error) {
-	until := time.Now().Add(WatchTime)
-	first, err := readSign(ctx, store)
+func WatchOwner(ctx context.Context, store objects.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
+	until := time.Now().Add(HeartbeatTimeout)
+	first, err := readHeartbeat(ctx, store)
 	if err != nil {
 		return nil, err
 	}
@@ -61,16 +61,16 @@ func WatchOwner(ctx context.Context, store objects.Store, earlier *Silence) (*Si
 		if !tick.Sleep(ctx.Done(), min(watchPoll, time.Until(until))) {
 			return nil, ctx.Err()
 		}
-		if now, err := readSign(ctx, store); err != nil {
+		if now, err := readHeartbeat(ctx, store); err != nil {
 			return nil, err
 		} else if now != nil && !bytes.Equal(now, first) {
-			return nil, ErrAlive
+			return nil, ErrOwnerAlive
 		}
 	}
-	return &Silence{first, archive.DecodeSign(first)}, nil
+	return &StaleHeartbeat{first, archive.DecodeHeartbeat(first)}, nil
 }
 
-func readSign(ctx context.Context, store objects.Store) ([]byte, error) {
-	object, err := store.Get(ctx, archive.SignKey)
+func readHeartbeat(ctx context.Context, store objects.Store) ([]byte, error) {
+	object, err := store.Get(ctx, archive.HeartbeatKey)
 	return object, ignoreLostObject(err)
 }

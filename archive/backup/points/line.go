@@ -26,8 +26,8 @@ func OriginOfTakeOver(ctx context.Context, store objects.Store, r *metadata.Rest
 	}
 	// The take-over may have adopted later uploads, and may have replaced their catalog already.
 	pointers := maps.Collect(metadata.ArchivesOf(im).Pointers())
-	ids, inherited := slices.Collect(maps.Keys(pointers)), make([]metadata.Pointer, len(pointers))
-	err = Each(len(ids), func(i int) (err error) {
+	ids, inherited := slices.Collect(maps.Keys(pointers)), make([]metadata.ArchivePointer, len(pointers))
+	err = ForEachParallel(len(ids), func(i int) (err error) {
 		if inherited[i] = pointers[ids[i]]; inherited[i].Catalog.Generation == o.Generation {
 			inherited[i], err = inheritedPart(ctx, stored.Partition{Store: store, ID: ids[i]}, inherited[i].Catalog)
 		}
@@ -42,27 +42,27 @@ func OriginOfTakeOver(ctx context.Context, store objects.Store, r *metadata.Rest
 }
 
 // inheritedPart returns a pointer for those pieces of a catalog that earlier generations have
-// written. Like archive.Later's WithPieces, it has the name of the newest piece.
-func inheritedPart(ctx context.Context, at stored.Partition, name metadata.ObjectName) (metadata.Pointer, error) {
+// written. Like archive.LaterPartition's ExtendedPointer, it has the name of the newest piece.
+func inheritedPart(ctx context.Context, at stored.Partition, name metadata.ObjectName) (metadata.ArchivePointer, error) {
 	c, err := at.Catalog(ctx, name)
 	if err != nil {
-		return metadata.Pointer{}, err
+		return metadata.ArchivePointer{}, err
 	}
-	c.Pieces = slices.DeleteFunc(c.Pieces, func(p archive.Piece) bool { return p.Name.Generation == name.Generation })
-	if len(c.Pieces) == 0 {
-		return metadata.Pointer{}, nil
+	c.DataObjects = slices.DeleteFunc(c.DataObjects, func(p archive.DataObject) bool { return p.Name.Generation == name.Generation })
+	if len(c.DataObjects) == 0 {
+		return metadata.ArchivePointer{}, nil
 	}
-	c.End = c.Pieces[len(c.Pieces)-1].End
-	newest := slices.MaxFunc(c.Pieces, func(a, b archive.Piece) int { return compareNames(a.Name, b.Name) })
+	c.End = c.DataObjects[len(c.DataObjects)-1].End
+	newest := slices.MaxFunc(c.DataObjects, func(a, b archive.DataObject) int { return compareNames(a.Name, b.Name) })
 	return c.Pointer(newest.Name, 0), nil
 }
 
 // originOfRestore returns as much of a take-over's origin as the restored backup shows.
 func originOfRestore(ctx context.Context, store objects.Store, r *metadata.Restore) (archive.Origin, error) {
 	o := archive.Origin{Generation: r.Generation, ExactMillis: r.UntilMillis}
-	name, ok := archive.ParseName(r.Point)
+	name, ok := archive.ParseName(r.Backup)
 	if !ok { // it restores a time before the oldest backup
-		next, _ := archive.ParseName(r.Next)
+		next, _ := archive.ParseName(r.NextBackup)
 		o.Last.Generation = next.Generation
 		return o, nil
 	}
@@ -73,18 +73,18 @@ func originOfRestore(ctx context.Context, store objects.Store, r *metadata.Resto
 	}
 	o.LastMillis = last.TimeMillis
 	for id, p := range last.Pointers() {
-		if c, ok := last.Cut(id); !ok || c.Start < c.End {
+		if c, ok := last.RangeOf(id); !ok || c.Start < c.End {
 			o.Adopt(id, p)
 		}
 	}
 	return o, nil
 }
 
-// OwnersLine returns the line of descent of the store's owner. If the owner object is lost, that is
+// OwnerLineage returns the line of descent of the store's owner. If the owner object is lost, that is
 // the writer of the newest backup.
-func (h *History) OwnersLine(ctx context.Context) (archive.Line, error) {
+func (h *History) OwnerLineage(ctx context.Context) (archive.Lineage, error) {
 	owner, err := stored.ReadOwner(ctx, h.store)
-	if Lost(err) || err == nil && owner.Generation == 0 {
+	if IsLost(err) || err == nil && owner.Generation == 0 {
 		var newest metadata.ObjectName
 		newest, err = h.lastUpTo(ctx, ^uint32(0))
 		owner.Generation = newest.Generation
@@ -92,23 +92,23 @@ func (h *History) OwnersLine(ctx context.Context) (archive.Line, error) {
 	if err != nil {
 		return nil, err
 	}
-	return h.LineOf(ctx, owner.Generation)
+	return h.LineageOf(ctx, owner.Generation)
 }
 
-// LineOf returns the line of descent of a generation, as far back as the store has backups.
-func (h *History) LineOf(ctx context.Context, generation uint32) (line archive.Line, _ error) {
+// LineageOf returns the line of descent of a generation, as far back as the store has backups.
+func (h *History) LineageOf(ctx context.Context, generation uint32) (lineage archive.Lineage, _ error) {
 	for generation > 1 {
 		oldest, err := h.pageAfter(ctx, "")
 		if err != nil || len(oldest.names) == 0 || oldest.names[0].Generation >= generation {
-			return line, err
+			return lineage, err
 		}
 		o, err := h.OriginOf(ctx, generation)
 		if err != nil {
 			return nil, err
 		}
-		line, generation = append(line, o), min(o.Last.Generation, generation-1)
+		lineage, generation = append(lineage, o), min(o.Last.Generation, generation-1)
 	}
-	return line, nil
+	return lineage, nil
 }
 
 // OriginOf returns the origin of a generation after the first.
@@ -117,7 +117,7 @@ func (h *History) OriginOf(ctx context.Context, generation uint32) (o archive.Or
 	if err == nil {
 		o, err = archive.DecodeOrigin(generation, object)
 	}
-	if Lost(err) {
+	if IsLost(err) {
 		return h.deriveOrigin(ctx, generation)
 	}
 	return o, err
@@ -126,7 +126,7 @@ func (h *History) OriginOf(ctx context.Context, generation uint32) (o archive.Or
 // deriveOrigin takes an origin from the generation's oldest backup. Earlier releases record none,
 // and the object may be lost.
 func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.Origin, error) {
-	o := archive.Continuing(generation, generation-1)
+	o := archive.ContinuationOf(generation, generation-1)
 	page, err := h.pageAfter(ctx, keyAfter(numberOf(o.Last)))
 	if err != nil || len(page.names) == 0 || page.names[0].Generation != generation {
 		o.Unfinished = true
@@ -140,7 +140,7 @@ func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.
 	if r := metadata.RestoreOf(first.Image); r != nil && r.Generation == generation {
 		o, err = originOfRestore(ctx, h.store, r)
 	} else {
-		o, err = h.originOfClaim(ctx, first.PointHead, o)
+		o, err = h.originOfClaim(ctx, first.BackupHeader, o)
 	}
 	for id, p := range metadata.ArchivesOf(first.Image).Pointers() {
 		o.Adopt(id, p)
@@ -150,23 +150,23 @@ func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.
 
 // originOfClaim returns the origin that continues the generation before in which the cluster of a
 // backup has owned the store. It returns guess if the store shows none.
-func (h *History) originOfClaim(ctx context.Context, first archive.PointHead, guess archive.Origin,
+func (h *History) originOfClaim(ctx context.Context, first archive.BackupHeader, guess archive.Origin,
 ) (_ archive.Origin, err error) {
 	for name := first.Name; ; {
 		if name, err = h.lastUpTo(ctx, name.Generation-1); err != nil || name.Generation == 0 {
 			return guess, err
 		}
-		if err := h.readHeads(ctx, name); err != nil || h.heads[name].err != nil {
+		if err := h.readHeaders(ctx, name); err != nil || h.heads[name].err != nil {
 			return guess, err
 		} else if h.heads[name].head.Cluster == first.Cluster {
-			return archive.Continuing(first.Name.Generation, name.Generation), nil
+			return archive.ContinuationOf(first.Name.Generation, name.Generation), nil
 		}
 	}
 }
 
 // lastUpTo returns the last name in a generation or before it, or the zero name.
 func (h *History) lastUpTo(ctx context.Context, generation uint32) (metadata.ObjectName, error) {
-	names, err := h.Before(ctx, archive.EndOf(generation), 1)
+	names, err := h.Before(ctx, archive.EndOfGeneration(generation), 1)
 	if len(names) == 0 {
 		return metadata.ObjectName{}, err
 	}

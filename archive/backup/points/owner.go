@@ -12,18 +12,18 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 )
 
-// claimsPrefix is the folder for the flag objects of Seize. A cluster puts a flag object there to
+// claimsPrefix is the folder for the flag objects of CompareAndSwapOwner. A cluster puts a flag object there to
 // announce that it is about to write the store's owner object.
 const claimsPrefix = "claims/"
 
-// Seize changes the store's owner from previous to next, like a compare-and-swap. It also succeeds
+// CompareAndSwapOwner changes the store's owner from previous to next, like a compare-and-swap. It also succeeds
 // if the owner is next already. If several clusters try at the same time, at most one succeeds, and
-// the others get an *archive.RefusedError.
+// the others get an *archive.RejectedError.
 //
-// Some stores ignore conditional writes, so Seize follows Dekker's algorithm. It writes a flag
+// Some stores ignore conditional writes, so CompareAndSwapOwner follows Dekker's algorithm. It writes a flag
 // object, lists the flags of other clusters, and only then reads the owner. The flag stays until
 // the owner is written for certain, because a PUT that has failed may still take effect.
-func Seize(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
+func CompareAndSwapOwner(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
 	// Each ownership generation has its own folder of flag objects. So the flag of a cluster that
 	// crashed at this step blocks no other cluster after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
@@ -51,11 +51,11 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 		return err
 	case owner == next:
 	case owner != previous:
-		err = archive.Refusedf("cluster %s has just taken ownership of the object store", owner.Cluster)
+		err = archive.Rejectedf("cluster %s has just taken ownership of the object store", owner.Cluster)
 	case rival != "":
 		// Keep the flag objects of this cluster's earlier tries, because those tries' PUTs of the owner
 		// object may still take effect.
-		flags, err = flags[:1], archive.Refusedf(
+		flags, err = flags[:1], archive.Rejectedf(
 			"another cluster is claiming the object store; if no other cluster exists, delete the object %s", rival)
 	default:
 		if err := store.Put(ctx, archive.OwnerKey, objects.Bytes(next.Encode())); err != nil {
@@ -66,8 +66,8 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 	return err
 }
 
-// Occupied reports whether the store has a piece, a catalog or a backup below dir.
-func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error) {
+// HasData reports whether the store has a piece, a catalog or a backup below dir.
+func HasData(ctx context.Context, store objects.Store, dir string) (bool, error) {
 	found := errors.New("the object store is not empty")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })
 	if errors.Is(err, found) {

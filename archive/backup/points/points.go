@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	// parallel is how many requests one operation has in flight, and headReaders how many if they
+	// parallel is how many requests one operation has in flight, and headerReaders how many if they
 	// read only the headers of backups.
-	parallel, headReaders = 16, 32
+	parallel, headerReaders = 16, 32
 	// listPage is how many backups one answer to a paged request has.
 	listPage = 256
 )
 
 // Listing has the headers of the backups in a store.
 type Listing struct {
-	Heads      []archive.PointHead // oldest first
-	Unreadable []Unreadable
+	Headers    []archive.BackupHeader // oldest first
+	Unreadable []UnreadableBackup
 }
 
-// Unreadable is a backup that is damaged, or encrypted with a key that this reader lacks.
-type Unreadable struct {
+// UnreadableBackup is a backup that is damaged, or encrypted with a key that this reader lacks.
+type UnreadableBackup struct {
 	Name metadata.ObjectName
 	Err  error
 }
@@ -41,7 +41,7 @@ type Unreadable struct {
 // waits for; see History.
 func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
-	if err := Walk(ctx, store, archive.PointsPrefix, func(k archive.Key, _ int64) error {
+	if err := Walk(ctx, store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
 		names = append(names, k.Name)
 		return nil
 	}); err != nil {
@@ -55,16 +55,16 @@ func compareNames(a, b metadata.ObjectName) int {
 	return cmp.Or(a.Compare(b.Stamp), cmp.Compare(a.Random, b.Random))
 }
 
-// headResult is a backup's header, or the error that says why the backup is lost.
-type headResult struct {
-	head archive.PointHead
+// headerResult is a backup's header, or the error that says why the backup is lost.
+type headerResult struct {
+	head archive.BackupHeader
 	err  error
 }
 
-func readHeads(ctx context.Context, store objects.Store, names []metadata.ObjectName) ([]headResult, error) {
-	results := make([]headResult, len(names))
-	if err := tasks.UntilError(headReaders, len(names), func(i int) error {
-		results[i].head, results[i].err = ReadHead(ctx, store, names[i])
+func readHeaders(ctx context.Context, store objects.Store, names []metadata.ObjectName) ([]headerResult, error) {
+	results := make([]headerResult, len(names))
+	if err := tasks.UntilError(headerReaders, len(names), func(i int) error {
+		results[i].head, results[i].err = ReadHeader(ctx, store, names[i])
 		return ignoreLostObject(results[i].err)
 	}); err != nil {
 		return nil, err
@@ -73,22 +73,22 @@ func readHeads(ctx context.Context, store objects.Store, names []metadata.Object
 }
 
 func readListing(ctx context.Context, store objects.Store, names []metadata.ObjectName) (Listing, error) {
-	results, err := readHeads(ctx, store, names)
+	results, err := readHeaders(ctx, store, names)
 	if err != nil {
 		return Listing{}, err
 	}
-	return listingOf(names, func(i int) headResult { return results[i] }), nil
+	return listingOf(names, func(i int) headerResult { return results[i] }), nil
 }
 
-func listingOf(names []metadata.ObjectName, result func(i int) headResult) (l Listing) {
+func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l Listing) {
 	for i, name := range names {
 		if r := result(i); r.err == nil {
-			l.Heads = append(l.Heads, r.head)
+			l.Headers = append(l.Headers, r.head)
 		} else if !errors.Is(r.err, objects.ErrNotFound) {
-			l.Unreadable = append(l.Unreadable, Unreadable{name, r.err})
+			l.Unreadable = append(l.Unreadable, UnreadableBackup{name, r.err})
 		}
 	}
-	slices.SortFunc(l.Heads, archive.ComparePoints)
+	slices.SortFunc(l.Headers, archive.CompareBackups)
 	return l
 }
 
@@ -103,62 +103,62 @@ func Walk(ctx context.Context, store objects.Store, dir string, each func(archiv
 	})
 }
 
-// ReadHead reads only the header of a backup.
-func ReadHead(ctx context.Context, store objects.Store, name metadata.ObjectName) (archive.PointHead, error) {
-	head := make([]byte, archive.PointHeadBytes)
-	if err := store.GetRange(ctx, archive.PointKey(name), 0, head); err != nil {
-		return archive.PointHead{}, err
+// ReadHeader reads only the header of a backup.
+func ReadHeader(ctx context.Context, store objects.Store, name metadata.ObjectName) (archive.BackupHeader, error) {
+	head := make([]byte, archive.BackupHeaderBytes)
+	if err := store.GetRange(ctx, archive.BackupKey(name), 0, head); err != nil {
+		return archive.BackupHeader{}, err
 	}
-	return archive.DecodePointHead(name, head)
+	return archive.DecodeBackupHeader(name, head)
 }
 
 // Read reads a backup's object: its header, its metadata image and its partitions' offsets.
-func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*archive.Point, error) {
-	object, err := store.Get(ctx, archive.PointKey(name))
+func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*archive.Backup, error) {
+	object, err := store.Get(ctx, archive.BackupKey(name))
 	if err != nil {
 		return nil, err
 	}
-	return archive.DecodePoint(name, object)
+	return archive.DecodeBackup(name, object)
 }
 
-// Lost reports whether an error means that an object is missing, damaged, frozen or cannot be
+// IsLost reports whether an error means that an object is missing, damaged, frozen or cannot be
 // decrypted, so that no retry helps.
-func Lost(err error) bool {
-	return errors.As(err, new(*archive.DamageError)) || errors.Is(err, objects.ErrNotFound) ||
-		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrFrozen) ||
+func IsLost(err error) bool {
+	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objects.ErrNotFound) ||
+		errors.Is(err, objects.ErrCorrupt) || errors.Is(err, objects.ErrColdStorage) ||
 		errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
 }
 
 func ignoreLostObject(err error) error {
-	if Lost(err) {
+	if IsLost(err) {
 		return nil
 	}
 	return err
 }
 
-// Each calls do for the numbers 0 to n-1, several at a time. It stops at the first error.
-func Each(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
+// ForEachParallel calls do for the numbers 0 to n-1, several at a time. It stops at the first error.
+func ForEachParallel(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
 
 // List returns the backups in a store, oldest first, followed by those that cannot be read.
-func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
+func List(ctx context.Context, store objects.Store) ([]private.Backup, error) {
 	a, err := ListPage(ctx, store, private.ListBackupsRequest{})
-	return a.Points, err
+	return a.Backups, err
 }
 
 // ListPage answers a request for the list of backups.
-func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsRequest) (a private.Backups, err error) {
+func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsRequest) (a private.BackupList, err error) {
 	h, l := NewHistory(store), Listing{}
-	line, err := h.OwnersLine(ctx)
+	lineage, err := h.OwnerLineage(ctx)
 	if err != nil {
 		return a, err
 	}
 	switch {
 	case q.Newest:
 		var w Window
-		w, err = h.Search(ctx, 0, func(w Window) (bool, error) { return len(w.Heads)+len(w.Unreadable) >= listPage/2, nil })
+		w, err = h.Search(ctx, 0, func(w Window) (bool, error) { return len(w.Headers)+len(w.Unreadable) >= listPage/2, nil })
 		l = w.Listing
 		if !w.HasOldest {
-			a.Next = archive.PointsPrefix
+			a.Next = archive.BackupsPrefix
 		}
 	case q.Paged:
 		var page namePage
@@ -173,26 +173,26 @@ func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsReq
 	default:
 		l, err = Scan(ctx, store)
 	}
-	a.Points = l.describe(line)
+	a.Backups = l.describe(lineage)
 	return a, err
 }
 
-func (l Listing) describe(line archive.Line) []private.Point {
-	list := make([]private.Point, 0, len(l.Heads))
-	for _, h := range l.Heads {
+func (l Listing) describe(lineage archive.Lineage) []private.Backup {
+	list := make([]private.Backup, 0, len(l.Headers))
+	for _, h := range l.Headers {
 		p := Describe(h)
-		p.Abandoned = line.Abandons(h)
+		p.Abandoned = lineage.IsAbandoned(h)
 		list = append(list, p)
 	}
 	for _, u := range l.Unreadable {
-		list = append(list, private.Point{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
+		list = append(list, private.Backup{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
 	}
 	return list
 }
 
 // Describe converts a backup's header into the form that kctl and the console show.
-func Describe(h archive.PointHead) private.Point {
-	p := private.Point{
+func Describe(h archive.BackupHeader) private.Backup {
+	p := private.Backup{
 		Name: archive.FormatName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
 		Generation: int64(h.Name.Generation), Topics: int(h.Topics), Partitions: int(h.Partitions), Bytes: h.Bytes,
 		Partial: h.Partial,
@@ -218,16 +218,16 @@ func Describe(h archive.PointHead) private.Point {
 }
 
 // ParseName parses the name of a backup that a user has typed. Its error is an
-// *archive.UnknownError.
+// *archive.NotFoundError.
 func ParseName(text string) (metadata.ObjectName, error) {
 	name, ok := archive.ParseName(text)
 	if !ok {
-		return name, NoSuch(text)
+		return name, NotFound(text)
 	}
 	return name, nil
 }
 
-// NoSuch returns the *archive.UnknownError for a backup that does not exist.
-func NoSuch(name string) error {
-	return archive.Unknownf("backup %q not found in the object store; run kctl backup list to see the names", name)
+// NotFound returns the *archive.NotFoundError for a backup that does not exist.
+func NotFound(name string) error {
+	return archive.NotFoundf("backup %q not found in the object store; run kctl backup list to see the names", name)
 }

@@ -21,14 +21,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// rig is a cluster's image and store, with the topic "t".
-type rig struct {
-	t       *testing.T
-	store   *objectstest.Memory
-	im      *metadata.Image
-	random  uint64
-	pieces  map[int32][]archive.Piece
-	batches int // in each piece
+// fixture is a cluster's image and store, with the topic "t".
+type fixture struct {
+	t           *testing.T
+	store       *objectstest.Memory
+	im          *metadata.Image
+	random      uint64
+	dataObjects map[int32][]archive.DataObject
+	batches     int // in each piece
 }
 
 var ours, theirs = uuid.UUID{7}, uuid.UUID{8}
@@ -37,12 +37,12 @@ func inT(partition int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: uuid.UUID{1}, Partition: partition}
 }
 
-func newRig(t *testing.T, partitions int, settings map[string]string) *rig {
-	r := &rig{t: t, store: objectstest.NewMemory(), im: metadata.Empty(), pieces: map[int32][]archive.Piece{}, batches: 3}
+func newFixture(t *testing.T, partitions int, settings map[string]string) *fixture {
+	r := &fixture{t: t, store: objectstest.NewMemory(), im: metadata.Empty(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
 	r.apply(metadata.SetClusterID{ID: ours})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.must(ClaimEmpty(t.Context(), r.store, ours))
-	r.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+	r.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 	create := metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Configs: settings}
 	for range partitions {
 		create.Partitions = append(create.Partitions, []metadata.BrokerID{1})
@@ -51,102 +51,102 @@ func newRig(t *testing.T, partitions int, settings map[string]string) *rig {
 	return r
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) apply(c metadata.Command) {
+func (r *fixture) apply(c metadata.Command) {
 	r.t.Helper()
 	var err error
 	r.im, _, err = r.im.Apply(r.im.Index()+1, c)
 	r.must(err)
 }
 
-func (r *rig) name() metadata.ObjectName {
+func (r *fixture) name() metadata.ObjectName {
 	r.random++
 	return archive.NewName(r.im, r.random)
 }
 
-func (r *rig) pointer(partition int32) metadata.Pointer {
+func (r *fixture) pointer(partition int32) metadata.ArchivePointer {
 	return metadata.ArchivesOf(r.im).Pointer(uuid.UUID{1}, partition)
 }
 
 // upload adds a piece to a partition, and returns its key.
-func (r *rig) upload(partition int32) string {
+func (r *fixture) upload(partition int32) string {
 	id, old := inT(partition), r.pointer(partition)
-	var builder archive.PieceBuilder
+	var builder archive.DataObjectBuilder
 	var object []byte
 	for i := range int64(r.batches) {
-		b := batch.Empty(old.End+i, old.End+i+1, 0)
+		b := batch.NewFiller(old.End+i, old.End+i+1, 0)
 		r.must(builder.Add(b))
 		object = append(object, b...)
 	}
-	piece, index := builder.Finish(id, r.name(), nil)
-	r.store.SetRaw(archive.PieceKey(id, piece.Name), append(object, index...))
-	r.pieces[partition] = append(r.pieces[partition], piece)
-	c, name := archive.Catalog{End: piece.End, Pieces: r.pieces[partition], Epochs: []files.EpochStart{{}}}, r.name()
+	obj, index := builder.Finish(id, r.name(), nil)
+	r.store.SetRaw(archive.DataObjectKey(id, obj.Name), append(object, index...))
+	r.dataObjects[partition] = append(r.dataObjects[partition], obj)
+	c, name := archive.Catalog{End: obj.End, DataObjects: r.dataObjects[partition], Epochs: []files.EpochStart{{}}}, r.name()
 	object, next, err := c.Encode(id, name)
 	r.must(err)
 	r.store.SetRaw(archive.CatalogKey(id, name), object)
 	r.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
 		{PartitionID: id, Previous: old.Committed, Pointer: next},
 	}})
-	return archive.PieceKey(id, piece.Name)
+	return archive.DataObjectKey(id, obj.Name)
 }
 
-func (r *rig) backUp(partial bool) *archive.Point {
-	p := &archive.Point{Image: r.im, Name: r.name(), Cluster: ours, Partial: partial}
+func (r *fixture) backUp(partial bool) *archive.Backup {
+	p := &archive.Backup{Image: r.im, Name: r.name(), Cluster: ours, Partial: partial}
 	object, err := p.Encode()
 	r.must(err)
-	r.store.SetRaw(archive.PointKey(p.Name), object)
+	r.store.SetRaw(archive.BackupKey(p.Name), object)
 	return p
 }
 
-func (r *rig) flip(key string, at int) {
+func (r *fixture) flip(key string, at int) {
 	object := r.store.Raw(key)
 	object[(at+len(object))%len(object)] ^= 1
 	r.store.SetRaw(key, object)
 }
 
 // verify sums up all steps.
-func (r *rig) verify(deep bool) (sum private.Verified, steps int) {
+func (r *fixture) verify(deep bool) (sum private.VerifyBackupResponse, steps int) {
 	r.t.Helper()
-	for q := (private.VerifyRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
+	for q := (private.VerifyBackupRequest{Deep: deep}); steps == 0 || q.Next != ""; steps++ {
 		a, err := Verify(r.t.Context(), r.store, q)
 		r.must(err)
-		sum.Point, sum.Objects, sum.Bytes = a.Point, sum.Objects+a.Objects, sum.Bytes+a.Bytes
+		sum.Backup, sum.Objects, sum.Bytes = a.Backup, sum.Objects+a.Objects, sum.Bytes+a.Bytes
 		sum.Problems = append(sum.Problems, a.Problems...)
-		q.Point, q.Next = a.Point.Name, a.Next
+		q.Backup, q.Next = a.Backup.Name, a.Next
 	}
 	return sum, steps
 }
 
 func TestVerifyNamesWhatIsMissingOrDamaged(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		damage   func(r *rig, piece, catalog string) (key string)
-		onlyDeep bool
+		name       string
+		corruption func(r *fixture, obj, catalog string) (key string)
+		onlyDeep   bool
 	}{
-		{"a missing piece", func(r *rig, p, _ string) string { r.store.SetRaw(p, nil); return p }, false},
-		{"a short piece", func(r *rig, p, _ string) string { r.store.SetRaw(p, r.store.Raw(p)[1:]); return p }, false},
-		{"a missing catalog", func(r *rig, _, c string) string { r.store.SetRaw(c, nil); return c }, false},
-		{"a damaged catalog", func(r *rig, _, c string) string { r.flip(c, -12); return c }, false},
-		{"a damaged batch", func(r *rig, p, _ string) string { r.flip(p, 100); return p }, true},
-		{"a damaged index", func(r *rig, p, _ string) string { r.flip(p, -12); return p }, true},
+		{"a missing piece", func(r *fixture, p, _ string) string { r.store.SetRaw(p, nil); return p }, false},
+		{"a short piece", func(r *fixture, p, _ string) string { r.store.SetRaw(p, r.store.Raw(p)[1:]); return p }, false},
+		{"a missing catalog", func(r *fixture, _, c string) string { r.store.SetRaw(c, nil); return c }, false},
+		{"a damaged catalog", func(r *fixture, _, c string) string { r.flip(c, -12); return c }, false},
+		{"a damaged batch", func(r *fixture, p, _ string) string { r.flip(p, 100); return p }, true},
+		{"a damaged index", func(r *fixture, p, _ string) string { r.flip(p, -12); return p }, true},
 	} {
-		r := newRig(t, 2, nil)
+		r := newFixture(t, 2, nil)
 		r.upload(0)
-		piece := r.upload(1)
+		obj := r.upload(1)
 		r.upload(1)
 		r.backUp(false)
-		key := c.damage(r, piece, archive.CatalogKey(inT(1), r.pointer(1).Catalog))
+		key := c.corruption(r, obj, archive.CatalogKey(inT(1), r.pointer(1).Catalog))
 		for _, deep := range []bool{false, true} {
 			a, _ := r.verify(deep)
 			named := len(a.Problems) == 1 && a.Problems[0].Topic == "t" && strings.Contains(a.Problems[0].Text, key)
-			if named != (deep || !c.onlyDeep) || a.Bytes != a.Point.Bytes {
+			if named != (deep || !c.onlyDeep) || a.Bytes != a.Backup.Bytes {
 				t.Errorf("%s, deep %v: %+v", c.name, deep, a)
 			}
 		}
@@ -155,7 +155,7 @@ func TestVerifyNamesWhatIsMissingOrDamaged(t *testing.T) {
 
 func TestVerifyReadsEverythingOnceInManySteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 40, nil)
+		r := newFixture(t, 40, nil)
 		for i := range int32(100) {
 			r.upload(i % 5 * (i % 10))
 		}
@@ -165,72 +165,72 @@ func TestVerifyReadsEverythingOnceInManySteps(t *testing.T) {
 		r.flip(last, 2_400_000)
 		r.store.SetFault(objectstest.Fault{Delay: 700 * time.Millisecond})
 		a, steps := r.verify(true)
-		if steps < 5 || a.Bytes != a.Point.Bytes || a.Objects != int64(101+a.Point.Partitions) || len(a.Problems) != 1 {
+		if steps < 5 || a.Bytes != a.Backup.Bytes || a.Objects != int64(101+a.Backup.Partitions) || len(a.Problems) != 1 {
 			t.Errorf("%d steps gave %+v", steps, a)
 		}
 	})
 }
 
 func TestVerifyGivesNoVerdictWithoutTheStore(t *testing.T) {
-	r := newRig(t, 1, nil)
-	piece := r.upload(0)
+	r := newFixture(t, 1, nil)
+	obj := r.upload(0)
 	r.backUp(false)
 	r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
-		if q.Name == piece {
-			f.Err = objectstest.ErrAway
+		if q.Name == obj {
+			f.Err = objectstest.ErrUnavailable
 		}
 		return f
 	})
-	if a, err := Verify(t.Context(), r.store, private.VerifyRequest{Deep: true}); !errors.Is(err, objectstest.ErrAway) {
+	if a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{Deep: true}); !errors.Is(err, objectstest.ErrUnavailable) {
 		t.Errorf("got %+v, %v", a, err)
 	}
 }
 
 func TestDamagedNewestPointIsListedAndNotPassedOver(t *testing.T) {
-	r := newRig(t, 1, nil)
-	if _, err := Verify(t.Context(), r.store, private.VerifyRequest{}); !errors.As(err, new(*archive.UnknownError)) {
+	r := newFixture(t, 1, nil)
+	if _, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
 		t.Errorf("an empty store gave %v", err)
 	}
 	good := r.backUp(false)
 	r.upload(0)
 	r.backUp(true)
-	if a, _ := r.verify(false); a.Point.Name != archive.FormatName(good.Name) {
-		t.Errorf("verified %+v, want the complete point", a.Point)
+	if a, _ := r.verify(false); a.Backup.Name != archive.FormatName(good.Name) {
+		t.Errorf("verified %+v, want the complete point", a.Backup)
 	}
-	key := archive.PointKey(r.backUp(false).Name)
+	key := archive.BackupKey(r.backUp(false).Name)
 	r.flip(key, 90)
 	list, err := List(t.Context(), r.store)
 	if err != nil || len(list) != 3 || list[0].Partial || len(list[1].Lagging) != 1 ||
 		!strings.Contains(list[2].Error, key) {
 		t.Errorf("listed %+v, %v", list, err)
 	}
-	if _, err := Verify(t.Context(), r.store, private.VerifyRequest{}); err == nil || !strings.Contains(err.Error(), key) {
+	if _, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("verify gave %v", err)
 	}
 }
 
-// turns is a store that holds each request until the test lets it proceed.
-type turns struct {
+// steppedStore is a store that holds each request until the test lets it proceed.
+type steppedStore struct {
 	objects.Store
 	turn chan struct{}
 }
 
-func (s turns) Put(ctx context.Context, name string, b objects.Body) error {
+func (s steppedStore) Put(ctx context.Context, name string, b objects.Body) error {
 	<-s.turn
 	return s.Store.Put(ctx, name, b)
 }
 
-func (s turns) Get(ctx context.Context, name string) ([]byte, error) {
+func (s steppedStore) Get(ctx context.Context, name string) ([]byte, error) {
 	<-s.turn
 	return s.Store.Get(ctx, name)
 }
 
-func (s turns) List(ctx context.Context, dir string, each func(objects.Object) error) error {
+func (s steppedStore) List(ctx context.Context, dir string, each func(objects.Object) error) error {
 	<-s.turn
 	return s.Store.List(ctx, dir, each)
 }
 
-func (s turns) Delete(ctx context.Context, names ...string) error {
+func (s steppedStore) Delete(ctx context.Context, names ...string) error {
 	<-s.turn
 	return s.Store.Delete(ctx, names...)
 }
@@ -244,7 +244,7 @@ func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
 			turn, errs := []chan struct{}{make(chan struct{}), make(chan struct{})}, make([]error, 2)
 			for i, id := range clusters {
 				go func() {
-					errs[i] = Seize(t.Context(), turns{store, turn[i]}, archive.Owner{}, archive.Owner{Cluster: id, Generation: 1})
+					errs[i] = CompareAndSwapOwner(t.Context(), steppedStore{store, turn[i]}, archive.Owner{}, archive.Owner{Cluster: id, Generation: 1})
 				}()
 			}
 			for bit := range 9 {
@@ -275,7 +275,7 @@ func TestOwnerThatMayStillLandKeepsOthersOut(t *testing.T) {
 	store := objectstest.NewMemory()
 	store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
 		if q.Op == objects.Put && q.Name == archive.OwnerKey {
-			f.Err = objectstest.ErrAway
+			f.Err = objectstest.ErrUnavailable
 		}
 		return f
 	})
@@ -289,27 +289,27 @@ func TestOwnerThatMayStillLandKeepsOthersOut(t *testing.T) {
 }
 
 func TestUsedPrefixIsNotClaimedByItself(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newFixture(t, 1, nil)
 	r.must(ClaimEmpty(t.Context(), r.store, ours)) // as after a crash before the claim's commit
 	r.upload(0)
 	owner := r.store.Raw(archive.OwnerKey)
 	for _, c := range []struct {
-		cluster uuid.UUID
-		owner   []byte
-		says    string
+		cluster  uuid.UUID
+		owner    []byte
+		wantText string
 	}{
 		{theirs, owner, "belongs to cluster " + ours.String()}, {ours, owner, "kctl store claim"}, {theirs, nil, "no recorded owner"},
 	} {
 		r.store.SetRaw(archive.OwnerKey, c.owner)
 		err := ClaimEmpty(t.Context(), r.store, c.cluster)
-		if !strings.Contains(fmt.Sprint(err), c.says) || !bytes.Equal(r.store.Raw(archive.OwnerKey), c.owner) {
-			t.Errorf("got %v, want %q and the same owner", err, c.says)
+		if !strings.Contains(fmt.Sprint(err), c.wantText) || !bytes.Equal(r.store.Raw(archive.OwnerKey), c.owner) {
+			t.Errorf("got %v, want %q and the same owner", err, c.wantText)
 		}
 	}
 }
 
 func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
-	r := newRig(t, 2, nil)
+	r := newFixture(t, 2, nil)
 	r.upload(0)
 	r.upload(1)
 	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || !plan.Held {
@@ -320,7 +320,7 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	want := r.pointer(0)
 	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its piece was not
 	r.im = old
-	r.apply(metadata.ReleaseClaim{})
+	r.apply(metadata.ReleaseStoreOwnership{})
 	plan, err := PlanClaim(t.Context(), r.store, r.im, false)
 	want.Committed = (metadata.Stamp{})
 	if err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
@@ -335,11 +335,11 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 
 func TestClaimNamesATopicWhoseTieringMayBeForgotten(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
-		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
+		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		old := r.im
 		r.upload(0)
 		r.im = old
-		r.apply(metadata.ReleaseClaim{})
+		r.apply(metadata.ReleaseStoreOwnership{})
 		plan, err := PlanClaim(t.Context(), r.store, r.im, false)
 		if err != nil || strings.Contains(fmt.Sprint(plan.Notes), "remote.storage.enable=true") == tiered {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
@@ -349,14 +349,14 @@ func TestClaimNamesATopicWhoseTieringMayBeForgotten(t *testing.T) {
 
 func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
-		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
+		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
 		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im, false)
 		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists()
 		if err != nil || len(plan.Notes) != 1 || tiered && len(plan.Adopt) > 0 || !tiered && !cleared {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
 		}
-		r.apply(metadata.ReleaseClaim{}) // the pointer may be out of date now, so it cannot name what is lost
+		r.apply(metadata.ReleaseStoreOwnership{}) // the pointer may be out of date now, so it cannot name what is lost
 		_, err = PlanClaim(t.Context(), objectstest.NewMemory(), r.im, false)
 		if tiered != strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 			t.Errorf("tiered %v: after a recovery, got %v", tiered, err)
@@ -367,7 +367,7 @@ func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 // A new cluster that has not restored the store's topics cannot claim it, so its backups displace
 // none.
 func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newFixture(t, 1, nil)
 	r.upload(0)
 	r.backUp(false)
 	r.im = metadata.Empty()
@@ -391,16 +391,16 @@ func TestClusterThatEndedNoTakeOverDoesNotClaimTheBackups(t *testing.T) {
 		cluster uuid.UUID
 		seized  bool
 	}{{ours, false}, {ours, true}, {theirs, false}, {theirs, true}} {
-		r := newRig(t, 1, nil)
+		r := newFixture(t, 1, nil)
 		r.upload(0)
 		r.backUp(false)
 		r.im = metadata.Empty()
 		r.apply(metadata.SetClusterID{ID: c.cluster})
-		r.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimPending, Generation: 2}})
+		r.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 2}})
 		if c.seized {
 			r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(r.im).Encode())
 		}
-		r.apply(metadata.ReleaseClaim{})
+		r.apply(metadata.ReleaseStoreOwnership{})
 		if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "none of the topics") {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -408,56 +408,56 @@ func TestClusterThatEndedNoTakeOverDoesNotClaimTheBackups(t *testing.T) {
 }
 
 func TestRecoveredClusterClaimsItsStoreWithoutAnyOfItsTopics(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newFixture(t, 1, nil)
 	r.upload(0)
 	r.backUp(false)
 	r.apply(metadata.DeleteTopic{ID: inT(0).Topic})
-	r.apply(metadata.ReleaseClaim{})
+	r.apply(metadata.ReleaseStoreOwnership{})
 	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || plan.Next.Generation != 2 {
 		t.Errorf("planned %+v, %v", plan, err)
 	}
 }
 
 func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
-	r := newRig(t, 1, nil)
-	piece := r.upload(0)
+	r := newFixture(t, 1, nil)
+	obj := r.upload(0)
 	for range 9 {
 		r.upload(0)
 	}
 	r.backUp(false)
 	dropped, err := objects.ParseKeys(strings.Repeat("1", 64))
 	r.must(err)
-	content := objects.Bytes(r.store.Raw(piece))
-	r.store.SetRaw(piece, nil)
-	r.must(objects.New(r.store.Backend(), objects.Options{Keys: dropped}).Put(t.Context(), piece, content))
+	content := objects.Bytes(r.store.Raw(obj))
+	r.store.SetRaw(obj, nil)
+	r.must(objects.New(r.store.Backend(), objects.Options{Keys: dropped}).Put(t.Context(), obj, content))
 	if a, _ := r.verify(false); len(a.Problems) != 1 || !strings.Contains(a.Problems[0].Text, "karst.store.key") {
 		t.Errorf("verify gave %+v", a)
 	}
 }
 
 func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
-	r := newRig(t, 1, nil)
-	piece := r.upload(0)
-	point := archive.PointKey(r.backUp(false).Name)
+	r := newFixture(t, 1, nil)
+	obj := r.upload(0)
+	backup := archive.BackupKey(r.backUp(false).Name)
 	r.store.SetFaults(func(q objectstest.Request) (none objectstest.Fault) {
-		if q.Name == piece {
-			r.store.SetRaw(point, nil)
-			r.store.SetRaw(piece, nil)
+		if q.Name == obj {
+			r.store.SetRaw(backup, nil)
+			r.store.SetRaw(obj, nil)
 		}
 		return none
 	})
-	if a, err := Verify(t.Context(), r.store, private.VerifyRequest{}); !errors.As(err, new(*archive.UnknownError)) {
+	if a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{}); !errors.As(err, new(*archive.NotFoundError)) {
 		t.Errorf("got %+v, %v", a, err)
 	}
 }
 
 func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
-	r := newRig(t, 1, map[string]string{"remote.storage.enable": "true"})
-	piece := r.upload(0)
+	r := newFixture(t, 1, map[string]string{"remote.storage.enable": "true"})
+	obj := r.upload(0)
 	own, before := r.pointer(0).Catalog, r.im
 	r.upload(0)
 	other := metadata.ObjectName{Generation: 2, Index: 1}
-	object, _, err := (&archive.Catalog{End: 6, Pieces: r.pieces[0]}).Encode(inT(0), other)
+	object, _, err := (&archive.Catalog{End: 6, DataObjects: r.dataObjects[0]}).Encode(inT(0), other)
 	r.must(err)
 	r.store.SetRaw(archive.CatalogKey(inT(0), r.pointer(0).Catalog), nil)
 	r.store.SetRaw(archive.CatalogKey(inT(0), other), object)
@@ -471,50 +471,50 @@ func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
 		if err != nil || plan.Next.Generation != generation || len(plan.Adopt) != 1 || plan.Adopt[0].Pointer.Catalog != own {
 			t.Fatalf("planned %+v, %v", plan, err)
 		}
-		pending := metadata.Claim{State: metadata.ClaimPending, Generation: generation}
-		r.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(r.im).Claim(), Claim: pending})
-		r.must(Seize(t.Context(), r.store, plan.Previous, plan.Next))
+		pending := metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: generation}
+		r.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(r.im).Ownership(), Next: pending})
+		r.must(CompareAndSwapOwner(t.Context(), r.store, plan.Previous, plan.Next))
 	}
-	r.store.SetRaw(piece, nil)
+	r.store.SetRaw(obj, nil)
 	if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 		t.Errorf("after the other cluster has deleted a piece, got %v", err)
 	}
 }
 
 func TestDeepCheckReadsNoPieceOfTheBackupBeforeAgain(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newFixture(t, 1, nil)
 	r.batches = 1000
 	r.upload(0)
-	damaged := r.upload(0)
-	r.flip(damaged, 100)
+	corrupt := r.upload(0)
+	r.flip(corrupt, 100)
 	first := r.backUp(false)
 	r.upload(0)
 	second := r.backUp(false)
-	q := private.VerifyRequest{Point: archive.FormatName(first.Name), Deep: true}
+	q := private.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
 	a, err := Verify(t.Context(), r.store, q)
 	r.must(err)
 	before := r.store.Bytes(objects.Get)
-	q.Point, q.After, q.Damaged = archive.FormatName(second.Name), q.Point, a.Damaged
+	q.Backup, q.After, q.CorruptObjects = archive.FormatName(second.Name), q.Backup, a.CorruptObjects
 	a, err = Verify(t.Context(), r.store, q)
 	r.must(err)
-	pieces := (r.store.Bytes(objects.Get) - before) / r.pieces[0][0].Bytes
-	if pieces != 2 || len(a.Damaged) != 1 || a.Damaged[0] != damaged || a.Bytes != second.Bytes {
-		t.Errorf("read %d pieces, want the damaged and the new one: %+v", pieces, a)
+	dataObjects := (r.store.Bytes(objects.Get) - before) / r.dataObjects[0][0].Bytes
+	if dataObjects != 2 || len(a.CorruptObjects) != 1 || a.CorruptObjects[0] != corrupt || a.Bytes != second.Bytes {
+		t.Errorf("read %d pieces, want the damaged and the new one: %+v", dataObjects, a)
 	}
 }
 
 func TestQuickCheckReadsAPieceThatWasFoundDamaged(t *testing.T) {
-	r := newRig(t, 1, nil)
+	r := newFixture(t, 1, nil)
 	r.batches = 1000
-	piece := r.upload(0)
+	obj := r.upload(0)
 	r.backUp(false)
-	key, _ := archive.ParseKey(piece)
-	r.store.SetRaw(archive.DamageMarkKey(key), []byte("a checksum is wrong"))
+	key, _ := archive.ParseKey(obj)
+	r.store.SetRaw(archive.CorruptionMarkKey(key), []byte("a checksum is wrong"))
 	for problems := range 2 {
-		a, err := Verify(t.Context(), r.store, private.VerifyRequest{})
+		a, err := Verify(t.Context(), r.store, private.VerifyBackupRequest{})
 		if err != nil || len(a.Problems) != problems {
 			t.Errorf("got %+v and %v, want %d problems", a, err, problems)
 		}
-		r.flip(piece, 100)
+		r.flip(obj, 100)
 	}
 }

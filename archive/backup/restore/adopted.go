@@ -35,59 +35,59 @@ const (
 )
 
 // checkAdopted checks the archive that the partition has adopted. failed says that the replica has
-// already met a lost object in it. It returns errWaits after it has replaced the archive.
-func (c *copier) checkAdopted(ctx context.Context, failed bool) error {
+// already met a lost object in it. It returns errNotReady after it has replaced the archive.
+func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 	im := c.o.Replicas.Image()
 	id := metadata.PartitionID{Topic: c.local.TopicID(), Partition: c.local.Index()}
 	archives, tiered := metadata.ArchivesOf(im), c.local.Settings().Topic.Archive.Tiered
 	pointer := archives.Pointer(id.Topic, id.Partition)
 	if _, done := c.checked.Load(id); !pointer.Exists() || !failed && (done || !tiered) {
 		return nil
-	} else if archives.Claim().State != metadata.ClaimHeld {
-		return errWaits
+	} else if archives.Ownership().State != metadata.OwnershipHeld {
+		return errNotReady
 	}
 	src := c.source.Load()
-	l, err := src.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: pointer}, c.first.Partial)
+	l, err := src.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: pointer}, c.initial.SkipUnreadable)
 	if err != nil {
 		return err
 	}
 	limit := int64(math.MaxInt64) // a partition that is not tiered is downloaded anyway
 	if tiered {
-		limit = max(minCheckBytes, checkBytes/int64(plan.CountPartitions(c.first, im)))
+		limit = max(minCheckBytes, checkBytes/int64(plan.CountPartitions(c.initial, im)))
 	}
-	if err := c.checkPieces(ctx, l, limit); err != nil {
+	if err := c.checkDataObjects(ctx, l, limit); err != nil {
 		return err
 	}
 	if l.rebuilt || len(l.gaps) > 0 {
-		if !c.first.Partial {
+		if !c.initial.SkipUnreadable {
 			return fmt.Errorf("offsets %v: %w", l.gaps[0].Range, l.gaps[0].Cause)
-		} else if err := c.adoptRest(ctx, l, pointer); err != nil {
+		} else if err := c.adoptReadable(ctx, l, pointer); err != nil {
 			return err
 		}
 		failed = true
 	}
 	c.checked.Store(id, nil)
 	if failed {
-		return errWaits
+		return errNotReady
 	}
 	return nil
 }
 
-// checkPieces turns the pieces of l that cannot be read into gaps. It reads the batches of the
+// checkDataObjects turns the pieces of l that cannot be read into gaps. It reads the batches of the
 // newest pieces, up to limit bytes, and of the others only the index.
-func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error {
-	at, firstWhole := stored.Partition{Store: c.source.Load().store, ID: l.id}, len(l.Pieces)
+func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64) error {
+	at, firstWhole := stored.Partition{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
 	for ; firstWhole > 0 && limit > 0; firstWhole-- {
-		limit -= l.Pieces[firstWhole-1].Bytes
+		limit -= l.DataObjects[firstWhole-1].Bytes
 	}
-	problems := make([]error, len(l.Pieces))
-	if err := tasks.UntilError(checkers, len(l.Pieces), func(i int) (err error) {
+	problems := make([]error, len(l.DataObjects))
+	if err := tasks.UntilError(checkers, len(l.DataObjects), func(i int) (err error) {
 		if i < firstWhole {
-			_, err = at.Index(ctx, l.Pieces[i])
+			_, err = at.Index(ctx, l.DataObjects[i])
 		} else {
-			err = at.Check(ctx, l.Pieces[i])
+			err = at.Check(ctx, l.DataObjects[i])
 		}
-		if points.Lost(err) {
+		if points.IsLost(err) {
 			problems[i], err = err, nil
 		}
 		return err
@@ -97,7 +97,7 @@ func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error 
 	var gaps []plan.Gap
 	for i, problem := range problems {
 		if problem != nil {
-			gaps = append(gaps, plan.GapOf(l.Pieces[i], l.Start, problem))
+			gaps = append(gaps, plan.GapOf(l.DataObjects[i], l.Start, problem))
 		}
 	}
 	l.addGaps(gaps)
@@ -119,15 +119,15 @@ func (l *layout) addGaps(gaps []plan.Gap) {
 	for _, g := range gaps {
 		ends[g.End] = true
 	}
-	l.Pieces = slices.DeleteFunc(l.Pieces, func(p archive.Piece) bool { return ends[p.End] })
+	l.DataObjects = slices.DeleteFunc(l.DataObjects, func(p archive.DataObject) bool { return ends[p.End] })
 	l.gaps = append(l.gaps, gaps...)
 	slices.SortStableFunc(l.gaps, func(a, b plan.Gap) int { return cmp.Compare(a.End, b.End) })
 	l.gaps = slices.CompactFunc(l.gaps, func(a, b plan.Gap) bool { return a.End == b.End })
 }
 
-// adoptRest stores l as a new catalog, and replaces the pointer old by one to it. The same command
+// adoptReadable stores l as a new catalog, and replaces the pointer old by one to it. The same command
 // records the gaps.
-func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer) error {
+func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.ArchivePointer) error {
 	closed, err := c.closeGaps(ctx, l)
 	if err != nil {
 		return err
@@ -142,8 +142,8 @@ func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer)
 		}
 	}
 	// Consumers skip a gap only when they get a batch after it.
-	if n := len(l.gaps); n > 0 && l.gaps[n-1].End == l.End && l.Find(l.End-1) == len(l.Pieces) {
-		if err := c.putFiller(ctx, l, plan.Closed{Gap: l.gaps[n-1]}, archive.NewName(im, rand.Uint64())); err != nil {
+	if n := len(l.gaps); n > 0 && l.gaps[n-1].End == l.End && l.Find(l.End-1) == len(l.DataObjects) {
+		if err := c.putFiller(ctx, l, plan.ClosedGap{Gap: l.gaps[n-1]}, archive.NewName(im, rand.Uint64())); err != nil {
 			return err
 		}
 	}
@@ -157,16 +157,16 @@ func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer)
 	}
 	return c.proposeChange(ctx, func(im *metadata.Image, change *metadata.AlterRestore) error {
 		if metadata.ArchivesOf(im).Pointer(l.id.Topic, l.id.Partition) != old {
-			return errWaits
+			return errNotReady
 		}
 		for _, g := range l.gaps {
-			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, plan.Closed{Gap: g})
+			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, plan.ClosedGap{Gap: g})
 		}
 		for _, gap := range closed {
 			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, gap)
 		}
 		change.With = []metadata.Command{metadata.AdoptArchives{
-			Generation: c.first.Generation, Entries: []metadata.ArchiveAdoption{{PartitionID: l.id, Pointer: pointer}},
+			Generation: c.initial.Generation, Entries: []metadata.ArchiveAdoption{{PartitionID: l.id, Pointer: pointer}},
 		}}
 		return nil
 	})
@@ -175,7 +175,7 @@ func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer)
 // closeGaps finds the transactions that are open where the gaps begin, and decides how they end.
 // Readers of a tiered partition need only the aborts, so it is read only from where those may
 // begin.
-func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error) {
+func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.ClosedGap, error) {
 	span, tiered := plan.Span{Start: l.End, UntilMillis: plan.NoLimit}, c.local.Settings().Topic.Archive.Tiered
 	for _, g := range l.gaps {
 		if !tiered {
@@ -187,8 +187,8 @@ func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error
 	src, r := c.source.Load(), newReplayer(func(batch.Batch) error { return nil })
 	err := src.scan(ctx, l, span, r.visitor(ctx, src))
 	for i, gap := range r.closed {
-		if at := l.Find(gap.End - 1); at < len(l.Pieces) && l.Pieces[at].End == gap.End {
-			r.closed[i].Start = max(l.Start, l.Pieces[at].Start) // the piece was not read before, and goes whole
+		if at := l.Find(gap.End - 1); at < len(l.DataObjects) && l.DataObjects[at].End == gap.End {
+			r.closed[i].Start = max(l.Start, l.DataObjects[at].Start) // the piece was not read before, and goes whole
 		}
 		l.addGaps([]plan.Gap{r.closed[i].Gap})
 	}
@@ -196,16 +196,16 @@ func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error
 }
 
 // putFiller uploads the batches that take a log past a gap as a piece, and adds that to l.
-func (c *copier) putFiller(ctx context.Context, l *layout, gap plan.Closed, name metadata.ObjectName) error {
-	var builder archive.PieceBuilder
-	batches := gap.Filler(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
+func (c *ingester) putFiller(ctx context.Context, l *layout, gap plan.ClosedGap, name metadata.ObjectName) error {
+	var builder archive.DataObjectBuilder
+	batches := gap.FillerBatches(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
 	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
 		if err := builder.Add(b); err != nil {
 			return err
 		}
 	}
-	piece, index := builder.Finish(l.id, name, gap.Aborted)
-	piece.UploadedMillis = c.o.Wall().UnixMilli()
-	l.Pieces = slices.Insert(l.Pieces, l.Find(piece.Start), piece)
-	return c.o.Store.Put(ctx, archive.PieceKey(l.id, name), objects.Bytes(append(batches, index...)))
+	obj, index := builder.Finish(l.id, name, gap.Aborted)
+	obj.UploadedMillis = c.o.Wall().UnixMilli()
+	l.DataObjects = slices.Insert(l.DataObjects, l.Find(obj.Start), obj)
+	return c.o.Store.Put(ctx, archive.DataObjectKey(l.id, name), objects.Bytes(append(batches, index...)))
 }

@@ -22,12 +22,12 @@ const oldEpoch = 3
 // oldCluster scripts the cluster that was backed up. A test appends batches to its partitions, and
 // backUp writes them to the rig's store in the real formats. Its clock is a day behind the rig's.
 type oldCluster struct {
-	rig        *rig
-	im         *metadata.Image
-	nowMillis  int64
-	epoch      int32  // of new batches
-	objects    uint64 // how many it has named
-	partitions []*oldPartition
+	testCluster *testCluster
+	im          *metadata.Image
+	nowMillis   int64
+	epoch       int32  // of new batches
+	objects     uint64 // how many it has named
+	partitions  []*oldPartition
 }
 
 // oldPartition is the log of a partition of the old cluster.
@@ -39,22 +39,22 @@ type oldPartition struct {
 
 	// The keys of the newest catalog and of all pieces, and the pieces of that catalog. Each piece
 	// has up to two batches.
-	catalog  string
-	pieces   []string
-	uploaded []archive.Piece
+	catalog     string
+	dataObjects []string
+	uploaded    []archive.DataObject
 }
 
-func (r *rig) oldCluster() *oldCluster {
-	c := &oldCluster{rig: r, epoch: oldEpoch, im: metadata.Empty(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
+func (r *testCluster) oldCluster() *oldCluster {
+	c := &oldCluster{testCluster: r, epoch: oldEpoch, im: metadata.Empty(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
 	c.apply(metadata.SetClusterID{ID: uuid.UUID{0xa}})
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
-	c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
+	c.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 	r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
 	return c
 }
 
 // backUpTopic backs up a cluster whose only topic, t, has one partition of six records.
-func (r *rig) backUpTopic() *oldPartition {
+func (r *testCluster) backUpTopic() *oldPartition {
 	old := r.oldCluster()
 	p := old.topic("t", 1)[0]
 	p.write(6)
@@ -63,9 +63,9 @@ func (r *rig) backUpTopic() *oldPartition {
 }
 
 func (c *oldCluster) apply(command metadata.Command) {
-	c.rig.t.Helper()
+	c.testCluster.t.Helper()
 	im, _, err := c.im.Apply(c.im.Index()+1, command)
-	c.rig.must(err)
+	c.testCluster.must(err)
 	c.im = im
 }
 
@@ -108,35 +108,35 @@ func (c *oldCluster) newName() metadata.ObjectName {
 
 // backUp uploads all partitions, writes a point, and returns the point's name.
 func (c *oldCluster) backUp() metadata.ObjectName {
-	var cuts []archive.Cut
+	var ranges []archive.BackupRange
 	for _, p := range c.partitions {
-		cuts = append(cuts, archive.Cut{PartitionID: p.id, Start: p.start, End: p.end, Pointer: p.upload()})
+		ranges = append(ranges, archive.BackupRange{PartitionID: p.id, Start: p.start, End: p.end, Pointer: p.upload()})
 	}
-	return c.writePoint(archive.Point{Cuts: cuts})
+	return c.putBackup(archive.Backup{Ranges: ranges})
 }
 
 // writeInterim writes a point as garbage collection does if there are no backups.
 func (c *oldCluster) writeInterim() metadata.ObjectName {
-	return c.writePoint(archive.Point{Partial: true, Interim: true})
+	return c.putBackup(archive.Backup{Partial: true, Interim: true})
 }
 
-func (c *oldCluster) writePoint(point archive.Point) metadata.ObjectName {
+func (c *oldCluster) putBackup(backup archive.Backup) metadata.ObjectName {
 	c.nowMillis++
-	point.Image, point.Name, point.Cluster, point.TimeMillis = c.im, c.newName(), c.im.ClusterID(), c.nowMillis
-	object, err := point.Encode()
-	c.rig.must(err)
-	c.rig.store.SetRaw(archive.PointKey(point.Name), object)
-	return point.Name
+	backup.Image, backup.Name, backup.Cluster, backup.TimeMillis = c.im, c.newName(), c.im.ClusterID(), c.nowMillis
+	object, err := backup.Encode()
+	c.testCluster.must(err)
+	c.testCluster.store.SetRaw(archive.BackupKey(backup.Name), object)
+	return backup.Name
 }
 
 // upload adds the new batches to the partition's archive, and commits the pointer.
-func (p *oldPartition) upload() metadata.Pointer {
-	c, r := p.cluster, p.cluster.rig
+func (p *oldPartition) upload() metadata.ArchivePointer {
+	c, r := p.cluster, p.cluster.testCluster
 	old := metadata.ArchivesOf(c.im).Pointer(p.id.Topic, p.id.Partition)
 	if old.Exists() && old.End == p.end && len(p.uploaded) > 0 {
 		return old
 	}
-	catalog := archive.Catalog{End: p.end, Pieces: p.uploaded}
+	catalog := archive.Catalog{End: p.end, DataObjects: p.uploaded}
 	producers, from := producer.NewState(math.MaxInt), int64(0)
 	if n := len(p.uploaded); n > 0 {
 		from = p.uploaded[n-1].End
@@ -148,7 +148,7 @@ func (p *oldPartition) upload() metadata.Pointer {
 			catalog.Epochs = append(catalog.Epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 		}
 		if m, ok := producer.ParseMarker(b); ok && b.BaseOffset() >= from {
-			if t, ok := producers.Aborts(m); ok {
+			if t, ok := producers.AbortedTxnEntry(m); ok {
 				aborted = append(aborted, files.AbortedTxn{ProducerID: t.ProducerID, First: t.First, Last: t.Last})
 			}
 		}
@@ -157,7 +157,7 @@ func (p *oldPartition) upload() metadata.Pointer {
 			fresh = append(fresh, b)
 		}
 		if len(fresh) == 2 || len(fresh) == 1 && i == len(p.batches)-1 {
-			catalog.Pieces = append(catalog.Pieces, p.putPiece(fresh, aborted))
+			catalog.DataObjects = append(catalog.DataObjects, p.putDataObject(fresh, aborted))
 			fresh, aborted = nil, nil
 		}
 	}
@@ -165,7 +165,7 @@ func (p *oldPartition) upload() metadata.Pointer {
 	name := c.newName()
 	object, pointer, err := catalog.Encode(p.id, name)
 	r.must(err)
-	p.catalog, p.uploaded = archive.CatalogKey(p.id, name), catalog.Pieces
+	p.catalog, p.uploaded = archive.CatalogKey(p.id, name), catalog.DataObjects
 	r.store.SetRaw(p.catalog, object)
 	t, _ := c.im.TopicByID(p.id.Topic)
 	c.apply(metadata.CommitArchives{Generation: name.Generation, Entries: []metadata.ArchiveCommit{{
@@ -174,17 +174,17 @@ func (p *oldPartition) upload() metadata.Pointer {
 	return metadata.ArchivesOf(c.im).Pointer(p.id.Topic, p.id.Partition)
 }
 
-func (p *oldPartition) putPiece(batches []batch.Batch, aborted []files.AbortedTxn) archive.Piece {
-	var builder archive.PieceBuilder
+func (p *oldPartition) putDataObject(batches []batch.Batch, aborted []files.AbortedTxn) archive.DataObject {
+	var builder archive.DataObjectBuilder
 	for _, b := range batches {
-		p.cluster.rig.must(builder.Add(b))
+		p.cluster.testCluster.must(builder.Add(b))
 	}
-	piece, index := builder.Finish(p.id, p.cluster.newName(), aborted)
-	piece.UploadedMillis = p.cluster.nowMillis
-	key := archive.PieceKey(p.id, piece.Name)
-	p.cluster.rig.store.SetRaw(key, append(slices.Concat(batches...), index...))
-	p.pieces = append(p.pieces, key)
-	return piece
+	obj, index := builder.Finish(p.id, p.cluster.newName(), aborted)
+	obj.UploadedMillis = p.cluster.nowMillis
+	key := archive.DataObjectKey(p.id, obj.Name)
+	p.cluster.testCluster.store.SetRaw(key, append(slices.Concat(batches...), index...))
+	p.dataObjects = append(p.dataObjects, key)
+	return obj
 }
 
 // write appends n batches of one record, each a millisecond later than the one before.
@@ -198,7 +198,7 @@ func (p *oldPartition) write(n int) {
 func (p *oldPartition) append(producerID int64, key, value []byte) {
 	p.cluster.nowMillis++
 	o := batch.BuilderOptions{ProducerID: producerID, Transactional: producerID != 0}
-	p.add(build(p.cluster.rig.t, o, batch.Record{Key: key, Value: value, Timestamp: p.cluster.nowMillis}))
+	p.add(build(p.cluster.testCluster.t, o, batch.Record{Key: key, Value: value, Timestamp: p.cluster.nowMillis}))
 }
 
 // endTxn appends the marker that ends a producer's transaction.

@@ -23,43 +23,43 @@ type chooser struct {
 	q private.RestoreRequest
 	// all has every backup, and history those on line, the descent of the store's owner.
 	all, history *points.History
-	line         archive.Line
+	lineage      archive.Lineage
 
 	points.Listing                               // the backups near the chosen one
-	damaged        map[metadata.ObjectName]error // backups with an intact header whose rest is lost
+	corrupt        map[metadata.ObjectName]error // backups with an intact header whose rest is lost
 	tried          map[plan.Choice]bool          // choices that lack the topic
-	giveUp         time.Time                     // ends the search for the topic
+	searchDeadline time.Time                     // ends the search for the topic
 }
 
 func newChooser(src *backupReader, q private.RestoreRequest) *chooser {
 	return &chooser{
 		backupReader: src, q: q, all: points.NewHistory(src.store),
-		damaged: map[metadata.ObjectName]error{}, tried: map[plan.Choice]bool{},
+		corrupt: map[metadata.ObjectName]error{}, tried: map[plan.Choice]bool{},
 	}
 }
 
 // choose reads the backups. For the restore of a single topic it goes back through older backups
 // until one has the topic, which may have been deleted a while ago.
 func (c *chooser) choose(ctx context.Context) (err error) {
-	if c.line, err = c.all.OwnersLine(ctx); err != nil {
+	if c.lineage, err = c.all.OwnerLineage(ctx); err != nil {
 		return err
 	} else if c.q.Exact {
-		c.line = c.line.ExactTo(c.q.AtMs)
+		c.lineage = c.lineage.ForExactRestore(c.q.AtMs)
 	}
-	c.history = c.all.Along(c.line)
-	if c.q.Point == "" || c.q.Exact {
+	c.history = c.all.WithinLineage(c.lineage)
+	if c.q.Backup == "" || c.q.Exact {
 		_, err := c.history.Search(ctx, c.q.AtMs, func(w points.Window) (bool, error) { return c.chooseIn(ctx, w) })
 		return err
 	}
 	w := points.Window{HasOldest: true, HasNewest: true}
-	if name, ok := archive.ParseName(c.q.Point); ok {
-		switch head, err := points.ReadHead(ctx, c.store, name); {
+	if name, ok := archive.ParseName(c.q.Backup); ok {
+		switch head, err := points.ReadHeader(ctx, c.store, name); {
 		case err == nil:
-			w.Heads = append(w.Heads, head)
-		case !points.Lost(err):
+			w.Headers = append(w.Headers, head)
+		case !points.IsLost(err):
 			return err
 		case !errors.Is(err, objects.ErrNotFound):
-			w.Unreadable = append(w.Unreadable, points.Unreadable{Name: name, Err: err})
+			w.Unreadable = append(w.Unreadable, points.UnreadableBackup{Name: name, Err: err})
 		}
 	}
 	_, err = c.chooseIn(ctx, w)
@@ -69,53 +69,53 @@ func (c *chooser) choose(ctx context.Context) (err error) {
 // chooseIn returns false and no error if the window is too small for a decision.
 func (c *chooser) chooseIn(ctx context.Context, w points.Window) (bool, error) {
 	c.Listing = points.Listing{Unreadable: slices.Clone(w.Unreadable)}
-	for _, h := range w.Heads {
-		if err := c.damaged[h.Name]; err != nil {
-			c.Unreadable = append(c.Unreadable, points.Unreadable{Name: h.Name, Err: err})
+	for _, h := range w.Headers {
+		if err := c.corrupt[h.Name]; err != nil {
+			c.Unreadable = append(c.Unreadable, points.UnreadableBackup{Name: h.Name, Err: err})
 		} else {
-			c.Heads = append(c.Heads, h)
+			c.Headers = append(c.Headers, h)
 		}
 	}
-	if n := len(c.Unreadable); len(c.Heads) == 0 && n > 0 && lacksKey(c.Unreadable[n-1].Err) {
-		return false, c.refuseUnreadable(c.Unreadable[n-1])
+	if n := len(c.Unreadable); len(c.Headers) == 0 && n > 0 && isKeyMissing(c.Unreadable[n-1].Err) {
+		return false, c.unreadableError(c.Unreadable[n-1])
 	}
-	if !plan.Decides(c.Heads, c.q, w.HasOldest, w.HasNewest) {
+	if !plan.CanChoose(c.Headers, c.q, w.HasOldest, w.HasNewest) {
 		return false, nil
 	}
-	choices, err := plan.Choices(c.Heads, c.q, c.line)
+	choices, err := plan.Choices(c.Headers, c.q, c.lineage)
 	if err != nil {
 		return false, c.explain(err)
 	}
 	for _, choice := range choices {
 		if c.tried[choice] {
 			continue
-		} else if len(c.tried) > 0 && time.Now().After(c.giveUp) {
-			return false, archive.Refusedf("the newest backups do not contain topic %s; use --at to specify a time "+
+		} else if len(c.tried) > 0 && time.Now().After(c.searchDeadline) {
+			return false, archive.Rejectedf("the newest backups do not contain topic %s; use --at to specify a time "+
 				"when the topic existed",
 				c.q.Topic)
 		}
-		if name, err := c.read(ctx, choice, c.q.AtMs); points.Lost(err) {
-			c.damaged[name] = err
+		if name, err := c.read(ctx, choice, c.q.AtMs); points.IsLost(err) {
+			c.corrupt[name] = err
 			return c.chooseIn(ctx, w)
 		} else if err != nil {
 			return false, err
 		}
-		if t, ok := c.Topic(c.q.Topic); c.q.Topic == "" || ok && t.Stored() {
+		if t, ok := c.Topic(c.q.Topic); c.q.Topic == "" || ok && t.HasArchive() {
 			return true, c.checkSkipped()
 		}
-		c.tried[choice], c.giveUp = true, cmp.Or(c.giveUp, time.Now().Add(private.Timeout))
+		c.tried[choice], c.searchDeadline = true, cmp.Or(c.searchDeadline, time.Now().Add(private.Timeout))
 	}
 	if !w.HasOldest {
 		return false, nil
 	}
-	return false, c.explain(plan.NoTopic(c.Heads, c.q))
+	return false, c.explain(plan.TopicNotFound(c.Headers, c.q))
 }
 
 // skipped returns the unreadable backups from chosen on that the request may mean.
-func (c *chooser) skipped(chosen metadata.Stamp) []points.Unreadable {
-	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u points.Unreadable) bool {
+func (c *chooser) skipped(chosen metadata.Stamp) []points.UnreadableBackup {
+	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u points.UnreadableBackup) bool {
 		// A backup that follows one from after the requested time is after that time too.
-		return u.Name.Compare(chosen) < 0 || slices.ContainsFunc(c.Heads, func(h archive.PointHead) bool {
+		return u.Name.Compare(chosen) < 0 || slices.ContainsFunc(c.Headers, func(h archive.BackupHeader) bool {
 			return c.q.AtMs != 0 && h.TimeMillis > c.q.AtMs && h.Name.Compare(u.Name.Stamp) < 0
 		})
 	})
@@ -125,10 +125,10 @@ func (c *chooser) skipped(chosen metadata.Stamp) []points.Unreadable {
 // request allows that. A key that is lacking is no loss, but a mistake in the settings.
 func (c *chooser) checkSkipped() error {
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
-		if lacksKey(u.Err) {
-			return c.refuseUnreadable(u)
+		if isKeyMissing(u.Err) {
+			return c.unreadableError(u)
 		} else if !c.q.Partial {
-			return archive.Refusedf("backup %s cannot be read: %v; fix the problem, or add --partial to use the "+
+			return archive.Rejectedf("backup %s cannot be read: %v; fix the problem, or add --partial to use the "+
 				"previous backup", archive.FormatName(u.Name), u.Err)
 		}
 	}
@@ -138,17 +138,17 @@ func (c *chooser) checkSkipped() error {
 // explain returns the reason why no backup fits: an unreadable one, or else err.
 func (c *chooser) explain(err error) error {
 	if skipped := c.skipped(metadata.Stamp{}); len(skipped) > 0 {
-		return c.refuseUnreadable(skipped[0])
+		return c.unreadableError(skipped[0])
 	}
-	return c.mentionAbandoned(err)
+	return c.withAbandonedHint(err)
 }
 
-func (c *chooser) refuseUnreadable(u points.Unreadable) error {
-	return archive.Refusedf("backup %s cannot be read: %v; fix the problem, or specify another backup",
+func (c *chooser) unreadableError(u points.UnreadableBackup) error {
+	return archive.Rejectedf("backup %s cannot be read: %v; fix the problem, or specify another backup",
 		archive.FormatName(u.Name), u.Err)
 }
 
-func lacksKey(err error) bool {
+func isKeyMissing(err error) bool {
 	return errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
 }
 
@@ -157,19 +157,19 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	if err := c.choose(ctx); err != nil {
 		return err
 	}
-	in.Source, in.Heads, in.Newest, in.Line = c.Source, c.Heads, c.Last().Image, c.line
+	in.Source, in.Headers, in.Newest, in.Lineage = c.Source, c.Headers, c.Last().Image, c.lineage
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"Backup %s cannot be read, so an earlier one is restored. The error was: %v.",
 			archive.FormatName(u.Name), u.Err)})
 		in.Skipped = u.Err
 	}
-	if err := c.warnOfAbandoned(ctx, in); err != nil {
+	if err := c.warnAboutAbandoned(ctx, in); err != nil {
 		return err
 	}
-	if plan.TakesNewest(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
+	if plan.TakesOverNewest(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
 		var err error
-		if in.Later, err = points.FindLater(ctx, c.store, c.Point); err != nil {
+		if in.LaterUploads, err = points.FindLaterUploads(ctx, c.store, c.Base); err != nil {
 			return err
 		}
 	}
@@ -178,7 +178,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	}
 	if c.q.Topic != "" {
 		// A topic that is restored alone gets a new id, so the newest leader epochs do not matter.
-		in.Namesake = c.findNamesake(ctx)
+		in.EarlierTopicBackup = c.findEarlierTopic(ctx)
 		return nil
 	}
 	return c.readNewest(ctx, in)
@@ -186,12 +186,12 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 
 // readNewest reads what the store's newest backups say about leader epochs and generations.
 func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
-	w, err := c.all.Search(ctx, 0, func(w points.Window) (bool, error) { return len(w.Heads) > 0, nil })
-	if err != nil || len(w.Heads) == 0 {
+	w, err := c.all.Search(ctx, 0, func(w points.Window) (bool, error) { return len(w.Headers) > 0, nil })
+	if err != nil || len(w.Headers) == 0 {
 		return err
 	}
-	newest := w.Heads[len(w.Heads)-1]
-	in.Generation, in.NewestMillis = newest.Name.Generation, max(newest.TimeMillis, in.Later.UploadedMillis)
+	newest := w.Headers[len(w.Headers)-1]
+	in.Generation, in.NewestMillis = newest.Name.Generation, max(newest.TimeMillis, in.LaterUploads.UploadedMillis)
 	for _, u := range w.Unreadable {
 		in.Generation = max(in.Generation, u.Name.Generation)
 	}
@@ -201,25 +201,25 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	p, err := points.Read(ctx, c.store, newest.Name)
 	if err == nil {
 		in.Newest = p.Image
-	} else if points.Lost(err) { // a damaged newest backup must not keep an older one from being restored
+	} else if points.IsLost(err) { // a damaged newest backup must not keep an older one from being restored
 		return nil
 	}
 	return err
 }
 
-// namesakeReach is how many backups findNamesake looks back.
-const namesakeReach = 1024
+// earlierTopicLookback is how many backups findEarlierTopic looks back.
+const earlierTopicLookback = 1024
 
-// findNamesake returns the last backup in which an earlier topic had the requested name, or nil if
+// findEarlierTopic returns the last backup in which an earlier topic had the requested name, or nil if
 // it finds none. Clients often create a topic again as soon as it is deleted, and then the newest
 // backups have the new topic and not the one that the user wants. To stay fast, it tries only the
 // backups that are 1, 2, 4, 8 and so on before the chosen one, and then bisects the last step. It
 // skips unreadable backups.
-func (c *chooser) findNamesake(ctx context.Context) (found *archive.PointHead) {
+func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHeader) {
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
 	defer cancel()
 	chosen, _ := c.Topic(c.q.Topic)
-	names, _ := c.history.Before(ctx, chosen.In.Name, namesakeReach) // empty after an error
+	names, _ := c.history.Before(ctx, chosen.Backup.Name, earlierTopicLookback) // empty after an error
 	try := func(back int) bool {
 		p, err := points.Read(ctx, c.store, names[max(0, len(names)-back)])
 		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // it displaces no backup
@@ -228,11 +228,11 @@ func (c *chooser) findNamesake(ctx context.Context) (found *archive.PointHead) {
 		if err != nil {
 			return false
 		}
-		t, ok := (plan.Source{Point: p}).Topic(c.q.Topic)
-		if !ok || t.ID == chosen.ID || !t.Stored() {
+		t, ok := (plan.Source{Base: p}).Topic(c.q.Topic)
+		if !ok || t.ID == chosen.ID || !t.HasArchive() {
 			return false
 		}
-		found = &p.PointHead
+		found = &p.BackupHeader
 		return true
 	}
 	for back := 1; back < 2*len(names); back *= 2 {

@@ -23,21 +23,21 @@ import (
 // leader may lack records that the former one had. For the same reason the command that opens the
 // topics is proposed only if no leader epoch has changed since the reports.
 
-const stepCopy = "copying records"
+const stepIngest = "copying records"
 
 // describe returns the text for a step that the status of a restore shows.
 func describe(step plan.Step, commitsOffsets bool) string {
 	switch step {
-	case plan.Seize:
+	case plan.StepTakeOver:
 		return "taking over the object store"
-	case plan.AwaitCopies:
-		return stepCopy
-	case plan.Drain, plan.AwaitSyncs:
+	case plan.StepAwaitIngest:
+		return stepIngest
+	case plan.StepRequestSync, plan.StepAwaitSync:
 		return "syncing the replicas"
-	case plan.WritePoint:
+	case plan.StepWriteBackup:
 		return "writing the first backup"
 	}
-	if step == plan.Open && commitsOffsets {
+	if step == plan.StepOpen && commitsOffsets {
 		return "committing group offsets"
 	}
 	return "opening the topics"
@@ -57,9 +57,9 @@ type progress struct {
 }
 
 // copyToStatus copies the progress into the status of a restore. p may be nil.
-func (p *progress) copyToStatus(a *private.Restore) {
+func (p *progress) copyToStatus(a *private.RestoreStatus) {
 	if p != nil {
-		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Copying, slices.Clone(p.problems)
+		a.Step, a.LeftBytes, a.Ingesting, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Ingesting, slices.Clone(p.problems)
 	}
 }
 
@@ -83,8 +83,8 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 	}
 	p := a.collectProgress(ctx, r, im)
 	step, topics := plan.Next(r, im, p.Counts)
-	p.step = describe(step, !r.Whole && !r.IsUndelete())
-	waits := step == plan.AwaitCopies || step == plan.AwaitSyncs || step == plan.AwaitOpening
+	p.step = describe(step, !r.WholeCluster && !r.IsUndelete())
+	waits := step == plan.StepAwaitIngest || step == plan.StepAwaitSync || step == plan.StepAwaitOpen
 	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step {
 		// While a failed step is retried, the status keeps showing its last error.
 		a.lastProgress.Store(new(p))
@@ -105,15 +105,15 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic,
 ) error {
 	switch r := metadata.RestoreOf(im); {
-	case step == plan.Seize:
+	case step == plan.StepTakeOver:
 		return a.takeOverStore(ctx)
-	case step == plan.Drain:
+	case step == plan.StepRequestSync:
 		return a.requestReplicaSyncs(ctx, topics)
-	case step == plan.Open && (r.Whole || r.IsUndelete()):
+	case step == plan.StepOpen && (r.WholeCluster || r.IsUndelete()):
 		return a.openTopics(ctx, im, topics, nil)
-	case step == plan.Open:
+	case step == plan.StepOpen:
 		return a.commitOffsetsAndOpen(ctx, r, im)
-	case step == plan.WritePoint:
+	case step == plan.StepWriteBackup:
 		return a.writeFirstBackup(ctx, r)
 	}
 	return a.finish(ctx)
@@ -123,7 +123,7 @@ func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.
 // report only from its current leader, in the current leader epoch.
 func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
 	reports := a.fetchReports(ctx, im)
-	for at, partition := range plan.Unopened(r, im) {
+	for at, partition := range plan.UnopenedPartitions(r, im) {
 		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "the partition has no leader"
 		if partition.Leader != metadata.NoBroker {
 			problem = report.GetProblem()
@@ -133,7 +133,7 @@ func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *
 			text := fmt.Sprintf("%s-%d: %s", name, at.Partition, problem)
 			p.problems = append(p.problems, private.Note{Topic: name, Text: text})
 		}
-		if partition.Copying.TakesBatches() {
+		if partition.Ingest.AcceptsBatches() {
 			p.add(report)
 		}
 	}
@@ -148,7 +148,7 @@ func (p *progress) add(report *wire.PbRestoreProgress) {
 		p.leftBytes += report.GetLeftBytes()
 	}
 	if !report.GetCopied() {
-		p.Copying++
+		p.Ingesting++
 	}
 	if !report.GetSynced() {
 		p.Unsynced++
@@ -156,7 +156,7 @@ func (p *progress) add(report *wire.PbRestoreProgress) {
 }
 
 type leadership struct {
-	plan.Place
+	plan.PartitionRef
 	leader metadata.BrokerID
 	epoch  metadata.LeaderEpoch
 }
@@ -164,22 +164,22 @@ type leadership struct {
 func (a *attempt) fetchReports(ctx context.Context, im *metadata.Image) map[leadership]*wire.PbRestoreProgress {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	q, brokers := &wire.PbRestoreQuery{Id: []byte(a.first.ID), Attempt: a.first.Attempt}, im.Brokers()
-	answers := make([]*wire.PbRestoreAnswer, len(brokers))
+	q, brokers := &wire.PbRestoreQuery{Id: []byte(a.initial.ID), Attempt: a.initial.Attempt}, im.Brokers()
+	responses := make([]*wire.PbRestoreAnswer, len(brokers))
 	var calls sync.WaitGroup
 	for i, b := range brokers {
 		if b.ID == a.o.Self {
-			answers[i] = a.report(q)
+			responses[i] = a.report(q)
 		} else if !b.Fenced {
 			// A broker that does not answer gets a nil entry, and is asked again at the next poll.
-			calls.Go(func() { answers[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
+			calls.Go(func() { responses[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
 		}
 	}
 	calls.Wait()
 	reports := map[leadership]*wire.PbRestoreProgress{}
-	for i, answer := range answers {
-		for _, p := range answer.GetPartitions() {
-			at := plan.Place{Topic: int(p.GetTopic()), Partition: p.GetPartition()}
+	for i, resp := range responses {
+		for _, p := range resp.GetPartitions() {
+			at := plan.PartitionRef{Topic: int(p.GetTopic()), Partition: p.GetPartition()}
 			reports[leadership{at, brokers[i].ID, metadata.LeaderEpoch(p.GetLeaderEpoch())}] = p
 		}
 	}
@@ -193,31 +193,31 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.first.Generation}
-	owner, damaged, err := src.readOwner(ctx, a.first.Partial)
-	if err == nil && damaged {
+	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.initial.Generation}
+	owner, corrupt, err := src.readOwner(ctx, a.initial.SkipUnreadable)
+	if err == nil && corrupt {
 		err = src.store.Delete(ctx, archive.OwnerKey)
 	}
 	if err != nil {
 		return err
 	}
 	if owner != mine && owner.Generation >= mine.Generation {
-		return archive.Refusedf("cluster %s has taken over the object store in the meantime", owner.Cluster)
+		return archive.Rejectedf("cluster %s has taken over the object store in the meantime", owner.Cluster)
 	}
-	if err := points.Seize(ctx, src.store, owner, mine); err != nil {
+	if err := points.CompareAndSwapOwner(ctx, src.store, owner, mine); err != nil {
 		return err
 	}
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-		c.With = []metadata.Command{metadata.SetClaim{
-			Previous: metadata.Claim{State: metadata.ClaimPending, Generation: mine.Generation},
-			Claim:    metadata.Claim{State: metadata.ClaimHeld, Generation: mine.Generation},
+		c.With = []metadata.Command{metadata.SetStoreOwnership{
+			Previous: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: mine.Generation},
+			Next:     metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: mine.Generation},
 		}}
 		return nil
 	})
 }
 
-func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []metadata.Command {
-	var c metadata.AlterCopies
+func ingestChanges(topics []metadata.RestoredTopic, change metadata.IngestChange) []metadata.Command {
+	var c metadata.AlterIngest
 	for _, t := range topics {
 		change.TopicID, change.Partition = t.ID, metadata.AllPartitions
 		c.Changes = append(c.Changes, change)
@@ -229,34 +229,34 @@ func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []
 // without delay.
 func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.RestoredTopic) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.UpdateCopy, Copy: plan.Copy(metadata.CopyDraining)})
+		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.UpdateIngest, Ingest: plan.IngestState(metadata.IngestDraining)})
 		return nil
 	})
 }
 
-var errElection = errors.New("a partition has a new leader, which must verify its restored log first")
+var errLeaderChanged = errors.New("a partition has a new leader, which must verify its restored log first")
 
 // openTopics ends the copying and opens the topics to producers. The parameter then is the metadata
 // image for which the leaders reported complete logs. If a leader epoch has changed since,
-// openTopics returns errElection: the new leader may lack records, and nothing is copied once a
+// openTopics returns errLeaderChanged: the new leader may lack records, and nothing is copied once a
 // topic is open.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
 	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		r := &c.Restore
-		for at, p := range plan.Unopened(r, im) {
+		for at, p := range plan.UnopenedPartitions(r, im) {
 			if t, ok := then.TopicByID(r.Topics[at.Topic].ID); !ok || t.Partitions[at.Partition].LeaderEpoch != p.LeaderEpoch {
-				return errElection
+				return errLeaderChanged
 			}
 		}
 		for _, text := range notes {
 			plan.AddNote(r, topics[0].Name, text)
 		}
 		r.Phase = metadata.RestoreOpening
-		if r.Whole {
+		if r.WholeCluster {
 			r.GroupsMillis = a.o.Wall().UnixMilli()
 		}
-		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.EndCopy})
+		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.EndIngest})
 		return nil
 	})
 }
@@ -265,15 +265,15 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 // archive pointers adopted from the old cluster. Until then, only the old cluster's backups protect
 // the adopted objects from garbage collection. It also records the generation's origin.
 func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) error {
-	if r.Phase != metadata.RestorePoint {
+	if r.Phase != metadata.RestoreWritingBackup {
 		if err := a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-			c.Restore.Phase = metadata.RestorePoint
+			c.Restore.Phase = metadata.RestoreWritingBackup
 			return nil
 		}); err != nil {
 			return err
 		}
 	}
-	if err := a.o.WritePoint(ctx); err != nil {
+	if err := a.o.WriteBackup(ctx); err != nil {
 		return err
 	}
 	origin, err := points.OriginOfTakeOver(ctx, a.o.Store, r, a.o.Quorum.Image())
@@ -297,7 +297,7 @@ func (a *attempt) finish(ctx context.Context) error {
 			}
 		}
 		r.Phase, r.EndedMillis = metadata.RestoreDone, a.o.Wall().UnixMilli()
-		if left == 0 && !r.Whole {
+		if left == 0 && !r.WholeCluster {
 			r.Phase = metadata.RestoreCancelled
 		}
 		return nil

@@ -22,19 +22,19 @@ var errCompacted = errors.New("compaction has removed records")
 // the offsets of groups it only warns: an older offset repeats records, and loses none.
 func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 	for _, t := range c.CompactedTopics(c.q.Topic) {
-		err := points.Each(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.Part(t.ID, int32(i))) })
+		err := points.ForEachParallel(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.RangesOf(t.ID, int32(i))) })
 		switch {
 		case !errors.Is(err, errCompacted):
 			if err != nil {
 				return err
 			}
-		case metadata.IsOwn(t.Name):
+		case metadata.IsKarstInternal(t.Name):
 			in.Warnings = append(in.Warnings, metadata.RestoreNote{
 				Text: fmt.Sprintf("Topic %s was compacted after the time given with --at, so groups may be restored "+
 					"with older offsets and process some records again.", t.Name),
 			})
 		default:
-			return archive.Refusedf("--exact cannot restore topic %s, because compaction has since removed records "+
+			return archive.Rejectedf("--exact cannot restore topic %s, because compaction has since removed records "+
 				"that existed at the time given with --at. Omit --exact to restore the topic as it was when a "+
 				"backup was taken; `kctl backup list` shows the backup times", t.Name)
 		}
@@ -42,20 +42,20 @@ func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 	return nil
 }
 
-func (c *chooser) checkUncompacted(ctx context.Context, part plan.Part) error {
-	span, next := part.Later, part.Later.Start
+func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRanges) error {
+	span, next := part.Next, part.Next.Start
 	span.UntilMillis = plan.NoLimit
 	err := c.scanBatches(ctx, part.ID, span, 0, visitor{batches: func(batches []byte) error {
 		var whole, stopped bool
-		if next, whole, stopped = part.Later.Uncompacted(batches, next); !whole {
+		if next, whole, stopped = part.Next.Uncompacted(batches, next); !whole {
 			return errCompacted
 		} else if stopped {
-			return errStopped
+			return errPastRestoreTime
 		}
 		return nil
 	}})
 	switch {
-	case errors.Is(err, errStopped) || points.Lost(err): // the copy meets a lost object too, and names it
+	case errors.Is(err, errPastRestoreTime) || points.IsLost(err): // the copy meets a lost object too, and names it
 		return nil
 	case err == nil && next < span.End:
 		return errCompacted

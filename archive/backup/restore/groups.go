@@ -39,7 +39,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 		}
 		groups, losses, err := src.readGroupOffsets(ctx, r.Topics[0])
 		if err != nil {
-			return fmt.Errorf("failed to read group offsets: %w", a.withWayOn(err))
+			return fmt.Errorf("failed to read group offsets: %w", a.withRecoveryHint(err))
 		}
 		if len(losses) > 0 {
 			if err := a.recordLostOffsets(ctx, losses); err != nil {
@@ -93,13 +93,13 @@ func missingGroupSettings(groups []extras.RestoredGroup, backup, here *metadata.
 type offsetsLoss struct {
 	topic     string
 	partition int32
-	plan.Closed
+	plan.ClosedGap
 }
 
 func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		for _, l := range losses {
-			plan.AddLoss(&c.Restore, l.topic, l.partition, l.Closed)
+			plan.AddLoss(&c.Restore, l.topic, l.partition, l.ClosedGap)
 		}
 		plan.AddNote(&c.Restore, "", "Some offset commits cannot be read from the backup, so groups may be restored "+
 			"with older offsets or with no offsets.")
@@ -122,9 +122,9 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 			read = found.readShareGroups
 		}
 		if t, ok := s.Topic(name); ok {
-			if err := points.Each(len(t.Partitions), func(i int) error {
+			if err := points.ForEachParallel(len(t.Partitions), func(i int) error {
 				return read(topic, func(each func(batch.Batch) error) error {
-					gaps, err := s.replay(ctx, s.Part(t.ID, int32(i)), each)
+					gaps, err := s.replay(ctx, s.RangesOf(t.ID, int32(i)), each)
 					found.addLosses(name, int32(i), gaps)
 					return err
 				})
@@ -144,15 +144,15 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 // replay calls the function each with the batches of a partition in the backup, and then with a
 // commit marker for each open transaction that was decided to commit. The other open transactions
 // get no marker. It returns the gaps that it has passed.
-func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error,
-) ([]plan.Closed, error) {
+func (s *backupReader) replay(ctx context.Context, part plan.PartitionRanges, each func(batch.Batch) error,
+) ([]plan.ClosedGap, error) {
 	r := newReplayer(each)
-	for _, span := range []plan.Span{part.Cut, part.Later} {
-		if err := s.scanBatches(ctx, part.ID, span, 0, r.visitor(ctx, s)); err != nil && !errors.Is(err, errStopped) {
+	for _, span := range []plan.Span{part.Base, part.Next} {
+		if err := s.scanBatches(ctx, part.ID, span, 0, r.visitor(ctx, s)); err != nil && !errors.Is(err, errPastRestoreTime) {
 			return nil, err
 		}
 	}
-	for _, marker := range s.Commits(part, r.producers.Infos(), 0) {
+	for _, marker := range s.CommitMarkers(part, r.producers.Infos(), 0) {
 		if err := each(marker); err != nil {
 			return nil, err
 		}
@@ -173,7 +173,7 @@ type groupOffsets struct {
 	losses  []offsetsLoss
 }
 
-func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.Closed) {
+func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.ClosedGap) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, g := range gaps {
@@ -225,7 +225,7 @@ func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.B
 		return reader.Err()
 	})
 	for k, state := range states {
-		if state.Start != share.NoStart {
+		if state.Start != share.NoStartOffset {
 			start := mirror.Position{Offset: state.Start, LeaderEpoch: -1}
 			o.add(groupKey{k.Group, true}, k.Partition, start, finishedAboveStart(state))
 		}

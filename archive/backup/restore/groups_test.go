@@ -24,7 +24,7 @@ func (p *oldPartition) commit(producerID int64, groupID, topic string, offset *g
 
 // backUpGroup backs up the topic t, in which the group g has offset 4. It returns the partitions
 // of t and of __consumer_offsets.
-func (r *rig) backUpGroup() (records, offsets *oldPartition) {
+func (r *testCluster) backUpGroup() (records, offsets *oldPartition) {
 	old := r.oldCluster()
 	records, offsets = old.topic("t", 1)[0], old.topic(metadata.OffsetsTopic, 1)[0]
 	records.write(6)
@@ -34,7 +34,7 @@ func (r *rig) backUpGroup() (records, offsets *oldPartition) {
 }
 
 func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p, offsets := old.topic("t", 1)[0], old.topic(metadata.OffsetsTopic, 1)[0]
 		p.write(6)
@@ -83,7 +83,7 @@ func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
 }
 
 func TestFinishedJobsThatRunAgainAreCounted(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
 		p.write(9)
@@ -107,12 +107,12 @@ func TestFinishedJobsThatRunAgainAreCounted(t *testing.T) {
 }
 
 func TestTopicStaysClosedUntilTheCoordinatorHasAnswered(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpGroup()
-		var answer atomic.Pointer[wire.PbGroupCopied]
-		answer.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_RETRY, Reason: "is loading"})
+		var resp atomic.Pointer[wire.PbGroupCopied]
+		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_RETRY, Reason: "is loading"})
 		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
-			return []*wire.PbGroupCopied{answer.Load()}
+			return []*wire.PbGroupCopied{resp.Load()}
 		}
 		r.start(topicT)
 		wantNote(t, r.settle(private.RestoreRunning).Errors, `"g" is loading`)
@@ -120,15 +120,15 @@ func TestTopicStaysClosedUntilTheCoordinatorHasAnswered(t *testing.T) {
 			t.Error("the topic is open before its groups have their offsets")
 		}
 
-		answer.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: "has members"})
+		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: "has members"})
 		wantNote(t, r.settle(private.RestoreDone).Notes, `"g" has members`)
 	})
 }
 
 func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		records, offsets := r.backUpGroup()
-		r.store.SetRaw(offsets.pieces[0], nil)
+		r.store.SetRaw(offsets.dataObjects[0], nil)
 		r.start(topicT)
 		wantNote(t, r.settle(private.RestoreFailed).Errors, "--partial")
 
@@ -143,7 +143,7 @@ func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
 }
 
 func TestMissingSettingsOfGroupsAreNamed(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		old.topic("t", 1)[0].write(6)
 		old.topic(metadata.OffsetsTopic, 1)[0].commit(0, "g", "t", &group.Offset{Offset: 4})

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// descent scripts the owners of a store with one partition.
-type descent struct {
+// ownerHistory scripts the owners of a store with one partition.
+type ownerHistory struct {
 	*oldPartition
 	generation uint32
 	unequal    bool // each generation's records have another size
@@ -24,57 +24,57 @@ type descent struct {
 
 // ownerState is an owner at one of its backups.
 type ownerState struct {
-	log   oldPartition
-	im    *metadata.Image
-	epoch int32
-	point metadata.ObjectName
+	log    oldPartition
+	im     *metadata.Image
+	epoch  int32
+	backup metadata.ObjectName
 }
 
-func (s ownerState) pointer() metadata.Pointer {
+func (s ownerState) pointer() metadata.ArchivePointer {
 	return metadata.ArchivesOf(s.im).Pointer(s.log.id.Topic, 0)
 }
 
-func (r *rig) descent(unequal bool, settings ...string) *descent {
-	d := &descent{oldPartition: r.oldCluster().topic("t", 1, settings...)[0], generation: 1, unequal: unequal}
+func (r *testCluster) newOwnerHistory(unequal bool, settings ...string) *ownerHistory {
+	d := &ownerHistory{oldPartition: r.oldCluster().topic("t", 1, settings...)[0], generation: 1, unequal: unequal}
 	d.writeAndBackUp()
 	d.writeAndBackUp()
 	return d
 }
 
-func (d *descent) writeAndBackUp() {
+func (d *ownerHistory) writeAndBackUp() {
 	value := fmt.Sprint(d.generation)
 	if d.unequal {
 		value = strings.Repeat(value, int(d.generation))
 	}
 	d.append(0, nil, []byte(value))
 	d.append(0, nil, []byte(value))
-	point := d.cluster.backUp()
-	d.batches, d.uploaded, d.pieces = slices.Clip(d.batches), slices.Clip(d.uploaded), slices.Clip(d.pieces)
-	d.states = append(d.states, ownerState{*d.oldPartition, d.cluster.im, d.cluster.epoch, point})
+	backup := d.cluster.backUp()
+	d.batches, d.uploaded, d.dataObjects = slices.Clip(d.batches), slices.Clip(d.uploaded), slices.Clip(d.dataObjects)
+	d.states = append(d.states, ownerState{*d.oldPartition, d.cluster.im, d.cluster.epoch, backup})
 }
 
 // rollBack takes the store over at a backup. With exact it goes on to the middle of the next piece.
-func (d *descent) rollBack(state int, exact bool) {
+func (d *ownerHistory) rollBack(state int, exact bool) {
 	c, s := d.cluster, d.states[state]
 	d.generation++
 	*d.oldPartition, c.epoch = s.log, int32(d.generation)*int32(metadata.EpochGap)
 	d.adoptInNewCluster(d.generation, s.pointer())
 	restore := &metadata.Restore{}
-	restore.Generation, restore.Point = d.generation, archive.FormatName(s.point)
+	restore.Generation, restore.Backup = d.generation, archive.FormatName(s.backup)
 	c.writeInterim()
-	if later := d.states[state+1:]; exact && len(later) > 0 && later[0].point.Generation == s.point.Generation {
+	if later := d.states[state+1:]; exact && len(later) > 0 && later[0].backup.Generation == s.backup.Generation {
 		b := later[0].log.batches[d.end]
 		d.batches, d.end, restore.UntilMillis = append(d.batches, b), d.end+1, b.MaxTimestamp()
 		d.upload()
 	}
-	origin, err := points.OriginOfTakeOver(c.rig.t.Context(), c.rig.store, restore, c.im)
-	c.rig.must(err)
-	c.rig.must(points.WriteOrigin(c.rig.t.Context(), c.rig.store, origin))
+	origin, err := points.OriginOfTakeOver(c.testCluster.t.Context(), c.testCluster.store, restore, c.im)
+	c.testCluster.must(err)
+	c.testCluster.must(points.WriteOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
 }
 
 // claim has the cluster of a backup take the store back, unless it is the owner.
-func (d *descent) claim(state int) {
-	c, r, s := d.cluster, d.cluster.rig, d.states[state]
+func (d *ownerHistory) claim(state int) {
+	c, r, s := d.cluster, d.cluster.testCluster, d.states[state]
 	for _, later := range d.states {
 		if later.im.ClusterID() == s.im.ClusterID() {
 			s = later
@@ -86,8 +86,8 @@ func (d *descent) claim(state int) {
 		return
 	}
 	*d.oldPartition, c.im, c.epoch, d.generation = s.log, s.im, s.epoch, plan.Next.Generation
-	held := metadata.Claim{State: metadata.ClaimHeld, Generation: d.generation}
-	c.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(c.im).Claim(), Claim: held})
+	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: d.generation}
+	c.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(c.im).Ownership(), Next: held})
 	c.apply(metadata.AdoptArchives{Generation: d.generation, Entries: plan.Adopt})
 	r.store.SetRaw(archive.OwnerKey, plan.Next.Encode())
 	r.must(points.WriteOrigin(r.t.Context(), r.store, plan.Origin))
@@ -96,43 +96,43 @@ func (d *descent) claim(state int) {
 
 // wantRebuilt checks the layout of a backup while some objects are lost. It must have each of the
 // backup's pieces that exists and was written since the given generation, and name the rest.
-func (r *rig) wantRebuilt(s ownerState, since uint32, lost ...string) {
+func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 	for _, key := range lost {
 		defer r.store.SetRaw(key, r.store.Raw(key))
 		r.store.SetRaw(key, nil)
 	}
 	src := backupReader{store: r.store}
-	l, err := src.readLayout(r.t.Context(), stored.LostCatalog{ID: s.log.id, Pointer: s.pointer(), PiecesOnly: true}, true)
+	l, err := src.readLayout(r.t.Context(), stored.LostCatalog{ID: s.log.id, Pointer: s.pointer(), DataObjectsOnly: true}, true)
 	r.must(err)
 	var got, want []metadata.ObjectName
 	var named, gone []archive.Range
 	for _, p := range s.log.uploaded {
-		if p.Name.Generation < since || slices.Contains(lost, archive.PieceKey(l.id, p.Name)) {
+		if p.Name.Generation < since || slices.Contains(lost, archive.DataObjectKey(l.id, p.Name)) {
 			gone = archive.AppendRange(gone, archive.Range{Start: p.Start, End: p.End})
 		} else {
 			want = append(want, p.Name)
 		}
 	}
-	for _, p := range l.Pieces {
+	for _, p := range l.DataObjects {
 		got = append(got, p.Name)
 	}
 	for _, g := range l.gaps {
 		named = append(named, g.Range)
 	}
 	if !slices.Equal(got, want) || !slices.Equal(named, gone) {
-		r.t.Fatalf("without %q, %v has %v and lacks %v, want %v and %v", lost, s.point, got, named, want, gone)
+		r.t.Fatalf("without %q, %v has %v and lacks %v, want %v and %v", lost, s.backup, got, named, want, gone)
 	}
 }
 
-func (r *rig) keysWith(part string) []string {
+func (r *testCluster) keysWith(part string) []string {
 	return slices.DeleteFunc(r.store.Names(), func(key string) bool { return !strings.Contains(key, part) })
 }
 
 func TestRebuiltCatalogHasExactlyThePiecesOfItsLine(t *testing.T) {
 	for seed := range uint64(16) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			withRig(t, func(_ *testing.T, r *rig) {
-				d, random := r.descent(seed%2 == 1, backedUp), rand.New(rand.NewPCG(seed, 0))
+			withTestCluster(t, func(_ *testing.T, r *testCluster) {
+				d, random := r.newOwnerHistory(seed%2 == 1, backedUp), rand.New(rand.NewPCG(seed, 0))
 				for range 3 {
 					state := random.IntN(len(d.states))
 					if d.generation > 1 && random.IntN(2) == 0 {
@@ -151,7 +151,7 @@ func TestRebuiltCatalogHasExactlyThePiecesOfItsLine(t *testing.T) {
 						r.wantRebuilt(s, 0, append(catalogs, key)...)
 					}
 					r.wantRebuilt(s, 0, slices.Concat(catalogs, backups)...)
-					r.wantRebuilt(s, s.point.Generation, slices.Concat(catalogs, backups, r.keysWith("origins/"))...)
+					r.wantRebuilt(s, s.backup.Generation, slices.Concat(catalogs, backups, r.keysWith("origins/"))...)
 				}
 			})
 		})
@@ -160,8 +160,8 @@ func TestRebuiltCatalogHasExactlyThePiecesOfItsLine(t *testing.T) {
 
 func TestTakeOverAfterAClaimGetsTheClaimersRecords(t *testing.T) {
 	for _, setting := range []string{tiered, backedUp} {
-		withRig(t, func(_ *testing.T, r *rig) {
-			d := r.descent(false, setting)
+		withTestCluster(t, func(_ *testing.T, r *testCluster) {
+			d := r.newOwnerHistory(false, setting)
 			d.rollBack(0, false)
 			d.writeAndBackUp()
 			d.claim(0)
@@ -178,8 +178,8 @@ func TestTakeOverAfterAClaimGetsTheClaimersRecords(t *testing.T) {
 
 func TestLaterPiecesWithoutACatalogAreAdoptedAndStayOnTheLine(t *testing.T) {
 	for _, setting := range []string{tiered, backedUp} {
-		withRig(t, func(_ *testing.T, r *rig) {
-			d := r.descent(false, setting)
+		withTestCluster(t, func(_ *testing.T, r *testCluster) {
+			d := r.newOwnerHistory(false, setting)
 			d.write(2)
 			d.upload()
 			r.store.SetRaw(d.catalog, nil)
@@ -193,15 +193,15 @@ func TestLaterPiecesWithoutACatalogAreAdoptedAndStayOnTheLine(t *testing.T) {
 
 func TestFallingLeaderEpochsEndTheRestore(t *testing.T) {
 	for _, q := range []private.RestoreRequest{topicT, takeAll} {
-		withRig(t, func(t *testing.T, r *rig) {
-			d := r.descent(false, backedUp)
+		withTestCluster(t, func(t *testing.T, r *testCluster) {
+			d := r.newOwnerHistory(false, backedUp)
 			d.batches[2].SetLeaderEpoch(oldEpoch - 1)
-			var builder archive.PieceBuilder
+			var builder archive.DataObjectBuilder
 			for _, b := range d.batches[2:] {
 				r.must(builder.Add(b))
 			}
 			_, index := builder.Finish(d.id, d.uploaded[1].Name, nil)
-			r.store.SetRaw(d.pieces[1], append(slices.Concat(d.batches[2:]...), index...))
+			r.store.SetRaw(d.dataObjects[1], append(slices.Concat(d.batches[2:]...), index...))
 			r.start(q)
 			wantNote(t, r.settle(private.RestoreFailed).Errors, "do not belong to the same log")
 		})

@@ -31,7 +31,7 @@ const (
 
 // served returns the values that a consumer of partition 0 gets, by offset: all of them, and those
 // for read_committed. It fails if the consumer would hang on an object or on an open transaction.
-func (r *rig) served(topic string) (all, committed map[int64]string) {
+func (r *testCluster) served(topic string) (all, committed map[int64]string) {
 	r.t.Helper()
 	p := r.leader(topic, 0)
 	_, epoch := p.Leader()
@@ -45,10 +45,10 @@ func (r *rig) served(topic string) (all, committed map[int64]string) {
 	var aborts batch.AbortFilter
 	if log.LocalStart() > log.Start() {
 		at := stored.Partition{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
-		catalog, err := at.Catalog(r.t.Context(), replica.PointerOf(p).Catalog)
+		catalog, err := at.Catalog(r.t.Context(), replica.ArchivePointer(p).Catalog)
 		r.must(err)
-		for _, piece := range catalog.Pieces {
-			index, err := at.Index(r.t.Context(), piece)
+		for _, obj := range catalog.DataObjects {
+			index, err := at.Index(r.t.Context(), obj)
 			r.must(err)
 			for _, t := range index.Aborted {
 				aborts.Add(t.ProducerID, t.First)
@@ -63,7 +63,7 @@ func (r *rig) served(topic string) (all, committed map[int64]string) {
 		}
 	}
 	for from := log.LocalStart(); from < log.End(); from = batches[len(batches)-1].NextOffset() {
-		read, err := log.Verify(commitlog.ReadOptions{From: from, Before: log.End(), MaxBytes: 1 << 20}, keep)
+		read, err := log.ReadVerified(commitlog.ReadOptions{From: from, Before: log.End(), MaxBytes: 1 << 20}, keep)
 		r.must(err)
 		read.Release()
 	}
@@ -108,13 +108,13 @@ func (p *oldPartition) values(lost ...archive.Range) map[int64]string {
 	for _, b := range p.batches {
 		isLost := func(r archive.Range) bool { return r.Start <= b.BaseOffset() && b.BaseOffset() < r.End }
 		if !b.Control() && !slices.ContainsFunc(lost, isLost) {
-			values[b.BaseOffset()] = valueOf(p.cluster.rig.t, b)
+			values[b.BaseOffset()] = valueOf(p.cluster.testCluster.t, b)
 		}
 	}
 	return values
 }
 
-func lostIn(status *private.Restore, topic string) (ranges []archive.Range) {
+func lostIn(status *private.RestoreStatus, topic string) (ranges []archive.Range) {
 	for _, l := range status.Lost {
 		if l.Topic == topic {
 			ranges = append(ranges, archive.Range{Start: l.FirstOffset, End: l.LastOffset + 1})
@@ -125,7 +125,7 @@ func lostIn(status *private.Restore, topic string) (ranges []archive.Range) {
 
 // wantRecords checks that a topic has exactly the records of p outside the lost ranges, and that
 // the restore names exactly those ranges.
-func (r *rig) wantRecords(topic string, p *oldPartition, lost ...archive.Range) {
+func (r *testCluster) wantRecords(topic string, p *oldPartition, lost ...archive.Range) {
 	r.t.Helper()
 	if got := lostIn(r.controller().Status(), topic); !slices.Equal(got, lost) {
 		r.t.Errorf("the restore names the offsets %v of %s as lost, want %v", got, topic, lost)
@@ -154,7 +154,7 @@ func (p *oldPartition) writeTransactions(round int) {
 }
 
 // mixedCluster has two backups of a tiered, a compacted and two transactional topics.
-func (r *rig) mixedCluster() map[string]*oldPartition {
+func (r *testCluster) mixedCluster() map[string]*oldPartition {
 	old := r.oldCluster()
 	topics := map[string]*oldPartition{
 		"tiered": old.topic("tiered", 1, tiered, backedUp)[0], "table": old.topic("table", 1, compact, backedUp)[0],
@@ -174,29 +174,29 @@ func (r *rig) mixedCluster() map[string]*oldPartition {
 
 func TestRestoreGetsAllThatTheOtherObjectsHold(t *testing.T) {
 	var keys []string
-	withRig(t, func(_ *testing.T, r *rig) {
+	withTestCluster(t, func(_ *testing.T, r *testCluster) {
 		r.mixedCluster()
 		keys = r.store.Names()
 	})
-	damages := map[string]func(r *rig, key string){
-		"deleted": func(r *rig, key string) { r.store.SetRaw(key, nil) },
-		"changed": func(r *rig, key string) {
+	corruptions := map[string]func(r *testCluster, key string){
+		"deleted": func(r *testCluster, key string) { r.store.SetRaw(key, nil) },
+		"changed": func(r *testCluster, key string) {
 			object := r.store.Raw(key)
 			object[min(len(object)/2, 300)]++
 			r.store.SetRaw(key, object)
 		},
-		"frozen": func(r *rig, key string) { r.failReads(key, objectstest.Fault{Err: objects.ErrFrozen}) },
+		"frozen": func(r *testCluster, key string) { r.failReads(key, objectstest.Fault{Err: objects.ErrColdStorage}) },
 	}
 	for _, key := range keys {
-		for name, damage := range damages {
+		for name, corruption := range corruptions {
 			if name == "frozen" && key == archive.OwnerKey {
 				continue // the rig would freeze the new owner object too
 			}
 			for _, takeOver := range []bool{true, false} {
 				t.Run(fmt.Sprintf("%s %s take-over=%t", key, name, takeOver), func(t *testing.T) {
-					withRig(t, func(_ *testing.T, r *rig) {
+					withTestCluster(t, func(_ *testing.T, r *testCluster) {
 						topics := r.mixedCluster()
-						damage(r, key)
+						corruption(r, key)
 						r.restoreAndCheck(topics, key, takeOver)
 					})
 				})
@@ -205,24 +205,24 @@ func TestRestoreGetsAllThatTheOtherObjectsHold(t *testing.T) {
 	}
 }
 
-func (r *rig) restoreAndCheck(topics map[string]*oldPartition, key string, takeOver bool) {
+func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key string, takeOver bool) {
 	plan := r.start(private.RestoreRequest{TakeOver: takeOver, Partial: true})
 	status := r.settle(private.RestoreDone)
 	parsed, _ := archive.ParseKey(key)
 	// Only a take-over adopts what was uploaded after the backup that is left.
-	earlier := !takeOver && parsed.Kind == archive.KindPoint && archive.FormatName(parsed.Name) > plan.Point.Name
+	earlier := !takeOver && parsed.Kind == archive.KindBackup && archive.FormatName(parsed.Name) > plan.Backup.Name
 	if earlier && r.store.Raw(key) == nil {
 		return // nothing shows that there was a newer backup
 	}
 	for name, p := range topics {
 		var lost []archive.Range
-		if i := slices.Index(p.pieces, key); i >= 0 {
+		if i := slices.Index(p.dataObjects, key); i >= 0 {
 			lost = append(lost, archive.Range{Start: p.uploaded[i].Start, End: p.uploaded[i].End})
 		} else if earlier {
-			first, _ := archive.ParseName(plan.Point.Name)
-			point, err := points.Read(r.t.Context(), r.store, first)
+			first, _ := archive.ParseName(plan.Backup.Name)
+			backup, err := points.Read(r.t.Context(), r.store, first)
 			r.must(err)
-			r.wantRecords(name, p, archive.Range{Start: point.Pointer(p.id).End, End: p.end})
+			r.wantRecords(name, p, archive.Range{Start: backup.Pointer(p.id).End, End: p.end})
 			continue
 		}
 		r.wantRecords(name, p, lost...)
@@ -243,20 +243,20 @@ func TestFailureNamesPartialWhichThenGoesOn(t *testing.T) {
 	for name, q := range map[string]private.RestoreRequest{"topic": topicT, "take-over": {TakeOver: true}} {
 		for _, setting := range []string{tiered, backedUp} {
 			t.Run(name+" "+setting, func(t *testing.T) {
-				withRig(t, func(t *testing.T, r *rig) {
+				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					old := r.oldCluster()
 					p := old.topic("t", 1, setting)[0]
 					p.write(10)
 					old.backUp()
-					object := r.store.Raw(p.pieces[1])
+					object := r.store.Raw(p.dataObjects[1])
 					object[30]++ // neither the size nor the index shows that
-					r.store.SetRaw(p.pieces[1], object)
-					r.store.SetRaw(p.pieces[2], nil)
-					r.store.SetRaw(p.pieces[4], nil)
+					r.store.SetRaw(p.dataObjects[1], object)
+					r.store.SetRaw(p.dataObjects[2], nil)
+					r.store.SetRaw(p.dataObjects[4], nil)
 
 					id := r.start(q).ID
 					errs := r.settle(private.RestoreFailed).Errors
-					wantNote(t, errs, p.pieces[1])
+					wantNote(t, errs, p.dataObjects[1])
 					wantNote(t, errs, "`kctl backup restore --resume --partial`")
 					r.start(private.RestoreRequest{ID: id, Partial: true})
 					r.settle(private.RestoreDone)
@@ -272,10 +272,10 @@ func TestFailureNamesPartialWhichThenGoesOn(t *testing.T) {
 
 func TestLossIsNamedOnceAfterElections(t *testing.T) {
 	for _, move := range []bool{false, true} {
-		withRig(t, func(_ *testing.T, r *rig) {
+		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			p, hold := r.backUpTopic(), make(chan struct{})
-			r.store.SetRaw(p.pieces[1], nil)
-			r.failReads(p.pieces[2], objectstest.Fault{Hold: hold})
+			r.store.SetRaw(p.dataObjects[1], nil)
+			r.failReads(p.dataObjects[2], objectstest.Fault{Hold: hold})
 			r.start(private.RestoreRequest{Topic: "t", Partial: true})
 			r.settle(private.RestoreRunning)
 			r.electLeader("t", move)
@@ -288,9 +288,9 @@ func TestLossIsNamedOnceAfterElections(t *testing.T) {
 }
 
 func TestPartialGoesPastNoObjectThatIsOnlyDenied(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.pieces[1], objectstest.Fault{Err: objects.ErrDenied})
+		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objects.ErrDenied})
 		r.start(private.RestoreRequest{Topic: "t", Partial: true})
 		if status := r.settle(private.RestoreFailed); len(status.Lost) > 0 {
 			t.Errorf("a missing permission counts as the loss of %+v", status.Lost)
@@ -300,7 +300,7 @@ func TestPartialGoesPastNoObjectThatIsOnlyDenied(t *testing.T) {
 
 func TestExactRestoreOfACompactedTopicIsRightOrRefused(t *testing.T) {
 	for _, compacted := range []bool{false, true} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p := old.topic("kv", 1, compact)[0]
 			p.append(0, []byte("a"), []byte("1"))
@@ -316,7 +316,7 @@ func TestExactRestoreOfACompactedTopicIsRightOrRefused(t *testing.T) {
 			for _, topic := range []string{"", "kv"} {
 				_, err := r.tryStart(private.RestoreRequest{Topic: topic, AtMs: at, Exact: true, DryRun: topic == ""})
 				if compacted {
-					wantRefusal(t, err, "compaction has since removed")
+					wantRejection(t, err, "compaction has since removed")
 				} else {
 					r.must(err)
 				}
@@ -330,7 +330,7 @@ func TestExactRestoreOfACompactedTopicIsRightOrRefused(t *testing.T) {
 }
 
 func TestSettingsThatTheClusterRanWithStopNoRestore(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("kv", 1, compact, "max.compaction.lag.ms=3600000", "segment.ms=never")[0]
 		old.apply(metadata.SetConfigs{
@@ -351,10 +351,10 @@ func TestSettingsThatTheClusterRanWithStopNoRestore(t *testing.T) {
 }
 
 func TestStartThatNobodyWaitsForBeginsNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
 		r.store.SetFault(objectstest.Fault{Delay: private.Timeout / 2})
-		if plan, err := r.controller().Start(t.Context(), topicT); !plan.Busy() || !errors.As(err, new(*archive.LateError)) {
+		if plan, err := r.controller().Start(t.Context(), topicT); !plan.Busy() || !errors.As(err, new(*archive.TimeoutError)) {
 			t.Fatalf("a slow store gives %+v, %v", plan, err)
 		}
 		time.Sleep(time.Minute)

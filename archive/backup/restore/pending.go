@@ -17,7 +17,7 @@ import (
 // later.
 
 const (
-	answerWait   = private.Timeout / 4
+	responseWait = private.Timeout / 4
 	abandonAfter = private.Timeout
 )
 
@@ -36,11 +36,11 @@ type pendingStarts struct {
 }
 
 // Start begins a restore and returns its plan. If the same restore is already running or has
-// failed, Start joins or resumes it. After an *archive.LateError the work goes on, and the caller
+// failed, Start joins or resumes it. After an *archive.TimeoutError the work goes on, and the caller
 // repeats the request.
 func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
 	p := s.pendingStart(q)
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	ctx, cancel := context.WithTimeout(ctx, responseWait)
 	defer cancel()
 	select {
 	case <-p.done:
@@ -48,7 +48,7 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (private.
 		return p.plan, p.err
 	case <-ctx.Done():
 		step := *p.step.Load()
-		return private.RestorePlan{Waiting: step}, &archive.LateError{Reason: "the controller is " + step}
+		return private.RestorePlan{Waiting: step}, &archive.TimeoutError{Reason: "the controller is " + step}
 	}
 }
 
@@ -75,7 +75,7 @@ func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
 		defer context.AfterFunc(abandoned, cancel)()
 		p.plan, p.err = s.start(ctx, q, func(step string) { p.step.Store(&step) })
 		if p.err != nil && ctx.Err() != nil {
-			p.err = &archive.LateError{Reason: "the restore was interrupted while starting"}
+			p.err = &archive.TimeoutError{Reason: "the restore was interrupted while starting"}
 		}
 	})
 	return p

@@ -30,15 +30,15 @@ func wantNote(t *testing.T, notes []private.Note, part string) {
 	}
 }
 
-func wantRefusal(t *testing.T, err error, part string) {
+func wantRejection(t *testing.T, err error, part string) {
 	t.Helper()
-	if !errors.As(err, new(*archive.RefusedError)) || !strings.Contains(err.Error(), part) {
+	if !errors.As(err, new(*archive.RejectedError)) || !strings.Contains(err.Error(), part) {
 		t.Errorf("the error is %v, want a refusal that mentions %q", err, part)
 	}
 }
 
 func TestTopicComesBackByteForByte(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		partitions := old.topic("t", 3)
 		partitions[0].write(5)
@@ -62,7 +62,7 @@ func TestTopicComesBackByteForByte(t *testing.T) {
 }
 
 func TestDeletedOffsetsAreNeitherServedNorUsedAgain(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
 		p.write(6)
@@ -85,7 +85,7 @@ func TestDeletedOffsetsAreNeitherServedNorUsedAgain(t *testing.T) {
 }
 
 func TestExactRestoreStopsAtTheFirstLaterBatch(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
 		p.write(2)
@@ -105,28 +105,28 @@ func TestExactRestoreStopsAtTheFirstLaterBatch(t *testing.T) {
 }
 
 func TestCopyOutlastsAStoreThatIsAway(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.pieces[1], objectstest.Fault{Err: objectstest.ErrAway})
+		r.failReads(p.dataObjects[1], objectstest.Fault{Err: objectstest.ErrUnavailable})
 		r.start(topicT)
 		status := r.settle(private.RestoreRunning)
-		wantNote(t, status.Errors, objectstest.ErrAway.Error())
-		if status.Copying != 1 || status.LeftBytes <= 0 || status.LeftBytes >= status.Bytes {
+		wantNote(t, status.Errors, objectstest.ErrUnavailable.Error())
+		if status.Ingesting != 1 || status.LeftBytes <= 0 || status.LeftBytes >= status.Bytes {
 			t.Errorf("the status is %+v, want a partition that is partly copied", status)
 		}
 		r.wantLog("t", 0, p.batches[:2])
 		r.wantClosed("t")
 
-		r.failReads(p.pieces[0], objectstest.Fault{Err: objects.ErrDenied}) // it must not be read again
+		r.failReads(p.dataObjects[0], objectstest.Fault{Err: objects.ErrDenied}) // it must not be read again
 		r.settle(private.RestoreDone)
 		r.wantLog("t", 0, p.batches)
 	})
 }
 
 func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
-		r.failReads(p.pieces[2], objectstest.Fault{Err: objects.ErrDenied})
+		r.failReads(p.dataObjects[2], objectstest.Fault{Err: objects.ErrDenied})
 		first := r.start(topicT)
 		wantNote(t, r.settle(private.RestoreFailed).Errors, objects.ErrDenied.Error())
 
@@ -142,24 +142,24 @@ func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
 
 func TestDamagedObjectNeverGivesWrongRecords(t *testing.T) {
 	// Each damage gets the object, and the intact piece that follows the damaged one.
-	damages := map[string]func(object, other []byte) []byte{
+	corruptions := map[string]func(object, other []byte) []byte{
 		"missing":    func(_, _ []byte) []byte { return nil },
 		"truncated":  func(object, _ []byte) []byte { return object[:len(object)-1] },
 		"replaced":   func(_, other []byte) []byte { return other },
 		"last byte":  func(object, _ []byte) []byte { object[len(object)-1]++; return object },
 		"epoch byte": func(object, _ []byte) []byte { object[15]++; return object }, // no batch's CRC covers it
 	}
-	for name, damage := range damages {
-		for _, kind := range []archive.Kind{archive.KindPiece, archive.KindCatalog} {
+	for name, corruption := range corruptions {
+		for _, kind := range []archive.Kind{archive.KindDataObject, archive.KindCatalog} {
 			t.Run(fmt.Sprint(kind, " ", name), func(t *testing.T) {
-				withRig(t, func(t *testing.T, r *rig) {
+				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					p := r.backUpTopic()
-					key, intact := p.pieces[1], 2
+					key, intact := p.dataObjects[1], 2
 					if kind == archive.KindCatalog {
 						key, intact = p.catalog, 0
 					}
 					object := r.store.Raw(key)
-					r.store.SetRaw(key, damage(slices.Clone(object), r.store.Raw(p.pieces[2])))
+					r.store.SetRaw(key, corruption(slices.Clone(object), r.store.Raw(p.dataObjects[2])))
 					r.start(topicT)
 					wantNote(t, r.settle(private.RestoreFailed).Errors, key)
 					r.wantLog("t", 0, p.batches[:intact])
@@ -176,33 +176,33 @@ func TestDamagedObjectNeverGivesWrongRecords(t *testing.T) {
 }
 
 func TestDamagedNewestBackupIsNotSilentlySkipped(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1)[0]
 		p.write(2)
 		older := old.backUp()
 		p.write(2)
 		newest := old.backUp()
-		r.store.SetRaw(archive.PointKey(newest), make([]byte, archive.PointHeadBytes))
+		r.store.SetRaw(archive.BackupKey(newest), make([]byte, archive.BackupHeaderBytes))
 
 		_, err := r.controller().Start(t.Context(), topicT)
-		wantRefusal(t, err, archive.FormatName(newest))
-		r.start(private.RestoreRequest{Topic: "t", Point: archive.FormatName(older)})
+		wantRejection(t, err, archive.FormatName(newest))
+		r.start(private.RestoreRequest{Topic: "t", Backup: archive.FormatName(older)})
 		r.settle(private.RestoreDone)
 		r.wantLog("t", 0, p.batches[:2])
 	})
 }
 
 func TestCopySurvivesElections(t *testing.T) {
-	for name, elect := range map[string]func(*rig){
-		"the same leader in a new epoch": func(r *rig) { r.electLeader("t", false) },
-		"a leader with an empty log":     func(r *rig) { r.electLeader("t", true) },
-		"another controller":             func(r *rig) { r.electController(2) },
+	for name, elect := range map[string]func(*testCluster){
+		"the same leader in a new epoch": func(r *testCluster) { r.electLeader("t", false) },
+		"a leader with an empty log":     func(r *testCluster) { r.electLeader("t", true) },
+		"another controller":             func(r *testCluster) { r.electController(2) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withRig(t, func(t *testing.T, r *rig) {
+			withTestCluster(t, func(t *testing.T, r *testCluster) {
 				p, hold := r.backUpTopic(), make(chan struct{})
-				r.failReads(p.pieces[1], objectstest.Fault{Hold: hold})
+				r.failReads(p.dataObjects[1], objectstest.Fault{Hold: hold})
 				r.start(topicT)
 				r.settle(private.RestoreRunning)
 				r.wantLog("t", 0, p.batches[:2])
@@ -220,7 +220,7 @@ func TestCopySurvivesElections(t *testing.T) {
 // The controller commits the offsets of groups after the last report and before it opens the topic.
 // A leader that is elected in between has reported nothing, and may lack records.
 func TestTopicIsNotOpenedOnTheReportOfAFormerLeader(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p, elect := r.backUpTopic(), sync.OnceFunc(func() { r.electLeader("t", true) })
 		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
 			elect()
@@ -236,7 +236,7 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 	const committed, aborted, decided, undecided = 1, 2, 3, 4 // producer ids
 	for _, reelect := range []bool{false, true} {
 		t.Run(fmt.Sprint("election after the markers: ", reelect), func(t *testing.T) {
-			withRig(t, func(t *testing.T, r *rig) {
+			withTestCluster(t, func(t *testing.T, r *testCluster) {
 				old := r.oldCluster()
 				p := old.topic("t", 1)[0]
 				prepareCommit := old.beginTxn(decided, p)
@@ -272,17 +272,17 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 }
 
 func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		r.start(private.RestoreRequest{Topic: "t", DryRun: true})
 		if status := r.controller().Status(); status != nil {
 			t.Fatalf("a dry run has begun the restore %+v", status)
 		}
-		r.failReads(p.pieces[1], objectstest.Fault{Hold: make(chan struct{})})
+		r.failReads(p.dataObjects[1], objectstest.Fault{Hold: make(chan struct{})})
 		first := r.start(topicT)
 		r.settle(private.RestoreRunning)
 		_, err := r.controller().Start(t.Context(), private.RestoreRequest{Topic: "t", As: "u"})
-		wantRefusal(t, err, "is in progress")
+		wantRejection(t, err, "is in progress")
 
 		for range 2 { // a client repeats the request if the answer is lost
 			_, err := r.controller().Cancel(t.Context(), private.CancelRestoreRequest{ID: first.ID})
@@ -301,17 +301,17 @@ func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
 }
 
 func TestTakeOverOwnsTheStoreAndEndsWithAPoint(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		var writable atomic.Bool
-		r.writePoint = func() error {
+		r.putBackup = func() error {
 			if !writable.Load() {
-				return objectstest.ErrAway
+				return objectstest.ErrUnavailable
 			}
 			return nil
 		}
 		r.start(private.RestoreRequest{TakeOver: true})
-		wantNote(t, r.settle(private.RestoreRunning).Errors, objectstest.ErrAway.Error())
+		wantNote(t, r.settle(private.RestoreRunning).Errors, objectstest.ErrUnavailable.Error())
 		writable.Store(true)
 		r.settle(private.RestoreDone)
 
@@ -321,18 +321,18 @@ func TestTakeOverOwnsTheStoreAndEndsWithAPoint(t *testing.T) {
 		}
 		owner, err := archive.DecodeOwner(r.store.Raw(archive.OwnerKey))
 		r.must(err)
-		claim := metadata.ArchivesOf(r.image()).Claim()
+		claim := metadata.ArchivesOf(r.image()).Ownership()
 		if owner != (archive.Owner{Cluster: newCluster, Generation: 2}) ||
-			claim != (metadata.Claim{State: metadata.ClaimHeld, Generation: 2}) {
+			claim != (metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}) {
 			t.Errorf("the owner is %+v and the claim %+v, want the new cluster in generation 2", owner, claim)
 		}
 	})
 }
 
 func TestTakeOverYieldsToAClusterThatWasFaster(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Put)
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}, objects.Put)
 		r.start(private.RestoreRequest{TakeOver: true})
 		r.settle(private.RestoreRunning)
 

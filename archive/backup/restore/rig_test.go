@@ -31,10 +31,10 @@ import (
 	"github.com/karstlog/karst/test/logkit"
 )
 
-// rig is an empty cluster of two brokers in a synctest bubble. The logs are real, on disks in
+// testCluster is an empty cluster of two brokers in a synctest bubble. The logs are real, on disks in
 // memory, and nothing is replicated. The metadata log is one shared image. Broker 1 is the
 // controller at first.
-type rig struct {
+type testCluster struct {
 	t       *testing.T
 	store   *objectstest.Memory
 	brokers map[metadata.BrokerID]*broker
@@ -42,7 +42,7 @@ type rig struct {
 	// commitGroups stands in for the group coordinators. Set it before the restore starts.
 	commitGroups func([]extras.RestoredGroup) []*wire.PbGroupCopied
 	// writeFirstBackup stands in for package backup. Set it before a take-over starts.
-	writePoint func() error
+	putBackup func() error
 
 	mu struct {
 		sync.Mutex
@@ -54,18 +54,18 @@ type rig struct {
 // broker runs a Service, and is its Quorum, Decider, Groups and Peers.
 type broker struct {
 	*Service
-	rig *rig
-	set *replica.Set
+	testCluster *testCluster
+	set         *replica.Set
 }
 
 var newCluster = uuid.UUID{0xb}
 
-func withRig(t *testing.T, test func(*testing.T, *rig)) {
+func withTestCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, store: objectstest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
+		r := &testCluster{t: t, store: objectstest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
 		r.mu.im, r.mu.controller = metadata.Empty(), 1
 		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied { return nil }
-		r.writePoint = func() error { return nil }
+		r.putBackup = func() error { return nil }
 		parts := slices.Concat(r.addBroker(1), r.addBroker(2))
 		r.must(r.propose(metadata.SetClusterID{ID: newCluster}))
 		for id := range metadata.BrokerID(2) {
@@ -78,51 +78,51 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 }
 
 // addBroker returns the parts of the new broker that must be run.
-func (r *rig) addBroker(id metadata.BrokerID) []func(context.Context) error {
-	b, quiet := &broker{rig: r}, slog.New(slog.DiscardHandler)
+func (r *testCluster) addBroker(id metadata.BrokerID) []func(context.Context) error {
+	b, quiet := &broker{testCluster: r}, slog.New(slog.DiscardHandler)
 	dirs := logkit.OpenDirs(r.t, storage.DirsOptions{
-		NodeID: int32(id), OnSynced: func(l *commitlog.Log, _ int64) { b.set.Synced(l) },
+		NodeID: int32(id), OnSynced: func(l *commitlog.Log, _ int64) { b.set.OnLogSynced(l) },
 	})
 	r.t.Cleanup(func() { r.must(dirs.Close()) })
 	reader := remote.New(remote.Options{
 		Store: r.store, Memory: memory.New(memory.Options{Cache: 1 << 20}), Logger: quiet,
-		Pointer: func(id metadata.PartitionID) metadata.Pointer {
+		Pointer: func(id metadata.PartitionID) metadata.ArchivePointer {
 			return metadata.ArchivesOf(r.image()).Pointer(id.Topic, id.Partition)
 		},
 	})
 	b.set = replica.NewSet(replica.Options{
 		BrokerID: id, Dirs: dirs, Logger: quiet, Remote: reader,
-		Subscribe:   func() replica.Subscription { return make(logkit.Updates) }, // propose applies the images
-		AlterCopies: func(_ context.Context, c metadata.AlterCopies) error { return r.propose(c) },
+		Subscribe:    func() replica.Subscription { return make(logkit.Updates) }, // propose applies the images
+		AlterIngests: func(_ context.Context, c metadata.AlterIngest) error { return r.propose(c) },
 	})
 	b.Service = New(Options{
 		Self: id, Quorum: b, Cluster: b, Replicas: b.set, Peers: b, Groups: b, Store: r.store,
-		WritePoint: func(context.Context) error { return r.writePoint() }, Wall: time.Now, Logger: quiet,
+		WriteBackup: func(context.Context) error { return r.putBackup() }, Wall: time.Now, Logger: quiet,
 		Halted: func() error { return errors.New("the rig has no uploader") },
 	})
 	r.brokers[id] = b
 	return []func(context.Context) error{dirs.Run, reader.Run, b.set.Run, b.Run}
 }
 
-func (r *rig) must(err error) {
+func (r *testCluster) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) image() *metadata.Image {
+func (r *testCluster) image() *metadata.Image {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.im
 }
 
-func (r *rig) propose(c metadata.Command) error {
+func (r *testCluster) propose(c metadata.Command) error {
 	return r.decide(func(controller.View) (metadata.Command, error) { return c, nil })
 }
 
 // decide computes a command from the image, and applies it on both brokers.
-func (r *rig) decide(decision func(controller.View) (metadata.Command, error)) error {
+func (r *testCluster) decide(decision func(controller.View) (metadata.Command, error)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c, err := decision(controller.View{Image: r.mu.im})
@@ -138,13 +138,13 @@ func (r *rig) decide(decision func(controller.View) (metadata.Command, error)) e
 	return err
 }
 
-func (r *rig) controller() *broker {
+func (r *testCluster) controller() *broker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.brokers[r.mu.controller]
 }
 
-func (r *rig) electController(id metadata.BrokerID) {
+func (r *testCluster) electController(id metadata.BrokerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.controller = id
@@ -152,7 +152,7 @@ func (r *rig) electController(id metadata.BrokerID) {
 
 // electLeader begins a new leader epoch in partition 0 of a topic. With move, the partition goes
 // to the other broker, whose log is empty. Without it, the leader stays and keeps its log.
-func (r *rig) electLeader(topic string, move bool) {
+func (r *testCluster) electLeader(topic string, move bool) {
 	err := r.decide(func(v controller.View) (metadata.Command, error) {
 		t, _ := v.Image.Topic(topic)
 		p, kind := t.Partitions[0], metadata.ChangeClean
@@ -171,7 +171,7 @@ func (r *rig) electLeader(topic string, move bool) {
 	}
 }
 
-func (r *rig) start(q private.RestoreRequest) private.RestorePlan {
+func (r *testCluster) start(q private.RestoreRequest) private.RestorePlan {
 	r.t.Helper()
 	plan, err := r.tryStart(q)
 	r.must(err)
@@ -179,7 +179,7 @@ func (r *rig) start(q private.RestoreRequest) private.RestorePlan {
 }
 
 // tryStart repeats a request while the controller is busy, as kctl does.
-func (r *rig) tryStart(q private.RestoreRequest) (private.RestorePlan, error) {
+func (r *testCluster) tryStart(q private.RestoreRequest) (private.RestorePlan, error) {
 	for {
 		if plan, err := r.controller().Start(r.t.Context(), q); !plan.Busy() {
 			return plan, err
@@ -189,7 +189,7 @@ func (r *rig) tryStart(q private.RestoreRequest) (private.RestorePlan, error) {
 
 // settle lets so much of the bubble's time pass that the restore gets as far as it can, and checks
 // the state that it has then.
-func (r *rig) settle(want string) *private.Restore {
+func (r *testCluster) settle(want string) *private.RestoreStatus {
 	r.t.Helper()
 	time.Sleep(5 * time.Second)
 	synctest.Wait()
@@ -201,7 +201,7 @@ func (r *rig) settle(want string) *private.Restore {
 }
 
 // failReads gives the reads of one object a fault, and ends all other faults.
-func (r *rig) failReads(key string, fault objectstest.Fault) {
+func (r *testCluster) failReads(key string, fault objectstest.Fault) {
 	r.store.SetFaults(func(q objectstest.Request) objectstest.Fault {
 		if q.Op == objects.Get && q.Name == key {
 			return fault
@@ -211,7 +211,7 @@ func (r *rig) failReads(key string, fault objectstest.Fault) {
 }
 
 // leader returns the leading replica of a partition.
-func (r *rig) leader(topic string, index int32) *replica.Partition {
+func (r *testCluster) leader(topic string, index int32) *replica.Partition {
 	r.t.Helper()
 	t, ok := r.image().Topic(topic)
 	if !ok {
@@ -223,7 +223,7 @@ func (r *rig) leader(topic string, index int32) *replica.Partition {
 }
 
 // batches returns what the leader's log has from its start on.
-func (r *rig) batches(topic string, index int32) (all []batch.Batch) {
+func (r *testCluster) batches(topic string, index int32) (all []batch.Batch) {
 	r.t.Helper()
 	p := r.leader(topic, index)
 	_, epoch := p.Leader()
@@ -231,7 +231,7 @@ func (r *rig) batches(topic string, index int32) (all []batch.Batch) {
 	r.must(err)
 	for from := log.Start(); from < log.End(); from = all[len(all)-1].NextOffset() {
 		o := commitlog.ReadOptions{From: from, Before: log.End(), MaxBytes: 1 << 20}
-		read, err := log.Verify(o, func(b batch.Batch) error {
+		read, err := log.ReadVerified(o, func(b batch.Batch) error {
 			all = append(all, slices.Clone(b))
 			return nil
 		})
@@ -242,7 +242,7 @@ func (r *rig) batches(topic string, index int32) (all []batch.Batch) {
 }
 
 // wantLog checks that a log has exactly these batches, byte for byte.
-func (r *rig) wantLog(topic string, index int32, want []batch.Batch) {
+func (r *testCluster) wantLog(topic string, index int32, want []batch.Batch) {
 	r.t.Helper()
 	if got := r.batches(topic, index); !slices.EqualFunc(got, want, slices.Equal) {
 		r.t.Fatalf("%s-%d has the batches %q, want %q", topic, index, summarize(got), summarize(want))
@@ -250,33 +250,33 @@ func (r *rig) wantLog(topic string, index int32, want []batch.Batch) {
 }
 
 // produce appends a record to partition 0 as a client does, and returns its offset.
-func (r *rig) produce(topic string) (int64, error) {
+func (r *testCluster) produce(topic string) (int64, error) {
 	b := build(r.t, batch.BuilderOptions{}, batch.Record{Value: []byte("new"), Timestamp: time.Now().UnixMilli()})
 	a, err := r.leader(topic, 0).Append(b, replica.AppendOptions{Acks: 1, Now: time.Now(), Records: 1})
 	return a.First, err
 }
 
-func (r *rig) wantClosed(topic string) {
+func (r *testCluster) wantClosed(topic string) {
 	r.t.Helper()
-	if _, err := r.produce(topic); !errors.As(err, new(*metadata.CopyingError)) {
+	if _, err := r.produce(topic); !errors.As(err, new(*metadata.IngestingError)) {
 		r.t.Fatalf("a producer of the incomplete topic %s gets %v, want a refusal", topic, err)
 	}
 }
 
-func (b *broker) Image() *metadata.Image            { return b.rig.image() }
+func (b *broker) Image() *metadata.Image            { return b.testCluster.image() }
 func (b *broker) Barrier(ctx context.Context) error { return ctx.Err() }
-func (b *broker) IsLeader() bool                    { return b.rig.controller() == b }
+func (b *broker) IsLeader() bool                    { return b.testCluster.controller() == b }
 
 func (b *broker) Propose(_ context.Context, cs ...metadata.Command) error {
-	return b.rig.propose(cs[0])
+	return b.testCluster.propose(cs[0])
 }
 
 func (b *broker) Decide(_ context.Context, decision func(controller.View) (metadata.Command, error)) error {
-	return b.rig.decide(decision)
+	return b.testCluster.decide(decision)
 }
 
 func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []extras.RestoredGroup) []*wire.PbGroupCopied {
-	return b.rig.commitGroups(groups)
+	return b.testCluster.commitGroups(groups)
 }
 
 func (b *broker) Call(_ context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
@@ -284,7 +284,7 @@ func (b *broker) Call(_ context.Context, to metadata.BrokerID, req kmsg.Request)
 	if err := proto.Unmarshal(req.AppendTo(nil), q); err != nil {
 		return nil, err
 	}
-	answer, err := proto.Marshal(b.rig.brokers[to].report(q))
+	reply, err := proto.Marshal(b.testCluster.brokers[to].report(q))
 	resp := req.ResponseKind()
-	return resp, errors.Join(err, resp.ReadFrom(answer))
+	return resp, errors.Join(err, resp.ReadFrom(reply))
 }

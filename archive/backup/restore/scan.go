@@ -37,11 +37,11 @@ type visitor struct {
 	gap     func(*layout, plan.Gap) error
 }
 
-// errStopped ends a scan at a batch that is later than the restore's time.
-var errStopped = errors.New("the batch is later than the time to restore")
+// errPastRestoreTime ends a scan at a batch that is later than the restore's time.
+var errPastRestoreTime = errors.New("the batch is later than the time to restore")
 
 // scanBatches reads a span's batches from the object store, starting at the offset from, and passes
-// them to v, many at a time. It returns errStopped at a batch that is later than span.UntilMillis.
+// them to v, many at a time. It returns errPastRestoreTime at a batch that is later than span.UntilMillis.
 func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor,
 ) error {
 	if from = max(from, span.Start); from >= span.End {
@@ -50,12 +50,12 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 	if !s.partial {
 		v.gap = nil
 	}
-	l, err := s.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: span.Pointer, PiecesOnly: true}, v.gap != nil)
+	l, err := s.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: span.Pointer, DataObjectsOnly: true}, v.gap != nil)
 	if err != nil {
 		return err
 	}
 	if l.Start > span.Start || l.End != span.End {
-		return &archive.DamageError{
+		return &archive.CorruptionError{
 			Key:    archive.CatalogKey(id, span.Pointer.Catalog),
 			Reason: fmt.Sprintf("it does not hold the offsets %d to %d", span.Start, span.End-1),
 		}
@@ -68,35 +68,35 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 // rebuilds the catalog.
 func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, rebuild bool) (*layout, error) {
 	catalog, cause := stored.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
-	if !rebuild || !points.Lost(cause) {
+	if !rebuild || !points.IsLost(cause) {
 		return &layout{Catalog: catalog, id: q.ID}, cause
 	}
 	q.Compacted = s.Compacted(q.ID.Topic)
-	salvaged, err := stored.Salvage(ctx, lostAsDamaged{s.store}, points.NewHistory(s.store).OriginOf, q)
-	l := &layout{Catalog: salvaged.Catalog, id: q.ID, rebuilt: true}
-	for _, r := range salvaged.Lost {
+	result, err := stored.RebuildCatalog(ctx, lostAsCorruptStore{s.store}, points.NewHistory(s.store).OriginOf, q)
+	l := &layout{Catalog: result.Catalog, id: q.ID, rebuilt: true}
+	for _, r := range result.Lost {
 		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("the records are not in any readable backup "+
 			"object, and the partition's object list cannot be read: %w", cause)})
 	}
 	return l, err
 }
 
-// lostAsDamaged is a store in which an object that is frozen, or whose key is gone, counts as
+// lostAsCorruptStore is a store in which an object that is frozen, or whose key is gone, counts as
 // damaged.
-type lostAsDamaged struct{ objects.Store }
+type lostAsCorruptStore struct{ objects.Store }
 
-func (s lostAsDamaged) Get(ctx context.Context, name string) ([]byte, error) {
+func (s lostAsCorruptStore) Get(ctx context.Context, name string) ([]byte, error) {
 	object, err := s.Store.Get(ctx, name)
-	return object, asDamage(err)
+	return object, asCorruption(err)
 }
 
-func (s lostAsDamaged) GetRange(ctx context.Context, name string, offset int64, p []byte) error {
-	return asDamage(s.Store.GetRange(ctx, name, offset, p))
+func (s lostAsCorruptStore) GetRange(ctx context.Context, name string, offset int64, p []byte) error {
+	return asCorruption(s.Store.GetRange(ctx, name, offset, p))
 }
 
-func asDamage(err error) error {
-	if points.Lost(err) {
-		return errors.Join(err, objects.ErrDamaged)
+func asCorruption(err error) error {
+	if points.IsLost(err) {
+		return errors.Join(err, objects.ErrCorrupt)
 	}
 	return err
 }
@@ -115,31 +115,31 @@ func (s *backupReader) scan(ctx context.Context, l *layout, span plan.Span, v vi
 		}
 		return nil
 	}
-	for _, piece := range l.Pieces[l.Find(from):] {
-		if piece.Start >= span.End {
+	for _, obj := range l.DataObjects[l.Find(from):] {
+		if obj.Start >= span.End {
 			break
 		}
-		if err := passGapsBelow(piece.Start); err != nil {
+		if err := passGapsBelow(obj.Start); err != nil {
 			return err
 		}
-		span.Start = max(from, piece.Start)
-		if err := s.scanPiece(ctx, l, piece, span, v); err != nil {
+		span.Start = max(from, obj.Start)
+		if err := s.scanDataObject(ctx, l, obj, span, v); err != nil {
 			return err
 		}
-		from = piece.End
+		from = obj.End
 	}
 	return passGapsBelow(span.End)
 }
 
-func (s *backupReader) scanPiece(ctx context.Context, l *layout, piece archive.Piece, span plan.Span, v visitor) error {
+func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archive.DataObject, span plan.Span, v visitor) error {
 	from := span.Start
-	for cursor := s.openPiece(l.id, piece, from); ; {
+	for cursor := s.openDataObject(l.id, obj, from); ; {
 		batches, err := cursor.Next(ctx)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case points.Lost(err) && v.gap != nil:
-			return v.gap(l, plan.GapOf(piece, from, err))
+		case points.IsLost(err) && v.gap != nil:
+			return v.gap(l, plan.GapOf(obj, from, err))
 		case err != nil:
 			return err
 		}
@@ -153,18 +153,18 @@ func (s *backupReader) scanPiece(ctx context.Context, l *layout, piece archive.P
 		if err != nil {
 			return err
 		} else if stopped {
-			return errStopped
+			return errPastRestoreTime
 		}
 	}
 }
 
-func (s *backupReader) openPiece(id metadata.PartitionID, piece archive.Piece, from int64) *stored.Cursor {
-	return stored.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, from)
+func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataObject, from int64) *stored.Cursor {
+	return stored.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
 // closeGap decides how the transactions end that are open where a gap begins; see plan.CloseGap.
 func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, producers []producer.Info,
-) (plan.Closed, error) {
+) (plan.ClosedGap, error) {
 	open := slices.DeleteFunc(producers, func(p producer.Info) bool { return p.TxnFirst < 0 })
 	after := plan.AfterGap{Producers: l.ProducerInfos(), UnknownFrom: math.MaxInt64}
 	if l.rebuilt {
@@ -180,15 +180,15 @@ func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, prod
 			unknown(later.AbortedFrom)
 		}
 	}
-	for piece := range l.Aborting(g.End, g.Start) {
+	for obj := range l.WithAbortsIn(g.End, g.Start) {
 		if len(open) == 0 {
 			break
 		}
-		switch index, err := (stored.Partition{Store: s.store, ID: l.id}).Index(ctx, piece); {
-		case points.Lost(err):
-			unknown(piece.AbortedFrom)
+		switch index, err := (stored.Partition{Store: s.store, ID: l.id}).Index(ctx, obj); {
+		case points.IsLost(err):
+			unknown(obj.AbortedFrom)
 		case err != nil:
-			return plan.Closed{}, err
+			return plan.ClosedGap{}, err
 		default:
 			after.Aborted = append(after.Aborted, index.Aborted...)
 		}
@@ -201,7 +201,7 @@ func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, prod
 type replayer struct {
 	producers *producer.State
 	each      func(batch.Batch) error
-	closed    []plan.Closed
+	closed    []plan.ClosedGap
 }
 
 func newReplayer(each func(batch.Batch) error) *replayer {
@@ -215,7 +215,7 @@ func (r *replayer) visitor(ctx context.Context, s *backupReader) visitor {
 			return err
 		}
 		r.closed = append(r.closed, closed)
-		return r.replay(closed.Stamp(0))
+		return r.replay(closed.EncodeMarkers(0))
 	}}
 }
 

@@ -2,7 +2,7 @@
 // deleted topic. Package plan makes the decisions.
 //
 // A restore begins with one metadata command, which creates its topics in a state that refuses
-// producers (metadata.Copy). Each leader then appends its partition's batches from the object
+// producers (metadata.Ingest). Each leader then appends its partition's batches from the object
 // store, and ends the transactions that are open in them. The controller asks the leaders how far
 // they are, and opens the topics once all logs are complete and synced. Every step follows from the
 // metadata and the logs, so any broker may be killed at any time.
@@ -88,7 +88,7 @@ type Options struct {
 
 	// An undelete needs these.
 	Retained *retained.Service
-	Levels   func() metadata.Support
+	Levels   func() metadata.LevelSupport
 	AbortTxn func(context.Context, *metadata.Txn) error
 
 	Store    objects.Store // the cluster's own object store; nil: it has none
@@ -96,14 +96,14 @@ type Options struct {
 	// Open opens another object store for reading. It takes the endpoint and the credentials from
 	// the broker's settings, so a user's request cannot send the credentials to another server.
 	Open func(url string) (*objects.Client, error)
-	// WritePoint writes a partial backup that records the cluster's archive pointers. The
+	// WriteBackup writes a partial backup that records the cluster's archive pointers. The
 	// controller calls it at the end of a take-over.
-	WritePoint func(context.Context) error
+	WriteBackup func(context.Context) error
 	// Halted returns why this broker does not upload, and WakeUploader makes it upload what is due.
-	// PieceBytes is karst.store.piece.bytes. All three are needed only with a Store.
-	Halted       func() error
-	WakeUploader func()
-	PieceBytes   int64
+	// DataObjectBytes is karst.store.readDataObject.bytes. All three are needed only with a Store.
+	Halted          func() error
+	WakeUploader    func()
+	DataObjectBytes int64
 
 	Wall   func() time.Time
 	Logger *slog.Logger
@@ -111,12 +111,12 @@ type Options struct {
 
 // Service is one broker's part in restores. It is idle while no restore runs.
 type Service struct {
-	o       Options
-	changed chan struct{}
-	running atomic.Pointer[attempt]
-	starts  *tasks.Group
-	pending pendingStarts
-	silence atomic.Pointer[points.Silence] // the result of the last watch of the store's owner
+	o              Options
+	changed        chan struct{}
+	running        atomic.Pointer[attempt]
+	starts         *tasks.Group
+	pending        pendingStarts
+	staleHeartbeat atomic.Pointer[points.StaleHeartbeat] // the result of the last watch of the store's owner
 }
 
 // New returns a Service, which does nothing until Run is called.
@@ -126,8 +126,8 @@ func New(o Options) *Service {
 	return s
 }
 
-// uploads reports whether this broker can upload now.
-func (s *Service) uploads() bool { return s.o.Store != nil && s.o.Halted() == nil }
+// canUpload reports whether this broker can upload now.
+func (s *Service) canUpload() bool { return s.o.Store != nil && s.o.Halted() == nil }
 
 // Changed must be called whenever the state of the restore changes in the metadata.
 func (s *Service) Changed() { tick.Wake(s.changed) }
@@ -135,8 +135,8 @@ func (s *Service) Changed() { tick.Wake(s.changed) }
 // Run works on each restore until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if r := metadata.RestoreOf(s.o.Quorum.Image()); r.Runs() {
-			(&attempt{Service: s, first: r}).run(ctx)
+		if r := metadata.RestoreOf(s.o.Quorum.Image()); r.IsRunning() {
+			(&attempt{Service: s, initial: r}).run(ctx)
 			continue
 		}
 		select {
@@ -151,10 +151,10 @@ func (s *Service) Run(ctx context.Context) error {
 // restore begins a new attempt.
 type attempt struct {
 	*Service
-	first       *metadata.Restore // the restore's state when this broker began the attempt
+	initial     *metadata.Restore // the restore's state when this broker began the attempt
 	source      atomic.Pointer[backupReader]
 	sourceError atomic.Pointer[string] // why the backup could not be read yet
-	leaders     copyOutcomes
+	ingests     ingestOutcomes
 	checked     sync.Map // the keys are the partitions whose adopted archive this broker has checked
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
@@ -162,11 +162,11 @@ type attempt struct {
 	groups       *[]extras.RestoredGroup
 }
 
-// minPause is the shortest pause between two calls that repeat makes, and errorPause is the pause
+// minPollInterval is the shortest pause between two calls that repeat makes, and errorBackoff is the pause
 // after an error.
 const (
-	minPause   = 20 * time.Millisecond
-	errorPause = 500 * time.Millisecond
+	minPollInterval = 20 * time.Millisecond
+	errorBackoff    = 500 * time.Millisecond
 )
 
 func (a *attempt) run(ctx context.Context) {
@@ -174,7 +174,7 @@ func (a *attempt) run(ctx context.Context) {
 	a.running.Store(a)
 	var all sync.WaitGroup
 	all.Go(func() { a.coordinate(ctx) })
-	all.Go(func() { a.copyLedPartitions(ctx) })
+	all.Go(func() { a.ingestLedPartitions(ctx) })
 	for ctx.Err() == nil && a.runningRestore(a.o.Quorum.Image()) != nil {
 		select {
 		case <-ctx.Done():
@@ -192,7 +192,7 @@ func (a *attempt) run(ctx context.Context) {
 // runningRestore returns the restore's state from a metadata image. It returns nil if the restore
 // that this attempt works on is no longer running.
 func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
-	if r := metadata.RestoreOf(im); r.Runs() && r.ID == a.first.ID && r.Attempt == a.first.Attempt {
+	if r := metadata.RestoreOf(im); r.IsRunning() && r.ID == a.initial.ID && r.Attempt == a.initial.Attempt {
 		return r
 	}
 	return nil
@@ -203,11 +203,11 @@ func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
 func repeat(ctx context.Context, round func() error) {
 	for {
 		began := time.Now()
-		pause := errorPause
+		delay := errorBackoff
 		if round() == nil {
-			pause = min(max(minPause, 5*time.Since(began)), time.Second)
+			delay = min(max(minPollInterval, 5*time.Since(began)), time.Second)
 		}
-		if !tick.Sleep(ctx.Done(), pause) {
+		if !tick.Sleep(ctx.Done(), delay) {
 			return
 		}
 	}
@@ -227,13 +227,13 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 	})
 }
 
-// withWayOn adds to the error of a lost object how the restore can go on.
-func (a *attempt) withWayOn(err error) error {
-	if a.first.Partial || a.first.IsUndelete() || !points.Lost(err) {
+// withRecoveryHint adds to the error of a lost object how the restore can go on.
+func (a *attempt) withRecoveryHint(err error) error {
+	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !points.IsLost(err) {
 		return err
 	}
 	const resume = "`kctl backup restore --resume --partial` continues without the unreadable data and lists what is lost"
-	if a.first.Generation == 0 {
+	if a.initial.Generation == 0 {
 		return fmt.Errorf("%w; %s", err, resume)
 	}
 	return fmt.Errorf("%w; to restore everything that the object store still has, run `kctl backup cancel --yes` and "+
@@ -243,15 +243,15 @@ func (a *attempt) withWayOn(err error) error {
 // failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the
 // error is about, or "".
 func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) {
-	if !points.Lost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRefused) &&
-		!errors.As(err, new(*archive.RefusedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
+	if !points.IsLost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRejected) &&
+		!errors.As(err, new(*archive.RejectedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
 		return
 	}
 	a.o.Logger.Error("restore has failed", "topic", topic, "err", err)
 	_ = a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
-		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreCopying { // a new one can choose other logs
+		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreIngesting { // a new one can choose other logs
 			a.cancel(im, c)
 		}
 		return nil

@@ -15,15 +15,15 @@ import (
 
 // logReader reads the logs that a restore copies. *backupReader and retainedReader implement it.
 type logReader interface {
-	Part(topic uuid.UUID, partition int32) plan.Part
-	Commits(part plan.Part, producers []producer.Info, nowMillis int64) []batch.Batch
+	RangesOf(topic uuid.UUID, partition int32) plan.PartitionRanges
+	CommitMarkers(part plan.PartitionRanges, producers []producer.Info, nowMillis int64) []batch.Batch
 	scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor) error
 }
 
 // logs returns the reader of the restore's logs, or nil if its backup has not been read yet.
 func (a *attempt) logs() logReader {
-	if a.first.IsUndelete() {
-		return retainedReader{plan.Retained{Restore: a.first}, a.o.Retained}
+	if a.initial.IsUndelete() {
+		return retainedReader{plan.RetainedSource{Restore: a.initial}, a.o.Retained}
 	} else if src := a.source.Load(); src != nil {
 		return src
 	}
@@ -45,11 +45,11 @@ func (s *Service) openStore(from string) (*backupReader, error) {
 	case from != "":
 		client, err := s.o.Open(from)
 		if err != nil {
-			return nil, archive.Refusedf("%s cannot be opened: %v", from, err)
+			return nil, archive.Rejectedf("%s cannot be opened: %v", from, err)
 		}
 		return &backupReader{store: client, close: client.Close}, nil
 	case s.o.Store == nil:
-		return nil, archive.Refusedf("broker %d has no object store; start every broker with the same --store, or "+
+		return nil, archive.Rejectedf("broker %d has no object store; start every broker with the same --store, or "+
 			"specify the backup's object store with --from", s.o.Self)
 	}
 	return &backupReader{store: s.o.Store, close: func() {}}, nil
@@ -62,9 +62,9 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 		return nil, err
 	}
 	var c plan.Choice
-	c.Point, _ = archive.ParseName(r.Point) // an empty text gives the zero name
-	c.Next, _ = archive.ParseName(r.Next)
-	src.partial = r.Partial
+	c.Base, _ = archive.ParseName(r.Backup) // an empty text gives the zero name
+	c.Next, _ = archive.ParseName(r.NextBackup)
+	src.partial = r.SkipUnreadable
 	if _, err := src.read(ctx, c, r.UntilMillis); err != nil {
 		src.close()
 		return nil, err
@@ -76,9 +76,9 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 // failed.
 func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int64) (_ metadata.ObjectName, err error) {
 	s.Source = plan.Source{UntilMillis: untilMillis}
-	if c.Point != (metadata.ObjectName{}) {
-		if s.Point, err = points.Read(ctx, s.store, c.Point); err != nil {
-			return c.Point, err
+	if c.Base != (metadata.ObjectName{}) {
+		if s.Base, err = points.Read(ctx, s.store, c.Base); err != nil {
+			return c.Base, err
 		}
 	}
 	if c.Next != (metadata.ObjectName{}) {

@@ -15,19 +15,19 @@ import (
 )
 
 // readOwner reads the store's owner. With partial, a damaged owner object counts as none.
-func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, damaged bool, _ error) {
+func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, corrupt bool, _ error) {
 	owner, err := stored.ReadOwner(ctx, s.store)
 	switch {
-	case !points.Lost(err):
+	case !points.IsLost(err):
 		return owner, false, err
 	case partial:
 		return archive.Owner{}, true, nil
 	}
-	if damage, ok := errors.AsType[*archive.DamageError](err); ok {
+	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {
 		err = fmt.Errorf("the object %q, which records the cluster that owns the object store, cannot be used: %s",
-			damage.Key, damage.Reason)
+			corruption.Key, corruption.Reason)
 	}
-	return owner, true, archive.Refusedf(
+	return owner, true, archive.Rejectedf(
 		"%v; add --partial or delete that object, and the takeover will write a new one", err)
 }
 
@@ -35,27 +35,27 @@ func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.O
 // has never given any, it adds a warning to in.
 func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
 	im := s.o.Quorum.Image()
-	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
+	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
 	if in.Request.OwnerIsGone || isOwner {
 		return nil
 	}
-	silence, err := points.WatchOwner(ctx, s.o.Store, s.silence.Load())
-	if errors.Is(err, points.ErrAlive) {
-		return archive.Refusedf("cluster %s owns the object store and is still running. Stop that cluster first, or "+
+	stale, err := points.WatchOwner(ctx, s.o.Store, s.staleHeartbeat.Load())
+	if errors.Is(err, points.ErrOwnerAlive) {
+		return archive.Rejectedf("cluster %s owns the object store and is still running. Stop that cluster first, or "+
 			"add --owner-is-gone to take over anyway. For a recovery drill, use --from on brokers that are not "+
 			"configured with this object store", owner.Cluster)
 	} else if err != nil {
 		return err
 	}
-	if err := silence.Confirm(ctx, s.o.Store); err != nil {
-		return archive.Refusedf("cannot determine whether cluster %s is still running, because its heartbeat object "+
+	if err := stale.VerifyWritable(ctx, s.o.Store); err != nil {
+		return archive.Rejectedf("cannot determine whether cluster %s is still running, because its heartbeat object "+
 			"cannot be overwritten: %v. Remove the bucket's lock, or stop that cluster and add --owner-is-gone",
 			owner.Cluster, err)
 	}
 	in.NowMillis = s.o.Wall().UnixMilli()
-	s.silence.Store(silence) // the request that follows a dry run need not watch again
+	s.staleHeartbeat.Store(stale) // the request that follows a dry run need not watch again
 	// After a downgrade, the store still has the last sign of the later release.
-	if silence.Owner != owner || in.NewestMillis > silence.TimeMillis+points.WatchTime.Milliseconds() {
+	if stale.Owner != owner || in.NewestMillis > stale.TimeMillis+points.HeartbeatTimeout.Milliseconds() {
 		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"Cannot determine whether the cluster that owns the object store is still running, because it writes no "+

@@ -23,24 +23,24 @@ import (
 
 var takeOver, takeAll = private.RestoreRequest{TakeOver: true}, private.RestoreRequest{TakeOver: true, Partial: true}
 
-func (c *oldCluster) giveSign() {
-	sign := archive.Sign{Owner: archive.OwnerOf(c.im), TimeMillis: time.Now().UnixMilli()}
-	c.rig.store.SetRaw(archive.SignKey, sign.Encode())
+func (c *oldCluster) writeHeartbeat() {
+	sign := archive.Heartbeat{Owner: archive.OwnerOf(c.im), TimeMillis: time.Now().UnixMilli()}
+	c.testCluster.store.SetRaw(archive.HeartbeatKey, sign.Encode())
 }
 
 func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.backUpTopic().cluster
-		old.giveSign()
+		old.writeHeartbeat()
 		stop := testkit.Run(t, func(ctx context.Context) error {
-			for tick.Sleep(ctx.Done(), points.SignInterval) {
-				old.giveSign()
+			for tick.Sleep(ctx.Done(), points.HeartbeatInterval) {
+				old.writeHeartbeat()
 			}
 			return nil
 		})
 		for _, dry := range []bool{true, false} {
 			_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: dry})
-			wantRefusal(t, err, "--owner-is-gone")
+			wantRejection(t, err, "--owner-is-gone")
 		}
 		began := time.Now()
 		r.start(private.RestoreRequest{TakeOver: true, OwnerIsGone: true, DryRun: true})
@@ -59,17 +59,17 @@ func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
 }
 
 func TestSilenceInALockedBucketProvesNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		r.backUpTopic().cluster.giveSign()
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
+		r.backUpTopic().cluster.writeHeartbeat()
 		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
 		_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: true})
-		wantRefusal(t, err, "cannot be overwritten")
+		wantRejection(t, err, "cannot be overwritten")
 	})
 }
 
 // kctl prints the notes of a dry run, and may wait for an answer before it starts the restore.
 func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, "retention.ms=1000")[0]
 		old.backUp()
@@ -77,7 +77,7 @@ func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
 		p.write(2)
 		old.nowMillis += 60_000
 		p.upload()
-		old.giveSign()
+		old.writeHeartbeat()
 		planned := r.start(private.RestoreRequest{TakeOver: true, DryRun: true}).Notes
 		wantNote(t, planned, "is added to retention.ms")
 		wantNote(t, planned, "until you reset it")
@@ -89,8 +89,8 @@ func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
 }
 
 func TestTakeOverCountsTheWatchIntoTheBackupsAge(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		r.backUpTopic().cluster.giveSign()
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
+		r.backUpTopic().cluster.writeHeartbeat()
 		r.start(takeOver)
 		if began := metadata.RestoreOf(r.image()).StartedMillis; began != time.Now().UnixMilli() {
 			t.Errorf("the restore was planned for a time %v ago", time.Since(time.UnixMilli(began)))
@@ -100,11 +100,11 @@ func TestTakeOverCountsTheWatchIntoTheBackupsAge(t *testing.T) {
 
 func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
 	for _, downgraded := range []bool{false, true} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p := old.topic("t", 1, tiered)[0]
 			if downgraded {
-				r.store.SetRaw(archive.SignKey, archive.Sign{Owner: archive.OwnerOf(old.im), TimeMillis: old.nowMillis}.Encode())
+				r.store.SetRaw(archive.HeartbeatKey, archive.Heartbeat{Owner: archive.OwnerOf(old.im), TimeMillis: old.nowMillis}.Encode())
 			}
 			old.backUp()
 			old.nowMillis = time.Now().Add(-2 * time.Hour).UnixMilli()
@@ -117,7 +117,7 @@ func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
 }
 
 func TestTakeOverAdoptsAllThatWasUploaded(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		first, plain := old.topic("first", 1, tiered)[0], old.topic("plain", 1)[0]
 		gone := old.topic("gone", 1, tiered)[0]
@@ -159,7 +159,7 @@ func TestTakeOverAdoptsAllThatWasUploaded(t *testing.T) {
 func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
 	const decided, open, later = 1, 2, 3 // producer ids
 	for _, q := range []private.RestoreRequest{takeOver, takeAll} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p, plain := old.topic("t", 1, tiered, backedUp)[0], old.topic("plain", 1, tiered, backedUp)[0]
 			prepareCommit := old.beginTxn(decided, p)
@@ -195,15 +195,15 @@ func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
 
 // takeOverAt scripts a take-over by another cluster, which adopts the archive that p had at the end
 // offset of pointer. It abandons the later records, and writes its first point.
-func (p *oldPartition) takeOverAt(pointer metadata.Pointer) {
+func (p *oldPartition) takeOverAt(pointer metadata.ArchivePointer) {
 	p.adoptInNewCluster(2, pointer)
 	p.end, p.batches = pointer.End, p.batches[:pointer.End]
-	p.uploaded, p.pieces = p.uploaded[:pointer.End/2], p.pieces[:pointer.End/2]
+	p.uploaded, p.dataObjects = p.uploaded[:pointer.End/2], p.dataObjects[:pointer.End/2]
 	p.cluster.writeInterim()
 }
 
 // adoptInNewCluster replaces the metadata by that of a new owner of the store.
-func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Pointer) {
+func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.ArchivePointer) {
 	c := p.cluster
 	t, _ := c.im.TopicByID(p.id.Topic)
 	configs := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
@@ -214,17 +214,17 @@ func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Poi
 		ID: t.ID, Name: t.Name, Partitions: [][]metadata.BrokerID{{1}}, Configs: configs,
 		LeaderEpoch: metadata.LeaderEpoch(c.epoch),
 	})
-	c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: generation}})
+	c.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation}})
 	adopted := []metadata.ArchiveAdoption{{PartitionID: p.id, Pointer: pointer}}
 	c.apply(metadata.AdoptArchives{Generation: generation, Entries: adopted})
-	c.rig.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
+	c.testCluster.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
 }
 
 func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 	for _, backup := range []bool{false, true} {
 		for _, q := range []private.RestoreRequest{takeOver, takeAll} {
 			t.Run(fmt.Sprintf("backup=%t partial=%t", backup, q.Partial), func(t *testing.T) {
-				withRig(t, func(t *testing.T, r *rig) {
+				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					old := r.oldCluster()
 					p := old.topic("t", 1, tiered, backedUp)[0]
 					write := func(value string) { // both histories get pieces of the same size
@@ -244,7 +244,7 @@ func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 						old.backUp()
 					}
 					r.store.SetRaw(p.catalog, nil)
-					r.store.SetRaw(p.pieces[2], nil)
+					r.store.SetRaw(p.dataObjects[2], nil)
 
 					_, err := r.tryStart(q)
 					switch {
@@ -255,7 +255,7 @@ func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 						wantNote(t, r.settle(private.RestoreFailed).Errors, p.catalog)
 						r.start(takeAll)
 					default:
-						wantRefusal(t, err, "add --partial")
+						wantRejection(t, err, "add --partial")
 						r.start(takeAll)
 					}
 					r.settle(private.RestoreDone)
@@ -267,7 +267,7 @@ func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 }
 
 func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
 		p.write(2)
@@ -278,42 +278,42 @@ func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
 		p.write(2)
 		p.upload()
 		for _, key := range slices.Backward(r.store.Names()) {
-			if k, _ := archive.ParseKey(key); k.Kind == archive.KindPoint && k.Name.Generation == 2 {
+			if k, _ := archive.ParseKey(key); k.Kind == archive.KindBackup && k.Name.Generation == 2 {
 				r.store.SetRaw(key, nil)
 			}
 		}
 		_, err := r.tryStart(takeAll)
-		wantRefusal(t, err, "--point "+archive.FormatName(abandoned))
+		wantRejection(t, err, "--point "+archive.FormatName(abandoned))
 	})
 }
 
 // The metadata has no record of the take-overs, as after the restore of a topic.
 func TestUploadsOfCancelledTakeOversStopNoFurtherOne(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
 		p.write(2)
-		pointer, point := p.upload(), archive.FormatName(old.backUp())
+		pointer, backup := p.upload(), archive.FormatName(old.backUp())
 		for _, generation := range []uint32{2, 3} {
 			p.adoptInNewCluster(generation, pointer)
 			p.write(2)
 			pointer = p.upload()
 		}
-		r.must(r.propose(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimPending, Generation: 3}}))
-		r.must(r.propose(metadata.ReleaseClaim{}))
+		r.must(r.propose(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 3}}))
+		r.must(r.propose(metadata.ReleaseStoreOwnership{}))
 
-		r.must(points.WriteOrigin(t.Context(), r.store, archive.Continuing(2, 1))) // so that one had ended
+		r.must(points.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that one had ended
 		_, err := r.tryStart(takeOver)
-		wantRefusal(t, err, "--point "+point)
+		wantRejection(t, err, "--point "+backup)
 		r.store.SetRaw(archive.OriginKey(2), nil)
-		if got := r.start(takeOver).Point.Name; got != point {
-			t.Errorf("the take-over restores %s, want %s", got, point)
+		if got := r.start(takeOver).Backup.Name; got != backup {
+			t.Errorf("the take-over restores %s, want %s", got, backup)
 		}
 	})
 }
 
 func TestTakeOverAdoptsNoUploadsThatARollBackHasAbandoned(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
 		p.write(2)
@@ -324,12 +324,12 @@ func TestTakeOverAdoptsNoUploadsThatARollBackHasAbandoned(t *testing.T) {
 		r.must(points.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only point is lost
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode())
 		_, err := r.tryStart(takeOver)
-		wantRefusal(t, err, "--point "+archive.FormatName(origin.Last))
+		wantRejection(t, err, "--point "+archive.FormatName(origin.Last))
 	})
 }
 
 func TestRestoreWarnsIfTheOwnersDescentIsUnknown(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p := r.backUpTopic()
 		p.takeOverAt(p.upload())
 		wantNote(t, r.start(topicT).Notes, "Cannot determine whether backup")
@@ -337,7 +337,7 @@ func TestRestoreWarnsIfTheOwnersDescentIsUnknown(t *testing.T) {
 }
 
 func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		old := r.oldCluster()
 		old.topic("t", 1, tiered, backedUp)[0].write(2)
 		var names []string
@@ -350,12 +350,12 @@ func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
 			names, times = append(names, archive.FormatName(old.backUp())), append(times, old.nowMillis)
 		}
 		for q, want := range map[private.RestoreRequest]int{
-			takeOver: 2999, topicT: 2999, {Topic: "t", Point: names[7]}: 7, {TakeOver: true, Point: names[1500]}: 1500,
+			takeOver: 2999, topicT: 2999, {Topic: "t", Backup: names[7]}: 7, {TakeOver: true, Backup: names[1500]}: 1500,
 			{AtMs: times[1234]}: 1234, {Topic: "t", AtMs: times[2000], Exact: true}: 2001,
 		} {
 			before := r.store.Requests(objects.Get) + r.store.Requests(objects.List)
 			q.DryRun = true
-			got := r.start(q).Point.Name
+			got := r.start(q).Backup.Name
 			if n := r.store.Requests(objects.Get) + r.store.Requests(objects.List) - before; n > 100 || got != names[want] {
 				t.Errorf("%+v takes %d requests, and gives %s, want %s", q, n, got, names[want])
 			}
@@ -366,7 +366,7 @@ func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
 func TestChoiceByTimeFollowsARollBack(t *testing.T) {
 	for _, lost := range []string{"nothing", archive.OriginKey(2), archive.OwnerKey, "the first point"} {
 		for _, exact := range []bool{false, true} {
-			withRig(t, func(t *testing.T, r *rig) {
+			withTestCluster(t, func(t *testing.T, r *testCluster) {
 				old := r.oldCluster()
 				p := old.topic("t", 1, backedUp)[0]
 				p.write(2)
@@ -375,7 +375,7 @@ func TestChoiceByTimeFollowsARollBack(t *testing.T) {
 				old.topic("young", 1, backedUp)
 				abandoned, then := archive.FormatName(old.backUp()), old.nowMillis
 				old.backUp()
-				r.writePoint = func() error {
+				r.putBackup = func() error {
 					old.im = r.image()
 					if lost != "the first point" {
 						old.writeInterim()
@@ -391,16 +391,16 @@ func TestChoiceByTimeFollowsARollBack(t *testing.T) {
 					return r.tryStart(q)
 				}
 				for q, want := range map[private.RestoreRequest]string{
-					{}: kept, {AtMs: then}: kept, {Point: abandoned}: abandoned,
+					{}: kept, {AtMs: then}: kept, {Backup: abandoned}: abandoned,
 				} {
 					plan, err := try(q)
-					if err != nil || plan.Point.Name != want {
-						t.Fatalf("without %s, %+v gives %s, want %s: %v", lost, q, plan.Point.Name, want, err)
+					if err != nil || plan.Backup.Name != want {
+						t.Fatalf("without %s, %+v gives %s, want %s: %v", lost, q, plan.Backup.Name, want, err)
 					}
 					wantNote(t, plan.Notes, "abandoned")
 				}
 				_, err := try(private.RestoreRequest{AtMs: then, Exact: true})
-				wantRefusal(t, err, "owner has changed")
+				wantRejection(t, err, "owner has changed")
 				if _, err = try(private.RestoreRequest{AtMs: back, Exact: true}); (err == nil) != exact {
 					t.Errorf("after a take-over with exact=%t, --exact to the same time gives %v", exact, err)
 				}
@@ -417,7 +417,7 @@ func TestRetentionOfThePointDeletesNoLaterRecordOnArrival(t *testing.T) {
 		setting string
 		q       private.RestoreRequest
 	}{{tiered, takeOver}, {backedUp, takeAll}, {backedUp, private.RestoreRequest{Topic: "t", Exact: true}}} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withTestCluster(t, func(t *testing.T, r *testCluster) {
 			old := r.oldCluster()
 			p := old.topic("t", 1, c.setting, "retention.bytes=300", "retention.ms=1000")[0]
 			old.backUp()

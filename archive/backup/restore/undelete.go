@@ -30,8 +30,8 @@ import (
 // rejects reads until it is complete.
 
 const (
-	// settleTimeout limits the wait for the coordinators of groups and transactions.
-	settleTimeout = 15 * time.Second
+	// coordinatorTimeout limits the wait for the coordinators of groups and transactions.
+	coordinatorTimeout = 15 * time.Second
 	// releaseTimeout limits the wait for consumers. It is above the default session timeout, after which
 	// a consumer that has stopped is removed from its group.
 	releaseTimeout = 50 * time.Second
@@ -47,7 +47,7 @@ type StaleGroupsError struct {
 func (e StaleGroupsError) Error() string { return e.Unwrap().Error() }
 
 func (e StaleGroupsError) Unwrap() error {
-	return archive.Refusedf("consumers still have partitions of an earlier topic named %s, and could skip or repeat "+
+	return archive.Rejectedf("consumers still have partitions of an earlier topic named %s, and could skip or repeat "+
 		"records of the restored one; stop them and try again (groups: %s)", e.Topic,
 		cmp.Or(strings.Join(e.Groups, ", "), "none that you are authorized to describe"))
 }
@@ -55,11 +55,11 @@ func (e StaleGroupsError) Unwrap() error {
 // undelete prepares the restore of one deleted topic.
 type undelete struct {
 	*Service
-	in     plan.Input
-	topic  *retained.Topic
-	silent retained.Silent
-	logs   []metadata.UndeletedLog
-	notes  []private.Note
+	in           plan.Input
+	topic        *retained.Topic
+	unresponsive retained.BrokerErrors
+	logs         []metadata.UndeletedLog
+	notes        []private.Note
 }
 
 // beginUndelete is begin for an undelete. Nothing changes until the logs have been verified and the
@@ -70,13 +70,13 @@ func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, r
 	draw := randomChoices() // every plan must give the topic the id with which the offsets are committed
 	u := &undelete{Service: s, in: plan.Input{
 		Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(),
-		Draw: func() controller.Draw { return draw },
+		NewRandomInputs: func() controller.RandomInputs { return draw },
 	}}
 	report("verifying the retained logs")
 	if err := u.describe(ctx); err != nil {
 		return private.RestorePlan{}, err
 	}
-	u.logs = make([]metadata.UndeletedLog, len(u.topic.Copies))
+	u.logs = make([]metadata.UndeletedLog, len(u.topic.Logs))
 	p, err := u.decide(ctx, true) // a name that is taken need not wait for the verification
 	if err == nil {
 		err = u.checkLevel(p.Begin)
@@ -91,7 +91,7 @@ func (s *Service) beginUndelete(ctx context.Context, q private.RestoreRequest, r
 		return private.RestorePlan{}, err
 	}
 	report("collecting the offsets of groups")
-	if err := u.settle(ctx); err != nil {
+	if err := u.awaitOffsetsAndTxns(ctx); err != nil {
 		return private.RestorePlan{}, err
 	}
 	if err := cmp.Or(u.awaitConsumers(ctx, report), u.describe(ctx)); err != nil {
@@ -127,18 +127,18 @@ func (u *undelete) describe(ctx context.Context) error {
 	id, _ := uuid.Parse(q.Deleted) // no topic has the zero id
 	t, silent := u.o.Retained.Describe(ctx, id)
 	if t == nil || t.Name != q.Topic {
-		return archive.Unknownf("no broker retains a deleted topic %s with the id %s", q.Topic, q.Deleted)
+		return archive.NotFoundf("no broker retains a deleted topic %s with the id %s", q.Topic, q.Deleted)
 	}
-	u.topic, u.silent = t, silent
+	u.topic, u.unresponsive = t, silent
 	return nil
 }
 
 func (u *undelete) decide(ctx context.Context, dry bool) (plan.Plan, error) {
-	t := plan.Deleted{
+	t := plan.DeletedTopic{
 		ID: u.topic.ID, ReplicationFactor: u.topic.ReplicationFactor, Settings: u.topic.Settings, Logs: u.logs,
 		CommittedProducers: u.topic.CommittedProducers(), FreeBytes: u.topic.FreeBytes,
 	}
-	for _, c := range slices.Concat(u.topic.Copies...) {
+	for _, c := range slices.Concat(u.topic.Logs...) {
 		t.LeaderEpoch = max(t.LeaderEpoch, metadata.LeaderEpoch(c.LeaderEpoch))
 	}
 	return u.decideWith(ctx, u.in, dry, func(in plan.Input) (plan.Plan, error) { return plan.MakeUndelete(in, t) })
@@ -147,7 +147,7 @@ func (u *undelete) decide(ctx context.Context, dry bool) (plan.Plan, error) {
 func (u *undelete) checkLevel(begin metadata.AlterRestore) error {
 	im := u.o.Quorum.Image()
 	raise, err := im.CheckLevel(begin, u.o.Levels)
-	founded, _ := strconv.Atoi(im.Configs(metadata.Resource{Type: metadata.ResourceBroker})[config.FoundedLevel])
+	founded, _ := strconv.Atoi(im.Configs(metadata.Resource{Type: metadata.ResourceBroker})[config.InitialLevelKey])
 	if len(raise) > 0 && metadata.Level(founded) < metadata.UndeleteLevel {
 		u.notef("This restore raises the cluster level to %d. After that, the brokers cannot be rolled back to 0.8.0.",
 			metadata.UndeleteLevel)
@@ -155,16 +155,16 @@ func (u *undelete) checkLevel(begin metadata.AlterRestore) error {
 	return err
 }
 
-// settle waits until the brokers know all offsets of the topic and the outcomes of all its
+// awaitOffsetsAndTxns waits until the brokers know all offsets of the topic and the outcomes of all its
 // transactions. It aborts the transactions that are still open: if one committed later, the restored
 // topic would be missing its records or its offsets.
-func (u *undelete) settle(ctx context.Context) error {
+func (u *undelete) awaitOffsetsAndTxns(ctx context.Context) error {
 	q := u.in.Request
 	inTopic := func(p metadata.TxnPartition) bool { return p.Topic == u.topic.ID }
-	err := retry(ctx, settleTimeout, func() error {
+	err := retry(ctx, coordinatorTimeout, func() error {
 		producers, err := u.o.Retained.FlushOffsets(ctx, u.topic.ID, u.topic.Name)
 		open := 0
-		for t := range u.o.Quorum.Image().BusyTxns() {
+		for t := range u.o.Quorum.Image().ActiveTxns() {
 			wrote := slices.ContainsFunc(t.Partitions, inTopic)
 			if t.State == metadata.TxnOngoing && (wrote || slices.Contains(producers, t.ProducerID)) {
 				open++
@@ -185,7 +185,7 @@ func (u *undelete) settle(ctx context.Context) error {
 		u.notef("Groups may be restored with older offsets or with none: %v.", err)
 		return nil
 	} else if err != nil {
-		return archive.Refusedf("the offsets of groups cannot be restored completely: %v; try again, or add --partial "+
+		return archive.Rejectedf("the offsets of groups cannot be restored completely: %v; try again, or add --partial "+
 			"to accept that", err)
 	}
 	return nil
@@ -213,7 +213,7 @@ func (u *undelete) restoreOffsets(ctx context.Context, t metadata.RestoredTopic)
 			offsets = append(offsets, o)
 		}
 	}
-	err := retry(ctx, settleTimeout, func() (err error) {
+	err := retry(ctx, coordinatorTimeout, func() (err error) {
 		groups, exists := u.o.Quorum.Image().Topic(metadata.OffsetsTopic)
 		byCoordinator := map[metadata.BrokerID][]*wire.PbRetainedOffset{}
 		for i := 0; exists && i < len(offsets); i++ {
@@ -230,16 +230,16 @@ func (u *undelete) restoreOffsets(ctx context.Context, t metadata.RestoredTopic)
 		u.notef("Some groups are restored without their offsets: %v.", err)
 		return nil
 	} else if err != nil {
-		return archive.Refusedf("the topic was not restored, because its groups' offsets cannot be committed: %v", err)
+		return archive.Rejectedf("the topic was not restored, because its groups' offsets cannot be committed: %v", err)
 	}
 	return nil
 }
 
 // retry calls try until it succeeds, or the timeout has passed.
 func retry(ctx context.Context, timeout time.Duration, try func() error) error {
-	backoff := tick.Backoff{First: minPause, Max: errorPause}
+	backoff := tick.Backoff{First: minPollInterval, Max: errorBackoff}
 	for until, n := time.Now().Add(timeout), 0; ; n++ {
-		if err := try(); err == nil || time.Now().After(until) || !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
+		if err := try(); err == nil || time.Now().After(until) || !tick.Sleep(ctx.Done(), backoff.Delay(n)) {
 			return err
 		}
 	}
@@ -248,15 +248,15 @@ func retry(ctx context.Context, timeout time.Duration, try func() error) error {
 // joinUndelete is joinRestore if r or q is an undelete.
 func (s *Service) joinUndelete(r *metadata.Restore, q private.RestoreRequest) (private.RestorePlan, error) {
 	if !r.IsUndelete() || r.Topics[0].Source.String() != q.Deleted || r.Topics[0].Name != cmp.Or(q.As, q.Topic) {
-		return private.RestorePlan{}, refuseAsBusy(r)
+		return private.RestorePlan{}, busyError(r)
 	}
-	topics := plan.Retained{Restore: r}.Describe(s.o.Quorum.Image())
+	topics := plan.RetainedSource{Restore: r}.Describe(s.o.Quorum.Image())
 	return private.RestorePlan{ID: r.ID, Resumed: r.ID != q.ID, Topics: topics, Notes: notesOf(r.Notes...)}, nil
 }
 
 // retainedReader reads the retained logs of an undelete.
 type retainedReader struct {
-	plan.Retained
+	plan.RetainedSource
 	logs *retained.Service
 }
 
@@ -265,7 +265,7 @@ func (r retainedReader) scanBatches(ctx context.Context, id metadata.PartitionID
 	for from = max(from, span.Start); from < span.End; {
 		batches, err := r.logs.Read(ctx, r.Undeleted[id.Partition].Broker, id, from, span.End)
 		if errors.As(err, new(retained.LostError)) {
-			return archive.Refusedf("%v", err)
+			return archive.Rejectedf("%v", err)
 		} else if err != nil {
 			return fmt.Errorf("%w; to restore from another replica, delete the topic and undelete it again", err)
 		}

@@ -23,7 +23,7 @@ var errTiered = errors.New("its older records are only in the object store")
 // partition would be incomplete.
 func (u *undelete) chooseLogs(ctx context.Context) error {
 	problems := make([]error, len(u.logs))
-	tasks.Each(copiers, len(u.logs), func(i int) { u.logs[i], problems[i] = u.chooseLog(ctx, int32(i)) })
+	tasks.Each(maxIngesters, len(u.logs), func(i int) { u.logs[i], problems[i] = u.chooseLog(ctx, int32(i)) })
 	var lines []string
 	for i, problem := range problems {
 		if problem != nil {
@@ -46,18 +46,18 @@ func (u *undelete) chooseLogs(ctx context.Context) error {
 	if slices.ContainsFunc(problems, func(err error) bool { return errors.Is(err, errTiered) }) {
 		advice = fmt.Sprintf("Use `kctl backup restore --topic %s --partial` to restore the topic from the object "+
 			"store, or add --partial to restore only the records that were on the brokers' disks",
-			humanize.ShellWord(u.topic.Name))
-	} else if err := u.silent.Err(); err != nil {
+			humanize.ShellQuote(u.topic.Name))
+	} else if err := u.unresponsive.Err(); err != nil {
 		advice = fmt.Sprintf("More logs may be available later (%v). %s", err, advice)
 	}
-	return archive.Refusedf("topic %s cannot be restored completely, so nothing was changed:\n  %s\n%s",
+	return archive.Rejectedf("topic %s cannot be restored completely, so nothing was changed:\n  %s\n%s",
 		u.topic.Name, strings.Join(lines, "\n  "), advice)
 }
 
 // chooseLog returns the first complete log of a partition. If there is none, it returns the reason,
 // and the longest log that can be read.
 func (u *undelete) chooseLog(ctx context.Context, partition int32) (best metadata.UndeletedLog, problem error) {
-	copies, id := u.topic.Copies[partition], metadata.PartitionID{Topic: u.topic.ID, Partition: partition}
+	copies, id := u.topic.Logs[partition], metadata.PartitionID{Topic: u.topic.ID, Partition: partition}
 	var start int64
 	for _, c := range copies {
 		start = max(start, c.Start) // a follower may not have learnt of the last trim
@@ -89,7 +89,7 @@ func (u *undelete) chooseLog(ctx context.Context, partition int32) (best metadat
 	return best, cmp.Or(problem, errors.New("no broker has its log"))
 }
 
-func outOfSync(c retained.Copy) error {
+func outOfSync(c retained.Log) error {
 	return fmt.Errorf("the replica on broker %d was not in sync at the deletion", c.Broker)
 }
 

@@ -25,7 +25,7 @@ func TestSweepLosesNothingAndLeavesNoGarbage(t *testing.T) {
 			w.step()
 		}
 		removed += len(w.removed)
-		w.calmDown()
+		w.stopFaults()
 		w.checkNoGarbage()
 	}
 	if removed < 10**seeds {
@@ -33,11 +33,11 @@ func TestSweepLosesNothingAndLeavesNoGarbage(t *testing.T) {
 	}
 }
 
-func (w *world) calmDown() {
+func (w *world) stopFaults() {
 	w.faults = false
 	w.settle()
 	w.landLate()
-	w.finishCut()
+	w.finishBackup()
 	for len(w.uploads) > 0 {
 		w.continueUpload()
 	}
@@ -47,12 +47,12 @@ func (w *world) calmDown() {
 	for _, id := range w.partitions(w.im) { // as a leader does after a failed upload
 		w.must(w.apply(w.commitOf(id, w.pointer(id))))
 	}
-	for _, p := range w.points {
+	for _, p := range w.backups {
 		w.now = max(w.now, p.ExpiresMillis)
 	}
 	for range 2 {
 		w.now += interval
-		w.must(w.sweep())
+		w.must(w.collect())
 	}
 }
 
@@ -60,17 +60,17 @@ func (w *world) calmDown() {
 func (w *world) checkDeletion(names []string) {
 	var complete string
 	for _, p := range w.stored() {
-		if !p.Partial && !w.doomed[archive.PointKey(p.Name)] {
-			complete = archive.PointKey(p.Name)
+		if !p.Partial && !w.doomed[archive.BackupKey(p.Name)] {
+			complete = archive.BackupKey(p.Name)
 		}
 	}
 	for _, name := range names {
-		p := w.points[name]
+		p := w.backups[name]
 		switch {
 		case name == w.restored:
 			w.failf("%s is deleted during its restore", name)
 		case p == nil || w.operator:
-		case p.Kept():
+		case p.NeverExpires():
 			w.failf("the sweep deletes %s, which is kept", name)
 		case name == complete && len(w.doomedComplete(p)) == 0:
 			w.failf("the sweep deletes %s, the newest complete point", name)
@@ -80,10 +80,10 @@ func (w *world) checkDeletion(names []string) {
 
 // doomedComplete returns the newer complete backups that an operator's delayed DELETE is about to
 // remove.
-func (w *world) doomedComplete(than *archive.Point) []*archive.Point {
-	var newer []*archive.Point
-	for key, p := range w.points {
-		if !p.Partial && w.doomed[key] && archive.ComparePoints(p.PointHead, than.PointHead) > 0 {
+func (w *world) doomedComplete(than *archive.Backup) []*archive.Backup {
+	var newer []*archive.Backup
+	for key, p := range w.backups {
+		if !p.Partial && w.doomed[key] && archive.CompareBackups(p.BackupHeader, than.BackupHeader) > 0 {
 			newer = append(newer, p)
 		}
 	}
@@ -101,33 +101,33 @@ func (w *world) remove(names []string) {
 		}
 	}
 	for _, p := range w.stored() {
-		w.checkPoint(p)
+		w.checkBackup(p)
 	}
-	if a := metadata.ArchivesOf(w.im); a.Claim().State == metadata.ClaimHeld {
+	if a := metadata.ArchivesOf(w.im); a.Ownership().State == metadata.OwnershipHeld {
 		for id, pointer := range a.Pointers() {
 			w.checkWhole("the cluster", id, pointer)
 		}
 	}
 }
 
-func (w *world) checkPoint(p *archive.Point) {
+func (w *world) checkBackup(p *archive.Backup) {
 	for id, pointer := range p.Pointers() {
-		w.checkWhole(archive.PointKey(p.Name), id, pointer)
+		w.checkWhole(archive.BackupKey(p.Name), id, pointer)
 	}
 }
 
-func (w *world) listed(id metadata.PartitionID, p metadata.Pointer) (keys []string) {
+func (w *world) listed(id metadata.PartitionID, p metadata.ArchivePointer) (keys []string) {
 	if !p.Exists() {
 		return nil
 	}
 	keys = []string{archive.CatalogKey(id, p.Catalog)}
-	for _, piece := range w.pieces[keys[0]] {
-		keys = append(keys, archive.PieceKey(id, piece.Name))
+	for _, obj := range w.dataObjects[keys[0]] {
+		keys = append(keys, archive.DataObjectKey(id, obj.Name))
 	}
 	return keys
 }
 
-func (w *world) checkWhole(who string, id metadata.PartitionID, p metadata.Pointer) {
+func (w *world) checkWhole(who string, id metadata.PartitionID, p metadata.ArchivePointer) {
 	for _, key := range w.listed(id, p) {
 		if w.objects[key] == nil {
 			w.failf("%s lacks %s", who, key)
@@ -139,12 +139,12 @@ func (w *world) checkNoGarbage() {
 	left, ordinary := maps.Clone(w.objects), 0
 	all := w.stored()
 	for _, p := range all {
-		ofGeneration := func(o *archive.Point) bool { return o.Name.Generation == p.Name.Generation }
-		isEarlier := func(o *archive.Point) bool { return archive.ComparePoints(o.PointHead, p.PointHead) < 0 }
-		earlier := slices.DeleteFunc(slices.Clone(all), func(o *archive.Point) bool { return !isEarlier(o) })
+		ofGeneration := func(o *archive.Backup) bool { return o.Name.Generation == p.Name.Generation }
+		isEarlier := func(o *archive.Backup) bool { return archive.CompareBackups(o.BackupHeader, p.BackupHeader) < 0 }
+		earlier := slices.DeleteFunc(slices.Clone(all), func(o *archive.Backup) bool { return !isEarlier(o) })
 		// A generation's first point stays until it expires, while earlier generations have points.
 		adopts := p.Interim && len(earlier) > 0 && !slices.ContainsFunc(earlier, ofGeneration)
-		if !p.Kept() && !adopts {
+		if !p.NeverExpires() && !adopts {
 			ordinary++
 		}
 		for id, pointer := range p.Pointers() {

@@ -15,19 +15,19 @@ import (
 // Scan lists the backups in the store, and remembers their names and headers. It reads only the
 // headers that are new or that the listing lacks, and that of the newest complete backup: older
 // ones are deleted in its favour, and a stale listing may still show it after its deletion.
-func (s *Sweeper) Scan(ctx context.Context) (l points.Listing, _ error) {
+func (s *Collector) Scan(ctx context.Context) (l points.Listing, _ error) {
 	s.mu.Lock()
 	names := maps.Clone(s.mu.known)
 	s.mu.Unlock()
 	listed := map[metadata.ObjectName]bool{}
-	if err := points.Walk(ctx, s.o.Store, archive.PointsPrefix, func(k archive.Key, _ int64) error {
+	if err := points.Walk(ctx, s.o.Store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
 		names[k.Name], listed[k.Name] = true, true
 		return nil
 	}); err != nil {
 		return l, err
 	}
 	var unread []metadata.ObjectName
-	var remembered []archive.PointHead
+	var remembered []archive.BackupHeader
 	s.mu.Lock()
 	for name := range names {
 		if h, ok := s.mu.heads[name]; ok && listed[name] {
@@ -37,31 +37,31 @@ func (s *Sweeper) Scan(ctx context.Context) (l points.Listing, _ error) {
 		}
 	}
 	s.mu.Unlock()
-	if err := s.readHeads(ctx, unread, &l); err != nil {
+	if err := s.readHeaders(ctx, unread, &l); err != nil {
 		return points.Listing{}, err
 	}
 	for confirmed := false; !confirmed; {
-		newest, ok := archive.ChoosePoint(remembered, 0, false)
+		newest, ok := archive.ChooseBackup(remembered, 0, false)
 		if !ok {
 			break
 		}
-		remembered = slices.DeleteFunc(remembered, func(h archive.PointHead) bool { return h == newest })
-		if err := s.readHeads(ctx, []metadata.ObjectName{newest.Name}, &l); err != nil {
+		remembered = slices.DeleteFunc(remembered, func(h archive.BackupHeader) bool { return h == newest })
+		if err := s.readHeaders(ctx, []metadata.ObjectName{newest.Name}, &l); err != nil {
 			return points.Listing{}, err
 		}
-		confirmed = slices.Contains(l.Heads, newest)
+		confirmed = slices.Contains(l.Headers, newest)
 	}
-	l.Heads = append(l.Heads, remembered...)
-	slices.SortFunc(l.Heads, archive.ComparePoints)
-	slices.SortFunc(l.Unreadable, func(a, b points.Unreadable) int { return a.Name.Compare(b.Name.Stamp) })
+	l.Headers = append(l.Headers, remembered...)
+	slices.SortFunc(l.Headers, archive.CompareBackups)
+	slices.SortFunc(l.Unreadable, func(a, b points.UnreadableBackup) int { return a.Name.Compare(b.Name.Stamp) })
 	return l, nil
 }
 
-// readHeads reads the headers of backups, adds them to l, and remembers which backups exist.
-func (s *Sweeper) readHeads(ctx context.Context, names []metadata.ObjectName, l *points.Listing) error {
-	heads, errs := make([]archive.PointHead, len(names)), make([]error, len(names))
-	if err := points.Each(len(names), func(i int) error {
-		if heads[i], errs[i] = points.ReadHead(ctx, s.o.Store, names[i]); points.Lost(errs[i]) {
+// readHeaders reads the headers of backups, adds them to l, and remembers which backups exist.
+func (s *Collector) readHeaders(ctx context.Context, names []metadata.ObjectName, l *points.Listing) error {
+	heads, errs := make([]archive.BackupHeader, len(names)), make([]error, len(names))
+	if err := points.ForEachParallel(len(names), func(i int) error {
+		if heads[i], errs[i] = points.ReadHeader(ctx, s.o.Store, names[i]); points.IsLost(errs[i]) {
 			return nil
 		}
 		return errs[i]
@@ -75,18 +75,18 @@ func (s *Sweeper) readHeads(ctx context.Context, names []metadata.ObjectName, l 
 		s.mu.known[name] = true
 		switch {
 		case errs[i] == nil:
-			s.mu.heads[name], l.Heads = heads[i], append(l.Heads, heads[i])
+			s.mu.heads[name], l.Headers = heads[i], append(l.Headers, heads[i])
 		case errors.Is(errs[i], objects.ErrNotFound):
 			delete(s.mu.known, name)
 		default:
-			l.Unreadable = append(l.Unreadable, points.Unreadable{Name: name, Err: errs[i]})
+			l.Unreadable = append(l.Unreadable, points.UnreadableBackup{Name: name, Err: errs[i]})
 		}
 	}
 	return nil
 }
 
-// forgetHeads makes the next scan read these backups' headers again.
-func (s *Sweeper) forgetHeads(names ...metadata.ObjectName) {
+// forgetHeaders makes the next scan read these backups' headers again.
+func (s *Collector) forgetHeaders(names ...metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range names {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 )
 
-var errAway = errors.New("the store is away")
+var errUnavailable = errors.New("the store is away")
 
 // store is the simulated object store as a controller sees it. Random events happen before each
 // request, except before requests that are made in parallel, so that a seed always gives the same
@@ -27,7 +27,7 @@ func (s store) Put(_ context.Context, name string, body objects.Body) (err error
 func (s store) Get(_ context.Context, name string) ([]byte, error) {
 	// No events happen before the owner object is read: a restore that began just then could lose a
 	// backup that has expired.
-	if strings.HasPrefix(name, archive.PointsPrefix) {
+	if strings.HasPrefix(name, archive.BackupsPrefix) {
 		s.interfere()
 	}
 	return s.read(name)
@@ -68,7 +68,7 @@ func (s store) List(_ context.Context, dir string, each func(objects.Object) err
 			return err
 		}
 		if s.faults && s.chance(300) {
-			return errAway
+			return errUnavailable
 		}
 	}
 	s.interfere()
@@ -94,12 +94,12 @@ func (s store) Delete(_ context.Context, names ...string) error {
 	}
 	if s.faults && s.chance(8) {
 		s.lateDeletes = append(s.lateDeletes, names)
-		return errAway
+		return errUnavailable
 	}
 	s.interfere()
 	if s.faults && s.chance(8) {
 		s.remove(names[s.rand.IntN(len(names)):])
-		return errAway
+		return errUnavailable
 	}
 	s.remove(names)
 	return nil

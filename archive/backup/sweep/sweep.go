@@ -1,6 +1,6 @@
 // Package sweep is the garbage collection of the object store. It deletes expired backups (points),
-// and the pieces and catalogs that nothing needs. No other code deletes them. archive.PlanSweep and
-// archive.Needed decide what is garbage.
+// and the pieces and catalogs that nothing needs. No other code deletes them. archive.PlanGC and
+// archive.LiveSet decide what is garbage.
 package sweep
 
 import (
@@ -22,36 +22,36 @@ import (
 )
 
 // ErrRestoring stops garbage collection during a restore, because the restore may read any backup.
-var ErrRestoring error = &archive.RefusedError{
+var ErrRestoring error = &archive.RejectedError{
 	Reason: "nothing is deleted from the object store while a restore is in progress",
 }
 
-// Options configures a Sweeper.
+// Options configures a Collector.
 type Options struct {
 	Store objects.Store
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
 	// WriteInterim writes an interim point, a partial backup of what is uploaded so far (see
-	// archive.PointHead). It first waits for any backup that is being written.
+	// archive.BackupHeader). It first waits for any backup that is being written.
 	WriteInterim func(context.Context) error
-	// Spared returns those of the store's backups that must stay even if they have expired.
-	Spared   func(*metadata.Image, []archive.PointHead) map[metadata.ObjectName]bool
-	Wall     func() time.Time // the clock that dates backups
-	Now      func() time.Time // the clock by which they expire
-	Interval time.Duration    // the time between two garbage collections
-	Deleted  func(objects int)
+	// Protected returns those of the store's backups that must stay even if they have expired.
+	Protected func(*metadata.Image, []archive.BackupHeader) map[metadata.ObjectName]bool
+	Wall      func() time.Time // the clock that dates backups
+	Now       func() time.Time // the clock by which they expire
+	Interval  time.Duration    // the time between two garbage collections
+	OnDeleted func(objects int)
 }
 
-// Sweeper collects garbage for one controller in one Raft term.
+// Collector collects garbage for one controller in one Raft term.
 //
 // A wrong deletion is a loss that no replica can repair, so whatever a sweep cannot read or
 // confirm, it keeps. Expired backups are deleted before their pieces and catalogs, so an
 // interrupted sweep leaves no backup that lacks objects. A store's listing may be stale, so the
-// Sweeper also remembers the backups that it has seen or that this controller has written. Before
+// Collector also remembers the backups that it has seen or that this controller has written. Before
 // each batch of deletions it checks again that this broker is the controller, that the cluster owns
 // the store, and that no restore is under way. Sweep must not be called concurrently.
-type Sweeper struct {
+type Collector struct {
 	o Options
 	// removing is a lock that is held from listing the backups until some of them are deleted.
 	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
@@ -65,7 +65,7 @@ type Sweeper struct {
 		known       map[metadata.ObjectName]bool // backups that were written or seen, and not deleted
 		unconfirmed []unconfirmedBackup          // oldest first
 		// heads has the headers of the backups that scans have found. A header never changes.
-		heads map[metadata.ObjectName]archive.PointHead
+		heads map[metadata.ObjectName]archive.BackupHeader
 	}
 }
 
@@ -76,24 +76,24 @@ type unconfirmedBackup struct {
 	until time.Time
 }
 
-// New makes a Sweeper.
-func New(o Options) *Sweeper {
-	s := &Sweeper{o: o, removing: make(tasks.Semaphore, 1)}
-	s.mu.known, s.mu.heads = map[metadata.ObjectName]bool{}, map[metadata.ObjectName]archive.PointHead{}
+// New makes a Collector.
+func New(o Options) *Collector {
+	s := &Collector{o: o, removing: make(tasks.Semaphore, 1)}
+	s.mu.known, s.mu.heads = map[metadata.ObjectName]bool{}, map[metadata.ObjectName]archive.BackupHeader{}
 	return s
 }
 
-// Know records that a backup is in the store. Garbage collection then looks for that backup even if
+// RecordBackup records that a backup is in the store. Garbage collection then looks for that backup even if
 // the store's listing lacks it.
-func (s *Sweeper) Know(name metadata.ObjectName) {
+func (s *Collector) RecordBackup(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[name] = true
 }
 
-// Doubt records a backup whose PUT has failed. The PUT may still take effect, so the objects that
+// RecordUnconfirmed records a backup whose PUT has failed. The PUT may still take effect, so the objects that
 // the backup needs are kept for Options.Interval.
-func (s *Sweeper) Doubt(p *archive.Point) {
+func (s *Collector) RecordUnconfirmed(p *archive.Backup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
@@ -103,7 +103,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 // addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
 // generation it adds only the oldest backup's metadata, which also protects the objects of the
 // later backups.
-func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
+func (s *Collector) addUnconfirmed(needed *archive.LiveSet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.o.Now()
@@ -117,8 +117,8 @@ func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	}
 }
 
-// Sweep runs one garbage collection.
-func (s *Sweeper) Sweep(ctx context.Context) error {
+// Collect runs one garbage collection.
+func (s *Collector) Collect(ctx context.Context) error {
 	im, err := s.checkMayDelete(ctx, 0)
 	if err != nil {
 		return err
@@ -130,15 +130,15 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	if !used {
 		return interimErr
 	}
-	needed := archive.NeededBy(im)
+	needed := archive.NewLiveSet(im)
 	s.addUnconfirmed(needed)
 	if err := s.deleteExpiredBackups(ctx, generation, needed); err != nil {
 		return errors.Join(interimErr, err)
 	}
-	old, sealed := map[metadata.PartitionID][]archive.Key{}, map[archive.Key]bool{}
+	old, encrypted := map[metadata.PartitionID][]archive.Key{}, map[archive.Key]bool{}
 	if err := s.o.Store.List(ctx, archive.TopicsPrefix, func(o objects.Object) error {
-		if k, ok := archive.ParseKey(o.Name); ok && !needed.Recent(k) {
-			old[k.Partition], sealed[k] = append(old[k.Partition], k), o.Sealed
+		if k, ok := archive.ParseKey(o.Name); ok && !needed.IsRecent(k) {
+			old[k.Partition], encrypted[k] = append(old[k.Partition], k), o.Encrypted
 		}
 		return nil
 	}); err != nil {
@@ -147,7 +147,7 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	garbage, readErr := s.findGarbage(ctx, needed, old)
 	listed := make([]objects.Object, len(garbage))
 	for i, k := range garbage { // of an object that is stored in both forms, the next sweep finds the other
-		listed[i] = objects.Object{Name: k.String(), Sealed: sealed[k]}
+		listed[i] = objects.Object{Name: k.String(), Encrypted: encrypted[k]}
 	}
 	if err := remove(ctx, s, generation, listed, s.o.Store.DeleteListed); err != nil {
 		return err
@@ -158,16 +158,16 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 // checkMayDelete returns the current metadata image, and an error unless objects may be deleted
 // now. generation is the ownership generation in which the deletion was planned, or 0 to accept
 // any.
-func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metadata.Image, error) {
+func (s *Collector) checkMayDelete(ctx context.Context, generation uint32) (*metadata.Image, error) {
 	im, err := s.o.Image(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if metadata.RestoreOf(im).UnderWay() {
+	if metadata.RestoreOf(im).InProgress() {
 		return nil, ErrRestoring
 	}
 	if generation != 0 && metadata.StampOf(im).Generation != generation {
-		return nil, archive.Refusedf("the ownership of the object store changed during garbage collection")
+		return nil, archive.Rejectedf("the ownership of the object store changed during garbage collection")
 	}
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }
@@ -175,17 +175,17 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 // renewInterim writes an interim point, a partial backup of what is uploaded so far, if
 // archive.NeedsInterim says that garbage collection needs one. In a store without any data it
 // writes nothing, and returns false.
-func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
+func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.Scan(ctx)
 	if err != nil {
 		return false, err
 	}
-	if len(l.Heads)+len(l.Unreadable) == 0 {
-		if used, err := points.Occupied(ctx, s.o.Store, archive.TopicsPrefix); !used {
+	if len(l.Headers)+len(l.Unreadable) == 0 {
+		if used, err := points.HasData(ctx, s.o.Store, archive.TopicsPrefix); !used {
 			return false, err
 		}
 	}
-	if archive.NeedsInterim(generation, l.Heads, s.o.Wall().UnixMilli(), s.o.Interval.Milliseconds()) {
+	if archive.NeedsInterim(generation, l.Headers, s.o.Wall().UnixMilli(), s.o.Interval.Milliseconds()) {
 		err = s.o.WriteInterim(ctx)
 	}
 	return true, err
@@ -193,7 +193,7 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 
 // deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the
 // backups that stay.
-func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.Needed) error {
+func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.LiveSet) error {
 	if err := s.removing.Acquire(ctx); err != nil {
 		return err
 	}
@@ -208,14 +208,14 @@ func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, n
 	if err != nil {
 		return err
 	}
-	plan, err := archive.PlanSweep(im, l.Heads, s.o.Now().UnixMilli(), s.o.Spared(im, l.Heads))
+	plan, err := archive.PlanGC(im, l.Headers, s.o.Now().UnixMilli(), s.o.Protected(im, l.Headers))
 	if err != nil {
 		return fmt.Errorf("cannot determine which objects are safe to delete: %w", err)
 	}
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
 		switch p, err := points.Read(ctx, s.o.Store, name); {
 		case err != nil:
-			s.forgetHeads(name)
+			s.forgetHeaders(name)
 			return errUnreadableBackup(name, err)
 		case i < len(plan.Horizons):
 			needed.AddHorizon(p)
@@ -223,10 +223,10 @@ func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, n
 			needed.AddRoot(p)
 		}
 	}
-	s.forgetHeads(plan.Expired...)
+	s.forgetHeaders(plan.Expired...)
 	var keys []string
 	for _, name := range plan.Expired {
-		keys = append(keys, archive.PointKey(name))
+		keys = append(keys, archive.BackupKey(name))
 	}
 	return remove(ctx, s, generation, keys, s.o.Store.Delete)
 }
@@ -239,12 +239,12 @@ func errUnreadableBackup(name metadata.ObjectName, err error) error {
 // findGarbage returns the keys of those objects in old that no needed catalog lists. It skips a
 // partition if one of its needed catalogs is missing or damaged, and then returns an error along
 // with the other partitions' keys.
-func (s *Sweeper) findGarbage(
-	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
+func (s *Collector) findGarbage(
+	ctx context.Context, needed *archive.LiveSet, old map[metadata.PartitionID][]archive.Key,
 ) (keys []archive.Key, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
 	found, errs, digests := make([][]archive.Key, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
-	if err := points.Each(len(ids), func(i int) error {
+	if err := points.ForEachParallel(len(ids), func(i int) error {
 		p := stored.Partition{Store: s.o.Store, ID: ids[i]}
 		if digests[i] = digest(needed.Catalogs(p.ID), old[p.ID]); digests[i] == s.clean[p.ID] {
 			return nil
@@ -252,7 +252,7 @@ func (s *Sweeper) findGarbage(
 		found[i], errs[i] = needed.Garbage(p.ID, old[p.ID], func(name metadata.ObjectName) (*archive.Catalog, error) {
 			return p.Catalog(ctx, name)
 		})
-		if points.Lost(errs[i]) {
+		if points.IsLost(errs[i]) {
 			return nil
 		}
 		return errs[i]
@@ -288,7 +288,7 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 }
 
 // remove deletes objects in batches, and calls checkMayDelete before each batch.
-func remove[T any](ctx context.Context, s *Sweeper, generation uint32, keys []T, do func(context.Context, ...T) error,
+func remove[T any](ctx context.Context, s *Collector, generation uint32, keys []T, do func(context.Context, ...T) error,
 ) error {
 	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
 		if _, err := s.checkMayDelete(ctx, generation); err != nil {
@@ -297,31 +297,31 @@ func remove[T any](ctx context.Context, s *Sweeper, generation uint32, keys []T,
 		if err := do(ctx, batch...); err != nil {
 			return err
 		}
-		s.o.Deleted(len(batch))
+		s.o.OnDeleted(len(batch))
 	}
 	return nil
 }
 
 // Delete removes one backup, even an unreadable one. The next garbage collection removes the
 // objects that only this backup needed. A dry run adds a note for each deleted topic in it.
-func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
-	name, err := points.ParseName(q.Point)
+func (s *Collector) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Backup, error) {
+	name, err := points.ParseName(q.Backup)
 	if err != nil {
-		return private.Point{}, err
+		return private.Backup{}, err
 	}
 	if err := s.removing.Acquire(ctx); err != nil {
-		return private.Point{}, err
+		return private.Backup{}, err
 	}
 	defer s.removing.Release()
-	h, err := points.ReadHead(ctx, s.o.Store, name)
+	h, err := points.ReadHeader(ctx, s.o.Store, name)
 	p := points.Describe(h)
 	switch {
 	case errors.Is(err, objects.ErrNotFound):
-		return private.Point{}, points.NoSuch(q.Point)
-	case points.Lost(err):
-		p = private.Point{Name: q.Point, Error: err.Error()}
+		return private.Backup{}, points.NotFound(q.Backup)
+	case points.IsLost(err):
+		p = private.Backup{Name: q.Backup, Error: err.Error()}
 	case err != nil:
-		return private.Point{}, err
+		return private.Backup{}, err
 	}
 	if q.DryRun {
 		im, err := s.checkMayDelete(ctx, 0)
@@ -330,11 +330,11 @@ func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 		}
 		return p, err
 	}
-	defer s.forgetHeads(name)
-	return p, remove(ctx, s, 0, []string{archive.PointKey(name)}, s.o.Store.Delete)
+	defer s.forgetHeaders(name)
+	return p, remove(ctx, s, 0, []string{archive.BackupKey(name)}, s.o.Store.Delete)
 }
 
-func (s *Sweeper) deletedTopicsIn(ctx context.Context, name metadata.ObjectName, im *metadata.Image,
+func (s *Collector) deletedTopicsIn(ctx context.Context, name metadata.ObjectName, im *metadata.Image,
 ) (notes []private.Note) {
 	p, err := points.Read(ctx, s.o.Store, name)
 	if err != nil {

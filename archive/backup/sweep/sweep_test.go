@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// calmWorld returns a world without faults. It has two backups, and objects that only the first
+// faultFreeWorld returns a world without faults. It has two backups, and objects that only the first
 // backup still needs.
-func calmWorld(t *testing.T) (w *world, first, second *archive.Point) {
+func faultFreeWorld(t *testing.T) (w *world, first, second *archive.Backup) {
 	w = newWorld(t, 1)
 	w.faults = false
-	backUp := func() *archive.Point {
+	backUp := func() *archive.Backup {
 		w.uploadSome()
-		p := w.newPoint()
+		p := w.newBackup()
 		p.ExpiresMillis = w.now + retention
 		w.write(p)
 		return p
@@ -47,90 +47,90 @@ func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
 // The sweep deletes nothing if it cannot read a point or confirm the owner.
 func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
-		doubt func(w *world, second *archive.Point)
-		says  string
+		uncertainty func(w *world, second *archive.Backup)
+		wantText    string
 	}{
-		"another owner": {func(w *world, _ *archive.Point) {
+		"another owner": {func(w *world, _ *archive.Backup) {
 			w.objects[archive.OwnerKey] = archive.Owner{Cluster: w.newID(), Generation: 1}.Encode()
 		}, "belongs to cluster"},
 		"no owner": {
-			func(w *world, _ *archive.Point) { delete(w.objects, archive.OwnerKey) },
+			func(w *world, _ *archive.Backup) { delete(w.objects, archive.OwnerKey) },
 			"no record of which cluster owns it",
 		},
-		"a released claim": {func(w *world, _ *archive.Point) {
-			w.must(w.apply(metadata.ReleaseClaim{}))
+		"a released claim": {func(w *world, _ *archive.Backup) {
+			w.must(w.apply(metadata.ReleaseStoreOwnership{}))
 		}, "kctl store claim"},
-		"a restore": {func(w *world, _ *archive.Point) {
+		"a restore": {func(w *world, _ *archive.Backup) {
 			w.must(w.apply(metadata.AlterRestore{Restore: metadata.Restore{ID: "r"}}))
 		}, "a restore is in progress"},
-		"a point under another key": {func(w *world, second *archive.Point) {
-			w.unreadable[archive.PointKey(second.Name)] = objects.ErrWrongKey
+		"a point under another key": {func(w *world, second *archive.Backup) {
+			w.unreadable[archive.BackupKey(second.Name)] = objects.ErrWrongKey
 		}, "is readable or is deleted"},
-		"a point whose body is damaged": {func(w *world, second *archive.Point) {
-			w.objects[archive.PointKey(second.Name)][archive.PointHeadBytes+20]++
+		"a point whose body is damaged": {func(w *world, second *archive.Backup) {
+			w.objects[archive.BackupKey(second.Name)][archive.BackupHeaderBytes+20]++
 		}, "is readable or is deleted"},
-		"a point of a rival": {func(w *world, _ *archive.Point) {
-			p := w.newPoint()
+		"a point of a rival": {func(w *world, _ *archive.Backup) {
+			p := w.newBackup()
 			p.Cluster = w.newID()
 			w.land(p)
 		}, "also uses this object store"},
-		"disks restored from a snapshot": {func(w *world, _ *archive.Point) {
+		"disks restored from a snapshot": {func(w *world, _ *archive.Backup) {
 			w.im = w.history[2]
 		}, "newer than this cluster's metadata"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, _, second := calmWorld(t)
-			c.doubt(w, second)
-			w.sweeper.o.WriteInterim = func(context.Context) error { return nil }
-			if err := w.sweep(); err == nil || !strings.Contains(err.Error(), c.says) || len(w.removed) > 0 {
-				t.Errorf("the sweep deleted %v with the error %v, want nothing and %q", w.removed, err, c.says)
+			w, _, second := faultFreeWorld(t)
+			c.uncertainty(w, second)
+			w.collector.o.WriteInterim = func(context.Context) error { return nil }
+			if err := w.collect(); err == nil || !strings.Contains(err.Error(), c.wantText) || len(w.removed) > 0 {
+				t.Errorf("the sweep deleted %v with the error %v, want nothing and %q", w.removed, err, c.wantText)
 			}
 		})
 	}
 }
 
 func TestSweepFreesAStoreThatTakesNoPoint(t *testing.T) {
-	w, first, _ := calmWorld(t)
-	w.sweeper.o.WriteInterim = func(context.Context) error { return errAway }
-	if err := w.sweep(); !errors.Is(err, errAway) || len(w.removed) < 2 || w.removed[0] != archive.PointKey(first.Name) {
+	w, first, _ := faultFreeWorld(t)
+	w.collector.o.WriteInterim = func(context.Context) error { return errUnavailable }
+	if err := w.collect(); !errors.Is(err, errUnavailable) || len(w.removed) < 2 || w.removed[0] != archive.BackupKey(first.Name) {
 		t.Errorf("the sweep deleted %v with the error %v, want the first point and its objects", w.removed, err)
 	}
 }
 
 func TestSweepReadsNoCatalogOfAnIdlePartition(t *testing.T) {
-	w, _, _ := calmWorld(t)
-	w.must(w.sweep())
-	w.must(w.sweep())
+	w, _, _ := faultFreeWorld(t)
+	w.must(w.collect())
+	w.must(w.collect())
 	for _, name := range w.names() {
 		if strings.HasSuffix(name, ".catalog") {
-			w.unreadable[name] = errAway
+			w.unreadable[name] = errUnavailable
 		}
 	}
-	w.must(w.sweep())
+	w.must(w.collect())
 }
 
 func TestSweepReadsTheHeaderOfABackupOnce(t *testing.T) {
-	w, _, _ := calmWorld(t)
+	w, _, _ := faultFreeWorld(t)
 	var between []string
 	for range 5 {
-		p := w.newPoint()
+		p := w.newBackup()
 		p.ExpiresMillis = w.now + retention
 		w.write(p)
 		w.uploadSome()
-		between = append(between, archive.PointKey(p.Name))
+		between = append(between, archive.BackupKey(p.Name))
 	}
-	w.must(w.sweep())
+	w.must(w.collect())
 	for _, key := range between[:len(between)-1] {
-		w.unreadable[key] = errAway
+		w.unreadable[key] = errUnavailable
 	}
-	w.must(w.sweep())
+	w.must(w.collect())
 }
 
 func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
 	before := w.names()
-	w.must(w.sweep())
+	w.must(w.collect())
 	if !slices.Equal(w.names(), before) {
 		t.Errorf("the store has %v", w.names())
 	}
@@ -141,7 +141,7 @@ func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
-	last := w.newPoint()
+	last := w.newBackup()
 	last.Interim, last.Partial, last.ExpiresMillis = true, true, w.now+retention
 	w.write(last)
 	w.takeOver()
@@ -150,43 +150,43 @@ func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
 		stays bool
 	}{{retention - 1, true}, {1, false}} {
 		w.now += c.later
-		w.must(w.sweep())
-		if (w.objects[archive.PointKey(last.Name)] != nil) != c.stays {
+		w.must(w.collect())
+		if (w.objects[archive.BackupKey(last.Name)] != nil) != c.stays {
 			t.Errorf("%d ms before its expiry, the store has %v", last.ExpiresMillis-w.now, w.names())
 		}
 	}
 }
 
 func TestDelete(t *testing.T) {
-	w, _, second := calmWorld(t)
+	w, _, second := faultFreeWorld(t)
 	w.operator = true
-	ctx, key := context.Background(), archive.PointKey(second.Name)
-	q := private.DeleteBackupRequest{Point: archive.FormatName(second.Name), DryRun: true}
-	if p, err := w.sweeper.Delete(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
+	ctx, key := context.Background(), archive.BackupKey(second.Name)
+	q := private.DeleteBackupRequest{Backup: archive.FormatName(second.Name), DryRun: true}
+	if p, err := w.collector.Delete(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
 		t.Fatalf("a dry run gave %+v, %v and deleted %v", p, err, w.removed)
 	}
-	q.DryRun, w.unreadable[key] = false, objects.ErrDamaged
-	if p, err := w.sweeper.Delete(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
+	q.DryRun, w.unreadable[key] = false, objects.ErrCorrupt
+	if p, err := w.collector.Delete(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
 		t.Fatalf("deleting a damaged point gave %+v, %v and deleted %v", p, err, w.removed)
 	}
 	clear(w.unreadable)
-	for _, name := range []string{q.Point, "", "../owner"} {
-		_, err := w.sweeper.Delete(ctx, private.DeleteBackupRequest{Point: name})
-		if !errors.As(err, new(*archive.UnknownError)) {
+	for _, name := range []string{q.Backup, "", "../owner"} {
+		_, err := w.collector.Delete(ctx, private.DeleteBackupRequest{Backup: name})
+		if !errors.As(err, new(*archive.NotFoundError)) {
 			t.Errorf("deleting %q gave %v", name, err)
 		}
 	}
 }
 
 func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
-	w, _, _ := calmWorld(t)
-	late := w.newPoint()
-	w.sweeper.Doubt(late)
+	w, _, _ := faultFreeWorld(t)
+	late := w.newBackup()
+	w.collector.RecordUnconfirmed(late)
 	for _, p := range w.stored() {
-		w.remove([]string{archive.PointKey(p.Name)})
+		w.remove([]string{archive.BackupKey(p.Name)})
 	}
 	w.deleteTopic()
-	w.must(w.sweep())
+	w.must(w.collect())
 	w.land(late)
 }
 
@@ -195,17 +195,17 @@ func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
 func TestLaterPointWithOlderPointersStaysWhole(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
-	earlier := w.newPoint()
+	earlier := w.newBackup()
 	w.uploadSome()
-	later := w.newPoint()
+	later := w.newBackup()
 	w.write(later)
 	w.uploadSome()
 	id, _ := w.anyPartition()
-	earlier.Cuts = []archive.Cut{{PartitionID: id, Pointer: w.pointer(id)}}
+	earlier.Ranges = []archive.BackupRange{{PartitionID: id, Pointer: w.pointer(id)}}
 	w.land(earlier)
-	w.must(w.sweep())
+	w.must(w.collect())
 	if len(w.removed) == 0 {
 		t.Error("the sweep deleted nothing")
 	}
-	w.checkPoint(later)
+	w.checkBackup(later)
 }

@@ -44,40 +44,40 @@ type world struct {
 	doomed      map[string]bool // objects for which a DELETE was sent
 	removed     []string
 	lateDeletes [][]string
-	pieces      map[string][]archive.Piece // the pieces of each catalog whose upload was ever begun
-	points      map[string]*archive.Point  // all backups that were ever stored
+	dataObjects map[string][]archive.DataObject // the pieces of each catalog whose upload was ever begun
+	backups     map[string]*archive.Backup      // all backups that were ever stored
 
 	*cluster
-	uploads   []*upload
-	cut       *archive.Point   // the backup that the current controller is making
-	deposed   []*archive.Point // the backups that earlier controllers are still making
-	late      []*archive.Point // backups whose PUT has failed, and takes effect within an interval
-	lateSince int64
-	restored  string // the point that a restore reads
-	operator  bool   // backup delete is running
+	uploads    []*upload
+	inProgress *archive.Backup   // the backup that the current controller is making
+	deposed    []*archive.Backup // the backups that earlier controllers are still making
+	late       []*archive.Backup // backups whose PUT has failed, and takes effect within an interval
+	lateSince  int64
+	restored   string // the point that a restore reads
+	operator   bool   // backup delete is running
 }
 
 // cluster is the state of one cluster. A take-over replaces it, but the old cluster goes on with a
 // sweep that it has begun.
 type cluster struct {
-	im      *metadata.Image
-	history []*metadata.Image // the metadata images of this generation
-	term    int
-	sweeper *Sweeper
+	im        *metadata.Image
+	history   []*metadata.Image // the metadata images of this generation
+	term      int
+	collector *Collector
 }
 
 type upload struct {
-	of      *cluster
-	commit  metadata.CommitArchives
-	objects map[string][]byte // not stored yet
-	givenUp bool              // the upload was abandoned, but its PUTs still take effect
+	of        *cluster
+	commit    metadata.CommitArchives
+	objects   map[string][]byte // not stored yet
+	abandoned bool              // the upload was abandoned, but its PUTs still take effect
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{
 		t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 15)), now: 1e6, faults: true,
 		objects: map[string][]byte{}, unreadable: map[string]error{}, fresh: map[string]bool{}, doomed: map[string]bool{},
-		pieces: map[string][]archive.Piece{}, points: map[string]*archive.Point{},
+		dataObjects: map[string][]archive.DataObject{}, backups: map[string]*archive.Backup{},
 	}
 	for _, name := range foreign {
 		w.objects[name] = []byte{1}
@@ -118,7 +118,7 @@ func (w *world) found(generation uint32) {
 	w.cluster, w.restored = &cluster{im: metadata.Empty()}, ""
 	w.must(w.apply(metadata.SetClusterID{ID: w.newID()}))
 	w.must(w.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}}))
-	w.must(w.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: generation}}))
+	w.must(w.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation}}))
 	w.objects[archive.OwnerKey], w.history = archive.OwnerOf(w.im).Encode(), nil
 	w.elect()
 }
@@ -126,8 +126,8 @@ func (w *world) found(generation uint32) {
 // elect begins the term of another controller.
 func (w *world) elect() {
 	w.deposed, w.late = append(w.deposed, w.late...), nil
-	if w.cut != nil {
-		w.deposed, w.cut = append(w.deposed, w.cut), nil
+	if w.inProgress != nil {
+		w.deposed, w.inProgress = append(w.deposed, w.inProgress), nil
 	}
 	w.term++
 	c, term := w.cluster, w.term
@@ -138,16 +138,16 @@ func (w *world) elect() {
 		}
 		return c.im, nil
 	}
-	w.sweeper = New(Options{
-		Store: store{w}, Image: image, Interval: interval * time.Millisecond, Deleted: func(int) {},
-		Wall:   func() time.Time { return time.UnixMilli(w.now) },
-		Now:    func() time.Time { return time.UnixMilli(w.now) },
-		Spared: func(*metadata.Image, []archive.PointHead) map[metadata.ObjectName]bool { return nil },
+	w.collector = New(Options{
+		Store: store{w}, Image: image, Interval: interval * time.Millisecond, OnDeleted: func(int) {},
+		Wall:      func() time.Time { return time.UnixMilli(w.now) },
+		Now:       func() time.Time { return time.UnixMilli(w.now) },
+		Protected: func(*metadata.Image, []archive.BackupHeader) map[metadata.ObjectName]bool { return nil },
 		WriteInterim: func(context.Context) error {
 			if c != w.cluster || c.term != term {
 				return errors.New("deposed")
 			} else if w.faults && w.chance(10) {
-				return errAway
+				return errUnavailable
 			}
 			w.writeInterim()
 			return nil
@@ -160,7 +160,7 @@ func (w *world) elect() {
 func (w *world) step() {
 	switch n := w.rand.IntN(100); {
 	case n < 8:
-		_ = w.sweep() // injected faults may make the sweep fail
+		_ = w.collect() // injected faults may make the sweep fail
 	case n == 8 && w.chance(3):
 		w.recover()
 	default:
@@ -168,11 +168,11 @@ func (w *world) step() {
 	}
 }
 
-func (w *world) sweep() error {
+func (w *world) collect() error {
 	for len(w.deposed) > 0 { // the first sweep of a term waits longer than a PUT takes
 		w.landDeposed()
 	}
-	return w.sweeper.Sweep(context.Background())
+	return w.collector.Collect(context.Background())
 }
 
 func (w *world) interfere() {
@@ -200,14 +200,14 @@ func (w *world) event() {
 		{8, w.createTopic},
 		{4, w.deleteTopic},
 		{3, w.addPartition},
-		{35, w.beginCut},
-		{35, w.finishCut},
+		{35, w.beginBackup},
+		{35, w.finishBackup},
 		{6, w.landDeposed},
 		{15, w.elect},
 		{10, w.jump},
-		{10, w.deletePoint},
+		{10, w.deleteBackup},
 		{15, w.landDelete},
-		{20, w.damage},
+		{20, w.corrupt},
 		{10, w.restore},
 		{4, w.takeOver},
 		{10, w.newLeader},
@@ -252,7 +252,7 @@ func (w *world) anyPartition() (metadata.PartitionID, *metadata.Topic) {
 	return id, t
 }
 
-func (w *world) pointer(id metadata.PartitionID) metadata.Pointer {
+func (w *world) pointer(id metadata.PartitionID) metadata.ArchivePointer {
 	return metadata.ArchivesOf(w.im).Pointer(id.Topic, id.Partition)
 }
 
@@ -286,7 +286,7 @@ func (w *world) newLeader() {
 }
 
 // commitOf returns the command that replaces a partition's pointer.
-func (w *world) commitOf(id metadata.PartitionID, next metadata.Pointer) metadata.CommitArchives {
+func (w *world) commitOf(id metadata.PartitionID, next metadata.ArchivePointer) metadata.CommitArchives {
 	t, _ := w.im.TopicByID(id.Topic)
 	return metadata.CommitArchives{Generation: metadata.StampOf(w.im).Generation, Entries: []metadata.ArchiveCommit{{
 		PartitionID: id, LeaderEpoch: t.Partitions[id.Partition].LeaderEpoch, Previous: w.pointer(id).Committed,
@@ -299,24 +299,24 @@ func (w *world) commitOf(id metadata.PartitionID, next metadata.Pointer) metadat
 func (w *world) beginUpload() {
 	id, _ := w.anyPartition()
 	old := w.pointer(id)
-	u := &upload{of: w.cluster, objects: map[string][]byte{}, givenUp: w.chance(10)}
+	u := &upload{of: w.cluster, objects: map[string][]byte{}, abandoned: w.chance(10)}
 	c := archive.Catalog{Start: old.Start, End: old.End}
-	c.Pieces = slices.Clone(w.pieces[archive.CatalogKey(id, old.Catalog)])
+	c.DataObjects = slices.Clone(w.dataObjects[archive.CatalogKey(id, old.Catalog)])
 	add := func(start int64) {
-		p := archive.Piece{Name: archive.NewName(w.im, w.rand.Uint64()), Start: start, End: c.End, Bytes: 1, IndexBytes: 1}
-		c.Pieces, u.objects[archive.PieceKey(id, p.Name)] = append(c.Pieces, p), []byte{1, 2}
+		p := archive.DataObject{Name: archive.NewName(w.im, w.rand.Uint64()), Start: start, End: c.End, Bytes: 1, IndexBytes: 1}
+		c.DataObjects, u.objects[archive.DataObjectKey(id, p.Name)] = append(c.DataObjects, p), []byte{1, 2}
 	}
 	switch n := w.rand.IntN(30); {
 	case n == 0:
-		u.commit = w.commitOf(id, metadata.Pointer{})
+		u.commit = w.commitOf(id, metadata.ArchivePointer{})
 		w.uploads = append(w.uploads, u)
 		return
-	case n < 7 && len(c.Pieces) > 1:
-		start := c.Pieces[len(c.Pieces)-2].Start
-		c.Pieces = c.Pieces[:len(c.Pieces)-2]
+	case n < 7 && len(c.DataObjects) > 1:
+		start := c.DataObjects[len(c.DataObjects)-2].Start
+		c.DataObjects = c.DataObjects[:len(c.DataObjects)-2]
 		add(start)
-	case n < 13 && len(c.Pieces) > 0:
-		c.Start, c.Pieces = c.Pieces[0].End, c.Pieces[1:]
+	case n < 13 && len(c.DataObjects) > 0:
+		c.Start, c.DataObjects = c.DataObjects[0].End, c.DataObjects[1:]
 	default:
 		c.End += 10
 		add(old.End)
@@ -326,7 +326,7 @@ func (w *world) beginUpload() {
 	object, next, err := c.Encode(id, name)
 	w.must(err)
 	key := archive.CatalogKey(id, name)
-	u.objects[key], w.pieces[key], u.commit = object, c.Pieces, w.commitOf(id, next)
+	u.objects[key], w.dataObjects[key], u.commit = object, c.DataObjects, w.commitOf(id, next)
 	w.uploads = append(w.uploads, u)
 }
 
@@ -351,65 +351,65 @@ func (w *world) continueUpload() {
 	}
 	w.uploads = slices.Delete(w.uploads, i, i+1)
 	e := u.commit.Entries[0]
-	if u.of == w.cluster && !u.givenUp && w.apply(u.commit) == nil {
+	if u.of == w.cluster && !u.abandoned && w.apply(u.commit) == nil {
 		w.checkWhole("a new pointer", e.PartitionID, e.Pointer)
 	}
 }
 
-func (w *world) newPoint() *archive.Point {
-	return &archive.Point{
+func (w *world) newBackup() *archive.Backup {
+	return &archive.Backup{
 		Image: w.im,
 		Name:  archive.NewName(w.im, w.rand.Uint64()), Cluster: w.im.ClusterID(), TimeMillis: w.now,
 		ExpiresMillis: w.now + 1 + w.rand.Int64N(retention),
 	}
 }
 
-// beginCut begins a backup, or lets a leader report to the backup that is under way.
-func (w *world) beginCut() {
-	if w.cut == nil {
-		w.cut = w.newPoint()
+// beginBackup begins a backup, or lets a leader report to the backup that is under way.
+func (w *world) beginBackup() {
+	if w.inProgress == nil {
+		w.inProgress = w.newBackup()
 		if w.chance(12) {
-			w.cut.ExpiresMillis = 0
+			w.inProgress.ExpiresMillis = 0
 		}
-		w.cut.Partial = w.chance(3)
+		w.inProgress.Partial = w.chance(3)
 	}
-	w.report(w.cut)
+	w.report(w.inProgress)
 }
 
 // report adds partitions to a backup with their current pointers, which may be newer than those in
 // the backup's metadata image.
-func (w *world) report(p *archive.Point) {
+func (w *world) report(p *archive.Backup) {
 	for _, id := range w.partitions(p.Image) {
-		_, cut := p.Cut(id)
+		_, cut := p.RangeOf(id)
 		if _, exists := w.im.TopicByID(id.Topic); exists && !cut && w.chance(2) {
-			p.Cuts = append(p.Cuts, archive.Cut{PartitionID: id, Pointer: w.pointer(id)})
-			slices.SortFunc(p.Cuts, func(a, b archive.Cut) int { return a.Compare(b.PartitionID) })
+			p.Ranges = append(p.Ranges, archive.BackupRange{PartitionID: id, Pointer: w.pointer(id)})
+			slices.SortFunc(p.Ranges, func(a, b archive.BackupRange) int { return a.Compare(b.PartitionID) })
 		}
 	}
 }
 
-func (w *world) finishCut() {
-	if p := w.cut; p != nil {
+func (w *world) finishBackup() {
+	if p := w.inProgress; p != nil {
 		w.report(p)
-		w.cut = nil
+		w.inProgress = nil
 		if !w.faults || !w.chance(6) {
 			w.write(p)
 			return
 		}
-		w.sweeper.Doubt(p)
+		w.collector.RecordUnconfirmed(p)
 		w.late = append(w.late, p)
 	}
 }
 
-func (w *world) write(p *archive.Point) {
+func (w *world) write(p *archive.Backup) {
 	w.land(p)
-	w.fresh[archive.PointKey(p.Name)] = true
-	w.sweeper.Know(p.Name)
+	w.fresh[archive.BackupKey(p.Name)] = true
+	w.collector.RecordBackup(p.Name)
 }
 
 func (w *world) writeInterim() {
-	w.finishCut()
-	p := w.newPoint()
+	w.finishBackup()
+	p := w.newBackup()
 	p.Partial, p.Interim = true, true
 	w.write(p)
 }
@@ -427,38 +427,38 @@ func (w *world) landDeposed() {
 	w.land(p)
 }
 
-func (w *world) land(p *archive.Point) {
+func (w *world) land(p *archive.Backup) {
 	object, err := p.Encode()
 	w.must(err)
-	key := archive.PointKey(p.Name)
-	w.objects[key], w.points[key] = object, p
-	w.checkPoint(p)
+	key := archive.BackupKey(p.Name)
+	w.objects[key], w.backups[key] = object, p
+	w.checkBackup(p)
 }
 
 // stored returns the points in the store, oldest first.
-func (w *world) stored() (all []*archive.Point) {
-	for key, p := range w.points {
+func (w *world) stored() (all []*archive.Backup) {
+	for key, p := range w.backups {
 		if w.objects[key] != nil {
 			all = append(all, p)
 		}
 	}
-	slices.SortFunc(all, func(a, b *archive.Point) int { return archive.ComparePoints(a.PointHead, b.PointHead) })
+	slices.SortFunc(all, func(a, b *archive.Backup) int { return archive.CompareBackups(a.BackupHeader, b.BackupHeader) })
 	return all
 }
 
-// anyPoint returns a point for which no DELETE is on its way, or nil.
-func (w *world) anyPoint() *archive.Point {
-	all := slices.DeleteFunc(w.stored(), func(p *archive.Point) bool { return w.doomed[archive.PointKey(p.Name)] })
+// anyBackup returns a point for which no DELETE is on its way, or nil.
+func (w *world) anyBackup() *archive.Backup {
+	all := slices.DeleteFunc(w.stored(), func(p *archive.Backup) bool { return w.doomed[archive.BackupKey(p.Name)] })
 	if len(all) == 0 {
 		return nil
 	}
 	return all[w.rand.IntN(len(all))]
 }
 
-func (w *world) deletePoint() {
-	if p := w.anyPoint(); p != nil && len(w.sweeper.removing) == 0 {
+func (w *world) deleteBackup() {
+	if p := w.anyBackup(); p != nil && len(w.collector.removing) == 0 {
 		w.operator = true
-		_, _ = w.sweeper.Delete(context.Background(), private.DeleteBackupRequest{Point: archive.FormatName(p.Name)})
+		_, _ = w.collector.Delete(context.Background(), private.DeleteBackupRequest{Backup: archive.FormatName(p.Name)})
 		w.operator = false
 	}
 }
@@ -470,15 +470,15 @@ func (w *world) landDelete() {
 	}
 }
 
-// damage makes a point or a catalog unreadable for a while.
-func (w *world) damage() {
+// corrupt makes a point or a catalog unreadable for a while.
+func (w *world) corrupt() {
 	clear(w.unreadable)
 	if w.chance(2) {
 		return
 	}
-	err := []error{errAway, objects.ErrDamaged, objects.ErrWrongKey}[w.rand.IntN(3)]
-	if p := w.anyPoint(); p != nil && w.chance(2) {
-		w.unreadable[archive.PointKey(p.Name)] = err
+	err := []error{errUnavailable, objects.ErrCorrupt, objects.ErrWrongKey}[w.rand.IntN(3)]
+	if p := w.anyBackup(); p != nil && w.chance(2) {
+		w.unreadable[archive.BackupKey(p.Name)] = err
 	} else if p != nil {
 		for id, pointer := range p.Pointers() {
 			w.unreadable[archive.CatalogKey(id, pointer.Catalog)] = err
@@ -492,18 +492,18 @@ func (w *world) restore() {
 	if last := metadata.RestoreOf(w.im); last != nil {
 		r.Version = last.Version
 	}
-	p := w.anyPoint()
+	p := w.anyBackup()
 	if w.restored != "" || p == nil || w.chance(2) {
 		w.restored = ""
 	} else {
-		w.restored, r.Phase = archive.PointKey(p.Name), metadata.RestoreCopying
+		w.restored, r.Phase = archive.BackupKey(p.Name), metadata.RestoreIngesting
 	}
 	w.must(w.apply(metadata.AlterRestore{Restore: r}))
 }
 
 // takeOver restores a new cluster from a random backup, with most of the backup's topics.
 func (w *world) takeOver() {
-	p := w.anyPoint()
+	p := w.anyBackup()
 	if p == nil {
 		return
 	}
@@ -538,12 +538,12 @@ func (w *world) recover() {
 	w.settle()
 	lost := w.im
 	w.im = w.history[w.rand.IntN(len(w.history))]
-	w.must(w.apply(metadata.ReleaseClaim{}))
+	w.must(w.apply(metadata.ReleaseStoreOwnership{}))
 	plan, err := points.PlanClaim(context.Background(), store{w}, w.im, false)
 	w.must(err)
-	w.must(points.Seize(context.Background(), store{w}, plan.Previous, plan.Next))
-	held := metadata.Claim{State: metadata.ClaimHeld, Generation: plan.Next.Generation}
-	w.must(w.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(w.im).Claim(), Claim: held}))
+	w.must(points.CompareAndSwapOwner(context.Background(), store{w}, plan.Previous, plan.Next))
+	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: plan.Next.Generation}
+	w.must(w.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(w.im).Ownership(), Next: held}))
 	w.must(w.apply(metadata.AdoptArchives{Generation: held.Generation, Entries: plan.Adopt}))
 	for _, id := range w.partitions(w.im) {
 		w.checkWhole("an adopted pointer", id, w.pointer(id))
@@ -551,7 +551,7 @@ func (w *world) recover() {
 			w.failf("the claim adopted %+v, but %+v was committed", w.pointer(id), had)
 		}
 	}
-	if metadata.RestoreOf(w.im).UnderWay() {
+	if metadata.RestoreOf(w.im).InProgress() {
 		w.restored = "none"
 		w.restore()
 	}

@@ -14,16 +14,16 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 )
 
-// Content returns n bytes that depend on seed alone.
-func Content(seed byte, n int) []byte {
+// RandomBytes returns n bytes that depend on seed alone.
+func RandomBytes(seed byte, n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // never fails
 	return b
 }
 
-// Contract tests that a store keeps the promises of objects.Store. The store must be empty. The
+// RunContractTests tests that a store keeps the promises of objects.Store. The store must be empty. The
 // parameter many is the number of objects for the test of listings.
-func Contract(t *testing.T, s objects.Store, many int) {
+func RunContractTests(t *testing.T, s objects.Store, many int) {
 	t.Run("contents and ranges", func(t *testing.T) { contents(t, s) })
 	t.Run("failing bodies", func(t *testing.T) { failingBodies(t, s) })
 	t.Run("list and delete", func(t *testing.T) { listAndDelete(t, s, many) })
@@ -39,7 +39,7 @@ func must(t *testing.T, err error) {
 func contents(t *testing.T, s objects.Store) {
 	const k = 64 << 10
 	for _, size := range []int{0, 1, k - 1, k, k + 1, 5*k + 7} {
-		name, want := fmt.Sprintf("a/b-_/%d.piece", size), Content(1, size)
+		name, want := fmt.Sprintf("a/b-_/%d.piece", size), RandomBytes(1, size)
 		must(t, s.Put(t.Context(), name, objects.Bytes(want)))
 		if got, err := s.Get(t.Context(), name); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has %d other bytes, or %v", name, len(got), err)
@@ -49,7 +49,7 @@ func contents(t *testing.T, s objects.Store) {
 		} {
 			got := make([]byte, r[1]-r[0])
 			switch err := s.GetRange(t.Context(), name, int64(r[0]), got); {
-			case r[1] > size && !errors.Is(err, objects.ErrDamaged):
+			case r[1] > size && !errors.Is(err, objects.ErrCorrupt):
 				t.Errorf("%v is beyond the end of %s, and the error is %v", r, name, err)
 			case r[1] <= size && (err != nil || !bytes.Equal(got, want[r[0]:r[1]])):
 				t.Errorf("%v of %s has other bytes, or %v", r, name, err)
@@ -68,7 +68,7 @@ func contents(t *testing.T, s objects.Store) {
 }
 
 func failingBodies(t *testing.T, s objects.Store) {
-	content, broken := Content(2, 100_000), errors.New("bad checksum")
+	content, broken := RandomBytes(2, 100_000), errors.New("bad checksum")
 	for name, open := range map[string]func() io.Reader{
 		"short":     func() io.Reader { return bytes.NewReader(content[1:]) },
 		"long":      func() io.Reader { return io.MultiReader(bytes.NewReader(content), bytes.NewReader(content)) },

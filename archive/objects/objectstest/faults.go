@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// ErrAway is a temporary error, as from a store that cannot be reached.
-var ErrAway = errors.New("the store is away")
+// ErrUnavailable is a temporary error, as from a store that cannot be reached.
+var ErrUnavailable = errors.New("the store is away")
 
 // Request describes a request to the rule of SetFaults. Name is the object's name as stored. For a
 // Delete it is the first of the names.
@@ -24,11 +24,11 @@ type Request struct {
 // Fault says what happens to one request. The fields apply in their order. The zero value is no
 // fault.
 type Fault struct {
-	Delay time.Duration   // the request waits this long
-	Hold  <-chan struct{} // the request then waits until this channel is closed
-	Late  bool            // the request takes effect even if its caller has given up meanwhile
-	Err   error           // the request fails without effect, for example with ErrAway
-	Lose  bool            // the request takes effect, but the caller gets ErrLost
+	Delay        time.Duration   // the request waits this long
+	Hold         <-chan struct{} // the request then waits until this channel is closed
+	Late         bool            // the request takes effect even if its caller has given up meanwhile
+	Err          error           // the request fails without effect, for example with ErrUnavailable
+	LoseResponse bool            // the request takes effect, but the caller gets ErrResponseLost
 }
 
 // Faults counts requests and applies a rule to them.
@@ -85,8 +85,8 @@ func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.bytes[r.Op] += n
-		if fault.Lose {
-			return ErrLost
+		if fault.LoseResponse {
+			return ErrResponseLost
 		}
 		return nil
 	}
@@ -103,8 +103,8 @@ func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 	}
 }
 
-// ErrLost is the error of a request whose answer was lost.
-var ErrLost = errors.New("the connection was lost")
+// ErrResponseLost is the error of a request whose answer was lost.
+var ErrResponseLost = errors.New("the connection was lost")
 
 func (f *Faults) arrive(r Request) Fault {
 	f.mu.Lock()

@@ -15,11 +15,11 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// Store returns a client for the object store that c describes. It reads the key and certificate
+// Open returns a client for the object store that c describes. It reads the key and certificate
 // files that c names, but makes no request. It sets o.Keys and o.Timeout from c. Close the client
 // when it is no longer needed.
-func Store(c config.Store, o objects.Options) (*objects.Client, error) {
-	at, err := config.ParseLocation(c.URL)
+func Open(c config.Store, o objects.Options) (*objects.Client, error) {
+	at, err := config.ParseStoreLocation(c.URL)
 	if err != nil {
 		return nil, err
 	}
@@ -43,9 +43,9 @@ func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 	return objects.New(bucket, o), nil
 }
 
-// From opens the object store at url for reading only. settings are broker options such as
+// OpenReadOnly opens the object store at url for reading only. settings are broker options such as
 // karst.store.endpoint. Options that are not about a store are ignored.
-func From(url string, settings map[string]string, warn func(string)) (*objects.Client, error) {
+func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*objects.Client, error) {
 	all := map[string]string{}
 	maps.Copy(all, settings)
 	all["karst.store"] = url
@@ -53,7 +53,7 @@ func From(url string, settings map[string]string, warn func(string)) (*objects.C
 	if err != nil {
 		return nil, err
 	}
-	return Store(c, objects.Options{ReadOnly: true, Warn: warn})
+	return Open(c, objects.Options{ReadOnly: true, Warn: warn})
 }
 
 // readKeys parses value as encryption keys, or as the path of a file with keys. Errors never quote

@@ -11,7 +11,7 @@ import (
 )
 
 func TestAdviceKeepsTheClustersKey(t *testing.T) {
-	_, err := Store(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objects.Options{})
+	_, err := Open(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objects.Options{})
 	if !strings.Contains(fmt.Sprint(err), "use the cluster's existing key") {
 		t.Errorf("a missing file: %v", err)
 	}

@@ -21,8 +21,8 @@ import (
 
 var errNotS3 = errors.New("the server reported success, but its response is not a valid S3 response")
 
-// maxAnswerBytes is far more than the answer to a deletion of objects.DeleteBatch names has.
-const maxAnswerBytes = 8 << 20
+// maxResponseBytes is far more than the answer to a deletion of objects.DeleteBatch names has.
+const maxResponseBytes = 8 << 20
 
 // checkedTransport sends the requests of one call with that call's context, and checks the answers.
 type checkedTransport struct {
@@ -31,24 +31,24 @@ type checkedTransport struct {
 }
 
 func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := t.next.RoundTrip(r.WithContext(t.ctx))
-	if err != nil || answer.StatusCode/100 != 2 {
-		return answer, err
+	resp, err := t.next.RoundTrip(r.WithContext(t.ctx))
+	if err != nil || resp.StatusCode/100 != 2 {
+		return resp, err
 	}
 	if r.Method == http.MethodGet { // the body may be large, and Bucket.Open and Bucket.List check it
-		return answer, nil
+		return resp, nil
 	}
-	body, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswerBytes))
-	if err := errors.Join(err, answer.Body.Close()); err != nil {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	if err := errors.Join(err, resp.Body.Close()); err != nil {
 		return nil, err
 	}
-	answer.Body = io.NopCloser(bytes.NewReader(body))
+	resp.Body = io.NopCloser(bytes.NewReader(body))
 	if rootElement(body) == "Error" {
-		answer.StatusCode = http.StatusInternalServerError // minio-go then reads the error
-	} else if !confirms(r, answer.Header, body) {
+		resp.StatusCode = http.StatusInternalServerError // minio-go then reads the error
+	} else if !confirms(r, resp.Header, body) {
 		return nil, errNotS3
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // confirms reports whether the answer to an upload or a deletion is that of an S3 server.

@@ -42,7 +42,7 @@ func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
 		{objects.Get, "", failure, notS3},
 		{objects.Get, `"1"`, page, notS3},
 	} {
-		s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) {
+		s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("ETag", c.etag)
 			w.Header().Set("Content-Length", fmt.Sprint(len(c.body)))
 			_, _ = io.WriteString(w, c.body)
@@ -56,7 +56,7 @@ func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
 		default:
 			_, err = s.Get(t.Context(), "a.piece")
 		}
-		if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, objects.ErrRefused) {
+		if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, objects.ErrRejected) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
 // If the endpoint's host name contains the bucket, the server treats the bucket in the path as the
 // name of an object.
 func TestListingThatFindsNoObjectBlamesTheEndpoint(t *testing.T) {
-	s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) {
+	s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		_, _ = io.WriteString(w, "<Error><Code>NoSuchKey</Code></Error>")
 	}}).client(t, withKeys)
@@ -81,7 +81,7 @@ func TestValidCredentialsOutliveAFailedRenewal(t *testing.T) {
 	for _, status := range []int{http.StatusInternalServerError, http.StatusOK} {
 		synctest.Test(t, func(t *testing.T) {
 			key, renewals := "FIRST", 0
-			rec := &recorder{answer: func(w http.ResponseWriter, r *http.Request) {
+			rec := &recorder{resp: func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path != "/role" {
 					return
 				}

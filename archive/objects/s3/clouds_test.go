@@ -33,7 +33,7 @@ func (c cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (c cloud) asGoogle(t *testing.T) *objects.Client {
 	store := config.Store{Endpoint: "https://storage.googleapis.com", AccessKey: "a", SecretKey: "s"}
-	bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: "acme"}, Transport: c})
+	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme"}, Transport: c})
 	must(t, err)
 	return objects.New(bucket, objects.Options{})
 }
@@ -55,7 +55,7 @@ func TestSingleDeletionsNameEachStoredObjectOnce(t *testing.T) {
 		}).asGoogle(t)
 		listed := make([]objects.Object, objects.DeleteBatch)
 		for i := range listed {
-			listed[i] = objects.Object{Name: fmt.Sprint(i, ".piece"), Sealed: true}
+			listed[i] = objects.Object{Name: fmt.Sprint(i, ".piece"), Encrypted: true}
 		}
 		must(t, errors.Join(s.DeleteListed(t.Context(), listed...), s.Delete(t.Context(), "unlisted.piece")))
 		if deleted.Load() != objects.DeleteBatch+1 {

@@ -36,7 +36,7 @@ import (
 // environment variables.
 type Options struct {
 	Store     config.Store
-	Location  config.Location
+	Location  config.StoreLocation
 	CA        []byte            // PEM certificates to trust in addition to the system's
 	Transport http.RoundTripper // nil: the network
 	Warn      func(string)      // see objects.Options
@@ -121,7 +121,7 @@ func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 		Transport: checkedTransport{ctx, b.transport()},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", objects.ErrRefused, err)
+		return nil, fmt.Errorf("%w: %w", objects.ErrRejected, err)
 	}
 	// private endpoints and firewalls know only the host names without "dualstack"
 	c.SetS3EnableDualstack(false)
@@ -165,9 +165,9 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 	case info.ETag == "" || strings.HasPrefix(info.ContentType, "text/html"):
 		err = fmt.Errorf("request to %s failed: %w", b.endpoint.Host, errNotS3)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
-		err = fmt.Errorf("%w: the server does not support range requests", objects.ErrRefused)
+		err = fmt.Errorf("%w: the server does not support range requests", objects.ErrRejected)
 	case info.Size < 0:
-		err = fmt.Errorf("%w: the response has no Content-Length", objects.ErrRefused)
+		err = fmt.Errorf("%w: the response has no Content-Length", objects.ErrRejected)
 	case length >= 0:
 		return r, min(length, info.Size), nil
 	default:
@@ -195,7 +195,7 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
 		// The server found the bucket in the host name, and took the path for an object's name.
 		return nil, "", fmt.Errorf("%w: %s treated a listing as a request for an object; karst.store.endpoint must "+
-			"not contain the bucket name", objects.ErrRefused, b.endpoint.Host)
+			"not contain the bucket name", objects.ErrRejected, b.endpoint.Host)
 	}
 	if err != nil {
 		return nil, "", b.translateError(err)
@@ -249,7 +249,7 @@ func (b *Bucket) translateError(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
 			return fmt.Errorf("%w: %w; set karst.store.ca to the server's certificate authority (CA)",
-				objects.ErrRefused, failure.Err)
+				objects.ErrRejected, failure.Err)
 		}
 		return fmt.Errorf("request to %s failed: %w", b.endpoint.Host, failure.Err)
 	}
@@ -257,13 +257,13 @@ func (b *Bucket) translateError(err error) error {
 	if !ok {
 		return err
 	}
-	refused := func(format string, args ...any) error {
-		return fmt.Errorf("%w: %s", objects.ErrRefused, fmt.Sprintf(format, args...))
+	rejected := func(format string, args ...any) error {
+		return fmt.Errorf("%w: %s", objects.ErrRejected, fmt.Sprintf(format, args...))
 	}
 	if e.StatusCode == http.StatusForbidden || e.Code == "ExpiredToken" {
 		b.credentials.Expire() // the credentials file may have newer credentials by now
 	}
-	said := e.Code + ": " + strings.Join(strings.Fields(e.Message), " ")
+	detail := e.Code + ": " + strings.Join(strings.Fields(e.Message), " ")
 	switch {
 	case e.StatusCode == http.StatusNotFound && e.XMLName.Local == "":
 		// A proxy whose backend is gone answers 404 for every object, which must not count as a
@@ -273,19 +273,19 @@ func (b *Bucket) translateError(err error) error {
 		return objects.ErrNotFound
 	case strings.HasPrefix(e.Code, "SlowDown") || e.StatusCode == http.StatusTooManyRequests,
 		e.StatusCode == http.StatusServiceUnavailable && e.XMLName.Local != "": // not a proxy without its server
-		return fmt.Errorf("%w (%s)", objects.ErrThrottled, said)
+		return fmt.Errorf("%w (%s)", objects.ErrThrottled, detail)
 	case e.Code == "InvalidObjectState":
-		return objects.ErrFrozen
+		return objects.ErrColdStorage
 	case e.Code == minio.NoSuchBucket:
-		return refused("%s has no bucket %s; create it first", b.endpoint.Host, b.name)
+		return rejected("%s has no bucket %s; create it first", b.endpoint.Host, b.name)
 	case e.Code == "InvalidAccessKeyId" || e.Code == "SignatureDoesNotMatch":
-		return refused("the access key or secret key is incorrect (%s)", e.Code)
+		return rejected("the access key or secret key is incorrect (%s)", e.Code)
 	case e.Code == "RequestTimeTooSkewed":
-		return refused("this machine's clock differs too much from the object store's clock (%s)", e.Code)
+		return rejected("this machine's clock differs too much from the object store's clock (%s)", e.Code)
 	case e.Region != "" && e.Region != b.region && e.StatusCode < http.StatusInternalServerError:
-		return refused("the bucket is not in region %s; set karst.store.region=%s", b.region, e.Region)
+		return rejected("the bucket is not in region %s; set karst.store.region=%s", b.region, e.Region)
 	case e.Code == minio.AccessDenied || e.StatusCode == http.StatusForbidden:
-		return fmt.Errorf("%w (%s)", objects.ErrDenied, said)
+		return fmt.Errorf("%w (%s)", objects.ErrDenied, detail)
 	}
-	return errors.New(said)
+	return errors.New(detail)
 }

@@ -48,20 +48,20 @@ var hello = objects.Bytes([]byte("hello"))
 // `make interop` runs this test on SeaweedFS.
 func TestBucketKeepsTheContract(t *testing.T) {
 	server := s3test.StartReal(t)
-	objectstest.Contract(t, server.Store(nil), 1010)
-	objectstest.Contract(t, server.Store(map[string]string{
+	objectstest.RunContractTests(t, server.Store(nil), 1010)
+	objectstest.RunContractTests(t, server.Store(map[string]string{
 		"karst.store": s3test.URL + " 2/ü+%", "karst.store.key": strings.Repeat("01", 32),
 	}), 5)
 	if os.Getenv("WEED") != "" {
 		err := server.Store(map[string]string{"karst.store.secret.key": "wrong"}).Put(t.Context(), "a", hello)
-		if !errors.Is(err, objects.ErrRefused) || !strings.Contains(err.Error(), "secret key is incorrect") {
+		if !errors.Is(err, objects.ErrRejected) || !strings.Contains(err.Error(), "secret key is incorrect") {
 			t.Errorf("with a wrong secret: %v", err)
 		}
 	}
 }
 
 func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
-	for _, fault := range []objectstest.Fault{{Err: s3test.ErrThrottled}, {Lose: true}, {Hold: make(chan struct{})}} {
+	for _, fault := range []objectstest.Fault{{Err: s3test.ErrThrottled}, {LoseResponse: true}, {Hold: make(chan struct{})}} {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
 			server, requests := s3test.Start(t), atomic.Int32{}
@@ -72,7 +72,7 @@ func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
 				return objectstest.Fault{}
 			})
 			store := config.Store{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
-			bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: s3test.Bucket}})
+			bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: s3test.Bucket}})
 			must(t, err)
 			s, listed := objects.New(bucket, objects.Options{Timeout: 200 * time.Millisecond, Attempts: 9}), 0
 			defer s.Close()
@@ -89,9 +89,9 @@ func TestEachRequestOutlastsAThrottleALostAnswerAndAHang(t *testing.T) {
 
 // recorder answers every request itself, and never dials.
 type recorder struct {
-	mu     sync.Mutex
-	seen   []*http.Request
-	answer func(w http.ResponseWriter, r *http.Request)
+	mu   sync.Mutex
+	seen []*http.Request
+	resp func(w http.ResponseWriter, r *http.Request)
 }
 
 func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -101,14 +101,14 @@ func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Last-Modified", "Thu, 24 Dec 2026 12:00:00 GMT")
 	w.Header().Set("ETag", `"1"`)
-	if rec.answer != nil {
-		rec.answer(w, r)
+	if rec.resp != nil {
+		rec.resp(w, r)
 	}
 	return w.Result(), nil
 }
 
 func (rec *recorder) client(t *testing.T, store config.Store) *objects.Client {
-	bucket, err := s3.New(s3.Options{Store: store, Location: config.Location{Bucket: "acme", Path: "k"}, Transport: rec})
+	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme", Path: "k"}, Transport: rec})
 	must(t, err)
 	return objects.New(bucket, objects.Options{Attempts: 1})
 }
@@ -136,24 +136,24 @@ func TestAnUploadIsOnePlainRequestWithItsChecksum(t *testing.T) {
 }
 
 func TestAnswersOfAServerAreExplained(t *testing.T) {
-	refusal := func(code, more string) string { return "<Error><Code>" + code + "</Code>" + more + "</Error>" }
+	rejection := func(code, more string) string { return "<Error><Code>" + code + "</Code>" + more + "</Error>" }
 	for _, c := range []struct {
 		status     int
 		body, want string
 		kind       error
 	}{
-		{404, refusal("NoSuchKey", ""), "no such object", objects.ErrNotFound},
-		{404, refusal("NoSuchBucket", ""), "has no bucket acme", objects.ErrRefused},
+		{404, rejection("NoSuchKey", ""), "no such object", objects.ErrNotFound},
+		{404, rejection("NoSuchBucket", ""), "has no bucket acme", objects.ErrRejected},
 		{404, "default backend - 404", "not as a valid S3 response", nil},
-		{403, refusal("AccessDenied", ""), "access denied", objects.ErrDenied},
-		{403, refusal("InvalidObjectState", ""), "must be restored from it first", objects.ErrFrozen},
-		{403, refusal("InvalidAccessKeyId", ""), "the access key or secret key is incorrect", objects.ErrRefused},
-		{403, refusal("RequestTimeTooSkewed", ""), "clock", objects.ErrRefused},
-		{400, refusal("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objects.ErrRefused},
-		{503, refusal("SlowDown", ""), "SlowDown", nil},
-		{200, "the whole object", "does not support range requests", objects.ErrRefused},
+		{403, rejection("AccessDenied", ""), "access denied", objects.ErrDenied},
+		{403, rejection("InvalidObjectState", ""), "must be restored from it first", objects.ErrColdStorage},
+		{403, rejection("InvalidAccessKeyId", ""), "the access key or secret key is incorrect", objects.ErrRejected},
+		{403, rejection("RequestTimeTooSkewed", ""), "clock", objects.ErrRejected},
+		{400, rejection("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objects.ErrRejected},
+		{503, rejection("SlowDown", ""), "SlowDown", nil},
+		{200, "the whole object", "does not support range requests", objects.ErrRejected},
 	} {
-		s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) {
+		s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(c.status)
 			_, _ = io.WriteString(w, c.body)
 		}}).client(t, withKeys)
@@ -167,7 +167,7 @@ func TestAnswersOfAServerAreExplained(t *testing.T) {
 
 func TestAWebPageIsNoEmptyBucketAndARefusedKeyIsNotDeleted(t *testing.T) {
 	body := "<html><body>welcome</body></html>"
-	rec := &recorder{answer: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}
+	rec := &recorder{resp: func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }}
 	s := rec.client(t, withKeys)
 	if err := s.List(t.Context(), "points/", nil); err == nil {
 		t.Error("a web page is a listing")
@@ -188,7 +188,7 @@ func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
 		"karst.store.access.key": "a", "karst.store.secret.key": "s",
 	}
 	err := s3test.Open(t, settings).Put(t.Context(), "a.piece", hello)
-	if !errors.Is(err, objects.ErrRefused) || !strings.Contains(err.Error(), "karst.store.ca") {
+	if !errors.Is(err, objects.ErrRejected) || !strings.Contains(err.Error(), "karst.store.ca") {
 		t.Error(err)
 	}
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
@@ -199,7 +199,7 @@ func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
 func TestKeysComeFromTheSettingOrItsFile(t *testing.T) {
 	key, where := strings.Repeat("01", 32), "file://"+t.TempDir()
 	from := func(value string) (*objects.Client, error) {
-		return open.From(where, map[string]string{"karst.store.key": value}, nil)
+		return open.OpenReadOnly(where, map[string]string{"karst.store.key": value}, nil)
 	}
 	must(t, s3test.Open(t, map[string]string{"karst.store": where, "karst.store.key": key}).Put(t.Context(), "a.b", hello))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(key+"\r\n", ""), "\x00") + "\x00"
@@ -228,7 +228,7 @@ func write(t *testing.T, text string) string {
 // No request of this test leaves the process: the recorder stands in for every service.
 func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 	const ofRole = `"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"`
-	answer := func(w http.ResponseWriter, r *http.Request) {
+	resp := func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Host, "sts.") {
 			_, _ = io.WriteString(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">`+
 				`<AssumeRoleWithWebIdentityResult><Credentials>`+
@@ -267,7 +267,7 @@ func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 				name, value, _ := strings.Cut(variable, "=")
 				t.Setenv(name, value)
 			}
-			rec := &recorder{answer: answer}
+			rec := &recorder{resp: resp}
 			err := rec.client(t, c.store).Put(t.Context(), "a.piece", hello)
 			got := fmt.Sprint(err)
 			if err == nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// rig is a Reader over a store into which the test writes archives.
-type rig struct {
+// fixture is a Reader over a store into which the test writes archives.
+type fixture struct {
 	*Reader
 	t      testing.TB
 	store  objects.Store
@@ -27,25 +27,25 @@ type rig struct {
 	budget *memory.Budget
 
 	guard    sync.Mutex
-	pointers map[metadata.PartitionID]metadata.Pointer
+	pointers map[metadata.PartitionID]metadata.ArchivePointer
 	names    uint64
 }
 
-func newRig(t testing.TB, cacheBytes int64) *rig {
+func newFixture(t testing.TB, cacheBytes int64) *fixture {
 	m := objectstest.NewMemory()
-	r := newRigOver(t, m, cacheBytes)
+	r := newFixtureWithStore(t, m, cacheBytes)
 	r.faults = m
 	return r
 }
 
-func newRigOver(t testing.TB, store objects.Store, cacheBytes int64) *rig {
-	r := &rig{
+func newFixtureWithStore(t testing.TB, store objects.Store, cacheBytes int64) *fixture {
+	r := &fixture{
 		t: t, store: store, budget: memory.New(memory.Options{Cache: cacheBytes}),
-		pointers: map[metadata.PartitionID]metadata.Pointer{},
+		pointers: map[metadata.PartitionID]metadata.ArchivePointer{},
 	}
 	r.Reader = New(Options{
 		Store: store, Memory: r.budget, Logger: slog.New(slog.DiscardHandler),
-		Pointer: func(id metadata.PartitionID) metadata.Pointer {
+		Pointer: func(id metadata.PartitionID) metadata.ArchivePointer {
 			r.guard.Lock()
 			defer r.guard.Unlock()
 			return r.pointers[id]
@@ -57,14 +57,14 @@ func newRigOver(t testing.TB, store objects.Store, cacheBytes int64) *rig {
 	return r
 }
 
-func (r *rig) name() metadata.ObjectName {
+func (r *fixture) name() metadata.ObjectName {
 	r.guard.Lock()
 	defer r.guard.Unlock()
 	r.names++
 	return metadata.ObjectName{Generation: 1, Random: r.names}
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
@@ -73,7 +73,7 @@ func (r *rig) must(err error) {
 
 // part is the archive of one partition, and what was written to it.
 type part struct {
-	*rig
+	*fixture
 	id         metadata.PartitionID
 	epoch      metadata.LeaderEpoch
 	blockBytes int64
@@ -82,8 +82,8 @@ type part struct {
 	next       int64
 }
 
-func (r *rig) part(index int32, blockBytes int64) *part {
-	return &part{rig: r, id: metadata.PartitionID{Partition: index}, blockBytes: blockBytes}
+func (r *fixture) part(index int32, blockBytes int64) *part {
+	return &part{fixture: r, id: metadata.PartitionID{Partition: index}, blockBytes: blockBytes}
 }
 
 // batch makes the next batch, with a record of valueBytes for each timestamp.
@@ -100,24 +100,24 @@ func (p *part) batch(valueBytes int, timestamps ...int64) batch.Batch {
 
 // put writes a piece, and adds it to the catalog.
 func (p *part) put(batches []batch.Batch, aborted ...files.AbortedTxn) {
-	w := archive.PieceBuilder{BlockBytes: p.blockBytes}
+	w := archive.DataObjectBuilder{BlockBytes: p.blockBytes}
 	var object []byte
 	for _, b := range batches {
 		p.must(w.Add(b))
 		object = append(object, b...)
 	}
-	piece, index := w.Finish(p.id, p.name(), aborted)
-	p.must(p.store.Put(context.Background(), p.key(piece), objects.Bytes(append(object, index...))))
-	p.catalog.Pieces = append(p.catalog.Pieces, piece)
+	obj, index := w.Finish(p.id, p.name(), aborted)
+	p.must(p.store.Put(context.Background(), p.key(obj), objects.Bytes(append(object, index...))))
+	p.catalog.DataObjects = append(p.catalog.DataObjects, obj)
 }
 
 func (p *part) log() replica.RemoteLog { return replica.RemoteLog{PartitionID: p.id, Epoch: p.epoch} }
 
-func (p *part) key(piece archive.Piece) string { return archive.PieceKey(p.id, piece.Name) }
+func (p *part) key(obj archive.DataObject) string { return archive.DataObjectKey(p.id, obj.Name) }
 
 // fill writes and commits pieces of equal batches, whose timestamp is their offset.
-func (p *part) fill(pieces, batches, valueBytes int) *part {
-	for range pieces {
+func (p *part) fill(dataObjects, batches, valueBytes int) *part {
+	for range dataObjects {
 		for range batches {
 			p.batch(valueBytes, p.next)
 		}
@@ -128,7 +128,7 @@ func (p *part) fill(pieces, batches, valueBytes int) *part {
 }
 
 func (p *part) commit(stable int64) {
-	p.catalog.End, p.catalog.Stable = p.next, stable
+	p.catalog.End, p.catalog.StableOffset = p.next, stable
 	name := p.name()
 	object, pointer, err := p.catalog.Encode(p.id, name)
 	p.must(err)

@@ -81,9 +81,9 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	if r.o.Failures != nil {
 		// A successful read of other offsets does not show that these offsets are readable again. So no
 		// success clears the reported failure; it only expires.
-		r.o.Failures.Report(failing.Work{
-			Part: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
-			Grace: failing.Failover, Expiry: failing.Recent,
+		r.o.Failures.Report(failing.Task{
+			Kind: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
+			Grace: failing.FailoverGrace, Expiry: failing.RetryExpiry,
 		}, fmt.Errorf("offset %d: %w", s.from, err))
 	}
 	if time.Since(r.warned) >= warnInterval {
@@ -108,30 +108,30 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		return got, fmt.Errorf("the object store contains offsets %d to %d, but not offset %d", c.Start, c.End-1, from)
 	}
 	i := c.Find(from)
-	if i == len(c.Pieces) {
+	if i == len(c.DataObjects) {
 		r.setRange(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
 		return loadResult{through: math.MaxInt64}, nil
 	}
-	piece := c.Pieces[i]
-	blocks, whole, err := r.chooseBlocks(ctx, s, piece, from)
+	obj := c.DataObjects[i]
+	blocks, whole, err := r.chooseBlocks(ctx, s, obj, from)
 	if err != nil {
 		return got, err
 	}
 	start, end := blocks[0].Start, blocks[len(blocks)-1].End
 	got.through = c.End
-	if end <= c.Stable {
+	if end <= c.StableOffset {
 		got.through = math.MaxInt64
 	} else if c.End < s.localStart {
 		return got, errGap(c.End, s.localStart)
 	}
-	for p := range c.Aborting(start, end) {
+	for p := range c.WithAbortsIn(start, end) {
 		index, err := r.index(ctx, s.id, p)
 		if err != nil {
 			return got, err
 		}
 		got.aborted = appendOverlappingTxns(got.aborted, index.Aborted, start, end)
 	}
-	_, size := stored.Leading(blocks, math.MaxInt64)
+	_, size := stored.LeadingBlocks(blocks, math.MaxInt64)
 	if err := r.reserveMemory(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
 		return got, err
 	}
@@ -139,18 +139,18 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		return got, err
 	}
 	if whole {
-		got.batches, err = r.partition(s.id.PartitionID).Whole(ctx, piece)
+		got.batches, err = r.partition(s.id.PartitionID).ReadAll(ctx, obj)
 	} else {
-		got.batches, err = r.partition(s.id.PartitionID).Blocks(ctx, piece, blocks, nil)
+		got.batches, err = r.partition(s.id.PartitionID).Blocks(ctx, obj, blocks, nil)
 	}
 	r.metrics.loadedBytes.Add(float64(len(got.batches)))
-	return got, r.suspect(archive.KindPiece, s.id.PartitionID, piece.Name, err)
+	return got, r.reportIfLost(archive.KindDataObject, s.id.PartitionID, obj.Name, err)
 }
 
 // chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small
 // piece is treated as one block and read whole. That saves the request for its index, and lets
 // read-ahead go on to the next piece at once.
-func (r *Reader) chooseBlocks(ctx context.Context, s *span, piece archive.Piece, from int64,
+func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObject, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
 	limit := int64(archive.BlockBytes)
@@ -159,13 +159,13 @@ func (r *Reader) chooseBlocks(ctx context.Context, s *span, piece archive.Piece,
 	}
 	r.mu.Unlock()
 	limit = min(limit, r.spanCache.size/8)
-	blocks = []archive.Block{{Start: piece.Start, End: piece.End, Bytes: piece.ObjectBytes()}}
-	if whole = piece.ObjectBytes() <= limit; !whole {
-		index, err := r.index(ctx, s.id, piece)
+	blocks = []archive.Block{{Start: obj.Start, End: obj.End, Bytes: obj.ObjectBytes()}}
+	if whole = obj.ObjectBytes() <= limit; !whole {
+		index, err := r.index(ctx, s.id, obj)
 		if err != nil {
 			return nil, false, err
 		}
-		blocks, _ = stored.Leading(index.Blocks[index.Find(from):], limit)
+		blocks, _ = stored.LeadingBlocks(index.Blocks[index.Find(from):], limit)
 	}
 	if blocks = r.setRange(s, blocks); blocks == nil {
 		return nil, false, errSuperseded

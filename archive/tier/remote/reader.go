@@ -42,9 +42,9 @@ const (
 	// smallBytes is how many bytes a read may still return while the broker's memory for unsent
 	// responses is used up.
 	smallBytes = 32 << 10
-	// pauseTime is how long a reader waits before it tries again, if the queue of loads is full or
+	// retryDelay is how long a reader waits before it tries again, if the queue of loads is full or
 	// memory is short.
-	pauseTime = 50 * time.Millisecond
+	retryDelay = 50 * time.Millisecond
 )
 
 // Options configures a Reader.
@@ -52,23 +52,23 @@ type Options struct {
 	Store objects.Store
 	// Pointer returns a partition's archive pointer from the metadata. The result must be at least
 	// as new as the pointer that the partition's log has applied.
-	Pointer  func(metadata.PartitionID) metadata.Pointer
+	Pointer  func(metadata.PartitionID) metadata.ArchivePointer
 	Memory   *memory.Budget // the broker's memory budget, whose StoreCache must be set
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
 	// Failures is nil.
 	Topic func(uuid.UUID) string
-	// Suspect, if set, is told of an object that is missing or damaged. It must not block.
-	Suspect  func(archive.Key)
-	Registry prometheus.Registerer // nil: metrics are not registered
+	// OnLostObject, if set, is told of an object that is missing or damaged. It must not block.
+	OnLostObject func(archive.Key)
+	Registry     prometheus.Registerer // nil: metrics are not registered
 }
 
 // Reader implements replica.Remote. It has no goroutine or timer while its cache is empty.
 type Reader struct {
 	o               Options
 	metrics         *metrics
-	rate            pace.Pacer
+	rate            pace.Limiter
 	tasks           *tasks.Group
 	loads, searches *workers
 
@@ -79,7 +79,7 @@ type Reader struct {
 	// that the batches of many readers do not evict the catalogs and indexes that every load needs.
 	spanCache, tableCache *cache
 	expiry                *time.Timer // drops idle entries; nil while both caches are empty
-	pause                 context.Context
+	retryWait             context.Context
 	warned                time.Time
 }
 
@@ -115,7 +115,7 @@ func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPer
 func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
 	s, pending, err := r.findOrLoadSpan(id, q)
 	if s == nil {
-		return replica.RemoteResult{Pending: pending, Lost: err != nil && stored.Gone(err)}, err
+		return replica.RemoteResult{Pending: pending, Lost: err != nil && stored.IsMissingOrCorrupt(err)}, err
 	}
 	lowMemory := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
 	if lowMemory {
@@ -125,8 +125,8 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	if err != nil {
 		return res, err
 	}
-	if q.Committed {
-		res.Aborted, res.Through = appendOverlappingTxns(nil, s.aborted, q.From, res.End), s.through
+	if q.ReadCommitted {
+		res.Aborted, res.AbortedBelow = appendOverlappingTxns(nil, s.aborted, q.From, res.End), s.through
 	}
 	r.metrics.servedBytes.Add(float64(res.Slice.Len()))
 	r.mu.Lock()
@@ -150,13 +150,13 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.spans[id].at(q.From)
-	if s != nil && s.batches != nil && q.Committed && s.through < q.LocalStart {
+	if s != nil && s.batches != nil && q.ReadCommitted && s.through < q.LocalStart {
 		// The span knows the aborted transactions only below s.through, and relied on the local log
 		// for later ones. The local log no longer reaches back that far, so load the span again.
 		r.dropLocked(s)
 		s = nil
 	}
-	if s != nil && s.told != nil && (s.told[q.Reader] || time.Since(s.toldAt) > errorInterval) {
+	if s != nil && s.notified != nil && (s.notified[q.Reader] || time.Since(s.notifiedAt) > errorInterval) {
 		r.dropLocked(s)
 		s = nil
 	}
@@ -170,10 +170,10 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 	case s.err != nil:
 		// Each waiting reader gets the error once. Its next read starts a new load, so it gets at most
 		// one error in each errorInterval.
-		if s.told == nil {
-			s.told, s.toldAt = map[uint64]bool{}, time.Now()
+		if s.notified == nil {
+			s.notified, s.notifiedAt = map[uint64]bool{}, time.Now()
 		}
-		s.told[q.Reader] = true
+		s.notified[q.Reader] = true
 		return nil, nil, s.err
 	case s.batches == nil:
 		r.metrics.misses.Inc()
@@ -186,7 +186,7 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 // serve returns the whole batches of a loaded span that a read asks for. last reports that the span
 // has no batches after them.
 func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bool, err error) {
-	all, err := stored.From(*s.batches, o.From)
+	all, err := stored.BatchesFrom(*s.batches, o.From)
 	if err != nil || len(all) == 0 {
 		return replica.RemoteResult{End: s.end}, true, err
 	}
@@ -210,44 +210,44 @@ func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bo
 	return res, n == len(all), nil
 }
 
-// retryDelayLocked returns a context that ends within pauseTime. Readers share it.
+// retryDelayLocked returns a context that ends within retryDelay. Readers share it.
 func (r *Reader) retryDelayLocked() context.Context {
-	if r.pause == nil || r.pause.Err() != nil {
+	if r.retryWait == nil || r.retryWait.Err() != nil {
 		ctx, end := context.WithCancel(context.Background())
-		r.pause = ctx
-		time.AfterFunc(pauseTime, end)
+		r.retryWait = ctx
+		time.AfterFunc(retryDelay, end)
 	}
-	return r.pause
+	return r.retryWait
 }
 
 func (r *Reader) partition(id metadata.PartitionID) stored.Partition {
 	return stored.Partition{Store: r.o.Store, ID: id}
 }
 
-// suspect reports the object that a read has failed on, if err says that it is lost, and returns
+// reportIfLost reports the object that a read has failed on, if err says that it is lost, and returns
 // err. A catalog stands for any of its pieces.
-func (r *Reader) suspect(kind archive.Kind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
+func (r *Reader) reportIfLost(kind archive.Kind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
 	k := archive.Key{Kind: kind, Partition: id, Name: name}
-	if damage, ok := errors.AsType[*archive.DamageError](err); ok {
-		k, _ = archive.ParseKey(damage.Key)
+	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {
+		k, _ = archive.ParseKey(corruption.Key)
 	}
-	if r.o.Suspect != nil && (stored.Gone(err) || errors.Is(err, objects.ErrWrongKey)) {
-		r.o.Suspect(k)
+	if r.o.OnLostObject != nil && (stored.IsMissingOrCorrupt(err) || errors.Is(err, objects.ErrWrongKey)) {
+		r.o.OnLostObject(k)
 	}
 	return err
 }
 
 // State implements replica.Remote.
-func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (replica.RemoteState, error) {
+func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer) (replica.RemoteState, error) {
 	c, err := r.partition(id).Catalog(ctx, at.Catalog)
 	if err != nil {
-		return replica.RemoteState{}, r.suspect(archive.KindCatalog, id, at.Catalog, err)
+		return replica.RemoteState{}, r.reportIfLost(archive.KindCatalog, id, at.Catalog, err)
 	}
 	return replica.RemoteState{Epochs: c.Epochs, Producers: c.Producers}, nil
 }
 
-// Newer implements replica.Remote.
-func (r *Reader) Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (found bool, err error) {
+// HasNewerCatalog implements replica.Remote.
+func (r *Reader) HasNewerCatalog(ctx context.Context, id metadata.PartitionID, than metadata.ArchivePointer) (found bool, err error) {
 	err = r.o.Store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
 		k, ok := archive.ParseKey(o.Name)
 		found = found || ok && k.Kind == archive.KindCatalog && k.Name.Compare(than.Committed) >= 0
@@ -258,12 +258,12 @@ func (r *Reader) Newer(ctx context.Context, id metadata.PartitionID, than metada
 
 // Batches implements replica.Remote. It bypasses the cache and the rate limit, because the new
 // leader that calls it serves no clients until it returns.
-func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64,
+func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer, from int64,
 	f func([]byte) error,
 ) error {
 	c, err := r.partition(id).Catalog(ctx, at.Catalog)
 	if err != nil {
-		return r.suspect(archive.KindCatalog, id, at.Catalog, err)
+		return r.reportIfLost(archive.KindCatalog, id, at.Catalog, err)
 	}
 	cursor := r.partition(id).Open(c, from)
 	cursor.RangeBytes = rangeBytes
@@ -276,7 +276,7 @@ func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metada
 			err = f(batches)
 		}
 		if err != nil {
-			return r.suspect(archive.KindCatalog, id, at.Catalog, err)
+			return r.reportIfLost(archive.KindCatalog, id, at.Catalog, err)
 		}
 	}
 }

@@ -24,7 +24,7 @@ import (
 // The times in these tests are those of a synctest bubble.
 
 // scattered is an archive with gaps everywhere, batches above the block size, and unordered times.
-func scattered(r *rig, random *rand.Rand) *part {
+func scattered(r *fixture, random *rand.Rand) *part {
 	p := r.part(0, 2<<10)
 	for range 12 {
 		first := len(p.batches)
@@ -52,7 +52,7 @@ func TestReadersGetEveryBatchOnceWhateverTheCacheHolds(t *testing.T) {
 			t.Run(fmt.Sprintf("%d bytes, seed %d", cacheBytes, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					random := rand.New(rand.NewPCG(seed, 1))
-					p := scattered(newRig(t, cacheBytes), random)
+					p := scattered(newFixture(t, cacheBytes), random)
 					p.faults.SetFaults(func(r objectstest.Request) objectstest.Fault {
 						return objectstest.Fault{Delay: time.Duration(r.Name[len(r.Name)-7]%8) * 10 * time.Millisecond}
 					})
@@ -76,7 +76,7 @@ func TestReadersGetEveryBatchOnceWhateverTheCacheHolds(t *testing.T) {
 
 func TestAReadKeepsToItsLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 64<<20).part(0, 0).fill(1, 100, 4<<10)
+		p := newFixture(t, 64<<20).part(0, 0).fill(1, 100, 4<<10)
 		size := len(p.batches[0])
 		for _, c := range []struct {
 			name     string
@@ -93,8 +93,8 @@ func TestAReadKeepsToItsLimits(t *testing.T) {
 			q := p.request(10, c.maxBytes)
 			q.WholeFirst, q.Before = c.whole, c.before
 			res, err := p.await(q)
-			if err != nil || res.Slice.Len() != c.want*size || res.Slice.Held() > 2*c.want*size {
-				t.Errorf("%s: %d bytes that hold %d, want %d: %v", c.name, res.Slice.Len(), res.Slice.Held(), c.want*size, err)
+			if err != nil || res.Slice.Len() != c.want*size || res.Slice.HeapBytes() > 2*c.want*size {
+				t.Errorf("%s: %d bytes that hold %d, want %d: %v", c.name, res.Slice.Len(), res.Slice.HeapBytes(), c.want*size, err)
 			}
 		}
 	})
@@ -102,7 +102,7 @@ func TestAReadKeepsToItsLimits(t *testing.T) {
 
 func TestOnlySmallReadsPassWhileUnreadResponsesFillTheirPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 64<<20).part(0, 0).fill(1, 100, 4<<10).fill(1, 1, 100<<10)
+		p := newFixture(t, 64<<20).part(0, 0).fill(1, 100, 4<<10).fill(1, 1, 100<<10)
 		unread := p.budget.Clients.Responses.Force(int(p.budget.Clients.Responses.Size()))
 		if res, err := p.await(p.request(0, 1<<20)); err != nil || res.Slice.Len() == 0 || res.Slice.Len() > smallBytes {
 			t.Errorf("%d bytes: %v", res.Slice.Len(), err)
@@ -119,7 +119,7 @@ func TestOnlySmallReadsPassWhileUnreadResponsesFillTheirPool(t *testing.T) {
 func TestACrowdOfReadersDoesNotThrashTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const cacheBytes = 2 << 20
-		r := newRig(t, cacheBytes)
+		r := newFixture(t, cacheBytes)
 		var parts []*part
 		for i := range int32(500) {
 			parts = append(parts, r.part(i, 64<<10).fill(2, 2, 16<<10))
@@ -145,7 +145,7 @@ func TestACrowdOfReadersDoesNotThrashTheCache(t *testing.T) {
 
 func TestReadersThatLeaveHoldTheCacheForTenSecondsAtMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1)
+		r := newFixture(t, 1)
 		gone, next := r.part(0, 0).fill(1, 2, 10), r.part(1, 0).fill(1, 1, 10)
 		_, _ = r.Read(gone.log(), gone.request(0, 1))
 		synctest.Wait()
@@ -159,7 +159,7 @@ func TestReadersThatLeaveHoldTheCacheForTenSecondsAtMost(t *testing.T) {
 
 func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1).part(0, 256).fill(3, 2, 200)
+		p := newFixture(t, 1).part(0, 256).fill(3, 2, 200)
 		p.faults.SetFault(objectstest.Fault{Delay: 2 * time.Second}, objects.Get)
 		for from, polls := int64(0), 0; from < 6; polls++ {
 			res, err := p.Read(p.log(), p.request(from, 1<<20))
@@ -174,10 +174,10 @@ func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) 
 }
 
 func TestReadAheadHidesTheStoresLatency(t *testing.T) {
-	for name, c := range map[string]struct{ pieces, batches int }{"large pieces": {3, 256}, "small pieces": {96, 8}} {
+	for name, c := range map[string]struct{ dataObjects, batches int }{"large pieces": {3, 256}, "small pieces": {96, 8}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newRig(t, 128<<20).part(0, 0).fill(c.pieces, c.batches, 63<<10)
+				p := newFixture(t, 128<<20).part(0, 0).fill(c.dataObjects, c.batches, 63<<10)
 				p.faults.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
 				q := p.request(0, 1<<20)
 				q.LocalStart = 200
@@ -208,7 +208,7 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 
 func TestTheRateLimitHoldsLoadsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 10<<10).fill(20, 10, 1<<10)
+		p := newFixture(t, 1<<20).part(0, 10<<10).fill(20, 10, 1<<10)
 		p.SetRate(p.bytes() / 20)
 		began := time.Now()
 		p.consume(p.request(0, 1<<20), func() {})
@@ -221,7 +221,7 @@ func TestTheRateLimitHoldsLoadsBack(t *testing.T) {
 // KAFKA-16780.
 func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0)
+		p := newFixture(t, 1<<20).part(0, 0)
 		long := files.AbortedTxn{ProducerID: 7, First: 1, Last: 201}
 		for i := range int64(101) {
 			p.batch(10, 1)
@@ -234,11 +234,11 @@ func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 		}
 		p.commit(p.next)
 		q := p.request(10, 1)
-		q.Committed = true
+		q.ReadCommitted = true
 		res, err := p.await(q)
 		want := []files.AbortedTxn{{ProducerID: 8, First: 10, Last: 11}, long}
-		if err != nil || !slices.Equal(res.Aborted, want) || res.Through != math.MaxInt64 {
-			t.Errorf("aborted %v through %d: %v", res.Aborted, res.Through, err)
+		if err != nil || !slices.Equal(res.Aborted, want) || res.AbortedBelow != math.MaxInt64 {
+			t.Errorf("aborted %v through %d: %v", res.Aborted, res.AbortedBelow, err)
 		}
 		if n := p.faults.Requests(objects.Get); n != 4 { // the catalog, two indexes, the records
 			t.Errorf("%d requests", n)
@@ -248,12 +248,12 @@ func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 
 func TestAnAbortMarkerThatLeavesTheLogIsFoundInTheArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0).fill(1, 2, 10)
+		p := newFixture(t, 1<<20).part(0, 0).fill(1, 2, 10)
 		p.commit(1) // a transaction is open
 		q := p.request(0, 1<<20)
-		q.Committed = true
-		if res, err := p.await(q); err != nil || res.Through != 2 {
-			t.Fatalf("aborted transactions are known through %d: %v", res.Through, err)
+		q.ReadCommitted = true
+		if res, err := p.await(q); err != nil || res.AbortedBelow != 2 {
+			t.Fatalf("aborted transactions are known through %d: %v", res.AbortedBelow, err)
 		}
 		p.batch(10, 1)
 		txn := files.AbortedTxn{ProducerID: 7, First: 1, Last: 2}
@@ -268,13 +268,13 @@ func TestAnAbortMarkerThatLeavesTheLogIsFoundInTheArchive(t *testing.T) {
 
 func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		_, err := p.await(p.request(0, 1))
 		p.must(err)
-		for _, piece := range p.catalog.Pieces { // as if the pieces were merged and then deleted
-			p.faults.SetRaw(p.key(piece), nil)
+		for _, obj := range p.catalog.DataObjects { // as if the pieces were merged and then deleted
+			p.faults.SetRaw(p.key(obj), nil)
 		}
-		p.catalog.Pieces = nil
+		p.catalog.DataObjects = nil
 		p.put(p.batches)
 		p.commit(p.next)
 		p.consume(p.request(0, 1), func() {})
@@ -283,12 +283,12 @@ func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
 
 func TestALogThatWasCopiedAnewIsNotServedFromTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1<<20)
+		r := newFixture(t, 1<<20)
 		old := r.part(0, 0).fill(2, 2, 10)
 		old.consume(old.request(0, 1), func() {})
-		anew := r.part(0, 0).fill(2, 2, 20)
-		anew.epoch++
-		anew.consume(anew.request(0, 1), func() {})
+		replaced := r.part(0, 0).fill(2, 2, 20)
+		replaced.epoch++
+		replaced.consume(replaced.request(0, 1), func() {})
 	})
 }
 
@@ -300,28 +300,28 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 			p.faults.SetRaw(key(p), object)
 		}
 	}
-	piece := func(p *part) string { return p.key(p.catalog.Pieces[1]) }
+	obj := func(p *part) string { return p.key(p.catalog.DataObjects[1]) }
 	catalog := func(p *part) string { return archive.CatalogKey(p.id, p.pointers[p.id].Catalog) }
 	for name, c := range map[string]struct {
-		harm func(*part)
-		says string
+		harm     func(*part)
+		wantText string
 	}{
-		"an outage":         {func(p *part) { p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway}) }, "away"},
-		"a missing piece":   {func(p *part) { p.faults.SetRaw(piece(p), nil) }, ".piece: no such object"},
+		"an outage":         {func(p *part) { p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable}) }, "away"},
+		"a missing piece":   {func(p *part) { p.faults.SetRaw(obj(p), nil) }, ".piece: no such object"},
 		"a missing catalog": {func(p *part) { p.faults.SetRaw(catalog(p), nil) }, ".catalog: no such object"},
-		"a changed offset":  {flip(piece, 7), ".piece cannot be used"},
-		"a changed index":   {flip(piece, -9), ".piece cannot be used"},
+		"a changed offset":  {flip(obj, 7), ".piece cannot be used"},
+		"a changed index":   {flip(obj, -9), ".piece cannot be used"},
 		"a changed catalog": {flip(catalog, -9), ".catalog cannot be used"},
 		"a later start": {func(p *part) {
-			p.catalog.Start, p.catalog.Pieces = 4, p.catalog.Pieces[2:]
+			p.catalog.Start, p.catalog.DataObjects = 4, p.catalog.DataObjects[2:]
 			p.commit(6)
 		}, "but not offset 2"},
 		"a cleared pointer":  {func(p *part) { delete(p.pointers, p.id) }, "does not contain the location"},
-		"an earlier pointer": {func(p *part) { p.catalog.Pieces, p.next = p.catalog.Pieces[:1], 2; p.commit(2) }, "but not offset 2"},
+		"an earlier pointer": {func(p *part) { p.catalog.DataObjects, p.next = p.catalog.DataObjects[:1], 2; p.commit(2) }, "but not offset 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+				p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 				q, pointer, saved := p.request(2, 1<<20), p.pointers[p.id], map[string][]byte{}
 				for _, name := range p.faults.Names() {
 					saved[name] = p.faults.Raw(name)
@@ -330,7 +330,7 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 				for range 3 {
 					began := time.Now()
 					res, err := p.await(q)
-					if err == nil || !strings.Contains(err.Error(), c.says) || time.Since(began) < time.Second {
+					if err == nil || !strings.Contains(err.Error(), c.wantText) || time.Since(began) < time.Second {
 						t.Fatalf("after %v: up to offset %d, %v", time.Since(began), res.End, err)
 					}
 				}
@@ -347,14 +347,14 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 
 func TestEachWaitingReaderLearnsOfALostObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		q := p.request(2, 1<<20)
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
 		if res, err := p.await(q); err == nil || res.Lost {
 			t.Errorf("an outage gives %+v, %v", res, err)
 		}
 		p.faults.SetFaults(nil)
-		p.faults.SetRaw(p.key(p.catalog.Pieces[1]), nil)
+		p.faults.SetRaw(p.key(p.catalog.DataObjects[1]), nil)
 		_, _ = p.await(q)
 		for q.Reader = 1; q.Reader < 4; q.Reader++ {
 			if res, err := p.Read(p.log(), q); err == nil || !res.Lost {
@@ -370,10 +370,10 @@ func TestEachWaitingReaderLearnsOfALostObject(t *testing.T) {
 
 func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+		p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		var log strings.Builder
 		p.o.Logger = slog.New(slog.NewJSONHandler(&log, nil))
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
 		_, err := p.await(p.request(2, 1<<20))
 		synctest.Wait()
 		if want := `"topic_id":"` + p.id.Topic.String(); err == nil || !strings.Contains(log.String(), want) {
@@ -385,7 +385,7 @@ func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
 func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
-		p := scattered(newRig(t, 32<<10), random)
+		p := scattered(newFixture(t, 32<<10), random)
 		var offsets, times []int64
 		for _, b := range p.batches {
 			first, last := b.BaseTimestamp(), secondTimestamp(t, b)
@@ -414,13 +414,13 @@ func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
 
 func TestOnlyASearchThatNeedsTheStoreFailsWithoutIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newRig(t, 1<<20).part(0, 0).fill(2, 5, 10)
-		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		p := newFixture(t, 1<<20).part(0, 0).fill(2, 5, 10)
+		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
 		q := replica.RemoteRange{RemoteLog: p.log(), LocalStart: 10, Before: 20}
 		if _, found, err := p.OffsetForTime(t.Context(), q, 10); found || err != nil {
 			t.Errorf("a time after the archive: %v, %v", found, err)
 		}
-		if _, _, err := p.OffsetForTime(t.Context(), q, 9); !errors.Is(err, objectstest.ErrAway) {
+		if _, _, err := p.OffsetForTime(t.Context(), q, 9); !errors.Is(err, objectstest.ErrUnavailable) {
 			t.Errorf("a time in the archive: %v", err)
 		}
 		q.LocalStart = 11
@@ -433,7 +433,7 @@ func TestOnlyASearchThatNeedsTheStoreFailsWithoutIt(t *testing.T) {
 // BenchmarkOneReader reads 128 MiB from a directory, as a consumer with default settings does.
 func BenchmarkOneReader(b *testing.B) {
 	store := objects.New(objects.NewDir(b.TempDir()), objects.Options{})
-	p := newRigOver(b, store, 32<<20).part(0, 0).fill(2, 4096, 16<<10)
+	p := newFixtureWithStore(b, store, 32<<20).part(0, 0).fill(2, 4096, 16<<10)
 	b.SetBytes(p.bytes())
 	p.batches = nil
 	b.ReportAllocs()
@@ -448,12 +448,12 @@ func BenchmarkOneReader(b *testing.B) {
 
 func TestOnlyACatalogSinceThePointersCommitIsNewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1<<20)
+		r := newFixture(t, 1<<20)
 		p, other := r.part(1, 1024).fill(1, 1, 10), r.part(10, 1024)
 		for index, want := range []bool{true, false} { // the catalog's stamp has index 0
-			than := metadata.Pointer{Committed: metadata.Stamp{Generation: 1, Index: uint64(index)}}
-			newer, err := r.Newer(t.Context(), p.id, than)
-			elsewhere, _ := r.Newer(t.Context(), other.id, than)
+			than := metadata.ArchivePointer{Committed: metadata.Stamp{Generation: 1, Index: uint64(index)}}
+			newer, err := r.HasNewerCatalog(t.Context(), p.id, than)
+			elsewhere, _ := r.HasNewerCatalog(t.Context(), other.id, than)
 			if newer != want || elsewhere || err != nil {
 				t.Errorf("since index %d: %t, in another partition %t, %v", index, newer, elsewhere, err)
 			}

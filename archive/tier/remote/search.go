@@ -19,14 +19,14 @@ func (r *Reader) Queue(search func()) bool {
 // OffsetForTime implements replica.Remote. If ts is later than all archived records, it makes no
 // request to the object store.
 func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
-) (at commitlog.TimeOffset, found bool, err error) {
+) (at commitlog.TimestampOffset, found bool, err error) {
 	err = r.searchCatalog(ctx, q, ts, func(c *archive.Catalog) error {
 		for from := q.Start; from < q.Before && !found; {
 			i := c.FindTime(from, ts)
-			if i == len(c.Pieces) || c.Pieces[i].Start >= q.Before {
+			if i == len(c.DataObjects) || c.DataObjects[i].Start >= q.Before {
 				break
 			}
-			index, err := r.index(ctx, q.RemoteLog, c.Pieces[i])
+			index, err := r.index(ctx, q.RemoteLog, c.DataObjects[i])
 			if err != nil {
 				return err
 			}
@@ -37,7 +37,7 @@ func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts in
 					}
 				}
 			}
-			from = c.Pieces[i].End
+			from = c.DataObjects[i].End
 		}
 		return nil
 	})
@@ -45,17 +45,17 @@ func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts in
 }
 
 func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block archive.Block, ts int64,
-) (at commitlog.TimeOffset, found bool, err error) {
+) (at commitlog.TimestampOffset, found bool, err error) {
 	err = r.walkBlock(ctx, q, block, func(b batch.Batch) error {
 		if found || b.MaxTimestamp() < ts {
 			return nil
 		}
-		reservation, err := r.o.Memory.Reading.WaitToWork(ctx, batch.StoredDecodeBytes, len(b))
+		reservation, err := r.o.Memory.Reading.WaitWeighted(ctx, batch.StoredDecodeBytes, len(b))
 		if err != nil {
 			return err
 		}
 		defer reservation.Release()
-		at, found, err = commitlog.FirstRecord(b, ts, q.Start, q.Before)
+		at, found, err = commitlog.FirstRecordAtOrAfter(b, ts, q.Start, q.Before)
 		return err
 	})
 	return at, found, err
@@ -65,16 +65,16 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 // piece is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
 	err := r.searchCatalog(ctx, q, floor+1, func(c *archive.Catalog) error {
-		pieces := c.Pieces[c.Find(q.Start):]
-		for _, p := range pieces {
+		dataObjects := c.DataObjects[c.Find(q.Start):]
+		for _, p := range dataObjects {
 			if p.Start >= q.Start {
 				floor = max(floor, p.MaxMillis)
 			}
 		}
-		if len(pieces) == 0 || pieces[0].MaxMillis <= floor {
+		if len(dataObjects) == 0 || dataObjects[0].MaxMillis <= floor {
 			return nil
 		}
-		index, err := r.index(ctx, q.RemoteLog, pieces[0])
+		index, err := r.index(ctx, q.RemoteLog, dataObjects[0])
 		if err != nil {
 			return err
 		}
@@ -136,7 +136,7 @@ func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block arc
 		r.mu.Lock()
 		r.spanCache.pin(&s.entry, time.Time{})
 		r.mu.Unlock()
-		rest, err := stored.From(*s.batches, read.From)
+		rest, err := stored.BatchesFrom(*s.batches, read.From)
 		for read.From = s.end; err == nil && len(rest) > 0; {
 			var b batch.Batch
 			if b, rest, err = batch.Next(rest); err == nil {

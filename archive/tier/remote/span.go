@@ -15,9 +15,9 @@ const (
 	// aheadBytes is the most that is read ahead for one reader, in requests of up to rangeBytes
 	// each.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// leastAheadBytes is the least that one read-ahead request counts towards the limit aheadBytes.
+	// minAheadBytes is the least that one read-ahead request counts towards the limit aheadBytes.
 	// That bounds the number of requests when the archived objects are small.
-	leastAheadBytes = 512 << 10
+	minAheadBytes = 512 << 10
 )
 
 // span is a cached run of a partition's batches, which serves reads at the offsets [from, end).
@@ -37,8 +37,8 @@ type span struct {
 	window     int64 // bytes to read ahead, including this span; 0 unless it is a read-ahead
 	wanted     bool  // a reader has asked for this span
 
-	told   map[uint64]bool // the readers that have got the error of a failed load
-	toldAt time.Time       // when the first did
+	notified   map[uint64]bool // the readers that have got the error of a failed load
+	notifiedAt time.Time       // when the first did
 
 	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn
@@ -151,7 +151,7 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 			s.window = max(s.window, window)
 			return
 		}
-		from, window = s.end, window-max(s.plannedBytes, leastAheadBytes)
+		from, window = s.end, window-max(s.plannedBytes, minAheadBytes)
 	}
 }
 

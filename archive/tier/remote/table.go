@@ -19,14 +19,14 @@ var errNoPointer = errors.New("the cluster's metadata does not contain the locat
 // tableKey identifies the index of a piece in the cache. With a zero piece, it identifies the
 // partition's catalog.
 type tableKey struct {
-	id    replica.RemoteLog
-	piece metadata.ObjectName
+	id  replica.RemoteLog
+	obj metadata.ObjectName
 }
 
 // table is a cached lookup table: either a partition's catalog or a piece's index.
 type table struct {
 	entry
-	pointer metadata.Pointer // the pointer for which the catalog was read; zero for an index
+	pointer metadata.ArchivePointer // the pointer for which the catalog was read; zero for an index
 	catalog *archive.Catalog
 	index   *archive.Index
 }
@@ -42,14 +42,14 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	}
 	l, err := r.getTable(ctx, tableKey{id: id}, tableLoad{
 		objectBytes: pointer.CatalogBytes, pointer: pointer,
-		serves: func(p metadata.Pointer) bool {
+		serves: func(p metadata.ArchivePointer) bool {
 			return p.Catalog == pointer.Catalog || p.End >= localStart && p.Start <= pointer.Start && p.End <= pointer.End
 		},
 		read: func(ctx context.Context, l *table) (err error) {
 			if l.catalog, err = r.partition(id.PartitionID).Catalog(ctx, pointer.Catalog); err == nil {
 				l.catalog.Producers = nil
 			}
-			return r.suspect(archive.KindCatalog, id.PartitionID, pointer.Catalog, err)
+			return r.reportIfLost(archive.KindCatalog, id.PartitionID, pointer.Catalog, err)
 		},
 	})
 	if err != nil {
@@ -63,7 +63,7 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 // catalog under its name. It reports whether the caller should try again at once, which is if the
 // catalog was an old one.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
-	if !stored.Gone(err) {
+	if !stored.IsMissingOrCorrupt(err) {
 		return false
 	}
 	r.mu.Lock()
@@ -74,12 +74,12 @@ func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) boo
 	return old
 }
 
-func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.Piece) (*archive.Index, error) {
-	l, err := r.getTable(ctx, tableKey{id, piece.Name}, tableLoad{
-		objectBytes: piece.IndexBytes,
+func (r *Reader) index(ctx context.Context, id replica.RemoteLog, obj archive.DataObject) (*archive.Index, error) {
+	l, err := r.getTable(ctx, tableKey{id, obj.Name}, tableLoad{
+		objectBytes: obj.IndexBytes,
 		read: func(ctx context.Context, l *table) (err error) {
-			l.index, err = r.partition(id.PartitionID).Index(ctx, piece)
-			return r.suspect(archive.KindPiece, id.PartitionID, piece.Name, err)
+			l.index, err = r.partition(id.PartitionID).Index(ctx, obj)
+			return r.reportIfLost(archive.KindDataObject, id.PartitionID, obj.Name, err)
 		},
 	})
 	if err != nil {
@@ -91,8 +91,8 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 // tableLoad says how to load a catalog or an index that is not in the cache.
 type tableLoad struct {
 	objectBytes int64
-	pointer     metadata.Pointer
-	serves      func(metadata.Pointer) bool // reports whether a cached catalog is new enough; nil for an index
+	pointer     metadata.ArchivePointer
+	serves      func(metadata.ArchivePointer) bool // reports whether a cached catalog is new enough; nil for an index
 	read        func(context.Context, *table) error
 }
 

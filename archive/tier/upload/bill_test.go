@@ -22,8 +22,8 @@ func TestSmallUploadsKeepTheirPause(t *testing.T) {
 		"a start that keeps rising":             {settings: []string{backedUp}, trims: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withRig(t, func(t *testing.T, r *rig) {
-				r.restart(func() { r.minPause = pause })
+			withFixture(t, func(t *testing.T, r *fixture) {
+				r.restart(func() { r.minInterval = pause })
 				r.create(1, c.settings...)
 				p := r.part(0)
 				for range rounds * pause / (2 * time.Second) {
@@ -48,8 +48,8 @@ func TestSmallUploadsKeepTheirPause(t *testing.T) {
 }
 
 func TestFullPiecesDoNotWaitAndSpanSmallSegments(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
-		r.restart(func() { r.minPause = time.Minute })
+	withFixture(t, func(t *testing.T, r *fixture) {
+		r.restart(func() { r.minInterval = time.Minute })
 		r.create(1, tiered, "segment.ms=1")
 		p := r.part(0)
 		for round := range 2 {
@@ -58,8 +58,8 @@ func TestFullPiecesDoNotWaitAndSpanSmallSegments(t *testing.T) {
 				time.Sleep(2 * time.Millisecond)
 			}
 			pass(0)
-			if c := p.catalog(); c.End < int64(64*round+63) || len(c.Pieces) > 5*(round+1) {
-				t.Fatalf("round %d has left %d pieces up to offset %d", round, len(c.Pieces), c.End)
+			if c := p.catalog(); c.End < int64(64*round+63) || len(c.DataObjects) > 5*(round+1) {
+				t.Fatalf("round %d has left %d pieces up to offset %d", round, len(c.DataObjects), c.End)
 			}
 		}
 		pass(2 * time.Minute)
@@ -68,7 +68,7 @@ func TestFullPiecesDoNotWaitAndSpanSmallSegments(t *testing.T) {
 }
 
 func TestCutEndsAlthoughTheStartKeepsRising(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		defer r.Pause()()
 		p := r.part(0)
@@ -78,7 +78,7 @@ func TestCutEndsAlthoughTheStartKeepsRising(t *testing.T) {
 			r.must(err)
 			return propose()
 		})
-		r.must(r.UploadTo(t.Context(), []archive.Target{{PartitionID: p.id, Epoch: p.epoch(), End: 10}})[0])
+		r.must(r.UploadTo(t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: 10}})[0])
 		if puts := r.store.Requests(objects.Put); puts != 2 {
 			t.Errorf("the cut took %d PUTs", puts)
 		}

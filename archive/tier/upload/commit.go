@@ -75,11 +75,11 @@ func (c *committer) run(ctx context.Context) {
 		if all = c.checkOwner(ctx, all); len(all) > 0 {
 			c.propose(ctx, all)
 		}
-		c.pause(ctx)
+		c.waitInterval(ctx)
 	}
 }
 
-func (c *committer) pause(ctx context.Context) bool {
+func (c *committer) waitInterval(ctx context.Context) bool {
 	return tick.Sleep(ctx.Done(), min(commitInterval, c.o.Config.TaskInterval))
 }
 
@@ -103,8 +103,8 @@ func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 // shows which entries were accepted.
 func (c *committer) propose(ctx context.Context, all []commit) {
 	var err error
-	for again := true; again; again = isOutcomeUnknown(err) && c.pause(ctx) {
-		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(c.o.Image()).Claim().Generation}
+	for again := true; again; again = isOutcomeUnknown(err) && c.waitInterval(ctx) {
+		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(c.o.Image()).Ownership().Generation}
 		for _, e := range all {
 			if !e.Pointer.Exists() {
 				e.Pointer.Catalog.Index = e.decidedOn.Index()

@@ -19,7 +19,7 @@ func (u *Uploader) Pause() (resume func()) {
 // UploadTo uploads each partition exactly up to its target offset, and returns an error or nil for
 // each target. Call it during a Pause. If a log starts above its target, its archive is left empty.
 // A partition that was never archived and has no records gets no archive.
-func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []error {
+func (u *Uploader) UploadTo(ctx context.Context, targets []archive.UploadTarget) []error {
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
 	for i, t := range targets {
@@ -35,8 +35,8 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 }
 
 // uploadTo runs upload jobs for one partition until one of them has reached the target.
-func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
-	return u.runJobs(ctx, job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End})
+func (u *Uploader) uploadTo(ctx context.Context, t archive.UploadTarget) error {
+	return u.runJobs(ctx, job{u: u, id: t.PartitionID, epoch: t.Epoch, backupEnd: t.End})
 }
 
 // runJobs runs copies of a job, one at a time, until one has completed it or finds nothing to do.

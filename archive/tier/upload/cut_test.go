@@ -14,39 +14,39 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func (p *part) cut(end int64) error {
-	return p.UploadTo(p.t.Context(), []archive.Target{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
+func (p *part) uploadForBackup(end int64) error {
+	return p.UploadTo(p.t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
 }
 
 func TestNoUploadPassesACut(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(2, backedUp)
 		r.store.SetFault(objectstest.Fault{Delay: time.Second}, objects.Put)
 		p := r.part(0)
-		p.write(16*maxPieces*2 + 7)
+		p.write(16*maxDataObjects*2 + 7)
 		pass(0) // an upload is under way
 		resume := r.Pause()
-		cut, atCut := p.log().End(), len(p.written)
+		backupEnd, bytesAtBackupEnd := p.log().End(), len(p.written)
 		p.write(40)
 		pass(2 * time.Minute)
 		if total, largest := r.Backlog(); total != largest || total != int64(len(p.written))-p.pointer().Bytes {
 			t.Errorf("the backlog is %d and %d, and the pointer %+v", total, largest, p.pointer())
 		}
-		r.must(p.cut(cut))
-		r.must(r.part(1).cut(0))
+		r.must(p.uploadForBackup(backupEnd))
+		r.must(r.part(1).uploadForBackup(0))
 		all := p.written
-		p.written = all[:atCut]
+		p.written = all[:bytesAtBackupEnd]
 		p.checkArchived()
-		if err := p.cut(cut - 1); err == nil {
+		if err := p.uploadForBackup(backupEnd - 1); err == nil {
 			t.Error("a cut below the archive's end is reported as reached")
 		}
-		stale := archive.Target{PartitionID: p.id, Epoch: p.epoch(), End: cut}
+		stale := archive.UploadTarget{PartitionID: p.id, Epoch: p.epoch(), End: backupEnd}
 		r.elect()
-		if r.UploadTo(t.Context(), []archive.Target{stale})[0] == nil {
+		if r.UploadTo(t.Context(), []archive.UploadTarget{stale})[0] == nil {
 			t.Error("a cut of an earlier leader is reported as reached")
 		}
 		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
-		if err := p.cut(cut + 1); err == nil {
+		if err := p.uploadForBackup(backupEnd + 1); err == nil {
 			t.Error("a cut is reported as reached although nothing can be written")
 		}
 		r.store.SetFaults(nil)
@@ -92,7 +92,7 @@ func eager() []string {
 }
 
 func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, eager()...)
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(1, 2))
 		for range 5 {
@@ -109,9 +109,9 @@ func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
 				pass(5 * time.Second)
 			}
 			resume := r.Pause()
-			cut, want := p.log().End(), maps.Clone(table)
+			backupEnd, want := p.log().End(), maps.Clone(table)
 			p.update(table, random, 10)
-			r.must(p.cut(cut))
+			r.must(p.uploadForBackup(backupEnd))
 			resume()
 			if !maps.Equal(p.table(), want) {
 				t.Fatalf("cut %d has %d keys or other values, want %d", round, len(p.table()), len(want))
@@ -125,7 +125,7 @@ func TestEveryCutOfACompactedLogHasItsTable(t *testing.T) {
 }
 
 func TestCompactionWaitsForAWholeUpload(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		r.store.SetFault(objectstest.Fault{Delay: 15 * time.Second}, objects.Put)
 		p := r.part(0)
@@ -147,18 +147,18 @@ func TestCompactionWaitsForAWholeUpload(t *testing.T) {
 }
 
 func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, compacted, backedUp)
 		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
 			if q.Op == objects.Put && r.store.Requests(objects.Put) == 2 {
-				f.Err = objectstest.ErrAway
+				f.Err = objectstest.ErrUnavailable
 			}
 			return f
 		})
 		p := r.part(0)
 		p.write(40)
 		pass(0)
-		if p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.strays()) > 0 {
+		if p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.uncollectable()) > 0 {
 			t.Errorf("the pointer is %+v, and the store has %v", p.pointer(), r.store.Names())
 		}
 		pass(interval)
@@ -167,7 +167,7 @@ func TestFailedWholeUploadCommitsNoPartAndLeaksNothing(t *testing.T) {
 }
 
 func TestCutThatCompactionHasPassedFails(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		defer r.Pause()()
 		p := r.part(0)
@@ -175,19 +175,19 @@ func TestCutThatCompactionHasPassedFails(t *testing.T) {
 			p.write(2)
 			pass(15 * time.Second)
 		}
-		if err := p.cut(2); err == nil || !strings.Contains(err.Error(), "already compacted") {
+		if err := p.uploadForBackup(2); err == nil || !strings.Contains(err.Error(), "already compacted") {
 			t.Errorf("the cut lacks a live key, and its error is %v", err)
 		}
 	})
 }
 
 func TestFullDiskFreesCompactionFromAFailingBackup(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(3, 4))
 		p.update(table, random, 30)
 		pass(0)
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
 		for range 10 {
 			p.update(table, random, 100)
 			pass(15 * time.Second)
@@ -210,7 +210,7 @@ func TestFullDiskFreesCompactionFromAFailingBackup(t *testing.T) {
 }
 
 func TestFormerlyCompactedLogIsTieredWithItsGaps(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, eager()...)
 		p, table, random := r.part(0), map[string]string{}, rand.New(rand.NewPCG(5, 6))
 		for range 5 {
@@ -227,14 +227,14 @@ func TestFormerlyCompactedLogIsTieredWithItsGaps(t *testing.T) {
 }
 
 func TestFullDiskIsFreedByUploads(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone, "file.delete.delay.ms=0")
-		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrUnavailable})
 		p := r.part(0)
 		p.write(500)
 		r.fillDisk(p.log().Size())
 		pass(time.Minute)
-		if p.log().Unwritable() == nil || p.log().LocalStart() != 0 {
+		if p.log().CheckWritable() == nil || p.log().LocalStart() != 0 {
 			t.Fatalf("the disk is not full: %+v", p.state())
 		}
 		r.store.SetFaults(nil)

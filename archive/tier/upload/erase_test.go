@@ -14,7 +14,7 @@ import (
 const deadline = time.Hour
 
 // newTable returns a compacted partition that is backed up, and has 30 keys that never change.
-func newTable(r *rig, settings ...string) *part {
+func newTable(r *fixture, settings ...string) *part {
 	r.create(1, append(append(eager(), backedUp), settings...)...)
 	p := r.part(0)
 	for i := range 30 {
@@ -41,7 +41,7 @@ func (p *part) stores(secret string) bool { return bytes.Contains(p.archived(), 
 // back.
 func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 	for _, limit := range []string{"max.compaction.lag.ms", "karst.backup.retention.ms"} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			p, setRetention := newTable(r), func() { r.SetBackupRetention(deadline) }
 			if limit == "max.compaction.lag.ms" {
 				r.alter(fmt.Sprint(limit, "=", deadline.Milliseconds()))
@@ -74,13 +74,13 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 }
 
 func TestCutHasNothingThatIsPastItsDeadline(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		r.SetBackupRetention(deadline)
 		p.erase("SECRET")
 		defer r.Pause()()
 		pass(deadline)
-		r.must(p.cut(p.log().End()))
+		r.must(p.uploadForBackup(p.log().End()))
 		if p.stores("SECRET") || len(p.table()) != 30 {
 			t.Errorf("the backup has the erased record, or %d keys", len(p.table()))
 		}
@@ -88,7 +88,7 @@ func TestCutHasNothingThatIsPastItsDeadline(t *testing.T) {
 }
 
 func TestTieringStartsFromTheLogAsItIs(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		p.erase("SECRET")
 		resume := r.Pause() // local retention comes first

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	noCut = -1
-	// maxPieces is the most pieces that one job uploads, unless it uploads a whole compacted log.
+	noBackupEnd = -1
+	// maxDataObjects is the most pieces that one job uploads, unless it uploads a whole compacted log.
 	// The job then commits its progress, and other partitions get their turn.
-	maxPieces = 16
+	maxDataObjects = 16
 	// syncTimeout is how long a job waits for the disk before it uploads only what is synced already.
 	syncTimeout = 5 * time.Second
 	// A job reserves memory: jobBytes for its buffers, and catalogFactor times the size of the
@@ -37,18 +37,18 @@ const (
 // it has left, and the next job starts from the committed pointer. A partition has at most one job
 // at a time on a broker.
 type job struct {
-	u     *Uploader
-	id    metadata.PartitionID
-	epoch metadata.LeaderEpoch
-	cut   int64 // the offset up to which a backup needs the partition uploaded, or noCut
+	u         *Uploader
+	id        metadata.PartitionID
+	epoch     metadata.LeaderEpoch
+	backupEnd int64 // the offset up to which a backup needs the partition uploaded, or noBackupEnd
 	// lost are the pieces that the job is to replace. A job with such pieces adds no records.
-	lost []archive.Piece
+	lost []archive.DataObject
 
 	*partitionView
-	plan   archive.Plan
-	pieces []archive.Piece // the pieces that this job has uploaded
-	wrote  bool            // the store may have objects of this job
-	resume func()          // resumes the log's compaction; nil if this job has not paused it
+	plan        archive.UploadPlan
+	dataObjects []archive.DataObject // the pieces that this job has uploaded
+	wrote       bool                 // the store may have objects of this job
+	resume      func()               // resumes the log's compaction; nil if this job has not paused it
 
 	usedStore bool // the job has made a request to the object store
 	committed bool // the job has committed a new archive pointer
@@ -66,9 +66,9 @@ func (j *job) run(ctx context.Context) error {
 	next, err := j.prepare(ctx)
 	switch {
 	case next != nil:
-		refused := j.commit(ctx, *next)
-		j.committed = refused == nil
-		return cmp.Or(err, refused)
+		commitErr := j.commit(ctx, *next)
+		j.committed = commitErr == nil
+		return cmp.Or(err, commitErr)
 	case err != nil && j.wrote:
 		// Garbage collection keeps every object that is newer than the partition's last commit.
 		// Committing the old pointer again makes this job's objects collectable. They would
@@ -78,20 +78,20 @@ func (j *job) run(ctx context.Context) error {
 	return err
 }
 
-func (j *job) commit(ctx context.Context, p metadata.Pointer) error {
+func (j *job) commit(ctx context.Context, p metadata.ArchivePointer) error {
 	e := metadata.ArchiveCommit{PartitionID: j.id, LeaderEpoch: j.epoch, Previous: j.Pointer.Committed, Pointer: p}
 	return j.u.commits.commit(ctx, commit{ArchiveCommit: e, decidedOn: j.im, usedStore: !j.plan.Clear})
 }
 
 // prepare plans the job and uploads its objects. It returns the archive pointer to commit, or nil
 // if there is nothing to commit.
-func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
+func (j *job) prepare(ctx context.Context) (*metadata.ArchivePointer, error) {
 	if err := j.makePlan(ctx); err != nil {
 		return nil, err
 	}
 	if j.plan.Clear {
 		j.complete = true
-		return &metadata.Pointer{}, nil
+		return &metadata.ArchivePointer{}, nil
 	}
 	if !j.plan.Write && !j.MayExpire(j.u.o.Now()) {
 		j.complete = true
@@ -110,27 +110,27 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 		return nil, err
 	}
 	j.usedStore = true
-	if err := j.learnAge(ctx); err != nil {
+	if err := j.loadResetTime(ctx); err != nil {
 		return nil, err
 	}
 	previous, err := j.readCatalog(ctx)
-	if stored.Gone(err) && !j.Tiered && j.Start >= j.LocalStart {
+	if stored.IsMissingOrCorrupt(err) && !j.Tiered && j.Start >= j.LocalStart {
 		// The catalog is lost, but the local log still has all records. Clear the pointer, so that
 		// the next job uploads them again.
-		return &metadata.Pointer{}, err
-	} else if stored.Gone(err) {
-		j.u.o.Suspect(archive.Key{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
+		return &metadata.ArchivePointer{}, err
+	} else if stored.IsMissingOrCorrupt(err) {
+		j.u.o.OnLostObject(archive.Key{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
 	}
 	if err == nil {
 		err = j.applyRetention(ctx, previous)
 	}
-	if err == nil && j.plan.Whole {
+	if err == nil && j.plan.FullLog {
 		err = j.pauseCompaction(ctx)
 	}
 	if err != nil || !j.plan.Write {
 		return nil, err
 	}
-	if j.plan.Anew {
+	if j.plan.Reset {
 		previous = &archive.Catalog{}
 	}
 	if err := j.replaceLost(ctx, previous); err != nil {
@@ -146,24 +146,24 @@ func (j *job) makePlan(ctx context.Context) error {
 	if err != nil || j.partitionView != nil && v.Pointer != j.Pointer {
 		return errors.Join(errSuperseded, err)
 	}
-	j.partitionView, j.plan = v, archive.Plan{}
+	j.partitionView, j.plan = v, archive.UploadPlan{}
 	if j.lost != nil {
 		if v.End < v.Pointer.End { // a new leader's high watermark may be behind
 			return errBehind
 		}
 		if err = errors.Join(j.u.measureBacklog(v), v.log.Load()); err == nil {
-			v.Reach = v.log.Compactor().Reach()
-			j.plan, err = v.DecideMend(j.lost)
+			v.CompactedUpTo = v.log.Compactor().CompactedUpTo()
+			j.plan, err = v.PlanRepairUpload(j.lost)
 		}
 		return err
 	}
-	if j.cut != noCut {
-		v.End = max(j.cut, v.Start)
-		if err = replica.WaitOnDisk(ctx, v.part, j.epoch, v.End); err == nil {
+	if j.backupEnd != noBackupEnd {
+		v.End = max(j.backupEnd, v.Start)
+		if err = replica.WaitLocalSync(ctx, v.part, j.epoch, v.End); err == nil {
 			err = j.u.measureBacklog(v)
 		}
 		if err == nil {
-			j.plan, err = v.DecideCut(j.cut)
+			j.plan, err = v.PlanBackupUpload(j.backupEnd)
 		}
 		return err
 	}
@@ -174,11 +174,11 @@ func (j *job) makePlan(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	if replica.WaitOnDisk(limited, v.part, j.epoch, v.End) != nil {
+	if replica.WaitLocalSync(limited, v.part, j.epoch, v.End) != nil {
 		v.End = min(v.End, v.log.SyncedEnd())
 	}
 	if err = j.u.measureBacklog(v); err == nil {
-		j.plan, err = v.Decide(j.u.o.Wall())
+		j.plan, err = v.PlanPeriodicUpload(j.u.o.Wall())
 	}
 	return err
 }
@@ -186,7 +186,7 @@ func (j *job) makePlan(ctx context.Context) error {
 // readCatalog reads the partition's current catalog from the object store. Caching it between jobs
 // would cost memory for every partition.
 func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
-	if !j.Pointer.Exists() || j.plan.Anew {
+	if !j.Pointer.Exists() || j.plan.Reset {
 		return &archive.Catalog{}, nil
 	}
 	return stored.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
@@ -195,12 +195,12 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 // applyRetention raises the log start offset as far as retention asks, and then plans the job
 // again.
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
-	start := j.Expire(j.u.o.Now(), c.Pieces)
-	j.u.updatePast(j.partitionView, func(p *past) { p.uploadTimes = j.UploadTimes })
-	if start == j.Start || j.plan.Whole { // the catalog was not read for a whole upload
+	start := j.Expire(j.u.o.Now(), c.DataObjects)
+	j.u.updateHistory(j.partitionView, func(p *uploadHistory) { p.uploadTimes = j.UploadTimes })
+	if start == j.Start || j.plan.FullLog { // the catalog was not read for a whole upload
 		return nil
 	}
-	if err := replica.RaiseStart(j.part, j.epoch, start); err != nil {
+	if err := replica.RaiseTieredLogStart(j.part, j.epoch, start); err != nil {
 		return err
 	}
 	j.u.o.Logger.Info("log start raised by retention", "topic", j.topic, "partition", j.id.Partition, "offset", start)
@@ -213,12 +213,12 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	for {
 		if resume, ok := j.log.Compactor().Pause(); ok {
 			j.resume = resume
-			if err := j.makePlan(ctx); err != nil || j.plan.Whole {
+			if err := j.makePlan(ctx); err != nil || j.plan.FullLog {
 				return err
 			}
 			return errSuperseded
 		}
-		if !tick.Sleep(ctx.Done(), tick.Base) {
+		if !tick.Sleep(ctx.Done(), tick.BaseInterval) {
 			return ctx.Err()
 		}
 	}
@@ -226,7 +226,7 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 
 // writeObjects uploads the new objects of batches (pieces), and then a catalog that lists both the
 // previous and the new pieces.
-func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
+func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*metadata.ArchivePointer, error) {
 	// Read the leader epochs before the upload, because the log forgets those below its start
 	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the
 	// next leader drop its records.
@@ -238,19 +238,19 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 		return nil, errSuperseded
 	}
 	producers := j.continueProducers(previous)
-	end, failed := j.writePieces(ctx, producers)
-	if failed != nil && (j.plan.Whole || len(j.pieces) == 0) {
+	end, failed := j.writeDataObjects(ctx, producers)
+	if failed != nil && (j.plan.FullLog || len(j.dataObjects) == 0) {
 		return nil, failed
 	}
-	next := previous.Next(j.Start, end, j.pieces, epochs)
-	if j.plan.Anew || end != previous.End {
+	next := previous.Next(j.Start, end, j.dataObjects, epochs)
+	if j.plan.Reset || end != previous.End {
 		if failed != nil { // the producer state already includes batches whose upload failed
 			producers = nil
 		}
 		err = j.setProducers(next, producers)
 	}
-	if err == nil && failed == nil && len(j.pieces) > 0 {
-		err = j.mergeSmallPieces(ctx, next)
+	if err == nil && failed == nil && len(j.dataObjects) > 0 {
+		err = j.mergeSmallDataObjects(ctx, next)
 	}
 	if err != nil {
 		return nil, err
@@ -263,7 +263,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	if err != nil {
 		return nil, err
 	}
-	j.complete = end >= j.plan.Due && len(j.pieces) < maxPieces || end == j.plan.End
+	j.complete = end >= j.plan.Due && len(j.dataObjects) < maxDataObjects || end == j.plan.End
 	return &pointer, failed
 }
 

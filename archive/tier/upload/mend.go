@@ -21,9 +21,9 @@ import (
 
 var errBehind = errors.New("the leader's high watermark is still below the end offset in the object store")
 
-// Mend uploads lost pieces again from this broker's replica, as far as that has their records. It
+// Repair uploads lost pieces again from this broker's replica, as far as that has their records. It
 // returns the pieces that it has stored under their own names.
-func (u *Uploader) Mend(ctx context.Context, m archive.Mending) (mended []metadata.ObjectName, err error) {
+func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
 	id := m.Catalog.Partition
 	p, err := u.o.Replicas.ByID(id.Topic, id.Partition)
 	if err != nil {
@@ -34,27 +34,27 @@ func (u *Uploader) Mend(ctx context.Context, m archive.Mending) (mended []metada
 		return nil, err
 	}
 	asked := map[metadata.ObjectName]bool{}
-	for _, name := range m.Pieces {
+	for _, name := range m.DataObjects {
 		asked[name] = true
 	}
-	c.Pieces = slices.DeleteFunc(c.Pieces, func(p archive.Piece) bool { return !asked[p.Name] })
-	if len(c.Pieces) == 0 {
+	c.DataObjects = slices.DeleteFunc(c.DataObjects, func(p archive.DataObject) bool { return !asked[p.Name] })
+	if len(c.DataObjects) == 0 {
 		return nil, nil
 	}
 	if m.Replace {
 		_, epoch := p.Leader()
-		return nil, u.runJobs(ctx, job{u: u, id: id, epoch: epoch, cut: noCut, lost: c.Pieces})
+		return nil, u.runJobs(ctx, job{u: u, id: id, epoch: epoch, backupEnd: noBackupEnd, lost: c.DataObjects})
 	}
 	log, err := replica.ReplicaLog(p)
 	if err != nil {
 		return nil, err
 	}
 	j := job{u: u, id: id, partitionView: &partitionView{id: id, part: p, log: log}}
-	return j.putAgain(ctx, c)
+	return j.reupload(ctx, c)
 }
 
-// putAgain stores those pieces of c under their own names that the log gives unchanged.
-func (j *job) putAgain(ctx context.Context, c *archive.Catalog) (mended []metadata.ObjectName, _ error) {
+// reupload stores those pieces of c under their own names that the log gives unchanged.
+func (j *job) reupload(ctx context.Context, c *archive.Catalog) (repaired []metadata.ObjectName, _ error) {
 	if err := j.u.writers.Acquire(ctx); err != nil {
 		return nil, err
 	}
@@ -62,56 +62,56 @@ func (j *job) putAgain(ctx context.Context, c *archive.Catalog) (mended []metada
 	if err := errors.Join(j.u.o.Owner.await(ctx), j.log.Load()); err != nil {
 		return nil, err
 	}
-	for _, p := range c.Pieces {
-		if p.StandsIn() || p.Start < j.log.LocalStart() || p.End > j.log.HighWatermark() ||
+	for _, p := range c.DataObjects {
+		if p.IsPlaceholder() || p.Start < j.log.LocalStart() || p.End > j.log.HighWatermark() ||
 			j.log.EpochAt(p.End-1) != files.EpochAt(c.Epochs, p.End-1) {
 			continue
 		}
-		d, err := j.preparePiece(ctx, draft{p.Name, p.Start, p.End, p.Bytes, math.MaxInt}, nil)
+		d, err := j.prepareDataObject(ctx, dataObjectSpec{p.Name, p.Start, p.End, p.Bytes, math.MaxInt}, nil)
 		if err != nil {
-			return mended, err
+			return repaired, err
 		} else if d == nil {
 			continue
 		}
 		d.UploadedMillis, d.Merges = p.UploadedMillis, p.Merges
-		if d.Piece != p {
+		if d.DataObject != p {
 			d.batches.Release()
 			continue
 		}
-		if err := j.putPiece(ctx, d); err != nil {
-			return mended, err
+		if err := j.putDataObject(ctx, d); err != nil {
+			return repaired, err
 		}
-		mended = append(mended, p.Name)
+		repaired = append(repaired, p.Name)
 	}
-	return mended, nil
+	return repaired, nil
 }
 
 // replaceLost uploads the records of the job's lost pieces that the log has, and lists the new
 // pieces in c.
 func (j *job) replaceLost(ctx context.Context, c *archive.Catalog) error {
 	for _, lost := range j.lost {
-		i, from := c.Find(lost.Start), j.Replaceable(lost)
-		if i == len(c.Pieces) || c.Pieces[i].Name != lost.Name || from == lost.End {
+		i, from := c.Find(lost.Start), j.ReplaceableFrom(lost)
+		if i == len(c.DataObjects) || c.DataObjects[i].Name != lost.Name || from == lost.End {
 			continue
 		}
-		var pieces []archive.Piece
+		var dataObjects []archive.DataObject
 		if from > max(lost.Start, j.Start) { // the log lacks the first offsets of a stand-in
-			pieces = append(pieces, c.Pieces[i])
-			pieces[0].End = from
+			dataObjects = append(dataObjects, c.DataObjects[i])
+			dataObjects[0].End = from
 		}
 		for from < lost.End {
-			d, err := j.preparePiece(ctx, j.draft(from, lost.End, math.MaxInt), nil)
+			d, err := j.prepareDataObject(ctx, j.newSpec(from, lost.End, math.MaxInt), nil)
 			if err != nil {
 				return err
 			} else if d == nil {
 				break
 			}
-			if err := j.putPiece(ctx, d); err != nil {
+			if err := j.putDataObject(ctx, d); err != nil {
 				return err
 			}
-			pieces, from = append(pieces, d.Piece), d.End
+			dataObjects, from = append(dataObjects, d.DataObject), d.End
 		}
-		c.Pieces = slices.Replace(c.Pieces, i, i+1, pieces...)
+		c.DataObjects = slices.Replace(c.DataObjects, i, i+1, dataObjects...)
 	}
 	return nil
 }

@@ -13,25 +13,25 @@ import (
 )
 
 // lose deletes pieces, and returns the request to mend them.
-func (p *part) lose(pieces ...archive.Piece) archive.Mending {
-	m := archive.Mending{Catalog: archive.Key{Kind: archive.KindCatalog, Partition: p.id, Name: p.pointer().Catalog}}
-	for _, piece := range pieces {
-		p.store.SetRaw(archive.PieceKey(p.id, piece.Name), nil)
-		m.Pieces = append(m.Pieces, piece.Name)
+func (p *part) lose(dataObjects ...archive.DataObject) archive.RepairRequest {
+	m := archive.RepairRequest{Catalog: archive.Key{Kind: archive.KindCatalog, Partition: p.id, Name: p.pointer().Catalog}}
+	for _, obj := range dataObjects {
+		p.store.SetRaw(archive.DataObjectKey(p.id, obj.Name), nil)
+		m.DataObjects = append(m.DataObjects, obj.Name)
 	}
 	return m
 }
 
-func (p *part) mend(m archive.Mending, replace bool) []metadata.ObjectName {
+func (p *part) repair(m archive.RepairRequest, replace bool) []metadata.ObjectName {
 	p.t.Helper()
 	m.Replace = replace
-	mended, err := p.Mend(p.t.Context(), m)
+	repaired, err := p.Repair(p.t.Context(), m)
 	p.must(err)
-	return mended
+	return repaired
 }
 
 func TestLostPieceIsStoredAgainByteForByte(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp, "segment.ms=1")
 		p := r.part(0)
 		for range 40 {
@@ -39,11 +39,11 @@ func TestLostPieceIsStoredAgainByteForByte(t *testing.T) {
 			time.Sleep(2 * time.Millisecond)
 		}
 		pass(2 * time.Minute)
-		pieces, before := p.catalog().Pieces, p.pointer()
-		key := archive.PieceKey(p.id, pieces[1].Name)
-		object, m := r.store.Raw(key), p.lose(pieces...)
-		if mended := p.mend(m, false); !slices.Equal(mended, m.Pieces) || !bytes.Equal(r.store.Raw(key), object) {
-			t.Errorf("mended %v of %v, or with other bytes", mended, m.Pieces)
+		dataObjects, before := p.catalog().DataObjects, p.pointer()
+		key := archive.DataObjectKey(p.id, dataObjects[1].Name)
+		object, m := r.store.Raw(key), p.lose(dataObjects...)
+		if repaired := p.repair(m, false); !slices.Equal(repaired, m.DataObjects) || !bytes.Equal(r.store.Raw(key), object) {
+			t.Errorf("mended %v of %v, or with other bytes", repaired, m.DataObjects)
 		}
 		p.checkArchived()
 		if p.pointer() != before {
@@ -53,34 +53,34 @@ func TestLostPieceIsStoredAgainByteForByte(t *testing.T) {
 }
 
 func TestOtherRecordsAtTheSameOffsetsMendNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		defer r.Pause()()
 		p := r.part(0)
 		p.write(2)
-		r.must(p.cut(2))
-		m := p.lose(p.catalog().Pieces...)
+		r.must(p.uploadForBackup(2))
+		m := p.lose(p.catalog().DataObjects...)
 		r.alter("karst.backup=false")
 		r.elect()
 		r.must(p.log().TruncateTo(int32(p.epoch()), 0))
 		p.write(2)
-		if mended := p.mend(m, false); len(mended) > 0 {
-			t.Errorf("records of another leader epoch were stored as %v", mended)
+		if repaired := p.repair(m, false); len(repaired) > 0 {
+			t.Errorf("records of another leader epoch were stored as %v", repaired)
 		}
 	})
 }
 
 func TestCompactedLogReplacesALostPieceAsAWhole(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		p.erase("SECRET")
 		p.append(batch.BuilderOptions{}, "0", []byte("new"))
 		pass(2 * time.Minute)
-		m := p.lose(p.catalog().Pieces[0])
-		if mended := p.mend(m, false); len(mended) > 0 {
-			t.Errorf("a compacted log gave the pieces %v", mended)
+		m := p.lose(p.catalog().DataObjects[0])
+		if repaired := p.repair(m, false); len(repaired) > 0 {
+			t.Errorf("a compacted log gave the pieces %v", repaired)
 		}
-		p.mend(m, true)
+		p.repair(m, true)
 		if table := p.table(); len(table) != 30 || table["0"] != "new" || p.stores("SECRET") {
 			t.Errorf("the archive has %d keys, or old values", len(table))
 		}
@@ -88,7 +88,7 @@ func TestCompactedLogReplacesALostPieceAsAWhole(t *testing.T) {
 }
 
 func TestStandInIsReplacedAsFarAsTheDiskReaches(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone)
 		p := r.part(0)
 		p.write(4)
@@ -98,19 +98,19 @@ func TestStandInIsReplacedAsFarAsTheDiskReaches(t *testing.T) {
 		p.write(4)
 		pass(2 * time.Minute)
 		c, name := p.catalog(), p.pointer().Catalog
-		standIn := archive.StandIn(metadata.ObjectName{Random: 1}, archive.Range{End: 8}, c.Pieces[1].MaxMillis, -1)
-		c.Pieces = []archive.Piece{standIn}
+		placeholder := archive.Placeholder(metadata.ObjectName{Random: 1}, archive.Range{End: 8}, c.DataObjects[1].MaxMillis, -1)
+		c.DataObjects = []archive.DataObject{placeholder}
 		object, _, err := c.Encode(p.id, name)
 		r.must(err)
 		r.store.SetRaw(archive.CatalogKey(p.id, name), object)
-		p.mend(p.lose(c.Pieces...), true)
+		p.repair(p.lose(c.DataObjects...), true)
 		c = p.catalog()
-		if len(c.Pieces) != 2 || !c.Pieces[0].StandsIn() || c.Pieces[0].End != 4 {
-			t.Fatalf("the pieces are %+v", c.Pieces)
+		if len(c.DataObjects) != 2 || !c.DataObjects[0].IsPlaceholder() || c.DataObjects[0].End != 4 {
+			t.Fatalf("the pieces are %+v", c.DataObjects)
 		}
-		got, err := p.stored().Whole(t.Context(), c.Pieces[1])
+		got, err := p.stored().ReadAll(t.Context(), c.DataObjects[1])
 		puts := r.store.Requests(objects.Put)
-		p.mend(p.lose(c.Pieces[0]), true)
+		p.repair(p.lose(c.DataObjects[0]), true)
 		if err != nil || !bytes.Equal(got, p.written) || r.store.Requests(objects.Put) != puts {
 			t.Errorf("the new piece has other records, or a hopeless mending cost PUTs: %v", err)
 		}

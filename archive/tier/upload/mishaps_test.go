@@ -15,7 +15,7 @@ import (
 )
 
 func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.write(40) // one piece is due, and more may follow if they are full
@@ -36,7 +36,7 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 //
 // A broker that cannot decrypt the newest catalog neither uploads nor deletes.
 func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		withKeys := func(digits ...string) *objects.Client {
 			var keys objects.Keys
 			for _, digit := range digits {
@@ -57,7 +57,7 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 		for store, want := range map[*objects.Client]error{
 			withKeys("2"): objects.ErrWrongKey, withKeys(): objects.ErrNoKey, withKeys("2", "1"): nil,
 		} {
-			owner := &Owner{Store: store, Image: r.image, Logger: r.o.Logger}
+			owner := &OwnerChecker{Store: store, Image: r.image, Logger: r.o.Logger}
 			if err := owner.await(t.Context()); !errors.Is(err, want) || !errors.Is(owner.Halted(), want) {
 				t.Errorf("%v, want %v", err, want)
 			}
@@ -68,7 +68,7 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 // The first local segments are lost. They held the archive's end offset, and the start of the
 // archive's last leader epoch.
 func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, keepsNone, rolling)
 		p := r.part(0)
 		p.write(16)
@@ -107,7 +107,7 @@ func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
 }
 
 func TestBackupOfACompactedLogKeepsLostRecordsUntilTheLossIsDismissed(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, "karst.backup=true", "cleanup.policy=compact", rolling)
 		p := r.part(0)
 		for _, key := range "abcdef" {
@@ -127,7 +127,7 @@ func TestBackupOfACompactedLogKeepsLostRecordsUntilTheLossIsDismissed(t *testing
 		if got := p.pointer(); got.Start != 0 || got.Bytes != whole {
 			t.Fatalf("the archive had %d bytes, and is %+v", whole, got)
 		}
-		r.must(r.dirs.DismissLosses([]string{r.dirs.Losses()[0].ID}))
+		r.must(r.dirs.DismissLosses([]string{r.dirs.LossReports()[0].ID}))
 		pass(2 * interval)
 		if got := p.pointer(); got.Bytes >= whole {
 			t.Errorf("the archive is never replaced: %+v", p.state())

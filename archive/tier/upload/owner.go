@@ -26,7 +26,7 @@ var (
 	errOwnerUnchecked = errors.New("this broker has not yet checked which cluster owns the object store")
 )
 
-// Owner checks periodically that the object store belongs to this cluster.
+// OwnerChecker checks periodically that the object store belongs to this cluster.
 //
 // It compares the store's owner object with the ownership in the cluster's metadata. Until they are
 // known to agree, the broker is halted: it neither uploads nor deletes local segments. Otherwise it
@@ -34,14 +34,14 @@ var (
 // directory which the other brokers cannot see. A check by the controller alone would miss the
 // second case, so every broker makes its own. The broker must also be able to decrypt what the
 // cluster has written.
-type Owner struct {
+type OwnerChecker struct {
 	Store    objects.Store
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
-	// Suspect, if set, is called when a check finds the owner object missing, damaged or another
+	// OnOwnerMismatch, if set, is called when a check finds the owner object missing, damaged or another
 	// cluster's. It must not block.
-	Suspect func()
+	OnOwnerMismatch func()
 
 	last atomic.Pointer[ownerCheck]
 	key  stored.KeyCheck
@@ -55,7 +55,7 @@ type ownerCheck struct {
 
 // Halted returns why this broker must not use the object store, or nil if it may. It answers from
 // the last check, and makes no request.
-func (o *Owner) Halted() error {
+func (o *OwnerChecker) Halted() error {
 	im, last := o.Image(), o.last.Load()
 	switch err := errIfUnclaimed(im); {
 	case err != nil:
@@ -67,12 +67,12 @@ func (o *Owner) Halted() error {
 }
 
 func errIfUnclaimed(im *metadata.Image) error {
-	switch metadata.ArchivesOf(im).Claim().State {
-	case metadata.ClaimHeld:
+	switch metadata.ArchivesOf(im).Ownership().State {
+	case metadata.OwnershipHeld:
 		return nil
-	case metadata.ClaimReleased:
+	case metadata.OwnershipReleased:
 		if stored.TakeOverCancelled(im) {
-			return stored.ErrCancelled
+			return stored.ErrTakeOverCancelled
 		}
 		return errReleased
 	}
@@ -81,23 +81,23 @@ func errIfUnclaimed(im *metadata.Image) error {
 
 // Run checks the store's owner object until ctx ends: once in each Interval while the broker is
 // halted, and otherwise less often.
-func (o *Owner) Run(ctx context.Context) error {
+func (o *OwnerChecker) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		pause := o.Interval
+		interval := o.Interval
 		switch {
 		case errIfUnclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
-			pause = min(pause, tick.Base)
+			interval = min(interval, tick.BaseInterval)
 		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
 			_ = o.check(ctx) // check saves its result for Halted
 		}
-		tick.Sleep(ctx.Done(), tick.Until(time.Now(), pause))
+		tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), interval))
 	}
 	return nil
 }
 
 // await returns why this broker must not use the object store, like Halted. But a halted broker
 // first reads the store's owner object again, which the controller may just have written.
-func (o *Owner) await(ctx context.Context) error {
+func (o *OwnerChecker) await(ctx context.Context) error {
 	if o.Halted() == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (o *Owner) await(ctx context.Context) error {
 }
 
 // check reads the store's owner object now, and saves the result for Halted.
-func (o *Owner) check(ctx context.Context) error {
+func (o *OwnerChecker) check(ctx context.Context) error {
 	im := o.Image()
 	if err := errIfUnclaimed(im); err != nil {
 		return err
@@ -117,8 +117,8 @@ func (o *Owner) check(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if o.Suspect != nil && (stored.Gone(v.err) || errors.As(v.err, new(*archive.RefusedError))) {
-		o.Suspect()
+	if o.OnOwnerMismatch != nil && (stored.IsMissingOrCorrupt(v.err) || errors.As(v.err, new(*archive.RejectedError))) {
+		o.OnOwnerMismatch()
 	}
 	before := o.last.Swap(v)
 	switch halted := before != nil && before.err != nil; {

@@ -10,32 +10,32 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// pieceReader reads a piece's batches from the segments that they lie in. A piece may span
+// dataObjectReader reads a piece's batches from the segments that they lie in. A piece may span
 // thousands of tiny segments, so the reader holds only one file open, and finds the others again
 // when it gets to them.
-type pieceReader struct {
-	log   commitlog.Source
-	parts []piecePart
+type dataObjectReader struct {
+	log   commitlog.UploadSource
+	parts []dataObjectPart
 
 	mu      sync.Mutex
 	open    commitlog.Slice // has the batches of parts[current], unless it is empty
 	current int
 }
 
-// piecePart is the part of a piece that lies in one segment.
-type piecePart struct {
+// dataObjectPart is the part of a piece that lies in one segment.
+type dataObjectPart struct {
 	commitlog.ReadOptions
 	position, bytes int64 // in the piece
 }
 
 // add verifies the batches that o asks for, as far as they lie in one segment, and makes them the
 // piece's next part. It returns false if there are none.
-func (r *pieceReader) add(o commitlog.ReadOptions, visit func(batch.Batch) error) (bool, error) {
-	s, err := r.log.Verify(o, visit)
+func (r *dataObjectReader) add(o commitlog.ReadOptions, visit func(batch.Batch) error) (bool, error) {
+	s, err := r.log.ReadVerified(o, visit)
 	if err != nil || s.Len() == 0 {
 		return false, err
 	}
-	part := piecePart{ReadOptions: o, bytes: int64(s.Len())}
+	part := dataObjectPart{ReadOptions: o, bytes: int64(s.Len())}
 	if n := len(r.parts); n == 0 {
 		r.open = s
 	} else {
@@ -47,7 +47,7 @@ func (r *pieceReader) add(o commitlog.ReadOptions, visit func(batch.Batch) error
 }
 
 // ReadAt implements io.ReaderAt. It fails with errSuperseded if a segment has been deleted.
-func (r *pieceReader) ReadAt(p []byte, at int64) (n int, err error) {
+func (r *dataObjectReader) ReadAt(p []byte, at int64) (n int, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for n < len(p) && err == nil {
@@ -65,13 +65,13 @@ func (r *pieceReader) ReadAt(p []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-func (r *pieceReader) openLocked(i int) (err error) {
+func (r *dataObjectReader) openLocked(i int) (err error) {
 	if i == r.current && r.open.Len() > 0 {
 		return nil
 	}
 	r.open.Release()
 	r.current = i
-	r.open, err = r.log.Verify(r.parts[i].ReadOptions, func(batch.Batch) error { return nil })
+	r.open, err = r.log.ReadVerified(r.parts[i].ReadOptions, func(batch.Batch) error { return nil })
 	if errors.As(err, new(*commitlog.OffsetRangeError)) || err == nil && int64(r.open.Len()) != r.parts[i].bytes {
 		r.open.Release()
 		return errSuperseded
@@ -80,7 +80,7 @@ func (r *pieceReader) openLocked(i int) (err error) {
 }
 
 // Release closes the reader's file.
-func (r *pieceReader) Release() {
+func (r *dataObjectReader) Release() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open.Release()

@@ -24,71 +24,71 @@ import (
 // then streams the same bytes from the file. It compares their checksum with that of the first
 // pass, and fails before its last bytes are sent if they differ (checkedReader).
 
-// pendingPiece is a piece that is verified and not yet uploaded. It holds a segment's file open.
-type pendingPiece struct {
-	archive.Piece
-	batches pieceReader
+// pendingDataObject is a piece that is verified and not yet uploaded. It holds a segment's file open.
+type pendingDataObject struct {
+	archive.DataObject
+	batches dataObjectReader
 	sum     uint32 // the CRC-32C of all the piece's batches
 	index   []byte
 }
 
-// writePieces uploads the pieces that the job's plan asks for, and returns the offset that it has
+// writeDataObjects uploads the pieces that the job's plan asks for, and returns the offset that it has
 // reached. It also replays their batches into the producer state, unless producers is nil.
-func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
-	at, segments := j.plan.From, j.SegmentsPerPiece()
-	if j.plan.Whole { // its segments are not those that wait, and it is replaced as a whole
+func (j *job) writeDataObjects(ctx context.Context, producers *producer.State) (int64, error) {
+	at, segments := j.plan.From, j.SegmentsPerDataObject()
+	if j.plan.FullLog { // its segments are not those that wait, and it is replaced as a whole
 		segments = math.MaxInt
 	}
-	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
+	for at < j.plan.End && (j.plan.FullLog || len(j.dataObjects) < maxDataObjects) {
 		if at >= j.plan.Due { // beyond the offset Due, only objects of full size are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
-			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
+			if err != nil || len(spans) == 0 || spans[0].Bytes < j.DataObjectBytes {
 				// Too few records are left to fill an object, or none if they have been deleted.
 				return at, err
 			}
 		}
-		d, err := j.preparePiece(ctx, j.draft(at, j.plan.End, segments), producers)
+		d, err := j.prepareDataObject(ctx, j.newSpec(at, j.plan.End, segments), producers)
 		if err != nil {
 			return at, err
 		}
 		if d == nil { // compaction has removed all remaining records
 			return j.plan.End, nil
 		}
-		if err := j.putPiece(ctx, d); err != nil {
+		if err := j.putDataObject(ctx, d); err != nil {
 			return at, err
 		}
-		j.pieces, at = append(j.pieces, d.Piece), d.End
+		j.dataObjects, at = append(j.dataObjects, d.DataObject), d.End
 	}
 	return at, nil
 }
 
-// draft says which batches go into a piece: those of the offsets [from, before), until they have
+// dataObjectSpec says which batches go into a piece: those of the offsets [from, before), until they have
 // maxBytes or come from so many segments.
-type draft struct {
+type dataObjectSpec struct {
 	name         metadata.ObjectName
 	from, before int64
 	maxBytes     int64
 	segments     int
 }
 
-func (j *job) draft(from, before int64, segments int) draft {
-	return draft{j.newName(), from, before, j.PieceBytes, segments}
+func (j *job) newSpec(from, before int64, segments int) dataObjectSpec {
+	return dataObjectSpec{j.newName(), from, before, j.DataObjectBytes, segments}
 }
 
-// preparePiece reads and verifies the batches of a piece, and builds its index. It returns nil if
+// prepareDataObject reads and verifies the batches of a piece, and builds its index. It returns nil if
 // the piece would have no batch.
-func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.State) (*pendingPiece, error) {
+func (j *job) prepareDataObject(ctx context.Context, q dataObjectSpec, producers *producer.State) (*pendingDataObject, error) {
 	if err := j.u.verifying.Acquire(ctx); err != nil {
 		return nil, err
 	}
 	defer j.u.verifying.Release()
-	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
+	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.BatchRules().MaxBytes)
 	if err != nil {
 		return nil, err
 	}
 	defer reservation.Release()
 
-	d, w := &pendingPiece{batches: pieceReader{log: j.log}}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
+	d, w := &pendingDataObject{batches: dataObjectReader{log: j.log}}, archive.DataObjectBuilder{BlockBytes: j.u.o.Config.BlockBytes}
 	now, table, end := j.u.o.Wall().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), q.from
 	visit := func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
@@ -118,14 +118,14 @@ func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.Sta
 		return nil, err
 	}
 	aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool { return a.Last >= end })
-	d.Piece, d.index = w.Finish(j.id, q.name, aborted)
-	d.UploadedMillis = j.uploadTime(d.Piece, now)
+	d.DataObject, d.index = w.Finish(j.id, q.name, aborted)
+	d.UploadedMillis = j.uploadTime(d.DataObject, now)
 	return d, nil
 }
 
 // uploadTime dates a piece. Timestamps in the future count as that time, so a clock that is behind
 // would make the piece expire early. It is therefore never older than its segments.
-func (j *job) uploadTime(p archive.Piece, now int64) int64 {
+func (j *job) uploadTime(p archive.DataObject, now int64) int64 {
 	if p.MaxMillis >= 0 && p.MaxMillis <= now {
 		return now
 	}
@@ -134,13 +134,13 @@ func (j *job) uploadTime(p archive.Piece, now int64) int64 {
 		return max(now, p.MaxMillis)
 	}
 	for _, s := range spans {
-		now = max(now, s.Millis)
+		now = max(now, s.TimestampMillis)
 	}
 	return now
 }
 
-// putPiece uploads a prepared piece, and releases its segment file.
-func (j *job) putPiece(ctx context.Context, d *pendingPiece) error {
+// putDataObject uploads a prepared piece, and releases its segment file.
+func (j *job) putDataObject(ctx context.Context, d *pendingDataObject) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
@@ -149,10 +149,10 @@ func (j *job) putPiece(ctx context.Context, d *pendingPiece) error {
 		batches := &checkedReader{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
 		return io.MultiReader(batches, bytes.NewReader(d.index))
 	}}
-	err := j.u.o.Store.Put(ctx, archive.PieceKey(j.id, d.Name), body)
+	err := j.u.o.Store.Put(ctx, archive.DataObjectKey(j.id, d.Name), body)
 	if err == nil {
 		j.wrote = true
-		j.u.metrics.pieces.Inc()
+		j.u.metrics.dataObjects.Inc()
 	}
 	return err
 }
@@ -174,33 +174,33 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// mergeSmallPieces uploads runs of small pieces again, each run as one piece, and replaces the runs
+// mergeSmallDataObjects uploads runs of small pieces again, each run as one piece, and replaces the runs
 // in the catalog c.
-func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
-	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
-	if len(c.Pieces) < archive.MergeCount || from >= c.End {
+func (j *job) mergeSmallDataObjects(ctx context.Context, c *archive.Catalog) error {
+	from := max(j.log.LocalStart(), j.log.Compactor().CompactedUpTo())
+	if len(c.DataObjects) < archive.MergeCount || from >= c.End {
 		return nil
 	}
 	segments, err := spansOf(j.log, from, c.End)
 	if err != nil {
 		return err
 	}
-	for range maxPieces {
-		first, ok := c.Mergeable(segments, j.PieceBytes)
+	for range maxDataObjects {
+		first, ok := c.FindMergeable(segments, j.DataObjectBytes)
 		if !ok {
 			break
 		}
-		d, err := j.preparePiece(ctx, j.draft(c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, 1), nil)
+		d, err := j.prepareDataObject(ctx, j.newSpec(c.DataObjects[first].Start, c.DataObjects[first+archive.MergeCount-1].End, 1), nil)
 		if err != nil || d == nil {
 			// The records may have been deleted or compacted meanwhile. Merging is optional, so
 			// that is no error.
 			break
 		}
-		if !c.Merge(first, d.Piece) {
+		if !c.Merge(first, d.DataObject) {
 			d.batches.Release()
 			break
 		}
-		if err := j.putPiece(ctx, d); err != nil {
+		if err := j.putDataObject(ctx, d); err != nil {
 			return err
 		}
 		j.u.metrics.merges.Inc()
@@ -212,7 +212,7 @@ func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
 // replayed. It returns nil if the new batches do not directly continue that state. A transaction
 // that is open in it might then never end, because its marker may be compacted away or lost.
 func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
-	if j.plan.Anew || j.GaveUp || j.log.Compactor().Reach() > j.plan.From {
+	if j.plan.Reset || j.LossAccepted || j.log.Compactor().CompactedUpTo() > j.plan.From {
 		return nil
 	}
 	ps, _, ok := producer.DecodeSnapshot(previous.Producers, math.MaxInt)

@@ -34,8 +34,8 @@ import (
 )
 
 const (
-	pieceBytes = 16 << 10
-	interval   = 5 * time.Second
+	dataObjectBytes = 16 << 10
+	interval        = 5 * time.Second
 
 	tiered    = "remote.storage.enable=true"
 	keepsNone = "local.retention.ms=1"
@@ -46,9 +46,9 @@ const (
 
 var topicID = uuid.UUID{7}
 
-// rig is broker 1 with logs and a store in memory, and a metadata log that is a function. Time is
+// fixture is broker 1 with logs and a store in memory, and a metadata log that is a function. Time is
 // that of a synctest bubble, and records wait a minute for an upload.
-type rig struct {
+type fixture struct {
 	*Uploader
 	t      *testing.T
 	disk   *vfs.Mem
@@ -58,9 +58,9 @@ type rig struct {
 	starts byte
 	stop   func()
 
-	minPause  time.Duration // takes effect at the next start
-	recordAge time.Duration // how old the timestamps of new records are
-	suspected atomic.Int32
+	minInterval time.Duration // takes effect at the next start
+	recordAge   time.Duration // how old the timestamps of new records are
+	suspected   atomic.Int32
 
 	mu        sync.Mutex
 	im        *metadata.Image
@@ -69,23 +69,23 @@ type rig struct {
 	around func(propose func() error) error
 }
 
-func withRig(t *testing.T, test func(*testing.T, *rig)) {
+func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objectstest.NewMemory()}
+		r := &fixture{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objectstest.NewMemory()}
 		r.start()
 		t.Cleanup(func() { r.stop() })
 		test(t, r)
 	})
 }
 
-func (r *rig) start() {
+func (r *fixture) start() {
 	quiet := slog.New(slog.DiscardHandler)
 	r.dirs = logkit.OpenDirs(r.t, storage.DirsOptions{
 		FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
 	})
-	owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
+	owner := &OwnerChecker{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
 	r.set = replica.NewSet(replica.Options{
-		BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
+		BrokerID: 1, Dirs: r.dirs, Logger: quiet, OwnsStore: func() bool { return owner.Halted() == nil },
 		// Only uploads ask for a sync.
 		Static: map[string]string{"karst.flush.interval.ms": "0", "karst.durability": "cache"},
 	})
@@ -96,10 +96,10 @@ func (r *rig) start() {
 	r.Uploader = New(Options{
 		Self: 1, Store: r.store, Owner: owner, Replicas: r.set, Propose: r.propose, Image: r.image,
 		Config: config.Archive{
-			PieceBytes: pieceBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
+			DataObjectBytes: dataObjectBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
 			CopyBytesPerSecond: math.MaxInt64,
 		},
-		RetentionCheck: r.minPause, Suspect: func(archive.Key) { r.suspected.Add(1) },
+		RetentionCheck: r.minInterval, OnLostObject: func(archive.Key) { r.suspected.Add(1) },
 		Memory: memory.New(memory.Options{Cache: 1}), Wall: time.Now, Now: time.Now,
 		Logger: quiet, Registry: prometheus.NewRegistry(),
 	})
@@ -113,31 +113,31 @@ func (r *rig) start() {
 	synctest.Wait()
 }
 
-func (r *rig) restart(meanwhile func()) {
+func (r *fixture) restart(meanwhile func()) {
 	r.stop()
 	meanwhile()
 	r.start()
 }
 
-func (r *rig) must(err error) {
+func (r *fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *rig) image() *metadata.Image { return r.set.Image() }
+func (r *fixture) image() *metadata.Image { return r.set.Image() }
 
 // apply stands in for the metadata log: it applies a command to the image and to the replicas.
-func (r *rig) apply(c metadata.Command) error {
+func (r *fixture) apply(c metadata.Command) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	im, delta, refused := r.im.Apply(r.im.Index()+1, c)
+	im, delta, applyErr := r.im.Apply(r.im.Index()+1, c)
 	r.im = im
-	return errors.Join(refused, r.set.Apply(context.Background(), im, delta))
+	return errors.Join(applyErr, r.set.Apply(context.Background(), im, delta))
 }
 
-func (r *rig) propose(_ context.Context, c metadata.Command) error {
+func (r *fixture) propose(_ context.Context, c metadata.Command) error {
 	r.mu.Lock()
 	r.proposals = append(r.proposals, time.Now())
 	around := r.around
@@ -148,24 +148,24 @@ func (r *rig) propose(_ context.Context, c metadata.Command) error {
 	return around(func() error { return r.apply(c) })
 }
 
-func (r *rig) intercept(around func(propose func() error) error) {
+func (r *fixture) intercept(around func(propose func() error) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.around = around
 }
 
-func (r *rig) change(c metadata.Command) { r.t.Helper(); r.must(r.apply(c)) }
+func (r *fixture) change(c metadata.Command) { r.t.Helper(); r.must(r.apply(c)) }
 
-func (r *rig) claim(generation uint32) {
+func (r *fixture) claim(generation uint32) {
 	r.store.SetRaw(archive.OwnerKey, archive.Owner{Generation: generation}.Encode())
-	r.change(metadata.SetClaim{
-		Previous: metadata.ArchivesOf(r.image()).Claim(),
-		Claim:    metadata.Claim{State: metadata.ClaimHeld, Generation: generation},
+	r.change(metadata.SetStoreOwnership{
+		Previous: metadata.ArchivesOf(r.image()).Ownership(),
+		Next:     metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation},
 	})
 }
 
 // elect makes broker 1 lead its partitions in a new epoch.
-func (r *rig) elect() {
+func (r *fixture) elect() {
 	r.starts++
 	r.change(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{r.starts}}})
 }
@@ -180,7 +180,7 @@ func settings(pairs []string) map[string]string {
 }
 
 // create makes the one topic, t.
-func (r *rig) create(partitions int, pairs ...string) {
+func (r *fixture) create(partitions int, pairs ...string) {
 	c := metadata.CreateTopic{ID: topicID, Name: "t", Configs: settings(pairs)}
 	for range partitions {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{1})
@@ -188,23 +188,23 @@ func (r *rig) create(partitions int, pairs ...string) {
 	r.change(c)
 }
 
-func (r *rig) alter(pairs ...string) {
+func (r *fixture) alter(pairs ...string) {
 	topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}
 	r.change(metadata.SetConfigs{Resource: topic, Set: settings(pairs)})
 }
 
 // part is a partition of t, and all that was appended to it.
 type part struct {
-	*rig
+	*fixture
 	*replica.Partition
 	id      metadata.PartitionID
 	written []byte
 }
 
-func (r *rig) part(index int32) *part {
+func (r *fixture) part(index int32) *part {
 	p, err := r.set.ByID(topicID, index)
 	r.must(err)
-	return &part{rig: r, Partition: p, id: metadata.PartitionID{Topic: topicID, Partition: index}}
+	return &part{fixture: r, Partition: p, id: metadata.PartitionID{Topic: topicID, Partition: index}}
 }
 
 func (p *part) epoch() metadata.LeaderEpoch {
@@ -212,7 +212,7 @@ func (p *part) epoch() metadata.LeaderEpoch {
 	return epoch
 }
 
-func (p *part) log() commitlog.Source {
+func (p *part) log() commitlog.UploadSource {
 	log, err := replica.LeaderLog(p.Partition, p.epoch())
 	p.must(err)
 	return log
@@ -239,7 +239,7 @@ func (p *part) write(n int) {
 	}
 }
 
-func (p *part) pointer() metadata.Pointer {
+func (p *part) pointer() metadata.ArchivePointer {
 	return metadata.ArchivesOf(p.image()).Pointer(topicID, p.id.Partition)
 }
 
@@ -281,19 +281,19 @@ func (p *part) checkArchived() {
 	if synced := p.log().SyncedEnd(); p.pointer().End > synced {
 		p.t.Errorf("a power cut would take the log back to offset %d, below the pointer %+v", synced, p.pointer())
 	}
-	if strays := p.strays(); len(strays) > 0 {
+	if strays := p.uncollectable(); len(strays) > 0 {
 		p.t.Errorf("no sweep would delete %v", strays)
 	}
 }
 
-// strays returns the objects that the current catalog does not need, but that are too new for
+// uncollectable returns the objects that the current catalog does not need, but that are too new for
 // garbage collection to delete.
-func (p *part) strays() (names []string) {
+func (p *part) uncollectable() (names []string) {
 	pointer := p.pointer()
 	needed := map[metadata.ObjectName]bool{pointer.Catalog: true}
 	if pointer.Exists() {
-		for _, piece := range p.catalog().Pieces {
-			needed[piece.Name] = true
+		for _, obj := range p.catalog().DataObjects {
+			needed[obj.Name] = true
 		}
 	}
 	for _, name := range p.store.Names() {
@@ -318,7 +318,7 @@ func pass(d time.Duration) {
 }
 
 // fillDisk makes the disk so small that the given bytes reach into its reserve.
-func (r *rig) fillDisk(used int64) {
+func (r *fixture) fillDisk(used int64) {
 	r.dirs.SetLimits(storage.DirsLimits{Reserve: storage.DiskReserve{MaxBytes: used * 5 / 4}})
 	r.disk.SetCapacity(2 * used)
 }

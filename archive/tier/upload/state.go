@@ -17,7 +17,7 @@ type partitionState struct {
 
 	// spans are the records that waited for upload at the last measurement. Copies of the state
 	// share the slice, so it is replaced and never modified.
-	spans []archive.Span
+	spans []archive.SegmentSpan
 
 	// waitingSince is the time since which records have waited for upload. dueSince is the time at
 	// which an upload became due, and failingSince the time at which uploads began to fail. Each is
@@ -65,12 +65,12 @@ func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
-		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
+		backoff := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Delay(t.failures)
 		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
-		t.failures, t.retryAt = t.failures+1, now.Add(pause)
+		t.failures, t.retryAt = t.failures+1, now.Add(backoff)
 	case j.complete:
 		t.dueSince = time.Time{}
-		if len(j.pieces) > 0 {
+		if len(j.dataObjects) > 0 {
 			t.waitingSince = time.Time{}
 		}
 		fallthrough

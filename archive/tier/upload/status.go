@@ -14,14 +14,14 @@ import (
 
 // Status reports the uploads of this broker, in the fields Halted and Topics. It touches neither a
 // disk nor the object store.
-func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
+func (u *Uploader) Status(q private.ArchiveRequest) (a private.ArchiveStatus) {
 	if err := u.o.Owner.Halted(); err != nil {
-		a.Halted, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
+		a.HaltReason, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
 		switch {
 		case errors.Is(err, errReleased), errors.Is(err, stored.ErrNotOwner):
-			a.HaltedBy = private.CauseStoreUnclaimed
-		case errors.Is(err, stored.ErrCancelled):
-			a.HaltedBy = private.CauseTakeOverCancelled
+			a.HaltCause = private.CauseStoreUnclaimed
+		case errors.Is(err, stored.ErrTakeOverCancelled):
+			a.HaltCause = private.CauseTakeOverCancelled
 		}
 	}
 	im := u.o.Replicas.Image()
@@ -71,12 +71,12 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 		}
 		p := private.ArchivedPartition{
 			Partition: v.id.Partition, LocalStart: v.LocalStart, ArchivedEnd: -1, ArchivedBytes: v.Pointer.Bytes,
-			Upload: u.status(v),
+			UploadStatus: u.status(v),
 		}
 		if v.Pointer.Exists() {
 			p.ArchivedEnd = v.Pointer.End
 		}
-		s.Led, s.LocalBytes, s.LagBytes = s.Led+1, s.LocalBytes+p.LocalBytes, s.LagBytes+p.LagBytes
+		s.LedPartitions, s.LocalBytes, s.LagBytes = s.LedPartitions+1, s.LocalBytes+p.LocalBytes, s.LagBytes+p.LagBytes
 		s.LagMs, s.Error = max(s.LagMs, p.LagMs), cmp.Or(s.Error, p.Error)
 		if detailed {
 			s.Partitions = append(s.Partitions, p)
@@ -87,9 +87,9 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 
 // status reports how far a partition's uploads are behind. The size of the records that were
 // appended after the last scan is estimated from the log's average record size.
-func (u *Uploader) status(v *partitionView) private.Upload {
+func (u *Uploader) status(v *partitionView) private.UploadStatus {
 	if v.err != nil {
-		return private.Upload{Error: v.err.Error()}
+		return private.UploadStatus{Error: v.err.Error()}
 	}
 	var t partitionState
 	u.mu.Lock()
@@ -97,11 +97,11 @@ func (u *Uploader) status(v *partitionView) private.Upload {
 		t = *known
 	}
 	u.mu.Unlock()
-	s := private.Upload{LocalBytes: v.Bytes, LagMs: since(t.dueSince).Milliseconds()}
+	s := private.UploadStatus{LocalBytes: v.Bytes, LagMs: since(t.dueSince).Milliseconds()}
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}
-	at := v.Unarchived()
+	at := v.FirstUnarchived()
 	for _, span := range t.spans {
 		if span.End > at {
 			s.LagBytes += estimateBytes(span.Bytes, span.End-at, span.End-span.Start)

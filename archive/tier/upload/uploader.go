@@ -44,7 +44,7 @@ type Options struct {
 	Self     metadata.BrokerID
 	Config   config.Archive
 	Store    objects.Store
-	Owner    *Owner
+	Owner    *OwnerChecker
 	Replicas *replica.Set
 	// Propose appends a command to the metadata log. It must return only once Image shows the
 	// command's effect, as quorum.Quorum does.
@@ -53,14 +53,14 @@ type Options struct {
 	// RetentionCheck is log.retention.check.interval.ms. Local segments go no more often than that,
 	// so small uploads need not be more frequent either.
 	RetentionCheck time.Duration
-	// Suspect is told of a catalog that is missing or damaged. It must not block.
-	Suspect  func(archive.Key)
-	Memory   *memory.Budget
-	Wall     func() time.Time // dates and schedules uploads
-	Now      func() time.Time // the clock by which records expire, which may be far behind
-	Logger   *slog.Logger
-	Failures *failing.Tracker
-	Registry prometheus.Registerer
+	// OnLostObject is told of a catalog that is missing or damaged. It must not block.
+	OnLostObject func(archive.Key)
+	Memory       *memory.Budget
+	Wall         func() time.Time // dates and schedules uploads
+	Now          func() time.Time // the clock by which records expire, which may be far behind
+	Logger       *slog.Logger
+	Failures     *failing.Tracker
+	Registry     prometheus.Registerer
 }
 
 // Uploader does the uploads of one broker.
@@ -68,7 +68,7 @@ type Uploader struct {
 	o       Options
 	metrics metrics
 	commits committer
-	rate    pace.Pacer
+	rate    pace.Limiter
 	pauses  atomic.Int32
 	wake    chan struct{}
 	// backupRetention is karst.backup.retention.ms, as a time.Duration.
@@ -84,8 +84,8 @@ type Uploader struct {
 		// states has the partitions that this broker leads and that have records to upload, a
 		// running job or a failure. Idle partitions have no entry.
 		states map[metadata.PartitionID]*partitionState
-		// pasts has the partitions that this broker leads and has uploaded or examined.
-		pasts map[metadata.PartitionID]past
+		// histories has the partitions that this broker leads and has uploaded or examined.
+		histories map[metadata.PartitionID]uploadHistory
 	}
 }
 
@@ -98,7 +98,7 @@ func New(o Options) *Uploader {
 	}
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
 	u.mu.states = map[metadata.PartitionID]*partitionState{}
-	u.mu.pasts = map[metadata.PartitionID]past{}
+	u.mu.histories = map[metadata.PartitionID]uploadHistory{}
 	u.SetRate(o.Config.CopyBytesPerSecond)
 	u.SetBackupRetention(o.Config.BackupRetention)
 	return u
@@ -117,7 +117,7 @@ func (u *Uploader) Run(ctx context.Context) error {
 	g.Go(func() { u.commits.run(ctx) })
 	for ctx.Err() == nil {
 		u.startDueJobs(ctx, &g)
-		tick.SleepOr(ctx.Done(), u.wake, tick.Until(time.Now(), u.o.Config.TaskInterval))
+		tick.SleepOrWake(ctx.Done(), u.wake, tick.UntilTick(time.Now(), u.o.Config.TaskInterval))
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	maps.DeleteFunc(u.mu.states, func(id metadata.PartitionID, t *partitionState) bool {
 		return !tracked[id] && t.job == nil
 	})
-	maps.DeleteFunc(u.mu.pasts, func(id metadata.PartitionID, _ past) bool {
+	maps.DeleteFunc(u.mu.histories, func(id metadata.PartitionID, _ uploadHistory) bool {
 		_, led := tracked[id]
 		return !led
 	})
@@ -154,12 +154,12 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 	if t := u.updateState(v, func(*partitionState) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
 		return false
 	}
-	var plan archive.Plan
+	var plan archive.UploadPlan
 	err := u.measureBacklog(v)
 	if err == nil {
-		plan, err = v.Decide(u.o.Wall())
+		plan, err = v.PlanPeriodicUpload(u.o.Wall())
 	}
-	due := err != nil || plan != archive.Plan{} || v.MayExpire(u.o.Now())
+	due := err != nil || plan != archive.UploadPlan{} || v.MayExpire(u.o.Now())
 	if due && err == nil && !plan.Clear {
 		err = u.o.Owner.Halted()
 	}
@@ -171,9 +171,9 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 // reportOutcome tells the failure tracker whether a partition's uploads succeed or fail. The grace
 // period covers the short time in which a broker has not yet read who owns the store.
 func (u *Uploader) reportOutcome(v *partitionView, err error) {
-	u.o.Failures.Report(failing.Work{
-		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
-		Grace: failing.Failover,
+	u.o.Failures.Report(failing.Task{
+		Kind: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
+		Grace: failing.FailoverGrace,
 	}, err)
 }
 
@@ -199,7 +199,7 @@ func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partition
 	}
 	g.Go(func() {
 		defer u.jobs.Release()
-		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
+		j := job{u: u, id: v.id, epoch: v.epoch, backupEnd: noBackupEnd}
 		u.finishJob(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
 			tick.Wake(u.wake)
@@ -225,7 +225,7 @@ func (u *Uploader) finishJob(ctx context.Context, v *partitionView, j *job, err 
 		j.complete, err = false, nil // the job was cancelled or superseded, which is no failure
 	}
 	if err == nil && j.partitionView != nil {
-		u.updatePast(j.partitionView, j.recordIn)
+		u.updateHistory(j.partitionView, j.recordIn)
 	}
 	u.mu.Lock()
 	t := u.mu.states[v.id]
@@ -245,7 +245,7 @@ func (u *Uploader) finishJob(ctx context.Context, v *partitionView, j *job, err 
 	}
 }
 
-type metrics struct{ pieces, merges, commits, failures prometheus.Counter }
+type metrics struct{ dataObjects, merges, commits, failures prometheus.Counter }
 
 func newMetrics(r prometheus.Registerer) metrics {
 	counter := func(name, help string) prometheus.Counter {
@@ -254,7 +254,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return c
 	}
 	return metrics{
-		pieces: counter("uploaded_pieces",
+		dataObjects: counter("uploaded_pieces",
 			"Data objects that this broker has uploaded to the object store, including merged objects."),
 		merges: counter("merges", "Times that this broker has merged small objects in the object store into one."),
 		commits: counter("commits",

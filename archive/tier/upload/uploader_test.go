@@ -38,13 +38,13 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 // fail.
 func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 	for seed := range uint64(4) {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, "local.retention.ms=20000", "segment.ms=15000")
 			p, random := r.part(0), rand.New(rand.NewPCG(seed, 0))
 			var requests atomic.Uint64
 			r.store.SetFaults(func(objectstest.Request) objectstest.Fault {
 				faults := [16]objectstest.Fault{
-					{Err: objectstest.ErrAway}, {Lose: true}, {Delay: 30 * time.Second, Late: true}, {Delay: 3 * time.Second},
+					{Err: objectstest.ErrUnavailable}, {LoseResponse: true}, {Delay: 30 * time.Second, Late: true}, {Delay: 3 * time.Second},
 				}
 				return faults[rand.New(rand.NewPCG(seed, requests.Add(1))).IntN(len(faults))]
 			})
@@ -82,8 +82,8 @@ func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 			p.checkArchived()
 
 			c, got := p.catalog(), []files.AbortedTxn(nil)
-			for _, piece := range c.Pieces {
-				index, err := p.stored().Index(t.Context(), piece)
+			for _, obj := range c.DataObjects {
+				index, err := p.stored().Index(t.Context(), obj)
 				r.must(err)
 				got = append(got, index.Aborted...)
 			}
@@ -92,9 +92,9 @@ func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 			if diff != "" {
 				t.Errorf("seed %d: %s", seed, diff)
 			}
-			if log := p.log(); c.Stable != log.StableOffset() || log.Start() != 0 || log.LocalStart() != log.End() {
+			if log := p.log(); c.StableOffset != log.StableOffset() || log.Start() != 0 || log.LocalStart() != log.End() {
 				t.Errorf("seed %d: stable at %d and %d, starts %d and %d",
-					seed, c.Stable, log.StableOffset(), log.Start(), log.LocalStart())
+					seed, c.StableOffset, log.StableOffset(), log.Start(), log.LocalStart())
 			}
 		})
 	}
@@ -102,7 +102,7 @@ func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 
 func TestLeaderDeposedAtAnyStepCommitsNothing(t *testing.T) {
 	for _, step := range []string{".piece", ".catalog", "owner", "commit"} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, keepsNone)
 			p, release := r.part(0), make(chan struct{})
 			p.write(20)
@@ -128,7 +128,7 @@ func TestLeaderDeposedAtAnyStepCommitsNothing(t *testing.T) {
 
 func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 	for _, applied := range []bool{true, false} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, keepsNone)
 			r.intercept(func(propose func() error) error {
 				r.intercept(nil)
@@ -142,7 +142,7 @@ func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 			pass(0)
 			p.checkArchived()
 			puts := r.store.Requests(objects.Put)
-			if puts != 2 || p.state().Upload != (private.Upload{LocalBytes: p.log().Size()}) {
+			if puts != 2 || p.state().UploadStatus != (private.UploadStatus{LocalBytes: p.log().Size()}) {
 				t.Errorf("applied=%t: %d PUTs, and the status is %+v", applied, puts, p.state())
 			}
 		})
@@ -151,7 +151,7 @@ func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 
 // A broker commits at most once a second, and idle partitions cause no request.
 func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(60, tiered, keepsNone)
 		r.store.SetFault(objectstest.Fault{Delay: 300 * time.Millisecond}, objects.Put)
 		for i := range int32(50) {
@@ -179,14 +179,14 @@ func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
 }
 
 func TestOnlyFullPiecesGoBeforeTheirTime(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
 		p := r.part(0)
-		p.write(16*maxPieces + 16*2 + 3)
+		p.write(16*maxDataObjects + 16*2 + 3)
 		pass(0)
 		s := p.state()
-		if len(p.catalog().Pieces) != maxPieces+2 || s.LagBytes != int64(len(p.written))-s.ArchivedBytes || s.LagMs != 0 {
-			t.Errorf("%d pieces, and the status is %+v", len(p.catalog().Pieces), s)
+		if len(p.catalog().DataObjects) != maxDataObjects+2 || s.LagBytes != int64(len(p.written))-s.ArchivedBytes || s.LagMs != 0 {
+			t.Errorf("%d pieces, and the status is %+v", len(p.catalog().DataObjects), s)
 		}
 		pass(time.Minute)
 		p.checkArchived()
@@ -194,7 +194,7 @@ func TestOnlyFullPiecesGoBeforeTheirTime(t *testing.T) {
 }
 
 func TestSegmentThatClosesByAgeIsUploaded(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "segment.ms=20000")
 		p := r.part(0)
 		p.write(1)
@@ -204,7 +204,7 @@ func TestSegmentThatClosesByAgeIsUploaded(t *testing.T) {
 }
 
 func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p, release := r.part(0), make(chan struct{})
 		p.write(16)
@@ -224,7 +224,7 @@ func TestClearingIsDroppedIfTheTopicIsTieredAgain(t *testing.T) {
 }
 
 func TestFailingPartitionBacksOffAndHoldsUpNoOther(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(3, tiered, keepsNone)
 		hangs, fails, works := r.part(0), r.part(1), r.part(2)
 		var attempts atomic.Int32
@@ -260,7 +260,7 @@ func TestFailingPartitionBacksOffAndHoldsUpNoOther(t *testing.T) {
 }
 
 func TestOutageDeletesNothingAndIsCaughtUp(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "local.retention.ms=70000", rolling)
 		p := r.part(0)
 		p.write(16)
@@ -272,13 +272,13 @@ func TestOutageDeletesNothingAndIsCaughtUp(t *testing.T) {
 			pass(0)
 		}
 		s := r.Status(private.ArchiveRequest{})
-		if s.Halted == "" || s.Topics[0].LagMs < 100_000 || p.log().LocalStart() > 16 {
+		if s.HaltReason == "" || s.Topics[0].LagMs < 100_000 || p.log().LocalStart() > 16 {
 			t.Errorf("the local log starts at %d, and the status is %+v", p.log().LocalStart(), s)
 		}
 		r.store.SetFaults(nil)
 		pass(2 * time.Minute)
 		p.checkArchived()
-		if s := p.state(); s.LocalStart != p.log().End() || s.Upload != (private.Upload{}) {
+		if s := p.state(); s.LocalStart != p.log().End() || s.UploadStatus != (private.UploadStatus{}) {
 			t.Errorf("afterwards the status is %+v", s)
 		}
 	})
@@ -291,7 +291,7 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 		"(generation 2)":                    archive.Owner{Generation: 2}.Encode(),
 		"cannot determine":                  []byte("x"),
 	} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, "local.retention.ms=30000")
 			p, ours := r.part(0), r.store.Raw(archive.OwnerKey)
 			p.write(16)
@@ -301,7 +301,7 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 			pass(0)
 			puts := r.store.Requests(objects.Put)
 			pass(2 * time.Minute)
-			halted := r.Status(private.ArchiveRequest{}).Halted
+			halted := r.Status(private.ArchiveRequest{}).HaltReason
 			s := p.state()
 			if !strings.Contains(halted, reason) || s.ArchivedEnd != 16 || r.store.Requests(objects.Put) != puts {
 				t.Errorf("halted is %q, want %q; the status is %+v", halted, reason, s)
@@ -326,15 +326,15 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 }
 
 func TestClaimsTakeEffectAtOnce(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "local.retention.ms=30000")
 		p := r.part(0)
 		p.write(16)
 		pass(0)
 		log := p.log()
-		r.change(metadata.ReleaseClaim{})
+		r.change(metadata.ReleaseStoreOwnership{})
 		pass(time.Minute)
-		halted := r.Status(private.ArchiveRequest{}).Halted
+		halted := r.Status(private.ArchiveRequest{}).HaltReason
 		if !strings.Contains(halted, "store claim") || log.LocalStart() != 0 {
 			t.Errorf("halted is %q, and the local log starts at %d", halted, log.LocalStart())
 		}
@@ -348,7 +348,7 @@ func TestClaimsTakeEffectAtOnce(t *testing.T) {
 		r.alter(backedUp)
 		p.write(1)
 		r.claim(3)
-		r.must(p.cut(17)) // it does not wait for the periodic check
+		r.must(p.uploadForBackup(17)) // it does not wait for the periodic check
 	})
 }
 
@@ -357,11 +357,11 @@ func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
 		position     int64 // in the last batch of the second piece, whose offset is 31
 		whileWriting bool
 	}{"a record": {100, false}, "an offset": {7, false}, "after the check": {100, true}} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, keepsNone)
 			p := r.part(0)
 			p.write(40)
-			damage := func() {
+			corrupt := func() {
 				f, err := r.disk.OpenFile(files.SegmentPath(p.log().Dir(), 0, files.SuffixLog), os.O_RDWR, 0)
 				r.must(err)
 				_, err = f.WriteAt([]byte{32}, int64(len(p.written))/40*31+c.position)
@@ -369,22 +369,22 @@ func TestDamageOnTheDiskIsNotArchived(t *testing.T) {
 				r.must(f.Close())
 			}
 			if c.whileWriting {
-				r.SetRate(pieceBytes / 10) // the second piece waits between its check and its upload
+				r.SetRate(dataObjectBytes / 10) // the second piece waits between its check and its upload
 				pass(0)
 			}
-			damage()
+			corrupt()
 			pass(time.Minute)
 			p.written = p.written[:len(p.written)/40*16] // the first piece is sound
 			p.checkArchived()
-			if s := p.state(); s.Error == "" || s.LocalStart != 0 || p.log().Damaged() == nil {
-				t.Errorf("%s: the status is %+v, and the damage %v", name, s, p.log().Damaged())
+			if s := p.state(); s.Error == "" || s.LocalStart != 0 || p.log().KnownCorruption() == nil {
+				t.Errorf("%s: the status is %+v, and the damage %v", name, s, p.log().KnownCorruption())
 			}
 		})
 	}
 }
 
 func TestSmallPiecesAreMerged(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.append(batch.BuilderOptions{ProducerID: 1, Transactional: true}, "k", []byte("v"))
@@ -392,21 +392,21 @@ func TestSmallPiecesAreMerged(t *testing.T) {
 		defer r.Pause()()
 		for range 2*archive.MergeCount + 1 {
 			p.append(batch.BuilderOptions{ProducerID: 2, BaseSequence: -1}, "k", nil)
-			r.must(p.cut(p.log().End()))
+			r.must(p.uploadForBackup(p.log().End()))
 		}
 		p.checkArchived()
 		var merges []int32
-		for _, piece := range p.catalog().Pieces {
-			merges = append(merges, piece.Merges)
+		for _, obj := range p.catalog().DataObjects {
+			merges = append(merges, obj.Merges)
 		}
-		if first := p.catalog().Pieces[0]; !slices.Equal(merges, []int32{1, 1, 0}) || first.AbortedFrom != 0 {
+		if first := p.catalog().DataObjects[0]; !slices.Equal(merges, []int32{1, 1, 0}) || first.AbortedFrom != 0 {
 			t.Errorf("the pieces were merged %v times, and the first is %+v", merges, first)
 		}
 	})
 }
 
 func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.bytes=50000")
 		p := r.part(0)
 		p.write(48) // all of it is also local, and counts once
@@ -446,7 +446,7 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 }
 
 func TestDisabledCopiesStillExpire(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.ms=100000", rolling)
 		p := r.part(0)
 		p.write(16)
@@ -465,7 +465,7 @@ func TestDisabledCopiesStillExpire(t *testing.T) {
 }
 
 func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.ms=600000")
 		r.recordAge = 30 * 24 * time.Hour
 		p := r.part(0)
@@ -489,22 +489,22 @@ func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) 
 }
 
 func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered, "retention.ms=20000", keepsNone)
 		p := r.part(0)
 		p.write(5)
-		r.change(metadata.AlterCopies{Changes: []metadata.CopyChange{{
-			TopicID: topicID, Step: metadata.BeginCopy,
-			Copy: metadata.Copy{Phase: metadata.CopyRunning, Owner: "a restore", Hold: true},
+		r.change(metadata.AlterIngest{Changes: []metadata.IngestChange{{
+			TopicID: topicID, Step: metadata.BeginIngest,
+			Ingest: metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a restore", HoldRetention: true},
 		}}})
 		pass(time.Minute)
 		p.checkArchived()
 		if p.log().Start() != 0 || p.log().LocalStart() != 5 {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
-		r.change(metadata.AlterCopies{Changes: []metadata.CopyChange{{
-			TopicID: topicID, Step: metadata.UpdateCopy,
-			Copy: metadata.Copy{Phase: metadata.CopyRunning, Owner: "a mirror"},
+		r.change(metadata.AlterIngest{Changes: []metadata.IngestChange{{
+			TopicID: topicID, Step: metadata.UpdateIngest,
+			Ingest: metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a mirror"},
 		}}})
 		pass(interval)
 		if p.pointer().Start != 5 {
@@ -514,7 +514,7 @@ func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 }
 
 func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.write(16)
@@ -531,7 +531,7 @@ func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
 		p.write(16)
 		pass(0)
 		p.checkArchived()
-		if p.pointer().Start != 33 || p.catalog().Stable != 32 {
+		if p.pointer().Start != 33 || p.catalog().StableOffset != 32 {
 			t.Errorf("the catalog is %+v", p.catalog())
 		}
 	})
@@ -539,14 +539,14 @@ func TestBackupBeginsAnewWithoutItsCatalogOrItsRecords(t *testing.T) {
 
 func TestPointerHasItsEpochAlthoughTheStartPassesTheUpload(t *testing.T) {
 	for _, step := range []objects.Op{objects.Get, objects.Put} {
-		withRig(t, func(t *testing.T, r *rig) {
+		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, backedUp)
 			p := r.part(0)
 			defer r.Pause()()
 			for range 2 {
 				r.elect()
 				p.write(1)
-				r.must(p.cut(1))
+				r.must(p.uploadForBackup(1))
 			}
 			r.elect()
 			p.write(2)
@@ -565,13 +565,13 @@ func TestPointerHasItsEpochAlthoughTheStartPassesTheUpload(t *testing.T) {
 				}
 				return err
 			})
-			r.must(p.cut(2))
+			r.must(p.uploadForBackup(2))
 		})
 	}
 }
 
 func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
 		p := r.part(0)
 		p.write(16)
@@ -587,7 +587,7 @@ func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
 }
 
 func TestPointerThatTheLogDoesNotContinueIsReplaced(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.write(16)
@@ -604,9 +604,9 @@ func TestPointerThatTheLogDoesNotContinueIsReplaced(t *testing.T) {
 }
 
 func TestUploadsKeepToTheRate(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
-		r.SetRate(pieceBytes / 10)
+		r.SetRate(dataObjectBytes / 10)
 		p := r.part(0)
 		p.write(16 * 10)
 		pass(40 * time.Second)

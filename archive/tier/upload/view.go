@@ -20,13 +20,13 @@ import (
 // on an upload. Every scan makes one for each partition, so making it neither loads an idle log nor
 // touches a disk. Uploader.measureBacklog fills in the fields that do need the log.
 type partitionView struct {
-	archive.Leader
+	archive.LeaderState
 	id    metadata.PartitionID
 	topic string
 	epoch metadata.LeaderEpoch
 	im    *metadata.Image // the metadata that Pointer is from; its Raft index names new objects
 	part  *replica.Partition
-	log   commitlog.Source
+	log   commitlog.UploadSource
 	err   error // why this broker cannot serve the partition; the log's offsets are then not set
 }
 
@@ -86,17 +86,17 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 		id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im,
 		part: p,
 	}
-	v.Policy = archive.Policy{
+	v.UploadPolicy = archive.UploadPolicy{
 		TopicArchive: c.Archive, Retention: c.Retention,
-		PieceBytes: u.o.Config.PieceBytes, MaxWait: u.o.Config.UploadInterval,
+		DataObjectBytes: u.o.Config.DataObjectBytes, MaxWait: u.o.Config.UploadInterval,
 	}
-	v.MinPause, v.EraseWithin = min(u.o.RetentionCheck, v.MaxWait), u.eraseWithin(c)
+	v.MinInterval, v.EraseWithin = min(u.o.RetentionCheck, v.MaxWait), u.eraseWithin(c)
 	if c.Retention.Compact { // compaction waits for the upload
-		v.MinPause = min(v.MinPause, c.Compaction.MaxLag)
+		v.MinInterval = min(v.MinInterval, c.Compaction.MaxLag)
 	}
-	past := u.pastOf(v)
-	v.Rested, v.SinceAnew = past.ages(u.o.Wall())
-	v.UploadTimes = past.uploadTimes
+	history := u.historyOf(v)
+	v.SinceUpload, v.SinceReset = history.ages(u.o.Wall())
+	v.UploadTimes = history.uploadTimes
 	v.Pointer = metadata.ArchivesOf(im).Pointer(t.ID, p.Index())
 	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
 		return v
@@ -105,10 +105,10 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	// a LocalStart above Start, as if some records were only in the object store.
 	v.LocalStart = v.log.LocalStart()
 	v.Start, v.End, v.Bytes = max(v.log.Start(), v.Pointer.Start), v.log.HighWatermark(), v.log.Size()
-	v.Lacks = u.o.Replicas.HasUndismissedHoles(p, mark.Range{From: v.Start, To: v.Pointer.End})
-	_, v.DiskFull = errors.AsType[*files.FullError](v.log.Unwritable())
-	if c := t.Partitions[p.Index()].Copying; c != nil {
-		v.Hold = c.Hold
+	v.MissingRecords = u.o.Replicas.HasUndismissedHoles(p, mark.Range{From: v.Start, To: v.Pointer.End})
+	_, v.DiskFull = errors.AsType[*files.FullError](v.log.CheckWritable())
+	if c := t.Partitions[p.Index()].Ingest; c != nil {
+		v.Hold = c.HoldRetention
 	}
 	return v
 }
@@ -119,24 +119,24 @@ func (u *Uploader) eraseWithin(c *config.TopicConfig) time.Duration {
 
 // idle reports whether the partition has no records to upload or expire, and no archive to drop.
 func (v *partitionView) idle(now, expiry time.Time) bool {
-	if v.End > v.Unarchived() || !v.logContinuesArchive() {
+	if v.End > v.FirstUnarchived() || !v.logContinuesArchive() {
 		return false
 	}
-	plan, err := v.Decide(now)
-	return err == nil && plan == archive.Plan{} && !v.MayExpire(expiry)
+	plan, err := v.PlanPeriodicUpload(now)
+	return err == nil && plan == archive.UploadPlan{} && !v.MayExpire(expiry)
 }
 
 // logContinuesArchive reports whether the local log continues the archive: it reaches the archive's
 // end offset, and has the same leader epoch there. It loads an idle log only if the log has records
 // of a later epoch.
 func (v *partitionView) logContinuesArchive() bool {
-	a := partition.Archived{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
+	a := partition.ArchivedRange{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
 	log := partition.LogState{
 		Start: v.Start, LocalStart: v.LocalStart, End: v.log.End(), LastEpoch: metadata.LeaderEpoch(v.log.LastEpoch()),
 	}
 	// An unreadable log knows no leader epochs. That must not count as divergence, which could drop
 	// the archive.
-	return a.HeldBy(log, v.part.EpochAt) || v.log.Err() != nil
+	return a.MatchesLog(log, v.part.EpochAt) || v.log.Err() != nil
 }
 
 // measureBacklog fills in the fields of v that need the log or the partition's upload state. It
@@ -145,13 +145,13 @@ func (v *partitionView) logContinuesArchive() bool {
 func (u *Uploader) measureBacklog(v *partitionView) error {
 	t := u.updateState(v, func(*partitionState) {})
 	v.Diverged = !v.logContinuesArchive()
-	v.GaveUp = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.GaveUp(v.LocalStart)
-	from, spans, last := v.Unarchived(), t.spans, len(t.spans)-1
+	v.LossAccepted = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.LossAccepted(v.LocalStart)
+	from, spans, last := v.FirstUnarchived(), t.spans, len(t.spans)-1
 	switch {
 	case from >= v.End:
 		spans = nil
 	case last < 0 || spans[0].Start != from || spans[last].End != v.End,
-		!spans[last].Closed && v.log.Rolled():
+		!spans[last].Closed && v.log.ActiveSegmentEmpty():
 		var err error
 		if spans, err = spansOf(v.log, from, v.End); err != nil {
 			return err
@@ -163,17 +163,17 @@ func (u *Uploader) measureBacklog(v *partitionView) error {
 			t.waitingSince = time.Time{}
 		}
 	})
-	v.Waiting, v.Waited, v.Failing = spans, since(t.waitingSince), since(t.failingSince)
+	v.Pending, v.PendingFor, v.FailingFor = spans, since(t.waitingSince), since(t.failingSince)
 	if spans != nil && v.Retention.Compact {
-		v.Reach = v.log.Compactor().Reach()
+		v.CompactedUpTo = v.log.Compactor().CompactedUpTo()
 	}
 	return u.measureCompaction(v)
 }
 
-func spansOf(log commitlog.Source, from, before int64) (all []archive.Span, err error) {
+func spansOf(log commitlog.UploadSource, from, before int64) (all []archive.SegmentSpan, err error) {
 	spans, err := log.Spans(from, before)
 	for _, s := range spans {
-		all = append(all, archive.Span(s))
+		all = append(all, archive.SegmentSpan(s))
 	}
 	return all, err
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestBadSettingsAreRefused(t *testing.T) {
-	testkit.Tree(configcmd.Command).Refuses(t, map[string]string{
+	testkit.Tree(configcmd.Command).ExpectUsageErrors(t, map[string]string{
 		"config get":                         "missing resource",
 		"config get tpoic t":                 "did you mean topic?",
 		"config get broker one":              "not a broker id",

@@ -23,7 +23,7 @@ func TestFlagsReachTheirSettings(t *testing.T) {
 }
 
 func TestBadSettingsStopTheStart(t *testing.T) {
-	testkit.Tree(servecmd.Command).Refuses(t, map[string]string{
+	testkit.Tree(servecmd.Command).ExpectUsageErrors(t, map[string]string{
 		"serve --dry-run server.properties":               "too many arguments",
 		"serve --dry-run --set num.partitions=many":       "num.partitions",
 		"serve --dry-run --strict-config --set no.such=1": "no.such",

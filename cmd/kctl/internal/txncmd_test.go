@@ -8,7 +8,7 @@ import (
 )
 
 func TestEndingNeedsAWholeAddress(t *testing.T) {
-	testkit.Tree(txncmd.Command).Refuses(t, map[string]string{
+	testkit.Tree(txncmd.Command).ExpectUsageErrors(t, map[string]string{
 		"txn commit --topic t --partition 0":    "--start-offset",
 		"txn commit --topic t --start-offset 0": "--partition",
 		"txn abort":                             "--txn-id",

@@ -30,8 +30,8 @@ type Admin struct {
 // New makes an Admin, and lets the coordinator use it.
 func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logger) *Admin {
 	a := &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
-	groups.SyncShare = func(ctx context.Context, id string, request share.Sync) error {
-		return a.withGroupLock(ctx, id, func() error { return a.requestAndApplyOps(ctx, id, request, a.applyWithStarts) })
+	groups.SyncShare = func(ctx context.Context, id string, request share.SyncStates) error {
+		return a.withGroupLock(ctx, id, func() error { return a.requestAndApplyOps(ctx, id, request, a.applyWithStartOffsets) })
 	}
 	return a
 }
@@ -39,15 +39,15 @@ func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logg
 // Run lets the Admin's background work run until ctx ends.
 func (a *Admin) Run(ctx context.Context) error { return a.tasks.Run(ctx) }
 
-// SyncLater carries out a group's outstanding operations on the share states in the background. It
+// SyncInBackground carries out a group's outstanding operations on the share states in the background. It
 // does nothing while another change of the group runs; a later heartbeat then calls it again.
-func (a *Admin) SyncLater(id string) {
+func (a *Admin) SyncInBackground(id string) {
 	if a.tryLock(id) != nil {
 		return
 	}
 	started := a.tasks.Go(func(ctx context.Context) {
 		defer a.unlock(id)
-		if err := a.requestAndApplyOps(ctx, id, share.Sync{}, a.applyWithStarts); err != nil && ctx.Err() == nil {
+		if err := a.requestAndApplyOps(ctx, id, share.SyncStates{}, a.applyWithStartOffsets); err != nil && ctx.Err() == nil {
 			a.logger.Warn("cannot initialize the share group state; will retry at the next heartbeat", "group", id, "err", err)
 		}
 	})
@@ -57,12 +57,12 @@ func (a *Admin) SyncLater(id string) {
 }
 
 // Reset sets start offsets in an empty group, which it creates if need be.
-func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position) error {
+func (a *Admin) Reset(ctx context.Context, id string, positions []share.PartitionOffset) error {
 	return a.withGroupLock(ctx, id, func() error {
-		if err := a.requestAndApplyOps(ctx, id, share.Sync{}, a.apply); err != nil && !errors.Is(err, group.ErrNotFound) {
+		if err := a.requestAndApplyOps(ctx, id, share.SyncStates{}, a.apply); err != nil && !errors.Is(err, group.ErrNotFound) {
 			return err
 		}
-		return a.requestAndApplyOps(ctx, id, share.Reset(positions), a.apply)
+		return a.requestAndApplyOps(ctx, id, share.ResetOffsets(positions), a.apply)
 	})
 }
 
@@ -70,7 +70,7 @@ func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position
 // that had a state.
 func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (found map[string]uuid.UUID, err error) {
 	err = a.withGroupLock(ctx, id, func() error {
-		found, err = a.deleteStates(ctx, id, share.Forget{Topics: topics})
+		found, err = a.deleteStates(ctx, id, share.DeleteStates{Topics: topics})
 		return err
 	})
 	return found, err
@@ -79,7 +79,7 @@ func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (
 // DeleteGroup deletes the share states of an empty group, and then the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
 	return a.withGroupLock(ctx, id, func() error {
-		_, err := a.deleteStates(ctx, id, share.Forget{All: true})
+		_, err := a.deleteStates(ctx, id, share.DeleteStates{All: true})
 		if err == nil {
 			_, err = a.call(ctx, id, &group.Delete{})
 		}
@@ -87,12 +87,12 @@ func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
 	})
 }
 
-func (a *Admin) deleteStates(ctx context.Context, id string, f share.Forget) (map[string]uuid.UUID, error) {
-	answer, err := a.callShareGroup(ctx, id, f)
+func (a *Admin) deleteStates(ctx context.Context, id string, f share.DeleteStates) (map[string]uuid.UUID, error) {
+	resp, err := a.callShareGroup(ctx, id, f)
 	if err != nil {
 		return nil, err
 	}
-	return answer.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.Sync{}, a.apply)
+	return resp.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.SyncStates{}, a.apply)
 }
 
 // requestAndApplyOps sends a request to the group, which answers with operations on share states.
@@ -100,15 +100,15 @@ func (a *Admin) deleteStates(ctx context.Context, id string, f share.Forget) (ma
 func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any,
 	apply func(context.Context, []share.Op) error,
 ) error {
-	answer, err := a.callShareGroup(ctx, id, request)
-	ops, _ := answer.([]share.Op)
+	resp, err := a.callShareGroup(ctx, id, request)
+	ops, _ := resp.([]share.Op)
 	if len(ops) == 0 {
 		return err
 	}
 	if err := apply(ctx, ops); err != nil {
 		return err
 	}
-	_, err = a.callShareGroup(ctx, id, share.Synced(ops))
+	_, err = a.callShareGroup(ctx, id, share.StatesSynced(ops))
 	return err
 }
 
@@ -125,17 +125,17 @@ func firstError(results []store.Result) error {
 	return nil
 }
 
-func (a *Admin) callShareGroup(ctx context.Context, id string, body any) (group.Answer, error) {
-	_, create := body.(share.Reset)
-	return a.call(ctx, id, &group.KindRequest{Type: group.Share, Create: create, Body: body})
+func (a *Admin) callShareGroup(ctx context.Context, id string, body any) (group.Response, error) {
+	_, create := body.(share.ResetOffsets)
+	return a.call(ctx, id, &group.MembershipRequest{Type: group.Share, Create: create, Body: body})
 }
 
-func (a *Admin) call(ctx context.Context, id string, r group.Request) (group.Answer, error) {
+func (a *Admin) call(ctx context.Context, id string, r group.Request) (group.Response, error) {
 	done := make(chan group.Reply, 1)
-	a.groups.Call(id, r, func(answer group.Answer, err error) { done <- group.Reply{Answer: answer, Err: err} })
+	a.groups.Call(id, r, func(resp group.Response, err error) { done <- group.Reply{Response: resp, Err: err} })
 	select {
 	case reply := <-done:
-		return reply.Answer, reply.Err
+		return reply.Response, reply.Err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -25,19 +25,19 @@ import (
 // The topics, of two partitions each.
 var topics = map[string]uuid.UUID{"jobs": {1}, "mail": {2}}
 
-// rig is an Admin with a real coordinator and store. The store fails until openStore.
-type rig struct {
+// fixture is an Admin with a real coordinator and store. The store fails until openStore.
+type fixture struct {
 	*Admin
 	t      *testing.T
 	change func(metadata.Command)
 }
 
-func withRig(t *testing.T, test func(*testing.T, *rig)) {
+func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.Empty(), make(logkit.Updates, 10)
-		r, dirs := &rig{t: t}, logkit.OpenDirs(t, storage.DirsOptions{})
+		r, dirs := &fixture{t: t}, logkit.OpenDirs(t, storage.DirsOptions{})
 		t.Cleanup(func() { r.is(dirs.Close(), nil) })
-		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: logkit.Cached(), Logger: quiet})
+		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: logkit.CacheDurabilitySettings(), Logger: quiet})
 		r.change = func(c metadata.Command) {
 			u := logkit.Apply(t, im, set, c)
 			im = u.Image
@@ -65,30 +65,30 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	})
 }
 
-func (r *rig) openStore() {
+func (r *fixture) openStore() {
 	r.change(metadata.CreateTopic{ID: uuid.UUID{4}, Name: store.Topic, Partitions: [][]metadata.BrokerID{{1}}})
 }
 
-func (r *rig) is(err, want error) {
+func (r *fixture) is(err, want error) {
 	r.t.Helper()
 	if !errors.Is(err, want) {
 		r.t.Fatalf("got error %v, want %v", err, want)
 	}
 }
 
-func (r *rig) gone() bool {
-	_, err := r.callShareGroup(r.t.Context(), "g", share.Sync{})
+func (r *fixture) gone() bool {
+	_, err := r.callShareGroup(r.t.Context(), "g", share.SyncStates{})
 	return errors.Is(err, group.ErrNotFound)
 }
 
 // reset moves the start of partition 0.
-func (r *rig) reset(topic string, offset int64) error {
-	at := share.Position{Name: topic, Topic: topics[topic], Offset: offset}
-	return r.Reset(r.t.Context(), "g", []share.Position{at})
+func (r *fixture) reset(topic string, offset int64) error {
+	at := share.PartitionOffset{Name: topic, Topic: topics[topic], Offset: offset}
+	return r.Reset(r.t.Context(), "g", []share.PartitionOffset{at})
 }
 
 // starts returns the stored start offsets of a topic.
-func (r *rig) starts(topic string) string {
+func (r *fixture) starts(topic string) string {
 	var starts []int64
 	for p := range int32(2) {
 		key := share.Key{Group: "g", Topic: topics[topic], Partition: p}
@@ -101,7 +101,7 @@ func (r *rig) starts(topic string) string {
 	return fmt.Sprint(starts)
 }
 
-func (r *rig) wantStarts(jobs, mail string) {
+func (r *fixture) wantStarts(jobs, mail string) {
 	r.t.Helper()
 	if got, want := r.starts("jobs")+r.starts("mail"), jobs+mail; got != want {
 		r.t.Fatalf("the start offsets are %s, want %s", got, want)
@@ -109,7 +109,7 @@ func (r *rig) wantStarts(jobs, mail string) {
 }
 
 func TestStatesFollowResetsAndDeletions(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.openStore()
 		r.is(r.reset("jobs", 5), nil)
 		r.is(r.reset("mail", 6), nil)
@@ -130,7 +130,7 @@ func TestStatesFollowResetsAndDeletions(t *testing.T) {
 }
 
 func TestGroupWithAMemberKeepsItsStates(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.openStore()
 		r.is(r.reset("jobs", 5), nil)
 		_, err := r.callShareGroup(t.Context(), "g", &share.Heartbeat{MemberID: "m", Topics: []string{"jobs"}})
@@ -144,17 +144,17 @@ func TestGroupWithAMemberKeepsItsStates(t *testing.T) {
 }
 
 func TestIntentOutlivesAFailureOfTheStore(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.is(r.reset("jobs", 5), store.ErrNotAvailable)
 		r.openStore()
 		r.wantStarts("[]", "[]")
-		r.SyncLater("g")
+		r.SyncInBackground("g")
 		testkit.Eventually(t, "the states to exist", func() bool { return r.starts("jobs") == "[0 0]" })
 	})
 }
 
 func TestGroupIsNotDeletedBeforeItsStates(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.is(r.reset("jobs", 5), store.ErrNotAvailable)
 		r.is(r.DeleteGroup(t.Context(), "g"), store.ErrNotAvailable)
 		if r.gone() {
@@ -166,7 +166,7 @@ func TestGroupIsNotDeletedBeforeItsStates(t *testing.T) {
 }
 
 func TestChangesOfOneGroupTakeTurns(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.openStore()
 		r.is(r.withGroupLock(t.Context(), "g", func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

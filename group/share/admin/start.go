@@ -18,10 +18,10 @@ import (
 // startAttempts is how often start offsets are sent to the store, so that they outlast its failover.
 const startAttempts = 4
 
-// applyWithStarts is apply for a group with members: it also fills in missing start offsets. It fails
+// applyWithStartOffsets is apply for a group with members: it also fills in missing start offsets. It fails
 // while a partition lacks one although it may be taking records.
-func (a *Admin) applyWithStarts(ctx context.Context, ops []share.Op) error {
-	_ = a.groups.ChooseShareStarts(ctx, ops) // a leader that does not answer is asked again below
+func (a *Admin) applyWithStartOffsets(ctx context.Context, ops []share.Op) error {
+	_ = a.groups.ChooseShareStartOffsets(ctx, ops) // a leader that does not answer is asked again below
 	var results []store.Result
 	for range startAttempts {
 		results = a.store.Do(ctx, ops...)
@@ -32,13 +32,13 @@ func (a *Admin) applyWithStarts(ctx context.Context, ops []share.Op) error {
 	if err := firstError(results); err != nil {
 		return err
 	}
-	var lacking []share.Op
+	var withoutStart []share.Op
 	for i, op := range ops {
-		if s := results[i].State; s != nil && s.Start == share.NoStart {
-			op.New, op.Start, op.UnseenEpoch = true, share.NoStart, s.UnseenEpoch
-			lacking = append(lacking, op)
+		if s := results[i].State; s != nil && s.Start == share.NoStartOffset {
+			op.New, op.Start, op.UnseenEpoch = true, share.NoStartOffset, s.UnseenEpoch
+			withoutStart = append(withoutStart, op)
 		}
 	}
-	unanswered := a.groups.ChooseShareStarts(ctx, lacking)
-	return errors.Join(unanswered, a.apply(ctx, lacking))
+	chooseErr := a.groups.ChooseShareStartOffsets(ctx, withoutStart)
+	return errors.Join(chooseErr, a.apply(ctx, withoutStart))
 }

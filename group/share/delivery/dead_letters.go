@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	maxLetters     = 1000     // dead letters in one round
-	maxLetterBytes = 64 << 20 // in one batch, whatever the topic allows
+	maxDeadLetters     = 1000     // dead letters in one round
+	maxDeadLetterBytes = 64 << 20 // in one batch, whatever the topic allows
 )
 
-// The values of the header share.LetterOmitted.
+// The values of the header share.DeadLetterOmittedHeader.
 const (
 	tooLarge   = "The record is too large for this topic."
 	unreadable = "The record cannot be decompressed."
@@ -44,14 +44,14 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 	work := q.failingWork(failing.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
 	for failure := error(nil); !q.closed.Load(); {
-		due, conf := q.dueLetters()
+		due, conf := q.dueDeadLetters()
 		if len(due) == 0 {
 			return
 		}
-		l, err := q.newLetterWriter(ctx, conf)
+		l, err := q.newDeadLetterWriter(ctx, conf)
 		if err == nil {
 			if errors.Is(failure, errDeadLetterTopic) { // the user may also have reset the group
-				q.update((*share.Partition).Touch)
+				q.update((*share.Partition).MarkDirty)
 			}
 			err = l.write(ctx, due)
 		}
@@ -65,26 +65,26 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 	}
 }
 
-// dueLetters returns the next records that need a letter, and ends the forwarding if there are none.
+// dueDeadLetters returns the next records that need a letter, and ends the forwarding if there are none.
 // A user who unsets the dead-letter topic gives up the records that were kept for it.
-func (q *queue) dueLetters() (due []share.Batch, conf *config.ShareGroup) {
+func (q *queue) dueDeadLetters() (due []share.Batch, conf *config.ShareGroup) {
 	q.update(func(p *share.Partition) {
 		if conf = p.Config; conf.DeadLetters.Topic == "" {
-			q.s.metrics.lettersDropped.Add(float64(p.Count(share.Archiving)))
+			q.s.metrics.deadLettersDropped.Add(float64(p.Count(share.Archiving)))
 			p.Archive([]share.Batch{{Last: math.MaxInt64 - 1}})
 		}
-		due = p.DeadLetters(maxLetters)
+		due = p.PendingDeadLetters(maxDeadLetters)
 		q.forwarding = len(due) > 0
 	})
 	return due, conf
 }
 
-// newLetterWriter returns a writer for the group's dead-letter topic, which it creates if it may.
-func (q *queue) newLetterWriter(ctx context.Context, conf *config.ShareGroup) (*deadLetterWriter, error) {
+// newDeadLetterWriter returns a writer for the group's dead-letter topic, which it creates if it may.
+func (q *queue) newDeadLetterWriter(ctx context.Context, conf *config.ShareGroup) (*deadLetterWriter, error) {
 	im, name := q.s.o.Set.Image(), conf.DeadLetters.Topic
 	topic, exists := im.Topic(name)
 	layers := q.s.o.Set.Layers(im, name)
-	if f := share.CheckDeadLetters(conf.DeadLetters, layers, exists, name == q.part.Topic()).Fault; f.Blocks() {
+	if f := share.CheckDeadLetterTopic(conf.DeadLetters, layers, exists, name == q.part.Topic()).Fault; f.BlocksWrites() {
 		return nil, fmt.Errorf("%w: it %s", errDeadLetterTopic, f)
 	}
 	if !exists {
@@ -95,15 +95,15 @@ func (q *queue) newLetterWriter(ctx context.Context, conf *config.ShareGroup) (*
 		}
 		once := *conf
 		once.DeadLetters.AutoCreate = false
-		return q.newLetterWriter(ctx, &once)
+		return q.newDeadLetterWriter(ctx, &once)
 	}
 	settings, err := config.ParseTopic(layers)
-	return &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: letterRoom(&settings)}, err
+	return &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: maxDeadLetterBatchBytes(&settings)}, err
 }
 
-// letterRoom is the size of the records of a batch that a topic is sure to accept.
-func letterRoom(c *config.TopicConfig) int {
-	room := min(c.Records.MaxBatchBytes, c.Segment.Bytes, maxLetterBytes) - batch.HeaderSize
+// maxDeadLetterBatchBytes is the size of the records of a batch that a topic is sure to accept.
+func maxDeadLetterBatchBytes(c *config.TopicConfig) int {
+	room := min(c.Records.MaxBatchBytes, c.Segment.Bytes, maxDeadLetterBytes) - batch.HeaderSize
 	if codec := c.Records.Codec; codec != "producer" && codec != "uncompressed" {
 		room = min(room-room/256-64, c.Records.MaxDecompressedBytes) // random bytes grow when they are compressed
 	}
@@ -127,7 +127,7 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 	}
 	reader := batch.NewReader(0) // NextWithin bounds the memory
 	defer reader.Close()
-	err := replica.Scan(ctx, l.part, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
+	err := replica.ScanCommitted(ctx, l.part, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
 		var here []share.Batch
 		for _, d := range due {
 			d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset())
@@ -161,8 +161,8 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 // addBatch adds the dead letters for offsets of one record batch. If the batch cannot be
 // decompressed, its letters have no copy of the record.
 func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
-	damage := reader.Reset(b)
-	more := damage == nil && reader.NextWithin(l.maxBytes)
+	readErr := reader.Reset(b)
+	more := readErr == nil && reader.NextWithin(l.maxBytes)
 	for _, d := range due {
 		for offset := d.First; offset <= d.Last; offset++ {
 			for more && reader.Record().Offset < offset {
@@ -171,10 +171,10 @@ func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b
 			original, omitted := &batch.Record{Offset: offset}, unreadable
 			if more && reader.Record().Offset == offset {
 				original, omitted = reader.Record(), ""
-				if reader.Cut() {
+				if reader.ValueOmitted() {
 					omitted = tooLarge
 				}
-			} else if damage == nil && reader.Err() == nil {
+			} else if readErr == nil && reader.Err() == nil {
 				continue // removed by compaction
 			}
 			if err := l.add(ctx, l.buildDeadLetter(original, d.Deliveries, omitted)); err != nil {
@@ -201,14 +201,14 @@ func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries in
 		{"delivery.count", strconv.Itoa(int(deliveries))},
 		{"message", cause},
 	} {
-		r.Headers = append(r.Headers, batch.Header{Key: []byte(share.LetterHeader + h[0]), Value: []byte(h[1])})
+		r.Headers = append(r.Headers, batch.Header{Key: []byte(share.DeadLetterHeaderPrefix + h[0]), Value: []byte(h[1])})
 	}
 	if !l.conf.DeadLetters.CopyRecord {
 		return r
 	}
 	c := *original
 	if omitted != "" || sizeOf(&r)+sizeOf(&c) > l.maxBytes {
-		why := batch.Header{Key: []byte(share.LetterOmitted), Value: []byte(cmp.Or(omitted, tooLarge))}
+		why := batch.Header{Key: []byte(share.DeadLetterOmittedHeader), Value: []byte(cmp.Or(omitted, tooLarge))}
 		r.Headers, c = append(r.Headers, why), batch.Record{Key: c.Key}
 	}
 	if sizeOf(&r)+sizeOf(&c) <= l.maxBytes {
@@ -247,7 +247,7 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 	var sent []share.Batch
 	for _, r := range l.pending {
 		if err := build.Append(r); err != nil {
-			build.Drop()
+			build.Discard()
 			return err
 		}
 		sent = append(sent, share.Batch{First: r.Offset, Last: r.Offset})
@@ -260,7 +260,7 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 		return err
 	}
 	l.update(func(p *share.Partition) { p.Archive(sent) })
-	l.s.metrics.lettersWritten.Add(float64(len(sent)))
+	l.s.metrics.deadLettersWritten.Add(float64(len(sent)))
 	l.pending, l.size = nil, 0
 	return nil
 }
@@ -268,7 +268,7 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 func (s *Service) produce(ctx context.Context, t *metadata.Topic, partition int32, b []byte) error {
 	leader := t.Partitions[partition].Leader
 	if leader == s.o.BrokerID || leader < 0 {
-		return s.appendLetters(ctx, t.ID, partition, b)
+		return s.appendDeadLetters(ctx, t.ID, partition, b)
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
 	defer cancel()
@@ -279,12 +279,12 @@ func (s *Service) produce(ctx context.Context, t *metadata.Topic, partition int3
 	return fmt.Errorf("broker %d: %s", leader, resp.GetFailure())
 }
 
-func (s *Service) appendLetters(ctx context.Context, topic uuid.UUID, partition int32, b []byte) error {
+func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partition int32, b []byte) error {
 	part, err := s.o.Set.ByID(topic, partition)
 	if err != nil {
 		return err
 	}
-	now, rules := s.o.Wall(), *part.Rules()
+	now, rules := s.o.Wall(), *part.BatchRules()
 	rules.Now, rules.BeforeMax, rules.AfterMax = now.UnixMilli(), batch.NoLimit, batch.NoLimit
 	admitted, err := batch.Admit(b, &rules)
 	if err != nil {
@@ -306,11 +306,11 @@ func (s *Service) API() protocol.API {
 		var topic uuid.UUID
 		copy(topic[:], req.GetTopic())
 		resp := &wire.PbDeadLettersStored{}
-		if err := s.appendLetters(c.Ctx(), topic, req.GetPartition(), req.GetBatch()); err != nil {
+		if err := s.appendDeadLetters(c.Ctx(), topic, req.GetPartition(), req.GetBatch()); err != nil {
 			resp.Failure = err.Error()
 		}
 		wire.DeadLetters.Reply(c, resp)
 	})
-	api.MaxBodyBytes = maxLetterBytes + 1<<10
+	api.MaxBodyBytes = maxDeadLetterBytes + 1<<10
 	return api
 }

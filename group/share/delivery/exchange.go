@@ -33,7 +33,7 @@ type Fetch struct {
 	Deadline              time.Time
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
-	Exact                 bool         // MaxRecords is a hard limit (KIP-1206)
+	HardLimit             bool         // MaxRecords is a hard limit (KIP-1206)
 	Memory                *memory.Pool // for reading more than one chunk
 	Forget                []share.TopicPartition
 }

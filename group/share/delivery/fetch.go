@@ -23,7 +23,7 @@ type fetchedPartition struct {
 func (x *shareCall) fetch(ctx context.Context) {
 	for _, tp := range x.added { // the offsets may have been reset since the last member left
 		if q, err := x.queue(tp); err == nil {
-			q.update((*share.Partition).Touch)
+			q.update((*share.Partition).MarkDirty)
 		}
 	}
 	wake := make(signal, 1)
@@ -37,7 +37,7 @@ func (x *shareCall) fetch(ctx context.Context) {
 		done = (last || x.hasMinBytes(fetchable)) && x.tryAcquire(ctx, fetchable, wake) || last
 		x.flushAcks()
 		if !done {
-			x.leaveTimeToAcknowledge(fetchable)
+			x.shortenWaitForAcks(fetchable)
 			deadline.Reset(time.Until(x.Fetch.Deadline))
 			park(&appends, fetchable)
 			select {
@@ -59,16 +59,16 @@ func (x *shareCall) fetch(ctx context.Context) {
 	}
 }
 
-// leaveTimeToAcknowledge brings the deadline forward if the member's own records keep a window
+// shortenWaitForAcks brings the deadline forward if the member's own records keep a window
 // full. A client that fetches ahead sends their acknowledgements only after this answer, so all
 // members would sit out the wait. The wait grows with the locks' age, so slow work causes no spin.
-func (x *shareCall) leaveTimeToAcknowledge(fetchable []fetchedPartition) {
+func (x *shareCall) shortenWaitForAcks(fetchable []fetchedPartition) {
 	for _, src := range fetchable {
 		if !src.ready {
 			continue
 		}
 		src.mu.Lock()
-		held, ok := src.sharePartition.HeldUpBy(x.s.now(), x.Member)
+		held, ok := src.sharePartition.WindowBlockedBy(x.s.now(), x.Member)
 		src.mu.Unlock()
 		if soon := time.Now().Add(held.Abs() / 4); ok && soon.Before(x.Fetch.Deadline) {
 			x.Fetch.Deadline = soon
@@ -100,7 +100,7 @@ func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, 
 			x.result(tp).Err, failed = err, true
 			continue
 		}
-		src := fetchedPartition{queue: q, seen: q.part.Readable()}
+		src := fetchedPartition{queue: q, seen: q.part.ReadableBytes()}
 		src.ready, src.failure = q.watch(wake)
 		fetchable = append(fetchable, src)
 	}
@@ -127,7 +127,7 @@ func (x *shareCall) hasMinBytes(fetchable []fetchedPartition) bool {
 
 // tryAcquire acquires the available records and saves the state. It reports whether the fetch has
 // something to respond with.
-func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition, wake signal) (answer bool) {
+func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition, wake signal) (hasResponse bool) {
 	x.session.fetching.Lock()
 	defer x.session.fetching.Unlock()
 	var reads []*partitionRead
@@ -138,14 +138,14 @@ func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition
 		}
 		x.s.trackPartition(x.session, src.key.TopicPartition)
 		r := &partitionRead{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
-		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
+		r.Acquisition = share.Acquisition{Member: x.Member, Remaining: records, HardLimit: x.Fetch.HardLimit, BatchSize: x.Fetch.BatchSize}
 		more, err := r.run(x.waiting, x.Fetch.Memory)
 		r.saved, fetchable[i].pending = src.flush(), r.pending
 		switch {
 		case len(r.Batches) > 0:
-			reads, records, bytes = append(reads, r), r.Left, r.maxBytes-r.bytes
+			reads, records, bytes = append(reads, r), r.Remaining, r.maxBytes-r.bytes
 		case err != nil:
-			x.result(src.key.TopicPartition).Err, answer = err, true
+			x.result(src.key.TopicPartition).Err, hasResponse = err, true
 		case more:
 			tick.Wake(wake)
 		}
@@ -153,16 +153,16 @@ func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition
 	x.flushAcks()
 	for _, r := range reads {
 		if r.saved.wait(ctx) != nil || x.waiting.Err() != nil {
-			r.queue.update(func(p *share.Partition) { p.Undo(x.Member, r.Batches) })
+			r.queue.update(func(p *share.Partition) { p.UndoAcquire(x.Member, r.Batches) })
 			for _, f := range r.records {
 				f.Release()
 			}
 			continue
 		}
 		res := x.result(r.queue.key.TopicPartition)
-		res.Records, res.Bytes, res.Acquired, answer = r.records, r.bytes, r.Batches, true
-		r.queue.part.Sent(int64(r.bytes))
+		res.Records, res.Bytes, res.Acquired, hasResponse = r.records, r.bytes, r.Batches, true
+		r.queue.part.CountBytesOut(int64(r.bytes))
 		x.s.metrics.countDeliveries(r.Batches)
 	}
-	return answer
+	return hasResponse
 }

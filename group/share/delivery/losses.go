@@ -15,11 +15,11 @@ import (
 // A group without members has no queue in memory. Its coordinator measures its lag every minute, and
 // that loads the queue if there is something to count or to skip, or a dead letter to write.
 
-// maxSettledBatches and maxSkippedBytes bound what one call of settle reads.
-const maxSettledBatches = 1000
+// maxRefreshBatches and maxSkippedBytes bound what one call of settle reads.
+const maxRefreshBatches = 1000
 
-// settle brings a loaded queue up to date with the time and the log.
-func (q *queue) settle() {
+// refresh brings a loaded queue up to date with the time and the log.
+func (q *queue) refresh() {
 	ends, err := q.part.Ends(q.epoch)
 	if err != nil {
 		return
@@ -27,14 +27,14 @@ func (q *queue) settle() {
 	from, committed := ends.HighWatermark, false
 	q.update(func(p *share.Partition) {
 		p.Observe(q.s.clocks(), ends.HighWatermark)
-		p.Dismiss(q.dismissedMs.Load())
+		p.DismissLosses(q.dismissedMs.Load())
 		p.Trim(ends.Start)
-		from, committed = p.Unread(), p.Config.ReadCommitted
+		from, committed = p.FirstUndelivered(), p.Config.ReadCommitted
 	})
 	if q.deliverable.Load() == from+1 {
 		return
 	}
-	to, found := skipUndeliverable(q.part, ends, from, committed, maxSettledBatches)
+	to, found := skipUndeliverable(q.part, ends, from, committed, maxRefreshBatches)
 	if found {
 		q.deliverable.Store(to + 1)
 	}
@@ -52,21 +52,21 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 		end = ends.Stable
 	}
 	for read := 0; at < end && batches > 0 && read < maxSkippedBytes; batches-- {
-		header, err := replica.Peek(part, at, batch.HeaderSize, false)
+		header, err := replica.PeekBatches(part, at, batch.HeaderSize, false)
 		if err != nil || len(header) < batch.HeaderSize || batch.IsLegacy(header) {
 			break
 		}
 		b := batch.Batch(header)
 		var aborted []files.AbortedTxn
 		if committed && b.Transactional() && !b.Control() {
-			if aborted, err = replica.PeekAborted(part, at, b.NextOffset()); err != nil {
+			if aborted, err = replica.PeekAbortedTxns(part, at, b.NextOffset()); err != nil {
 				break
 			}
 		}
 		if !isUndeliverable(b, aborted) {
 			return at, true
 		}
-		whole, _ := replica.Peek(part, at, 1, true) // after an error, Next fails too
+		whole, _ := replica.PeekBatches(part, at, 1, true) // after an error, Next fails too
 		if b, _, err = batch.Next(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
 			break // a damaged header must not archive records
 		}
@@ -75,20 +75,20 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 	return at, false
 }
 
-// loadIfUnsettled begins to load a queue if settle would change its stored state, and reports whether
+// loadIfOutdated begins to load a queue if settle would change its stored state, and reports whether
 // this broker counts its losses. It leaves a copy alone, whose mirror would take that for a read.
-func (s *Service) loadIfUnsettled(key share.Key, part *replica.Partition, stored private.Place) (counts bool) {
+func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored private.LagQuery) (counts bool) {
 	t, ok := s.o.Set.Image().TopicByID(key.Topic)
 	ends, err := part.Ends(-1)
-	if !ok || err != nil || int(key.Partition) >= len(t.Partitions) || t.Partitions[key.Partition].Copying != nil {
+	if !ok || err != nil || int(key.Partition) >= len(t.Partitions) || t.Partitions[key.Partition].Ingest != nil {
 		return false
 	}
 	next, layers := max(stored.Offset, ends.Start), s.o.Set.Layers(s.o.Set.Image(), t.Name)
 	// Where retention deletes nothing, no marker can come to look like a lost record.
-	if !layers.TopicHas("cleanup.policy", "compact") {
+	if !layers.TopicValueEquals("cleanup.policy", "compact") {
 		next, _ = skipUndeliverable(part, ends, next, s.o.Settings(key.Group).ReadCommitted, 1)
 	}
-	if next == stored.Offset && stored.DismissedMs == 0 && stored.Kept == 0 {
+	if next == stored.Offset && stored.DismissedMs == 0 && stored.AwaitingDLQ == 0 {
 		return true
 	}
 	if q, err := s.queue(key); err == nil {

@@ -16,10 +16,10 @@ const warnInterval = 10 * time.Second
 type metrics struct {
 	delivered, redelivered, accepted, released, rejected, renewed, expired, exhausted prometheus.Counter
 
-	lettersWritten, lettersDropped prometheus.Counter
-	stateFailures                  prometheus.Counter
-	saveSeconds                    prometheus.Histogram
-	nextWarning                    atomic.Int64
+	deadLettersWritten, deadLettersDropped prometheus.Counter
+	stateFailures                          prometheus.Counter
+	saveSeconds                            prometheus.Histogram
+	nextWarning                            atomic.Int64
 }
 
 func newMetrics(s *Service) *metrics {
@@ -42,7 +42,7 @@ func newMetrics(s *Service) *metrics {
 		Help: "Share group records, by event: delivered (first delivery), redelivered, accepted, released, rejected, " +
 			"renewed, expired (the lock timed out), exhausted (the delivery limit was reached).",
 	}, []string{"event"}).WithLabelValues
-	letters := with.NewCounterVec(prometheus.CounterOpts{
+	deadLetters := with.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_share_dead_letters_total",
 		Help: "Records that share groups sent to a dead-letter topic, by result: written, or dropped because the " +
 			"group's dead-letter topic was unset before they could be written.",
@@ -50,7 +50,7 @@ func newMetrics(s *Service) *metrics {
 	return &metrics{
 		delivered: event("delivered"), redelivered: event("redelivered"), accepted: event("accepted"), released: event("released"),
 		rejected: event("rejected"), renewed: event("renewed"), expired: event("expired"), exhausted: event("exhausted"),
-		lettersWritten: letters("written"), lettersDropped: letters("dropped"),
+		deadLettersWritten: deadLetters("written"), deadLettersDropped: deadLetters("dropped"),
 		stateFailures: with.NewCounter(prometheus.CounterOpts{
 			Name: "karst_share_state_failures_total",
 			Help: "Share group state loads and saves that timed out. They are retried.",

@@ -38,7 +38,7 @@ type queue struct {
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
-	dismissedMs atomic.Int64 // see private.Place
+	dismissedMs atomic.Int64 // see private.LagQuery
 	deliverable atomic.Int64 // one more than the offset at which settle has last found a record
 
 	mu             sync.Mutex
@@ -49,7 +49,7 @@ type queue struct {
 	saving, next   *stateSave       // the save in flight, and the one that will follow it
 	saved          time.Duration
 	waiters        map[signal]struct{}
-	alarm          *time.Timer // see setAlarmLocked
+	timer          *time.Timer // see setTimerLocked
 }
 
 // stateSave is one write of a share partition's state. All changes that are made while a write is
@@ -129,14 +129,14 @@ func (q *queue) update(f func(*share.Partition)) {
 	if p == nil {
 		return
 	}
-	before, wasOpen := p.Next(0)
+	before, wasOpen := p.NextAvailable(0)
 	p.Config = conf
 	f(p)
 	q.s.metrics.count(q, p.TakeEvents())
-	if share.HasWaits(conf) {
-		q.setAlarmLocked(p.NextDue())
+	if share.HasBackoffOrDelay(conf) {
+		q.setTimerLocked(p.NextDue())
 	}
-	if after, open := p.Next(0); open && (!wasOpen || after < before) {
+	if after, open := p.NextAvailable(0); open && (!wasOpen || after < before) {
 		q.wakeLocked()
 	}
 }
@@ -179,7 +179,7 @@ func (q *queue) loadAndSaveState(ctx context.Context) {
 		q.noteOutcomeLocked(err)
 		q.wakeLocked()
 		q.mu.Unlock()
-		q.settle()
+		q.refresh()
 		q.flush()
 		q.mu.Lock()
 	}
@@ -192,7 +192,7 @@ func (q *queue) loadAndSaveState(ctx context.Context) {
 		q.s.metrics.saveSeconds.Observe(time.Since(began).Seconds())
 		q.mu.Lock()
 		if w.err != nil {
-			q.sharePartition.Touch()
+			q.sharePartition.MarkDirty()
 			if !errors.Is(w.err, store.ErrNotAvailable) { // the state was taken over, reset or deleted
 				w.err = errClosed
 				q.closeLocked()
@@ -226,15 +226,15 @@ func (q *queue) noteOutcomeLocked(err error) {
 	if !errors.Is(err, store.ErrNotAvailable) {
 		err = nil // other errors concern the group, and are no failure of the coordinator
 	}
-	work := q.failingWork(failing.ShareGroups)
-	work.Expiry = failing.Recent // it is tried again only while members fetch
+	work := q.failingWork(failing.ShareCoordinator)
+	work.Expiry = failing.RetryExpiry // it is tried again only while members fetch
 	q.s.o.Failures.Report(work, err)
 }
 
-func (q *queue) failingWork(part failing.Part) failing.Work {
-	return failing.Work{
-		Part: part, Topic: q.part.Topic(), Partition: q.key.Partition, Group: q.key.Group, Owner: q,
-		Grace: failing.Failover,
+func (q *queue) failingWork(part failing.Kind) failing.Task {
+	return failing.Task{
+		Kind: part, Topic: q.part.Topic(), Partition: q.key.Partition, Group: q.key.Group, Owner: q,
+		Grace: failing.FailoverGrace,
 	}
 }
 
@@ -250,7 +250,7 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 		return nil, share.ErrNoState
 	}
 	ends, err := q.part.ConfirmedEnds(q.epoch)
-	if err = errors.Join(err, ends.Behind); err != nil {
+	if err = errors.Join(err, ends.HighWatermarkErr); err != nil {
 		return nil, err
 	}
 	r := q.s.o.Store.Do(ctx, share.Op{Kind: share.OpClaim, Key: q.key, LeaderEpoch: int32(q.epoch)})[0]
@@ -258,7 +258,7 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 		return nil, r.Err
 	}
 	conf, reset := q.s.o.Settings(q.key.Group), r.State.Start
-	if reset == share.NoStart { // the group's coordinator could not ask a leader
+	if reset == share.NoStartOffset { // the group's coordinator could not ask a leader
 		began := q.s.o.Wall()
 		if r.State.UnseenEpoch > 0 {
 			began = time.UnixMilli(r.State.Created)
@@ -277,7 +277,7 @@ func (q *queue) withoutLostRecords(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
 	}
-	if first, ok := replica.FirstAfter(q.part, metadata.LeaderEpoch(s.UnseenEpoch-1)); ok {
+	if first, ok := replica.FirstOffsetAfterEpoch(q.part, metadata.LeaderEpoch(s.UnseenEpoch-1)); ok {
 		return s.Truncated(first)
 	}
 	return s
@@ -292,17 +292,17 @@ func (q *queue) sweep() {
 		return
 	}
 	now := q.s.now()
-	q.settle()
+	q.refresh()
 	q.mu.Lock()
 	p := q.sharePartition
 	// If waits began again with each visit, a worker that comes only now and then would get nothing.
-	needed := len(q.waiters) > 0 || p != nil && p.KeepsTime(ends.HighWatermark)
+	needed := len(q.waiters) > 0 || p != nil && p.HasPendingTimers(ends.HighWatermark)
 	switch {
 	case q.working:
 	case p == nil: // the next fetch loads anew
 		q.closeLocked()
 	case needed && now-q.saved >= verifyInterval:
-		p.Touch()
+		p.MarkDirty()
 	case !needed && !q.forwarding && !p.Dirty() &&
 		now-time.Duration(q.used.Load()) >= idleTimeout && p.Count(share.Acquired) == 0:
 		q.closeLocked()

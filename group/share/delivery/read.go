@@ -61,14 +61,14 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 	q.update(func(p *share.Partition) {
 		p.Observe(q.s.clocks(), ends.HighWatermark)
 		p.Trim(ends.Start)
-		at, open = p.Next(from)
+		at, open = p.NextAvailable(from)
 		committed = p.Config.ReadCommitted
 	})
 	if !open || at >= ends.HighWatermark {
 		return res, at, nil
 	}
 	res, err = q.part.Read(replica.ReadRequest{
-		From: at, MaxBytes: maxBytes, WholeFirst: true, Committed: committed, CurrentEpoch: q.epoch, FetchedEpoch: -1,
+		From: at, MaxBytes: maxBytes, WholeFirst: true, ReadCommitted: committed, CurrentEpoch: q.epoch, FetchedEpoch: -1,
 	})
 	if errors.As(err, new(*commitlog.OffsetRangeError)) { // retention moved the start: the next read trims
 		err = nil
@@ -83,7 +83,7 @@ func (r *partitionRead) run(ctx context.Context, pool *memory.Pool) (more bool, 
 	q := r.queue
 	q.reading.Lock()
 	defer q.reading.Unlock()
-	var reservation memory.Claim
+	var reservation memory.Reservation
 	defer reservation.Release()
 	for from, total, reserved := int64(0), 0, 0; total-r.bytes < maxSkippedBytes; {
 		res, at, err := q.readNext(from, chunkBytes)
@@ -92,13 +92,13 @@ func (r *partitionRead) run(ctx context.Context, pool *memory.Pool) (more bool, 
 			r.pending = res.Pending
 			return false, err
 		}
-		if res.Slice.Held() > 0 {
+		if res.Slice.HeapBytes() > 0 {
 			r.maxBytes = min(r.maxBytes, maxArchivedBytes)
 		}
 		if total += n; total > chunkBytes && n > reserved {
 			reservation.Release()
 			reserved = max(n, usualBatchBytes)
-			if reservation, err = pool.WaitToWork(ctx, reserved, n); err != nil {
+			if reservation, err = pool.WaitWeighted(ctx, reserved, n); err != nil {
 				res.Slice.Release()
 				return false, nil // the fetch is over
 			}
@@ -148,7 +148,7 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 		}
 		open := err == nil
 		if open && at < b.NextOffset() {
-			at, open = p.Next(at)
+			at, open = p.NextAvailable(at)
 		}
 		if !open {
 			return at, false, err
@@ -161,7 +161,7 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 		case r.bytes+len(b) > r.maxBytes && (r.bytes > 0 || !r.wholeFirst):
 			return at, false, nil
 		default:
-			p.Delay(now, b.LastOffset(), b.MaxTimestamp())
+			p.ApplyDelay(now, b.LastOffset(), b.MaxTimestamp())
 			if p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()) {
 				r.addToResponse(&res.Slice, res.Slice.Len()-len(chunk), len(b))
 			}
@@ -176,7 +176,7 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 func (r *partitionRead) addToResponse(from *commitlog.Slice, at, n int) {
 	r.bytes += n
 	if r.last == nil || !r.last.Extend(from, at, n) {
-		r.last = new(from.Part(at, n))
+		r.last = new(from.Subslice(at, n))
 		r.records = append(r.records, r.last)
 	}
 }

@@ -72,8 +72,8 @@ func New(o Options) *Service {
 // Run lets the service's goroutines run until ctx ends.
 func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
 
-// KeepLocks says that the broker is stopping, so a closed connection no longer releases records.
-func (s *Service) KeepLocks() { s.stopping.Store(true) }
+// KeepLocksOnDisconnect says that the broker is stopping, so a closed connection no longer releases records.
+func (s *Service) KeepLocksOnDisconnect() { s.stopping.Store(true) }
 
 func (s *Service) now() time.Duration { return time.Since(s.started) }
 
@@ -112,7 +112,7 @@ func (s *Service) allQueues() []*queue {
 }
 
 func (s *Service) sweep(ctx context.Context) {
-	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), sweepInterval)) {
+	for tick.Sleep(ctx.Done(), tick.UntilTick(time.Now(), sweepInterval)) {
 		for _, q := range s.allQueues() {
 			q.sweep()
 		}

@@ -25,8 +25,8 @@ const (
 	CloseSession = -1
 )
 
-// maxUnknown is how many partitions a session may name beyond those that exist, for topics being created or deleted.
-const maxUnknown = 1000
+// maxUnknownPartitions is how many partitions a session may name beyond those that exist, for topics being created or deleted.
+const maxUnknownPartitions = 1000
 
 type sessionKey struct{ group, member string }
 
@@ -40,7 +40,7 @@ type session struct {
 	// Guarded by Service.mu.
 	epoch      int32                  // expected next
 	partitions []share.TopicPartition // replaced, never changed in place
-	front      rotation
+	rotation   rotation
 	holds      map[share.TopicPartition]struct{} // where the member may have locks
 	conn       context.Context
 	unhook     func() bool
@@ -104,7 +104,7 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 		for _, tp := range x.Fetch.Forget {
 			delete(wanted, tp)
 		}
-		if len(wanted) > max(len(partitions), s.o.Set.Image().PartitionCount()+maxUnknown) {
+		if len(wanted) > max(len(partitions), s.o.Set.Image().PartitionCount()+maxUnknownPartitions) {
 			return ErrSessionSize
 		}
 		partitions = slices.DeleteFunc(slices.Concat(partitions, x.added), func(tp share.TopicPartition) bool { return !wanted[tp] })
@@ -112,7 +112,7 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	ss.interrupt()
 	x.waiting, ss.interrupt = context.WithCancel(x.Conn)
 	acks := slices.ContainsFunc(x.Partitions, func(p PartitionAcks) bool { return len(p.Acks) > 0 })
-	first := ss.front.next(s.now(), acks) % max(1, len(partitions))
+	first := ss.rotation.next(s.now(), acks) % max(1, len(partitions))
 	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
 	return nil
@@ -120,19 +120,19 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 
 // rotation lets each partition of a session be the first that a fetch reads.
 type rotation struct {
-	moves   int
-	movedAt time.Duration
+	turns     int
+	rotatedAt time.Duration
 }
 
-// frontStay is how long a partition stays first while the fetches carry acknowledgements. Those and
+// rotationInterval is how long a partition stays first while the fetches carry acknowledgements. Those and
 // the new locks then concern the same partition, and one write of its state covers both.
-const frontStay = 100 * time.Millisecond
+const rotationInterval = 100 * time.Millisecond
 
 func (r *rotation) next(now time.Duration, acks bool) int {
-	if !acks || r.moves == 0 || now-r.movedAt >= frontStay {
-		r.moves, r.movedAt = r.moves+1, now
+	if !acks || r.turns == 0 || now-r.rotatedAt >= rotationInterval {
+		r.turns, r.rotatedAt = r.turns+1, now
 	}
-	return r.moves - 1
+	return r.turns - 1
 }
 
 func (s *Service) removeLocked(ss *session) {

@@ -76,7 +76,7 @@ func TestSessionEpochs(t *testing.T) {
 
 func TestSessionsAreBounded(t *testing.T) {
 	withSessions(t, func(_ *testing.T, s *sessions) {
-		many := make([]int32, maxUnknown+1)
+		many := make([]int32, maxUnknownPartitions+1)
 		for i := range many {
 			many[i] = int32(i)
 		}
@@ -134,7 +134,7 @@ func TestFirstPartitionStaysOnlyBrieflyAndForAcknowledgements(t *testing.T) {
 		at   time.Duration
 		acks bool
 		want int
-	}{{0, true, 0}, {0, false, 1}, {frontStay - 1, true, 1}, {frontStay, true, 2}, {frontStay + 1, true, 2}} {
+	}{{0, true, 0}, {0, false, 1}, {rotationInterval - 1, true, 1}, {rotationInterval, true, 2}, {rotationInterval + 1, true, 2}} {
 		if got := r.next(fetch.at, fetch.acks); got != fetch.want {
 			t.Errorf("fetch %d begins with partition %d, want %d", i, got, fetch.want)
 		}

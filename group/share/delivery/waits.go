@@ -8,53 +8,53 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// setAlarmLocked ends a wait on time, which wakes the fetches. A distant one is left to a later
+// setTimerLocked ends a wait on time, which wakes the fetches. A distant one is left to a later
 // sweep, so no timer outlives its queue for long.
-func (q *queue) setAlarmLocked(due time.Duration) {
+func (q *queue) setTimerLocked(due time.Duration) {
 	switch left := due - q.s.now(); {
 	case left > 2*sweepInterval || len(q.waiters) == 0:
-	case q.alarm == nil:
-		q.alarm = time.AfterFunc(left, func() { q.update(func(p *share.Partition) { p.Expire(q.s.now()) }) })
+	case q.timer == nil:
+		q.timer = time.AfterFunc(left, func() { q.update(func(p *share.Partition) { p.Expire(q.s.now()) }) })
 	default:
-		q.alarm.Reset(left)
+		q.timer.Reset(left)
 	}
 }
 
 // Backlog describes a share group's unfinished records in a partition that this broker leads. It does
 // not wait for a queue to load. Without a queue, no pause has begun.
-func (s *Service) Backlog(key share.Key, stored private.Place, logEnd int64) share.Backlog {
+func (s *Service) Backlog(key share.Key, stored private.LagQuery, logEnd int64) share.Backlog {
 	logStart, _ := replica.LogStart(s.o.Set, key.Topic, key.Partition)
 	start := max(stored.Offset, logStart)
-	b, loaded := share.Backlog{Next: start, Unread: start}, false
+	b, loaded := share.Backlog{Next: start, FirstUndelivered: start}, false
 	s.mu.Lock()
 	q := s.queues[key]
 	s.mu.Unlock()
 	if q != nil && !q.closed.Load() {
 		q.noteDismissal(stored.DismissedMs)
-		q.settle()
+		q.refresh()
 		q.update(func(p *share.Partition) {
 			if own := p.Backlog(logEnd); own.Created == stored.ResetMs {
 				b, loaded = own, true
-				b.Counted = new(p.GivenUp())
+				b.Counted = new(p.Discarded())
 			} else {
-				p.Touch() // the failure of its save tells the queue of the reset
+				p.MarkDirty() // the failure of its save tells the queue of the reset
 			}
 		})
 		q.flush()
 	}
 	if !loaded {
-		b.Kept, b.Retries = stored.Kept, stored.Kept
+		b.AwaitingDLQ, b.Retries = stored.AwaitingDLQ, stored.AwaitingDLQ
 	}
 	b.DelayMs = s.o.Settings(key.Group).Delay.Milliseconds()
 	part, err := s.o.Set.ByID(key.Topic, key.Partition)
-	b.Counting = err == nil && !loaded && s.loadIfUnsettled(key, part, stored)
-	if err != nil || b.DelayMs == 0 || b.Known || b.Unread >= logEnd {
+	b.Counting = err == nil && !loaded && s.loadIfOutdated(key, part, stored)
+	if err != nil || b.DelayMs == 0 || b.Known || b.FirstUndelivered >= logEnd {
 		return b
 	}
-	switch young, found := replica.PeekTime(part, s.o.Wall().UnixMilli()-b.DelayMs+1, logEnd); {
+	switch young, found := replica.PeekOffsetForTime(part, s.o.Wall().UnixMilli()-b.DelayMs+1, logEnd); {
 	case !found:
 		b.Delayed = 0
-	case young < b.Unread: // a delivered record with a timestamp from the future hides the answer
+	case young < b.FirstUndelivered: // a delivered record with a timestamp from the future hides the answer
 	case loaded:
 		b.Delayed = min(b.Delayed, logEnd-young)
 	default:

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	retryPause   = 25 * time.Millisecond
+	retryBackoff = 25 * time.Millisecond
 	maxCallBytes = 1 << 20
 )
 
@@ -39,10 +39,10 @@ type queuedOp struct {
 func (s *Store) queueFor(partition int32) *opQueue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lanes[partition] == nil {
-		s.lanes[partition] = &opQueue{store: s, partition: partition, turn: make(chan struct{}, 1)}
+	if s.queues[partition] == nil {
+		s.queues[partition] = &opQueue{store: s, partition: partition, turn: make(chan struct{}, 1)}
 	}
-	return s.lanes[partition]
+	return s.queues[partition]
 }
 
 func (l *opQueue) do(ops []share.Op) []Result {
@@ -96,7 +96,7 @@ func (l *opQueue) flush() {
 	l.waiting = slices.Replace(l.waiting, 0, len(taken), retry...)
 	l.mu.Unlock()
 	if len(retry) > 0 {
-		tick.Sleep(l.store.ctx.Done(), retryPause)
+		tick.Sleep(l.store.ctx.Done(), retryBackoff)
 	}
 }
 

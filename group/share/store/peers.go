@@ -58,7 +58,7 @@ func (s *Store) API() protocol.API {
 			ops = append(ops, share.Op{Kind: share.OpKind(op.GetKind()), Key: r.Key, State: *r.State})
 		}
 		resp := &wire.PbShareResults{}
-		for _, r := range s.DoHere(ops) {
+		for _, r := range s.DoLocal(ops) {
 			resp.Results = append(resp.Results, &wire.PbShareResult{
 				Outcome: int32(slices.IndexFunc(outcomes, func(e error) bool { return errors.Is(r.Err, e) })),
 				State:   share.StateRecord{State: r.State}.EncodeValue(),

@@ -65,7 +65,7 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ends, err := part.ConfirmedEnds(-1)
-	if err = errors.Join(err, ends.Behind, replica.CopierOf(part).Refusal(), s.ctx.Err()); err != nil {
+	if err = errors.Join(err, ends.HighWatermarkErr, replica.AsIngester(part).ProduceError(), s.ctx.Err()); err != nil {
 		return nil, err
 	}
 	if sh := s.shards[partition]; sh == nil || sh.part != part || sh.epoch != ends.Epoch {
@@ -88,7 +88,7 @@ func (sh *shard) awaitCommit(end, mustSyncEnd int64) error {
 // offset were lost, a group that starts at the end of the log would start there again, and skip
 // records. Losing any other change only causes a second delivery.
 func mustSync(op *share.Op, old, next *share.State) bool {
-	return old == nil || next == nil || op.Kind == share.OpInitialize || old.Start == share.NoStart && next.Start >= 0
+	return old == nil || next == nil || op.Kind == share.OpInitialize || old.Start == share.NoStartOffset && next.Start >= 0
 }
 
 // apply runs operations on the shard's states. The results are valid once the log is committed up
@@ -107,12 +107,12 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		if !ok {
 			old = sh.states[op.Key]
 		}
-		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
+		op.IsLatestEpoch = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
 		if size := recordSize(op.Key, next); next != old && size > limit-batch.HeaderSize {
 			next, err = old, fmt.Errorf("%w: the state record (%d bytes) exceeds max.message.bytes of topic %s",
 				ErrNotAvailable, size, Topic)
-			sh.store.o.Failures.Report(sh.part.GroupWrite(op.Key.Group), err)
+			sh.store.o.Failures.Report(sh.part.GroupWriteTask(op.Key.Group), err)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
@@ -139,8 +139,8 @@ func (sh *shard) loadLocked() error {
 	if sh.states != nil {
 		return nil
 	}
-	work := failing.Work{
-		Part: failing.ShareGroups, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: failing.Failover,
+	work := failing.Task{
+		Kind: failing.ShareCoordinator, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: failing.FailoverGrace,
 	}
 	err := sh.load()
 	if err == nil {
@@ -189,7 +189,7 @@ func (sh *shard) append(records []share.StateRecord) error {
 				break
 			}
 			if err := build.Append(batch.Record{Timestamp: now.UnixMilli(), Key: r.EncodeKey(), Value: r.EncodeValue()}); err != nil {
-				build.Drop()
+				build.Discard()
 				return err
 			}
 		}
@@ -219,10 +219,10 @@ func (sh *shard) load() error {
 		return errors.New("the share state is not loaded: the end of the log is not committed yet")
 	}
 	sh.states, sh.end, sh.mustSyncEnd = map[share.Key]*share.State{}, ends.End, ends.End
-	updated, damaged := map[share.Key]bool{}, 0
+	updated, corrupt := map[share.Key]bool{}, 0
 	reader := batch.NewReader(maxBatchBytes)
 	defer reader.Close()
-	err = replica.Scan(sh.store.ctx, sh.part, sh.epoch, ends.Start, ends.End, sh.store.o.Config.LoadBufferBytes, func(b batch.Batch) error {
+	err = replica.ScanCommitted(sh.store.ctx, sh.part, sh.epoch, ends.Start, ends.End, sh.store.o.Config.LoadBufferBytes, func(b batch.Batch) error {
 		if b.Control() || b.RecordCount() == 0 {
 			return nil
 		}
@@ -232,7 +232,7 @@ func (sh *shard) load() error {
 		for reader.Next() {
 			r, err := share.DecodeStateRecord(reader.Record().Key, reader.Record().Value)
 			if err != nil {
-				damaged++
+				corrupt++
 				continue
 			}
 			r.Replay(sh.states)
@@ -245,9 +245,9 @@ func (sh *shard) load() error {
 	if err != nil {
 		return err
 	}
-	if damaged > 0 {
+	if corrupt > 0 {
 		sh.store.o.Logger.Warn("skipped unreadable records in the share group state topic; some state may be lost",
-			"topic", Topic, "partition", sh.part.Index(), "records", damaged)
+			"topic", Topic, "partition", sh.part.Index(), "records", corrupt)
 	}
 	var records []share.StateRecord
 	for key, live := range updated {

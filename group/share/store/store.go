@@ -53,7 +53,7 @@ type Store struct {
 
 	mu     sync.Mutex
 	shards map[int32]*shard
-	lanes  map[int32]*opQueue
+	queues map[int32]*opQueue
 }
 
 // Result is the outcome of an operation.
@@ -64,7 +64,7 @@ type Result struct {
 
 // New makes a Store.
 func New(o Options) *Store {
-	s := &Store{o: o, shards: map[int32]*shard{}, lanes: map[int32]*opQueue{}}
+	s := &Store{o: o, shards: map[int32]*shard{}, queues: map[int32]*opQueue{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
 }
@@ -103,15 +103,15 @@ func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
 		if err == nil {
 			break
 		}
-		if time.Now().After(deadline) || !tick.Sleep(ctx.Done(), retryPause) {
+		if time.Now().After(deadline) || !tick.Sleep(ctx.Done(), retryBackoff) {
 			return failedResults(len(ops), err)
 		}
 	}
 	return s.runPerPartition(ops, func(partition int32, ops []share.Op) []Result { return s.queueFor(partition).do(ops) })
 }
 
-// DoHere applies operations on this broker only. Unlike Do, it neither forwards nor retries them.
-func (s *Store) DoHere(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
+// DoLocal applies operations on this broker only. Unlike Do, it neither forwards nor retries them.
+func (s *Store) DoLocal(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
 // runPerPartition runs f concurrently for the operations of each partition of Topic.
 func (s *Store) runPerPartition(ops []share.Op, f func(int32, []share.Op) []Result) []Result {

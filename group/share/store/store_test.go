@@ -22,8 +22,8 @@ import (
 
 var jobs = uuid.UUID{7}
 
-// rig is the store of broker 1 over logs in memory. They are synced only after startSyncing.
-type rig struct {
+// fixture is the store of broker 1 over logs in memory. They are synced only after startSyncing.
+type fixture struct {
 	*Store
 	t      *testing.T
 	dirs   *storage.Dirs
@@ -32,12 +32,12 @@ type rig struct {
 	starts byte
 }
 
-func withRig(t *testing.T, test func(*testing.T, *rig)) {
+func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := slog.New(slog.DiscardHandler)
-		r := &rig{t: t, im: metadata.Empty(), dirs: logkit.OpenDirs(t, storage.DirsOptions{})}
+		r := &fixture{t: t, im: metadata.Empty(), dirs: logkit.OpenDirs(t, storage.DirsOptions{})}
 		t.Cleanup(func() { r.is(r.dirs.Close(), nil) })
-		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: logkit.Cached(), Logger: quiet})
+		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: logkit.CacheDurabilitySettings(), Logger: quiet})
 		r.register(1)
 		r.change(metadata.CreateTopic{ID: jobs, Name: "jobs", Partitions: [][]metadata.BrokerID{{1}}})
 		r.Store = New(Options{
@@ -49,18 +49,18 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 	})
 }
 
-func (r *rig) startSyncing() { r.t.Cleanup(testkit.Run(r.t, r.dirs.Run)) }
+func (r *fixture) startSyncing() { r.t.Cleanup(testkit.Run(r.t, r.dirs.Run)) }
 
-func (r *rig) change(c metadata.Command) { r.im = logkit.Apply(r.t, r.im, r.set, c).Image }
+func (r *fixture) change(c metadata.Command) { r.im = logkit.Apply(r.t, r.im, r.set, c).Image }
 
 // register starts a broker, or starts it again: it then leads its partitions in a new epoch.
-func (r *rig) register(id metadata.BrokerID) {
+func (r *fixture) register(id metadata.BrokerID) {
 	r.starts++
 	r.change(metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: uuid.UUID{r.starts}}})
 }
 
 // createTopic creates the state topic with one partition for each leader.
-func (r *rig) createTopic(configs map[string]string, leaders ...metadata.BrokerID) {
+func (r *fixture) createTopic(configs map[string]string, leaders ...metadata.BrokerID) {
 	c := metadata.CreateTopic{ID: uuid.UUID{8}, Name: Topic, Configs: configs}
 	for _, id := range leaders {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{id})
@@ -68,14 +68,14 @@ func (r *rig) createTopic(configs map[string]string, leaders ...metadata.BrokerI
 	r.change(c)
 }
 
-func (r *rig) is(err, want error) {
+func (r *fixture) is(err, want error) {
 	r.t.Helper()
 	if !errors.Is(err, want) {
 		r.t.Fatalf("got error %v, want %v", err, want)
 	}
 }
 
-func (r *rig) do(op share.Op, want error) *share.State {
+func (r *fixture) do(op share.Op, want error) *share.State {
 	r.t.Helper()
 	result := r.Do(r.t.Context(), op)[0]
 	r.is(result.Err, want)
@@ -88,7 +88,7 @@ func op(kind share.OpKind, group string, start int64, batches ...share.Batch) sh
 }
 
 func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(nil, 1)
 		done := share.Batch{First: 5, Last: 6, Status: share.Acknowledged, Deliveries: 1}
@@ -119,7 +119,7 @@ func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {
 }
 
 func TestResultsKeepTheOrderOfOperationsAcrossPartitions(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(nil, 1, 1, 1)
 		var ops []share.Op
@@ -138,10 +138,10 @@ func TestResultsKeepTheOrderOfOperationsAcrossPartitions(t *testing.T) {
 }
 
 func TestOnlyChangesThatAreNeverRepeatedWaitForTheDisk(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.createTopic(nil, 1)
 		for _, change := range []share.Op{
-			op(share.OpEnsure, "g", share.NoStart), op(share.OpWrite, "g", 3), op(share.OpInitialize, "g", 1),
+			op(share.OpEnsure, "g", share.NoStartOffset), op(share.OpWrite, "g", 3), op(share.OpInitialize, "g", 1),
 		} {
 			r.do(change, ErrNotAvailable)
 			r.do(op(share.OpRead, "g", 0), ErrNotAvailable) // it would show what a power cut can undo
@@ -155,7 +155,7 @@ func TestOnlyChangesThatAreNeverRepeatedWaitForTheDisk(t *testing.T) {
 }
 
 func TestOperationWaitsForTheTopic(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.do(op(share.OpInitialize, "g", 0), ErrNotAvailable)
 		asked := 0
@@ -169,15 +169,15 @@ func TestOperationWaitsForTheTopic(t *testing.T) {
 }
 
 func TestOtherBrokersPartitionIsNotWrittenHere(t *testing.T) {
-	withRig(t, func(_ *testing.T, r *rig) {
+	withFixture(t, func(_ *testing.T, r *fixture) {
 		r.register(2)
 		r.createTopic(nil, 2)
-		r.is(r.DoHere([]share.Op{op(share.OpInitialize, "g", 0)})[0].Err, ErrNotCoordinator)
+		r.is(r.DoLocal([]share.Op{op(share.OpInitialize, "g", 0)})[0].Err, ErrNotCoordinator)
 	})
 }
 
 func TestStateAboveTheMessageSizeChangesNothing(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(map[string]string{"max.message.bytes": "1000"}, 1)
 		r.do(op(share.OpInitialize, "g", 0), nil)
@@ -194,7 +194,7 @@ func TestStateAboveTheMessageSizeChangesNothing(t *testing.T) {
 
 // An import can leave a stored leader epoch above the partition's.
 func TestOnlyThePresentLeaderClaimsAgainstAHigherEpoch(t *testing.T) {
-	withRig(t, func(_ *testing.T, r *rig) {
+	withFixture(t, func(_ *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(nil, 1)
 		r.register(1)

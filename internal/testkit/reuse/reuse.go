@@ -59,9 +59,9 @@ func EmptyPools() {
 	runtime.GC() // the first only sets the contents aside
 }
 
-// Damage mostly returns b as it is, and otherwise truncated or with a flipped bit, so that some
+// MaybeCorrupt mostly returns b as it is, and otherwise truncated or with a flipped bit, so that some
 // decodes fail halfway.
-func Damage(t *rapid.T, b []byte) []byte {
+func MaybeCorrupt(t *rapid.T, b []byte) []byte {
 	if len(b) == 0 || rapid.IntRange(0, 3).Draw(t, "damage") < 3 {
 		return b
 	}

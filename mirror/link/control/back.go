@@ -9,38 +9,38 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Back serves one step of `kctl mirror back`. If the step unblocks writes at the source, Back
+// FailbackStep serves one step of `kctl mirror back`. If the step unblocks writes at the source, FailbackStep
 // changes the source first and the local metadata second, so that the step can be repeated after a
 // failure in between.
-func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.BackState, error) {
-	if q.Step == private.BackThaw {
-		if err := s.unfreezeForSendBack(ctx, q); err != nil {
-			return private.BackState{}, err
+func (s *Service) FailbackStep(ctx context.Context, q private.FailbackRequest) (private.FailbackState, error) {
+	if q.Step == private.FailbackUnfreeze {
+		if err := s.unfreezeForFailback(ctx, q); err != nil {
+			return private.FailbackState{}, err
 		}
 	}
 	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		return t.Back(q, s.o.Wall())
+		return t.FailbackStep(q, s.o.Wall())
 	})
 	if err != nil {
-		return private.BackState{}, err
+		return private.FailbackState{}, err
 	}
-	if q.Step != private.BackRead && q.Step != private.BackStore {
+	if q.Step != private.FailbackRead && q.Step != private.FailbackSaveCheckpoint {
 		s.o.Logger.Info("kctl mirror back took a step", "mirror", q.Name, "step", q.Step, "topics", len(q.Topics))
 	}
-	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, nil)
+	t, err := mirror.ResolveTarget(s.o.Quorum.Image(), q.Name, nil)
 	if err != nil {
-		return private.BackState{}, err
+		return private.FailbackState{}, err
 	}
-	return t.BackState(q)
+	return t.FailbackState(q)
 }
 
-// unfreezeForSendBack unblocks writes at the source for those of the request's topics that a
+// unfreezeForFailback unblocks writes at the source for those of the request's topics that a
 // cut-over has frozen.
-func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest) error {
+func (s *Service) unfreezeForFailback(ctx context.Context, q private.FailbackRequest) error {
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic
 	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		c, err := t.Back(q, s.o.Wall()) // the command has exactly the frozen topics
+		c, err := t.FailbackStep(q, s.o.Wall()) // the command has exactly the frozen topics
 		m, frozen = t.Mirror, nil
 		for _, changed := range c.Put {
 			stored, _ := m.Topic(changed.Name)
@@ -51,11 +51,11 @@ func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest
 	if err != nil || len(frozen) == 0 {
 		return err
 	}
-	source, err := s.connect(m.MirrorHead)
+	source, err := s.connect(m.MirrorHeader)
 	if err != nil {
 		return badRequest("%v", err)
 	}
 	defer source.client.Close()
-	_, err = source.thaw(ctx, frozen)
+	_, err = source.unfreeze(ctx, frozen)
 	return err
 }

@@ -15,7 +15,7 @@ func (s *Service) Compare(ctx context.Context, q private.CompareRequest) (found 
 		settings, _ := mirror.ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
 		now := s.o.Wall()
 		poll := mirror.Poll{View: v, Mirror: t.Mirror, Settings: settings, Now: now, Delay: s.delayAt(now)}
-		found = poll.Compare(q, s.o.Extras.SuperUsers())
+		found = poll.Compare(q, s.o.MetaSync.SuperUsers())
 		return metadata.AlterMirror{}, nil
 	})
 	return found, err

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-type rig struct {
+type fixture struct {
 	*linktest.Destination
 	t       *testing.T
 	source  *linktest.Source
@@ -34,38 +34,38 @@ type rig struct {
 	stop    func() // ends the service
 }
 
-// newRig has no mirror yet. Its source has the topic t, with three records in one partition.
-func newRig(t *testing.T) *rig { return newRigWith(t, nil) }
+// newFixture has no mirror yet. Its source has the topic t, with three records in one partition.
+func newFixture(t *testing.T) *fixture { return newFixtureWith(t, nil) }
 
-// newRigWith is newRig with some broker settings.
-func newRigWith(t *testing.T, settings map[string]string) *rig {
+// newFixtureWith is newFixture with some broker settings.
+func newFixtureWith(t *testing.T, settings map[string]string) *fixture {
 	t.Parallel()
-	r := &rig{t: t, source: linktest.NewSource(t)}
-	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
+	r := &fixture{t: t, source: linktest.NewSource(t)}
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
 	r.Destination = linktest.NewDestination(t, settings)
 	r.start()
 	return r
 }
 
 // start runs a service that remembers nothing, as a new controller does.
-func (r *rig) start() {
+func (r *fixture) start() {
 	r.service = control.New(control.Options{
 		Self: linktest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
-		Extras: r.Extras, Progress: r.Fetchers.Progress, Wall: time.Now, Logger: r.Logger, Failures: r.Failures,
-		Cutoff: linktest.Ago, RenewEnds: r.Fetchers.RenewEnds,
+		MetaSync: r.MetaSync, Progress: r.Fetchers.Progress, Wall: time.Now, Logger: r.Logger, Failures: r.Failures,
+		Cutoff: linktest.CutoffWithoutDowntime, RefreshEndOffsets: r.Fetchers.RefreshEndOffsets,
 	})
 	r.stop = testkit.Run(r.t, r.service.Run)
 	r.t.Cleanup(r.stop)
 }
 
-func (r *rig) create(dryRun bool) (private.MirrorPlan, error) {
+func (r *fixture) create(dryRun bool) (private.MirrorPlan, error) {
 	return r.service.Create(r.t.Context(), private.CreateMirrorRequest{
 		Name: linktest.Mirror, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
 	})
 }
 
 // mirror creates the mirror, and waits for the copy of t.
-func (r *rig) mirror() *rig {
+func (r *fixture) mirror() *fixture {
 	r.t.Helper()
 	if _, err := r.create(false); err != nil {
 		r.t.Fatal(err)
@@ -74,60 +74,60 @@ func (r *rig) mirror() *rig {
 	return r
 }
 
-func (r *rig) try(q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
+func (r *fixture) try(q private.ChangeMirrorRequest) (private.ChangeMirrorResponse, error) {
 	q.Name = linktest.Mirror
 	return r.service.Change(r.t.Context(), q)
 }
 
-func (r *rig) change(q private.ChangeMirrorRequest) private.MirrorChanged {
+func (r *fixture) change(q private.ChangeMirrorRequest) private.ChangeMirrorResponse {
 	r.t.Helper()
-	answer, err := r.try(q)
+	resp, err := r.try(q)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return answer
+	return resp
 }
 
-func (r *rig) status() private.Mirror {
+func (r *fixture) status() private.Mirror {
 	return r.service.Status(r.t.Context(), private.MirrorsRequest{}).Mirrors[0]
 }
 
-func (r *rig) awaitState(want string) {
+func (r *fixture) awaitState(want string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the state "+want, func() bool { return r.status().State == want })
 }
 
-func (r *rig) awaitWaiting(reason string) {
+func (r *fixture) awaitWaiting(reason string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the cut-over to wait with: "+reason, func() bool {
 		s := r.status()
-		if s.State == private.Stopped {
+		if s.State == private.StateStopped {
 			r.t.Fatalf("the cut-over has ended, and should wait with: %s", reason)
 		}
 		return mentions(s.Waiting, reason)
 	})
 }
 
-func (r *rig) awaitSourceSettings(want map[string]string) {
+func (r *fixture) awaitSourceSettings(want map[string]string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the settings of t at the source", func() (equal bool) {
-		r.source.With(func(st *linktest.State) { equal = maps.Equal(st.Topics["t"].Settings, want) })
+		r.source.WithState(func(st *linktest.State) { equal = maps.Equal(st.Topics["t"].Settings, want) })
 		return equal
 	})
 }
 
-func (r *rig) deny(ops ...kmsg.ACLOperation) {
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Denied = ops })
+func (r *fixture) deny(ops ...kmsg.ACLOperation) {
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = ops })
 }
 
-func (r *rig) wantRefusal(err error, text string) {
+func (r *fixture) wantRejection(err error, text string) {
 	r.t.Helper()
-	if !errors.As(err, new(*mirror.RefusedError)) || !strings.Contains(err.Error(), text) {
+	if !errors.As(err, new(*mirror.RejectedError)) || !strings.Contains(err.Error(), text) {
 		r.t.Fatalf("got the error %v, want a refusal with %q", err, text)
 	}
 }
 
-func (r *rig) wantNothingCreated() {
+func (r *fixture) wantNothingCreated() {
 	r.t.Helper()
 	im := r.Quorum.Image()
 	if _, exists := im.Topic("t"); exists || metadata.MirrorsOf(im).Len() > 0 {
@@ -135,7 +135,7 @@ func (r *rig) wantNothingCreated() {
 	}
 }
 
-func (r *rig) setting(name string) string {
+func (r *fixture) setting(name string) string {
 	stored := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "t"})
 	return config.ParseStored(stored[name]).Value
 }
@@ -145,9 +145,9 @@ func mentions(notes []private.MirrorNote, text string) bool {
 }
 
 func TestDryRunCountsAndCreatesNothing(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	var size int
-	r.source.With(func(st *linktest.State) {
+	r.source.WithState(func(st *linktest.State) {
 		p := st.Topics["t"].Partitions[0]
 		p.Start, size = 1, 3*len(p.Batches[0])
 		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 2}}
@@ -161,7 +161,7 @@ func TestDryRunCountsAndCreatesNothing(t *testing.T) {
 }
 
 func TestCreateNamesTheMissingPermissions(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	for text, denied := range map[string][]kmsg.ACLOperation{
 		"needs Read on the source topic":                     {kmsg.ACLOperationRead},
 		"needs DescribeConfigs on the source topic":          {kmsg.ACLOperationDescribeConfigs},
@@ -169,35 +169,35 @@ func TestCreateNamesTheMissingPermissions(t *testing.T) {
 	} {
 		r.deny(denied...)
 		plan, err := r.create(false)
-		r.wantRefusal(err, text)
-		if !mentions(plan.MissingRights, text) {
-			t.Errorf("the plan has %+v, want %q", plan.MissingRights, text)
+		r.wantRejection(err, text)
+		if !mentions(plan.MissingPermissions, text) {
+			t.Errorf("the plan has %+v, want %q", plan.MissingPermissions, text)
 		}
 		r.wantNothingCreated()
 	}
 }
 
 func TestCreateRefusesAnUnusableSource(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	for id, text := range map[string]string{
 		"": "reports no cluster ID", r.Quorum.Image().ClusterID().String(): "is this same cluster",
 	} {
-		r.source.With(func(st *linktest.State) { st.ClusterID = id })
+		r.source.WithState(func(st *linktest.State) { st.ClusterID = id })
 		if _, err := r.create(false); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("got the error %v, want %q", err, text)
 		}
 	}
 	r.source.SetDown(true)
 	_, err := r.create(false)
-	r.wantRefusal(err, "cannot reach the source")
+	r.wantRejection(err, "cannot reach the source")
 	r.wantNothingCreated()
 }
 
 func TestCreateAsksAgainForSettingsThatABrokerLacks(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
 	first := true
-	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 		if first {
 			resp.Resources[0].ErrorCode, first = kerr.UnknownTopicOrPartition.Code, false
 		}
@@ -208,8 +208,8 @@ func TestCreateAsksAgainForSettingsThatABrokerLacks(t *testing.T) {
 }
 
 func TestPollsFollowTopicsPartitionsSettingsAndGroups(t *testing.T) {
-	r := newRig(t).mirror()
-	r.source.With(func(st *linktest.State) {
+	r := newFixture(t).mirror()
+	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("new", 1).Partitions[0].Write("x")
 		old := st.Topics["t"]
 		old.Partitions = append(old.Partitions, &linktest.Partition{})
@@ -225,7 +225,7 @@ func TestPollsFollowTopicsPartitionsSettingsAndGroups(t *testing.T) {
 }
 
 func TestStatusShowsAnOutageOfTheSource(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.source.SetDown(true)
 	testkit.Eventually(t, "an error and an unknown lag", func() bool {
 		s := r.status()
@@ -239,15 +239,15 @@ func TestStatusShowsAnOutageOfTheSource(t *testing.T) {
 }
 
 func TestAnotherClusterIsNeitherFollowedNorAccepted(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	other := linktest.NewSource(t)
-	other.With(func(st *linktest.State) { st.ClusterID = "other" })
+	other.WithState(func(st *linktest.State) { st.ClusterID = "other" })
 	_, err := r.try(private.ChangeMirrorRequest{
 		Action: private.MirrorAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
 	})
-	r.wantRefusal(err, "belongs to cluster other")
+	r.wantRejection(err, "belongs to cluster other")
 
-	r.source.With(func(st *linktest.State) { st.ClusterID = "other"; st.AddTopic("foreign", 1) })
+	r.source.WithState(func(st *linktest.State) { st.ClusterID = "other"; st.AddTopic("foreign", 1) })
 	testkit.Eventually(t, "the poll to fail", func() bool {
 		return strings.Contains(r.status().SourceError, "belongs to cluster other")
 	})
@@ -257,13 +257,13 @@ func TestAnotherClusterIsNeitherFollowedNorAccepted(t *testing.T) {
 }
 
 func TestFailoverNeedsNoSource(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.source.SetDown(true)
-	answer := r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover})
-	if len(answer.Losses) != 1 || answer.Losses[0].LagRecords != 0 {
-		t.Errorf("got the losses %+v, want the last known lag of t-0", answer.Losses)
+	resp := r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover})
+	if len(resp.Losses) != 1 || resp.Losses[0].LagRecords != 0 {
+		t.Errorf("got the losses %+v, want the last known lag of t-0", resp.Losses)
 	}
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 }
 
 func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
@@ -284,23 +284,23 @@ func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t).mirror()
-			r.source.With(c.lose)
-			r.awaitState(private.Failed)
+			r := newFixture(t).mirror()
+			r.source.WithState(c.lose)
+			r.awaitState(private.StateFailed)
 			testkit.Eventually(t, "retention to be suspended", func() bool {
 				local, _ := r.Quorum.Image().Topic("t")
-				return local.Partitions[0].Copying.Hold
+				return local.Partitions[0].Ingest.HoldRetention
 			})
 			_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-			r.wantRefusal(err, "t-0 has failed")
+			r.wantRejection(err, "t-0 has failed")
 
 			recovery := private.ChangeMirrorRequest{Action: private.MirrorRecover}
 			r.source.SetDown(true)
 			_, err = r.try(recovery)
-			r.wantRefusal(err, "cannot reach the source")
+			r.wantRejection(err, "cannot reach the source")
 			r.source.SetDown(false)
 			losses := r.change(recovery).Losses
-			if len(losses) != 1 || losses[0].From != c.from || losses[0].To != 3 || losses[0].Anew != c.anew {
+			if len(losses) != 1 || losses[0].From != c.from || losses[0].To != 3 || losses[0].FromScratch != c.anew {
 				t.Fatalf("got the losses %+v", losses)
 			}
 			r.AwaitCopied("t", 0, 4)
@@ -309,9 +309,9 @@ func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
 }
 
 func TestWaitSeesATopicThatWasJustCreated(t *testing.T) {
-	r := newRigWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
+	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.Obstacles(r.status(), 0)) == 0 })
-	r.source.With(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	began := time.Now()
 	var m private.Mirror
 	testkit.Eventually(t, "it to catch up again", func() bool {

@@ -28,22 +28,22 @@ import (
 //  5. The freeze and the offsets are checked again, and one command ends the copy of all topics.
 
 const (
-	cutoverPause = 100 * time.Millisecond
-	// costlyCheckPause is the time between two checks of the source's groups, or two polls of its
+	cutoverInterval = 100 * time.Millisecond
+	// costlyCheckInterval is the time between two checks of the source's groups, or two polls of its
 	// topics, while a cut-over waits. Those requests are expensive for the source.
-	costlyCheckPause = time.Second
-	// thawTimeout bounds one attempt to lift a freeze, so that a source which does not answer cannot
+	costlyCheckInterval = time.Second
+	// unfreezeTimeout bounds one attempt to lift a freeze, so that a source which does not answer cannot
 	// keep a cut-over from timing out.
-	thawTimeout = 5 * time.Second
-	// freezeShowsWithin is how long the source may take to show a freeze that it has accepted.
-	freezeShowsWithin = 5 * time.Second
+	unfreezeTimeout = 5 * time.Second
+	// freezeVisibleTimeout is how long the source may take to show a freeze that it has accepted.
+	freezeVisibleTimeout = 5 * time.Second
 )
 
 // cutovers carries out a mirror's cut-overs. It holds the state that the poller's main goroutine
 // keeps between two attempts to complete them.
 type cutovers struct {
 	*poller
-	stillness  mirror.Stillness
+	checker    mirror.CutoverChecker
 	frozenAt   map[string]time.Time // by topic, when the source first showed it as frozen
 	acceptedAt map[string]time.Time // by topic, when it accepted a freeze that it has not shown since
 	// polledFor has the cut-overs for which the source's topics were polled. A cut-over is identified
@@ -67,11 +67,11 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	if !exists {
 		return false
 	}
-	if thawed := c.thaw(ctx, mirror.ToThaw(m)); len(thawed) > 0 {
-		c.s.recordThaw(ctx, c.name, thawed)
-		return true // recordThaw has changed the mirror, so m is out of date
+	if unfrozen := c.unfreeze(ctx, mirror.TopicsToUnfreeze(m)); len(unfrozen) > 0 {
+		c.s.recordUnfreeze(ctx, c.name, unfrozen)
+		return true // recordUnfreeze has changed the mirror, so m is out of date
 	}
-	all := mirror.Cutovers(im, m)
+	all := mirror.ActiveCutovers(im, m)
 	if len(all) == 0 {
 		clear(c.polledFor)
 	}
@@ -79,7 +79,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	complete := len(all) > 0
 	for _, t := range all {
 		if expired(t) {
-			c.giveUp(ctx, t, c.thaw(ctx, t.Topics))
+			c.abandonCutover(ctx, t, c.unfreeze(ctx, t.Topics))
 			complete = false
 			continue
 		}
@@ -88,10 +88,10 @@ func (c *cutovers) advance(ctx context.Context) bool {
 		if err != nil {
 			notes = []private.MirrorNote{{Text: err.Error()}}
 		}
-		if errors.As(err, new(freezeRefusedError)) {
-			notes[0].Kind = private.NoteUnfreezable
+		if errors.As(err, new(freezeRejectedError)) {
+			notes[0].Kind = private.NoteFreezeFailed
 			c.setWaiting(notes)
-			c.giveUp(ctx, t, c.thaw(ctx, t.Topics))
+			c.abandonCutover(ctx, t, c.unfreeze(ctx, t.Topics))
 		}
 		waiting, complete = append(waiting, notes...), complete && bounded.Err() == nil
 		cancel()
@@ -107,42 +107,42 @@ func waitingNote(text string) []private.MirrorNote { return []private.MirrorNote
 // round goes through the steps of one cut-over. It returns what the cut-over has to wait for, or
 // nothing if the copy has ended.
 func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.MirrorNote, error) {
-	verdict, source, err := c.checkReadiness(ctx, t)
-	if err != nil || len(verdict.Waiting) > 0 {
-		return verdict.Waiting, err
+	readiness, source, err := c.checkReadiness(ctx, t)
+	if err != nil || len(readiness.Waiting) > 0 {
+		return readiness.Waiting, err
 	}
-	if verdict.Untrimmed {
+	if readiness.TrimPending {
 		return waitingNote("the source's record deletions are being applied to the mirror topics"),
 			c.applyDeletions(ctx, t)
 	}
 	if settled, err := c.freeze(ctx, t, source); !settled {
 		return waitingNote("the source is being frozen"), err
 	}
-	if failpoint.Here("cutover-offsets", c.name) {
+	if failpoint.Paused("cutover-offsets", c.name) {
 		return waitingNote("group offsets are being copied"), nil
 	}
-	if waiting, err := c.copier.Finish(ctx, c.source.client, mirror.Names(t.Topics)); err != nil || len(waiting) > 0 {
+	if waiting, err := c.syncer.FinalSync(ctx, c.source.client, mirror.TopicNames(t.Topics)); err != nil || len(waiting) > 0 {
 		return waiting, err
 	}
-	if failpoint.Here("cutover-stop", c.name) {
+	if failpoint.Paused("cutover-stop", c.name) {
 		return waitingNote("mirroring is being stopped"), nil
 	}
 	if settled, err := c.freeze(ctx, t, source); !settled { // somebody may have lifted it during step 4
 		return waitingNote("the source is being frozen"), err
 	}
-	return c.stopCopy(ctx, t)
+	return c.endMirroring(ctx, t)
 }
 
 // checkReadiness is step 1 of a cut-over. It reads the source's end offsets before it polls the
-// topics, so that the time of the poll counts towards mirror.StillFor.
+// topics, so that the time of the poll counts towards mirror.QuietPeriod.
 func (c *cutovers) checkReadiness(ctx context.Context, t mirror.Target,
-) (v mirror.Verdict, source sourceListing, err error) {
+) (v mirror.Readiness, source sourceListing, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return v, source, err
 	}
-	v = c.stillness.Judge(t, observed)
-	costlyCheckDue := time.Since(c.costlyCheckAt) > costlyCheckPause
+	v = c.checker.Check(t, observed)
+	costlyCheckDue := time.Since(c.costlyCheckAt) > costlyCheckInterval
 	if !c.polledFor[deadline(t)] || costlyCheckDue && sourceHasMore(t, source) {
 		if err := c.poll(ctx, t.Mirror); err != nil {
 			return v, source, err
@@ -150,10 +150,10 @@ func (c *cutovers) checkReadiness(ctx context.Context, t mirror.Target,
 		c.polledFor[deadline(t)] = true
 	}
 	if costlyCheckDue || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 checks the groups again
-		c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics))
+		c.active, err = c.syncer.CutoverBlockers(ctx, c.source.client, mirror.TopicNames(t.Topics))
 		c.costlyCheckAt = time.Now()
 	}
-	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedTopics(t)); len(v.Waiting) == 0 &&
+	if v.Waiting = slices.Concat(c.active, v.Waiting, c.rejectedTopics(t)); len(v.Waiting) == 0 &&
 		sourceHasMore(t, source) {
 		v.Waiting = waitingNote(newAtSource)
 	}
@@ -165,14 +165,14 @@ const newAtSource = "the source has new topics or partitions that are not mirror
 // observeBothClusters reads the source's topics and end offsets, and then the progress of the local
 // leaders.
 func (s *Service) observeBothClusters(ctx context.Context, source *source, t mirror.Target,
-) (observed mirror.Look, l sourceListing, err error) {
+) (observed mirror.CutoverInput, l sourceListing, err error) {
 	if l, err = source.listTopics(ctx, t.Mirror, false); err != nil {
 		return observed, l, err
 	}
-	observed.Source, observed.Asked = l.topics, time.Now()
-	observed.Ends = source.endOffsets(ctx, l.sourcesOf(slices.Concat(t.Topics, t.StoppedBefore())))
-	observed.Answered = time.Now()
-	observed.Gathered, _ = s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
+	observed.Source, observed.RequestedAt = l.topics, time.Now()
+	observed.Ends = source.endOffsets(ctx, l.sourcesOf(slices.Concat(t.Topics, t.AlreadyStopped())))
+	observed.RespondedAt = time.Now()
+	observed.BrokerReports, _ = s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
 	return observed, l, nil
 }
 
@@ -182,20 +182,20 @@ func sourceHasMore(t mirror.Target, source sourceListing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
 		if !known || mt.State != metadata.MirrorStopping {
-			return !known && t.Whole
+			return !known && t.WholeMirror
 		}
 		local, exists := t.Image.TopicByID(mt.ID)
 		return !exists || len(local.Partitions) < len(s.Epochs)
 	})
 }
 
-// refusedTopics returns the topics of a cut-over that the last poll could not copy.
-func (c *cutovers) refusedTopics(t mirror.Target) []private.MirrorNote {
+// rejectedTopics returns the topics of a cut-over that the last poll could not copy.
+func (c *cutovers) rejectedTopics(t mirror.Target) []private.MirrorNote {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	names := mirror.Names(t.Topics)
-	return slices.DeleteFunc(slices.Clone(c.mu.refused), func(n private.MirrorNote) bool {
-		return !t.Whole && !slices.Contains(names, n.Topic)
+	names := mirror.TopicNames(t.Topics)
+	return slices.DeleteFunc(slices.Clone(c.mu.rejected), func(n private.MirrorNote) bool {
+		return !t.WholeMirror && !slices.Contains(names, n.Topic)
 	})
 }
 
@@ -204,7 +204,7 @@ func (c *cutovers) refusedTopics(t mirror.Target) []private.MirrorNote {
 func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
 ) error {
 	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
-		for _, now := range mirror.Cutovers(v.Image, whole.Mirror) {
+		for _, now := range mirror.ActiveCutovers(v.Image, whole.Mirror) {
 			if deadline(now).Equal(deadline(t)) {
 				now.Defaults = whole.Defaults
 				return decide(now), nil
@@ -219,12 +219,12 @@ func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func
 func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 	return c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
 		topics := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.ApplyDeletions })
-		return mirror.Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { mt.ApplyDeletions = true })
+		return mirror.EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { mt.ApplyDeletions = true })
 	})
 }
 
 // freeze is step 3 of a cut-over. It reports whether the source has shown all topics as frozen for
-// mirror.FreezeSettles. A topic's max.message.bytes is changed at the source only after the old
+// mirror.FreezePropagationDelay. A topic's max.message.bytes is changed at the source only after the old
 // value is stored in the metadata, so that any later controller can restore it.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceListing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
@@ -251,12 +251,12 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 		}
 	}
 	if limits := freezeLimits(atSource); len(limits) > 0 {
-		if failpoint.Here("cutover-freeze", c.name) {
+		if failpoint.Paused("cutover-freeze", c.name) {
 			return false, nil
 		}
-		refusals, err := c.requestFreeze(ctx, limits, askedAt)
-		if len(refusals) > 0 {
-			err = freezeRefusedError(refusals.Explain(t.Mirror, topicNames(atSource)))
+		rejections, err := c.requestFreeze(ctx, limits, askedAt)
+		if len(rejections) > 0 {
+			err = freezeRejectedError(rejections.Explain(t.Mirror, topicNames(atSource)))
 		}
 		return false, err
 	}
@@ -265,55 +265,55 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 		if _, seen := c.frozenAt[mt.Name]; !seen {
 			c.frozenAt[mt.Name] = time.Now()
 		}
-		settled = settled && time.Since(c.frozenAt[mt.Name]) >= mirror.FreezeSettles
+		settled = settled && time.Since(c.frozenAt[mt.Name]) >= mirror.FreezePropagationDelay
 	}
-	return settled && !failpoint.Here("cutover-check", c.name), nil
+	return settled && !failpoint.Paused("cutover-check", c.name), nil
 }
 
-// freezeRefusedError ends a cut-over before its deadline, because the clients are stopped, and
+// freezeRejectedError ends a cut-over before its deadline, because the clients are stopped, and
 // waiting would not help.
-type freezeRefusedError string
+type freezeRejectedError string
 
-func (e freezeRefusedError) Error() string { return string(e) }
+func (e freezeRejectedError) Error() string { return string(e) }
 
 // requestFreeze sets limits that the source did not show when it was asked at the given time. It
 // returns the topics for which the source refuses or ignores them.
 func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedAt time.Time,
-) (mirror.FreezeRefusals, error) {
-	refusals, err := c.source.setMaxMessageBytes(ctx, limits, false)
-	if err != nil || len(refusals) > 0 {
-		return refusals, err
+) (mirror.FreezeRejections, error) {
+	rejections, err := c.source.setMaxMessageBytes(ctx, limits, false)
+	if err != nil || len(rejections) > 0 {
+		return rejections, err
 	}
 	for _, l := range limits {
 		if at, accepted := c.acceptedAt[l.topic.Name]; !accepted {
 			c.acceptedAt[l.topic.Name] = time.Now()
-		} else if askedAt.Sub(at) > freezeShowsWithin {
-			refusals[l.topic.Name] = "the source accepts a new " + mirror.MaxMessageBytes + " value, but does not apply it"
+		} else if askedAt.Sub(at) > freezeVisibleTimeout {
+			rejections[l.topic.Name] = "the source accepts a new " + mirror.MaxMessageBytes + " value, but does not apply it"
 		}
 	}
-	return refusals, nil
+	return rejections, nil
 }
 
-// stopCopy is step 5 of a cut-over. It checks the conditions once more on the same metadata image
+// endMirroring is step 5 of a cut-over. It checks the conditions once more on the same metadata image
 // that the command is built from, so the command fails if the mirror changes in between.
-func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
+func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return nil, err
 	}
-	if failpoint.Here("cutover-finish", c.name) {
+	if failpoint.Paused("cutover-finish", c.name) {
 		return waitingNote("mirroring is being stopped"), nil
 	}
 	stopped := false
 	err = c.changeCutover(ctx, t, func(now mirror.Target) metadata.AlterMirror {
-		waiting = c.stillness.Judge(now, observed).Waiting
-		if sourceHasMore(now, source) || !slices.Equal(mirror.Names(now.Topics), mirror.Names(t.Topics)) {
+		waiting = c.checker.Check(now, observed).Waiting
+		if sourceHasMore(now, source) || !slices.Equal(mirror.TopicNames(now.Topics), mirror.TopicNames(t.Topics)) {
 			waiting = waitingNote(newAtSource)
 		}
 		if stopped = len(waiting) == 0; !stopped {
 			return metadata.AlterMirror{}
 		}
-		return now.Stop(c.s.o.Wall(), observed.Ends)
+		return now.CompleteCutover(c.s.o.Wall(), observed.Ends)
 	})
 	if err == nil && stopped {
 		c.log.Info("cutover completed; mirroring has ended", "topics", len(t.Topics))
@@ -321,9 +321,9 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 	return waiting, err
 }
 
-// giveUp cancels a cut-over that has reached its deadline or cannot freeze the source. thawed are
+// abandonCutover cancels a cut-over that has reached its deadline or cannot freeze the source. thawed are
 // the topics whose freeze the caller has already lifted.
-func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed []*metadata.MirrorTopic) {
+func (p *poller) abandonCutover(ctx context.Context, t mirror.Target, unfrozen []*metadata.MirrorTopic) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
 		p.mu.waiting = waitingNote("the source or a partition leader in this cluster did not respond in time")
@@ -331,10 +331,10 @@ func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed []*metadata
 	first := p.mu.waiting[0].Text
 	p.mu.Unlock()
 	err := p.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
-		c, names := t.Cancel().Change, mirror.Names(thawed)
+		c, names := t.CancelCutover().Change, mirror.TopicNames(unfrozen)
 		for i := range c.Put {
 			if slices.Contains(names, c.Put[i].Name) {
-				c.Put[i].Frozen, c.Put[i].ThawTo = false, ""
+				c.Put[i].Frozen, c.Put[i].UnfreezeTo = false, ""
 			}
 		}
 		return c
@@ -344,41 +344,41 @@ func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed []*metadata
 	}
 }
 
-// thaw lifts the freeze at the source after a cut-over was cancelled or given up, and returns the
+// unfreeze lifts the freeze at the source after a cut-over was cancelled or given up, and returns the
 // topics for which that succeeded. The poller tries the others again in its next round.
-func (c *cutovers) thaw(ctx context.Context, topics []*metadata.MirrorTopic) []*metadata.MirrorTopic {
+func (c *cutovers) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) []*metadata.MirrorTopic {
 	topics = slices.DeleteFunc(slices.Clone(topics), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
 	if len(topics) == 0 {
 		return nil
 	}
-	bounded, cancel := context.WithTimeout(ctx, thawTimeout)
+	bounded, cancel := context.WithTimeout(ctx, unfreezeTimeout)
 	defer cancel()
 	for _, t := range topics {
 		delete(c.frozenAt, t.Name)
 		delete(c.acceptedAt, t.Name)
 	}
-	thawed, err := c.source.thaw(bounded, topics)
-	c.reportOutcome("unfreezing the source topics", c.thawing, err)
+	unfrozen, err := c.source.unfreeze(bounded, topics)
+	c.reportOutcome("unfreezing the source topics", c.unfreezing, err)
 	if err != nil && ctx.Err() == nil {
 		c.log.Warn("failed to unfreeze the source topics; will retry", "err", err)
 	}
-	return thawed
+	return unfrozen
 }
 
-// recordThaw stores in the metadata that the topics are no longer frozen.
-func (s *Service) recordThaw(ctx context.Context, name string, thawed []*metadata.MirrorTopic) {
-	if len(thawed) == 0 {
+// recordUnfreeze stores in the metadata that the topics are no longer frozen.
+func (s *Service) recordUnfreeze(ctx context.Context, name string, unfrozen []*metadata.MirrorTopic) {
+	if len(unfrozen) == 0 {
 		return
 	}
 	err := s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		topics := slices.DeleteFunc(slices.Collect(t.Mirror.Topics()), func(mt *metadata.MirrorTopic) bool {
-			return !slices.Contains(thawed, mt) // an entry that has changed since may be frozen again
+			return !slices.Contains(unfrozen, mt) // an entry that has changed since may be frozen again
 		})
-		return mirror.Edit(v.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
-			mt.Frozen, mt.ThawTo = false, ""
+		return mirror.EditTopics(v.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
+			mt.Frozen, mt.UnfreezeTo = false, ""
 		}), nil
 	})
 	if err == nil {
-		s.o.Logger.Info("unfroze the source topics", "mirror", name, "topics", len(thawed))
+		s.o.Logger.Info("unfroze the source topics", "mirror", name, "topics", len(unfrozen))
 	}
 }

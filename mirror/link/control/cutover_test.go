@@ -17,23 +17,23 @@ import (
 )
 
 func TestCutoverWaitsForTheSourceAndOutlivesItsController(t *testing.T) {
-	r := newRig(t).mirror()
-	r.source.With(func(st *linktest.State) {
+	r := newFixture(t).mirror()
+	r.source.WithState(func(st *linktest.State) {
 		st.Topics["t"].Partitions[0].Unstable = 1
-		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 1}, Reads: []string{"t"}}
+		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 1}, Subscription: []string{"t"}}
 	})
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
 	r.awaitWaiting("a transaction that started at offset 2 is still open on the source")
 	r.awaitWaiting("still has active members")
 
 	r.stop()
-	r.source.With(func(st *linktest.State) {
+	r.source.WithState(func(st *linktest.State) {
 		st.Topics["t"].Partitions[0].Unstable = 0
 		st.Topics["t"].Partitions[0].Write("d")
 		st.Groups["g"] = &linktest.Group{Offsets: map[string]int64{"t": 4}}
 	})
 	r.start()
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	if ends := r.status().Topics[0].Ends; len(ends) != 1 || ends[0] != 4 || r.Offset("g", "t") != 4 {
 		t.Fatalf("the copy ended at %v with the group at %d, want 4 and 4", ends, r.Offset("g", "t"))
 	}
@@ -43,8 +43,8 @@ func TestCutoverWaitsForTheSourceAndOutlivesItsController(t *testing.T) {
 }
 
 func TestCutoverWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
-	r := newRig(t).mirror()
-	linktest.Script(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
+	r := newFixture(t).mirror()
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
 		resp.Topics[0].Partitions[0].EndOffset++
 	})
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
@@ -52,21 +52,21 @@ func TestCutoverWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
 }
 
 func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.source.SetDown(true)
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, TimeoutMs: 200})
-	r.awaitState(private.Mirroring)
+	r.awaitState(private.StateMirroring)
 	r.source.Write("t", 0, "d")
 	r.source.SetDown(false)
 	r.AwaitCopied("t", 0, 4)
 }
 
 func TestFreezeWithoutPermissionIsRefusedAtOnce(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.deny(kmsg.ACLOperationAlterConfigs)
 	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
-	r.wantRefusal(err, "needs AlterConfigs on topic t")
-	if state := r.status().State; state != private.Mirroring {
+	r.wantRejection(err, "needs AlterConfigs on topic t")
+	if state := r.status().State; state != private.StateMirroring {
 		t.Errorf("the mirror is %s", state)
 	}
 }
@@ -82,8 +82,8 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 		"Kafka 2.2":        {settings: map[string]string{"retention.ms": "-1"}, oldKafka: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
-			r.source.With(func(st *linktest.State) {
+			r := newFixture(t)
+			r.source.WithState(func(st *linktest.State) {
 				st.Topics["t"].Settings = maps.Clone(c.settings)
 				if c.oldKafka {
 					delete(st.Versions, kmsg.IncrementalAlterConfigs)
@@ -108,23 +108,23 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 }
 
 func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(linktest.Mirror)
-	r.source.With(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	r.AwaitCopied("new", 0, 1)
 	q := private.ChangeMirrorRequest{Name: linktest.Mirror, Action: private.MirrorCutover}
-	if answer, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(answer.Topics) != 2 {
-		t.Errorf("the cut-over covers %v: %v", answer.Topics, err)
+	if resp, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(resp.Topics) != 2 {
+		t.Errorf("the cut-over covers %v: %v", resp.Topics, err)
 	}
 }
 
 func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(1) })
 	r.AwaitFailed("t", 0)
 	r.deny(kmsg.ACLOperationDescribe)
 	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorRecover})
-	r.wantRefusal(err, "needs Describe")
+	r.wantRejection(err, "needs Describe")
 	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.Target().Topics[0].ID})...); err != nil {
 		t.Fatal(err)
 	}
@@ -135,9 +135,9 @@ func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
 }
 
 func TestFreezeThatWasLiftedAtTheSourceIsNotReported(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	r.stop()
 	warns := func() bool {
 		planned := r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete, DryRun: true})
@@ -146,7 +146,7 @@ func TestFreezeThatWasLiftedAtTheSourceIsNotReported(t *testing.T) {
 	if !warns() {
 		t.Error("the deletion does not name the freeze")
 	}
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = "5000" })
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = "5000" })
 	testkit.Eventually(t, "the deletion to name no freeze", func() bool { return !warns() })
 	r.start()
 	testkit.Eventually(t, "the status to name no freeze", func() bool { return !r.status().Topics[0].Frozen })

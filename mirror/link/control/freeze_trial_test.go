@@ -16,10 +16,10 @@ import (
 var withFreeze = private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true}
 
 // protect adds the topic u, whose settings never change. The source answers each change with *code.
-func (r *rig) protect(code *int16) {
+func (r *fixture) protect(code *int16) {
 	var u *linktest.Topic
-	r.source.With(func(st *linktest.State) { u = st.AddTopic("u", 1) })
-	linktest.Script(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
+	r.source.WithState(func(st *linktest.State) { u = st.AddTopic("u", 1) })
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
 		clear(u.Settings)
 		for i := range resp.Resources {
 			if resp.Resources[i].ResourceName == "u" {
@@ -31,26 +31,26 @@ func (r *rig) protect(code *int16) {
 
 func TestPreviewDryRunAndCutoverMakeTheSameTrial(t *testing.T) {
 	t.Parallel()
-	for want, prepare := range map[string]func(*rig){
-		"does not allow clients to alter settings; stop the producers": func(r *rig) {
-			r.source.With(func(st *linktest.State) {
+	for want, prepare := range map[string]func(*fixture){
+		"does not allow clients to alter settings; stop the producers": func(r *fixture) {
+			r.source.WithState(func(st *linktest.State) {
 				delete(st.Versions, kmsg.IncrementalAlterConfigs)
 				delete(st.Versions, kmsg.AlterConfigs)
 			})
 		},
-		"POLICY_VIOLATION": func(r *rig) { r.protect(&kerr.PolicyViolation.Code) },
-		"regardless of permissions; first run `kctl mirror cutover m --freeze --topics t`": func(r *rig) {
+		"POLICY_VIOLATION": func(r *fixture) { r.protect(&kerr.PolicyViolation.Code) },
+		"regardless of permissions; first run `kctl mirror cutover m --freeze --topics t`": func(r *fixture) {
 			r.protect(&kerr.TopicAuthorizationFailed.Code)
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
-			r, q := newRig(t), withFreeze
+			r, q := newFixture(t), withFreeze
 			prepare(r)
 			r.wantNotes(r.preview(nil).Skipped, want)
 			r.mirror()
 			for _, q.DryRun = range []bool{true, false} {
 				_, err := r.try(q)
-				r.wantRefusal(err, want)
+				r.wantRejection(err, want)
 			}
 			for _, req := range linktest.Requests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
 				if !req.ValidateOnly {
@@ -65,13 +65,13 @@ func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
 	t.Parallel()
 	for want, later := range map[string]int16{"does not apply it": 0, "INVALID_CONFIG": kerr.InvalidConfig.Code} {
 		t.Run(want, func(t *testing.T) {
-			r, code, q := newRig(t), int16(0), withFreeze
+			r, code, q := newFixture(t), int16(0), withFreeze
 			r.protect(&code)
 			r.mirror().stop()
 			r.change(q)
-			r.source.With(func(*linktest.State) { code = later })
+			r.source.WithState(func(*linktest.State) { code = later })
 			r.start()
-			r.awaitState(private.Mirroring)
+			r.awaitState(private.StateMirroring)
 			r.wantNotes(r.status().Waiting, want, "--freeze --topics t`")
 			r.awaitSourceSettings(nil)
 			if topics := r.Target().Topics; topics[0].Frozen || topics[1].Frozen {
@@ -80,9 +80,9 @@ func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
 
 			q.Topics = []string{"t"}
 			r.change(q)
-			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == private.Stopped })
+			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == private.StateStopped })
 			r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-			r.awaitState(private.Stopped)
+			r.awaitState(private.StateStopped)
 			if topics := r.status().Topics; !topics[0].Frozen || topics[1].Frozen {
 				t.Errorf("after the advice, the status has %+v", topics)
 			}
@@ -91,9 +91,9 @@ func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
 }
 
 func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.change(withFreeze)
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	r.stop()
 	await := func(what string, frozen, unknown bool) {
 		testkit.Eventually(t, what, func() bool {
@@ -105,7 +105,7 @@ func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
 	r.source.SetDown(true)
 	await("an unknown freeze", true, true)
 	r.source.SetDown(false)
-	r.source.With(func(st *linktest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
+	r.source.WithState(func(st *linktest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
 	await("no freeze", false, false)
 	testkit.Eventually(t, "a repeated cut-over to notice", func() bool {
 		_, err := r.try(withFreeze)
@@ -114,26 +114,26 @@ func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
 }
 
 func TestEndedMirrorPromisesNoFreezeAndNoCopy(t *testing.T) {
-	r, q := newRig(t).mirror(), withFreeze
+	r, q := newFixture(t).mirror(), withFreeze
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	for _, q.DryRun = range []bool{true, false} {
 		_, err := r.try(q)
-		r.wantRefusal(err, "t is not frozen")
+		r.wantRejection(err, "t is not frozen")
 	}
 	q = private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
 	r.wantNotes(r.change(q).Notes, "the new filters have no effect")
 }
 
 func TestLimitBehindAnEarlierFreezeIsMissingUntilItIsRestored(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	setLimit := func(value string) {
-		r.source.With(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })
+		r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })
 	}
 	await := func(what string, want bool) {
 		testkit.Eventually(t, what, func() bool {
-			list, err := r.service.Missing(t.Context(), "m", nil)
-			isLimit := func(m private.Missing) bool { return m.Kind == private.MissingSettings }
+			list, err := r.service.FindMissing(t.Context(), "m", nil)
+			isLimit := func(m private.MissingItem) bool { return m.Kind == private.MissingSettings }
 			return err == nil && slices.ContainsFunc(list, isLimit) == want
 		})
 	}
@@ -143,7 +143,7 @@ func TestLimitBehindAnEarlierFreezeIsMissingUntilItIsRestored(t *testing.T) {
 	setLimit("5000000")
 	await("its end", false)
 	r.change(withFreeze)
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	await("no entry for the mirror's own freeze", false)
 	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete}).Notes, "max.message.bytes=5000000")
 }

@@ -33,24 +33,24 @@ const pollTimeout = 5 * time.Minute
 type poller struct {
 	s      *Service
 	name   string
-	head   metadata.MirrorHead // from the poller's start; only SourceID and Settings stay current
+	head   metadata.MirrorHeader // from the poller's start; only SourceID and Settings stay current
 	log    *slog.Logger
-	copier *extras.Copier
+	syncer *extras.Syncer
 	source *source
 	stop   func()
 	// Only the main goroutine uses these. due is the time of the next refresh, which a user's wait
 	// can bring forward as far as earliest.
 	due, earliest time.Time
-	pace          pollPace
+	throttle      pollThrottle
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
 	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
 	// while the mirror fetches, and thawing while the mirror still has to unblock writes at the
 	// source. Both end with the poller.
-	copying, thawing failing.Owner
-	// offsetsDue and offsetsCut are written only by the second goroutine.
-	offsetsDue atomic.Pointer[mirror.OffsetsDue]
-	offsetsCut atomic.Bool
+	copying, unfreezing failing.Owner
+	// offsetsDue and offsetsCapped are written only by the second goroutine.
+	offsetsDue    atomic.Pointer[mirror.OffsetsDue]
+	offsetsCapped atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -59,7 +59,7 @@ type poller struct {
 		wantedSince       time.Time // a user waits for a poll that begins after it
 		sourceError       string
 		groupsAccessError string
-		refused, skipped  []private.MirrorNote
+		rejected, skipped []private.MirrorNote
 		waiting           []private.MirrorNote
 		late              map[string]int64
 		lateTopics        []string
@@ -69,7 +69,7 @@ type poller struct {
 
 func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 	p := &poller{
-		s: s, name: m.Name, head: m.MirrorHead, log: s.o.Logger.With("mirror", m.Name), copier: s.o.Extras.Copier(m.Name),
+		s: s, name: m.Name, head: m.MirrorHeader, log: s.o.Logger.With("mirror", m.Name), syncer: s.o.MetaSync.NewSyncer(m.Name),
 		stop: stop, changed: make(chan struct{}, 1), groupsChanged: make(chan struct{}, 1),
 	}
 	p.mu.late = map[string]int64{}
@@ -84,8 +84,8 @@ func (p *poller) run(ctx context.Context) {
 			return ctx.Err() == nil && exists && wanted(m)
 		})
 	}
-	p.copying = while(func(m *metadata.Mirror) bool { return m.State.Fetches() })
-	p.thawing = while(func(m *metadata.Mirror) bool { return len(mirror.ToThaw(m)) > 0 })
+	p.copying = while(func(m *metadata.Mirror) bool { return m.State.IsFetching() })
+	p.unfreezing = while(func(m *metadata.Mirror) bool { return len(mirror.TopicsToUnfreeze(m)) > 0 })
 	var err error
 	if p.source, err = p.s.connect(p.head); err != nil {
 		p.recordPollResult(time.Now(), err)
@@ -95,7 +95,7 @@ func (p *poller) run(ctx context.Context) {
 	defer p.source.client.Close()
 	var groups sync.WaitGroup
 	defer groups.Wait()
-	groups.Go(func() { p.copyGroupsAndAccess(ctx) })
+	groups.Go(func() { p.syncGroupsAndAccess(ctx) })
 	cutovers := cutovers{
 		poller: p, frozenAt: map[string]time.Time{}, acceptedAt: map[string]time.Time{},
 		polledFor: map[time.Time]bool{},
@@ -107,26 +107,26 @@ func (p *poller) run(ctx context.Context) {
 		}
 		p.suspendCleanupOfFailed(ctx, m)
 		p.mu.Lock()
-		p.forgetLateLocked(m)
-		if m.State.Fetches() && p.mu.wantedSince.After(p.mu.polledAt) && p.earliest.Before(p.due) {
+		p.pruneLateWritesLocked(m)
+		if m.State.IsFetching() && p.mu.wantedSince.After(p.mu.polledAt) && p.earliest.Before(p.due) {
 			p.due = p.earliest
 		}
 		p.mu.Unlock()
 		adopting := p.checkAdoptions(ctx, m)
 		waits := cutovers.advance(ctx)
 		if !time.Now().Before(p.due) {
-			p.due, p.earliest = time.Now().Add(p.s.o.Config.Refresh), time.Now().Add(costlyCheckPause)
+			p.due, p.earliest = time.Now().Add(p.s.o.Config.Refresh), time.Now().Add(costlyCheckInterval)
 			p.refresh(ctx, m)
 		}
 		switch {
 		case waits:
-			tick.Sleep(ctx.Done(), cutoverPause)
+			tick.Sleep(ctx.Done(), cutoverInterval)
 		case adopting:
-			tick.Sleep(ctx.Done(), adoptionPause)
-		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
-			tick.SleepOr(ctx.Done(), p.changed, time.Until(p.due))
+			tick.Sleep(ctx.Done(), adoptionCheckInterval)
+		case m.State.IsFetching() || len(mirror.WatchedForLateWrites(m, p.s.o.Wall()))+len(mirror.TopicsToUnfreeze(m)) > 0:
+			tick.SleepOrWake(ctx.Done(), p.changed, time.Until(p.due))
 		default:
-			waitForNotice(ctx, p.changed)
+			waitForWakeup(ctx, p.changed)
 			p.due = time.Time{}
 		}
 	}
@@ -137,17 +137,17 @@ func (p *poller) run(ctx context.Context) {
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.currentMirror(); exists && ctx.Err() == nil; m, exists = p.currentMirror() {
 		p.suspendCleanupOfFailed(ctx, m)
-		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
+		for _, t := range mirror.ActiveCutovers(p.s.o.Quorum.Image(), m) {
 			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
 			if expired(t) {
-				p.giveUp(ctx, t, nil)
+				p.abandonCutover(ctx, t, nil)
 			}
 		}
-		tick.SleepOr(ctx.Done(), p.changed, time.Second)
+		tick.SleepOrWake(ctx.Done(), p.changed, time.Second)
 	}
 }
 
-func waitForNotice(ctx context.Context, c <-chan struct{}) {
+func waitForWakeup(ctx context.Context, c <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 	case <-c:
@@ -161,9 +161,9 @@ func (p *poller) currentMirror() (*metadata.Mirror, bool) {
 // suspendCleanupOfFailed stops retention and compaction on the partitions that have failed.
 func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror) {
 	var err error
-	if !mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
+	if !mirror.SyncIngestState(p.s.o.Quorum.Image(), m).IsEmpty() {
 		err = p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-			return mirror.Roles(v.Image, t.Mirror), nil
+			return mirror.SyncIngestState(v.Image, t.Mirror), nil
 		})
 	}
 	p.reportOutcome("updating the state of its partitions", failing.Until(ctx), err)
@@ -177,17 +177,17 @@ func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror)
 func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	limit := time.Now().Add(pollTimeout)
 	// A source that does not answer must not keep a cut-over from timing out.
-	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
+	for _, t := range mirror.ActiveCutovers(p.s.o.Quorum.Image(), m) {
 		limit = slices.MinFunc([]time.Time{limit, deadline(t).Add(time.Second)}, time.Time.Compare)
 	}
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
-	if m.State.Fetches() {
+	if m.State.IsFetching() {
 		_ = p.poll(ctx, m) // poll has put the error into the status
 	}
-	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
+	if watched := mirror.WatchedForLateWrites(m, p.s.o.Wall()); len(watched) > 0 {
 		p.countLateRecords(ctx, m, watched)
-		p.s.recordThaw(ctx, p.name, p.source.liftedFreezes(ctx, m))
+		p.s.recordUnfreeze(ctx, p.name, p.source.unfrozenTopics(ctx, m))
 	}
 }
 
@@ -198,13 +198,13 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	if err == nil {
 		err = p.source.loadTopicSettings(ctx, l.topics)
 	}
-	var d mirror.Differences
+	var d mirror.TopicDiff
 	if err == nil {
 		d, err = p.s.syncTopics(ctx, p.name, l, false)
 	}
 	if err == nil {
-		pause := p.pace.pauseAfter(time.Since(began))
-		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, pause)), time.Now().Add(pause)
+		delay := p.throttle.delayAfter(time.Since(began))
+		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, delay)), time.Now().Add(delay)
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
 		leftOut := mirror.Observed{View: p.s.o.Cluster.View(), Others: l.others}.SchemaNotes()
 		atSource := make(map[string]bool, len(l.topics))
@@ -213,7 +213,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		}
 		p.mu.Lock()
 		p.mu.atSource = atSource
-		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), slices.Concat(hidden, leftOut, d.Skipped)
+		p.mu.rejected, p.mu.skipped = rejectionNotes(d.Rejected), slices.Concat(hidden, leftOut, d.Skipped)
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
@@ -233,10 +233,10 @@ func (p *poller) wantPoll(since time.Time) (stale bool, version uint64) {
 	return stale, p.mu.polledVersion
 }
 
-// refusalNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
-func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
-	for _, r := range refused {
-		r.Kind, r.Text = private.NoteUncopied, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
+// rejectionNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
+func rejectionNotes(rejected []private.MirrorNote) (notes []private.MirrorNote) {
+	for _, r := range rejected {
+		r.Kind, r.Text = private.NoteNotMirrored, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
 	}
 	return notes
@@ -263,8 +263,8 @@ func (p *poller) recordPollResult(began time.Time, err error) {
 }
 
 func (p *poller) reportOutcome(what string, owner failing.Owner, err error) {
-	p.s.o.Failures.Report(failing.Work{
-		Part: failing.Mirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: failing.Failover,
+	p.s.o.Failures.Report(failing.Task{
+		Kind: failing.Mirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: failing.FailoverGrace,
 	}, err)
 }
 
@@ -299,8 +299,8 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 	}
 }
 
-// forgetLateLocked drops the late records of the topics that are no longer stopped.
-func (p *poller) forgetLateLocked(m *metadata.Mirror) {
+// pruneLateWritesLocked drops the late records of the topics that are no longer stopped.
+func (p *poller) pruneLateWritesLocked(m *metadata.Mirror) {
 	maps.DeleteFunc(p.mu.late, func(name string, _ int64) bool {
 		t, ok := m.Topic(name)
 		return !ok || t.State != metadata.MirrorStopped
@@ -329,29 +329,29 @@ func (p *poller) setWaiting(notes []private.MirrorNote) {
 	p.mu.waiting = notes
 }
 
-// findings returns what the poller has seen at the source, for the status. It leaves out what no
+// report returns what the poller has seen at the source, for the status. It leaves out what no
 // longer applies to the mirror in its present state.
-func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
+func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 	due := p.offsetsDue.Load().Any(p.s.o.Quorum.Image(), m)
-	f := &mirror.Findings{PolledMs: -1, OffsetsDue: due, OffsetsCut: p.offsetsCut.Load(), Extras: p.copier.Report()}
+	f := &mirror.PollerReport{PolledMs: -1, OffsetsDue: due, OffsetsCapped: p.offsetsCapped.Load(), Extras: p.syncer.Report()}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.mu.polledAt.IsZero() {
 		f.PolledMs = time.Since(p.mu.polledAt).Milliseconds()
 	}
-	notResumed := mirror.NotResumed(p.s.o.Quorum.Image(), m, p.mu.atSource)
-	f.Extras.Skipped = slices.Concat(p.mu.refused, notResumed, p.mu.skipped, f.Extras.Skipped)
-	if m.State.Fetches() {
+	notResumed := mirror.NotResumedNotes(p.s.o.Quorum.Image(), m, p.mu.atSource)
+	f.Extras.Skipped = slices.Concat(p.mu.rejected, notResumed, p.mu.skipped, f.Extras.Skipped)
+	if m.State.IsFetching() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
 		if p.mu.groupsAccessError != "" && p.mu.sourceError == "" {
 			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.groupsAccessError})
 		}
 	}
-	p.forgetLateLocked(m)
-	f.Late = maps.Clone(p.mu.late)
+	p.pruneLateWritesLocked(m)
+	f.LateWrites = maps.Clone(p.mu.late)
 	if m.State.Ended() {
 		for _, name := range p.mu.lateTopics {
-			f.Late[name] = 0
+			f.LateWrites[name] = 0
 		}
 	}
 	return f

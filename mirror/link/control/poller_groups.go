@@ -12,33 +12,33 @@ import (
 	"github.com/karstlog/karst/mirror/link/remote"
 )
 
-// copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
+// syncGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
 // once, until ctx ends.
-func (p *poller) copyGroupsAndAccess(ctx context.Context) {
+func (p *poller) syncGroupsAndAccess(ctx context.Context) {
 	var accessErr error
 	var users sync.WaitGroup
 	defer users.Wait()
 	for round, failures := 0, 0; ctx.Err() == nil; round++ {
 		succeeded, _, _ := p.observeDueOffsets(ctx)
 		m, exists := p.currentMirror()
-		if !exists || !m.State.Fetches() {
-			waitForNotice(ctx, p.groupsChanged)
+		if !exists || !m.State.IsFetching() {
+			waitForWakeup(ctx, p.groupsChanged)
 			round = -1
 			continue
 		}
-		cuts := p.cutsOffsets(ctx, m)
-		p.offsetsCut.CompareAndSwap(false, cuts)
+		capped := p.capsOffsets(ctx, m)
+		p.offsetsCapped.CompareAndSwap(false, capped)
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkAnswer(remote.ClusterID(bounded, p.source.client))
+		err := p.source.checkClusterID(remote.ClusterID(bounded, p.source.client))
 		failures++
 		if err == nil {
 			if round%2 == 0 {
-				accessErr = p.copier.CopyAccess(bounded, p.source.client)
-				users.Go(func() { p.copier.ListUsers(ctx, p.source.client) })
+				accessErr = p.syncer.SyncAccess(bounded, p.source.client)
+				users.Go(func() { p.syncer.ListUsers(ctx, p.source.client) })
 			}
-			if err = p.copier.CopyGroups(bounded, p.source.client); err == nil && !p.copier.Retries() {
+			if err = p.syncer.SyncGroups(bounded, p.source.client); err == nil && !p.syncer.NeedsRetry() {
 				succeeded()
-				p.offsetsCut.Store(cuts)
+				p.offsetsCapped.Store(capped)
 				failures = 0
 			}
 			err = errors.Join(accessErr, err)
@@ -52,26 +52,26 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	}
 }
 
-func (p *poller) cutsOffsets(ctx context.Context, m *metadata.Mirror) bool {
+func (p *poller) capsOffsets(ctx context.Context, m *metadata.Mirror) bool {
 	im := p.s.o.Quorum.Image()
 	gathered, _ := p.s.gatherBrokerReports(ctx, im, m, false)
-	return mirror.CutsOffsets(im, m, gathered.Progress)
+	return mirror.CapsOffsets(im, m, gathered.Progress)
 }
 
 // awaitNextRound waits for half of the refresh interval, or until a round would end the wait of all
 // partitions whose offsets are due. failures counts the rounds that have failed in a row.
 func (p *poller) awaitNextRound(ctx context.Context, failures int) {
-	backoff := tick.Backoff{First: retryPause, Max: p.s.o.Config.Refresh / 2}
+	backoff := tick.Backoff{First: retryBackoff, Max: p.s.o.Config.Refresh / 2}
 	next := time.Now().Add(backoff.Max)
-	tick.Sleep(ctx.Done(), backoff.Pause(failures))
+	tick.Sleep(ctx.Done(), backoff.Delay(failures))
 	for looks := 0; ctx.Err() == nil && time.Now().Before(next); {
 		switch _, due, ready := p.observeDueOffsets(ctx); {
 		case !due:
-			tick.SleepOr(ctx.Done(), p.groupsChanged, time.Until(next))
+			tick.SleepOrWake(ctx.Done(), p.groupsChanged, time.Until(next))
 		case ready:
 			return
 		default:
-			tick.Sleep(ctx.Done(), min(backoff.Pause(looks), time.Until(next)))
+			tick.Sleep(ctx.Done(), min(backoff.Delay(looks), time.Until(next)))
 			looks++
 		}
 	}
@@ -89,7 +89,7 @@ func (p *poller) observeDueOffsets(ctx context.Context) (succeeded func(), due, 
 	if !exists {
 		return func() {}, false, false
 	}
-	var gathered mirror.Gathered
+	var gathered mirror.BrokerReports
 	if due = before.Any(im, m); due {
 		gathered, _ = p.s.gatherBrokerReports(ctx, im, m, false)
 	}

@@ -13,11 +13,11 @@ import (
 
 // The coordinators skip a topic while it is paused.
 func TestRoundOfOffsetsWithAPauseDoesNotCount(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	copied := func() bool { return !r.status().OffsetsDue }
 	testkit.Eventually(t, "the first round", copied)
 	var rounds atomic.Int64
-	undo := linktest.Script(r.source, func(int32, *kmsg.ListGroupsResponse) {
+	undo := linktest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
 		if rounds.Add(1) > 1 && copied() {
 			t.Error("the offsets count as copied")
 		}

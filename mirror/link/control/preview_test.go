@@ -16,14 +16,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (r *rig) createWith(dryRun bool, settings map[string]string) (private.MirrorPlan, error) {
+func (r *fixture) createWith(dryRun bool, settings map[string]string) (private.MirrorPlan, error) {
 	all := map[string]string{"bootstrap.servers": r.source.Address()}
 	maps.Copy(all, settings)
 	q := private.CreateMirrorRequest{Name: linktest.Mirror, Settings: all, DryRun: dryRun}
 	return r.service.Create(r.t.Context(), q)
 }
 
-func (r *rig) preview(settings map[string]string) private.MirrorPlan {
+func (r *fixture) preview(settings map[string]string) private.MirrorPlan {
 	r.t.Helper()
 	plan, err := r.createWith(true, settings)
 	if err != nil {
@@ -32,7 +32,7 @@ func (r *rig) preview(settings map[string]string) private.MirrorPlan {
 	return plan
 }
 
-func (r *rig) wantNotes(notes []private.MirrorNote, texts ...string) {
+func (r *fixture) wantNotes(notes []private.MirrorNote, texts ...string) {
 	r.t.Helper()
 	for _, text := range texts {
 		if text, absent := strings.CutPrefix(text, "!"); mentions(notes, text) == absent {
@@ -41,17 +41,17 @@ func (r *rig) wantNotes(notes []private.MirrorNote, texts ...string) {
 	}
 }
 
-func (r *rig) addLocalTopic(name string) {
+func (r *fixture) addLocalTopic(name string) {
 	replicas := [][]metadata.BrokerID{{linktest.BrokerID}}
 	r.Propose(metadata.CreateTopic{ID: uuid.UUID{0x77}, Name: name, Partitions: replicas})
 }
 
-func (r *rig) alterSetting(name, value string) (private.MirrorChanged, error) {
+func (r *fixture) alterSetting(name, value string) (private.ChangeMirrorResponse, error) {
 	return r.try(private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{name: value}})
 }
 
 func TestRequestsWithAnEmptyFilterAreRefused(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	wantEmpty := func(_ any, err error) {
 		t.Helper()
 		if err == nil || !strings.Contains(err.Error(), "is empty") {
@@ -69,8 +69,8 @@ func TestRequestsWithAnEmptyFilterAreRefused(t *testing.T) {
 }
 
 func TestExclusionsThatMatchNothingAreNamed(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) {
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("pii-customers", 1)
 		st.Topics["t"].Settings["retention.ms"] = "-1"
 		st.Groups["g"] = &linktest.Group{}
@@ -80,16 +80,16 @@ func TestExclusionsThatMatchNothingAreNamed(t *testing.T) {
 		"topic.properties.exclude": "retention,retention.*",
 	}).Skipped, `"pii-*" in topics.exclude`, `"h" in groups.exclude`, `"a" in acls.exclude`, `"retention" in`,
 		`!"pii-.*"`, `!"__.*"`, `!"g"`, `!"retention.*"`)
-	answer, err := r.mirror().alterSetting("topics.exclude", "pii-*")
-	r.wantNotes(answer.Notes, `"pii-*" in topics.exclude`)
+	resp, err := r.mirror().alterSetting("topics.exclude", "pii-*")
+	r.wantNotes(resp.Notes, `"pii-*" in topics.exclude`)
 	if err != nil {
 		t.Error(err)
 	}
 }
 
 func TestPreviewGivesNoFalseSize(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
 	plan := r.preview(nil)
 	r.wantNotes(plan.Skipped, "its local segments alone use")
 	if plan.Topics[0].Bytes != -1 {
@@ -98,8 +98,8 @@ func TestPreviewGivesNoFalseSize(t *testing.T) {
 }
 
 func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
 	plan := r.preview(nil)
 	if sent := linktest.Requests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
 		t.Errorf("%d requests, and the plan %+v", len(sent), plan)
@@ -107,12 +107,12 @@ func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
 }
 
 func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
-	r := newRigWith(t, map[string]string{"offsets.retention.minutes": "10080"})
+	r := newFixtureWith(t, map[string]string{"offsets.retention.minutes": "10080"})
 	for code, want := range map[int16]string{
 		0:                                    "offsets.retention.minutes=10080 in this cluster (43200",
 		kerr.ClusterAuthorizationFailed.Code: "were not compared with this cluster's: the mirror's user needs DescribeConfigs",
 	} {
-		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			if res := &resp.Resources[0]; res.ResourceType == kmsg.ConfigResourceTypeBroker {
 				res.ErrorCode = code
 				res.Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -125,8 +125,8 @@ func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
 }
 
 func TestOnlyANewMirrorLeavesOutTheTopicsOfTheSourcesBrokers(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) { st.AddTopic("_confluent-metrics", 1) })
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("_confluent-metrics", 1) })
 	r.wantNotes(r.preview(nil).Skipped, "source's brokers: _confluent-metrics;", "!_redpanda")
 	if plan := r.preview(map[string]string{mirror.TopicsExclude: "__.*"}); len(plan.Topics) != 2 {
 		t.Errorf("after the advice, the plan has %+v", plan.Topics)
@@ -136,33 +136,33 @@ func TestOnlyANewMirrorLeavesOutTheTopicsOfTheSourcesBrokers(t *testing.T) {
 	earlier, _ := mirror.ParseSettings(nil)
 	if len(m.Topics) != 1 || now.Selects("_redpanda.audit_log") || !earlier.Selects("_confluent-metrics") ||
 		mirror.NarrowsAccess(m.Mirror.Settings) {
-		t.Errorf("the mirror has %v, with %v", mirror.Names(m.Topics), m.Mirror.Settings)
+		t.Errorf("the mirror has %v, with %v", mirror.TopicNames(m.Topics), m.Mirror.Settings)
 	}
 }
 
 func TestPreviewNamesThePermissionToFreeze(t *testing.T) {
-	r := newRig(t)
-	r.wantNotes(r.preview(nil).MissingRights, "!AlterConfigs")
+	r := newFixture(t)
+	r.wantNotes(r.preview(nil).MissingPermissions, "!AlterConfigs")
 	r.deny(kmsg.ACLOperationAlterConfigs)
-	r.wantNotes(r.preview(nil).MissingRights, "needs AlterConfigs on topic t in the source cluster")
+	r.wantNotes(r.preview(nil).MissingPermissions, "needs AlterConfigs on topic t in the source cluster")
 }
 
 func TestNamedTopicThatTheSourceHidesIsRefused(t *testing.T) {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) {
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("a.b", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 		st.AddTopic("shop.karst-mirror-probe", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 	})
 	plan, err := r.createWith(false, map[string]string{"topics.include": `t,a\.b,absent,shop\..*,t.*`})
-	r.wantRefusal(err, "topic a.b cannot be copied: the mirror's user needs Describe")
-	r.wantNotes(plan.MissingRights, "topic a.b", "!absent")
+	r.wantRejection(err, "topic a.b cannot be copied: the mirror's user needs Describe")
+	r.wantNotes(plan.MissingPermissions, "topic a.b", "!absent")
 	r.wantNotes(plan.Skipped, `"shop\\..*" may match more source topics`, `!"t.*" may`)
 }
 
 func TestTopicsThatAnACLHidesAreNamed(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	hide := func(name string, pattern kmsg.ACLResourcePatternType, topic string) {
-		r.source.With(func(st *linktest.State) {
+		r.source.WithState(func(st *linktest.State) {
 			st.AddTopic(topic, 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
 			st.ACLs = append(st.ACLs, kmsg.DescribeACLsResponseResource{
 				ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: name, ResourcePatternType: pattern,
@@ -199,8 +199,8 @@ func TestTopicsThatAnACLHidesAreNamed(t *testing.T) {
 }
 
 func TestPreviewSaysThatUnreadableACLsMayHideTopics(t *testing.T) {
-	r := newRig(t)
-	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	r := newFixture(t)
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	})
 	r.wantNotes(r.preview(nil).Skipped, "cannot determine whether an ACL hides")
@@ -208,56 +208,56 @@ func TestPreviewSaysThatUnreadableACLsMayHideTopics(t *testing.T) {
 }
 
 func TestSelectedTopicWithoutACopyFailsTheMirror(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.addLocalTopic("u")
-	r.source.With(func(st *linktest.State) { st.AddTopic("u", 1) })
-	r.awaitState(private.Failed)
-	if s := r.status(); s.LagRecords != -1 || len(s.Uncopied()) != 1 || s.Uncopied()[0].Topic != "u" {
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("u", 1) })
+	r.awaitState(private.StateFailed)
+	if s := r.status(); s.LagRecords != -1 || len(s.NotMirrored()) != 1 || s.NotMirrored()[0].Topic != "u" {
 		t.Errorf("got the status %+v", s)
 	}
 	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
-	r.wantRefusal(err, "topic u cannot be copied")
+	r.wantRejection(err, "topic u cannot be copied")
 	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, DryRun: true}).Notes, "topic u")
 	r.Propose(metadata.DeleteTopic{ID: uuid.UUID{0x77}})
-	r.awaitState(private.Mirroring)
+	r.awaitState(private.StateMirroring)
 }
 
 func TestRehearsalThatIsNotResumedFailsTheMirror(t *testing.T) {
-	r := newRigWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
+	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the only poll", func() bool { return r.status().PolledMs >= 0 })
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	if s := r.status(); s.State != private.Failed || s.LagRecords != -1 {
+	if s := r.status(); s.State != private.StateFailed || s.LagRecords != -1 {
 		t.Fatalf("the mirror is %s with a lag of %d", s.State, s.LagRecords)
 	}
-	r.wantNotes(r.status().Uncopied(), "`kctl mirror resume m`")
+	r.wantNotes(r.status().NotMirrored(), "`kctl mirror resume m`")
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
-	r.awaitState(private.Mirroring)
+	r.awaitState(private.StateMirroring)
 }
 
 func TestTopicThatBothClustersHaveDeletedIsNotMissed(t *testing.T) {
-	r := newRig(t).mirror()
+	r := newFixture(t).mirror()
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	r.awaitState(private.Failed)
-	r.source.With(func(st *linktest.State) { delete(st.Topics, "t") })
-	r.awaitState(private.Mirroring)
+	r.awaitState(private.StateFailed)
+	r.source.WithState(func(st *linktest.State) { delete(st.Topics, "t") })
+	r.awaitState(private.StateMirroring)
 }
 
 func TestSchemasOfTheSourceAreNotLeftOutInSilence(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	without := map[string]string{"topics.exclude": "_schemas"}
 	r.wantNotes(r.preview(without).Skipped, "!source's schemas")
-	r.source.With(func(st *linktest.State) { st.AddTopic("_schemas", 1) })
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("_schemas", 1) })
 	r.wantNotes(r.preview(nil).Skipped, "!source's schemas")
 	r.wantNotes(r.preview(without).Skipped, "only the source's registry can decode")
 
 	r.addLocalTopic("_schemas")
 	_, err := r.create(false)
-	r.wantRefusal(err, "`kctl schema release`")
-	r.wantRefusal(err, "unrelated local schemas")
+	r.wantRejection(err, "`kctl schema release`")
+	r.wantRejection(err, "unrelated local schemas")
 	plan, err := r.createWith(false, without)
 	r.wantNotes(plan.Skipped, "with the wrong schema")
 	if err != nil {
@@ -270,14 +270,14 @@ func TestSchemasOfTheSourceAreNotLeftOutInSilence(t *testing.T) {
 
 // A controller of 0.8.0 records origins only if the feature is in use.
 func TestMirrorOfApacheKafkaRecordsOrigins(t *testing.T) {
-	r := newRig(t)
-	if _, err := r.create(false); err != nil || !r.Quorum.Image().Security().InUse(metadata.MirrorOrigins) {
+	r := newFixture(t)
+	if _, err := r.create(false); err != nil || !r.Quorum.Image().Security().InUse(metadata.MirrorOriginsFeature) {
 		t.Errorf("the feature is not recorded: %v", err)
 	}
 }
 
 func TestMirrorThatExistsKeepsItsTokenURL(t *testing.T) {
-	r := newRig(t)
+	r := newFixture(t)
 	const setting = "sasl.oauthbearer.token.endpoint.url" // without SASL, nothing is fetched from it
 	r.AddMirror(r.source, map[string]string{setting: "https://idp.invalid/old"})
 	if _, err := r.alterSetting("groups.include", "g"); err != nil {

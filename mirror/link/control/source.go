@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	retryPause = 100 * time.Millisecond
+	retryBackoff = 100 * time.Millisecond
 	// newTopicTries is how often a topic's settings are requested while the source answers with a
 	// retriable error, as a broker does that has not yet heard of a new topic.
 	newTopicTries = 20
@@ -43,7 +43,7 @@ type source struct {
 }
 
 // connect creates a client for a mirror's source, without dialling. The caller closes the client.
-func (s *Service) connect(head metadata.MirrorHead) (*source, error) {
+func (s *Service) connect(head metadata.MirrorHeader) (*source, error) {
 	settings, err := mirror.ParseSettings(head.Settings)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (s *Service) connect(head metadata.MirrorHead) (*source, error) {
 	client, err := kgo.NewClient(append(opts,
 		kgo.ClientID(private.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers private.MirrorOrigins
-		kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+		kgo.MetadataMinAge(retryBackoff), kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
 		dial.WarnTo(func(text string) { s.o.Logger.Warn(text, "source", plain[dial.Bootstrap]) }),
 	)...)
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
@@ -75,7 +75,7 @@ type sourceListing struct {
 	// are not listed; copiedFromHere counts them.
 	origins        mirror.Origins
 	copiedFromHere int
-	replaced       map[string]mirror.LocalChoices // see mirror.Poll.Replaced
+	replaced       map[string]mirror.LocalOverrides // see mirror.Poll.Replaced
 }
 
 func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
@@ -88,7 +88,7 @@ func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
 func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (l sourceListing, err error) {
 	listed, err := remote.ListTopics(ctx, s.client, checkPermissions)
-	if err := s.checkAnswer(listed.ClusterID, err); err != nil {
+	if err := s.checkClusterID(listed.ClusterID, err); err != nil {
 		return l, err
 	}
 	l.clusterID, l.broker = listed.ClusterID, listed.Broker
@@ -111,8 +111,8 @@ func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermis
 	return l, nil
 }
 
-// checkAnswer returns an error unless a request has reached the mirror's source cluster.
-func (s *source) checkAnswer(clusterID string, err error) error {
+// checkClusterID returns an error unless a request has reached the mirror's source cluster.
+func (s *source) checkClusterID(clusterID string, err error) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot reach the source at %s: %w", s.address, err)
@@ -131,7 +131,7 @@ func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTo
 		again := true
 		for try := 0; again && err == nil && try < newTopicTries; try++ {
 			if try > 0 {
-				tick.Sleep(ctx.Done(), retryPause)
+				tick.Sleep(ctx.Done(), retryBackoff)
 			}
 			again, err = s.readSettings(ctx, part, names)
 		}
@@ -141,10 +141,10 @@ func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTo
 
 // The values of mirror.SourceTopic.Problem that stand for missing permissions.
 const (
-	lacksDescribeConfigs = "the mirror's user needs DescribeConfigs on the source topic"
-	lacksDescribe        = "the mirror's user needs Describe, Read and DescribeConfigs on the source topic"
-	lacksRead            = "the mirror's user needs Read on the source topic"
-	lacksBoth            = "the mirror's user needs Read and DescribeConfigs on the source topic"
+	needsDescribeConfigs = "the mirror's user needs DescribeConfigs on the source topic"
+	needsDescribe        = "the mirror's user needs Describe, Read and DescribeConfigs on the source topic"
+	needsRead            = "the mirror's user needs Read on the source topic"
+	needsReadAndConfigs  = "the mirror's user needs Read and DescribeConfigs on the source topic"
 )
 
 // readSettings sends one request for the settings of those topics that have none yet. again says
@@ -162,7 +162,7 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 		switch err := read[t.Name].Err(); {
 		case isDone(*t):
 		case errors.Is(err, kerr.TopicAuthorizationFailed):
-			t.Problem = lacksDescribeConfigs
+			t.Problem = needsDescribeConfigs
 		case err != nil:
 			t.Problem, again = "the source did not return the topic's settings: "+err.Error(), again || kerr.IsRetriable(err)
 		default:

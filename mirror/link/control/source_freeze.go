@@ -33,47 +33,47 @@ func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	return limits
 }
 
-// thaw restores the max.message.bytes that topics had at the source before their freeze. It also
+// unfreeze restores the max.message.bytes that topics had at the source before their freeze. It also
 // does so for topics that do not look frozen, because the freeze may not yet have reached the
 // broker that answered. It returns the topics that are no longer frozen, also with an error.
-func (s *source) thaw(ctx context.Context, topics []*metadata.MirrorTopic) (thawed []*metadata.MirrorTopic, _ error) {
-	if err := s.checkAnswer(remote.ClusterID(ctx, s.client)); err != nil {
+func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (unfrozen []*metadata.MirrorTopic, _ error) {
+	if err := s.checkClusterID(remote.ClusterID(ctx, s.client)); err != nil {
 		return nil, err
 	}
-	read, err := remote.Topics(ctx, s.client, mirror.Names(topics))
+	read, err := remote.Topics(ctx, s.client, mirror.TopicNames(topics))
 	if err != nil {
 		return nil, err
 	}
 	var limits []sizeLimit
 	for _, mt := range topics {
 		if t := read[mt.Name].Value(); read[mt.Name].IsPresent() && !t.Replaces(mt) {
-			limits = append(limits, sizeLimit{t, mt.ThawTo})
+			limits = append(limits, sizeLimit{t, mt.UnfreezeTo})
 		}
 	}
-	refusals, err := s.setMaxMessageBytes(ctx, limits, false)
+	rejections, err := s.setMaxMessageBytes(ctx, limits, false)
 	if err != nil {
 		return nil, err
 	}
-	shown := s.freezes(ctx, slices.Collect(maps.Keys(refusals))) // it may have refused the freeze too
+	shown := s.frozenTopics(ctx, slices.Collect(maps.Keys(rejections))) // it may have refused the freeze too
 	for _, mt := range topics {
 		switch frozen, known := shown[mt.Name]; {
 		case read[mt.Name].Err() != nil:
 			err = fmt.Errorf("topic %s may still be frozen on the source: %w", mt.Name, read[mt.Name].Err())
-		case refusals[mt.Name] != "" && (frozen || !known):
-			err = fmt.Errorf("cannot unfreeze the source: %s on topic %s", refusals[mt.Name], mt.Name)
+		case rejections[mt.Name] != "" && (frozen || !known):
+			err = fmt.Errorf("cannot unfreeze the source: %s on topic %s", rejections[mt.Name], mt.Name)
 		default:
-			thawed = append(thawed, mt)
+			unfrozen = append(unfrozen, mt)
 		}
 	}
-	return thawed, err
+	return unfrozen, err
 }
 
-// freezes returns whether the source shows each topic as frozen now. It leaves out the topics for
+// frozenTopics returns whether the source shows each topic as frozen now. It leaves out the topics for
 // which that is unknown.
-func (s *source) freezes(ctx context.Context, topics []string) map[string]bool {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+func (s *source) frozenTopics(ctx context.Context, topics []string) map[string]bool {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	if len(topics) == 0 || s.checkAnswer(remote.ClusterID(ctx, s.client)) != nil {
+	if len(topics) == 0 || s.checkClusterID(remote.ClusterID(ctx, s.client)) != nil {
 		return nil
 	}
 	// After an error, all are unknown.
@@ -87,13 +87,13 @@ func (s *source) freezes(ctx context.Context, topics []string) map[string]bool {
 	return shown
 }
 
-// liftedFreezes returns the stopped topics that a cut-over has frozen, and that the source shows as
+// unfrozenTopics returns the stopped topics that a cut-over has frozen, and that the source shows as
 // taking writes again. A return lifts a freeze, and so can an operator.
-func (s *source) liftedFreezes(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
+func (s *source) unfrozenTopics(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
 	topics := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
 		return !mt.Frozen || mt.State != metadata.MirrorStopped
 	})
-	shown := s.freezes(ctx, mirror.Names(topics))
+	shown := s.frozenTopics(ctx, mirror.TopicNames(topics))
 	return slices.DeleteFunc(topics, func(mt *metadata.MirrorTopic) bool {
 		frozen, known := shown[mt.Name]
 		return frozen || !known
@@ -107,51 +107,51 @@ const validationsPerRequest = 500
 // source refuses that. An error says that another attempt may succeed. With validateOnly it changes
 // nothing.
 func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool,
-) (mirror.FreezeRefusals, error) {
+) (mirror.FreezeRejections, error) {
 	if len(limits) == 0 {
 		return nil, nil
 	}
-	offered, err := remote.Offers(ctx, s.client)
+	versions, err := remote.ReadAPIVersions(ctx, s.client)
 	if err != nil {
 		return nil, err
 	}
-	refusals, set, size := mirror.FreezeRefusals{}, s.replaceSettings, remote.TopicsPerRequest
-	if offered.Has(kmsg.IncrementalAlterConfigs) {
+	rejections, set, size := mirror.FreezeRejections{}, s.replaceSettings, remote.TopicsPerRequest
+	if versions.Supports(kmsg.IncrementalAlterConfigs) {
 		set = s.alterSettings
-	} else if !offered.Has(kmsg.AlterConfigs) {
+	} else if !versions.Supports(kmsg.AlterConfigs) {
 		for _, l := range limits {
-			refusals[l.topic.Name] = "the source does not allow clients to alter settings"
+			rejections[l.topic.Name] = "the source does not allow clients to alter settings"
 		}
-		return refusals, nil
+		return rejections, nil
 	}
 	if validateOnly {
 		size = validationsPerRequest
 	}
 	for part := range slices.Chunk(limits, size) {
-		if err = set(ctx, part, validateOnly, refusals); err != nil {
+		if err = set(ctx, part, validateOnly, rejections); err != nil {
 			err = fmt.Errorf("cannot change %s on the source: %w", mirror.MaxMessageBytes, err)
 			break
 		}
 	}
-	s.explainDenials(ctx, refusals)
-	return refusals, err
+	s.explainDenials(ctx, rejections)
+	return rejections, err
 }
 
 // explainDenials keeps the user from granting a permission that the source reports as granted.
-func (s *source) explainDenials(ctx context.Context, refusals mirror.FreezeRefusals) {
-	if len(refusals) == 0 {
+func (s *source) explainDenials(ctx context.Context, rejections mirror.FreezeRejections) {
+	if len(rejections) == 0 {
 		return
 	}
 	listed, _ := remote.ListTopics(ctx, s.client, true) // without it, the permission is the best guess
 	for _, t := range listed.Topics {
-		if t.Alterable && refusals[t.Name] == mirror.LacksAlterConfigs {
-			refusals[t.Name] = "the source does not allow changing these settings, regardless of permissions"
+		if t.AlterConfigsAllowed && rejections[t.Name] == mirror.NeedsAlterConfigs {
+			rejections[t.Name] = "the source does not allow changing these settings, regardless of permissions"
 		}
 	}
 }
 
 func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validateOnly bool,
-	refusals mirror.FreezeRefusals,
+	rejections mirror.FreezeRejections,
 ) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
@@ -170,7 +170,7 @@ func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validate
 		return err
 	}
 	for _, r := range resp.Resources {
-		err = cmp.Or(err, noteRefusal(refusals, r.ResourceName, r.ErrorCode, r.ErrorMessage))
+		err = cmp.Or(err, noteRejection(rejections, r.ResourceName, r.ErrorCode, r.ErrorMessage))
 	}
 	return err
 }
@@ -178,7 +178,7 @@ func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validate
 // replaceSettings sets the limits on Kafka before 2.3, which lacks IncrementalAlterConfigs.
 // AlterConfigs replaces all settings of a topic, so the others are read first and sent along.
 func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool,
-	refusals mirror.FreezeRefusals,
+	rejections mirror.FreezeRejections,
 ) error {
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
@@ -191,10 +191,10 @@ func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, valida
 		if settings == nil {
 			return fmt.Errorf("topic %s: %s", l.topic.Name, read[0].Problem)
 		}
-		settings[mirror.MaxMessageBytes] = mirror.SourceSetting{Value: l.value, Own: l.value != ""}
+		settings[mirror.MaxMessageBytes] = mirror.SourceSetting{Value: l.value, Explicit: l.value != ""}
 		r := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: l.topic.Name}
 		for name, setting := range settings {
-			if setting.Own {
+			if setting.Explicit {
 				r.Configs = append(r.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: name, Value: &setting.Value})
 			}
 		}
@@ -205,21 +205,21 @@ func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, valida
 		return err
 	}
 	for _, r := range resp.Resources {
-		err = cmp.Or(err, noteRefusal(refusals, r.ResourceName, r.ErrorCode, r.ErrorMessage))
+		err = cmp.Or(err, noteRejection(rejections, r.ResourceName, r.ErrorCode, r.ErrorMessage))
 	}
 	return err
 }
 
-// noteRefusal adds a topic's error to refusals, or returns it if it is retriable.
-func noteRefusal(refusals mirror.FreezeRefusals, topic string, code int16, message *string) error {
+// noteRejection adds a topic's error to refusals, or returns it if it is retriable.
+func noteRejection(rejections mirror.FreezeRejections, topic string, code int16, message *string) error {
 	switch err := kerr.TypedErrorForCode(code); {
 	case err == nil:
 	case err.Retriable:
 		return fmt.Errorf("topic %s: %w", topic, err)
 	case code == kerr.TopicAuthorizationFailed.Code:
-		refusals[topic] = mirror.LacksAlterConfigs
+		rejections[topic] = mirror.NeedsAlterConfigs
 	default:
-		refusals[topic] = fmt.Sprintf("the source returned %s (%.200q) when asked to change %s",
+		rejections[topic] = fmt.Sprintf("the source returned %s (%.200q) when asked to change %s",
 			err.Message, *cmp.Or(message, &err.Description), mirror.MaxMessageBytes)
 	}
 	return nil

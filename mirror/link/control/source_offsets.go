@@ -28,8 +28,8 @@ func (l *sourceListing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirro
 
 // offsets returns only the offsets of listOffsets.
 func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
-) map[mirror.PartitionName]int64 {
-	found := map[mirror.PartitionName]int64{}
+) map[mirror.TopicPartition]int64 {
+	found := map[mirror.TopicPartition]int64{}
 	for at, p := range s.listOffsets(ctx, topics, timestamp, isolation) {
 		found[at] = p.Offset
 	}
@@ -39,7 +39,7 @@ func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, times
 // listOffsets sends ListOffsets for all partitions of topics. It leaves out the partitions for
 // which the source returns an error.
 func (s *source) listOffsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
-) map[mirror.PartitionName]kmsg.ListOffsetsResponseTopicPartition {
+) map[mirror.TopicPartition]kmsg.ListOffsetsResponseTopicPartition {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
 	for _, t := range topics {
@@ -51,7 +51,7 @@ func (s *source) listOffsets(ctx context.Context, topics []mirror.SourceTopic, t
 		}
 		req.Topics = append(req.Topics, asked)
 	}
-	found := map[mirror.PartitionName]kmsg.ListOffsetsResponseTopicPartition{}
+	found := map[mirror.TopicPartition]kmsg.ListOffsetsResponseTopicPartition{}
 	if len(topics) == 0 {
 		return found
 	}
@@ -60,7 +60,7 @@ func (s *source) listOffsets(ctx context.Context, topics []mirror.SourceTopic, t
 		for i := 0; ok && shard.Err == nil && i < len(resp.Topics); i++ {
 			for _, p := range resp.Topics[i].Partitions {
 				if p.ErrorCode == 0 && p.Offset >= 0 {
-					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p
+					found[mirror.TopicPartition{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p
 				}
 			}
 		}
@@ -71,7 +71,7 @@ func (s *source) listOffsets(ctx context.Context, topics []mirror.SourceTopic, t
 // logEnds returns the log end offsets, by asking where each partition's current leader epoch ends.
 // That is the only way for a consumer to learn of records above the high watermark, which the
 // source has already acknowledged to producers with acks=1.
-func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[mirror.PartitionName]int64 {
+func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[mirror.TopicPartition]int64 {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
 	for _, t := range topics {
@@ -83,7 +83,7 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 		}
 		req.Topics = append(req.Topics, asked)
 	}
-	found := map[mirror.PartitionName]int64{}
+	found := map[mirror.TopicPartition]int64{}
 	if len(topics) == 0 {
 		return found
 	}
@@ -92,7 +92,7 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 		for i := 0; ok && shard.Err == nil && i < len(resp.Topics); i++ {
 			for _, p := range resp.Topics[i].Partitions {
 				if p.ErrorCode == 0 {
-					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p.EndOffset
+					found[mirror.TopicPartition{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p.EndOffset
 				}
 			}
 		}
@@ -111,7 +111,7 @@ func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) ma
 	ends := make(map[string][]mirror.SourceEnd, len(topics))
 	for _, t := range topics {
 		for i, epoch := range t.Epochs {
-			at := mirror.PartitionName{Topic: t.Name, Partition: int32(i)}
+			at := mirror.TopicPartition{Topic: t.Name, Partition: int32(i)}
 			_, hasStable := stable[at]
 			_, hasHigh := high[at]
 			if hasHigh { // a broker that is cut off lists old epochs, which do not belong to the leader's offsets
@@ -128,14 +128,14 @@ func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) ma
 
 // partitionSizes returns the size in bytes of each partition's largest replica, without the records
 // in tiered storage. The mirror's user needs Describe on the cluster for that.
-func (s *source) partitionSizes(ctx context.Context) map[mirror.PartitionName]int64 {
-	found := map[mirror.PartitionName]int64{}
+func (s *source) partitionSizes(ctx context.Context) map[mirror.TopicPartition]int64 {
+	found := map[mirror.TopicPartition]int64{}
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
 		resp, ok := shard.Resp.(*kmsg.DescribeLogDirsResponse)
 		for i := 0; ok && shard.Err == nil && i < len(resp.Dirs); i++ {
 			for _, t := range resp.Dirs[i].Topics {
 				for _, p := range t.Partitions {
-					at := mirror.PartitionName{Topic: t.Topic, Partition: p.Partition}
+					at := mirror.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 					found[at] = max(found[at], p.Size)
 				}
 			}

@@ -39,9 +39,9 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 ) (topics []mirror.SourceTopic, _ error) {
 	var asked []string
 	for _, p := range mirror.SplitPatterns(m.Settings[mirror.TopicsInclude]) {
-		name := mirror.Unescaped(p)
+		name := mirror.Unescape(p)
 		if _, listed := l.topic(name); !listed && metadata.CheckTopicName(name) == nil &&
-			len(mirror.Unmatched([]string{p}, topicNames(l.topics))) > 0 { // a dot may mean any character
+			len(mirror.UnmatchedPatterns([]string{p}, topicNames(l.topics))) > 0 { // a dot may mean any character
 			asked = append(asked, name)
 		}
 	}
@@ -58,7 +58,7 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 		case t.IsPresent():
 			topics = append(topics, t.Value())
 		case errors.Is(t.Err(), kerr.TopicAuthorizationFailed):
-			topics = append(topics, mirror.SourceTopic{Name: name, Problem: lacksDescribe})
+			topics = append(topics, mirror.SourceTopic{Name: name, Problem: needsDescribe})
 		case !t.IsAbsent():
 			topics = append(topics, mirror.SourceTopic{Name: name, Problem: t.Err().Error()})
 		}
@@ -88,7 +88,7 @@ func (s *source) hiddenTopicWarnings(ctx context.Context, include string) (notes
 
 // fixedPrefix returns the text with which a pattern begins. isPattern is false for a plain name.
 func fixedPrefix(p string) (prefix string, isPattern bool) {
-	prefix = mirror.Unescaped(p)
+	prefix = mirror.Unescape(p)
 	end := strings.IndexAny(prefix, `\*+?|([{^$`)
 	if end < 0 {
 		return prefix, false
@@ -107,7 +107,7 @@ func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceLi
 ) (notes []private.MirrorNote, _ error) {
 	hidden, err := s.hiddenTopics(ctx, m, l)
 	for _, h := range hidden {
-		notes = append(notes, h.Missing().Note(private.NoteWarning))
+		notes = append(notes, h.MissingEntry().Note(private.NoteWarning))
 	}
 	return notes, err
 }
@@ -124,7 +124,7 @@ func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceL
 		return nil, nil
 	}
 	read := remote.ACLs(ctx, s.client)
-	acls, err := mirror.ACLsAmong(read.Value()), read.Err()
+	acls, err := mirror.FilterACLs(read.Value()), read.Err()
 	switch {
 	case errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 		return nil, nil

@@ -23,7 +23,7 @@ const reportTimeout = 3 * time.Second
 func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
 	im := s.o.Quorum.Image()
 	options := mirror.StatusOptions{Delay: s.deleteDelay(), Partitions: q.Partitions}
-	answer := private.Mirrors{Mirrors: []private.Mirror{}}
+	resp := private.Mirrors{Mirrors: []private.Mirror{}}
 	for m := range metadata.MirrorsOf(im).All() {
 		if q.Name != "" && q.Name != m.Name {
 			continue
@@ -38,11 +38,11 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		if err := s.checkTokenURL(m.Settings); err != nil {
 			status.Skipped = append(status.Skipped, private.MirrorNote{Kind: private.NoteTokenURL, Text: err.Error()})
 		}
-		answer.Mirrors, answer.Unreached = append(answer.Mirrors, status), append(answer.Unreached, unreached...)
+		resp.Mirrors, resp.Unreachable = append(resp.Mirrors, status), append(resp.Unreachable, unreached...)
 	}
-	slices.Sort(answer.Unreached)
-	answer.Unreached = slices.Compact(answer.Unreached)
-	return answer
+	slices.Sort(resp.Unreachable)
+	resp.Unreachable = slices.Compact(resp.Unreachable)
+	return resp
 }
 
 // checkFreezes makes a status say which freezes the source shows now. The metadata has only those
@@ -53,8 +53,8 @@ func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *
 		return
 	}
 	var shown map[string]bool
-	if source, err := s.connect(m.MirrorHead); err == nil {
-		shown = source.freezes(ctx, mirror.Names(attempted))
+	if source, err := s.connect(m.MirrorHeader); err == nil {
+		shown = source.frozenTopics(ctx, mirror.TopicNames(attempted))
 		source.client.Close()
 	}
 	for i := range status.Topics {
@@ -71,36 +71,36 @@ func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *
 // returns those that did not answer. It accepts a report on a partition only from that partition's
 // leader.
 func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
-) (g mirror.Gathered, unreached []int32) {
+) (g mirror.BrokerReports, unreached []int32) {
 	return s.gather(ctx, im, m, &wire.PbMirrorQuery{Name: m.Name, OpenTxns: openTxns})
 }
 
 func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mirror, q *wire.PbMirrorQuery,
-) (g mirror.Gathered, unreached []int32) {
+) (g mirror.BrokerReports, unreached []int32) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	brokers := im.Brokers()
-	answers := make([]*wire.PbMirrorAnswer, len(brokers))
+	responses := make([]*wire.PbMirrorAnswer, len(brokers))
 	var calls sync.WaitGroup
 	for i, b := range brokers {
 		if b.ID == s.o.Self {
-			answers[i] = s.localReport(q)
+			responses[i] = s.localReport(q)
 		} else if !b.Fenced {
-			calls.Go(func() { answers[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // no answer: nil
+			calls.Go(func() { responses[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // no answer: nil
 		}
 	}
 	calls.Wait()
-	g = mirror.Gathered{
-		Progress: mirror.Progresses{}, Synced: map[mirror.PartitionName]int64{},
-		OpenTxns: map[mirror.PartitionName][]private.OpenTxn{},
+	g = mirror.BrokerReports{
+		Progress: mirror.ProgressMap{}, Synced: map[mirror.TopicPartition]int64{},
+		OpenTxns: map[mirror.TopicPartition][]private.OpenTxn{},
 	}
-	for i, a := range answers {
+	for i, a := range responses {
 		if a == nil && !brokers[i].Fenced {
 			unreached = append(unreached, int32(brokers[i].ID))
 		}
 		g.Stale = g.Stale || a.GetStale() || m.Version < a.GetPolledVersion() // im may lack a new topic
 		if a.GetFindings() != nil {
-			g.Findings = findingsFromProto(a.GetFindings())
+			g.PollerReport = pollerReportFromProto(a.GetFindings())
 		}
 		for _, p := range a.GetPartitions() {
 			t, exists := im.Topic(p.GetTopic())
@@ -125,7 +125,7 @@ func (s *Service) API() protocol.API {
 func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 	a := &wire.PbMirrorAnswer{}
 	if q.GetWithinMs() > 0 { // first, so that the rest is at least as new
-		a.Stale, a.PolledVersion = s.renew(q.GetName(), time.Now().Add(-time.Duration(q.GetWithinMs())*time.Millisecond))
+		a.Stale, a.PolledVersion = s.refreshSince(q.GetName(), time.Now().Add(-time.Duration(q.GetWithinMs())*time.Millisecond))
 	}
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.GetName())
 	if !exists {
@@ -137,7 +137,7 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 			Known: p.Known, Verified: p.Verified, SourceEnd: p.SourceEnd, LagRecords: p.LagRecords, LagNanos: int64(p.Lag),
 			BytesPerSecond: p.BytesPerSecond, RecordsPerSecond: p.RecordsPerSecond, Missed: p.Missed,
 			PendingStart: p.PendingStart, Problem: p.Problem, Synced: -1, LeaderEpoch: int32(p.Epoch),
-			SourceStart: p.SourceStart, Lacking: p.Lacking, Expired: max(0, p.PendingStart-p.Start) - p.Unexpired,
+			SourceStart: p.SourceStart, Lacking: p.MissingOldest, Expired: max(0, p.PendingStart-p.Start) - p.Unexpired,
 			Unassessed: p.Unassessed, KeysUnchecked: p.KeysUnchecked,
 		}
 		if t, ok := m.Topic(p.Topic); ok && (q.GetOpenTxns() || t.State == metadata.MirrorStopping) {
@@ -146,18 +146,18 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 		a.Partitions = append(a.Partitions, part)
 	}
 	if p, polls := s.pollerOf(m.Name); polls {
-		a.Findings = findingsToProto(p.findings(m))
+		a.Findings = pollerReportToProto(p.report(m))
 	}
 	return a
 }
 
-// renew has the source asked again for what this broker last heard before a time. It reports
+// refreshSince has the source asked again for what this broker last heard before a time. It reports
 // whether an answer is outstanding and, on the controller, the mirror's last polled version.
-func (s *Service) renew(name string, since time.Time) (stale bool, version uint64) {
+func (s *Service) refreshSince(name string, since time.Time) (stale bool, version uint64) {
 	if p, polls := s.pollerOf(name); polls {
 		stale, version = p.wantPoll(since)
 	}
-	return !s.o.RenewEnds(name, since) || stale, version
+	return !s.o.RefreshEndOffsets(name, since) || stale, version
 }
 
 func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic, withTxns bool) {
@@ -165,7 +165,7 @@ func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic,
 	if err != nil {
 		return
 	}
-	if state, err := replica.CopierOf(p).State(); err == nil {
+	if state, err := replica.AsIngester(p).State(); err == nil {
 		to.Synced = state.Synced
 	}
 	if withTxns {
@@ -186,15 +186,15 @@ func openTxnsOf(p *replica.Partition) (open []*wire.PbMirrorTxn) {
 	return open
 }
 
-func addProgress(g *mirror.Gathered, p *wire.PbMirrorProgress) {
-	at := mirror.PartitionName{Topic: p.GetTopic(), Partition: p.GetPartition()}
+func addProgress(g *mirror.BrokerReports, p *wire.PbMirrorProgress) {
+	at := mirror.TopicPartition{Topic: p.GetTopic(), Partition: p.GetPartition()}
 	g.Synced[at] = p.GetSynced()
 	g.Progress[at] = mirror.Progress{
 		Topic: at.Topic, Partition: at.Partition, Start: p.GetStart(), End: p.GetEnd(), HighWatermark: p.GetHighWatermark(),
 		Known: p.GetKnown(), Verified: p.GetVerified(), SourceEnd: p.GetSourceEnd(), LagRecords: p.GetLagRecords(),
 		Lag: time.Duration(p.GetLagNanos()), BytesPerSecond: p.GetBytesPerSecond(), Missed: p.GetMissed(),
 		RecordsPerSecond: p.GetRecordsPerSecond(), PendingStart: p.GetPendingStart(), Problem: p.GetProblem(),
-		Epoch: metadata.LeaderEpoch(p.GetLeaderEpoch()), SourceStart: p.GetSourceStart(), Lacking: p.GetLacking(),
+		Epoch: metadata.LeaderEpoch(p.GetLeaderEpoch()), SourceStart: p.GetSourceStart(), MissingOldest: p.GetLacking(),
 		Unexpired: max(0, p.GetPendingStart()-p.GetStart()-p.GetExpired()), Unassessed: p.GetUnassessed(),
 		KeysUnchecked: p.GetKeysUnchecked(),
 	}
@@ -206,7 +206,7 @@ func addProgress(g *mirror.Gathered, p *wire.PbMirrorProgress) {
 	}
 }
 
-func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
+func pollerReportToProto(f *mirror.PollerReport) *wire.PbMirrorFindings {
 	notes := func(list []private.MirrorNote) (out []*wire.PbMirrorNote) {
 		for _, n := range list {
 			out = append(out, &wire.PbMirrorNote{Topic: n.Topic, Group: n.Group, Text: n.Text, Kind: n.Kind})
@@ -215,14 +215,14 @@ func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
 	}
 	e := f.Extras
 	return &wire.PbMirrorFindings{
-		SourceError: f.SourceError, PolledMs: f.PolledMs, Waiting: notes(f.Waiting), Late: f.Late,
+		SourceError: f.SourceError, PolledMs: f.PolledMs, Waiting: notes(f.Waiting), Late: f.LateWrites,
 		Groups: int64(e.Groups), Acls: int64(e.ACLs), Quotas: int64(e.Quotas), UsersToCreate: e.UsersToCreate,
-		Skipped: notes(e.Skipped), MissingRights: notes(e.MissingRights), OffsetsDue: f.OffsetsDue,
-		OffsetsCut: f.OffsetsCut,
+		Skipped: notes(e.Skipped), MissingRights: notes(e.MissingPermissions), OffsetsDue: f.OffsetsDue,
+		OffsetsCut: f.OffsetsCapped,
 	}
 }
 
-func findingsFromProto(f *wire.PbMirrorFindings) *mirror.Findings {
+func pollerReportFromProto(f *wire.PbMirrorFindings) *mirror.PollerReport {
 	notes := func(list []*wire.PbMirrorNote) (out []private.MirrorNote) {
 		for _, n := range list {
 			out = append(out,
@@ -230,12 +230,12 @@ func findingsFromProto(f *wire.PbMirrorFindings) *mirror.Findings {
 		}
 		return out
 	}
-	return &mirror.Findings{
-		SourceError: f.GetSourceError(), PolledMs: f.GetPolledMs(), Waiting: notes(f.GetWaiting()), Late: f.GetLate(),
-		OffsetsDue: f.GetOffsetsDue(), OffsetsCut: f.GetOffsetsCut(),
-		Extras: private.MirrorExtras{
+	return &mirror.PollerReport{
+		SourceError: f.GetSourceError(), PolledMs: f.GetPolledMs(), Waiting: notes(f.GetWaiting()), LateWrites: f.GetLate(),
+		OffsetsDue: f.GetOffsetsDue(), OffsetsCapped: f.GetOffsetsCut(),
+		Extras: private.MirrorMetadata{
 			Groups: int(f.GetGroups()), ACLs: int(f.GetAcls()), Quotas: int(f.GetQuotas()),
-			UsersToCreate: f.GetUsersToCreate(), Skipped: notes(f.GetSkipped()), MissingRights: notes(f.GetMissingRights()),
+			UsersToCreate: f.GetUsersToCreate(), Skipped: notes(f.GetSkipped()), MissingPermissions: notes(f.GetMissingRights()),
 		},
 	}
 }

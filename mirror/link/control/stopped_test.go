@@ -13,43 +13,43 @@ import (
 
 var wholeCutover = private.ChangeMirrorRequest{Action: private.MirrorCutover}
 
-// newStoppedRig has a mirror that still copies the topic u, and has ended the copy of t.
-func newStoppedRig(t *testing.T, by private.MirrorAction) *rig {
-	r := newRig(t)
-	r.source.With(func(st *linktest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
+// newStoppedFixture has a mirror that still copies the topic u, and has ended the copy of t.
+func newStoppedFixture(t *testing.T, by private.MirrorAction) *fixture {
+	r := newFixture(t)
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
 	r.mirror().change(private.ChangeMirrorRequest{Action: by, Topics: []string{"t"}})
-	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == private.Stopped })
+	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == private.StateStopped })
 	return r
 }
 
-func (r *rig) writeLate() {
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Partitions[0].Write("d", "e") })
+func (r *fixture) writeLate() {
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Partitions[0].Write("d", "e") })
 }
 
 func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 	t.Parallel()
 	for _, by := range []private.MirrorAction{private.MirrorFailover, private.MirrorCutover} {
 		t.Run(string(by), func(t *testing.T) {
-			r := newStoppedRig(t, by)
+			r := newStoppedFixture(t, by)
 			r.writeLate()
 			for _, topics := range [][]string{nil, {"t"}} {
 				_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover, Topics: topics})
-				r.wantRefusal(err, "end offsets have advanced by 2")
+				r.wantRejection(err, "end offsets have advanced by 2")
 			}
 			testkit.Eventually(t, "two late records", func() bool { return r.status().Topics[0].LateRecords == 2 })
 			if _, err := r.alterSetting("topics.exclude", "t"); err != nil {
 				t.Fatal(err)
 			}
 			r.change(wholeCutover)
-			r.awaitState(private.Stopped)
+			r.awaitState(private.StateStopped)
 		})
 	}
 }
 
 // The source has become a copy of this cluster, and the broker that lists its topics is cut off.
 func TestCopiedRecordsAreNotLateDespiteAnOldListing(t *testing.T) {
-	r := newStoppedRig(t, private.MirrorCutover)
-	linktest.Script(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	r := newStoppedFixture(t, private.MirrorCutover)
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		for _, topic := range resp.Topics {
 			for i := range topic.Partitions {
 				topic.Partitions[i].LeaderEpoch = 0
@@ -62,31 +62,31 @@ func TestCopiedRecordsAreNotLateDespiteAnOldListing(t *testing.T) {
 		p.Write("d", "e")
 	})
 	r.change(wholeCutover)
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 	if late := r.status().Topics[0].LateRecords; late != 0 {
 		t.Errorf("%d records are late", late)
 	}
 }
 
 func TestStoppedTopicThatGrowsHoldsUpACutover(t *testing.T) {
-	r := newStoppedRig(t, private.MirrorFailover)
-	r.source.With(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
+	r := newStoppedFixture(t, private.MirrorFailover)
+	r.source.WithState(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
 	r.wantNotes(r.change(wholeCutover).Notes, "topic t was already failed over")
 	r.writeLate()
-	r.source.With(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 0 })
+	r.source.WithState(func(st *linktest.State) { st.Topics["u"].Partitions[0].Unstable = 0 })
 	r.awaitWaiting("end offsets have advanced by 2")
 }
 
 func TestStoppedTopicThatWasReplacedOrDeletedIsNotCutOver(t *testing.T) {
-	r := newStoppedRig(t, private.MirrorFailover)
-	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("x") })
+	r := newStoppedFixture(t, private.MirrorFailover)
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("x") })
 	_, err := r.try(wholeCutover)
-	r.wantRefusal(err, "deleted and recreated")
+	r.wantRejection(err, "deleted and recreated")
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
 	_, err = r.try(wholeCutover)
-	r.wantRefusal(err, "topic t is not mirrored")
+	r.wantRejection(err, "topic t is not mirrored")
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
 	r.change(wholeCutover)
-	r.awaitState(private.Stopped)
+	r.awaitState(private.StateStopped)
 }

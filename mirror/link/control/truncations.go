@@ -17,7 +17,7 @@ const parallelTruncations = 8
 // may, so it runs in the background, and a repeated request finds the results. Nothing changes
 // until a recovery commits them.
 type truncations struct {
-	write func(context.Context, *metadata.Image, mirror.Truncation) (metadata.Pointer, error)
+	write func(context.Context, *metadata.Image, mirror.Truncation) (metadata.ArchivePointer, error)
 	tasks *tasks.Group
 	slots tasks.Semaphore
 	mu    struct {
@@ -28,19 +28,19 @@ type truncations struct {
 
 type truncation struct {
 	done   chan struct{}
-	result mirror.Truncated // valid once done is closed
+	result mirror.TruncationResult // valid once done is closed
 }
 
 // await adds the results of the wanted truncations to results. It fails only if ctx ends first.
 func (ts *truncations) await(ctx context.Context, im *metadata.Image, wanted []mirror.Truncation,
-	results map[mirror.Truncation]mirror.Truncated,
+	results map[mirror.Truncation]mirror.TruncationResult,
 ) error {
 	for i, j := range ts.start(im, wanted) {
 		select {
 		case <-j.done:
 			results[wanted[i]] = j.result
 		case <-ctx.Done():
-			return refused("nothing has been removed yet, because the broker is still preparing to truncate the " +
+			return rejected("nothing has been removed yet, because the broker is still preparing to truncate the " +
 				"records in the object store; run the command again")
 		}
 	}
@@ -55,7 +55,7 @@ func (ts *truncations) start(im *metadata.Image, wanted []mirror.Truncation) (jo
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	maps.DeleteFunc(ts.mu.jobs, func(t mirror.Truncation, _ *truncation) bool {
-		return t.Of != metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition)
+		return t.Archive != metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition)
 	})
 	for _, t := range wanted {
 		if ts.mu.jobs[t] == nil {

@@ -52,7 +52,7 @@ func (s *Service) previewWarnings(ctx context.Context, source *source, m *metada
 func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
 	given map[string]string,
 ) []private.MirrorNote {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	notes := mirror.Observed{View: s.o.Cluster.View(), Others: found.others}.SchemaNotes()
 	for _, kind := range []struct {
@@ -68,7 +68,7 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 			return source.topicSettingNames(ctx, found.topics)
 		}},
 	} {
-		patterns := mirror.ChosenExclusions(given[kind.setting])
+		patterns := mirror.CustomExclusions(given[kind.setting])
 		if len(patterns) == 0 {
 			continue
 		}
@@ -77,7 +77,7 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 			notes = append(notes, warningf("cannot determine what %s matches on the source: %v", kind.setting, err))
 			continue
 		}
-		for _, p := range mirror.Unmatched(patterns, names) {
+		for _, p := range mirror.UnmatchedPatterns(patterns, names) {
 			notes = append(notes, warningf("%q in %s matches no %s on the source; a pattern is a regular expression "+
 				"that must match the full name (use .* for any text)", p, kind.setting, kind.what))
 		}
@@ -92,7 +92,7 @@ func (s *source) groupNames(ctx context.Context) ([]string, error) {
 
 func (s *source) aclResourceNames(ctx context.Context) (names []string, _ error) {
 	acls := remote.ACLs(ctx, s.client)
-	for _, b := range mirror.ACLsAmong(acls.Value()) {
+	for _, b := range mirror.FilterACLs(acls.Value()) {
 		names = append(names, b.Name)
 	}
 	return names, acls.Err()
@@ -128,7 +128,7 @@ func isTiered(t mirror.SourceTopic) bool {
 
 // tieredNotes says for each tiered topic why its size is unknown. sizes are those on the source's
 // disks.
-func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.PartitionName]int64) (notes []private.MirrorNote) {
+func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.TopicPartition]int64) (notes []private.MirrorNote) {
 	for _, t := range topics {
 		if !isTiered(t) {
 			continue

@@ -24,28 +24,28 @@ const (
 	// maxCopiedRules is the most ACLs and quotas that a mirror may create. Their list is part of the
 	// mirror's settings and state, which each change writes to the metadata log in full.
 	maxCopiedRules = 100_000
-	// maxConflictTries is how often CopyAccess tries to apply its change while somebody else keeps
+	// maxConflictTries is how often SyncAccess tries to apply its change while somebody else keeps
 	// changing the mirror, an ACL or a quota.
 	maxConflictTries = 10
 )
 
-// CopyAccess brings the ACLs and quotas up to date with the source, once. The caller must have
+// SyncAccess brings the ACLs and quotas up to date with the source, once. The caller must have
 // checked that the client is connected to the mirror's source cluster.
-func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
+func (c *Syncer) SyncAccess(ctx context.Context, source *kgo.Client) error {
 	if err := c.accessLock.Acquire(ctx); err != nil {
 		return err
 	}
 	defer c.accessLock.Release()
 	m, settings, err := c.mirror()
-	if m == nil || !m.State.Fetches() {
+	if m == nil || !m.State.IsFetching() {
 		return err
 	}
 	r := c.readSourceSecurity(ctx, source, m.Settings)
 	isForGroups := func(b acl.Binding) bool { return b.Type == acl.Group }
-	if mirror.NarrowsAccess(m.Settings) && slices.ContainsFunc(mirror.ACLsAmong(r.ACLs.Value()), isForGroups) {
-		topics := setOf(mirror.Names(slices.Collect(m.Topics())))
+	if mirror.NarrowsAccess(m.Settings) && slices.ContainsFunc(mirror.FilterACLs(r.ACLs.Value()), isForGroups) {
+		topics := setOf(mirror.TopicNames(slices.Collect(m.Topics())))
 		groups := remote.NewGroupQuery(m.Settings, settings, topics).Read(ctx, source)
-		r.groups, r.err = groups.Readers(), cmp.Or(r.err, groups.Err)
+		r.groups, r.err = groups.IDsWithOffsets(), cmp.Or(r.err, groups.Err)
 	}
 	for range maxConflictTries {
 		if err = c.applyACLsAndQuotas(ctx, r); !controller.IsConflict(err) {
@@ -60,14 +60,14 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 	return err
 }
 
-func (c *Copier) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error {
+func (c *Syncer) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error {
 	im := c.o.Image()
 	m, exists := metadata.MirrorsOf(im).Get(c.name)
-	if !exists || !m.State.Fetches() {
+	if !exists || !m.State.IsFetching() {
 		return nil
 	}
-	plan := c.planAccess(r, mirror.ScopeOf(im, m), m, im)
-	if len(plan.Made) > maxCopiedRules {
+	plan := c.planAccess(r, mirror.AccessScopeOf(im, m), m, im)
+	if len(plan.Managed) > maxCopiedRules {
 		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; select fewer with acls.include", maxCopiedRules)
 	}
 	if !plan.Command.IsEmpty() {
@@ -91,10 +91,10 @@ func (s *Service) planAccess(r sourceSecurity, scope mirror.AccessScope, m *meta
 	return mirror.PlanAccess(r.SourceAccess, scope, m, im.Security())
 }
 
-// surveyAccess reports what a new mirror would do with ACLs, quotas and users.
-func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
+// previewAccess reports what a new mirror would do with ACLs, quotas and users.
+func (s *Service) previewAccess(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
 	groups []string,
-) (private.MirrorExtras, error) {
+) (private.MirrorMetadata, error) {
 	r := s.readSourceSecurity(ctx, source, values)
 	r.groups = groups
 	id, err := remote.ClusterID(ctx, source)
@@ -103,7 +103,7 @@ func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values m
 	}
 	m := &metadata.Mirror{SourceID: id, Settings: values}
 	im := s.o.Image()
-	scope := mirror.PlannedScope(im, m.SourceID, topics)
+	scope := mirror.PlannedAccessScope(im, m.SourceID, topics)
 	plan := s.planAccess(r, scope, m, im)
 	report := withUsers(s.aclAndQuotaReport(r, plan), s.usersReport(ctx, source, scope.Adopted))
 	for _, text := range plan.Effects {
@@ -114,7 +114,7 @@ func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values m
 
 // logToAudit writes changes of ACLs and quotas to the audit log, with the mirror as the principal.
 // err is the outcome of the proposal.
-func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
+func (c *Syncer) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
 		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name, Outcome: audit.Done}
@@ -141,13 +141,13 @@ func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	}
 }
 
-func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) private.MirrorExtras {
-	e := private.MirrorExtras{
+func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) private.MirrorMetadata {
+	e := private.MirrorMetadata{
 		ACLs: plan.ACLs, Quotas: plan.Quotas, UsersToCreate: slices.DeleteFunc(plan.Users, s.o.HasUser),
-		MissingRights: r.missing,
+		MissingPermissions: r.missing,
 	}
 	if plan.ACLs > 0 && !s.o.Authorization.Enabled {
-		e.Skipped = append(e.Skipped, mirror.UnenforcedACLs().Note(""))
+		e.Skipped = append(e.Skipped, mirror.UnenforcedACLsEntry().Note(""))
 	}
 	for _, text := range slices.Concat(r.skipped, plan.Skipped) {
 		e.Skipped = append(e.Skipped, notef("%s", text))
@@ -169,7 +169,7 @@ type sourceSecurity struct {
 // rule cannot be recognised without them.
 func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
 ) (r sourceSecurity) {
-	origins, err := mirror.OriginsAround(func() (mirror.Origins, error) {
+	origins, err := mirror.ReadRulesWithOrigins(func() (mirror.Origins, error) {
 		origins, err := remote.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
 		return origins, err
 	}, func() { r = readRules(ctx, source, settings) })
@@ -181,7 +181,7 @@ func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, se
 }
 
 func readRules(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
-	r.ACLs = mirror.Present[[]metadata.Record](nil) // if all are excluded, the source has none that count
+	r.ACLs = mirror.Present[[]metadata.SecurityRecord](nil) // if all are excluded, the source has none that count
 	if settings[mirror.ACLsExclude] != ".*" {
 		r.ACLs = remote.ACLs(ctx, source)
 	}
@@ -189,7 +189,7 @@ func readRules(ctx context.Context, source *kgo.Client, settings map[string]stri
 	if errors.Is(r.Quotas.Err(), kerr.UnsupportedVersion) {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source does not support listing them.")
 	}
-	r.noteError("ACLs", r.ACLs.Err(), mirror.UnreadACLs().Note(""))
+	r.noteError("ACLs", r.ACLs.Err(), mirror.UnreadableACLsEntry().Note(""))
 	r.noteError("quotas", r.Quotas.Err(), notef("Quotas are not copied, because they cannot be read from the source. "+
 		"Grant DescribeConfigs on the source cluster."))
 	return r

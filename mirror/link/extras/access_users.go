@@ -25,27 +25,27 @@ const usersTimeout = 2 * time.Second
 
 // ListUsers reads the source's SCRAM users for the report. It does nothing while another call is
 // under way.
-func (c *Copier) ListUsers(ctx context.Context, source *kgo.Client) {
+func (c *Syncer) ListUsers(ctx context.Context, source *kgo.Client) {
 	if !c.usersLock.TryLock() {
 		return
 	}
 	defer c.usersLock.Unlock()
 	im := c.o.Image()
 	if m, exists := metadata.MirrorsOf(im).Get(c.name); exists {
-		c.users.Store(new(c.usersReport(ctx, source, mirror.ScopeOf(im, m).Adopted)))
+		c.users.Store(new(c.usersReport(ctx, source, mirror.AccessScopeOf(im, m).Adopted)))
 	}
 }
 
 // usersReport names the source's users that do not exist here. For a mirror that has adopted
 // topics, it also names the users that exist only here, because the source may have deleted them.
-func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e private.MirrorExtras) {
+func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e private.MirrorMetadata) {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
 	read := remote.Users(ctx, source)
 	users, err := read.Value(), read.Err()
 	switch {
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		e.MissingRights = append(e.MissingRights,
+		e.MissingPermissions = append(e.MissingPermissions,
 			notef("Users cannot be read from the source. Grant Describe on the source cluster."))
 	case err != nil && !errors.Is(err, kerr.UnsupportedVersion):
 		e.Skipped = append(e.Skipped, notef("The list of users to create may be incomplete: %s.", err))
@@ -68,11 +68,11 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 }
 
 // withUsers adds the report on the source's SCRAM users to the report on its ACLs and quotas.
-func withUsers(access, users private.MirrorExtras) private.MirrorExtras {
+func withUsers(access, users private.MirrorMetadata) private.MirrorMetadata {
 	all := slices.Concat(access.UsersToCreate, users.UsersToCreate)
 	slices.Sort(all)
 	access.UsersToCreate = slices.Compact(all)
 	access.Skipped = slices.Concat(access.Skipped, users.Skipped)
-	access.MissingRights = slices.Concat(access.MissingRights, users.MissingRights)
+	access.MissingPermissions = slices.Concat(access.MissingPermissions, users.MissingPermissions)
 	return access
 }

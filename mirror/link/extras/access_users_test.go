@@ -11,28 +11,28 @@ import (
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
 )
 
-func (r rig) requestsForUsers() []*kmsg.DescribeUserSCRAMCredentialsRequest {
+func (r fixture) requestsForUsers() []*kmsg.DescribeUserSCRAMCredentialsRequest {
 	return linktest.Requests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
 }
 
 func TestUsersAreAskedForOnlyWithThePermissionAndNeverWithANullList(t *testing.T) {
-	r := newRig(t, map[string]string{mirror.ACLsExclude: ".*"})
-	r.source.With(func(st *linktest.State) { st.Users = []string{"carol"} })
-	refuse := func(why *kerr.Error) {
-		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
+	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
+	r.source.WithState(func(st *linktest.State) { st.Users = []string{"carol"} })
+	reject := func(why *kerr.Error) {
+		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
 	}
-	refuse(kerr.ClusterAuthorizationFailed)
-	r.copier.ListUsers(t.Context(), r.client)
-	_, err := r.Extras.Survey(t.Context(), r.client, nil, []string{"t"})
+	reject(kerr.ClusterAuthorizationFailed)
+	r.syncer.ListUsers(t.Context(), r.client)
+	_, err := r.MetaSync.Preview(t.Context(), r.client, nil, []string{"t"})
 	r.must(err)
-	r.wantNotes(r.copier.Report().MissingRights, "Users cannot be read from the source. Grant Describe")
+	r.wantNotes(r.syncer.Report().MissingPermissions, "Users cannot be read from the source. Grant Describe")
 	if asked := r.requestsForUsers(); len(asked) > 0 {
 		t.Fatalf("the source got %d requests that it must refuse", len(asked))
 	}
 
-	refuse(kerr.SecurityDisabled)
-	r.copier.ListUsers(t.Context(), r.client)
-	if got := r.copier.Report().UsersToCreate; !slices.Equal(got, []string{"carol"}) {
+	reject(kerr.SecurityDisabled)
+	r.syncer.ListUsers(t.Context(), r.client)
+	if got := r.syncer.Report().UsersToCreate; !slices.Equal(got, []string{"carol"}) {
 		t.Errorf("the users to create are %q", got)
 	}
 	if r.requestsForUsers()[0].Users == nil {
@@ -41,12 +41,12 @@ func TestUsersAreAskedForOnlyWithThePermissionAndNeverWithANullList(t *testing.T
 }
 
 func TestCutoverNeedsNoPermissionOnTheCluster(t *testing.T) {
-	r := newRig(t, nil)
-	refused := kerr.ClusterAuthorizationFailed.Code
-	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = refused })
-	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = refused })
+	r := newFixture(t, nil)
+	rejected := kerr.ClusterAuthorizationFailed.Code
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = rejected })
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = rejected })
 	r.wantFinish()
-	r.wantNotes(r.copier.Report().MissingRights, "ACLs are not copied", "Quotas are not copied")
+	r.wantNotes(r.syncer.Report().MissingPermissions, "ACLs are not copied", "Quotas are not copied")
 	if asked := r.requestsForUsers(); len(asked) > 0 {
 		t.Errorf("the cut-over has asked for the users %d times", len(asked))
 	}

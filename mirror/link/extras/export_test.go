@@ -1,4 +1,4 @@
 package extras
 
-// CommitCopiedOffsets handles a CopyOffsets request as the group coordinator does.
+// CommitCopiedOffsets handles a MirrorOffsets request as the group coordinator does.
 var CommitCopiedOffsets = (*Service).commitCopiedOffsets

@@ -67,9 +67,9 @@ func New(o Options) *Service { return &Service{o} }
 // SuperUsers returns the principals in super.users.
 func (s *Service) SuperUsers() []string { return s.o.Authorization.SuperUsers }
 
-// Copier copies the group offsets, ACLs and quotas of one mirror. Its methods are safe for
+// Syncer copies the group offsets, ACLs and quotas of one mirror. Its methods are safe for
 // concurrent use.
-type Copier struct {
+type Syncer struct {
 	*Service
 	name   string
 	memory groupMemory
@@ -80,44 +80,44 @@ type Copier struct {
 	seen                   map[string]*remote.Group // the last read of each group, by id; guarded by groupsLock
 	finished               bool                     // groups is from a cut-over's last round; guarded by groupsLock
 	usersLock              sync.Mutex               // held while ListUsers runs
-	retries                atomic.Bool              // see Retries
+	needsRetry             atomic.Bool              // see NeedsRetry
 
 	// These are the latest results for groups, for ACLs and quotas, and for SCRAM users.
-	groups, access, users atomic.Pointer[private.MirrorExtras]
+	groups, access, users atomic.Pointer[private.MirrorMetadata]
 }
 
-// Copier returns a new Copier for the named mirror, without any state from earlier copies.
-func (s *Service) Copier(name string) *Copier {
-	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
+// NewSyncer returns a new Copier for the named mirror, without any state from earlier copies.
+func (s *Service) NewSyncer(name string) *Syncer {
+	c := &Syncer{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.memory = groupMemory{copied: map[uuid.UUID][]string{}}
 	c.seen = map[string]*remote.Group{}
-	c.groups.Store(&private.MirrorExtras{})
-	c.access.Store(&private.MirrorExtras{})
-	c.users.Store(&private.MirrorExtras{})
+	c.groups.Store(&private.MirrorMetadata{})
+	c.access.Store(&private.MirrorMetadata{})
+	c.users.Store(&private.MirrorMetadata{})
 	return c
 }
 
 // Report returns which group offsets, ACLs and quotas were last copied, and which could not be
 // copied.
-func (c *Copier) Report() private.MirrorExtras {
+func (c *Syncer) Report() private.MirrorMetadata {
 	return mergeReports(*c.groups.Load(), withUsers(*c.access.Load(), *c.users.Load()))
 }
 
-// Survey counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
+// Preview counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
 // values are that mirror's settings. It writes nothing.
-func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
-) (private.MirrorExtras, error) {
+func (s *Service) Preview(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
+) (private.MirrorMetadata, error) {
 	settings, err := mirror.ParseSettings(values)
 	if err != nil {
-		return private.MirrorExtras{}, err
+		return private.MirrorMetadata{}, err
 	}
-	groups, report := s.surveyGroups(ctx, source, remote.NewGroupQuery(values, settings, setOf(topics)))
-	access, err := s.surveyAccess(ctx, source, values, topics, groups.Readers())
+	groups, report := s.previewGroups(ctx, source, remote.NewGroupQuery(values, settings, setOf(topics)))
+	access, err := s.previewAccess(ctx, source, values, topics, groups.IDsWithOffsets())
 	return mergeReports(report, access), errors.Join(groups.Err, err)
 }
 
 // mirror returns the mirror as it is now, or nil if it is gone.
-func (c *Copier) mirror() (*metadata.Mirror, mirror.Settings, error) {
+func (c *Syncer) mirror() (*metadata.Mirror, mirror.Settings, error) {
 	m, ok := metadata.MirrorsOf(c.o.Image()).Get(c.name)
 	if !ok {
 		return nil, mirror.Settings{}, nil
@@ -129,10 +129,10 @@ func (c *Copier) mirror() (*metadata.Mirror, mirror.Settings, error) {
 	return m, settings, nil
 }
 
-func mergeReports(groups, access private.MirrorExtras) private.MirrorExtras {
+func mergeReports(groups, access private.MirrorMetadata) private.MirrorMetadata {
 	access.Groups = groups.Groups
 	access.Skipped = slices.Concat(capNotes(groups.Skipped), capNotes(access.Skipped))
-	access.MissingRights = slices.Concat(capNotes(groups.MissingRights), access.MissingRights)
+	access.MissingPermissions = slices.Concat(capNotes(groups.MissingPermissions), access.MissingPermissions)
 	return access
 }
 

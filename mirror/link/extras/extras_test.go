@@ -24,19 +24,19 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-type rig struct {
+type fixture struct {
 	*linktest.Destination
 	t      *testing.T
 	source *linktest.Source
 	client *kgo.Client
-	copier *extras.Copier
+	syncer *extras.Syncer
 }
 
-// newRig mirrors the topic t, whose one partition has five records. filters may be nil.
-func newRig(t *testing.T, filters map[string]string) rig {
+// newFixture mirrors the topic t, whose one partition has five records. filters may be nil.
+func newFixture(t *testing.T, filters map[string]string) fixture {
 	t.Parallel()
-	r := rig{t: t, source: linktest.NewSource(t)}
-	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c", "d", "e") })
+	r := fixture{t: t, source: linktest.NewSource(t)}
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c", "d", "e") })
 	r.Destination = linktest.NewDestination(t, nil)
 	r.AddMirror(r.source, filters)
 	r.AwaitCopied("t", 0, 5)
@@ -44,34 +44,34 @@ func newRig(t *testing.T, filters map[string]string) rig {
 	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
 	r.must(err)
 	t.Cleanup(r.client.Close)
-	r.copier = r.Extras.Copier(linktest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
 	return r
 }
 
-func (r rig) must(err error) {
+func (r fixture) must(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r rig) setGroup(id string, g linktest.Group) {
-	r.source.With(func(st *linktest.State) { st.Groups[id] = &g })
+func (r fixture) setGroup(id string, g linktest.Group) {
+	r.source.WithState(func(st *linktest.State) { st.Groups[id] = &g })
 }
 
 func at(offset int64) map[string]int64 { return map[string]int64{"t": offset} }
 
 // wantOffset copies the groups once, and checks a group's offset here. -1 stands for none.
-func (r rig) wantOffset(id string, want int64) {
+func (r fixture) wantOffset(id string, want int64) {
 	r.t.Helper()
-	r.must(r.copier.CopyGroups(r.t.Context(), r.client))
+	r.must(r.syncer.SyncGroups(r.t.Context(), r.client))
 	if got := r.Offset(id, "t"); got != want {
-		r.t.Fatalf("group %s is at %d here, want %d; %+v", id, got, want, r.copier.Report())
+		r.t.Fatalf("group %s is at %d here, want %d; %+v", id, got, want, r.syncer.Report())
 	}
 }
 
 // wantNotes checks that each note has the text at the same index.
-func (r rig) wantNotes(notes []private.MirrorNote, texts ...string) {
+func (r fixture) wantNotes(notes []private.MirrorNote, texts ...string) {
 	r.t.Helper()
 	has := func(n private.MirrorNote, text string) bool { return strings.Contains(n.Text, text) }
 	if !slices.EqualFunc(notes, texts, has) {
@@ -80,38 +80,38 @@ func (r rig) wantNotes(notes []private.MirrorNote, texts ...string) {
 }
 
 // wantFinish checks what a cut-over of t has to wait for.
-func (r rig) wantFinish(texts ...string) {
+func (r fixture) wantFinish(texts ...string) {
 	r.t.Helper()
-	waiting, err := r.copier.Finish(r.t.Context(), r.client, []string{"t"})
+	waiting, err := r.syncer.FinalSync(r.t.Context(), r.client, []string{"t"})
 	r.must(err)
 	r.wantNotes(waiting, texts...)
 }
 
 // join gives a group a member here.
-func (r rig) join(id string) {
+func (r fixture) join(id string) {
 	r.t.Helper()
 	joined := make(chan error, 1)
 	r.Groups.Call(id, &group.Join{
-		ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range"}}, Session: 5 * time.Minute, Fresh: "m",
-	}, func(_ group.Answer, err error) { joined <- err })
+		ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range"}}, SessionTimeout: 5 * time.Minute, MemberIDSuffix: "m",
+	}, func(_ group.Response, err error) { joined <- err })
 	r.must(<-joined)
 }
 
 func TestOffsetsFollowTheSourceInBothDirections(t *testing.T) {
-	r := newRig(t, map[string]string{mirror.GroupsExclude: "private"})
+	r := newFixture(t, map[string]string{mirror.GroupsExclude: "private"})
 	r.setGroup("private", linktest.Group{Offsets: at(1)})
 	for _, offset := range []int64{2, 4, 1} {
 		r.setGroup("g", linktest.Group{Offsets: at(offset)})
 		r.wantOffset("g", offset)
 	}
 	r.wantOffset("private", -1)
-	if report := r.copier.Report(); report.Groups != 1 || len(report.Skipped)+len(report.MissingRights) > 0 {
+	if report := r.syncer.Report(); report.Groups != 1 || len(report.Skipped)+len(report.MissingPermissions) > 0 {
 		t.Errorf("got the report %+v", report)
 	}
 }
 
 func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(6)})
 	r.wantOffset("g", 5)
 	r.source.Write("t", 0, "f", "g")
@@ -120,22 +120,22 @@ func TestOffsetIsCappedUntilItsRecordsHaveArrived(t *testing.T) {
 }
 
 func TestGroupWithMembersHereIsLeftAlone(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	r.join("g")
 	r.setGroup("g", linktest.Group{Offsets: at(4)})
 	r.wantOffset("g", 2)
-	r.wantNotes(r.copier.Report().Skipped, "has active members in this cluster")
+	r.wantNotes(r.syncer.Report().Skipped, "has active members in this cluster")
 
-	cutover, err := r.Target().Cutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
+	cutover, err := r.Target().StartCutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
 	r.must(err)
 	r.Propose(cutover.Change)
 	r.wantFinish("would not resume from its position on the source")
 }
 
 func TestNoOffsetIsCopiedIntoAFailedPartition(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(3) })
 	r.AwaitFailed("t", 0)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
@@ -143,33 +143,33 @@ func TestNoOffsetIsCopiedIntoAFailedPartition(t *testing.T) {
 }
 
 func TestNothingIsCopiedAfterAFailover(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.Propose(r.Target().Failover(time.Now(), nil).Change)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.allow("bob")
 	r.wantOffset("g", -1)
-	r.must(r.copyAccess())
+	r.must(r.syncAccess())
 	r.wantAllowed("bob", false)
 }
 
 func TestUnreadableGroupHoldsUpTheCutoverButNoOtherGroup(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("denied", linktest.Group{Err: kerr.GroupAuthorizationFailed})
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	r.wantNotes(r.copier.Report().MissingRights, `"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
+	r.wantNotes(r.syncer.Report().MissingPermissions, `"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
 	r.wantFinish(`"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
-	if r.copier.Retries() {
+	if r.syncer.NeedsRetry() {
 		t.Error("a missing permission counts as a passing reason")
 	}
 }
 
 func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("broken", linktest.Group{Err: kerr.UnknownServerError})
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	if !r.copier.Retries() {
+	if !r.syncer.NeedsRetry() {
 		t.Error("the round counts as complete")
 	}
 }
@@ -177,8 +177,8 @@ func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
 func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
 	for name, settings := range map[string]map[string]string{"all": nil, "prefix": {mirror.GroupsInclude: "shop-.*"}} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, settings)
-			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			r := newFixture(t, settings)
+			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
 			r.wantFinish("not authorized to describe are not copied")
@@ -197,12 +197,12 @@ func TestUserWhoSeesSomeGroupsHoldsUpTheCutover(t *testing.T) {
 		"all are listed": {".*", 0, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, map[string]string{mirror.GroupsInclude: c.include})
+			r := newFixture(t, map[string]string{mirror.GroupsInclude: c.include})
 			r.setGroup("g", linktest.Group{Offsets: at(2)})
-			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
-			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
+			linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
 			r.wantOffset("g", 2)
 			r.wantFinish(c.waits...)
 		})
@@ -210,18 +210,18 @@ func TestUserWhoSeesSomeGroupsHoldsUpTheCutover(t *testing.T) {
 }
 
 func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	linktest.Script(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 	r.setGroup("g", linktest.Group{Offsets: at(3)})
 	r.wantOffset("g", 3)
 }
 
 func TestFinishWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
-	r := newRig(t, nil)
-	r.setGroup("elsewhere", linktest.Group{Reads: []string{"other"}})
-	r.setGroup("g", linktest.Group{Reads: []string{"t"}})
+	r := newFixture(t, nil)
+	r.setGroup("elsewhere", linktest.Group{Subscription: []string{"other"}})
+	r.setGroup("g", linktest.Group{Subscription: []string{"t"}})
 	r.wantFinish(`"g" consumes t and still has active members on the source (1)`)
 	r.setGroup("g", linktest.Group{Offsets: at(5)})
 	r.wantFinish(`"g" has just committed`)
@@ -235,25 +235,25 @@ func TestFinishWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
 }
 
 func TestFinishFailsWhileGroupsMayBeMissing(t *testing.T) {
-	r := newRig(t, nil)
-	undo := linktest.Script(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+	r := newFixture(t, nil)
+	undo := linktest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 		if broker == 1 {
 			resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 		}
 	})
-	if _, err := r.copier.Finish(t.Context(), r.client, []string{"t"}); !errors.Is(err, kerr.CoordinatorLoadInProgress) {
+	if _, err := r.syncer.FinalSync(t.Context(), r.client, []string{"t"}); !errors.Is(err, kerr.CoordinatorLoadInProgress) {
 		t.Errorf("with a coordinator that is loading, got %v", err)
 	}
 	undo()
-	r.source.With(func(st *linktest.State) { st.AddTopic(metadata.OffsetsTopic, 2).Partitions[1].Leader = -1 })
-	_, err := r.copier.Finish(t.Context(), r.client, []string{"t"})
+	r.source.WithState(func(st *linktest.State) { st.AddTopic(metadata.OffsetsTopic, 2).Partitions[1].Leader = -1 })
+	_, err := r.syncer.FinalSync(t.Context(), r.client, []string{"t"})
 	if err == nil || !strings.Contains(err.Error(), "__consumer_offsets-1 has no leader") {
 		t.Errorf("without a coordinator, got %v", err)
 	}
 }
 
 // allow replaces the source's ACLs by one for each user, which lets the user read t.
-func (r rig) allow(users ...string) {
+func (r fixture) allow(users ...string) {
 	resource := kmsg.DescribeACLsResponseResource{
 		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: "t",
 		ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
@@ -264,12 +264,12 @@ func (r rig) allow(users ...string) {
 			PermissionType: kmsg.ACLPermissionTypeAllow,
 		})
 	}
-	r.source.With(func(st *linktest.State) { st.ACLs = []kmsg.DescribeACLsResponseResource{resource} })
+	r.source.WithState(func(st *linktest.State) { st.ACLs = []kmsg.DescribeACLsResponseResource{resource} })
 }
 
-func (r rig) copyAccess() error { return r.copier.CopyAccess(r.t.Context(), r.client) }
+func (r fixture) syncAccess() error { return r.syncer.SyncAccess(r.t.Context(), r.client) }
 
-func (r rig) wantAllowed(user string, want bool) {
+func (r fixture) wantAllowed(user string, want bool) {
 	r.t.Helper()
 	if got := r.Quorum.Image().Security().ACLs.Has(acl.Binding{
 		Type: acl.Topic, Name: "t", Pattern: acl.Literal, Principal: "User:" + user, Host: "*",
@@ -280,9 +280,9 @@ func (r rig) wantAllowed(user string, want bool) {
 }
 
 func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.allow("alice", "bob")
-	r.source.With(func(st *linktest.State) {
+	r.source.WithState(func(st *linktest.State) {
 		st.Users = []string{"carol"}
 		st.Quotas = []kmsg.DescribeClientQuotasResponseEntry{{
 			Entity: []kmsg.DescribeClientQuotasResponseEntryEntity{{Type: "user", Name: new("bob")}},
@@ -290,19 +290,19 @@ func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
 		}}
 	})
 	quotas := func() []metadata.Quota { return slices.Collect(r.Quorum.Image().Security().Quotas.All()) }
-	r.must(r.copyAccess())
-	r.copier.ListUsers(t.Context(), r.client)
+	r.must(r.syncAccess())
+	r.syncer.ListUsers(t.Context(), r.client)
 	r.wantAllowed("bob", true)
 	if got := quotas(); len(got) != 1 || got[0].Value != 1000 {
 		t.Errorf("got the quotas %+v", got)
 	}
-	if got := r.copier.Report(); got.ACLs != 2 || !slices.Equal(got.UsersToCreate, []string{"alice", "bob", "carol"}) {
+	if got := r.syncer.Report(); got.ACLs != 2 || !slices.Equal(got.UsersToCreate, []string{"alice", "bob", "carol"}) {
 		t.Errorf("got the report %+v", got)
 	}
 
 	r.allow("alice")
-	r.source.With(func(st *linktest.State) { st.Quotas = nil })
-	r.must(r.copyAccess())
+	r.source.WithState(func(st *linktest.State) { st.Quotas = nil })
+	r.must(r.syncAccess())
 	r.wantAllowed("alice", true)
 	r.wantAllowed("bob", false)
 	if got := quotas(); len(got) > 0 {
@@ -311,44 +311,44 @@ func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
 }
 
 func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.allow("bob")
-	r.must(r.copyAccess())
+	r.must(r.syncAccess())
 
-	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode, resp.Resources = kerr.ClusterAuthorizationFailed.Code, nil
 	})
-	r.must(r.copyAccess())
+	r.must(r.syncAccess())
 	r.wantAllowed("bob", true)
-	r.wantNotes(r.copier.Report().MissingRights, "they cannot be read from the source; grant Describe")
+	r.wantNotes(r.syncer.Report().MissingPermissions, "they cannot be read from the source; grant Describe")
 	undo()
 
 	r.source.SetDown(true)
-	if r.copyAccess() == nil {
+	if r.syncAccess() == nil {
 		t.Error("no error without the source")
 	}
 	r.wantAllowed("bob", true)
-	r.wantNotes(r.copier.Report().Skipped, "may be out of date")
+	r.wantNotes(r.syncer.Report().Skipped, "may be out of date")
 
 	r.source.SetDown(false)
-	testkit.Eventually(t, "a round to succeed", func() bool { return r.copyAccess() == nil })
-	r.wantNotes(r.copier.Report().Skipped)
+	testkit.Eventually(t, "a round to succeed", func() bool { return r.syncAccess() == nil })
+	r.wantNotes(r.syncer.Report().Skipped)
 }
 
 func TestExcludedACLsAreNotAskedFor(t *testing.T) {
-	r := newRig(t, map[string]string{mirror.ACLsExclude: ".*"})
-	r.must(r.copyAccess())
+	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
+	r.must(r.syncAccess())
 	if n := len(linktest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
 		t.Errorf("the source got %d requests for its ACLs", n)
 	}
 }
 
 func TestSurveyCountsAndWritesNothing(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.setGroup("elsewhere", linktest.Group{Offsets: map[string]int64{"other": 1}})
 	r.allow("bob")
-	got, err := r.Extras.Survey(t.Context(), r.client, nil, []string{"t"})
+	got, err := r.MetaSync.Preview(t.Context(), r.client, nil, []string{"t"})
 	if err != nil || got.Groups != 1 || got.ACLs != 1 || r.Offset("g", "t") != -1 {
 		t.Errorf("got %+v, %v, and the group is at %d here", got, err, r.Offset("g", "t"))
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Active returns a note for each group that a cut-over of some topics must wait for. These are the
+// CutoverBlockers returns a note for each group that a cut-over of some topics must wait for. These are the
 // groups that have members at the source and read one of the topics or have offsets in one, those
 // that cannot be read, and those that would run finished jobs again. Groups that the mirror's
 // filters exclude do not count.
-func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
+func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
 	m, settings, err := c.mirror()
 	if m == nil {
 		return nil, err
@@ -34,7 +34,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	for _, g := range r.All {
 		if g.Err != nil {
 			waiting = append(waiting, unreadNote(g))
-		} else if g.Exists() && !g.IsIdle() {
+		} else if g.Exists() && !g.IsEmpty() {
 			open = append(open, g)
 		}
 	}
@@ -47,17 +47,17 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 			waiting = append(waiting, n)
 		}
 	}
-	return capNotes(append(waiting, unacceptedJobs(m, r)...)), nil
+	return capNotes(append(waiting, unconfirmedRedeliveries(m, r)...)), nil
 }
 
-// unacceptedJobs returns notes about the finished jobs that a cut-over without the user's consent
+// unconfirmedRedeliveries returns notes about the finished jobs that a cut-over without the user's consent
 // would run again.
-func unacceptedJobs(m *metadata.Mirror, r remote.Groups) (notes []private.MirrorNote) {
+func unconfirmedRedeliveries(m *metadata.Mirror, r remote.Groups) (notes []private.MirrorNote) {
 	for _, g := range r.All {
-		for _, jobs := range mirror.RepeatedJobs(g.ID, g.Finished) {
-			mt, ok := m.Topic(jobs.Topics[0])
-			if ok && jobs.Waits && mt.State == metadata.MirrorStopping && mt.Deletions == metadata.DeleteUnlessEmpty {
-				notes = append(notes, noteOf(jobs, private.NoteJobs))
+		for _, entry := range mirror.Redeliveries(g.ID, g.Finished) {
+			mt, ok := m.Topic(entry.Topics[0])
+			if ok && entry.BlocksCutover && mt.State == metadata.MirrorStopping && mt.Deletions == metadata.DeleteUnlessEmpty {
+				notes = append(notes, noteOf(entry, private.NoteRepeatedJobs))
 			}
 		}
 	}

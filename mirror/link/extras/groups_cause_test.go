@@ -41,15 +41,15 @@ func TestGroupThatIsAheadIsRecognizedByCauseOrByText(t *testing.T) {
 		"will skip records": func(g *wire.PbGroupCopied) { g.Cause = "" }, // the previous release
 	} {
 		t.Run(reason, func(t *testing.T) {
-			r := newRig(t, nil)
+			r := newFixture(t, nil)
 			r.setGroup("g", linktest.Group{Offsets: at(2)})
 			r.wantOffset("g", 2)
-			r.commitHere("g", 5, -1, time.Now())
-			r.copier = extras.New(extras.Options{
+			r.commitLocally("g", 5, -1, time.Now())
+			r.syncer = extras.New(extras.Options{
 				ID: linktest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.View,
-				Link: editedCoordinator{r.Extras, edit},
-			}).Copier(linktest.Mirror)
-			r.must(r.copier.CopyGroups(t.Context(), r.client))
+				Link: editedCoordinator{r.MetaSync, edit},
+			}).NewSyncer(linktest.Mirror)
+			r.must(r.syncer.SyncGroups(t.Context(), r.client))
 			r.wantFinish(reason)
 		})
 	}

@@ -18,57 +18,57 @@ import (
 // what the source has confirmed. The coordinator looks at each offset again, and then removes it,
 // moves it back to where the log was cut, or keeps it.
 
-// errPastCut holds up a cut-over. The group's offset must move back, which its members prevent.
-var errPastCut = errors.New("has active members in this cluster and would skip records, because a mirror recovery " +
+// errPastTruncation holds up a cut-over. The group's offset must move back, which its members prevent.
+var errPastTruncation = errors.New("has active members in this cluster and would skip records, because a mirror recovery " +
 	"truncated the log below its offset; stop its members in this cluster")
 
-// cutOffset is an offset from before the adoption, in a log that was cut since.
-type cutOffset struct {
+// truncatedOffset is an offset from before the adoption, in a log that was cut since.
+type truncatedOffset struct {
 	group.TopicPartition
 	localOffset
-	cut int64
+	truncatedAt int64
 }
 
-// planLacking decides about the offsets of a group that the source does not supply.
-func (g *groupCopy) planLacking(im *metadata.Image, name string, lacking []*wire.PbLackingOffset) {
+// planLocalOnly decides about the offsets of a group that the source does not supply.
+func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*wire.PbLackingOffset) {
 	movedHere := map[string]bool{}
 	for tp, o := range g.local.offsets {
-		movedHere[tp.Topic] = movedHere[tp.Topic] || o.Own()
+		movedHere[tp.Topic] = movedHere[tp.Topic] || o.CommittedLocally()
 	}
-	for _, l := range lacking {
+	for _, l := range localOnly {
 		tp := group.TopicPartition{Topic: l.Topic, Partition: l.Partition}
 		t, o := targetTopic(im, name, tp), g.local.offsets[tp]
 		if t == nil || !o.Exists {
 			continue
 		}
-		if (mirror.LackingOffset{Confirmed: l.Confirmed, CopiedFromHere: l.CopiedFromHere}).
-			Removes(o.LocalOffset, movedHere[tp.Topic]) {
+		if (mirror.LocalOnlyOffset{Confirmed: l.Confirmed, CopiedFromHere: l.CopiedFromHere}).
+			ShouldRemove(o.LocalOffset, movedHere[tp.Topic]) {
 			// Members that read the topic from a copied offset have chosen to go on from there.
 			if !g.local.inUse {
 				g.gone = append(g.gone, group.CommittedOffset{TopicPartition: tp, Offset: o.stored})
 			} else if !o.Copied || !g.local.subscribed[tp.Topic] {
-				g.blockedByMembers(im, name, t, o.LocalOffset, errLeftBehind)
+				g.blockedByMembers(im, name, t, o.LocalOffset, errPositionLost)
 			}
 			continue
 		}
 		at := o.stored.Offset
-		if cut, ok := mirror.CutOf(&t.Partitions[tp.Partition]); ok && o.Inherited && !g.local.inUse {
+		if cut, ok := mirror.TruncationOffset(&t.Partitions[tp.Partition]); ok && o.Stale && !g.local.inUse {
 			at = min(at, cut)
 			if at == cut || o.acknowledged {
-				g.cut = append(g.cut, cutOffset{tp, o, cut})
+				g.rewind = append(g.rewind, truncatedOffset{tp, o, cut})
 			}
-		} else if ok && o.Inherited && at > cut {
-			g.blockedByMembers(im, name, t, o.LocalOffset, errPastCut)
+		} else if ok && o.Stale && at > cut {
+			g.blockedByMembers(im, name, t, o.LocalOffset, errPastTruncation)
 		}
-		if o.Inherited || o.Unread && !o.Copied && l.Confirmed {
-			g.remark = cmp.Or(g.remark, keptRemark(tp, o, at))
+		if o.Stale || o.Unread && !o.Copied && l.Confirmed {
+			g.note = cmp.Or(g.note, retainedOffsetNote(tp, o, at))
 		}
 	}
 }
 
-// keptRemark is the note about an offset that stays, at the offset at.
-func keptRemark(tp group.TopicPartition, o localOffset, at int64) string {
-	if o.Inherited {
+// retainedOffsetNote is the note about an offset that stays, at the offset at.
+func retainedOffsetNote(tp group.TopicPartition, o localOffset, at int64) string {
+	if o.Stale {
 		return fmt.Sprintf("has no offset for %s-%d on the source and will resume at %d, the lower of its previous "+
 			"offset in this cluster and the log's truncation offset", tp.Topic, tp.Partition, at)
 	}
@@ -77,14 +77,14 @@ func keptRemark(tp group.TopicPartition, o localOffset, at int64) string {
 		"in this cluster too", tp.Topic, tp.Partition, at)
 }
 
-// applyLacking carries out what planLacking has decided.
-func (s *Service) applyLacking(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
+// applyLocalOnly carries out what planLocalOnly has decided.
+func (s *Service) applyLocalOnly(ctx context.Context, name string, g *groupSync, logs ranges) (missing error) {
 	im := s.o.Image()
 	var moved []group.CommitOffset
-	for _, c := range g.cut {
+	for _, c := range g.rewind {
 		t := targetTopic(im, name, c.TopicPartition)
 		log, known := logs[c.TopicPartition]
-		at := mirror.AfterCut(c.stored.Offset, c.cut, log.Start)
+		at := mirror.OffsetAfterTruncation(c.stored.Offset, c.truncatedAt, log.Start)
 		if !known {
 			missing = noLeaderError(c.TopicPartition)
 		} else if t != nil && (at != c.stored.Offset || c.acknowledged) {
@@ -126,12 +126,12 @@ func (s *Service) dropShareStates(ctx context.Context, l *localGroup, gone []gro
 		return s.o.Share.DeleteGroup(ctx, l.id)
 	}
 	var topics []string
-	var unset []share.Position // a share group's state is deleted only for a whole topic
+	var unset []share.PartitionOffset // a share group's state is deleted only for a whole topic
 	for _, p := range l.states {
 		switch {
 		case !isGone[group.TopicPartition{Topic: p.Name, Partition: p.Partition}]:
 		case stays[p.Name]:
-			p.Offset = share.NoStart
+			p.Offset = share.NoStartOffset
 			unset = append(unset, p)
 		default:
 			topics = append(topics, p.Name)

@@ -29,7 +29,7 @@ type localGroup struct {
 	subscribed map[string]bool // has each topic with offsets, and says whether members read it
 	committed  []group.CommittedOffset
 	pending    []group.CommittedOffset // in open transactions
-	states     []share.Position        // the partitions for which a share group has a state
+	states     []share.PartitionOffset // the partitions for which a share group has a state
 	offsets    map[group.TopicPartition]localOffset
 }
 
@@ -44,7 +44,7 @@ type localOffset struct {
 // under the coordinator's lock.
 func viewGroup(g *group.Group) *localGroup {
 	l := &localGroup{
-		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.Share, inUse: g.Members() > 0,
+		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.Share, inUse: g.MemberCount() > 0,
 		subscribed: map[string]bool{}, committed: g.Offsets(), states: coordinator.SharePartitions(g),
 	}
 	for _, o := range l.committed {
@@ -79,18 +79,18 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 	copied map[string]bool,
 ) error {
 	l.offsets = map[group.TopicPartition]localOffset{}
-	term, _ := s.o.Groups.Term()
+	term, _ := s.o.Groups.RetentionPolicy()
 	for _, o := range l.committed {
-		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.Current(t, &o.Offset) {
+		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.OffsetBelongsTo(t, &o.Offset) {
 			continue
 		}
-		at := mirror.Position{Offset: s.o.Groups.Resume(o.Partition, &o.Offset), LeaderEpoch: o.LeaderEpoch}
+		at := mirror.Position{Offset: s.o.Groups.ResumeOffset(o.Partition, &o.Offset), LeaderEpoch: o.LeaderEpoch}
 		at.Metadata = o.Metadata
 		local := mirror.OffsetHistory{
-			WrittenMillis: o.CommitTime, AdoptedMillis: adoptedMillis(im, name, o.Topic), ByMirror: o.Copied,
+			WrittenMillis: o.CommitTime, AdoptedMillis: adoptedMillis(im, name, o.Topic), ByMirror: o.Mirrored,
 			CopiedBefore: copied[o.Topic], PastLostRecords: s.pointsPastLostRecords(im, name, o),
-		}.At(at)
-		local.Aging = !term.KeepLongLived && s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2
+		}.Classify(at)
+		local.NeedsRenewal = !term.KeepLongLived && s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2
 		l.offsets[o.TopicPartition] = localOffset{LocalOffset: local, stored: o.Offset}
 	}
 	if len(l.states) == 0 {
@@ -103,7 +103,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 		local := mirror.OffsetHistory{
 			WrittenMillis: start.Committed.UnixMilli(), AdoptedMillis: adoptedMillis(im, name, start.Topic),
 			Unread: start.LeaderEpoch <= 0, CopiedBefore: copied[start.Topic],
-		}.At(mirror.Position{Offset: start.Offset, LeaderEpoch: -1})
+		}.Classify(mirror.Position{Offset: start.Offset, LeaderEpoch: -1})
 		l.offsets[group.TopicPartition{Topic: start.Topic, Partition: start.Partition}] = localOffset{
 			LocalOffset: local, acknowledged: start.Complete > 0,
 			stored: group.Offset{Offset: start.Offset, CommitTime: start.Committed.UnixMilli()},
@@ -126,7 +126,7 @@ func adoptedMillis(im *metadata.Image, name, topic string) int64 {
 // topic that it has created only marks the beginning of the log.
 func wasRewound(im *metadata.Image, name string, t *metadata.Topic, partition int32) bool {
 	p := &t.Partitions[partition]
-	_, cut := mirror.CutOf(p)
+	_, cut := mirror.TruncationOffset(p)
 	return cut && name != noMirror && (p.Rewind.Previous != 0 || adoptedMillis(im, name, t.Name) != 0)
 }
 
@@ -135,16 +135,16 @@ func wasRewound(im *metadata.Image, name string, t *metadata.Topic, partition in
 // replica.
 func (s *Service) pointsPastLostRecords(im *metadata.Image, name string, o group.CommittedOffset) bool {
 	t := targetTopic(im, name, o.TopicPartition)
-	if t == nil || name == noMirror || o.Copied {
+	if t == nil || name == noMirror || o.Mirrored {
 		return false
 	}
-	if cut, ok := mirror.CutOf(&t.Partitions[o.Partition]); !ok || cut == 0 || o.Offset.Offset <= cut {
+	if cut, ok := mirror.TruncationOffset(&t.Partitions[o.Partition]); !ok || cut == 0 || o.Offset.Offset <= cut {
 		return false
 	}
 	if o.LeaderEpoch >= 0 {
 		o.UnseenEpoch = o.LeaderEpoch + 1
 	}
-	return s.o.Groups.Resume(o.Partition, &o.Offset) < o.Offset.Offset
+	return s.o.Groups.ResumeOffset(o.Partition, &o.Offset) < o.Offset.Offset
 }
 
 // listLocalGroups answers the controller's request for the groups of some partitions of
@@ -155,7 +155,7 @@ func (s *Service) listLocalGroups(ctx context.Context, name string, partitions [
 	}
 	var groups []*localGroup
 	for _, p := range partitions {
-		if err := s.o.Groups.EachOf(p, func(g *group.Group) { groups = append(groups, viewGroup(g)) }); err != nil {
+		if err := s.o.Groups.EachGroupIn(p, func(g *group.Group) { groups = append(groups, viewGroup(g)) }); err != nil {
 			return failed(err)
 		}
 	}
@@ -168,7 +168,7 @@ func (s *Service) listLocalGroups(ctx context.Context, name string, partitions [
 		out := &wire.PbLocalGroup{Id: []byte(l.id), Share: l.share, UsedHere: l.inUse}
 		a.LocalGroups = append(a.LocalGroups, out)
 		topics := slices.Collect(maps.Keys(l.subscribed))
-		if !slices.ContainsFunc(topics, func(t string) bool { return copies(im, name, t) }) {
+		if !slices.ContainsFunc(topics, func(t string) bool { return isMirroring(im, name, t) }) {
 			out.UsedHere = l.inUse || len(topics) > 0
 			continue
 		}
@@ -177,13 +177,13 @@ func (s *Service) listLocalGroups(ctx context.Context, name string, partitions [
 		}
 		byTopic := map[string]*wire.PbLocalTopic{}
 		for tp, o := range l.offsets {
-			if !copies(im, name, tp.Topic) { // what was committed before an adoption shows no use since
+			if !isMirroring(im, name, tp.Topic) { // what was committed before an adoption shows no use since
 				out.UsedHere = out.UsedHere || o.stored.CommitTime >= adopted
 				continue
 			}
 			t := cmp.Or(byTopic[tp.Topic], &wire.PbLocalTopic{Name: tp.Topic})
-			byTopic[tp.Topic], out.UsedHere = t, out.UsedHere || o.Own()
-			if !o.Own() && targetTopic(im, name, tp) != nil {
+			byTopic[tp.Topic], out.UsedHere = t, out.UsedHere || o.CommittedLocally()
+			if !o.CommittedLocally() && targetTopic(im, name, tp) != nil {
 				t.Managed = append(t.Managed, tp.Partition)
 			}
 		}
@@ -200,12 +200,12 @@ func lastAdoptionMillis(m *metadata.Mirror) (last int64) {
 	return last
 }
 
-// copies reports whether a local topic is a copy of the named mirror that has not ended.
-func copies(im *metadata.Image, name, topic string) bool {
+// isMirroring reports whether a local topic is a copy of the named mirror that has not ended.
+func isMirroring(im *metadata.Image, name, topic string) bool {
 	t, ok := im.Topic(topic)
 	if !ok {
 		return false
 	}
-	m, mt, ok := metadata.MirrorsOf(im).Of(t)
+	m, mt, ok := metadata.MirrorsOf(im).ForTopic(t)
 	return ok && m.Name == name && !mt.State.Ended()
 }

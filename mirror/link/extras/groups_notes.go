@@ -10,13 +10,13 @@ import (
 )
 
 // groupsReport counts the groups that were read, and names what could not be.
-func groupsReport(r remote.Groups) (e private.MirrorExtras) {
+func groupsReport(r remote.Groups) (e private.MirrorMetadata) {
 	for _, p := range r.Unmatched {
 		e.Skipped = append(e.Skipped, notef("The pattern %q matches no group: the group does not exist on the "+
 			"source, is excluded, or the mirror's user does not have Describe on it.", p))
 	}
 	if r.Hidden {
-		e.MissingRights = append(e.MissingRights, hiddenGroupsNote(r))
+		e.MissingPermissions = append(e.MissingPermissions, hiddenGroupsNote(r))
 	}
 	if r.Err != nil {
 		e.Skipped = append(e.Skipped, notef("Some groups may be missing: %s.", r.Err))
@@ -24,13 +24,13 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 	for _, g := range r.All {
 		switch {
 		case g.Denied():
-			e.MissingRights = append(e.MissingRights, unreadNote(g))
+			e.MissingPermissions = append(e.MissingPermissions, unreadNote(g))
 		case g.Err != nil:
 			e.Skipped = append(e.Skipped, unreadNote(g))
 		case len(g.Offsets) > 0:
 			e.Groups++
-			for _, m := range mirror.RepeatedJobs(g.ID, g.Finished) {
-				e.Skipped = append(e.Skipped, noteOf(m, private.NoteJobs))
+			for _, m := range mirror.Redeliveries(g.ID, g.Finished) {
+				e.Skipped = append(e.Skipped, noteOf(m, private.NoteRepeatedJobs))
 			}
 		}
 	}
@@ -39,7 +39,7 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 
 func unreadNote(g *remote.Group) private.MirrorNote {
 	if g.Denied() {
-		return noteOf(mirror.DeniedGroup(g.ID), private.NoteDeniedGroups)
+		return noteOf(mirror.DeniedGroupEntry(g.ID), private.NoteDeniedGroups)
 	}
 	return groupNotef(g.ID, "could not be read from the source: %s", g.Err)
 }
@@ -48,13 +48,13 @@ func unreadNote(g *remote.Group) private.MirrorNote {
 // whose user sees just its own groups does its job.
 func hiddenGroupsNote(r remote.Groups) private.MirrorNote {
 	if slices.ContainsFunc(r.All, (*remote.Group).Exists) {
-		return mirror.HiddenGroups().Note("")
+		return mirror.HiddenGroupsEntry().Note("")
 	}
-	return mirror.HiddenGroups().Note(private.NoteDeniedGroups)
+	return mirror.HiddenGroupsEntry().Note(private.NoteDeniedGroups)
 }
 
 // noteOf returns an entry about a group as a note that brokers can send to each other.
-func noteOf(m private.Missing, kind string) private.MirrorNote {
+func noteOf(m private.MissingItem, kind string) private.MirrorNote {
 	n := m.Note(kind)
 	n.Group = strings.ToValidUTF8(n.Group, "?")
 	return n

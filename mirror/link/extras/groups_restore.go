@@ -38,7 +38,7 @@ func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []R
 		}
 		all[i] = toProto(g)
 	}
-	return s.Copier(noMirror).sendOffsets(ctx, version, all)
+	return s.NewSyncer(noMirror).sendOffsets(ctx, version, all)
 }
 
 // mirrorOrRestoreVersion returns the version that the metadata has of the named mirror, or of the
@@ -56,7 +56,7 @@ func mirrorOrRestoreVersion(im *metadata.Image, name string) uint64 {
 // topicIfRestoring returns t if a restore is still copying into that topic, and else nil.
 func topicIfRestoring(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
 	r := metadata.RestoreOf(im)
-	if !r.UnderWay() || r.Phase != metadata.RestoreCopying ||
+	if !r.InProgress() || r.Phase != metadata.RestoreIngesting ||
 		!slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID }) {
 		return nil
 	}

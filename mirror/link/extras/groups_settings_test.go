@@ -15,8 +15,8 @@ import (
 )
 
 // offer makes the source offer one more request, and connects anew so that the client sees that.
-func (r *rig) offer(key kmsg.Key, version int16) {
-	r.source.With(func(st *linktest.State) { st.Versions[key] = version })
+func (r *fixture) offer(key kmsg.Key, version int16) {
+	r.source.WithState(func(st *linktest.State) { st.Versions[key] = version })
 	var err error
 	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
 	r.must(err)
@@ -24,7 +24,7 @@ func (r *rig) offer(key kmsg.Key, version int16) {
 }
 
 func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	for _, req := range linktest.Requests[*kmsg.DescribeConfigsRequest](r.source) {
@@ -33,8 +33,8 @@ func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
 		}
 	}
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
-	answer := func(code int16, settings map[string]string) {
-		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+	respond := func(code int16, settings map[string]string) {
+		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = code
 			for name, value := range settings {
 				resp.Resources[0].Configs = append(resp.Resources[0].Configs,
@@ -50,27 +50,27 @@ func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
 			t.Fatalf("the group has the settings %v here, want the isolation level %q", got, want)
 		}
 	}
-	answer(0, map[string]string{"share.isolation.level": "read_committed", "share.delivery.count.limit": "9999"})
+	respond(0, map[string]string{"share.isolation.level": "read_committed", "share.delivery.count.limit": "9999"})
 	wantLevel("read_committed")
-	r.wantNotes(r.copier.Report().Skipped, "cannot use the source's value of share.delivery.count.limit")
+	r.wantNotes(r.syncer.Report().Skipped, "cannot use the source's value of share.delivery.count.limit")
 
-	answer(kerr.GroupAuthorizationFailed.Code, nil)
+	respond(kerr.GroupAuthorizationFailed.Code, nil)
 	wantLevel("read_committed")
-	preview, err := r.Extras.Survey(t.Context(), r.client, nil, []string{"t"})
+	preview, err := r.MetaSync.Preview(t.Context(), r.client, nil, []string{"t"})
 	r.must(err)
-	r.wantNotes(preview.MissingRights, "Grant DescribeConfigs on those groups")
+	r.wantNotes(preview.MissingPermissions, "Grant DescribeConfigs on those groups")
 
-	answer(0, nil)
-	r.copier = r.Extras.Copier(linktest.Mirror)
+	respond(0, nil)
+	r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
 	r.wantOffset("g", 2)
 	wantLevel("")
 }
 
 func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
-	r := newRig(t, map[string]string{mirror.GroupsInclude: "unused"})
+	r := newFixture(t, map[string]string{mirror.GroupsInclude: "unused"})
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	for _, level := range []string{"read_committed", ""} {
-		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = 0
 			if level != "" {
 				resp.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -78,7 +78,7 @@ func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
 				}
 			}
 		})
-		r.copier = r.Extras.Copier(linktest.Mirror)
+		r.syncer = r.MetaSync.NewSyncer(linktest.Mirror)
 		r.wantFinish()
 		got := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: "unused"})
 		if got["share.isolation.level"] != level {
@@ -91,10 +91,10 @@ func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
 }
 
 func TestShareGroupWithoutLagGoesOnAtTheEnd(t *testing.T) {
-	r := newRig(t, nil)
+	r := newFixture(t, nil)
 	r.offer(kmsg.DescribeShareGroupOffsets, 1)
 	for lag, want := range map[int64]int64{0: 5, 1: 2, -1: 2} {
-		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+		linktest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
 			resp.Groups = []kmsg.DescribeShareGroupOffsetsResponseGroup{{
 				GroupID: "queue", Topics: []kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{
 					Topic:      "t",

@@ -14,18 +14,18 @@ import (
 	"github.com/karstlog/karst/mirror/link/remote"
 )
 
-// Observe fills in the groups and the permissions of o, for mirror.Missing. broker is one of the
+// Observe fills in the groups and the permissions of o, for mirror.FindMissing. broker is one of the
 // source's. It writes nothing.
 func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32, o *mirror.Observed) {
 	m, im := o.Mirror, o.View.Image
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated
 	q := remote.NewGroupQuery(m.Settings, settings, setOf(o.Topics))
-	scope := mirror.PlannedScope(im, m.SourceID, o.Topics)
+	scope := mirror.PlannedAccessScope(im, m.SourceID, o.Topics)
 	var listErr error
 	if now, exists := metadata.MirrorsOf(im).Get(m.Name); exists {
-		m, scope = now, mirror.ScopeOf(im, now)
+		m, scope = now, mirror.AccessScopeOf(im, now)
 		var local localGroups
-		local, listErr = s.Copier(m.Name).listLocal(ctx, m.Version)
+		local, listErr = s.NewSyncer(m.Name).listLocal(ctx, m.Version)
 		for id, g := range local {
 			if len(g.Topics) > 0 { // the source may have ceased to list it
 				q.Known[id] = remote.NewGroup(id, g.Share)
@@ -40,20 +40,20 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 	r := s.readSourceSecurity(ctx, source, m.Settings)
 	mirrored := setOf(scope.Topics)
 	for _, g := range groups.All {
-		if g.Reads(mirrored) {
+		if g.HasOffsetsIn(mirrored) {
 			r.groups = append(r.groups, g.ID)
 		}
 	}
 	plan := s.planAccess(r, scope, m, im)
 	a := &mirror.ObservedAccess{
-		Answer: aclAnswer(m, r.ACLs.Err()), Source: mirror.ACLsAmong(r.ACLs.Value()), Config: s.o.Authorization,
-		Here: im.Security().ACLs, Copied: mirror.ACLsAmong(m.Made), NoLogin: slices.DeleteFunc(plan.Users, s.o.HasUser),
+		Result: aclListResult(m, r.ACLs.Err()), Source: mirror.FilterACLs(r.ACLs.Value()), Config: s.o.Authorization,
+		Local: im.Security().ACLs, Copied: mirror.FilterACLs(m.Managed), NoCredentials: slices.DeleteFunc(plan.Users, s.o.HasUser),
 	}
 	if !m.State.Ended() {
-		a.Here = a.Here.Without(mirror.ACLsAmong(plan.Change.Delete)...).With(mirror.ACLsAmong(plan.Change.Put)...)
-		a.Copied = mirror.ACLsAmong(plan.Made)
+		a.Local = a.Local.Without(mirror.FilterACLs(plan.Change.Delete)...).With(mirror.FilterACLs(plan.Change.Put)...)
+		a.Copied = mirror.FilterACLs(plan.Managed)
 	}
-	if a.Answer == mirror.ACLsListed {
+	if a.Result == mirror.ACLsListed {
 		a.Settings, a.Err = remote.Authorization(ctx, source, broker)
 	}
 	if a.Config.Enabled {
@@ -62,7 +62,7 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 	a.Err, o.Access = cmp.Or(r.err, a.Err), a
 }
 
-func aclAnswer(m *metadata.Mirror, err error) mirror.ACLAnswer {
+func aclListResult(m *metadata.Mirror, err error) mirror.ACLListResult {
 	switch {
 	case m.Settings[mirror.ACLsExclude] == ".*":
 		return mirror.ACLsExcluded

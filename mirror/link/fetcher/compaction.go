@@ -15,9 +15,9 @@ import (
 // until ctx ends. Each replica compacts by itself, so followers ask too. It notes the logs' ends
 // one pause before it asks, because a new setting takes a moment to reach every source broker.
 func (s *source) releaseCompaction(ctx context.Context) {
-	work := failing.Work{
-		Part: failing.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
-		Owner: failing.Until(ctx), Grace: failing.Failover,
+	work := failing.Task{
+		Kind: failing.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
+		Owner: failing.Until(ctx), Grace: failing.FailoverGrace,
 	}
 	for held := s.heldCompactions(); tick.Sleep(ctx.Done(), s.settings.Refresh); held = s.heldCompactions() {
 		cleanup, err := readCleanup(ctx, s.endsClient, slices.Collect(maps.Keys(held)))
@@ -41,7 +41,7 @@ func (s *source) heldCompactions() map[string][]replica.HeldCompaction {
 	for _, t := range topics {
 		v := t.view.Load()
 		for _, p := range s.set.compactedReplicas(v.local) {
-			if h, ok := replica.CopierOf(p).HeldCompaction(); ok && v.fetches {
+			if h, ok := replica.AsIngester(p).HeldCompaction(); ok && v.fetches {
 				held[v.local.Name] = append(held[v.local.Name], h)
 			}
 		}

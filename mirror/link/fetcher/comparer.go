@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// compareEvery is how often the comparer tries the partitions that had to wait.
-	compareEvery = 200 * time.Millisecond
+	// compareInterval is how often the comparer tries the partitions that had to wait.
+	compareInterval = 200 * time.Millisecond
 	// maxComparisons is how many comparisons may have begun at once. Each one holds memory.
 	maxComparisons = 4
 )
@@ -49,7 +49,7 @@ func (c *comparer) run(ctx context.Context) {
 			}
 		}
 		if len(c.suspects) > 0 {
-			tick.Sleep(ctx.Done(), compareEvery)
+			tick.Sleep(ctx.Done(), compareInterval)
 			continue
 		}
 		select {
@@ -108,14 +108,14 @@ func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (check,
 	cutover := p.topic.view.Load().mirrored.State == metadata.MirrorStopping
 	if holes := p.mu.follower.HoleCheck(log.state); holes != nil {
 		next = holes
-	} else if p.mu.follower.ComparisonRests(time.Now(), cutover) {
+	} else if p.mu.follower.InComparisonBackoff(time.Now(), cutover) {
 		return nil, nil
 	} else if keys := p.mu.follower.KeyComparison(log.state); keys != nil {
 		next = keys
 	}
 	return next, &sourceLog{
 		ctx: ctx, session: &session{source: c.source, sessionKey: copying.sessionKey, client: c.client},
-		entry:    entry{partition: p, id: p.mu.sourceID, request: p.mu.follower.Next(log.state)},
+		entry:    entry{partition: p, id: p.mu.sourceID, request: p.mu.follower.NextRequest(log.state)},
 		maxBytes: min(pageBytes, c.source.set.fetchBytes(true)),
 	}
 }
@@ -135,12 +135,12 @@ func (c *comparer) finish(ctx context.Context, p *partition, done check, log *lo
 	switch done := done.(type) {
 	case *mirror.KeyComparison:
 		p.assessDeletion(ctx, time.Now(), log.state)
-		p.withFollower(func(f *mirror.Follower) { failure = f.Compared(done, p.assessedRulesLocked(), log.state) })
+		p.withFollower(func(f *mirror.Follower) { failure = f.FinishComparison(done, p.assessedPolicyLocked(), log.state) })
 	case *mirror.HoleCheck:
-		if done.Mended {
-			_ = log.copier.MarkMended() // without the mark, the next leader only searches again
+		if done.NoHoles {
+			_ = log.ingester.MarkRepaired() // without the mark, the next leader only searches again
 		}
-		p.withFollower((*mirror.Follower).HolesChecked)
+		p.withFollower((*mirror.Follower).FinishHoleCheck)
 		failure = done.Failure
 	}
 	if failure != nil {
@@ -155,7 +155,7 @@ func (c *comparer) finish(ctx context.Context, p *partition, done check, log *lo
 func (p *partition) awaitsComparison(log mirror.LogState) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.failure == nil && (p.mu.follower.KeysUnchecked() || p.mu.follower.HolesUnproven(log))
+	return p.mu.failure == nil && (p.mu.follower.KeysUnchecked() || p.mu.follower.HolesUnverified(log))
 }
 
 // noteComparisonError counts the failed steps in a row, so that the status shows a lasting error.

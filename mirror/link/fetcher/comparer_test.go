@@ -21,8 +21,8 @@ func compact(p *linktest.Partition, offsets ...int64) {
 }
 
 // stallComparison makes t-0 suspect, and fails its comparison until undo is called.
-func (r rig) stallComparison() (undo func()) {
-	undo = linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+func (r fixture) stallComparison() (undo func()) {
+	undo = linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 { // only the comparison fetches without a session
 			resp.Topics[0].Partitions[0].ErrorCode = kerr.KafkaStorageError.Code
 		}
@@ -33,16 +33,16 @@ func (r rig) stallComparison() (undo func()) {
 }
 
 func TestComparisonFindsABrokerAtANewAddress(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
 	undo := r.stallComparison()
-	testkit.Eventually(t, "a suspicion", func() bool { return mirror.SuspicionOf(r.Stored("t", 0)).Unchecked })
-	r.source.NewAddress(1)
+	testkit.Eventually(t, "a suspicion", func() bool { return mirror.StaleKeyRiskOf(r.StoredPartition("t", 0)).Unchecked })
+	r.source.ChangeAddress(1)
 	undo()
-	testkit.Eventually(t, "the suspicion to end", func() bool { return r.Stored("t", 0) == metadata.MirrorPartition{} })
+	testkit.Eventually(t, "the suspicion to end", func() bool { return r.StoredPartition("t", 0) == metadata.MirrorPartition{} })
 }
 
 func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	undo := r.stallComparison()
 	for _, change := range []func(mirror.Target) (mirror.Action, error){mirror.Target.Pause, mirror.Target.Resume} {
 		a, err := change(r.Target())
@@ -53,29 +53,29 @@ func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
 		testkit.Eventually(t, "a new follower", func() bool { return r.Progress("t", 0).BytesCopied == 0 })
 	}
 	r.awaitProblem("failed to compare keys")
-	if p, stored := r.Progress("t", 0), r.Stored("t", 0); !p.KeysUnchecked || !mirror.SuspicionOf(stored).Unchecked {
+	if p, stored := r.Progress("t", 0), r.StoredPartition("t", 0); !p.KeysUnchecked || !mirror.StaleKeyRiskOf(stored).Unchecked {
 		t.Fatalf("the leader reports %+v, and the metadata has %+v", p, stored)
 	}
 	undo()
-	testkit.Eventually(t, "the suspicion to end", func() bool { return r.Stored("t", 0) == metadata.MirrorPartition{} })
+	testkit.Eventually(t, "the suspicion to end", func() bool { return r.StoredPartition("t", 0) == metadata.MirrorPartition{} })
 	r.AwaitCopied("t", 0, 5)
 }
 
 func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.beginOutage()
-	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact,delete" })
+	r.source.WithState(func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact,delete" })
 	r.edit(func(p *linktest.Partition) { p.Write("d", "c"); p.Start = 4 })
 	r.source.SetDown(false)
 	testkit.Eventually(t, "a suspicion of the keys a and b", func() bool {
-		return mirror.SuspicionOf(r.Stored("t", 0)) == mirror.Suspicion{At: 2}
+		return mirror.StaleKeyRiskOf(r.StoredPartition("t", 0)) == mirror.StaleKeyRisk{At: 2}
 	})
 }
 
 func TestRecordsThatTheSourceHoldsBackAreNotTakenForAGap(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	probes := 0
-	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 {
 			probes++
 		}
@@ -89,19 +89,19 @@ func TestRecordsThatTheSourceHoldsBackAreNotTakenForAGap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if last, err := replica.CopierOf(local).Last(); err != nil || last.RecordCount() != 1 {
+	if last, err := replica.AsIngester(local).LastBatch(); err != nil || last.RecordCount() != 1 {
 		t.Errorf("the copy ends with the batch %x, %v", last, err)
 	}
 }
 
 func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
 	})
-	linktest.Script(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
 		resp.Topics[0].Partitions[0].Offset = 4 // the first offset on the source's disk
 	})
 	asked := func() (n int) { // a report on the progress may ask for other offsets
@@ -119,8 +119,8 @@ func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
 }
 
 func TestEmptyAnswersOfAnOverloadedSourceAreNotTakenForAGap(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
@@ -137,7 +137,7 @@ func TestEmptyAnswersOfAnOverloadedSourceAreNotTakenForAGap(t *testing.T) {
 }
 
 func TestRecordThatAppearsAtAFilledOffsetFailsThePartition(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	var all []batch.Batch
 	r.edit(func(p *linktest.Partition) {
 		p.Write("d")
@@ -146,5 +146,5 @@ func TestRecordThatAppearsAtAFilledOffsetFailsThePartition(t *testing.T) {
 	})
 	r.AwaitCopied("t", 0, 4)
 	r.edit(func(p *linktest.Partition) { p.Batches = all })
-	testkit.Eventually(t, "the failure", func() bool { return r.Stored("t", 0).Cause == metadata.MirrorDiverged })
+	testkit.Eventually(t, "the failure", func() bool { return r.StoredPartition("t", 0).Cause == metadata.MirrorDiverged })
 }

@@ -23,18 +23,18 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-type rig struct {
+type fixture struct {
 	*linktest.Destination
 	t      *testing.T
 	source *linktest.Source
 }
 
-// newRig mirrors the topic t, whose one partition has three records, and waits for the copy.
+// newFixture mirrors the topic t, whose one partition has three records, and waits for the copy.
 // prepare may change the source first. Both arguments may be nil.
-func newRig(t *testing.T, settings map[string]string, prepare func(*linktest.State)) rig {
+func newFixture(t *testing.T, settings map[string]string, prepare func(*linktest.State)) fixture {
 	t.Parallel()
-	r := rig{t: t, source: linktest.NewSource(t)}
-	r.source.With(func(st *linktest.State) {
+	r := fixture{t: t, source: linktest.NewSource(t)}
+	r.source.WithState(func(st *linktest.State) {
 		st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c")
 		if prepare != nil {
 			prepare(st)
@@ -50,23 +50,23 @@ func newRig(t *testing.T, settings map[string]string, prepare func(*linktest.Sta
 func secondTopic(st *linktest.State) { st.AddTopic("u", 1) }
 
 // edit changes the partition t-0 at the source.
-func (r rig) edit(f func(*linktest.Partition)) { r.source.WithPartition("t", 0, f) }
+func (r fixture) edit(f func(*linktest.Partition)) { r.source.WithPartition("t", 0, f) }
 
 // beginOutage takes the source down, and waits until the fetcher has noticed.
-func (r rig) beginOutage() {
+func (r fixture) beginOutage() {
 	r.t.Helper()
 	r.source.SetDown(true)
 	testkit.Eventually(r.t, "the outage to be noticed", func() bool { return !r.Progress("t", 0).Verified })
 }
 
-func (r rig) awaitProblem(want string) {
+func (r fixture) awaitProblem(want string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the problem "+want, func() bool {
 		return strings.Contains(r.Progress("t", 0).Problem, want)
 	})
 }
 
-func (r rig) wantEnd(want int64) {
+func (r fixture) wantEnd(want int64) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "a report on t-0", func() bool {
 		p := r.Progress("t", 0)
@@ -77,16 +77,16 @@ func (r rig) wantEnd(want int64) {
 	})
 }
 
-func (r rig) wantFailure(cause metadata.MirrorCause, at int64, anew bool) {
+func (r fixture) wantFailure(cause metadata.MirrorFailureCause, at int64, anew bool) {
 	r.t.Helper()
-	if got := r.AwaitFailed("t", 0); got.Cause != cause || got.At != at || got.Anew != anew {
+	if got := r.AwaitFailed("t", 0); got.Cause != cause || got.At != at || got.FromScratch != anew {
 		r.t.Fatalf("got the failure %+v, want cause %d at %d, anew %v", got, cause, at, anew)
 	}
 	r.wantEnd(3) // a failed partition keeps its records and takes no others
 }
 
 func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.AddTopic("wide", 2) })
+	r := newFixture(t, nil, func(st *linktest.State) { st.AddTopic("wide", 2) })
 	for index := range 2 {
 		var want []byte
 		r.source.WithPartition("wide", index, func(p *linktest.Partition) {
@@ -100,42 +100,42 @@ func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := replica.CopierOf(local).Last(); err != nil || !bytes.Equal(got, want) {
+		if got, err := replica.AsIngester(local).LastBatch(); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("partition %d ends with the batch %x, %v; want %x", index, got, err, want)
 		}
 	}
 }
 
 func TestIdlePartitionsAreLeftOutOfFetchesAndStayCurrent(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
-	before := r.Progress("t", 0).AnsweredAt
+	before := r.Progress("t", 0).RespondedAt
 	for _, req := range linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3) {
 		if req.SessionEpoch <= 0 || len(req.Topics) > 0 || req.MaxWaitMillis == 0 {
 			t.Fatalf("an idle mirror sent %+v, want an incremental fetch that waits and names nothing", req)
 		}
 	}
-	if after := r.Progress("t", 0).AnsweredAt; !after.After(before) {
+	if after := r.Progress("t", 0).RespondedAt; !after.After(before) {
 		t.Errorf("the source's last answer is still that of %v", after)
 	}
 }
 
 func TestEvictedFetchSessionIsReplaced(t *testing.T) {
-	r := newRig(t, nil, nil)
-	r.source.ForgetSessions()
+	r := newFixture(t, nil, nil)
+	r.source.EvictSessions()
 	r.source.Write("t", 0, "d")
 	r.AwaitCopied("t", 0, 4)
 }
 
 func TestSourceWithoutTopicIDsIsFetchedByName(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].ID = uuid.UUID{} })
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].ID = uuid.UUID{} })
 	if first := linktest.Requests[*kmsg.FetchRequest](r.source)[0]; first.Topics[0].Topic != "t" {
 		t.Errorf("the first fetch was %+v", first)
 	}
 }
 
 func TestCopyFollowsElectionsAtTheSource(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Elect(-1) })
 	r.awaitProblem("no leader")
 	r.edit(func(p *linktest.Partition) { p.Elect(1); p.Write("d") })
@@ -148,8 +148,8 @@ func TestCopyFollowsElectionsAtTheSource(t *testing.T) {
 }
 
 func TestDeposedLeaderThatGoesOnAnsweringIsLeft(t *testing.T) {
-	r := newRig(t, nil, nil)
-	linktest.Script(r.source, func(broker int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, nil)
+	linktest.Intercept(r.source, func(broker int32, resp *kmsg.FetchResponse) {
 		if broker == 0 {
 			resp.Topics = nil
 		}
@@ -159,7 +159,7 @@ func TestDeposedLeaderThatGoesOnAnsweringIsLeft(t *testing.T) {
 }
 
 func TestFailingPartitionHoldsUpNoOther(t *testing.T) {
-	r := newRig(t, nil, secondTopic)
+	r := newFixture(t, nil, secondTopic)
 	r.edit(func(p *linktest.Partition) { p.Err = kerr.KafkaStorageError; p.Write("d") })
 	r.awaitProblem("KAFKA_STORAGE_ERROR")
 	r.source.Write("u", 0, "x")
@@ -169,7 +169,7 @@ func TestFailingPartitionHoldsUpNoOther(t *testing.T) {
 }
 
 func TestCorruptBatchIsFetchedAgain(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	flip := func(p *linktest.Partition) { p.Batches[3][len(p.Batches[3])-2] ^= 1 }
 	r.edit(func(p *linktest.Partition) { p.Write("d"); flip(p) })
 	r.awaitProblem("cannot copy the source's records starting at offset 3")
@@ -179,19 +179,19 @@ func TestCorruptBatchIsFetchedAgain(t *testing.T) {
 }
 
 func TestUncleanElectionFailsThePartition(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Truncate(2); p.Elect(1); p.Write("x", "y") })
 	r.wantFailure(metadata.MirrorDiverged, 2, false)
 }
 
 func TestSourceThatEndsBelowTheCopyFailsThePartition(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Truncate(1) })
 	r.wantFailure(metadata.MirrorDiverged, 1, false)
 }
 
 func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.beginOutage()
 	r.edit(func(p *linktest.Partition) { p.Truncate(2); p.Write("x", "y") }) // in the same epoch
 	r.source.SetDown(false)
@@ -199,7 +199,7 @@ func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
 }
 
 func TestCopyGoesOnAfterAnOutage(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.source.SetDown(true)
 	r.source.Write("t", 0, "d")
 	r.awaitProblem("the source")
@@ -208,44 +208,44 @@ func TestCopyGoesOnAfterAnOutage(t *testing.T) {
 }
 
 func TestRecordsDeletedBeforeTheyWereCopiedAreCounted(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Write("d", "e", "f"); p.Start = 5 })
 	r.AwaitCopied("t", 0, 6)
-	testkit.Eventually(t, "two missed records in the metadata", func() bool { return r.Stored("t", 0).Missed == 2 })
+	testkit.Eventually(t, "two missed records in the metadata", func() bool { return r.StoredPartition("t", 0).Missed == 2 })
 }
 
 func TestLogStartWaitsForTheDeleteDelay(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.edit(func(p *linktest.Partition) { p.Start = 2 })
-	testkit.Eventually(t, "a pending log start", func() bool { return r.Stored("t", 0).PendingStart == 2 })
+	testkit.Eventually(t, "a pending log start", func() bool { return r.StoredPartition("t", 0).PendingStart == 2 })
 	if p := r.Progress("t", 0); p.Start != 0 || p.PendingStart != 2 {
 		t.Errorf("the log starts at %d with %d pending, want 0 and 2", p.Start, p.PendingStart)
 	}
 }
 
 func TestLogStartFollowsAfterTheDeleteDelay(t *testing.T) {
-	r := newRig(t, map[string]string{"karst.mirror.delete.delay.ms": "1"}, nil)
+	r := newFixture(t, map[string]string{"karst.mirror.delete.delay.ms": "1"}, nil)
 	r.edit(func(p *linktest.Partition) { p.Start = 2 })
 	testkit.Eventually(t, "the log start to move", func() bool { return r.Progress("t", 0).Start == 2 })
 }
 
 func TestCompactedEndOfTheSourceIsFilled(t *testing.T) {
-	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	r := newFixture(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	r.edit(func(p *linktest.Partition) { p.End = 7 }) // the offsets from 3 on have no batch
 	r.AwaitCopied("t", 0, 7)
 }
 
 func TestThrottledResponsesDoNotCountAsAnswers(t *testing.T) {
-	r := newRig(t, nil, nil)
-	linktest.Script(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
-	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	r := newFixture(t, nil, nil)
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
+	undo := linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 1, nil
 	})
 	r.source.Write("t", 0, "d")
 	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 2)
-	before := r.Progress("t", 0).AnsweredAt
+	before := r.Progress("t", 0).RespondedAt
 	linktest.AwaitRequests[*kmsg.FetchRequest](r.source, 3)
-	if after := r.Progress("t", 0).AnsweredAt; !after.Equal(before) {
+	if after := r.Progress("t", 0).RespondedAt; !after.Equal(before) {
 		t.Errorf("throttled responses moved the time of the last answer by %v", after.Sub(before))
 	}
 	undo()
@@ -253,7 +253,7 @@ func TestThrottledResponsesDoNotCountAsAnswers(t *testing.T) {
 }
 
 func TestRateLimitBoundsTheSizeOfFetches(t *testing.T) {
-	r := newRig(t, map[string]string{"mirror.replication.throttled.rate": "40000"}, nil)
+	r := newFixture(t, map[string]string{"mirror.replication.throttled.rate": "40000"}, nil)
 	for _, req := range linktest.Requests[*kmsg.FetchRequest](r.source) {
 		if req.MaxBytes != 10000 {
 			t.Fatalf("a fetch asks for %d bytes, want a quarter of the rate", req.MaxBytes)
@@ -265,20 +265,20 @@ func TestMissingPermissionIsShownUntilItIsGranted(t *testing.T) {
 	t.Parallel()
 	for _, op := range []kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationDescribe} {
 		t.Run(op.String(), func(t *testing.T) {
-			r := newRig(t, nil, nil)
-			r.source.With(func(st *linktest.State) { st.Topics["t"].Denied = []kmsg.ACLOperation{op} })
+			r := newFixture(t, nil, nil)
+			r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = []kmsg.ACLOperation{op} })
 			r.source.Write("t", 0, "d")
 			r.awaitProblem("TOPIC_AUTHORIZATION_FAILED")
-			r.source.With(func(st *linktest.State) { st.Topics["t"].Denied = nil })
+			r.source.WithState(func(st *linktest.State) { st.Topics["t"].Denied = nil })
 			r.AwaitCopied("t", 0, 4)
 		})
 	}
 }
 
 func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	r.beginOutage()
-	r.source.With(func(st *linktest.State) { st.ClusterID = "other" })
+	r.source.WithState(func(st *linktest.State) { st.ClusterID = "other" })
 	r.source.Write("t", 0, "d")
 	r.source.SetDown(false)
 	r.awaitProblem("belongs to cluster other")
@@ -286,15 +286,15 @@ func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
 }
 
 func TestTopicCreatedAgainFailsThePartition(t *testing.T) {
-	r := newRig(t, nil, nil)
-	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
+	r := newFixture(t, nil, nil)
+	r.source.WithState(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
 	r.wantFailure(metadata.MirrorTopicGone, 0, true)
 }
 
 func TestStaleMetadataWithoutTheTopicFailsNothing(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	stale := 2 // the first takes the partition from its session, the second begins the grace period
-	linktest.Script(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		if len(resp.Topics) == 1 && stale > 0 {
 			stale--
 			resp.Topics[0].ErrorCode, resp.Topics[0].Partitions = kerr.UnknownTopicOrPartition.Code, nil
@@ -306,10 +306,10 @@ func TestStaleMetadataWithoutTheTopicFailsNothing(t *testing.T) {
 }
 
 func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
-	r := newRig(t, nil, secondTopic)
+	r := newFixture(t, nil, secondTopic)
 	r.AwaitCopied("u", 0, 0)
 	target := r.Target()
-	target.Topics, target.Whole = target.Topics[:1], false
+	target.Topics, target.WholeMirror = target.Topics[:1], false
 	pause, err := target.Pause()
 	if err != nil {
 		t.Fatal(err)
@@ -333,7 +333,7 @@ func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 }
 
 // wantLag checks the very next report, because `kctl mirror status --wait` believes the first one.
-func (r rig) wantLag(topic string, want int64) {
+func (r fixture) wantLag(topic string, want int64) {
 	r.t.Helper()
 	if p := r.Progress(topic, 0); p.LagRecords != want {
 		r.t.Errorf("%s has a lag of %d records, want %d", topic, p.LagRecords, want)
@@ -341,11 +341,11 @@ func (r rig) wantLag(topic string, want int64) {
 }
 
 func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
-	r := newRig(t, map[string]string{"mirror.replication.throttled.rate": "1000"}, secondTopic)
+	r := newFixture(t, map[string]string{"mirror.replication.throttled.rate": "1000"}, secondTopic)
 	r.AwaitCopied("u", 0, 0)
 	r.source.Write("t", 0, strings.Repeat("x", 900_000)) // uses up the rate of 15 minutes
 	r.AwaitCopied("t", 0, 4)
-	if before := r.Progress("u", 0); !r.Progress("u", 0).AnsweredAt.After(before.AnsweredAt) || before.Lag != 0 {
+	if before := r.Progress("u", 0); !r.Progress("u", 0).RespondedAt.After(before.RespondedAt) || before.Lag != 0 {
 		t.Errorf("the source seems silent: %+v", before)
 	}
 	r.source.Write("t", 0, "d", "e")
@@ -361,9 +361,9 @@ func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
 }
 
 func TestLagStaysTrueUnderTheSourcesQuota(t *testing.T) {
-	r := newRig(t, nil, nil)
+	r := newFixture(t, nil, nil)
 	var throttled atomic.Bool
-	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	linktest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 600_000, nil
 		throttled.Store(true)
 	})

@@ -14,21 +14,21 @@ var errDeposed = errors.New("the local leader epoch has changed")
 
 // localLog implements mirror.LocalLog. Its state is a snapshot from when partition.log was called.
 type localLog struct {
-	local   *replica.Partition
-	copier  replica.Copier
-	state   mirror.LogState
-	blocked error // why the log refuses appends now; nil if it takes them
+	local    *replica.Partition
+	ingester replica.Ingester
+	state    mirror.LogState
+	blocked  error // why the log refuses appends now; nil if it takes them
 }
 
 // log returns the partition's local log. It fails if this broker no longer leads the partition in
 // the same epoch, or if the log is offline.
 func (p *partition) log() (*localLog, error) {
-	copier := replica.CopierOf(p.local)
-	s, err := copier.State()
+	ingester := replica.AsIngester(p.local)
+	s, err := ingester.State()
 	if err != nil {
 		return nil, err
 	}
-	if errors.As(s.Blocked, new(*replica.AwaitsArchiveError)) { // the leader still lacks archived records
+	if errors.As(s.Blocked, new(*replica.ArchiveCatchUpError)) { // the leader still lacks archived records
 		return nil, s.Blocked
 	}
 	if s.Epoch != p.epoch {
@@ -43,27 +43,27 @@ func (p *partition) log() (*localLog, error) {
 	if c.Delete {
 		retention = mirror.Retention{Age: c.RetentionAge, Bytes: c.RetentionBytes}
 	}
-	var fork metadata.Fork
+	var fork metadata.DivergencePoint
 	adopted := p.topic.view.Load().mirrored.Adopted
-	if int(p.key.index) < len(adopted.Forks) {
-		fork = adopted.Forks[p.key.index]
+	if int(p.key.index) < len(adopted.DivergencePoints) {
+		fork = adopted.DivergencePoints[p.key.index]
 	}
-	return &localLog{local: p.local, copier: copier, blocked: s.Blocked, state: mirror.LogState{
+	return &localLog{local: p.local, ingester: ingester, blocked: s.Blocked, state: mirror.LogState{
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
 		Compacted: c.Compact, DeleteRetention: c.DeleteRetention, Retention: retention, Bytes: s.Bytes,
-		Stable: ends.Stable, Suspicion: mirror.SuspicionOf(p.storedState()), Fork: fork,
-		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: copier.Holes(), Damaged: copier.Damaged(),
+		Stable: ends.Stable, StaleKeyRisk: mirror.StaleKeyRiskOf(p.storedState()), Fork: fork,
+		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: ingester.Holes(), Corrupt: ingester.IsCorrupt(),
 	}}, nil
 }
 
 func (l *localLog) State() mirror.LogState     { return l.state }
-func (l *localLog) Last() (batch.Batch, error) { return l.copier.Last() }
-func (l *localLog) LastAppend() time.Time      { return l.copier.LastAppend() }
+func (l *localLog) Last() (batch.Batch, error) { return l.ingester.LastBatch() }
+func (l *localLog) LastAppend() time.Time      { return l.ingester.LastAppend() }
 
-func (l *localLog) BatchAt(offset int64) (batch.Batch, error) { return l.copier.BatchAt(offset) }
+func (l *localLog) BatchAt(offset int64) (batch.Batch, error) { return l.ingester.BatchAt(offset) }
 
 func (l *localLog) EndOf(epoch int32) (found int32, end int64, err error) {
-	e, err := l.copier.EndOf(metadata.LeaderEpoch(epoch))
+	e, err := l.ingester.EndOf(metadata.LeaderEpoch(epoch))
 	return e.Epoch, e.End, err
 }
 
@@ -82,7 +82,7 @@ const pageBytes = 1 << 20
 
 func (l *localLog) Read(from int64, committed bool) (mirror.Page, error) {
 	res, err := l.local.Read(replica.ReadRequest{
-		From: from, MaxBytes: pageBytes, WholeFirst: true, Committed: committed, CurrentEpoch: -1, FetchedEpoch: -1,
+		From: from, MaxBytes: pageBytes, WholeFirst: true, ReadCommitted: committed, CurrentEpoch: -1, FetchedEpoch: -1,
 	})
 	if err != nil {
 		return mirror.Page{}, err

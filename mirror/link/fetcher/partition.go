@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// firstPause and longestPause bound the backoff after a partition's failed attempts.
-	firstPause   = 25 * time.Millisecond
-	longestPause = 2 * time.Second
-	// attemptsUntilShown is how many attempts in a row must fail before the status and the log show
+	// minBackoff and maxBackoff bound the backoff after a partition's failed attempts.
+	minBackoff = 25 * time.Millisecond
+	maxBackoff = 2 * time.Second
+	// attemptsBeforeReport is how many attempts in a row must fail before the status and the log show
 	// the error. An ordinary election at the source causes fewer failures than that.
-	attemptsUntilShown = 4
+	attemptsBeforeReport = 4
 )
 
 type key struct {
@@ -48,16 +48,16 @@ type partition struct {
 	ended   atomic.Bool             // this state is obsolete; the router or session drops it
 	moved   atomic.Bool             // the source's leader has changed; return the partition to the router
 	session atomic.Pointer[session] // nil while the partition waits in the router
-	// withheld says that the source gives no record of the partition, although it has offsets.
-	withheld atomic.Bool
+	// onlyEmptyFetches says that the source gives no record of the partition, although it has offsets.
+	onlyEmptyFetches atomic.Bool
 
 	mu struct {
 		sync.Mutex
 		follower *mirror.Follower
 		sourceID uuid.UUID // the topic's id at the source, as the router last saw it
-		meter    mirror.Meter
+		meter    mirror.RateMeter
 		missed   int64
-		assessed assessment
+		assessed trimAssessment
 		failure  *mirror.Failure // kept here until the recorder has stored it
 
 		// attempts counts the failures in a row, and problem is the last of them. The router tries the
@@ -78,7 +78,7 @@ func newPartition(s *source, t *topic, local *replica.Partition, epoch metadata.
 		key: key{local.Topic(), local.Index()}, source: s, topic: t, local: local, epoch: epoch,
 	}
 	p.mu.follower, p.mu.missed = mirror.NewFollower(s.staleMetadataGrace()), p.storedState().Missed
-	p.mu.follower.Inherit(mirror.SuspicionOf(p.storedState()))
+	p.mu.follower.SetStaleKeyRisk(mirror.StaleKeyRiskOf(p.storedState()))
 	return p
 }
 
@@ -123,7 +123,7 @@ func (p *partition) sourceID() uuid.UUID {
 func (p *partition) nextRequest(log *localLog) mirror.Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.follower.Next(log.state)
+	return p.mu.follower.NextRequest(log.state)
 }
 
 // withFollower calls f with the partition's follower, under the lock. It first tells the follower
@@ -140,15 +140,15 @@ func (p *partition) withFollower(f func(*mirror.Follower)) {
 // partitions that it leaves out.
 func (p *partition) syncResponseTimeLocked() {
 	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
-		if at := s.answeredAt.Load(); at != nil {
-			p.mu.follower.Unchanged(*at)
+		if at := s.respondedAt.Load(); at != nil {
+			p.mu.follower.NoteUnchanged(*at)
 		}
 	}
 }
 
 // append writes the batches of a step to the local log, and counts them.
 func (p *partition) append(step mirror.Step, log *localLog) error {
-	if err := log.copier.AppendCopied(p.epoch, step.Batches); err != nil {
+	if err := log.ingester.AppendIngested(p.epoch, step.Batches); err != nil {
 		return err
 	}
 	var offsets int64
@@ -176,14 +176,14 @@ func (p *partition) backOff(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.follower.Recheck()
-	p.mu.retryAt = now.Add(tick.Backoff{First: firstPause, Max: longestPause}.Pause(p.mu.attempts))
+	p.mu.retryAt = now.Add(tick.Backoff{First: minBackoff, Max: maxBackoff}.Delay(p.mu.attempts))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
 	p.reportOutcome(err)
 }
 
 func (p *partition) reportOutcome(err error) {
-	p.source.set.o.Failures.Report(failing.Work{
-		Part: failing.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: failing.Failover,
+	p.source.set.o.Failures.Report(failing.Task{
+		Kind: failing.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: failing.FailoverGrace,
 	}, err)
 }
 
@@ -191,12 +191,12 @@ func (p *partition) reportOutcome(err error) {
 // that its last error no longer matters.
 func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
 
-// lastingProblem returns the last error if attemptsUntilShown attempts in a row have failed, and
+// persistentError returns the last error if attemptsBeforeReport attempts in a row have failed, and
 // else nil.
-func (p *partition) lastingProblem() error {
+func (p *partition) persistentError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.attempts < attemptsUntilShown {
+	if p.mu.attempts < attemptsBeforeReport {
 		return nil
 	}
 	return p.mu.problem
@@ -239,25 +239,25 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	if p.mu.follower.OldestUnchecked(log) { // nothing else tells of a deletion by the retention
 		p.source.recorder.notify(p)
 	}
-	p.mu.meter.Describe(now, &out)
+	p.mu.meter.FillRates(now, &out)
 	out.Topic, out.Partition, out.Epoch, out.Missed = p.key.topic, p.key.index, p.epoch, p.mu.missed
 	p.describePendingLocked(log, &out)
 	switch {
 	case p.mu.failure != nil:
 		out.Problem = p.mu.failure.Text
-	case log.Damaged:
+	case log.Corrupt:
 		out.Problem = "the mirror partition's log is corrupt; run `kctl doctor` for repair instructions"
 	case p.source.connectErr != nil:
 		out.Problem = p.source.connectErr.Error()
-	case p.mu.attempts >= attemptsUntilShown:
+	case p.mu.attempts >= attemptsBeforeReport:
 		out.Problem = p.mu.problem.Error()
-	case out.Lacking > 0:
-		out.Problem = mirror.LacksOldest(out, p.source.name)
-	case p.withheld.Load():
+	case out.MissingOldest > 0:
+		out.Problem = mirror.ExplainMissingOldest(out, p.source.name)
+	case p.onlyEmptyFetches.Load():
 		out.Problem = "the source returns empty fetch responses; either it is overloaded, or compaction has removed " +
 			"all of the partition's records. In the latter case, write a tombstone to the source partition so that " +
 			"mirroring can continue"
-	case p.mu.failedSteps >= attemptsUntilShown:
+	case p.mu.failedSteps >= attemptsBeforeReport:
 		out.Problem = p.mu.stepProblem.Error()
 	}
 	return out

@@ -12,15 +12,15 @@ import (
 const (
 	// searchTimeout bounds one search by timestamp, which may have to wait for the object store.
 	searchTimeout = 5 * time.Second
-	// assessEvery is how often a deletion that has not changed is assessed again, since its records
+	// assessInterval is how often a deletion that has not changed is assessed again, since its records
 	// expire meanwhile.
-	assessEvery = time.Minute
+	assessInterval = time.Minute
 )
 
-// assessment says whether retention explains the records that the source has deleted and the copy
+// trimAssessment says whether retention explains the records that the source has deleted and the copy
 // still has. It needs a search of the local log, so the recorder makes it, and the partition keeps
 // it.
-type assessment struct {
+type trimAssessment struct {
 	of deletion
 	at time.Time
 	// unexpired counts the offsets that the local retention would keep.
@@ -41,10 +41,10 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 	source, differs := mirror.SourceRetention(p.topic.view.Load().mirrored, log.Retention)
 	p.mu.Lock()
 	old, sourceStart := p.mu.assessed, max(p.mu.follower.SourceStart(), p.storedState().PendingStart)
-	applies := p.startRules().Apply(log)
+	applies := p.logStartPolicy().AppliesTo(log)
 	p.mu.Unlock()
-	a := assessment{of: deletion{log.Start, sourceStart, log.Retention, source}, at: now}
-	if !applies || a.of == old.of && now.Sub(old.at) < assessEvery {
+	a := trimAssessment{of: deletion{log.Start, sourceStart, log.Retention, source}, at: now}
+	if !applies || a.of == old.of && now.Sub(old.at) < assessInterval {
 		return
 	}
 	firstSince := func(millis int64) int64 {
@@ -75,21 +75,21 @@ func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
 	return o.Wall(), delay
 }
 
-// startRules returns how the log start follows the source's, whatever has moved that. It leaves out
+// logStartPolicy returns how the log start follows the source's, whatever has moved that. It leaves out
 // the delay.
-func (p *partition) startRules() mirror.StartRules {
+func (p *partition) logStartPolicy() mirror.LogStartPolicy {
 	t := p.topic.view.Load().mirrored
-	rules := mirror.StartRules{Follows: p.source.followsStart}
-	if int(p.key.index) < len(t.Adopted.Starts) {
-		rules.AdoptedAt = t.Adopted.Starts[p.key.index]
+	rules := mirror.LogStartPolicy{Follows: p.source.followsStart}
+	if int(p.key.index) < len(t.Adopted.LogStarts) {
+		rules.AdoptedAt = t.Adopted.LogStarts[p.key.index]
 	}
 	return rules
 }
 
-// assessedRulesLocked returns startRules for the source's present log start. The start does not
+// assessedPolicyLocked returns logStartPolicy for the source's present log start. The start does not
 // follow if the assessment ignores it, or might do so once it is made.
-func (p *partition) assessedRulesLocked() mirror.StartRules {
-	rules, a := p.startRules(), p.mu.assessed
+func (p *partition) assessedPolicyLocked() mirror.LogStartPolicy {
+	rules, a := p.logStartPolicy(), p.mu.assessed
 	if len(p.topic.view.Load().mirrored.Adopted.Declined) > 0 {
 		rules.Follows = rules.Follows && !a.ignored && a.of.sourceStart >= p.mu.follower.SourceStart()
 	}
@@ -98,10 +98,10 @@ func (p *partition) assessedRulesLocked() mirror.StartRules {
 
 // describePendingLocked adds the pending log start to a partition's progress.
 func (p *partition) describePendingLocked(log mirror.LogState, out *mirror.Progress) {
-	record, rules, a := p.storedState(), p.assessedRulesLocked(), p.mu.assessed
+	record, rules, a := p.storedState(), p.assessedPolicyLocked(), p.mu.assessed
 	start := max(out.SourceStart, record.PendingStart)
-	out.Unassessed = p.fetches && p.startRules().Apply(log) && start > max(log.Start, a.of.sourceStart)
-	if !rules.Apply(log) || start <= log.Start {
+	out.Unassessed = p.fetches && p.logStartPolicy().AppliesTo(log) && start > max(log.Start, a.of.sourceStart)
+	if !rules.AppliesTo(log) || start <= log.Start {
 		return
 	}
 	now, delay := p.deleteDelay()

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// recordEvery is how often the recorder checks again the partitions that have a pending log start
+	// recordInterval is how often the recorder checks again the partitions that have a pending log start
 	// or state that is not stored yet.
-	recordEvery = time.Second
-	// recordPause lets the changes of many partitions accumulate, so that one command stores them.
-	recordPause    = 20 * time.Millisecond
+	recordInterval = time.Second
+	// recordLinger lets the changes of many partitions accumulate, so that one command stores them.
+	recordLinger   = 20 * time.Millisecond
 	proposeTimeout = 10 * time.Second
 	maxReports     = 2000 // partitions in one command
 )
@@ -30,7 +30,7 @@ const (
 type recorder struct {
 	source    *source
 	inbox     *inbox
-	unsettled map[*partition]struct{} // the partitions to check again every recordEvery
+	unsettled map[*partition]struct{} // the partitions to check again every recordInterval
 }
 
 func newRecorder(s *source) *recorder {
@@ -49,7 +49,7 @@ func (r *recorder) run(ctx context.Context) {
 			for p := range parts {
 				r.unsettled[p] = struct{}{}
 			}
-			parts, recheckAt = r.unsettled, now.Add(tick.Until(now, recordEvery))
+			parts, recheckAt = r.unsettled, now.Add(tick.UntilTick(now, recordInterval))
 		}
 		for p := range parts {
 			if report, differs := r.reconcile(ctx, now, p); differs {
@@ -57,9 +57,9 @@ func (r *recorder) run(ctx context.Context) {
 			}
 		}
 		r.propose(ctx, reports)
-		tick.Sleep(ctx.Done(), recordPause)
+		tick.Sleep(ctx.Done(), recordLinger)
 		if len(r.unsettled) > 0 {
-			tick.SleepOr(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
+			tick.SleepOrWake(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
 			continue
 		}
 		select {
@@ -85,26 +85,26 @@ func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
 	has, log := p.storedState(), local.state
 	p.assessDeletion(ctx, now, log)
 	p.mu.Lock()
-	rules := p.assessedRulesLocked()
+	rules := p.assessedPolicyLocked()
 	if p.mu.follower.OldestUnchecked(log) {
 		p.moved.Store(true) // the router hands it back to a session, which begins with a check
 		p.notifySession()
 	}
 	pending := mirror.PendingStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
 	now, rules.Delay = p.deleteDelay()
-	rules.Delay = mirror.DelayAt(now, rules.Delay, p.source.set.o.Cutoff)
-	to, pending := p.mu.follower.Trim(now, rules, pending, log)
+	rules.Delay = mirror.EffectiveDelay(now, rules.Delay, p.source.set.o.Cutoff)
+	to, pending := p.mu.follower.NextLogStart(now, rules, pending, log)
 	want := stateToStore(p.key.index, pending, p.mu.missed, p.mu.failure)
-	suspicion := p.mu.follower.Suspicion(rules, log)
-	want = suspicion.StoreIn(want)
-	waits := p.mu.follower.TrimsLater(rules, log)
-	unproven := p.mu.follower.HolesUnproven(log)
+	risk := p.mu.follower.StaleKeyRisk(rules, log)
+	want = risk.StoreIn(want)
+	waits := p.mu.follower.HasPendingTrim(rules, log)
+	unverified := p.mu.follower.HolesUnverified(log)
 	p.mu.Unlock()
-	if suspicion.Unchecked || unproven {
+	if risk.Unchecked || unverified {
 		r.source.comparer.inbox.put(p)
 	}
 	if to > log.Start {
-		if err := local.copier.AdvanceStart(to); err != nil {
+		if err := local.ingester.AdvanceStart(to); err != nil {
 			r.source.logger.Debug("log start not moved", "topic", p.key.topic, "partition", p.key.index, "err", err)
 		}
 	}

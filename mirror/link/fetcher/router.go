@@ -22,8 +22,8 @@ const (
 	// during a reassignment (KAFKA-9212). The epochs of an older source are ignored, so that only the
 	// comparison of records can detect a divergence.
 	firstTrustedEpochs = 9
-	// warnEvery is the shortest time between two warnings about one mirror's partitions.
-	warnEvery = 30 * time.Second
+	// warnInterval is the shortest time between two warnings about one mirror's partitions.
+	warnInterval = 30 * time.Second
 )
 
 // route is a partition's leader at the source, as the source's metadata names it.
@@ -73,11 +73,11 @@ func (r *router) run(ctx context.Context) {
 			refreshAt, due = now.Add(r.source.settings.Refresh), r.appendRouted(due)
 		}
 		if len(due) == 0 {
-			tick.SleepOr(ctx.Done(), r.inbox.wake, next.Sub(now))
+			tick.SleepOrWake(ctx.Done(), r.inbox.wake, next.Sub(now))
 			continue
 		}
 		r.route(ctx, due)
-		tick.Sleep(ctx.Done(), firstPause) // partitions handed back meanwhile share the next request
+		tick.Sleep(ctx.Done(), minBackoff) // partitions handed back meanwhile share the next request
 	}
 }
 
@@ -141,16 +141,16 @@ func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 		r.waiting[p] = now
 	case now.Sub(since) >= r.source.staleMetadataGrace():
 		delete(r.waiting, p)
-		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, Anew: true, Text: err.Error()})
+		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, FromScratch: true, Text: err.Error()})
 		return
 	}
 	p.backOff(now, err)
 	r.warn(now, p)
 }
 
-// warn logs why a partition keeps failing, unless the mirror has logged a warning within warnEvery.
+// warn logs why a partition keeps failing, unless the mirror has logged a warning within warnInterval.
 func (r *router) warn(now time.Time, p *partition) {
-	if err := p.lastingProblem(); err != nil && now.Sub(r.warnedAt) >= warnEvery {
+	if err := p.persistentError(); err != nil && now.Sub(r.warnedAt) >= warnInterval {
 		r.warnedAt = now
 		r.source.logger.Warn("mirror failed to copy a partition; retrying",
 			"topic", p.key.topic, "partition", p.key.index, "err", err)
@@ -167,12 +167,12 @@ func (r *router) assign(ctx context.Context, p *partition, to route) {
 		s = newSession(r.source, k)
 		r.sessions[k] = s
 		r.source.running.Go(func() { s.run(ctx) })
-		r.source.running.Go(func() { s.watchEnds(ctx) })
+		r.source.running.Go(func() { s.watchEndOffsets(ctx) })
 	}
 	r.warn(time.Now(), p)
 	delete(r.waiting, p)
 	r.routes[p] = to
-	replica.CopierOf(p.local).RaiseAbove(metadata.LeaderEpoch(to.epoch))
+	replica.AsIngester(p.local).RaiseEpochAbove(metadata.LeaderEpoch(to.epoch))
 	p.assignTo(s, to)
 	s.inbox.put(p)
 }

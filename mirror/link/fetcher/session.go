@@ -45,11 +45,11 @@ type session struct {
 	sessionKey sessionKey
 	client     *kgo.Client
 	inbox      *inbox // partitions that join the session, or may have to leave it
-	// answeredAt is the time at which the session sent the latest fetch that the source has answered.
-	answeredAt atomic.Pointer[time.Time]
-	// listening says that a fetch is under way, and that the source has not throttled the one before.
-	listening  atomic.Bool
-	endsWanted chan chan struct{} // asks watchEnds for a round, after which it closes the value
+	// respondedAt is the time at which the session sent the latest fetch that the source has answered.
+	respondedAt atomic.Pointer[time.Time]
+	// fetchInFlight says that a fetch is under way, and that the source has not throttled the one before.
+	fetchInFlight atomic.Bool
+	endsWanted    chan chan struct{} // asks watchEndOffsets for a round, after which it closes the value
 
 	entries map[key]*entry
 	names   map[uuid.UUID]string

@@ -53,15 +53,15 @@ func (s *session) checkDivergence(ctx context.Context) error {
 	}
 	as := make(checkResults, len(due))
 	for _, e := range due {
-		as[e.key] = &checkResult{To: e.request, Epoch: -1, EpochEnd: -1}
+		as[e.key] = &checkResult{Request: e.request, Epoch: -1, EpochEnd: -1}
 	}
-	if err := s.askEpochs(ctx, due, as); err != nil {
+	if err := s.requestEpochEnds(ctx, due, as); err != nil {
 		return fmt.Errorf("failed to fetch leader epochs from source broker %d: %w", s.sessionKey.broker, err)
 	}
-	if err := s.askOffsets(ctx, due, as); err != nil {
+	if err := s.requestOffsets(ctx, due, as); err != nil {
 		return fmt.Errorf("failed to list offsets on source broker %d: %w", s.sessionKey.broker, err)
 	}
-	if err := s.askCleanup(ctx, due); err != nil {
+	if err := s.refreshCleanup(ctx, due); err != nil {
 		return err
 	}
 	for _, e := range due {
@@ -85,13 +85,13 @@ func (s *session) applyCheckResult(ctx context.Context, e *entry, a *checkResult
 		return
 	}
 	var step mirror.Step
-	e.withFollower(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
+	e.withFollower(func(f *mirror.Follower) { step = f.HandleCheck(time.Now(), a.CheckResponse, log) })
 	if s.applyStep(ctx, e, step, log) {
 		s.source.recorder.notify(e.partition)
 	}
 }
 
-func (s *session) askEpochs(ctx context.Context, due []*entry, as checkResults) error {
+func (s *session) requestEpochEnds(ctx context.Context, due []*entry, as checkResults) error {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
 	due = slices.DeleteFunc(slices.Clone(due), func(e *entry) bool { return e.request.Epoch < 0 })
@@ -122,9 +122,9 @@ func (s *session) askEpochs(ctx context.Context, due []*entry, as checkResults) 
 	return nil
 }
 
-// askOffsets asks for the log starts and the high watermarks. For the logs that start above the
+// requestOffsets asks for the log starts and the high watermarks. For the logs that start above the
 // source's, it then asks for the first offset that the local retention would keep.
-func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults) error {
+func (s *session) requestOffsets(ctx context.Context, due []*entry, as checkResults) error {
 	b := s.broker()
 	err := listOffsets(ctx, b, due, as, func(key) int64 { return earliest },
 		func(a *checkResult, n int64) { a.Start = n })
@@ -137,8 +137,8 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults)
 		log, err := e.log() // applyCheckResult handles an error
 		ask := err == nil && as[e.key].err == nil
 		if ask {
-			as[e.key].KeptOf = new(log.state)
-			since[e.key], ask = mirror.KeptSince(now, as[e.key].Start, log.state)
+			as[e.key].LogAtRequest = new(log.state)
+			since[e.key], ask = mirror.RetentionCutoff(now, as[e.key].Start, log.state)
 		}
 		return !ask
 	})
@@ -147,7 +147,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults)
 	}
 	return listOffsets(ctx, b, short, as, func(k key) int64 { return since[k] }, func(a *checkResult, n int64) {
 		if n >= 0 {
-			a.FirstKept = &n
+			a.FirstRetained = &n
 		}
 	})
 }

@@ -20,8 +20,8 @@ const (
 	endsWait = time.Second
 )
 
-// watchEnds asks for the source's end offsets while the session has no fetch there, until ctx ends.
-func (s *session) watchEnds(ctx context.Context) {
+// watchEndOffsets asks for the source's end offsets while the session has no fetch there, until ctx ends.
+func (s *session) watchEndOffsets(ctx context.Context) {
 	ticker := time.NewTicker(endsInterval)
 	defer ticker.Stop()
 	for {
@@ -29,19 +29,19 @@ func (s *session) watchEnds(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			if !s.listening.Load() {
-				s.askEnds(ctx)
+			if !s.fetchInFlight.Load() {
+				s.listEndOffsets(ctx)
 			}
 		case done := <-s.endsWanted:
-			s.askEnds(ctx)
+			s.listEndOffsets(ctx)
 			close(done)
 		}
 	}
 }
 
-// askEnds tells the followers of the session's partitions where the source's logs end. A follower
+// listEndOffsets tells the followers of the session's partitions where the source's logs end. A follower
 // that gets no answer goes on counting the time for which the source has been silent.
-func (s *session) askEnds(ctx context.Context) {
+func (s *session) listEndOffsets(ctx context.Context) {
 	var due []*entry
 	as := checkResults{}
 	for _, p := range s.source.partitions() {
@@ -64,14 +64,14 @@ func (s *session) askEnds(ctx context.Context) {
 	for _, e := range due {
 		a := as[e.key]
 		if log, err := e.log(); err == nil && a.err == nil && a.missing == 0 {
-			e.withFollower(func(f *mirror.Follower) { f.Listed(sentAt, a.End, log.state) })
+			e.withFollower(func(f *mirror.Follower) { f.NoteEndOffset(sentAt, a.End, log.state) })
 		}
 	}
 }
 
-// RenewEnds asks a mirror's source for the end offsets that it has not reported since a time, as a
+// RefreshEndOffsets asks a mirror's source for the end offsets that it has not reported since a time, as a
 // fetch may be waiting at a broker that hangs. It reports whether all are that new afterwards.
-func (s *Set) RenewEnds(name string, since time.Time) bool {
+func (s *Set) RefreshEndOffsets(name string, since time.Time) bool {
 	s.mu.Lock()
 	src := s.mu.sources[name]
 	s.mu.Unlock()
@@ -80,7 +80,7 @@ func (s *Set) RenewEnds(name string, since time.Time) bool {
 	}
 	isNew := func(p *partition) bool {
 		log, err := p.log()
-		return !p.fetches || err == nil && !p.progress(time.Now(), log.state).AnsweredAt.Before(since)
+		return !p.fetches || err == nil && !p.progress(time.Now(), log.state).RespondedAt.Before(since)
 	}
 	old := slices.DeleteFunc(src.partitions(), isNew)
 	refreshEnds(old, true)
@@ -96,7 +96,7 @@ func refreshEnds(parts []*partition, all bool) {
 	defer asks.Wait()
 	asked := map[*session]bool{}
 	for _, p := range parts {
-		if s := p.session.Load(); s != nil && !asked[s] && (all || !s.listening.Load()) {
+		if s := p.session.Load(); s != nil && !asked[s] && (all || !s.fetchInFlight.Load()) {
 			asked[s] = true
 			asks.Go(func() { s.awaitEnds(ctx) })
 		}

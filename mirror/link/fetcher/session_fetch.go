@@ -30,11 +30,11 @@ const (
 	// the source, before it is fetched in a request of its own.
 	probeAfter = time.Second
 	maxProbes  = 16 // the most probes in one round of a session
-	// emptyFor is how long a fetch of one partition is repeated before its empty response is
+	// emptyConfirmPeriod is how long a fetch of one partition is repeated before its empty response is
 	// believed.
-	emptyFor = time.Second
-	// cleanupLasts is how long one reading of a topic's cleanup settings serves to judge its gaps.
-	cleanupLasts = time.Second
+	emptyConfirmPeriod = time.Second
+	// cleanupTTL is how long one reading of a topic's cleanup settings serves to judge its gaps.
+	cleanupTTL = time.Second
 
 	readCommitted = 1 // the isolation level
 )
@@ -72,7 +72,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	req := fetchRequest(s.partitionsToRequest(changed), set.fetchBytes(s.remote.behind))
 	req.SessionID, req.SessionEpoch = s.remote.id, s.remote.epoch
 	req.ForgottenTopics = s.forgottenTopics()
-	var reserved memory.Claim
+	var reserved memory.Reservation
 	defer reserved.Release()
 	if req.MaxBytes > smallFetchBytes {
 		var err error
@@ -83,9 +83,9 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 		req.MaxWaitMillis = int32(wait.Milliseconds())
 	}
 	sentAt := time.Now()
-	s.listening.Store(!s.remote.throttled)
+	s.fetchInFlight.Store(!s.remote.throttled)
 	resp, size, err := s.send(ctx, req)
-	s.listening.Store(false)
+	s.fetchInFlight.Store(false)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 		return err
 	}
 	if !s.remote.throttled { // a throttled response is empty even if partitions have changed
-		s.answeredAt.Store(&sentAt)
+		s.respondedAt.Store(&sentAt)
 	}
 	return nil
 }
@@ -169,8 +169,8 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 	if s.sessionKey.byName {
 		sent = remote.FetchByName{FetchRequest: req}
 	}
-	answer, err := s.broker().Request(ctx, sent)
-	resp, _ := answer.(*kmsg.FetchResponse)
+	raw, err := s.broker().Request(ctx, sent)
+	resp, _ := raw.(*kmsg.FetchResponse)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -188,21 +188,21 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 }
 
 // handleFetchResponse passes each partition of a response to handleFetchedPartition. For the
-// argument alone, see mirror.FetchResponse.Alone.
-func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, alone bool) error {
+// argument alone, see mirror.FetchResponse.Conclusive.
+func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, conclusive bool) error {
 	var skipping []*entry
 	s.eachFetched(resp, func(e *entry, p *kmsg.FetchResponseTopicPartition) {
-		if time.Since(e.cleanupAt) >= cleanupLasts && mirror.SkipsOffsets(p.RecordBatches, e.request.From) {
+		if time.Since(e.cleanupAt) >= cleanupTTL && mirror.SkipsOffsets(p.RecordBatches, e.request.From) {
 			skipping = append(skipping, e)
 		}
 	})
 	if len(skipping) > 0 {
-		if err := s.askCleanup(ctx, skipping); err != nil {
+		if err := s.refreshCleanup(ctx, skipping); err != nil {
 			return err
 		}
 	}
 	s.eachFetched(resp, func(e *entry, p *kmsg.FetchResponseTopicPartition) {
-		s.handleFetchedPartition(ctx, e, p, alone)
+		s.handleFetchedPartition(ctx, e, p, conclusive)
 	})
 	return nil
 }
@@ -224,7 +224,7 @@ func (s *session) eachFetched(resp *kmsg.FetchResponse, do func(*entry, *kmsg.Fe
 }
 
 func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.FetchResponseTopicPartition,
-	alone bool,
+	conclusive bool,
 ) {
 	if e.ended.Load() { // the partition may have been paused while the fetch waited
 		s.remove(e)
@@ -232,8 +232,8 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	}
 	err := kerr.ErrorForCode(p.ErrorCode)
 	r := mirror.FetchResponse{
-		To: e.request, OutOfRange: errors.Is(err, kerr.OffsetOutOfRange), Start: p.LogStartOffset, End: p.HighWatermark,
-		Records: p.RecordBatches, Alone: alone,
+		Request: e.request, OutOfRange: errors.Is(err, kerr.OffsetOutOfRange), Start: p.LogStartOffset, End: p.HighWatermark,
+		Records: p.RecordBatches, Conclusive: conclusive,
 	}
 	if err != nil && !r.OutOfRange {
 		s.returnToRouter(e, fmt.Errorf("failed to fetch from source broker %d: %w", s.sessionKey.broker, err))
@@ -246,9 +246,9 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	now := time.Now()
 	var step mirror.Step
 	var behind bool
-	e.withFollower(func(f *mirror.Follower) { step, behind = f.Fetched(now, r, log), f.Behind(log.state) })
+	e.withFollower(func(f *mirror.Follower) { step, behind = f.HandleFetch(now, r, log), f.Behind(log.state) })
 	if r.OutOfRange { // back off, in case the source keeps refusing the offset
-		step.Wait = fmt.Errorf("failed to fetch offset %d from the source: %w", r.To.From, err)
+		step.Wait = fmt.Errorf("failed to fetch offset %d from the source: %w", r.Request.From, err)
 	}
 	if !s.applyStep(ctx, e, step, log) {
 		return
@@ -260,10 +260,10 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	}
 	_, was := s.starved[e]
 	// No cleaner removes the first batch of an open transaction, but the source may hide it.
-	beginsTxn := p.LastStableOffset == r.To.From
+	beginsTxn := p.LastStableOffset == r.Request.From
 	if len(r.Records) > 0 || !behind || !log.state.Compacted || beginsTxn {
 		delete(s.starved, e)
-		e.withheld.Store(false)
+		e.onlyEmptyFetches.Store(false)
 	} else if !was {
 		s.starved[e] = now
 	}
@@ -290,12 +290,12 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 			break
 		}
 		s.starved[e] = now
-		resp, size, alone, err := s.fetchAlone(ctx, e, fetchRequest([]*entry{e}, s.source.set.fetchBytes(false)))
+		resp, size, conclusive, err := s.fetchSingle(ctx, e, fetchRequest([]*entry{e}, s.source.set.fetchBytes(false)))
 		if err != nil {
 			return err
 		}
 		reserved := s.source.set.o.Memory.Force(size)
-		err = s.handleFetchResponse(ctx, resp, alone)
+		err = s.handleFetchResponse(ctx, resp, conclusive)
 		reserved.Release()
 		if err != nil {
 			return err
@@ -304,8 +304,8 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 	return nil
 }
 
-// fetchAlone sends a fetch for one partition, and returns the response and the size of its records.
-// For the result alone, see mirror.FetchResponse.Alone.
+// fetchSingle sends a fetch for one partition, and returns the response and the size of its records.
+// For the result alone, see mirror.FetchResponse.Conclusive.
 //
 // A Karst source that limits reads from its disks answers without records too. It reports that as a
 // throttle time only if the fetch may wait, and if the connection has read nothing else for a
@@ -313,24 +313,24 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 //
 // Other sources, such as an overloaded Event Hubs, answer without records for any length of time,
 // and do not say so. So an empty response counts only while the source gives earlier records.
-func (s *session) fetchAlone(ctx context.Context, e *entry, req *kmsg.FetchRequest,
-) (resp *kmsg.FetchResponse, size int, alone bool, err error) {
-	if !e.withheld.Load() { // that can last, and the session's other partitions wait meanwhile
+func (s *session) fetchSingle(ctx context.Context, e *entry, req *kmsg.FetchRequest,
+) (resp *kmsg.FetchResponse, size int, conclusive bool, err error) {
+	if !e.onlyEmptyFetches.Load() { // that can last, and the session's other partitions wait meanwhile
 		req.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	}
 	for began, first := time.Now(), true; ; first = false {
-		last := !first && time.Since(began) > emptyFor
+		last := !first && time.Since(began) > emptyConfirmPeriod
 		if resp, size, err = s.send(ctx, req); err != nil || resp.ThrottleMillis > 0 {
 			return resp, size, false, err
 		}
 		if size > 0 || !expectsRecords(req, resp) || !s.onSourceDisk(ctx, e) {
-			e.withheld.Store(false)
+			e.onlyEmptyFetches.Store(false)
 			return resp, size, size > 0, nil
 		}
 		if first || last {
-			gives := s.givesRecords(ctx, *e, max(0, resp.Topics[0].Partitions[0].LogStartOffset))
-			e.withheld.Store(!gives)
-			if !gives {
+			hasRecords := s.returnsRecords(ctx, *e, max(0, resp.Topics[0].Partitions[0].LogStartOffset))
+			e.onlyEmptyFetches.Store(!hasRecords)
+			if !hasRecords {
 				return resp, size, false, nil
 			}
 			began, req.MaxWaitMillis = time.Now(), int32(fetchWait.Milliseconds())
@@ -341,9 +341,9 @@ func (s *session) fetchAlone(ctx context.Context, e *entry, req *kmsg.FetchReque
 	}
 }
 
-// givesRecords reports whether the source has offsets before e's fetch offset, and answers a fetch
+// returnsRecords reports whether the source has offsets before e's fetch offset, and answers a fetch
 // at its log start with records.
-func (s *session) givesRecords(ctx context.Context, e entry, start int64) bool {
+func (s *session) returnsRecords(ctx context.Context, e entry, start int64) bool {
 	if start >= e.request.From {
 		return false
 	}

@@ -43,7 +43,7 @@ type Options struct {
 	Subscribe func() replica.Subscription
 	Propose   func(context.Context, metadata.Command) error
 	Wall      func() time.Time
-	Cutoff    func(time.Duration) time.Time // see mirror.DelayAt
+	Cutoff    func(time.Duration) time.Time // see mirror.EffectiveDelay
 	Memory    *memory.Pool
 	Logger    *slog.Logger
 	Failures  *failing.Tracker
@@ -53,7 +53,7 @@ type Options struct {
 // of the metadata.
 type Set struct {
 	o        Options
-	throttle pace.Pacer   // mirror.replication.throttled.rate, for all mirrors together
+	throttle pace.Limiter // mirror.replication.throttled.rate, for all mirrors together
 	rate     atomic.Int64 // the throttle's rate, in bytes per second
 	settings config.Mirror
 
@@ -65,7 +65,7 @@ type Set struct {
 
 // New returns a Set that does nothing until Run is called.
 func New(o Options) *Set {
-	s := &Set{o: o, throttle: pace.Pacer{Burst: 100 * time.Millisecond}}
+	s := &Set{o: o, throttle: pace.Limiter{Burst: 100 * time.Millisecond}}
 	s.mu.sources = map[string]*source{}
 	return s
 }
@@ -137,16 +137,16 @@ func (s *Set) stop(name string) {
 func (s *Set) servedTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
 	for mt := range m.Topics() {
 		t, ok := im.TopicByID(mt.ID)
-		if ok && !mt.State.Ended() && (slices.ContainsFunc(t.Partitions, s.leadsCopy) || s.compactedReplicas(t) != nil) {
-			fetches := m.State != metadata.MirrorPaused && mt.State.Fetches()
+		if ok && !mt.State.Ended() && (slices.ContainsFunc(t.Partitions, s.leadsIngest) || s.compactedReplicas(t) != nil) {
+			fetches := m.State != metadata.MirrorPaused && mt.State.IsFetching()
 			topics = append(topics, topicView{local: t, mirrored: mt, fetches: fetches})
 		}
 	}
 	return topics
 }
 
-func (s *Set) leadsCopy(p metadata.Partition) bool {
-	return p.Leader == s.o.Self && p.Copying.TakesBatches()
+func (s *Set) leadsIngest(p metadata.Partition) bool {
+	return p.Leader == s.o.Self && p.Ingest.AcceptsBatches()
 }
 
 // Progress reports on the partitions of a mirror that this broker leads, sorted by topic and

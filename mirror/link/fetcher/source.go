@@ -92,7 +92,7 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	s.filters, s.followsStart = filters, filters.FollowsStart()
+	s.filters, s.followsStart = filters, filters.FollowsLogStart()
 	plain, err := dial.Open(s.settings.Key, s.rawSettings)
 	if err != nil {
 		return err
@@ -120,8 +120,8 @@ func (s *source) connect() error {
 
 func (s *source) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
-	s.set.o.Failures.Report(failing.Work{
-		Part: failing.Mirrors, Name: "mirror " + s.name, Owner: failing.Until(ctx),
+	s.set.o.Failures.Report(failing.Task{
+		Kind: failing.Mirrors, Name: "mirror " + s.name, Owner: failing.Until(ctx),
 	}, s.connectErr)
 	if s.connectErr == nil {
 		s.running.Go(func() { s.router.run(ctx) })
@@ -178,17 +178,17 @@ func (s *source) update(views []topicView) {
 func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
 	for i, meta := range v.local.Partitions {
 		index := int32(i)
-		copies := s.set.leadsCopy(meta)
-		fetches := copies && v.fetches && v.mirrored.Partition(index).Cause == 0
+		ingests := s.set.leadsIngest(meta)
+		fetches := ingests && v.fetches && v.mirrored.Partition(index).Cause == 0
 		if p := t.parts[index]; p != nil {
-			if copies && p.epoch == meta.LeaderEpoch && p.fetches == fetches && !p.local.Gone() {
+			if ingests && p.epoch == meta.LeaderEpoch && p.fetches == fetches && !p.local.IsRemoved() {
 				s.recorder.notify(p)
 				continue
 			}
 			p.end()
 			delete(t.parts, index)
 		}
-		if !copies {
+		if !ingests {
 			continue
 		}
 		local, err := s.set.o.Replicas.ByID(v.local.ID, index)

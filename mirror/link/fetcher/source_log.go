@@ -36,7 +36,7 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 	if committed {
 		req.IsolationLevel = readCommitted
 	}
-	resp, size, alone, err := s.fetchAlone(l.ctx, e, req)
+	resp, size, conclusive, err := s.fetchSingle(l.ctx, e, req)
 	if err != nil {
 		return mirror.Page{}, err
 	}
@@ -53,7 +53,7 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 	for _, t := range p.AbortedTransactions {
 		page.Aborted.Add(t.ProducerID, t.FirstOffset)
 	}
-	if size == 0 && alone {
+	if size == 0 && conclusive {
 		page.EmptyTo = readableEnd(req, p)
 	}
 	return page, nil
@@ -61,10 +61,10 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 
 // trimmedPage returns a page that has only the source's log start, which a refused fetch lacks.
 func (l *sourceLog) trimmedPage() (mirror.Page, error) {
-	answer := &checkResult{}
-	err := listOffsets(l.ctx, l.session.broker(), []*entry{&l.entry}, checkResults{l.entry.key: answer},
+	result := &checkResult{}
+	err := listOffsets(l.ctx, l.session.broker(), []*entry{&l.entry}, checkResults{l.entry.key: result},
 		func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
-	return mirror.Page{Start: answer.Start}, errors.Join(err, answer.err)
+	return mirror.Page{Start: result.Start}, errors.Join(err, result.err)
 }
 
 func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
@@ -82,9 +82,9 @@ func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
 	return open
 }
 
-// askCleanup tells the due partitions' followers the settings that decide what the source's cleaner
+// refreshCleanup tells the due partitions' followers the settings that decide what the source's cleaner
 // removes. A topic for which the source refuses them keeps the zero value.
-func (s *session) askCleanup(ctx context.Context, due []*entry) error {
+func (s *session) refreshCleanup(ctx context.Context, due []*entry) error {
 	var topics []string
 	for same := range byTopic(due) {
 		topics = append(topics, same[0].key.topic)

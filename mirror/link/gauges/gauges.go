@@ -27,11 +27,11 @@ var (
 		"1 if the mirror's last poll of its source succeeded. A paused or ended mirror has no series.")
 	caughtUp = desc("caught_up",
 		"1 if a mirror has caught up, as defined by `kctl mirror status --wait`. An ended mirror has no series.")
-	rate     = desc("bytes_per_second", "Bytes per second that a mirror copies.")
-	left     = desc("left_seconds", "Estimated time for a mirror to catch up at its current rate.")
-	unknown  = desc("lag_unknown_topics", "Mirrored topics whose lag is unknown, by mirror.")
-	rights   = desc("missing_rights", "Permissions that a mirror's user is missing on the source cluster.")
-	uncopied = desc("uncopied_topics",
+	rate        = desc("bytes_per_second", "Bytes per second that a mirror copies.")
+	left        = desc("left_seconds", "Estimated time for a mirror to catch up at its current rate.")
+	unknown     = desc("lag_unknown_topics", "Mirrored topics whose lag is unknown, by mirror.")
+	permissions = desc("missing_rights", "Permissions that a mirror's user is missing on the source cluster.")
+	uncopied    = desc("uncopied_topics",
 		"Topics that a mirror should copy but cannot. There is no series until its first poll of the source.")
 
 	lag     = desc("lag_records", "Offsets that the mirror has yet to copy, by mirror and topic.", "topic")
@@ -58,7 +58,7 @@ type Collector func(context.Context) []private.Mirror
 // Describe implements prometheus.Collector.
 func (Collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		state, sourceUp, caughtUp, rate, left, unknown, rights, uncopied,
+		state, sourceUp, caughtUp, rate, left, unknown, permissions, uncopied,
 		lag, timeLag, failed, missed, pending, trimmed, late,
 	} {
 		out <- d
@@ -93,14 +93,14 @@ func (g gauge) mirror(m private.Mirror) {
 	} else if !mirror.HasEnded(m.State) {
 		g(caughtUp, 1)
 	}
-	if !m.Copies() {
+	if !m.IsMirroring() {
 		return
 	}
 	g(rate, m.BytesPerSecond)
 	g(left, float64(m.LeftMs)/1000)
-	g(rights, float64(len(m.MissingRights)))
+	g(permissions, float64(len(m.MissingPermissions)))
 	if m.PolledMs >= 0 {
-		g(uncopied, float64(len(m.Uncopied())))
+		g(uncopied, float64(len(m.NotMirrored())))
 	}
 	switch {
 	case m.SourceError != "":
@@ -118,8 +118,8 @@ func (g gauge) topic(t private.MirrorTopic) {
 	g(lag, float64(t.LagRecords), t.Name)
 	g(timeLag, float64(t.LagMs)/1000, t.Name)
 	g(missed, float64(t.Missed()), t.Name)
-	g(failed, count(t.Partitions, func(p private.MirrorPartition) bool { return p.State == private.Failed }), t.Name)
-	g(pending, count(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" }), t.Name)
+	g(failed, count(t.Partitions, func(p private.MirrorPartition) bool { return p.State == private.StateFailed }), t.Name)
+	g(pending, count(t.Pending, func(p private.MirrorPendingDeletion) bool { return p.Setting != "" }), t.Name)
 	var unexpired int64
 	for _, p := range mirror.PendingTrims(t) {
 		unexpired += p.Unexpired

@@ -18,24 +18,24 @@ var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
 var mirrors = []private.Mirror{
 	{
-		Name: "down", State: private.Failed, SourceError: "refused", MirrorLag: unknownLag,
-		Skipped: []private.MirrorNote{{Kind: private.NoteUncopied}, {}},
+		Name: "down", State: private.StateFailed, SourceError: "refused", MirrorLag: unknownLag,
+		Skipped: []private.MirrorNote{{Kind: private.NoteNotMirrored}, {}},
 		Topics: []private.MirrorTopic{{
-			Name: "a", State: private.Failed, MirrorLag: unknownLag,
-			Partitions: []private.MirrorPartition{{State: private.Failed}, {State: private.Mirroring, Missed: 4}},
-			Pending:    []private.MirrorPending{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
+			Name: "a", State: private.StateFailed, MirrorLag: unknownLag,
+			Partitions: []private.MirrorPartition{{State: private.StateFailed}, {State: private.StateMirroring, Missed: 4}},
+			Pending:    []private.MirrorPendingDeletion{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
 		}},
 	},
 	{
-		Name: "live", State: private.Mirroring,
+		Name: "live", State: private.StateMirroring,
 		LagRecords: 9, BytesPerSecond: 100, LeftMs: 500,
-		MissingRights: make([]private.MirrorNote, 2),
+		MissingPermissions: make([]private.MirrorNote, 2),
 		Topics: []private.MirrorTopic{
-			{Name: "b", State: private.Mirroring, LagRecords: 9, LagMs: 1500},
+			{Name: "b", State: private.StateMirroring, LagRecords: 9, LagMs: 1500},
 		},
 	},
-	{Name: "moved", State: private.Stopped, SourceError: "switched off", Topics: []private.MirrorTopic{
-		{Name: "c", State: private.Stopped, LateRecords: 3},
+	{Name: "moved", State: private.StateStopped, SourceError: "switched off", Topics: []private.MirrorTopic{
+		{Name: "c", State: private.StateStopped, LateRecords: 3},
 	}},
 }
 

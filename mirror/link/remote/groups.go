@@ -36,8 +36,8 @@ type Group struct {
 	kind   string // "classic", "consumer", "share" or "streams"
 	state  string // "" if the source did not report a state
 	listed bool   // false if it was only asked for by name
-	// lacking has, by topic, what it means that an offset is not in Offsets. Confirm fills it.
-	lacking map[string]mirror.Fact[mirror.Position]
+	// absence has, by topic, what it means that an offset is not in Offsets. Confirm fills it.
+	absence map[string]mirror.Fact[mirror.Position]
 }
 
 // NewGroup returns a group that is to be asked for by name.
@@ -58,16 +58,16 @@ func (g *Group) Exists() bool { return g.listed || len(g.Topics) > 0 }
 // Denied reports whether the user may not describe the group.
 func (g *Group) Denied() bool { return errors.Is(g.Err, kerr.GroupAuthorizationFailed) }
 
-// IsIdle reports whether the group was listed as having no members.
-func (g *Group) IsIdle() bool {
+// IsEmpty reports whether the group was listed as having no members.
+func (g *Group) IsEmpty() bool {
 	return strings.EqualFold(g.state, "Empty") || strings.EqualFold(g.state, "Dead")
 }
 
-// IsBusy reports whether the group was listed as having members. Kafka before 2.6 says neither.
-func (g *Group) IsBusy() bool { return g.state != "" && !g.IsIdle() }
+// HasMembers reports whether the group was listed as having members. Kafka before 2.6 says neither.
+func (g *Group) HasMembers() bool { return g.state != "" && !g.IsEmpty() }
 
-// Reads reports whether the group has offsets in one of the topics.
-func (g *Group) Reads(topics map[string]bool) bool {
+// HasOffsetsIn reports whether the group has offsets in one of the topics.
+func (g *Group) HasOffsetsIn(topics map[string]bool) bool {
 	for topic := range g.Topics {
 		if topics[topic] {
 			return true
@@ -97,8 +97,10 @@ func NewGroupQuery(values map[string]string, settings mirror.Settings, topics ma
 	}
 }
 
-// NamesAll reports whether groups.include spells out the names of the groups that it selects.
-func (q GroupQuery) NamesAll() bool { return q.include != "" && !strings.ContainsAny(q.include, "*+{") }
+// ListsAllByName reports whether groups.include spells out the names of the groups that it selects.
+func (q GroupQuery) ListsAllByName() bool {
+	return q.include != "" && !strings.ContainsAny(q.include, "*+{")
+}
 
 // Groups is the result of a GroupQuery. An error of one group is in that group, and does not affect
 // the others.
@@ -108,8 +110,8 @@ type Groups struct {
 	Unmatched []string // the patterns of groups.include that select no group
 	Err       error    // if not nil, some groups may be missing
 
-	offers    Offered
-	listsIdle bool // the source has listed a group without members, selected or not
+	versions   APIVersions
+	listsEmpty bool // the source has listed a group without members, selected or not
 }
 
 // Group returns the group with an id. If it was not read, its offsets are unknown.
@@ -121,13 +123,13 @@ func (r Groups) Group(id string) *Group {
 	return r.All[i]
 }
 
-// Observed returns the result of a query as mirror.Missing needs it.
+// Observed returns the result of a query as mirror.FindMissing needs it.
 //
 // Some services list only the groups that have members. A listed group without members disproves
 // that, and an unlisted one with offsets proves it. With neither, a source is trusted if it has
 // DescribeAcls, as every Apache Kafka does.
 func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
-	o, doubted := mirror.ObservedGroups{Err: r.Err, Hidden: r.Hidden}, !r.offers.Has(kmsg.DescribeACLs)
+	o, suspected := mirror.ObservedGroups{Err: r.Err, Hidden: r.Hidden}, !r.versions.Supports(kmsg.DescribeACLs)
 	for _, g := range r.All {
 		if !g.Denied() {
 			o.Err = cmp.Or(o.Err, g.Err)
@@ -136,38 +138,38 @@ func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
 			topics := slices.DeleteFunc(slices.Sorted(maps.Keys(g.Topics)), func(t string) bool { return !q.Topics[t] })
 			o.All = append(o.All, mirror.ObservedGroup{ID: g.ID, Denied: g.Denied(), Topics: topics, Finished: g.Finished})
 		}
-		doubted = doubted || g.Exists() && !g.listed
+		suspected = suspected || g.Exists() && !g.listed
 	}
-	o.OnlyRunning = doubted && !r.listsIdle && !q.NamesAll() && q.exclude != ".*"
+	o.OnlyActive = suspected && !r.listsEmpty && !q.ListsAllByName() && q.exclude != ".*"
 	return o
 }
 
-// Readers returns the ids of the groups that have offsets in the query's topics.
-func (r Groups) Readers() []string {
+// IDsWithOffsets returns the ids of the groups that have offsets in the query's topics.
+func (r Groups) IDsWithOffsets() []string {
 	return idsOf(slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return len(g.Offsets) == 0 }))
 }
 
-// canHave reports whether the source has groups of the type of g.
-func (r Groups) canHave(g *Group) bool {
-	return !g.IsShare() || r.offers.Has(kmsg.DescribeShareGroupOffsets)
+// supportsTypeOf reports whether the source has groups of the type of g.
+func (r Groups) supportsTypeOf(g *Group) bool {
+	return !g.IsShare() || r.versions.Supports(kmsg.DescribeShareGroupOffsets)
 }
 
 // Read reads the selected groups with their offsets.
 func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
-	if r.offers, r.Err = Offers(ctx, source); r.Err != nil {
+	if r.versions, r.Err = ReadAPIVersions(ctx, source); r.Err != nil {
 		return r
 	}
 	listed, err := ListGroups(ctx, source)
 	for id, old := range q.Known {
-		if listed[id] == nil && r.canHave(old) {
+		if listed[id] == nil && r.supportsTypeOf(old) {
 			listed[id] = &Group{ID: id, kind: old.kind, Broker: old.Broker}
 		}
 	}
-	for _, id := range mirror.SpelledNames(q.include) {
+	for _, id := range mirror.LiteralNames(q.include) {
 		listed[id] = cmp.Or(listed[id], NewGroup(id, false))
 	}
 	for _, id := range slices.Sorted(maps.Keys(listed)) {
-		r.listsIdle = r.listsIdle || listed[id].IsIdle()
+		r.listsEmpty = r.listsEmpty || listed[id].IsEmpty()
 		if q.filter.Match(id) {
 			r.All = append(r.All, listed[id])
 		}
@@ -179,7 +181,7 @@ func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
 	}
 	found := slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return !g.Exists() && g.Err == nil })
 	patterns := slices.DeleteFunc(mirror.SplitPatterns(q.include), func(p string) bool { return p == ".*" })
-	r.Unmatched = mirror.Unmatched(patterns, idsOf(found))
+	r.Unmatched = mirror.UnmatchedPatterns(patterns, idsOf(found))
 	if probes := q.probes(); len(probes) > 0 {
 		r.Hidden, r.Err = deniesAny(ctx, source, probes)
 	}

@@ -85,7 +85,7 @@ func describeStreams(ctx context.Context, source *kgo.Client, groups []*Group, f
 		req := &kmsg.StreamsGroupDescribeRequest{Groups: []string{g.ID}}
 		resp, err := req.RequestWith(ctx, source.Broker(int(g.Broker)))
 		if err != nil || len(resp.Groups) == 0 {
-			return cmp.Or(err, mirror.ErrLeftOut)
+			return cmp.Or(err, mirror.ErrNotInResponse)
 		}
 		d := resp.Groups[0]
 		if err := kerr.ErrorForCode(d.ErrorCode); err != nil {

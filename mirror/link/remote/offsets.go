@@ -21,10 +21,10 @@ import (
 
 // That the source's answer has no offset proves nothing. It also leaves out, without an error, the
 // offsets in a topic that the user may not describe, and those in a topic that was deleted by
-// mistake, for which this cluster's copy is the rescue. So Confirm reads the group once more,
+// mistake, for which this cluster's copy is the rescue. So ConfirmAbsent reads the group once more,
 // between two answers of its coordinator that show the topic with its known id.
 
-// Offset returns the group's position in a partition. It can be absent only after Confirm.
+// Offset returns the group's position in a partition. It can be absent only after ConfirmAbsent.
 func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
 	switch o, ok := g.Offsets[tp]; {
 	case g.Err != nil:
@@ -32,17 +32,17 @@ func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
 	case ok:
 		return mirror.Present(o.Position)
 	}
-	return g.lacking[tp.Topic]
+	return g.absence[tp.Topic]
 }
 
-// CanConfirm reports whether an earlier read has gone well enough to call Confirm for a group.
-func (q GroupQuery) CanConfirm(read Groups, g *Group) bool {
-	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.canHave(g)
+// CanConfirmAbsent reports whether an earlier read has gone well enough to call ConfirmAbsent for a group.
+func (q GroupQuery) CanConfirmAbsent(read Groups, g *Group) bool {
+	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.supportsTypeOf(g)
 }
 
-// Confirm reads groups again, to find out which offsets they provably lack in some topics. topics
+// ConfirmAbsent reads groups again, to find out which offsets they provably lack in some topics. topics
 // has the id that each had when it was copied, which is zero if the source has no ids.
-func (q GroupQuery) Confirm(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
+func (q GroupQuery) ConfirmAbsent(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
 ) error {
 	if len(groups) == 0 {
 		return nil
@@ -51,38 +51,38 @@ func (q GroupQuery) Confirm(ctx context.Context, source *kgo.Client, groups []*G
 	for _, g := range groups {
 		found, ok := coordinators[g.ID]
 		if !ok || found.Err != nil {
-			return fmt.Errorf("failed to find the coordinator of group %.200q: %w", g.ID, cmp.Or(found.Err, mirror.ErrLeftOut))
+			return fmt.Errorf("failed to find the coordinator of group %.200q: %w", g.ID, cmp.Or(found.Err, mirror.ErrNotInResponse))
 		}
 		brokers[found.NodeID] = true
 	}
-	before, err := unshownTopics(ctx, source, brokers, topics)
+	before, err := invisibleTopics(ctx, source, brokers, topics)
 	if err != nil {
 		return err
 	}
 	q.fetch(ctx, source, groups)
-	after, err := unshownTopics(ctx, source, brokers, topics)
+	after, err := invisibleTopics(ctx, source, brokers, topics)
 	if err != nil {
 		return err
 	}
-	lacking := map[string]mirror.Fact[mirror.Position]{}
+	absence := map[string]mirror.Fact[mirror.Position]{}
 	for name := range topics {
 		if before[name] || after[name] {
-			lacking[name] = mirror.Unknown[mirror.Position](
+			absence[name] = mirror.Unknown[mirror.Position](
 				fmt.Errorf("topic %s was deleted from the source, or the mirror's user does not have Describe on it", name))
 		} else if q.Topics[name] {
-			lacking[name] = mirror.Absent[mirror.Position]()
+			absence[name] = mirror.Absent[mirror.Position]()
 		}
 	}
 	for _, g := range groups {
-		g.lacking = lacking
+		g.absence = absence
 	}
 	return nil
 }
 
-// unshownTopics returns those of the topics that one of the brokers does not show with their ids.
-func unshownTopics(ctx context.Context, source *kgo.Client, brokers map[int32]bool, topics map[string]uuid.UUID,
+// invisibleTopics returns those of the topics that one of the brokers does not show with their ids.
+func invisibleTopics(ctx context.Context, source *kgo.Client, brokers map[int32]bool, topics map[string]uuid.UUID,
 ) (map[string]bool, error) {
-	unshown := map[string]bool{}
+	invisible := map[string]bool{}
 	for broker := range brokers {
 		shown, err := Topics(ctx, source.Broker(int(broker)), slices.Collect(maps.Keys(topics)))
 		if err != nil {
@@ -90,11 +90,11 @@ func unshownTopics(ctx context.Context, source *kgo.Client, brokers map[int32]bo
 		}
 		for name, id := range topics {
 			if t := shown[name].Value(); !shown[name].IsPresent() || t.Replaces(&metadata.MirrorTopic{SourceID: id}) {
-				unshown[name] = true
+				invisible[name] = true
 			}
 		}
 	}
-	return unshown, nil
+	return invisible, nil
 }
 
 // fetch reads the offsets of groups.
@@ -180,9 +180,9 @@ func (g *Group) addFinished(topic string, above, lag int64) {
 
 func (g *Group) describeShareOffsets(ctx context.Context, admin *kadm.Client) (offsets []kadm.ShareOffset) {
 	described, err := admin.DescribeShareGroupOffsets(ctx, g.ID)
-	d, answered := described[g.ID]
-	if err == nil && !answered {
-		err = mirror.ErrLeftOut
+	d, found := described[g.ID]
+	if err == nil && !found {
+		err = mirror.ErrNotInResponse
 	}
 	g.fail(cmp.Or(firstShardError(err), d.Err))
 	for _, partitions := range d.Offsets {

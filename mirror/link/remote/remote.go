@@ -25,18 +25,18 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// Offered has the highest version of each request that a source has. Some sources close the
+// APIVersions has the highest version of each request that a source has. Some sources close the
 // connection on one that they lack.
-type Offered map[kmsg.Key]int16
+type APIVersions map[kmsg.Key]int16
 
-// Has reports whether the source has a request.
-func (o Offered) Has(key kmsg.Key) bool {
+// Supports reports whether the source has a request.
+func (o APIVersions) Supports(key kmsg.Key) bool {
 	_, ok := o[key]
 	return ok
 }
 
-// Offers asks the source which requests it has.
-func Offers(ctx context.Context, source *kgo.Client) (Offered, error) {
+// ReadAPIVersions asks the source which requests it has.
+func ReadAPIVersions(ctx context.Context, source *kgo.Client) (APIVersions, error) {
 	resp, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
@@ -44,21 +44,21 @@ func Offers(ctx context.Context, source *kgo.Client) (Offered, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to fetch the source's API versions: %w", err)
 	}
-	offered := Offered{}
+	versions := APIVersions{}
 	for _, k := range resp.ApiKeys {
-		offered[kmsg.Key(k.ApiKey)] = k.MaxVersion
+		versions[kmsg.Key(k.ApiKey)] = k.MaxVersion
 	}
-	return offered, nil
+	return versions, nil
 }
 
-// askIfOffered sends a request, or returns kerr.UnsupportedVersion if the source lacks it.
-func askIfOffered[Response kmsg.Response](ctx context.Context, source *kgo.Client, req kmsg.Request,
+// requestIfSupported sends a request, or returns kerr.UnsupportedVersion if the source lacks it.
+func requestIfSupported[Response kmsg.Response](ctx context.Context, source *kgo.Client, req kmsg.Request,
 ) (resp Response, _ error) {
-	if offered, err := Offers(ctx, source); !offered.Has(kmsg.Key(req.Key())) {
+	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kmsg.Key(req.Key())) {
 		return resp, cmp.Or[error](err, kerr.UnsupportedVersion)
 	}
-	answer, err := source.Request(ctx, req)
-	resp, _ = answer.(Response) // there is none after an error
+	raw, err := source.Request(ctx, req)
+	resp, _ = raw.(Response) // there is none after an error
 	return resp, err
 }
 

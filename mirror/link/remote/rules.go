@@ -21,20 +21,20 @@ import (
 
 // Rules are all ACLs or all quotas of the source. A source that cannot list them, or that has no
 // authorizer, gives the reason kerr.UnsupportedVersion or kerr.SecurityDisabled.
-type Rules = mirror.Fact[[]metadata.Record]
+type Rules = mirror.Fact[[]metadata.SecurityRecord]
 
 // ACLs reads the source's ACLs.
 func ACLs(ctx context.Context, source *kgo.Client) Rules { return aclsNamed(ctx, source, nil) }
 
 func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
-	resp, err := askIfOffered[*kmsg.DescribeACLsResponse](ctx, source, &kmsg.DescribeACLsRequest{
+	resp, err := requestIfSupported[*kmsg.DescribeACLsResponse](ctx, source, &kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
 		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny, ResourceName: name,
 	})
 	if err != nil {
-		return mirror.Unknown[[]metadata.Record](err)
+		return mirror.Unknown[[]metadata.SecurityRecord](err)
 	}
-	var acls []metadata.Record
+	var acls []metadata.SecurityRecord
 	for _, res := range resp.Resources {
 		for _, a := range res.ACLs {
 			acls = append(acls, metadata.ACL{
@@ -69,7 +69,7 @@ func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[s
 // TransactionalIDs returns the ids that the mirror's user may describe, sorted. It returns none if
 // the source lacks or refuses the request.
 func TransactionalIDs(ctx context.Context, source *kgo.Client) (ids []string, failure error) {
-	if offered, err := Offers(ctx, source); !offered.Has(kmsg.ListTransactions) {
+	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kmsg.ListTransactions) {
 		return nil, err
 	}
 	for _, shard := range source.RequestSharded(ctx, kmsg.NewPtrListTransactionsRequest()) {
@@ -90,11 +90,11 @@ func TransactionalIDs(ctx context.Context, source *kgo.Client) (ids []string, fa
 
 // Quotas reads the source's quotas. skipped has a sentence for each entity that Karst cannot have.
 func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string) {
-	resp, err := askIfOffered[*kmsg.DescribeClientQuotasResponse](ctx, source, &kmsg.DescribeClientQuotasRequest{})
+	resp, err := requestIfSupported[*kmsg.DescribeClientQuotasResponse](ctx, source, &kmsg.DescribeClientQuotasRequest{})
 	if err != nil {
-		return mirror.Unknown[[]metadata.Record](err), nil
+		return mirror.Unknown[[]metadata.SecurityRecord](err), nil
 	}
-	var quotas []metadata.Record
+	var quotas []metadata.SecurityRecord
 	for _, e := range resp.Entries {
 		var parts []quota.Part
 		for _, p := range e.Entity {
@@ -121,7 +121,7 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
 		return mirror.Unknown[[]string](err)
 	}
-	resp, err := askIfOffered[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, source,
+	resp, err := requestIfSupported[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, source,
 		&kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
 	if err != nil {
 		return mirror.Unknown[[]string](err)
@@ -137,16 +137,16 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 // tell gives origins that are not Known, and no error. An error means that another attempt may give
 // an answer. Karst offers the request only to a client whose software name is kctl.
 func Origins(ctx context.Context, source *kgo.Client, q private.OriginsRequest) (mirror.Origins, error) {
-	if offered, err := Offers(ctx, source); !offered.Has(private.MirrorOriginsKey) {
+	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(private.MirrorOriginsKey) {
 		return mirror.Origins{}, err
 	}
-	answer, err := private.MirrorOrigins.Call(ctx, source, q)
+	resp, err := private.MirrorOrigins.Call(ctx, source, q)
 	if errors.As(err, new(*private.DeniedError)) {
 		return mirror.Origins{}, nil
 	}
-	if err = errors.Join(err, answer.Err()); err != nil {
+	if err = errors.Join(err, resp.Err()); err != nil {
 		return mirror.Origins{}, fmt.Errorf("cannot determine which topics the source mirrors from this "+
 			"cluster: %w", err)
 	}
-	return mirror.OriginsFrom(answer), nil
+	return mirror.DecodeOrigins(resp), nil
 }

@@ -27,7 +27,7 @@ const (
 
 // Sample reads a few records of each partition, from the given offset on, and calls each with them.
 // The error says why it has left out some partitions.
-func Sample(ctx context.Context, source *kgo.Client, from map[mirror.PartitionName]int64,
+func Sample(ctx context.Context, source *kgo.Client, from map[mirror.TopicPartition]int64,
 	each func(topic string, records []batch.Record),
 ) error {
 	var names []string
@@ -38,13 +38,13 @@ func Sample(ctx context.Context, source *kgo.Client, from map[mirror.PartitionNa
 	if err != nil {
 		return err
 	}
-	byLeader := map[int32]map[mirror.PartitionName]int64{}
+	byLeader := map[int32]map[mirror.TopicPartition]int64{}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			at := mirror.PartitionName{Topic: *cmp.Or(t.Topic, new("")), Partition: p.Partition}
+			at := mirror.TopicPartition{Topic: *cmp.Or(t.Topic, new("")), Partition: p.Partition}
 			if offset, wanted := from[at]; wanted && p.Leader >= 0 {
 				if byLeader[p.Leader] == nil {
-					byLeader[p.Leader] = map[mirror.PartitionName]int64{}
+					byLeader[p.Leader] = map[mirror.TopicPartition]int64{}
 				}
 				byLeader[p.Leader][at] = offset
 			}
@@ -57,19 +57,19 @@ func Sample(ctx context.Context, source *kgo.Client, from map[mirror.PartitionNa
 }
 
 // sampleAt fetches from one leader until it has served all partitions, or serves no further one.
-func sampleAt(ctx context.Context, leader kmsg.Requestor, left map[mirror.PartitionName]int64,
+func sampleAt(ctx context.Context, leader kmsg.Requestor, left map[mirror.TopicPartition]int64,
 	each func(string, []batch.Record),
 ) (failure error) {
 	for before := 0; len(left) > 0 && len(left) != before; {
 		before = len(left)
-		answer, err := leader.Request(ctx, sampleRequest(left))
-		resp, ok := answer.(*kmsg.FetchResponse)
+		raw, err := leader.Request(ctx, sampleRequest(left))
+		resp, ok := raw.(*kmsg.FetchResponse)
 		if err != nil || !ok {
 			return err
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				at := mirror.PartitionName{Topic: t.Topic, Partition: p.Partition}
+				at := mirror.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 				if _, _, err := batch.Next(p.RecordBatches); !errors.Is(err, batch.ErrShort) {
 					each(t.Topic, recordsFrom(p.RecordBatches, left[at]))
 					delete(left, at)
@@ -91,7 +91,7 @@ type FetchByName struct{ *kmsg.FetchRequest }
 // MaxVersion implements kmsg.Request.
 func (FetchByName) MaxVersion() int16 { return LastNamedFetch }
 
-func sampleRequest(from map[mirror.PartitionName]int64) FetchByName {
+func sampleRequest(from map[mirror.TopicPartition]int64) FetchByName {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.SessionEpoch, req.MinBytes, req.MaxBytes, req.MaxWaitMillis = -1, -1, 1, sampleResponseBytes, 200
 	for at, offset := range from {

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// Values are the settings that are in force for a topic, a group or a broker, by name.
-type Values = map[string]mirror.SourceSetting
+// SettingValues are the settings that are in force for a topic, a group or a broker, by name.
+type SettingValues = map[string]mirror.SourceSetting
 
 const (
 	// TopicsPerRequest keeps requests short: Kafka can take tens of milliseconds for all settings
@@ -29,8 +29,8 @@ const (
 // Settings reads the settings of resources with one request: those that only names, or else all.
 func Settings(ctx context.Context, source kmsg.Requestor, kind kmsg.ConfigResourceType, names []string,
 	only ...string,
-) (map[string]mirror.Fact[Values], error) {
-	req, read := kmsg.NewPtrDescribeConfigsRequest(), map[string]mirror.Fact[Values]{}
+) (map[string]mirror.Fact[SettingValues], error) {
+	req, read := kmsg.NewPtrDescribeConfigsRequest(), map[string]mirror.Fact[SettingValues]{}
 	if len(names) == 0 {
 		return read, nil
 	}
@@ -49,12 +49,12 @@ func Settings(ctx context.Context, source kmsg.Requestor, kind kmsg.ConfigResour
 	return read, nil
 }
 
-func settingsOf(configs []kmsg.DescribeConfigsResponseResourceConfig) Values {
-	values := make(Values, len(configs))
+func settingsOf(configs []kmsg.DescribeConfigsResponseResourceConfig) SettingValues {
+	values := make(SettingValues, len(configs))
 	for _, c := range configs {
 		if c.Value != nil {
 			own := c.Source == kmsg.ConfigSourceDynamicTopicConfig || c.Source == kmsg.ConfigSourceGroupConfig
-			values[c.Name] = mirror.SourceSetting{Value: *c.Value, Own: own, As: setterOf(c)}
+			values[c.Name] = mirror.SourceSetting{Value: *c.Value, Explicit: own, SynonymValue: setterOf(c)}
 		}
 	}
 	return values
@@ -62,7 +62,7 @@ func settingsOf(configs []kmsg.DescribeConfigsResponseResourceConfig) Values {
 
 func setterOf(c kmsg.DescribeConfigsResponseResourceConfig) string {
 	for _, s := range c.ConfigSynonyms {
-		if s.Name == config.SetterSynonym && s.Value != nil {
+		if s.Name == config.OriginSynonym && s.Value != nil {
 			return *s.Value
 		}
 	}
@@ -71,7 +71,7 @@ func setterOf(c kmsg.DescribeConfigsResponseResourceConfig) string {
 
 // GroupSettings are the settings that the source's groups themselves set.
 type GroupSettings struct {
-	Of map[string]mirror.Fact[map[string]string] // by group; nil if there are no such settings to copy
+	ByGroup map[string]mirror.Fact[map[string]string] // by group; nil if there are no such settings to copy
 	// UnusedHidden says that the user may not list the groups that have settings, so that those are
 	// missing which have not been used yet.
 	UnusedHidden bool
@@ -84,12 +84,12 @@ func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups
 ) (r GroupSettings, _ error) {
 	// Settings of groups came with Kafka 4.0, as did this version of the heartbeat. Earlier brokers
 	// log a request for them as an error.
-	canList := groups.offers[kmsg.ListConfigResources] >= 1
-	if !canList && groups.offers[kmsg.ConsumerGroupHeartbeat] < 1 || q.exclude == ".*" {
+	canList := groups.versions[kmsg.ListConfigResources] >= 1
+	if !canList && groups.versions[kmsg.ConsumerGroupHeartbeat] < 1 || q.exclude == ".*" {
 		return r, nil
 	}
 	ids := idsOf(groups.All)
-	if canList && !q.NamesAll() {
+	if canList && !q.ListsAllByName() {
 		switch listed := ConfiguredGroups(ctx, source); {
 		case listed.IsPresent():
 			ids = listed.Value()
@@ -102,9 +102,9 @@ func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups
 	ids = slices.Compact(slices.Sorted(slices.Values(slices.Concat(ids, local))))
 	ids = slices.DeleteFunc(ids, func(id string) bool {
 		g := groups.Group(id)
-		return id == "" || !q.filter.Match(id) || len(g.Topics) > 0 && !g.Reads(q.Topics)
+		return id == "" || !q.filter.Match(id) || len(g.Topics) > 0 && !g.HasOffsetsIn(q.Topics)
 	})
-	r.Of = map[string]mirror.Fact[map[string]string]{}
+	r.ByGroup = map[string]mirror.Fact[map[string]string]{}
 	for some := range slices.Chunk(ids, groupsPerRequest) {
 		read, err := Settings(ctx, source, kmsg.ConfigResourceTypeGroupConfig, some)
 		if err != nil {
@@ -113,19 +113,19 @@ func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups
 		for _, id := range some {
 			switch err := cmp.Or(groups.Group(id).Err, read[id].Err()); {
 			case err == nil:
-				r.Of[id] = mirror.Present(ownValues(read[id].Value()))
+				r.ByGroup[id] = mirror.Present(ownValues(read[id].Value()))
 			case !errors.Is(err, kerr.InvalidRequest): // otherwise the source does not know this type of resource
-				r.Of[id] = mirror.Unknown[map[string]string](err)
+				r.ByGroup[id] = mirror.Unknown[map[string]string](err)
 			}
 		}
 	}
 	return r, nil
 }
 
-func ownValues(values Values) map[string]string {
+func ownValues(values SettingValues) map[string]string {
 	own := map[string]string{}
 	for name, s := range values {
-		if s.Own {
+		if s.Explicit {
 			own[name] = s.Value
 		}
 	}
@@ -134,7 +134,7 @@ func ownValues(values Values) map[string]string {
 
 // ConfiguredGroups lists a cluster's groups that have settings.
 func ConfiguredGroups(ctx context.Context, cluster *kgo.Client) mirror.Fact[[]string] {
-	resp, err := askIfOffered[*kmsg.ListConfigResourcesResponse](ctx, cluster,
+	resp, err := requestIfSupported[*kmsg.ListConfigResourcesResponse](ctx, cluster,
 		&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeGroupConfig)}})
 	if err != nil || resp.Version < 1 { // version 0 lists only client metrics
 		return mirror.Unknown[[]string](cmp.Or[error](err, kerr.UnsupportedVersion))

@@ -87,8 +87,8 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	// A source that reports permissions at all reports Describe on each topic that it lists.
 	const describe = 1 << kmsg.ACLOperationDescribe
 	denies := func(op kmsg.ACLOperation) bool { return t.AuthorizedOperations&(describe|1<<op) == describe }
-	topic.Unreadable, topic.Unfreezable = denies(kmsg.ACLOperationRead), denies(kmsg.ACLOperationAlterConfigs)
-	topic.Alterable = t.AuthorizedOperations&describe != 0 && !topic.Unfreezable
+	topic.ReadDenied, topic.AlterConfigsDenied = denies(kmsg.ACLOperationRead), denies(kmsg.ACLOperationAlterConfigs)
+	topic.AlterConfigsAllowed = t.AuthorizedOperations&describe != 0 && !topic.AlterConfigsDenied
 	for _, p := range t.Partitions {
 		if p.Partition >= 0 && int(p.Partition) < len(topic.Epochs) {
 			topic.Epochs[p.Partition] = p.LeaderEpoch

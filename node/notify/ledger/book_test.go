@@ -13,10 +13,10 @@ import (
 )
 
 var (
-	disk    = warning("disk-filling", "disk")
-	down    = warning("broker-down", "broker 2")
-	behind  = warning("under-replicated", "orders")
-	refused = warning("clients-refused", "app")
+	disk     = warning("disk-filling", "disk")
+	down     = warning("broker-down", "broker 2")
+	behind   = warning("under-replicated", "orders")
+	rejected = warning("clients-refused", "app")
 )
 
 func lasting(f health.Finding, d time.Duration) health.Finding {
@@ -25,7 +25,7 @@ func lasting(f health.Finding, d time.Duration) health.Finding {
 }
 
 func TestWhatLastsIsToldOnceAndSoIsItsEnd(t *testing.T) {
-	s, info := newSite(t, 3), health.Finding{ID: "two-replicas", Severity: health.Info}
+	s, info := newSimCluster(t, 3), health.Finding{ID: "two-replicas", Severity: health.Info}
 	s.run(50*time.Second, disk, down, info)
 	s.wantShown()
 	s.run(2*time.Hour, disk, info)
@@ -42,31 +42,31 @@ func TestWhatLastsIsToldOnceAndSoIsItsEnd(t *testing.T) {
 }
 
 func TestAClusterWithoutNewsSendsNothingBetweenBrokers(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	s.run(3*time.Minute, down, effect(behind, down))
 	s.between = func(*broker) { t.Fatal("an exchange") }
 	s.run(time.Hour, down, effect(behind, down))
 }
 
 func TestTheTimeThatAFindingKnowsOfCounts(t *testing.T) {
-	s := newSite(t, 1)
-	s.run(10*time.Second, lasting(refused, time.Minute))
+	s := newSimCluster(t, 1)
+	s.run(10*time.Second, lasting(rejected, time.Minute))
 	s.wantShown("began app")
 }
 
 func TestWithoutADelayAllIsToldAtOnce(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	s.after = 0
 	s.restart(s.brokers[0])
 	for range 5 {
-		s.run(10*time.Second, down, effect(lasting(refused, time.Minute), down))
+		s.run(10*time.Second, down, effect(lasting(rejected, time.Minute), down))
 		s.run(10 * time.Second)
 		s.wantShown("began broker 2", "ended broker 2")
 	}
 }
 
 func TestAWarningIsToldAgainOnlyWhenItFirstTurnsCritical(t *testing.T) {
-	s, f := newSite(t, 1), disk
+	s, f := newSimCluster(t, 1), disk
 	for _, f.Severity = range []health.Severity{
 		health.Info, health.Warning, health.Critical, health.Warning, health.Critical, health.Info,
 	} {
@@ -78,7 +78,7 @@ func TestAWarningIsToldAgainOnlyWhenItFirstTurnsCritical(t *testing.T) {
 }
 
 func TestWhatCouldNotBeCheckedDoesNotEnd(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	s.run(2*time.Minute, disk)
 	s.result.Err = errors.New("timed out")
 	s.run(time.Hour)
@@ -89,7 +89,7 @@ func TestWhatCouldNotBeCheckedDoesNotEnd(t *testing.T) {
 }
 
 func TestEffectsAreNoIncidentUnlessTheyStay(t *testing.T) {
-	s, app := newSite(t, 3), lasting(refused, 3*time.Minute)
+	s, app := newSimCluster(t, 3), lasting(rejected, 3*time.Minute)
 	s.run(2*time.Minute, down, effect(behind, down))
 	s.run(time.Minute, down, effect(behind, down), effect(app, down))
 	s.run(time.Minute, behind, app)
@@ -102,17 +102,17 @@ func TestEffectsAreNoIncidentUnlessTheyStay(t *testing.T) {
 }
 
 func TestRefusalsAreToldIfNoneOfTheirCausesLasts(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	for i := range 2 {
 		cause := warning("broker-down", fmt.Sprint("broker ", i))
-		s.run(30*time.Second, cause, effect(lasting(refused, time.Duration(60+30*i)*time.Second), cause))
+		s.run(30*time.Second, cause, effect(lasting(rejected, time.Duration(60+30*i)*time.Second), cause))
 	}
 	s.wantShown("began app")
 }
 
 func TestARollingRestartIsNoIncident(t *testing.T) {
 	for _, downFor := range []time.Duration{0, 40 * time.Second} {
-		s := newSite(t, 5)
+		s := newSimCluster(t, 5)
 		for i := range 15 {
 			cause := warning("broker-down", fmt.Sprint("broker ", i%5))
 			s.run(downFor, cause, effect(behind, cause))
@@ -124,7 +124,7 @@ func TestARollingRestartIsNoIncident(t *testing.T) {
 }
 
 func TestShortRestartsOfOneBrokerAreToldOnlyIfTheyGoOn(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	for i := range 9 {
 		s.run(40*time.Second, down)
 		s.restart(s.brokers[2])
@@ -136,7 +136,7 @@ func TestShortRestartsOfOneBrokerAreToldOnlyIfTheyGoOn(t *testing.T) {
 }
 
 func TestRestartsHideNothingElse(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	for i := range 6 {
 		s.restart(s.brokers[i%3])
 		s.run(20*time.Second, disk)
@@ -151,42 +151,42 @@ func TestRestartsHideNothingElse(t *testing.T) {
 
 func TestFlappingIsNeitherSilentNorAFlood(t *testing.T) {
 	for _, c := range [][2]time.Duration{{10, 10}, {10, 50}, {40, 120}, {120, 120}, {90, 900}} {
-		s, on, off := newSite(t, 1), c[0]*time.Second, c[1]*time.Second
+		s, on, off := newSimCluster(t, 1), c[0]*time.Second, c[1]*time.Second
 		for range 6 * time.Hour / (on + off) {
 			s.run(on, disk)
 			s.run(off)
 		}
 		s.run(time.Hour)
-		if n := len(s.shown); n < 2 || n > 6 || s.shown[n-1].Event != Ended {
+		if n := len(s.shown); n < 2 || n > 6 || s.shown[n-1].Event != Resolved {
 			t.Errorf("%v on and %v off: %d messages", on, off, n)
 		}
 	}
 }
 
 func TestManyEqualFindingsAreOneShortMessage(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	var found []health.Finding
 	for i := range 2000 {
 		found = append(found, warning("low-min-isr", fmt.Sprint("topic", i)))
 	}
 	s.run(3*time.Minute, found...)
 	s.run(time.Minute)
-	if len(s.shown) != 2 || len(s.shown[0].Text) > 500 || len(s.history) != 2*(maxAlike+1) {
+	if len(s.shown) != 2 || len(s.shown[0].Text) > 500 || len(s.history) != 2*(maxSimilar+1) {
 		t.Errorf("%d events, and %d messages: %.1000v", len(s.history), len(s.shown), s.shown)
 	}
 }
 
 func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	b := s.brokers[0]
-	b.noAddress = true
+	b.noWebhook = true
 	s.restart(b)
 	s.run(2*time.Minute, disk, down)
 	s.run(time.Minute, disk)
 	if len(s.history) != 3 {
 		t.Errorf("without an address, the history has %+v", s.history)
 	}
-	b.noAddress = false
+	b.noWebhook = false
 	s.restart(b)
 	s.run(2*time.Minute, disk)
 	s.wantShown("began disk")
@@ -195,11 +195,11 @@ func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
 func TestRefusalsOfALostQuorumAreNoNewsWhenItIsBack(t *testing.T) {
 	var c health.Cluster
 	c.Brokers = []private.Broker{{State: "alive"}}
-	c.Nodes = map[int32]private.Node{0: {Refusals: &private.Refusals{Lasting: []private.Refused{
+	c.Nodes = map[int32]private.Node{0: {Refusals: &private.ClientErrors{Lasting: []private.ErrorStreak{
 		{Request: "FindCoordinator", Error: "COORDINATOR_NOT_AVAILABLE", Group: "g", ByCluster: true, ForMs: 100_000},
 	}}}}
-	found := slices.DeleteFunc(health.QuickLook(c, time.Time{}), func(f health.Finding) bool { return f.Group == "" })
-	s := newSite(t, 3)
+	found := slices.DeleteFunc(health.QuickCheck(c, time.Time{}), func(f health.Finding) bool { return f.Group == "" })
+	s := newSimCluster(t, 3)
 	s.controller = nobody
 	s.run(100 * time.Second)
 	s.controller = 0
@@ -210,7 +210,7 @@ func TestRefusalsOfALostQuorumAreNoNewsWhenItIsBack(t *testing.T) {
 }
 
 func TestRareRefusalsDoNotEndWithTheirCount(t *testing.T) {
-	s, rare := newSite(t, 1), lasting(refused, 3*time.Minute)
+	s, rare := newSimCluster(t, 1), lasting(rejected, 3*time.Minute)
 	rare.Pause = 45 * time.Second
 	s.run(time.Minute, rare)
 	s.restart(s.brokers[0])
@@ -221,7 +221,7 @@ func TestRareRefusalsDoNotEndWithTheirCount(t *testing.T) {
 }
 
 func TestDeniedRequestsStayOutOfTheHistory(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	s.run(time.Hour, health.Finding{ID: "requests-denied", Severity: health.Info})
 	s.wantShown()
 	if len(s.history) > 0 {

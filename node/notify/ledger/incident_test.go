@@ -34,7 +34,7 @@ func TestAChangeOfIDSeverityOrBrokersIsNoEnd(t *testing.T) {
 			[]string{"began a", "began a", "ended a,a"},
 		},
 	} {
-		s := newSite(t, 3)
+		s := newSimCluster(t, 3)
 		for range 3 {
 			s.run(3*time.Minute, c.first)
 			s.run(3*time.Minute, c.then)
@@ -50,7 +50,7 @@ func TestAChangeOfIDSeverityOrBrokersIsNoEnd(t *testing.T) {
 }
 
 func TestAWellFilledDiskIsToldEachTimeThatItRunsFull(t *testing.T) {
-	s := newSite(t, 1)
+	s := newSimCluster(t, 1)
 	for range 2 {
 		s.run(time.Hour, disk)
 		s.run(time.Hour, disk, critical("dir-full", "a"), critical("dir-full", "b"))
@@ -59,7 +59,7 @@ func TestAWellFilledDiskIsToldEachTimeThatItRunsFull(t *testing.T) {
 }
 
 func TestAcceptingIsNoEndAndHidesNothingElse(t *testing.T) {
-	s, accepted := newSite(t, 1), disk
+	s, accepted := newSimCluster(t, 1), disk
 	accepted.Accepted = true
 	s.run(2*time.Minute, disk)
 	s.run(time.Hour, accepted)
@@ -74,7 +74,7 @@ func TestAcceptingIsNoEndAndHidesNothingElse(t *testing.T) {
 }
 
 func TestABookWithAnEntryForEachFindingIsContinued(t *testing.T) {
-	s, found := newSite(t, 1), []health.Finding{critical("dir-full", "a"), critical("dir-full", "b"), refused}
+	s, found := newSimCluster(t, 1), []health.Finding{critical("dir-full", "a"), critical("dir-full", "b"), rejected}
 	b := &s.brokers[0].state.Book
 	for _, f := range found {
 		b.Entries = append(b.Entries, &entry{Key: f.Subject, Finding: f, Episode: f.Subject, Told: f.Severity})
@@ -87,7 +87,7 @@ func TestABookWithAnEntryForEachFindingIsContinued(t *testing.T) {
 }
 
 func TestATextSuitsAPhone(t *testing.T) {
-	s, stopped := newSite(t, 1), ofGroup("group-stopped")
+	s, stopped := newSimCluster(t, 1), ofGroup("group-stopped")
 	stopped.Fix = "`kctl group delete g --yes`"
 	s.run(10*time.Minute, stopped, disk)
 	s.run(time.Minute, disk)
@@ -105,7 +105,7 @@ func TestATextSuitsAPhone(t *testing.T) {
 }
 
 func TestALongTextKeepsTheCommandsOfItsFirstFinding(t *testing.T) {
-	s, long := newSite(t, 1), strings.Repeat("x", 900)
+	s, long := newSimCluster(t, 1), strings.Repeat("x", 900)
 	var found []health.Finding
 	for i := range 30 {
 		found = append(found, health.Finding{

@@ -26,22 +26,22 @@ import (
 )
 
 const (
-	patience      = 15 * time.Second // with a majority that does not answer
-	exchangePause = 500 * time.Millisecond
+	majorityTimeout  = 15 * time.Second // with a majority that does not answer
+	exchangeInterval = 500 * time.Millisecond
 	// maxStep bounds the time between two examinations that counts, since nobody looked meanwhile.
 	maxStep = time.Minute
 	// maxIDs bounds the lists of delivered messages and of entered outages.
 	maxIDs = 64
 )
 
-// Options configures a Ledger.
+// Options configures a Tracker.
 type Options struct {
 	Broker             int32
 	Cluster, ClusterID string
-	Unique             string        // differs for each start of each broker; ids begin with it
-	After              time.Duration // karst.notify.after.ms
-	HasAddress         bool
-	Pause              func(failures int) time.Duration // after failed deliveries
+	IDPrefix           string        // differs for each start of each broker; ids begin with it
+	Delay              time.Duration // karst.notify.after.ms
+	HasWebhook         bool
+	Backoff            func(failures int) time.Duration // after failed deliveries
 	Record             func(Change)
 }
 
@@ -52,47 +52,47 @@ type View struct {
 	HasController bool
 	Voters        []int32 // of the metadata log
 	Incarnations  map[int32]string
-	// RefusedHandshake is the TLS error of its connections to another broker, if any.
-	RefusedHandshake string
+	// HandshakeError is the TLS error of its connections to another broker, if any.
+	HandshakeError string
 }
 
 // Status is what brokers send each other in an exchange, in both directions.
 type Status struct {
 	Broker                           int32
-	Ready, HasController, HasAddress bool
+	Ready, HasController, HasWebhook bool
 	Sending                          bool   // it waits for the receiver
 	State                            []byte // as it is stored
 }
 
-// claim is a controller's claim to keep the book.
-type claim struct {
+// ballot is a controller's claim to keep the book.
+type ballot struct {
 	Number uint64
 	Broker int32
 }
 
-func (c claim) compare(d claim) int {
+func (c ballot) compare(d ballot) int {
 	return cmp.Or(cmp.Compare(c.Number, d.Number), cmp.Compare(c.Broker, d.Broker))
 }
 
 // state is what a broker stores. Later releases may only add fields.
 type state struct {
 	ClusterID string
-	Accepted  claim // the highest that the broker has seen
-	Book      book
+	Accepted  ballot // the highest that the broker has seen
+	Book      alertTable
 	Outage    *outage
 	Delivered []string // ids of messages, oldest first
 }
 
-// Ledger is one broker's part. Its owner calls Step about once a second, and after each other call.
+// Tracker is one broker's part. Its owner calls Step about once a second, and after each other call.
 // It is not safe for concurrent use.
-type Ledger struct {
+type Tracker struct {
 	o     Options
 	state state
 	view  View
 	ids   int
 
-	claim        claim // its own; zero unless it is the controller
-	keeps        bool
+	ballot       ballot // its own; zero unless it is the controller
+	ownsTable    bool
 	unshared     bool // the others lack a change of the state
 	nextExchange time.Time
 	aloneSince   time.Time // no exchange has reached a majority since then
@@ -103,53 +103,53 @@ type Ledger struct {
 	lostSince time.Time // it has seen no controller since then
 	nextPoll  time.Time
 
-	courier courier
+	sender sender
 }
 
-// New returns an empty Ledger.
-func New(o Options) *Ledger {
-	return &Ledger{o: o, state: state{ClusterID: o.ClusterID}, courier: courier{refused: map[string]refusals{}}}
+// New returns an empty Tracker.
+func New(o Options) *Tracker {
+	return &Tracker{o: o, state: state{ClusterID: o.ClusterID}, sender: sender{rejected: map[string]rejections{}}}
 }
 
-func (l *Ledger) newID() string {
+func (l *Tracker) newID() string {
 	l.ids++
-	return fmt.Sprintf("%s-%d", l.o.Unique, l.ids)
+	return fmt.Sprintf("%s-%d", l.o.IDPrefix, l.ids)
 }
 
-// revise marks a change of the book that a successor must know. Other changes travel with the next
+// bumpRevision marks a change of the book that a successor must know. Other changes travel with the next
 // one, so that a cluster in which nothing happens writes and sends nothing.
-func (l *Ledger) revise() {
-	l.state.Book.Keeper = l.claim
+func (l *Tracker) bumpRevision() {
+	l.state.Book.Keeper = l.ballot
 	l.state.Book.Revision++
 	l.unshared = true
 }
 
 // Status returns what to send to other brokers. Store its State first.
-func (l *Ledger) Status() Status {
+func (l *Tracker) Status() Status {
 	encoded, _ := json.Marshal(l.state) // fails only for a year above 9999, and Merge refuses nil
 	return Status{
-		Broker: l.o.Broker, Ready: l.view.Ready, HasController: l.view.HasController, HasAddress: l.o.HasAddress,
-		Sending: l.courier.sending != "", State: encoded,
+		Broker: l.o.Broker, Ready: l.view.Ready, HasController: l.view.HasController, HasWebhook: l.o.HasWebhook,
+		Sending: l.sender.sending != "", State: encoded,
 	}
 }
 
 // Merge takes what is newer from a Status.State: another broker's, or the stored one.
-func (l *Ledger) Merge(encoded []byte) error {
+func (l *Tracker) Merge(encoded []byte) error {
 	_, err := l.merge(encoded)
 	return err
 }
 
-func (l *Ledger) merge(encoded []byte) (accepted claim, _ error) {
+func (l *Tracker) merge(encoded []byte) (accepted ballot, _ error) {
 	var other state
 	s := &l.state
 	if err := json.Unmarshal(encoded, &other); err != nil {
-		return claim{}, err
+		return ballot{}, err
 	}
 	if other.ClusterID != s.ClusterID || slices.Contains(other.Book.Entries, nil) {
-		return claim{}, errors.New("the alert state is corrupt, or belongs to another cluster")
+		return ballot{}, errors.New("the alert state is corrupt, or belongs to another cluster")
 	}
 	if other.Accepted.compare(s.Accepted) > 0 {
-		s.Accepted, l.keeps = other.Accepted, false
+		s.Accepted, l.ownsTable = other.Accepted, false
 	}
 	if cmp.Or(other.Book.Keeper.compare(s.Book.Keeper), cmp.Compare(other.Book.Revision, s.Book.Revision)) > 0 {
 		s.Book = other.Book
@@ -170,87 +170,87 @@ func appendID(ids []string, id string) []string {
 	return append(ids[max(0, len(ids)+1-maxIDs):], id)
 }
 
-// Examined takes the result of an examination. Step enters it if this broker is the controller.
-func (l *Ledger) Examined(r health.Result) { l.result = &r }
+// RecordResult takes the result of an examination. Step enters it if this broker is the controller.
+func (l *Tracker) RecordResult(r health.Result) { l.result = &r }
 
 // Step lets the time pass. If it returns true, the caller sends Status to all other brokers, and
-// gives their answers to Exchanged before the next Step.
-func (l *Ledger) Step(now time.Time, v View) (exchange bool) {
+// gives their answers to FinishExchange before the next Step.
+func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
 	l.view = v
 	switch {
 	case !v.Ready || !v.IsController:
-		l.claim, l.keeps, l.result, l.aloneSince = claim{}, false, nil, time.Time{}
-	case l.claim == claim{} || l.claim != l.state.Accepted:
-		l.claim = claim{l.state.Accepted.Number + 1, l.o.Broker}
-		l.state.Accepted, l.unshared = l.claim, true
-	case l.keeps:
-		l.keep(now)
+		l.ballot, l.ownsTable, l.result, l.aloneSince = ballot{}, false, nil, time.Time{}
+	case l.ballot == ballot{} || l.ballot != l.state.Accepted:
+		l.ballot = ballot{l.state.Accepted.Number + 1, l.o.Broker}
+		l.state.Accepted, l.unshared = l.ballot, true
+	case l.ownsTable:
+		l.updateTable(now)
 	}
 	polls := l.watchController(now)
 	if now.Before(l.nextExchange) {
 		return false
 	}
-	exchange = l.unshared || polls || l.keeps && l.Owes() && l.courier.isFree(now)
+	exchange = l.unshared || polls || l.ownsTable && l.HasPending() && l.sender.isFree(now)
 	l.unshared = false
 	return exchange
 }
 
-// keep brings the book up to date.
-func (l *Ledger) keep(now time.Time) {
-	l.enterOutage(now)
+// updateTable brings the book up to date.
+func (l *Tracker) updateTable(now time.Time) {
+	l.recordOutage(now)
 	if l.result != nil {
 		l.observe(now, min(max(now.Sub(l.observed), 0), maxStep), *l.result)
 		l.result, l.observed = nil, now
 	}
 	if b := &l.state.Book; slices.ContainsFunc(b.Outbox, l.state.isDelivered) {
 		b.Outbox = slices.DeleteFunc(b.Outbox, l.state.isDelivered)
-		l.revise()
+		l.bumpRevision()
 	}
 	l.compose(now)
 }
 
-// Unshared reports whether a broker that stops should send its Status to the others once more.
-func (l *Ledger) Unshared() bool { return l.unshared }
+// HasUnsharedChanges reports whether a broker that stops should send its Status to the others once more.
+func (l *Tracker) HasUnsharedChanges() bool { return l.unshared }
 
-// Exchanged takes the answers of the brokers that were reached. If it returns a Delivery, the caller
-// makes that attempt, and reports it to Attempted.
-func (l *Ledger) Exchanged(now time.Time, answers []Status) *Delivery {
+// FinishExchange takes the answers of the brokers that were reached. If it returns a Delivery, the caller
+// makes that attempt, and reports it to FinishDelivery.
+func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
 	shared, agree := l.state.Outage, []int32{l.o.Broker}
-	for _, a := range answers {
-		if accepted, err := l.merge(a.State); err == nil && accepted == l.claim {
+	for _, a := range responses {
+		if accepted, err := l.merge(a.State); err == nil && accepted == l.ballot {
 			agree = append(agree, a.Broker)
 		}
 	}
 	switch {
 	case !l.view.HasController:
-		if !l.tellsOutage(now, answers) || l.state.Outage != shared {
+		if !l.reportsOutage(now, responses) || l.state.Outage != shared {
 			return nil
 		}
-	case l.claim == claim{} || l.claim != l.state.Accepted:
+	case l.ballot == ballot{} || l.ballot != l.state.Accepted:
 		return nil
-	case !l.mayGoOn(now, agree):
-		l.unshared, l.nextExchange = true, now.Add(exchangePause)
+	case !l.mayProceed(now, agree):
+		l.unshared, l.nextExchange = true, now.Add(exchangeInterval)
 		return nil
-	case !l.keeps:
-		l.keeps, l.observed = true, now
-		l.revise()
-		return nil
-	}
-	if slices.ContainsFunc(answers, func(a Status) bool { return a.Sending }) {
-		l.nextExchange = now.Add(exchangePause)
+	case !l.ownsTable:
+		l.ownsTable, l.observed = true, now
+		l.bumpRevision()
 		return nil
 	}
-	return l.courier.next(now, l.waiting())
+	if slices.ContainsFunc(responses, func(a Status) bool { return a.Sending }) {
+		l.nextExchange = now.Add(exchangeInterval)
+		return nil
+	}
+	return l.sender.next(now, l.waiting())
 }
 
-// mayGoOn reports whether the brokers that agree are a majority, or the controller has waited for
+// mayProceed reports whether the brokers that agree are a majority, or the controller has waited for
 // one long enough.
-func (l *Ledger) mayGoOn(now time.Time, agree []int32) bool {
+func (l *Tracker) mayProceed(now time.Time, agree []int32) bool {
 	votes := slices.DeleteFunc(agree, func(id int32) bool { return !slices.Contains(l.view.Voters, id) })
 	if 2*len(votes) > len(l.view.Voters) {
 		l.aloneSince = time.Time{}
 		return true
 	}
 	l.aloneSince = cmp.Or(l.aloneSince, now)
-	return now.Sub(l.aloneSince) >= patience
+	return now.Sub(l.aloneSince) >= majorityTimeout
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// toldInOrder checks that each finding's messages are one beginning and then one end, and that only
+// checkMessageOrder checks that each finding's messages are one beginning and then one end, and that only
 // the given ids came twice. A lost quorum may recur. It returns the subjects.
-func (s *site) toldInOrder(mayRepeat map[string]bool) map[string]Event {
+func (s *simCluster) checkMessageOrder(mayRepeat map[string]bool) map[string]Event {
 	s.Helper()
 	last, texts := map[string]Event{}, map[string]string{}
 	for _, m := range s.shown {
@@ -26,48 +26,48 @@ func (s *site) toldInOrder(mayRepeat map[string]bool) map[string]Event {
 		texts[m.ID] = m.Text
 		for _, f := range m.Findings {
 			before := last[f.Subject]
-			if (m.Event == Ended) != (before == Began) || before == Ended && f.ID != "no-controller" {
+			if (m.Event == Resolved) != (before == Fired) || before == Resolved && f.ID != "no-controller" {
 				s.Errorf("%s: %q follows %q", f.Subject, m.Event, before)
 			}
 			last[f.Subject] = m.Event
 		}
 	}
 	for subject, event := range last {
-		if event != Ended {
+		if event != Resolved {
 			s.Errorf("the end of %s is lost", subject)
 		}
 	}
 	return last
 }
 
-// story breaks a site at random.
-type story struct {
-	*site
+// scenario breaks a site at random.
+type scenario struct {
+	*simCluster
 	*rand.Rand
 	crashes   bool
 	mayRepeat map[string]bool
 }
 
 // kill allows the repetition of the one message whose delivery only that broker may know of.
-func (s story) kill(b *broker) {
-	s.mayRepeat[b.courier.sending] = true
+func (s scenario) kill(b *broker) {
+	s.mayRepeat[b.sender.sending] = true
 	if n := len(b.state.Delivered); n > 0 && s.controller == b.id {
 		s.mayRepeat[b.state.Delivered[n-1]] = true
 	}
 	s.crash(b)
 }
 
-func (s story) up() []*broker {
-	return slices.DeleteFunc(slices.Clone(s.brokers), func(b *broker) bool { return b.Ledger == nil })
+func (s scenario) up() []*broker {
+	return slices.DeleteFunc(slices.Clone(s.brokers), func(b *broker) bool { return b.Tracker == nil })
 }
 
-func (s story) disturb() {
+func (s scenario) disturb() {
 	canSpare := 2*(len(s.up())-1) > len(s.brokers) || len(s.brokers) == 1
 	switch b, dice := s.brokers[s.IntN(len(s.brokers))], s.IntN(20); {
-	case b.Ledger == nil && dice < 10:
+	case b.Tracker == nil && dice < 10:
 		b.skew = time.Duration(s.IntN(200)-100) * time.Hour
 		s.start(b)
-	case b.Ledger == nil:
+	case b.Tracker == nil:
 	case dice == 0 && canSpare && s.crashes:
 		s.kill(b)
 	case dice == 1 && canSpare:
@@ -81,9 +81,9 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 	repeats := 0
 	for seed := range uint64(36) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			s := story{newSite(t, int32(1+seed%3*2)), rand.New(rand.NewPCG(seed, 0)), seed%2 == 0, map[string]bool{}}
+			s := scenario{newSimCluster(t, int32(1+seed%3*2)), rand.New(rand.NewPCG(seed, 0)), seed%2 == 0, map[string]bool{}}
 			receiverIsUp := true
-			s.answer = func(Message) (Outcome, time.Duration) {
+			s.respond = func(Message) (Outcome, time.Duration) {
 				if !receiverIsUp || s.IntN(4) == 0 {
 					return Failed + Outcome(s.IntN(2)), time.Duration(s.IntN(5)) * time.Second
 				}
@@ -106,13 +106,13 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 			}
 			s.between, s.controller, receiverIsUp = nil, 0, true
 			for _, b := range s.brokers {
-				if b.Ledger == nil {
+				if b.Tracker == nil {
 					s.start(b)
 				}
 			}
 			s.run(10 * time.Minute)
-			if told := s.toldInOrder(s.mayRepeat); len(told) != problems {
-				t.Errorf("told: %v", told)
+			if alerted := s.checkMessageOrder(s.mayRepeat); len(alerted) != problems {
+				t.Errorf("told: %v", alerted)
 			}
 			changes := slices.DeleteFunc(s.history, func(c Change) bool { return c.Finding.ID != "sync-overdue" })
 			if !s.crashes && len(changes) != 2*problems {
@@ -127,19 +127,19 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 }
 
 func TestAControllerWaitsForAMajorityButNotForEver(t *testing.T) {
-	s, app := newSite(t, 3), lasting(refused, time.Minute)
+	s, app := newSimCluster(t, 3), lasting(rejected, time.Minute)
 	s.brokers[0].cutOff = true
 	s.run(20*time.Second, app)
 	s.wantShown()
-	s.run(patience, app)
+	s.run(majorityTimeout, app)
 	s.wantShown("began app")
 }
 
 func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
-	for name, meanwhile := range map[string]func(*site){
-		"nothing else":            func(*site) {},
-		"the first survivor dies": func(s *site) { s.crash(s.brokers[3]) },
-		"both restart": func(s *site) {
+	for name, meanwhile := range map[string]func(*simCluster){
+		"nothing else":            func(*simCluster) {},
+		"the first survivor dies": func(s *simCluster) { s.crash(s.brokers[3]) },
+		"both restart": func(s *simCluster) {
 			s.restart(s.brokers[3])
 			s.restart(s.brokers[4])
 			s.controller = nobody
@@ -147,8 +147,8 @@ func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
 	} {
 		for _, outcome := range []Outcome{Delivered, Failed} {
 			t.Run(fmt.Sprint(name, outcome), func(t *testing.T) {
-				s, want := newSite(t, 5), []string{"began the cluster", "ended the cluster"}
-				s.receiverAnswers(outcome)
+				s, want := newSimCluster(t, 5), []string{"began the cluster", "ended the cluster"}
+				s.webhookResponds(outcome)
 				for _, b := range s.brokers[:3] {
 					s.crash(b)
 				}
@@ -163,7 +163,7 @@ func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
 				s.start(s.brokers[1])
 				s.controller = 0
 				s.run(time.Minute)
-				s.receiverAnswers(Delivered)
+				s.webhookResponds(Delivered)
 				s.run(time.Minute)
 				s.wantShown(want...)
 				if len(s.history) != 2 || s.history[0].Episode != s.history[1].Episode {
@@ -175,7 +175,7 @@ func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
 }
 
 func TestALostQuorumEndsTogetherWithItsCause(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	s.run(2*time.Minute, down)
 	s.controller = nobody
 	s.run(2 * time.Minute)
@@ -187,8 +187,8 @@ func TestALostQuorumEndsTogetherWithItsCause(t *testing.T) {
 }
 
 func TestASurvivorWithTheAddressSpeaks(t *testing.T) {
-	s := newSite(t, 5)
-	s.brokers[0].noAddress = true
+	s := newSimCluster(t, 5)
+	s.brokers[0].noWebhook = true
 	s.restart(s.brokers[0])
 	s.controller = nobody
 	s.run(50 * time.Second)
@@ -198,12 +198,12 @@ func TestASurvivorWithTheAddressSpeaks(t *testing.T) {
 }
 
 func TestABrokerWhosePeersHaveAControllerIsSilent(t *testing.T) {
-	s := newSite(t, 3)
+	s := newSimCluster(t, 3)
 	s.controller = 1
 	s.run(time.Minute)
 	b := s.brokers[0]
 	for now := s.now; now.Sub(s.now) < 5*time.Minute; now = now.Add(time.Second) {
-		if b.Step(now, View{Ready: true}) && b.Exchanged(now, s.exchange(b)) != nil {
+		if b.Step(now, View{Ready: true}) && b.FinishExchange(now, s.exchange(b)) != nil {
 			t.Fatal("it tells of a lost quorum")
 		}
 	}

@@ -16,8 +16,8 @@ type Event string
 
 // The events.
 const (
-	Began     Event = "began"
-	Ended     Event = "ended"
+	Fired     Event = "began"
+	Resolved  Event = "ended"
 	Test      Event = "test"
 	Heartbeat Event = "heartbeat"
 )
@@ -58,15 +58,15 @@ type Finding struct {
 	Incident string `json:"incident,omitempty"`
 }
 
-func (m Message) names(id string) bool {
+func (m Message) hasFinding(id string) bool {
 	return slices.ContainsFunc(m.Findings, func(f Finding) bool { return f.ID == id })
 }
 
 func (m Message) overlaps(other Message) bool {
-	return slices.ContainsFunc(other.Findings, func(f Finding) bool { return m.names(f.ID) })
+	return slices.ContainsFunc(other.Findings, func(f Finding) bool { return m.hasFinding(f.ID) })
 }
 
-func (l *Ledger) newMessage(now time.Time, event Event) Message {
+func (l *Tracker) newMessage(now time.Time, event Event) Message {
 	return Message{
 		ID: l.newID(), Event: event, Cluster: l.o.Cluster, ClusterID: l.o.ClusterID,
 		Time: now.UTC().Truncate(time.Second), Findings: []Finding{},
@@ -75,7 +75,7 @@ func (l *Ledger) newMessage(now time.Time, event Event) Message {
 
 // quoted writes a name outside the code block.
 func quoted(name string) string {
-	return "`" + clip(inert(strings.ReplaceAll(name, "`", "'")), maxName) + "`"
+	return "`" + clip(sanitize(strings.ReplaceAll(name, "`", "'")), maxName) + "`"
 }
 
 func (m Message) cluster() string { return "Karst cluster " + quoted(cmp.Or(m.Cluster, m.ClusterID)) }
@@ -85,21 +85,21 @@ func (m Message) heading() string {
 }
 
 // TestMessage returns the message of `kctl notify test`.
-func (l *Ledger) TestMessage(now time.Time) Message {
+func (l *Tracker) TestMessage(now time.Time) Message {
 	m := l.newMessage(now, Test)
 	m.Text = m.heading() + fmt.Sprintf("this is a test message from broker %d.", l.o.Broker)
 	return m
 }
 
-// SignOfLife returns the message for the heartbeat's address.
-func (l *Ledger) SignOfLife(now time.Time) Message {
+// HeartbeatMessage returns the message for the heartbeat's address.
+func (l *Tracker) HeartbeatMessage(now time.Time) Message {
 	m := l.newMessage(now, Heartbeat)
 	m.Text = m.heading() + fmt.Sprintf("broker %d is the controller, and has run the health checks.", l.o.Broker)
 	return m
 }
 
-// listed returns the entry's present findings for a message, without their details.
-func (e *entry) listed() (all []Finding) {
+// messageFindings returns the entry's present findings for a message, without their details.
+func (e *entry) messageFindings() (all []Finding) {
 	f := e.Finding
 	for _, subject := range append([]string{f.Subject}, e.Others...) {
 		all = append(all, Finding{
@@ -111,42 +111,42 @@ func (e *entry) listed() (all []Finding) {
 	return all
 }
 
-// noteTelling remembers what a beginning has said.
-func (e *entry) noteTelling() {
-	e.ToldGravity = e.Finding.Gravity()
-	for _, f := range e.listed() {
+// recordFired remembers what a beginning has said.
+func (e *entry) recordFired() {
+	e.ToldGravity = e.Finding.Urgency()
+	for _, f := range e.messageFindings() {
 		same := func(old Finding) bool { return old.ID == f.ID && old.Subject == f.Subject }
 		e.Named = append(slices.DeleteFunc(e.Named, same), f)
 	}
 }
 
 // message tells the beginnings or the ends of incidents.
-func (l *Ledger) message(now time.Time, event Event, entries []*entry, effects []string) Message {
+func (l *Tracker) message(now time.Time, event Event, entries []*entry, effects []string) Message {
 	m := l.newMessage(now, event)
 	m.Effects = effects
 	for i, e := range entries {
-		listed := e.listed()
-		if event == Ended && len(e.Named) > 0 {
+		listed := e.messageFindings()
+		if event == Resolved && len(e.Named) > 0 {
 			listed = e.Named
-		} else if event == Began && i < maxDetailed {
-			listed[0].Evidence, listed[0].Fix = e.whole().Evidence, e.Finding.Fix
+		} else if event == Fired && i < maxDetailed {
+			listed[0].Evidence, listed[0].Fix = e.withOtherSubjects().Evidence, e.Finding.Fix
 		}
 		m.Findings = append(m.Findings, listed...)
 	}
-	if event == Began {
-		m.Text = l.beginningText(m, entries)
+	if event == Fired {
+		m.Text = l.firedText(m, entries)
 	} else {
-		m.Text = l.endText(m, entries)
+		m.Text = l.resolvedText(m, entries)
 	}
 	return m
 }
 
-// bare returns the message without any text that a user may have chosen.
-func (m Message) bare() Message {
+// minimal returns the message without any text that a user may have chosen.
+func (m Message) minimal() Message {
 	all, ids := m.Findings, []string(nil)
 	m.Findings = nil
 	for _, f := range all {
-		if !m.names(f.ID) {
+		if !m.hasFinding(f.ID) {
 			ids = append(ids, f.ID)
 			m.Findings = append(m.Findings, Finding{ID: f.ID, Severity: f.Severity, Since: f.Since, Incident: f.Incident})
 		}
@@ -163,9 +163,9 @@ var lookalikes = strings.NewReplacer(
 	"@", "＠", "<", "‹", ">", "›", "&", "＆", "``", "ˋˋ", "://", ":∕∕", "](", "]（",
 )
 
-// inert makes one line of a text, in which a chat finds nothing to act on. It is applied to whole
+// sanitize makes one line of a text, in which a chat finds nothing to act on. It is applied to whole
 // texts, since a finding does not say which of its words a user has chosen.
-func inert(text string) string {
+func sanitize(text string) string {
 	return lookalikes.Replace(strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
 			return ' '

@@ -15,8 +15,8 @@ import (
 
 const (
 	// minOutage is longer than an election takes.
-	minOutage = 10 * time.Second
-	pollPause = 2 * time.Second
+	minOutage    = 10 * time.Second
+	pollInterval = 2 * time.Second
 )
 
 // outage is a time without a controller. It never changes: one with a message, and another ID,
@@ -53,7 +53,7 @@ func (s *state) mergeOutage(other *outage) {
 
 // watchController reports whether to ask the other brokers now: to learn whether they have a
 // controller, or to bring an outage to it.
-func (l *Ledger) watchController(now time.Time) (polls bool) {
+func (l *Tracker) watchController(now time.Time) (polls bool) {
 	if l.view.HasController || !l.view.Ready {
 		l.lostSince, polls = time.Time{}, l.view.Ready && l.state.isOpen(l.state.Outage)
 	} else {
@@ -63,54 +63,54 @@ func (l *Ledger) watchController(now time.Time) (polls bool) {
 	if !polls || now.Before(l.nextPoll) {
 		return false
 	}
-	l.nextPoll = now.Add(pollPause)
+	l.nextPoll = now.Add(pollInterval)
 	return true
 }
 
-// tellsOutage reports whether this broker speaks for a cluster without a controller, and if so
+// reportsOutage reports whether this broker speaks for a cluster without a controller, and if so
 // notes the outage.
-func (l *Ledger) tellsOutage(now time.Time, answers []Status) bool {
-	if slices.ContainsFunc(answers, func(a Status) bool { return a.HasController }) {
+func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
+	if slices.ContainsFunc(responses, func(a Status) bool { return a.HasController }) {
 		l.lostSince = time.Time{} // this broker alone is cut off, which that controller tells
 	}
-	speaksFirst := func(a Status) bool {
-		if a.HasAddress != l.o.HasAddress {
-			return a.Ready && a.HasAddress
+	hasPriority := func(a Status) bool {
+		if a.HasWebhook != l.o.HasWebhook {
+			return a.Ready && a.HasWebhook
 		}
 		return a.Ready && a.Broker < l.o.Broker
 	}
 	lasted := now.Sub(l.lostSince)
-	if l.lostSince.IsZero() || lasted < minOutage || slices.ContainsFunc(answers, speaksFirst) {
+	if l.lostSince.IsZero() || lasted < minOutage || slices.ContainsFunc(responses, hasPriority) {
 		return false
 	}
 	var reached []int32
-	for _, a := range answers {
+	for _, a := range responses {
 		reached = append(reached, a.Broker)
 	}
-	s, f := &l.state, health.LostQuorum(l.o.Broker, reached, lasted, l.view.RefusedHandshake)
+	s, f := &l.state, health.LostQuorumFinding(l.o.Broker, reached, lasted, l.view.HandshakeError)
 	if !s.isOpen(s.Outage) {
 		s.Outage, l.unshared = &outage{ID: l.newID(), Entry: entry{Key: keyOf(f), Finding: f}}, true
 		l.begin(now, &s.Outage.Entry)
 	}
 	e, earlier := s.Outage.Entry, s.Book.entry(keyOf(f))
-	if l.o.HasAddress && s.Outage.Message == nil && lasted >= l.o.After && !s.standsTold(earlier) {
+	if l.o.HasWebhook && s.Outage.Message == nil && lasted >= l.o.Delay && !s.isDeliveredAsFiring(earlier) {
 		e.Finding = f
-		m := l.message(now, Began, []*entry{&e}, nil)
+		m := l.message(now, Fired, []*entry{&e}, nil)
 		s.Outage, l.unshared = &outage{ID: m.ID, Entry: e, Message: &m}, true
 	}
 	return true
 }
 
-// standsTold reports whether the last that the receiver has heard of a finding is its beginning.
-func (s *state) standsTold(e *entry) bool {
+// isDeliveredAsFiring reports whether the last that the receiver has heard of a finding is its beginning.
+func (s *state) isDeliveredAsFiring(e *entry) bool {
 	return e != nil && e.Told != "" && !slices.ContainsFunc(s.Book.Outbox, func(m Message) bool {
-		return !s.isDelivered(m) && m.names(e.Finding.ID)
+		return !s.isDelivered(m) && m.hasFinding(e.Finding.ID)
 	})
 }
 
-// enterOutage enters the open outage into the book. The next examination ends it, so that one
+// recordOutage enters the open outage into the book. The next examination ends it, so that one
 // message tells this end and the return of the brokers.
-func (l *Ledger) enterOutage(now time.Time) {
+func (l *Tracker) recordOutage(now time.Time) {
 	b, o := &l.state.Book, l.state.Outage
 	if !l.state.isOpen(o) {
 		return
@@ -123,10 +123,10 @@ func (l *Ledger) enterOutage(now time.Time) {
 		l.end(now, e)
 	}
 	e.Finding, e.Episode, e.Since, e.Gone = o.Entry.Finding, o.Entry.Episode, o.Entry.Since, 0
-	l.revise()
+	l.bumpRevision()
 	if o.Message != nil && e.Told == "" {
 		e.Told, e.Tellings, b.Outbox = e.Finding.Severity, e.Tellings+1, append(b.Outbox, *o.Message)
-		e.noteTelling()
+		e.recordFired()
 	}
 	b.Outages = appendID(b.Outages, o.ID)
 }

@@ -10,17 +10,17 @@ import (
 )
 
 func TestTheRateAndTheQueueMergeButLoseNothing(t *testing.T) {
-	for outcome, most := range map[Outcome]int{Delivered: 36, Failed: maxOutbox + 3, Refused: maxOutbox + 3} {
-		s := newSite(t, 1)
-		s.receiverAnswers(outcome)
+	for outcome, most := range map[Outcome]int{Delivered: 36, Failed: maxOutbox + 3, Rejected: maxOutbox + 3} {
+		s := newSimCluster(t, 1)
+		s.webhookResponds(outcome)
 		for i := range 60 {
 			s.run(10*time.Second, lasting(warning("clients-refused", fmt.Sprint(i)), time.Minute))
 		}
 		s.run(2 * time.Hour)
-		s.receiverAnswers(Delivered)
+		s.webhookResponds(Delivered)
 		s.run(5 * time.Minute)
-		if told := s.toldInOrder(nil); len(told) != 60 || len(s.shown) > most {
-			t.Errorf("outcome %d: %d messages tell of %d findings", outcome, len(s.shown), len(told))
+		if alerted := s.checkMessageOrder(nil); len(alerted) != 60 || len(s.shown) > most {
+			t.Errorf("outcome %d: %d messages tell of %d findings", outcome, len(s.shown), len(alerted))
 		}
 	}
 }
@@ -30,10 +30,10 @@ func TestARefusedMessageBlocksNoOther(t *testing.T) {
 		"poison":          {"began disk", "began ", "began broker 2"},
 		"clients-refused": {"began disk", "began broker 2"},
 	} {
-		s, poison := newSite(t, 1), warning("clients-refused", "poison")
-		s.answer = func(m Message) (Outcome, time.Duration) {
+		s, poison := newSimCluster(t, 1), warning("clients-refused", "poison")
+		s.respond = func(m Message) (Outcome, time.Duration) {
 			if strings.Contains(m.Text, word) {
-				return Refused, 0
+				return Rejected, 0
 			}
 			return Delivered, 0
 		}
@@ -41,7 +41,7 @@ func TestARefusedMessageBlocksNoOther(t *testing.T) {
 		s.run(5*time.Minute, poison, disk)
 		s.run(5*time.Minute, poison, disk, down)
 		s.wantShown(want...)
-		if s.brokers[0].Owes() {
+		if s.brokers[0].HasPending() {
 			t.Errorf("a message with %q waits for ever", word)
 		}
 	}
@@ -50,7 +50,7 @@ func TestARefusedMessageBlocksNoOther(t *testing.T) {
 func TestNamesMeanNothingToAChat(t *testing.T) {
 	const name = "```\n@channel <!here> <@U1> <users/all> &#64;all [a](https://a.test) \u202e\u2028\xff *b* `````"
 	for _, n := range []int{1, 5, 60} {
-		s := newSite(t, 1)
+		s := newSimCluster(t, 1)
 		s.brokers[0].o.Cluster = name
 		var found []health.Finding
 		for i := range n {

@@ -13,8 +13,8 @@ import (
 
 const nobody = -1
 
-// site runs the ledgers of some brokers, and a receiver, in steps of a second.
-type site struct {
+// simCluster runs the ledgers of some brokers, and a receiver, in steps of a second.
+type simCluster struct {
 	*testing.T
 	now          time.Time
 	after        time.Duration
@@ -24,8 +24,8 @@ type site struct {
 	starts       int
 
 	result health.Result // of the examinations, one in ten seconds
-	// answer is the receiver. It shows a message when it gets it, and answers after a delay.
-	answer func(Message) (Outcome, time.Duration)
+	// respond is the receiver. It shows a message when it gets it, and answers after a delay.
+	respond func(Message) (Outcome, time.Duration)
 	// between runs before each call from one broker to another.
 	between func(from *broker)
 
@@ -34,20 +34,20 @@ type site struct {
 }
 
 type broker struct {
-	*Ledger // nil while it is down
-	id      int32
-	skew    time.Duration
-	stored  []byte
+	*Tracker // nil while it is down
+	id       int32
+	skew     time.Duration
+	stored   []byte
 
-	noAddress, cutOff bool
+	noWebhook, cutOff bool
 
-	answerAt time.Time // zero unless it waits for the receiver
-	outcome  Outcome
+	respondAt time.Time // zero unless it waits for the receiver
+	outcome   Outcome
 }
 
-func newSite(t *testing.T, brokers int32) *site {
-	s := &site{T: t, now: time.Unix(1_800_000_000, 0), after: time.Minute, incarnations: map[int32]string{}}
-	s.receiverAnswers(Delivered)
+func newSimCluster(t *testing.T, brokers int32) *simCluster {
+	s := &simCluster{T: t, now: time.Unix(1_800_000_000, 0), after: time.Minute, incarnations: map[int32]string{}}
+	s.webhookResponds(Delivered)
 	for id := range brokers {
 		s.brokers = append(s.brokers, &broker{id: id, skew: time.Duration(id%3-1) * 50 * time.Hour})
 		s.start(s.brokers[id])
@@ -56,16 +56,16 @@ func newSite(t *testing.T, brokers int32) *site {
 	return s
 }
 
-func (s *site) receiverAnswers(o Outcome) {
-	s.answer = func(Message) (Outcome, time.Duration) { return o, 0 }
+func (s *simCluster) webhookResponds(o Outcome) {
+	s.respond = func(Message) (Outcome, time.Duration) { return o, 0 }
 }
 
-func (s *site) start(b *broker) {
+func (s *simCluster) start(b *broker) {
 	s.starts++
 	s.incarnations[b.id] = fmt.Sprint(s.starts)
-	b.Ledger = New(Options{
-		Broker: b.id, Cluster: "main", ClusterID: "id", Unique: fmt.Sprint(s.starts), After: s.after,
-		HasAddress: !b.noAddress, Pause: func(n int) time.Duration { return time.Second << min(n, 4) },
+	b.Tracker = New(Options{
+		Broker: b.id, Cluster: "main", ClusterID: "id", IDPrefix: fmt.Sprint(s.starts), Delay: s.after,
+		HasWebhook: !b.noWebhook, Backoff: func(n int) time.Duration { return time.Second << min(n, 4) },
 		Record: func(c Change) { s.history = append(s.history, c) },
 	})
 	if b.stored != nil {
@@ -73,65 +73,65 @@ func (s *site) start(b *broker) {
 	}
 }
 
-func (s *site) must(err error) {
+func (s *simCluster) must(err error) {
 	if err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *site) crash(b *broker) {
-	b.Ledger, b.answerAt = nil, time.Time{}
+func (s *simCluster) crash(b *broker) {
+	b.Tracker, b.respondAt = nil, time.Time{}
 	if s.controller == b.id {
 		s.controller = nobody
 	}
 }
 
 // stop does what notify.Service.Run does at its end.
-func (s *site) stop(b *broker) {
-	if !b.answerAt.IsZero() {
-		b.Attempted(s.now.Add(b.skew), b.outcome)
+func (s *simCluster) stop(b *broker) {
+	if !b.respondAt.IsZero() {
+		b.FinishDelivery(s.now.Add(b.skew), b.outcome)
 	}
-	if b.Unshared() {
+	if b.HasUnsharedChanges() {
 		s.exchange(b)
 	}
 	s.crash(b)
 }
 
-func (s *site) restart(b *broker) {
+func (s *simCluster) restart(b *broker) {
 	s.stop(b)
 	s.controller = (b.id + 1) % int32(len(s.brokers))
 	s.start(b)
 }
 
-func (s *site) exchange(b *broker) (answers []Status) {
+func (s *simCluster) exchange(b *broker) (responses []Status) {
 	b.stored = b.Status().State
 	for _, peer := range s.brokers {
 		if s.between != nil {
 			s.between(b)
 		}
-		if b.Ledger != nil && peer != b && peer.Ledger != nil && !b.cutOff && !peer.cutOff {
+		if b.Tracker != nil && peer != b && peer.Tracker != nil && !b.cutOff && !peer.cutOff {
 			s.must(peer.Merge(b.stored))
 			a := peer.Status()
-			peer.stored, answers = a.State, append(answers, a)
+			peer.stored, responses = a.State, append(responses, a)
 		}
 	}
-	return answers
+	return responses
 }
 
 // run lets time pass, in which the examinations find some findings.
-func (s *site) run(d time.Duration, found ...health.Finding) {
+func (s *simCluster) run(d time.Duration, found ...health.Finding) {
 	s.result.Findings = found
 	for range d / time.Second {
 		s.now = s.now.Add(time.Second)
 		for _, b := range s.brokers {
-			if b.Ledger != nil {
+			if b.Tracker != nil {
 				s.step(b)
 			}
 		}
 	}
 }
 
-func (s *site) step(b *broker) {
+func (s *simCluster) step(b *broker) {
 	now := s.now.Add(b.skew)
 	v := View{Ready: true, IsController: s.controller == b.id, HasController: s.controller != nobody && !b.cutOff}
 	if v.IsController {
@@ -140,23 +140,23 @@ func (s *site) step(b *broker) {
 	}
 	if v.IsController && s.now.Unix()%10 == 0 {
 		s.result.Began = now
-		b.Examined(s.result)
+		b.RecordResult(s.result)
 	}
-	if !b.answerAt.IsZero() && !s.now.Before(b.answerAt) {
-		b.answerAt = time.Time{}
-		b.Attempted(now, b.outcome)
+	if !b.respondAt.IsZero() && !s.now.Before(b.respondAt) {
+		b.respondAt = time.Time{}
+		b.FinishDelivery(now, b.outcome)
 	}
 	for rounds := 0; b.Step(now, v); rounds++ {
 		if rounds > 10 {
 			s.Fatal("a broker exchanges without a pause")
 		}
-		answers := s.exchange(b)
-		if b.Ledger == nil {
+		responses := s.exchange(b)
+		if b.Tracker == nil {
 			return
 		}
-		if d := b.Exchanged(now, answers); d != nil {
-			outcome, delay := s.answer(d.Message)
-			b.outcome, b.answerAt = outcome, s.now.Add(delay)
+		if d := b.FinishExchange(now, responses); d != nil {
+			outcome, delay := s.respond(d.Message)
+			b.outcome, b.respondAt = outcome, s.now.Add(delay)
 			if outcome == Delivered {
 				s.shown = append(s.shown, d.Message)
 			}
@@ -165,7 +165,7 @@ func (s *site) step(b *broker) {
 }
 
 // wantShown checks the messages since the last call, each as "began SUBJECT,SUBJECT".
-func (s *site) wantShown(want ...string) []Message {
+func (s *simCluster) wantShown(want ...string) []Message {
 	s.Helper()
 	var got []string
 	for _, m := range s.shown {

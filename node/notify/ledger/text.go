@@ -16,26 +16,26 @@ import (
 
 // item is a finding in a text, or several equal ones.
 type item struct {
-	title         string
-	evidence, fix string // left out if there is no room
-	look, accept  string // commands
+	title           string
+	evidence, fix   string // left out if there is no room
+	inspect, accept string // commands
 }
 
-func (l *Ledger) beginningText(m Message, entries []*entry) string {
+func (l *Tracker) firedText(m Message, entries []*entry) string {
 	var found []health.Finding
 	others := map[string][]string{}
 	for _, e := range entries {
-		f := e.whole()
+		f := e.withOtherSubjects()
 		f.Severity, f.Cause = cmp.Or(e.Told, f.Severity), ""
-		found, others[f.Key()] = append(found, f), e.Others
+		found, others[f.IncidentKey()] = append(found, f), e.Others
 	}
-	health.Sort(found)
+	health.SortFindings(found)
 	var items []item
-	for _, f := range health.Fold(found) {
+	for _, f := range health.MergeFindings(found) {
 		it := item{
 			title:    line(string(f.Severity)+" ", f.ID+": "+f.Subject, maxLine),
 			evidence: line("  ", f.Evidence, maxEvidence),
-			look:     line("  details: ", "`kctl doctor --only "+f.ID+"`", maxLine),
+			inspect:  line("  details: ", "`kctl doctor --only "+f.ID+"`", maxLine),
 			fix:      line("  fix: ", f.Fix, maxMessage),
 		}
 		if f.Severity == health.Warning && f.Kind != overflowKind {
@@ -47,59 +47,59 @@ func (l *Ledger) beginningText(m Message, entries []*entry) string {
 	if len(m.Effects) > 0 {
 		foot += "\nEffects: " + clip(strings.Join(m.Effects, ", "), maxLine) + "."
 	}
-	if slices.ContainsFunc(entries, func(e *entry) bool { return e.Tellings >= keepsReturning }) {
+	if slices.ContainsFunc(entries, func(e *entry) bool { return e.Tellings >= flapThreshold }) {
 		foot += "\nThis alert is flapping, so it resolves only after the problem has been absent for " +
-			humanize.Duration(holdsEnd*l.o.After) + "."
+			humanize.Duration(resolveHoldFactor*l.o.Delay) + "."
 	}
 	first, mark := found[0], "🟠 Warning"
-	if worst, _ := health.Worst(found); worst.Severity == health.Critical {
+	if worst, _ := health.MostSevere(found); worst.Severity == health.Critical {
 		first, mark = worst, "🔴 Critical"
 	}
 	return layOut(m.firstLine(mark, first, len(found)), items, foot)
 }
 
 // acceptLine has a placeholder if the subjects are too long, since half a command does something else.
-func acceptLine(f health.Folded, others map[string][]string) string {
+func acceptLine(f health.MergedFinding, others map[string][]string) string {
 	var subjects []string
 	for _, one := range f.All {
-		subjects = append(append(subjects, one.ExactSubject()), others[one.Key()]...)
+		subjects = append(append(subjects, one.ExactSubject()), others[one.IncidentKey()]...)
 	}
 	command := health.AcceptCommand(f.ID, subjects)
-	if len(inert(command)) > maxLine {
+	if len(sanitize(command)) > maxLine {
 		command = health.AcceptCommand(f.ID, []string{"SUBJECT"})
 	}
 	return line("  to silence: ", command, maxLine)
 }
 
-func (l *Ledger) endText(m Message, entries []*entry) string {
+func (l *Tracker) resolvedText(m Message, entries []*entry) string {
 	var found []health.Finding
 	for _, e := range entries {
-		told, since := e.listed()[0], e.Since
+		lead, since := e.messageFindings()[0], e.Since
 		for i, f := range e.Named {
-			if i == 0 || f.ID != told.ID { // the lead of the last beginning with a new id
-				told = f
+			if i == 0 || f.ID != lead.ID { // the lead of the last beginning with a new id
+				lead = f
 			}
 			since = slices.MinFunc([]time.Time{since, f.Since}, time.Time.Compare)
 		}
 		found = append(found, health.Finding{
-			ID: told.ID, Severity: told.Severity, Subject: told.Subject, Topic: told.Topic, Kind: e.Finding.Kind,
+			ID: lead.ID, Severity: lead.Severity, Subject: lead.Subject, Topic: lead.Topic, Kind: e.Finding.Kind,
 			For: max(0, m.Time.Sub(since)-e.Gone).Round(time.Second),
 		})
 	}
-	health.Sort(found)
+	health.SortFindings(found)
 	var items []item
-	for _, f := range health.Fold(found) {
+	for _, f := range health.MergeFindings(found) {
 		text := f.ID + ": " + f.Subject
 		if f.Kind != "" {
 			text += " (" + f.Kind + ")"
 		}
 		items = append(items, item{title: line("resolved after "+humanize.Duration(f.For)+": ", text, maxLine)})
 	}
-	return layOut(m.firstLine("✅ Resolved", found[0], len(found)), items, l.state.Book.stillOpen(entries))
+	return layOut(m.firstLine("✅ Resolved", found[0], len(found)), items, l.state.Book.stillFiring(entries))
 }
 
-// stillOpen names a few of the incidents that have been told, and are not among those that end.
-func (b *book) stillOpen(ended []*entry) string {
+// stillFiring names a few of the incidents that have been told, and are not among those that end.
+func (b *alertTable) stillFiring(ended []*entry) string {
 	const most = 3
 	var open []string
 	for _, e := range b.Entries {
@@ -133,7 +133,7 @@ func line(label, text string, limit int) string {
 	if text == "" {
 		return ""
 	}
-	return label + clip(inert(text), limit) + "\n"
+	return label + clip(sanitize(text), limit) + "\n"
 }
 
 // layOut writes a text within maxMessage. The first item gets its commands and its evidence, then
@@ -148,7 +148,7 @@ func layOut(head string, items []item, foot string) string {
 		room -= len(text)
 		return true
 	}
-	details := func(it item) string { return it.evidence + it.look + it.accept }
+	details := func(it item) string { return it.evidence + it.inspect + it.accept }
 	room -= len(items[0].title + details(items[0])) // the bounds of the parts leave room for it
 	shown := 1
 	for shown < len(items) && fits(items[shown].title) {
@@ -161,7 +161,7 @@ func layOut(head string, items []item, foot string) string {
 		} else if !fits(it.fix) {
 			it.fix = ""
 		}
-		block.WriteString(it.title + it.evidence + it.look + it.fix + it.accept)
+		block.WriteString(it.title + it.evidence + it.inspect + it.fix + it.accept)
 	}
 	if shown < len(items) {
 		block.WriteString(overflow)

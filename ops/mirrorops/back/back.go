@@ -31,7 +31,7 @@ const (
 // Job sends the new records of some mirrored topics back to the old source. Each step can be
 // repeated, so a job that was killed or has failed is simply run again.
 type Job struct {
-	rawlog.Sides
+	rawlog.Clusters
 	Mirror string
 	Topics []private.MirrorTopic // STOPPED or RETURNING
 	Groups func(name string) bool
@@ -41,21 +41,21 @@ type Job struct {
 // Row is what happened to a partition.
 type Row struct {
 	ops.TopicPartition
-	Cut     int64 // the offset at which the mirror's copying ended
-	End     int64 // of the local log
-	Sent    int64 // records, by all runs together
-	Shift   int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
-	Deleted int64 // offsets after Cut that were deleted here, and so cannot be sent
-	// Kept is how many copied offsets, all below Start, were deleted here but not at the source.
-	Kept, Start int64
+	CutoverOffset int64 // the offset at which the mirror's copying ended
+	End           int64 // of the local log
+	Sent          int64 // records, by all runs together
+	Shift         int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
+	Deleted       int64 // offsets after CutoverOffset that were deleted here, and so cannot be sent
+	// OnlyAtSource is how many copied offsets, all below Start, were deleted here but not at the source.
+	OnlyAtSource, Start int64
 	// Tombstones is how many keys were deleted here by tombstones that compaction has removed, and
 	// that this run makes again.
 	Tombstones int
 	Groups     int // how many groups got an offset at the source
 	Err        error
 
-	way   *Partition
-	local *rawlog.Partition
+	sender *PartitionSender
+	local  *rawlog.Partition
 }
 
 // Run first makes all checks that it can. Only then does it make the local topics read-only, make
@@ -63,7 +63,7 @@ type Row struct {
 func (j Job) Run(ctx context.Context) ([]Row, error) {
 	topics, rows, err := j.checkTopics(ctx)
 	if err != nil {
-		return nil, fault.About("nothing was changed", err)
+		return nil, fault.Wrap("nothing was changed", err)
 	}
 	if j.DryRun {
 		return rows, forEachPartition(rows, func(i int) error { return rows[i].countTombstones(ctx) })
@@ -80,10 +80,10 @@ func (j Job) Run(ctx context.Context) ([]Row, error) {
 func adviceFor(mirror string, err error) string {
 	cancel := "Any topics that the failback made read-only in this cluster stay read-only; to cancel the failback " +
 		"and make them writable again, run " + humanize.Command("`kctl mirror back %s --cancel`", mirror)
-	if several, ok := errors.AsType[*fault.Several](err); ok {
+	if several, ok := errors.AsType[*fault.MultiError](err); ok {
 		err = several.First()
 	}
-	if errors.Is(err, errForeign) {
+	if errors.Is(err, errOtherProducer) {
 		return "each cluster now has records that are missing from the other. " + cancel
 	}
 	return "fix the cause and run the command again to resume. " + cancel
@@ -92,12 +92,12 @@ func adviceFor(mirror string, err error) string {
 // Cancel makes the local topics writable again. The records that were sent stay at the source, and
 // a later run continues after them.
 func (j Job) Cancel(ctx context.Context) error {
-	_, err := j.requestStep(ctx, private.BackCancel)
+	_, err := j.requestStep(ctx, private.FailbackCancel)
 	return err
 }
 
 func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
-	state, err := j.requestStep(ctx, private.BackRead)
+	state, err := j.requestStep(ctx, private.FailbackRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,9 +106,9 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
 			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
 		}
-		errs[i] = fault.About("topic "+j.Topics[i].Name, errs[i])
+		errs[i] = fault.Wrap("topic "+j.Topics[i].Name, errs[i])
 	})
-	if err := fault.All(errs...); err != nil {
+	if err := fault.Join(errs...); err != nil {
 		return nil, nil, err
 	}
 	var storing sync.Mutex
@@ -116,12 +116,12 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	var of []*rawlog.Topic
 	for i, t := range topics {
 		for n, local := range t.Local {
-			way := &Partition{
-				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Mark, Store: j.markStore(t.Name, &storing),
-				BatchBytes: batchBytes(t), Patience: j.Source.Timeout,
+			sender := &PartitionSender{
+				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Checkpoint, StoreMark: j.markStore(t.Name, &storing),
+				BatchBytes: batchBytes(t), OtherRunTimeout: j.Source.Timeout,
 				Compacted: t.Compacted(), NowMs: j.Local.Now().UnixMilli(), keyBytes: maxKeyBytes,
 			}
-			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, way: way, local: local}), append(of, &topics[i])
+			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, sender: sender, local: local}), append(of, &topics[i])
 		}
 	}
 	if err := forEachPartition(rows, func(i int) error { return rows[i].locateProgress(ctx, of[i]) }); err != nil {
@@ -135,7 +135,7 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 // anything that the source will not receive.
 func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	warn := j.Local.Warn
-	format := rawlog.Value(t.SourceSettings, "message.format.version")
+	format := rawlog.ConfigValue(t.SourceSettings, "message.format.version")
 	switch {
 	case len(t.Local) != partitions:
 		return &fault.Error{
@@ -154,7 +154,7 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 			"this setting to 0.11.0 or later so that the failback can write to the topic",
 			t.Name, format)
 	}
-	if rawlog.Value(t.SourceSettings, "message.timestamp.type") == "LogAppendTime" {
+	if rawlog.ConfigValue(t.SourceSettings, "message.timestamp.type") == "LogAppendTime" {
 		warn("topic %s uses LogAppendTime on the source, so records that are sent back get new timestamps", t.Name)
 	}
 	return nil
@@ -163,9 +163,9 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 // batchBytes returns the size limit for the batches that are sent. It leaves room for a source that
 // compresses a batch again, to a larger size.
 func batchBytes(t rawlog.Topic) int {
-	limit, err := strconv.Atoi(rawlog.Value(t.SourceSettings, mirror.MaxMessageBytes))
+	limit, err := strconv.Atoi(rawlog.ConfigValue(t.SourceSettings, mirror.MaxMessageBytes))
 	if t.Frozen { // the local topic has kept the value from before
-		limit, err = strconv.Atoi(cmp.Or(t.ThawTo, rawlog.Value(t.LocalSettings, mirror.MaxMessageBytes)))
+		limit, err = strconv.Atoi(cmp.Or(t.MaxBytesBeforeFreeze, rawlog.ConfigValue(t.LocalSettings, mirror.MaxMessageBytes)))
 	}
 	if err != nil {
 		return maxBatchBytes
@@ -174,23 +174,23 @@ func batchBytes(t rawlog.Topic) int {
 }
 
 func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
-	if r.Cut, err = t.CopiedTo(ctx, int(r.Partition)); err != nil {
+	if r.CutoverOffset, err = t.MirroredTo(ctx, int(r.Partition)); err != nil {
 		return err
 	}
-	r.way.Cut = r.Cut
+	r.sender.CutoverOffset = r.CutoverOffset
 	b, err := r.local.Bounds(ctx)
 	if err != nil {
 		return err
 	}
-	r.End, r.Deleted = b.End, max(0, b.Start-r.Cut)
-	source, err := r.way.Source.Bounds(ctx)
+	r.End, r.Deleted = b.End, max(0, b.Start-r.CutoverOffset)
+	source, err := r.sender.Source.Bounds(ctx)
 	if err != nil {
-		return fault.About("the source", err)
+		return fault.Wrap("the source", err)
 	}
-	r.Start = min(b.Start, r.Cut)
-	r.Kept = max(0, r.Start-source.Start)
-	err = r.way.Locate(ctx)
-	r.Sent = r.way.Sent()
+	r.Start = min(b.Start, r.CutoverOffset)
+	r.OnlyAtSource = max(0, r.Start-source.Start)
+	err = r.sender.FindProgress(ctx)
+	r.Sent = r.sender.Sent()
 	return err
 }
 
@@ -201,7 +201,7 @@ func (r *Row) countTombstones(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys, err := r.way.RemovedTombstones(ctx, b.Stable)
+	keys, err := r.sender.RemovedTombstones(ctx, b.Stable)
 	r.Tombstones = len(keys)
 	return err
 }
@@ -209,9 +209,9 @@ func (r *Row) countTombstones(ctx context.Context) error {
 func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
 	producerID, err := j.producerID(ctx)
 	if err != nil {
-		return fault.About("failed to get a producer ID from the source", err)
+		return fault.Wrap("failed to get a producer ID from the source", err)
 	}
-	state, err := j.requestStep(ctx, private.BackBegin)
+	state, err := j.requestStep(ctx, private.FailbackBegin)
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 			return fmt.Errorf("partitions were added to topic %s while the command was running", t.Name)
 		}
 		for n, local := range t.Local {
-			local.Demand(state.Topics[i].Partitions[n].LeaderEpoch)
+			local.RequireEpoch(state.Topics[i].Partitions[n].LeaderEpoch)
 		}
 	}
 	// The source becomes writable only after the local logs have their final end, so that the two
@@ -232,7 +232,7 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 	if err := j.unfreezeSource(ctx, topics); err != nil {
 		return err
 	}
-	oneDone := j.Counter(len(rows))
+	oneDone := j.ProgressCounter(len(rows))
 	if err := forEachPartition(rows, func(i int) error {
 		defer oneDone()
 		return rows[i].send(ctx, producerID)
@@ -244,10 +244,10 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 		return err
 	}
 	failpoint.At("back-finish", j.Mirror)
-	if err := forEachPartition(rows, func(i int) error { return rows[i].way.Locate(ctx) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].sender.FindProgress(ctx) }); err != nil {
 		return err
 	}
-	_, err = j.requestStep(ctx, private.BackDone)
+	_, err = j.requestStep(ctx, private.FailbackDone)
 	return err
 }
 
@@ -268,39 +268,39 @@ func (j Job) producerID(ctx context.Context) (id int64, err error) {
 func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
 	errOpen := errors.New("a transaction is still open; see `kctl txn list`")
 	isOpen := func(err error) bool { return errors.Is(err, errOpen) }
-	return ops.Retry{Retriable: isOpen, Pause: 100 * time.Millisecond, Timeout: timeout}.Do(ctx, func() error {
+	return ops.Retry{Retriable: isOpen, Backoff: 100 * time.Millisecond, Timeout: timeout}.Do(ctx, func() error {
 		b, err := r.local.Bounds(ctx)
 		if err == nil && b.Stable < b.End {
 			return &fault.Error{Kind: fault.Precondition, Err: errOpen}
 		}
-		r.End, r.Deleted = b.End, max(0, b.Start-r.Cut)
+		r.End, r.Deleted = b.End, max(0, b.Start-r.CutoverOffset)
 		return err
 	})
 }
 
 func (r *Row) send(ctx context.Context, producerID int64) error {
-	r.way.ProducerID = producerID
+	r.sender.ProducerID = producerID
 	var err error
 	// A new leader may lack a tombstone that the old one had when the keys were compared.
 	for epoch := int32(-2); err == nil && epoch != r.local.Epoch; {
 		epoch = r.local.Epoch
-		err = r.way.Send(ctx, r.End)
+		err = r.sender.Send(ctx, r.End)
 	}
-	r.Sent, r.Shift, r.Tombstones = r.way.Sent(), r.way.Shift(), len(r.way.filled)
+	r.Sent, r.Shift, r.Tombstones = r.sender.Sent(), r.sender.Shift(), len(r.sender.tombstoneOffsets)
 	if err != nil {
 		return err
 	}
-	return r.way.Finish(ctx)
+	return r.sender.Finish(ctx)
 }
 
 // forEachPartition runs a step for all partitions. A partition that fails does not stop the others.
 func forEachPartition(rows []Row, do func(i int) error) error {
 	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
-	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
+	return fault.ForEach(rows, func(r Row) error { return fault.Wrap(r.String(), r.Err) })
 }
 
-func (j Job) requestStep(ctx context.Context, step private.BackStep) (private.BackState, error) {
-	q := private.BackRequest{Name: j.Mirror, Step: step}
+func (j Job) requestStep(ctx context.Context, step private.FailbackStep) (private.FailbackState, error) {
+	q := private.FailbackRequest{Name: j.Mirror, Step: step}
 	for _, t := range j.Topics {
 		q.Topics = append(q.Topics, t.Name)
 	}
@@ -309,9 +309,9 @@ func (j Job) requestStep(ctx context.Context, step private.BackStep) (private.Ba
 
 // markStore returns the function that stores the progress marks of a topic in the mirror. It sends
 // one mark at a time, because concurrent changes of a mirror conflict.
-func (j Job) markStore(topic string, turn *sync.Mutex) Store {
-	return func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error) {
-		q := private.BackRequest{Name: j.Mirror, Step: private.BackStore, Topics: []string{topic}, Prev: prev, Next: next}
+func (j Job) markStore(topic string, turn *sync.Mutex) MarkStore {
+	return func(ctx context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error) {
+		q := private.FailbackRequest{Name: j.Mirror, Step: private.FailbackSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}
 		if prev != next && prev.To != 0 {
 			failpoint.At("back-sent", j.Mirror)
 		}
@@ -322,13 +322,13 @@ func (j Job) markStore(topic string, turn *sync.Mutex) Store {
 			return prev, err
 		}
 		failpoint.At("back-marked", j.Mirror)
-		return state.Topics[0].Partitions[0].Mark, nil
+		return state.Topics[0].Partitions[0].Checkpoint, nil
 	}
 }
 
-func (j Job) sendRequest(ctx context.Context, q private.BackRequest) (state private.BackState, err error) {
+func (j Job) sendRequest(ctx context.Context, q private.FailbackRequest) (state private.FailbackState, err error) {
 	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
-		if state, err = private.MirrorBack.Call(ctx, j.Local.Kafka, q); err != nil {
+		if state, err = private.MirrorFailback.Call(ctx, j.Local.Kafka, q); err != nil {
 			return err
 		}
 		switch state.Code {

@@ -32,7 +32,7 @@ var errActive = errors.New("still has active members in this cluster")
 // could process records after its offset was sent.
 func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 	isActive := func(err error) bool { return errors.Is(err, errActive) }
-	err = ops.Retry{Retriable: isActive, Pause: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
+	err = ops.Retry{Retriable: isActive, Backoff: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
 		var described []groupops.ConsumerGroup
 		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 			return remote.WithAllCoordinators(ctx, j.Local.Kafka, func() (err error) {
@@ -89,7 +89,7 @@ func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Off
 		offsets = fetched.Offsets()
 		return err
 	})
-	return offsets, fault.About("group "+name, err)
+	return offsets, fault.Wrap("group "+name, err)
 }
 
 // sendOffsets commits the local groups' positions at the source cluster, translated into the
@@ -106,7 +106,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	}); err != nil {
 		return err
 	}
-	return fault.Each(groups, func(g group) error {
+	return fault.ForEach(groups, func(g group) error {
 		var offsets kadm.Offsets
 		for i, r := range rows {
 			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
@@ -117,7 +117,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 			}
 		}
 		g.offsets = offsets
-		return fault.About("the source", j.commit(ctx, g))
+		return fault.Wrap("the source", j.commit(ctx, g))
 	})
 }
 
@@ -128,7 +128,7 @@ func (j Job) translateOffsets(ctx context.Context, r *Row, groups []group) (map[
 			offsets = append(offsets, o.At)
 		}
 	}
-	to, exact, err := r.way.Translate(ctx, offsets)
+	to, exact, err := r.sender.Translate(ctx, offsets)
 	r.Groups = len(offsets)
 	if err == nil && !exact {
 		j.Local.Warn("%s: group offsets cannot be translated exactly into the source's offsets, because "+
@@ -176,5 +176,5 @@ func (j Job) commit(ctx context.Context, g group) error {
 			Text: "cannot commit offsets for group " + g.name + ", which already has active members",
 		}
 	}
-	return fault.About("group "+g.name, err)
+	return fault.Wrap("group "+g.name, err)
 }

@@ -33,31 +33,31 @@ type Target interface {
 	Append(ctx context.Context, b batch.Batch) (base int64, err error)
 }
 
-// Store is a compare-and-swap of the progress mark: it stores next if the stored mark equals prev.
+// MarkStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals prev.
 // It returns the mark that is stored afterwards.
-type Store func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error)
+type MarkStore func(ctx context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error)
 
-// Partition sends the new records of one partition back to the old source. The local log must be
+// PartitionSender sends the new records of one partition back to the old source. The local log must be
 // read-only.
-type Partition struct {
-	Local  rawlog.Log
-	Source Target
-	Cut    int64 // the offset at which the mirror's copying ended
+type PartitionSender struct {
+	Local         rawlog.Log
+	Source        Target
+	CutoverOffset int64 // the offset at which the mirror's copying ended
 	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
-	Mark       private.BackMark
-	Store      Store
+	Mark       private.FailbackCheckpoint
+	StoreMark  MarkStore
 	ProducerID int64 // from the source, for the first mark
 	BatchBytes int   // before compression; a larger record is sent alone
-	// Patience is how long to wait for a batch that another run has sent to appear at the source.
-	Patience time.Duration
+	// OtherRunTimeout is how long to wait for a batch that another run has sent to appear at the source.
+	OtherRunTimeout time.Duration
 	// Compacted makes Send compare the keys, and send the tombstones that compaction has removed
 	// here, with the timestamp NowMs.
 	Compacted bool
 	NowMs     int64
 
-	at       position
-	keyBytes int     // the memory for comparing keys
-	filled   []int64 // the local offsets that this run has given to such tombstones, in order
+	at               position
+	keyBytes         int     // the memory for comparing keys
+	tombstoneOffsets []int64 // the local offsets that this run has given to such tombstones, in order
 }
 
 // position says up to which offset a partition's records have arrived at the source.
@@ -69,18 +69,18 @@ type position struct {
 	until int64
 }
 
-// errOvertaken says that another run of the job has meanwhile stored a progress mark or sent a
+// errConcurrentRun says that another run of the job has meanwhile stored a progress mark or sent a
 // batch.
-var errOvertaken = errors.New("another `kctl mirror back` is sending the same records")
+var errConcurrentRun = errors.New("another `kctl mirror back` is sending the same records")
 
-// Locate finds out how far earlier runs came. It fails if anybody else has written to the source.
-func (p *Partition) Locate(ctx context.Context) error {
+// FindProgress finds out how far earlier runs came. It fails if anybody else has written to the source.
+func (p *PartitionSender) FindProgress(ctx context.Context) error {
 	for {
 		err := p.locateProgress(ctx)
 		if err == nil {
 			return nil
 		}
-		stored, readErr := p.Store(ctx, p.Mark, p.Mark) // another run may have gone on
+		stored, readErr := p.StoreMark(ctx, p.Mark, p.Mark) // another run may have gone on
 		if readErr != nil || stored == p.Mark {
 			return err
 		}
@@ -88,14 +88,14 @@ func (p *Partition) Locate(ctx context.Context) error {
 	}
 }
 
-func (p *Partition) locateProgress(ctx context.Context) error {
+func (p *PartitionSender) locateProgress(ctx context.Context) error {
 	b, err := p.Source.Bounds(ctx)
 	if err != nil {
-		return fault.About("the source", err)
+		return fault.Wrap("the source", err)
 	}
 	m := p.Mark
 	if m.To == 0 {
-		m = private.BackMark{Source: p.Cut, From: p.Cut, To: p.Cut}
+		m = private.FailbackCheckpoint{Source: p.CutoverOffset, From: p.CutoverOffset, To: p.CutoverOffset}
 	}
 	if b.End < m.Source {
 		return &fault.Error{
@@ -116,12 +116,12 @@ func (p *Partition) locateProgress(ctx context.Context) error {
 
 // countArrived returns how many records of the batch in the progress mark are at the source. It is
 // 0 if the batch has not arrived.
-func (p *Partition) countArrived(ctx context.Context, m private.BackMark, source rawlog.Bounds) (int64, error) {
+func (p *PartitionSender) countArrived(ctx context.Context, m private.FailbackCheckpoint, source rawlog.Bounds) (int64, error) {
 	if source.End == m.Source {
 		return 0, nil
 	}
 	if m.From == m.To || source.Stable < source.End {
-		return 0, foreignRecordsError(m.Source, source.End)
+		return 0, otherProducerError(m.Source, source.End)
 	}
 	base, seen, others := m.Source, false, false
 	err := rawlog.NewCursor(p.Source, m.Source, source.End).Each(ctx, func(r *rawlog.Record) {
@@ -138,16 +138,16 @@ func (p *Partition) countArrived(ctx context.Context, m private.BackMark, source
 		others = marked != n
 	}
 	if err == nil && (others || n > m.To-m.From) {
-		return 0, foreignRecordsError(m.Source, source.End)
+		return 0, otherProducerError(m.Source, source.End)
 	}
 	return n, err
 }
 
-var errForeign = errors.New("another producer has written to the source")
+var errOtherProducer = errors.New("another producer has written to the source")
 
-func foreignRecordsError(from, end int64) error {
+func otherProducerError(from, end int64) error {
 	return &fault.Error{
-		Kind: fault.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errForeign, from, end-1),
+		Kind: fault.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errOtherProducer, from, end-1),
 		Advice: "stop the producer that is writing to the source. Each cluster has records that are missing from " +
 			"the other, so the two logs cannot be merged in order",
 	}
@@ -159,22 +159,22 @@ func addToSequence(sequence int32, n int64) int32 {
 }
 
 // Send sends the committed records below end that have not arrived. Locate must come first.
-func (p *Partition) Send(ctx context.Context, end int64) error {
+func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 	for waited := time.Duration(0); ; {
 		before := p.at
 		err := p.send(ctx, end)
-		if !errors.Is(err, errOvertaken) {
+		if !errors.Is(err, errConcurrentRun) {
 			return err
 		}
-		const pause = 50 * time.Millisecond
-		waited += pause
-		if waited > p.Patience || !tick.Sleep(ctx.Done(), pause) {
+		const interval = 50 * time.Millisecond
+		waited += interval
+		if waited > p.OtherRunTimeout || !tick.Sleep(ctx.Done(), interval) {
 			return &fault.Error{Kind: fault.Conflict, Err: err, Advice: "wait for the other command to finish"}
 		}
-		if p.Mark, err = p.Store(ctx, p.Mark, p.Mark); err != nil {
+		if p.Mark, err = p.StoreMark(ctx, p.Mark, p.Mark); err != nil {
 			return err
 		}
-		if err := p.Locate(ctx); err != nil {
+		if err := p.FindProgress(ctx); err != nil {
 			return err
 		}
 		if p.at != before {
@@ -183,12 +183,12 @@ func (p *Partition) Send(ctx context.Context, end int64) error {
 	}
 }
 
-func (p *Partition) send(ctx context.Context, end int64) error {
+func (p *PartitionSender) send(ctx context.Context, end int64) error {
 	deleted, err := p.RemovedTombstones(ctx, end)
 	if err != nil {
 		return err
 	}
-	out := outgoing{
+	out := outgoingRecords{
 		in: rawlog.NewCursor(p.Local, p.at.local, end), next: p.at.local, end: end, deleted: deleted, timestamp: p.NowMs,
 	}
 	next, err := out.nextRecord(ctx)
@@ -216,22 +216,22 @@ func (p *Partition) send(ctx context.Context, end int64) error {
 		return err
 	}
 	if len(out.deleted) > 0 {
-		return leftOverError(out.deleted)
+		return unsentTombstonesError(out.deleted)
 	}
-	p.filled = append(p.filled, out.filled...)
+	p.tombstoneOffsets = append(p.tombstoneOffsets, out.tombstoneOffsets...)
 	return nil
 }
 
 // Finish makes the progress mark say exactly where the source ends, once Send is done. The mark of
 // a batch with gaps does not, and the brokers need the end to notice other producers at the source.
-func (p *Partition) Finish(ctx context.Context) (err error) {
+func (p *PartitionSender) Finish(ctx context.Context) (err error) {
 	m := p.Mark
 	if m.To == 0 || p.at.until != 0 || m.Source+m.To-m.From == p.at.source {
 		return nil
 	}
 	m.Source, m.From, m.To = p.at.source, p.at.local, p.at.local
 	m.ProducerEpoch, m.Sequence = p.at.epoch, p.at.sequence
-	p.Mark, err = p.Store(ctx, p.Mark, m)
+	p.Mark, err = p.StoreMark(ctx, p.Mark, m)
 	return err
 }
 
@@ -246,7 +246,7 @@ func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, erro
 // fitsInBatch reports whether a record can be added to a batch that has size bytes so far. The
 // offset range of a stored progress mark is always sent as exactly one batch, because an earlier
 // batch for that range may still arrive in its place.
-func (p *Partition) fitsInBatch(r *rawlog.Record, size int) bool {
+func (p *PartitionSender) fitsInBatch(r *rawlog.Record, size int) bool {
 	if p.at.until != 0 {
 		return r.Offset < p.at.until
 	}
@@ -263,7 +263,7 @@ func sizeOf(r *rawlog.Record) int {
 	return size
 }
 
-func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec batch.Codec) error {
+func (p *PartitionSender) sendBatch(ctx context.Context, records []batch.Record, codec batch.Codec) error {
 	m := p.Mark
 	if m.To == 0 {
 		m.ProducerID = p.ProducerID
@@ -280,29 +280,29 @@ func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec
 	switch {
 	case errors.Is(err, kerr.OutOfOrderSequenceNumber) || errors.Is(err, kerr.DuplicateSequenceNumber) ||
 		errors.Is(err, kerr.InvalidProducerEpoch):
-		return fmt.Errorf("%w: %w", errOvertaken, err)
+		return fmt.Errorf("%w: %w", errConcurrentRun, err)
 	case err != nil:
-		return fault.About(fmt.Sprintf("failed to send the records at offsets %d to %d", m.From, m.To-1), err)
+		return fault.Wrap(fmt.Sprintf("failed to send the records at offsets %d to %d", m.From, m.To-1), err)
 	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
-		return errOvertaken // perhaps by the very batch that this run meant to fence
+		return errConcurrentRun // perhaps by the very batch that this run meant to fence
 	case base != m.Source:
-		return foreignRecordsError(m.Source, base+n)
+		return otherProducerError(m.Source, base+n)
 	}
 	p.at = position{local: m.To, source: m.Source + n, epoch: m.ProducerEpoch, sequence: addToSequence(m.Sequence, n)}
 	return nil
 }
 
-func (p *Partition) storeMarkAndAppend(ctx context.Context, m private.BackMark, records []batch.Record,
+func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m private.FailbackCheckpoint, records []batch.Record,
 	codec batch.Codec,
 ) (base int64, err error) {
 	if m != p.Mark {
-		stored, err := p.Store(ctx, p.Mark, m)
+		stored, err := p.StoreMark(ctx, p.Mark, m)
 		if err != nil {
 			return 0, err
 		}
 		p.Mark = stored
 		if stored != m {
-			return 0, errOvertaken
+			return 0, errConcurrentRun
 		}
 	}
 	w := batch.NewBuilder(batch.BuilderOptions{
@@ -320,23 +320,23 @@ func (p *Partition) storeMarkAndAppend(ctx context.Context, m private.BackMark, 
 }
 
 // Sent is how many records the source has got, from all runs.
-func (p *Partition) Sent() int64 { return p.at.source - p.Cut }
+func (p *PartitionSender) Sent() int64 { return p.at.source - p.CutoverOffset }
 
 // Shift returns the last record's local offset minus its offset at the source. If that is 0, every
 // record has the same offset in both clusters.
-func (p *Partition) Shift() int64 { return p.at.local - p.at.source }
+func (p *PartitionSender) Shift() int64 { return p.at.local - p.at.source }
 
 // Translate maps the local offsets of groups to the source's offsets, once Send is done. The result
 // is not exact if this replica has other records than the replica from which they were sent. Groups
 // then read some records again, and skip none.
-func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
+func (p *PartitionSender) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
 	to = map[int64]int64{}
 	var within []int64
 	for _, o := range slices.Sorted(slices.Values(offsets)) {
 		switch {
 		case o >= p.at.local:
 			to[o] = p.at.source
-		case o <= p.Cut || p.Shift() == 0:
+		case o <= p.CutoverOffset || p.Shift() == 0:
 			to[o] = o
 		default:
 			within = append(within, o)
@@ -345,8 +345,8 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 	if len(within) == 0 {
 		return to, true, nil
 	}
-	next, left := p.Cut, within
-	n, err := countCommitted(ctx, p.Local, p.Cut, p.at.local, func(offset int64) {
+	next, left := p.CutoverOffset, within
+	n, err := countCommitted(ctx, p.Local, p.CutoverOffset, p.at.local, func(offset int64) {
 		for ; len(left) > 0 && left[0] <= offset; left = left[1:] {
 			to[left[0]] = next
 		}
@@ -355,12 +355,12 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 	for _, o := range left {
 		to[o] = next
 	}
-	exact = n+int64(len(p.filled)) == p.Sent()
+	exact = n+int64(len(p.tombstoneOffsets)) == p.Sent()
 	for _, o := range slices.Compact(within) {
-		tombstones, _ := slices.BinarySearch(p.filled, o)
+		tombstones, _ := slices.BinarySearch(p.tombstoneOffsets, o)
 		to[o] += int64(tombstones)
 		if !exact {
-			to[o] = max(p.Cut, o-p.Shift())
+			to[o] = max(p.CutoverOffset, o-p.Shift())
 		}
 	}
 	return to, exact, err

@@ -27,10 +27,10 @@ const (
 
 var errKilled = errors.New("killed")
 
-// world is the source and the stored mark. A run is killed when it has used up its steps.
-type world struct {
+// fakeSource is the source and the stored mark. A run is killed when it has used up its steps.
+type fakeSource struct {
 	*rawlogtest.Log
-	mark     private.BackMark
+	mark     private.FailbackCheckpoint
 	steps    int
 	runs     int64
 	last     map[int64]batch.Batch // of each producer
@@ -38,16 +38,16 @@ type world struct {
 	forgets  bool                  // a producer whose records were deleted, as old Kafka does
 }
 
-func newWorld() *world {
-	return &world{Log: rawlogtest.New(copied), steps: -1, last: map[int64]batch.Batch{}}
+func newFakeSource() *fakeSource {
+	return &fakeSource{Log: rawlogtest.New(copied), steps: -1, last: map[int64]batch.Batch{}}
 }
 
-func (w *world) killed() bool {
+func (w *fakeSource) killed() bool {
 	w.steps--
 	return w.steps == -1
 }
 
-func (w *world) store(_ context.Context, prev, next private.BackMark) (private.BackMark, error) {
+func (w *fakeSource) store(_ context.Context, prev, next private.FailbackCheckpoint) (private.FailbackCheckpoint, error) {
 	if w.killed() {
 		return prev, errKilled
 	}
@@ -60,7 +60,7 @@ func (w *world) store(_ context.Context, prev, next private.BackMark) (private.B
 	return w.mark, nil
 }
 
-func (w *world) Append(_ context.Context, b batch.Batch) (int64, error) {
+func (w *fakeSource) Append(_ context.Context, b batch.Batch) (int64, error) {
 	if w.inFlight != nil {
 		_, _ = w.accept(w.inFlight) // nobody waits for the answer
 		w.inFlight = nil
@@ -76,7 +76,7 @@ func (w *world) Append(_ context.Context, b batch.Batch) (int64, error) {
 	return base, err
 }
 
-func (w *world) accept(b batch.Batch) (int64, error) {
+func (w *fakeSource) accept(b batch.Batch) (int64, error) {
 	switch last := w.last[b.ProducerID()]; {
 	case last == nil:
 	case b.ProducerEpoch() < last.ProducerEpoch():
@@ -97,19 +97,19 @@ func (w *world) accept(b batch.Batch) (int64, error) {
 }
 
 // run is one `kctl mirror back`, with batches of two records.
-func (w *world) run(t *testing.T, log *rawlogtest.Log) (*Partition, error) {
+func (w *fakeSource) run(t *testing.T, log *rawlogtest.Log) (*PartitionSender, error) {
 	w.runs++
-	p := &Partition{
-		Local: log, Source: w, Cut: 2, Mark: w.mark, Store: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
-		Patience: time.Second,
+	p := &PartitionSender{
+		Local: log, Source: w, CutoverOffset: 2, Mark: w.mark, StoreMark: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
+		OtherRunTimeout: time.Second,
 	}
-	if err := p.Locate(t.Context()); err != nil {
+	if err := p.FindProgress(t.Context()); err != nil {
 		return p, err
 	}
 	return p, p.Send(t.Context(), log.End)
 }
 
-func (w *world) mustRun(t *testing.T, log *rawlogtest.Log) *Partition {
+func (w *fakeSource) mustRun(t *testing.T, log *rawlogtest.Log) *PartitionSender {
 	t.Helper()
 	p, err := w.run(t, log)
 	if err != nil {
@@ -119,7 +119,7 @@ func (w *world) mustRun(t *testing.T, log *rawlogtest.Log) *Partition {
 }
 
 // killAfter runs for a number of steps, and reports whether that was too few.
-func (w *world) killAfter(t *testing.T, steps int, log *rawlogtest.Log) bool {
+func (w *fakeSource) killAfter(t *testing.T, steps int, log *rawlogtest.Log) bool {
 	t.Helper()
 	w.steps = steps
 	_, err := w.run(t, log)
@@ -130,7 +130,7 @@ func (w *world) killAfter(t *testing.T, steps int, log *rawlogtest.Log) bool {
 	return err != nil
 }
 
-func (w *world) script(t *testing.T) string {
+func (w *fakeSource) script(t *testing.T) string {
 	t.Helper()
 	var words []string
 	all := rawlogtest.Log{Batches: w.Batches}
@@ -151,7 +151,7 @@ func TestKilledTwiceAtAnyStepEachRecordArrivesOnce(t *testing.T) {
 		log := rawlogtest.New(local)
 		for first := range 16 {
 			for second := range 8 {
-				w := newWorld()
+				w := newFakeSource()
 				if !w.killAfter(t, first, log) {
 					t.Fatalf("a run has only %d steps", first)
 				}
@@ -171,7 +171,7 @@ func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 		compacted.Remove(5)
 		for steps := range 16 {
 			for _, logs := range [][2]*rawlogtest.Log{{whole, compacted}, {compacted, whole}} {
-				w := newWorld()
+				w := newFakeSource()
 				w.killAfter(t, steps, logs[0])
 				p := w.mustRun(t, logs[1])
 				got := w.script(t)
@@ -193,7 +193,7 @@ func TestForeignWriteStopsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(local)
 		for steps := range 16 {
-			w := newWorld()
+			w := newFakeSource()
 			w.killAfter(t, steps, log)
 			w.Write("foreign=1")
 			before := w.script(t)
@@ -201,7 +201,7 @@ func TestForeignWriteStopsIt(t *testing.T) {
 				t.Fatalf("killed at %d: %v; the source has %s", steps, err, w.script(t))
 			}
 		}
-		w := newWorld()
+		w := newFakeSource()
 		log.BeforeFetch = func(offset int64) error {
 			if offset == 10 {
 				w.Write("foreign=1")
@@ -215,7 +215,7 @@ func TestForeignWriteStopsIt(t *testing.T) {
 }
 
 func TestSourceThatLostRecordsStopsIt(t *testing.T) {
-	w := newWorld()
+	w := newFakeSource()
 	w.End--
 	if _, err := w.run(t, rawlogtest.New(local)); err == nil || !strings.Contains(err.Error(), "has lost records") {
 		t.Fatal(err)
@@ -224,7 +224,7 @@ func TestSourceThatLostRecordsStopsIt(t *testing.T) {
 
 func TestSourceThatDeletesTheRecordsAtOnce(t *testing.T) {
 	log := rawlogtest.New(local)
-	w := newWorld()
+	w := newFakeSource()
 	w.forgets = true
 	for w.killAfter(t, 7, log) {
 		w.Start = w.End
@@ -240,12 +240,12 @@ func TestGroupOffsetsAreCounted(t *testing.T) {
 	for o := range wanted {
 		offsets = append(offsets, o, o) // two groups at the same offset
 	}
-	to, exact, err := newWorld().mustRun(t, rawlogtest.New(local)).Translate(t.Context(), offsets)
+	to, exact, err := newFakeSource().mustRun(t, rawlogtest.New(local)).Translate(t.Context(), offsets)
 	if err != nil || !exact || !maps.Equal(to, wanted) {
 		t.Errorf("%v, exact %v, %v; want %v", to, exact, err, wanted)
 	}
 	for script, wanted := range map[string]string{"": "0 0", "abort": "0 0", "a=1 +b=1 commit": "2 0"} {
-		p := newWorld().mustRun(t, rawlogtest.New(copied+" "+script))
+		p := newFakeSource().mustRun(t, rawlogtest.New(copied+" "+script))
 		if got := fmt.Sprint(p.Sent(), p.Shift()); got != wanted {
 			t.Errorf("%q: sent and shift %s, want %s", script, got, wanted)
 		}

@@ -14,8 +14,8 @@ import (
 // unfreezeSource lets the source's topics take writes again. A local broker lifts their freeze,
 // with the mirror's login, and the job waits until each broker of the source shows the change.
 func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
-	if _, err := j.requestStep(ctx, private.BackThaw); err != nil {
-		return fault.About("failed to unfreeze the source topics", err)
+	if _, err := j.requestStep(ctx, private.FailbackUnfreeze); err != nil {
+		return fault.Wrap("failed to unfreeze the source topics", err)
 	}
 	errs := make([]error, len(topics))
 	tasks.Each(workers, len(topics), func(i int) {
@@ -24,13 +24,13 @@ func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
 			return
 		}
 		want := map[string]*string{mirror.MaxMessageBytes: nil}
-		if t.ThawTo != "" {
-			want[mirror.MaxMessageBytes] = &t.ThawTo
+		if t.MaxBytesBeforeFreeze != "" {
+			want[mirror.MaxMessageBytes] = &t.MaxBytesBeforeFreeze
 		}
-		errs[i] = fault.About("failed to unfreeze source topic "+t.Name,
+		errs[i] = fault.Wrap("failed to unfreeze source topic "+t.Name,
 			rawlog.Retry(ctx, j.Source, func(ctx context.Context) error {
 				return j.Source.WaitForConfigs(ctx, ops.TopicResource(t.Name), want)
 			}))
 	})
-	return fault.All(errs...)
+	return fault.Join(errs...)
 }

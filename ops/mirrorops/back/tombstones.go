@@ -26,12 +26,12 @@ const keyOverhead = 64
 
 // RemovedTombstones returns the sorted keys that have a value at the source, but were deleted here
 // by a tombstone that is not among the records still to be sent below end. Locate must come first.
-func (p *Partition) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
+func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
 	if !p.Compacted {
 		return nil, nil
 	}
 	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
-		return nil, fault.About("failed to read records from this cluster", err)
+		return nil, fault.Wrap("failed to read records from this cluster", err)
 	}
 	values := rawlog.NewKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
 	for more := true; more; more = values.NextPass() {
@@ -45,11 +45,11 @@ func (p *Partition) RemovedTombstones(ctx context.Context, end int64) (keys []st
 			}
 		})
 		if err != nil {
-			return nil, fault.About("failed to read keys from the source", err)
+			return nil, fault.Wrap("failed to read keys from the source", err)
 		}
-		deleted, err := p.deletedHere(ctx, values.Entries, end)
+		deleted, err := p.deletedLocally(ctx, values.Entries, end)
 		if err != nil {
-			return nil, fault.About("failed to read keys from this cluster", err)
+			return nil, fault.Wrap("failed to read keys from this cluster", err)
 		}
 		keys = append(keys, deleted...)
 	}
@@ -60,20 +60,20 @@ func (p *Partition) RemovedTombstones(ctx context.Context, end int64) (keys []st
 // isUncompacted reports whether nothing that was written since the cut-over has been removed,
 // neither from this replica nor from those that earlier runs have read. That spares reading both
 // logs whole.
-func (p *Partition) isUncompacted(ctx context.Context, end int64) (bool, error) {
+func (p *PartitionSender) isUncompacted(ctx context.Context, end int64) (bool, error) {
 	var present, passed int64
-	err := rawlog.NewCursor(p.Local, p.Cut, end).Each(ctx, func(r *rawlog.Record) {
+	err := rawlog.NewCursor(p.Local, p.CutoverOffset, end).Each(ctx, func(r *rawlog.Record) {
 		present++
 		if r.Committed() && r.Offset < p.at.local {
 			passed++
 		}
 	})
-	return present >= end-p.Cut && passed == p.Sent(), err
+	return present >= end-p.CutoverOffset && passed == p.Sent(), err
 }
 
-// deletedHere returns those keys of values that have no value here, and no record left to send. A
+// deletedLocally returns those keys of values that have no value here, and no record left to send. A
 // key whose value lies below the local start was removed by retention or a trim, and not deleted.
-func (p *Partition) deletedHere(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
+func (p *PartitionSender) deletedLocally(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
 	deleted := maps.Clone(values)
 	in := rawlog.NewCursor(p.Local, 0, end)
 	err := in.Each(ctx, func(r *rawlog.Record) {
@@ -89,22 +89,22 @@ func (p *Partition) deletedHere(ctx context.Context, values map[string]int64, en
 	return slices.Collect(maps.Keys(deleted)), err
 }
 
-// outgoing yields the records to send: the committed ones of the local log, and between them a
+// outgoingRecords yields the records to send: the committed ones of the local log, and between them a
 // tombstone for each of some keys.
-type outgoing struct {
-	in        *rawlog.Cursor
-	next, end int64          // the offsets that are not passed yet
-	ahead     *rawlog.Record // read from in, and not yielded yet
-	deleted   []string
-	timestamp int64   // of the tombstones
-	filled    []int64 // the offsets that the tombstones have taken
+type outgoingRecords struct {
+	in               *rawlog.Cursor
+	next, end        int64          // the offsets that are not passed yet
+	ahead            *rawlog.Record // read from in, and not yielded yet
+	deleted          []string
+	timestamp        int64   // of the tombstones
+	tombstoneOffsets []int64 // the offsets that the tombstones have taken
 }
 
 // nextRecord returns nil at the end.
-func (o *outgoing) nextRecord(ctx context.Context) (r *rawlog.Record, err error) {
+func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err error) {
 	if o.ahead == nil {
 		if o.ahead, err = nextCommitted(ctx, o.in); err != nil {
-			return nil, fault.About("failed to read records from this cluster", err)
+			return nil, fault.Wrap("failed to read records from this cluster", err)
 		}
 	}
 	taken := o.end
@@ -114,7 +114,7 @@ func (o *outgoing) nextRecord(ctx context.Context) (r *rawlog.Record, err error)
 	switch {
 	case len(o.deleted) > 0 && o.next < taken:
 		r = &rawlog.Record{Offset: o.next, Timestamp: o.timestamp, Key: []byte(o.deleted[0])}
-		o.deleted, o.filled = o.deleted[1:], append(o.filled, o.next)
+		o.deleted, o.tombstoneOffsets = o.deleted[1:], append(o.tombstoneOffsets, o.next)
 	case o.ahead != nil:
 		r, o.ahead = o.ahead, nil
 	default:
@@ -124,9 +124,9 @@ func (o *outgoing) nextRecord(ctx context.Context) (r *rawlog.Record, err error)
 	return r, nil
 }
 
-// leftOverError names the keys for whose tombstones no offset was left. That happens only if an
+// unsentTombstonesError names the keys for whose tombstones no offset was left. That happens only if an
 // earlier run has passed those offsets, with another replica or an earlier release.
-func leftOverError(keys []string) error {
+func unsentTombstonesError(keys []string) error {
 	const named = 10
 	return &fault.Error{
 		Kind: fault.Precondition,

@@ -16,13 +16,13 @@ import (
 const withoutTombstones = ". . a=1 b=1 . c=1 . d=1"
 
 // runCompacted is world.run for a compacted topic. Its memory holds one key at a time.
-func (w *world) runCompacted(t *testing.T, log *rawlogtest.Log) (*Partition, error) {
+func (w *fakeSource) runCompacted(t *testing.T, log *rawlogtest.Log) (*PartitionSender, error) {
 	w.runs++
-	p := &Partition{
-		Local: log, Source: w, Cut: 2, Mark: w.mark, Store: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
-		Patience: time.Second, Compacted: true, NowMs: 5000, keyBytes: 1,
+	p := &PartitionSender{
+		Local: log, Source: w, CutoverOffset: 2, Mark: w.mark, StoreMark: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
+		OtherRunTimeout: time.Second, Compacted: true, NowMs: 5000, keyBytes: 1,
 	}
-	err := p.Locate(t.Context())
+	err := p.FindProgress(t.Context())
 	if err == nil {
 		err = p.Send(t.Context(), log.End)
 	}
@@ -40,7 +40,7 @@ func TestRemovedTombstonesAreMadeAgain(t *testing.T) {
 		". y=0 . x":            "x",
 		"x=0 y=0 . a=2":        "a=2",
 	} {
-		w := newWorld()
+		w := newFakeSource()
 		if _, err := w.runCompacted(t, rawlogtest.New(script)); err != nil || w.script(t) != copied+" "+want {
 			t.Errorf("%s: the source has %s, want %s: %v", script, w.script(t), want, err)
 		}
@@ -48,7 +48,7 @@ func TestRemovedTombstonesAreMadeAgain(t *testing.T) {
 }
 
 func TestAKeyThatATrimHasRemovedGetsNoTombstone(t *testing.T) {
-	w, log := newWorld(), rawlogtest.New("x=0 . . a=1")
+	w, log := newFakeSource(), rawlogtest.New("x=0 . . a=1")
 	log.Start = 1
 	if _, err := w.runCompacted(t, log); err != nil || w.script(t) != copied+" y a=1" {
 		t.Errorf("the source has %s: %v", w.script(t), err)
@@ -59,7 +59,7 @@ func TestKilledAtAnyStepEachDeletedKeyIsDeletedAndNoGroupSkips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(withoutTombstones)
 		for steps := range 14 {
-			w := newWorld()
+			w := newFakeSource()
 			w.steps = steps
 			if _, err := w.runCompacted(t, log); err != nil && !errors.Is(err, errKilled) {
 				t.Fatal(err)
@@ -77,7 +77,7 @@ func TestKilledAtAnyStepEachDeletedKeyIsDeletedAndNoGroupSkips(t *testing.T) {
 }
 
 func TestGroupOffsetsCountTheTombstonesThatWereMadeAgain(t *testing.T) {
-	p, err := newWorld().runCompacted(t, rawlogtest.New(". y=0 a=1 . . b=1 . c=1")) // sent: a x b c
+	p, err := newFakeSource().runCompacted(t, rawlogtest.New(". y=0 a=1 . . b=1 . c=1")) // sent: a x b c
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestGroupOffsetsCountTheTombstonesThatWereMadeAgain(t *testing.T) {
 }
 
 func TestKeysAreNamedIfAnEarlierRunHasLeftNoOffsetForThem(t *testing.T) {
-	w, log := newWorld(), rawlogtest.New(". y=0 . a=1")
+	w, log := newFakeSource(), rawlogtest.New(". y=0 . a=1")
 	w.mustRun(t, log) // it compares no keys, like an earlier release
 	if _, err := w.runCompacted(t, log); err == nil || !strings.Contains(err.Error(), `["x"]`) {
 		t.Fatalf("the source has %s: %v", w.script(t), err)
@@ -100,7 +100,7 @@ func TestKeysAreNamedIfAnEarlierRunHasLeftNoOffsetForThem(t *testing.T) {
 }
 
 func TestTheLastMarkSaysWhereTheSourceEnds(t *testing.T) {
-	w, log := newWorld(), rawlogtest.New(copied+" +a=1 commit b=1")
+	w, log := newFakeSource(), rawlogtest.New(copied+" +a=1 commit b=1")
 	for _, more := range []string{"", "+c=1 commit d=1", ""} {
 		if _, err := w.runCompacted(t, log.Write(more)); err != nil || w.mark.Source+w.mark.To-w.mark.From != w.End {
 			t.Fatalf("the mark is %+v, and the source ends at %d: %v", w.mark, w.End, err)
@@ -110,7 +110,7 @@ func TestTheLastMarkSaysWhereTheSourceEnds(t *testing.T) {
 		t.Error(got)
 	}
 	w.Write("foreign=1")
-	if _, err := w.runCompacted(t, log); !errors.Is(err, errForeign) {
+	if _, err := w.runCompacted(t, log); !errors.Is(err, errOtherProducer) {
 		t.Errorf("after another producer: %v", err)
 	}
 }

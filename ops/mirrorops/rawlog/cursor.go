@@ -138,7 +138,7 @@ func (c *Cursor) decodeBatch(raw []byte) error {
 		return decoded.Err
 	}
 	aborted := raw[magicAt] >= 2 && c.page.Filter.Aborted(raw) // older formats have no transactions
-	if raw[magicAt] >= 2 && mirror.FillsGap(raw) {
+	if raw[magicAt] >= 2 && mirror.IsGapFiller(raw) {
 		c.LastGap = batch.Batch(raw).BaseOffset()
 	}
 	c.Bytes += int64(len(raw))

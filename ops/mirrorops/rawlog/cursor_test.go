@@ -27,7 +27,7 @@ func TestOldFormatsReadLikeTheirCopies(t *testing.T) {
 		}
 		for _, logAppendTime := range []bool{false, true} {
 			set := stored(set, logAppendTime)
-			converted, _, err := batch.Upgrade(set, 0)
+			converted, _, err := batch.UpConvert(set, 0)
 			if err != nil {
 				t.Fatal(name, err)
 			}

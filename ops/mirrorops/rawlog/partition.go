@@ -64,16 +64,16 @@ func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLo
 // Retry repeats a request that fails because of a leader change or a lost broker, for up to the
 // client's timeout. It returns the request's last error, and not a timeout error.
 func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) error {
-	return ops.Retry{Retriable: retriable, Pause: 50 * time.Millisecond, Timeout: c.Timeout}.Do(ctx, func() error {
+	return ops.Retry{Retriable: isRetriable, Backoff: 50 * time.Millisecond, Timeout: c.Timeout}.Do(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 		return ask(ctx)
 	})
 }
 
-// retriable reports whether another attempt may succeed. A killed broker fails requests in many
+// isRetriable reports whether another attempt may succeed. A killed broker fails requests in many
 // ways, so every error is retriable unless a broker or this program has classified it as final.
-func retriable(err error) bool {
+func isRetriable(err error) bool {
 	if fault.IsUnsupported(err) {
 		return false
 	}
@@ -84,8 +84,8 @@ func retriable(err error) bool {
 	return (!ok || f.Kind == 0) && !fault.IsDenied(err)
 }
 
-// Demand makes later calls wait for a leader whose leader epoch is at least the given one.
-func (p *Partition) Demand(epoch int32) {
+// RequireEpoch makes later calls wait for a leader whose leader epoch is at least the given one.
+func (p *Partition) RequireEpoch(epoch int32) {
 	p.minEpoch = epoch
 	if p.Epoch < epoch {
 		p.Leader = -1
@@ -122,7 +122,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(context.Context) erro
 
 func (p *Partition) reader(committed bool) logread.Reader {
 	return logread.Reader{
-		Send: logread.Once(p.client.Kafka), Committed: committed, CheckEpoch: true,
+		Send: logread.NoRetry(p.client.Kafka), Committed: committed, CheckEpoch: true,
 		MaxBytes: pageBytes, Wait: 500 * time.Millisecond,
 	}
 }
@@ -158,7 +158,7 @@ func (p *Partition) EndOfEpoch(ctx context.Context, epoch int32) (end int64, err
 			return err
 		}
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return fault.ErrNoAnswer
+			return fault.ErrNoResult
 		}
 		end = resp.Topics[0].Partitions[0].EndOffset
 		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
@@ -191,7 +191,7 @@ func (p *Partition) Fetch(ctx context.Context, offset int64) (page Page, err err
 // shows it.
 func (p *Partition) Append(ctx context.Context, b batch.Batch) (base int64, err error) {
 	tooLarge := func(err error) bool { return errors.Is(err, kerr.MessageTooLarge) }
-	retry := ops.Retry{Retriable: tooLarge, Pause: 200 * time.Millisecond, Timeout: p.client.Timeout}
+	retry := ops.Retry{Retriable: tooLarge, Backoff: 200 * time.Millisecond, Timeout: p.client.Timeout}
 	err = retry.Do(ctx, func() error {
 		return p.atLeader(ctx, func(ctx context.Context) (err error) {
 			base, err = p.produce(ctx, b)
@@ -213,8 +213,8 @@ func (p *Partition) produce(ctx context.Context, b batch.Batch) (int64, error) {
 		return 0, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, fault.ErrNoAnswer
+		return 0, fault.ErrNoResult
 	}
-	answer := resp.Topics[0].Partitions[0]
-	return answer.BaseOffset, fault.Kafka(answer.ErrorCode, answer.ErrorMessage)
+	result := resp.Topics[0].Partitions[0]
+	return result.BaseOffset, fault.FromCode(result.ErrorCode, result.ErrorMessage)
 }

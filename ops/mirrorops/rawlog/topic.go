@@ -12,15 +12,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Sides are the two clusters of a mirror.
-type Sides struct {
+// Clusters are the two clusters of a mirror.
+type Clusters struct {
 	Local, Source ops.Client
 	// Progress is told how many partitions have been read, by one goroutine at a time.
 	Progress func(done, all int)
 }
 
-// Counter returns the function to call when one of n partitions is done.
-func (s Sides) Counter(n int) (oneDone func()) {
+// ProgressCounter returns the function to call when one of n partitions is done.
+func (s Clusters) ProgressCounter(n int) (oneDone func()) {
 	var mu sync.Mutex
 	done := 0
 	return func() {
@@ -40,11 +40,11 @@ type Topic struct {
 }
 
 // CheckSource refuses a cluster other than the one that the mirror was created for.
-func (s Sides) CheckSource(ctx context.Context, m private.Mirror) error {
+func (s Clusters) CheckSource(ctx context.Context, m private.Mirror) error {
 	return Retry(ctx, s.Source, func(ctx context.Context) error {
 		found, err := s.Source.Admin.BrokerMetadata(ctx)
 		if err != nil || found.Cluster == m.SourceID {
-			return fault.About("the source", err)
+			return fault.Wrap("the source", err)
 		}
 		return &fault.Error{
 			Kind: fault.Conflict, Advice: "specify the correct address with --from",
@@ -54,9 +54,9 @@ func (s Sides) CheckSource(ctx context.Context, m private.Mirror) error {
 	})
 }
 
-// OtherTopics lists the topics of one cluster that the selection includes but that the mirror does
+// UnmirroredTopics lists the topics of one cluster that the selection includes but that the mirror does
 // not have.
-func OtherTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTopic, selected func(string) bool,
+func UnmirroredTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTopic, selected func(string) bool,
 ) (names []string, err error) {
 	has := map[string]bool{}
 	for _, t := range mirrored {
@@ -75,17 +75,17 @@ func OtherTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTop
 }
 
 // Open looks up a mirrored topic in both clusters.
-func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, err error) {
+func (s Clusters) Open(ctx context.Context, status private.MirrorTopic) (t Topic, err error) {
 	t.MirrorTopic = status
 	if t.Local, t.LocalSettings, err = open(ctx, s.Local, t.Name); err != nil {
-		return t, fault.About("the destination", err)
+		return t, fault.Wrap("the destination", err)
 	}
 	t.Source, t.SourceSettings, err = open(ctx, s.Source, t.Name)
-	return t, fault.About("the source", err)
+	return t, fault.Wrap("the source", err)
 }
 
-// Value is the value of a setting, or "" if there is none.
-func Value(settings map[string]ops.ConfigRow, name string) string {
+// ConfigValue is the value of a setting, or "" if there is none.
+func ConfigValue(settings map[string]ops.ConfigRow, name string) string {
 	if v := settings[name].Value; v != nil {
 		return *v
 	}
@@ -94,18 +94,18 @@ func Value(settings map[string]ops.ConfigRow, name string) string {
 
 // Compacted reports whether either side compacts the topic.
 func (t Topic) Compacted() bool {
-	return strings.Contains(Value(t.LocalSettings, "cleanup.policy")+Value(t.SourceSettings, "cleanup.policy"), "compact")
+	return strings.Contains(ConfigValue(t.LocalSettings, "cleanup.policy")+ConfigValue(t.SourceSettings, "cleanup.policy"), "compact")
 }
 
-// StillCopying is the result of CopiedTo while the mirror runs.
-const StillCopying = math.MaxInt64
+// StillMirroring is the result of MirroredTo while the mirror runs.
+const StillMirroring = math.MaxInt64
 
-// CopiedTo returns the offset at which the copying of a partition ended. A failover records none,
+// MirroredTo returns the offset at which the copying of a partition ended. A failover records none,
 // but the local records have leader epochs far above all of the source's.
-func (t Topic) CopiedTo(ctx context.Context, partition int) (int64, error) {
+func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
 	switch {
 	case !mirrorops.HasEnded(t.State):
-		return StillCopying, nil
+		return StillMirroring, nil
 	case partition < len(t.Ends):
 		return t.Ends[partition], nil
 	case len(t.Ends) > 0:
@@ -116,5 +116,5 @@ func (t Topic) CopiedTo(ctx context.Context, partition int) (int64, error) {
 		err = &fault.Error{Kind: fault.Precondition, Text: "the partition leader cannot determine the offset at " +
 			"which mirroring ended"}
 	}
-	return end, fault.About("the destination", err)
+	return end, fault.Wrap("the destination", err)
 }

@@ -11,13 +11,13 @@ import (
 func TestCopyIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
 	var j Job
 	j.Mirror.Topics = []private.MirrorTopic{
-		{Name: "t", State: private.Mirroring, PartitionCount: 2}, {Name: "gone", State: private.Failed, PartitionCount: 1},
+		{Name: "t", State: private.StateMirroring, PartitionCount: 2}, {Name: "gone", State: private.StateFailed, PartitionCount: 1},
 	}
 	for shown := range 3 {
 		local := []kmsg.MetadataResponseTopic{
 			{Topic: new("t"), Partitions: make([]kmsg.MetadataResponseTopicPartition, shown)},
 		}
-		if awaited := j.opensCopies(local[:min(shown, 1)]); awaited != (shown < 2) {
+		if awaited := j.isOpeningPartitions(local[:min(shown, 1)]); awaited != (shown < 2) {
 			t.Errorf("with %d partitions: %v", shown, awaited)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func (j Job) lookAtGroupSettings(ctx context.Context) (found []finding, _ error) {
-	if !j.copiesGroups() {
+func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) {
+	if !j.mirrorsGroups() {
 		return nil, errNothingToCompare
 	}
 	here, err := j.localGroups(ctx)
@@ -35,18 +35,18 @@ func (j Job) lookAtGroupSettings(ctx context.Context) (found []finding, _ error)
 		local = listed.Value()
 		return listed.Err()
 	}); err != nil {
-		local = slices.AppendSeq(source.Readers(), maps.Keys(here))
+		local = slices.AppendSeq(source.IDsWithOffsets(), maps.Keys(here))
 	}
 	var read remote.GroupSettings
 	err = j.askSource(ctx, func(ctx context.Context) (err error) {
 		read, err = query.ReadSettings(ctx, j.Source.Kafka, source, local)
 		return err
 	})
-	if err != nil || read.Of == nil {
+	if err != nil || read.ByGroup == nil {
 		return nil, cmp.Or(err, errNothingToCompare)
 	}
 	if read.UnusedHidden {
-		found = append(found, lacksPermission("the settings of groups that have not been used yet",
+		found = append(found, missingPermission("the settings of groups that have not been used yet",
 			"DescribeConfigs on the cluster"))
 	}
 	compared, err := j.compareGroupSettings(ctx, read, source, here)
@@ -57,26 +57,26 @@ func (j Job) compareGroupSettings(ctx context.Context, read remote.GroupSettings
 	here map[string]localGroup,
 ) (found []finding, _ error) {
 	origins, err := j.sourceOrigins(ctx)
-	if err != nil || len(read.Of) == 0 {
+	if err != nil || len(read.ByGroup) == 0 {
 		return nil, err
 	}
 	var q private.CompareRequest
 	topics, copiedFromHere := j.topicsByName(), origins.RunningTopics()
-	for _, name := range slices.Sorted(maps.Keys(read.Of)) {
-		what, values := fmt.Sprintf("the settings of group %.200q", name), read.Of[name]
+	for _, name := range slices.Sorted(maps.Keys(read.ByGroup)) {
+		what, values := fmt.Sprintf("the settings of group %.200q", name), read.ByGroup[name]
 		if fault.IsDenied(values.Err()) {
-			found = append(found, lacksPermission(what, "DescribeConfigs on the group"))
+			found = append(found, missingPermission(what, "DescribeConfigs on the group"))
 			continue
 		}
-		if err := errors.Join(fault.About("the source", values.Err()), here[name].err); err != nil {
-			found = append(found, failure(what, err))
+		if err := errors.Join(fault.Wrap("the source", values.Err()), here[name].err); err != nil {
+			found = append(found, failureFinding(what, err))
 			continue
 		}
 		g := source.Group(name)
 		s := private.SourceGroupSettings{Name: name, Values: values.Value(), UsedHere: here[name].isUsed(topics)}
 		s.Follows = len(g.Offsets) > 0 || len(s.Values) > 0
 		if len(copiedFromHere) > 0 { // with two active sites, a group belongs to the one whose topics it reads
-			s.Follows = len(g.Offsets) > 0 && !g.Reads(copiedFromHere)
+			s.Follows = len(g.Offsets) > 0 && !g.HasOffsetsIn(copiedFromHere)
 		}
 		q.Groups = append(q.Groups, s)
 	}
@@ -87,7 +87,7 @@ func (j Job) compareGroupSettings(ctx context.Context, read remote.GroupSettings
 // isUsed reports whether the group has members here, or a client has committed an offset here.
 func (g localGroup) isUsed(topics map[string]private.MirrorTopic) bool {
 	for tp, lag := range g.offsets {
-		if localOffset(lag, topics[tp.Topic]).Own() {
+		if localOffset(lag, topics[tp.Topic]).CommittedLocally() {
 			return true
 		}
 	}

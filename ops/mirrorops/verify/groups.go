@@ -39,18 +39,18 @@ func (j Job) localGroups(ctx context.Context) (groups map[string]localGroup, err
 			return err
 		})
 	})
-	return groups, fault.About("failed to list the groups in this cluster", err)
+	return groups, fault.Wrap("failed to list the groups in this cluster", err)
 }
 
 func (j Job) localGroup(ctx context.Context, listed *remote.Group) localGroup {
 	q := private.GroupsRequest{Groups: []string{listed.ID}}
-	answer, err := private.DescribeGroups.Call(ctx, j.Local.Kafka.Broker(int(listed.Broker)), q)
-	if err != nil || len(answer.Groups) != 1 {
-		return localGroup{err: fault.About("the destination", cmp.Or(err, fault.ErrNoAnswer))}
+	resp, err := private.DescribeGroups.Call(ctx, j.Local.Kafka.Broker(int(listed.Broker)), q)
+	if err != nil || len(resp.Groups) != 1 {
+		return localGroup{err: fault.Wrap("the destination", cmp.Or(err, fault.ErrNoResult))}
 	}
-	described, g := answer.Groups[0], localGroup{hasMembers: listed.IsBusy(), share: listed.IsShare()}
+	described, g := resp.Groups[0], localGroup{hasMembers: listed.HasMembers(), share: listed.IsShare()}
 	if described.Code != kerr.GroupIDNotFound.Code {
-		g.err = fault.About("the destination", fault.Kafka(described.Code, &described.Reason))
+		g.err = fault.Wrap("the destination", fault.FromCode(described.Code, &described.Reason))
 	}
 	g.offsets = map[ops.TopicPartition]private.GroupLag{}
 	for _, p := range described.Partitions {
@@ -78,8 +78,8 @@ func (j Job) sourceGroups(ctx context.Context, q remote.GroupQuery) (groups remo
 	return groups, err
 }
 
-// copiesGroups reports whether the mirror's settings let it copy any group.
-func (j Job) copiesGroups() bool {
+// mirrorsGroups reports whether the mirror's settings let it copy any group.
+func (j Job) mirrorsGroups() bool {
 	return j.Mirror.Settings[mirror.GroupsExclude] != ".*" &&
 		slices.ContainsFunc(j.Mirror.Topics, func(t private.MirrorTopic) bool { return !t.Deleted })
 }

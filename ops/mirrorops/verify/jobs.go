@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// lookAtFinishedJobs finds the jobs that this cluster's share groups have finished above their
+// checkProcessedRecords finds the jobs that this cluster's share groups have finished above their
 // start offsets. The way back can give the source only those offsets.
-func (j Job) lookAtFinishedJobs(ctx context.Context) []finding {
+func (j Job) checkProcessedRecords(ctx context.Context) []finding {
 	var groups remote.Groups
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		return remote.WithAllCoordinators(ctx, j.Local.Kafka, func() error {
@@ -21,18 +21,18 @@ func (j Job) lookAtFinishedJobs(ctx context.Context) []finding {
 			return groups.Err
 		})
 	}); err != nil {
-		return []finding{failure("the acknowledged records of share groups", err)}
+		return []finding{failureFinding("the acknowledged records of share groups", err)}
 	}
-	return finishedJobs(groups.All)
+	return processedRecordFindings(groups.All)
 }
 
-func finishedJobs(groups []*remote.Group) (found []finding) {
+func processedRecordFindings(groups []*remote.Group) (found []finding) {
 	for _, g := range groups {
 		name := fmt.Sprintf("share group %.200q", g.ID)
 		if g.IsShare() && g.Err != nil {
-			found = append(found, failure("the acknowledged records of "+name, g.Err))
+			found = append(found, failureFinding("the acknowledged records of "+name, g.Err))
 		}
-		for _, jobs := range mirror.RepeatedJobs(g.ID, g.Finished) {
+		for _, jobs := range mirror.Redeliveries(g.ID, g.Finished) {
 			f := private.FindingChanged.Finding("after a failback, %s would receive about %s again on the source; to "+
 				"avoid that, first let its consumers process the remaining records in this cluster",
 				name, humanize.Count(jobs.Count, "already processed record"))

@@ -34,7 +34,7 @@ const (
 	GroupSettings Subject = "group-settings"
 	ACLs          Subject = "acls"
 	Quotas        Subject = "quotas"
-	LeftBehind    Subject = "missing"
+	NotMirrored   Subject = "missing"
 )
 
 // Text names the subject in a sentence.
@@ -42,7 +42,7 @@ func (s Subject) Text() string {
 	return map[Subject]string{
 		Records: "records", TopicSettings: "topic settings", GroupOffsets: "group offsets",
 		GroupSettings: "group settings", ACLs: "ACLs", Quotas: "quotas",
-		LeftBehind: "resources that clients need but the mirror does not copy",
+		NotMirrored: "resources that clients need but the mirror does not copy",
 	}[s]
 }
 
@@ -51,7 +51,7 @@ const maxFindings = 20
 
 // Job compares a mirror's copies with its source.
 type Job struct {
-	rawlog.Sides
+	rawlog.Clusters
 	Mirror   private.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
 	Selects  func(topic string) bool // the topics of the source that must have a copy
@@ -64,8 +64,8 @@ type finding struct {
 	key string
 }
 
-// look compares one subject once. It returns errNothingToCompare if the source has no such things.
-type look func(context.Context) ([]finding, error)
+// compareFunc compares one subject once. It returns errNothingToCompare if the source has no such things.
+type compareFunc func(context.Context) ([]finding, error)
 
 var errNothingToCompare error = &fault.Error{Kind: fault.Precondition, Text: "there is nothing to compare"}
 
@@ -73,7 +73,7 @@ var errNothingToCompare error = &fault.Error{Kind: fault.Precondition, Text: "th
 // then for as long again for the copy to catch up with what the source holds at that moment. It
 // returns a row for each partition, and at least one for each other subject that the source has.
 func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
-	uncopied, err := j.awaitCopies(ctx, wait)
+	uncopied, err := j.awaitMirrorTopics(ctx, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -81,14 +81,14 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	defer cancel()
 	var records []Row
 	var reading sync.WaitGroup
-	reading.Go(func() { records = compareTopics(ctx, j.Sides, j.Mirror.Topics, wait) })
+	reading.Go(func() { records = compareTopics(ctx, j.Clusters, j.Mirror.Topics, wait) })
 	offsets := j.newOffsetCheck()
 	subjects, found := j.compareSubjects(ctx, deadline.Done(), offsets)
 	reading.Wait()
 	if offsets.heldByRecords { // those records have arrived by now, so the offsets must follow
 		deadline, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		found[GroupOffsets], _ = settle(ctx, deadline.Done(), GroupOffsets, offsets.look)
+		found[GroupOffsets], _ = compareUntilStable(ctx, deadline.Done(), GroupOffsets, offsets.compare)
 	}
 	rows := append(records, uncopied...)
 	for _, s := range subjects {
@@ -104,7 +104,7 @@ func (j Job) Changes(ctx context.Context) (changes, unknown []string) {
 	over := make(chan struct{})
 	close(over)
 	subjects, found := j.compareSubjects(ctx, over, j.newOffsetCheck())
-	all := j.lookAtFinishedJobs(ctx)
+	all := j.checkProcessedRecords(ctx)
 	for _, s := range subjects {
 		all = append(all, found[s]...)
 	}
@@ -131,16 +131,16 @@ func splitChanges(found []finding) (changes, unknown []string) {
 func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offsets *offsetCheck,
 ) ([]Subject, map[Subject][]finding) {
 	subjects := []Subject{TopicSettings, GroupOffsets, GroupSettings, ACLs, Quotas}
-	looks := map[Subject]look{
-		TopicSettings: j.lookAtTopicSettings, GroupOffsets: offsets.look,
-		GroupSettings: j.lookAtGroupSettings, ACLs: j.lookAtACLs, Quotas: j.lookAtQuotas,
+	comparers := map[Subject]compareFunc{
+		TopicSettings: j.checkTopicSettings, GroupOffsets: offsets.compare,
+		GroupSettings: j.checkGroupSettings, ACLs: j.checkACLs, Quotas: j.checkQuotas,
 	}
 	results, exists := make([][]finding, len(subjects)), make([]bool, len(subjects))
-	var looking sync.WaitGroup
+	var comparing sync.WaitGroup
 	for i, s := range subjects {
-		looking.Go(func() { results[i], exists[i] = settle(ctx, deadline, s, looks[s]) })
+		comparing.Go(func() { results[i], exists[i] = compareUntilStable(ctx, deadline, s, comparers[s]) })
 	}
-	looking.Wait()
+	comparing.Wait()
 	var compared []Subject
 	found := map[Subject][]finding{}
 	for i, s := range subjects {
@@ -151,16 +151,16 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 	return compared, found
 }
 
-// settle repeats a look until nothing is left that has differed in every look, or until the channel
+// compareUntilStable repeats a look until nothing is left that has differed in every look, or until the channel
 // deadline is closed. An error becomes a finding. exists is false if there is nothing to compare.
-func settle(ctx context.Context, deadline <-chan struct{}, s Subject, look look) (_ []finding, exists bool) {
+func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject, compare compareFunc) (_ []finding, exists bool) {
 	waits := func(f finding) bool { return f.Kind == private.FindingDiffers || f.Kind == private.FindingIncomplete }
 	backoff := tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	var open map[string]bool
 	for n, last, complete := 0, false, false; ; n++ {
-		found, err := look(ctx)
+		found, err := compare(ctx)
 		if err != nil {
-			return []finding{failure("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
+			return []finding{failureFinding("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
 		}
 		// Only two complete looks in a row can show that a difference is new, or is gone.
 		wasComplete := complete
@@ -177,14 +177,14 @@ func settle(ctx context.Context, deadline <-chan struct{}, s Subject, look look)
 		if len(open) == 0 || last || ctx.Err() != nil {
 			return found, true
 		}
-		last = !tick.Sleep(deadline, backoff.Pause(n))
+		last = !tick.Sleep(deadline, backoff.Delay(n))
 	}
 }
 
 const unreadKey = "unread"
 
-// failure is the finding about something that an error has kept from being compared.
-func failure(what string, err error) finding {
+// failureFinding is the finding about something that an error has kept from being compared.
+func failureFinding(what string, err error) finding {
 	kind := private.FindingIncomplete
 	if fault.IsDenied(err) || fault.IsUnsupported(err) {
 		kind = private.FindingUnknown
@@ -214,10 +214,10 @@ func rowsOf(s Subject, found []finding) (rows []Row) {
 
 // resultOf sums findings up. The gravest come first in its notes, and decide its verdict.
 func resultOf(found []finding) Result {
-	r := Result{Verdict: Equal}
+	r := Result{Outcome: Equal}
 	for _, grade := range []struct {
 		kind    private.FindingKind
-		verdict Verdict
+		outcome Outcome
 	}{
 		{private.FindingDiffers, Different},
 		{private.FindingIncomplete, Incomplete},
@@ -230,7 +230,7 @@ func resultOf(found []finding) Result {
 				continue
 			}
 			if len(r.Notes) == 0 {
-				r.Verdict = grade.verdict
+				r.Outcome = grade.outcome
 			}
 			if f.Kind == private.FindingDiffers {
 				r.Differences++
@@ -244,23 +244,23 @@ func resultOf(found []finding) Result {
 	return r
 }
 
-// awaitCopies waits until the mirror has the source's selected topics with all their partitions,
+// awaitMirrorTopics waits until the mirror has the source's selected topics with all their partitions,
 // and adds them to j.Mirror. It returns a row for each topic that is still missing.
-func (j *Job) awaitCopies(ctx context.Context, wait time.Duration) (uncopied []Row, _ error) {
+func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopied []Row, _ error) {
 	var topics []kmsg.MetadataResponseTopic
 	if err := rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
 		topics, err = j.Source.Topics(ctx, nil, false)
 		return err
 	}); err != nil {
-		return nil, fault.About("failed to list the source's topics", err)
+		return nil, fault.Wrap("failed to list the source's topics", err)
 	}
 	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for {
-		missing, awaited := j.missingCopies(topics)
+		missing, awaited := j.missingTopics(topics)
 		if !awaited {
 			local, err := j.Local.Topics(ctx, nil, false) // the comparison reports an error
-			awaited = err == nil && j.opensCopies(local)
+			awaited = err == nil && j.isOpeningPartitions(local)
 		}
 		if !awaited || !tick.Sleep(deadline.Done(), 200*time.Millisecond) {
 			for _, name := range missing {
@@ -268,41 +268,41 @@ func (j *Job) awaitCopies(ctx context.Context, wait time.Duration) (uncopied []R
 			}
 			return uncopied, nil
 		}
-		if err := j.renewStatus(ctx); err != nil {
+		if err := j.refreshStatus(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// missingCopies returns the selected topics that the mirror does not have. awaited says that a poll
+// missingTopics returns the selected topics that the mirror does not have. awaited says that a poll
 // may still add a topic or a partition.
-func (j *Job) missingCopies(source []kmsg.MetadataResponseTopic) (missing []string, awaited bool) {
-	copies := j.topicsByName()
+func (j *Job) missingTopics(source []kmsg.MetadataResponseTopic) (missing []string, awaited bool) {
+	mirrored := j.topicsByName()
 	for _, t := range source {
-		switch c, copied := copies[*t.Topic]; {
+		switch c, copied := mirrored[*t.Topic]; {
 		case !j.Selects(*t.Topic):
 		case !copied:
 			missing, awaited = append(missing, *t.Topic), true
-		case c.PartitionCount < len(t.Partitions) && c.State == private.Mirroring:
+		case c.PartitionCount < len(t.Partitions) && c.State == private.StateMirroring:
 			awaited = true
 		}
 	}
-	return missing, awaited && j.Mirror.Copies()
+	return missing, awaited && j.Mirror.IsMirroring()
 }
 
-// opensCopies reports whether the mirror's status has partitions that clients do not see yet. A
+// isOpeningPartitions reports whether the mirror's status has partitions that clients do not see yet. A
 // broker shows them once it has opened their logs.
-func (j *Job) opensCopies(local []kmsg.MetadataResponseTopic) bool {
+func (j *Job) isOpeningPartitions(local []kmsg.MetadataResponseTopic) bool {
 	shown := map[string]int{}
 	for _, t := range local {
 		shown[*t.Topic] = len(t.Partitions)
 	}
 	return slices.ContainsFunc(j.Mirror.Topics, func(c private.MirrorTopic) bool {
-		return c.State == private.Mirroring && c.Name != private.Hidden && shown[c.Name] < c.PartitionCount
+		return c.State == private.StateMirroring && c.Name != private.HiddenName && shown[c.Name] < c.PartitionCount
 	})
 }
 
-func (j *Job) renewStatus(ctx context.Context) error {
+func (j *Job) refreshStatus(ctx context.Context) error {
 	wanted := j.topicsByName()
 	return rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		m, err := mirrorops.Client{Client: j.Local}.Status(ctx, j.Mirror.Name, false)
@@ -311,7 +311,7 @@ func (j *Job) renewStatus(ctx context.Context) error {
 		}
 		m.Topics = slices.DeleteFunc(m.Topics, func(t private.MirrorTopic) bool {
 			_, had := wanted[t.Name]
-			return !had && (t.Name == private.Hidden || !j.Selects(t.Name))
+			return !had && (t.Name == private.HiddenName || !j.Selects(t.Name))
 		})
 		j.Mirror = m
 		return nil

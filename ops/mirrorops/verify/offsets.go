@@ -44,8 +44,8 @@ func (j Job) newOffsetCheck() *offsetCheck {
 	return &offsetCheck{Job: j, topics: topics, first: map[groupPartition]int64{}}
 }
 
-func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
-	if !c.copiesGroups() {
+func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
+	if !c.mirrorsGroups() {
 		return nil, errNothingToCompare
 	}
 	// This cluster is read first. In the other order, a copied offset could seem to be ahead.
@@ -64,9 +64,9 @@ func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
 		}
 	}
 	if source.Hidden {
-		found = append(found, lacksPermission("any groups that the source's ACLs hide", "Describe on all groups"))
+		found = append(found, missingPermission("any groups that the source's ACLs hide", "Describe on all groups"))
 	}
-	names, named := slices.Collect(maps.Keys(here)), mirror.SpelledNames(c.Mirror.Settings[mirror.GroupsInclude])
+	names, named := slices.Collect(maps.Keys(here)), mirror.LiteralNames(c.Mirror.Settings[mirror.GroupsInclude])
 	for _, g := range source.All {
 		names = append(names, g.ID)
 	}
@@ -75,15 +75,15 @@ func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
 		what := fmt.Sprintf("the offsets of group %.200q", name)
 		switch ours, theirs := here[name], source.Group(name); {
 		case theirs.Denied():
-			f := lacksPermission(what, "Describe on the group")
+			f := missingPermission(what, "Describe on the group")
 			if slices.Contains(named, name) { // the mirror was told to copy this very group
 				f.Kind = private.FindingIncomplete
 			}
 			found = append(found, f)
 		case theirs.Err != nil:
-			found = append(found, failure(what, fault.About("the source", theirs.Err)))
+			found = append(found, failureFinding(what, fault.Wrap("the source", theirs.Err)))
 		case ours.err != nil:
-			found = append(found, failure(what, ours.err))
+			found = append(found, failureFinding(what, ours.err))
 		default:
 			found = append(found, c.compareGroup(name, theirs, ours, origins)...)
 		}
@@ -97,7 +97,7 @@ func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup
 	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
 	for name, g := range here {
 		for tp, lag := range g.offsets {
-			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).Own() {
+			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).CommittedLocally() {
 				q.Known[name] = remote.NewGroup(name, g.share)
 				managed[name] = append(managed[name], group.TopicPartition(tp))
 				topics[t.Name], _ = uuid.Parse(t.SourceID) // it is empty if the source has no ids
@@ -108,15 +108,15 @@ func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup
 	if err != nil {
 		return source, err
 	}
-	lacking := slices.DeleteFunc(slices.Clone(source.All), func(g *remote.Group) bool {
-		lacks := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
-		return !q.CanConfirm(source, g) || !slices.ContainsFunc(managed[g.ID], lacks)
+	unconfirmed := slices.DeleteFunc(slices.Clone(source.All), func(g *remote.Group) bool {
+		isMissing := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
+		return !q.CanConfirmAbsent(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
 	})
 	err = c.askSource(ctx, func(ctx context.Context) (err error) {
-		if !q.NamesAll() { // a verdict, unlike a copy, must also doubt the permission on a prefix
+		if !q.ListsAllByName() { // a verdict, unlike a copy, must also doubt the permission on a prefix
 			source.Hidden, err = remote.HidesGroups(ctx, c.Source.Kafka)
 		}
-		return cmp.Or(err, q.Confirm(ctx, c.Source.Kafka, lacking, topics))
+		return cmp.Or(err, q.ConfirmAbsent(ctx, c.Source.Kafka, unconfirmed, topics))
 	})
 	return source, err
 }
@@ -130,14 +130,14 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 	movedIn := map[string]bool{} // the topics in which a client has committed here
 	for tp, lag := range here.offsets {
 		partitions[tp] = 0
-		movedIn[tp.Topic] = movedIn[tp.Topic] || localOffset(lag, c.topics[tp.Topic]).Own()
+		movedIn[tp.Topic] = movedIn[tp.Topic] || localOffset(lag, c.topics[tp.Topic]).CommittedLocally()
 	}
-	for _, tp := range ops.SortedPlaces(partitions) {
+	for _, tp := range ops.SortedPartitions(partitions) {
 		topic, mirrored := c.topics[tp.Topic]
 		if !mirrored {
 			continue
 		}
-		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.IsBusy(), inUse: here.hasMembers}
+		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.HasMembers(), inUse: here.hasMembers}
 		o.atSource = source.Offset(group.TopicPartition(tp))
 		o.source = o.atSource.Value().Offset
 		if lag, isHere := here.offsets[tp]; isHere {
@@ -151,10 +151,10 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 			c.first[o.at] = o.source
 		}
 		o.first, o.readsAtSource, o.share = c.first[o.at], source.Topics[tp.Topic], here.share
-		c.heldByRecords = c.heldByRecords || o.isBeyondCopy() && !topic.Ended()
+		c.heldByRecords = c.heldByRecords || o.isBeyondMirrored() && !topic.Ended()
 		copiedThere, _ := origins.Topic(tp.Topic)
 		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
-		if f := o.judge(); f.Kind != "" {
+		if f := o.evaluate(); f.Kind != "" {
 			found = append(found, finding{f, o.at.String()})
 		}
 	}
@@ -181,13 +181,13 @@ type offsetPair struct {
 
 func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOffset {
 	return mirror.OffsetHistory{
-		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Copied != nil && *lag.Copied,
+		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Mirrored != nil && *lag.Mirrored,
 		Unread: lag.Unread,
-	}.At(mirror.Position{Offset: lag.Committed})
+	}.Classify(mirror.Position{Offset: lag.Committed})
 }
 
-// judge returns the finding about the pair, or the zero value if there is none.
-func (o offsetPair) judge() private.MirrorFinding {
+// evaluate returns the finding about the pair, or the zero value if there is none.
+func (o offsetPair) evaluate() private.MirrorFinding {
 	here := o.local.Offset
 	source := mirror.SourceOffset{Offset: o.source}
 	switch {
@@ -195,34 +195,34 @@ func (o offsetPair) judge() private.MirrorFinding {
 		return o.finding(private.FindingChanged, "")
 	case !o.local.Exists:
 		return o.finding(private.FindingDiffers, "")
-	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.Skips(source, o.local):
+	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.WouldSkipRecords(source, o.local):
 		return o.finding(private.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
 	case !o.atSource.IsPresent():
-		return o.judgeLeftOver()
+		return o.evaluateLocalOnly()
 	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
 		return private.MirrorFinding{}
-	case o.isBeyondCopy() && here >= o.end:
+	case o.isBeyondMirrored() && here >= o.end:
 		return o.finding(private.FindingIntended, "; the offset in this cluster is at the end of the copied records")
 	case o.topic.Ended():
-		return o.judgeEnded()
-	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.LeftBehind(source, o.local):
+		return o.evaluateEnded()
+	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.WouldLosePosition(source, o.local):
 		return o.finding(private.FindingIntended,
 			"; the group is in use in this cluster, so the mirror does not overwrite its offset")
-	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondCopy()):
+	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondMirrored()):
 		return o.finding(private.FindingIncomplete, "; the mirror has not caught up")
 	}
 	return o.finding(private.FindingDiffers, "")
 }
 
-func (o offsetPair) isBeyondCopy() bool { return o.end >= 0 && o.source > o.end }
+func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.end }
 
-// judgeLeftOver judges an offset that the source does not have.
-func (o offsetPair) judgeLeftOver() private.MirrorFinding {
-	lacking := mirror.LackingOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
+// evaluateLocalOnly judges an offset that the source does not have.
+func (o offsetPair) evaluateLocalOnly() private.MirrorFinding {
+	unconfirmed := mirror.LocalOnlyOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
 	switch {
 	case o.topic.Ended():
 		return private.MirrorFinding{}
-	case !lacking.Removes(o.local, o.movedHere):
+	case !unconfirmed.ShouldRemove(o.local, o.movedHere):
 		return o.finding(private.FindingIntended, "; the mirror does not delete this offset")
 	case o.atSource.IsAbsent():
 		return o.finding(private.FindingDiffers, ", although the mirror should have deleted this offset")
@@ -231,13 +231,13 @@ func (o offsetPair) judgeLeftOver() private.MirrorFinding {
 		"; cannot confirm that the source has no offset: "+o.atSource.Err().Error())
 }
 
-// judgeEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
+// evaluateEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
 // no client has changed the offset here, and the clients have not gone back to the source.
-func (o offsetPair) judgeEnded() private.MirrorFinding {
+func (o offsetPair) evaluateEnded() private.MirrorFinding {
 	switch {
 	case o.local.Offset > o.source:
 		return private.MirrorFinding{}
-	case (o.local.Copied || o.local.Inherited) && o.topic.State == private.Stopped:
+	case (o.local.Copied || o.local.Stale) && o.topic.State == private.StateStopped:
 		return o.finding(private.FindingDiffers, "")
 	}
 	return o.finding(private.FindingChanged, "")

@@ -19,15 +19,15 @@ import (
 func TestFindingsAboutAnOffset(t *testing.T) {
 	const none, adoptedAt = -1, 1000
 	byMirror := func(at int64) private.GroupLag {
-		return private.GroupLag{Committed: at, CommittedMs: 2000, End: 100, Copied: new(true)}
+		return private.GroupLag{Committed: at, CommittedMs: 2000, End: 100, Mirrored: new(true)}
 	}
 	byClient := func(at, ms int64) private.GroupLag {
-		return private.GroupLag{Committed: at, CommittedMs: ms, End: 100, Copied: new(false)}
+		return private.GroupLag{Committed: at, CommittedMs: ms, End: 100, Mirrored: new(false)}
 	}
 	missing := private.GroupLag{Committed: none}
-	running := private.MirrorTopic{State: private.Mirroring}
-	adopted := private.MirrorTopic{State: private.Mirroring, AdoptedAtMs: adoptedAt}
-	cutOver := private.MirrorTopic{State: private.Stopped, Ends: []int64{90}}
+	running := private.MirrorTopic{State: private.StateMirroring}
+	adopted := private.MirrorTopic{State: private.StateMirroring, AdoptedAtMs: adoptedAt}
+	cutOver := private.MirrorTopic{State: private.StateStopped, Ends: []int64{90}}
 	for _, c := range []struct {
 		name   string
 		topic  private.MirrorTopic
@@ -81,7 +81,7 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 		deadline, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		began := time.Now()
-		look := func(context.Context) (found []finding, _ error) {
+		compare := func(context.Context) (found []finding, _ error) {
 			keys := []string{"stuck", "polled"}
 			if time.Since(began) > 10*time.Second {
 				keys[1] = "changed later"
@@ -91,8 +91,8 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 			}
 			return append(found, finding{MirrorFinding: private.FindingIntended.Finding("a note")}), nil
 		}
-		found, _ := settle(t.Context(), deadline.Done(), GroupOffsets, look)
-		if r := resultOf(found); r.Verdict != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
+		found, _ := compareUntilStable(t.Context(), deadline.Done(), GroupOffsets, compare)
+		if r := resultOf(found); r.Outcome != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -101,15 +101,15 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 func TestLookThatFailsInPartHidesNoDifference(t *testing.T) {
 	over := make(chan struct{})
 	close(over)
-	differs, unread := finding{private.FindingDiffers.Finding("offset"), "offset"}, failure("g", kerr.NotCoordinator)
-	for _, looks := range [][]finding{{differs, unread}, {unread, differs}} {
+	differs, unread := finding{private.FindingDiffers.Finding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)
+	for _, comparers := range [][]finding{{differs, unread}, {unread, differs}} {
 		n := -1
-		found, _ := settle(t.Context(), over, GroupOffsets, func(context.Context) ([]finding, error) {
+		found, _ := compareUntilStable(t.Context(), over, GroupOffsets, func(context.Context) ([]finding, error) {
 			n++
-			return []finding{looks[min(n, 1)]}, nil
+			return []finding{comparers[min(n, 1)]}, nil
 		})
-		if resultOf(found).Verdict == Equal {
-			t.Errorf("the looks %+v end as equal", looks)
+		if resultOf(found).Outcome == Equal {
+			t.Errorf("the looks %+v end as equal", comparers)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func (p Pair) hasExpired(r *rawlog.Record) bool {
 
 // checkDeleted accepts that the copy lacks the source's records up to the offset last only if the
 // source has deleted them since, or if the copy is as large as retention lets it be.
-func (c *Check) checkDeleted(ctx context.Context, last int64) error {
+func (c *PartitionCheck) checkDeleted(ctx context.Context, last int64) error {
 	copied, source, err := c.pair.bounds(ctx)
 	if err != nil || source.Start > last {
 		return err
@@ -41,12 +41,12 @@ func (c *Check) checkDeleted(ctx context.Context, last int64) error {
 
 // fillsRetention reports whether retention.bytes can have moved the copy's start. It never leaves a
 // log smaller than the limit, but compaction may do that afterwards.
-func (c *Check) fillsRetention(ctx context.Context, copied rawlog.Bounds) (bool, error) {
+func (c *PartitionCheck) fillsRetention(ctx context.Context, copied rawlog.Bounds) (bool, error) {
 	limit := c.pair.Retention.Bytes
 	if limit < 0 || c.pair.Compacted {
 		return limit >= 0, nil
 	}
-	in := rawlog.NewCursor(c.pair.Copy, copied.Start, copied.Stable)
+	in := rawlog.NewCursor(c.pair.Destination, copied.Start, copied.Stable)
 	for in.Bytes < limit && in.Start <= copied.Start {
 		r, err := in.Next(ctx)
 		if err != nil {
@@ -61,19 +61,19 @@ func (c *Check) fillsRetention(ctx context.Context, copied rawlog.Bounds) (bool,
 
 // checkOlderTransactions reads the records that only the copy still has, and names the transactions
 // that were open where the copy has a gap. Their markers may have been in that gap.
-func (c *Check) checkOlderTransactions(ctx context.Context) error {
-	copied, err := c.pair.Copy.Bounds(ctx)
+func (c *PartitionCheck) checkOlderTransactions(ctx context.Context) error {
+	copied, err := c.pair.Destination.Bounds(ctx)
 	if err != nil {
 		return fmt.Errorf("the destination: %w", err)
 	}
 	open := map[int64]int64{} // the first offset of each producer's transaction
-	var doubtful []int64
-	in := rawlog.NewCursor(c.pair.Copy, copied.Start, min(c.source.Start, c.pair.CopiedTo, copied.Stable))
+	var uncertain []int64
+	in := rawlog.NewCursor(c.pair.Destination, copied.Start, min(c.source.Start, c.pair.MirroredTo, copied.Stable))
 	err = in.Each(ctx, func(r *rawlog.Record) {
 		switch first, isOpen := open[r.ProducerID]; {
 		case r.Control:
 			if isOpen && first < in.LastGap {
-				doubtful = append(doubtful, first)
+				uncertain = append(uncertain, first)
 			}
 			delete(open, r.ProducerID)
 		case r.Transactional && !isOpen:
@@ -85,19 +85,19 @@ func (c *Check) checkOlderTransactions(ctx context.Context) error {
 	}
 	for _, first := range open {
 		if first < in.LastGap {
-			doubtful = append(doubtful, first)
+			uncertain = append(uncertain, first)
 		}
 	}
-	if c.doubtful = len(doubtful) > 0; c.doubtful {
+	if c.uncertain = len(uncertain) > 0; c.uncertain {
 		c.note("the outcome of the transaction that starts at offset %d is unknown: its commit or abort marker may "+
-			"have been among records that the source deleted before they were copied", slices.Min(doubtful))
+			"have been among records that the source deleted before they were copied", slices.Min(uncertain))
 	}
 	return nil
 }
 
 // checkOpenTransactions reports a transaction that is open in the copy although the copy has all
 // that the source held when that transaction was over there.
-func (c *Check) checkOpenTransactions(ctx context.Context) error {
+func (c *PartitionCheck) checkOpenTransactions(ctx context.Context) error {
 	// While a transaction is open below the log start, the last stable offset is the log start.
 	if c.source.Stable <= c.source.Start && c.source.Stable < c.source.End {
 		return nil
@@ -105,7 +105,7 @@ func (c *Check) checkOpenTransactions(ctx context.Context) error {
 	// Bounds reads the last stable offset before the end, so a second call must confirm it.
 	var openAt int64
 	for range 2 {
-		copied, err := c.pair.Copy.Bounds(ctx)
+		copied, err := c.pair.Destination.Bounds(ctx)
 		if err != nil {
 			return fmt.Errorf("the destination: %w", err)
 		}

@@ -14,13 +14,13 @@ func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
 	const six = "a=1 b=1 c=1 d=1 e=1 f=1"
 	sourceFrom := func(start int64) func(logs) { return func(l logs) { l.source.Start = start } }
 	keepsBytes := func(batches int) func(logs) {
-		return func(l logs) { l.copy.Start, l.pair.Retention.Bytes = 2, int64(batches*len(l.copy.Batches[0])) }
+		return func(l logs) { l.dest.Start, l.pair.Retention.Bytes = 2, int64(batches*len(l.dest.Batches[0])) }
 	}
-	cutOver := func(l logs) { l.pair.Compacted, l.pair.CopiedTo = true, 2 }
+	cutOver := func(l logs) { l.pair.Compacted, l.pair.MirroredTo = true, 2 }
 	for _, c := range []struct {
-		name, source, copy string
+		name, source, dest string
 		change             func(logs)
-		verdict            Verdict
+		outcome            Outcome
 		note               string
 	}{
 		{
@@ -47,32 +47,32 @@ func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
 		{"the copy is as large as retention.bytes", six, six, keepsBytes(4), Equal, "2 records below offset 2"},
 		{"the copy is smaller than retention.bytes", six, six, keepsBytes(5), Different, "is missing offset 1"},
 		{
-			"one record has not expired", six, six, func(l logs) { l.copy.Start, l.pair.Retention.Ms = 2, 999 },
+			"one record has not expired", six, six, func(l logs) { l.dest.Start, l.pair.Retention.Ms = 2, 999 },
 			Different, "is missing offset 1",
 		},
-		{"trimmed by a client", six, six, func(l logs) { l.copy.Start, l.pair.CopiedTo = 2, 6 }, Equal, "below offset 2"},
+		{"trimmed by a client", six, six, func(l logs) { l.dest.Start, l.pair.MirroredTo = 2, 6 }, Equal, "below offset 2"},
 
 		{"deleted after the cut-over", "a=1 b=1", ". b=1 . c=1", cutOver, Equal, "1 key that may have been deleted"},
 		{"lost before the cut-over", "a=1 b=1", ". b=1 c=1", cutOver, Different, "at offset 0, is missing"},
 	} {
-		r := run(t, c.source, c.copy, maxKeys, c.change)
-		if r.Verdict != c.verdict || !strings.Contains(strings.Join(r.Notes, "; "), c.note) {
-			t.Errorf("%s: %+v, want %s and %q", c.name, r, c.verdict, c.note)
+		r := run(t, c.source, c.dest, maxKeys, c.change)
+		if r.Outcome != c.outcome || !strings.Contains(strings.Join(r.Notes, "; "), c.note) {
+			t.Errorf("%s: %+v, want %s and %q", c.name, r, c.outcome, c.note)
 		}
 	}
 }
 
 func TestRecordsMayExpireWhileTheLogsAreCompared(t *testing.T) {
 	now, copied := time.UnixMilli(1000), rawlogtest.New("a=1 b=1 c=1")
-	c, err := Plan(t.Context(), Pair{
-		Source: rawlogtest.New("a=1 b=1 c=1"), Copy: copied, CopiedTo: rawlog.StillCopying,
+	c, err := PlanCheck(t.Context(), Pair{
+		Source: rawlogtest.New("a=1 b=1 c=1"), Destination: copied, MirroredTo: rawlog.StillMirroring,
 		Retention: Retention{Ms: 100, Bytes: -1}, Now: func() time.Time { return now },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	now, copied.Start = time.UnixMilli(1102), 2
-	if r := c.Run(t.Context(), nil); r.Verdict != Equal {
+	if r := c.Run(t.Context(), nil); r.Outcome != Equal {
 		t.Errorf("%+v", r)
 	}
 }

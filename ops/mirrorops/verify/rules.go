@@ -22,29 +22,29 @@ import (
 
 // compareAtBroker returns a local broker's findings about a part of the source.
 func (j Job) compareAtBroker(ctx context.Context, q private.CompareRequest) (found []finding, _ error) {
-	answer, err := j.askBroker(ctx, q)
-	for _, f := range answer.Findings {
+	resp, err := j.askBroker(ctx, q)
+	for _, f := range resp.Findings {
 		found = append(found, finding{f, f.Topic + " " + f.Text})
 	}
 	return found, err
 }
 
-func (j Job) askBroker(ctx context.Context, q private.CompareRequest) (answer private.Comparison, _ error) {
+func (j Job) askBroker(ctx context.Context, q private.CompareRequest) (resp private.CompareResponse, _ error) {
 	q.Name = j.Mirror.Name
 	err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		b, err := j.Local.BrokerWith(ctx, private.CompareMirrorKey, mirrorops.ErrUnsupported)
+		b, err := j.Local.BrokerSupporting(ctx, private.CompareMirrorKey, mirrorops.ErrUnsupported)
 		if err != nil {
 			return err
 		}
-		if answer, err = private.CompareMirror.Call(ctx, b, q); err != nil {
+		if resp, err = private.CompareMirror.Call(ctx, b, q); err != nil {
 			return err
 		}
-		return fault.Kafka(answer.Code, &answer.Reason)
+		return fault.FromCode(resp.Code, &resp.Reason)
 	})
-	return answer, fault.About("the destination", err)
+	return resp, fault.Wrap("the destination", err)
 }
 
-func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {
+func (j Job) checkTopicSettings(ctx context.Context) ([]finding, error) {
 	var names []string
 	for _, t := range j.Mirror.Topics {
 		if !t.Deleted {
@@ -57,7 +57,7 @@ func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {
 	var q private.CompareRequest
 	var unread []finding
 	for some := range slices.Chunk(names, remote.TopicsPerRequest) {
-		var read map[string]mirror.Fact[remote.Values]
+		var read map[string]mirror.Fact[remote.SettingValues]
 		if err := j.askSource(ctx, func(ctx context.Context) (err error) {
 			read, err = remote.Settings(ctx, j.Source.Kafka, kmsg.ConfigResourceTypeTopic, some)
 			return err
@@ -66,7 +66,7 @@ func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {
 		}
 		for _, topic := range some {
 			if err := read[topic].Err(); err != nil {
-				f := failure("the settings of topic "+topic, fault.About("the source", err))
+				f := failureFinding("the settings of topic "+topic, fault.Wrap("the source", err))
 				f.Topic = topic
 				unread = append(unread, f)
 			} else {
@@ -80,10 +80,10 @@ func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {
 
 // askSource repeats a read of the source while its error may pass.
 func (j Job) askSource(ctx context.Context, ask func(context.Context) error) error {
-	return fault.About("the source", rawlog.Retry(ctx, j.Source, ask))
+	return fault.Wrap("the source", rawlog.Retry(ctx, j.Source, ask))
 }
 
-func (j Job) lookAtACLs(ctx context.Context) ([]finding, error) {
+func (j Job) checkACLs(ctx context.Context) ([]finding, error) {
 	if j.Mirror.Settings[mirror.ACLsExclude] == ".*" {
 		return nil, errNothingToCompare
 	}
@@ -97,17 +97,17 @@ func (j Job) lookAtACLs(ctx context.Context) ([]finding, error) {
 	case errors.Is(err, kerr.SecurityDisabled):
 		return nil, errNothingToCompare
 	case fault.IsDenied(err):
-		return []finding{lacksPermission("the ACLs", "Describe on the cluster")}, nil
+		return []finding{missingPermission("the ACLs", "Describe on the cluster")}, nil
 	case err == nil && mirror.NarrowsAccess(j.Mirror.Settings):
 		groups, err = j.sourceGroups(ctx, j.groupQuery())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return j.compareRules(ctx, private.CompareRequest{ACLsKnown: true, Readers: groups.Readers()}, acls)
+	return j.compareRules(ctx, private.CompareRequest{ACLsKnown: true, Readers: groups.IDsWithOffsets()}, acls)
 }
 
-func (j Job) lookAtQuotas(ctx context.Context) ([]finding, error) {
+func (j Job) checkQuotas(ctx context.Context) ([]finding, error) {
 	var quotas remote.Rules
 	var skipped []string
 	err := j.askSource(ctx, func(ctx context.Context) error {
@@ -116,7 +116,7 @@ func (j Job) lookAtQuotas(ctx context.Context) ([]finding, error) {
 	})
 	switch {
 	case fault.IsDenied(err):
-		return []finding{lacksPermission("the quotas", "DescribeConfigs on the cluster")}, nil
+		return []finding{missingPermission("the quotas", "DescribeConfigs on the cluster")}, nil
 	case err != nil:
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (j Job) lookAtQuotas(ctx context.Context) ([]finding, error) {
 	return found, err
 }
 
-func lacksPermission(what, permission string) finding {
+func missingPermission(what, permission string) finding {
 	return finding{private.FindingUnknown.Finding("not compared: %s; the source user does not have %s",
 		what, permission), what}
 }
@@ -139,10 +139,10 @@ func (j Job) compareRules(ctx context.Context, q private.CompareRequest, rules r
 		return nil, err
 	}
 	if origins.Known {
-		q.Origins = new(origins.Answer())
+		q.Origins = new(origins.Encode())
 	}
 	for _, r := range rules.Value() {
-		q.Rules = append(q.Rules, mirror.RequestRule(r))
+		q.Rules = append(q.Rules, mirror.EncodeRule(r))
 	}
 	return j.compareAtBroker(ctx, q)
 }

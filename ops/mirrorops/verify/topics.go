@@ -26,19 +26,19 @@ type Row struct {
 	ops.TopicPartition
 	Subject Subject
 	Result
-	Missing []private.Missing // the one entry of a row with that verdict
-	check   *Check
+	Missing []private.MissingItem // the one entry of a row with that verdict
+	check   *PartitionCheck
 }
 
 // compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up
 // with what the source held at the start.
-func compareTopics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopic, wait time.Duration) []Row {
+func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []private.MirrorTopic, wait time.Duration) []Row {
 	planned := make([][]Row, len(topics))
 	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
 	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	oneDone := sides.Counter(len(rows))
+	oneDone := sides.ProgressCounter(len(rows))
 	tasks.Each(workers, len(rows), func(i int) {
 		defer oneDone()
 		if r := &rows[i]; r.check != nil {
@@ -53,14 +53,14 @@ func notCompared(topic string, partition int32, why error) Row {
 	return Row{
 		Topic: topic, Partition: partition,
 		Subject: Records,
-		Verdict: Incomplete, Notes: []string{"not compared: " + fault.Text(why)},
+		Outcome: Incomplete, Notes: []string{"not compared: " + fault.Text(why)},
 	}
 }
 
-func planTopic(ctx context.Context, sides rawlog.Sides, status private.MirrorTopic) (rows []Row) {
+func planTopic(ctx context.Context, sides rawlog.Clusters, status private.MirrorTopic) (rows []Row) {
 	if status.Deleted && status.Ended() {
 		row := notCompared(status.Name, -1, errors.New("the topic was deleted from this cluster after mirroring ended"))
-		row.Verdict = Empty
+		row.Outcome = Empty
 		return []Row{row}
 	}
 	t, err := sides.Open(ctx, status)
@@ -77,30 +77,30 @@ func planTopic(ctx context.Context, sides rawlog.Sides, status private.MirrorTop
 	for _, local := range t.Local[min(len(t.Source), len(t.Local)):] {
 		row := notCompared(t.Name, local.Partition, errors.New("the source has no such partition"))
 		if mirrorops.HasEnded(status.State) {
-			row.Verdict = Empty // it was added here, after the copying
+			row.Outcome = Empty // it was added here, after the copying
 		}
 		rows = append(rows, row)
 	}
 	return rows
 }
 
-func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.Time) (*Check, error) {
+func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.Time) (*PartitionCheck, error) {
 	if i >= len(t.Local) {
 		return nil, errors.New("the destination has no such partition")
 	}
-	end, err := t.CopiedTo(ctx, i)
+	end, err := t.MirroredTo(ctx, i)
 	if err != nil {
 		return nil, err
 	}
 	var failure string
 	for _, p := range t.Partitions {
-		if int(p.Partition) == i && p.State == private.Failed {
+		if int(p.Partition) == i && p.State == private.StateFailed {
 			failure = p.Error
 		}
 	}
-	return Plan(ctx, Pair{
-		Source: t.Source[i], Copy: t.Local[i], CopiedTo: end, Compacted: t.Compacted(), Failure: failure,
-		Returned:  t.State == private.Returning || t.State == private.Returned,
+	return PlanCheck(ctx, Pair{
+		Source: t.Source[i], Destination: t.Local[i], MirroredTo: end, Compacted: t.Compacted(), Failure: failure,
+		Returned:  t.State == private.StateReturning || t.State == private.StateReturned,
 		Retention: commonRetention(t.LocalSettings, t.SourceSettings), Now: now,
 	})
 }
@@ -110,8 +110,8 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 func commonRetention(sides ...map[string]ops.ConfigRow) Retention {
 	longest := func(setting string) (limit int64) {
 		for _, settings := range sides {
-			n, err := strconv.ParseInt(rawlog.Value(settings, setting), 10, 64)
-			if err != nil || n < 0 || !strings.Contains(rawlog.Value(settings, "cleanup.policy"), "delete") {
+			n, err := strconv.ParseInt(rawlog.ConfigValue(settings, setting), 10, 64)
+			if err != nil || n < 0 || !strings.Contains(rawlog.ConfigValue(settings, "cleanup.policy"), "delete") {
 				return -1
 			}
 			limit = max(limit, n)

@@ -19,26 +19,26 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Verdict is the outcome for a partition or another subject.
-type Verdict string
+// Outcome is the outcome for a partition or another subject.
+type Outcome string
 
 // The verdicts.
 const (
-	Equal      Verdict = "equal"      // all that both logs hold of the range
-	Empty      Verdict = "empty"      // no record is on both sides, and none is missing
-	Incomplete Verdict = "incomplete" // no difference so far, but a part could not be compared
-	Different  Verdict = "different"
-	Unknown    Verdict = "unknown" // the login or the brokers allow no comparison; never for records
-	Missing    Verdict = "missing" // no mirror copies it, and clients will miss it
+	Equal      Outcome = "equal"      // all that both logs hold of the range
+	Empty      Outcome = "empty"      // no record is on both sides, and none is missing
+	Incomplete Outcome = "incomplete" // no difference so far, but a part could not be compared
+	Different  Outcome = "different"
+	Unknown    Outcome = "unknown" // the login or the brokers allow no comparison; never for records
+	Missing    Outcome = "missing" // no mirror copies it, and clients will miss it
 )
 
 // Pair is a partition in the source cluster together with its copy.
 type Pair struct {
-	Source, Copy rawlog.Log
-	Compacted    bool // on either side
-	// CopiedTo is the offset at which the copying ended, or rawlog.StillCopying.
-	CopiedTo int64
-	// Returned says that the source's records from CopiedTo on came from the copy.
+	Source, Destination rawlog.Log
+	Compacted           bool // on either side
+	// MirroredTo is the offset at which the copying ended, or rawlog.StillMirroring.
+	MirroredTo int64
+	// Returned says that the source's records from MirroredTo on came from the copy.
 	Returned bool
 	// Retention says which records the copy may have deleted a moment before the source does.
 	Retention Retention
@@ -49,56 +49,56 @@ type Pair struct {
 
 // Result says what was compared, and what was not.
 type Result struct {
-	Verdict     Verdict
+	Outcome     Outcome
 	From, To    int64 // the offsets that were compared
 	Records     int64 // on both sides, and equal
 	Differences int64
 	Compacted   int64 // records that compaction has removed from one side
 	Trimmed     int64 // records of the source that the copy has deleted, or the reverse
-	Left        int64 // offsets of the source from To on that were to be compared
+	Remaining   int64 // offsets of the source from To on that were to be compared
 	Notes       []string
 }
 
-// maxNamed is how many differences of a partition are described.
-const maxNamed = 3
+// maxDescribed is how many differences of a partition are described.
+const maxDescribed = 3
 
-// Check is the comparison of one partition.
-type Check struct {
-	pair     Pair
-	maxKeys  int
-	source   rawlog.Bounds // when the comparison was planned
-	target   int64         // the end of what is to be compared
-	doubtful bool          // the outcome of a transaction in the copy is unknown
-	result   Result
+// PartitionCheck is the comparison of one partition.
+type PartitionCheck struct {
+	pair      Pair
+	maxKeys   int
+	source    rawlog.Bounds // when the comparison was planned
+	target    int64         // the end of what is to be compared
+	uncertain bool          // the outcome of a transaction in the copy is unknown
+	result    Result
 }
 
-// Plan prepares the comparison of a partition. The range to compare is all that the source holds
+// PlanCheck prepares the comparison of a partition. The range to compare is all that the source holds
 // now.
-func Plan(ctx context.Context, p Pair) (*Check, error) {
+func PlanCheck(ctx context.Context, p Pair) (*PartitionCheck, error) {
 	// The copy's offsets are read before the source's. In the other order, the copy could seem to
 	// be ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)
 	if err != nil {
 		return nil, err
 	}
-	c := &Check{pair: p, maxKeys: maxKeys, source: source, target: min(source.End, p.CopiedTo)}
-	if end := min(copied.End, p.CopiedTo); end > source.End {
+	c := &PartitionCheck{pair: p, maxKeys: maxKeys, source: source, target: min(source.End, p.MirroredTo)}
+	if end := min(copied.End, p.MirroredTo); end > source.End {
 		c.addDifference("the destination has offsets %d to %d, which the source does not have", source.End, end-1)
 	}
-	if source.End > p.CopiedTo && !p.Returned {
-		c.addDifference("the source has offsets %d to %d, which were never copied", p.CopiedTo, source.End-1)
+	if source.End > p.MirroredTo && !p.Returned {
+		c.addDifference("the source has offsets %d to %d, which were never copied", p.MirroredTo, source.End-1)
 	}
 	if copied.Start < min(source.Start, copied.End) {
 		c.note("not compared: offsets below %d, which the source has deleted", source.Start)
 	}
-	if copied.End > p.CopiedTo {
-		c.note("not compared: offsets %d and later, written after mirroring ended", p.CopiedTo)
+	if copied.End > p.MirroredTo {
+		c.note("not compared: offsets %d and later, written after mirroring ended", p.MirroredTo)
 	}
 	return c, nil
 }
 
 func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err error) {
-	if copied, err = p.Copy.Bounds(ctx); err != nil {
+	if copied, err = p.Destination.Bounds(ctx); err != nil {
 		return copied, source, fmt.Errorf("the destination: %w", err)
 	}
 	if source, err = p.Source.Bounds(ctx); err != nil {
@@ -109,7 +109,7 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 
 // Run compares the two logs. It waits for the copy to catch up and for open transactions to end,
 // until the channel deadline is closed.
-func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
+func (c *PartitionCheck) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
 	err := c.awaitReadableRange(ctx, deadline)
 	if err == nil {
@@ -122,26 +122,26 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 		r.To = r.From
 		c.note("not compared: %s", err)
 	}
-	r.Left = max(0, c.target-r.To)
+	r.Remaining = max(0, c.target-r.To)
 	switch {
 	case r.Differences > 0:
-		r.Verdict = Different
-	case err != nil || r.Left > 0 || c.doubtful:
-		r.Verdict = Incomplete
+		r.Outcome = Different
+	case err != nil || r.Remaining > 0 || c.uncertain:
+		r.Outcome = Incomplete
 	case c.pair.Failure != "": // the difference is among the records that the source has deleted
 		c.addDifference("mirroring has failed: %s", c.pair.Failure)
-		r.Verdict = Different
+		r.Outcome = Different
 	case r.Records == 0:
-		r.Verdict = Empty
+		r.Outcome = Empty
 	default:
-		r.Verdict = Equal
+		r.Outcome = Equal
 	}
 	return *r
 }
 
 // awaitReadableRange sets From and To to the offset range that can be read in both the source and
 // the copy.
-func (c *Check) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
+func (c *PartitionCheck) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.source.Start, c.target)
 	for {
@@ -164,23 +164,23 @@ func (c *Check) awaitReadableRange(ctx context.Context, deadline <-chan struct{}
 	}
 }
 
-func (c *Check) compare(ctx context.Context) error {
-	r, keys := &c.result, newKeys(c.maxKeys)
+func (c *PartitionCheck) compare(ctx context.Context) error {
+	r, keys := &c.result, newKeyTracker(c.maxKeys)
 	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
 	start, err := c.walkBothLogs(ctx, func(s step) {
 		one := s.anyRecord()
 		switch {
-		case s.source != nil && s.copy != nil:
-			c.compareRecords(s.source, s.copy)
+		case s.source != nil && s.dest != nil:
+			c.compareRecords(s.source, s.dest)
 		case s.trimmed:
 			r.Trimmed++
 			// Once the copy has ended, its clients may trim it.
-			if s.copy == nil && c.pair.CopiedTo == rawlog.StillCopying && !c.pair.hasExpired(one) {
+			if s.dest == nil && c.pair.MirroredTo == rawlog.StillMirroring && !c.pair.hasExpired(one) {
 				early, lastEarly = early+1, one.Offset
 			}
 		case c.pair.Compacted:
 			r.Compacted++
-		case s.copy == nil:
+		case s.dest == nil:
 			c.addDifference("offset %d is missing from the destination", one.Offset)
 		default:
 			c.addDifference("offset %d exists only in the destination", one.Offset)
@@ -201,7 +201,7 @@ func (c *Check) compare(ctx context.Context) error {
 	return err
 }
 
-func (c *Check) compareRecords(source, copied *rawlog.Record) {
+func (c *PartitionCheck) compareRecords(source, copied *rawlog.Record) {
 	sameHeader := func(a, b batch.Header) bool { return bytes.Equal(a.Key, b.Key) && sameBytes(a.Value, b.Value) }
 	var field string
 	switch {
@@ -225,12 +225,12 @@ func (c *Check) compareRecords(source, copied *rawlog.Record) {
 // sameBytes compares two keys or values. Null and empty differ.
 func sameBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-func (c *Check) addDifference(format string, args ...any) {
-	if c.result.Differences++; c.result.Differences <= maxNamed {
+func (c *PartitionCheck) addDifference(format string, args ...any) {
+	if c.result.Differences++; c.result.Differences <= maxDescribed {
 		c.note(format, args...)
 	}
 }
 
-func (c *Check) note(format string, args ...any) {
+func (c *PartitionCheck) note(format string, args ...any) {
 	c.result.Notes = append(c.result.Notes, fmt.Sprintf(format, args...))
 }

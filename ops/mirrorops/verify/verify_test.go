@@ -13,19 +13,19 @@ import (
 )
 
 type logs struct {
-	source, copy *rawlogtest.Log
+	source, dest *rawlogtest.Log
 	pair         *Pair
 }
 
 func run(t *testing.T, source, copied string, keys int, change func(logs)) Result {
 	t.Helper()
 	l := logs{rawlogtest.New(source), rawlogtest.New(copied), nil}
-	l.pair = &Pair{Source: l.source, Copy: l.copy, CopiedTo: rawlog.StillCopying}
+	l.pair = &Pair{Source: l.source, Destination: l.dest, MirroredTo: rawlog.StillMirroring}
 	l.pair.Retention, l.pair.Now = Retention{Ms: -1, Bytes: -1}, func() time.Time { return time.UnixMilli(2000) }
 	if change != nil {
 		change(l)
 	}
-	c, err := Plan(t.Context(), *l.pair)
+	c, err := PlanCheck(t.Context(), *l.pair)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,9 +52,9 @@ func TestVerdicts(t *testing.T) {
 	compacted := func(l logs) { l.pair.Compacted = true }
 	const six = "a=1 b=1 c=1 d=1 e=1 f=1"
 	for _, c := range []struct {
-		name, source, copy string
+		name, source, dest string
 		change             func(logs)
-		verdict            Verdict
+		outcome            Outcome
 		records            int64
 		note               string
 	}{
@@ -71,7 +71,7 @@ func TestVerdicts(t *testing.T) {
 		{"behind", six, "a=1 b=1", nil, Incomplete, 2, "2 to 5, which have not been copied yet"},
 		{"open transaction", "a=1 +b=1 c=1", "a=1 +b=1 c=1", nil, Incomplete, 1, "1 to 2, which follow an open transaction"},
 		{"unreadable", six, six, func(l logs) {
-			l.copy.BeforeFetch = func(offset int64) error {
+			l.dest.BeforeFetch = func(offset int64) error {
 				return map[int64]error{4: errors.New("no leader")}[offset]
 			}
 		}, Incomplete, 4, "not compared: the destination: no leader"},
@@ -86,17 +86,17 @@ func TestVerdicts(t *testing.T) {
 			once(l.source, 2, func() { l.source.Start = 5 })
 		}, Equal, 3, "3 records below offset 5"},
 		{"both trimmed meanwhile", six, six, func(l logs) {
-			once(l.copy, 2, func() { l.source.Start, l.copy.Start = 4, 4 })
+			once(l.dest, 2, func() { l.source.Start, l.dest.Start = 4, 4 })
 		}, Equal, 4, "2 records below offset 4"},
-		{"copy trimmed too early", six, six, func(l logs) { l.copy.Start = 2 }, Different, 4, "is missing offset 1"},
+		{"copy trimmed too early", six, six, func(l logs) { l.dest.Start = 2 }, Different, 4, "is missing offset 1"},
 		{"copy's retention", six, six, func(l logs) {
-			l.copy.Start, l.pair.Retention.Ms = 2, 998
+			l.dest.Start, l.pair.Retention.Ms = 2, 998
 		}, Equal, 4, "2 records below offset 2"},
 
-		{"after the cut-over", "a=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Equal, 1, "offsets 1 and later"},
-		{"late write", "a=1 b=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Different, 1, "never copied"},
+		{"after the cut-over", "a=1", "a=1 b=1", func(l logs) { l.pair.MirroredTo = 1 }, Equal, 1, "offsets 1 and later"},
+		{"late write", "a=1 b=1", "a=1 b=1", func(l logs) { l.pair.MirroredTo = 1 }, Different, 1, "never copied"},
 		{"after back", "a=1 b=1", "a=1 b=1", func(l logs) {
-			l.pair.CopiedTo, l.pair.Returned = 1, true
+			l.pair.MirroredTo, l.pair.Returned = 1, true
 		}, Equal, 1, "1 and later"},
 
 		{"compacted differently", ". b=1 a=2 b=2", "a=1 . a=2 b=2", compacted, Equal, 2, ""},
@@ -115,11 +115,11 @@ func TestVerdicts(t *testing.T) {
 			once(l.source, 2, func() { l.source.Remove(0); l.source.Remove(3) })
 		}, Equal, 3, ""},
 	} {
-		r := run(t, c.source, c.copy, maxKeys, c.change)
+		r := run(t, c.source, c.dest, maxKeys, c.change)
 		notes := strings.Join(r.Notes, "; ")
-		if r.Verdict != c.verdict || r.Records != c.records || !strings.Contains(notes, c.note) ||
+		if r.Outcome != c.outcome || r.Records != c.records || !strings.Contains(notes, c.note) ||
 			c.note == "" && notes != "" {
-			t.Errorf("%s: %+v, want %s, %d records, %q", c.name, r, c.verdict, c.records, c.note)
+			t.Errorf("%s: %+v, want %s, %d records, %q", c.name, r, c.outcome, c.records, c.note)
 		}
 	}
 }
@@ -133,9 +133,9 @@ func TestTimestampsAndHeadersAreCompared(t *testing.T) {
 		r := run(t, "", "", maxKeys, func(l logs) {
 			l.source.Add(rawlogtest.Batch(batch.BuilderOptions{Codec: batch.LZ4},
 				batch.Record{Timestamp: 5, Headers: headers(nil)}))
-			l.copy.Add(rawlogtest.Batch(batch.BuilderOptions{}, copied))
+			l.dest.Add(rawlogtest.Batch(batch.BuilderOptions{}, copied))
 		})
-		if r.Verdict != Different || r.Notes[0] != note {
+		if r.Outcome != Different || r.Notes[0] != note {
 			t.Errorf("%+v, want %s", r, note)
 		}
 	}
@@ -148,7 +148,7 @@ func TestManyKeysTakeSeveralPassesAndNoneIsLeftOut(t *testing.T) {
 		copied.WriteString(". . . ")
 	}
 	r := run(t, source.String(), copied.String(), 10, func(l logs) { l.pair.Compacted = true })
-	if r.Differences != 30 || r.Compacted != 90 || len(r.Notes) != maxNamed {
+	if r.Differences != 30 || r.Compacted != 90 || len(r.Notes) != maxDescribed {
 		t.Errorf("%+v, want 30 differences", r)
 	}
 }

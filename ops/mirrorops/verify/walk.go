@@ -10,11 +10,11 @@ import (
 
 // step is an offset at which the source, the copy or both have a record.
 type step struct {
-	source, copy *rawlog.Record
+	source, dest *rawlog.Record
 	trimmed      bool // the side without a record starts behind this offset
 }
 
-func (s step) anyRecord() *rawlog.Record { return cmp.Or(s.source, s.copy) }
+func (s step) anyRecord() *rawlog.Record { return cmp.Or(s.source, s.dest) }
 
 // side is a log that is being read, with its next record. Markers are left out: compaction removes
 // them, and their outcome is compared with the records.
@@ -37,9 +37,9 @@ func (s *side) advance(ctx context.Context) (err error) {
 
 // walkBothLogs reads the compared range from the source and the copy, in the order of offsets. It
 // returns the highest log start offset that it has seen.
-func (c *Check) walkBothLogs(ctx context.Context, visit func(step)) (start int64, err error) {
+func (c *PartitionCheck) walkBothLogs(ctx context.Context, visit func(step)) (start int64, err error) {
 	source := side{name: "the source", cursor: rawlog.NewCursor(c.pair.Source, c.result.From, c.result.To)}
-	copied := side{name: "the destination", cursor: rawlog.NewCursor(c.pair.Copy, c.result.From, c.result.To)}
+	copied := side{name: "the destination", cursor: rawlog.NewCursor(c.pair.Destination, c.result.From, c.result.To)}
 	err = cmp.Or(source.advance(ctx), copied.advance(ctx))
 	for err == nil && (source.head != nil || copied.head != nil) {
 		switch a, b := source.head, copied.head; {
@@ -47,10 +47,10 @@ func (c *Check) walkBothLogs(ctx context.Context, visit func(step)) (start int64
 			visit(step{source: a, trimmed: a.Offset < copied.cursor.Start})
 			err = source.advance(ctx)
 		case a == nil || b.Offset < a.Offset:
-			visit(step{copy: b, trimmed: b.Offset < source.cursor.Start})
+			visit(step{dest: b, trimmed: b.Offset < source.cursor.Start})
 			err = copied.advance(ctx)
 		default:
-			visit(step{source: a, copy: b})
+			visit(step{source: a, dest: b})
 			err = cmp.Or(source.advance(ctx), copied.advance(ctx))
 		}
 	}

@@ -49,8 +49,8 @@ var Samples = [][]byte{
 	[]byte(`[1e999]`), []byte(`{"b64":"aGk="}` + "\n"),
 }
 
-// Deep is JSON nested just below the decoder's limit.
-var Deep = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
+// DeeplyNested is JSON nested just below the decoder's limit.
+var DeeplyNested = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
 
 // RandomRecord has null, empty, text, json and binary in every place, and headers with equal names.
 func RandomRecord(rng *rand.Rand) *kgo.Record {

@@ -11,37 +11,37 @@ import (
 // maxDepth bounds the stack. References can chain types far beyond the nesting of any one text.
 const maxDepth = 5000
 
-// Refusals lists incompatibilities. Their paths are relative to the pair of types for which they
+// Incompatibilities lists incompatibilities. Their paths are relative to the pair of types for which they
 // are returned.
-type Refusals = []schema.Refusal
+type Incompatibilities = []schema.Incompatibility
 
-// Run is one comparison of schemas whose parts have the type N. The zero value is ready.
+// State is one comparison of schemas whose parts have the type N. The zero value is ready.
 //
 // A pair under comparison counts as compatible. So a refusal is final, but a success may rest on
 // that assumption, and it is forgotten when a pair that was open at the time is refused. Otherwise
 // a union's second branch could pass on what its first branch had only assumed.
-type Run[N comparable] struct {
-	known  map[[2]N]Refusals
-	passed [][2]N // the pairs in known that are open or have passed, oldest first
-	steps  int
-	depth  int
+type State[N comparable] struct {
+	results map[[2]N]Incompatibilities
+	passed  [][2]N // the pairs in known that are open or have passed, oldest first
+	steps   int
+	depth   int
 }
 
-// Pair returns the incompatibilities that check finds for a pair of types. It calls check only if
+// CheckPair returns the incompatibilities that check finds for a pair of types. It calls check only if
 // the result for that pair is not cached.
-func (r *Run[N]) Pair(reader, writer N, check func() Refusals) Refusals {
+func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) Incompatibilities {
 	pair := [2]N{reader, writer}
 	if r.depth > maxDepth {
 		r.steps += schema.MaxSteps
 	}
-	if found, ok := r.known[pair]; !r.Spend(1) || ok {
+	if found, ok := r.results[pair]; !r.AddSteps(1) || ok {
 		return found
 	}
-	if r.known == nil {
-		r.known = map[[2]N]Refusals{}
+	if r.results == nil {
+		r.results = map[[2]N]Incompatibilities{}
 	}
 	mark := len(r.passed)
-	r.known[pair], r.passed = nil, append(r.passed, pair)
+	r.results[pair], r.passed = nil, append(r.passed, pair)
 	r.depth++
 	found := check()
 	r.depth--
@@ -49,54 +49,54 @@ func (r *Run[N]) Pair(reader, writer N, check func() Refusals) Refusals {
 		return nil
 	}
 	for _, assumed := range r.passed[mark:] {
-		delete(r.known, assumed)
+		delete(r.results, assumed)
 	}
-	r.known[pair], r.passed = found[:len(found):len(found)], r.passed[:mark]
-	return r.known[pair]
+	r.results[pair], r.passed = found[:len(found):len(found)], r.passed[:mark]
+	return r.results[pair]
 }
 
-// Spend counts steps against the limit of the comparison, and reports whether the comparison may go
+// AddSteps counts steps against the limit of the comparison, and reports whether the comparison may go
 // on.
-func (r *Run[N]) Spend(steps int) bool {
+func (r *State[N]) AddSteps(steps int) bool {
 	r.steps += steps
 	return r.steps <= schema.MaxSteps
 }
 
-// Refuse returns one incompatibility of the pair that is being compared.
-func (r *Run[N]) Refuse(rule, format string, args ...any) Refusals {
-	r.Spend(4) // account for the refusal's memory
-	return Refusals{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
+// Reject returns one incompatibility of the pair that is being compared.
+func (r *State[N]) Reject(rule, format string, args ...any) Incompatibilities {
+	r.AddSteps(4) // account for the refusal's memory
+	return Incompatibilities{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
 }
 
 // Add appends the refusals that were found in a part of the schema, and prefixes their paths with
 // step.
-func (r *Run[N]) Add(to Refusals, step string, found Refusals) Refusals {
-	for _, refusal := range found {
-		if len(to) == schema.MaxRefusals {
+func (r *State[N]) Add(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
+	for _, inc := range found {
+		if len(to) == schema.MaxIncompatibilities {
 			break
 		}
-		refusal.Path = step + refusal.Path
-		r.Spend(1 + len(refusal.Path)/64)
-		to = append(to, refusal)
+		inc.Path = step + inc.Path
+		r.AddSteps(1 + len(inc.Path)/64)
+		to = append(to, inc)
 	}
 	return to
 }
 
 // Result ends the comparison. root is the path of the whole schema.
-func (r *Run[N]) Result(root string, found Refusals) (Refusals, error) {
-	if !r.Spend(0) {
+func (r *State[N]) Result(root string, found Incompatibilities) (Incompatibilities, error) {
+	if !r.AddSteps(0) {
 		return nil, schema.ErrTooComplex
 	}
 	return r.Add(nil, root, found), nil
 }
 
-// Warnings turns the result of a comparison into that of schema.Warner.
-func Warnings(found Refusals, err error) (warnings []string) {
+// Warnings turns the result of a comparison into that of schema.WarningChecker.
+func Warnings(found Incompatibilities, err error) (warnings []string) {
 	if err != nil {
 		return []string{"the check for warnings did not finish: " + err.Error()}
 	}
-	for _, refusal := range found {
-		warnings = append(warnings, refusal.String())
+	for _, inc := range found {
+		warnings = append(warnings, inc.String())
 	}
 	return warnings
 }

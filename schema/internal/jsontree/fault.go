@@ -6,24 +6,30 @@ import (
 	"strings"
 )
 
-// Fault says which part of a record is wrong. It is immutable; each caller that returns it makes a
+// FieldError says which part of a record is wrong. It is immutable; each caller that returns it makes a
 // copy with a longer path.
-type Fault struct {
+type FieldError struct {
 	text  string // the message, or with inner one step of the path
-	inner *Fault
+	inner *FieldError
 }
 
-// Faultf returns a fault of the current value.
-func Faultf(format string, args ...any) *Fault { return &Fault{text: fmt.Sprintf(format, args...)} }
+// Errorf returns a fault of the current value.
+func Errorf(format string, args ...any) *FieldError {
+	return &FieldError{text: fmt.Sprintf(format, args...)}
+}
 
-// In prefixes the fault's path with the name of an object's member.
-func (f *Fault) In(name string) *Fault { return &Fault{text: "." + Clip(name), inner: f} }
+// InField prefixes the fault's path with the name of an object's member.
+func (f *FieldError) InField(name string) *FieldError {
+	return &FieldError{text: "." + Truncate(name), inner: f}
+}
 
-// At prefixes the fault's path with an array index.
-func (f *Fault) At(index int) *Fault { return &Fault{text: "[" + strconv.Itoa(index) + "]", inner: f} }
+// AtIndex prefixes the fault's path with an array index.
+func (f *FieldError) AtIndex(index int) *FieldError {
+	return &FieldError{text: "[" + strconv.Itoa(index) + "]", inner: f}
+}
 
 // Depth is the length of the path.
-func (f *Fault) Depth() (n int) {
+func (f *FieldError) Depth() (n int) {
 	for ; f.inner != nil; f = f.inner {
 		n++
 	}
@@ -31,7 +37,7 @@ func (f *Fault) Depth() (n int) {
 }
 
 // Err returns f as an error, and nil for no fault.
-func (f *Fault) Err() error {
+func (f *FieldError) Err() error {
 	if f == nil {
 		return nil
 	}

@@ -53,8 +53,8 @@ func jacksonString(s string) string {
 	return string(b)
 }
 
-// JavaChars returns the UTF-16 of a text from ParseAsJackson.
-func JavaChars(s string) []uint16 {
+// UTF16 returns the UTF-16 of a text from ParseAsJackson.
+func UTF16(s string) []uint16 {
 	chars := make([]uint16, 0, len(s))
 	for s != "" {
 		if s[0] == 0xED {
@@ -69,7 +69,7 @@ func JavaChars(s string) []uint16 {
 
 // JacksonBytes prints v as Jackson does into bytes, where it escapes all surrogates.
 func (v *Value) JacksonBytes() (b []byte) {
-	for _, c := range JavaChars(string(v.Append(nil, AsGiven))) {
+	for _, c := range UTF16(string(v.Append(nil, AsGiven))) {
 		if utf16.IsSurrogate(rune(c)) {
 			b = fmt.Appendf(b, `\u%X`, c)
 		} else {

@@ -58,8 +58,8 @@ func (v *Value) Get(name string) *Value {
 	return nil
 }
 
-// Str returns the member with a name if it is a string.
-func (v *Value) Str(name string) (string, bool) {
+// GetString returns the member with a name if it is a string.
+func (v *Value) GetString(name string) (string, bool) {
 	if m := v.Get(name); m != nil && m.Kind == String {
 		return m.Text, true
 	}
@@ -81,9 +81,9 @@ func (v *Value) Strings() ([]string, bool) {
 // Parse reads one value. Of two members with one name, the later counts.
 func Parse(text []byte, maxDepth int) (*Value, error) { return new(parser).parse(text, maxDepth) }
 
-// ParseWhole reads a record, and refuses it if Parse would drop a value.
-func ParseWhole(text []byte) (*Value, error) {
-	return (&parser{whole: true}).parse(text, MaxRecordDepth)
+// ParseStrict reads a record, and refuses it if Parse would drop a value.
+func ParseStrict(text []byte) (*Value, error) {
+	return (&parser{strict: true}).parse(text, MaxRecordDepth)
 }
 
 func (p *parser) parse(text []byte, maxDepth int) (*Value, error) {
@@ -101,7 +101,7 @@ func Check(text []byte, maxDepth int) error {
 	if !utf8.Valid(text) {
 		return errors.New("not valid JSON: the text is not UTF-8")
 	}
-	if textfile.NestsDeeper(text, maxDepth) {
+	if textfile.ExceedsDepth(text, maxDepth) {
 		return fmt.Errorf("the JSON is nested deeper than %d levels", maxDepth)
 	}
 	if !json.Valid(text) {
@@ -132,7 +132,7 @@ type parser struct {
 	err     error
 
 	jackson bool // see ParseAsJackson
-	whole   bool // see ParseWhole
+	strict  bool // see ParseStrict
 }
 
 // value reads a value with at most the given number of nesting levels.
@@ -150,15 +150,15 @@ func (p *parser) value(levels int) Value {
 	case 'n':
 		return Value{Kind: Null, Text: "null"}
 	case 't', 'f':
-		return Value{Kind: Bool, Text: p.last(literal)}
+		return Value{Kind: Bool, Text: p.literalString(literal)}
 	}
 	if len(literal) > maxNumberBytes {
 		p.err = fmt.Errorf("a number has more than %d digits", maxNumberBytes)
 	}
 	if p.jackson {
-		return jacksonNumber(p.last(literal))
+		return jacksonNumber(p.literalString(literal))
 	}
-	return Value{Kind: Number, Text: p.last(literal)}
+	return Value{Kind: Number, Text: p.literalString(literal)}
 }
 
 func (p *parser) items(levels int) []Value {
@@ -181,15 +181,15 @@ func (p *parser) items(levels int) []Value {
 	return items
 }
 
-// last converts the literal that was just read to a string, without allocating.
-func (p *parser) last(literal []byte) string {
+// literalString converts the literal that was just read to a string, without allocating.
+func (p *parser) literalString(literal []byte) string {
 	end := len(p.in.Consumed())
 	return p.text[end-len(literal) : end]
 }
 
 // unquote returns the content of the string that was just read.
 func (p *parser) unquote(literal []byte) string {
-	content := p.last(literal)[1 : len(literal)-1]
+	content := p.literalString(literal)[1 : len(literal)-1]
 	if bytes.IndexByte(literal, '\\') < 0 {
 		return content
 	} else if p.jackson {
@@ -205,7 +205,7 @@ func (p *parser) withoutDuplicateKeys(members []Value) []Value {
 	at, kept := map[string]int{}, members[:0]
 	for _, m := range members {
 		if i, ok := at[m.Name]; ok {
-			if p.whole && p.err == nil && !slices.Equal(kept[i].Append(nil, Canonical), m.Append(nil, Canonical)) {
+			if p.strict && p.err == nil && !slices.Equal(kept[i].Append(nil, Canonical), m.Append(nil, Canonical)) {
 				p.err = fmt.Errorf("an object has the duplicate key %s", Quote(m.Name))
 			}
 			kept[i] = m

@@ -26,7 +26,7 @@ func (v *Value) Append(b []byte, style Style) []byte {
 	case v.Kind == Array:
 		b = append(b, '[')
 		for i := range v.Items {
-			b = v.Items[i].Append(Comma(b), style)
+			b = v.Items[i].Append(AppendComma(b), style)
 		}
 		return append(b, ']')
 	case v.Kind == Object:
@@ -49,11 +49,11 @@ func AppendMembers(b []byte, members []Value, style Style) []byte {
 
 // AppendName begins a member of an open object.
 func AppendName(b []byte, name string) []byte {
-	return append(AppendString(Comma(b), name), ':')
+	return append(AppendString(AppendComma(b), name), ':')
 }
 
-// Comma adds a comma unless the open array or object is still empty.
-func Comma(b []byte) []byte {
+// AppendComma adds a comma unless the open array or object is still empty.
+func AppendComma(b []byte) []byte {
 	if last := b[len(b)-1]; last == '[' || last == '{' {
 		return b
 	}
@@ -77,22 +77,22 @@ func AppendString(b []byte, s string) []byte {
 	return append(b, '"')
 }
 
-// Brief shows a value in a message.
-func (v *Value) Brief() string {
+// Summary shows a value in a message.
+func (v *Value) Summary() string {
 	switch v.Kind {
 	case Array, Object:
 		return "an " + v.Kind.String()
 	case String:
 		return Quote(v.Text)
 	}
-	return Clip(v.Text)
+	return Truncate(v.Text)
 }
 
 // Quote shows a user's text in a message.
-func Quote(s string) string { return strconv.Quote(Clip(s)) }
+func Quote(s string) string { return strconv.Quote(Truncate(s)) }
 
-// Clip shortens a user's text for a message.
-func Clip(s string) string {
+// Truncate shortens a user's text for a message.
+func Truncate(s string) string {
 	const limit = 120
 	if len(s) <= limit {
 		return s
@@ -113,7 +113,7 @@ func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	}
 	b = append(b, brackets[0])
 	for i := range v.Items {
-		if b = Comma(b); len(b) <= maxBytes {
+		if b = AppendComma(b); len(b) <= maxBytes {
 			b = append(append(b, '\n'), strings.Repeat("  ", depth+1)...)
 		}
 		if v.Kind == Object {

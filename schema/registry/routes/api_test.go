@@ -196,7 +196,7 @@ func TestMetadataAndRulesAreInherited(t *testing.T) {
 func TestForeignDefaultRulesAreKeptAndNeverDroppedSilently(t *testing.T) {
 	r := newRegistry(t)
 	r.register("s", v1, 1, 1)
-	r.foreign(`{"keytype":"CONFIG","magic":0}`, `{"defaultRuleSet":{"domainRules":[]},"overrideRuleSet":null}`)
+	r.appendForeign(`{"keytype":"CONFIG","magic":0}`, `{"defaultRuleSet":{"domainRules":[]},"overrideRuleSet":null}`)
 	r.want(`PUT /config {"compatibility":"NONE"}`, "…")
 	r.want("GET /config", `{"compatibilityLevel":"NONE","defaultRuleSet":{"domainRules":[]}}`)
 	r.register("s", v1, 1, 1)
@@ -284,7 +284,7 @@ func TestImportNeverChangesAnIDOrAVersion(t *testing.T) {
 func TestDeletes(t *testing.T) {
 	for _, twice := range []bool{false, true} {
 		r := newRegistry(t)
-		r.twice = twice
+		r.retryWrites = twice
 		for i, b := range []string{v1, v2, v3} {
 			r.register("s", b, i+1, i+1)
 		}

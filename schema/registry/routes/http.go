@@ -16,7 +16,7 @@ const ContentType = "application/vnd.schemaregistry.v1+json"
 
 // ServeHTTP answers a request whose path begins at the API's root. It must not have passed a
 // ServeMux, which redirects paths with dots. The body's memory comes from the pool.
-func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) (sent Answer) {
+func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) (sent Response) {
 	c := Call{Method: r.Method, URI: r.URL.EscapedPath() + "?" + r.URL.RawQuery}
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
@@ -29,7 +29,7 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 		case errors.Is(err, stall.ErrTooLarge):
 			return nil, tooLarge()
 		case errors.Is(err, stall.ErrNoMemory):
-			return nil, state.Busy()
+			return nil, state.NewBusyError()
 		case err != nil:
 			return nil, state.Errorf(state.CodeBadRequest, "The body could not be read: %v", err)
 		}
@@ -40,7 +40,7 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 }
 
 // Send writes the answer to a request.
-func (a Answer) Send(w http.ResponseWriter, r *http.Request) {
+func (a Response) Send(w http.ResponseWriter, r *http.Request) {
 	contentType, accept := ContentType, r.Header.Get("Accept")
 	if strings.Contains(accept, "application/json") && !strings.Contains(accept, ContentType) {
 		contentType = "application/json"

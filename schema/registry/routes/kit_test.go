@@ -15,11 +15,11 @@ import (
 
 // registry is a Backend whose topic is a slice.
 type registry struct {
-	t     testing.TB
-	state *state.State
-	log   []state.Record
-	may   func(state.Need) bool
-	twice bool // each change is sent again, as after a lost answer
+	t           testing.TB
+	state       *state.State
+	log         []state.Record
+	may         func(state.Permission) bool
+	retryWrites bool // each change is sent again, as after a lost answer
 
 	warned []string
 }
@@ -41,25 +41,25 @@ func (r *registry) Warn(v state.Version) { r.warned = append(r.warned, v.Warning
 func (r *registry) Reserve(context.Context, int) error { return nil }
 
 func (r *registry) Read(_ context.Context, _ bool, query func(state.View) error) error {
-	return query(state.View{State: r.state, May: r.may})
+	return query(state.View{State: r.state, Allowed: r.may})
 }
 
 func (r *registry) Write(_ context.Context, c state.Change) (state.Result, error) {
-	c, _, err := state.View{State: r.state, May: r.may}.Authorize(c)
+	c, _, err := state.View{State: r.state, Allowed: r.may}.Authorize(c)
 	if err != nil {
 		return state.Result{}, err
 	}
-	d, err := r.state.Decide(travel(r.t, c))
+	d, err := r.state.Decide(jsonRoundTrip(r.t, c))
 	r.append(d.Records...)
-	if c.Repeat = r.twice; c.Repeat && err == nil {
-		d, err = r.state.Decide(travel(r.t, c))
+	if c.MaybeWritten = r.retryWrites; c.MaybeWritten && err == nil {
+		d, err = r.state.Decide(jsonRoundTrip(r.t, c))
 		r.append(d.Records...)
 	}
-	return travel(r.t, d.Result), err
+	return jsonRoundTrip(r.t, d.Result), err
 }
 
-// travel does to a value what the call between brokers does.
-func travel[T any](t testing.TB, v T) (arrived T) {
+// jsonRoundTrip does to a value what the call between brokers does.
+func jsonRoundTrip[T any](t testing.TB, v T) (arrived T) {
 	if err := json.Unmarshal(state.JSON(v), &arrived); err != nil {
 		t.Fatal(err)
 	}
@@ -71,8 +71,8 @@ func (r *registry) append(records ...state.Record) {
 	r.state.Apply(records...)
 }
 
-// foreign appends a record as another registry would. No value is a tombstone.
-func (r *registry) foreign(key, value string) {
+// appendForeign appends a record as another registry would. No value is a tombstone.
+func (r *registry) appendForeign(key, value string) {
 	record := state.Record{Key: []byte(key)}
 	if value != "" {
 		record.Value = []byte(value)
@@ -80,9 +80,9 @@ func (r *registry) foreign(key, value string) {
 	r.append(record)
 }
 
-// foreignSchema appends a version of an Avro schema, with the key as Redpanda spells it.
-func (r *registry) foreignSchema(subject string, version, id int, text string) {
-	r.foreign(fmt.Sprintf(`{"keytype":"SCHEMA","seq":%d,"node":0,"subject":%q,"version":%d,"magic":1}`,
+// appendForeignSchema appends a version of an Avro schema, with the key as Redpanda spells it.
+func (r *registry) appendForeignSchema(subject string, version, id int, text string) {
+	r.appendForeign(fmt.Sprintf(`{"keytype":"SCHEMA","seq":%d,"node":0,"subject":%q,"version":%d,"magic":1}`,
 		len(r.log), subject, version),
 		fmt.Sprintf(`{"subject":%q,"version":%d,"id":%d,"schema":%q,"deleted":false}`, subject, version, id, text))
 }
@@ -103,7 +103,7 @@ func (r *registry) compact(n int) {
 }
 
 // call takes "METHOD URI BODY".
-func (r *registry) call(line string) Answer {
+func (r *registry) call(line string) Response {
 	method, rest, _ := strings.Cut(line, " ")
 	uri, body, _ := strings.Cut(rest, " ")
 	return Serve(context.Background(), r, Call{method, uri, []byte(body)})

@@ -9,19 +9,19 @@ import (
 	"testing"
 )
 
-// printed is a schema that was sent to Confluent's registry, and the text that it stores for it.
-type printed struct {
+// reprintedSchema is a schema that was sent to Confluent's registry, and the text that it stores for it.
+type reprintedSchema struct {
 	Why, Sent, Stored string
 	Normalize         bool
 }
 
-func confluentsProtobuf(t *testing.T) (all []printed) {
+func confluentProtobufCases(t *testing.T) (all []reprintedSchema) {
 	text, err := os.ReadFile("../../proto/testdata/confluent.jsonl")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(text)) {
-		var p printed
+		var p reprintedSchema
 		if err := json.Unmarshal([]byte(line), &p); err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func confluentsProtobuf(t *testing.T) (all []printed) {
 const asProtobuf = `"schemaType":"PROTOBUF"`
 
 func TestProtobufFindsConfluentsPrint(t *testing.T) {
-	for _, p := range confluentsProtobuf(t) {
+	for _, p := range confluentProtobufCases(t) {
 		t.Run(fmt.Sprint(p.Why, " ", p.Normalize), func(t *testing.T) {
 			r, subject := newRegistry(t), fmt.Sprint("s?normalize=", p.Normalize)
 			r.want(`PUT /mode {"mode":"IMPORT"}`, "…")
@@ -47,7 +47,7 @@ func TestProtobufFindsConfluentsPrint(t *testing.T) {
 func TestEachProtobufSpellingKeepsItsImportedID(t *testing.T) {
 	r := newRegistry(t)
 	r.want(`PUT /mode {"mode":"IMPORT"}`, "…")
-	all := slices.DeleteFunc(confluentsProtobuf(t), func(p printed) bool { return p.Normalize })
+	all := slices.DeleteFunc(confluentProtobufCases(t), func(p reprintedSchema) bool { return p.Normalize })
 	for i, p := range all {
 		r.register("s", body(p.Stored, asProtobuf, fmt.Sprint(`"id":`, i+1)), i+1, i+1)
 	}

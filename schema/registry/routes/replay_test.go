@@ -64,15 +64,15 @@ func TestAnIDIsNotReusedAfterCompaction(t *testing.T) {
 
 func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
 	r := newRegistry(t)
-	r.foreignSchema("s", 1, 1, `"int"`)
-	r.foreign(`{"subject":"s","version":1,"magic":1,"keytype":"SCHEMA"}`, `{"id":1,"schema":"\"int\""}`)
-	r.foreign(`{"subject":null,"magic":0,"keytype":"CONFIG"}`, `{"compatibilityLevel":"NONE"}`)
-	r.foreign(`{"keytype":"SCHEMA","subject":"s","version":2}`, `{"id":"two"}`)
-	r.foreign(`{"keytype":"EXPORTER"}`, `{}`)
+	r.appendForeignSchema("s", 1, 1, `"int"`)
+	r.appendForeign(`{"subject":"s","version":1,"magic":1,"keytype":"SCHEMA"}`, `{"id":1,"schema":"\"int\""}`)
+	r.appendForeign(`{"subject":null,"magic":0,"keytype":"CONFIG"}`, `{"compatibilityLevel":"NONE"}`)
+	r.appendForeign(`{"keytype":"SCHEMA","subject":"s","version":2}`, `{"id":"two"}`)
+	r.appendForeign(`{"keytype":"EXPORTER"}`, `{}`)
 	if got := r.state.Counts(); got != (state.Counts{Subjects: 1, Versions: 1, Bytes: 6, Skipped: 2}) {
 		t.Errorf("counts are %+v", got)
 	}
-	r.foreign(`{"keytype":"DELETE_SUBJECT","seq":5,"node":0,"subject":"s","magic":0}`, `{"subject":"s"}`)
+	r.appendForeign(`{"keytype":"DELETE_SUBJECT","seq":5,"node":0,"subject":"s","magic":0}`, `{"subject":"s"}`)
 	r.want("DELETE /subjects/s/versions/1?permanent=true", "1")
 	r.want("DELETE /config", `{"compatibilityLevel":"NONE"}`)
 	r.compact(len(r.log))
@@ -82,10 +82,10 @@ func TestADeletedSchemaReturnsInNoSpelling(t *testing.T) {
 
 func TestTheFirstSchemaUnderAnIDStaysItsSchema(t *testing.T) {
 	r := newRegistry(t)
-	r.foreignSchema("first", 1, 1, `"int"`)
-	r.foreignSchema("a-rival", 1, 1, `"string"`)
-	r.foreignSchema("third", 1, 1, `"int"`)
-	r.foreignSchema("first", 1, 1, `"long"`) // it has lost the race for that version
+	r.appendForeignSchema("first", 1, 1, `"int"`)
+	r.appendForeignSchema("a-rival", 1, 1, `"string"`)
+	r.appendForeignSchema("third", 1, 1, `"int"`)
+	r.appendForeignSchema("first", 1, 1, `"long"`) // it has lost the race for that version
 	for _, line := range []string{
 		"DELETE /subjects/first/versions/1", "POST /subjects/first/versions " + body(`"int"`),
 		"DELETE /subjects/third", "DELETE /subjects/third?permanent=true", "DELETE /subjects/first/versions/2",
@@ -127,8 +127,8 @@ func randomCall(random *rand.Rand) string {
 	return "DELETE /" + pick("config", "mode", "mode") + "/" + subject
 }
 
-// everything returns what the API shows of the subjects and ids of random histories.
-func (r *registry) everything() string {
+// dumpAll returns what the API shows of the subjects and ids of random histories.
+func (r *registry) dumpAll() string {
 	paths := []string{"/schemas?subjectPrefix=:*:&deleted=true", "/subjects", "/contexts"}
 	for _, subject := range historySubjects {
 		paths = append(paths, "/config/"+subject, "/mode/"+subject, "/subjects/"+subject+"/versions/1/referencedby")
@@ -153,14 +153,14 @@ func TestRandomHistoriesSurviveCompaction(t *testing.T) {
 	for seed := range histories {
 		random := rand.New(rand.NewPCG(seed, 0))
 		steady, compacted := newRegistry(t), newRegistry(t)
-		compacted.twice = true
+		compacted.retryWrites = true
 		for _, r := range []*registry{steady, compacted} {
-			r.foreignSchema("a", 1, 1, record("R"))
-			r.foreignSchema("b", 1, 1, record("R", "a:int=0"))
-			r.foreignSchema("cleared", 1, 2, record("R", "b:int=0"))
-			r.foreignSchema("cleared", 2, 3, record("R", "c:int"))
-			r.foreign(`{"keytype":"DELETE_SUBJECT","subject":"cleared","magic":0}`, `{"subject":"cleared","version":2}`)
-			r.foreign(`{"keytype":"CLEAR_SUBJECT","subject":"cleared","magic":0}`, `{"subject":"cleared"}`)
+			r.appendForeignSchema("a", 1, 1, record("R"))
+			r.appendForeignSchema("b", 1, 1, record("R", "a:int=0"))
+			r.appendForeignSchema("cleared", 1, 2, record("R", "b:int=0"))
+			r.appendForeignSchema("cleared", 2, 3, record("R", "c:int"))
+			r.appendForeign(`{"keytype":"DELETE_SUBJECT","subject":"cleared","magic":0}`, `{"subject":"cleared","version":2}`)
+			r.appendForeign(`{"keytype":"CLEAR_SUBJECT","subject":"cleared","magic":0}`, `{"subject":"cleared"}`)
 		}
 		var history []string
 		given := map[string]string{} // the GUID for each context and id
@@ -179,7 +179,7 @@ func TestRandomHistoriesSurviveCompaction(t *testing.T) {
 			}
 			if random.IntN(8) == 0 {
 				compacted.compact(min(random.IntN(2*len(compacted.log)+1), len(compacted.log)))
-				want.Body, got.Body = append(want.Body, steady.everything()...), append(got.Body, compacted.everything()...)
+				want.Body, got.Body = append(want.Body, steady.dumpAll()...), append(got.Body, compacted.dumpAll()...)
 			}
 			if string(got.Body) != string(want.Body) {
 				t.Fatalf("seed %d:\n%s\n got %s\nwant %s", seed, strings.Join(history, "\n"), got.Body, want.Body)
@@ -208,15 +208,15 @@ func FuzzReplay(f *testing.F) {
 		for line := range strings.SplitSeq(input, "\n") {
 			key, value, _ := strings.Cut(line, "=")
 			if strings.HasPrefix(line, "{") {
-				r.foreign(key, value)
+				r.appendForeign(key, value)
 			} else if a := r.call(line); a.Status >= 500 {
 				t.Fatalf("%s: %s", line, a.Body)
 			}
 		}
-		want := r.everything()
+		want := r.dumpAll()
 		r.compact(0)
-		if r.everything() != want {
-			t.Fatalf("after a restart:\n%s\nbefore:\n%s", r.everything(), want)
+		if r.dumpAll() != want {
+			t.Fatalf("after a restart:\n%s\nbefore:\n%s", r.dumpAll(), want)
 		}
 	})
 }
@@ -239,7 +239,7 @@ func TestAnswersOfConfluentsTopic(t *testing.T) {
 			t.Fatal(err)
 		}
 		if row.Key != "" {
-			r.foreign(row.Key, row.Value)
+			r.appendForeign(row.Key, row.Value)
 			continue
 		}
 		calls++

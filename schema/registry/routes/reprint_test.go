@@ -67,7 +67,7 @@ func TestAChangeIsRefusedOrWarnedOf(t *testing.T) {
 	const (
 		passes  = `{"is_compatible":true,"messages":[]}`
 		warns   = `{"is_compatible":true,"messages":[],"warnings":["`
-		refuses = `{"is_compatible":false,"messages":["`
+		rejects = `{"is_compatible":false,"messages":["`
 		latest  = "{'$schema':'https://json-schema.org/draft/2020-12/schema',"
 		list    = "'type':'array','contains':{'type':'number'}"
 		when    = "'if':{'required':['a']},'then':{'required':['b']}}"
@@ -79,8 +79,8 @@ func TestAChangeIsRefusedOrWarnedOf(t *testing.T) {
 	}
 	stamp := func(unit string) string { return "{'type':'long','logicalType':'timestamp-" + unit + "'}" }
 	for _, c := range [][4]string{ // format, old, new, answer
-		{"AVRO", record("R", "f:int", "g:int"), oneField("'int','aliases':['g']"), refuses + "AMBIGUOUS_FIELD at R.f"},
-		{"AVRO", record("R", "g:int", "h:int"), oneField("'int','aliases':['g','h']"), refuses + "AMBIGUOUS_FIELD"},
+		{"AVRO", record("R", "f:int", "g:int"), oneField("'int','aliases':['g']"), rejects + "AMBIGUOUS_FIELD at R.f"},
+		{"AVRO", record("R", "g:int", "h:int"), oneField("'int','aliases':['g','h']"), rejects + "AMBIGUOUS_FIELD"},
 		{"AVRO", record("R", "f:int"), oneField("'int','aliases':['f','g']"), passes},
 		{"AVRO", record("R", "g:int"), oneField("'int','aliases':['g']},{'name':'g','type':'int'"), warns + "…alias"},
 		{"AVRO", decimal(6, 2), decimal(6, 4), warns + "MEANING_CHANGED at R.f…decimal(6,4)…decimal(6,2)…version 1"},
@@ -90,17 +90,17 @@ func TestAChangeIsRefusedOrWarnedOf(t *testing.T) {
 		{"AVRO", stamp("millis"), stamp("micros"), warns + "…timestamp-micros…timestamp-millis"},
 		{"AVRO", "{'type':'int','logicalType':'date'}", "['null'," + stamp("millis") + "]", warns + "MEANING_CHANGED"},
 		{"AVRO", "'long'", stamp("micros"), passes},
-		{"JSON", "{'type':'object'}", "{'type':'object'," + when, refuses + "…if"},
-		{"JSON", latest + "'$ref':'#/d','d':{}}", latest + "'$ref':'#/d','d':{}," + when, refuses},
+		{"JSON", "{'type':'object'}", "{'type':'object'," + when, rejects + "…if"},
+		{"JSON", latest + "'$ref':'#/d','d':{}}", latest + "'$ref':'#/d','d':{}," + when, rejects},
 		{"JSON", "{'type':'object'," + when, "{'type':'object'}", passes},
 		{"JSON", "{'type':'object'," + when, "{'type':'object','title':'t'," + when, passes},
 		{"JSON", "{'type':'object'," + when, "{'type':'object','else':false," + when, warns + "NOT_COMPARED at #/else"},
 		{"JSON", "{" + when, "{" + strings.Replace(when, "'b'", "'c'", 1), warns + "…#/then"},
 		{"JSON", "{" + when, "{" + strings.Replace(when, "'a'", "", 1), warns + "…#/if"},
-		{"JSON", "{" + list + "}", "{" + list + ",'minContains':2}", refuses + "MIN_CONTAINS_ADDED"},
-		{"JSON", latest + "'type':'array'}", latest + list + "}", refuses + "MIN_CONTAINS_ADDED"},
-		{"JSON", latest + list + "}", latest + list + ",'minContains':2}", refuses + "MIN_CONTAINS_INCREASED"},
-		{"JSON", latest + list + "}", latest + list + ",'maxContains':2}", refuses + "MAX_CONTAINS_ADDED"},
+		{"JSON", "{" + list + "}", "{" + list + ",'minContains':2}", rejects + "MIN_CONTAINS_ADDED"},
+		{"JSON", latest + "'type':'array'}", latest + list + "}", rejects + "MIN_CONTAINS_ADDED"},
+		{"JSON", latest + list + "}", latest + list + ",'minContains':2}", rejects + "MIN_CONTAINS_INCREASED"},
+		{"JSON", latest + list + "}", latest + list + ",'maxContains':2}", rejects + "MAX_CONTAINS_ADDED"},
 		{"JSON", latest + list + ",'minContains':2}", latest + list + "}", passes},
 		{"JSON", "{" + list + "}", latest + list + "}", passes},
 		{"JSON", "{'type':'array'}", "{'type':'array','contains':{}}", warns + "…#/contains"},

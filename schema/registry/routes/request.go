@@ -109,9 +109,9 @@ func (r *request) guid() [16]byte {
 // flag reads a parameter as Java does: "true" in any case is true, and all else is false.
 func (r *request) flag(name string) bool { return strings.EqualFold(r.query.Get(name), "true") }
 
-// refuseUnsupported refuses the parameters of Confluent's API that Karst does not carry out. Names
+// rejectUnsupported refuses the parameters of Confluent's API that Karst does not carry out. Names
 // that this API does not have are ignored, here as there.
-func (r *request) refuseUnsupported() {
+func (r *request) rejectUnsupported() {
 	for _, p := range [][3]string{ // the name, the value or "" for any, and the reason
 		{"findTags", "", "read the tags from the schema text and metadata instead"},
 		{"aliases", "true", "read the alias from each subject's config instead"},
@@ -141,9 +141,9 @@ func (r *request) filter(prefix string) state.Filter {
 	}
 }
 
-// admittedBody returns the body. It first checks that the user may send one, and then reserves the
+// authorizedBody returns the body. It first checks that the user may send one, and then reserves the
 // memory that its content takes.
-func (r *request) admittedBody(may func(v state.View, subject string) error) ([]byte, error) {
+func (r *request) authorizedBody(may func(v state.View, subject string) error) ([]byte, error) {
 	// About this much is allocated for each byte of a schema, and for each value of the JSON.
 	const perByte, perValue = 32, 512
 	if err := r.backend.Admit(r.ctx, func(v state.View) error { return may(v, r.subject()) }); err != nil {
@@ -171,7 +171,7 @@ func decodeVersion(r *request, may func(v state.View, subject string) error) sta
 			"propagateSchemaTags: put the tags in the schema text or in metadata.tags")
 	}
 	v := body.Version
-	if v.Type != schema.Protobuf && textfile.CheckCount([]byte(v.Text), maxSchemaValues) != nil {
+	if v.Type != schema.Protobuf && textfile.CheckValueCount([]byte(v.Text), maxSchemaValues) != nil {
 		r.fail(state.CodeTooLarge, "The schema is too large: it has more than %d JSON values, counting every "+
 			"string, number, array and object", maxSchemaValues)
 	}
@@ -182,7 +182,7 @@ func decodeVersion(r *request, may func(v state.View, subject string) error) sta
 func decode[T any](r *request, may func(v state.View, subject string) error) (v T) {
 	var body []byte
 	if r.err == nil {
-		body, r.err = r.admittedBody(may)
+		body, r.err = r.authorizedBody(may)
 	}
 	if r.err != nil {
 		return v
@@ -191,7 +191,7 @@ func decode[T any](r *request, may func(v state.View, subject string) error) (v 
 		r.fail(state.CodeBadRequest, "The body is not valid UTF-8")
 	}
 	err := textfile.DecodeJSON(body, maxBodyValues, &v)
-	if _, ok := errors.AsType[*textfile.TooManyError](err); ok {
+	if _, ok := errors.AsType[*textfile.TooManyValuesError](err); ok {
 		r.fail(state.CodeTooLarge, "The request is too large: it has more than %d JSON values, such as references, "+
 			"tags and rules", maxBodyValues)
 	}
@@ -235,7 +235,7 @@ func (r *request) write(c state.Change) (state.Result, error) {
 	return r.backend.Write(r.ctx, c)
 }
 
-func jsonAnswer[T any](v T, err error) ([]byte, error) {
+func jsonResponse[T any](v T, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -258,5 +258,5 @@ func pagedList[T any](r *request, query func(state.View) ([]T, error)) ([]byte, 
 	if limit > 0 {
 		all = all[:min(limit, len(all))]
 	}
-	return jsonAnswer(append([]T{}, all...), err)
+	return jsonResponse(append([]T{}, all...), err)
 }

@@ -12,7 +12,7 @@ func numbered(version int) string {
 
 func TestVersionMinusOneMakesASchemaTheLatest(t *testing.T) {
 	r := newRegistry(t)
-	r.twice = true
+	r.retryWrites = true
 	r.register("s", v1, 1, 1)
 	r.register("s", v2, 2, 2)
 	for range 2 {
@@ -27,7 +27,7 @@ func TestVersionMinusOneMakesASchemaTheLatest(t *testing.T) {
 
 func TestThePropertyOfTheVersionFollowsIt(t *testing.T) {
 	r := newRegistry(t)
-	r.twice = true
+	r.retryWrites = true
 	r.register("s", body(record("R"), numbered(1)), 1, 1)
 	r.register("s", v2, 2, 2)
 	r.register("s", body(record("R", "b:int=0"), numbered(1)), 3, 3)
@@ -47,7 +47,7 @@ func TestRulesOrMetadataAloneGoToTheLatestSchema(t *testing.T) {
 	const rules = `"ruleSet":{"domainRules":[{"name":"n","kind":"TRANSFORM","mode":"WRITEREAD","type":"CEL",` +
 		`"disabled":false}]}`
 	r := newRegistry(t)
-	r.twice = true
+	r.retryWrites = true
 	r.want("POST /subjects/s/versions {"+rules+"}", "E42201 missing")
 	r.register("part", proto("message P {}"), 1, 1)
 	r.register("s", proto(`import "p"; message M { P p = 1; }`, refs("p", "part", 1)), 1, 2)
@@ -104,7 +104,7 @@ func TestRareParameters(t *testing.T) {
 
 func TestNullRemovesASetting(t *testing.T) {
 	r := newRegistry(t)
-	r.twice = true
+	r.retryWrites = true
 	r.want(`PUT /config/s {"compatibility":"NONE","alias":"t","normalize":true,"defaultRuleSet":null}`, "…")
 	r.want(`PUT /config/s {"alias":null,"normalize":false}`, "…")
 	r.want(`PUT /config/s {"compatibility":null}`, "{}")
@@ -130,7 +130,7 @@ func TestASubjectIsFoundInAnotherContext(t *testing.T) {
 
 func TestSloppyDefaults(t *testing.T) {
 	r := newRegistry(t)
-	r.foreignSchema("s", 1, 1, record("R", "a:string=null", "n:int=0"))
+	r.appendForeignSchema("s", 1, 1, record("R", "a:string=null", "n:int=0"))
 	next := body(record("R", "a:string=null", "n:int=0", "b:int=0"))
 	r.want("POST /compatibility/subjects/s/versions "+next, `{"is_compatible":true}`)
 	r.register("s", next, 2, 2)

@@ -10,18 +10,20 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-func (r *registry) grant(needs ...state.Need) {
-	r.may = func(n state.Need) bool { return slices.Contains(needs, n) }
+func (r *registry) grant(needs ...state.Permission) {
+	r.may = func(n state.Permission) bool { return slices.Contains(needs, n) }
 }
 
-func on(op state.Operation, topic string) state.Need { return state.Need{Operation: op, Topic: topic} }
+func on(op state.Operation, topic string) state.Permission {
+	return state.Permission{Operation: op, Topic: topic}
+}
 
 // Every route has a row. The row's right alone is enough, and all other rights together are not.
 func TestEveryRouteChecksItsRight(t *testing.T) {
 	describe, configure, alter := on(state.Describe, "t"), on(state.AlterConfigs, "t"), on(state.Alter, "")
 	const level, readOnly = `{"compatibility":"NONE"}`, `{"mode":"READONLY"}`
 	type row struct {
-		need    state.Need // none: every user may call it
+		need    state.Permission // none: every user may call it
 		body    string
 		without string // the answer of a filtered list
 	}
@@ -79,10 +81,10 @@ func TestEveryRouteChecksItsRight(t *testing.T) {
 				r.want("PUT "+context+"/mode"+scope+` {"mode":"READWRITE"}`, "…")
 			}
 			line, records := route.method+" "+context+"/"+fill.Replace(route.path)+" "+row.body, len(r.log)
-			r.may = func(n state.Need) bool { return n != row.need }
+			r.may = func(n state.Permission) bool { return n != row.need }
 			if row.without != "" {
 				r.want(line, row.without)
-			} else if row.need != (state.Need{}) {
+			} else if row.need != (state.Permission{}) {
 				r.want(line, "E40301 "+string(row.need.Operation))
 			}
 			if len(r.log) != records {
@@ -135,7 +137,7 @@ func TestAnAliasGivesNoRight(t *testing.T) {
 	r := newRegistry(t)
 	r.register("secret", v1, 1, 1)
 	r.want(`PUT /config/t-key {"alias":"secret"}`, "…")
-	r.may = func(n state.Need) bool { return n.Topic == "t" }
+	r.may = func(n state.Permission) bool { return n.Topic == "t" }
 	for _, line := range []string{
 		`PUT /config/t-value {"alias":"secret"}`, "GET /subjects/t-key/versions", "GET /subjects/t-key/versions/1",
 		"POST /subjects/t-key " + v1, "POST /subjects/t-key/versions " + v2, "DELETE /subjects/t-key",
@@ -148,7 +150,7 @@ func TestAnAliasGivesNoRight(t *testing.T) {
 func TestARefusalNamesNoTargetOfAHiddenAlias(t *testing.T) {
 	r := newRegistry(t)
 	r.register("secret", v1, 1, 1)
-	r.may = func(state.Need) bool { return false }
+	r.may = func(state.Permission) bool { return false }
 	before := map[string]string{}
 	for _, route := range []string{
 		"GET @/versions", "GET @/versions/1", "GET @/versions/2/schema", "GET @/versions/1/referencedby",
@@ -159,7 +161,7 @@ func TestARefusalNamesNoTargetOfAHiddenAlias(t *testing.T) {
 		r.want(line, "E40301")
 		before[line] = string(r.call(line).Body)
 	}
-	r.foreign(`{"keytype":"CONFIG","subject":"t-key","magic":0}`, `{"subject":"t-key","alias":"secret"}`)
+	r.appendForeign(`{"keytype":"CONFIG","subject":"t-key","magic":0}`, `{"subject":"t-key","alias":"secret"}`)
 	for line, want := range before {
 		if got := string(r.call(line).Body); got != want {
 			t.Errorf("%s: %s, and without the alias %s", line, got, want)
@@ -172,7 +174,7 @@ func TestAnEqualSchemaShowsNoCommentsOfAHiddenOne(t *testing.T) {
 	const message = "message M { int32 a = 1; }"
 	r.register("secret", proto("/* for the merger */ "+message), 1, 1)
 	r.register("admin", proto(message+" "), 1, 1)
-	r.may = func(n state.Need) bool { return n.Topic == "t" }
+	r.may = func(n state.Permission) bool { return n.Topic == "t" }
 	r.register("t-value", proto(message), 1, 2)
 	r.want("GET /subjects/t-value/versions/1/schema", "…package p; "+message)
 	r.want("GET /schemas/ids/1", "E40301")
@@ -181,12 +183,12 @@ func TestAnEqualSchemaShowsNoCommentsOfAHiddenOne(t *testing.T) {
 
 func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r := newRegistry(t)
-	r.may = func(n state.Need) bool { return n.Topic != "" }
+	r.may = func(n state.Permission) bool { return n.Topic != "" }
 	r.want(`PUT /mode/t-value {"mode":"import"}`, "E40301 cluster")
 	r.grant(on(state.Alter, ""))
 	r.want(`PUT /mode/t-value {"mode":"IMPORT"}`, "…")
 	r.register("t-value", body(`"int"`, `"id":9`), 1, 9)
-	r.may = func(n state.Need) bool { return n.Topic != "" }
+	r.may = func(n state.Permission) bool { return n.Topic != "" }
 	r.want("POST /subjects/t-value/versions "+body(`"long"`, `"id":2147483647`), "E40301 cluster")
 
 	importOne := "POST /subjects/u-value/versions?import=true " + body(`"long"`, `"id":10`)
@@ -198,7 +200,7 @@ func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r.want(importOne, `…"id":10,…`)
 
 	const withGap = "POST /subjects/u-value/versions?import=true&sourceMaxId=99 "
-	r.may = func(n state.Need) bool { return n.Topic != "" }
+	r.may = func(n state.Permission) bool { return n.Topic != "" }
 	r.want(withGap+body(`"long"`, `"id":10`), "E40301 cluster")
 	r.want(withGap+body(`"double"`), `…"id":11,…`)
 	r.want("GET /schemas/ids/11?fetchMaxId=true", `…"maxId":11}`)

@@ -53,8 +53,8 @@ type Call struct {
 	Body   []byte
 }
 
-// Answer is the response to a Call.
-type Answer struct {
+// Response is the response to a Call.
+type Response struct {
 	Status int
 	Body   []byte
 	Err    *state.Error // the error that Body encodes, or nil
@@ -121,7 +121,7 @@ func Patterns() (all []string) {
 }
 
 // Serve answers a call.
-func Serve(ctx context.Context, b Backend, c Call) Answer {
+func Serve(ctx context.Context, b Backend, c Call) Response {
 	return serveBody(ctx, b, c, func() ([]byte, error) {
 		if len(c.Body) > MaxBodyBytes {
 			return nil, tooLarge()
@@ -131,18 +131,18 @@ func Serve(ctx context.Context, b Backend, c Call) Answer {
 }
 
 // serveBody is Serve with a body that is read only if the route needs it.
-func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, error)) Answer {
+func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, error)) Response {
 	body, err := serve(&request{ctx: ctx, backend: b, readBody: readBody, context: "."}, c)
 	if err != nil {
-		return Refusal(err)
+		return ErrorResponse(err)
 	}
-	return Answer{Status: http.StatusOK, Body: body}
+	return Response{Status: http.StatusOK, Body: body}
 }
 
-// Refusal returns the answer for an error. One that is no *state.Error is an internal error.
-func Refusal(err error) Answer {
+// ErrorResponse returns the answer for an error. One that is no *state.Error is an internal error.
+func ErrorResponse(err error) Response {
 	e := state.AsError(err)
-	return Answer{Status: e.Status(), Body: state.JSON(e), Err: e}
+	return Response{Status: e.Status(), Body: state.JSON(e), Err: e}
 }
 
 // serve splits the path before it unescapes it, because subjects have slashes and dots.
@@ -174,7 +174,7 @@ func serve(r *request, c Call) ([]byte, error) {
 		}
 		if route.method == c.Method {
 			r.bindPathParams(route.path, segments)
-			r.refuseUnsupported()
+			r.rejectUnsupported()
 			return route.serve(r)
 		}
 		other = state.Errorf(state.CodeNoMethod, "Method %.20s is not allowed for this path", c.Method)

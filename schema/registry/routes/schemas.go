@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// Compatibility is the response to a compatibility check.
-type Compatibility struct {
+// CompatibilityResponse is the response to a compatibility check.
+type CompatibilityResponse struct {
 	IsCompatible bool     `json:"is_compatible"`
 	Messages     []string `json:"messages,omitzero"`  // with verbose=true
 	Warnings     []string `json:"warnings,omitempty"` // likewise; only Karst has them
@@ -25,17 +25,17 @@ type SubjectVersion struct {
 // schema type has that form.
 func (r *request) requestedForm(t schema.Type) schema.Form {
 	f := schema.Form(r.query.Get("format"))
-	if f == schema.Resolved && t == schema.Avro || f == schema.Serialized && t == schema.Protobuf {
+	if f == schema.FormResolved && t == schema.Avro || f == schema.FormSerialized && t == schema.Protobuf {
 		return f
 	}
-	return schema.Stored
+	return schema.FormStored
 }
 
 // queryVersion runs a query for a single version, and prints its schema in the requested form.
 func (r *request) queryVersion(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
 	return read(r, immutable, func(view state.View) (state.Version, error) {
 		v, err := query(view)
-		if err == nil && r.requestedForm(v.Type) != schema.Stored {
+		if err == nil && r.requestedForm(v.Type) != schema.FormStored {
 			v.Text, err = view.State.Print(v, r.requestedForm(v.Type))
 		}
 		if r.query.Get("referenceFormat") == "qualified" {
@@ -63,23 +63,23 @@ func schemaText(v state.Version, err error) ([]byte, error) { return []byte(v.Te
 
 func byID(r *request) ([]byte, error) {
 	found, err := r.byID()
-	answer := struct {
+	resp := struct {
 		state.Version
 		MaxID int32 `json:"maxId,omitempty"`
 	}{Version: found}
 	if err == nil && r.flag("fetchMaxId") {
-		answer.MaxID, err = read(r, false, func(v state.View) (int32, error) { return v.State.HighestID(found.Subject), nil })
+		resp.MaxID, err = read(r, false, func(v state.View) (int32, error) { return v.State.HighestID(found.Subject), nil })
 	}
-	return jsonAnswer(answer, err)
+	return jsonResponse(resp, err)
 }
 
 func textByID(r *request) ([]byte, error)      { return schemaText(r.byID()) }
-func byVersion(r *request) ([]byte, error)     { return jsonAnswer(r.byVersion()) }
+func byVersion(r *request) ([]byte, error)     { return jsonResponse(r.byVersion()) }
 func textByVersion(r *request) ([]byte, error) { return schemaText(r.byVersion()) }
 
 func byGUID(r *request) ([]byte, error) {
 	guid := r.guid()
-	return jsonAnswer(r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
+	return jsonResponse(r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
 }
 
 func byMetadata(r *request) ([]byte, error) {
@@ -90,20 +90,20 @@ func byMetadata(r *request) ([]byte, error) {
 	for i := range min(len(keys), len(values)) {
 		properties[keys[i]] = values[i]
 	}
-	return jsonAnswer(r.queryVersion(false, func(v state.View) (state.Version, error) {
-		return v.WithProperties(r.subject(), properties, r.flag("deleted"))
+	return jsonResponse(r.queryVersion(false, func(v state.View) (state.Version, error) {
+		return v.LatestWithProperties(r.subject(), properties, r.flag("deleted"))
 	}))
 }
 
 func idsOfGUID(r *request) ([]byte, error) {
 	guid := r.guid()
-	return pagedList(r, func(v state.View) ([]state.ContextID, error) { return v.IDs(guid) })
+	return pagedList(r, func(v state.View) ([]state.ContextID, error) { return v.IDsByGUID(guid) })
 }
 
 func subjectsOfID(r *request) ([]byte, error) {
 	id := r.id()
 	return pagedList(r, func(v state.View) (subjects []string, err error) {
-		uses, err := v.Uses(id, r.subjectHint(), r.flag("deleted"))
+		uses, err := v.VersionsByID(id, r.subjectHint(), r.flag("deleted"))
 		for _, use := range uses {
 			subjects = append(subjects, use.Subject)
 		}
@@ -114,7 +114,7 @@ func subjectsOfID(r *request) ([]byte, error) {
 func versionsOfID(r *request) ([]byte, error) {
 	id := r.id()
 	return pagedList(r, func(v state.View) (versions []SubjectVersion, err error) {
-		uses, err := v.Uses(id, r.subjectHint(), r.flag("deleted"))
+		uses, err := v.VersionsByID(id, r.subjectHint(), r.flag("deleted"))
 		for _, use := range uses {
 			versions = append(versions, SubjectVersion{use.Subject, use.Version})
 		}
@@ -139,7 +139,7 @@ func listSubjects(r *request) ([]byte, error) {
 
 func listVersions(r *request) ([]byte, error) {
 	if r.flag("deletedAsNegative") {
-		return pagedList(r, func(v state.View) ([]int32, error) { return v.SignedVersions(r.subject()) })
+		return pagedList(r, func(v state.View) ([]int32, error) { return v.VersionsDeletedAsNegative(r.subject()) })
 	}
 	return pagedList(r, func(v state.View) ([]int32, error) { return v.Versions(r.subject(), r.filter("")) })
 }
@@ -150,35 +150,35 @@ func listContexts(r *request) ([]byte, error) {
 }
 
 func lookup(r *request) ([]byte, error) {
-	body := decodeVersion(r, state.View.MayLookUp)
-	return jsonAnswer(r.queryVersion(false, func(v state.View) (state.Version, error) {
+	body := decodeVersion(r, state.View.AuthorizeLookup)
+	return jsonResponse(r.queryVersion(false, func(v state.View) (state.Version, error) {
 		return v.Lookup(r.subject(), body.Schema, r.flag("normalize"), r.flag("deleted"))
 	}))
 }
 
 func checkCompatibility(r *request) ([]byte, error) {
-	version, body := r.version(), decodeVersion(r, state.View.MayCheck)
-	verdict, err := read(r, false, func(v state.View) (state.Verdict, error) {
-		return v.Check(r.subject(), version, body.Schema, r.flag("normalize"))
+	version, body := r.version(), decodeVersion(r, state.View.AuthorizeCheck)
+	result, err := read(r, false, func(v state.View) (state.CompatibilityResult, error) {
+		return v.CheckCompatibility(r.subject(), version, body.Schema, r.flag("normalize"))
 	})
-	c := Compatibility{IsCompatible: len(verdict.Reasons) == 0}
+	c := CompatibilityResponse{IsCompatible: len(result.Reasons) == 0}
 	if r.flag("verbose") {
-		c.Messages, c.Warnings = append([]string{}, verdict.Reasons...), verdict.Warnings
+		c.Messages, c.Warnings = append([]string{}, result.Reasons...), result.Warnings
 	}
-	return jsonAnswer(c, err)
+	return jsonResponse(c, err)
 }
 
 // register handles a registration. If the subject already has the schema, it answers from this
 // broker's copy. Otherwise it writes the schema.
 func register(r *request) ([]byte, error) {
-	body := decodeVersion(r, state.View.MayRegister)
+	body := decodeVersion(r, state.View.AuthorizeRegister)
 	c := state.Change{
 		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
 		Deleted: body.Deleted, Normalize: r.flag("normalize"), Force: r.flag("import"), SourceMaxID: r.sourceMaxID(),
 	}
 	var known bool
 	found, err := read(r, false, func(v state.View) (found state.Version, _ error) {
-		found, known = v.Known(c)
+		found, known = v.FindRegistered(c)
 		return found, nil
 	})
 	if err == nil && !known {
@@ -189,15 +189,15 @@ func register(r *request) ([]byte, error) {
 	if found.Warnings = r.warnings(found); !known && len(found.Warnings) > 0 {
 		r.backend.Warn(found)
 	}
-	if err != nil || r.requestedForm(found.Type) == schema.Stored {
-		return jsonAnswer(found, err)
+	if err != nil || r.requestedForm(found.Type) == schema.FormStored {
+		return jsonResponse(found, err)
 	}
-	return jsonAnswer(r.queryVersion(false, func(state.View) (state.Version, error) { return found, nil }))
+	return jsonResponse(r.queryVersion(false, func(state.View) (state.Version, error) { return found, nil }))
 }
 
 func deleteSubject(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteSubject, Permanent: r.flag("permanent")})
-	return jsonAnswer(result.Versions, err)
+	return jsonResponse(result.Versions, err)
 }
 
 func deleteVersion(r *request) ([]byte, error) {
@@ -205,5 +205,5 @@ func deleteVersion(r *request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return jsonAnswer(result.Versions[0], nil)
+	return jsonResponse(result.Versions[0], nil)
 }

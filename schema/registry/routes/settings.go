@@ -13,7 +13,7 @@ import (
 // a different name than in GET's answer. GET's name is accepted too, so that what GET returns can
 // be sent back.
 type ConfigUpdate struct {
-	Compatibility state.Level `json:"compatibility,omitempty"`
+	Compatibility state.CompatibilityLevel `json:"compatibility,omitempty"`
 	state.Config
 }
 
@@ -45,7 +45,7 @@ type ModeBody struct {
 }
 
 func getConfig(r *request) ([]byte, error) {
-	return jsonAnswer(read(r, false, func(v state.View) (state.Config, error) {
+	return jsonResponse(read(r, false, func(v state.View) (state.Config, error) {
 		return v.Config(r.subject(), r.wantsInherited())
 	}))
 }
@@ -56,31 +56,31 @@ func getConfig(r *request) ([]byte, error) {
 func (r *request) wantsInherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
 
 func setConfig(r *request) ([]byte, error) {
-	body := decode[configBody](r, state.View.MaySetConfig)
+	body := decode[configBody](r, state.View.AuthorizeSetConfig)
 	body.Level = cmp.Or(body.Compatibility, body.Level)
 	result, err := r.write(state.Change{Kind: state.SetConfig, Config: body.Config, Unset: body.unset})
 	set := ConfigUpdate{result.Config.Level, result.Config}
 	set.Level = ""
-	return jsonAnswer(set, err)
+	return jsonResponse(set, err)
 }
 
 func deleteConfig(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteConfig})
-	return jsonAnswer(result.Config, err)
+	return jsonResponse(result.Config, err)
 }
 
 func getMode(r *request) ([]byte, error) {
 	mode, err := read(r, false, func(v state.View) (state.Mode, error) { return v.Mode(r.subject(), r.wantsInherited()) })
-	return jsonAnswer(ModeBody{mode}, err)
+	return jsonResponse(ModeBody{mode}, err)
 }
 
 func setMode(r *request) ([]byte, error) {
-	body := decode[ModeBody](r, state.View.MaySetMode)
+	body := decode[ModeBody](r, state.View.AuthorizeSetMode)
 	result, err := r.write(state.Change{Kind: state.SetMode, Mode: body.Mode, Force: r.flag("force")})
-	return jsonAnswer(ModeBody{result.Mode}, err)
+	return jsonResponse(ModeBody{result.Mode}, err)
 }
 
 func deleteMode(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteMode})
-	return jsonAnswer(ModeBody{result.Mode}, err)
+	return jsonResponse(ModeBody{result.Mode}, err)
 }

@@ -16,10 +16,10 @@ func (r *request) warnings(v state.Version) []string {
 		return parsed, err
 	})
 	if s, ok := parsed.(schema.JSONSchema); ok && err == nil {
-		return s.Unenforced(r.backend.AllPatterns())
+		return s.UnenforcedRules(r.backend.AllPatterns())
 	}
-	if s, ok := parsed.(schema.Counted); ok && err == nil {
-		return s.Miscounts()
+	if s, ok := parsed.(schema.MessageIndexChecker); ok && err == nil {
+		return s.IndexMismatches()
 	}
 	return []string{"the schema could not be read back, so it was not checked for warnings"}
 }

@@ -9,46 +9,46 @@ import (
 	"github.com/karstlog/karst/schema/formats"
 )
 
-// Verdict is the result of a check of compatibility.
-type Verdict struct {
+// CompatibilityResult is the result of a check of compatibility.
+type CompatibilityResult struct {
 	Reasons  []string // why the schema is not compatible
-	Warnings []string // of a compatible schema; see schema.Warner
+	Warnings []string // of a compatible schema; see schema.WarningChecker
 }
 
-// Check says whether a schema is compatible with a version of a subject, under the subject's
+// CheckCompatibility says whether a schema is compatible with a version of a subject, under the subject's
 // level. Version 0 checks against the versions that a registration would. A subject without live
 // versions takes every valid schema.
-func (v View) Check(subject string, version int32, s Schema, normalize bool) (Verdict, error) {
+func (v View) CheckCompatibility(subject string, version int32, s Schema, normalize bool) (CompatibilityResult, error) {
 	v, subject = v.followAlias(subject)
 	if err := v.require(permissionFor(Describe, subject)); err != nil {
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	}
 	s, err := v.checkSubmitted(subject, s)
 	if err != nil {
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	}
 	live := v.State.versions(subject, false)
 	c := v.State.candidate(subject, s.inherit(find(live, Latest)), normalize)
 	if version != 0 && len(live) > 0 {
 		e := find(live, version)
 		if e == nil {
-			return Verdict{}, noVersion(subject, version)
+			return CompatibilityResult{}, noVersion(subject, version)
 		}
 		live = []*entry{e}
 	}
 	if err := c.checkNew(); err != nil {
-		return Verdict{}, err
+		return CompatibilityResult{}, err
 	}
 	return c.compare(live, true)
 }
 
 // compare compares the parsed candidate with versions, as the subject's settings ask. It
 // returns the reasons for the newest version that has any. It looks for warnings only with warn.
-func (c *candidate) compare(versions []*entry, warn bool) (Verdict, error) {
+func (c *candidate) compare(versions []*entry, warn bool) (CompatibilityResult, error) {
 	config := c.state.config(c.subject)
 	direction, transitive := strings.CutSuffix(strings.ToUpper(string(config.Level)), "_TRANSITIVE")
 	if direction == "NONE" {
-		return Verdict{}, nil
+		return CompatibilityResult{}, nil
 	}
 	if group := config.Group; group != nil && *group != "" {
 		versions = filter(versions, func(e *entry) bool { return e.property(*group) == c.property(*group) })
@@ -57,7 +57,7 @@ func (c *candidate) compare(versions []*entry, warn bool) (Verdict, error) {
 	for _, e := range slices.Backward(versions) {
 		old, err := c.state.parse(e)
 		if err != nil {
-			return Verdict{}, err
+			return CompatibilityResult{}, err
 		}
 		var reasons []string
 		for _, pair := range []struct {
@@ -71,26 +71,26 @@ func (c *candidate) compare(versions []*entry, warn bool) (Verdict, error) {
 			if direction == pair.skippedBy {
 				continue
 			}
-			refusals, err := formats.Reads(pair.reader, pair.writer, config.Policy)
+			incompatibilities, err := formats.CheckCanRead(pair.reader, pair.writer, config.Policy)
 			if err != nil {
-				return Verdict{}, Errorf(CodeInvalidSchema, "The schema cannot be compared with version %d: %v", e.version, err)
+				return CompatibilityResult{}, Errorf(CodeInvalidSchema, "The schema cannot be compared with version %d: %v", e.version, err)
 			}
 			about := fmt.Sprintf(" (%s: %s)", config.Level, fmt.Sprintf(pair.roles, e.version))
-			for _, r := range refusals {
+			for _, r := range incompatibilities {
 				reasons = append(reasons, r.String()+about)
 			}
-			if w, ok := pair.reader.(schema.Warner); ok && warn && len(reasons) == 0 && len(warnings) < schema.MaxRefusals {
+			if w, ok := pair.reader.(schema.WarningChecker); ok && warn && len(reasons) == 0 && len(warnings) < schema.MaxIncompatibilities {
 				for _, text := range w.Warnings(pair.writer) {
 					warnings = append(warnings, text+about)
 				}
 			}
 		}
 		if len(reasons) > 0 {
-			return Verdict{Reasons: reasons}, nil
+			return CompatibilityResult{Reasons: reasons}, nil
 		}
 		if !transitive {
 			break
 		}
 	}
-	return Verdict{Warnings: warnings}, nil
+	return CompatibilityResult{Warnings: warnings}, nil
 }

@@ -107,8 +107,8 @@ func (s *State) clearedTombstones(subject string) []Record {
 // Compaction would keep an encoding that is left out, and its value would return at the next start.
 func (s *State) tombstones(k key) []Record {
 	records := []Record{{Key: k.bytes()}}
-	for _, spelling := range get(s, s.mu.spellings, k) {
-		records = append(records, Record{Key: []byte(spelling)})
+	for _, encoding := range get(s, s.mu.keyEncodings, k) {
+		records = append(records, Record{Key: []byte(encoding)})
 	}
 	return records
 }

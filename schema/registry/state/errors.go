@@ -40,7 +40,7 @@ type Error struct {
 	Code    int    `json:"error_code"`
 	Message string `json:"message"`
 	// Denied is the permission that the user lacks, for the audit log. Only CodeDenied has one.
-	Denied *Need `json:"-"`
+	Denied *Permission `json:"-"`
 	// Busy means that the call was rejected for lack of memory.
 	Busy bool `json:"-"`
 }
@@ -77,22 +77,22 @@ func noVersion(subject string, version int32) error {
 	return Errorf(CodeNoVersion, "Version %d not found in subject '%s'.", version, subject)
 }
 
-// invalid wraps a parser's error in an *Error with the matching code.
-func invalid(err error) error {
+// invalidSchemaError wraps a parser's error in an *Error with the matching code.
+func invalidSchemaError(err error) error {
 	if errors.Is(err, schema.ErrTooLarge) {
 		return Errorf(CodeTooLarge, "Invalid schema: %v", err)
 	}
 	return Errorf(CodeInvalidSchema, "Invalid schema: %v", err)
 }
 
-// NotOwned refuses a change while the registry's topic is not Karst's.
-func NotOwned(topic string) error {
+// NewNotOwnedError refuses a change while the registry's topic is not Karst's.
+func NewNotOwnedError(topic string) error {
 	return Errorf(CodeNotPermitted, "Topic %s belongs to another registry or to a mirror, so it is read-only for "+
 		"Karst. After that registry or mirror has stopped, run `kctl schema adopt` to enable writes.", topic)
 }
 
-// Busy refuses a call that has got no memory in time.
-func Busy() error {
+// NewBusyError refuses a call that has got no memory in time.
+func NewBusyError() error {
 	return &Error{
 		Code: CodeNoLeader, Busy: true, Message: "The registry is busy with other large requests; try again later",
 	}

@@ -16,13 +16,13 @@ import (
 func (v View) checkSubmitted(subject string, s Schema) (Schema, error) {
 	var err error
 	if s.Type, err = schema.ParseType(string(s.Type)); err != nil {
-		return s, invalid(err)
+		return s, invalidSchemaError(err)
 	}
 	if strings.TrimSpace(s.Text) == "" {
-		return s, invalid(errors.New(`the field "schema" is empty or missing`))
+		return s, invalidSchemaError(errors.New(`the field "schema" is empty or missing`))
 	}
 	if err := schema.CheckSize(s.Text); err != nil {
-		return s, invalid(err)
+		return s, invalidSchemaError(err)
 	}
 	if len(s.References) > schema.MaxReferences {
 		return s, Errorf(CodeInvalidSchema, "Invalid schema: more than %d references", schema.MaxReferences)
@@ -75,7 +75,7 @@ func (c *candidate) parse(isNew bool) error {
 	}
 	source, err := c.state.source(c.subject, c.Schema)
 	if err != nil {
-		return invalid(err)
+		return invalidSchemaError(err)
 	}
 	parse := formats.Parse
 	if isNew {
@@ -83,20 +83,20 @@ func (c *candidate) parse(isNew bool) error {
 	}
 	parsed, err := parse(source)
 	if err != nil {
-		return invalid(err)
+		return invalidSchemaError(err)
 	}
-	form := schema.Stored
+	form := schema.FormStored
 	if c.normalize {
-		form = schema.Normalized
+		form = schema.FormNormalized
 	}
 	c.parsed, c.Text = parsed, parsed.Text(form)
 	return nil
 }
 
-// among returns the version in the list that has the same schema as the candidate, or nil. It
+// findMatch returns the version in the list that has the same schema as the candidate, or nil. It
 // prefers the same text, and then the newest version. A serializer sends no metadata and no rules,
 // so if no version is exactly equal, absent metadata and rules match any.
-func (c *candidate) among(versions []*entry) (*entry, error) {
+func (c *candidate) findMatch(versions []*entry) (*entry, error) {
 	versions = filter(versions, func(e *entry) bool {
 		return e.Type == c.Type && (c.Metadata == nil || c.matchesMetadata(e)) &&
 			(c.RuleSet == nil || c.rules == e.RuleSet.canonical())
@@ -122,8 +122,8 @@ func (c *candidate) among(versions []*entry) (*entry, error) {
 	if c.normalize {
 		form, expanded = normalizedKey, expandedNormalizedKey
 	}
-	if finder, ok := c.parsed.(schema.Finder); ok {
-		return c.closest(finder, filter(versions, c.sameReferences), form), nil
+	if finder, ok := c.parsed.(schema.EquivalenceFinder); ok {
+		return c.closestMatch(finder, filter(versions, c.sameReferences), form), nil
 	}
 	want := digest(c.parsed, c.normalize)
 	for _, e := range versions {
@@ -138,10 +138,10 @@ func (c *candidate) among(versions []*entry) (*entry, error) {
 	return nil, nil
 }
 
-// closest returns the version that a Finder finds, or nil. Another registry may have given several
+// closestMatch returns the version that a Finder finds, or nil. Another registry may have given several
 // spellings of one schema an id each, and their producers are to keep them. So the closest text
 // wins, and then the newest version.
-func (c *candidate) closest(finder schema.Finder, versions []*entry, form keyForm) *entry {
+func (c *candidate) closestMatch(finder schema.EquivalenceFinder, versions []*entry, form keyForm) *entry {
 	wanted := c.digests()
 	versions = filter(versions, func(e *entry) bool {
 		return slices.ContainsFunc(wanted, func(d [sha256.Size]byte) bool { return c.state.hasKey(e, form, d) })
@@ -153,16 +153,16 @@ func (c *candidate) closest(finder schema.Finder, versions []*entry, form keyFor
 	for _, e := range versions {
 		texts = append(texts, e.Text)
 	}
-	return versions[finder.Closest(texts, c.normalize)]
+	return versions[finder.ClosestText(texts, c.normalize)]
 }
 
 // digests returns those of the keys that the candidate finds, with that of its own text first.
 func (c *candidate) digests() (list [][sha256.Size]byte) {
-	finder, ok := c.parsed.(schema.Finder)
+	finder, ok := c.parsed.(schema.EquivalenceFinder)
 	if !ok {
 		return append(list, digest(c.parsed, c.normalize))
 	}
-	for _, key := range finder.Finds(c.normalize) {
+	for _, key := range finder.LookupKeys(c.normalize) {
 		list = append(list, sha256.Sum256([]byte(key)))
 	}
 	return list
@@ -210,11 +210,11 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 		return Version{}, err
 	}
 	c := v.State.candidate(subject, s, normalize)
-	e, err := c.among(versions)
+	e, err := c.findMatch(versions)
 	if e == nil && err == nil && c.normalize && c.Type == schema.Avro {
 		// Only what is sent is reduced, so two stored schemas that differ in a default stay apart.
-		s.Text = c.parsed.Text(schema.Lossy)
-		e, _ = v.State.candidate(subject, s, true).among(versions) // a loss may make it invalid
+		s.Text = c.parsed.Text(schema.FormLossy)
+		e, _ = v.State.candidate(subject, s, true).findMatch(versions) // a loss may make it invalid
 	}
 	if e == nil {
 		return Version{}, cmp.Or(err, missing)
@@ -222,16 +222,16 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 	return e.toVersion(), nil
 }
 
-// Known returns the live version that answers a registration without any change. That needs only
+// FindRegistered returns the live version that answers a registration without any change. That needs only
 // the permission to read the subject, so producers that register at their start work on a read-only
 // registry.
-func (v View) Known(c Change) (Version, bool) {
+func (v View) FindRegistered(c Change) (Version, bool) {
 	v, c.Subject = v.followAlias(c.Subject)
-	found, ok := v.known(c)
+	found, ok := v.findRegistered(c)
 	return found, ok && v.State.gapRecords(c) == nil
 }
 
-func (v View) known(c Change) (Version, bool) {
+func (v View) findRegistered(c Change) (Version, bool) {
 	live, s := v.State.versions(c.Subject, false), v.State.submitted(c)
 	if c.Version == 0 && c.amendsLatest() {
 		c.Version = Latest
@@ -248,6 +248,6 @@ func (v View) known(c Change) (Version, bool) {
 		return found, ok
 	}
 	// A wrong number is replaced when it is stored, and a repeated request must not add a version.
-	s.Metadata = s.Metadata.numbered("")
+	s.Metadata = s.Metadata.withVersionProperty("")
 	return lookUpIn(cmp.Or(c.Version, Latest))
 }

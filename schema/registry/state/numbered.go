@@ -12,8 +12,8 @@ const versionProperty = "confluent:version"
 
 func versionText(version int32) string { return strconv.Itoa(int(version)) }
 
-// numbered returns a copy of m, which may be nil, with a value for versionProperty. "" removes it.
-func (m *Metadata) numbered(version string) *Metadata {
+// withVersionProperty returns a copy of m, which may be nil, with a value for versionProperty. "" removes it.
+func (m *Metadata) withVersionProperty(version string) *Metadata {
 	c, properties := *cmp.Or(m, &Metadata{}), map[string]string{}
 	maps.Copy(properties, c.Properties)
 	properties[versionProperty] = version
@@ -30,5 +30,5 @@ func (c *candidate) matchesMetadata(e *entry) bool {
 	if c.property(versionProperty) != "" {
 		number = cmp.Or(e.property(versionProperty), versionText(e.version))
 	}
-	return c.metadata == e.Metadata.canonical() || c.metadata == e.Metadata.numbered(number).canonical()
+	return c.metadata == e.Metadata.canonical() || c.metadata == e.Metadata.withVersionProperty(number).canonical()
 }

@@ -16,7 +16,7 @@ type parsed struct {
 }
 
 // Parse returns the schema of a stored version with its references, from the cache if it can, and
-// about the memory that it takes. The subject is that of a Version, or one that Find returned.
+// about the memory that it takes. The subject is that of a Version, or one that FindByFrame returned.
 func (s *State) Parse(subject string, version int32) (_ schema.Schema, bytes int, _ error) {
 	e := find(s.versions(subject, true), version)
 	if e == nil {
@@ -112,7 +112,7 @@ func (s *State) hasKey(e *entry, form keyForm, want [sha256.Size]byte) bool {
 	}
 	p, err := s.parse(e)
 	if err == nil && form >= expandedKey {
-		p, err = formats.Parse(schema.Source{Type: e.Type, Text: p.Text(schema.Resolved)})
+		p, err = formats.Parse(schema.Source{Type: e.Type, Text: p.Text(schema.FormResolved)})
 	}
 	if err != nil {
 		return false

@@ -9,17 +9,17 @@ import (
 // View is a State as one user sees it.
 type View struct {
 	State *State
-	// May reports whether the user has a permission. A nil May allows everything. Lists call it for
+	// Allowed reports whether the user has a permission. A nil Allowed allows everything. Lists call it for
 	// each subject that they filter, so it must not write to the audit log; Error.Denied is for
 	// that.
-	May func(Need) bool
+	Allowed func(Permission) bool
 	// If a subject is an alias whose target the user may not see, a refusal names the alias's topic
 	// instead of the target's; see followAlias.
 	aliasTopic, hiddenTopic string
 }
 
-// Need is a permission in Kafka's ACLs that an operation requires.
-type Need struct {
+// Permission is a permission in Kafka's ACLs that an operation requires.
+type Permission struct {
 	Operation Operation
 	Topic     string // "" is the cluster
 }
@@ -39,21 +39,21 @@ const (
 // permissionFor returns the permission for an operation on a subject. The subjects T-key and
 // T-value map to the topic T in every context, and any other subject maps to a topic of its own
 // name.
-func permissionFor(op Operation, subject string) Need {
+func permissionFor(op Operation, subject string) Permission {
 	_, name := splitContext(subject)
 	for _, suffix := range []string{"-key", "-value"} {
 		if topic, ok := strings.CutSuffix(name, suffix); ok && topic != "" {
-			return Need{op, topic}
+			return Permission{op, topic}
 		}
 	}
-	return Need{op, name}
+	return Permission{op, name}
 }
 
-func (v View) may(n Need) bool { return v.May == nil || v.May(n) }
+func (v View) may(n Permission) bool { return v.Allowed == nil || v.Allowed(n) }
 
 func (v View) mayDescribe(subject string) bool { return v.may(permissionFor(Describe, subject)) }
 
-func (v View) require(n Need) error {
+func (v View) require(n Permission) error {
 	if v.may(n) {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (v View) followAlias(subject string) (View, string) {
 	return v, target
 }
 
-func (v View) deniedError(n Need) error {
+func (v View) deniedError(n Permission) error {
 	resource := fmt.Sprintf("the topic %q", n.Topic)
 	switch n.Topic {
 	case "":
@@ -111,7 +111,7 @@ func (v View) mayRead(e *entry) bool {
 func (v View) firstReadable(entries []*entry) (*entry, error) {
 	var best *entry
 	for _, e := range entries {
-		if (best == nil || before(e, best)) && v.mayRead(e) {
+		if (best == nil || isPreferred(e, best)) && v.mayRead(e) {
 			best = e
 		}
 	}
@@ -125,7 +125,7 @@ func (v View) firstReadable(entries []*entry) (*entry, error) {
 	return best, nil
 }
 
-func before(a, b *entry) bool {
+func isPreferred(a, b *entry) bool {
 	if deleted := b.deleted.Load(); deleted != a.deleted.Load() {
 		return deleted
 	}

@@ -60,7 +60,7 @@ func (v View) Subjects(f Filter) []string {
 	prefix, anywhere := strings.CutPrefix(f.Prefix, AllContexts)
 	context, prefix := splitContext(prefix)
 	list := []string{}
-	for subject, versions := range copyOf(v.State, v.State.mu.subjects) {
+	for subject, versions := range cloneMap(v.State, v.State.mu.subjects) {
 		c, name := splitContext(subject)
 		if !strings.HasPrefix(name, prefix) || !anywhere && c != context {
 			continue
@@ -86,8 +86,8 @@ func (v View) Schemas(f Filter) []Version {
 // Contexts returns the default context and the others, sorted. It leaves out a context that has
 // subjects if the user may describe none of them.
 func (v View) Contexts() []string {
-	shown := copyOf(v.State, v.State.mu.contexts)
-	subjects := copyOf(v.State, v.State.mu.subjects)
+	shown := cloneMap(v.State, v.State.mu.contexts)
+	subjects := cloneMap(v.State, v.State.mu.subjects)
 	for subject := range subjects {
 		shown[contextOf(subject)] = false
 	}
@@ -117,8 +117,8 @@ func (v View) Versions(subject string, f Filter) ([]int32, error) {
 	return versionNumbers(f.apply(versions)), err
 }
 
-// SignedVersions returns the numbers of all versions of a subject, the soft-deleted ones negated.
-func (v View) SignedVersions(subject string) ([]int32, error) {
+// VersionsDeletedAsNegative returns the numbers of all versions of a subject, the soft-deleted ones negated.
+func (v View) VersionsDeletedAsNegative(subject string) ([]int32, error) {
 	versions, err := v.subject(subject, true)
 	numbers := versionNumbers(versions)
 	for i, e := range versions {
@@ -149,7 +149,7 @@ func (v View) inAnyContext(name string, query func(View, string) (Version, error
 	if err == nil || strings.HasPrefix(name, ":.") || len(v.State.versions(subject, true)) > 0 {
 		return found, err
 	}
-	for _, context := range slices.Sorted(maps.Keys(copyOf(v.State, v.State.mu.highest))) {
+	for _, context := range slices.Sorted(maps.Keys(cloneMap(v.State, v.State.mu.highestIDs))) {
 		if other := Qualify(context, subject); len(v.State.versions(other, true)) > 0 {
 			if found, err := query(v, other); err == nil {
 				return found, nil
@@ -176,8 +176,8 @@ func (v View) version(subject string, version int32, deleted bool) (*entry, erro
 	return nil, noVersion(subject, version)
 }
 
-// WithProperties returns the latest version whose metadata has all the properties.
-func (v View) WithProperties(subject string, properties map[string]string, deleted bool) (Version, error) {
+// LatestWithProperties returns the latest version whose metadata has all the properties.
+func (v View) LatestWithProperties(subject string, properties map[string]string, deleted bool) (Version, error) {
 	versions, err := v.subject(subject, deleted)
 	if err != nil {
 		return Version{}, err
@@ -232,7 +232,7 @@ func (v View) ByID(id int32, hint string) (Version, error) {
 }
 
 // HighestID returns the highest id that the context of a subject has given out.
-func (s *State) HighestID(subject string) int32 { return get(s, s.mu.highest, contextOf(subject)) }
+func (s *State) HighestID(subject string) int32 { return get(s, s.mu.highestIDs, contextOf(subject)) }
 
 // locateID returns the versions that have a schema id and, separately, the one among them that
 // belongs to the subject hint. Deserializers know no contexts, so a subject without a context is
@@ -253,7 +253,7 @@ func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry
 	if hinted != nil || subject == "" || strings.HasPrefix(hint, ":.") || contextOf(subject) != defaultContext {
 		return holders, hinted
 	}
-	for _, context := range slices.Sorted(maps.Keys(copyOf(s, s.mu.highest))) {
+	for _, context := range slices.Sorted(maps.Keys(cloneMap(s, s.mu.highestIDs))) {
 		if others, e := under(Qualify(context, subject)); e != nil {
 			return others, e
 		}
@@ -261,8 +261,8 @@ func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry
 	return holders, nil
 }
 
-// Uses returns the readable versions that have an id, sorted. hint is as for ByID.
-func (v View) Uses(id int32, hint string, deleted bool) ([]Version, error) {
+// VersionsByID returns the readable versions that have an id, sorted. hint is as for ByID.
+func (v View) VersionsByID(id int32, hint string, deleted bool) ([]Version, error) {
 	if _, err := v.ByID(id, hint); err != nil {
 		return nil, err
 	}
@@ -291,8 +291,8 @@ type ContextID struct {
 	ID      int32  `json:"id"`
 }
 
-// IDs returns the sorted ids of the readable versions that have a GUID.
-func (v View) IDs(guid [16]byte) ([]ContextID, error) {
+// IDsByGUID returns the sorted ids of the readable versions that have a GUID.
+func (v View) IDsByGUID(guid [16]byte) ([]ContextID, error) {
 	if _, err := v.ByGUID(guid); err != nil {
 		return nil, err
 	}
@@ -306,9 +306,9 @@ func (v View) IDs(guid [16]byte) ([]ContextID, error) {
 	return slices.Compact(ids), nil
 }
 
-// Find returns the number of the version of a subject, or of its alias, that a frame names, and
+// FindByFrame returns the number of the version of a subject, or of its alias, that a frame names, and
 // the subject that has it. It prefers a live version, and does not allocate. 0 means none.
-func (s *State) Find(subject string, f schema.Frame) (resolved string, version int32, deleted bool) {
+func (s *State) FindByFrame(subject string, f schema.Frame) (resolved string, version int32, deleted bool) {
 	resolved = s.resolveAlias(subject)
 	for _, e := range slices.Backward(s.versions(resolved, true)) {
 		if f.ByGUID && e.guid == f.GUID || !f.ByGUID && e.id == f.ID {

@@ -23,7 +23,7 @@ func (s *State) register(c Change) (Decision, error) {
 	if c.Version < Latest {
 		return Decision{}, Errorf(CodeInvalidVersion, "Invalid version %d: it must be the next version number or -1", c.Version)
 	}
-	if known, ok := (View{State: s}).known(c); ok {
+	if known, ok := (View{State: s}).findRegistered(c); ok {
 		return Decision{Result: Result{Version: known}}, nil
 	}
 	var err error
@@ -68,28 +68,28 @@ func (s *State) addVersion(c Change) (Decision, error) {
 	}
 	sch := c.Schema.inherit(find(live, Latest))
 	if c.Version != 0 || sch.property(versionProperty) != "" {
-		sch.Metadata = sch.Metadata.numbered(versionText(next))
+		sch.Metadata = sch.Metadata.withVersionProperty(versionText(next))
 	}
 	cand := s.candidate(c.Subject, sch, c.Normalize)
 	if err := cmp.Or(s.checkNoDefaults(c.Subject), cand.checkNew()); err != nil {
 		return Decision{}, err
 	}
-	verdict, err := cand.compare(live, false)
+	compat, err := cand.compare(live, false)
 	if err != nil {
 		return Decision{}, err
 	}
-	if len(verdict.Reasons) > 0 {
+	if len(compat.Reasons) > 0 {
 		return Decision{}, Errorf(CodeIncompatible, "The schema is incompatible with an earlier schema for subject '%s': %s",
-			c.Subject, strings.Join(verdict.Reasons, "; "))
+			c.Subject, strings.Join(compat.Reasons, "; "))
 	}
 	v := Version{Subject: c.Subject, Version: next, Schema: cand.Schema}
 	if c.Version > 0 && c.Version != v.Version {
 		return Decision{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
 			c.Subject, v.Version, c.Version)
 	}
-	if e := cand.findReusableID(all, c.Lookalikes); e != nil {
+	if e := cand.findReusableID(all, c.SimilarIDs); e != nil {
 		v.ID, v.Schema = e.id, e.Schema
-	} else if v.ID = get(s, s.mu.highest, contextOf(c.Subject)) + 1; v.ID < 0 {
+	} else if v.ID = get(s, s.mu.highestIDs, contextOf(c.Subject)) + 1; v.ID < 0 {
 		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has run out of schema ids: %d is already in use",
 			contextOf(c.Subject), math.MaxInt32)
 	}
@@ -143,7 +143,7 @@ func (c *candidate) checkNew() error {
 // parseNew parses the source of a new version as strictly as the setting validateNewSchemas asks.
 // Without that setting, the invalid defaults of the latest version may stay.
 func (c *candidate) parseNew(source schema.Source) (schema.Schema, error) {
-	source.New = true
+	source.IsNew = true
 	if source.Type != schema.Avro {
 		return formats.Parse(source)
 	}
@@ -175,8 +175,8 @@ func nextVersion(all []*entry) (int32, error) {
 	return latest.version + 1, nil
 }
 
-// maxLookalikes bounds the schemas of other subjects that one registration parses.
-const maxLookalikes = 100
+// maxSimilarIDs bounds the schemas of other subjects that one registration parses.
+const maxSimilarIDs = 100
 
 // maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the schema being
 // registered. Avro and JSON Schema are stored in a canonical form, so their GUID finds them.
@@ -194,18 +194,18 @@ func (v View) maybeEquivalentIDs(c Change) (ids []int32) {
 	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")
 	slices.Reverse(parts) // the message's own name is the most selective part
 	for _, e := range v.State.versionsInScope(Qualify(contextOf(c.Subject), "")) {
-		lacks := func(part string) bool { return !strings.Contains(e.Text, part) }
-		if e.Type == cand.Type && !slices.ContainsFunc(parts, lacks) && cand.sameReferences(e) && v.mayRead(e) {
+		isMissing := func(part string) bool { return !strings.Contains(e.Text, part) }
+		if e.Type == cand.Type && !slices.ContainsFunc(parts, isMissing) && cand.sameReferences(e) && v.mayRead(e) {
 			ids = append(ids, e.id)
 		}
 	}
 	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
-	return ids[max(0, len(ids)-maxLookalikes):]
+	return ids[max(0, len(ids)-maxSimilarIDs):]
 }
 
 // findReusableID returns a version in the context whose id the candidate can share, or nil. own
 // holds the versions of the candidate's subject.
-func (c *candidate) findReusableID(own []*entry, lookalikes []int32) *entry {
+func (c *candidate) findReusableID(own []*entry, similarIDs []int32) *entry {
 	s, context := c.state, contextOf(c.subject)
 	usable := func(e *entry) bool {
 		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) && c.sameMetadataAndRules(e) &&
@@ -221,7 +221,7 @@ func (c *candidate) findReusableID(own []*entry, lookalikes []int32) *entry {
 		return same[0]
 	}
 	alike := newestFirst(own, func(e *entry) bool { return e.deleted.Load() })
-	for _, id := range slices.Backward(lookalikes) {
+	for _, id := range slices.Backward(similarIDs) {
 		if e := first(filter(s.versionsWithID(schemaID{context, id}), usable)); e != nil {
 			alike = append(alike, e)
 		}
@@ -237,7 +237,7 @@ func (c *candidate) findReusableID(own []*entry, lookalikes []int32) *entry {
 // It need not parse: other registries have taken schemas that Karst cannot read.
 func (s *State) importVersion(c Change) (Decision, error) {
 	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
-		return Decision{}, invalid(errors.New("cannot import the schema: it is not valid JSON"))
+		return Decision{}, invalidSchemaError(errors.New("cannot import the schema: it is not valid JSON"))
 	}
 	if e := first(s.versionsWithID(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
 		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)

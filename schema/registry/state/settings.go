@@ -11,17 +11,17 @@ import (
 
 // Config holds the settings of a subject, a context or the registry. A zero field is not set.
 type Config struct {
-	Alias     *string       `json:"alias,omitempty"`
-	Normalize *bool         `json:"normalize,omitempty"`
-	Level     Level         `json:"compatibilityLevel,omitempty"`
-	Policy    schema.Policy `json:"compatibilityPolicy,omitempty"`
-	Group     *string       `json:"compatibilityGroup,omitempty"`
-	Validate  *bool         `json:"validateNewSchemas,omitempty"`
-	Foreign
+	Alias     *string            `json:"alias,omitempty"`
+	Normalize *bool              `json:"normalize,omitempty"`
+	Level     CompatibilityLevel `json:"compatibilityLevel,omitempty"`
+	Policy    schema.Policy      `json:"compatibilityPolicy,omitempty"`
+	Group     *string            `json:"compatibilityGroup,omitempty"`
+	Validate  *bool              `json:"validateNewSchemas,omitempty"`
+	ConfluentOnly
 }
 
-// Foreign holds the settings that only Confluent's registry can set. Karst keeps and shows them.
-type Foreign struct {
+// ConfluentOnly holds the settings that only Confluent's registry can set. Karst keeps and shows them.
+type ConfluentOnly struct {
 	AliasForDEKs     *json.RawMessage `json:"aliasForDeks,omitempty"`
 	ValidateFields   *json.RawMessage `json:"validateFields,omitempty"`
 	ValidateRules    *json.RawMessage `json:"validateRules,omitempty"`
@@ -33,11 +33,11 @@ type Foreign struct {
 
 // withDefaults returns c with its unset fields filled in from other.
 func (c Config) withDefaults(other Config) Config {
-	f, o := c.Foreign, other.Foreign
+	f, o := c.ConfluentOnly, other.ConfluentOnly
 	return Config{
 		cmp.Or(c.Alias, other.Alias), cmp.Or(c.Normalize, other.Normalize), cmp.Or(c.Level, other.Level),
 		cmp.Or(c.Policy, other.Policy), cmp.Or(c.Group, other.Group), cmp.Or(c.Validate, other.Validate),
-		Foreign{
+		ConfluentOnly{
 			cmp.Or(f.AliasForDEKs, o.AliasForDEKs), cmp.Or(f.ValidateFields, o.ValidateFields),
 			cmp.Or(f.ValidateRules, o.ValidateRules),
 			cmp.Or(f.DefaultMetadata, o.DefaultMetadata), cmp.Or(f.OverrideMetadata, o.OverrideMetadata),
@@ -57,12 +57,12 @@ func (c Config) without(names []string) (rest Config) {
 	return rest
 }
 
-// Level says which versions a new one must be compatible with, and in which direction.
-type Level string
+// CompatibilityLevel says which versions a new one must be compatible with, and in which direction.
+type CompatibilityLevel string
 
-// Levels returns all levels, the default first.
-func Levels() []Level {
-	return []Level{"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"}
+// CompatibilityLevels returns all levels, the default first.
+func CompatibilityLevels() []CompatibilityLevel {
+	return []CompatibilityLevel{"BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"}
 }
 
 // Mode says which changes a subject takes.
@@ -95,7 +95,7 @@ func (s *State) config(subject string) Config {
 		v, _ := s.setting(keyConfig, scope)
 		c = c.withDefaults(v.Config)
 	}
-	return c.withDefaults(Config{Level: Levels()[0]})
+	return c.withDefaults(Config{Level: CompatibilityLevels()[0]})
 }
 
 // mode returns the mode in force.
@@ -171,7 +171,7 @@ func (v View) setting(keyType, subject string, inherited bool) (subjectValue, er
 }
 
 func (s *State) setConfig(subject string, c Config, unset []string, principal string) (Decision, error) {
-	c.Level, c.Policy = Level(strings.ToUpper(string(c.Level))), schema.Policy(strings.ToUpper(string(c.Policy)))
+	c.Level, c.Policy = CompatibilityLevel(strings.ToUpper(string(c.Level))), schema.Policy(strings.ToUpper(string(c.Policy)))
 	if c == (Config{}) && len(unset) == 0 {
 		return Decision{}, Errorf(CodeInvalidConfig, "The request must set at least one of compatibility, "+
 			"compatibilityGroup, compatibilityPolicy, normalize, validateNewSchemas or alias")
@@ -190,11 +190,11 @@ func (s *State) setConfig(subject string, c Config, unset []string, principal st
 
 func checkConfig(subject string, c Config) error {
 	switch {
-	case c.Foreign != Foreign{}:
-		return Errorf(CodeInvalidConfig, "Karst does not support these settings: %.300s", JSON(c.Foreign))
-	case c.Level != "" && !slices.Contains(Levels(), c.Level):
-		return Errorf(CodeInvalidConfig, "Invalid compatibility level %.100q: it must be one of %v", c.Level, Levels())
-	case c.Policy != "" && c.Policy != schema.Strict && c.Policy != schema.Lenient:
+	case c.ConfluentOnly != ConfluentOnly{}:
+		return Errorf(CodeInvalidConfig, "Karst does not support these settings: %.300s", JSON(c.ConfluentOnly))
+	case c.Level != "" && !slices.Contains(CompatibilityLevels(), c.Level):
+		return Errorf(CodeInvalidConfig, "Invalid compatibility level %.100q: it must be one of %v", c.Level, CompatibilityLevels())
+	case c.Policy != "" && c.Policy != schema.PolicyStrict && c.Policy != schema.PolicyLenient:
 		return Errorf(CodeInvalidConfig, "Invalid compatibility policy %.100q: it must be STRICT or LENIENT", c.Policy)
 	case c.Group != nil && len(*c.Group) > maxSubjectBytes:
 		return Errorf(CodeInvalidConfig, "The compatibility group is longer than %d bytes", maxSubjectBytes)

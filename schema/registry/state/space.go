@@ -64,7 +64,7 @@ func (s *State) CheckSpace(c Change, d Decision, limit int) error {
 			"broker memory. Only users whose own total stays within %s can still add more, until a small reserve "+
 			"runs out. Permanently delete unused schemas, or increase karst.memory.limit. `kctl doctor` lists the "+
 			"largest subjects.",
-			humanize.Size(int64(limit)), humanize.Size(int64(fair.Share(limit))))
+			humanize.Size(int64(limit)), humanize.Size(int64(fair.PerPrincipal(limit))))
 	}
 	if !s.mu.contextSpace.Allows(c.Principal, moreContexts, maxContextBytes) {
 		return Errorf(CodeTooLarge, "The registry has too many contexts; use an existing context")
@@ -92,12 +92,12 @@ type SubjectSize struct {
 // soft-deleted count.
 func (v View) LargestSubjects(n int) []SubjectSize {
 	sizes := map[string]int{}
-	for subject, versions := range copyOf(v.State, v.State.mu.subjects) {
+	for subject, versions := range cloneMap(v.State, v.State.mu.subjects) {
 		for _, e := range versions {
 			sizes[subject] += e.sizeInBytes() + versionOverhead
 		}
 	}
-	for k, setting := range copyOf(v.State, v.State.mu.settings) {
+	for k, setting := range cloneMap(v.State, v.State.mu.settings) {
 		sizes[k.Subject] += setting.charge.bytes
 	}
 	var largest []SubjectSize

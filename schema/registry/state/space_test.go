@@ -9,14 +9,14 @@ import (
 
 const testLimit = 64 << 10
 
-// spaceRig is a registry whose topic is a slice.
-type spaceRig struct {
+// testRegistry is a registry whose topic is a slice.
+type testRegistry struct {
 	*State
 	log   []Record
 	names int // counts the subjects that fill has made
 }
 
-func (r *spaceRig) change(principal string, c Change) error {
+func (r *testRegistry) change(principal string, c Change) error {
 	c.Principal = principal
 	d, err := r.Decide(c)
 	if err == nil {
@@ -34,7 +34,7 @@ func registration(subject string) Change {
 }
 
 // fill repeats a change until it is refused, and returns how often it has succeeded.
-func (r *spaceRig) fill(t *testing.T, principal string, change func(subject string) Change) int {
+func (r *testRegistry) fill(t *testing.T, principal string, change func(subject string) Change) int {
 	t.Helper()
 	for n := range 10_000 {
 		r.names++
@@ -50,8 +50,8 @@ func (r *spaceRig) fill(t *testing.T, principal string, change func(subject stri
 }
 
 // compacted returns the state of a broker that reads only the last record of each key.
-func (r *spaceRig) compacted() *spaceRig {
-	other := &spaceRig{State: New(0), names: r.names}
+func (r *testRegistry) compacted() *testRegistry {
+	other := &testRegistry{State: New(0), names: r.names}
 	for i, record := range r.log {
 		replaces := func(later Record) bool { return string(later.Key) == string(record.Key) }
 		if !slices.ContainsFunc(r.log[i+1:], replaces) {
@@ -69,7 +69,7 @@ func TestOnePrincipalCannotFillTheRegistryForAll(t *testing.T) {
 		"modes":    func(s string) Change { return Change{Kind: SetMode, Subject: ":." + s + ":t", Mode: ReadOnly} },
 	} {
 		for _, greedy := range []string{"", "ann"} { // "" has no login, or was stored by an earlier release
-			r := &spaceRig{State: New(0)}
+			r := &testRegistry{State: New(0)}
 			r.fill(t, greedy, change)
 			if stored := r.StoredBytes(); stored < testLimit || stored > testLimit+2*versionOverhead {
 				t.Errorf("%s: %q alone stores %d bytes", name, greedy, stored)
@@ -91,7 +91,7 @@ func TestOnePrincipalCannotFillTheRegistryForAll(t *testing.T) {
 }
 
 func TestSpaceStaysChargedUntilAPermanentDeletion(t *testing.T) {
-	r := &spaceRig{State: New(0)}
+	r := &testRegistry{State: New(0)}
 	must := func(principal string, c Change) {
 		t.Helper()
 		if err := r.change(principal, c); err != nil {
@@ -114,7 +114,7 @@ func TestSpaceStaysChargedUntilAPermanentDeletion(t *testing.T) {
 }
 
 func TestContextsHaveALimit(t *testing.T) {
-	r := &spaceRig{State: New(0)}
+	r := &testRegistry{State: New(0)}
 	inContext := func(name string) Change { return registration(":." + name + strings.Repeat("x", 4000) + ":t") }
 	for i := 0; ; i++ {
 		c := inContext(fmt.Sprint(i))
@@ -135,13 +135,13 @@ func TestContextsHaveALimit(t *testing.T) {
 }
 
 func TestLargestSubjectsLeaveHiddenOnesOut(t *testing.T) {
-	r := &spaceRig{State: New(0)}
+	r := &testRegistry{State: New(0)}
 	for _, subject := range []string{"s", "secret-value", "longer", "longest"} {
 		if err := r.change("ann", registration(subject)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got := View{State: r.State, May: func(n Need) bool { return n.Topic != "secret" }}.LargestSubjects(2)
+	got := View{State: r.State, Allowed: func(n Permission) bool { return n.Topic != "secret" }}.LargestSubjects(2)
 	if len(got) != 2 || got[0].Subject != "longest" || got[1].Subject != "longer" {
 		t.Errorf("%+v", got)
 	}

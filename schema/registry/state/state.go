@@ -36,11 +36,11 @@ type tables struct {
 	referrers           map[key][]*entry     // by the key of the version that they reference
 	settings            map[key]subjectValue // of CONFIG and MODE
 	contexts            map[string]bool      // those with a CONTEXT record
-	highest             map[string]int32     // the highest id that each context has ever had
-	spellings           map[key][]string     // the other spellings of a key that still have a value
+	highestIDs          map[string]int32     // the highest id that each context has ever had
+	keyEncodings        map[key][]string     // the other spellings of a key that still have a value
 	cleared             map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
 	counts              Counts
-	space, contextSpace fair.Ledger // see space.go
+	space, contextSpace fair.Usage // see space.go
 }
 
 // Counts are the sizes of a State.
@@ -89,7 +89,7 @@ func New(cacheBytes int) *State {
 	s.mu.tables = tables{
 		subjects: map[string][]*entry{}, ids: map[schemaID][]*entry{}, guids: map[[16]byte][]*entry{},
 		referrers: map[key][]*entry{}, settings: map[key]subjectValue{}, contexts: map[string]bool{},
-		highest: map[string]int32{defaultContext: 0}, spellings: map[key][]string{}, cleared: map[string][]int32{},
+		highestIDs: map[string]int32{defaultContext: 0}, keyEncodings: map[key][]string{}, cleared: map[string][]int32{},
 	}
 	return s
 }
@@ -140,14 +140,14 @@ func (t *tables) apply(r Record) bool {
 		var v noopValue
 		ok = r.Value == nil || json.Unmarshal(r.Value, &v) == nil
 		for context, id := range v.HighestIDs {
-			t.highest[context] = max(t.highest[context], id)
+			t.highestIDs[context] = max(t.highestIDs[context], id)
 		}
 		return ok
 	}
 	if ok && !k.isEncodedAs(r.Key) {
-		remove(t.spellings, k, string(r.Key))
+		remove(t.keyEncodings, k, string(r.Key))
 		if r.Value != nil {
-			t.spellings[k] = append(t.spellings[k], string(r.Key))
+			t.keyEncodings[k] = append(t.keyEncodings[k], string(r.Key))
 		}
 	}
 	return ok
@@ -250,7 +250,7 @@ func (t *tables) add(e *entry) {
 		e.Text = holders[0].Text // all subjects share one copy of the text
 	}
 	t.ids[id] = append(t.ids[id], e)
-	t.highest[id.context] = max(t.highest[id.context], e.id)
+	t.highestIDs[id.context] = max(t.highestIDs[id.context], e.id)
 	t.guids[e.guid] = append(t.guids[e.guid], e)
 	for _, r := range e.References {
 		k := referencedKey(e.subject, r)
@@ -311,8 +311,8 @@ func get[K comparable, V any](s *State, m map[K]V, k K) V {
 	return m[k]
 }
 
-// copyOf returns a copy of one of the state's maps.
-func copyOf[K comparable, V any](s *State, m map[K]V) map[K]V {
+// cloneMap returns a copy of one of the state's maps.
+func cloneMap[K comparable, V any](s *State, m map[K]V) map[K]V {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return maps.Clone(m)

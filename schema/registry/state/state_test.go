@@ -29,7 +29,7 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 		t.Errorf("%d schemas are cached", len(kept))
 	}
 	s.Apply(Version{Subject: "s", Version: 50, ID: 51, Text: `"int"`}.record(""))
-	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.Stored) != `"int"` {
+	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.FormStored) != `"int"` {
 		t.Errorf("a replaced version is still cached: %v", err)
 	}
 }
@@ -50,7 +50,7 @@ func TestFindFollowsAliasesAndDoesNotAllocate(t *testing.T) {
 		{schema.Frame{ByGUID: true, GUID: s.versions("s", true)[1].guid}, 2, false},
 	} {
 		allocations := testing.AllocsPerRun(1, func() {
-			if subject, version, deleted := s.Find("t-value", c.frame); subject != "s" || version != c.version ||
+			if subject, version, deleted := s.FindByFrame("t-value", c.frame); subject != "s" || version != c.version ||
 				deleted != c.deleted {
 				t.Errorf("id %d is version %d of %s, deleted: %t", c.frame.ID, version, subject, deleted)
 			}
@@ -74,7 +74,7 @@ func TestReadersNeverMissAnIDThatMoves(t *testing.T) {
 	for range 500 {
 		v, err := View{State: s}.ByID(1, "s")
 		if err == nil {
-			_, err = s.Print(v, schema.Resolved)
+			_, err = s.Print(v, schema.FormResolved)
 		}
 		if err != nil {
 			t.Error(err)

@@ -19,15 +19,15 @@ import (
 
 const (
 	maxLikelyID = 1 << 24
-	// A registry counts from 1 or from a multiple of roundID. Its first ids are below firstIDs.
-	roundID, firstIDs = 100_000, 1000
-	monthMillis       = 30 * 24 * 3600 * 1000
-	// fewIDs is how many different ids are likely even if none of them is repeated.
-	fewIDs = 3
+	// A registry counts from 1 or from a multiple of roundID. Its first ids are below maxIDOffset.
+	roundID, maxIDOffset = 100_000, 1000
+	monthMillis          = 30 * 24 * 3600 * 1000
+	// minDistinctIDLimit is how many different ids are likely even if none of them is repeated.
+	minDistinctIDLimit = 3
 )
 
-// Uses returns the schemas that some successive records of a topic name.
-func Uses(s *state.State, topic string, records []batch.Record) (uses []mirror.SchemaUse) {
+// SampleSchemaUses returns the schemas that some successive records of a topic name.
+func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (uses []mirror.SchemaUse) {
 	for _, part := range []struct {
 		suffix, header string
 		data           func(batch.Record) []byte
@@ -52,7 +52,7 @@ func framesOf(records []batch.Record, header string, data func(batch.Record) []b
 	ids, plain := map[int32]bool{}, 0
 	for _, r := range records {
 		named := lastHeader(r.Headers, header)
-		switch f, err := schema.Split(named, data(r)); {
+		switch f, err := schema.ParseFrame(named, data(r)); {
 		case len(data(r)) == 0:
 		case err == nil && len(named) > 0:
 			frames = append(frames, f)
@@ -62,7 +62,7 @@ func framesOf(records []batch.Record, header string, data func(batch.Record) []b
 			plain++
 		}
 	}
-	if len(prefixed) < plain || len(ids) > max(fewIDs, len(prefixed)/2) {
+	if len(prefixed) < plain || len(ids) > max(minDistinctIDLimit, len(prefixed)/2) {
 		return frames
 	}
 	return append(frames, prefixed...)
@@ -78,8 +78,8 @@ func isLikelyID(id int32, data []byte, timestamp int64) bool {
 		return true
 	}
 	age := timestamp - int64(binary.BigEndian.Uint64(data))
-	isTime := id >= firstIDs && max(age, -age) < monthMillis
-	return !isTime && (len(data) > 8 || id%roundID < firstIDs)
+	isTime := id >= maxIDOffset && max(age, -age) < monthMillis
+	return !isTime && (len(data) > 8 || id%roundID < maxIDOffset)
 }
 
 func useOf(s *state.State, topic, subject string, f schema.Frame) mirror.SchemaUse {
@@ -89,7 +89,7 @@ func useOf(s *state.State, topic, subject string, f schema.Frame) mirror.SchemaU
 		return mirror.SchemaUse{ID: schema.FormatGUID(f.GUID), Known: err == nil, Decodes: err == nil}
 	}
 	u := mirror.SchemaUse{ID: strconv.Itoa(int(f.ID))}
-	versions, _ := view.Uses(f.ID, subject, true) // an error means that there are none
+	versions, _ := view.VersionsByID(f.ID, subject, true) // an error means that there are none
 	if len(versions) == 0 {
 		return u
 	}
@@ -112,7 +112,7 @@ func decodes(s *state.State, v state.Version, f schema.Frame) bool {
 	}
 	p, err := f.Payload(parsed.Type())
 	return err == nil && (parsed.Validate(p) == nil ||
-		p.Pathless != nil && parsed.Validate(schema.Payload{Message: []int{0}, Bytes: p.Pathless}) == nil)
+		p.AfterID != nil && parsed.Validate(schema.Payload{MessagePath: []int{0}, Bytes: p.AfterID}) == nil)
 }
 
 // lastHeader returns the value of the last header with a key, or nil.

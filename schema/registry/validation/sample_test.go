@@ -13,7 +13,7 @@ func TestSampleTellsSchemaIDsFromOtherBytes(t *testing.T) {
 	const now = 1_800_000_000_000
 	s, guid := registry(t)
 	framed := func(id int32, payload string) func(int) []byte {
-		return func(int) []byte { return schema.Join(id, schema.Payload{Bytes: []byte(payload)}) }
+		return func(int) []byte { return schema.EncodeFrame(id, schema.Payload{Bytes: []byte(payload)}) }
 	}
 	long := func(from uint64, rest string) func(int) []byte {
 		return func(i int) []byte { return append(binary.BigEndian.AppendUint64(nil, from+uint64(i)), rest...) }
@@ -40,13 +40,13 @@ func TestSampleTellsSchemaIDsFromOtherBytes(t *testing.T) {
 		for i := range 10 {
 			records = append(records, batch.Record{Timestamp: now, Value: c.value(i)})
 		}
-		if got := fmt.Sprint(Uses(s, c.topic, records)); got != c.want {
+		if got := fmt.Sprint(SampleSchemaUses(s, c.topic, records)); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 	guid[1]++
 	keyed := batch.Record{Key: []byte("k"), Headers: []batch.Header{{Key: []byte(schema.KeyHeader), Value: guid}}}
-	if got := Uses(s, "t", []batch.Record{keyed}); len(got) != 1 || got[0].Known {
+	if got := SampleSchemaUses(s, "t", []batch.Record{keyed}); len(got) != 1 || got[0].Known {
 		t.Errorf("an unknown GUID in a header gives %v", got)
 	}
 }

@@ -21,12 +21,12 @@ import (
 const payloadBytes = 1 << 20
 
 // schemaMismatch precedes the schema's name in a validation error. The text after that name may
-// quote the record; see WithoutRecord.
+// quote the record; see RedactRecord.
 const schemaMismatch = "it does not match schema "
 
-// maxHeldBytes bounds the parsed schemas of one batch, not counting the first key schema and value
+// maxParsedBytes bounds the parsed schemas of one batch, not counting the first key schema and value
 // schema. It corresponds to about 8 MiB of text.
-const maxHeldBytes = 128 << 20
+const maxParsedBytes = 128 << 20
 
 // Registry is a broker's copy of the registry.
 type Registry interface {
@@ -41,27 +41,27 @@ type Registry interface {
 	AllPatterns() bool
 }
 
-// Check is the batch.RecordCheck of one batch. It never waits. If the local copy of the registry
+// BatchValidator is the batch.RecordCheck of one batch. It never waits. If the local copy of the registry
 // may be out of date, it returns batch.ErrUndecided, and the caller tries again after CatchUp.
-type Check struct {
+type BatchValidator struct {
 	registry   Registry
 	state      *state.State // may be nil
 	topic      string
 	payload    bool
 	key, value keyOrValue
-	// held keeps the parsed schemas of this batch. Without it, a registry cache that is too small
+	// parsedSchemas keeps the parsed schemas of this batch. Without it, a registry cache that is too small
 	// for them all would parse a schema again whenever the id changes between records.
-	held      map[version]schema.Schema
-	heldBytes int
+	parsedSchemas map[version]schema.Schema
+	parsedBytes   int
 	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
 	// next attempt.
 	reserved, wanted int
-	manyBytes        int // heldBytes without the first key schema and value schema
-	patternTime      schema.PatternTime
+	extraSchemaBytes int // parsedBytes without the first key schema and value schema
+	patternBudget    schema.PatternBudget
 
-	due      bool  // a periodic refresh must come first
-	caughtUp bool  // the copy is up to date, so a missing schema is a refusal
-	failure  error // the error of the catch-up
+	refreshDue bool  // a periodic refresh must come first
+	caughtUp   bool  // the copy is up to date, so a missing schema is a refusal
+	failure    error // the error of the catch-up
 }
 
 type version struct {
@@ -75,7 +75,7 @@ type keyOrValue struct {
 	config.SchemaRule
 	name, header string
 
-	known   bool
+	hasLast bool
 	id      int32
 	guid    [16]byte
 	message []int         // with a record name strategy, the Protobuf message that passed
@@ -83,13 +83,13 @@ type keyOrValue struct {
 }
 
 // New returns the check of a topic's batch.
-func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.Time) *Check {
-	c := &Check{
-		registry: r, topic: topic, payload: rules.Payload, patternTime: schema.PatternTime{Now: now},
+func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.Time) *BatchValidator {
+	c := &BatchValidator{
+		registry: r, topic: topic, payload: rules.Payload, patternBudget: schema.PatternBudget{Now: now},
 		key:   keyOrValue{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
 		value: keyOrValue{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
 	}
-	c.state, c.due = r.Current()
+	c.state, c.refreshDue = r.Current()
 	if c.payload {
 		c.reserved = payloadBytes
 	}
@@ -98,9 +98,9 @@ func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.T
 
 // CatchUp updates the registry's copy after batch.ErrUndecided. It reports whether another attempt
 // may have a different result.
-func (c *Check) CatchUp(ctx context.Context) bool {
+func (c *BatchValidator) CatchUp(ctx context.Context) bool {
 	// Release the parsed schemas, so that they take no memory while the caller waits.
-	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
+	c.parsedSchemas, c.parsedBytes, c.extraSchemaBytes, c.key.hasLast, c.value.hasLast = nil, 0, 0, false, false
 	if c.wanted > c.reserved {
 		c.reserved = c.wanted
 		return true
@@ -108,22 +108,22 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 	if c.caughtUp || c.failure != nil {
 		return false
 	}
-	err := c.registry.CatchUp(ctx, !c.due)
-	if !c.due { // a failed refresh leaves the older copy
+	err := c.registry.CatchUp(ctx, !c.refreshDue)
+	if !c.refreshDue { // a failed refresh leaves the older copy
 		c.caughtUp, c.failure = err == nil, err
 	}
 	c.state, _ = c.registry.Current()
-	c.due = false
+	c.refreshDue = false
 	return true
 }
 
 // Bytes implements batch.RecordCheck.
-func (c *Check) Bytes() int { return c.reserved }
+func (c *BatchValidator) Bytes() int { return c.reserved }
 
 // checkReservedMemory checks that the reserved memory covers the batch's schemas and a JSON tree.
 // If not, it asks for at least twice as much, so that few attempts are needed.
-func (c *Check) checkReservedMemory(treeBytes int) error {
-	if need := c.manyBytes + treeBytes; need > c.reserved {
+func (c *BatchValidator) checkReservedMemory(treeBytes int) error {
+	if need := c.extraSchemaBytes + treeBytes; need > c.reserved {
 		c.wanted = max(need, 2*c.reserved)
 		return batch.ErrUndecided
 	}
@@ -131,9 +131,9 @@ func (c *Check) checkReservedMemory(treeBytes int) error {
 }
 
 // Needs implements batch.RecordCheck.
-func (c *Check) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
+func (c *BatchValidator) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
 
-func (c *Check) needs(s *keyOrValue) batch.Need {
+func (c *BatchValidator) needs(s *keyOrValue) batch.Need {
 	switch {
 	case !s.Validate:
 		return batch.NeedsNothing
@@ -144,7 +144,7 @@ func (c *Check) needs(s *keyOrValue) batch.Need {
 }
 
 // Check implements batch.RecordCheck. A null key or value is always accepted.
-func (c *Check) Check(key, value []byte, headers []batch.Header) error {
+func (c *BatchValidator) Check(key, value []byte, headers []batch.Header) error {
 	if c.key.Validate && key != nil {
 		if err := c.check(&c.key, key, headers); err != nil {
 			return err
@@ -156,9 +156,9 @@ func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	return nil
 }
 
-func (c *Check) check(s *keyOrValue, data []byte, headers []batch.Header) error {
+func (c *BatchValidator) check(s *keyOrValue, data []byte, headers []batch.Header) error {
 	header := lastHeader(headers, s.header)
-	f, err := schema.Split(header, data)
+	f, err := schema.ParseFrame(header, data)
 	if err == nil {
 		err = c.checkFrame(s, f)
 	}
@@ -168,14 +168,14 @@ func (c *Check) check(s *keyOrValue, data []byte, headers []batch.Header) error 
 	return fmt.Errorf("schema validation rejected the record %s: %w", s.name, err)
 }
 
-func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
-	if c.due {
+func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
+	if c.refreshDue {
 		return batch.ErrUndecided
 	}
 	if f.ByGUID {
 		f.ID = -1
 	}
-	same := s.known && s.id == f.ID && s.guid == f.GUID
+	same := s.hasLast && s.id == f.ID && s.guid == f.GUID
 	if !same {
 		if err := c.findSchema(s, f); err != nil {
 			return err
@@ -188,18 +188,18 @@ func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	if err != nil {
 		return err
 	}
-	if s.Strategy != config.TopicNameStrategy && (!same || !slices.Equal(p.Message, s.message)) {
-		if err := c.checkRecordName(s, f, p.Message); err != nil {
-			s.known = false
+	if s.Strategy != config.TopicNameStrategy && (!same || !slices.Equal(p.MessagePath, s.message)) {
+		if err := c.checkRecordName(s, f, p.MessagePath); err != nil {
+			s.hasLast = false
 			return err
 		}
-		s.message = p.Message
+		s.message = p.MessagePath
 	}
 	if !c.payload {
 		return nil
 	}
 	if s.parsed.Type() == schema.JSON {
-		tree, _ := schema.CheckValues(p.Bytes) // Validate refuses the same, and builds no tree
+		tree, _ := schema.CheckValueCount(p.Bytes) // Validate refuses the same, and builds no tree
 		if err := c.checkReservedMemory(tree); err != nil {
 			return err
 		}
@@ -216,8 +216,8 @@ func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 
 // findSchema looks up the schema that a frame names, and stores it in s. With the record name
 // strategies, the subject follows from the schema, and is checked afterwards.
-func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
-	s.known, s.parsed = false, nil
+func (c *BatchValidator) findSchema(s *keyOrValue, f schema.Frame) (err error) {
+	s.hasLast, s.parsed = false, nil
 	var v state.Version
 	view := (state.View{State: c.state})
 	switch {
@@ -225,7 +225,7 @@ func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 		return c.missingSchemaError("the registry is not loaded")
 	case s.Strategy == config.TopicNameStrategy:
 		subject := c.topic + "-" + s.name
-		if v.Subject, v.Version, _ = c.state.Find(subject, f); v.Version == 0 {
+		if v.Subject, v.Version, _ = c.state.FindByFrame(subject, f); v.Version == 0 {
 			return c.missingSchemaError("schema %s is not registered under subject %s", nameOf(f), subject)
 		}
 	case f.ByGUID:
@@ -241,15 +241,15 @@ func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 			return err
 		}
 	}
-	s.known, s.id, s.guid = true, f.ID, f.GUID
+	s.hasLast, s.id, s.guid = true, f.ID, f.GUID
 	return nil
 }
 
-func (c *Check) parseAndKeep(v version, f schema.Frame) (schema.Schema, error) {
-	if parsed := c.held[v]; parsed != nil {
+func (c *BatchValidator) parseAndKeep(v version, f schema.Frame) (schema.Schema, error) {
+	if parsed := c.parsedSchemas[v]; parsed != nil {
 		return parsed, nil
 	}
-	if len(c.held) >= 2 && c.heldBytes > maxHeldBytes {
+	if len(c.parsedSchemas) >= 2 && c.parsedBytes > maxParsedBytes {
 		return nil, errors.New("the record batch refers to too many large schemas; send smaller batches")
 	}
 	parsed, bytes, err := c.state.Parse(v.subject, v.number)
@@ -257,21 +257,21 @@ func (c *Check) parseAndKeep(v version, f schema.Frame) (schema.Schema, error) {
 		return nil, c.missingSchemaError("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
 	}
 	if s, ok := parsed.(schema.JSONSchema); ok && c.payload && c.registry.AllPatterns() {
-		parsed = s.WithAllPatterns(&c.patternTime)
+		parsed = s.WithAllPatterns(&c.patternBudget)
 	}
-	if c.held == nil {
-		c.held = map[version]schema.Schema{}
+	if c.parsedSchemas == nil {
+		c.parsedSchemas = map[version]schema.Schema{}
 	}
-	c.held[v], c.heldBytes = parsed, c.heldBytes+bytes
-	if len(c.held) > 2 {
-		c.manyBytes += bytes
+	c.parsedSchemas[v], c.parsedBytes = parsed, c.parsedBytes+bytes
+	if len(c.parsedSchemas) > 2 {
+		c.extraSchemaBytes += bytes
 	}
 	return parsed, c.checkReservedMemory(0)
 }
 
 // checkRecordName checks a schema under a record name strategy. Its error names no subject, because
 // the producer may have no permission to know it.
-func (c *Check) checkRecordName(s *keyOrValue, f schema.Frame, message []int) error {
+func (c *BatchValidator) checkRecordName(s *keyOrValue, f schema.Frame, message []int) error {
 	subject := s.parsed.RecordName(message)
 	if subject == "" {
 		return fmt.Errorf("schema %s has no record name, which the topic's subject name strategy requires", nameOf(f))
@@ -279,7 +279,7 @@ func (c *Check) checkRecordName(s *keyOrValue, f schema.Frame, message []int) er
 	if s.Strategy == config.TopicRecordNameStrategy {
 		subject = c.topic + "-" + subject
 	}
-	if _, version, _ := c.state.Find(subject, f); version == 0 {
+	if _, version, _ := c.state.FindByFrame(subject, f); version == 0 {
 		return c.missingSchemaError("schema %s is not registered under the subject derived from its record name", nameOf(f))
 	}
 	return nil
@@ -287,7 +287,7 @@ func (c *Check) checkRecordName(s *keyOrValue, f schema.Frame, message []int) er
 
 // missingSchemaError reports a missing schema. That is a refusal only if the copy is known to be up
 // to date, and otherwise batch.ErrUndecided.
-func (c *Check) missingSchemaError(format string, args ...any) error {
+func (c *BatchValidator) missingSchemaError(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
 		return fmt.Errorf(format, args...)
@@ -304,8 +304,8 @@ func nameOf(f schema.Frame) string {
 	return strconv.Itoa(int(f.ID))
 }
 
-// WithoutRecord cuts from the text of a refusal the part that may quote the record.
-func WithoutRecord(reason string) string {
+// RedactRecord cuts from the text of a refusal the part that may quote the record.
+func RedactRecord(reason string) string {
 	before, after, found := strings.Cut(reason, schemaMismatch)
 	if !found {
 		return reason

@@ -15,19 +15,19 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// lagging is a copy that gets the leader's state only by a catch-up.
-type lagging struct {
+// laggingRegistry is a copy that gets the leader's state only by a catch-up.
+type laggingRegistry struct {
 	copy, leader *state.State
 	due          bool
 	down         error
 	catchUps     int
 }
 
-func (l *lagging) Current() (*state.State, bool) { return l.copy, l.due }
+func (l *laggingRegistry) Current() (*state.State, bool) { return l.copy, l.due }
 
-func (*lagging) AllPatterns() bool { return true }
+func (*laggingRegistry) AllPatterns() bool { return true }
 
-func (l *lagging) CatchUp(context.Context, bool) error {
+func (l *laggingRegistry) CatchUp(context.Context, bool) error {
 	l.catchUps++
 	if l.down == nil {
 		l.copy = l.leader
@@ -50,9 +50,9 @@ func registry(t *testing.T) (s *state.State, guid []byte) {
 	} {
 		c.Kind = state.Register
 		c, _, err := state.View{State: s}.Authorize(c)
-		d, refusal := s.Decide(c)
-		if err != nil || refusal != nil {
-			t.Fatal(err, refusal)
+		d, rejection := s.Decide(c)
+		if err != nil || rejection != nil {
+			t.Fatal(err, rejection)
 		}
 		s.Apply(d.Records...)
 		if guid == nil {
@@ -62,8 +62,8 @@ func registry(t *testing.T) (s *state.State, guid []byte) {
 	return s, guid
 }
 
-// verdict does what the broker does with a batch, and returns the error of its last value.
-func verdict(r Registry, rules config.TopicSchemas, headers []batch.Header, values ...string) (err error) {
+// validateBatch does what the broker does with a batch, and returns the error of its last value.
+func validateBatch(r Registry, rules config.TopicSchemas, headers []batch.Header, values ...string) (err error) {
 	rules.Value.Validate = true
 	c := New(r, "t", &rules, time.Now)
 	for {
@@ -90,35 +90,35 @@ func TestVerdicts(t *testing.T) {
 		payload  bool
 		header   string
 		values   []string
-		refusal  string
+		wantErr  string
 	}{
 		{name: "the subject's id", values: []string{one, one + "anything"}},
-		{name: "another id after it", values: []string{one, two}, refusal: "schema 2 is not registered under subject t-value"},
-		{name: "empty", values: []string{one, ""}, refusal: "does not start with a schema id"},
+		{name: "another id after it", values: []string{one, two}, wantErr: "schema 2 is not registered under subject t-value"},
+		{name: "empty", values: []string{one, ""}, wantErr: "does not start with a schema id"},
 		{name: "a GUID", header: string(guid), values: []string{"\x02", "\x04"}, payload: true},
-		{name: "the header wins", header: two, values: []string{one}, refusal: "schema 2"},
-		{name: "an unknown GUID", header: "\x01" + strings.Repeat("g", 16), values: []string{one}, refusal: "not registered"},
-		{name: "bytes left over", payload: true, values: []string{one + "\x02", one + "\x02\x02"}, refusal: "not match"},
+		{name: "the header wins", header: two, values: []string{one}, wantErr: "schema 2"},
+		{name: "an unknown GUID", header: "\x01" + strings.Repeat("g", 16), values: []string{one}, wantErr: "not registered"},
+		{name: "bytes left over", payload: true, values: []string{one + "\x02", one + "\x02\x02"}, wantErr: "not match"},
 		{name: "a message by name", strategy: byName, values: []string{two + messageB, two + messageB}},
-		{name: "its sibling", strategy: byName, values: []string{two + messageB, two + messageA}, refusal: "record name"},
-		{name: "its sibling twice", strategy: byName, values: []string{two + messageA, two + messageA}, refusal: "record"},
+		{name: "its sibling", strategy: byName, values: []string{two + messageB, two + messageA}, wantErr: "record name"},
+		{name: "its sibling twice", strategy: byName, values: []string{two + messageA, two + messageA}, wantErr: "record"},
 		{name: "after a map", strategy: byName, payload: true, values: []string{two + messageY + "\x08\x01"}},
 		{name: "after a map, with the topic", strategy: byBoth, values: []string{two + messageY}},
 		{name: "after a map, by protoc's count", strategy: byName, values: []string{two + pythonsY}},
-		{name: "its nested sibling", strategy: byName, values: []string{two + messageX}, refusal: "record name"},
-		{name: "no name", strategy: byName, values: []string{one}, refusal: "has no record name"},
+		{name: "its nested sibling", strategy: byName, values: []string{two + messageX}, wantErr: "record name"},
+		{name: "no name", strategy: byName, values: []string{one}, wantErr: "has no record name"},
 		{name: "topic and title", strategy: byBoth, payload: true, values: []string{three + "1"}},
-		{name: "other JSON", strategy: byBoth, payload: true, values: []string{three + "[]"}, refusal: "not match"},
-		{name: "a name without the topic", strategy: byBoth, values: []string{two + messageB}, refusal: "record name"},
+		{name: "other JSON", strategy: byBoth, payload: true, values: []string{three + "[]"}, wantErr: "not match"},
+		{name: "a name without the topic", strategy: byBoth, values: []string{two + messageB}, wantErr: "record name"},
 	} {
 		var headers []batch.Header
 		if c.header != "" {
 			headers = []batch.Header{{Key: []byte(schema.ValueHeader), Value: []byte(c.header)}}
 		}
 		rules := config.TopicSchemas{Payload: c.payload, Value: config.SchemaRule{Strategy: c.strategy}}
-		err := verdict(&lagging{leader: s}, rules, headers, c.values...)
-		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.refusal)
+		err := validateBatch(&laggingRegistry{leader: s}, rules, headers, c.values...)
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 }
@@ -128,26 +128,26 @@ func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
 	empty, down := state.New(0), errors.New("no leader")
 	for _, c := range []struct {
 		name string
-		lagging
+		laggingRegistry
 		want     string
 		catchUps int
 	}{
-		{"known", lagging{copy: full, down: down}, "passes", 0},
-		{"new", lagging{copy: empty, leader: full}, "passes", 1},
-		{"unknown", lagging{copy: empty, leader: empty}, "refused", 1},
-		{"unknown without a leader", lagging{copy: empty, down: down}, "retried", 1},
-		{"deleted", lagging{copy: full, leader: empty, due: true}, "refused", 2},
-		{"known, and the refresh fails", lagging{copy: full, down: down, due: true}, "passes", 1},
+		{"known", laggingRegistry{copy: full, down: down}, "passes", 0},
+		{"new", laggingRegistry{copy: empty, leader: full}, "passes", 1},
+		{"unknown", laggingRegistry{copy: empty, leader: empty}, "refused", 1},
+		{"unknown without a leader", laggingRegistry{copy: empty, down: down}, "retried", 1},
+		{"deleted", laggingRegistry{copy: full, leader: empty, due: true}, "refused", 2},
+		{"known, and the refresh fails", laggingRegistry{copy: full, down: down, due: true}, "passes", 1},
 	} {
 		got := "passes"
-		err := verdict(&c.lagging, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01")
+		err := validateBatch(&c.laggingRegistry, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01")
 		if errors.Is(err, batch.ErrUndecided) {
 			got = "retried"
 		} else if err != nil {
 			got = "refused"
 		}
-		if got != c.want || c.lagging.catchUps != c.catchUps {
-			t.Errorf("%s: %s after %d catch-ups, want %s after %d", c.name, got, c.lagging.catchUps, c.want, c.catchUps)
+		if got != c.want || c.laggingRegistry.catchUps != c.catchUps {
+			t.Errorf("%s: %s after %d catch-ups, want %s after %d", c.name, got, c.laggingRegistry.catchUps, c.want, c.catchUps)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func TestOnlyACopyThatIsUpToDateRefuses(t *testing.T) {
 func TestARefusalShowsNothingOfAnotherTopicsSchema(t *testing.T) {
 	s, _ := registry(t)
 	rules := config.TopicSchemas{Payload: true, Value: config.SchemaRule{Strategy: config.RecordNameStrategy}}
-	err := verdict(&lagging{copy: s}, rules, nil, "\x00\x00\x00\x00\x02\x02\x02\x0a\x00")
+	err := validateBatch(&laggingRegistry{copy: s}, rules, nil, "\x00\x00\x00\x00\x02\x02\x02\x0a\x00")
 	if err == nil || !strings.HasSuffix(err.Error(), "it does not match schema 2") {
 		t.Error(err)
 	}
@@ -174,10 +174,10 @@ func TestABatchParsesEachSchemaOnce(t *testing.T) {
 		}
 		var values []string
 		for i := range records {
-			values = append(values, string(schema.Join(int32(1+i%schemas), schema.Payload{})))
+			values = append(values, string(schema.EncodeFrame(int32(1+i%schemas), schema.Payload{})))
 		}
 		allocations = testing.AllocsPerRun(1, func() {
-			err = verdict(&lagging{copy: s}, config.TopicSchemas{Payload: true}, nil, values...)
+			err = validateBatch(&laggingRegistry{copy: s}, config.TopicSchemas{Payload: true}, nil, values...)
 		})
 		return allocations, err
 	}
@@ -196,8 +196,8 @@ func TestTheClaimCoversTheTreeOfAJSONRecord(t *testing.T) {
 		Value: []byte(`{"id":1,"schemaType":"JSON","schema":"{}","deleted":false}`),
 	})
 	const values, nodeBytes = 50_000, 64
-	record := schema.Join(1, schema.Payload{Bytes: []byte("[" + strings.Repeat("1,", values) + "1]")})
-	r := &lagging{copy: s}
+	record := schema.EncodeFrame(1, schema.Payload{Bytes: []byte("[" + strings.Repeat("1,", values) + "1]")})
+	r := &laggingRegistry{copy: s}
 	c := New(r, "t", &config.TopicSchemas{Payload: true, Value: config.SchemaRule{Validate: true}}, time.Now)
 	if err := c.Check(nil, record, nil); !errors.Is(err, batch.ErrUndecided) || !c.CatchUp(t.Context()) {
 		t.Fatalf("with a claim of %d bytes: %v", c.Bytes(), err)

@@ -32,20 +32,20 @@ func NewCA(name string, edits ...func(*x509.Certificate)) *Pair {
 // AsCA makes Issue return an intermediate authority.
 func AsCA(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }
 
-// Days makes a certificate valid between two days, counted from now.
-func Days(from, to int) func(*x509.Certificate) {
+// ValidDays makes a certificate valid between two days, counted from now.
+func ValidDays(from, to int) func(*x509.Certificate) {
 	return func(c *x509.Certificate) {
 		c.NotBefore, c.NotAfter = time.Now().UTC().AddDate(0, 0, from), time.Now().UTC().AddDate(0, 0, to)
 	}
 }
 
-// Only limits a certificate to one usage.
-func Only(usage x509.ExtKeyUsage) func(*x509.Certificate) {
+// OnlyUsage limits a certificate to one usage.
+func OnlyUsage(usage x509.ExtKeyUsage) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{usage} }
 }
 
-// Store returns a key store in PEM, with further certificates.
-func (ca *Pair) Store(others ...*Pair) string {
+// KeyStore returns a key store in PEM, with further certificates.
+func (ca *Pair) KeyStore(others ...*Pair) string {
 	parts := []string{ca.KeyPEM, ca.CertPEM}
 	for _, p := range others {
 		parts = append(parts, p.CertPEM)

@@ -9,21 +9,21 @@ var start = time.Unix(1e9, 0)
 
 func TestAHungClientHoldsATurnBackOnlyBriefly(t *testing.T) {
 	d, r := New(1), Request{Class: Sync, Bytes: 1}
-	d.ClientBegins()
-	if _, retry, ok := d.Begin(r, start); ok || retry != longestYield {
+	d.BeginClientIO()
+	if _, retry, ok := d.Begin(r, start); ok || retry != maxYield {
 		t.Fatalf("granted %t, retry after %v", ok, retry)
 	}
-	_, earned, _ := d.Begin(r, start.Add(longestYield))
-	if _, _, ok := d.Begin(r, start.Add(longestYield+earned)); !ok || earned != longestYield/yieldShare {
+	_, earned, _ := d.Begin(r, start.Add(maxYield))
+	if _, _, ok := d.Begin(r, start.Add(maxYield+earned)); !ok || earned != maxYield/yieldShare {
 		t.Error("the turn still waits")
 	}
 }
 
 func TestOnlyAwaitedSyncsDoNotYieldToClients(t *testing.T) {
 	d := New(1)
-	d.ClientBegins()
-	d.AwaitedSyncBegins()
-	for class, want := range map[Class]bool{Sync: true, Replay: false, Upkeep: false} {
+	d.BeginClientIO()
+	d.BeginAwaitedSync()
+	for class, want := range map[Class]bool{Sync: true, ColdRead: false, Maintenance: false} {
 		if _, _, ok := d.Begin(Request{Class: class, Bytes: 1}, start); ok != want {
 			t.Errorf("class %d: granted %t", class, ok)
 		}
@@ -32,27 +32,27 @@ func TestOnlyAwaitedSyncsDoNotYieldToClients(t *testing.T) {
 
 func TestAwaitedSyncsTakeLargerSteps(t *testing.T) {
 	d, r := New(4), Request{Class: Sync, Bytes: MaxStep}
-	d.windows[Sync].probed(2*time.Millisecond, start)
-	d.ClientBegins()
-	d.ClientEnds(start, start)
+	d.windows[Sync].recordProbe(2*time.Millisecond, start)
+	d.BeginClientIO()
+	d.EndClientIO(start, start)
 	usual, _ := d.fit(r, start)
-	d.AwaitedSyncBegins()
+	d.BeginAwaitedSync()
 	awaited, _ := d.fit(r, start)
-	d.AwaitedSyncEnds()
+	d.EndAwaitedSync()
 	if after, _ := d.fit(r, start); awaited.Bytes != awaitedFactor*usual.Bytes || after.Bytes != usual.Bytes {
 		t.Errorf("steps of %d, %d and %d bytes", usual.Bytes, awaited.Bytes, after.Bytes)
 	}
 }
 
 func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
-	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: restFactor * time.Millisecond} {
-		d, r, now := New(1), Request{Class: Upkeep, Bytes: 1}, start.Add(syncing)
+	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: backoffFactor * time.Millisecond} {
+		d, r, now := New(1), Request{Class: Maintenance, Bytes: 1}, start.Add(syncing)
 		d.Begin(Request{Class: Sync, Bytes: 1}, start)
 		turn, _, ok := d.Begin(r, now)
 		now = now.Add(time.Millisecond)
 		d.End(turn, now)
-		if _, rest, _ := d.Begin(r, now); !ok || rest != want {
-			t.Errorf("after %v of syncs: granted %t, then rests %v, want %v", syncing, ok, rest, want)
+		if _, backoff, _ := d.Begin(r, now); !ok || backoff != want {
+			t.Errorf("after %v of syncs: granted %t, then rests %v, want %v", syncing, ok, backoff, want)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
 func TestOnlyADistantDiskNeedsTwoStepsInFlight(t *testing.T) {
 	for latency, want := range map[time.Duration]bool{time.Millisecond / 5: false, 2 * time.Millisecond: true} {
 		d, r := New(1), Request{Class: Sync, Bytes: MaxStep}
-		d.windows[Sync].probed(latency, start)
+		d.windows[Sync].recordProbe(latency, start)
 		d.Begin(r, start)
 		if _, _, ok := d.Begin(r, start); ok != want {
 			t.Errorf("a latency of %v: a second step begins: %t", latency, ok)
@@ -70,13 +70,13 @@ func TestOnlyADistantDiskNeedsTwoStepsInFlight(t *testing.T) {
 
 func TestTheTargetFollowsOnlyALastingLatency(t *testing.T) {
 	var w window
-	w.probed(time.Millisecond, start)
-	w.probed(time.Microsecond, start) // the bytes were on the disk already
+	w.recordProbe(time.Millisecond, start)
+	w.recordProbe(time.Microsecond, start) // the bytes were on the disk already
 	for range w.probes {
 		if got := w.target(); got != 2*time.Millisecond+delayBudget {
 			t.Fatalf("target %v", got)
 		}
-		w.probed(time.Second, start)
+		w.recordProbe(time.Second, start)
 	}
 	if got := w.target(); got < 2*time.Second {
 		t.Errorf("target %v on a disk that has become slow", got)

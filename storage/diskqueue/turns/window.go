@@ -29,18 +29,18 @@ const (
 // busy: every step is slow there, however small. So the target includes twice the disk's latency,
 // which is the time of a probe: a step of MinStep bytes that runs alone.
 type window struct {
-	bytes, most int64
-	probes      [4]time.Duration // the newest first
-	probedAt    time.Time
-	untilProbe  int
+	bytes, maxBytes int64
+	probes          [4]time.Duration // the newest first
+	probedAt        time.Time
+	untilProbe      int
 }
 
 // target goes by the fastest recent probe, because any one may have waited for a processor.
 func (w *window) target() time.Duration { return 2*slices.Min(w.probes[:]) + delayBudget }
 
-// nearby reports whether the disk answers so soon that it hardly idles between two steps. One large
+// isLowLatency reports whether the disk answers so soon that it hardly idles between two steps. One large
 // step then takes less processor time than two small ones side by side.
-func (w *window) nearby() bool {
+func (w *window) isLowLatency() bool {
 	latency := slices.Min(w.probes[:])
 	return latency > 0 && 8*latency <= w.target()
 }
@@ -49,7 +49,7 @@ func (w *window) probeDue(now time.Time) bool {
 	return w.untilProbe <= 0 && now.Sub(w.probedAt) >= probeTargets*w.target()
 }
 
-func (w *window) probed(took time.Duration, now time.Time) {
+func (w *window) recordProbe(took time.Duration, now time.Time) {
 	w.probedAt, w.untilProbe = now, probeSteps
 	if took < shortestStep {
 		return
@@ -68,5 +68,5 @@ func (w *window) observe(inFlight int64, took time.Duration) {
 	}
 	fitting := int64(float64(inFlight) * float64(w.target()) / float64(took))
 	w.bytes += (min(fitting, 2*w.bytes) - w.bytes) / 4
-	w.bytes = min(max(w.bytes, 2*MinStep), w.most)
+	w.bytes = min(max(w.bytes, 2*MinStep), w.maxBytes)
 }

@@ -23,7 +23,7 @@ func ListFiles(t testing.TB, fs vfs.FS) []string {
 	return names
 }
 
-func Contents(t testing.TB, fs vfs.FS, name string) []byte {
+func ReadFile(t testing.TB, fs vfs.FS, name string) []byte {
 	t.Helper()
 	p, err := files.ReadIfExists(fs, fixture.Dir+"/"+name)
 	if err != nil {
@@ -32,15 +32,15 @@ func Contents(t testing.TB, fs vfs.FS, name string) []byte {
 	return p
 }
 
-// Put replaces a file, synced.
-func Put(t testing.TB, fs vfs.FS, name string, p []byte) {
+// WriteFile replaces a file, synced.
+func WriteFile(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
 	if err := vfs.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func Flip(t testing.TB, fs vfs.FS, name string, at int64, bit int) {
+func FlipBit(t testing.TB, fs vfs.FS, name string, at int64, bit int) {
 	t.Helper()
 	f, err := fs.OpenFile(fixture.Dir+"/"+name, os.O_RDWR, 0)
 	if err != nil {

@@ -86,7 +86,7 @@ func TryReadAll[O readOptions[R], S any, P slice[S], R any](
 	return all, nil
 }
 
-func Bases(bs []batch.Batch) []int64 {
+func BaseOffsets(bs []batch.Batch) []int64 {
 	var at []int64
 	for _, b := range bs {
 		at = append(at, b.BaseOffset())

@@ -28,7 +28,7 @@ func Start(t testing.TB) *Server {
 	testkit.NeedsRoot(t)
 	for _, path := range []string{"/dev/fuse", "/dev/loop-control"} {
 		if _, err := os.Stat(path); err != nil {
-			testkit.Unable(t, "this test needs FUSE and loop devices: %v", err)
+			testkit.SkipOrFail(t, "this test needs FUSE and loop devices: %v", err)
 		}
 	}
 	s, cmd := &Server{t: t, dir: t.TempDir()}, exec.Command(os.Args[0])

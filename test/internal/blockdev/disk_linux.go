@@ -68,7 +68,7 @@ func (d *Disk) Failed() (failed bool) {
 func (d *Disk) Release() { d.server.call("Release", d.id, nil) }
 
 // Restore ends a power failure. The page cache is lost, and so is a part of the write cache.
-func (d *Disk) Restore(l Loss) (damage Damage) {
+func (d *Disk) Restore(l LossOptions) (tornSectors TornSectors) {
 	s := d.server
 	s.t.Helper()
 	testkit.Await(s.t, func() error { return unix.Unmount(d.Dir, 0) })
@@ -80,9 +80,9 @@ func (d *Disk) Restore(l Loss) (damage Damage) {
 		}
 		return errors.Join(unix.IoctlSetInt(int(f.Fd()), unix.BLKFLSBUF, 0), f.Close())
 	})
-	s.call("Restore", Restoration{d.id, l}, &damage)
+	s.call("Restore", PowerRestore{d.id, l}, &tornSectors)
 	d.mount()
-	return damage
+	return tornSectors
 }
 
 // Extents returns the blocks that are allocated to the files that match a pattern.

@@ -40,7 +40,7 @@ func TestPowerFailureTearsOnlyWhatIsNotSynced(t *testing.T) {
 	s.must(<-done)
 	s.must(write(2))
 	s.must(f.Close())
-	damage := d.Restore(Loss{Tear: extents})
+	tornSectors := d.Restore(LossOptions{Tear: extents})
 
 	data, err := os.ReadFile(path)
 	s.must(err)
@@ -50,7 +50,7 @@ func TestPowerFailureTearsOnlyWhatIsNotSynced(t *testing.T) {
 			survivors[pos/wal.BlockSize]++
 		}
 	}
-	if !slices.Equal(survivors, []int{8, 1, 0}) || damage != (Damage{Kept: 1, Lost: 7}) {
-		t.Errorf("surviving sectors of each block: %v; damage: %+v", survivors, damage)
+	if !slices.Equal(survivors, []int{8, 1, 0}) || tornSectors != (TornSectors{Kept: 1, Lost: 7}) {
+		t.Errorf("surviving sectors of each block: %v; damage: %+v", survivors, tornSectors)
 	}
 }

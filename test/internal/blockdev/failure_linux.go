@@ -16,10 +16,10 @@ type Trigger struct {
 	Skip    int // how many qualifying flushes succeed first
 }
 
-// Restoration is the end of a device's power failure.
-type Restoration struct {
+// PowerRestore is the end of a device's power failure.
+type PowerRestore struct {
 	Device int
-	Loss
+	LossOptions
 }
 
 func (s *devices) Arm(f Failure, _ *none) error {
@@ -89,9 +89,9 @@ func (s *devices) EndFailures(none, *none) error {
 	return nil
 }
 
-func (s *devices) Restore(r Restoration, d *Damage) error {
+func (s *devices) Restore(r PowerRestore, d *TornSectors) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	*d = s.files[r.Device].medium.restore(r.Loss)
+	*d = s.files[r.Device].medium.restore(r.LossOptions)
 	return nil
 }

@@ -98,19 +98,19 @@ func (m *medium) volatileData(in []Extent) (indexes []int) {
 
 func (m *medium) fail() { m.failed, m.reached = true, len(m.volatile) }
 
-// Loss determines which volatile sectors survive a power failure.
-type Loss struct {
+// LossOptions determines which volatile sectors survive a power failure.
+type LossOptions struct {
 	Seed uint64
 	Keep float64 // the probability that a sector survives
 	// Tear selects data of which at least one sector survives and one is lost, if two are volatile.
 	Tear []Extent
 }
 
-// Damage counts the volatile sectors with data in Loss.Tear.
-type Damage struct{ Kept, Lost int }
+// TornSectors counts the volatile sectors with data in LossOptions.Tear.
+type TornSectors struct{ Kept, Lost int }
 
 // restore ends a power failure. It undoes all volatile writes, and repeats those that survive.
-func (m *medium) restore(l Loss) (d Damage) {
+func (m *medium) restore(l LossOptions) (d TornSectors) {
 	for _, c := range slices.Backward(m.volatile) {
 		m.pages.write(c.before[:], c.at)
 	}

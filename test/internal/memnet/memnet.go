@@ -16,14 +16,14 @@ import (
 
 // Network connects processes. One lock guards all of it.
 type Network struct {
-	delay    time.Duration
-	mu       sync.Mutex
-	bound    map[binding]*socket
-	open     map[*socket]bool
-	cut      map[[2]netip.Addr]bool
-	sent     map[[2]netip.Addr]int64         // bytes, by sender and receiver
-	farther  map[[2]netip.Addr]time.Duration // added to delay
-	lastPort uint16
+	delay      time.Duration
+	mu         sync.Mutex
+	bound      map[binding]*socket
+	open       map[*socket]bool
+	cut        map[[2]netip.Addr]bool
+	sent       map[[2]netip.Addr]int64         // bytes, by sender and receiver
+	extraDelay map[[2]netip.Addr]time.Duration // added to delay
+	lastPort   uint16
 }
 
 type binding struct {
@@ -35,12 +35,12 @@ type binding struct {
 func New(delay time.Duration) *Network {
 	return &Network{
 		delay: delay, bound: map[binding]*socket{}, open: map[*socket]bool{}, cut: map[[2]netip.Addr]bool{},
-		sent: map[[2]netip.Addr]int64{}, farther: map[[2]netip.Addr]time.Duration{},
+		sent: map[[2]netip.Addr]int64{}, extraDelay: map[[2]netip.Addr]time.Duration{},
 	}
 }
 
-// Sent returns the number of bytes that one machine has sent to another, without packet headers.
-func (n *Network) Sent(from, to string) int64 {
+// BytesSent returns the number of bytes that one machine has sent to another, without packet headers.
+func (n *Network) BytesSent(from, to string) int64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sent[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}]
@@ -50,7 +50,7 @@ func (n *Network) Sent(from, to string) int64 {
 func (n *Network) SetExtraDelay(from, to string, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.farther[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}] = d
+	n.extraDelay[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}] = d
 }
 
 // SetCut cuts or heals the way between two machines. Streams keep their bytes, and packets are lost.
@@ -135,7 +135,7 @@ func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, er
 	if err != nil {
 		return nil, opError("dial", err)
 	}
-	for pause := 2 * p.n.delay; tick.Sleep(ctx.Done(), pause); pause = time.Second {
+	for backoff := 2 * p.n.delay; tick.Sleep(ctx.Done(), backoff); backoff = time.Second {
 		if c, err := p.connect(to); c != nil || err != nil {
 			return c, err
 		}

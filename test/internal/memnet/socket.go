@@ -19,7 +19,7 @@ type socket struct {
 	binding  binding
 	peer     *socket
 	changed  *sync.Cond
-	alarm    *time.Timer
+	timer    *time.Timer
 	queue    []arrival
 	deadline time.Time
 	acked    uint64
@@ -39,7 +39,7 @@ func (s *socket) deliver(a arrival) {
 	if s.peer != nil {
 		from = s.peer.local
 	}
-	delay := s.p.n.delay + s.p.n.farther[[2]netip.Addr{from.Addr(), s.local.Addr()}]
+	delay := s.p.n.delay + s.p.n.extraDelay[[2]netip.Addr{from.Addr(), s.local.Addr()}]
 	a.at = time.Now().Add(delay)
 	s.queue = append(s.queue, a)
 	if len(s.queue) == 1 {
@@ -53,10 +53,10 @@ func (s *socket) send(to *socket, b []byte) {
 }
 
 func (s *socket) wakeAfter(d time.Duration) {
-	if s.alarm == nil {
-		s.alarm = time.AfterFunc(d, s.wake)
+	if s.timer == nil {
+		s.timer = time.AfterFunc(d, s.wake)
 	} else {
-		s.alarm.Reset(d)
+		s.timer.Reset(d)
 	}
 }
 
@@ -157,7 +157,7 @@ func (s *socket) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// SendState implements vnet.Reporter.
+// SendState implements vnet.SendStateReporter.
 func (s *socket) SendState() (acked uint64, waiting, ended bool, err error) {
 	s.p.n.mu.Lock()
 	defer s.p.n.mu.Unlock()

@@ -18,10 +18,10 @@ var taps atomic.Int32
 func Delay(t testing.TB, a, b []int, roundTrip time.Duration) {
 	t.Helper()
 	name := fmt.Sprint("far", taps.Add(1))
-	tap, clock := openTap(t, name), newAlarm(t)
+	tap, clock := openTap(t, name), newKernelTimer(t)
 	var running sync.WaitGroup
 	held := make(chan *frame, 1<<14)
-	running.Go(func() { hold(tap, held, roundTrip/2) })
+	running.Go(func() { readFrames(tap, held, roundTrip/2) })
 	running.Go(func() {
 		for f := range held {
 			if err := clock.sleepUntil(f.due); err != nil {
@@ -32,7 +32,7 @@ func Delay(t testing.TB, a, b []int, roundTrip time.Duration) {
 		}
 	})
 	t.Cleanup(func() {
-		inHub(t, "nft", remove("netdev "+name))
+		runInHub(t, "nft", remove("netdev "+name))
 		must(t, tap.Close())
 		running.Wait()
 		must(t, clock.file.Close())
@@ -40,11 +40,11 @@ func Delay(t testing.TB, a, b []int, roundTrip time.Duration) {
 	rules := ""
 	for _, way := range [][2][]int{{a, b}, {b, a}} {
 		for _, host := range way[0] {
-			rules += ingress(name, port(host), 1, destined(way[1]...)+"fwd to "+name) +
-				ingress(name, name, 0, destined(host)+"fwd to "+port(host))
+			rules += ingress(name, port(host), 1, matchDestination(way[1]...)+"fwd to "+name) +
+				ingress(name, name, 0, matchDestination(host)+"fwd to "+port(host))
 		}
 	}
-	inHub(t, "nft", rules)
+	runInHub(t, "nft", rules)
 }
 
 type frame struct {
@@ -55,7 +55,7 @@ type frame struct {
 // frames keeps the garbage collector from adding to the delay.
 var frames = sync.Pool{New: func() any { return new(frame) }}
 
-func hold(tap *os.File, held chan<- *frame, delay time.Duration) {
+func readFrames(tap *os.File, held chan<- *frame, delay time.Duration) {
 	defer close(held)
 	buffer := make([]byte, 1<<16)
 	for {
@@ -69,20 +69,20 @@ func hold(tap *os.File, held chan<- *frame, delay time.Duration) {
 	}
 }
 
-// alarm is a timer of the kernel. Those of an idle Go program are up to a millisecond late, which
+// kernelTimer is a timer of the kernel. Those of an idle Go program are up to a millisecond late, which
 // is the whole way to a near zone.
-type alarm struct {
+type kernelTimer struct {
 	fd   int
 	file *os.File
 }
 
-func newAlarm(t testing.TB) alarm {
+func newKernelTimer(t testing.TB) kernelTimer {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	must(t, err)
-	return alarm{fd, os.NewFile(uintptr(fd), "alarm")}
+	return kernelTimer{fd, os.NewFile(uintptr(fd), "alarm")}
 }
 
-func (a alarm) sleepUntil(due time.Time) error {
+func (a kernelTimer) sleepUntil(due time.Time) error {
 	left := time.Until(due)
 	if left <= 0 {
 		return nil
@@ -97,7 +97,7 @@ func (a alarm) sleepUntil(due time.Time) error {
 
 func openTap(t testing.TB, name string) *os.File {
 	var fd int
-	must(t, within(namespace(0), func() (err error) {
+	must(t, inNamespace(namespace(0), func() (err error) {
 		fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 		return err
 	}))
@@ -105,6 +105,6 @@ func openTap(t testing.TB, name string) *os.File {
 	must(t, err)
 	request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
 	must(t, unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
-	inHub(t, "ip", "link", "set", name, "txqueuelen", "20000", "mtu", "65000", "up")
+	runInHub(t, "ip", "link", "set", name, "txqueuelen", "20000", "mtu", "65000", "up")
 	return os.NewFile(uintptr(fd), name)
 }

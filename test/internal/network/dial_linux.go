@@ -12,16 +12,16 @@ import (
 
 // Dial connects to an IP address and port from a namespace in which this process does not run.
 func Dial(ctx context.Context, namespace, addr string) (conn net.Conn, err error) {
-	err = within(namespace, func() (err error) {
+	err = inNamespace(namespace, func() (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return err
 	})
 	return conn, err
 }
 
-// within calls open in a namespace, where what it opens stays. The thread returns to its own
+// inNamespace calls open in a namespace, where what it opens stays. The thread returns to its own
 // afterwards: its end would kill the programs that were started on it with a Pdeathsig.
-func within(namespace string, open func() error) error {
+func inNamespace(namespace string, open func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	own, err := os.Open("/proc/thread-self/ns/net")

@@ -14,8 +14,8 @@ type Fault string
 const (
 	Drop     Fault = "drop"
 	WrongMTU Fault = "ip length > 1400 drop"
-	// DropDialled drops the TCP connections that the sender has opened, by their ephemeral ports.
-	DropDialled Fault = "tcp sport >= 32768 drop"
+	// DropOutgoing drops the TCP connections that the sender has opened, by their ephemeral ports.
+	DropOutgoing Fault = "tcp sport >= 32768 drop"
 )
 
 // DropPort drops what goes to a TCP port.
@@ -26,24 +26,26 @@ func RejectPort(port int) Fault {
 	return Fault(fmt.Sprintf("tcp dport %d reject with tcp reset", port))
 }
 
-// Lose drops packets at random.
-func Lose(percent int) Fault { return Fault(fmt.Sprintf("numgen random mod 100 < %d drop", percent)) }
+// DropPercent drops packets at random.
+func DropPercent(percent int) Fault {
+	return Fault(fmt.Sprintf("numgen random mod 100 < %d drop", percent))
+}
 
 // OneWay applies the fault to what some hosts send to others.
 func (f Fault) OneWay(t testing.TB, from, to []int) {
 	t.Helper()
-	inHub(t, "nft", f.rules(from, to))
+	runInHub(t, "nft", f.rules(from, to))
 }
 
 // Between applies the fault in both directions.
 func (f Fault) Between(t testing.TB, a, b []int) {
 	t.Helper()
-	inHub(t, "nft", f.rules(a, b)+f.rules(b, a))
+	runInHub(t, "nft", f.rules(a, b)+f.rules(b, a))
 }
 
 func (f Fault) rules(from, to []int) (rules string) {
 	for _, host := range from {
-		rules += ingress(port(host), port(host), 0, destined(to...)+string(f))
+		rules += ingress(port(host), port(host), 0, matchDestination(to...)+string(f))
 	}
 	return rules
 }
@@ -55,7 +57,7 @@ func ingress(table, device string, priority int, rule string) string {
 		"add rule netdev %[1]s %[2]s %[4]s; ", table, device, priority, rule)
 }
 
-func destined(hosts ...int) string {
+func matchDestination(hosts ...int) string {
 	var addresses []string
 	for _, host := range hosts {
 		addresses = append(addresses, address(host))
@@ -63,14 +65,14 @@ func destined(hosts ...int) string {
 	return "ip daddr { " + strings.Join(addresses, ", ") + " } "
 }
 
-// Cut drops what goes from one host to another, in that direction.
-func Cut(t testing.TB, from, to int) {
+// CutOneWay drops what goes from one host to another, in that direction.
+func CutOneWay(t testing.TB, from, to int) {
 	t.Helper()
 	Drop.OneWay(t, []int{from}, []int{to})
 }
 
-// Apart drops what goes between two sets of hosts.
-func Apart(t testing.TB, a, b []int) {
+// Partition drops what goes between two sets of hosts.
+func Partition(t testing.TB, a, b []int) {
 	t.Helper()
 	if len(a) > 0 && len(b) > 0 {
 		Drop.Between(t, a, b)
@@ -84,9 +86,9 @@ func CutClients(t testing.TB, hosts ...int) {
 	for _, host := range hosts {
 		rules += ingress(port(host), port(host), 0, "ip daddr "+Hub+" drop") + fmt.Sprintf("add table bridge %[1]s; "+
 			"add chain bridge %[1]s leaving { type filter hook output priority 0; }; "+
-			"add rule bridge %[1]s leaving %[2]s drop; ", port(host), destined(host))
+			"add rule bridge %[1]s leaving %[2]s drop; ", port(host), matchDestination(host))
 	}
-	inHub(t, "nft", rules)
+	runInHub(t, "nft", rules)
 }
 
 // Heal ends the faults of what these hosts send, and their CutClients. Without hosts it ends all.
@@ -99,15 +101,15 @@ func Heal(t testing.TB, hosts ...int) {
 	for _, host := range hosts {
 		rules += remove("netdev "+port(host)) + remove("bridge "+port(host))
 	}
-	inHub(t, "nft", rules)
+	runInHub(t, "nft", rules)
 }
 
 // remove returns the commands that delete a table, if there is one.
 func remove(table string) string { return "add table " + table + "; delete table " + table + "; " }
 
-// Narrow limits what a host of Add receives, behind a queue of 50 ms.
-func Narrow(t testing.TB, host, megabits int) {
+// LimitBandwidth limits what a host of Add receives, behind a queue of 50 ms.
+func LimitBandwidth(t testing.TB, host, megabits int) {
 	t.Helper()
-	inHub(t, "tc", "qdisc", "replace", "dev", port(host), "root", "tbf", "rate", fmt.Sprint(megabits, "mbit"),
+	runInHub(t, "tc", "qdisc", "replace", "dev", port(host), "root", "tbf", "rate", fmt.Sprint(megabits, "mbit"),
 		"burst", "128kb", "latency", "50ms")
 }

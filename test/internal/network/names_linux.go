@@ -17,15 +17,15 @@ var names struct {
 	lines []string // the name in each line
 }
 
-// Name makes a name resolve to a host, instead of the host that had it. Programs in Go notice that
+// SetHostName makes a name resolve to a host, instead of the host that had it. Programs in Go notice that
 // within 5 s. The first call must precede the start of the programs that use names.
-func Name(t testing.TB, name string, host int) {
+func SetHostName(t testing.TB, name string, host int) {
 	t.Helper()
 	names.Lock()
 	defer names.Unlock()
 	if names.file == nil {
-		must(t, cover(t, "/etc/resolv.conf").Close()) // an empty one means loopback
-		names.file = cover(t, "/etc/hosts")
+		must(t, mountEmptyOver(t, "/etc/resolv.conf").Close()) // an empty one means loopback
+		names.file = mountEmptyOver(t, "/etc/hosts")
 		machine, err := os.Hostname()
 		must(t, err)
 		setLine(t, "localhost "+machine, "127.0.0.1")
@@ -43,10 +43,10 @@ func setLine(t testing.TB, name, address string) {
 	must(t, err)
 }
 
-// cover mounts an empty file over another. Only the hub and its children see that, because ip has
+// mountEmptyOver mounts an empty file over another. Only the hub and its children see that, because ip has
 // given the hub a mount namespace.
-func cover(t testing.TB, path string) *os.File {
-	if !Joined() {
+func mountEmptyOver(t testing.TB, path string) *os.File {
+	if !InHub() {
 		t.Fatal("names need a hub")
 	}
 	f, err := os.Create(filepath.Join(t.TempDir(), "cover"))

@@ -29,10 +29,10 @@ const Hub = "10.89.0.100"
 // Main is proc.Main inside a hub with the hosts 1 to n. It makes the namespaces, runs the test's
 // program once more in the hub, and deletes them. Without root it runs the tests where they are.
 func Main(m *testing.M, hosts int) int {
-	if Joined() || os.Geteuid() != 0 {
+	if InHub() || os.Geteuid() != 0 {
 		return proc.Main(m)
 	}
-	defer demolish()
+	defer teardown()
 	executable, err := os.Executable()
 	if err := errors.Join(err, build(hosts)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -47,22 +47,22 @@ func Main(m *testing.M, hosts int) int {
 	return 0
 }
 
-// Open makes a hub until the test ends, for a program whose other tests need the machine's own
+// OpenHub makes a hub until the test ends, for a program whose other tests need the machine's own
 // network and mounts. The test stays outside, and its clients connect with Dial from host 0.
-func Open(t testing.TB) {
+func OpenHub(t testing.TB) {
 	t.Helper()
 	if hub != "" {
 		t.Fatal("there is a hub already")
 	}
-	t.Cleanup(demolish)
+	t.Cleanup(teardown)
 	must(t, build(0))
 }
 
-// Joined reports whether the test runs in a hub.
-func Joined() bool { return os.Getenv(hubVariable) != "" }
+// InHub reports whether the test runs in a hub.
+func InHub() bool { return os.Getenv(hubVariable) != "" }
 
-// On returns the options of a broker that runs on a host.
-func On(host int) proc.Options {
+// OptionsFor returns the options of a broker that runs on a host.
+func OptionsFor(host int) proc.Options {
 	return proc.Options{Namespace: namespace(host), Host: address(host)}
 }
 
@@ -77,9 +77,9 @@ func port(host int) string { return "port" + strconv.Itoa(host) }
 // added counts the hosts of Add, whose numbers lie above those of Main and of the hub's address.
 var added atomic.Int32
 
-// Add makes one more host, which lasts until the test ends. Tests on such hosts can run side by
+// AddHost makes one more host, which lasts until the test ends. Tests on such hosts can run side by
 // side.
-func Add(t testing.TB) (host int) {
+func AddHost(t testing.TB) (host int) {
 	t.Helper()
 	host = 256 + int(added.Add(1))
 	must(t, buildHost(host))
@@ -90,9 +90,9 @@ func Add(t testing.TB) (host int) {
 	return host
 }
 
-// Widen lets a host and the hub send packets of 60,000 bytes; all other hosts need it too. Delay
+// EnableJumboFrames lets a host and the hub send packets of 60,000 bytes; all other hosts need it too. Delay
 // handles each packet on its own, and would otherwise limit the rate.
-func Widen(t testing.TB, host int) {
+func EnableJumboFrames(t testing.TB, host int) {
 	t.Helper()
 	for _, link := range []struct {
 		host int
@@ -114,7 +114,7 @@ func build(hosts int) error {
 	return err
 }
 
-func demolish() {
+func teardown() {
 	made, _ := filepath.Glob("/run/netns/" + hub + "-*") // the pattern is valid
 	for _, path := range made {
 		_ = ip("netns delete " + filepath.Base(path))
@@ -139,16 +139,16 @@ func ip(steps ...string) error {
 	return nil
 }
 
-// inHub runs a program in the hub. It names the namespace, so that a test outside a hub fails
+// runInHub runs a program in the hub. It names the namespace, so that a test outside a hub fails
 // instead of changing the machine's network.
-func inHub(t testing.TB, args ...string) {
+func runInHub(t testing.TB, args ...string) {
 	t.Helper()
 	must(t, run(Command(0, args...)))
 }
 
 // Command returns a command that runs on a host.
 func Command(host int, args ...string) *exec.Cmd {
-	return exec.Command("ip", append([]string{"netns", "exec", On(host).Namespace}, args...)...)
+	return exec.Command("ip", append([]string{"netns", "exec", OptionsFor(host).Namespace}, args...)...)
 }
 
 func run(cmd *exec.Cmd) error {

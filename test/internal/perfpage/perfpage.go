@@ -34,29 +34,29 @@ func Rewrite(path, name, text string) error {
 	return os.WriteFile(path, []byte(changed), 0o644)
 }
 
-// End closes a block.
-const End = "<!-- /compare -->\n"
+// EndMarker closes a block.
+const EndMarker = "<!-- /compare -->\n"
 
-// Start opens the block with a name.
-func Start(name string) string { return "<!-- compare:" + name + " -->\n" }
+// StartMarker opens the block with a name.
+func StartMarker(name string) string { return "<!-- compare:" + name + " -->\n" }
 
 // replaceBlock puts a block that has no place yet at the end, so that no measurement is lost.
 func replaceBlock(page, name, text string) (string, error) {
-	before, rest, found := strings.Cut(page, Start(name))
+	before, rest, found := strings.Cut(page, StartMarker(name))
 	if !found {
-		before, rest = page+"\n", End
+		before, rest = page+"\n", EndMarker
 	}
-	old, after, closed := strings.Cut(rest, End)
+	old, after, closed := strings.Cut(rest, EndMarker)
 	if !closed || strings.Contains(old, "<!-- compare:") {
 		return "", errors.New("its end marker is missing")
 	}
-	return before + Start(name) + "\n" + text + "\n" + End + after, nil
+	return before + StartMarker(name) + "\n" + text + "\n" + EndMarker + after, nil
 }
 
 // Table returns the cells of a block's table, as Markdown takes them.
 func Table(page, name string) (lines [][]string) {
-	_, block, _ := strings.Cut(page, Start(name))
-	block, _, _ = strings.Cut(block, End)
+	_, block, _ := strings.Cut(page, StartMarker(name))
+	block, _, _ = strings.Cut(block, EndMarker)
 	for line := range strings.Lines(block) {
 		if !strings.HasPrefix(line, "| ") {
 			continue

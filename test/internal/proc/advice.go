@@ -53,7 +53,7 @@ func (c *Cluster) awaitFindings(id, what string, ok func(found []Finding, checke
 	testkit.AwaitCostly(c.t, func() error {
 		var checked bool
 		found, _, checked = c.Findings(id)
-		return testkit.Unless(ok(found, checked), "%s; the last findings: %+v", what, found)
+		return testkit.ErrorUnless(ok(found, checked), "%s; the last findings: %+v", what, found)
 	})
 	return found
 }
@@ -77,20 +77,20 @@ func (c *Cluster) AwaitNoFinding(id string) {
 	})
 }
 
-// FollowAdvice waits for a finding, runs the commands of its fix as they are printed, and waits
+// ApplyDoctorFix waits for a finding, runs the commands of its fix as they are printed, and waits
 // until the finding is gone. If the fix offers several ways, pick chooses the commands that contain
 // one of its texts. Of several findings with the id, it follows all and returns the first.
-func (c *Cluster) FollowAdvice(id string, pick ...string) Finding {
+func (c *Cluster) ApplyDoctorFix(id string, pick ...string) Finding {
 	c.t.Helper()
 	found := c.awaitSome(id)
-	c.runAdvice(found, pick)
+	c.runFixCommands(found, pick)
 	c.AwaitNoFinding(id)
 	return found[0]
 }
 
-// FollowAdviceBy is FollowAdvice for a fix with steps that are no commands, such as a restart or a
-// choice. steps takes them, and calls RunAdvice for the commands.
-func (c *Cluster) FollowAdviceBy(id string, steps func(Finding)) {
+// ApplyDoctorFixWith is ApplyDoctorFix for a fix with steps that are no commands, such as a restart or a
+// choice. steps takes them, and calls RunFixCommands for the commands.
+func (c *Cluster) ApplyDoctorFixWith(id string, steps func(Finding)) {
 	c.t.Helper()
 	for _, f := range c.awaitSome(id) {
 		steps(f)
@@ -98,14 +98,14 @@ func (c *Cluster) FollowAdviceBy(id string, steps func(Finding)) {
 	c.AwaitNoFinding(id)
 }
 
-// RunAdvice runs the commands of a fix that pick chooses, and returns what they have printed.
-func (c *Cluster) RunAdvice(f Finding, pick ...string) string {
+// RunFixCommands runs the commands of a fix that pick chooses, and returns what they have printed.
+func (c *Cluster) RunFixCommands(f Finding, pick ...string) string {
 	c.t.Helper()
-	return c.runAdvice([]Finding{f}, pick)
+	return c.runFixCommands([]Finding{f}, pick)
 }
 
-// runAdvice runs a command only once if several findings have it.
-func (c *Cluster) runAdvice(found []Finding, pick []string) (printed string) {
+// runFixCommands runs a command only once if several findings have it.
+func (c *Cluster) runFixCommands(found []Finding, pick []string) (printed string) {
 	c.t.Helper()
 	var ran []string
 	for _, f := range found {

@@ -29,17 +29,17 @@ func NewClusterOf(t testing.TB, n int, options func(id int) Options) *Cluster {
 	c := &Cluster{t: t}
 	for i := range n {
 		o := options(i + 1)
-		o.Together = true
+		o.Clustered = true
 		c.Brokers = append(c.Brokers, New(t, o))
 	}
 	for i, b := range c.Brokers {
-		b.SetFlags("--id", strconv.Itoa(i+1), "--bootstrap-expect", strconv.Itoa(n), "--join", c.Seeds())
+		b.SetFlags("--id", strconv.Itoa(i+1), "--bootstrap-expect", strconv.Itoa(n), "--join", c.GossipSeeds())
 	}
 	return c
 }
 
-// Seeds are the gossip addresses, as --join takes them.
-func (c *Cluster) Seeds() string {
+// GossipSeeds are the gossip addresses, as --join takes them.
+func (c *Cluster) GossipSeeds() string {
 	var seeds []string
 	for _, b := range c.Brokers {
 		seeds = append(seeds, b.Gossip)
@@ -59,8 +59,8 @@ func (c *Cluster) Bootstrap() []string {
 // Add makes one more broker, which joins those that are there; id 0: one is allotted.
 func (c *Cluster) Add(id int, settings ...string) *Broker {
 	c.t.Helper()
-	b := New(c.t, Options{Together: true, Settings: settings})
-	flags := []string{"--join", c.Seeds()}
+	b := New(c.t, Options{Clustered: true, Settings: settings})
+	flags := []string{"--join", c.GossipSeeds()}
 	if id > 0 {
 		flags = append(flags, "--id", strconv.Itoa(id))
 	}
@@ -80,7 +80,7 @@ func (c *Cluster) Start() {
 		}
 	}
 	for _, b := range started {
-		b.Await("serve clients", b.Served)
+		b.Await("serve clients", b.ReportedReady)
 	}
 }
 
@@ -111,21 +111,21 @@ func (c *Cluster) Kctl(args ...string) (stdout, stderr string, status int) {
 	c.t.Helper()
 	cmd := exec.Command(cmp.Or(c.kctl, Binary(c.t)), args...)
 	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","))
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
+	var out, output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &output
 	err := cmd.Run()
 	if _, failed := err.(*exec.ExitError); err != nil && !failed { //nolint:errorlint // as os/exec documents it
 		c.t.Fatal(err)
 	}
-	return out.String(), said.String(), cmd.ProcessState.ExitCode()
+	return out.String(), output.String(), cmd.ProcessState.ExitCode()
 }
 
 // MustKctl is Kctl that fails the test unless it succeeds.
 func (c *Cluster) MustKctl(args ...string) string {
 	c.t.Helper()
-	out, said, status := c.Kctl(args...)
+	out, output, status := c.Kctl(args...)
 	if status != 0 {
-		c.t.Fatalf("kctl %s: status %d\n%s%s", strings.Join(args, " "), status, out, said)
+		c.t.Fatalf("kctl %s: status %d\n%s%s", strings.Join(args, " "), status, out, output)
 	}
 	return out
 }

@@ -75,13 +75,13 @@ func (b *Broker) Reboot() {
 	}
 }
 
-// RefusedOlderMetadata reports whether the process has ended because the metadata has gone back.
-func (b *Broker) RefusedOlderMetadata() bool {
-	if b.Running() || b.Status() <= 0 {
+// DetectedMetadataRollback reports whether the process has ended because the metadata has gone back.
+func (b *Broker) DetectedMetadataRollback() bool {
+	if b.Running() || b.AwaitExit() <= 0 {
 		return false
 	}
-	said := b.Log()[b.from:]
-	return strings.Contains(said, "metadata has gone back") && strings.Contains(said, "kctl cluster recover")
+	output := b.Log()[b.logStart:]
+	return strings.Contains(output, "metadata has gone back") && strings.Contains(output, "kctl cluster recover")
 }
 
 var lastEntry = regexp.MustCompile(`entry\s+(\d+)`)

@@ -12,7 +12,7 @@ func (c *Cluster) ExpectNoLoss() {
 	c.t.Cleanup(func() {
 		for i, b := range c.Brokers {
 			for line := range strings.Lines(b.Log()) {
-				if testkit.IsLossAlarm(line) {
+				if testkit.IsDataLossLogLine(line) {
 					c.t.Errorf("broker %d reports a loss that no fault explains: %s", i+1, line)
 				}
 			}

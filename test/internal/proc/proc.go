@@ -24,17 +24,17 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// patience is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.
-const patience = time.Minute
+// processTimeout is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.
+const processTimeout = time.Minute
 
-// built is the binary that all tests of a package share. KCTL names one that is there already.
-type built struct {
+// sharedBinary is the binary that all tests of a package share. KCTL names one that is there already.
+type sharedBinary struct {
 	once sync.Once
 	path string
 	err  error
 }
 
-func (b *built) build() {
+func (b *sharedBinary) build() {
 	if b.path = os.Getenv("KCTL"); b.path != "" {
 		return
 	}
@@ -51,7 +51,7 @@ func (b *built) build() {
 	}
 }
 
-var binary built
+var binary sharedBinary
 
 // Main runs a package's tests and removes the binary that they have built.
 func Main(m *testing.M) int {
@@ -73,9 +73,9 @@ func Binary(t testing.TB) string {
 	return binary.path
 }
 
-// Tagged builds kctl with a build tag, for a test whose brokers do what ordinary ones cannot. KCTL_TAG, the tag in capitals,
+// BinaryWithTag builds kctl with a build tag, for a test whose brokers do what ordinary ones cannot. KCTL_TAG, the tag in capitals,
 // names one that is there already.
-func Tagged(t testing.TB, tag string) string {
+func BinaryWithTag(t testing.TB, tag string) string {
 	t.Helper()
 	if path := os.Getenv("KCTL_" + strings.ToUpper(tag)); path != "" {
 		return path
@@ -91,14 +91,14 @@ func Tagged(t testing.TB, tag string) string {
 
 // Options change how a broker is run. The zero value is kctl serve with a data directory and addresses of its own.
 type Options struct {
-	Data     string   // default: a directory of the test
-	Settings []string // name=value, each given as --set
-	Flags    []string // further flags of serve
-	Files    int      // limit on open files, soft and hard; 0: the test's own
-	Together bool     // it has addresses for other brokers, too
-	Binary   string   // of Tagged; default: what all tests share
-	Env      []string // name=value, besides the test's own
-	Quiet    bool     // a failed test does not print the end of its log
+	Data         string   // default: a directory of the test
+	Settings     []string // name=value, each given as --set
+	Flags        []string // further flags of serve
+	MaxOpenFiles int      // limit on open files, soft and hard; 0: the test's own
+	Clustered    bool     // it has addresses for other brokers, too
+	Binary       string   // of BinaryWithTag; default: what all tests share
+	Env          []string // name=value, besides the test's own
+	Quiet        bool     // a failed test does not print the end of its log
 	// Addr is the address for clients of a broker whose listeners come from Flags or from a
 	// configuration file. Its command line then has neither --listen nor --http-addr.
 	Addr string
@@ -113,14 +113,14 @@ type Broker struct {
 	HTTP string // for /readyz and /metrics
 	// Listeners replaces Addr as the value of --listen.
 	Listeners string
-	// Cluster and Gossip are for other brokers; empty without Options.Together.
+	// Cluster and Gossip are for other brokers; empty without Options.Clustered.
 	Cluster, Gossip string
 
-	t    testing.TB
-	o    Options
-	log  *os.File
-	from int // where the log of this life begins
-	run  *process
+	t        testing.TB
+	o        Options
+	log      *os.File
+	logStart int // where the log of this life begins
+	run      *process
 }
 
 // process is one life of a broker.
@@ -142,7 +142,7 @@ func New(t testing.TB, o Options) *Broker {
 		b.Data = filepath.Join(dir, "data")
 	}
 	if o.Addr == "" {
-		b.Move()
+		b.AllocateAddrs()
 	}
 	var err error
 	logs := "broker-" + strings.ReplaceAll(b.Addr, ":", "-") + "-*.log" // go test -artifacts keeps it
@@ -160,8 +160,8 @@ func New(t testing.TB, o Options) *Broker {
 	return b
 }
 
-// Move gives the broker a host and ports of its own; a running one keeps what it has until it is started again.
-func (b *Broker) Move() {
+// AllocateAddrs gives the broker a host and ports of its own; a running one keeps what it has until it is started again.
+func (b *Broker) AllocateAddrs() {
 	b.t.Helper()
 	if h := b.o.Host; h != "" {
 		b.Addr, b.HTTP, b.Cluster, b.Gossip = h+":9092", h+":9644", h+":9093", h+":7946"
@@ -169,15 +169,15 @@ func (b *Broker) Move() {
 	}
 	free := FreeAddrs(b.t)
 	b.Addr, b.HTTP = free[0], free[1]
-	if b.o.Together {
+	if b.o.Clustered {
 		b.Cluster, b.Gossip = free[2], free[3]
 	}
 }
 
-// MoveTo is Move to another Options.Namespace and Options.Host.
-func (b *Broker) MoveTo(namespace, host string) {
+// MoveToHost is AllocateAddrs to another Options.Namespace and Options.Host.
+func (b *Broker) MoveToHost(namespace, host string) {
 	b.o.Namespace, b.o.Host = namespace, host
-	b.Move()
+	b.AllocateAddrs()
 }
 
 // FreeAddrs reserves addresses on a loopback host of their own until the test ends.
@@ -197,7 +197,7 @@ func (b *Broker) Command() *exec.Cmd {
 	if b.o.Addr == "" {
 		args = append(args, "--listen", cmp.Or(b.Listeners, b.Addr), "--http-addr", b.HTTP)
 	}
-	if b.o.Together {
+	if b.o.Clustered {
 		args = append(args, "--cluster-addr", b.Cluster, "--gossip-addr", b.Gossip)
 	}
 	for _, s := range b.o.Settings {
@@ -219,10 +219,10 @@ func (b *Broker) command(args []string) *exec.Cmd {
 	if ns := b.o.Namespace; ns != "" { // ip becomes kctl: signals reach it
 		return exec.Command("ip", append([]string{"netns", "exec", ns, path}, args...)...)
 	}
-	if b.o.Files == 0 {
+	if b.o.MaxOpenFiles == 0 {
 		return exec.Command(path, args...)
 	}
-	limited := []string{"-c", "ulimit -n " + strconv.Itoa(b.o.Files) + ` && exec "$0" "$@"`, path}
+	limited := []string{"-c", "ulimit -n " + strconv.Itoa(b.o.MaxOpenFiles) + ` && exec "$0" "$@"`, path}
 	return exec.Command("/bin/sh", append(limited, args...)...)
 }
 
@@ -265,15 +265,15 @@ func (b *Broker) Running() bool {
 	}
 }
 
-// Served tells whether this life has announced that it serves clients.
-func (b *Broker) Served() bool { return strings.Contains(b.Log()[b.from:], "ready in") }
+// ReportedReady tells whether this life has announced that it serves clients.
+func (b *Broker) ReportedReady() bool { return strings.Contains(b.Log()[b.logStart:], "ready in") }
 
 // Launch starts the process and does not wait until it serves.
 func (b *Broker) Launch() {
 	b.t.Helper()
 	cmd := b.Command()
 	cmd.Stdout, cmd.Stderr = b.log, b.log
-	b.from = len(b.Log())
+	b.logStart = len(b.Log())
 	if err := cmd.Start(); err != nil {
 		b.t.Fatal(err)
 	}
@@ -290,7 +290,7 @@ func (b *Broker) Start() time.Duration {
 	b.t.Helper()
 	began := time.Now()
 	b.Launch()
-	b.Await("serve clients", b.Served)
+	b.Await("serve clients", b.ReportedReady)
 	return time.Since(began)
 }
 
@@ -334,8 +334,8 @@ func (b *Broker) Stop() time.Duration {
 	}
 	select {
 	case <-b.run.ended:
-	case <-time.After(patience):
-		b.t.Fatalf("the broker did not stop within %s", patience)
+	case <-time.After(processTimeout):
+		b.t.Fatalf("the broker did not stop within %s", processTimeout)
 	}
 	if s := b.run.cmd.ProcessState; !s.Success() {
 		b.t.Fatalf("the broker stopped with %s", s)
@@ -343,25 +343,25 @@ func (b *Broker) Stop() time.Duration {
 	return time.Since(began)
 }
 
-// Refuse starts a process that must not come up, and returns what it said. extra are further flags.
-func (b *Broker) Refuse(extra ...string) string {
+// ExpectStartFailure starts a process that must not come up, and returns what it said. extra are further flags.
+func (b *Broker) ExpectStartFailure(extra ...string) string {
 	b.t.Helper()
 	cmd := b.Command()
 	cmd.Args = append(cmd.Args, extra...)
-	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &said, &said
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &output, &output
 	if err := cmd.Start(); err != nil {
 		b.t.Fatal(err)
 	}
-	late := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
+	late := time.AfterFunc(processTimeout, func() { _ = cmd.Process.Kill() })
 	err := cmd.Wait()
 	if !late.Stop() {
-		b.t.Fatalf("the broker runs, although it should refuse to:\n%s", said.String())
+		b.t.Fatalf("the broker runs, although it should refuse to:\n%s", output.String())
 	}
 	if err == nil {
-		b.t.Fatalf("the broker ended without an error:\n%s", said.String())
+		b.t.Fatalf("the broker ended without an error:\n%s", output.String())
 	}
-	return said.String()
+	return output.String()
 }
 
 // Log is everything that the broker has written to stdout and stderr, in all its lives.
@@ -374,12 +374,12 @@ func (b *Broker) Log() string {
 	return string(text)
 }
 
-// console asks a broker that may be stuck.
-var console = &http.Client{Timeout: patience}
+// httpClient asks a broker that may be stuck.
+var httpClient = &http.Client{Timeout: processTimeout}
 
-// Ready asks /readyz: its status, 0 while nobody answers, and its body.
-func (b *Broker) Ready() (int, string) {
-	r, err := console.Get("http://" + b.HTTP + "/readyz")
+// Readyz asks /readyz: its status, 0 while nobody answers, and its body.
+func (b *Broker) Readyz() (int, string) {
+	r, err := httpClient.Get("http://" + b.HTTP + "/readyz")
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -391,7 +391,7 @@ func (b *Broker) Ready() (int, string) {
 // Metric is the sum of all series of a metric in /metrics.
 func (b *Broker) Metric(name string) float64 {
 	b.t.Helper()
-	r, err := console.Get("http://" + b.HTTP + "/metrics")
+	r, err := httpClient.Get("http://" + b.HTTP + "/metrics")
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -418,8 +418,8 @@ func (b *Broker) Metric(name string) float64 {
 	return sum
 }
 
-// Descriptors is how many files and sockets the process has open.
-func (b *Broker) Descriptors() int {
+// OpenFDs is how many files and sockets the process has open.
+func (b *Broker) OpenFDs() int {
 	b.t.Helper()
 	testkit.NeedsLinux(b.t)
 	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", b.PID()))
@@ -429,8 +429,8 @@ func (b *Broker) Descriptors() int {
 	return len(entries)
 }
 
-// Memory is a line of /proc/PID/status in bytes: VmRSS, RssAnon, VmHWM.
-func (b *Broker) Memory(field string) int64 {
+// MemoryStat is a line of /proc/PID/status in bytes: VmRSS, RssAnon, VmHWM.
+func (b *Broker) MemoryStat(field string) int64 {
 	b.t.Helper()
 	testkit.NeedsLinux(b.t)
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// Quorum asks a cluster of Karst or Kafka until it names its controller and its voters.
-func Quorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error)) (controller int, voters []int) {
+// DescribeQuorum asks a cluster of Karst or Kafka until it names its controller and its voters.
+func DescribeQuorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error)) (controller int, voters []int) {
 	t.Helper()
 	var q kmsg.DescribeQuorumResponseTopicPartition
 	testkit.AwaitCostly(t, func() error {
@@ -22,7 +22,7 @@ func Quorum(t testing.TB, ask func(kmsg.Request) (kmsg.Response, error)) (contro
 		for _, topic := range resp.(*kmsg.DescribeQuorumResponse).Topics {
 			q = topic.Partitions[0]
 		}
-		return testkit.Unless(q.ErrorCode == 0 && q.LeaderID > 0, "there is no controller: %+v", resp)
+		return testkit.ErrorUnless(q.ErrorCode == 0 && q.LeaderID > 0, "there is no controller: %+v", resp)
 	})
 	for _, v := range q.CurrentVoters {
 		voters = append(voters, int(v.ReplicaID))

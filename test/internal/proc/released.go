@@ -85,7 +85,7 @@ func Release(t testing.TB, version string) string {
 	}
 	path, err := releases[i].path()
 	if errors.Is(err, errNoHistory) {
-		testkit.Unable(t, "%v", err)
+		testkit.SkipOrFail(t, "%v", err)
 	} else if err != nil {
 		t.Fatal(err)
 	}

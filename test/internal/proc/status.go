@@ -2,13 +2,13 @@ package proc
 
 import "time"
 
-// Status waits until the process ends by itself, and returns its exit status.
-func (b *Broker) Status() int {
+// AwaitExit waits until the process ends by itself, and returns its exit status.
+func (b *Broker) AwaitExit() int {
 	b.t.Helper()
 	select {
 	case <-b.run.ended:
-	case <-time.After(patience):
-		b.t.Fatalf("the broker did not end within %s", patience)
+	case <-time.After(processTimeout):
+		b.t.Fatalf("the broker did not end within %s", processTimeout)
 	}
 	return b.run.cmd.ProcessState.ExitCode()
 }

@@ -21,7 +21,7 @@ type Broker struct {
 	Data     string      // karst.data
 	Settings []string    // "name=value"; of two with one name, the later wins
 	Disk     *vfs.Mem    // nil with OnDisk
-	Files    *vfs.Faulty // the broker's way to Disk; a kill replaces it
+	FaultyFS *vfs.Faulty // the broker's way to Disk; a kill replaces it
 
 	world   *world
 	options node.Options
@@ -42,7 +42,7 @@ type run struct {
 func (w *world) newBroker(id int, opts []Option) *Broker {
 	b := &Broker{ID: id, Addr: hostOf(id) + ":9092", world: w, options: node.Options{Wall: w.Wall}}
 	b.ReplaceDisk()
-	All(opts...)(b)
+	Combine(opts...)(b)
 	return b
 }
 
@@ -54,8 +54,8 @@ func (b *Broker) ReplaceDisk() {
 }
 
 func (b *Broker) mount() {
-	b.Files = vfs.NewFaulty(b.Disk)
-	b.Files.Record() // by default it would keep a list of all changes
+	b.FaultyFS = vfs.NewFaulty(b.Disk)
+	b.FaultyFS.Record() // by default it would keep a list of all changes
 }
 
 func (b *Broker) allSettings() (pairs []string) {
@@ -71,7 +71,7 @@ func (b *Broker) allSettings() (pairs []string) {
 		}
 		own = append(own, "karst.cluster.addr="+hostOf(b.ID)+":9093", "karst.gossip.addr="+gossip[b.ID-1], entry)
 	}
-	for name, value := range Settings(append(own, b.Settings...)...) {
+	for name, value := range ParseSettings(append(own, b.Settings...)...) {
 		pairs = append(pairs, name+"="+value)
 	}
 	return pairs
@@ -83,13 +83,13 @@ func (b *Broker) launch() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.options.Memory && b.run.Load() != nil {
+	if b.options.InMemory && b.run.Load() != nil {
 		t.Fatal("a Light broker has lost its metadata log, and restarts only with OnDisk")
 	}
 	o, process := b.options, b.world.net.Process(hostOf(b.ID))
 	o.Config, o.Static, o.Net = loaded.Broker, loaded.Static, sockets{process}
 	if b.Disk != nil {
-		o.FS = b.Files
+		o.FS = b.FaultyFS
 	}
 	if o.Logger != nil {
 		loaded.LogWarnings(o.Logger)
@@ -107,8 +107,8 @@ func (b *Broker) launch() {
 	}()
 }
 
-// Boot starts stopped brokers together, and waits until they serve clients.
-func (w *world) Boot(brokers ...*Broker) {
+// StartBrokers starts stopped brokers together, and waits until they serve clients.
+func (w *world) StartBrokers(brokers ...*Broker) {
 	w.t.Helper()
 	for _, b := range brokers {
 		b.launch()
@@ -168,10 +168,10 @@ func (b *Broker) TryStop() error {
 func (b *Broker) Restart() {
 	b.world.t.Helper()
 	b.Stop()
-	b.world.Boot(b)
+	b.world.StartBrokers(b)
 }
 
-// Kill ends brokers at the same moment, as kill -9 does. For a power cut, call PowerCut or
+// Kill ends brokers at the same moment, as kill -9 does. For a power cut, call PowerLoss or
 // LoseUnsynced on their disks afterwards.
 //
 // Goroutines cannot be killed, so the brokers still shut down. Their disks stall and their sockets
@@ -180,7 +180,7 @@ func (w *world) Kill(brokers ...*Broker) {
 	crashed := make(chan struct{})
 	var processes []*memnet.Process
 	for _, b := range brokers {
-		b.Files.SetHook(func(vfs.Op) *vfs.Fault { <-crashed; return &vfs.Fault{Err: vfs.ErrCrashed} })
+		b.FaultyFS.SetHook(func(vfs.Op) *vfs.Fault { <-crashed; return &vfs.Fault{Err: vfs.ErrCrashed} })
 		r := b.run.Load()
 		r.killed.Store(true)
 		processes = append(processes, r.process)
@@ -188,7 +188,7 @@ func (w *world) Kill(brokers ...*Broker) {
 	w.net.Kill(processes...)
 	for _, b := range brokers {
 		b.run.Load().stop(errors.New("killed"))
-		b.Files.Crash()
+		b.FaultyFS.Crash()
 	}
 	close(crashed)
 	for _, b := range brokers {

@@ -21,15 +21,15 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// Bubble runs a test on the virtual clock of testing/synctest, which advances whenever all
+// RunInBubble runs a test on the virtual clock of testing/synctest, which advances whenever all
 // goroutines wait. So waiting costs nothing, and a busy machine makes no timeout expire. The test
 // must open no real socket, and no other test of the process may run at the same time.
-func Bubble(t *testing.T, test func(*testing.T)) {
+func RunInBubble(t *testing.T, test func(*testing.T)) {
 	if err := letClockPassMutexes(); err != nil {
 		t.Fatal(err)
 	}
 	var seconds atomic.Int64
-	defer testkit.Run(t, func(ctx context.Context) error { watch(ctx, &seconds); return nil })()
+	defer testkit.Run(t, func(ctx context.Context) error { watchVirtualClock(ctx, &seconds); return nil })()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble begins in 2000
 		// Libraries leave sleeping goroutines behind, and the clock stops when the test ends.
@@ -44,8 +44,8 @@ func Bubble(t *testing.T, test func(*testing.T)) {
 	})
 }
 
-// watch runs outside the bubble, and ends the process with all stacks if the clock inside stands still.
-func watch(ctx context.Context, seconds *atomic.Int64) {
+// watchVirtualClock runs outside the bubble, and ends the process with all stacks if the clock inside stands still.
+func watchVirtualClock(ctx context.Context, seconds *atomic.Int64) {
 	for last := int64(-1); tick.Sleep(ctx.Done(), 3*time.Minute); last = seconds.Load() {
 		if seconds.Load() == last {
 			debug.SetTraceback("all")
@@ -83,5 +83,5 @@ var letClockPassMutexes = sync.OnceValue(func() error {
 			found++
 		}
 	}
-	return testkit.Unless(found == 3, "the runtime has %d ways to wait for a mutex, want 3", found)
+	return testkit.ErrorUnless(found == 3, "the runtime has %d ways to wait for a mutex, want 3", found)
 })

@@ -51,11 +51,11 @@ func (c *Cluster) ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.RequestRetries(3000), kgo.RetryTimeout(Timeout), kgo.RequestTimeoutOverhead(Timeout),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0),
-	}, c.Reach(), c.Login, opts)
+	}, c.DialOptions(), c.AuthOptions, opts)
 }
 
-// Reach returns the options without which a client cannot connect to the brokers' addresses.
-func (c *Cluster) Reach() []kgo.Opt {
+// DialOptions returns the options without which a client cannot connect to the brokers' addresses.
+func (c *Cluster) DialOptions() []kgo.Opt {
 	if !inMemory(c.Brokers[0].Addr) {
 		return nil
 	}

@@ -6,7 +6,7 @@
 // metadata log is in a real directory, because bbolt needs one. It is always synced, so a power cut
 // would take nothing from it.
 //
-// The brokers run on the real clock, except in a Bubble, which needs the build tag virtualclock.
+// The brokers run on the real clock, except in a RunInBubble, which needs the build tag virtualclock.
 // Leap moves their wall clocks in both cases.
 package rig
 
@@ -30,21 +30,21 @@ import (
 // Cluster is running brokers and a client of them. Its methods fail the test on any error that
 // they do not return. A copy with another T serves a subtest.
 type Cluster struct {
-	T       *testing.T
-	Brokers []*Broker    // broker n is at n-1
-	Client  *kgo.Client  // it produces to the partition that a record names
-	Admin   *kadm.Client // it uses Client
-	Login   []kgo.Opt    // SASL and TLS options, for Connect and NewClient
+	T           *testing.T
+	Brokers     []*Broker    // broker n is at n-1
+	Client      *kgo.Client  // it produces to the partition that a record names
+	Admin       *kadm.Client // it uses Client
+	AuthOptions []kgo.Opt    // SASL and TLS options, for Connect and NewClient
 	*world
 }
 
 // world is what the machines of a cluster share.
 type world struct {
-	t       *testing.T
-	size    int
-	net     *memnet.Network
-	clients *memnet.Process
-	ahead   atomic.Int64 // of the wall clocks, as a time.Duration
+	t           *testing.T
+	size        int
+	net         *memnet.Network
+	clients     *memnet.Process
+	clockOffset atomic.Int64 // of the wall clocks, as a time.Duration
 }
 
 // Start starts n brokers, and connects a client without a login. Later options win. Broker 1 founds
@@ -57,7 +57,7 @@ func Start(t *testing.T, n int, opts ...Option) Cluster {
 		b := c.newBroker(id, opts)
 		c.Brokers = append(c.Brokers, b)
 		t.Cleanup(b.Stop)
-		c.Boot(b)
+		c.StartBrokers(b)
 	}
 	c.Connect()
 	if n > 1 {
@@ -70,11 +70,11 @@ func Start(t *testing.T, n int, opts ...Option) Cluster {
 }
 
 // Wall reads the brokers' wall clock.
-func (w *world) Wall() time.Time { return time.Now().Add(time.Duration(w.ahead.Load())) }
+func (w *world) Wall() time.Time { return time.Now().Add(time.Duration(w.clockOffset.Load())) }
 
-// Leap moves the brokers' wall clock, but no timer. They take up to an hour at once for time that
+// AdvanceWallClock moves the brokers' wall clock, but no timer. They take up to an hour at once for time that
 // has passed, and more for a wrong clock.
-func (w *world) Leap(d time.Duration) { w.ahead.Add(int64(d)) }
+func (w *world) AdvanceWallClock(d time.Duration) { w.clockOffset.Add(int64(d)) }
 
 // AwaitBrokers waits until each broker lists all of them, and the quorum has all its voters.
 func (c *Cluster) AwaitBrokers() {
@@ -93,7 +93,7 @@ func (c *Cluster) AwaitBrokers() {
 			return err
 		}
 		voters := resp.Topics[0].Partitions[0].CurrentVoters
-		return testkit.Unless(len(voters) >= metadata.Voters(c.size), "the voters are %+v", voters)
+		return testkit.ErrorUnless(len(voters) >= metadata.VoterCount(c.size), "the voters are %+v", voters)
 	})
 }
 

@@ -61,11 +61,11 @@ func (b *Broker) Isolate() (heal func()) {
 	return func() { set(false) }
 }
 
-// Sent returns the number of bytes that the broker has sent to the other brokers, in all its runs.
-func (b *Broker) Sent() (bytes int64) {
+// BytesSent returns the number of bytes that the broker has sent to the other brokers, in all its runs.
+func (b *Broker) BytesSent() (bytes int64) {
 	for id := 1; id <= b.world.size; id++ {
 		if id != b.ID {
-			bytes += b.world.net.Sent(hostOf(b.ID), hostOf(id))
+			bytes += b.world.net.BytesSent(hostOf(b.ID), hostOf(id))
 		}
 	}
 	return bytes

@@ -22,8 +22,8 @@ func Set(pairs ...string) Option {
 	return func(b *Broker) { b.Settings = append(b.Settings, pairs...) }
 }
 
-// All makes one option of several.
-func All(opts ...Option) Option {
+// Combine makes one option of several.
+func Combine(opts ...Option) Option {
 	return func(b *Broker) {
 		for _, opt := range opts {
 			opt(b)
@@ -31,8 +31,8 @@ func All(opts ...Option) Option {
 	}
 }
 
-// Settings makes a map of "name=value" pairs. Of two pairs with one name, the later wins.
-func Settings(pairs ...string) map[string]string {
+// ParseSettings makes a map of "name=value" pairs. Of two pairs with one name, the later wins.
+func ParseSettings(pairs ...string) map[string]string {
 	values := map[string]string{}
 	for _, pair := range pairs {
 		name, value, _ := strings.Cut(pair, "=")
@@ -45,10 +45,10 @@ func Settings(pairs ...string) map[string]string {
 // socket stops the virtual clock.
 func Loopback(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
 
-// Light is for tests of features rather than of faults. The metadata log is in memory too, and
+// Lightweight is for tests of features rather than of faults. The metadata log is in memory too, and
 // groups form at once.
-func Light(b *Broker) {
-	b.options.Memory = true
+func Lightweight(b *Broker) {
+	b.options.InMemory = true
 	b.Settings = append(b.Settings, "offsets.topic.num.partitions=2",
 		"group.initial.rebalance.delay.ms=0", "group.streams.initial.rebalance.delay.ms=0")
 }
@@ -57,7 +57,7 @@ func Light(b *Broker) {
 // as the name. Such a broker cannot be killed.
 func OnDisk(dir string) Option {
 	return func(b *Broker) {
-		b.Data, b.Disk, b.Files, b.options.Memory = dir, nil, nil, false
+		b.Data, b.Disk, b.FaultyFS, b.options.InMemory = dir, nil, nil, false
 		if b.world.size > 1 {
 			b.Data = filepath.Join(dir, fmt.Sprint(b.ID))
 		}
@@ -75,7 +75,7 @@ func Topic(name string, partitions int32, pairs ...string) Option {
 	return func(b *Broker) { b.topics = append(b.topics, topic{name, partitions, pairs}) }
 }
 
-// Clock replaces the wall clock that Leap moves.
+// Clock replaces the wall clock that AdvanceWallClock moves.
 func Clock(now func() time.Time) Option { return func(b *Broker) { b.options.Wall = now } }
 
 // Logs writes each line of the brokers' logs to w.
@@ -89,8 +89,8 @@ func WrapAPI(wrap func(protocol.API) protocol.API) Option {
 	return func(b *Broker) { b.options.WrapAPI = wrap }
 }
 
-// Receiver serves the brokers' webhook on the network in memory.
-func Receiver(h http.Handler) Option {
+// Webhook serves the brokers' webhook on the network in memory.
+func Webhook(h http.Handler) Option {
 	const addr = clientHost + ":8080"
 	return func(b *Broker) {
 		b.Settings = append(b.Settings, "karst.notify.url=http://"+addr)

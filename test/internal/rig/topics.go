@@ -13,7 +13,7 @@ import (
 func (c *Cluster) CreateTopic(topic string, partitions int32, pairs ...string) {
 	c.T.Helper()
 	configs := map[string]*string{}
-	for name, value := range Settings(pairs...) {
+	for name, value := range ParseSettings(pairs...) {
 		configs[name] = &value
 	}
 	created, err := c.Admin.CreateTopic(c.Ctx(), partitions, int16(min(3, len(c.Brokers))), configs, topic)
@@ -23,15 +23,15 @@ func (c *Cluster) CreateTopic(topic string, partitions int32, pairs ...string) {
 	c.AwaitImage()
 }
 
-// Alter sets each "name=value" and deletes each "name", for a topic, or for all brokers if topic is
+// AlterConfigs sets each "name=value" and deletes each "name", for a topic, or for all brokers if topic is
 // empty. It waits until every broker knows the change.
-func (c *Cluster) Alter(topic string, pairs ...string) {
+func (c *Cluster) AlterConfigs(topic string, pairs ...string) {
 	c.T.Helper()
-	c.Must(c.TryAlter(topic, pairs...))
+	c.Must(c.TryAlterConfigs(topic, pairs...))
 }
 
-// TryAlter is Alter for a change that may be refused.
-func (c *Cluster) TryAlter(topic string, pairs ...string) (err error) {
+// TryAlterConfigs is AlterConfigs for a change that may be refused.
+func (c *Cluster) TryAlterConfigs(topic string, pairs ...string) (err error) {
 	c.T.Helper()
 	var changes []kadm.AlterConfig
 	for _, pair := range pairs {
@@ -42,16 +42,16 @@ func (c *Cluster) TryAlter(topic string, pairs ...string) (err error) {
 		}
 		changes = append(changes, change)
 	}
-	var answers kadm.AlterConfigsResponses
+	var responses kadm.AlterConfigsResponses
 	if topic == "" {
-		answers, err = c.Admin.AlterBrokerConfigs(c.Ctx(), changes)
+		responses, err = c.Admin.AlterBrokerConfigs(c.Ctx(), changes)
 	} else {
-		answers, err = c.Admin.AlterTopicConfigs(c.Ctx(), changes, topic)
+		responses, err = c.Admin.AlterTopicConfigs(c.Ctx(), changes, topic)
 	}
 	if err != nil {
 		return err
 	}
-	if a := answers[0]; a.Err != nil {
+	if a := responses[0]; a.Err != nil {
 		return fmt.Errorf("set %v: %w: %s", pairs, a.Err, a.ErrMessage)
 	}
 	c.AwaitImage()

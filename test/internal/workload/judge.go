@@ -80,7 +80,7 @@ func (l *Load) ends(cl *kgo.Client, topics []string) map[check.Partition]int64 {
 		ctx, cancel := context.WithTimeout(l.T.Context(), 10*time.Second)
 		defer cancel()
 		listed, err = kadm.NewClient(cl).ListEndOffsets(ctx, topics...)
-		return cmp.Or(err, listed.Error(), testkit.Unless(len(listed) == len(topics), "not all of %v have ends", topics))
+		return cmp.Or(err, listed.Error(), testkit.ErrorUnless(len(listed) == len(topics), "not all of %v have ends", topics))
 	})
 	ends := map[check.Partition]int64{}
 	listed.Each(func(o kadm.ListedOffset) { ends[check.Partition{Topic: o.Topic, Index: o.Partition}] = o.Offset })
@@ -119,21 +119,21 @@ func (l *Load) Verify(seeds ...string) {
 	l.T.Helper()
 	l.Stop()
 	l.Seeds = seeds
-	Judge(l.T, l.ReadBack())
+	CheckHistory(l.T, l.ReadBack())
 }
 
-// Judge fails the test unless check.All finds nothing, and something was acknowledged.
-func Judge(t testing.TB, h check.History) {
+// CheckHistory fails the test unless check.All finds nothing, and something was acknowledged.
+func CheckHistory(t testing.TB, h check.History) {
 	t.Helper()
-	Report(t, check.All(h))
+	ReportAnomalies(t, check.All(h))
 	if !slices.ContainsFunc(h.Writes, func(w check.Write) bool { return w.Outcome == check.OK }) {
 		t.Error("nothing was acknowledged: the load did not run")
 	}
 	t.Logf("%d records, %d transactions and %d reads are judged", len(h.Writes), len(h.Txns), len(h.Reads))
 }
 
-// Report fails the test with the first of some anomalies.
-func Report(t testing.TB, found []check.Anomaly) {
+// ReportAnomalies fails the test with the first of some anomalies.
+func ReportAnomalies(t testing.TB, found []check.Anomaly) {
 	t.Helper()
 	for i, a := range found[:min(len(found), 20)] {
 		t.Errorf("anomaly %d of %d: %s", i+1, len(found), a)

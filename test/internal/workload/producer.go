@@ -49,11 +49,11 @@ func (p *Producer) Write(ctx context.Context, records ...*kgo.Record) error {
 			return err
 		}
 	}
-	var answers kgo.FirstErrPromise
+	var responses kgo.FirstErrPromise
 	for _, r := range records {
-		p.load.Send(ctx, p.client, p.sender, r, answers.Promise())
+		p.load.Send(ctx, p.client, p.sender, r, responses.Promise())
 	}
-	return answers.Err()
+	return responses.Err()
 }
 
 // End commits or aborts the open transaction.
@@ -83,15 +83,15 @@ func (p *Producer) recordTxn() {
 
 // Stream starts a producer that writes to the partitions of a topic in turn, until the load stops.
 // pace is the time between two records. With 0, only the client's buffer holds it back.
-func (l *Load) Stream(topic string, partitions int32, pace time.Duration, options ...kgo.Opt) {
+func (l *Load) Stream(topic string, partitions int32, interval time.Duration, options ...kgo.Opt) {
 	test := l.T.Context()
 	p := l.NewProducer(test, l.NewProcess(), options...)
 	l.Go(func(ctx context.Context) {
 		defer p.Close()
-		due := time.Tick(pace)
+		due := time.Tick(interval)
 		for n := int32(0); ctx.Err() == nil; n++ {
 			l.Send(test, p.client, p.sender, &kgo.Record{Topic: topic, Partition: n % partitions}, func(*kgo.Record, error) {})
-			if pace > 0 {
+			if interval > 0 {
 				<-due
 			}
 		}

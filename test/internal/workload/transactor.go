@@ -20,9 +20,9 @@ type Transactor struct {
 	*Load
 	Topics     []string
 	Partitions int32
-	// Beside, if set, returns more records for transaction n. They keep their values, and are no part
+	// ExtraRecords, if set, returns more records for transaction n. They keep their values, and are no part
 	// of the history.
-	Beside func(n int) []*kgo.Record
+	ExtraRecords func(n int) []*kgo.Record
 
 	commits atomic.Int64
 
@@ -33,7 +33,7 @@ type Transactor struct {
 	committed []int
 }
 
-// Next runs one transaction, and reports whether it is committed. more is like the result of Beside.
+// Next runs one transaction, and reports whether it is committed. more is like the result of ExtraRecords.
 func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
@@ -45,11 +45,11 @@ func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
 	if x.producer == nil {
 		x.producer = x.NewProducer(x.T.Context(), x.process, kgo.TransactionalID("load-"+x.Topics[0]))
 	}
-	if x.Beside != nil {
-		more = append(more, x.Beside(n)...)
+	if x.ExtraRecords != nil {
+		more = append(more, x.ExtraRecords(n)...)
 	}
 	if err := x.transact(n, more, commit); err != nil {
-		x.noteFailure(fmt.Errorf("transaction %d: %w", n, err))
+		x.recordFailure(fmt.Errorf("transaction %d: %w", n, err))
 		x.dropProducer()
 		return false, err
 	}
@@ -88,8 +88,8 @@ func (x *Transactor) dropProducer() {
 	}
 }
 
-// MoveTo sends the next transactions to another cluster.
-func (x *Transactor) MoveTo(seeds []string) {
+// SwitchCluster sends the next transactions to another cluster.
+func (x *Transactor) SwitchCluster(seeds []string) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
 	x.dropProducer()
@@ -125,12 +125,12 @@ func (x *Transactor) AwaitCommits(n int64) {
 	x.T.Helper()
 	goal := x.commits.Load() + n
 	testkit.Await(x.T, func() error {
-		return testkit.Unless(x.commits.Load() >= goal, "the transactions stall; the first error: %v", x.firstFailure())
+		return testkit.ErrorUnless(x.commits.Load() >= goal, "the transactions stall; the first error: %v", x.firstFailure())
 	})
 }
 
-// Hold keeps the next transaction waiting until release. It returns the numbers of those committed.
-func (x *Transactor) Hold() (committed []int, release func()) {
+// Suspend keeps the next transaction waiting until release. It returns the numbers of those committed.
+func (x *Transactor) Suspend() (committed []int, release func()) {
 	x.turn.Lock()
 	return x.committed, x.turn.Unlock
 }

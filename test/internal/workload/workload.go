@@ -37,9 +37,9 @@ type Load struct {
 
 	mu struct {
 		sync.Mutex
-		acknowledged int
-		failure      error         // the first
-		last, pause  time.Duration // the last acknowledgement, and the longest time without one
+		acknowledged       int
+		failure            error         // the first
+		last, longestStall time.Duration // the last acknowledgement, and the longest time without one
 	}
 }
 
@@ -92,23 +92,23 @@ func (l *Load) Send(ctx context.Context, cl *kgo.Client, w check.Write, r *kgo.R
 		w.Complete = l.Now()
 		if err == nil {
 			w.Outcome, w.Offset = check.OK, r.Offset
-			l.noteAcknowledgement()
+			l.recordAck()
 		} else {
-			l.noteFailure(fmt.Errorf("value %d for %s: %w", w.Value, w.Partition, err))
+			l.recordFailure(fmt.Errorf("value %d for %s: %w", w.Value, w.Partition, err))
 		}
 		l.Recorder.Write(w)
 		done(r, err)
 	})
 }
 
-func (l *Load) noteAcknowledgement() {
+func (l *Load) recordAck() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.acknowledged++
-	l.mu.pause, l.mu.last = max(l.mu.pause, l.Now()-l.mu.last), l.Now()
+	l.mu.longestStall, l.mu.last = max(l.mu.longestStall, l.Now()-l.mu.last), l.Now()
 }
 
-func (l *Load) noteFailure(err error) {
+func (l *Load) recordFailure(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.failure = cmp.Or(l.mu.failure, err)
@@ -127,29 +127,29 @@ func (l *Load) Acknowledged() int {
 	return l.mu.acknowledged
 }
 
-// LongestPause returns the longest time without an acknowledgement since the last call.
-func (l *Load) LongestPause() time.Duration {
+// LongestStall returns the longest time without an acknowledgement since the last call.
+func (l *Load) LongestStall() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	longest := l.mu.pause
+	longest := l.mu.longestStall
 	if l.stopped.Err() == nil {
 		longest = max(longest, l.Now()-l.mu.last)
 	}
-	l.mu.pause = 0
+	l.mu.longestStall = 0
 	return longest.Round(time.Millisecond)
 }
 
-// Progress waits until that many more records are acknowledged.
-func (l *Load) Progress(records int) {
+// AwaitAcks waits until that many more records are acknowledged.
+func (l *Load) AwaitAcks(records int) {
 	l.T.Helper()
 	goal := l.Acknowledged() + records
 	testkit.Await(l.T, func() error {
-		return testkit.Unless(l.Acknowledged() >= goal, "the writes stall; the first error: %v", l.firstFailure())
+		return testkit.ErrorUnless(l.Acknowledged() >= goal, "the writes stall; the first error: %v", l.firstFailure())
 	})
 }
 
-// DemandNoErrors fails the test if a record or a transaction has failed.
-func (l *Load) DemandNoErrors() {
+// RequireNoErrors fails the test if a record or a transaction has failed.
+func (l *Load) RequireNoErrors() {
 	l.T.Helper()
 	if err := l.firstFailure(); err != nil {
 		l.T.Errorf("a producer has seen an error: %v", err)

@@ -15,23 +15,23 @@ import (
 // Clients remember leader epochs by topic id, and the registry skips schema ids by the rise of its
 // topic's epoch. Where either matters, the topic must also leave behind an earlier restore from the
 // same backups, which may have left no trace in the store. So it jumps as in a recovery.
-func (p *planner) firstEpoch(t Topic, name string, adopted []metadata.Pointer) metadata.LeaderEpoch {
+func (p *planner) firstEpoch(t Topic, name string, adopted []metadata.ArchivePointer) metadata.LeaderEpoch {
 	highest := p.highestEpoch(t, adopted)
-	if !p.Begin.Restore.Whole && (name != t.Name || !controller.OwnedByRegistry(t.In.Image, name)) {
+	if !p.Begin.Restore.WholeCluster && (name != t.Name || !controller.OwnedByRegistry(t.Backup.Image, name)) {
 		return highest + metadata.EpochGap
 	}
 	// The age counts from the newest backup, as highest does, whichever backup is restored.
 	age := time.Duration(p.NowMillis-max(p.NewestMillis, p.Source.Last().TimeMillis)) * time.Millisecond
-	jump := metadata.RecoveryJump(age, float64(p.Draw().Start)/math.MaxUint64)
+	jump := metadata.RecoveryEpochJump(age, float64(p.NewRandomInputs().Start)/math.MaxUint64)
 	// What the end of the copy adds differs between clusters, and could put a later restore lower.
-	jump -= p.View.Image.EpochJumpAtCopyEnd()
+	jump -= p.View.Image.EpochJumpAtIngestEnd()
 	return highest + max(metadata.EpochGap, min(jump, metadata.MaxSourceEpoch-highest))
 }
 
 // highestEpoch returns the highest leader epoch that the topic is known to have had. It also looks
 // at the newest backup, because the old cluster went on electing leaders after the backup that is
 // restored.
-func (p *planner) highestEpoch(t Topic, adopted []metadata.Pointer) (epoch metadata.LeaderEpoch) {
+func (p *planner) highestEpoch(t Topic, adopted []metadata.ArchivePointer) (epoch metadata.LeaderEpoch) {
 	partitions := t.Partitions
 	if newest, ok := p.Newest.TopicByID(t.ID); ok {
 		partitions = slices.Concat(partitions, newest.Partitions)

@@ -23,12 +23,12 @@ import (
 // Gap is a range of offsets whose piece cannot be read.
 type Gap struct {
 	archive.Range
-	AbortedFrom int64 // as in archive.Piece; 0 if that is unknown
+	AbortedFrom int64 // as in archive.DataObject; 0 if that is unknown
 	Cause       error
 }
 
 // GapOf returns the gap that a piece leaves from an offset on.
-func GapOf(p archive.Piece, from int64, cause error) Gap {
+func GapOf(p archive.DataObject, from int64, cause error) Gap {
 	return Gap{archive.Range{Start: max(from, p.Start), End: p.End}, p.AbortedFrom, cause}
 }
 
@@ -41,8 +41,8 @@ type AfterGap struct {
 	UnknownFrom int64
 }
 
-// Closed is a gap with the markers that take its last offsets.
-type Closed struct {
+// ClosedGap is a gap with the markers that take its last offsets.
+type ClosedGap struct {
 	Gap
 	Markers []batch.Batch
 	Aborted []files.AbortedTxn // the transactions that Markers abort
@@ -50,9 +50,9 @@ type Closed struct {
 }
 
 // CloseGap returns the markers for the transactions in open, which are open where g begins.
-func CloseGap(g Gap, open []producer.Info, after AfterGap) (Closed, error) {
+func CloseGap(g Gap, open []producer.Info, after AfterGap) (ClosedGap, error) {
 	var aborts, commits []producer.Info
-	c := Closed{Gap: g}
+	c := ClosedGap{Gap: g}
 	for _, p := range open {
 		switch {
 		case after.continues(p):
@@ -66,7 +66,7 @@ func CloseGap(g Gap, open []producer.Info, after AfterGap) (Closed, error) {
 	}
 	room := g.End - g.Start - int64(len(aborts))
 	if room < 0 {
-		return c, archive.Refusedf("offsets %v are lost, and the range is too small to hold abort markers for the %d "+
+		return c, archive.Rejectedf("offsets %v are lost, and the range is too small to hold abort markers for the %d "+
 			"transactions that may have been aborted in it: %v", g.Range, len(aborts), g.Cause)
 	}
 	for ; int64(len(commits)) > room; commits = commits[1:] { // most of them go on after the gap
@@ -93,22 +93,22 @@ func (a AfterGap) continues(p producer.Info) bool {
 	})
 }
 
-// Stamp gives the markers their offsets and a leader epoch, and concatenates them.
-func (c Closed) Stamp(epoch metadata.LeaderEpoch) []byte {
-	return Stamp(c.Markers, c.End-int64(len(c.Markers)), epoch)
+// EncodeMarkers gives the markers their offsets and a leader epoch, and concatenates them.
+func (c ClosedGap) EncodeMarkers(epoch metadata.LeaderEpoch) []byte {
+	return AssignOffsets(c.Markers, c.End-int64(len(c.Markers)), epoch)
 }
 
-// Filler returns the batches that take a log past the gap.
-func (c Closed) Filler(epoch metadata.LeaderEpoch) []byte {
+// FillerBatches returns the batches that take a log past the gap.
+func (c ClosedGap) FillerBatches(epoch metadata.LeaderEpoch) []byte {
 	if len(c.Markers) == 0 {
-		return batch.Empty(c.Start, c.End, int32(epoch))
+		return batch.NewFiller(c.Start, c.End, int32(epoch))
 	}
-	return c.Stamp(epoch)
+	return c.EncodeMarkers(epoch)
 }
 
 // AddLoss records a gap in r, which must be a copy. It joins ranges that touch or overlap, so a gap
 // may be recorded again.
-func AddLoss(r *metadata.Restore, topic string, partition int32, c Closed) {
+func AddLoss(r *metadata.Restore, topic string, partition int32, c ClosedGap) {
 	for _, first := range c.Unknown {
 		AddNote(r, topic, fmt.Sprintf("Partition %s-%d may have lost the commit or abort marker of the transaction "+
 			"that begins at offset %d. Consumers with isolation.level=read_committed may not receive that "+

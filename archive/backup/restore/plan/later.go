@@ -18,26 +18,28 @@ import (
 // the user accepts that with --partial. That flag adopts all there is, also of topics that are only
 // backed up, and of topics and partitions that no backup knows. A note names whatever is left.
 
-// TakesNewest reports whether a request is for a take-over of the store's newest state.
-func TakesNewest(q private.RestoreRequest) bool { return q.TakeOver && q.Point == "" && q.AtMs == 0 }
+// TakesOverNewest reports whether a request is for a take-over of the store's newest state.
+func TakesOverNewest(q private.RestoreRequest) bool {
+	return q.TakeOver && q.Backup == "" && q.AtMs == 0
+}
 
 // checkLastOwner refuses to take over from a backup of an earlier owner than the last one, unless
 // the user has named that backup. The last owner may have abandoned its records. The take-overs
 // that this cluster has cancelled do not count: they have uploaded only copies.
 func (p *planner) checkLastOwner() error {
-	chosen, claim := p.Source.Main().Name, metadata.ArchivesOf(p.View.Image).Claim()
-	uploaded := slices.ContainsFunc(p.Later.Generations, func(g uint32) bool {
-		cancelledHere := claim.State == metadata.ClaimReleased && g <= claim.Generation && !p.Line.Finished(g)
+	chosen, claim := p.Source.Main().Name, metadata.ArchivesOf(p.View.Image).Ownership()
+	uploaded := slices.ContainsFunc(p.LaterUploads.Generations, func(g uint32) bool {
+		cancelledHere := claim.State == metadata.OwnershipReleased && g <= claim.Generation && !p.Lineage.GenerationFinished(g)
 		return !cancelledHere
 	})
-	if !TakesNewest(p.Request) || p.Generation <= chosen.Generation && !uploaded && !p.PassesAbandoned {
+	if !TakesOverNewest(p.Request) || p.Generation <= chosen.Generation && !uploaded && !p.SkipsAbandoned {
 		return nil
 	}
 	has := "no readable backup"
-	if slices.ContainsFunc(p.Heads, func(h archive.PointHead) bool { return h.Name.Generation > chosen.Generation }) {
+	if slices.ContainsFunc(p.Headers, func(h archive.BackupHeader) bool { return h.Name.Generation > chosen.Generation }) {
 		has = "only partial backups. To restore from a partial backup, add --partial"
 	}
-	return archive.Refusedf("the object store changed owners after the last complete backup was written, and the "+
+	return archive.Rejectedf("the object store changed owners after the last complete backup was written, and the "+
 		"new owner has written %s. To restore the state from before the change of owner, use --point %s",
 		has, archive.FormatName(chosen))
 }
@@ -55,7 +57,7 @@ func countLaterPartitions(later archive.LaterUploads) map[uuid.UUID]int {
 // withLaterPartitions adds the partitions that a topic got after the backup, if they are adopted.
 func (p *planner) withLaterPartitions(t Topic) Topic {
 	n := p.laterTopics[t.ID]
-	if n <= len(t.Partitions) || metadata.IsOwn(t.Name) {
+	if n <= len(t.Partitions) || metadata.IsKarstInternal(t.Name) {
 		return t
 	} else if !p.Request.Partial {
 		p.warnf(t.Name, "Partitions that were added to topic %s after the backup are not restored. To restore them, "+
@@ -92,11 +94,11 @@ func (p *planner) planLaterTopics() error {
 	return nil
 }
 
-// tierIfLater turns tiering on for a topic that began to upload only after the backup.
-func (p *planner) tierIfLater(t Topic, configs map[string]string, settings config.TopicConfig) (changed bool) {
-	_, known := t.In.Image.TopicByID(t.ID)
+// enableTieringForLaterUploads turns tiering on for a topic that began to upload only after the backup.
+func (p *planner) enableTieringForLaterUploads(t Topic, configs map[string]string, settings config.TopicConfig) (changed bool) {
+	_, known := t.Backup.Image.TopicByID(t.ID)
 	archived := settings.Archive.Tiered || settings.Archive.Backup || settings.Retention.Compact
-	if !p.Request.Partial || p.laterTopics[t.ID] == 0 || metadata.IsOwn(t.Name) || known && archived {
+	if !p.Request.Partial || p.laterTopics[t.ID] == 0 || metadata.IsKarstInternal(t.Name) || known && archived {
 		return false
 	}
 	maps.Copy(configs, map[string]string{
@@ -111,48 +113,48 @@ func (p *planner) tierIfLater(t Topic, configs map[string]string, settings confi
 
 // adoptedPointers returns the pointer that each partition of a topic adopts, and warns of the later
 // uploads that are left behind. The topic adopts none unless it is tiered or backed up.
-func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Pointer {
-	pointers, all := make([]metadata.Pointer, len(t.Partitions)), make([]archive.Later, len(t.Partitions))
+func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.ArchivePointer {
+	pointers, all := make([]metadata.ArchivePointer, len(t.Partitions)), make([]archive.LaterPartition, len(t.Partitions))
 	transactions := false
 	for i := range t.Partitions {
-		all[i] = p.Later.Partitions[metadata.PartitionID{Topic: t.ID, Partition: int32(i)}]
-		transactions = transactions || all[i].Transactions
+		all[i] = p.LaterUploads.Partitions[metadata.PartitionID{Topic: t.ID, Partition: int32(i)}]
+		transactions = transactions || all[i].HasTransactions
 	}
 	adopts := a.Tiered || a.Backup
 	takesLater := adopts && p.Request.Partial || a.Tiered && (!transactions || !t.BackedUp())
 	var left, beyond bool
 	for i, later := range all {
-		cut := p.Source.Part(t.ID, int32(i)).Cut
+		base := p.Source.RangesOf(t.ID, int32(i)).Base
 		if adopts {
-			pointers[i] = cut.Pointer
+			pointers[i] = base.Pointer
 		}
 		// Without a catalog, the pieces of a compacted log may be a part of an upload that starts over.
 		if p.Request.Partial && (a.Tiered || !p.Source.Compacted(t.ID)) {
-			later.Pointer = later.WithPieces
+			later.Pointer = later.ExtendedPointer
 		}
-		if takesLater && later.Pointer.End > cut.End {
+		if takesLater && later.Pointer.End > base.End {
 			pointers[i], beyond = later.Pointer, true
-			if later.Pointer.Start > cut.Start {
+			if later.Pointer.Start > base.Start {
 				p.notef(t.Name, "%s-%d starts at offset %d, because earlier records were deleted after the backup.",
 					t.Name, i, later.Pointer.Start)
 			}
 		}
-		end := max(cut.End, pointers[i].End)
-		if later.WithPieces.End > end {
+		end := max(base.End, pointers[i].End)
+		if later.ExtendedPointer.End > end {
 			left = true
 			p.notef(t.Name, "%s-%d ends at offset %d. Offsets %v were uploaded later, and are not restored.",
-				t.Name, i, end, archive.Range{Start: end, End: later.WithPieces.End})
+				t.Name, i, end, archive.Range{Start: end, End: later.ExtendedPointer.End})
 		}
 		if later.Unreadable {
 			p.warnf(t.Name, "Partition %s-%d may be missing records from offset %d onward, because an object that "+
 				"was uploaded after the backup cannot be read.", t.Name, i, end)
 		}
 	}
-	p.warnOfLater(t.Name, left, beyond, transactions)
+	p.warnAboutLaterUploads(t.Name, left, beyond, transactions)
 	return pointers
 }
 
-func (p *planner) warnOfLater(topic string, left, beyond, transactions bool) {
+func (p *planner) warnAboutLaterUploads(topic string, left, beyond, transactions bool) {
 	switch {
 	case left && !p.Request.Partial:
 		p.warnf(topic, "Records of topic %s that were uploaded after the backup are not restored. To restore them, "+

@@ -10,7 +10,7 @@ import (
 // could write to an empty topic would give new schemas the ids that restored records use.
 func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]string) {
 	switch {
-	case !controller.OwnedByRegistry(t.In.Image, t.Name):
+	case !controller.OwnedByRegistry(t.Backup.Image, t.Name):
 	case name != t.Name:
 		delete(configs, config.RegistryOwner)
 	case !t.BackedUp():
@@ -21,10 +21,10 @@ func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]
 	}
 }
 
-// warnOfOtherRegistry adds a note if a single topic is restored into a cluster that lacks the
+// warnAboutOtherRegistry adds a note if a single topic is restored into a cluster that lacks the
 // backup's schema registry topic. The schema ids in the records then mean other schemas, or none.
-func (p *planner) warnOfOtherRegistry(t Topic) {
-	from, here := t.In.Image, p.View.Image
+func (p *planner) warnAboutOtherRegistry(t Topic) {
+	from, here := t.Backup.Image, p.View.Image
 	if from.ClusterID() == here.ClusterID() {
 		return
 	}

@@ -14,16 +14,16 @@ import (
 // A restore keeps or names the old brokers' promises, and its extra retention stays until a user
 // ends it.
 func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
-	point := pointWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
-	point.Defaults = map[string]string{
+	backup := backupWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
+	backup.Defaults = map[string]string{
 		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
 	}
-	in := Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}}
-	in.View.Static = map[string]string{"karst.durability": "cache"}
+	in := Input{Source: Source{Base: backup}, Request: private.RestoreRequest{Topic: "orders"}}
+	in.View.StaticConfig = map[string]string{"karst.durability": "cache"}
 	im, p := restored(t, in)
 	got := maps.Clone(im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"}))
 	delete(got, "karst.backup")
-	deadline := config.Stored{Value: "86400000", As: config.Inherited}.Text()
+	deadline := config.StoredValue{Value: "86400000", Origin: config.OriginInherited}.Text()
 	if !maps.Equal(got, map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": deadline}) {
 		t.Errorf("restored with %q", got)
 	}
@@ -38,7 +38,7 @@ func TestSecondRestoreStillKnowsTheUsersRetention(t *testing.T) {
 	for before, set := range map[string]map[string]string{"": {}, "5": {retentionMs: "5"}} {
 		raiseLimit(set, retentionMs, 60)
 		raiseLimit(set, retentionMs, 70)
-		want := config.Stored{Value: "70", As: config.Raised, Before: before}
+		want := config.StoredValue{Value: "70", Origin: config.OriginRaisedByRestore, Before: before}
 		if got := config.ParseStored(set[retentionMs]); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

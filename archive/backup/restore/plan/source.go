@@ -15,45 +15,45 @@ import (
 // Source is the one or two backups that a restore reads.
 //
 // Point is restored completely. Next is set only with --exact, which restores to a time between two
-// backups. Of Next, each partition gets the records that follow those of Point, up to the first
+// backups. Of Next, each partition gets the records that follow those of Base, up to the first
 // batch whose timestamp is after UntilMillis. Either backup may be nil.
 //
 // Reading only Next and stopping by timestamp would not do. Producers choose the timestamps, so one
 // old record with a timestamp in the future would cut off everything after it. Point also has the
 // records that were deleted before Next was made.
 type Source struct {
-	Point, Next *archive.Point
+	Base, Next  *archive.Backup
 	UntilMillis int64
 }
 
 // Main returns the backup whose settings, users and ACLs are restored.
-func (s Source) Main() *archive.Point { return cmp.Or(s.Point, s.Next) }
+func (s Source) Main() *archive.Backup { return cmp.Or(s.Base, s.Next) }
 
 // Last returns the newer of the two backups.
-func (s Source) Last() *archive.Point { return cmp.Or(s.Next, s.Point) }
+func (s Source) Last() *archive.Backup { return cmp.Or(s.Next, s.Base) }
 
-func (s Source) points() []*archive.Point {
-	return slices.DeleteFunc([]*archive.Point{s.Point, s.Next}, func(p *archive.Point) bool { return p == nil })
+func (s Source) backups() []*archive.Backup {
+	return slices.DeleteFunc([]*archive.Backup{s.Base, s.Next}, func(p *archive.Backup) bool { return p == nil })
 }
 
 // Topic is a topic as a backup has it.
 type Topic struct {
 	*metadata.Topic
-	// In is the older of the two backups that have the topic. It is the newer backup if only that one
+	// Backup is the older of the two backups that have the topic. It is the newer backup if only that one
 	// covers the topic's records.
-	In *archive.Point
+	Backup *archive.Backup
 }
 
 // Topic finds a topic by its name. It ignores a topic that was itself still being restored when the
 // backup was made.
 func (s Source) Topic(name string) (Topic, bool) {
-	for _, p := range s.points() {
+	for _, p := range s.backups() {
 		t, ok := p.Image.Topic(name)
 		if !ok {
 			continue
 		}
 		// A mirror's failed partitions are on hold too, but have their records.
-		if _, _, mirrored := metadata.MirrorsOf(p.Image).Of(t); !mirrored && beingRestored(t) {
+		if _, _, mirrored := metadata.MirrorsOf(p.Image).ForTopic(t); !mirrored && beingRestored(t) {
 			continue
 		}
 		if later, ok := s.Last().Image.TopicByID(t.ID); ok {
@@ -68,12 +68,12 @@ func (s Source) Topic(name string) (Topic, bool) {
 }
 
 func beingRestored(t *metadata.Topic) bool {
-	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Copying != nil && p.Copying.Hold })
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Ingest != nil && p.Ingest.HoldRetention })
 }
 
 // topicNames returns the sorted names of the topics in both backups.
 func (s Source) topicNames() (names []string) {
-	for _, p := range s.points() {
+	for _, p := range s.backups() {
 		for t := range p.Image.Topics() {
 			names = append(names, t.Name)
 		}
@@ -85,14 +85,14 @@ func (s Source) topicNames() (names []string) {
 // BackedUp reports whether the backup covers the topic, which needs karst.backup=true. For any
 // other topic, the backup has only the records that tiering had uploaded, if any.
 func (t Topic) BackedUp() bool {
-	_, ok := t.In.Cut(metadata.PartitionID{Topic: t.ID})
+	_, ok := t.Backup.RangeOf(metadata.PartitionID{Topic: t.ID})
 	return ok
 }
 
-// Stored reports whether the topic was backed up or has any records in the object store.
-func (t Topic) Stored() bool {
+// HasArchive reports whether the topic was backed up or has any records in the object store.
+func (t Topic) HasArchive() bool {
 	for i := range t.Partitions {
-		if t.In.Pointer(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}).Exists() {
+		if t.Backup.Pointer(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}).Exists() {
 			return true
 		}
 	}
@@ -101,7 +101,7 @@ func (t Topic) Stored() bool {
 
 // Compacted reports whether one of the backups has the topic as a compacted one.
 func (s Source) Compacted(id uuid.UUID) bool {
-	return slices.ContainsFunc(s.points(), func(p *archive.Point) bool {
+	return slices.ContainsFunc(s.backups(), func(p *archive.Backup) bool {
 		t, ok := p.Image.TopicByID(id)
 		if !ok {
 			return false
@@ -127,7 +127,7 @@ const NoLimit = math.MaxInt64
 
 // Span is a range of offsets to copy from the catalog that Pointer names.
 type Span struct {
-	Pointer    metadata.Pointer
+	Pointer    metadata.ArchivePointer
 	Start, End int64
 	// UntilMillis ends the copy at the first batch with a later timestamp.
 	UntilMillis int64
@@ -161,50 +161,50 @@ func (s Span) Uncompacted(batches []byte, next int64) (end int64, whole, stopped
 	return next, true, false
 }
 
-// Part is the two ranges of offsets that one partition copies: first Cut, from the older backup
-// (Source.Point), and then Later, from the newer backup (Source.Next). Either range may be empty.
-type Part struct {
+// PartitionRanges is the two ranges of offsets that one partition copies: first Base, from the older backup
+// (Source.Base), and then Later, from the newer backup (Source.Next). Either range may be empty.
+type PartitionRanges struct {
 	ID         metadata.PartitionID // the partition's id in the backup
-	Cut, Later Span
-	// Broken says that the records right after Cut were deleted before the next backup was made.
+	Base, Next Span
+	// HasGap says that the records right after Base were deleted before the next backup was made.
 	// Later is then left empty, so that the restored log has no gap.
-	Broken bool
+	HasGap bool
 }
 
-// Part returns the ranges of offsets that the restore copies for one partition.
-func (s Source) Part(topic uuid.UUID, partition int32) Part {
-	p := Part{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
-	p.Cut, p.Later = spanOf(s.Point, p.ID, NoLimit), spanOf(s.Next, p.ID, s.UntilMillis)
-	if s.Point == nil || savedNothing(s.Point, p.ID) {
-		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
+// RangesOf returns the ranges of offsets that the restore copies for one partition.
+func (s Source) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
+	p := PartitionRanges{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
+	p.Base, p.Next = spanOf(s.Base, p.ID, NoLimit), spanOf(s.Next, p.ID, s.UntilMillis)
+	if s.Base == nil || hasNoArchivedRecords(s.Base, p.ID) {
+		p.Base.Start, p.Base.End = p.Next.Start, p.Next.Start
 	}
-	if p.Later.Pointer.Exists() {
+	if p.Next.Pointer.Exists() {
 		// The newer backup's catalog may still list records that DeleteRecords had removed from the log
 		// by the time of that backup.
-		p.Later.Start = p.Later.Pointer.Start
+		p.Next.Start = p.Next.Pointer.Start
 	}
-	p.Broken = p.Later.Start > p.Cut.End
-	p.Later.Start = p.Cut.End
-	if p.Broken || p.Later.End < p.Cut.End {
-		p.Later.End = p.Cut.End
+	p.HasGap = p.Next.Start > p.Base.End
+	p.Next.Start = p.Base.End
+	if p.HasGap || p.Next.End < p.Base.End {
+		p.Next.End = p.Base.End
 	}
 	return p
 }
 
-// savedNothing reports whether a backup's metadata has the partition's topic, but the topic was not
+// hasNoArchivedRecords reports whether a backup's metadata has the partition's topic, but the topic was not
 // backed up and nothing of the partition had been uploaded.
-func savedNothing(p *archive.Point, id metadata.PartitionID) bool {
+func hasNoArchivedRecords(p *archive.Backup, id metadata.PartitionID) bool {
 	t, ok := p.Image.TopicByID(id.Topic)
 	return ok && !(Topic{t, p}).BackedUp() && !p.Pointer(id).Exists()
 }
 
-func spanOf(p *archive.Point, id metadata.PartitionID, until int64) Span {
+func spanOf(p *archive.Backup, id metadata.PartitionID, until int64) Span {
 	if p == nil {
 		return Span{}
 	}
 	pointer := p.Pointer(id)
 	s := Span{Pointer: pointer, Start: pointer.Start, End: pointer.End, UntilMillis: until}
-	if c, ok := p.Cut(id); ok {
+	if c, ok := p.RangeOf(id); ok {
 		s.Start, s.End = c.Start, c.End
 	}
 	if s.Start >= s.End { // an empty range of offsets needs no catalog of archived objects
@@ -214,13 +214,13 @@ func spanOf(p *archive.Point, id metadata.PartitionID, until int64) Span {
 }
 
 // LastEpoch is the highest leader epoch that a copied batch can have.
-func (p Part) LastEpoch() metadata.LeaderEpoch {
-	return max(0, p.Cut.Pointer.LastEpoch, p.Later.Pointer.LastEpoch)
+func (p PartitionRanges) LastEpoch() metadata.LeaderEpoch {
+	return max(0, p.Base.Pointer.LastEpoch, p.Next.Pointer.LastEpoch)
 }
 
-// LeftBytes estimates how many bytes remain to be copied into a log whose end offset is end.
-func (p Part) LeftBytes(end int64) (bytes int64) {
-	for _, s := range []Span{p.Cut, p.Later} {
+// RemainingBytes estimates how many bytes remain to be copied into a log whose end offset is end.
+func (p PartitionRanges) RemainingBytes(end int64) (bytes int64) {
+	for _, s := range []Span{p.Base, p.Next} {
 		if left, all := s.End-max(end, s.Start), s.Pointer.End-s.Pointer.Start; left > 0 && all > 0 {
 			bytes += int64(float64(s.Pointer.Bytes) * min(1, float64(left)/float64(all)))
 		}

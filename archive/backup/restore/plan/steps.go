@@ -7,19 +7,19 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Place identifies a partition within a restore.
-type Place struct {
+// PartitionRef identifies a partition within a restore.
+type PartitionRef struct {
 	Topic     int // the index in Restore.Topics
 	Partition int32
 }
 
-// Unopened yields the partitions that a restore has not opened for producers yet.
-func Unopened(r *metadata.Restore, im *metadata.Image) iter.Seq2[Place, *metadata.Partition] {
-	return func(yield func(Place, *metadata.Partition) bool) {
+// UnopenedPartitions yields the partitions that a restore has not opened for producers yet.
+func UnopenedPartitions(r *metadata.Restore, im *metadata.Image) iter.Seq2[PartitionRef, *metadata.Partition] {
+	return func(yield func(PartitionRef, *metadata.Partition) bool) {
 		for n := range r.Topics {
 			t, ok := im.TopicByID(r.Topics[n].ID)
 			for i := 0; ok && i < len(t.Partitions); i++ {
-				if p := &t.Partitions[i]; p.Copying != nil && p.Copying.Hold && !yield(Place{n, int32(i)}, p) {
+				if p := &t.Partitions[i]; p.Ingest != nil && p.Ingest.HoldRetention && !yield(PartitionRef{n, int32(i)}, p) {
 					return
 				}
 			}
@@ -42,60 +42,60 @@ type Step int8
 
 // The steps, in their order.
 const (
-	Seize       Step = iota // take over the ownership of the object store
-	AwaitCopies             // wait while the leaders append batches and markers
-	Drain                   // make the replicas sync at once
-	AwaitSyncs
-	Open // open the topics; the restore of a single topic first commits the groups' offsets
-	AwaitOpening
-	WritePoint // write the first backup of the store's new owner
-	Finish
+	StepTakeOver    Step = iota // take over the ownership of the object store
+	StepAwaitIngest             // wait while the leaders append batches and markers
+	StepRequestSync             // make the replicas sync at once
+	StepAwaitSync
+	StepOpen // open the topics; the restore of a single topic first commits the groups' offsets
+	StepAwaitOpen
+	StepWriteBackup // write the first backup of the store's new owner
+	StepFinish
 )
 
 // Counts counts the partitions that are still being restored. A partition whose leader has not
 // reported counts in both fields.
 type Counts struct {
-	Copying  int // partitions whose log is not complete
-	Unsynced int // partitions that are not complete on the disks of all in-sync replicas
+	Ingesting int // partitions whose log is not complete
+	Unsynced  int // partitions that are not complete on the disks of all in-sync replicas
 }
 
 // Next returns the controller's next step, and the topics that the step applies to.
 //
-// Nothing is copied once a topic is open, so Open waits until all records are synced and a power
+// Nothing is copied once a topic is open, so StepOpen waits until all records are synced and a power
 // cut cannot lose any. The internal topics are opened last, so that coordinators load their groups
 // only after all other topics are open.
 func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.RestoredTopic) {
 	var users, internal []metadata.RestoredTopic
 	var running, usersEnd, anyEnds bool
-	for at, p := range Unopened(r, im) {
-		running = running || p.Copying.Phase == metadata.CopyRunning
+	for at, p := range UnopenedPartitions(r, im) {
+		running = running || p.Ingest.Phase == metadata.IngestRunning
 		switch t := r.Topics[at.Topic]; {
-		case p.Copying.Ending():
-			usersEnd, anyEnds = usersEnd || !metadata.IsOwn(t.Name), true
+		case p.Ingest.Ending():
+			usersEnd, anyEnds = usersEnd || !metadata.IsKarstInternal(t.Name), true
 		case at.Partition > 0: // one command opens all partitions, so list each topic once
-		case metadata.IsOwn(t.Name):
+		case metadata.IsKarstInternal(t.Name):
 			internal = append(internal, t)
 		default:
 			users = append(users, t)
 		}
 	}
-	switch claim := metadata.ArchivesOf(im).Claim(); {
-	case claim == metadata.Claim{State: metadata.ClaimPending, Generation: r.Generation}:
-		return Seize, nil
-	case c.Copying > 0:
-		return AwaitCopies, nil
+	switch claim := metadata.ArchivesOf(im).Ownership(); {
+	case claim == metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: r.Generation}:
+		return StepTakeOver, nil
+	case c.Ingesting > 0:
+		return StepAwaitIngest, nil
 	case running:
-		return Drain, slices.Concat(users, internal)
+		return StepRequestSync, slices.Concat(users, internal)
 	case c.Unsynced > 0:
-		return AwaitSyncs, nil
+		return StepAwaitSync, nil
 	case len(users) > 0:
-		return Open, users
+		return StepOpen, users
 	case len(internal) > 0 && !usersEnd:
-		return Open, internal
+		return StepOpen, internal
 	case anyEnds:
-		return AwaitOpening, nil
-	case claim == metadata.Claim{State: metadata.ClaimHeld, Generation: r.Generation}:
-		return WritePoint, nil
+		return StepAwaitOpen, nil
+	case claim == metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: r.Generation}:
+		return StepWriteBackup, nil
 	}
-	return Finish, nil
+	return StepFinish, nil
 }

@@ -12,16 +12,16 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 	r := &metadata.Restore{Generation: 2, Topics: []metadata.RestoredTopic{
 		{Name: metadata.OffsetsTopic, ID: uuid.UUID{1}}, {Name: "orders", ID: uuid.UUID{2}},
 	}}
-	pending := metadata.Claim{State: metadata.ClaimPending, Generation: 2}
-	im := apply(t, emptyCluster(t), metadata.SetClaim{Claim: pending})
+	pending := metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 2}
+	im := apply(t, emptyCluster(t), metadata.SetStoreOwnership{Next: pending})
 	for _, topic := range r.Topics {
 		im = apply(t, im, metadata.CreateTopic{
-			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Copy: new(Copy(metadata.CopyRunning)),
+			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Ingest: new(IngestState(metadata.IngestRunning)),
 		})
 	}
 	// next checks the controller's next step, and then changes the copy state of that step's
 	// topics.
-	next := func(c Counts, want Step, names string, steps ...metadata.CopyStep) (topics []metadata.RestoredTopic) {
+	next := func(c Counts, want Step, names string, steps ...metadata.IngestStep) (topics []metadata.RestoredTopic) {
 		t.Helper()
 		step, topics := Next(r, im, c)
 		got := ""
@@ -36,25 +36,25 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 		}
 		return topics
 	}
-	next(Counts{}, Seize, "")
-	held := metadata.Claim{State: metadata.ClaimHeld, Generation: 2}
-	im = apply(t, im, metadata.SetClaim{Previous: pending, Claim: held})
-	next(Counts{Copying: 1, Unsynced: 1}, AwaitCopies, "")
-	next(Counts{Unsynced: 1}, Drain, "orders"+metadata.OffsetsTopic, metadata.UpdateCopy)
-	next(Counts{Unsynced: 1}, AwaitSyncs, "")
+	next(Counts{}, StepTakeOver, "")
+	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}
+	im = apply(t, im, metadata.SetStoreOwnership{Previous: pending, Next: held})
+	next(Counts{Ingesting: 1, Unsynced: 1}, StepAwaitIngest, "")
+	next(Counts{Unsynced: 1}, StepRequestSync, "orders"+metadata.OffsetsTopic, metadata.UpdateIngest)
+	next(Counts{Unsynced: 1}, StepAwaitSync, "")
 	for _, name := range []string{"orders", metadata.OffsetsTopic} {
-		opened := next(Counts{}, Open, name, metadata.EndCopy)
-		next(Counts{}, AwaitOpening, "")
-		im = change(t, im, opened[0], metadata.ClearCopy)
+		opened := next(Counts{}, StepOpen, name, metadata.EndIngest)
+		next(Counts{}, StepAwaitOpen, "")
+		im = change(t, im, opened[0], metadata.ClearIngest)
 	}
-	next(Counts{}, WritePoint, "")
+	next(Counts{}, StepWriteBackup, "")
 	r.Generation = 0
-	next(Counts{}, Finish, "")
+	next(Counts{}, StepFinish, "")
 }
 
-func change(t *testing.T, im *metadata.Image, topic metadata.RestoredTopic, step metadata.CopyStep) *metadata.Image {
+func change(t *testing.T, im *metadata.Image, topic metadata.RestoredTopic, step metadata.IngestStep) *metadata.Image {
 	now, _ := im.TopicByID(topic.ID)
-	return apply(t, im, metadata.AlterCopies{Changes: []metadata.CopyChange{
-		{TopicID: topic.ID, Step: step, Copy: Copy(metadata.CopyDraining), LeaderEpoch: now.Partitions[0].LeaderEpoch},
+	return apply(t, im, metadata.AlterIngest{Changes: []metadata.IngestChange{
+		{TopicID: topic.ID, Step: step, Ingest: IngestState(metadata.IngestDraining), LeaderEpoch: now.Partitions[0].LeaderEpoch},
 	}})
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Deleted is a deleted topic, and the retained logs from which it is restored.
-type Deleted struct {
+// DeletedTopic is a deleted topic, and the retained logs from which it is restored.
+type DeletedTopic struct {
 	ID                uuid.UUID
 	ReplicationFactor int
 	Settings          map[string]string
@@ -33,28 +33,28 @@ type Deleted struct {
 //
 // The topic gets a new id, as in the restore of a single topic from a backup. Its producers may still
 // be running, so it begins in the phase in which they get an error that they retry.
-func MakeUndelete(in Input, t Deleted) (Plan, error) {
+func MakeUndelete(in Input, t DeletedTopic) (Plan, error) {
 	p := newPlanner(in)
 	name := cmp.Or(in.Request.As, in.Request.Topic)
 	if _, exists := in.View.Image.Topic(name); exists {
 		return Plan{}, fmt.Errorf("%w If a client has created it again, stop its producers, let its groups catch up "+
 			"(`kctl group wait GROUP`), stop their consumers, delete the new topic, and run `kctl topic undelete %s`. "+
 			"Or use --as to restore the deleted topic under another name",
-			&metadata.TopicExistsError{Name: name}, humanize.ShellWord(t.ID.String()))
+			&metadata.TopicExistsError{Name: name}, humanize.ShellQuote(t.ID.String()))
 	}
 	settings := maps.Clone(t.Settings)
 	maps.DeleteFunc(settings, func(setting, _ string) bool {
-		return !config.CarryOf(config.ScopeTopic, setting).Restored(in.HasStore) ||
+		return !config.CarryPolicyOf(config.ScopeTopic, setting).Restored(in.HasStore) ||
 			setting == config.RegistryOwner && name != in.Request.Topic
 	})
 	create, err := p.placeTopic(name, len(t.Logs), t.ReplicationFactor, settings)
 	if err != nil {
 		return Plan{}, err
 	}
-	p.fitSettings(name, create.Configs)
-	p.warnOfFewerReplicas()
-	create.LeaderEpoch, create.Copy = t.LeaderEpoch+metadata.EpochGap, new(Copy(metadata.CopyDraining))
-	if err := t.checkRoom(create); err != nil {
+	p.reconcileSettings(name, create.Configs)
+	p.warnAboutFewerReplicas()
+	create.LeaderEpoch, create.Ingest = t.LeaderEpoch+metadata.EpochGap, new(IngestState(metadata.IngestDraining))
+	if err := t.checkDiskSpace(create); err != nil {
 		return Plan{}, err
 	}
 	var bytes int64
@@ -67,12 +67,12 @@ func MakeUndelete(in Input, t Deleted) (Plan, error) {
 	if err := p.addCommands(create); err != nil {
 		return Plan{}, err
 	}
-	p.Topics = Retained{r}.Describe(p.View.Image)
+	p.Topics = RetainedSource{r}.Describe(p.View.Image)
 	return p.Plan, nil
 }
 
-// checkRoom rejects a restore that would fill a disk. The logs that it reads stay until its end.
-func (t Deleted) checkRoom(create metadata.CreateTopic) error {
+// checkDiskSpace rejects a restore that would fill a disk. The logs that it reads stay until its end.
+func (t DeletedTopic) checkDiskSpace(create metadata.CreateTopic) error {
 	need, sources := map[metadata.BrokerID]int64{}, map[metadata.BrokerID]int64{}
 	for i, l := range t.Logs {
 		sources[l.Broker] += l.Bytes
@@ -82,7 +82,7 @@ func (t Deleted) checkRoom(create metadata.CreateTopic) error {
 	}
 	for _, broker := range slices.Sorted(maps.Keys(need)) {
 		if free, known := t.FreeBytes[broker]; known && need[broker] > free-sources[broker] {
-			return archive.Refusedf("the restore copies %s to broker %d, which has only %s of disk space for it; "+
+			return archive.Rejectedf("the restore copies %s to broker %d, which has only %s of disk space for it; "+
 				"free up space or enlarge the disk first",
 				humanize.Size(need[broker]), broker, humanize.Size(max(0, free-sources[broker])))
 		}
@@ -90,22 +90,22 @@ func (t Deleted) checkRoom(create metadata.CreateTopic) error {
 	return nil
 }
 
-// Retained is what Source is for a backup: the retained logs that an undelete reads.
-type Retained struct{ *metadata.Restore }
+// RetainedSource is what Source is for a backup: the retained logs that an undelete reads.
+type RetainedSource struct{ *metadata.Restore }
 
-// Part returns the range of offsets that the restore copies for one partition.
-func (r Retained) Part(topic uuid.UUID, partition int32) Part {
+// RangesOf returns the range of offsets that the restore copies for one partition.
+func (r RetainedSource) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
 	l := r.Undeleted[partition]
-	sizes := metadata.Pointer{Start: l.Start, End: l.End, LastEpoch: l.LastEpoch, Bytes: l.Bytes}
-	return Part{
-		ID:  metadata.PartitionID{Topic: topic, Partition: partition},
-		Cut: Span{Pointer: sizes, Start: l.Start, End: l.End, UntilMillis: NoLimit},
+	sizes := metadata.ArchivePointer{Start: l.Start, End: l.End, LastEpoch: l.LastEpoch, Bytes: l.Bytes}
+	return PartitionRanges{
+		ID:   metadata.PartitionID{Topic: topic, Partition: partition},
+		Base: Span{Pointer: sizes, Start: l.Start, End: l.End, UntilMillis: NoLimit},
 	}
 }
 
-// Commits returns a commit marker for each producer of a restored log whose open transaction was
+// CommitMarkers returns a commit marker for each producer of a restored log whose open transaction was
 // committed, possibly after the deletion.
-func (r Retained) Commits(_ Part, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
+func (r RetainedSource) CommitMarkers(_ PartitionRanges, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
 	for _, p := range producers {
 		if p.TxnFirst >= 0 && slices.Contains(r.CommittedProducers, p.ID) {
 			markers = append(markers, commitMarker(p, nowMillis))
@@ -115,7 +115,7 @@ func (r Retained) Commits(_ Part, producers []producer.Info, nowMillis int64) (m
 }
 
 // Describe lists the topic of the undelete, unless it has been deleted again.
-func (r Retained) Describe(im *metadata.Image) []private.RestoredTopic {
+func (r RetainedSource) Describe(im *metadata.Image) []private.RestoredTopic {
 	restored := r.Topics[0]
 	t, ok := im.TopicByID(restored.ID)
 	if !ok {

@@ -90,7 +90,7 @@ func (s *Server) SetRaw(name string, content []byte) {
 	s.t.Helper()
 	if s.raw == nil {
 		c, _ := config.StoreOf(settings(listen(s.t, s.s3))) // these settings are always valid
-		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.Location{Bucket: Bucket, Path: prefix}})
+		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.StoreLocation{Bucket: Bucket, Path: prefix}})
 		s.t.Cleanup(s.raw.CloseIdleConnections)
 	}
 	if err := s.raw.Put(s.t.Context(), name, objects.Bytes(content)); err != nil {
@@ -105,7 +105,7 @@ func Open(t testing.TB, settings map[string]string) *objects.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := open.Store(c, objects.Options{})
+	store, err := open.Open(c, objects.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,28 +119,28 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	request, answer := r.Clone(r.Context()), httptest.NewRecorder()
+	request, resp := r.Clone(r.Context()), httptest.NewRecorder()
 	request.Body = io.NopCloser(bytes.NewReader(body))
 	err = s.Do(r.Context(), describe(r), func() int64 {
-		s.s3.ServeHTTP(answer, request)
-		if answer.Code >= http.StatusMultipleChoices {
+		s.s3.ServeHTTP(resp, request)
+		if resp.Code >= http.StatusMultipleChoices {
 			return 0
 		}
-		return int64(len(body) + answer.Body.Len())
+		return int64(len(body) + resp.Body.Len())
 	})
 	switch {
 	case err == nil:
-		maps.Copy(w.Header(), answer.Header())
-		w.WriteHeader(answer.Code)
-		_, _ = w.Write(answer.Body.Bytes())
-	case errors.Is(err, objectstest.ErrLost) || r.Context().Err() != nil:
+		maps.Copy(w.Header(), resp.Header())
+		w.WriteHeader(resp.Code)
+		_, _ = w.Write(resp.Body.Bytes())
+	case errors.Is(err, objectstest.ErrResponseLost) || r.Context().Err() != nil:
 		panic(http.ErrAbortHandler)
 	case errors.Is(err, objects.ErrDenied):
-		refuse(w, http.StatusForbidden, "AccessDenied")
+		writeError(w, http.StatusForbidden, "AccessDenied")
 	case errors.Is(err, ErrThrottled):
-		refuse(w, http.StatusServiceUnavailable, "SlowDown")
+		writeError(w, http.StatusServiceUnavailable, "SlowDown")
 	default:
-		refuse(w, http.StatusInternalServerError, "InternalError")
+		writeError(w, http.StatusInternalServerError, "InternalError")
 	}
 }
 
@@ -158,7 +158,7 @@ func describe(r *http.Request) objectstest.Request {
 	return objectstest.Request{Op: objects.Get, Name: name}
 }
 
-func refuse(w http.ResponseWriter, status int, code string) {
+func writeError(w http.ResponseWriter, status int, code string) {
 	w.WriteHeader(status)
 	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>a fault of the test</Message></Error>", code)
 }

@@ -61,8 +61,8 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
-	profile string       // whose cluster this is; empty: none
-	split   health.Split // of the seeds, when the client was opened
+	profile string              // whose cluster this is; empty: none
+	split   health.SplitCluster // of the seeds, when the client was opened
 	// warnIfStale is called by Close. It is nil if the command needs no such warning.
 	warnIfStale func()
 
@@ -73,11 +73,11 @@ type Client struct {
 type Option func(*connectOptions)
 
 type connectOptions struct {
-	extra      []kgo.Opt
-	noPing     bool
-	noBrokers  bool
-	ownVerdict bool
-	writes     bool
+	extra             []kgo.Opt
+	noPing            bool
+	noBrokers         bool
+	noClusterWarnings bool
+	writes            bool
 }
 
 // With adds options of franz-go to this client, but not to those derived from it.
@@ -91,13 +91,13 @@ func WithoutPing(o *connectOptions) { o.noPing = true }
 // WithoutBrokers is the Option for commands that need only the settings, and send no request.
 func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 
-// WithOwnVerdict turns off the warnings that the seeds belong to several clusters or that the
+// WithoutClusterWarnings turns off the warnings that the seeds belong to several clusters or that the
 // cluster has no controller. It is for commands that report these problems in their own result.
-func WithOwnVerdict(o *connectOptions) { o.ownVerdict = true }
+func WithoutClusterWarnings(o *connectOptions) { o.noClusterWarnings = true }
 
-// Writing is the Option for commands that write records or offsets. At a terminal they name their
+// ForWriting is the Option for commands that write records or offsets. At a terminal they name their
 // profile first, as all commands that make a change do.
-func Writing(o *connectOptions) { o.writes = true }
+func ForWriting(o *connectOptions) { o.writes = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker answers.
 //
@@ -116,9 +116,9 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 	}
 	if !o.noBrokers {
 		if s.ErrTTY && l.profile != "" && (o.writes || cmdline.KindOf(c.Command).IsChange()) {
-			s.Say("using profile %s (%s)", l.profile, strings.Join(l.Seeds, ","))
+			s.Info("using profile %s (%s)", l.profile, strings.Join(l.Seeds, ","))
 		}
-		l.warnOfIdleSecurity(c.StringSlice("property"))
+		l.warnOfUnusedSecurity(c.StringSlice("property"))
 		o.extra = append(o.extra, kgo.SeedBrokers(l.chooseSeeds(c.Context, o)...))
 	}
 	if l.Kafka, err = l.Derive(o.extra...); err != nil {
@@ -132,9 +132,9 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 			return nil, l.unreachableError(c.Context, err)
 		}
 	}
-	if !o.noBrokers && !o.ownVerdict {
+	if !o.noBrokers && !o.noClusterWarnings {
 		l.warnIfStale = sync.OnceFunc(func() {
-			if text := l.Stale(c.Context); text != "" {
+			if text := l.StaleWarning(c.Context); text != "" {
 				l.Warn("%s", text)
 				s.NoController.Store(true)
 			}
@@ -147,28 +147,28 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 // as the originals do, because compose files start them together with the brokers.
 func (l *Client) ping(c *cli.Context) error {
 	waits := func(err error) bool {
-		if errors.Is(err, dial.LimitError{}) {
+		if errors.Is(err, dial.RateLimitError{}) {
 			return true
 		}
-		starting := isRefused(err) || isClosed(err) || errors.Is(err, context.DeadlineExceeded)
+		starting := isConnRefused(err) || isClosed(err) || errors.Is(err, context.DeadlineExceeded)
 		if !starting || exit.IsDenied(err) || !strings.HasPrefix(c.Command.Name, "kafka-") {
 			return false
 		}
 		l.Session.WarnOnce("no broker is responding at %s yet; retrying for up to %s", strings.Join(l.Seeds, ","), l.Timeout)
 		return true
 	}
-	return ops.Retry{Retriable: waits, Pause: 250 * time.Millisecond, Timeout: l.Timeout}.Do(c.Context, func() error {
+	return ops.Retry{Retriable: waits, Backoff: 250 * time.Millisecond, Timeout: l.Timeout}.Do(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
 		defer cancel()
 		err := l.Kafka.Ping(ctx)
-		if errors.Is(err, context.DeadlineExceeded) && l.dialer.limited.Load() {
-			return dial.LimitError{}
+		if errors.Is(err, context.DeadlineExceeded) && l.dialer.rateLimited.Load() {
+			return dial.RateLimitError{}
 		}
 		return err
 	})
 }
 
-func isRefused(err error) bool {
+func isConnRefused(err error) bool {
 	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows)
 }
@@ -188,13 +188,13 @@ func (l *Client) chooseSeeds(ctx context.Context, o connectOptions) []string {
 	if !o.noPing {
 		seeds = l.responsiveSeeds(ctx)
 	}
-	if l.split = l.Split(ctx); l.split == nil {
+	if l.split = l.DetectSplit(ctx); l.split == nil {
 		return seeds
 	}
-	if !o.ownVerdict {
+	if !o.noClusterWarnings {
 		l.Warn("%s; run `kctl doctor` for a suggested fix", l.split)
 	}
-	seeds = l.split.Of(l.split[0].ClusterID)
+	seeds = l.split.AddrsOf(l.split[0].ClusterID)
 	l.opts = append(l.opts, kgo.SeedBrokers(seeds...)) // for derived clients
 	return seeds
 }
@@ -224,18 +224,18 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout, probeTimeout))
 	defer cancel()
-	answers := make(chan int, len(l.Seeds))
+	results := make(chan int, len(l.Seeds))
 	for i, seed := range l.Seeds {
 		go func() {
 			if err := l.dialer.probe(ctx, "tcp", seed); err != nil {
 				i = -1
 			}
-			answers <- i
+			results <- i
 		}()
 	}
 	var responsive []string
 	for range l.Seeds {
-		if i := <-answers; i >= 0 {
+		if i := <-results; i >= 0 {
 			responsive = append(responsive, l.Seeds[i])
 			time.AfterFunc(20*time.Millisecond, cancel) // the others may be as quick
 		}
@@ -268,7 +268,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.Seeds, l.Where, l.Props.found = target.Seeds, target.String(), target.steeredBy
+	l.Seeds, l.ClusterLabel, l.Props.untrusted = target.Seeds, target.String(), target.untrusted
 	l.profile = target.Profile.Name
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
@@ -321,7 +321,7 @@ func (l *Client) unreachableError(parent context.Context, err error) error {
 	}
 	advice := cmp.Or(l.SecurityAdvice(err), "check the port, security.protocol and the firewall")
 	const ifStarting = "if the broker is still starting, wait for it with `kctl cluster health --wait`"
-	if isRefused(err) {
+	if isConnRefused(err) {
 		advice = "check that the broker is running; " + ifStarting + ". To start a local broker, run " +
 			"`kctl serve`. To connect to another cluster, use -b HOST:PORT or KCTL_PROFILE=NAME"
 	} else if isClosed(err) {
@@ -341,7 +341,7 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 
 func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Properties, err error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv, interrupt: s.Interrupt, profile: profile}
-	p.found, p.origins, p.session = profile.Found, map[string][]ui.Origin{}, s
+	p.untrusted, p.origins, p.session = profile.Untrusted, map[string][]ui.Origin{}, s
 	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
 		p.Values[PropertyName(name)] = p.profile.Properties[name]
 	}
@@ -374,7 +374,7 @@ func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Propert
 	}
 	normalize(p.Values)
 	p.addJVMTrust()
-	return p, RefuseEmpty(p.Values)
+	return p, CheckEmptyProperties(p.Values)
 }
 
 func PropertyNames() []string { return slices.Sorted(maps.Keys(ClientProperties)) }

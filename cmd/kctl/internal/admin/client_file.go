@@ -86,22 +86,22 @@ func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
 			return nil, err
 		}
 		if s.ClientFile, err = parseClientFile(s, file, string(text)); err != nil {
-			return nil, ui.BadInput(file, err)
+			return nil, ui.InputError(file, err)
 		}
 	}
 	return maps.Collect(maps.All(s.ClientFile)), nil
 }
 
 func parseClientFile(s *ui.Session, file, text string) (map[string]string, error) {
-	lines, err := ClientLines(text)
+	lines, err := ParseClientLines(text)
 	if err != nil {
 		return nil, err
 	}
-	return ClientValues(s, file, lines)
+	return ResolveClientLines(s, file, lines)
 }
 
-// ClientLines parses a file of a Java client or of librdkafka.
-func ClientLines(text string) ([]properties.Property, error) {
+// ParseClientLines parses a file of a Java client or of librdkafka.
+func ParseClientLines(text string) ([]properties.Property, error) {
 	lines, err := properties.ParseMixed(text, isLibrdkafkaOnly)
 	if err != nil {
 		return nil, err
@@ -116,12 +116,12 @@ func ClientLines(text string) ([]properties.Property, error) {
 	return lines, nil
 }
 
-// ClientValues returns the properties in a file's lines, keyed by PropertyName, with references to
+// ResolveClientLines returns the properties in a file's lines, keyed by PropertyName, with references to
 // config providers resolved. It warns of unknown properties.
-func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
+func ResolveClientLines(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
 	for _, l := range properties.Mask(lines, func(name string) bool {
-		return isKnownProperty(PropertyName(strings.ToLower(name))) && !properties.HasGluedSecret(name)
+		return isKnownProperty(PropertyName(strings.ToLower(name))) && !properties.NameIncludesSecret(name)
 	}) {
 		name, value := PropertyName(strings.ToLower(l.Name)), l.Value
 		isAlias := name != strings.ToLower(l.Name)
@@ -137,11 +137,11 @@ func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[
 			continue
 		case !isKnownProperty(name):
 			s.Warn("%s: unknown property %s%s", file, l.Name, exit.DidYouMean(name, PropertyNames()))
-		case isLibrdkafkaOnly(l.Name) && l.Written != value:
+		case isLibrdkafkaOnly(l.Name) && l.Raw != value:
 			s.Warn("%s: backslashes in %s are interpreted as Java escape sequences; librdkafka would treat them literally",
 				file, l.Name)
-		case !isLibrdkafkaOnly(l.Name) && !utf8.ValidString(l.Written):
-			value = fromLatin1(l.Written)
+		case !isLibrdkafkaOnly(l.Name) && !utf8.ValidString(l.Raw):
+			value = fromLatin1(l.Raw)
 		}
 		values[name] = strings.TrimRight(value, " \t") // Java keeps trailing spaces, which are rarely intended
 	}
@@ -156,7 +156,7 @@ func holdsMisplacedSecret(name, value string) bool {
 		"sasl.jaas.config", "ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates",
 		"sasl.oauthbearer.token.endpoint.url",
 	}, name)
-	return read && !secret && properties.HoldsSecret(value)
+	return read && !secret && properties.ContainsSecret(value)
 }
 
 // fromLatin1 reads a value in ISO 8859-1, the encoding of Java's properties files.
@@ -167,8 +167,8 @@ func fromLatin1(written string) string {
 }
 
 var (
-	addressName  = pattern.Lazy(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
-	addressValue = pattern.Lazy(`[\w.\]-]:\d{2,5}["',;]*$`)
+	addressName  = pattern.New(`bootstrap|broker.?list|brokers\W*$|servers\W*$|^zookeeper.connect$`)
+	addressValue = pattern.New(`[\w.\]-]:\d{2,5}["',;]*$`)
 )
 
 // checkFileAddress is for a client file without a usable bootstrap.servers. It refuses a file

@@ -20,30 +20,30 @@ import (
 const (
 	// probeTimeout is how long a broker may take to answer a probe.
 	probeTimeout = 3 * time.Second
-	// silentFor is how long a broker counts as unresponsive after a probe timed out.
-	silentFor = 3 * time.Second
-	// maxProbeAnswer limits the size of a probe's response.
-	maxProbeAnswer = 1 << 20
+	// unresponsiveFor is how long a broker counts as unresponsive after a probe timed out.
+	unresponsiveFor = 3 * time.Second
+	// maxProbeResponse limits the size of a probe's response.
+	maxProbeResponse = 1 << 20
 )
 
 // dialer probes each broker before the first connection. A suspended broker still accepts connections, so requests to it would wait for
 // their timeout. A failed probe becomes a dial error, which makes the client try another broker.
 type dialer struct {
-	plain   net.Dialer
-	tls     *tls.Config // nil: none
-	timeout time.Duration
-	limited atomic.Bool // a login has waited for a limit on new connections
+	plain       net.Dialer
+	tls         *tls.Config // nil: none
+	timeout     time.Duration
+	rateLimited atomic.Bool // a login has waited for a limit on new connections
 
 	mu struct {
 		sync.Mutex
-		answers map[string]bool      // addresses that need no probe
-		silent  map[string]time.Time // earliest next probe of each unresponsive address
+		responsive   map[string]bool      // addresses that need no probe
+		unresponsive map[string]time.Time // earliest next probe of each unresponsive address
 	}
 }
 
 func newDialer(timeout time.Duration, c *tls.Config) *dialer {
 	d := &dialer{plain: net.Dialer{Timeout: timeout}, tls: c, timeout: min(timeout, probeTimeout)}
-	d.mu.answers, d.mu.silent = map[string]bool{}, map[string]time.Time{}
+	d.mu.responsive, d.mu.unresponsive = map[string]bool{}, map[string]time.Time{}
 	return d
 }
 
@@ -52,17 +52,17 @@ func (d *dialer) skipProbeFor(addrs ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, a := range addrs {
-		d.mu.answers[a] = true
+		d.mu.responsive[a] = true
 	}
 }
 
 // dial opens a connection to a broker. It is the function that kgo.Dialer takes.
 func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d.mu.Lock()
-	known, silent := d.mu.answers[addr], time.Now().Before(d.mu.silent[addr])
+	known, silent := d.mu.responsive[addr], time.Now().Before(d.mu.unresponsive[addr])
 	d.mu.Unlock()
 	if silent {
-		return nil, silentError(network, addr)
+		return nil, unresponsiveError(network, addr)
 	}
 	if !known {
 		if err := d.probe(ctx, network, addr); err != nil {
@@ -80,10 +80,10 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 	return secure.DialContext(ctx, network, addr)
 }
 
-var errSilent = errors.New("the broker accepts connections but does not respond")
+var errUnresponsive = errors.New("the broker accepts connections but does not respond")
 
-func silentError(network, addr string) error {
-	return &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, errSilent)}
+func unresponsiveError(network, addr string) error {
+	return &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, errUnresponsive)}
 }
 
 // probe sends ApiVersions on a separate connection, because a broker allows only one such request before authentication.
@@ -105,9 +105,9 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 		return parent.Err()
 	case ctx.Err() != nil:
 		d.mu.Lock()
-		d.mu.silent[addr] = time.Now().Add(silentFor)
+		d.mu.unresponsive[addr] = time.Now().Add(unresponsiveFor)
 		d.mu.Unlock()
-		return silentError(network, addr)
+		return unresponsiveError(network, addr)
 	}
 	return err
 }
@@ -121,7 +121,7 @@ func sendAPIVersions(conn net.Conn) error {
 	}
 	size, err := c.ReadSize()
 	if err == nil {
-		_, err = io.CopyN(io.Discard, conn, int64(min(size, maxProbeAnswer)))
+		_, err = io.CopyN(io.Discard, conn, int64(min(size, maxProbeResponse)))
 	}
 	return err
 }

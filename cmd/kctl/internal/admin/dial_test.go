@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// mutePort is a port that takes connections and answers nothing, as that of a stopped process; it counts them.
-func mutePort(t *testing.T) (addr string, taken *atomic.Int32) {
+// unresponsivePort is a port that takes connections and answers nothing, as that of a stopped process; it counts them.
+func unresponsivePort(t *testing.T) (addr string, taken *atomic.Int32) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -37,12 +37,12 @@ func mutePort(t *testing.T) (addr string, taken *atomic.Int32) {
 
 // TestSilentBrokersAreConnectionsThatFail, so that a client turns to another broker instead of waiting for an answer.
 func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
-	silent, taken := mutePort(t)
+	silent, taken := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)
 	d.timeout = 50 * time.Millisecond
 	for range 3 {
 		c, err := d.dial(context.Background(), "tcp", silent)
-		if op := (*net.OpError)(nil); !errors.As(err, &op) || op.Op != "dial" || op.Timeout() || !errors.Is(err, errSilent) {
+		if op := (*net.OpError)(nil); !errors.As(err, &op) || op.Op != "dial" || op.Timeout() || !errors.Is(err, errUnresponsive) {
 			t.Fatalf("%v, %v", c, err)
 		}
 	}
@@ -68,14 +68,14 @@ func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if !d.mu.answers[awake] {
+	if !d.mu.responsive[awake] {
 		t.Error("a broker that answered is asked again")
 	}
 }
 
 // TestTrustedBrokersAreNotAsked: the only address that was given is all there is.
 func TestTrustedBrokersAreNotAsked(t *testing.T) {
-	silent, _ := mutePort(t)
+	silent, _ := unresponsivePort(t)
 	d := newDialer(time.Minute, nil)
 	d.skipProbeFor(silent)
 	c, err := d.dial(context.Background(), "tcp", silent)

@@ -9,15 +9,15 @@ import (
 )
 
 // trustProperties name the authorities that a client trusts. Without any, it trusts the system's.
-var trustProperties = []string{dial.Trusted, "ssl.ca.location", "ssl.truststore.location"}
+var trustProperties = []string{dial.TrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
 
-// RefuseEmpty refuses client properties that are given without a value, if the default that would
+// CheckEmptyProperties refuses client properties that are given without a value, if the default that would
 // take its place protects less. An empty ssl.endpoint.identification.algorithm is not among them:
 // that is how Java's clients turn the check of the host name off.
-func RefuseEmpty(values map[string]string) error {
+func CheckEmptyProperties(values map[string]string) error {
 	hasValue := func(name string) bool { return strings.TrimSpace(values[name]) != "" }
 	names := []string{dial.Protocol, "isolation.level"}
-	if withTLS, _, _ := dial.Settings(values).Layers(); withTLS && !slices.ContainsFunc(trustProperties, hasValue) {
+	if withTLS, _, _ := dial.Settings(values).UsesTLSAndSASL(); withTLS && !slices.ContainsFunc(trustProperties, hasValue) {
 		names = append(names, trustProperties...)
 	}
 	for _, name := range names {

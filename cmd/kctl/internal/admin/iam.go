@@ -15,14 +15,14 @@ import (
 
 // addIAM takes the options of MSK's login module. It refuses all others that could choose an
 // identity, since the login would otherwise be made as somebody else.
-func (p *Properties) addIAM(login dial.Settings, jaas map[string]string) error {
+func (p *Properties) addIAM(auth dial.Settings, jaas map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(jaas)) {
 		switch name {
 		case "awsProfileName":
 			if jaas[name] == "" {
 				return exit.Usagef("the JAAS option awsProfileName is empty")
 			}
-			login[dial.AWSProfile] = jaas[name]
+			auth[dial.AWSProfile] = jaas[name]
 		case "awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs":
 			p.warnf("the JAAS option %s has no effect", name)
 		default:
@@ -39,11 +39,11 @@ func (p *Properties) addIAM(login dial.Settings, jaas map[string]string) error {
 
 // iam returns the mechanism for kctl's own login. It gets the first credentials at once, so that a
 // failure shows here and not in the client's retries.
-func (p *Properties) iam(login dial.Settings) (sasl.Mechanism, error) {
-	if err := p.found.AdmitAWSKeys(login); err != nil {
+func (p *Properties) iam(auth dial.Settings) (sasl.Mechanism, error) {
+	if err := p.untrusted.CheckAWSKeys(auth); err != nil {
 		return nil, err
 	}
-	if login.UsesOwnAWSKeys() && login[dial.AWSProfile] == "" {
+	if auth.UsesOwnAWSKeys() && auth[dial.AWSProfile] == "" {
 		for _, name := range []string{"aws.accessKeyId", "aws.profile"} {
 			if p.systemProperties()[name] != "" {
 				return nil, exit.Usagef("the JVM system property %s is not supported; use the AWS_* environment variables",
@@ -51,10 +51,10 @@ func (p *Properties) iam(login dial.Settings) (sasl.Mechanism, error) {
 			}
 		}
 		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // the machine's role must not stand in for a profile that fails
-			login[dial.AWSProfile] = p.getenv("AWS_PROFILE")
+			auth[dial.AWSProfile] = p.getenv("AWS_PROFILE")
 		}
 	}
-	keys, err := login.AWSKeys()
+	keys, err := auth.AWSKeys()
 	if err != nil {
 		return nil, asUsage(err)
 	}
@@ -68,10 +68,10 @@ func (p *Properties) iam(login dial.Settings) (sasl.Mechanism, error) {
 	return keys, nil
 }
 
-// AdmitAWSKeys is Admit for a login for which kctl may have to look for AWS credentials.
-func (f FoundFile) AdmitAWSKeys(login dial.Settings) error {
-	if !login.UsesOwnAWSKeys() {
+// CheckAWSKeys is CheckSecret for a login for which kctl may have to look for AWS credentials.
+func (f UntrustedFile) CheckAWSKeys(auth dial.Settings) error {
+	if !auth.UsesOwnAWSKeys() {
 		return nil
 	}
-	return f.Admit("the IAM credential", ui.Origin{Name: "the AWS credentials of this machine"})
+	return f.CheckSecret("the IAM credential", ui.Origin{Name: "the AWS credentials of this machine"})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
-	hostedtest.StartIAM(t).Enter(t)
+	hostedtest.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t,
 		"[keys]\naws_access_key_id=A\naws_secret_access_key=hunter2\n[assumed]\nrole_arn=r\n"))
 	const (
@@ -48,7 +48,7 @@ func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
 	} {
 		file := certstest.File(t, "security.protocol=SASL_SSL\nsasl.mechanism="+tt.file)
 		name, value, _ := strings.Cut(tt.variable, "=")
-		_, said, status := settle.Run(t, map[string]string{name: value}, "settle -b a.invalid:1 --command-config "+file)
+		_, said, status := resolveOnly.Run(t, map[string]string{name: value}, "settle -b a.invalid:1 --command-config "+file)
 		ok := status == tt.status && !strings.Contains(said, "hunter2") && (tt.words != "" || !strings.Contains(said, "warn"))
 		for word := range strings.FieldsSeq(tt.words) {
 			ok = ok && strings.Contains(said, word)
@@ -60,23 +60,23 @@ func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
 }
 
 func TestAFoundFileGetsNoAWSCredentials(t *testing.T) {
-	iam := hostedtest.StartIAM(t).Enter(t)
+	iam := hostedtest.StartIAM(t).SetEnv(t)
 	env := enterProject(t, "security.protocol=SASL_SSL sasl.mechanism=AWS_MSK_IAM "+
 		"sasl.jaas.config=IAMLoginModule~required;")
-	if _, said, _ := settle.Run(t, env, "settle"); !strings.Contains(said, "KCTL_TRUST=") || iam.Issued() > 0 {
-		t.Errorf("after %d keys: %s", iam.Issued(), said)
+	if _, said, _ := resolveOnly.Run(t, env, "settle"); !strings.Contains(said, "KCTL_TRUST=") || iam.IssuedKeys() > 0 {
+		t.Errorf("after %d keys: %s", iam.IssuedKeys(), said)
 	}
-	if _, said, status := settle.Run(t, env, "settle -X sasl.username=A -X sasl.password=@pw"); status != exit.OK {
+	if _, said, status := resolveOnly.Run(t, env, "settle -X sasl.username=A -X sasl.password=@pw"); status != exit.OK {
 		t.Errorf("the project's own key: %s", said)
 	}
 	env["KCTL_TRUST"] = ".kctl.yaml"
-	if _, said, status := settle.Run(t, env, "settle"); status != exit.OK || iam.Issued() != 1 {
-		t.Errorf("trusted, after %d keys: %s", iam.Issued(), said)
+	if _, said, status := resolveOnly.Run(t, env, "settle"); status != exit.OK || iam.IssuedKeys() != 1 {
+		t.Errorf("trusted, after %d keys: %s", iam.IssuedKeys(), said)
 	}
 }
 
 func TestAdviceForAMissingRegionNamesIt(t *testing.T) {
-	hostedtest.StartIAM(t).Enter(t)
+	hostedtest.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_REGION", "")
 	keys, err := dial.Settings{dial.Username: "AKIA1", dial.Password: "hunter2"}.AWSKeys()
 	if err != nil {

@@ -12,17 +12,17 @@ import (
 
 // The properties that kctl's client obeys in only one of its roles, separated by spaces.
 const (
-	OfProducers = "acks compression.type enable.idempotence linger.ms request.timeout.ms"
-	OfConsumers = "isolation.level " + ofFetches
-	ofFetches   = "fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms client.rack"
+	ProducerProperties = "acks compression.type enable.idempotence linger.ms request.timeout.ms"
+	ConsumerProperties = "isolation.level " + fetchProperties
+	fetchProperties    = "fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms client.rack"
 )
 
 // roleProperties says which of those a command obeys. Other commands obey none.
 var roleProperties = map[string]string{
-	"produce": OfProducers, "bench produce": OfProducers,
-	"consume": OfConsumers, "bench consume": OfConsumers,
-	"bench e2e":        strings.Replace(OfProducers, "linger.ms", ofFetches, 1), // it never lingers
-	"bench tail":       OfProducers + " " + ofFetches,
+	"produce": ProducerProperties, "bench produce": ProducerProperties,
+	"consume": ConsumerProperties, "bench consume": ConsumerProperties,
+	"bench e2e":        strings.Replace(ProducerProperties, "linger.ms", fetchProperties, 1), // it never lingers
+	"bench tail":       ProducerProperties + " " + fetchProperties,
 	"share-group work": "fetch.min.bytes fetch.max.bytes client.rack",
 }
 
@@ -34,9 +34,9 @@ var flagOfProperty = map[string]string{
 	"schema.registry.url": "registry", "partitioner": "partition", "partitioner.class": "partition",
 }
 
-// IdleProperties returns a warning for each -X that the command does not obey. It leaves files and
+// UnusedPropertyWarnings returns a warning for each -X that the command does not obey. It leaves files and
 // profiles alone, since they serve many commands. No warning quotes a value, which may be a secret.
-func IdleProperties(inv cmdline.Invocation) (warnings []string) {
+func UnusedPropertyWarnings(inv cmdline.Invocation) (warnings []string) {
 	given := map[string]string{}
 	for _, f := range inv.Flags {
 		written, value, ok := strings.Cut(strings.TrimSpace(f.Value), "=")
@@ -51,25 +51,25 @@ func IdleProperties(inv cmdline.Invocation) (warnings []string) {
 		given[name] = value
 	}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		if why := whyIdle(inv, name); why != "" {
+		if why := whyUnused(inv, name); why != "" {
 			warnings = append(warnings, fmt.Sprintf("the property %s has no effect %s", name, why))
 		}
 	}
 	return warnings
 }
 
-// whyIdle completes "has no effect", or returns "" for a property that has one.
-func whyIdle(inv cmdline.Invocation, name string) string {
+// whyUnused completes "has no effect", or returns "" for a property that has one.
+func whyUnused(inv cmdline.Invocation, name string) string {
 	command, flag := strings.Join(inv.Names(), " "), flagOfProperty[name]
 	among := func(list string) bool { return slices.Contains(strings.Fields(list), name) }
-	_, obeyed := ClientProperties[name]
-	if among(OfProducers) || among(OfConsumers) {
-		obeyed = among(roleProperties[command])
+	_, honoured := ClientProperties[name]
+	if among(ProducerProperties) || among(ConsumerProperties) {
+		honoured = among(roleProperties[command])
 	}
 	switch {
-	case obeyed && inv.Value(flag) != "":
+	case honoured && inv.Value(flag) != "":
 		return "with --" + flag
-	case obeyed, command == "profile add" && (among(OfProducers) || among(OfConsumers)):
+	case honoured, command == "profile add" && (among(ProducerProperties) || among(ConsumerProperties)):
 		return ""
 	case command == "share-group work" && among("isolation.level auto.offset.reset"):
 		return "on kctl share-group work; set share." + name + " on the group instead, with `kctl config set group`"
@@ -79,10 +79,10 @@ func whyIdle(inv cmdline.Invocation, name string) string {
 	return "on kctl " + command
 }
 
-// warnOfIdleSecurity names the values of -X for a layer that the security protocol lacks. Unlike
-// IdleProperties it needs all sources, because any of them may give the protocol.
-func (l *Client) warnOfIdleSecurity(given []string) {
-	withTLS, withSASL, _ := dial.Settings(l.Props.Values).Layers() // the client's options have checked it
+// warnOfUnusedSecurity names the values of -X for a layer that the security protocol lacks. Unlike
+// UnusedPropertyWarnings it needs all sources, because any of them may give the protocol.
+func (l *Client) warnOfUnusedSecurity(given []string) {
+	withTLS, withSASL, _ := dial.Settings(l.Props.Values).UsesTLSAndSASL() // the client's options have checked it
 	for _, pair := range given {
 		written, _, _ := strings.Cut(pair, "=")
 		name := PropertyName(written)

@@ -23,8 +23,8 @@ func TestIdlePropertiesAreNamed(t *testing.T) {
 		"consume -X group.id=g":                           "use --group",
 		"consume -X isolation.level=read_committed":       "",
 	} {
-		inv, err := cmdline.Normalise(tree, strings.Fields(line))
-		got := strings.Join(IdleProperties(inv), ";")
+		inv, err := cmdline.Parse(tree, strings.Fields(line))
+		got := strings.Join(UnusedPropertyWarnings(inv), ";")
 		if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q, %v; want %q", line, got, err, want)
 		}

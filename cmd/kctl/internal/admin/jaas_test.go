@@ -26,9 +26,9 @@ func TestJAASInEachOfKafkasForms(t *testing.T) {
 		got := fmt.Sprint(err)
 		if err == nil {
 			cl, _ := kgo.NewClient(opt)
-			_, login, _ := cl.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), "")
+			_, auth, _ := cl.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), "")
 			cl.Close()
-			got = string(login)
+			got = string(auth)
 		}
 		if !strings.HasSuffix(got, want) || strings.Contains(got, "secret") {
 			t.Errorf("%s: %q", options, got)

@@ -25,8 +25,8 @@ var jvmVariables = []string{
 }
 
 var (
-	jvmArgument = pattern.Lazy(`(?:"[^"]*"|'[^']*'|\S)+`)
-	jvmQuoted   = pattern.Lazy(`"([^"]*)"|'([^']*)'`)
+	jvmArgument = pattern.New(`(?:"[^"]*"|'[^']*'|\S)+`)
+	jvmQuoted   = pattern.New(`"([^"]*)"|'([^']*)'`)
 )
 
 func (p *Properties) systemProperties() map[string]string {
@@ -65,7 +65,7 @@ func (p *Properties) jaasFileModule(mechanism string) (m sasl.Module, _ error) {
 	if err != nil {
 		return m, exit.Usagef("JAAS file %s: %s", file, err)
 	}
-	return m, p.found.Admit("the JAAS credential", origins...)
+	return m, p.untrusted.CheckSecret("the JAAS credential", origins...)
 }
 
 func readClientSection(file, mechanism string, system map[string]string) (sasl.Module, []ui.Origin, error) {
@@ -99,7 +99,7 @@ func readClientSection(file, mechanism string, system map[string]string) (sasl.M
 	}
 	err = errors.New("the JAAS file has no KafkaClient section with a login module for this SASL mechanism")
 	if classes := strings.Join(others, " and "); classes != "" {
-		err = fmt.Errorf("%w, only %s; %s", err, classes, alternative(mechanism, classes))
+		err = fmt.Errorf("%w, only %s; %s", err, classes, authAdvice(mechanism, classes))
 	}
 	return sasl.Module{}, nil, err
 }

@@ -25,7 +25,7 @@ func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.Acces
 	lockout := l.ConfirmLockout(ctx, &ch, change, l.ConfiguredCaller)
 	if lockout != "" && cmdline.IsUnattended(l.Session, c) && !c.Bool("allow-lockout") {
 		return ops.Failed, &exit.Error{
-			Status: exit.Precondition, Text: lockout, Err: ops.ErrNotAgreed,
+			Status: exit.Precondition, Text: lockout, Err: ops.ErrNotApproved,
 			Advice: "first add another administrator with `kctl acl create --allow NAME --role admin`, or add " +
 				"--allow-lockout --yes",
 		}
@@ -36,10 +36,10 @@ func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.Acces
 // ConfiguredCaller returns the SASL user of the client's own settings. It is for brokers without an
 // authorizer, which do not report who the caller is. It returns nil for a delegation token, whose
 // owner is unknown.
-func (l *Client) ConfiguredCaller() *private.Asker {
-	settings, err := l.Props.Plain()
+func (l *Client) ConfiguredCaller() *private.Caller {
+	settings, err := l.Props.ResolveSettings()
 	if err != nil || strings.EqualFold(settings[dial.TokenAuth], "true") {
 		return nil
 	}
-	return &private.Asker{Principal: "User:" + settings[dial.Username]}
+	return &private.Caller{Principal: "User:" + settings[dial.Username]}
 }

@@ -32,7 +32,7 @@ var (
 )
 
 // javaClass keeps other text out of messages, since it may be a misplaced password.
-var javaClass = pattern.Lazy(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
+var javaClass = pattern.New(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
 
 func simpleName(class string) string { return class[strings.LastIndex(class, ".")+1:] }
 
@@ -63,10 +63,10 @@ func (p *Properties) checkClasses(mechanism, module string, incomplete error) er
 		p.warnf("%s; authenticating with the remaining client properties only", text)
 		return nil
 	}
-	return &exit.Error{Status: exit.Usage, Text: text, Advice: alternative(mechanism, strings.Join(classes, " "))}
+	return &exit.Error{Status: exit.Usage, Text: text, Advice: authAdvice(mechanism, strings.Join(classes, " "))}
 }
 
-func alternative(mechanism, classes string) string {
+func authAdvice(mechanism, classes string) string {
 	switch {
 	case mechanism == dial.IAM || strings.Contains(classes, "amazon.msk."):
 		return "remove the callback handler classes, and use sasl.mechanism=AWS_MSK_IAM and " +

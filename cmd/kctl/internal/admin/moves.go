@@ -22,8 +22,8 @@ func ThrottleFlag() cli.Flag {
 	}
 }
 
-// SayPlan writes each broker's load before and after a plan, and what is copied, to stderr.
-func SayPlan(s *ui.Session, p private.Plan, rate partitionops.Rate) {
+// PrintPlan writes each broker's load before and after a plan, and what is copied, to stderr.
+func PrintPlan(s *ui.Session, p private.RebalancePlan, rate partitionops.EffectiveThrottle) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tINCOMING")
@@ -33,22 +33,22 @@ func SayPlan(s *ui.Session, p private.Plan, rate partitionops.Rate) {
 	}
 	_ = w.Flush() // a Builder does not fail
 	fmt.Fprint(s.Stderr, table.String())
-	s.Say("%s", partitionops.Describe(p, rate))
+	s.Info("%s", partitionops.DescribePlan(p, rate))
 }
 
-// MoveBar shows the progress of moves: in place on a terminal, elsewhere as a line every ten
+// ReassignmentProgress shows the progress of moves: in place on a terminal, elsewhere as a line every ten
 // seconds.
-type MoveBar struct {
+type ReassignmentProgress struct {
 	s     *ui.Session
 	next  time.Time
 	total int64 // the most bytes that were left
 	shown bool
 }
 
-// NewMoveBar returns a progress bar for moves that copy the given number of bytes, which is 0 if
+// NewReassignmentProgress returns a progress bar for moves that copy the given number of bytes, which is 0 if
 // unknown.
-func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
-	b := &MoveBar{s: s, total: bytes, next: s.Now()}
+func NewReassignmentProgress(s *ui.Session, bytes int64) *ReassignmentProgress {
+	b := &ReassignmentProgress{s: s, total: bytes, next: s.Now()}
 	if !s.ErrTTY {
 		b.next = b.next.Add(2 * time.Second)
 	}
@@ -57,7 +57,7 @@ func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
 
 // Show redraws the progress bar if an update is due. Only then does it call bytesLeft, which asks
 // the brokers.
-func (b *MoveBar) Show(done, all int, bytesLeft func() (left int64, known bool)) {
+func (b *ReassignmentProgress) Show(done, all int, bytesLeft func() (left int64, known bool)) {
 	if b.s.Now().Before(b.next) {
 		return
 	}
@@ -78,7 +78,7 @@ func (b *MoveBar) Show(done, all int, bytesLeft func() (left int64, known bool))
 		line += ", " + humanize.Size(left) + " left"
 	}
 	if !b.s.ErrTTY {
-		b.s.Say("%s", line)
+		b.s.Info("%s", line)
 		b.next = b.s.Now().Add(10 * time.Second)
 		return
 	}
@@ -87,7 +87,7 @@ func (b *MoveBar) Show(done, all int, bytesLeft func() (left int64, known bool))
 }
 
 // End clears the bar from a terminal.
-func (b *MoveBar) End() {
+func (b *ReassignmentProgress) End() {
 	if b.shown {
 		fmt.Fprint(b.s.Stderr, "\r\x1b[K")
 	}

@@ -11,7 +11,7 @@ import (
 func TestTheBarCountsBytesWhereTheyAreKnown(t *testing.T) {
 	var out strings.Builder
 	now := time.Unix(0, 0)
-	bar := NewMoveBar(&ui.Session{Stderr: &out, Now: func() time.Time { return now }}, 1000)
+	bar := NewReassignmentProgress(&ui.Session{Stderr: &out, Now: func() time.Time { return now }}, 1000)
 	for _, c := range []struct {
 		left  int64
 		known bool

@@ -14,29 +14,29 @@ import (
 )
 
 // addOAuth adds the token, or the way to get one, configured as for Kafka's Java client or for librdkafka.
-func (p *Properties) addOAuth(login dial.Settings, jaas map[string]string) (err error) {
-	addRenamed(login, dial.ExtensionName, jaas, "extension_")
+func (p *Properties) addOAuth(auth dial.Settings, jaas map[string]string) (err error) {
+	addRenamed(auth, dial.ExtensionPrefix, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if login[dial.Token], err = p.resolveSecret(dial.Token, reference); login[dial.Token] == "" {
+		if auth[dial.Token], err = p.resolveSecret(dial.Token, reference); auth[dial.Token] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil
 	}
 	if p.Values[dial.TokenEndpoint] == "" {
-		addRenamed(login, dial.ClaimName, jaas, "unsecuredLoginStringClaim_")
+		addRenamed(auth, dial.ClaimPrefix, jaas, "unsecuredLoginStringClaim_")
 		return nil
 	}
 	secret, err := p.secret(dial.ClientSecret)
 	if err != nil {
 		return err
 	}
-	login[dial.TokenEndpoint] = p.Values[dial.TokenEndpoint]
-	login[dial.ClientID] = cmp.Or(p.Values[dial.ClientID], jaas["clientId"])
-	login[dial.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
-	login[dial.Scope] = cmp.Or(p.Values[dial.Scope], jaas["scope"])
+	auth[dial.TokenEndpoint] = p.Values[dial.TokenEndpoint]
+	auth[dial.ClientID] = cmp.Or(p.Values[dial.ClientID], jaas["clientId"])
+	auth[dial.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
+	auth[dial.Scope] = cmp.Or(p.Values[dial.Scope], jaas["scope"])
 	// As in Java, the issuer's trust store is named inside the JAAS line.
-	trust, err := (&Properties{Values: jaas, getenv: p.getenv, found: p.found}).plainTLS()
-	addRenamed(login, dial.OAuthPrefix, trust, "")
+	trust, err := (&Properties{Values: jaas, getenv: p.getenv, untrusted: p.untrusted}).resolveTLS()
+	addRenamed(auth, dial.OAuthPrefix, trust, "")
 	return err
 }
 
@@ -59,22 +59,22 @@ func (p *Properties) tokenReference() string {
 }
 
 // oauthBearer gets the first token at once, so that a failure shows here and not in the client's retries.
-func (p *Properties) oauthBearer(login dial.Settings) (sasl.Mechanism, error) {
-	if first := login[dial.Token]; first != "" {
-		return login.Bearer(p.storedTokens(first)), nil
+func (p *Properties) oauthBearer(auth dial.Settings) (sasl.Mechanism, error) {
+	if first := auth[dial.Token]; first != "" {
+		return auth.Bearer(p.storedTokens(first)), nil
 	}
-	tokens, err := login.Tokens()
+	tokens, err := auth.TokenSource()
 	if err != nil {
 		return nil, asUsage(err)
 	}
 	tokens = withAdvice(tokens)
 	_, err = tokens(context.Background())
-	return login.Bearer(tokens), err
+	return auth.Bearer(tokens), err
 }
 
 // storedTokens returns a source of OAuth tokens that reads the configured token again for each
 // login. If reading fails, the source keeps the last token, since the file may be a pipe.
-func (p *Properties) storedTokens(first string) dial.Tokens {
+func (p *Properties) storedTokens(first string) dial.TokenSource {
 	var last atomic.Pointer[string]
 	last.Store(&first)
 	return func(context.Context) (string, error) {
@@ -85,12 +85,12 @@ func (p *Properties) storedTokens(first string) dial.Tokens {
 	}
 }
 
-func withAdvice(tokens dial.Tokens) dial.Tokens {
+func withAdvice(tokens dial.TokenSource) dial.TokenSource {
 	return func(ctx context.Context) (string, error) {
 		token, err := tokens(ctx)
-		if refusal, ok := errors.AsType[*dial.RefusedError](err); ok {
+		if rejection, ok := errors.AsType[*dial.RejectedError](err); ok {
 			return "", &exit.Error{
-				Status: exit.Denied, Text: refusal.Error(),
+				Status: exit.Denied, Text: rejection.Error(),
 				Advice: "check the URL, the client id, the client secret and the scope",
 			}
 		}

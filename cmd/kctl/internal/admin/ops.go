@@ -41,15 +41,15 @@ func (l *Client) MatchingTopics(ctx context.Context, names []string, regex strin
 // TakeSnapshot surveys the cluster, and gives a failure its exit status and advice.
 func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	sn, err := l.Ops().Survey(ctx)
-	silence, ok := errors.AsType[*ops.NoAnswerError](err)
+	noResponse, ok := errors.AsType[*ops.NoResponseError](err)
 	if !ok {
 		return sn, err
 	}
 	sn.Split = l.split // Apache Kafka has told that much
-	if i := slices.IndexFunc(silence.Causes, exit.IsDenied); i >= 0 {
-		return sn, silence.Causes[i]
+	if i := slices.IndexFunc(noResponse.Causes, exit.IsDenied); i >= 0 {
+		return sn, noResponse.Causes[i]
 	}
-	err = errors.Join(silence.Causes...)
+	err = errors.Join(noResponse.Causes...)
 	return sn, &exit.Error{
 		Status: exit.Timeout, Text: "no broker returned the cluster status", Err: err,
 		Advice: cmp.Or(l.SecurityAdvice(err), "check that a Karst broker is running at that address; `kctl check "+
@@ -57,10 +57,10 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	}
 }
 
-// SayStore prints a one-line status of tiering and backups, if the cluster has an object store.
-func (l *Client) SayStore(s *health.Snapshot) {
+// PrintStoreStatus prints a one-line status of tiering and backups, if the cluster has an object store.
+func (l *Client) PrintStoreStatus(s *health.Snapshot) {
 	if line := s.Archive.Summary(s.Taken); line != "" {
-		l.Session.Say("%s", line)
+		l.Session.Info("%s", line)
 	}
 }
 
@@ -72,14 +72,14 @@ func (l *Client) RequireBrokers(ctx context.Context, ids ...int32) error {
 		return err
 	}
 	sn, _ := l.Optionally().Survey(ctx) // Apache Kafka shows only its live brokers
-	if i := slices.IndexFunc(ids, func(id int32) bool { return !sn.Registered(id) }); i >= 0 {
-		return UnknownBroker(ids[i])
+	if i := slices.IndexFunc(ids, func(id int32) bool { return !sn.IsRegistered(id) }); i >= 0 {
+		return UnknownBrokerError(ids[i])
 	}
 	return nil
 }
 
-// UnknownBroker is the error for an id that names no broker.
-func UnknownBroker(id int32) error {
+// UnknownBrokerError is the error for an id that names no broker.
+func UnknownBrokerError(id int32) error {
 	return &exit.Error{
 		Status: exit.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id),
 		Advice: "run `kctl cluster members` to list the brokers",

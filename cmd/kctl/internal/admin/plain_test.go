@@ -23,7 +23,7 @@ func TestPlainSettingsNameNoFile(t *testing.T) {
 			},
 			dial.Settings{
 				dial.Protocol: "SASL_SSL", dial.Mechanism: "SCRAM-SHA-512", dial.Username: "u", dial.Password: "p",
-				dial.Trusted: ca.CertPEM, dial.Chain: me.CertPEM, dial.Key: me.KeyPEM, dial.HostCheck: dial.NoHostCheck,
+				dial.TrustedCAs: ca.CertPEM, dial.Chain: me.CertPEM, dial.Key: me.KeyPEM, dial.HostCheck: dial.NoHostCheck,
 			},
 		},
 		{
@@ -42,12 +42,12 @@ func TestPlainSettingsNameNoFile(t *testing.T) {
 			},
 			dial.Settings{
 				dial.Protocol: "SASL_PLAINTEXT", dial.Mechanism: "OAUTHBEARER", dial.TokenEndpoint: "https://127.0.0.1:1",
-				dial.ClientID: "c", dial.ClientSecret: "of SECRET", dial.ExtensionName + "pool": "p",
-				dial.OAuthPrefix + dial.Trusted: ca.CertPEM,
+				dial.ClientID: "c", dial.ClientSecret: "of SECRET", dial.ExtensionPrefix + "pool": "p",
+				dial.OAuthPrefix + dial.TrustedCAs: ca.CertPEM,
 			},
 		},
 	} {
-		got, err := (&Properties{Values: tt.given, getenv: func(name string) string { return "of " + name }}).Plain()
+		got, err := (&Properties{Values: tt.given, getenv: func(name string) string { return "of " + name }}).ResolveSettings()
 		if diff := cmp.Diff(tt.want, got); err != nil || diff != "" {
 			t.Fatal(err, diff)
 		}

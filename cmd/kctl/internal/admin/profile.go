@@ -29,11 +29,11 @@ type Profile struct {
 	Properties map[string]string `yaml:"properties,omitempty"`
 	File       string            `yaml:"-"` // where it stands
 	Name       string            `yaml:"-"`
-	Found      FoundFile         `yaml:"-"` // File, unless the user has named or trusts it
+	Untrusted  UntrustedFile     `yaml:"-"` // File, unless the user has named or trusts it
 }
 
-// UserProfiles returns the path of the user's file of profiles, to which changes are written.
-func UserProfiles(s *ui.Session) (string, error) {
+// UserProfilesPath returns the path of the user's file of profiles, to which changes are written.
+func UserProfilesPath(s *ui.Session) (string, error) {
 	if f := s.Getenv("KCTL_CONFIG"); f != "" {
 		return f, nil
 	}
@@ -47,17 +47,17 @@ func UserProfiles(s *ui.Session) (string, error) {
 	return filepath.Join(home, ".config", "kctl", "config.yaml"), nil
 }
 
-// ProjectProfiles returns the nearest .kctl.yaml from here up to the root of the git tree, or "".
+// ProjectProfilesPath returns the nearest .kctl.yaml from here up to the root of the git tree, or "".
 // It passes over those of other system users, who can write to a parent directory such as /tmp.
-func ProjectProfiles(s *ui.Session) string {
+func ProjectProfilesPath(s *ui.Session) string {
 	dir, err := os.Getwd()
 	for err == nil {
 		file := filepath.Join(dir, ".kctl.yaml")
 		if _, err := os.Stat(file); err == nil {
-			if !owner.IsForeign(file) || isTrusted(s, file) {
+			if !owner.OwnedByOtherUser(file) || isTrusted(s, file) {
 				return file
 			}
-			s.WarnOnce("ignoring %s because it is owned by another user; %s", file, FoundFile(file).howToTrust())
+			s.WarnOnce("ignoring %s because it is owned by another user; %s", file, UntrustedFile(file).howToTrust())
 		}
 		if _, err := os.Stat(filepath.Join(dir, ".git")); err == nil || filepath.Dir(dir) == dir {
 			return ""
@@ -77,11 +77,11 @@ func ReadProfiles(path string) (*Profiles, error) {
 		return nil, exit.Usagef("%s", err)
 	}
 	if b, err = textfile.Decode(b); err != nil {
-		return nil, ui.BadInput(path, err)
+		return nil, ui.InputError(path, err)
 	}
 	documents, err := textfile.YAML[Profiles](b)
 	if err != nil {
-		return nil, ui.BadInput(path, err)
+		return nil, ui.InputError(path, err)
 	}
 	if len(documents) > 1 {
 		return nil, exit.Usagef("%s contains %d YAML documents; put all profiles in a single document", path, len(documents))
@@ -122,10 +122,10 @@ func FindProfile(s *ui.Session, name string) (Profile, error) { return findProfi
 
 func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) {
 	var files []string
-	if f := ProjectProfiles(s); f != "" {
+	if f := ProjectProfilesPath(s); f != "" {
 		files = append(files, f)
 	}
-	if f, err := UserProfiles(s); err == nil {
+	if f, err := UserProfilesPath(s); err == nil {
 		files = append(files, f)
 	}
 	for _, f := range files {
@@ -139,8 +139,8 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 		if found, ok := p.Profiles[cmp.Or(name, p.Current)]; ok {
 			found.Name, found.File = cmp.Or(name, p.Current), f
 			if p != edited && !isTrusted(s, f) {
-				found.Found = FoundFile(f)
-				WarnIfHidden(s, f, name, found.Name)
+				found.Untrusted = UntrustedFile(f)
+				WarnIfShadowed(s, f, name, found.Name)
 			}
 			return found, nil
 		}
@@ -152,10 +152,10 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 	return Profile{}, nil
 }
 
-// WarnIfHidden warns if the user has a profile of one of the names, for which a project's file
+// WarnIfShadowed warns if the user has a profile of one of the names, for which a project's file
 // answers instead. The empty name stands for the current profile.
-func WarnIfHidden(s *ui.Session, project string, names ...string) {
-	file, _ := UserProfiles(s) // a path that is empty has no profiles
+func WarnIfShadowed(s *ui.Session, project string, names ...string) {
+	file, _ := UserProfilesPath(s) // a path that is empty has no profiles
 	own, err := ReadProfiles(file)
 	if err != nil || isTrusted(s, project) {
 		return
@@ -163,7 +163,7 @@ func WarnIfHidden(s *ui.Session, project string, names ...string) {
 	for _, name := range names {
 		name = cmp.Or(name, own.Current)
 		if _, hidden := own.Profiles[name]; hidden {
-			s.WarnOnce("%s overrides your own profile %s; %s", project, name, FoundFile(project).howToTrust())
+			s.WarnOnce("%s overrides your own profile %s; %s", project, name, UntrustedFile(project).howToTrust())
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Properties struct {
 	interrupt <-chan struct{}
 	profile   Profile                // where some of them come from
 	file      map[string]string      // those of --command-config
-	found     FoundFile              // steers the connection
+	untrusted UntrustedFile          // steers the connection
 	origins   map[string][]ui.Origin // of the values that are not the profile's
 	session   *ui.Session            // gets the warnings; may be nil
 }
@@ -108,7 +108,7 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 		return nil, nil, err
 	}
 	d := newDialer(timeout, secure)
-	connect := dial.Settings(p.Values).WaitOutLimit(d.dial, func() { d.limited.Store(true) })
+	connect := dial.Settings(p.Values).RetryOnRateLimit(d.dial, func() { d.rateLimited.Store(true) })
 	return append(append(opts, sasl...), kgo.Dialer(connect)), d, nil
 }
 
@@ -118,37 +118,37 @@ func (p *Properties) protocol() string { return dial.Settings(p.Values).Security
 
 // NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
 func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
-	found FoundFile,
+	found UntrustedFile,
 ) *Properties {
 	normalize(values)
 	return &Properties{
 		Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins,
-		found: found, session: s,
+		untrusted: found, session: s,
 	}
 }
 
-// Plain returns the security protocol and the TLS and SASL settings as literal values that a broker
+// ResolveSettings returns the security protocol and the TLS and SASL settings as literal values that a broker
 // can use. It reads the key stores, JAAS text, files and environment variables that the properties
 // refer to. The result has no bootstrap address.
-func (p *Properties) Plain() (dial.Settings, error) {
+func (p *Properties) ResolveSettings() (dial.Settings, error) {
 	plain := dial.Settings{dial.Protocol: p.protocol()}
-	withTLS, withSASL, err := plain.Layers()
+	withTLS, withSASL, err := plain.UsesTLSAndSASL()
 	if err != nil {
 		return nil, asUsage(err)
 	}
 	if withTLS {
-		secure, err := p.plainTLS()
+		secure, err := p.resolveTLS()
 		if err != nil {
 			return nil, err
 		}
 		maps.Copy(plain, secure)
 	}
 	if withSASL {
-		login, err := p.plainLogin()
+		auth, err := p.resolveSASL()
 		if err != nil {
 			return nil, err
 		}
-		maps.Copy(plain, login)
+		maps.Copy(plain, auth)
 	}
 	maps.DeleteFunc(plain, func(_, value string) bool { return value == "" })
 	return plain, nil
@@ -163,7 +163,7 @@ func asUsage(err error) error {
 
 // security returns the TLS settings, if any, and the SASL option.
 func (p *Properties) security() (secure *tls.Config, _ []kgo.Opt, _ error) {
-	withTLS, withSASL, err := dial.Settings(p.Values).Layers()
+	withTLS, withSASL, err := dial.Settings(p.Values).UsesTLSAndSASL()
 	if err != nil {
 		return nil, nil, asUsage(err)
 	}
@@ -180,27 +180,27 @@ func (p *Properties) security() (secure *tls.Config, _ []kgo.Opt, _ error) {
 }
 
 func (p *Properties) sasl() (kgo.Opt, error) {
-	login, err := p.plainLogin()
+	auth, err := p.resolveSASL()
 	if err != nil {
 		return nil, err
 	}
-	switch login[dial.Mechanism] {
+	switch auth[dial.Mechanism] {
 	case dial.IAM:
-		m, err := p.iam(login)
+		m, err := p.iam(auth)
 		return kgo.SASL(m), err
 	case "OAUTHBEARER":
-		m, err := p.oauthBearer(login)
+		m, err := p.oauthBearer(auth)
 		return kgo.SASL(m), err
 	}
-	m, err := login.SASL()
+	m, err := auth.SASL()
 	return kgo.SASL(m), asUsage(err)
 }
 
-// plainLogin gathers the login from the sasl.* properties and from JAAS, and checks it.
-func (p *Properties) plainLogin() (dial.Settings, error) {
+// resolveSASL gathers the login from the sasl.* properties and from JAAS, and checks it.
+func (p *Properties) resolveSASL() (dial.Settings, error) {
 	mechanism := strings.ToUpper(p.Values[dial.Mechanism])
-	login := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
-	if err := login.CheckMechanism(); err != nil {
+	auth := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
+	if err := auth.CheckMechanism(); err != nil {
 		return nil, asUsage(err)
 	}
 	user, err := p.secret("sasl.username")
@@ -226,24 +226,24 @@ func (p *Properties) plainLogin() (dial.Settings, error) {
 	}
 	switch mechanism {
 	case "OAUTHBEARER":
-		err = p.addOAuth(login, jaas.Options)
+		err = p.addOAuth(auth, jaas.Options)
 	case dial.IAM:
-		login[dial.Username], login[dial.Password] = user, password
-		err = p.addIAM(login, jaas.Options)
+		auth[dial.Username], auth[dial.Password] = user, password
+		err = p.addIAM(auth, jaas.Options)
 	default:
 		user, password = cmp.Or(user, jaas.Options["username"]), cmp.Or(password, jaas.Options["password"])
 		if line != "" && (user == "" || password == "") {
 			return nil, p.checkClasses(mechanism, jaas.Class,
 				exit.Usagef("sasl.jaas.config requires both username=... and password=..."))
 		}
-		login[dial.Username], login[dial.Password] = user, password
-		login[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas.Options["tokenauth"])
+		auth[dial.Username], auth[dial.Password] = user, password
+		auth[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas.Options["tokenauth"])
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, err = login.SASL()
-	return login, p.checkClasses(mechanism, jaas.Class, asUsage(err))
+	_, err = auth.SASL()
+	return auth, p.checkClasses(mechanism, jaas.Class, asUsage(err))
 }
 
 // needsJAASFile reports whether the login for a mechanism must be looked up in the JVM's JAAS
@@ -281,7 +281,7 @@ func (p *Properties) resolveSecret(name, v string) (string, error) {
 		return strings.TrimRight(string(b), "\r\n"), nil
 	}
 	if env, ok := strings.CutPrefix(v, "env:"); ok {
-		if err := p.admit(name, ui.FromVariable(env)); err != nil {
+		if err := p.checkSecret(name, ui.FromVariable(env)); err != nil {
 			return "", err
 		}
 		if v = p.getenv(env); v == "" {

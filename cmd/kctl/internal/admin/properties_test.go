@@ -137,8 +137,8 @@ func TestTrustedAuthoritiesHaveTheMeaningOfTheirClient(t *testing.T) {
 		{"ssl.ca.location", dir, 1},
 		{"ssl.truststore.location", "../../../../security/certs/testdata/java/chain.p12", 1},
 	} {
-		s, err := (&Properties{Values: map[string]string{c.name: c.value, "ssl.truststore.password": "secret"}}).plainTLS()
-		if n := strings.Count(s[dial.Trusted], "BEGIN"); err != nil || n != c.certificates {
+		s, err := (&Properties{Values: map[string]string{c.name: c.value, "ssl.truststore.password": "secret"}}).resolveTLS()
+		if n := strings.Count(s[dial.TrustedCAs], "BEGIN"); err != nil || n != c.certificates {
 			t.Errorf("%s=%s: %d certificates, %v", c.name, c.value, n, err)
 		}
 	}

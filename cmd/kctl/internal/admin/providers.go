@@ -46,14 +46,14 @@ func resolveProviders(s *ui.Session, values map[string]string) error {
 			return s.ReadText(file)
 		},
 	}
-	if s.Provided == nil {
-		s.Provided = map[string][]ui.Origin{}
+	if s.ProviderOrigins == nil {
+		s.ProviderOrigins = map[string][]ui.Origin{}
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if _, used := ClientProperties[name]; !used && !strings.HasPrefix(name, "group.") && name != "transactional.id" {
 			continue
 		}
-		read = s.Provided[name]
+		read = s.ProviderOrigins[name]
 		result, err := r.Resolve(values[name])
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -63,7 +63,7 @@ func resolveProviders(s *ui.Session, values map[string]string) error {
 				"name verification",
 				name, dial.NoHostCheck)
 		}
-		values[name], s.Provided[name] = result.Value, read
+		values[name], s.ProviderOrigins[name] = result.Value, read
 	}
 	return nil
 }

@@ -30,5 +30,5 @@ func (l *Client) Registry(c *cli.Context) (*schemaops.Client, error) {
 	if u, err := url.Parse(address); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, exit.Usagef("--registry: expected a URL such as http://localhost:8081") // err would quote the password
 	}
-	return schemaops.AtURL(address, &http.Client{Timeout: l.Timeout}), nil
+	return schemaops.NewHTTP(address, &http.Client{Timeout: l.Timeout}), nil
 }

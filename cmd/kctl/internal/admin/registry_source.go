@@ -22,7 +22,7 @@ import (
 const (
 	registryPrefix = "schema.registry."
 	registryURL    = "url"
-	basicLogin     = "basic.auth.user.info"
+	basicUserInfo  = "basic.auth.user.info"
 	basicSource    = "basic.auth.credentials.source"
 	bearerToken    = "bearer.auth.token"
 	bearerSource   = "bearer.auth.credentials.source"
@@ -43,7 +43,7 @@ func isTLSProperty(name string) bool {
 func registryProperty(written string) (name string, known bool) {
 	name = PropertyName(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(written)), registryPrefix))
 	return name, isTLSProperty(name) || bearerHeaders[name] != "" ||
-		slices.Contains([]string{registryURL, basicLogin, basicSource, bearerToken, bearerSource}, name)
+		slices.Contains([]string{registryURL, basicUserInfo, basicSource, bearerToken, bearerSource}, name)
 }
 
 // RegistrySource returns the address and the login of another schema registry. In order of rising
@@ -61,9 +61,9 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 		name, known := registryProperty(key)
 		if !ok || !known { // the text may be a password
 			return from, exit.Usagef("-c: expected KEY=VALUE, where KEY is %s, %s or an ssl.* property",
-				basicLogin, bearerToken)
+				basicUserInfo, bearerToken)
 		}
-		if (name == basicLogin || ops.LooksSecret(name)) && !isReference(value) {
+		if (name == basicUserInfo || ops.LooksSecret(name)) && !isReference(value) {
 			s.Warn("a password on the command line is visible to other users of this machine; use %s=@FILE or "+
 				"%[1]s=env:NAME", name)
 		}
@@ -75,10 +75,10 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 // registryAt returns the source for a list of URLs. It reads each file once: it may be a pipe.
 func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
 	p.Values[dial.Protocol] = "SSL"
-	basic, basicErr := p.secret(basicLogin)
+	basic, basicErr := p.secret(basicUserInfo)
 	token, tokenErr := p.secret(bearerToken)
 	secure, tlsErr := p.TLSConfig()
-	err := cmp.Or(basicErr, tokenErr, RefuseEmpty(p.Values), tlsErr)
+	err := cmp.Or(basicErr, tokenErr, CheckEmptyProperties(p.Values), tlsErr)
 	if err != nil {
 		return from, err
 	}
@@ -90,7 +90,7 @@ func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
 		if at.URL.Scheme == "http" && slices.ContainsFunc(slices.Collect(maps.Keys(p.Values)), isTLSProperty) {
 			return from, exit.Usagef("the ssl.* properties require an https:// URL")
 		}
-		at.Login, err = p.registryLogin(basic, token, at.URL.User)
+		at.AuthHeader, err = p.registryAuthHeader(basic, token, at.URL.User)
 		at.URL.User, at.TLS = nil, secure
 		if err != nil || !more {
 			return from, err
@@ -110,9 +110,9 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	lines, err := ClientLines(string(text))
+	lines, err := ParseClientLines(string(text))
 	if err != nil {
-		return nil, ui.BadInput(file, err)
+		return nil, ui.InputError(file, err)
 	}
 	all := map[string]string{}
 	for _, l := range append(DefaultProviders(lines), lines...) {
@@ -128,7 +128,7 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 		result, err := resolver.Resolve(all[written])
 		switch {
 		case err != nil:
-			return nil, ui.BadInput(file, fmt.Errorf("%s: %w", written, err))
+			return nil, ui.InputError(file, fmt.Errorf("%s: %w", written, err))
 		case len(result.Secrets) > 0 && strings.TrimSpace(result.Value) == "":
 			return nil, exit.Usagef("%s: %s: the config provider reference resolves to an empty string", file, written)
 		case holdsMisplacedSecret(name, result.Value):
@@ -155,29 +155,29 @@ func parseRegistryURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-func (p *Properties) registryLogin(basic, token string, inURL *url.Userinfo) (http.Header, error) {
+func (p *Properties) registryAuthHeader(basic, token string, inURL *url.Userinfo) (http.Header, error) {
 	if inURL != nil {
 		password, _ := inURL.Password()
 		basic = inURL.Username() + ":" + password
 	}
-	login := http.Header{}
+	auth := http.Header{}
 	switch source := cmp.Or(p.Values[bearerSource], p.Values[basicSource], "URL"); {
 	case basic != "" && token != "":
 		return nil, exit.Usagef("specify either a password or a token for the source registry, not both")
 	case token != "":
-		login.Set("Authorization", "Bearer "+token)
+		auth.Set("Authorization", "Bearer "+token)
 		for name, header := range bearerHeaders {
 			if value := p.Values[name]; value != "" {
-				login.Set(header, value)
+				auth.Set(header, value)
 			}
 		}
 	case strings.Contains(basic, ":"):
-		login.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(basic)))
+		auth.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(basic)))
 	case basic != "":
-		return nil, exit.Usagef("%s: expected USER:PASSWORD", basicLogin)
+		return nil, exit.Usagef("%s: expected USER:PASSWORD", basicUserInfo)
 	case source != "URL":
 		return nil, exit.Usagef("the credentials source %.24s does not provide any credentials; set %s or %s",
-			source, basicLogin, bearerToken)
+			source, basicUserInfo, bearerToken)
 	}
-	return login, nil
+	return auth, nil
 }

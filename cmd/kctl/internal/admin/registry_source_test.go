@@ -42,10 +42,10 @@ func TestTheLoginOfARegistry(t *testing.T) {
 		from, err := RegistrySource(s, certstest.File(t, tt.file), strings.Fields(tt.pairs), tt.address)
 		got := fmt.Sprint(err, warnings)
 		if err == nil {
-			got = fmt.Sprint(from.URL, from.Login, from.TLS.RootCAs != nil, warnings)
+			got = fmt.Sprint(from.URL, from.AuthHeader, from.TLS.RootCAs != nil, warnings)
 		}
 		if err == nil && from.Next != nil {
-			got += fmt.Sprint(" then ", from.Next.URL, from.Next.Login)
+			got += fmt.Sprint(" then ", from.Next.URL, from.Next.AuthHeader)
 		}
 		if !strings.Contains(got, tt.want) || strings.Contains(got, "canary") {
 			t.Errorf("%+v: %s", tt, got)

@@ -15,16 +15,16 @@ import (
 
 // Target is the cluster that a command acts on.
 type Target struct {
-	Seeds []string
-	From  string // what has named them, in words
+	Seeds  []string
+	Source string // what has named them, in words
 	// Profile is the chosen profile, unless the seeds are not its own.
 	Profile Profile
-	// steeredBy is the found file that has given the seeds, or a setting of TLS or SASL.
-	steeredBy FoundFile
+	// untrusted is the found file that has given the seeds, or a setting of TLS or SASL.
+	untrusted UntrustedFile
 }
 
 func (t Target) String() string {
-	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.From)
+	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.Source)
 }
 
 // ChooseTarget settles flags, variables, client properties and the profile. It warns if the
@@ -59,11 +59,11 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 			chosen = profile
 		}
 	}
-	t, own := Target{Seeds: dial.Seeds(chosen.seeds), From: chosen.name}, dial.Seeds(profile.seeds)
+	t, own := Target{Seeds: dial.Seeds(chosen.seeds), Source: chosen.name}, dial.Seeds(profile.seeds)
 	// Under one of librdkafka's names, the profile's address counts as the property's.
 	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil
 	if ofProfile || p.profileSetsSecurity() {
-		t.steeredBy = p.profile.Found
+		t.untrusted = p.profile.Untrusted
 	}
 	switch {
 	case len(t.Seeds) == 0:
@@ -72,7 +72,7 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 		t.Profile = p.profile
 	case chosen.unseen:
 		s.WarnOnce("%s overrides %s, so commands are sent to %s; to use the profile, unset %[1]s or specify --profile",
-			t.From, profile.name, chosen.seeds)
+			t.Source, profile.name, chosen.seeds)
 	}
 	return t, nil
 }

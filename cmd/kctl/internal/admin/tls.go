@@ -22,7 +22,7 @@ import (
 
 // TLSConfig builds the client's TLS settings from the ssl.* properties.
 func (p *Properties) TLSConfig() (*tls.Config, error) {
-	plain, err := p.plainTLS()
+	plain, err := p.resolveTLS()
 	if err != nil {
 		return nil, err
 	}
@@ -30,8 +30,8 @@ func (p *Properties) TLSConfig() (*tls.Config, error) {
 	return c, asUsage(err)
 }
 
-// plainTLS reads the stores that the ssl.* properties name.
-func (p *Properties) plainTLS() (dial.Settings, error) {
+// resolveTLS reads the stores that the ssl.* properties name.
+func (p *Properties) resolveTLS() (dial.Settings, error) {
 	for _, kind := range []string{"ssl.truststore.type", "ssl.keystore.type"} {
 		if t := p.Values[kind]; !slices.Contains([]string{"", "PEM", "JKS", "PKCS12"}, strings.ToUpper(t)) {
 			return nil, exit.Usagef("%s=%s: expected PEM, JKS or PKCS12", kind, t)
@@ -60,7 +60,7 @@ func (p *Properties) addTrustStore(s dial.Settings) error {
 	if warning != "" {
 		p.warnf("%s: %s", from, warning)
 	}
-	s.Trust(authorities)
+	s.AddTrustedCAs(authorities)
 	return nil
 }
 
@@ -82,7 +82,7 @@ func (p *Properties) addCertificate(s dial.Settings) error {
 	if err != nil {
 		return storeError(from, err, "set the passwords in ssl.keystore.password and ssl.key.password")
 	}
-	return asUsage(s.Present(pair))
+	return asUsage(s.SetClientCertificate(pair))
 }
 
 func storeError(property string, err error, passwordHint string) error {
@@ -146,7 +146,7 @@ func (p *Properties) readCALocation(path string) (all []byte, _ error) {
 func (l *Client) SecurityAdvice(err error) string {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
-	case errors.Is(err, dial.LimitError{}):
+	case errors.Is(err, dial.RateLimitError{}):
 		return "run the command again; if the error persists, look for clients that reconnect too often, or use a " +
 			"larger MSK broker size"
 	case errors.Is(err, dial.ErrNoRegion):

@@ -15,20 +15,20 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-// FoundFile is the path of a .kctl.yaml that kctl has found, and that the user has not declared
+// UntrustedFile is the path of a .kctl.yaml that kctl has found, and that the user has not declared
 // trusted. It is empty where no such file has a say.
 //
 // The file may have come with a cloned repository. It can choose the address, turn TLS off, and name
 // any file or variable as the password. So a connection that it steers gets only the secrets in its
-// own directory. Every kind of login asks Admit at the place where it takes a secret, so a secret
+// own directory. Every kind of login asks CheckSecret at the place where it takes a secret, so a secret
 // that is set but not used stops nothing. Trust stores and the passwords of stores need no
 // admission, because no peer learns them.
-type FoundFile string
+type UntrustedFile string
 
-// Admit returns an error unless a connection that f steers may use a secret with these origins.
-func (f FoundFile) Admit(secret string, origins ...ui.Origin) error {
+// CheckSecret returns an error unless a connection that f steers may use a secret with these origins.
+func (f UntrustedFile) CheckSecret(secret string, origins ...ui.Origin) error {
 	for _, o := range origins {
-		if f != "" && (!o.IsFile || !f.holds(o.Name)) {
+		if f != "" && (!o.IsFile || !f.contains(o.Name)) {
 			return &exit.Error{
 				Status: exit.Usage, Advice: f.howToTrust(),
 				Text: fmt.Sprintf("the untrusted file %s configures this connection, so secrets must be stored in "+
@@ -39,13 +39,13 @@ func (f FoundFile) Admit(secret string, origins ...ui.Origin) error {
 	return nil
 }
 
-func (f FoundFile) howToTrust() string {
-	return "if you trust the file, set KCTL_TRUST=" + humanize.ShellWord(string(f))
+func (f UntrustedFile) howToTrust() string {
+	return "if you trust the file, set KCTL_TRUST=" + humanize.ShellQuote(string(f))
 }
 
-// holds reports whether a path leads to a file in f's directory or below. That excludes .git, where
+// contains reports whether a path leads to a file in f's directory or below. That excludes .git, where
 // git keeps the user's access tokens.
-func (f FoundFile) holds(path string) bool {
+func (f UntrustedFile) contains(path string) bool {
 	if !filepath.IsAbs(path) {
 		here, err := os.Getwd()
 		if err != nil {
@@ -62,7 +62,7 @@ func (f FoundFile) holds(path string) bool {
 
 // isTrusted reports whether the user has named a file, in KCTL_TRUST or as the user's own profiles.
 func isTrusted(s *ui.Session, file string) bool {
-	own, _ := UserProfiles(s) // there may be none
+	own, _ := UserProfilesPath(s) // there may be none
 	info, err := os.Stat(file)
 	return err == nil && slices.ContainsFunc(append(filepath.SplitList(s.Getenv("KCTL_TRUST")), own),
 		func(named string) bool {
@@ -71,14 +71,14 @@ func isTrusted(s *ui.Session, file string) bool {
 		})
 }
 
-// SteeredBy returns the found file that steers a command's connection, without connecting.
-func SteeredBy(s *ui.Session, c *cli.Context) (FoundFile, error) {
+// UntrustedFileInUse returns the found file that steers a command's connection, without connecting.
+func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
 	p, err := LoadProperties(s, c)
 	if err != nil {
 		return "", err
 	}
 	t, err := ChooseTarget(s, c, p)
-	return t.steeredBy, err
+	return t.untrusted, err
 }
 
 // profileSetsSecurity reports whether a setting of TLS or SASL comes from the profile. Such a
@@ -97,25 +97,25 @@ func (p *Properties) literal(name string) (string, error) {
 	if p.Values[name] == "" {
 		return "", nil
 	}
-	if err := p.admit(name, p.origins[name]...); err != nil {
+	if err := p.checkSecret(name, p.origins[name]...); err != nil {
 		return "", err
 	}
 	return p.Values[name], nil
 }
 
-// admit is Admit for a property. It lets pass those that only serve to check the broker, or to open
+// checkSecret is CheckSecret for a property. It lets pass those that only serve to check the broker, or to open
 // a key store.
-func (p *Properties) admit(name string, origins ...ui.Origin) error {
+func (p *Properties) checkSecret(name string, origins ...ui.Origin) error {
 	if slices.Contains(trustProperties, name) || strings.HasPrefix(name, "ssl.") && strings.HasSuffix(name, ".password") {
 		return nil
 	}
-	return p.found.Admit(name, origins...)
+	return p.untrusted.CheckSecret(name, origins...)
 }
 
 // readFile reads the file that a property names.
 func (p *Properties) readFile(name, file string) ([]byte, error) {
 	if _, err := os.Stat(file); err == nil { // otherwise the read says what is wrong
-		if err := p.admit(name, ui.FromFile(file)); err != nil {
+		if err := p.checkSecret(name, ui.FromFile(file)); err != nil {
 			return nil, err
 		}
 	}

@@ -10,17 +10,17 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	kctltest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// settle is a command that prepares a connection with its secrets, and opens none.
-var settle = kctltest.Tree(func(s *ui.Session) *cli.Command {
+// resolveOnly is a command that prepares a connection with its secrets, and opens none.
+var resolveOnly = clitest.Tree(func(s *ui.Session) *cli.Command {
 	return &cli.Command{Name: "settle", Flags: Flags(), Action: func(c *cli.Context) error {
 		l, err := clientFromFlags(s, c)
 		if err == nil {
-			s.Say("%s", l.Where)
+			s.Info("%s", l.ClusterLabel)
 		}
 		return err
 	}}
@@ -107,13 +107,13 @@ func TestAFoundFileGetsOnlyTheSecretsOfItsProject(t *testing.T) {
 		env := enterProject(t, tt.profile)
 		name, value, _ := strings.Cut(tt.variable, "=")
 		env[name], env["KCTL_TRUST"] = value, "pw"
-		_, said, status := settle.Run(t, env, "settle "+tt.flags)
+		_, said, status := resolveOnly.Run(t, env, "settle "+tt.flags)
 		refused := status == exit.Usage && strings.Contains(said, "KCTL_TRUST=") && strings.Contains(said, tt.refused)
 		if tt.refused == "" && status != exit.OK || tt.refused != "" && !refused || strings.Contains(said, "hunter2") {
 			t.Errorf("%+v: status %d: %s", tt, status, said)
 		}
 		env["KCTL_TRUST"] += string(filepath.ListSeparator) + env["HOME"] + "/p/.kctl.yaml"
-		if _, said, _ := settle.Run(t, env, "settle "+tt.flags); strings.Contains(said, "KCTL_TRUST") {
+		if _, said, _ := resolveOnly.Run(t, env, "settle "+tt.flags); strings.Contains(said, "KCTL_TRUST") {
 			t.Errorf("%+v, trusted: %s", tt, said)
 		}
 	}
@@ -128,7 +128,7 @@ func TestAFoundFileHidesNoProfileSilently(t *testing.T) {
 		t.Fatal(err)
 	}
 	for flags, want := range map[string]int{"": 2, "--profile prod": 1, "--profile dev": 0} {
-		if _, said, _ := settle.Run(t, env, "settle "+flags); strings.Count(said, "overrides your own profile") != want {
+		if _, said, _ := resolveOnly.Run(t, env, "settle "+flags); strings.Count(said, "overrides your own profile") != want {
 			t.Errorf("%q: %s", flags, said)
 		}
 	}
@@ -142,7 +142,7 @@ func TestAnotherUsersFileIsIgnoredUnlessTrusted(t *testing.T) {
 	}
 	for trust, ignored := range map[string]bool{"": true, ".kctl.yaml": false} {
 		env["KCTL_TRUST"] = trust
-		_, said, _ := settle.Run(t, env, "settle")
+		_, said, _ := resolveOnly.Run(t, env, "settle")
 		if strings.Contains(said, "another user") != ignored || strings.Contains(said, "project.invalid") == ignored {
 			t.Errorf("KCTL_TRUST=%s: %s", trust, said)
 		}

@@ -22,7 +22,7 @@ type step struct {
 	resource, action, key string
 	from, to              *string
 	status                string
-	part                  *part // makes the change
+	stage                 *stage // makes the change
 }
 
 func stepColumns() []output.Column[step] {
@@ -82,13 +82,13 @@ const manifestHelp = "Creates and updates topics, settings, users, ACLs and quot
 
 // Command is `kctl apply`.
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:  "apply",
 		Usage: "apply topics, settings, users, ACLs and quotas from manifest files",
 		Description: cmdline.Describe(manifestHelp,
 			"kctl apply -f cluster.yaml --dry-run",
 			"kctl apply -f cluster.yaml --prune"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{
 				Name: "file", Aliases: []string{"f"},
 				Usage: "`FILE`: manifest file, directory to search recursively for .yaml, .yml and .json files, or - " +
@@ -101,7 +101,7 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with status 11 if a dry run finds changes to make"},
 			admin.LockoutFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, stepColumns(), apply),
+		Action: output.ListAction(s, stepColumns(), apply),
 	})
 }
 
@@ -128,29 +128,29 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 			return nil, err
 		}
 	}
-	if err := exit.AllOf(p.planTopicsAndSettings(), p.planQuotas(), p.planAccess()); err != nil {
-		return nil, exit.AllOf(p.missing, err)
+	if err := exit.Join(p.planTopicsAndSettings(), p.planQuotas(), p.planAccess()); err != nil {
+		return nil, exit.Join(p.missing, err)
 	}
 	if p.prune && p.surplus == nil {
 		p.warnOfUnmentioned()
 	}
 	if len(p.steps) == 0 {
-		s.Say("nothing to change")
+		s.Info("nothing to change")
 		return nil, nil
 	}
 	var status string
-	if len(p.parts) > 0 {
+	if len(p.stages) > 0 {
 		status, err = l.RunAccessChange(c, p.change(c.Bool("no-wait")), p.accessChange)
 	}
-	err = exit.AllOf(p.missing, err)
+	err = exit.Join(p.missing, err)
 	for i, s := range p.steps {
-		p.steps[i].status = s.part.statusOf(s)
+		p.steps[i].status = s.stage.statusOf(s)
 		if p.steps[i].status == ops.Failed {
-			err = cmp.Or(err, exit.About(s.resource, fault.ErrNoAnswer))
+			err = cmp.Or(err, exit.Wrap(s.resource, fault.ErrNoResult))
 		}
 	}
 	if err == nil && status == ops.Planned && c.Bool("detailed-exitcode") {
-		err = &exit.Error{Status: exit.Changes, Text: humanize.Count(len(p.steps), "change")}
+		err = &exit.Error{Status: exit.ChangesPending, Text: humanize.Count(len(p.steps), "change")}
 	}
 	return p.steps, err
 }

@@ -56,15 +56,15 @@ func TestDoubtfulManifestsAreRefused(t *testing.T) {
 
 func TestAPasswordKeepsItsLineBreakWithAWarning(t *testing.T) {
 	for password, warns := range map[string]bool{"hush\n": true, "hush\r": true, "hush": false} {
-		s, _, said := testkit.Session(`users: [{name: app, password: "env:P"}]`, map[string]string{"P": password})
+		s, _, stderr := testkit.Session(`users: [{name: app, password: "env:P"}]`, map[string]string{"P": password})
 		w, err := readManifests(s, "-")
-		if err != nil || w.passwords["app"] != password || strings.Contains(said.String(), "line break") != warns {
-			t.Errorf("%q: %+v, %v, %s", password, w, err, said)
+		if err != nil || w.passwords["app"] != password || strings.Contains(stderr.String(), "line break") != warns {
+			t.Errorf("%q: %+v, %v, %s", password, w, err, stderr)
 		}
 	}
 }
 
-func mustRead(t *testing.T, content string) *wanted {
+func mustRead(t *testing.T, content string) *desiredState {
 	t.Helper()
 	s, _, _ := testkit.Session(content, nil)
 	w, err := readManifests(s, "-")
@@ -110,8 +110,8 @@ func TestOddNamesSurviveAnExport(t *testing.T) {
 		"\ta\n", "#a", "<<", "<default>", "User:a", "-1", "é\u2028\x1b", "\xff", "a,User:b",
 	} {
 		m := manifest{
-			Users:   []manifestUser{{Name: text(writtenUser(name))}},
-			Configs: []manifestConfig{{Resource: text("group " + name)}},
+			Users:   []manifestUser{{Name: exactString(escapeUserName(name))}},
+			Configs: []manifestConfig{{Resource: exactString("group " + name)}},
 		}
 		acls := ops.ACLs{}
 		for _, kind := range []acl.ResourceType{acl.Topic, acl.Group, acl.User} {
@@ -169,7 +169,7 @@ func TestAccessIsNeverWiderOrLostInBetween(t *testing.T) {
 	}
 	for bits := range 256 {
 		before, now := subset(bits), subset(bits)
-		w := wanted{acls: subset(bits >> 4), passwords: map[string]string{"a": ""}}
+		w := desiredState{acls: subset(bits >> 4), passwords: map[string]string{"a": ""}}
 		for _, s := range w.compareACLs(before).Steps() {
 			for _, b := range s.Bindings {
 				now[b] = true
@@ -189,13 +189,13 @@ func TestAccessIsNeverWiderOrLostInBetween(t *testing.T) {
 
 func TestARefusedACLStopsTheLaterAccess(t *testing.T) {
 	ending := func(err error) ops.Change { return ops.Change{Apply: func(context.Context) error { return err }} }
-	p := plan{parts: []*part{
+	p := plan{stages: []*stage{
 		{Change: ending(os.ErrInvalid)},
 		{Change: ending(nil), access: true},
 		{Change: ending(os.ErrInvalid), access: true},
 		{Change: ending(nil), access: true},
 	}}
-	if err := p.run(t.Context(), ops.Runner{}); err == nil || p.parts[1].status != ops.Done || p.parts[3].status != "" {
-		t.Errorf("%v; before the refusal %q, after it %q", err, p.parts[1].status, p.parts[3].status)
+	if err := p.run(t.Context(), ops.Runner{}); err == nil || p.stages[1].status != ops.Done || p.stages[3].status != "" {
+		t.Errorf("%v; before the refusal %q, after it %q", err, p.stages[1].status, p.stages[3].status)
 	}
 }

@@ -47,8 +47,8 @@ func ExportCommand(s *ui.Session) *cli.Command {
 // exporter describes a cluster as a manifest.
 type exporter struct {
 	cluster
-	m    manifest
-	gaps []string // what the manifest lacks
+	m         manifest
+	omissions []string // what the manifest lacks
 }
 
 func export(s *ui.Session, c *cli.Context) error {
@@ -68,43 +68,43 @@ func export(s *ui.Session, c *cli.Context) error {
 		{"ACLs", e.addACLs},
 		{"quotas", e.addQuotas},
 	} {
-		ctx, cancel := e.limit()
-		err := e.unlessDenied(section.name, section.add(ctx))
+		ctx, cancel := e.withTimeout()
+		err := e.omitIfDenied(section.name, section.add(ctx))
 		cancel()
 		if err != nil {
-			return exit.About(section.name, err)
+			return exit.Wrap(section.name, err)
 		}
 	}
-	for _, gap := range e.gaps {
-		s.Warn("not exported: %s", ui.OneLine(gap))
-		fmt.Fprintf(s.Out, "# Not exported: %q\n", gap)
+	for _, omission := range e.omissions {
+		s.Warn("not exported: %s", ui.OneLine(omission))
+		fmt.Fprintf(s.Out, "# Not exported: %q\n", omission)
 	}
 	return output.EncodeYAML(s.Out, e.m)
 }
 
-// unlessDenied notes a missing permission as a gap, and returns any other error.
-func (e *exporter) unlessDenied(what string, err error) error {
+// omitIfDenied notes a missing permission as a gap, and returns any other error.
+func (e *exporter) omitIfDenied(what string, err error) error {
 	if !fault.IsDenied(err) {
 		return err
 	}
-	e.gaps = append(e.gaps, what+", which you are not authorized to describe")
+	e.omissions = append(e.omissions, what+", which you are not authorized to describe")
 	return nil
 }
 
 // settingsOf returns false if the resource must be left out. An entry without its settings would
 // make --prune remove them.
 func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
-	own, err := e.ownSettings(r)
-	c := manifestConfig{Resource: text(r.String()), Set: map[string]yaml.Node{}}
+	own, err := e.explicitSettings(r)
+	c := manifestConfig{Resource: exactString(r.String()), Set: map[string]yaml.Node{}}
 	for _, key := range slices.Sorted(maps.Keys(own)) {
 		o, _ := config.Lookup(r.Scope(), key)
-		if v := own[key]; v == nil || o.Hides(*v) || r.Shown(key, v) != v || properties.HoldsSecret(*v) {
+		if v := own[key]; v == nil || o.IsSecretValue(*v) || r.DisplayValue(key, v) != v || properties.ContainsSecret(*v) {
 			c.Keep = append(c.Keep, key)
 		} else {
 			c.Set[key] = nodeOf(*v)
 		}
 	}
-	return c, err == nil, e.unlessDenied(r.String()+" with its settings", err)
+	return c, err == nil, e.omitIfDenied(r.String()+" with its settings", err)
 }
 
 func (e *exporter) addTopics(ctx context.Context) error {
@@ -133,9 +133,9 @@ func (e *exporter) addTopics(ctx context.Context) error {
 		}
 	}
 	if unknown != nil {
-		e.gaps = append(e.gaps, "any topics that you are not authorized to describe")
+		e.omissions = append(e.omissions, "any topics that you are not authorized to describe")
 	} else if hidden := whole.Partitions.Total - seen; hidden > 0 {
-		e.gaps = append(e.gaps, "topics that you are not authorized to describe ("+humanize.Count(hidden, "partition")+")")
+		e.omissions = append(e.omissions, "topics that you are not authorized to describe ("+humanize.Count(hidden, "partition")+")")
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
 	}}
 	resp, err := req.RequestWith(ctx, e.Kafka)
 	if err != nil || resp.Version == 0 { // Apache Kafka before 4.1
-		e.gaps = append(e.gaps, "the settings of groups and client metrics, which the brokers did not list")
+		e.omissions = append(e.omissions, "the settings of groups and client metrics, which the brokers did not list")
 		return all, ctx.Err()
 	}
 	for _, listed := range resp.ConfigResources {
@@ -164,10 +164,10 @@ func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
 		if r.Kind != kmsg.ConfigResourceTypeBroker {
 			all = append(all, r)
 		} else if !slices.Contains(all, r) {
-			e.gaps = append(e.gaps, "the settings of "+r.String()+", which is down")
+			e.omissions = append(e.omissions, "the settings of "+r.String()+", which is down")
 		}
 	}
-	return all, fault.Kafka(resp.ErrorCode, nil)
+	return all, fault.FromCode(resp.ErrorCode, nil)
 }
 
 func (e *exporter) addConfigs(ctx context.Context) error {
@@ -191,7 +191,7 @@ func (e *exporter) addConfigs(ctx context.Context) error {
 func (e *exporter) addUsers(ctx context.Context) error {
 	users, err := e.Users(ctx)
 	for _, name := range slices.Sorted(maps.Keys(users)) {
-		e.m.Users = append(e.m.Users, manifestUser{Name: text(writtenUser(name))})
+		e.m.Users = append(e.m.Users, manifestUser{Name: exactString(escapeUserName(name))})
 	}
 	return err
 }
@@ -213,7 +213,7 @@ func (e *exporter) addACLs(ctx context.Context) error {
 		if entry, ok := aclEntry(alike[head]); ok {
 			e.m.ACLs = append(e.m.ACLs, entry)
 		} else {
-			e.gaps = append(e.gaps, fmt.Sprintf("the ACLs %v, which a manifest cannot express", alike[head]))
+			e.omissions = append(e.omissions, fmt.Sprintf("the ACLs %v, which a manifest cannot express", alike[head]))
 		}
 	}
 	return err
@@ -225,7 +225,7 @@ func (e *exporter) addQuotas(ctx context.Context) error {
 		if entry, ok := quotaEntry(q); ok {
 			e.m.Quotas = append(e.m.Quotas, entry)
 		} else {
-			e.gaps = append(e.gaps, fmt.Sprintf("the quota of %s, which a manifest cannot express", q.Entity))
+			e.omissions = append(e.omissions, fmt.Sprintf("the quota of %s, which a manifest cannot express", q.Entity))
 		}
 	}
 	return err

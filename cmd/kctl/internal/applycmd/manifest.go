@@ -40,42 +40,42 @@ type manifestTopic struct {
 }
 
 type manifestConfig struct {
-	Resource text                 `yaml:"resource"` // "broker default", "broker 1", "group billing"
+	Resource exactString          `yaml:"resource"` // "broker default", "broker 1", "group billing"
 	Set      map[string]yaml.Node `yaml:"set,omitempty"`
 	Keep     []string             `yaml:"keep,omitempty"` // settings that --prune leaves, such as secrets
 }
 
-// wanted is what all manifests ask for together. Entries for one resource are merged; otherwise
+// desiredState is what all manifests ask for together. Entries for one resource are merged; otherwise
 // --prune would let one remove what another sets.
-type wanted struct {
+type desiredState struct {
 	topics    []manifestTopic
 	resources []ops.Resource // the keys of settings, in the order of the files
 	settings  map[ops.Resource]map[string]string
-	kept      map[ops.Resource][]string
+	keptKeys  map[ops.Resource][]string
 	passwords map[string]string    // by user; an empty one stays as it is
 	acls      ops.ACLs             // nil if no manifest has the section
 	quotas    map[string]ops.Quota // by entityKey; likewise
 }
 
-// reader gathers manifests.
-type reader struct {
-	wanted
-	s       *ui.Session
-	file    string          // that is being read
-	files   int             // that were found
-	visited map[string]bool // real paths
-	claims  map[string]claim
+// manifestReader gathers manifests.
+type manifestReader struct {
+	desiredState
+	s           *ui.Session
+	file        string          // that is being read
+	files       int             // that were found
+	visited     map[string]bool // real paths
+	definitions map[string]definition
 }
 
-// claim says which file has given a value first.
-type claim struct{ file, value string }
+// definition says which file has given a value first.
+type definition struct{ file, value string }
 
-func readManifests(s *ui.Session, paths ...string) (*wanted, error) {
+func readManifests(s *ui.Session, paths ...string) (*desiredState, error) {
 	if len(paths) == 0 || slices.Contains(paths, "") {
 		return nil, exit.Usagef("missing -f FILE")
 	}
-	r := &reader{s: s, visited: map[string]bool{}, claims: map[string]claim{}}
-	r.settings, r.kept = map[ops.Resource]map[string]string{}, map[ops.Resource][]string{}
+	r := &manifestReader{s: s, visited: map[string]bool{}, definitions: map[string]definition{}}
+	r.settings, r.keptKeys = map[ops.Resource]map[string]string{}, map[ops.Resource][]string{}
 	r.passwords = map[string]string{}
 	for _, path := range paths {
 		before := r.files
@@ -86,16 +86,16 @@ func readManifests(s *ui.Session, paths ...string) (*wanted, error) {
 			return nil, exit.Usagef("%s contains no .yaml, .yml or .json files", path)
 		}
 	}
-	return &r.wanted, nil
+	return &r.desiredState, nil
 }
 
 // readPath reads a file or a directory once, however many names or links lead to it.
-func (r *reader) readPath(path string, named bool) error {
+func (r *manifestReader) readPath(path string, named bool) error {
 	info, err := os.Stat(path) // if it fails, so does the reading
 	isDir := err == nil && info.IsDir() && path != "-"
 	isManifest := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path)))
 	if err == nil && !isDir && !named && !isManifest {
-		r.s.Say("skipped %s: not a .yaml, .yml or .json file", path)
+		r.s.Info("skipped %s: not a .yaml, .yml or .json file", path)
 		return nil
 	}
 	absolute, _ := filepath.Abs(path)
@@ -118,7 +118,7 @@ func (r *reader) readPath(path string, named bool) error {
 	return err
 }
 
-func (r *reader) readFile(file string) error {
+func (r *manifestReader) readFile(file string) error {
 	r.file, r.files = file, r.files+1
 	content, err := r.s.ReadText(file)
 	if err != nil {
@@ -136,10 +136,10 @@ func (r *reader) readFile(file string) error {
 	if err == nil && entries == 0 {
 		r.s.Warn("%s does not define any topics, settings, users, ACLs or quotas", ui.InputName(file))
 	}
-	return ui.BadInput(file, err)
+	return ui.InputError(file, err)
 }
 
-func (r *reader) add(m manifest) error {
+func (r *manifestReader) add(m manifest) error {
 	if m.ACLs != nil && r.acls == nil {
 		r.acls = ops.ACLs{}
 	}
@@ -159,19 +159,19 @@ func addEach[T any](section string, entries []T, add func(T) error) error {
 	return nil
 }
 
-// claim refuses a value for something to which an earlier entry has given another.
-func (r *reader) claim(what, value string) error {
-	if first, twice := r.claims[what]; twice && first.value != value {
+// define refuses a value for something to which an earlier entry has given another.
+func (r *manifestReader) define(what, value string) error {
+	if first, twice := r.definitions[what]; twice && first.value != value {
 		return fmt.Errorf("%s is defined twice with different values; the other definition is in %s",
 			what, ui.InputName(first.file))
 	}
-	r.claims[what] = claim{r.file, value}
+	r.definitions[what] = definition{r.file, value}
 	return nil
 }
 
-func (r *reader) addTopic(t manifestTopic) error {
+func (r *manifestReader) addTopic(t manifestTopic) error {
 	resource := ops.TopicResource(t.Name)
-	switch first, twice := r.claims[resource.String()]; {
+	switch first, twice := r.definitions[resource.String()]; {
 	case t.Name == "":
 		return errors.New("every topic must have a name")
 	case twice:
@@ -179,21 +179,21 @@ func (r *reader) addTopic(t manifestTopic) error {
 	case t.Partitions < 0 || t.ReplicationFactor < 0:
 		return fmt.Errorf("%s: partitions and replication_factor must be at least 1", resource)
 	}
-	r.topics, r.claims[resource.String()] = append(r.topics, t), claim{file: r.file}
+	r.topics, r.definitions[resource.String()] = append(r.topics, t), definition{file: r.file}
 	return r.addSettings(resource, t.Configs)
 }
 
-func (r *reader) addConfig(c manifestConfig) error {
+func (r *manifestReader) addConfig(c manifestConfig) error {
 	kind, name, _ := strings.Cut(string(c.Resource), " ")
 	resource, _, err := admin.ParseResource([]string{strings.ToLower(kind), name})
 	if err != nil {
 		return fmt.Errorf("resource %q: expected %s", c.Resource, admin.ResourceUsage)
 	}
-	r.kept[resource] = append(r.kept[resource], c.Keep...)
+	r.keptKeys[resource] = append(r.keptKeys[resource], c.Keep...)
 	return r.addSettings(resource, c.Set)
 }
 
-func (r *reader) addSettings(of ops.Resource, values map[string]yaml.Node) error {
+func (r *manifestReader) addSettings(of ops.Resource, values map[string]yaml.Node) error {
 	if r.settings[of] == nil {
 		r.settings[of], r.resources = map[string]string{}, append(r.resources, of)
 	}
@@ -207,7 +207,7 @@ func (r *reader) addSettings(of ops.Resource, values map[string]yaml.Node) error
 		if err := config.CheckAmbiguous(key, value); err != nil {
 			return fmt.Errorf("%s: %w", of, err)
 		}
-		if err := r.claim(of.String()+": "+key, ops.Canonical(of.Scope(), key, value)); err != nil {
+		if err := r.define(of.String()+": "+key, ops.Canonical(of.Scope(), key, value)); err != nil {
 			return err
 		}
 		r.settings[of][key] = ops.ConfigText(of.Scope(), key, value)
@@ -233,14 +233,14 @@ func textsOf(n yaml.Node) (texts []string, ok bool) {
 	return texts, true
 }
 
-// text is a string that is read back exactly as it was written. The YAML library's own choice of
+// exactString is a string that is read back exactly as it was written. The YAML library's own choice of
 // style loses some white space.
-type text string
+type exactString string
 
 // MarshalYAML is part of yaml.Marshaler.
-func (t text) MarshalYAML() (any, error) { return nodeOf(string(t)), nil }
+func (t exactString) MarshalYAML() (any, error) { return nodeOf(string(t)), nil }
 
-var needsNoQuotes = pattern.Lazy(`^-?\w([\w.:*/,= -]*[\w*])?$`)
+var needsNoQuotes = pattern.New(`^-?\w([\w.:*/,= -]*[\w*])?$`)
 
 // nodeOf is the reverse of textsOf.
 func nodeOf(texts ...string) (n yaml.Node) {

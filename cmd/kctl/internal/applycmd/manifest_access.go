@@ -18,11 +18,11 @@ import (
 )
 
 type manifestUser struct {
-	Name     text      `yaml:"name"`
-	Password yaml.Node `yaml:"password,omitempty"`
+	Name     exactString `yaml:"name"`
+	Password yaml.Node   `yaml:"password,omitempty"`
 }
 
-func (r *reader) addUser(u manifestUser) error {
+func (r *manifestReader) addUser(u manifestUser) error {
 	name := strings.TrimPrefix(string(u.Name), userPrefix)
 	if name == "" {
 		return errors.New("the name is missing")
@@ -34,18 +34,18 @@ func (r *reader) addUser(u manifestUser) error {
 		return nil
 	}
 	what := "the password of user " + name
-	password, err := r.resolve(u.Password)
+	password, err := r.resolvePassword(u.Password)
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	r.passwords[name] = password
-	return r.claim(what, password)
+	return r.define(what, password)
 }
 
 const userPrefix = "User:"
 
-// resolve returns the password that env:NAME or @FILE stands for. No error quotes any other value.
-func (r *reader) resolve(n yaml.Node) (password string, err error) {
+// resolvePassword returns the password that env:NAME or @FILE stands for. No error quotes any other value.
+func (r *manifestReader) resolvePassword(n yaml.Node) (password string, err error) {
 	reference, _ := oneText(n) // anything else is refused below
 	variable, isVariable := strings.CutPrefix(reference, "env:")
 	file, isFile := strings.CutPrefix(reference, "@")
@@ -113,7 +113,7 @@ func (a *manifestACL) bindings() (all []acl.Binding, _ error) {
 			return nil, fmt.Errorf("%s: expected a non-empty value or a list of non-empty values", flagsAsFields.Replace(flag))
 		}
 	}
-	is := aclrules.Switches{Prefix: a.Prefix, Exact: a.Exact}
+	is := aclrules.BoolFlags{Prefix: a.Prefix, Exact: a.Exact}
 	if !a.Cluster.IsZero() && (a.Cluster.Decode(&is.Cluster) != nil || !is.Cluster) {
 		return nil, errors.New("cluster: set this field to true or omit it")
 	}
@@ -127,7 +127,7 @@ func (a *manifestACL) bindings() (all []acl.Binding, _ error) {
 	return all, nil
 }
 
-func (r *reader) addACL(a manifestACL) error {
+func (r *manifestReader) addACL(a manifestACL) error {
 	all, err := a.bindings()
 	for _, b := range all {
 		r.acls[b] = true
@@ -222,7 +222,7 @@ func entityKey(e ops.QuotaEntity) string {
 	return quoted.String()
 }
 
-func (r *reader) addQuota(q manifestQuota) error {
+func (r *manifestReader) addQuota(q manifestQuota) error {
 	e, err := q.entity()
 	if err != nil {
 		return err
@@ -238,7 +238,7 @@ func (r *reader) addQuota(q manifestQuota) error {
 		}
 		value, _ := oneText(q.Set[name]) // an empty one is refused next
 		limit, err := ops.ParseQuota(key, value)
-		if err = cmp.Or(err, r.claim(key+" of "+id, formatLimit(limit))); err != nil {
+		if err = cmp.Or(err, r.define(key+" of "+id, formatLimit(limit))); err != nil {
 			return err
 		}
 		r.quotas[id].Values[key] = limit
@@ -255,7 +255,7 @@ func quotaEntry(of ops.Quota) (manifestQuota, bool) {
 		case name == nil:
 			*isDefault = true
 		case t == "user":
-			*node = nodeOf(writtenUser(*name))
+			*node = nodeOf(escapeUserName(*name))
 		default:
 			*node = nodeOf(*name)
 		}
@@ -263,14 +263,14 @@ func quotaEntry(of ops.Quota) (manifestQuota, bool) {
 	for key, limit := range of.Values {
 		q.Set[key] = nodeOf(formatLimit(limit))
 	}
-	back := reader{quotas: map[string]ops.Quota{}, claims: map[string]claim{}}
+	back := manifestReader{quotas: map[string]ops.Quota{}, definitions: map[string]definition{}}
 	return q, back.addQuota(q) == nil && maps.Equal(back.quotas[entityKey(of.Entity)].Values, of.Values)
 }
 
 func formatLimit(limit float64) string { return strconv.FormatFloat(limit, 'f', -1, 64) }
 
-// writtenUser protects a name that itself begins with the prefix that reading takes away.
-func writtenUser(name string) string {
+// escapeUserName protects a name that itself begins with the prefix that reading takes away.
+func escapeUserName(name string) string {
 	if strings.HasPrefix(name, userPrefix) {
 		return userPrefix + name
 	}

@@ -17,16 +17,16 @@ type cluster struct {
 	ctx context.Context
 }
 
-// limit returns the context for the requests about one resource. There may be thousands of
+// withTimeout returns the context for the requests about one resource. There may be thousands of
 // resources, so each gets the whole timeout.
-func (c cluster) limit() (context.Context, context.CancelFunc) {
+func (c cluster) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.ctx, c.Timeout)
 }
 
 // plan holds the differences between the manifests and the cluster, and the changes that end them.
 type plan struct {
 	cluster
-	want  *wanted
+	want  *desiredState
 	prune bool
 	// surplus is what --prune-access removes. It is nil without that flag.
 	surplus *surplus
@@ -36,14 +36,14 @@ type plan struct {
 
 	steps   []step
 	changes []ops.Alteration // of settings
-	parts   []*part          // in the order in which they run
+	stages  []*stage         // in the order in which they run
 	risks   []string         // losses of the parts together
 	// accessChange sums up the parts that change users and ACLs.
 	accessChange ops.AccessChange
 }
 
-// part is the change that makes some of the steps.
-type part struct {
+// stage is the change that makes some of the steps.
+type stage struct {
 	ops.Change
 	// accepted is nil if the brokers take or refuse all of the part's steps together.
 	accepted func(step) bool
@@ -52,7 +52,7 @@ type part struct {
 	status string // empty if it has not run
 }
 
-func (p *part) statusOf(s step) string {
+func (p *stage) statusOf(s step) string {
 	if p.status == "" || p.accepted != nil && !p.accepted(s) {
 		return ops.Failed
 	}
@@ -71,13 +71,13 @@ func (p *plan) prunedRecords(ctx context.Context) []string {
 
 // change joins the parts. A script is warned of the losses that the files state, and not asked.
 func (p *plan) change(noWait bool) ops.Change {
-	all := ops.Validated(func(ctx context.Context, dry bool) error {
+	all := ops.ValidatedChange(func(ctx context.Context, dry bool) error {
 		return p.run(ctx, ops.Runner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
 	}, func(context.Context) error { return nil }) // each part has been confirmed
-	all.Losses, all.Word, all.Ordered, all.Unbounded = p.losses, cmp.Or(p.parts[0].Word, "delete"), true, true
-	all.Implied = p.prunedRecords
-	if slices.ContainsFunc(p.parts, func(x *part) bool { return x.access }) {
-		all.Word = "apply"
+	all.Losses, all.ApprovalWord, all.Explicit, all.NoTimeout = p.losses, cmp.Or(p.stages[0].ApprovalWord, "delete"), true, true
+	all.ImpliedLosses = p.prunedRecords
+	if slices.ContainsFunc(p.stages, func(x *stage) bool { return x.access }) {
+		all.ApprovalWord = "apply"
 	}
 	return all
 }
@@ -85,7 +85,7 @@ func (p *plan) change(noWait bool) ops.Change {
 func (p *plan) losses(ctx context.Context) (all []string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
-	for _, x := range p.parts {
+	for _, x := range p.stages {
 		if x.Losses == nil {
 			continue
 		}
@@ -102,26 +102,26 @@ func (p *plan) losses(ctx context.Context) (all []string, _ error) {
 // last parts may end the caller's access. It waits only once for a broker that lags, and gives up
 // once the cluster does not answer.
 func (p *plan) run(ctx context.Context, r ops.Runner) error {
-	var accessFailed, lags, silent bool
+	var accessFailed, lagging, unresponsive bool
 	made := 0
-	err := exit.Each(p.parts, func(x *part) (err error) {
-		if silent || accessFailed && x.access {
+	err := exit.ForEach(p.stages, func(x *stage) (err error) {
+		if unresponsive || accessFailed && x.access {
 			return nil
 		}
 		x.Losses = nil // the user has seen them
 		x.status, err = r.Run(ctx, x.Change)
-		if x.status == ops.Unconfirmed || x.status == ops.Done && lags {
-			x.status, lags, r.NoWait = ops.Unconfirmed, true, true
+		if x.status == ops.Unconfirmed || x.status == ops.Done && lagging {
+			x.status, lagging, r.NoWait = ops.Unconfirmed, true, true
 		}
 		if x.status != ops.Failed {
 			made++
 		}
-		silent = ctx.Err() != nil || x.status == ops.Failed && errors.Is(err, context.DeadlineExceeded)
+		unresponsive = ctx.Err() != nil || x.status == ops.Failed && errors.Is(err, context.DeadlineExceeded)
 		if x.access && err != nil {
 			accessFailed = true
-			return exit.About("stopped applying ACL and user changes", err)
+			return exit.Wrap("stopped applying ACL and user changes", err)
 		}
 		return err
 	})
-	return ops.Partly(made, err)
+	return ops.PartialFailure(made, err)
 }

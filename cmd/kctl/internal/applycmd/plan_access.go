@@ -13,7 +13,7 @@ import (
 )
 
 // principals returns those that the sections users and acls name. --prune touches no others.
-func (w *wanted) principals() map[string]bool {
+func (w *desiredState) principals() map[string]bool {
 	named := map[string]bool{}
 	for user := range w.passwords {
 		named[userPrefix+user] = true
@@ -25,7 +25,7 @@ func (w *wanted) principals() map[string]bool {
 }
 
 // compareACLs returns the ACLs that the cluster lacks, and the others of the named principals.
-func (w *wanted) compareACLs(have ops.ACLs) ops.ACLReplacement {
+func (w *desiredState) compareACLs(have ops.ACLs) ops.ACLReplacement {
 	named := w.principals()
 	return ops.ACLReplacement{
 		Have:   have,
@@ -54,13 +54,13 @@ func (p *plan) planQuotas() error {
 	if p.want.quotas == nil && (!p.prune || len(named) == 0) {
 		return nil
 	}
-	ctx, cancel := p.limit()
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	all, err := p.Quotas(ctx, nil)
 	have, want := map[string]map[string]float64{}, map[string]ops.Quota{}
 	for _, q := range all {
 		have[entityKey(q.Entity)] = q.Values
-		if named[ownerOf(q)] {
+		if named[quotaPrincipal(q)] {
 			want[entityKey(q.Entity)] = ops.Quota{Entity: q.Entity}
 		}
 	}
@@ -72,7 +72,7 @@ func (p *plan) planQuotas() error {
 	for _, id := range slices.Sorted(maps.Keys(want)) {
 		p.planQuota(want[id], have[id])
 	}
-	return exit.About("quotas", err)
+	return exit.Wrap("quotas", err)
 }
 
 func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
@@ -87,10 +87,10 @@ func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
 	if len(changed) == 0 {
 		return
 	}
-	x := &part{Change: p.QuotaChange(ops.Quota{Entity: want.Entity, Values: changed})}
-	p.parts = append(p.parts, x)
+	x := &stage{Change: p.QuotaChange(ops.Quota{Entity: want.Entity, Values: changed})}
+	p.stages = append(p.stages, x)
 	for _, key := range slices.Sorted(maps.Keys(changed)) {
-		s := step{resource: "quota " + want.Entity.String(), action: "unset", key: key, part: x}
+		s := step{resource: "quota " + want.Entity.String(), action: "unset", key: key, stage: x}
 		if have[key] != 0 {
 			s.from = new(formatLimit(have[key]))
 		}
@@ -109,11 +109,11 @@ func (p *plan) planAccess() error {
 	if p.want.acls == nil && len(p.want.passwords) == 0 && p.surplus == nil {
 		return nil
 	}
-	ctx, cancel := p.limit()
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	have, err := p.ACLs(ctx)
 	if err != nil && p.want.acls != nil {
-		return exit.About("ACLs", err)
+		return exit.Wrap("ACLs", err)
 	}
 	r, caller := p.want.compareACLs(have), p.Caller(ctx)
 	switch {
@@ -165,13 +165,13 @@ func (p *plan) planACLs(steps []ops.ACLStep) {
 	users := slices.Collect(maps.Keys(p.want.passwords))
 	for _, s := range steps {
 		outcomes, rows := make([]error, len(s.Bindings)), map[step]int{}
-		x := &part{
+		x := &stage{
 			Change: p.ACLChange(s.Bindings, s.Create, outcomes, users...), access: true,
 			accepted: func(row step) bool { return outcomes[rows[row]] == nil },
 		}
-		p.parts = append(p.parts, x)
+		p.stages = append(p.stages, x)
 		for i, b := range s.Bindings {
-			row := step{resource: "acl " + b.Principal, part: x}
+			row := step{resource: "acl " + b.Principal, stage: x}
 			row.key = fmt.Sprintf("%s %s:%s:%s from %s", b.Operation, b.Type, b.Pattern, b.Name, b.Host)
 			permission := new(b.Permission.String())
 			switch {
@@ -193,17 +193,17 @@ func (p *plan) findUsers() (err error) {
 	if len(names) == 0 {
 		return nil
 	}
-	ctx, cancel := p.limit()
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	if p.users, err = p.Users(ctx, names...); err != nil {
-		return exit.About("users", err)
+		return exit.Wrap("users", err)
 	}
 	for _, name := range names {
 		if err := ops.CheckNewUser(name); err != nil && p.users[name] == nil {
 			return err
 		}
 	}
-	p.missing = exit.Each(names, func(name string) error {
+	p.missing = exit.ForEach(names, func(name string) error {
 		if p.users[name] != nil || p.want.passwords[name] != "" {
 			return nil
 		}
@@ -216,7 +216,7 @@ func (p *plan) findUsers() (err error) {
 }
 
 // planUsers leaves the caller for the end, because its new connections then need the new password.
-func (p *plan) planUsers(caller *private.Asker) {
+func (p *plan) planUsers(caller *private.Caller) {
 	names := slices.Sorted(maps.Keys(p.want.passwords))
 	isCaller := func(name string) bool { return caller != nil && caller.Principal == userPrefix+name }
 	if i := slices.IndexFunc(names, isCaller); i >= 0 {
@@ -231,12 +231,12 @@ func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) {
 	password, s := p.want.passwords[name], step{resource: "user " + name, action: "create", key: "password"}
 	if password == "" {
 		if have == nil {
-			s.part = new(part) // it never runs, so the step is shown as failed
+			s.stage = new(stage) // it never runs, so the step is shown as failed
 			p.steps = append(p.steps, s)
 		}
 		return
 	}
-	ctx, cancel := p.limit()
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	s.to = new("[hidden]")
 	switch same, err := p.HasPassword(ctx, name, have, password); {
@@ -255,7 +255,7 @@ func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) {
 	if isCaller {
 		p.Warn("this changes your own password; use the new password the next time you authenticate as %s", name)
 	}
-	change := p.PasswordChange(name, have, have.Renewed(), func() (string, error) { return password, nil })
-	s.part = &part{Change: change, access: true}
-	p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)
+	change := p.PasswordChange(name, have, have.ForNewPassword(), func() (string, error) { return password, nil })
+	s.stage = &stage{Change: change, access: true}
+	p.steps, p.stages = append(p.steps, s), append(p.stages, s.stage)
 }

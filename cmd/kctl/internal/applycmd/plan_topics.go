@@ -28,16 +28,16 @@ type topicState struct {
 
 // topicStates returns the topics that the caller may describe.
 func (c cluster) topicStates() (map[string]topicState, error) {
-	ctx, cancel := c.limit()
+	ctx, cancel := c.withTimeout()
 	defer cancel()
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
 		return nil, err
 	}
-	moves, states := partitionops.KnownReassignments(ctx, c.Client), map[string]topicState{}
+	reassignments, states := partitionops.KnownReassignments(ctx, c.Client), map[string]topicState{}
 	for i, t := range topics {
 		s := topicState{partitions: int32(len(t.Partitions)), internal: t.IsInternal}
-		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn(topics[i:i+1]), moves) {
+		for _, p := range partitionops.WithReassignments(partitionops.PartitionsIn(topics[i:i+1]), reassignments) {
 			s.replicas = cmp.Or(s.replicas, len(p.Target()))
 		}
 		states[*t.Topic] = s
@@ -45,9 +45,9 @@ func (c cluster) topicStates() (map[string]topicState, error) {
 	return states, nil
 }
 
-// ownSettings returns what is set on the resource itself. A secret's value is nil.
-func (c cluster) ownSettings(r ops.Resource) (map[string]*string, error) {
-	ctx, cancel := c.limit()
+// explicitSettings returns what is set on the resource itself. A secret's value is nil.
+func (c cluster) explicitSettings(r ops.Resource) (map[string]*string, error) {
+	ctx, cancel := c.withTimeout()
 	defer cancel()
 	rows, err := c.ConfigRows(ctx, r, nil)
 	own := map[string]*string{}
@@ -67,12 +67,12 @@ type topicPlan struct {
 	have                        map[string]topicState
 	create                      []kmsg.CreateTopicsRequestTopic
 	grow                        []kmsg.CreatePartitionsRequestTopic
-	creating, growing, altering part
+	creating, growing, altering stage
 }
 
 func (p *plan) planTopicsAndSettings() error {
-	quiet, warnOfMoves := p.cluster, func() {}
-	quiet.Warn = func(format string, args ...any) { warnOfMoves = func() { p.Warn(format, args...) } }
+	quiet, warnOfReassignments := p.cluster, func() {}
+	quiet.Warn = func(format string, args ...any) { warnOfReassignments = func() { p.Warn(format, args...) } }
 	have, err := quiet.topicStates()
 	if err != nil {
 		return err
@@ -90,12 +90,12 @@ func (p *plan) planTopicsAndSettings() error {
 			unlisted = append(unlisted, r)
 		}
 	}
-	err = exit.AllOf(exit.Each(defaults, t.planSettings), exit.Each(p.want.topics, t.planTopic),
-		exit.Each(unlisted, t.planSettings))
+	err = exit.Join(exit.ForEach(defaults, t.planSettings), exit.ForEach(p.want.topics, t.planTopic),
+		exit.ForEach(unlisted, t.planSettings))
 	if err != nil {
-		warnOfMoves() // one that the caller cannot see may explain a wrong number of replicas
+		warnOfReassignments() // one that the caller cannot see may explain a wrong number of replicas
 	}
-	t.addParts()
+	t.addStages()
 	return err
 }
 
@@ -103,7 +103,7 @@ func (p *topicPlan) planCreate(t manifestTopic) {
 	req := kmsg.NewCreateTopicsRequestTopic()
 	req.Topic, req.NumPartitions, req.ReplicationFactor = t.Name, cmp.Or(t.Partitions, -1), cmp.Or(t.ReplicationFactor, -1)
 	r := ops.TopicResource(t.Name)
-	made := step{resource: r.String(), action: "create", key: "partitions", part: &p.creating}
+	made := step{resource: r.String(), action: "create", key: "partitions", stage: &p.creating}
 	if t.Partitions > 0 { // else num.partitions of the brokers
 		made.to = new(fmt.Sprint(t.Partitions))
 	}
@@ -111,7 +111,7 @@ func (p *topicPlan) planCreate(t manifestTopic) {
 	for _, k := range slices.Sorted(maps.Keys(p.want.settings[r])) {
 		v := p.want.settings[r][k]
 		req.Configs = append(req.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
-		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, to: &v, part: &p.creating})
+		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, to: &v, stage: &p.creating})
 	}
 	p.create = append(p.create, req)
 }
@@ -123,7 +123,7 @@ func (p *topicPlan) planTopic(t manifestTopic) error {
 		p.planCreate(t)
 		return nil
 	case old.partitions == 0:
-		return exit.About(r.String(), kerr.LeaderNotAvailable)
+		return exit.Wrap(r.String(), kerr.LeaderNotAvailable)
 	case t.Partitions > 0 && t.Partitions < old.partitions:
 		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf(
 			"%s has %d partitions, but the file specifies %d; partitions cannot be removed", r, old.partitions, t.Partitions)}
@@ -132,32 +132,32 @@ func (p *topicPlan) planTopic(t manifestTopic) error {
 			Status: exit.Precondition,
 			Text: fmt.Sprintf("%s has %s, but the file specifies %d",
 				r, humanize.Count(old.replicas, "replica"), t.ReplicationFactor),
-			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", humanize.ShellWord(t.Name), t.ReplicationFactor),
+			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", humanize.ShellQuote(t.Name), t.ReplicationFactor),
 		}
 	case t.Partitions > old.partitions:
 		p.grow = append(p.grow, kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: t.Partitions})
 		p.steps = append(p.steps, step{
 			resource: r.String(), action: "add-partitions", key: "partitions",
-			from: new(fmt.Sprint(old.partitions)), to: new(fmt.Sprint(t.Partitions)), part: &p.growing,
+			from: new(fmt.Sprint(old.partitions)), to: new(fmt.Sprint(t.Partitions)), stage: &p.growing,
 		})
 	}
 	return p.planSettings(r)
 }
 
 func (p *topicPlan) planSettings(r ops.Resource) error {
-	own, err := p.ownSettings(r)
+	own, err := p.explicitSettings(r)
 	if err != nil {
 		return err
 	}
 	want := maps.Clone(p.want.settings[r])
-	named := slices.AppendSeq(slices.Clone(p.want.kept[r]), maps.Keys(want))
+	named := slices.AppendSeq(slices.Clone(p.want.keptKeys[r]), maps.Keys(want))
 	pruned := slices.DeleteFunc(slices.Sorted(maps.Keys(own)), func(k string) bool {
 		return !p.prune || slices.Contains(named, k)
 	})
 	if len(pruned) > 0 && isTopic(r) {
-		ctx, cancel := p.limit()
+		ctx, cancel := p.withTimeout()
 		defer cancel()
-		chosen, err := configops.LeftOut(ctx, p.Client, r.Name, named)
+		chosen, err := configops.ValuesForOmitted(ctx, p.Client, r.Name, named)
 		if err != nil {
 			return err
 		}
@@ -182,14 +182,14 @@ func (p *topicPlan) alter(action string, a ops.Alteration, own map[string]*strin
 	}
 	p.changes = append(p.changes, a)
 	p.steps = append(p.steps, step{
-		resource: a.Resource.String(), action: action, key: a.Key, from: a.From, to: a.Resource.Shown(a.Key, a.To),
-		part: &p.altering,
+		resource: a.Resource.String(), action: action, key: a.Key, from: a.From, to: a.Resource.DisplayValue(a.Key, a.To),
+		stage: &p.altering,
 	})
 }
 
-func (p *topicPlan) addParts() {
+func (p *topicPlan) addStages() {
 	if len(p.changes) > 0 {
-		accept := p.addPart(&p.altering)
+		accept := p.addStage(&p.altering)
 		p.altering.Change = configops.Change(p.Client, p.changes, func(accepted []ops.Alteration) {
 			for _, a := range accepted {
 				accept(a.Resource)
@@ -197,22 +197,22 @@ func (p *topicPlan) addParts() {
 		}, p.create...)
 	}
 	if len(p.create) > 0 {
-		p.creating.Change = p.TopicCreation(p.create, p.judge(p.addPart(&p.creating)))
+		p.creating.Change = p.TopicCreation(p.create, p.outcomeHandler(p.addStage(&p.creating)))
 	}
 	if len(p.grow) > 0 {
-		p.growing.Change = p.TopicGrowth(p.grow, p.judge(p.addPart(&p.growing)))
+		p.growing.Change = p.PartitionAddition(p.grow, p.outcomeHandler(p.addStage(&p.growing)))
 	}
 }
 
-// addPart adds a part of which the brokers take or refuse each resource by itself.
-func (p *topicPlan) addPart(x *part) (accept func(ops.Resource)) {
+// addStage adds a part of which the brokers take or refuse each resource by itself.
+func (p *topicPlan) addStage(x *stage) (accept func(ops.Resource)) {
 	accepted := map[string]bool{}
 	x.accepted = func(s step) bool { return accepted[s.resource] }
-	p.parts = append(p.parts, x)
+	p.stages = append(p.stages, x)
 	return func(r ops.Resource) { accepted[r.String()] = true }
 }
 
-func (c cluster) judge(accept func(ops.Resource)) func(ops.TopicOutcome) error {
+func (c cluster) outcomeHandler(accept func(ops.Resource)) func(ops.TopicOutcome) error {
 	return func(t ops.TopicOutcome) error {
 		if errors.Is(t.Err, kerr.TopicAlreadyExists) {
 			return c.explainExisting(t)
@@ -227,7 +227,7 @@ func (c cluster) judge(accept func(ops.Resource)) func(ops.TopicOutcome) error {
 // explainExisting is for a topic that the comparison did not see. It is hidden from the caller, or
 // was created since, perhaps with other settings.
 func (c cluster) explainExisting(t ops.TopicOutcome) error {
-	ctx, cancel := c.limit()
+	ctx, cancel := c.withTimeout()
 	defer cancel()
 	if _, err := c.Topics(ctx, []string{t.Topic}, true); fault.IsDenied(err) {
 		return &exit.Error{

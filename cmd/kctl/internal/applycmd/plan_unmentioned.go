@@ -40,30 +40,30 @@ func (s *surplus) principals() (all []string) {
 	return slices.Compact(all)
 }
 
-// access is all that a cluster has of users, ACLs and quotas.
-type access struct {
+// accessState is all that a cluster has of users, ACLs and quotas.
+type accessState struct {
 	users  map[string]ops.Credentials
 	acls   ops.ACLs // nil without an authorizer
 	quotas []ops.Quota
 }
 
 // listAccess returns what it could list, also with an error.
-func listAccess(ctx context.Context, c ops.Client) (access, error) {
+func listAccess(ctx context.Context, c ops.Client) (accessState, error) {
 	users, usersErr := c.Users(ctx)
 	acls, aclsErr := c.ACLs(ctx)
 	if errors.Is(aclsErr, kerr.SecurityDisabled) {
 		acls, aclsErr = nil, nil
 	}
 	quotas, quotasErr := c.Quotas(ctx, nil)
-	return access{users, acls, quotas},
-		cmp.Or(exit.About("users", usersErr), exit.About("ACLs", aclsErr), exit.About("quotas", quotasErr))
+	return accessState{users, acls, quotas},
+		cmp.Or(exit.Wrap("users", usersErr), exit.Wrap("ACLs", aclsErr), exit.Wrap("quotas", quotasErr))
 }
 
 // surplusOf leaves out what no manifest can express, as an export does.
-func (w *wanted) surplusOf(have access) *surplus {
+func (w *desiredState) surplusOf(have accessState) *surplus {
 	s, named := &surplus{users: maps.Clone(have.users)}, w.principals()
 	for _, q := range w.quotas {
-		named[ownerOf(q)] = true
+		named[quotaPrincipal(q)] = true
 	}
 	maps.DeleteFunc(s.users, func(name string, _ ops.Credentials) bool { return named[userPrefix+name] })
 	for _, b := range have.acls.Select(func(b acl.Binding) bool { return !w.acls[b] }) {
@@ -79,8 +79,8 @@ func (w *wanted) surplusOf(have access) *surplus {
 	return s
 }
 
-// ownerOf returns the principal that a quota names, or "".
-func ownerOf(q ops.Quota) string {
+// quotaPrincipal returns the principal that a quota names, or "".
+func quotaPrincipal(q ops.Quota) string {
 	if user := q.Entity["user"]; user != nil {
 		return userPrefix + *user
 	}
@@ -89,7 +89,7 @@ func ownerOf(q ops.Quota) string {
 
 // warnOfUnmentioned names the access that --prune does not touch. It needs no permission.
 func (p *plan) warnOfUnmentioned() {
-	ctx, cancel := p.limit()
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	have, err := listAccess(ctx, p.Optionally())
 	if err != nil {
@@ -103,7 +103,7 @@ func (p *plan) warnOfUnmentioned() {
 		}
 	}
 	for _, q := range s.quotas {
-		if !named[ownerOf(q)] {
+		if !named[quotaPrincipal(q)] {
 			quotas = append(quotas, "the quota of "+entityKey(q.Entity))
 		}
 	}
@@ -121,8 +121,8 @@ func (p *plan) warnOfUnmentioned() {
 }
 
 // findSurplus returns what --prune-access removes. self is admin.Client.ConfiguredCaller.
-func (p *plan) findSurplus(self func() *private.Asker) (*surplus, error) {
-	ctx, cancel := p.limit()
+func (p *plan) findSurplus(self func() *private.Caller) (*surplus, error) {
+	ctx, cancel := p.withTimeout()
 	defer cancel()
 	have, err := listAccess(ctx, p.Client)
 	if err != nil {
@@ -154,18 +154,18 @@ func (p *plan) findSurplus(self func() *private.Asker) (*surplus, error) {
 	}
 	if have.acls != nil {
 		if superUsers, err = p.SuperUsers(ctx, principals); err != nil {
-			return nil, exit.About("super users", err)
+			return nil, exit.Wrap("super users", err)
 		}
 	}
-	p.spare(s, "it is your own principal", caller.Principal)
-	p.spare(s, "it is in super.users", superUsers...)
-	p.spareManagers(s, have, caller)
+	p.protect(s, "it is your own principal", caller.Principal)
+	p.protect(s, "it is in super.users", superUsers...)
+	p.protectAdmins(s, have, caller)
 	return s, nil
 }
 
-// spare takes the passwords and ACLs of some principals out of the surplus. Their Deny rules stay
+// protect takes the passwords and ACLs of some principals out of the surplus. Their Deny rules stay
 // with them, unless the files name the principal.
-func (p *plan) spare(s *surplus, why string, principals ...string) {
+func (p *plan) protect(s *surplus, why string, principals ...string) {
 	named := p.want.principals()
 	for _, principal := range principals {
 		before := len(s.users) + len(s.acls)
@@ -179,8 +179,8 @@ func (p *plan) spare(s *surplus, why string, principals ...string) {
 	}
 }
 
-// spareManagers keeps the last admins, and the shared ACLs with which the caller manages the cluster.
-func (p *plan) spareManagers(s *surplus, have access, caller *private.Asker) {
+// protectAdmins keeps the last admins, and the shared ACLs with which the caller manages the cluster.
+func (p *plan) protectAdmins(s *surplus, have accessState, caller *private.Caller) {
 	r := p.want.compareACLs(have.acls)
 	r.Remove = s.acls
 	before, after := r.Admins()
@@ -190,7 +190,7 @@ func (p *plan) spareManagers(s *surplus, have access, caller *private.Asker) {
 			have.users[name] != nil || p.want.passwords[name] != ""
 	}
 	if !slices.ContainsFunc(after, isReal) {
-		p.spare(s, "the files define no other admin who is known to have credentials", before...)
+		p.protect(s, "the files define no other admin who is known to have credentials", before...)
 	}
 	r.Remove = s.acls
 	for _, b := range r.NeededBy(caller) {
@@ -201,12 +201,12 @@ func (p *plan) spareManagers(s *surplus, have access, caller *private.Asker) {
 
 // planUserDeletions must come before the ACLs, so that no user outlives its Deny rules.
 func (p *plan) planUserDeletions() error {
-	return exit.Each(slices.Sorted(maps.Keys(p.surplus.users)), func(name string) error {
+	return exit.ForEach(slices.Sorted(maps.Keys(p.surplus.users)), func(name string) error {
 		change, err := p.UserDeletion(name, p.surplus.users[name], new(ops.Revocation), p.surplus.acls...)
 		p.accessChange.DeletedUsers = append(p.accessChange.DeletedUsers, name)
 		s := step{resource: "user " + name, action: "delete", key: "password", from: new("[hidden]")}
-		s.part = &part{Change: change, access: true}
-		p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)
+		s.stage = &stage{Change: change, access: true}
+		p.steps, p.stages = append(p.steps, s), append(p.stages, s.stage)
 		return err
 	})
 }

@@ -30,7 +30,7 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-func flags(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flags(), admin.Flags()) }
+func flags(own ...cli.Flag) []cli.Flag { return cmdline.JoinFlags(own, output.Flags(), admin.Flags()) }
 
 // withCluster runs do with a client of the cluster.
 func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
@@ -64,7 +64,7 @@ func checkArguments(c *cli.Context) error {
 			least = 1
 		}
 	}
-	if err := cmdline.NeedArgs(c, least, most, "backup name; run `kctl backup list` to see the names"); err != nil {
+	if err := cmdline.CheckArgCount(c, least, most, "backup name; run `kctl backup list` to see the names"); err != nil {
 		return err
 	}
 	if c.NArg() > 0 && c.Args().First() == "" {
@@ -78,16 +78,16 @@ func checkArguments(c *cli.Context) error {
 	return nil
 }
 
-// run carries a change out. Work on the object store may take long, and each of its calls has a
+// runChange carries a change out. Work on the object store may take long, and each of its calls has a
 // timeout.
-func run(s *ui.Session, c *cli.Context, cluster *archiveops.Client, ch ops.Change) (status string, err error) {
-	ch.Unbounded = true
+func runChange(s *ui.Session, c *cli.Context, cluster *archiveops.Client, ch ops.Change) (status string, err error) {
+	ch.NoTimeout = true
 	return cmdline.RunChange(s, c, cluster.Client, ch)
 }
 
 func progressPrinter(s *ui.Session) func(archiveops.Progress) {
-	tell := s.Progress()
-	return func(p archiveops.Progress) { tell(p.String()) }
+	report := s.Progress()
+	return func(p archiveops.Progress) { report(p.String()) }
 }
 
 func noteTexts(notes []private.Note) []string {
@@ -102,10 +102,10 @@ func noteTexts(notes []private.Note) []string {
 func printNotes(s *ui.Session, notes []private.Note) {
 	const most = 20
 	for _, n := range notes[:min(len(notes), most)] {
-		s.Say("%s", ui.Printable(n.Text))
+		s.Info("%s", ui.Printable(n.Text))
 	}
 	if len(notes) > most {
-		s.Say("and %d more; use -o json to list all", len(notes)-most)
+		s.Info("and %d more; use -o json to list all", len(notes)-most)
 	}
 }
 

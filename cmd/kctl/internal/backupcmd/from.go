@@ -26,7 +26,7 @@ func fromFlags() []cli.Flag {
 
 // withBackups runs do on the backups in the object store that --from names, or else in the
 // cluster's store. The store's settings are loaded in the same way as a broker's.
-func withBackups[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T, error),
+func withBackups[T any](do func(*ui.Session, *cli.Context, archiveops.BackupReader) (T, error),
 ) func(*ui.Session, *cli.Context) (T, error) {
 	return func(s *ui.Session, c *cli.Context) (none T, _ error) {
 		if !c.IsSet("from") && (c.IsSet("config") || c.IsSet("set")) {

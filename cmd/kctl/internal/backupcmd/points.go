@@ -24,66 +24,66 @@ func timeOrNull(ms int64) *string {
 	if ms <= 0 {
 		return nil
 	}
-	return new(units.FormatMillis(ms))
+	return new(units.FormatTimestamp(ms))
 }
 
-func backupColumns(s *ui.Session) []output.Column[private.Point] {
-	type point = private.Point
-	count := func(key, doc string, wide bool, of func(point) int64) output.Column[point] {
-		return output.Column[point]{Key: key, Doc: doc, Right: true, Wide: wide, Value: func(p point) any {
+func backupColumns(s *ui.Session) []output.Column[private.Backup] {
+	type backup = private.Backup
+	count := func(key, doc string, wide bool, of func(backup) int64) output.Column[backup] {
+		return output.Column[backup]{Key: key, Doc: doc, Right: true, Wide: wide, Value: func(p backup) any {
 			if p.Error != "" {
 				return nil
 			}
 			return of(p)
 		}}
 	}
-	size := count("bytes", "size of the records in the backup, in bytes", false, func(p point) int64 { return p.Bytes })
-	size.Head, size.Text = "SIZE", func(p point) string {
+	size := count("bytes", "size of the records in the backup, in bytes", false, func(p backup) int64 { return p.Bytes })
+	size.Head, size.Text = "SIZE", func(p backup) string {
 		if p.Error != "" {
 			return ""
 		}
 		return units.FormatSize(p.Bytes)
 	}
-	return []output.Column[point]{
-		{Key: "name", Doc: "backup name", Value: func(p point) any { return p.Name }},
-		{Key: "time", Doc: "time at which the backup was taken", Value: func(p point) any { return timeOrNull(p.TimeMs) }},
+	return []output.Column[backup]{
+		{Key: "name", Doc: "backup name", Value: func(p backup) any { return p.Name }},
+		{Key: "time", Doc: "time at which the backup was taken", Value: func(p backup) any { return timeOrNull(p.TimeMs) }},
 		{
 			Key: "state",
 			Doc: "complete, partial or unreadable; a partial backup is inconsistent or is missing objects, and can " +
 				"be restored only with --partial",
-			Value: func(p point) any { return archiveops.PointState(p) },
-			Text:  archiveops.PointLabel,
+			Value: func(p backup) any { return archiveops.BackupState(p) },
+			Text:  archiveops.BackupLabel,
 		},
-		count("topics", "number of non-internal topics", false, func(p point) int64 { return int64(p.Topics) }),
-		count("partitions", "number of partitions", true, func(p point) int64 { return int64(p.Partitions) }),
+		count("topics", "number of non-internal topics", false, func(p backup) int64 { return int64(p.Topics) }),
+		count("partitions", "number of partitions", true, func(p backup) int64 { return int64(p.Partitions) }),
 		size,
 		{
 			Key: "expires", Doc: "time after which garbage collection may delete the backup; null if the backup " +
 				"never expires",
-			Value: func(p point) any { return timeOrNull(p.ExpiresMs) },
-			Text:  func(p point) string { return expiryText(p, s.Now()) },
+			Value: func(p backup) any { return timeOrNull(p.ExpiresMs) },
+			Text:  func(p backup) string { return expiryText(p, s.Now()) },
 		},
 		{
 			Key: "cluster_id", Wide: true, Doc: "ID of the cluster that created the backup",
-			Value: func(p point) any { return p.ClusterID },
+			Value: func(p backup) any { return p.ClusterID },
 		},
 		count("generation", "ownership generation of the object store, incremented by `kctl store claim` and by a "+
 			"restore with --take-over",
-			true, func(p point) int64 { return p.Generation }),
-		notesColumn("lagging", "what is missing from a partial backup", func(p point) []private.Note { return p.Lagging }),
-		{Key: "error", Head: "-", Doc: "why the backup is unreadable", Value: func(p point) any {
-			return output.TextOrNull(p.Error)
+			true, func(p backup) int64 { return p.Generation }),
+		notesColumn("lagging", "what is missing from a partial backup", func(p backup) []private.Note { return p.Lagging }),
+		{Key: "error", Head: "-", Doc: "why the backup is unreadable", Value: func(p backup) any {
+			return output.NilIfEmpty(p.Error)
 		}},
 		{
 			Key: "abandoned", Head: "-", Doc: "whether the backup is abandoned, which means that the cluster later " +
 				"continued from an older state (after a restore with --take-over, or `kctl store claim`); an " +
 				"abandoned backup can be restored only with --point",
-			Value: func(p point) any { return p.Abandoned },
+			Value: func(p backup) any { return p.Abandoned },
 		},
 	}
 }
 
-func expiryText(p private.Point, now time.Time) string {
+func expiryText(p private.Backup, now time.Time) string {
 	switch left := time.UnixMilli(p.ExpiresMs).Sub(now); {
 	case p.Error != "":
 		return ""
@@ -98,55 +98,55 @@ func expiryText(p private.Point, now time.Time) string {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list the backups, oldest first",
 		Description: cmdline.Describe("Lists the backups in the object store.\n\n"+
 			"With --from, kctl reads the object store directly, so no cluster is required.\n\n"+
 			"Exits with 10 if a backup cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
 		Flags:  flags(fromFlags()...),
-		Action: output.Listing(s, backupColumns(s), withBackups(listBackups)),
+		Action: output.ListAction(s, backupColumns(s), withBackups(listBackups)),
 	})
 }
 
-func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]private.Point, error) {
-	points, err := from.List(c.Context)
+func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([]private.Backup, error) {
+	backups, err := from.List(c.Context)
 	if err != nil {
 		return nil, err
 	}
-	if len(points) == 0 {
-		s.Say("the object store contains no backups")
+	if len(backups) == 0 {
+		s.Info("the object store contains no backups")
 	}
-	unreadable := slices.DeleteFunc(slices.Clone(points), func(p private.Point) bool { return p.Error == "" })
+	unreadable := slices.DeleteFunc(slices.Clone(backups), func(p private.Backup) bool { return p.Error == "" })
 	if len(unreadable) > 0 {
-		return points, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
-			len(unreadable), units.Count(len(points), "backup"), unreadable[0].Error)}
+		return backups, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
+			len(unreadable), units.Count(len(backups), "backup"), unreadable[0].Error)}
 	}
-	return points, nil
+	return backups, nil
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "create", Usage: "create a backup now, and wait until it is in the object store",
 		Description: cmdline.Describe("Backs up all topics that have karst.backup=true. Any objects that are missing "+
 			"from the object store are first uploaded again.\n\n"+
 			"Exits with 7 if the backup is only partial. Ctrl-C does not stop the backup.",
 			"kctl backup create", "kctl backup create --keep"),
 		Flags:  flags(&cli.BoolFlag{Name: "keep", Usage: "retain the backup and its records until you delete it"}),
-		Action: output.Listing(s, backupColumns(s), withCluster(create)),
+		Action: output.ListAction(s, backupColumns(s), withCluster(create)),
 	})
 }
 
-func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Backup, error) {
 	var made private.CreatedBackup
-	ch := cluster.Backup(c.Bool("keep"), &made, progressPrinter(s))
-	ch.Rehearse = func(context.Context) error { return previewBackup(s, c, cluster) }
-	_, err := run(s, c, cluster, ch)
+	ch := cluster.BackupChange(c.Bool("keep"), &made, progressPrinter(s))
+	ch.DryRun = func(context.Context) error { return previewBackup(s, c, cluster) }
+	_, err := runChange(s, c, cluster, ch)
 	printNotes(s, made.Notes)
-	if made.Point == nil {
+	if made.Backup == nil {
 		return nil, err
 	}
-	return []private.Point{*made.Point}, err
+	return []private.Backup{*made.Backup}, err
 }
 
 func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) error {
@@ -155,22 +155,22 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 		return err
 	}
 	topics := slices.DeleteFunc(status.Topics(), func(t private.ArchivedTopic) bool { return !t.Backup })
-	s.Say("a backup would cover %s; %s", units.Count(len(topics), "topic"), status.Summary(s.Now()))
+	s.Info("a backup would cover %s; %s", units.Count(len(topics), "topic"), status.Summary(s.Now()))
 	return nil
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Deletes a backup. The next garbage collection run deletes the records that "+
 			"are no longer needed by any topic or other backup.",
 			`kctl backup delete "$BACKUP" --dry-run`, `kctl backup delete "$BACKUP"`),
 		Flags:  flags(),
-		Action: output.Listing(s, backupColumns(s), withCluster(deleteBackup)),
+		Action: output.ListAction(s, backupColumns(s), withCluster(deleteBackup)),
 	})
 }
 
-func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Backup, error) {
 	p, err := cluster.Delete(c.Context, c.Args().First(), true)
 	if err != nil {
 		return nil, err
@@ -181,8 +181,8 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 		}
 		return n.Topic != ""
 	})
-	status, err := run(s, c, cluster, ops.Change{
-		Losses: ops.Loses(describeBackup(p, s.Now()) + " will no longer be restorable"), Word: "delete",
+	status, err := runChange(s, c, cluster, ops.Change{
+		Losses: ops.KnownLosses(describeBackup(p, s.Now()) + " will no longer be restorable"), ApprovalWord: "delete",
 		Apply: func(ctx context.Context) error {
 			_, err := cluster.Delete(ctx, p.Name, false)
 			return err
@@ -192,15 +192,15 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 		return nil, err
 	}
 	if status == ops.Done {
-		s.Say("the backup was deleted")
+		s.Info("the backup was deleted")
 	}
-	return []private.Point{p}, nil
+	return []private.Backup{p}, nil
 }
 
-func describeBackup(p private.Point, now time.Time) string {
+func describeBackup(p private.Backup, now time.Time) string {
 	if p.Error != "" {
 		return "backup " + p.Name
 	}
 	return fmt.Sprintf("backup %s taken at %s (%s)",
-		p.Name, units.FormatMillis(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
+		p.Name, units.FormatTimestamp(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
 }

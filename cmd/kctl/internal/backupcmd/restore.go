@@ -21,7 +21,7 @@ import (
 )
 
 func restoreCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "restore", Usage: "restore a topic or the whole cluster from a backup",
 		Description: cmdline.Describe("Restores from the newest complete backup, unless you select another one. A "+
 			"restore never overwrites data: a topic must be restored under an unused name, and a whole-cluster "+
@@ -55,7 +55,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "force", Usage: "restore even if there does not appear to be enough disk space"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start the restore and return immediately; kctl backup status " +
 				"shows the result"}),
-		Action: output.Report(s, restoreColumns(), restore, printRestored),
+		Action: output.ReportAction(s, restoreColumns(), restore, printRestored),
 	})
 }
 
@@ -68,10 +68,10 @@ type restoreResult struct {
 
 func restoreColumns() []output.Column[restoreResult] {
 	return []output.Column[restoreResult]{
-		{Key: "point", Doc: "name of the backup being restored", Value: func(r restoreResult) any { return r.Point.Name }},
+		{Key: "point", Doc: "name of the backup being restored", Value: func(r restoreResult) any { return r.Backup.Name }},
 		{
 			Key: "time", Doc: "time at which the backup was taken",
-			Value: func(r restoreResult) any { return timeOrNull(r.Point.TimeMs) },
+			Value: func(r restoreResult) any { return timeOrNull(r.Backup.TimeMs) },
 		},
 		{Key: "store", Doc: "object store that contains the backup", Value: func(r restoreResult) any { return r.Store }},
 		{Key: "status", Doc: "planned, started or done", Value: func(r restoreResult) any { return r.status }},
@@ -79,7 +79,7 @@ func restoreColumns() []output.Column[restoreResult] {
 			Key: "topics", Doc: "the restored topics, each with name, partitions, replication_factor, bytes (total " +
 				"size), copy_bytes (copied to the brokers' disks) and tiered_bytes (tiered, so no disk space is " +
 				"needed)",
-			Value: func(r restoreResult) any { return output.NotNil(r.Topics) },
+			Value: func(r restoreResult) any { return output.EmptyIfNil(r.Topics) },
 		},
 		{Key: "users", Doc: "number of users that the restore adds", Value: func(r restoreResult) any { return r.Users }},
 		{Key: "acls", Doc: "number of ACLs that the restore adds", Value: func(r restoreResult) any { return r.ACLs }},
@@ -114,7 +114,7 @@ func printRestored(_ *ui.Session, p *output.Printer, r restoreResult) error {
 
 func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ error) {
 	q = private.RestoreRequest{
-		Topic: c.String("topic"), As: c.String("as"), Point: c.String("point"), From: c.String("from"),
+		Topic: c.String("topic"), As: c.String("as"), Backup: c.String("point"), From: c.String("from"),
 		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
 		OwnerIsGone: c.Bool("owner-is-gone"),
 	}
@@ -140,13 +140,13 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 			return q, exit.Usagef("--%s and --%s cannot be used together", pair[0], pair[1])
 		}
 	}
-	if _, err := config.ParseLocation(q.From); q.From != "" && err != nil {
+	if _, err := config.ParseStoreLocation(q.From); q.From != "" && err != nil {
 		return q, exit.Usagef("--from: %s", err)
 	}
 	if c.String("at") == "" {
 		return q, nil
 	}
-	at, err := s.PastTime(c, "at")
+	at, err := s.ParsePastTime(c, "at")
 	if q.AtMs = at.UnixMilli(); err == nil && q.AtMs <= 0 { // 0 would ask for the newest point
 		err = exit.Usagef("--at %s is before 1970", c.String("at"))
 	}
@@ -174,11 +174,11 @@ func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q pri
 			return nil, &exit.Error{Status: exit.NotFound, Text: "there is no running or failed restore"}
 		}
 	}
-	job := archiveops.Restoration{Request: q, Force: c.Bool("force"), Progress: progressPrinter(s)}
+	job := archiveops.RestoreJob{Request: q, Force: c.Bool("force"), Progress: progressPrinter(s)}
 	shown := ""
 	showPlan := func() {
-		if job.Plan.Point.Name != shown {
-			shown = job.Plan.Point.Name
+		if job.Plan.Backup.Name != shown {
+			shown = job.Plan.Backup.Name
 			printPlan(s, job.Plan)
 		}
 	}
@@ -187,28 +187,28 @@ func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q pri
 	if err != nil {
 		return nil, err
 	}
-	ch.Apply = ch.Apply.Then(ops.Tell(showPlan)) // a backup may have been made meanwhile
-	status, err := run(s, c, cluster, ch)
+	ch.Apply = ch.Apply.Then(ops.ProgressStep(showPlan)) // a backup may have been made meanwhile
+	status, err := runChange(s, c, cluster, ch)
 	if status == ops.Failed {
 		return nil, err
 	}
-	sayIfInterrupted(s, err)
+	noteIfInterrupted(s, err)
 	r := &restoreResult{RestorePlan: job.Plan, status: status}
-	news := slices.DeleteFunc(job.Ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
+	newNotes := slices.DeleteFunc(job.LastStatus.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
 	if status == ops.Planned {
-		news = append(news, archiveops.UncheckedNote(shown, q.From))
+		newNotes = append(newNotes, archiveops.UncheckedNote(shown, q.From))
 	}
-	printNotes(s, news)
-	r.Notes = append(r.Notes, news...)
-	if job.Ended.State == private.RestoreDone {
-		r.lost = output.NotNil(job.Ended.Lost)
+	printNotes(s, newNotes)
+	r.Notes = append(r.Notes, newNotes...)
+	if job.LastStatus.State == private.RestoreDone {
+		r.lost = output.EmptyIfNil(job.LastStatus.Lost)
 	}
 	return r, err
 }
 
 func printPlan(s *ui.Session, p private.RestorePlan) {
 	if p.Resumed {
-		s.Say("this restore was already started; kctl will show its progress, and will resume the restore if it has " +
+		s.Info("this restore was already started; kctl will show its progress, and will resume the restore if it has " +
 			"failed")
 	}
 	what := units.Count(len(p.Topics), "topic")
@@ -216,30 +216,30 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 		what += fmt.Sprintf(", %s, %s, %s and %s", units.Count(p.Users, "user"), units.Count(p.ACLs, "ACL"),
 			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
 	}
-	s.Say("%s in %s: %s", describeBackup(p.Point, s.Now()), cmp.Or(p.Store, "the object store"), what)
+	s.Info("%s in %s: %s", describeBackup(p.Backup, s.Now()), cmp.Or(p.Store, "the object store"), what)
 	printNotes(s, p.Notes)
 }
 
-func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
+func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.RestoreStatus, error) {
 	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
-	sayIfInterrupted(s, err)
+	noteIfInterrupted(s, err)
 	return ended, err
 }
 
-func sayIfInterrupted(s *ui.Session, err error) {
+func noteIfInterrupted(s *ui.Session, err error) {
 	if errors.Is(err, context.Canceled) {
-		s.Say("the restore continues on the brokers; follow it with `kctl backup status --wait`, or cancel it with " +
+		s.Info("the restore continues on the brokers; follow it with `kctl backup status --wait`, or cancel it with " +
 			"`kctl backup cancel`")
 	}
 }
 
 func cancelCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "cancel", Usage: "cancel a running or failed restore, and delete the topics that it created",
 		Description: cmdline.Describe("Cancels the current restore and deletes the topics that the restore created. "+
 			"The backup is not changed.", "kctl backup cancel --dry-run", "kctl backup cancel"),
 		Flags:  flags(),
-		Action: output.Listing(s, cancelColumns(), withCluster(cancelRestore)),
+		Action: output.ListAction(s, cancelColumns(), withCluster(cancelRestore)),
 	})
 }
 
@@ -263,9 +263,9 @@ func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (r
 		return nil, err
 	}
 	status, err := cmdline.RunChange(s, c, cluster.Client, ops.Change{
-		Losses: ops.Loses("the restore will be cancelled, and the " + units.Count(len(topics), "topic") + " that it " +
+		Losses: ops.KnownLosses("the restore will be cancelled, and the " + units.Count(len(topics), "topic") + " that it " +
 			"created will be deleted"),
-		Word: "cancel",
+		ApprovalWord: "cancel",
 		Apply: func(ctx context.Context) (err error) {
 			topics, err = cluster.CancelRestore(ctx, id, false)
 			return err

@@ -19,7 +19,7 @@ import (
 )
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the age of the last good backup and the status of the last restore",
 		Description: cmdline.Describe("Shows the backup and restore status, and any `kctl doctor` findings about the "+
@@ -27,12 +27,12 @@ func statusCommand(s *ui.Session) *cli.Command {
 			"Exits with 10 if a finding is critical. With --wait, the exit status reflects the result of the restore.",
 			"kctl backup status", "kctl backup status --wait -o json"),
 		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it finishes"}),
-		Action: output.Report(s, statusColumns(s), withCluster(backupStatus), nil),
+		Action: output.ReportAction(s, statusColumns(s), withCluster(backupStatus), nil),
 	})
 }
 
-func statusColumns(s *ui.Session) []output.Column[health.Archive] {
-	type status = health.Archive
+func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
+	type status = health.ArchiveReports
 	ofBackups := func(value func(*private.BackupStatus) any) func(status) any {
 		return func(a status) any {
 			if a.Backups() == nil {
@@ -50,7 +50,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 		}
 	}
 	return []output.Column[status]{
-		{Key: "store", Doc: "URL of the object store", Value: func(a status) any { return output.TextOrNull(a.Store()) }},
+		{Key: "store", Doc: "URL of the object store", Value: func(a status) any { return output.NilIfEmpty(a.Store()) }},
 		{
 			Key: "enabled", Head: "-", Doc: "whether any topic is backed up; null if unknown",
 			Value: ofBackups(func(b *private.BackupStatus) any { return b.Enabled }),
@@ -59,7 +59,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 			Key: "interval_ms", Head: "BACKUPS", Doc: "backup interval in milliseconds; 0 if backups are created " +
 				"only on demand",
 			Value: ofBackups(func(b *private.BackupStatus) any { return b.IntervalMs }),
-			Text:  func(a status) string { return archiveops.Schedule(a.Backups()) },
+			Text:  func(a status) string { return archiveops.ScheduleText(a.Backups()) },
 		},
 		{
 			Key: "last_good_time", Head: "LAST GOOD",
@@ -70,7 +70,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 		},
 		{
 			Key: "last_good_point", Head: "LAST GOOD NAME", Doc: "name of the last good backup",
-			Value: ofBackups(func(b *private.BackupStatus) any { return output.TextOrNull(b.LastGood) }),
+			Value: ofBackups(func(b *private.BackupStatus) any { return output.NilIfEmpty(b.LastGood) }),
 		},
 		{
 			Key: "restore",
@@ -101,7 +101,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 	}
 }
 
-func encryptionObject(e *private.Encryption) any {
+func encryptionObject(e *private.EncryptionStatus) any {
 	if e == nil {
 		return nil
 	}
@@ -116,42 +116,42 @@ func encryptionObject(e *private.Encryption) any {
 	}
 	return output.Object{
 		{Key: "counted_time", Value: timeOrNull(e.CountedMs)},
-		{Key: "error", Value: output.TextOrNull(e.Error)},
+		{Key: "error", Value: output.NilIfEmpty(e.Error)},
 		{Key: "keys", Value: keys},
-		{Key: "clear", Value: count(e.Clear)},
+		{Key: "clear", Value: count(e.Unencrypted)},
 		{Key: "unknown", Value: count(e.Unknown)},
 	}
 }
 
-func restoreObject(r *private.Restore, now time.Time) any {
+func restoreObject(r *private.RestoreStatus, now time.Time) any {
 	if r == nil {
 		return nil
 	}
 	return output.Object{
 		{Key: "state", Value: r.State},
-		{Key: "step", Value: output.TextOrNull(r.Step)},
-		{Key: "topic", Value: output.TextOrNull(r.Topic)},
-		{Key: "point", Value: r.Point},
+		{Key: "step", Value: output.NilIfEmpty(r.Step)},
+		{Key: "topic", Value: output.NilIfEmpty(r.Topic)},
+		{Key: "point", Value: r.Backup},
 		{Key: "started", Value: timeOrNull(r.StartedMs)},
 		{Key: "ended", Value: timeOrNull(r.EndedMs)},
 		{Key: "bytes", Value: r.Bytes},
-		{Key: "left_bytes", Value: output.Known(r.LeftBytes)},
-		{Key: "left_ms", Value: output.Known(archiveops.RestoreProgress(*r, now).LeftMs())},
+		{Key: "left_bytes", Value: output.NilIfUnknown(r.LeftBytes)},
+		{Key: "left_ms", Value: output.NilIfUnknown(archiveops.RestoreProgress(*r, now).LeftMs())},
 		{Key: "errors", Value: noteTexts(r.Errors)},
 		{Key: "notes", Value: noteTexts(r.Notes)},
-		{Key: "lost", Value: output.NotNil(r.Lost)},
+		{Key: "lost", Value: output.EmptyIfNil(r.Lost)},
 	}
 }
 
-func restoreText(r *private.Restore, now time.Time) string {
+func restoreText(r *private.RestoreStatus, now time.Time) string {
 	if r == nil {
 		return ""
 	}
-	source := "backup " + r.Point
-	if r.Point == "" {
+	source := "backup " + r.Backup
+	if r.Backup == "" {
 		source = "the retained logs"
 	}
-	text := fmt.Sprintf("%s from %s: %s", archiveops.Subject(*r), source, r.State)
+	text := fmt.Sprintf("%s from %s: %s", archiveops.RestoreSubject(*r), source, r.State)
 	if r.State == private.RestoreRunning {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {
@@ -163,7 +163,7 @@ func restoreText(r *private.Restore, now time.Time) string {
 	return text
 }
 
-func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*health.Archive, error) {
+func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*health.ArchiveReports, error) {
 	status, err := cluster.Status(c.Context)
 	if err != nil {
 		return nil, err
@@ -195,7 +195,7 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 }
 
 // printFindings prints doctor's findings about the store, and fails if one is critical.
-func printFindings(s *ui.Session, status health.Archive) (err error) {
+func printFindings(s *ui.Session, status health.ArchiveReports) (err error) {
 	for _, f := range status.Findings(s.Now()) {
 		text := ui.Printable(f.Subject + ": " + f.Evidence)
 		if f.Severity == health.Critical && err == nil {
@@ -209,7 +209,7 @@ func printFindings(s *ui.Session, status health.Archive) (err error) {
 
 // statusOfStore returns the status of the cluster's object store, or an error if the cluster
 // has none.
-func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.Archive, error) {
+func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.ArchiveReports, error) {
 	status, err := cluster.Status(c.Context)
 	if err == nil && status.Store() == "" {
 		err = archiveops.ErrNoStore

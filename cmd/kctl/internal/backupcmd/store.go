@@ -23,7 +23,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "store", Usage: "manage the object store (bucket or directory) used for tiered storage and backups",
 		Subcommands: []*cli.Command{
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "status", Aliases: []string{"describe"},
 				Usage: "show the local size, archived size and upload lag of each topic",
 				Description: cmdline.Describe("Shows the object store usage of each topic, the encryption keys that "+
@@ -31,18 +31,18 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					"Also prints any `kctl doctor` findings about the object store, and exits with 10 if a finding "+
 					"is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
-				Action: output.Listing(s, topicColumns(), withCluster(storeStatus)),
+				Action: output.ListAction(s, topicColumns(), withCluster(storeStatus)),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "check", Usage: "test access to the object store from every broker",
 				Description: cmdline.Describe("Each broker writes, reads, lists and deletes one small object, and "+
 					"the output shows any missing permission. Exits with 10 if an operation fails or a broker does "+
 					"not respond.",
 					"kctl store check", "kctl store check -o json"),
 				Flags:  flags(),
-				Action: output.Listing(s, checkColumns(), withCluster(checkStore)),
+				Action: output.ListAction(s, checkColumns(), withCluster(checkStore)),
 			}),
-			cmdline.Asks.Command(&cli.Command{
+			cmdline.Destructive.Command(&cli.Command{
 				Name:  "claim",
 				Usage: "reclaim ownership of the cluster's object store after `kctl cluster recover`",
 				Description: cmdline.Describe("Makes this cluster the owner of its object store again. The cluster "+
@@ -55,7 +55,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					Usage: "reclaim the object store after another cluster took it over; the other cluster loses its " +
 						"backups and tiered records",
 				}),
-				Action: output.Single(s, claimColumns(), withCluster(claimStore)),
+				Action: output.ObjectAction(s, claimColumns(), withCluster(claimStore)),
 			}),
 		},
 	}
@@ -77,15 +77,15 @@ func topicColumns() []output.Column[private.ArchivedTopic] {
 		{
 			Key: "lag_ms", Head: "DUE FOR", Right: true, Doc: "how long an upload has been overdue, in milliseconds; " +
 				"null if unknown",
-			Value: func(t topic) any { return output.Known(t.LagMs) },
+			Value: func(t topic) any { return output.NilIfUnknown(t.LagMs) },
 			Text: func(t topic) string {
 				if t.LagMs == 0 {
 					return ""
 				}
-				return output.OrUnknown(output.Known(t.LagMs), units.FormatSpan)
+				return output.OrUnknown(output.NilIfUnknown(t.LagMs), units.FormatDurationMillis)
 			},
 		},
-		{Key: "error", Doc: "why an upload failed", Value: func(t topic) any { return output.TextOrNull(t.Error) }},
+		{Key: "error", Doc: "why an upload failed", Value: func(t topic) any { return output.NilIfEmpty(t.Error) }},
 		{
 			Key: "erase_ms", Head: "ERASED WITHIN", Right: true,
 			Doc: "how long new backups may still contain records that compaction has removed, in milliseconds; null " +
@@ -100,7 +100,7 @@ func topicColumns() []output.Column[private.ArchivedTopic] {
 				if t.EraseMs == 0 {
 					return ""
 				}
-				return units.FormatSpan(t.EraseMs)
+				return units.FormatDurationMillis(t.EraseMs)
 			},
 		},
 	}
@@ -111,10 +111,10 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 	if err != nil {
 		return nil, err
 	}
-	s.Say("%s", status.Summary(s.Now()))
-	s.Say("%s", status.EncryptionText())
+	s.Info("%s", status.Summary(s.Now()))
+	s.Info("%s", status.EncryptionText())
 	for _, line := range status.KeyLines() {
-		s.Say("%s", ui.Printable(line))
+		s.Info("%s", ui.Printable(line))
 	}
 	return status.Topics(), printFindings(s, status)
 }
@@ -142,11 +142,11 @@ func checkColumns() []output.Column[checkResult] {
 	return []output.Column[checkResult]{
 		{Key: "broker", Right: true, Doc: "broker ID", Value: func(r checkResult) any { return r.broker }},
 		{Key: "store", Wide: true, Doc: "object store that the broker uses", Value: func(r checkResult) any {
-			return output.TextOrNull(r.store)
+			return output.NilIfEmpty(r.store)
 		}},
 		{
 			Key: "operation", Doc: "operation that was tested; null if the broker could not run the check",
-			Value: func(r checkResult) any { return output.TextOrNull(r.Operation) },
+			Value: func(r checkResult) any { return output.NilIfEmpty(r.Operation) },
 		},
 		{
 			Key: "result", Doc: "result of the test: ok, denied, failed or skipped",
@@ -154,9 +154,9 @@ func checkColumns() []output.Column[checkResult] {
 		},
 		{Key: "ms", Right: true, Doc: "duration in milliseconds", Value: func(r checkResult) any { return r.Ms }},
 		{Key: "permission", Doc: "the permission that is missing", Value: func(r checkResult) any {
-			return output.TextOrNull(r.Permission)
+			return output.NilIfEmpty(r.Permission)
 		}},
-		{Key: "error", Doc: "why the operation failed", Value: func(r checkResult) any { return output.TextOrNull(r.Error) }},
+		{Key: "error", Doc: "why the operation failed", Value: func(r checkResult) any { return output.NilIfEmpty(r.Error) }},
 	}
 }
 
@@ -183,7 +183,7 @@ func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows
 		}
 	}
 	if failed = slices.Compact(failed); len(failed) == 0 {
-		s.Say("%s can use %s", units.Count(len(checks), "broker"), checks[0].Store)
+		s.Info("%s can use %s", units.Count(len(checks), "broker"), checks[0].Store)
 		return rows, nil
 	}
 	failure := &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("the check failed on %d of %s (ids: %s)",
@@ -205,7 +205,7 @@ func adviceForAccess(store string, missing []string) string {
 
 // claimResult is the result of taking ownership of the object store, with the status to print.
 type claimResult struct {
-	private.Claimed
+	private.ClaimStoreResponse
 	status string
 }
 
@@ -230,22 +230,22 @@ func claimColumns() []output.Column[claimResult] {
 }
 
 func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
-	q := private.ClaimRequest{DryRun: true, OtherLosesStore: c.Bool("other-loses-store")}
-	plan, err := cluster.Claim(c.Context, q)
+	q := private.ClaimStoreRequest{DryRun: true, OtherLosesStore: c.Bool("other-loses-store")}
+	plan, err := cluster.ClaimStore(c.Context, q)
 	printNotes(s, plan.Notes)
 	switch {
 	case err != nil:
 		return claimResult{}, err
-	case plan.Already:
+	case plan.AlreadyOwned:
 		return claimResult{plan, "unchanged"}, nil
 	}
 	effect := "this cluster will become the owner of " + plan.Store + ", and any brokers that still use this " +
 		"cluster's previous metadata quorum will stop uploading"
 	q.DryRun = false
-	status, err := run(s, c, cluster, ops.Change{
-		Losses: ops.Loses(effect), Word: "claim", Ordered: true,
+	status, err := runChange(s, c, cluster, ops.Change{
+		Losses: ops.KnownLosses(effect), ApprovalWord: "claim", Explicit: true,
 		Apply: func(ctx context.Context) (err error) {
-			plan, err = cluster.Claim(ctx, q)
+			plan, err = cluster.ClaimStore(ctx, q)
 			return err
 		},
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "verify", Usage: "verify that a backup can be restored, without restoring it", ArgsUsage: "[NAME]",
 		Description: cmdline.Describe("Verifies the newest complete backup, or the backup that you specify. Checks "+
 			"the backup's catalogs (its lists of objects), and that every object exists and has the expected "+
@@ -26,18 +26,18 @@ func verifyCommand(s *ui.Session) *cli.Command {
 		Flags: flags(append(fromFlags(),
 			&cli.BoolFlag{Name: "deep", Usage: "also read every batch and verify its checksum"},
 			&cli.BoolFlag{Name: "all", Usage: "verify all backups"})...),
-		Action: output.Listing(s, verifyColumns(), withBackups(verify)),
+		Action: output.ListAction(s, verifyColumns(), withBackups(verify)),
 	})
 }
 
-func verifyColumns() []output.Column[private.Verified] {
-	type row = private.Verified
+func verifyColumns() []output.Column[private.VerifyBackupResponse] {
+	type row = private.VerifyBackupResponse
 	return []output.Column[row]{
-		{Key: "point", Doc: "backup name", Value: func(r row) any { return r.Point.Name }},
-		{Key: "time", Doc: "time at which the backup was taken", Value: func(r row) any { return timeOrNull(r.Point.TimeMs) }},
+		{Key: "point", Doc: "backup name", Value: func(r row) any { return r.Backup.Name }},
+		{Key: "time", Doc: "time at which the backup was taken", Value: func(r row) any { return timeOrNull(r.Backup.TimeMs) }},
 		{
 			Key: "state", Doc: "backup state, as in `kctl backup list`",
-			Value: func(r row) any { return archiveops.PointState(r.Point) },
+			Value: func(r row) any { return archiveops.BackupState(r.Backup) },
 		},
 		{Key: "objects", Right: true, Doc: "number of objects checked", Value: func(r row) any { return r.Objects }},
 		output.SizeColumn("bytes", "SIZE", "size of the records in those objects, in bytes",
@@ -52,26 +52,26 @@ func verifyColumns() []output.Column[private.Verified] {
 	}
 }
 
-func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []private.Verified, _ error) {
-	points, err := backupsToVerify(c, from)
+func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows []private.VerifyBackupResponse, _ error) {
+	backups, err := backupsToVerify(c, from)
 	if err != nil {
 		return nil, err
 	}
-	damaged, tell := 0, progressPrinter(s)
-	for i, p := range points {
-		r := private.Verified{Point: p, Problems: []private.Note{{Text: p.Error}}}
+	corrupt, report := 0, progressPrinter(s)
+	for i, p := range backups {
+		r := private.VerifyBackupResponse{Backup: p, Problems: []private.Note{{Text: p.Error}}}
 		if p.Error == "" {
-			q := private.VerifyRequest{Point: p.Name, Deep: c.Bool("deep")}
-			if n := len(rows) - 1; n >= 0 && namesAllDamage(rows[n]) { // neighbours share most of their objects
-				q.After, q.Damaged = rows[n].Point.Name, rows[n].Damaged
+			q := private.VerifyBackupRequest{Backup: p.Name, Deep: c.Bool("deep")}
+			if n := len(rows) - 1; n >= 0 && listsAllCorruption(rows[n]) { // neighbours share most of their objects
+				q.After, q.CorruptObjects = rows[n].Backup.Name, rows[n].CorruptObjects
 			}
 			r, err = archiveops.Verify(c.Context, from, q, func(step archiveops.Progress) {
-				step.Step = fmt.Sprintf("verifying backup %d of %d", i+1, len(points))
-				tell(step)
+				step.Step = fmt.Sprintf("verifying backup %d of %d", i+1, len(backups))
+				report(step)
 			})
 		}
-		if others := len(rows) + len(points) - i - 1; others > 0 && archiveops.Gone(err) {
-			s.Say("backup %s expired or was deleted during verification", p.Name)
+		if others := len(rows) + len(backups) - i - 1; others > 0 && archiveops.IsBackupGone(err) {
+			s.Info("backup %s expired or was deleted during verification", p.Name)
 			err = nil
 			continue
 		}
@@ -81,41 +81,41 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 		}
 		rows = append(rows, r)
 		if len(r.Problems) > 0 {
-			damaged++
+			corrupt++
 		}
 	}
-	if damaged > 0 {
+	if corrupt > 0 {
 		return rows, &exit.Error{
-			Status: exit.Unhealthy, Text: units.Count(damaged, "backup") + " cannot be fully restored",
+			Status: exit.Unhealthy, Text: units.Count(corrupt, "backup") + " cannot be fully restored",
 			Advice: "if the cluster is running, run `kctl backup create` to re-upload missing data from the brokers' " +
 				"disks. If that command reports objects that are still missing, recover them from bucket versioning " +
 				"or a copy of the bucket. If objects cannot be decrypted, set the correct karst.store.key",
 		}
 	}
 	if !c.Bool("deep") {
-		s.Say("all objects exist; use --deep to verify the records too")
+		s.Info("all objects exist; use --deep to verify the records too")
 	}
 	return rows, nil
 }
 
-// namesAllDamage reports whether a check has found every object intact that it does not list as
+// listsAllCorruption reports whether a check has found every object intact that it does not list as
 // damaged.
-func namesAllDamage(r private.Verified) bool {
-	return len(r.Problems) == 0 || len(r.Damaged) > 0 && len(r.Damaged) < private.MaxDamaged
+func listsAllCorruption(r private.VerifyBackupResponse) bool {
+	return len(r.Problems) == 0 || len(r.CorruptObjects) > 0 && len(r.CorruptObjects) < private.MaxCorruptObjects
 }
 
 // backupsToVerify returns the backups that the command line selects. An entry without a name stands
 // for the newest complete backup.
-func backupsToVerify(c *cli.Context, from archiveops.Points) ([]private.Point, error) {
+func backupsToVerify(c *cli.Context, from archiveops.BackupReader) ([]private.Backup, error) {
 	if !c.Bool("all") {
-		return []private.Point{{Name: c.Args().First()}}, nil
+		return []private.Backup{{Name: c.Args().First()}}, nil
 	}
 	if c.NArg() > 0 {
 		return nil, exit.Usagef("specify either a backup name or --all, not both")
 	}
-	points, err := from.List(c.Context)
-	if err == nil && len(points) == 0 {
+	backups, err := from.List(c.Context)
+	if err == nil && len(backups) == 0 {
 		err = &exit.Error{Status: exit.NotFound, Text: "the object store contains no backups"}
 	}
-	return points, err
+	return backups, err
 }

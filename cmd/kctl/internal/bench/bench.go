@@ -173,7 +173,7 @@ func benchAction(s *ui.Session, work func(*ui.Session, *cli.Context) (benchResul
 		if p.Format == "schema" {
 			return output.PrintSchema(p, benchColumns())
 		}
-		if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
+		if err := cmdline.CheckArgCount(c, 1, 1, "topic"); err != nil {
 			return err
 		}
 		b, err := work(s, c)

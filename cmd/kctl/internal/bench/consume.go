@@ -25,7 +25,7 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 			"kctl bench consume load",
 			"kctl bench consume load --clients 4 --duration 10s -o json",
 			"kctl bench consume load --raw"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntFlag{Name: "clients", Value: 1, Usage: "number of consumers (`N`) that share the partitions"},
 			&cli.StringFlag{Name: "duration", Usage: "stop after `DURATION` (default: at the end of the topic)"},
 			&cli.IntFlag{Name: "records", Usage: "stop after `N` records"},
@@ -37,8 +37,8 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-// consumers holds the options of a benchmark that reads, parsed from its flags.
-type consumers struct {
+// consumerOptions holds the options of a benchmark that reads, parsed from its flags.
+type consumerOptions struct {
 	clients     int
 	records     int64 // 0: all
 	isolation   kgo.IsolationLevel
@@ -46,7 +46,7 @@ type consumers struct {
 }
 
 func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
-	q := consumers{
+	q := consumerOptions{
 		clients: c.Int("clients"), records: int64(c.Int("records")), raw: c.Bool("raw"), repeat: c.Bool("repeat"),
 	}
 	switch {
@@ -76,34 +76,34 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	var spans []recordio.Span
+	var ranges []recordio.OffsetRange
 	for _, g := range logs {
 		if g.Start < g.End {
-			spans = append(spans, recordio.Span{Log: g, From: g.Start, End: g.End})
+			ranges = append(ranges, recordio.OffsetRange{Log: g, From: g.Start, End: g.End})
 		}
 	}
 	m := newMeter()
-	workers, err := q.workers(c.Context, l, spans, m)
+	workers, err := q.workers(c.Context, l, ranges, m)
 	if err != nil {
 		return benchResult{}, err
 	}
 	return w.measure(s, c, m, workers)
 }
 
-func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordio.Span, m *meter) ([]worker, error) {
-	shares := make([][]recordio.Span, min(q.clients, len(spans)))
-	for i, span := range spans {
-		shares[i%q.clients] = append(shares[i%q.clients], span)
+func (q consumerOptions) workers(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, m *meter) ([]worker, error) {
+	shares := make([][]recordio.OffsetRange, min(q.clients, len(ranges)))
+	for i, offsetRange := range ranges {
+		shares[i%q.clients] = append(shares[i%q.clients], offsetRange)
 	}
-	if q.raw && len(spans) > 0 {
+	if q.raw && len(ranges) > 0 {
 		return q.rawWorkers(ctx, l, shares, m)
 	}
 	var workers []worker
 	for _, share := range shares {
-		reading := recordio.Reading{Spans: share, Isolation: q.isolation}
+		readOpts := recordio.ReadOptions{Ranges: share, Isolation: q.isolation}
 		workers = append(workers, func(ctx context.Context) error {
 			return q.repeatRead(ctx, m, func() error {
-				return recordio.Read(ctx, l, reading, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+				return recordio.Read(ctx, l, readOpts, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 					return q.wantsMore(m.count(1, int64(len(r.Key)+len(r.Value)))), nil
 				}, func() error { return nil })
 			})
@@ -112,10 +112,10 @@ func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordi
 	return workers, nil
 }
 
-func (q consumers) wantsMore(read int64) bool { return q.records == 0 || read < q.records }
+func (q consumerOptions) wantsMore(read int64) bool { return q.records == 0 || read < q.records }
 
 // repeatRead calls the function read once. With --repeat it calls it again until the run ends.
-func (q consumers) repeatRead(ctx context.Context, m *meter, read func() error) error {
+func (q consumerOptions) repeatRead(ctx context.Context, m *meter, read func() error) error {
 	for {
 		if err := read(); err != nil || !q.repeat || ctx.Err() != nil || !q.wantsMore(m.records.Load()) {
 			return err
@@ -133,7 +133,7 @@ func benchTailCommand(s *ui.Session) *cli.Command {
 			"consumer.",
 			"kctl bench tail ping --create -p 6 --rate 10MiB/s",
 			"kctl bench tail ping --create --raw --rate 10MiB/s -o json"),
-		Flags:  cmdline.FlagSet(producerFlags(), output.Flags(), admin.Flags()),
+		Flags:  cmdline.JoinFlags(producerFlags(), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchTail),
 	})
 }
@@ -143,18 +143,18 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	q.readersCount = true
+	q.countAtConsumer = true
 	l, remove, err := benchTopic(s, c)
 	if err != nil {
 		return benchResult{}, err
 	}
 	defer remove()
-	spans, err := futureSpans(c.Context, l, q.topic)
+	ranges, err := futureRanges(c.Context, l, q.topic)
 	if err != nil {
 		return benchResult{}, err
 	}
 	m := newMeter()
-	readers, err := consumers{clients: 1, raw: q.raw}.workers(c.Context, l, spans, m)
+	readers, err := consumerOptions{clients: 1, raw: q.raw}.workers(c.Context, l, ranges, m)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -165,12 +165,12 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 	return q.measure(s, c, m, slices.Concat(readers, writers))
 }
 
-// futureSpans returns, for each partition of a topic, an offset range that covers the records which
+// futureRanges returns, for each partition of a topic, an offset range that covers the records which
 // are yet to be written.
-func futureSpans(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
+func futureRanges(ctx context.Context, l *admin.Client, topic string) (ranges []recordio.OffsetRange, _ error) {
 	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	for _, g := range logs {
-		spans = append(spans, recordio.Span{Log: g, From: g.End, End: recordio.NoEnd})
+		ranges = append(ranges, recordio.OffsetRange{Log: g, From: g.End, End: recordio.NoEnd})
 	}
-	return spans, err
+	return ranges, err
 }

@@ -70,12 +70,12 @@ func scrapeCPUTime(ctx context.Context, u *url.URL) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	answer, err := http.DefaultClient.Do(request)
+	resp, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = answer.Body.Close() }() // it was only read
-	lines := bufio.NewScanner(answer.Body)
+	defer func() { _ = resp.Body.Close() }() // it was only read
+	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		if value, ok := strings.CutPrefix(lines.Text(), metric+" "); ok {
 			seconds, err := strconv.ParseFloat(value, 64)
@@ -83,5 +83,5 @@ func scrapeCPUTime(ctx context.Context, u *url.URL) (time.Duration, error) {
 		}
 	}
 	return 0, errors.Join(lines.Err(), fmt.Errorf("the response from %s (HTTP %s) does not contain the metric %s",
-		u.Redacted(), answer.Status, metric))
+		u.Redacted(), resp.Status, metric))
 }

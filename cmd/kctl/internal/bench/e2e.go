@@ -29,7 +29,7 @@ func benchE2ECommand(s *ui.Session) *cli.Command {
 			"topic. Records from other producers are not counted.",
 			"kctl bench e2e ping --create",
 			"kctl bench e2e ping --create --rate 100/s --size 100 --acks all -o json"),
-		Flags:  cmdline.FlagSet(append(loadFlags(), recordsFlag()), output.Flags(), admin.Flags()),
+		Flags:  cmdline.JoinFlags(append(loadFlags(), recordsFlag()), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchE2E),
 	})
 }
@@ -55,7 +55,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	spans, err := futureSpans(c.Context, l, q.topic)
+	ranges, err := futureRanges(c.Context, l, q.topic)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -63,9 +63,9 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	reporting, stop := context.WithCancel(c.Context)
 	defer stop()
 	go printProgress(reporting, s, r.m, r.begin)
-	reading, cancel := context.WithCancel(c.Context)
+	readOpts, cancel := context.WithCancel(c.Context)
 	received := make(chan error, 1)
-	go func() { received <- r.receive(reading, spans) }()
+	go func() { received <- r.receive(readOpts, ranges) }()
 	elapsed, err := r.send(c.Context, l, slices.Concat(opts, []kgo.Opt{kgo.ProducerLinger(0)}))
 	if err == nil {
 		r.awaitLastRecords(c.Context)
@@ -90,9 +90,9 @@ type e2e struct {
 	sent  int64 // acknowledged; written by send only
 }
 
-func (r *e2e) receive(ctx context.Context, spans []recordio.Span) error {
-	reading := recordio.Reading{Spans: spans}
-	return recordio.Read(ctx, r.l, reading, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
+func (r *e2e) receive(ctx context.Context, ranges []recordio.OffsetRange) error {
+	readOpts := recordio.ReadOptions{Ranges: ranges}
+	return recordio.Read(ctx, r.l, readOpts, func(_ *kgo.FetchPartition, rec *kgo.Record) (bool, error) {
 		if h := len(rec.Headers); h != 1 || rec.Headers[0].Key != e2eHeader || len(rec.Headers[0].Value) != 8 {
 			return true, nil
 		}
@@ -118,10 +118,10 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 	sending, stop := sendContext(parent, r.q, r.l.Timeout)
 	defer stop()
 	begin := time.Now()
-	pace := recordio.NewPacer(r.q.limit)
+	limiter := recordio.NewRateLimiter(r.q.limit)
 	handed := int64(0)
 	for ; r.q.records == 0 || handed < r.q.records; handed++ {
-		if pace.Wait(ctx, r.q.size) != nil {
+		if limiter.Wait(ctx, r.q.size) != nil {
 			break
 		}
 		rec, _ := g.Next()

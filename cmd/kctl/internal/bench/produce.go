@@ -69,7 +69,7 @@ func benchProduceCommand(s *ui.Session) *cli.Command {
 			"kctl bench produce load --size 100 --clients 4 -z lz4 --duration 30s",
 			"kctl bench produce load --rate 5000/s --acks 1 -o json",
 			"kctl bench produce load --raw --rate 10MiB/s --warm-up 2s"),
-		Flags: cmdline.FlagSet(append(producerFlags(), recordsFlag(),
+		Flags: cmdline.JoinFlags(append(producerFlags(), recordsFlag(),
 			&cli.IntFlag{Name: "transaction", Usage: "commit a transaction every `N` records"},
 		), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchProduce),
@@ -86,7 +86,7 @@ type load struct {
 	transaction     int64    // the records in each transaction; 0: no transactions
 	limit           ops.Rate // of each client
 	raw             bool
-	readersCount    bool // the consumers count the records; producers only measure latency
+	countAtConsumer bool // the consumers count the records; producers only measure latency
 }
 
 func parseLoad(c *cli.Context, clients int) (load, error) {
@@ -143,7 +143,7 @@ func (q load) recordsPerClient(client int) int64 {
 
 func (q load) countAcknowledged(m *meter, records int64, sent time.Time) {
 	m.addLatency(time.Since(sent))
-	if !q.readersCount {
+	if !q.countAtConsumer {
 		m.count(records, records*q.size)
 	}
 }
@@ -179,7 +179,7 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 	}
 	opts = append(opts, kgo.ProducerBatchMaxBytes(int32(q.batchSize)), kgo.DefaultProduceTopic(q.topic))
 	for i := range q.clients {
-		p := &producer{load: q, m: m, left: q.recordsPerClient(i), pace: recordio.NewPacer(q.limit)}
+		p := &producer{load: q, m: m, left: q.recordsPerClient(i), limiter: recordio.NewRateLimiter(q.limit)}
 		if p.values, err = recordio.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, i+1)); err != nil {
 			return nil, err
 		}
@@ -192,15 +192,15 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 // of the records.
 type producer struct {
 	load
-	m      *meter
-	left   int64
-	pace   *recordio.Pacer
-	values *recordio.Generator
+	m       *meter
+	left    int64
+	limiter *recordio.RateLimiter
+	values  *recordio.Generator
 }
 
 // next waits until the next record is due, and returns it. It returns nil when the run is over.
 func (p *producer) next(ctx context.Context) *kgo.Record {
-	if p.left <= 0 || p.pace.Wait(ctx, p.size) != nil {
+	if p.left <= 0 || p.limiter.Wait(ctx, p.size) != nil {
 		return nil
 	}
 	p.left--
@@ -276,7 +276,7 @@ func sendContext(parent context.Context, q load, timeout time.Duration) (context
 
 // benchTopic ensures that the topic exists. remove deletes a topic made by --create and closes the client.
 func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), err error) {
-	if l, err = admin.Connect(s, c, admin.Writing); err != nil {
+	if l, err = admin.Connect(s, c, admin.ForWriting); err != nil {
 		return nil, nil, err
 	}
 	topic := c.Args().First()
@@ -295,7 +295,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 	t, err := admin.NewTopic(c)
 	if err == nil {
 		t.Topic = topic
-		err = ops.AllTopics(l.CreateTopics(ctx, false, t))
+		err = ops.TopicErrors(l.CreateTopics(ctx, false, t))
 	}
 	if err == nil {
 		err = l.WaitForTopics(ctx, []string{topic}, 1)
@@ -307,8 +307,8 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 	return l, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), l.Timeout)
 		defer cancel()
-		if err := ops.AllTopics(l.DeleteTopics(ctx, topic)); err != nil {
-			s.Say("%s failed to delete topic %s: %s", s.Paint("33", "warning:"), topic, err)
+		if err := ops.TopicErrors(l.DeleteTopics(ctx, topic)); err != nil {
+			s.Info("%s failed to delete topic %s: %s", s.Colourise("33", "warning:"), topic, err)
 		}
 		l.Close()
 	}, nil

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]recordio.Span, m *meter,
+func (q consumerOptions) rawWorkers(ctx context.Context, l *admin.Client, shares [][]recordio.OffsetRange, m *meter,
 ) (workers []worker, _ error) {
 	for _, share := range shares {
 		leaders, err := leadersOf(ctx, l, share)
@@ -27,7 +27,7 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 		for _, from := range leaders {
 			workers = append(workers, func(ctx context.Context) error {
 				return withRawConn(ctx, l, from.addr, func(w *rawConn) error {
-					return q.repeatRead(ctx, m, func() error { return q.fetchSpans(w, l.Kafka, from, m) })
+					return q.repeatRead(ctx, m, func() error { return q.fetchRanges(w, l.Kafka, from, m) })
 				})
 			})
 		}
@@ -35,9 +35,9 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 	return workers, nil
 }
 
-// fetchSpans fetches the offset ranges of one leader's partitions, one request at a time. The
+// fetchRanges fetches the offset ranges of one leader's partitions, one request at a time. The
 // parameter limits is a client that only supplies the fetch sizes from its options.
-func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
+func (q consumerOptions) fetchRanges(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
 	request := kmsg.NewPtrFetchRequest()
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
 	request.MinBytes, _ = limits.OptValue(kgo.FetchMinBytes).(int32)
@@ -45,10 +45,10 @@ func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *me
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.PartitionMaxBytes, _ = limits.OptValue(kgo.FetchMaxPartitionBytes).(int32)
 
-	order, spans := slices.Clone(from.spans), map[int32]*recordio.Span{}
-	var queue []*recordio.Span
+	order, ranges := slices.Clone(from.ranges), map[int32]*recordio.OffsetRange{}
+	var queue []*recordio.OffsetRange
 	for i := range order {
-		spans[order[i].Log.Partition], queue = &order[i], append(queue, &order[i])
+		ranges[order[i].Log.Partition], queue = &order[i], append(queue, &order[i])
 	}
 	for progress := time.Now(); len(queue) > 0 && q.wantsMore(m.records.Load()); {
 		topic := kmsg.FetchRequestTopic{Topic: from.topic, TopicID: from.topicID}
@@ -57,14 +57,14 @@ func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *me
 			topic.Partitions = append(topic.Partitions, wanted)
 		}
 		request.Topics = []kmsg.FetchRequestTopic{topic}
-		answer := &kmsg.FetchResponse{}
-		if err := cmp.Or(w.roundTrip(request, answer), kerr.ErrorForCode(answer.ErrorCode)); err != nil {
+		resp := &kmsg.FetchResponse{}
+		if err := cmp.Or(w.roundTrip(request, resp), kerr.ErrorForCode(resp.ErrorCode)); err != nil {
 			return err
 		}
 		served := 0
-		for _, t := range answer.Topics {
+		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if s := spans[p.Partition]; s != nil && (p.ErrorCode != 0 || len(p.RecordBatches) > 0) {
+				if s := ranges[p.Partition]; s != nil && (p.ErrorCode != 0 || len(p.RecordBatches) > 0) {
 					if err := cmp.Or(kerr.ErrorForCode(p.ErrorCode), countBatches(p.RecordBatches, s, m)); err != nil {
 						return fmt.Errorf("partition %d: %w", p.Partition, err)
 					}
@@ -79,14 +79,14 @@ func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *me
 		// time.
 		served %= len(queue)
 		queue = slices.DeleteFunc(slices.Concat(queue[served:], queue[:served]),
-			func(s *recordio.Span) bool { return s.From >= s.End })
+			func(s *recordio.OffsetRange) bool { return s.From >= s.End })
 	}
 	return nil
 }
 
 // countBatches adds the records and bytes of the complete batches in data to the meter, and
 // advances the start of the offset range s past them.
-func countBatches(data []byte, s *recordio.Span, m *meter) error {
+func countBatches(data []byte, s *recordio.OffsetRange, m *meter) error {
 	var records, bytes int64
 	for s.From < s.End {
 		b, rest, err := batch.Next(data)

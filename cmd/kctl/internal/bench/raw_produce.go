@@ -47,19 +47,19 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 	if r.batch, err = prepareBatch(q.size, cmp.Or(q.batchSize, rawBatchSize), codec); err != nil {
 		return nil, err
 	}
-	spans, err := futureSpans(c.Context, l, q.topic)
+	ranges, err := futureRanges(c.Context, l, q.topic)
 	if err != nil {
 		return nil, err
 	}
-	leaders, err := leadersOf(c.Context, l, spans)
+	leaders, err := leadersOf(c.Context, l, ranges)
 	if err != nil {
 		return nil, err
 	}
 	for _, to := range slices.Repeat(leaders, q.clients) {
 		perSecond := cmp.Or(q.limit.BytesPerSecond, q.limit.RecordsPerSecond*float64(q.size))
-		pace := recordio.NewPacer(ops.Rate{BytesPerSecond: perSecond * float64(len(to.spans)) / float64(len(spans))})
+		limiter := recordio.NewRateLimiter(ops.Rate{BytesPerSecond: perSecond * float64(len(to.ranges)) / float64(len(ranges))})
 		workers = append(workers, func(ctx context.Context) error {
-			return withRawConn(c.Context, l, to.addr, func(w *rawConn) error { return r.run(ctx, w, to, pace) })
+			return withRawConn(c.Context, l, to.addr, func(w *rawConn) error { return r.run(ctx, w, to, limiter) })
 		})
 	}
 	return workers, nil
@@ -91,17 +91,17 @@ type encodedRequest struct {
 // over as few requests as the size limit allows.
 func (r *rawLoad) prepare(w *rawConn, to leader) (requests []encodedRequest, version int16) {
 	divideUp := func(a, b int) int { return (a + b - 1) / b }
-	n := divideUp(len(to.spans), max(1, rawRequestSize/len(r.batch)))
-	for spans := range slices.Chunk(to.spans, divideUp(len(to.spans), n)) {
+	n := divideUp(len(to.ranges), max(1, rawRequestSize/len(r.batch)))
+	for ranges := range slices.Chunk(to.ranges, divideUp(len(to.ranges), n)) {
 		topic := kmsg.ProduceRequestTopic{Topic: to.topic, TopicID: to.topicID}
-		for _, s := range spans {
+		for _, s := range ranges {
 			topic.Partitions = append(topic.Partitions,
 				kmsg.ProduceRequestTopicPartition{Partition: s.Log.Partition, Records: r.batch})
 		}
 		q := &kmsg.ProduceRequest{
 			Acks: r.acks, TimeoutMillis: int32(w.timeout.Milliseconds()), Topics: []kmsg.ProduceRequestTopic{topic},
 		}
-		requests = append(requests, encodedRequest{w.encode(q), int64(len(spans)) * int64(r.batch.RecordCount())})
+		requests = append(requests, encodedRequest{w.encode(q), int64(len(ranges)) * int64(r.batch.RecordCount())})
 		version = q.Version
 	}
 	return requests, version
@@ -114,24 +114,24 @@ type inFlightRequest struct {
 }
 
 // run sends produce requests until ctx ends, and then waits for the outstanding responses.
-func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio.Pacer) error {
+func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, limiter *recordio.RateLimiter) error {
 	requests, version := r.prepare(w, to)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	room, flights := make(chan struct{}, rawInFlight), make(chan inFlightRequest, rawInFlight)
-	answered := make(chan error, 1)
+	slots, flights := make(chan struct{}, rawInFlight), make(chan inFlightRequest, rawInFlight)
+	readErr := make(chan error, 1)
 	go func() {
 		defer cancel()
-		answered <- r.readResponses(w, version, flights, room)
+		readErr <- r.readResponses(w, version, flights, slots)
 	}()
 	var err error
 	for i := 0; err == nil; i = (i + 1) % len(requests) {
 		q := requests[i]
 		select {
-		case room <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-ctx.Done():
 		}
-		if ctx.Err() != nil || pace.Wait(ctx, q.records*r.size) != nil ||
+		if ctx.Err() != nil || limiter.Wait(ctx, q.records*r.size) != nil ||
 			r.records > 0 && r.sent.Add(q.records)-q.records >= r.records {
 			break
 		}
@@ -139,10 +139,10 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 		err = w.send(q.bytes)
 	}
 	close(flights)
-	return cmp.Or(<-answered, err)
+	return cmp.Or(<-readErr, err)
 }
 
-func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
+func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlightRequest, slots <-chan struct{}) error {
 	for f := range flights {
 		a := &kmsg.ProduceResponse{Version: version}
 		if err := w.receive(a); err != nil {
@@ -156,7 +156,7 @@ func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlig
 			}
 		}
 		r.countAcknowledged(r.m, f.records, f.sent)
-		<-room
+		<-slots
 	}
 	return nil
 }

@@ -23,26 +23,26 @@ type leader struct {
 	addr    string
 	topic   string
 	topicID [16]byte
-	spans   []recordio.Span
+	ranges  []recordio.OffsetRange
 }
 
 // leadersOf groups offset ranges by the leader of their partition. spans must not be empty.
-func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (leaders []leader, _ error) {
-	topic := spans[0].Log.Topic
+func leadersOf(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange) (leaders []leader, _ error) {
+	topic := ranges[0].Log.Topic
 	cluster, err := l.Metadata(ctx, []string{topic})
 	if err != nil {
 		return nil, err
 	}
 	led := 0
 	for _, b := range cluster.Brokers {
-		own := slices.DeleteFunc(slices.Clone(spans), func(s recordio.Span) bool { return s.Log.Leader != b.NodeID })
+		own := slices.DeleteFunc(slices.Clone(ranges), func(s recordio.OffsetRange) bool { return s.Log.Leader != b.NodeID })
 		led += len(own)
 		if len(own) > 0 && len(cluster.Topics) == 1 {
 			addr := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 			leaders = append(leaders, leader{addr, topic, cluster.Topics[0].TopicID, own})
 		}
 	}
-	if led < len(spans) || len(leaders) == 0 {
+	if led < len(ranges) || len(leaders) == 0 {
 		return nil, fmt.Errorf("topic %s: %w", topic, kerr.LeaderNotAvailable)
 	}
 	return leaders, nil
@@ -61,23 +61,23 @@ type rawConn struct {
 // end of ctx closes the connection.
 func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*rawConn) error) error {
 	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
-	logins, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)
+	mechanisms, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)
 	id, _ := l.Kafka.OptValue(kgo.ClientID).(string)
 	conn, err := dial(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}
-	hangUp := func() { _ = conn.Close() } // every request that is measured has its response
-	defer hangUp()
-	defer context.AfterFunc(ctx, hangUp)()
+	closeConn := func() { _ = conn.Close() } // every request that is measured has its response
+	defer closeConn()
+	defer context.AfterFunc(ctx, closeConn)()
 	w := &rawConn{
 		conn: rawconn.Conn{Conn: conn, ClientID: id, MaxResponseBytes: recordio.MaxRecordsBytes}, timeout: l.Timeout,
 	}
 	var offered kmsg.ApiVersionsResponse
 	err = w.roundTrip(&kmsg.ApiVersionsRequest{}, &offered)
 	w.versions = offered.ApiKeys
-	if err == nil && len(logins) > 0 {
-		err = w.logIn(ctx, addr, logins[0])
+	if err == nil && len(mechanisms) > 0 {
+		err = w.authenticate(ctx, addr, mechanisms[0])
 	}
 	if err == nil {
 		err = use(w)
@@ -91,24 +91,24 @@ func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*ra
 	return nil
 }
 
-func (w *rawConn) logIn(ctx context.Context, addr string, how sasl.Mechanism) error {
-	var greeted kmsg.SASLHandshakeResponse
-	if err := w.roundTrip(&kmsg.SASLHandshakeRequest{Mechanism: how.Name()}, &greeted); err != nil {
+func (w *rawConn) authenticate(ctx context.Context, addr string, mechanism sasl.Mechanism) error {
+	var handshake kmsg.SASLHandshakeResponse
+	if err := w.roundTrip(&kmsg.SASLHandshakeRequest{Mechanism: mechanism.Name()}, &handshake); err != nil {
 		return err
 	}
-	if err := kerr.ErrorForCode(greeted.ErrorCode); err != nil {
+	if err := kerr.ErrorForCode(handshake.ErrorCode); err != nil {
 		return err
 	}
-	session, say, err := how.Authenticate(ctx, addr)
-	for done := false; err == nil && (!done || len(say) > 0); {
-		var said kmsg.SASLAuthenticateResponse
-		if err := w.roundTrip(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: say}, &said); err != nil {
+	session, clientMsg, err := mechanism.Authenticate(ctx, addr)
+	for done := false; err == nil && (!done || len(clientMsg) > 0); {
+		var resp kmsg.SASLAuthenticateResponse
+		if err := w.roundTrip(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: clientMsg}, &resp); err != nil {
 			return err
 		}
-		if err := kerr.ErrorForCode(said.ErrorCode); err != nil || done {
+		if err := kerr.ErrorForCode(resp.ErrorCode); err != nil || done {
 			return err
 		}
-		done, say, err = session.Challenge(said.SASLAuthBytes)
+		done, clientMsg, err = session.Challenge(resp.SASLAuthBytes)
 	}
 	return err
 }

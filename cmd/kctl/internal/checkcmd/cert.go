@@ -24,7 +24,7 @@ import (
 )
 
 func checkCertCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "cert", Usage: "verify certificates and check their expiry dates", ArgsUsage: "[FILE...]",
 		Description: cmdline.Describe("Verifies certificate files, or the certificates that the brokers present, and "+
 			"reports when the first one expires. The exit status is 0 for OK, 1 for warning, 2 for critical and 3 "+
@@ -42,7 +42,7 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 			"kctl check cert certs/clients/app.pem --for client --ca certs/ca.pem",
 			"kctl check cert certs/k1/listener.pem certs/k1/cluster.pem",
 			"kctl check cert --warn 60d --crit 14d -X ssl.ca.location=certs/ca.pem"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "warn", Value: "30d", Usage: "warn if a certificate expires within `DURATION` " +
 				"(default: 30d)"},
 			&cli.StringFlag{Name: "crit", Value: "7d", Usage: "report critical if a certificate expires within " +
@@ -60,9 +60,9 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 // sourcedCert is a certificate and the file or address that it came from.
 type sourcedCert struct {
 	*x509.Certificate
-	source       string
-	notice       time.Duration // see certs.Notice
-	fault, doubt error         // of its chain; see certs.Verdict
+	source            string
+	warnBefore        time.Duration // see certs.RenewalLeadTime
+	chainErr, warning error         // of its chain; see certs.VerifyResult
 }
 
 func checkCert(s *ui.Session, c *cli.Context, r *result) error {
@@ -90,11 +90,11 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	byEnd := func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) }
 	first := slices.MinFunc(all, byEnd)
 	if !c.IsSet("warn") && !c.IsSet("crit") { // as a broker judges them
-		hasTime := func(x sourcedCert) bool { return x.NotAfter.Sub(now) >= x.notice }
+		hasTime := func(x sourcedCert) bool { return x.NotAfter.Sub(now) >= x.warnBefore }
 		if due := slices.DeleteFunc(slices.Clone(all), hasTime); len(due) > 0 {
 			first = slices.MinFunc(due, byEnd)
 		}
-		warn, crit = first.notice, min(crit, first.notice/4)
+		warn, crit = first.warnBefore, min(crit, first.warnBefore/4)
 	}
 	left, status, verb := first.NotAfter.Sub(now), exit.OK, "expires"
 	switch {
@@ -105,13 +105,13 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	case left < warn:
 		status = Warning
 	}
-	r.figures = output.Object{{Key: "days_left", Value: left.Hours() / 24}}
+	r.values = output.Object{{Key: "days_left", Value: left.Hours() / 24}}
 	problem := ""
 	for _, x := range all {
-		if x.fault != nil && left >= 0 {
-			status, problem = Critical, fmt.Sprintf("%s: %v; ", x.source, x.fault)
-		} else if x.doubt != nil && problem == "" {
-			status, problem = max(status, Warning), fmt.Sprintf("%s: %v; ", x.source, x.doubt)
+		if x.chainErr != nil && left >= 0 {
+			status, problem = Critical, fmt.Sprintf("%s: %v; ", x.source, x.chainErr)
+		} else if x.warning != nil && problem == "" {
+			status, problem = max(status, Warning), fmt.Sprintf("%s: %v; ", x.source, x.warning)
 		}
 	}
 	return r.report(s, status, fmt.Sprintf("%s%s %s at %s | days_left=%.1f;%g:;%g:", problem,
@@ -133,15 +133,15 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 			return nil, err
 		}
 		for _, x := range v.Chain {
-			all = append(all, sourcedCert{x, file, v.Chain.NoticeOf(x), v.Fault, v.Doubt})
+			all = append(all, sourcedCert{x, file, v.Chain.RenewalLeadTimeOf(x), v.Fault, v.Warning})
 		}
 	}
 	return all, nil
 }
 
 // verifyFile judges a key store. For a trust store, the verdict only lists all its certificates.
-func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.Verdict, err error) {
-	role, caFile, err := useOf(c, file)
+func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.VerifyResult, err error) {
+	role, caFile, err := roleAndCAFile(c, file)
 	if err != nil {
 		return v, err
 	}
@@ -161,15 +161,15 @@ func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.V
 	case err == nil:
 		found = presented
 	case certs.IsKeyMismatch(err):
-		return certs.Verdict{Chain: found, Fault: err}, nil
+		return certs.VerifyResult{Chain: found, Fault: err}, nil
 	case asked && slices.ContainsFunc(found, isLeaf): // the key is in another file
 		found = slices.Insert(found, 0, found[slices.IndexFunc(found, isLeaf)])
 	case found[0].IsCA || slices.ContainsFunc(found[1:], isLeaf):
-		return certs.Verdict{Chain: found}, nil
+		return certs.VerifyResult{Chain: found}, nil
 	}
 	v = certs.Verify(found, trusted, role, now)
 	if !asked {
-		v.Doubt = nil // a key store seldom has its root
+		v.Warning = nil // a key store seldom has its root
 	}
 	return v, nil
 }
@@ -179,14 +179,14 @@ func readStore(c *cli.Context, file, password string) (data []byte, found []*x50
 		return nil, nil, err
 	}
 	if found, err = certs.ReadCertificates(data, password); err != nil {
-		return nil, nil, exit.About(file, err)
+		return nil, nil, exit.Wrap(file, err)
 	}
 	return data, found, nil
 }
 
-// useOf returns what a file is for and where its CAs are: by the flags, or else by the names that
+// roleAndCAFile returns what a file is for and where its CAs are: by the flags, or else by the names that
 // `kctl cluster certs` gives to a broker's files.
-func useOf(c *cli.Context, file string) (role certs.Role, caFile string, err error) {
+func roleAndCAFile(c *cli.Context, file string) (role certs.Role, caFile string, err error) {
 	roles := map[string]certs.Role{"cluster": certs.ClusterPort, "listener": certs.Listener, "client": certs.Client}
 	role = certs.AnyRole
 	for use, ca := range map[string]string{"cluster": "cluster-ca.pem", "listener": "ca.pem"} {
@@ -217,11 +217,11 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		conn, err := (&tls.Dialer{Config: dial.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
 		if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.CertificateInvalidError)) {
 			return nil, &exit.Error{
-				Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), Verdict: true,
+				Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), CheckResult: true,
 			}
 		}
 		if err != nil {
-			return nil, exit.About("TLS handshake failed with "+addr, err)
+			return nil, exit.Wrap("TLS handshake failed with "+addr, err)
 		}
 		state := conn.(*tls.Conn).ConnectionState()
 		conn.Close()
@@ -230,7 +230,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 			chain = certs.LongestLasting(verified) // includes the root
 		}
 		for _, x := range chain {
-			all = append(all, sourcedCert{Certificate: x, source: addr, notice: certs.Chain(chain).NoticeOf(x)})
+			all = append(all, sourcedCert{Certificate: x, source: addr, warnBefore: certs.Chain(chain).RenewalLeadTimeOf(x)})
 		}
 	}
 	return all, nil

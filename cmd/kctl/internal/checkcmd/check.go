@@ -37,7 +37,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func checkHealthCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "health",
 		Usage: "check whether a broker is ready for clients",
 		Description: cmdline.Describe("Queries a broker's /readyz endpoint and fails if the broker is not ready for "+
@@ -49,7 +49,7 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			"kctl check health",
 			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s",
 			"kctl check health --http-addr https://k1:9644 --ca certs/ca.pem"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{
 				Name:  "http-addr",
 				Usage: "`[https://]HOST:PORT`: the broker's HTTP address (default: KARST_HTTP_ADDR, or 127.0.0.1:9644)",
@@ -72,7 +72,7 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			reasons, err := probeReadiness(ctx, dialableAddr(addr), secure || roots != nil, roots)
 			if err != nil {
 				return &exit.Error{
-					Status: Critical, Text: "CRITICAL: no response", Err: err, Verdict: true,
+					Status: Critical, Text: "CRITICAL: no response", Err: err, CheckResult: true,
 					Advice: "make sure that the broker is running, and check --http-addr, --ca and --timeout",
 				}
 			}
@@ -116,50 +116,50 @@ func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.C
 	if resp.StatusCode == http.StatusBadRequest && !secure { // how a TLS port answers plain text
 		return probeReadiness(ctx, addr, true, roots)
 	}
-	var answer struct {
+	var body struct {
 		Ready    bool     `json:"ready"`
 		Reasons  []string `json:"reasons"`
 		Critical []string `json:"critical"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&answer); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&body); err != nil {
 		return nil, fmt.Errorf("cannot read a broker's readiness status from %s: %w", addr, err)
 	}
-	if !answer.Ready && len(answer.Reasons) == 0 {
+	if !body.Ready && len(body.Reasons) == 0 {
 		return []string{"not ready"}, nil
 	}
-	return append(answer.Reasons, answer.Critical...), nil
+	return append(body.Reasons, body.Critical...), nil
 }
 
 // result is the outcome of a check, for other formats than the line of a monitoring plugin.
 type result struct {
 	status  int
 	message string
-	figures output.Object
+	values  output.Object
 }
 
 var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}
 
-// asVerdict gives the status UNKNOWN to an error that is not the result of a check. A usage error
+// asCheckError gives the status UNKNOWN to an error that is not the result of a check. A usage error
 // would otherwise exit with 2, which means CRITICAL.
-func asVerdict(err error) error {
-	if f, ok := errors.AsType[*exit.Error](err); err == nil || ok && f.Verdict {
+func asCheckError(err error) error {
+	if f, ok := errors.AsType[*exit.Error](err); err == nil || ok && f.CheckResult {
 		return err
 	}
-	return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err, Verdict: true}
+	return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err, CheckResult: true}
 }
 
 // PrintFailure prints any error of an invocation of `kctl check` as its verdict, and returns the error
 // for the exit status. Monitoring systems read stdout, and some append stderr to it, so the verdict
 // goes only to stdout. With a format such as JSON, it remains an error message on stderr.
 func PrintFailure(s *ui.Session, inv cmdline.Invocation, err error) error {
-	err = asVerdict(err)
+	err = asCheckError(err)
 	for _, f := range inv.Flags {
-		if (f.Name == "output" || f.Name == "o") && !output.IsNarrated(f.Value) {
+		if (f.Name == "output" || f.Name == "o") && !output.IsTextFormat(f.Value) {
 			return err
 		}
 	}
 	_, _ = fmt.Fprintln(s.Out, ui.OneLine(exit.Text(err))) // the exit status matters more
-	return &exit.Error{Err: err, Verdict: true, Printed: true}
+	return &exit.Error{Err: err, CheckResult: true, Printed: true}
 }
 
 // action returns the action of a check.
@@ -175,20 +175,20 @@ func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error)
 		},
 		{
 			Key: "figures", Doc: "the measured values: lag and time_lag_seconds, or days_left",
-			Value: func(r result) any { return r.figures },
+			Value: func(r result) any { return r.values },
 		},
 	}
 	return func(c *cli.Context) error {
 		var failure error
-		err := output.Narrated(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
+		err := output.TextAction(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
 			var r result
-			if failure = asVerdict(check(s, c, &r)); failure != nil {
+			if failure = asCheckError(check(s, c, &r)); failure != nil {
 				status, _ := exit.Classify(failure)
 				r.status, r.message = min(status, Unknown), exit.Text(failure)
 			}
 			return &r, nil
 		})(c)
-		return cmp.Or(asVerdict(err), failure)
+		return cmp.Or(asCheckError(err), failure)
 	}
 }
 
@@ -196,7 +196,7 @@ func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error)
 func (r *result) report(s *ui.Session, status int, text string) error {
 	r.message = statusNames[status] + ": " + text
 	if status != exit.OK {
-		return &exit.Error{Status: status, Text: r.message, Verdict: true}
+		return &exit.Error{Status: status, Text: r.message, CheckResult: true}
 	}
 	_, err := fmt.Fprintln(s.Out, ui.OneLine(r.message))
 	return err

@@ -12,12 +12,12 @@ import (
 )
 
 func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
-	answers := map[string]string{
+	responses := map[string]string{
 		`{"ready":true}`: "",
 		`{"ready":false,"reasons":["recovering partitions"]}`: "recovering partitions",
 		`{"ready":false}`: "not ready",
 	}
-	for body, want := range answers {
+	for body, want := range responses {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) }))
 		reasons, err := probeReadiness(t.Context(), server.Listener.Addr().String(), false, nil)
 		server.Close()

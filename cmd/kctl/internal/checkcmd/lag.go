@@ -23,7 +23,7 @@ const (
 )
 
 func checkLagCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "lag",
 		Usage:     "check a group's consumer lag against thresholds",
 		ArgsUsage: "GROUP",
@@ -35,7 +35,7 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 			"`no-dead-letters` (the dead-letter topic is unusable).",
 			"kctl check lag billing --warn 1000 --crit 10000",
 			"kctl check lag billing --time-lag 60s"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.Int64Flag{Name: "warn", Usage: "warn if the lag is at least `N` records"},
 			&cli.Int64Flag{Name: "crit", Usage: "report critical if the lag is at least `N` records"},
 			&cli.StringFlag{Name: "time-lag", Usage: "report critical if the time lag is at least `DURATION`, and " +
@@ -46,7 +46,7 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 }
 
 func checkLag(s *ui.Session, c *cli.Context, r *result) error {
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return err
 	}
 	var limit time.Duration
@@ -61,18 +61,18 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 		return err
 	}
 	defer closeClient()
-	meter := groupops.Meter{TotalsOnly: true}
+	meter := groupops.LagMeter{TotalsOnly: true}
 	groups, err := meter.Groups(ctx, l.Ops(), c.Args().Slice())
 	if err != nil {
 		return err
 	}
 	g := &groups[0]
-	doubt := g.Doubt(limit > 0)
-	unknown := fmt.Errorf("group %s %s", g.ID, doubt)
-	if g.Due() == nil {
+	warning := g.Uncertainty(limit > 0)
+	unknown := fmt.Errorf("group %s %s", g.ID, warning)
+	if g.DueLag() == nil {
 		return unknown
 	}
-	lag, behind, age, measured := *g.Due(), 0.0, "an unknown time", "U" // as Nagios writes it
+	lag, behind, age, measured := *g.DueLag(), 0.0, "an unknown time", "U" // as Nagios writes it
 	if t := g.TimeLag(); t != nil {
 		behind, age, measured = *t, fmt.Sprintf("%.1fs", *t), fmt.Sprintf("%.3fs", *t)
 	}
@@ -88,7 +88,7 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if loss := g.LossText(); loss != "" {
 		status, state = max(status, Warning), state+". "+loss
 	}
-	if doubt != "" && status == exit.OK {
+	if warning != "" && status == exit.OK {
 		return unknown
 	}
 	bound := func(name string) string {
@@ -97,7 +97,7 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 		}
 		return ""
 	}
-	r.figures = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
+	r.values = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
 	return r.report(s, status, fmt.Sprintf("%s is %d records and %s behind, %s | lag=%d;%s;%s time_lag=%s",
 		g.ID, lag, age, state, lag, bound("warn"), bound("crit"), measured))
 }

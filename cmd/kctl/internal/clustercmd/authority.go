@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	authorityLifetime = 20 * 365 * 24 * time.Hour
-	clockSlack        = time.Hour // certificates are valid from so long ago: other clocks may lag
+	authorityLifetime  = 20 * 365 * 24 * time.Hour
+	clockSkewAllowance = time.Hour // certificates are valid from so long ago: other clocks may lag
 )
 
-// authority is a certificate authority. If its key pair is zero, it makes self-signed certificates.
-type authority struct {
+// certAuthority is a certificate authority. If its key pair is zero, it makes self-signed certificates.
+type certAuthority struct {
 	pair    tls.Certificate
 	now     time.Time
 	unsaved []byte // the key pair as PEM, if it is new
@@ -33,22 +33,22 @@ type authority struct {
 
 // openAuthority is readAuthority, but saves a new authority. The file base+".pem" gets the
 // certificate without the key.
-func openAuthority(base, name string, now time.Time) (*authority, error) {
+func openAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	a, err := readAuthority(base, name, now)
 	if err != nil {
 		return nil, err
 	}
 	if a.unsaved != nil {
 		if err := vfs.WriteUserFile(base+".key", a.unsaved, 0o600, 0o755); err != nil {
-			return nil, exit.About(base+".key", err)
+			return nil, exit.Wrap(base+".key", err)
 		}
 	}
 	return a, vfs.WriteUserFile(base+".pem", a.certificate(), 0o644, 0o755)
 }
 
 // readAuthority reads a certificate authority from the file base+".key", or makes one in memory.
-func readAuthority(base, name string, now time.Time) (*authority, error) {
-	a := &authority{now: now}
+func readAuthority(base, name string, now time.Time) (*certAuthority, error) {
+	a := &certAuthority{now: now}
 	data, err := os.ReadFile(base + ".key")
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(base + ".pem"); err == nil {
@@ -65,7 +65,7 @@ func readAuthority(base, name string, now time.Time) (*authority, error) {
 		a.pair, err = tls.X509KeyPair(data, data)
 	}
 	if err != nil {
-		return nil, exit.About(base+".key", err)
+		return nil, exit.Wrap(base+".key", err)
 	}
 	return a, nil
 }
@@ -74,21 +74,21 @@ func readAuthority(base, name string, now time.Time) (*authority, error) {
 func newAuthority(name string, now time.Time) ([]byte, error) {
 	usage := x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	template := x509.Certificate{IsCA: true, MaxPathLenZero: true, KeyUsage: usage}
-	return (&authority{now: now}).sign(template, name, authorityLifetime)
+	return (&certAuthority{now: now}).sign(template, name, authorityLifetime)
 }
 
-func (a *authority) certificate() []byte {
+func (a *certAuthority) certificate() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.pair.Leaf.Raw})
 }
 
 // sign returns a new key and its certificate as PEM.
-func (a *authority) sign(template x509.Certificate, name string, lifetime time.Duration) ([]byte, error) {
+func (a *certAuthority) sign(template x509.Certificate, name string, lifetime time.Duration) ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
 	template.Subject, template.BasicConstraintsValid = pkix.Name{CommonName: name}, true
-	template.NotBefore, template.NotAfter = a.now.Add(-clockSlack), a.now.Add(lifetime)
+	template.NotBefore, template.NotAfter = a.now.Add(-clockSkewAllowance), a.now.Add(lifetime)
 	parent, signer := a.pair.Leaf, a.pair.PrivateKey
 	if parent == nil {
 		parent, signer = &template, key
@@ -110,7 +110,7 @@ func (a *authority) sign(template x509.Certificate, name string, lifetime time.D
 
 // issue writes a new key and its certificate into one file, so that a broker never reads a renewed
 // key with the old certificate.
-func (a *authority) issue(path, name string, hosts []string, lifetime time.Duration, usage ...x509.ExtKeyUsage) error {
+func (a *certAuthority) issue(path, name string, hosts []string, lifetime time.Duration, usage ...x509.ExtKeyUsage) error {
 	template := x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage}
 	for _, host := range hosts {
 		if ip := net.ParseIP(host); ip != nil {

@@ -21,26 +21,26 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 		Name:  "broker",
 		Usage: "list, describe and drain brokers, and delete their stray logs",
 		Subcommands: []*cli.Command{
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name:        "list",
 				Usage:       "list the brokers with their load",
 				ArgsUsage:   "[ID...]",
 				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
-				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action: output.Listing(s,
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
+				Action: output.ListAction(s,
 					nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk", "bytes",
 						"impaired"),
 					func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 						return listMembers(s, c)
 					}),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "describe", Usage: "show the details of a broker", ArgsUsage: "ID",
 				Description: cmdline.Describe("", "kctl broker describe 2", "kctl broker describe 2 -o json"),
-				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action:      output.Single(s, nodeColumns(), describeBroker),
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
+				Action:      output.ObjectAction(s, nodeColumns(), describeBroker),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name:      "drain",
 				Usage:     "move partition leadership off a broker until the broker restarts",
 				ArgsUsage: "ID",
@@ -49,10 +49,10 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 					"before it shuts down.",
 					"kctl broker drain 2",
 					"kctl broker drain 2 --undo"),
-				Flags: cmdline.FlagSet([]cli.Flag{
+				Flags: cmdline.JoinFlags([]cli.Flag{
 					&cli.BoolFlag{Name: "undo", Usage: "stop draining, so that the broker can lead partitions again"}, cmdline.NoWaitFlag(),
 				}, output.Flags(), admin.Flags()),
-				Action: output.Narrated(s, brokerChangeColumns("leaders", "number of partitions that the broker still leads",
+				Action: output.TextAction(s, brokerChangeColumns("leaders", "number of partitions that the broker still leads",
 					"done, planned (with --dry-run) or started (with --no-wait)"), withAnyBroker(drain)),
 			}),
 			brokerPruneCommand(s),
@@ -79,7 +79,7 @@ func drain(_ context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id
 	case err != nil:
 		return nil, err
 	case d.Undo:
-		fmt.Fprintf(out, byStatus(status, "would allow broker %d to lead partitions again\n",
+		fmt.Fprintf(out, textForStatus(status, "would allow broker %d to lead partitions again\n",
 			"broker %d can lead partitions again\n"), id)
 	case status == ops.Planned:
 		fmt.Fprintf(out, "would move the leadership of %d partitions off broker %d\n", d.Leaders, id)

@@ -25,8 +25,8 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-// brokerSettings is the server.properties of a broker; DIR stands for its directory.
-const brokerSettings = `# Between brokers
+// brokerPropertiesTemplate is the server.properties of a broker; DIR stands for its directory.
+const brokerPropertiesTemplate = `# Between brokers
 karst.cluster.tls.cert=DIR/cluster.pem
 karst.cluster.tls.key=DIR/cluster.pem
 karst.cluster.tls.ca=DIR/cluster-ca.pem
@@ -43,8 +43,8 @@ authorizer.class.name=karst
 `
 
 var (
-	hostPattern   = pattern.Lazy(`^(\*\.)?\w[\w.-]*$`)
-	clientPattern = pattern.Lazy(`^\w[\w.@-]*$`)
+	hostPattern   = pattern.New(`^(\*\.)?\w[\w.-]*$`)
+	clientPattern = pattern.New(`^\w[\w.@-]*$`)
 )
 
 type issuedRow struct {
@@ -64,7 +64,7 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r issuedRow) any { return r.status }},
 	}
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "certs", Usage: "create certificate authorities, and certificates for brokers and clients", ArgsUsage: "[HOST[,HOST...]...]",
 		Description: cmdline.Describe("Creates the TLS certificates for a cluster. Each argument describes one "+
 			"broker and lists all host names and addresses that the broker advertises.\n\n"+
@@ -76,7 +76,7 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 			"Run the command again to renew certificates or to add a broker. The existing CAs, gossip key and "+
 			"server.properties are kept.",
 			"kctl cluster certs k1 k2 k3", "kctl cluster certs k4,k4.example.com,192.0.2.4 --valid 90d", "kctl cluster certs --client app"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` that contains the certificate " +
 				"authorities and the certificates they issue"},
 			&cli.StringFlag{
@@ -86,7 +86,7 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "client", Usage: "issue a client certificate for User:CN=`NAME`; repeatable"},
 			validFlag(),
 		}, output.Flags()),
-		Action: output.Listing(s, cols, issueCerts),
+		Action: output.ListAction(s, cols, issueCerts),
 	})
 }
 
@@ -146,9 +146,9 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 		store := filepath.Join(root, "clients", name+".pem")
 		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime), status})
 	}
-	sayNewAuthorities(s, root)
+	noteNewAuthorities(s, root)
 	issued := 0
-	status, err = cmdline.RunChange(s, c, ops.Client{Where: root}, ops.Change{Apply: func(context.Context) error {
+	status, err = cmdline.RunChange(s, c, ops.Client{ClusterLabel: root}, ops.Change{Apply: func(context.Context) error {
 		s.Owners.Add(c.String("dir"))
 		is, err := openIssuer(c.String("dir"), now)
 		if err != nil {
@@ -161,11 +161,11 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 				err = is.clients.issue(r.path, clients[i-len(brokers)], nil, lifetime, x509.ExtKeyUsageClientAuth)
 			}
 			if err != nil {
-				return ops.Partly(issued, err)
+				return ops.PartialFailure(issued, err)
 			}
 			issued++
 		}
-		s.Say("configure clients to trust %s; keep ca.key and cluster-ca.key secret, and back them up because "+
+		s.Info("configure clients to trust %s; keep ca.key and cluster-ca.key secret, and back them up because "+
 			"renewals require them",
 			filepath.Join(root, "ca.pem"))
 		return nil
@@ -179,14 +179,14 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	return rows, err
 }
 
-// sayNewAuthorities tells a first run from a renewal that is typed in the wrong directory.
-func sayNewAuthorities(s *ui.Session, dir string) {
+// noteNewAuthorities tells a first run from a renewal that is typed in the wrong directory.
+func noteNewAuthorities(s *ui.Session, dir string) {
 	missing := slices.DeleteFunc([]string{"ca.key", clusterCAKey}, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
 	})
 	if len(missing) > 0 {
-		s.Say("%s contains no %s, so this command creates a new certificate authority, which existing brokers and "+
+		s.Info("%s contains no %s, so this command creates a new certificate authority, which existing brokers and "+
 			"clients will not trust. This is expected for a new cluster. To renew or add certificates for an "+
 			"existing cluster, set --dir to the directory that you used originally",
 			dir, strings.Join(missing, " and no "))
@@ -221,7 +221,7 @@ func checkAuthorities(dir string, now time.Time, lifetime time.Duration) error {
 
 // issuer is the directory with the secrets that all brokers of a cluster share.
 type issuer struct {
-	clients, cluster *authority
+	clients, cluster *certAuthority
 	// The contents of the CA file and of the gossip key file that each broker gets. During a
 	// rotation, each holds two entries.
 	trusted, gossipKeys []byte
@@ -259,7 +259,7 @@ func (is issuer) writeBroker(dir, install string, hosts []string, lifetime time.
 	}
 	for name, data := range map[string][]byte{
 		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.trusted, gossipKey: is.gossipKeys,
-		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(install)))),
+		"server.properties": []byte(strings.ReplaceAll(brokerPropertiesTemplate, "DIR", filepath.ToSlash(filepath.Clean(install)))),
 	} {
 		if _, err := readOrCreateFile(in(name), data); err != nil {
 			return err

@@ -26,7 +26,7 @@ import (
 )
 
 func brokerArgument(c *cli.Context) (int32, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "broker ID"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "broker ID"); err != nil {
 		return 0, err
 	}
 	return brokerID(c.Args().First())
@@ -63,11 +63,11 @@ func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error
 	if sn.Controller < 0 {
 		return nil, nil, noController()
 	}
-	return dialBroker(l, sn, sn.AnsweredBy)
+	return dialBroker(l, sn, sn.RespondingBroker)
 }
 
 func clusterDecommissionCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
@@ -83,7 +83,7 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 			"kctl cluster decommission 3 --dry-run --throttle 50MiB/s",
 			"kctl cluster decommission 3 --dry-run --give-up",
 			"kctl cluster decommission 3 --cancel"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			admin.ThrottleFlag(),
 			&cli.BoolFlag{Name: "status", Usage: "show the progress of the decommission without changing anything"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the decommission; the broker keeps the replicas that have " +
@@ -95,7 +95,7 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 				Usage: "start the reassignments and return immediately; run the command again to finish and remove the broker",
 			},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Narrated(s, brokerChangeColumns("replicas", "number of replicas remaining on the broker",
+		Action: output.TextAction(s, brokerChangeColumns("replicas", "number of replicas remaining on the broker",
 			"done, planned (with --dry-run), started (with --no-wait), cancelled (with --cancel), unchanged (with "+
 				"--status), or unfinished (some replicas cannot be moved)"), decommission),
 	})
@@ -121,45 +121,45 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return nil, err
 	}
 	defer closeIt()
-	ask := func(q private.DecommissionRequest) (private.Progress, error) {
-		q.Broker, q.Throttle, q.Partly = id, throttle, true
+	ask := func(q private.DecommissionRequest) (private.DecommissionProgress, error) {
+		q.Broker, q.Throttle, q.AllowStranded = id, throttle, true
 		ctx, cancel := context.WithTimeout(c.Context, l.Timeout)
 		defer cancel()
 		p, err := private.Decommission.Call(ctx, b, q)
-		return p, brokerops.Refusal(err, p.Failure)
+		return p, brokerops.ResponseError(err, p.Failure)
 	}
 	if c.Bool("status") || c.Bool("cancel") {
 		return showOrCancel(l, c, id, ask)
 	}
-	brokerops.WarnOfLeftBehind(ctx, l.Ops(), sn, id)
+	brokerops.WarnOfStraysAndLosses(ctx, l.Ops(), sn, id)
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {
 	case err != nil:
 		return nil, err
 	case p.Plan != nil && p.Plan.Partitions > 0:
-		involved := func(m partitionops.ReplicaMove) bool {
+		involved := func(m partitionops.PartitionReassignment) bool {
 			return slices.Contains(m.From, id) != slices.Contains(m.To, id)
 		}
-		admin.SayPlan(s, *p.Plan, partitionops.RateOf(ctx, l.Ops(), throttle, involved))
+		admin.PrintPlan(s, *p.Plan, partitionops.EffectiveThrottleOf(ctx, l.Ops(), throttle, involved))
 	}
 	printStranded(s, id, p.Stranded)
-	e := &brokerops.Evacuation{Broker: id, Progress: p, Ask: ask, Unanswered: unanswered, Gone: !sn.Registered(id)}
-	e.Remove = func(ctx context.Context, since private.Progress) error {
+	e := &brokerops.Decommission{Broker: id, DecommissionProgress: p, Send: ask, Retriable: isTimeout, MayBeRemoved: !sn.IsRegistered(id)}
+	e.Remove = func(ctx context.Context, since private.DecommissionProgress) error {
 		return removeBroker(ctx, l, private.RemoveRequest{Broker: id, Since: &since})
 	}
 	if c.Bool("give-up") {
-		e.GiveUp = p.Stranded
+		e.Abandon = p.Stranded
 	}
 	return evacuate(l, c, sn, e)
 }
 
-func unanswered(err error) bool {
+func isTimeout(err error) bool {
 	status, _ := exit.Classify(err)
 	return status == exit.Timeout
 }
 
 // showOrCancel is a decommission with --status, which wins, or with --cancel.
-func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Ask) (*brokerChange, error) {
+func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.DecommissionFunc) (*brokerChange, error) {
 	s := l.Session
 	if c.Bool("status") {
 		if c.Bool("cancel") {
@@ -171,8 +171,8 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Ask) 
 		}
 		return &brokerChange{id, p.Left, ops.Unchanged}, printRemainingReplicas(s, id, p)
 	}
-	var p private.Progress
-	status, err := l.Run(c, ops.Validated(func(_ context.Context, dry bool) (err error) {
+	var p private.DecommissionProgress
+	status, err := l.Run(c, ops.ValidatedChange(func(_ context.Context, dry bool) (err error) {
 		p, err = ask(private.DecommissionRequest{Status: dry, Cancel: !dry})
 		return err
 	}, l.WaitForMetadata))
@@ -180,46 +180,46 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Ask) 
 		return nil, err
 	}
 	if status == ops.Done && p.Left == 0 {
-		s.Say("the broker has no replicas left, so it may be too late to cancel its removal; run `kctl cluster " +
+		s.Info("the broker has no replicas left, so it may be too late to cancel its removal; run `kctl cluster " +
 			"members` to check whether it is still in the cluster")
 	}
-	text := byStatus(status,
+	text := textForStatus(status,
 		"would cancel: broker %d would keep %d replicas\n", "cancelled: broker %d keeps %d replicas\n")
 	_, err = fmt.Fprintf(s.Out, text, id, p.Left)
-	return &brokerChange{id, p.Left, byStatus(status, status, "cancelled")}, err
+	return &brokerChange{id, p.Left, textForStatus(status, status, "cancelled")}, err
 }
 
 // evacuate runs a decommission with a progress bar, and says how it has ended.
-func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.Evacuation) (*brokerChange, error) {
-	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &private.Plan{})
-	bar := admin.NewMoveBar(s, planned.Bytes)
+func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.Decommission) (*brokerChange, error) {
+	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &private.RebalancePlan{})
+	bar := admin.NewReassignmentProgress(s, planned.Bytes)
 	e.Report = func() {
 		bar.Show(e.Total-e.Left, e.Total, func() (int64, bool) { return e.BytesLeft(c.Context, l.Ops(), planned) })
 	}
-	sayOut := sync.OnceFunc(func() {
+	printRemoved := sync.OnceFunc(func() {
 		bar.End()
-		fmt.Fprintf(s.Out, "broker %d was removed from the cluster; %d replicas were moved%s\n", id, e.Total, leftBehind(sn, e))
+		fmt.Fprintf(s.Out, "broker %d was removed from the cluster; %d replicas were moved%s\n", id, e.Total, leftoverDataText(sn, e))
 	})
 	status, err := l.Run(c, e.Change(func(context.Context) error {
-		sayOut()
+		printRemoved()
 		ctx, cancel := l.WithTimeout(c)
 		defer cancel()
-		return cmp.Or(l.WaitForMetadata(ctx), awaitServing(s, c, l, e.GiveUp))
+		return cmp.Or(l.WaitForMetadata(ctx), awaitServing(s, c, l, e.Abandon))
 	}))
 	bar.End()
 	switch {
 	case status == ops.Planned && err == nil:
-		s.Say("broker %d can be decommissioned", id)
-		err = printRemainingReplicas(s, id, e.Progress)
+		s.Info("broker %d can be decommissioned", id)
+		err = printRemainingReplicas(s, id, e.DecommissionProgress)
 	case status == ops.Planned:
 	case status == ops.Done || status == ops.Unconfirmed:
-		sayOut()
+		printRemoved()
 	case err == nil:
 		_, err = fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", e.Left-e.Stuck, id)
 	case e.Unfinished:
 		status = "unfinished"
 	case status == ops.Started && c.Err() != nil:
-		s.Say("the reassignments in progress will continue; run the same command again to finish the decommission, " +
+		s.Info("the reassignments in progress will continue; run the same command again to finish the decommission, " +
 			"or use --cancel to cancel it")
 		return nil, err
 	default:
@@ -228,24 +228,24 @@ func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.E
 	return &brokerChange{id, e.Left, status}, err
 }
 
-// leftBehind ends the sentence about a broker that is out. A dead broker may hold the last copy of
+// leftoverDataText ends the sentence about a broker that is out. A dead broker may hold the last copy of
 // a partition that this or an earlier command gave up.
-func leftBehind(sn health.Cluster, e *brokerops.Evacuation) (text string) {
-	if len(e.GiveUp) > 0 {
-		text = fmt.Sprintf(", and %d abandoned", len(e.GiveUp))
+func leftoverDataText(sn health.Cluster, e *brokerops.Decommission) (text string) {
+	if len(e.Abandon) > 0 {
+		text = fmt.Sprintf(", and %d abandoned", len(e.Abandon))
 	}
-	node, answers := sn.Nodes[e.Broker]
-	if answers && !slices.ContainsFunc(node.Dirs, func(d private.Directory) bool { return d.StrayBytes > 0 }) {
+	node, responded := sn.Nodes[e.Broker]
+	if responded && !slices.ContainsFunc(node.Dirs, func(d private.LogDir) bool { return d.StrayBytes > 0 }) {
 		return text + ". The broker's data can be deleted"
 	}
 	return text + ". The broker's disks may contain logs that exist on no other broker; check them before you delete them"
 }
 
-func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
+func printRemainingReplicas(s *ui.Session, id int32, p private.DecommissionProgress) error {
 	if p.Stuck > 0 {
-		s.Say("%s cannot be moved; use --dry-run to list the affected partitions", humanize.Count(p.Stuck, "replica"))
+		s.Info("%s cannot be moved; use --dry-run to list the affected partitions", humanize.Count(p.Stuck, "replica"))
 	}
-	_, err := fmt.Fprintf(s.Out, "broker %d has %d replicas, of which %d are being moved\n", id, p.Left, p.Moving)
+	_, err := fmt.Fprintf(s.Out, "broker %d has %d replicas, of which %d are being moved\n", id, p.Left, p.Reassigning)
 	return err
 }
 
@@ -259,20 +259,20 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 	if err != nil {
 		return err
 	}
-	b, closeIt, err := dialBroker(l, sn, sn.AnsweredBy) // during an election it waits for the next controller
+	b, closeIt, err := dialBroker(l, sn, sn.RespondingBroker) // during an election it waits for the next controller
 	if err != nil {
 		return err
 	}
 	defer closeIt()
 	a, err := private.Remove.Call(ctx, b, q)
-	if a.Undone {
-		return brokerops.Cancelled(q.Broker, false)
+	if a.Cancelled {
+		return brokerops.CancelledError(q.Broker, false)
 	}
-	return brokerops.Refusal(err, a.Failure)
+	return brokerops.ResponseError(err, a.Failure)
 }
 
 func clusterRemoveCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "remove",
 		Usage:     "remove a permanently lost broker from the cluster",
 		ArgsUsage: "ID",
@@ -283,30 +283,30 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			"decommission it.",
 			"kctl cluster remove 3",
 			"kctl cluster remove 3 --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "force", Usage: "remove the broker even if partitions still have replicas on it"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Narrated(s, brokerChangeColumns("replicas", "number of partitions that still have a replica "+
+		Action: output.TextAction(s, brokerChangeColumns("replicas", "number of partitions that still have a replica "+
 			"assigned to the broker",
-			"done; planned with --dry-run"), withAnyBroker(forgetBroker)),
+			"done; planned with --dry-run"), withAnyBroker(runRemove)),
 	})
 }
 
-func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32,
+func runRemove(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32,
 ) (*brokerChange, error) {
 	s := l.Session
 	q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
 	a, err := private.Remove.Call(ctx, b, q)
-	if err = brokerops.Refusal(err, a.Failure); err != nil {
+	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return nil, err
 	}
 	q.DryRun = false
 	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(fmt.Sprintf("broker %d, which has %s, will be removed from the cluster",
+		Losses: ops.KnownLosses(fmt.Sprintf("broker %d, which has %s, will be removed from the cluster",
 			id, humanize.Count(a.Replicas, "replica"))),
-		Word:    fmt.Sprint(id),
-		Apply:   func(ctx context.Context) error { return removeBroker(ctx, l, q) },
-		Confirm: l.WaitForMetadata,
+		ApprovalWord: fmt.Sprint(id),
+		Apply:        func(ctx context.Context) error { return removeBroker(ctx, l, q) },
+		Confirm:      l.WaitForMetadata,
 	})
 	if err != nil {
 		return nil, err
@@ -316,7 +316,7 @@ func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.B
 		return &brokerChange{id, a.Replicas, status}, err
 	}
 	if a.Replicas > 0 {
-		s.Say("the removed broker is still assigned as a replica of %s; run `kctl cluster decommission %d` to "+
+		s.Info("the removed broker is still assigned as a replica of %s; run `kctl cluster decommission %d` to "+
 			"reassign its replicas and to see whether any records would be lost",
 			humanize.Count(a.Replicas, "partition"), id)
 	}
@@ -325,7 +325,7 @@ func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.B
 }
 
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:  "recover",
 		Usage: "rebuild the metadata quorum from one broker's data after losing most voters or restoring disks",
 		Description: cmdline.Describe("Makes one stopped broker the only voter of the metadata quorum, using the "+
@@ -338,7 +338,7 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			"kctl cluster recover --data /var/lib/karst",
 			"kctl cluster recover --data /var/lib/karst --forget-promise",
 			"kctl cluster recover --data /var/lib/karst --forget-cluster --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "./karst-data", Usage: "the broker's data `DIRECTORY`, as passed to " +
 				"kctl serve --data"},
 			&cli.BoolFlag{Name: "forget-promise", Usage: "instead of rebuilding the quorum, cancel this broker's " +
@@ -348,8 +348,8 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 				"broker join another cluster; its existing data is moved to subdirectories and is no longer served"},
 			&cli.StringFlag{Name: "config", Usage: "with --forget-cluster: the broker's server.properties `FILE`"},
 		}, output.Flags()),
-		Action: recoverAction(s, func(c *cli.Context, result *recovered) error {
-			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+		Action: recoverAction(s, func(c *cli.Context, result *recoveryResult) error {
+			if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 				return err
 			}
 			if c.Bool("forget-cluster") || c.IsSet("config") {
@@ -357,70 +357,70 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			}
 			s.Owners.Add(c.String("data"))
 			if c.Bool("forget-promise") {
-				return forgetPromise(s, c, result)
+				return cancelBootstrap(s, c, result)
 			}
 			return recoverQuorum(s, c, result)
 		}),
 	})
 }
 
-func forgetPromise(s *ui.Session, c *cli.Context, result *recovered) error {
-	cluster, err := node.ForgetPromise(c.String("data"), true)
+func cancelBootstrap(s *ui.Session, c *cli.Context, result *recoveryResult) error {
+	cluster, err := node.CancelBootstrap(c.String("data"), true)
 	if err != nil {
 		return err
 	}
 	err = result.run(s, c, c.String("data"), ops.Change{Apply: func(context.Context) error {
-		_, err := node.ForgetPromise(c.String("data"), false)
+		_, err := node.CancelBootstrap(c.String("data"), false)
 		return err
 	}})
 	if err == nil {
 		fmt.Fprintf(s.Out, "%s this broker's pending bootstrap of cluster %s\n",
-			byStatus(result.status, "would cancel", "cancelled"), cluster)
+			textForStatus(result.status, "would cancel", "cancelled"), cluster)
 	}
 	return err
 }
 
-func recoverQuorum(s *ui.Session, c *cli.Context, result *recovered) error {
-	r, err := node.Recover(c.String("data"), true)
+func recoverQuorum(s *ui.Session, c *cli.Context, result *recoveryResult) error {
+	r, err := node.RecoverQuorum(c.String("data"), true)
 	if err != nil {
 		return err
 	}
-	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter; its metadata is kept up to log entry %d, and contains "+
+	ui.PrintText(s, fmt.Sprintf("broker %d becomes the only voter; its metadata is kept up to log entry %d, and contains "+
 		"%s and %s",
 		r.Server.Broker, r.Index, humanize.Count(r.Brokers, "broker"), humanize.Count(r.Topics, "topic")))
 	age := "the time of the last change to this metadata is unknown"
-	if !r.Changed.IsZero() {
-		result.changed = new(r.Changed.UTC().Format(time.RFC3339))
+	if !r.LastChange.IsZero() {
+		result.changed = new(r.LastChange.UTC().Format(time.RFC3339))
 		age = fmt.Sprintf("this metadata last changed at %s, which is in the future according to this host's clock",
 			*result.changed)
-		if ago := time.Since(r.Changed); ago >= 0 {
+		if ago := time.Since(r.LastChange); ago >= 0 {
 			age = fmt.Sprintf("this metadata is %s old: it last changed at %s", humanize.Duration(ago), *result.changed)
 		}
 	}
-	ui.Prose(s, "  "+age)
-	ui.Prose(s, "  later changes to topics, settings, users and ACLs are lost, as are records that are not on any "+
+	ui.PrintText(s, "  "+age)
+	ui.PrintText(s, "  later changes to topics, settings, users and ACLs are lost, as are records that are not on any "+
 		"remaining disk; open transactions are ended, and producers must be restarted")
 	result.entry = new(int64(r.Index))
 	result.voter = new(int32(r.Server.Broker))
 	var losses []string
-	for _, g := range r.GivenUp {
-		result.givenUp = append(result.givenUp, int32(g.Broker))
+	for _, g := range r.Abandoned {
+		result.abandoned = append(result.abandoned, int32(g.Broker))
 		losses = append(losses, fmt.Sprintf("the metadata of broker %d (%s), including any changes that only that "+
 			"broker had", g.Broker, g.ID))
 	}
 	for _, l := range losses {
-		ui.Prose(s, "  discarded: "+l)
+		ui.PrintText(s, "  discarded: "+l)
 	}
 	if r.ReleasesStore {
-		ui.Prose(s, "  run `kctl store claim` before clients reconnect; until then, uploads and backups are stopped, "+
+		ui.PrintText(s, "  run `kctl store claim` before clients reconnect; until then, uploads and backups are stopped, "+
 			"and tiered partitions may be unavailable")
 	}
 	err = result.run(s, c, c.String("data"), ops.Change{
-		Losses: ops.Loses("the old metadata quorum will be discarded, along with the metadata of " +
+		Losses: ops.KnownLosses("the old metadata quorum will be discarded, along with the metadata of " +
 			humanize.Count(len(losses), "other member")),
-		Word: fmt.Sprint(r.Server.Broker),
+		ApprovalWord: fmt.Sprint(r.Server.Broker),
 		Apply: func(context.Context) (err error) {
-			r, err = node.Recover(c.String("data"), false)
+			r, err = node.RecoverQuorum(c.String("data"), false)
 			return err
 		},
 	})

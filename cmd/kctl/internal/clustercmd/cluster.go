@@ -170,7 +170,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 }
 
 func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return health.Cluster{}, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
@@ -182,13 +182,13 @@ func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
 }
 
 func clusterMembersCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:        "members",
 		Usage:       "list the brokers with their state and load",
 		ArgsUsage:   "[ID...]",
 		Description: cmdline.Describe("", "kctl cluster members", "kctl cluster members 3 -o json"),
-		Flags:       cmdline.FlagSet([]cli.Flag{idsBelowFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
+		Flags:       cmdline.JoinFlags([]cli.Flag{idsBelowFlag()}, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 			return listMembers(s, c)
 		}),
 	})
@@ -219,7 +219,7 @@ func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 	rows := sn.Members()
 	for _, id := range ids {
 		if !slices.ContainsFunc(rows, func(r health.Member) bool { return r.ID == id }) {
-			return nil, admin.UnknownBroker(id)
+			return nil, admin.UnknownBrokerError(id)
 		}
 	}
 	if len(ids) > 0 {
@@ -248,7 +248,7 @@ func dialBroker(l *admin.Client, sn health.Cluster, id int32) (*kgo.Broker, func
 		}
 		return cl.SeedBrokers()[0], cl.Close, nil
 	}
-	return nil, nil, admin.UnknownBroker(id)
+	return nil, nil, admin.UnknownBrokerError(id)
 }
 
 func noController() error {

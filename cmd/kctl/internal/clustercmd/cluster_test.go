@@ -12,7 +12,7 @@ import (
 
 func TestRefusalIsKnownByCode(t *testing.T) {
 	f := private.Failure{Code: 42, Reason: "other words"}
-	if status, _ := exit.Classify(brokerops.Refusal(nil, f)); status != exit.Precondition {
+	if status, _ := exit.Classify(brokerops.ResponseError(nil, f)); status != exit.Precondition {
 		t.Errorf("%+v: status %d", f, status)
 	}
 }

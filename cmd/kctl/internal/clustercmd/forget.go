@@ -18,7 +18,7 @@ import (
 )
 
 // forgetCluster is `kctl cluster recover --forget-cluster`.
-func forgetCluster(s *ui.Session, c *cli.Context, result *recovered) error {
+func forgetCluster(s *ui.Session, c *cli.Context, result *recoveryResult) error {
 	if !c.Bool("forget-cluster") || c.Bool("forget-promise") {
 		return exit.Usagef("--config requires --forget-cluster, and --forget-cluster cannot be combined with " +
 			"--forget-promise")
@@ -34,15 +34,15 @@ func forgetCluster(s *ui.Session, c *cli.Context, result *recovered) error {
 	b := loaded.Broker
 	s.Owners.Add(b.Data)
 	s.Owners.Add(b.LogDirs...)
-	f, err := node.ForgetCluster(b.Data, b.LogDirs, true)
+	f, err := node.ResetCluster(b.Data, b.LogDirs, true)
 	if err != nil {
 		return err
 	}
 	what := fmt.Sprintf("cluster %s with %s", f.ClusterID, humanize.Count(f.Topics, "topic"))
 	err = result.run(s, c, b.Data, ops.Change{
-		Losses: ops.Loses("this broker will no longer serve " + what), Word: "forget",
+		Losses: ops.KnownLosses("this broker will no longer serve " + what), ApprovalWord: "forget",
 		Apply: func(context.Context) (err error) {
-			f, err = node.ForgetCluster(b.Data, b.LogDirs, false)
+			f, err = node.ResetCluster(b.Data, b.LogDirs, false)
 			return err
 		},
 	})
@@ -51,7 +51,7 @@ func forgetCluster(s *ui.Session, c *cli.Context, result *recovered) error {
 	}
 	_, err = fmt.Fprintf(s.Out, "%s the data of %s; to read this data, start a separate broker on different ports "+
 		"with: --data %s --set %s\n",
-		byStatus(result.status, "would move aside", "moved aside"), what,
-		humanize.ShellWord(f.Data), humanize.ShellWord("log.dirs="+strings.Join(f.LogDirs, ",")))
+		textForStatus(result.status, "would move aside", "moved aside"), what,
+		humanize.ShellQuote(f.Data), humanize.ShellQuote("log.dirs="+strings.Join(f.LogDirs, ",")))
 	return err
 }

@@ -24,7 +24,7 @@ import (
 )
 
 func clusterHealthCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "health",
 		Usage: "check cluster health; exit with 0 if healthy, otherwise list the reasons and exit with 10",
 		Description: cmdline.Describe("Checks that every broker, disk and replica is working. With --wait, the check "+
@@ -35,29 +35,29 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
 			&cli.IntFlag{Name: "brokers", Usage: "require at least `N` brokers to be alive and not draining", Value: 1},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Narrated(s, verdictColumns(), checkHealth),
+		Action: output.TextAction(s, healthColumns(), checkHealth),
 	})
 }
 
-// verdict is the result of `kctl cluster health`.
-type verdict struct {
+// healthResult is the result of `kctl cluster health`.
+type healthResult struct {
 	healthy  bool
 	findings []health.Finding
 	reasons  int   // how many causes make the cluster unhealthy; the other findings are effects or advice
 	err      error // why the cluster could not be examined
 }
 
-func verdictColumns() []output.Column[verdict] {
-	return []output.Column[verdict]{
-		{Key: "healthy", Doc: "true if the exit status is 0", Value: func(v verdict) any { return v.healthy }},
+func healthColumns() []output.Column[healthResult] {
+	return []output.Column[healthResult]{
+		{Key: "healthy", Doc: "true if the exit status is 0", Value: func(v healthResult) any { return v.healthy }},
 		{
 			Key: "findings", Doc: "reasons why the cluster is unhealthy, and any other warnings; each has the fields " +
 				"severity, id, subject, evidence and fix",
-			Value: func(v verdict) any {
+			Value: func(v healthResult) any {
 				all := []output.Object{}
 				for _, f := range v.findings {
 					all = append(all, output.Object{
@@ -71,7 +71,7 @@ func verdictColumns() []output.Column[verdict] {
 				return all
 			},
 		},
-		{Key: "error", Doc: "why the cluster could not be checked; null if it was checked", Value: func(v verdict) any {
+		{Key: "error", Doc: "why the cluster could not be checked; null if it was checked", Value: func(v healthResult) any {
 			if v.err == nil {
 				return nil
 			}
@@ -80,13 +80,13 @@ func verdictColumns() []output.Column[verdict] {
 	}
 }
 
-func checkHealth(s *ui.Session, c *cli.Context) (v *verdict, err error) {
-	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithOwnVerdict)
+func checkHealth(s *ui.Session, c *cli.Context) (v *healthResult, err error) {
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithoutClusterWarnings)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
-	err = whileResolves(ctx, s.Getenv(waitWhileVariable), net.DefaultResolver.LookupHost,
+	err = waitWhileResolves(ctx, s.Getenv(waitWhileVariable), net.DefaultResolver.LookupHost,
 		func(ctx context.Context) (err error) {
 			v, err = awaitHealth(ctx, s, c, l)
 			return err
@@ -94,19 +94,19 @@ func checkHealth(s *ui.Session, c *cli.Context) (v *verdict, err error) {
 	return v, err
 }
 
-func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) (*verdict, error) {
-	look := func() *verdict {
+func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) (*healthResult, error) {
+	probe := func() *healthResult {
 		sn, err := admin.TakeSnapshot(ctx, l)
-		v := &verdict{err: err}
+		v := &healthResult{err: err}
 		if err == nil {
 			v.findings = healthReasons(sn, c.Int("brokers"))
-			v.healthy, v.reasons = len(v.findings) == 0, health.Causes(v.findings)
+			v.healthy, v.reasons = len(v.findings) == 0, health.CountRootCauses(v.findings)
 			if !c.Bool("wait") {
 				surveyed := time.Now()
 				v.findings = withOtherFindings(ctx, l, sn, v.findings, health.Checks())
 				if v.healthy && time.Since(surveyed) > time.Second {
 					sn, err = admin.TakeSnapshot(ctx, l)
-					v.confirm(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
+					v.recheck(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
 				}
 			} else if v.healthy {
 				v.findings = findingsAfterWaiting(ctx, s, l, sn)
@@ -114,9 +114,9 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 		}
 		return v
 	}
-	v := look()
+	v := probe()
 	if c.Bool("wait") {
-		v = untilHealthy(ctx, v, look)
+		v = untilHealthy(ctx, v, probe)
 	}
 	switch {
 	case v.healthy:
@@ -134,9 +134,9 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 
 // untilHealthy looks again until the cluster is healthy or ctx ends, and returns the last verdict.
 // It drops a look that the end of ctx has cut short, which would blame brokers for their silence.
-func untilHealthy(ctx context.Context, v *verdict, look func() *verdict) *verdict {
+func untilHealthy(ctx context.Context, v *healthResult, probe func() *healthResult) *healthResult {
 	for !v.healthy && tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-		if next := look(); next.healthy || ctx.Err() == nil {
+		if next := probe(); next.healthy || ctx.Err() == nil {
 			v = next
 		}
 	}
@@ -153,7 +153,7 @@ func printHealthy(s *ui.Session, found []health.Finding) error {
 		return err
 	}
 	err := printFindings(s.Stderr, ui.ReportWidth(s), found)
-	s.Say("the brokers are working, but these findings need attention: %s", countByID(found))
+	s.Info("the brokers are working, but these findings need attention: %s", countByID(found))
 	return err
 }
 
@@ -175,18 +175,18 @@ func countByID(found []health.Finding) string {
 	return strings.Join(ids, ", ")
 }
 
-// confirm renews a good verdict that has got old, from a second survey. What has delayed it may be
+// recheck renews a good verdict that has got old, from a second survey. What has delayed it may be
 // a fault that had only just begun, so the verdict is unknown if that survey has failed.
-func (v *verdict) confirm(sn health.Cluster, err error, least int) {
+func (v *healthResult) recheck(sn health.Cluster, err error, least int) {
 	if err != nil {
 		v.healthy, v.err = false, fmt.Errorf("the cluster's health is unknown: %w", err)
 	} else if reasons := healthReasons(sn, least); len(reasons) > 0 {
-		v.healthy, v.findings, v.reasons = false, reasons, health.Causes(reasons)
+		v.healthy, v.findings, v.reasons = false, reasons, health.CountRootCauses(reasons)
 	}
 }
 
 func healthReasons(sn health.Cluster, least int) []health.Finding {
-	reasons, alive, draining := health.Reasons(sn), sn.Count("alive"), sn.Count("draining")
+	reasons, alive, draining := health.UnhealthyFindings(sn), sn.CountInState("alive"), sn.CountInState("draining")
 	if alive >= least {
 		return reasons
 	}
@@ -214,21 +214,21 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 func findingsAfterWaiting(ctx context.Context, s *ui.Session, l *admin.Client, sn health.Cluster) []health.Finding {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	found := withOtherFindings(ctx, l, sn, nil, health.WithoutGroups(health.Checks()))
-	isGap := func(f health.Finding) bool { return f.ID == health.NotChecked }
+	found := withOtherFindings(ctx, l, sn, nil, health.WithoutGroupChecks(health.Checks()))
+	isGap := func(f health.Finding) bool { return f.ID == health.NotCheckedID }
 	if ctx.Err() != nil { // a busy broker can miss this short deadline, which is not a fault
-		s.Say("some checks did not finish within a second, and consumer groups were not checked; run `kctl " +
+		s.Info("some checks did not finish within a second, and consumer groups were not checked; run `kctl " +
 			"doctor`, which waits for all checks")
-		return slices.DeleteFunc(found, func(f health.Finding) bool { return isGap(f) || f.ID == health.BrokerSilent })
+		return slices.DeleteFunc(found, func(f health.Finding) bool { return isGap(f) || f.ID == health.BrokerSilentID })
 	}
-	checks := slices.DeleteFunc(health.Checks(), func(c health.Check) bool { return c.Needs&health.Groups == 0 })
+	checks := slices.DeleteFunc(health.Checks(), func(c health.Check) bool { return c.Needs&health.PartGroups == 0 })
 	var ofGroups []health.Finding
 	groups, err := l.Ops().Gather(ctx, sn, checks)
 	if err == nil {
-		ofGroups = slices.DeleteFunc(health.Examine(groups, checks), isInfo)
+		ofGroups = slices.DeleteFunc(health.RunChecks(groups, checks), isInfo)
 	}
 	if err != nil || slices.ContainsFunc(ofGroups, isGap) {
-		s.Say("consumer groups were not checked; run `kctl doctor`, which waits for the group checks to finish")
+		s.Info("consumer groups were not checked; run `kctl doctor`, which waits for the group checks to finish")
 	}
 	return append(found, slices.DeleteFunc(ofGroups, isGap)...)
 }
@@ -240,30 +240,30 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	reasons []health.Finding, checks []health.Check,
 ) []health.Finding {
 	if len(reasons) > 0 { // coordinators may be loading
-		checks = health.WithoutGroups(checks)
+		checks = health.WithoutGroupChecks(checks)
 	}
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
 		if len(reasons) == 0 {
-			reasons = slices.DeleteFunc(health.QuickLook(sn, time.Now()), isInfo)
+			reasons = slices.DeleteFunc(health.QuickCheck(sn, time.Now()), isInfo)
 		}
 		return append(reasons, ops.GapOf("topics, logs and the object store", err).Finding())
 	}
-	l.SayStore(whole)
-	found := slices.DeleteFunc(health.Examine(whole, checks), isInfo)
+	l.PrintStoreStatus(whole)
+	found := slices.DeleteFunc(health.RunChecks(whole, checks), isInfo)
 	others := slices.DeleteFunc(slices.Clone(reasons), func(r health.Finding) bool {
 		return slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == r.ID })
 	})
 	found = append(found, others...)
-	health.Sort(found)
+	health.SortFindings(found)
 	return found
 }
 
 func isInfo(f health.Finding) bool { return f.Severity == health.Info }
 
-func (v *verdict) unhealthyError(s *ui.Session) error {
+func (v *healthResult) unhealthyError(s *ui.Session) error {
 	if exit.IsDenied(v.err) {
 		return v.err
 	}
@@ -279,13 +279,13 @@ func (v *verdict) unhealthyError(s *ui.Session) error {
 
 func printFindings(w io.Writer, width int, found []health.Finding) error {
 	var lines [][]string
-	for _, f := range health.Fold(found) {
+	for _, f := range health.MergeFindings(found) {
 		text := f.Evidence
 		if first, _, _ := strings.Cut(f.Subject, " /"); !strings.HasPrefix(text, first) {
 			text = f.Subject + ": " + text
 		}
 		indent := "  "
-		if f.Below() {
+		if f.IsNested() {
 			indent = "    "
 		}
 		if width >= ui.UnlimitedWidth {
@@ -293,8 +293,8 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 			continue
 		}
 		fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width))
-		if f.Advice() != "" {
-			fmt.Fprintln(w, ui.WrapFix(indent+"  FIX  ", f.Advice(), width))
+		if f.DisplayFix() != "" {
+			fmt.Fprintln(w, ui.WrapAdvice(indent+"  FIX  ", f.DisplayFix(), width))
 		}
 	}
 	return output.WriteLines(w, lines, make([]bool, 3))

@@ -16,8 +16,8 @@ import (
 )
 
 func TestHealthIsUnknownIfTheSecondLookFails(t *testing.T) {
-	v := verdict{healthy: true}
-	v.confirm(health.Cluster{}, context.DeadlineExceeded, 1)
+	v := healthResult{healthy: true}
+	v.recheck(health.Cluster{}, context.DeadlineExceeded, 1)
 	if v.healthy || !errors.Is(v.err, context.DeadlineExceeded) {
 		t.Errorf("%+v", v)
 	}
@@ -26,14 +26,14 @@ func TestHealthIsUnknownIfTheSecondLookFails(t *testing.T) {
 func TestWaitingEndsWithTheReasonsOfTheLastWholeLook(t *testing.T) {
 	ctx, timeIsUp := context.WithCancel(t.Context())
 	defer timeIsUp()
-	first, second := &verdict{}, &verdict{findings: []health.Finding{{ID: "broker-down"}}}
-	looks := 0
-	got := untilHealthy(ctx, first, func() *verdict {
-		if looks++; looks == 1 {
+	first, second := &healthResult{}, &healthResult{findings: []health.Finding{{ID: "broker-down"}}}
+	probes := 0
+	got := untilHealthy(ctx, first, func() *healthResult {
+		if probes++; probes == 1 {
 			return second
 		}
 		timeIsUp()
-		return &verdict{err: ctx.Err()}
+		return &healthResult{err: ctx.Err()}
 	})
 	if got != second {
 		t.Errorf("the verdict is %+v, want %+v", got, second)
@@ -41,11 +41,11 @@ func TestWaitingEndsWithTheReasonsOfTheLastWholeLook(t *testing.T) {
 }
 
 func TestChecksThatRunOutOfTimeAfterWaitingAreNoFindings(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = silent.Close() }() // nothing was written
+	defer func() { _ = unresponsive.Close() }() // nothing was written
 	tree := testkit.Tree(func(s *ui.Session) *cli.Command {
 		command := clusterHealthCommand(s)
 		command.Action = func(c *cli.Context) error {
@@ -60,8 +60,8 @@ func TestChecksThatRunOutOfTimeAfterWaitingAreNoFindings(t *testing.T) {
 		}
 		return command
 	})
-	_, said, status := tree.Run(t, nil, "health -b "+silent.Addr().String())
-	if status != 0 || strings.Contains(said, "need attention") || !strings.Contains(said, "did not finish") {
-		t.Errorf("status %d: %s", status, said)
+	_, stderr, status := tree.Run(t, nil, "health -b "+unresponsive.Addr().String())
+	if status != 0 || strings.Contains(stderr, "need attention") || !strings.Contains(stderr, "did not finish") {
+		t.Errorf("status %d: %s", status, stderr)
 	}
 }

@@ -25,13 +25,13 @@ const (
 	lookupInterval = 2 * time.Second
 )
 
-// whileResolves runs wait, and ends it early when a name server says that name does not exist. An
+// waitWhileResolves runs wait, and ends it early when a name server says that name does not exist. An
 // empty name never ends it.
 //
 // The brokers cannot tell a peer that restarts from one that is stopped for good, but Kubernetes
 // can: the cluster's Service is gone. The first lookup comes after a pause, so that it does not put
 // a Service that is just being deleted into the name server's cache.
-func whileResolves(ctx context.Context, name string, lookup func(context.Context, string) ([]string, error),
+func waitWhileResolves(ctx context.Context, name string, lookup func(context.Context, string) ([]string, error),
 	wait func(context.Context) error,
 ) error {
 	if name == "" {
@@ -44,8 +44,8 @@ func whileResolves(ctx context.Context, name string, lookup func(context.Context
 		defer cancel()
 		for !gone && tick.Sleep(ctx.Done(), lookupInterval) {
 			_, err := lookup(ctx, name)
-			answer, ok := errors.AsType[*net.DNSError](err)
-			gone = ok && answer.IsNotFound
+			dnsErr, ok := errors.AsType[*net.DNSError](err)
+			gone = ok && dnsErr.IsNotFound
 		}
 	})
 	err := wait(ctx)

@@ -13,14 +13,14 @@ import (
 func TestAWaitEndsOnlyWhenItsNameIsGone(t *testing.T) {
 	gone, down := &net.DNSError{IsNotFound: true}, &net.DNSError{IsTimeout: true}
 	for _, c := range []struct {
-		name   string
-		answer error
-		early  bool
+		name      string
+		lookupErr error
+		early     bool
 	}{{"karst", gone, true}, {"karst", down, false}, {"karst", nil, false}, {"", gone, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			err := whileResolves(ctx, c.name, func(context.Context, string) ([]string, error) { return nil, c.answer },
+			err := waitWhileResolves(ctx, c.name, func(context.Context, string) ([]string, error) { return nil, c.lookupErr },
 				func(ctx context.Context) error {
 					<-ctx.Done()
 					return ctx.Err()

@@ -22,7 +22,7 @@ import (
 
 // prunedLog is a stray log on a broker's disk, with the status to print for it.
 type prunedLog struct {
-	private.Stray
+	private.StrayLog
 	status string
 }
 
@@ -47,7 +47,7 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "path", Wide: true, Doc: "directory of the log on the broker", Value: func(r prunedLog) any { return r.Path }},
 	}
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "prune",
 		Usage:     "delete a broker's stray logs, optionally only for specific topics",
 		ArgsUsage: "ID [TOPIC...]",
@@ -59,16 +59,16 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 			"To select a single log, specify the name of its -stray directory instead of a topic.",
 			"kctl broker prune 2 --dry-run",
 			"kctl broker prune 2 orders"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "kept", Usage: "also delete protected stray logs: those with a karst.keep file, " +
 				"and the old log of a replica that is being rebuilt from the leader"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, prune),
+		Action: output.ListAction(s, columns, prune),
 	})
 }
 
 func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "broker ID"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "broker ID"); err != nil {
 		return nil, err
 	}
 	id, err := brokerID(c.Args().First())
@@ -89,7 +89,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		return nil, err
 	}
 	defer closeIt()
-	if _, answers := sn.Nodes[id]; !answers { // another broker may have its address
+	if _, responded := sn.Nodes[id]; !responded { // another broker may have its address
 		return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d did not respond",
 			id), Advice: "start the broker"}
 	}
@@ -100,17 +100,17 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	rows, q, losses := choosePruned(all, c.Args().Tail(), c.Bool("kept"))
 	switch {
 	case len(q.Paths) < len(rows):
-		s.Say("skipped %s; use --kept to delete protected logs too",
+		s.Info("skipped %s; use --kept to delete protected logs too",
 			humanize.Count(len(rows)-len(q.Paths), "protected log"))
 	case len(rows) == 0:
-		s.Say("broker %d has no matching stray logs", id)
+		s.Info("broker %d has no matching stray logs", id)
 	}
 	if len(q.Paths) == 0 {
 		return rows, nil
 	}
-	var deleted []private.Stray
+	var deleted []private.StrayLog
 	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(losses...), Word: fmt.Sprint(id),
+		Losses: ops.KnownLosses(losses...), ApprovalWord: fmt.Sprint(id),
 		Apply: func(ctx context.Context) (err error) {
 			deleted, err = requestPrune(ctx, b, id, q)
 			return err
@@ -119,7 +119,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	for i, r := range rows {
 		if r.status == ops.Planned && status != ops.Planned {
 			rows[i].status = "deleted"
-			if err != nil && !slices.ContainsFunc(deleted, func(d private.Stray) bool { return d.Path == r.Path }) {
+			if err != nil && !slices.ContainsFunc(deleted, func(d private.StrayLog) bool { return d.Path == r.Path }) {
 				rows[i].status = "failed"
 			}
 		}
@@ -127,14 +127,14 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	return rows, err
 }
 
-func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.Stray, error) {
+func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.StrayLog, error) {
 	a, err := private.Prune.Call(ctx, b, q)
-	return a.Strays, exit.About(fmt.Sprint("broker ", id), brokerops.Refusal(err, a.Failure))
+	return a.Strays, exit.Wrap(fmt.Sprint("broker ", id), brokerops.ResponseError(err, a.Failure))
 }
 
 // choosePruned selects the stray logs of the given topics or directories, or all if none is given.
 // It returns the rows to print, the request, and the losses that the user must confirm.
-func choosePruned(all []private.Stray, topics []string, kept bool,
+func choosePruned(all []private.StrayLog, topics []string, kept bool,
 ) (rows []prunedLog, q private.PruneRequest, losses []string) {
 	q.Kept = kept
 	for _, stray := range all {

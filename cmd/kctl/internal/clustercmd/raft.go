@@ -21,14 +21,14 @@ import (
 )
 
 func clusterRaftCommand(s *ui.Session) *cli.Command {
-	cols := []output.Column[private.Server]{
+	cols := []output.Column[private.RaftServer]{
 		{
 			Key: "id", Head: "SERVER", Doc: "server ID, consisting of the broker ID and the directory ID",
-			Value: func(r private.Server) any { return r.ID },
+			Value: func(r private.RaftServer) any { return r.ID },
 		},
-		{Key: "broker", Right: true, Doc: "node ID", Value: func(r private.Server) any { return r.Broker }},
-		{Key: "address", Doc: "address of the broker's cluster port", Value: func(r private.Server) any { return r.Addr }},
-		{Key: "role", Doc: "role in the quorum: leader, voter or nonvoter", Value: func(r private.Server) any {
+		{Key: "broker", Right: true, Doc: "node ID", Value: func(r private.RaftServer) any { return r.Broker }},
+		{Key: "address", Doc: "address of the broker's cluster port", Value: func(r private.RaftServer) any { return r.Addr }},
+		{Key: "role", Doc: "role in the quorum: leader, voter or nonvoter", Value: func(r private.RaftServer) any {
 			switch {
 			case r.Leader:
 				return "leader"
@@ -40,16 +40,16 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 		{
 			Key: "match_index", Head: "MATCH", Right: true, Doc: "metadata log index up to which the server is " +
 				"known to have applied all changes; -1 if unknown",
-			Value: func(r private.Server) any { return r.Match },
+			Value: func(r private.RaftServer) any { return r.Match },
 		},
 		{
 			Key: "lag", Right: true, Doc: "number of metadata log entries by which the server is behind; -1 if unknown",
-			Value: func(r private.Server) any { return r.Lag },
+			Value: func(r private.RaftServer) any { return r.Lag },
 		},
 		{
 			Key: "last_contact_ms", Head: "LAST CONTACT", Right: true, Doc: "time since the leader's last contact " +
 				"with the server; -1 if unknown",
-			Value: func(r private.Server) any { return r.ContactMs }, Text: func(r private.Server) string {
+			Value: func(r private.RaftServer) any { return r.ContactMs }, Text: func(r private.RaftServer) string {
 				if r.ContactMs < 0 {
 					return "-"
 				}
@@ -61,22 +61,22 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 		Name:  "raft",
 		Usage: "inspect and manage the metadata (Raft) quorum",
 		Subcommands: []*cli.Command{
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name:        "list",
 				Usage:       "list the members of the metadata quorum",
 				Description: cmdline.Describe("", "kctl cluster raft list", "kctl cluster raft list -o json"),
-				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]private.Server, error) {
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
+				Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]private.RaftServer, error) {
 					sn, err := snapshotOnce(s, c)
 					return sn.Servers, err
 				}),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name:        "transfer",
 				Usage:       "transfer the controller role to another voter",
 				Description: cmdline.Describe("", "kctl cluster raft transfer", "kctl cluster raft transfer --timeout 5s"),
-				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
-				Action:      output.Narrated(s, transferColumns(), raftTransfer),
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
+				Action:      output.TextAction(s, transferColumns(), raftTransfer),
 			}),
 		},
 	}
@@ -139,7 +139,7 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 	}
 	defer closeIt()
 	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
-	if err = brokerops.Refusal(err, a.Failure); err != nil {
+	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return before, err
 	}
 	for {

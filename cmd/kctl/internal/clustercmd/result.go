@@ -29,37 +29,37 @@ func brokerChangeColumns(countKey, countDoc, statusDoc string) []output.Column[b
 	}
 }
 
-// recovered is the result of `kctl cluster recover`.
-type recovered struct {
-	voter   *int32
-	givenUp []int32
-	entry   *int64
-	changed *string
-	status  string
+// recoveryResult is the result of `kctl cluster recover`.
+type recoveryResult struct {
+	voter     *int32
+	abandoned []int32
+	entry     *int64
+	changed   *string
+	status    string
 }
 
 // recoverAction returns the action that runs do and prints the result that it has filled in.
-func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.ActionFunc {
-	return output.Narrated(s, []output.Column[recovered]{
+func recoverAction(s *ui.Session, do func(*cli.Context, *recoveryResult) error) cli.ActionFunc {
+	return output.TextAction(s, []output.Column[recoveryResult]{
 		{
 			Key: "voter", Doc: "the broker that becomes the only voter; null if no quorum is rebuilt",
-			Value: func(r recovered) any { return r.voter },
+			Value: func(r recoveryResult) any { return r.voter },
 		},
 		{
 			Key: "given_up", Doc: "brokers whose metadata is discarded",
-			Value: func(r recovered) any { return output.NotNil(r.givenUp) },
+			Value: func(r recoveryResult) any { return output.EmptyIfNil(r.abandoned) },
 		},
-		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r recovered) any { return r.status }},
+		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r recoveryResult) any { return r.status }},
 		{
 			Key: "entry", Doc: "the last entry of the metadata log that is kept; null if no quorum is rebuilt",
-			Value: func(r recovered) any { return r.entry },
+			Value: func(r recoveryResult) any { return r.entry },
 		},
 		{
 			Key: "changed", Doc: "when that entry was written; null if unknown",
-			Value: func(r recovered) any { return r.changed },
+			Value: func(r recoveryResult) any { return r.changed },
 		},
-	}, func(_ *ui.Session, c *cli.Context) (*recovered, error) {
-		result := &recovered{}
+	}, func(_ *ui.Session, c *cli.Context) (*recoveryResult, error) {
+		result := &recoveryResult{}
 		switch err := do(c, result); {
 		case errors.Is(err, fs.ErrNotExist):
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}
@@ -71,13 +71,13 @@ func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.A
 }
 
 // run carries out a change of a data directory, and notes its status.
-func (r *recovered) run(s *ui.Session, c *cli.Context, dir string, ch ops.Change) (err error) {
-	r.status, err = cmdline.RunChange(s, c, ops.Client{Where: dir}, ch)
+func (r *recoveryResult) run(s *ui.Session, c *cli.Context, dir string, ch ops.Change) (err error) {
+	r.status, err = cmdline.RunChange(s, c, ops.Client{ClusterLabel: dir}, ch)
 	return err
 }
 
-// byStatus chooses the words for a plan or those for a deed.
-func byStatus(status, would, did string) string {
+// textForStatus chooses the words for a plan or those for a deed.
+func textForStatus(status, would, did string) string {
 	if status == ops.Planned {
 		return would
 	}

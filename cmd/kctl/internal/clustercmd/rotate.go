@@ -24,7 +24,7 @@ import (
 )
 
 func clusterRotateCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "rotate", Usage: "rotate the inter-broker certificate authority (CA) or the gossip key without a restart",
 		ArgsUsage: "ca|gossip-key add|use|drop|check",
 		Description: cmdline.Describe("Rotates the CA or gossip key in three steps: add (brokers also accept the new "+
@@ -35,13 +35,13 @@ func clusterRotateCommand(s *ui.Session) *cli.Command {
 			"broker is disconnected. Specify check instead of a step to wait in the same way and verify the "+
 			"certificates, without changing anything.",
 			"kctl cluster rotate ca add", "kctl cluster rotate ca check", "kctl cluster rotate gossip-key use"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` that contains the certificate " +
 				"authorities and the certificates they issue"},
 			&cli.BoolFlag{Name: "force", Usage: "do not wait for the brokers to apply the previous step; a broker " +
 				"that falls two steps behind is disconnected from the cluster"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Narrated(s, rotationColumns(), rotate),
+		Action: output.TextAction(s, rotationColumns(), rotate),
 	})
 }
 
@@ -55,11 +55,11 @@ func rotationColumns() []output.Column[rotationStep] {
 	return []output.Column[rotationStep]{
 		{
 			Key: "directories", Doc: "the directories to copy to their brokers",
-			Value: func(r rotationStep) any { return output.NotNil(r.dirs) },
+			Value: func(r rotationStep) any { return output.EmptyIfNil(r.dirs) },
 		},
 		{
 			Key: "next_step", Doc: "the next step of the rotation; null if the rotation is finished",
-			Value: func(r rotationStep) any { return output.TextOrNull(r.next) },
+			Value: func(r rotationStep) any { return output.NilIfEmpty(r.next) },
 		},
 		{
 			Key: "status", Doc: "done, planned (with --dry-run), or unchanged (with check)",
@@ -124,7 +124,7 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 		return &rotationStep{next: due, status: "unchanged"}, nil
 	}
 	r := &rotationStep{dirs: state.brokerDirs(), next: steps[slices.Index(steps, step)+1]}
-	r.status, err = cmdline.RunChange(s, c, ops.Client{Where: dir}, ops.Change{Apply: func(context.Context) (err error) {
+	r.status, err = cmdline.RunChange(s, c, ops.Client{ClusterLabel: dir}, ops.Change{Apply: func(context.Context) (err error) {
 		if step == due {
 			if err := state.performNextStep(s.Now()); err != nil {
 				return err
@@ -139,14 +139,14 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 		return nil, err
 	}
 	fmt.Fprintln(s.Out, strings.Join(r.dirs, "\n"))
-	s.Say("%s", byStatus(r.status, "the "+step+" step would change these directories",
+	s.Info("%s", textForStatus(r.status, "the "+step+" step would change these directories",
 		"copy these directories to their brokers, then run "+command(r.next)))
 	return r, nil
 }
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.
 // A faulty certificate alone holds it up only with verify, since the next step may replace that.
-func awaitBrokers(s *ui.Session, c *cli.Context, state secret, verify bool) error {
+func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool) error {
 	_, want, err := state.fileForBrokers()
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret, verify bool) erro
 		case err != nil && (behind == nil || exit.IsDenied(err)):
 			return err
 		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout all seem silent
-			behind = brokersLackingKeys(sn, state.isCA(), want)
+			behind = brokersMissingKeys(sn, state.isCA(), want)
 			if verify || len(behind) > 0 {
 				behind = append(behind, faultyCertificates(sn)...)
 			}
@@ -201,8 +201,8 @@ func faultyCertificates(sn health.Cluster) (reasons []string) {
 	return reasons
 }
 
-// brokersLackingKeys returns a reason for each broker that does not yet report the wanted keys.
-func brokersLackingKeys(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
+// brokersMissingKeys returns a reason for each broker that does not yet report the wanted keys.
+func brokersMissingKeys(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
 	if len(sn.Brokers) == 0 {
 		return []string{"no broker is registered"}
 	}

@@ -35,13 +35,13 @@ const (
 	gossipKey    = "gossip.key"
 )
 
-// secret is one shared secret during a rotation: the contents of FILE, FILE.next and FILE.old.
-type secret struct {
+// sharedSecret is one shared secret during a rotation: the contents of FILE, FILE.next and FILE.old.
+type sharedSecret struct {
 	path               string
 	current, next, old []byte // nil: no such file
 }
 
-func readSecret(dir, name string) (s secret, err error) {
+func readSecret(dir, name string) (s sharedSecret, err error) {
 	s.path = filepath.Join(dir, name)
 	if s.current, err = os.ReadFile(s.path); err != nil {
 		return s, err
@@ -54,10 +54,10 @@ func readSecret(dir, name string) (s secret, err error) {
 	return s, nil
 }
 
-func (s secret) isCA() bool { return filepath.Base(s.path) == clusterCAKey }
+func (s sharedSecret) isCA() bool { return filepath.Base(s.path) == clusterCAKey }
 
 // nextStep returns the step that comes next.
-func (s secret) nextStep() string {
+func (s sharedSecret) nextStep() string {
 	switch {
 	case s.next != nil:
 		return "use"
@@ -68,7 +68,7 @@ func (s secret) nextStep() string {
 }
 
 // performNextStep performs the next step of the rotation (add, use or drop) on the secret's files.
-func (s secret) performNextStep(now time.Time) (err error) {
+func (s sharedSecret) performNextStep(now time.Time) (err error) {
 	switch s.nextStep() {
 	case "use":
 		if err := vfs.WriteUserFile(s.path+".old", s.current, 0o600, 0o755); err != nil {
@@ -99,12 +99,12 @@ func newSharedKey() []byte {
 
 // fileForBrokers returns the contents of the CA or gossip key file that brokers get, and the key
 // ring that a broker reports once it has read that file.
-func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) {
+func (s sharedSecret) fileForBrokers() (file []byte, ring private.KeyRing, err error) {
 	for _, content := range [][]byte{s.current, s.next, s.old} {
 		if content != nil && s.isCA() {
 			pair, err := tls.X509KeyPair(content, content)
 			if err != nil {
-				return nil, ring, exit.About(s.path, err)
+				return nil, ring, exit.Wrap(s.path, err)
 			}
 			ring.Add(pair.Leaf.Raw, file == nil)
 			file = append(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Leaf.Raw})...)
@@ -113,7 +113,7 @@ func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) 
 		for line := range strings.FieldsSeq(string(content)) {
 			key, err := base64.StdEncoding.DecodeString(line)
 			if err != nil {
-				return nil, ring, exit.About(s.path, err)
+				return nil, ring, exit.Wrap(s.path, err)
 			}
 			ring.Add(key, file == nil)
 			file = append(file, line+"\n"...)
@@ -123,7 +123,7 @@ func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) 
 }
 
 // brokerDirs returns the brokers' directories beside the secret.
-func (s secret) brokerDirs() (dirs []string) {
+func (s sharedSecret) brokerDirs() (dirs []string) {
 	root := filepath.Dir(s.path)
 	found, _ := fs.Glob(os.DirFS(root), "*/"+gossipKey) // the pattern is valid
 	for _, name := range found {
@@ -133,7 +133,7 @@ func (s secret) brokerDirs() (dirs []string) {
 }
 
 // verifyBrokerDirs fails if a broker would reject the cluster port's files in its directory.
-func (s secret) verifyBrokerDirs(now time.Time) error {
+func (s sharedSecret) verifyBrokerDirs(now time.Time) error {
 	for _, dir := range s.brokerDirs() {
 		path := filepath.Join(dir, "cluster.pem")
 		m, err := certs.Config{KeyStore: path, TrustStore: filepath.Join(dir, "cluster-ca.pem")}.Load()
@@ -153,7 +153,7 @@ func (s secret) verifyBrokerDirs(now time.Time) error {
 
 // writeToBrokerDirs writes the secret's current state into each broker's directory, and returns
 // those directories.
-func (s secret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
+func (s sharedSecret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
 	root := filepath.Dir(s.path)
 	file, _, err := s.fileForBrokers()
 	if err != nil {
@@ -178,15 +178,15 @@ func (s secret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
 
 // reissue replaces a broker's certificate if the current authority has not signed it. The new
 // certificate has the same hosts and lifetime.
-func (s secret) reissue(dir string, now time.Time) error {
+func (s sharedSecret) reissue(dir string, now time.Time) error {
 	path := filepath.Join(dir, "cluster.pem")
 	old, err := tls.LoadX509KeyPair(path, path)
 	if err != nil {
-		return exit.About(path, err)
+		return exit.Wrap(path, err)
 	}
-	a := &authority{now: now}
+	a := &certAuthority{now: now}
 	if a.pair, err = tls.X509KeyPair(s.current, s.current); err != nil {
-		return exit.About(s.path, err)
+		return exit.Wrap(s.path, err)
 	}
 	leaf := old.Leaf
 	if leaf.CheckSignatureFrom(a.pair.Leaf) == nil {
@@ -196,6 +196,6 @@ func (s secret) reissue(dir string, now time.Time) error {
 	for _, ip := range leaf.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
-	return a.issue(path, leaf.Subject.CommonName, hosts, leaf.NotAfter.Sub(leaf.NotBefore)-clockSlack,
+	return a.issue(path, leaf.Subject.CommonName, hosts, leaf.NotAfter.Sub(leaf.NotBefore)-clockSkewAllowance,
 		x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
 }

@@ -107,7 +107,7 @@ func TestAStepWaitsForEveryBroker(t *testing.T) {
 	for id := range int32(6) {
 		sn.Brokers = append(sn.Brokers, private.Broker{ID: id + 1})
 	}
-	got := brokersLackingKeys(sn, false, ring("new", "old").Gossip)
+	got := brokersMissingKeys(sn, false, ring("new", "old").Gossip)
 	want := []string{
 		"2 has not loaded", "3 has not loaded", "4 uses plaintext",
 		"5 does not report its keys, because it is standalone", "6 did not respond",

@@ -45,8 +45,8 @@ const (
 	knownCluster                 // an inventory with hosts
 )
 
-// safeBrokers is how many brokers and zones it takes to lose one and go on.
-const safeBrokers = 3
+// minBrokersForHA is how many brokers and zones it takes to lose one and go on.
+const minBrokersForHA = 3
 
 func clusterSetupCommand(s *ui.Session) *cli.Command {
 	cols := []output.Column[*hostPlan]{
@@ -54,12 +54,12 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 		{Key: "id", Doc: "broker ID", Value: func(b *hostPlan) any { return b.ID }},
 		{
 			Key: "zone", Doc: "the broker's broker.rack setting",
-			Value: func(b *hostPlan) any { return output.TextOrNull(b.Zone) },
+			Value: func(b *hostPlan) any { return output.NilIfEmpty(b.Zone) },
 		},
 		{Key: "path", Doc: "the directory to copy to the host", Value: func(b *hostPlan) any { return b.dir }},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(b *hostPlan) any { return b.status }},
 	}
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "setup", Usage: "generate all configuration files for a production cluster",
 		ArgsUsage: "[HOST[,NAME...]=ZONE...]",
 		Description: cmdline.Describe("Generates certificates, keys, the admin user, a kctl profile, and one "+
@@ -71,7 +71,7 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 			"kctl cluster setup k1=zone-a k2=zone-b k3=zone-c --dir production",
 			"kctl cluster setup k4,k4.example.com=zone-a --dir production",
 			"kctl cluster setup --remove k4 --dir production"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "settings", Value: "cluster.properties", Usage: "`FILE` with the settings shared " +
 				"by all brokers"},
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` for the cluster's secrets and the per-host files"},
@@ -80,7 +80,7 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "remove", Usage: "delete the files of a decommissioned `HOST`; repeatable"},
 			validFlag(),
 		}, output.Flags()),
-		Action: output.Listing(s, cols, setUpCluster),
+		Action: output.ListAction(s, cols, setUpCluster),
 	})
 }
 
@@ -92,8 +92,8 @@ func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
 	u.warnOfLayout()
 	write := func(context.Context) error { return u.write() }
 	slices.Sort(u.losses)
-	change := ops.Change{Apply: write, Losses: ops.Loses(slices.Compact(u.losses)...), Word: u.Profile}
-	status, err := cmdline.RunChange(s, c, ops.Client{Where: u.dir}, change)
+	change := ops.Change{Apply: write, Losses: ops.KnownLosses(slices.Compact(u.losses)...), ApprovalWord: u.Profile}
+	status, err := cmdline.RunChange(s, c, ops.Client{ClusterLabel: u.dir}, change)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
 		b.status = status
 	}
 	if status == ops.Done {
-		u.sayNextSteps(c.String("dir"))
+		u.printNextSteps(c.String("dir"))
 	}
 	return u.brokers, nil
 }
@@ -135,7 +135,7 @@ func (u *setup) plan(c *cli.Context) (err error) {
 // planProfile adds the profile, or renews its addresses. It never makes it the current one, which
 // would send the commands of every shell to this cluster.
 func (u *setup) planProfile() error {
-	file, err := admin.UserProfiles(u.s)
+	file, err := admin.UserProfilesPath(u.s)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (u *setup) planProfile() error {
 	p, taken := all.Profiles[u.Profile]
 	switch {
 	case taken && u.origin == newCluster:
-		return refusal("profile "+u.Profile+" already exists, but "+u.dir+" does not contain a cluster configuration",
+		return preconditionError("profile "+u.Profile+" already exists, but "+u.dir+" does not contain a cluster configuration",
 			"to update that profile's cluster, set --dir to the directory in which the cluster was set up. To create "+
 				"a new cluster, choose a different --name, "+
 				humanize.Command("or run `kctl profile delete %s`", u.Profile))
@@ -179,24 +179,24 @@ func (u *setup) warnOfLayout() {
 	}
 	slices.Sort(zones)
 	switch {
-	case len(u.brokers) < safeBrokers:
+	case len(u.brokers) < minBrokersForHA:
 		u.s.Warn("the cluster has only %s; at least three are required to tolerate the failure of one",
 			humanize.Count(len(u.brokers), "host"))
 	case zones[0] == "":
 		u.s.Warn("some hosts have no zone; specify each host as HOST=ZONE, even if all are in the same zone")
-	case u.origin != knownCluster && len(slices.Compact(zones)) < safeBrokers:
+	case u.origin != knownCluster && len(slices.Compact(zones)) < minBrokersForHA:
 		u.s.Warn("the hosts are in fewer than three zones, so a zone failure can make the cluster unavailable; to " +
 			"accept this risk, run `kctl notify accept rack-holds-quorum` after the cluster has started")
 	}
 }
 
-func (u *setup) sayNextSteps(dir string) {
+func (u *setup) printNextSteps(dir string) {
 	if u.origin != knownCluster {
-		u.s.Say("keep the directory %s secret and save a copy of it; cluster backups cannot be restored without "+
+		u.s.Info("keep the directory %s secret and save a copy of it; cluster backups cannot be restored without "+
 			"the %s file in it", u.dir, storeKey)
 	}
 	if u.origin == newCluster {
-		u.s.Say("this is a new cluster; select it in a shell with `export KCTL_PROFILE=%s`", humanize.ShellWord(u.Profile))
+		u.s.Info("this is a new cluster; select it in a shell with `export KCTL_PROFILE=%s`", humanize.ShellQuote(u.Profile))
 	}
 	var changed []string
 	for _, b := range u.brokers {
@@ -204,15 +204,15 @@ func (u *setup) sayNextSteps(dir string) {
 	}
 	slices.Sort(changed)
 	if len(changed) > 0 {
-		u.s.Say("these settings changed and take effect when the brokers restart: %s",
+		u.s.Info("these settings changed and take effect when the brokers restart: %s",
 			strings.Join(slices.Compact(changed), ", "))
 	}
-	u.s.Say("install the files on each host with `tar -C %s/HOST -c . | ssh HOST sudo karst-configure`",
-		humanize.ShellWord(dir))
+	u.s.Info("install the files on each host with `tar -C %s/HOST -c . | ssh HOST sudo karst-configure`",
+		humanize.ShellQuote(dir))
 }
 
 func (u *setup) path(names ...string) string { return filepath.Join(u.dir, filepath.Join(names...)) }
 
-func refusal(text, advice string) error {
+func preconditionError(text, advice string) error {
 	return &exit.Error{Status: exit.Precondition, Text: text, Advice: advice}
 }

@@ -22,8 +22,8 @@ const (
 	anyValue = "..."
 )
 
-// foreignVariables are the variables of other libraries for which a broker has a setting.
-var foreignVariables = map[string]string{
+// thirdPartyVariables are the variables of other libraries for which a broker has a setting.
+var thirdPartyVariables = map[string]string{
 	"AWS_ACCESS_KEY_ID": "karst.store.access.key", "AWS_SECRET_ACCESS_KEY": "karst.store.secret.key",
 	"AWS_ENDPOINT_URL": "karst.store.endpoint", "AWS_ENDPOINT_URL_S3": "karst.store.endpoint",
 	"AWS_REGION": "karst.store.region", "AWS_DEFAULT_REGION": "karst.store.region",
@@ -33,7 +33,7 @@ var foreignVariables = map[string]string{
 func (u *setup) adopt(name string) error {
 	file := u.path(name + adoptSuffix)
 	if !exists(file) {
-		return refusal("host "+name+" has certificates, but its settings file "+file+" is missing",
+		return preconditionError("host "+name+" has certificates, but its settings file "+file+" is missing",
 			"if that broker was decommissioned, move "+u.path(name)+" elsewhere; otherwise "+adoptionSteps)
 	}
 	old, err := u.readSettings(file)
@@ -42,12 +42,12 @@ func (u *setup) adopt(name string) error {
 	}
 	id, err := strconv.Atoi(cmp.Or(old["node.id"], old["broker.id"]))
 	if err != nil || id < 0 || slices.ContainsFunc(u.Hosts, func(h *host) bool { return h.ID == id }) {
-		return refusal(file+" does not contain a unique node.id",
+		return preconditionError(file+" does not contain a unique node.id",
 			"check that the file contains the settings of "+name+", and set node.id to the broker ID shown by "+
 				"`kctl cluster members`")
 	}
 	if old["karst.store"]+old["karst.store.key"] != "" && !exists(u.path(storeKey)) {
-		return refusal(name+" uses an object store, but "+u.path(storeKey)+" is missing",
+		return preconditionError(name+" uses an object store, but "+u.path(storeKey)+" is missing",
 			"copy the brokers' key file (karst.store.key) to that path. Generate a new key only if the brokers "+
 				"have none: openssl rand -base64 32")
 	}
@@ -66,7 +66,7 @@ func (u *setup) readSettings(file string) (map[string]string, error) {
 	for _, p := range lines {
 		value := strings.TrimSpace(p.Value)
 		option, ofFile := settings.OptionOfVariable(p.Name)
-		switch foreign := foreignVariables[p.Name]; {
+		switch foreign := thirdPartyVariables[p.Name]; {
 		case ofFile:
 			found[option] = anyValue
 		case option != "":
@@ -92,7 +92,7 @@ func (u *setup) checkNothingLost(h *host, gets map[string]string, sharedFile str
 		if isSetBySetup(name) || value == gets[name] || value == anyValue && gets[name] != "" {
 			continue
 		}
-		if o, _ := config.Lookup(config.ScopeBroker, name); o.Hides(value) {
+		if o, _ := config.Lookup(config.ScopeBroker, name); o.IsSecretValue(value) {
 			value = anyValue
 		}
 		lost = append(lost, name+"="+value)
@@ -100,7 +100,7 @@ func (u *setup) checkNothingLost(h *host, gets map[string]string, sharedFile str
 	if len(lost) == 0 {
 		return nil
 	}
-	return refusal(fmt.Sprintf("%s uses settings that are missing from %s or have different values there: %s",
+	return preconditionError(fmt.Sprintf("%s uses settings that are missing from %s or have different values there: %s",
 		h.name(), sharedFile, strings.Join(lost, ", ")),
 		"to keep these settings, add them to "+sharedFile+"; to drop a setting, delete its lines from "+
 			u.path(h.name()+adoptSuffix))

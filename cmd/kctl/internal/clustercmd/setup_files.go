@@ -25,8 +25,8 @@ const (
 	adminPassword = "admin.pw"
 )
 
-// isOwnFile reports whether the directory of a set-up, or that of a host, has a use for a name.
-func isOwnFile(name string) bool {
+// isReservedName reports whether the directory of a set-up, or that of a host, has a use for a name.
+func isReservedName(name string) bool {
 	return slices.Contains([]string{
 		inventoryFile, hostsFile, settingsFile, storeKey, adminPassword, gossipKey, clusterCAKey, firstusers.FileName,
 		"ca.key", "ca.pem", "cluster-ca.pem", "cluster.pem", "listener.pem", "clients",
@@ -46,7 +46,7 @@ func (u *setup) checkSecrets() (err error) {
 		if exists(u.path(name)) {
 			err = cmp.Or(err, u.checkKey(name))
 		} else if needed {
-			return refusal(u.path(name)+" is missing, and the existing brokers would not work with a new key",
+			return preconditionError(u.path(name)+" is missing, and the existing brokers would not work with a new key",
 				"restore the file; see docs/cluster.md#if-files-are-lost")
 		}
 	}
@@ -74,7 +74,7 @@ func (u *setup) checkKey(name string) error {
 	if err == nil {
 		_, err = objects.ParseKeys(string(text))
 	}
-	return exit.About(u.path(name), err)
+	return exit.Wrap(u.path(name), err)
 }
 
 // write keeps an order after which any failure can be followed by the same command. An inventory
@@ -112,7 +112,7 @@ func (u *setup) write() error {
 	if err != nil || u.profiles == nil {
 		return err
 	}
-	return exit.About("write "+u.profiles.Path, u.profiles.Write())
+	return exit.Wrap("write "+u.profiles.Path, u.profiles.Write())
 }
 
 func (u *setup) writeInventory(v inventory) error {

@@ -78,7 +78,7 @@ func (u *setup) readInventory() error {
 	u.Profile = "production"
 	text, err := os.ReadFile(u.path(inventoryFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		if exists(u.path("ca.key")) || exists(u.path(clusterCAKey)) || len(u.strangers()) > 0 {
+		if exists(u.path("ca.key")) || exists(u.path(clusterCAKey)) || len(u.unlistedHosts()) > 0 {
 			u.origin = adoptedCluster
 		}
 		return nil
@@ -92,12 +92,12 @@ func (u *setup) readInventory() error {
 			err = errors.New("a host entry has an invalid name")
 		}
 	}
-	return exit.About(u.path(inventoryFile), err)
+	return exit.Wrap(u.path(inventoryFile), err)
 }
 
-// strangers returns the hosts that have certificates or fetched settings in the directory, but are
+// unlistedHosts returns the hosts that have certificates or fetched settings in the directory, but are
 // not in the inventory. They may be running, with ids that only their settings tell.
-func (u *setup) strangers() (names []string) {
+func (u *setup) unlistedHosts() (names []string) {
 	issued, _ := fs.Glob(os.DirFS(u.dir), "*/cluster.pem") // the patterns are valid
 	fetched, _ := fs.Glob(os.DirFS(u.dir), "*"+adoptSuffix)
 	for _, file := range issued {
@@ -112,13 +112,13 @@ func (u *setup) strangers() (names []string) {
 
 // changeHosts applies the command line to the inventory. Hosts that it does not name stay.
 func (u *setup) changeHosts(args, remove []string) error {
-	for _, name := range u.strangers() {
+	for _, name := range u.unlistedHosts() {
 		if err := u.adopt(name); err != nil {
 			return err
 		}
 	}
 	if u.origin == adoptedCluster && len(u.Hosts) == 0 {
-		return refusal(u.dir+" contains a cluster's certificate authorities, but not its broker settings", adoptionSteps)
+		return preconditionError(u.dir+" contains a cluster's certificate authorities, but not its broker settings", adoptionSteps)
 	}
 	named := map[*host]bool{}
 	for _, name := range remove {
@@ -126,7 +126,7 @@ func (u *setup) changeHosts(args, remove []string) error {
 		if h == nil {
 			return &exit.Error{Status: exit.NotFound, Text: "host " + name + " not found in " + u.dir}
 		}
-		u.s.Say("configuration files will no longer be generated for host %s; this does not decommission broker %d, "+
+		u.s.Info("configuration files will no longer be generated for host %s; this does not decommission broker %d, "+
 			"which belongs to that host", h.name(), h.ID)
 		h.Removed, named[h] = true, true
 	}
@@ -154,7 +154,7 @@ func (u *setup) changeHosts(args, remove []string) error {
 	return nil
 }
 
-var zonePattern = pattern.Lazy(`^[\w/][\w./:-]*$`)
+var zonePattern = pattern.New(`^[\w/][\w./:-]*$`)
 
 func (u *setup) addHost(arg string) (*host, error) {
 	list, zone, hasZone := strings.Cut(arg, "=")
@@ -184,7 +184,7 @@ func (u *setup) addHost(arg string) (*host, error) {
 
 // checkHostNames checks the names of one host. The first also names its directory.
 func checkHostNames(list string) error {
-	if first, _, _ := strings.Cut(list, ","); strings.HasPrefix(first, "*") || isOwnFile(first) {
+	if first, _, _ := strings.Cut(list, ","); strings.HasPrefix(first, "*") || isReservedName(first) {
 		return exit.Usagef("%q cannot be the first of a host's names: the first name is used for the host's "+
 			"directory, so it cannot be a wildcard or a reserved file name", first)
 	}

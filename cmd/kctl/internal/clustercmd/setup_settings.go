@@ -46,18 +46,18 @@ func isSetBySetup(name string) bool {
 	return slices.Contains([]string{
 		"node.id", "broker.id", "broker.rack", "karst.store.key", "karst.admin.user", "karst.admin.password",
 		"karst.gossip.addr",
-	}, name) || isAboutForming(name)
+	}, name) || isBootstrapSetting(name)
 }
 
-// isAboutForming reports whether a setting tells a starting broker how to find its cluster.
-func isAboutForming(name string) bool {
+// isBootstrapSetting reports whether a setting tells a starting broker how to find its cluster.
+func isBootstrapSetting(name string) bool {
 	return name == "karst.join" || strings.HasPrefix(name, "karst.bootstrap")
 }
 
 func parseSettings(file, text string) ([]properties.Property, error) {
 	lines, err := properties.Parse(text)
 	if err != nil {
-		return nil, ui.BadInput(file, err)
+		return nil, ui.InputError(file, err)
 	}
 	return lines, nil
 }
@@ -93,7 +93,7 @@ func (u *setup) checkAdvertisedNames(file string) error {
 	for _, b := range u.brokers {
 		if len(b.uncovered) > 0 {
 			arg := strings.Join(slices.Concat(b.Names, b.uncovered), ",") + "=" + b.Zone
-			names, args = append(names, b.uncovered...), append(args, humanize.ShellWord(strings.TrimSuffix(arg, "=")))
+			names, args = append(names, b.uncovered...), append(args, humanize.ShellQuote(strings.TrimSuffix(arg, "=")))
 		}
 	}
 	if len(names) == 0 {
@@ -120,9 +120,9 @@ func (u *setup) planBroker(h *host, file, text string) (*hostPlan, error) {
 			return nil, exit.Usagef("%s:%d: remove %s, which is set automatically from the host list and the files in %s",
 				file, p.Line, p.Name, u.dir)
 		}
-		values[p.Name], written[p.Name] = strings.TrimSpace(p.Value), p.Written
+		values[p.Name], written[p.Name] = strings.TrimSpace(p.Value), p.Raw
 	}
-	sets := standIns(values)
+	sets := secretPlaceholders(values)
 	for name, value := range u.defaults(h, values) {
 		if own, given := values[name]; !given {
 			values[name], written[name], sets = value, value, append(sets, name+"="+value)
@@ -161,7 +161,7 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 		"karst.http.addr": "https://" + net.JoinHostPort(h.name(), "9644"),
 		"karst.store.key": path.Join(installDir, storeKey),
 	}
-	secure, _ := properties.Parse(strings.ReplaceAll(brokerSettings, "DIR", installDir)) // the text is valid
+	secure, _ := properties.Parse(strings.ReplaceAll(brokerPropertiesTemplate, "DIR", installDir)) // the text is valid
 	for _, p := range secure {
 		d[p.Name] = p.Value
 	}
@@ -179,9 +179,9 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 	return d
 }
 
-// standIns returns NAME=VALUE for each secret that a config provider reads on the broker's machine,
+// secretPlaceholders returns NAME=VALUE for each secret that a config provider reads on the broker's machine,
 // so that the other settings can be checked here. The value passes as a password and as a URL.
-func standIns(shared map[string]string) (sets []string) {
+func secretPlaceholders(shared map[string]string) (sets []string) {
 	for name, value := range shared {
 		o, _ := config.Lookup(config.ScopeBroker, name)
 		if o.Sensitive && shared[providers.Setting] != "" && strings.HasPrefix(value, "${") {
@@ -195,7 +195,7 @@ func standIns(shared map[string]string) (sets []string) {
 // b.addr, at which the first admin can log in, and b.uncovered.
 func (u *setup) validate(b *hostPlan, file, text string, sets []string) error {
 	loaded, err := settings.Load(settings.Options{
-		File: file, Sets: sets, Strict: true, ForLater: true, ForMachine: b.name(),
+		File: file, Sets: sets, Strict: true, ValidateOnly: true, TargetHost: b.name(),
 		ReadFile: func(name string) ([]byte, error) {
 			if name == file {
 				return []byte(text), nil
@@ -218,14 +218,14 @@ func (u *setup) validate(b *hostPlan, file, text string, sets []string) error {
 		u.s.WarnOnce("%s does not set karst.store, so the cluster will not create backups", file)
 	}
 	for _, l := range loaded.Broker.Advertised {
-		login := loaded.Broker.Logins[l.Name]
-		if login.TLS == nil {
+		listenerAuth := loaded.Broker.Security[l.Name]
+		if listenerAuth.TLS == nil {
 			continue
 		}
-		if login.SASL != nil {
+		if listenerAuth.SASL != nil {
 			b.addr = cmp.Or(b.addr, l.Addr())
 		}
-		generated := login.TLS.KeyStore == path.Join(installDir, "listener.pem")
+		generated := listenerAuth.TLS.KeyStore == path.Join(installDir, "listener.pem")
 		if generated && !b.certificateCovers(l.Host) && !slices.Contains(b.uncovered, l.Host) {
 			b.uncovered = append(b.uncovered, l.Host)
 		}
@@ -253,7 +253,7 @@ func (u *setup) changedSettings(h *host, values map[string]string) []string {
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(values))
 	return slices.DeleteFunc(names, func(name string) bool {
-		return len(before) == 0 || before[name] == values[name] || isAboutForming(name)
+		return len(before) == 0 || before[name] == values[name] || isBootstrapSetting(name)
 	})
 }
 
@@ -262,7 +262,7 @@ func (u *setup) changedSettings(h *host, values map[string]string) []string {
 func (b *hostPlan) addNamedFiles(values map[string]string, dir string) (err error) {
 	for setting, value := range values {
 		name := path.Base(value)
-		if path.Dir(value) != installDir || isOwnFile(name) {
+		if path.Dir(value) != installDir || isReservedName(name) {
 			continue
 		}
 		if b.files[name], err = os.ReadFile(filepath.Join(dir, name)); err != nil {

@@ -16,26 +16,26 @@ const (
 	someShared = "karst.store=s3://acme/karst\nkarst.notify.url=https://chat.invalid/hunter2\n"
 )
 
-// desk is an operator's working directory.
-type desk struct{ *testing.T }
+// workDir is an operator's working directory.
+type workDir struct{ *testing.T }
 
-func newDesk(t *testing.T) desk {
+func newWorkDir(t *testing.T) workDir {
 	t.Chdir(t.TempDir())
-	d := desk{t}
+	d := workDir{t}
 	d.write("cluster.properties", someShared)
 	return d
 }
 
-func (d desk) check(err error) {
+func (d workDir) check(err error) {
 	d.Helper()
 	if err != nil {
 		d.Fatal(err)
 	}
 }
 
-func (d desk) write(name, text string) { d.check(os.WriteFile(name, []byte(text), 0o600)) }
+func (d workDir) write(name, text string) { d.check(os.WriteFile(name, []byte(text), 0o600)) }
 
-func (d desk) files() map[string]string {
+func (d workDir) files() map[string]string {
 	all := map[string]string{}
 	d.check(fs.WalkDir(os.DirFS("."), ".", func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
@@ -48,34 +48,34 @@ func (d desk) files() map[string]string {
 	return all
 }
 
-func (d desk) try(line string) (said string, ok bool) {
-	out, said, status := testkit.Tree(Command).Run(d.T, map[string]string{"KCTL_CONFIG": "profiles"}, "cluster "+line)
-	if strings.Contains(out+said, "hunter2") {
-		d.Errorf("%s shows a secret: %s%s", line, out, said)
+func (d workDir) try(line string) (stderr string, ok bool) {
+	out, stderr, status := testkit.Tree(Command).Run(d.T, map[string]string{"KCTL_CONFIG": "profiles"}, "cluster "+line)
+	if strings.Contains(out+stderr, "hunter2") {
+		d.Errorf("%s shows a secret: %s%s", line, out, stderr)
 	}
-	return said, status == 0
+	return stderr, status == 0
 }
 
-func (d desk) run(line string) string {
+func (d workDir) run(line string) string {
 	d.Helper()
-	said, ok := d.try(line)
+	stderr, ok := d.try(line)
 	if !ok {
-		d.Fatalf("%s: %s", line, said)
+		d.Fatalf("%s: %s", line, stderr)
 	}
-	return said
+	return stderr
 }
 
-// refuses also checks that no file has changed.
-func (d desk) refuses(line, reason string) {
+// wantRejected also checks that no file has changed.
+func (d workDir) wantRejected(line, reason string) {
 	d.Helper()
 	before := d.files()
-	if said, ok := d.try(line); ok || !strings.Contains(said, reason) || !maps.Equal(before, d.files()) {
-		d.Errorf("%s: want a refusal with %q that writes nothing: %s", line, reason, said)
+	if stderr, ok := d.try(line); ok || !strings.Contains(stderr, reason) || !maps.Equal(before, d.files()) {
+		d.Errorf("%s: want a refusal with %q that writes nothing: %s", line, reason, stderr)
 	}
 }
 
-// has checks a file for texts. It must lack those that begin with "!".
-func (d desk) has(name string, texts ...string) {
+// wantContent checks a file for texts. It must lack those that begin with "!".
+func (d workDir) wantContent(name string, texts ...string) {
 	d.Helper()
 	content := d.files()[name]
 	for _, text := range texts {
@@ -86,10 +86,10 @@ func (d desk) has(name string, texts ...string) {
 }
 
 func TestSetupAgainRenewsOnlyTheCertificates(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run(threeHosts)
-	d.has("profiles", "k3:9092", "!current")
-	d.has("certs/k2/server.properties", "node.id=2\n", "broker.rack=b\n", "!min.insync",
+	d.wantContent("profiles", "k3:9092", "!current")
+	d.wantContent("certs/k2/server.properties", "node.id=2\n", "broker.rack=b\n", "!min.insync",
 		"karst.backup=true\n", "!fsync", "!max.connections")
 	d.write("cluster.properties", "\ufeff"+strings.ReplaceAll(someShared, "\n", "\r\n"))
 	for _, line := range []string{threeHosts, "setup", "setup k3=c K1"} {
@@ -115,40 +115,40 @@ func TestSetupAgainRenewsOnlyTheCertificates(t *testing.T) {
 }
 
 func TestHostsKeepTheirIDsAndFoundAClusterOnlyTogether(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run("setup k1=a")
-	d.has("certs/k1/server.properties", "expect=1\n", "\nlisteners=SASL_SSL://:9092")
+	d.wantContent("certs/k1/server.properties", "expect=1\n", "\nlisteners=SASL_SSL://:9092")
 	d.run("setup 2001:db8::2=b")
-	d.has("certs/k1/server.properties", "expect=2\n", "[2001:db8::2]:7946", "!min.insync")
+	d.wantContent("certs/k1/server.properties", "expect=2\n", "[2001:db8::2]:7946", "!min.insync")
 	d.run("setup k3=c")
 	d.run("setup --remove k3 k0=c")
-	d.has("certs/k0/server.properties", "node.id=4\n", "expect=3\n", "!k3")
-	d.has("certs/k3/server.properties", "!node.id")
-	d.has("profiles", "k0:9092", "!k3:")
+	d.wantContent("certs/k0/server.properties", "node.id=4\n", "expect=3\n", "!k3")
+	d.wantContent("certs/k3/server.properties", "!node.id")
+	d.wantContent("profiles", "k0:9092", "!k3:")
 	d.run("setup k3")
-	d.has("certs/k3/server.properties", "node.id=3\n", "broker.rack=c\n", "expect=4\n")
+	d.wantContent("certs/k3/server.properties", "node.id=3\n", "broker.rack=c\n", "expect=4\n")
 }
 
 func TestSetupAsksBeforeItEndsBackupsOrAlerts(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run(threeHosts)
 	for _, slip := range []string{"num.partitions=3", someShared + "karst.store=s3://acme/karts", "karst.store=s3://acme/karst"} {
 		d.write("cluster.properties", slip)
-		d.refuses("setup", "--yes")
+		d.wantRejected("setup", "--yes")
 	}
 	d.run("setup --yes")
-	d.has("certs/k1/server.properties", "!karst.notify.url")
+	d.wantContent("certs/k1/server.properties", "!karst.notify.url")
 }
 
 func TestSetupChecksAllBeforeItWrites(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	for args, reason := range map[string]string{
 		"": "no hosts", "k1=a k1=b": "twice", "k1=": "HOST=ZONE", "k1=a,k2=b": "HOST=ZONE", "k1:9092=a": "without a port",
 		"../k1=a": "expected a host name", "hosts=a": "first of a host's names",
 		"k1,k2=a k2=b":         "already an alias",
 		"k1=a --settings none": "file none not found", "k1=a --valid 9000d": "expires", "k1=a --remove k9": "host k9 not found",
 	} {
-		d.refuses("setup "+args, reason)
+		d.wantRejected("setup "+args, reason)
 	}
 	for line, reason := range map[string]string{
 		"karst.stor=x": "did you mean", "num.partitions=many": "cluster.properties:3", "node.id=1": "remove node.id",
@@ -157,100 +157,100 @@ func TestSetupChecksAllBeforeItWrites(t *testing.T) {
 		"karst.store.ca=/etc/karst/certs/s3.pem": "next to", "karst.memory.limit=2": "add a unit",
 	} {
 		d.write("cluster.properties", someShared+line)
-		d.refuses(threeHosts, reason)
+		d.wantRejected(threeHosts, reason)
 	}
 }
 
 func TestSetupChecksThatCertificatesCoverTheAdvertisedNames(t *testing.T) {
 	const advertised = someShared + "advertised.listeners=SASL_SSL://{host}.example."
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.write("cluster.properties", advertised+"com:9092")
-	d.refuses(threeHosts, "'k1,k1.example.com=a' 'k2,k2.example.com=b' 'k3,k3.example.com=c'")
-	d.refuses("setup k1,K1.example.com=a k2,*.example.com=b k3,old=c", "specify 'k3,old,k3.example.com=c'")
+	d.wantRejected(threeHosts, "'k1,k1.example.com=a' 'k2,k2.example.com=b' 'k3,k3.example.com=c'")
+	d.wantRejected("setup k1,K1.example.com=a k2,*.example.com=b k3,old=c", "specify 'k3,old,k3.example.com=c'")
 	d.run("setup k1,k1.example.com=a k2,k2.example.com=b k3,k3.example.com=c")
 
 	d.write("cluster.properties", advertised+"org:9092")
-	if said := d.run("setup"); !strings.Contains(said, "k2,k2.example.com,k2.example.org=b") {
-		t.Errorf("an existing cluster gets no warning: %s", said)
+	if stderr := d.run("setup"); !strings.Contains(stderr, "k2,k2.example.com,k2.example.org=b") {
+		t.Errorf("an existing cluster gets no warning: %s", stderr)
 	}
 	d.write("cluster.properties", advertised+"org:9092\nssl.keystore.location=/etc/ssl/own.pem")
 	d.run(threeHosts + " --dir own --name own")
 }
 
 func TestSharedSettingsReachEveryHost(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run(threeHosts)
 	d.write("s3.pem", "an authority")
 	d.write("cluster.properties", someShared+"karst.memory.limit=4GiB\nlisteners=SASL_SSL://{host}:9094\n"+
 		"karst.store.ca=/etc/karst/certs/s3.pem\nconfig.providers=env\nkarst.notify.url=${env:HOOK}\n"+
 		"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider")
-	if said := d.run("setup"); !strings.Contains(said, "karst.memory.limit, karst.notify.url") {
-		t.Errorf("the changes are not named: %s", said)
+	if stderr := d.run("setup"); !strings.Contains(stderr, "karst.memory.limit, karst.notify.url") {
+		t.Errorf("the changes are not named: %s", stderr)
 	}
-	d.has("certs/k2/server.properties", "=4GiB\n", "!1GiB", "k2:9094\n", "=${env:HOOK}\n")
-	d.has("certs/k2/s3.pem", "an authority")
-	d.has("profiles", "k2:9094")
+	d.wantContent("certs/k2/server.properties", "=4GiB\n", "!1GiB", "k2:9094\n", "=${env:HOOK}\n")
+	d.wantContent("certs/k2/s3.pem", "an authority")
+	d.wantContent("profiles", "k2:9094")
 }
 
 func TestSetupMakesNoSecondSecret(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run(threeHosts)
 	for _, name := range []string{"ca.key", clusterCAKey, gossipKey, storeKey} {
 		d.check(os.Rename("certs/"+name, "aside"))
-		d.refuses("setup", name+" is missing")
+		d.wantRejected("setup", name+" is missing")
 		d.write("certs/"+name, "")
-		d.refuses("setup", name)
+		d.wantRejected("setup", name)
 		d.check(os.Rename("aside", "certs/"+name))
 	}
 	d.check(os.Remove("certs/admin.pw"))
 	d.run("setup k4=a")
-	d.has("certs/admin.pw", "!\n")
-	d.has("certs/k4/first-users", d.files()["certs/k1/first-users"])
+	d.wantContent("certs/admin.pw", "!\n")
+	d.wantContent("certs/k4/first-users", d.files()["certs/k1/first-users"])
 	d.check(os.Remove("certs/setup.json"))
-	d.refuses(threeHosts, "k1.adopt")
+	d.wantRejected(threeHosts, "k1.adopt")
 	d.check(os.RemoveAll("certs"))
-	d.refuses(threeHosts, "profile production already exists")
+	d.wantRejected(threeHosts, "profile production already exists")
 }
 
 func TestSetupIsRepeatedAfterAFailure(t *testing.T) {
 	for _, obstacle := range []string{"certs/first-users", "certs/k2/listener.pem"} {
-		d := newDesk(t)
+		d := newWorkDir(t)
 		d.check(os.MkdirAll(obstacle, 0o700))
-		if said, ok := d.try(threeHosts); ok {
-			t.Fatalf("%s was written: %s", obstacle, said)
+		if stderr, ok := d.try(threeHosts); ok {
+			t.Fatalf("%s was written: %s", obstacle, stderr)
 		}
 		before := d.files()
 		d.check(os.Remove(obstacle))
 		d.run(threeHosts)
-		d.has("certs/k3/store.key", before["certs/store.key"], "=")
-		d.has("certs/admin.pw", before["certs/admin.pw"])
-		d.has("profiles", "k3:9092")
+		d.wantContent("certs/k3/store.key", before["certs/store.key"], "=")
+		d.wantContent("certs/admin.pw", before["certs/admin.pw"])
+		d.wantContent("profiles", "k3:9092")
 	}
 }
 
 func TestAdoptionNeedsAllThatTheBrokersHave(t *testing.T) {
-	d := newDesk(t)
+	d := newWorkDir(t)
 	d.run("certs k1,k1.example.com k2 --install-dir /etc/karst/certs")
 	before := d.files()
 	old := before["certs/k1/server.properties"] + someShared
-	d.refuses("setup k1=a k2=b", "k1.adopt")
+	d.wantRejected("setup k1=a k2=b", "k1.adopt")
 	d.write("certs/k1.adopt", old)
-	d.refuses("setup", "does not contain a unique node.id")
+	d.wantRejected("setup", "does not contain a unique node.id")
 	d.write("certs/k1.adopt", old+"node.id=7\nbroker.rack=a")
-	d.refuses("setup", "store.key is missing")
+	d.wantRejected("setup", "store.key is missing")
 	key := string(newSharedKey())
 	d.write("certs/store.key", key)
-	d.refuses("setup k1", "k2.adopt")
+	d.wantRejected("setup k1", "k2.adopt")
 	d.write("certs/k2.adopt", old+"node.id=5\nKARST_MEMORY_LIMIT='8GiB'\nKARST_MIRROR_KEY_FILE=/key\nAWS_REGION=eu")
-	d.refuses("setup", "karst.memory.limit=8GiB, karst.mirror.key=..., karst.store.region=eu")
+	d.wantRejected("setup", "karst.memory.limit=8GiB, karst.mirror.key=..., karst.store.region=eu")
 	d.write("cluster.properties", someShared+"karst.memory.limit=8GiB\nkarst.store.region=eu\nkarst.mirror.key="+key)
 	d.run("setup k3=c")
-	d.has("certs/k1/server.properties", "node.id=7\n", "broker.rack=a\n")
-	d.has("certs/k3/server.properties", "node.id=8\n", "=8GiB\n")
-	d.has("certs/setup.json", "k1.example.com")
-	d.has("certs/k3/store.key", key)
-	d.has("certs/k3/first-users", "!admin")
+	d.wantContent("certs/k1/server.properties", "node.id=7\n", "broker.rack=a\n")
+	d.wantContent("certs/k3/server.properties", "node.id=8\n", "=8GiB\n")
+	d.wantContent("certs/setup.json", "k1.example.com")
+	d.wantContent("certs/k3/store.key", key)
+	d.wantContent("certs/k3/first-users", "!admin")
 	for _, name := range []string{"ca.pem", "cluster-ca.pem", gossipKey} {
-		d.has("certs/k3/"+name, before["certs/k1/"+name])
+		d.wantContent("certs/k3/"+name, before["certs/k1/"+name])
 	}
 }

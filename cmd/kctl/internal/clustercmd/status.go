@@ -18,7 +18,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version",
 		"supported_level", "cluster_level", "bytes")
 	last := nodeColumns("impaired") // released columns keep their places
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the status of the controller, brokers and partitions",
 		Description: cmdline.Describe("Shows the cluster state as reported by the brokers that respond. If there is "+
@@ -28,7 +28,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			"Fewer columns are shown on a narrow terminal. Use -o wide to show all columns.",
 			"kctl cluster status",
 			"kctl cluster status -o json"),
-		Flags: cmdline.FlagSet(output.Flags(), admin.Flags()),
+		Flags: cmdline.JoinFlags(output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
 			p, err := output.NewPrinter(s, c)
 			if err != nil {
@@ -37,12 +37,12 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 			if p.Format == "schema" {
 				return output.PrintSchema(p, slices.Concat(cols, clusterColumns(health.Cluster{}), last))
 			}
-			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+			if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 				return err
 			}
 			options := []admin.Option{admin.WithoutPing}
 			if p.IsTable() {
-				options = append(options, admin.WithOwnVerdict)
+				options = append(options, admin.WithoutClusterWarnings)
 			}
 			l, ctx, closeClient, err := admin.Open(s, c, options...)
 			if err != nil {
@@ -83,13 +83,13 @@ func clusterColumns(sn health.Cluster) []output.Column[health.Member] {
 		{Key: "leaderless", Value: count(x.Leaderless)},
 		{Key: "under_replicated", Value: count(x.UnderReplicated)},
 		{Key: "under_min_isr", Value: count(x.UnderMinISR)},
-		{Key: "moving", Value: x.Moving},
+		{Key: "moving", Value: x.Reassigning},
 	}
 	return []output.Column[health.Member]{
 		{Key: "cluster_id", Doc: "cluster ID", Value: func(health.Member) any { return sn.ClusterID }},
 		{
 			Key: "controller", Doc: "broker ID of the controller; null if there is no controller",
-			Value: func(health.Member) any { return output.Known(int64(sn.Controller)) },
+			Value: func(health.Member) any { return output.NilIfUnknown(int64(sn.Controller)) },
 		},
 		{
 			Key: "cluster_partitions", Value: func(health.Member) any { return partitions },
@@ -105,22 +105,22 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	if sn.Controller >= 0 {
 		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)
 	}
-	fmt.Fprintln(s.Out, ui.Flow(width, "   ", fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
-		fmt.Sprintf("brokers %d/%d alive", sn.Count("alive")+sn.Count("draining"), len(sn.Brokers)), "controller "+controller))
-	p.FitTo(width)
+	fmt.Fprintln(s.Out, ui.JoinWrapped(width, "   ", fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
+		fmt.Sprintf("brokers %d/%d alive", sn.CountInState("alive")+sn.CountInState("draining"), len(sn.Brokers)), "controller "+controller))
+	p.SetWidth(width)
 	if err := output.PrintRows(p, cols, sn.Members()); err != nil {
 		return err
 	}
 	x := sn.Partitions
 	counted := func(what string, n int) string {
 		if sn.Controller < 0 { // nobody records which replicas fail
-			return what + " " + output.Was(int64(n))
+			return what + " " + output.FormatStale(int64(n))
 		}
 		return fmt.Sprint(what, " ", n)
 	}
-	fmt.Fprintln(s.Out, ui.Flow(width, "   ", fmt.Sprint("partitions ", x.Total), counted("leaderless", x.Leaderless),
+	fmt.Fprintln(s.Out, ui.JoinWrapped(width, "   ", fmt.Sprint("partitions ", x.Total), counted("leaderless", x.Leaderless),
 		counted("under-replicated", x.UnderReplicated), counted("under-min-isr", x.UnderMinISR),
-		fmt.Sprint("moving ", x.Moving)))
+		fmt.Sprint("moving ", x.Reassigning)))
 	for _, note := range statusNotes(sn) {
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
@@ -128,11 +128,11 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	if err := printFindings(s.Out, width, outages); err != nil {
 		return err
 	}
-	others := slices.DeleteFunc(health.QuickLook(sn, s.Now()), func(f health.Finding) bool {
+	others := slices.DeleteFunc(health.QuickCheck(sn, s.Now()), func(f health.Finding) bool {
 		return isInfo(f) || slices.ContainsFunc(outages, func(shown health.Finding) bool { return shown.ID == f.ID })
 	})
 	if len(others) > 0 {
-		s.Say("run `kctl doctor` for more checks and for details of these findings: %s", countByID(others))
+		s.Info("run `kctl doctor` for more checks and for details of these findings: %s", countByID(others))
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func statusNotes(sn health.Cluster) []string {
 		level += "; " + text
 	}
 	out := []string{level}
-	if text := sn.Stale(); text != "" {
+	if text := sn.StaleWarning(); text != "" {
 		out = append(out, text)
 	}
 	if sn.Split != nil {

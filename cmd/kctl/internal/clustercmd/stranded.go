@@ -20,25 +20,25 @@ import (
 
 // printStranded lists the replicas that cannot move off a broker. Consecutive partitions of a
 // topic share a line if giving them up has the same outcome.
-func printStranded(s *ui.Session, id int32, all []private.Stranded) {
+func printStranded(s *ui.Session, id int32, all []private.StrandedReplica) {
 	if len(all) == 0 {
 		return
 	}
-	s.Say("%s of broker %d cannot be moved. With --give-up, each partition is affected as follows:",
+	s.Info("%s of broker %d cannot be moved. With --give-up, each partition is affected as follows:",
 		humanize.Count(len(all), "replica"), id)
 	for len(all) > 0 {
 		first := all[0]
 		var partitions []int32
-		for len(all) > 0 && all[0].Topic == first.Topic && outcomeIfGivenUp(all[0]) == outcomeIfGivenUp(first) {
+		for len(all) > 0 && all[0].Topic == first.Topic && outcomeIfAbandoned(all[0]) == outcomeIfAbandoned(first) {
 			partitions, all = append(partitions, all[0].Partition), all[1:]
 		}
-		s.Say("  %s:%s  %s", first.Topic, humanize.IDs(partitions), outcomeIfGivenUp(first))
+		s.Info("  %s:%s  %s", first.Topic, humanize.IDs(partitions), outcomeIfAbandoned(first))
 	}
 }
 
-// outcomeIfGivenUp says what becomes of a partition if the decommission abandons a replica that
+// outcomeIfAbandoned says what becomes of a partition if the decommission abandons a replica that
 // cannot be moved.
-func outcomeIfGivenUp(r private.Stranded) (text string) {
+func outcomeIfAbandoned(r private.StrandedReplica) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:
 		return "loses this replica, and remains leaderless while waiting for " + health.BrokerList(r.AlsoDown)
@@ -53,7 +53,7 @@ func outcomeIfGivenUp(r private.Stranded) (text string) {
 	default:
 		text = "restarts empty; all its records are lost"
 	}
-	if held := internalState[r.Topic]; held != "" {
+	if held := internalTopicContents[r.Topic]; held != "" {
 		text += " (these records contain " + held + ")"
 	}
 	if len(r.AlsoDown) > 0 {
@@ -63,8 +63,8 @@ func outcomeIfGivenUp(r private.Stranded) (text string) {
 	return text
 }
 
-// internalState describes, for each internal topic, what its records hold.
-var internalState = map[string]string{
+// internalTopicContents describes, for each internal topic, what its records hold.
+var internalTopicContents = map[string]string{
 	"__consumer_offsets":  "the committed offsets of some groups",
 	"__share_group_state": "the delivery state of some share groups",
 	"_schemas":            "registered schemas, whose IDs will then be reused",
@@ -73,9 +73,9 @@ var internalState = map[string]string{
 // awaitServing waits until the partitions that lost their replicas serve clients again. Copying
 // from the object store takes as long as a reassignment, so only an explicit --timeout limits the
 // wait.
-func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, givenUp []private.Stranded) error {
+func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []private.StrandedReplica) error {
 	var waiting []ops.TopicPartition
-	for _, r := range givenUp {
+	for _, r := range abandoned {
 		if r.Lost {
 			waiting = append(waiting, ops.TopicPartition{Topic: r.Topic, Partition: r.Partition})
 		}

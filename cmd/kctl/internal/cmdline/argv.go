@@ -59,30 +59,30 @@ func (inv Invocation) Leaf() *cli.Command {
 	return inv.Path[len(inv.Path)-1]
 }
 
-// Normalise parses argv, without the program's name, against the command tree. A flag may precede
+// Parse parses argv, without the program's name, against the command tree. A flag may precede
 // its command, and some flags (--partitions) take a value in only some commands. If the line makes
-// no sense with those as switches, Normalise reads them as each command in turn would, until a
+// no sense with those as switches, Parse reads them as each command in turn would, until a
 // reading fits. If none does, it returns the error of the one that came furthest.
-func Normalise(tree []*cli.Command, argv []string) (Invocation, error) {
-	n := NewNormaliser(tree, argv)
-	best, err := tryNormalise(*n, nil)
+func Parse(tree []*cli.Command, argv []string) (Invocation, error) {
+	n := NewParser(tree, argv)
+	best, err := tryParse(*n, nil)
 	for _, leaf := range leafCommands(tree) {
 		if err == nil {
 			break
 		}
-		if inv, failure := tryNormalise(*n, leaf.Flags); failure == nil || len(inv.Path) > len(best.Path) {
+		if inv, failure := tryParse(*n, leaf.Flags); failure == nil || len(inv.Path) > len(best.Path) {
 			best, err = inv, failure
 		}
 	}
 	return best, err
 }
 
-func tryNormalise(n Normaliser, assumed []cli.Flag) (Invocation, error) {
+func tryParse(n Parser, assumed []cli.Flag) (Invocation, error) {
 	n.assumed = assumed
 	for len(n.Rest) > 0 {
 		word := n.Rest[0]
 		n.Rest = n.Rest[1:]
-		if err := n.Take(word); err != nil {
+		if err := n.ParseWord(word); err != nil {
 			return n.Inv, err
 		}
 	}
@@ -103,39 +103,39 @@ func tryNormalise(n Normaliser, assumed []cli.Flag) (Invocation, error) {
 	return n.Inv, nil
 }
 
-type Normaliser struct {
-	tree    []*cli.Command
-	Rest    []string
-	Level   []*cli.Command   // what the next word may name; nil once the verb is known
-	known   func() flagNames // of all commands; needed only for a flag before the verb
-	assumed []cli.Flag       // what a flag before the verb means if commands differ in that
-	early   []bool           // for each flag before the verb: whether it took a value
-	Inv     Invocation
-	plain   bool // after "--"
+type Parser struct {
+	tree        []*cli.Command
+	Rest        []string
+	Candidates  []*cli.Command   // what the next word may name; nil once the verb is known
+	known       func() flagNames // of all commands; needed only for a flag before the verb
+	assumed     []cli.Flag       // what a flag before the verb means if commands differ in that
+	early       []bool           // for each flag before the verb: whether it took a value
+	Inv         Invocation
+	afterDashes bool // after "--"
 }
 
-func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
-	return &Normaliser{tree: tree, Rest: argv, Level: tree, known: sync.OnceValue(func() flagNames { return namesOf(tree) })}
+func NewParser(tree []*cli.Command, argv []string) *Parser {
+	return &Parser{tree: tree, Rest: argv, Candidates: tree, known: sync.OnceValue(func() flagNames { return namesOf(tree) })}
 }
 
-func (n *Normaliser) Take(word string) error {
+func (n *Parser) ParseWord(word string) error {
 	switch {
-	case n.plain:
+	case n.afterDashes:
 		return n.readWord(word)
 	case word == "--":
-		n.plain = true
+		n.afterDashes = true
 		return nil
 	case word == "-h" || word == "--help" || word == "-help":
 		n.Inv.help = true
 		return nil
-	case len(word) > 1 && word[0] == '-' && !(n.Level == nil && isNumber(word)):
+	case len(word) > 1 && word[0] == '-' && !(n.Candidates == nil && isNumber(word)):
 		return n.readFlag(word)
 	}
 	return n.readWord(word)
 }
 
-func (n *Normaliser) readWord(word string) error {
-	if n.Level == nil {
+func (n *Parser) readWord(word string) error {
+	if n.Candidates == nil {
 		n.Inv.Args = append(n.Inv.Args, word)
 		return nil
 	}
@@ -144,13 +144,13 @@ func (n *Normaliser) readWord(word string) error {
 		return nil
 	}
 	if slices.Contains(topLevelSynonyms, strings.Join(append(n.Inv.Names(), word), " ")) {
-		n.Inv.Path, n.Level = nil, n.tree
+		n.Inv.Path, n.Candidates = nil, n.tree
 	}
-	if c := findCommand(n.Level, word); c != nil {
+	if c := findCommand(n.Candidates, word); c != nil {
 		n.Inv.Path = append(n.Inv.Path, c)
-		n.Level = c.Subcommands
+		n.Candidates = c.Subcommands
 		if len(c.Subcommands) == 0 {
-			n.Level = nil
+			n.Candidates = nil
 		}
 		return nil
 	}
@@ -167,11 +167,11 @@ func (inv Invocation) Names() []string {
 
 // readFlag reads a word that begins with a dash, and its value from the next word when it needs
 // one.
-func (n *Normaliser) readFlag(word string) error {
+func (n *Parser) readFlag(word string) error {
 	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	f := n.Find(name)
+	f := n.LookupFlag(name)
 	if f == nil && !strings.HasPrefix(word, "--") && len(word) > 2 { // -n10, -Xkey=value
-		if short := n.Find(word[1:2]); short != nil && TakesValue(short) {
+		if short := n.LookupFlag(word[1:2]); short != nil && TakesValue(short) {
 			f, name, value, given = short, word[1:2], word[2:], true
 		}
 	}
@@ -183,7 +183,7 @@ func (n *Normaliser) readFlag(word string) error {
 	case !TakesValue(f):
 		value = "true"
 	case len(n.Rest) == 0 && name == "e": // as in kcat
-		return exit.Usagef("flag -e requires a value%s", n.Inv.guessFlag(name))
+		return exit.Usagef("flag -e requires a value%s", n.Inv.flagHint(name))
 	case len(n.Rest) == 0:
 		return exit.Usagef("flag %s requires a value", word)
 	default: // whatever the next word is: -s -10 means ten before the end
@@ -192,7 +192,7 @@ func (n *Normaliser) readFlag(word string) error {
 	if n.Inv.hasProgram() {
 		n.Inv.afterProgram = append(n.Inv.afterProgram, word[:strings.Index(word, name)]+name)
 	}
-	if n.Level == nil {
+	if n.Candidates == nil {
 		name = f.Names()[0]
 	} else {
 		n.early = append(n.early, TakesValue(f))
@@ -201,12 +201,12 @@ func (n *Normaliser) readFlag(word string) error {
 	return nil
 }
 
-// Find looks a flag up in the current command, or in all commands if that is not known yet.
-func (n *Normaliser) Find(name string) cli.Flag {
+// LookupFlag looks a flag up in the current command, or in all commands if that is not known yet.
+func (n *Parser) LookupFlag(name string) cli.Flag {
 	if name == "" {
 		return nil
 	}
-	if n.Level == nil {
+	if n.Candidates == nil {
 		return FindFlag(n.Inv.Leaf().Flags, name)
 	}
 	return cmp.Or(FindFlag(n.assumed, name), n.known()[false][name], n.known()[true][name])
@@ -272,10 +272,10 @@ func ChooseColours(s *ui.Session, inv Invocation) {
 }
 
 // WantsValue says whether a word is a flag whose value comes next.
-func (n *Normaliser) WantsValue(word string) bool {
-	if n.plain || len(word) < 2 || word[0] != '-' || strings.Contains(word, "=") {
+func (n *Parser) WantsValue(word string) bool {
+	if n.afterDashes || len(word) < 2 || word[0] != '-' || strings.Contains(word, "=") {
 		return false
 	}
-	f := n.Find(strings.TrimLeft(word, "-"))
+	f := n.LookupFlag(strings.TrimLeft(word, "-"))
 	return f != nil && TakesValue(f)
 }

@@ -35,8 +35,8 @@ func TestFlagsMayStandAnywhere(t *testing.T) {
 		"topic list t":                  "too many arguments: t",
 		"topic list --file a --file b":  "--file is specified more than once",
 	} {
-		inv, err := Normalise(smallTree(), strings.Fields(line))
-		if err = cmp.Or(err, inv.RefuseUnused()); err != nil {
+		inv, err := Parse(smallTree(), strings.Fields(line))
+		if err = cmp.Or(err, inv.Validate()); err != nil {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v, want %s", line, err, want)
 			}
@@ -90,8 +90,8 @@ func TestSlipsAreNamed(t *testing.T) {
 		"work g head --topic=t":                      "--topic is handled by kctl",
 		"work g -- head -n 1":                        "",
 	} {
-		inv, err := Normalise(tree, strings.Fields(line))
-		if got := strings.Join(inv.Slips(), ";"); err != nil || !strings.HasPrefix(got, want) || want == "" && got != "" {
+		inv, err := Parse(tree, strings.Fields(line))
+		if got := strings.Join(inv.Warnings(), ";"); err != nil || !strings.HasPrefix(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q, %v; want %q", line, got, err, want)
 		}
 	}

@@ -10,41 +10,41 @@ import (
 // RunChange carries a change out as the command's flags say, and returns its status. No action
 // reads --dry-run or asks by itself. For a change of files, only Where of the client on is set.
 func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (string, error) {
-	byDefault := KindOf(c.Command) == Plans && !c.Bool("yes")
+	byDefault := KindOf(c.Command) == DryRunByDefault && !c.Bool("yes")
 	r := ops.Runner{
-		DryRun:  c.Bool("dry-run") || byDefault,
-		Agreed:  c.Bool("yes") || ch.Ordered && !s.InTTY,
-		NoWait:  FindFlag(c.Command.Flags, "wait") != nil && !c.Bool("wait"),
-		Timeout: on.Timeout,
-		Ask: func(losses []string) error {
-			return s.Confirm(c, append([]string{"in " + on.Where + ":"}, losses...), ch)
+		DryRun:   c.Bool("dry-run") || byDefault,
+		Approved: c.Bool("yes") || ch.Explicit && !s.InTTY,
+		NoWait:   FindFlag(c.Command.Flags, "wait") != nil && !c.Bool("wait"),
+		Timeout:  on.Timeout,
+		Prompt: func(losses []string) error {
+			return s.Confirm(c, append([]string{"in " + on.ClusterLabel + ":"}, losses...), ch)
 		},
-		Show: func(losses []string) {
+		ShowLosses: func(losses []string) {
 			for _, loss := range losses {
-				if ch.Ordered {
+				if ch.Explicit {
 					s.Warn("%s", ui.OneLine(loss))
 				} else {
-					s.Say("impact: %s", ui.OneLine(loss))
+					s.Info("impact: %s", ui.OneLine(loss))
 				}
 			}
 		},
 	}
-	if ch.Implied != nil && r.Agreed && !r.DryRun && !c.Bool("yes") {
-		if losses := ch.Implied(c.Context); len(losses) > 0 {
-			r.Show(losses)
-			r.Agreed, ch.Losses = false, ops.Loses(losses...)
+	if ch.ImpliedLosses != nil && r.Approved && !r.DryRun && !c.Bool("yes") {
+		if losses := ch.ImpliedLosses(c.Context); len(losses) > 0 {
+			r.ShowLosses(losses)
+			r.Approved, ch.Losses = false, ops.KnownLosses(losses...)
 		}
 	}
 	status, err := r.Run(c.Context, ch)
 	switch {
 	case status == ops.Planned && byDefault:
-		s.LastWord = "dry run: nothing changed; add --yes to apply"
+		s.FinalNote = "dry run: nothing changed; add --yes to apply"
 	case status == ops.Planned:
-		s.SayDryRun()
+		s.NoteDryRun()
 	case status == ops.Started && err == nil:
-		s.LastWord = "not waiting for completion; the operation continues on the brokers"
+		s.FinalNote = "not waiting for completion; the operation continues on the brokers"
 	case status == ops.Done && c.Bool("no-wait") && ch.Confirm != nil:
-		s.LastWord = "not waiting: the change is saved, but may not be visible on all brokers yet"
+		s.FinalNote = "not waiting: the change is saved, but may not be visible on all brokers yet"
 	}
 	return status, err
 }

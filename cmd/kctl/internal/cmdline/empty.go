@@ -23,12 +23,12 @@ var mayBeEmpty = []string{
 	"duration", "warm-up", "size", "batch-size", "broker-cpu", "register type", "check type",
 }
 
-// EmptyFlag is the error for a flag that must have a value.
-func EmptyFlag(name string) error {
+// EmptyFlagError is the error for a flag that must have a value.
+func EmptyFlagError(name string) error {
 	return exit.Usagef("--%s is empty; specify a value or omit the flag", name)
 }
 
-func (inv Invocation) refuseEmpty() error {
+func (inv Invocation) checkEmptyValues() error {
 	leaf, noun := inv.Leaf(), inv.Path[0].Name
 	if noun == "serve" { // its flags are settings, and an upgrade must not stop a broker
 		return nil
@@ -39,7 +39,7 @@ func (inv Invocation) refuseEmpty() error {
 			value = strings.Trim(value, ", \t\r\n")
 		}
 		if value == "" && !slices.Contains(mayBeEmpty, f.Name) && !slices.Contains(mayBeEmpty, leaf.Name+" "+f.Name) {
-			return EmptyFlag(f.Name)
+			return EmptyFlagError(f.Name)
 		}
 	}
 	if i := slices.Index(inv.Args, ""); i >= 0 && noun != "group" { // Kafka has a group with the empty name

@@ -12,8 +12,8 @@ import (
 )
 
 // ConfigPairs reads repeated -c KEY=VALUE.
-func ConfigPairs(given []string) ([]output.Member, error) {
-	var out []output.Member
+func ConfigPairs(given []string) ([]output.Field, error) {
+	var out []output.Field
 	for _, g := range given {
 		key, value, ok := strings.Cut(g, "=")
 		if key = strings.TrimSpace(key); !ok || key == "" {
@@ -27,14 +27,14 @@ func ConfigPairs(given []string) ([]output.Member, error) {
 		if err := config.CheckAmbiguous(key, value); err != nil {
 			return nil, exit.Usagef("%s", err)
 		}
-		out = append(out, output.Member{Key: key, Value: value})
+		out = append(out, output.Field{Key: key, Value: value})
 	}
 	return out, nil
 }
 
-// NeedArgs checks that the number of arguments is between least and most. A negative most means
+// CheckArgCount checks that the number of arguments is between least and most. A negative most means
 // that there is no upper limit.
-func NeedArgs(c *cli.Context, least, most int, what string) error {
+func CheckArgCount(c *cli.Context, least, most int, what string) error {
 	switch n := c.Args().Len(); {
 	case n < least:
 		return exit.Usagef("missing %s", what)
@@ -44,8 +44,8 @@ func NeedArgs(c *cli.Context, least, most int, what string) error {
 	return nil
 }
 
-// FlagSet joins groups of flags.
-func FlagSet(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
+// JoinFlags joins groups of flags.
+func JoinFlags(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
 	return slices.Concat(append([][]cli.Flag{own}, groups...)...)
 }
 

@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Guesses maps words that people wrongly try as commands to the commands that they probably mean. A
+// CommandHints maps words that people wrongly try as commands to the commands that they probably mean. A
 // word that is a subcommand elsewhere in the tree needs an entry only if another command should be
 // suggested first. A key of two words takes precedence over its first word.
-var Guesses = map[string][]string{
+var CommandHints = map[string][]string{
 	"status": {"cluster status"}, "health": {"cluster health", "doctor"}, "members": {"cluster members", "group members"},
 	"lag": {"group list --sort lag", "group describe GROUP"}, "consumer": {"group list", "consume TOPIC"},
 	"consumer-group": {"group list"}, "offset": {"group describe GROUP", "topic describe TOPIC --partitions"},
@@ -84,13 +84,13 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string, rest []str
 	}
 	var meant []string
 	if len(rest) > 0 {
-		meant = Guesses[word+" "+rest[0]]
+		meant = CommandHints[word+" "+rest[0]]
 	}
 	if meant == nil {
-		meant = Guesses[word]
+		meant = CommandHints[word]
 	}
 	if meant == nil {
-		meant = Guesses[strings.TrimSuffix(word, "s")]
+		meant = CommandHints[strings.TrimSuffix(word, "s")]
 	}
 	if meant == nil {
 		meant = subcommandsNamed(tree, word)

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/internal/spelling"
 )
 
-// Unneeded begins the hint for a flag that asks for what the command does by default.
-const Unneeded = "omit it, because "
+// UnneededPrefix begins the hint for a flag that asks for what the command does by default.
+const UnneededPrefix = "omit it, because "
 
-const shownByDefault = Unneeded + "the output includes this by default"
+const shownByDefault = UnneededPrefix + "the output includes this by default"
 
-// FlagGuesses lists the flags of rpk, kcat and Kafka's tools, and what to write instead. The first
+// FlagHints lists the flags of rpk, kcat and Kafka's tools, and what to write instead. The first
 // row that applies is used.
 //
-// A row applies to the command In. Without In, it applies to every command that has the flag Own.
-// Own is a flag, another command, or Unneeded followed by the reason.
-var FlagGuesses = []struct{ In, Foreign, Own string }{
+// A row applies to the command Command. Without Command, it applies to every command that has the flag Suggestion.
+// Own is a flag, another command, or UnneededPrefix followed by the reason.
+var FlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"topic list", "i", "--internal"},
 	{"topic list", "d detailed", "partition list"},
 	{"topic list", "t", "topic describe TOPIC"},
@@ -44,11 +44,11 @@ var FlagGuesses = []struct{ In, Foreign, Own string }{
 	{"produce", "schema-key-type", "--key-message"},
 	{"produce", "l", "--file"},
 	{"produce", "Z", "--tombstone"},
-	{"produce", "q", Unneeded + "the summary is written to stderr, not to stdout"},
-	{"produce", "P", Unneeded + "this command always produces"},
-	{"consume", "q", Unneeded + "only the records are written to stdout"},
-	{"consume", "u", Unneeded + "records are printed as soon as they are fetched"},
-	{"consume", "C", Unneeded + "this command always consumes"},
+	{"produce", "q", UnneededPrefix + "the summary is written to stderr, not to stdout"},
+	{"produce", "P", UnneededPrefix + "this command always produces"},
+	{"consume", "q", UnneededPrefix + "only the records are written to stdout"},
+	{"consume", "u", UnneededPrefix + "records are printed as soon as they are fetched"},
+	{"consume", "C", UnneededPrefix + "this command always consumes"},
 	{"consume", "offset", "--start"},
 	{"consume", "e", "--exit"},
 	{"consume", "G", "--group"},
@@ -112,38 +112,38 @@ var FlagGuesses = []struct{ In, Foreign, Own string }{
 	{"", "producer.config consumer.config F", "--command-config"},
 }
 
-// ValueGuesses lists the values that rpk and kcat accept for a flag whose name kctl also has, and
-// what to write instead. In and Own are as in FlagGuesses. The errors never repeat the value, which
+// ValueHints lists the values that rpk and kcat accept for a flag whose name kctl also has, and
+// what to write instead. In and Suggestion are as in FlagHints. The errors never repeat the value, which
 // may be a password.
-var ValueGuesses = []struct {
-	In, Flag     string
-	Foreign      func() *regexp.Regexp
-	Problem, Own string
+var ValueHints = []struct {
+	Command, Flag       string
+	Foreign             func() *regexp.Regexp
+	Problem, Suggestion string
 }{
-	{"consume", "output", pattern.Lazy(`^:end$`), notAnOffset, "--exit"},
-	{"consume", "output", pattern.Lazy(`^(e@|@?:|\d+:\d|@.*:(end|-.*)$)`), notAnOffset, "--start POS --end POS"},
-	{"consume", "output", pattern.Lazy(`^((beginning|start|end|stored|oldest|newest)$|s?@|[-+]?\d)`), notAnOffset, "--start POS"},
-	{"consume", "format", pattern.Lazy(`^json$`), "-f sets a format string, not an output format", "--output json"},
-	{"consume", "end", pattern.Lazy(`^-[-A-Za-z]`), "flag -e requires a value", "--exit"},
-	{"consume", "start", pattern.Lazy(`^(avro$|key=|value=)`), "-s sets the start position, not a deserializer", "--decode"},
-	{"produce", "output", pattern.Lazy(`^[^=]*%`), "-o sets the output format of the summary, not a format string " +
+	{"consume", "output", pattern.New(`^:end$`), notAnOffset, "--exit"},
+	{"consume", "output", pattern.New(`^(e@|@?:|\d+:\d|@.*:(end|-.*)$)`), notAnOffset, "--start POS --end POS"},
+	{"consume", "output", pattern.New(`^((beginning|start|end|stored|oldest|newest)$|s?@|[-+]?\d)`), notAnOffset, "--start POS"},
+	{"consume", "format", pattern.New(`^json$`), "-f sets a format string, not an output format", "--output json"},
+	{"consume", "end", pattern.New(`^-[-A-Za-z]`), "flag -e requires a value", "--exit"},
+	{"consume", "start", pattern.New(`^(avro$|key=|value=)`), "-s sets the start position, not a deserializer", "--decode"},
+	{"produce", "output", pattern.New(`^[^=]*%`), "-o sets the output format of the summary, not a format string " +
 		"for each record", "--print"},
-	{"topic trim", "output", pattern.Lazy(`^@`), notAnOffset, "--before TIME"},
-	{"topic trim", "output", pattern.Lazy(`^(\d|end$)`), notAnOffset, "--before-offset"},
+	{"topic trim", "output", pattern.New(`^@`), notAnOffset, "--before TIME"},
+	{"topic trim", "output", pattern.New(`^(\d|end$)`), notAnOffset, "--before-offset"},
 	{
-		"cluster health", "brokers", pattern.Lazy(`[:.]|^[A-Za-z]`),
+		"cluster health", "brokers", pattern.New(`[:.]|^[A-Za-z]`),
 		"--brokers is a count, not an address", "--bootstrap-server",
 	},
 
-	{"", "property", pattern.Lazy(`^brokers=`), rpkOption, "--bootstrap-server HOST:PORT"},
-	{"", "property", pattern.Lazy(`^user=`), rpkOption, "--property sasl.username=NAME"},
-	{"", "property", pattern.Lazy(`^pass=`), rpkOption, "--property sasl.password=@FILE"},
-	{"", "property", pattern.Lazy(`^tls\.enabled=`), rpkOption, "--property security.protocol=SSL"},
-	{"", "property", pattern.Lazy(`^tls\.ca=`), rpkOption, "--property ssl.ca.location=FILE"},
-	{"", "property", pattern.Lazy(`^tls\.cert=`), rpkOption, "--property ssl.certificate.location=FILE"},
-	{"", "property", pattern.Lazy(`^tls\.key=`), rpkOption, "--property ssl.key.location=FILE"},
-	{"", "property", pattern.Lazy(`^tls\.insecure_skip`), rpkOption, "--property enable.ssl.certificate.verification=false"},
-	{"", "property", pattern.Lazy(`^registry\.hosts=`), rpkOption, "--registry URL"},
+	{"", "property", pattern.New(`^brokers=`), rpkOption, "--bootstrap-server HOST:PORT"},
+	{"", "property", pattern.New(`^user=`), rpkOption, "--property sasl.username=NAME"},
+	{"", "property", pattern.New(`^pass=`), rpkOption, "--property sasl.password=@FILE"},
+	{"", "property", pattern.New(`^tls\.enabled=`), rpkOption, "--property security.protocol=SSL"},
+	{"", "property", pattern.New(`^tls\.ca=`), rpkOption, "--property ssl.ca.location=FILE"},
+	{"", "property", pattern.New(`^tls\.cert=`), rpkOption, "--property ssl.certificate.location=FILE"},
+	{"", "property", pattern.New(`^tls\.key=`), rpkOption, "--property ssl.key.location=FILE"},
+	{"", "property", pattern.New(`^tls\.insecure_skip`), rpkOption, "--property enable.ssl.certificate.verification=false"},
+	{"", "property", pattern.New(`^registry\.hosts=`), rpkOption, "--registry URL"},
 }
 
 const (
@@ -151,9 +151,9 @@ const (
 	rpkOption   = "-X sets Kafka client properties, not rpk options"
 )
 
-// applies reports whether a guess is for this command. If the command is not known yet, every
+// hintApplies reports whether a guess is for this command. If the command is not known yet, every
 // guess that is not limited to one command applies.
-func (inv Invocation) applies(in, own string) bool {
+func (inv Invocation) hintApplies(in, own string) bool {
 	if in != "" {
 		return in == strings.Join(inv.Names(), " ")
 	}
@@ -163,11 +163,11 @@ func (inv Invocation) applies(in, own string) bool {
 
 func (inv Invocation) hasVerb() bool { return inv.Leaf() != nil && len(inv.Leaf().Subcommands) == 0 }
 
-// guessFlag returns a hint for a flag of another tool, to append to an error, or "".
-func (inv Invocation) guessFlag(name string) string {
-	for _, g := range FlagGuesses {
-		if slices.Contains(strings.Fields(g.Foreign), name) && inv.applies(g.In, g.Own) {
-			return hintFor(g.Own)
+// flagHint returns a hint for a flag of another tool, to append to an error, or "".
+func (inv Invocation) flagHint(name string) string {
+	for _, g := range FlagHints {
+		if slices.Contains(strings.Fields(g.Foreign), name) && inv.hintApplies(g.Command, g.Suggestion) {
+			return hintFor(g.Suggestion)
 		}
 	}
 	return ""
@@ -175,7 +175,7 @@ func (inv Invocation) guessFlag(name string) string {
 
 func hintFor(own string) string {
 	switch {
-	case strings.HasPrefix(own, Unneeded):
+	case strings.HasPrefix(own, UnneededPrefix):
 		return "; " + own
 	case own[0] == '-':
 		return "; did you mean " + own + "?"
@@ -183,12 +183,12 @@ func hintFor(own string) string {
 	return "; did you mean " + alternatives(own) + "?"
 }
 
-// refuseForeignValues rejects the values of ValueGuesses.
-func (inv Invocation) refuseForeignValues() error {
+// checkForeignValues rejects the values of ValueHints.
+func (inv Invocation) checkForeignValues() error {
 	for _, f := range inv.Flags {
-		for _, g := range ValueGuesses {
-			if g.Flag == f.Name && inv.applies(g.In, g.Own) && g.Foreign().MatchString(f.Value) {
-				return exit.Usagef("%s%s", g.Problem, hintFor(g.Own))
+		for _, g := range ValueHints {
+			if g.Flag == f.Name && inv.hintApplies(g.Command, g.Suggestion) && g.Foreign().MatchString(f.Value) {
+				return exit.Usagef("%s%s", g.Problem, hintFor(g.Suggestion))
 			}
 		}
 	}
@@ -200,18 +200,18 @@ func unknownFlag(inv Invocation, word string) error {
 	if !inv.hasVerb() {
 		err := &exit.Error{Status: exit.Usage, Text: "unknown flag " + word}
 		switch {
-		case Guesses[word] != nil:
-			err.Advice = alternatives(Guesses[word]...)
+		case CommandHints[word] != nil:
+			err.Advice = alternatives(CommandHints[word]...)
 		case leaf != nil && findCommand(leaf.Subcommands, name) != nil:
 			err.Text += "; did you mean " + leaf.Name + " " + name + "?"
 		default:
-			err.Text += inv.guessFlag(name)
+			err.Text += inv.flagHint(name)
 		}
 		return err
 	}
-	hint := inv.guessFlag(name)
+	hint := inv.flagHint(name)
 	if hint == "" && word[1] != '-' { // with its value, as in -K:
-		hint = inv.guessFlag(word[1:2])
+		hint = inv.flagHint(word[1:2])
 	}
 	argument := map[string]string{"t": "TOPIC", "topic": "TOPIC", "topics": "TOPIC", "g": "GROUP", "group": "GROUP"}[name]
 	if argument != "" && strings.Contains(leaf.ArgsUsage, argument) {
@@ -225,12 +225,12 @@ func unknownFlag(inv Invocation, word string) error {
 
 // similarFlags lists the flags of which a name may be the beginning, or a slip of the fingers.
 func similarFlags(leaf *cli.Command, name string) (similar []string) {
-	slips := min(2, len(name)/3)
-	letters := func(s string) string { return string(slices.Sorted(slices.Values([]byte(s)))) }
+	maxTypos := min(2, len(name)/3)
+	sortedChars := func(s string) string { return string(slices.Sorted(slices.Values([]byte(s)))) }
 	for _, f := range leaf.Flags {
 		for _, own := range f.Names() {
-			if len(own) > 1 && len(name) > 1 && (strings.HasPrefix(own, name) || letters(own) == letters(name) ||
-				spelling.Distance(name, own, slips+1) <= slips) {
+			if len(own) > 1 && len(name) > 1 && (strings.HasPrefix(own, name) || sortedChars(own) == sortedChars(name) ||
+				spelling.Distance(name, own, maxTypos+1) <= maxTypos) {
 				similar = append(similar, "--"+own)
 			}
 		}

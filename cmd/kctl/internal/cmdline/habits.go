@@ -40,7 +40,7 @@ func ExpandShortForms(argv []string) []string {
 	_, notNumber := strconv.Atoi(argv[1])
 	_, isSetting := config.Lookup(config.ScopeBroker, argv[1])
 	switch {
-	case notNumber == nil || len(exit.ErrorsNamed(argv[1:2])) > 0:
+	case notNumber == nil || len(exit.LookupErrors(argv[1:2])) > 0:
 		return slices.Insert(slices.Clone(argv), 1, "error")
 	case isSetting || strings.Contains(argv[1], ".") && argv[1][0] != '-':
 		return slices.Insert(slices.Clone(argv), 1, "config")
@@ -48,27 +48,27 @@ func ExpandShortForms(argv []string) []string {
 	return argv
 }
 
-// RefuseUnused refuses arguments for a command that takes none, a second --file, empty values, and
+// Validate refuses arguments for a command that takes none, a second --file, empty values, and
 // values that only another tool accepts.
-func (inv Invocation) RefuseUnused() error {
+func (inv Invocation) Validate() error {
 	leaf := inv.Leaf()
 	if leaf == nil || inv.help {
 		return nil
 	}
-	if err := inv.refuseForeignValues(); err != nil {
+	if err := inv.checkForeignValues(); err != nil {
 		return err
 	}
 	if leaf.ArgsUsage == "" && len(inv.Args) > 0 {
 		return exit.Usagef("too many arguments: %s", strings.Join(inv.Args, " "))
 	}
-	if slices.ContainsFunc(inv.replaced(), func(f FlagValue) bool { return f.Name == "file" }) {
+	if slices.ContainsFunc(inv.overriddenFlags(), func(f FlagValue) bool { return f.Name == "file" }) {
 		return exit.Usagef("--file is specified more than once; run the command once for each file")
 	}
-	return inv.refuseEmpty()
+	return inv.checkEmptyValues()
 }
 
-// replaced returns the values that do not count, because their flag takes one and gets another later.
-func (inv Invocation) replaced() (dropped []FlagValue) {
+// overriddenFlags returns the values that do not count, because their flag takes one and gets another later.
+func (inv Invocation) overriddenFlags() (dropped []FlagValue) {
 	for _, f := range inv.Flags {
 		list, ok := FindFlag(inv.Leaf().Flags, f.Name).(cli.DocGenerationSliceFlag)
 		if ok && list.IsSliceFlag() || f.Value == inv.Value(f.Name) {
@@ -81,13 +81,13 @@ func (inv Invocation) replaced() (dropped []FlagValue) {
 
 // mayHoldSecret matches NAME=VALUE of a flag for a secret's file, where users also put the secret
 // itself, and of any URL or USER:PASSWORD@.
-var mayHoldSecret = pattern.Lazy(`^[^=]*(password|secret|token|-key)|://|:.*@`)
+var mayHoldSecret = pattern.New(`^[^=]*(password|secret|token|-key)|://|:.*@`)
 
-// Slips returns a warning for each flag that probably does not do what was meant: a later value
+// Warnings returns a warning for each flag that probably does not do what was meant: a later value
 // replaces it, or it looks like a flag of the program that the command runs. They are no errors,
 // because scripts override their own defaults by repeating a flag.
-func (inv Invocation) Slips() (warnings []string) {
-	for _, f := range inv.replaced() {
+func (inv Invocation) Warnings() (warnings []string) {
+	for _, f := range inv.overriddenFlags() {
 		if mayHoldSecret().MatchString(f.Name + "=" + f.Value) {
 			f.Value = "[hidden]"
 		}

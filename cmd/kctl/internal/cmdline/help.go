@@ -49,8 +49,8 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	return false, nil
 }
 
-// Under lists commands under a heading in the help. The help omits commands without a heading.
-func Under(heading string, commands ...*cli.Command) []*cli.Command {
+// InCategory lists commands under a heading in the help. The help omits commands without a heading.
+func InCategory(heading string, commands ...*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.Category = heading
 	}
@@ -100,7 +100,7 @@ func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
 		fmt.Fprintf(w, "\n%s:\n", g.Title)
 		var lines [][]string
 		for _, f := range g.Flags {
-			lines = append(lines, []string{"  " + FlagSpelling(f), FlagUsage(f)})
+			lines = append(lines, []string{"  " + FlagSyntax(f), FlagUsage(f)})
 		}
 		writeTerms(w, lines, width)
 	}
@@ -135,7 +135,7 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 
 // shellUnit matches a part of an example that must stay on one line: a shell word with its quotes,
 // and the flag in front of it.
-var shellUnit = pattern.Lazy(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
+var shellUnit = pattern.New(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
 
 // wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.
 func wrapExample(example string, width int) string {
@@ -201,8 +201,8 @@ func FlagGroups(c *cli.Command) []FlagGroup {
 	return slices.DeleteFunc(groups, func(g FlagGroup) bool { return len(g.Flags) == 0 })
 }
 
-// FlagSpelling returns a flag as the help shows it, such as "-p, --partitions N".
-func FlagSpelling(f cli.DocGenerationFlag) string {
+// FlagSyntax returns a flag as the help shows it, such as "-p, --partitions N".
+func FlagSyntax(f cli.DocGenerationFlag) string {
 	var names []string
 	for _, n := range f.Names() {
 		if len(n) == 1 {

@@ -18,14 +18,14 @@ import (
 type Kind string
 
 const (
-	// Reports is the kind of a command that changes nothing.
-	Reports Kind = "reports"
-	// Changes is the kind of a command that makes its change without a question.
-	Changes Kind = "changes"
-	// Asks is the kind of a command that asks before it destroys something, unless --yes is given.
-	Asks Kind = "asks"
-	// Plans is the kind of a command that is a dry run unless --yes is given.
-	Plans Kind = "plans"
+	// ReadOnly is the kind of a command that changes nothing.
+	ReadOnly Kind = "reports"
+	// Mutating is the kind of a command that makes its change without a question.
+	Mutating Kind = "changes"
+	// Destructive is the kind of a command that asks before it destroys something, unless --yes is given.
+	Destructive Kind = "asks"
+	// DryRunByDefault is the kind of a command that is a dry run unless --yes is given.
+	DryRunByDefault Kind = "plans"
 	// Special is the kind of a command with rules of its own, such as a server or a stream.
 	Special Kind = "special"
 )
@@ -35,7 +35,7 @@ const (
 func KindOf(c *cli.Command) Kind { return Kind(c.UsageText) }
 
 // IsChange reports whether k is one of the three kinds of change.
-func (k Kind) IsChange() bool { return k == Changes || k == Asks || k == Plans }
+func (k Kind) IsChange() bool { return k == Mutating || k == Destructive || k == DryRunByDefault }
 
 // Command declares c to be of this kind, and returns it. A flag that c already has keeps its text.
 func (k Kind) Command(c *cli.Command) *cli.Command {
@@ -52,9 +52,9 @@ func (k Kind) changeFlags() []cli.Flag {
 	dryRun := &cli.BoolFlag{Name: "dry-run", Usage: "show the planned changes without applying them"}
 	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 	switch k {
-	case Reports, Special:
+	case ReadOnly, Special:
 		return nil
-	case Plans:
+	case DryRunByDefault:
 		dryRun.Usage, yes.Usage = dryRun.Usage+" (the default)", "apply the change"
 	}
 	return []cli.Flag{dryRun, yes}
@@ -78,10 +78,10 @@ func oppositeWaitFlag(c *cli.Command) []cli.Flag {
 	return nil
 }
 
-// settleFlags refuses shared flags that contradict each other. If only one of --wait and --no-wait
+// reconcileFlags refuses shared flags that contradict each other. If only one of --wait and --no-wait
 // is given it sets the other, so an action reads just the one that its command lists.
-func settleFlags(c *cli.Context) error {
-	if KindOf(c.Command) == Plans && c.Bool("yes") && c.Bool("dry-run") {
+func reconcileFlags(c *cli.Context) error {
+	if KindOf(c.Command) == DryRunByDefault && c.Bool("yes") && c.Bool("dry-run") {
 		return exit.Usagef("--yes and --dry-run cannot be used together")
 	}
 	takesDuration := TakesValue(FindFlag(c.Command.Flags, "wait"))

@@ -70,7 +70,7 @@ func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 
 // Run runs the action of the command that c holds.
 func Run(c *cli.Context) error {
-	if err := settleFlags(c); err != nil {
+	if err := reconcileFlags(c); err != nil {
 		return err
 	}
 	if before := c.Command.Before; before != nil {

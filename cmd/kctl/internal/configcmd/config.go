@@ -35,7 +35,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func configGetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "get",
 		Aliases:   []string{"describe"},
 		Usage:     "show settings and the source of each value",
@@ -46,11 +46,11 @@ func configGetCommand(s *ui.Session) *cli.Command {
 			"kctl config get topic orders retention.ms -o go='{{.value}}'",
 			"kctl config get broker 1 --changed",
 			"kctl config get broker default"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "show all settings, whether explicitly set or not (the default)"},
 			&cli.BoolFlag{Name: "changed", Usage: "show only settings that are explicitly set"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, configview.ConfigColumns(), configGet),
+		Action: output.ListAction(s, configview.ConfigColumns(), configGet),
 	})
 }
 
@@ -91,14 +91,14 @@ func noSuchSetting(r ops.Resource, key string) error {
 		hint = ""
 		if r.Name == "" {
 			hint = fmt.Sprintf("; it is not set cluster-wide, so use `kctl config get broker ID %s` to see a broker's value",
-				humanize.ShellWord(key))
+				humanize.ShellQuote(key))
 		}
 	}
 	return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, key, hint)}
 }
 
 func configSetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "set",
 		Usage:     "change settings",
 		ArgsUsage: admin.ResourceUsage + "  KEY=VALUE...",
@@ -107,8 +107,8 @@ func configSetCommand(s *ui.Session) *cli.Command {
 			"kctl config set topic orders retention.ms=7d max.message.bytes=2MiB",
 			"kctl config set broker default log.retention.ms=3d --dry-run",
 			"kctl config set broker 1 log.cleaner.threads=2"),
-		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, configview.AlterationColumns(), configSet),
+		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, configview.AlterationColumns(), configSet),
 	})
 }
 
@@ -133,7 +133,7 @@ func configSet(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
 }
 
 func configUnsetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "unset",
 		Usage:     "reset settings to their defaults",
 		ArgsUsage: admin.ResourceUsage + "  KEY...",
@@ -141,8 +141,8 @@ func configUnsetCommand(s *ui.Session) *cli.Command {
 			"subscription, so that the inherited or default values apply.",
 			"kctl config unset topic orders retention.ms",
 			"kctl config unset broker default log.retention.ms --dry-run"),
-		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, configview.AlterationColumns(), configUnset),
+		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, configview.AlterationColumns(), configUnset),
 	})
 }
 
@@ -168,15 +168,15 @@ func configListCommand(s *ui.Session) *cli.Command {
 			Value: func(r ops.ConfigRow) any { return r.Resource.String() },
 		},
 	}, configview.ConfigColumns())
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list all non-default settings in the cluster",
 		Description: cmdline.Describe("Lists every setting in the cluster that is explicitly set, with the resource "+
 			"that it belongs to.",
 			"kctl config list",
 			"kctl config list -o jsonl"),
-		Flags:  cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, configList),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, cols, configList),
 	})
 }
 
@@ -203,7 +203,7 @@ func configList(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, err := ops.RowsOf(resp)
+	out, err := ops.ConfigRowsOf(resp)
 	if err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func optionColumns() []output.Column[config.Option] {
 }
 
 func ExplainCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "explain",
 		Usage:     "describe settings without connecting to a cluster",
 		ArgsUsage: "[KEY...]",
@@ -134,7 +134,7 @@ func explainOption(s *ui.Session, o config.Option) {
 	fmt.Fprintf(s.Out, "  update mode    %s\n", o.Update)
 	if o.Treatment != config.Honour {
 		support := "no effect in Karst"
-		if o.Treatment == config.Later {
+		if o.Treatment == config.NotImplemented {
 			support = "not yet supported by Karst"
 		}
 		fmt.Fprintf(s.Out, "  support        %s: %s\n", support, o.Reason)
@@ -164,7 +164,7 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 			return e.Reason
 		}},
 	}
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "validate",
 		Usage:     "validate a server.properties file without connecting to a cluster",
 		ArgsUsage: "FILE | -",
@@ -173,19 +173,19 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 			"--strict, if the file contains unknown settings.",
 			"kctl config validate server.properties",
 			"kctl config validate --strict -o json server.properties"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "strict", Usage: "treat unknown settings as errors"},
 		}, output.Flags()),
-		Action: output.Listing(s, cols, configValidate),
+		Action: output.ListAction(s, cols, configValidate),
 	})
 }
 
 func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "file"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "file"); err != nil {
 		return nil, err
 	}
 	loaded, err := settings.Load(settings.Options{
-		File: c.Args().First(), Strict: c.Bool("strict"), ForLater: true,
+		File: c.Args().First(), Strict: c.Bool("strict"), ValidateOnly: true,
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {
 				return io.ReadAll(s.Stdin())
@@ -200,6 +200,6 @@ func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
 	if loaded == nil {
 		return nil, err
 	}
-	launch.SayWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
+	launch.PrintWarnings(s, slices.DeleteFunc(loaded.Warnings, func(w settings.Warning) bool { return w.InEntries }))
 	return loaded.Entries, err
 }

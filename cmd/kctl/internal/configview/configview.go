@@ -67,8 +67,8 @@ func AlterationColumns() []output.Column[ops.Alteration] {
 		},
 		{
 			Key: "to", Doc: "new value; null if it is no longer set on this resource",
-			Value: func(a ops.Alteration) any { return a.Resource.Shown(a.Key, a.To) },
-			Text:  func(a ops.Alteration) string { return show(a.Resource.Shown(a.Key, a.To)) },
+			Value: func(a ops.Alteration) any { return a.Resource.DisplayValue(a.Key, a.To) },
+			Text:  func(a ops.Alteration) string { return show(a.Resource.DisplayValue(a.Key, a.To)) },
 		},
 		{
 			Key: "status", Doc: "done, planned (with --dry-run), unchanged (an unknown setting was unset), or " +

@@ -126,7 +126,7 @@ func TestFindingsWithoutACommandHaveNone(t *testing.T) {
 	}
 }
 
-// followedFindings maps each id that a test passes to FollowAdvice or FollowAdviceBy to that file.
+// followedFindings maps each id that a test passes to ApplyDoctorFix or ApplyDoctorFixWith to that file.
 func followedFindings(t *testing.T) map[string]string {
 	followed, tree := map[string]string{}, os.DirFS(repository)
 	err := fs.WalkDir(tree, "test", func(name string, _ fs.DirEntry, err error) error {

@@ -48,9 +48,9 @@ func writeBundle(s *ui.Session, c *cli.Context) error {
 		ui.Build
 		Go, Platform string
 	}{s.Build, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}, nil)
-	unreached := bundleCluster(s, c, b, chosen)
-	if unreached != nil { // its text may quote the client's settings
-		b.Missing = append(b.Missing, health.Gap{
+	clusterErr := bundleCluster(s, c, b, chosen)
+	if clusterErr != nil { // its text may quote the client's settings
+		b.Missing = append(b.Missing, health.DataGap{
 			What: "the cluster", Why: "no broker could be queried; see the output of `kctl doctor --bundle` for the " +
 				"reason",
 		})
@@ -60,11 +60,11 @@ func writeBundle(s *ui.Session, c *cli.Context) error {
 		ops.AddPart(b, "files.json", "names, sizes and modes of the files in --data", files, err)
 	}
 	if err := errors.Join(b.Write(out, s.Now()), finish()); err != nil {
-		return exit.About(name+" is incomplete", err)
+		return exit.Wrap(name+" is incomplete", err)
 	}
-	s.Say("wrote %s", name)
+	s.Info("wrote %s", name)
 	fmt.Fprint(s.Stderr, b.Contents())
-	return exit.About("the bundle contains no information from the cluster", unreached)
+	return exit.Wrap("the bundle contains no information from the cluster", clusterErr)
 }
 
 func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) error {
@@ -104,7 +104,7 @@ func listFiles(dir string) (files []listedFile, _ error) {
 			changed := info.ModTime().UTC().Format("2006-01-02T15:04:05Z")
 			files = append(files, listedFile{filepath.Join(dir, path), info.Mode().String(), changed, info.Size()})
 		} else if path == "." || !errors.Is(err, fs.ErrNotExist) {
-			unreadable = exit.About(dir, err)
+			unreadable = exit.Wrap(dir, err)
 		}
 		return nil
 	})

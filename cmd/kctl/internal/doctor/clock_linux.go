@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// unsynchronised returns a finding if the kernel's clock is not synchronised.
-func unsynchronised() (health.Finding, bool) {
+// unsynchronisedClockFinding returns a finding if the kernel's clock is not synchronised.
+func unsynchronisedClockFinding() (health.Finding, bool) {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)
 	if err != nil || state != unix.TIME_ERROR && t.Status&unix.STA_UNSYNC == 0 {

@@ -39,7 +39,7 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "id", Head: "FINDING", Doc: "finding ID, stable across releases",
 			Value: func(f health.Finding) any { return f.ID },
 			Text: func(f health.Finding) string {
-				if f.Below() {
+				if f.IsNested() {
 					return "  " + f.ID
 				}
 				return f.ID
@@ -51,13 +51,13 @@ func findingColumns() []output.Column[health.Finding] {
 		{
 			Key: "cause", Head: "-", Doc: "root cause: the brokers that are down or impaired, the network, or the ID " +
 				"of another finding; null if no root cause was identified",
-			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
+			Value: func(f health.Finding) any { return output.NilIfEmpty(f.Cause) },
 		},
 		{
 			Key: "target", Head: "-",
 			Doc: "the topic or partitions (TOPIC[:P,P]) that the fix applies to, so that scripts can fix several " +
 				"findings together; empty if the fix cannot be combined with others",
-			Value: func(f health.Finding) any { return f.Target() },
+			Value: func(f health.Finding) any { return f.FixTarget() },
 		},
 		{
 			Key: "accepted", Head: "-", Doc: "whether the finding is silenced by karst.findings.accepted",
@@ -71,7 +71,7 @@ func findingColumns() []output.Column[health.Finding] {
 type localCheck struct {
 	id, doc string
 	host    bool
-	run     func(*machine) []health.Finding
+	run     func(*localEnv) []health.Finding
 }
 
 func localChecks() []localCheck {
@@ -87,8 +87,8 @@ func localChecks() []localCheck {
 	}
 }
 
-// usualChecks are those that doctor runs without a flag, or with --data.
-func usualChecks() checks { return checks{health.Checks(), localChecks()} }
+// defaultChecks are those that doctor runs without a flag, or with --data.
+func defaultChecks() checks { return checks{health.Checks(), localChecks()} }
 
 // productionChecks are those that only --production or --only selects.
 func productionChecks() checks {
@@ -102,36 +102,36 @@ type Scope int
 
 // The scopes, in the order of the manual.
 const (
-	OfCluster    Scope = iota
-	OfClient           // the cluster as seen from the machine where kctl runs
-	OfHost             // selected by --data
-	OfProduction       // selected by --production
+	ScopeCluster    Scope = iota
+	ScopeClient           // the cluster as seen from the machine where kctl runs
+	ScopeHost             // selected by --data
+	ScopeProduction       // selected by --production
 )
 
-// Entry describes the findings of one check.
-type Entry struct {
+// CheckInfo describes the findings of one check.
+type CheckInfo struct {
 	ID, Doc string
 	Scope   Scope
 }
 
 // Catalog lists all checks. An id occurs twice if checks of two scopes report it.
-func Catalog() (entries []Entry) {
-	usual, production := usualChecks(), productionChecks()
+func Catalog() (entries []CheckInfo) {
+	usual, production := defaultChecks(), productionChecks()
 	for _, c := range usual.cluster {
-		entries = append(entries, Entry{c.ID, c.Doc, OfCluster})
+		entries = append(entries, CheckInfo{c.ID, c.Doc, ScopeCluster})
 	}
 	for _, c := range usual.local {
-		scope := OfClient
+		scope := ScopeClient
 		if c.host {
-			scope = OfHost
+			scope = ScopeHost
 		}
-		entries = append(entries, Entry{c.id, c.doc, scope})
+		entries = append(entries, CheckInfo{c.id, c.doc, scope})
 	}
 	for _, c := range production.cluster {
-		entries = append(entries, Entry{c.ID, c.Doc, OfProduction})
+		entries = append(entries, CheckInfo{c.ID, c.Doc, ScopeProduction})
 	}
 	for _, c := range production.local {
-		entries = append(entries, Entry{c.id, c.doc, OfProduction})
+		entries = append(entries, CheckInfo{c.id, c.doc, ScopeProduction})
 	}
 	return entries
 }
@@ -144,8 +144,8 @@ func FindingIDs() (ids []string) {
 	return ids
 }
 
-// machine is the input of the checks that depend on the machine where kctl runs.
-type machine struct {
+// localEnv is the input of the checks that depend on the machine where kctl runs.
+type localEnv struct {
 	ctx        context.Context
 	l          *admin.Client
 	dir        string // a data directory on this machine; "": none was named
@@ -165,7 +165,7 @@ func notChecked(what string, err error) []health.Finding {
 }
 
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "diagnose problems in a cluster or on a host, and suggest fixes",
 		Description: cmdline.Describe("Checks the cluster and prints each finding (a detected problem) with its "+
@@ -184,7 +184,7 @@ func Command(s *ui.Session) *cli.Command {
 			"kctl doctor --production --data /var/lib/karst -o json",
 			"kctl doctor --bundle",
 			"kctl doctor --only leaderless,under-min-isr"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "data", Usage: "also check this host and its data directory `DIR`"},
 			&cli.StringSliceFlag{Name: "only", Usage: "check only for these `FINDINGS` (comma-separated finding " +
 				"IDs); specify host, together with --data, to select all host checks"},
@@ -201,15 +201,15 @@ func Command(s *ui.Session) *cli.Command {
 				return exit.Usagef("unexpected argument %q: doctor accepts a FILE only with --bundle", c.Args().First())
 			}
 			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" {
-				return output.Listing(s, findingColumns(), runDoctor)(c)
+				return output.ListAction(s, findingColumns(), runDoctor)(c)
 			}
 			if ui.ReportWidth(s) == ui.UnlimitedWidth {
-				return output.Listing(s, findingColumns(), runFolded)(c)
+				return output.ListAction(s, findingColumns(), runGrouped)(c)
 			}
-			found, err := runFolded(s, c)
+			found, err := runGrouped(s, c)
 			for i, f := range found {
 				fmt.Fprint(s.Out, formatFinding(s, f))
-				if i+1 == len(found) || !found[i+1].Below() {
+				if i+1 == len(found) || !found[i+1].IsNested() {
 					fmt.Fprintln(s.Out)
 				}
 			}
@@ -221,17 +221,17 @@ func Command(s *ui.Session) *cli.Command {
 // formatFinding formats a finding for a terminal.
 func formatFinding(s *ui.Session, f health.Finding) string {
 	width := ui.ReportWidth(s)
-	if f.Below() {
+	if f.IsNested() {
 		text := ui.Wrap("  EFFECT  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
-		if f.Advice() != "" {
-			text += ui.WrapFix("          FIX  ", f.Advice(), width) + "\n"
+		if f.DisplayFix() != "" {
+			text += ui.WrapAdvice("          FIX  ", f.DisplayFix(), width) + "\n"
 		}
 		return text
 	}
 	label := f.Label()
 	text := ui.Wrap(fmt.Sprintf("%-10s", label), f.ID+"  "+f.Subject+"\n"+f.Evidence, width)
-	return s.InColourOf(label, label) + strings.TrimPrefix(text, label) + "\n" +
-		ui.WrapFix("     FIX  ", f.Fix, width) + "\n"
+	return s.ColourByState(label, label) + strings.TrimPrefix(text, label) + "\n" +
+		ui.WrapAdvice("     FIX  ", f.Fix, width) + "\n"
 }
 
 // checks are the checks that the command's flags select.
@@ -256,8 +256,8 @@ func (k checks) and(more checks) checks {
 	return checks{slices.Concat(k.cluster, more.cluster), slices.Concat(k.local, more.local)}
 }
 
-// ofHost returns those of the checks that need no cluster.
-func (k checks) ofHost() checks {
+// hostOnly returns those of the checks that need no cluster.
+func (k checks) hostOnly() checks {
 	return checks{local: slices.DeleteFunc(slices.Clone(k.local), func(c localCheck) bool { return !c.host })}
 }
 
@@ -265,7 +265,7 @@ func chooseChecks(c *cli.Context) (checks, error) {
 	only := strings.FieldsFunc(strings.Join(c.StringSlice("only"), ","), func(r rune) bool { return r == ',' })
 	if slices.Contains(only, "host") {
 		only = slices.DeleteFunc(only, func(id string) bool { return id == "host" })
-		for _, k := range usualChecks().ofHost().local {
+		for _, k := range defaultChecks().hostOnly().local {
 			only = append(only, k.id)
 		}
 	}
@@ -275,9 +275,9 @@ func chooseChecks(c *cli.Context) (checks, error) {
 		if len(only) > 0 {
 			return slices.Contains(only, id)
 		}
-		return c.Bool("production") || !c.Bool("security") || health.AboutSecurity(id)
+		return c.Bool("production") || !c.Bool("security") || health.IsAboutSecurity(id)
 	}
-	offered := usualChecks()
+	offered := defaultChecks()
 	if c.Bool("production") || len(only) > 0 {
 		offered = offered.and(productionChecks())
 	}
@@ -302,14 +302,14 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	if err != nil {
 		return nil, nil, err
 	}
-	found := health.Examine(snapshot, k.cluster)
-	here := &machine{
+	found := health.RunChecks(snapshot, k.cluster)
+	here := &localEnv{
 		ctx: ctx, l: l, dir: dir, brokers: snapshot.Live, nodes: snapshot.Nodes, lookup: net.DefaultResolver.LookupNetIP,
 		controller: l.Kafka,
 	}
-	if _, answers := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !answers {
+	if _, responded := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !responded {
 		here.outage = len(found) > 0 && found[0].Severity != health.Info
-	} else if answers && slices.ContainsFunc(found, health.Finding.Below) { // the seed may be cut off
+	} else if responded && slices.ContainsFunc(found, health.Finding.IsNested) { // the seed may be cut off
 		here.controller = l.Kafka.Broker(int(snapshot.Controller))
 	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
@@ -322,12 +322,12 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	found = k.addLocal(here, found)
 	snapshot.MarkAccepted(found)
-	health.Sort(found)
+	health.SortFindings(found)
 	return snapshot, found, nil
 }
 
 // addLocal adds the findings of the local checks to those of the cluster.
-func (k checks) addLocal(here *machine, ofCluster []health.Finding) []health.Finding {
+func (k checks) addLocal(here *localEnv, ofCluster []health.Finding) []health.Finding {
 	found := ofCluster
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
@@ -344,25 +344,25 @@ func (k checks) addLocal(here *machine, ofCluster []health.Finding) []health.Fin
 // runWithoutCluster checks only this machine, after an error has kept doctor from the cluster. The
 // broker's system user has no login. If no check of the host is chosen, it returns the error.
 func (k checks) runWithoutCluster(s *ui.Session, c *cli.Context, cause error) ([]health.Finding, error) {
-	host := k.ofHost()
+	host := k.hostOnly()
 	if status, _ := exit.Classify(cause); host.count() == 0 || status != exit.Timeout && status != exit.Denied {
 		return nil, cause
 	}
-	found := host.addLocal(&machine{dir: c.String("data")}, nil)
+	found := host.addLocal(&localEnv{dir: c.String("data")}, nil)
 	if host.count() < k.count() {
-		gap := health.Gap{What: "the cluster", Why: exit.Text(cause)}.Finding()
+		gap := health.DataGap{What: "the cluster", Why: exit.Text(cause)}.Finding()
 		gap.Fix = "specify credentials and the address of a running broker. Alternatively, add --only host to check " +
 			"only this host, and check the cluster from another machine"
 		found = append(found, gap)
 	}
-	health.Sort(found)
-	return found, host.conclude(c.Context, s, c, found)
+	health.SortFindings(found)
+	return found, host.reportSummary(c.Context, s, c, found)
 }
 
-// runFolded is runDoctor for people.
-func runFolded(s *ui.Session, c *cli.Context) (folded []health.Finding, _ error) {
+// runGrouped is runDoctor for people.
+func runGrouped(s *ui.Session, c *cli.Context) (folded []health.Finding, _ error) {
 	found, err := runDoctor(s, c)
-	for _, f := range health.Fold(found) {
+	for _, f := range health.MergeFindings(found) {
 		folded = append(folded, f.Finding)
 	}
 	return folded, err
@@ -376,7 +376,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	if _, err := os.Stat(c.String("data")); c.IsSet("data") && errors.Is(err, fs.ErrNotExist) {
 		return nil, &exit.Error{Status: exit.NotFound, Err: err}
 	}
-	l, ctx, closeClient, err := admin.Open(s, c, admin.WithOwnVerdict)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutClusterWarnings)
 	if err != nil {
 		return chosen.runWithoutCluster(s, c, err)
 	}
@@ -385,15 +385,15 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	if err != nil {
 		return chosen.runWithoutCluster(s, c, err)
 	}
-	l.SayStore(snapshot)
-	return found, chosen.conclude(ctx, s, c, found)
+	l.PrintStoreStatus(snapshot)
+	return found, chosen.reportSummary(ctx, s, c, found)
 }
 
-// conclude says the verdict, or returns it if it is a failure.
-func (k checks) conclude(ctx context.Context, s *ui.Session, c *cli.Context, found []health.Finding) error {
+// reportSummary says the verdict, or returns it if it is a failure.
+func (k checks) reportSummary(ctx context.Context, s *ui.Session, c *cli.Context, found []health.Finding) error {
 	bad := 0
 	for _, f := range found {
-		if !f.Accepted && fails(c, f) {
+		if !f.Accepted && failsCommand(c, f) {
 			bad++
 		}
 	}
@@ -406,47 +406,49 @@ func (k checks) conclude(ctx context.Context, s *ui.Session, c *cli.Context, fou
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "increase --timeout",
 		}
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Loss }):
-		s.Say("%s: the cluster is working, but records were deleted before an inactive group consumed them",
+		s.Info("%s: the cluster is working, but records were deleted before an inactive group consumed them",
 			humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, isUnchecked):
-		s.Say("%s, no problems found, but not everything could be checked", humanize.Count(k.count(), "check"))
+		s.Info("%s, no problems found, but not everything could be checked", humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness && !f.Accepted }):
-		s.Say("%s: the cluster is working, but `kctl doctor --security` reports problems", humanize.Count(k.count(), "check"))
+		s.Info("%s: the cluster is working, but `kctl doctor --security` reports problems", humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.IsDenial() && !f.Accepted }):
-		s.Say("%s: the cluster is working, but some requests were denied", humanize.Count(k.count(), "check"))
+		s.Info("%s: the cluster is working, but some requests were denied", humanize.Count(k.count(), "check"))
 	default:
-		s.Say("%s, nothing to do", humanize.Count(k.count(), "check"))
+		s.Info("%s, nothing to do", humanize.Count(k.count(), "check"))
 	}
 	return nil
 }
 
-// fails reports whether a finding makes doctor exit with 10. A user who may see nothing must not
+// failsCommand reports whether a finding makes doctor exit with 10. A user who may see nothing must not
 // pass the checklist for production, so there every check that could not run counts. A broker
 // that merely lacks its own root certificate has no weakness.
-func fails(c *cli.Context, f health.Finding) bool {
+func failsCommand(c *cli.Context, f health.Finding) bool {
 	production := c.Bool("production")
 	return f.Cause == "" && f.Severity != health.Info ||
-		(production || c.Bool("security")) && health.AboutSecurity(f.ID) && f.ID != "certificate-issuer-unknown" ||
-		production && f.ID == health.NotChecked
+		(production || c.Bool("security")) && health.IsAboutSecurity(f.ID) && f.ID != "certificate-issuer-unknown" ||
+		production && f.ID == health.NotCheckedID
 }
 
-func isUnchecked(f health.Finding) bool { return f.ID == health.NotChecked || f.ID == "check-yourself" }
+func isUnchecked(f health.Finding) bool {
+	return f.ID == health.NotCheckedID || f.ID == "check-yourself"
+}
 
 // gatherSnapshot gathers what the chosen checks of the cluster and of this machine need.
 func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
-	cluster, unsurveyed := admin.TakeSnapshot(ctx, l)
-	if exit.IsDenied(unsurveyed) {
-		return nil, unsurveyed // otherwise most checks would pass without having looked
+	cluster, snapshotErr := admin.TakeSnapshot(ctx, l)
+	if exit.IsDenied(snapshotErr) {
+		return nil, snapshotErr // otherwise most checks would pass without having looked
 	}
-	listeners := health.Check{Needs: health.Topics}
+	listeners := health.Check{Needs: health.PartTopics}
 	s, err := l.Ops().Gather(ctx, cluster, append([]health.Check{listeners}, checks...))
 	if err != nil {
 		return nil, err
 	}
-	if unsurveyed != nil && !fault.IsUnsupported(unsurveyed) { // Apache Kafka has nothing of the kind to check
-		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", unsurveyed))
+	if snapshotErr != nil && !fault.IsUnsupported(snapshotErr) { // Apache Kafka has nothing of the kind to check
+		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", snapshotErr))
 	}
-	s.Gaps = append(s.Gaps, s.BlindSpots(checks)...)
-	l.Ops().LookAgain(ctx, s, checks)
+	s.Gaps = append(s.Gaps, s.SelectionGaps(checks)...)
+	l.Ops().Recheck(ctx, s, checks)
 	return s, nil
 }

@@ -24,7 +24,7 @@ func TestDoctorJudgesFileSystems(t *testing.T) {
 			t.Fatal(path)
 		}
 		got := ""
-		if found := judgeMount(path, m); len(found) > 0 {
+		if found := evaluateMount(path, m); len(found) > 0 {
 			got = string(found[0].Severity)
 		}
 		if got != want {
@@ -35,7 +35,7 @@ func TestDoctorJudgesFileSystems(t *testing.T) {
 
 func TestDoctorWarnsOfFileSystemsThatAreNotLocal(t *testing.T) {
 	for kind, warnings := range map[string]int{"9p": 1, "virtiofs": 1, "ceph": 1, "fuse": 1, "fuse.sshfs": 1, "zfs": 0} {
-		if found := judgeMount("/data", mount{"/data", kind, "rw,noatime"}); len(found) != warnings {
+		if found := evaluateMount("/data", mount{"/data", kind, "rw,noatime"}); len(found) != warnings {
 			t.Errorf("%s: %v", kind, found)
 		}
 	}
@@ -52,25 +52,25 @@ func TestDoctorJudgesBrokers(t *testing.T) {
 	here, elsewhere := health.Listener{Broker: 1, Host: "127.0.0.1", Port: port}, health.Listener{
 		Broker: 2, Host: "192.0.2.1", Port: 1,
 	}
-	mute := health.Listener{Broker: 3, Host: "127.0.0.1", Port: 1} // nobody has that port
+	unreachable := health.Listener{Broker: 3, Host: "127.0.0.1", Port: 1} // nobody has that port
 	for _, c := range []struct {
 		name    string
-		run     func(*machine) []health.Finding
+		run     func(*localEnv) []health.Finding
 		brokers []health.Listener
 		want    []string // severity and subject
 	}{
 		{"answers", checkReachable, []health.Listener{here}, nil},
-		{"does not", checkReachable, []health.Listener{here, mute}, []string{"critical broker 3"}},
+		{"does not", checkReachable, []health.Listener{here, unreachable}, []string{"critical broker 3"}},
 		{"this machine alone", checkLoopback, []health.Listener{here}, []string{"info broker 1"}},
 		{"this machine among others", checkLoopback, []health.Listener{here, elsewhere}, []string{"critical broker 1"}},
 		{"others", checkLoopback, []health.Listener{elsewhere}, nil},
 	} {
-		demandFindings(t, c.name, c.run(&machine{ctx: t.Context(), brokers: c.brokers, lookup: debian}), c.want...)
+		wantFindings(t, c.name, c.run(&localEnv{ctx: t.Context(), brokers: c.brokers, lookup: debianLookup}), c.want...)
 	}
 }
 
-// debian resolves names as the machine k1 does with Debian's /etc/hosts.
-func debian(_ context.Context, _, host string) ([]netip.Addr, error) {
+// debianLookup resolves names as the machine k1 does with Debian's /etc/hosts.
+func debianLookup(_ context.Context, _, host string) ([]netip.Addr, error) {
 	if host == "k1" {
 		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
 	}
@@ -81,11 +81,11 @@ func TestANameThatIsLoopbackHereCountsOnlyIfTheBrokerIsBoundToIt(t *testing.T) {
 	for bound, want := range map[string][]string{
 		"[::]:9092": nil, "192.0.2.1:9092": nil, "127.0.1.1:9092": {"critical broker 1"}, "": {"info broker 1"},
 	} {
-		found := checkLoopback(&machine{
-			ctx: t.Context(), lookup: debian, nodes: map[int32]private.Node{1: {Bound: bound}},
+		found := checkLoopback(&localEnv{
+			ctx: t.Context(), lookup: debianLookup, nodes: map[int32]private.Node{1: {Bound: bound}},
 			brokers: []health.Listener{{Broker: 1, Host: "k1", Port: 9092}, {Broker: 2, Host: "k2", Port: 9092}},
 		})
-		demandFindings(t, "bound to "+bound, found, want...)
+		wantFindings(t, "bound to "+bound, found, want...)
 		if len(found) > 0 && !strings.Contains(found[0].Fix, "set listeners to 0.0.0.0:9092") {
 			t.Errorf("fix: %s", found[0].Fix)
 		}
@@ -102,22 +102,22 @@ func TestDoctorJudgesTheHost(t *testing.T) {
 		found []health.Finding
 		want  []string
 	}{
-		{"descriptors", judgeOpenFileLimit(1024), []string{"warning this host"}},
-		{"many descriptors", judgeOpenFileLimit(leastDescriptors), nil},
-		{"maps", judgeMapCountLimit(8192), []string{"info this host"}},
-		{"the default of Linux", judgeMapCountLimit(65_530), nil},
-		{"swap", judgeSwap(none+"/swapfile file 1 0 -2\n", 60), []string{"info this host"}},
-		{"swap that is not used", judgeSwap(none+"/swapfile file 1 0 -2\n", 1), nil},
-		{"no swap", judgeSwap(none, 60), nil},
-		{"slow syncs", judgeSyncs("/d", slow), []string{"warning /d"}},
-		{"fast syncs", judgeSyncs("/d", fast), nil},
-		{"a directory that cannot be written", checkSync(&machine{dir: "/proc"}), []string{"warning /proc"}},
+		{"descriptors", evaluateOpenFileLimit(1024), []string{"warning this host"}},
+		{"many descriptors", evaluateOpenFileLimit(minOpenFiles), nil},
+		{"maps", evaluateMapCountLimit(8192), []string{"info this host"}},
+		{"the default of Linux", evaluateMapCountLimit(65_530), nil},
+		{"swap", evaluateSwap(none+"/swapfile file 1 0 -2\n", 60), []string{"info this host"}},
+		{"swap that is not used", evaluateSwap(none+"/swapfile file 1 0 -2\n", 1), nil},
+		{"no swap", evaluateSwap(none, 60), nil},
+		{"slow syncs", evaluateFsyncLatencies("/d", slow), []string{"warning /d"}},
+		{"fast syncs", evaluateFsyncLatencies("/d", fast), nil},
+		{"a directory that cannot be written", checkSync(&localEnv{dir: "/proc"}), []string{"warning /proc"}},
 	} {
-		demandFindings(t, c.name, c.found, c.want...)
+		wantFindings(t, c.name, c.found, c.want...)
 	}
 }
 
-func demandFindings(t *testing.T, name string, found []health.Finding, want ...string) {
+func wantFindings(t *testing.T, name string, found []health.Finding, want ...string) {
 	t.Helper()
 	var got []string
 	for _, f := range found {

@@ -14,19 +14,19 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// leastDescriptors and leastMaps are the numbers of file descriptors and memory maps that a broker
+// minOpenFiles and minMapCount are the numbers of file descriptors and memory maps that a broker
 // with thousands of partitions needs.
 const (
-	leastDescriptors = 100_000
-	leastMaps        = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
+	minOpenFiles = 100_000
+	minMapCount  = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
 )
 
-func checkDescriptors(*machine) []health.Finding {
-	return judgeOpenFileLimit(vfs.DescriptorLimit())
+func checkDescriptors(*localEnv) []health.Finding {
+	return evaluateOpenFileLimit(vfs.DescriptorLimit())
 }
 
-func judgeOpenFileLimit(most uint64) []health.Finding {
-	if most >= leastDescriptors {
+func evaluateOpenFileLimit(most uint64) []health.Finding {
+	if most >= minOpenFiles {
 		return nil
 	}
 	return []health.Finding{
@@ -46,16 +46,16 @@ func readNumber(path string) (int64, error) {
 	return strconv.ParseInt(strings.TrimSpace(string(b)), 10, 64)
 }
 
-func checkMapCount(*machine) []health.Finding {
+func checkMapCount(*localEnv) []health.Finding {
 	n, err := readNumber("/proc/sys/vm/max_map_count")
 	if err != nil {
 		return notChecked("the limit on mappings", err)
 	}
-	return judgeMapCountLimit(n)
+	return evaluateMapCountLimit(n)
 }
 
-func judgeMapCountLimit(n int64) []health.Finding {
-	if n >= leastMaps {
+func evaluateMapCountLimit(n int64) []health.Finding {
+	if n >= minMapCount {
 		return nil
 	}
 	return []health.Finding{
@@ -63,23 +63,23 @@ func judgeMapCountLimit(n int64) []health.Finding {
 			Severity: health.Info, Subject: "this host",
 			Evidence: fmt.Sprintf("vm.max_map_count is %d, which may be too low: a broker uses up to 10,000 memory "+
 				"mappings for its log indexes alone", n),
-			Fix: fmt.Sprintf("sysctl -w vm.max_map_count=%d", leastMaps),
+			Fix: fmt.Sprintf("sysctl -w vm.max_map_count=%d", minMapCount),
 		},
 	}
 }
 
-func checkSwap(*machine) []health.Finding {
+func checkSwap(*localEnv) []health.Finding {
 	b, err := os.ReadFile("/proc/swaps")
 	swappiness, err2 := readNumber("/proc/sys/vm/swappiness")
 	if err := errors.Join(err, err2); err != nil {
 		return notChecked("swap", err)
 	}
-	return judgeSwap(string(b), swappiness)
+	return evaluateSwap(string(b), swappiness)
 }
 
-// judgeSwap returns findings about swap, given the text of /proc/swaps and vm.swappiness. The
+// evaluateSwap returns findings about swap, given the text of /proc/swaps and vm.swappiness. The
 // text's first line has the headings.
-func judgeSwap(swaps string, swappiness int64) []health.Finding {
+func evaluateSwap(swaps string, swappiness int64) []health.Finding {
 	if strings.Count(strings.TrimSpace(swaps), "\n") == 0 || swappiness <= 10 {
 		return nil
 	}
@@ -113,7 +113,7 @@ func mountOf(mounts, path string) (mount, bool) {
 	return best, found
 }
 
-func checkFileSystem(x *machine) []health.Finding {
+func checkFileSystem(x *localEnv) []health.Finding {
 	b, err := os.ReadFile("/proc/self/mounts")
 	path, err2 := filepath.Abs(x.dir)
 	if err := errors.Join(err, err2); err != nil {
@@ -126,10 +126,10 @@ func checkFileSystem(x *machine) []health.Finding {
 	if !ok {
 		return nil
 	}
-	return judgeMount(x.dir, m)
+	return evaluateMount(x.dir, m)
 }
 
-func judgeMount(dir string, m mount) []health.Finding {
+func evaluateMount(dir string, m mount) []health.Finding {
 	options := strings.Split(m.options, ",")
 	switch {
 	case m.kind == "tmpfs" || m.kind == "ramfs":
@@ -162,17 +162,17 @@ func judgeMount(dir string, m mount) []health.Finding {
 // slowSync is the p99 fsync latency that noticeably delays acknowledgements.
 const slowSync = 50 * time.Millisecond
 
-func checkSync(x *machine) []health.Finding {
+func checkSync(x *localEnv) []health.Finding {
 	took, err := measureFsyncs(x.dir, 50)
 	if err != nil {
 		return []health.Finding{{Severity: health.Warning, Subject: x.dir, Evidence: err.Error(), Fix: "run kctl " +
 			"doctor as the user that runs the broker"}}
 	}
-	return judgeSyncs(x.dir, took)
+	return evaluateFsyncLatencies(x.dir, took)
 }
 
-// judgeSyncs evaluates sorted fsync latencies.
-func judgeSyncs(dir string, took []time.Duration) []health.Finding {
+// evaluateFsyncLatencies evaluates sorted fsync latencies.
+func evaluateFsyncLatencies(dir string, took []time.Duration) []health.Finding {
 	p99 := took[len(took)*99/100]
 	if p99 < slowSync {
 		return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-func checkReachable(x *machine) (out []health.Finding) {
+func checkReachable(x *localEnv) (out []health.Finding) {
 	for _, b := range x.brokers {
 		addr := net.JoinHostPort(b.Host, fmt.Sprint(b.Port))
 		d := net.Dialer{Timeout: 2 * time.Second}
@@ -38,7 +38,7 @@ func checkReachable(x *machine) (out []health.Finding) {
 // checkLoopback finds brokers that only this machine can reach. It goes by the address that a
 // broker has bound. A name that resolves to loopback here proves nothing: Debian writes
 // "127.0.1.1 NAME" into /etc/hosts, and other machines resolve the name otherwise.
-func checkLoopback(x *machine) (out []health.Finding) {
+func checkLoopback(x *localEnv) (out []health.Finding) {
 	reachable := false // some broker is, from other machines
 	var certain []int  // indexes of out
 	for _, b := range x.brokers {
@@ -73,7 +73,7 @@ func checkLoopback(x *machine) (out []health.Finding) {
 	return out
 }
 
-func (x *machine) resolvesToLoopback(host string) bool {
+func (x *localEnv) resolvesToLoopback(host string) bool {
 	addrs, _ := x.lookup(x.ctx, "ip", host) // checkReachable reports a name that does not resolve
 	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !a.IsLoopback() })
 }
@@ -88,8 +88,8 @@ const maxSkew = 500 * time.Millisecond
 
 // checkClockSkew compares the local clock with that of the metadata log's leader. In
 // DescribeQuorum, the leader reports its current time as its own last caught-up time.
-func checkClockSkew(x *machine) (out []health.Finding) {
-	if f, ok := unsynchronised(); ok && x.dir != "" {
+func checkClockSkew(x *localEnv) (out []health.Finding) {
+	if f, ok := unsynchronisedClockFinding(); ok && x.dir != "" {
 		out = append(out, f)
 	}
 	if x.outage {

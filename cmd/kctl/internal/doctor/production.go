@@ -3,8 +3,8 @@ package doctor
 import "github.com/karstlog/karst/ops/health"
 
 // uncheckableItems names what doctor cannot see of the checklist for production. Unlike
-// health.NotChecked, these are there at every run, so they fail nothing.
-func uncheckableItems(x *machine) (out []health.Finding) {
+// health.NotCheckedID, these are there at every run, so they fail nothing.
+func uncheckableItems(x *localEnv) (out []health.Finding) {
 	add := func(item, unseen, fix string) {
 		out = append(out, health.Finding{
 			Severity: health.Info, Subject: item, Evidence: "doctor cannot check " + unseen, Fix: fix,

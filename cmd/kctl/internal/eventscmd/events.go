@@ -21,7 +21,7 @@ import (
 
 // Command returns `kctl events`.
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "events",
 		Usage: "show the cluster's event history: findings, changes, broker startups and shutdowns",
 		Description: cmdline.Describe("Prints the cluster's event history, oldest first: findings (problems that the "+
@@ -34,12 +34,12 @@ func Command(s *ui.Session) *cli.Command {
 			"kctl events",
 			"kctl events --since 7d --until 1d",
 			"kctl events --since 2h -o jsonl"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "since", Value: "24h", Usage: "show events since `TIME`, which is either a date or " +
 				"an age such as 2h (default: 24h)"},
 			&cli.StringFlag{Name: "until", Usage: "show only events before `TIME`"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns(), list),
+		Action: output.ListAction(s, columns(), list),
 	})
 }
 
@@ -50,10 +50,10 @@ type row struct {
 }
 
 func list(s *ui.Session, c *cli.Context) ([]row, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
-	since, until, err := spanOf(c, s.Now())
+	since, until, err := parseTimeRange(c, s.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -71,9 +71,9 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 		return nil, err
 	}
 	var rows []row
-	for _, n := range health.GapNotes(history.Gaps) {
+	for _, n := range health.HistoryGapNotes(history.Gaps) {
 		if n.Expected {
-			s.Say("%s", n.Text)
+			s.Info("%s", n.Text)
 			continue
 		}
 		s.Warn("%s", n.Text)
@@ -82,7 +82,7 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 		})
 	}
 	if p.Format == "table" {
-		return folded(history.Events), nil
+		return groupedRows(history.Events), nil
 	}
 	for _, e := range slices.Backward(history.Events) {
 		rows = append(rows, row{Event: e})
@@ -90,8 +90,8 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 	return rows, nil
 }
 
-func folded(events []private.Event) (rows []row) {
-	for _, in := range slices.Backward(health.FoldEvents(events)) {
+func groupedRows(events []private.Event) (rows []row) {
+	for _, in := range slices.Backward(health.MergeEvents(events)) {
 		rows = append(rows, row{Event: in.Event})
 		for _, e := range slices.Backward(in.Effects) {
 			rows = append(rows, row{e, true})
@@ -100,9 +100,9 @@ func folded(events []private.Event) (rows []row) {
 	return rows
 }
 
-func spanOf(c *cli.Context, now time.Time) (since, until time.Time, err error) {
-	if since, err = timeOf(c, "since", now); err == nil && c.IsSet("until") {
-		until, err = timeOf(c, "until", now)
+func parseTimeRange(c *cli.Context, now time.Time) (since, until time.Time, err error) {
+	if since, err = parseTimeFlag(c, "since", now); err == nil && c.IsSet("until") {
+		until, err = parseTimeFlag(c, "until", now)
 	}
 	switch {
 	case err != nil:
@@ -114,7 +114,7 @@ func spanOf(c *cli.Context, now time.Time) (since, until time.Time, err error) {
 	return since, until, err
 }
 
-func timeOf(c *cli.Context, flag string, now time.Time) (time.Time, error) {
+func parseTimeFlag(c *cli.Context, flag string, now time.Time) (time.Time, error) {
 	text := strings.TrimPrefix(strings.TrimSpace(c.String(flag)), "@")
 	if age, err := timetext.Duration(text); err == nil && strings.Trim(text, "+0123456789") != "" {
 		return now.Add(-age.Abs()), nil
@@ -135,14 +135,14 @@ func (r row) line() string {
 	if r.effect {
 		text = "- " + text
 	}
-	if who := health.OrderedBy(r.Event); who != "" {
+	if who := health.RequestedBy(r.Event); who != "" {
 		text += " (by " + who + ")"
 	}
 	return text
 }
 
 func (r row) label() string {
-	if r.Kind == private.EventBegan {
+	if r.Kind == private.EventFindingBegan {
 		return r.Severity
 	}
 	return string(r.Kind)
@@ -155,8 +155,8 @@ func timestamp(t time.Time) string {
 	return humanize.Timestamp(t.UnixMilli())
 }
 
-// detail is a key that tables leave out. It is null where it does not apply.
-func detail(key, doc string, text func(row) string) output.Column[row] {
+// detailColumn is a key that tables leave out. It is null where it does not apply.
+func detailColumn(key, doc string, text func(row) string) output.Column[row] {
 	return output.Column[row]{Key: key, Head: "-", Doc: doc, Value: func(r row) any {
 		if text(r) == "" {
 			return nil
@@ -167,7 +167,7 @@ func detail(key, doc string, text func(row) string) output.Column[row] {
 
 func columns() []output.Column[row] {
 	return []output.Column[row]{
-		detail("id", "event id; the events for the start and end of a finding share the same id",
+		detailColumn("id", "event id; the events for the start and end of a finding share the same id",
 			func(r row) string { return r.ID }),
 		{
 			Key: "time", Doc: "when the event occurred, according to the clock of the broker that recorded it",
@@ -183,22 +183,22 @@ func columns() []output.Column[row] {
 			Key: "broker", Wide: true, Right: true, Doc: "the broker that recorded the event; -1 for a gap",
 			Value: func(r row) any { return r.Broker },
 		},
-		detail("name", "the id of a finding, or a name such as topic-deleted", func(r row) string { return r.Name }),
-		detail("severity", "critical, warning or info", func(r row) string { return r.Severity }),
-		detail("subject", "the resource that the event concerns", func(r row) string { return r.Subject }),
+		detailColumn("name", "the id of a finding, or a name such as topic-deleted", func(r row) string { return r.Name }),
+		detailColumn("severity", "critical, warning or info", func(r row) string { return r.Severity }),
+		detailColumn("subject", "the resource that the event concerns", func(r row) string { return r.Subject }),
 		{
 			Key: "text", Head: "EVENT", Doc: "description of the event, or the evidence for a finding",
 			Value: func(r row) any { return r.Text }, Text: row.line,
 		},
-		detail("topic", "the affected topic", func(r row) string { return r.Topic }),
-		detail("group", "the affected group", func(r row) string { return r.Group }),
-		detail("mirror", "the affected mirror", func(r row) string { return r.Mirror }),
-		detail("cause", "the underlying cause of a finding", func(r row) string { return r.Cause }),
-		detail("fix", "the fix that the finding suggested at the time", func(r row) string { return r.Fix }),
-		detail("since", "for a finding that ended, when it began", func(r row) string { return timestamp(r.Since) }),
-		detail("user", "the principal that requested the change", func(r row) string { return r.User }),
-		detail("address", "the IP address that the change was requested from", func(r row) string { return r.Address }),
-		detail("client_id", "the client id that requested the change", func(r row) string { return r.ClientID }),
+		detailColumn("topic", "the affected topic", func(r row) string { return r.Topic }),
+		detailColumn("group", "the affected group", func(r row) string { return r.Group }),
+		detailColumn("mirror", "the affected mirror", func(r row) string { return r.Mirror }),
+		detailColumn("cause", "the underlying cause of a finding", func(r row) string { return r.Cause }),
+		detailColumn("fix", "the fix that the finding suggested at the time", func(r row) string { return r.Fix }),
+		detailColumn("since", "for a finding that ended, when it began", func(r row) string { return timestamp(r.Since) }),
+		detailColumn("user", "the principal that requested the change", func(r row) string { return r.User }),
+		detailColumn("address", "the IP address that the change was requested from", func(r row) string { return r.Address }),
+		detailColumn("client_id", "the client id that requested the change", func(r row) string { return r.ClientID }),
 		{
 			Key: "outcome_unknown", Head: "-", Doc: "whether the request timed out, in which case the change may or " +
 				"may not have been made",

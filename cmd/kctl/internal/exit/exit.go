@@ -36,8 +36,8 @@ type Error struct {
 	Text   string
 	Advice string
 	Err    error
-	// Verdict marks the result of `kctl check`, whose status 2 means critical, and not Usage.
-	Verdict bool
+	// CheckResult marks the result of `kctl check`, whose status 2 means critical, and not Usage.
+	CheckResult bool
 	// Printed means that the error is already on stdout, so only its advice goes to stderr.
 	Printed bool
 }
@@ -72,7 +72,7 @@ func Classify(err error) (status int, advice string) {
 		advice = a
 	}
 	f, ok := errors.AsType[*Error](err)
-	if status == Usage && advice == "" && (!ok || !f.Verdict) {
+	if status == Usage && advice == "" && (!ok || !f.CheckResult) {
 		advice = "add --help to see the flags and examples"
 	}
 	return status, advice
@@ -85,7 +85,7 @@ func ownStatus(err error) (status int, advice string) {
 		return f.Status, f.Advice
 	case *fault.Error:
 		return kindStatuses[f.Kind], f.Advice
-	case *fault.Several:
+	case *fault.MultiError:
 		return Classify(f.First())
 	}
 	return 0, ""
@@ -104,8 +104,8 @@ func unwrapFirst(err error) error {
 	return errors.Unwrap(err)
 }
 
-// StartVoters is the advice for a cluster without a controller.
-const StartVoters = "run `kctl cluster health` to see which brokers to start; a majority of the voters must be running"
+// NoControllerAdvice is the advice for a cluster without a controller.
+const NoControllerAdvice = "run `kctl cluster health` to see which brokers to start; a majority of the voters must be running"
 
 func ClassifyCause(err error) (status int, advice string) {
 	var k *kerr.Error
@@ -122,8 +122,8 @@ func ClassifyCause(err error) (status int, advice string) {
 		return Denied, ""
 	case fault.IsTooLong(err):
 		return Usage, ""
-	case fault.LacksController(err):
-		return Timeout, StartVoters
+	case fault.IsNoController(err):
+		return Timeout, NoControllerAdvice
 	case errors.Is(err, context.Canceled):
 		return Interrupted, ""
 	case errors.Is(err, context.DeadlineExceeded):
@@ -232,14 +232,14 @@ func Outcome(err error, success string) string {
 	return success
 }
 
-// Changes is the status of a dry run that found something to do, with --detailed-exitcode.
-const Changes = 11
+// ChangesPending is the status of a dry run that found something to do, with --detailed-exitcode.
+const ChangesPending = 11
 
-// ErrorsNamed finds Kafka's errors by name or number. If no words are given, it returns all errors.
-func ErrorsNamed(words []string) []*kerr.Error {
+// LookupErrors finds Kafka's errors by name or number. If no words are given, it returns all errors.
+func LookupErrors(words []string) []*kerr.Error {
 	var found []*kerr.Error
 	for code := int16(-1); code < LastErrorCode; code++ {
-		if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code && (len(words) == 0 || wantsError(words, e)) {
+		if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code && (len(words) == 0 || matchesError(words, e)) {
 			found = append(found, e)
 		}
 	}
@@ -250,7 +250,7 @@ func ErrorsNamed(words []string) []*kerr.Error {
 // numbers.
 const LastErrorCode = 200
 
-func wantsError(words []string, e *kerr.Error) bool {
+func matchesError(words []string, e *kerr.Error) bool {
 	for _, w := range words {
 		if n, err := strconv.ParseInt(w, 10, 16); err == nil && int16(n) == e.Code || strings.EqualFold(w, e.Message) {
 			return true
@@ -277,7 +277,7 @@ func Statuses() []struct {
 		{Timeout, "timed out, or the cluster is unreachable"},
 		{Precondition, "a precondition is not met"},
 		{Unhealthy, "a check found a problem"},
-		{Changes, "a dry run with --detailed-exitcode found changes to make"},
+		{ChangesPending, "a dry run with --detailed-exitcode found changes to make"},
 		{Interrupted, "interrupted"},
 	}
 }

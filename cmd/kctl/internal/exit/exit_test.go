@@ -19,12 +19,12 @@ func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
 		advice string
 	}{
 		{fault.Invalidf("no"), Usage, "--help"},
-		{About("topic t", missing), NotFound, "look"},
+		{Wrap("topic t", missing), NotFound, "look"},
 		{&fault.Error{Kind: fault.Conflict}, Conflict, ""},
 		{&fault.Error{Kind: fault.Timeout}, Timeout, ""},
 		{&fault.Error{Kind: fault.Precondition, Err: kerr.UnknownMemberID}, Precondition, ""},
-		{About("all", AllOf(nil, missing, kerr.TopicAlreadyExists)), NotFound, "look"},
-		{AllOf(kerr.TopicAlreadyExists, missing), Conflict, "--if-not-exists"},
+		{Wrap("all", Join(nil, missing, kerr.TopicAlreadyExists)), NotFound, "look"},
+		{Join(kerr.TopicAlreadyExists, missing), Conflict, "--if-not-exists"},
 		{&net.OpError{Op: "listen", Err: syscall.EADDRNOTAVAIL}, Timeout, "configuration of another host"},
 		{&net.OpError{Op: "dial", Err: syscall.EADDRNOTAVAIL}, Timeout, "check -b"},
 	} {
@@ -35,8 +35,8 @@ func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
 }
 
 func TestOperationsAndCommandsAgreeOnDenials(t *testing.T) {
-	errs := []error{About("login", &Error{Status: Denied}), &Error{Status: Usage}}
-	for _, k := range ErrorsNamed(nil) {
+	errs := []error{Wrap("login", &Error{Status: Denied}), &Error{Status: Usage}}
+	for _, k := range LookupErrors(nil) {
 		errs = append(errs, k)
 	}
 	for _, err := range errs {

@@ -72,7 +72,7 @@ type dumper struct {
 }
 
 func logDump(s *ui.Session, c *cli.Context) error {
-	if err := cmdline.NeedArgs(c, 1, -1, "file"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "file"); err != nil {
 		return err
 	}
 	d := &dumper{
@@ -108,7 +108,7 @@ func logDump(s *ui.Session, c *cli.Context) error {
 	}
 	for _, f := range files {
 		if err := dump(f); err != nil {
-			return exit.About(f, err)
+			return exit.Wrap(f, err)
 		}
 	}
 	if d.bad > 0 {
@@ -149,17 +149,17 @@ func logFiles(names []string) ([]string, error) {
 }
 
 func (d *dumper) show(e inspect.DumpEntry) error {
-	if e.Batch != nil && e.Bad == nil && e.Batch.LastOffset() < d.from {
+	if e.Batch != nil && e.Err == nil && e.Batch.LastOffset() < d.from {
 		return nil
 	}
-	if e.Bad != nil {
+	if e.Err != nil {
 		d.bad++
 	}
 	o := append(output.Object{}, entryMembers(e)...)
 	if err := d.print(o); err != nil {
 		return err
 	}
-	if e.Batch != nil && e.Bad == nil && d.records {
+	if e.Batch != nil && e.Err == nil && d.records {
 		return d.showRecords(e.Batch)
 	}
 	return nil
@@ -189,14 +189,14 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 	switch {
 	case e.Batch != nil:
 		return batchMembers(e)
-	case e.Bad != nil:
-		return output.Object{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Bad.Error()}}
+	case e.Err != nil:
+		return output.Object{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Err.Error()}}
 	case e.Offset != nil:
 		return output.Object{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
 	case e.Time != nil:
 		return output.Object{
 			{Key: "kind", Value: "timeindex"},
-			{Key: "timestamp", Value: units.FormatMillis(e.Time.Timestamp)},
+			{Key: "timestamp", Value: units.FormatTimestamp(e.Time.Timestamp)},
 			{Key: "offset", Value: e.Time.Offset},
 		}
 	case e.Aborted != nil:
@@ -213,7 +213,7 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 			{Key: "producer_id", Value: p.ID},
 			{Key: "producer_epoch", Value: p.Epoch},
 			{Key: "last_sequence", Value: p.LastSequence},
-			{Key: "last_timestamp", Value: units.FormatMillis(p.LastTimestamp)},
+			{Key: "last_timestamp", Value: units.FormatTimestamp(p.LastTimestamp)},
 			{Key: "coordinator_epoch", Value: p.CoordinatorEpoch},
 			{Key: "txn_first_offset", Value: p.TxnFirst},
 		}
@@ -223,8 +223,8 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 		return output.Object{{Key: "kind", Value: "topic"}, {Key: "topic_id", Value: e.TopicID.TopicID.String()}}
 	}
 	o := output.Object{{Key: "kind", Value: "checkpoint"}}
-	for _, tp := range sortedPartitions(e.Ends) {
-		o = append(o, output.Member{Key: fmt.Sprintf("%s-%d", tp.Topic, tp.Partition), Value: e.Ends[tp]})
+	for _, tp := range sortedPartitions(e.Checkpoint) {
+		o = append(o, output.Field{Key: fmt.Sprintf("%s-%d", tp.Topic, tp.Partition), Value: e.Checkpoint[tp]})
 	}
 	return o
 }
@@ -260,13 +260,13 @@ func batchMembers(e inspect.DumpEntry) output.Object {
 		{Key: "control", Value: b.Control()},
 		{Key: "codec", Value: b.Codec().String()},
 		{Key: "timestamp_type", Value: stamped},
-		{Key: "max_timestamp", Value: units.FormatMillis(b.MaxTimestamp())},
+		{Key: "max_timestamp", Value: units.FormatTimestamp(b.MaxTimestamp())},
 		{Key: "size", Value: b.Size()},
 		{Key: "crc", Value: "ok"},
 	}
-	if e.Bad != nil {
+	if e.Err != nil {
 		o[len(o)-1].Value = "bad"
-		o = append(o, output.Member{Key: "damage", Value: e.Bad.Error()})
+		o = append(o, output.Field{Key: "damage", Value: e.Err.Error()})
 	}
 	return o
 }
@@ -280,11 +280,11 @@ func (d *dumper) showRecords(b batch.Batch) error {
 	}
 	for d.reader.Next() {
 		r, rec := d.reader.Record(), d.record()
-		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatMillis(r.Timestamp),
+		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatTimestamp(r.Timestamp),
 			recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		if d.jsonl {
 			line = recordops.AppendString([]byte(`{"file":`), []byte(d.file))
-			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatMillis(r.Timestamp),
+			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatTimestamp(r.Timestamp),
 				recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		}
 		if _, err := d.s.Out.WriteString(ui.Printable(string(line))); err != nil {

@@ -21,7 +21,7 @@ import (
 
 // export prints those records of a partition's directory that have the wanted outcome, as `kctl
 // produce --input jsonl` reads them. It says on stderr what else the log holds.
-func (d *dumper) export(dir string, want inspect.Outcome) error {
+func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 	if info, err := vfs.OS().Stat(dir); err == nil && !info.IsDir() {
 		return exit.Usagef("specify the partition directory instead of a file, because a transaction may end in another file")
 	}
@@ -29,14 +29,14 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 	if err != nil {
 		return err
 	}
-	tp := cmp.Or(files.PartitionOf(path), files.PartitionAside(path))
-	counts, from, deleted := map[inspect.Outcome]int{}, d.from, false
+	tp := cmp.Or(files.PartitionOf(path), files.PartitionOfSuffixedDir(path))
+	counts, from, deleted := map[inspect.TxnOutcome]int{}, d.from, false
 	if !d.hasFrom { // a segment still holds the records that a trim has deleted
-		if from, err = commitlog.AgreedStartAtRest(vfs.OS(), dir); err != nil {
+		if from, err = commitlog.ReadAgreedStartOffline(vfs.OS(), dir); err != nil {
 			return err
 		}
 	}
-	damage, err := inspect.Outcomes(vfs.OS(), dir, func(b batch.Batch, outcome inspect.Outcome) error {
+	corruption, err := inspect.WalkTxnOutcomes(vfs.OS(), dir, func(b batch.Batch, outcome inspect.TxnOutcome) error {
 		bad := d.reader.Reset(b)
 		for bad == nil && d.reader.Next() {
 			r := d.record()
@@ -62,7 +62,7 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range damage {
+	for _, r := range corruption {
 		d.bad++
 		omitted := fmt.Sprintf("at most %s (offsets %d to %d)", humanize.Count(r.To-r.From, "record"), r.From, r.To-1)
 		if r.To == r.From {
@@ -70,10 +70,10 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 		}
 		d.s.Warn("skipped corrupt data in %s; the output omits %s", filepath.Join(dir, r.File), omitted)
 	}
-	d.s.Say("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.Committed], "committed record"),
+	d.s.Info("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.Committed], "committed record"),
 		counts[inspect.Aborted], counts[inspect.Undecided])
 	if deleted {
-		d.s.Say("records before offset %d (the log start offset) are omitted because they have been deleted; some "+
+		d.s.Info("records before offset %d (the log start offset) are omitted because they have been deleted; some "+
 			"are still on disk, and you can print them with --from 0", from)
 	}
 	if want != inspect.Undecided && counts[inspect.Undecided] > 0 {

@@ -44,7 +44,7 @@ type problemJSON struct {
 	Repairable bool   `json:"repairable"`
 }
 
-func verdictColumns() []output.Column[verifyResult] {
+func verifyColumns() []output.Column[verifyResult] {
 	return []output.Column[verifyResult]{
 		{Key: "directory", Doc: "the partition's directory", Value: func(v verifyResult) any { return v.dir }},
 		{
@@ -72,7 +72,7 @@ func verdictColumns() []output.Column[verifyResult] {
 			Value: func(v verifyResult) any {
 				out := []problemJSON{}
 				for _, p := range v.report.Problems {
-					out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Cache})
+					out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Rebuildable})
 				}
 				return out
 			}, Text: func(v verifyResult) string { return fmt.Sprint(len(v.report.Problems)) },
@@ -81,7 +81,7 @@ func verdictColumns() []output.Column[verifyResult] {
 }
 
 func storageVerifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "verify",
 		Usage:     "read every file and report corruption, without changing anything",
 		ArgsUsage: "[DIRECTORY...]",
@@ -94,12 +94,12 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 			"kctl storage verify --data karst-data",
 			"kctl storage verify --deep -o json /var/lib/kafka",
 			"kctl storage verify karst-data/log/orders-0"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to check; repeatable (default: karst-data)"},
 			&cli.BoolFlag{Name: "deep", Usage: "also decompress every batch and read its records"},
 			&cli.BoolFlag{Name: "strict", Usage: "also exit with 10 for problems in files that the broker rebuilds at startup"},
 		}, output.Flags()),
-		Action: output.Listing(s, verdictColumns(), storageVerify),
+		Action: output.ListAction(s, verifyColumns(), storageVerify),
 	})
 }
 
@@ -108,52 +108,52 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	pending, ofJournals, err := pendingJournals(c, dirs)
+	pending, journalCorruption, err := pendingJournals(c, dirs)
 	if err != nil {
 		return nil, err
 	}
-	sayJournalsPending(s, pending)
-	say := func(kind ui.Painted, place string, pos int64, reason string) {
+	notePendingJournals(s, pending)
+	printProblem := func(kind ui.ColouredText, place string, pos int64, reason string) {
 		if pos >= 0 {
 			place += fmt.Sprintf(" at %d", pos)
 		}
-		s.Say("%s %s: %s", kind, place, reason)
+		s.Info("%s %s: %s", kind, place, reason)
 	}
-	for _, d := range ofJournals {
-		say(s.Paint("31", "damaged:"), filepath.Join(d.dir, d.File), d.Pos, d.Reason)
+	for _, d := range journalCorruption {
+		printProblem(s.Colourise("31", "damaged:"), filepath.Join(d.dir, d.File), d.Pos, d.Reason)
 	}
 	states := dirStates{}
 	var out []verifyResult
-	damaged, repairable := len(ofJournals), 0
+	corrupt, repairable := len(journalCorruption), 0
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
 			return out, c.Context.Err()
 		}
 		report, err := states.verify(dir, c.Bool("deep"))
 		if err != nil {
-			return out, exit.About(dir, err)
+			return out, exit.Wrap(dir, err)
 		}
 		out = append(out, verifyResult{dir, report})
 		for _, p := range report.Problems {
-			kind := s.Paint("31", "damaged:")
-			if p.Cache {
-				kind = s.Paint("33", "rebuilt at the next startup:")
+			kind := s.Colourise("31", "damaged:")
+			if p.Rebuildable {
+				kind = s.Colourise("33", "rebuilt at the next startup:")
 				repairable++
 			} else {
-				damaged++
+				corrupt++
 			}
-			say(kind, filepath.Join(dir, p.File), p.Pos, p.Reason)
+			printProblem(kind, filepath.Join(dir, p.File), p.Pos, p.Reason)
 		}
 	}
-	s.Say("%s, %s, %s to rebuild", humanize.Count(len(out), "partition"), humanize.Count(damaged, "corrupt region"),
+	s.Info("%s, %s, %s to rebuild", humanize.Count(len(out), "partition"), humanize.Count(corrupt, "corrupt region"),
 		humanize.Count(repairable, "file"))
-	if damaged == 0 && repairable+len(pending) > 0 && c.Bool("strict") {
+	if corrupt == 0 && repairable+len(pending) > 0 && c.Bool("strict") {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "verification found problems, but no corrupt records",
 			Advice: "start the broker, which replays the journal and rebuilds the files",
 		}
 	}
-	if damaged > 0 {
+	if corrupt > 0 {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "verification found problems",
 			Advice: "back up the data before you repair it; run `kctl log dump FILE` to inspect a corrupt file, or " +
@@ -205,14 +205,14 @@ func givenDirs(c *cli.Context) []string {
 	return []string{"karst-data"}
 }
 
-var partitionDirName = pattern.Lazy(`^.+-[0-9]+$`)
+var partitionDirName = pattern.New(`^.+-[0-9]+$`)
 
 // partitionDirs finds the partition directories under root, which is a data directory, a log
 // directory or a partition directory. It includes partitions that a log directory lists although
 // their directories are missing.
 func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	parent := filepath.Join(root, "..")
-	if state, err := dirstate.Read(fs, parent); err == nil && state.Records(root) {
+	if state, err := dirstate.Read(fs, parent); err == nil && state.ListsPartition(root) {
 		return []string{root}, nil
 	}
 	entries, err := fs.ReadDir(root)
@@ -225,7 +225,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 		case !e.IsDir() && filepath.Ext(e.Name()) == ".log" && partitionDirName().MatchString(filepath.Base(filepath.Clean(root))):
 			return []string{root}, nil
 		case !e.IsDir() && e.Name() == ".lock":
-			if err := refuseInUse(fs, root); err != nil {
+			if err := checkNotInUse(fs, root); err != nil {
 				return nil, err
 			}
 		case vfs.IsDir(fs, root, e) && partitionDirName().MatchString(e.Name()):
@@ -240,13 +240,13 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	}
 	state, err := dirstate.Read(fs, root)
 	if err != nil {
-		return nil, exit.About(root, err)
+		return nil, exit.Wrap(root, err)
 	}
-	return append(out, state.Missing()...), nil
+	return append(out, state.MissingDirs()...), nil
 }
 
-// refuseInUse fails if a broker is using the directory, because writes in progress would look torn.
-func refuseInUse(fs vfs.FS, root string) error {
+// checkNotInUse fails if a broker is using the directory, because writes in progress would look torn.
+func checkNotInUse(fs vfs.FS, root string) error {
 	lock, err := fs.Lock(filepath.Join(root, ".lock"))
 	if errors.Is(err, vfs.ErrLocked) {
 		return &exit.Error{Status: exit.Precondition, Text: root + " is in use by a running broker", Advice: "stop the broker first"}
@@ -257,8 +257,8 @@ func refuseInUse(fs vfs.FS, root string) error {
 	return lock.Close()
 }
 
-// refuseOnWindows stops the commands that change log files: Windows neither syncs directories nor renames open files.
-func refuseOnWindows(c *cli.Context) error {
+// rejectOnWindows stops the commands that change log files: Windows neither syncs directories nor renames open files.
+func rejectOnWindows(c *cli.Context) error {
 	if runtime.GOOS == "windows" && !c.Bool("dry-run") {
 		return &exit.Error{Status: exit.Usage, Text: "log files cannot be changed on Windows", Advice: "use WSL or the container image"}
 	}

@@ -57,7 +57,7 @@ func importColumns() []output.Column[inspect.ImportedTopic] {
 }
 
 func storageImportCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
@@ -69,7 +69,7 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 			"--config and --set options to both commands.",
 			"kctl storage import --dry-run /var/lib/kafka/data",
 			"kctl storage import --data karst-data /disk1/kafka /disk2/kafka"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "karst-data", Usage: "data `DIRECTORY` to create"},
 			&cli.StringFlag{Name: "config", Usage: "Kafka's server.properties `FILE`"},
 			&cli.StringSliceFlag{Name: "set", Usage: "broker setting as `NAME=VALUE`; repeatable"},
@@ -78,13 +78,13 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "dry-run", Usage: "list the topics and report any warnings and errors, without " +
 				"copying anything"},
 		}, output.Flags()),
-		Before: refuseOnWindows,
-		Action: output.Listing(s, importColumns(), storageImport),
+		Before: rejectOnWindows,
+		Action: output.ListAction(s, importColumns(), storageImport),
 	})
 }
 
 func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "Kafka log directory"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "Kafka log directory"); err != nil {
 		return nil, err
 	}
 	from, to := c.Args().Slice(), filepath.Join(c.String("data"), "log")
@@ -94,7 +94,7 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 		if _, err := os.Stat(dir); err != nil {
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}
 		}
-		if err := refuseInUse(vfs.OS(), dir); err != nil {
+		if err := checkNotInUse(vfs.OS(), dir); err != nil {
 			return nil, err
 		}
 	}
@@ -114,25 +114,25 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	case plan == nil:
 		return nil, err
 	case err == nil && c.Bool("dry-run") && c.IsSet("data"): // without it, people preview `serve --import`
-		return plan.Found.Topics, refuseFilled(to)
+		return plan.Found.Topics, checkEmptyDir(to)
 	case err != nil || c.Bool("dry-run"):
 		return plan.Found.Topics, err
 	}
 	if err := copyLogs(c, plan, from, to); err != nil {
 		return nil, err
 	}
-	s.Say("start the broker with: %s", serveCommandLine(c, to))
+	s.Info("start the broker with: %s", serveCommandLine(c, to))
 	return plan.Found.Topics, nil
 }
 
 // serveCommandLine is the command that imports the copy with the same settings.
 func serveCommandLine(c *cli.Context, logDir string) string {
-	line := "kctl serve --data " + humanize.ShellWord(c.String("data")) + " --import"
+	line := "kctl serve --data " + humanize.ShellQuote(c.String("data")) + " --import"
 	if c.Bool("accept-loss") {
 		line += " --accept-loss"
 	}
 	if c.IsSet("config") {
-		line += " --config " + humanize.ShellWord(c.String("config")) + " --set log.dirs=" + humanize.ShellWord(logDir)
+		line += " --config " + humanize.ShellQuote(c.String("config")) + " --set log.dirs=" + humanize.ShellQuote(logDir)
 	}
 	if c.IsSet("set") {
 		line += ", plus the --set options that you passed to this command" // not repeated: they may hold secrets
@@ -140,8 +140,8 @@ func serveCommandLine(c *cli.Context, logDir string) string {
 	return line
 }
 
-// refuseFilled fails unless the directory for the copy is empty or absent.
-func refuseFilled(to string) error {
+// checkEmptyDir fails unless the directory for the copy is empty or absent.
+func checkEmptyDir(to string) error {
 	old, err := os.ReadDir(to)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -154,7 +154,7 @@ func refuseFilled(to string) error {
 }
 
 func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) error {
-	if err := refuseFilled(to); err != nil {
+	if err := checkEmptyDir(to); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(to, 0o750); err != nil {
@@ -166,7 +166,7 @@ func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) erro
 	}
 	for _, dir := range from {
 		if err := importDir(c, plan, dir, to); err != nil {
-			return exit.About(dir, err)
+			return exit.Wrap(dir, err)
 		}
 	}
 	return done()
@@ -188,7 +188,7 @@ func importDir(c *cli.Context, plan *migrate.Plan, from, to string) error {
 			if source == plan.MetadataDir {
 				err = copyDir(c, source, target, 0o700) // it holds password hashes
 			}
-		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.Imports(tp):
+		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.Includes(tp):
 			if err = copyDir(c, source, target, 0o750); err == nil {
 				err = plan.PrepareLog(target)
 			}

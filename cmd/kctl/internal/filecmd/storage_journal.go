@@ -18,7 +18,7 @@ import (
 // pendingJournals returns the log directories that have a journal to replay, and the damage in
 // those journals. It looks where the partitions are, and also where the last one may have been
 // deleted.
-func pendingJournals(c *cli.Context, partitions []string) (roots []string, damage []repairedRange, err error) {
+func pendingJournals(c *cli.Context, partitions []string) (roots []string, corruption []repairedRange, err error) {
 	var all []string
 	for _, dir := range partitions {
 		all = append(all, filepath.Join(dir, ".."))
@@ -34,29 +34,29 @@ func pendingJournals(c *cli.Context, partitions []string) (roots []string, damag
 	for _, root := range slices.Compact(all) {
 		pending, err := journal.Read(vfs.OS(), root)
 		if err != nil {
-			return nil, nil, exit.About(root, err)
+			return nil, nil, exit.Wrap(root, err)
 		}
 		if pending == nil {
 			continue
 		}
-		if err := refuseInUse(vfs.OS(), root); err != nil {
+		if err := checkNotInUse(vfs.OS(), root); err != nil {
 			return nil, nil, err
 		}
 		roots = append(roots, root)
-		for _, d := range pending.Damage {
-			damage = append(damage, repairedRange{
+		for _, d := range pending.Corruptions {
+			corruption = append(corruption, repairedRange{
 				dir:  root,
 				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason,
 			})
 		}
 	}
-	return roots, damage, nil
+	return roots, corruption, nil
 }
 
-// sayJournalsPending tells that the segments, which the command reads, may not have all records.
-func sayJournalsPending(s *ui.Session, roots []string) {
+// notePendingJournals tells that the segments, which the command reads, may not have all records.
+func notePendingJournals(s *ui.Session, roots []string) {
 	for _, root := range roots {
-		s.Say("%s has a journal (write-ahead log) that has not been replayed, so its partitions may be missing "+
+		s.Info("%s has a journal (write-ahead log) that has not been replayed, so its partitions may be missing "+
 			"recent records; start the broker or run `kctl storage repair` to replay the journal", root)
 	}
 }
@@ -64,26 +64,26 @@ func sayJournalsPending(s *ui.Session, roots []string) {
 // repairJournals replays the journals that a crash has left, and returns their damage. That loses
 // nothing, so it asks only if there is damage. A dry run replays nothing.
 func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repairedRange, error) {
-	roots, damage, err := pendingJournals(c, partitions)
+	roots, corruption, err := pendingJournals(c, partitions)
 	if err != nil || c.Bool("dry-run") {
-		sayJournalsPending(s, roots)
-		return damage, err
+		notePendingJournals(s, roots)
+		return corruption, err
 	}
-	if len(damage) > 0 {
-		if err := s.Confirm(c, lossesOf(damage), ops.Change{Word: "repair"}); err != nil {
+	if len(corruption) > 0 {
+		if err := s.Confirm(c, lossesOf(corruption), ops.Change{ApprovalWord: "repair"}); err != nil {
 			return nil, err
 		}
 	}
 	for _, root := range roots {
 		if err := inspect.ReplayJournal(vfs.OS(), root); err != nil {
-			return damage, exit.About(root, err)
+			return corruption, exit.Wrap(root, err)
 		}
-		if slices.ContainsFunc(damage, func(d repairedRange) bool { return d.dir == root }) {
+		if slices.ContainsFunc(corruption, func(d repairedRange) bool { return d.dir == root }) {
 			s.Warn("the journal of %s is corrupt; if the broker stopped because of a power loss or an I/O error, "+
 				"partitions that have no other replica may have lost their newest records", root)
 		} else {
-			s.Say("replayed the journal of %s", root)
+			s.Info("replayed the journal of %s", root)
 		}
 	}
-	return damage, nil
+	return corruption, nil
 }

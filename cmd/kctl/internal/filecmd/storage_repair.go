@@ -23,7 +23,7 @@ import (
 // directory.
 type repairedRange struct {
 	dir string
-	commitlog.DamagedRange
+	commitlog.CorruptRange
 	transactional bool // the log has transactions
 }
 
@@ -50,7 +50,7 @@ func repairColumns() []output.Column[repairedRange] {
 }
 
 func storageRepairCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "repair",
 		Usage:     "discard corrupt records from logs that have no other replica",
 		ArgsUsage: "[DIRECTORY...]",
@@ -63,12 +63,12 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 			"The original corrupt files are kept next to the repaired files, with the suffix .damaged.",
 			"kctl storage repair --dry-run --data karst-data",
 			"kctl storage repair --yes karst-data/log/orders-0"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to repair; repeatable (default: karst-data)"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be discarded, without changing anything"},
 		}, output.Flags()),
-		Before: refuseOnWindows,
-		Action: output.Listing(s, repairColumns(), storageRepair),
+		Before: rejectOnWindows,
+		Action: output.ListAction(s, repairColumns(), storageRepair),
 	})
 }
 
@@ -77,9 +77,9 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 	if err != nil {
 		return nil, err
 	}
-	ofJournals, err := repairJournals(s, c, dirs)
+	journalCorruption, err := repairJournals(s, c, dirs)
 	if err != nil {
-		return ofJournals, err
+		return journalCorruption, err
 	}
 	found, err := repairAll(c, dirs, true)
 	if slices.ContainsFunc(found, func(r repairedRange) bool { return r.transactional }) {
@@ -87,17 +87,17 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 			"marker from the same producer determines whether the transaction is committed or aborted")
 	}
 	if err == nil && len(found) > 0 && !c.Bool("dry-run") {
-		if err := s.Confirm(c, lossesOf(found), ops.Change{Word: "repair"}); err != nil {
-			return ofJournals, err
+		if err := s.Confirm(c, lossesOf(found), ops.Change{ApprovalWord: "repair"}); err != nil {
+			return journalCorruption, err
 		}
 		found, err = repairAll(c, dirs, false)
 	}
-	found = append(ofJournals, found...)
+	found = append(journalCorruption, found...)
 	places := humanize.Count(len(found), "corrupt region")
 	if len(found) > 0 && !c.Bool("dry-run") && err == nil {
 		places += " discarded"
 	}
-	s.Say("%s in %s", places, humanize.Count(len(dirs), "partition"))
+	s.Info("%s in %s", places, humanize.Count(len(dirs), "partition"))
 	return found, err
 }
 
@@ -123,12 +123,12 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, erro
 		}
 		report, err := states.verify(dir, false)
 		if err != nil {
-			return out, exit.About(dir, err)
-		} else if !report.Damaged() {
+			return out, exit.Wrap(dir, err)
+		} else if !report.Corrupt() {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(dir, "..", ".lock")); err == nil && !check {
-			if err := refuseInUse(vfs.OS(), filepath.Join(dir, "..")); err != nil {
+			if err := checkNotInUse(vfs.OS(), filepath.Join(dir, "..")); err != nil {
 				return out, err
 			}
 		}
@@ -137,7 +137,7 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, erro
 			out = append(out, repairedRange{dir, r, report.Transactional})
 		}
 		if err != nil {
-			return out, exit.About(dir, err)
+			return out, exit.Wrap(dir, err)
 		}
 	}
 	return out, nil

@@ -49,7 +49,7 @@ func groupChangeColumns(partitions bool) []output.Column[groupChange] {
 }
 
 func groupDeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete groups and their offsets",
 		ArgsUsage: "GROUP...",
@@ -58,15 +58,15 @@ func groupDeleteCommand(s *ui.Session) *cli.Command {
 			"kctl group delete billing",
 			"kctl group delete billing --dry-run",
 			"kctl group delete billing --if-exists --yes"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a group does not exist"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, groupChangeColumns(false), groupDelete),
+		Action: output.ListAction(s, groupChangeColumns(false), groupDelete),
 	})
 }
 
 func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 		return nil, err
 	}
 	l, _, closeClient, err := open(s, c)
@@ -94,7 +94,7 @@ func withStatus(rows []groupChange, status string) []groupChange {
 }
 
 func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "delete-offsets",
 		Usage:     "delete a group's committed offsets for specific topics",
 		ArgsUsage: "GROUP",
@@ -103,16 +103,16 @@ func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
 			"confirmation; use --yes in scripts.",
 			"kctl group delete-offsets billing --topic orders",
 			"kctl group delete-offsets billing --topic orders:0,1 --yes"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:P,P]`: topic or partitions whose offsets to delete; " +
 				"repeatable"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, groupChangeColumns(true), groupDeleteOffsets),
+		Action: output.ListAction(s, groupChangeColumns(true), groupDeleteOffsets),
 	})
 }
 
 func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return nil, err
 	}
 	only, err := admin.ParseTopicPartitions(c.StringSlice("topic"))
@@ -154,22 +154,22 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 			s.Warn("group %s has no matching committed offsets for topic %s", group, topic)
 		}
 	}
-	var refused []error
+	var rejections []error
 	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(group + ": the committed offsets for " + humanize.Count(len(out), "partition") +
-			" will be deleted"), Word: group,
+		Losses: ops.KnownLosses(group + ": the committed offsets for " + humanize.Count(len(out), "partition") +
+			" will be deleted"), ApprovalWord: group,
 		Apply: func(ctx context.Context) error {
 			resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
 			for i, row := range out {
 				own, ok := resp.Lookup(row.topic, *row.partition)
-				own = exit.About(fmt.Sprint(row.topic, "-", *row.partition), exit.ItemError(ok, own, nil))
-				out[i].status, refused = exit.Outcome(own, ""), append(refused, own)
+				own = exit.Wrap(fmt.Sprint(row.topic, "-", *row.partition), exit.ItemError(ok, own, nil))
+				out[i].status, rejections = exit.Outcome(own, ""), append(rejections, own)
 			}
-			return exit.About("group "+group, err)
+			return exit.Wrap("group "+group, err)
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	return withStatus(out, status), exit.About("group "+group, exit.AllOf(refused...))
+	return withStatus(out, status), exit.Wrap("group "+group, exit.Join(rejections...))
 }

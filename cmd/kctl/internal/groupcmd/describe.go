@@ -30,16 +30,16 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 				"leader_epoch and metadata of the commit, committed_at (null if the broker does not report the " +
 				"commit time), start, end, lag, time_lag_seconds (age of the next record to read), and member_id, " +
 				"client_id and host of the assigned member; for a share group also waiting, given_up and window_full",
-			Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Partitions) },
+			Value: func(g groupops.ConsumerGroup) any { return output.EmptyIfNil(g.Partitions) },
 		},
 		output.Column[groupops.ConsumerGroup]{
 			Key: "rebalances",
 			Doc: "recent rebalances, oldest first: generation, cause, member_id, reason (reported by the client, " +
 				"KIP-800), started_ms, took_ms, members, removed; empty if the coordinator does not report them",
-			Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Rebalances) },
+			Value: func(g groupops.ConsumerGroup) any { return output.EmptyIfNil(g.Rebalances) },
 		},
 		output.Column[groupops.ConsumerGroup]{
-			Key: "member_details", Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Members) },
+			Key: "member_details", Value: func(g groupops.ConsumerGroup) any { return output.EmptyIfNil(g.Members) },
 			Doc: "each member: member_id, instance_id, client_id, host, assignment and target_assignment (partitions by topic), protocol, epoch, " +
 				"streams (process_id, topology_epoch, tasks, target_tasks)",
 		},
@@ -52,10 +52,10 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
 		},
 	)
-	return append(slices.Concat(columns, whyColumns(), queueColumns()), whyMissingColumn(),
+	return append(slices.Concat(columns, diagnosisColumns(), shareGroupColumns()), diagnosisMissingColumn(),
 		output.Column[groupops.ConsumerGroup]{
 			Key: "rebalances_missing", Doc: "why the rebalances are not available; null if they are",
-			Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.RebalancesMissing) },
+			Value: func(g groupops.ConsumerGroup) any { return output.NilIfEmpty(g.RebalancesMissing) },
 		})
 }
 
@@ -84,7 +84,7 @@ func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] 
 		{
 			Key: "time_lag_seconds", Head: "TIME LAG", Right: true,
 			Value: func(p groupops.GroupPartition) any { return p.TimeLag },
-			Text:  func(p groupops.GroupPartition) string { return output.SecondsOrNothing(p.TimeLag) },
+			Text:  func(p groupops.GroupPartition) string { return output.FormatSeconds(p.TimeLag) },
 		},
 		{
 			Key: "start", Wide: true, Right: true, Value: func(p groupops.GroupPartition) any { return p.Start },
@@ -147,7 +147,7 @@ func summary(g *groupops.ConsumerGroup) []string {
 	parts = append(parts, fmt.Sprintf("members %d", len(g.Members)))
 	if lag := g.Lag(); lag != nil {
 		var most int64
-		for _, p := range g.Counted() {
+		for _, p := range g.CountedPartitions() {
 			if p.Lag != nil {
 				most = max(most, *p.Lag)
 			}
@@ -158,14 +158,14 @@ func summary(g *groupops.ConsumerGroup) []string {
 		parts = append(parts, "lag unknown in "+humanize.Count(n, "partition"))
 	}
 	if t := g.TimeLag(); t != nil {
-		parts = append(parts, "time lag "+output.SecondsOrNothing(t))
+		parts = append(parts, "time lag "+output.FormatSeconds(t))
 	}
 	if n := g.Waiting(); n != nil {
 		parts = append(parts, "waiting "+units.FormatCount(*n))
 	}
-	if n := g.GivenUp(); n != nil {
+	if n := g.Discarded(); n != nil {
 		parts = append(parts, "given up "+units.FormatCount(*n))
-		if g.GivenUpAtMost() {
+		if g.DiscardedIsUpperBound() {
 			parts[len(parts)-1] += " at most"
 		}
 	}
@@ -182,7 +182,7 @@ func summary(g *groupops.ConsumerGroup) []string {
 }
 
 func groupDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
@@ -199,7 +199,7 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 			"kctl group describe billing",
 			"kctl group describe billing --members --history",
 			"kctl group describe billing -o json"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "members", Usage: "also list the group's members"},
 			&cli.BoolFlag{Name: "history", Usage: "also list recent rebalances and their causes (Karst brokers only)"},
 		}, output.Flags(), admin.Flags()),
@@ -215,7 +215,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 	if p.Format == "schema" {
 		return output.PrintSchema(p, groupDetailColumns())
 	}
-	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 		return err
 	}
 	l, ctx, closeClient, err := open(s, c)
@@ -223,7 +223,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer closeClient()
-	groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
+	groups, err := groupops.DescribeWithLag(ctx, l.Ops(), c.Args().Slice())
 	if err != nil {
 		return err
 	}
@@ -250,17 +250,17 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 }
 
 func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, members, rates bool) error {
-	for _, sentence := range g.Why {
-		ui.ProseAbout(s, string(sentence.Reason), ui.OneLine(sentence.Text))
+	for _, sentence := range g.Diagnosis {
+		ui.PrintStateText(s, string(sentence.Reason), ui.OneLine(sentence.Text))
 		if sentence.Advice != "" {
 			fmt.Fprintln(s.Out, ui.Wrap("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
 		}
 	}
-	ui.Facts(s, summary(g))
+	ui.PrintItems(s, summary(g))
 	if len(g.Partitions) > 0 {
 		columns := groupPartitionColumns(rates)
 		if g.Kind == groupops.Share {
-			columns = append(columns, queuePartitionColumns()...)
+			columns = append(columns, sharePartitionColumns()...)
 		}
 		if err := output.PrintRows(p, columns, g.Partitions); err != nil {
 			return err
@@ -284,7 +284,7 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 }
 
 func groupWatchCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "watch",
 		Usage:     "continuously show a group's lag and consumption rate",
 		ArgsUsage: "GROUP",
@@ -292,7 +292,7 @@ func groupWatchCommand(s *ui.Session) *cli.Command {
 			"each update replaces the previous one. With -o jsonl, each update is written as one JSON object.",
 			"kctl group watch billing",
 			"kctl group watch billing --every 10s -n 6 -o jsonl"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "every", Usage: "`DURATION`: interval between updates (default: 2s)"},
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` updates (default: run until Ctrl-C)"},
 		}, output.Flags(), admin.Flags()),
@@ -308,7 +308,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	if p.Format == "schema" {
 		return output.PrintSchema(p, groupDetailColumns())
 	}
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return err
 	}
 	every, err := units.ParseDuration(cmp.Or(c.String("every"), "2s"))
@@ -326,7 +326,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	p.Single = true
 	var before *groupops.ConsumerGroup
 	var at time.Time
-	var meter groupops.Meter
+	var meter groupops.LagMeter
 	client := l.Ops()
 	client.Warn = s.WarnOnce
 	for n := 1; ; n++ {
@@ -339,7 +339,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 			return err
 		}
 		g, now := &groups[0], s.Now()
-		g.Compare(before, now.Sub(at))
+		g.SetRates(before, now.Sub(at))
 		if err := printWatchSample(s, p, g); err != nil {
 			return err
 		}
@@ -362,8 +362,8 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 	}
 	if s.OutTTY {
 		fmt.Fprint(s.Out, "\x1b[H\x1b[2J") // home, clear
-		if g.WhyMissing != "" {            // the warning has just been cleared
-			fmt.Fprintln(s.Out, "limited diagnosis:", ui.Printable(g.WhyMissing))
+		if g.DiagnosisMissing != "" {      // the warning has just been cleared
+			fmt.Fprintln(s.Out, "limited diagnosis:", ui.Printable(g.DiagnosisMissing))
 		}
 	}
 	table := *p
@@ -375,7 +375,7 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 }
 
 func groupWaitCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "wait",
 		Usage:     "wait until a group catches up or reaches a given state",
 		ArgsUsage: "GROUP",
@@ -389,19 +389,19 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 			"kctl group wait billing --lag 0 --timeout 5m",
 			"kctl group wait billing --state Stable --members 3",
 			"kctl group wait billing --state Empty"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.Int64Flag{Name: "lag", Usage: "wait until the total lag is at most `N` records (default: 0, if no " +
 				"other condition is specified)"},
 			&cli.StringFlag{Name: "time-lag", Usage: "wait until the time lag of every partition is at most `DURATION`"},
 			&cli.StringFlag{Name: "state", Usage: "wait until the group is in `STATE`, such as Stable or Empty"},
 			&cli.IntFlag{Name: "members", Usage: "wait until the group has at least `N` members"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, groupColumns(), groupWait),
+		Action: output.ListAction(s, groupColumns(), groupWait),
 	})
 }
 
 func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return nil, err
 	}
 	missing, err := waitCondition(c)
@@ -413,9 +413,9 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		return nil, err
 	}
 	defer closeClient()
-	meter := groupops.Meter{TotalsOnly: true}
+	meter := groupops.LagMeter{TotalsOnly: true}
 	measure := func() ([]groupops.ConsumerGroup, error) { return meter.Groups(ctx, l.Ops(), c.Args().Slice()) }
-	groups, lacks, err := pollGroup(ctx, measure, missing)
+	groups, unmet, err := pollGroup(ctx, measure, missing)
 	if err != nil {
 		return nil, err
 	}
@@ -423,9 +423,9 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		s.Warn("the lag of group %s excludes changelog topics in which it has no committed offset: %s",
 			groups[0].ID, strings.Join(groups[0].Changelogs, ", "))
 	}
-	if lacks != "" {
+	if unmet != "" {
 		return nil, cmp.Or[error](c.Context.Err(), &exit.Error{
-			Status: exit.Timeout, Text: fmt.Sprintf("group %s %s after %s", c.Args().First(), lacks, l.Timeout),
+			Status: exit.Timeout, Text: fmt.Sprintf("group %s %s after %s", c.Args().First(), unmet, l.Timeout),
 			Advice: "increase --timeout, or inspect the group with `kctl group describe`",
 		})
 	}
@@ -441,26 +441,26 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 // interrupted would blame brokers that had no time to respond, so it is used only if it is the first.
 func pollGroup(ctx context.Context, measure func() ([]groupops.ConsumerGroup, error),
 	missing func(*groupops.ConsumerGroup) string,
-) (last []groupops.ConsumerGroup, lacks string, _ error) {
+) (last []groupops.ConsumerGroup, unmet string, _ error) {
 	for {
 		groups, err := measure()
 		status, _ := exit.Classify(err)
 		switch interrupted := ctx.Err() != nil; {
-		case interrupted && lacks != "":
+		case interrupted && unmet != "":
 		case err == nil:
-			last, lacks = groups, missing(&groups[0])
-			if lacks == "" && interrupted {
-				lacks = "still has incomplete lag data" // the coordinator may know of more lag
+			last, unmet = groups, missing(&groups[0])
+			if unmet == "" && interrupted {
+				unmet = "still has incomplete lag data" // the coordinator may know of more lag
 			}
 		case status == exit.NotFound:
-			last, lacks = nil, "does not exist"
+			last, unmet = nil, "does not exist"
 		case interrupted:
-			lacks = "could not be described"
+			unmet = "could not be described"
 		default:
 			return nil, "", err
 		}
-		if lacks == "" || !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
-			return last, lacks, nil
+		if unmet == "" || !tick.Sleep(ctx.Done(), 200*time.Millisecond) {
+			return last, unmet, nil
 		}
 	}
 }
@@ -479,22 +479,22 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 	}
 	wantLag := c.IsSet("lag") || !c.IsSet("time-lag") && !c.IsSet("state") && !c.IsSet("members")
 	return func(g *groupops.ConsumerGroup) string {
-		lag, behind, doubt := g.Behind(), g.TimeLag(), g.Doubt(c.IsSet("time-lag"))
+		lag, behind, uncertainty := g.EffectiveLag(), g.TimeLag(), g.Uncertainty(c.IsSet("time-lag"))
 		switch {
 		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):
 			return "is " + g.State
 		case len(g.Members) < c.Int("members"):
 			return "has " + humanize.Count(len(g.Members), "member")
-		case (wantLag || c.IsSet("time-lag")) && doubt != "":
-			return doubt
-		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.Untimed() > 0:
+		case (wantLag || c.IsSet("time-lag")) && uncertainty != "":
+			return uncertainty
+		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.UntimedLag() > 0:
 			// The group may have started at the end of these partitions, or may not have read them yet.
 			return fmt.Sprintf("is %s records behind, including %s in partitions without a committed offset",
-				units.FormatCount(*lag), units.FormatCount(g.Untimed()))
+				units.FormatCount(*lag), units.FormatCount(g.UntimedLag()))
 		case wantLag && *lag > c.Int64("lag"):
 			return fmt.Sprintf("is %s records behind", units.FormatCount(*lag))
 		case c.IsSet("time-lag") && *behind > limit.Seconds():
-			return fmt.Sprintf("is %s behind", output.SecondsOrNothing(behind))
+			return fmt.Sprintf("is %s behind", output.FormatSeconds(behind))
 		}
 		return ""
 	}, nil

@@ -17,7 +17,7 @@ import (
 )
 
 func groupExportCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "export",
 		Usage:     "export the committed offsets of groups",
 		ArgsUsage: "GROUP...",
@@ -27,22 +27,22 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 			"This CSV therefore does not escape text that a spreadsheet would read as a formula.",
 			"kctl group export billing > offsets.jsonl",
 			"kctl group export billing -o csv --no-headers"),
-		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
+		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
 			if c.String("output") == "" {
 				if err := c.Set("output", "jsonl"); err != nil {
 					return err
 				}
 			}
-			return output.Listing(s, offsetColumns(), groupExport)(c)
+			return output.ListAction(s, offsetColumns(), groupExport)(c)
 		},
 	})
 }
 
 func offsetColumns() []output.Column[groupops.SavedOffset] {
 	return []output.Column[groupops.SavedOffset]{
-		{Key: "group", Exact: true, Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
-		{Key: "topic", Exact: true, Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
+		{Key: "group", RawCSV: true, Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
+		{Key: "topic", RawCSV: true, Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "the partition",
 			Value: func(o groupops.SavedOffset) any { return o.Partition },
@@ -56,14 +56,14 @@ func offsetColumns() []output.Column[groupops.SavedOffset] {
 			Value: func(o groupops.SavedOffset) any { return o.LeaderEpoch },
 		},
 		{
-			Key: "metadata", Exact: true, Doc: "metadata that the consumer committed with the offset",
+			Key: "metadata", RawCSV: true, Doc: "metadata that the consumer committed with the offset",
 			Value: func(o groupops.SavedOffset) any { return o.Metadata },
 		},
 	}
 }
 
 func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -72,10 +72,10 @@ func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) 
 	}
 	defer closeClient()
 	var out []groupops.SavedOffset
-	err = exit.Each(c.Args().Slice(), func(group string) error {
+	err = exit.ForEach(c.Args().Slice(), func(group string) error {
 		fetched, err := groupops.FetchOffsets(ctx, l.Ops(), group)
 		if err != nil {
-			return exit.About("group "+group, err)
+			return exit.Wrap("group "+group, err)
 		}
 		n := len(out)
 		for _, o := range fetched.Sorted() {
@@ -94,7 +94,7 @@ func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) 
 }
 
 func groupImportCommand(s *ui.Session) *cli.Command {
-	return cmdline.Plans.Command(&cli.Command{
+	return cmdline.DryRunByDefault.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "import committed offsets from a file (dry run unless --yes is specified)",
 		ArgsUsage: "[GROUP]",
@@ -109,17 +109,17 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 			"the adjustment.",
 			"kctl group import --file offsets.jsonl",
 			"kctl group import billing-copy --file offsets.jsonl --yes"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "read from `FILE` (default: -, which is stdin)"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, slices.Concat([]output.Column[groupops.OffsetMove]{
-			{Key: "group", Doc: "the group", Value: func(m groupops.OffsetMove) any { return m.Group }},
-		}, moveColumns()), groupImport),
+		Action: output.ListAction(s, slices.Concat([]output.Column[groupops.OffsetChange]{
+			{Key: "group", Doc: "the group", Value: func(m groupops.OffsetChange) any { return m.Group }},
+		}, offsetChangeColumns()), groupImport),
 	})
 }
 
-func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
-	if err := cmdline.NeedArgs(c, 0, 1, "group"); err != nil {
+func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetChange, error) {
+	if err := cmdline.CheckArgCount(c, 0, 1, "group"); err != nil {
 		return nil, err
 	}
 	file, err := offsetsfile.Read(s, cmp.Or(c.String("file"), "-"))
@@ -137,11 +137,11 @@ func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 		return nil, err
 	}
 	defer closeClient()
-	file.WarnOfOthers(l.Ops(), groups)
-	moves, err := groupops.PlanImport(ctx, l.Ops(), file, groups)
+	file.WarnOfOtherGroups(l.Ops(), groups)
+	changes, err := groupops.PlanImport(ctx, l.Ops(), file, groups)
 	if err != nil {
-		return moves, err
+		return changes, err
 	}
-	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
-	return moves, err
+	_, err = l.Run(c, groupops.Commit(l.Ops(), changes))
+	return changes, err
 }

@@ -38,7 +38,7 @@ func Command(s *ui.Session) *cli.Command {
 func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	for _, g := range groups {
 		if g.Unmeasured() > 0 {
-			s.Warn("the lag of group %s excludes %s", g.ID, g.LeftOut())
+			s.Warn("the lag of group %s excludes %s", g.ID, g.UnmeasuredText())
 		}
 	}
 }
@@ -46,30 +46,30 @@ func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 // groupColumns are the columns of a list of groups. Scripts read columns by position, so the
 // explanation, which contains spaces, comes last.
 func groupColumns() []output.Column[groupops.ConsumerGroup] {
-	return append(append(stateColumns(), whyColumns()...), whyMissingColumn())
+	return append(append(stateColumns(), diagnosisColumns()...), diagnosisMissingColumn())
 }
 
-func whyColumns() []output.Column[groupops.ConsumerGroup] {
+func diagnosisColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
 			Key: "progress", Doc: "the group's progress: up-to-date, keeps-up, catching-up, behind, no-members, " +
 				"expiring, unknown, falling-behind, throttled, stuck, rebalancing, held, will-lose or lost; for a " +
 				"share group also waiting, working, window-full, locks-expire, compacted, no-dead-letters, failing " +
 				"or gave-up",
-			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },
+			Value: func(g groupops.ConsumerGroup) any { return string(g.Diagnosis[0].Reason) },
 		},
 		{
 			Key: "why", Wide: true, Doc: "one-sentence explanation of the group's progress",
-			Value: func(g groupops.ConsumerGroup) any { return g.Why[0].Text },
+			Value: func(g groupops.ConsumerGroup) any { return g.Diagnosis[0].Text },
 		},
 	}
 }
 
-func whyMissingColumn() output.Column[groupops.ConsumerGroup] {
+func diagnosisMissingColumn() output.Column[groupops.ConsumerGroup] {
 	return output.Column[groupops.ConsumerGroup]{
 		Key: "why_missing", Head: "-",
 		Doc:   "why progress is based only on lag and membership; null if the coordinator's diagnosis is available",
-		Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.WhyMissing) },
+		Value: func(g groupops.ConsumerGroup) any { return output.NilIfEmpty(g.DiagnosisMissing) },
 	}
 }
 
@@ -78,7 +78,7 @@ func stateColumns() []output.Column[groupops.ConsumerGroup] {
 		{Key: "group", Doc: "the group", Value: func(g groupops.ConsumerGroup) any { return g.ID }},
 		{
 			Key: "type", Doc: "classic, consumer (KIP-848), share or streams; null if the broker is too old to report the type",
-			Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.Kind) },
+			Value: func(g groupops.ConsumerGroup) any { return output.NilIfEmpty(g.Kind) },
 		},
 		{
 			Key:   "state",
@@ -104,7 +104,7 @@ func stateColumns() []output.Column[groupops.ConsumerGroup] {
 			Key: "time_lag_seconds", Head: "TIME LAG", Right: true,
 			Doc:   "age of the oldest unconsumed record; 0 if there is no lag; null if unknown",
 			Value: func(g groupops.ConsumerGroup) any { return g.TimeLag() },
-			Text:  func(g groupops.ConsumerGroup) string { return output.SecondsOrNothing(g.TimeLag()) },
+			Text:  func(g groupops.ConsumerGroup) string { return output.FormatSeconds(g.TimeLag()) },
 		},
 		{
 			Key: "protocol_type", Wide: true, Doc: "the group's protocol type: consumer, connect, ...",
@@ -112,7 +112,7 @@ func stateColumns() []output.Column[groupops.ConsumerGroup] {
 		},
 		{
 			Key: "assignor", Wide: true, Doc: "the partition assignor; null if the group has no members",
-			Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.Assignor) },
+			Value: func(g groupops.ConsumerGroup) any { return output.NilIfEmpty(g.Assignor) },
 		},
 		{
 			Key: "coordinator", Right: true, Doc: "the id of the coordinator broker",
@@ -129,7 +129,7 @@ func countOrNothing(n *int64) string {
 }
 
 func groupListCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list groups with their lag",
 		ArgsUsage: "[GROUP...]",
@@ -137,12 +137,12 @@ func groupListCommand(s *ui.Session) *cli.Command {
 			"kctl group list",
 			"kctl group list --state Empty -o name",
 			"kctl group list --type consumer -o json"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "state", Usage: "list only groups in `STATE`, such as Empty or Stable; repeatable"},
 			&cli.StringSliceFlag{Name: "type", Usage: "list only groups of `TYPE`: classic, consumer, share or " +
 				"streams; repeatable"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, groupColumns(), groupList),
+		Action: output.ListAction(s, groupColumns(), groupList),
 	})
 }
 
@@ -207,7 +207,7 @@ func memberColumns() []output.Column[groupops.GroupMember] {
 }
 
 func groupMembersCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "members",
 		Usage:     "list group members and their assigned partitions",
 		ArgsUsage: "GROUP...",
@@ -215,9 +215,9 @@ func groupMembersCommand(s *ui.Session) *cli.Command {
 			"partitions.",
 			"kctl group members billing",
 			"kctl group members billing -o jsonl"),
-		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, memberColumns(), func(s *ui.Session, c *cli.Context) ([]groupops.GroupMember, error) {
-			if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
+		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, memberColumns(), func(s *ui.Session, c *cli.Context) ([]groupops.GroupMember, error) {
+			if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 				return nil, err
 			}
 			l, ctx, closeClient, err := open(s, c)

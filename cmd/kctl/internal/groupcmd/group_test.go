@@ -8,7 +8,7 @@ import (
 )
 
 func TestBadArgumentsAreRefused(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"group reset g":                          "missing --to",
 		"group reset g --to end --topic t:":      "expected TOPIC or TOPIC:P,P",
 		"group reset g --to end --yes --dry-run": "--dry-run",

@@ -24,7 +24,7 @@ func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) e
 	now := s.Now()
 	return output.PrintRows(p, []output.Column[private.Rebalance]{
 		{
-			Key: "when", Value: func(r private.Rebalance) any { return units.FormatMillis(r.StartedMs) },
+			Key: "when", Value: func(r private.Rebalance) any { return units.FormatTimestamp(r.StartedMs) },
 			Text: func(r private.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
 		},
 		{Key: "generation", Right: true, Value: func(r private.Rebalance) any { return r.Generation }},

@@ -36,7 +36,7 @@ func lossColumns() []output.Column[lossRow] {
 }
 
 func groupDismissLossCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "dismiss-loss",
 		Usage:     "stop reporting that records were deleted before a group consumed them",
 		ArgsUsage: "GROUP",
@@ -45,13 +45,13 @@ func groupDismissLossCommand(s *ui.Session) *cli.Command {
 			"have active members.",
 			"kctl group dismiss-loss billing --dry-run",
 			"kctl group dismiss-loss billing --yes"),
-		Flags:  cmdline.FlagSet(output.Flags(), admin.Flags()),
-		Action: output.Listing(s, lossColumns(), groupDismissLoss),
+		Flags:  cmdline.JoinFlags(output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, lossColumns(), groupDismissLoss),
 	})
 }
 
 func groupDismissLoss(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return nil, err
 	}
 	l, ctx, closeClient, err := open(s, c)
@@ -65,7 +65,7 @@ func groupDismissLoss(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
 		return nil, err
 	}
 	if len(losses) == 0 {
-		s.Say("the group has no reported data loss to dismiss")
+		s.Info("the group has no reported data loss to dismiss")
 		return nil, nil
 	}
 	status, err := l.Run(c, groupops.Dismissal(l.Ops(), group, losses))

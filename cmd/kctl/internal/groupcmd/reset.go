@@ -18,28 +18,28 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func moveColumns() []output.Column[groupops.OffsetMove] {
-	return []output.Column[groupops.OffsetMove]{
-		{Key: "topic", Doc: "the topic", Value: func(m groupops.OffsetMove) any { return m.Topic }},
+func offsetChangeColumns() []output.Column[groupops.OffsetChange] {
+	return []output.Column[groupops.OffsetChange]{
+		{Key: "topic", Doc: "the topic", Value: func(m groupops.OffsetChange) any { return m.Topic }},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "the partition",
-			Value: func(m groupops.OffsetMove) any { return m.Partition },
+			Value: func(m groupops.OffsetChange) any { return m.Partition },
 		},
 		{
 			Key: "from", Right: true, Doc: "the previous offset; null if none",
-			Value: func(m groupops.OffsetMove) any { return m.From },
-			Text: func(m groupops.OffsetMove) string {
+			Value: func(m groupops.OffsetChange) any { return m.From },
+			Text: func(m groupops.OffsetChange) string {
 				if m.From == nil {
 					return ""
 				}
 				return fmt.Sprint(*m.From)
 			},
 		},
-		{Key: "to", Right: true, Doc: "the new offset", Value: func(m groupops.OffsetMove) any { return m.To }},
+		{Key: "to", Right: true, Doc: "the new offset", Value: func(m groupops.OffsetChange) any { return m.To }},
 		{
 			Key: "delta", Right: true, Doc: "the new offset minus the previous offset; null if there was no previous offset",
-			Value: func(m groupops.OffsetMove) any { return m.Delta() },
-			Text: func(m groupops.OffsetMove) string {
+			Value: func(m groupops.OffsetChange) any { return m.Delta() },
+			Text: func(m groupops.OffsetChange) string {
 				if d := m.Delta(); d != nil {
 					return fmt.Sprintf("%+d", *d)
 				}
@@ -48,26 +48,26 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 		},
 		{
 			Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "number of records that will be consumed again",
-			Value: func(m groupops.OffsetMove) any { return m.ReadAgain() },
+			Value: func(m groupops.OffsetChange) any { return m.Replayed() },
 		},
 		{
 			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "number of records that will be skipped",
-			Value: func(m groupops.OffsetMove) any { return m.Skipped() },
+			Value: func(m groupops.OffsetChange) any { return m.Skipped() },
 		},
 		{
 			Key: "note", Doc: "how the offset was adjusted, or why the reset failed; otherwise empty",
-			Value: func(m groupops.OffsetMove) any { return m.Note },
+			Value: func(m groupops.OffsetChange) any { return m.Note },
 		},
 		{
 			Key: "status", Doc: "planned, done, unchanged, failed or skipped (if an error for another partition " +
 				"stopped the command)",
-			Value: func(m groupops.OffsetMove) any { return m.Status },
+			Value: func(m groupops.OffsetChange) any { return m.Status },
 		},
 	}
 }
 
 func groupResetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Plans.Command(&cli.Command{
+	return cmdline.DryRunByDefault.Command(&cli.Command{
 		Name:      "reset",
 		Usage:     "reset a group's offsets (dry run unless --yes is specified)",
 		ArgsUsage: "GROUP",
@@ -82,7 +82,7 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 			"kctl group reset billing --to @-1h --topic orders:0,1 --yes",
 			"kctl group reset billing --to -100 --live --yes",
 			"kctl group reset billing-copy --to group:billing --allow-new-topics --yes"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "`TARGET`: position to reset to, such as start, end, an offset or " +
 				"-1h (see Details)"},
 			&cli.StringSliceFlag{Name: "topic", Usage: "reset only `TOPIC[:P,P]`; repeatable"},
@@ -92,12 +92,12 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "live", Usage: "reset while the consumers are running; they rejoin the group, and " +
 				"in-flight records may be processed again"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, moveColumns(), groupReset),
+		Action: output.ListAction(s, offsetChangeColumns(), groupReset),
 	})
 }
 
-func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetChange, error) {
+	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return nil, err
 	}
 	if c.String("to") == "" {
@@ -119,25 +119,25 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if r.Copied, err = offsetsToCopy(ctx, l, r); err != nil {
 		return nil, err
 	}
-	moves, err := r.Plan(ctx, l.Ops())
+	changes, err := r.Plan(ctx, l.Ops())
 	if errors.Is(err, groupops.ErrTarget) {
 		return nil, exit.Usagef("--to %s: %s", r.Target, err)
 	} else if err != nil {
 		return nil, err
 	}
 	if isShareGroupCommand(c) {
-		groupops.AsShare(moves)
+		groupops.MarkShare(changes)
 	}
 	if c.Bool("live") {
-		return moves, resetLive(c, l, moves)
+		return changes, resetLive(c, l, changes)
 	}
-	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
-	return moves, err
+	_, err = l.Run(c, groupops.Commit(l.Ops(), changes))
+	return changes, err
 }
 
-func resetLive(c *cli.Context, l *admin.Client, moves []groupops.OffsetMove) error {
+func resetLive(c *cli.Context, l *admin.Client, changes []groupops.OffsetChange) error {
 	group := c.Args().First()
-	_, err := l.Run(c, groupops.AwaitingRejoin(c.Context, l.Ops(), group, groupops.CommitLive(l.Ops(), group, moves)))
+	_, err := l.Run(c, groupops.WithRejoinWait(c.Context, l.Ops(), group, groupops.CommitLive(l.Ops(), group, changes)))
 	if err == nil {
 		l.Warn("%s", groupops.LiveEffect)
 	}
@@ -150,7 +150,7 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 	case kind == "group" && name != "":
 		to, err := groupops.CommittedOffsets(ctx, l.Ops(), name)
 		if err == nil && len(to) == 0 {
-			err = groupops.Missing(name)
+			err = groupops.MissingGroup(name)
 		}
 		return to, err
 	case kind == "file" && name != "":
@@ -158,8 +158,8 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 		if err != nil {
 			return nil, err
 		}
-		file.WarnOfOthers(l.Ops(), []string{r.Group})
-		rows, err := file.Of(r.Group)
+		file.WarnOfOtherGroups(l.Ops(), []string{r.Group})
+		rows, err := file.ForGroup(r.Group)
 		to := map[ops.TopicPartition]int64{}
 		for tp, row := range rows {
 			to[tp] = row.Offset

@@ -56,7 +56,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func queueColumns() []output.Column[groupops.ConsumerGroup] {
+func shareGroupColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
 			Key: "waiting", Doc: "number of share group records that are waiting for a retry backoff, the delivery " +
@@ -65,17 +65,17 @@ func queueColumns() []output.Column[groupops.ConsumerGroup] {
 		},
 		{
 			Key: "given_up", Doc: "number of records that a share group has discarded since its last reset; null if unknown",
-			Value: func(g groupops.ConsumerGroup) any { return g.GivenUp() },
+			Value: func(g groupops.ConsumerGroup) any { return g.Discarded() },
 		},
 	}
 }
 
-func queuePartitionColumns() []output.Column[groupops.GroupPartition] {
+func sharePartitionColumns() []output.Column[groupops.GroupPartition] {
 	return []output.Column[groupops.GroupPartition]{
 		{Key: "waiting", Right: true, Value: func(p groupops.GroupPartition) any { return p.Waiting }},
 		{
 			Key: "given_up", Head: "GIVEN UP", Right: true,
-			Value: func(p groupops.GroupPartition) any { return p.GivenUp },
+			Value: func(p groupops.GroupPartition) any { return p.Discarded },
 		},
 		{Key: "window_full", Head: "WINDOW FULL", Value: func(p groupops.GroupPartition) any { return p.WindowFull }},
 	}

@@ -24,10 +24,10 @@ import (
 )
 
 const (
-	// rejectStatus is EX_DATAERR of sysexits.h.
-	rejectStatus = 65
-	// idleCheck is how long a worker goes without a record before it asks whether it can get any.
-	idleCheck = 5 * time.Second
+	// rejectExitCode is EX_DATAERR of sysexits.h.
+	rejectExitCode = 65
+	// idleCheckInterval is how long a worker goes without a record before it asks whether it can get any.
+	idleCheckInterval = 5 * time.Second
 	// renewInterval is far shorter than a lock, because only a renewal shows that the lock is lost.
 	renewInterval = 200 * time.Millisecond
 	// maxSignalLag is the longest wait for a signal that has reached the program first.
@@ -54,7 +54,7 @@ func workCommand(s *ui.Session) *cli.Command {
 			"It receives only committed records, unless it has share.isolation.level=read_uncommitted.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
 			"kctl share-group work mailer --topic orders -n 10 -- sh -c 'grep -q refund || exit 65'"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "consume records from `TOPIC`; repeatable"},
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` deliveries"},
 		}, admin.Flags()),
@@ -66,7 +66,7 @@ func workCommand(s *ui.Session) *cli.Command {
 type worker struct {
 	l       *admin.Client
 	member  *jobs.Member
-	leash   *leash.Leash
+	runner  *leash.Runner
 	group   string
 	topics  []string
 	program []string
@@ -75,7 +75,7 @@ type worker struct {
 }
 
 func work(s *ui.Session, c *cli.Context) error {
-	if err := cmdline.NeedArgs(c, 2, -1, "group or program"); err != nil {
+	if err := cmdline.CheckArgCount(c, 2, -1, "group or program"); err != nil {
 		return err
 	}
 	limit := c.Int("num")
@@ -88,7 +88,7 @@ func work(s *ui.Session, c *cli.Context) error {
 	case err != nil:
 		return exit.Usagef("%s", err)
 	}
-	l, ctx, closeClient, err := admin.Open(s, c, admin.Writing)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.ForWriting)
 	if err != nil {
 		return err
 	}
@@ -103,10 +103,10 @@ func work(s *ui.Session, c *cli.Context) error {
 	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
 		s.Warn("%s", notice)
 	}
-	if w.leash, err = leash.New(); err != nil {
+	if w.runner, err = leash.New(); err != nil {
 		return err
 	}
-	defer w.leash.Close()
+	defer w.runner.Close()
 	if w.member, err = jobs.Join(c.Context, l.Ops(), w.group, w.topics); err != nil {
 		return err
 	}
@@ -117,11 +117,11 @@ func work(s *ui.Session, c *cli.Context) error {
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.
 func (w *worker) run(ctx context.Context, limit int) error {
 	for n := 0; (limit == 0 || n < limit) && ctx.Err() == nil; {
-		switch job, err := w.member.Next(ctx, idleCheck); {
+		switch job, err := w.member.Next(ctx, idleCheckInterval); {
 		case err != nil:
 			return err
 		case job == nil:
-			w.explainSilence(ctx)
+			w.warnIfBlocked(ctx)
 		default:
 			if err := w.handle(ctx, job); err != nil {
 				return err
@@ -132,13 +132,13 @@ func (w *worker) run(ctx context.Context, limit int) error {
 	return ctx.Err()
 }
 
-// explainSilence warns once if the brokers or the topics are gone. The member only tries again.
-func (w *worker) explainSilence(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, idleCheck)
+// warnIfBlocked warns once if the brokers or the topics are gone. The member only tries again.
+func (w *worker) warnIfBlocked(ctx context.Context) {
+	bounded, cancel := context.WithTimeout(ctx, idleCheckInterval)
 	defer cancel()
 	_, err := w.l.Topics(bounded, w.topics, true)
 	if err == nil {
-		err = w.member.Trouble()
+		err = w.member.RetriableError()
 	}
 	if err != nil && ctx.Err() == nil && !w.blocked {
 		w.l.Warn("cannot receive records at the moment; the worker keeps waiting: %s", exit.Text(err))
@@ -150,7 +150,7 @@ func (w *worker) explainSilence(ctx context.Context) {
 // ends with a signal.
 func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
 	s := w.l.Session
-	program, err := w.leash.Start(w.command(job), job.Value, job.LockedUntil)
+	program, err := w.runner.Start(w.command(job), job.Value, job.LockedUntil)
 	if err != nil {
 		return &exit.Error{ // leaving the group releases the job
 			Status: exit.Failed, Text: fmt.Sprintf("failed to start the program: %s; this counts as one of the "+
@@ -159,17 +159,17 @@ func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
 				"its #! line is installed",
 		}
 	}
-	if err := w.keepLock(ctx, job, program); err != nil {
+	if err := w.renewLock(ctx, job, program); err != nil {
 		program.Kill()
 		s.Warn("%s: killed the program because the broker did not confirm the lock renewal: %s; the record "+
 			"may be redelivered", job, exit.Text(err))
 		return s.Flush()
 	}
-	status, outcome := verdict(program.State(), w.signalled(ctx))
+	status, outcome := ackStatusFor(program.State(), w.signalled(ctx))
 	if status == kgo.AckRelease {
 		program.Kill() // its children must not work beside the next delivery
 	} else {
-		program.LetGo()
+		program.Detach()
 	}
 	if err := s.Flush(); err != nil {
 		return err
@@ -182,9 +182,9 @@ func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
 			"may be redelivered",
 			job, program.State(), exit.Text(err))
 	case status == kgo.AckRelease:
-		s.Say("%s: %s%s", job, outcome, w.afterRelease(ctx, job))
+		s.Info("%s: %s%s", job, outcome, w.redeliveryNote(ctx, job))
 	default:
-		s.Say("%s: %s", job, outcome)
+		s.Info("%s: %s", job, outcome)
 	}
 	return nil
 }
@@ -198,20 +198,20 @@ func (w *worker) command(job *jobs.Job) *exec.Cmd {
 	return cmd
 }
 
-// keepLock renews the lock until the program ends, or returns why the lock is lost. It passes Ctrl-C
+// renewLock renews the lock until the program ends, or returns why the lock is lost. It passes Ctrl-C
 // on, since the terminal does not reach the program.
-func (w *worker) keepLock(ctx context.Context, job *jobs.Job, program *leash.Program) error {
+func (w *worker) renewLock(ctx context.Context, job *jobs.Job, program *leash.Program) error {
 	stop := context.AfterFunc(ctx, func() {
 		if interrupted(ctx) {
 			program.Signal(syscall.SIGINT)
 		}
 	})
 	defer stop()
-	for tick.Sleep(program.Ended(), renewInterval) {
+	for tick.Sleep(program.Done(), renewInterval) {
 		if err := w.member.Renew(context.WithoutCancel(ctx), job); err != nil {
 			return err
 		}
-		program.Allow(job.LockedUntil)
+		program.SetDeadline(job.LockedUntil)
 	}
 	return job.Expired()
 }
@@ -230,24 +230,24 @@ func (w *worker) signalled(ctx context.Context) bool {
 		time.Sleep(maxSignalLag)
 	}
 	w.lastEnd = time.Now()
-	return interrupted(ctx) || w.leash.Signalled()
+	return interrupted(ctx) || w.runner.Signalled()
 }
 
-// verdict trusts no exit status after a signal, since many programs then exit with 0.
-func verdict(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) {
+// ackStatusFor trusts no exit status after a signal, since many programs then exit with 0.
+func ackStatusFor(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) {
 	switch {
 	case signalled:
 		return kgo.AckRelease, "released (a signal may have interrupted the program)"
 	case end.ExitCode() == 0:
 		return kgo.AckAccept, "accepted"
-	case end.ExitCode() == rejectStatus:
+	case end.ExitCode() == rejectExitCode:
 		return kgo.AckReject, "rejected"
 	}
 	return kgo.AckRelease, "released (" + end.String() + ")"
 }
 
-// afterRelease continues the line about a released job that will not, or may not, come again.
-func (w *worker) afterRelease(ctx context.Context, job *jobs.Job) string {
+// redeliveryNote continues the line about a released job that will not, or may not, come again.
+func (w *worker) redeliveryNote(ctx context.Context, job *jobs.Job) string {
 	if job.Delivery == 1 { // no limit is that low
 		return ""
 	}
@@ -262,7 +262,7 @@ func (w *worker) afterRelease(ctx context.Context, job *jobs.Job) string {
 
 // deliveryLimit returns 0 if the limit is unknown. It can change while the worker runs.
 func (w *worker) deliveryLimit(ctx context.Context) int {
-	ctx, cancel := context.WithTimeout(ctx, idleCheck)
+	ctx, cancel := context.WithTimeout(ctx, idleCheckInterval)
 	defer cancel()
 	limit, _ := strconv.Atoi(groupops.Setting(ctx, w.l.Ops(), w.group, "share.delivery.count.limit"))
 	return limit

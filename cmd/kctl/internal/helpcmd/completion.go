@@ -20,9 +20,9 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-// CompleteWord is the hidden command that completion scripts call: kctl __complete WORD... CURRENT. It prints one candidate per line,
+// CompleteCommandName is the hidden command that completion scripts call: kctl __complete WORD... CURRENT. It prints one candidate per line,
 // followed by a tab and a description.
-const CompleteWord = "__complete"
+const CompleteCommandName = "__complete"
 
 // emptyWord stands for an empty current word where a shell cannot pass one.
 const emptyWord = "__empty"
@@ -137,14 +137,14 @@ func Complete(ctx context.Context, s *ui.Session, tree []*cli.Command, words []s
 }
 
 func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string, current string) []candidate {
-	n := cmdline.NewNormaliser(tree, words)
+	n := cmdline.NewParser(tree, words)
 	for len(n.Rest) > 0 {
 		word := n.Rest[0]
 		n.Rest = n.Rest[1:]
 		if len(n.Rest) == 0 && n.WantsValue(word) {
 			return flagValues(ctx, s, n, strings.TrimLeft(word, "-"))
 		}
-		if n.Take(word) != nil {
+		if n.ParseWord(word) != nil {
 			return nil
 		}
 	}
@@ -155,14 +155,14 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 		for _, c := range flagValues(ctx, s, n, strings.TrimLeft(flag, "-")) {
 			out = append(out, candidate{flag + "=" + c.word, c.meaning})
 		}
-	case strings.HasPrefix(current, "-") && n.Level == nil:
+	case strings.HasPrefix(current, "-") && n.Candidates == nil:
 		for _, f := range n.Inv.Leaf().Flags {
 			if d, ok := f.(cli.DocGenerationFlag); ok {
 				out = append(out, candidate{"--" + f.Names()[0], cmdline.FlagUsage(d)})
 			}
 		}
-	case n.Level != nil:
-		for _, c := range n.Level {
+	case n.Candidates != nil:
+		for _, c := range n.Candidates {
 			if !c.Hidden {
 				out = append(out, candidate{c.Name, c.Usage})
 			}
@@ -173,8 +173,8 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 	return out
 }
 
-func flagValues(ctx context.Context, s *ui.Session, n *cmdline.Normaliser, name string) []candidate {
-	f := n.Find(name)
+func flagValues(ctx context.Context, s *ui.Session, n *cmdline.Parser, name string) []candidate {
+	f := n.LookupFlag(name)
 	words := map[string][]string{
 		"output": output.Formats, "color": {"auto", "always", "never"}, "compression": {"none", "gzip", "snappy", "lz4", "zstd"},
 		"acks": {"all", "1", "0"}, "isolation": {"read_uncommitted", "read_committed"},

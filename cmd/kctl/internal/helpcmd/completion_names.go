@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	completionLimit = 500 * time.Millisecond
-	completionAge   = 30 * time.Second
+	completionTimeout  = 500 * time.Millisecond
+	completionCacheTTL = 30 * time.Second
 )
 
 // listers ask a cluster for the names of a kind.
@@ -61,20 +61,20 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 			connection.Flags = append(connection.Flags, f)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, completionLimit)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 	c, err := connection.Context(ctx)
 	if err != nil {
 		return nil
 	}
-	if found, err := admin.SteeredBy(s, c); err != nil || found != "" { // a press of Tab is no order to go there
+	if found, err := admin.UntrustedFileInUse(s, c); err != nil || found != "" { // a press of Tab is no order to go there
 		return nil
 	}
 	var names []string
 	cache := completionCache(s, kind, connection.Argv())
-	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionAge {
+	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionCacheTTL {
 		if b, err := os.ReadFile(cache); err == nil && json.Unmarshal(b, &names) == nil {
-			return named(kind, names)
+			return toCandidates(kind, names)
 		}
 	}
 	var options []admin.Option
@@ -92,23 +92,23 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 	if b, err := json.Marshal(names); err == nil && cache != "" && os.MkdirAll(filepath.Dir(cache), 0o700) == nil {
 		_ = os.WriteFile(cache, b, 0o600) // the cache is optional
 	}
-	return named(kind, names)
+	return toCandidates(kind, names)
 }
 
 // profileNames lists the profiles of the project and of the user.
 func profileNames(s *ui.Session) []candidate {
 	var names []string
-	user, _ := admin.UserProfiles(s) // a path that is empty has no profiles
-	for _, file := range []string{admin.ProjectProfiles(s), user} {
+	user, _ := admin.UserProfilesPath(s) // a path that is empty has no profiles
+	for _, file := range []string{admin.ProjectProfilesPath(s), user} {
 		if p, err := admin.ReadProfiles(file); err == nil {
 			names = slices.AppendSeq(names, maps.Keys(p.Profiles))
 		}
 	}
 	slices.Sort(names)
-	return named("profile", slices.Compact(names))
+	return toCandidates("profile", slices.Compact(names))
 }
 
-func named(kind string, names []string) (out []candidate) {
+func toCandidates(kind string, names []string) (out []candidate) {
 	for _, n := range names {
 		out = append(out, candidate{n, kind})
 	}

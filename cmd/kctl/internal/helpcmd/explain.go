@@ -45,7 +45,7 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 			Head: "-", Value: func(e *kerr.Error) any { return exit.Codes[e.Code].Advice },
 		},
 	}
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "error",
 		Usage:     "explain Kafka error codes",
 		ArgsUsage: "[CODE | NAME]...",
@@ -57,7 +57,7 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 		Flags: output.Flags(),
 		Action: func(c *cli.Context) error {
 			for _, word := range c.Args().Slice() {
-				if len(exit.ErrorsNamed([]string{word})) == 0 {
+				if len(exit.LookupErrors([]string{word})) == 0 {
 					return &exit.Error{
 						Status: exit.NotFound, Text: "unknown error code or name: " + word,
 						Advice: "run `kctl " +
@@ -65,14 +65,14 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 					}
 				}
 			}
-			found := exit.ErrorsNamed(c.Args().Slice())
+			found := exit.LookupErrors(c.Args().Slice())
 			if format := c.String("output"); format == "" && c.Args().Len() > 0 {
 				for _, e := range found {
 					explainCode(s, e)
 				}
 				return nil
 			}
-			return output.Listing(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
+			return output.ListAction(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
 		},
 	})
 }
@@ -103,7 +103,7 @@ func explainAPICommand(s *ui.Session) *cli.Command {
 			Value: func(a apiRow) any { return a.newest },
 		},
 	}
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "api",
 		Usage:     "look up Kafka protocol request types",
 		ArgsUsage: "[KEY | NAME]...",
@@ -113,7 +113,7 @@ func explainAPICommand(s *ui.Session) *cli.Command {
 			"kctl explain api Produce",
 			"kctl explain api"),
 		Flags: output.Flags(),
-		Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]apiRow, error) {
+		Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]apiRow, error) {
 			var out []apiRow
 			for key := int16(0); key <= kmsg.MaxKey; key++ {
 				r := kmsg.RequestForKey(key)

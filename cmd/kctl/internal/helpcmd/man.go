@@ -26,17 +26,17 @@ func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.C
 			"kctl man | man -l -",
 			"kctl man topic | man -l -",
 			"kctl man --dir /usr/local/share/man/man1"),
-		Flags: cmdline.FlagSet([]cli.Flag{&cli.StringFlag{Name: "dir", Usage: "write all pages to `DIR`, which is " +
+		Flags: cmdline.JoinFlags([]cli.Flag{&cli.StringFlag{Name: "dir", Usage: "write all pages to `DIR`, which is " +
 			"created if necessary"}}),
 		Action: func(c *cli.Context) error {
 			tree := commands(s)
 			if dir := c.String("dir"); dir != "" {
-				if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+				if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 					return err
 				}
 				return writeManPages(dir, s.Build, tree)
 			}
-			if err := cmdline.NeedArgs(c, 0, 1, "command"); err != nil {
+			if err := cmdline.CheckArgCount(c, 0, 1, "command"); err != nil {
 				return err
 			}
 			if c.Args().Len() == 0 {
@@ -77,8 +77,8 @@ func writeManPages(dir string, build ui.Build, tree []*cli.Command) error {
 // roff writes the macros of man(7).
 type roff struct{ w io.Writer }
 
-// RoffText escapes the characters that roff would interpret as markup.
-func RoffText(s string) string {
+// EscapeRoff escapes the characters that roff would interpret as markup.
+func EscapeRoff(s string) string {
 	s = strings.NewReplacer(`\`, `\(rs`, "-", `\-`, "`", "").Replace(strings.ReplaceAll(s, "\n", " "))
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {
 		return `\&` + s
@@ -90,12 +90,12 @@ func RoffText(s string) string {
 func (r roff) macro(name string, args ...string) {
 	fmt.Fprint(r.w, "."+name)
 	for _, a := range args {
-		fmt.Fprintf(r.w, ` "%s"`, strings.ReplaceAll(RoffText(a), `"`, `\(dq`))
+		fmt.Fprintf(r.w, ` "%s"`, strings.ReplaceAll(EscapeRoff(a), `"`, `\(dq`))
 	}
 	fmt.Fprintln(r.w)
 }
 
-func (r roff) text(s string) { fmt.Fprintln(r.w, RoffText(s)) }
+func (r roff) text(s string) { fmt.Fprintln(r.w, EscapeRoff(s)) }
 
 // entry writes a term, and its description on the lines below it.
 func (r roff) entry(term, text string) {
@@ -182,7 +182,7 @@ func (r roff) command(c *cli.Command) {
 		r.macro("PP")
 		r.text(g.Title + ":")
 		for _, f := range g.Flags {
-			r.entry(cmdline.FlagSpelling(f), cmdline.FlagUsage(f))
+			r.entry(cmdline.FlagSyntax(f), cmdline.FlagUsage(f))
 		}
 	}
 	r.examples(examples)

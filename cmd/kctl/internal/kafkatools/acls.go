@@ -17,11 +17,11 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func aclsAlias() Alias {
+func aclsTool() Tool {
 	const noZooKeeper = "ACLs are stored in the brokers; use --bootstrap-server HOST:PORT instead"
-	return Alias{
-		name: "kafka-acls", usage: "add, list and remove ACLs (Kafka-compatible)", failed: "Error while executing ACL command",
-		options: commonOptions([]aliasOption{
+	return Tool{
+		name: "kafka-acls", usage: "add, list and remove ACLs (Kafka-compatible)", errorPrefix: "Error while executing ACL command",
+		options: commonOptions([]toolOption{
 			{"add", switchOption, "add ACLs"},
 			{"remove", switchOption, "remove ACLs; without a principal, remove all ACLs of the resource"},
 			{"list", switchOption, "list ACLs"},
@@ -45,9 +45,9 @@ func aclsAlias() Alias {
 			{"idempotent", switchOption, "with --producer, also include IdempotentWrite on the cluster"},
 			{"force", switchOption, "remove without asking for confirmation"},
 			{"bootstrap-controller", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
-			{"authorizer", refusedOption, noZooKeeper},
-			{"authorizer-properties", refusedOption, noZooKeeper},
-			{"zk-tls-config-file", refusedOption, noZooKeeper},
+			{"authorizer", unsupportedOption, noZooKeeper},
+			{"authorizer-properties", unsupportedOption, noZooKeeper},
+			{"zk-tls-config-file", unsupportedOption, noZooKeeper},
 		}...),
 		operands: true,
 		examples: []string{
@@ -64,7 +64,7 @@ type aclCall struct {
 	bindings  ops.ACLs // on those resources; empty if no principal is allowed or denied
 }
 
-func runACLs(a *aliasCall) error {
+func runACLs(a *toolCall) error {
 	err := checkACLOptions(a)
 	if err != nil {
 		return err
@@ -90,8 +90,8 @@ func runACLs(a *aliasCall) error {
 }
 
 // warnOfCommas names values that look like lists. Kafka's tool does not split them either.
-func warnOfCommas(a *aliasCall) {
-	for _, option := range words("topic group transactional-id delegation-token allow-host deny-host").list() {
+func warnOfCommas(a *toolCall) {
+	for _, option := range nameList("topic group transactional-id delegation-token allow-host deny-host").list() {
 		for _, value := range a.values[option] {
 			if strings.Contains(value, ",") {
 				a.s.Warn("--%s %s is treated as one name, not a list; repeat the option for each name", option, value)
@@ -100,7 +100,7 @@ func warnOfCommas(a *aliasCall) {
 	}
 }
 
-func checkACLOptions(a *aliasCall) error {
+func checkACLOptions(a *toolCall) error {
 	switch {
 	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterName }): // runbooks write --cluster kafka-cluster
 		return exit.Usagef("kafka-acls: unexpected arguments %q; a * must be quoted in the shell", a.operands)
@@ -120,7 +120,7 @@ func checkACLOptions(a *aliasCall) error {
 	return nil
 }
 
-func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
+func aclResources(a *toolCall) (resources []aclrules.Resource, err error) {
 	pattern, err := aclrules.ParseEnum("pattern type",
 		cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
 	if err != nil {
@@ -149,7 +149,7 @@ func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
 	return resources, nil
 }
 
-func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
+func aclOperations(a *toolCall, t acl.ResourceType) ([]acl.Operation, error) {
 	if !a.has("producer") && !a.has("consumer") {
 		a.setDefault("operation", "All")
 	}
@@ -170,7 +170,7 @@ func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
 	return operations, err
 }
 
-func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func (q aclCall) list(ctx context.Context, a *toolCall, l *admin.Client) error {
 	have, err := l.ACLs(ctx)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	return nil
 }
 
-func (q aclCall) add(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func (q aclCall) add(ctx context.Context, a *toolCall, l *admin.Client) error {
 	have, err := l.ACLs(ctx)
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (q aclCall) add(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return l.WaitForACLs(ctx, all, true)
 }
 
-func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func (q aclCall) remove(ctx context.Context, a *toolCall, l *admin.Client) error {
 	have, err := l.ACLs(ctx)
 	if err != nil {
 		return err
@@ -222,9 +222,9 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 		})
 	})
 	q.warnOfUnmatched(a, have, selected)
-	l.WarnOfPermissionsLeft(ctx, selected)
+	l.WarnOfRemainingPermissions(ctx, selected)
 	if len(selected) > 0 && !a.has("force") {
-		if yes, err := confirmRemoval(a, l.Where, selected); !yes {
+		if yes, err := confirmRemoval(a, l.ClusterLabel, selected); !yes {
 			return err
 		}
 	}
@@ -238,7 +238,7 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 
 // warnOfUnmatched names each resource from which a removal takes nothing, or nothing of one of
 // its principals. The usual cause is the default --operation All, which matches only All itself.
-func (q aclCall) warnOfUnmatched(a *aliasCall, have ops.ACLs, selected []acl.Binding) {
+func (q aclCall) warnOfUnmatched(a *toolCall, have ops.ACLs, selected []acl.Binding) {
 	principals := slices.Concat(a.trimmedValues("allow-principal"), a.trimmedValues("deny-principal"))
 	for _, r := range q.resources {
 		if len(principals) == 0 && !slices.ContainsFunc(selected, r.Selects) {
@@ -260,25 +260,25 @@ func (q aclCall) warnOfUnmatched(a *aliasCall, have ops.ACLs, selected []acl.Bin
 	}
 }
 
-func confirmRemoval(a *aliasCall, where string, bindings []acl.Binding) (bool, error) {
-	a.s.Say("in %s:", where)
+func confirmRemoval(a *toolCall, where string, bindings []acl.Binding) (bool, error) {
+	a.s.Info("in %s:", where)
 	printACLs(a, "Removing ACLs for resource `%s`:\n", bindings)
 	a.print("Are you sure you want to remove these ACLs? (y/n)")
 	if err := a.s.Flush(); err != nil {
 		return false, err
 	}
-	answer, err := a.s.ReadLine()
+	reply, err := a.s.ReadLine()
 	if err != nil {
 		return false, err
 	}
-	if answer == "" {
+	if reply == "" {
 		return false, toolError("no answer on stdin; use --force to remove without confirmation")
 	}
-	return strings.EqualFold(strings.TrimSpace(answer), "y"), nil
+	return strings.EqualFold(strings.TrimSpace(reply), "y"), nil
 }
 
 // printACLs prints sorted bindings, with a heading before and an empty line after those of each resource.
-func printACLs(a *aliasCall, heading string, bindings []acl.Binding) {
+func printACLs(a *toolCall, heading string, bindings []acl.Binding) {
 	for i, b := range bindings {
 		if i == 0 || patternText(bindings[i-1]) != patternText(b) {
 			fmt.Fprintf(a.s.Out, heading, patternText(b))
@@ -299,7 +299,7 @@ func entryText(b acl.Binding) string {
 		b.Principal, b.Host, javaEnum(b.Operation), javaEnum(b.Permission)))
 }
 
-var wordBoundary = pattern.Lazy(`([a-z])([A-Z])`)
+var wordBoundary = pattern.New(`([a-z])([A-Z])`)
 
 // javaEnum writes a name in capitals with underscores.
 func javaEnum(v fmt.Stringer) string {

@@ -13,50 +13,50 @@ import (
 // others, before the tool connects: an option that seems to narrow a deletion must never be
 // dropped. Where nothing can be lost it only warns, since scripts may pass such options.
 type grammar struct {
-	actions   []action
-	byOperand bool    // the action is a subcommand, and not an option
-	repeats   words   // every value of these counts; of other options, only the last
-	rivals    []words // of each list, only the first that is given counts
-	single    words   // a second value of these is refused by every action
-	// helpers are options that have an effect only beside one of some others.
-	helpers map[string]words
+	actions      []action
+	byOperand    bool       // the action is a subcommand, and not an option
+	repeatable   nameList   // every value of these counts; of other options, only the last
+	precedence   []nameList // of each list, only the first that is given counts
+	singleValued nameList   // a second value of these is refused by every action
+	// dependsOn are options that have an effect only beside one of some others.
+	dependsOn map[string]nameList
 }
 
 // An action is one thing that a tool does. A tool that does only one has an action without a name.
 type action struct {
-	name  string
-	needs words // a|b is one of the two
-	takes words // besides those that it needs, and connectionOptions
-	// loses reports whether a call deletes or overwrites data. Such a call refuses every option
+	name     string
+	requires nameList // a|b is one of the two
+	accepts  nameList // besides those that it needs, and connectionOptions
+	// destructive reports whether a call deletes or overwrites data. Such a call refuses every option
 	// without effect, except those in tolerates, which Kafka's tool accepts too.
-	loses     func(*aliasCall) bool
-	tolerates words
-	rivals    []words // besides those of the tool
-	refuses   words   // wherever they have no effect, because success would be a lie
-	advice    string  // for a refusal
+	destructive func(*toolCall) bool
+	tolerates   nameList
+	precedence  []nameList // besides those of the tool
+	rejects     nameList   // wherever they have no effect, because success would be a lie
+	advice      string     // for a refusal
 }
 
-// words are names, separated by spaces.
-type words string
+// nameList are names, separated by spaces.
+type nameList string
 
-func (w words) list() []string { return strings.Fields(strings.ReplaceAll(string(w), "|", " ")) }
+func (w nameList) list() []string { return strings.Fields(strings.ReplaceAll(string(w), "|", " ")) }
 
-func (w words) has(name string) bool { return slices.Contains(w.list(), name) }
+func (w nameList) has(name string) bool { return slices.Contains(w.list(), name) }
 
-func (w words) String() string { return "--" + strings.Join(w.list(), " or --") }
+func (w nameList) String() string { return "--" + strings.Join(w.list(), " or --") }
 
 const (
-	serverOptions     words = "bootstrap-server bootstrap-servers bootstrap-controller"
-	clientFileOptions words = "command-config admin.config producer.config consumer.config config-file"
-	connectionOptions       = serverOptions + " " + clientFileOptions
+	serverOptions     nameList = "bootstrap-server bootstrap-servers bootstrap-controller"
+	clientFileOptions nameList = "command-config admin.config producer.config consumer.config config-file"
+	connectionOptions          = serverOptions + " " + clientFileOptions
 )
 
-func always(*aliasCall) bool { return true }
+func always(*toolCall) bool { return true }
 
-func (a *aliasCall) hasAny(names words) bool { return slices.ContainsFunc(names.list(), a.has) }
+func (a *toolCall) hasAny(names nameList) bool { return slices.ContainsFunc(names.list(), a.has) }
 
-// admit chooses the call's action, and refuses or removes each option that has no effect on it.
-func (a *aliasCall) admit() error {
+// checkOptions chooses the call's action, and refuses or removes each option that has no effect on it.
+func (a *toolCall) checkOptions() error {
 	g, ok := grammars[a.tool.name]
 	if !ok {
 		return nil // the tool has no options of its own
@@ -70,18 +70,18 @@ func (a *aliasCall) admit() error {
 	if act.name != "" && !g.byOperand {
 		title = "--" + act.name
 	}
-	for need := range strings.FieldsSeq(string(act.needs)) {
-		if !slices.ContainsFunc(words(need).list(), a.isSet) {
-			return exit.Usagef("Missing required argument: %s needs %s", title, words(need))
+	for need := range strings.FieldsSeq(string(act.requires)) {
+		if !slices.ContainsFunc(nameList(need).list(), a.isSet) {
+			return exit.Usagef("Missing required argument: %s needs %s", title, nameList(need))
 		}
 	}
-	loses := act.loses != nil && act.loses(a)
+	destructive := act.destructive != nil && act.destructive(a)
 	for _, o := range a.tool.options {
-		why, kept := g.idle(a, act, title, o.name)
+		why, kept := g.whyUnused(a, act, title, o.name)
 		if why == "" {
 			continue
 		}
-		if act.refuses.has(o.name) || kept != nil && g.single.has(o.name) || loses && !act.tolerates.has(o.name) {
+		if act.rejects.has(o.name) || kept != nil && g.singleValued.has(o.name) || destructive && !act.tolerates.has(o.name) {
 			return &exit.Error{Status: exit.Usage, Text: why + "; nothing was changed", Advice: act.advice}
 		}
 		if kept != nil {
@@ -94,12 +94,12 @@ func (a *aliasCall) admit() error {
 }
 
 // isSet reports whether an option is given, with a value if it takes one. A group may have no name.
-func (a *aliasCall) isSet(name string) bool {
+func (a *toolCall) isSet(name string) bool {
 	o, _ := a.option(name)
 	return a.has(name) && (o.kind == switchOption || a.value(name) != "" || name == "group")
 }
 
-func (g grammar) choose(a *aliasCall) (_ action, err error) {
+func (g grammar) choose(a *toolCall) (_ action, err error) {
 	var names []string
 	for _, act := range g.actions {
 		names = append(names, act.name)
@@ -118,32 +118,32 @@ func (g grammar) choose(a *aliasCall) (_ action, err error) {
 		exit.Usagef("%s requires one of these commands: %s", a.tool.name, strings.Join(names, ", ")))
 }
 
-func (act action) reads(option string) bool {
-	return option == act.name || act.needs.has(option) || act.takes.has(option) || connectionOptions.has(option)
+func (act action) uses(option string) bool {
+	return option == act.name || act.requires.has(option) || act.accepts.has(option) || connectionOptions.has(option)
 }
 
-// idle says why some values of an option have no effect, if that is so, and returns the others.
-func (g grammar) idle(a *aliasCall, act action, title, option string) (why string, kept []string) {
+// whyUnused says why some values of an option have no effect, if that is so, and returns the others.
+func (g grammar) whyUnused(a *toolCall, act action, title, option string) (why string, kept []string) {
 	values := a.values[option]
 	switch {
 	case values == nil:
 		return "", nil
-	case !act.reads(option) && option == "dry-run":
+	case !act.uses(option) && option == "dry-run":
 		return title + " does not support a dry run", nil
-	case !act.reads(option):
+	case !act.uses(option):
 		return fmt.Sprintf("--%s has no effect with %s", option, title), nil
-	case g.helpers[option] != "" && !a.hasAny(g.helpers[option]):
-		return fmt.Sprintf("--%s has no effect without %s", option, g.helpers[option]), nil
+	case g.dependsOn[option] != "" && !a.hasAny(g.dependsOn[option]):
+		return fmt.Sprintf("--%s has no effect without %s", option, g.dependsOn[option]), nil
 	}
-	for _, rivals := range slices.Concat([]words{serverOptions, clientFileOptions}, g.rivals, act.rivals) {
-		names := rivals.list()
+	for _, precedence := range slices.Concat([]nameList{serverOptions, clientFileOptions}, g.precedence, act.precedence) {
+		names := precedence.list()
 		for _, stronger := range names[:max(slices.Index(names, option), 0)] {
-			if a.has(stronger) && act.reads(stronger) {
+			if a.has(stronger) && act.uses(stronger) {
 				return fmt.Sprintf("--%s has no effect with --%s", option, stronger), nil
 			}
 		}
 	}
-	if !g.repeats.has(option) && slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
+	if !g.repeatable.has(option) && slices.ContainsFunc(values, func(v string) bool { return v != values[0] }) {
 		return fmt.Sprintf("--%s has multiple arguments", option), values[len(values)-1:]
 	}
 	return "", nil

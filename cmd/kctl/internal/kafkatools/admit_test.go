@@ -5,24 +5,24 @@ import (
 	"strings"
 	"testing"
 
-	session "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestEveryOptionHasAnActionOrSaysThatItHasNoEffect(t *testing.T) {
-	for _, tool := range aliases(nil) {
+	for _, tool := range allTools(nil) {
 		g, known := grammars[tool.name], []string{}
 		for _, o := range tool.options {
 			known = append(known, o.name)
-			if tool.raw || o.kind == refusedOption || o.name == "version" {
+			if tool.raw || o.kind == unsupportedOption || o.name == "version" {
 				continue
 			}
-			read := slices.ContainsFunc(g.actions, func(act action) bool { return act.reads(o.name) })
+			read := slices.ContainsFunc(g.actions, func(act action) bool { return act.uses(o.name) })
 			if read == strings.Contains(o.doc, "without effect") {
 				t.Errorf("%s --%s: an action reads it: %v; its help: %s", tool.name, o.name, read, o.doc)
 			}
 		}
 		for _, act := range g.actions {
-			for _, name := range slices.Concat(act.needs.list(), act.takes.list(), act.refuses.list()) {
+			for _, name := range slices.Concat(act.requires.list(), act.accepts.list(), act.rejects.list()) {
 				if !slices.Contains(known, name) {
 					t.Errorf("%s has no option --%s", tool.name, name)
 				}
@@ -56,7 +56,7 @@ func TestNothingIsDroppedWithoutAWord(t *testing.T) {
 		{consumer + "--property print.keys=true", "print.keys has no effect"},
 		{consumer + "--value-deserializer my.LongDeserializer", "my.LongDeserializer has no effect"},
 	} {
-		s, _, stderr := session.Session("", nil)
+		s, _, stderr := clitest.Session("", nil)
 		argv := strings.Fields(c.line)
 		s.Exit(Find(s, argv).Execute(t.Context(), s, argv[1:]))
 		if !strings.Contains(stderr.String(), c.want) {

@@ -22,22 +22,22 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// An Alias is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so
+// An Tool is one of Apache Kafka's command-line tools under its own name, with its own flags, output and exit status, so
 // that runbooks run unchanged: kctl kafka-topics --bootstrap-server ..., or a link to kctl that is named kafka-topics.sh.
-type Alias struct {
-	name     string
-	usage    string
-	about    string // replaces the standard description in the help
-	failed   string // how the tool begins its line about an error
-	options  []aliasOption
-	short    map[string]string // options with one dash, and their long names
-	operands bool              // takes words that are not options: subcommands, files
-	raw      bool              // every word is an operand, options included
-	examples []string
-	run      func(*aliasCall) error
+type Tool struct {
+	name        string
+	usage       string
+	about       string // replaces the standard description in the help
+	errorPrefix string // how the tool begins its line about an error
+	options     []toolOption
+	short       map[string]string // options with one dash, and their long names
+	operands    bool              // takes words that are not options: subcommands, files
+	raw         bool              // every word is an operand, options included
+	examples    []string
+	run         func(*toolCall) error
 }
 
-type aliasOption struct {
+type toolOption struct {
 	name string
 	kind optionKind
 	doc  string
@@ -46,51 +46,51 @@ type aliasOption struct {
 type optionKind int8
 
 const (
-	switchOption   optionKind = iota // no value
-	valueOption                      // a value; repeated, the values are kept
-	optionalOption                   // a value if the next word is none of the flags
-	listOption                       // values up to the next flag
-	refusedOption                    // Kafka's tool has it and this one cannot; doc is the reason
+	switchOption      optionKind = iota // no value
+	valueOption                         // a value; repeated, the values are kept
+	optionalOption                      // a value if the next word is none of the flags
+	listOption                          // values up to the next flag
+	unsupportedOption                   // Kafka's tool has it and this one cannot; doc is the reason
 )
 
-// aliases returns all supported tools.
-func aliases(s *ui.Session) []Alias {
-	return []Alias{
-		topicsAlias(s), configsAlias(s), consumerGroupsAlias(), consoleProducerAlias(s), consoleConsumerAlias(s),
-		getOffsetsAlias(s), deleteRecordsAlias(s), logDirsAlias(s), reassignAlias(s), leaderElectionAlias(s),
-		shareGroupsAlias(), streamsGroupsAlias(), mirrorsAlias(),
-		serverStartAlias(), serverStopAlias(), storageAlias(), aclsAlias(), tokensAlias(),
-		apiVersionsAlias(), clusterAlias(), quorumAlias(), featuresAlias(), transactionsAlias(), groupsAlias(), streamsResetAlias(),
-		dumpLogAlias(), producerPerfAlias(), consumerPerfAlias(), latencyAlias(), runClassAlias(), toolsAlias(s),
+// allTools returns all supported tools.
+func allTools(s *ui.Session) []Tool {
+	return []Tool{
+		topicsTool(s), configsTool(s), consumerGroupsTool(), consoleProducerTool(s), consoleConsumerTool(s),
+		getOffsetsTool(s), deleteRecordsTool(s), logDirsTool(s), reassignTool(s), leaderElectionTool(s),
+		shareGroupsTool(), streamsGroupsTool(), mirrorsTool(),
+		serverStartTool(), serverStopTool(), kafkaStorageTool(), aclsTool(), tokensTool(),
+		apiVersionsTool(), clusterTool(), quorumTool(), featuresTool(), transactionsTool(), listGroupsTool(), streamsResetTool(),
+		dumpLogTool(), producerPerfTool(), consumerPerfTool(), latencyTool(), runClassTool(), toolListTool(s),
 	}
 }
 
-// toolsAlias returns the tool that lists the names of all other Kafka tools, for scripts that
+// toolListTool returns the tool that lists the names of all other Kafka tools, for scripts that
 // create links to kctl under those names.
-func toolsAlias(s *ui.Session) Alias {
-	return Alias{
+func toolListTool(s *ui.Session) Tool {
+	return Tool{
 		name: "kafka-tools", usage: "list the Kafka command-line tools that kctl can run as",
 		about: "When kctl is invoked through a link with one of these names, with or without .sh, it runs as that " +
 			"tool. Tools that Karst does not support, such as kafka-jmx, print the reason and exit with 1.",
 		examples: []string{"kctl kafka-tools", "kctl kafka-tools | grep console"},
-		run: func(a *aliasCall) error {
-			for _, tool := range aliases(s) {
+		run: func(a *toolCall) error {
+			for _, tool := range allTools(s) {
 				if tool.name != a.tool.name {
 					a.print("%s", tool.name)
 				}
 			}
-			a.print("%s", strings.Join(slices.Sorted(maps.Keys(unservedTools)), "\n"))
+			a.print("%s", strings.Join(slices.Sorted(maps.Keys(unsupportedTools)), "\n"))
 			return nil
 		},
 	}
 }
 
 // commonOptions returns a tool's own options together with those that every tool has.
-func commonOptions(own ...aliasOption) []aliasOption {
+func commonOptions(own ...toolOption) []toolOption {
 	return append(own,
-		aliasOption{"bootstrap-server", valueOption, "comma-separated `HOST:PORT` list of brokers"},
-		aliasOption{"command-config", valueOption, "client properties `FILE`"},
-		aliasOption{"version", switchOption, "print the version"},
+		toolOption{"bootstrap-server", valueOption, "comma-separated `HOST:PORT` list of brokers"},
+		toolOption{"command-config", valueOption, "client properties `FILE`"},
+		toolOption{"version", switchOption, "print the version"},
 	)
 }
 
@@ -98,7 +98,7 @@ func commonOptions(own ...aliasOption) []aliasOption {
 // normal parsing.
 func Commands(s *ui.Session) []*cli.Command {
 	var out []*cli.Command
-	for _, a := range aliases(s) {
+	for _, a := range allTools(s) {
 		about := cmp.Or(a.about, "Compatible with the Apache Kafka tool of the same name. You can also run it "+
 			"through a link named "+a.name+" or "+a.name+".sh.")
 		c := &cli.Command{
@@ -108,7 +108,7 @@ func Commands(s *ui.Session) []*cli.Command {
 		for _, o := range a.options {
 			if o.kind == switchOption {
 				c.Flags = append(c.Flags, &cli.BoolFlag{Name: o.name, Usage: o.doc})
-			} else if o.kind != refusedOption {
+			} else if o.kind != unsupportedOption {
 				c.Flags = append(c.Flags, &cli.StringSliceFlag{Name: o.name, Usage: o.doc})
 			}
 		}
@@ -117,9 +117,9 @@ func Commands(s *ui.Session) []*cli.Command {
 	return out
 }
 
-// CalledAs handles a call through a link that is named after one of Kafka's tools: it returns the
+// PrependToolName handles a call through a link that is named after one of Kafka's tools: it returns the
 // arguments with that tool's name in front.
-func CalledAs(argv0 string, args []string) []string {
+func PrependToolName(argv0 string, args []string) []string {
 	name := strings.TrimSuffix(strings.TrimSuffix(filepath.Base(argv0), ".exe"), ".sh")
 	if strings.HasPrefix(name, "kafka-") {
 		return append([]string{name}, args...)
@@ -128,28 +128,28 @@ func CalledAs(argv0 string, args []string) []string {
 }
 
 // Find returns the Kafka tool that a command line names, or nil if it names none.
-func Find(s *ui.Session, argv []string) *Alias {
+func Find(s *ui.Session, argv []string) *Tool {
 	if len(argv) == 0 || !strings.HasPrefix(argv[0], "kafka-") {
 		return nil
 	}
-	for _, a := range aliases(s) {
+	for _, a := range allTools(s) {
 		if a.name == strings.TrimSuffix(argv[0], ".sh") && !slices.Contains(argv[1:], "--help") && !slices.Contains(argv[1:], "-h") {
 			return &a
 		}
 	}
-	return unservedAlias(strings.TrimSuffix(argv[0], ".sh"))
+	return unsupportedTool(strings.TrimSuffix(argv[0], ".sh"))
 }
 
 // Execute runs a tool. Like Kafka's tools, it exits with 1 on any error and also prints the error to stdout.
-func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error {
-	call := &aliasCall{s: s, ctx: ctx, tool: a, values: map[string][]string{}}
+func (a *Tool) Execute(ctx context.Context, s *ui.Session, args []string) error {
+	call := &toolCall{s: s, ctx: ctx, tool: a, values: map[string][]string{}}
 	err := call.parse(args)
 	if err == nil && call.has("version") {
-		s.Say("kctl %s", s.Build.Version)
+		s.Info("kctl %s", s.Build.Version)
 		return nil
 	}
 	if err == nil {
-		err = call.admit()
+		err = call.checkOptions()
 	}
 	if err == nil {
 		err = errors.Join(a.run(call), s.Flush())
@@ -158,8 +158,8 @@ func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error
 		return err
 	}
 	status, _ := exit.Classify(err)
-	if answered := errors.As(err, new(*kerr.Error)); a.failed != "" && (answered || status != exit.Usage) {
-		fmt.Fprintf(s.Out, "%s : %s\n", a.failed, ui.Printable(kafkaText(err)))
+	if fromBroker := errors.As(err, new(*kerr.Error)); a.errorPrefix != "" && (fromBroker || status != exit.Usage) {
+		fmt.Fprintf(s.Out, "%s : %s\n", a.errorPrefix, ui.Printable(kafkaText(err)))
 	}
 	return &exit.Error{Status: exit.Failed, Err: err}
 }
@@ -204,11 +204,11 @@ func exceptionName(k *kerr.Error) string {
 	return b.String() + "Exception"
 }
 
-// aliasCall is one invocation of one of Kafka's tools, with its parsed options.
-type aliasCall struct {
+// toolCall is one invocation of one of Kafka's tools, with its parsed options.
+type toolCall struct {
 	s      *ui.Session
 	ctx    context.Context
-	tool   *Alias
+	tool   *Tool
 	values map[string][]string // of the options that were given; a switch has one empty value
 
 	order    []string            // the names of the given options, with repeats
@@ -217,10 +217,10 @@ type aliasCall struct {
 	flags    []cmdline.FlagValue // for the connection
 }
 
-func (a *aliasCall) has(name string) bool { return a.values[name] != nil }
+func (a *toolCall) has(name string) bool { return a.values[name] != nil }
 
 // value is the last value of an option, or "".
-func (a *aliasCall) value(name string) string {
+func (a *toolCall) value(name string) string {
 	v := a.values[name]
 	if len(v) == 0 {
 		return ""
@@ -229,7 +229,7 @@ func (a *aliasCall) value(name string) string {
 }
 
 // firstValue returns the value of the first of the named options that the command line has, or "".
-func (a *aliasCall) firstValue(names ...string) string {
+func (a *toolCall) firstValue(names ...string) string {
 	for _, n := range names {
 		if a.has(n) {
 			return a.value(n)
@@ -239,14 +239,14 @@ func (a *aliasCall) firstValue(names ...string) string {
 }
 
 // parse reads --name value and --name=value. It accepts unambiguous prefixes of names.
-func (a *aliasCall) parse(args []string) error {
+func (a *toolCall) parse(args []string) error {
 	for len(args) > 0 {
 		word := args[0]
 		args = args[1:]
 		if long, ok := a.tool.short[word]; ok {
 			word = "--" + long
 		}
-		if name, _, _ := strings.Cut(word, "="); !a.tool.raw && slices.ContainsFunc(a.tool.options, func(o aliasOption) bool {
+		if name, _, _ := strings.Cut(word, "="); !a.tool.raw && slices.ContainsFunc(a.tool.options, func(o toolOption) bool {
 			return name == "-"+o.name
 		}) {
 			word = "-" + word // Kafka's tools take -topic for --topic
@@ -265,7 +265,7 @@ func (a *aliasCall) parse(args []string) error {
 		}
 		a.order = append(a.order, o.name)
 		switch {
-		case o.kind == refusedOption:
+		case o.kind == unsupportedOption:
 			return exit.Usagef("--%s is not available: %s", o.name, o.doc)
 		case o.kind == switchOption && given:
 			return exit.Usagef("--%s does not accept a value", o.name)
@@ -286,14 +286,14 @@ func (a *aliasCall) parse(args []string) error {
 			args = args[1:]
 		}
 		if slices.Contains(selectingOptions, o.name) && slices.ContainsFunc(a.values[o.name], isEmptyList) {
-			return cmdline.EmptyFlag(o.name)
+			return cmdline.EmptyFlagError(o.name)
 		}
 	}
 	return nil
 }
 
-func (a *aliasCall) option(name string) (aliasOption, error) {
-	var found []aliasOption
+func (a *toolCall) option(name string) (toolOption, error) {
+	var found []toolOption
 	var names []string
 	for _, o := range a.tool.options {
 		if o.name == name {
@@ -307,11 +307,11 @@ func (a *aliasCall) option(name string) (aliasOption, error) {
 	if len(found) == 1 {
 		return found[0], nil
 	}
-	return aliasOption{}, exit.Usagef("--%s is not an option of %s%s", name, a.tool.name, exit.DidYouMean("--"+name, names))
+	return toolOption{}, exit.Usagef("--%s is not an option of %s%s", name, a.tool.name, exit.DidYouMean("--"+name, names))
 }
 
 // exactlyOneOf checks that exactly one of some actions was asked for, and returns it.
-func (a *aliasCall) exactlyOneOf(actions ...string) (string, error) {
+func (a *toolCall) exactlyOneOf(actions ...string) (string, error) {
 	var given []string
 	for _, n := range actions {
 		if a.has(n) {
@@ -325,7 +325,7 @@ func (a *aliasCall) exactlyOneOf(actions ...string) (string, error) {
 }
 
 // open returns a client and a context with the call's timeout. closeClient releases both.
-func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient func(), err error) {
+func (a *toolCall) open() (l *admin.Client, ctx context.Context, closeClient func(), err error) {
 	c, err := a.context()
 	if err != nil {
 		return nil, nil, nil, err
@@ -334,14 +334,14 @@ func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient fu
 }
 
 // setFlag gives the call a flag of kctl's own commands.
-func (a *aliasCall) setFlag(name, value string) {
+func (a *toolCall) setFlag(name, value string) {
 	a.flags = append(a.flags, cmdline.FlagValue{Name: name, Value: value})
 }
 
-func (a *aliasCall) clientFile() string { return a.firstValue(clientFileOptions.list()...) }
+func (a *toolCall) clientFile() string { return a.firstValue(clientFileOptions.list()...) }
 
 // context builds the cli.Context that native commands get from their flags.
-func (a *aliasCall) context() (*cli.Context, error) {
+func (a *toolCall) context() (*cli.Context, error) {
 	server := a.firstValue("bootstrap-server", "bootstrap-controller", "broker-list")
 	if server == "" {
 		return nil, exit.Usagef("--bootstrap-server must be specified")
@@ -354,7 +354,7 @@ func (a *aliasCall) context() (*cli.Context, error) {
 	return cmdline.Invocation{Path: []*cli.Command{command}, Flags: a.flags}.Context(a.ctx)
 }
 
-func (a *aliasCall) print(format string, args ...any) {
+func (a *toolCall) print(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if a.s.OutTTY {
 		text = ui.Printable(text)
@@ -363,7 +363,7 @@ func (a *aliasCall) print(format string, args ...any) {
 }
 
 // int returns an option's value as an integer, or the parameter otherwise if the option is absent.
-func (a *aliasCall) int(name string, otherwise int) (int, error) {
+func (a *toolCall) int(name string, otherwise int) (int, error) {
 	v := a.value(name)
 	if v == "" {
 		return otherwise, nil

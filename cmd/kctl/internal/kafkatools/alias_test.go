@@ -13,10 +13,10 @@ import (
 )
 
 func TestAliasesAreFoundByTheirNames(t *testing.T) {
-	if got := CalledAs("/usr/bin/kafka-topics.sh", []string{"--list"}); !slices.Equal(got, []string{"kafka-topics", "--list"}) {
+	if got := PrependToolName("/usr/bin/kafka-topics.sh", []string{"--list"}); !slices.Equal(got, []string{"kafka-topics", "--list"}) {
 		t.Error(got)
 	}
-	if got := CalledAs("/usr/bin/kctl", []string{"topic"}); !slices.Equal(got, []string{"topic"}) {
+	if got := PrependToolName("/usr/bin/kctl", []string{"topic"}); !slices.Equal(got, []string{"topic"}) {
 		t.Error(got)
 	}
 	s := ui.NewSession(ui.Build{})
@@ -29,7 +29,7 @@ func TestAliasesAreFoundByTheirNames(t *testing.T) {
 }
 
 func TestAliasOptions(t *testing.T) {
-	tool := consumerGroupsAlias()
+	tool := consumerGroupsTool()
 	for _, c := range []struct {
 		line string
 		want map[string][]string
@@ -47,7 +47,7 @@ func TestAliasOptions(t *testing.T) {
 		{line: "word", bad: "not an option"},
 		{line: "--list=x", bad: "does not accept a value"},
 	} {
-		call := &aliasCall{tool: &tool, values: map[string][]string{}}
+		call := &toolCall{tool: &tool, values: map[string][]string{}}
 		err := call.parse(strings.Fields(c.line))
 		if c.bad != "" {
 			if err == nil || !strings.Contains(err.Error(), c.bad) {

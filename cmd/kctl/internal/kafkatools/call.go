@@ -14,15 +14,15 @@ import (
 )
 
 // subcommands are the functions of a tool's actions.
-type subcommands map[string]func(context.Context, *aliasCall, *admin.Client) error
+type subcommands map[string]func(context.Context, *toolCall, *admin.Client) error
 
 // dispatch connects and runs the subcommand that the call names.
-func (a *aliasCall) dispatch(all subcommands) error {
+func (a *toolCall) dispatch(all subcommands) error {
 	return a.withClient(all[a.action])
 }
 
 // withClient runs do with a connection and the call's timeout.
-func (a *aliasCall) withClient(do func(context.Context, *aliasCall, *admin.Client) error) error {
+func (a *toolCall) withClient(do func(context.Context, *toolCall, *admin.Client) error) error {
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
 		return err
@@ -32,14 +32,14 @@ func (a *aliasCall) withClient(do func(context.Context, *aliasCall, *admin.Clien
 }
 
 // setDefault gives an option a value, unless it has one or the value is empty.
-func (a *aliasCall) setDefault(name, value string) {
+func (a *toolCall) setDefault(name, value string) {
 	if !a.has(name) && value != "" {
 		a.values[name] = []string{value}
 	}
 }
 
 // requiredNumber reads a number that must be given and must fit into T.
-func requiredNumber[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
+func requiredNumber[T int16 | int32 | int64](a *toolCall, name string) (T, error) {
 	if a.value(name) == "" {
 		return 0, exit.Usagef("argument --%s is required", name)
 	}
@@ -52,7 +52,7 @@ func requiredNumber[T int16 | int32 | int64](a *aliasCall, name string) (T, erro
 }
 
 // numberOr reads a number that must fit into T, if it is given.
-func numberOr[T int16 | int32](a *aliasCall, name string, otherwise T) (T, error) {
+func numberOr[T int16 | int32](a *toolCall, name string, otherwise T) (T, error) {
 	if a.value(name) == "" {
 		return otherwise, nil
 	}
@@ -60,7 +60,7 @@ func numberOr[T int16 | int32](a *aliasCall, name string, otherwise T) (T, error
 }
 
 // commaList returns the elements of an option's values, which are separated by commas.
-func (a *aliasCall) commaList(name string) []string {
+func (a *toolCall) commaList(name string) []string {
 	var out []string
 	for e := range strings.SplitSeq(strings.Join(a.values[name], ","), ",") {
 		if e = strings.TrimSpace(e); e != "" {
@@ -72,7 +72,7 @@ func (a *aliasCall) commaList(name string) []string {
 
 // printPadded prints rows with every cell padded to its column's width and followed by sep. The
 // parameter least gives the minimum widths of the first columns.
-func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
+func (a *toolCall) printPadded(rows [][]any, sep string, least ...int) {
 	widths := make([]int, len(rows[0]))
 	copy(widths, least)
 	for _, row := range rows {
@@ -89,7 +89,7 @@ func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
 }
 
 // trimmedValues returns all values of an option without surrounding spaces.
-func (a *aliasCall) trimmedValues(name string) (values []string) {
+func (a *toolCall) trimmedValues(name string) (values []string) {
 	for _, v := range a.values[name] {
 		values = append(values, strings.TrimSpace(v))
 	}

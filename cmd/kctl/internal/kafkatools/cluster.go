@@ -17,21 +17,21 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-func apiVersionsAlias() Alias {
-	return Alias{
+func apiVersionsTool() Tool {
+	return Tool{
 		name: "kafka-broker-api-versions", usage: "show the API versions of each broker (Kafka-compatible)",
 		options: commonOptions(),
 		examples: []string{
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092",
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092 | grep Produce",
 		},
-		run: func(a *aliasCall) error { return a.withClient(apiVersions) },
+		run: func(a *toolCall) error { return a.withClient(apiVersions) },
 	}
 }
 
 // apiVersions runs kafka-broker-api-versions. Like Kafka's tool, it succeeds even if an advertised
 // address cannot be reached. Health checks inside containers depend on that.
-func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func apiVersions(ctx context.Context, a *toolCall, l *admin.Client) error {
 	cluster, err := describeCluster(ctx, l, false)
 	if err != nil {
 		return err
@@ -98,18 +98,18 @@ func describeCluster(ctx context.Context, l *admin.Client, fenced bool) (*kmsg.D
 	return resp, exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)
 }
 
-var bootstrapController = aliasOption{
-	"bootstrap-controller", refusedOption, "Karst has no separate controllers; specify a broker with --bootstrap-server",
+var bootstrapController = toolOption{
+	"bootstrap-controller", unsupportedOption, "Karst has no separate controllers; specify a broker with --bootstrap-server",
 }
 
-func clusterAlias() Alias {
-	return Alias{
+func clusterTool() Tool {
+	return Tool{
 		name: "kafka-cluster", usage: "run cluster-id, list-endpoints, api-versions or unregister (Kafka-compatible)",
 		operands: true,
 		options: commonOptions(
-			aliasOption{"id", valueOption, "`ID` of the broker to unregister"},
-			aliasOption{"include-fenced-brokers", switchOption, "list fenced brokers too"},
-			aliasOption{"config", valueOption, "`FILE`; same as --command-config"},
+			toolOption{"id", valueOption, "`ID` of the broker to unregister"},
+			toolOption{"include-fenced-brokers", switchOption, "list fenced brokers too"},
+			toolOption{"config", valueOption, "`FILE`; same as --command-config"},
 			bootstrapController,
 		),
 		short: map[string]string{"-b": "bootstrap-server", "-C": "bootstrap-controller", "-c": "command-config", "-i": "id"},
@@ -117,7 +117,7 @@ func clusterAlias() Alias {
 			"kctl kafka-cluster cluster-id --bootstrap-server localhost:9092",
 			"kctl kafka-cluster list-endpoints --bootstrap-server localhost:9092",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			a.setDefault("command-config", a.value("config"))
 			return a.dispatch(subcommands{
 				"cluster-id": clusterID, "list-endpoints": listEndpoints, "api-versions": apiVersions,
@@ -127,7 +127,7 @@ func clusterAlias() Alias {
 	}
 }
 
-func clusterID(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func clusterID(ctx context.Context, a *toolCall, l *admin.Client) error {
 	cluster, err := describeCluster(ctx, l, false)
 	if err == nil {
 		a.print("Cluster ID: %s", cluster.ClusterID)
@@ -135,7 +135,7 @@ func clusterID(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return err
 }
 
-func listEndpoints(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func listEndpoints(ctx context.Context, a *toolCall, l *admin.Client) error {
 	cluster, err := describeCluster(ctx, l, a.has("include-fenced-brokers"))
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func listEndpoints(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-func unregister(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func unregister(ctx context.Context, a *toolCall, l *admin.Client) error {
 	id, err := requiredNumber[int32](a, "id")
 	if err != nil {
 		return err

@@ -36,7 +36,7 @@ func quotaEntity(parts []entity) ops.QuotaEntity {
 }
 
 // alterClient changes the quotas of a user, client id or address, or the credentials of a user.
-func alterClient(ctx context.Context, a *aliasCall, l *admin.Client, parts []entity) error {
+func alterClient(ctx context.Context, a *toolCall, l *admin.Client, parts []entity) error {
 	set, unset, err := a.configChanges()
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 	return l.WaitForQuota(ctx, q)
 }
 
-var credentialPattern = pattern.Lazy(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
+var credentialPattern = pattern.New(`^(?:iterations=(-1|\d{1,9}),)?password=(.+)$`)
 
 func alterCredentials(ctx context.Context, l *admin.Client, user string, set map[string]string, unset []string) error {
 	want, passwords := ops.Credentials{}, map[scram.Mechanism]string{}
@@ -107,26 +107,26 @@ func alterCredentials(ctx context.Context, l *admin.Client, user string, set map
 		iterations, _ := strconv.Atoi(parts[1])
 		want[m], passwords[m] = cmp.Or(int32(max(iterations, 0)), scram.MinIterations), parts[2]
 	}
-	l.WarnOfCredentialsLeft(ctx, user, want)
-	if err := exit.Each(slices.Sorted(maps.Keys(want)), func(m scram.Mechanism) error {
+	l.WarnOfRemainingCredentials(ctx, user, want)
+	if err := exit.ForEach(slices.Sorted(maps.Keys(want)), func(m scram.Mechanism) error {
 		if want[m] == 0 {
-			return exit.About(m.String(), l.DeleteCredential(ctx, user, m))
+			return exit.Wrap(m.String(), l.DeleteCredential(ctx, user, m))
 		}
-		return exit.About(m.String(), l.SetPassword(ctx, user, m, want[m], passwords[m]))
+		return exit.Wrap(m.String(), l.SetPassword(ctx, user, m, want[m], passwords[m]))
 	}); err != nil {
 		return err
 	}
 	return l.WaitForUser(ctx, user, want)
 }
 
-func describeClients(ctx context.Context, a *aliasCall, l *admin.Client, parts []entity) error {
+func describeClients(ctx context.Context, a *toolCall, l *admin.Client, parts []entity) error {
 	quotas, err := l.Quotas(ctx, quotaEntity(parts))
 	if err != nil {
 		return err
 	}
 	for _, q := range quotas {
-		lacks := func(e entity) bool { _, ok := q.Entity[quotaTypes[e.kind]]; return !ok }
-		if len(q.Entity) == len(parts) && !slices.ContainsFunc(parts, lacks) {
+		isMissing := func(e entity) bool { _, ok := q.Entity[quotaTypes[e.kind]]; return !ok }
+		if len(q.Entity) == len(parts) && !slices.ContainsFunc(parts, isMissing) {
 			printQuota(a, q)
 		}
 	}
@@ -139,7 +139,7 @@ func describeClients(ctx context.Context, a *aliasCall, l *admin.Client, parts [
 	return printCredentials(ctx, a, l)
 }
 
-func printQuota(a *aliasCall, q ops.Quota) {
+func printQuota(a *toolCall, q ops.Quota) {
 	var who, values []string
 	for _, t := range ops.QuotaEntityTypes {
 		label := strings.Replace(t, "user", "user-principal", 1)
@@ -155,7 +155,7 @@ func printQuota(a *aliasCall, q ops.Quota) {
 	a.print("Quota configs for %s are %s", strings.Join(who, ", "), strings.Join(values, ", "))
 }
 
-func printCredentials(ctx context.Context, a *aliasCall, l *admin.Client, names ...string) error {
+func printCredentials(ctx context.Context, a *toolCall, l *admin.Client, names ...string) error {
 	users, err := l.Users(ctx, names...)
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		var values []string

@@ -17,38 +17,38 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
-func consoleConsumerAlias(*ui.Session) Alias {
-	return Alias{
+func consoleConsumerTool(*ui.Session) Tool {
+	return Tool{
 		name: "kafka-console-consumer", usage: "print records to stdout (Kafka-compatible)",
 		options: commonOptions(
-			aliasOption{"topic", valueOption, "`TOPIC` to read"},
-			aliasOption{"include", valueOption, "`REGEX` of topics to read"},
-			aliasOption{"whitelist", valueOption, "`REGEX`; same as --include"},
-			aliasOption{"partition", valueOption, "consume only partition `N`"},
-			aliasOption{"offset", valueOption, "with --partition, the `OFFSET` to start at: a number, earliest or " +
+			toolOption{"topic", valueOption, "`TOPIC` to read"},
+			toolOption{"include", valueOption, "`REGEX` of topics to read"},
+			toolOption{"whitelist", valueOption, "`REGEX`; same as --include"},
+			toolOption{"partition", valueOption, "consume only partition `N`"},
+			toolOption{"offset", valueOption, "with --partition, the `OFFSET` to start at: a number, earliest or " +
 				"latest (default)"},
-			aliasOption{"from-beginning", switchOption, "start at the earliest record if the group has no committed offset"},
-			aliasOption{"max-messages", valueOption, "stop after `N` records"},
-			aliasOption{"timeout-ms", valueOption, "stop if no record arrives for `MILLISECONDS`"},
-			aliasOption{"group", valueOption, "consume as a member of `GROUP`"},
-			aliasOption{"isolation-level", valueOption, "`LEVEL`: read_uncommitted (default) or read_committed"},
-			aliasOption{
+			toolOption{"from-beginning", switchOption, "start at the earliest record if the group has no committed offset"},
+			toolOption{"max-messages", valueOption, "stop after `N` records"},
+			toolOption{"timeout-ms", valueOption, "stop if no record arrives for `MILLISECONDS`"},
+			toolOption{"group", valueOption, "consume as a member of `GROUP`"},
+			toolOption{"isolation-level", valueOption, "`LEVEL`: read_uncommitted (default) or read_committed"},
+			toolOption{
 				"formatter-property", valueOption,
 				"`KEY=VALUE`: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, " +
 					"line.separator, headers.separator, null.literal, key.deserializer, value.deserializer, " +
 					"headers.deserializer",
 			},
-			aliasOption{"property", valueOption, "`KEY=VALUE`; same as --formatter-property"},
-			aliasOption{"formatter", valueOption, "`CLASS`: Kafka's DefaultMessageFormatter or NoOpMessageFormatter"},
-			aliasOption{"formatter-config", valueOption, "`FILE` of formatter properties"},
-			aliasOption{"consumer-property", listOption, "consumer property as `KEY=VALUE`"},
-			aliasOption{"command-property", listOption, "consumer property as `KEY=VALUE`"},
-			aliasOption{"consumer.config", valueOption, "consumer properties `FILE`"},
-			aliasOption{"key-deserializer", valueOption, "key deserializer `CLASS`: one of Kafka's built-in classes, " +
+			toolOption{"property", valueOption, "`KEY=VALUE`; same as --formatter-property"},
+			toolOption{"formatter", valueOption, "`CLASS`: Kafka's DefaultMessageFormatter or NoOpMessageFormatter"},
+			toolOption{"formatter-config", valueOption, "`FILE` of formatter properties"},
+			toolOption{"consumer-property", listOption, "consumer property as `KEY=VALUE`"},
+			toolOption{"command-property", listOption, "consumer property as `KEY=VALUE`"},
+			toolOption{"consumer.config", valueOption, "consumer properties `FILE`"},
+			toolOption{"key-deserializer", valueOption, "key deserializer `CLASS`: one of Kafka's built-in classes, " +
 				"such as LongDeserializer"},
-			aliasOption{"value-deserializer", valueOption, "value deserializer `CLASS`: one of Kafka's built-in classes"},
-			aliasOption{"skip-message-on-error", switchOption, "skip records that cannot be deserialized"},
-			aliasOption{"enable-systest-events", switchOption, "accepted without effect"},
+			toolOption{"value-deserializer", valueOption, "value deserializer `CLASS`: one of Kafka's built-in classes"},
+			toolOption{"skip-message-on-error", switchOption, "skip records that cannot be deserialized"},
+			toolOption{"enable-systest-events", switchOption, "accepted without effect"},
 		),
 		examples: []string{
 			"kctl kafka-console-consumer --bootstrap-server localhost:9092 --topic orders --from-beginning --max-messages 10",
@@ -58,7 +58,7 @@ func consoleConsumerAlias(*ui.Session) Alias {
 	}
 }
 
-func runConsoleConsumer(a *aliasCall) error {
+func runConsoleConsumer(a *toolCall) error {
 	format, errFormat := a.consoleFormat()
 	most, errMost := a.int("max-messages", -1)
 	q, err := a.subscription()
@@ -78,42 +78,42 @@ func runConsoleConsumer(a *aliasCall) error {
 		})
 	}
 	if errors.Is(err, recordio.ErrIdle) {
-		a.s.Say("ERROR Error processing message, terminating consumer process: " +
+		a.s.Info("ERROR Error processing message, terminating consumer process: " +
 			"org.apache.kafka.common.errors.TimeoutException")
 	}
-	a.s.Say("Processed a total of %d messages", n)
+	a.s.Info("Processed a total of %d messages", n)
 	if errors.Is(err, recordio.ErrIdle) || errors.Is(err, context.Canceled) { // Ctrl-C is how it ends
 		return nil
 	}
 	return err
 }
 
-func (a *aliasCall) printRecord(f *consoleFormat, r *kgo.Record) error {
+func (a *toolCall) printRecord(f *consoleFormat, r *kgo.Record) error {
 	text, err := f.format(r)
 	if err == nil {
 		return a.s.WriteRecord(r, text)
 	}
 	err = fmt.Errorf("%s-%d@%d: %w", r.Topic, r.Partition, r.Offset, err)
 	if a.has("skip-message-on-error") {
-		a.s.Say("ERROR Error processing message, skipping this message: %s", err)
+		a.s.Info("ERROR Error processing message, skipping this message: %s", err)
 		return nil
 	}
 	return err
 }
 
 // subscription reads the options and properties that say how the console consumer reads.
-func (a *aliasCall) subscription() (q recordio.Subscription, err error) {
+func (a *toolCall) subscription() (q recordio.Subscription, err error) {
 	options := properties{"isolation.level": a.value("isolation-level"), "group.id": a.value("group")}
 	if a.has("from-beginning") {
 		options["auto.offset.reset"] = "earliest"
 	}
-	rest, err := a.clientProperties(admin.OfProducers, options)
+	rest, err := a.clientProperties(admin.ProducerProperties, options)
 	if err != nil {
 		return q, err
 	}
 	timeout, errTimeout := a.int("timeout-ms", -1)
 	if timeout >= 0 {
-		q.Idle = units.Millis(max(timeout, 1))
+		q.IdleTimeout = units.MillisToDuration(max(timeout, 1))
 	}
 	q.Start, err = a.resetOffset(rest.take("auto.offset.reset", ""))
 	q.Options = []kgo.Opt{kgo.ConsumeResetOffset(q.Start)}
@@ -129,12 +129,12 @@ func (a *aliasCall) subscription() (q recordio.Subscription, err error) {
 	if rest.takeSwitch("allow.auto.create.topics", true) {
 		q.Options = append(q.Options, kgo.AllowAutoTopicCreation())
 	}
-	a.warnOfRest(rest)
+	a.warnOfUnusedProperties(rest)
 	return q, cmp.Or(errTimeout, err)
 }
 
 // connectConsumer connects, and completes a subscription with its isolation level and its topics.
-func (a *aliasCall) connectConsumer(q *recordio.Subscription) (*admin.Client, error) {
+func (a *toolCall) connectConsumer(q *recordio.Subscription) (*admin.Client, error) {
 	c, err := a.context()
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func (a *aliasCall) connectConsumer(q *recordio.Subscription) (*admin.Client, er
 	return l, nil
 }
 
-func (a *aliasCall) consumedTopics(l *admin.Client, reset kgo.Offset) ([]kgo.Opt, error) {
+func (a *toolCall) consumedTopics(l *admin.Client, reset kgo.Offset) ([]kgo.Opt, error) {
 	topic := a.value("topic")
 	if topic == "" {
 		pattern := strings.ReplaceAll(a.firstValue("include", "whitelist"), ",", "|")
@@ -170,7 +170,7 @@ func (a *aliasCall) consumedTopics(l *admin.Client, reset kgo.Offset) ([]kgo.Opt
 
 // partitionStart reads --offset. One outside the log moves to the log's nearer end, unless
 // auto.offset.reset asks for something else.
-func (a *aliasCall) partitionStart(l *admin.Client, partition int32, reset kgo.Offset) (kgo.Offset, error) {
+func (a *toolCall) partitionStart(l *admin.Client, partition int32, reset kgo.Offset) (kgo.Offset, error) {
 	text := strings.ToLower(a.value("offset"))
 	switch text {
 	case "":
@@ -188,14 +188,14 @@ func (a *aliasCall) partitionStart(l *admin.Client, partition int32, reset kgo.O
 	logs, _ := l.Logs(ctx, []string{a.value("topic")}, kgo.ReadUncommitted()) // the consumer waits or fails
 	for _, g := range logs {
 		if g.Partition == partition && reset == kgo.NewOffset().AtEnd() {
-			n = recordio.Within(a.s, g, n)
+			n = recordio.ClampOffset(a.s, g, n)
 		}
 	}
 	return kgo.NewOffset().At(n), nil
 }
 
 // resetOffset reads auto.offset.reset, with the values of Java and of librdkafka.
-func (a *aliasCall) resetOffset(policy string) (kgo.Offset, error) {
+func (a *toolCall) resetOffset(policy string) (kgo.Offset, error) {
 	if text, ok := strings.CutPrefix(policy, "by_duration:"); ok {
 		d, err := units.ParseISODuration(text)
 		return kgo.NewOffset().AfterMilli(max(0, a.s.Now().Add(-d).UnixMilli())), err

@@ -21,7 +21,7 @@ type consoleFormat struct {
 
 type recordField func(*kgo.Record) (string, error)
 
-func (a *aliasCall) consoleFormat() (*consoleFormat, error) {
+func (a *toolCall) consoleFormat() (*consoleFormat, error) {
 	p, err := a.readProperties(a.value("formatter-config"), "property", "formatter-property")
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func (a *aliasCall) consoleFormat() (*consoleFormat, error) {
 			p[part+".deserializer"] = class
 		}
 	}
-	defer a.warnOfRest(p)
+	defer a.warnOfUnusedProperties(p)
 	switch class := a.value("formatter"); className(class) {
 	case "NoOpMessageFormatter":
 		return &consoleFormat{}, nil

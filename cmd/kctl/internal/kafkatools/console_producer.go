@@ -17,36 +17,36 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-func consoleProducerAlias(*ui.Session) Alias {
-	return Alias{
+func consoleProducerTool(*ui.Session) Tool {
+	return Tool{
 		name: "kafka-console-producer", usage: "produce one record for each line of stdin (Kafka-compatible)",
 		options: commonOptions(
-			aliasOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
-			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
-			aliasOption{
+			toolOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
+			toolOption{"topic", valueOption, "`TOPIC` to write to"},
+			toolOption{
 				"reader-property", valueOption,
 				"`KEY=VALUE`: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, " +
 					"null.marker, ignore.error",
 			},
-			aliasOption{"property", valueOption, "`KEY=VALUE`; same as --reader-property"},
-			aliasOption{"reader-config", valueOption, "`FILE` of reader properties"},
-			aliasOption{"producer-property", listOption, "producer property as `KEY=VALUE`"},
-			aliasOption{"command-property", listOption, "producer property as `KEY=VALUE`"},
-			aliasOption{"producer.config", valueOption, "producer properties `FILE`"},
-			aliasOption{"request-required-acks", valueOption, "`ACKS`: all, 1 or 0"},
-			aliasOption{"compression-codec", optionalOption, "`CODEC`: none, gzip (default), snappy, lz4, zstd"},
-			aliasOption{"sync", switchOption, "wait for each record to be acknowledged"},
-			aliasOption{"batch-size", valueOption, "`N` bytes, accepted without effect"},
-			aliasOption{"timeout", valueOption, "`MILLISECONDS` to wait for more records before sending a batch"},
-			aliasOption{"message-send-max-retries", valueOption, "`N` retries, accepted without effect"},
-			aliasOption{"retry-backoff-ms", valueOption, "accepted without effect"},
-			aliasOption{"request-timeout-ms", valueOption, "accepted without effect"},
-			aliasOption{"metadata-expiry-ms", valueOption, "accepted without effect"},
-			aliasOption{"max-block-ms", valueOption, "accepted without effect"},
-			aliasOption{"max-memory-bytes", valueOption, "accepted without effect"},
-			aliasOption{"max-partition-memory-bytes", valueOption, "accepted without effect"},
-			aliasOption{"socket-buffer-size", valueOption, "accepted without effect"},
-			aliasOption{"line-reader", valueOption, "reader `CLASS`; only Kafka's LineMessageReader is supported"},
+			toolOption{"property", valueOption, "`KEY=VALUE`; same as --reader-property"},
+			toolOption{"reader-config", valueOption, "`FILE` of reader properties"},
+			toolOption{"producer-property", listOption, "producer property as `KEY=VALUE`"},
+			toolOption{"command-property", listOption, "producer property as `KEY=VALUE`"},
+			toolOption{"producer.config", valueOption, "producer properties `FILE`"},
+			toolOption{"request-required-acks", valueOption, "`ACKS`: all, 1 or 0"},
+			toolOption{"compression-codec", optionalOption, "`CODEC`: none, gzip (default), snappy, lz4, zstd"},
+			toolOption{"sync", switchOption, "wait for each record to be acknowledged"},
+			toolOption{"batch-size", valueOption, "`N` bytes, accepted without effect"},
+			toolOption{"timeout", valueOption, "`MILLISECONDS` to wait for more records before sending a batch"},
+			toolOption{"message-send-max-retries", valueOption, "`N` retries, accepted without effect"},
+			toolOption{"retry-backoff-ms", valueOption, "accepted without effect"},
+			toolOption{"request-timeout-ms", valueOption, "accepted without effect"},
+			toolOption{"metadata-expiry-ms", valueOption, "accepted without effect"},
+			toolOption{"max-block-ms", valueOption, "accepted without effect"},
+			toolOption{"max-memory-bytes", valueOption, "accepted without effect"},
+			toolOption{"max-partition-memory-bytes", valueOption, "accepted without effect"},
+			toolOption{"socket-buffer-size", valueOption, "accepted without effect"},
+			toolOption{"line-reader", valueOption, "reader `CLASS`; only Kafka's LineMessageReader is supported"},
 		),
 		examples: []string{
 			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders",
@@ -57,13 +57,13 @@ func consoleProducerAlias(*ui.Session) Alias {
 	}
 }
 
-func runConsoleProducer(a *aliasCall) error {
+func runConsoleProducer(a *toolCall) error {
 	props, err := a.readProperties(a.value("reader-config"), "property", "reader-property")
 	if err != nil {
 		return err
 	}
 	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props, a.s)
-	a.warnOfRest(props)
+	a.warnOfUnusedProperties(props)
 	if class := a.value("line-reader"); class != "" && className(class) != "LineMessageReader" {
 		a.warnOfClass("--line-reader", class)
 	}
@@ -71,7 +71,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if a.has("compression-codec") {
 		options["compression.type"] = cmp.Or(a.value("compression-codec"), "gzip")
 	}
-	rest, err := a.clientProperties(admin.OfConsumers, options)
+	rest, err := a.clientProperties(admin.ConsumerProperties, options)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func runConsoleProducer(a *aliasCall) error {
 }
 
 // sendLines goes on after a record that has failed, as Kafka's tool does, unless --sync is given.
-func sendLines(a *aliasCall, read *consoleReader, p *recordio.Producer) error {
+func sendLines(a *toolCall, read *consoleReader, p *recordio.Producer) error {
 	oneByOne, outcome := a.has("sync"), make(chan error, 1)
 	for n := 1; ; n++ {
 		if a.s.InTTY {
@@ -103,7 +103,7 @@ func sendLines(a *aliasCall, read *consoleReader, p *recordio.Producer) error {
 		p.Resume()
 		p.Send(r, func(r *kgo.Record, err error) {
 			if err != nil {
-				a.s.Say("ERROR Error when sending message to topic %s: %s (line %d)", r.Topic, kafkaText(err), n)
+				a.s.Info("ERROR Error when sending message to topic %s: %s (line %d)", r.Topic, kafkaText(err), n)
 			}
 			if oneByOne {
 				outcome <- err
@@ -139,7 +139,7 @@ func newConsoleReader(in io.Reader, p properties, s *ui.Session) *consoleReader 
 	}
 	_, hasNull := p["null.marker"]
 	return &consoleReader{
-		in: bufio.NewReader(in), warn: s.WarnAbout("-"), ignore: p.takeSwitch("ignore.error", false),
+		in: bufio.NewReader(in), warn: s.WarnFuncFor("-"), ignore: p.takeSwitch("ignore.error", false),
 		parseKey: parses["key"], parseHeaders: parses["headers"],
 		keySep: separator("key.separator", "\t"), headersSep: separator("headers.delimiter", "\t"),
 		headerSep: separator("headers.separator", ","), hkv: separator("headers.key.separator", ":"),
@@ -150,7 +150,7 @@ func newConsoleReader(in io.Reader, p properties, s *ui.Session) *consoleReader 
 // readLine ends a line at LF, CR or CRLF, as Kafka's tool does. It does not wait for the
 // byte after a CR, which would hold back the record until the next one is typed.
 func (c *consoleReader) readLine() (line []byte, _ error) {
-	for len(line) <= recordio.MaxInputRecord {
+	for len(line) <= recordio.MaxInputRecordBytes {
 		if _, err := c.in.Peek(1); errors.Is(err, io.EOF) && len(line) > 0 {
 			return line, nil
 		} else if err != nil {
@@ -171,7 +171,7 @@ func (c *consoleReader) readLine() (line []byte, _ error) {
 			return line, nil
 		}
 	}
-	return nil, toolError("A line of the input is longer than %d bytes", recordio.MaxInputRecord)
+	return nil, toolError("A line of the input is longer than %d bytes", recordio.MaxInputRecordBytes)
 }
 
 func (c *consoleReader) next(n int) (*kgo.Record, error) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	session "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestLinesEndAsInJava(t *testing.T) {
@@ -16,7 +16,7 @@ func TestLinesEndAsInJava(t *testing.T) {
 		"a\n\ufeffb": "a|\ufeffb|",
 	} {
 		for _, in := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
-			s, _, said := session.Session("", nil)
+			s, _, said := clitest.Session("", nil)
 			read, got := newConsoleReader(in, properties{}, s), ""
 			for r, err := read.next(1); err == nil; r, err = read.next(1) {
 				got += string(r.Value) + "|"

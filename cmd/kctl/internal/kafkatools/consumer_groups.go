@@ -11,18 +11,18 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func consumerGroupsAlias() Alias {
+func consumerGroupsTool() Tool {
 	tool := groupTool{
 		kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY",
 		offsets: describeGroupOffsets, members: describeGroupMembers,
 	}
-	own := []aliasOption{{"validate-regex", valueOption, "validate a `REGEX` for a consumer subscription"}}
-	return tool.alias(slices.Concat(topicOptions, own),
+	own := []toolOption{{"validate-regex", valueOption, "validate a `REGEX` for a consumer subscription"}}
+	return tool.build(slices.Concat(topicOptions, own),
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --describe --group billing",
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --group billing --topic orders --reset-offsets --to-earliest --execute")
 }
 
-func validateRegex(a *aliasCall, regex string) {
+func validateRegex(a *toolCall, regex string) {
 	_, err := syntax.Parse(regex, syntax.Perl)
 	if bad, ok := errors.AsType[*syntax.Error](err); ok {
 		a.print("The regular expression `%s` is invalid: %s.", regex, bad.Code)
@@ -31,7 +31,7 @@ func validateRegex(a *aliasCall, regex string) {
 	}
 }
 
-func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeGroupOffsets(a *toolCall, g *groupops.ConsumerGroup) {
 	if len(g.Partitions) == 0 && len(g.Members) == 0 {
 		return
 	}
@@ -64,7 +64,7 @@ func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	printGroupTable(a, a.verboseOnly(lines, "LEADER-EPOCH"))
 }
 
-func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeGroupMembers(a *toolCall, g *groupops.ConsumerGroup) {
 	verbose := []string{"CURRENT-EPOCH", "CURRENT-ASSIGNMENT", "TARGET-EPOCH", "TARGET-ASSIGNMENT", "UPGRADED"}
 	lines := [][]string{append([]string{"GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"}, verbose...)}
 	var static, mixed bool

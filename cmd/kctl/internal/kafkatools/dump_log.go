@@ -19,14 +19,14 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-func dumpLogAlias() Alias {
+func dumpLogTool() Tool {
 	const noDecoders = "kctl cannot run Java decoders; keys and values are printed as text"
-	return Alias{
+	return Tool{
 		name: "kafka-dump-log", usage: "print segments, indexes and producer snapshots (Kafka-compatible)",
 		about: "Compatible with the Apache Kafka tool of the same name, but exits with 1 if a file is corrupt.\n\n" +
 			"The output omits the last stable offset of aborted transactions, the last batch of each producer, and " +
 			"the subscriptions and assignments of group members.",
-		options: []aliasOption{
+		options: []toolOption{
 			{"files", valueOption, "`FILES` to print, separated by commas"},
 			{"deep-iteration", switchOption, "print one line per record"},
 			{"print-data-log", switchOption, "print one line per record, including its key and value"},
@@ -34,37 +34,37 @@ func dumpLogAlias() Alias {
 			{"offsets-decoder", switchOption, "decode the records of __consumer_offsets"},
 			{"max-bytes", valueOption, "stop after `N` bytes of a segment"},
 			{"index-sanity-check", switchOption, "check the format of an index without printing its entries"},
-			{"verify-index-only", refusedOption, "use kctl storage verify"},
-			{"cluster-metadata-decoder", refusedOption, "Karst's metadata log is not in Kafka's format"},
-			{"transaction-log-decoder", refusedOption, "Karst stores transactions in its metadata log; use kafka-transactions"},
+			{"verify-index-only", unsupportedOption, "use kctl storage verify"},
+			{"cluster-metadata-decoder", unsupportedOption, "Karst's metadata log is not in Kafka's format"},
+			{"transaction-log-decoder", unsupportedOption, "Karst stores transactions in its metadata log; use kafka-transactions"},
 			{"max-message-size", valueOption, "`BYTES`, accepted without effect"},
-			{"remote-log-metadata-decoder", refusedOption, "Karst does not use a metadata topic for tiered storage"},
-			{"share-group-state-decoder", refusedOption, "use kafka-share-groups --describe"},
-			{"key-decoder-class", refusedOption, noDecoders},
-			{"value-decoder-class", refusedOption, noDecoders},
+			{"remote-log-metadata-decoder", unsupportedOption, "Karst does not use a metadata topic for tiered storage"},
+			{"share-group-state-decoder", unsupportedOption, "use kafka-share-groups --describe"},
+			{"key-decoder-class", unsupportedOption, noDecoders},
+			{"value-decoder-class", unsupportedOption, noDecoders},
 		},
 		examples: []string{
 			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log",
 			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log --print-data-log",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			limit, err := a.int("max-bytes", math.MaxInt)
 			if err != nil {
 				return err
 			}
 			d := &javaDump{
-				aliasCall: a, maxBytes: int64(limit), reader: batch.NewReader(recordio.MaxRecordsBytes),
+				toolCall: a, maxBytes: int64(limit), reader: batch.NewReader(recordio.MaxRecordsBytes),
 				data: a.has("print-data-log") || a.has("offsets-decoder"),
 			}
 			defer d.reader.Close()
-			return exit.Each(a.commaList("files"), func(file string) error { return exit.About(file, d.file(file)) })
+			return exit.ForEach(a.commaList("files"), func(file string) error { return exit.Wrap(file, d.file(file)) })
 		},
 	}
 }
 
 // javaDump prints files in the format of Kafka's DumpLogSegments.
 type javaDump struct {
-	*aliasCall
+	*toolCall
 	maxBytes int64
 	data     bool // print keys and values
 	reader   *batch.Reader
@@ -79,15 +79,15 @@ func (d *javaDump) file(path string) error {
 		d.print("Log starting offset: %d", base)
 	}
 	checkOnly := d.has("index-sanity-check") && (kind == "index" || kind == "timeindex")
-	var damage error
+	var corruption error
 	entries := 0
 	err := inspect.Dump(vfs.OS(), path, func(e inspect.DumpEntry) error {
 		if e.Batch != nil && e.Pos+int64(e.Batch.Size()) > d.maxBytes {
 			return errDumpedEnough
 		}
 		entries++
-		if damage == nil {
-			damage = e.Bad
+		if corruption == nil {
+			corruption = e.Err
 		}
 		if checkOnly {
 			return nil
@@ -99,10 +99,10 @@ func (d *javaDump) file(path string) error {
 		return err
 	case entries == 0 && kind == "index":
 		d.print("%s is empty.", path)
-	case checkOnly && damage == nil:
+	case checkOnly && corruption == nil:
 		d.print("%s passed sanity check.", path)
 	}
-	return damage
+	return corruption
 }
 
 func (d *javaDump) entry(e inspect.DumpEntry) error {
@@ -119,7 +119,7 @@ func (d *javaDump) entry(e inspect.DumpEntry) error {
 		p := e.Producer
 		d.print("producerId: %d producerEpoch: %d coordinatorEpoch: %d currentTxnFirstOffset: %s lastTimestamp: %d",
 			p.ID, p.Epoch, p.CoordinatorEpoch, optionalLong(p.TxnFirst, p.TxnFirst >= 0), p.LastTimestamp)
-	case e.Bad == nil:
+	case e.Err == nil:
 		return toolError("not a segment, index or snapshot file; use `kctl log dump` to read it")
 	}
 	return nil
@@ -146,8 +146,8 @@ func (d *javaDump) batch(e inspect.DumpEntry) error {
 		"position: %d %s: %d size: %d magic: %d compresscodec: %s crc: %d isvalid: %t",
 		b.BaseOffset(), b.LastOffset(), b.RecordCount(), b.BaseSequence(), b.LastSequence(), b.ProducerID(), b.ProducerEpoch(),
 		b.LeaderEpoch(), b.Transactional(), b.Control(), optionalLong(b.DeleteHorizon()),
-		e.Pos, timestampKind(b), b.MaxTimestamp(), b.Size(), b.Magic(), b.Codec(), b.CRC(), e.Bad == nil)
-	if e.Bad != nil || b.RecordCount() == 0 || !d.data && !d.has("deep-iteration") {
+		e.Pos, timestampKind(b), b.MaxTimestamp(), b.Size(), b.Magic(), b.Codec(), b.CRC(), e.Err == nil)
+	if e.Err != nil || b.RecordCount() == 0 || !d.data && !d.has("deep-iteration") {
 		return nil
 	}
 	if err := d.reader.Reset(b); err != nil {
@@ -253,7 +253,7 @@ func committedOffsetJSON(value []byte) ([]byte, error) {
 		{Key: "commitTimestamp", Value: v.CommitTimestamp},
 	}
 	if id := uuid.UUID(v.TopicID); !id.IsZero() {
-		data = append(data, output.Member{Key: "topicId", Value: id.String()})
+		data = append(data, output.Field{Key: "topicId", Value: id.String()})
 	}
 	return versionedJSON("version", v.Version, data), err
 }

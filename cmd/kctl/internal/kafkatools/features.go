@@ -16,26 +16,26 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-func featuresAlias() Alias {
-	return Alias{
+func featuresTool() Tool {
+	return Tool{
 		name: "kafka-features", usage: "describe, upgrade, downgrade or disable features (Kafka-compatible)", operands: true,
 		about: "Compatible with the Apache Kafka tool of the same name. In Karst, feature levels are determined by " +
 			"the software version. Upgrading to a level below the current one succeeds but has no effect, and any " +
 			"other change is rejected.",
 		options: commonOptions(
-			aliasOption{"feature", valueOption, "feature as `NAME=LEVEL`, or only NAME for disable; repeatable"},
-			aliasOption{"metadata", valueOption, "`VERSION` for metadata.version, such as 4.4-IV2"},
-			aliasOption{"release-version", valueOption, "`VERSION`; same as --metadata; other features are not changed"},
-			aliasOption{"unsafe", switchOption, "allow a downgrade that loses metadata"},
-			aliasOption{"dry-run", switchOption, "validate the change without applying it"},
-			aliasOption{"node-id", valueOption, "`ID` of the broker to describe"},
+			toolOption{"feature", valueOption, "feature as `NAME=LEVEL`, or only NAME for disable; repeatable"},
+			toolOption{"metadata", valueOption, "`VERSION` for metadata.version, such as 4.4-IV2"},
+			toolOption{"release-version", valueOption, "`VERSION`; same as --metadata; other features are not changed"},
+			toolOption{"unsafe", switchOption, "allow a downgrade that loses metadata"},
+			toolOption{"dry-run", switchOption, "validate the change without applying it"},
+			toolOption{"node-id", valueOption, "`ID` of the broker to describe"},
 			bootstrapController,
 		),
 		examples: []string{
 			"kctl kafka-features --bootstrap-server localhost:9092 describe",
 			"kctl kafka-features --bootstrap-server localhost:9092 upgrade --feature transaction.version=2 --dry-run",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			return a.dispatch(subcommands{
 				"describe": describeFeatures, "upgrade": updateFeatures, "downgrade": updateFeatures, "disable": updateFeatures,
 			})
@@ -73,7 +73,7 @@ func metadataLevel(version string) (int16, error) {
 	return 0, exit.Usagef("Unknown metadata.version '%s'. Supported metadata.version are: %s", version, strings.Join(metadataLevels, ", "))
 }
 
-func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeFeatures(ctx context.Context, a *toolCall, l *admin.Client) error {
 	var to kmsg.Requestor = l.Kafka
 	if a.has("node-id") {
 		id, err := requiredNumber[int32](a, "node-id")
@@ -86,21 +86,21 @@ func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	if err != nil {
 		return err
 	}
-	inForce := map[string]int16{}
+	finalized := map[string]int16{}
 	for _, f := range resp.FinalizedFeatures {
-		inForce[f.Name] = f.MaxVersionLevel
+		finalized[f.Name] = f.MaxVersionLevel
 	}
 	slices.SortFunc(resp.SupportedFeatures, func(a, b kmsg.ApiVersionsResponseSupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
 	for _, f := range resp.SupportedFeatures {
 		a.print("Feature: %-40s  SupportedMinVersion: %-15s  SupportedMaxVersion: %-15s  FinalizedVersionLevel: %-15s  Epoch: %d", f.Name,
-			featureLevelName(f.Name, f.MinVersion), featureLevelName(f.Name, f.MaxVersion), featureLevelName(f.Name, inForce[f.Name]),
+			featureLevelName(f.Name, f.MinVersion), featureLevelName(f.Name, f.MaxVersion), featureLevelName(f.Name, finalized[f.Name]),
 			resp.FinalizedFeaturesEpoch)
 	}
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
 // wantedFeatureLevels reads the features to change.
-func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
+func (a *toolCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 	levels, given := map[string]int16{}, properties{}
 	for _, f := range a.values["feature"] {
 		if verb == "disable" {
@@ -127,7 +127,7 @@ func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 	return levels, nil
 }
 
-func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func updateFeatures(ctx context.Context, a *toolCall, l *admin.Client) error {
 	verb := a.action
 	levels, err := a.wantedFeatureLevels(verb)
 	if err != nil {
@@ -137,7 +137,7 @@ func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	kind := int8(safeDowngrade)
 	if verb == "upgrade" {
 		kind = upgrade
-		if err := dropPassedLevels(ctx, a, l, levels); err != nil || len(levels) == 0 {
+		if err := dropLowerLevels(ctx, a, l, levels); err != nil || len(levels) == 0 {
 			return err
 		}
 	} else if a.has("unsafe") {
@@ -157,9 +157,9 @@ func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return reportFeatures(a, verb, levels, resp)
 }
 
-// dropPassedLevels takes the features out of an upgrade whose level is higher already. Runbooks
+// dropLowerLevels takes the features out of an upgrade whose level is higher already. Runbooks
 // turn a feature on with the level of the Kafka release for which they were written.
-func dropPassedLevels(ctx context.Context, a *aliasCall, l *admin.Client, levels map[string]int16) error {
+func dropLowerLevels(ctx context.Context, a *toolCall, l *admin.Client, levels map[string]int16) error {
 	resp, err := apiVersionsRequest(a.s).RequestWith(ctx, l.Kafka)
 	if err != nil {
 		return err
@@ -174,14 +174,14 @@ func dropPassedLevels(ctx context.Context, a *aliasCall, l *admin.Client, levels
 	return nil
 }
 
-func reportFeatures(a *aliasCall, verb string, levels map[string]int16, resp *kmsg.UpdateFeaturesResponse) error {
+func reportFeatures(a *toolCall, verb string, levels map[string]int16, resp *kmsg.UpdateFeaturesResponse) error {
 	errs := map[string]error{}
 	for _, r := range resp.Results {
 		errs[r.Feature] = exit.KafkaError(r.ErrorCode, r.ErrorMessage)
 	}
-	done, refused, failed := "was", "Could not", 0
+	done, notDone, failed := "was", "Could not", 0
 	if a.has("dry-run") {
-		done, refused = "can be", "Can not"
+		done, notDone = "can be", "Can not"
 	}
 	for _, name := range slices.Sorted(maps.Keys(levels)) {
 		to := ""
@@ -189,7 +189,7 @@ func reportFeatures(a *aliasCall, verb string, levels map[string]int16, resp *km
 			to = fmt.Sprint(" to ", levels[name])
 		}
 		if err := cmp.Or(errs[name], exit.KafkaError(resp.ErrorCode, resp.ErrorMessage)); err != nil {
-			a.print("%s %s %s%s. %s", refused, verb, name, to, kafkaText(err))
+			a.print("%s %s %s%s. %s", notDone, verb, name, to, kafkaText(err))
 			failed++
 		} else {
 			a.print("%s %s %sd%s.", name, done, verb, to)

@@ -6,11 +6,11 @@ import (
 
 // Lists of options that several actions share. Each ends in a space.
 const (
-	resetTargets words = "to-offset to-datetime by-duration to-earliest to-latest shift-by from-file "
-	entities     words = "entity-type entity-name entity-default topic broker broker-defaults broker-logger user " +
+	resetTargets nameList = "to-offset to-datetime by-duration to-earliest to-latest shift-by from-file "
+	entities     nameList = "entity-type entity-name entity-default topic broker broker-defaults broker-logger user " +
 		"user-defaults client client-defaults ip ip-defaults group client-metrics "
-	aclPlaces  words = "topic group cluster transactional-id delegation-token user-principal "
-	aclEntries words = "allow-principal deny-principal allow-host deny-host producer consumer idempotent "
+	aclResourceOptions nameList = "topic group cluster transactional-id delegation-token user-principal "
+	aclEntryOptions    nameList = "allow-principal deny-principal allow-host deny-host producer consumer idempotent "
 )
 
 // grammars has an entry for each tool with options. An option that no action names is accepted for
@@ -19,41 +19,41 @@ var grammars = map[string]grammar{
 	"kafka-topics": {
 		actions: []action{
 			{
-				name: "create", needs: "topic",
-				takes:  "partitions replication-factor replica-assignment config if-not-exists",
-				rivals: []words{"replica-assignment partitions", "replica-assignment replication-factor"},
+				name: "create", requires: "topic",
+				accepts:    "partitions replication-factor replica-assignment config if-not-exists",
+				precedence: []nameList{"replica-assignment partitions", "replica-assignment replication-factor"},
 			},
-			{name: "list", takes: "topic topic-id exclude-internal"},
+			{name: "list", accepts: "topic topic-id exclude-internal"},
 			{
-				name:  "describe",
-				takes: "topic topic-id if-exists exclude-internal topics-with-overrides " + partitionFilters,
-				rivals: []words{
+				name:    "describe",
+				accepts: "topic topic-id if-exists exclude-internal topics-with-overrides " + partitionFilters,
+				precedence: []nameList{
 					"under-replicated-partitions topics-with-overrides", "unavailable-partitions topics-with-overrides",
 					"under-min-isr-partitions topics-with-overrides", "at-min-isr-partitions topics-with-overrides",
 				},
 			},
 			{
-				name: "alter", needs: "topic partitions", takes: "replica-assignment if-exists exclude-internal",
-				refuses: "topic-id config delete-config replication-factor",
+				name: "alter", requires: "topic partitions", accepts: "replica-assignment if-exists exclude-internal",
+				rejects: "topic-id config delete-config replication-factor",
 				advice: "--alter only adds partitions; use kafka-configs to change settings, or " +
 					"kafka-reassign-partitions to change the replication factor",
 			},
 			{
-				name: "delete", needs: "topic", takes: "if-exists exclude-internal",
-				loses: always, tolerates: "partition-size-limit-per-response",
+				name: "delete", requires: "topic", accepts: "if-exists exclude-internal",
+				destructive: always, tolerates: "partition-size-limit-per-response",
 				advice: "--delete removes whole topics; kafka-configs --alter --delete-config removes a setting",
 			},
 		},
-		repeats: "config",
-		single:  "topic",
-		rivals:  []words{"topic-id topic"},
+		repeatable:   "config",
+		singleValued: "topic",
+		precedence:   []nameList{"topic-id topic"},
 	},
 	"kafka-configs": {
 		actions: []action{
-			{name: "alter", takes: entities + "add-config add-config-file delete-config"},
-			{name: "describe", takes: entities + "all"},
+			{name: "alter", accepts: entities + "add-config add-config-file delete-config"},
+			{name: "describe", accepts: entities + "all"},
 		},
-		repeats: entities + "add-config delete-config",
+		repeatable: entities + "add-config delete-config",
 	},
 	"kafka-consumer-groups": groupOptions{
 		deleted: "topic", reset: "topic|all-topics", harmless: "execute export all-topics",
@@ -63,234 +63,234 @@ var grammars = map[string]grammar{
 		deleted: "all-input-topics|input-topic", reset: "all-input-topics|input-topic", harmless: "export",
 		internal: "delete-internal-topic delete-all-internal-topics",
 	}.grammar(),
-	"kafka-groups": {actions: []action{{name: "list", takes: "group-type protocol consumer share streams"}}},
+	"kafka-groups": {actions: []action{{name: "list", accepts: "group-type protocol consumer share streams"}}},
 	"kafka-streams-application-reset": {
 		actions: []action{{
-			needs: "application-id",
-			takes: resetTargets + "input-topics intermediate-topics internal-topics dry-run force",
-			loses: func(a *aliasCall) bool { return !a.has("dry-run") }, tolerates: resetTargets,
+			requires:    "application-id",
+			accepts:     resetTargets + "input-topics intermediate-topics internal-topics dry-run force",
+			destructive: func(a *toolCall) bool { return !a.has("dry-run") }, tolerates: resetTargets,
 		}},
-		repeats: "input-topics intermediate-topics internal-topics",
-		helpers: helpersOf("input-topics", resetTargets),
+		repeatable: "input-topics intermediate-topics internal-topics",
+		dependsOn:  dependentOptions("input-topics", resetTargets),
 	},
 	"kafka-console-producer": {
 		actions: []action{{
-			needs: "topic",
-			takes: "broker-list reader-property property reader-config line-reader producer-property " +
+			requires: "topic",
+			accepts: "broker-list reader-property property reader-config line-reader producer-property " +
 				"command-property request-required-acks compression-codec sync timeout",
 		}},
-		repeats: "reader-property property producer-property command-property",
-		rivals:  []words{"bootstrap-server broker-list"},
+		repeatable: "reader-property property producer-property command-property",
+		precedence: []nameList{"bootstrap-server broker-list"},
 	},
 	"kafka-console-consumer": {
 		actions: []action{{
-			needs: "topic|include|whitelist", refuses: "include whitelist",
-			takes: "partition offset from-beginning max-messages timeout-ms group isolation-level formatter " +
+			requires: "topic|include|whitelist", rejects: "include whitelist",
+			accepts: "partition offset from-beginning max-messages timeout-ms group isolation-level formatter " +
 				"formatter-property property formatter-config consumer-property command-property " +
 				"key-deserializer value-deserializer skip-message-on-error",
 		}},
-		repeats: "formatter-property property consumer-property command-property",
-		rivals: []words{
+		repeatable: "formatter-property property consumer-property command-property",
+		precedence: []nameList{
 			"topic include whitelist", "partition include whitelist", "partition group", "offset from-beginning",
 		},
-		helpers: helpersOf("partition", "offset"),
+		dependsOn: dependentOptions("partition", "offset"),
 	},
 	"kafka-get-offsets": {
-		actions: []action{{takes: "broker-list topic partitions topic-partitions time exclude-internal-topics"}},
-		rivals:  []words{"bootstrap-server broker-list"},
+		actions:    []action{{accepts: "broker-list topic partitions topic-partitions time exclude-internal-topics"}},
+		precedence: []nameList{"bootstrap-server broker-list"},
 	},
-	"kafka-delete-records": {actions: []action{{needs: "offset-json-file", loses: always}}},
-	"kafka-log-dirs":       {actions: []action{{needs: "bootstrap-server", takes: "describe topic-list broker-list"}}},
+	"kafka-delete-records": {actions: []action{{requires: "offset-json-file", destructive: always}}},
+	"kafka-log-dirs":       {actions: []action{{requires: "bootstrap-server", accepts: "describe topic-list broker-list"}}},
 	"kafka-reassign-partitions": {actions: []action{
-		{name: "generate", needs: "topics-to-move-json-file broker-list", takes: "disable-rack-aware"},
+		{name: "generate", requires: "topics-to-move-json-file broker-list", accepts: "disable-rack-aware"},
 		{
-			name: "execute", needs: "reassignment-json-file",
-			takes: "additional throttle replica-alter-log-dirs-throttle disallow-replication-factor-change timeout",
+			name: "execute", requires: "reassignment-json-file",
+			accepts: "additional throttle replica-alter-log-dirs-throttle disallow-replication-factor-change timeout",
 		},
-		{name: "verify", needs: "reassignment-json-file", takes: "preserve-throttles"},
-		{name: "cancel", needs: "reassignment-json-file", takes: "preserve-throttles"},
+		{name: "verify", requires: "reassignment-json-file", accepts: "preserve-throttles"},
+		{name: "cancel", requires: "reassignment-json-file", accepts: "preserve-throttles"},
 		{name: "list"},
 	}},
 	"kafka-leader-election": {
 		actions: []action{{
-			needs: "election-type topic|all-topic-partitions|path-to-json-file", takes: "partition",
-			loses: func(a *aliasCall) bool { return strings.EqualFold(a.value("election-type"), "unclean") },
+			requires: "election-type topic|all-topic-partitions|path-to-json-file", accepts: "partition",
+			destructive: func(a *toolCall) bool { return strings.EqualFold(a.value("election-type"), "unclean") },
 		}},
-		helpers: helpersOf("topic", "partition"),
+		dependsOn: dependentOptions("topic", "partition"),
 	},
 	"kafka-acls": {
 		actions: []action{
-			{name: "list", takes: aclPlaces + "resource-pattern-type principal", refuses: aclEntries},
+			{name: "list", accepts: aclResourceOptions + "resource-pattern-type principal", rejects: aclEntryOptions},
 			{
-				name: "add", needs: "allow-principal|deny-principal", refuses: "principal idempotent",
-				takes: aclPlaces + aclEntries + "operation resource-pattern-type force",
+				name: "add", requires: "allow-principal|deny-principal", rejects: "principal idempotent",
+				accepts: aclResourceOptions + aclEntryOptions + "operation resource-pattern-type force",
 			},
 			{
-				name: "remove", takes: aclPlaces + aclEntries + "operation resource-pattern-type force",
-				loses: always, tolerates: "operation",
+				name: "remove", accepts: aclResourceOptions + aclEntryOptions + "operation resource-pattern-type force",
+				destructive: always, tolerates: "operation",
 			},
 		},
-		repeats: aclPlaces + aclEntries + "operation principal",
-		helpers: map[string]words{
+		repeatable: aclResourceOptions + aclEntryOptions + "operation principal",
+		dependsOn: map[string]nameList{
 			"idempotent": "producer", "allow-host": "allow-principal", "deny-host": "deny-principal",
 			"operation": "allow-principal deny-principal",
 		},
 	},
 	"kafka-delegation-tokens": {
 		actions: []action{
-			{name: "create", needs: "max-life-time-period", takes: "owner-principal renewer-principal"},
-			{name: "renew", needs: "hmac renew-time-period"},
-			{name: "expire", needs: "hmac expiry-time-period", loses: always, tolerates: "renewer-principal"},
-			{name: "describe", takes: "owner-principal"},
+			{name: "create", requires: "max-life-time-period", accepts: "owner-principal renewer-principal"},
+			{name: "renew", requires: "hmac renew-time-period"},
+			{name: "expire", requires: "hmac expiry-time-period", destructive: always, tolerates: "renewer-principal"},
+			{name: "describe", accepts: "owner-principal"},
 		},
-		repeats: "owner-principal renewer-principal",
+		repeatable: "owner-principal renewer-principal",
 	},
 	"kafka-transactions": {
 		byOperand: true,
 		actions: []action{
-			{name: "list", takes: "duration-filter transactional-id-pattern"},
-			{name: "describe", needs: "transactional-id|transactionalId"},
-			{name: "describe-producers", needs: "topic partition", takes: "broker-id"},
-			{name: "find-hanging", needs: "topic|broker-id", takes: "partition max-transaction-timeout"},
+			{name: "list", accepts: "duration-filter transactional-id-pattern"},
+			{name: "describe", requires: "transactional-id|transactionalId"},
+			{name: "describe-producers", requires: "topic partition", accepts: "broker-id"},
+			{name: "find-hanging", requires: "topic|broker-id", accepts: "partition max-transaction-timeout"},
 			{
-				name: "abort", needs: "topic partition start-offset|producer-id",
-				takes: "producer-epoch coordinator-epoch",
-				loses: always, tolerates: "producer-id producer-epoch coordinator-epoch",
+				name: "abort", requires: "topic partition start-offset|producer-id",
+				accepts:     "producer-epoch coordinator-epoch",
+				destructive: always, tolerates: "producer-id producer-epoch coordinator-epoch",
 			},
-			{name: "forceTerminateTransaction", needs: "transactional-id|transactionalId", loses: always},
+			{name: "forceTerminateTransaction", requires: "transactional-id|transactionalId", destructive: always},
 		},
-		rivals:  []words{"transactional-id transactionalId", "start-offset producer-id"},
-		helpers: helpersOf("producer-id", "producer-epoch coordinator-epoch"),
+		precedence: []nameList{"transactional-id transactionalId", "start-offset producer-id"},
+		dependsOn:  dependentOptions("producer-id", "producer-epoch coordinator-epoch"),
 	},
 	"kafka-features": {
 		byOperand: true,
 		actions: []action{
-			{name: "describe", takes: "node-id"},
-			{name: "upgrade", takes: "feature metadata release-version dry-run"},
-			{name: "downgrade", takes: "feature metadata release-version unsafe dry-run"},
-			{name: "disable", takes: "feature unsafe dry-run"},
+			{name: "describe", accepts: "node-id"},
+			{name: "upgrade", accepts: "feature metadata release-version dry-run"},
+			{name: "downgrade", accepts: "feature metadata release-version unsafe dry-run"},
+			{name: "disable", accepts: "feature unsafe dry-run"},
 		},
-		repeats: "feature",
-		rivals:  []words{"release-version metadata"},
+		repeatable: "feature",
+		precedence: []nameList{"release-version metadata"},
 	},
 	"kafka-metadata-quorum": {
 		byOperand: true,
 		actions: []action{
-			{name: "describe", needs: "status|replication", takes: "human-readable", refuses: "replication"},
+			{name: "describe", requires: "status|replication", accepts: "human-readable", rejects: "replication"},
 			{name: "add-controller"},
 			{name: "remove-controller"},
 		},
-		rivals:  []words{"status replication"},
-		helpers: helpersOf("replication", "human-readable"),
+		precedence: []nameList{"status replication"},
+		dependsOn:  dependentOptions("replication", "human-readable"),
 	},
 	"kafka-cluster": {
 		byOperand: true,
 		actions: []action{
-			{name: "cluster-id", takes: "config"},
-			{name: "list-endpoints", takes: "config include-fenced-brokers"},
-			{name: "api-versions", takes: "config"},
-			{name: "unregister", needs: "id", takes: "config", loses: always},
-			{name: "unregister-controller", takes: "config id"},
+			{name: "cluster-id", accepts: "config"},
+			{name: "list-endpoints", accepts: "config include-fenced-brokers"},
+			{name: "api-versions", accepts: "config"},
+			{name: "unregister", requires: "id", accepts: "config", destructive: always},
+			{name: "unregister-controller", accepts: "config id"},
 		},
-		rivals: []words{"command-config config"},
+		precedence: []nameList{"command-config config"},
 	},
 	"kafka-broker-api-versions": {actions: []action{{}}},
 	"kafka-cluster-mirrors": {
 		actions: []action{
-			{name: "create", needs: "mirror mirror-config", refuses: "topics"},
-			{name: "start", needs: "mirror topics"},
-			{name: "stop", needs: "mirror topics", loses: always, tolerates: "json"},
-			{name: "pause", needs: "mirror topics"},
-			{name: "resume", needs: "mirror topics"},
-			{name: "recover", needs: "mirror topics"},
-			{name: "delete", needs: "mirror", loses: always, tolerates: "json"},
-			{name: "list", refuses: "topics"},
-			{name: "describe", takes: "mirror failed json", refuses: "topics"},
+			{name: "create", requires: "mirror mirror-config", rejects: "topics"},
+			{name: "start", requires: "mirror topics"},
+			{name: "stop", requires: "mirror topics", destructive: always, tolerates: "json"},
+			{name: "pause", requires: "mirror topics"},
+			{name: "resume", requires: "mirror topics"},
+			{name: "recover", requires: "mirror topics"},
+			{name: "delete", requires: "mirror", destructive: always, tolerates: "json"},
+			{name: "list", rejects: "topics"},
+			{name: "describe", accepts: "mirror failed json", rejects: "topics"},
 		},
-		repeats: "topics",
+		repeatable: "topics",
 	},
 	"kafka-dump-log": {
 		actions: []action{{
-			needs: "files",
-			takes: "deep-iteration print-data-log skip-record-metadata offsets-decoder max-bytes index-sanity-check",
+			requires: "files",
+			accepts:  "deep-iteration print-data-log skip-record-metadata offsets-decoder max-bytes index-sanity-check",
 		}},
-		repeats: "files",
+		repeatable: "files",
 	},
 	"kafka-storage": {
 		byOperand: true,
 		actions: []action{
 			{name: "random-uuid"},
-			{name: "info", needs: "config"},
+			{name: "info", requires: "config"},
 			{
-				name: "format", needs: "config",
-				takes: "cluster-id ignore-formatted standalone initial-controllers add-scram",
+				name: "format", requires: "config",
+				accepts: "cluster-id ignore-formatted standalone initial-controllers add-scram",
 			},
 		},
-		repeats: "add-scram",
+		repeatable: "add-scram",
 	},
-	"kafka-server-start": {actions: []action{{takes: "override daemon"}}, repeats: "override"},
-	"kafka-server-stop":  {actions: []action{{takes: "node-id process-role"}}},
+	"kafka-server-start": {actions: []action{{accepts: "override daemon"}}, repeatable: "override"},
+	"kafka-server-stop":  {actions: []action{{accepts: "node-id process-role"}}},
 	"kafka-producer-perf-test": {
 		actions: []action{{
-			needs: "topic num-records throughput record-size|payload-file|payload-monotonic",
-			takes: "payload-delimiter command-property producer-props transactional-id transaction-duration-ms " +
+			requires: "topic num-records throughput record-size|payload-file|payload-monotonic",
+			accepts: "payload-delimiter command-property producer-props transactional-id transaction-duration-ms " +
 				"warmup-records reporting-interval",
 		}},
-		repeats: "command-property producer-props",
-		helpers: helpersOf("payload-file", "payload-delimiter"),
+		repeatable: "command-property producer-props",
+		dependsOn:  dependentOptions("payload-file", "payload-delimiter"),
 	},
 	"kafka-consumer-perf-test": {
 		actions: []action{{
-			needs: "topic|include num-records|messages", refuses: "include",
-			takes: "broker-list group from-latest fetch-size timeout show-detailed-stats reporting-interval " +
+			requires: "topic|include num-records|messages", rejects: "include",
+			accepts: "broker-list group from-latest fetch-size timeout show-detailed-stats reporting-interval " +
 				"hide-header command-property",
 		}},
-		repeats: "command-property",
-		rivals:  []words{"bootstrap-server broker-list", "topic include", "num-records messages"},
-		helpers: helpersOf("show-detailed-stats", "reporting-interval"),
+		repeatable: "command-property",
+		precedence: []nameList{"bootstrap-server broker-list", "topic include", "num-records messages"},
+		dependsOn:  dependentOptions("show-detailed-stats", "reporting-interval"),
 	},
-	"kafka-e2e-latency": {actions: []action{{takes: "topic num-records producer-acks record-size"}}},
+	"kafka-e2e-latency": {actions: []action{{accepts: "topic num-records producer-acks record-size"}}},
 }
 
 // groupOptions are the options in which the tools for groups differ.
 type groupOptions struct {
-	deleted, reset words // they choose the topics of --delete-offsets and of --reset-offsets
-	internal       words // they delete internal topics
-	harmless       words // a deletion tolerates them
+	deleted, reset nameList // they choose the topics of --delete-offsets and of --reset-offsets
+	internal       nameList // they delete internal topics
+	harmless       nameList // a deletion tolerates them
 }
 
 func (o groupOptions) grammar(more ...action) grammar {
 	return grammar{
 		actions: append([]action{
-			{name: "list", takes: "timeout state type"},
-			{name: "describe", needs: "group|all-groups", takes: "timeout offsets members state verbose"},
+			{name: "list", accepts: "timeout state type"},
+			{name: "describe", requires: "group|all-groups", accepts: "timeout offsets members state verbose"},
 			{
-				name: "reset-offsets", needs: "group|all-groups from-file|" + o.reset,
-				takes: resetTargets + "to-current timeout dry-run execute export " + o.internal,
-				loses: func(a *aliasCall) bool { return a.has("execute") }, tolerates: o.reset,
+				name: "reset-offsets", requires: "group|all-groups from-file|" + o.reset,
+				accepts:     resetTargets + "to-current timeout dry-run execute export " + o.internal,
+				destructive: func(a *toolCall) bool { return a.has("execute") }, tolerates: o.reset,
 			},
 			{
-				name: "delete", needs: "group|all-groups", takes: "timeout " + o.internal,
-				loses: always, tolerates: o.harmless,
+				name: "delete", requires: "group|all-groups", accepts: "timeout " + o.internal,
+				destructive: always, tolerates: o.harmless,
 				advice: "--delete removes whole groups; --delete-offsets removes a group's offsets for a topic",
 			},
 			{
-				name: "delete-offsets", needs: "group|all-groups " + o.deleted, takes: "timeout",
-				loses: always, tolerates: o.harmless + " all-topics",
+				name: "delete-offsets", requires: "group|all-groups " + o.deleted, accepts: "timeout",
+				destructive: always, tolerates: o.harmless + " all-topics",
 			},
 		}, more...),
-		repeats: "group topic input-topic delete-internal-topic",
-		rivals: []words{
+		repeatable: "group topic input-topic delete-internal-topic",
+		precedence: []nameList{
 			"all-groups group", "state members offsets", "execute dry-run", "from-file " + o.reset,
 			"delete-all-internal-topics delete-internal-topic",
 		},
 	}
 }
 
-func helpersOf(option, helpers words) map[string]words {
-	all := map[string]words{}
-	for _, helper := range helpers.list() {
-		all[helper] = option
+func dependentOptions(option, dependents nameList) map[string]nameList {
+	all := map[string]nameList{}
+	for _, dependent := range dependents.list() {
+		all[dependent] = option
 	}
 	return all
 }

@@ -22,50 +22,50 @@ import (
 type groupTool struct {
 	kind             string
 	assignor         string // the heading of that column; empty: there is none
-	offsets, members func(*aliasCall, *groupops.ConsumerGroup)
+	offsets, members func(*toolCall, *groupops.ConsumerGroup)
 }
 
-var topicOptions = []aliasOption{
+var topicOptions = []toolOption{
 	{"topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
 	{"all-topics", switchOption, "all topics for which the group has committed offsets"},
 }
 
-func (t groupTool) alias(own []aliasOption, examples ...string) Alias {
-	return Alias{
+func (t groupTool) build(own []toolOption, examples ...string) Tool {
+	return Tool{
 		name: "kafka-" + t.kind + "-groups", usage: "list, describe and delete " + t.kind + " groups, and reset or " +
 			"delete their offsets (Kafka-compatible)",
-		failed: "Error: Executing " + t.kind + " group command failed due to", examples: examples, run: t.run,
+		errorPrefix: "Error: Executing " + t.kind + " group command failed due to", examples: examples, run: t.run,
 		options: append(commonOptions(
-			aliasOption{"list", switchOption, "list groups"},
-			aliasOption{"describe", switchOption, "describe groups"},
-			aliasOption{"reset-offsets", switchOption, "reset group offsets"},
-			aliasOption{"delete", switchOption, "delete groups"},
-			aliasOption{"delete-offsets", switchOption, "delete a group's offsets for topics"},
-			aliasOption{"group", valueOption, "`GROUP`; repeatable"},
-			aliasOption{"all-groups", switchOption, "all groups"},
-			aliasOption{"offsets", switchOption, "describe offsets (the default)"},
-			aliasOption{"members", switchOption, "describe members"},
-			aliasOption{"state", optionalOption, "describe the group state; with --list, show the state and " +
+			toolOption{"list", switchOption, "list groups"},
+			toolOption{"describe", switchOption, "describe groups"},
+			toolOption{"reset-offsets", switchOption, "reset group offsets"},
+			toolOption{"delete", switchOption, "delete groups"},
+			toolOption{"delete-offsets", switchOption, "delete a group's offsets for topics"},
+			toolOption{"group", valueOption, "`GROUP`; repeatable"},
+			toolOption{"all-groups", switchOption, "all groups"},
+			toolOption{"offsets", switchOption, "describe offsets (the default)"},
+			toolOption{"members", switchOption, "describe members"},
+			toolOption{"state", optionalOption, "describe the group state; with --list, show the state and " +
 				"optionally filter by `STATE,STATE`"},
-			aliasOption{"type", optionalOption, "with --list, show the group type and optionally filter by `TYPE,TYPE`"},
-			aliasOption{"verbose", switchOption, "show more details"},
-			aliasOption{"timeout", valueOption, "`MILLISECONDS` to wait for brokers"},
-			aliasOption{"dry-run", switchOption, "only show what would be done (the default)"},
-			aliasOption{"execute", switchOption, "apply the changes"},
-			aliasOption{"export", switchOption, "export the new offsets as CSV"},
-			aliasOption{"to-offset", valueOption, "reset to `OFFSET`"},
-			aliasOption{"to-datetime", valueOption, "reset to `TIME`: YYYY-MM-DDTHH:mm:SS.sss"},
-			aliasOption{"by-duration", valueOption, "reset to `DURATION` before now: PnDTnHnMnS"},
-			aliasOption{"to-earliest", switchOption, "reset to the earliest offset"},
-			aliasOption{"to-latest", switchOption, "reset to the latest offset"},
-			aliasOption{"shift-by", valueOption, "shift offsets by `N`, which can be negative"},
-			aliasOption{"from-file", valueOption, "reset to the offsets in a CSV `FILE`"},
-			aliasOption{"to-current", switchOption, "stay"},
+			toolOption{"type", optionalOption, "with --list, show the group type and optionally filter by `TYPE,TYPE`"},
+			toolOption{"verbose", switchOption, "show more details"},
+			toolOption{"timeout", valueOption, "`MILLISECONDS` to wait for brokers"},
+			toolOption{"dry-run", switchOption, "only show what would be done (the default)"},
+			toolOption{"execute", switchOption, "apply the changes"},
+			toolOption{"export", switchOption, "export the new offsets as CSV"},
+			toolOption{"to-offset", valueOption, "reset to `OFFSET`"},
+			toolOption{"to-datetime", valueOption, "reset to `TIME`: YYYY-MM-DDTHH:mm:SS.sss"},
+			toolOption{"by-duration", valueOption, "reset to `DURATION` before now: PnDTnHnMnS"},
+			toolOption{"to-earliest", switchOption, "reset to the earliest offset"},
+			toolOption{"to-latest", switchOption, "reset to the latest offset"},
+			toolOption{"shift-by", valueOption, "shift offsets by `N`, which can be negative"},
+			toolOption{"from-file", valueOption, "reset to the offsets in a CSV `FILE`"},
+			toolOption{"to-current", switchOption, "stay"},
 		), own...),
 	}
 }
 
-func (t groupTool) run(a *aliasCall) error {
+func (t groupTool) run(a *toolCall) error {
 	action := a.action
 	if action == "validate-regex" {
 		validateRegex(a, a.value(action))
@@ -106,7 +106,7 @@ func (t groupTool) run(a *aliasCall) error {
 	}
 	switch {
 	case action == "describe":
-		return exit.Each(names, func(g string) error { return t.describe(ctx, a, l, g) })
+		return exit.ForEach(names, func(g string) error { return t.describe(ctx, a, l, g) })
 	case t.kind == groupops.Streams:
 		return t.changeStreamsGroups(ctx, a, l, action, names)
 	}
@@ -116,12 +116,12 @@ func (t groupTool) run(a *aliasCall) error {
 // topicChoice returns the TOPIC[:P,P] arguments for a group.
 type topicChoice func(group string) []string
 
-func (t groupTool) change(ctx context.Context, a *aliasCall, l *admin.Client, action string, names []string, topics topicChoice) error {
+func (t groupTool) change(ctx context.Context, a *toolCall, l *admin.Client, action string, names []string, topics topicChoice) error {
 	switch action {
 	case "delete":
 		return t.deleteGroups(ctx, a, l, names)
 	case "delete-offsets":
-		return exit.Each(names, func(g string) error { return t.deleteOffsets(ctx, a, l, g, topics(g)) })
+		return exit.ForEach(names, func(g string) error { return t.deleteOffsets(ctx, a, l, g, topics(g)) })
 	}
 	return t.resetOffsets(ctx, a, l, names, topics)
 }
@@ -134,10 +134,10 @@ func (t groupTool) isForOtherTool(_ string, g kadm.ListedGroup) bool {
 
 func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
-const groupStates words = "Assigning CompletingRebalance Dead Empty NotReady PreparingRebalance Reconciling Stable"
+const groupStates nameList = "Assigning CompletingRebalance Dead Empty NotReady PreparingRebalance Reconciling Stable"
 
 // groupFilter reads --state or --type. A misspelled value would seem to say that no group has it.
-func groupFilter(a *aliasCall, option string, valid []string) ([]string, error) {
+func groupFilter(a *toolCall, option string, valid []string) ([]string, error) {
 	values := strings.Fields(strings.ReplaceAll(a.value(option), ",", " "))
 	for _, v := range values {
 		if !groupops.IsOneOf(v, valid) {
@@ -147,7 +147,7 @@ func groupFilter(a *aliasCall, option string, valid []string) ([]string, error) 
 	return values, nil
 }
 
-func listGroups(a *aliasCall, groups []kadm.ListedGroup) error {
+func listGroups(a *toolCall, groups []kadm.ListedGroup) error {
 	if !a.has("state") && !a.has("type") {
 		for _, g := range groups {
 			a.print("%s", g.Group)
@@ -185,7 +185,7 @@ func listGroups(a *aliasCall, groups []kadm.ListedGroup) error {
 }
 
 // printGroupTable prints columns as wide as their widest cell, at least 15 characters, as Kafka's tools do.
-func printGroupTable(a *aliasCall, lines [][]string) {
+func printGroupTable(a *toolCall, lines [][]string) {
 	widths := map[int]int{}
 	for _, l := range lines {
 		for i, cell := range l {
@@ -221,7 +221,7 @@ func withoutColumns(lines [][]string, headings ...string) [][]string {
 }
 
 // verboseOnly removes the columns with the given headings, unless --verbose is given.
-func (a *aliasCall) verboseOnly(lines [][]string, headings ...string) [][]string {
+func (a *toolCall) verboseOnly(lines [][]string, headings ...string) [][]string {
 	if a.has("verbose") {
 		return lines
 	}
@@ -239,8 +239,8 @@ func assignmentText(p groupops.Partitions) string {
 	return cmp.Or(strings.ReplaceAll(groupops.PartitionsText(p), " ", ";"), "-")
 }
 
-func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, name string) error {
-	groups, err := groupops.FullGroups(ctx, l.Ops(), []string{name})
+func (t groupTool) describe(ctx context.Context, a *toolCall, l *admin.Client, name string) error {
+	groups, err := groupops.DescribeWithLag(ctx, l.Ops(), []string{name})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		a.print("\nError: %s group '%s' does not exist.", capitalized(t.kind), name)
 		return nil // as Kafka's tool has it
@@ -261,14 +261,14 @@ func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, 
 	return nil
 }
 
-func (t groupTool) warnOfGroupState(a *aliasCall, g *groupops.ConsumerGroup) {
+func (t groupTool) warnOfGroupState(a *toolCall, g *groupops.ConsumerGroup) {
 	switch g.State {
 	case "Empty":
-		a.s.Say("\n%s group '%s' has no active members.", capitalized(t.kind), g.ID)
+		a.s.Info("\n%s group '%s' has no active members.", capitalized(t.kind), g.ID)
 	case "Dead":
-		a.s.Say("\n%s group '%s' does not exist.", capitalized(t.kind), g.ID)
+		a.s.Info("\n%s group '%s' does not exist.", capitalized(t.kind), g.ID)
 	case "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling":
-		a.s.Say("\nWarning: %s group '%s' is rebalancing.", capitalized(t.kind), g.ID)
+		a.s.Info("\nWarning: %s group '%s' is rebalancing.", capitalized(t.kind), g.ID)
 	}
 }
 
@@ -279,7 +279,7 @@ func numberOrDash[T int32 | int64](n *T) string {
 	return fmt.Sprint(*n)
 }
 
-func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Client, g *groupops.ConsumerGroup) error {
+func (t groupTool) describeState(ctx context.Context, a *toolCall, l *admin.Client, g *groupops.ConsumerGroup) error {
 	resp, err := l.Admin.ListBrokers(ctx)
 	if err != nil {
 		return err
@@ -308,7 +308,7 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 	return nil
 }
 
-func (t groupTool) deleteGroups(ctx context.Context, a *aliasCall, l *admin.Client, names []string) error {
+func (t groupTool) deleteGroups(ctx context.Context, a *toolCall, l *admin.Client, names []string) error {
 	outcomes := groupops.Delete(ctx, l.Ops(), names...)
 	var done []string
 	var failed []string
@@ -330,7 +330,7 @@ func (t groupTool) deleteGroups(ctx context.Context, a *aliasCall, l *admin.Clie
 	return errors.New(text)
 }
 
-func (t groupTool) deleteOffsets(ctx context.Context, a *aliasCall, l *admin.Client, group string, topics []string) error {
+func (t groupTool) deleteOffsets(ctx context.Context, a *toolCall, l *admin.Client, group string, topics []string) error {
 	only, err := admin.ParseTopicPartitions(topics)
 	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
 		return err

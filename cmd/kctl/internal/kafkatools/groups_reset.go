@@ -20,13 +20,13 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Client, names []string, topics topicChoice) error {
+func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Client, names []string, topics topicChoice) error {
 	target, err := a.resetTarget()
 	if err != nil {
 		return err
 	}
 	if !a.has("execute") && !a.has("dry-run") && !a.has("export") {
-		a.s.Say("WARN: No action will be performed as the --execute option is missing. In a future major release, " +
+		a.s.Info("WARN: No action will be performed as the --execute option is missing. In a future major release, " +
 			"the default behavior of this command will be to prompt the user before executing the reset rather than doing a dry run. " +
 			"You should add the --dry-run option explicitly if you are scripting this command and want to keep " +
 			"the current default behavior without prompting.")
@@ -40,11 +40,11 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 		if names, err = groupsInFile(a, file, names); err != nil {
 			return err
 		}
-		file.WarnOfOthers(l.Ops(), names)
+		file.WarnOfOtherGroups(l.Ops(), names)
 	}
 	var idle []string // like Kafka's tool, skip the groups that run, and reset the others
-	skipped := exit.Each(names, func(group string) error {
-		err := refuseActiveGroup(ctx, a, l, group)
+	skipped := exit.ForEach(names, func(group string) error {
+		err := requireInactiveGroup(ctx, a, l, group)
 		if err == nil {
 			idle = append(idle, group)
 		}
@@ -53,36 +53,36 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 	if len(idle) == 0 && skipped != nil {
 		return skipped
 	}
-	var all []groupops.OffsetMove
+	var all []groupops.OffsetChange
 	if file != nil {
 		all, err = groupops.PlanImport(ctx, l.Ops(), file, idle)
 	} else {
 		all, err = t.planResets(ctx, a, l, idle, target, topics)
 	}
 	if err == nil {
-		err = t.makeResets(ctx, a, l, all, several)
+		err = t.applyResets(ctx, a, l, all, several)
 	}
-	return exit.AllOf(skipped, err)
+	return exit.Join(skipped, err)
 }
 
-// makeResets commits the moves if it is asked to, and prints them.
-func (t groupTool) makeResets(ctx context.Context, a *aliasCall, l *admin.Client, all []groupops.OffsetMove,
+// applyResets commits the moves if it is asked to, and prints them.
+func (t groupTool) applyResets(ctx context.Context, a *toolCall, l *admin.Client, all []groupops.OffsetChange,
 	severalGroups bool,
 ) (err error) {
 	if t.kind == groupops.Share {
-		groupops.AsShare(all)
+		groupops.MarkShare(all)
 	}
 	for _, m := range all {
 		if m.Note != "" {
-			a.s.Say("WARN: group %s, %s: %s", m.Group, m, m.Note)
+			a.s.Info("WARN: group %s, %s: %s", m.Group, m, m.Note)
 		}
 	}
 	if a.has("execute") {
-		err = groupops.CommitMoves(ctx, l.Ops(), all)
-		all = slices.DeleteFunc(all, func(m groupops.OffsetMove) bool { return m.Status == "failed" })
+		err = groupops.CommitChanges(ctx, l.Ops(), all)
+		all = slices.DeleteFunc(all, func(m groupops.OffsetChange) bool { return m.Status == "failed" })
 	}
 	if a.has("export") {
-		return exit.AllOf(err, exportMoves(a, all, severalGroups))
+		return exit.Join(err, exportOffsets(a, all, severalGroups))
 	}
 	a.print("")
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"}}
@@ -96,8 +96,8 @@ func (t groupTool) makeResets(ctx context.Context, a *aliasCall, l *admin.Client
 // planResets plans the offset resets of all groups, so that errors show before any group is
 // changed.
 func (t groupTool) planResets(
-	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
-) (all []groupops.OffsetMove, err error) {
+	ctx context.Context, a *toolCall, l *admin.Client, names []string, target string, topics topicChoice,
+) (all []groupops.OffsetChange, err error) {
 	r := groupops.Reset{Target: target, AllowNew: true}
 	for _, r.Group = range names {
 		r.Only, err = admin.ParseTopicPartitions(topics(r.Group))
@@ -111,11 +111,11 @@ func (t groupTool) planResets(
 			a.s.Warn("group %s has no offsets to reset; specify the topics to reset by name", r.Group)
 			continue
 		}
-		moves, err := groupops.PlanReset(ctx, l.Ops(), r)
+		changes, err := groupops.PlanReset(ctx, l.Ops(), r)
 		if err != nil {
-			return nil, exit.About("group "+r.Group, err)
+			return nil, exit.Wrap("group "+r.Group, err)
 		}
-		all = append(all, moves...)
+		all = append(all, changes...)
 	}
 	return all, nil
 }
@@ -138,7 +138,7 @@ func (t groupTool) committedPartitions(ctx context.Context, l *admin.Client, gro
 }
 
 // groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.
-func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]string, error) {
+func groupsInFile(a *toolCall, file groupops.OffsetsFile, names []string) ([]string, error) {
 	switch {
 	case file[""] != nil && (len(names) != 1 || len(file) > 1):
 		return nil, toolError("line %d of %s does not specify a group; a file without groups requires exactly one --group",
@@ -148,7 +148,7 @@ func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]st
 	case a.has("all-groups"):
 		return slices.Sorted(maps.Keys(file)), nil // including deleted groups, which a restore brings back
 	}
-	return names, exit.Each(names, func(group string) error {
+	return names, exit.ForEach(names, func(group string) error {
 		if file[group] == nil {
 			return toolError("%s contains no offsets for group %s", a.value("from-file"), group)
 		}
@@ -156,9 +156,9 @@ func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]st
 	})
 }
 
-// refuseActiveGroup returns an error for a group that has members. Kafka's tool also makes this
+// requireInactiveGroup returns an error for a group that has members. Kafka's tool also makes this
 // check first.
-func refuseActiveGroup(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
+func requireInactiveGroup(ctx context.Context, a *toolCall, l *admin.Client, group string) error {
 	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return nil // the first commit creates the group
@@ -169,7 +169,7 @@ func refuseActiveGroup(ctx context.Context, a *aliasCall, l *admin.Client, group
 	return err
 }
 
-func (a *aliasCall) resetTarget() (string, error) {
+func (a *toolCall) resetTarget() (string, error) {
 	action, err := a.exactlyOneOf("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
 	if err != nil {
 		return "", exit.Usagef("Option --reset-offsets takes one of these options: " +
@@ -210,9 +210,9 @@ func (a *aliasCall) resetTarget() (string, error) {
 	return ops.TimePosition(t), nil
 }
 
-func exportMoves(a *aliasCall, moves []groupops.OffsetMove, groups bool) error {
+func exportOffsets(a *toolCall, changes []groupops.OffsetChange, groups bool) error {
 	w := csv.NewWriter(a.s.Out)
-	for _, m := range moves {
+	for _, m := range changes {
 		row := []string{m.Topic, fmt.Sprint(m.Partition), fmt.Sprint(m.To)}
 		if groups {
 			row = append([]string{m.Group}, row...)

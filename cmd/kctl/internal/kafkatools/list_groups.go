@@ -9,22 +9,22 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func groupsAlias() Alias {
-	return Alias{
+func listGroupsTool() Tool {
+	return Tool{
 		name: "kafka-groups", usage: "list groups of every type (Kafka-compatible)",
 		options: commonOptions(
-			aliasOption{"list", switchOption, "list the groups"},
-			aliasOption{"group-type", valueOption, "only groups of `TYPE`: classic, consumer, share or streams"},
-			aliasOption{"protocol", valueOption, "only groups with protocol type `NAME`"},
-			aliasOption{"consumer", switchOption, "only consumer groups, using either the classic or the consumer protocol"},
-			aliasOption{"share", switchOption, "only share groups"},
-			aliasOption{"streams", switchOption, "only streams groups"},
+			toolOption{"list", switchOption, "list the groups"},
+			toolOption{"group-type", valueOption, "only groups of `TYPE`: classic, consumer, share or streams"},
+			toolOption{"protocol", valueOption, "only groups with protocol type `NAME`"},
+			toolOption{"consumer", switchOption, "only consumer groups, using either the classic or the consumer protocol"},
+			toolOption{"share", switchOption, "only share groups"},
+			toolOption{"streams", switchOption, "only streams groups"},
 		),
 		examples: []string{
 			"kctl kafka-groups --bootstrap-server localhost:9092 --list",
 			"kctl kafka-groups --bootstrap-server localhost:9092 --list --consumer",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			if kind := a.value("group-type"); kind != "" && !groupops.IsOneOf(kind, groupops.Types) {
 				return exit.Usagef("--group-type %s: expected classic, consumer, share or streams", kind)
 			}
@@ -33,7 +33,7 @@ func groupsAlias() Alias {
 	}
 }
 
-func listAllGroups(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func listAllGroups(ctx context.Context, a *toolCall, l *admin.Client) error {
 	listed, err := groupops.ListGroups(ctx, l.Ops())
 	if err != nil {
 		return err

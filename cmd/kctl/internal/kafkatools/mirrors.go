@@ -19,15 +19,15 @@ import (
 
 // noTopics selects nothing. In KIP-1279 a mirror without topics.include copies nothing until
 // --start, where Karst's default is every topic.
-const noTopics = mirror.NoName
+const noTopics = mirror.MatchNone
 
-func mirrorsAlias() Alias {
-	return Alias{
+func mirrorsTool() Tool {
+	return Tool{
 		name: "kafka-cluster-mirrors", usage: "create, start, stop and describe mirrors (KIP-1279 tool)",
 		about: "Supports the options proposed in KIP-1279. Works only with Karst, because Kafka has not released the " +
 			"underlying requests. `kctl mirror` has more features, such as a cutover without data loss.",
-		failed: "Error while executing cluster mirrors command",
-		options: commonOptions([]aliasOption{
+		errorPrefix: "Error while executing cluster mirrors command",
+		options: commonOptions([]toolOption{
 			{"create", switchOption, "create a mirror; without topics.include, nothing is copied until --start"},
 			{"start", switchOption, "start mirroring --topics"},
 			{"stop", switchOption, "fail over: make --topics writable immediately; records that have not been copied " +
@@ -55,8 +55,8 @@ func mirrorsAlias() Alias {
 	}
 }
 
-func runMirrors(a *aliasCall) error {
-	run := map[string]func(context.Context, *aliasCall, mirrorops.Client) error{
+func runMirrors(a *toolCall) error {
+	run := map[string]func(context.Context, *toolCall, mirrorops.Client) error{
 		"create":   createMirror,
 		"start":    startMirrorTopics,
 		"stop":     stopMirrorTopics,
@@ -70,17 +70,17 @@ func runMirrors(a *aliasCall) error {
 	if a.has("topics") && len(a.mirrorRequest("").Topics) == 0 {
 		return exit.Usagef("--topics requires a pattern")
 	}
-	return a.withClient(func(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	return a.withClient(func(ctx context.Context, a *toolCall, l *admin.Client) error {
 		return run(ctx, a, mirrorops.Client{Client: l.Ops()})
 	})
 }
 
-func (a *aliasCall) mirrorRequest(action private.MirrorAction) private.ChangeMirrorRequest {
+func (a *toolCall) mirrorRequest(action private.MirrorAction) private.ChangeMirrorRequest {
 	patterns := mirror.SplitPatterns(strings.Join(a.values["topics"], ","))
 	return private.ChangeMirrorRequest{Name: a.value("mirror"), Action: action, Topics: patterns}
 }
 
-func createMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	name := a.value("mirror")
 	given, err := mirrorconfig.ReadFile(a.s, a.value("mirror-config"), name)
 	if err != nil {
@@ -91,7 +91,7 @@ func createMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 	}
 	c, err := a.context()
 	if err == nil {
-		err = given.SendTo(a.s, c)
+		err = given.BindDestination(a.s, c)
 	}
 	if err != nil {
 		return err
@@ -104,14 +104,14 @@ func createMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 	if err != nil {
 		return err
 	}
-	for _, n := range mirrorops.Omissions(plan.MirrorExtras) {
+	for _, n := range mirrorops.Omissions(plan.MirrorMetadata) {
 		a.s.Warn("%s", ui.Printable(n.Text))
 	}
 	a.print("Created mirror %s", name)
 	return m.WaitForTopics(ctx, plan)
 }
 
-func startMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	q := a.mirrorRequest(private.MirrorAlter)
 	before, err := m.Status(ctx, q.Name, false)
 	if err != nil {
@@ -137,14 +137,14 @@ func startMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) er
 		}
 	}
 	if exclude := before.Settings[mirror.TopicsExclude]; exclude != "" {
-		a.s.Say("topics that match %s=%s remain excluded", mirror.TopicsExclude, exclude)
+		a.s.Info("topics that match %s=%s remain excluded", mirror.TopicsExclude, exclude)
 	}
 	a.print("Started mirroring %s from %s", strings.Join(added, ","), q.Name)
 	return nil
 }
 
-func stopMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
-	ended, err := m.End(ctx, a.mirrorRequest(private.MirrorFailover), func(private.Mirror) {})
+func stopMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
+	ended, err := m.EndMirroring(ctx, a.mirrorRequest(private.MirrorFailover), func(private.Mirror) {})
 	for _, l := range ended.Losses {
 		if l.LagRecords < 0 {
 			a.s.Warn("%s-%d: the lag is unknown, so records may be missing", l.Topic, l.Partition)
@@ -156,14 +156,14 @@ func stopMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) err
 		}
 	}
 	if err == nil {
-		a.print("Stopped mirroring %s from %s", strings.Join(ended.Open, ","), a.value("mirror"))
+		a.print("Stopped mirroring %s from %s", strings.Join(ended.Writable, ","), a.value("mirror"))
 	}
 	return err
 }
 
 func changeMirrorTopics(action private.MirrorAction, did string,
-) func(context.Context, *aliasCall, mirrorops.Client) error {
-	return func(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+) func(context.Context, *toolCall, mirrorops.Client) error {
+	return func(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 		changed, err := m.Change(ctx, a.mirrorRequest(action))
 		if err == nil && len(changed.Topics) == 0 {
 			a.print("No topics of %s needed to be changed", a.value("mirror"))
@@ -176,7 +176,7 @@ func changeMirrorTopics(action private.MirrorAction, did string,
 
 // recoverMirrorTopics recovers mirrored topics only if that removes no record, because this
 // tool cannot ask for confirmation.
-func recoverMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func recoverMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	q := a.mirrorRequest(private.MirrorRecover)
 	q.DryRun = true
 	planned, err := m.Change(ctx, q)
@@ -187,13 +187,13 @@ func recoverMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) 
 		if l.To != l.From {
 			return toolError("%s-%d would lose the offsets from %d up to %d, which may be the last copy of those "+
 				"records; run `kctl mirror recover %s` to review and confirm the losses",
-				l.Topic, l.Partition, l.From, l.To, humanize.ShellWord(q.Name))
+				l.Topic, l.Partition, l.From, l.To, humanize.ShellQuote(q.Name))
 		}
 	}
 	return changeMirrorTopics(private.MirrorRecover, "Recovered")(ctx, a, m)
 }
 
-func deleteMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func deleteMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	changed, err := m.Change(ctx, a.mirrorRequest(private.MirrorDelete))
 	if err != nil {
 		return err
@@ -205,7 +205,7 @@ func deleteMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 	return nil
 }
 
-func listMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func listMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	all, err := m.Describe(ctx, private.MirrorsRequest{})
 	if err != nil {
 		return err
@@ -231,7 +231,7 @@ type mirroredPartition struct {
 	Error       string `json:"error,omitempty"`
 }
 
-func describeMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
+func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	all, err := m.Describe(ctx, private.MirrorsRequest{Name: a.value("mirror"), Partitions: true})
 	if err != nil {
 		return err
@@ -240,7 +240,7 @@ func describeMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) erro
 	for _, one := range all.Mirrors {
 		for _, t := range one.Topics {
 			for _, p := range t.Partitions {
-				if !a.has("failed") || p.State == private.Failed {
+				if !a.has("failed") || p.State == private.StateFailed {
 					found = append(found, mirroredPartition{
 						one.Name, t.Name, p.Partition, p.SourceEnd, p.HighWatermark, p.LagRecords, p.State, p.Error,
 					})

@@ -19,12 +19,12 @@ import (
 
 // startDirMoves starts moves between log directories. It retries for replicas that a reassignment
 // has not yet created on their broker.
-func startDirMoves(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitionops.ReplicaPlace]string) error {
+func startDirMoves(ctx context.Context, a *toolCall, l *admin.Client, to map[partitionops.PartitionReplica]string) error {
 	millis, err := a.int("timeout", 10_000)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, units.Millis(millis))
+	ctx, cancel := context.WithTimeout(ctx, units.MillisToDuration(millis))
 	defer cancel()
 	for {
 		for _, r := range sortedReplicas(to) {
@@ -48,8 +48,8 @@ func startDirMoves(ctx context.Context, a *aliasCall, l *admin.Client, to map[pa
 
 // verifyDirMoves prints the progress of moves between log directories and reports whether all have
 // finished.
-func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
-	wanted map[partitionops.ReplicaPlace]string,
+func verifyDirMoves(ctx context.Context, a *toolCall, l *admin.Client,
+	wanted map[partitionops.PartitionReplica]string,
 ) (ended bool) {
 	if len(wanted) == 0 {
 		return true
@@ -76,8 +76,8 @@ func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
 }
 
 // cancelDirs cancels moves between log directories by requesting each replica's current directory.
-func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitionops.ReplicaPlace]string) error {
-	back := map[partitionops.ReplicaPlace]string{}
+func cancelDirs(ctx context.Context, a *toolCall, l *admin.Client, wanted map[partitionops.PartitionReplica]string) error {
+	back := map[partitionops.PartitionReplica]string{}
 	if len(wanted) > 0 {
 		have := partitionops.ReplicaDirs(ctx, l.Ops())
 		for r := range wanted {
@@ -93,13 +93,13 @@ func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[p
 	return startDirMoves(ctx, a, l, back)
 }
 
-func sortedReplicas(m map[partitionops.ReplicaPlace]string) []partitionops.ReplicaPlace {
-	return slices.SortedFunc(maps.Keys(m), func(a, b partitionops.ReplicaPlace) int {
+func sortedReplicas(m map[partitionops.PartitionReplica]string) []partitionops.PartitionReplica {
+	return slices.SortedFunc(maps.Keys(m), func(a, b partitionops.PartitionReplica) int {
 		return cmp.Or(a.Compare(b.TopicPartition), cmp.Compare(a.Broker, b.Broker))
 	})
 }
 
-func joinReplicas(m map[partitionops.ReplicaPlace]string) string {
+func joinReplicas(m map[partitionops.PartitionReplica]string) string {
 	var names []string
 	for _, r := range sortedReplicas(m) {
 		names = append(names, r.String())

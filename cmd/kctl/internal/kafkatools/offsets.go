@@ -23,22 +23,22 @@ import (
 	"github.com/karstlog/karst/ops/configops"
 )
 
-func getOffsetsAlias(*ui.Session) Alias {
-	return Alias{
+func getOffsetsTool(*ui.Session) Tool {
+	return Tool{
 		name: "kafka-get-offsets", usage: "show the earliest, latest or time-based offsets of partitions (Kafka-compatible)",
-		failed: "Error occurred",
+		errorPrefix: "Error occurred",
 		options: commonOptions(
-			aliasOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
-			aliasOption{"topic", valueOption, "`REGEX` that selects topics"},
-			aliasOption{"partitions", valueOption, "only these partitions: `P,P`"},
-			aliasOption{"topic-partitions", valueOption, "only these partitions: `TOPIC:P-P,TOPIC:P`; the end of a " +
+			toolOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
+			toolOption{"topic", valueOption, "`REGEX` that selects topics"},
+			toolOption{"partitions", valueOption, "only these partitions: `P,P`"},
+			toolOption{"topic-partitions", valueOption, "only these partitions: `TOPIC:P-P,TOPIC:P`; the end of a " +
 				"range is exclusive, and P- and -P are open-ended"},
-			aliasOption{
+			toolOption{
 				"time", valueOption,
 				"`TIME`: milliseconds since 1970, -1 or latest, -2 or earliest, -3 or max-timestamp, " +
 					"-4 or earliest-local, -5 or latest-tiered",
 			},
-			aliasOption{"exclude-internal-topics", switchOption, "exclude internal topics"},
+			toolOption{"exclude-internal-topics", switchOption, "exclude internal topics"},
 		),
 		examples: []string{
 			"kctl kafka-get-offsets --bootstrap-server localhost:9092 --topic orders",
@@ -48,7 +48,7 @@ func getOffsetsAlias(*ui.Session) Alias {
 	}
 }
 
-func runGetOffsets(a *aliasCall) error {
+func runGetOffsets(a *toolCall) error {
 	want, err := a.partitionFilter()
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func runGetOffsets(a *aliasCall) error {
 		switch {
 		case !want(o.Topic, o.Partition):
 		case o.Err != nil:
-			a.s.Say("Skip getting offsets for topic-partition %s:%d due to error: %s", o.Topic, o.Partition, exit.Text(o.Err))
+			a.s.Info("Skip getting offsets for topic-partition %s:%d due to error: %s", o.Topic, o.Partition, exit.Text(o.Err))
 		case o.Offset >= 0:
 			a.print("%s:%d:%d", o.Topic, o.Partition, o.Offset)
 		default:
@@ -100,24 +100,24 @@ func sortedOffsets(l kadm.ListedOffsets) []kadm.ListedOffset {
 	return out
 }
 
-func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
+func listOffsetsAt(ctx context.Context, a *toolCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
 	switch at := cmp.Or(a.value("time"), "latest"); at {
 	case "latest", "-1":
-		return ops.InPieces(ctx, l.Admin.ListEndOffsets, names)
+		return ops.InChunks(ctx, l.Admin.ListEndOffsets, names)
 	case "earliest", "-2":
-		return ops.InPieces(ctx, l.Admin.ListStartOffsets, names)
+		return ops.InChunks(ctx, l.Admin.ListStartOffsets, names)
 	case "max-timestamp", "-3":
-		return ops.InPieces(ctx, l.Admin.ListMaxTimestampOffsets, names)
+		return ops.InChunks(ctx, l.Admin.ListMaxTimestampOffsets, names)
 	case "earliest-local", "-4":
-		return ops.InPieces(ctx, l.Admin.ListLocalLogStartOffsets, names)
+		return ops.InChunks(ctx, l.Admin.ListLocalLogStartOffsets, names)
 	case "latest-tiered", "-5":
-		return ops.InPieces(ctx, l.Admin.ListLatestRemoteOffsets, names)
+		return ops.InChunks(ctx, l.Admin.ListLatestRemoteOffsets, names)
 	default:
 		ms, err := strconv.ParseInt(at, 10, 64)
 		if err != nil || ms < 0 {
 			return nil, exit.Usagef("Malformed time argument %s, please use -1 or latest / -2 or earliest / -3 or max-timestamp, or a timestamp", at)
 		}
-		if err := timetext.RefuseDate(at); err != nil {
+		if err := timetext.CheckNotDate(at); err != nil {
 			return nil, exit.Usagef("--time %s", err)
 		}
 		return exactOffsets(ctx, l, ms, names)
@@ -143,7 +143,7 @@ func exactOffsets(ctx context.Context, l *admin.Client, ms int64, names []string
 }
 
 // partitionFilter reads --topic with --partitions, or --topic-partitions.
-func (a *aliasCall) partitionFilter() (func(string, int32) bool, error) {
+func (a *toolCall) partitionFilter() (func(string, int32) bool, error) {
 	if v := a.value("topic-partitions"); v != "" {
 		if a.has("topic") || a.has("partitions") {
 			return nil, exit.Usagef("--topic-partitions cannot be used with --topic or --partitions")
@@ -206,11 +206,11 @@ func topicPartitionFilter(s string) (func(string, int32) bool, error) {
 	return func(t string, p int32) bool { return re.MatchString(t) && p >= low && p < high }, nil
 }
 
-func deleteRecordsAlias(*ui.Session) Alias {
-	return Alias{
-		name: "kafka-delete-records", usage: "delete records before an offset (Kafka-compatible)", failed: "Error occurred",
+func deleteRecordsTool(*ui.Session) Tool {
+	return Tool{
+		name: "kafka-delete-records", usage: "delete records before an offset (Kafka-compatible)", errorPrefix: "Error occurred",
 		options: commonOptions(
-			aliasOption{
+			toolOption{
 				"offset-json-file", valueOption,
 				"`FILE`: {\"partitions\":[{\"topic\":\"t\", \"partition\":0, \"offset\":10}], \"version\":1}; offset " +
 					"-1 means the end of the partition",
@@ -224,7 +224,7 @@ func deleteRecordsAlias(*ui.Session) Alias {
 	}
 }
 
-func runDeleteRecords(a *aliasCall) error {
+func runDeleteRecords(a *toolCall) error {
 	var file struct {
 		Version    int `json:"version"`
 		Partitions []struct {
@@ -273,14 +273,14 @@ func runDeleteRecords(a *aliasCall) error {
 	return requestErr
 }
 
-func logDirsAlias(*ui.Session) Alias {
-	return Alias{
+func logDirsTool(*ui.Session) Tool {
+	return Tool{
 		name: "kafka-log-dirs", usage: "show the contents of the brokers' log directories (Kafka-compatible)",
-		failed: "Error occurred",
+		errorPrefix: "Error occurred",
 		options: commonOptions(
-			aliasOption{"describe", switchOption, "describe the directories (the only action)"},
-			aliasOption{"topic-list", valueOption, "only these topics: `TOPIC,TOPIC`"},
-			aliasOption{"broker-list", valueOption, "only these brokers: `ID,ID`"},
+			toolOption{"describe", switchOption, "describe the directories (the only action)"},
+			toolOption{"topic-list", valueOption, "only these topics: `TOPIC,TOPIC`"},
+			toolOption{"broker-list", valueOption, "only these brokers: `ID,ID`"},
 		),
 		examples: []string{
 			"kctl kafka-log-dirs --bootstrap-server localhost:9092 --describe",
@@ -313,7 +313,7 @@ type logDirPartition struct {
 	IsFuture  bool   `json:"isFuture"`
 }
 
-func runLogDirs(a *aliasCall) error {
+func runLogDirs(a *toolCall) error {
 	brokers, err := admin.ParsePartitions(a.value("broker-list"))
 	if err != nil {
 		return err

@@ -22,30 +22,30 @@ import (
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
-func reassignAlias(*ui.Session) Alias {
-	return Alias{
-		name: "kafka-reassign-partitions", usage: "reassign partitions between brokers (Kafka-compatible)", failed: "Error",
+func reassignTool(*ui.Session) Tool {
+	return Tool{
+		name: "kafka-reassign-partitions", usage: "reassign partitions between brokers (Kafka-compatible)", errorPrefix: "Error",
 		options: commonOptions(
-			aliasOption{"generate", switchOption, "propose a reassignment"},
-			aliasOption{"execute", switchOption, "start a reassignment"},
-			aliasOption{"verify", switchOption, "show the status of a reassignment"},
-			aliasOption{"cancel", switchOption, "cancel a reassignment"},
-			aliasOption{"list", switchOption, "list active reassignments"},
-			aliasOption{"reassignment-json-file", valueOption, "JSON `FILE` that describes the reassignment"},
-			aliasOption{"topics-to-move-json-file", valueOption, "`FILE`: {\"topics\":[{\"topic\":\"t\"}],\"version\":1}"},
-			aliasOption{"broker-list", valueOption, "target brokers as `ID,ID`"},
-			aliasOption{"additional", switchOption, "start the reassignment even if others are in progress"},
-			aliasOption{"preserve-throttles", switchOption, "do not remove the throttles set by --throttle"},
-			aliasOption{"disable-rack-aware", switchOption, "disable rack-aware replica assignment"},
-			aliasOption{"throttle", valueOption, "limit replication to `BYTES` per second per broker, until --verify " +
+			toolOption{"generate", switchOption, "propose a reassignment"},
+			toolOption{"execute", switchOption, "start a reassignment"},
+			toolOption{"verify", switchOption, "show the status of a reassignment"},
+			toolOption{"cancel", switchOption, "cancel a reassignment"},
+			toolOption{"list", switchOption, "list active reassignments"},
+			toolOption{"reassignment-json-file", valueOption, "JSON `FILE` that describes the reassignment"},
+			toolOption{"topics-to-move-json-file", valueOption, "`FILE`: {\"topics\":[{\"topic\":\"t\"}],\"version\":1}"},
+			toolOption{"broker-list", valueOption, "target brokers as `ID,ID`"},
+			toolOption{"additional", switchOption, "start the reassignment even if others are in progress"},
+			toolOption{"preserve-throttles", switchOption, "do not remove the throttles set by --throttle"},
+			toolOption{"disable-rack-aware", switchOption, "disable rack-aware replica assignment"},
+			toolOption{"throttle", valueOption, "limit replication to `BYTES` per second per broker, until --verify " +
 				"or --cancel removes the throttle"},
-			aliasOption{
+			toolOption{
 				"replica-alter-log-dirs-throttle", valueOption,
 				"limit moves between a broker's log directories to `BYTES` per second, until --verify or --cancel " +
 					"removes the throttle",
 			},
-			aliasOption{"disallow-replication-factor-change", switchOption, "reject changes to the replication factor"},
-			aliasOption{"timeout", valueOption, "timeout in `MILLISECONDS` for --execute to start moves between log " +
+			toolOption{"disallow-replication-factor-change", switchOption, "reject changes to the replication factor"},
+			toolOption{"timeout", valueOption, "timeout in `MILLISECONDS` for --execute to start moves between log " +
 				"directories (default: 10000)"},
 		),
 		examples: []string{
@@ -56,7 +56,7 @@ func reassignAlias(*ui.Session) Alias {
 	}
 }
 
-func runReassign(a *aliasCall) error {
+func runReassign(a *toolCall) error {
 	for _, option := range []string{"throttle", "replica-alter-log-dirs-throttle", "timeout"} { // before anything changes
 		if _, err := a.int(option, 0); err != nil {
 			return err
@@ -81,7 +81,7 @@ func runReassign(a *aliasCall) error {
 	}
 	wanted := file.Plan()
 	var rows []partitionops.PartitionRow
-	if a.action == "execute" || len(wanted.Mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
+	if a.action == "execute" || len(wanted.Errors) > 0 { // --verify and --cancel accept topics and brokers that are gone
 		if rows, err = partitionops.CheckPlan(ctx, l.Ops(), wanted); err != nil {
 			return &exit.Error{Status: exit.Failed, Err: err}
 		}
@@ -95,7 +95,7 @@ func runReassign(a *aliasCall) error {
 	return cancelReassignment(ctx, a, l, wanted)
 }
 
-func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func listReassignments(ctx context.Context, a *toolCall, l *admin.Client) error {
 	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error
 		return nil
 	}
 	a.print("Current partition reassignments:")
-	for _, tp := range ops.SortedPlaces(running) {
+	for _, tp := range ops.SortedPartitions(running) {
 		r := running[tp]
 		text := fmt.Sprintf("%s-%d: replicas: %s.", tp.Topic, tp.Partition, output.JoinInts(r.Replicas))
 		if len(r.AddingReplicas) > 0 {
@@ -119,7 +119,7 @@ func listReassignments(ctx context.Context, a *aliasCall, l *admin.Client) error
 	return nil
 }
 
-func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, list string) error {
+func generateReassignment(ctx context.Context, a *toolCall, l *admin.Client, list string) error {
 	ids, err := admin.ParsePartitions(list)
 	if err != nil || len(ids) == 0 {
 		return exit.Usagef("Missing required option --broker-list")
@@ -160,17 +160,17 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 		}
 	}
 	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops()))
-	anew := planner.Request{Brokers: brokers, Goal: planner.Spread} // as Kafka's tool, it ignores where they are
+	anew := planner.Request{Brokers: brokers, Goal: planner.GoalSpreadTopics} // as Kafka's tool, it ignores where they are
 	for _, r := range rows {
 		anew.Partitions = append(anew.Partitions,
-			planner.Partition{Topic: r.Topic, Index: r.Partition, Factor: len(r.Target())})
+			planner.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.Target())})
 	}
-	plan, err := planner.Make(anew)
-	if e, ok := errors.AsType[*planner.FitError](err); ok {
+	plan, err := planner.NewPlan(anew)
+	if e, ok := errors.AsType[*planner.TooFewBrokersError](err); ok {
 		return fmt.Errorf("InvalidReplicationFactorException: Replication factor: %d larger than available brokers: %d",
 			e.Replicas, len(brokers))
 	}
-	for i, m := range plan.Moves {
+	for i, m := range plan.Reassignments {
 		rows[i] = partitionops.PartitionRow{TopicPartition: rows[i].TopicPartition, Replicas: m.To}
 	}
 	a.print("Current partition replica assignment")
@@ -182,14 +182,14 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 
 // describeReplicas returns the partitions' replicas in the JSON format of Kafka's reassignment
 // files. A replica that is not in dirs gets the log directory "any".
-func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]partitionops.ReplicaDir,
+func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.PartitionReplica]partitionops.ReplicaDir,
 ) string {
-	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentPartition{}}
+	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentFileEntry{}}
 	for _, r := range rows {
-		p := partitionops.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
+		p := partitionops.ReassignmentFileEntry{Topic: r.Topic, Partition: r.Partition, Replicas: output.EmptyIfNil(r.Origin())}
 		for _, b := range p.Replicas {
 			p.LogDirs = append(p.LogDirs,
-				cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].Now, "any"))
+				cmp.Or(dirs[partitionops.PartitionReplica{TopicPartition: r.TopicPartition, Broker: b}].Now, "any"))
 		}
 		f.Partitions = append(f.Partitions, p)
 	}
@@ -197,7 +197,7 @@ func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.Re
 	return string(b)
 }
 
-func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment,
+func executeReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec,
 	rows []partitionops.PartitionRow,
 ) error {
 	running, err := partitionops.ListReassignments(ctx, l.Ops())
@@ -208,7 +208,7 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 		return toolError("Cannot execute because there is an existing partition assignment.  Use --additional to override this and create a " +
 			"new partition assignment in addition to the existing one.")
 	}
-	var moves []partitionops.ReplicaMove
+	var reassignments []partitionops.PartitionReassignment
 	var names []string
 	for _, r := range rows {
 		to := wanted.Replicas[r.TopicPartition]
@@ -216,27 +216,27 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 			return fmt.Errorf("the replication factor of %s-%d would change, but "+
 				"--disallow-replication-factor-change is specified", r.Topic, r.Partition)
 		}
-		moves = append(moves, partitionops.ReplicaMove{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
+		reassignments = append(reassignments, partitionops.PartitionReassignment{TopicPartition: r.TopicPartition, From: r.Replicas, To: to})
 		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
 	}
 	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
 		describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops())))
-	copies := partitionops.Copies{}
+	copies := partitionops.Transfers{}
 	for tp, r := range running {
-		copies[tp] = partitionops.Copy{From: partitionops.Without(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}
+		copies[tp] = partitionops.Transfer{From: partitionops.Without(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}
 	}
-	copies.Add(moves...)
+	copies.Add(reassignments...)
 	if err := setThrottles(ctx, a, l, copies, wanted.Dirs); err != nil {
 		return err
 	}
-	if err := partitionops.StartMoves(ctx, l.Ops(), moves); err != nil {
+	if err := partitionops.StartReassignments(ctx, l.Ops(), reassignments); err != nil {
 		return err
 	}
 	a.print("Successfully started partition reassignment%s for %s", pluralSuffix(len(names)), strings.Join(names, ","))
 	return startDirMoves(ctx, a, l, wanted.Dirs)
 }
 
-func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment) error {
+func verifyReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec) error {
 	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
@@ -250,7 +250,7 @@ func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 		have[r.TopicPartition] = r.Replicas
 	}
 	a.print("Status of partition reassignment:")
-	for _, tp := range ops.SortedPlaces(wanted.Replicas) {
+	for _, tp := range ops.SortedPartitions(wanted.Replicas) {
 		_, moving := running[tp]
 		switch {
 		case moving:
@@ -278,25 +278,25 @@ func pluralSuffix(n int) string {
 	return "s"
 }
 
-func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment) error {
+func cancelReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec) error {
 	running, err := partitionops.ListReassignments(ctx, l.Ops())
 	if err != nil {
 		return err
 	}
-	var moves []partitionops.ReplicaMove
+	var reassignments []partitionops.PartitionReassignment
 	var names []string
-	for _, tp := range ops.SortedPlaces(wanted.Replicas) {
+	for _, tp := range ops.SortedPartitions(wanted.Replicas) {
 		if r, ok := running[tp]; ok {
-			moves = append(moves, partitionops.ReplicaMove{
+			reassignments = append(reassignments, partitionops.PartitionReassignment{
 				TopicPartition: tp, From: partitionops.Without(r.Replicas, r.AddingReplicas),
 			})
 			names = append(names, fmt.Sprintf("%s-%d", tp.Topic, tp.Partition))
 		}
 	}
-	if len(moves) == 0 {
+	if len(reassignments) == 0 {
 		a.print("None of the specified partition reassignments are active.")
 	} else {
-		if err := partitionops.CancelMoves(ctx, l.Ops(), moves); err != nil {
+		if err := partitionops.CancelReassignments(ctx, l.Ops(), reassignments); err != nil {
 			return err
 		}
 		a.print("Successfully cancelled partition reassignment%s for: %s", pluralSuffix(len(names)), strings.Join(names, ","))
@@ -307,16 +307,16 @@ func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 	return clearThrottles(ctx, a, l, wanted.Replicas)
 }
 
-func leaderElectionAlias(*ui.Session) Alias {
-	return Alias{
-		name: "kafka-leader-election", usage: "elect preferred or unclean leaders (Kafka-compatible)", failed: "Error",
+func leaderElectionTool(*ui.Session) Tool {
+	return Tool{
+		name: "kafka-leader-election", usage: "elect preferred or unclean leaders (Kafka-compatible)", errorPrefix: "Error",
 		options: commonOptions(
-			aliasOption{"admin.config", valueOption, "client properties `FILE`"},
-			aliasOption{"election-type", valueOption, "`TYPE`: preferred or unclean"},
-			aliasOption{"topic", valueOption, "`TOPIC` of the partition"},
-			aliasOption{"partition", valueOption, "partition number `N`"},
-			aliasOption{"all-topic-partitions", switchOption, "all partitions"},
-			aliasOption{"path-to-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\",\"partition\":0}]}"},
+			toolOption{"admin.config", valueOption, "client properties `FILE`"},
+			toolOption{"election-type", valueOption, "`TYPE`: preferred or unclean"},
+			toolOption{"topic", valueOption, "`TOPIC` of the partition"},
+			toolOption{"partition", valueOption, "partition number `N`"},
+			toolOption{"all-topic-partitions", switchOption, "all partitions"},
+			toolOption{"path-to-json-file", valueOption, "`FILE`: {\"partitions\":[{\"topic\":\"t\",\"partition\":0}]}"},
 		),
 		examples: []string{
 			"kctl kafka-leader-election --bootstrap-server localhost:9092 --election-type preferred --all-topic-partitions",
@@ -326,7 +326,7 @@ func leaderElectionAlias(*ui.Session) Alias {
 	}
 }
 
-func runLeaderElection(a *aliasCall) error {
+func runLeaderElection(a *toolCall) error {
 	how := kadm.ElectPreferredReplica
 	kind := strings.ToUpper(a.value("election-type"))
 	switch kind {
@@ -369,7 +369,7 @@ func runLeaderElection(a *aliasCall) error {
 	if len(needless) > 0 {
 		a.print("Valid replica already elected for partitions %s", strings.Join(needless, ", "))
 	}
-	for _, tp := range ops.SortedPlaces(failed) {
+	for _, tp := range ops.SortedPartitions(failed) {
 		a.print("Error completing leader election (%s) for partition: %s-%d: %s", kind, tp.Topic, tp.Partition, kafkaText(failed[tp]))
 	}
 	if len(failed) > 0 {
@@ -380,7 +380,7 @@ func runLeaderElection(a *aliasCall) error {
 
 // partitionsToElect returns the partitions whose leaders are to be elected. nil means all
 // partitions.
-func (a *aliasCall) partitionsToElect() (kadm.TopicsSet, error) {
+func (a *toolCall) partitionsToElect() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
 	_, err := a.exactlyOneOf("topic", "all-topic-partitions", "path-to-json-file")
 	switch {

@@ -19,27 +19,27 @@ import (
 	"github.com/karstlog/karst/internal/groupstart"
 )
 
-func consumerPerfAlias() Alias {
-	return Alias{
+func consumerPerfTool() Tool {
+	return Tool{
 		name: "kafka-consumer-perf-test", usage: "measure consumer performance (Kafka-compatible)", about: perfAbout,
 		options: commonOptions(
-			aliasOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
-			aliasOption{"topic", valueOption, "`TOPIC` to read"},
-			aliasOption{"include", valueOption, "read the topics that match `REGEX`"},
-			aliasOption{"num-records", valueOption, "stop after `N` records"},
-			aliasOption{"messages", valueOption, "`N`; same as --num-records"},
-			aliasOption{"group", valueOption, "`GROUP` to join (default: a new one)"},
-			aliasOption{"from-latest", switchOption, "start at the latest offset if the group has no committed offset"},
-			aliasOption{"fetch-size", valueOption, "maximum `BYTES` per partition in one fetch"},
-			aliasOption{"timeout", valueOption, "stop after `MILLISECONDS` without a record (default: 10000)"},
-			aliasOption{"show-detailed-stats", switchOption, "print one line per reporting interval instead of the summary"},
-			aliasOption{"reporting-interval", valueOption, "reporting interval in `MILLISECONDS` (default: 5000)"},
-			aliasOption{"hide-header", switchOption, "do not print the header"},
-			aliasOption{"command-property", listOption, "consumer property as `KEY=VALUE`"},
-			aliasOption{"consumer.config", valueOption, "`FILE`; same as --command-config"},
-			aliasOption{"threads", valueOption, "`N`, accepted without effect"},
-			aliasOption{"socket-buffer-size", valueOption, "`BYTES`, accepted without effect"},
-			aliasOption{"date-format", refusedOption, "times are always printed as yyyy-MM-dd HH:mm:ss:SSS"},
+			toolOption{"broker-list", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
+			toolOption{"topic", valueOption, "`TOPIC` to read"},
+			toolOption{"include", valueOption, "read the topics that match `REGEX`"},
+			toolOption{"num-records", valueOption, "stop after `N` records"},
+			toolOption{"messages", valueOption, "`N`; same as --num-records"},
+			toolOption{"group", valueOption, "`GROUP` to join (default: a new one)"},
+			toolOption{"from-latest", switchOption, "start at the latest offset if the group has no committed offset"},
+			toolOption{"fetch-size", valueOption, "maximum `BYTES` per partition in one fetch"},
+			toolOption{"timeout", valueOption, "stop after `MILLISECONDS` without a record (default: 10000)"},
+			toolOption{"show-detailed-stats", switchOption, "print one line per reporting interval instead of the summary"},
+			toolOption{"reporting-interval", valueOption, "reporting interval in `MILLISECONDS` (default: 5000)"},
+			toolOption{"hide-header", switchOption, "do not print the header"},
+			toolOption{"command-property", listOption, "consumer property as `KEY=VALUE`"},
+			toolOption{"consumer.config", valueOption, "`FILE`; same as --command-config"},
+			toolOption{"threads", valueOption, "`N`, accepted without effect"},
+			toolOption{"socket-buffer-size", valueOption, "`BYTES`, accepted without effect"},
+			toolOption{"date-format", unsupportedOption, "times are always printed as yyyy-MM-dd HH:mm:ss:SSS"},
 			printMetrics,
 		),
 		examples: []string{
@@ -52,27 +52,27 @@ func consumerPerfAlias() Alias {
 
 // consumerPerf is one run of the tool.
 type consumerPerf struct {
-	*aliasCall
+	*toolCall
 	joined atomic.Pointer[time.Time] // when the first assignment came
 }
 
-// readSoFar is what a consumer had read at one moment.
-type readSoFar struct {
+// consumerSample is what a consumer had read at one moment.
+type consumerSample struct {
 	at             time.Time
 	records, bytes int64
 }
 
-func runConsumerPerf(a *aliasCall) error {
+func runConsumerPerf(a *toolCall) error {
 	a.setDefault("num-records", a.value("messages"))
-	p := &consumerPerf{aliasCall: a}
+	p := &consumerPerf{toolCall: a}
 	records, errRecords := requiredNumber[int64](a, "num-records")
 	timeout, errTimeout := a.int("timeout", 10_000)
 	report, errReport := a.int("reporting-interval", 5000)
-	rest, err := a.clientProperties(admin.OfProducers, properties{"max.partition.fetch.bytes": a.value("fetch-size")})
+	rest, err := a.clientProperties(admin.ProducerProperties, properties{"max.partition.fetch.bytes": a.value("fetch-size")})
 	if err := cmp.Or(errRecords, errTimeout, errReport, err); err != nil {
 		return err
 	}
-	a.warnOfRest(rest)
+	a.warnOfUnusedProperties(rest)
 	var q recordio.Subscription
 	l, err := a.connectConsumer(&q)
 	if err != nil {
@@ -92,7 +92,7 @@ func runConsumerPerf(a *aliasCall) error {
 		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, "+
 			"fetch.MB.sec, fetch.nMsg.sec", head)
 	}
-	if err := p.read(cl, records, units.Millis(timeout), units.Millis(report)); err != nil {
+	if err := p.read(cl, records, units.MillisToDuration(timeout), units.MillisToDuration(report)); err != nil {
 		return err
 	}
 	return cl.CommitUncommittedOffsets(a.ctx)
@@ -109,13 +109,13 @@ func (p *consumerPerf) clientOptions(q recordio.Subscription) []kgo.Opt {
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),
 	}
 	commitStarts := func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
-		recordio.CommitStarts(ctx, p.s, cl, starts, err)
+		recordio.CommitStartOffsets(ctx, p.s, cl, starts, err)
 	}
 	return slices.Concat(opts, q.Options, groupstart.Hook(commitStarts))
 }
 
 func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Duration) error {
-	now := readSoFar{at: time.Now()}
+	now := consumerSample{at: time.Now()}
 	reported := now
 	for now.records < want {
 		ctx, cancel := context.WithTimeout(p.ctx, timeout)
@@ -143,7 +143,7 @@ func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Dur
 
 // printStats prints one line of statistics: the totals at the later sample, and the rates between
 // the two samples.
-func (p *consumerPerf) printStats(from, to readSoFar) {
+func (p *consumerPerf) printStats(from, to consumerSample) {
 	stamp := func(t time.Time) string { return strings.Replace(t.Format("2006-01-02 15:04:05.000"), ".", ":", 1) }
 	head := stamp(from.at) + ", " + stamp(to.at)
 	if p.has("show-detailed-stats") {

@@ -12,18 +12,18 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-func latencyAlias() Alias {
-	return Alias{
+func latencyTool() Tool {
+	return Tool{
 		name: "kafka-e2e-latency", usage: "measure end-to-end latency from producer to consumer (Kafka-compatible)",
 		operands: true,
 		about: perfAbout + "\n\n" +
 			"Records are written to partition 0. The older positional form BROKERS TOPIC RECORDS ACKS BYTES [FILE] " +
 			"is also supported.",
 		options: commonOptions(
-			aliasOption{"topic", valueOption, "`TOPIC` to write to and read from"},
-			aliasOption{"num-records", valueOption, "send `N` records, one at a time"},
-			aliasOption{"producer-acks", valueOption, "`ACKS`: 1 or all"},
-			aliasOption{"record-size", valueOption, "`BYTES` in each record"},
+			toolOption{"topic", valueOption, "`TOPIC` to write to and read from"},
+			toolOption{"num-records", valueOption, "send `N` records, one at a time"},
+			toolOption{"producer-acks", valueOption, "`ACKS`: 1 or all"},
+			toolOption{"record-size", valueOption, "`BYTES` in each record"},
 		),
 		examples: []string{
 			"kctl kafka-e2e-latency --bootstrap-server localhost:9092 --topic orders --num-records 100 --producer-acks all --record-size 100",
@@ -33,7 +33,7 @@ func latencyAlias() Alias {
 	}
 }
 
-func runLatency(a *aliasCall) error {
+func runLatency(a *toolCall) error {
 	names := []string{"bootstrap-server", "topic", "num-records", "producer-acks", "record-size", "command-config"}
 	if len(a.operands) > len(names) {
 		return exit.Usagef("too many arguments")

@@ -25,31 +25,31 @@ import (
 const perfAbout = "Compatible with the Apache Kafka tool of the same name. It uses the franz-go client, so compare " +
 	"its results only with other runs of this tool."
 
-var printMetrics = aliasOption{"print-metrics", switchOption, "accepted without effect"}
+var printMetrics = toolOption{"print-metrics", switchOption, "accepted without effect"}
 
-func producerPerfAlias() Alias {
+func producerPerfTool() Tool {
 	const noKeys = "this tool's records have no keys; use `kctl produce --gen` to generate records with keys"
-	return Alias{
+	return Tool{
 		name: "kafka-producer-perf-test", usage: "measure producer performance (Kafka-compatible)", about: perfAbout,
 		options: commonOptions(
-			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
-			aliasOption{"num-records", valueOption, "send `N` records in total"},
-			aliasOption{"throughput", valueOption, "send at most `N` records per second; -1: no limit"},
-			aliasOption{"record-size", valueOption, "`BYTES` of random letters in each record"},
-			aliasOption{"payload-file", valueOption, "`FILE` of values to choose from"},
-			aliasOption{"payload-delimiter", valueOption, "delimiter `TEXT` between the values in the file (default: " +
+			toolOption{"topic", valueOption, "`TOPIC` to write to"},
+			toolOption{"num-records", valueOption, "send `N` records in total"},
+			toolOption{"throughput", valueOption, "send at most `N` records per second; -1: no limit"},
+			toolOption{"record-size", valueOption, "`BYTES` of random letters in each record"},
+			toolOption{"payload-file", valueOption, "`FILE` of values to choose from"},
+			toolOption{"payload-delimiter", valueOption, "delimiter `TEXT` between the values in the file (default: " +
 				"a line break)"},
-			aliasOption{"payload-monotonic", switchOption, "use increasing integers (0, 1, 2, ...) as values"},
-			aliasOption{"command-property", listOption, "producer property as `KEY=VALUE`"},
-			aliasOption{"producer-props", listOption, "`KEY=VALUE`; same as --command-property"},
-			aliasOption{"producer.config", valueOption, "`FILE`; same as --command-config"},
-			aliasOption{"transactional-id", valueOption, "produce in transactions with this transactional `ID`"},
-			aliasOption{"transaction-duration-ms", valueOption, "commit every `MILLISECONDS` (default: 3000)"},
-			aliasOption{"warmup-records", valueOption, "print a second summary that excludes the first `N` records"},
-			aliasOption{"reporting-interval", valueOption, "`MILLISECONDS` between progress lines (default: 5000)"},
-			aliasOption{"record-key-range", refusedOption, noKeys},
-			aliasOption{"key-distribution", refusedOption, noKeys},
-			aliasOption{"random-seed", valueOption, "`N`, accepted without effect"},
+			toolOption{"payload-monotonic", switchOption, "use increasing integers (0, 1, 2, ...) as values"},
+			toolOption{"command-property", listOption, "producer property as `KEY=VALUE`"},
+			toolOption{"producer-props", listOption, "`KEY=VALUE`; same as --command-property"},
+			toolOption{"producer.config", valueOption, "`FILE`; same as --command-config"},
+			toolOption{"transactional-id", valueOption, "produce in transactions with this transactional `ID`"},
+			toolOption{"transaction-duration-ms", valueOption, "commit every `MILLISECONDS` (default: 3000)"},
+			toolOption{"warmup-records", valueOption, "print a second summary that excludes the first `N` records"},
+			toolOption{"reporting-interval", valueOption, "`MILLISECONDS` between progress lines (default: 5000)"},
+			toolOption{"record-key-range", unsupportedOption, noKeys},
+			toolOption{"key-distribution", unsupportedOption, noKeys},
+			toolOption{"random-seed", valueOption, "`N`, accepted without effect"},
 			printMetrics,
 		),
 		examples: []string{
@@ -74,7 +74,7 @@ func randomLetters(size int32) func(int64) []byte {
 }
 
 // perfValues returns the function that gives the value of each record.
-func perfValues(a *aliasCall) (func(i int64) []byte, error) {
+func perfValues(a *toolCall) (func(i int64) []byte, error) {
 	source, err := a.exactlyOneOf("record-size", "payload-file", "payload-monotonic")
 	switch source {
 	case "payload-monotonic":
@@ -99,7 +99,7 @@ func perfValues(a *aliasCall) (func(i int64) []byte, error) {
 
 // producerPerf is one run of the tool.
 type producerPerf struct {
-	*aliasCall
+	*toolCall
 	records, warmup int64
 	perSecond       float64 // 0 or less: no limit
 	payload         func(i int64) []byte
@@ -111,7 +111,7 @@ type producerPerf struct {
 	all, steady, window sendStats
 }
 
-func newProducerPerf(a *aliasCall) (*producerPerf, error) {
+func newProducerPerf(a *toolCall) (*producerPerf, error) {
 	records, errRecords := requiredNumber[int64](a, "num-records")
 	warmup, errWarmup := a.int("warmup-records", 0)
 	report, errReport := a.int("reporting-interval", 5000)
@@ -128,17 +128,17 @@ func newProducerPerf(a *aliasCall) (*producerPerf, error) {
 		return nil, exit.Usagef("--num-records must be greater than 0 and greater than --warmup-records")
 	}
 	return &producerPerf{
-		aliasCall: a, records: records, warmup: int64(warmup), perSecond: perSecond, payload: payload,
-		report: units.Millis(int(report)), txnDuration: units.Millis(int(max(txn, 0))),
+		toolCall: a, records: records, warmup: int64(warmup), perSecond: perSecond, payload: payload,
+		report: units.MillisToDuration(int(report)), txnDuration: units.MillisToDuration(int(max(txn, 0))),
 	}, nil
 }
 
-func runProducerPerf(a *aliasCall) error {
+func runProducerPerf(a *toolCall) error {
 	p, err := newProducerPerf(a)
 	if err != nil {
 		return err
 	}
-	rest, err := a.clientProperties(admin.OfConsumers, properties{"transactional.id": a.value("transactional-id")})
+	rest, err := a.clientProperties(admin.ConsumerProperties, properties{"transactional.id": a.value("transactional-id")})
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func runProducerPerf(a *aliasCall) error {
 }
 
 // perfProducer opens a producer whose client a benchmark uses directly.
-func (a *aliasCall) perfProducer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
+func (a *toolCall) perfProducer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
 	timeout, _ := deliveryTimeout(rest) // producer reports a bad value
 	opts = append(opts, kgo.RecordDeliveryTimeout(timeout),
 		kgo.DefaultProduceTopic(a.value("topic")), kgo.MaxBufferedRecords(10_000))
@@ -188,7 +188,7 @@ func (p *producerPerf) send(cl *kgo.Client) error {
 			fail(err)
 		}
 	}
-	pacer, inTxn := recordio.NewPacer(ops.Rate{RecordsPerSecond: max(p.perSecond, 0)}), p.txnDuration > 0
+	pacer, inTxn := recordio.NewRateLimiter(ops.Rate{RecordsPerSecond: max(p.perSecond, 0)}), p.txnDuration > 0
 	for next := int64(0); next < p.records && ctx.Err() == nil; {
 		if inTxn {
 			check(cl.BeginTransaction())

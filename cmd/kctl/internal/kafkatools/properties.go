@@ -40,14 +40,14 @@ func (p properties) takeSwitch(name string, otherwise bool) bool {
 	return word == "true"
 }
 
-func (a *aliasCall) warnOfRest(p properties) {
+func (a *toolCall) warnOfUnusedProperties(p properties) {
 	for _, name := range slices.Sorted(maps.Keys(p)) {
 		a.s.Warn("the property %s has no effect in this %s", name, a.tool.name)
 	}
 }
 
 // readProperties merges KEY=VALUE options over a file, if one is named.
-func (a *aliasCall) readProperties(file string, options ...string) (p properties, err error) {
+func (a *toolCall) readProperties(file string, options ...string) (p properties, err error) {
 	p = properties{}
 	if file != "" {
 		if p, err = a.s.ReadProperties(file); err != nil {
@@ -69,7 +69,7 @@ func (a *aliasCall) readProperties(file string, options ...string) (p properties
 }
 
 // put stores a pair that an option gives, and warns if that drops an earlier value.
-func (a *aliasCall) put(p properties, option, key, value string) {
+func (a *toolCall) put(p properties, option, key, value string) {
 	if earlier, twice := p[key]; twice && earlier != value {
 		a.s.Warn("--%s sets %s more than once; only the last value is used", option, key)
 	}
@@ -78,7 +78,7 @@ func (a *aliasCall) put(p properties, option, key, value string) {
 
 // clientProperties merges those of the file, of the command line, and of the tool's options, of
 // which the later win. It passes on what kctl's client obeys, and returns the rest and the idle ones.
-func (a *aliasCall) clientProperties(idle words, ofOptions properties) (properties, error) {
+func (a *toolCall) clientProperties(unused nameList, ofOptions properties) (properties, error) {
 	all, errFile := admin.ReadClientFile(a.s, cmp.Or(a.clientFile(), a.s.Getenv("KCTL_COMMAND_CONFIG")))
 	given, err := a.readProperties("", "producer-property", "consumer-property", "producer-props", "command-property")
 	if err := cmp.Or(errFile, err); err != nil {
@@ -87,9 +87,9 @@ func (a *aliasCall) clientProperties(idle words, ofOptions properties) (properti
 	maps.DeleteFunc(all, func(name, _ string) bool { // the file's reader has named or used them
 		return !admin.IsClientProperty(name) || strings.HasPrefix(name, "config.providers")
 	})
-	obeyed := func(name, _ string) bool {
+	honoured := func(name, _ string) bool {
 		_, known := admin.ClientProperties[name]
-		return known && !idle.has(name)
+		return known && !unused.has(name)
 	}
 	maps.DeleteFunc(ofOptions, func(_, value string) bool { return value == "" })
 	for name, value := range ofOptions {
@@ -101,18 +101,18 @@ func (a *aliasCall) clientProperties(idle words, ofOptions properties) (properti
 		for _, written := range slices.Sorted(maps.Keys(layer)) {
 			name, value := admin.PropertyName(written), layer[written]
 			all[name] = value
-			if obeyed(name, value) {
+			if honoured(name, value) {
 				a.setFlag("property", name+"="+value)
 			}
 		}
 	}
 	a.setDefault("bootstrap-server", cmp.Or(a.value("broker-list"), all["bootstrap.servers"]))
-	maps.DeleteFunc(all, obeyed)
+	maps.DeleteFunc(all, honoured)
 	return all, nil
 }
 
 // producer opens the producer of `kctl produce` for --topic, with the defaults of Kafka's tools.
-func (a *aliasCall) producer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
+func (a *toolCall) producer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
 	timeout, err := deliveryTimeout(rest)
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (a *aliasCall) producer(rest properties, opts ...kgo.Opt) (*recordio.Produc
 	if size, _ := strconv.Atoi(rest["max.request.size"]); size >= 1<<20 {
 		delete(rest, "max.request.size") // it raises a limit that this producer leaves to the broker
 	}
-	a.warnOfRest(rest)
+	a.warnOfUnusedProperties(rest)
 	c, err := a.context()
 	if err != nil {
 		return nil, err
@@ -145,6 +145,6 @@ func className(class string) string {
 	return class[strings.LastIndexAny(class, ".$")+1:]
 }
 
-func (a *aliasCall) warnOfClass(setting, class string) {
+func (a *toolCall) warnOfClass(setting, class string) {
 	a.s.Warn("%s %s has no effect, because kctl cannot run Java classes", setting, class)
 }

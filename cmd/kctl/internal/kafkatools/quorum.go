@@ -16,22 +16,22 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func quorumAlias() Alias {
-	return Alias{
+func quorumTool() Tool {
+	return Tool{
 		name: "kafka-metadata-quorum", usage: "describe the metadata quorum (Kafka-compatible)", operands: true,
 		options: commonOptions(
-			aliasOption{"status", switchOption, "show a summary of the quorum"},
-			aliasOption{"replication", switchOption, "show one line for each voter and observer"},
-			aliasOption{"human-readable", switchOption, "with --replication: show elapsed times instead of timestamps"},
-			aliasOption{"controller-id", refusedOption, managedVoters},
-			aliasOption{"controller-directory-id", refusedOption, managedVoters},
+			toolOption{"status", switchOption, "show a summary of the quorum"},
+			toolOption{"replication", switchOption, "show one line for each voter and observer"},
+			toolOption{"human-readable", switchOption, "with --replication: show elapsed times instead of timestamps"},
+			toolOption{"controller-id", unsupportedOption, managedVoters},
+			toolOption{"controller-directory-id", unsupportedOption, managedVoters},
 			bootstrapController,
 		),
 		examples: []string{
 			"kctl kafka-metadata-quorum --bootstrap-server localhost:9092 describe --status",
 			"kctl kafka-metadata-quorum --bootstrap-server localhost:9092 describe --replication",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			return a.dispatch(subcommands{"describe": describeQuorum, "add-controller": votersAreManaged, "remove-controller": votersAreManaged})
 		},
 	}
@@ -39,7 +39,7 @@ func quorumAlias() Alias {
 
 const managedVoters = "Karst selects voters from the brokers automatically; start or decommission a broker instead"
 
-func votersAreManaged(context.Context, *aliasCall, *admin.Client) error {
+func votersAreManaged(context.Context, *toolCall, *admin.Client) error {
 	return toolError(managedVoters)
 }
 
@@ -75,7 +75,7 @@ func fetchQuorum(ctx context.Context, l *admin.Client) (*describedQuorum, error)
 	return nil, toolError("the metadata quorum has no leader")
 }
 
-func describeQuorum(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeQuorum(ctx context.Context, a *toolCall, l *admin.Client) error {
 	q, err := fetchQuorum(ctx, l)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func describeQuorum(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return err
 }
 
-func quorumStatus(a *aliasCall, clusterID string, q *describedQuorum) {
+func quorumStatus(a *toolCall, clusterID string, q *describedQuorum) {
 	slowest := q.leader
 	for _, v := range q.CurrentVoters {
 		if v.LogEndOffset < slowest.LogEndOffset {
@@ -137,7 +137,7 @@ func (q *describedQuorum) replicasJSON(replicas []quorumReplica) string {
 	return "[" + strings.Join(all, ", ") + "]"
 }
 
-func quorumReplication(a *aliasCall, q *describedQuorum) {
+func quorumReplication(a *toolCall, q *describedQuorum) {
 	when := func(ms int64) any {
 		if ms >= 0 && a.has("human-readable") {
 			return fmt.Sprintf("%d ms ago", max(a.s.Now().UnixMilli()-ms, 0))

@@ -27,8 +27,8 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-// refereeFiles are the files and inputs that the command lines name.
-var refereeFiles = map[string]string{
+// inputFiles are the files and inputs that the command lines name.
+var inputFiles = map[string]string{
 	"client.properties":    "client.id=script\n",
 	"topic.properties":     "segment.bytes=2097152\n",
 	"reader.properties":    "parse.key=true\nkey.separator=:\n",
@@ -63,32 +63,32 @@ func check(err error) {
 }
 
 // A stage gives every command line the same cluster: it replaces a broker that a line has changed.
-type stage struct {
-	t           *testing.T
-	dir         string
-	plain, sasl string // addresses
-	broker      *karst.Broker
-	cl, alice   *kgo.Client
-	adm         *kadm.Client
-	words       []string // placeholders and their values, in pairs
-	before      []string // the state that each line finds
+type testCluster struct {
+	t            *testing.T
+	dir          string
+	plain, sasl  string // addresses
+	broker       *karst.Broker
+	cl, alice    *kgo.Client
+	adm          *kadm.Client
+	placeholders []string // placeholders and their values, in pairs
+	before       []string // the state that each line finds
 }
 
-var stages atomic.Int32
+var clusterCount atomic.Int32
 
-func newStage(t *testing.T) *stage {
+func newTestCluster(t *testing.T) *testCluster {
 	// On a host of its own, a client that one of Kafka's tools has left running reaches no other
 	// test's server.
-	host := fmt.Sprintf("127.%d.%d.%d", 200+stages.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
-	s := &stage{t: t, dir: t.TempDir() + "/", plain: testkit.ReserveAddr(t, host), sasl: testkit.ReserveAddr(t, host)}
-	for name, text := range refereeFiles {
+	host := fmt.Sprintf("127.%d.%d.%d", 200+clusterCount.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
+	s := &testCluster{t: t, dir: t.TempDir() + "/", plain: testkit.ReserveAddr(t, host), sasl: testkit.ReserveAddr(t, host)}
+	for name, text := range inputFiles {
 		check(os.WriteFile(s.dir+name, []byte(strings.ReplaceAll(text, "@", s.dir)), 0o600))
 	}
 	t.Cleanup(s.stop)
 	return s
 }
 
-func (s *stage) stop() {
+func (s *testCluster) stop() {
 	if s.broker != nil {
 		s.cl.Close()
 		s.alice.Close()
@@ -98,7 +98,7 @@ func (s *stage) stop() {
 	}
 }
 
-func (s *stage) start() {
+func (s *testCluster) start() {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
 	settings := map[string]string{
@@ -126,14 +126,14 @@ func (s *stage) start() {
 	check(must(s.adm.CreateTopics(ctx, 1, 1, nil, "old", "pending")).Error())
 	s.addRecords(ctx)
 	s.addGroups(ctx)
-	s.words = []string{
+	s.placeholders = []string{
 		"$ADDRESS", s.plain, "$SASL", s.sasl, "$HMAC", s.addAccess(ctx), " @", " " + s.dir,
 		"$OLD_ID", ops.TopicID(must(s.adm.ListTopics(ctx))["old"].ID), "$LOG_DIR", must(os.Getwd()) + "/karst-data/log",
 	}
 	s.before = s.state()
 }
 
-func (s *stage) client(opts ...kgo.Opt) *kgo.Client {
+func (s *testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	return must(kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(s.plain), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MaxVersions(nil),
 		kgo.DisableClientMetrics(),
@@ -142,7 +142,7 @@ func (s *stage) client(opts ...kgo.Opt) *kgo.Client {
 	}, opts...)...))
 }
 
-func (s *stage) addRecords(ctx context.Context) {
+func (s *testCluster) addRecords(ctx context.Context) {
 	for i := range byte(5) {
 		number := &kgo.Record{
 			Topic: "old", Value: []byte{0, 0, 0, 0, 0, 0, 0, 63 + i},
@@ -175,7 +175,7 @@ func offsetOf(topic string, at int64) kadm.Offsets {
 }
 
 // addGroups adds groups of each type. None has a member, or an offset in partition 1 of orders.
-func (s *stage) addGroups(ctx context.Context) {
+func (s *testCluster) addGroups(ctx context.Context) {
 	check(s.adm.CommitAllOffsets(ctx, "billing", offsetOf("orders", 2)))
 	check(s.adm.CommitAllOffsets(ctx, "billing", offsetOf("old", 3)))
 	check(s.adm.CommitAllOffsets(ctx, "audit", offsetOf("orders", 1)))
@@ -205,7 +205,7 @@ func (s *stage) addGroups(ctx context.Context) {
 }
 
 // addAccess adds ACLs, and a user with a quota and a token. It returns the token's HMAC.
-func (s *stage) addAccess(ctx context.Context) string {
+func (s *testCluster) addAccess(ctx context.Context) string {
 	must(s.adm.CreateACLs(ctx, kadm.NewACLs().Topics("orders").Allow("User:alice", "User:bob").
 		Operations(kadm.OpRead, kadm.OpWrite).ResourcePatternType(kadm.ACLPatternLiteral)))
 	must(s.adm.AlterClientQuotas(ctx, []kadm.AlterClientQuotaEntry{{
@@ -219,7 +219,7 @@ func (s *stage) addAccess(ctx context.Context) string {
 	return base64.StdEncoding.EncodeToString(token.HMAC)
 }
 
-func (s *stage) fetch(t kadm.TopicDetail, partition int32, from int64) *kmsg.FetchResponseTopicPartition {
+func (s *testCluster) fetch(t kadm.TopicDetail, partition int32, from int64) *kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, from, 16<<20
 	req := kmsg.NewPtrFetchRequest()
@@ -227,18 +227,18 @@ func (s *stage) fetch(t kadm.TopicDetail, partition int32, from int64) *kmsg.Fet
 	return &must(req.RequestWith(s.t.Context(), s.cl.SeedBrokers()[0])).Topics[0].Partitions[0]
 }
 
-// facts are the state of a cluster, one line for each thing in it.
-type facts []string
+// stateLines are the state of a cluster, one line for each thing in it.
+type stateLines []string
 
-func (f *facts) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
+func (f *stateLines) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
 
-func (s *stage) state() []string {
+func (s *testCluster) state() []string {
 	cl := s.client() // with no cached metadata
 	defer cl.Close()
 	ctx, adm := s.t.Context(), kadm.NewClient(cl)
 	client := ops.Client{Kafka: cl, Admin: adm, Timeout: time.Minute, Now: time.Now, Warn: s.t.Logf}
-	var f facts
-	s.topicFacts(ctx, adm, &f)
+	var f stateLines
+	s.addTopicState(ctx, adm, &f)
 	for _, g := range must(adm.ListGroups(ctx)) {
 		f.add("group %s", g.Group)
 		offsets := must(groupops.CommittedOffsets(ctx, client, g.Group))
@@ -272,11 +272,11 @@ func (s *stage) state() []string {
 	return f
 }
 
-func (s *stage) topicFacts(ctx context.Context, adm *kadm.Client, f *facts) {
+func (s *testCluster) addTopicState(ctx context.Context, adm *kadm.Client, f *stateLines) {
 	topics := must(adm.ListTopics(ctx))
 	must(adm.ListStartOffsets(ctx, topics.Names()...)).Each(func(o kadm.ListedOffset) {
 		f.add("partition %s-%d", o.Topic, o.Partition)
-		s.recordFacts(topics[o.Topic], o.Partition, o.Offset, f)
+		s.addRecordState(topics[o.Topic], o.Partition, o.Offset, f)
 	})
 	for _, r := range slices.Concat(must(adm.DescribeTopicConfigs(ctx, topics.Names()...)),
 		must(adm.DescribeBrokerConfigs(ctx, 1))) {
@@ -293,7 +293,7 @@ func (s *stage) topicFacts(ctx context.Context, adm *kadm.Client, f *facts) {
 	}
 }
 
-func (s *stage) recordFacts(t kadm.TopicDetail, partition int32, from int64, f *facts) {
+func (s *testCluster) addRecordState(t kadm.TopicDetail, partition int32, from int64, f *stateLines) {
 	fetched := s.fetch(t, partition, from)
 	got, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: from}, fetched,
 		kgo.DefaultDecompressor(), nil)
@@ -306,7 +306,7 @@ func (s *stage) recordFacts(t kadm.TopicDetail, partition int32, from int64, f *
 		f.add("record %s-%d@%d %s", t.Topic, partition, r.Offset, text)
 	}
 	if next < fetched.HighWatermark { // a fetch ends with its segment
-		s.recordFacts(t, partition, next, f)
+		s.addRecordState(t, partition, next, f)
 	} else if t.Topic == "pending" && fetched.LastStableOffset < fetched.HighWatermark {
 		f.add("held back")
 	}
@@ -323,7 +323,7 @@ func bytesText(b []byte) string {
 }
 
 // changes returns what a line has added (+) and removed (-), and retires a broker that has changed.
-func (s *stage) changes() (changes []string) {
+func (s *testCluster) changes() (changes []string) {
 	after := s.state()
 	for sign, pair := range map[string][2][]string{"+": {after, s.before}, "-": {s.before, after}} {
 		for _, fact := range pair[0] {

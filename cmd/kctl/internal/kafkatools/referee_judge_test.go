@@ -19,7 +19,7 @@ type rule struct {
 
 var rules = sync.OnceValue(func() (all []rule) {
 	reason := ""
-	for line := range strings.Lines(string(must(os.ReadFile(refereeDir + "differences.txt")))) {
+	for line := range strings.Lines(string(must(os.ReadFile(recordingsDir + "differences.txt")))) {
 		verb, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		lines, text, _ := strings.Cut(rest, " => ")
 		switch verb {
@@ -33,8 +33,8 @@ var rules = sync.OnceValue(func() (all []rule) {
 	return all
 })
 
-// comparable returns an answer without what differs by nature, or by the width of columns.
-func (a answer) comparable(call string) string {
+// normalized returns an answer without what differs by nature, or by the width of columns.
+func (a toolResult) normalized(call string) string {
 	var lines []string
 	if a.Status == 0 { // the words of a failure are Java's
 		lines = strings.Split(a.Out, "\n")
@@ -65,18 +65,18 @@ func (a answer) comparable(call string) string {
 	return strings.Join(append([]string{fmt.Sprint("status ", a.Status)}, lines...), "\n")
 }
 
-// judge describes how two answers differ, unless a rule allows that.
-func judge(tool string, theirs, ours answer) string {
+// compareResults describes how two answers differ, unless a rule allows that.
+func compareResults(tool string, theirs, ours toolResult) string {
 	call := tool + " " + theirs.Line
-	want, got := theirs.comparable(call), ours.comparable(call)
+	want, got := theirs.normalized(call), ours.normalized(call)
 	if want == got {
 		return ""
 	}
-	refused := theirs.Status != 0 || strings.Contains(theirs.Out, "Error: Executing")
+	rejected := theirs.Status != 0 || strings.Contains(theirs.Out, "Error: Executing")
 	lost := slices.ContainsFunc(ours.Changes, func(change string) bool { return change[0] == '-' })
 	applies := map[string]bool{
-		"runs":    refused && ours.Status == 0 && !lost,
-		"obeys":   refused,
+		"runs":    rejected && ours.Status == 0 && !lost,
+		"obeys":   rejected,
 		"prints":  theirs.Status == ours.Status && slices.Equal(theirs.Changes, ours.Changes),
 		"reports": theirs.Status == 0 && ours.Status != 0 && strings.Contains(theirs.Out, "Error"),
 		"fails":   ours.Status != 0 && ours.Changes == nil,

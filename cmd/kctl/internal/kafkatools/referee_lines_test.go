@@ -19,7 +19,7 @@ type toolSpec struct {
 func toolSpecs() (specs []*toolSpec) {
 	common := map[string][]string{}
 	spec := &toolSpec{values: common}
-	for line := range strings.Lines(string(must(os.ReadFile(refereeDir + "lines.txt")))) {
+	for line := range strings.Lines(string(must(os.ReadFile(recordingsDir + "lines.txt")))) {
 		verb, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		w := strings.Fields(rest)
 		switch verb {

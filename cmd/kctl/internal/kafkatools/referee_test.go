@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	session "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 // Kafka's own tools are the referee of ours. Both get the same command line and the same broker, so
@@ -27,12 +27,12 @@ var (
 )
 
 const (
-	refereeDir = "testdata/referee/"
-	patience   = 5 * time.Second // of a consumer that may get no record
+	recordingsDir   = "testdata/referee/"
+	consumerTimeout = 5 * time.Second // of a consumer that may get no record
 )
 
 // An answer is what a tool did with a command line.
-type answer struct {
+type toolResult struct {
 	Line    string
 	Status  int      `json:",omitempty"`
 	Out     string   `json:",omitempty"`
@@ -45,7 +45,7 @@ type answer struct {
 type runner func(spec *toolSpec, args []string, stdin string) (status int, out, err string)
 
 func runOurs(spec *toolSpec, args []string, stdin string) (int, string, string) {
-	s, out, err := session.Session(stdin, nil)
+	s, out, err := clitest.Session(stdin, nil)
 	status := s.Exit(Find(s, []string{spec.name}).Execute(context.Background(), s, args))
 	return status, out.String(), err.String()
 }
@@ -53,9 +53,9 @@ func runOurs(spec *toolSpec, args []string, stdin string) (int, string, string) 
 // startKafkasTools starts the JVM that serves all lines.
 func startKafkasTools(t *testing.T) runner {
 	cmd := exec.CommandContext(t.Context(), "java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx1g",
-		"-Xlog:disable", "-cp", os.Getenv("KAFKA_JARS")+"/*", refereeDir+"Tools.java")
+		"-Xlog:disable", "-cp", os.Getenv("KAFKA_JARS")+"/*", recordingsDir+"Tools.java")
 	cmd.Stderr = os.Stderr
-	calls, answers := json.NewEncoder(must(cmd.StdinPipe())), json.NewDecoder(must(cmd.StdoutPipe()))
+	calls, results := json.NewEncoder(must(cmd.StdinPipe())), json.NewDecoder(must(cmd.StdoutPipe()))
 	check(cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // it is killed
 	return func(spec *toolSpec, args []string, stdin string) (int, string, string) {
@@ -64,39 +64,39 @@ func startKafkasTools(t *testing.T) runner {
 			Out, Err []byte
 		}
 		check(calls.Encode(map[string]any{"Class": spec.class, "Args": args, "Stdin": stdin}))
-		check(exit.About(fmt.Sprint(spec.name, args), answers.Decode(&got)))
+		check(exit.Wrap(fmt.Sprint(spec.name, args), results.Decode(&got)))
 		return got.Status, string(got.Out), string(got.Err)
 	}
 }
 
-func (s *stage) ask(run runner, spec *toolSpec, line string, wait time.Duration) answer {
+func (s *testCluster) runLine(run runner, spec *toolSpec, line string, wait time.Duration) toolResult {
 	if s.broker == nil {
 		s.start()
 	}
 	text := strings.NewReplacer("$B", "--bootstrap-server $ADDRESS", "$WAIT", fmt.Sprint(wait.Milliseconds())).
 		Replace(spec.prefix + " " + line)
 	args, stdin := []string{}, ""
-	for word := range strings.FieldsSeq(strings.NewReplacer(s.words...).Replace(text)) {
+	for word := range strings.FieldsSeq(strings.NewReplacer(s.placeholders...).Replace(text)) {
 		if name, ok := strings.CutPrefix(word, "<"); ok {
-			stdin = refereeFiles[name]
+			stdin = inputFiles[name]
 		} else {
 			args = append(args, word)
 		}
 	}
-	a, began := answer{Line: line}, time.Now()
+	a, began := toolResult{Line: line}, time.Now()
 	a.Status, a.Out, a.Err = run(spec, args, stdin)
 	a.Waited = strings.Contains(spec.prefix, "$WAIT") && time.Since(began) >= wait
-	back := slices.Clone(s.words)
+	back := slices.Clone(s.placeholders)
 	slices.Reverse(back)
 	a.Out, a.Changes = strings.NewReplacer(back...).Replace(a.Out), s.changes()
 	return a
 }
 
-// kafkasAnswers generates a tool's lines, and gives them to Kafka's tool.
-func (s *stage) kafkasAnswers(kafka runner, spec *toolSpec) (answers []answer) {
+// kafkaResults generates a tool's lines, and gives them to Kafka's tool.
+func (s *testCluster) kafkaResults(kafka runner, spec *toolSpec) (results []toolResult) {
 	var help strings.Builder
 	for _, line := range spec.varied {
-		a := s.ask(kafka, spec, line+" --help", patience)
+		a := s.runLine(kafka, spec, line+" --help", consumerTimeout)
 		help.WriteString(a.Out + a.Err)
 	}
 	if len(spec.varied) > 0 && !optionInHelp.MatchString(help.String()) {
@@ -106,7 +106,7 @@ func (s *stage) kafkasAnswers(kafka runner, spec *toolSpec) (answers []answer) {
 	encoder := json.NewEncoder(&recording)
 	encoder.SetEscapeHTML(false)
 	for _, line := range spec.generate(help.String()) {
-		a := s.ask(kafka, spec, line, patience)
+		a := s.runLine(kafka, spec, line, consumerTimeout)
 		why := ""
 		if a.Status != 0 {
 			why, _, _ = strings.Cut(strings.TrimSpace(a.Err+a.Out), "\n")
@@ -114,32 +114,32 @@ func (s *stage) kafkasAnswers(kafka runner, spec *toolSpec) (answers []answer) {
 		}
 		a.Err = fmt.Sprintf("%.100s", why)
 		check(encoder.Encode(a))
-		answers = append(answers, a)
+		results = append(results, a)
 	}
 	if *update {
-		check(os.WriteFile(refereeDir+spec.name+".jsonl", recording.Bytes(), 0o644))
+		check(os.WriteFile(recordingsDir+spec.name+".jsonl", recording.Bytes(), 0o644))
 	}
-	return answers
+	return results
 }
 
-// recordedAnswers returns those to the lines that were written by hand, and to some generated ones.
+// recordedResults returns those to the lines that were written by hand, and to some generated ones.
 // It leaves out those that a consumer gives only if it is quicker than its timeout.
-func recordedAnswers(t *testing.T, spec *toolSpec) (answers []answer) {
+func recordedResults(t *testing.T, spec *toolSpec) (results []toolResult) {
 	written, n := slices.Concat(spec.varied, spec.fixed), 0
-	for line := range bytes.Lines(must(os.ReadFile(refereeDir + spec.name + ".jsonl"))) {
-		var a answer
+	for line := range bytes.Lines(must(os.ReadFile(recordingsDir + spec.name + ".jsonl"))) {
+		var a toolResult
 		check(json.Unmarshal(line, &a))
 		n++
 		timed := a.Waited && (a.Out != "" || strings.Contains(a.Line, "group"))
 		if !timed && (n%*every == 0 || slices.Contains(written, a.Line)) {
-			answers = append(answers, a)
+			results = append(results, a)
 		}
 		written = slices.DeleteFunc(written, func(l string) bool { return l == a.Line })
 	}
 	if len(written) > 0 {
 		t.Errorf("run scripts/referee.sh -update, since these lines are not recorded: %q", written)
 	}
-	return answers
+	return results
 }
 
 func TestToolsAnswerAsKafkasDo(t *testing.T) {
@@ -153,32 +153,32 @@ func TestToolsAnswerAsKafkasDo(t *testing.T) {
 			continue // all of them would take a minute
 		}
 		t.Run(spec.name, func(t *testing.T) {
-			s := newStage(t)
-			var answers []answer
+			s := newTestCluster(t)
+			var results []toolResult
 			if *askKafka {
-				answers = s.kafkasAnswers(kafka, spec)
+				results = s.kafkaResults(kafka, spec)
 			} else {
-				answers = recordedAnswers(t, spec)
+				results = recordedResults(t, spec)
 			}
-			for _, theirs := range answers {
-				ours := s.ask(runOurs, spec, theirs.Line, ourPatience(theirs))
-				if problem := judge(spec.name, theirs, ours); problem != "" {
+			for _, theirs := range results {
+				ours := s.runLine(runOurs, spec, theirs.Line, ourConsumerTimeout(theirs))
+				if problem := compareResults(spec.name, theirs, ours); problem != "" {
 					t.Errorf("%s\n%s", theirs.Line, problem)
 				}
 			}
-			lines += len(answers)
+			lines += len(results)
 		})
 	}
 	t.Logf("compared %d command lines", lines)
 }
 
-// ourPatience is long where records are known to come, so that a slow machine changes no answer.
-func ourPatience(theirs answer) time.Duration {
+// ourConsumerTimeout is long where records are known to come, so that a slow machine changes no answer.
+func ourConsumerTimeout(theirs toolResult) time.Duration {
 	switch {
 	case !theirs.Waited && (theirs.Status == 0 || strings.Contains(theirs.Line, "Deserializer")):
-		return 10 * patience
+		return 10 * consumerTimeout
 	case *askKafka:
-		return patience
+		return consumerTimeout
 	}
-	return patience / 20
+	return consumerTimeout / 20
 }

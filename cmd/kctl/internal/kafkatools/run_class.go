@@ -41,14 +41,14 @@ var toolOfClass = map[string]string{
 	"TransactionsCommand":       "kafka-transactions",
 }
 
-func runClassAlias() Alias {
-	return Alias{
+func runClassTool() Tool {
+	return Tool{
 		name: "kafka-run-class", usage: "run one of Kafka's own tools by class name (Kafka-compatible)", raw: true,
 		about: "Runs kctl's implementation of the tool with the specified main class, and passes the remaining " +
 			"arguments to it. No Java code is run.",
 		// These options serve only the help text. The tool that the class names parses the real
 		// options.
-		options: []aliasOption{{"bootstrap-server", valueOption, "`HOST:PORT`; this and all other options are passed " +
+		options: []toolOption{{"bootstrap-server", valueOption, "`HOST:PORT`; this and all other options are passed " +
 			"to the tool"}},
 		examples: []string{
 			"kctl kafka-run-class kafka.tools.GetOffsetShell --bootstrap-server localhost:9092",
@@ -58,7 +58,7 @@ func runClassAlias() Alias {
 	}
 }
 
-func runClass(a *aliasCall) error {
+func runClass(a *toolCall) error {
 	// The class name may follow options of kafka-run-class itself. -name and -loggc concern only
 	// the JVM's log files, and are ignored.
 	at := slices.IndexFunc(a.operands, func(w string) bool {

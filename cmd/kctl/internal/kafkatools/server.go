@@ -15,11 +15,11 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-func serverStartAlias() Alias {
-	return Alias{
+func serverStartTool() Tool {
+	return Tool{
 		name: "kafka-server-start", usage: "run a broker from a server.properties file",
 		operands: true, short: map[string]string{"-daemon": "daemon"},
-		options: []aliasOption{
+		options: []toolOption{
 			{"override", valueOption, "override a setting from the file with `NAME=VALUE`; repeatable"},
 			{"daemon", switchOption, "run in the background, and write output to kafkaServer.out in $LOG_DIR (default ./logs)"},
 			{"version", switchOption, "print the version"},
@@ -32,12 +32,12 @@ func serverStartAlias() Alias {
 	}
 }
 
-func serverStart(a *aliasCall) error {
+func serverStart(a *toolCall) error {
 	if len(a.operands) != 1 {
 		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
 	loaded, err := launch.LoadBroker(a.s, settings.Options{
-		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), AsKafka: true,
+		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), KafkaCompat: true,
 	})
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func serverStart(a *aliasCall) error {
 
 // startDaemon starts the same command line without -daemon as a background process, in a new
 // session.
-func startDaemon(a *aliasCall) error {
+func startDaemon(a *toolCall) error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func startDaemon(a *aliasCall) error {
 	}
 	defer func() { _ = out.Close() }()
 	cmd := exec.Cmd{
-		Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.Detached(),
+		Path: program, Args: []string{a.tool.name, a.operands[0]}, Stdout: out, Stderr: out, SysProcAttr: launch.DetachedProcAttr(),
 	}
 	for _, setting := range a.values["override"] {
 		cmd.Args = append(cmd.Args, "--override", setting)
@@ -80,7 +80,7 @@ func startDaemon(a *aliasCall) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	a.s.Say("started process %d; its output is written to %s", cmd.Process.Pid, out.Name())
+	a.s.Info("started process %d; its output is written to %s", cmd.Process.Pid, out.Name())
 	return cmd.Process.Release()
 }
 
@@ -105,10 +105,10 @@ func registerServer(nodeID int32) (unregister func(), err error) {
 	return unregister, nil
 }
 
-func serverStopAlias() Alias {
-	return Alias{
+func serverStopTool() Tool {
+	return Tool{
 		name: "kafka-server-stop", usage: "stop the brokers that kafka-server-start started on this machine",
-		options: []aliasOption{
+		options: []toolOption{
 			{"node-id", valueOption, "stop only the broker with this `ID`"},
 			{"process-role", valueOption, "`ROLE`: broker or controller; every Karst broker has both roles"},
 		},
@@ -117,7 +117,7 @@ func serverStopAlias() Alias {
 	}
 }
 
-func serverStop(a *aliasCall) error {
+func serverStop(a *toolCall) error {
 	if _, err := a.int("node-id", 0); err != nil {
 		return err
 	}

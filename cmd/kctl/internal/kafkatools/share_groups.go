@@ -6,14 +6,14 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func shareGroupsAlias() Alias {
+func shareGroupsTool() Tool {
 	tool := groupTool{kind: groupops.Share, offsets: describeShareOffsets, members: describeShareMembers}
-	return tool.alias(topicOptions,
+	return tool.build(topicOptions,
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --describe --group jobs",
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --group jobs --topic orders --reset-offsets --to-earliest --execute")
 }
 
-func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeShareOffsets(a *toolCall, g *groupops.ConsumerGroup) {
 	if len(g.Partitions) == 0 {
 		a.print("\nShare group '%s' has no offset information.", g.ID)
 		return
@@ -29,7 +29,7 @@ func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	printGroupTable(a, a.verboseOnly(lines, "LEADER-EPOCH"))
 }
 
-func describeShareMembers(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeShareMembers(a *toolCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT"}}
 	for _, m := range g.Members {
 		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), numberOrDash(m.Epoch), assignmentText(m.Topics)})

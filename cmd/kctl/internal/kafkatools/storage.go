@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-func storageAlias() Alias {
+func kafkaStorageTool() Tool {
 	const unused = "accepted without effect"
-	return Alias{
+	return Tool{
 		name: "kafka-storage", usage: "generate a cluster ID, format log directories and show their IDs",
 		about: "Compatible with the Apache Kafka tool of the same name, and supports the commands random-uuid, " +
 			"format and info. Formatting is optional in Karst; use format to set the cluster ID in advance.",
@@ -28,7 +28,7 @@ func storageAlias() Alias {
 			"-c": "config", "-t": "cluster-id", "-g": "ignore-formatted", "-s": "standalone", "-N": "no-initial-controllers",
 			"-I": "initial-controllers", "-r": "release-version", "-f": "feature", "-S": "add-scram",
 		},
-		options: []aliasOption{
+		options: []toolOption{
 			{"config", valueOption, "the broker's server.properties `FILE`"},
 			{"cluster-id", valueOption, "`ID` of the cluster, from random-uuid"},
 			{"ignore-formatted", switchOption, "skip directories that are already formatted"},
@@ -44,11 +44,11 @@ func storageAlias() Alias {
 		examples: []string{
 			"kctl kafka-storage random-uuid", "kctl kafka-storage format --cluster-id 4L6g3nShT-eMCtK--X86sw --config server.properties",
 		},
-		run: storageTool,
+		run: runStorage,
 	}
 }
 
-func storageTool(a *aliasCall) error {
+func runStorage(a *toolCall) error {
 	if a.action == "random-uuid" {
 		id, err := uuid.New(rand.Reader)
 		if err == nil {
@@ -56,7 +56,7 @@ func storageTool(a *aliasCall) error {
 		}
 		return err
 	}
-	loaded, err := launch.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
+	loaded, err := launch.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), KafkaCompat: true})
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func storageTool(a *aliasCall) error {
 	return formatLogDirs(a, loaded.Broker)
 }
 
-func showLogDirIDs(a *aliasCall, b *config.Broker) error {
+func showLogDirIDs(a *toolCall, b *config.Broker) error {
 	var problems []error
 	for _, dir := range b.LogDirs {
 		m, err := files.ReadMetaProperties(vfs.OS(), dir)
@@ -83,7 +83,7 @@ func showLogDirIDs(a *aliasCall, b *config.Broker) error {
 }
 
 // formatLogDirs writes meta.properties, from which the first start takes the cluster id. It checks everything first.
-func formatLogDirs(a *aliasCall, b *config.Broker) error {
+func formatLogDirs(a *toolCall, b *config.Broker) error {
 	cluster, err := uuid.Parse(strings.TrimSuffix(a.value("cluster-id"), "=="))
 	if err != nil || cluster.IsZero() {
 		return exit.Usagef("--cluster-id/-t requires an ID in the format printed by `kafka-storage random-uuid`, not %q",
@@ -130,20 +130,20 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 
 // checkFormatOptions refuses options that the broker's first start would ignore: only the broker's
 // settings decide how it forms a cluster.
-func checkFormatOptions(a *aliasCall, t config.Cluster) error {
+func checkFormatOptions(a *toolCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {
 	case controllers > 0 && controllers != expected:
 		return toolError("--initial-controllers lists %d controllers, but the settings define a cluster of %d; list "+
 			"all controllers in controller.quorum.bootstrap.servers", controllers, expected)
 	case a.has("standalone") && expected > 1:
-		a.s.Say("warning: the broker will wait for all %d configured controllers; to start standalone, list only "+
+		a.s.Info("warning: the broker will wait for all %d configured controllers; to start standalone, list only "+
 			"this broker in controller.quorum.bootstrap.servers", expected)
 	}
 	return nil
 }
 
-func unformattedDirs(a *aliasCall, b *config.Broker, cluster string) ([]string, error) {
+func unformattedDirs(a *toolCall, b *config.Broker, cluster string) ([]string, error) {
 	var dirs []string
 	for _, dir := range b.LogDirs {
 		m, err := files.ReadMetaProperties(vfs.OS(), dir)

@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	scramArgument = pattern.Lazy(`^([\w-]+)=\[(.*)\]$`)
-	scramField    = pattern.Lazy(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
+	scramArgument = pattern.New(`^([\w-]+)=\[(.*)\]$`)
+	scramField    = pattern.New(`^\s*(name|password|saltedpassword|salt|iterations)=(?:"(.*?)"|([^,]*))(?:,|$)`)
 
 	// errScramSyntax does not quote the argument, which holds a password.
 	errScramSyntax = exit.Usagef("--add-scram: expected SCRAM-SHA-256 or SCRAM-SHA-512, followed by " +

@@ -14,16 +14,16 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func streamsGroupsAlias() Alias {
+func streamsGroupsTool() Tool {
 	tool := groupTool{
 		kind: groupops.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers,
 	}
-	return tool.alias([]aliasOption{
+	return tool.build([]toolOption{
 		{"input-topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
 		{"all-input-topics", switchOption, "all source topics of the topology"},
 		{"delete-internal-topic", valueOption, "with --reset-offsets or --delete, also delete this internal `TOPIC`; repeatable"},
 		{"delete-all-internal-topics", switchOption, "with --reset-offsets or --delete, also delete the changelog and repartition topics"},
-		{"topology", refusedOption, "topology descriptions require a broker plug-in; `kctl group describe -o json` " +
+		{"topology", unsupportedOption, "topology descriptions require a broker plug-in; `kctl group describe -o json` " +
 			"shows the topics"},
 	},
 		"kctl kafka-streams-groups --bootstrap-server localhost:9092 --list",
@@ -32,7 +32,7 @@ func streamsGroupsAlias() Alias {
 
 // changeStreamsGroups adds the options that depend on the topology to groupTool.change. Internal topics are deleted only
 // after the change has succeeded for all groups.
-func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *admin.Client, action string, names []string) error {
+func (t groupTool) changeStreamsGroups(ctx context.Context, a *toolCall, l *admin.Client, action string, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -62,11 +62,11 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 		return err
 	}
 	if action == "reset-offsets" && !a.has("execute") {
-		a.s.Say("--execute would also delete the internal topics %s", javaList(internal))
+		a.s.Info("--execute would also delete the internal topics %s", javaList(internal))
 		return nil
 	}
-	if err := ops.AllTopics(l.DeleteTopics(ctx, internal...)); err != nil {
-		return exit.About("internal topics "+javaList(internal), err)
+	if err := ops.TopicErrors(l.DeleteTopics(ctx, internal...)); err != nil {
+		return exit.Wrap("internal topics "+javaList(internal), err)
 	}
 	if !a.has("export") {
 		a.print("Deletion of associated internal topics of the streams groups ('%s') was successful.", strings.Join(names, "', '"))
@@ -74,7 +74,7 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 	return nil
 }
 
-func chosenInternalTopics(a *aliasCall, internal []string) ([]string, error) {
+func chosenInternalTopics(a *toolCall, internal []string) ([]string, error) {
 	named, all := a.values["delete-internal-topic"], a.has("delete-all-internal-topics")
 	for _, name := range named {
 		if !slices.Contains(internal, name) {
@@ -87,7 +87,7 @@ func chosenInternalTopics(a *aliasCall, internal []string) ([]string, error) {
 	return named, nil
 }
 
-func describeStreamsOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeStreamsOffsets(a *toolCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"}}
 	for _, p := range g.Partitions {
 		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), numberOrDash(p.Committed), leaderEpoch(p), numberOrDash(p.End), numberOrDash(p.Lag)})
@@ -95,12 +95,12 @@ func describeStreamsOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	printGroupTable(a, a.verboseOnly(lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
 }
 
-func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
+func describeStreamsMembers(a *toolCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{
 		"GROUP", "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER", "MEMBER-PROTOCOL", "MEMBER-EPOCH", "PROCESS", "CLIENT-ID", "ASSIGNMENTS",
 	}}
 	for _, m := range g.Members {
-		thread := cmp.Or(m.Thread, &groupops.Thread{}) // the group may have become a classic one
+		thread := cmp.Or(m.Thread, &groupops.StreamsThread{}) // the group may have become a classic one
 		tasks := tasksText("", thread.Tasks)
 		if a.has("verbose") {
 			tasks += tasksText("TARGET-", thread.Target)

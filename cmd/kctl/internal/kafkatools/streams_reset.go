@@ -18,50 +18,50 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-func streamsResetAlias() Alias {
-	return Alias{
+func streamsResetTool() Tool {
+	return Tool{
 		name: "kafka-streams-application-reset", usage: "reset a Kafka Streams application (Kafka-compatible)",
 		about: "Compatible with the Apache Kafka tool of the same name. Resets the application's offsets, and " +
 			"deletes its changelog and repartition topics.\n\n" +
 			"These topics are identified by name, so run --dry-run first if another application's ID starts with " +
 			"this application's ID.",
 		options: commonOptions(
-			aliasOption{"application-id", valueOption, "the application's `ID`"},
-			aliasOption{"input-topics", valueOption, "comma-separated input `TOPICS` to reprocess"},
-			aliasOption{"intermediate-topics", valueOption, "intermediate `TOPICS` whose offsets are moved to the end"},
-			aliasOption{"internal-topics", valueOption, "delete only these internal `TOPICS`"},
-			aliasOption{"to-earliest", switchOption, "reset input topics to the start (default)"},
-			aliasOption{"to-latest", switchOption, "reset input topics to the end"},
-			aliasOption{"to-offset", valueOption, "reset input topics to `OFFSET`"},
-			aliasOption{"to-datetime", valueOption, "reset input topics to `TIME`, YYYY-MM-DDTHH:mm:SS.sss"},
-			aliasOption{"by-duration", valueOption, "reset input topics to `DURATION` ago, such as PT1H"},
-			aliasOption{"shift-by", valueOption, "move the offsets of input topics by `N`"},
-			aliasOption{"from-file", valueOption, "CSV `FILE` of topic, partition and offset"},
-			aliasOption{"dry-run", switchOption, "show what would be done"},
-			aliasOption{"force", switchOption, "remove members that are still in the group"},
-			aliasOption{"bootstrap-servers", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
-			aliasOption{"config-file", valueOption, "`FILE`; same as --command-config"},
+			toolOption{"application-id", valueOption, "the application's `ID`"},
+			toolOption{"input-topics", valueOption, "comma-separated input `TOPICS` to reprocess"},
+			toolOption{"intermediate-topics", valueOption, "intermediate `TOPICS` whose offsets are moved to the end"},
+			toolOption{"internal-topics", valueOption, "delete only these internal `TOPICS`"},
+			toolOption{"to-earliest", switchOption, "reset input topics to the start (default)"},
+			toolOption{"to-latest", switchOption, "reset input topics to the end"},
+			toolOption{"to-offset", valueOption, "reset input topics to `OFFSET`"},
+			toolOption{"to-datetime", valueOption, "reset input topics to `TIME`, YYYY-MM-DDTHH:mm:SS.sss"},
+			toolOption{"by-duration", valueOption, "reset input topics to `DURATION` ago, such as PT1H"},
+			toolOption{"shift-by", valueOption, "move the offsets of input topics by `N`"},
+			toolOption{"from-file", valueOption, "CSV `FILE` of topic, partition and offset"},
+			toolOption{"dry-run", switchOption, "show what would be done"},
+			toolOption{"force", switchOption, "remove members that are still in the group"},
+			toolOption{"bootstrap-servers", valueOption, "`HOST:PORT`; same as --bootstrap-server"},
+			toolOption{"config-file", valueOption, "`FILE`; same as --command-config"},
 		),
 		examples: []string{
 			"kctl kafka-streams-application-reset --bootstrap-server localhost:9092 --application-id totals --input-topics orders --dry-run",
 			"kctl kafka-streams-application-reset --bootstrap-server localhost:9092 --application-id totals --input-topics orders",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			a.setDefault("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
 			r := &streamsReset{
-				aliasCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), through: a.commaList("intermediate-topics"),
+				toolCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), intermediate: a.commaList("intermediate-topics"),
 			}
-			return a.withClient(func(ctx context.Context, _ *aliasCall, l *admin.Client) error { return r.run(ctx, l) })
+			return a.withClient(func(ctx context.Context, _ *toolCall, l *admin.Client) error { return r.run(ctx, l) })
 		},
 	}
 }
 
 // streamsReset is one run of the tool. It plans everything before it changes anything.
 type streamsReset struct {
-	*aliasCall
-	app            string
-	input, through []string
-	topics         kadm.TopicDetails // all of the cluster
+	*toolCall
+	app                 string
+	input, intermediate []string
+	topics              kadm.TopicDetails // all of the cluster
 }
 
 func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
@@ -72,7 +72,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	if err != nil {
 		return err
 	}
-	moves, err := r.plan(ctx, l)
+	changes, err := r.plan(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -83,9 +83,9 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	if dryRun {
 		r.print("----Dry run displays the actions which will be performed when running Streams Reset Tool----")
 	}
-	missing := r.printPlan(moves)
+	missing := r.printPlan(changes)
 	if !dryRun {
-		if err := groupops.CommitMoves(ctx, l.Ops(), moves); err != nil {
+		if err := groupops.CommitChanges(ctx, l.Ops(), changes); err != nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	}
 	r.print("Done.\nDeleting %s internal topics %s", which, javaList(internal))
 	if !dryRun && len(internal) > 0 {
-		if err := ops.AllTopics(l.DeleteTopics(ctx, internal...)); err != nil {
+		if err := ops.TopicErrors(l.DeleteTopics(ctx, internal...)); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func javaList(names []string) string { return "[" + strings.Join(names, ", ") + 
 func (r *streamsReset) internalTopics() ([]string, error) {
 	suffix := regexp.MustCompile(`-(changelog|repartition|subscription-(registration|response)-topic|KTABLE-FK-JOIN-SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d+-topic)$`)
 	inferred := slices.DeleteFunc(r.topics.Names(), func(t string) bool {
-		return !strings.HasPrefix(t, r.app+"-") || !suffix.MatchString(t) || slices.Contains(r.input, t) || slices.Contains(r.through, t)
+		return !strings.HasPrefix(t, r.app+"-") || !suffix.MatchString(t) || slices.Contains(r.input, t) || slices.Contains(r.intermediate, t)
 	})
 	if !r.has("internal-topics") {
 		return inferred, nil
@@ -127,28 +127,28 @@ func (r *streamsReset) internalTopics() ([]string, error) {
 }
 
 // plan finds the new offsets of the input and intermediate topics that exist.
-func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (moves []groupops.OffsetMove, err error) {
+func (r *streamsReset) plan(ctx context.Context, l *admin.Client) (changes []groupops.OffsetChange, err error) {
 	target := "start"
 	if slices.ContainsFunc([]string{"to-latest", "to-offset", "to-datetime", "by-duration", "shift-by", "from-file"}, r.has) {
-		if target, err = r.aliasCall.resetTarget(); err != nil {
+		if target, err = r.toolCall.resetTarget(); err != nil {
 			return nil, err
 		}
 	}
 	if r.has("from-file") {
-		moves, err = r.planFromFile(ctx, l)
+		changes, err = r.planFromFile(ctx, l)
 	} else {
-		moves, err = r.planTopics(ctx, l, r.input, target)
+		changes, err = r.planTopics(ctx, l, r.input, target)
 	}
 	if err != nil {
 		return nil, err
 	}
-	skips, err := r.planTopics(ctx, l, r.through, "end")
-	return append(moves, skips...), err
+	skips, err := r.planTopics(ctx, l, r.intermediate, "end")
+	return append(changes, skips...), err
 }
 
 func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics []string,
 	target string,
-) ([]groupops.OffsetMove, error) {
+) ([]groupops.OffsetChange, error) {
 	only := map[string][]int32{}
 	for _, t := range topics {
 		if r.topics.Has(t) {
@@ -161,13 +161,13 @@ func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics [
 	return groupops.PlanReset(ctx, l.Ops(), groupops.Reset{Group: r.app, Target: target, Only: only, AllowNew: true})
 }
 
-func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]groupops.OffsetMove, error) {
+func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]groupops.OffsetChange, error) {
 	file, err := offsetsfile.Read(r.s, r.value("from-file"))
 	if err != nil {
 		return nil, err
 	}
-	moves, err := groupops.PlanImport(ctx, l.Ops(), file, []string{r.app})
-	return slices.DeleteFunc(moves, func(m groupops.OffsetMove) bool { return !slices.Contains(r.input, m.Topic) }), err
+	changes, err := groupops.PlanImport(ctx, l.Ops(), file, []string{r.app})
+	return slices.DeleteFunc(changes, func(m groupops.OffsetChange) bool { return !slices.Contains(r.input, m.Topic) }), err
 }
 
 // removeMembers refuses a group with members, or removes them with --force.
@@ -202,8 +202,8 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 }
 
 // printPlan prints the plan and returns the named topics that do not exist.
-func (r *streamsReset) printPlan(moves []groupops.OffsetMove) (missing []string) {
-	if len(r.input)+len(r.through) == 0 {
+func (r *streamsReset) printPlan(changes []groupops.OffsetChange) (missing []string) {
+	if len(r.input)+len(r.intermediate) == 0 {
 		r.print("No input or intermediate topics specified. Skipping seek.")
 	}
 	section := func(action, kind, to string, topics []string) {
@@ -216,13 +216,13 @@ func (r *streamsReset) printPlan(moves []groupops.OffsetMove) (missing []string)
 			missing = append(missing, absent...)
 		}
 		r.print("Following %s topics offsets will be reset %s (for consumer group %s)", kind, to, r.app)
-		for _, m := range moves {
+		for _, m := range changes {
 			if slices.Contains(topics, m.Topic) {
 				r.print("Topic: %s Partition: %d Offset: %d", m.Topic, m.Partition, m.To)
 			}
 		}
 	}
 	section("Reset-offsets", "input", "to", r.input)
-	section("Seek-to-end", "intermediate", "to end", r.through)
+	section("Seek-to-end", "intermediate", "to end", r.intermediate)
 	return missing
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // setThrottles throttles new and running reassignments, and moves between log directories. A negative rate sets no limit.
-func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving partitionops.Copies,
-	dirs map[partitionops.ReplicaPlace]string,
+func setThrottles(ctx context.Context, a *toolCall, l *admin.Client, moving partitionops.Transfers,
+	dirs map[partitionops.PartitionReplica]string,
 ) error {
 	const between, within = "throttle", "replica-alter-log-dirs-throttle"
 	for _, option := range []string{between, within} {
@@ -42,16 +42,16 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving par
 }
 
 // throttleSettings limits replication on the brokers that take part, as Kafka's tool does.
-func throttleSettings(moving partitionops.Copies, rate int64) (changes []ops.Alteration) {
-	changes = moving.Lists()
+func throttleSettings(moving partitionops.Transfers, rate int64) (changes []ops.Alteration) {
+	changes = moving.ThrottledReplicaConfigs()
 	for _, id := range moving.Brokers() {
-		changes = append(changes, partitionops.Rates(ops.BrokerResource(id), rate)...)
+		changes = append(changes, partitionops.ThrottleRateConfigs(ops.BrokerResource(id), rate)...)
 	}
 	return changes
 }
 
 // dirThrottleSettings limits moves between log directories.
-func dirThrottleSettings(dirs map[partitionops.ReplicaPlace]string, rate int64) (changes []ops.Alteration) {
+func dirThrottleSettings(dirs map[partitionops.PartitionReplica]string, rate int64) (changes []ops.Alteration) {
 	brokers := map[int32]bool{}
 	for r := range dirs {
 		brokers[r.Broker] = true
@@ -63,7 +63,7 @@ func dirThrottleSettings(dirs map[partitionops.ReplicaPlace]string, rate int64) 
 }
 
 // clearThrottles removes the throttles from all live brokers and from the reassignment's topics.
-func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[ops.TopicPartition][]int32) error {
+func clearThrottles(ctx context.Context, a *toolCall, l *admin.Client, wanted map[ops.TopicPartition][]int32) error {
 	if a.has("preserve-throttles") {
 		return nil
 	}

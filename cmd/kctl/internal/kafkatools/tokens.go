@@ -18,10 +18,10 @@ import (
 
 const tokenDate = "2006-01-02T15:04"
 
-func tokensAlias() Alias {
-	return Alias{
+func tokensTool() Tool {
+	return Tool{
 		name: "kafka-delegation-tokens", usage: "create, renew, expire and describe delegation tokens (Kafka-compatible)",
-		options: commonOptions([]aliasOption{
+		options: commonOptions([]toolOption{
 			{"create", switchOption, "create a token"},
 			{"renew", switchOption, "renew a token"},
 			{"expire", switchOption, "expire a token"},
@@ -37,7 +37,7 @@ func tokensAlias() Alias {
 			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --create --max-life-time-period -1",
 			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --describe --owner-principal User:app",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			return a.dispatch(subcommands{
 				"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens,
 			})
@@ -46,12 +46,12 @@ func tokensAlias() Alias {
 }
 
 // requiredPeriod reads milliseconds. Scripts write the largest long for "as long as possible", which overflows a duration.
-func (a *aliasCall) requiredPeriod(option string) (time.Duration, error) {
+func (a *toolCall) requiredPeriod(option string) (time.Duration, error) {
 	ms, err := requiredNumber[int64](a, option)
 	return time.Duration(min(max(ms, -1), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, err
 }
 
-func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error) {
+func createToken(ctx context.Context, a *toolCall, l *admin.Client) (err error) {
 	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(a.trimmedValues("renewer-principal")...)}
 	if req.MaxLifetime, err = a.requiredPeriod("max-life-time-period"); err != nil {
 		return err
@@ -73,7 +73,7 @@ func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error)
 	return nil
 }
 
-func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func changeToken(ctx context.Context, a *toolCall, l *admin.Client) error {
 	action, option, change := "expire", "expiry-time-period", l.Admin.ExpireDelegationToken
 	if a.has("renew") {
 		action, option, change = "renew", "renew-time-period", l.Admin.RenewDelegationToken
@@ -94,7 +94,7 @@ func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return err
 }
 
-func describeTokens(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeTokens(ctx context.Context, a *toolCall, l *admin.Client) error {
 	owners := aclrules.TokenPrincipals(a.trimmedValues("owner-principal")...)
 	if len(owners) == 0 {
 		a.print("Calling describe token operation for current user.")
@@ -114,7 +114,7 @@ func principalList(list []kadm.Principal) string {
 	return "[" + ui.Printable(strings.Join(aclrules.PrincipalNames(list...), ", ")) + "]"
 }
 
-func printTokens(a *aliasCall, tokens ...kadm.DelegationToken) {
+func printTokens(a *toolCall, tokens ...kadm.DelegationToken) {
 	const row = "\n%-15s %-30s %-15s %-15s %-25s %-15s %-15s %-15s"
 	date := func(t time.Time) string { return t.Local().Format(tokenDate) }
 	a.print(row, "TOKENID", "HMAC", "OWNER", "REQUESTER", "RENEWERS", "ISSUEDATE", "EXPIRYDATE", "MAXDATE")

@@ -25,34 +25,34 @@ import (
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
-func topicsAlias(*ui.Session) Alias {
-	return Alias{
+func topicsTool(*ui.Session) Tool {
+	return Tool{
 		name: "kafka-topics", usage: "create, list, describe, alter and delete topics (Kafka-compatible)",
-		failed: "Error while executing topic command",
+		errorPrefix: "Error while executing topic command",
 		options: commonOptions(
-			aliasOption{"create", switchOption, "create a topic"},
-			aliasOption{"list", switchOption, "list topics"},
-			aliasOption{"describe", switchOption, "describe topics"},
-			aliasOption{"alter", switchOption, "add partitions to topics"},
-			aliasOption{"delete", switchOption, "delete topics"},
-			aliasOption{"topic", valueOption, "topic `NAME`; treated as a regular expression with --list, " +
+			toolOption{"create", switchOption, "create a topic"},
+			toolOption{"list", switchOption, "list topics"},
+			toolOption{"describe", switchOption, "describe topics"},
+			toolOption{"alter", switchOption, "add partitions to topics"},
+			toolOption{"delete", switchOption, "delete topics"},
+			toolOption{"topic", valueOption, "topic `NAME`; treated as a regular expression with --list, " +
 				"--describe, --alter and --delete"},
-			aliasOption{"topic-id", valueOption, "`ID` of the topic to describe"},
-			aliasOption{"partitions", valueOption, "number of partitions (`N`)"},
-			aliasOption{"replication-factor", valueOption, "replication factor (`N`)"},
-			aliasOption{"replica-assignment", valueOption, "broker IDs as `B:B,B:B`; colons separate replicas, and " +
+			toolOption{"topic-id", valueOption, "`ID` of the topic to describe"},
+			toolOption{"partitions", valueOption, "number of partitions (`N`)"},
+			toolOption{"replication-factor", valueOption, "replication factor (`N`)"},
+			toolOption{"replica-assignment", valueOption, "broker IDs as `B:B,B:B`; colons separate replicas, and " +
 				"commas separate partitions"},
-			aliasOption{"config", valueOption, "setting for the new topic as `KEY=VALUE`; repeatable"},
-			aliasOption{"delete-config", valueOption, "`KEY`, accepted without effect; use kafka-configs"},
-			aliasOption{"if-not-exists", switchOption, "do not fail if the topic already exists"},
-			aliasOption{"if-exists", switchOption, "do not fail if the topic does not exist"},
-			aliasOption{"exclude-internal", switchOption, "exclude internal topics"},
-			aliasOption{"under-replicated-partitions", switchOption, "describe only under-replicated partitions"},
-			aliasOption{"unavailable-partitions", switchOption, "describe only partitions without a leader"},
-			aliasOption{"under-min-isr-partitions", switchOption, "describe only partitions below min.insync.replicas"},
-			aliasOption{"at-min-isr-partitions", switchOption, "describe only partitions exactly at min.insync.replicas"},
-			aliasOption{"topics-with-overrides", switchOption, "describe only topics with configuration overrides"},
-			aliasOption{"partition-size-limit-per-response", valueOption, "`N`, accepted without effect"},
+			toolOption{"config", valueOption, "setting for the new topic as `KEY=VALUE`; repeatable"},
+			toolOption{"delete-config", valueOption, "`KEY`, accepted without effect; use kafka-configs"},
+			toolOption{"if-not-exists", switchOption, "do not fail if the topic already exists"},
+			toolOption{"if-exists", switchOption, "do not fail if the topic does not exist"},
+			toolOption{"exclude-internal", switchOption, "exclude internal topics"},
+			toolOption{"under-replicated-partitions", switchOption, "describe only under-replicated partitions"},
+			toolOption{"unavailable-partitions", switchOption, "describe only partitions without a leader"},
+			toolOption{"under-min-isr-partitions", switchOption, "describe only partitions below min.insync.replicas"},
+			toolOption{"at-min-isr-partitions", switchOption, "describe only partitions exactly at min.insync.replicas"},
+			toolOption{"topics-with-overrides", switchOption, "describe only topics with configuration overrides"},
+			toolOption{"partition-size-limit-per-response", valueOption, "`N`, accepted without effect"},
 		),
 		examples: []string{
 			"kctl kafka-topics --bootstrap-server localhost:9092 --create --topic orders --partitions 6",
@@ -62,14 +62,14 @@ func topicsAlias(*ui.Session) Alias {
 	}
 }
 
-func runTopics(a *aliasCall) error {
+func runTopics(a *toolCall) error {
 	return a.dispatch(subcommands{
 		"create": createTopic, "list": listTopics, "describe": describeTopics, "alter": alterTopics,
 		"delete": deleteTopics,
 	})
 }
 
-func listTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func listTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	topics, err := selectedTopics(ctx, a, l, false)
 	for _, t := range topics {
 		a.print("%s", *t.Topic)
@@ -77,7 +77,7 @@ func listTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return err
 }
 
-func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func createTopic(ctx context.Context, a *toolCall, l *admin.Client) error {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic = a.value("topic")
 	partitions, err := numberOr[int32](a, "partitions", -1)
@@ -114,7 +114,7 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	}
 	outcomes, err := l.CreateTopics(ctx, false, t)
 	if err != nil || len(outcomes) == 0 {
-		return cmp.Or(err, fault.ErrNoAnswer)
+		return cmp.Or(err, fault.ErrNoResult)
 	}
 	err = outcomes[0].Err
 	if errors.Is(err, kerr.TopicAlreadyExists) && a.has("if-not-exists") {
@@ -149,7 +149,7 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 // selectedTopics returns the topics selected by --topic (an anchored regular expression) or
 // --topic-id. If the parameter must is true, an empty result is an error unless --if-exists is
 // given.
-func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must bool,
+func selectedTopics(ctx context.Context, a *toolCall, l *admin.Client, must bool,
 ) ([]kmsg.MetadataResponseTopic, error) {
 	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal"))
 	if err != nil {
@@ -181,7 +181,7 @@ func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must boo
 }
 
 // warnOfUnmatched names the elements of a list such as a,b or a|b that have selected no topic.
-func warnOfUnmatched(a *aliasCall, list string, selected []kmsg.MetadataResponseTopic) {
+func warnOfUnmatched(a *toolCall, list string, selected []kmsg.MetadataResponseTopic) {
 	if strings.ContainsAny(list, "([{") { // a separator between brackets ends no element
 		return
 	}
@@ -205,7 +205,7 @@ func topicPattern(pattern string) (*regexp.Regexp, error) {
 	return re, nil
 }
 
-func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
 		return err
@@ -238,8 +238,8 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			continue
 		}
 		for _, p := range t.Partitions {
-			move, isMoving := moving[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]
-			if some && !a.wantsPartition(p, move.AddingReplicas, minISR[*t.Topic]) {
+			reassignment, isMoving := moving[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]
+			if some && !a.wantsPartition(p, reassignment.AddingReplicas, minISR[*t.Topic]) {
 				continue
 			}
 			leader := fmt.Sprint(p.Leader)
@@ -252,8 +252,8 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			}
 			isr := output.JoinInts(p.ISR)
 			if isMoving {
-				isr += fmt.Sprintf("\tAdding Replicas: %s\tRemoving Replicas: %s", output.JoinInts(move.AddingReplicas),
-					output.JoinInts(move.RemovingReplicas))
+				isr += fmt.Sprintf("\tAdding Replicas: %s\tRemoving Replicas: %s", output.JoinInts(reassignment.AddingReplicas),
+					output.JoinInts(reassignment.RemovingReplicas))
 			}
 			a.print("\tTopic: %s\tPartition: %d\tLeader: %s\tReplicas: %s\tIsr: %s\tElr: %s\tLastKnownElr: ", *t.Topic, p.Partition, leader,
 				output.JoinInts(p.Replicas), isr, eligible)
@@ -262,11 +262,11 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-const partitionFilters words = "under-replicated-partitions unavailable-partitions under-min-isr-partitions " +
+const partitionFilters nameList = "under-replicated-partitions unavailable-partitions under-min-isr-partitions " +
 	"at-min-isr-partitions"
 
 // wantsPartition reports whether a partition fits any of the filters that are given.
-func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
+func (a *toolCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
 	live := len(p.Replicas) - len(p.OfflineReplicas)
 	return a.has("under-replicated-partitions") && len(p.ISR) < len(partitionops.Without(p.Replicas, adding)) ||
 		a.has("unavailable-partitions") && (p.Leader < 0 || live == 0) ||
@@ -284,7 +284,7 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 		req.Resources = append(req.Resources,
 			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, ops.Piecewise(l.Kafka))
+	resp, err := req.RequestWith(ctx, ops.Chunked(l.Kafka))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -305,7 +305,7 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 	return own, minISR, nil
 }
 
-func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func alterTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	to, err := requiredNumber[int32](a, "partitions")
 	if err != nil {
 		return err
@@ -333,13 +333,13 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		}
 		grown = append(grown, r)
 	}
-	if err := ops.AllTopics(l.AddPartitions(ctx, false, grown...)); err != nil {
+	if err := ops.TopicErrors(l.AddPartitions(ctx, false, grown...)); err != nil {
 		return err
 	}
 	return l.WaitForTopics(ctx, names, int(to))
 }
 
-func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func deleteTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
 		return err
@@ -349,8 +349,8 @@ func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		gone[*t.Topic] = t.TopicID
 	}
 	configops.WarnOfUnread(ctx, l.Ops(), slices.Sorted(maps.Keys(gone)), nil)
-	if err := ops.AllTopics(l.DeleteTopics(ctx, slices.Sorted(maps.Keys(gone))...)); err != nil {
+	if err := ops.TopicErrors(l.DeleteTopics(ctx, slices.Sorted(maps.Keys(gone))...)); err != nil {
 		return err
 	}
-	return l.WaitForAbsence(ctx, gone)
+	return l.WaitForTopicDeletion(ctx, gone)
 }

@@ -19,33 +19,33 @@ import (
 	"github.com/karstlog/karst/ops/txnops"
 )
 
-func transactionsAlias() Alias {
-	return Alias{
+func transactionsTool() Tool {
+	return Tool{
 		name: "kafka-transactions", usage: "list, describe and abort transactions (Kafka-compatible)", operands: true,
 		about: "Compatible with the Apache Kafka tool of the same name. Commands: list, describe, " +
 			"describe-producers, find-hanging, abort, forceTerminateTransaction.",
 		options: commonOptions(
-			aliasOption{"duration-filter", valueOption, "with list, show only transactions open for longer than " +
+			toolOption{"duration-filter", valueOption, "with list, show only transactions open for longer than " +
 				"`MILLISECONDS`"},
-			aliasOption{"transactional-id-pattern", valueOption, "with list, show only transactional IDs that match " +
+			toolOption{"transactional-id-pattern", valueOption, "with list, show only transactional IDs that match " +
 				"`REGEX`"},
-			aliasOption{"transactional-id", valueOption, "`ID` to describe or terminate"},
-			aliasOption{"transactionalId", valueOption, "`ID`; same as --transactional-id"},
-			aliasOption{"topic", valueOption, "`TOPIC` for describe-producers, find-hanging and abort"},
-			aliasOption{"partition", valueOption, "`PARTITION` of the topic specified with --topic"},
-			aliasOption{"broker-id", valueOption, "only partitions that broker `ID` leads"},
-			aliasOption{"max-transaction-timeout", valueOption, "with find-hanging, report only transactions whose " +
+			toolOption{"transactional-id", valueOption, "`ID` to describe or terminate"},
+			toolOption{"transactionalId", valueOption, "`ID`; same as --transactional-id"},
+			toolOption{"topic", valueOption, "`TOPIC` for describe-producers, find-hanging and abort"},
+			toolOption{"partition", valueOption, "`PARTITION` of the topic specified with --topic"},
+			toolOption{"broker-id", valueOption, "only partitions that broker `ID` leads"},
+			toolOption{"max-transaction-timeout", valueOption, "with find-hanging, report only transactions whose " +
 				"producer has not written for `MINUTES` (default: 15)"},
-			aliasOption{"start-offset", valueOption, "with abort, the `OFFSET` at which the transaction begins"},
-			aliasOption{"producer-id", valueOption, "with abort, the producer's `ID` (instead of --start-offset)"},
-			aliasOption{"producer-epoch", valueOption, "with --producer-id: the producer's `EPOCH`"},
-			aliasOption{"coordinator-epoch", valueOption, "with --producer-id: the coordinator's `EPOCH`"},
+			toolOption{"start-offset", valueOption, "with abort, the `OFFSET` at which the transaction begins"},
+			toolOption{"producer-id", valueOption, "with abort, the producer's `ID` (instead of --start-offset)"},
+			toolOption{"producer-epoch", valueOption, "with --producer-id: the producer's `EPOCH`"},
+			toolOption{"coordinator-epoch", valueOption, "with --producer-id: the coordinator's `EPOCH`"},
 		),
 		examples: []string{
 			"kctl kafka-transactions --bootstrap-server localhost:9092 list",
 			"kctl kafka-transactions --bootstrap-server localhost:9092 find-hanging --topic orders",
 		},
-		run: func(a *aliasCall) error {
+		run: func(a *toolCall) error {
 			a.setDefault("transactional-id", a.value("transactionalId"))
 			return a.dispatch(subcommands{
 				"list": listTransactions, "describe": describeTransaction, "describe-producers": describeProducers,
@@ -55,13 +55,13 @@ func transactionsAlias() Alias {
 	}
 }
 
-func listTransactions(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func listTransactions(ctx context.Context, a *toolCall, l *admin.Client) error {
 	open, err := a.int("duration-filter", -1)
 	if err != nil {
 		return err
 	}
 	req := kmsg.NewPtrListTransactionsRequest()
-	req.DurationFilterMillis, req.TransactionalIDPattern = int64(open), output.TextOrNull(a.value("transactional-id-pattern"))
+	req.DurationFilterMillis, req.TransactionalIDPattern = int64(open), output.NilIfEmpty(a.value("transactional-id-pattern"))
 	rows := [][]any{{"TransactionalId", "Coordinator", "ProducerId", "TransactionState"}}
 	for _, shard := range l.Kafka.RequestSharded(ctx, req) {
 		if shard.Err != nil {
@@ -79,12 +79,12 @@ func listTransactions(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	return nil
 }
 
-func describeTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeTransaction(ctx context.Context, a *toolCall, l *admin.Client) error {
 	id := a.value("transactional-id")
 	described, err := l.Admin.DescribeTransactions(ctx, id)
 	t := described[id]
 	if err := cmp.Or(err, t.Err); err != nil {
-		return exit.About(id, err)
+		return exit.Wrap(id, err)
 	}
 	var partitions []string
 	t.Topics.Sorted().Each(func(topic string, p int32) { partitions = append(partitions, fmt.Sprintf("%s-%d", topic, p)) })
@@ -110,12 +110,12 @@ func numberOrNone(n int64) string {
 }
 
 // namedPartition reads --topic and --partition.
-func (a *aliasCall) namedPartition() (ops.TopicPartition, error) {
+func (a *toolCall) namedPartition() (ops.TopicPartition, error) {
 	p, err := requiredNumber[int32](a, "partition")
 	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, err
 }
 
-func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func describeProducers(ctx context.Context, a *toolCall, l *admin.Client) error {
 	at, err := a.namedPartition()
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error
 	return nil
 }
 
-func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func findHanging(ctx context.Context, a *toolCall, l *admin.Client) error {
 	broker, errBroker := a.int("broker-id", -1)
 	partition, errPartition := a.int("partition", -1)
 	minutes, errMinutes := a.int("max-transaction-timeout", 15)
@@ -167,7 +167,7 @@ func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func abortTransaction(ctx context.Context, a *toolCall, l *admin.Client) error {
 	at, err := a.namedPartition()
 	if err != nil {
 		return err
@@ -184,7 +184,7 @@ func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error 
 }
 
 // producerToAbort takes the producer from the command line, or finds the one whose transaction begins at --start-offset.
-func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
+func producerToAbort(ctx context.Context, a *toolCall, l *admin.Client,
 	at ops.TopicPartition,
 ) (p kadm.DescribedProducer, err error) {
 	if a.has("producer-id") {
@@ -207,7 +207,7 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
 		toolError("Could not find any open transactions starting at offset %d on partition %s-%d", start, at.Topic, at.Partition))
 }
 
-func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
+func terminateTransaction(ctx context.Context, a *toolCall, l *admin.Client) error {
 	found, err := txnops.Describe(ctx, l.Ops(), []string{a.value("transactional-id")})
 	if err != nil {
 		return err

@@ -2,8 +2,8 @@ package kafkatools
 
 const javaShareClient = "this tool is a Java client; run it from an Apache Kafka distribution"
 
-// unservedTools are the rest of Kafka's bin directory, with the reason and the alternative.
-var unservedTools = map[string]string{
+// unsupportedTools are the rest of Kafka's bin directory, with the reason and the alternative.
+var unsupportedTools = map[string]string{
 	"kafka-client-metrics":             "use `kctl config set client-metrics NAME`",
 	"kafka-console-share-consumer":     javaShareClient + ", or use `kctl share-group work`",
 	"kafka-jmx":                        "Karst does not support JMX; read /metrics on a broker's HTTP port",
@@ -20,11 +20,11 @@ var unservedTools = map[string]string{
 	"kafka-verifiable-share-consumer": javaShareClient,
 }
 
-// unservedAlias returns a tool that only fails with the reason; nil if the name is not among unservedTools.
-func unservedAlias(name string) *Alias {
-	reason, ok := unservedTools[name]
+// unsupportedTool returns a tool that only fails with the reason; nil if the name is not among unsupportedTools.
+func unsupportedTool(name string) *Tool {
+	reason, ok := unsupportedTools[name]
 	if !ok {
 		return nil
 	}
-	return &Alias{name: name, raw: true, run: func(*aliasCall) error { return toolError("%s is not available: %s", name, reason) }}
+	return &Tool{name: name, raw: true, run: func(*toolCall) error { return toolError("%s is not available: %s", name, reason) }}
 }

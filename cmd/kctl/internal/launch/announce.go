@@ -31,27 +31,27 @@ type banner struct {
 func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	b := banner{
 		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data,
-			n.Started().Milliseconds()),
-		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.Partitions(), console: c.Console,
+			n.SinceStart().Milliseconds()),
+		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.PartitionCount(), console: c.Console,
 	}
 	var bootstrap string
-	for _, told := range c.Advertised {
-		bound, open := n.Addr(told.Name).(*net.TCPAddr)
+	for _, advertised := range c.Advertised {
+		bound, open := n.Addr(advertised.Name).(*net.TCPAddr)
 		if !open {
 			continue
 		}
-		if told.Port == 0 {
-			told.Port = int32(bound.Port)
+		if advertised.Port == 0 {
+			advertised.Port = int32(bound.Port)
 		}
-		line := told.Name + "://" + bound.String()
-		if told.Addr() != bound.String() {
-			line += " advertised as " + told.Addr()
+		line := advertised.Name + "://" + bound.String()
+		if advertised.Addr() != bound.String() {
+			line += " advertised as " + advertised.Addr()
 		}
 		b.clients = append(b.clients, line)
 		if len(b.clients) == 1 { // the reader's shell may have a profile or a variable for another cluster
-			bootstrap = " -b " + humanize.ShellWord(told.Addr()) + " --profile -"
+			bootstrap = " -b " + humanize.ShellQuote(advertised.Addr()) + " --profile -"
 		}
-		if _, secured := c.Logins[told.Name]; secured && len(b.clients) == 1 {
+		if _, secured := c.Security[advertised.Name]; secured && len(b.clients) == 1 {
 			bootstrap += " --command-config client.properties"
 		}
 	}
@@ -62,7 +62,7 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 		}
 		b.httpURL = "http://" + b.http
 		if c.HTTPS() {
-			b.httpURL = "https://" + net.JoinHostPort(certifiedHost(c, c.HTTPAddr, a), strconv.Itoa(a.Port))
+			b.httpURL = "https://" + net.JoinHostPort(certificateHost(c, c.HTTPAddr, a), strconv.Itoa(a.Port))
 		}
 	}
 	rest, registry := n.APIAddrs()
@@ -80,16 +80,16 @@ func portURL(c *config.Broker, p config.HTTPPort, addr net.Addr) string {
 	case !open:
 		return ""
 	case p.TLS:
-		return "https://" + net.JoinHostPort(certifiedHost(c, p.Addr, bound), strconv.Itoa(bound.Port))
+		return "https://" + net.JoinHostPort(certificateHost(c, p.Addr, bound), strconv.Itoa(bound.Port))
 	case bound.IP.IsUnspecified():
 		return "http://localhost:" + strconv.Itoa(bound.Port)
 	}
 	return "http://" + addr.String()
 }
 
-// certifiedHost returns the host that the HTTP port's certificate most likely names: the configured
+// certificateHost returns the host that the HTTP port's certificate most likely names: the configured
 // host, or the advertised host if the port listens on a wildcard address.
-func certifiedHost(c *config.Broker, given string, bound *net.TCPAddr) string {
+func certificateHost(c *config.Broker, given string, bound *net.TCPAddr) string {
 	if host, _, err := net.SplitHostPort(given); err == nil && !bound.IP.IsUnspecified() {
 		return host
 	}
@@ -126,7 +126,7 @@ func (b banner) summary() string {
 	}
 	if b.cluster != "" {
 		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  other brokers can join with --join %s\n",
-			b.cluster, b.gossip, humanize.ShellWord(b.gossip))
+			b.cluster, b.gossip, humanize.ShellQuote(b.gossip))
 	}
 	fmt.Fprintf(w, "  partitions %d\n", b.partitions)
 	return w.String()
@@ -163,7 +163,7 @@ func programName(argv0 string, executable func() (string, error)) string {
 			return "kctl"
 		}
 	}
-	return humanize.ShellWord(argv0)
+	return humanize.ShellQuote(argv0)
 }
 
 // notifySystemd sends a state to the socket of a unit with Type=notify (sd_notify(3)); without a socket it does nothing.

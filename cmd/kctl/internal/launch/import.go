@@ -19,21 +19,21 @@ func PlanImport(s *ui.Session, loaded *settings.Loaded) (*migrate.Plan, error) {
 		return nil, &exit.Error{Status: exit.Failed, Text: err.Error()}
 	}
 	for _, line := range plan.Warnings() {
-		s.Say("warning: %s", line)
+		s.Info("warning: %s", line)
 	}
-	if err := plan.Refusal(); err != nil {
+	if err := plan.CheckLosses(); err != nil {
 		return plan, &exit.Error{Status: exit.Precondition, Text: err.Error()}
 	}
-	s.Say("to import: %s", plan.Summary())
+	s.Info("to import: %s", plan.Summary())
 	return plan, nil
 }
 
-// DryImport is PlanImport, except that it plans nothing for a data directory with which a
+// DryRunImport is PlanImport, except that it plans nothing for a data directory with which a
 // broker has already run, since no import would take place there.
-func DryImport(s *ui.Session, loaded *settings.Loaded) error {
+func DryRunImport(s *ui.Session, loaded *settings.Loaded) error {
 	if o := importOptions(loaded); o.Done() {
-		s.Say("nothing to import: a broker has already been started with the data directory %s", loaded.Broker.Data)
-		return o.RefuseOutdated()
+		s.Info("nothing to import: a broker has already been started with the data directory %s", loaded.Broker.Data)
+		return o.CheckNotOutdated()
 	}
 	_, err := PlanImport(s, loaded)
 	return err

@@ -35,7 +35,7 @@ func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
 		return loaded, nil
 	}
 	if loaded != nil {
-		SayWarnings(s, loaded.Warnings)
+		PrintWarnings(s, loaded.Warnings)
 	}
 	return nil, &exit.Error{Status: exit.Usage, Text: err.Error(), Advice: "run `kctl config explain KEY` to see the " +
 		"valid values of a setting"}
@@ -52,7 +52,7 @@ func secretsInArguments(sets []string) (warnings []settings.Warning) {
 				continue
 			}
 		}
-		if known && o.Hides(value) && value != "" && !strings.Contains(value, "${") {
+		if known && o.IsSecretValue(value) && value != "" && !strings.Contains(value, "${") {
 			warnings = append(warnings, settings.Warning{
 				Names: []string{name},
 				Text: "a secret on the command line is visible to other users on this host; put it in the " +
@@ -63,9 +63,9 @@ func secretsInArguments(sets []string) (warnings []settings.Warning) {
 	return warnings
 }
 
-func SayWarnings(s *ui.Session, warnings []settings.Warning) {
+func PrintWarnings(s *ui.Session, warnings []settings.Warning) {
 	for _, w := range warnings {
-		s.Say("warning: %s", w)
+		s.Info("warning: %s", w)
 	}
 }
 
@@ -76,7 +76,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	log, level := newLogger(s, loaded)
 	loaded.LogWarnings(log)
 	if loaded.Broker.Cluster.Enabled {
-		if err := keepProgramResident(); err != nil {
+		if err := mlockExecutable(); err != nil {
 			log.Debug("cannot lock the executable in memory, so it may be paged out; raise the memlock limit", "err", err)
 		}
 	}
@@ -85,7 +85,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 			return err
 		}
 	}
-	if loaded.FirstStart {
+	if loaded.FirstStartup {
 		if err := loaded.RecordInterpretation(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
 			return &exit.Error{Err: err, Advice: node.FullDiskAdvice}
 		} else if err != nil {
@@ -95,9 +95,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
 	n := node.New(node.Options{
 		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
-		Examine: true,
+		PeriodicHealthChecks: true,
 		Fatal: func(err error) {
-			if node.IsRemoval(err) {
+			if node.IsRemovedError(err) {
 				return // the node stops in order
 			}
 			log.Error("broker is exiting after a fatal error", "err", err)
@@ -141,7 +141,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 		notifySystemd(s.Getenv("NOTIFY_SOCKET"), "STOPPING=1", log)
 		err = <-done
 	}
-	if node.IsRemoval(err) {
+	if node.IsRemovedError(err) {
 		log.Info("stopped: this broker was removed from its cluster")
 		return nil
 	}

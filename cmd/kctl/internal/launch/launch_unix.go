@@ -38,9 +38,9 @@ func dropRoot(dirs []string) error {
 // maxLinks is Linux's limit of symbolic links in one path.
 const maxLinks = 40
 
-// resolveRootsLinks returns a path without its symbolic links. They must belong to root: the broker's user can write to
+// resolveRootOwnedLinks returns a path without its symbolic links. They must belong to root: the broker's user can write to
 // the volume, and could point a link at any directory. The end of the path need not exist.
-func resolveRootsLinks(path string) (string, error) {
+func resolveRootOwnedLinks(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return "", err
@@ -77,7 +77,7 @@ func resolveRootsLinks(path string) (string, error) {
 // follows only symbolic links that root owns, and inside the directory it follows none. Links keep
 // their owner.
 func chownTree(dir string) error {
-	dir, err := resolveRootsLinks(dir)
+	dir, err := resolveRootOwnedLinks(dir)
 	if err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func chownTree(dir string) error {
 	})
 }
 
-// Detached returns the process attributes that let a child process outlive the terminal.
-func Detached() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
+// DetachedProcAttr returns the process attributes that let a child process outlive the terminal.
+func DetachedProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
 // HoldLock locks a file until it is closed or the process ends.
 func HoldLock(f *os.File) error {

@@ -10,7 +10,7 @@ import (
 
 func dropRoot([]string) error { return nil }
 
-func Detached() *syscall.SysProcAttr { return nil }
+func DetachedProcAttr() *syscall.SysProcAttr { return nil }
 
 func HoldLock(*os.File) error { return errors.ErrUnsupported }
 

@@ -13,7 +13,7 @@ func tuneMemory(limit int64) {
 	if os.Getenv("GOMEMLIMIT") != "" && limit == 0 {
 		return
 	}
-	if limit = memory.CollectorLimit(limit); limit == 0 {
+	if limit = memory.GCSoftLimit(limit); limit == 0 {
 		limit = memory.ContainerLimit(os.DirFS("/")) / 10 * 6
 	}
 	if limit > 0 {

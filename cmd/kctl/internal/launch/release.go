@@ -12,8 +12,8 @@ import (
 const (
 	// releaseAfter is how long no garbage collection must have run before memory is released.
 	releaseAfter = 5 * time.Second
-	// leastGrowth is the growth of the live heap that makes a release worth its two collections.
-	leastGrowth = 8 << 20
+	// minHeapGrowth is the growth of the live heap that makes a release worth its two collections.
+	minHeapGrowth = 8 << 20
 )
 
 // releaseAfterGrowth calls release when the live heap has grown and the process has been quiet
@@ -25,7 +25,7 @@ func releaseAfterGrowth(ctx context.Context, quietFor time.Duration, release fun
 	for collected := nextCollection(); ; {
 		var quiet <-chan time.Time
 		live := memory.LiveHeap()
-		if settled = min(settled, live); live-settled > max(leastGrowth, settled/8) {
+		if settled = min(settled, live); live-settled > max(minHeapGrowth, settled/8) {
 			quiet = time.After(quietFor)
 		}
 		select {

@@ -20,17 +20,17 @@ func TestMemoryIsReleasedOnceAfterEachGrowth(t *testing.T) {
 		defer close(ended)
 		releaseAfterGrowth(ctx, time.Millisecond, func() {
 			releaseMemory()
-			if live := memory.LiveHeap(); live < largest.Swap(live)+leastGrowth/2 {
+			if live := memory.LiveHeap(); live < largest.Swap(live)+minHeapGrowth/2 {
 				repeated.Store(true)
 			}
 		})
 	}()
 	var kept [][]byte
 	for i := range int64(2) {
-		kept = append(kept, make([]byte, 4*leastGrowth))
+		kept = append(kept, make([]byte, 4*minHeapGrowth))
 		testkit.Eventually(t, "memory is released", func() bool {
 			runtime.GC()
-			return largest.Load() > (i+1)*4*leastGrowth
+			return largest.Load() > (i+1)*4*minHeapGrowth
 		})
 	}
 	cancel()

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keepProgramResident locks the executable in memory.
+// mlockExecutable locks the executable in memory.
 //
 // A broker streams far more through the page cache than fits, so the kernel evicts its code too.
 // Reading such a page back waits behind all writes of a busy disk. Unlike a system call, that wait
@@ -17,7 +17,7 @@ import (
 // still evicts a large folio of which only a part is mapped.
 //
 // It fails unless RLIMIT_MEMLOCK covers the executable, or the process has CAP_IPC_LOCK.
-func keepProgramResident() error {
+func mlockExecutable() error {
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {
 		return err

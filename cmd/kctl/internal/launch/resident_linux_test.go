@@ -20,7 +20,7 @@ func TestKernelCannotEvictTheProgram(t *testing.T) {
 		t.Skipf("the kernel takes no such advice: %v", errno)
 	}
 	t.Cleanup(func() { _ = unix.Munlockall() })
-	switch err := keepProgramResident(); {
+	switch err := mlockExecutable(); {
 	case errors.Is(err, unix.ENOMEM), errors.Is(err, unix.EPERM):
 		t.Skipf("this user may not lock as much memory: %v", err)
 	case err != nil:

@@ -2,5 +2,5 @@
 
 package launch
 
-// keepProgramResident needs Linux; see resident_linux.go.
-func keepProgramResident() error { return nil }
+// mlockExecutable needs Linux; see resident_linux.go.
+func mlockExecutable() error { return nil }

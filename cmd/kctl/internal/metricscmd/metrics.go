@@ -21,7 +21,7 @@ func Command(s *ui.Session) *cli.Command {
 			Name: name, Usage: usage,
 			Description: cmdline.Describe(text, "kctl metrics "+name, "kctl metrics "+name+" > "+file),
 			Action: func(c *cli.Context) error {
-				if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+				if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 					return err
 				}
 				return write(s.Out)

@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-func backCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+func failbackCommand(s *ui.Session) *cli.Command {
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "back", Usage: "undo a cutover by sending new records and group offsets back to the source cluster",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Fails back to the source cluster. Stop all producers and consumers first. The "+
@@ -40,37 +40,37 @@ func backCommand(s *ui.Session) *cli.Command {
 			"kctl mirror back old --dry-run",
 			"kctl mirror back old",
 			"kctl mirror back old --topics clicks --cancel"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			topicsFlag(),
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the failback and make the topics writable in this cluster " +
 				"again; records already sent remain in the source cluster"},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, backColumns(), withTargetCluster(runMirrorBack)),
+		Action: output.ListAction(s, failbackColumns(), withDestinationCluster(runFailback)),
 	})
 }
 
-type backRow struct {
+type failbackRow struct {
 	back.Row
 	status string
 }
 
-func backColumns() []output.Column[backRow] {
-	number := func(key, doc string, value func(backRow) int64) output.Column[backRow] {
-		return output.Column[backRow]{Key: key, Doc: doc, Right: true, Value: func(r backRow) any { return value(r) }}
+func failbackColumns() []output.Column[failbackRow] {
+	number := func(key, doc string, value func(failbackRow) int64) output.Column[failbackRow] {
+		return output.Column[failbackRow]{Key: key, Doc: doc, Right: true, Value: func(r failbackRow) any { return value(r) }}
 	}
-	return []output.Column[backRow]{
-		{Key: "topic", Doc: "topic name", Value: func(r backRow) any { return r.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "partition number", Value: func(r backRow) any { return r.Partition }},
-		number("from", "offset at which mirroring ended", func(r backRow) int64 { return r.Cut }),
-		number("to", "end offset of the partition in this cluster", func(r backRow) int64 { return r.End }),
-		number("sent", "number of records sent to the source, across all runs", func(r backRow) int64 { return r.Sent }),
+	return []output.Column[failbackRow]{
+		{Key: "topic", Doc: "topic name", Value: func(r failbackRow) any { return r.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "partition number", Value: func(r failbackRow) any { return r.Partition }},
+		number("from", "offset at which mirroring ended", func(r failbackRow) int64 { return r.CutoverOffset }),
+		number("to", "end offset of the partition in this cluster", func(r failbackRow) int64 { return r.End }),
+		number("sent", "number of records sent to the source, across all runs", func(r failbackRow) int64 { return r.Sent }),
 		number("groups", "number of groups whose committed offset was translated to an offset in the source cluster",
-			func(r backRow) int64 { return int64(r.Groups) }),
+			func(r failbackRow) int64 { return int64(r.Groups) }),
 		{
 			Key: "shift", Head: "OFFSETS", Doc: "the last record's offset in this cluster minus its offset in the " +
 				"source cluster; 0 if all offsets are equal",
-			Value: func(r backRow) any { return r.Shift },
-			Text: func(r backRow) string {
+			Value: func(r failbackRow) any { return r.Shift },
+			Text: func(r failbackRow) string {
 				if r.Shift > 0 {
 					return fmt.Sprintf("up to %d lower", r.Shift)
 				}
@@ -80,32 +80,32 @@ func backColumns() []output.Column[backRow] {
 		{
 			Key: "deleted", Wide: true, Right: true, Doc: "number of offsets written since the cutover that were " +
 				"deleted from this cluster before they could be sent",
-			Value: func(r backRow) any { return r.Deleted },
+			Value: func(r failbackRow) any { return r.Deleted },
 		},
-		{Key: "status", Doc: "planned, done, unfinished or failed", Value: func(r backRow) any { return r.status }},
+		{Key: "status", Doc: "planned, done, unfinished or failed", Value: func(r failbackRow) any { return r.status }},
 		{
 			Key: "tombstones", Wide: true, Right: true, Doc: "number of tombstones that this run recreates in the " +
 				"source because compaction removed them from this cluster",
-			Value: func(r backRow) any { return r.Tombstones },
+			Value: func(r failbackRow) any { return r.Tombstones },
 		},
 		{
 			Key: "kept", Wide: true, Right: true, Doc: "number of mirrored offsets that were deleted from this " +
 				"cluster but still exist in the source",
-			Value: func(r backRow) any { return r.Kept },
+			Value: func(r failbackRow) any { return r.OnlyAtSource },
 		},
 	}
 }
 
-func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err error) {
+func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failbackRow, err error) {
 	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match}
-	if job.Topics, err = topicsToReturn(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
+	if job.Topics, err = failbackTopics(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
 		return nil, err
 	}
 	if c.Bool("cancel") {
-		job.Sides = b.Sides
-		return nil, cancelBack(s, c, job)
+		job.Clusters = b.Clusters
+		return nil, cancelFailback(s, c, job)
 	}
-	others, err := rawlog.OtherTopics(c.Context, b.Local, b.status.Topics, b.selects)
+	others, err := rawlog.UnmirroredTopics(c.Context, b.Local, b.status.Topics, b.selects)
 	if err != nil {
 		return nil, err
 	}
@@ -118,20 +118,20 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 		return nil, err
 	}
 	defer closeSource()
-	job.Sides = b.Sides
+	job.Clusters = b.Clusters
 	warnOfChanges(c.Context, s, b, job.Topics)
 	var result []back.Row
-	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		job.DryRun = dry
 		result, err = job.Run(ctx)
 		return err
 	}, nil) // the job confirms each of its steps
-	ch.Unbounded = true
+	ch.NoTimeout = true
 	status, err := cmdline.RunChange(s, c, b.Local, ch)
 	warnOfRemovedRecords(s, result, job.DryRun)
 	var sent, deleted int64
 	for _, r := range result {
-		row := backRow{r, status}
+		row := failbackRow{r, status}
 		if r.Err != nil {
 			row.status = "failed"
 		} else if err != nil {
@@ -145,7 +145,7 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 			units.Count(deleted, "offset"))
 	}
 	if status == ops.Done {
-		s.Say("sent %s from %s to the source; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
+		s.Info("sent %s from %s to the source; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
 			units.Count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
 	}
 	return rows, err
@@ -153,7 +153,7 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 
 // warnOfChanges lists the settings, offsets, finished jobs, ACLs and quotas in which the source
 // differs from this cluster, and will still differ after the way back.
-func warnOfChanges(ctx context.Context, s *ui.Session, b *bothSides, topics []private.MirrorTopic) {
+func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []private.MirrorTopic) {
 	comparison := b.comparison()
 	comparison.Mirror.Topics = topics
 	changes, unknown := comparison.Changes(ctx)
@@ -176,7 +176,7 @@ func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
 	starts, tombstones := map[string][]string{}, 0
 	for _, r := range rows {
 		tombstones += r.Tombstones
-		if r.Kept > 0 {
+		if r.OnlyAtSource > 0 {
 			topics = append(topics, r.Topic)
 			starts[r.Topic] = append(starts[r.Topic], fmt.Sprintf("%d:%d", r.Partition, r.Start))
 		}
@@ -184,18 +184,18 @@ func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
 	for _, topic := range slices.Compact(topics) {
 		s.Warn("the source still has old records of %s that were deleted from this cluster; to delete them from the "+
 			"source too, run `kctl topic trim %s --before-offset %s` against the source",
-			topic, humanize.ShellWord(topic), humanize.ShellWord(strings.Join(starts[topic], ",")))
+			topic, humanize.ShellQuote(topic), humanize.ShellQuote(strings.Join(starts[topic], ",")))
 	}
 	if tombstones > 0 && dryRun {
-		s.Say("would recreate %s that compaction removed from this cluster", units.Count(tombstones, "tombstone"))
+		s.Info("would recreate %s that compaction removed from this cluster", units.Count(tombstones, "tombstone"))
 	} else if tombstones > 0 {
-		s.Say("recreated %s that compaction had removed from this cluster", units.Count(tombstones, "tombstone"))
+		s.Info("recreated %s that compaction had removed from this cluster", units.Count(tombstones, "tombstone"))
 	}
 }
 
-// topicsToReturn returns the topics on which `kctl mirror back` must work. It tells the user why it
+// failbackTopics returns the topics on which `kctl mirror back` must work. It tells the user why it
 // skips the others.
-func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
+func failbackTopics(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
 	for _, t := range m.Topics {
 		switch {
 		case !mirrorops.HasEnded(t.State):
@@ -208,8 +208,8 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 				"until you restore its original max.message.bytes setting", t.Name)
 		case t.Deleted:
 			s.Warn("topic %s was deleted from this cluster, so none of its records are sent; the source topic is kept", t.Name)
-		case t.State == private.Returned && !cancel:
-			s.Say("topic %s has already been moved back to the source", t.Name)
+		case t.State == private.StateReturned && !cancel:
+			s.Info("topic %s has already been moved back to the source", t.Name)
 		default:
 			topics = append(topics, t)
 		}
@@ -217,14 +217,14 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 	return topics, nil
 }
 
-func cancelBack(s *ui.Session, c *cli.Context, job back.Job) error {
+func cancelFailback(s *ui.Session, c *cli.Context, job back.Job) error {
 	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
 	topics := units.Count(len(job.Topics), "topic")
 	switch status {
 	case ops.Planned:
-		s.Say("would make %s writable", topics)
+		s.Info("would make %s writable", topics)
 	case ops.Done:
-		s.Say("made %s writable again in this cluster; any source topics that the failback already unfroze also "+
+		s.Info("made %s writable again in this cluster; any source topics that the failback already unfroze also "+
 			"remain writable", topics)
 	}
 	return err

@@ -46,7 +46,7 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 	}
 }
 
-func (ch change) preview(c *cli.Context) (private.MirrorChanged, error) {
+func (ch change) preview(c *cli.Context) (private.ChangeMirrorResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	ch.q.DryRun = true
@@ -60,7 +60,7 @@ func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status 
 // topicChange is what a command did to one topic.
 type topicChange struct {
 	topic, action, status string
-	missing               []private.Missing // of a cut-over
+	missing               []private.MissingItem // of a cut-over
 }
 
 func topicChangeColumns() []output.Column[topicChange] {
@@ -79,8 +79,8 @@ func (ch change) rows(topics []string, status string) (rows []topicChange) {
 }
 
 func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	var changed private.MirrorChanged
-	status, err := ch.run(s, c, ch.Action(ch.q, &changed))
+	var changed private.ChangeMirrorResponse
+	status, err := ch.run(s, c, ch.ActionChange(ch.q, &changed))
 	if status == ops.Failed {
 		return nil, err
 	}
@@ -88,54 +88,54 @@ func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error)
 	return ch.rows(changed.Topics, status), err
 }
 
-func reportChange(s *ui.Session, action private.MirrorAction, changed private.MirrorChanged) {
+func reportChange(s *ui.Session, action private.MirrorAction, changed private.ChangeMirrorResponse) {
 	reportNotes(s, changed.Notes)
 	if len(changed.Topics) > 0 {
 		return
 	}
 	switch action {
 	case private.MirrorPause:
-		s.Say("no topics to pause: all selected topics are already paused or stopped")
+		s.Info("no topics to pause: all selected topics are already paused or stopped")
 	case private.MirrorResume:
-		s.Say("no topics to resume: each selected topic is already being mirrored, is stopped, or is excluded by the " +
+		s.Info("no topics to resume: each selected topic is already being mirrored, is stopped, or is excluded by the " +
 			"mirror's settings")
 	default:
-		s.Say("no topics need to be changed")
+		s.Info("no topics need to be changed")
 	}
 }
 
 func pauseCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "pause", Usage: "pause mirroring; the topics remain read-only", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Pauses mirroring until you run `kctl mirror resume`. Records that the source "+
 			"cluster deletes during the pause are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
-		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorPause, sendChange)),
+		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorPause, sendChange)),
 	})
 }
 
 func resumeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "resume", Usage: "resume mirroring after a pause", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Resumes mirroring of paused topics.\n\n"+
 			"If you deleted a topic from this cluster after its mirroring ended, the topic is copied again from the "+
 			"beginning.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
-		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorResume, sendChange)),
+		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorResume, sendChange)),
 	})
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a mirror and its secrets, but keep the topics", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Deletes a mirror after a cutover or failover has ended mirroring for all of "+
 			"its topics.\n\n"+
 			"Afterwards, you can no longer use `kctl mirror back` with this mirror, and frozen source topics remain frozen.",
 			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
-		Flags:  cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorDelete, deleteMirror)),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, topicChangeColumns(), changeAction(private.MirrorDelete, deleteMirror)),
 	})
 }
 
@@ -145,15 +145,15 @@ func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 		return nil, err
 	}
 	reportNotes(s, changed.Notes)
-	deletion := ch.Action(ch.q, &changed)
-	deletion.Losses = ops.Loses("mirror " + ch.q.Name + " will be deleted, so failing back to its source will no " +
+	deletion := ch.ActionChange(ch.q, &changed)
+	deletion.Losses = ops.KnownLosses("mirror " + ch.q.Name + " will be deleted, so failing back to its source will no " +
 		"longer be possible; its topics are kept")
 	status, err := ch.run(s, c, deletion)
 	if err != nil {
 		return nil, err
 	}
 	if status == ops.Done {
-		s.Say("mirror %s was deleted", ch.q.Name)
+		s.Info("mirror %s was deleted", ch.q.Name)
 	}
 	ch.q.Action = "keep"
 	return ch.rows(changed.Topics, status), nil

@@ -40,10 +40,10 @@ func settingFlags() (flags []cli.Flag) {
 	return append(flags, sourceFlags()...)
 }
 
-func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error) {
-	g, err := givenSettings(s, c)
+func inputWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Input, error) {
+	g, err := sourceInput(s, c)
 	if err == nil {
-		err = g.SendTo(s, c)
+		err = g.BindDestination(s, c)
 	}
 	for _, f := range filterFlags {
 		if err != nil || !c.IsSet(f.flag) {
@@ -55,7 +55,7 @@ func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error)
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "create", Usage: "start mirroring topics, group offsets, ACLs and quotas from another cluster",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Creates a mirror that continuously copies a source cluster into this cluster. "+
@@ -69,9 +69,9 @@ func createCommand(s *ui.Session) *cli.Command {
 			"kctl mirror create old --from kafka1:9092 --dry-run",
 			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
 			"kctl mirror create old --mirror-config mm2.properties"),
-		Flags: cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.NoWaitFlag()},
+		Flags: cmdline.JoinFlags(settingFlags(), []cli.Flag{cmdline.NoWaitFlag()},
 			output.Flags(), admin.Flags()),
-		Action: output.Report(s, planColumns(), create, printPlan),
+		Action: output.ReportAction(s, planColumns(), create, printPlan),
 	})
 }
 
@@ -94,14 +94,14 @@ func (p plan) topics() []plannedTopic {
 	rows := []plannedTopic{}
 	for _, t := range p.Topics {
 		action := "copy"
-		if t.Refused != "" {
+		if t.RejectReason != "" {
 			action = "refuse"
 		} else if t.Adopted {
 			action = "adopt"
 		}
 		rows = append(rows,
 			plannedTopic{
-				t.Name, t.Partitions, output.Known(t.Records), output.Known(t.Bytes), action, output.TextOrNull(t.Refused),
+				t.Name, t.Partitions, output.NilIfUnknown(t.Records), output.NilIfUnknown(t.Bytes), action, output.NilIfEmpty(t.RejectReason),
 			})
 	}
 	return rows
@@ -123,14 +123,14 @@ func planColumns() []output.Column[plan] {
 		{Key: "quotas", Doc: "number of quotas that are copied", Value: func(p plan) any { return p.Quotas }},
 		{
 			Key: "users_to_create", Doc: "source users that do not exist in this cluster",
-			Value: func(p plan) any { return output.NotNil(p.UsersToCreate) },
+			Value: func(p plan) any { return output.EmptyIfNil(p.UsersToCreate) },
 		},
 		{
 			Key: "notes", Doc: "notes about what the mirror does not copy, each with kind (uncopied, warning, " +
 				"missing-right, skipped, access or users), topic, group and text",
-			Value: func(p plan) any { return output.NotNil(mirrorops.Omissions(p.MirrorExtras)) },
+			Value: func(p plan) any { return output.EmptyIfNil(mirrorops.Omissions(p.MirrorMetadata)) },
 		},
-		missingColumn(func(p plan) []private.Missing { return p.Missing }),
+		missingColumn(func(p plan) []private.MissingItem { return p.Missing }),
 	}
 }
 
@@ -139,7 +139,7 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	g, err := givenWithFilters(s, c)
+	g, err := inputWithFilters(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 			strings.Join(m.Seeds, ","), g.Target)
 	}
 	p := &plan{name: name, source: settings[dial.Bootstrap]}
-	p.status, err = cmdline.RunChange(s, c, m.Client, ops.Validated(func(ctx context.Context, dry bool) (err error) {
+	p.status, err = cmdline.RunChange(s, c, m.Client, ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
 		p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
 		return err
 	}, func(ctx context.Context) error { return m.WaitForTopics(ctx, p.MirrorPlan) }))
@@ -188,7 +188,7 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 			return err
 		}
 	}
-	if err := printNotes(s, otherOmissions(p.MirrorExtras, p.Missing), printer.Format == "wide"); err != nil {
+	if err := printNotes(s, otherOmissions(p.MirrorMetadata, p.Missing), printer.Format == "wide"); err != nil {
 		return err
 	}
 	for _, line := range missingLines(p.Missing) {
@@ -196,14 +196,14 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 	}
 	switch p.status {
 	case "planned":
-		alters := func(m private.Missing) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
+		alters := func(m private.MissingItem) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
 		if slices.ContainsFunc(p.Missing, alters) {
 			fmt.Fprintln(s.Out, "you can also pass the -c settings suggested above to `kctl mirror create`")
 		}
 		fmt.Fprintf(s.Out, "mirror %s would copy %s; nothing was changed\n", p.name, p.total())
 	case "done":
 		fmt.Fprintf(s.Out, "mirror %s is copying %s\nfollow it with: kctl mirror status %[1]s --watch\n",
-			humanize.ShellWord(p.name), p.total())
+			humanize.ShellQuote(p.name), p.total())
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (p plan) total() string {
 	var bytes int64
 	size := units.FormatSize
 	for _, t := range p.Topics {
-		if t.Refused != "" {
+		if t.RejectReason != "" {
 			continue
 		}
 		topics, partitions, bytes = topics+1, partitions+t.Partitions, bytes+max(0, t.Bytes)
@@ -233,7 +233,7 @@ func (p plan) total() string {
 	}
 	return fmt.Sprintf("%s (%s, %s), %s from %s",
 		units.Count(topics, "topic"), units.Count(partitions, "partition"), size(bytes),
-		groupsACLsQuotasText(p.MirrorExtras), ui.Printable(p.source))
+		groupsACLsQuotasText(p.MirrorMetadata), ui.Printable(p.source))
 }
 
 // settingChange is one row of `kctl mirror alter`.
@@ -245,17 +245,17 @@ func alterCommand(s *ui.Session) *cli.Command {
 		{Key: "setting", Doc: "setting name", Value: func(r row) any { return r.setting }},
 		{
 			Key: "previous", Doc: "the previous value; null if it was not set",
-			Value: func(r row) any { return output.TextOrNull(r.from) },
+			Value: func(r row) any { return output.NilIfEmpty(r.from) },
 			Text:  func(r row) string { return settingText(r.from) },
 		},
 		{
 			Key: "value", Doc: "the new value; null if the setting is removed",
-			Value: func(r row) any { return output.TextOrNull(r.to) },
+			Value: func(r row) any { return output.NilIfEmpty(r.to) },
 			Text:  func(r row) string { return settingText(r.to) },
 		},
 		{Key: "status", Doc: "planned or done", Value: func(r row) any { return r.status }},
 	}
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "alter", Usage: "change what a mirror copies, or how it connects to the source cluster", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Changes a mirror's filters or connection settings. A new list of patterns "+
 			"replaces the existing list.\n\n"+
@@ -266,13 +266,13 @@ func alterCommand(s *ui.Session) *cli.Command {
 			`kctl mirror alter old --topics 'shop\..*,clicks,invoices'`,
 			"kctl mirror alter old --exclude-groups 'console-consumer-.*' --dry-run",
 			"kctl mirror alter old --mirror-config source.properties"),
-		Flags:  cmdline.FlagSet(settingFlags(), nil, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, alter),
+		Flags:  cmdline.JoinFlags(settingFlags(), nil, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, columns, alter),
 	})
 }
 
 func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
-	g, err := givenWithFilters(s, c)
+	g, err := inputWithFilters(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -294,8 +294,8 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 	if q.Settings, err = g.Changes(s, before.Settings); err != nil {
 		return nil, err
 	}
-	var changed private.MirrorChanged
-	status, err := cmdline.RunChange(s, c, m.Client, m.Action(q, &changed))
+	var changed private.ChangeMirrorResponse
+	status, err := cmdline.RunChange(s, c, m.Client, m.ActionChange(q, &changed))
 	if err != nil {
 		return nil, err
 	}

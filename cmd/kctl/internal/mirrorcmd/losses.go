@@ -29,7 +29,7 @@ type loss struct {
 	status string
 }
 
-func losses(changed private.MirrorChanged, status string) (rows []loss) {
+func losses(changed private.ChangeMirrorResponse, status string) (rows []loss) {
 	for _, l := range changed.Losses {
 		rows = append(rows, loss{l, status})
 	}
@@ -49,8 +49,8 @@ func failoverCommand(s *ui.Session) *cli.Command {
 	columns := lossColumns(output.Column[loss]{
 		Key: "lag_records", Head: "LAST KNOWN LAG", Right: true,
 		Doc:   "number of offsets not yet copied when the source last responded; null if unknown",
-		Value: func(l loss) any { return output.Known(l.LagRecords) },
-		Text:  func(l loss) string { return output.OrUnknown(output.Known(l.LagRecords), units.FormatCount) },
+		Value: func(l loss) any { return output.NilIfUnknown(l.LagRecords) },
+		Text:  func(l loss) string { return output.OrUnknown(output.NilIfUnknown(l.LagRecords), units.FormatCount) },
 	}, output.Column[loss]{
 		Key: "aborted_transactions", Doc: "open transactions that the failover aborts, each with producer_id and " +
 			"start_offset",
@@ -60,7 +60,7 @@ func failoverCommand(s *ui.Session) *cli.Command {
 		Key: "reason", Doc: "why the partition may have diverged from the source, apart from its lag",
 		Value: func(l loss) any { return l.Reason },
 	})
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "failover", Usage: "make the topics writable immediately, without contacting the source cluster",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Fails over to this cluster when the source cluster is lost. Records that have "+
@@ -69,9 +69,9 @@ func failoverCommand(s *ui.Session) *cli.Command {
 			"Open transactions are aborted. A transaction that was committed on the source can therefore end up "+
 			"committed in one partition and aborted in another.",
 			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
-		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag()},
+		Flags: cmdline.JoinFlags([]cli.Flag{topicsFlag()},
 			output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, changeAction(private.MirrorFailover, failover)),
+		Action: output.ListAction(s, columns, changeAction(private.MirrorFailover, failover)),
 	})
 }
 
@@ -93,21 +93,21 @@ func (l loss) abortedText() string {
 }
 
 func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
-	var ended mirrorops.Ended
-	ending := ch.ending(s, &ended)
-	ending.Rehearse = nil // the losses come from a dry run
+	var ended mirrorops.EndResult
+	ending := ch.endMirroringChange(s, &ended)
+	ending.DryRun = nil // the losses come from a dry run
 	ending.Losses = func(context.Context) (_ []string, err error) {
-		ended.MirrorChanged, err = ch.preview(c)
+		ended.ChangeMirrorResponse, err = ch.preview(c)
 		reportNotes(s, ended.Notes)
 		ended.Notes = nil
-		return failoverSummary(ended.MirrorChanged), err
+		return failoverSummary(ended.ChangeMirrorResponse), err
 	}
 	status, err := ch.run(s, c, ending)
 	ch.reportEnd(s, ended, status, err)
-	return losses(ended.MirrorChanged, status), err
+	return losses(ended.ChangeMirrorResponse, status), err
 }
 
-func failoverSummary(planned private.MirrorChanged) []string {
+func failoverSummary(planned private.ChangeMirrorResponse) []string {
 	var lag int64
 	var unknown, aborted int
 	for _, l := range planned.Losses {
@@ -144,22 +144,22 @@ func recoverCommand(s *ui.Session) *cli.Command {
 		{Key: "to", Right: true, Doc: "end of the removed offset range (exclusive)", Value: func(l loss) any { return l.To }},
 		{
 			Key: "anew", Doc: "whether the partition is copied again from the beginning",
-			Value: func(l loss) any { return l.Anew },
+			Value: func(l loss) any { return l.FromScratch },
 		},
 		{Key: "reason", Doc: "why the partition failed", Value: func(l loss) any { return l.Reason }},
 	}...)
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "recover", Usage: "resume mirroring of FAILED partitions by removing records that the source no longer has",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("A mirror partition fails when the source cluster has lost records that were "+
 			"already copied. This command removes those records from this cluster, which may hold their last copy. "+
 			"Save them with `kctl consume` first, or keep them by running `kctl mirror failover` instead.",
 			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
-		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), &cli.BoolFlag{
+		Flags: cmdline.JoinFlags([]cli.Flag{topicsFlag(), &cli.BoolFlag{
 			Name: "discard-older", Usage: "allow a partition to be copied again from the beginning, even if this " +
 				"cluster then loses older records that the source no longer has",
 		}}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
+		Action: output.ListAction(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
 	})
 }
 
@@ -173,7 +173,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	}
 	reportNotes(s, planned.Notes)
 	if len(planned.Losses) == 0 {
-		s.Say("no partition has failed")
+		s.Info("no partition has failed")
 		return nil, nil
 	}
 	var lines []string
@@ -181,7 +181,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s starting at offset %d: %s",
 			l.Topic, l.Partition, units.Count(l.To-l.From, "offset"), l.From, l.Reason)))
 	}
-	ch.q.Topics = mirrorops.Exactly(planned.Topics)
+	ch.q.Topics = mirrorops.ExactPatterns(planned.Topics)
 	changed := planned
 	stale := &exit.Error{
 		Status: exit.Conflict,
@@ -189,7 +189,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 		Advice: "run the command again",
 	}
 	status, err := ch.run(s, c, ops.Change{
-		Losses: ops.Loses(lines...), Word: ch.q.Name, Confirm: ch.WaitForMetadata,
+		Losses: ops.KnownLosses(lines...), ApprovalWord: ch.q.Name, Confirm: ch.WaitForMetadata,
 		Apply: func(ctx context.Context) (err error) {
 			// More partitions may have failed while the prompt was open, and the user has not agreed
 			// to lose their records.
@@ -215,6 +215,6 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 }
 
 func sameLoss(a, b private.MirrorLoss) bool {
-	return a.Topic == b.Topic && a.Partition == b.Partition && a.Anew == b.Anew &&
-		(a.From == b.From && a.To == b.To || mirror.LosesNothing(b))
+	return a.Topic == b.Topic && a.Partition == b.Partition && a.FromScratch == b.FromScratch &&
+		(a.From == b.From && a.To == b.To || mirror.IsLossless(b))
 }

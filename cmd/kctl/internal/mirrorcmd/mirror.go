@@ -26,7 +26,7 @@ func Command(s *ui.Session) *cli.Command {
 			resumeCommand(s),
 			cutoverCommand(s),
 			failoverCommand(s),
-			backCommand(s),
+			failbackCommand(s),
 			recoverCommand(s),
 			deleteCommand(s),
 		},
@@ -34,7 +34,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func mirrorName(c *cli.Context) (string, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "mirror name"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "mirror name"); err != nil {
 		return "", err
 	}
 	if c.Args().First() == "" {

@@ -9,7 +9,7 @@ import (
 
 func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
 	const from = "mirror create old --from 127.0.0.1:1 "
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(Command).ExpectUsageErrors(t, map[string]string{
 		"mirror create":                    "missing mirror name",
 		"mirror create old":                "--from HOST:PORT",
 		from + "--topics=":                 "--topics is empty",
@@ -37,7 +37,7 @@ func TestProgressClaimsNoMoreThanIsKnown(t *testing.T) {
 			Records: 1000, LagRecords: 3000, LagMs: -1, LeftMs: 180_000,
 		},
 	} {
-		m := private.Mirror{State: private.Mirroring, MirrorLag: lag, Topics: make([]private.MirrorTopic, 1)}
+		m := private.Mirror{State: private.StateMirroring, MirrorLag: lag, Topics: make([]private.MirrorTopic, 1)}
 		if got := mirrorProgress(m).line(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

@@ -16,18 +16,18 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// bothSides holds a mirror's settings and the clients of its two clusters, for commands that
+// clusterPair holds a mirror's settings and the clients of its two clusters, for commands that
 // read the source as well as the copy.
-type bothSides struct {
-	rawlog.Sides
-	status   private.Mirror // with only the topics of --topics
-	settings mirror.Settings
-	named    mirror.Filter // --topics
+type clusterPair struct {
+	rawlog.Clusters
+	status      private.Mirror // with only the topics of --topics
+	settings    mirror.Settings
+	topicFilter mirror.Filter // --topics
 }
 
-// withTargetCluster connects to the cluster that has the copy, and runs do. The source is not
+// withDestinationCluster connects to the cluster that has the copy, and runs do. The source is not
 // connected yet.
-func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error),
+func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPair) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {
 		name, local, closeClient, err := open(s, c)
@@ -35,10 +35,10 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 			return nil, err
 		}
 		defer closeClient()
-		b, tell := &bothSides{Local: local.Client}, s.Progress()
+		b, report := &clusterPair{Local: local.Client}, s.Progress()
 		b.Progress = func(done, all int) {
 			if done < all {
-				tell(fmt.Sprintf("%d of %d partitions are done", done, all))
+				report(fmt.Sprintf("%d of %d partitions are done", done, all))
 			}
 		}
 		ctx, cancel := context.WithTimeout(c.Context, local.Timeout)
@@ -53,11 +53,11 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 		if err := requireTopics(b.status, patterns); err != nil {
 			return nil, err
 		}
-		b.named, _ = mirror.NewFilter(patterns...) // likewise
+		b.topicFilter, _ = mirror.NewFilter(patterns...) // likewise
 		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t private.MirrorTopic) bool {
-			return !b.named.Match(t.Name)
+			return !b.topicFilter.Match(t.Name)
 		})
-		if slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return t.Name == private.Hidden }) {
+		if slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return t.Name == private.HiddenName }) {
 			return nil, &exit.Error{
 				Status: exit.Denied, Text: "the mirror includes topics that you are not authorized to describe",
 				Advice: "use --topics " +
@@ -83,18 +83,18 @@ func requireTopics(m private.Mirror, patterns []string) error {
 }
 
 // selects reports whether the mirror's filters and --topics both include a topic.
-func (b *bothSides) selects(topic string) bool {
-	return b.settings.Selects(topic) && b.named.Match(topic)
+func (b *clusterPair) selects(topic string) bool {
+	return b.settings.Selects(topic) && b.topicFilter.Match(topic)
 }
 
 // comparison returns the job that compares the two clusters. The source must be connected.
-func (b *bothSides) comparison() verify.Job {
-	return verify.Job{Sides: b.Sides, Mirror: b.status, Settings: b.settings, Selects: b.selects}
+func (b *clusterPair) comparison() verify.Job {
+	return verify.Job{Clusters: b.Clusters, Mirror: b.status, Settings: b.settings, Selects: b.selects}
 }
 
 // connectSource connects to the source cluster, and checks that it is the cluster for which the
 // mirror was created.
-func (b *bothSides) connectSource(s *ui.Session, c *cli.Context) (closeClient func(), err error) {
+func (b *clusterPair) connectSource(s *ui.Session, c *cli.Context) (closeClient func(), err error) {
 	if b.Source, closeClient, err = openSource(s, c, b.status.Settings); err != nil {
 		return nil, err
 	}

@@ -42,9 +42,9 @@ func sourceFlags() []cli.Flag {
 	}
 }
 
-// givenSettings merges the settings that the flags give for the source cluster. In order of rising
+// sourceInput merges the settings that the flags give for the source cluster. In order of rising
 // precedence, they come from the file, the profile, -c and --from.
-func givenSettings(s *ui.Session, c *cli.Context) (g mirrorconfig.Given, err error) {
+func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error) {
 	g = mirrorconfig.New()
 	if file := c.String("mirror-config"); file != "" {
 		if g, err = mirrorconfig.ReadFile(s, file, c.Args().First()); err != nil {
@@ -70,16 +70,16 @@ func givenSettings(s *ui.Session, c *cli.Context) (g mirrorconfig.Given, err err
 // openSource connects to a mirror's source with its stored settings and the source's flags.
 func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.Client, closeClient func(), _ error) {
 	source := ops.Client{Now: s.Now, Warn: s.Warn}
-	g, err := givenSettings(s, c)
+	g, err := sourceInput(s, c)
 	if err == nil { // whoever chooses the cluster also chooses the source's stored address
-		err = g.SendTo(s, c)
+		err = g.BindDestination(s, c)
 	}
 	if err != nil {
 		return source, nil, err
 	}
-	plain, err := g.Dial(s, stored)
+	plain, err := g.ConnectionSettings(s, stored)
 	if err == nil {
-		err = g.AdmitAWSKeys(plain)
+		err = g.CheckAWSKeysAllowed(plain)
 	}
 	if err != nil {
 		return source, nil, err

@@ -44,10 +44,10 @@ type topicRow struct {
 	Deleted    bool   `json:"deleted"`
 	Partitions int    `json:"partitions"`
 	progress
-	Frozen      bool                    `json:"frozen"`
-	LateRecords int64                   `json:"late_records"`
-	Pending     []private.MirrorPending `json:"pending"`
-	Details     []partitionRow          `json:"partition_details,omitempty"`
+	Frozen      bool                            `json:"frozen"`
+	LateRecords int64                           `json:"late_records"`
+	Pending     []private.MirrorPendingDeletion `json:"pending"`
+	Details     []partitionRow                  `json:"partition_details,omitempty"`
 }
 
 type partitionRow struct {
@@ -68,15 +68,15 @@ func (m status) topics() []topicRow {
 	rows := []topicRow{}
 	for _, t := range m.Topics {
 		row := topicRow{
-			t.Name, t.State, t.Deleted, t.PartitionCount, partProgress(t.State, t.MirrorLag), t.Frozen, t.LateRecords,
-			output.NotNil(t.Pending), nil,
+			t.Name, t.State, t.Deleted, t.PartitionCount, topicOrPartitionProgress(t.State, t.MirrorLag), t.Frozen, t.LateRecords,
+			output.EmptyIfNil(t.Pending), nil,
 		}
 		for _, p := range t.Partitions {
 			if m.partitions {
 				row.Details = append(row.Details, partitionRow{
 					t.Name, p.Partition, p.State, p.Leader,
-					output.Known(p.Start), output.Known(p.HighWatermark), output.Known(p.SourceEnd),
-					partProgress(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.TextOrNull(p.Error),
+					output.NilIfUnknown(p.Start), output.NilIfUnknown(p.HighWatermark), output.NilIfUnknown(p.SourceEnd),
+					topicOrPartitionProgress(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.NilIfEmpty(p.Error),
 				})
 			}
 		}
@@ -111,7 +111,7 @@ func statusColumns() []output.Column[status] {
 	return append(listColumns(), []output.Column[status]{
 		{
 			Key: "time", Doc: "when the status was retrieved",
-			Value: func(m status) any { return units.FormatMillis(m.at.UnixMilli()) },
+			Value: func(m status) any { return units.FormatTimestamp(m.at.UnixMilli()) },
 		},
 		{
 			Key: "settings", Doc: "mirror settings as names and values; secrets are hidden",
@@ -130,10 +130,10 @@ func statusColumns() []output.Column[status] {
 		{Key: "quotas", Doc: "number of quotas that are copied", Value: func(m status) any { return m.Quotas }},
 		{
 			Key: "users_to_create", Doc: "source users that do not exist in this cluster",
-			Value: func(m status) any { return output.NotNil(m.UsersToCreate) },
+			Value: func(m status) any { return output.EmptyIfNil(m.UsersToCreate) },
 		},
 		{
-			Key: "notes", Value: func(m status) any { return output.NotNil(m.notes()) },
+			Key: "notes", Value: func(m status) any { return output.EmptyIfNil(m.notes()) },
 			Doc: "each note has topic, group, text and kind (source, failed, retrying, missed, late-writes, waiting, " +
 				"pending, frozen, uncopied, warning, missing-right, skipped or users)",
 		},
@@ -168,11 +168,11 @@ func obstaclesColumn() output.Column[status] {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list the mirrors with their lag",
 		Description: cmdline.Describe("", "kctl mirror list", "kctl mirror list -o json"),
-		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action:      output.Listing(s, append(listColumns(), timeLagColumn(), obstaclesColumn()), list),
+		Flags:       cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Action:      output.ListAction(s, append(listColumns(), timeLagColumn(), obstaclesColumn()), list),
 	})
 }
 
@@ -187,23 +187,23 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 		rows = append(rows, status{Mirror: m, at: s.Now()})
 		if m.Last != nil {
 			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.LastLagText(*m.Last))
-		} else if m.SourceError != "" && m.Copies() {
+		} else if m.SourceError != "" && m.IsMirroring() {
 			s.Warn("the lag of mirror %s is unknown: %s", m.Name, ui.Printable(m.SourceError))
 		} else if p := mirrorProgress(m); m.LagRecords == 0 && len(p.obstacles) > 0 {
 			s.Warn("mirror %s: %s", m.Name, p.line())
 		}
-		if n := len(m.Uncopied()); n > 0 {
+		if n := len(m.NotMirrored()); n > 0 {
 			s.Warn("mirror %s is not copying %s matched by its filters", m.Name, units.Count(n, "topic"))
 		}
 	}
-	for _, id := range all.Unreached {
+	for _, id := range all.Unreachable {
 		s.Warn("broker %d did not respond, so the lag of its partitions is unknown", id)
 	}
 	return rows, err
 }
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"}, ArgsUsage: "NAME",
 		Usage: "show a mirror's progress, throughput, remaining time and anything that is not copied",
 		Description: cmdline.Describe("Shows the progress of a mirror. Use --watch to follow the progress, --wait to "+
@@ -218,14 +218,14 @@ func statusCommand(s *ui.Session) *cli.Command {
 			"kctl mirror status old --watch",
 			"kctl mirror status old --wait --max-lag 1000",
 			"kctl mirror status old --partitions -o json"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "partitions", Usage: "show one line per partition"},
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "print a progress line every 2 s until interrupted"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the mirror has caught up"},
 			&cli.Int64Flag{Name: "max-lag", Usage: "with --wait: consider the mirror caught up at a lag of at most " +
 				"`N` records"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Report(s, statusColumns(), findStatus, printStatus),
+		Action: output.ReportAction(s, statusColumns(), findStatus, printStatus),
 	})
 }
 
@@ -271,13 +271,13 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	tell, why := s.Progress(), ""
+	report, why := s.Progress(), ""
 	err = m.AwaitCatchUp(ctx, name, c.Int64("max-lag"), func(found private.Mirror) {
 		why = ": " + mirrorProgress(found).line()
 		if found.SourceError != "" {
-			tell("the source is not responding: " + found.SourceError)
+			report("the source is not responding: " + found.SourceError)
 		} else {
-			tell(mirrorProgress(found).line())
+			report(mirrorProgress(found).line())
 		}
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -340,7 +340,7 @@ func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
 		ui.Printable(m.Settings[dial.Bootstrap]),
-		m.progress().line(), units.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorExtras))
+		m.progress().line(), units.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorMetadata))
 	var errs []error
 	if p.Format == "wide" {
 		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}
@@ -378,7 +378,7 @@ func printPartitions(p *output.Printer, topics []topicRow) error {
 		{Key: "topic", Value: func(r row) any { return r.topic }},
 		{Key: "partition", Head: "P", Right: true, Value: func(r row) any { return r.Partition }},
 		{Key: "state", Value: func(r row) any { return r.State }},
-		{Key: "leader", Right: true, Value: func(r row) any { return output.Known(int64(r.Leader)) }},
+		{Key: "leader", Right: true, Value: func(r row) any { return output.NilIfUnknown(int64(r.Leader)) }},
 		{Key: "start", Right: true, Value: func(r row) any { return r.Start }},
 		{Key: "end", Right: true, Value: func(r row) any { return r.End }},
 		{Key: "source_end", Right: true, Value: func(r row) any { return r.SourceEnd }},

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func groupsACLsQuotasText(x private.MirrorExtras) string {
+func groupsACLsQuotasText(x private.MirrorMetadata) string {
 	return fmt.Sprintf("%s, %s and %s",
 		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
@@ -53,7 +53,7 @@ func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 
 func reportNotes(s *ui.Session, notes []private.MirrorNote) {
 	for _, n := range notes {
-		s.Say("%s", ui.Printable(n.Text))
+		s.Info("%s", ui.Printable(n.Text))
 	}
 }
 
@@ -76,26 +76,26 @@ func mirrorProgress(m private.Mirror) progress {
 	return newProgress(m.State, m.MirrorLag, mirror.Obstacles(m, 0))
 }
 
-// partProgress is the progress of a topic or a partition.
-func partProgress(state string, l private.MirrorLag) progress {
+// topicOrPartitionProgress is the progress of a topic or a partition.
+func topicOrPartitionProgress(state string, l private.MirrorLag) progress {
 	return newProgress(state, l, mirror.LagObstacles(l, 0))
 }
 
 func newProgress(state string, l private.MirrorLag, obstacles []mirror.Obstacle) progress {
 	return progress{
-		max(0, l.Records), output.Known(l.LagRecords), output.Known(l.LagMs), max(0, l.RecordsPerSecond),
-		max(0, l.BytesPerSecond), output.Known(l.LeftMs), l.UncheckedPartitions, mirror.HasEnded(state), l.Last,
+		max(0, l.Records), output.NilIfUnknown(l.LagRecords), output.NilIfUnknown(l.LagMs), max(0, l.RecordsPerSecond),
+		max(0, l.BytesPerSecond), output.NilIfUnknown(l.LeftMs), l.UncheckedPartitions, mirror.HasEnded(state), l.Last,
 		mirror.PercentCopied(l, obstacles), obstacles,
 	}
 }
 
 func (p progress) percent() string {
-	return output.OrUnknown(output.Known(int64(p.copied)), func(n int64) string { return fmt.Sprint(n, "%") })
+	return output.OrUnknown(output.NilIfUnknown(int64(p.copied)), func(n int64) string { return fmt.Sprint(n, "%") })
 }
 
 func (p progress) lag() string {
 	if p.last != nil {
-		return output.Was(p.last.Records)
+		return output.FormatStale(p.last.Records)
 	}
 	return output.OrUnknown(p.LagRecords, units.FormatCount)
 }
@@ -117,8 +117,8 @@ func (p progress) line() string {
 		return p.obstacles[0].Reason
 	}
 	return fmt.Sprintf("%s copied, lag %s, time lag %s, %s, time left %s", p.percent(),
-		units.Count(*p.LagRecords, "record"), output.OrUnknown(p.LagMs, units.FormatSpan), p.rate(),
-		output.OrUnknown(p.LeftMs, units.FormatSpan))
+		units.Count(*p.LagRecords, "record"), output.OrUnknown(p.LagMs, units.FormatDurationMillis), p.rate(),
+		output.OrUnknown(p.LeftMs, units.FormatDurationMillis))
 }
 
 // progressColumns returns the columns about lag and progress, for any type of row that has a
@@ -143,7 +143,7 @@ func progressColumns[T any](of func(T) progress) []output.Column[T] {
 			progress.lag),
 		column("lag_ms", "BEHIND", "the lag in milliseconds; null if unknown",
 			func(p progress) any { return p.LagMs },
-			func(p progress) string { return output.OrUnknown(p.LagMs, units.FormatSpan) }),
+			func(p progress) string { return output.OrUnknown(p.LagMs, units.FormatDurationMillis) }),
 		column("records_per_second", "-", "offsets copied per second",
 			func(p progress) any { return p.RecordsPerSecond }, nil),
 		column("bytes_per_second", "RATE", "bytes copied per second",
@@ -151,6 +151,6 @@ func progressColumns[T any](of func(T) progress) []output.Column[T] {
 		column("left_ms", "TIME LEFT", "estimated time to catch up, in milliseconds; null if unknown or if the lag "+
 			"is not decreasing",
 			func(p progress) any { return p.LeftMs },
-			func(p progress) string { return output.OrUnknown(p.LeftMs, units.FormatSpan) }),
+			func(p progress) string { return output.OrUnknown(p.LeftMs, units.FormatDurationMillis) }),
 	}
 }

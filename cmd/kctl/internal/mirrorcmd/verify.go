@@ -20,7 +20,7 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "verify", Usage: "compare every record, group, setting, ACL and quota in the source and destination clusters",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Reads both clusters and compares their records, topic settings, group "+
@@ -37,13 +37,13 @@ func verifyCommand(s *ui.Session) *cli.Command {
 			"credentials again.",
 			"kctl mirror verify old",
 			"kctl mirror verify old --topics clicks --wait 1m -o json"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			topicsFlag(),
 			&cli.StringFlag{
 				Name: "wait", Value: "20s", Usage: "`DURATION` to wait for the mirror to catch up and for transactions to end",
 			},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, verifyColumns(), withTargetCluster(verifyMirror)),
+		Action: output.ListAction(s, verifyColumns(), withDestinationCluster(verifyMirror)),
 	})
 }
 
@@ -67,13 +67,13 @@ func verifyColumns() []output.Column[verify.Row] {
 		{
 			Key: "partition", Head: "P", Right: true,
 			Doc:   "partition number; null if the row is not about a single partition",
-			Value: func(r verify.Row) any { return output.Known(int64(r.Partition)) },
+			Value: func(r verify.Row) any { return output.NilIfUnknown(int64(r.Partition)) },
 		},
 		{
 			Key: "result", Doc: "equal, different, empty (nothing to compare), incomplete (only partly compared), " +
 				"unknown (the user's permissions or the brokers do not allow a comparison) or missing (clients need " +
 				"an item that is missing from this cluster)",
-			Value: func(r verify.Row) any { return string(r.Verdict) },
+			Value: func(r verify.Row) any { return string(r.Outcome) },
 		},
 		number("from", "the first offset that was compared", false, func(r verify.Row) int64 { return r.From }),
 		number("to", "the offset after the last one that was compared", false, func(r verify.Row) int64 { return r.To }),
@@ -86,7 +86,7 @@ func verifyColumns() []output.Column[verify.Row] {
 		number("trimmed", "number of records that were deleted from one cluster only",
 			true, func(r verify.Row) int64 { return r.Trimmed }),
 		number("left", "number of source offsets, starting at `to`, that were not compared", true,
-			func(r verify.Row) int64 { return r.Left }),
+			func(r verify.Row) int64 { return r.Remaining }),
 		{
 			Key: "notes", Doc: "the first differences found, and anything that was not compared",
 			Value: func(r verify.Row) any { return append([]string{}, r.Notes...) },
@@ -98,11 +98,11 @@ func verifyColumns() []output.Column[verify.Row] {
 				"or quotas; the value missing marks resources that clients need but that are not mirrored",
 			Value: func(r verify.Row) any { return string(r.Subject) },
 		},
-		missingColumn(func(r verify.Row) []private.Missing { return r.Missing }),
+		missingColumn(func(r verify.Row) []private.MissingItem { return r.Missing }),
 	}
 }
 
-func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, error) {
+func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.Row, error) {
 	wait, err := units.ParseDuration(c.String("wait"))
 	if err != nil {
 		return nil, err
@@ -119,54 +119,54 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, er
 		return nil, err
 	}
 	err = summarizeVerification(s, b.status.Name, rows)
-	saysNothing := func(r verify.Row) bool { return r.Subject != verify.Records && len(r.Notes) == 0 }
-	return slices.DeleteFunc(rows, saysNothing), err
+	hasNothingToReport := func(r verify.Row) bool { return r.Subject != verify.Records && len(r.Notes) == 0 }
+	return slices.DeleteFunc(rows, hasNothingToReport), err
 }
 
-// tally sums up the rows of a verification.
-type tally struct {
+// verifySummary sums up the rows of a verification.
+type verifySummary struct {
 	records    int64
-	partitions map[verify.Verdict]int
+	partitions map[verify.Outcome]int
 	all        int                                 // partitions
-	subjects   map[verify.Verdict][]verify.Subject // those other than records, each under its gravest verdict
+	subjects   map[verify.Outcome][]verify.Subject // those other than records, each under its gravest verdict
 }
 
-func tallyOf(rows []verify.Row) tally {
-	t := tally{partitions: map[verify.Verdict]int{}, subjects: map[verify.Verdict][]verify.Subject{}}
+func summarizeRows(rows []verify.Row) verifySummary {
+	t := verifySummary{partitions: map[verify.Outcome]int{}, subjects: map[verify.Outcome][]verify.Subject{}}
 	for _, r := range rows {
 		if r.Subject == verify.Records {
 			t.records, t.all = t.records+r.Records, t.all+1
-			t.partitions[r.Verdict]++
+			t.partitions[r.Outcome]++
 		}
 	}
 	counted := map[verify.Subject]bool{verify.Records: true}
-	for _, verdict := range []verify.Verdict{verify.Different, verify.Incomplete, verify.Unknown, verify.Equal} {
-		if verdict == verify.Equal && slices.ContainsFunc(rows, missesOffsets) {
+	for _, outcome := range []verify.Outcome{verify.Different, verify.Incomplete, verify.Unknown, verify.Equal} {
+		if outcome == verify.Equal && slices.ContainsFunc(rows, hasMissingOffsets) {
 			counted[verify.GroupOffsets] = true
 		}
 		for _, r := range rows {
-			if r.Verdict == verdict && !counted[r.Subject] {
-				counted[r.Subject], t.subjects[verdict] = true, append(t.subjects[verdict], r.Subject)
+			if r.Outcome == outcome && !counted[r.Subject] {
+				counted[r.Subject], t.subjects[outcome] = true, append(t.subjects[outcome], r.Subject)
 			}
 		}
 	}
 	return t
 }
 
-// missesOffsets reports whether a row forbids calling the offsets of groups equal.
-func missesOffsets(r verify.Row) bool {
-	return slices.ContainsFunc(r.Missing, func(m private.Missing) bool {
+// hasMissingOffsets reports whether a row forbids calling the offsets of groups equal.
+func hasMissingOffsets(r verify.Row) bool {
+	return slices.ContainsFunc(r.Missing, func(m private.MissingItem) bool {
 		return m.Kind == private.MissingGroups || m.Kind == private.MissingJobs
 	})
 }
 
-// named lists the subjects with a verdict, after the text about its partitions if there are any.
-func (t tally) named(verdict verify.Verdict, partitions string) string {
+// describe lists the subjects with a verdict, after the text about its partitions if there are any.
+func (t verifySummary) describe(outcome verify.Outcome, partitions string) string {
 	var names []string
-	if t.partitions[verdict] > 0 && partitions != "" {
+	if t.partitions[outcome] > 0 && partitions != "" {
 		names = append(names, partitions)
 	}
-	for _, s := range t.subjects[verdict] {
+	for _, s := range t.subjects[outcome] {
 		names = append(names, s.Text())
 	}
 	return strings.Join(names, ", ")
@@ -174,17 +174,17 @@ func (t tally) named(verdict verify.Verdict, partitions string) string {
 
 // summarizeVerification says what was compared, or returns why the copy cannot be called equal.
 func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error {
-	t := tallyOf(rows)
-	if unknown := t.named(verify.Unknown, ""); unknown != "" {
+	t := summarizeRows(rows)
+	if unknown := t.describe(verify.Unknown, ""); unknown != "" {
 		s.Warn("not compared, or only partly compared: %s", unknown)
 	}
-	if slices.ContainsFunc(rows, func(r verify.Row) bool { return r.Verdict == verify.Missing }) {
+	if slices.ContainsFunc(rows, func(r verify.Row) bool { return r.Outcome == verify.Missing }) {
 		s.Warn("after a cutover, clients may need resources that the mirror does not copy; see the rows with the " +
 			"result \"missing\" (only mirrored data is compared)")
 	}
 	advice := "run " + humanize.Command("`kctl mirror status %s`", name) + " to check for lag and failures"
-	different := t.named(verify.Different, units.Count(t.partitions[verify.Different], "partition"))
-	incomplete := t.named(verify.Incomplete,
+	different := t.describe(verify.Different, units.Count(t.partitions[verify.Different], "partition"))
+	incomplete := t.describe(verify.Incomplete,
 		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], units.Count(t.all, "partition")))
 	switch {
 	case different != "":
@@ -197,19 +197,19 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 				units.Count(t.records, "record"), incomplete),
 		}
 	case t.records == 0:
-		s.Say("no records were compared, because no record exists in both clusters")
+		s.Info("no records were compared, because no record exists in both clusters")
 	default:
-		s.Say("identical in both clusters: %s in %s",
+		s.Info("identical in both clusters: %s in %s",
 			units.Count(t.records, "record"), units.Count(t.partitions[verify.Equal], "partition"))
 	}
 	hasNotes := func(r verify.Row) bool {
-		return r.Subject != verify.Records && r.Verdict == verify.Equal && len(r.Notes) > 0
+		return r.Subject != verify.Records && r.Outcome == verify.Equal && len(r.Notes) > 0
 	}
-	switch same := t.named(verify.Equal, ""); {
+	switch same := t.describe(verify.Equal, ""); {
 	case slices.ContainsFunc(rows, hasNotes):
-		s.Say("no difference in %s, except as listed in the notes; those differences remain after a cutover", same)
+		s.Info("no difference in %s, except as listed in the notes; those differences remain after a cutover", same)
 	case same != "":
-		s.Say("no difference in %s", same)
+		s.Info("no difference in %s", same)
 	}
 	return nil
 }

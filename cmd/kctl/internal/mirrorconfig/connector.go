@@ -11,19 +11,19 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// linesOf parses a properties file, or a connector as Kafka Connect keeps it.
-func linesOf(text string) ([]properties.Property, error) {
+// parseProperties parses a properties file, or a connector as Kafka Connect keeps it.
+func parseProperties(text string) ([]properties.Property, error) {
 	switch {
 	case strings.HasPrefix(strings.TrimSpace(text), "{"):
-		return connectorLines(text)
+		return parseConnectorJSON(text)
 	case strings.Contains(text, "apiVersion:"):
 		return nil, errors.New("YAML is not supported; use one NAME=VALUE per line")
 	}
-	return admin.ClientLines(text)
+	return admin.ParseClientLines(text)
 }
 
-// connectorLines reads the JSON of Connect's REST API: the settings alone, or in the member config.
-func connectorLines(text string) (lines []properties.Property, _ error) {
+// parseConnectorJSON reads the JSON of Connect's REST API: the settings alone, or in the member config.
+func parseConnectorJSON(text string) (lines []properties.Property, _ error) {
 	var connector struct{ Config json.RawMessage }
 	settings := []byte(text)
 	if json.Unmarshal(settings, &connector) == nil && connector.Config != nil {

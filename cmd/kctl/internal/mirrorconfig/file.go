@@ -26,50 +26,50 @@ var filterNames = []string{
 	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
 }
 
-// Given holds the settings that a user has given for a mirror. The files and environment variables
+// Input holds the settings that a user has given for a mirror. The files and environment variables
 // that they refer to are not read yet.
-type Given struct {
+type Input struct {
 	Connection map[string]string // client properties
 	Filters    map[string]string
-	// Whole says that Connection comes from a file or a profile and is thus complete: a stored
+	// ConnectionComplete says that Connection comes from a file or a profile and is thus complete: a stored
 	// connection setting that it lacks is to be removed.
-	Whole bool
+	ConnectionComplete bool
 	// MirrorMaker says that the settings come from a MirrorMaker 2 file. Target is that file's
 	// address of the target cluster, if it has one.
 	MirrorMaker bool
 	Target      string
 
-	origins map[string][]ui.Origin // of the values in Connection
-	found   admin.FoundFile        // has chosen the source, or the cluster that gets the settings
+	origins     map[string][]ui.Origin // of the values in Connection
+	projectFile admin.UntrustedFile    // has chosen the source, or the cluster that gets the settings
 }
 
-// New returns an empty Given.
-func New() Given {
-	return Given{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.Origin{}}
+// New returns an empty Input.
+func New() Input {
+	return Input{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.Origin{}}
 }
 
 // ReadFile reads the file of --mirror-config. The mirror's name chooses among MirrorMaker's flows.
-func ReadFile(s *ui.Session, file, mirrorName string) (Given, error) {
+func ReadFile(s *ui.Session, file, mirrorName string) (Input, error) {
 	text, err := s.ReadText(file)
 	if err != nil {
-		return Given{}, err
+		return Input{}, err
 	}
 	g, err := parse(s, ui.InputName(file), string(text), mirrorName)
 	for name := range g.Connection {
 		g.origins[name] = s.OriginsOf(file, name)
 	}
-	return g, ui.BadInput(file, err)
+	return g, ui.InputError(file, err)
 }
 
-func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
+func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 	g := New()
-	remark := func(format string, args ...any) { s.Warn("%s: %s", file, fmt.Sprintf(format, args...)) }
-	lines, err := linesOf(text)
+	warn := func(format string, args ...any) { s.Warn("%s: %s", file, fmt.Sprintf(format, args...)) }
+	lines, err := parseProperties(text)
 	if err != nil {
 		return g, err
 	}
 	if g.MirrorMaker = isMirrorMakerFile(lines); g.MirrorMaker {
-		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, remark)
+		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, warn)
 	}
 	if err != nil {
 		return g, err
@@ -88,18 +88,18 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 		}
 		client = append(client, l)
 	}
-	values, err := admin.ClientValues(s, file, append(admin.DefaultProviders(client), client...))
-	if err := cmp.Or(err, admin.RefuseEmpty(values)); err != nil {
+	values, err := admin.ResolveClientLines(s, file, append(admin.DefaultProviders(client), client...))
+	if err := cmp.Or(err, admin.CheckEmptyProperties(values)); err != nil {
 		return g, err
 	}
 	resolver := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
 	for _, l := range filters {
-		switch value, err := filterValue(l, resolver, remark); {
+		switch value, err := filterValue(l, resolver, warn); {
 		case err != nil:
 			return g, err
 		case value == "" && mirror.IsExclusion(l.Name):
-			remark("line %d: an empty %s has no effect; to exclude nothing, set it to the pattern %s",
-				l.Line, l.Name, mirror.NoName)
+			warn("line %d: an empty %s has no effect; to exclude nothing, set it to the pattern %s",
+				l.Line, l.Name, mirror.MatchNone)
 		default:
 			g.Filters[l.Name] = value
 		}
@@ -112,12 +112,12 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	var unused []string
 	for name, value := range values {
 		if dial.IsSetting(name) {
-			g.Connection[name], g.Whole = value, true
+			g.Connection[name], g.ConnectionComplete = value, true
 		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, providers.Setting) {
 			unused = append(unused, name)
 		}
 	}
-	remarkNoEffect(remark, unused)
+	warnOfNoEffect(warn, unused)
 	if len(g.Connection)+len(g.Filters) == 0 {
 		return g, errors.New("the file contains no mirror settings, such as bootstrap.servers or topics.include")
 	}
@@ -127,7 +127,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 // filterValue returns a filter's patterns from a line of a properties file, with its references
 // resolved. It refuses a value into which a secret, a comment or quotes have slipped, since they
 // would become part of a pattern.
-func filterValue(l properties.Property, r providers.Resolver, remark func(string, ...any)) (string, error) {
+func filterValue(l properties.Property, r providers.Resolver, warn func(string, ...any)) (string, error) {
 	resolved, err := r.Resolve(l.Value)
 	value := strings.TrimSpace(resolved.Value)
 	switch {
@@ -138,22 +138,22 @@ func filterValue(l properties.Property, r providers.Resolver, remark func(string
 	case len(resolved.Secrets) > 0 && strings.ContainsAny(value, "\r\n"):
 		return "", fmt.Errorf("line %d: a variable in %s resolves to multiple lines; separate patterns with commas",
 			l.Line, l.Name)
-	case properties.HoldsSecret(value):
+	case properties.ContainsSecret(value):
 		return "", fmt.Errorf(`line %d: the value of %s appears to contain a secret; check for a stray \ at the end of the line`,
 			l.Line, l.Name)
 	case strings.Contains(value, " #") || strings.Contains(value, "\t#"):
 		return "", fmt.Errorf("line %d: a comment must be on its own line; otherwise it becomes part of the pattern", l.Line)
 	case strings.HasPrefix(value, `"`) || strings.HasPrefix(value, "'"):
 		return "", fmt.Errorf("line %d: remove the quotes; otherwise they become part of the pattern", l.Line)
-	case strings.Contains(strings.ReplaceAll(l.Written, `\\`, ""), `\`):
-		remark(`line %d: a single backslash is ignored in a properties file, so the pattern is read as %s; `+
+	case strings.Contains(strings.ReplaceAll(l.Raw, `\\`, ""), `\`):
+		warn(`line %d: a single backslash is ignored in a properties file, so the pattern is read as %s; `+
 			`use \\ to write a backslash`, l.Line, value)
 	}
 	return value, nil
 }
 
-func remarkNoEffect(remark func(string, ...any), names []string) {
+func warnOfNoEffect(warn func(string, ...any), names []string) {
 	if len(names) > 0 {
-		remark("these settings have no effect on a mirror: %s", strings.Join(slices.Sorted(slices.Values(names)), ", "))
+		warn("these settings have no effect on a mirror: %s", strings.Join(slices.Sorted(slices.Values(names)), ", "))
 	}
 }

@@ -19,9 +19,9 @@ func TestFiltersOfAFileNeverWiden(t *testing.T) {
 	}
 	inLists := func(key string) string { return "${file:" + filepath.ToSlash(lists) + ":" + key + "}" }
 	for _, tt := range []struct {
-		text string
-		has  string // a setting, as NAME=VALUE; "": the file is refused
-		says string
+		text        string
+		has         string // a setting, as NAME=VALUE; "": the file is refused
+		wantMessage string
 	}{
 		{sameNames + "old->new.topics =", "", "topics.include is empty"},
 		{sameNames + "old->new.topics", "", "topics.include is empty"},
@@ -41,10 +41,10 @@ func TestFiltersOfAFileNeverWiden(t *testing.T) {
 		{`{` + connector + `"topics": null}`, "", "topics.include is empty"},
 		{`{` + connector + `"topics": ["a"]}`, "", "must be a string"},
 	} {
-		got, said := read(tt.text)
+		got, messages := read(tt.text)
 		name, value, _ := strings.Cut(tt.has, "=")
-		if (got == nil) != (tt.has == "") || got[name] != value || !strings.Contains(said, tt.says) {
-			t.Errorf("%s: got %v, %q; want %s and %q", tt.text, got, said, tt.has, tt.says)
+		if (got == nil) != (tt.has == "") || got[name] != value || !strings.Contains(messages, tt.wantMessage) {
+			t.Errorf("%s: got %v, %q; want %s and %q", tt.text, got, messages, tt.has, tt.wantMessage)
 		}
 	}
 }

@@ -10,12 +10,12 @@ import (
 
 // resolveAWSProfile replaces the name of an AWS profile by its access key, since a broker reads no
 // files for a user. It refuses a temporary key, with which the mirror would stop within hours.
-func (g Given) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
+func (g Input) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
 	profile := plain[dial.AWSProfile]
 	if profile == "" {
 		return nil
 	}
-	if err := g.found.AdmitAWSKeys(plain); err != nil {
+	if err := g.projectFile.CheckAWSKeys(plain); err != nil {
 		return err
 	}
 	keys, err := plain.AWSKeys()
@@ -39,5 +39,7 @@ func (g Given) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
 	return nil
 }
 
-// AdmitAWSKeys returns an error unless kctl itself may make this login at the source.
-func (g Given) AdmitAWSKeys(plain dial.Settings) error { return g.found.AdmitAWSKeys(plain) }
+// CheckAWSKeysAllowed returns an error unless kctl itself may make this login at the source.
+func (g Input) CheckAWSKeysAllowed(plain dial.Settings) error {
+	return g.projectFile.CheckAWSKeys(plain)
+}

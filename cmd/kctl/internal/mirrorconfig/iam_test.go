@@ -11,7 +11,7 @@ import (
 )
 
 func TestAMirrorGetsOnlyAPermanentKeyThatIsNamed(t *testing.T) {
-	hostedtest.StartIAM(t).Enter(t)
+	hostedtest.StartIAM(t).SetEnv(t)
 	const key = "aws_access_key_id=A\naws_secret_access_key=S\n"
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))
 	for option, want := range map[string]string{
@@ -20,14 +20,14 @@ func TestAMirrorGetsOnlyAPermanentKeyThatIsNamed(t *testing.T) {
 		"awsProfileName=hour":    "temporary credentials",
 		"awsProfileName=other":   `profile "other": the profile is not in the shared AWS config or credentials files`,
 	} {
-		settings, said := read("bootstrap.servers=a.invalid:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=AWS_MSK_IAM\n" +
+		settings, messages := read("bootstrap.servers=a.invalid:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=AWS_MSK_IAM\n" +
 			"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required " + option + ";")
-		if got := fmt.Sprint(settings, said); !strings.Contains(got, want) {
+		if got := fmt.Sprint(settings, messages); !strings.Contains(got, want) {
 			t.Errorf("%s: %s", option, got)
 		}
 	}
-	login := dial.Settings{dial.Protocol: "SASL_SSL", dial.Mechanism: dial.IAM, dial.AWSProfile: "default"}
-	if err := (Given{found: ".kctl.yaml"}).resolveAWSProfile(nil, login); err == nil {
+	authSettings := dial.Settings{dial.Protocol: "SASL_SSL", dial.Mechanism: dial.IAM, dial.AWSProfile: "default"}
+	if err := (Input{projectFile: ".kctl.yaml"}).resolveAWSProfile(nil, authSettings); err == nil {
 		t.Error("a found file gets the profile's key")
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // read returns the settings of a new mirror "old", and the warnings or the error.
-func read(text string) (settings map[string]string, said string) {
+func read(text string) (settings map[string]string, messages string) {
 	s, _, stderr := testkit.Session(text, map[string]string{"PW": "canary"})
 	g, err := ReadFile(s, "-", "old")
 	if err == nil {
@@ -52,27 +52,27 @@ sync.topic.acls.enabled = false
 		"blanks": strings.ReplaceAll(clean, "\n", " \t\n  "), "colons": strings.ReplaceAll(clean, " = ", ": "),
 		"continued": strings.ReplaceAll(clean, ", ", ", \\\n    "),
 	} {
-		if got, said := read(text); !maps.Equal(got, want) || said != "" {
-			t.Errorf("%s: %s%s", name, said, cmp.Diff(want, got))
+		if got, messages := read(text); !maps.Equal(got, want) || messages != "" {
+			t.Errorf("%s: %s%s", name, messages, cmp.Diff(want, got))
 		}
 	}
 }
 
 func TestFilesAreHonouredOrReported(t *testing.T) {
 	const client = "bootstrap.servers=kafka1:9092\n"
-	const login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=u\n"
+	const authSettings = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=u\n"
 	for _, tt := range []struct {
-		name, text string
-		has        string // a setting, as NAME=VALUE; "": the file is refused
-		says       string
+		name, text  string
+		has         string // a setting, as NAME=VALUE; "": the file is refused
+		wantMessage string
 	}{
-		{"variable", client + login + "sasl.password=${env:PW}", "sasl.password=canary", ""},
-		{"unset variable", client + login + "sasl.password=${env:NONE}", "", "not set"},
-		{"no password", client + login, "", "sasl.password"},
+		{"variable", client + authSettings + "sasl.password=${env:PW}", "sasl.password=canary", ""},
+		{"unset variable", client + authSettings + "sasl.password=${env:NONE}", "", "not set"},
+		{"no password", client + authSettings, "", "sasl.password"},
 		{"login without SASL", client + "sasl.username=u", "security.protocol=PLAINTEXT", "no effect with"},
 		{"other properties", client + "acks=all\ngroup.id=g", "security.protocol=PLAINTEXT", "mirror: acks, group.id"},
 		{"librdkafka", "metadata.broker.list=kafka1:9092", "bootstrap.servers=kafka1:9092", ""},
-		{"password without =", client + login + "sasl.passwordcanary", "", "line 5"},
+		{"password without =", client + authSettings + "sasl.passwordcanary", "", "line 5"},
 		{"swallowed password", client + "topics.include=a\\\nsasl.password=canary", "", "contain a secret"},
 		{"misspelt filter", client + "topic.include=a", "", "did you mean topics.include"},
 		{"filter of MirrorMaker", client + "topics=a", "", "did you mean topics.include"},
@@ -86,7 +86,7 @@ func TestFilesAreHonouredOrReported(t *testing.T) {
 		{"default excludes", sameNames, "topics.exclude=" + mirror.MirrorMakerExcludes, ""},
 		{"flow wins", sameNames + "old->new.groups=a\ngroups=b\nnew->old.groups=c", "groups.include=a", ""},
 		{"old names", sameNames + "topics.blacklist=a", "topics.exclude=a", ""},
-		{"login for all", sameNames + login + "sasl.password=b\nold.sasl.password=a", "sasl.password=a", ""},
+		{"login for all", sameNames + authSettings + "sasl.password=b\nold.sasl.password=a", "sasl.password=a", ""},
 		{"the target's login", sameNames + "new.security.protocol=SSL", "security.protocol=PLAINTEXT", ""},
 		{"unused", sameNames + "tasks.max=4", "security.protocol=PLAINTEXT", "no effect on a mirror: tasks.max"},
 		{"replicas", sameNames + "replication.factor=1", "security.protocol=PLAINTEXT", "default.replication.factor"},
@@ -100,11 +100,11 @@ func TestFilesAreHonouredOrReported(t *testing.T) {
 		{"stray password", sameNames + "old.sasl.password=\ncanary", "security.protocol=PLAINTEXT", "not shown"},
 		{"connector", "source.cluster.alias=a\nsource.cluster." + client + "topics=t", "topics.include=t", "a.TOPIC"},
 	} {
-		got, said := read(tt.text)
+		got, messages := read(tt.text)
 		name, value, _ := strings.Cut(tt.has, "=")
-		if (got == nil) != (tt.has == "") || got[name] != value || !strings.Contains(said, tt.says) ||
-			tt.says == "" && said != "" || strings.Contains(said, "canary") {
-			t.Errorf("%s: %v, %q; want %s and %q", tt.name, got, said, tt.has, tt.says)
+		if (got == nil) != (tt.has == "") || got[name] != value || !strings.Contains(messages, tt.wantMessage) ||
+			tt.wantMessage == "" && messages != "" || strings.Contains(messages, "canary") {
+			t.Errorf("%s: %v, %q; want %s and %q", tt.name, got, messages, tt.has, tt.wantMessage)
 		}
 	}
 }

@@ -41,10 +41,10 @@ func (f flow) String() string { return f.source + "->" + f.target }
 
 // mirrorMaker is a file of connect-mirror-maker.sh, or of its connector in Kafka Connect.
 type mirrorMaker struct {
-	lines  map[string]properties.Property // by name; the last line of a name wins
-	used   map[string]bool
-	flow   flow
-	remark func(format string, args ...any)
+	lines map[string]properties.Property // by name; the last line of a name wins
+	used  map[string]bool
+	flow  flow
+	warn  func(format string, args ...any)
 }
 
 func isMirrorMakerFile(lines []properties.Property) bool {
@@ -56,12 +56,12 @@ func isMirrorMakerFile(lines []properties.Property) bool {
 
 // fromMirrorMaker converts a MirrorMaker file into the equivalent settings of a mirror. It also
 // returns the address of the flow's target cluster.
-func fromMirrorMaker(lines []properties.Property, mirrorName string, remark func(string, ...any),
+func fromMirrorMaker(lines []properties.Property, mirrorName string, warn func(string, ...any),
 ) (own []properties.Property, target string, err error) {
-	m := &mirrorMaker{lines: map[string]properties.Property{}, used: map[string]bool{}, remark: remark}
+	m := &mirrorMaker{lines: map[string]properties.Property{}, used: map[string]bool{}, warn: warn}
 	for _, l := range properties.Mask(lines, func(name string) bool { return name == "clusters" || isFilter(name) }) {
 		if l.Masked {
-			remark("%s: %s", l.Name, properties.MaskedAdvice)
+			warn("%s: %s", l.Name, properties.MaskedAdvice)
 		} else {
 			m.lines[l.Name] = l
 		}
@@ -148,9 +148,9 @@ func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	m.flow = chosen[0]
 	for _, f := range enabled {
 		if f == (flow{m.flow.target, m.flow.source}) {
-			m.remark("replication flow %s is ignored, because a topic cannot be writable in both clusters", f)
+			m.warn("replication flow %s is ignored, because a topic cannot be writable in both clusters", f)
 		} else if f != m.flow {
-			m.remark("replication flow %s is ignored, because a mirror supports only one flow; create a separate "+
+			m.warn("replication flow %s is ignored, because a mirror supports only one flow; create a separate "+
 				"mirror for it", f)
 		}
 	}
@@ -175,7 +175,7 @@ func (m *mirrorMaker) checkRecordsAndNames() error {
 	case strings.HasSuffix(policy.Value, "IdentityReplicationPolicy"):
 	case isDefault && separator.Value == "" && m.settingEquals(m.flow, "source.cluster.alias", ""): // an empty prefix
 	case policy.Value == "":
-		m.remark("MirrorMaker would name the destination topics %s%sTOPIC, but a mirror keeps the original topic names",
+		m.warn("MirrorMaker would name the destination topics %s%sTOPIC, but a mirror keeps the original topic names",
 			m.flow.source,
 			separator.Value)
 	default:
@@ -227,17 +227,17 @@ func (m *mirrorMaker) filters() ([]properties.Property, error) {
 	// Without offset sync, MirrorMaker's consumers find their offsets in its checkpoint topics. A
 	// Karst mirror writes no checkpoints.
 	if m.settingEquals(m.flow, "sync.group.offsets.enabled", "false") {
-		m.remark("sync.group.offsets.enabled=false has no effect; to prevent group offsets from being copied, "+
+		m.warn("sync.group.offsets.enabled=false has no effect; to prevent group offsets from being copied, "+
 			"set %s=.*",
 			mirror.GroupsExclude)
 	}
 	if m.settingEquals(m.flow, "sync.topic.configs.enabled", "false") {
-		m.remark("sync.topic.configs.enabled=false has no effect; to prevent topic settings from being copied, "+
+		m.warn("sync.topic.configs.enabled=false has no effect; to prevent topic settings from being copied, "+
 			"set %s=.*",
 			mirror.PropertiesExclude)
 	}
 	if l, ok := m.setting(m.flow, "replication.factor"); ok {
-		m.remark("line %d: replication.factor has no effect; topics use this cluster's default.replication.factor",
+		m.warn("line %d: replication.factor has no effect; topics use this cluster's default.replication.factor",
 			l.Line)
 	}
 	return lines, nil
@@ -253,5 +253,5 @@ func (m *mirrorMaker) reportUnused() {
 			rest = append(rest, name)
 		}
 	}
-	remarkNoEffect(m.remark, rest)
+	warnOfNoEffect(m.warn, rest)
 }

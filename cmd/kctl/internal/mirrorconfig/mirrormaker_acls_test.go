@@ -8,8 +8,8 @@ import (
 
 func TestAFileOfMirrorMakerNeverAsksForWideACLs(t *testing.T) {
 	for _, filter := range []string{"", "topics=.*", "topics=.*\ntopics.exclude=__.*"} {
-		if settings, said := read(sameNames + filter); !mirror.NarrowsAccess(settings) {
-			t.Errorf("with %q the settings are %q: %s", filter, settings, said)
+		if settings, messages := read(sameNames + filter); !mirror.NarrowsAccess(settings) {
+			t.Errorf("with %q the settings are %q: %s", filter, settings, messages)
 		}
 	}
 }

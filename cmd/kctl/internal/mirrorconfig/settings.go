@@ -19,7 +19,7 @@ import (
 )
 
 // Set takes one KEY=VALUE of the command line.
-func (g *Given) Set(s *ui.Session, pair string) error {
+func (g *Input) Set(s *ui.Session, pair string) error {
 	key, value, ok := strings.Cut(pair, "=")
 	name := admin.PropertyName(strings.TrimSpace(key))
 	switch {
@@ -45,7 +45,7 @@ func (g *Given) Set(s *ui.Session, pair string) error {
 
 // SetFilter takes a filter of the command line. An exclusion adds to the one that is given already,
 // so that no option lets in what a file keeps out. Any other filter replaces the earlier one.
-func (g *Given) SetFilter(name, patterns string) {
+func (g *Input) SetFilter(name, patterns string) {
 	if earlier := g.Filters[name]; mirror.IsExclusion(name) && earlier != "" {
 		patterns = strings.TrimSuffix(earlier+","+patterns, ",")
 	}
@@ -58,7 +58,7 @@ func settingNames() []string {
 }
 
 // UseProfile takes the connection from a profile of kctl.
-func (g *Given) UseProfile(s *ui.Session, name string) error {
+func (g *Input) UseProfile(s *ui.Session, name string) error {
 	p, err := admin.FindProfile(s, name)
 	if err != nil {
 		return err
@@ -68,19 +68,19 @@ func (g *Given) UseProfile(s *ui.Session, name string) error {
 			g.Connection[key], g.origins[key] = value, []ui.Origin{ui.FromFile(p.File)}
 		}
 	}
-	g.Connection[dial.Bootstrap], g.Whole, g.found = strings.Join(p.Bootstrap, ","), true, p.Found
+	g.Connection[dial.Bootstrap], g.ConnectionComplete, g.projectFile = strings.Join(p.Bootstrap, ","), true, p.Untrusted
 	return nil
 }
 
-// SendTo says that the settings, with their secrets, go to the cluster that a command connects to.
-func (g *Given) SendTo(s *ui.Session, c *cli.Context) error {
-	found, err := admin.SteeredBy(s, c)
-	g.found = cmp.Or(g.found, found)
+// BindDestination says that the settings, with their secrets, go to the cluster that a command connects to.
+func (g *Input) BindDestination(s *ui.Session, c *cli.Context) error {
+	found, err := admin.UntrustedFileInUse(s, c)
+	g.projectFile = cmp.Or(g.projectFile, found)
 	return err
 }
 
 // Settings returns all settings of a new mirror.
-func (g Given) Settings(s *ui.Session) (map[string]string, error) {
+func (g Input) Settings(s *ui.Session) (map[string]string, error) {
 	if len(dial.Seeds(g.Connection[dial.Bootstrap])) == 0 {
 		return nil, exit.Usagef("the source address is required; specify --from HOST:PORT, or set bootstrap.servers " +
 			"in a configuration file")
@@ -97,7 +97,7 @@ func (g Given) Settings(s *ui.Session) (map[string]string, error) {
 
 // Changes returns what must be sent to change the stored settings. An empty value removes a
 // setting of the connection.
-func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]string, error) {
+func (g Input) Changes(s *ui.Session, stored map[string]string) (map[string]string, error) {
 	_, err := mirror.ParseSettings(g.Filters)
 	if err := cmp.Or(mirror.CheckFilterChanges(stored, g.Filters), err); err != nil {
 		return nil, exit.Usagef("%s", err)
@@ -106,7 +106,7 @@ func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 	if len(g.Connection) == 0 {
 		return changes, nil
 	}
-	plain, err := g.Dial(s, stored)
+	plain, err := g.ConnectionSettings(s, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -122,24 +122,24 @@ func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 	return changes, nil
 }
 
-// replaces lists the client properties that are alternatives to a stored setting. The stored
+// supersededBy lists the client properties that are alternatives to a stored setting. The stored
 // setting would take precedence over them if it were kept.
-var replaces = map[string][]string{
-	dial.Trusted:  {"ssl.ca.location", "ssl.truststore.location"},
-	dial.Chain:    {"ssl.certificate.location", "ssl.keystore.location"},
-	dial.Username: {"sasl.jaas.config"},
-	dial.ClientID: {"sasl.jaas.config"},
+var supersededBy = map[string][]string{
+	dial.TrustedCAs: {"ssl.ca.location", "ssl.truststore.location"},
+	dial.Chain:      {"ssl.certificate.location", "ssl.keystore.location"},
+	dial.Username:   {"sasl.jaas.config"},
+	dial.ClientID:   {"sasl.jaas.config"},
 }
 
-// Dial returns the settings for connecting to the source: those that the user has given, completed
+// ConnectionSettings returns the settings for connecting to the source: those that the user has given, completed
 // by the mirror's stored settings. Brokers hide the stored secrets, so the user must give those
 // again.
-func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, error) {
+func (g Input) ConnectionSettings(s *ui.Session, stored map[string]string) (dial.Settings, error) {
 	isGiven := func(name string) bool { return g.Connection[name] != "" }
 	kept, hidden := map[string]string{}, []string(nil)
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		switch {
-		case !dial.IsSetting(name), g.Whole && name != dial.Bootstrap, slices.ContainsFunc(replaces[name], isGiven):
+		case !dial.IsSetting(name), g.ConnectionComplete && name != dial.Bootstrap, slices.ContainsFunc(supersededBy[name], isGiven):
 		case dial.IsSecret(name):
 			hidden = append(hidden, name)
 		default:
@@ -148,10 +148,10 @@ func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, err
 	}
 	values := maps.Clone(kept)
 	maps.Copy(values, g.Connection)
-	if len(hidden) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(g.Connection)), concernsLogin) {
+	if len(hidden) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(g.Connection)), affectsAuthentication) {
 		return nil, missingSecrets(hidden)
 	}
-	plain, err := admin.NewProperties(s, values, g.origins, g.found).Plain()
+	plain, err := admin.NewProperties(s, values, g.origins, g.projectFile).ResolveSettings()
 	if err != nil {
 		return nil, err
 	}
@@ -167,12 +167,12 @@ func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, err
 		return nil, missingSecrets([]string{dial.Password})
 	}
 	plain[dial.Bootstrap] = strings.Join(dial.Seeds(values[dial.Bootstrap]), ",")
-	g.warnOfUnusedLogin(s, plain)
+	g.warnOfUnusedSecuritySettings(s, plain)
 	return plain, nil
 }
 
-// concernsLogin reports whether a property can supply a secret, or do away with the need for one.
-func concernsLogin(name string) bool {
+// affectsAuthentication reports whether a property can supply a secret, or do away with the need for one.
+func affectsAuthentication(name string) bool {
 	return dial.IsSecret(name) || slices.Contains([]string{
 		dial.Protocol, "sasl.jaas.config", "ssl.key.location", "ssl.keystore.location",
 	}, name)
@@ -194,8 +194,8 @@ func missingSecrets(names []string) error {
 	}
 }
 
-func (g Given) warnOfUnusedLogin(s *ui.Session, plain dial.Settings) {
-	withTLS, withSASL, _ := plain.Layers() // Plain has checked the protocol
+func (g Input) warnOfUnusedSecuritySettings(s *ui.Session, plain dial.Settings) {
+	withTLS, withSASL, _ := plain.UsesTLSAndSASL() // Plain has checked the protocol
 	for _, name := range slices.Sorted(maps.Keys(g.Connection)) {
 		unused := strings.HasPrefix(name, "sasl.") && !withSASL || strings.HasPrefix(name, "ssl.") && !withTLS
 		if unused && g.Connection[name] != "" {

@@ -21,7 +21,7 @@ func acceptCommand(s *ui.Session, ids func() []string) *cli.Command {
 		{Key: "entry", Doc: "entry in karst.findings.accepted", Value: func(r acceptRow) any { return r.entry }},
 		{Key: "status", Doc: "done, planned or unconfirmed", Value: func(r acceptRow) any { return r.status }},
 	}
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "accept", Usage: "accept a finding, so that its warnings no longer trigger alerts or fail checks",
 		ArgsUsage: "FINDING [SUBJECT...]",
 		Description: cmdline.Describe("Silences a finding by adding it to the cluster-wide setting "+
@@ -31,11 +31,11 @@ func acceptCommand(s *ui.Session, ids func() []string) *cli.Command {
 			"kctl notify accept group-stopped 'group nightly'",
 			"kctl notify accept low-min-isr",
 			"kctl notify accept low-min-isr --undo"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "stop silencing the specified finding"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, func(s *ui.Session, c *cli.Context) ([]acceptRow, error) {
+		Action: output.ListAction(s, columns, func(s *ui.Session, c *cli.Context) ([]acceptRow, error) {
 			return accept(s, c, ids())
 		}),
 	})
@@ -76,7 +76,7 @@ func accept(s *ui.Session, c *cli.Context, ids []string) (rows []acceptRow, _ er
 				"correctly", entry)
 		}
 	}
-	status, err := l.Run(c, l.Ops().AcceptChange(entries, c.Bool("undo")))
+	status, err := l.Run(c, l.Ops().AcceptFindingsChange(entries, c.Bool("undo")))
 	if status == "" {
 		return nil, err
 	}

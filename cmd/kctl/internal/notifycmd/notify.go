@@ -19,14 +19,14 @@ import (
 func Command(s *ui.Session, ids func() []string) *cli.Command {
 	return &cli.Command{
 		Name: "notify", Usage: "test the alert webhook, and silence accepted findings",
-		Subcommands: []*cli.Command{cmdline.Reports.Command(&cli.Command{
+		Subcommands: []*cli.Command{cmdline.ReadOnly.Command(&cli.Command{
 			Name: "test", Usage: "send a test message from every broker to its alert webhook (karst.notify.url)",
 			Description: cmdline.Describe("Tests the alert webhook from every broker, because any broker may have to "+
 				"send the next real alert. Each broker also tests its karst.notify.heartbeat.url.\n\n"+
 				"Exits with 10 unless the webhook accepts every message. Requires the Alter permission on the cluster.",
 				"kctl notify test", "kctl notify test -o json"),
-			Flags:  cmdline.FlagSet(output.Flags(), admin.Flags()),
-			Action: output.Listing(s, columns(), sendTest),
+			Flags:  cmdline.JoinFlags(output.Flags(), admin.Flags()),
+			Action: output.ListAction(s, columns(), sendTest),
 		}), acceptCommand(s, ids)},
 	}
 }
@@ -39,8 +39,8 @@ func columns() []output.Column[ops.TestMessage] {
 			Key: "result", Doc: "result of the test: delivered, failed or unknown",
 			Value: func(r row) any { return r.Result },
 		},
-		{Key: "message_id", Doc: "ID of the test message", Value: func(r row) any { return output.TextOrNull(r.ID) }},
-		{Key: "error", Doc: "why the message was not delivered", Value: func(r row) any { return output.TextOrNull(r.Reason) }},
+		{Key: "message_id", Doc: "ID of the test message", Value: func(r row) any { return output.NilIfEmpty(r.ID) }},
+		{Key: "error", Doc: "why the message was not delivered", Value: func(r row) any { return output.NilIfEmpty(r.Reason) }},
 	}
 }
 
@@ -64,7 +64,7 @@ func sendTest(s *ui.Session, c *cli.Context) ([]ops.TestMessage, error) {
 		}
 	}
 	if len(failed) == 0 {
-		s.Say("the webhook accepted %s", units.Count(len(sent), "test message"))
+		s.Info("the webhook accepted %s", units.Count(len(sent), "test message"))
 		return sent, nil
 	}
 	return sent, &exit.Error{

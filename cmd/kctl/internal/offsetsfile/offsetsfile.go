@@ -21,16 +21,16 @@ import (
 // the first four columns, or three of them without the group.
 var savedColumns = []string{"group", "topic", "partition", "offset", "leader_epoch", "metadata"}
 
-const wantOffsets = "expected topic,partition,offset or group,topic,partition,offset"
+const expectedColumnsText = "expected topic,partition,offset or group,topic,partition,offset"
 
 func Read(s *ui.Session, file string) (groupops.OffsetsFile, error) {
 	text, err := s.ReadText(file)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := parseOffsets(text, s.WarnAbout(file))
+	rows, err := parseOffsets(text, s.WarnFuncFor(file))
 	if err != nil {
-		return nil, ui.BadInput(file, ui.ExplainKafkaOutput(text, err))
+		return nil, ui.InputError(file, ui.ExplainKafkaOutput(text, err))
 	}
 	if len(rows) == 0 {
 		return nil, exit.Usagef("%s contains no offsets", ui.InputName(file))
@@ -65,7 +65,7 @@ func parseOffsets(text []byte, warn textfile.Warn) ([]groupops.SavedOffset, erro
 
 // parseOffsetObjects returns io.EOF after a complete input, as does parseOffsetTable.
 func parseOffsetObjects(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
-	for objects := textfile.NewObjects(in, ui.MaxInputFile); ; {
+	for objects := textfile.NewObjectReader(in, ui.MaxInputFile); ; {
 		raw, err := objects.Next()
 		if err != nil {
 			return out, err
@@ -79,9 +79,9 @@ func parseOffsetObjects(in io.Reader, warn textfile.Warn) (out []groupops.SavedO
 }
 
 func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
-	table, err := textfile.NewTable(in, textfile.Layout{Column: offsetColumn, BareCells: 3}, warn)
+	table, err := textfile.NewTable(in, textfile.Layout{Column: offsetColumn, HeaderlessMinCells: 3}, warn)
 	if errors.Is(err, textfile.ErrNoHeadings) {
-		return nil, fmt.Errorf("%w; %s", err, wantOffsets)
+		return nil, fmt.Errorf("%w; %s", err, expectedColumnsText)
 	}
 	if err == nil && table.Headings != nil {
 		err = checkOffsetHeadings(table, warn)
@@ -124,7 +124,7 @@ func offsetColumn(heading string) string {
 func checkOffsetHeadings(t *textfile.Table, warn textfile.Warn) error {
 	for _, name := range []string{"topic", "partition", "offset"} {
 		if !slices.Contains(t.Columns, name) {
-			return fmt.Errorf("the header row %q has no %s column; %s", t.Headings, name, wantOffsets)
+			return fmt.Errorf("the header row %q has no %s column; %s", t.Headings, name, expectedColumnsText)
 		}
 	}
 	var ignored []string
@@ -146,7 +146,7 @@ func offsetOfRow(columns []string, row textfile.Row) (groupops.SavedOffset, erro
 	n := len(row.Cells)
 	if columns == nil {
 		if n < 3 || n > len(savedColumns) {
-			return o, errors.New(wantOffsets)
+			return o, errors.New(expectedColumnsText)
 		}
 		columns = savedColumns
 		if n == 3 {
@@ -161,11 +161,11 @@ func offsetOfRow(columns []string, row textfile.Row) (groupops.SavedOffset, erro
 		case "topic":
 			o.Topic = strings.TrimSpace(cell)
 		case "partition":
-			o.Partition, err = textfile.WholeNumber[int32](cell)
+			o.Partition, err = textfile.ParseInteger[int32](cell)
 		case "offset":
-			o.Offset, err = textfile.WholeNumber[int64](cell)
+			o.Offset, err = textfile.ParseInteger[int64](cell)
 		case "leader_epoch":
-			o.LeaderEpoch, err = textfile.WholeNumber[int32](cmp.Or(cell, "-1"))
+			o.LeaderEpoch, err = textfile.ParseInteger[int32](cmp.Or(cell, "-1"))
 		case "metadata":
 			o.Metadata = cell
 		}

@@ -25,13 +25,13 @@ var savedOffsets = map[string]string{
 }
 
 func TestOffsetFilesAsPeopleSaveThem(t *testing.T) {
-	for text, refusal := range savedOffsets {
+	for text, wantErr := range savedOffsets {
 		rows, err := parseOffsets([]byte(text), t.Logf)
 		got := fmt.Sprint(err)
 		for _, r := range rows {
-			got += fmt.Sprintf(" %s%s@%d", r.Group, r.Place(), r.Offset)
+			got += fmt.Sprintf(" %s%s@%d", r.Group, r.TopicPartition(), r.Offset)
 		}
-		if !strings.Contains(got+".", cmp.Or(refusal, "<nil> t-0@5 t-1@7.")) {
+		if !strings.Contains(got+".", cmp.Or(wantErr, "<nil> t-0@5 t-1@7.")) {
 			t.Errorf("%q: %s", text, got)
 		}
 	}

@@ -18,14 +18,14 @@ func OrEmpty(s *string) string {
 	return *s
 }
 
-func NotNil[T any](list []T) []T {
+func EmptyIfNil[T any](list []T) []T {
 	if list == nil {
 		return []T{}
 	}
 	return list
 }
 
-func SecondsOrNothing(s *float64) string {
+func FormatSeconds(s *float64) string {
 	if s == nil {
 		return ""
 	}
@@ -35,15 +35,15 @@ func SecondsOrNothing(s *float64) string {
 	return units.ShortDuration(time.Duration(*s * float64(time.Second)))
 }
 
-func TextOrNull(s string) *string {
+func NilIfEmpty(s string) *string {
 	if s == "" {
 		return nil
 	}
 	return &s
 }
 
-// Known returns a pointer to n, or nil for the -1 by which a broker says "unknown".
-func Known(n int64) *int64 {
+// NilIfUnknown returns a pointer to n, or nil for the -1 by which a broker says "unknown".
+func NilIfUnknown(n int64) *int64 {
 	if n < 0 {
 		return nil
 	}
@@ -61,13 +61,13 @@ func OrUnknown(n *int64, format func(int64) string) string {
 // SizeColumn is a column of bytes. A negative number is unknown.
 func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	return Column[T]{
-		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return Known(bytes(r)) },
-		Text: func(r T) string { return OrUnknown(Known(bytes(r)), units.FormatSize) },
+		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return NilIfUnknown(bytes(r)) },
+		Text: func(r T) string { return OrUnknown(NilIfUnknown(bytes(r)), units.FormatSize) },
 	}
 }
 
-// Was is the text for a count whose current value is unknown. n is the last known value.
-func Was(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
+// FormatStale is the text for a count whose current value is unknown. n is the last known value.
+func FormatStale(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
 
 // StaleColumn is a column of counts that may be out of date. A table shows such a count as
 // "unknown", with the last known value. Output for scripts keeps a stale count above 0, because
@@ -84,7 +84,7 @@ func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)
 		Text: func(r T) string {
 			n, stale := count(r)
 			if stale {
-				return Was(int64(n))
+				return FormatStale(int64(n))
 			}
 			return units.FormatCount(int64(n))
 		},

@@ -18,10 +18,10 @@ func stateOf(key, cell string) string {
 	return ""
 }
 
-// painted returns a cell of the column key in the colour of its state.
-func (p *Printer) painted(key, cell string) string {
-	if p.inColourOf == nil {
+// colourCell returns a cell of the column key in the colour of its state.
+func (p *Printer) colourCell(key, cell string) string {
+	if p.colourByState == nil {
 		return cell
 	}
-	return p.inColourOf(stateOf(key, cell), cell)
+	return p.colourByState(stateOf(key, cell), cell)
 }

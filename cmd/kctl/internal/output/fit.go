@@ -9,16 +9,16 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// minorKeys are the columns that are dropped from a table that is too wide for the terminal, the
+// droppableColumns are the columns that are dropped from a table that is too wide for the terminal, the
 // least useful first. Columns that are empty in every row are dropped before these.
-var minorKeys = []string{
+var droppableColumns = []string{
 	"uptime_ms", "cluster_address", "gossip", "version", "leader_epoch", "producer_epoch", "coordinator", "host",
 	"client_id", "instance_id", "last_timestamp", "stable_end", "timeout_seconds", "type", "rack", "out_of_sync",
 	"end", "start", "replicas", "committed", "disk", "leaders", "voter",
 }
 
 // uuidTail is the end of a member's id after the eight digits that tell members apart.
-var uuidTail = pattern.Lazy(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+var uuidTail = pattern.New(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // tableWidths returns the widths of a table and of its columns.
 func tableWidths(lines [][]string) (total int, widths []int) {
@@ -32,9 +32,9 @@ func tableWidths(lines [][]string) (total int, widths []int) {
 	return total, widths
 }
 
-// FitTo sets the width that a table within a report must fit. Unlike the terminal's width, that
+// SetWidth sets the width that a table within a report must fit. Unlike the terminal's width, that
 // width also applies to a pipe if $COLUMNS is set.
-func (p *Printer) FitTo(width int) {
+func (p *Printer) SetWidth(width int) {
 	if p.Format == "table" {
 		p.width = width
 	}
@@ -58,7 +58,7 @@ func (p *Printer) fitToWidth(keys []string, lines [][]string) (kept []int, note 
 			empty = slices.Insert(empty, 0, i)
 		}
 	}
-	for _, key := range minorKeys {
+	for _, key := range droppableColumns {
 		if i := slices.Index(keys, key); i > 0 && key != p.sort && !slices.Contains(empty, i) {
 			minor = append(minor, i)
 		}

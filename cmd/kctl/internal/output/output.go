@@ -28,14 +28,14 @@ import (
 // and a column of the table. Keys are snake_case and stable across releases; headings and cell
 // texts may change.
 type Column[T any] struct {
-	Key   string
-	Head  string // of the table; "" is the key in capitals, "-" is not in tables
-	Wide  bool   // only in -o wide
-	Right bool   // align to the right, as for numbers
-	Exact bool   // a command imports the CSV, so text that looks like a formula is not escaped
-	Doc   string // for -o schema and docs/kctl.md
-	Value func(T) any
-	Text  func(T) string // in tables; nil: the value as it is
+	Key    string
+	Head   string // of the table; "" is the key in capitals, "-" is not in tables
+	Wide   bool   // only in -o wide
+	Right  bool   // align to the right, as for numbers
+	RawCSV bool   // a command imports the CSV, so text that looks like a formula is not escaped
+	Doc    string // for -o schema and docs/kctl.md
+	Value  func(T) any
+	Text   func(T) string // in tables; nil: the value as it is
 }
 
 // Formats are the values of -o. It also accepts go=TEMPLATE and schema.
@@ -67,12 +67,12 @@ type Printer struct {
 	width     int // of the terminal that tables must fit; 0: show every column
 	terminal  bool
 
-	inColourOf func(state, text string) string // nil: no colours
+	colourByState func(state, text string) string // nil: no colours
 }
 
 func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 	p := &Printer{W: s.Out, Format: c.String("output"), noHeaders: c.Bool("no-headers"), terminal: s.OutTTY}
-	p.sort, p.reverse, p.inColourOf = c.String("sort"), c.Bool("reverse"), s.InColourOf
+	p.sort, p.reverse, p.colourByState = c.String("sort"), c.Bool("reverse"), s.ColourByState
 	if p.Format == "" {
 		p.Format = s.Getenv("KCTL_OUTPUT")
 	}
@@ -100,9 +100,9 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.Format, strings.Join(Formats, ", "), exit.DidYouMean(p.Format, Formats))
 }
 
-// Listing returns a command's action that prints the rows which find returns. If find also returns
+// ListAction returns a command's action that prints the rows which find returns. If find also returns
 // an error, the rows are printed first.
-func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
+func ListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
 		if err != nil {
@@ -111,11 +111,11 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 		if p.Format == "schema" {
 			return PrintSchema(p, cols)
 		}
-		if _, err := sorted(p, indexed(cols, nil)); err != nil { // before any connection is made
+		if _, err := sorted(p, newRowSet(cols, nil)); err != nil { // before any connection is made
 			return err
 		}
 		rows, err := find(s, c)
-		if len(rows) > 0 && !errors.Is(err, ops.ErrNotAgreed) || err == nil {
+		if len(rows) > 0 && !errors.Is(err, ops.ErrNotApproved) || err == nil {
 			if err := PrintRows(p, cols, rows); err != nil {
 				return err
 			}
@@ -124,8 +124,8 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 	}
 }
 
-// Single is Listing for exactly one row: a JSON object, or a table of keys and values.
-func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
+// ObjectAction is ListAction for exactly one row: a JSON object, or a table of keys and values.
+func ObjectAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
 		if err != nil {
@@ -144,20 +144,20 @@ func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.
 }
 
 func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
-	return p.print(indexed(cols, rows))
+	return p.print(newRowSet(cols, rows))
 }
 
-// sheet is rows of any type, known by their indexes. All formats are written from it, so the
+// rowSet is rows of any type, known by their indexes. All formats are written from it, so the
 // program has their code once, and not once for each type of row.
-type sheet struct {
+type rowSet struct {
 	cols []Column[int]
 	rows []int
 }
 
-func indexed[T any](cols []Column[T], rows []T) sheet {
-	s := sheet{make([]Column[int], len(cols)), make([]int, len(rows))}
+func newRowSet[T any](cols []Column[T], rows []T) rowSet {
+	s := rowSet{make([]Column[int], len(cols)), make([]int, len(rows))}
 	for i, c := range cols {
-		s.cols[i] = Column[int]{Key: c.Key, Head: c.Head, Wide: c.Wide, Right: c.Right, Exact: c.Exact, Doc: c.Doc}
+		s.cols[i] = Column[int]{Key: c.Key, Head: c.Head, Wide: c.Wide, Right: c.Right, RawCSV: c.RawCSV, Doc: c.Doc}
 		s.cols[i].Value = func(row int) any { return c.Value(rows[row]) }
 		if c.Text != nil {
 			s.cols[i].Text = func(row int) string { return c.Text(rows[row]) }
@@ -169,7 +169,7 @@ func indexed[T any](cols []Column[T], rows []T) sheet {
 	return s
 }
 
-func (p *Printer) print(s sheet) error {
+func (p *Printer) print(s rowSet) error {
 	s, err := sorted(p, s)
 	if err != nil {
 		return err
@@ -230,9 +230,9 @@ func (p *Printer) textsForTerminal(v any) any {
 }
 
 // Object is a row with its keys in order.
-type Object []Member
+type Object []Field
 
-type Member struct {
+type Field struct {
 	Key   string
 	Value any
 }
@@ -266,12 +266,12 @@ func JSONBytes(v any) ([]byte, error) {
 	return []byte(ui.Escape(strings.TrimSuffix(b.String(), "\n"), unsafe)), nil
 }
 
-func (s sheet) objects() []Object {
+func (s rowSet) objects() []Object {
 	out := make([]Object, 0, len(s.rows))
 	for _, r := range s.rows {
 		o := make(Object, 0, len(s.cols))
 		for _, c := range s.cols {
-			o = append(o, Member{c.Key, c.Value(r)})
+			o = append(o, Field{c.Key, c.Value(r)})
 		}
 		out = append(out, o)
 	}
@@ -377,7 +377,7 @@ func (p *Printer) template(rows []Object) error {
 	return nil
 }
 
-func (p *Printer) printCSV(s sheet) error {
+func (p *Printer) printCSV(s rowSet) error {
 	w := csv.NewWriter(p.W)
 	if !p.noHeaders {
 		var head []string
@@ -390,8 +390,8 @@ func (p *Printer) printCSV(s sheet) error {
 		var cells []string
 		for _, c := range s.cols {
 			cell := p.forTerminal(PlainText(c.Value(r)))
-			if !c.Exact {
-				cell = textfile.WithoutFormula(cell)
+			if !c.RawCSV {
+				cell = textfile.EscapeFormula(cell)
 			}
 			cells = append(cells, cell)
 		}
@@ -445,10 +445,10 @@ func (c Column[T]) heading() string {
 }
 
 func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
-	return p.printTable(indexed(cols, rows))
+	return p.printTable(newRowSet(cols, rows))
 }
 
-func (p *Printer) printTable(s sheet) error {
+func (p *Printer) printTable(s rowSet) error {
 	var keys []string
 	var right []bool
 	lines := make([][]string, 1+len(s.rows))
@@ -477,7 +477,7 @@ func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
 		if line == 0 && !p.noHeaders {
 			return cell
 		}
-		return p.painted(keys[kept[column]], cell)
+		return p.colourCell(keys[kept[column]], cell)
 	}
 	if err := writeLines(p.W, lines, atIndexes(right, kept), paint); err != nil || note == "" {
 		return err
@@ -493,7 +493,7 @@ func (p *Printer) printPairs(cols []Column[int], row int) error {
 			continue
 		}
 		// The value is in the last column, whose width does not affect the alignment.
-		lines = append(lines, []string{strings.ToLower(c.heading()), p.painted(c.Key, tableCell(c, row))})
+		lines = append(lines, []string{strings.ToLower(c.heading()), p.colourCell(c.Key, tableCell(c, row))})
 	}
 	return WriteLines(p.W, lines, nil)
 }

@@ -85,7 +85,7 @@ func TestColoursMarkStatesAndKeepTheAlignment(t *testing.T) {
 	rows := [][]string{{"dead", "", "alive", "1"}, {"b", "", "dead", "none"}, {"c", "", "draining", "2"}}
 	var b bytes.Buffer
 	s := &ui.Session{OutColours: true}
-	p := &Printer{W: &b, Format: "table", width: 22, inColourOf: s.InColourOf} // too narrow for the empty column
+	p := &Printer{W: &b, Format: "table", width: 22, colourByState: s.ColourByState} // too narrow for the empty column
 	if err := PrintRows(p, cols, rows); err != nil {
 		t.Fatal(err)
 	}

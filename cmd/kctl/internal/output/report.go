@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Report is the action of a command whose result is one object, with a text of its own in place of
+// ReportAction is the action of a command whose result is one object, with a text of its own in place of
 // a table. A result that comes with an error is printed before it.
-func Report[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
+func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
 	text func(*ui.Session, *Printer, T) error,
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -41,17 +41,17 @@ func Report[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *c
 // IsTable reports whether the output is for people.
 func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }
 
-// Narrated is the action of a command that tells people in sentences what it does, and has one
+// TextAction is the action of a command that tells people in sentences what it does, and has one
 // object as its result. With another format than a table the sentences go to stderr. KCTL_OUTPUT
 // does not apply, because scripts that set it read the sentences of these commands.
-func Narrated[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
+func TextAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if IsNarrated(c.String("output")) {
+		if IsTextFormat(c.String("output")) {
 			_, err := do(s, c)
 			return err
 		}
-		return Report(s, columns, func(s *ui.Session, c *cli.Context) (*T, error) {
+		return ReportAction(s, columns, func(s *ui.Session, c *cli.Context) (*T, error) {
 			stdout := s.Out
 			defer func() { s.Out = stdout }()
 			s.Out = bufio.NewWriter(s.Stderr)
@@ -61,5 +61,5 @@ func Narrated[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *c
 	}
 }
 
-// IsNarrated reports whether a Narrated command prints its sentences to stdout with a value of --output.
-func IsNarrated(format string) bool { return format == "" || format == "table" || format == "wide" }
+// IsTextFormat reports whether a TextAction command prints its sentences to stdout with a value of --output.
+func IsTextFormat(format string) bool { return format == "" || format == "table" || format == "wide" }

@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// lists are the names of the commands that print a list.
-var lists = []string{"list", "members", "producers", "find-hanging"}
+// listCommands are the names of the commands that print a list.
+var listCommands = []string{"list", "members", "producers", "find-hanging"}
 
 // WithSorting gives --sort and --reverse to every list in a tree of commands.
 func WithSorting(tree []*cli.Command) []*cli.Command {
 	for _, c := range tree {
-		if slices.Contains(lists, c.Name) {
+		if slices.Contains(listCommands, c.Name) {
 			c.Flags = append(slices.Clip(c.Flags),
 				&cli.StringFlag{Name: "sort", Category: "Output", Usage: "sort by `COLUMN`; numbers are sorted in " +
 					"descending order"},
@@ -51,7 +51,7 @@ func sortColumn(cols []Column[int], word string) (Column[int], error) {
 }
 
 // sorted returns the rows in the order that the user asked for.
-func sorted(p *Printer, s sheet) (sheet, error) {
+func sorted(p *Printer, s rowSet) (rowSet, error) {
 	if p.sort == "" && !p.reverse {
 		return s, nil
 	}
@@ -66,7 +66,7 @@ func sorted(p *Printer, s sheet) (sheet, error) {
 			values[i] = c.Value(r)
 		}
 	}
-	return sheet{s.cols, atIndexes(s.rows, sortedIndexes(values, p.reverse))}, nil
+	return rowSet{s.cols, atIndexes(s.rows, sortedIndexes(values, p.reverse))}, nil
 }
 
 // sortedIndexes returns the indexes of values in sort order: numbers descending, then texts

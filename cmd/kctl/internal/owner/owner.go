@@ -17,54 +17,54 @@ import (
 	"path/filepath"
 )
 
-// identity is what the system records about a file.
-type identity struct {
+// fileStat is what the system records about a file.
+type fileStat struct {
 	uid, gid int
 	inode    uint64
 	links    uint64
 }
 
-// file tells a file from another one that has replaced it under the same path.
-type file struct {
+// fileID tells a file from another one that has replaced it under the same path.
+type fileID struct {
 	path  string
 	inode uint64
 }
 
-// Watch knows the files that root had in some directories before a command wrote there. The zero
+// Tracker knows the files that root had in some directories before a command wrote there. The zero
 // value watches nothing.
-type Watch struct {
+type Tracker struct {
 	dirs   map[string]bool
-	before map[file]bool
+	before map[fileID]bool
 }
 
 // Add must be called before the command writes into dirs, which need not exist yet. It does nothing
 // unless the process is root's.
-func (w *Watch) Add(dirs ...string) {
+func (w *Tracker) Add(dirs ...string) {
 	if os.Geteuid() != 0 {
 		return
 	}
 	if w.dirs == nil {
-		w.dirs, w.before = map[string]bool{}, map[file]bool{}
+		w.dirs, w.before = map[string]bool{}, map[fileID]bool{}
 	}
 	for _, dir := range dirs {
-		dir = top(dir)
+		dir = resolveRoot(dir)
 		if w.dirs[dir] {
 			continue
 		}
 		w.dirs[dir] = true
-		// HandOver meets the same errors, and reports them.
-		_ = walk(dir, func(_ *os.Root, _ string, f file, _ identity) error {
+		// RestoreOwner meets the same errors, and reports them.
+		_ = walk(dir, func(_ *os.Root, _ string, f fileID, _ fileStat) error {
 			w.before[f] = true
 			return nil
 		})
 	}
 }
 
-// HandOver gives root's new files to the owners of their directories.
-func (w *Watch) HandOver() error {
+// RestoreOwner gives root's new files to the owners of their directories.
+func (w *Tracker) RestoreOwner() error {
 	var errs []error
 	for dir := range w.dirs {
-		err := walk(dir, func(parent *os.Root, name string, f file, to identity) error {
+		err := walk(dir, func(parent *os.Root, name string, f fileID, to fileStat) error {
 			if w.before[f] || to.uid == 0 {
 				return nil
 			}
@@ -78,9 +78,9 @@ func (w *Watch) HandOver() error {
 	return errors.Join(errs...)
 }
 
-// top returns the real path of a directory. For one that does not exist, it returns the first
+// resolveRoot returns the real path of a directory. For one that does not exist, it returns the first
 // directory that has to be created on the way to it.
-func top(dir string) string {
+func resolveRoot(dir string) string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs
 	}
@@ -94,7 +94,7 @@ func top(dir string) string {
 }
 
 // visitor gets one of root's files, and the identity of the directory that holds it.
-type visitor func(parent *os.Root, name string, f file, ofParent identity) error
+type visitor func(parent *os.Root, name string, f fileID, ofParent fileStat) error
 
 // walk visits root's files in and including path, each directory before its contents. Below path it
 // enters no directory that stays root's. The owner of a directory decides where its links lead, so
@@ -105,7 +105,7 @@ func walk(path string, visit visitor) error {
 		return err
 	}
 	defer func() { _ = parent.Close() }() // it holds no data
-	return unlessGone(walkEntry(parent, path, true, visit))
+	return ignoreNotExist(walkEntry(parent, path, true, visit))
 }
 
 func walkEntry(parent *os.Root, path string, isTop bool, visit visitor) error {
@@ -114,10 +114,10 @@ func walkEntry(parent *os.Root, path string, isTop bool, visit visitor) error {
 	if err != nil {
 		return err
 	}
-	if id := identityOf(info); id.uid == 0 && (info.IsDir() || id.links == 1) {
+	if id := statOf(info); id.uid == 0 && (info.IsDir() || id.links == 1) {
 		ofParent, err := parent.Stat(".")
 		if err == nil {
-			err = visit(parent, name, file{path, id.inode}, identityOf(ofParent))
+			err = visit(parent, name, fileID{path, id.inode}, statOf(ofParent))
 		}
 		if err == nil {
 			info, err = parent.Lstat(name)
@@ -126,7 +126,7 @@ func walkEntry(parent *os.Root, path string, isTop bool, visit visitor) error {
 			return err
 		}
 	}
-	if !info.IsDir() || !isTop && identityOf(info).uid == 0 {
+	if !info.IsDir() || !isTop && statOf(info).uid == 0 {
 		return nil
 	}
 	dir, err := parent.OpenRoot(name)
@@ -136,23 +136,23 @@ func walkEntry(parent *os.Root, path string, isTop bool, visit visitor) error {
 	defer func() { _ = dir.Close() }() // it holds no data
 	entries, err := fs.ReadDir(dir.FS(), ".")
 	for _, e := range entries {
-		err = cmp.Or(err, unlessGone(walkEntry(dir, filepath.Join(path, e.Name()), false, visit)))
+		err = cmp.Or(err, ignoreNotExist(walkEntry(dir, filepath.Join(path, e.Name()), false, visit)))
 	}
 	return err
 }
 
-func unlessGone(err error) error {
+func ignoreNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
 }
 
-// IsForeign reports whether a file, or the symbolic link at its path, belongs to neither this
+// OwnedByOtherUser reports whether a file, or the symbolic link at its path, belongs to neither this
 // process's user nor root.
-func IsForeign(path string) bool {
+func OwnedByOtherUser(path string) bool {
 	foreign := func(info fs.FileInfo, err error) bool {
-		return err == nil && identityOf(info).uid != 0 && identityOf(info).uid != os.Geteuid()
+		return err == nil && statOf(info).uid != 0 && statOf(info).uid != os.Geteuid()
 	}
 	return foreign(os.Lstat(path)) || foreign(os.Stat(path))
 }

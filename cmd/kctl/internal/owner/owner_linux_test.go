@@ -16,11 +16,11 @@ func TestOnlyNewFilesInAnotherUsersDirectoryAreHandedOver(t *testing.T) {
 	err := errors.Join(os.MkdirAll("data/roots", 0o700), os.Chown("data", user, user), os.Symlink("data", "link"),
 		os.Mkdir("other", 0o700), os.Chown("other", user, user), os.Symlink("../other", "data/out"),
 		write("data/old"), write("data/replaced"), write("secret"))
-	var w Watch
+	var w Tracker
 	w.Add("link")
 	err = errors.Join(err, os.Mkdir("data/dir", 0o700), write("data/dir/new"), write("data/roots/new"),
 		write("data/out/new"), os.Link("secret", "data/secret"),
-		write("data/tmp"), os.Rename("data/tmp", "data/replaced"), w.HandOver())
+		write("data/tmp"), os.Rename("data/tmp", "data/replaced"), w.RestoreOwner())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestOnlyNewFilesInAnotherUsersDirectoryAreHandedOver(t *testing.T) {
 	} {
 		if info, err := os.Lstat(name); err != nil {
 			t.Error(err)
-		} else if got := identityOf(info).uid; got != want {
+		} else if got := statOf(info).uid; got != want {
 			t.Errorf("%s belongs to %d, not to %d", name, got, want)
 		}
 	}

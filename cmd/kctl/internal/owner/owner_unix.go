@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-func identityOf(info fs.FileInfo) identity {
+func statOf(info fs.FileInfo) fileStat {
 	s := info.Sys().(*syscall.Stat_t)
-	return identity{uid: int(s.Uid), gid: int(s.Gid), inode: s.Ino, links: uint64(s.Nlink)}
+	return fileStat{uid: int(s.Uid), gid: int(s.Gid), inode: s.Ino, links: uint64(s.Nlink)}
 }

@@ -2,5 +2,5 @@ package owner
 
 import "io/fs"
 
-// identityOf has nothing to say on Windows, which has no root.
-func identityOf(fs.FileInfo) identity { return identity{} }
+// statOf has nothing to say on Windows, which has no root.
+func statOf(fs.FileInfo) fileStat { return fileStat{} }

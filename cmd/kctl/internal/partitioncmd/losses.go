@@ -65,7 +65,7 @@ func lossColumns() []output.Column[lossRow] {
 }
 
 func partitionDismissLossCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "dismiss-loss",
 		Usage:     "dismiss a partition's data loss finding",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
@@ -74,10 +74,10 @@ func partitionDismissLossCommand(s *ui.Session) *cli.Command {
 			"(a log that it no longer serves), that log remains until you run `kctl broker prune --kept`.",
 			"kctl partition dismiss-loss --all --dry-run",
 			"kctl partition dismiss-loss orders:0"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "select all partitions of all topics"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, lossColumns(), dismissLosses),
+		Action: output.ListAction(s, lossColumns(), dismissLosses),
 	})
 }
 
@@ -109,7 +109,7 @@ func dismissLosses(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
 	}
 	status, err := l.Run(c, partitionops.Dismissal(l.Ops(), losses))
 	if status == ops.Unchanged {
-		s.Say("no broker reports data loss for these partitions")
+		s.Info("no broker reports data loss for these partitions")
 	}
 	for _, loss := range losses {
 		row := lossRow{loss, status}

@@ -39,7 +39,7 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 	list := func(get func(partitionops.PartitionRow) []int32) (
 		func(partitionops.PartitionRow) any, func(partitionops.PartitionRow) string,
 	) {
-		return func(p partitionops.PartitionRow) any { return output.NotNil(get(p)) },
+		return func(p partitionops.PartitionRow) any { return output.EmptyIfNil(get(p)) },
 			func(p partitionops.PartitionRow) string { return output.JoinInts(get(p)) }
 	}
 	cols := []output.Column[partitionops.PartitionRow]{
@@ -88,7 +88,7 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 }
 
 func partitionListCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list partitions with their leaders, replicas and issues",
 		ArgsUsage: "[TOPIC...]",
@@ -97,14 +97,14 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			"kctl partition list orders",
 			"kctl partition list --leaderless",
 			"kctl partition list --moving -o json"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "leaderless", Usage: "list only partitions without a leader"},
 			&cli.BoolFlag{Name: "under-replicated", Usage: "list only partitions with out-of-sync replicas"},
 			&cli.BoolFlag{Name: "not-preferred", Usage: "list only partitions that are not led by their preferred leader"},
 			&cli.BoolFlag{Name: "moving", Usage: "list only partitions that are being reassigned"},
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, partitionListColumns(), func(s *ui.Session,
+		Action: output.ListAction(s, partitionListColumns(), func(s *ui.Session,
 			c *cli.Context,
 		) ([]partitionops.PartitionRow, error) {
 			l, ctx, closeClient, err := admin.Open(s, c)
@@ -115,7 +115,7 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			rows, err := listedPartitions(ctx, l, c)
 			return slices.DeleteFunc(rows, func(p partitionops.PartitionRow) bool {
 				return c.Bool("leaderless") && p.Leader >= 0 || c.Bool("under-replicated") && !p.UnderReplicated() ||
-					c.Bool("not-preferred") && p.Preferred() || c.Bool("moving") && !p.Moving()
+					c.Bool("not-preferred") && p.Preferred() || c.Bool("moving") && !p.Reassigning()
 			}), err
 		}),
 	})
@@ -131,7 +131,7 @@ func listedPartitions(ctx context.Context, l *admin.Client, c *cli.Context) ([]p
 	if err != nil {
 		return nil, err
 	}
-	return partitionops.WithMoves(partitionops.PartitionsIn(topics), partitionops.KnownReassignments(ctx, l.Ops())), nil
+	return partitionops.WithReassignments(partitionops.PartitionsIn(topics), partitionops.KnownReassignments(ctx, l.Ops())), nil
 }
 
 // electionRow is the outcome of an election.
@@ -151,7 +151,7 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "message", Doc: "the reason for a failure; otherwise empty", Value: func(e electionRow) any { return e.message }},
 	}
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "elect",
 		Usage:     "run a preferred or unclean leader election",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
@@ -161,14 +161,14 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			"kctl partition elect --all",
 			"kctl partition elect orders:0,1",
 			"kctl partition elect --unclean orders:1"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "preferred", Usage: "elect the first replica of each partition, if it is in sync " +
 				"(the default)"},
 			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica if the leader is offline or cannot serve " +
 				"the partition"},
 			&cli.BoolFlag{Name: "all", Usage: "select all partitions of all topics"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, partitionElect),
+		Action: output.ListAction(s, cols, partitionElect),
 	})
 }
 
@@ -193,12 +193,12 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	needless := partitionops.ElectionNeedless(ctx, l.Ops(), how)
+	needless := partitionops.ElectionNotNeeded(ctx, l.Ops(), how)
 	if len(only) == 0 {
 		chosen = slices.DeleteFunc(chosen, needless)
 	}
 	if len(chosen) == 0 {
-		s.Say("no partition needs an election")
+		s.Info("no partition needs an election")
 		return nil, nil
 	}
 	set, results := kadm.TopicsSet{}, map[ops.TopicPartition]error{}
@@ -213,7 +213,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 		}
 	}
 	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(losses...), Word: chosen[0].Topic, Confirm: l.WaitForMetadata,
+		Losses: ops.KnownLosses(losses...), ApprovalWord: chosen[0].Topic, Confirm: l.WaitForMetadata,
 		Apply: func(ctx context.Context) (err error) {
 			results, err = partitionops.ElectLeaders(ctx, l.Ops(), how, set)
 			return err
@@ -223,7 +223,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 		return nil, err
 	}
 	var out []electionRow
-	refused := exit.Each(chosen, func(p partitionops.PartitionRow) error {
+	rejected := exit.ForEach(chosen, func(p partitionops.PartitionRow) error {
 		row := electionRow{TopicPartition: p.TopicPartition, kind: kind, status: status}
 		err := results[p.TopicPartition]
 		switch {
@@ -233,7 +233,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 			row.status, row.message = ops.Failed, exit.Text(err)
 		}
 		out = append(out, row)
-		return exit.About(p.String(), err)
+		return exit.Wrap(p.String(), err)
 	})
-	return out, cmp.Or(refused, err)
+	return out, cmp.Or(rejected, err)
 }

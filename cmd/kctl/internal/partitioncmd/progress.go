@@ -11,51 +11,53 @@ import (
 )
 
 // measure sets the progress of running moves. It takes two samples, to find their rates.
-func (m *mover) measure(ctx context.Context, moves []partitionops.ReplicaMove) {
-	var meter partitionops.Meter
-	m.progress = meter.Measure(ctx, m.Ops(), moves)
+func (m *reassigner) measure(ctx context.Context, reassignments []partitionops.PartitionReassignment) {
+	var meter partitionops.ProgressMeter
+	m.progress = meter.Measure(ctx, m.Ops(), reassignments)
 	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < 3*partitionops.MinWindow {
 		return
 	}
 	if tick.Sleep(ctx.Done(), partitionops.MinWindow) {
-		m.progress = meter.Measure(ctx, m.Ops(), moves)
+		m.progress = meter.Measure(ctx, m.Ops(), reassignments)
 	}
 }
 
-func (m *mover) progressOf(move partitionops.ReplicaMove) partitionops.Progress {
-	if p, measured := m.progress[move.TopicPartition]; measured {
+func (m *reassigner) progressOf(reassignment partitionops.PartitionReassignment) partitionops.Progress {
+	if p, measured := m.progress[reassignment.TopicPartition]; measured {
 		return p
 	}
 	return partitionops.UnknownProgress
 }
 
 // columnsWithProgress adds the columns of --status. Other tables omit them.
-func (m *mover) columnsWithProgress() []output.Column[partitionops.ReplicaMove] {
-	type move = partitionops.ReplicaMove
+func (m *reassigner) columnsWithProgress() []output.Column[partitionops.PartitionReassignment] {
+	type reassignment = partitionops.PartitionReassignment
 	const unknown = "; null if unknown, or without --status"
-	added := []output.Column[move]{
+	added := []output.Column[reassignment]{
 		output.SizeColumn("copied_bytes", "COPIED", "bytes that the new replicas have"+unknown,
-			func(r move) int64 { return m.progressOf(r).Copied }),
+			func(r reassignment) int64 { return m.progressOf(r).Copied }),
 		output.SizeColumn("total_bytes", "TOTAL", "bytes that the new replicas need in total"+unknown,
-			func(r move) int64 { return m.progressOf(r).Bytes }),
+			func(r reassignment) int64 { return m.progressOf(r).Bytes }),
 		{
 			Key: "bytes_per_second", Head: "RATE", Right: true, Doc: "the measured rate of the copy" + unknown,
-			Value: func(r move) any { return output.Known(m.progressOf(r).Rate) },
-			Text:  func(r move) string { return m.progressOf(r).RateText() },
+			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).Rate) },
+			Text:  func(r reassignment) string { return m.progressOf(r).RateText() },
 		},
 		{
 			Key: "throttle", Right: true, Doc: "the throttle in effect, in bytes per second, or 0 for none" + unknown,
-			Value: func(r move) any { return output.Known(m.progressOf(r).Throttle) },
-			Text:  func(r move) string { return partitionops.ThrottleText(m.progressOf(r).Throttle) },
+			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).Throttle) },
+			Text:  func(r reassignment) string { return partitionops.ThrottleText(m.progressOf(r).Throttle) },
 		},
 		{
 			Key: "time_left_ms", Head: "TIME LEFT", Right: true, Doc: "estimated time until the copy is complete" + unknown,
-			Value: func(r move) any { return output.Known(m.progressOf(r).LeftMs) },
-			Text:  func(r move) string { return output.OrUnknown(output.Known(m.progressOf(r).LeftMs), units.FormatSpan) },
+			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).LeftMs) },
+			Text: func(r reassignment) string {
+				return output.OrUnknown(output.NilIfUnknown(m.progressOf(r).LeftMs), units.FormatDurationMillis)
+			},
 		},
 		{
 			Key: "stalled", Head: "-", Doc: "with --status, why the reassignment cannot finish; otherwise null",
-			Value: func(r move) any { return output.TextOrNull(m.progressOf(r).Stalled) },
+			Value: func(r reassignment) any { return output.NilIfEmpty(m.progressOf(r).Stalled) },
 		},
 	}
 	if !m.c.Bool("status") || m.c.Bool("wait") {
@@ -64,7 +66,7 @@ func (m *mover) columnsWithProgress() []output.Column[partitionops.ReplicaMove] 
 		}
 	}
 	columns := m.columns()
-	columns[len(columns)-1].Text = func(r move) string { // the status
+	columns[len(columns)-1].Text = func(r reassignment) string { // the status
 		if why := m.progressOf(r).Stalled; why != "" && r.Status == "running" {
 			return "stalled: " + why
 		}

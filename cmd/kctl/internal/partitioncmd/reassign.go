@@ -21,35 +21,35 @@ import (
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
-func (*mover) columns() []output.Column[partitionops.ReplicaMove] {
-	return []output.Column[partitionops.ReplicaMove]{
-		{Key: "topic", Doc: "the topic", Value: func(m partitionops.ReplicaMove) any { return m.Topic }},
+func (*reassigner) columns() []output.Column[partitionops.PartitionReassignment] {
+	return []output.Column[partitionops.PartitionReassignment]{
+		{Key: "topic", Doc: "the topic", Value: func(m partitionops.PartitionReassignment) any { return m.Topic }},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "the partition",
-			Value: func(m partitionops.ReplicaMove) any { return m.Partition },
+			Value: func(m partitionops.PartitionReassignment) any { return m.Partition },
 		},
 		{
 			Key: "from", Doc: "previous replicas, with the preferred leader first",
-			Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.From) },
-			Text:  func(m partitionops.ReplicaMove) string { return output.JoinInts(m.From) },
+			Value: func(m partitionops.PartitionReassignment) any { return output.EmptyIfNil(m.From) },
+			Text:  func(m partitionops.PartitionReassignment) string { return output.JoinInts(m.From) },
 		},
 		{
-			Key: "to", Doc: "new replicas", Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.To) },
-			Text: func(m partitionops.ReplicaMove) string { return output.JoinInts(m.To) },
+			Key: "to", Doc: "new replicas", Value: func(m partitionops.PartitionReassignment) any { return output.EmptyIfNil(m.To) },
+			Text: func(m partitionops.PartitionReassignment) string { return output.JoinInts(m.To) },
 		},
 		{
 			Key: "copied_to", Doc: "brokers that must copy the partition",
-			Value: func(m partitionops.ReplicaMove) any { return output.NotNil(m.Moved()) },
-			Text:  func(m partitionops.ReplicaMove) string { return output.JoinInts(m.Moved()) },
+			Value: func(m partitionops.PartitionReassignment) any { return output.EmptyIfNil(m.AddedBrokers()) },
+			Text:  func(m partitionops.PartitionReassignment) string { return output.JoinInts(m.AddedBrokers()) },
 		},
 		{
 			Key: "status", Doc: "planned, started, done, running, waiting (for a leader), cancelled or failed",
-			Value: func(m partitionops.ReplicaMove) any { return m.Status },
+			Value: func(m partitionops.PartitionReassignment) any { return m.Status },
 		},
 	}
 }
 
-func moveFlags() []cli.Flag {
+func reassignFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "wait", Usage: "wait for the reassignment to complete, up to --timeout"},
 		admin.ThrottleFlag(),
@@ -58,7 +58,7 @@ func moveFlags() []cli.Flag {
 }
 
 func partitionReassignCommand(s *ui.Session) *cli.Command {
-	return cmdline.Plans.Command(&cli.Command{
+	return cmdline.DryRunByDefault.Command(&cli.Command{
 		Name:  "reassign",
 		Usage: "reassign partitions or change their replication factor (dry run unless --yes is specified)",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...] | " +
@@ -73,7 +73,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			"kctl partition reassign orders payments -r 3 --yes --wait",
 			"kctl partition reassign --all --away-from 3 --yes",
 			"kctl partition reassign --status"),
-		Flags: cmdline.FlagSet(append([]cli.Flag{
+		Flags: cmdline.JoinFlags(append([]cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "place replicas only on the brokers `B,B`"},
 			&cli.IntFlag{Name: "replication-factor", Aliases: []string{"r"}, Usage: "set the replication factor to `N`"},
 			&cli.IntFlag{Name: "away-from", Usage: "move replicas off broker `B`"},
@@ -83,8 +83,8 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "status", Usage: "list the running reassignments, with their bytes copied, rate and " +
 				"time left"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the reassignments in progress and keep the original replicas"},
-		}, moveFlags()...), output.Flags(), admin.Flags()),
-		Action: moveAction(s, partitionReassign, checkReassign, (*mover).columnsWithProgress),
+		}, reassignFlags()...), output.Flags(), admin.Flags()),
+		Action: reassignAction(s, partitionReassign, checkReassign, (*reassigner).columnsWithProgress),
 	})
 }
 
@@ -129,25 +129,25 @@ func checkReassign(c *cli.Context) error {
 	return names
 }
 
-// mover is one run of a command that plans moves and carries them out.
-type mover struct {
+// reassigner is one run of a command that plans moves and carries them out.
+type reassigner struct {
 	*admin.Client
 	c        *cli.Context
 	throttle int64
-	rate     partitionops.Rate  // what the throttle comes to beside the running moves
-	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
+	rate     partitionops.EffectiveThrottle // what the throttle comes to beside the running moves
+	dryRun   *partitionops.Plan             // the plan that was not carried out, if it has moves
 	// progress is set only by --status.
 	progress map[ops.TopicPartition]partitionops.Progress
 }
 
-// moveAction makes the action of a command that prints the moves which run returns. In a dry run
+// reassignAction makes the action of a command that prints the moves which run returns. In a dry run
 // the totals are printed after the moves, so that they do not scroll out of sight.
-func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
-	check func(*cli.Context) error, columns func(*mover) []output.Column[partitionops.ReplicaMove],
+func reassignAction(s *ui.Session, run func(context.Context, *reassigner) ([]partitionops.PartitionReassignment, error),
+	check func(*cli.Context) error, columns func(*reassigner) []output.Column[partitionops.PartitionReassignment],
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		m := &mover{c: c}
-		find := func(*ui.Session, *cli.Context) (_ []partitionops.ReplicaMove, err error) {
+		m := &reassigner{c: c}
+		find := func(*ui.Session, *cli.Context) (_ []partitionops.PartitionReassignment, err error) {
 			m.throttle, err = partitionops.ParseThrottle(c.String("throttle"))
 			if err := cmp.Or(check(c), err); err != nil {
 				return nil, err
@@ -160,7 +160,7 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 			m.Client = l
 			return run(ctx, m)
 		}
-		err := output.Listing(s, columns(m), find)(c)
+		err := output.ListAction(s, columns(m), find)(c)
 		if m.dryRun != nil {
 			err = cmp.Or(s.Flush(), err)
 			m.printPlan(*m.dryRun)
@@ -169,15 +169,15 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 	}
 }
 
-func (m *mover) printPlan(plan partitionops.Plan) {
+func (m *reassigner) printPlan(plan partitionops.Plan) {
 	if plan.Partitions > 0 {
-		admin.SayPlan(m.Session, plan.Plan, m.rate)
+		admin.PrintPlan(m.Session, plan.RebalancePlan, m.rate)
 	}
 	for _, d := range plan.DirMoves {
-		m.Session.Say("broker %d: %s to %s", d.Broker, d.TopicPartition, d.To)
+		m.Session.Info("broker %d: %s to %s", d.Broker, d.TopicPartition, d.To)
 	}
 	if len(plan.DirMoves) > 0 {
-		m.Session.Say("%s; moves between log directories are limited by "+
+		m.Session.Info("%s; moves between log directories are limited by "+
 			"replica.alter.log.dirs.io.max.bytes.per.second, not by --throttle",
 			partitionops.DescribeDirMoves(plan.DirMoves))
 	}
@@ -186,15 +186,15 @@ func (m *mover) printPlan(plan partitionops.Plan) {
 		kept, replaced = "--throttle also applies to reassignments in progress", "--throttle applies to the new reassignment"
 	}
 	if plan.Running > 0 {
-		m.Session.Say("%s already being reassigned; %s", humanize.Count(plan.Running, "partition"), kept)
+		m.Session.Info("%s already being reassigned; %s", humanize.Count(plan.Running, "partition"), kept)
 	}
 	if plan.Replaced > 0 {
-		m.Session.Say("this plan replaces the reassignment in progress for %s; %s",
+		m.Session.Info("this plan replaces the reassignment in progress for %s; %s",
 			humanize.Count(plan.Replaced, "partition"), replaced)
 	}
 }
 
-func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
+func partitionReassign(ctx context.Context, m *reassigner) ([]partitionops.PartitionReassignment, error) {
 	only, err := admin.ParseTopicPartitions(m.c.Args().Slice())
 	if err != nil {
 		return nil, err
@@ -209,43 +209,43 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 	if err != nil {
 		return nil, err
 	}
-	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
-		return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)
+	return plan.Reassignments, m.execute(ctx, plan, func(ctx context.Context) error {
+		return waitForReassignments(ctx, m.Client, plan.Reassignments, plan.Bytes)
 	})
 }
 
-func (m *mover) changeThrottle(ctx context.Context) ([]partitionops.ReplicaMove, error) {
-	moves, ch, err := partitionops.ThrottleChange(ctx, m.Ops(), m.throttle)
+func (m *reassigner) changeThrottle(ctx context.Context) ([]partitionops.PartitionReassignment, error) {
+	reassignments, ch, err := partitionops.ThrottleChange(ctx, m.Ops(), m.throttle)
 	if err != nil {
 		return nil, err
 	}
 	status, err := m.Run(m.c, ch)
 	if status == ops.Done {
-		m.Session.Say("%s", partitionops.ThrottleResult(moves, m.throttle))
+		m.Session.Info("%s", partitionops.ThrottleResult(reassignments, m.throttle))
 		if m.c.Bool("wait") {
-			err = waitForMoves(ctx, m.Client, moves, 0)
+			err = waitForReassignments(ctx, m.Client, reassignments, 0)
 		}
 	}
-	return moves, err
+	return reassignments, err
 }
 
-func (m *mover) showOrCancel(ctx context.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
+func (m *reassigner) showOrCancel(ctx context.Context, only map[string][]int32) ([]partitionops.PartitionReassignment, error) {
 	l, c := m.Client, m.c
-	moves, cancel, err := partitionops.Cancellation(ctx, l.Ops(), only)
+	reassignments, cancel, err := partitionops.Cancellation(ctx, l.Ops(), only)
 	switch {
 	case err != nil:
-	case len(moves) == 0:
-		l.Session.Say("no reassignment between brokers is in progress")
+	case len(reassignments) == 0:
+		l.Session.Info("no reassignment between brokers is in progress")
 	case c.Bool("cancel"):
 		_, err = l.Run(c, cancel) // it waits, with or without --wait
 	default:
-		partitionops.MarkLeaderless(ctx, l.Ops(), moves)
+		partitionops.MarkLeaderless(ctx, l.Ops(), reassignments)
 		if c.Bool("wait") {
-			return moves, waitForMoves(ctx, l, moves, 0)
+			return reassignments, waitForReassignments(ctx, l, reassignments, 0)
 		}
-		m.measure(ctx, moves)
+		m.measure(ctx, reassignments)
 	}
-	return moves, err
+	return reassignments, err
 }
 
 func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
@@ -271,35 +271,35 @@ func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partiti
 	}
 	want := f.Plan()
 	if plan, err = partitionops.PlanExact(ctx, l.Ops(), want); err != nil || len(want.Dirs) == 0 {
-		return plan, exit.About(ui.InputName(file), err)
+		return plan, exit.Wrap(ui.InputName(file), err)
 	}
 	return plan, exit.Usagef("%s specifies log directories; to move replicas between log directories, use kctl "+
 		"kafka-reassign-partitions --execute", file)
 }
 
 // execute runs the plan. Each move has a status of its own, which only await can make "done".
-func (m *mover) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
-	count := len(plan.Moves) + len(plan.DirMoves)
+func (m *reassigner) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
+	count := len(plan.Reassignments) + len(plan.DirMoves)
 	if count == 0 {
-		m.Session.Say("nothing to move")
+		m.Session.Info("nothing to move")
 		return nil
 	}
-	m.rate = plan.Rate(ctx, m.Ops(), m.throttle)
+	m.rate = plan.EffectiveThrottle(ctx, m.Ops(), m.throttle)
 	ch := plan.Change(m.Ops(), m.throttle, await)
-	ch.Apply = ops.Tell(func() { m.printPlan(plan) }).Then(ch.Apply)
+	ch.Apply = ops.ProgressStep(func() { m.printPlan(plan) }).Then(ch.Apply)
 	status, err := m.Run(m.c, ch)
 	if status != ops.Planned {
 		return err
 	}
 	m.dryRun = &plan
 	if m.c.Bool("detailed-exitcode") {
-		return &exit.Error{Status: exit.Changes, Text: humanize.Count(count, "partition") + " would move"}
+		return &exit.Error{Status: exit.ChangesPending, Text: humanize.Count(count, "partition") + " would move"}
 	}
 	return nil
 }
 
 func partitionRebalanceCommand(s *ui.Session) *cli.Command {
-	return cmdline.Plans.Command(&cli.Command{
+	return cmdline.DryRunByDefault.Command(&cli.Command{
 		Name:  "rebalance",
 		Usage: "balance replicas, leaders and data across the brokers (dry run unless --yes is specified)",
 		Description: cmdline.Describe("Plans a reassignment that balances the cluster with as little data movement "+
@@ -312,13 +312,13 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 			"kctl partition rebalance --throttle 50MiB/s",
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
-		Flags: cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
-		Action: moveAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") },
-			(*mover).columns),
+		Flags: cmdline.JoinFlags(reassignFlags(), output.Flags(), admin.Flags()),
+		Action: reassignAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.CheckArgCount(c, 0, 0, "") },
+			(*reassigner).columns),
 	})
 }
 
-func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
+func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.PartitionReassignment, error) {
 	plan, err := partitionops.PlanRebalance(ctx, m.Ops())
 	if err != nil {
 		return nil, err
@@ -327,19 +327,19 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 	if err := m.c.Set("wait", strconv.FormatBool(follow || m.c.Bool("wait"))); err != nil {
 		return nil, err
 	}
-	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
+	return plan.Reassignments, m.execute(ctx, plan, func(ctx context.Context) error {
 		if follow {
 			ctx = m.c.Context
 		}
-		if err := partitionops.WaitForDirMoves(ctx, m.Ops(), plan.DirMoves); err != nil || len(plan.Moves) == 0 {
+		if err := partitionops.WaitForDirMoves(ctx, m.Ops(), plan.DirMoves); err != nil || len(plan.Reassignments) == 0 {
 			return err
 		}
-		if err := waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes); err != nil {
+		if err := waitForReassignments(ctx, m.Client, plan.Reassignments, plan.Bytes); err != nil {
 			return err
 		}
 		ctx, cancel := m.WithTimeout(m.c)
 		defer cancel()
-		unavailable, err := partitionops.LeadAfter(ctx, m.Ops(), plan.Moves)
+		unavailable, err := partitionops.ElectPreferredLeaders(ctx, m.Ops(), plan.Reassignments)
 		if unavailable > 0 {
 			m.Session.Warn("the preferred leader of %s is unavailable or has not caught up yet; if automatic leader "+
 				"balancing is disabled, run `kctl partition elect --all` later",
@@ -349,14 +349,14 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 	})
 }
 
-func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove, bytes int64) error {
-	bar := admin.NewMoveBar(l.Session, bytes)
-	err := partitionops.WaitForMoves(ctx, l.Ops(), moves, func(left int) {
-		bar.Show(len(moves)-left, len(moves), func() (int64, bool) { return partitionops.BytesLeft(ctx, l.Ops(), moves) })
+func waitForReassignments(ctx context.Context, l *admin.Client, reassignments []partitionops.PartitionReassignment, bytes int64) error {
+	bar := admin.NewReassignmentProgress(l.Session, bytes)
+	err := partitionops.WaitForReassignments(ctx, l.Ops(), reassignments, func(left int) {
+		bar.Show(len(reassignments)-left, len(reassignments), func() (int64, bool) { return partitionops.BytesLeft(ctx, l.Ops(), reassignments) })
 	})
 	bar.End()
 	if errors.Is(err, context.Canceled) {
-		l.Session.Say("the reassignment continues in the background; check it with `kctl partition reassign --status`")
+		l.Session.Info("the reassignment continues in the background; check it with `kctl partition reassign --status`")
 	}
 	return err
 }

@@ -32,12 +32,12 @@ func profileColumns() []output.Column[profileRow] {
 		{Key: "name", Doc: "the profile name", Value: func(p profileRow) any { return p.name }},
 		{Key: "current", Doc: "whether the profile is used by default", Value: func(p profileRow) any { return p.current }},
 		{
-			Key: "bootstrap", Doc: "brokers", Value: func(p profileRow) any { return output.NotNil(p.Bootstrap) },
+			Key: "bootstrap", Doc: "brokers", Value: func(p profileRow) any { return output.EmptyIfNil(p.Bootstrap) },
 			Text: func(p profileRow) string { return strings.Join(p.Bootstrap, ",") },
 		},
 		{
 			Key: "properties", Doc: "names of the profile's client properties; values are omitted because they may be secret",
-			Value: func(p profileRow) any { return output.NotNil(slices.Sorted(maps.Keys(p.Properties))) },
+			Value: func(p profileRow) any { return output.EmptyIfNil(slices.Sorted(maps.Keys(p.Properties))) },
 			Text:  func(p profileRow) string { return strings.Join(slices.Sorted(maps.Keys(p.Properties)), ",") },
 		},
 		{Key: "file", Wide: true, Doc: "the file that defines the profile", Value: func(p profileRow) any { return p.file }},
@@ -49,7 +49,7 @@ func Command(s *ui.Session) *cli.Command {
 		Name:  "profile",
 		Usage: "save cluster connection settings as profiles, and switch between them",
 		Subcommands: []*cli.Command{
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list profiles",
 				Description: cmdline.Describe("Lists the connection profiles of the current project and user. A "+
 					"profile is a named set of broker addresses and client properties.\n\n"+
@@ -58,38 +58,38 @@ func Command(s *ui.Session) *cli.Command {
 					"A project's .kctl.yaml can only use secrets from its own directory, unless its path is "+
 					"listed in the environment variable KCTL_TRUST.",
 					"kctl profile list", "kctl profile list -o wide"),
-				Flags: cmdline.FlagSet(nil, output.Flags()),
-				Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
+				Flags: cmdline.JoinFlags(nil, output.Flags()),
+				Action: output.ListAction(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
 					return profileRows(s, nil)
 				}),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "current", Usage: "show the current profile, for example in a shell prompt",
 				Description: cmdline.Describe("Shows the profile that commands currently use. If an environment "+
 					"variable directs commands to another cluster, a warning is printed instead.",
 					"kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
-				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileCurrent),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileCurrent),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Saves the brokers from -b and the client properties from -X as a "+
 					"named profile. To keep a secret out of the profile, refer to it with -X sasl.password=@FILE or "+
 					"env:NAME. The first profile that you add becomes the current profile.",
 					"kctl profile add local -b localhost:9092",
 					"kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
-				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, profileColumns(), profileAdd),
+				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()), Action: output.ListAction(s, profileColumns(), profileAdd),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "use", Usage: "set the current profile", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Makes a profile the default for later commands.",
 					"kctl profile use prod", "kctl profile use local"),
-				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileUse),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileUse),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "delete", Usage: "delete a profile", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Removes a profile from your configuration file. The cluster is not affected.",
 					"kctl profile delete local", "kctl profile delete prod"),
-				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileDelete),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileDelete),
 			}),
 		},
 	}
@@ -98,10 +98,10 @@ func Command(s *ui.Session) *cli.Command {
 // profileRows lists all profiles. If edited is not nil, it stands for the user's file.
 func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 	var files []string
-	if f := admin.ProjectProfiles(s); f != "" {
+	if f := admin.ProjectProfilesPath(s); f != "" {
 		files = append(files, f)
 	}
-	user, err := admin.UserProfiles(s)
+	user, err := admin.UserProfilesPath(s)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
 				rows = append(rows, profileRow{name: name, Profile: p.Profiles[name], file: f})
 			} else {
-				admin.WarnIfHidden(s, files[0], name)
+				admin.WarnIfShadowed(s, files[0], name)
 			}
 		}
 	}
@@ -138,10 +138,10 @@ func profileCurrent(s *ui.Session, _ *cli.Context) ([]profileRow, error) {
 
 // editProfiles changes the user's file.
 func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, name string) error) ([]profileRow, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "name"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "name"); err != nil {
 		return nil, err
 	}
-	file, err := admin.UserProfiles(s)
+	file, err := admin.UserProfilesPath(s)
 	if err != nil {
 		return nil, err
 	}
@@ -152,8 +152,8 @@ func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, na
 	if err := edit(p, c.Args().First()); err != nil {
 		return nil, err
 	}
-	write := func(context.Context) error { return exit.About("write "+file, p.Write()) }
-	if _, err := cmdline.RunChange(s, c, ops.Client{Where: file}, ops.Change{Apply: write}); err != nil {
+	write := func(context.Context) error { return exit.Wrap("write "+file, p.Write()) }
+	if _, err := cmdline.RunChange(s, c, ops.Client{ClusterLabel: file}, ops.Change{Apply: write}); err != nil {
 		return nil, err
 	}
 	return profileRows(s, p)
@@ -194,7 +194,7 @@ func profileUse(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 	if err == nil && !slices.ContainsFunc(rows, func(r profileRow) bool { return r.current && r.name == name }) {
 		s.Warn("profile %s is not in effect here, because an environment variable or the project's .kctl.yaml "+
 			"overrides it; use --profile %[1]s to select it",
-			humanize.ShellWord(name))
+			humanize.ShellQuote(name))
 	}
 	return rows, err
 }

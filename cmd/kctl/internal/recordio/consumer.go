@@ -36,29 +36,29 @@ func IsolationLevel(c *cli.Context, p *admin.Properties, byDefault kgo.Isolation
 func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	for _, e := range fetches.Errors() {
 		switch {
-		case transient.Poll(e.Err) || transient.Metadata(e):
+		case transient.PollError(e.Err) || transient.MetadataError(e):
 			s.Warn("%s; continuing", exit.Text(e.Err))
 		case first == nil && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled):
 			first = e.Err
 			if e.Topic != "" { // an error of the group has no partition
-				first = exit.About(fmt.Sprintf("%s-%d", e.Topic, e.Partition), e.Err)
+				first = exit.Wrap(fmt.Sprintf("%s-%d", e.Topic, e.Partition), e.Err)
 			}
 		}
 	}
 	return first
 }
 
-func CommitStarts(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
+func CommitStartOffsets(ctx context.Context, s *ui.Session, cl *kgo.Client, starts groupstart.Offsets, unresolved error) {
 	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
 		s.Warn("failed to commit the group's initial offsets: %s", exit.Text(err))
 	}
 }
 
-// Within returns the offset of the log that is nearest to a wanted one, and says if they differ.
-func Within(s *ui.Session, g ops.PartitionLog, wanted int64) int64 {
+// ClampOffset returns the offset of the log that is nearest to a wanted one, and says if they differ.
+func ClampOffset(s *ui.Session, g ops.PartitionLog, wanted int64) int64 {
 	from := min(max(wanted, g.Start), g.End)
 	if from != wanted && wanted != 0 {
-		s.Say("the requested offset is out of range for %s (start offset %d, end offset %d); reading from offset %d",
+		s.Info("the requested offset is out of range for %s (start offset %d, end offset %d); reading from offset %d",
 			g, g.Start, g.End, from)
 	}
 	return from

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
-// MaxInputRecord limits the size of an input record, so that a wrong --input cannot exhaust memory.
-const MaxInputRecord = 1 << 30
+// MaxInputRecordBytes limits the size of an input record, so that a wrong --input cannot exhaust memory.
+const MaxInputRecordBytes = 1 << 30
 
 // Generator makes records: "size=1KiB keys=1000 seed=1". With keys=0 there is no key.
 type Generator struct {
@@ -42,14 +42,14 @@ func NewGenerator(text string) (*Generator, error) {
 		}
 		*target = n
 	}
-	if g.size > MaxInputRecord {
-		return nil, exit.Usagef("--gen: size must be at most %s", units.FormatSize(MaxInputRecord))
+	if g.size > MaxInputRecordBytes {
+		return nil, exit.Usagef("--gen: size must be at most %s", units.FormatSize(MaxInputRecordBytes))
 	}
 	g.rng = rand.New(rand.NewPCG(uint64(seed), 0))
-	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
+	const alphabet = "abcdefghijklmnopqrstuvwxyz0123456789"
 	g.pool = make([]byte, g.size+1<<16)
 	for i := range g.pool {
-		g.pool[i] = letters[g.rng.IntN(len(letters))]
+		g.pool[i] = alphabet[g.rng.IntN(len(alphabet))]
 	}
 	return g, nil
 }

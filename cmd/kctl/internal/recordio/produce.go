@@ -25,17 +25,17 @@ import (
 // Producer writes to one topic, for `kctl produce` and for Kafka's tools. One goroutine uses it.
 type Producer struct {
 	*admin.Client
-	topic      string
-	opts       []kgo.Opt
-	batchBytes atomic.Int32
-	large      *kgo.Client // see sendAlone; nil until it is needed
-	retries    RetryLog
+	topic           string
+	opts            []kgo.Opt
+	batchBytes      atomic.Int32
+	oversizedClient *kgo.Client // see sendOversized; nil until it is needed
+	retries         RetryLog
 
-	command       context.Context // ends at an interrupt
-	sending       context.Context // outlives an interrupt for a moment
-	giveUp        context.CancelCauseFunc
-	watching      sync.WaitGroup
-	sent, settled atomic.Int64
+	commandCtx      context.Context // ends at an interrupt
+	sendCtx         context.Context // outlives an interrupt for a moment
+	abort           context.CancelCauseFunc
+	watching        sync.WaitGroup
+	sent, completed atomic.Int64
 }
 
 // NewProducer connects with the command's flags and client properties. The caller closes it.
@@ -48,11 +48,11 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 	if err != nil {
 		return nil, err
 	}
-	p := &Producer{topic: topic, command: c.Context}
+	p := &Producer{topic: topic, commandCtx: c.Context}
 	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
 	p.batchBytes.Store(1 << 20)
 	byTopic := kgo.ProducerBatchMaxBytesFn(p.BatchBytes)
-	if p.Client, err = admin.Connect(s, c, admin.Writing, admin.With(p.opts...), admin.With(byTopic)); err != nil {
+	if p.Client, err = admin.Connect(s, c, admin.ForWriting, admin.With(p.opts...), admin.With(byTopic)); err != nil {
 		return nil, err
 	}
 	p.Resume()
@@ -65,7 +65,7 @@ func (p *Producer) BatchBytes(string) int32 { return p.batchBytes.Load() }
 // Prepare returns the number of the topic's partitions, and fits the batches to the topic's limit.
 // A missing topic thus fails at once, and not only after the retries of the client.
 func (p *Producer) Prepare(create bool) (partitions int, err error) {
-	ctx, cancel := context.WithTimeout(p.command, p.Timeout)
+	ctx, cancel := context.WithTimeout(p.commandCtx, p.Timeout)
 	defer cancel()
 	topics, err := p.Topics(ctx, []string{p.topic}, true)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) && create {
@@ -95,12 +95,12 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 			err = exit.KafkaError(t.ErrorCode, nil)
 			leaderless := func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }
 			if err == nil && len(t.Partitions) > 0 && !slices.ContainsFunc(t.Partitions, leaderless) {
-				l.Session.Say("the broker created topic %s with %s", topic,
+				l.Session.Info("the broker created topic %s with %s", topic,
 					humanize.Count(len(t.Partitions), "partition"))
 				return resp.Topics, nil
 			}
 			if err != nil && !kerr.IsRetriable(err) {
-				return nil, exit.About("topic "+topic, err)
+				return nil, exit.Wrap("topic "+topic, err)
 			}
 		}
 		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
@@ -113,22 +113,22 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 	r.Topic = p.topic
 	p.sent.Add(1)
-	sending := p.sending
-	settle := func(r *kgo.Record, err error) {
+	sendCtx := p.sendCtx
+	complete := func(r *kgo.Record, err error) {
 		switch {
-		case err != nil && sending.Err() != nil:
-			err = context.Cause(sending)
+		case err != nil && sendCtx.Err() != nil:
+			err = context.Cause(sendCtx)
 		case errors.Is(err, kerr.MessageTooLarge):
 			err = &exit.Error{Err: err, Advice: "increase the topic's max.message.bytes"}
 		}
-		p.settled.Add(1)
+		p.completed.Add(1)
 		done(r, err)
 	}
 	if !p.Fits(r) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
-		settle(r, p.sendAlone(r))
+		complete(r, p.sendOversized(r))
 		return
 	}
-	p.Kafka.Produce(sending, r, settle)
+	p.Kafka.Produce(sendCtx, r, complete)
 }
 
 // Fits reports whether a record is sure to be within the topic's limit, as far as that is known.
@@ -144,32 +144,32 @@ func batchSizeBound(r *kgo.Record) int {
 	return size
 }
 
-// sendAlone lets the broker judge a record that is too large for a batch. It may fit once it is
+// sendOversized lets the broker judge a record that is too large for a batch. It may fit once it is
 // compressed, or the user may lack the right to read the topic's limit. A client has one limit for
 // records and batches, so this takes a second client.
-func (p *Producer) sendAlone(r *kgo.Record) (err error) {
-	if p.large == nil {
-		if p.large, err = p.Derive(append(p.opts, kgo.ProducerBatchMaxBytes(maxBatchBytes))...); err != nil {
+func (p *Producer) sendOversized(r *kgo.Record) (err error) {
+	if p.oversizedClient == nil {
+		if p.oversizedClient, err = p.Derive(append(p.opts, kgo.ProducerBatchMaxBytes(maxBatchBytes))...); err != nil {
 			return err
 		}
 	}
 	if err := p.Flush(); err != nil { // keeps the order
 		return err
 	}
-	return p.large.ProduceSync(p.sending, r).FirstErr()
+	return p.oversizedClient.ProduceSync(p.sendCtx, r).FirstErr()
 }
 
 // Flush waits until every record has its outcome. cancelWhenStalled bounds that wait.
-func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.command)) }
+func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.commandCtx)) }
 
 // Resume lets a producer that has given up send again. Until then every record fails.
 func (p *Producer) Resume() {
-	if p.sending != nil && p.sending.Err() == nil {
+	if p.sendCtx != nil && p.sendCtx.Err() == nil {
 		return
 	}
 	p.watching.Wait()
 	_ = p.Flush() // new records must not share a batch with cancelled ones
-	p.sending, p.giveUp = context.WithCancelCause(context.WithoutCancel(p.command))
+	p.sendCtx, p.abort = context.WithCancelCause(context.WithoutCancel(p.commandCtx))
 	p.watching.Go(p.cancelWhenStalled)
 }
 
@@ -180,19 +180,19 @@ func (p *Producer) cancelWhenStalled() {
 	ticker := time.NewTicker(min(p.Timeout/10+1, 100*time.Millisecond))
 	defer ticker.Stop()
 	last, since, timeout := int64(-1), time.Now(), p.Timeout
-	interrupted := p.command.Done()
+	interrupted := p.commandCtx.Done()
 	for {
 		select {
-		case <-p.sending.Done():
+		case <-p.sendCtx.Done():
 			return
 		case <-interrupted:
 			interrupted, timeout, since = nil, min(timeout, 2*time.Second), time.Now()
 		case <-ticker.C:
 		}
-		if settled := p.settled.Load(); settled != last || settled == p.sent.Load() {
-			last, since = settled, time.Now()
+		if completed := p.completed.Load(); completed != last || completed == p.sent.Load() {
+			last, since = completed, time.Now()
 		} else if time.Since(since) > timeout {
-			p.giveUp(p.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
+			p.abort(p.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
 			return
 		}
 	}
@@ -200,10 +200,10 @@ func (p *Producer) cancelWhenStalled() {
 
 // Close fails the records that have no outcome yet, and ends the connections.
 func (p *Producer) Close() {
-	p.giveUp(nil)
+	p.abort(nil)
 	p.watching.Wait()
-	if p.large != nil {
-		p.large.Close()
+	if p.oversizedClient != nil {
+		p.oversizedClient.Close()
 	}
 	p.Client.Close()
 }

@@ -82,23 +82,23 @@ func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise in
 	return int32(min(n, maxBatchBytes))
 }
 
-// Pacer keeps a producer's average rate, in records or in bytes.
-type Pacer struct {
-	pacer   pace.Pacer
+// RateLimiter keeps a producer's average rate, in records or in bytes.
+type RateLimiter struct {
+	limiter pace.Limiter
 	inBytes bool
 }
 
-// NewPacer returns a pacer that starts with the first record. The zero rate is no limit.
-func NewPacer(limit ops.Rate) *Pacer {
-	p := &Pacer{pacer: pace.Pacer{Burst: pace.CatchUp}, inBytes: limit.BytesPerSecond > 0}
-	p.pacer.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, pace.Unlimited))
+// NewRateLimiter returns a pacer that starts with the first record. The zero rate is no limit.
+func NewRateLimiter(limit ops.Rate) *RateLimiter {
+	p := &RateLimiter{limiter: pace.Limiter{Burst: pace.UnlimitedBurst}, inBytes: limit.BytesPerSecond > 0}
+	p.limiter.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, pace.Unlimited))
 	return p
 }
 
 // Wait returns when a record of the given size is due, or ctx ends.
-func (p *Pacer) Wait(ctx context.Context, bytes int64) error {
+func (p *RateLimiter) Wait(ctx context.Context, bytes int64) error {
 	if p.inBytes {
-		return p.pacer.Wait(ctx, bytes)
+		return p.limiter.Wait(ctx, bytes)
 	}
-	return p.pacer.Wait(ctx, 1)
+	return p.limiter.Wait(ctx, 1)
 }

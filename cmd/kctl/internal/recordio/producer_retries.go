@@ -13,7 +13,7 @@ import (
 // response; TestProduceNamesTheReasonOfItsRetries fails if an upgrade changes the line.
 type RetryLog struct{ last atomic.Pointer[error] }
 
-var retriedBatch = pattern.Lazy(`retrying@[^(]*\(([A-Z_]+):`)
+var retriedBatch = pattern.New(`retrying@[^(]*\(([A-Z_]+):`)
 
 // Level implements kgo.Logger.
 func (*RetryLog) Level() kgo.LogLevel { return kgo.LogLevelDebug }
@@ -28,15 +28,15 @@ func (r *RetryLog) Log(level kgo.LogLevel, message string, keysAndValues ...any)
 			}
 		case string:
 			if message == "produced" {
-				r.noteRefusal(v)
+				r.noteRejection(v)
 			}
 		}
 	}
 }
 
-func (r *RetryLog) noteRefusal(summary string) {
+func (r *RetryLog) noteRejection(summary string) {
 	if m := retriedBatch().FindStringSubmatch(summary); m != nil {
-		if found := exit.ErrorsNamed(m[1:]); len(found) > 0 {
+		if found := exit.LookupErrors(m[1:]); len(found) > 0 {
 			r.last.Store(new(error(found[0])))
 		}
 	}

@@ -23,37 +23,37 @@ const MaxRecordsBytes = 1 << 30
 
 const NoEnd = math.MaxInt64
 
-// Span is a half-open offset range of a partition. With NoEnd it includes future records.
-type Span struct {
+// OffsetRange is a half-open offset range of a partition. With NoEnd it includes future records.
+type OffsetRange struct {
 	Log       ops.PartitionLog
 	From, End int64
 }
 
-type Reading struct {
-	Spans     []Span
+type ReadOptions struct {
+	Ranges    []OffsetRange
 	Isolation kgo.IsolationLevel
-	// Hint, if set, is called when no record has arrived for a while, with the number of spans that
+	// OnIdle, if set, is called when no record has arrived for a while, with the number of spans that
 	// have records left. It is called at most twice: once with a number above 0, and once with 0.
-	Hint func(unread int)
+	OnIdle func(unread int)
 }
 
-// Silence is the idle time before a hint is printed.
-const Silence = 3 * time.Second
+// IdleThreshold is the idle time before a hint is printed.
+const IdleThreshold = 3 * time.Second
 
 // recordHandler handles a record and says whether more are wanted.
 type recordHandler func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
 
 // reader reads offset ranges of partitions until it has reached the end of each.
 type reader struct {
-	l       *admin.Client
-	cl      *kgo.Client
-	q       Reading
-	stalls  *stalls
-	pending map[ops.TopicPartition]*Span // not at their end yet; from is the next offset
-	take    recordHandler
-	pause   func() error // called before waiting
-	quiet   time.Time    // start of the idle period
-	// hintedEnd records that the callback Hint was called with 0 unread ranges, and hintedUnread
+	l          *admin.Client
+	cl         *kgo.Client
+	q          ReadOptions
+	stalls     *stallDetector
+	pending    map[ops.TopicPartition]*OffsetRange // not at their end yet; from is the next offset
+	handle     recordHandler
+	beforeWait func() error // called before waiting
+	idleSince  time.Time    // start of the idle period
+	// hintedEnd records that the callback OnIdle was called with 0 unread ranges, and hintedUnread
 	// that it was called with more.
 	hintedEnd, hintedUnread bool
 	throttle                throttleWatch
@@ -73,11 +73,11 @@ func (w *throttleWatch) throttledRecently() bool {
 // Read hands every record of the spans to the function each, in order within a partition. It
 // returns when all spans are read, or when that function wants no more. It fails if the fetches of
 // a span with an end keep failing for the client's timeout.
-func Read(ctx context.Context, l *admin.Client, q Reading, each recordHandler, pause func() error) error {
-	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*Span{}, take: each, pause: pause, quiet: l.Session.Now()}
-	r.stalls = newStalls(l)
+func Read(ctx context.Context, l *admin.Client, q ReadOptions, each recordHandler, beforeWait func() error) error {
+	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*OffsetRange{}, handle: each, beforeWait: beforeWait, idleSince: l.Session.Now()}
+	r.stalls = newStallDetector(l)
 	offsets := map[string]map[int32]kgo.Offset{}
-	for _, sp := range q.Spans {
+	for _, sp := range q.Ranges {
 		if sp.From >= sp.End {
 			continue
 		}
@@ -108,7 +108,7 @@ func Read(ctx context.Context, l *admin.Client, q Reading, each recordHandler, p
 
 func (r *reader) run(ctx context.Context) error {
 	for len(r.pending) > 0 {
-		if err := r.pause(); err != nil {
+		if err := r.beforeWait(); err != nil {
 			return err
 		}
 		fetches := r.stalls.poll(ctx, r.cl)
@@ -117,13 +117,13 @@ func (r *reader) run(ctx context.Context) error {
 		}
 		more, err := r.deliver(fetches)
 		if err != nil || !more {
-			return errors.Join(err, r.pause())
+			return errors.Join(err, r.beforeWait())
 		}
 		if err := r.stalls.check(ctx, r.awaitsEnd); err != nil {
-			return errors.Join(err, r.pause())
+			return errors.Join(err, r.beforeWait())
 		}
 		if !fetches.Empty() {
-			r.quiet = r.l.Session.Now()
+			r.idleSince = r.l.Session.Now()
 			continue
 		}
 		if err := r.skipEmptyTails(ctx); err != nil {
@@ -133,7 +133,7 @@ func (r *reader) run(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.pause()
+	return r.beforeWait()
 }
 
 func (r *reader) awaitsEnd(tp ops.TopicPartition) bool {
@@ -162,7 +162,7 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 			if rec.Attrs.IsControl() {
 				continue
 			}
-			if more, err = r.take(&f.FetchPartition, rec); err != nil || !more {
+			if more, err = r.handle(&f.FetchPartition, rec); err != nil || !more {
 				return
 			}
 		}
@@ -221,7 +221,7 @@ func (c currentLeaders) find(ctx context.Context, l *admin.Client, tp ops.TopicP
 
 // skipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
 // is gone or refuses the fetch, it returns the offset that it has reached, and no error.
-func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.TopicPartition, sp Span) (int64, error) {
+func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.TopicPartition, sp OffsetRange) (int64, error) {
 	if sp.From >= sp.End {
 		return sp.From, nil
 	}
@@ -234,15 +234,15 @@ func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.T
 }
 
 // skipEmptyAtLeader is skipEmpty for a span whose Log names the current leader.
-func skipEmptyAtLeader(ctx context.Context, w *stalls, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+func skipEmptyAtLeader(ctx context.Context, w *stallDetector, sp OffsetRange, isolation kgo.IsolationLevel) (int64, error) {
 	committed := isolation == kgo.ReadCommitted()
 	reader := logread.Reader{Send: logread.Retrying(w.l.Kafka), Committed: committed, MaxBytes: 4 << 20}
 	next := sp.From
 	for next < sp.End {
 		f, err := reader.Fetch(ctx, sp.Log, next)
-		if errors.Is(err, logread.ErrLeftOut) {
+		if errors.Is(err, logread.ErrPartitionOmitted) {
 			break
-		} else if ops.LostBroker(err) || errors.As(err, new(*kerr.Error)) {
+		} else if ops.IsBrokerLost(err) || errors.As(err, new(*kerr.Error)) {
 			w.note(sp.Log.TopicPartition, err)
 			break
 		} else if err != nil {
@@ -264,13 +264,13 @@ func skipEmptyAtLeader(ctx context.Context, w *stalls, sp Span, isolation kgo.Is
 // reader is at the end of its partitions: a broker that throttles sends nothing either.
 func (r *reader) explainNoRecords(ctx context.Context) error {
 	now := r.l.Session.Now()
-	if r.q.Hint == nil || r.hintedEnd || now.Sub(r.quiet) < Silence {
+	if r.q.OnIdle == nil || r.hintedEnd || now.Sub(r.idleSince) < IdleThreshold {
 		return nil
 	}
-	r.quiet = now
+	r.idleSince = now
 	unread, leaders := 0, currentLeaders{}
 	for tp, sp := range r.pending {
-		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
+		known := OffsetRange{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
 		if !r.throttle.throttledRecently() {
 			next, err := r.skipEmpty(ctx, leaders, tp, known)
 			if err != nil {
@@ -284,7 +284,7 @@ func (r *reader) explainNoRecords(ctx context.Context) error {
 	}
 	if len(r.stalls.failed) == 0 && (unread == 0 || !r.hintedUnread) { // a stall has its own warning
 		r.hintedEnd, r.hintedUnread = unread == 0, true
-		r.q.Hint(unread)
+		r.q.OnIdle(unread)
 	}
 	return nil
 }

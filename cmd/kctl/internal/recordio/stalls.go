@@ -27,14 +27,14 @@ const (
 	stallExpiry = 15 * time.Second
 )
 
-// stalls watches the partitions whose fetches keep failing, which a client library retries for ever
+// stallDetector watches the partitions whose fetches keep failing, which a client library retries for ever
 // without a word. It needs a client with kgo.KeepRetryableFetchErrors.
-type stalls struct {
-	l       *admin.Client
-	failed  map[ops.TopicPartition]stall
-	arrived time.Time // of the last record
-	warned  time.Time
-	warning string
+type stallDetector struct {
+	l            *admin.Client
+	failed       map[ops.TopicPartition]stall
+	lastRecordAt time.Time // of the last record
+	warned       time.Time
+	warning      string
 }
 
 // stall is a partition's failures since its last record.
@@ -45,11 +45,11 @@ type stall struct {
 
 func (s stall) length() time.Duration { return s.last.Sub(s.first) }
 
-func newStalls(l *admin.Client) *stalls {
-	return &stalls{l: l, failed: map[ops.TopicPartition]stall{}}
+func newStallDetector(l *admin.Client) *stallDetector {
+	return &stallDetector{l: l, failed: map[ops.TopicPartition]stall{}}
 }
 
-func (w *stalls) note(tp ops.TopicPartition, err error) {
+func (w *stallDetector) note(tp ops.TopicPartition, err error) {
 	s, now := w.failed[tp], time.Now()
 	if now.Sub(s.last) > stallExpiry {
 		s.first = now
@@ -59,7 +59,7 @@ func (w *stalls) note(tp ops.TopicPartition, err error) {
 }
 
 // poll waits a moment for records, or for an error that a retry does not cure.
-func (w *stalls) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
+func (w *stallDetector) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
 	ctx, cancel := context.WithTimeout(ctx, pollTime)
 	defer cancel()
 	for {
@@ -68,21 +68,21 @@ func (w *stalls) poll(ctx context.Context, cl *kgo.Client) kgo.Fetches {
 			return fetches
 		}
 		// Each poll makes the client try again. The pause is short while other partitions deliver.
-		if !tick.Sleep(ctx.Done(), min(time.Since(w.arrived), pollTime)+time.Millisecond) {
+		if !tick.Sleep(ctx.Done(), min(time.Since(w.lastRecordAt), pollTime)+time.Millisecond) {
 			return nil
 		}
 	}
 }
 
 // takeErrors notes and removes the errors that the client retries, and reports whether it found any.
-func (w *stalls) takeErrors(fetches kgo.Fetches) (found bool) {
+func (w *stallDetector) takeErrors(fetches kgo.Fetches) (found bool) {
 	for _, f := range fetches {
 		for _, t := range f.Topics {
 			for i, p := range t.Partitions {
 				tp := ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 				if len(p.Records) > 0 {
 					delete(w.failed, tp)
-					w.arrived = time.Now()
+					w.lastRecordAt = time.Now()
 				}
 				if t.Topic == "" || !kerr.IsRetriable(p.Err) { // a group's errors have no topic
 					continue
@@ -91,7 +91,7 @@ func (w *stalls) takeErrors(fetches kgo.Fetches) (found bool) {
 					w.note(tp, p.Err)
 				}
 				// An id that stays unknown is that of a deleted topic, which never comes back.
-				if !errors.Is(p.Err, kerr.UnknownTopicID) || w.failed[tp].length() < Silence {
+				if !errors.Is(p.Err, kerr.UnknownTopicID) || w.failed[tp].length() < IdleThreshold {
 					t.Partitions[i].Err, found = nil, true
 				}
 			}
@@ -100,8 +100,8 @@ func (w *stalls) takeErrors(fetches kgo.Fetches) (found bool) {
 	return found
 }
 
-// lasting lists the partitions that have failed for a time, and still do.
-func (w *stalls) lasting(d time.Duration) (partitions []ops.TopicPartition) {
+// stalledFor lists the partitions that have failed for a time, and still do.
+func (w *stallDetector) stalledFor(d time.Duration) (partitions []ops.TopicPartition) {
 	maps.DeleteFunc(w.failed, func(_ ops.TopicPartition, s stall) bool { return time.Since(s.last) > stallExpiry })
 	for tp, s := range w.failed {
 		if s.length() >= d {
@@ -114,19 +114,19 @@ func (w *stalls) lasting(d time.Duration) (partitions []ops.TopicPartition) {
 
 // check warns of lasting failures. It ends the read if a partition whose end is awaited has failed
 // for the command's timeout, but lets the other partitions deliver their records first.
-func (w *stalls) check(ctx context.Context, awaitsEnd func(ops.TopicPartition) bool) error {
-	overdue := slices.DeleteFunc(w.lasting(w.l.Timeout), func(tp ops.TopicPartition) bool { return !awaitsEnd(tp) })
-	if len(overdue) > 0 && time.Since(w.arrived) >= min(w.l.Timeout, Silence) {
+func (w *stallDetector) check(ctx context.Context, awaitsEnd func(ops.TopicPartition) bool) error {
+	overdue := slices.DeleteFunc(w.stalledFor(w.l.Timeout), func(tp ops.TopicPartition) bool { return !awaitsEnd(tp) })
+	if len(overdue) > 0 && time.Since(w.lastRecordAt) >= min(w.l.Timeout, IdleThreshold) {
 		text := fmt.Sprintf("gave up after %s (--timeout): %s", w.l.Timeout, w.explain(ctx, overdue))
 		return &exit.Error{Status: exit.Timeout, Text: text}
 	}
-	stuck := w.lasting(Silence)
+	stuck := w.stalledFor(IdleThreshold)
 	if len(stuck) == 0 {
 		w.warning = ""
 		return nil
 	}
 	// The brokers know the cause only after some seconds, so they are asked again, but ever more rarely.
-	if s := w.failed[stuck[0]]; s.last.Sub(w.warned) >= max(Silence, s.length()/2) {
+	if s := w.failed[stuck[0]]; s.last.Sub(w.warned) >= max(IdleThreshold, s.length()/2) {
 		if text := w.explain(ctx, stuck); text != w.warning {
 			w.l.Session.Warn("still retrying: %s", text)
 			w.warning = text
@@ -136,7 +136,7 @@ func (w *stalls) check(ctx context.Context, awaitsEnd func(ops.TopicPartition) b
 	return nil
 }
 
-func (w *stalls) explain(ctx context.Context, stuck []ops.TopicPartition) string {
+func (w *stallDetector) explain(ctx context.Context, stuck []ops.TopicPartition) string {
 	tp, cause := w.askLeader(ctx, stuck)
 	if cause == "" {
 		cause = exit.Text(w.failed[tp].err)
@@ -149,7 +149,7 @@ func (w *stalls) explain(ctx context.Context, stuck []ops.TopicPartition) string
 
 // askLeader asks the first partition's leader why any of the partitions fails, because a fetch
 // response has only a code. The cause is empty if the broker does not say, as Kafka does not.
-func (w *stalls) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ ops.TopicPartition, cause string) {
+func (w *stallDetector) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ ops.TopicPartition, cause string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	log, found, _ := currentLeaders{}.find(ctx, w.l, stuck[0])
@@ -157,8 +157,8 @@ func (w *stalls) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ o
 		return stuck[0], ""
 	}
 	report, _ := private.DescribeLogs.Call(ctx, ops.Optional(w.l.Kafka.Broker(int(log.Leader))), private.Empty{})
-	parts := []failing.Part{failing.LostRecords, failing.ArchiveReads, failing.Reads}
-	kinds := []string{private.LogDamaged, private.LogUnopened, private.LogAwaits}
+	parts := []failing.Kind{failing.LostRecords, failing.ArchiveReads, failing.Reads}
+	kinds := []string{private.LogCorrupt, private.LogOpenFailed, private.LogAwaitsArchive}
 	for _, tp := range stuck {
 		for _, l := range report.Logs {
 			if l.Topic == tp.Topic && l.Partition == tp.Partition && slices.Contains(kinds, l.Kind) {
@@ -166,7 +166,7 @@ func (w *stalls) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ o
 			}
 		}
 		for _, f := range report.Failing {
-			if f.Subject == tp.String() && slices.Contains(parts, failing.Part(f.Part)) {
+			if f.Subject == tp.String() && slices.Contains(parts, failing.Kind(f.Part)) {
 				return tp, f.Reason
 			}
 		}

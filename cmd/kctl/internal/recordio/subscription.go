@@ -31,19 +31,19 @@ const (
 	CommitNone  = "none"
 )
 
-// ErrIdle ends a subscription that has had no record for its Idle time.
+// ErrIdle ends a subscription that has had no record for its IdleTimeout time.
 var ErrIdle = errors.New("timed out waiting for records")
 
 // A Subscription reads topics, also partitions that appear later. In a group it begins at the
 // committed offsets, and commits only records that were written out.
 type Subscription struct {
-	Options   []kgo.Opt  // they name what is read
-	Group     string     // empty: none
-	Commit    string     // default: CommitEvery
-	Start     kgo.Offset // of partitions without a committed offset
-	Isolation kgo.IsolationLevel
-	Until     []ops.PartitionLog // a member stops at the ends of these; nil: never
-	Idle      time.Duration      // 0: no limit
+	Options     []kgo.Opt  // they name what is read
+	Group       string     // empty: none
+	Commit      string     // default: CommitEvery
+	Start       kgo.Offset // of partitions without a committed offset
+	Isolation   kgo.IsolationLevel
+	Until       []ops.PartitionLog // a member stops at the ends of these; nil: never
+	IdleTimeout time.Duration      // 0: no limit
 }
 
 // subscriber is a running Subscription.
@@ -52,8 +52,8 @@ type subscriber struct {
 	s      *ui.Session
 	l      *admin.Client
 	cl     *kgo.Client
-	take   recordHandler
-	stalls *stalls
+	handle recordHandler
+	stalls *stallDetector
 	hinted bool
 	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
 	mu     struct {
@@ -61,18 +61,18 @@ type subscriber struct {
 		assigned map[ops.TopicPartition]bool // true once its start position is known
 		joined   bool
 	}
-	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
-	skipped map[ops.TopicPartition]bool  // no record has led to next; see skipEmptyTails
-	beyond  map[ops.TopicPartition]bool  // the committed offset was beyond the end; see rewindBeyondEnd
-	quiet   time.Time
+	next      map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
+	skipped   map[ops.TopicPartition]bool  // no record has led to next; see skipEmptyTails
+	beyondEnd map[ops.TopicPartition]bool  // the committed offset was beyond the end; see rewindBeyondEnd
+	idleSince time.Time
 
-	overtaken bool // see errOvertaken
+	missedRecords bool // see errRecordsDeleted
 }
 
 // Read hands every record to the function each, until that wants no more.
 func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHandler) (err error) {
 	r := &subscriber{
-		Subscription: q, s: l.Session, l: l, take: each, quiet: l.Session.Now(), stalls: newStalls(l),
+		Subscription: q, s: l.Session, l: l, handle: each, idleSince: l.Session.Now(), stalls: newStallDetector(l),
 		next: map[ops.TopicPartition]int64{}, skipped: map[ops.TopicPartition]bool{},
 	}
 	r.mu.assigned = map[ops.TopicPartition]bool{}
@@ -101,8 +101,8 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 				q.Group)
 		}
 	}
-	if err == nil && r.overtaken {
-		return errOvertaken
+	if err == nil && r.missedRecords {
+		return errRecordsDeleted
 	}
 	return err
 }
@@ -168,7 +168,7 @@ func (r *subscriber) assign(partitions map[string][]int32, have bool) {
 // onStartOffsets runs after each assignment, before fetching begins.
 func (r *subscriber) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
 	if r.Commit != CommitNone {
-		CommitStarts(ctx, r.s, cl, starts, err)
+		CommitStartOffsets(ctx, r.s, cl, starts, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -195,7 +195,7 @@ func (r *subscriber) run(ctx context.Context) error {
 			return err
 		}
 		if r.Commit == CommitEvery && !fetches.Empty() && more {
-			if err := r.cl.CommitUncommittedOffsets(ctx); transient.Commit(err) {
+			if err := r.cl.CommitUncommittedOffsets(ctx); transient.CommitError(err) {
 				r.s.Warn("failed to commit offsets, so the group will receive the last records again: %s", exit.Text(err))
 			} else if err != nil {
 				return fmt.Errorf("failed to commit offsets: %w", err)
@@ -209,8 +209,8 @@ func (r *subscriber) run(ctx context.Context) error {
 			return err
 		}
 		if !fetches.Empty() {
-			r.quiet = r.s.Now()
-		} else if err := cmp.Or(r.skipEmptyTails(ctx), r.noteSilence()); err != nil {
+			r.idleSince = r.s.Now()
+		} else if err := cmp.Or(r.skipEmptyTails(ctx), r.checkIdle()); err != nil {
 			return err
 		}
 	}
@@ -242,7 +242,7 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 			}
 			r.next[tp], r.skipped[tp] = rec.Offset+1, false
 			if !rec.Attrs.IsControl() {
-				more, err = r.take(&f.FetchPartition, rec)
+				more, err = r.handle(&f.FetchPartition, rec)
 			}
 		}
 	})
@@ -272,7 +272,7 @@ func (r *subscriber) skipEmptyTails(ctx context.Context) error {
 			start = g.Start // the next silence asks again
 		}
 		r.noteDeleted(tp, start)
-		rest := Span{Log: leader, From: max(r.next[tp], start), End: g.End}
+		rest := OffsetRange{Log: leader, From: max(r.next[tp], start), End: g.End}
 		next, err := skipEmptyAtLeader(ctx, r.stalls, rest, r.Isolation)
 		if err != nil {
 			return err
@@ -307,7 +307,7 @@ func (r *subscriber) commitLast(ctx context.Context) error {
 	committed := r.cl.CommittedOffsets() // another member may have read further
 	for _, tp := range r.ownedPartitions() {
 		at := r.next[tp]
-		if r.skipped[tp] && at >= r.logs[tp].End && (r.beyond[tp] || committed[tp.Topic][tp.Partition].Offset < at) {
+		if r.skipped[tp] && at >= r.logs[tp].End && (r.beyondEnd[tp] || committed[tp.Topic][tp.Partition].Offset < at) {
 			last = append(last, &kgo.Record{Topic: tp.Topic, Partition: tp.Partition, Offset: at - 1, LeaderEpoch: -1})
 		}
 	}
@@ -332,16 +332,16 @@ func (r *subscriber) finished() bool {
 	return r.mu.joined
 }
 
-// noteSilence explains a long wait for records, and ends one that is too long.
-func (r *subscriber) noteSilence() error {
-	silence := r.s.Now().Sub(r.quiet)
-	if r.Idle > 0 && silence >= r.Idle {
+// checkIdle explains a long wait for records, and ends one that is too long.
+func (r *subscriber) checkIdle() error {
+	idle := r.s.Now().Sub(r.idleSince)
+	if r.IdleTimeout > 0 && idle >= r.IdleTimeout {
 		return ErrIdle
 	}
 	// A new group waits 3 s for more members, and a stall has its own warning.
-	if r.Group != "" && !r.hinted && silence >= 2*Silence && len(r.stalls.failed) == 0 {
+	if r.Group != "" && !r.hinted && idle >= 2*IdleThreshold && len(r.stalls.failed) == 0 {
 		r.hinted = true
-		r.s.Say("group %s is waiting for records or for a rebalance to complete; check its state with %s",
+		r.s.Info("group %s is waiting for records or for a rebalance to complete; check its state with %s",
 			r.Group, humanize.Command("`kctl group describe %s`", r.Group))
 	}
 	return nil

@@ -12,8 +12,8 @@ import (
 
 // A client whose position falls below the log start offset goes on without a word, as Kafka's do.
 
-// errOvertaken ends a subscription that could not read all that its partitions had at the beginning.
-var errOvertaken = errors.New("the output is incomplete: records were deleted before they could be read")
+// errRecordsDeleted ends a subscription that could not read all that its partitions had at the beginning.
+var errRecordsDeleted = errors.New("the output is incomplete: records were deleted before they could be read")
 
 // noteDeleted says which offsets the member has missed, if the log now starts after its position.
 func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
@@ -29,7 +29,7 @@ func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
 	}
 	r.s.Warn("%s: offsets %d to %d were deleted before they could be read", tp, at, logStart-1)
 	g, bounded := r.logs[tp]
-	r.overtaken = r.overtaken || bounded && max(at, g.Start) < min(logStart, g.End)
+	r.missedRecords = r.missedRecords || bounded && max(at, g.Start) < min(logStart, g.End)
 	r.next[tp] = logStart
 }
 
@@ -41,12 +41,12 @@ func (r *subscriber) rewindBeyondEnd(ctx context.Context, topics []string) error
 	}
 	// An offset is valid if it is only behind an open transaction, or newer than r.Until.
 	logs, err := r.l.Logs(ctx, topics, kgo.ReadUncommitted())
-	r.beyond = map[ops.TopicPartition]bool{}
+	r.beyondEnd = map[ops.TopicPartition]bool{}
 	for _, g := range logs {
 		if tp := g.TopicPartition; r.next[tp] > g.End {
 			r.s.Warn("%s: the committed offset %d is beyond the end offset %d; reading from the log start offset %d",
 				tp, r.next[tp], g.End, g.Start)
-			r.next[tp], r.skipped[tp], r.beyond[tp] = g.Start, true, true
+			r.next[tp], r.skipped[tp], r.beyondEnd[tp] = g.Start, true, true
 		}
 	}
 	return err

@@ -61,7 +61,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"kctl consume orders --follow --grep refund -o jsonl",
 			"kctl consume orders -g billing --follow",
 			"kctl consume orders -o jsonl | kctl produce copy --input jsonl"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "start", Aliases: []string{"s"}, Usage: "start reading at position `POS`, such as " +
 				"start, an offset or -2h (see Details)"},
 			fromBeginningFlag(),
@@ -90,7 +90,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: output format: value " +
 				"(default), json, jsonl or hex", Category: "Output"},
 			output.ColorFlag(),
-		}, choiceFlags(), protoFlags(), admin.Flags()),
+		}, selectionFlags(), protoFlags(), admin.Flags()),
 		Before: applyFromBeginning,
 		Action: s.Action(consume),
 	})
@@ -106,15 +106,15 @@ func indentJSON(compact []byte) []byte {
 
 // consumeOptions holds the options of one consume command.
 type consumeOptions struct {
-	topics     []string
-	regex      string
-	start, end *ops.Position
-	num, tail  int // records; 0: no limit
-	partitions []int32
-	follow     bool // no end
-	exit       bool // --exit: never wait for new records
-	implied    bool // tail was set by default because stdout is a terminal
-	choice
+	topics      []string
+	regex       string
+	start, end  *ops.Position
+	num, tail   int // records; 0: no limit
+	partitions  []int32
+	follow      bool // no end
+	exit        bool // --exit: never wait for new records
+	defaultTail bool // tail was set by default because stdout is a terminal
+	selection
 	isolation kgo.IsolationLevel
 	write     recordWriter
 	writeJSON func([]byte, *recordops.View) []byte // for decoded records; nil: write serves
@@ -122,7 +122,7 @@ type consumeOptions struct {
 	group     string
 }
 
-func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err error) {
+func parseConsumeOptions(s *ui.Session, c *cli.Context) (q consumeOptions, err error) {
 	q.topics, q.regex = slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))), c.String("regex")
 	if (len(q.topics) == 0) == (q.regex == "") {
 		return q, exit.Usagef("specify either topics or --regex")
@@ -150,7 +150,7 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err erro
 			return q, err
 		}
 	}
-	if q.choice, err = parseChoice(c, s.OutTTY); err != nil {
+	if q.selection, err = parseSelection(c, s.OutTTY); err != nil {
 		return q, err
 	}
 	q.metaOnly, q.writeJSON = c.Bool("meta-only"), decodedWriter(c.String("output"))
@@ -186,7 +186,7 @@ func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error
 		case follow:
 			q.start = &ops.Position{Kind: ops.AtEnd}
 		case terminal && q.num == 0 && q.end == nil && !q.filter.IsSet():
-			q.tail, q.implied = 10, true
+			q.tail, q.defaultTail = 10, true
 		default:
 			q.start = &ops.Position{Kind: ops.AtStart}
 		}
@@ -198,7 +198,7 @@ func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error
 }
 
 func consume(s *ui.Session, c *cli.Context) error {
-	q, err := parseConsumption(s, c)
+	q, err := parseConsumeOptions(s, c)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if q.isolation, err = recordio.IsolationLevel(c, l.Props, kgo.ReadCommitted()); err != nil {
 		return err
 	}
-	spans, err := planSpans(l, c, q)
+	ranges, err := planRanges(l, c, q)
 	if err != nil {
 		return err
 	}
@@ -222,23 +222,23 @@ func consume(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer out.warnOfMissedRecords()
-	if q.implied {
-		noteMoreRecords(s, spans, q.tail)
+	if q.defaultTail {
+		noteMoreRecords(s, ranges, q.tail)
 	}
-	if q.placing && q.tail == 0 && !c.Bool("follow") {
-		return searchForKey(c.Context, l, spans, out)
+	if q.keyPartitionFirst && q.tail == 0 && !c.Bool("follow") {
+		return searchForKey(c.Context, l, ranges, out)
 	}
-	return read(c.Context, l, spans, out)
+	return read(c.Context, l, ranges, out)
 }
 
-func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
+func read(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, out *recordOutput) error {
 	q := out.q
 	if q.tail > 0 {
-		if err := tail(ctx, l, q, spans, out); err != nil || !q.follow {
+		if err := tail(ctx, l, q, ranges, out); err != nil || !q.follow {
 			return err
 		}
-		for i := range spans {
-			spans[i].From, spans[i].End = spans[i].Log.End, recordio.NoEnd
+		for i := range ranges {
+			ranges[i].From, ranges[i].End = ranges[i].Log.End, recordio.NoEnd
 		}
 	}
 	if out.limitReached() {
@@ -246,27 +246,27 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 	}
 	hint := func(unread int) {
 		out.warnOfMissedRecords()
-		l.Session.Say("%s", out.idleHint(spans, unread))
+		l.Session.Info("%s", out.idleHint(ranges, unread))
 	}
-	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
+	return recordio.Read(ctx, l, recordio.ReadOptions{Ranges: ranges, Isolation: q.isolation, OnIdle: hint},
 		out.handleRecord, l.Session.Flush)
 }
 
 // noteMoreRecords tells the user that only the last records are shown, as is the default on a
 // terminal.
-func noteMoreRecords(s *ui.Session, spans []recordio.Span, shown int) {
+func noteMoreRecords(s *ui.Session, ranges []recordio.OffsetRange, shown int) {
 	var all int64
-	for _, sp := range spans {
+	for _, sp := range ranges {
 		all += sp.Log.End - sp.Log.Start
 	}
 	if all > int64(shown) {
-		s.Say("showing the last %d of %s records; use -s start to show all, or --follow to wait for new records",
+		s.Info("showing the last %d of %s records; use -s start to show all, or --follow to wait for new records",
 			shown, units.FormatCount(all))
 	}
 }
 
-// planSpans determines the offset range to read in each partition.
-func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Span, error) {
+// planRanges determines the offset range to read in each partition.
+func planRanges(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.OffsetRange, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	topics := q.topics
@@ -302,7 +302,7 @@ func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Sp
 			return nil, err
 		}
 	}
-	return makeSpans(l, q, logs, written, starts, ends), nil
+	return makeRanges(l, q, logs, written, starts, ends), nil
 }
 
 // readableLogs returns the chosen partitions, which end where the isolation level lets the consumer
@@ -322,7 +322,7 @@ func (q *consumeOptions) readableLogs(ctx context.Context, l *admin.Client, topi
 			return nil, nil, err
 		}
 	}
-	if logs, err = ops.OfPartitions(logs, q.partitions); err != nil {
+	if logs, err = ops.SelectPartitions(logs, q.partitions); err != nil {
 		return nil, nil, err
 	}
 	noteOpenTransactions(l.Session, logs, written)
@@ -341,15 +341,15 @@ func noteOpenTransactions(s *ui.Session, logs []ops.PartitionLog, written map[op
 	if len(blocked) > 1 {
 		others = ", and of " + humanize.Count(len(blocked)-1, "other partition")
 	}
-	s.Say("an open transaction blocks reads of %s from offset %d%s; run %s to list all open transactions, or use "+
+	s.Info("an open transaction blocks reads of %s from offset %d%s; run %s to list all open transactions, or use "+
 		"--isolation read_uncommitted to read past them", g, g.End, others,
 		humanize.Command("`kctl txn producers %s`", g.Topic))
 }
 
-func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
+func makeRanges(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 	written, starts, ends map[ops.TopicPartition]int64,
-) []recordio.Span {
-	var out []recordio.Span
+) []recordio.OffsetRange {
+	var out []recordio.OffsetRange
 	for _, g := range logs {
 		from, ok := starts[g.TopicPartition]
 		if !ok {
@@ -360,13 +360,13 @@ func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 		}
 		whole := g // an offset behind an open transaction is valid, although it cannot be read yet
 		whole.End = max(g.End, written[g.TopicPartition])
-		from = recordio.Within(l.Session, whole, from)
-		sp := recordio.Span{Log: g, From: from, End: recordio.NoEnd}
+		from = recordio.ClampOffset(l.Session, whole, from)
+		sp := recordio.OffsetRange{Log: g, From: from, End: recordio.NoEnd}
 		if q.end != nil {
 			end, ok := ends[g.TopicPartition]
 			switch {
 			case q.end.Kind == ops.AfterStart:
-				end = ops.Shifted(from, q.end.N)
+				end = ops.ShiftOffset(from, q.end.N)
 			case !ok:
 				continue // -e named other partitions
 			}
@@ -405,25 +405,25 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 		return nil, err
 	}
 	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: codec}
-	out.wants = out.q.filter.Wants(out.ctx, out.codec)
+	out.wants = out.q.filter.Matcher(out.ctx, out.codec)
 	return out, nil
 }
 
 func (o *recordOutput) limitReached() bool { return o.q.num > 0 && o.written >= o.q.num }
 
 // idleHint tells the user why nothing is printed, and which flag would change that.
-func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
+func (o *recordOutput) idleHint(ranges []recordio.OffsetRange, unread int) string {
 	if unread > 0 {
 		return fmt.Sprintf("waiting for records that the brokers have not sent yet (%s affected); possible causes "+
 			"are a quota, throttling by karst.replay.bytes.per.second, an open transaction or a leaderless partition",
 			humanize.Count(unread, "partition"))
 	}
-	text := fmt.Sprintf("at the end of %s, waiting for new records", humanize.Count(len(spans), "partition"))
+	text := fmt.Sprintf("at the end of %s, waiting for new records", humanize.Count(len(ranges), "partition"))
 	if o.q.num > 0 {
 		text += fmt.Sprintf("; %d of %d read so far (use --exit to stop at the end)", o.written, o.q.num)
 	}
 	var earlier int64
-	for _, sp := range spans {
+	for _, sp := range ranges {
 		earlier += sp.From - sp.Log.Start
 	}
 	if earlier > 0 && o.q.tail == 0 {
@@ -468,20 +468,20 @@ type fetchedRecord struct {
 // tail prints the newest records across all partitions. Transaction markers, compaction and filters
 // leave gaps between offsets, so tail reads further and further back until it has enough records or
 // has read everything.
-func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []recordio.Span, out *recordOutput) error {
+func tail(ctx context.Context, l *admin.Client, q consumeOptions, ranges []recordio.OffsetRange, out *recordOutput) error {
 	var found []fetchedRecord
 	unused := out.q.filter
 	for back := int64(q.tail); ; back *= 8 {
 		out.q.filter = unused // each round reads the same records again, which must be counted once
 		all := true
-		var part []recordio.Span
-		for _, sp := range spans {
+		var part []recordio.OffsetRange
+		for _, sp := range ranges {
 			from := max(sp.Log.Start, sp.Log.End-back)
 			all = all && from == sp.Log.Start
-			part = append(part, recordio.Span{Log: sp.Log, From: from, End: sp.Log.End})
+			part = append(part, recordio.OffsetRange{Log: sp.Log, From: from, End: sp.Log.End})
 		}
 		found = found[:0]
-		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
+		reading := recordio.ReadOptions{Ranges: part, Isolation: q.isolation}
 		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 			if view, wanted := out.filterRecord(r); wanted {
 				found = append(found, fetchedRecord{p, r, view})

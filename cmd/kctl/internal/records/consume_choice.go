@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-func choiceFlags() []cli.Flag {
+func selectionFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "key", Usage: "print only records whose key is exactly `KEY`"},
 		&cli.StringFlag{Name: "text", Usage: "print only records that contain `TEXT` in the key, value or a header " +
@@ -36,26 +36,26 @@ func choiceFlags() []cli.Flag {
 	}
 }
 
-// choice says which records are written, and whether they are decoded.
-type choice struct {
-	filter  recordops.Filter // always looks at decoded records
-	decode  bool
-	placing bool // the key decides which partitions are read first
+// selection says which records are written, and whether they are decoded.
+type selection struct {
+	filter            recordops.Filter // always looks at decoded records
+	decode            bool
+	keyPartitionFirst bool // the key decides which partitions are read first
 }
 
-func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
+func parseSelection(c *cli.Context, terminal bool) (ch selection, err error) {
 	if g := c.String("grep"); g != "" {
 		if ch.filter.Regex, err = regexp.Compile(g); err != nil {
 			return ch, exit.Usagef("--grep: %s", err)
 		}
 	}
 	if ch.filter.Where, err = recordops.ParseConditions(c.String("where"), time.Now()); err != nil {
-		return ch, exit.About("--where", err)
+		return ch, exit.Wrap("--where", err)
 	}
-	ch.filter.Text = recordops.NewText(c.String("text"))
+	ch.filter.Text = recordops.NewTextQuery(c.String("text"))
 	ch.filter.Invert = c.Bool("invert")
 	if c.IsSet("key") {
-		ch.filter.Key, ch.placing = recordops.NewKey(c.String("key")), !c.IsSet("partitions") && !ch.filter.Invert
+		ch.filter.Key, ch.keyPartitionFirst = recordops.NewKeyQuery(c.String("key")), !c.IsSet("partitions") && !ch.filter.Invert
 	}
 	if ch.filter.Invert && !ch.filter.IsSet() {
 		return ch, exit.Usagef("--invert requires --key, --text, --where or --grep")
@@ -74,7 +74,7 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 // filterRecord reports whether a record passes the filters. The result view is nil unless the
 // record is to be printed decoded.
 func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted bool) {
-	q := &o.q.choice
+	q := &o.q.selection
 	if !q.decode {
 		return nil, !q.filter.IsSet() || o.wants(r)
 	}
@@ -85,21 +85,21 @@ func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted
 	return view, true
 }
 
-// maxRawNotes limits how many different reasons for undecodable records are printed. Many reasons
+// maxDecodeWarnings limits how many different reasons for undecodable records are printed. Many reasons
 // contain an offset or a length, and so differ for each record.
-const maxRawNotes = 10
+const maxDecodeWarnings = 10
 
 // warnOfUndecoded says why a record is not decoded, once for each cause.
 func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	for i, f := range []*recordops.Field{view.Key(), view.Value()} {
-		if f.Err == nil || len(o.causes) == maxRawNotes || slices.Contains(o.causes, f.Err.Error()) {
+		if f.Err == nil || len(o.causes) == maxDecodeWarnings || slices.Contains(o.causes, f.Err.Error()) {
 			continue
 		}
 		o.causes = append(o.causes, f.Err.Error())
 		r := view.Record()
 		o.s.Warn("%s-%d@%d: cannot decode the %s, so it is printed raw: %s",
 			r.Topic, r.Partition, r.Offset, []string{"key", "value"}[i], exit.Text(f.Err))
-		if len(o.causes) == maxRawNotes {
+		if len(o.causes) == maxDecodeWarnings {
 			o.s.Warn("further decoding errors are not reported; use -o jsonl to see all of them")
 		}
 	}
@@ -108,7 +108,7 @@ func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 // warnOfMissedRecords says why the filter may have missed records, if it may have. It is called at
 // the end of a search, and when a read without an end begins to wait.
 func (o *recordOutput) warnOfMissedRecords() {
-	for i, text := range []string{o.q.filter.Doubt(), o.q.filter.MissingFields()} {
+	for i, text := range []string{o.q.filter.Uncertainty(), o.q.filter.MissingFields()} {
 		if text != "" && text != o.warned[i] {
 			o.warned[i] = text
 			o.s.Warn("%s", text)
@@ -116,37 +116,37 @@ func (o *recordOutput) warnOfMissedRecords() {
 	}
 }
 
-// keySpans splits offset ranges into those of the partitions to which the searched key belongs, and
+// splitRangesByKey splits offset ranges into those of the partitions to which the searched key belongs, and
 // those of the other partitions.
-func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []recordio.Span,
-) (own, others []recordio.Span) {
-	for len(spans) > 0 {
+func splitRangesByKey(ctx context.Context, l *admin.Client, out *recordOutput, ranges []recordio.OffsetRange,
+) (own, others []recordio.OffsetRange) {
+	for len(ranges) > 0 {
 		var logs []ops.PartitionLog
-		for _, sp := range spans {
-			if sp.Log.Topic == spans[0].Log.Topic {
+		for _, sp := range ranges {
+			if sp.Log.Topic == ranges[0].Log.Topic {
 				logs = append(logs, sp.Log)
 			}
 		}
-		place := out.q.filter.Key.Place(ctx, l.Ops(), out.codec, logs)
-		if place.Why != "" {
-			l.Session.Say("%s: reading %s", logs[0].Topic, place.Why)
+		place := out.q.filter.Key.Locate(ctx, l.Ops(), out.codec, logs)
+		if place.Reason != "" {
+			l.Session.Info("%s: reading %s", logs[0].Topic, place.Reason)
 		}
-		for _, sp := range spans[:len(logs)] {
+		for _, sp := range ranges[:len(logs)] {
 			if place.Partitions == nil || slices.Contains(place.Partitions, sp.Log.Partition) {
 				own = append(own, sp)
 			} else {
 				others = append(others, sp)
 			}
 		}
-		spans = spans[len(logs):]
+		ranges = ranges[len(logs):]
 	}
 	return own, others
 }
 
 // searchForKey first reads the partitions to which the key belongs, for a quick answer, and then
 // the others. Only after that does it wait for new records.
-func searchForKey(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
-	own, rest := keySpans(ctx, l, out, spans)
+func searchForKey(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, out *recordOutput) error {
+	own, rest := splitRangesByKey(ctx, l, out, ranges)
 	if rest == nil {
 		return read(ctx, l, own, out)
 	}
@@ -159,6 +159,6 @@ func searchForKey(ctx context.Context, l *admin.Client, spans []recordio.Span, o
 	if err := read(ctx, l, own, out); err != nil || out.limitReached() {
 		return err
 	}
-	l.Session.Say("reading the other partitions, in case they also contain records with this key")
+	l.Session.Info("reading the other partitions, in case they also contain records with this key")
 	return read(ctx, l, rest, out)
 }

@@ -67,7 +67,7 @@ func appendIndented(b, compact []byte) []byte {
 }
 
 func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
-	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatMillis(r.Timestamp.UnixMilli()),
+	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatTimestamp(r.Timestamp.UnixMilli()),
 		sizeOrNull(r.Key), sizeOrNull(r.Value))
 	if metaOnly {
 		return b

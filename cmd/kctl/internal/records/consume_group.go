@@ -38,7 +38,7 @@ func (q *consumeOptions) checkGroup(c *cli.Context) error {
 }
 
 func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
-	l, err := admin.Connect(s, c, admin.Writing)
+	l, err := admin.Connect(s, c, admin.ForWriting)
 	if err != nil {
 		return err
 	}

@@ -75,22 +75,22 @@ func newCodec(s *ui.Session, c *cli.Context, registry *schemaops.Client) (_ *rec
 	switch {
 	case c.IsSet("proto-subject"):
 		chosen, err = recordops.LatestProtobuf(c.Context, registry, c.String("proto-subject"))
-		err = exit.About("--proto-subject", err)
+		err = exit.Wrap("--proto-subject", err)
 	case c.IsSet("proto-file"):
 		chosen.Schema, err = parseProtoFiles(s, c.StringSlice("proto-file"), c.StringSlice("proto-path"))
 	}
 	key, value := plainProto(c)
 	if err == nil && value {
 		codec.Unframed, err = chosen.Message(c.String("message"))
-		err = exit.About("--message", err)
+		err = exit.Wrap("--message", err)
 	}
 	if err == nil && c.IsSet("key-proto-subject") {
 		chosen, err = recordops.LatestProtobuf(c.Context, registry, c.String("key-proto-subject"))
-		err = exit.About("--key-proto-subject", err)
+		err = exit.Wrap("--key-proto-subject", err)
 	}
 	if err == nil && key {
 		codec.UnframedKey, err = chosen.Message(c.String("key-message"))
-		err = exit.About("--key-message", err)
+		err = exit.Wrap("--key-message", err)
 	}
 	return codec, err
 }
@@ -126,7 +126,7 @@ func parseProtoFiles(s *ui.Session, names, importDirs []string) (schema.Schema, 
 		text = files.importAll(names, texts)
 	}
 	parsed, err := proto.Parse(schema.Source{Type: schema.Protobuf, Text: text, Imports: files.imports})
-	return parsed, ui.BadInput(strings.Join(names, ", "), err)
+	return parsed, ui.InputError(strings.Join(names, ", "), err)
 }
 
 // protoFiles collects the direct and indirect imports of local files.
@@ -164,7 +164,7 @@ func (p *protoFiles) read(file string) (string, error) {
 	}
 	names, err := proto.Imports(string(text))
 	if err != nil {
-		return "", ui.BadInput(file, err)
+		return "", ui.InputError(file, err)
 	}
 	for _, name := range names {
 		if p.paths[name] != "" {
@@ -173,7 +173,7 @@ func (p *protoFiles) read(file string) (string, error) {
 		path, found := p.find(name)
 		p.paths[name] = path
 		if !found {
-			return "", ui.BadInput(file, fmt.Errorf("cannot find the import %q; use --proto-path to add "+
+			return "", ui.InputError(file, fmt.Errorf("cannot find the import %q; use --proto-path to add "+
 				"a directory to the import search path", name))
 		}
 		imported, err := p.read(path)

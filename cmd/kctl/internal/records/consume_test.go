@@ -50,7 +50,7 @@ func TestWaitingConsumerSaysWhy(t *testing.T) {
 	for from, want := range map[int64]string{
 		0: "20 of 100 read so far (use --exit to stop at the end)", 5: "-s start to include 5 earlier records",
 	} {
-		if got := out.idleHint([]recordio.Span{
+		if got := out.idleHint([]recordio.OffsetRange{
 			{Log: ops.PartitionLog{End: from + 20}, From: from},
 		}, 0); !strings.HasSuffix(got, want) {
 			t.Error(got)

@@ -100,7 +100,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"kctl produce orders --parse '%k:%v\\n' --file orders.txt -H source=import",
 			"kctl produce load --gen 'size=1KiB keys=1000' --repeat 5000 --rate 10MiB/s -z zstd",
 			"kctl produce orders -k customer-17 --tombstone"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "key", Aliases: []string{"k"}, Usage: "`KEY`: key for records that have no key in the input"},
 			&cli.StringSliceFlag{Name: "header", Aliases: []string{"H"}, Usage: "`NAME=VALUE`: header to add to " +
 				"every record; repeatable, and the order is preserved"},
@@ -148,7 +148,7 @@ type produceOptions struct {
 	src        source
 	fill       func(*kgo.Record) error
 	defaults   *kgo.Record // has the key of records that bring none
-	schemas    recordops.Choice
+	schemas    recordops.SchemaChoice
 	encoder    *recordops.Encoder
 	keyCodec   *recordops.Codec // for the search, which can run while the encoder is in use
 	limit      ops.Rate
@@ -178,10 +178,10 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return exit.Usagef("too many arguments: produce accepts one topic and reads records from stdin, as in `echo " +
 			"hello | kctl produce TOPIC`")
 	}
-	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "topic"); err != nil {
 		return err
 	}
-	q, err := parseProduction(s, c)
+	q, err := parseProduceOptions(s, c)
 	if err != nil {
 		return err
 	}
@@ -206,13 +206,13 @@ func produce(s *ui.Session, c *cli.Context) error {
 		}
 	}
 	if s.InTTY && c.String("file") == "" && c.String("gen") == "" && !c.Bool("tombstone") {
-		s.Say("enter one record per line; press Ctrl-D to finish")
+		s.Info("enter one record per line; press Ctrl-D to finish")
 	}
 	done, err := produceAll(c.Context, l, q)
 	if c.String("output") != "" {
 		err = errors.Join(output.PrintRows(p, producedColumns(), []produceResult{done}), err)
 	} else if err == nil || done.records > 0 {
-		s.Say("%s", done)
+		s.Info("%s", done)
 	}
 	return err
 }
@@ -231,7 +231,7 @@ func (p produceResult) String() string {
 	return text
 }
 
-func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error) {
+func parseProduceOptions(s *ui.Session, c *cli.Context) (q produceOptions, err error) {
 	q = produceOptions{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
 	if q.limit, err = ops.ParseRate(c.String("rate")); err != nil {
 		return q, err
@@ -294,12 +294,12 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 		return nil, exit.Usagef("--file: %s", err)
 	}
 	q.closeInput = func() error { q.stopReading(); return in.Close() }
-	warn := s.WarnAbout(inputName(c))
+	warn := s.WarnFuncFor(inputName(c))
 	if c.IsSet("parse") {
 		src, err := parseSource(c.String("parse"), in, warn)
 		q.lines, _ = src.(lineNumberer)
 		if err == nil {
-			src = warningOfSurprises(src, c.Bool("tombstone"), c.Bool("keep-partitions"), warn)
+			src = withParseWarnings(src, c.Bool("tombstone"), c.Bool("keep-partitions"), warn)
 		}
 		return src, err
 	}
@@ -311,8 +311,8 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	return src, err
 }
 
-// warningOfSurprises names the fields of --parse that are not written as they read.
-func warningOfSurprises(src source, tombstones, keepPartitions bool, warn textfile.Warn) source {
+// withParseWarnings names the fields of --parse that are not written as they read.
+func withParseWarnings(src source, tombstones, keepPartitions bool, warn textfile.Warn) source {
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()
 		switch {
@@ -425,24 +425,24 @@ type produceRun struct {
 	mu struct {
 		sync.Mutex
 		produceResult
-		account account
-		leftOut int // dead letters that cannot be put back
-		keys    recordops.WrittenKeys
-		err     error
+		outcomeTracker     outcomeTracker
+		skippedDeadLetters int // dead letters that cannot be put back
+		keys               recordops.WriteChecker
+		err                error
 	}
 	stop context.CancelFunc // stops reading the input
 
 	// sending is held while a record of the input is handed to the client, and during a search for
 	// the keys of tombstones. It protects the producer and erasure.
 	sending  sync.Mutex
-	erasure  recordops.Erasure
+	erasure  recordops.KeyEraser
 	searcher sync.WaitGroup // of searchPeriodically
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
 func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
-	w := &produceRun{stop: q.stopReading, erasure: recordops.Erasure{
+	w := &produceRun{stop: q.stopReading, erasure: recordops.KeyEraser{
 		Client: l.Ops(), Codec: q.keyCodec, Topic: q.topic, MaxBatchBytes: recordio.MaxRecordsBytes,
 		NoAcks: l.Kafka.OptValue(kgo.RequiredAcks) == kgo.NoAck(),
 	}}
@@ -461,16 +461,16 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.elapsed = l.Session.Now().Sub(begin)
-	if err == nil && w.mu.leftOut > 0 {
-		err = errors.New(humanize.Count(w.mu.leftOut, "dead-letter record") + " could not be replayed")
+	if err == nil && w.mu.skippedDeadLetters > 0 {
+		err = errors.New(humanize.Count(w.mu.skippedDeadLetters, "dead-letter record") + " could not be replayed")
 	}
 	if err = cmp.Or(ctx.Err(), w.mu.err, err); err == nil {
 		if warning := w.mu.keys.Check(ctx, l.Ops()); warning != "" {
 			l.Session.Warn("%s; use -p to choose a partition", warning)
 		}
 		err = ctx.Err()
-	} else if w.mu.records > 0 || len(w.mu.account.failed) > 0 {
-		l.Session.Say("%s", &w.mu.account)
+	} else if w.mu.records > 0 || len(w.mu.outcomeTracker.failed) > 0 {
+		l.Session.Info("%s", &w.mu.outcomeTracker)
 	}
 	// An endless input ends with an interrupt, and its records are written too.
 	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
@@ -483,24 +483,24 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 func sendRecords(command context.Context, l *recordio.Producer, q produceOptions, w *produceRun) error {
 	ctx := q.reading
 	startSearcher := sync.OnceFunc(func() { w.searcher.Go(func() { w.searchPeriodically(command, l, q) }) })
-	pace, putBack := recordio.NewPacer(q.limit), puttingBack(ctx, l, q.topic)
+	limiter, prepareReplay := recordio.NewRateLimiter(q.limit), newDeadLetterReplayer(ctx, l, q.topic)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
 		if errors.Is(err, io.EOF) || ctx.Err() != nil { // the latter may have cut the record short
 			return nil
 		}
-		at := inputPlace{record: n}
+		at := inputPosition{record: n}
 		if q.lines != nil && r != nil { // an error of reading names its line itself
 			at.line = int64(q.lines.Line())
 		}
-		var origin recordops.Origin
+		var origin recordops.RecordOrigin
 		if err == nil {
-			origin = recordops.Origin{Placed: !q.byKey, Copied: r.Partition >= 0 && !q.tombstone}
+			origin = recordops.RecordOrigin{ExplicitPartition: !q.byKey, Copied: r.Partition >= 0 && !q.tombstone}
 			origin.Encoded = q.encoder.EncodedKey()
-			err = putBack(r)
+			err = prepareReplay(r)
 		}
 		if errors.Is(err, recordops.ErrNoOriginal) {
-			w.leaveOut(l, at, err)
+			w.skipDeadLetter(l, at, err)
 			continue
 		}
 		if err == nil {
@@ -510,16 +510,16 @@ func sendRecords(command context.Context, l *recordio.Producer, q produceOptions
 			err = errors.New("no partition is specified, but --keep-partitions requires one")
 		}
 		if err != nil {
-			return exit.About(at.String()+" of the input", err)
+			return exit.Wrap(at.String()+" of the input", err)
 		}
-		if err := pace.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
+		if err := limiter.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
 			return nil
 		}
 		w.sending.Lock()
 		if !q.findKeys || w.erasure.Add(ctx, r, origin) {
 			l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, at, origin, r, err) })
 		} else {
-			w.holdBack(at)
+			w.countDeferredTombstone(at)
 		}
 		if pending, full := w.erasure.Pending(); full {
 			w.erase(command, l, q)
@@ -542,15 +542,15 @@ func (w *produceRun) fail(err error) {
 	w.stop()
 }
 
-func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at inputPlace, from recordops.Origin,
+func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at inputPosition, from recordops.RecordOrigin,
 	r *kgo.Record, err error,
 ) {
 	if err != nil {
-		w.fail(exit.About(at.String(), err))
+		w.fail(exit.Wrap(at.String(), err))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.account.add(at, err)
+	w.mu.outcomeTracker.add(at, err)
 	if err != nil {
 		return
 	}
@@ -558,7 +558,7 @@ func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at in
 	if q.byKey {
 		w.mu.keys.Add(r)
 	} else {
-		w.mu.keys.AddPlaced(r)
+		w.mu.keys.AddExplicitPartition(r)
 	}
 	w.countLocked(l, q, r)
 }

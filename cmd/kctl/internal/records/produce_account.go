@@ -9,25 +9,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// inputPlace is a record's number in the input, from 1, and its line, or 0 if it has none.
-type inputPlace struct{ record, line int64 }
+// inputPosition is a record's number in the input, from 1, and its line, or 0 if it has none.
+type inputPosition struct{ record, line int64 }
 
-func (p inputPlace) String() string {
+func (p inputPosition) String() string {
 	if p.line == 0 || p.line == p.record {
 		return fmt.Sprint("record ", p.record)
 	}
 	return fmt.Sprintf("record %d (line %d)", p.record, p.line)
 }
 
-// account says which records of the input were written, so that the user can resume after an error.
+// outcomeTracker says which records of the input were written, so that the user can resume after an error.
 // Many records are under way at once, so some that follow a refused one may be among them. It
 // stores only the failures, which the client's buffer bounds, and the dead letters left out.
-type account struct {
-	last             inputPlace // the highest that was written
-	failed, doubtful []int64    // the latter are among the former
+type outcomeTracker struct {
+	last              inputPosition // the highest that was written
+	failed, uncertain []int64       // the latter are among the former
 }
 
-func (a *account) add(at inputPlace, err error) {
+func (a *outcomeTracker) add(at inputPosition, err error) {
 	if err == nil {
 		if at.record > a.last.record {
 			a.last = at
@@ -35,20 +35,20 @@ func (a *account) add(at inputPlace, err error) {
 		return
 	}
 	a.failed = append(a.failed, at.record)
-	if refusal, ok := errors.AsType[*kerr.Error](err); !ok || refusal.Retriable || refusal == kerr.UnknownServerError {
-		a.doubtful = append(a.doubtful, at.record)
+	if kafkaErr, ok := errors.AsType[*kerr.Error](err); !ok || kafkaErr.Retriable || kafkaErr == kerr.UnknownServerError {
+		a.uncertain = append(a.uncertain, at.record)
 	}
 }
 
-func (a *account) String() string {
-	var written, doubtful numberRanges
+func (a *outcomeTracker) String() string {
+	var written, uncertain numberRanges
 	next := int64(1)
 	for _, n := range append(slices.Sorted(slices.Values(a.failed)), a.last.record+1) {
 		written.add(next, min(n-1, a.last.record))
 		next = max(next, n+1)
 	}
-	for _, n := range slices.Sorted(slices.Values(a.doubtful)) {
-		doubtful.add(n, n)
+	for _, n := range slices.Sorted(slices.Values(a.uncertain)) {
+		uncertain.add(n, n)
 	}
 	text := "no record was written"
 	switch {
@@ -56,11 +56,11 @@ func (a *account) String() string {
 		text = fmt.Sprintf("the input was written up to and including %s", a.last)
 	case len(written) > 0:
 		text = fmt.Sprintf("some records were written after the first failure; input records written: %s", written)
-	case len(doubtful) > 0:
+	case len(uncertain) > 0:
 		text = "no record was acknowledged"
 	}
-	if len(doubtful) > 0 {
-		text += fmt.Sprintf("; these records may or may not have been written: %s", doubtful)
+	if len(uncertain) > 0 {
+		text += fmt.Sprintf("; these records may or may not have been written: %s", uncertain)
 	}
 	return text
 }

@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	// While the input stays open, the pause between searches is searchPause, or pausePerSearch times
+	// While the input stays open, the pause between searches is minSearchInterval, or searchIntervalFactor times
 	// the duration of the last search if that is longer.
-	searchPause, pausePerSearch = 10 * time.Second, 5
-	tombstonesPerWait           = 10_000
+	minSearchInterval, searchIntervalFactor = 10 * time.Second, 5
+	tombstoneChunkSize                      = 10_000
 )
 
 // searchPeriodically erases the keys of an input that stays open, until reading stops.
 func (w *produceRun) searchPeriodically(ctx context.Context, l *recordio.Producer, q produceOptions) {
-	for pause := searchPause; tick.Sleep(q.reading.Done(), pause); {
+	for interval := minSearchInterval; tick.Sleep(q.reading.Done(), interval); {
 		w.sending.Lock()
 		began := time.Now()
 		w.erase(ctx, l, q)
-		pause = max(searchPause, pausePerSearch*time.Since(began))
+		interval = max(minSearchInterval, searchIntervalFactor*time.Since(began))
 		w.sending.Unlock()
 	}
 }
@@ -41,8 +41,8 @@ func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceO
 	if keys == 0 || l.Flush() != nil || ctx.Err() != nil || w.failed() {
 		return
 	}
-	hint := time.AfterFunc(recordio.Silence, func() {
-		l.Session.Say("searching %s for %s", q.topic, humanize.Count(keys, "key"))
+	hint := time.AfterFunc(recordio.IdleThreshold, func() {
+		l.Session.Info("searching %s for %s", q.topic, humanize.Count(keys, "key"))
 	})
 	more, warnings, err := w.erasure.Search(ctx)
 	hint.Stop()
@@ -60,11 +60,11 @@ func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceO
 	}
 }
 
-// holdBack accounts for a tombstone that only the search will write.
-func (w *produceRun) holdBack(at inputPlace) {
+// countDeferredTombstone accounts for a tombstone that only the search will write.
+func (w *produceRun) countDeferredTombstone(at inputPosition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.account.add(at, nil)
+	w.mu.outcomeTracker.add(at, nil)
 }
 
 func (w *produceRun) failed() bool {
@@ -85,17 +85,17 @@ func (w *produceRun) writeTombstones(ctx context.Context, l *recordio.Producer, 
 		return err
 	}
 	defer direct.Close()
-	for some := range slices.Chunk(all, tombstonesPerWait) {
+	for some := range slices.Chunk(all, tombstoneChunkSize) {
 		ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 		results := direct.ProduceSync(ctx, some...)
 		cancel()
 		w.mu.Lock()
 		for _, sent := range results {
 			if sent.Err != nil {
-				err = exit.About(fmt.Sprint("failed to write a tombstone to partition ", sent.Record.Partition), sent.Err)
+				err = exit.Wrap(fmt.Sprint("failed to write a tombstone to partition ", sent.Record.Partition), sent.Err)
 				continue
 			}
-			w.mu.keys.AddPlaced(sent.Record)
+			w.mu.keys.AddExplicitPartition(sent.Record)
 			w.countLocked(l, q, sent.Record)
 		}
 		w.mu.Unlock()
@@ -103,7 +103,7 @@ func (w *produceRun) writeTombstones(ctx context.Context, l *recordio.Producer, 
 			return err
 		}
 	}
-	l.Session.Say("wrote %s for keys that the topic stores in another partition or encoding",
+	l.Session.Info("wrote %s for keys that the topic stores in another partition or encoding",
 		humanize.Count(len(all), "tombstone"))
 	return nil
 }

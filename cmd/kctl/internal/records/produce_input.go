@@ -43,7 +43,7 @@ func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 	case "raw":
 		return rawSource(br), nil
 	case "jsonl":
-		objects := textfile.NewObjects(textfile.NewReader(br), recordio.MaxInputRecord)
+		objects := textfile.NewObjectReader(textfile.NewReader(br), recordio.MaxInputRecordBytes)
 		return &jsonSource{objects, warn, recordops.ParseJSON}, nil
 	case "csv":
 		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
@@ -51,7 +51,7 @@ func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
 		return valuesOf(func() ([]byte, error) { return readLength32(br) }), nil
 	case "fixed":
 		n, err := units.ParseSize(arg)
-		if err != nil || n < 1 || n > recordio.MaxInputRecord {
+		if err != nil || n < 1 || n > recordio.MaxInputRecordBytes {
 			return nil, exit.Usagef("--input fixed:N: N must be a size from 1 byte to 1GiB")
 		}
 		return valuesOf(func() ([]byte, error) { return readFixed(br, int(n)) }), nil
@@ -82,9 +82,9 @@ func readThrough(br *bufio.Reader, delimiter byte) ([]byte, error) {
 	var out []byte
 	for {
 		part, err := br.ReadSlice(delimiter)
-		if len(out)+len(part) > recordio.MaxInputRecord {
+		if len(out)+len(part) > recordio.MaxInputRecordBytes {
 			return nil, exit.Usagef("an input record is larger than %s; check that --input matches the data",
-				units.FormatSize(recordio.MaxInputRecord))
+				units.FormatSize(recordio.MaxInputRecordBytes))
 		}
 		out = append(out, part...)
 		switch {
@@ -105,7 +105,7 @@ func rawSource(r io.Reader) source {
 			return nil, io.EOF
 		}
 		done = true
-		v, err := io.ReadAll(io.LimitReader(r, recordio.MaxInputRecord))
+		v, err := io.ReadAll(io.LimitReader(r, recordio.MaxInputRecordBytes))
 		return v, err
 	})
 }
@@ -114,10 +114,10 @@ func rawSource(r io.Reader) source {
 func readLength32(br *bufio.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(br, head[:]); err != nil {
-		return nil, cutShort(err)
+		return nil, explainTruncation(err)
 	}
 	n := binary.BigEndian.Uint32(head[:])
-	if n > recordio.MaxInputRecord {
+	if n > recordio.MaxInputRecordBytes {
 		return nil, exit.Usagef("the length prefix %d in the input is too large; check that --input matches the data", n)
 	}
 	return readExactly(br, int(n))
@@ -129,7 +129,7 @@ func readExactly(r io.Reader, n int) ([]byte, error) {
 	b := bytes.NewBuffer(v)
 	got, err := io.CopyN(b, r, int64(n))
 	if err != nil && got < int64(n) {
-		return nil, cutShort(io.ErrUnexpectedEOF)
+		return nil, explainTruncation(io.ErrUnexpectedEOF)
 	}
 	return b.Bytes(), err
 }
@@ -141,7 +141,7 @@ func readFixed(br *bufio.Reader, n int) ([]byte, error) {
 	return readExactly(br, n)
 }
 
-func cutShort(err error) error {
+func explainTruncation(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return exit.Usagef("the input ends in the middle of a record")
 	}
@@ -172,7 +172,7 @@ func (s *lineSource) Next() (*kgo.Record, error) {
 
 // jsonSource reads records as consume -o jsonl writes them.
 type jsonSource struct {
-	objects *textfile.Objects
+	objects *textfile.ObjectReader
 	warn    textfile.Warn
 	parse   func([]byte) (*kgo.Record, error)
 }
@@ -186,7 +186,7 @@ func (s *jsonSource) Next() (*kgo.Record, error) {
 	}
 	r, err := s.parse(text)
 	if err != nil {
-		return nil, exit.About(fmt.Sprintf("line %d of the input", s.objects.Line()), err)
+		return nil, exit.Wrap(fmt.Sprintf("line %d of the input", s.objects.Line()), err)
 	}
 	recordops.WarnOf1970(r.Timestamp, s.warn)
 	return r, nil

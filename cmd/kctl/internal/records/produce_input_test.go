@@ -171,8 +171,8 @@ func TestKeysAndValuesAreDecoded(t *testing.T) {
 }
 
 // parsed returns the keys and values that a format reads, and then its warnings and its error.
-func parsed(format, in string) (records, said string) {
-	src, err := parseSource(format, strings.NewReader(in), func(f string, a ...any) { said += fmt.Sprintf(f, a...) })
+func parsed(format, in string) (records, messages string) {
+	src, err := parseSource(format, strings.NewReader(in), func(f string, a ...any) { messages += fmt.Sprintf(f, a...) })
 	var all []*kgo.Record
 	if err == nil {
 		all, err = readSource(src)
@@ -180,7 +180,7 @@ func parsed(format, in string) (records, said string) {
 	for _, r := range all {
 		records += fmt.Sprintf("%s=%s;", r.Key, r.Value)
 	}
-	return records, fmt.Sprint(said, err)
+	return records, fmt.Sprint(messages, err)
 }
 
 func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
@@ -198,13 +198,13 @@ func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
 			saved = append(saved, "\n"+strings.ReplaceAll(clean, "\n", "\n\r\n\n"))
 		}
 		for _, in := range saved {
-			if got, said := parsed(format, in); got != "a=1;b=2;" || !strings.HasSuffix(said, "<nil>") {
-				t.Errorf("%s of %q: %q, %s", format, in, got, said)
+			if got, messages := parsed(format, in); got != "a=1;b=2;" || !strings.HasSuffix(messages, "<nil>") {
+				t.Errorf("%s of %q: %q, %s", format, in, got, messages)
 			}
 		}
 	}
 	long := strings.Repeat("x", 200_000)
-	for _, c := range []struct{ format, in, want, said string }{
+	for _, c := range []struct{ format, in, want, messages string }{
 		{`%k:%v\n`, "a:1\n\nnone\nb:2\n", "a=1;", "line 3 does not match"},
 		{`%k:%v\n`, "a:1\rb:2\r", "", "line 1 contains carriage returns"},
 		{`%k:%v\n`, "a:" + long + "\nb:\r:\n", "a=" + long + ";b=\r:;", "<nil>"},
@@ -214,14 +214,14 @@ func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
 		{`%p{byte}%v\n`, "\xff\xfe\r\n", "=\xfe\r;", "format does not remove"},
 		{`%v\0`, "\ufeff\r\n\x00", "=\ufeff\r\n;", "<nil>"},
 	} {
-		if got, said := parsed(c.format, c.in); got != c.want || !strings.Contains(said, c.said) {
-			t.Errorf("%s of %.40q: %.40q, %s", c.format, c.in, got, said)
+		if got, messages := parsed(c.format, c.in); got != c.want || !strings.Contains(messages, c.messages) {
+			t.Errorf("%s of %.40q: %.40q, %s", c.format, c.in, got, messages)
 		}
 	}
 }
 
 func TestEmptyLinesShiftNoFields(t *testing.T) {
-	for _, c := range []struct{ format, in, want, said string }{
+	for _, c := range []struct{ format, in, want, messages string }{
 		{`%k\n%v\n`, "a\n1\nb\n2\n\n\r\n", "a=1;b=2;", "<nil>"},
 		{`%k\n%v\n`, "a\n1\n\nb\n2\n\nc\n3\n", "a=1;", "line 3 is empty, and could be"},
 		{`%k\n%v\n`, "\ufeff\r\n\r\na\r\n1\r\n", "", "line 1 is empty, and could be"},
@@ -238,8 +238,8 @@ func TestEmptyLinesShiftNoFields(t *testing.T) {
 		{`%H\n%h{%k=%v\n}\n%v\n`, "1\nh=x\n\n1\n", "=1;", "<nil>"},
 		{`%K\n%k\n%v\n`, "0\n\n\n", "=;", "<nil>"},
 	} {
-		if got, said := parsed(c.format, c.in); got != c.want || !strings.Contains(said, c.said) {
-			t.Errorf("%s of %q: %q, %s", c.format, c.in, got, said)
+		if got, messages := parsed(c.format, c.in); got != c.want || !strings.Contains(messages, c.messages) {
+			t.Errorf("%s of %q: %q, %s", c.format, c.in, got, messages)
 		}
 	}
 }
@@ -250,9 +250,9 @@ func TestAccountNamesWhatWasWritten(t *testing.T) {
 		"+-+++-+-": "input records written: 1, 3-5, 7",
 		"-+??":     "written: 2; these records may or may not have been written: 3-4",
 	} {
-		var a account
+		var a outcomeTracker
 		for n := int64(len(outcomes)); n > 0; n-- {
-			a.add(inputPlace{n, 2 * n}, map[byte]error{'-': kerr.InvalidRecord, '?': io.EOF}[outcomes[n-1]])
+			a.add(inputPosition{n, 2 * n}, map[byte]error{'-': kerr.InvalidRecord, '?': io.EOF}[outcomes[n-1]])
 		}
 		if !strings.HasSuffix(a.String(), want) {
 			t.Errorf("%s: %s", outcomes, &a)

@@ -10,38 +10,38 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// puttingBack returns a function that prepares a dead letter for its return to the topic in which it
+// newDeadLetterReplayer returns a function that prepares a dead letter for its return to the topic in which it
 // failed. It changes only a letter that would make an empty job, or would not fit. So letters that
 // are copied to another topic stay as they are.
-func puttingBack(ctx context.Context, l *recordio.Producer, topic string) func(*kgo.Record) error {
-	originals, warn := recordops.Originals{Client: l.Ops()}, l.Session.WarnAbout(topic)
+func newDeadLetterReplayer(ctx context.Context, l *recordio.Producer, topic string) func(*kgo.Record) error {
+	originals, warn := recordops.OriginalReader{Client: l.Ops()}, l.Session.WarnFuncFor(topic)
 	return func(r *kgo.Record) (err error) {
-		letter, ok := recordops.AsLetter(r)
+		deadLetter, ok := recordops.AsDeadLetter(r)
 		if !ok {
 			return nil
 		}
-		if letter.Topic != topic {
-			if !letter.HasCopy() {
+		if deadLetter.Topic != topic {
+			if !deadLetter.HasOriginal() {
 				warn("some dead-letter records do not contain the original value and are written unchanged; the " +
 					"value is restored only when you replay them to their original topic")
 			}
 			return nil
 		}
-		if !letter.HasCopy() {
-			err = originals.Complete(ctx, letter)
+		if !deadLetter.HasOriginal() {
+			err = originals.Complete(ctx, deadLetter)
 		}
 		if !l.Fits(r) {
-			r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), recordops.IsLetterHeader)
+			r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), recordops.IsDeadLetterHeader)
 		}
 		return err
 	}
 }
 
-// leaveOut notes a dead letter that cannot be put back. The others are still written.
-func (w *produceRun) leaveOut(l *recordio.Producer, at inputPlace, why error) {
+// skipDeadLetter notes a dead letter that cannot be put back. The others are still written.
+func (w *produceRun) skipDeadLetter(l *recordio.Producer, at inputPosition, why error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	l.Session.Say("skipped %s: %s", at, why)
-	w.mu.account.failed = append(w.mu.account.failed, at.record)
-	w.mu.leftOut++
+	l.Session.Info("skipped %s: %s", at, why)
+	w.mu.outcomeTracker.failed = append(w.mu.outcomeTracker.failed, at.record)
+	w.mu.skippedDeadLetters++
 }

@@ -30,10 +30,10 @@ var (
 	lineEnds = strings.NewReplacer(`\\`, `\\`, `\r\n`, "\n", "\r\n", "\n", `\n`, "\n", `\x0a`, "\n", `\x0A`, "\n")
 	// withoutLiterals hides the escapes that could be taken for the start of a verb.
 	withoutLiterals = strings.NewReplacer(`\\`, "_", "%%", "_")
-	regexpVerb      = pattern.Lazy(`(?s)\{re\W.*?[^\w,]\}`)
-	binaryFormat    = pattern.Lazy(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
-	endlessFormat   = pattern.Lazy(`%[kvt](\{\w*\})?$`)
-	onlyVerbs       = pattern.Lazy(`^(%\w(\{[^}]*\})?)*$`)
+	regexpVerb      = pattern.New(`(?s)\{re\W.*?[^\w,]\}`)
+	binaryFormat    = pattern.New(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
+	endlessFormat   = pattern.New(`%[kvt](\{\w*\})?$`)
+	onlyVerbs       = pattern.New(`^(%\w(\{[^}]*\})?)*$`)
 )
 
 // parseSource parses the input by a format. It accepts kcat's %s for the value too.
@@ -59,7 +59,7 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 		shape: strings.Split(strings.TrimSuffix(shape, "\n"), "\n"),
 	}
 	s.oneLine = len(s.shape) == 1
-	s.takesEmpty = !s.oneLine && (regexpVerb().MatchString(plain) || strings.Contains(shape, "%H"))
+	s.allowsEmptyLines = !s.oneLine && (regexpVerb().MatchString(plain) || strings.Contains(shape, "%H"))
 	var err error
 	if s.records, err = kgo.NewRecordReader(s, lineEnds.Replace(plain)); err != nil {
 		return nil, exit.Usagef("--parse: %s", err)
@@ -74,9 +74,9 @@ type parsedLines struct {
 	warn    textfile.Warn
 	shape   []string // the lines of the format
 	oneLine bool     // a record never goes beyond its line
-	// takesEmpty says that the format itself decides which lines a record has, by a regular expression
+	// allowsEmptyLines says that the format itself decides which lines a record has, by a regular expression
 	// or a number of headers.
-	takesEmpty bool
+	allowsEmptyLines bool
 
 	line   int
 	empty  []int  // the empty lines of the current record
@@ -88,7 +88,7 @@ func (s *parsedLines) Line() int { return s.line }
 
 func (s *parsedLines) Next() (*kgo.Record, error) {
 	first := s.line + 1
-	if s.oneLine || !s.takesEmpty && s.shape[0] != "" {
+	if s.oneLine || !s.allowsEmptyLines && s.shape[0] != "" {
 		if err := s.skipEmptyLines(); err != nil {
 			return nil, err
 		}
@@ -105,7 +105,7 @@ func (s *parsedLines) Next() (*kgo.Record, error) {
 		return nil, err
 	}
 	switch {
-	case !s.takesEmpty && bytes.IndexByte(r.Key, '\n') >= 0: // it has swallowed the next record
+	case !s.allowsEmptyLines && bytes.IndexByte(r.Key, '\n') >= 0: // it has swallowed the next record
 		return nil, exit.Usagef("line %d does not match --parse: the record's key would span multiple lines", first)
 	case err == nil, errors.Is(err, io.EOF) && !s.oneLine:
 		return r, err
@@ -162,7 +162,7 @@ func (s *parsedLines) checkEmptyLines(first int, value []byte) error {
 	}
 	i := slices.IndexFunc(s.empty, func(n int) bool { return n-first >= len(s.shape) || s.shape[n-first] != "" })
 	text := strings.Trim(string(value), "\n")
-	if !s.takesEmpty && (text == "" || extra > countEmpty(strings.Split(text, "\n"))) {
+	if !s.allowsEmptyLines && (text == "" || extra > countEmpty(strings.Split(text, "\n"))) {
 		return ambiguousLine(s.empty[i])
 	}
 	s.warn("line %d is empty and is treated as part of a record, because the format spans multiple lines", s.empty[i])

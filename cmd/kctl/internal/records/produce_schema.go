@@ -18,26 +18,26 @@ import (
 
 func schemaFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "value-schema", Usage: "encode JSON values with `SCHEMA`: " + recordops.ChoiceGrammar},
+		&cli.StringFlag{Name: "value-schema", Usage: "encode JSON values with `SCHEMA`: " + recordops.SchemaChoiceGrammar},
 		&cli.StringFlag{Name: "key-schema", Usage: "encode JSON keys with `SCHEMA`; string keys do not need quotes"},
 		admin.RegistryFlag(),
 	}
 }
 
-func schemaChoice(c *cli.Context) (recordops.Choice, error) {
+func schemaChoice(c *cli.Context) (recordops.SchemaChoice, error) {
 	plainKey, plainValue := plainProto(c)
 	plain := map[string]bool{"key": plainKey, "value": plainValue}
 	for _, part := range []string{"key", "value"} {
 		for _, other := range []string{part + "-enc", "gen"} {
 			if c.IsSet(part+"-schema") && c.IsSet(other) {
-				return recordops.Choice{}, exit.Usagef("specify --%s-schema or --%s, not both", part, other)
+				return recordops.SchemaChoice{}, exit.Usagef("specify --%s-schema or --%s, not both", part, other)
 			}
 			if plain[part] && c.IsSet(other) {
-				return recordops.Choice{}, exit.Usagef("--%s cannot be used with plain Protobuf %ss", other, part)
+				return recordops.SchemaChoice{}, exit.Usagef("--%s cannot be used with plain Protobuf %ss", other, part)
 			}
 		}
 	}
-	return recordops.Choice{
+	return recordops.SchemaChoice{
 		Key: c.String("key-schema"), KeyMessage: c.String("key-message"),
 		Value: c.String("value-schema"), Message: c.String("message"),
 	}, checkProtoFlags(c)
@@ -63,12 +63,12 @@ func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	q.keyCodec.UnframedKey = codec.UnframedKey
 	e.KeysOnly, e.DefaultKey = c.Bool("tombstone"), c.IsSet("key")
 	if err := e.Encode(q.defaults); err != nil {
-		return exit.About("-k", err)
+		return exit.Wrap("-k", err)
 	}
 	if src, ok := q.src.(*jsonSource); ok { // its lines may name their schemas
 		src.parse = func(line []byte) (*kgo.Record, error) { return e.ParseJSON(c.Context, line) }
-	} else if q.schemas != (recordops.Choice{}) || choosesProto(c) {
-		q.src = encodingSource(q.src, e, c.Bool("tombstone"), l.Session.WarnAbout(inputName(c)))
+	} else if q.schemas != (recordops.SchemaChoice{}) || choosesProto(c) {
+		q.src = encodingSource(q.src, e, c.Bool("tombstone"), l.Session.WarnFuncFor(inputName(c)))
 	}
 	return nil
 }
@@ -92,18 +92,18 @@ func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn text
 			r.Value = nil
 		}
 		line := r.Value
-		if err = e.Encode(r); err != nil && isLines && isCutOffJSON(line) {
+		if err = e.Encode(r); err != nil && isLines && isTruncatedJSON(line) {
 			err = &exit.Error{Err: err, Advice: "put each value on a single line; use `jq -c .` to convert indented " +
 				"JSON, or `jq -c '.[]'` to split an array"}
 		}
 		if at, ok := src.(lineNumberer); ok {
-			err = exit.About(fmt.Sprint("line ", at.Line()), err)
+			err = exit.Wrap(fmt.Sprint("line ", at.Line()), err)
 		}
 		return r, err
 	})
 }
 
-// isCutOffJSON reports whether a line is only the beginning of a JSON value.
-func isCutOffJSON(line []byte) bool {
+// isTruncatedJSON reports whether a line is only the beginning of a JSON value.
+func isTruncatedJSON(line []byte) bool {
 	return errors.Is(json.NewDecoder(bytes.NewReader(line)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF)
 }

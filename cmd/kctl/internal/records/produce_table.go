@@ -107,7 +107,7 @@ func setField(r *kgo.Record, column, cell string) (err error) {
 		r.Value = []byte(cell)
 	case cell == "":
 	case column == "partition":
-		r.Partition, err = textfile.WholeNumber[int32](cell)
+		r.Partition, err = textfile.ParseInteger[int32](cell)
 	case column == "timestamp":
 		r.Timestamp, err = recordops.RecordTime(strings.TrimSpace(cell))
 	case column == "headers":

@@ -10,15 +10,15 @@ func TestInvisibleInputIsNamed(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\n1\n \nb\n": "line 3 contains only whitespace", "a\n1\n\ufeffb\n2\n": "line 3 begins with a byte order mark",
 	} {
-		said := ""
+		messages := ""
 		src, err := parseSource(`%k\n%v\n`, strings.NewReader(text), func(format string, args ...any) {
-			said += fmt.Sprintf(format, args...)
+			messages += fmt.Sprintf(format, args...)
 		})
 		for err == nil {
 			_, err = src.Next()
 		}
-		if !strings.Contains(said, want) {
-			t.Errorf("%q: %q, %v; want %q", text, said, err, want)
+		if !strings.Contains(messages, want) {
+			t.Errorf("%q: %q, %v; want %q", text, messages, err, want)
 		}
 	}
 }

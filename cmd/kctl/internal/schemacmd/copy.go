@@ -10,15 +10,15 @@ import (
 	"github.com/karstlog/karst/ops/schemaops"
 )
 
-// copied is the outcome of `kctl schema copy`.
-type copied struct {
-	schemaops.Copied
+// copyResult is the outcome of `kctl schema copy`.
+type copyResult struct {
+	schemaops.CopyStats
 	status string
 }
 
 // copyCommand has no --registry, and ignores KCTL_REGISTRY: during a move, that names the source.
 func copyCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "copy", Usage: "copy another schema registry into the built-in registry, preserving ids",
 		Description: cmdline.Describe("Copies all schemas from another registry through its REST API, preserving "+
 			"ids, versions, references and compatibility levels. Run the command again to copy later changes.\n\n"+
@@ -26,7 +26,7 @@ func copyCommand(s *ui.Session) *cli.Command {
 			"written.\n\n"+
 			"--timeout applies to each request.",
 			"kctl schema copy --from http://registry1:8081 --dry-run", "kctl schema copy --from http://registry1:8081"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "`URL`: address of the source registry"},
 			&cli.StringFlag{
 				Name: "from-config", Usage: "`FILE`: serializer properties file with the source registry's " +
@@ -38,48 +38,48 @@ func copyCommand(s *ui.Session) *cli.Command {
 					"basic.auth.user.info=@FILE, bearer.auth.token=env:NAME or ssl.ca.location=FILE; repeatable",
 			},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Single(s, []output.Column[copied]{
+		Action: output.ObjectAction(s, []output.Column[copyResult]{
 			{
 				Key: "subjects", Doc: "number of subjects in the source registry",
-				Value: func(r copied) any { return r.Subjects },
+				Value: func(r copyResult) any { return r.Subjects },
 			},
 			{
 				Key: "versions", Doc: "number of versions in the source registry",
-				Value: func(r copied) any { return r.Versions },
+				Value: func(r copyResult) any { return r.Versions },
 			},
 			{
 				Key: "added_versions", Doc: "number of versions added to the built-in registry",
-				Value: func(r copied) any { return r.Added },
+				Value: func(r copyResult) any { return r.Added },
 			},
 			{
 				Key: "deleted_versions", Doc: "number of versions soft-deleted in the built-in registry to match the " +
 					"source",
-				Value: func(r copied) any { return r.Deleted },
+				Value: func(r copyResult) any { return r.Deleted },
 			},
 			{
 				Key: "changed_settings", Doc: "number of subjects and contexts whose settings change",
-				Value: func(r copied) any { return r.Settings },
+				Value: func(r copyResult) any { return r.Settings },
 			},
-			{Key: "status", Doc: "planned, done or unchanged", Value: func(r copied) any { return r.status }},
+			{Key: "status", Doc: "planned, done or unchanged", Value: func(r copyResult) any { return r.status }},
 		}, copyRegistry),
 	})
 }
 
-func copyRegistry(s *ui.Session, c *cli.Context) (copied, error) {
+func copyRegistry(s *ui.Session, c *cli.Context) (copyResult, error) {
 	from, err := admin.RegistrySource(s, c.String("from-config"), c.StringSlice("config"), c.String("from"))
 	if err != nil {
-		return copied{}, err
+		return copyResult{}, err
 	}
 	l, err := admin.Connect(s, c)
 	if err != nil {
-		return copied{}, err
+		return copyResult{}, err
 	}
 	defer l.Close()
 	warn := func(text string) { s.Warn("%s", ui.OneLine(text)) }
 	change, counts, err := schemaops.New(l.Ops()).Copy(c.Context, from, l.Timeout, warn)
 	if err != nil {
-		return copied{}, err
+		return copyResult{}, err
 	}
 	status, err := l.Run(c, change)
-	return copied{counts, status}, err
+	return copyResult{counts, status}, err
 }

@@ -42,7 +42,7 @@ func columns(more ...output.Column[row]) []output.Column[row] {
 		{
 			Key: "guid", Wide: true, Doc: "the schema GUID; a record can identify its schema by this GUID in a " +
 				"header, instead of by the schema id",
-			Value: func(r row) any { return output.TextOrNull(r.GUID) },
+			Value: func(r row) any { return output.NilIfEmpty(r.GUID) },
 		},
 	}, more...)
 }
@@ -52,7 +52,7 @@ func statusColumn(doc string) output.Column[row] {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list subjects, or the versions of a subject", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("Lists all subjects with their latest version, or all versions of the "+
 			"specified subject. Subjects are named after their topic: the topic orders uses orders-key and orders-value.",
@@ -60,7 +60,7 @@ func listCommand(s *ui.Session) *cli.Command {
 		Flags: flags(
 			&cli.StringFlag{Name: "prefix", Usage: "list only subjects that start with `TEXT`"},
 			&cli.BoolFlag{Name: "deleted", Usage: "include soft-deleted subjects and versions"}),
-		Action: output.Listing(s, columns(statusColumn("live or deleted")), list),
+		Action: output.ListAction(s, columns(statusColumn("live or deleted")), list),
 	})
 }
 
@@ -140,7 +140,7 @@ func (r registry) latest(ctx context.Context, subject string) (row, error) {
 }
 
 func getCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "get", Aliases: []string{"describe"}, Usage: "print a schema", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("Prints only the schema text to stdout, so that you can save, edit and "+
 			"register it. With -o json, the output also includes the schema's references, metadata and rules.",
@@ -150,10 +150,10 @@ func getCommand(s *ui.Session) *cli.Command {
 				"looked up in the schema context of that subject"},
 			&cli.StringFlag{Name: "guid", Usage: "print the schema with this `GUID`"},
 			&cli.BoolFlag{Name: "deleted", Usage: "include soft-deleted versions"}),
-		Action: output.Report(s, columns(
+		Action: output.ReportAction(s, columns(
 			output.Column[row]{
 				Key: "references", Doc: "referenced schemas: name, subject and version",
-				Value: func(r row) any { return output.NotNil(r.References) },
+				Value: func(r row) any { return output.EmptyIfNil(r.References) },
 			},
 			output.Column[row]{
 				Key: "metadata", Doc: "the schema's metadata, as in the REST API",
@@ -204,10 +204,10 @@ func get(s *ui.Session, c *cli.Context) (*row, error) {
 
 func printSchema(s *ui.Session, p *output.Printer, r row) error {
 	if r.Subject != "" {
-		s.Say("%s, version %d, id %d, %s", ui.Printable(r.Subject), r.Version.Version, r.ID, r.Type)
+		s.Info("%s, version %d, id %d, %s", ui.Printable(r.Subject), r.Version.Version, r.ID, r.Type)
 	}
 	for _, ref := range r.References {
-		s.Say("reference %s", ui.Printable(schemaops.ReferenceText(ref)))
+		s.Info("reference %s", ui.Printable(schemaops.ReferenceText(ref)))
 	}
 	for line := range strings.SplitSeq(formats.Indent(r.Text), "\n") {
 		if s.OutTTY {

@@ -46,7 +46,7 @@ func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
 }
 
 func registerCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "register", Usage: "register a new schema version under a subject", ArgsUsage: "SUBJECT [FILE]",
 		Description: cmdline.Describe("Registers a schema as a new version of a subject. If the subject already has "+
 			"this schema, nothing changes. An incompatible schema is rejected with exit status 7.\n\n"+
@@ -59,7 +59,7 @@ func registerCommand(s *ui.Session) *cli.Command {
 				"notation are ignored"},
 			&cli.Int64Flag{Name: "id", Usage: "register the schema with id `N`; requires IMPORT mode"},
 			versionFlag("register the schema as version `N`; requires IMPORT mode")),
-		Action: output.Single(s, columns(statusColumn("planned, done or unchanged")), register),
+		Action: output.ObjectAction(s, columns(statusColumn("planned, done or unchanged")), register),
 	})
 }
 
@@ -78,26 +78,26 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 	}
 	return withRegistry(s, c, func(ctx context.Context, r registry) (_ row, err error) {
 		v := state.Version{Subject: d.Subject, Version: version, ID: id}
-		if v.Schema, err = r.Complete(ctx, d); err != nil {
+		if v.Schema, err = r.ResolveDraft(ctx, d); err != nil {
 			return row{}, err
 		}
-		var made schemaops.Registered
-		status, err := r.link.Run(c, r.Registration(v, c.Bool("normalize"), s.Warn, &made))
+		var made schemaops.RegisterResult
+		status, err := r.conn.Run(c, r.RegisterChange(v, c.Bool("normalize"), s.Warn, &made))
 		result := row{made.Version, status}
 		if !made.New {
 			result.status = ops.Unchanged
 		}
-		return result, r.blameReference(ctx, v.Schema, err)
+		return result, r.classifyMissingReference(ctx, v.Schema, err)
 	})
 }
 
-// blameReference gives err the status NotFound if it calls a schema invalid whose reference does
+// classifyMissingReference gives err the status NotFound if it calls a schema invalid whose reference does
 // not exist. The registry has one error code for all faults of a schema.
-func (r registry) blameReference(ctx context.Context, refused state.Schema, err error) error {
+func (r registry) classifyMissingReference(ctx context.Context, rejected state.Schema, err error) error {
 	if status, _ := exit.Classify(err); status != exit.Usage {
 		return err
 	}
-	for _, ref := range refused.References {
+	for _, ref := range rejected.References {
 		_, lookup := r.Version(ctx, ref.Subject, ref.Version, true)
 		if exit.IsNotFound(lookup) && strings.Contains(err.Error(), ref.Subject) {
 			return &exit.Error{Status: exit.NotFound, Err: err}
@@ -109,18 +109,18 @@ func (r registry) blameReference(ctx context.Context, refused state.Schema, err 
 // checkResult is the result of `kctl schema check`.
 type checkResult struct {
 	subject string
-	schemaops.Verdict
+	schemaops.CompatibilityResult
 }
 
 func checkCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name: "check", Usage: "check whether a schema is compatible with a subject", ArgsUsage: "SUBJECT [FILE]",
 		Description: cmdline.Describe("Checks a schema for compatibility without registering it. The exit status is "+
 			"7 if the schema is incompatible, and 2 if it is invalid.",
 			"kctl schema check orders-value -f order.avsc", "kctl schema check orders-value -f order.avsc --version 1 -o json"),
 		Flags: draftFlags(versionFlag("check only against version `N` (default: the versions required by the " +
 			"compatibility level)")),
-		Action: output.Report(s, []output.Column[checkResult]{
+		Action: output.ReportAction(s, []output.Column[checkResult]{
 			{Key: "subject", Doc: "the subject name", Value: func(r checkResult) any { return r.subject }},
 			{
 				Key: "compatible", Doc: "whether the schema is compatible",
@@ -129,13 +129,13 @@ func checkCommand(s *ui.Session) *cli.Command {
 			{Key: "summary", Doc: "one-sentence summary of the result", Value: func(r checkResult) any { return r.Text }},
 			{
 				Key: "reasons", Doc: "the incompatibilities, each with its rule, field and version",
-				Value: func(r checkResult) any { return output.NotNil(r.Reasons) },
+				Value: func(r checkResult) any { return output.EmptyIfNil(r.Reasons) },
 			},
 			{
 				Key: "warnings", Doc: "compatible changes that may still cause data to be altered or rejected",
-				Value: func(r checkResult) any { return output.NotNil(r.Warnings) },
+				Value: func(r checkResult) any { return output.EmptyIfNil(r.Warnings) },
 			},
-		}, checkCompatibility, printVerdict),
+		}, checkCompatibility, printCheckResult),
 	})
 }
 
@@ -149,19 +149,19 @@ func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
 		return nil, err
 	}
 	return withRegistry(s, c, func(ctx context.Context, r registry) (*checkResult, error) {
-		candidate, err := r.Complete(ctx, d)
+		candidate, err := r.ResolveDraft(ctx, d)
 		if err != nil {
 			return nil, err
 		}
-		verdict, err := r.Compare(ctx, d.Subject, version, candidate)
+		compatibility, err := r.Compare(ctx, d.Subject, version, candidate)
 		if err != nil {
-			return nil, r.blameReference(ctx, candidate, err)
+			return nil, r.classifyMissingReference(ctx, candidate, err)
 		}
-		return &checkResult{d.Subject, verdict}, verdict.Err()
+		return &checkResult{d.Subject, compatibility}, compatibility.Err()
 	})
 }
 
-func printVerdict(s *ui.Session, p *output.Printer, r checkResult) error {
+func printCheckResult(s *ui.Session, p *output.Printer, r checkResult) error {
 	for _, warning := range r.Warnings {
 		s.Warn("%s", ui.Printable(warning))
 	}
@@ -178,7 +178,7 @@ func printVerdict(s *ui.Session, p *output.Printer, r checkResult) error {
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a subject, or one of its versions", ArgsUsage: "SUBJECT",
 		Description: cmdline.Describe("Soft-deletes a subject or one of its versions. A soft-deleted schema can "+
 			"still be fetched by id, so existing records remain readable. To delete it permanently, run the command "+
@@ -188,7 +188,7 @@ func deleteCommand(s *ui.Session) *cli.Command {
 			"kctl schema delete orders-value --permanent"),
 		Flags: flags(versionFlag("delete only version `N`, which is a number or latest"),
 			&cli.BoolFlag{Name: "permanent", Usage: "permanently delete a subject or version that is already soft-deleted"}),
-		Action: output.Listing(s, columns(statusColumn("planned or done")), deleteSchema),
+		Action: output.ListAction(s, columns(statusColumn("planned or done")), deleteSchema),
 	})
 }
 
@@ -203,7 +203,7 @@ func deleteSchema(s *ui.Session, c *cli.Context) ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
-		status, err := r.link.Run(c, r.Removal(&d))
+		status, err := r.conn.Run(c, r.DeletionChange(&d))
 		for _, v := range d.Versions {
 			rows = append(rows, row{v, status})
 		}

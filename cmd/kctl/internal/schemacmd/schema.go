@@ -36,7 +36,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func flags(own ...cli.Flag) []cli.Flag {
-	return cmdline.FlagSet(own, output.Flags(), []cli.Flag{admin.RegistryFlag()}, admin.Flags())
+	return cmdline.JoinFlags(own, output.Flags(), []cli.Flag{admin.RegistryFlag()}, admin.Flags())
 }
 
 func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version", Usage: usage} }
@@ -44,24 +44,24 @@ func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version"
 // registry is a connection to a schema registry.
 type registry struct {
 	*schemaops.Client
-	link    *admin.Client
-	foreign bool // the command names it by a URL, and uses no broker
+	conn     *admin.Client
+	external bool // the command names it by a URL, and uses no broker
 }
 
 // open connects to the schema registry. It contacts no broker if the command gives the
 // registry's address.
 func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	var options []admin.Option
-	if r.foreign = c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != ""; r.foreign {
+	if r.external = c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != ""; r.external {
 		options = append(options, admin.WithoutBrokers)
 	}
-	if r.link, err = admin.Connect(s, c, options...); err != nil {
+	if r.conn, err = admin.Connect(s, c, options...); err != nil {
 		return r, err
 	}
-	if r.Client, err = r.link.Registry(c); err != nil {
-		r.link.Close()
+	if r.Client, err = r.conn.Registry(c); err != nil {
+		r.conn.Close()
 	} else if u, _ := url.Parse(cmp.Or(c.String("registry"), s.Getenv("KCTL_REGISTRY"))); u.Host != "" { // it is valid
-		r.link.Where = "the registry at " + u.Host
+		r.conn.ClusterLabel = "the registry at " + u.Host
 	}
 	return r, err
 }
@@ -73,15 +73,15 @@ func withRegistry[T any](s *ui.Session, c *cli.Context, do func(context.Context,
 	if err != nil {
 		return result, err
 	}
-	defer r.link.Close()
-	ctx, cancel := r.link.WithTimeout(c)
+	defer r.conn.Close()
+	ctx, cancel := r.conn.WithTimeout(c)
 	defer cancel()
 	return do(ctx, r)
 }
 
 // subjectOf returns the subject, which is the first argument.
 func subjectOf(c *cli.Context, least, most int) (string, error) {
-	if err := cmdline.NeedArgs(c, least, most, "the subject"); err != nil {
+	if err := cmdline.CheckArgCount(c, least, most, "the subject"); err != nil {
 		return "", err
 	}
 	return c.Args().First(), nil

@@ -27,7 +27,7 @@ type settings struct {
 func settingsColumns(own ...output.Column[settings]) []output.Column[settings] {
 	return append(append([]output.Column[settings]{{
 		Key: "subject", Doc: "the subject name; null for the whole registry",
-		Value: func(r settings) any { return output.TextOrNull(r.subject) },
+		Value: func(r settings) any { return output.NilIfEmpty(r.subject) },
 		Text:  func(r settings) string { return cmp.Or(r.subject, "(the whole registry)") },
 	}}, own...), output.Column[settings]{
 		Key: "inherited", Doc: "true if the subject has no setting of its own",
@@ -41,7 +41,7 @@ const scopes = "Without a subject, the command applies to the whole registry. To
 	"specify :.NAME: as the subject."
 
 func configCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "config", Usage: "show or change the compatibility settings", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("Shows or changes the compatibility settings of a subject. "+scopes+"\n\n"+
 			"BACKWARD means that the new schema can read data written with the latest version. FORWARD means the "+
@@ -51,7 +51,7 @@ func configCommand(s *ui.Session) *cli.Command {
 		Flags: flags(
 			&cli.StringFlag{
 				Name: "compatibility", Usage: "set the compatibility `LEVEL`: " +
-					strings.Join(schemaops.Names(state.Levels()), ", "),
+					strings.Join(schemaops.Names(state.CompatibilityLevels()), ", "),
 			},
 			&cli.StringFlag{
 				Name: "policy", Usage: "set the JSON Schema compatibility `POLICY`: STRICT or LENIENT; LENIENT also " +
@@ -68,7 +68,7 @@ func configCommand(s *ui.Session) *cli.Command {
 					"with --validate-new-schemas=false",
 			},
 			&cli.BoolFlag{Name: "reset", Usage: "remove the settings, so that the inherited values apply"}),
-		Action: output.Single(s, settingsColumns([]output.Column[settings]{
+		Action: output.ObjectAction(s, settingsColumns([]output.Column[settings]{
 			{
 				Key: "compatibility", Doc: "the effective compatibility level",
 				Value: func(r settings) any { return string(r.Level) },
@@ -100,10 +100,10 @@ func configCommand(s *ui.Session) *cli.Command {
 func configOf(c *cli.Context) (set state.Config, _ error) {
 	var badLevel, badPolicy error
 	if c.IsSet("compatibility") {
-		set.Level, badLevel = schemaops.OneOf("compatibility", c.String("compatibility"), state.Levels())
+		set.Level, badLevel = schemaops.ParseEnum("compatibility", c.String("compatibility"), state.CompatibilityLevels())
 	}
 	if c.IsSet("policy") {
-		set.Policy, badPolicy = schemaops.OneOf("policy", c.String("policy"), schemaops.Policies())
+		set.Policy, badPolicy = schemaops.ParseEnum("policy", c.String("policy"), schemaops.Policies())
 	}
 	if c.IsSet("normalize") {
 		set.Normalize = new(c.Bool("normalize"))
@@ -135,16 +135,16 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 		if now.Settings, err = r.Settings(ctx, subject); err != nil {
 			return now, err
 		}
-		now.status, err = r.link.Run(c, r.ConfigChange(subject, reset, set, &now.Settings))
+		now.status, err = r.conn.Run(c, r.ConfigChange(subject, reset, set, &now.Settings))
 		if reset && now.status == ops.Planned {
-			s.Say("the output shows the current settings, which --reset would remove")
+			s.Info("the output shows the current settings, which --reset would remove")
 		}
 		return now, err
 	})
 }
 
 func modeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "mode", Usage: "show or change the mode of the registry or a subject", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("Shows or changes the mode of a subject, which controls whether schemas can be "+
 			"written. "+scopes+"\n\n"+
@@ -154,7 +154,7 @@ func modeCommand(s *ui.Session) *cli.Command {
 		Flags: flags(&cli.StringFlag{Name: "set", Usage: "set the `MODE`: READWRITE, READONLY or IMPORT"},
 			&cli.BoolFlag{Name: "force", Usage: "allow IMPORT mode even if schemas already exist"},
 			&cli.BoolFlag{Name: "reset", Usage: "remove the mode, so that the inherited mode applies"}),
-		Action: output.Single(s, settingsColumns(output.Column[settings]{
+		Action: output.ObjectAction(s, settingsColumns(output.Column[settings]{
 			Key: "mode", Doc: "the effective mode", Value: func(r settings) any { return string(r.mode) },
 		}), changeMode),
 	})
@@ -164,7 +164,7 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 	subject, err := subjectOf(c, 0, 1)
 	var mode state.Mode
 	if err == nil && c.IsSet("set") {
-		mode, err = schemaops.OneOf("mode", c.String("set"), schemaops.Modes())
+		mode, err = schemaops.ParseEnum("mode", c.String("set"), schemaops.Modes())
 	}
 	switch {
 	case err != nil:
@@ -174,13 +174,13 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 	}
 	return withRegistry(s, c, func(ctx context.Context, r registry) (now settings, err error) {
 		now = settings{subject: subject, status: "unchanged"}
-		now.mode, now.Own, err = r.ModeInForce(ctx, subject)
+		now.mode, now.Own, err = r.EffectiveMode(ctx, subject)
 		if err != nil || mode == "" && !c.Bool("reset") {
 			return now, err
 		}
-		now.status, err = r.link.Run(c, r.ModeChange(subject, mode, c.Bool("force"), &now.mode, &now.Own))
+		now.status, err = r.conn.Run(c, r.ModeChange(subject, mode, c.Bool("force"), &now.mode, &now.Own))
 		if mode == "" && now.status == ops.Planned {
-			s.Say("the output shows the current mode, which --reset would remove")
+			s.Info("the output shows the current mode, which --reset would remove")
 		}
 		return now, err
 	})

@@ -21,7 +21,7 @@ type ownership struct {
 }
 
 func adoptCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "adopt", Usage: "take over a _schemas topic that was written by another registry",
 		Description: cmdline.Describe("Makes Karst's built-in schema registry the only writer of a _schemas topic "+
 			"that was imported, mirrored or written by another registry. Until the topic is adopted, the built-in "+
@@ -34,7 +34,7 @@ func adoptCommand(s *ui.Session) *cli.Command {
 }
 
 func releaseCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "release", Usage: "hand the _schemas topic over to another registry",
 		Description: cmdline.Describe("Allows clients, such as another registry, to produce to the _schemas topic "+
 			"again. The brokers continue to serve the schemas read-only. To undo this, run `kctl schema adopt`.",
@@ -45,7 +45,7 @@ func releaseCommand(s *ui.Session) *cli.Command {
 }
 
 func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
-	return output.Single(s, []output.Column[ownership]{
+	return output.ObjectAction(s, []output.Column[ownership]{
 		{Key: "topic", Doc: "the registry's topic", Value: func(o ownership) any { return o.Name }},
 		{
 			Key: "owned", Doc: "true if the built-in registry writes to the topic",
@@ -62,11 +62,11 @@ func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 		var t private.RegistryTopic
 		status, err := withRegistry(s, c, func(_ context.Context, r registry) (string, error) {
 			var confirm ops.Step
-			if !r.foreign {
-				confirm = r.link.WaitForMetadata
+			if !r.external {
+				confirm = r.conn.WaitForMetadata
 			}
-			return r.link.Run(c, ops.Validated(func(ctx context.Context, dry bool) (err error) {
-				t, err = r.Own(ctx, owned, dry)
+			return r.conn.Run(c, ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+				t, err = r.SetOwned(ctx, owned, dry)
 				return err
 			}, confirm))
 		})

@@ -26,7 +26,7 @@ func ACLCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "acl", Usage: "create, list, check and delete ACLs",
 		Subcommands: []*cli.Command{
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "create", Usage: "allow or deny operations on resources",
 				Description: cmdline.Describe("Creates an ACL for each combination of principal, host, operation and "+
 					"resource. Deny rules take precedence over allow rules. --role admin without a resource applies "+
@@ -35,16 +35,16 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					"kctl acl create --allow app --role consumer --topic orders --group billing",
 					"kctl acl create --deny app --op all --topic '*' --host 192.0.2.0/24"),
 				Flags:  changeFlags(append(ruleFlags(), admin.LockoutFlag())...),
-				Action: output.Listing(s, changed, aclCreate),
+				Action: output.ListAction(s, changed, aclCreate),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list ACLs",
 				Description: cmdline.Describe("Lists all ACLs, or only those that match the flags. If you specify a "+
 					"resource name, the list also includes the prefixed and wildcard ACLs that apply to that resource.",
 					"kctl acl list", "kctl acl list --principal app --topic orders"),
-				Flags: cmdline.FlagSet(ruleFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, aclColumns(), aclList),
+				Flags: cmdline.JoinFlags(ruleFlags(), output.Flags(), admin.Flags()), Action: output.ListAction(s, aclColumns(), aclList),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "check", Usage: "check whether an operation is allowed, and which rule decides it",
 				ArgsUsage: "PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]",
 				Description: cmdline.Describe("Asks a Karst broker's authorizer whether a principal may perform an "+
@@ -54,36 +54,36 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					"Without an address, only ACLs that apply to all hosts are considered.",
 					"kctl acl check app write topic:audit", "kctl acl check User:app read group:billing from 10.1.2.3",
 					"kctl acl check app write topic:audit --member-of sales"),
-				Flags: cmdline.FlagSet([]cli.Flag{&cli.StringSliceFlag{
+				Flags: cmdline.JoinFlags([]cli.Flag{&cli.StringSliceFlag{
 					Name: "member-of", Usage: "treat the user as a member of `GROUP`, as if its OAuth token listed " +
 						"that group; repeatable",
 				}}, output.Flags(), admin.Flags()),
-				Action: output.Listing(s, decisionColumns(), aclCheck),
+				Action: output.ListAction(s, decisionColumns(), aclCheck),
 			}),
-			cmdline.Asks.Command(&cli.Command{
+			cmdline.Destructive.Command(&cli.Command{
 				Name: "delete", Usage: "delete ACLs",
 				Description: cmdline.Describe("Deletes the ACLs that match all the specified flags. Resource names "+
 					"must match exactly: --topic orders does not select the prefixed or wildcard ACLs that also "+
 					"apply to that topic.",
 					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
 				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag(), admin.LockoutFlag())...),
-				Action: output.Listing(s, changed, aclDelete),
+				Action: output.ListAction(s, changed, aclDelete),
 			}),
 		},
 	}
 }
 
 func changeFlags(own ...cli.Flag) []cli.Flag {
-	return cmdline.FlagSet(append(own, cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
+	return cmdline.JoinFlags(append(own, cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
 }
 
 func ifExistsFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "if-exists", Usage: "succeed if there is nothing to delete"}
 }
 
-// unlessAbsent returns err, or nil if it says that there is nothing to delete and --if-exists
+// ignoreIfAbsent returns err, or nil if it says that there is nothing to delete and --if-exists
 // allows that.
-func unlessAbsent(c *cli.Context, err error) error {
+func ignoreIfAbsent(c *cli.Context, err error) error {
 	if c.Bool("if-exists") && exit.IsNotFound(err) {
 		return nil
 	}
@@ -147,7 +147,7 @@ func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	defer closeClient()
 	have, err := l.ACLs(ctx)
 	selected := have.Select(r.Selects)
-	l.WarnOfIdleACLs(ctx, selected)
+	l.WarnOfIneffectiveACLs(ctx, selected)
 	return aclRows(selected, ""), err
 }
 
@@ -197,7 +197,7 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	}
 	selected, err := have.ToDelete(r.Selects)
 	if err != nil {
-		return nil, unlessAbsent(c, err)
+		return nil, ignoreIfAbsent(c, err)
 	}
 	return changeACLs(l, c, selected, false)
 }
@@ -242,7 +242,7 @@ func decisionColumns() []output.Column[private.ACLDecision] {
 	}
 }
 
-func parseAccessQuery(args []string) (q private.ACLQuestion, err error) {
+func parseAccessQuery(args []string) (q private.CheckACLRequest, err error) {
 	if len(args) == 5 && args[3] == "from" {
 		if _, err := netip.ParseAddr(args[4]); err != nil {
 			return q, exit.Usagef("%q is not an IP address", args[4])
@@ -297,9 +297,9 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 				"acl list` also works with Apache Kafka",
 		}
 	}
-	l.WarnOfSlips(q.Principal)
+	l.WarnOfPrincipalTypos(q.Principal)
 	if len(q.Groups) > 0 || strings.HasPrefix(q.Principal, acl.GroupPrefix) {
-		l.WarnIfGroupsIdle(ctx)
+		l.WarnIfGroupACLsIgnored(ctx)
 	}
 	if !d.Allowed {
 		err = &exit.Error{Status: exit.Denied, Text: fmt.Sprintf("%s is not allowed to %s %s",

@@ -32,5 +32,5 @@ func ruleFlags() []cli.Flag {
 }
 
 func parseRules(c *cli.Context) (aclrules.Rules, error) {
-	return aclrules.Parse(c.StringSlice, aclrules.Switches{Cluster: c.Bool("cluster"), Prefix: c.Bool("prefix")})
+	return aclrules.Parse(c.StringSlice, aclrules.BoolFlags{Cluster: c.Bool("cluster"), Prefix: c.Bool("prefix")})
 }

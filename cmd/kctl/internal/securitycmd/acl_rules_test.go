@@ -50,7 +50,7 @@ func TestFlagsBecomeBindings(t *testing.T) {
 }
 
 func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
-	testkit.Tree(ACLCommand).Refuses(t, map[string]string{
+	testkit.Tree(ACLCommand).ExpectUsageErrors(t, map[string]string{
 		"acl create --op read --topic t":                         "missing --allow or --deny",
 		"acl create --allow app --topic t":                       "missing --op or --role",
 		"acl create --allow app --op read":                       "missing a resource",
@@ -64,7 +64,7 @@ func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
 }
 
 func TestOnlyOneUserIsRevoked(t *testing.T) {
-	testkit.Tree(UserCommand).Refuses(t, map[string]string{
+	testkit.Tree(UserCommand).ExpectUsageErrors(t, map[string]string{
 		"user revoke Group:staff": "not a single user", "user revoke *": "not a single user", "user revoke User:*": "not a single user",
 		"user revoke user:ann": `did you mean "ann"`, "user revoke \ufeffann": `did you mean "ann"`,
 	})

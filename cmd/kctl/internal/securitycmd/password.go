@@ -42,7 +42,7 @@ func wantedCredentials(c *cli.Context, have ops.Credentials) (ops.Credentials, e
 		return nil, exit.Usagef("--mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512; PLAIN authentication uses the " +
 			"SCRAM-SHA-512 credential")
 	}
-	want := have.Renewed()
+	want := have.ForNewPassword()
 	if known {
 		want = ops.Credentials{named: scram.MinIterations}
 		maps.Copy(want, have)

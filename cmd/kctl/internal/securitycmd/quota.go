@@ -22,7 +22,7 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "quota", Usage: "set, list and delete quotas for users, client ids and IP addresses",
 		Subcommands: []*cli.Command{
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "set", Usage: "set quotas", ArgsUsage: "QUOTA=LIMIT...",
 				Description: cmdline.Describe("Sets rate limits for a user, client id or IP address. Each broker "+
 					"enforces the limits separately.\n\n"+
@@ -32,20 +32,20 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 					"kctl quota set --user app produce=10MiB/s consume=20MiB/s",
 					"kctl quota set --default-user --client-id batch request=50% mutation=5/s",
 					"kctl quota set --ip 192.0.2.7 connections=20/s"),
-				Flags: changeFlags(entityFlags()...), Action: output.Listing(s, changed, quotaSet),
+				Flags: changeFlags(entityFlags()...), Action: output.ListAction(s, changed, quotaSet),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list quotas",
 				Description: cmdline.Describe("Lists all quotas, or only those that match the flags.",
 					"kctl quota list", "kctl quota list --user app"),
-				Flags: cmdline.FlagSet(entityFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, quotaColumns(), quotaList),
+				Flags: cmdline.JoinFlags(entityFlags(), output.Flags(), admin.Flags()), Action: output.ListAction(s, quotaColumns(), quotaList),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "delete", Usage: "delete quotas", ArgsUsage: "[QUOTA...]",
 				Description: cmdline.Describe("Deletes the specified quotas of a user, client id or IP address. "+
 					"Without arguments, deletes all of its quotas.",
 					"kctl quota delete --user app produce", "kctl quota delete --ip 192.0.2.7"),
-				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.Listing(s, changed, quotaDelete),
+				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.ListAction(s, changed, quotaDelete),
 			}),
 		},
 	}
@@ -128,7 +128,7 @@ func quotaList(s *ui.Session, c *cli.Context) (rows []quotaRow, err error) {
 
 func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	e, err := parseEntity(c, true)
-	if err = cmp.Or(err, cmdline.NeedArgs(c, 1, -1, "QUOTA=LIMIT")); err != nil {
+	if err = cmp.Or(err, cmdline.CheckArgCount(c, 1, -1, "QUOTA=LIMIT")); err != nil {
 		return nil, err
 	}
 	limits := map[string]float64{}
@@ -170,7 +170,7 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	defer closeClient()
 	limits, ch, err := l.QuotaRemoval(ctx, e, keys...)
 	if err != nil {
-		return nil, unlessAbsent(c, err)
+		return nil, ignoreIfAbsent(c, err)
 	}
 	status, err := l.Run(c, ch)
 	return quotaRows(e, limits, status), err

@@ -12,7 +12,7 @@ import (
 
 func revokeCommand(s *ui.Session) *cli.Command {
 	columns := []output.Column[userRow]{userColumns()[0], statusColumn(func(r userRow) string { return r.status })}
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name: "revoke", Usage: "close a user's connections and revoke its console sessions and tokens on all brokers",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Closes a user's connections and revokes its console sessions and tokens, "+
@@ -22,10 +22,10 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"certificate or OAuth.\n\n"+
 			"The exit status is 6 if a broker is unreachable.",
 			"kctl user revoke app", "kctl user revoke CN=billing", "kctl user revoke app --undo"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "remove the user's revocations, so that older OAuth tokens are accepted again"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, userRevoke),
+		Action: output.ListAction(s, columns, userRevoke),
 	})
 }
 
@@ -43,14 +43,14 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	var answer ops.Revocation
-	status, err := l.Run(c, l.RevocationChange(q, &answer))
-	return revokedRows(userRow{name: name, status: status}, answer), err
+	var revocation ops.Revocation
+	status, err := l.Run(c, l.RevocationChange(q, &revocation))
+	return revokedRows(userRow{name: name, status: status}, revocation), err
 }
 
 // revokedRows gives a user the status "partial" if a broker can still serve its logins.
-func revokedRows(u userRow, answer ops.Revocation) []userRow {
-	if !answer.Complete() {
+func revokedRows(u userRow, revocation ops.Revocation) []userRow {
+	if !revocation.Complete() {
 		u.status = "partial"
 	}
 	return []userRow{u}

@@ -29,7 +29,7 @@ type token struct {
 
 // TokenCommand is `kctl token`.
 func TokenCommand(s *ui.Session) *cli.Command {
-	flags := func(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flags(), admin.Flags()) }
+	flags := func(own ...cli.Flag) []cli.Flag { return cmdline.JoinFlags(own, output.Flags(), admin.Flags()) }
 	password := output.Column[token]{
 		Key: "password", Doc: "the token's HMAC in base64", Value: func(t token) any { return base64.StdEncoding.EncodeToString(t.HMAC) },
 	}
@@ -38,7 +38,7 @@ func TokenCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "token", Usage: "create, list, renew and expire delegation tokens",
 		Subcommands: []*cli.Command{
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "create", Usage: "create a delegation token",
 				Description: cmdline.Describe("Creates a delegation token: a temporary credential with its owner's "+
 					"permissions. delegation.token.secret.key must be set on the brokers.\n\n"+
@@ -53,26 +53,26 @@ func TokenCommand(s *ui.Session) *cli.Command {
 						"and expire the token; repeatable"},
 					&cli.StringFlag{Name: "max-lifetime", Usage: "`DURATION`: maximum lifetime of the token, " +
 						"including renewals (default: the broker's limit)"}),
-				Action: output.Single(s, append(tokenColumns(), password, status), tokenCreate),
+				Action: output.ObjectAction(s, append(tokenColumns(), password, status), tokenCreate),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list delegation tokens",
 				Description: cmdline.Describe("Lists the delegation tokens that you are authorized to see. Token "+
 					"passwords are not shown.", "kctl token list", "kctl token list --owner app"),
 				Flags: flags(&cli.StringSliceFlag{Name: "owner", Usage: "list only tokens that `PRINCIPAL` " +
 					"owns or can renew; repeatable"}),
-				Action: output.Listing(s, tokenColumns(), tokenList),
+				Action: output.ListAction(s, tokenColumns(), tokenList),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "renew", Usage: "renew a delegation token", ArgsUsage: "ID",
 				Description: cmdline.Describe("Extends the expiry time of a delegation token. Only the token's owner "+
 					"and renewers can renew it.",
 					`kctl token renew "$TOKEN_ID"`, `kctl token renew "$TOKEN_ID" --for 2h`),
 				Flags: flags(&cli.StringFlag{Name: "for", Usage: "make the token valid for `DURATION` from now " +
 					"(default and maximum: delegation.token.expiry.time.ms)"}),
-				Action: output.Single(s, changed, changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
+				Action: output.ObjectAction(s, changed, changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "expire", Usage: "expire a delegation token", ArgsUsage: "ID",
 				Description: cmdline.Describe("Expires a delegation token and closes the connections that "+
 					"authenticated with it. You must be the token's owner or one of its renewers, or have the Alter "+
@@ -80,7 +80,7 @@ func TokenCommand(s *ui.Session) *cli.Command {
 					`kctl token expire "$TOKEN_ID" --in 10m`, `kctl token expire "$TOKEN_ID"`),
 				Flags: flags(&cli.StringFlag{Name: "in", Usage: "expire the token after `DURATION` (default: delete " +
 					"it immediately)"}),
-				Action: output.Single(s, changed, changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
+				Action: output.ObjectAction(s, changed, changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
 			}),
 		},
 	}
@@ -136,8 +136,8 @@ func timeOrNull(t time.Time) any {
 	return t.Format(time.RFC3339)
 }
 
-// period reads a duration flag. Without the flag it returns -1 ms, which selects the broker's default.
-func period(c *cli.Context, flag string) (time.Duration, error) {
+// durationFlag reads a duration flag. Without the flag it returns -1 ms, which selects the broker's default.
+func durationFlag(c *cli.Context, flag string) (time.Duration, error) {
 	if !c.IsSet(flag) {
 		return -time.Millisecond, nil
 	}
@@ -153,7 +153,7 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 	if c.IsSet("owner") {
 		req.Owner = &aclrules.TokenPrincipals(c.String("owner"))[0]
 	}
-	if req.MaxLifetime, err = period(c, "max-lifetime"); err != nil {
+	if req.MaxLifetime, err = durationFlag(c, "max-lifetime"); err != nil {
 		return t, err
 	}
 	l, _, closeClient, err := admin.Open(s, c)
@@ -163,7 +163,7 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 	defer closeClient()
 	t.Renewers, t.Owner = req.Renewers, *cmp.Or(req.Owner, &kadm.Principal{})
 	t.status, err = l.Run(c, ops.Change{
-		Rehearse: func(ctx context.Context) error {
+		DryRun: func(ctx context.Context) error {
 			_, err := l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
 			return err
 		},
@@ -201,8 +201,8 @@ type expiryChange func(cl *kadm.Client, ctx context.Context, hmac []byte, d time
 // changeExpiry looks the token up by its id, so that the secret HMAC stays off the command line.
 func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Context) (token, error) {
 	return func(s *ui.Session, c *cli.Context) (token, error) {
-		d, err := period(c, flag)
-		if err = cmp.Or(err, cmdline.NeedArgs(c, 1, 1, "token id")); err != nil {
+		d, err := durationFlag(c, flag)
+		if err = cmp.Or(err, cmdline.CheckArgCount(c, 1, 1, "token id")); err != nil {
 			return token{}, err
 		}
 		l, ctx, closeClient, err := admin.Open(s, c)
@@ -223,11 +223,11 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 				Confirm: func(ctx context.Context) error { return l.WaitForToken(ctx, t, true) },
 			})
 			if status == ops.Planned {
-				s.Say("kctl would %s this token; the output shows its current state", c.Command.Name)
+				s.Info("kctl would %s this token; the output shows its current state", c.Command.Name)
 			}
 			return token{t, status}, err
 		}
-		return token{}, cmp.Or(err, unlessAbsent(c, &exit.Error{
+		return token{}, cmp.Or(err, ignoreIfAbsent(c, &exit.Error{
 			Status: exit.NotFound, Text: "the token does not exist, or you are not authorized to see it",
 			Advice: "run `kctl token list` to list the tokens",
 		}))

@@ -28,12 +28,12 @@ func UserCommand(s *ui.Session) *cli.Command {
 	changed := append(userColumns(), statusColumn(func(r userRow) string { return r.status }))
 	withPassword := append(slices.Clone(changed), output.Column[userRow]{
 		Key: "password", Doc: "the password created by --generate, unless it was written to a file",
-		Value: func(r userRow) any { return output.TextOrNull(r.generated) },
+		Value: func(r userRow) any { return output.NilIfEmpty(r.generated) },
 	})
 	return &cli.Command{
 		Name: "user", Usage: "create, list, delete and revoke users, and set their passwords",
 		Subcommands: []*cli.Command{
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "create", Usage: "create a user that authenticates with a password", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Creates a user whose password works with SCRAM-SHA-256, SCRAM-SHA-512 "+
 					"and, on Karst, PLAIN. Without --password-file or --generate, the command prompts for the "+
@@ -50,25 +50,25 @@ func UserCommand(s *ui.Session) *cli.Command {
 					&cli.BoolFlag{Name: "admin", Usage: "with --data, also create ACLs that grant the user all permissions"},
 					&cli.BoolFlag{Name: "if-not-exists", Usage: "if the user already exists, succeed without " +
 						"changing its password"})...),
-				Action: output.Listing(s, withPassword, userCreate),
+				Action: output.ListAction(s, withPassword, userCreate),
 			}),
-			cmdline.Changes.Command(&cli.Command{
+			cmdline.Mutating.Command(&cli.Command{
 				Name: "set-password", Usage: "change a user's password", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Sets a new password for all of a user's SCRAM mechanisms; use "+
 					"--mechanism to add a mechanism. Existing connections remain authenticated until you close them "+
 					"with kctl user revoke.",
 					"kctl user set-password app --generate", "kctl user set-password app --password-file new.pw"),
-				Flags: changeFlags(passwordFlags()...), Action: output.Listing(s, withPassword, userSetPassword),
+				Flags: changeFlags(passwordFlags()...), Action: output.ListAction(s, withPassword, userSetPassword),
 			}),
-			cmdline.Reports.Command(&cli.Command{
+			cmdline.ReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list users",
 				Description: cmdline.Describe("Lists the users that have SCRAM credentials. Users that authenticate "+
 					"through a JAAS configuration, a certificate or OAuth are not stored in the cluster, so they are "+
 					"not listed.",
 					"kctl user list", "kctl user list -o name"),
-				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, userColumns(), userList),
+				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()), Action: output.ListAction(s, userColumns(), userList),
 			}),
-			cmdline.Asks.Command(&cli.Command{
+			cmdline.Destructive.Command(&cli.Command{
 				Name: "delete", Usage: "delete a user, close its connections, and revoke its console sessions and tokens",
 				ArgsUsage: "NAME",
 				Description: cmdline.Describe("Deletes a user's credentials, closes its connections, and revokes its "+
@@ -77,7 +77,7 @@ func UserCommand(s *ui.Session) *cli.Command {
 					"or a new OAuth token.\n\n"+
 					"The exit status is 6 if a broker is unreachable.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
-				Flags: changeFlags(ifExistsFlag(), admin.LockoutFlag()), Action: output.Listing(s, changed, userDelete),
+				Flags: changeFlags(ifExistsFlag(), admin.LockoutFlag()), Action: output.ListAction(s, changed, userDelete),
 			}),
 			revokeCommand(s),
 		},
@@ -161,7 +161,7 @@ func userCreate(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if u.credentials != nil && c.Bool("if-not-exists") {
 			return []userRow{u}, nil
 		}
-		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password prompt) (ops.Change, error) {
+		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
 			return l.UserCreation(u.name, u.credentials, want, password)
 		})
 	})
@@ -172,13 +172,13 @@ func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	if err = cmp.Or(err, ops.CheckNewUser(name)); err != nil {
 		return nil, err
 	}
-	files := ops.Client{Where: c.String("data")}
-	return storePassword(s, c, files, userRow{name: name}, func(want ops.Credentials, ask prompt) (ops.Change, error) {
+	files := ops.Client{ClusterLabel: c.String("data")}
+	return storePassword(s, c, files, userRow{name: name}, func(want ops.Credentials, ask passwordSource) (ops.Change, error) {
 		return ops.Change{Apply: func(context.Context) error { return addFirstUser(s, c, name, want, ask) }}, nil
 	})
 }
 
-func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentials, ask prompt) error {
+func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentials, ask passwordSource) error {
 	password, err := ask()
 	if err != nil {
 		return err
@@ -195,8 +195,8 @@ func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentia
 	if err := firstusers.Add(c.String("data"), first); err != nil {
 		return err
 	}
-	s.Say("user %s will be created the next time the broker starts with --data %s; if the user already exists, its "+
-		"password is not changed", name, humanize.ShellWord(c.String("data")))
+	s.Info("user %s will be created the next time the broker starts with --data %s; if the user already exists, its "+
+		"password is not changed", name, humanize.ShellQuote(c.String("data")))
 	return nil
 }
 
@@ -205,19 +205,19 @@ func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if u.credentials == nil {
 			return nil, ops.MissingUser(u.name)
 		}
-		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password prompt) (ops.Change, error) {
+		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
 			return l.PasswordChange(u.name, u.credentials, want, password), nil
 		})
 	})
 }
 
-// prompt reads, generates or asks for a new password.
-type prompt = func() (string, error)
+// passwordSource reads, generates or asks for a new password.
+type passwordSource = func() (string, error)
 
 // storePassword runs the change that plan makes for the credentials and the password that the flags
 // ask for.
 func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
-	plan func(ops.Credentials, prompt) (ops.Change, error),
+	plan func(ops.Credentials, passwordSource) (ops.Change, error),
 ) (_ []userRow, err error) {
 	if u.credentials, err = wantedCredentials(c, u.credentials); err != nil {
 		return nil, err
@@ -225,7 +225,7 @@ func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
 	sent := false
 	ch, err := plan(u.credentials, func() (string, error) {
 		if s.InTTY && !c.Bool("generate") && !c.IsSet("password-file") {
-			s.Say("setting the password for user %s in %s", u.name, on.Where)
+			s.Info("setting the password for user %s in %s", u.name, on.ClusterLabel)
 		}
 		password, err := newPassword(s, c)
 		if c.Bool("generate") && c.String("password-file") == "" {
@@ -237,7 +237,7 @@ func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
 	if err != nil {
 		return nil, err
 	}
-	ch.Rehearse = func(context.Context) error { return checkPasswordFile(s, c) }
+	ch.DryRun = func(context.Context) error { return checkPasswordFile(s, c) }
 	if u.status, err = cmdline.RunChange(s, c, on, ch); err != nil && !sent {
 		return nil, err
 	}
@@ -246,12 +246,12 @@ func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
 
 func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return withUser(s, c, func(l *admin.Client, u userRow) ([]userRow, error) {
-		var answer ops.Revocation
-		ch, err := l.UserDeletion(u.name, u.credentials, &answer)
+		var revocation ops.Revocation
+		ch, err := l.UserDeletion(u.name, u.credentials, &revocation)
 		if err != nil {
-			return nil, unlessAbsent(c, err)
+			return nil, ignoreIfAbsent(c, err)
 		}
 		u.status, err = l.RunAccessChange(c, ch, ops.AccessChange{DeletedUsers: []string{u.name}})
-		return revokedRows(u, answer), err
+		return revokedRows(u, revocation), err
 	})
 }

@@ -112,11 +112,11 @@ func serve(c *cli.Context, s *ui.Session) error {
 		return err
 	}
 	if c.Bool("dry-run") {
-		launch.SayWarnings(s, loaded.Warnings)
+		launch.PrintWarnings(s, loaded.Warnings)
 		if err := loaded.Print(s.Out); err != nil || !loaded.Broker.Import {
 			return err
 		}
-		return launch.DryImport(s, loaded)
+		return launch.DryRunImport(s, loaded)
 	}
 	return launch.RunBroker(c.Context, s, loaded, loaded.CompatImage)
 }

@@ -18,9 +18,9 @@ type Tree func(*ui.Session) *cli.Command
 // Run executes a command line, without "kctl", and returns both streams and the exit status.
 func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
 	s, out, errOut := Session("", env)
-	inv, err := cmdline.Normalise([]*cli.Command{tree(s)}, strings.Fields(line))
+	inv, err := cmdline.Parse([]*cli.Command{tree(s)}, strings.Fields(line))
 	if err == nil {
-		err = inv.RefuseUnused()
+		err = inv.Validate()
 	}
 	var c *cli.Context
 	if err == nil {
@@ -33,8 +33,8 @@ func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, 
 	return out.String(), errOut.String(), status
 }
 
-// Refuses checks that each line is a usage error with the given text, before kctl connects.
-func (tree Tree) Refuses(t *testing.T, lines map[string]string) {
+// ExpectUsageErrors checks that each line is a usage error with the given text, before kctl connects.
+func (tree Tree) ExpectUsageErrors(t *testing.T, lines map[string]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers, so a command that connects times out
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 func topicAlterCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "alter",
 		Usage:     "change topic settings",
 		ArgsUsage: "TOPIC...",
@@ -24,17 +24,17 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 			"kctl topic alter orders -c retention.ms=3d",
 			"kctl topic alter orders payments --unset compression.type -c max.message.bytes=2MiB",
 			"kctl topic alter orders -c cleanup.policy=compact --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			cmdline.ConfigFlag(),
 			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, configview.AlterationColumns(), topicAlter),
+		Action: output.ListAction(s, configview.AlterationColumns(), topicAlter),
 	})
 }
 
 func topicAlter(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
 	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))

@@ -30,7 +30,7 @@ func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops
 	if !t.Tiered && !t.Backup {
 		return nil
 	}
-	if reported := archiveops.Topic(ctx, l.Ops(), topic); reported != nil {
+	if reported := archiveops.TopicStatus(ctx, l.Ops(), topic); reported != nil {
 		return reported
 	}
 	return &t
@@ -40,7 +40,7 @@ func printArchive(s *ui.Session, t *private.ArchivedTopic) {
 	if t == nil {
 		return
 	}
-	fmt.Fprintf(s.Out, "%s: %s\n", archiveops.Use(*t), health.UploadText(t.ArchivedBytes, t.Upload))
+	fmt.Fprintf(s.Out, "%s: %s\n", archiveops.ArchiveReason(*t), health.UploadText(t.ArchivedBytes, t.UploadStatus))
 	if t.Error != "" {
 		fmt.Fprintln(s.Out, "UPLOADS FAIL:", ui.Printable(t.Error))
 	}
@@ -61,23 +61,23 @@ func archiveColumn() output.Column[topicDetail] {
 			for _, p := range t.Partitions {
 				partitions = append(partitions, append(output.Object{
 					{Key: "partition", Value: p.Partition},
-					{Key: "local_start", Value: output.Known(p.LocalStart)},
-					{Key: "archived_end", Value: output.Known(p.ArchivedEnd)},
-				}, uploadMembers(p.ArchivedBytes, p.Upload)...))
+					{Key: "local_start", Value: output.NilIfUnknown(p.LocalStart)},
+					{Key: "archived_end", Value: output.NilIfUnknown(p.ArchivedEnd)},
+				}, uploadMembers(p.ArchivedBytes, p.UploadStatus)...))
 			}
 			return slices.Concat(output.Object{{Key: "tiered", Value: t.Tiered}, {Key: "backup", Value: t.Backup}},
-				uploadMembers(t.ArchivedBytes, t.Upload), output.Object{{Key: "partitions", Value: partitions}})
+				uploadMembers(t.ArchivedBytes, t.UploadStatus), output.Object{{Key: "partitions", Value: partitions}})
 		},
 	}
 }
 
-func uploadMembers(archivedBytes int64, u private.Upload) output.Object {
+func uploadMembers(archivedBytes int64, u private.UploadStatus) output.Object {
 	return output.Object{
-		{Key: "local_bytes", Value: output.Known(u.LocalBytes)},
-		{Key: "archived_bytes", Value: output.Known(archivedBytes)},
-		{Key: "lag_bytes", Value: output.Known(u.LagBytes)},
-		{Key: "lag_ms", Value: output.Known(u.LagMs)},
-		{Key: "error", Value: output.TextOrNull(u.Error)},
+		{Key: "local_bytes", Value: output.NilIfUnknown(u.LocalBytes)},
+		{Key: "archived_bytes", Value: output.NilIfUnknown(archivedBytes)},
+		{Key: "lag_bytes", Value: output.NilIfUnknown(u.LagBytes)},
+		{Key: "lag_ms", Value: output.NilIfUnknown(u.LagMs)},
+		{Key: "error", Value: output.NilIfEmpty(u.Error)},
 	}
 }
 
@@ -95,7 +95,7 @@ func archivedPartitionColumns(t *private.ArchivedTopic) []output.Column[partitio
 	) output.Column[partitionDetail] {
 		return output.Column[partitionDetail]{Head: head, Right: true, Text: func(d partitionDetail) string {
 			if p, ok := reported[d.Partition]; ok {
-				return output.OrUnknown(output.Known(of(p)), format)
+				return output.OrUnknown(output.NilIfUnknown(of(p)), format)
 			}
 			return "unknown"
 		}}

@@ -27,7 +27,7 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 		detailColumn("id", "-", "the topic id", nil),
 		detailColumn("configs", "-", "the specified settings", nil),
 	)
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "create",
 		Usage:     "create topics",
 		ArgsUsage: "TOPIC...",
@@ -37,7 +37,7 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 			"kctl topic create orders -p 6 -c retention.ms=7d -c cleanup.policy=compact,delete",
 			"kctl topic create orders --if-not-exists --dry-run -o json",
 			"kctl topic create placed --assignments '0:1,2;1:2,3'"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntFlag{Name: "partitions", Aliases: []string{"p"}, Usage: "`N`: number of partitions (default: the " +
 				"broker's num.partitions)"},
 			&cli.IntFlag{
@@ -53,12 +53,12 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "if-not-exists", Usage: "do not fail if a topic already exists"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, topicCreate),
+		Action: output.ListAction(s, cols, topicCreate),
 	})
 }
 
 func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
 	template, err := admin.NewTopic(c)
@@ -83,9 +83,9 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // it need not be what was asked for
 			rows = append(rows, change{topic: t.Topic, action: "create", status: ops.Unchanged})
 		case errors.Is(t.Err, kerr.InvalidReplicaAssignment):
-			return exit.About("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
+			return exit.Wrap("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
 		case t.Err != nil:
-			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
+			return exit.Wrap("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
 			rows = append(rows, change{topic: t.Topic, action: "create", details: createDetails(t.Created, template)})
 			for _, setting := range t.Created.Configs {
@@ -99,7 +99,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		if len(topics) > 1 {
 			subject = "each new topic "
 		}
-		s.LastWord = strings.TrimSpace(subject + text + "\n" + s.LastWord)
+		s.FinalNote = strings.TrimSpace(subject + text + "\n" + s.FinalNote)
 	}
 	return withStatus(rows, status), err
 }
@@ -114,15 +114,15 @@ func withStatus(rows []change, status string) []change {
 
 // assignmentError gives a refused assignment the status NotFound if it names an unknown broker.
 // Kafka has one error code for all faults of an assignment.
-func assignmentError(ctx context.Context, l *admin.Client, refusal error, t kmsg.CreateTopicsRequestTopic) error {
+func assignmentError(ctx context.Context, l *admin.Client, rejection error, t kmsg.CreateTopicsRequestTopic) error {
 	var brokers []int32
 	for _, a := range t.ReplicaAssignment {
 		brokers = append(brokers, a.Replicas...)
 	}
 	if exit.IsNotFound(l.RequireBrokers(ctx, brokers...)) {
-		return &exit.Error{Status: exit.NotFound, Err: refusal}
+		return &exit.Error{Status: exit.NotFound, Err: rejection}
 	}
-	return refusal
+	return rejection
 }
 
 // configHint adds a spelling suggestion to the error about a refused setting.
@@ -140,23 +140,23 @@ func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequestTopic) output.Object {
 	var o output.Object
 	if n := max(t.NumPartitions, asked.NumPartitions, int32(len(asked.ReplicaAssignment))); n > 0 {
-		o = append(o, output.Member{Key: "partitions", Value: n})
+		o = append(o, output.Field{Key: "partitions", Value: n})
 	}
 	if n := max(t.ReplicationFactor, asked.ReplicationFactor); n > 0 {
-		o = append(o, output.Member{Key: "replication_factor", Value: n})
+		o = append(o, output.Field{Key: "replication_factor", Value: n})
 	}
 	if t.TopicID != [16]byte{} {
-		o = append(o, output.Member{Key: "id", Value: ops.TopicID(t.TopicID)})
+		o = append(o, output.Field{Key: "id", Value: ops.TopicID(t.TopicID)})
 	}
 	configs := output.Object{}
 	for _, c := range asked.Configs {
-		configs = append(configs, output.Member{Key: c.Name, Value: *c.Value})
+		configs = append(configs, output.Field{Key: c.Name, Value: *c.Value})
 	}
-	return append(o, output.Member{Key: "configs", Value: configs})
+	return append(o, output.Field{Key: "configs", Value: configs})
 }
 
 func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Mutating.Command(&cli.Command{
 		Name:      "add-partitions",
 		Usage:     "add partitions to topics",
 		ArgsUsage: "TOPIC...",
@@ -165,11 +165,11 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 			"the change.",
 			"kctl topic add-partitions orders --to 12",
 			"kctl topic add-partitions orders --to 12 --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntFlag{Name: "to", Usage: "`N`: new total number of partitions"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, changeColumns(
+		Action: output.ListAction(s, changeColumns(
 			detailColumn("from", "", "previous number of partitions", output.PlainText),
 			detailColumn("to", "", "new number of partitions", output.PlainText),
 		), topicAddPartitions),
@@ -177,7 +177,7 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 }
 
 func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
 	to := c.Int("to")
@@ -202,7 +202,7 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		wanted = append(wanted, r)
 	}
 	var rows []change
-	status, err := l.Run(c, l.TopicGrowth(wanted, func(t ops.TopicOutcome) error {
+	status, err := l.Run(c, l.PartitionAddition(wanted, func(t ops.TopicOutcome) error {
 		if t.Err == nil {
 			details := output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}}
 			rows = append(rows, change{topic: t.Topic, action: "add-partitions", details: details})

@@ -24,7 +24,7 @@ import (
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete topics and their records",
 		ArgsUsage: "TOPIC... | --regex REGEX",
@@ -43,18 +43,18 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			"kctl topic delete --regex '^test-' --dry-run",
 			"kctl topic delete orders --purge",
 			"kctl topic delete orders --yes --if-exists"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "regex", Usage: "delete all topics whose name contains a match for `REGEX`, except " +
 				"internal topics"},
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a topic does not exist"},
 			&cli.BoolFlag{Name: "purge", Usage: "erase the records immediately, so that the topics cannot be restored"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, append(changeColumns(
+		Action: output.ListAction(s, append(changeColumns(
 			detailColumn("partitions", "", "number of partitions", output.PlainText),
 			detailColumn("size_bytes", "SIZE", "size on disk in bytes, counting only leader replicas", sizeText),
 			archivedDetail(),
-		), clientsColumns(func(c change) *clients { return c.clients })...), topicDelete),
+		), clientsColumns(func(c change) *topicClients { return c.clients })...), topicDelete),
 	})
 }
 
@@ -82,20 +82,20 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	if len(missing) > 0 && !c.Bool("if-exists") {
-		return nil, exit.Each(missing, ops.MissingTopic)
+		return nil, exit.ForEach(missing, ops.MissingTopic)
 	}
 	if len(topics) == 0 {
 		return unchangedRows(missing, "delete"), nil
 	}
-	rows, err := runDeletion(ctx, l, c, topics, nil, func(judge func(ops.TopicOutcome) error) ops.Change {
-		return configops.Deletion(ctx, l.Ops(), topics, judge)
+	rows, err := runDeletion(ctx, l, c, topics, nil, func(onOutcome func(ops.TopicOutcome) error) ops.Change {
+		return configops.Deletion(ctx, l.Ops(), topics, onOutcome)
 	})
 	return append(rows, unchangedRows(missing, "delete")...), err
 }
 
 // runDeletion runs the change that plan returns, and adds a row for each topic that it deletes.
 func runDeletion(ctx context.Context, l *admin.Client, c *cli.Context, topics []kmsg.MetadataResponseTopic,
-	rows []change, plan func(judge func(ops.TopicOutcome) error) ops.Change,
+	rows []change, plan func(onOutcome func(ops.TopicOutcome) error) ops.Change,
 ) ([]change, error) {
 	planned, err := deletionRows(ctx, l, topics)
 	if err != nil {
@@ -129,22 +129,22 @@ func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 	for _, r := range rows {
 		details := output.Object{{Key: "partitions", Value: r.partitions}}
 		if r.size >= 0 {
-			details = append(details, output.Member{Key: "size_bytes", Value: r.size})
+			details = append(details, output.Field{Key: "size_bytes", Value: r.size})
 		}
 		if n, ok := archived[r.name]; ok {
-			details = append(details, output.Member{Key: "archived_bytes", Value: n})
+			details = append(details, output.Field{Key: "archived_bytes", Value: n})
 		}
 		plan = append(plan, change{topic: r.name, action: "delete", details: details})
 	}
 	return plan, err
 }
 
-// refuseWiderThanItLooks refuses a pattern that is written for whole names, as Kafka's tool and rpk
+// checkWholeNameMatch refuses a pattern that is written for whole names, as Kafka's tool and rpk
 // read it, if it has selected a topic by a part of its name.
-func refuseWiderThanItLooks(pattern string, topics []kmsg.MetadataResponseTopic) error {
+func checkWholeNameMatch(pattern string, topics []kmsg.MetadataResponseTopic) error {
 	re, badPattern := regexp.Compile(pattern)
 	parsed, badSyntax := syntax.Parse(pattern, syntax.Perl)
-	if err := cmp.Or(badPattern, badSyntax); err != nil || !re.MatchString("") && !endsInAnything(parsed) {
+	if err := cmp.Or(badPattern, badSyntax); err != nil || !re.MatchString("") && !endsInWildcard(parsed) {
 		return err
 	}
 	re.Longest()
@@ -156,15 +156,15 @@ func refuseWiderThanItLooks(pattern string, topics []kmsg.MetadataResponseTopic)
 					"name; nothing was deleted", pattern, *t.Topic),
 				Advice: fmt.Sprintf("use --regex %s to match only whole topic names, or --regex %s to also delete "+
 					"topics whose names match in part",
-					humanize.ShellWord("^("+pattern+")$"), humanize.ShellWord(".*("+pattern+").*")),
+					humanize.ShellQuote("^("+pattern+")$"), humanize.ShellQuote(".*("+pattern+").*")),
 			}
 		}
 	}
 	return nil
 }
 
-// endsInAnything reports whether a pattern, or one of its alternatives, ends in .* or .*$.
-func endsInAnything(re *syntax.Regexp) bool {
+// endsInWildcard reports whether a pattern, or one of its alternatives, ends in .* or .*$.
+func endsInWildcard(re *syntax.Regexp) bool {
 	switch re.Op {
 	case syntax.OpStar:
 		return re.Sub[0].Op == syntax.OpAnyCharNotNL || re.Sub[0].Op == syntax.OpAnyChar
@@ -173,9 +173,9 @@ func endsInAnything(re *syntax.Regexp) bool {
 		if re.Sub[last].Op == syntax.OpEndText {
 			last--
 		}
-		return endsInAnything(re.Sub[last])
+		return endsInWildcard(re.Sub[last])
 	case syntax.OpAlternate, syntax.OpCapture:
-		return slices.ContainsFunc(re.Sub, endsInAnything)
+		return slices.ContainsFunc(re.Sub, endsInWildcard)
 	}
 	return false
 }

@@ -33,9 +33,9 @@ type topicDetail struct {
 	configs    []ops.ConfigRow
 	configsErr error // why the settings are unknown
 	partitions []partitionDetail
-	mirror     *mirrorops.Copy
+	mirror     *mirrorops.ReadOnlyTopic
 	archive    *private.ArchivedTopic
-	clients    *clients
+	clients    *topicClients
 	minISR     string // the effective min.insync.replicas; empty if unknown
 	retention  string // see retentionText
 }
@@ -67,7 +67,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 			Value: func(t topicDetail) any {
 				o := output.Object{}
 				for _, r := range t.configs {
-					o = append(o, output.Member{Key: r.Key, Value: r.Value})
+					o = append(o, output.Field{Key: r.Key, Value: r.Value})
 				}
 				return o
 			},
@@ -86,15 +86,15 @@ func topicDetailColumns() []output.Column[topicDetail] {
 		},
 		archiveColumn(),
 	)
-	cols = append(cols, clientsColumns(func(t topicDetail) *clients { return t.clients })...)
+	cols = append(cols, clientsColumns(func(t topicDetail) *topicClients { return t.clients })...)
 	return append(cols, output.Column[topicDetail]{
 		Key: "configs_missing", Doc: "why the settings are unknown; null if they are known",
-		Value: func(t topicDetail) any { return output.TextOrNull(t.configsMissing()) },
+		Value: func(t topicDetail) any { return output.NilIfEmpty(t.configsMissing()) },
 	})
 }
 
 func topicDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show topics in detail",
 		ArgsUsage: "TOPIC...",
@@ -105,7 +105,7 @@ func topicDescribeCommand(s *ui.Session) *cli.Command {
 			"kctl topic describe orders",
 			"kctl topic describe orders --partitions",
 			"kctl topic describe orders -o 'go={{.name}} {{.partitions}}'"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "partitions", Usage: "list each partition"},
 			&cli.BoolFlag{Name: "configs", Usage: "list the topic's non-default settings"},
 		}, output.Flags(), admin.Flags()),
@@ -121,7 +121,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 	if p.Format == "schema" {
 		return output.PrintSchema(p, topicDetailColumns())
 	}
-	if err := cmdline.NeedArgs(c, 1, -1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -141,7 +141,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 		if i > 0 {
 			fmt.Fprintln(s.Out)
 		}
-		ui.Facts(s, d.summary())
+		ui.PrintItems(s, d.summary())
 		printArchive(s, d.archive)
 		columns := append(partitionColumns(s.Now()), archivedPartitionColumns(d.archive)...)
 		if c.Bool("configs") {
@@ -175,12 +175,12 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		return nil, err
 	}
 	facts := loadPartitionFacts(ctx, l, topics)
-	copies := mirrorops.Copies(ctx, l.Ops())
+	mirrorTopics := mirrorops.ReadOnlyTopics(ctx, l.Ops())
 	clients := loadClients(ctx, l, topics)
 	var out []topicDetail
 	for i, t := range topics {
 		d := topicDetail{topicRow: rows[i], clients: clients[*t.Topic]}
-		if c, ok := copies[*t.Topic]; ok {
+		if c, ok := mirrorTopics[*t.Topic]; ok {
 			d.mirror = &c
 		}
 		if d.configs, d.configsErr = l.Optionally().ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); d.configsErr != nil {
@@ -220,13 +220,13 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	}
 	_ = ops.UnlessQuorumLost(ctx, l.Ops(), "the offsets are", func(ctx context.Context) (err error) {
 		f.start, err = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
-			return ops.InPieces(ctx, l.Admin.ListStartOffsets, names)
+			return ops.InChunks(ctx, l.Admin.ListStartOffsets, names)
 		})
 		return err
 	})
-	f.stable, _ = ops.InPieces(ctx, l.Admin.ListCommittedOffsets, names)
-	f.end, _ = ops.InPieces(ctx, l.Admin.ListEndOffsets, names)
-	f.last = l.LatestRecords(ctx, names...)
+	f.stable, _ = ops.InChunks(ctx, l.Admin.ListCommittedOffsets, names)
+	f.end, _ = ops.InChunks(ctx, l.Admin.ListEndOffsets, names)
+	f.last = l.MaxTimestamps(ctx, names...)
 	f.elr = l.EligibleLeaders(ctx, names)
 	f.sizes = ops.LeaderSizes(ctx, l.Ops(), topics).Bytes // topicRows warns of missing sizes
 	return f
@@ -235,7 +235,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 func (f partitionFacts) detailOf(topic string, p kmsg.MetadataResponseTopicPartition) partitionDetail {
 	d := partitionDetail{
 		Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch,
-		Replicas: output.NotNil(p.Replicas), ISR: output.NotNil(p.ISR), Offline: output.NotNil(p.OfflineReplicas),
+		Replicas: output.EmptyIfNil(p.Replicas), ISR: output.EmptyIfNil(p.ISR), Offline: output.EmptyIfNil(p.OfflineReplicas),
 		lastMillis: -1,
 	}
 	offset := func(l kadm.ListedOffsets) *int64 {
@@ -250,11 +250,11 @@ func (f partitionFacts) detailOf(topic string, p kmsg.MetadataResponseTopicParti
 		d.Size = &n
 	}
 	if ms, ok := f.last[tp]; ok {
-		text := units.FormatMillis(ms)
+		text := units.FormatTimestamp(ms)
 		d.LastWrite, d.lastMillis = &text, ms
 	}
 	if f.elr != nil {
-		d.ELR = output.NotNil(f.elr[tp])
+		d.ELR = output.EmptyIfNil(f.elr[tp])
 	}
 	return d
 }
@@ -329,13 +329,13 @@ func (d topicDetail) printConfigLines(p *output.Printer) {
 	}
 }
 
-// shownPartitions is how many partitions the overview of a topic has without -o wide.
-const shownPartitions = 12
+// maxListedPartitions is how many partitions the overview of a topic has without -o wide.
+const maxListedPartitions = 12
 
 func (d topicDetail) printSomePartitions(p *output.Printer, columns []output.Column[partitionDetail]) error {
 	shown := d.partitions
 	if p.Format != "wide" {
-		shown = leastHealthy(shown, shownPartitions)
+		shown = leastHealthy(shown, maxListedPartitions)
 	}
 	if err := output.PrintRows(p, columns, shown); err != nil {
 		return err

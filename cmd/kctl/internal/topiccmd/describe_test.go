@@ -26,7 +26,7 @@ func TestAbbreviatedPartitionListKeepsTheUnhealthyOnes(t *testing.T) {
 }
 
 func TestAcksThatAreNotReportedAreUnknown(t *testing.T) {
-	if got := writerText(private.Writer{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
+	if got := producerText(private.ProducerStats{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
 		t.Errorf("got %q", got)
 	}
 }

@@ -36,12 +36,12 @@ func topicPurge(ctx context.Context, l *admin.Client, c *cli.Context) ([]change,
 	case listErr != nil:
 		return nil, listErr
 	case len(missing) > 0 && !c.Bool("if-exists"):
-		return nil, exit.Each(missing, ops.MissingTopic)
+		return nil, exit.ForEach(missing, ops.MissingTopic)
 	case len(topics)+len(deleted) == 0:
 		return unchangedRows(missing, "purge"), err
 	}
-	rows, err := runDeletion(ctx, l, c, topics, purgeRows(deleted), func(judge func(ops.TopicOutcome) error) ops.Change {
-		return configops.Purge(ctx, cluster, topics, deleted, judge)
+	rows, err := runDeletion(ctx, l, c, topics, purgeRows(deleted), func(onOutcome func(ops.TopicOutcome) error) ops.Change {
+		return configops.Purge(ctx, cluster, topics, deleted, onOutcome)
 	})
 	if err != nil { // a topic that was only deleted must not be reported as purged
 		return nil, err
@@ -63,19 +63,19 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 		for _, t := range list.Topics {
 			named = append(named, kmsg.MetadataResponseTopic{Topic: &t.Name})
 		}
-		return list.Topics, nil, errors.Join(err, refuseWiderThanItLooks(c.String("regex"), named))
+		return list.Topics, nil, errors.Join(err, checkWholeNameMatch(c.String("regex"), named))
 	}
 	for _, name := range absent {
-		found := archiveops.Named(list, name)
+		found := archiveops.MatchDeleted(list, name)
 		deleted = append(deleted, found...)
 		if len(found) == 0 {
 			missing = append(missing, name)
 		}
 	}
-	if len(missing) > 0 && len(list.Silent) > 0 {
+	if len(missing) > 0 && len(list.Unresponsive) > 0 {
 		return nil, nil, &fault.Error{
 			Kind: fault.Precondition,
-			Text: "cannot determine whether " + missing[0] + " is retained: " + strings.Join(list.Silent, "; "),
+			Text: "cannot determine whether " + missing[0] + " is retained: " + strings.Join(list.Unresponsive, "; "),
 		}
 	}
 	for _, t := range list.Topics {

@@ -21,7 +21,7 @@ func retentionText(settings map[string]string) string {
 		if !strings.Contains(policy, "delete") || strings.HasPrefix(settings[name], "-") {
 			return ""
 		}
-		return ops.TopicResource("").Explain(name, settings[name]).Words
+		return ops.TopicResource("").Explain(name, settings[name]).Display
 	}
 	age, size := limit("retention.ms"), limit("retention.bytes")
 	if age != "" {

@@ -103,7 +103,7 @@ func sizeOrNothing(n *int64) string {
 func topicListCommand(s *ui.Session) *cli.Command {
 	now := func() time.Time { return s.Now() }
 	cols := append(topicColumns(), columnsOf(usageColumns(now), func(t topicRow) *ops.Usage { return t.usage })...)
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list topics",
 		ArgsUsage: "[TOPIC...]",
@@ -113,16 +113,16 @@ func topicListCommand(s *ui.Session) *cli.Command {
 			"kctl topic list --regex '^orders' -o wide",
 			"kctl topic list --deleted",
 			"kctl topic list -o name"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
 			&cli.BoolFlag{Name: "deleted", Usage: "list the deleted topics that can be restored"},
 			&cli.StringFlag{Name: "regex", Usage: "list only topics whose name contains a match for `REGEX`"},
 		}, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
 			if c.Bool("deleted") {
-				return output.Listing(s, deletedColumns(now), listDeleted)(c)
+				return output.ListAction(s, deletedColumns(now), listDeleted)(c)
 			}
-			return output.Listing(s, cols, listTopics)(c)
+			return output.ListAction(s, cols, listTopics)(c)
 		},
 	})
 }
@@ -140,10 +140,10 @@ func listTopics(s *ui.Session, c *cli.Context) ([]topicRow, error) {
 	return listRows(ctx, l, c, topics)
 }
 
-// runningMoves asks for the running moves, which may be why a replica is out of sync. If the
+// runningReassignments asks for the running moves, which may be why a replica is out of sync. If the
 // user lacks the permission to ask, or if there is no controller, all replicas that are out of
 // sync count as under-replicated.
-func runningMoves(ctx context.Context, l *admin.Client,
+func runningReassignments(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
 	defer cancel()
@@ -159,29 +159,29 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 		l.Warn("sizes are not available: Apache Kafka and older versions of Karst require the Describe permission on " +
 			"the cluster")
 	}
-	silent := sizes.Silent
-	if len(silent) > 0 {
-		l.Warn("%s did not respond; the state of the affected partitions is unknown", health.BrokerList(silent))
+	unresponsive := sizes.Unresponsive
+	if len(unresponsive) > 0 {
+		l.Warn("%s did not respond; the state of the affected partitions is unknown", health.BrokerList(unresponsive))
 	}
-	lacking := slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated)
-	outdated := (lacking || len(silent) > 0) && l.Stale(ctx) != ""
+	hasUnderReplicated := slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated)
+	outdated := (hasUnderReplicated || len(unresponsive) > 0) && l.StaleWarning(ctx) != ""
 	var moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse
-	if lacking && !outdated {
-		moving = runningMoves(ctx, l)
+	if hasUnderReplicated && !outdated {
+		moving = runningReassignments(ctx, l)
 	}
 	cleanup := map[string]*string{}
 	if hasWideColumns(format) {
 		cleanup = cleanupPolicies(ctx, l, topics)
 	}
-	isSilent := func(id int32) bool { return slices.Contains(silent, id) }
+	isUnresponsive := func(id int32) bool { return slices.Contains(unresponsive, id) }
 	for _, t := range topics {
 		row := topicRow{
 			name: *t.Topic, id: ops.TopicID(t.TopicID), internal: t.IsInternal,
 			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
 		row.stale = outdated // or the metadata takes a silent broker for alive
-		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
-			row.stale = row.stale || slices.ContainsFunc(p.Replicas, isSilent)
+		for _, p := range partitionops.WithReassignments(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
+			row.stale = row.stale || slices.ContainsFunc(p.Replicas, isUnresponsive)
 			if p.Leader < 0 {
 				row.leaderless++
 			}
@@ -213,7 +213,7 @@ func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.Metadat
 		r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, *t.Topic, []string{"cleanup.policy"}
 		req.Resources = append(req.Resources, r)
 	}
-	resp, err := req.RequestWith(ctx, ops.Optional(ops.Piecewise(l.Kafka)))
+	resp, err := req.RequestWith(ctx, ops.Optional(ops.Chunked(l.Kafka)))
 	if err != nil {
 		return out
 	}
@@ -243,7 +243,7 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 		if err == nil && len(topics) == 0 {
 			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
 		}
-		return topics, nil, cmp.Or(err, refuseWiderThanItLooks(regex, topics))
+		return topics, nil, cmp.Or(err, checkWholeNameMatch(regex, topics))
 	}
 	resp, err := l.Metadata(ctx, names)
 	if err != nil {
@@ -257,7 +257,7 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 		case t.ErrorCode == kerr.UnknownTopicOrPartition.Code:
 			missing = append(missing, *t.Topic)
 		case t.ErrorCode != 0 && t.ErrorCode != kerr.LeaderNotAvailable.Code:
-			return nil, nil, exit.About("topic "+*t.Topic, exit.KafkaError(t.ErrorCode, nil))
+			return nil, nil, exit.Wrap("topic "+*t.Topic, exit.KafkaError(t.ErrorCode, nil))
 		default:
 			found = append(found, t)
 		}
@@ -273,7 +273,7 @@ type change struct {
 	action  string        // create, delete, ...
 	status  string        // done, planned, unchanged
 	details output.Object // action's own keys
-	clients *clients      // of a topic that is deleted
+	clients *topicClients // of a topic that is deleted
 }
 
 func changeColumns(details ...output.Column[change]) []output.Column[change] {

@@ -14,7 +14,7 @@ import (
 
 type trimRow struct {
 	configops.TrimRow
-	clients *clients
+	clients *topicClients
 }
 
 func topicTrimCommand(s *ui.Session) *cli.Command {
@@ -34,8 +34,8 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			Value: func(t trimRow) any { return t.Status },
 		},
 	}
-	cols = append(cols, clientsColumns(func(t trimRow) *clients { return t.clients })...)
-	return cmdline.Asks.Command(&cli.Command{
+	cols = append(cols, clientsColumns(func(t trimRow) *topicClients { return t.clients })...)
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "trim",
 		Usage:     "delete the oldest records of a topic",
 		ArgsUsage: "TOPIC",
@@ -46,7 +46,7 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			"kctl topic trim orders --before -7d --yes",
 			"kctl topic trim orders --before-offset 0:1000,1:900",
 			"kctl topic trim orders --before-offset end --yes"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "before", Usage: "delete records older than `TIME`, such as 2026-01-31, " +
 				"2026-01-31T14:00Z or -7d"},
 			&cli.StringFlag{
@@ -54,12 +54,12 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 					"or PARTITION:OFFSET,... for specific partitions",
 			},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, topicTrim),
+		Action: output.ListAction(s, cols, topicTrim),
 	})
 }
 
 func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "topic"); err != nil {
 		return nil, err
 	}
 	where, err := trimPosition(s, c)
@@ -95,7 +95,7 @@ func trimPosition(s *ui.Session, c *cli.Context) (ops.Position, error) {
 		return ops.Position{}, exit.Usagef("specify either --before TIME or --before-offset")
 	}
 	if before != "" {
-		t, err := s.PastTime(c, "before")
+		t, err := s.ParsePastTime(c, "before")
 		if err != nil {
 			return ops.Position{}, err
 		}

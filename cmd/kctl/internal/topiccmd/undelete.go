@@ -22,7 +22,7 @@ import (
 )
 
 func topicUndeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:      "undelete",
 		Usage:     "restore deleted topics",
 		ArgsUsage: "TOPIC...",
@@ -40,58 +40,58 @@ func topicUndeleteCommand(s *ui.Session) *cli.Command {
 			"kctl topic undelete orders",
 			"kctl topic undelete orders --as orders-restored",
 			"kctl topic undelete orders --dry-run"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "as", Usage: "restore the topic under this `NAME`"},
 			&cli.BoolFlag{Name: "partial", Usage: "restore as much as possible, even if records or offsets are missing"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, undeleteColumns(), topicUndelete),
+		Action: output.ListAction(s, undeleteColumns(), topicUndelete),
 	})
 }
 
-type undeleted struct {
+type undeleteResult struct {
 	private.RestoredTopic
 	from          private.TopicRef
 	groups, notes []string
 	status        string
 }
 
-func undeleteColumns() []output.Column[undeleted] {
-	return []output.Column[undeleted]{
-		{Key: "topic", Doc: "name of the restored topic", Value: func(u undeleted) any { return u.Name }},
+func undeleteColumns() []output.Column[undeleteResult] {
+	return []output.Column[undeleteResult]{
+		{Key: "topic", Doc: "name of the restored topic", Value: func(u undeleteResult) any { return u.Name }},
 		{
 			Key: "deleted_topic", Wide: true, Doc: "name of the deleted topic",
-			Value: func(u undeleted) any { return u.from.Name },
+			Value: func(u undeleteResult) any { return u.from.Name },
 		},
 		{
 			Key: "deleted_id", Wide: true, Doc: "id of the deleted topic",
-			Value: func(u undeleted) any { return u.from.ID },
+			Value: func(u undeleteResult) any { return u.from.ID },
 		},
 		{
 			Key: "partitions", Right: true, Doc: "number of partitions",
-			Value: func(u undeleted) any { return u.Partitions },
+			Value: func(u undeleteResult) any { return u.Partitions },
 		},
 		{
 			Key: "replication_factor", Head: "RF", Right: true, Doc: "number of replicas",
-			Value: func(u undeleted) any { return u.Replicas },
+			Value: func(u undeleteResult) any { return u.Replicas },
 		},
 		output.SizeColumn("size_bytes", "SIZE", "size of one replica of each partition, in bytes",
-			func(u undeleted) int64 { return u.Bytes }),
+			func(u undeleteResult) int64 { return u.Bytes }),
 		{
 			Key: "groups", Doc: "groups whose offsets are restored, as far as you are authorized to describe them",
-			Value: func(u undeleted) any { return output.NotNil(u.groups) },
-			Text:  func(u undeleted) string { return strings.Join(u.groups, ",") },
+			Value: func(u undeleteResult) any { return output.EmptyIfNil(u.groups) },
+			Text:  func(u undeleteResult) string { return strings.Join(u.groups, ",") },
 		},
 		{
 			Key: "notes", Head: "-", Doc: "differences between the deleted and the restored topic",
-			Value: func(u undeleted) any { return output.NotNil(u.notes) },
+			Value: func(u undeleteResult) any { return output.EmptyIfNil(u.notes) },
 		},
-		{Key: "status", Doc: "planned, started or done", Value: func(u undeleted) any { return u.status }},
+		{Key: "status", Doc: "planned, started or done", Value: func(u undeleteResult) any { return u.status }},
 	}
 }
 
-// withRetained runs do with a client for the requests about deleted topics.
-func withRetained[T any](s *ui.Session, c *cli.Context, do func(*archiveops.Client) (T, error)) (none T, _ error) {
+// withArchiveClient runs do with a client for the requests about deleted topics.
+func withArchiveClient[T any](s *ui.Session, c *cli.Context, do func(*archiveops.Client) (T, error)) (none T, _ error) {
 	l, err := admin.Connect(s, c)
 	if err != nil {
 		return none, err
@@ -105,7 +105,7 @@ func withRetained[T any](s *ui.Session, c *cli.Context, do func(*archiveops.Clie
 	return do(cluster)
 }
 
-func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleted, error) {
+func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleteResult, error) {
 	switch {
 	case c.NArg() == 0 || slices.Contains(c.Args().Slice(), ""):
 		return nil, exit.Usagef("missing topic; `kctl topic list --deleted` lists the deleted topics")
@@ -114,7 +114,7 @@ func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleted, error) {
 	case c.NArg() > 1 && !c.Bool("wait"):
 		return nil, exit.Usagef("a cluster restores one topic at a time, so --no-wait requires a single topic")
 	}
-	return withRetained(s, c, func(cluster *archiveops.Client) (rows []undeleted, _ error) {
+	return withArchiveClient(s, c, func(cluster *archiveops.Client) (rows []undeleteResult, _ error) {
 		for _, name := range c.Args().Slice() {
 			row, err := undeleteOne(s, c, cluster, name)
 			if row.status != "" {
@@ -128,21 +128,21 @@ func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleted, error) {
 	})
 }
 
-func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name string) (row undeleted, _ error) {
+func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name string) (row undeleteResult, _ error) {
 	t, err := cluster.FindDeleted(c.Context, name)
 	if err != nil {
 		return row, err
 	}
-	tell := s.Progress()
-	job := archiveops.Undeletion{
+	report := s.Progress()
+	job := archiveops.UndeleteJob{
 		Topic: t.TopicRef, As: c.String("as"), Partial: c.Bool("partial"),
-		Progress: func(p archiveops.Progress) { tell(p.String()) },
+		Progress: func(p archiveops.Progress) { report(p.String()) },
 	}
-	sayNotes := func() {
+	printNotes := func() {
 		for _, n := range job.Plan.Notes {
 			if !slices.Contains(row.notes, n.Text) {
 				row.notes = append(row.notes, n.Text)
-				s.Say("%s", ui.Printable(n.Text))
+				s.Info("%s", ui.Printable(n.Text))
 			}
 		}
 	}
@@ -150,11 +150,11 @@ func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name
 	if err != nil {
 		return row, err
 	}
-	sayNotes()
-	ch.Apply = ch.Apply.Then(ops.Tell(sayNotes))
+	printNotes()
+	ch.Apply = ch.Apply.Then(ops.ProgressStep(printNotes))
 	status, err := cmdline.RunChange(s, c, cluster.Client, ch)
 	if errors.Is(err, context.Canceled) && status == ops.Started {
-		s.Say("the restore continues on the brokers; run the command again to follow it")
+		s.Info("the restore continues on the brokers; run the command again to follow it")
 	} else if err != nil || len(job.Plan.Topics) == 0 {
 		return row, err
 	}
@@ -176,12 +176,12 @@ func deletedColumns(now func() time.Time) []output.Column[private.DeletedTopic] 
 			func(t topic) int64 { return t.Bytes }),
 		{
 			Key: "deleted", Doc: "time of the deletion",
-			Value: func(t topic) any { return units.FormatMillis(t.DeletedMs) },
+			Value: func(t topic) any { return units.FormatTimestamp(t.DeletedMs) },
 			Text:  func(t topic) string { return units.FormatAgo(time.UnixMilli(t.DeletedMs), now()) },
 		},
 		{
 			Key: "expires", Doc: "time until which the topic can be restored, unless a disk fills up first",
-			Value: func(t topic) any { return units.FormatMillis(t.ExpiresMs) },
+			Value: func(t topic) any { return units.FormatTimestamp(t.ExpiresMs) },
 		},
 		{
 			Key: "incomplete_partitions", Head: "INCOMPLETE", Right: true,
@@ -196,10 +196,10 @@ func listDeleted(s *ui.Session, c *cli.Context) ([]private.DeletedTopic, error) 
 	if c.Bool("internal") {
 		return nil, exit.Usagef("--deleted and --internal cannot be used together")
 	}
-	return withRetained(s, c, func(cluster *archiveops.Client) ([]private.DeletedTopic, error) {
+	return withArchiveClient(s, c, func(cluster *archiveops.Client) ([]private.DeletedTopic, error) {
 		list, err := matchingDeleted(c, cluster)
-		if len(list.Silent) > 0 {
-			s.Warn("the list may be incomplete: %s", strings.Join(list.Silent, "; "))
+		if len(list.Unresponsive) > 0 {
+			s.Warn("the list may be incomplete: %s", strings.Join(list.Unresponsive, "; "))
 		}
 		return list.Topics, err
 	})

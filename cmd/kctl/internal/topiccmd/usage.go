@@ -61,12 +61,12 @@ func usageColumns(now func() time.Time) []output.Column[*ops.Usage] {
 			Key: "groups", Wide: true, Right: true,
 			Doc: "number of groups that subscribe to the topic or have offsets in it; a lower bound if " +
 				"groups_missing is not empty, and null if that bound is 0",
-			Value: func(u *ops.Usage) any { return output.Known(u.KnownGroups()) },
+			Value: func(u *ops.Usage) any { return output.NilIfUnknown(u.KnownGroups()) },
 			Text:  (*ops.Usage).GroupCountText,
 		},
 		{
 			Key: "groups_missing", Head: "-", Doc: "reasons why groups may be missing; empty if none are",
-			Value: func(u *ops.Usage) any { return output.NotNil(u.GroupsMissing) },
+			Value: func(u *ops.Usage) any { return output.EmptyIfNil(u.GroupsMissing) },
 		},
 		{
 			Key: "last_write", Head: "LAST WRITE", Wide: true,
@@ -75,7 +75,7 @@ func usageColumns(now func() time.Time) []output.Column[*ops.Usage] {
 				if u.LastWrite.IsZero() {
 					return nil
 				}
-				return units.FormatMillis(u.LastWrite.UnixMilli())
+				return units.FormatTimestamp(u.LastWrite.UnixMilli())
 			},
 			Text: func(u *ops.Usage) string { return u.LastWriteText(now()) },
 		},
@@ -133,18 +133,18 @@ func warnOfUnknownUsage(l *admin.Client, usage map[string]*ops.Usage) {
 	}
 }
 
-// clients holds the usage of a topic with the names of its groups and producers.
-type clients struct {
-	topic   string
-	usage   *ops.Usage
-	writers ops.Writers
+// topicClients holds the usage of a topic with the names of its groups and producers.
+type topicClients struct {
+	topic     string
+	usage     *ops.Usage
+	producers ops.Writers
 }
 
-func loadClients(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[string]*clients {
-	usage, writers := configops.UsageAndWriters(ctx, l.Ops(), topics)
-	all := map[string]*clients{}
+func loadClients(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[string]*topicClients {
+	usage, producers := configops.UsageAndWriters(ctx, l.Ops(), topics)
+	all := map[string]*topicClients{}
 	for topic, u := range usage {
-		all[topic] = &clients{topic, u, writers}
+		all[topic] = &topicClients{topic, u, producers}
 	}
 	return all
 }
@@ -152,7 +152,7 @@ func loadClients(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRes
 // clientsForScripts is loadClients for the result of a change. It returns nil if the output is a
 // table, because the preview then has the same facts.
 func clientsForScripts(ctx context.Context, l *admin.Client, c *cli.Context, topics []kmsg.MetadataResponseTopic,
-) map[string]*clients {
+) map[string]*topicClients {
 	if format := outputFormat(l.Session, c); format == "wide" || !hasWideColumns(format) {
 		return nil
 	}
@@ -160,13 +160,13 @@ func clientsForScripts(ctx context.Context, l *admin.Client, c *cli.Context, top
 }
 
 // clientsColumns returns columns that no table shows.
-func clientsColumns[T any](of func(T) *clients) []output.Column[T] {
-	cols := slices.Concat(writersColumns(), columnsOf(usageColumns(nil), func(c *clients) *ops.Usage { return c.usage }))
-	cols = append(cols, output.Column[*clients]{
+func clientsColumns[T any](of func(T) *topicClients) []output.Column[T] {
+	cols := slices.Concat(producerColumns(), columnsOf(usageColumns(nil), func(c *topicClients) *ops.Usage { return c.usage }))
+	cols = append(cols, output.Column[*topicClients]{
 		Key: "group_details",
 		Doc: "for each group: group, type, and members (0 if the group has offsets in the topic, but no member " +
 			"subscribes to it)",
-		Value: func(c *clients) any { return output.NotNil(c.usage.Groups) },
+		Value: func(c *topicClients) any { return output.EmptyIfNil(c.usage.Groups) },
 	})
 	for i := range cols {
 		cols[i].Head, cols[i].Text = "-", nil
@@ -176,28 +176,28 @@ func clientsColumns[T any](of func(T) *clients) []output.Column[T] {
 
 // print prints the last write, and a line for each producer and group. It is not for the output of
 // --partitions or --configs, whose lines scripts count.
-func (c *clients) print(p *output.Printer, now time.Time, writable bool) {
+func (c *topicClients) print(p *output.Printer, now time.Time, writable bool) {
 	if why := c.usage.LastWriteMissing; why != "" {
 		fmt.Fprintln(p.W, "last write: unknown:", ui.Printable(why))
 	} else {
 		fmt.Fprintln(p.W, "last write:", c.usage.LastWriteText(now))
 	}
-	noWriters := "none in the last week, or since the brokers started"
+	noProducers := "none in the last week, or since the brokers started"
 	if !writable {
-		noWriters = ""
+		noProducers = ""
 	}
-	printList(p, "writer", c.writers.ByTopic[c.topic], writerText, c.writers.Missing, noWriters)
+	printList(p, "writer", c.producers.ByTopic[c.topic], producerText, c.producers.Missing, noProducers)
 	printList(p, "group", c.usage.Groups, ops.GroupText, c.usage.GroupsMissing, "none")
 }
 
-// shownClients is how many producers or groups a topic's overview has without -o wide.
-const shownClients = 10
+// maxListedClients is how many producers or groups a topic's overview has without -o wide.
+const maxListedClients = 10
 
 // printList prints a line for each item. missing has the reasons why the list may be incomplete, and
 // none is the text for a list that is known to be empty.
 func printList[T any](p *output.Printer, noun string, all []T, text func(T) string, missing []string, none string) {
 	for i, item := range all {
-		if i == shownClients && p.Format != "wide" {
+		if i == maxListedClients && p.Format != "wide" {
 			fmt.Fprintf(p.W, "%ss: %d more; use -o wide to list all\n", noun, len(all)-i)
 			break
 		}

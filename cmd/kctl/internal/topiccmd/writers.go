@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func writersColumns() []output.Column[*clients] {
-	return []output.Column[*clients]{
+func producerColumns() []output.Column[*topicClients] {
+	return []output.Column[*topicClients]{
 		{
 			Key: "writers",
 			Doc: "clients that have produced to the topic since the brokers started, or null if unknown; each has " +
@@ -21,21 +21,21 @@ func writersColumns() []output.Column[*clients] {
 				"refused_ago_ms (-1 if no write was rejected), error (of the last rejected write), throttles and " +
 				"throttled_ago_ms (only if throttled by a quota), and acks (of the last write; -1 for acks=all, null " +
 				"if unknown)",
-			Value: func(t *clients) any {
-				if t.writers.ByTopic == nil {
+			Value: func(t *topicClients) any {
+				if t.producers.ByTopic == nil {
 					return nil
 				}
-				return output.NotNil(t.writers.ByTopic[t.topic])
+				return output.EmptyIfNil(t.producers.ByTopic[t.topic])
 			},
 		},
 		{
 			Key: "writers_missing", Doc: "reasons why the list of producers may be incomplete; empty if it is complete",
-			Value: func(t *clients) any { return output.NotNil(t.writers.Missing) },
+			Value: func(t *topicClients) any { return output.EmptyIfNil(t.producers.Missing) },
 		},
 	}
 }
 
-func writerText(w private.Writer) string {
+func producerText(w private.ProducerStats) string {
 	ago := func(ms int64) string { return ops.Ago(time.Duration(ms) * time.Millisecond) }
 	text := ops.ClientText(w.Client) + ": "
 	if w.WroteAgoMs < 0 {
@@ -48,11 +48,11 @@ func writerText(w private.Writer) string {
 		text += fmt.Sprintf(", throttled by a quota %s, most recently %s", humanize.Count(w.Throttles, "time"),
 			ago(w.ThrottledAgoMs))
 	}
-	if w.Refusals == 0 {
+	if w.ErrorCount == 0 {
 		text += ", no rejected writes"
 	} else {
-		text += fmt.Sprintf(", %s, most recently %s with %s", humanize.Count(w.Refusals, "rejected write"),
-			ago(w.RefusedAgoMs), w.Error)
+		text += fmt.Sprintf(", %s, most recently %s with %s", humanize.Count(w.ErrorCount, "rejected write"),
+			ago(w.ErrorAgoMs), w.Error)
 	}
 	if w.WroteAgoMs >= 0 {
 		text += ", acks=" + w.AcksText()

@@ -14,27 +14,27 @@ import (
 	"github.com/karstlog/karst/ops/txnops"
 )
 
-// txnEnded is the result of an abort or a commit.
-type txnEnded struct {
+// txnResult is the result of an abort or a commit.
+type txnResult struct {
 	what   string
 	status string
 }
 
-func txnEndedColumns() []output.Column[txnEnded] {
-	return []output.Column[txnEnded]{
+func txnResultColumns() []output.Column[txnResult] {
+	return []output.Column[txnResult]{
 		{
 			Key: "transaction", Doc: "the transactional id, or the partition and start offset of the transaction",
-			Value: func(t txnEnded) any { return t.what },
+			Value: func(t txnResult) any { return t.what },
 		},
 		{
 			Key: "status", Doc: "aborted, planned (with --dry-run) or failed",
-			Value: func(t txnEnded) any { return t.status },
+			Value: func(t txnResult) any { return t.status },
 		},
 	}
 }
 
 func txnAbortCommand(s *ui.Session) *cli.Command {
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:  "abort",
 		Usage: "abort a transactional id's open transaction, or a hanging transaction",
 		Description: cmdline.Describe("Aborts the open transaction of a transactional id (--txn-id), or a hanging "+
@@ -45,19 +45,19 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 			"specified partition. The request is rejected if the coordinator has committed the transaction.",
 			"kctl txn abort --txn-id pay-3 --fence",
 			"kctl txn abort --topic orders --partition 1 --start-offset 1000"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "txn-id", Usage: "abort the open transaction of the transactional `ID`"},
 			&cli.BoolFlag{Name: "fence", Usage: "confirm that the current producer will be fenced; required with --txn-id"},
 			&cli.StringFlag{Name: "topic", Usage: "`TOPIC`: topic of the hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "`PARTITION`: partition of the hanging transaction"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "`OFFSET`: start offset of the hanging transaction"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnEndedColumns(), txnAbort),
+		Action: output.ListAction(s, txnResultColumns(), txnAbort),
 	})
 }
 
-func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+func txnAbort(s *ui.Session, c *cli.Context) ([]txnResult, error) {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
 	id, topic := c.String("txn-id"), c.String("topic")
@@ -69,7 +69,7 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 			"producer with transactional id %s", id)
 	case topic != "" && (c.Int("partition") < 0 || c.Int64("start-offset") < 0):
 		return nil, exit.Usagef("--topic requires --partition and --start-offset; find them with `kctl txn producers %s`",
-			humanize.ShellWord(topic))
+			humanize.ShellQuote(topic))
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
@@ -83,7 +83,7 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 }
 
 // fenceTxn fences the producer of a transactional id.
-func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
+func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) ([]txnResult, error) {
 	found, err := txnops.Describe(ctx, l.Ops(), []string{id})
 	if err != nil {
 		return nil, err
@@ -92,5 +92,5 @@ func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) (
 	if err != nil {
 		return nil, err
 	}
-	return abortMarker.ended(id, status), nil
+	return abortMarker.result(id, status), nil
 }

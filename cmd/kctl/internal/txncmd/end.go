@@ -21,10 +21,10 @@ import (
 )
 
 func txnCommitCommand(s *ui.Session) *cli.Command {
-	cols := txnEndedColumns()
+	cols := txnResultColumns()
 	cols[0].Doc = "the partition and start offset of the transaction"
 	cols[1].Doc = "committed, planned (with --dry-run) or failed"
-	return cmdline.Asks.Command(&cli.Command{
+	return cmdline.Destructive.Command(&cli.Command{
 		Name:  "commit",
 		Usage: "commit a hanging transaction in a partition",
 		Description: cmdline.Describe("Commits a hanging transaction in one partition. Use this command if the "+
@@ -34,17 +34,17 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 			"coordinator has aborted the transaction.",
 			"kctl txn commit --topic orders --partition 1 --start-offset 1000 --dry-run",
 			"kctl txn commit --topic orders --partition 1 --start-offset 1000"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "topic", Usage: "`TOPIC`: topic of the hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "`PARTITION`: partition of the hanging transaction"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "`OFFSET`: start offset of the hanging transaction"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, txnCommit),
+		Action: output.ListAction(s, cols, txnCommit),
 	})
 }
 
-func txnCommit(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+func txnCommit(s *ui.Session, c *cli.Context) ([]txnResult, error) {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
 	if c.String("topic") == "" || c.Int("partition") < 0 || c.Int64("start-offset") < 0 {
@@ -59,15 +59,15 @@ func txnCommit(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 }
 
 // marker is one of the two ways to end a transaction; its value is the word for the result.
-type marker health.Outcome
+type marker health.TxnOutcome
 
 const (
-	commitMarker = marker(health.Committed)
-	abortMarker  = marker(health.Aborted)
+	commitMarker = marker(health.TxnCommitted)
+	abortMarker  = marker(health.TxnAborted)
 )
 
 // endInPartition writes a marker for the open transaction that the flags name.
-func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m marker) ([]txnEnded, error) {
+func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m marker) ([]txnResult, error) {
 	topic, partition, start := c.String("topic"), int32(c.Int("partition")), c.Int64("start-offset")
 	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
 	all, err := txnops.DescribeProducers(ctx, l.Ops(), []string{topic}, []int{int(partition)})
@@ -83,25 +83,25 @@ func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m mark
 		}
 	}
 	p := all[i]
-	knows, err := checkMarkerAllowed(ctx, l, p, m)
+	explanation, err := checkMarkerAllowed(ctx, l, p, m)
 	if err != nil {
 		return nil, err
 	}
 	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(fmt.Sprintf("%s: the records of producer %d from this offset onward will be %s; %s",
-			what, p.ProducerID, m, knows)),
-		Word:  topic,
-		Apply: func(ctx context.Context) error { return exit.About(what, m.write(ctx, l, p)) },
+		Losses: ops.KnownLosses(fmt.Sprintf("%s: the records of producer %d from this offset onward will be %s; %s",
+			what, p.ProducerID, m, explanation)),
+		ApprovalWord: topic,
+		Apply:        func(ctx context.Context) error { return exit.Wrap(what, m.write(ctx, l, p)) },
 	})
-	return m.ended(what, status), err
+	return m.result(what, status), err
 }
 
-// ended returns the result of a command, with the marker's word for "done".
-func (m marker) ended(what, status string) []txnEnded {
+// result returns the result of a command, with the marker's word for "done".
+func (m marker) result(what, status string) []txnResult {
 	if status == ops.Done {
 		status = string(m)
 	}
-	return []txnEnded{{what, status}}
+	return []txnResult{{what, status}}
 }
 
 func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) error {
@@ -114,7 +114,7 @@ func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) e
 	if err != nil {
 		return err
 	}
-	err = fault.ErrNoAnswer
+	err = fault.ErrNoResult
 	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
 	return err
 }
@@ -138,10 +138,10 @@ func checkMarkerAllowed(ctx context.Context, l *admin.Client, p txnops.Producer,
 			Advice: "check its state with `kctl txn list`",
 		}
 	}
-	knows, fix := health.ExplainHanging(hanging[i].Hanging)
-	known := marker(health.OutcomeOf(hanging[i].Hanging))
+	explanation, fix := health.ExplainHanging(hanging[i].Hanging)
+	known := marker(health.TxnOutcomeOf(hanging[i].Hanging))
 	if known != m && (known == commitMarker || known == abortMarker) {
-		return "", &exit.Error{Status: exit.Precondition, Text: knows, Advice: fix}
+		return "", &exit.Error{Status: exit.Precondition, Text: explanation, Advice: fix}
 	}
-	return knows, nil
+	return explanation, nil
 }

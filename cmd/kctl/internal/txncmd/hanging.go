@@ -16,7 +16,7 @@ import (
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "find-hanging",
 		Usage: "find hanging transactions that block read_committed consumers",
 		Description: cmdline.Describe("Finds open transactions that no coordinator will ever complete, and exits "+
@@ -25,11 +25,11 @@ func txnHangingCommand(s *ui.Session) *cli.Command {
 			"an aborted transaction with `kctl txn abort`.",
 			"kctl txn find-hanging",
 			"kctl txn find-hanging --topic orders"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "search only `TOPIC`; repeatable"},
 			&cli.IntFlag{Name: "broker", Value: -1, Usage: "search only partitions led by `BROKER`"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, hangingColumns(), txnHanging),
+		Action: output.ListAction(s, hangingColumns(), txnHanging),
 	})
 }
 
@@ -37,7 +37,7 @@ func hangingColumns() []output.Column[txnops.Producer] {
 	return append(txnProducerColumns(),
 		output.Column[txnops.Producer]{
 			Key: "outcome", Doc: "committed, aborted, probably committed, probably aborted or unknown",
-			Value: func(p txnops.Producer) any { return string(health.OutcomeOf(p.Hanging)) },
+			Value: func(p txnops.Producer) any { return string(health.TxnOutcomeOf(p.Hanging)) },
 		},
 		output.Column[txnops.Producer]{
 			Key: "fix", Wide: true, Doc: "how to resolve the transaction",
@@ -49,7 +49,7 @@ func hangingColumns() []output.Column[txnops.Producer] {
 }
 
 func txnHanging(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -80,8 +80,8 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
 	if err != nil || len(found) == 0 {
 		return found, err
 	}
-	knows, fix := health.ExplainHanging(found[0].Hanging)
-	advice := knows + "; " + fix
+	explanation, fix := health.ExplainHanging(found[0].Hanging)
+	advice := explanation + "; " + fix
 	if len(found) > 1 {
 		advice = "run `kctl txn commit` or `kctl txn abort` for each transaction, as indicated by the OUTCOME " +
 			"column; use -o wide to show the full commands"

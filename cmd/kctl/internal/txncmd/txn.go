@@ -51,7 +51,7 @@ func txnColumns() []output.Column[txnops.Transaction] {
 		{
 			Key: "age_seconds", Head: "AGE", Right: true, Doc: "how long the transaction has been open; null if none is open",
 			Value: func(t txnops.Transaction) any { return secondsOf(t.Open) },
-			Text:  func(t txnops.Transaction) string { return output.SecondsOrNothing(secondsOf(t.Open)) },
+			Text:  func(t txnops.Transaction) string { return output.FormatSeconds(secondsOf(t.Open)) },
 		},
 		{
 			Key: "timeout_seconds", Head: "TIMEOUT", Right: true, Doc: "the transaction timeout, after which an open " +
@@ -83,24 +83,24 @@ func secondsOf(d *time.Duration) *float64 {
 }
 
 func txnListCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list transactional ids",
 		Description: cmdline.Describe("Lists transactional ids with their state and the age of any open "+
 			"transaction.",
 			"kctl txn list",
 			"kctl txn list --state Ongoing --older-than 5m"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "state", Usage: "list only transactional ids in `STATE`; repeatable"},
 			&cli.StringFlag{Name: "older-than", Usage: "list only transactional ids whose transaction has been open " +
 				"for longer than `DURATION`"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnColumns(), txnList),
+		Action: output.ListAction(s, txnColumns(), txnList),
 	})
 }
 
 func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
-	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+	if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 		return nil, err
 	}
 	var older time.Duration
@@ -131,15 +131,15 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 }
 
 func txnDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "describe transactional ids and the partitions of their transactions",
 		ArgsUsage: "TXN-ID...",
 		Description: cmdline.Describe("Shows the state of each transactional id and the partitions in its current "+
 			"transaction.",
 			"kctl txn describe pay-3", "kctl txn describe pay-3 -o json"),
-		Flags:  cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnDetailColumns(), txnDescribe),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Action: output.ListAction(s, txnDetailColumns(), txnDescribe),
 	})
 }
 
@@ -166,7 +166,7 @@ func partitionsText(partitions map[string][]int32) string {
 }
 
 func txnDescribe(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
-	if err := cmdline.NeedArgs(c, 1, -1, "transactional id"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, -1, "transactional id"); err != nil {
 		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -226,23 +226,23 @@ func txnProducerColumns() []output.Column[txnops.Producer] {
 }
 
 func txnProducersCommand(s *ui.Session) *cli.Command {
-	return cmdline.Reports.Command(&cli.Command{
+	return cmdline.ReadOnly.Command(&cli.Command{
 		Name:      "producers",
 		Usage:     "list the producers that write to a topic, and their open transactions",
 		ArgsUsage: "TOPIC",
 		Description: cmdline.Describe("Lists the active producers of each partition, with the start offset of any "+
 			"open transaction.",
 			"kctl txn producers orders", "kctl txn producers orders -p 1"),
-		Flags: cmdline.FlagSet([]cli.Flag{
+		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "list only the producers of " +
 				"`PARTITION`; repeatable"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, txnProducerColumns(), txnProducers),
+		Action: output.ListAction(s, txnProducerColumns(), txnProducers),
 	})
 }
 
 func txnProducers(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
-	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
+	if err := cmdline.CheckArgCount(c, 1, 1, "topic"); err != nil {
 		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)

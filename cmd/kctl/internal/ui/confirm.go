@@ -14,13 +14,13 @@ import (
 // Confirm lists what will be destroyed and asks the user to type the change's word. Without a terminal
 // it requires --yes.
 func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error {
-	name := ch.Word
+	name := ch.ApprovalWord
 	if c.Bool("yes") {
 		return nil
 	}
 	if !s.InTTY {
 		return &exit.Error{
-			Status: exit.Usage, Text: "this command needs a confirmation, but stdin is not a terminal", Err: ops.ErrNotAgreed,
+			Status: exit.Usage, Text: "this command needs a confirmation, but stdin is not a terminal", Err: ops.ErrNotApproved,
 			Advice: "preview the change with --dry-run, then add --yes",
 		}
 	}
@@ -28,18 +28,18 @@ func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error 
 		return err
 	}
 	for _, l := range losses {
-		s.Say("  %s", OneLine(l))
+		s.Info("  %s", OneLine(l))
 	}
-	fmt.Fprintf(s.Stderr, "%sType %s to confirm: ", ch.Finality(), s.Paint("1", name))
+	fmt.Fprintf(s.Stderr, "%sType %s to confirm: ", ch.IrreversibleWarning(), s.Colourise("1", name))
 	line, err := s.ReadLine()
 	if err != nil {
-		return errors.Join(err, ops.ErrNotAgreed)
+		return errors.Join(err, ops.ErrNotApproved)
 	}
 	if line = strings.TrimSpace(line); line != name && line != OneLine(name) {
-		return &exit.Error{Status: exit.Failed, Text: "not confirmed", Err: ops.ErrNotAgreed}
+		return &exit.Error{Status: exit.Failed, Text: "not confirmed", Err: ops.ErrNotApproved}
 	}
 	return nil
 }
 
-// SayDryRun says that nothing has changed, below the command's result.
-func (s *Session) SayDryRun() { s.LastWord = "dry run: nothing changed" }
+// NoteDryRun says that nothing has changed, below the command's result.
+func (s *Session) NoteDryRun() { s.FinalNote = "dry run: nothing changed" }

@@ -8,18 +8,18 @@ import (
 )
 
 var (
-	// fixWord is a word of a sentence, in which a command in backquotes counts as one.
-	fixWord = pattern.Lazy("(`[^`]*`|[^ ])+")
+	// adviceWord is a word of a sentence, in which a command in backquotes counts as one.
+	adviceWord = pattern.New("(`[^`]*`|[^ ])+")
 	// shellWord matches one word of a shell command, including spaces between quotes.
-	shellWord = pattern.Lazy(`(\\.|'[^']*'|[^ ])+`)
+	shellWord = pattern.New(`(\\.|'[^']*'|[^ ])+`)
 )
 
-// WrapFix is Wrap for advice with commands that people paste. Half a command may have another
+// WrapAdvice is Wrap for advice with commands that people paste. Half a command may have another
 // effect than the whole, so a command is broken only if it is longer than a line, and then with a
 // backslash.
-func WrapFix(prefix, fix string, width int) string {
+func WrapAdvice(prefix, fix string, width int) string {
 	fix = Printable(fix)
-	words := fixWord().FindAllString(fix, -1)
+	words := adviceWord().FindAllString(fix, -1)
 	if strings.HasPrefix(fix, "kctl ") {
 		words = []string{fix}
 	}
@@ -27,9 +27,9 @@ func WrapFix(prefix, fix string, width int) string {
 	var lines []string
 	for _, line := range fill(words, width-margin) {
 		if utf8.RuneCountInString(line) > width-margin {
-			const goesOn = ` \`
-			parts := fill(shellWord().FindAllString(line, -1), width-margin-len(goesOn))
-			line = strings.Join(parts, goesOn+"\n")
+			const continuation = ` \`
+			parts := fill(shellWord().FindAllString(line, -1), width-margin-len(continuation))
+			line = strings.Join(parts, continuation+"\n")
 		}
 		lines = append(lines, line)
 	}

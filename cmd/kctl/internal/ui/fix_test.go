@@ -10,7 +10,7 @@ func TestCommandsOfAFixCanBePasted(t *testing.T) {
 		"run `kctl storage repair '/it'\\''s  a b' --yes` once": "> run\n  `kctl storage repair \\\n" +
 			"  '/it'\\''s  a b' --yes`\n  once",
 	} {
-		if got := WrapFix("> ", fix, 30); got != want {
+		if got := WrapAdvice("> ", fix, 30); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 	}

@@ -28,7 +28,7 @@ func (s *Session) ReadText(file string) ([]byte, error) {
 	if err == nil {
 		b, err = textfile.Decode(b)
 	}
-	return b, BadInput(file, err)
+	return b, InputError(file, err)
 }
 
 func InputName(file string) string {
@@ -38,20 +38,20 @@ func InputName(file string) string {
 	return file
 }
 
-// BadInput turns a problem in a file into a usage error; nil stays nil.
-func BadInput(file string, err error) error {
+// InputError turns a problem in a file into a usage error; nil stays nil.
+func InputError(file string, err error) error {
 	if err == nil {
 		return nil
 	}
 	return exit.Usagef("%s: %s", InputName(file), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 }
 
-// WarnAbout returns a function that prints warnings about a file, each kind at most once.
-func (s *Session) WarnAbout(file string) textfile.Warn {
-	said := map[string]bool{}
+// WarnFuncFor returns a function that prints warnings about a file, each kind at most once.
+func (s *Session) WarnFuncFor(file string) textfile.Warn {
+	seen := map[string]bool{}
 	return func(format string, args ...any) {
-		if !said[format] {
-			said[format] = true
+		if !seen[format] {
+			seen[format] = true
 			s.Warn("%s: "+format, append([]any{InputName(file)}, args...)...)
 		}
 	}
@@ -62,7 +62,7 @@ func ReadJSONFile[T any](s *Session, file string, v *T) error {
 	if err != nil {
 		return err
 	}
-	return BadInput(file, ExplainKafkaOutput(text, textfile.JSON(text, 1, v, s.WarnAbout(file))))
+	return InputError(file, ExplainKafkaOutput(text, textfile.JSON(text, 1, v, s.WarnFuncFor(file))))
 }
 
 // ReadProperties reads a file in Java's format. As in Java, the last value of a name wins.
@@ -73,13 +73,13 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 	}
 	lines, err := javaproperties.Parse(string(text))
 	for _, l := range javaproperties.Mask(lines, func(string) bool { return false }) {
-		if l.Masked && javaproperties.HoldsSecret(string(text)) { // a broker would quote the name in its refusal
-			return nil, BadInput(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedAdvice))
+		if l.Masked && javaproperties.ContainsSecret(string(text)) { // a broker would quote the name in its refusal
+			return nil, InputError(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedAdvice))
 		}
 	}
 	values := map[string]string{}
 	for _, l := range lines {
 		values[l.Name] = l.Value
 	}
-	return values, BadInput(file, err)
+	return values, InputError(file, err)
 }

@@ -12,8 +12,8 @@ import (
 // block for ever, and no portable call ends that. So a goroutine makes the call, and is left behind
 // at an interrupt: the process is about to end.
 
-// unless returns the result of call, or context.Canceled as soon as stop is closed.
-func unless[T any](stop <-chan struct{}, call func() (T, error)) (none T, _ error) {
+// interruptibly returns the result of call, or context.Canceled as soon as stop is closed.
+func interruptibly[T any](stop <-chan struct{}, call func() (T, error)) (none T, _ error) {
 	if isClosed(stop) {
 		return none, context.Canceled
 	}
@@ -41,36 +41,38 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// input is a reader whose waits end when stop is closed.
-type input struct {
+// interruptibleReader is a reader whose waits end when stop is closed.
+type interruptibleReader struct {
 	io.ReadCloser
 	stop <-chan struct{}
 	buf  []byte // a read that is left behind must not write to the caller's memory
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *interruptibleReader) Read(p []byte) (int, error) {
 	if len(in.buf) < len(p) {
 		in.buf = make([]byte, len(p))
 	}
 	buf := in.buf[:len(p)]
-	n, err := unless(in.stop, func() (int, error) { return in.ReadCloser.Read(buf) })
+	n, err := interruptibly(in.stop, func() (int, error) { return in.ReadCloser.Read(buf) })
 	return copy(p, buf[:n]), err
 }
 
 // Open opens a file, or stdin for "-". Its reads fail with context.Canceled once stop is closed.
 func (s *Session) Open(stop <-chan struct{}, file string) (io.ReadCloser, error) {
 	if file == "-" {
-		return &input{ReadCloser: io.NopCloser(s.In), stop: stop}, nil
+		return &interruptibleReader{ReadCloser: io.NopCloser(s.In), stop: stop}, nil
 	}
-	f, err := unless(stop, func() (*os.File, error) { return os.Open(file) })
+	f, err := interruptibly(stop, func() (*os.File, error) { return os.Open(file) })
 	if err != nil {
 		return nil, err
 	}
-	return &input{ReadCloser: f, stop: stop}, nil
+	return &interruptibleReader{ReadCloser: f, stop: stop}, nil
 }
 
 // Stdin returns the standard input, which ends at an interrupt.
-func (s *Session) Stdin() io.Reader { return &input{ReadCloser: io.NopCloser(s.In), stop: s.Interrupt} }
+func (s *Session) Stdin() io.Reader {
+	return &interruptibleReader{ReadCloser: io.NopCloser(s.In), stop: s.Interrupt}
+}
 
 // ReadFile is os.ReadFile for a name that a user has given. A wait ends when stop is closed. A
 // regular file is read even then, since a clean stop may need it.
@@ -78,14 +80,14 @@ func ReadFile(stop <-chan struct{}, file string) ([]byte, error) {
 	if info, err := os.Stat(file); err != nil || info.Mode().IsRegular() {
 		return os.ReadFile(file)
 	}
-	return unless(stop, func() ([]byte, error) { return os.ReadFile(file) })
+	return interruptibly(stop, func() ([]byte, error) { return os.ReadFile(file) })
 }
 
 // ReadLine reads the answer to a question. It is empty at the end of the input.
 func (s *Session) ReadLine() (string, error) {
 	line, err := bufio.NewReader(s.Stdin()).ReadString('\n')
 	if errors.Is(err, context.Canceled) {
-		s.Say("") // the shell's prompt gets a line of its own
+		s.Info("") // the shell's prompt gets a line of its own
 		return "", err
 	}
 	return line, nil

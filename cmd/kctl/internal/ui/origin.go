@@ -18,5 +18,5 @@ func FromVariable(name string) Origin { return Origin{Name: "the environment var
 // OriginsOf returns the origins of a property in a client's file: that file, which may be standard
 // input, and whatever its config providers have read.
 func (s *Session) OriginsOf(file, property string) []Origin {
-	return append([]Origin{{Name: InputName(file), IsFile: file != "-"}}, s.Provided[property]...)
+	return append([]Origin{{Name: InputName(file), IsFile: file != "-"}}, s.ProviderOrigins[property]...)
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 )
 
-// PastTime reads the flag that gives the time up to which a command deletes or restores, and prints
+// ParsePastTime reads the flag that gives the time up to which a command deletes or restores, and prints
 // the time as it has understood it.
-func (s *Session) PastTime(c *cli.Context, flag string) (time.Time, error) {
+func (s *Session) ParsePastTime(c *cli.Context, flag string) (time.Time, error) {
 	text, now := c.String(flag), s.Now()
-	t, err := timetext.Past(text, now)
+	t, err := timetext.PastTime(text, now)
 	if err != nil {
 		return t, exit.Usagef("--%s: %s", flag, err)
 	}
-	s.Say("--%s is %s (%s)", flag, units.FormatMillis(t.UnixMilli()), units.FormatAgo(t, now))
-	if timetext.MayBeOtherUnit(text) {
-		s.Warn(timetext.OtherUnitWarning, text)
+	s.Info("--%s is %s (%s)", flag, units.FormatTimestamp(t.UnixMilli()), units.FormatAgo(t, now))
+	if timetext.MayBeSecondsOrYear(text) {
+		s.Warn(timetext.WrongUnitWarning, text)
 	}
 	return t, nil
 }

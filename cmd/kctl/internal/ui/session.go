@@ -36,22 +36,22 @@ type Session struct {
 	Now      func() time.Time
 	Build    Build
 
-	// OutColours says whether stdout may carry colours; see InColourOf.
+	// OutColours says whether stdout may carry colours; see ColourByState.
 	OutColours bool
 	// Interrupt is closed at Ctrl-C or SIGTERM, and ends every wait for input.
 	Interrupt <-chan struct{}
-	// LastWord is said after the result, where it does not scroll out of sight.
-	LastWord string
+	// FinalNote is said after the result, where it does not scroll out of sight.
+	FinalNote string
 
 	ClientFile map[string]string // of --command-config; nil until it is read
-	// Provided has, for each client property, what config providers have read to resolve it.
-	Provided map[string][]Origin
-	warned   sync.Map // the texts of WarnOnce
+	// ProviderOrigins has, for each client property, what config providers have read to resolve it.
+	ProviderOrigins map[string][]Origin
+	warned          sync.Map // the texts of WarnOnce
 	// NoController says that the cluster was found to have no controller. That is then the likely
 	// cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
 	// Owners is told of each directory of a broker before the command writes there.
-	Owners owner.Watch
+	Owners owner.Tracker
 }
 
 // NewSession returns the session of this process.
@@ -81,12 +81,12 @@ func (s *Session) Flush() error {
 	return nil
 }
 
-// Say writes a progress or status line to stderr. On a terminal it is wrapped. Control characters
-// are escaped, except in the arguments that come from Paint.
-func (s *Session) Say(format string, args ...any) {
+// Info writes a progress or status line to stderr. On a terminal it is wrapped. Control characters
+// are escaped, except in the arguments that come from Colourise.
+func (s *Session) Info(format string, args ...any) {
 	text := Printable(fmt.Sprintf(format, args...))
 	for _, arg := range args {
-		if word, ok := arg.(Painted); ok {
+		if word, ok := arg.(ColouredText); ok {
 			text = strings.Replace(text, Printable(string(word)), string(word), 1)
 		}
 	}
@@ -107,42 +107,42 @@ func (s *Session) Progress() func(line string) {
 	}
 	return func(line string) {
 		if s.Now().After(next) {
-			s.Say("%s", line)
+			s.Info("%s", line)
 			next = s.Now().Add(interval)
 		}
 	}
 }
 
 func (s *Session) Warn(format string, args ...any) {
-	s.Say("%s %s", s.Paint("33", "warning:"), exit.Plain(fmt.Sprintf(format, args...)))
+	s.Info("%s %s", s.Colourise("33", "warning:"), exit.Reword(fmt.Sprintf(format, args...)))
 }
 
 // WarnOnce is Warn for a step that a command may repeat.
 func (s *Session) WarnOnce(format string, args ...any) {
-	if _, said := s.warned.LoadOrStore(fmt.Sprintf(format, args...), true); !said {
+	if _, seen := s.warned.LoadOrStore(fmt.Sprintf(format, args...), true); !seen {
 		s.Warn(format, args...)
 	}
 }
 
-// Painted is a word whose only control characters are those of its colour.
-type Painted string
+// ColouredText is a word whose only control characters are those of its colour.
+type ColouredText string
 
-// Paint wraps a word in an SGR colour when colours are on.
-func (s *Session) Paint(sgr, word string) Painted {
+// Colourise wraps a word in an SGR colour when colours are on.
+func (s *Session) Colourise(sgr, word string) ColouredText {
 	if !s.Colours {
-		return Painted(OneLine(word))
+		return ColouredText(OneLine(word))
 	}
-	return Painted(withSGR(sgr, OneLine(word)))
+	return ColouredText(withSGR(sgr, OneLine(word)))
 }
 
 // Exit prints an error and returns the status of the process.
 func (s *Session) Exit(err error) int {
-	if err := s.Owners.HandOver(); err != nil {
+	if err := s.Owners.RestoreOwner(); err != nil {
 		s.Warn("%v; run chown on these files before starting the broker", err)
 	}
 	_ = s.Out.Flush() // a command that succeeds has called Flush; this is for one that failed
-	if s.LastWord != "" {
-		s.Say("%s", s.LastWord)
+	if s.FinalNote != "" {
+		s.Info("%s", s.FinalNote)
 	}
 	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
 		return exit.OK
@@ -152,13 +152,13 @@ func (s *Session) Exit(err error) int {
 		return exit.Interrupted
 	}
 	if status == exit.Timeout && s.NoController.Load() {
-		advice = exit.StartVoters
+		advice = exit.NoControllerAdvice
 	}
 	if f, ok := errors.AsType[*exit.Error](err); !ok || !f.Printed {
-		s.Say("%s %s", s.Paint("31", "error:"), exit.Text(err))
+		s.Info("%s %s", s.Colourise("31", "error:"), exit.Text(err))
 	}
 	if advice != "" {
-		s.Say("%s %s", s.Paint("36", "try:"), advice)
+		s.Info("%s %s", s.Colourise("36", "try:"), advice)
 	}
 	return status
 }

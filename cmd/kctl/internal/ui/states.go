@@ -18,9 +18,9 @@ var (
 	}
 )
 
-// InColourOf returns a text for stdout in the colour of a state. The text must already be escaped
+// ColourByState returns a text for stdout in the colour of a state. The text must already be escaped
 // and wrapped.
-func (s *Session) InColourOf(state, text string) string {
+func (s *Session) ColourByState(state, text string) string {
 	switch state = strings.ToLower(state); {
 	case s.OutColours && slices.Contains(redStates, state):
 		return withSGR("31", text)

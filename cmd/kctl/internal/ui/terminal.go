@@ -144,19 +144,19 @@ func ReportWidth(s *Session) int {
 	return s.Width()
 }
 
-// Prose writes a line of text to standard output. On a terminal it is wrapped between words.
-func Prose(s *Session, text string) { ProseAbout(s, "", text) }
+// PrintText writes a line of text to standard output. On a terminal it is wrapped between words.
+func PrintText(s *Session, text string) { PrintStateText(s, "", text) }
 
-// ProseAbout is Prose for a text that describes a state, in the colour of that state.
-func ProseAbout(s *Session, state, text string) {
+// PrintStateText is PrintText for a text that describes a state, in the colour of that state.
+func PrintStateText(s *Session, state, text string) {
 	if s.OutTTY {
 		text = Wrap("", text, s.Width())
 	}
-	fmt.Fprintln(s.Out, s.InColourOf(state, Printable(text)))
+	fmt.Fprintln(s.Out, s.ColourByState(state, Printable(text)))
 }
 
-// Flow joins items with a gap, and breaks lines between items only.
-func Flow(width int, gap string, items ...string) string {
+// JoinWrapped joins items with a gap, and breaks lines between items only.
+func JoinWrapped(width int, gap string, items ...string) string {
 	lines := []string{OneLine(items[0])}
 	for _, item := range items[1:] {
 		item = OneLine(item)
@@ -169,11 +169,11 @@ func Flow(width int, gap string, items ...string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Facts prints short items on one line, or on a terminal on as many as they need.
-func Facts(s *Session, items []string) {
+// PrintItems prints short items on one line, or on a terminal on as many as they need.
+func PrintItems(s *Session, items []string) {
 	width := math.MaxInt
 	if s.OutTTY {
 		width = s.Width()
 	}
-	fmt.Fprintln(s.Out, Flow(width, "  ", items...))
+	fmt.Fprintln(s.Out, JoinWrapped(width, "  ", items...))
 }

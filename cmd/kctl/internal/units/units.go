@@ -47,9 +47,9 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// Millis converts the milliseconds of one of Kafka's options to a duration. An overflow gives the
+// MillisToDuration converts the milliseconds of one of Kafka's options to a duration. An overflow gives the
 // longest duration.
-func Millis(n int) time.Duration {
+func MillisToDuration(n int) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
 }
@@ -74,8 +74,8 @@ func FormatAgo(t, now time.Time) string {
 
 func ShortDuration(d time.Duration) string { return humanize.Duration(d) }
 
-// FormatMillis is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
-func FormatMillis(ms int64) string { return humanize.Timestamp(ms) }
+// FormatTimestamp is a timestamp of a record or file in json: RFC 3339 in UTC with milliseconds.
+func FormatTimestamp(ms int64) string { return humanize.Timestamp(ms) }
 
 // Count writes a number with its noun: "1 topic", "1,200 topics".
 func Count[N int | int64](n N, noun string) string {
@@ -85,5 +85,7 @@ func Count[N int | int64](n N, noun string) string {
 	return FormatCount(int64(n)) + " " + noun
 }
 
-// FormatSpan is ShortDuration for milliseconds.
-func FormatSpan(ms int64) string { return ShortDuration(time.Duration(ms) * time.Millisecond) }
+// FormatDurationMillis is ShortDuration for milliseconds.
+func FormatDurationMillis(ms int64) string {
+	return ShortDuration(time.Duration(ms) * time.Millisecond)
+}

@@ -13,22 +13,22 @@ import (
 
 func TestFetchDoesNotWaitForItsMembersOwnAcknowledgements(t *testing.T) {
 	b := karsttest.Start(t, shareOptions("group.share.partition.max.record.locks=100")...)
-	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r := newShareFixture(t, b.Bootstrap(), "jobs")
 	r.produce(r.cl, make([]string, 101)...)
 	r.want(r.reset(0), nil)
-	s, answered := r.session("a"), make(chan struct{})
+	s, responded := r.session("a"), make(chan struct{})
 	r.want(s.next(100), "0-99#1")
 	go func() {
-		defer close(answered)
+		defer close(responded)
 		s.fetch(1, time.Hour)
 	}()
-	testkit.Eventually(t, "the fetch is answered", func() bool { return !tick.Sleep(answered, time.Millisecond) })
+	testkit.Eventually(t, "the fetch is answered", func() bool { return !tick.Sleep(responded, time.Millisecond) })
 	r.want(s.ack(99, kgo.AckAccept), 0) // its lock has not expired meanwhile
 }
 
 func TestRenewedLockSurvivesARestart(t *testing.T) {
 	b := karsttest.Start(t, append(shareOptions(), karsttest.OnDisk(t.TempDir()))...)
-	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r := newShareFixture(t, b.Bootstrap(), "jobs")
 	r.produce(r.cl, "0", "1")
 	r.want(r.reset(0), nil)
 	s := r.session("a")

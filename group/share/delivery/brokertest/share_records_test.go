@@ -32,7 +32,7 @@ func (s *shareSession) batches(maxBytes int32) (offsets []int64) {
 
 func TestShareFetchSendsExactlyTheAcquiredBatches(t *testing.T) {
 	b := karsttest.Start(t, shareOptions()...)
-	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r := newShareFixture(t, b.Bootstrap(), "jobs")
 	large, medium := strings.Repeat("x", 200_000), strings.Repeat("y", 40_000) // around the size of one read
 	r.produce(r.client(kgo.ProducerBatchCompression(kgo.NoCompression())), "0", "1", "2", medium, medium, large, "6", large)
 	r.want(r.reset(0), nil)
@@ -46,7 +46,7 @@ func TestShareFetchSendsExactlyTheAcquiredBatches(t *testing.T) {
 
 func TestShareFetchDoesNotWaitAtTheEndOfASegment(t *testing.T) {
 	b := karsttest.Start(t, shareOptions("log.segment.bytes=1048576")...)
-	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r := newShareFixture(t, b.Bootstrap(), "jobs")
 	large := strings.Repeat("x", 600_000)
 	r.produce(r.client(kgo.ProducerBatchCompression(kgo.NoCompression())), "0", large, large)
 	r.want(r.reset(0), nil)

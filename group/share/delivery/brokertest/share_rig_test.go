@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
-// shareRig sends raw requests for one share group and partition 0 of one topic, which have the same name.
-type shareRig struct {
+// shareFixture sends raw requests for one share group and partition 0 of one topic, which have the same name.
+type shareFixture struct {
 	testing.TB
 	seeds []string
 	name  string
@@ -38,9 +38,9 @@ func shareOptions(settings ...string) (opts []karsttest.Option) {
 	return opts
 }
 
-// newShareRig creates the topic and gives the group its settings.
-func newShareRig(t testing.TB, seeds []string, name string, settings ...string) *shareRig {
-	r := &shareRig{TB: t, seeds: seeds, name: name}
+// newShareFixture creates the topic and gives the group its settings.
+func newShareFixture(t testing.TB, seeds []string, name string, settings ...string) *shareFixture {
+	r := &shareFixture{TB: t, seeds: seeds, name: name}
 	r.cl = r.client()
 	r.adm = kadm.NewClient(r.cl)
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: name}
@@ -56,7 +56,7 @@ func newShareRig(t testing.TB, seeds []string, name string, settings ...string) 
 	return r
 }
 
-func (r *shareRig) client(opts ...kgo.Opt) *kgo.Client {
+func (r *shareFixture) client(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(r.seeds...), kgo.DefaultProduceTopic(r.name), kgo.UnknownTopicRetries(-1),
 		kgo.MetadataMinAge(20*time.Millisecond), kgo.RequestRetries(3000),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))...)
@@ -65,7 +65,7 @@ func (r *shareRig) client(opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-func (r *shareRig) want(got, want any) {
+func (r *shareFixture) want(got, want any) {
 	r.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		r.Fatalf("got %v, want %v", got, want)
@@ -73,7 +73,7 @@ func (r *shareRig) want(got, want any) {
 }
 
 // await polls until get returns want.
-func (r *shareRig) await(want any, get func() any) {
+func (r *shareFixture) await(want any, get func() any) {
 	r.Helper()
 	var got any
 	defer func() {
@@ -87,7 +87,7 @@ func (r *shareRig) await(want any, get func() any) {
 	})
 }
 
-func (r *shareRig) request(req kmsg.Request) kmsg.Response {
+func (r *shareFixture) request(req kmsg.Request) kmsg.Response {
 	r.Helper()
 	resp, err := r.cl.Request(r.Context(), req)
 	r.want(err, nil)
@@ -95,7 +95,7 @@ func (r *shareRig) request(req kmsg.Request) kmsg.Response {
 }
 
 // produce writes one record batch for each value.
-func (r *shareRig) produce(cl *kgo.Client, values ...string) {
+func (r *shareFixture) produce(cl *kgo.Client, values ...string) {
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
 	defer cancel()
 	for _, v := range values {
@@ -104,7 +104,7 @@ func (r *shareRig) produce(cl *kgo.Client, values ...string) {
 }
 
 // reset sets the start offset. It waits for the coordinator, which franz-go does not for this request.
-func (r *shareRig) reset(offset int64) (err error) {
+func (r *shareFixture) reset(offset int64) (err error) {
 	r.Helper()
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: r.name, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
 		Topic: r.name, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
@@ -120,7 +120,7 @@ func (r *shareRig) reset(offset int64) (err error) {
 }
 
 // position is the start offset and the lag.
-func (r *shareRig) position() any {
+func (r *shareFixture) position() any {
 	req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: r.name}}}
 	g := r.request(req).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[0]
 	if len(g.Topics) == 0 {
@@ -129,14 +129,14 @@ func (r *shareRig) position() any {
 	return fmt.Sprintf("%d+%d", g.Topics[0].Partitions[0].StartOffset, g.Topics[0].Partitions[0].Lag)
 }
 
-func (r *shareRig) heartbeat(member string, epoch int32) *kmsg.ShareGroupHeartbeatResponse {
+func (r *shareFixture) heartbeat(member string, epoch int32) *kmsg.ShareGroupHeartbeatResponse {
 	return r.request(&kmsg.ShareGroupHeartbeatRequest{
 		GroupID: r.name, MemberID: member, MemberEpoch: epoch, SubscribedTopicNames: []string{r.name},
 	}).(*kmsg.ShareGroupHeartbeatResponse)
 }
 
 // poll reads n records.
-func (r *shareRig) poll(cl *kgo.Client, n int) (records []*kgo.Record) {
+func (r *shareFixture) poll(cl *kgo.Client, n int) (records []*kgo.Record) {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
 	defer cancel()
@@ -149,7 +149,7 @@ func (r *shareRig) poll(cl *kgo.Client, n int) (records []*kgo.Record) {
 
 // shareSession is a share session with the first seed broker.
 type shareSession struct {
-	*shareRig
+	*shareFixture
 	conn      *kgo.Client
 	member    string
 	epoch     int32
@@ -157,8 +157,8 @@ type shareSession struct {
 	minBytes  int32
 }
 
-func (r *shareRig) session(member string) *shareSession {
-	return &shareSession{shareRig: r, conn: r.client(), member: member}
+func (r *shareFixture) session(member string) *shareSession {
+	return &shareSession{shareFixture: r, conn: r.client(), member: member}
 }
 
 func (s *shareSession) send(req kmsg.Request) kmsg.Response {

@@ -14,8 +14,8 @@ import (
 )
 
 // shareWorkers fills one partition and returns consumers that fetch ten records at a time.
-func shareWorkers(t testing.TB, records, consumers int) (r *shareRig, workers []*kgo.Client) {
-	r = newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs", "share.record.lock.duration.ms=60000")
+func shareWorkers(t testing.TB, records, consumers int) (r *shareFixture, workers []*kgo.Client) {
+	r = newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs", "share.record.lock.duration.ms=60000")
 	producer := r.client(kgo.ProducerBatchMaxBytes(16 << 10))
 	for range records {
 		producer.Produce(t.Context(), kgo.SliceRecord(make([]byte, 100)), nil)
@@ -30,7 +30,7 @@ func shareWorkers(t testing.TB, records, consumers int) (r *shareRig, workers []
 }
 
 // drain lets the workers accept records until they have had n.
-func drain(r *shareRig, workers []*kgo.Client, n int, work func([]*kgo.Record)) {
+func drain(r *shareFixture, workers []*kgo.Client, n int, work func([]*kgo.Record)) {
 	ctx, stop := context.WithTimeout(r.Context(), 2*time.Minute)
 	defer stop()
 	var done atomic.Int64

@@ -22,7 +22,7 @@ func TestShareStateSurvivesARestart(t *testing.T) {
 	b := karsttest.Start(t, append(shareOptions(
 		"share.coordinator.load.buffer.size=1", "share.coordinator.state.topic.compression.codec=4", "group.share.delivery.count.limit=2",
 	), karsttest.OnDisk(t.TempDir()))...)
-	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r := newShareFixture(t, b.Bootstrap(), "jobs")
 	r.produce(r.cl, "0", "1", "2", "3", "4", "5")
 	r.want(r.reset(0), nil)
 	first, second := r.session("a"), r.session("b")
@@ -41,7 +41,7 @@ func TestShareStateSurvivesARestart(t *testing.T) {
 func TestShareSessions(t *testing.T) {
 	b := karsttest.Start(t, shareOptions("group.share.max.share.sessions=2", "group.share.max.size=2",
 		"group.share.record.lock.duration.ms=3600000", "group.share.max.record.lock.duration.ms=3600000")...)
-	r := newShareRig(t, b.Bootstrap(), "jobs", "share.renew.acknowledge.enable=false")
+	r := newShareFixture(t, b.Bootstrap(), "jobs", "share.renew.acknowledge.enable=false")
 	r.produce(r.cl, "0", "1")
 	first, second := r.session("a"), r.session("b")
 	r.await("E-1", func() any { return first.fetch(1, 20*time.Millisecond) }) // the group has no state
@@ -73,17 +73,17 @@ func TestShareGroupSettings(t *testing.T) {
 		"group.share.heartbeat.interval.ms=70", "group.share.session.timeout.ms=60000", "group.share.assignment.interval.ms=0",
 		"group.share.max.assignment.interval.ms=3600000", "group.share.partition.max.record.locks=120", "group.share.assignors=simple",
 	)...).Bootstrap()
-	run := func(name string, test func(*shareRig), settings ...string) {
-		t.Run(name, func(t *testing.T) { test(newShareRig(t, seeds, name, settings...)) })
+	run := func(name string, test func(*shareFixture), settings ...string) {
+		t.Run(name, func(t *testing.T) { test(newShareFixture(t, seeds, name, settings...)) })
 	}
-	run("expiry", func(r *shareRig) {
+	run("expiry", func(r *shareFixture) {
 		r.produce(r.cl, "0")
 		r.want(r.reset(0), nil)
 		r.want(r.session("a").next(1), "0-0#1")
 		r.want(r.session("b").next(1), "0-0#2")
 	}, "share.record.lock.duration.ms=1000")
 	for want, settings := range map[string][]string{"0-119#1": nil, "0-99#1": {"share.partition.max.record.locks=100"}} {
-		run("locks"+want[:4], func(r *shareRig) {
+		run("locks"+want[:4], func(r *shareFixture) {
 			for range 150 {
 				r.cl.Produce(r.Context(), kgo.StringRecord("x"), nil)
 			}
@@ -97,14 +97,14 @@ func TestShareGroupSettings(t *testing.T) {
 		}, settings...)
 	}
 	for policy, want := range map[string]string{"earliest": "0+2", "by_duration:PT1H": "1+1", "latest": "2+0"} {
-		run(policy[:6], func(r *shareRig) {
+		run(policy[:6], func(r *shareFixture) {
 			r.want(r.cl.ProduceSync(r.Context(), &kgo.Record{Timestamp: time.Now().Add(-2 * time.Hour)}, &kgo.Record{}).FirstErr(), nil)
 			r.want(r.heartbeat("a", 0).HeartbeatIntervalMillis, 70)
 			r.await(want, r.position) // without a fetch
 		}, "share.auto.offset.reset="+policy)
 	}
 	for level, want := range map[string]string{"read_committed": "2-2#1", "read_uncommitted": "0-0#1 2-2#1 4-4#1"} {
-		run(level, func(r *shareRig) {
+		run(level, func(r *shareFixture) {
 			cl := r.client(kgo.TransactionalID(level))
 			for i := range 3 { // aborted, committed, open
 				r.want(cl.BeginTransaction(), nil)
@@ -117,18 +117,18 @@ func TestShareGroupSettings(t *testing.T) {
 			r.want(r.session("a").next(10), want)
 		}, "share.isolation.level="+level)
 	}
-	run("timeout", func(r *shareRig) {
+	run("timeout", func(r *shareFixture) {
 		r.await(50, func() any { return r.heartbeat("a", 0).HeartbeatIntervalMillis })
 		r.await(nil, func() any { return r.reset(0) }) // needs an empty group
 	}, "share.session.timeout.ms=200", "share.heartbeat.interval.ms=50")
 	for want, settings := range [][]string{{"share.assignment.interval.ms=3600000"}, nil} {
-		run(fmt.Sprint("interval", want), func(r *shareRig) {
+		run(fmt.Sprint("interval", want), func(r *shareFixture) {
 			r.want(r.reset(0), nil)
 			r.want(len(r.heartbeat("a", 0).Assignment.TopicPartitions), 1)
 			r.want(len(r.heartbeat("b", 0).Assignment.TopicPartitions), want)
 		}, settings...)
 	}
-	run("unusable", func(r *shareRig) { // the topic does not accept dead letters: the record waits until it does
+	run("unusable", func(r *shareFixture) { // the topic does not accept dead letters: the record waits until it does
 		_, err := r.adm.CreateTopic(r.Context(), 1, 1, map[string]*string{"errors.deadletterqueue.group.enable": new("false")}, "dlq.closed")
 		r.want(err, nil)
 		r.produce(r.cl, "0")
@@ -149,7 +149,7 @@ func TestShareGroupSettings(t *testing.T) {
 
 // TestShareStateAPIs uses Kafka's calls between brokers, and checks with them that deletions leave no state behind.
 func TestShareStateAPIs(t *testing.T) {
-	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs")
+	r := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs")
 	s := r.session("")
 	r.await(0, func() any {
 		key := "jobs:" + base64.RawURLEncoding.EncodeToString(r.id[:]) + ":0"
@@ -200,7 +200,7 @@ func TestShareDeadLettersOnThreeBrokers(t *testing.T) {
 		"errors.deadletterqueue.auto.create.topics.enable=true", "errors.deadletterqueue.topic.name.prefix=failed.",
 		"share.coordinator.state.topic.replication.factor=2", "share.coordinator.state.topic.min.isr=2",
 		"share.coordinator.state.topic.segment.bytes=2000000", "share.coordinator.write.timeout.ms=20000")...)
-	r := newShareRig(t, c.Bootstrap(), "jobs", "share.auto.offset.reset=earliest", "share.delivery.count.limit=3",
+	r := newShareFixture(t, c.Bootstrap(), "jobs", "share.auto.offset.reset=earliest", "share.delivery.count.limit=3",
 		"errors.deadletterqueue.topic.name=failed.jobs", "errors.deadletterqueue.copy.record.enable=true")
 	r.produce(r.cl, "good", "bad", "poison")
 	worker := r.client(kgo.ShareGroup(r.name), kgo.ConsumeTopics(r.name), kgo.FetchMaxWait(50*time.Millisecond))
@@ -212,15 +212,15 @@ func TestShareDeadLettersOnThreeBrokers(t *testing.T) {
 		r.want(worker.FlushAcks(t.Context()), nil)
 	}
 	r.await("3+0", r.position)
-	var letters []string
+	var deadLetters []string
 	for _, record := range r.poll(r.client(kgo.ConsumeTopics("failed.jobs")), 2) {
 		text := string(record.Key) + " " + string(record.Value)
 		for _, h := range record.Headers {
 			text += " " + strings.TrimPrefix(h.Key, "__dlq.errors") + "=" + string(h.Value)
 		}
-		letters = append(letters, text)
+		deadLetters = append(deadLetters, text)
 	}
-	r.want(letters, []string{
+	r.want(deadLetters, []string{
 		"key bad .topic=jobs .partition=0 .offset=1 .group=jobs .delivery.count=1 .message=Offset rejected by client.",
 		"key poison .topic=jobs .partition=0 .offset=2 .group=jobs .delivery.count=3 .message=Offset delivery count exceeded the threshold.",
 	})
@@ -241,7 +241,7 @@ func TestShareDeadLettersOnThreeBrokers(t *testing.T) {
 }
 
 func TestShareFetchCountsAgainstTheQuota(t *testing.T) {
-	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs")
+	r := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs")
 	r.produce(r.client(kgo.ProducerBatchCompression(kgo.NoCompression())), strings.Repeat("x", 100_000))
 	r.want(r.reset(0), nil)
 	r.request(&kmsg.AlterClientQuotasRequest{Entries: []kmsg.AlterClientQuotasRequestEntry{{
@@ -261,7 +261,7 @@ func TestShareGroupDeliversRecordsAtReusedOffsets(t *testing.T) {
 		t.Run(fmt.Sprint(kept), func(t *testing.T) {
 			dir := t.TempDir()
 			b := karsttest.Start(t, append(shareOptions("group.share.record.lock.duration.ms=60000"), karsttest.OnDisk(dir))...)
-			r := newShareRig(t, b.Bootstrap(), "jobs")
+			r := newShareFixture(t, b.Bootstrap(), "jobs")
 			r.produce(r.cl, "a", "b", "c", "d")
 			r.want(r.reset(0), nil)
 			s := r.session("a")
@@ -287,7 +287,7 @@ func TestShareGroupDeliversRecordsAtReusedOffsets(t *testing.T) {
 }
 
 func TestGroupsAreDescribedOncePerRequest(t *testing.T) {
-	s := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs").session("")
+	s := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs").session("")
 	ids := []string{"b", "a", "b", "a"}
 	s.want(len(s.send(&kmsg.ConsumerGroupDescribeRequest{Groups: ids}).(*kmsg.ConsumerGroupDescribeResponse).Groups), 2)
 	s.want(len(s.send(&kmsg.ShareGroupDescribeRequest{GroupIDs: ids}).(*kmsg.ShareGroupDescribeResponse).Groups), 2)

@@ -15,7 +15,7 @@ import (
 func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, append(shareOptions(), karsttest.OnDisk(t.TempDir()))...)
-	r := newShareRig(t, c.Bootstrap(), "other")
+	r := newShareFixture(t, c.Bootstrap(), "other")
 	r.want(r.reset(0), nil) // creates the internal topics
 	topic := kmsg.CreateTopicsRequestTopic{Topic: "jobs", NumPartitions: -1, ReplicationFactor: -1}
 	topic.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{1}}}
@@ -39,7 +39,7 @@ func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 }
 
 func TestTopicThatAGroupAwaitsIsReadWhole(t *testing.T) {
-	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "other")
+	r := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "other")
 	r.want(r.reset(0), nil) // creates the internal topics
 	r.name = "jobs"
 	r.await(0, func() any { return r.heartbeat("a", 0).ErrorCode })
@@ -52,7 +52,7 @@ func TestTopicThatAGroupAwaitsIsReadWhole(t *testing.T) {
 func TestGroupWithoutMembersMovesPastWhatIsNoJob(t *testing.T) {
 	seeds := karsttest.Start(t, shareOptions()...).Bootstrap()
 	for level, want := range map[string]int{"read_committed": 4, "read_uncommitted": 2} {
-		r := newShareRig(t, seeds, level, "share.isolation.level="+level)
+		r := newShareFixture(t, seeds, level, "share.isolation.level="+level)
 		cl := r.client(kgo.TransactionalID(level))
 		for i := range 3 {
 			r.want(cl.BeginTransaction(), nil)

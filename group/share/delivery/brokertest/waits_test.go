@@ -11,7 +11,7 @@ import (
 
 func TestWaitingFetchWakesWhenARecordIsDue(t *testing.T) {
 	const wait, patience = 100 * time.Millisecond, time.Minute
-	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs",
+	r := newShareFixture(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "jobs",
 		"karst.share.retry.backoff.ms=100", "karst.share.delivery.delay.ms=100")
 	r.want(r.reset(0), nil)
 	r.produce(r.cl, "first")

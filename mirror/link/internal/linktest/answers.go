@@ -17,8 +17,8 @@ var versions = map[kmsg.Key]int16{
 	kmsg.DescribeACLs: 3, kmsg.DescribeClientQuotas: 1, kmsg.DescribeUserSCRAMCredentials: 0,
 }
 
-// answer fills in the response to a request from the state.
-func (s *Source) answer(broker int32, req kmsg.Request, resp kmsg.Response) {
+// handle fills in the response to a request from the state.
+func (s *Source) handle(broker int32, req kmsg.Request, resp kmsg.Response) {
 	st := &s.state
 	switch r := resp.(type) {
 	case *kmsg.ApiVersionsResponse:
@@ -53,7 +53,7 @@ func (s *Source) answer(broker int32, req kmsg.Request, resp kmsg.Response) {
 		st.describeGroups(req.(*kmsg.DescribeGroupsRequest), r)
 	case *kmsg.OffsetFetchResponse:
 		st.groupOffsets(req.(*kmsg.OffsetFetchRequest), r)
-	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so a Script answers
+	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so a Intercept answers
 	case *kmsg.DescribeACLsResponse:
 		r.Resources = slices.Clone(st.ACLs)
 	case *kmsg.DescribeClientQuotasResponse:
@@ -118,7 +118,7 @@ func (st *State) listOffsets(broker int32, req *kmsg.ListOffsetsRequest, resp *k
 	for _, t := range req.Topics {
 		topic := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, q := range t.Partitions {
-			p, code := st.led(broker, t.Topic, q.Partition, q.CurrentLeaderEpoch)
+			p, code := st.leaderPartition(broker, t.Topic, q.Partition, q.CurrentLeaderEpoch)
 			out := kmsg.ListOffsetsResponseTopicPartition{Partition: q.Partition, ErrorCode: code, Offset: -1}
 			switch {
 			case p == nil:
@@ -141,7 +141,7 @@ func (st *State) endsOfEpochs(broker int32, req *kmsg.OffsetForLeaderEpochReques
 	for _, t := range req.Topics {
 		topic := kmsg.OffsetForLeaderEpochResponseTopic{Topic: t.Topic}
 		for _, q := range t.Partitions {
-			p, code := st.led(broker, t.Topic, q.Partition, q.CurrentLeaderEpoch)
+			p, code := st.leaderPartition(broker, t.Topic, q.Partition, q.CurrentLeaderEpoch)
 			out := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			out.Partition, out.ErrorCode = q.Partition, code
 			if p != nil {
@@ -232,7 +232,7 @@ func (st *State) alterConfigs(req *kmsg.IncrementalAlterConfigsRequest, resp *km
 }
 
 func (g *Group) state() string {
-	if g.Reads == nil {
+	if g.Subscription == nil {
 		return "Empty"
 	}
 	return "Stable"
@@ -252,9 +252,9 @@ func (st *State) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Desc
 		out := kmsg.DescribeGroupsResponseGroup{Group: id, State: "Dead", ProtocolType: "consumer"}
 		if g := st.Groups[id]; g != nil {
 			out.State = g.state()
-			if g.Reads != nil {
+			if g.Subscription != nil {
 				out.Members = []kmsg.DescribeGroupsResponseGroupMember{{
-					MemberID: "member", ProtocolMetadata: (&kmsg.ConsumerMemberMetadata{Topics: g.Reads}).AppendTo(nil),
+					MemberID: "member", ProtocolMetadata: (&kmsg.ConsumerMemberMetadata{Topics: g.Subscription}).AppendTo(nil),
 				}}
 			}
 		}

@@ -53,7 +53,7 @@ type Destination struct {
 	Replicas *replica.Set
 	Groups   *coordinator.Coordinator
 	Fetchers *fetcher.Set
-	Extras   *extras.Service
+	MetaSync *extras.Service
 
 	t testing.TB
 }
@@ -76,7 +76,7 @@ func NewDestination(t testing.TB, settings map[string]string) *Destination {
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: vfs.NewMem(1), Paths: []string{"/log"}, ClusterID: "destination", NodeID: BrokerID,
 		BootID:   func() string { return "boot" },
-		OnSynced: func(l *commitlog.Log, _ int64) { d.Replicas.Synced(l) },
+		OnSynced: func(l *commitlog.Log, _ int64) { d.Replicas.OnLogSynced(l) },
 	})
 	d.must(err)
 	t.Cleanup(func() { d.must(dirs.Close()) })
@@ -104,17 +104,17 @@ func (d *Destination) build(dirs *storage.Dirs, static map[string]string) {
 	d.must(err)
 	d.Replicas = replica.NewSet(replica.Options{
 		BrokerID: BrokerID, Dirs: dirs, Static: static, Subscribe: subscribe, Logger: d.Logger,
-		Incarnation: d.Cluster.Incarnation,
-		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error { return propose(ctx, c) },
+		Incarnation:  d.Cluster.Incarnation,
+		AlterIngests: func(ctx context.Context, c metadata.AlterIngest) error { return propose(ctx, c) },
 	})
 	d.Groups = coordinator.New(coordinator.Options{
 		BrokerID: BrokerID, Set: d.Replicas, Config: d.Config.Groups, Subscribe: subscribe, Logger: d.Logger,
 	})
 	d.Fetchers = fetcher.New(fetcher.Options{
-		Self: BrokerID, Replicas: d.Replicas, Subscribe: subscribe, Propose: propose, Wall: time.Now, Cutoff: Ago,
+		Self: BrokerID, Replicas: d.Replicas, Subscribe: subscribe, Propose: propose, Wall: time.Now, Cutoff: CutoffWithoutDowntime,
 		Memory: memory.NewPool("mirror", 64<<20), Logger: d.Logger, Failures: d.Failures,
 	})
-	d.Extras = extras.New(extras.Options{
+	d.MetaSync = extras.New(extras.Options{
 		ID: BrokerID, Image: d.Quorum.Image, Propose: propose, Wall: time.Now, Replicas: d.Replicas, Groups: d.Groups,
 		EnsureTopic: func() {}, Retention: d.Config.Groups.Retention, Authorization: config.Authorization{Enabled: true},
 		HasUser: func(string) bool { return false }, View: d.Cluster.View,
@@ -144,11 +144,11 @@ func (d *Destination) AddMirror(source *Source, filters map[string]string) {
 	settings, err := mirror.ParseSettings(m.Settings)
 	d.must(err)
 	var drawn byte
-	poll := mirror.Poll{View: d.Cluster.View(), Mirror: m, Settings: settings, Draw: func() controller.Draw {
+	poll := mirror.Poll{View: d.Cluster.View(), Mirror: m, Settings: settings, RandomInputs: func() controller.RandomInputs {
 		drawn++
-		return controller.Draw{ID: uuid.UUID{0xd0, drawn}}
+		return controller.RandomInputs{ID: uuid.UUID{0xd0, drawn}}
 	}}
-	source.With(func(st *State) {
+	source.WithState(func(st *State) {
 		m.SourceID = st.ClusterID
 		for _, name := range slices.Sorted(maps.Keys(st.Topics)) {
 			t := st.Topics[name]
@@ -157,26 +157,26 @@ func (d *Destination) AddMirror(source *Source, filters map[string]string) {
 				Settings: map[string]mirror.SourceSetting{},
 			}
 			for setting, value := range t.Settings {
-				topic.Settings[setting] = mirror.SourceSetting{Value: value, Own: true}
+				topic.Settings[setting] = mirror.SourceSetting{Value: value, Explicit: true}
 			}
 			poll.Source = append(poll.Source, topic)
 		}
 	})
-	change := poll.Differences().Change
-	change.Head = &m.MirrorHead
+	change := poll.DiffTopics().Change
+	change.Header = &m.MirrorHeader
 	d.Propose(change)
 }
 
 // Target returns the whole mirror as it is now.
 func (d *Destination) Target() mirror.Target {
 	d.t.Helper()
-	t, err := mirror.TargetOf(d.Quorum.Image(), Mirror, nil)
+	t, err := mirror.ResolveTarget(d.Quorum.Image(), Mirror, nil)
 	d.must(err)
 	return t
 }
 
-// Stored returns what the metadata holds about one partition of the mirror.
-func (d *Destination) Stored(topic string, index int32) metadata.MirrorPartition {
+// StoredPartition returns what the metadata holds about one partition of the mirror.
+func (d *Destination) StoredPartition(topic string, index int32) metadata.MirrorPartition {
 	d.t.Helper()
 	t, _ := d.Target().Mirror.Topic(topic)
 	return t.Partition(index)
@@ -204,8 +204,8 @@ func (d *Destination) AwaitCopied(topic string, index int32, end int64) {
 // AwaitFailed waits until the metadata has a failure of a partition, and returns it.
 func (d *Destination) AwaitFailed(topic string, index int32) metadata.MirrorPartition {
 	d.t.Helper()
-	testkit.Eventually(d.t, "the copy of "+topic+" to fail", func() bool { return d.Stored(topic, index).Cause != 0 })
-	return d.Stored(topic, index)
+	testkit.Eventually(d.t, "the copy of "+topic+" to fail", func() bool { return d.StoredPartition(topic, index).Cause != 0 })
+	return d.StoredPartition(topic, index)
 }
 
 // Offset returns the offset that a group has committed here in partition 0 of a topic, or -1.
@@ -222,5 +222,5 @@ func (d *Destination) Offset(id, topic string) int64 {
 	return offset
 }
 
-// Ago is the Cutoff of a cluster that has always run.
-func Ago(term time.Duration) time.Time { return time.Now().Add(-term) }
+// CutoffWithoutDowntime is the Cutoff of a cluster that has always run.
+func CutoffWithoutDowntime(term time.Duration) time.Time { return time.Now().Add(-term) }

@@ -24,8 +24,8 @@ type fetchEntry struct {
 	start, end int64 // in the last response
 }
 
-// ForgetSessions evicts all fetch sessions.
-func (s *Source) ForgetSessions() { s.With(func(*State) { clear(s.sessions) }) }
+// EvictSessions evicts all fetch sessions.
+func (s *Source) EvictSessions() { s.WithState(func(*State) { clear(s.sessions) }) }
 
 func (s *Source) fetch(broker int32, req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	session := fetchSession{}
@@ -69,7 +69,7 @@ func (st *State) read(broker int32, key fetchKey, q kmsg.FetchRequestTopicPartit
 			key.topic = name
 		}
 	}
-	switch p, code := st.led(broker, key.topic, key.index, q.CurrentLeaderEpoch); {
+	switch p, code := st.leaderPartition(broker, key.topic, key.index, q.CurrentLeaderEpoch); {
 	case key.topic == "":
 		out.ErrorCode = kerr.UnknownTopicID.Code
 	case p == nil:

@@ -28,20 +28,20 @@ type Source struct {
 	listeners [2]net.Listener
 	running   sync.WaitGroup
 
-	mu       sync.Mutex
-	state    State
-	down     bool
-	conns    map[net.Conn]bool
-	scripts  map[kmsg.Key]func(broker int32, resp kmsg.Response)
-	requests []kmsg.Request
-	sessions map[int32]fetchSession
+	mu           sync.Mutex
+	state        State
+	down         bool
+	conns        map[net.Conn]bool
+	interceptors map[kmsg.Key]func(broker int32, resp kmsg.Response)
+	requests     []kmsg.Request
+	sessions     map[int32]fetchSession
 }
 
 // NewSource starts a source without topics. It stops when the test ends.
 func NewSource(t testing.TB) *Source {
 	t.Helper()
 	s := &Source{
-		t: t, conns: map[net.Conn]bool{}, scripts: map[kmsg.Key]func(int32, kmsg.Response){},
+		t: t, conns: map[net.Conn]bool{}, interceptors: map[kmsg.Key]func(int32, kmsg.Response){},
 		sessions: map[int32]fetchSession{},
 		state: State{
 			ClusterID: "source", Versions: maps.Clone(versions), Topics: map[string]*Topic{},
@@ -50,19 +50,19 @@ func NewSource(t testing.TB) *Source {
 	}
 	t.Cleanup(s.running.Wait)
 	for i := range s.listeners {
-		s.NewAddress(int32(i))
+		s.ChangeAddress(int32(i))
 	}
 	t.Cleanup(func() { s.SetDown(true) })
 	return s
 }
 
-// NewAddress gives a broker another port. Its former port closes every connection at its next request.
-func (s *Source) NewAddress(broker int32) {
+// ChangeAddress gives a broker another port. Its former port closes every connection at its next request.
+func (s *Source) ChangeAddress(broker int32) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.With(func(*State) { s.listeners[broker] = l })
+	s.WithState(func(*State) { s.listeners[broker] = l })
 	s.t.Cleanup(func() { _ = l.Close() })
 	s.running.Go(func() { s.accept(broker, l) })
 }
@@ -70,16 +70,16 @@ func (s *Source) NewAddress(broker int32) {
 // Address is the source's bootstrap.servers.
 func (s *Source) Address() string { return s.listeners[0].Addr().String() }
 
-// With lets f read or change the state. No request is answered meanwhile.
-func (s *Source) With(f func(*State)) {
+// WithState lets f read or change the state. No request is answered meanwhile.
+func (s *Source) WithState(f func(*State)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(&s.state)
 }
 
-// WithPartition is With for one partition.
+// WithPartition is WithState for one partition.
 func (s *Source) WithPartition(topic string, index int, f func(*Partition)) {
-	s.With(func(st *State) { f(st.Topics[topic].Partitions[index]) })
+	s.WithState(func(st *State) { f(st.Topics[topic].Partitions[index]) })
 }
 
 // Write appends one batch to a partition for each value.
@@ -100,13 +100,13 @@ func (s *Source) SetDown(down bool) {
 	}
 }
 
-// Script lets edit change every response of type R before it is sent, until undo is called. It
+// Intercept lets edit change every response of type R before it is sent, until undo is called. It
 // replaces an earlier script for that type.
-func Script[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
+func Intercept[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
 	var none R
 	key := kmsg.Key(none.Key())
-	s.With(func(*State) { s.scripts[key] = func(broker int32, resp kmsg.Response) { edit(broker, resp.(R)) } })
-	return func() { s.With(func(*State) { delete(s.scripts, key) }) }
+	s.WithState(func(*State) { s.interceptors[key] = func(broker int32, resp kmsg.Response) { edit(broker, resp.(R)) } })
+	return func() { s.WithState(func(*State) { delete(s.interceptors, key) }) }
 }
 
 // Requests returns the requests of type R that the source has answered, oldest first.
@@ -143,14 +143,14 @@ func (s *Source) accept(broker int32, l net.Listener) {
 func (s *Source) serve(broker int32, c net.Conn) {
 	defer func() { _ = c.Close() }()
 	var down bool
-	s.With(func(*State) { s.conns[c], down = true, s.down })
+	s.WithState(func(*State) { s.conns[c], down = true, s.down })
 	if down {
 		return
 	}
 	for {
 		req, correlation, ok := s.readRequest(c)
 		var moved bool
-		s.With(func(*State) { moved = s.listeners[broker].Addr().String() != c.LocalAddr().String() })
+		s.WithState(func(*State) { moved = s.listeners[broker].Addr().String() != c.LocalAddr().String() })
 		if !ok || moved {
 			return
 		}
@@ -197,8 +197,8 @@ func (s *Source) respond(broker int32, req kmsg.Request) (resp kmsg.Response, de
 	defer s.mu.Unlock()
 	resp = req.ResponseKind()
 	resp.SetVersion(req.GetVersion())
-	s.answer(broker, req, resp)
-	if edit := s.scripts[kmsg.Key(req.Key())]; edit != nil {
+	s.handle(broker, req, resp)
+	if edit := s.interceptors[kmsg.Key(req.Key())]; edit != nil {
 		edit(broker, resp)
 	}
 	s.requests = append(s.requests, req)

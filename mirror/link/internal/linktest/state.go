@@ -43,9 +43,9 @@ type Partition struct {
 
 // Group is a classic consumer group of the source.
 type Group struct {
-	Offsets map[string]int64 // in partition 0, by topic
-	Reads   []string         // what its one member subscribes to; nil: the group is empty
-	Err     *kerr.Error      // the answer to OffsetFetch
+	Offsets      map[string]int64 // in partition 0, by topic
+	Subscription []string         // what its one member subscribes to; nil: the group is empty
+	Err          *kerr.Error      // the answer to OffsetFetch
 }
 
 // AddTopic creates or replaces a topic, with a new id. Partition n is led by broker n%2.
@@ -96,8 +96,8 @@ func (p *Partition) endOfEpoch(epoch int32) (found int32, end int64) {
 
 func (t *Topic) denies(op kmsg.ACLOperation) bool { return slices.Contains(t.Denied, op) }
 
-// led returns a partition for a request that only its leader may answer, or else an error code.
-func (st *State) led(broker int32, topic string, index, currentEpoch int32) (*Partition, int16) {
+// leaderPartition returns a partition for a request that only its leader may answer, or else an error code.
+func (st *State) leaderPartition(broker int32, topic string, index, currentEpoch int32) (*Partition, int16) {
 	t := st.Topics[topic]
 	if t == nil || int(index) >= len(t.Partitions) {
 		return nil, kerr.UnknownTopicOrPartition.Code

@@ -35,7 +35,7 @@ func (l *Log) Write(script string) *Log {
 		case ".":
 			l.Add(batch.WithoutRecords(Batch(batch.BuilderOptions{}, batch.Record{})))
 		case "gap":
-			l.Add(batch.Empty(0, 1, 0))
+			l.Add(batch.NewFiller(0, 1, 0))
 		case "commit", "abort":
 			if word == "abort" && l.open != nil {
 				l.aborted = append(l.aborted, [2]int64{l.open[0], l.End})
